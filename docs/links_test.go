@@ -22,6 +22,7 @@ func TestLinks(t *testing.T) {
 		if len(pages) == 0 {
 			t.Errorf("no pages match %s", pattern)
 		}
+
 		for _, page := range pages {
 			for _, link := range markdownLink.FindAllStringSubmatch(readFile(t, page), -1) {
 				target, anchor := page, link[2]

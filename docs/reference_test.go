@@ -89,6 +89,7 @@ func commandSections(page io.Writer, path []string, run func(args []string) stri
 	help := run(append(slices.Clone(path[1:]), "--help"))
 	text := strings.TrimSuffix(strings.TrimSpace(boilerplate.ReplaceAllString(help, "")), "\n\nFlags:")
 	fmt.Fprintf(page, "\n## %s\n\n```\n%s\n```\n", strings.Join(path, " "), text)
+
 	if list := subcommandList.FindStringSubmatch(help); list != nil {
 		for line := range strings.Lines(list[1]) {
 			if name := strings.Fields(line)[0]; name != "help" && name != "completion" {
@@ -96,6 +97,7 @@ func commandSections(page io.Writer, path []string, run func(args []string) stri
 			}
 		}
 	}
+
 	if topic := helpTopic.FindStringSubmatch(help); topic != nil {
 		commandSections(page, append(slices.Clone(path), topic[1]), run)
 	}
@@ -106,6 +108,7 @@ func configurationPage(_ *testing.T, page io.Writer) {
 		"Set a key in the YAML file, in the environment, or with a server's `--set key=value`. Later sources win.\n",
 		"The variable for `master.journal.dir` is `FOREBAY_MASTER_JOURNAL_DIR`. Sizes and durations need units,\n",
 		"as in `64MiB` and `500ms`.\n")
+
 	section := ""
 	for _, s := range config.Keys() {
 		if first, _, _ := strings.Cut(s.Key, "."); first != section {
@@ -127,15 +130,18 @@ func metricsPage(t *testing.T, page io.Writer) {
 	cluster, _ := nodetest.Cluster(t)
 	master, worker := cluster.Monitors()
 	cfg := config.Default()
-	cfg.Client.Masters, cfg.Gateway.HTTP.Address = cluster.Masters(), ""
+	cfg.Client.Masters = cluster.Masters()
+	cfg.Gateway.HTTP.Address = ""
 	cfg.Gateway.S3.Address, cfg.Gateway.REST.Address = "127.0.0.1:0", "127.0.0.1:0"
 	gateway, err := node.StartGateway(host.NewReal(), cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = gateway.Stop(t.Context()) }()
+
 	mount := metrics.New()
 	fuse.RegisterMetrics(mount)
+
 	for _, section := range []struct {
 		title, prefix string
 		reg           *metrics.Registry
@@ -162,6 +168,7 @@ func decisionIndex(t *testing.T, page io.Writer) {
 		"Each record explains one choice that is hard to undo, in at most a page: its context, the decision, the\n",
 		"alternatives and the consequences. Figures were measured at the time, on two cores. To add a record, copy\n",
 		"an existing one and run `make docs`.\n\n| date | decision | status |\n|---|---|---|\n")
+
 	records, _ := filepath.Glob("decisions/2*.md")
 	for _, path := range records {
 		m := decisionHeader.FindStringSubmatch(readFile(t, path))

@@ -18,6 +18,7 @@ func TestOwnPolicyTutorial(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var script strings.Builder
 	for _, block := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(string(text), -1) {
 		name := map[string]string{"go": "main.go", "yaml": "fifo.yaml"}[block[1]]
@@ -30,12 +31,15 @@ func TestOwnPolicyTutorial(t *testing.T) {
 		}
 		script.WriteString("cat >" + name + " <<'EOF'\n" + block[2] + "EOF\n")
 	}
+
 	if !*runTutorial {
 		return
 	}
+
 	script.WriteString("test -s sim-results/fifo/hit_ratio_pct.png\ngrep -q ,fifo, sim-results/fifo/results.csv\n")
 	cmd := exec.CommandContext(t.Context(), "sh", "-ec", script.String())
-	cmd.Dir, cmd.Env = "..", append(os.Environ(), "TMPDIR="+t.TempDir())
+	cmd.Dir = ".."
+	cmd.Env = append(os.Environ(), "TMPDIR="+t.TempDir())
 	if output, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, output)
 	}

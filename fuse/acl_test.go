@@ -38,9 +38,11 @@ func TestPosixRandomACL(t *testing.T) {
 		"system.posix_acl_default|listxattr NAME|chmod NAME MODE|"+
 		"umask MODE|open NAME RDWR|open NAME CREAT MODE|mkdir NAME MODE|stat NAME mode|unlink NAME|rmdir "+
 		"NAME|digest NAME|ls NAME|truncate NAME AT", "|")
+
 	for _, call := range slices.Clone(calls) {
 		calls = append(calls, "ann: "+call)
 	}
+
 	randomCalls(t, Options{AllowOther: true, ACL: true}, append(calls, "chown NAME 0 65533", "chown NAME 65533 0",
 		"open NAME RDWR|CREAT MODE OPEN", "write OPEN TEXT", "close OPEN"))
 }
@@ -49,7 +51,8 @@ func TestPosixRandomACL(t *testing.T) {
 // or has cached the file, and that an entry for an unknown user grants nothing to others.
 func TestACLsApplyToEveryMount(t *testing.T) {
 	testenv.NeedRoot(t)
-	c, name := cluster(t), identity.NewNames().User(overflowID)
+	c := cluster(t)
+	name := identity.NewNames().User(overflowID)
 	for p, entries := range map[dfs.Path]string{
 		"/open": "user:unknown-here:r--,other::r--", "/shut": "user:" + name + ":---,other::r--",
 		"/foreign": "user:unknown-here:r--,other::---",
@@ -58,6 +61,7 @@ func TestACLsApplyToEveryMount(t *testing.T) {
 			c.SetXattr(t.Context(), string(p), dfs.ACLXattr,
 				[]byte("user::rw-,group::r--,mask::r--,"+entries), client.XattrAny))
 	}
+
 	for _, o := range []Options{{}, {ACL: true}, {Profile: Dataset}, {Profile: Dataset, ACL: true}} {
 		o.AllowOther = true
 		point := mount(t, c, o)
@@ -80,9 +84,11 @@ func randomACL(rnd *rand.Rand) dfs.ACL {
 			a = append(a, dfs.ACLEntry{Class: class, Name: "65533"})
 		}
 	}
+
 	if a.Extended() {
 		a = append(a, dfs.ACLEntry{Class: dfs.ACLMask})
 	}
+
 	for i := range a {
 		a[i].Perm = rnd.Uint32N(8) | rnd.Uint32N(8)
 	}

@@ -75,16 +75,19 @@ func TestDatasetVersions(t *testing.T) {
 	if noted := c.Stats().AccessesNoted; noted != 1 {
 		t.Errorf("%d accesses were reported, want 1", noted)
 	}
+
 	ok(t, c.WriteFile(t.Context(), "/a", []byte("second one"), client.WithOverwrite()))
 	now, length := f.lookup(t, "a")
 	if got, _ := f.readNode(now, 0, 100); now == old || length != 10 || got != "second one" {
 		t.Errorf("node %d of %d bytes holds %q", now, length, got)
 	}
+
 	out := &fuse.AttrOut{}
 	if status := f.GetAttr(nil, &fuse.GetAttrIn{InHeader: fuse.InHeader{NodeId: old}}, out); status != fuse.OK ||
 		out.Size != 5 || out.Nlink != 0 {
 		t.Errorf("the old node has %d bytes and %d names: %v", out.Size, out.Nlink, status)
 	}
+
 	late := inode.Entry{Dentry: inode.Dentry{Parent: rootNode, Name: "a"}, Generation: f.Inodes.Generation()}
 	if n, s := f.Enter(late, before, &fuse.EntryOut{}); n.ID != now || s.Length != 10 {
 		t.Error("a late response brought the old version back")
@@ -109,11 +112,13 @@ func TestDatasetStale(t *testing.T) {
 					t.Fatalf("read %q: %v", got, status)
 				}
 			}
+
 			ok(t, c.WriteFile(t.Context(), "/a", []byte(strings.Repeat("b", len(content))), client.WithOverwrite()))
 			_, err := c.Free(t.Context(), "/a", false, false)
 			ok(t, err)
 			got, status := f.readNode(node, 1, 4)
-			if status == fuse.OK && got != content[1:5] || status != fuse.OK && status != fuse.Status(syscall.ESTALE) {
+			if (status == fuse.OK && got != content[1:5]) ||
+				(status != fuse.OK && status != fuse.Status(syscall.ESTALE)) {
 				t.Errorf("%d bytes, begun %v: read %q, %v of a version that is gone", len(content), begun, got, status)
 			}
 			if status == fuse.OK { // a worker still had the old version
@@ -140,6 +145,7 @@ func TestDatasetUnfinished(t *testing.T) {
 	if names, err := os.ReadDir(point); err != nil || len(names) != 1 || names[0].Name() != "old" {
 		t.Errorf("the listing is %v: %v", names, err)
 	}
+
 	ok(t, w.Close())
 	checkContent(t, point+"/new", "")
 }
@@ -153,12 +159,14 @@ func TestDatasetReads(t *testing.T) {
 		for i := range want {
 			want[i] = byte(i>>12 + i)
 		}
+
 		ok(t, c.WriteFile(t.Context(), "/"+name, want))
 		for range 2 {
 			if got, err := os.ReadFile(point + "/" + name); err != nil || !bytes.Equal(got, want) {
 				t.Errorf("%s: %d bytes of %d, %v", name, len(got), size, err)
 			}
 		}
+
 		f, err := os.Open(point + "/" + name)
 		ok(t, err)
 		part := make([]byte, 5000)
@@ -191,13 +199,16 @@ func TestDatasetEpochs(t *testing.T) {
 	for _, shuffled := range []bool{false, true} {
 		dir := filepath.Join(mount(t, c, Options{Profile: Dataset}), "set")
 		entries, err := os.ReadDir(dir)
-		if ok(t, err); len(entries) != files {
+		ok(t, err)
+		if len(entries) != files {
 			t.Fatalf("listed %d files, want %d", len(entries), files)
 		}
+
 		order := rand.Perm(files)
 		if !shuffled {
 			slices.Sort(order)
 		}
+
 		for epoch := range 2 {
 			for k, i := range order {
 				if epoch == 1 && k == files/2 {
@@ -205,6 +216,7 @@ func TestDatasetEpochs(t *testing.T) {
 					_, err := c.Free(t.Context(), "/set", true, false)
 					ok(t, err)
 				}
+
 				path := filepath.Join(dir, entries[i].Name())
 				if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, want[i]) {
 					t.Fatalf("epoch %d, shuffled %v: %s has %d bytes, want %d: %v",
@@ -227,9 +239,11 @@ func TestDatasetWithWriters(t *testing.T) {
 			clients[1].WriteFile(t.Context(), fmt.Sprintf("/%04d", file), patterned(file, version, size(file, version)),
 				client.WithOverwrite(), client.WithWriteType(dfs.WriteCacheThrough)))
 	}
+
 	for i := range files {
 		write(i, 0)
 	}
+
 	m := mounted(t, clients[0], Options{Profile: Dataset, ttl: 5 * time.Millisecond})
 	done := make(chan struct{})
 	var all sync.WaitGroup
@@ -241,6 +255,7 @@ func TestDatasetWithWriters(t *testing.T) {
 					return
 				default:
 				}
+
 				_, _ = os.ReadDir(m.point)
 				for i := range files {
 					path := fmt.Sprintf("%s/%04d", m.point, i)
@@ -248,12 +263,14 @@ func TestDatasetWithWriters(t *testing.T) {
 					if err != nil {
 						continue // The opened version was replaced before it could be read.
 					}
+
 					var file, version int
 					if n, _ := fmt.Sscanf(string(got[:min(len(got), 16)]), "%d/%d;", &file, &version); n != 2 ||
 						!bytes.Equal(got, patterned(i, version, size(i, version))) {
 						t.Errorf("%s: %d bytes are of no version, they begin with %.16q", path, len(got), got)
 						return
 					}
+
 					if rand.IntN(4) == 0 {
 						if f, err := os.Open(path); err == nil {
 							_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
@@ -264,14 +281,17 @@ func TestDatasetWithWriters(t *testing.T) {
 			}
 		})
 	}
+
 	for v := 1; v <= versions; v++ {
 		for i := range files {
 			write(i, v)
 		}
 	}
+
 	close(done)
 	all.Wait()
 	time.Sleep(10 * time.Millisecond) // until the kernel's cached names have expired
+
 	for i := range files {
 		path := fmt.Sprintf("%s/%04d", m.point, i)
 		if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, patterned(i, versions, size(i, versions))) {
@@ -284,18 +304,22 @@ func TestDatasetWithWriters(t *testing.T) {
 // name, without listing their directory.
 func TestDatasetByIndex(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
-	point, files := mount(t, c[0], Options{Profile: Dataset}), 0
+	point := mount(t, c[0], Options{Profile: Dataset})
+	files := 0
 	testenv.Until(t, "a file is read with a batched lookup", func() bool {
 		files++
-		name, want := fmt.Sprint(files), patterned(files, 0, 30_000)
+		name := fmt.Sprint(files)
+		want := patterned(files, 0, 30_000)
 		ok(t,
 			c[1].WriteFile(t.Context(), string(dfs.Root.Join(name)), want, client.WithWriteType(dfs.WriteCacheThrough)))
+
 		// The client batches lookups only above a certain read rate, so issue dummy reads to reach
 		// it.
 		for range 200 {
 			fuseclient.For(c[0]).ReadSmallFile(t.Context(), &dfs.FileStatus{Length: 1, Persist: dfs.Persisted},
 				make([]byte, 1), nil)
 		}
+
 		checkContent(t, filepath.Join(point, name), string(want))
 		// Only the batched read path reports an access on a file's first read.
 		return c[0].Stats().AccessesNoted > 0
@@ -323,9 +347,11 @@ func TestDataset(t *testing.T) {
 	if err != nil || len(names) != 1 || names[0].Name() != "a" {
 		t.Errorf("%v: %v", names, err)
 	}
+
 	if _, err := os.Stat(point + "/../outside"); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a file outside the root is visible: %v", err)
 	}
+
 	for what, err := range map[string]error{
 		"write": os.WriteFile(point+"/b", nil, 0o644), "remove": os.Remove(point + "/a"),
 		"rename": os.Rename(point+"/a", point+"/b"),

@@ -177,7 +177,8 @@ var twoWriterCases = map[string]func(writerPair){
 		checkContent(w.T, w.b+".1", "........old")
 	},
 	"attributes": func(w writerPair) {
-		x, when := w.open(w.a, os.O_RDWR), time.Unix(1_000_000, 0)
+		x := w.open(w.a, os.O_RDWR)
+		when := time.Unix(1_000_000, 0)
 		w.pwrite(x, 0, "A")
 		ok(w.T, x.Chmod(0o600), os.Chmod(w.b, 0o440), os.Chtimes(w.b, when, when),
 			unix.Setxattr(w.b, "user.k", []byte("v"), 0))
@@ -190,7 +191,8 @@ var twoWriterCases = map[string]func(writerPair){
 		w.checkEverywhere("A.......")
 	},
 	"a write after another's utimes moves the time": func(w writerPair) {
-		x, when := w.open(w.a, os.O_RDWR), time.Unix(1_000_000, 0)
+		x := w.open(w.a, os.O_RDWR)
+		when := time.Unix(1_000_000, 0)
 		ok(w.T, os.Chtimes(w.b, when, when))
 		w.pwrite(x, 0, "A")
 		ok(w.T, x.Chmod(0o600), x.Close())
@@ -238,6 +240,7 @@ var twoWriterCases = map[string]func(writerPair){
 		var wg sync.WaitGroup
 		var want []string
 		ok(w.T, os.Remove(w.a))
+
 		for i, path := range []string{w.a, w.b, w.a, w.b} {
 			for j := range 100 {
 				want = append(want, fmt.Sprintf("%d-%d", i, j))
@@ -249,6 +252,7 @@ var twoWriterCases = map[string]func(writerPair){
 				}
 			})
 		}
+
 		wg.Wait()
 		text, err := os.ReadFile(w.a)
 		ok(w.T, err)
@@ -266,6 +270,7 @@ func TestTwoWriters(t *testing.T) {
 	c, _ := clusterOf(t, 1, 3)
 	store, staging := t.TempDir(), t.TempDir()
 	ok(t, admin.For(c[2]).Mount(t.Context(), admin.Mount{Path: "/s", URI: "file://" + store, SyncInterval: -1}))
+
 	one, two := mount(t, c[0], Options{Root: "/s", StagingDir: staging}), mount(t, c[1], Options{Root: "/s"})
 	for name, test := range twoWriterCases {
 		t.Run(name, func(t *testing.T) {
@@ -278,6 +283,7 @@ func TestTwoWriters(t *testing.T) {
 			test(w)
 		})
 	}
+
 	if left, _ := filepath.Glob(filepath.Join(store, ".forebay-tmp-staged-write-*")); len(left) > 0 {
 		t.Errorf("left in the under store: %v", left)
 	}
@@ -289,7 +295,8 @@ func TestTwoWriters(t *testing.T) {
 // other client's write.
 func TestMappedPagesMerge(t *testing.T) {
 	f := isolated(t, cluster(t))
-	file, path := f.create(t, "f", syscall.O_RDWR), f.Root.Join("f")
+	file := f.create(t, "f", syscall.O_RDWR)
+	path := f.Root.Join("f")
 	h := f.Handle(file.Fh)
 	f.write(file.Fh, 0, "....")
 	f.fsync(file.Fh)
@@ -309,17 +316,24 @@ func TestMappedPagesMerge(t *testing.T) {
 
 // TestConditionalOverwrite checks the client calls that a flush uses, for every write type.
 func TestConditionalOverwrite(t *testing.T) {
-	c, ctx, store := cluster(t), t.Context(), t.TempDir()
+	c := cluster(t)
+	ctx := t.Context()
+	store := t.TempDir()
 	ok(t, admin.For(c).Mount(ctx, admin.Mount{Path: "/s", URI: "file://" + store, SyncInterval: -1}))
+
 	for _, kind := range []dfs.WriteType{
 		dfs.WriteCacheThrough, dfs.WriteThrough, dfs.WriteAsyncThrough, dfs.WriteMustCache,
 	} {
-		path, as := dfs.Path("/s/"+kind.String()), client.WithWriteType(kind)
+		path := dfs.Path("/s/" + kind.String())
+		as := client.WithWriteType(kind)
+
 		wants := func(what string, err error, want dfs.Kind) {
-			if t.Helper(); !dfs.IsKind(err, want) {
+			t.Helper()
+			if !dfs.IsKind(err, want) {
 				t.Errorf("%v: %s: %v, want %v", kind, what, err, want)
 			}
 		}
+
 		ok(t, c.WriteFile(ctx, string(path), []byte("one"), as))
 		first, err := c.Stat(ctx, string(path))
 		ok(t, err)
@@ -351,7 +365,8 @@ func TestConditionalOverwrite(t *testing.T) {
 // TestStatInode checks that looking up a file by inode number does not reveal its path to a user
 // who lacks search permission on its directory.
 func TestStatInode(t *testing.T) {
-	c, ctx := cluster(t), t.Context()
+	c := cluster(t)
+	ctx := t.Context()
 	ok(t, c.Mkdir(ctx, "/private", client.WithMode(0o700)), c.WriteFile(ctx, "/f", []byte("x")),
 		c.Rename(ctx, "/f", "/private/g"))
 	s, err := c.Stat(ctx, "/private/g")
@@ -370,13 +385,15 @@ func TestStatInode(t *testing.T) {
 // directory.
 func TestBusyDirectoryCostsNoInvalidations(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
-	ctx, invalidations := t.Context(), make(chan struct{}, 1000)
+	ctx := t.Context()
+	invalidations := make(chan struct{}, 1000)
 	ok(t, c[0].Mkdir(ctx, "/d"))
 	defer fuseclient.For(c[1]).OnInvalidate(func(path dfs.Path, _ bool) {
 		if path == "/d" {
 			invalidations <- struct{}{}
 		}
 	})()
+
 	const creates = 100
 	for i := range creates {
 		_, err := c[1].Stat(ctx, "/d")
@@ -384,6 +401,7 @@ func TestBusyDirectoryCostsNoInvalidations(t *testing.T) {
 		_, err = c[0].CreateEmpty(ctx, fmt.Sprint("/d/", i))
 		ok(t, err)
 	}
+
 	if len(invalidations) > creates/10 {
 		t.Errorf("%d creates caused %d invalidations", creates, len(invalidations))
 	}
@@ -393,8 +411,11 @@ func TestBusyDirectoryCostsNoInvalidations(t *testing.T) {
 // another client has put a different one at the same path. They must not act on the replacement,
 // because the kernel checked only the permissions of the original.
 func TestReplacementIsNotReached(t *testing.T) {
-	f, ctx := isolated(t, cluster(t)), t.Context()
-	file, dir, open := f.create(t, "f", syscall.O_RDWR), &fuse.EntryOut{}, &fuse.OpenOut{}
+	f := isolated(t, cluster(t))
+	ctx := t.Context()
+	file := f.create(t, "f", syscall.O_RDWR)
+	dir := &fuse.EntryOut{}
+	open := &fuse.OpenOut{}
 	wantStatus(t, fuse.OK,
 		f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "d", dir))
 	wantStatus(t, fuse.OK, f.OpenDir(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}}, open))

@@ -57,10 +57,12 @@ func testLateStatus(t *testing.T, f *testFS) {
 	if status := f.fsync(file.Fh); status != fuse.OK {
 		t.Fatal(status)
 	}
+
 	old, err := f.c.Stat(t.Context(), "/late")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f.write(file.Fh, 6, "second ")
 	f.fsync(file.Fh)
 	h, err := content.Of(n).Open(old, syscall.O_RDONLY, &fuse.OpenOut{})
@@ -69,6 +71,7 @@ func testLateStatus(t *testing.T, f *testFS) {
 	if got, _ := f.read(late); got != "first second " {
 		t.Errorf("the late handle reads %q", got)
 	}
+
 	f.write(file.Fh, 13, "third")
 	f.Release(nil, &fuse.ReleaseIn{Fh: late})
 	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
@@ -92,11 +95,13 @@ func testReleasedLate(t *testing.T, f *testFS) {
 			t.Errorf("the cluster has %q: %v; want %q", got, err, want)
 		}
 	}
+
 	first := f.create(t, "released", 0)
 	f.write(first.Fh, 0, "old")
 	if status := f.Flush(nil, &fuse.FlushIn{Fh: first.Fh}); status != fuse.OK {
 		t.Fatal(status)
 	}
+
 	second := &fuse.OpenOut{}
 	if status := f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: first.NodeId}, Flags: syscall.O_WRONLY},
 		second); status != fuse.OK {
@@ -105,12 +110,14 @@ func testReleasedLate(t *testing.T, f *testFS) {
 	if status := f.truncateOpen(second, first.NodeId); status != fuse.OK {
 		t.Fatal(status)
 	}
+
 	f.Release(nil, &fuse.ReleaseIn{Fh: first.Fh})
 	has("old")
 	f.write(second.Fh, 0, "new")
 	if status := f.Flush(nil, &fuse.FlushIn{Fh: second.Fh}); status != fuse.OK {
 		t.Fatal(status)
 	}
+
 	has("new")
 	f.Release(nil, &fuse.ReleaseIn{Fh: second.Fh})
 	has("new")
@@ -126,6 +133,7 @@ func testTruncateByReader(t *testing.T, f *testFS) {
 	if status != fuse.OK {
 		t.Fatal(status)
 	}
+
 	if status := f.truncateOpen(reader, file.NodeId); status != fuse.OK {
 		t.Fatal(status)
 	}
@@ -140,10 +148,12 @@ func testTruncateByReader(t *testing.T, f *testFS) {
 func testOldPages(t *testing.T, f *testFS) {
 	made := f.create(t, "pages", 0)
 	f.Release(nil, &fuse.ReleaseIn{Fh: made.Fh})
+
 	for _, version := range []string{"one", "two"} {
 		if err := f.c.WriteFile(t.Context(), "/pages", []byte(version), client.WithOverwrite()); err != nil {
 			t.Fatal(err)
 		}
+
 		var keeps []bool
 		for range 2 {
 			out, status := f.openNode(made.NodeId)
@@ -151,6 +161,7 @@ func testOldPages(t *testing.T, f *testFS) {
 				t.Fatal(status)
 			}
 			defer f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+
 			keeps = append(keeps, out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0)
 			if len(keeps) == 2 {
 				if got, status := f.read(out.Fh); got != version {
@@ -158,6 +169,7 @@ func testOldPages(t *testing.T, f *testFS) {
 				}
 			}
 		}
+
 		out, _ := f.openNode(made.NodeId)
 		f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
 		if keeps[0] || keeps[1] || out.OpenFlags&fuse.FOPEN_KEEP_CACHE == 0 {
@@ -173,6 +185,7 @@ func testReplacedBeforeOpen(t *testing.T, f *testFS) {
 	for _, name := range []string{"old", "new"} {
 		f.Release(nil, &fuse.ReleaseIn{Fh: f.create(t, name, 0).Fh})
 	}
+
 	old := f.nodeAt("old")
 	if status := f.Rename(nil, &fuse.RenameIn{InHeader: fuse.InHeader{NodeId: rootNode}, Newdir: rootNode}, "new",
 		"old"); status != fuse.OK {
@@ -192,16 +205,19 @@ func testSwitchVersion(t *testing.T, f *testFS) {
 			t.Fatal(err)
 		}
 	}
+
 	write("short")
 	found := &fuse.EntryOut{}
 	if status := f.Lookup(nil, &fuse.InHeader{NodeId: rootNode}, "renewed", found); status != fuse.OK {
 		t.Fatal(status)
 	}
+
 	out, status := f.openNode(found.NodeId)
 	if status != fuse.OK {
 		t.Fatal(status)
 	}
 	defer f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+
 	n := f.Inodes.Get(found.NodeId)
 	before := content.Of(n).LastStatus().File()
 	write("a longer one")
@@ -211,6 +227,7 @@ func testSwitchVersion(t *testing.T, f *testFS) {
 	if got, status := f.read(out.Fh); got != "a longer one" || content.Of(n).LastStatus().Length != 12 {
 		t.Errorf("read %q of %d bytes, %v", got, content.Of(n).LastStatus().Length, status)
 	}
+
 	before = content.Of(n).LastStatus().File()
 	write("another")
 	if f.Handle(out.Fh).SwitchVersion(before) {
@@ -241,6 +258,7 @@ func testFailedCreate(t *testing.T, f *testFS) {
 func testRefused(t *testing.T, f *testFS) {
 	file := f.create(t, "plain", 0)
 	defer f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+
 	f.Release(nil, &fuse.ReleaseIn{Fh: f.create(t, "source", 0).Fh})
 	here, missing := fuse.InHeader{NodeId: rootNode}, fuse.InHeader{NodeId: 999}
 	of := fuse.InHeader{NodeId: file.NodeId}
@@ -323,28 +341,34 @@ func testRefused(t *testing.T, f *testFS) {
 func testFullStaging(t *testing.T, f *testFS) {
 	f.Files.Staging.Limit = 10
 	file := f.create(t, "full", 0)
+
 	steps := []struct {
 		offset int
 		data   string
 		want   fuse.Status
 	}{{0, "12345678", fuse.OK}, {8, "eleven byte", fuse.Status(syscall.ENOSPC)}, {8, "9A", fuse.OK},
 		{0, "changed", fuse.OK}, {1 << 50, "x", fuse.Status(syscall.EFBIG)}}
+
 	for _, s := range steps {
 		if got := f.write(file.Fh, s.offset, s.data); got != s.want {
 			t.Errorf("%d bytes at %d: %v, want %v", len(s.data), s.offset, got, s.want)
 		}
 	}
+
 	if got := f.Fallocate(nil, &fuse.FallocateIn{Fh: file.Fh, Length: 21}); got != fuse.Status(syscall.ENOSPC) {
 		t.Errorf("fallocate beyond the limit: %v", got)
 	}
+
 	size := &fuse.SetAttrIn{
 		SetAttrInCommon: fuse.SetAttrInCommon{
 			InHeader: fuse.InHeader{NodeId: file.NodeId}, Valid: fuse.FATTR_SIZE, Size: 21,
 		},
 	}
+
 	if got := f.SetAttr(nil, size, &fuse.AttrOut{}); got != fuse.Status(syscall.ENOSPC) {
 		t.Errorf("a length beyond the limit: %v", got)
 	}
+
 	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
 	if got, err := f.c.ReadFile(t.Context(), "/full"); err != nil || string(got) != "changed89A" {
 		t.Errorf("the cluster has %q: %v", got, err)
@@ -358,12 +382,14 @@ func testRemovedWhileWritten(t *testing.T, f *testFS) {
 	if status := f.Unlink(nil, &fuse.InHeader{NodeId: rootNode}, "removed"); status != fuse.OK {
 		t.Fatal(status)
 	}
+
 	var wg sync.WaitGroup
 	wg.Go(func() { // lets the race detector see unsynchronized reads of the status
 		for i := range 200 {
 			f.write(file.Fh, i, "two")
 		}
 	})
+
 	for range 200 {
 		out := &fuse.AttrOut{}
 		if status := f.GetAttr(nil, &fuse.GetAttrIn{InHeader: fuse.InHeader{NodeId: file.NodeId}},
@@ -371,10 +397,12 @@ func testRemovedWhileWritten(t *testing.T, f *testFS) {
 			t.Fatalf("%v, with %d links", status, out.Nlink)
 		}
 	}
+
 	wg.Wait()
 	if status := f.fsync(file.Fh); status != fuse.OK {
 		t.Errorf("fsync of a file without a name: %v", status)
 	}
+
 	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
 	if _, err := f.c.Stat(t.Context(), "/removed"); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("the removed file is back: %v", err)
@@ -389,22 +417,26 @@ func testUnsent(t *testing.T, f *testFS) {
 		name := "unsent"
 		file := f.create(t, name, 0)
 		f.write(file.Fh, 0, fmt.Sprintf("content %d", i))
+
 		f.withDeniedClient(func() {
 			if status := f.Flush(nil, &fuse.FlushIn{Fh: file.Fh}); status == fuse.OK {
 				t.Error("close succeeded")
 			}
 			f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
 		})
+
 		out, status := f.openNode(file.NodeId)
 		if status != fuse.OK || out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0 {
 			t.Errorf("the kernel may keep unflushed pages: %v", status)
 		}
 		f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
 	}
+
 	kept, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "unsent-*-unsent.*"))
 	if len(kept) != times {
 		t.Errorf("preserved files: %v", kept)
 	}
+
 	for _, path := range kept {
 		if got, err := os.ReadFile(path); err != nil || !bytes.HasPrefix(got, []byte("content ")) {
 			t.Errorf("%s holds %q: %v", path, got, err)
@@ -424,13 +456,16 @@ func testLockHandoff(t *testing.T, f *testFS) {
 		lock := &fuse.LkIn{
 			Fh: file.Fh, LkFlags: fuse.LK_FLOCK, Lk: fuse.FileLock{Typ: syscall.F_WRLCK, End: dfs.LockEnd},
 		}
-		if status |= f.SetLk(nil, lock); status != fuse.OK {
+		status |= f.SetLk(nil, lock)
+		if status != fuse.OK {
 			t.Fatal(status)
 		}
+
 		f.write(file.Fh, 0, "first")
 		f.withDeniedClient(f.Handle(file.Fh).FlushForHandoff)
 		lock.Lk.Typ = syscall.F_UNLCK
 		f.SetLk(nil, lock)
+
 		want, wantErrno := "first", fuse.OK
 		if next != "" {
 			want, wantErrno = next, fuse.EIO
@@ -439,20 +474,25 @@ func testLockHandoff(t *testing.T, f *testFS) {
 				t.Fatal(err)
 			}
 		}
+
 		if status := f.Flush(nil, &fuse.FlushIn{Fh: file.Fh}); status != wantErrno {
 			t.Errorf("%s: close returned %v", name, status)
 		}
+
 		again, _ := f.openNode(made.NodeId)
 		if got, status := f.read(again.Fh); got != want {
 			t.Errorf("%s: read %q, want %q: %v", name, got, want, status)
 		}
+
 		f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
 		f.Release(nil, &fuse.ReleaseIn{Fh: again.Fh})
 	}
+
 	kept, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "unsent-*"))
 	if len(kept) != 1 {
 		t.Errorf("preserved files: %v", kept)
 	}
+
 	for _, path := range kept {
 		_ = os.Remove(path)
 	}
@@ -464,11 +504,13 @@ func testFenced(t *testing.T, f *testFS) {
 	if err := f.c.WriteFile(t.Context(), "/fenced", []byte("old")); err != nil {
 		t.Fatal(err)
 	}
+
 	made := f.create(t, "fenced", 0)
 	f.write(made.Fh, 3, "er than all that")
 	if !f.Handle(made.Fh).Fence(-1) {
 		t.Error("the copy was not fenced")
 	}
+
 	out, _ := f.openNode(made.NodeId)
 	if got, status := f.read(out.Fh); got != "old" || status != fuse.OK {
 		t.Errorf("it holds %q: %v", got, status)
@@ -476,6 +518,7 @@ func testFenced(t *testing.T, f *testFS) {
 	if _, status := f.read(made.Fh); status != fuse.EIO {
 		t.Errorf("the writer's read: %v, want EIO", status)
 	}
+
 	f.Release(nil, &fuse.ReleaseIn{Fh: made.Fh})
 	f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
 	kept, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "unsent-*"))
@@ -496,16 +539,19 @@ func testRemovedElsewhere(t *testing.T, f *testFS) {
 		out); status != fuse.OK {
 		t.Fatal(status)
 	}
+
 	f.write(out.Fh, 0, "kept")
 	ok(t, f.c.Remove(t.Context(), "/dir", client.RemoveOptions{Recursive: true}))
 	if status := f.Flush(nil, &fuse.FlushIn{Fh: out.Fh}); status != fuse.Status(syscall.ESTALE) {
 		t.Errorf("close: %v", status)
 	}
+
 	f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
 	kept, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "unsent-*-f.*"))
 	if len(kept) != 1 {
 		t.Fatalf("preserved files: %v", kept)
 	}
+
 	if got, err := os.ReadFile(kept[0]); err != nil || string(got) != "kept" {
 		t.Errorf("%q: %v", got, err)
 	}
@@ -521,34 +567,47 @@ func testRenamedMeanwhile(t *testing.T, f *testFS) {
 			fmt.Sprint("logs", above), dir); status != fuse.OK {
 			t.Fatal(status)
 		}
+
 		out := &fuse.CreateOut{}
 		if status := f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "log",
 			out); status != fuse.OK {
 			t.Fatal(status)
 		}
+
 		f.write(out.Fh, 0, "content")
 		from, to := dfs.Path(fmt.Sprintf("/logs%t/log", above)), dfs.Path(fmt.Sprintf("/logs%t/log.1", above))
-		moved, parent, name := f.Inodes.Get(out.NodeId), dir.NodeId, "log.1"
+		moved := f.Inodes.Get(out.NodeId)
+		parent := dir.NodeId
+		name := "log.1"
 		if above {
-			from, to = from.Parent(), "/moved-logs"
-			moved, parent, name = f.Inodes.Get(dir.NodeId), rootNode, "moved-logs"
+			from = from.Parent()
+			to = "/moved-logs"
+			moved = f.Inodes.Get(dir.NodeId)
+			parent = rootNode
+			name = "moved-logs"
 		}
+
 		f.Inodes.Renames.RLock()
 		if err := f.c.Rename(t.Context(), string(from), string(to)); err != nil {
 			t.Fatal(err)
 		}
+
 		sent := make(chan fuse.Status, 1)
 		go func() { sent <- f.Flush(nil, &fuse.FlushIn{Fh: out.Fh}) }()
+
 		for f.Inodes.Renames.TryRLock() { // Spin until the flush is blocked on the rename lock.
 			f.Inodes.Renames.RUnlock()
 			runtime.Gosched()
 		}
+
 		source, _ := f.Inodes.DentryOf(moved.ID)
 		f.Inodes.Rename(source, inode.Dentry{Parent: parent, Name: name})
 		f.Inodes.Renames.RUnlock()
+
 		if status := <-sent; status != fuse.OK {
 			t.Errorf("close: %v", status)
 		}
+
 		f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
 		at := to
 		if above {
@@ -578,6 +637,7 @@ func testConcurrent(t *testing.T, f *testFS) {
 					t.Errorf("open: %v", status)
 					return
 				}
+
 				if status := f.write(out.Fh, w*each+i, string(rune('a'+w))); status != fuse.OK {
 					t.Errorf("write: %v", status)
 				}
@@ -588,12 +648,14 @@ func testConcurrent(t *testing.T, f *testFS) {
 			}
 		})
 	}
+
 	wg.Wait()
 	f.Release(nil, &fuse.ReleaseIn{Fh: first.Fh})
 	got, err := f.c.ReadFile(context.Background(), "/shared")
 	if err != nil || len(got) != writers*each {
 		t.Fatalf("%d bytes: %v", len(got), err)
 	}
+
 	for i, b := range got {
 		if want := byte('a' + i/each); b != want {
 			t.Errorf("byte %d is %q, want %q", i, b, want)
@@ -605,6 +667,7 @@ func testConcurrent(t *testing.T, f *testFS) {
 func testFallocate(t *testing.T, f *testFS) {
 	file := f.create(t, "room", 0)
 	f.write(file.Fh, 0, "abcdef")
+
 	for _, c := range []struct {
 		mode       uint32
 		offset, n  uint64
@@ -637,8 +700,10 @@ func testLateLookup(t *testing.T, f *testFS) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f.write(file.Fh, 0, "much longer")
 	f.fsync(file.Fh)
+
 	for range 2 {
 		out := &fuse.EntryOut{}
 		e := inode.Entry{Dentry: inode.Dentry{Parent: rootNode, Name: "overtaken"}, Generation: f.Inodes.Generation()}
@@ -672,6 +737,7 @@ func testRotated(t *testing.T, f *testFS) {
 	wantStatus(t, fuse.OK,
 		f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "log", log))
 	ok(t, f.c.Mkdir(t.Context(), "/archive"))
+
 	for i, rename := range [][2]dfs.Path{
 		{"/var/log", "/var/log.1"}, {"/var/log.1", "/archive/log"}, {"/archive", "/var/archive"},
 	} {
@@ -681,6 +747,7 @@ func testRotated(t *testing.T, f *testFS) {
 			t.Errorf("%s is back: %+v, %v", rename[0], s, err)
 		}
 	}
+
 	f.Release(nil, &fuse.ReleaseIn{Fh: log.Fh})
 	if got, err := f.c.ReadFile(t.Context(), "/var/archive/log"); err != nil || string(got) != "012" {
 		t.Errorf("the log holds %q: %v", got, err)
@@ -707,14 +774,17 @@ func testSupplanted(t *testing.T, f *testFS) {
 		if status := f.Flush(nil, &fuse.FlushIn{Fh: file.Fh}); status != fuse.Status(syscall.ESTALE) {
 			t.Errorf("close: %v", status)
 		}
+
 		f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
 		if got, err := f.c.ReadFile(t.Context(), string(path)); err != nil || string(got) != "theirs" {
 			t.Errorf("the other file holds %q: %v", got, err)
 		}
+
 		kept, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "unsent-*-"+name+".*"))
 		if len(kept) != 1 {
 			t.Fatalf("preserved files: %v", kept)
 		}
+
 		if got, err := os.ReadFile(kept[0]); err != nil || string(got) != "mine" {
 			t.Errorf("%q is kept: %v", got, err)
 		}
@@ -729,14 +799,17 @@ func testWarm(t *testing.T, f *testFS) {
 	f.write(made.Fh, 0, "old")
 	f.fsync(made.Fh)
 	f.Release(nil, &fuse.ReleaseIn{Fh: made.Fh})
+
 	// Wait until the file is persisted, after which its status no longer changes and stays cached.
 	for s := (&dfs.FileStatus{}); s.Persist != dfs.Persisted || f.c.Stats().MetadataCacheHits == 0; {
 		var err error
-		if s, err = f.c.Stat(t.Context(), "/warm"); err != nil {
+		s, err = f.c.Stat(t.Context(), "/warm")
+		if err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Millisecond)
 	}
+
 	again := func() *fuse.OpenOut {
 		out, status := f.openNode(f.find(t, "warm"))
 		if status != fuse.OK {
@@ -749,28 +822,34 @@ func testWarm(t *testing.T, f *testFS) {
 		f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
 		return out
 	}
+
 	noted := f.c.Stats().AccessesNoted // earlier tests may have reported accesses
 	again()
 	asked := f.c.Stats().MetadataCacheMisses
+
 	for range 10 {
 		if out := again(); out.OpenFlags != fuse.FOPEN_KEEP_CACHE|fuse.FOPEN_NOFLUSH {
 			t.Errorf("it is opened with flags %x", out.OpenFlags)
 		}
 	}
+
 	if more := f.c.Stats().MetadataCacheMisses - asked; more != 0 {
 		t.Errorf("ten opens cost %d RPCs", more)
 	}
 	if more := f.c.Stats().AccessesNoted - noted; more != 1 {
 		t.Errorf("%d accesses were reported, want 1", more)
 	}
+
 	other := f.c.As(f.c.Identity())
 	if err := other.WriteFile(t.Context(), "/warm", []byte("newer")); err != nil {
 		t.Fatal(err)
 	}
+
 	out, status := f.openNode(made.NodeId)
 	if got, _ := f.read(out.Fh); status != fuse.OK || got != "newer" || out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0 {
 		t.Errorf("after a change it holds %q, opened with flags %x: %v", got, out.OpenFlags, status)
 	}
+
 	f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
 	for _, flags := range []uint32{syscall.O_RDWR, syscall.O_WRONLY, syscall.O_RDONLY | syscall.O_TRUNC} {
 		out := &fuse.OpenOut{}

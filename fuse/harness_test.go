@@ -72,6 +72,7 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 	if testing.Short() {
 		t.Skip("slow: mounts through the kernel")
 	}
+
 	testenv.NeedFUSE(t)
 	if o.StagingDir == "" {
 		o.StagingDir = t.TempDir()
@@ -79,6 +80,7 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 	if o.Log == nil {
 		o.Log = slog.New(slog.NewTextHandler(t.Output(), nil))
 	}
+
 	o.recoveryMemory = make([]byte, 8<<20) // so that every test checks the recovery records
 	point := t.TempDir()
 	m, err := Mount(c, point, o)
@@ -124,7 +126,9 @@ func testFSOf(m *Mounted) *testFS {
 // assemble returns a Mounted that is not attached to a kernel, with a recovery state.
 func assemble(t testing.TB, c *client.Client, o Options) *Mounted {
 	t.Helper()
-	o.StagingDir, o.StagingBytes, o.recoveryMemory = t.TempDir(), 1<<20, make([]byte, 1<<20)
+	o.StagingDir = t.TempDir()
+	o.StagingBytes = 1 << 20
+	o.recoveryMemory = make([]byte, 1<<20)
 	o.Log = slog.New(slog.NewTextHandler(t.Output(), nil))
 	o, err := o.withDefaults()
 	if err != nil {
@@ -320,6 +324,7 @@ func (f *testFS) checkIdle(t testing.TB) {
 	if used := f.Files.Staging.Used(); used != 0 {
 		t.Errorf("%d staging bytes are in use", used)
 	}
+
 	f.Close()
 	if left, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "*")); len(left) > 0 {
 		t.Errorf("the staging directory holds %v", left)

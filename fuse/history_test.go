@@ -47,6 +47,7 @@ func TestHistoryOfTwoMounts(t *testing.T) {
 		c, _ := clusterOf(t, 1, 2)
 		checkHistory(t, c, 60)
 	})
+
 	t.Run("many leaders", func(t *testing.T) {
 		c, masters := clusterOf(t, 3, 2)
 		done := make(chan struct{})
@@ -61,6 +62,7 @@ func TestHistoryOfTwoMounts(t *testing.T) {
 				}
 			}
 		})
+
 		checkHistory(t, c, 120)
 		close(done)
 		changes.Wait()
@@ -71,16 +73,19 @@ func TestHistoryOfTwoMounts(t *testing.T) {
 func transferLeadership(t *testing.T, masters []string) (n int) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
+
 	for _, address := range masters {
 		conn, err := host.NewReal().Dial(address)
 		if err != nil {
 			t.Error(err)
 			return n
 		}
+
 		change := &pb.ChangeMembershipRequest{Change: &pb.ChangeMembershipRequest_Transfer{Transfer: "any"}}
 		if _, err := pb.NewAdminClient(conn).ChangeMembership(ctx, change); err == nil {
 			n++
 		}
+
 		_ = conn.Close()
 		if n > 0 {
 			break
@@ -97,13 +102,16 @@ func checkHistory(t *testing.T, c []*client.Client, steps int) {
 	histories := make([][]porcupine.Operation, files)
 	var refused int
 	begin := time.Now()
+
 	// do runs f and adds the operation to the history of file i.
 	do := func(i, program int, input any, f func() (any, error)) {
 		call := time.Since(begin).Nanoseconds()
 		output, err := f()
 		end := time.Since(begin).Nanoseconds()
+
 		mu.Lock()
 		defer mu.Unlock()
+
 		switch {
 		case err == nil:
 			histories[i] = append(histories[i],
@@ -119,9 +127,11 @@ func checkHistory(t *testing.T, c []*client.Client, steps int) {
 			t.Errorf("file %d: %v", i, err)
 		}
 	}
+
 	for i := range files {
 		writeFile(t, filepath.Join(roots[0], fmt.Sprint("f", i)), "")
 	}
+
 	var all sync.WaitGroup
 	for program := range files {
 		all.Go(func() {
@@ -156,6 +166,7 @@ func checkHistory(t *testing.T, c []*client.Client, steps int) {
 			}
 		})
 	}
+
 	all.Wait()
 	for i, h := range histories {
 		h = slices.DeleteFunc(h, func(read porcupine.Operation) bool {

@@ -18,6 +18,7 @@ func TestLMDB(t *testing.T) {
 	if exec.Command(python, "-c", "import lmdb").Run() != nil {
 		testenv.Missing(t, "it needs Debian's python3-lmdb")
 	}
+
 	f := newBucketFixture(t, Options{StagingBytes: 64 * mib})
 	for round, m := range []*Mounted{f.one, f.two, f.one} {
 		out, err := exec.CommandContext(t.Context(), python, "-c", `
@@ -45,6 +46,7 @@ func TestLargerThanStaging(t *testing.T) {
 	if _, err := exec.LookPath("python3"); err != nil {
 		testenv.Missing(t, "the write through a mapping needs Python")
 	}
+
 	out, err := exec.CommandContext(t.Context(), "python3", "-c", `
 import mmap, sys
 with open(sys.argv[1], "w+b") as f:

@@ -69,6 +69,7 @@ func (f *bucketFixture) holdUpload(t *testing.T, key string) (arrived <-chan str
 		}
 		return nil
 	})
+
 	release = sync.OnceFunc(func() { close(released) })
 	t.Cleanup(release)
 	return first, release
@@ -100,7 +101,8 @@ func TestLargeRandomOperations(t *testing.T) {
 	f := newBucketFixture(t, Options{StagingBytes: 20 * mib, NoPassthrough: true})
 	source := randomBytes(1, 20*mib)
 	for seed, dir := range []string{"s3", "dir"} {
-		rng, name := rand.New(rand.NewPCG(uint64(seed), 31)), "0"
+		rng := rand.New(rand.NewPCG(uint64(seed), 31))
+		name := "0"
 		var want []byte
 		resize := func(length int) {
 			want = append(want[:min(length, len(want))], make([]byte, max(length-len(want), 0))...)
@@ -109,9 +111,11 @@ func TestLargeRandomOperations(t *testing.T) {
 			root := filepath.Join([]*Mounted{f.one, f.two}[rng.IntN(2)].point, dir)
 			file := openRW(t, filepath.Join(root, name), os.O_CREATE)
 			for step := range 10 {
-				offset, length := rng.IntN(28*mib), 1+rng.IntN([]int{5000, mib, 12 * mib}[rng.IntN(3)])
+				offset := rng.IntN(28 * mib)
+				length := 1 + rng.IntN([]int{5000, mib, 12 * mib}[rng.IntN(3)])
 				op := rng.IntN(10)
 				t.Logf("%s, turn %d, step %d: operation %d at %d+%d", dir, turn, step, op, offset, length)
+
 				switch op {
 				case 0:
 					ok(t, file.Truncate(int64(offset)))
@@ -129,7 +133,8 @@ func TestLargeRandomOperations(t *testing.T) {
 				case 4, 5:
 					ok(t, unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED))
 					got, err := io.ReadAll(io.NewSectionReader(file, int64(offset), int64(length)))
-					if ok(t, err); !bytes.Equal(got, want[min(offset, len(want)):min(offset+length, len(want))]) {
+					ok(t, err)
+					if !bytes.Equal(got, want[min(offset, len(want)):min(offset+length, len(want))]) {
 						t.Fatal("the read returned wrong data")
 					}
 				default:
@@ -139,12 +144,14 @@ func TestLargeRandomOperations(t *testing.T) {
 					copy(want[offset:], data)
 				}
 			}
+
 			ok(t, file.Close())
 			if got, err := f.c.ReadFile(t.Context(), "/"+dir+"/"+name); err != nil || !bytes.Equal(got, want) {
 				t.Fatalf("the cluster has %d bytes that differ from the %d written: %v", len(got), len(want), err)
 			}
 		}
 	}
+
 	for _, m := range []*Mounted{f.one, f.two} {
 		testenv.Until(t, "the staging space is free", func() bool { return testFSOf(m).Files.Staging.Used() == 0 })
 	}
@@ -155,11 +162,13 @@ func TestLargeRandomOperations(t *testing.T) {
 // or not the mount has a copy of it.
 func TestChangesCostWhatChanged(t *testing.T) {
 	f := newBucketFixture(t, Options{})
-	path, want := f.one.point+"/s3/log", randomBytes(2, 40*mib)
+	path := f.one.point + "/s3/log"
+	want := randomBytes(2, 40*mib)
 	file := openRW(t, path, os.O_CREATE)
 	writeAt(t, file, want, 0)
 	ok(t, file.Sync())
 	uploaded := f.uploadedBytes()
+
 	for i := range 4 {
 		if i == 2 {
 			ok(t, file.Close())
@@ -170,13 +179,17 @@ func TestChangesCostWhatChanged(t *testing.T) {
 		ok(t, err, file.Sync())
 		want = append(want, "line\n"...)
 	}
-	if ok(t, file.Close()); uploaded.Load() > mib {
+
+	ok(t, file.Close())
+	if uploaded.Load() > mib {
 		t.Errorf("four appends uploaded %d bytes", uploaded.Load())
 	}
+
 	file = openRW(t, path, 0)
 	writeAt(t, file, []byte("patch"), 20*mib)
 	copy(want[20*mib:], "patch")
-	if ok(t, file.Close()); uploaded.Load() > 7*mib {
+	ok(t, file.Close())
+	if uploaded.Load() > 7*mib {
 		t.Errorf("a patch uploaded %d bytes", uploaded.Load())
 	}
 	f.checkObject(t, "log", want)
@@ -200,12 +213,15 @@ func TestSmallFilesCostOneRequest(t *testing.T) {
 	f := newBucketFixture(t, Options{})
 	const files = 500
 	before := len(f.Requests())
+
 	for i := range files {
 		writeFile(t, fmt.Sprint(f.one.point, "/s3/", i), "content")
 	}
+
 	if requests := f.Requests()[before:]; len(requests) > 700 {
 		t.Errorf("%d files took %d requests, ending with %q", files, len(requests), requests[len(requests)-10:])
 	}
+
 	f.checkObject(t, "499", []byte("content"))
 	file := openRW(t, f.one.point+"/s3/taken", os.O_CREATE|os.O_EXCL)
 	f.Put("taken", "another program's")
@@ -213,6 +229,7 @@ func TestSmallFilesCostOneRequest(t *testing.T) {
 	if err := file.Close(); err == nil {
 		t.Error("close succeeded although another program has created the object")
 	}
+
 	f.checkObject(t, "taken", []byte("another program's"))
 	checkContent(t, f.two.point+"/s3/taken", "another program's")
 }
@@ -222,10 +239,12 @@ func TestSmallFilesCostOneRequest(t *testing.T) {
 func TestStreaming(t *testing.T) {
 	f := newBucketFixture(t, Options{})
 	f.Put("model", "old")
+
 	uploaded := f.uploadedBytes()
 	for _, seeksBack := range []bool{false, true} {
 		old, _ := f.Get("model")
-		file, want := openRW(t, f.one.point+"/s3/model", os.O_TRUNC), randomBytes(3, 42*mib)
+		file := openRW(t, f.one.point+"/s3/model", os.O_TRUNC)
+		want := randomBytes(3, 42*mib)
 		uploaded.Store(0)
 		writeAt(t, file, want, 0)
 		testenv.Until(t, "two parts are uploaded", func() bool { return uploaded.Load() >= 32*mib })
@@ -234,7 +253,9 @@ func TestStreaming(t *testing.T) {
 			writeAt(t, file, []byte("header"), 0)
 			copy(want, "header")
 		}
-		if ok(t, file.Close()); !seeksBack && uploaded.Load() > 44*mib {
+
+		ok(t, file.Close())
+		if !seeksBack && uploaded.Load() > 44*mib {
 			t.Errorf("%d bytes were uploaded for a file of %d", uploaded.Load(), len(want))
 		}
 		f.checkObject(t, "model", want)
@@ -252,11 +273,14 @@ func TestSparse(t *testing.T) {
 		writeAt(t, file, []byte("x"), offset)
 		ok(t, file.Close())
 	}
+
 	stored := openRW(t, f.store+"/sparse", 0)
 	var s unix.Stat_t
-	if ok(t, unix.Fstat(int(stored.Fd()), &s)); s.Size != size || s.Blocks*512 > mib {
+	ok(t, unix.Fstat(int(stored.Fd()), &s))
+	if s.Size != size || s.Blocks*512 > mib {
 		t.Errorf("the stored file has %d bytes in %d sectors", s.Size, s.Blocks)
 	}
+
 	for _, offset := range []int64{size - 1, size / 2} {
 		if got, err := io.ReadAll(io.NewSectionReader(stored, offset-1, 2)); string(got) != "\x00x" {
 			t.Errorf("at %d the stored file has %q: %v", offset, got, err)
@@ -278,6 +302,7 @@ func TestUploadBlocksNothing(t *testing.T) {
 		!strings.HasSuffix(string(out), "slow\ncontent") {
 		t.Errorf("during the upload: %q: %v", out, err)
 	}
+
 	ok(t, writer.Process.Signal(syscall.SIGTERM))
 	_ = writer.Wait()
 	release()
@@ -308,6 +333,7 @@ func TestFollow(t *testing.T) {
 	tail, err := os.Open(f.two.point + "/s3/log")
 	ok(t, err)
 	defer tail.Close()
+
 	var got, want string
 	for _, lines := range [][]string{{"a\n"}, {"b\n", "c\n"}, {"d\n"}} {
 		for _, line := range lines {
@@ -319,6 +345,7 @@ func TestFollow(t *testing.T) {
 				return stored == want
 			})
 		}
+
 		testenv.Until(t, "the reader has "+want, func() bool {
 			more, err := io.ReadAll(tail)
 			ok(t, err)
@@ -334,6 +361,7 @@ func TestStatfs(t *testing.T) {
 	ok(t, os.MkdirAll(f.one.point+"/dir/team/sub", 0o755))
 	ok(t, admin.For(f.c).SetQuota(t.Context(), "/dir/team", nil, new(int64(10*mib))))
 	writeFile(t, f.one.point+"/dir/team/file", strings.Repeat("x", mib))
+
 	for dir, want := range map[string][2]uint64{"/dir/team/sub": {10 * mib, 9 * mib}, "/s3": {512 * mib, 512 * mib}} {
 		var s unix.Statfs_t
 		ok(t, unix.Statfs(f.two.point+dir, &s))
@@ -369,9 +397,11 @@ func TestRevokedWriteReplacesNothing(t *testing.T) {
 	}()
 	<-arrived
 	ok(t, f.c.Rename(t.Context(), "/s3/a", "/s3/b"), f.c.WriteFile(t.Context(), "/s3/b", []byte("newer")))
-	if release(); <-written == nil {
+	release()
+	if <-written == nil {
 		t.Error("the revoked write succeeded")
 	}
+
 	f.checkObject(t, "b", []byte("newer"))
 	if _, found := f.Get("a"); found {
 		t.Error("the revoked write has left its object")
@@ -405,6 +435,7 @@ func TestAppendsToLargeFileMerge(t *testing.T) {
 	writeString(t, two, "two")
 	ok(t, two.Close(), one.Sync())
 	f.checkObject(t, "log", []byte(old+"twoone"))
+
 	overwrite := sync.OnceFunc(func() { f.Put("log", "theirs;") })
 	f.Fail(func(r *http.Request) *s3fake.Failure {
 		if r.Method == http.MethodPut && r.URL.Path == "/bucket/log" {
@@ -412,6 +443,7 @@ func TestAppendsToLargeFileMerge(t *testing.T) {
 		}
 		return nil
 	})
+
 	writeString(t, one, "ours")
 	ok(t, one.Close())
 	f.checkObject(t, "log", []byte("theirs;ours"))

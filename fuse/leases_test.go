@@ -88,6 +88,7 @@ func TestInvalidations(t *testing.T) {
 		"directory stays": func(m *supervisedMount, dir, _ dfs.Path) {
 			d := m.reader("d")
 			ok(m.T, c.SetAttr(m.Context(), string(dir), client.Attributes{Mode: new(uint32(0o700))}))
+
 			// Use fstat, because a lookup by path would recreate a dentry that was wrongly dropped.
 			//
 			// The rename of "later" below serves as a barrier. Once the kernel has received the
@@ -133,6 +134,7 @@ func (w *proxy) to(t *testing.T, address string) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	ok(t, err)
 	t.Cleanup(func() { _ = l.Close() })
+
 	carry := func(to, from net.Conn) {
 		_, _ = io.Copy(io.MultiWriter(w, to), from)
 		_ = to.Close()
@@ -158,9 +160,11 @@ func TestPartitioned(t *testing.T) {
 	ok(t, m.c.WriteFile(t.Context(), string(m.Root.Join("f")), []byte("old")))
 	checkContent(t, m.at("f"), "old")
 	m.waitCached("f")
+
 	w.Lock()
 	heal := sync.OnceFunc(w.Unlock)
 	defer heal()
+
 	ok(t, m.c.WriteFile(t.Context(), string(m.Root.Join("f")), []byte("longer"), client.WithOverwrite()))
 	_, err := os.ReadFile(m.at("f"))
 	wantErr(t, "open", err, unix.ETIMEDOUT)
@@ -176,15 +180,18 @@ func TestPartitioned(t *testing.T) {
 // client without a metadata cache.
 func TestNoLongTimeout(t *testing.T) {
 	all, masters := clusterOf(t, 1, 1)
-	f, root := unmounted(t, all[0]), fuse.InHeader{NodeId: rootNode}
+	f := unmounted(t, all[0])
+	root := fuse.InHeader{NodeId: rootNode}
 	kernel := make(expiredNames, 100)
 	f.Leases.Start(t.Context().Done(), f.c, kernel, false)
+
 	long := func(name string) bool {
 		entry, attributes := &fuse.EntryOut{}, &fuse.AttrOut{}
 		wantStatus(t, fuse.OK, f.Lookup(nil, &root, name, entry))
 		wantStatus(t, fuse.OK, f.getAttr(entry.NodeId, attributes))
 		return max(entry.EntryTimeout(), entry.AttrTimeout(), attributes.Timeout()) > f.TTL
 	}
+
 	f.create(t, "plain", 0)
 	wantStatus(t, fuse.OK, f.write(f.create(t, "unsent", 0).Fh, 0, "x"))
 	wantStatus(t, fuse.OK,
@@ -193,6 +200,7 @@ func TestNoLongTimeout(t *testing.T) {
 	if long("unsent") || long("linked") {
 		t.Error("a dirty or hard-linked file got a long timeout")
 	}
+
 	wantStatus(t, fuse.OK, f.Rename(nil, &fuse.RenameIn{InHeader: root, Newdir: rootNode}, "plain", "moved"))
 	testenv.Until(t, "the new name is expired", func() bool { return len(kernel) > 0 && <-kernel == "moved" })
 	uncached, err := hostclient.On(host.NewReal(), client.Config{
@@ -200,6 +208,7 @@ func TestNoLongTimeout(t *testing.T) {
 	})
 	ok(t, err)
 	defer uncached.Close()
+
 	f = unmounted(t, uncached)
 	f.Leases.Start(t.Context().Done(), f.c, kernel, false)
 	if long("moved") {

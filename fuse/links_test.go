@@ -59,6 +59,7 @@ func TestHardLinksOfTwoMounts(t *testing.T) {
 	if n := linkCount(t, a("z")); n != 1 {
 		t.Errorf("the last name is one of %d", n)
 	}
+
 	ok(t, os.Remove(a("z")))
 	if _, err := os.Stat(b("z")); !os.IsNotExist(err) {
 		t.Errorf("the last name is removed, and the file is there: %v", err)
@@ -82,6 +83,7 @@ func TestWritersOfLinks(t *testing.T) {
 			first, other := name+" first", name+" other"
 			writeFile(t, filepath.Join(two, other), "old")
 			ok(t, os.Link(filepath.Join(two, other), filepath.Join(two, first)))
+
 			// Open the file before the first mount has looked up its other link.
 			f, err := os.OpenFile(filepath.Join(one, first), os.O_WRONLY, 0)
 			ok(t, err)
@@ -89,6 +91,7 @@ func TestWritersOfLinks(t *testing.T) {
 				_, err := os.Stat(filepath.Join(one, other))
 				ok(t, err)
 			}
+
 			ok(t, syscall.Flock(int(f.Fd()), syscall.LOCK_EX), take(first))
 			_, err = f.WriteString("written")
 			ok(t, err, f.Close())
@@ -135,6 +138,7 @@ func TestHandleFollowsItsFile(t *testing.T) {
 			if !c.early {
 				ok(t, os.Link(b("x"), b("y")))
 			}
+
 			open, err := os.OpenFile(a("x"), os.O_RDWR|os.O_APPEND, 0)
 			ok(t, err)
 			if c.early {
@@ -143,6 +147,7 @@ func TestHandleFollowsItsFile(t *testing.T) {
 			if c.seen {
 				checkContent(t, a("y"), "first")
 			}
+
 			ok(t, os.Remove(a("x")), os.Rename(a("y"), a("z")))
 			_, err = open.WriteString(" and second")
 			ok(t, err, open.Close())

@@ -18,6 +18,7 @@ func TestDatabaseOfTwoMounts(t *testing.T) {
 	if err != nil || exec.Command(python, "-c", "import sqlite3").Run() != nil {
 		testenv.Missing(t, "no python3 with sqlite3 here")
 	}
+
 	_, a, b := twoMounts(t)
 	run := func(path, script string) (string, error) {
 		out, err := exec.CommandContext(t.Context(), python, "-c",
@@ -25,9 +26,11 @@ func TestDatabaseOfTwoMounts(t *testing.T) {
 			path+".db").CombinedOutput()
 		return strings.TrimSpace(string(out)), err
 	}
+
 	if out, err := run(a, "db.execute('CREATE TABLE t(n)'); db.execute('INSERT INTO t VALUES(0)')"); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+
 	var all sync.WaitGroup
 	for _, path := range []string{a, b} {
 		all.Go(func() {
@@ -37,6 +40,7 @@ func TestDatabaseOfTwoMounts(t *testing.T) {
 			}
 		})
 	}
+
 	all.Wait()
 	for _, path := range []string{a, b} {
 		if out, err := run(path,

@@ -51,6 +51,7 @@ func TestLocksOfTwoMounts(t *testing.T) {
 		holder.Start != 0 || holder.Len != 10 || int(holder.Pid) != os.Getpid() {
 		t.Errorf("F_GETLK: %+v, %v", holder, err)
 	}
+
 	wantErr(t, "flock, shared now", unix.Flock(int(fa.Fd()), unix.LOCK_SH), nil)
 	wantErr(t, "flock, shared by both", unix.Flock(int(fb.Fd()), unix.LOCK_SH|unix.LOCK_NB), nil)
 
@@ -64,14 +65,17 @@ func TestLocksOfTwoMounts(t *testing.T) {
 	} {
 		got := make(chan error, 1)
 		go func() { got <- wait.wait() }()
+
 		select {
 		case err := <-got:
 			t.Errorf("%s does not wait: %v", what, err)
 			continue
 		case <-time.After(50 * time.Millisecond):
 		}
+
 		freed := time.Now()
 		wantErr(t, what+" is freed", wait.free(), nil)
+
 		select {
 		case err := <-got:
 			wantErr(t, what+" that waited", err, nil)
@@ -80,6 +84,7 @@ func TestLocksOfTwoMounts(t *testing.T) {
 			t.Fatalf("%s waits for ever", what)
 		}
 	}
+
 	ok(t, fb.Close())
 	wantErr(t, "flock after the other's close", unix.Flock(int(fa.Fd()), unix.LOCK_EX), nil)
 	wantErr(t, "fcntl after the other's close", setLock(fa, unix.F_SETLK, unix.F_WRLCK, 0, 0), nil)
@@ -106,6 +111,7 @@ func TestLockedCounter(t *testing.T) {
 			}
 		})
 	}
+
 	all.Wait()
 	f := openFile(t, a)
 	ok(t, unix.Flock(int(f.Fd()), unix.LOCK_SH))
@@ -120,6 +126,7 @@ func TestLockedCounter(t *testing.T) {
 func TestByteRangeLocks(t *testing.T) {
 	_, a, b := twoMounts(t)
 	writeFile(t, a, "........")
+
 	const each = 20
 	var all sync.WaitGroup
 	for i, path := range []string{a, b, a, b} {
@@ -139,6 +146,7 @@ func TestByteRangeLocks(t *testing.T) {
 			}
 		})
 	}
+
 	all.Wait()
 	f := openFile(t, a)
 	ok(t, setLock(f, unix.F_OFD_SETLKW, unix.F_RDLCK, 0, 0))
@@ -154,6 +162,7 @@ func TestUncontendedLocksAreLocal(t *testing.T) {
 	c, a, b := twoMounts(t)
 	one, two := openFile(t, a), openFile(t, a)
 	asked := c[0].Stats().LockRequests
+
 	for i := range 500 {
 		ok(t, setLock(one, unix.F_SETLK, unix.F_RDLCK, 1<<30, 1))
 		ok(t, setLock(one, unix.F_SETLK, unix.F_WRLCK, 1<<30+1, 510))
@@ -163,17 +172,21 @@ func TestUncontendedLocksAreLocal(t *testing.T) {
 			wantErr(t, "flock through another descriptor",
 				unix.Flock(int(one.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EAGAIN)
 		}
+
 		ok(t, unix.Flock(int(two.Fd()), unix.LOCK_UN))
 		if t.Failed() {
 			return
 		}
 	}
+
 	if got := c[0].Stats().LockRequests - asked; got != 1 {
 		t.Errorf("%d lock RPCs were sent", got)
 	}
+
 	other := openFile(t, b)
 	_, err := one.WriteAt([]byte("1"), 0) // not flushed
 	ok(t, err)
+
 	// Locking through the second mount makes the first mount give up its right to grant the file's
 	// locks locally.
 	ok(t, unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB))
@@ -205,14 +218,17 @@ func init() {
 	if path == "" {
 		return
 	}
+
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		panic(err)
 	}
+
 	_, _ = os.Stdout.WriteString("waits\n")
 	if err := setLock(f, unix.F_SETLKW, unix.F_WRLCK, 0, 0); err != nil {
 		panic(err)
 	}
+
 	_, _ = os.Stdout.WriteString("got it\n")
 	select {}
 }
@@ -223,6 +239,7 @@ func TestKilledWhileWaiting(t *testing.T) {
 	_, a, b := twoMounts(t)
 	f := openFile(t, a)
 	ok(t, setLock(f, unix.F_SETLK, unix.F_WRLCK, 0, 0))
+
 	start := func(path string) (*exec.Cmd, func() string) {
 		cmd := exec.Command(os.Args[0])
 		cmd.Env = append(os.Environ(), lockHelper+"="+path)
@@ -235,26 +252,31 @@ func TestKilledWhileWaiting(t *testing.T) {
 			return strings.TrimSpace(string(line[:n]))
 		}
 	}
+
 	for _, path := range []string{a, b} {
 		waits, readLine := start(path)
 		if got := readLine(); got != "waits" {
 			t.Fatalf("it holds %q", got)
 		}
+
 		time.Sleep(100 * time.Millisecond) // Give the helper time to block in fcntl.
 		ok(t, waits.Process.Kill())
 		ended := make(chan error, 1)
 		go func() { ended <- waits.Wait() }()
+
 		select {
 		case <-ended:
 		case <-time.After(10 * time.Second):
 			t.Fatal("a program that waits for a lock cannot be killed")
 		}
 	}
+
 	ok(t, setLock(f, unix.F_SETLK, unix.F_UNLCK, 0, 0))
 	holder, readLine := start(b)
 	if got := readLine() + readLine(); !strings.Contains(got, "got it") {
 		t.Fatalf("it holds %q", got)
 	}
+
 	wantErr(t, "a lock of a program on the other mount", setLock(f, unix.F_SETLK, unix.F_WRLCK, 0, 0), unix.EAGAIN)
 	ok(t, holder.Process.Kill())
 	_ = holder.Wait()
@@ -269,6 +291,7 @@ func TestDeadlock(t *testing.T) {
 	lock := func(f *os.File, command int, start int64) error { return setLock(f, command, unix.F_WRLCK, start, 1) }
 	ok(t, lock(one, unix.F_OFD_SETLK, 0))
 	ok(t, lock(two, unix.F_OFD_SETLK, 1))
+
 	type outcome struct {
 		of  *os.File
 		err error
@@ -277,6 +300,7 @@ func TestDeadlock(t *testing.T) {
 	for start, f := range []*os.File{two, one} {
 		go func() { got <- outcome{f, lock(f, unix.F_OFD_SETLKW, int64(start))} }()
 	}
+
 	later := <-got
 	wantErr(t, "the request that completes the cycle", later.err, unix.EDEADLK)
 	ok(t, later.of.Close())
@@ -301,6 +325,7 @@ func TestLostLocks(t *testing.T) {
 	})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
+
 	path := filepath.Join(mount(t, c, Options{}), "f")
 	writeFile(t, path, "old")
 	writeFile(t, path+"2", "old")
@@ -318,6 +343,7 @@ func TestLostLocks(t *testing.T) {
 	_, err = other.WriteAt([]byte("new"), 0)
 	wantErr(t, "write without a lock", err, nil)
 	wantErr(t, "close", locked.Close(), unix.EIO)
+
 	// Retry, because the kernel sends RELEASE after close has returned.
 	for end := time.Now().Add(10 * time.Second); ; {
 		again := openFile(t, path)
@@ -331,6 +357,7 @@ func TestLostLocks(t *testing.T) {
 			t.Fatalf("after reopening, it holds %q or cannot be locked", text[:n])
 		}
 	}
+
 	if got := c.Stats().LocksLost; got != 1 {
 		t.Errorf("locks were lost %d times", got)
 	}
@@ -346,15 +373,18 @@ func TestReadsUnderLostLocks(t *testing.T) {
 	})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
+
 	path := filepath.Join(mount(t, c, Options{}), "f")
 	writeFile(t, path, "old")
-	f, text := openFile(t, path), make([]byte, 3)
+	f := openFile(t, path)
+	text := make([]byte, 3)
 	ok(t, unix.Flock(int(f.Fd()), unix.LOCK_SH))
 	_, err = f.ReadAt(text, 0)
 	ok(t, err)
 	h.ahead.Store(int64(time.Minute))
 	filelock.For(c).Losses()
 	h.ahead.Store(0)
+
 	for end := time.Now().Add(5 * time.Second); err == nil && time.Now().Before(end); {
 		_, err = f.ReadAt(text, 0)
 	}
@@ -374,7 +404,7 @@ func TestWhenLocksEnd(t *testing.T) {
 			err := errors.Join(unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB),
 				setLock(other, unix.F_SETLK, unix.F_WRLCK, 0, 0))
 			ok(t, unix.Flock(int(other.Fd()), unix.LOCK_UN), setLock(other, unix.F_SETLK, unix.F_UNLCK, 0, 0))
-			if err == nil && !want || err != nil && !errors.Is(err, unix.EAGAIN) {
+			if (err == nil && !want) || (err != nil && !errors.Is(err, unix.EAGAIN)) {
 				t.Errorf("%s: %v", what, err)
 			}
 			if err == nil || !want {
@@ -386,6 +416,7 @@ func TestWhenLocksEnd(t *testing.T) {
 			}
 		}
 	}
+
 	duplicate := func(f *os.File) int {
 		fd, err := unix.Dup(int(f.Fd()))
 		ok(t, err)
@@ -429,7 +460,9 @@ func TestLocalLocks(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	a, b := filepath.Join(mount(t, c[0], Options{LocalLocks: true}), "f"), filepath.Join(mount(t, c[1], Options{}), "f")
 	writeFile(t, a, "")
-	one, two, other := openFile(t, a), openFile(t, a), openFile(t, b)
+	one := openFile(t, a)
+	two := openFile(t, a)
+	other := openFile(t, b)
 	ok(t, unix.Flock(int(one.Fd()), unix.LOCK_EX))
 	wantErr(t, "a program of the same mount", unix.Flock(int(two.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EAGAIN)
 	ok(t, unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB))
@@ -448,6 +481,7 @@ func TestUnflushedUnderLostLocks(t *testing.T) {
 	})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
+
 	staging := t.TempDir()
 	here, there := mount(t, c, Options{StagingDir: staging}), mount(t, good[0], Options{})
 	for _, test := range []struct {
@@ -464,9 +498,11 @@ func TestUnflushedUnderLostLocks(t *testing.T) {
 			if test.unlocks {
 				ok(t, unix.Flock(int(writer.Fd()), unix.LOCK_UN))
 			}
+
 			h.ahead.Store(int64(time.Minute))
 			filelock.For(c).Losses()
 			h.ahead.Store(0)
+
 			want := "one"
 			if test.overwritten {
 				want = "two"
@@ -474,23 +510,28 @@ func TestUnflushedUnderLostLocks(t *testing.T) {
 				ok(t, unix.Flock(int(other.Fd()), unix.LOCK_EX))
 				_, err = other.WriteAt([]byte("two"), 0)
 				ok(t, err, other.Close())
+
 				if err := reader.Sync(); err != nil || test.unlocks {
 					// If the writer still held its lock, the mount may have set the changes aside
 					// already. Then fsync has nothing to flush and succeeds.
 					wantErr(t, "fsync through another descriptor", err, unix.EIO)
 				}
+
 				wantErr(t, "the writer's next lock", unix.Flock(int(writer.Fd()), unix.LOCK_EX), unix.EIO)
 				wantErr(t, "the writer's close", writer.Close(), unix.EIO)
 			}
+
 			ok(t, unix.Flock(int(reader.Fd()), unix.LOCK_SH))
 			text := make([]byte, 5)
 			if n, _ := reader.ReadAt(text, 0); string(text[:n]) != want {
 				t.Errorf("the other descriptor reads %q, want %q", text[:n], want)
 			}
+
 			ok(t, reader.Close())
 			if got, err := os.ReadFile(path); string(got) != want {
 				t.Errorf("it holds %q, want %q: %v", got, want, err)
 			}
+
 			kept, _ := filepath.Glob(filepath.Join(staging, "unsent-*-"+test.name+".*"))
 			if len(kept) > 0 != test.overwritten {
 				t.Errorf("preserved files: %v", kept)

@@ -42,6 +42,7 @@ func (w *twin) both(what string, do func(root string, side int) error) bool {
 			w.t.Fatalf("%s: %v", what, err)
 		}
 	}
+
 	if no[0] != no[1] {
 		w.t.Fatalf("%s: %q here, %q on the mount", what, no[0], no[1])
 	}
@@ -98,6 +99,7 @@ func (w *twin) handle(i, kind int, data []byte, offset int64) {
 	if len(w.open) == 0 {
 		return
 	}
+
 	n := w.rnd.IntN(len(w.open))
 	files := w.open[n]
 	switch {
@@ -122,6 +124,7 @@ func (w *twin) handle(i, kind int, data []byte, offset int64) {
 			got[side] = got[side][:n]
 			return nil
 		})
+
 		if !bytes.Equal(got[0], got[1]) {
 			w.t.Fatalf("%d: read %s at %d: %d bytes here, %d on the mount, and not the same",
 				i, files[0].Name(), offset, len(got[0]), len(got[1]))
@@ -138,10 +141,12 @@ func (w *twin) compare(i int, name string) {
 	}) {
 		return
 	}
-	if a, b := info[0], info[1]; a.Mode() != b.Mode() || !a.IsDir() && a.Size() != b.Size() {
+
+	if a, b := info[0], info[1]; a.Mode() != b.Mode() || (!a.IsDir() && a.Size() != b.Size()) {
 		w.t.Fatalf("%d: %s is %v of %d bytes here, %v of %d on the mount",
 			i, name, a.Mode(), a.Size(), b.Mode(), b.Size())
 	}
+
 	var got [2][]byte
 	w.both(fmt.Sprintf("%d: read file %s", i, name), func(root string, side int) (err error) {
 		got[side], err = os.ReadFile(filepath.Join(root, name))
@@ -167,16 +172,20 @@ func TestLikeALocalDisk(t *testing.T) {
 			if err := os.Mkdir(w.roots[1], 0o755); err != nil {
 				t.Fatal(err)
 			}
+
 			w.both("mkdir", func(root string, _ int) error {
 				return errors.Join(os.MkdirAll(filepath.Join(root, "a/c"), 0o755),
 					os.Mkdir(filepath.Join(root, "b"), 0o755))
 			})
+
 			for i := range 400 {
 				w.step(i)
 			}
+
 			for _, files := range w.open {
 				w.both("close", func(_ string, side int) error { return files[side].Close() })
 			}
+
 			_ = filepath.WalkDir(w.roots[0], func(path string, _ fs.DirEntry, err error) error {
 				if rel, _ := filepath.Rel(w.roots[0], path); rel != "." {
 					w.compare(-1, rel)
@@ -193,7 +202,8 @@ func (w *twin) attribute(i int) {
 	at := func(do func(path string) error) func(string, int) error {
 		return func(root string, _ int) error { return do(filepath.Join(root, name)) }
 	}
-	mode, when := uint32(w.rnd.IntN(0o10000)), time.Unix(w.rnd.Int64N(2e9), 0)
+	mode := uint32(w.rnd.IntN(0o10000))
+	when := time.Unix(w.rnd.Int64N(2e9), 0)
 	switch w.rnd.IntN(8) {
 	case 0:
 		w.both(fmt.Sprintf("%d: chmod %o %s", i, mode, name), at(func(p string) error {
@@ -241,7 +251,9 @@ func (w *twin) attribute(i int) {
 		if len(w.open) == 0 {
 			return
 		}
-		files, length := w.open[w.rnd.IntN(len(w.open))], w.rnd.Int64N(100_000)
+
+		files := w.open[w.rnd.IntN(len(w.open))]
+		length := w.rnd.Int64N(100_000)
 		w.both(fmt.Sprintf("%d: ftruncate %s %d", i, files[0].Name(), length), func(_ string, side int) error {
 			return files[side].Truncate(length)
 		})
@@ -275,9 +287,11 @@ func TestAttributesLikeALocalDisk(t *testing.T) {
 				roots: [2]string{t.TempDir(), filepath.Join(point, fmt.Sprint("attributes", seed))},
 			}
 			ok(t, os.Mkdir(w.roots[1], 0o755))
+
 			for _, root := range w.roots {
 				ok(t, os.MkdirAll(root+"/a/c", 0o755), os.Mkdir(root+"/b", 0o755))
 			}
+
 			for i := range 300 {
 				if i%2 == 0 {
 					w.step(i)
@@ -285,6 +299,7 @@ func TestAttributesLikeALocalDisk(t *testing.T) {
 					w.attribute(i)
 				}
 			}
+
 			for _, files := range w.open {
 				w.both("close", func(_ string, side int) error { return files[side].Close() })
 			}

@@ -66,13 +66,18 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 	if err != nil {
 		return nil, err
 	}
-	if o.StagingDir, err = staging.Prepare(o.StagingDir); err != nil {
+
+	o.StagingDir, err = staging.Prepare(o.StagingDir)
+	if err != nil {
 		return nil, err
 	}
+
 	m := newMounted(c, o)
-	if m.point, err = filepath.Abs(point); err != nil {
+	m.point, err = filepath.Abs(point)
+	if err != nil {
 		return nil, dfs.Errorf(dfs.NotFound, "mount", point, "resolve the mount point: %v", err)
 	}
+
 	if !o.Supervisor.Resuming() {
 		err = m.mount()
 	} else if err = m.resume(); err != nil {
@@ -81,9 +86,11 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 		o.Supervisor.DropDevice()
 		err = dfs.Errorf(dfs.Unavailable, "resume", m.point, "%v: the FUSE mount must be recreated", err)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	m.passthroughErr = m.fs.Start(m.done)
 	return m, nil
 }
@@ -101,6 +108,7 @@ func newMounted(c *client.Client, o Options) *Mounted {
 		m.fs = dataset.New(cfg)
 		return m
 	}
+
 	m.fs = general.New(general.Config{
 		Config: cfg, Staging: staging.New(o.StagingDir, o.StagingBytes, m.state), NoPassthrough: o.NoPassthrough,
 		Passthrough: passthrough.NewRegistry(passthrough.Config{
@@ -122,10 +130,13 @@ func newRecoveryState(c *client.Client, o Options) *recovery.State {
 	if memory == nil {
 		return nil
 	}
-	state, pin := recovery.New(memory), fuseclient.For(c).ClusterPin()
+
+	state := recovery.New(memory)
+	pin := fuseclient.For(c).ClusterPin()
 	if recorded := state.Cluster(); pin.Cluster().ID != recorded.ID && pin.Observe(recorded) != nil {
 		state.Invalidate()
 	}
+
 	pin.Notify(state.SetCluster)
 	state.OnInvalid = func() {
 		o.Log.Warn(
@@ -146,6 +157,7 @@ func (m *Mounted) mount() (err error) {
 	} else {
 		return dfs.Errorf(dfs.NotFound, "mount", point, "the mount point must be a directory that exists")
 	}
+
 	if err != nil {
 		return dfs.Errorf(dfs.Unavailable, "mount", point, "%v: mounting requires /dev/fuse, and root or fusermount3",
 			err)
@@ -157,10 +169,12 @@ func (m *Mounted) mount() (err error) {
 		_ = mountpoint.Unmount(point)
 		return dfs.Errorf(dfs.Unavailable, "mount", point, "%v", err)
 	}
+
 	server.RaiseReadahead(point)
 	if o.Supervisor == nil {
 		return nil
 	}
+
 	// Give the connection to the supervisor only after this process's last access to its own mount.
 	// If the daemon crashed during such an access, the supervisor would keep the connection open,
 	// and the thread that waits for the reply could never exit.
@@ -168,6 +182,7 @@ func (m *Mounted) mount() (err error) {
 		o.Log.Warn("if the FUSE daemon dies, applications must reopen their files", "reason", err)
 		return nil
 	}
+
 	m.fs.StartLeases(m.done, false)
 	return nil
 }
@@ -189,20 +204,25 @@ func (m *Mounted) resume() error {
 	if err != nil {
 		return err
 	}
+
 	if err := m.conn.Resume(m.fs, link.Device, records, m.options.kernelOptions()); err != nil {
 		return fmt.Errorf("attach to the kernel connection: %w", err)
 	}
+
 	finish, err := m.fs.Restore(records, link.BackingFiles)
 	if err != nil {
 		return err
 	}
+
 	if err := m.conn.Resend(); err != nil {
 		return fmt.Errorf("ask the kernel to resend its requests: %w", err)
 	}
+
 	m.fs.StartLeases(m.done, true)
 	if err := m.serve(); err != nil {
 		return err
 	}
+
 	go finish()
 	return nil
 }
@@ -244,15 +264,18 @@ func (m *Mounted) Unmount() error {
 		return nil
 	default:
 	}
+
 	err := mountpoint.Unmount(m.point)
 	for attempt := 1; err != nil && attempt <= unmountRetries; attempt++ {
 		time.Sleep(unmountBackoff.Delay(host.NewReal(), attempt))
 		err = mountpoint.Unmount(m.point)
 	}
+
 	if err != nil {
 		return dfs.Errorf(dfs.Conflict, "unmount", m.point,
 			"%v: stop the processes that use it (`fuser -vm %s` lists them)", err, m.point)
 	}
+
 	<-m.done
 	return nil
 }

@@ -21,14 +21,17 @@ func TestOptions(t *testing.T) {
 		o.StagingBytes != DefaultStagingBytes || o.ttl != time.Second {
 		t.Errorf("%+v: %v", o, err)
 	}
+
 	o, err = Options{Profile: Dataset, Root: "/train", StagingBytes: 5}.withDefaults()
 	if err != nil || !o.ReadOnly || o.Root != "/train" || o.StagingBytes != 5 || o.ttl != time.Minute {
 		t.Errorf("%+v: %v", o, err)
 	}
+
 	k := o.kernelOptions()
 	if !slices.Contains(k.Options, "ro") && (!k.DirectMount || k.DirectMountFlags&syscall.MS_RDONLY == 0) {
 		t.Errorf("a dataset mount is writable: %+v", k)
 	}
+
 	if _, err := (Options{Profile: "fast"}).withDefaults(); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("unknown profile: %v", err)
 	}
@@ -44,6 +47,7 @@ func TestMountRefuses(t *testing.T) {
 	if err := errors.Join(os.Mkdir(open, 0o755), os.Chmod(open, 0o777)); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, c := range map[string]struct {
 		point string
 		o     Options

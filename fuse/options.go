@@ -81,7 +81,8 @@ type Options struct {
 
 // withDefaults validates o and fills in the defaults.
 func (o Options) withDefaults() (Options, error) {
-	switch o.Profile = cmp.Or(o.Profile, General); o.Profile {
+	o.Profile = cmp.Or(o.Profile, General)
+	switch o.Profile {
 	case General:
 		o.ttl, o.maxListedNodes = cmp.Or(o.ttl, time.Second), cmp.Or(o.maxListedNodes, 1<<15)
 	case Dataset:
@@ -93,11 +94,13 @@ func (o Options) withDefaults() (Options, error) {
 		return o, dfs.Errorf(dfs.InvalidArgument, "mount", string(o.Profile),
 			"unknown profile: use %s or %s", General, Dataset)
 	}
+
 	if ttl := o.MetadataTTL; ttl != 0 && (o.Profile != Dataset || ttl < time.Second || ttl > maxMetadataTTL) {
 		return o, dfs.Errorf(dfs.InvalidArgument, "mount", "",
 			"invalid metadata TTL %v: it requires the %s profile and must be from 1s to %v",
 			ttl, Dataset, maxMetadataTTL)
 	}
+
 	o.Root = cmp.Or(o.Root, dfs.Root)
 	o.StagingBytes = cmp.Or(max(o.StagingBytes, 0), DefaultStagingBytes)
 	o.PassthroughMinBytes = cmp.Or(max(o.PassthroughMinBytes, 0), DefaultPassthroughMinBytes)
@@ -125,12 +128,14 @@ func (o Options) kernelOptions() fuse.MountOptions {
 		// running executable before the kernel could refuse the open.
 		ExtraCapabilities: fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_HANDLE_KILLPRIV_V2,
 	}
+
 	if o.ACL {
 		k.ExtraCapabilities |= fuse.CAP_DONT_MASK
 	}
 	if o.NoExec {
 		k.Options = append(k.Options, "noexec")
 	}
+
 	if o.ReadOnly {
 		k.DirectMountFlags = syscall.MS_NOSUID | syscall.MS_NODEV | syscall.MS_RDONLY
 		if !k.DirectMount {

@@ -24,6 +24,7 @@ import (
 func TestFilesOfOtherWriters(t *testing.T) {
 	c := cluster(t)
 	point := mount(t, c, Options{})
+
 	write := func(o ...client.CreateOption) *client.Writer {
 		w, err := c.Create(t.Context(), "/f", o...)
 		ok(t, err)
@@ -31,10 +32,12 @@ func TestFilesOfOtherWriters(t *testing.T) {
 		ok(t, err)
 		return w
 	}
+
 	first := write()
 	if _, err := os.ReadFile(point + "/f"); !errors.Is(err, syscall.EBUSY) {
 		t.Errorf("before there is a version: %v", err)
 	}
+
 	ok(t, first.Close())
 	checkContent(t, point+"/f", "written by a client")
 	next := write(client.WithOverwrite())
@@ -57,6 +60,7 @@ func TestMknod(t *testing.T) {
 	if err := syscall.Mknod(point+"/f", syscall.S_IFREG|0o640, 0); !errors.Is(err, syscall.EEXIST) {
 		t.Errorf("made twice: %v", err)
 	}
+
 	for what, mode := range map[string]uint32{
 		"a pipe": syscall.S_IFIFO, "a socket": syscall.S_IFSOCK, "a device": syscall.S_IFCHR,
 	} {
@@ -66,9 +70,11 @@ func TestMknod(t *testing.T) {
 			t.Errorf("%s, written over: %v", what, err)
 		}
 	}
+
 	if s, err := c.Stat(t.Context(), "/a device"); err != nil || s.Special() != "char 1:3" {
 		t.Errorf("%+v: %v", s, err)
 	}
+
 	writeFile(t, point+"/f", "content")
 	if got, err := c.ReadFile(t.Context(), "/f"); err != nil || string(got) != "content" {
 		t.Errorf("%q: %v", got, err)
@@ -86,14 +92,17 @@ func TestRemovedByOthers(t *testing.T) {
 	if _, err := f.ReadAt(got, 0); err != nil || string(got) != "content" {
 		t.Fatalf("%q: %v", got, err)
 	}
+
 	ok(t, c.Remove(t.Context(), "/f", client.RemoveOptions{}))
 	if _, err := f.ReadAt(got, 0); err != nil || string(got) != "content" {
 		t.Errorf("after the removal: %q, %v", got, err)
 	}
+
 	writeFile(t, point+"/f", "another")
 	if _, err := f.ReadAt(got, 0); err != nil || string(got) != "content" {
 		t.Errorf("beside a new file of its name: %q, %v", got, err)
 	}
+
 	ok(t, f.Close())
 	checkContent(t, point+"/f", "another")
 	if s, err := c.Stat(t.Context(), "/f"); err != nil || s.Length != 7 || s.Type != dfs.TypeFile {
@@ -112,12 +121,14 @@ func TestMovedFiles(t *testing.T) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	writeFile(t, path, string(content))
 	f, err := os.Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	if _, err := io.ReadFull(f, make([]byte, 100)); err != nil {
 		t.Fatal(err)
 	}
@@ -128,8 +139,10 @@ func TestMovedFiles(t *testing.T) {
 		&proto.Policy{Name: "old", Pattern: "/hot", MoveTo: "/cold"}, ""); err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	for {
 		if s, err := c.Stat(ctx, "/hot/dir/file"); err != nil {
 			t.Fatal(err)
@@ -138,14 +151,17 @@ func TestMovedFiles(t *testing.T) {
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
+
 	if rest, err := io.ReadAll(f); err != nil || !bytes.Equal(rest, content[100:]) {
 		t.Errorf("the rest has %d bytes: %v", len(rest), err)
 	}
+
 	checkContent(t, path, string(content))
 	renamed := filepath.Join(point, "hot", "renamed")
 	if err := os.Rename(path, renamed); err != nil {
 		t.Fatal(err)
 	}
+
 	checkContent(t, renamed, string(content))
 	if to, err := os.Readlink(renamed); err != nil || to != "../cold/hot/dir/file" {
 		t.Errorf("the link leads to %q: %v", to, err)
@@ -155,7 +171,9 @@ func TestMovedFiles(t *testing.T) {
 // TestNestedMounts checks under-store mounts inside a FUSE mount: EXDEV between them, EROFS for a
 // read-only one, and visibility of external changes.
 func TestNestedMounts(t *testing.T) {
-	c, outside, archive := cluster(t), t.TempDir(), t.TempDir()
+	c := cluster(t)
+	outside := t.TempDir()
+	archive := t.TempDir()
 	writeFile(t, archive+"/old", "from before")
 	ok(t, admin.For(c).Mount(t.Context(), admin.Mount{Path: "/other", URI: "file://" + outside, SyncInterval: 0}),
 		admin.For(c).Mount(t.Context(),
@@ -169,6 +187,7 @@ func TestNestedMounts(t *testing.T) {
 	if out, err := exec.CommandContext(t.Context(), "mv", point+"/f", point+"/other/f").CombinedOutput(); err != nil {
 		t.Errorf("mv: %v\n%s", err, out)
 	}
+
 	checkContent(t, outside+"/f", "content")
 	if _, err := os.Stat(point + "/f"); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("mv left its source: %v", err)
@@ -208,6 +227,7 @@ func appendTo(path, text string) error {
 func TestTools(t *testing.T) {
 	point := mount(t, cluster(t), Options{})
 	local := t.TempDir()
+
 	const script = `set -e
 mkdir -p src/deep/er && cd src
 for i in 1 2 3 4 5; do echo "line $i" > deep/f$i; done
@@ -220,6 +240,7 @@ touch -d '2020-02-02 02:02:02 UTC' copy/all && cp -p copy/all kept &&
   dd if=/dev/zero of=sparse bs=1 count=1 seek=70000 2>/dev/null
 rm src.tar
 `
+
 	const show = `find . ! -type d -printf '%P %y %m %s %l\n' | sort; find . -type d -printf '%P %m\n' | sort
 find . -type f | sort | xargs sha256sum; stat -c %Y kept copy/all`
 	var results [2]string
@@ -233,6 +254,7 @@ find . -type f | sort | xargs sha256sum; stat -c %Y kept copy/all`
 			results[i] = string(out)
 		}
 	}
+
 	if results[0] != results[1] {
 		t.Errorf("on the local disk:\n%s\non the mount:\n%s", results[0], results[1])
 	}

@@ -73,6 +73,7 @@ func (l *passthroughTest) write(name, pattern string) (data []byte, reader *os.F
 	l.Helper()
 	data = bytes.Repeat([]byte(pattern), 3<<20/len(pattern))
 	ok(l.T, os.WriteFile(filepath.Join(l.here, name), data, 0o644))
+
 	// Retry, because passthrough is refused while the worker is still using the file.
 	testenv.Until(l.T, name+" uses passthrough", func() bool {
 		reader = l.open(name, os.O_RDONLY)
@@ -188,6 +189,7 @@ func appendedTo(l *passthroughTest) {
 				l.Errorf("stat reports %d bytes, want %d: %v", s.Size(), len(want), err)
 			}
 		}
+
 		ok(l.T, w.Close())
 		l.checkFile(l.here+"/log", want)
 		l.checkFile(l.there+"/log", want)
@@ -212,6 +214,7 @@ func writtenInPlace(l *passthroughTest) {
 	mapped, err := unix.Mmap(int(reader.Fd()), 0, len(want), unix.PROT_READ, unix.MAP_SHARED)
 	ok(l.T, err)
 	defer unix.Munmap(mapped)
+
 	w := l.open("db", os.O_RDWR)
 	for i, at := range []int64{0, 1 << 20, 2<<20 + 777} {
 		text := []byte(strings.Repeat(string(rune('A'+i)), 5000))
@@ -224,6 +227,7 @@ func writtenInPlace(l *passthroughTest) {
 			l.Error("the mapping has other content")
 		}
 	}
+
 	ok(l.T, w.Sync())
 	l.checkFile(l.there+"/db", want)
 }
@@ -235,6 +239,7 @@ func writtenByMap(l *passthroughTest) {
 	w := l.open("map", os.O_RDWR)
 	mapped, err := unix.Mmap(int(w.Fd()), 0, len(want), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	ok(l.T, err)
+
 	for i, after := range []func() error{w.Sync, w.Close, reader.Close} {
 		text := strings.Repeat(string(rune('A'+i)), 5000)
 		copy(mapped[i<<20:], text)
@@ -245,6 +250,7 @@ func writtenByMap(l *passthroughTest) {
 			l.checkFile(l.there+"/map", want)
 		}
 	}
+
 	copy(mapped[100:], "the last word")
 	copy(want[100:], "the last word")
 	ok(l.T, unix.Munmap(mapped))
@@ -267,17 +273,20 @@ func mappedAndClosed(l *passthroughTest) {
 	if _, err := os.Stat(l.here + "/library"); err != nil || !bytes.Equal(mapped, want) {
 		l.Errorf("the map has changed: %v", err)
 	}
+
 	w := l.open("library", os.O_WRONLY)
 	writeString(l.T, w, "written")
 	copy(want, "written")
 	if !bytes.Equal(mapped, want) {
 		l.Error("the map does not show what was written")
 	}
+
 	ok(l.T, w.Close())
 	l.tryRelease("library")
 	if !l.usesPassthrough("library") {
 		l.Error("the backing file was released while it was mapped")
 	}
+
 	ok(l.T, unix.Munmap(mapped))
 	l.waitReleased("library")
 	l.checkFile(l.here+"/library", want)
@@ -340,11 +349,13 @@ func writtenElsewhere(l *passthroughTest) {
 		if s, err := reader.Stat(); err != nil || s.Size() != int64(len(want)) {
 			l.Errorf("the reader's fstat reports %d bytes: %v", s.Size(), err)
 		}
+
 		ok(l.T, os.Chmod(l.here+"/shared", 0o600), reader.Chmod(0o640))
 		if s, err := l.c.Stat(l.Context(), "/shared"); err != nil || s.Mode != 0o640 {
 			l.Errorf("its mode is %v: %v", s, err)
 		}
 	}
+
 	ok(l.T, os.WriteFile(l.there+"/shared", []byte("short"), 0), os.Truncate(l.here+"/shared", 2))
 	l.checkFile(l.there+"/shared", []byte("sh"))
 	l.checkRead("the reader", reader, want)
@@ -357,6 +368,7 @@ func readByTwo(l *passthroughTest) {
 	other, err := os.Open(l.there + "/both")
 	ok(l.T, err)
 	defer other.Close()
+
 	l.checkRead("the other mount", other, want)
 	w := l.open("both", os.O_WRONLY)
 	writeString(l.T, w, "written")
@@ -397,6 +409,7 @@ func noLeakedDescriptors(l *passthroughTest) {
 		}
 		return n
 	}
+
 	// Warm up first, so that descriptors that the worker keeps open are not counted as leaks.
 	_, reader := l.write("once", "0123456789abcdef")
 	ok(l.T, reader.Close())
@@ -421,6 +434,7 @@ func noLeakedDescriptors(l *passthroughTest) {
 func reopenedThroughProc(l *passthroughTest) {
 	want, reader := l.write("number", "0123456789abcdef")
 	ok(l.T, os.WriteFile(l.there+"/number", []byte("another"), 0))
+
 	number := fmt.Sprintf("/proc/self/fd/%d", reader.Fd())
 	for range 2 {
 		f, err := os.Open(number)
@@ -428,6 +442,7 @@ func reopenedThroughProc(l *passthroughTest) {
 		l.checkRead("the reopened descriptor", f, want)
 		ok(l.T, f.Close())
 	}
+
 	l.checkFile(l.here+"/number", []byte("another"))
 	ok(l.T, os.Remove(l.here+"/number"))
 	f, err := os.Open(number)
@@ -445,6 +460,7 @@ func TestPassthroughWithoutCluster(t *testing.T) {
 	})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
+
 	here, f := mountPassthrough(t, c, alwaysPassthrough(Options{}))
 	l := &passthroughTest{T: t, f: f, c: c, here: here}
 	want, reader := l.write("f", "0123456789abcdef")
@@ -461,15 +477,18 @@ func TestPassthroughAllSizes(t *testing.T) {
 	here, f := mountPassthrough(t, c, Options{PassthroughMinBytes: 1000})
 	l := &passthroughTest{T: t, f: f, c: c, here: here}
 	for _, size := range []int{999, 1000, 100_000, 5 << 20} {
-		name, want := fmt.Sprint(size), patterned(size, 0, size)
+		name := fmt.Sprint(size)
+		want := patterned(size, 0, size)
 		path := filepath.Join(here, name)
 		ok(t, c.WriteFile(t.Context(), string(dfs.Root.Join(name)), want, client.WithWriteType(dfs.WriteCacheThrough)))
+
 		read := func() bool {
 			dropPages(t, path)
 			l.checkFile(path, want)
 			l.waitClosed(name)
 			return l.usesPassthrough(name)
 		}
+
 		if size < 1000 {
 			time.Sleep(50 * time.Millisecond)
 			for range 2 { // The first read verifies the file, which would let the second use passthrough.
@@ -479,15 +498,19 @@ func TestPassthroughAllSizes(t *testing.T) {
 			}
 			continue
 		}
+
 		testenv.Until(l.T, name+" uses passthrough", read)
 		before := c.Stats().BytesRead
-		if read(); c.Stats().BytesRead != before {
+		read()
+		if c.Stats().BytesRead != before {
 			t.Errorf("%s: the daemon read a passthrough file", name)
 		}
+
 		cacheFile, _, _ := f.Files.Passthrough.Verification(content.Of(l.node(name)).LastStatus()).Whole()
 		l.waitReleased(name)
 		damage(t, cacheFile)
-		if l.checkFile(path, want); l.usesPassthrough(name) {
+		l.checkFile(path, want)
+		if l.usesPassthrough(name) {
 			t.Errorf("%s: a modified cache file is used for passthrough", name)
 		}
 	}
@@ -530,6 +553,7 @@ func TestMapsInMemory(t *testing.T) {
 		testenv.Missing(t, "tmpfs is unavailable: %v", err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+
 	t.Setenv("TMPDIR", dir)
 	c, _ := clusterOf(t, 1, 2)
 	here, f := mountPassthrough(t, c[0], alwaysPassthrough(Options{}))
@@ -597,7 +621,8 @@ func TestPassthroughAppendsMerge(t *testing.T) {
 	l := &passthroughTest{t, f, c[1], here, mount(t, c[1], Options{})}
 	for name, flags := range map[string]int{"log": os.O_WRONLY, "rwlog": os.O_RDWR} {
 		want, reader := l.write(name, "0123456789abcdef")
-		ours, theirs := l.open(name, flags|os.O_APPEND), openRW(l.T, l.there+"/"+name, os.O_APPEND)
+		ours := l.open(name, flags|os.O_APPEND)
+		theirs := openRW(l.T, l.there+"/"+name, os.O_APPEND)
 		writeString(l.T, ours, "ours")
 		writeString(l.T, theirs, "theirs")
 		ok(l.T, theirs.Close(), ours.Close())
@@ -614,16 +639,19 @@ func supersededWithoutLookup(l *passthroughTest) {
 	_, reader := l.write("former", "0123456789abcdef")
 	n := l.node("former")
 	ok(l.T, os.WriteFile(l.there+"/former", []byte("newer"), 0))
+
 	testenv.Until(l.T, "the node is superseded", func() bool {
 		_, err := reader.Stat()
 		ok(l.T, err)
 		return n.Superseded.Load()
 	})
+
 	ok(l.T, reader.Close())
 	testenv.Until(l.T, "the backing file is released", func() bool {
 		l.f.Files.Backed.ReleaseIfIdle(content.Of(n), time.Now().Add(time.Hour))
 		return infoOf(n).Backing == content.NoBacking
 	})
+
 	var all sync.WaitGroup
 	for i := range 8 {
 		all.Go(func() {
@@ -632,6 +660,7 @@ func supersededWithoutLookup(l *passthroughTest) {
 			}
 		})
 	}
+
 	all.Wait()
 	ok(l.T, os.WriteFile(l.here+"/former", []byte("mine"), 0))
 	l.checkFile(l.there+"/former", []byte("mine"))
@@ -678,8 +707,10 @@ func forgottenDuringFlush(l *passthroughTest) {
 		ok(l.T, reader.Close())
 		busy = append(busy, l.node(name))
 	}
+
 	unlock := make(chan struct{})
 	defer close(unlock)
+
 	for i, n := range busy {
 		l.waitClosed(fmt.Sprint("busy", i))
 		locked := make(chan struct{})
@@ -692,11 +723,13 @@ func forgottenDuringFlush(l *passthroughTest) {
 		// one of the goroutines that read requests.
 		time.Sleep(20 * time.Millisecond)
 	}
+
 	done := make(chan error, 1)
 	go func() {
 		_, err := os.ReadFile(l.here + "/other")
 		done <- errors.Join(err, syscall.Access(l.here, 0))
 	}()
+
 	select {
 	case err := <-done:
 		ok(l.T, err)

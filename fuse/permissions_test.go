@@ -27,12 +27,15 @@ func TestPermissionsFollowPOSIX(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	point := mount(t, c[0], Options{AllowOther: true})
 	ok(t, os.Chmod(filepath.Dir(point), 0o755), os.Chmod(point, 0o755), os.Mkdir(point+"/team", 0o700))
+
 	for _, dir := range []string{"/home", "/team/vol"} {
 		ok(t, os.Mkdir(point+dir, 0o755), os.Chown(point+dir, overflowID, overflowID))
 	}
+
 	bound := t.TempDir()
 	ok(t, unix.Mount(point+"/team/vol", bound, "", unix.MS_BIND, ""))
 	defer unix.Unmount(bound, unix.MNT_DETACH)
+
 	rooted := mount(t, c[1], Options{AllowOther: true, Root: "/team/vol"})
 	const work = "mkdir -p d && echo x > d/f && echo y >> d/f && mv d/f g && ls && cat g && rm -r d g"
 	for _, c := range []struct{ dir, line, want string }{
@@ -48,12 +51,14 @@ func TestPermissionsFollowPOSIX(t *testing.T) {
 			t.Errorf("%s: %q, %v; want %q", c.line, got, err, c.want)
 		}
 	}
+
 	writeFile(t, point+"/team/vol/secret", "x")
 	writeFile(t, point+"/home/shared", "x")
 	ok(t, os.Chmod(point+"/home/shared", 0o666))
 	if got, err := runUnprivileged(t, point, "cat home/shared"); err != nil {
 		t.Fatal(got, err)
 	}
+
 	ok(t, c[1].SetAttr(t.Context(), "/home/shared", client.Attributes{Mode: new(uint32(0o600))}))
 	for _, line := range []string{
 		"echo y >> home/shared", "cat home/shared", "cat team/vol/secret", "ls team/vol", "cat home/f",
@@ -84,6 +89,7 @@ func TestMountOfAnOrdinaryUser(t *testing.T) {
 	ok(t, err)
 	roots, err := root.Stat(ctx, "/all/roots")
 	ok(t, err)
+
 	_, search := f.c.Stat(ctx, "/private/f")
 	_, read := f.c.ReadFile(ctx, "/all/roots")
 	_, readOwn := ann.ReadFile(ctx, "/all/f")
@@ -107,11 +113,13 @@ func TestMountOfAnOrdinaryUser(t *testing.T) {
 func TestDirectoryTimes(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	a, b := mount(t, c[0], Options{})+"/d", mount(t, c[1], Options{ttl: 10 * time.Millisecond})+"/d"
+
 	times := func(path string) [2]int64 {
 		var s unix.Stat_t
 		ok(t, unix.Stat(path, &s))
 		return [2]int64{s.Mtim.Nano(), s.Ctim.Nano()}
 	}
+
 	ok(t, os.Mkdir(a, 0o755))
 	old := time.Unix(1000, 0)
 	for i, change := range []func() error{
@@ -130,12 +138,14 @@ func TestDirectoryTimes(t *testing.T) {
 		if after[0] == before[0] || after[1] <= before[1] {
 			t.Errorf("change %d took the times from %v to %v", i, before, after)
 		}
+
 		for deadline := time.Now().Add(10 * time.Second); times(b) != after; time.Sleep(5 * time.Millisecond) {
 			if time.Now().After(deadline) {
 				t.Fatalf("after change %d the other mount shows %v, not %v", i, times(b), after)
 			}
 		}
 	}
+
 	before := times(a)
 	writeFile(t, a+"/f", "content")
 	if s, err := c[1].Stat(t.Context(), "/d", client.WithSyncInterval(-1)); err != nil ||
@@ -186,6 +196,7 @@ func TestOtherUsers(t *testing.T) {
 	writeFile(t, point+"/secret", "root's")
 	writeFile(t, point+"/public", "public text")
 	ok(t, os.Chmod(point+"/secret", 0o600))
+
 	for _, c := range []struct{ line, want string }{
 		{"cat public", "public text"}, {"echo mine > all/f && cat all/f", "mine"},
 		{"chmod 640 all/f && stat -c %a all/f", "640"},
@@ -196,6 +207,7 @@ func TestOtherUsers(t *testing.T) {
 			t.Errorf("%s: %q, %v; want %q", c.line, got, err, c.want)
 		}
 	}
+
 	for _, line := range []string{
 		"cat secret", "echo x > public", "echo x > new", "rm public", "mv public all/x", "chmod 777 public",
 		"chown 65534 public", "mkdir d", "ln -s x y", "truncate -s 0 public",
@@ -204,6 +216,7 @@ func TestOtherUsers(t *testing.T) {
 			t.Errorf("%s is allowed: %q", line, got)
 		}
 	}
+
 	s, err := c.Stat(t.Context(), "/all/d/g")
 	if err != nil || identity.NewNames().UID(s.Owner) != overflowID || s.Mode != 0o640 {
 		t.Errorf("the cluster has %+v: %v", s, err)

@@ -68,6 +68,7 @@ func TestCloseToOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer held.Close()
+
 	if _, err := held.WriteString("first"); err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +92,9 @@ func TestCallingProgram(t *testing.T) {
 	if os.Getenv(callingProgram) == "" {
 		return
 	}
-	c, lines, results := newCaller(), bufio.NewScanner(os.Stdin), os.NewFile(3, "answers")
+	c := newCaller()
+	lines := bufio.NewScanner(os.Stdin)
+	results := os.NewFile(3, "answers")
 	for lines.Buffer(nil, 1<<20); lines.Scan(); {
 		fmt.Fprintf(results, "%q\n", c.do(lines.Text()))
 	}
@@ -121,7 +124,8 @@ func (s *side) start(who string) *process {
 	cmd := exec.Command("/proc/self/exe", "-test.run=^TestCallingProgram$", "-test.count=1")
 	cmd.Env = append(os.Environ(), callingProgram+"=1", "GOMAXPROCS=1")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: testUsers[who]}
-	cmd.Dir, cmd.Stderr = "/", s.t.Output()
+	cmd.Dir = "/"
+	cmd.Stderr = s.t.Output()
 	in, err := cmd.StdinPipe()
 	ok(s.t, err)
 	out, results, err := os.Pipe()
@@ -145,6 +149,7 @@ func (s *side) call(who, line string) string {
 		p = s.start(who)
 		s.callers[who] = p
 	}
+
 	_, err := fmt.Fprintln(p.in, line)
 	ok(s.t, err)
 	result, err := p.out.ReadString('\n')
@@ -181,6 +186,7 @@ type group struct {
 func parse(t *testing.T, file string) (groups []group) {
 	text, err := os.ReadFile(file)
 	ok(t, err)
+
 	all := map[string][]string{}
 	for i, line := range strings.Split(string(text), "\n") {
 		line = long.ReplaceAllStringFunc(strings.TrimSpace(line), expand)
@@ -202,16 +208,20 @@ func parse(t *testing.T, file string) (groups []group) {
 			if !named {
 				who, rest = "root", line
 			}
+
 			if each, found := strings.CutPrefix(rest, "each "); found {
 				verb, rest, _ = strings.Cut(each, " ")
-				if calls = all[verb]; calls == nil {
+				calls = all[verb]
+				if calls == nil {
 					t.Fatalf("%s: there are no calls of the name %q", at, verb)
 				}
 			}
+
 			call, want, wants := strings.Cut(rest, " = ")
 			if !wants {
 				want = "ok"
 			}
+
 			for _, form := range calls {
 				g.steps = append(g.steps, step{at, who, strings.ReplaceAll(form, "%", call), want})
 			}
@@ -234,6 +244,7 @@ func expand(what string) string {
 	case "path":
 		return strings.Repeat("./", (n-1)/2) + strings.Repeat("/", (n-1)%2) + "f"
 	}
+
 	names := strings.Repeat(strings.Repeat("d", 200)+"/", n/201+1)[:n]
 	return names[:n-1] + "d" // no trailing slash
 }
@@ -251,6 +262,7 @@ func (s *side) run(g *group, dir string) (wrong []string) {
 				step.at, step.who, step.call, s.name, got, step.want))
 		}
 	}
+
 	for who := range ready {
 		s.call(who, "end")
 		s.call(who, "chdir /")
@@ -295,6 +307,7 @@ func tables(t *testing.T, o Options, pattern string) {
 	mounted := newSide(t, "the mount", mount(t, cluster(t), o))
 	files, err := filepath.Glob(pattern)
 	ok(t, err)
+
 	for _, file := range files {
 		table := strings.TrimSuffix(filepath.Base(file), ".txt")
 		for i, g := range parse(t, file) {
@@ -312,16 +325,19 @@ func tables(t *testing.T, o Options, pattern string) {
 func TestPosixReadOnly(t *testing.T) {
 	testenv.NeedRoot(t)
 	c := cluster(t)
-	disk, writable := t.TempDir(), mount(t, c, Options{})
+	disk := t.TempDir()
+	writable := mount(t, c, Options{})
 	for _, dir := range []string{disk, writable} {
 		writeFile(t, dir+"/f", "text")
 		ok(t, os.Chmod(dir, 0o755), os.Mkdir(dir+"/d", 0o755), os.Symlink("f", dir+"/s"))
 	}
+
 	view := t.TempDir()
 	if err := unix.Mount(disk, view, "", unix.MS_BIND, ""); err != nil {
 		testenv.Missing(t, "this machine does not let us mount: %v", err)
 	}
 	t.Cleanup(func() { ok(t, unix.Unmount(view, 0)) })
+
 	ok(t, unix.Mount("", view, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_RDONLY, ""))
 	native := newSide(t, "the local disk", view)
 	mounted := newSide(t, "the mount", mount(t, c, Options{AllowOther: true, Profile: Dataset}))

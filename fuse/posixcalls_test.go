@@ -38,7 +38,8 @@ type keptMap struct {
 
 func (k *keptMap) end() {
 	if k.bytes != nil {
-		_, _ = unix.Munmap(k.bytes), unix.Close(k.file)
+		_ = unix.Munmap(k.bytes)
+		_ = unix.Close(k.file)
 	}
 	*k = keptMap{}
 }
@@ -50,14 +51,17 @@ func (k *keptMap) make(fd int) any {
 	if err != nil {
 		return err
 	}
+
 	prot := unix.PROT_READ
 	if flags&unix.O_ACCMODE == unix.O_RDWR {
 		prot |= unix.PROT_WRITE
 	}
+
 	m, err := unix.Mmap(fd, 0, 64<<10, prot, unix.MAP_SHARED)
 	if err != nil {
 		return err
 	}
+
 	file, err := unix.Open(fmt.Sprintf("/proc/self/fd/%d", fd), unix.O_PATH, 0)
 	*k = keptMap{m, file, prot&unix.PROT_WRITE != 0}
 	return either(nil, err)
@@ -68,7 +72,7 @@ func (k *keptMap) make(fd int) any {
 func (k *keptMap) at(offset, n int, writes bool) ([]byte, error) {
 	var s unix.Stat_t
 	switch {
-	case k.bytes == nil || writes && !k.writable:
+	case k.bytes == nil || (writes && !k.writable):
 		return nil, syscall.EACCES
 	case unix.Fstat(k.file, &s) != nil || int64(offset+n) > s.Size || offset+n > len(k.bytes):
 		return nil, syscall.ENXIO
@@ -142,6 +146,7 @@ func (c *caller) do(line string) string {
 	if call == nil {
 		return "the table has no call " + fields[0]
 	}
+
 	switch result := call(callArgs(fields[1:])).(type) {
 	case nil:
 		return "ok"
@@ -260,7 +265,8 @@ func (c *caller) contentCalls() map[string]func(callArgs) any {
 			return "'" + strings.ReplaceAll(string(text), "\x00", ".") + "'"
 		},
 		"poke": func(w callArgs) any { // Arguments: FD TEXT OFFSET. Writes through a shared mapping.
-			text, offset := w.at(1), w.number(2)
+			text := w.at(1)
+			offset := w.number(2)
 			return c.mapped(w, offset+len(text), unix.PROT_READ|unix.PROT_WRITE, func(m []byte) any {
 				return copy(m[offset:], text)
 			})
@@ -322,6 +328,7 @@ func (c *caller) mapped(w callArgs, n, prot int, use func([]byte) any) any {
 	if int64(n) > s.Size || s.Mode&unix.S_IFMT != unix.S_IFREG {
 		return syscall.ENXIO
 	}
+
 	m, err := unix.Mmap(c.fd(w, 0), 0, n, prot, unix.MAP_SHARED)
 	if err != nil {
 		return err
@@ -422,11 +429,12 @@ func (c *caller) helperCalls() map[string]func(callArgs) any {
 		"moved": func(w callArgs) any {
 			var s unix.Statx_t
 			err := unix.Statx(unix.AT_FDCWD, w.path(0), unix.AT_SYMLINK_NOFOLLOW, unix.STATX_BASIC_STATS, &s)
-			old, moved := c.noted[w.at(0)], ""
+			old := c.noted[w.at(0)]
+			moved := ""
 			for name, times := range map[string][2]unix.StatxTimestamp{
 				"m": {old.Mtime, s.Mtime}, "c": {old.Ctime, s.Ctime},
 			} {
-				if a, b := times[0], times[1]; b.Sec > a.Sec || b.Sec == a.Sec && b.Nsec > a.Nsec {
+				if a, b := times[0], times[1]; b.Sec > a.Sec || (b.Sec == a.Sec && b.Nsec > a.Nsec) {
 					moved = map[string]string{"m": "m" + moved, "c": moved + "c"}[name]
 				}
 			}
@@ -450,9 +458,11 @@ func (c *caller) helperCalls() map[string]func(callArgs) any {
 				_ = program.Process.Kill()
 				_ = program.Wait()
 			}
+
 			for _, fd := range c.files {
 				_ = unix.Close(fd)
 			}
+
 			unix.Umask(0o022)
 			clear(c.files)
 			clear(c.noted)
@@ -495,6 +505,7 @@ func (c *caller) statFields(dir int, path string, fields []string, flags int) an
 	if err := unix.Statx(dir, path, flags, unix.STATX_BASIC_STATS, &s); err != nil {
 		return err
 	}
+
 	kinds := map[uint16]string{
 		unix.S_IFREG: "file", unix.S_IFDIR: "dir", unix.S_IFLNK: "link", unix.S_IFIFO: "fifo", unix.S_IFSOCK: "socket",
 		unix.S_IFCHR: "char", unix.S_IFBLK: "block",
@@ -518,6 +529,7 @@ func (c *caller) statFields(dir int, path string, fields []string, flags int) an
 			"rdev":  func() string { return fmt.Sprint(s.Rdev_major, ":", s.Rdev_minor) },
 		}[field]())
 	}
+
 	if len(results) == 0 {
 		return nil
 	}

@@ -85,6 +85,7 @@ func TestPosixRandomPassthrough(t *testing.T) {
 		return strings.Contains(call, "TRUNC") || strings.Contains(call, "TMPFILE") || call == "truncate NAME 0" ||
 			strings.Contains(call, "dated")
 	})
+
 	calls = append(calls,
 		slices.Repeat([]string{
 			"open NAME RDONLY 0 OPEN", "close OPEN", "close OPEN", "keep OPEN", "seen LEN AT",
@@ -109,12 +110,15 @@ func randomCalls(t *testing.T, o Options, calls []string) {
 					defer func() { s.call(who, "end"); s.call(who, "chdir /") }()
 				}
 			}
+
 			var trace []string
 			for i := range 3000 {
-				who, call := []string{"root", "second"}[rnd.IntN(2)], randomCall(rnd, calls, i)
+				who := []string{"root", "second"}[rnd.IntN(2)]
+				call := randomCall(rnd, calls, i)
 				if line, found := strings.CutPrefix(call, "ann: "); found {
 					who, call = "ann", line
 				}
+
 				want, got := native.call(who, call), mounted.call(who, call)
 				trace = append(trace, fmt.Sprintf("%s: %.50s = %.60s", who, call, want))
 				if got != want {

@@ -70,6 +70,7 @@ func removeAndMake(t *testing.T, dir, elsewhere string) {
 	if n, _ := old.ReadAt(got, 0); string(got[:n]) != "old and on" {
 		t.Errorf("the removed file holds %q", got[:n])
 	}
+
 	ok(t, old.Sync(), old.Close())
 	checkContent(t, dir+"/f", "new")
 	checkContent(t, elsewhere+"/f", "new")
@@ -82,6 +83,7 @@ func copyAttributes(t *testing.T, dir, elsewhere string) {
 	f := openRW(t, dir+"/f", os.O_CREATE)
 	writeString(t, f, "content")
 	ok(t, os.Chtimes(f.Name(), at, at), f.Chmod(0o440), f.Close())
+
 	for _, path := range []string{dir + "/f", elsewhere + "/f"} {
 		s, err := os.Stat(path)
 		ok(t, err)
@@ -109,6 +111,7 @@ func appendFromMany(t *testing.T, dir, elsewhere string) {
 			}
 		})
 	}
+
 	all.Wait()
 	text, err := os.ReadFile(elsewhere + "/log")
 	ok(t, err)
@@ -126,6 +129,7 @@ func truncateBeside(t *testing.T, dir, elsewhere string) {
 	if s, err := f.Stat(); err != nil || s.Size() != 4 {
 		t.Errorf("the writer sees %v bytes: %v", s.Size(), err)
 	}
+
 	writeString(t, f, "X") // at offset 10, leaving a hole
 	ok(t, f.Close())
 	checkContent(t, elsewhere+"/f", "0123\x00\x00\x00\x00\x00\x00X")
@@ -183,28 +187,34 @@ func readChangingDirectory(t *testing.T, dir, _ string) {
 		want[name] = true
 		writeFile(t, filepath.Join(dir, name), "")
 	}
+
 	d, err := os.Open(dir)
 	ok(t, err)
 	defer d.Close()
+
 	seen := map[string]int{}
 	for i := 0; ; i++ {
 		names, err := d.Readdirnames(5)
 		if err != nil {
 			break
 		}
+
 		for _, name := range names {
 			seen[name]++
 		}
+
 		writeFile(t, fmt.Sprintf("%s/comes-%d", dir, i), "")
 		if i > 0 {
 			ok(t, os.Remove(fmt.Sprintf("%s/comes-%d", dir, i-1)))
 		}
 	}
+
 	for name := range want {
 		if seen[name] != 1 {
 			t.Errorf("%s was listed %d times", name, seen[name])
 		}
 	}
+
 	_, err = d.Seek(0, 0)
 	ok(t, err)
 	if names, err := d.Readdirnames(-1); err != nil || len(names) != 51 {
@@ -228,6 +238,7 @@ func namesAtTheLimit(t *testing.T, dir, elsewhere string) {
 func renameWhatCannotBe(t *testing.T, dir, _ string) {
 	ok(t, os.MkdirAll(dir+"/a/b", 0o755), os.MkdirAll(dir+"/full/x", 0o755))
 	writeFile(t, dir+"/f", "")
+
 	for _, c := range []struct {
 		from, to string
 		want     error
@@ -253,6 +264,7 @@ func programAttributes(t *testing.T, dir, elsewhere string) {
 	if err := unix.Setxattr(dir+"/f", "user.two", []byte("2"), unix.XATTR_REPLACE); !errors.Is(err, syscall.ENODATA) {
 		t.Errorf("replaced what is not there: %v", err)
 	}
+
 	ok(t, os.Rename(dir+"/f", dir+"/g"))
 	value := make([]byte, 10)
 	if n, err := unix.Getxattr(elsewhere+"/g", "user.one", value); err != nil || string(value[:n]) != "1" {
@@ -268,6 +280,7 @@ func programAttributes(t *testing.T, dir, elsewhere string) {
 	if _, err := unix.Listxattr(elsewhere+"/g", make([]byte, 3)); !errors.Is(err, syscall.ERANGE) {
 		t.Errorf("with a short buffer: %v", err)
 	}
+
 	ok(t, unix.Removexattr(dir+"/g", "user.one"))
 	if _, err := unix.Getxattr(dir+"/g", "user.one", value); !errors.Is(err, syscall.ENODATA) {
 		t.Errorf("removed: %v", err)
@@ -279,6 +292,7 @@ func programAttributes(t *testing.T, dir, elsewhere string) {
 func saveAsEditors(t *testing.T, dir, elsewhere string) {
 	content := func(i int) string { return strings.Repeat(fmt.Sprint(i%10), 20_000+100*i) }
 	writeFile(t, dir+"/f", content(0))
+
 	var readers sync.WaitGroup
 	stop := make(chan struct{})
 	for _, path := range []string{dir + "/f", elsewhere + "/f"} {
@@ -297,10 +311,12 @@ func saveAsEditors(t *testing.T, dir, elsewhere string) {
 			}
 		})
 	}
+
 	for i := range 20 {
 		writeFile(t, dir+"/f.new", content(i))
 		ok(t, os.Rename(dir+"/f.new", dir+"/f"))
 	}
+
 	close(stop)
 	readers.Wait()
 	checkContent(t, elsewhere+"/f", content(19))
@@ -312,6 +328,7 @@ func TestRunningPrograms(t *testing.T) {
 	if err != nil {
 		testenv.Missing(t, "there is no program to run")
 	}
+
 	code, err := os.ReadFile(sleep)
 	ok(t, err)
 	program := filepath.Join(mount(t, cluster(t), Options{}), "sleep")
@@ -320,6 +337,7 @@ func TestRunningPrograms(t *testing.T) {
 	ok(t, running.Start())
 	defer running.Wait()
 	defer running.Process.Kill()
+
 	for end := time.Now().Add(20 * time.Second); ; time.Sleep(time.Millisecond) {
 		if runs, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", running.Process.Pid)); runs == program {
 			break
@@ -328,12 +346,14 @@ func TestRunningPrograms(t *testing.T) {
 			t.Fatal("it does not run")
 		}
 	}
+
 	for _, flags := range []int{os.O_WRONLY, os.O_RDWR, os.O_RDONLY | os.O_TRUNC} {
 		if f, err := os.OpenFile(program, flags, 0); !errors.Is(err, syscall.ETXTBSY) {
 			t.Errorf("opened with %#x: %v", flags, err)
 			f.Close()
 		}
 	}
+
 	if got, err := os.ReadFile(program); err != nil || !bytes.Equal(got, code) {
 		t.Errorf("%d bytes are left of %d: %v", len(got), len(code), err)
 	}

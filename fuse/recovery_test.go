@@ -78,12 +78,14 @@ func copyIsAnothers(t *testing.T, f *testFS, file *fuse.CreateOut) {
 			save()
 		}
 	}
+
 	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
 	other := f.create(t, "other", syscall.O_RDWR)
 	wantStatus(t, fuse.OK, f.write(other.Fh, 0, "secret"))
 	if copies, _ := filepath.Glob(f.Files.Staging.Path + "/*"); len(copies) != 1 {
 		t.Fatalf("the file was not used again: %v", copies)
 	}
+
 	f = f.restarted(t, f.Recovery.Snapshot())
 	f.checkCluster(t, "f", "unsent")
 	f.checkRead(t, other.Fh, "secret")
@@ -98,14 +100,18 @@ func diedAfterFlush(t *testing.T, f *testFS, file *fuse.CreateOut) {
 		_, status := f.Write(nil, &fuse.WriteIn{Fh: file.Fh, Flags: syscall.O_APPEND}, []byte(" more"))
 		var first []byte
 		f.Files.OnSave = func(info content.Info, save func()) {
-			if save(); first == nil && info.Flushing {
+			save()
+			if first == nil && info.Flushing {
 				first = f.Recovery.Snapshot()
 			}
 		}
+
 		wantStatus(t, fuse.OK, status, f.fsync(file.Fh))
-		if want += " more" + other; other != "" {
+		want += " more" + other
+		if other != "" {
 			ok(t, f.c.WriteFile(t.Context(), string(f.Root.Join("f")), []byte(want)))
 		}
+
 		f = f.restarted(t, first)
 		wantStatus(t, fuse.OK, f.fsync(file.Fh))
 		f.checkCluster(t, "f", want)
@@ -150,6 +156,7 @@ func TestRestartKeepsCluster(t *testing.T) {
 	fresh, err := hostclient.On(host.NewReal(), client.Config{Masters: []string{"127.0.0.1:1"}})
 	ok(t, err)
 	defer fresh.Close()
+
 	o := f.m.options
 	o.recoveryMemory = f.Recovery.Snapshot()
 	newMounted(fresh, o)

@@ -43,9 +43,11 @@ func (s *resendFixture) finish(t *testing.T) string {
 	for _, fh := range []uint64{s.file.Fh, s.tmpfile.Fh, s.out.Fh} {
 		s.Release(nil, &fuse.ReleaseIn{Fh: fh})
 	}
+
 	if s.Handles.Len() > 0 || s.Files.Staging.Used() != 0 {
 		t.Errorf("%d handles and %d bytes are left", s.Handles.Len(), s.Files.Staging.Used())
 	}
+
 	var all []string
 	for e, err := range s.c.List(t.Context(), string(s.Root)) {
 		ok(t, err)
@@ -128,6 +130,7 @@ func TestResent(t *testing.T) {
 				if death == "saved" {
 					memory = s.Recovery.Snapshot()
 				}
+
 				s.testFS = s.restarted(t, memory)
 				s.in.Unique |= 1 << 63 // FUSE_UNIQUE_RESEND
 				wantStatus(t, fuse.OK, request.do(s))
@@ -146,15 +149,19 @@ func TestResentWithOtherClients(t *testing.T) {
 	s := newResendFixture(t, cluster(t))
 	memory := s.Recovery.Snapshot()
 	wantStatus(t, fuse.OK, s.Unlink(nil, &s.in, "g"))
+
 	for _, name := range []string{"g", "n"} {
 		ok(t, s.c.WriteFile(t.Context(), string(s.Root.Join(name)), []byte("its")))
 	}
+
 	s.testFS = s.restarted(t, memory)
 	s.in.Unique |= 1 << 63 // FUSE_UNIQUE_RESEND
 	wantStatus(t, fuse.OK, s.Unlink(nil, &s.in, "g"))
+
 	for _, name := range []string{"create", "mkdir", "mknod", "symlink", "link", "publish"} {
 		wantStatus(t, fuse.Status(syscall.EEXIST), resendable[name].do(s))
 	}
+
 	if got, want := s.finish(t), "d f=ab g=its n=its"; got != want {
 		t.Errorf("the cluster has %q, want %q", got, want)
 	}

@@ -53,12 +53,14 @@ func init() {
 	if json.Unmarshal([]byte(os.Getenv(supervisorHelper)), &plan) != nil {
 		return
 	}
+
 	link, err := supervisor.Inherit(os.Environ())
 	if err == nil && link == nil {
 		err = supervise()
 	} else if err == nil {
 		err = plan.serve(link)
 	}
+
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
@@ -70,12 +72,15 @@ func supervise() (err error) {
 	var k supervisor.Supervisor
 	for range 1000 {
 		cmd := exec.Command(os.Args[0])
-		cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+		cmd.Stdin = os.Stdin
+		cmd.Stdout = os.Stdout
+		cmd.Stderr = os.Stderr
 		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 		wait, failed := k.Start(cmd)
 		if failed != nil {
 			return failed
 		}
+
 		if err = wait(); err == nil {
 			break
 		}
@@ -94,6 +99,7 @@ func (p daemonConfig) serve(link *supervisor.Link) error {
 	if err != nil {
 		return err
 	}
+
 	o := Options{Supervisor: link, Root: p.Root, Profile: p.Profile, StagingDir: p.Staging, Log: slog.Default()}
 	if p.ShortTTL {
 		o.ttl = time.Nanosecond
@@ -101,20 +107,24 @@ func (p daemonConfig) serve(link *supervisor.Link) error {
 	if p.Passthrough {
 		o = alwaysPassthrough(o)
 	}
+
 	m, err := Mount(c, p.Point, o)
 	if err != nil {
 		return err
 	}
-	if !m.conn.Supports(fuse.CAP_HAS_RESEND) || p.Passthrough && m.Passthrough() != nil {
+
+	if !m.conn.Supports(fuse.CAP_HAS_RESEND) || (p.Passthrough && m.Passthrough() != nil) {
 		fmt.Println(0)
 	} else {
 		fmt.Println(os.Getpid())
 	}
+
 	go func() {
 		for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 			fmt.Println(runCommand(m, in.Text()))
 		}
 	}()
+
 	m.Wait()
 	return nil
 }
@@ -138,7 +148,8 @@ func runCommand(m *Mounted, command string) int {
 		}()
 	case "die-in-overwrite":
 		f.Files.OnSave = func(info content.Info, save func()) {
-			if save(); info.Backing == content.Overwriting {
+			save()
+			if info.Backing == content.Overwriting {
 				_, _ = info.Copy.WriteAt([]byte("torn"), 0)
 				_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 				select {}
@@ -166,7 +177,10 @@ func mountSupervised(t *testing.T, c *client.Client, plan daemonConfig) *supervi
 	if os.Geteuid() != 0 || syscall.Access("/dev/fuse", 6) != nil {
 		testenv.Missing(t, "requires root and /dev/fuse")
 	}
-	plan.Point, plan.Staging, plan.Root = t.TempDir(), t.TempDir(), dfs.Path("/"+t.Name())
+
+	plan.Point = t.TempDir()
+	plan.Staging = t.TempDir()
+	plan.Root = dfs.Path("/" + t.Name())
 	text, err := json.Marshal(plan)
 	ok(t, err, c.Mkdir(t.Context(), string(plan.Root), client.WithParents()))
 	in, commands, err := os.Pipe()
@@ -174,9 +188,12 @@ func mountSupervised(t *testing.T, c *client.Client, plan daemonConfig) *supervi
 	replies, out, err := os.Pipe()
 	ok(t, err)
 	cmd := exec.Command(os.Args[0])
-	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = append(os.Environ(), supervisorHelper+"="+string(text)),
-		in, out, t.Output()
+	cmd.Env = append(os.Environ(), supervisorHelper+"="+string(text))
+	cmd.Stdin = in
+	cmd.Stdout = out
+	cmd.Stderr = t.Output()
 	ok(t, cmd.Start(), in.Close(), out.Close())
+
 	abort := func() { _ = syscall.Unmount(plan.Point, syscall.MNT_FORCE|syscall.MNT_DETACH) }
 	watchdog := time.AfterFunc(3*time.Minute, abort) // the test's timeout cannot interrupt a blocked request
 	t.Cleanup(func() {
@@ -184,8 +201,10 @@ func mountSupervised(t *testing.T, c *client.Client, plan daemonConfig) *supervi
 		abort()
 		ok(t, cmd.Wait(), commands.Close(), replies.Close())
 	})
+
 	m := &supervisedMount{T: t, daemonConfig: plan, c: c, commands: commands, replies: replies}
-	if m.pid = m.readReply(); m.pid == 0 {
+	m.pid = m.readReply()
+	if m.pid == 0 {
 		t.Skip("requires Linux 6.9")
 	}
 	return m
@@ -265,6 +284,7 @@ func filesSurvive(m *supervisedMount) {
 		openRW(t, m.Point, unix.O_TMPFILE),
 	}
 	ok(t, os.Remove(m.at("removed")), os.Rename(m.at("w"), m.at("moved")))
+
 	for i := 1; i <= 3; i++ {
 		for _, w := range writers {
 			writeString(t, w, "more")
@@ -277,6 +297,7 @@ func filesSurvive(m *supervisedMount) {
 		}
 		m.checkCluster("moved", "")
 	}
+
 	ok(t, unix.Linkat(int(writers[2].Fd()), "", unix.AT_FDCWD, m.at("named"), unix.AT_EMPTY_PATH))
 	for i, name := range []string{"moved", "a", "named"} {
 		ok(t, writers[i].Close())
@@ -289,11 +310,14 @@ func filesSurvive(m *supervisedMount) {
 func directoriesSurvive(m *supervisedMount) {
 	const files = 120
 	ok(m.T, os.MkdirAll(m.at("a/d"), 0o755))
+
 	for i := range files {
 		ok(m.T, os.Symlink("x", m.at(fmt.Sprintf("a/d/%0200d", i))))
 	}
+
 	dir := m.reader("a/d")
 	ok(m.T, os.Rename(m.at("a"), m.at("b")))
+
 	for i := range files {
 		names, err := dir.Readdirnames(1)
 		ok(m.T, err)
@@ -323,6 +347,7 @@ func locksEnd(m *supervisedMount) {
 	if kept, _ := filepath.Glob(m.Staging + "/unsent-*"); len(kept) != 1 {
 		t.Errorf("preserved files: %v", kept)
 	}
+
 	writeString(t, free, "new")
 	ok(t, free.Close())
 	m.checkCluster("free", "new")
@@ -336,6 +361,7 @@ func killedInNotify(m *supervisedMount) {
 	removed := make(chan error, 1)
 	go func() { removed <- unix.Unlink(m.at("f")) }()
 	m.command("notify")
+
 	waits := 0
 	testenv.Until(m.T, "a thread waits", func() bool {
 		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", m.pid))
@@ -346,6 +372,7 @@ func killedInNotify(m *supervisedMount) {
 		}
 		return waits > 5
 	})
+
 	m.kill()
 	ok(m.T, <-removed)
 }
@@ -370,6 +397,7 @@ func versionsStay(m *supervisedMount) {
 	for _, name := range []string{"same", "changed"} {
 		ok(m.T, m.c.WriteFile(m.Context(), string(m.Root.Join(name)), first))
 	}
+
 	same, changed := m.reader("same"), m.reader("changed")
 	m.checkRead(changed, string(first))
 	m.kill()
@@ -377,7 +405,7 @@ func versionsStay(m *supervisedMount) {
 	ok(m.T, m.c.WriteFile(m.Context(), string(m.Root.Join("next")), patterned(1, 2, len(first))),
 		m.c.Rename(m.Context(), string(m.Root.Join("next")), string(m.Root.Join("changed"))))
 	ok(m.T, unix.Fadvise(int(changed.Fd()), 0, 0, unix.FADV_DONTNEED))
-	if got, err := io.ReadAll(changed); !bytes.HasPrefix(first, got) || err != nil && !errors.Is(err, unix.ESTALE) {
+	if got, err := io.ReadAll(changed); !bytes.HasPrefix(first, got) || (err != nil && !errors.Is(err, unix.ESTALE)) {
 		m.Errorf("read %.16q: %v", got, err)
 	}
 }
@@ -386,7 +414,8 @@ func versionsStay(m *supervisedMount) {
 // after an open, after an append, after a write through mmap, and while a newer version is being
 // copied into the backing file.
 func passthroughSurvives(m *supervisedMount) {
-	t, want := m.T, strings.Repeat("data", 1<<10)
+	t := m.T
+	want := strings.Repeat("data", 1<<10)
 	writeFile(t, m.at("f"), want)
 	var reader *os.File
 	testenv.Until(m.T, "it uses passthrough", func() bool {
@@ -425,6 +454,7 @@ func killedAtWork(m *supervisedMount) {
 	var turns atomic.Int64
 	end := func() { stop.Store(true); programs.Wait() }
 	defer end()
+
 	repeat := func(do func(i int) error) {
 		programs.Go(func() {
 			for i := 0; !stop.Load(); i++ {
@@ -435,22 +465,29 @@ func killedAtWork(m *supervisedMount) {
 			}
 		})
 	}
-	log, lines := openRW(m.T, m.at("log"), os.O_CREATE|os.O_APPEND), &strings.Builder{}
+
+	log := openRW(m.T, m.at("log"), os.O_CREATE|os.O_APPEND)
+	lines := &strings.Builder{}
 	repeat(func(i int) error {
 		_, err := fmt.Fprintln(io.MultiWriter(log, lines), i)
 		return err
 	})
+
 	for p := range 3 {
 		repeat(func(i int) error {
 			defer turns.Add(1)
 			return lifeOfFile(m.at(fmt.Sprintf("%d-%d", p, i)), patterned(p, i, 50_000))
 		})
 	}
+
 	for range deaths {
 		before := turns.Load()
-		testenv.Until(m.T, "the applications make progress", func() bool { return turns.Load() > before+1 || stop.Load() })
+		testenv.Until(m.T, "the applications make progress", func() bool {
+			return turns.Load() > before+1 || stop.Load()
+		})
 		m.kill()
 	}
+
 	end()
 	m.checkRead(log, lines.String())
 }
@@ -463,8 +500,10 @@ func killedInCopy(m *supervisedMount) {
 	var stop atomic.Bool
 	defer programs.Wait()
 	defer stop.Store(true)
+
 	for p := range 6 {
-		f, content := openRW(m.T, m.at(fmt.Sprint(p)), os.O_CREATE), patterned(p, 0, server.MaxTransferBytes)
+		f := openRW(m.T, m.at(fmt.Sprint(p)), os.O_CREATE)
+		content := patterned(p, 0, server.MaxTransferBytes)
 		programs.Go(func() {
 			for !stop.Load() {
 				if _, err := f.WriteAt(content, 0); err != nil {
@@ -474,6 +513,7 @@ func killedInCopy(m *supervisedMount) {
 			}
 		})
 	}
+
 	for range deaths {
 		m.kill()
 	}
@@ -484,10 +524,12 @@ func lifeOfFile(dir string, content []byte) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
+
 	f, err := os.OpenFile(dir+"/a", os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o444)
 	if err != nil {
 		return err
 	}
+
 	_, err = f.Write(content)
 	if err := errors.Join(err, os.Rename(dir+"/a", dir+"/b"), f.Close(), os.Link(dir+"/b", dir+"/c")); err != nil {
 		return err

@@ -21,11 +21,13 @@ func TestPublish(t *testing.T) {
 	f, err := os.OpenFile(here, os.O_RDWR|unix.O_TMPFILE, 0o440)
 	ok(t, err)
 	defer f.Close()
+
 	writeString(t, f, "whole")
 	ok(t, f.Chown(overflowID, -1), f.Sync())
 	if names, err := os.ReadDir(there); err != nil || len(names) != 0 {
 		t.Errorf("the unlinked file is visible: %v, %v", names, err)
 	}
+
 	publish := func(name string) error {
 		return unix.Linkat(unix.AT_FDCWD, filepath.Join("/proc/self/fd", strconv.Itoa(int(f.Fd()))), unix.AT_FDCWD,
 			here+"/"+name, unix.AT_SYMLINK_FOLLOW)
@@ -36,6 +38,7 @@ func TestPublish(t *testing.T) {
 		identity.NewNames().UID(s.Owner) != overflowID {
 		t.Errorf("the cluster has %+v: %v", s, err)
 	}
+
 	ok(t, publish("g"))
 	writeString(t, f, " and more")
 	ok(t, f.Close())
@@ -52,16 +55,19 @@ func TestPublishIntoRemovedDirectory(t *testing.T) {
 	f, err := os.OpenFile(point, os.O_RDWR|unix.O_TMPFILE, 0o600)
 	ok(t, err)
 	defer f.Close()
+
 	writeString(t, f, "text")
 	dir, err := os.Open(point + "/d")
 	ok(t, err)
 	defer dir.Close()
+
 	ok(t, c.Remove(t.Context(), "/d", client.RemoveOptions{}))
 	err = unix.Linkat(unix.AT_FDCWD, filepath.Join("/proc/self/fd", strconv.Itoa(int(f.Fd()))), int(dir.Fd()), "f",
 		unix.AT_SYMLINK_FOLLOW)
 	if err != unix.ENOENT {
 		t.Errorf("%v", err)
 	}
+
 	got := make([]byte, 9)
 	if n, _ := f.ReadAt(got, 0); string(got[:n]) != "text" {
 		t.Errorf("it holds %q", got[:n])

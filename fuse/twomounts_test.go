@@ -33,6 +33,7 @@ func TestTwoMounts(t *testing.T) {
 		}
 		checkContent(t, b, "bbbb")
 	})
+
 	t.Run("create what another removed", func(t *testing.T) {
 		a, b := filepath.Join(one, "r"), filepath.Join(two, "r")
 		writeFile(t, a, "aaaa")
@@ -43,6 +44,7 @@ func TestTwoMounts(t *testing.T) {
 		writeFile(t, b, "new")
 		checkContent(t, a, "new")
 	})
+
 	t.Run("reader keeps what another replaced", func(t *testing.T) {
 		a, b := filepath.Join(one, "k"), filepath.Join(two, "k")
 		writeFile(t, a, "old")
@@ -51,10 +53,12 @@ func TestTwoMounts(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer f.Close()
+
 		writeFile(t, a+".new", "fresh")
 		if err := os.Rename(a+".new", a); err != nil {
 			t.Fatal(err)
 		}
+
 		checkContent(t, b, "fresh")
 		got := make([]byte, 9)
 		if n, _ := f.ReadAt(got, 0); string(got[:n]) != "old" {
@@ -64,29 +68,35 @@ func TestTwoMounts(t *testing.T) {
 			t.Errorf("the old handle has size %d: %v", s.Size(), err)
 		}
 	})
+
 	t.Run("listing that began before a rename", func(t *testing.T) {
 		dir := filepath.Join(one, "l")
 		if err := os.Mkdir(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
+
 		for i := range 60 {
 			writeFile(t,
 				filepath.Join(dir,
 					string(rune('a'+i/26))+string(rune('a'+i%26))+"-a-name-that-takes-some-room-in-an-answer"), "")
 		}
+
 		writeFile(t, filepath.Join(dir, "zz"), "old")
 		d, err := os.Open(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer d.Close()
+
 		if _, err := d.Readdirnames(1); err != nil {
 			t.Fatal(err)
 		}
+
 		f, err := os.Create(filepath.Join(dir, "tmp"))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := f.WriteString("one "); err != nil {
 			t.Fatal(err)
 		}
@@ -111,6 +121,7 @@ func TestTwoMounts(t *testing.T) {
 func TestReplacedWhileOpened(t *testing.T) {
 	path := filepath.Join(mount(t, cluster(t), Options{}), "f")
 	writeFile(t, path, "file")
+
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for i := range 40 {
@@ -125,6 +136,7 @@ func TestReplacedWhileOpened(t *testing.T) {
 			}
 		}
 	})
+
 	for range 200 {
 		fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_NOFOLLOW, 0)
 		if err == nil {
@@ -161,7 +173,8 @@ func TestCloseToOpenOfRandomPrograms(t *testing.T) {
 				what = "append"
 				files[name] += text
 				var f *os.File
-				if f, err = os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0); err == nil {
+				f, err = os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
+				if err == nil {
 					_, err = f.WriteString(text)
 					err = errors.Join(err, f.Close())
 				}
@@ -180,9 +193,11 @@ func TestCloseToOpenOfRandomPrograms(t *testing.T) {
 				delete(files, name)
 				err = os.Rename(path, filepath.Join(roots[side], other))
 			}
+
 			if err != nil {
 				t.Fatalf("seed %d, step %d: mount %d: %s %s: %v", seed, step, side, what, name, err)
 			}
+
 			for _, root := range roots {
 				for name, want := range files {
 					if got, err := os.ReadFile(filepath.Join(root, name)); err != nil || string(got) != want {
@@ -192,6 +207,7 @@ func TestCloseToOpenOfRandomPrograms(t *testing.T) {
 				}
 			}
 		}
+
 		for name := range files {
 			ok(t, os.Remove(filepath.Join(roots[0], name)))
 		}
@@ -205,6 +221,7 @@ func TestTreesOfTwoMounts(t *testing.T) {
 	roots := []string{mount(t, c, Options{}), mount(t, c, Options{})}
 	rnd := rand.New(rand.NewPCG(1, 6))
 	tree := map[string]bool{} // maps each existing path to whether it is a directory
+
 	name := func() string {
 		p := string(rune('a' + rnd.IntN(3)))
 		for range rnd.IntN(3) {
@@ -212,13 +229,16 @@ func TestTreesOfTwoMounts(t *testing.T) {
 		}
 		return p
 	}
+
 	placed := func(p string) bool { return path.Dir(p) == "." || tree[path.Dir(p)] }
 	for step := range 120 {
 		side := rnd.IntN(2)
 		p, to := name(), name()
 		at := func(p string) string { return filepath.Join(roots[side], p) }
 		dir, there := tree[p]
-		what, allowed, err := "", false, error(nil)
+		what := ""
+		allowed := false
+		err := error(nil)
 		switch rnd.IntN(4) {
 		case 0:
 			what, allowed = "mkdir "+p, placed(p) && !there
@@ -244,6 +264,7 @@ func TestTreesOfTwoMounts(t *testing.T) {
 			if taken || p == to {
 				continue // other tests cover replacement
 			}
+
 			if err = os.Rename(at(p), at(to)); allowed {
 				moved := map[string]bool{}
 				for q, d := range tree {
@@ -255,9 +276,11 @@ func TestTreesOfTwoMounts(t *testing.T) {
 				maps.Copy(tree, moved)
 			}
 		}
+
 		if (err == nil) != allowed {
 			t.Fatalf("step %d, mount %d: %s: %v, allowed is %t", step, side, what, err, allowed)
 		}
+
 		for side, root := range roots {
 			if got, want := walked(t, root), listed(tree); got != want {
 				t.Fatalf("step %d: after %s mount %d has\n%s\nwant\n%s", step, what, side, got, want)
@@ -326,6 +349,7 @@ func TestDirectoryRecreated(t *testing.T) {
 			_, err := os.ReadDir(here + name)
 			ok(t, err)
 		}
+
 		f := openRW(t, here+name+"/f", os.O_CREATE)
 		writeString(t, f, "weights")
 		wantErr(t, "mkdir, which looks the name up", os.Mkdir(here+name, 0o755), os.ErrExist)
@@ -354,6 +378,7 @@ func TestRenameDuringSync(t *testing.T) {
 				if err := f.Sync(); err != nil {
 					t.Error(err)
 				}
+
 				select {
 				case <-renamed:
 					written <- text.String()
@@ -362,12 +387,14 @@ func TestRenameDuringSync(t *testing.T) {
 				}
 			}
 		})
+
 		all.Go(func() {
 			for turn := range turns {
 				if err := os.Rename(name(turn), name(turn+1)); err != nil {
 					t.Error(err)
 				}
 			}
+
 			close(renamed)
 			want := <-written
 			if err := f.Close(); err != nil {
@@ -376,6 +403,7 @@ func TestRenameDuringSync(t *testing.T) {
 			checkContent(t, name(turns), want)
 		})
 	}
+
 	all.Wait()
 	names, err := os.ReadDir(point)
 	if err != nil || len(names) != files {

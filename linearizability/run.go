@@ -66,10 +66,12 @@ func Run(ctx context.Context, cfg Config, out io.Writer) error {
 	if err != nil {
 		return err
 	}
+
 	dir, err := os.MkdirTemp("", "forebay-check-")
 	if err != nil {
 		return err
 	}
+
 	start := time.Now()
 	now := func() int64 { return int64(time.Since(start)) } // monotonic
 	record := history.NewWriter(out,
@@ -95,6 +97,7 @@ func run(
 	var running atomic.Pointer[testcluster.Cluster]
 	network := nemesis.NewNetwork(nemesis.IdentifyMaster(running.Load))
 	defer func() { _ = network.Close() }() // runs after the masters have exited
+
 	c, err := testcluster.Start(testcluster.Config{
 		Binary: cfg.Binary, MasterBinary: cfg.MasterBinary, Dir: dir, Masters: cfg.Masters, JournalProxy: network.Front,
 		TLS: true,
@@ -102,16 +105,20 @@ func run(
 	if err != nil {
 		return err
 	}
+
 	running.Store(c)
 	defer c.Close()
+
 	ready, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	if err := c.Ready(ready); err != nil {
 		return err
 	}
 
 	loadCtx, stop := context.WithCancel(ctx)
 	defer stop()
+
 	loadErr := make(chan error, 1)
 	go func() {
 		loadErr <- load.Run(loadCtx, load.Config{
@@ -123,18 +130,22 @@ func run(
 			},
 		})
 	}()
+
 	faultCtx, end := context.WithTimeout(ctx, cfg.Duration-settleTime)
 	defer end()
+
 	if cfg.NoFaults {
 		<-faultCtx.Done()
 	} else {
 		n := &nemesis.Nemesis{Cluster: c, Network: network, Schedule: schedule, Record: record, Now: now}
 		err = n.Run(faultCtx)
 	}
+
 	select {
 	case <-ctx.Done():
 	case <-time.After(settleTime):
 	}
+
 	stop()
 	return errors.Join(err, <-loadErr, ctx.Err())
 }

@@ -21,10 +21,12 @@ func TestShortRun(t *testing.T) {
 	if err := Run(t.Context(), cfg, &file); err != nil {
 		t.Fatal(err)
 	}
+
 	h, err := history.Read(&file)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r := checker.Check(h, checker.Config{})
 	if r.Verdict != checker.Linearizable || r.Trees.OK == 0 || r.Keys.OK == 0 || r.CLI.All == r.CLI.Unknown ||
 		len(h.Faults) == 0 {

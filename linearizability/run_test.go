@@ -21,12 +21,14 @@ func TestDeadMasters(t *testing.T) {
 	if err := os.WriteFile(binary, []byte("#!/bin/sh\necho 'fake disk error' >&2\nexit 3\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	var file bytes.Buffer
 	err := Run(t.Context(),
 		Config{Binary: binary, Masters: 1, Groups: 1, Clients: 1, Duration: 2 * time.Second, Seed: 77}, &file)
 	if err == nil || !strings.Contains(err.Error(), "seed 77") || !strings.Contains(err.Error(), dir) {
 		t.Errorf("%v", err)
 	}
+
 	if h, err := history.Read(&file); err != nil || h.Seed != 77 || len(h.Ops) != 0 {
 		t.Errorf("history: %+v, %v", h, err)
 	}

@@ -52,13 +52,16 @@ func Simulate(ctx context.Context, cfg Config, out io.Writer) error {
 	if err != nil {
 		return err
 	}
+
 	w := world.New(cfg.Seed)
 	defer w.Close()
+
 	s := &simulation{
 		Cluster: cluster.New(w, cluster.Config{Masters: cfg.Masters}),
 		record: history.NewWriter(out,
 			history.Header{Seed: cfg.Seed, Masters: cfg.Masters, Clients: cfg.Groups * cfg.Clients, Simulated: true}),
 	}
+
 	s.run(ctx, cfg, schedule)
 	return errors.Join(s.err, s.record.Close())
 }
@@ -77,6 +80,7 @@ func (s *simulation) now() int64 { return int64(s.World.Sched.Elapsed()) }
 func (s *simulation) run(ctx context.Context, cfg Config, schedule *nemesis.Schedule) {
 	hasLeader := func() bool { return s.Leader() >= 0 }
 	s.await(ctx, "no leader", hasLeader)
+
 	n := s.World.NewNode("clients", s.NodeConfig(0))
 	loadCtx, stop := n.WithCancel(context.Background())
 	ended := n.NewEvent()
@@ -91,22 +95,28 @@ func (s *simulation) run(ctx context.Context, cfg Config, schedule *nemesis.Sche
 		})
 		ended.Set()
 	})
+
 	end := s.World.Sched.Elapsed() + cfg.Duration - settleTime
 	left := func() time.Duration { return end - s.World.Sched.Elapsed() }
 	for s.err == nil && left() > 0 {
 		step := schedule.Next()
-		if s.advance(ctx, min(step.After, left())); cfg.NoFaults || s.err != nil || left() <= 0 {
+		s.advance(ctx, min(step.After, left()))
+		if cfg.NoFaults || s.err != nil || left() <= 0 {
 			continue
 		}
+
 		f := &history.Fault{Fault: step.Fault, Begin: s.now()}
 		heal := s.inject(step, f)
-		if s.advance(ctx, min(step.Duration, left())); s.err == nil {
+		s.advance(ctx, min(step.Duration, left()))
+		if s.err == nil {
 			heal()
 		}
+
 		f.End = s.now()
 		s.record.Fault(f)
 		s.await(ctx, "no leader after "+f.String(), hasLeader)
 	}
+
 	s.advance(ctx, settleTime)
 	stop()
 	s.await(ctx, "clients did not stop", ended.IsSet)
@@ -137,6 +147,7 @@ func (s *simulation) inject(step nemesis.Step, f *history.Fault) (heal func()) {
 	if leader := s.Leader(); step.Leader && leader >= 0 {
 		target = s.Masters[leader]
 	}
+
 	f.Node = target.Name()
 	switch step.Fault {
 	case nemesis.Kill:
@@ -152,6 +163,7 @@ func (s *simulation) inject(step nemesis.Step, f *history.Fault) (heal func()) {
 		target.SetSkew(step.Jump)
 		return func() { target.SetSkew(0) }
 	}
+
 	for _, other := range s.Masters {
 		if other != target && step.Fault != nemesis.Deaf {
 			s.World.Net.Cut(target.Name(), other.Name())

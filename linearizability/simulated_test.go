@@ -27,6 +27,7 @@ func simulated(t *testing.T, cfg Config) (string, *history.History) {
 	if err := Simulate(t.Context(), cfg, &file); err != nil {
 		t.Fatal(err)
 	}
+
 	text := file.String()
 	h, err := history.Read(&file)
 	if err != nil {
@@ -41,12 +42,14 @@ func TestSimulated(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	_, h := simulated(t, smallConfig(1, 22*time.Second))
 	r := checker.Check(h, checker.Config{})
 	if r.Verdict != checker.Linearizable || !r.Simulated || r.Trees.OK < 300 || r.Keys.OK < 300 ||
 		r.Operations.Unknown < 30 {
 		t.Errorf("%+v", r)
 	}
+
 	for _, fault := range simulatedFaults {
 		if r.Faults[fault] == 0 {
 			t.Errorf("no %s among %v", fault, r.Faults)
@@ -84,7 +87,9 @@ func TestPositions(t *testing.T) {
 	cfg := smallConfig(3, 1100*time.Millisecond)
 	// Use many clients, because the master batches mutations into one journal entry only when three
 	// entries are already in flight.
-	cfg.NoFaults, cfg.Clients, cfg.ThinkTime = true, 64, 100*time.Millisecond
+	cfg.NoFaults = true
+	cfg.Clients = 64
+	cfg.ThinkTime = 100 * time.Millisecond
 	_, h := simulated(t, cfg)
 	batched := 0
 	for _, o := range h.Ops {
@@ -95,6 +100,7 @@ func TestPositions(t *testing.T) {
 			batched++
 		}
 	}
+
 	if r := checker.Check(h, checker.Config{Timeout: time.Millisecond}); r.Witnessed != r.Operations.Subjects ||
 		batched == 0 {
 		t.Errorf("%d mutations are not the first in their entry: %+v", batched, r)

@@ -20,8 +20,10 @@ var layers = [][]string{
 	{"system/rpc", "system/placement", "system/access"},
 	{"system/config"},
 	{"system/security"},
-	{"system/journal", "system/ufs", "system/master/inodestore", "system/master/internal/mounttable", "system/master/internal/blockmap",
-		"system/master/internal/workerregistry", "system/master/internal/cachelease", "system/worker/internal/missratio",
+	{"system/journal", "system/ufs", "system/master/inodestore", "system/master/internal/mounttable",
+		"system/master/internal/blockmap",
+		"system/master/internal/workerregistry", "system/master/internal/cachelease",
+		"system/worker/internal/missratio",
 		"system/worker/internal/hotness", "system/job"},
 	{"system/journal/raftjournal", "system/journal/memjournal", "system/journal/journaltest", "system/ufs/local",
 		"system/ufs/objectstore", "system/ufs/hdfs", "system/ufs/mem", "system/ufs/synthetic", "system/ufs/inventory",
@@ -31,7 +33,8 @@ var layers = [][]string{
 	{"system/ufs/drivers", "system/ufs/probe", "system/worker/blockstore", "system/master/internal/metasync"},
 	// The components of a leading master.
 	{"system/master/internal/leadership", "system/master/internal/activity", "system/master/internal/authority"},
-	{"system/master/internal/blockmanager", "system/master/internal/understore", "system/master/internal/sessions", "system/master/internal/accesstime"},
+	{"system/master/internal/blockmanager", "system/master/internal/understore", "system/master/internal/sessions",
+		"system/master/internal/accesstime"},
 	{"system/master/internal/coherence", "system/master/internal/persister", "system/master/internal/jobmaster"},
 	{"system/master/internal/replication"},
 	{"system/master/internal/ops"},
@@ -87,10 +90,12 @@ func imports(t *testing.T) map[string][]string {
 		if !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return nil
 		}
+
 		f, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ImportsOnly)
 		if err != nil {
 			return err
 		}
+
 		pkg := strings.TrimPrefix(filepath.ToSlash(filepath.Dir(path)), "../")
 		for _, spec := range f.Imports {
 			name, err := strconv.Unquote(spec.Path.Value)
@@ -115,6 +120,7 @@ func TestLayers(t *testing.T) {
 	if len(all) < 15 {
 		t.Fatalf("only %d packages found: the walk is broken", len(all))
 	}
+
 	for pkg, deps := range all {
 		from, row := layerOf(pkg)
 		if strings.HasPrefix(pkg, "system/") && from < 0 {
@@ -122,7 +128,7 @@ func TestLayers(t *testing.T) {
 		}
 		for _, dep := range deps {
 			to, other := layerOf(dep)
-			if to > from || to == from && row != other && !strings.HasPrefix(dep, pkg) {
+			if to > from || (to == from && row != other && !strings.HasPrefix(dep, pkg)) {
 				t.Errorf("%s (layer %d) imports %s (layer %d): imports point down", pkg, from, dep, to)
 			}
 		}
@@ -137,6 +143,7 @@ func TestProductionIsFreeOfResearch(t *testing.T) {
 			!strings.HasPrefix(pkg, "fuse") {
 			continue
 		}
+
 		for _, dep := range deps {
 			for _, o := range researchDirs {
 				if dep == o || strings.HasPrefix(dep, o+"/") {

@@ -60,7 +60,7 @@ var exempt = map[string]string{
 
 func isExempt(pkg string) bool {
 	for p := range exempt {
-		if pkg == p || (p == "fuse" || p == "system/gateway") && strings.HasPrefix(pkg, p+"/") {
+		if pkg == p || ((p == "fuse" || p == "system/gateway") && strings.HasPrefix(pkg, p+"/")) {
 			return true
 		}
 	}
@@ -86,23 +86,27 @@ func TestSeam(t *testing.T) {
 			if err != nil {
 				return nil // The directory does not exist.
 			}
+
 			pkg := strings.TrimPrefix(filepath.ToSlash(filepath.Join("system", filepath.Dir(path))), "../")
 			if d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") ||
 				isExempt(pkg) || testOnly(pkg) {
 				return nil
 			}
+
 			files++
 			src, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
 			if err != nil {
 				t.Error(err)
 				return nil
 			}
+
 			for _, fault := range hostBypasses(src) {
 				t.Errorf("%s: %s: take it from system/host", path, fault)
 			}
 			return nil
 		})
 	}
+
 	if files < 30 {
 		t.Fatalf("only %d files looked at: the walk is broken", files)
 	}
@@ -116,6 +120,7 @@ func hostBypasses(f *ast.File) []string {
 		if err != nil {
 			continue
 		}
+
 		name := path[strings.LastIndexByte(path, '/')+1:]
 		if path == "math/rand/v2" {
 			name = "rand"
@@ -125,6 +130,7 @@ func hostBypasses(f *ast.File) []string {
 		}
 		names[name] = path
 	}
+
 	var faults []string
 	ast.Inspect(f, func(n ast.Node) bool {
 		switch n := n.(type) {
@@ -166,10 +172,12 @@ func f(c chan int) {
 	_ = rand.New(nil)
 	_ = time.Second
 }`
+
 	f, err := parser.ParseFile(token.NewFileSet(), "p.go", source, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got := hostBypasses(f); len(got) != 7 {
 		t.Errorf("found %d of 7 bypasses: %q", len(got), got)
 	}

@@ -75,11 +75,13 @@ func (o *olap) run(ctx context.Context, r *runner) (err error) {
 			}
 			chosen[c] = true
 		}
+
 		return r.withFile(ctx, f, func(s *stream) error {
 			err := s.at(p, f.Size-tailBytes, tailBytes)
 			if err == nil {
 				err = s.at(p, f.Size-tailBytes-int64(o.FooterSize), int64(o.FooterSize))
 			}
+
 			for group := range int64(o.RowGroups) {
 				for c := 0; c < o.Columns && err == nil; c++ {
 					if chosen[c] {
@@ -90,6 +92,7 @@ func (o *olap) run(ctx context.Context, r *runner) (err error) {
 			return err
 		})
 	}
+
 	for n := 1; n <= o.Rounds && err == nil; n++ {
 		err = r.loop(ctx, &Phase{Name: "round", Number: n, Unit: "queries"}, o.Threads, o.Queries, query)
 	}
@@ -126,12 +129,14 @@ func (l *logAppend) run(ctx context.Context, r *runner) error {
 	if err := r.mkdirAll(ctx, r.name("logs")); err != nil {
 		return err
 	}
+
 	err := Parallel(ctx, r.h, l.Logs, l.Logs, func(ctx context.Context, i int) error {
 		return r.write(ctx, &Phase{}, log(i, 0))
 	})
 	if err != nil {
 		return err
 	}
+
 	p := &Phase{Name: "append", Unit: "records", Items: int64(l.Logs * l.Records)}
 	err = r.phase(p, func() error {
 		return Parallel(ctx, r.h, l.Logs, l.Logs, func(ctx context.Context, i int) error {
@@ -149,6 +154,7 @@ func (l *logAppend) run(ctx context.Context, r *runner) error {
 	if err != nil {
 		return err
 	}
+
 	return r.loop(ctx, &Phase{Name: "read back", Unit: "logs"}, l.Logs, l.Logs,
 		func(ctx context.Context, p *Phase, i int) error { return r.read(ctx, p, log(i, l.Records)) })
 }

@@ -108,15 +108,19 @@ func build(values map[string]any, overrides []string) (*Workload, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := keys.Override(values, overrides); err != nil {
 		return nil, err
 	}
+
 	kind, _ := values["kind"].(string)
 	if kinds[kind] == nil {
 		return nil, fmt.Errorf("kind is %q: want one of %s, or set base to a built-in workload",
 			kind, strings.Join(slices.Sorted(maps.Keys(kinds)), ", "))
 	}
-	h, gen := header{Seed: 1, Scale: 1}, kinds[kind]()
+
+	h := header{Seed: 1, Scale: 1}
+	gen := kinds[kind]()
 	if err := keys.Decode(values, &h, gen); err != nil {
 		return nil, err
 	}
@@ -126,6 +130,7 @@ func build(values map[string]any, overrides []string) (*Workload, error) {
 	if err := gen.prepare(h.Scale); err != nil {
 		return nil, err
 	}
+
 	values["seed"], values["scale"] = h.Seed, h.Scale
 	return &Workload{Description: h.Description, Kind: kind, Keys: values, seed: h.Seed, gen: gen}, nil
 }
@@ -143,6 +148,7 @@ func withBase(values map[string]any) (map[string]any, error) {
 			return nil, fmt.Errorf("base: %w", err)
 		}
 	}
+
 	maps.Copy(merged, values)
 	delete(merged, "base")
 	return merged, nil
@@ -176,7 +182,8 @@ func scaled(key string, n *int, scale float64) error {
 
 // oneOf returns an error unless value is one of the choices. An empty value becomes the first one.
 func oneOf(key string, value *string, choices ...string) error {
-	if *value = cmp.Or(*value, choices[0]); !slices.Contains(choices, *value) {
+	*value = cmp.Or(*value, choices[0])
+	if !slices.Contains(choices, *value) {
 		return errors.New(key + " is " + *value + ": want " + strings.Join(choices, " or "))
 	}
 	return nil

@@ -29,12 +29,14 @@ func (m *mdtest) run(ctx context.Context, r *runner) error {
 	if m.SharedDirectory {
 		dirs = 1
 	}
+
 	file := func(i int) File {
 		return File{Name: r.name("mdtest/%04d/file.%08d", i%dirs, i), Size: int64(m.FileSize)}
 	}
 	if err := r.mkdirAll(ctx, r.name("mdtest")); err != nil {
 		return err
 	}
+
 	err := Parallel(ctx, r.h, m.Threads, dirs, func(ctx context.Context, i int) error {
 		return r.t.Mkdir(ctx, path.Dir(file(i).Name))
 	})

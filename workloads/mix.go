@@ -56,6 +56,7 @@ func (m *mix) prepare(scale float64) error {
 	if m.Mix["read-range"] > 0 {
 		err = errors.Join(err, within("rangeSize", m.RangeSize, 1, min(m.FileSize, maxRange)))
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(m.Mix)) {
 		if !slices.Contains(mixOperations, name) {
 			err = errors.Join(err, fmt.Errorf("mix has %q: want %s", name, strings.Join(mixOperations, ", ")))
@@ -65,6 +66,7 @@ func (m *mix) prepare(scale float64) error {
 			m.choices = append(m.choices, slices.Repeat([]string{name}, m.Mix[name])...)
 		}
 	}
+
 	if err == nil && len(m.choices) == 0 {
 		return errors.New("mix is empty: give at least one operation a weight")
 	}
@@ -101,7 +103,8 @@ func (m *mix) pick(in scope, rng *rand.Rand, n int) int {
 
 // arrivals returns the times at which the operations of a round are due, or nil for a closed loop.
 func (m *mix) arrivals(in scope, round int) (due []time.Duration) {
-	rng, at := in.rand(forArrivals, round), time.Duration(0)
+	rng := in.rand(forArrivals, round)
+	at := time.Duration(0)
 	for i := 0; i < m.Operations && m.Rate > 0; i++ {
 		at += Interarrival(rng, 1, m.Rate)
 		due = append(due, at)
@@ -125,7 +128,8 @@ func (m *mix) run(ctx context.Context, r *runner) (err error) {
 // operate performs the n-th operation of the run.
 func (m *mix) operate(ctx context.Context, r *runner, p *Phase, n int) error {
 	rng := r.rand(forOperations, n)
-	op, i := m.choices[rng.IntN(len(m.choices))], m.pick(r.scope, rng, n)
+	op := m.choices[rng.IntN(len(m.choices))]
+	i := m.pick(r.scope, rng, n)
 	f := m.file(r.scope, i)
 	switch op {
 	case "stat":
@@ -142,6 +146,7 @@ func (m *mix) operate(ctx context.Context, r *runner, p *Phase, n int) error {
 		}
 		return r.list(ctx, path.Dir(f.Name), want)
 	}
+
 	return r.withFile(ctx, f, func(s *stream) error {
 		if op == "read-range" {
 			return s.at(p, rng.Int64N(f.Size/int64(m.RangeSize))*int64(m.RangeSize), int64(m.RangeSize))
@@ -168,6 +173,7 @@ func (c *concurrent) prepare(scale float64) error {
 	if err := within("the number of workloads", len(c.Workloads), 1, 16); err != nil {
 		return err
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(c.Workloads)) {
 		if !plainName.MatchString(name) {
 			return fmt.Errorf("workloads has %q: want a name of lower-case letters, digits and dashes", name)
@@ -191,6 +197,7 @@ func buildPart(values map[string]any, scale float64) (*Workload, error) {
 	if values["kind"] == "concurrent" {
 		return nil, errors.New("concurrent workloads cannot be nested")
 	}
+
 	switch own := values["scale"].(type) {
 	case nil:
 		values["scale"] = scale

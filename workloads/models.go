@@ -55,9 +55,11 @@ func (c *checkpoint) run(ctx context.Context, r *runner) error {
 			err = r.h.Sleep(ctx, c.Interval)
 		}
 	}
+
 	if err != nil {
 		return err
 	}
+
 	return r.loop(ctx, &Phase{Name: "restore", Unit: "shards"}, c.Ranks, c.Ranks,
 		func(ctx context.Context, p *Phase, rank int) error { return r.read(ctx, p, shard(c.Checkpoints, rank)) })
 }

@@ -114,6 +114,7 @@ func drawSize(rng *rand.Rand, distribution string, mean, stddev Size) int64 {
 		variance := math.Log1p(s * s / (m * m))
 		return max(1, int64(m*math.Exp(math.Sqrt(variance)*rng.NormFloat64()-variance/2)))
 	}
+
 	for {
 		if size := int64(m + s*rng.NormFloat64()); size >= 1 {
 			return size
@@ -130,7 +131,8 @@ func drawSize(rng *rand.Rand, distribution string, mean, stddev Size) int64 {
 func Zipf(rng *rand.Rand, exponent float64, n int, key uint64) int {
 	q := cmp.Or(1-exponent, 1e-9)
 	integral := func(x float64) float64 { return math.Expm1(q*math.Log(x)) / q } // of t^-exponent, from 1 to x
-	low, high := integral(1.5)-1, integral(float64(n)+0.5)
+	low := integral(1.5) - 1
+	high := integral(float64(n) + 0.5)
 	for {
 		u := low + rng.Float64()*(high-low)
 		rank := min(max(math.Round(math.Exp(math.Log1p(q*u)/q)), 1), float64(n))

@@ -19,14 +19,18 @@ func TestShuffled(t *testing.T) {
 			for i := range n {
 				order = append(order, Shuffled(i, n, epoch))
 			}
+
 			orders[fmt.Sprint(order)] = true
 			if n >= 1000 && slices.IsSorted(order[:20]) {
 				t.Errorf("%d files, epoch %d: %v...", n, epoch, order[:20])
 			}
-			if slices.Sort(order); order[0] != 0 || len(slices.Compact(order)) != n || order[n-1] != n-1 {
+
+			slices.Sort(order)
+			if order[0] != 0 || len(slices.Compact(order)) != n || order[n-1] != n-1 {
 				t.Fatalf("%d files: epoch %d is not a permutation", n, epoch)
 			}
 		}
+
 		if n >= 1000 && len(orders) != 3 {
 			t.Errorf("%d files: three epochs have %d orders", n, len(orders))
 		}
@@ -81,6 +85,7 @@ func TestFileSizes(t *testing.T) {
 			t.Errorf("%s: the test accepts a wrong distribution", name)
 		}
 	}
+
 	if files, bytes, _ := load(t, "mlperf-resnet50", "scale=1").Size(); files != 1024 || bytes != 1024*1251*114660 {
 		t.Errorf("resnet50 has %d files and %d bytes", files, bytes)
 	}
@@ -95,6 +100,7 @@ func TestPopularity(t *testing.T) {
 		}
 		return 0.4 / files
 	}
+
 	for _, tt := range []struct {
 		overrides []string
 		byRank    bool
@@ -111,11 +117,13 @@ func TestPopularity(t *testing.T) {
 		for n := range 50_000 {
 			counts[m.pick(in, in.rand(forOperations, n), n)]++
 		}
+
 		if byFile := slices.Clone(counts); tt.byRank {
 			for rank := range counts {
 				counts[rank] = byFile[Shuffled(rank, files, in.key(forOrder, 0))]
 			}
 		}
+
 		if !fitsWeights(counts, tt.weight) {
 			t.Errorf("%v: the counts %v do not fit", tt.overrides, counts)
 		}
@@ -133,10 +141,12 @@ func TestEmbeddingLookups(t *testing.T) {
 	for batch := range 10_000 {
 		byRow[int(g.pages(in, batch)[table].offset/128)]++
 	}
+
 	counts := make([]int, criteoRows[table])
 	for rank := range counts {
 		counts[rank] = byRow[Shuffled(rank, len(counts), in.key(forSizes, table))]
 	}
+
 	if !fitsWeights(counts, func(k int) float64 { return math.Pow(float64(k+1), -1.05) }) {
 		t.Errorf("the counts %v do not fit", counts)
 	}

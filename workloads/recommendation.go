@@ -68,7 +68,8 @@ type page struct {
 
 // pages returns the distinct pages that a batch needs. A batch has the same samples in every epoch.
 func (g *recommendation) pages(in scope, batch int) (pages []page) {
-	rng, seen := in.rand(forOperations, batch), map[page]bool{}
+	rng := in.rand(forOperations, batch)
+	seen := map[page]bool{}
 	for range g.Batch {
 		for table := range criteoRows {
 			at := int64(Zipf(rng, g.Zipf, g.rows(table), in.key(forSizes, table))) * int64(g.RowSize)
@@ -101,6 +102,7 @@ func (g *recommendation) load(ctx context.Context, r *runner, p *Phase, samples 
 			}
 		}
 	}()
+
 	// The files outlive the context that Parallel passes, so they are opened with ctx.
 	err := Parallel(ctx, r.h, g.Readers, len(files), func(_ context.Context, i int) (err error) {
 		open[i], err = r.open(ctx, files[i])
@@ -109,22 +111,28 @@ func (g *recommendation) load(ctx context.Context, r *runner, p *Phase, samples 
 	if err != nil {
 		return err
 	}
+
 	clicks, batchBytes := open[len(criteoRows)], int64(g.Batch*clickBytes)
 	for i := range g.Batches {
 		batch := Shuffled(i, g.Batches, r.key(forOrder, p.Number))
 		if err := clicks.at(p, int64(batch)*batchBytes, batchBytes); err != nil {
 			return err
 		}
+
 		pages := g.pages(r.scope, batch)
 		err := Parallel(ctx, r.h, g.Readers, len(pages), func(_ context.Context, i int) error {
-			table, offset, began := open[pages[i].table], pages[i].offset, r.h.Now()
+			table := open[pages[i].table]
+			offset := pages[i].offset
+			began := r.h.Now()
 			err := table.at(p, offset, min(int64(g.PageSize), table.file.Size-offset))
 			p.observe(r.h.Now().Sub(began))
 			return err
 		})
+
 		for k := 0; k < g.Batch && err == nil; k++ {
 			err = samples.Send(ctx, struct{}{})
 		}
+
 		if err != nil {
 			return err
 		}

@@ -78,16 +78,19 @@ func (g *replay) prepare(scale float64) (err error) {
 	if err := errors.Join(err, within("threads", g.Threads, 1, maxThreads)); err != nil {
 		return err
 	}
+
 	var in io.ReadCloser
 	if g.Trace == exampleTrace {
 		in, err = builtin.Open("builtin/example.csv")
 	} else {
 		in, err = os.Open(g.Trace)
 	}
+
 	if err != nil {
 		return fmt.Errorf("trace: %w", err)
 	}
 	defer in.Close()
+
 	if err := g.parse(in); err != nil {
 		return fmt.Errorf("trace %s: %w", g.Trace, err)
 	}
@@ -105,17 +108,22 @@ func (g *replay) parse(in io.Reader) error {
 		}
 		g.comments = append(g.comments, strings.TrimSpace(line[1:]))
 	}
+
 	rows := csv.NewReader(&shortLines{Reader: buffered})
-	rows.Comment, rows.FieldsPerRecord, rows.TrimLeadingSpace = '#', len(traceHeader), true
+	rows.Comment = '#'
+	rows.FieldsPerRecord = len(traceHeader)
+	rows.TrimLeadingSpace = true
 	head, err := rows.Read()
 	if len(head) > 0 {
 		head[0] = strings.TrimPrefix(head[0], "\ufeff") // Spreadsheets write a byte order mark.
 	}
+
 	if errors.Is(err, errLongLine) {
 		return err
 	} else if err != nil || !slices.Equal(head, traceHeader) {
 		return fmt.Errorf("the first line must be %s", strings.Join(traceHeader, ","))
 	}
+
 	for {
 		row, err := rows.Read()
 		if errors.Is(err, io.EOF) {
@@ -128,9 +136,11 @@ func (g *replay) parse(in io.Reader) error {
 			return fmt.Errorf("line %d: %w", line, err)
 		}
 	}
+
 	if len(g.ops) == 0 {
 		return errors.New("the trace has no operations")
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(g.files)) {
 		if g.dirs[name] {
 			return fmt.Errorf("%s is used both as a file and as a directory", name)
@@ -153,7 +163,8 @@ type shortLines struct {
 func (s *shortLines) Read(p []byte) (int, error) {
 	n, err := s.Reader.Read(p)
 	for i, b := range p[:n] {
-		if s.length++; b == '\n' {
+		s.length++
+		if b == '\n' {
 			s.length = 0
 		} else if s.length > maxLineBytes {
 			return i, errLongLine
@@ -167,29 +178,36 @@ func (g *replay) add(row []string) error {
 	if len(g.ops) == maxCount {
 		return fmt.Errorf("the trace has more than %d operations", maxCount)
 	}
+
 	seconds, err := strconv.ParseFloat(row[0], 64)
 	if err != nil || !(seconds >= 0 && seconds < 9e9) {
 		return fmt.Errorf("time_s is %q: want 0 to 9 billion seconds", row[0])
 	}
+
 	o := traceOp{at: time.Duration(seconds * 1e9), op: row[1], name: strings.TrimPrefix(row[2], "/")}
 	if n := len(g.ops); n > 0 && o.at < g.ops[n-1].at {
 		return errors.New("the time is earlier than on the previous line: sort the trace by time")
 	}
+
 	if row[2] == "/" && o.op == "list" {
 		o.name = "."
 	} else if !fs.ValidPath(o.name) || o.name == "." || strings.ContainsRune(o.name, 0) {
 		return fmt.Errorf(`path is %q: want names separated by single slashes, without "." or ".."`, row[2])
 	}
+
 	for i, to := range []*int64{&o.offset, &o.length} {
 		if text := row[3+i]; text != "" {
-			if *to, err = strconv.ParseInt(text, 10, 64); err != nil || *to < 0 || *to > maxSize {
+			*to, err = strconv.ParseInt(text, 10, 64)
+			if err != nil || *to < 0 || *to > maxSize {
 				return fmt.Errorf("%s is %q: want 0 to %d bytes", traceHeader[3+i], text, int64(maxSize))
 			}
 		}
 	}
+
 	if o.offset != 0 && o.op != "read" {
 		return fmt.Errorf("only a read can have an offset, but the operation is %q", o.op)
 	}
+
 	dir := o.name
 	if o.op != "list" {
 		if err := g.apply(&o); err != nil {
@@ -197,9 +215,11 @@ func (g *replay) add(row []string) error {
 		}
 		dir = path.Dir(o.name)
 	}
+
 	for ; dir != "." && !g.dirs[dir]; dir = path.Dir(dir) {
 		g.dirs[dir] = true
 	}
+
 	g.ops = append(g.ops, o)
 	return nil
 }
@@ -214,6 +234,7 @@ func (g *replay) apply(o *traceOp) error {
 	if !f.exists && o.op != "write" {
 		return fmt.Errorf("%s was removed earlier in the trace", o.name)
 	}
+
 	changes := true
 	switch o.op {
 	case "stat":
@@ -228,9 +249,12 @@ func (g *replay) apply(o *traceOp) error {
 			return fmt.Errorf("the read ends at byte %d, but the trace wrote only %d bytes to %s", end, f.size, o.name)
 		}
 	case "write":
-		f.exists, f.version, f.size = true, f.version+1, o.length
+		f.exists = true
+		f.version = f.version + 1
+		f.size = o.length
 	case "append":
-		if f.size += o.length; f.size > maxSize {
+		f.size += o.length
+		if f.size > maxSize {
 			return fmt.Errorf("%s grows beyond %v", o.name, Size(maxSize))
 		}
 	case "remove":
@@ -238,9 +262,17 @@ func (g *replay) apply(o *traceOp) error {
 	default:
 		return fmt.Errorf("op is %q: want read, stat, list, write, append or remove", o.op)
 	}
-	o.file, o.version, o.size, o.after = f, f.version, f.size, f.lastWrite
-	if f.ops++; changes {
-		g.writes, o.after, f.lastWrite, f.peak = true, f.ops-1, f.ops, max(f.peak, f.size)
+
+	o.file = f
+	o.version = f.version
+	o.size = f.size
+	o.after = f.lastWrite
+	f.ops++
+	if changes {
+		g.writes = true
+		o.after = f.ops - 1
+		f.lastWrite = f.ops
+		f.peak = max(f.peak, f.size)
 	}
 	return nil
 }
@@ -268,15 +300,18 @@ func (g *replay) run(ctx context.Context, r *runner) error {
 	if err := r.mkdirAll(ctx, r.dir); err != nil {
 		return err
 	}
+
 	for _, dir := range slices.Sorted(maps.Keys(g.dirs)) {
 		if err := r.t.Mkdir(ctx, path.Join(r.dir, dir)); err != nil {
 			return fmt.Errorf("create the directory %s: %w", dir, err)
 		}
 	}
+
 	var due []time.Duration
 	for i := 0; i < len(g.ops) && g.Speed > 0; i++ {
 		due = append(due, time.Duration(float64(g.ops[i].at-g.ops[0].at)/g.Speed))
 	}
+
 	order := &fileOrder{h: r.h, finished: map[*traceFile]int{}, waiting: map[waitKey]host.Event{}}
 	return r.openLoop(ctx, &Phase{Name: "replay", Unit: "operations"}, g.Threads, len(g.ops), due,
 		func(ctx context.Context, p *Phase, i int) error {
@@ -298,6 +333,7 @@ func (o *traceOp) perform(ctx context.Context, r *runner, p *Phase) error {
 	if o.file != nil && o.version == 0 {
 		f.Size += o.file.original
 	}
+
 	switch o.op {
 	case "stat":
 		return r.stat(ctx, f)
@@ -314,6 +350,7 @@ func (o *traceOp) perform(ctx context.Context, r *runner, p *Phase) error {
 		}
 		return nil
 	}
+
 	return r.withFile(ctx, f, func(s *stream) (err error) {
 		if o.offset == 0 && o.length == f.Size {
 			return s.next(p, f.Size)
@@ -345,10 +382,12 @@ func (f *fileOrder) wait(ctx context.Context, o *traceOp) error {
 		f.mu.Unlock()
 		return nil
 	}
+
 	until := waitKey{o.file, o.after}
 	if f.waiting[until] == nil {
 		f.waiting[until] = f.h.NewEvent()
 	}
+
 	event := f.waiting[until]
 	f.mu.Unlock()
 	return event.Wait(ctx)

@@ -96,6 +96,7 @@ func (r *runner) phase(p *Phase, work func() error) error {
 	if r.dir != "." {
 		p.Name = r.dir + " " + p.Name
 	}
+
 	p.latency = NewHistogram()
 	end := r.watch(p)
 	start := r.h.Now()
@@ -105,8 +106,10 @@ func (r *runner) phase(p *Phase, work func() error) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", p.Label(), err)
 	}
+
 	r.log.mu.Lock()
 	defer r.log.mu.Unlock()
+
 	r.log.phases = append(r.log.phases, p)
 	return nil
 }
@@ -139,9 +142,11 @@ func (r *runner) openLoop(ctx context.Context, p *Phase, threads, n int, due []t
 					began = r.h.Now() // A timer that fires late is not the target's fault.
 				}
 			}
+
 			if err := op(ctx, p, i); err != nil {
 				return err
 			}
+
 			p.observe(r.h.Now().Sub(began))
 			p.done.Add(1)
 			return nil
@@ -155,6 +160,7 @@ func (r *runner) openLoop(ctx context.Context, p *Phase, threads, n int, due []t
 func Parallel(ctx context.Context, h host.Host, threads, n int, fn func(ctx context.Context, i int) error) error {
 	inner, cancel := h.WithCancel(ctx)
 	defer cancel()
+
 	var next atomic.Int64
 	var first error
 	var once sync.Once
@@ -174,6 +180,7 @@ func Parallel(ctx context.Context, h host.Host, threads, n int, fn func(ctx cont
 			return nil
 		})
 	}
+
 	_ = group.Wait(context.Background()) // The goroutines report errors through first.
 	return first
 }
@@ -221,6 +228,7 @@ func (r *runner) open(ctx context.Context, f File) (*stream, error) {
 func (s *stream) next(p *Phase, n int64) error {
 	buf := buffers.Get().(*[bufferBytes]byte)
 	defer buffers.Put(buf)
+
 	for end := s.offset + n; s.offset < end; {
 		got, err := io.ReadFull(s, buf[:min(end-s.offset, bufferBytes)])
 		if err != nil {
@@ -232,9 +240,11 @@ func (s *stream) next(p *Phase, n int64) error {
 		s.offset += int64(got)
 		p.bytes.Add(int64(got))
 	}
+
 	if s.offset < s.file.Size {
 		return nil
 	}
+
 	switch _, err := io.ReadFull(s, buf[:1]); {
 	case err == nil:
 		return fmt.Errorf("read %s: %w: the file is longer than %d bytes", s.file.Name, ErrWrongData, s.file.Size)
@@ -256,9 +266,11 @@ func (s *stream) at(p *Phase, offset, length int64) error {
 	} else {
 		got = make([]byte, length)
 	}
+
 	if n, err := s.ReadAt(got, offset); n < len(got) {
 		return readError(s.file, offset+int64(n), err)
 	}
+
 	p.bytes.Add(length)
 	return verify(s.file, got, offset)
 }
@@ -324,7 +336,8 @@ func (r *runner) stat(ctx context.Context, f File) error {
 // list verifies that dir has exactly the entries in want, which must be sorted.
 func (r *runner) list(ctx context.Context, dir string, want []string) error {
 	got, err := r.t.List(ctx, dir)
-	if slices.Sort(got); err == nil && !slices.Equal(got, want) {
+	slices.Sort(got)
+	if err == nil && !slices.Equal(got, want) {
 		err = fmt.Errorf("%w: its %d entries are not the %d that were written", ErrWrongData, len(got), len(want))
 	}
 	if err != nil {
@@ -346,6 +359,7 @@ func (r *runner) mkdirAll(ctx context.Context, dir string) error {
 	if dir == "." {
 		return nil
 	}
+
 	at := ""
 	for name := range strings.SplitSeq(dir, "/") {
 		at = path.Join(at, name)

@@ -66,10 +66,12 @@ func (t *Tracker) Clean(ctx context.Context, h host.Host) error {
 		}
 		return nil
 	}
+
 	files := slices.Sorted(maps.Keys(t.files))
 	err := Parallel(ctx, h, populateThreads, len(files), func(ctx context.Context, i int) error {
 		return remove(ctx, files[i])
 	})
+
 	// Remove children before their parents. A child has the longer absolute path.
 	dirs := slices.SortedFunc(maps.Keys(t.dirs), func(a, b string) int {
 		return cmp.Or(len(path.Join("/", b))-len(path.Join("/", a)), cmp.Compare(a, b))

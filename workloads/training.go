@@ -43,12 +43,15 @@ func (a *accelerator) epoch(
 					return err
 				}
 			}
-			began, n := r.h.Now(), min(a.Batch, total-done)
+
+			began := r.h.Now()
+			n := min(a.Batch, total-done)
 			if done == 0 {
 				start = began
 			} else if n == a.Batch {
 				p.Utilization = busy.Seconds() / max(began.Sub(start).Seconds(), 1e-9)
 			}
+
 			if a.StepTime > 0 {
 				if err := r.h.Sleep(ctx, a.StepTime*time.Duration(n)/time.Duration(a.Batch)); err != nil {
 					return err
@@ -59,6 +62,7 @@ func (a *accelerator) epoch(
 		}
 		return nil
 	}
+
 	return r.phase(p, func() error {
 		return r.together(ctx, compute, func(ctx context.Context) error { return load(ctx, samples) })
 	})
@@ -91,6 +95,7 @@ func (t *training) prepare(scale float64) error {
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(within("files times samplesPerFile", t.Files*t.SamplesPerFile, 1, 10*maxCount),
 		within("samplesPerFile times sampleSize", Size(t.SamplesPerFile)*t.SampleSize, 1, maxSize))
 }
@@ -139,6 +144,7 @@ func (t *training) run(ctx context.Context, r *runner) error {
 		dir := len(files) / t.FilesPerDirectory
 		files, entries[dir] = append(files, f), append(entries[dir], path.Base(f.Name))
 	}
+
 	err := r.loop(ctx, &Phase{Name: "list", Unit: "directories"}, t.Readers, len(entries),
 		func(ctx context.Context, _ *Phase, i int) error {
 			return r.list(ctx, path.Dir(files[i*t.FilesPerDirectory].Name), entries[i])
@@ -174,33 +180,44 @@ func (t *training) load(ctx context.Context, r *runner, p *Phase, files []File, 
 			}
 		}
 	}()
+
 	var opened atomic.Int64
 	return Parallel(ctx, r.h, t.Readers, int(p.Items), func(ctx context.Context, _ int) error {
 		var c *cursor
 		var began time.Time
 		for c == nil || c.stream == nil {
 			var err error
-			if c, err = turns.Recv(ctx); err != nil {
+			c, err = turns.Recv(ctx)
+			if err != nil {
 				return err
 			}
-			if began = r.h.Now(); c.stream != nil {
+
+			began = r.h.Now()
+			if c.stream != nil {
 				break
 			}
+
 			// If all files have been opened, drop this cursor and take another one.
 			if i := int(opened.Add(1)) - 1; i < t.Files {
-				c.file, c.sample = Shuffled(i, t.Files, r.key(forOrder, p.Number)), 0
-				if c.stream, err = r.open(ctx, files[c.file]); err != nil {
+				c.file = Shuffled(i, t.Files, r.key(forOrder, p.Number))
+				c.sample = 0
+				c.stream, err = r.open(ctx, files[c.file])
+				if err != nil {
 					return err
 				}
 			}
 		}
+
 		if err := c.stream.next(p, t.sampleBytes(r.scope, c.file, c.sample)); err != nil {
 			return err
 		}
-		if c.sample++; c.sample == t.SamplesPerFile {
+
+		c.sample++
+		if c.sample == t.SamplesPerFile {
 			_ = c.stream.Close() // All data has been verified.
 			c.stream = nil
 		}
+
 		p.observe(r.h.Now().Sub(began))
 		turns.TrySend(c)
 		return samples.Send(ctx, struct{}{})

@@ -133,7 +133,8 @@ type Trace struct {
 // Trace describes the workload's trace. It returns the zero Trace unless the workload is a replay.
 func (w *Workload) Trace() (t Trace) {
 	if g, ok := w.gen.(*replay); ok {
-		if t.Operations, t.Comments = len(g.ops), g.comments; g.Speed > 0 {
+		t.Operations, t.Comments = len(g.ops), g.comments
+		if g.Speed > 0 {
 			t.Duration = time.Duration(float64(g.ops[len(g.ops)-1].at-g.ops[0].at) / g.Speed)
 		}
 	}

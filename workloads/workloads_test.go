@@ -58,7 +58,7 @@ func (m *memory) do(ctx context.Context, op, name string, run func() error) erro
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.log = append(m.log, op+" "+name)
-	if _, ok := m.files[name]; !m.dirs[path.Dir(name)] || !ok && !m.dirs[name] && op != "write" && op != "mkdir" {
+	if _, ok := m.files[name]; !m.dirs[path.Dir(name)] || (!ok && !m.dirs[name] && op != "write" && op != "mkdir") {
 		return fs.ErrNotExist
 	}
 	return run()
@@ -79,7 +79,8 @@ func (f memoryFile) Close() error {
 func (m *memory) Open(ctx context.Context, name string) (r Reader, err error) {
 	err = m.do(ctx, "open", name, func() error {
 		m.open++
-		r, m.peak = memoryFile{bytes.NewReader(m.files[name]), m}, max(m.peak, m.open)
+		r = memoryFile{bytes.NewReader(m.files[name]), m}
+		m.peak = max(m.peak, m.open)
 		return nil
 	})
 	if err == nil && m.openTime > 0 {
@@ -131,8 +132,10 @@ func simulated(t testing.TB, m *memory, fn func(ctx context.Context) error) (err
 	t.Helper()
 	w := world.New(1)
 	defer w.Close()
+
 	node := w.NewNode("client", world.NodeConfig{})
-	m.h, err = node, errors.New("the workload did not finish")
+	m.h = node
+	err = errors.New("the workload did not finish")
 	node.Go("test", func() { err = fn(context.Background()); w.Sched.Stop() })
 	if runErr := w.Sched.Run(1e6 * time.Hour); runErr != nil {
 		t.Fatal(runErr)
@@ -147,12 +150,14 @@ func run(t testing.TB, w *Workload, m *memory, change func()) (phases []*Phase, 
 		if err := w.Populate(ctx, m.h, m, nil); err != nil {
 			return fmt.Errorf("populate: %w", err)
 		}
-		if m.log = nil; change != nil {
+		m.log = nil
+		if change != nil {
 			change()
 		}
 		phases, err = w.Run(ctx, m.h, m, nil)
 		return err
 	})
+
 	if m.open != 0 {
 		t.Errorf("%s left %d files open", w.Name, m.open)
 	}
@@ -177,6 +182,7 @@ func TestWrongDataIsDetected(t *testing.T) {
 		if _, err := run(t, w, newMemory(), nil); err != nil {
 			t.Errorf("%s: %v", w.Name, err)
 		}
+
 		for name, tt := range map[string]struct {
 			damage func([]byte) []byte
 			want   error
@@ -188,16 +194,18 @@ func TestWrongDataIsDetected(t *testing.T) {
 			m := newMemory()
 			_, err := run(t, w, m, func() {
 				for file, data := range m.files {
-					if delete(m.files, file); tt.damage != nil {
+					delete(m.files, file)
+					if tt.damage != nil {
 						m.files[file] = tt.damage(data)
 					}
 				}
 			})
-			if err == nil || tt.want != nil && !errors.Is(err, tt.want) {
+			if err == nil || (tt.want != nil && !errors.Is(err, tt.want)) {
 				t.Errorf("%s, %s: %v", w.Name, name, err)
 			}
 		}
 	}
+
 	m := newMemory()
 	_, err := run(t, load(t, "tf-small-files", "files=1"), m, func() {
 		m.files["train/00000/00000000"] = append(m.files["train/00000/00000000"], 0)
@@ -218,6 +226,7 @@ func TestSeeds(t *testing.T) {
 			}
 			return fmt.Sprint(slices.Collect(w.DataSet()), m.log)
 		}
+
 		if first := history(1); first != history(1) || first == history(2) {
 			t.Errorf("%s: equal seeds must give equal histories, and different seeds different ones", args[0])
 		}
@@ -236,12 +245,14 @@ func TestEpochs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	first, second := m.log[1:1+shards], m.log[1+shards:]
 	sorted := slices.Compact(slices.Sorted(slices.Values(first)))
 	if len(sorted) != shards || slices.Equal(first, second) ||
 		!slices.Equal(sorted, slices.Sorted(slices.Values(second))) {
 		t.Errorf("the epochs opened %v and %v", first, second)
 	}
+
 	_, bytes, _ := w.Size()
 	if p := phases[2]; m.peak != 3 || p.Label() != "epoch 2" || p.Done() != 5*shards || p.Bytes() != bytes {
 		t.Errorf("%d shards were open at once; %s read %d samples and %d of %d bytes",
@@ -308,7 +319,8 @@ func TestMixWeights(t *testing.T) {
 // TestClean checks that a Tracker removes everything that a workload created, and nothing else.
 func TestClean(t *testing.T) {
 	for _, foreign := range []string{"", "output/theirs"} {
-		w, m := load(t, "replay"), newMemory()
+		w := load(t, "replay")
+		m := newMemory()
 		tracker := Track(m)
 		err := simulated(t, m, func(ctx context.Context) error {
 			if err := w.Populate(ctx, m.h, tracker, nil); err != nil {
@@ -320,8 +332,9 @@ func TestClean(t *testing.T) {
 			}
 			return errors.Join(err, tracker.Clean(ctx, m.h))
 		})
+
 		if left := strings.Join(slices.Collect(maps.Keys(m.files)), " "); left != foreign ||
-			(err != nil) != (foreign != "") || foreign == "" && len(m.dirs) != 1 {
+			(err != nil) != (foreign != "") || (foreign == "" && len(m.dirs) != 1) {
 			t.Errorf("%v; the files %q and the directories %v are left", err, left, m.dirs)
 		}
 	}
@@ -394,6 +407,7 @@ func TestReplayKeepsOrder(t *testing.T) {
 	if err := os.WriteFile(trace, []byte(traceHead+lines), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for speed, want := range map[int]time.Duration{0: 6 * time.Second, 2: 11 * time.Second} {
 		m := newMemory()
 		m.latency = time.Second
@@ -410,12 +424,14 @@ func TestKeysAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	words := Names()
 	for kind := range kinds {
 		_, err := Parse("test", []byte("{nothing: 1, kind: "+kind+"}"))
 		_, valid, _ := strings.Cut(err.Error(), "want ")
 		words = append(words, strings.Split(valid, ", ")...)
 	}
+
 	for _, word := range words {
 		if !bytes.Contains(readme, []byte("`"+word+"`")) {
 			t.Errorf("README.md does not mention %q", word)

@@ -79,12 +79,14 @@ func Run(ctx context.Context, cfg Config) (_ *Report, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	result := harness.New("demo", w.Keys, nil)
 	bed, err := testbed.New(testbed.Config{Binary: cfg.Binary, Store: remotestore.Default, Progress: cfg.Out}, result)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, bed.Close()) }()
+
 	d := &demo{cfg: cfg, ctx: ctx, report: &Report{}}
 	_, bytes, _ := w.Size()
 	d.logf("starting an S3 store with %v latency and %d images (%.0f MB), 3 masters and 3 workers",
@@ -94,6 +96,7 @@ func Run(ctx context.Context, cfg Config) (_ *Report, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, in.Close()) }()
+
 	d.c, d.client = in.Cluster, in.Client
 	if err := d.train(bed, in, w); err != nil {
 		return nil, err
@@ -104,10 +107,12 @@ func Run(ctx context.Context, cfg Config) (_ *Report, err error) {
 	if err := d.failover(); err != nil {
 		return nil, err
 	}
+
 	d.table()
 	if cfg.Dir == "" {
 		return d.report, nil
 	}
+
 	fmt.Fprintf(cfg.Out, "the plot is in %s/demo.png\n", cfg.Dir)
 	return d.report, result.Write(cfg.Dir, []plot.Figure{d.figure()}, nil)
 }
@@ -144,6 +149,7 @@ func (d *demo) summarize(r *harness.Result) error {
 			value("store_read_mb"),
 		})
 	}
+
 	if first, second := d.report.Reads[1], d.report.Reads[2]; second.StoreMB >= first.StoreMB/100 {
 		return fmt.Errorf("the second epoch read %.1f MB from the store, and the first one %.1f MB",
 			second.StoreMB, first.StoreMB)

@@ -25,10 +25,12 @@ func (d *demo) failover() error {
 	if leader == nil {
 		return fmt.Errorf("failover: no leader found")
 	}
+
 	d.report.LeaderBefore = leader.Name
 	if err := d.client.Mkdir(d.ctx, "/demo"); err != nil {
 		return fmt.Errorf("failover: %w", err)
 	}
+
 	var acked []written
 	var stop atomic.Bool
 	done := make(chan error, 1)
@@ -37,6 +39,7 @@ func (d *demo) failover() error {
 		acked, err = d.write(&stop)
 		done <- err
 	}()
+
 	time.Sleep(time.Second) // let the writer run
 	killed := time.Now()
 	leader.Kill()
@@ -51,6 +54,7 @@ func (d *demo) failover() error {
 	if err := leader.Start(); err != nil {
 		return err
 	}
+
 	ready, cancel := context.WithTimeout(d.ctx, 30*time.Second)
 	defer cancel()
 	return d.c.Ready(ready)
@@ -89,14 +93,17 @@ func (d *demo) verifyFailover(acked []written, killed time.Time) error {
 			return fmt.Errorf("failover: %s was acknowledged and now reads %q, %v", w.path, got, err)
 		}
 	}
+
 	if after == 0 {
 		return fmt.Errorf("failover: nothing was written after the leader died")
 	}
+
 	d.report.Acknowledged = len(acked)
 	next := d.c.Leader(d.ctx)
 	if next == nil || next.Name == d.report.LeaderBefore {
 		return fmt.Errorf("failover: no new leader")
 	}
+
 	d.report.LeaderAfter = next.Name
 	d.logf("killed leader %s: new leader %s, longest gap between writes %d ms, all %d acknowledged files (%d after "+
 		"the kill) are intact",

@@ -21,6 +21,7 @@ func TestVerifyFailover(t *testing.T) {
 	if err := c.Mkdir(t.Context(), "/demo"); err != nil {
 		t.Fatal(err)
 	}
+
 	d := &demo{
 		cfg: Config{Out: io.Discard}, ctx: t.Context(), client: c, c: &testcluster.Cluster{},
 		report: &Report{LeaderBefore: "m1"},
@@ -34,14 +35,17 @@ func TestVerifyFailover(t *testing.T) {
 			}
 		}
 	}()
+
 	acked, err := d.write(&stop)
 	if err != nil || len(acked) < 5 {
 		t.Fatalf("%d writes, %v", len(acked), err)
 	}
+
 	start := acked[0].at.Add(-time.Second)
 	changed, lost := acked[2], acked[3]
 	changed.data = []byte("another record")
 	lost.path = "/demo/lost"
+
 	for name, tt := range map[string]struct {
 		acked  []written
 		killed time.Time
@@ -87,6 +91,7 @@ func TestFailoverGap(t *testing.T) {
 			}
 			acked = append(acked, w)
 		}
+
 		_ = d.verifyFailover(acked, at(tt.killed)) // fails because there is no leader
 		if d.report.FailoverGap != tt.want {
 			t.Errorf("%v, killed at %d: gap %v, want %v", tt.acked, tt.killed, d.report.FailoverGap, tt.want)

@@ -44,14 +44,17 @@ func runAdvice(ctx context.Context, e *env, s adviceScenario) error {
 		if err != nil {
 			return err
 		}
+
 		measured, predictions, err := measureHitRatio(ctx, e, w, int64(s.Cache))
 		if err != nil {
 			return err
 		}
+
 		doubled, _, err := measureHitRatio(ctx, e, w, 2*int64(s.Cache))
 		if err != nil {
 			return err
 		}
+
 		add := func(system string, scale, ratio float64) {
 			e.result.Add(harness.Point{Case: "zipf", System: system, X: scale}, run,
 				harness.Metrics{"hit_ratio_pct": 100 * ratio})
@@ -59,8 +62,10 @@ func runAdvice(ctx context.Context, e *env, s adviceScenario) error {
 		for _, p := range predictions {
 			add("predicted", p.Scale, p.HitRatio)
 		}
+
 		add("measured", 1, measured)
 		add("measured", 2, doubled)
+
 		if !slices.ContainsFunc(predictions, func(p admin.CachePrediction) bool {
 			return p.Scale == 2 && 100*max(p.HitRatio-doubled, doubled-p.HitRatio) <= maxAdviceError
 		}) {
@@ -81,13 +86,16 @@ func measureHitRatio(
 		return 0, nil, err
 	}
 	defer func() { err = errors.Join(err, in.Close()) }()
+
 	if _, err := w.Run(ctx, host.NewReal(), in.Target, nil); err != nil {
 		return 0, nil, err
 	}
+
 	advice, err := admin.For(in.Client).CacheAdvice(ctx, 0)
 	if err != nil {
 		return 0, nil, err
 	}
+
 	stats := in.Client.Stats()
 	return float64(stats.BytesFromCache) / float64(stats.BytesRead), advice.Predictions, nil
 }

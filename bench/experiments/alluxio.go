@@ -42,6 +42,7 @@ func alluxioPeer() Experiment {
 			for _, at := range r.Points("large files") {
 				last = max(last, at.X)
 			}
+
 			return withData(
 				bars("metadata", "Metadata operations per second, one master",
 					r.Panel("create", "create", 0, "files_per_s"), r.Panel("stat", "stat", 0, "files_per_s"),
@@ -77,19 +78,23 @@ func runAlluxio(ctx context.Context, e *env, s alluxioScenario) (err error) {
 	} else if err := a.start(ctx, install, ""); err != nil {
 		return err
 	}
+
 	if a.cluster != nil {
 		defer func() { err = errors.Join(err, a.cluster.Close()) }()
 	}
+
 	forebay, err := e.bed.Start(ctx, testbed.System{Kind: testbed.Forebay, CacheBytes: int64(s.CacheSize)}, nil)
 	if err != nil {
 		return err
 	}
+
 	// As in Alluxio, the files are created in the cache only, below a root on the local disk.
 	forebay.Target = target.Forebay{Client: forebay.Client, Root: "/", WriteType: dfs.WriteMustCache}
 	err = harness.Repeat(ctx, s.Runs, true, func(run int) error { return a.metadata(ctx, forebay, run) })
 	if err = errors.Join(err, forebay.Close()); err != nil {
 		return err
 	}
+
 	var trials []func(int) error
 	for _, shortCircuit := range []bool{true, false} {
 		trials = append(trials, func(run int) error {
@@ -116,10 +121,12 @@ func (a *alluxioRun) start(ctx context.Context, install, forebayJar string) erro
 	if err != nil {
 		return err
 	}
+
 	dir, err := a.bed.TempDir("alluxio")
 	if err != nil {
 		return err
 	}
+
 	a.cluster, err = alluxio.Start(ctx, alluxio.Config{
 		Install: install, Dir: dir, CacheBytes: int64(a.CacheSize), Endpoint: store.Endpoint, Bucket: testbed.Bucket,
 		AccessKey: remotestore.AccessKey, SecretKey: remotestore.SecretKey, ForebayJar: forebayJar,
@@ -127,8 +134,10 @@ func (a *alluxioRun) start(ctx context.Context, install, forebayJar string) erro
 	if err != nil {
 		return err
 	}
+
 	for _, shortCircuit := range []bool{true, false} {
-		if a.clients[shortCircuit], err = a.cluster.Client(ctx, shortCircuit); err != nil {
+		a.clients[shortCircuit], err = a.cluster.Client(ctx, shortCircuit)
+		if err != nil {
 			return errors.Join(err, a.cluster.Close())
 		}
 	}
@@ -180,16 +189,19 @@ func (a *alluxioRun) reads(
 	if err != nil {
 		return err
 	}
+
 	how := ", gRPC"
 	if shortCircuit {
 		how = ", short-circuit"
 	}
+
 	t := testbed.Trial{
 		Workload: w, At: func(p *workloads.Phase) (string, float64) { return name, float64(p.Number) },
 		System: testbed.System{
 			Name: "Forebay" + how, Kind: testbed.Forebay, CacheBytes: int64(a.CacheSize), NoShortCircuit: !shortCircuit,
 		},
 	}
+
 	return a.both(run, func() error {
 		in, err := a.bed.Start(ctx, t.System, w)
 		if err != nil {
@@ -210,15 +222,18 @@ func (a *alluxioRun) replay(
 	for f := range t.Workload.DataSet() {
 		recorder.files[f.Name] = f
 	}
+
 	phases, err := t.Workload.Run(ctx, host.NewReal(), recorder, recorder.watch)
 	if err != nil {
 		return err
 	}
+
 	if setUp := recorder.ops[nil]; len(setUp) > 0 {
 		if _, _, err := client.Run(ctx, 1, setUp); err != nil {
 			return err
 		}
 	}
+
 	processes := harness.Processes{"client": {client.PID()}}
 	if client == a.forebayClient {
 		maps.Copy(processes, a.forebay.Processes)
@@ -227,17 +242,21 @@ func (a *alluxioRun) replay(
 			processes[role] = []int{pid}
 		}
 	}
+
 	for _, p := range phases {
 		stop := a.bed.WatchStore(processes)
 		wall, latencies, err := client.Run(ctx, threads, recorder.ops[p])
 		if err != nil {
 			return fmt.Errorf("%s, %s: %w", system, p.Label(), err)
 		}
+
 		p.Wall = wall
 		p.Latency().Reset()
+
 		for _, d := range latencies {
 			_ = p.Latency().RecordValue(int64(d)) // The histogram covers an hour.
 		}
+
 		m := testbed.PhaseMetrics(p)
 		stop(m)
 		at := harness.Point{System: system}
@@ -277,6 +296,7 @@ func runJava(ctx context.Context, e *env, s javaScenario) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, a.cluster.Close()) }()
+
 	cases := map[string]struct{ files, size, threads int }{
 		"small files": {s.SmallFiles, 114_660, 8}, "large files": {4, int(s.LargeSize), 2},
 	}
@@ -285,9 +305,12 @@ func runJava(ctx context.Context, e *env, s javaScenario) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, a.forebay.Close()) }()
-	if a.forebayClient, err = a.cluster.ForebayClient(ctx, a.forebay.Cluster.Masters()); err != nil {
+
+	a.forebayClient, err = a.cluster.ForebayClient(ctx, a.forebay.Cluster.Masters())
+	if err != nil {
 		return err
 	}
+
 	var trials []func(int) error
 	for name, c := range sorted(cases) {
 		trials = append(trials, func(run int) error {
@@ -300,6 +323,7 @@ func runJava(ctx context.Context, e *env, s javaScenario) (err error) {
 			if err != nil {
 				return err
 			}
+
 			t := testbed.Trial{Workload: w, At: func(p *workloads.Phase) (string, float64) {
 				return name, float64(p.Number)
 			}}

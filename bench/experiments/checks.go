@@ -50,9 +50,11 @@ func runFidelity(ctx context.Context, e *env, s fidelityScenario) error {
 		if err != nil {
 			return err
 		}
+
 		e.result.Quietly(func() { recordFidelity(e.result, report) })
 		e.extra[fmt.Sprintf("seed-%d.md", seed)] = []byte(report.Table())
-		if e.extra["model.json"], err = report.Model.Encode(); err != nil {
+		e.extra["model.json"], err = report.Model.Encode()
+		if err != nil {
 			return err
 		}
 	}
@@ -72,6 +74,7 @@ func recordFidelity(r *harness.Result, report *fidelity.Report) {
 			add(r.AddSimulated, "error", what, "error_pct", 100*math.Abs(relative))
 		}
 	}
+
 	for _, b := range report.Behaviors {
 		add(r.AddSimulated, "behavior", b.Quantity, "error_pct", math.Abs(b.ErrorPercent()))
 		if method, _, _ := strings.Cut(b.Configuration, ","); b.Quantity == fidelity.FailoverTime {
@@ -105,6 +108,7 @@ func recordMutants(_ context.Context, e *env, s mutantsScenario) error {
 	if err != nil {
 		return fmt.Errorf("%w: run 'make mutants' first", err)
 	}
+
 	var report struct {
 		Commit  string
 		Mutants []struct {
@@ -112,20 +116,24 @@ func recordMutants(_ context.Context, e *env, s mutantsScenario) error {
 			Seed    int
 		}
 	}
+
 	if err := json.Unmarshal(text, &report); err != nil || len(report.Mutants) == 0 {
 		return fmt.Errorf("%s is not a report of forebay-mutants", s.Report)
 	}
+
 	e.extra["simulator.json"], e.result.Manifest.Commit = text, report.Commit
 	outcomes, seeds := map[string]float64{"all": float64(len(report.Mutants))}, 0
 	e.result.Quietly(func() {
 		for _, m := range report.Mutants {
-			if outcomes[m.Outcome]++; m.Seed > 0 {
+			outcomes[m.Outcome]++
+			if m.Seed > 0 {
 				seeds++
 				e.result.Add(harness.Point{Case: "seeds", System: "sweep"}, seeds,
 					harness.Metrics{"seed": float64(m.Seed)})
 			}
 		}
 	})
+
 	for outcome, n := range sorted(outcomes) {
 		if outcome == "killed" {
 			outcome = "killed by the sweep"
@@ -153,6 +161,7 @@ func runEviction(ctx context.Context, e *env, s evictionScenario) error {
 	for _, percent := range s.CachePercent {
 		shares = append(shares, percent/100)
 	}
+
 	var trials []func(int) error
 	for _, name := range hitratio.Generators {
 		trials = append(trials, func(seed int) error {

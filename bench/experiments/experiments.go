@@ -77,11 +77,14 @@ func Select(names ...string) (selected []Experiment, err error) {
 	for _, name := range names {
 		var known []string
 		before := len(selected)
+
 		for _, x := range All() {
-			if known = append(known, x.Name); x.Name == name || x.Suite == name {
+			known = append(known, x.Name)
+			if x.Name == name || x.Suite == name {
 				selected = append(selected, x)
 			}
 		}
+
 		if len(selected) == before {
 			return nil, fmt.Errorf("unknown experiment %q: want the suite %s, %s or %s, or one of %s",
 				name, SuiteMain, SuiteStudies, SuitePeers, strings.Join(known, ", "))
@@ -107,7 +110,8 @@ func (x Experiment) Scenario(o Options) (map[string]any, error) {
 // parameters returns the validated scenario, both as a struct and by key.
 func (x Experiment) parameters(o Options) (scenario any, values map[string]any, err error) {
 	scenario = x.scenario(o.Quick)
-	if values, err = keys.Of(scenario); err == nil {
+	values, err = keys.Of(scenario)
+	if err == nil {
 		err = keys.Override(values, o.Overrides)
 	}
 	if err == nil {
@@ -135,8 +139,9 @@ func checkPositive(scenario reflect.Value) (err error) {
 			}
 			return v.Len() > 0
 		}
-		return !(v.CanInt() && v.Int() <= 0 || v.CanFloat() && !(v.Float() > 0))
+		return !((v.CanInt() && v.Int() <= 0) || (v.CanFloat() && !(v.Float() > 0)))
 	}
+
 	for field, v := range scenario.Fields() {
 		if !valid(v) {
 			err = errors.Join(err, fmt.Errorf("%s is %v: want values above 0", field.Tag.Get("yaml"), v))
@@ -166,6 +171,7 @@ func (x Experiment) Run(ctx context.Context, root string, o Options) (*harness.R
 	if o.Progress == nil {
 		o.Progress = io.Discard
 	}
+
 	debug.FreeOSMemory() // An earlier experiment's memory must not count toward this one.
 	e := &env{Options: o, result: harness.New(x.Name, values, o.Progress), extra: map[string][]byte{}}
 	e.result.Manifest.Standard = !o.Quick && len(o.Overrides) == 0
@@ -175,6 +181,7 @@ func (x Experiment) Run(ctx context.Context, root string, o Options) (*harness.R
 	if err != nil {
 		return nil, err
 	}
+
 	err = x.run(ctx, e, scenario)
 	if left := e.bed.Close(); left != nil { // This does not invalidate the measurements.
 		fmt.Fprintln(o.Progress, "warning:", left)
@@ -182,6 +189,7 @@ func (x Experiment) Run(ctx context.Context, root string, o Options) (*harness.R
 	if err != nil {
 		return nil, fmt.Errorf("experiment %s: %w", x.Name, err)
 	}
+
 	// Save the data first, and compute everything else from the saved file.
 	if err := e.result.Write(dir, nil, e.extra); err != nil {
 		return nil, err

@@ -17,17 +17,20 @@ func TestQuickRuns(t *testing.T) {
 	for _, name := range []string{"FOREBAY_ALLUXIO", "FOREBAY_TORCH", "FOREBAY_TENSORFLOW"} {
 		t.Setenv(name, "")
 	}
+
 	selected, err := Select("load", "persistence", "repair", "alluxio", "frameworks", "eviction", "cache-advice",
 		"cache-size")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	root := t.TempDir()
 	for _, x := range selected {
 		if _, err := x.Run(t.Context(), root, Options{Binary: testenv.Forebay(t), Quick: true}); err != nil {
 			t.Error(err)
 		}
 	}
+
 	for name, want := range map[string]string{
 		"alluxio": "**Alluxio was not measured:**", "frameworks": "**PyTorch was not measured:**",
 		"load": "draw no conclusions",
@@ -36,10 +39,12 @@ func TestQuickRuns(t *testing.T) {
 			t.Errorf("the README of %s lacks %q:\n%s", name, want, text)
 		}
 	}
+
 	theirs := filepath.Join(root, readmeFile)
 	if err := os.WriteFile(theirs, []byte("mine"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	err = WriteGallery(root)
 	if text, _ := os.ReadFile(theirs); err != nil || string(text) != "mine" {
 		t.Errorf("WriteGallery replaced a README that was written by hand: %v", err)

@@ -30,6 +30,7 @@ func TestPublishedResults(t *testing.T) {
 			t.Errorf("results/%s is out of date: run 'forebay-lab bench report results' (%v)", path, err)
 		}
 	}
+
 	known := map[string]bool{readmeFile: true, "quick": true}
 	for _, x := range All() {
 		known[x.Name] = true
@@ -38,18 +39,22 @@ func TestPublishedResults(t *testing.T) {
 			t.Error(err)
 			continue
 		}
+
 		var scenario any
 		values, _ := x.Scenario(Options{})
 		text, _ := json.Marshal(values)
 		if _ = json.Unmarshal(text, &scenario); !reflect.DeepEqual(scenario, r.Manifest.Scenario) {
 			t.Errorf("results/%s is from other parameters: run '%s'", x.Name, x.command())
 		}
+
 		readme, err := x.readme(r, x.figuresOf(r))
 		upToDate(x.Name+"/README.md", readme, err)
 		upToDate(x.Name+"/table.md", []byte("# "+x.Name+"\n\n"+r.Table(true)), nil)
 	}
+
 	gallery, err := Gallery(published)
 	upToDate(readmeFile, gallery, err)
+
 	entries, _ := os.ReadDir(published)
 	for _, e := range entries {
 		if !known[e.Name()] {
@@ -63,6 +68,7 @@ func TestPublishedResults(t *testing.T) {
 func TestDifferentLossFails(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("FOREBAY_TORCH", "/bin/sh") // runs the script below in place of Python
+
 	tr := &trainer{dir: dir, expected: map[string]epochOutcome{}}
 	const report = `echo '{"samples": 1, "seconds": 2, "digest": "a", "loss": "0.5"}'`
 	for _, tt := range []struct{ script, want string }{
@@ -73,7 +79,7 @@ func TestDifferentLossFails(t *testing.T) {
 			t.Fatal(err)
 		}
 		err := tr.epoch(t.Context(), trainingLoops[0], 1, "data", "checkpoints", harness.Metrics{})
-		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+		if (err == nil) != (tt.want == "") || (err != nil && !strings.Contains(err.Error(), tt.want)) {
 			t.Errorf("%s: %v, want %q", tt.script, err, tt.want)
 		}
 	}

@@ -114,12 +114,14 @@ func runFrameworks(ctx context.Context, e *env, s frameworksScenario) error {
 			e.result.RecordVersion(ctx, framework, python, "-c", "import "+module+" as m; print(m.__version__)")
 		}
 	}
+
 	if generator == "" {
 		return nil
 	}
 	if err := t.prepare(ctx, generator); err != nil {
 		return err
 	}
+
 	var trials []func(int) error
 	for i, l := range trainingLoops {
 		for _, system := range systems(testbed.Direct, testbed.FUSE, testbed.Local) {
@@ -138,12 +140,15 @@ func runFrameworks(ctx context.Context, e *env, s frameworksScenario) error {
 
 // prepare generates the data set and uploads it to the store.
 func (t *trainer) prepare(ctx context.Context, python string) (err error) {
-	if t.dir, err = t.bed.TempDir("ml"); err != nil {
+	t.dir, err = t.bed.TempDir("ml")
+	if err != nil {
 		return err
 	}
+
 	if err := os.CopyFS(t.dir, ml.Scripts); err != nil {
 		return err
 	}
+
 	data := filepath.Join(t.dir, "data")
 	if _, err := t.script(ctx, python, "data.py", data, "--samples", fmt.Sprint(t.Samples)); err != nil {
 		return err
@@ -158,6 +163,7 @@ func (e *env) upload(ctx context.Context, data string) error {
 		if err != nil {
 			return err
 		}
+
 		return fs.WalkDir(os.DirFS(data), ".", func(name string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() {
 				return err
@@ -190,20 +196,26 @@ func (t *trainer) script(ctx context.Context, python, script string, args ...str
 // new process, which resumes from the previous epoch's checkpoint. The checkpoints are on the
 // system under test too, unless that is the bucket itself.
 func (t *trainer) trial(ctx context.Context, l trainingLoop, s testbed.System, latency time.Duration) func(int) error {
-	at, model := harness.Point{Case: l.name(), System: s.Name}, remotestore.Default
+	at := harness.Point{Case: l.name(), System: s.Name}
+	model := remotestore.Default
 	if latency != model.Latency {
-		at.Case, model.Latency = fmt.Sprintf("%v latency, %s", latency, at.Case), latency
+		at.Case = fmt.Sprintf("%v latency, %s", latency, at.Case)
+		model.Latency = latency
 	}
+
 	return func(run int) (err error) {
 		if err := t.bed.SetStore(model); err != nil {
 			return err
 		}
+
 		in, err := t.bed.Start(ctx, s, nil)
 		if err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, in.Close()) }()
-		data, parent := filepath.Join(t.dir, "data"), t.dir
+
+		data := filepath.Join(t.dir, "data")
+		parent := t.dir
 		switch s.Kind {
 		case testbed.FUSE:
 			data, parent = in.Path, filepath.Dir(in.Path)
@@ -214,9 +226,11 @@ func (t *trainer) trial(ctx context.Context, l trainingLoop, s testbed.System, l
 			}
 			data = store.Endpoint + "/" + testbed.Bucket
 		}
+
 		checkpoints, err := os.MkdirTemp(parent, "checkpoints")
 		for epoch := 1; epoch <= t.Epochs && err == nil; epoch++ {
-			m, stop := harness.Metrics{}, t.bed.Watch(in)
+			m := harness.Metrics{}
+			stop := t.bed.Watch(in)
 			if err = t.epoch(ctx, l, epoch, data, checkpoints, m); err != nil {
 				return fmt.Errorf("%s, epoch %d: %w", at, epoch, err)
 			}
@@ -236,14 +250,17 @@ func (t *trainer) epoch(ctx context.Context, l trainingLoop, n int, data, checkp
 	if err != nil {
 		return err
 	}
+
 	var got epochReport
 	if err := json.Unmarshal(out, &got); err != nil || got.Samples < 1 || got.Seconds <= 0 {
 		return fmt.Errorf("the script printed %q, want a report", out)
 	}
+
 	key := fmt.Sprint(l.name(), n)
 	if want, ok := t.expected[key]; ok && got.epochOutcome != want {
 		return fmt.Errorf("the outcome is %+v, but an earlier trial had %+v", got.epochOutcome, want)
 	}
+
 	t.expected[key] = got.epochOutcome
 	m["samples_per_s"], m["utilization_pct"] = float64(got.Samples)/got.Seconds, 100*got.Busy/got.Seconds
 	m["cpu_s.python"] = got.CPU

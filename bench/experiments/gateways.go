@@ -52,15 +52,18 @@ func gateways() Experiment {
 			for _, system := range []string{remoteStore, viaGateway, localServer} {
 				trials = append(trials, func(run int) error { return g.trial(ctx, system, run) })
 			}
+
 			err := harness.CheckSpace(os.TempDir(), int64(4*max(s.UploadMiB, s.LargeMiB))<<20, "lower uploadMiB")
 			if err == nil {
 				err = harness.Repeat(ctx, s.Runs, false, trials...)
 			}
+
 			if err == nil {
 				err = g.with(ctx, viaGateway, func(p *endpoint) error {
 					return e.bed.Unthrottled(ctx, func() error { return g.multipart(ctx, p) })
 				})
 			}
+
 			if err == nil {
 				err = e.withCluster(ctx, namespace.Config{Masters: 1}, func(c *namespace.Cluster) error {
 					return g.longListing(ctx, c)
@@ -74,6 +77,7 @@ func gateways() Experiment {
 				}
 				return all
 			}
+
 			return withData(
 				bars("small", "Objects of 100 KiB",
 					panels("small", "objects/s", "objects_per_s", "warm GET", "cold GET", "PUT")...),
@@ -100,6 +104,7 @@ func newEndpoint(address, id, secret string, processes harness.Processes) (*endp
 	if err != nil {
 		return nil, err
 	}
+
 	transport.MaxIdleConnsPerHost = 256
 	c, err := minio.NewCore(strings.TrimPrefix(address, "http://"), &minio.Options{
 		Creds: credentials.NewStaticV4(id, secret, ""), Region: remotestore.Region, Transport: transport, MaxRetries: 1,
@@ -117,10 +122,12 @@ func startGateway(ctx context.Context, cluster *testcluster.Cluster) (*endpoint,
 		return nil, err
 	}
 	defer func() { _ = c.Close() }()
+
 	key, err := auth.NewStore(c).Create(ctx, auth.Credential{Kind: auth.Key, User: client.CurrentUser().User})
 	if err != nil {
 		return nil, err
 	}
+
 	g, err := cluster.Gateway(ctx, "gateway")
 	if err != nil {
 		return nil, err
@@ -134,17 +141,20 @@ func (g *gatewayRun) with(ctx context.Context, system string, use func(*endpoint
 	if err != nil {
 		return err
 	}
+
 	var p *endpoint
 	if address := map[string]string{remoteStore: store.Endpoint, localServer: store.Server}[system]; address != "" {
 		p, err = newEndpoint(address, remotestore.AccessKey, remotestore.SecretKey, nil)
 	} else {
 		var in *testbed.Instance
-		if in, err = g.bed.Start(ctx, testbed.Of(testbed.Forebay), nil); err != nil {
+		in, err = g.bed.Start(ctx, testbed.Of(testbed.Forebay), nil)
+		if err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, in.Close()) }()
 		p, err = startGateway(ctx, in.Cluster)
 	}
+
 	if err != nil {
 		return err
 	}
@@ -164,6 +174,7 @@ func (p *endpoint) get(ctx context.Context, key string, size int64) error {
 		return err
 	}
 	defer body.Close()
+
 	buffer := make([]byte, min(size, 1<<20))
 	for offset := int64(0); offset < size; offset += int64(len(buffer)) {
 		buffer = buffer[:min(int64(len(buffer)), size-offset)]
@@ -183,19 +194,24 @@ func (p *endpoint) list(bucket, prefix string, want int) (pages []time.Duration,
 	for page := (minio.ListBucketV2Result{IsTruncated: true}); page.IsTruncated; {
 		began := time.Now()
 		var err error
-		if page, err = p.s3.ListObjectsV2(bucket, prefix, "", page.NextContinuationToken, "", 1000); err != nil {
+		page, err = p.s3.ListObjectsV2(bucket, prefix, "", page.NextContinuationToken, "", 1000)
+		if err != nil {
 			return nil, err
 		}
+
 		pages = append(pages, time.Since(began))
 		for _, o := range page.Contents {
 			if o.Key <= last {
 				return nil, fmt.Errorf("the key %q is listed after %q", o.Key, last)
-			} else if last = o.Key; !strings.HasSuffix(last, "/") {
+			}
+			last = o.Key
+			if !strings.HasSuffix(last, "/") {
 				// Forebay keeps a marker for each directory in the store.
 				keys++
 			}
 		}
 	}
+
 	if keys != want {
 		return nil, fmt.Errorf("%d of %d keys are listed", keys, want)
 	}
@@ -206,21 +222,29 @@ func (p *endpoint) list(bucket, prefix string, want int) (pages []time.Duration,
 func (g *gatewayRun) trial(ctx context.Context, system string, run int) error {
 	type transfer func(*endpoint, context.Context, string, int64) error
 	measure := func(p *endpoint, name, unit string, atLeast time.Duration, work func() (float64, error)) error {
-		m, total, began := harness.Metrics{}, 0.0, time.Now()
+		m := harness.Metrics{}
+		total := 0.0
+		began := time.Now()
 		stop := g.bed.WatchStore(p.processes)
+
 		for total == 0 || time.Since(began) < atLeast {
 			n, err := work()
-			if total += n; err != nil {
+			total += n
+			if err != nil {
 				return fmt.Errorf("%s, %s: %w", system, name, err)
 			}
 		}
+
 		m[unit] = total / time.Since(began).Seconds()
-		if stop(m); unit == "page_ms" {
+		stop(m)
+		if unit == "page_ms" {
 			m[unit] = 1000 / m[unit]
 		}
+
 		g.result.Add(harness.Point{Case: name, System: system}, run, m)
 		return nil
 	}
+
 	both := func(p *endpoint, phase string, atLeast time.Duration, do transfer) error {
 		return errors.Join(measure(p, "small, "+phase, "objects_per_s", atLeast, func() (float64, error) {
 			return float64(g.SmallObjects), workloads.Parallel(ctx, host.NewReal(), g.Threads, g.SmallObjects,
@@ -229,6 +253,7 @@ func (g *gatewayRun) trial(ctx context.Context, system string, run int) error {
 			return float64(g.LargeMiB<<20) / 1e6, do(p, ctx, "large", int64(g.LargeMiB)<<20)
 		}))
 	}
+
 	err := g.with(ctx, system, func(p *endpoint) error { return both(p, "PUT", 0, (*endpoint).put) })
 	if err == nil {
 		err = g.with(ctx, system, func(p *endpoint) error {
@@ -251,8 +276,11 @@ func (g *gatewayRun) multipart(ctx context.Context, p *endpoint) error {
 	if err != nil {
 		return err
 	}
-	parts, all, stop := make([]minio.CompletePart, (size+partBytes-1)/partBytes), harness.Metrics{},
-		harness.Watch(p.processes)
+
+	parts := make([]minio.CompletePart, (size+partBytes-1)/partBytes)
+	all := harness.Metrics{}
+	stop := harness.Watch(p.processes)
+
 	err = workloads.Parallel(ctx, host.NewReal(), 4, len(parts), func(ctx context.Context, i int) error {
 		i = len(parts) - 1 - i
 		data := io.NewSectionReader(content.Of(key, 0), int64(i)*partBytes, min(partBytes, size-int64(i)*partBytes))
@@ -261,15 +289,22 @@ func (g *gatewayRun) multipart(ctx context.Context, p *endpoint) error {
 		parts[i] = minio.CompletePart{PartNumber: i + 1, ETag: part.ETag}
 		return err
 	})
-	if stop(all); err != nil {
+
+	stop(all)
+	if err != nil {
 		return err
 	}
-	m, gateway, began := harness.Metrics{}, p.processes["gateway"][0], time.Now()
-	before, stop := bytesRead(gateway), g.bed.WatchStore(p.processes)
+
+	m := harness.Metrics{}
+	gateway := p.processes["gateway"][0]
+	began := time.Now()
+	before := bytesRead(gateway)
+	stop = g.bed.WatchStore(p.processes)
 	if _, err = p.s3.CompleteMultipartUpload(ctx, testbed.Bucket, key, id, parts,
 		minio.PutObjectOptions{}); err != nil {
 		return err
 	}
+
 	m["complete_s"], m["gateway_read_mb"] = time.Since(began).Seconds(), float64(bytesRead(gateway)-before)/1e6
 	stop(m)
 	m["rss_mb.gateway"] = max(m["rss_mb.gateway"], all["rss_mb.gateway"])
@@ -293,10 +328,12 @@ func (g *gatewayRun) longListing(ctx context.Context, c *namespace.Cluster) erro
 	if err != nil {
 		return err
 	}
+
 	p, err := startGateway(ctx, c.Cluster)
 	if err != nil {
 		return err
 	}
+
 	var pages []time.Duration
 	m, err := harness.Time("keys", p.processes, func() (_ int64, err error) {
 		pages, err = p.list(strings.TrimPrefix(namespace.Root, "/"), "", g.Keys)

@@ -105,7 +105,10 @@ func loadJob(ctx context.Context, e *env, w *workloads.Workload, workers, run in
 		return err
 	}
 	defer func() { err = errors.Join(err, in.Close()) }()
-	m, stop, start := harness.Metrics{}, e.bed.Watch(in), time.Now()
+
+	m := harness.Metrics{}
+	stop := e.bed.Watch(in)
+	start := time.Now()
 	j, err := admin.For(in.Client).SubmitJob(ctx, &proto.JobSpec{Kind: job.Load, Paths: []string{testbed.DataPath}})
 	if err == nil {
 		err = poll(ctx, func() (_ bool, err error) {
@@ -113,9 +116,11 @@ func loadJob(ctx context.Context, e *env, w *workloads.Workload, workers, run in
 			return j.GetFinished() != 0, err
 		})
 	}
+
 	if err != nil {
 		return err
 	}
+
 	addRates(m, w, start)
 	stop(m)
 	if j.State != proto.JobState_JOB_DONE {
@@ -127,6 +132,7 @@ func loadJob(ctx context.Context, e *env, w *workloads.Workload, workers, run in
 	if stats := in.Client.Stats(); stats.BytesFromCache != stats.BytesRead {
 		return fmt.Errorf("after the load, only %d of %d bytes were cached", stats.BytesFromCache, stats.BytesRead)
 	}
+
 	e.result.Add(harness.Point{Case: w.Name, System: "Forebay, " + plot.Count(workers, "worker")}, run, m)
 	return nil
 }
@@ -139,26 +145,33 @@ func rcloneCopy(ctx context.Context, e *env, w *workloads.Workload, run int) (er
 	if err := e.bed.FillBucket(ctx, w); err != nil {
 		return err
 	}
+
 	to, err := e.bed.Start(ctx, testbed.Of(testbed.Local), nil)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
+
 	cmd, err := e.bed.RcloneCommand(ctx, "copy", "store:"+testbed.Bucket, to.Path, "--transfers", rcloneTransfers,
 		"--checkers", rcloneTransfers, "--s3-no-head-object", "--multi-thread-cutoff", "32M", "--ignore-checksum")
 	if err != nil {
 		return err
 	}
-	m, stop, start := harness.Metrics{}, e.bed.WatchStore(nil), time.Now()
+
+	m := harness.Metrics{}
+	stop := e.bed.WatchStore(nil)
+	start := time.Now()
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("rclone copy: %w: %s", err, out)
 	}
+
 	addRates(m, w, start)
 	stop(m)
 	m["cpu_s.rclone"] = (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds()
 	if _, err := w.Run(ctx, host.NewReal(), target.Dir{Path: to.Path}, nil); err != nil {
 		return err
 	}
+
 	e.result.Add(harness.Point{Case: w.Name, System: "rclone copy"}, run, m)
 	return nil
 }
@@ -198,18 +211,24 @@ func persist(ctx context.Context, e *env, w *workloads.Workload, system testbed.
 	if err := e.bed.Clear(ctx); err != nil {
 		return err
 	}
+
 	in, err := e.bed.Start(ctx, system, nil)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, in.Close()) }()
-	m, stop, start := harness.Metrics{}, e.bed.Watch(in), time.Now()
+
+	m := harness.Metrics{}
+	stop := e.bed.Watch(in)
+	start := time.Now()
 	if err := w.Populate(ctx, host.NewReal(), in.Target, nil); err != nil {
 		return err
 	}
+
 	addRates(m, w, start)
 	waiting, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
+
 	err = poll(waiting, func() (bool, error) {
 		if in.Client != nil {
 			for _, err := range admin.For(in.Client).PersistStatus(ctx, dfs.Root) {
@@ -221,9 +240,11 @@ func persist(ctx context.Context, e *env, w *workloads.Workload, system testbed.
 	if err != nil {
 		return fmt.Errorf("wait until all files are persisted: %w", err)
 	}
+
 	m["persisted_s"] = time.Since(start).Seconds()
 	stop(m)
 	e.result.Add(harness.Point{Case: w.Name, System: system.Name}, run, m)
+
 	return e.bed.Unthrottled(ctx, func() error {
 		bucket, err := e.bed.Direct()
 		if err == nil {
@@ -264,13 +285,18 @@ func runRepair(ctx context.Context, e *env, s repairScenario) error {
 		if err != nil {
 			return err
 		}
-		sc.Workers, sc.Files, sc.Duration, sc.Settle = s.Workers, s.Files, repairUntil, 0
+
+		sc.Workers = s.Workers
+		sc.Files = s.Files
+		sc.Duration = repairUntil
+		sc.Settle = 0
 		sc.Model, sc.WorkerLostAfter = spec.RoughModel, 30*time.Second
 		sc.Faults[0].At, sc.Faults[0].For = zoneLostAt, repairUntil
 		report, err := simulate(ctx, sc, seed)
 		if err != nil {
 			return err
 		}
+
 		want, lowest := int64(2*s.Files), int64(2*s.Files)
 		var restored time.Duration
 		e.result.Quietly(func() {
@@ -284,9 +310,11 @@ func runRepair(ctx context.Context, e *env, s repairScenario) error {
 				}
 			}
 		})
+
 		if restored == 0 || restored > repairUntil {
 			return fmt.Errorf("seed %d: the replicas were not lost and then restored within %v", seed, repairUntil)
 		}
+
 		e.result.AddSimulated(harness.Point{Case: "repair", System: "Forebay"}, seed, harness.Metrics{
 			"duration_s": (restored - zoneLostAt).Seconds(), "lost_replicas": float64(want - lowest),
 			"reads_failed": float64(report.Kinds["read"].Failed),

@@ -95,6 +95,7 @@ func runFailovers(ctx context.Context, e *env, s failoverScenario) error {
 		if err != nil {
 			return err
 		}
+
 		e.result.Quietly(func() {
 			for i, event := range report.Events {
 				e.result.Add(harness.Point{Case: "failures", System: m.signal}, i+1, harness.Metrics{
@@ -103,6 +104,7 @@ func runFailovers(ctx context.Context, e *env, s failoverScenario) error {
 				})
 			}
 		})
+
 		e.result.Add(harness.Point{Case: "writes", System: m.signal}, 1,
 			harness.Metrics{"verified": float64(report.Acknowledged)})
 	}
@@ -149,11 +151,13 @@ func runCatchUp(ctx context.Context, e *env, s catchUpScenario) error {
 		if err != nil {
 			return err
 		}
+
 		for _, u := range report.Usages {
 			e.result.Add(harness.Point{Case: "catch-up", System: names[u.Phase]}, run, harness.Metrics{
 				"catch_up_s": u.Took.Seconds(), "memory_mb": float64(u.Memory) / 1e6, "disk_mb": float64(u.Disk) / 1e6,
 			})
 		}
+
 		for _, l := range report.Latencies {
 			if names[l.Phase] != "" {
 				e.result.Add(harness.Point{Case: "mkdir", System: names[l.Phase]}, run,
@@ -183,6 +187,7 @@ func lincheck() Experiment {
 				}
 				faults.Bars = append(faults.Bars, plot.Bar{Label: s.Label, Value: plot.Exactly(sum)})
 			}
+
 			slices.SortStableFunc(faults.Bars, func(a, b plot.Bar) int { return cmp.Compare(b.Y, a.Y) })
 			return withData(bars("histories", "Histories that Porcupine found linearizable",
 				r.Panel("operations", "history", 0, "operations"),
@@ -195,6 +200,7 @@ func runLincheck(ctx context.Context, e *env, s lincheckScenario) error {
 	if err = errors.Join(err, checkMasters(s.Masters)); err != nil {
 		return err
 	}
+
 	for _, masters := range s.Masters {
 		var text bytes.Buffer
 		runErr := linearizability.Run(ctx, linearizability.Config{
@@ -204,14 +210,17 @@ func runLincheck(ctx context.Context, e *env, s lincheckScenario) error {
 		if runErr != nil {
 			return runErr
 		}
+
 		report, err := checkHistory(text.Bytes())
 		if err != nil {
 			return err
 		}
+
 		e.result.Add(harness.Point{Case: "history", System: fmt.Sprint(masters, " masters")}, 1, harness.Metrics{
 			"operations": float64(report.Operations.All), "unknown": float64(report.Operations.Unknown),
 			"check_s": report.CheckSeconds,
 		})
+
 		e.result.Quietly(func() {
 			for kind, n := range sorted(report.Faults) {
 				e.result.Add(harness.Point{Case: "faults", System: kind, X: float64(masters)}, 1,
@@ -229,14 +238,17 @@ func checkHistory(text []byte) (*checker.Report, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	path := filepath.Join(dir, "history.jsonl")
 	if err := os.WriteFile(path, text, 0o644); err != nil {
 		return nil, err
 	}
+
 	h, err := linearizability.Read(path)
 	if err != nil {
 		return nil, err
 	}
+
 	report := checker.Check(h, checker.Config{Timeout: 5 * time.Minute, NoWitness: true})
 	if report.Verdict == checker.Violation || report.Verdict == checker.Undecided || report.Operations.OK == 0 {
 		return nil, fmt.Errorf("the verdict on %d operations is %q: run 'forebay-lab check report %s'",

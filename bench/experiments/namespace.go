@@ -52,6 +52,7 @@ func namespaceFigures(r *harness.Result) []plot.Figure {
 			Name: name, Title: title, X: "files", Y: y, LogX: true, LogY: true, Series: r.Series(phase, metric),
 		}
 	}
+
 	return []plot.Figure{
 		curve("memory", "Peak memory of the master", "resident memory (MB)", "build", "rss_mb.master"),
 		curve("disk", "Disk space of the master, with its journal", "bytes per file", "build", "disk_bytes_per_file"),
@@ -77,6 +78,7 @@ func runNamespace(ctx context.Context, e *env, s namespaceScenario) error {
 	if err == nil {
 		err = namespace.CheckSpace(os.TempDir(), int64(slices.Max(s.Files)))
 	}
+
 	r := &namespaceRun{e, s}
 	for _, system := range []struct {
 		sizes   []int
@@ -96,7 +98,8 @@ func runNamespace(ctx context.Context, e *env, s namespaceScenario) error {
 	} {
 		for i := 0; i < len(system.sizes) && err == nil; i++ {
 			var t *namespace.Tree
-			if t, err = namespace.NewTree(int64(system.sizes[i]), false); err == nil {
+			t, err = namespace.NewTree(int64(system.sizes[i]), false)
+			if err == nil {
 				err = system.measure(t)
 			}
 		}
@@ -106,7 +109,8 @@ func runNamespace(ctx context.Context, e *env, s namespaceScenario) error {
 
 // withCluster calls use with a new cluster, and deletes its state afterwards.
 func (e *env) withCluster(ctx context.Context, cfg namespace.Config, use func(*namespace.Cluster) error) (err error) {
-	if cfg.Dir, err = e.bed.TempDir("cluster"); err != nil {
+	cfg.Dir, err = e.bed.TempDir("cluster")
+	if err != nil {
 		return err
 	}
 	cfg.Binary, cfg.Progress = e.Binary, e.Progress
@@ -140,7 +144,8 @@ func (r *namespaceRun) operations(
 		phases, err := t.Phases(ctx, n, uint64(n+run))
 		for i := 0; i < len(phases) && err == nil; i++ {
 			var m harness.Metrics
-			if m, err = runner.Measure(ctx, phases[i], processes); err == nil {
+			m, err = runner.Measure(ctx, phases[i], processes)
+			if err == nil {
 				r.result.Quietly(func() { r.add(t, phases[i].Name, system, run, m) })
 			}
 		}
@@ -153,6 +158,7 @@ func (r *namespaceRun) forebay(ctx context.Context, c *namespace.Cluster, t *nam
 	if err := r.build(ctx, c, t, offHeap); err != nil {
 		return err
 	}
+
 	if err := r.bed.Available(testbed.System{Kind: testbed.FUSE}); err != nil {
 		r.result.Missing(offHeapFUSE, err)
 	} else if mount, err := c.Mount(ctx, "fuse"); err != nil {
@@ -160,10 +166,12 @@ func (r *namespaceRun) forebay(ctx context.Context, c *namespace.Cluster, t *nam
 	} else {
 		err := r.operations(ctx, t, offHeapFUSE, namespace.FUSE(mount.Point()), r.Operations/5+1,
 			harness.ProcessesOf(c.Cluster))
-		if mount.Unmount(); err != nil {
+		mount.Unmount()
+		if err != nil {
 			return err
 		}
 	}
+
 	if t.Files() == int64(slices.Max(r.Files)) {
 		m, err := c.Crowd(ctx, t, r.Clients, r.ThinkTime)
 		if err != nil {
@@ -171,6 +179,7 @@ func (r *namespaceRun) forebay(ctx context.Context, c *namespace.Cluster, t *nam
 		}
 		r.add(t, "many clients", offHeap, 1, m)
 	}
+
 	return harness.Repeat(ctx, r.Runs, false, func(run int) error {
 		restart, err := c.RestartTime(ctx, t, uint64(run))
 		if err != nil {
@@ -190,33 +199,40 @@ func (r *namespaceRun) alluxio(ctx context.Context, t *namespace.Tree) (err erro
 		r.result.Missing("Alluxio", err)
 		return nil
 	}
+
 	dir, err := r.bed.TempDir("alluxio")
 	if err != nil {
 		return err
 	}
+
 	cluster, err := alluxio.Start(ctx, alluxio.Config{Install: install, Dir: dir, CacheBytes: 256 << 20})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, cluster.Close(), os.RemoveAll(dir)) }()
+
 	client, err := cluster.Client(ctx, false)
 	if err != nil {
 		return err
 	}
+
 	runner := func(ctx context.Context, ops []namespace.Op) (time.Duration, []time.Duration, error) {
 		converted := make([]alluxio.Op, len(ops))
 		for i, op := range ops {
-			if converted[i] = (alluxio.Op{Kind: op.Kind, Path: op.Path}); op.Kind == namespace.List {
+			converted[i] = alluxio.Op{Kind: op.Kind, Path: op.Path}
+			if op.Kind == namespace.List {
 				converted[i].Size = op.Size
 			}
 		}
 		return client.Run(ctx, namespace.Threads, converted)
 	}
+
 	processes := harness.Processes{"master": {cluster.PIDs()["master"]}}
 	m, err := harness.Time("files", processes, func() (int64, error) { return t.Files(), t.CreateWith(ctx, runner) })
 	if err != nil {
 		return fmt.Errorf("create %d files in Alluxio: %w", t.Files(), err)
 	}
+
 	disk := harness.DiskUsage(filepath.Join(dir, "journal")) + harness.DiskUsage(filepath.Join(dir, "metastore"))
 	m["disk_mb"], m["disk_bytes_per_file"] = float64(disk)/1e6, float64(disk)/float64(t.Files())
 	r.add(t, "build", "Alluxio", 1, m)

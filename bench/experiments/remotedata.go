@@ -70,12 +70,14 @@ func remoteDataFigures(r *harness.Result) []plot.Figure {
 				xs = append(xs, p.X)
 			}
 		}
+
 		slices.Sort(xs)
 		for _, x := range slices.Compact(xs) {
 			all = append(all, r.Panel(fmt.Sprintf(title, x), name, x, metric))
 		}
 		return all
 	}
+
 	return withData(
 		bars("large", "A large file, in MB/s", append(panels("large read", "Cold read, %g MB/s a stream", "mb_per_s"),
 			panels("large write", "Write, %g MB/s a stream", "mb_per_s")...)...),
@@ -106,10 +108,12 @@ func (r *remoteDataRun) with(ctx context.Context, on []testbed.System, do func(r
 			r.result.Missing(s.Name, err)
 			continue
 		}
+
 		in, err := r.bed.Start(ctx, s, nil)
 		if err != nil {
 			return err
 		}
+
 		if err := errors.Join(do(remoteSystem{in, r, s.Name}), in.Close()); err != nil {
 			return fmt.Errorf("%s: %w", s.Name, err)
 		}
@@ -119,12 +123,16 @@ func (r *remoteDataRun) with(ctx context.Context, on []testbed.System, do func(r
 
 // measure times work, which handles the given number of files and bytes.
 func (s remoteSystem) measure(name string, x float64, files int, bytes int64, work func() error) error {
-	m, stop, began := harness.Metrics{}, s.r.bed.Watch(s.Instance), time.Now()
+	m := harness.Metrics{}
+	stop := s.r.bed.Watch(s.Instance)
+	began := time.Now()
 	err := work()
 	seconds := time.Since(began).Seconds()
-	if stop(m); err != nil {
+	stop(m)
+	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
+
 	m["wall_s"], m["files_per_s"], m["mb_per_s"] = seconds, float64(files)/seconds, float64(bytes)/1e6/seconds
 	s.r.result.Add(harness.Point{Case: name, System: s.name, X: x}, s.r.run, m)
 	return nil
@@ -157,6 +165,7 @@ func readGenerated(ctx context.Context, t workloads.Target, size int64, names []
 			return err
 		}
 		defer func() { _ = f.Close() }()
+
 		buffer := make([]byte, min(size, dfs.PageSizeBytes))
 		for offset := int64(0); offset < size; offset += int64(len(buffer)) {
 			buffer = buffer[:min(int64(len(buffer)), size-offset)]
@@ -166,6 +175,7 @@ func readGenerated(ctx context.Context, t workloads.Target, size int64, names []
 				return fmt.Errorf("%s: %w", names[i], workloads.ErrWrongData)
 			}
 		}
+
 		if file, ok := f.(*os.File); ok {
 			return unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED)
 		}
@@ -192,6 +202,7 @@ func (r *remoteDataRun) largeFiles(ctx context.Context) error {
 		if err := errors.Join(r.bed.SetStore(model), r.populate(ctx, size, "large")); err != nil {
 			return err
 		}
+
 		err := r.with(ctx, remoteSystems(false), func(s remoteSystem) error {
 			size := size
 			if s.Path == "" { // One request has a constant rate.
@@ -204,6 +215,7 @@ func (r *remoteDataRun) largeFiles(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		err = r.with(ctx, remoteSystems(true), func(s remoteSystem) error {
 			name := []string{"written"}
 			err := s.measure("large write", x, 1, size, func() error {
@@ -234,9 +246,11 @@ func (r *remoteDataRun) trainingSet(ctx context.Context) error {
 	for i := range names {
 		names[i] = fmt.Sprintf("train/%d/%06d", i%classes, i)
 	}
+
 	if err := r.populate(ctx, storeFileBytes, names...); err != nil {
 		return err
 	}
+
 	rng := rand.New(rand.NewPCG(uint64(r.run), 0))
 	epoch := func(s remoteSystem, name string, x float64, files int, announce bool) error {
 		rng.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
@@ -245,6 +259,7 @@ func (r *remoteDataRun) trainingSet(ctx context.Context) error {
 				return err
 			}
 		}
+
 		return s.measure(name, x, files, int64(files)*storeFileBytes, func() error {
 			if announce {
 				if err := s.announce(ctx, names); err != nil {
@@ -254,9 +269,11 @@ func (r *remoteDataRun) trainingSet(ctx context.Context) error {
 			return readGenerated(ctx, s.Target, storeFileBytes, names[:files])
 		})
 	}
+
 	for _, latency := range r.Latencies {
 		model := remotestore.Default
 		model.Latency = latency
+
 		err := errors.Join(r.bed.SetStore(model), r.with(ctx, remoteSystems(false), func(s remoteSystem) error {
 			files := r.Files
 			if s.Cluster == nil {
@@ -268,10 +285,12 @@ func (r *remoteDataRun) trainingSet(ctx context.Context) error {
 			return err
 		}
 	}
+
 	sample := remoteSystems(false)[:1]
 	if err := r.with(ctx, sample, func(s remoteSystem) error { return r.sample(ctx, s, rng, names) }); err != nil {
 		return err
 	}
+
 	const announced = "Forebay, order announced"
 	half := int64(r.Files) * storeFileBytes / 2
 	err := r.with(ctx, []testbed.System{
@@ -305,6 +324,7 @@ func (r *remoteDataRun) sample(ctx context.Context, s remoteSystem, rng *rand.Ra
 	if err != nil {
 		return err
 	}
+
 	files := len(names) / 100
 	return s.measure("1% sample", 0, files, int64(files)*storeFileBytes, func() error {
 		err := readGenerated(ctx, s.Target, storeFileBytes, names[:files])
@@ -330,6 +350,7 @@ func (r *remoteDataRun) batchedReads(ctx context.Context, names []string) error 
 			}
 			return err
 		})
+
 		batches := slices.Collect(slices.Chunk(files, batchFiles))
 		batched := func() error {
 			h := host.NewReal()
@@ -343,9 +364,11 @@ func (r *remoteDataRun) batchedReads(ctx context.Context, names []string) error 
 				return nil
 			})
 		}
+
 		if err = errors.Join(err, batched()); err != nil { // This caches the files.
 			return err
 		}
+
 		bytes := int64(len(names)) * storeFileBytes
 		s.name = "one by one"
 		err = s.measure("warm reads", 0, len(names), bytes, func() error {
@@ -363,12 +386,14 @@ func (r *remoteDataRun) changes(ctx context.Context) error {
 	if err := errors.Join(r.bed.SetStore(remotestore.Default), r.populate(ctx, logBytes, "log")); err != nil {
 		return err
 	}
+
 	return r.with(ctx, remoteSystems(true), func(s remoteSystem) error {
 		dir := fmt.Sprintf("out-%x", s.name)
 		names := make([]string, r.Written)
 		for i := range names {
 			names[i] = fmt.Sprintf("%s/%06d", dir, i)
 		}
+
 		err := errors.Join(s.Target.Mkdir(ctx, dir),
 			s.measure("small writes", 0, len(names), int64(len(names))*storeFileBytes, func() error {
 				return writeGenerated(ctx, s.Target, storeFileBytes, names)
@@ -376,6 +401,7 @@ func (r *remoteDataRun) changes(ctx context.Context) error {
 		if err != nil || s.Cluster == nil {
 			return err
 		}
+
 		return errors.Join(s.measure("mkdirs", 0, directories, 0, func() (err error) {
 			for i := 0; i < directories && err == nil; i++ {
 				err = s.Target.Mkdir(ctx, fmt.Sprint(dir, "/directory-", i))

@@ -126,14 +126,17 @@ func (x Experiment) Report(dir string) error {
 	if err != nil && !errors.Is(err, harness.ErrNoData) {
 		return err
 	}
+
 	files := map[string][]byte{}
 	for _, name := range r.Manifest.Files { // Keep the extra files that the experiment saved.
 		if !isGenerated(name) {
-			if files[name], err = os.ReadFile(filepath.Join(dir, name)); err != nil {
+			files[name], err = os.ReadFile(filepath.Join(dir, name))
+			if err != nil {
 				return err
 			}
 		}
 	}
+
 	figures := x.figuresOf(r)
 	readme, readmeErr := x.readme(r, figures)
 	files[readmeFile] = readme
@@ -167,36 +170,44 @@ func (x Experiment) readme(r *harness.Result, figures []plot.Figure) ([]byte, er
 	if err != nil {
 		return nil, err
 	}
+
 	method, rest, _ := strings.Cut(string(source), "## Reading\n")
 	reading, threats, _ := strings.Cut(rest, "## Threats to validity\n")
 	var b bytes.Buffer
 	m := r.Manifest
 	fmt.Fprintf(&b, "<!-- Generated from raw.csv and bench/experiments/readme/%s.md. Do not edit. -->\n\n# %s\n\n",
 		x.Name, x.Question)
+
 	for _, f := range figures {
 		fmt.Fprintln(&b, image(".", f))
 	}
+
 	for system, why := range sorted(m.Missing) {
 		fmt.Fprintf(&b, "\n**%s was not measured:** %s.\n", system, why)
 	}
+
 	if len(r.Samples) > 0 {
 		b.WriteString(
 			"\nPoints and bars are medians. Error bars are 95% confidence intervals, or the range of the runs if " +
 				"there are\nfewer than six. See also the [table](table.md) and the [raw data](raw.csv).\n")
 	}
+
 	if m.Standard && len(r.Samples) > 0 {
 		b.WriteString("\n## Reading\n")
 		var t *template.Template
-		if t, err = template.New(x.Name).Parse(reading); err == nil {
+		t, err = template.New(x.Name).Parse(reading)
+		if err == nil {
 			err = t.Execute(&b, NumbersOf(r))
 		}
 	} else {
 		b.WriteString("\nThis was not a full run of the standard scenario, so draw no conclusions from it.\n\n")
 	}
+
 	command := m.Command
 	if m.Standard {
 		command = x.command()
 	}
+
 	fmt.Fprintf(&b, "%s## Command\n\n    %s\n\nThis run used commit %s on %s, and took %.0f s on %d cores (%s).\n"+
 		"The [manifest](manifest.json) has all parameters.\n\n## Threats to validity\n%s",
 		method, command, m.Commit, m.Time.Format("2006-01-02"), m.Seconds, m.Machine.Cores, m.Machine.CPU, threats)
@@ -224,6 +235,7 @@ func Gallery(root string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	b := bytes.NewBufferString(galleryMark + "\n" + string(intro))
 	for _, x := range All() {
 		r, err := harness.Read(filepath.Join(root, x.Name))
@@ -232,16 +244,19 @@ func Gallery(root string) ([]byte, error) {
 		} else if err != nil && !errors.Is(err, harness.ErrNoData) {
 			return nil, err
 		}
+
 		figures := x.figuresOf(r)
 		readme, err := x.readme(r, figures)
 		if err != nil {
 			return nil, err
 		}
+
 		fmt.Fprintf(b, "\n## [%s](%s)\n\n", x.Question, x.Name)
 		if _, reading, ok := strings.Cut(string(readme), "## Reading\n\n"); ok {
 			first, _, _ := strings.Cut(reading, "\n\n")
 			fmt.Fprintf(b, "%s\n\n", first)
 		}
+
 		if len(figures) == 0 {
 			fmt.Fprintln(b, "Not measured.")
 		} else {

@@ -14,13 +14,16 @@ func TestReportKeepsExtraFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, extra := t.TempDir(), map[string][]byte{"model.json": []byte("{}"), "seed-1.md": []byte("errors")}
+
+	dir := t.TempDir()
+	extra := map[string][]byte{"model.json": []byte("{}"), "seed-1.md": []byte("errors")}
 	if err := r.Write(dir, nil, extra); err != nil {
 		t.Fatal(err)
 	}
 	if err := simulatorFidelity().Report(dir); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, want := range extra {
 		if got, err := os.ReadFile(filepath.Join(dir, name)); err != nil || string(got) != string(want) {
 			t.Errorf("%s has %q (error %v), want %q", name, got, err, want)

@@ -88,9 +88,11 @@ func runScaling(ctx context.Context, e *env, s scalingScenario) error {
 			trials = append(trials, func(run int) error { return s.real(ctx, e, dedicated, n, 0, run) })
 		}
 	}
+
 	if err := harness.Repeat(ctx, s.Runs, false, trials...); err != nil {
 		return err
 	}
+
 	trials = nil
 	for _, n := range s.Workers {
 		trials = append(trials, func(seed int) error { return s.simulated(ctx, e, n, seed) })
@@ -108,6 +110,7 @@ func (s scalingScenario) real(ctx context.Context, e *env, system string, n, con
 	if err != nil {
 		return err
 	}
+
 	for _, p := range report.Phases {
 		m := p.Metrics
 		m["p50_ms"], m["p99_ms"] = harness.Milliseconds(p.Median), harness.Milliseconds(p.P99)
@@ -123,19 +126,23 @@ func (s scalingScenario) simulated(ctx context.Context, e *env, n, seed int) err
 	if err != nil {
 		return err
 	}
+
 	sc.Workers, sc.Clients, sc.Duration, sc.Rate = n, 10*n, s.Duration, 1/s.Interval.Seconds()
 	sc.Mix, sc.Model = map[string]int{"stat": 1, "read": 3}, spec.RoughModel
 	report, err := simulate(ctx, sc, seed)
 	if err != nil {
 		return err
 	}
+
 	reads, failed := report.Kinds["read"], 0
 	for _, k := range report.Kinds {
 		failed += k.Failed
 	}
+
 	if reads == nil || failed > 0 {
 		return fmt.Errorf("with %d workers, %d of %d simulated operations failed", n, failed, report.Operations())
 	}
+
 	e.result.AddSimulated(harness.Point{Case: "simulated", System: "Forebay", X: float64(sc.Clients)}, seed,
 		harness.Metrics{
 			"operations_per_s": report.Totals.PerSecond, "master_cores": report.Totals.MasterCores,

@@ -54,9 +54,12 @@ func startProgram(ctx context.Context, dir string, environ []string, command ...
 	if err != nil {
 		return nil, err
 	}
-	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
+
+	p.stdin, err = p.cmd.StdinPipe()
+	if err != nil {
 		return nil, err
 	}
+
 	p.stdout = bufio.NewScanner(stdout)
 	return p, p.cmd.Start()
 }
@@ -97,6 +100,7 @@ func sparkQueries() Experiment {
 					steps = append(steps, r.Panel(name, name, 0, "seconds"))
 				}
 			}
+
 			return withData(
 				bars("total", "Four Spark queries over a store with 30 ms latency",
 					r.Panel("seconds (less is better)", "all", 0, "seconds"),
@@ -121,10 +125,12 @@ func runOLAP(ctx context.Context, e *env, s olapScenario) (err error) {
 	if err := errors.Join(err1, err2, err3, err4, err5); err != nil {
 		return err
 	}
+
 	e.result.RecordVersion(ctx, "Spark", python, "-c", "import pyspark; print(pyspark.__version__)")
 	if err := os.WriteFile(filepath.Join(dir, "tpch.py"), olap.Script, 0o600); err != nil {
 		return err
 	}
+
 	submit := fmt.Sprintf("--master local[%d] --driver-memory 4g --driver-class-path %s:%s/*", s.Slots, jar, s3a)
 	for _, setting := range []string{
 		"spark.ui.enabled=false", "spark.ui.showConsoleProgress=false",
@@ -134,6 +140,7 @@ func runOLAP(ctx context.Context, e *env, s olapScenario) (err error) {
 	} {
 		submit += " --conf " + setting
 	}
+
 	tables := filepath.Join(dir, "tables")
 	spark := &sparkSession{env: e, answers: map[string]string{}}
 	spark.program, err = startProgram(ctx, dir, []string{"PYSPARK_SUBMIT_ARGS=" + submit + " pyspark-shell"},
@@ -142,12 +149,14 @@ func runOLAP(ctx context.Context, e *env, s olapScenario) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, spark.close()) }()
+
 	if _, err := spark.query(tables); err != nil { // This waits for the tables.
 		return err
 	}
 	if err := e.upload(ctx, tables); err != nil {
 		return err
 	}
+
 	e.result.Note("The tables have %d MB.", harness.DiskUsage(tables)/1e6)
 	return harness.Repeat(ctx, s.Runs, true,
 		func(run int) error { return spark.measure("S3 direct", "s3a://"+testbed.Bucket, run) },
@@ -175,6 +184,7 @@ func (s *sparkSession) query(url string) (map[string]float64, error) {
 	if err = errors.Join(err, s.receive(&steps)); err != nil {
 		return nil, fmt.Errorf("query %s: %w", url, err)
 	}
+
 	seconds := map[string]float64{}
 	for _, step := range steps {
 		if want, ok := s.answers[step.Name]; ok && step.Answer != want {
@@ -186,7 +196,8 @@ func (s *sparkSession) query(url string) (map[string]float64, error) {
 }
 
 func (s *sparkSession) measure(system, url string, run int) error {
-	total, stop := harness.Metrics{}, s.bed.WatchStore(nil)
+	total := harness.Metrics{}
+	stop := s.bed.WatchStore(nil)
 	steps, err := s.query(url)
 	stop(total)
 	for name, seconds := range sorted(steps) {
@@ -237,11 +248,13 @@ func runOrderedTraining(ctx context.Context, e *env, s orderScenario) error {
 	if err := errors.Join(os.CopyFS(dir, ml.Scripts), e.bed.FillBucket(ctx, w)); err != nil {
 		return err
 	}
+
 	e.result.RecordVersion(ctx, "PyTorch", python, "-c", "import torch; print(torch.__version__)")
 	var names strings.Builder
 	for f := range w.DataSet() {
 		fmt.Fprintln(&names, f.Name)
 	}
+
 	digest := "" // of the first epoch of the first trial
 	train := func(at harness.Point, run int, args ...string) (err error) {
 		p, err := startProgram(ctx, dir, nil,
@@ -251,22 +264,27 @@ func runOrderedTraining(ctx context.Context, e *env, s orderScenario) error {
 			return err
 		}
 		defer func() { err = errors.Join(err, p.close()) }()
+
 		_, err = io.WriteString(p.stdin, names.String())
 		err = errors.Join(err, p.stdin.Close())
 		for at.X = 1; err == nil && at.X <= float64(s.Epochs); at.X++ {
 			var got epochReport
-			m, stop := harness.Metrics{}, e.bed.WatchStore(nil)
+			m := harness.Metrics{}
+			stop := e.bed.WatchStore(nil)
 			err = p.receive(&got)
 			stop(m)
-			if digest = cmp.Or(digest, got.Digest); err == nil &&
+			digest = cmp.Or(digest, got.Digest)
+			if err == nil &&
 				(got.Digest != digest || got.Samples != int64(s.Files)) {
 				err = fmt.Errorf("%s: %w", at, workloads.ErrWrongData)
 			}
+
 			m["samples_per_s"], m["utilization_pct"] = float64(got.Samples)/got.Seconds, 100*got.Busy/got.Seconds
 			e.result.Add(at, run, m)
 		}
 		return err
 	}
+
 	trials := []func(int) error{func(run int) error {
 		return train(harness.Point{Case: halfFits, System: "S3 direct"}, run, store.Endpoint+"/"+testbed.Bucket)
 	}}

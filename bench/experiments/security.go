@@ -73,28 +73,35 @@ func (t *securityTrial) run(ctx context.Context) (err error) {
 		return err
 	}
 	defer os.RemoveAll(dir)
+
 	cfg := testcluster.Config{
 		Binary: t.Binary, Dir: dir, Masters: 1, Workers: 1, Capacity: fmt.Sprintf("%dMiB", 2*t.LargeMiB+t.SmallFiles),
 		RootURI: filepath.Join(dir, "under"), TLS: t.system != insecureCluster,
 		Env: []string{"FOREBAY_SECURITY_RATE=0"},
 	}
+
 	switch t.system {
 	case insecureCluster:
 		cfg.Env = append(cfg.Env, "FOREBAY_SECURITY_INSECURE=true")
 	case securedCluster:
 		cfg.Env = append(cfg.Env, "FOREBAY_SECURITY_AUDIT=")
 	}
+
 	if err := errors.Join(os.Mkdir(cfg.RootURI, 0o700), os.Chmod(cfg.RootURI, 0o777)); err != nil {
 		return err
 	}
-	if t.cluster, err = testcluster.Start(cfg); err != nil {
+
+	t.cluster, err = testcluster.Start(cfg)
+	if err != nil {
 		return err
 	}
 	defer t.cluster.Close()
+
 	var credentials client.Credentials
 	if err = t.cluster.Ready(ctx); err == nil && cfg.TLS {
 		credentials.Dir, err = t.cluster.Certs("user/alice")
 	}
+
 	for _, where := range []string{"remote", "local"} {
 		var c *client.Client
 		if err == nil {
@@ -103,12 +110,14 @@ func (t *securityTrial) run(ctx context.Context) (err error) {
 				DisableShortCircuit: where == "remote", WriteType: dfs.WriteMustCache,
 			})
 		}
+
 		if err != nil {
 			return err
 		}
 		if where == "remote" {
 			err = t.write(ctx, c)
 		}
+
 		err = errors.Join(err, t.reads(ctx, c, where))
 		if where == "local" && err == nil {
 			err = t.metadata(ctx, c)
@@ -129,6 +138,7 @@ func (t *securityTrial) write(ctx context.Context, c *client.Client) error {
 		_, err = w.ReadFrom(io.NewSectionReader(content.Of(name, 0), 0, size))
 		return w.CloseWithError(err)
 	}
+
 	return errors.Join(put(ctx, "/large", int64(t.LargeMiB)<<20),
 		workloads.Parallel(ctx, host.NewReal(), 8, t.SmallFiles, func(ctx context.Context, i int) error {
 			return put(ctx, fmt.Sprint("/small-", i), securityFileBytes)
@@ -140,14 +150,19 @@ func (t *securityTrial) measure(name, metric string, amount float64, round func(
 	if err := round(0); err != nil { // Warm up.
 		return fmt.Errorf("%s, %s: %w", t.system, name, err)
 	}
-	m, rounds, began := harness.Metrics{}, 0, time.Now()
+
+	m := harness.Metrics{}
+	rounds := 0
+	began := time.Now()
 	stop := harness.Watch(harness.ProcessesOf(t.cluster))
+
 	for rounds == 0 || time.Since(began) < t.Phase {
 		rounds++
 		if err := round(rounds); err != nil {
 			return fmt.Errorf("%s, %s: %w", t.system, name, err)
 		}
 	}
+
 	m[metric] = amount * float64(rounds) / time.Since(began).Seconds()
 	stop(m)
 	t.result.Add(harness.Point{Case: name, System: t.system}, t.number, m)
@@ -167,6 +182,7 @@ func (t *securityTrial) reads(ctx context.Context, c *client.Client, where strin
 		}
 		return err
 	}
+
 	size := int64(t.LargeMiB) << 20
 	return errors.Join(
 		t.measure("large, "+where, "mb_per_s", float64(size)/1e6, func(int) error { return read(ctx, "/large", size) }),
@@ -186,6 +202,7 @@ func (t *securityTrial) metadata(ctx context.Context, c *client.Client) error {
 			})
 		})
 	}
+
 	return errors.Join(each("stat", func(ctx context.Context, _, i int) error {
 		_, err := c.Stat(ctx, fmt.Sprint("/small-", i%t.SmallFiles), client.WithoutSync())
 		return err

@@ -45,6 +45,7 @@ func recordSoak(r *harness.Result, report *soak.Report, duration time.Duration) 
 	if report.NoFUSE != nil {
 		r.Missing("FUSE", report.NoFUSE)
 	}
+
 	add := func(name, system string, m harness.Metrics) {
 		r.Add(harness.Point{Case: name, System: system}, 1, m)
 	}
@@ -55,11 +56,14 @@ func recordSoak(r *harness.Result, report *soak.Report, duration time.Duration) 
 	for name, n := range sorted(report.Interfaces) {
 		add("operations", name, counts(n))
 	}
+
 	add("operations", "all", counts(total))
 	add("operations", "under store", harness.Metrics{"reads": float64(report.StoreChecks)})
+
 	for kind, n := range sorted(report.Kills) {
 		add("kills", kind, harness.Metrics{"kills": float64(n)})
 	}
+
 	add("kills", "all", harness.Metrics{"kills": float64(kills)})
 	for _, t := range report.Trends {
 		add("tolerance", t.Owner, harness.Metrics{t.Resource: t.Tolerance})
@@ -68,6 +72,7 @@ func recordSoak(r *harness.Result, report *soak.Report, duration time.Duration) 
 				harness.Metrics{t.Resource: median})
 		}
 	}
+
 	const periods = 20
 	for _, s := range report.Samples {
 		end := time.Duration(min(periods, periods*s.Elapsed/duration+1)) * duration / periods

@@ -33,13 +33,18 @@ func stores() Experiment {
 		storesScenario{80, 8, 30 * time.Millisecond, 3}, storesScenario{16, 8, time.Millisecond, 1},
 		func(ctx context.Context, e *env, s storesScenario) (err error) {
 			r := &storesRun{env: e, storesScenario: s}
-			if r.dir, err = e.bed.TempDir("stores"); err != nil {
+			r.dir, err = e.bed.TempDir("stores")
+			if err != nil {
 				return err
-			} else if r.rclone, err = e.bed.Find("rclone"); err != nil {
+			}
+
+			r.rclone, err = e.bed.Find("rclone")
+			if err != nil {
 				e.result.Missing("rclone", err)
 			} else {
 				e.result.RecordVersion(ctx, "rclone", r.rclone, "version")
 			}
+
 			err = r.eachFile("source", func(path string, data []byte) error {
 				return errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, data, 0o644))
 			})
@@ -75,7 +80,8 @@ type storesRun struct {
 // name.
 func (r *storesRun) eachFile(name string, do func(path string, data []byte) error) error {
 	for i := range r.Files {
-		file, data := fmt.Sprintf("%06d", i), make([]byte, storeFileBytes)
+		file := fmt.Sprintf("%06d", i)
+		data := make([]byte, storeFileBytes)
 		if _, err := io.ReadFull(io.NewSectionReader(content.Of(file, 0), 0, storeFileBytes), data); err != nil {
 			return err
 		} else if err := do(filepath.Join(r.dir, name, file), data); err != nil {
@@ -91,6 +97,7 @@ func (r *storesRun) measureStore(ctx context.Context, scheme string) error {
 	if err != nil {
 		return err
 	}
+
 	r.server, err = storeserver.Start(ctx, storeserver.Config{
 		Scheme: scheme, Dir: dir, Settings: map[string]string{"dfs.ls.limit": "1000"},
 	})
@@ -101,16 +108,20 @@ func (r *storesRun) measureStore(ctx context.Context, scheme string) error {
 		return err
 	}
 	defer r.server.Close()
+
 	r.server.Proxy.SetLatency(r.Latency)
-	if r.cluster, err = testcluster.Start(testcluster.Config{
+	r.cluster, err = testcluster.Start(testcluster.Config{
 		Binary: r.Binary, Dir: dir + "/cluster", Masters: 1, Workers: 1, Capacity: "1GiB",
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	defer r.cluster.Close()
+
 	if err := r.cluster.Ready(ctx); err != nil {
 		return err
 	}
+
 	trials := []func(int) error{func(run int) error { return r.forebayTrial(ctx, run) }}
 	if r.rclone != "" {
 		trials = append(trials, func(run int) error { return r.rcloneTrial(ctx, scheme, run) })
@@ -130,6 +141,7 @@ func (r *storesRun) measure(phase, system string, run int, cmd *exec.Cmd) error 
 			return nil
 		})
 	}
+
 	if err == nil {
 		r.result.Add(harness.Point{Case: r.server.Name + ", " + phase, System: system}, run, m)
 	}
@@ -153,6 +165,7 @@ func (r *storesRun) forebayTrial(ctx context.Context, run int) error {
 	for name, value := range r.server.Options {
 		mount = append(mount, "-O", name+"="+value)
 	}
+
 	path, threads := fmt.Sprint("/store/forebay-", run), fmt.Sprint("--jobs=", r.Threads)
 	for _, step := range []struct {
 		phase, system string // empty if the step is not measured
@@ -193,6 +206,7 @@ func (r *storesRun) rcloneTrial(ctx context.Context, scheme string, run int) err
 			o["account"], o["account_key"]) + bucket,
 		"gs": fmt.Sprintf("gcs,endpoint=%q,anonymous,no_check_bucket:", o["endpoint"]+"/storage/v1/") + bucket,
 	}[scheme]
+
 	path := fmt.Sprintf(":%s/rclone-%d", remote, run)
 	copyTree := func(from, to string) *exec.Cmd {
 		cmd := exec.CommandContext(ctx, r.rclone, "copy", from, to, fmt.Sprint("--transfers=", r.Threads), "--config",
@@ -200,6 +214,7 @@ func (r *storesRun) rcloneTrial(ctx context.Context, scheme string, run int) err
 		cmd.Env = append(os.Environ(), "AWS_CA_BUNDLE=")
 		return cmd
 	}
+
 	if err := r.measure("write", "rclone", run, copyTree(r.dir+"/source", path)); err != nil {
 		return err
 	}

@@ -63,10 +63,12 @@ func runStudy(ctx context.Context, e *env, s *study.Study) error {
 	if err != nil {
 		return err
 	}
+
 	outcomes, err := s.Collect(dir)
 	if err != nil {
 		return err
 	}
+
 	s.Record(e.result, outcomes)
 	e.result.Quietly(func() {
 		for i, run := range s.Runs(study.Shard{}) {
@@ -74,6 +76,7 @@ func runStudy(ctx context.Context, e *env, s *study.Study) error {
 				harness.Metrics{"wall_s": outcomes[i].WallSeconds, "peak_mb": float64(outcomes[i].PeakBytes) / 1e6})
 		}
 	})
+
 	_, err = s.Figures(e.result)
 	return err
 }

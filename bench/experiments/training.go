@@ -82,6 +82,7 @@ func runTraining(ctx context.Context, e *env, s trainingScenario) error {
 	if err != nil {
 		return err
 	}
+
 	swept := func(more ...string) (*workloads.Workload, error) {
 		return workloads.Load(s.Workload, append(more, fmt.Sprint("scale=", s.SweepScale), "epochs=2")...)
 	}
@@ -89,6 +90,7 @@ func runTraining(ctx context.Context, e *env, s trainingScenario) error {
 	if err != nil {
 		return err
 	}
+
 	pair := systems(testbed.Direct, testbed.Forebay)
 	var sweeps []testbed.Trial
 	for _, latency := range s.Latencies {
@@ -99,6 +101,7 @@ func runTraining(ctx context.Context, e *env, s trainingScenario) error {
 			sweeps = append(sweeps, t)
 		}
 	}
+
 	_, bytes, _ := small.Size()
 	for _, percent := range s.CachePercent {
 		for _, policy := range []string{"s3-fifo", "epoch"} {
@@ -110,6 +113,7 @@ func runTraining(ctx context.Context, e *env, s trainingScenario) error {
 			})
 		}
 	}
+
 	for _, readers := range s.Readers {
 		parallel, err := swept(fmt.Sprint("readers=", readers))
 		if err != nil {
@@ -117,6 +121,7 @@ func runTraining(ctx context.Context, e *env, s trainingScenario) error {
 		}
 		sweeps = append(sweeps, trialsOf(parallel, sweep("readers", float64(readers)), pair)...)
 	}
+
 	all := systems(testbed.Direct, testbed.Forebay, testbed.FUSE, testbed.Local)
 	if err := e.bed.Run(ctx, s.Runs, false, trialsOf(w, nil, all)...); err != nil {
 		return err
@@ -147,6 +152,7 @@ func trainingFigures(what, unit string) func(*harness.Result) []plot.Figure {
 				only(cold, "Forebay client", "Forebay, epoch 1"),
 			}
 		}
+
 		logY := unit == "samples" // Lookups differ by orders of magnitude.
 		return []plot.Figure{
 			&plot.Lines{
@@ -187,6 +193,7 @@ func (s workloadsScenario) run(ctx context.Context, e *env, on []testbed.System)
 		}
 		all = append(all, w)
 	}
+
 	for _, w := range all {
 		at := func(p *workloads.Phase) (string, float64) { return w.Name + ", " + p.Name, float64(p.Number) }
 		if err := e.bed.Run(ctx, s.Runs, false, trialsOf(w, at, on)...); err != nil {

@@ -67,16 +67,19 @@ func compareBehaviors(ctx context.Context, cfg Config, m *model.Model) (all []Be
 	c := &comparison{
 		Config: cfg, model: m, rng: rand.New(rand.NewPCG(cfg.Seed, 0xbe4a)), result: harness.New("fidelity", nil, nil),
 	}
-	if c.bed, err = testbed.New(testbed.Config{Binary: cfg.Binary, Store: remotestore.Default}, c.result); err != nil {
+	c.bed, err = testbed.New(testbed.Config{Binary: cfg.Binary, Store: remotestore.Default}, c.result)
+	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, c.bed.Close()) }()
+
 	steps := []func(context.Context) (Behavior, error){
 		c.failover(failover.Kill, 21), c.failover(failover.Pause, 3), c.hitRatio, c.hitRatio, c.coldEpoch, c.coldEpoch,
 	}
 	if cfg.Quick {
 		steps = append(steps[:0], c.failover(failover.Kill, 1), c.hitRatio, c.coldEpoch)
 	}
+
 	for _, step := range steps {
 		b, err := step(ctx)
 		if err != nil {
@@ -99,6 +102,7 @@ func (c *comparison) failover(method failover.Method, n int) func(context.Contex
 		if err != nil {
 			return b, err
 		}
+
 		// The time that the kernel takes to end a process is an input, as background load is.
 		exit := medianOf(real.Events, func(e failover.Event) float64 { return float64(e.Exit) })
 		simulated, err := failover.Simulate(cfg, c.model, time.Duration(exit))
@@ -117,7 +121,8 @@ func (c *comparison) failover(method failover.Method, n int) func(context.Contex
 
 // hitRatio compares the byte hit ratio of a warm cache under a Zipf load, from the store's traffic.
 func (c *comparison) hitRatio(ctx context.Context) (Behavior, error) {
-	exponent, policies := 0.7+float64(c.rng.IntN(6))/10, eviction.Names()
+	exponent := 0.7 + float64(c.rng.IntN(6))/10
+	policies := eviction.Names()
 	s := testbed.System{
 		Workers: 1 + c.rng.IntN(3), CacheBytes: int64(logUniform(c.rng, 4, 16)) * mib,
 		Eviction: policies[c.rng.IntN(len(policies))], NoPrefetch: true,
@@ -132,7 +137,8 @@ func (c *comparison) hitRatio(ctx context.Context) (Behavior, error) {
 
 // coldEpoch compares the rate of a first epoch of training on small files.
 func (c *comparison) coldEpoch(ctx context.Context) (Behavior, error) {
-	store, readers := remotestore.Default, logUniform(c.rng, 4, 32)
+	store := remotestore.Default
+	readers := logUniform(c.rng, 4, 32)
 	store.Latency = time.Duration(logUniform(c.rng, 20, 150)) * time.Millisecond
 	b := Behavior{Quantity: ColdEpoch, Configuration: fmt.Sprintf("%v latency, %d readers", store.Latency, readers)}
 	real, simulated, err := c.runBoth(ctx, testbed.System{}, store, "tf-small-files", "epochs=1",
@@ -148,22 +154,29 @@ func (c *comparison) coldEpoch(ctx context.Context) (Behavior, error) {
 func (c *comparison) runBoth(
 	ctx context.Context, s testbed.System, store remotestore.Model, name string, overrides ...string,
 ) (real, simulated harness.Metrics, err error) {
-	if overrides = append(overrides, fmt.Sprint("seed=", c.Seed)); c.Quick {
+	overrides = append(overrides, fmt.Sprint("seed=", c.Seed))
+	if c.Quick {
 		overrides = append(overrides, "scale=0.02")
 	}
+
 	w, err := workloads.Load(name, overrides...)
 	s.NoShortCircuit, s.Machine = true, c.model
+
 	run := func(kind testbed.Kind) harness.Metrics {
-		s.Kind, s.Name, c.result.Samples = kind, string(kind), nil
+		s.Kind = kind
+		s.Name = string(kind)
+		c.result.Samples = nil
 		if err == nil {
 			err = c.bed.Run(ctx, 1, false, testbed.Trial{Workload: w, System: s, Store: &store})
 		}
+
 		last := harness.Metrics{}
 		for _, sample := range c.result.Samples {
 			last[sample.Metric] = sample.Value
 		}
 		return last
 	}
+
 	real, simulated = run(testbed.Forebay), run(testbed.Simulated)
 	return real, simulated, err
 }

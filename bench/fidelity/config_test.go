@@ -11,9 +11,11 @@ import (
 func TestConfigDefaults(t *testing.T) {
 	c := Config{}.withDefaults()
 	want := DefaultQuiet
-	if want.Cores = runtime.NumCPU(); c.Quiet != want || c.Progress == nil || c.Raw == nil {
+	want.Cores = runtime.NumCPU()
+	if c.Quiet != want || c.Progress == nil || c.Raw == nil {
 		t.Errorf("%+v", c)
 	}
+
 	explicit := Quiet{Cores: 3, Slices: 9, Others: 0.5, TimeLimit: time.Hour}
 	if c := (Config{Quiet: explicit}).withDefaults(); c.Quiet != explicit {
 		t.Errorf("%+v was changed to %+v", explicit, c.Quiet)
@@ -22,9 +24,10 @@ func TestConfigDefaults(t *testing.T) {
 		c.Quiet.TimeLimit != time.Millisecond || c.Quiet.Cores != 3 {
 		t.Errorf("quick: %+v", c.Quiet)
 	}
+
 	for _, quick := range []bool{false, true} {
 		for i, w := range reduceIfQuick(calibration(), quick) {
-			if full := calibration()[i]; quick && w.Ops != 2*w.Callers || !quick && w != full {
+			if full := calibration()[i]; (quick && w.Ops != 2*w.Callers) || (!quick && w != full) {
 				t.Errorf("quick %v: %s has %d operations of %d", quick, w.Name(), w.Ops, full.Ops)
 			}
 		}

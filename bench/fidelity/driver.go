@@ -47,10 +47,13 @@ const maxSlice = time.Minute
 func (d *driver) run(ctx context.Context, callers int, j job) (slice, error) {
 	ctx, cancel := d.h.WithTimeout(ctx, maxSlice)
 	defer cancel()
+
 	s := slice{Ops: j.ops, Latencies: make([]time.Duration, j.ops)}
 	var next atomic.Int64
 	group := host.NewGroup(d.h, 0)
-	before, start := d.counts.metadata.Load(), d.h.Now()
+	before := d.counts.metadata.Load()
+	start := d.h.Now()
+
 	for range callers {
 		_ = group.Go(ctx, "caller", func() error { // cannot fail without a concurrency limit
 			for {
@@ -58,6 +61,7 @@ func (d *driver) run(ctx context.Context, callers int, j job) (slice, error) {
 				if i >= j.ops {
 					return nil
 				}
+
 				at := d.h.Now()
 				if err := j.op(ctx, i); err != nil {
 					next.Store(int64(j.ops)) // stops the other callers
@@ -68,8 +72,10 @@ func (d *driver) run(ctx context.Context, callers int, j job) (slice, error) {
 			}
 		})
 	}
+
 	err := group.Wait(ctx)
-	s.Wall, s.Metadata = d.h.Now().Sub(start), d.counts.metadata.Load()-before
+	s.Wall = d.h.Now().Sub(start)
+	s.Metadata = d.counts.metadata.Load() - before
 	return s, err
 }
 
@@ -112,16 +118,19 @@ func (d *driver) lookups(ctx context.Context, w Workload) (func(context.Context)
 	if err != nil {
 		return nil, err
 	}
+
 	files := statusFiles
 	if w.Entries > 0 {
 		files = w.Entries
 	}
+
 	made := job{files, func(ctx context.Context, i int) error {
 		return d.mutate(ctx, Workload{Op: opCreate}, dir, i, nil)
 	}}
 	if _, err := d.run(ctx, 64, made); err != nil {
 		return nil, err
 	}
+
 	one := func(ctx context.Context, i int) error {
 		// The stride of 31 is coprime to the file count, so it visits every file in a scattered
 		// order.
@@ -132,6 +141,7 @@ func (d *driver) lookups(ctx context.Context, w Workload) (func(context.Context)
 		}
 		return err
 	}
+
 	if w.Op == opList {
 		one = func(ctx context.Context, _ int) error { return d.list(ctx, dir, files) }
 	}
@@ -147,6 +157,7 @@ func (d *driver) list(ctx context.Context, dir dfs.Path, want int) error {
 		}
 		n++
 	}
+
 	if n != want {
 		return fmt.Errorf("the listing of %s has %d entries, want %d", dir, n, want)
 	}
@@ -209,10 +220,12 @@ func (d *driver) warm(ctx context.Context, w Workload) (func(context.Context) (j
 	if w.Bytes >= 1<<20 {
 		files = 4
 	}
+
 	names, err := d.load(ctx, files, w.Bytes)
 	if err != nil {
 		return nil, err
 	}
+
 	j := job{w.Ops, func(ctx context.Context, i int) error { return d.read(ctx, names(i%files), w.Bytes) }}
 	_, err = d.run(ctx, 4, job{files, j.op})
 	return func(context.Context) (job, error) { return j, nil }, err
@@ -229,11 +242,14 @@ func (d *driver) read(ctx context.Context, p dfs.Path, size int) error {
 		return err
 	}
 	defer func() { _ = f.Close() }()
+
 	b := buffers.Get().(*[]byte)
 	defer buffers.Put(b)
+
 	if cap(*b) < size {
 		*b = make([]byte, size)
 	}
+
 	n, err := f.ReadAt((*b)[:size], 0)
 	if err == io.EOF && n == size {
 		err = nil

@@ -22,6 +22,7 @@ func inSimulator(t *testing.T, f func(ctx context.Context, s *simulation)) {
 	t.Helper()
 	w := world.New(1)
 	defer w.Close()
+
 	c := cluster.New(w, cluster.Config{Masters: 1, Workers: 1, Model: testModel(), OneMachine: true})
 	n := w.NewNode("client", c.NodeConfig(0))
 	s := &simulation{
@@ -29,20 +30,24 @@ func inSimulator(t *testing.T, f func(ctx context.Context, s *simulation)) {
 		background: w.NewNode("neighbours", c.NodeConfig(0)),
 	}
 	s.writeSource = s.put
+
 	n.Go("driver", func() {
 		defer w.Sched.Stop()
 		ctx := context.Background()
 		_ = n.Sleep(ctx, simWarmUp)
 		var err error
-		if s.c, err = c.ClientOn(n, func(cfg *hostclient.Config) {
+		s.c, err = c.ClientOn(n, func(cfg *hostclient.Config) {
 			cfg.Host = counting{host.Host(n), s.counts}
-		}); err != nil {
+		})
+		if err != nil {
 			t.Error(err)
 			return
 		}
+
 		f(ctx, s)
 		s.done = true
 	})
+
 	if err := w.Sched.Run(time.Hour); err != nil || !s.done {
 		t.Fatalf("%v, done %v", err, s.done)
 	}
@@ -55,6 +60,7 @@ func TestDriverVerifiesResults(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
+
 		if err := s.mutate(ctx, Workload{Op: opWrite, Type: dfs.WriteMustCache}, dir, 0,
 			make([]byte, 100)); err != nil {
 			t.Error(err)
@@ -68,11 +74,13 @@ func TestDriverVerifiesResults(t *testing.T) {
 		if err := s.read(ctx, name(dir, 0), 100); err != nil {
 			t.Error(err)
 		}
+
 		for _, size := range []int{99, 101} {
 			if err := s.read(ctx, name(dir, 0), size); err == nil {
 				t.Errorf("a file of 100 bytes was accepted as %d bytes", size)
 			}
 		}
+
 		if err := s.mutate(ctx, Workload{Op: opMkdir}, dir, 0, nil); !dfs.IsKind(err, dfs.AlreadyExists) {
 			t.Errorf("mkdir over a file: %v", err)
 		}
@@ -86,7 +94,8 @@ func TestDriverVerifiesResults(t *testing.T) {
 // operations hang times out.
 func TestDriverStopsAtAnError(t *testing.T) {
 	inSimulator(t, func(ctx context.Context, s *simulation) {
-		boom, done := errors.New("boom"), 0
+		boom := errors.New("boom")
+		done := 0
 		_, err := s.run(ctx, 4, job{1000, func(ctx context.Context, i int) error {
 			done++
 			if i == 10 {
@@ -97,6 +106,7 @@ func TestDriverStopsAtAnError(t *testing.T) {
 		if !errors.Is(err, boom) || done > 20 {
 			t.Errorf("%v after %d operations", err, done)
 		}
+
 		start := s.node.Now()
 		_, err = s.run(ctx, 2, job{4, func(ctx context.Context, _ int) error { return s.node.Sleep(ctx, time.Hour) }})
 		if err == nil || s.node.Now().Sub(start) > 2*maxSlice {
@@ -122,11 +132,13 @@ func TestDriverIsAClosedLoop(t *testing.T) {
 		if err != nil || maximum != 7 {
 			t.Errorf("%v; %d at a time", err, maximum)
 		}
+
 		for i, n := range times {
 			if n != 1 || out.Latencies[i] != time.Duration(1+i%3)*time.Millisecond {
 				t.Errorf("operation %d was done %d times, in %v", i, n, out.Latencies[i])
 			}
 		}
+
 		if minimum := 200 * time.Millisecond / 7; out.Wall < minimum || out.Wall > minimum+10*time.Millisecond {
 			t.Errorf("200 ms by 7 callers took %v", out.Wall)
 		}
@@ -140,15 +152,18 @@ func TestBackgroundLoad(t *testing.T) {
 		inSimulator(t, func(ctx context.Context, s *simulation) {
 			s.others = share
 			s.startBackgroundLoad()
-			start, before := s.node.Now(), s.background.CPUTime()
+			start := s.node.Now()
+			before := s.background.CPUTime()
 			work := job{4000, func(context.Context, int) error { return s.node.Compute(ctx, time.Millisecond) }}
 			if _, err := s.run(ctx, 4, work); err != nil {
 				t.Error(err)
 			}
+
 			wall := s.node.Now().Sub(start)
 			if got := float64(s.background.CPUTime()-before) / float64(wall) / 2; got < share-0.02 || got > share+0.02 {
 				t.Errorf("background load used %.3f of the machine, want %v", got, share)
 			}
+
 			want := time.Duration(2 * float64(time.Second) / (1 - share)) // 4 s of work on 2 cores
 			if wall < want*95/100 || wall > want*105/100 {
 				t.Errorf("with background load %v the work took %v, want %v", share, wall, want)
@@ -164,17 +179,21 @@ func TestCounting(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	proto.RegisterMetadataServer(server, metadataEcho{})
 	proto.RegisterDataServer(server, dataEcho{})
 	server.Serve()
 	defer server.Stop(context.Background())
+
 	conn, err := h.Dial(server.Addr())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
+
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
+
 	master := proto.NewMetadataClient(conn)
 	if _, err := master.Execute(ctx, &proto.OperationBatch{}); err != nil {
 		t.Fatal(err)
@@ -182,10 +201,12 @@ func TestCounting(t *testing.T) {
 	if m, d := h.counts.metadata.Load(), h.counts.data.Load(); m != 2 || d != 0 {
 		t.Errorf("a call counts %d and %d", m, d)
 	}
+
 	s, err := master.Stream(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for range 3 {
 		if err := s.Send(&proto.OperationBatch{}); err != nil {
 			t.Fatal(err)
@@ -194,6 +215,7 @@ func TestCounting(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if _, err := proto.NewDataClient(conn).Check(ctx, &proto.CheckRequest{}); err != nil {
 		t.Fatal(err)
 	}

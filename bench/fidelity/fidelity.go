@@ -90,10 +90,12 @@ func reduceIfQuick(all []Workload, quick bool) []Workload {
 func measureAll(ctx context.Context, cfg Config, what string, all []Workload) (out []Sample, err error) {
 	rigs := rigs{cfg: cfg, of: map[int]*rig{}}
 	defer func() { err = errors.Join(err, rigs.close()) }()
+
 	trials := make([]*trial, len(all))
 	for i, w := range all {
 		t := &trial{w: w}
-		if t.r, err = rigs.get(ctx, w.Workers); err == nil {
+		t.r, err = rigs.get(ctx, w.Workers)
+		if err == nil {
 			t.next, err = t.r.prepare(ctx, w)
 		}
 		if err != nil {
@@ -101,6 +103,7 @@ func measureAll(ctx context.Context, cfg Config, what string, all []Workload) (o
 		}
 		trials[i] = t
 	}
+
 	for done := 1; done <= cfg.Quiet.Slices; done++ {
 		fmt.Fprintf(cfg.Progress, "%s: round %d of %d through %d workloads\n", what, done, cfg.Quiet.Slices, len(all))
 		for _, t := range trials {
@@ -109,6 +112,7 @@ func measureAll(ctx context.Context, cfg Config, what string, all []Workload) (o
 			}
 		}
 	}
+
 	for _, t := range trials {
 		s := summarize(t.w, t.all[1:], cfg.Quiet)
 		out = append(out, s)
@@ -138,10 +142,12 @@ func modelOf(samples []Sample, cfg Config) (*model.Model, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m, err := fitModel(samples, cfg.Quiet.Cores, spread, cfg.Quick, cfg.Progress)
 	if err != nil {
 		return nil, err
 	}
+
 	from := harness.New("fidelity", nil, nil).Manifest
 	m.Commit, m.Time = from.Commit, from.Time
 	m.Machine = model.Machine{
@@ -159,6 +165,7 @@ func Run(ctx context.Context, cfg Config, m *model.Model) (*Report, error) {
 			fmt.Errorf("fidelity: the model is for a machine with %d cores, but this one has %d: run calibrate here",
 				m.Cores, cfg.Quiet.Cores)
 	}
+
 	real, err := measureAll(ctx, cfg, "fidelity", reduceIfQuick(heldOut(cfg.Seed), cfg.Quick))
 	if err != nil {
 		return nil, err
@@ -174,6 +181,7 @@ func compareAll(ctx context.Context, cfg Config, m *model.Model, real []Sample) 
 	for len(seeds) < min(cfg.Quiet.Slices, DefaultQuiet.Slices) {
 		seeds = append(seeds, cfg.Seed+uint64(len(seeds)))
 	}
+
 	for _, s := range real {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -184,6 +192,7 @@ func compareAll(ctx context.Context, cfg Config, m *model.Model, real []Sample) 
 		}
 		r.Rows = append(r.Rows, compare(s, p))
 	}
+
 	r.aggregate()
 	return r, nil
 }
@@ -204,16 +213,20 @@ func CalibrateAndRun(ctx context.Context, cfg Config, m *model.Model) (*Report, 
 	if m != nil {
 		return Run(ctx, cfg, m)
 	}
+
 	cfg = cfg.withDefaults()
 	ours := reduceIfQuick(calibration(), cfg.Quick)
 	samples, err := measureAll(ctx, cfg, "fidelity", append(ours, reduceIfQuick(heldOut(cfg.Seed), cfg.Quick)...))
 	if err != nil {
 		return nil, err
 	}
+
 	made, real := samples[:len(ours)], samples[len(ours):]
-	if m, err = modelOf(made, cfg); err != nil {
+	m, err = modelOf(made, cfg)
+	if err != nil {
 		return nil, err
 	}
+
 	r, err := validate(ctx, cfg, m, real)
 	if r != nil {
 		r.Calibration = made

@@ -18,18 +18,21 @@ func TestOnProcesses(t *testing.T) {
 	cfg := Config{Binary: testenv.Forebay(t), Quick: true, Raw: raw}.withDefaults()
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
+
 	some := smallWorkloads()
 	for i := range some {
 		some[i].Workers = 2
 	}
+
 	real, err := measureAll(t.Context(), cfg, "test", some)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r := &Report{Model: testModel()}
 	for _, s := range real {
 		if s.Throughput <= 0 || s.Median <= 0 || s.ClientCPU <= 0 || s.MasterCPU <= 0 || s.Messages <= 0 ||
-			s.Workload.Op == opMkdir && s.Entries <= 0 {
+			(s.Workload.Op == opMkdir && s.Entries <= 0) {
 			t.Errorf("%s: %+v", s.Workload.Name(), s)
 		}
 		p, err := simulate(testModel(), s.Workload, s.Others, 1)
@@ -38,6 +41,7 @@ func TestOnProcesses(t *testing.T) {
 		}
 		r.Rows = append(r.Rows, compare(s, p))
 	}
+
 	r.aggregate()
 	if table := r.Table(); len(r.Rows) != len(smallWorkloads()) ||
 		!strings.Contains(table, "median error over 10 workloads") {
@@ -63,10 +67,12 @@ func TestFitFindsAModel(t *testing.T) {
 		}
 		samples = append(samples, s)
 	}
+
 	m, err := fitModel(samples, 2, truth.Disk.SyncSpread, true, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var errors []float64
 	for _, s := range samples {
 		p, err := simulate(m, s.Workload, 0, 1)
@@ -77,6 +83,7 @@ func TestFitFindsAModel(t *testing.T) {
 		errors = append(errors, math.Abs(row.worst()))
 		t.Logf("%-50s %+.3f %+.3f", s.Workload.Name(), row.Throughput, row.Latency)
 	}
+
 	if e := medianOf(errors, func(x float64) float64 { return x }); e > 0.04 {
 		t.Errorf("median error of the fitted model is %.3f, want at most 0.04", e)
 	}

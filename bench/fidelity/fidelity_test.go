@@ -22,11 +22,13 @@ func smallWorkloads() []Workload {
 		{Op: opList, Callers: 2, Entries: 20, Ops: 6}, {Op: opCold, Callers: 2, Bytes: 3 * kib, Ops: 4},
 		{Op: opWarm, Callers: 2, Bytes: mib + 1, Ops: 4},
 	}
+
 	for _, t := range []dfs.WriteType{
 		dfs.WriteMustCache, dfs.WriteThrough, dfs.WriteCacheThrough, dfs.WriteAsyncThrough,
 	} {
 		all = append(all, Workload{Op: opWrite, Type: t, Callers: 2, Bytes: 5 * kib, Ops: 4})
 	}
+
 	for i := range all {
 		all[i].Workers = 1 + i%2
 	}
@@ -36,7 +38,10 @@ func smallWorkloads() []Workload {
 // testModel returns a model with non-zero disk, under store and stat costs.
 func testModel() *model.Model {
 	m := initialModel(2)
-	m.Disk.CreateNs, m.Disk.WriteKiBNs, m.Disk.SyncCPUNs, m.Disk.SyncSpread = 50e3, 500, 50e3, 0.3
+	m.Disk.CreateNs = 50e3
+	m.Disk.WriteKiBNs = 500
+	m.Disk.SyncCPUNs = 50e3
+	m.Disk.SyncSpread = 0.3
 	m.Store = model.Store{
 		OpenNs: 200e3, ReadKiBNs: 500, WriteNs: 200e3, WriteKiBNs: 500, CommitNs: 1e6, FlushKiBNs: 5e3,
 	}
@@ -50,6 +55,7 @@ func TestDriverInTheSimulator(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	for _, w := range smallWorkloads() {
 		p, err := predict(testModel(), w, 0, 1)
 		if err != nil {
@@ -59,20 +65,24 @@ func TestDriverInTheSimulator(t *testing.T) {
 		if p.Ops != w.Ops || p.Wall <= 0 || p.client <= 0 || p.master <= 0 || p.Metadata < 2 {
 			t.Errorf("%s: %+v, %+v", w.Name(), p.slice, p.cpuUsage)
 		}
+
 		for i, d := range p.Latencies {
 			if d <= 0 || d > p.Wall {
 				t.Errorf("%s: operation %d took %v of %v", w.Name(), i, d, p.Wall)
 			}
 		}
+
 		changes := w.Op == opCreate || w.Op == opMkdir || w.Op == opWrite
 		if data := w.Bytes > 0; data != (p.worker > time.Duration(w.Ops)*40*time.Microsecond) ||
 			changes != (p.entries > 0) {
 			t.Errorf("%s: workers used %v, the journal got %d entries", w.Name(), p.worker, p.entries)
 		}
+
 		again, err := predict(testModel(), w, 0, 1)
 		if err != nil || again.History != p.History || again.Wall != p.Wall {
 			t.Errorf("%s: the same seed produced two histories: %v", w.Name(), err)
 		}
+
 		if w.Op == opMkdir {
 			if other, err := predict(testModel(), w, 0, 2); err != nil || other.History == p.History {
 				t.Errorf("another seed has the same history: %v", err)
@@ -87,6 +97,7 @@ func TestParametersHaveEffect(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	write := func(t dfs.WriteType) Workload {
 		return Workload{Op: opWrite, Type: t, Callers: 2, Workers: 1, Bytes: 64 * kib, Ops: 8}
 	}
@@ -121,6 +132,7 @@ func TestParametersHaveEffect(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		m := testModel()
 		c.slows(m)
 		after, err := predict(m, c.w, 0, 1)
@@ -165,6 +177,7 @@ func TestBrokenCluster(t *testing.T) {
 		!strings.Contains(err.Error(), "fake disk error") {
 		t.Errorf("calibrated: %v", err)
 	}
+
 	m := testModel()
 	m.Cores = 1000
 	if _, err := Run(context.Background(), Config{Binary: binary}, m); err == nil ||
@@ -188,12 +201,14 @@ func TestReport(t *testing.T) {
 		}
 		return compare(r, s)
 	}
+
 	r := &Report{Model: testModel(), Rows: []Row{
 		row(opStatus, 100, 110, nil), row(opStatus, 100, 95, nil),
 		row(opMkdir, 100, 100, func(r, s *Sample) { s.Median *= 3; s.MasterCPU = 300 }),
 		row(opList, 100, 101, func(r, s *Sample) { r.Others = 0.5 }),
 		row(opWarm, 100, 150, nil),
 	}}
+
 	r.aggregate()
 	if math.Abs(r.ThroughputError-0.05) > 1e-9 || r.LatencyError != 0 || r.ByOperation[0].Rows != 2 ||
 		len(r.Worst) != 5 {
@@ -206,11 +221,13 @@ func TestReport(t *testing.T) {
 	if w := r.Worst[1]; !strings.Contains(w.Why, "waits") {
 		t.Errorf("the second: %+v", w)
 	}
+
 	for _, w := range r.Worst {
 		if strings.HasPrefix(w.Name, opList) && !strings.Contains(w.Why, "50% of the machine") {
 			t.Errorf("a disturbed one: %+v", w)
 		}
 	}
+
 	if _, err := json.Marshal(r); err != nil {
 		t.Error(err)
 	}
@@ -229,6 +246,7 @@ func TestQuietSlicesCount(t *testing.T) {
 			measured: measured{slice: s, cpuUsage: cpuUsage{client: wall / 2}}, others: others, entries: 5,
 		}
 	}
+
 	s := summarize(w,
 		[]sliceResult{
 			one(time.Second, 0.9), one(10*time.Millisecond, 0.01), one(time.Second, 0.5),
@@ -247,11 +265,13 @@ func TestNumbers(t *testing.T) {
 	if d := statBusy(stat); d != (100+20+30+6+7+8)*10*time.Millisecond {
 		t.Errorf("busy %v", d)
 	}
+
 	for _, bad := range []string{"", "cpu", "intr 1 2 3 4 5 6 7 8 9", "cpu a b"} {
 		if d := statBusy(bad); d != 0 {
 			t.Errorf("%q is busy %v", bad, d)
 		}
 	}
+
 	if a, b := fitLine(2, 70, 1, 40); a != 30 || b != 10 {
 		t.Errorf("line %v %v", a, b)
 	}

@@ -41,16 +41,24 @@ const (
 func fitModel(samples []Sample, cores int, spread float64, quick bool, out io.Writer) (*model.Model, error) {
 	f := &fitter{samples: samples, out: out, m: initialModel(cores)}
 	f.m.Disk.SyncSpread = min(spread, 2)
-	turns, starts, shares, passes := []float64{500, 1500}, []float64{1e3, 3e3, 8e3}, []float64{0, 0.3, 1}, 2
+	turns := []float64{500, 1500}
+	starts := []float64{1e3, 3e3, 8e3}
+	shares := []float64{0, 0.3, 1}
+	passes := 2
 	if quick {
-		turns, starts, shares, passes = turns[1:], starts[1:2], shares[:1], 1
+		turns = turns[1:]
+		starts = starts[1:2]
+		shares = shares[:1]
+		passes = 1
 	}
+
 	f.slack()
 	f.status()
 	f.reads() // fitScheduling simulates reads, so it needs a first estimate of their cost
 	f.spread(&f.m.QueueSpread, f.real(opWarm, 8, 64*kib, 0))
 	f.mutations()
 	f.fitScheduling(turns, starts, shares)
+
 	for range passes {
 		f.concurrentStatus()
 		f.lists()
@@ -58,6 +66,7 @@ func fitModel(samples []Sample, cores int, spread float64, quick bool, out io.Wr
 		f.reads()
 		f.writes()
 	}
+
 	if f.err != nil {
 		return nil, f.err
 	}
@@ -93,6 +102,7 @@ func (f *fitter) real(op string, callers, size int, t dfs.WriteType) Sample {
 			return s
 		}
 	}
+
 	if f.err == nil {
 		f.err = fmt.Errorf("fidelity: the calibration did not measure %s with %d callers and size %d",
 			op, callers, size)
@@ -111,6 +121,7 @@ func (f *fitter) sim(real Sample) Sample {
 	if f.set != nil {
 		f.set()
 	}
+
 	s, err := simulate(f.m, w, real.Others, 1)
 	if err != nil {
 		f.err = err
@@ -156,15 +167,18 @@ func (f *fitter) solve(param *float64, real Sample, of func(Sample) float64, uni
 	if f.err != nil {
 		return
 	}
+
 	p0, y0, want := *param, of(f.sim(real)), of(real)
 	step := (want - y0) / units
 	if math.Abs(want-y0) < math.Abs(want)*0.005 {
 		return
 	}
+
 	p1 := min(max(p0+step, 0), maxParam)
 	if p1 == p0 {
 		return
 	}
+
 	*param = p1
 	y1 := of(f.sim(real))
 	if slope := (y1 - y0) / (p1 - p0); slope > 1e-6 {
@@ -188,6 +202,7 @@ func fitLine(x1, y1, x2, y2 float64) (a, b float64) {
 	if x1 == x2 {
 		return 0, max(y2, 0)
 	}
+
 	a = (y1 - y2) / (x1 - x2)
 	b = y1 - a*x1
 	switch {
@@ -211,15 +226,19 @@ func (f *fitter) status() {
 // a message. It refits the message costs for each candidate. It uses a grid search, because the
 // message count is a step function of these parameters.
 func (f *fitter) fitScheduling(turns, starts, shares []float64) {
-	best, bestModel := math.Inf(1), f.m
+	best := math.Inf(1)
+	bestModel := f.m
 	for _, turn := range turns {
 		for _, start := range starts {
 			for _, share := range shares {
 				if f.err != nil {
 					return
 				}
+
 				f.m = copyOf(bestModel)
-				f.m.WakeupNs, f.m.StartNs, f.m.StartShare = turn, start, share
+				f.m.WakeupNs = turn
+				f.m.StartNs = start
+				f.m.StartShare = share
 				f.costs()
 				if e := f.distance(); e < best {
 					best, bestModel = e, f.m
@@ -227,6 +246,7 @@ func (f *fitter) fitScheduling(turns, starts, shares []float64) {
 			}
 		}
 	}
+
 	f.m = bestModel
 	f.logStage(fmt.Sprintf("scheduling: switch %v, start %v plus %v of the queue, latency %v, idle %v, spread %.2f",
 		time.Duration(f.m.WakeupNs), time.Duration(f.m.StartNs),
@@ -243,10 +263,15 @@ func (f *fitter) fitScheduling(turns, starts, shares []float64) {
 // difference is attributed to the network. If the latency is too high, part of the CPU time is
 // attributed to spinning, which delays no operation.
 func (f *fitter) costs() {
-	single, few, many := f.real(opStatus, 1, 0, 0), f.real(opStatus, 8, 0, 0), f.real(opStatus, 64, 0, 0)
-	f.m.IdleNs, f.m.LatencyNs, f.m.SpinShare = 0, 0, 0
+	single := f.real(opStatus, 1, 0, 0)
+	few := f.real(opStatus, 8, 0, 0)
+	many := f.real(opStatus, 64, 0, 0)
+	f.m.IdleNs = 0
+	f.m.LatencyNs = 0
+	f.m.SpinShare = 0
 	f.messages(few, many)
 	f.messages(few, many) // repeat, because scheduling overhead depends slightly on the message costs
+
 	minimum := f.m.Methods[streamMethod]
 	for range 2 {
 		f.solve(&f.m.IdleNs, single, medianNs, 1)
@@ -259,6 +284,7 @@ func (f *fitter) costs() {
 		x.Server.MessageNs = max(x.Server.MessageNs, minimum.Server.MessageNs/2)
 		f.m.Methods[streamMethod] = x
 	}
+
 	f.solve(&f.m.LatencyNs, single, medianNs, 1)
 	if f.m.LatencyNs == 0 && f.err == nil {
 		f.m.SpinShare = max(0, 1-medianNs(single)/medianNs(f.sim(single)))
@@ -318,6 +344,7 @@ func (f *fitter) distance() float64 {
 		total += off(s.Throughput, real.Throughput) + off(medianNs(s), medianNs(real)) +
 			off(s.Messages, real.Messages)/2
 	}
+
 	for _, real := range []Sample{f.real(opWarm, 8, 64*kib, 0), f.real(opMkdir, 8, 0, 0), f.real(opMkdir, 64, 0, 0)} {
 		total += off(f.sim(real).Messages, real.Messages) / 2
 	}

@@ -37,13 +37,16 @@ func TestSolveLinear(t *testing.T) {
 			}
 			return tt.slope*param + tt.level
 		}, tt.per)
+
 		if f.err != nil || math.Abs(param-tt.found) > 1e-6*max(tt.found, 1) {
 			t.Errorf("%s: %v, %v; want %v", tt.name, param, f.err, tt.found)
 		}
 	}
+
 	param, asked := 3.0, false
 	f := &fitter{m: testModel(), err: errors.New("an earlier one")}
-	if f.solve(&param, Sample{}, func(Sample) float64 { asked = true; return 1 }, 1); asked || param != 3 {
+	f.solve(&param, Sample{}, func(Sample) float64 { asked = true; return 1 }, 1)
+	if asked || param != 3 {
 		t.Error("solve continued after an error")
 	}
 }
@@ -63,6 +66,7 @@ func TestDistance(t *testing.T) {
 		}
 		f.samples = append(f.samples, s)
 	}
+
 	own := f.distance()
 	x := f.m.Methods[streamMethod]
 	x.Server.MessageNs, x.Client.MessageNs = 20*x.Server.MessageNs+1e6, 20*x.Client.MessageNs+1e6
@@ -92,12 +96,16 @@ func TestTableHasEverything(t *testing.T) {
 			P99: 4 * time.Millisecond, Others: 0.03,
 		}
 		b := a
-		b.Throughput, b.Median, b.P99 = sim, 3*time.Millisecond, 3*time.Millisecond
+		b.Throughput = sim
+		b.Median = 3 * time.Millisecond
+		b.P99 = 3 * time.Millisecond
 		return compare(a, b)
 	}
+
 	r := &Report{Model: testModel(), Rows: []Row{row(opStatus, 1000, 1100), row(opMkdir, 200, 100)}}
 	r.Model.Commit, r.Model.Machine.CPU = "abc123", "a small machine"
 	r.aggregate()
+
 	text := r.Table()
 	for _, want := range []string{
 		"commit abc123", "a small machine",
@@ -113,6 +121,7 @@ func TestTableHasEverything(t *testing.T) {
 			t.Errorf("the table lacks %q:\n%s", want, text)
 		}
 	}
+
 	columns := 0
 	for line := range strings.Lines(text) {
 		if strings.HasPrefix(line, "| workload") {

@@ -26,7 +26,9 @@ func (f *fitter) lists() {
 
 // mutations fits the costs of journal entries, mkdir and create.
 func (f *fitter) mutations() {
-	single, few, many := f.real(opMkdir, 1, 0, 0), f.real(opMkdir, 8, 0, 0), f.real(opMkdir, 64, 0, 0)
+	single := f.real(opMkdir, 1, 0, 0)
+	few := f.real(opMkdir, 8, 0, 0)
+	many := f.real(opMkdir, 64, 0, 0)
 	op := f.m.Operations[model.Mkdir]
 	f.entries(few, many, &op)
 	f.solveIn(func() { f.m.Operations[model.Mkdir] = op }, []goal{
@@ -34,6 +36,7 @@ func (f *fitter) mutations() {
 		{&f.m.SleepNs, single, f.client, 1}, {&f.m.Journal.SyncNs, single, medianNs, 1},
 	})
 	made := f.real(opCreate, 64, 0, 0)
+
 	// Creating a file takes a Create and a Complete, assumed to cost the same.
 	half := f.m.Operations[model.Create]
 	f.solveIn(func() { f.m.Operations[model.Create], f.m.Operations[model.Complete] = half, half }, []goal{
@@ -63,7 +66,9 @@ func (f *fitter) writes() {
 	both := func(callers, size int) Sample { return f.real(opWrite, callers, size, dfs.WriteCacheThrough) }
 	cached := func(callers, size int) Sample { return f.real(opWrite, callers, size, dfs.WriteMustCache) }
 	cold := f.real(opCold, 8, 64*kib, 0)
-	x, disk, store := f.m.Methods[writeMethod], &f.m.Disk, &f.m.Store
+	x := f.m.Methods[writeMethod]
+	disk := &f.m.Disk
+	store := &f.m.Store
 	x.Server = f.m.Methods[readMethod].Server
 	perKiB := 1024e9 / disk.BytesPerSecond
 	set := func() {
@@ -85,6 +90,7 @@ func (f *fitter) writes() {
 		{&store.FlushKiBNs, through(4, 4*mib), medianNs, 4 * mib / kib},
 		{&store.CommitNs, through(1, 64*kib), medianNs, 1},
 	})
+
 	f.logStage("writes")
 	f.solveIn(func() {}, []goal{
 		{&store.ReadKiBNs, f.real(opCold, 4, 4*mib, 0), workerCPU, 4 * mib / kib}, {&store.OpenNs, cold, workerCPU, 1},

@@ -25,6 +25,7 @@ func statBusy(text string) time.Duration {
 	if len(fields) < 9 || fields[0] != "cpu" {
 		return 0
 	}
+
 	total := int64(0)
 	for _, i := range []int{1, 2, 3, 6, 7, 8} {
 		n, _ := strconv.ParseInt(fields[i], 10, 64)

@@ -34,6 +34,7 @@ func calibration() []Workload {
 		{Op: opWrite, Type: dfs.WriteThrough, Callers: 4, Bytes: 4 * mib, Ops: 20},
 		{Op: opWrite, Type: dfs.WriteCacheThrough, Callers: 8, Bytes: 64 * kib, Ops: 150},
 	}
+
 	for i := range all {
 		all[i].Workers = 1
 	}
@@ -43,16 +44,20 @@ func calibration() []Workload {
 // heldOut draws the workloads on which a model's predictions are tested: four for each operation,
 // with random callers, sizes and workers. None is used for calibration.
 func heldOut(seed uint64) (all []Workload) {
-	rng, taken := rand.New(rand.NewPCG(seed, 0xf1de)), map[string]bool{}
+	rng := rand.New(rand.NewPCG(seed, 0xf1de))
+	taken := map[string]bool{}
 	for _, w := range calibration() {
 		taken[w.Name()] = true
 	}
+
 	for _, op := range []string{opStatus, opMkdir, opCreate, opList, opWarm, opCold, opWrite} {
 		for want := len(all) + 4; len(all) < want; {
 			w := drawWorkload(rng, op)
 			onOne := w // Idle workers would not make a calibration workload a new one.
-			if onOne.Workers = 1; !taken[onOne.Name()] {
-				all, taken[onOne.Name()] = append(all, w), true
+			onOne.Workers = 1
+			if !taken[onOne.Name()] {
+				all = append(all, w)
+				taken[onOne.Name()] = true
 			}
 		}
 	}
@@ -71,14 +76,18 @@ func drawWorkload(rng *rand.Rand, op string) Workload {
 		w.Ops = int(ops * math.Pow(float64(w.Callers), 0.75))
 		return w
 	}
-	if w.Callers = logUniform(rng, 1, 16); op == opList {
+
+	w.Callers = logUniform(rng, 1, 16)
+	if op == opList {
 		w.Entries = logUniform(rng, 10, 1000)
 		w.Ops = max(60_000/(40+w.Entries), 4*w.Callers)
 		return w
 	}
+
 	w.Bytes = 16 * kib << rng.IntN(9)
 	// A file costs about as much as 256 KiB of its data.
 	w.Ops = max(map[string]int{opWarm: 256, opCold: 64, opWrite: 32}[op]*mib/(256*kib+w.Bytes), 2*w.Callers)
+
 	if op == opWrite {
 		w.Type = []dfs.WriteType{
 			dfs.WriteMustCache, dfs.WriteThrough, dfs.WriteCacheThrough, dfs.WriteAsyncThrough,

@@ -31,6 +31,7 @@ func startRig(ctx context.Context, binary, dir string, workers int) (*rig, error
 	if err := os.MkdirAll(under, 0o755); err != nil {
 		return nil, err
 	}
+
 	r.writeSource = func(dir string, files, size int) error {
 		return writeSourceFiles(filepath.Join(under, dir), files, size)
 	}
@@ -41,8 +42,10 @@ func startRig(ctx context.Context, binary, dir string, workers int) (*rig, error
 	if err != nil {
 		return nil, err
 	}
+
 	ready, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
+
 	err = r.cluster.Ready(ready)
 	if err == nil {
 		r.c, err = r.cluster.Client(func(c *hostclient.Config) {
@@ -50,6 +53,7 @@ func startRig(ctx context.Context, binary, dir string, workers int) (*rig, error
 			c.Host, c.DisableTreePrefetch = counting{c.Host, r.counts}, true
 		})
 	}
+
 	if err != nil {
 		return nil, errors.Join(err, r.cluster.Close())
 	}
@@ -72,15 +76,18 @@ func (s *rigs) get(ctx context.Context, workers int) (*rig, error) {
 	if r := s.of[workers]; r != nil {
 		return r, nil
 	}
+
 	dir, err := os.MkdirTemp("", "forebay-fidelity-")
 	if err != nil {
 		return nil, err
 	}
+
 	s.dirs = append(s.dirs, dir)
 	r, err := startRig(ctx, s.cfg.Binary, dir, workers)
 	if err != nil {
 		return nil, err
 	}
+
 	s.of[workers] = r
 	return r, r.prefill(ctx, workers)
 }
@@ -102,9 +109,11 @@ func writeSourceFiles(dir string, files, size int) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
+
 	rng := rand.NewChaCha8([32]byte{1})
 	data := make([]byte, size)
 	_, _ = rng.Read(data) // cannot fail
+
 	for i := range files {
 		if err := os.WriteFile(filepath.Join(dir, sourceName(i)), data, 0o644); err != nil {
 			return err

@@ -92,12 +92,15 @@ func (r *Report) aggregate() {
 		}
 		groups[op] = append(groups[op], x)
 	}
+
 	for _, op := range names {
 		r.ByOperation = append(r.ByOperation,
 			Group{op, len(groups[op]), absolute(groups[op], throughput), absolute(groups[op], latency)})
 	}
+
 	rows := slices.Clone(r.Rows)
 	slices.SortStableFunc(rows, func(a, b Row) int { return cmp.Compare(math.Abs(b.worst()), math.Abs(a.worst())) })
+
 	for _, x := range rows[:min(worstRows, len(rows))] {
 		r.Worst = append(r.Worst, Cause{x.Measured.Workload.Name(), x.worst(), x.why()})
 	}
@@ -113,6 +116,7 @@ func (r Row) why() string {
 			all = append(all, fmt.Sprintf("%s %+.0f%%", what, 100*relativeError(sim, real)))
 		}
 	}
+
 	differ("client CPU", sim.ClientCPU, real.ClientCPU, 1)
 	differ("master CPU", sim.MasterCPU, real.MasterCPU, 1)
 	differ("worker CPU", sim.WorkerCPU, real.WorkerCPU, 1)
@@ -136,6 +140,7 @@ func (r *Report) Table() string {
 		m.Time.Format("2006-01-02 15:04"), m.Commit, m.Machine.CPU, m.Cores, m.Machine.Kernel, m.Machine.Go, r.Seed)
 	b.WriteString("| workload | op/s measured | op/s simulated | error | median measured | median simulated | error " +
 		"| p99 measured | p99 simulated | error | background load |\n|---|---|---|---|---|---|---|---|---|---|---|\n")
+
 	ms := func(d time.Duration) string { return fmt.Sprintf("%.3f ms", float64(d)/1e6) }
 	for _, x := range r.Rows {
 		fmt.Fprintf(&b, "| %s | %.0f | %.0f | %+.0f%% | %s | %s | %+.0f%% | %s | %s | %+.0f%% | %.0f%% |\n",
@@ -144,20 +149,25 @@ func (r *Report) Table() string {
 			ms(x.Simulated.Median), 100*x.Latency,
 			ms(x.Measured.P99), ms(x.Simulated.P99), 100*x.P99, 100*x.Measured.Others)
 	}
+
 	b.WriteString(
 		"\n| operation | workloads | median error, throughput | median error, median latency |\n|---|---|---|---|\n")
+
 	for _, g := range r.ByOperation {
 		fmt.Fprintf(&b, "| %s | %d | %.1f%% | %.1f%% |\n", g.Op, g.Rows, 100*g.Throughput, 100*g.Latency)
 	}
+
 	b.WriteString("\nLargest errors, with the quantities that differ (simulated relative to measured):\n\n")
 	for _, c := range r.Worst {
 		fmt.Fprintf(&b, "- %s: %+.0f%%: %s\n", c.Name, 100*c.Error, c.Why)
 	}
+
 	b.WriteString("\n| quantity | configuration | measured | simulated | error | note |\n|---|---|---|---|---|---|\n")
 	for _, x := range r.Behaviors {
 		fmt.Fprintf(&b, "| %s | %s | %.1f | %.1f | %s | %s |\n",
 			x.Quantity, x.Configuration, x.Measured, x.Simulated, x.errorText(), x.Note)
 	}
+
 	fmt.Fprintf(&b, "\nmedian error over %d workloads: throughput %.1f%%, median latency %.1f%%, p99 %.1f%%; other "+
 		"processes used %.0f%% of the machine\n",
 		len(r.Rows), 100*r.ThroughputError, 100*r.LatencyError, 100*r.P99Error, 100*r.OthersDuringReal)

@@ -58,9 +58,11 @@ func TestAggregateProperties(t *testing.T) {
 				Throughput: 100, Median: time.Millisecond, P99: time.Second,
 			}
 			sim := real
-			sim.Throughput, sim.Median = 200*rng.Float64(), time.Duration(2*rng.Float64()*float64(time.Millisecond))
+			sim.Throughput = 200 * rng.Float64()
+			sim.Median = time.Duration(2 * rng.Float64() * float64(time.Millisecond))
 			r.Rows = append(r.Rows, compare(real, sim))
 		}
+
 		r.aggregate()
 		within := func(limit float64, of func(Row) float64) (n int) {
 			for _, x := range r.Rows {
@@ -70,6 +72,7 @@ func TestAggregateProperties(t *testing.T) {
 			}
 			return n
 		}
+
 		half := (len(r.Rows) + 1) / 2
 		if n := within(r.ThroughputError, func(x Row) float64 { return x.Throughput }); n < half || n > half+1 {
 			t.Errorf("seed %d: %d of %d rows are within the median error of throughput", seed, n, len(r.Rows))
@@ -77,18 +80,22 @@ func TestAggregateProperties(t *testing.T) {
 		if n := within(r.LatencyError, func(x Row) float64 { return x.Latency }); n < half || n > half+1 {
 			t.Errorf("seed %d: %d of %d rows are within the median error of latency", seed, n, len(r.Rows))
 		}
+
 		grouped := 0
 		for _, g := range r.ByOperation {
 			grouped += g.Rows
 		}
+
 		if grouped != len(r.Rows) || len(r.Worst) != min(worstRows, len(r.Rows)) {
 			t.Errorf("seed %d: %d of %d rows in groups, %d worst", seed, grouped, len(r.Rows), len(r.Worst))
 		}
+
 		if !slices.IsSortedFunc(r.Worst, func(a, b Cause) int {
 			return int(math.Copysign(1, math.Abs(b.Error)-math.Abs(a.Error)))
 		}) {
 			t.Errorf("seed %d: the worst are not in order: %+v", seed, r.Worst)
 		}
+
 		minimum := math.Abs(r.Worst[len(r.Worst)-1].Error)
 		if n := within(minimum, Row.worst); n < len(r.Rows)-len(r.Worst)+1 {
 			t.Errorf("seed %d: %d rows are within %.2f, the smallest error in Worst", seed, n, minimum)

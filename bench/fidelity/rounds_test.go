@@ -35,13 +35,15 @@ func TestRounds(t *testing.T) {
 		budget time.Duration
 		slices []int // expected total number of runs after each round
 	}{"all are quiet": {math.Inf(1), time.Hour, []int{2, 3, 4}}, "none is": {-1, 0, []int{2, 2, 2}}} {
-		tr, raw := newTrial(idle), bytes.NewBufferString(RawHeader)
+		tr := newTrial(idle)
+		raw := bytes.NewBufferString(RawHeader)
 		q := Quiet{Cores: 1, Slices: 3, Others: c.others, TimeLimit: c.budget}
 		for round, want := range c.slices {
 			if err := tr.round(t.Context(), round+1, q, raw); err != nil || len(tr.all) != want {
 				t.Errorf("%s: %d slices after round %d, want %d: %v", name, len(tr.all), round+1, want, err)
 			}
 		}
+
 		lines, err := csv.NewReader(raw).ReadAll() // fails if a line's column count differs
 		if err != nil || len(lines) != 1+len(tr.all) || lines[1][0] != tr.w.Name() || lines[2][1] != "2" ||
 			lines[2][2] != "4" {
@@ -65,8 +67,10 @@ func TestRoundErrors(t *testing.T) {
 		}
 		return nil
 	})
+
 	unready := newTrial(idle)
 	unready.next = func(context.Context) (job, error) { return job{}, errors.New("no directory") }
+
 	for want, err := range map[string]error{
 		"no such file":     broken.round(t.Context(), 1, q, &bytes.Buffer{}),
 		"no directory":     unready.round(t.Context(), 1, q, &bytes.Buffer{}),
@@ -76,6 +80,7 @@ func TestRoundErrors(t *testing.T) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}
+
 	if len(broken.all)+len(unready.all) != 0 {
 		t.Error("a failed slice was counted")
 	}
@@ -108,6 +113,7 @@ func TestEntriesAndOperations(t *testing.T) {
 	f := &fitter{m: testModel()}
 	x := f.m.Methods[streamMethod]
 	x.Server.MessageNs = message
+
 	// An initial value that must not affect the result.
 	f.m.Methods[streamMethod], f.m.Journal.EntryNs = x, 123
 	sample := func(messages, entries float64) Sample {
@@ -115,8 +121,11 @@ func TestEntriesAndOperations(t *testing.T) {
 			Messages: messages, Entries: entries, MasterCPU: (messages*message + entries*entry + operation) / 1e3,
 		}
 	}
+
 	var op model.Operation
-	if f.entries(sample(1.5, 0.5), sample(0.3, 0.05), &op); math.Abs(f.m.Journal.EntryNs-entry) > 1 ||
+	f.entries(sample(1.5, 0.5), sample(0.3, 0.05), &op)
+
+	if math.Abs(f.m.Journal.EntryNs-entry) > 1 ||
 		math.Abs(op.ServerNs-operation) > 1 {
 		t.Errorf("an entry costs %v, an operation %v; want %v and %v",
 			f.m.Journal.EntryNs, op.ServerNs, entry, operation)
@@ -131,8 +140,10 @@ func TestSpreadIsFound(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f := &fitter{m: testModel()}
-	if f.spread(&f.m.MessageSpread, single); f.err != nil || math.Abs(f.m.MessageSpread-truth.MessageSpread) > 0.1 {
+	f.spread(&f.m.MessageSpread, single)
+	if f.err != nil || math.Abs(f.m.MessageSpread-truth.MessageSpread) > 0.1 {
 		t.Errorf("a spread of %v is found as %v: %v", truth.MessageSpread, f.m.MessageSpread, f.err)
 	}
 }
@@ -140,7 +151,8 @@ func TestSpreadIsFound(t *testing.T) {
 // TestModelPredictsItself checks that a model has no error on its own samples, and that
 // cancellation returns no report.
 func TestModelPredictsItself(t *testing.T) {
-	m, cfg := testModel(), Config{Seed: 3}
+	m := testModel()
+	cfg := Config{Seed: 3}
 	var own []Sample
 	for _, w := range []Workload{
 		{Op: opStatus, Callers: 3, Workers: 1, Ops: 30}, {Op: opMkdir, Callers: 2, Workers: 1, Ops: 10},
@@ -151,14 +163,18 @@ func TestModelPredictsItself(t *testing.T) {
 		}
 		own = append(own, s)
 	}
+
 	r, err := compareAll(t.Context(), cfg, m, own)
 	if err != nil || len(r.Rows) != 2 || r.ThroughputError != 0 || r.LatencyError != 0 || r.P99Error != 0 {
 		t.Errorf("%v: %+v", err, r)
 	}
+
 	m.LatencyNs *= 100
-	if r, err = compareAll(t.Context(), cfg, m, own); err != nil || r.LatencyError < 1 {
+	r, err = compareAll(t.Context(), cfg, m, own)
+	if err != nil || r.LatencyError < 1 {
 		t.Errorf("on a network a hundred times as slow: %v, %+v", err, r)
 	}
+
 	ended, end := context.WithCancel(t.Context())
 	end()
 	if r, err := compareAll(ended, cfg, m, own); err == nil || r != nil {
@@ -173,12 +189,14 @@ func TestWriteSourceFiles(t *testing.T) {
 	if err := writeSourceFiles(dir, 3, 1000); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range 3 {
 		data, err := os.ReadFile(filepath.Join(dir, sourceName(i)))
 		if err != nil || len(data) != 1000 || bytes.Count(data, []byte{0}) > 100 {
 			t.Errorf("file %d has %d bytes: %v", i, len(data), err)
 		}
 	}
+
 	if err := writeSourceFiles(filepath.Join(dir, sourceName(0)), 1, 1); err == nil {
 		t.Error("writing below a regular file succeeded")
 	}

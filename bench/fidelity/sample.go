@@ -85,15 +85,19 @@ func (t *trial) slice(ctx context.Context, q Quiet, raw io.Writer) error {
 	if err != nil {
 		return err
 	}
+
 	before := t.r.entries(ctx)
 	m, err := t.r.measure(ctx, t.w.Callers, j)
 	if err != nil {
 		return err
 	}
+
 	x := sliceResult{m, float64(t.r.entries(ctx) - before), m.others(q.Cores)}
-	if t.all = append(t.all, x); len(t.all) > 1 && x.others <= q.Others {
+	t.all = append(t.all, x)
+	if len(t.all) > 1 && x.others <= q.Others {
 		t.quiet++
 	}
+
 	_, err = fmt.Fprintf(raw, "%q,%d,%d,%d,%d,%d,%d,%d,%d,%.4f\n",
 		t.w.Name(), len(t.all), m.Ops, m.Wall, m.client, m.master, m.worker, m.Metadata, int64(x.entries), x.others)
 	return err
@@ -126,8 +130,10 @@ func summarize(w Workload, all []sliceResult, q Quiet) Sample {
 	for _, t := range all {
 		latencies = append(latencies, t.Latencies...)
 	}
-	s.Median, s.P90, s.P99 = harness.Quantile(latencies, 0.5), harness.Quantile(latencies, 0.9),
-		harness.Quantile(latencies, 0.99)
+
+	s.Median = harness.Quantile(latencies, 0.5)
+	s.P90 = harness.Quantile(latencies, 0.9)
+	s.P99 = harness.Quantile(latencies, 0.99)
 	return s
 }
 

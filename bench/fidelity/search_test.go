@@ -28,6 +28,7 @@ func TestFitLine(t *testing.T) {
 			t.Fatalf("(%v, %v) and (%v, %v) are fitted as %v x + %v", x1, y1, x2, y2, ga, gb)
 		}
 	}
+
 	if a, b := fitLine(1, 5, 1, 7); a != 0 || b != 7 {
 		t.Errorf("two points with the same x are fitted as %v x + %v", a, b)
 	}
@@ -42,6 +43,7 @@ func TestSolveConverges(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, start := range []float64{0, 5e3, 80e3} {
 		f := &fitter{m: testModel()}
 		f.m.LatencyNs = start
@@ -52,14 +54,18 @@ func TestSolveConverges(t *testing.T) {
 			t.Errorf("from %v: latency %v, off by %v and before by %v: %v", start, f.m.LatencyNs, after, before, f.err)
 		}
 	}
+
 	f := &fitter{m: testModel()}
 	f.m.LatencyNs *= 2
 	before := f.m.Store.CommitNs // has no effect on a stat
-	if f.solve(&f.m.Store.CommitNs, real, medianNs, 1); f.m.Store.CommitNs != before {
+	f.solve(&f.m.Store.CommitNs, real, medianNs, 1)
+	if f.m.Store.CommitNs != before {
 		t.Errorf("a parameter without effect changed from %v to %v", before, f.m.Store.CommitNs)
 	}
+
 	f.err = errors.New("earlier")
-	if f.solve(&f.m.LatencyNs, real, medianNs, 1); f.m.LatencyNs != 2*truth.LatencyNs {
+	f.solve(&f.m.LatencyNs, real, medianNs, 1)
+	if f.m.LatencyNs != 2*truth.LatencyNs {
 		t.Error("solve continued after an error")
 	}
 }
@@ -95,15 +101,19 @@ func TestDriverRun(t *testing.T) {
 	if err != nil || s.Ops != 100 || done.Load() != 100 || maximum.Load() > 4 || s.Wall <= 0 {
 		t.Errorf("%d operations, at most %d at a time, in %v: %v", done.Load(), maximum.Load(), s.Wall, err)
 	}
+
 	for i := range seen {
 		if n := seen[i].Load(); n != 1 || s.Latencies[i] <= 0 {
 			t.Errorf("operation %d was done %d times, and took %v", i, n, s.Latencies[i])
 		}
 	}
+
 	broken := errors.New("no")
 	done.Store(0)
+
 	_, err = d.run(t.Context(), 2, job{10_000, func(_ context.Context, i int) error {
-		if done.Add(1); i == 5 {
+		done.Add(1)
+		if i == 5 {
 			return broken
 		}
 		return nil
@@ -111,6 +121,7 @@ func TestDriverRun(t *testing.T) {
 	if !errors.Is(err, broken) || done.Load() == 10_000 {
 		t.Errorf("%d operations, and %v", done.Load(), err)
 	}
+
 	if _, err := d.prepare(t.Context(), Workload{Op: "dance"}); err == nil || !strings.Contains(err.Error(), "dance") {
 		t.Errorf("unknown operation: %v", err)
 	}

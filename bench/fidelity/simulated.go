@@ -34,6 +34,7 @@ type predicted struct {
 func predict(m *model.Model, w Workload, others float64, seed uint64) (*predicted, error) {
 	wd := world.New(seed)
 	defer wd.Close()
+
 	c := cluster.New(wd,
 		cluster.Config{Masters: 1, Workers: w.Workers, WorkerBytes: 2 << 30, Model: m, OneMachine: true})
 	n := wd.NewNode("client", c.NodeConfig(0))
@@ -55,6 +56,7 @@ func predict(m *model.Model, w Workload, others float64, seed uint64) (*predicte
 	if s.err != nil {
 		return nil, fmt.Errorf("%s, simulated: %w", w.Name(), s.err)
 	}
+
 	s.out.History = wd.Sched.History()
 	return &s.out, nil
 }
@@ -86,6 +88,7 @@ func (s *simulation) startBackgroundLoad() {
 	if s.others <= 0 {
 		return
 	}
+
 	sched, n := s.cluster.World.Sched, s.background
 	gap := float64(backgroundBurst) / s.others / float64(n.Cores())
 	rng := n.Rand()
@@ -114,37 +117,47 @@ func (s *simulation) work(w Workload) error {
 	if err := s.node.Sleep(ctx, simWarmUp); err != nil {
 		return err
 	}
+
 	var err error
 	s.c, err = s.cluster.ClientOn(s.node, func(c *hostclient.Config) {
-		c.Host, c.DisableTreePrefetch = counting{host.Host(s.node), s.counts}, true
+		c.Host = counting{host.Host(s.node), s.counts}
+		c.DisableTreePrefetch = true
 	})
 	if err != nil {
 		return err
 	}
+
 	if w.Bytes > 0 {
 		if err := s.prefill(ctx, w.Workers); err != nil {
 			return err
 		}
 	}
+
 	next, err := s.prepare(ctx, w)
 	if err != nil {
 		return err
 	}
+
 	s.startBackgroundLoad()
 	for _, warm := range []bool{true, false} {
 		j, err := next(ctx)
 		if err != nil {
 			return err
 		}
+
 		if warm {
 			j.ops = min(j.ops, 2*w.Callers)
 		}
-		before, entries := s.usedNow(), s.cluster.Committed()
-		if s.out.slice, err = s.run(ctx, w.Callers, j); err != nil {
+
+		before := s.usedNow()
+		entries := s.cluster.Committed()
+		s.out.slice, err = s.run(ctx, w.Callers, j)
+		if err != nil {
 			return err
 		}
 		s.out.cpuUsage, s.out.entries = s.usedNow().since(before), s.cluster.Committed()-entries
 	}
+
 	s.done = true
 	return nil
 }

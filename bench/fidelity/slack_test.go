@@ -14,10 +14,12 @@ func TestSlack(t *testing.T) {
 			f.samples = append(f.samples,
 				Sample{Workload: w, Throughput: 1000 * float64(cores), ClientCPU: 300, WorkerCPU: 400, Others: 0.1})
 		}
-		if f.slack(); math.Abs(f.m.Slack-want) > 1e-9 {
+		f.slack()
+		if math.Abs(f.m.Slack-want) > 1e-9 {
 			t.Errorf("%d cores that were 80%% busy: slack %v, want %v", cores, f.m.Slack, want)
 		}
 	}
+
 	m := initialModel(1)
 	m.Slack = 0.25
 	s, err := simulate(m, Workload{Op: opList, Callers: 16, Entries: 10, Workers: 1, Ops: 300}, 0, 1)

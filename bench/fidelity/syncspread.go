@@ -24,6 +24,7 @@ func syncSpread(dir string) (float64, error) {
 	}
 	defer os.Remove(path)
 	defer f.Close()
+
 	// Append, as a journal does, so that each sync also persists the file's length.
 	entry := make([]byte, 4096)
 	var all []time.Duration

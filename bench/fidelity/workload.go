@@ -36,6 +36,7 @@ func (w Workload) Name() string {
 	if w.Op == opWrite {
 		name += " " + w.Type.String()
 	}
+
 	switch {
 	case w.Entries > 0:
 		name += fmt.Sprintf(" %d entries", w.Entries)

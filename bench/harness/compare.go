@@ -66,25 +66,30 @@ func Compare(before, after *Result, o CompareOptions) ([]Change, error) {
 		return nil, fmt.Errorf("the results are of different experiments, %s and %s",
 			before.Manifest.Experiment, after.Manifest.Experiment)
 	}
+
 	order, olds := before.relativeTo(o.RelativeTo).grouped()
 	newOrder, news := after.relativeTo(o.RelativeTo).grouped()
 	if o.RelativeTo != "" && (len(order) == 0 || len(newOrder) == 0) {
 		return nil, fmt.Errorf("%s was not measured beside another system in both results", o.RelativeTo)
 	}
+
 	for _, k := range newOrder {
 		if olds[k] == nil {
 			order = append(order, k)
 		}
 	}
+
 	main := after.mainMetrics()
 	for name, metric := range before.mainMetrics() {
 		main[name] = metric
 	}
+
 	var changes []Change
 	for _, k := range order {
-		if direction(k.metric) == 0 || !o.All && k.metric != main[k.Case] {
+		if direction(k.metric) == 0 || (!o.All && k.metric != main[k.Case]) {
 			continue
 		}
+
 		a, b := valuesOf(olds[k]), valuesOf(news[k])
 		c := Change{before.Manifest.Experiment, k.Case, k.System, k.X, k.metric, Summarize(a), Summarize(b), 1, ""}
 		switch {
@@ -95,10 +100,12 @@ func Compare(before, after *Result, o CompareOptions) ([]Change, error) {
 		case min(len(a), len(b)) < minRuns:
 			c.Verdict = TooFewRuns
 		default:
-			c.P, c.Verdict = welch(a, b), Unchanged
+			c.P = welch(a, b)
+			c.Verdict = Unchanged
 		}
 		changes = append(changes, c)
 	}
+
 	decide(changes, o.Threshold)
 	return changes, nil
 }
@@ -138,6 +145,7 @@ func (r *Result) relativeTo(system string) *Result {
 	if system == "" {
 		return r
 	}
+
 	key := func(s Sample) Sample { s.System, s.Value = "", 0; return s }
 	base, ratios := map[Sample]float64{}, &Result{}
 	for _, s := range r.Samples {
@@ -145,6 +153,7 @@ func (r *Result) relativeTo(system string) *Result {
 			base[key(s)] = s.Value
 		}
 	}
+
 	for _, s := range r.Samples {
 		if by := base[key(s)]; by != 0 && s.System != system {
 			s.Value /= by
@@ -166,6 +175,7 @@ func welch(a, b []float64) float64 {
 		mean, variance := stat.MeanVariance(values, nil)
 		return mean, variance / float64(len(values))
 	}
+
 	meanA, va := moments(a)
 	meanB, vb := moments(b)
 	if va+vb < 1e-24 { // Counts and simulations can be free of noise.
@@ -174,6 +184,7 @@ func welch(a, b []float64) float64 {
 		}
 		return 0
 	}
+
 	freedom := (va + vb) * (va + vb) / (va*va/float64(len(a)-1) + vb*vb/float64(len(b)-1))
 	return 2 * distuv.StudentsT{Sigma: 1, Nu: freedom}.CDF(-math.Abs(meanA-meanB)/math.Sqrt(va+vb))
 }
@@ -186,6 +197,7 @@ func decide(changes []Change, threshold float64) {
 			tested = append(tested, &changes[i])
 		}
 	}
+
 	slices.SortFunc(tested, func(a, b *Change) int { return cmp.Compare(a.P, b.P) })
 	significant := 0
 	for i, c := range tested {
@@ -193,6 +205,7 @@ func decide(changes []Change, threshold float64) {
 			significant = i + 1
 		}
 	}
+
 	for _, c := range tested[:significant] {
 		gain, limit := (c.New.Median-c.Old.Median)*direction(c.Metric), threshold*math.Abs(c.Old.Median)
 		if gain > limit {
@@ -212,6 +225,7 @@ func ChangeTable(changes []Change) string {
 		}
 		return plot.Number(s.Median)
 	}
+
 	for _, c := range changes {
 		change, p := "-", "-"
 		if c.Old.Median != 0 && c.New.Runs > 0 {
@@ -220,6 +234,7 @@ func ChangeTable(changes []Change) string {
 		if min(c.Old.Runs, c.New.Runs) >= minRuns {
 			p = fmt.Sprintf("%.3f", c.P)
 		}
+
 		rows = append(rows, []string{
 			Point{c.Case, c.System, c.X}.String(), heading(c.Metric), median(c.Old), median(c.New), change, p,
 			string(c.Verdict),

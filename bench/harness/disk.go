@@ -34,10 +34,12 @@ func DiskUsage(dir string) (total int64) {
 		if err != nil {
 			return nil
 		}
+
 		info, err := d.Info()
 		if err != nil {
 			return nil
 		}
+
 		if st, ok := info.Sys().(*syscall.Stat_t); ok && !seen[st.Ino] {
 			seen[st.Ino] = true
 			total += st.Blocks * 512

@@ -38,6 +38,7 @@ func CheckDir(dir, experiment string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("check the output directory: %w", err)
 	}
+
 	if len(entries) > 0 {
 		if old, err := readManifest(dir); err != nil {
 			return fmt.Errorf("%s is not empty and holds no earlier results: choose a new directory", dir)
@@ -46,10 +47,12 @@ func CheckDir(dir, experiment string) error {
 				dir, old.Experiment, experiment)
 		}
 	}
+
 	existing := dir
 	for _, err := os.Stat(existing); errors.Is(err, fs.ErrNotExist); _, err = os.Stat(existing) {
 		existing = filepath.Dir(existing)
 	}
+
 	probe, err := os.CreateTemp(existing, ".forebay-lab-")
 	if err != nil {
 		return fmt.Errorf("results cannot be written to %s: %w", dir, errors.Unwrap(err))
@@ -61,10 +64,12 @@ func CheckDir(dir, experiment string) error {
 // replaces the files of earlier results there, and leaves all other files alone. If a figure cannot
 // be drawn, Write still saves the data and then returns the error.
 func (r *Result) Write(dir string, figures []plot.Figure, extra map[string][]byte) error {
-	if r.Manifest.Rows = len(r.Samples); r.Manifest.Seconds == 0 {
+	r.Manifest.Rows = len(r.Samples)
+	if r.Manifest.Seconds == 0 {
 		// Results that are written again keep their duration.
 		r.Manifest.Seconds = math.Ceil(time.Since(r.Manifest.Time).Seconds())
 	}
+
 	files := map[string][]byte{}
 	if len(r.Samples) > 0 {
 		raw, err := r.raw()
@@ -73,6 +78,7 @@ func (r *Result) Write(dir string, figures []plot.Figure, extra map[string][]byt
 		}
 		files[RawFile], files[TableFile] = raw, []byte("# "+r.Manifest.Experiment+"\n\n"+r.Table(true))
 	}
+
 	maps.Copy(files, extra)
 	var drawErr error
 	for _, f := range figures {
@@ -80,6 +86,7 @@ func (r *Result) Write(dir string, figures []plot.Figure, extra map[string][]byt
 		drawErr = errors.Join(drawErr, err)
 		maps.Copy(files, drawn)
 	}
+
 	r.Manifest.Files = slices.Sorted(maps.Keys(files))
 	var manifest bytes.Buffer
 	encoder := json.NewEncoder(&manifest)
@@ -88,6 +95,7 @@ func (r *Result) Write(dir string, figures []plot.Figure, extra map[string][]byt
 	if err := encoder.Encode(r.Manifest); err != nil {
 		return err
 	}
+
 	files[ManifestFile] = manifest.Bytes()
 	return errors.Join(replaceFiles(dir, r.Manifest.Experiment, files), drawErr)
 }
@@ -98,15 +106,18 @@ func replaceFiles(dir, experiment string, files map[string][]byte) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
+
 	lock, err := os.Open(dir)
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
+
 	_ = unix.Flock(int(lock.Fd()), unix.LOCK_EX) // Some network file systems have no locks.
 	if err := CheckDir(dir, experiment); err != nil {
 		return err
 	}
+
 	old, _ := readManifest(dir) // A new directory has no manifest.
 	// Write the manifest last, so that it never describes files that are not there yet.
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(files)), func(name string) bool { return name == ManifestFile })
@@ -115,6 +126,7 @@ func replaceFiles(dir, experiment string, files map[string][]byte) error {
 			return fmt.Errorf("write the results: %w", err)
 		}
 	}
+
 	for _, name := range old.Files {
 		if files[name] == nil && name == filepath.Base(name) {
 			_ = os.Remove(filepath.Join(dir, name)) // The user may have removed it already.
@@ -145,16 +157,20 @@ func (r *Result) raw() ([]byte, error) {
 		if !finite(s.Value) {
 			return nil, fmt.Errorf("%s: %s is %v", s.Point, s.Metric, s.Value)
 		}
+
 		// Seven digits keep counts below ten million exact. Exponents would confuse spreadsheets.
 		rounded, _ := strconv.ParseFloat(strconv.FormatFloat(s.Value, 'g', 7, 64), 64)
-		measured, simulated := strconv.FormatFloat(rounded, 'f', -1, 64), ""
+		measured := strconv.FormatFloat(rounded, 'f', -1, 64)
+		simulated := ""
 		if s.Simulated {
 			measured, simulated = simulated, measured
 		}
+
 		rows = append(rows, []string{
 			s.Case, s.System, strconv.FormatFloat(s.X, 'f', -1, 64), strconv.Itoa(s.Run), s.Metric, measured, simulated,
 		})
 	}
+
 	var b bytes.Buffer
 	err := csv.NewWriter(&b).WriteAll(rows)
 	return b.Bytes(), err
@@ -184,11 +200,13 @@ func Read(dir string) (*Result, error) {
 	if !slices.Contains(m.Files, RawFile) {
 		return &Result{Manifest: m}, fmt.Errorf("read %s: %w", dir, ErrNoData)
 	}
+
 	f, err := os.Open(filepath.Join(dir, RawFile))
 	if err != nil {
 		return nil, fmt.Errorf("read the results in %s: %w", dir, err)
 	}
 	defer f.Close()
+
 	samples, err := parseRaw(f)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", f.Name(), err)
@@ -206,6 +224,7 @@ func parseRaw(in io.Reader) (samples []Sample, err error) {
 	if head, err := rows.Read(); err != nil || !slices.Equal(head, rawHeader) {
 		return nil, fmt.Errorf("the first line must have the columns %v", rawHeader)
 	}
+
 	for {
 		row, err := rows.Read()
 		if errors.Is(err, io.EOF) {
@@ -213,12 +232,13 @@ func parseRaw(in io.Reader) (samples []Sample, err error) {
 		} else if err != nil {
 			return nil, err
 		}
+
 		s := Sample{Point: Point{Case: row[0], System: row[1]}, Metric: row[4], Simulated: row[5] == ""}
 		var errs [3]error
 		s.X, errs[0] = strconv.ParseFloat(row[2], 64)
 		s.Run, errs[1] = strconv.Atoi(row[3])
 		s.Value, errs[2] = strconv.ParseFloat(row[5]+row[6], 64)
-		if errors.Join(errs[:]...) != nil || row[5] != "" && row[6] != "" || !finite(s.X+s.Value) {
+		if errors.Join(errs[:]...) != nil || (row[5] != "" && row[6] != "") || !finite(s.X+s.Value) {
 			line, _ := rows.FieldPos(0)
 			return nil, fmt.Errorf("line %d: want numbers for x and run, and for either measured or simulated", line)
 		}

@@ -62,12 +62,15 @@ func (r *Result) add(at Point, run int, m Metrics, simulated bool) {
 	if run == 0 {
 		return
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	names := slices.SortedFunc(maps.Keys(m), compareMetrics)
 	for _, name := range names {
 		r.Samples = append(r.Samples, Sample{at, run, name, m[name], simulated})
 	}
+
 	if r.progress != nil && len(names) > 0 {
 		fmt.Fprintf(r.progress, "  run %d  %-60s %10s %s\n", run, at, plot.Number(m[names[0]]), heading(names[0]))
 	}
@@ -119,6 +122,7 @@ func Repeat(ctx context.Context, runs int, warmUp bool, trials ...func(run int) 
 	if warmUp {
 		first = 0
 	}
+
 	for run := first; run <= runs; run++ {
 		for i := range trials {
 			if err := ctx.Err(); err != nil {

@@ -26,7 +26,8 @@ func TestSummarize(t *testing.T) {
 			values = append(values, float64(i+1))
 		}
 		got := Summarize(values)
-		if got.Confidence = math.Round(got.Confidence*1e5) / 1e5; got != want {
+		got.Confidence = math.Round(got.Confidence*1e5) / 1e5
+		if got != want {
 			t.Errorf("%d runs: %+v, want %+v", n, got, want)
 		}
 	}
@@ -34,7 +35,8 @@ func TestSummarize(t *testing.T) {
 
 // TestRepeat checks that trials take turns going first, and that the warm-up is not recorded.
 func TestRepeat(t *testing.T) {
-	r, order := New("test", nil, nil), ""
+	r := New("test", nil, nil)
+	order := ""
 	trial := func(name string) func(int) error {
 		return func(run int) error {
 			order += name
@@ -42,12 +44,14 @@ func TestRepeat(t *testing.T) {
 			return nil
 		}
 	}
+
 	if err := Repeat(t.Context(), 2, true, trial("a"), trial("b"), trial("c")); err != nil || order != "abcbcacab" {
 		t.Errorf("the order is %s: %v", order, err)
 	}
 	if got := r.Values(Point{System: "b"}, "run"); !slices.Equal(got, []float64{1, 2}) {
 		t.Errorf("the recorded runs are %v", got)
 	}
+
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := Repeat(canceled, 1, false, trial("d")); !errors.Is(err, context.Canceled) {
@@ -61,7 +65,11 @@ func TestWatch(t *testing.T) {
 	if err := idle.Start(); err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _, _ = idle.Process.Kill(), idle.Wait() }()
+	defer func() {
+		_ = idle.Process.Kill()
+		_ = idle.Wait()
+	}()
+
 	m, err := Time("bytes", Processes{"idle": {idle.Process.Pid}, "exited": {math.MaxInt32}}, func() (int64, error) {
 		return int64(len(strings.Repeat("x", 200e6))), nil
 	})
@@ -87,7 +95,8 @@ func example() *Result {
 // TestWriteAndRead checks that results survive a round trip, that simulated and missing systems are
 // marked, and that writing again replaces only the earlier results.
 func TestWriteAndRead(t *testing.T) {
-	dir, r := filepath.Join(t.TempDir(), "new", "dir"), example()
+	dir := filepath.Join(t.TempDir(), "new", "dir")
+	r := example()
 	figure := &plot.Bars{Name: "old", Panels: []plot.Panel{r.Panel("", r.Cases()[0], 0.5, "files_per_s")}}
 	if bars := figure.Panels[0].Bars; len(bars) != 3 || bars[0].Value != (plot.Value{Y: 20, Low: 10, High: 30}) ||
 		!bars[2].Missing {
@@ -96,11 +105,13 @@ func TestWriteAndRead(t *testing.T) {
 	if err := r.Write(dir, []plot.Figure{figure}, nil); err != nil {
 		t.Fatal(err)
 	}
+
 	back, err := Read(dir)
 	r.Samples[6].Value = 12345680 // raw.csv keeps seven digits.
 	if err != nil || !slices.Equal(back.Samples, r.Samples) {
 		t.Fatalf("%v: read %v, want %v", err, back.Samples, r.Samples)
 	}
+
 	for _, want := range []string{
 		"20 [10, 30]", "B (simulated)", "C was not measured: not installed", "CPU s, worker",
 	} {
@@ -108,12 +119,14 @@ func TestWriteAndRead(t *testing.T) {
 			t.Errorf("no %q in\n%s", want, table)
 		}
 	}
+
 	if err := errors.Join(os.WriteFile(filepath.Join(dir, "notes"), nil, 0o600), r.Write(dir, nil, nil)); err != nil {
 		t.Fatal(err)
 	}
 	if files, _ := filepath.Glob(filepath.Join(dir, "[no]*")); len(files) != 1 || filepath.Base(files[0]) != "notes" {
 		t.Errorf("the files are %v, want the user's notes but no old figure", files)
 	}
+
 	raw := filepath.Join(dir, RawFile)
 	if err := os.WriteFile(raw, []byte(strings.Join(rawHeader, ",")+"\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -127,6 +140,7 @@ func TestWriteAndRead(t *testing.T) {
 	if notes, err := os.ReadFile(filepath.Join(dir, "notes")); err != nil || len(notes) > 0 {
 		t.Errorf("Write followed a symbolic link: %q, %v", notes, err)
 	}
+
 	for _, tt := range []struct{ dir, experiment, want string }{
 		{dir, "other", "holds the results of test"}, {filepath.Dir(dir), "test", "not empty"},
 		{filepath.Join(dir, "notes", "below"), "test", "not a directory"},
@@ -161,6 +175,7 @@ func TestCompare(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, c := range changes {
 			if c.Verdict == v {
 				n++
@@ -168,13 +183,16 @@ func TestCompare(t *testing.T) {
 		}
 		return n
 	}
+
 	alarms := 0
 	for seed := range uint64(100) {
 		alarms += min(1, count(noisy(seed, 1, 1), noisy(seed+100, 1, 1), CompareOptions{}, Worse))
 	}
+
 	if alarms > 5 {
 		t.Errorf("%d of 100 comparisons of equal systems found a regression", alarms)
 	}
+
 	for _, tt := range []struct {
 		change, machine float64
 		relativeTo      string
@@ -188,6 +206,7 @@ func TestCompare(t *testing.T) {
 			t.Errorf("%+v: %d changes", tt, got)
 		}
 	}
+
 	if n := count(example(), example(), CompareOptions{}, TooFewRuns); n != 1 {
 		t.Errorf("%d points have too few runs, want the one with a single run", n)
 	}

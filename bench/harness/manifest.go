@@ -80,6 +80,7 @@ func Commit() string {
 	if version.Version != "dev" { // The linker or the go command has recorded a version.
 		return version.Version
 	}
+
 	commit, dirty := "unknown", ""
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, s := range info.Settings {
@@ -102,8 +103,10 @@ func (r *Result) RecordVersion(ctx context.Context, name string, command ...stri
 	if r.Manifest.Versions[name] != "" {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	r.Manifest.Versions[name] = "unknown"
 	if out, err := exec.CommandContext(ctx, command[0], command[1:]...).Output(); err == nil {
 		r.Manifest.Versions[name], _, _ = strings.Cut(string(out), "\n")

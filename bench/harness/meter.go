@@ -37,6 +37,7 @@ func Watch(others Processes) (stop func(m Metrics)) {
 	for name, pids := range others {
 		all[name] = pids
 	}
+
 	for _, pids := range all {
 		for _, pid := range pids {
 			// Reset the peak. If that is not permitted, the peak covers the process's whole life.
@@ -44,6 +45,7 @@ func Watch(others Processes) (stop func(m Metrics)) {
 			before[pid] = testcluster.ProcessCPU(pid)
 		}
 	}
+
 	return func(m Metrics) {
 		for name, pids := range all {
 			cpu, rss := 0.0, 0.0
@@ -74,7 +76,8 @@ func ResidentMB() float64 { return statusMB(os.Getpid(), "VmRSS") }
 // their rate as UNIT_per_s, the duration, and the resources that the processes used. Work without
 // any operation is an error.
 func Time(unit string, others Processes, work func() (int64, error)) (Metrics, error) {
-	stop, start := Watch(others), time.Now()
+	stop := Watch(others)
+	start := time.Now()
 	n, err := work()
 	wall := time.Since(start).Seconds()
 	if err == nil && n <= 0 {
@@ -83,6 +86,7 @@ func Time(unit string, others Processes, work func() (int64, error)) (Metrics, e
 	if err != nil {
 		return nil, err
 	}
+
 	m := Metrics{unit + "_per_s": float64(n) / wall, "wall_s": wall}
 	stop(m)
 	return m, nil

@@ -32,6 +32,7 @@ func Summarize(values []float64) Summary {
 	if n == 0 {
 		return Summary{}
 	}
+
 	sorted := slices.Sorted(slices.Values(values))
 	// The interval from sorted[k] to sorted[n-1-k] misses the true median if at most k runs fall on
 	// one side of that median.
@@ -102,6 +103,7 @@ func (r *Result) Series(name, metric string) (all []plot.Series) {
 		line := &all[len(all)-1]
 		line.Points = append(line.Points, plot.Point{X: at.X, Value: s.value()})
 	}
+
 	for _, system := range slices.Sorted(maps.Keys(r.Manifest.Missing)) {
 		all = append(all, plot.Series{Label: system})
 	}
@@ -184,6 +186,7 @@ func (r *Result) Table(resources bool) string {
 		}
 		summaries[at][row.Metric] = row
 	}
+
 	for _, name := range r.Cases() {
 		metrics := r.Metrics(name)
 		split := len(metrics)
@@ -195,15 +198,18 @@ func (r *Result) Table(resources bool) string {
 			fmt.Fprintln(&b, caseTable(r.Points(name), metrics[split:], summaries))
 		}
 	}
+
 	b.WriteString("Values are medians over the runs. Brackets hold a confidence interval for the median, at 95%;\n" +
 		"with fewer than six runs they hold the range of the runs. A column x holds the number of the\n" +
 		"epoch or round, or the parameter that the experiment varies.\n")
 	if len(r.Manifest.Missing)+len(r.Manifest.Notes) > 0 {
 		b.WriteString("\n")
 	}
+
 	for _, system := range slices.Sorted(maps.Keys(r.Manifest.Missing)) {
 		fmt.Fprintf(&b, "- %s was not measured: %s\n", system, r.Manifest.Missing[system])
 	}
+
 	for _, note := range r.Manifest.Notes {
 		fmt.Fprintf(&b, "- %s\n", note)
 	}
@@ -217,11 +223,13 @@ func caseTable(points []Point, metrics []string, summaries map[Point]map[string]
 	for _, m := range metrics {
 		rows[0] = append(rows[0], heading(m))
 	}
+
 	for _, at := range points {
 		row, runs := []string{at.System, plot.Number(at.X), ""}, 0
 		for i, m := range metrics {
 			s, cell := summaries[at][m], "-"
-			if runs = max(runs, s.Runs); s.Runs > 0 {
+			runs = max(runs, s.Runs)
+			if s.Runs > 0 {
 				cell = plot.Number(s.Median)
 			}
 			if i == 0 && s.Low < s.High {
@@ -232,9 +240,11 @@ func caseTable(points []Point, metrics []string, summaries map[Point]map[string]
 			}
 			row = append(row, cell)
 		}
+
 		row[2] = fmt.Sprint(runs)
 		rows = append(rows, row)
 	}
+
 	for i := 0; i < len(rows) && !hasX; i++ {
 		rows[i] = slices.Delete(rows[i], 1, 2)
 	}
@@ -251,13 +261,16 @@ func markdown(rows [][]string) string {
 			widths[i] = max(widths[i], utf8.RuneCountInString(row[i]), 2)
 		}
 	}
+
 	var b strings.Builder
 	for n, row := range rows {
 		fmt.Fprintf(&b, "| %-*s |", widths[0], row[0])
 		for i, cell := range row[1:] {
 			fmt.Fprintf(&b, " %*s |", widths[i+1], cell)
 		}
-		if b.WriteString("\n"); n == 0 {
+
+		b.WriteString("\n")
+		if n == 0 {
 			fmt.Fprintf(&b, "| %s |", strings.Repeat("-", widths[0]))
 			for _, w := range widths[1:] {
 				fmt.Fprintf(&b, " %s: |", strings.Repeat("-", w-1))

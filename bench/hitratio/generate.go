@@ -25,7 +25,9 @@ func Generate(name string, accesses int, seed uint64) (*Trace, error) {
 	if accesses < 100 || accesses > MaxAccesses {
 		return nil, fmt.Errorf("trace of %d accesses: want 100 to %d", accesses, MaxAccesses)
 	}
-	b, r := newBuilder[int](name), rand.New(rand.NewPCG(seed, 17))
+
+	b := newBuilder[int](name)
+	r := rand.New(rand.NewPCG(seed, 17))
 	switch name {
 	case "zipf", "scans":
 		popular := rand.NewZipf(r, skew, 1, uint64(accesses/5))
@@ -70,6 +72,7 @@ func query(b *builder[int], r *rand.Rand, accesses int) {
 	if r.IntN(200) == 0 { // one query in 200 reads a single column of all partitions
 		days, chosen = today, 1
 	}
+
 	first := r.IntN(3) * r.IntN(columns) / 2 // favors the first columns
 	for day := today; day > today-days; day-- {
 		part := (day*tables + table) * (columns + 1)

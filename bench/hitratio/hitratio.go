@@ -38,23 +38,31 @@ func Measure(t *Trace, policy string, cacheBytes int64) (Result, error) {
 	} else {
 		return Result{}, fmt.Errorf("unknown policy %q: want one of %v", policy, append(eviction.Names(), Optimum))
 	}
+
 	r := Result{Trace: t.Name, Policy: policy, CacheBytes: cacheBytes, Accesses: len(t.Accesses)}
-	cached, used, read, found := make([]bool, len(t.Bytes)), int64(0), 0.0, 0.0
+	cached := make([]bool, len(t.Bytes))
+	used := int64(0)
+	read := 0.0
+	found := 0.0
 	for at, id := range t.Accesses {
 		if b, ok := p.(*belady); ok {
 			b.now = at
 		}
+
 		bytes := t.Bytes[id]
 		read += float64(bytes)
+
 		if cached[id] {
 			p.Touch(int(id))
 			r.Hits++
 			found += float64(bytes)
 			continue
 		}
+
 		if bytes > cacheBytes {
 			continue
 		}
+
 		for used+bytes > cacheBytes {
 			victim, ok := p.Evict(func(int) bool { return true })
 			if !ok || !cached[victim] {
@@ -64,10 +72,12 @@ func Measure(t *Trace, policy string, cacheBytes int64) (Result, error) {
 			cached[victim] = false
 			used -= t.Bytes[victim]
 		}
+
 		p.Add(int(id), bytes)
 		cached[id] = true
 		used += bytes
 	}
+
 	r.HitRatio, r.BytesRatio = float64(r.Hits)/float64(max(r.Accesses, 1)), found/max(read, 1)
 	return r, nil
 }
@@ -159,7 +169,7 @@ type beladyHeap []nextAccess
 
 func (h beladyHeap) Len() int { return len(h) }
 func (h beladyHeap) Less(i, j int) bool {
-	return h[i].at > h[j].at || h[i].at == h[j].at && h[i].key < h[j].key
+	return h[i].at > h[j].at || (h[i].at == h[j].at && h[i].key < h[j].key)
 }
 func (h beladyHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
 func (h *beladyHeap) Push(x any)   { *h = append(*h, x.(nextAccess)) }

@@ -33,6 +33,7 @@ func TestByHand(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for policy, want := range test.want {
 			r, err := Measure(trace, policy, test.cache)
 			if err != nil || r.Hits != want || r.HitRatio != float64(want)/float64(len(trace.Accesses)) ||
@@ -48,10 +49,12 @@ func optimumByForce(accesses []int32, cached map[int32]bool, capacity int) int {
 	if len(accesses) == 0 {
 		return 0
 	}
+
 	first, rest := accesses[0], accesses[1:]
 	if cached[first] {
 		return 1 + optimumByForce(rest, cached, capacity)
 	}
+
 	with := func(without int32) int {
 		next := map[int32]bool{first: true}
 		for key := range cached {
@@ -61,9 +64,11 @@ func optimumByForce(accesses []int32, cached map[int32]bool, capacity int) int {
 		}
 		return optimumByForce(rest, next, capacity)
 	}
+
 	if len(cached) < capacity {
 		return with(-1)
 	}
+
 	best := 0
 	for victim := range cached {
 		best = max(best, with(victim))
@@ -80,10 +85,11 @@ func TestOptimum(t *testing.T) {
 		for range 14 {
 			trace.Accesses = append(trace.Accesses, r.Int32N(6))
 		}
+
 		want := optimumByForce(trace.Accesses, nil, 3)
 		for _, policy := range append(eviction.Names(), Optimum) {
 			got, err := Measure(trace, policy, 3)
-			if err != nil || got.Hits > want || policy == Optimum && got.Hits != want {
+			if err != nil || got.Hits > want || (policy == Optimum && got.Hits != want) {
 				t.Errorf("%v: %s has %d hits, %v; the optimum is %d", trace.Accesses, policy, got.Hits, err, want)
 			}
 		}
@@ -98,16 +104,19 @@ func TestGenerated(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if again, _ := Generate(name, 40_000, 3); !reflect.DeepEqual(trace, again) {
 			t.Errorf("%s: the same seed produced two different traces", name)
 		}
 		if other, _ := Generate(name, 40_000, 4); reflect.DeepEqual(trace, other) {
 			t.Errorf("%s: two different seeds produced the same trace", name)
 		}
+
 		results, err := Compare(trace, append(eviction.Names(), Optimum), []float64{.1, 1})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, r := range results {
 			if r.CacheShare == 1 && r.Hits != len(trace.Accesses)-len(trace.Bytes) {
 				t.Errorf("%s, %s: %d hits in a cache that holds all", name, r.Policy, r.Hits)
@@ -117,6 +126,7 @@ func TestGenerated(t *testing.T) {
 			}
 		}
 	}
+
 	for _, order := range []string{
 		"zipf lru < zipf sieve", "zipf lru < zipf s3-fifo", "zipf lru < zipf w-tinylfu", "zipf s3-fifo < zipf optimum",
 		"scans lru < scans s3-fifo", "scans lru < scans sieve", "epochs lru < epochs s3-fifo",
@@ -128,6 +138,7 @@ func TestGenerated(t *testing.T) {
 			t.Errorf("not %s: %.4f and %.4f", order, ratios[less], ratios[more])
 		}
 	}
+
 	if got := ratios["epochs epoch"]; got < .08 {
 		// The cache holds a tenth of the files and the first of ten epochs always misses, so the
 		// best possible hit ratio is 0.09.
@@ -137,18 +148,21 @@ func TestGenerated(t *testing.T) {
 
 // TestEpochsOfAnotherSet checks that the epoch policy adapts to a new data set within a few epochs.
 func TestEpochsOfAnotherSet(t *testing.T) {
-	b, r := newBuilder[int]("two sets"), rand.New(rand.NewPCG(1, 1))
+	b := newBuilder[int]("two sets")
+	r := rand.New(rand.NewPCG(1, 1))
 	for epoch := range 12 {
 		for _, file := range r.Perm(1000) {
 			b.add(epoch/6*1000+file, 1)
 		}
 	}
+
 	one := b.trace
 	one.Accesses = one.Accesses[:6000]
 	first, err := Measure(&one, "epoch", 300)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	both, err := Measure(&b.trace, "epoch", 300)
 	if second := both.Hits - first.Hits; err != nil || second < 900 || first.Hits < 1300 {
 		t.Errorf("%d hits on the first set and %d on the second, %v; the optimum is 1500 each", first.Hits, second, err)
@@ -181,6 +195,7 @@ func TestRead(t *testing.T) {
 			}
 			continue
 		}
+
 		if err != nil || !reflect.DeepEqual(trace.Accesses, test.accesses) ||
 			!reflect.DeepEqual(trace.Bytes, test.bytes) {
 			t.Errorf("%q: %+v, %v", test.text, trace, err)
@@ -198,9 +213,11 @@ func TestInvalidArguments(t *testing.T) {
 			t.Errorf("%q: %v", policy, err)
 		}
 	}
+
 	if _, err := Generate("random", 1000, 1); err == nil || !strings.Contains(err.Error(), "olap") {
 		t.Error(err)
 	}
+
 	for _, accesses := range []int{-1, 0, 99, MaxAccesses + 1} {
 		if _, err := Generate("zipf", accesses, 1); err == nil {
 			t.Errorf("a trace of %d accesses was accepted", accesses)

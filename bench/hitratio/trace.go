@@ -56,7 +56,9 @@ const MaxAccesses = 200_000_000
 // empty lines and lines that start with # are ignored.
 func Read(name string, r io.Reader) (*Trace, error) {
 	rows := csv.NewReader(r)
-	rows.Comment, rows.FieldsPerRecord, rows.ReuseRecord = '#', -1, true
+	rows.Comment = '#'
+	rows.FieldsPerRecord = -1
+	rows.ReuseRecord = true
 	b := newBuilder[string](name)
 	for first := true; ; first = false {
 		row, err := rows.Read()
@@ -66,10 +68,12 @@ func Read(name string, r io.Reader) (*Trace, error) {
 		if err != nil {
 			return nil, fmt.Errorf("trace %s: %w", name, err)
 		}
+
 		line, _ := rows.FieldPos(0)
 		if first && len(row) == 2 && row[0] == "key" && row[1] == "bytes" {
 			continue
 		}
+
 		bytes := int64(1)
 		if len(row) == 2 {
 			bytes, err = strconv.ParseInt(strings.TrimSpace(row[1]), 10, 64)
@@ -84,6 +88,7 @@ func Read(name string, r io.Reader) (*Trace, error) {
 		}
 		b.add(strings.Clone(row[0]), bytes)
 	}
+
 	if len(b.trace.Accesses) == 0 {
 		return nil, fmt.Errorf("trace %s: no accesses: want a line KEY or KEY,BYTES for each", name)
 	}

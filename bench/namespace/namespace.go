@@ -68,19 +68,23 @@ func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 	if cfg.HeapBinary != "" {
 		processes.MasterBinary, processes.MasterArgs = cfg.HeapBinary, []string{"--heap"}
 	}
+
 	running, err := testcluster.Start(processes)
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Cluster{Cluster: running, cfg: cfg}
 	ready, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
+
 	if err = c.Ready(ready); err == nil {
 		c.client, err = c.newClient(nil)
 	}
 	if err != nil {
 		return nil, errors.Join(err, running.Close())
 	}
+
 	c.admin = admin.For(c.client)
 	return c, nil
 }
@@ -89,7 +93,9 @@ func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 // hostclient.Config.SharedTransport.
 func (c *Cluster) newClient(shared *client.Client) (*client.Client, error) {
 	return c.Client(func(cfg *hostclient.Config) {
-		cfg.Identity, cfg.WriteType, cfg.SharedTransport = client.CurrentUser(), dfs.WriteMustCache, shared
+		cfg.Identity = client.CurrentUser()
+		cfg.WriteType = dfs.WriteMustCache
+		cfg.SharedTransport = shared
 		cfg.Timeout = 2 * time.Minute
 	})
 }
@@ -129,7 +135,8 @@ func NewTree(files int64, flat bool) (*Tree, error) {
 // Sample returns n files that are drawn uniformly, with replacement. Their names are paths in the
 // namespace.
 func (t *Tree) Sample(n int, seed uint64) []ufs.Entry {
-	rng, files := rand.New(rand.NewPCG(seed, uint64(t.Files()))), make([]ufs.Entry, n)
+	rng := rand.New(rand.NewPCG(seed, uint64(t.Files())))
+	files := make([]ufs.Entry, n)
 	for i := range files {
 		files[i] = t.File(rng.Int64N(t.Files()))
 		files[i].Name = Root + "/" + files[i].Name
@@ -144,26 +151,33 @@ func (c *Cluster) Import(ctx context.Context, t *Tree, meanwhile func(files int6
 	if err := c.mount(ctx, t); err != nil {
 		return 0, err
 	}
+
 	before, err := c.admin.KnownUsage(ctx, Root)
 	if err != nil || before.Unloaded == 0 {
 		return 0, err
 	}
+
 	id, err := c.importJob(ctx)
 	if err != nil {
 		return 0, err
 	}
+
 	bar := c.progress("import", t.Files())
 	defer bar.close()
+
 	err = poll(ctx, func() (bool, error) {
 		j, err := c.admin.Job(ctx, id)
 		if err != nil {
 			return false, err
 		}
+
 		u, err := c.admin.KnownUsage(ctx, Root)
 		if err == nil && meanwhile != nil {
 			err = meanwhile(u.Files)
 		}
-		if bar.set(u.GetFiles()); err == nil && j.Finished != 0 && j.State != proto.JobState_JOB_DONE {
+
+		bar.set(u.GetFiles())
+		if err == nil && j.Finished != 0 && j.State != proto.JobState_JOB_DONE {
 			err = fmt.Errorf("the import ended in the state %v: %s %q", j.State, j.Reason, j.Problems)
 		}
 		return j.Finished != 0, err
@@ -181,6 +195,7 @@ func (c *Cluster) mount(ctx context.Context, t *Tree) error {
 			return nil
 		}
 	}
+
 	if err != nil {
 		return err
 	}
@@ -212,8 +227,10 @@ func (c *Cluster) Verify(ctx context.Context, t *Tree, samples int) error {
 		return fmt.Errorf("%s has %d of %d files, and %d directories are not loaded",
 			Root, u.Files, t.Files(), u.Unloaded)
 	}
+
 	bar := c.progress("verify", int64(samples))
 	defer bar.close()
+
 	const page = 20_000
 	for done := 0; done < samples && err == nil; done += page {
 		files := t.Sample(min(page, samples-done), uint64(done))
@@ -247,17 +264,22 @@ func disk(master *testcluster.Node) (all, inodes int64) {
 // Build imports t and verifies a sample. It returns the rate of the import, the master's disk space
 // per file, and its peak memory during the import and the verification.
 func (c *Cluster) Build(ctx context.Context, t *Tree, samples int) (harness.Metrics, error) {
-	m, stop, began := harness.Metrics{}, harness.Watch(harness.ProcessesOf(c.Cluster)), time.Now()
+	m := harness.Metrics{}
+	stop := harness.Watch(harness.ProcessesOf(c.Cluster))
+	began := time.Now()
 	imported, err := c.Import(ctx, t, nil)
 	if err != nil {
 		return nil, err
 	}
-	if m["wall_s"] = time.Since(began).Seconds(); imported > 0 {
+
+	m["wall_s"] = time.Since(began).Seconds()
+	if imported > 0 {
 		m["files_per_s"] = float64(imported) / m["wall_s"]
 	}
 	if err := c.Verify(ctx, t, samples); err != nil {
 		return nil, err
 	}
+
 	stop(m)
 	m["verified"] = float64(samples)
 	if c.cfg.HeapBinary == "" {

@@ -45,11 +45,13 @@ type Runner func(ctx context.Context, ops []Op) (time.Duration, []time.Duration,
 // runnerOf returns a Runner for a function that performs one operation and returns its Size.
 func runnerOf(do func(context.Context, Op) (int64, error)) Runner {
 	return func(ctx context.Context, ops []Op) (time.Duration, []time.Duration, error) {
-		latencies, began := make([]time.Duration, len(ops)), time.Now()
+		latencies := make([]time.Duration, len(ops))
+		began := time.Now()
 		err := parallel(ctx, Threads, len(ops), func(ctx context.Context, i int) error {
 			began := time.Now()
 			size, err := do(ctx, ops[i])
-			if latencies[i] = time.Since(began); err == nil && size != ops[i].Size {
+			latencies[i] = time.Since(began)
+			if err == nil && size != ops[i].Size {
 				err = fmt.Errorf("%s %s: the size is %d, not %d", ops[i].Kind, ops[i].Path, size, ops[i].Size)
 			}
 			return err
@@ -125,15 +127,18 @@ func (t *Tree) Phases(ctx context.Context, n int, seed uint64) ([]Phase, error) 
 		creates, renames = append(creates, Op{Kind: Create, Path: name}), append(renames, Op{Kind: Rename, Path: name})
 		removes = append(removes, Op{Kind: Remove, Path: name + renamedSuffix})
 	}
+
 	for _, e := range t.Sample(max(n/entriesPerList, 1), 1<<61+seed) {
 		op := Op{Kind: List, Path: path.Dir(e.Name)}
 		for _, err := range t.List(ctx, storePath(op.Path), "") {
-			if op.Size++; err != nil {
+			op.Size++
+			if err != nil {
 				return nil, err
 			}
 		}
 		lists = append(lists, op)
 	}
+
 	return []Phase{
 		{"hot stat", hot}, {"cold stat", cold}, {List, lists}, {Create, creates}, {Rename, renames}, {Remove, removes},
 	}, nil
@@ -147,8 +152,10 @@ func (run Runner) Measure(ctx context.Context, p Phase, processes harness.Proces
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", p.Name, err)
 	}
+
 	m := summarize(latencies)
 	stop(m)
+
 	m["operations_per_s"] = float64(len(p.Ops)) / wall.Seconds()
 	for _, op := range p.Ops {
 		if op.Kind == List {
@@ -160,7 +167,8 @@ func (run Runner) Measure(ctx context.Context, p Phase, processes harness.Proces
 
 // summarize returns the quantiles of latencies.
 func summarize(latencies []time.Duration) harness.Metrics {
-	m, h := harness.Metrics{}, workloads.NewHistogram()
+	m := harness.Metrics{}
+	h := workloads.NewHistogram()
 	for _, d := range latencies {
 		_ = h.RecordValue(int64(d)) // The histogram covers an hour.
 	}
@@ -181,16 +189,20 @@ func (c *Cluster) DiskUsageTime(ctx context.Context, t *Tree) (time.Duration, er
 // RestartTime kills the only master with SIGKILL and starts it again. It returns the time from the
 // kill until a new client has read a random file's attributes and created a file.
 func (c *Cluster) RestartTime(ctx context.Context, t *Tree, seed uint64) (time.Duration, error) {
-	master, file, began := c.Nodes("master")[0], t.Sample(1, 1<<60+seed)[0], time.Now()
+	master := c.Nodes("master")[0]
+	file := t.Sample(1, 1<<60+seed)[0]
+	began := time.Now()
 	master.Kill()
 	if err := master.Start(); err != nil {
 		return 0, err
 	}
+
 	fresh, err := c.newClient(nil)
 	if err != nil {
 		return 0, err
 	}
 	defer fresh.Close()
+
 	s, err := fresh.Stat(ctx, file.Name)
 	if err == nil {
 		_, err = fresh.CreateEmpty(ctx, file.Name+".new")
@@ -198,6 +210,7 @@ func (c *Cluster) RestartTime(ctx context.Context, t *Tree, seed uint64) (time.D
 	if err != nil {
 		return 0, fmt.Errorf("after a restart: %w; the master's log:\n%s", err, master.Log(10))
 	}
+
 	took := time.Since(began)
 	return took, errors.Join(compare(s, &file), fresh.Remove(ctx, file.Name+".new", client.RemoveOptions{}))
 }
@@ -214,6 +227,7 @@ func (c *Cluster) Crowd(ctx context.Context, t *Tree, clients int, pause time.Du
 			return nil
 		})
 	}()
+
 	for i := range connections + clients {
 		var shared *client.Client
 		if i >= connections {
@@ -225,7 +239,9 @@ func (c *Cluster) Crowd(ctx context.Context, t *Tree, clients int, pause time.Du
 		}
 		all = append(all, next)
 	}
-	files, latencies := t.Sample(clients, 1<<59), make([]time.Duration, steps*clients)
+
+	files := t.Sample(clients, 1<<59)
+	latencies := make([]time.Duration, steps*clients)
 	began := time.Now()
 	m, err := harness.Time("operations", harness.ProcessesOf(c.Cluster), func() (int64, error) {
 		return int64(len(latencies)), parallel(ctx, clients, clients, func(ctx context.Context, i int) error {
@@ -270,17 +286,21 @@ func (t *Tree) CreateWith(ctx context.Context, run Runner) error {
 	if _, _, err := run(ctx, []Op{{Kind: Mkdir, Path: Root}}); err != nil {
 		return err
 	}
+
 	for after, more := "", true; more; {
 		page, rest, err := t.ListKeys(ctx, "", after, "")
 		var files []Op
 		for i := 0; i < len(page) && err == nil; i++ {
-			if after = page[i].Name; page[i].Dir {
+			after = page[i].Name
+			if page[i].Dir {
 				_, _, err = run(ctx, []Op{{Kind: Mkdir, Path: path.Join(Root, after)}})
 			} else {
 				files = append(files, Op{Kind: Create, Path: path.Join(Root, after)})
 			}
 		}
-		if more = rest; err == nil && len(files) > 0 {
+
+		more = rest
+		if err == nil && len(files) > 0 {
 			_, _, err = run(ctx, files)
 		}
 		if err != nil {

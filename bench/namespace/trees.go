@@ -41,9 +41,11 @@ type bystander struct {
 // finish.
 func (c *Cluster) newBystander(ctx context.Context, idle time.Duration, record Record) (b *bystander, err error) {
 	b = &bystander{Cluster: c, record: record}
-	if b.own, err = c.newClient(nil); err != nil {
+	b.own, err = c.newClient(nil)
+	if err != nil {
 		return nil, err
 	}
+
 	if err = b.own.Mkdir(ctx, b.path(0), client.WithParents()); err == nil {
 		err = b.during(ctx, Idle, func(harness.Metrics) (int64, error) { return 0, host.NewReal().Sleep(ctx, idle) })
 	}
@@ -72,12 +74,14 @@ func (b *bystander) during(ctx context.Context, step string, work func(harness.M
 		}
 		return err
 	}
+
 	wg.Go(func() {
 		readErr = repeat(reads.RecordCorrectedValue, func() error {
 			_, err := b.own.Stat(ctx, b.path(b.created.Load()))
 			return err
 		})
 	})
+
 	wg.Go(func() {
 		writeErr = repeat(writes.RecordCorrectedValue, func() error {
 			err := b.own.Mkdir(ctx, b.path(b.created.Load()+1))
@@ -87,7 +91,10 @@ func (b *bystander) during(ctx context.Context, step string, work func(harness.M
 			return err
 		})
 	})
-	m, stop, began := harness.Metrics{}, harness.Watch(harness.ProcessesOf(b.Cluster.Cluster)), time.Now()
+
+	m := harness.Metrics{}
+	stop := harness.Watch(harness.ProcessesOf(b.Cluster.Cluster))
+	began := time.Now()
 	files, err := work(m)
 	m["wall_s"] = time.Since(began).Seconds()
 	done.Store(true)
@@ -95,9 +102,12 @@ func (b *bystander) during(ctx context.Context, step string, work func(harness.M
 	if err = errors.Join(err, readErr, writeErr); err != nil {
 		return fmt.Errorf("%s: %w", step, err)
 	}
-	if stop(m); files > 0 {
+
+	stop(m)
+	if files > 0 {
 		m["files"], m["files_per_s"] = float64(files), float64(files)/m["wall_s"]
 	}
+
 	for name, h := range map[string]*hdrhistogram.Histogram{"stat": reads, "mkdir": writes} {
 		quantiles := harness.Metrics{}
 		quantiles.AddLatency(h)
@@ -105,6 +115,7 @@ func (b *bystander) during(ctx context.Context, step string, work func(harness.M
 			m[name+"_"+quantile] = value
 		}
 	}
+
 	b.record(step, m)
 	return nil
 }
@@ -121,6 +132,7 @@ func (b *bystander) finish(ctx context.Context) error {
 		}
 		next++
 	}
+
 	if next <= b.created.Load() {
 		return fmt.Errorf("the creation of %s was acknowledged, but it does not exist", b.path(next))
 	}
@@ -134,10 +146,12 @@ func (c *Cluster) WideDirectory(ctx context.Context, files int64, idle time.Dura
 	if err != nil {
 		return err
 	}
+
 	b, err := c.newBystander(ctx, idle, record)
 	if err != nil {
 		return err
 	}
+
 	err = b.during(ctx, "import one directory", func(harness.Metrics) (int64, error) { return c.Import(ctx, t, nil) })
 	if err == nil {
 		err = b.during(ctx, "list one directory", func(harness.Metrics) (int64, error) {
@@ -149,21 +163,27 @@ func (c *Cluster) WideDirectory(ctx context.Context, files int64, idle time.Dura
 
 // listAll checks the listing of a flat tree.
 func (c *Cluster) listAll(ctx context.Context, t *Tree) error {
-	bar, listed := c.progress("list", t.Files()), int64(0)
+	bar := c.progress("list", t.Files())
+	listed := int64(0)
 	defer bar.close()
+
 	for s, err := range c.client.List(ctx, Root) {
 		if err == nil && listed < t.Files() {
 			want := t.File(listed)
 			want.Name = Root + "/" + want.Name
 			err = compare(s, &want)
 		}
+
 		if err != nil {
 			return err
 		}
-		if listed++; listed%100_000 == 0 {
+
+		listed++
+		if listed%100_000 == 0 {
 			bar.set(listed)
 		}
 	}
+
 	if listed != t.Files() {
 		return fmt.Errorf("the listing has %d entries, not %d", listed, t.Files())
 	}
@@ -177,10 +197,12 @@ func (c *Cluster) RemoveTree(ctx context.Context, files int64, idle time.Duratio
 	if err != nil {
 		return err
 	}
+
 	b, err := c.newBystander(ctx, idle, record)
 	if err != nil {
 		return err
 	}
+
 	err = b.during(ctx, "import a tree", func(harness.Metrics) (int64, error) { return c.Import(ctx, t, nil) })
 	if err == nil {
 		err = b.during(ctx, "remove a tree", func(m harness.Metrics) (int64, error) {
@@ -196,6 +218,7 @@ func (c *Cluster) removeAll(ctx context.Context, t *Tree, m harness.Metrics) err
 	if err != nil {
 		return err
 	}
+
 	inodes := before.Files + before.Directories
 	for e, err := range t.List(ctx, "", "") {
 		began := time.Now()
@@ -208,14 +231,19 @@ func (c *Cluster) removeAll(ctx context.Context, t *Tree, m harness.Metrics) err
 		m["reply_ms"] = max(m["reply_ms"], harness.Milliseconds(time.Since(began)))
 		inodes--
 	}
+
 	if after, err := c.admin.KnownUsage(ctx, Root); err != nil || after.Files+after.Directories+after.Bytes != 0 {
 		return fmt.Errorf("after the removal, the usage is %v: %w", after, err)
 	}
-	master, bar := c.Nodes("master")[0], c.progress("purge", inodes)
+
+	master := c.Nodes("master")[0]
+	bar := c.progress("purge", inodes)
 	defer bar.close()
+
 	return poll(ctx, func() (bool, error) {
 		purged := c.Report(ctx, master).GetPurgedInodes()
-		if bar.set(purged); !master.Running() {
+		bar.set(purged)
+		if !master.Running() {
 			return false, fmt.Errorf("the master has exited; its log:\n%s", master.Log(10))
 		}
 		return purged >= inodes, nil
@@ -230,6 +258,7 @@ func (c *Cluster) ExpireFiles(ctx context.Context, files int64, idle time.Durati
 	name := func(prefix string, i, of int) string {
 		return fmt.Sprintf("/ttl/%05d/%s-%09d", int64(i)*int64(dirs)/int64(of), prefix, i)
 	}
+
 	// Creating the files that remain shows how long creating the others will take.
 	began := time.Now()
 	err := parallel(ctx, 4*verifyThreads, kept, func(ctx context.Context, i int) error {
@@ -248,16 +277,20 @@ func (c *Cluster) ExpireFiles(ctx context.Context, files int64, idle time.Durati
 			return err
 		})
 	}
-	if bar.close(); err == nil {
+
+	bar.close()
+	if err == nil {
 		err = host.NewReal().Sleep(ctx, time.Until(end)-idle-time.Second/2)
 	}
 	if err != nil {
 		return err
 	}
+
 	b, err := c.newBystander(ctx, min(idle, time.Until(end)), record)
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(b.during(ctx, "expire TTLs", func(harness.Metrics) (expired int64, err error) {
 		bar := c.progress("expire", files)
 		defer bar.close()
@@ -284,22 +317,27 @@ func (c *Cluster) ImportWithFailover(
 	if err != nil {
 		return err
 	}
+
 	b, err := c.newBystander(ctx, idle, record)
 	if err != nil {
 		return err
 	}
+
 	err = b.during(ctx, "import", func(m harness.Metrics) (int64, error) {
 		return c.Import(ctx, t, func(imported int64) error {
 			for _, n := range c.Nodes("master") {
 				m["master_memory_mb"] = max(m["master_memory_mb"], float64(n.Memory())/1e6)
 			}
+
 			if _, killed := m["files_at_kill"]; killed || imported < files/3 {
 				return nil
 			}
+
 			leader := c.Leader(ctx)
 			if leader == nil {
 				return nil
 			}
+
 			m["files_at_kill"] = float64(imported)
 			leader.Kill()
 			return leader.Start()
@@ -310,6 +348,7 @@ func (c *Cluster) ImportWithFailover(
 			return files, c.addMaster(ctx, m)
 		})
 	}
+
 	if err == nil {
 		err = c.verifyOnEach(ctx, t, samples)
 	}
@@ -324,11 +363,15 @@ const catchUpTimeout = 10 * time.Minute
 func (c *Cluster) addMaster(ctx context.Context, m harness.Metrics) error {
 	masters := admin.NewMasters(host.NewReal(), c.Masters(), time.Hour)
 	defer masters.Close()
+
 	fresh, err := c.Join()
 	if err != nil {
 		return err
 	}
-	stop, own := harness.Watch(harness.Processes{"new": {fresh.PID()}}), harness.Metrics{}
+
+	stop := harness.Watch(harness.Processes{"new": {fresh.PID()}})
+	own := harness.Metrics{}
+
 	for began := time.Now(); ; { // Each request waits only briefly for the master to catch up.
 		_, err := masters.AddMember(ctx, fresh.Name, fresh.Journal)
 		if err == nil {
@@ -337,6 +380,7 @@ func (c *Cluster) addMaster(ctx context.Context, m harness.Metrics) error {
 			return fmt.Errorf("%w; its log:\n%s", err, fresh.Log(10))
 		}
 	}
+
 	stop(own)
 	all, _ := disk(fresh)
 	m["master_memory_mb"], m["disk_mb"] = own["rss_mb.new"], float64(all)/1e6
@@ -347,6 +391,7 @@ func (c *Cluster) addMaster(ctx context.Context, m harness.Metrics) error {
 func (c *Cluster) verifyOnEach(ctx context.Context, t *Tree, samples int) error {
 	masters := admin.NewMasters(host.NewReal(), c.Masters(), time.Minute)
 	defer masters.Close()
+
 	for _, n := range c.Nodes("master") {
 		err := poll(ctx, func() (bool, error) { return c.CaughtUp(ctx, n), nil })
 		if err == nil && !c.Serves(ctx, n) {

@@ -51,6 +51,7 @@ func (b *Bars) height() (h vg.Length, err error) {
 		}
 		h += vg.Length(len(p.heading())+len(p.Bars))*lineHeight + panelGap
 	}
+
 	if h == 0 {
 		return 0, errors.New("there are no panels")
 	}
@@ -71,6 +72,7 @@ func (b *Bars) draw(c draw.Canvas) {
 			valueWidth = max(valueWidth, plain.Width(Number(bar.Y)))
 		}
 	}
+
 	colors := colorsOf(labels)
 	for _, l := range labels { // Bars have their own labels, so variants of one system can share a color.
 		system, _, _ := strings.Cut(strings.ReplaceAll(l, ",", " "), " ")
@@ -78,6 +80,7 @@ func (b *Bars) draw(c draw.Canvas) {
 			colors[l] = fixedColors[system]
 		}
 	}
+
 	left := c.Min.X + min(labelWidth, maxLabelWidth) + 10
 	span := c.Max.X - valueWidth - 3 - left
 	y := c.Max.Y - lineHeight/2
@@ -86,10 +89,12 @@ func (b *Bars) draw(c draw.Canvas) {
 			c.FillText(plain, vg.Point{X: c.Min.X, Y: y}, line)
 			y -= lineHeight
 		}
+
 		top := 1e-300
 		for _, bar := range p.Bars {
 			top = max(top, bar.High)
 		}
+
 		for _, bar := range p.Bars {
 			bar.draw(c, colors[bar.Label], y, func(v float64) vg.Length { return left + span*vg.Length(v/top) })
 			y -= lineHeight
@@ -108,9 +113,11 @@ func (b Bar) draw(c draw.Canvas, fill color.Color, y vg.Length, x func(float64) 
 		c.FillText(style(gray), vg.Point{X: x(0) + 3, Y: y}, "not measured")
 		return
 	}
+
 	end := max(x(b.Y), x(0)+0.4) // A very small value still gets a visible bar.
 	c.FillPolygon(fill,
 		[]vg.Point{{X: x(0), Y: y - half}, {X: end, Y: y - half}, {X: end, Y: y + half}, {X: x(0), Y: y + half}})
+
 	if b.Low < b.High {
 		whisker := draw.LineStyle{Color: color.Black, Width: 0.5}
 		c.StrokeLine2(whisker, x(b.Low), y, x(b.High), y)

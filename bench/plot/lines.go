@@ -52,11 +52,13 @@ func (l *Lines) height() (vg.Length, error) {
 	points := 0
 	for _, s := range l.Series {
 		for _, p := range s.Points {
-			if points++; !p.finite() || p.Low < 0 || l.LogX && p.X <= 0 || l.LogY && p.Low <= 0 {
+			points++
+			if !p.finite() || p.Low < 0 || (l.LogX && p.X <= 0) || (l.LogY && p.Low <= 0) {
 				return 0, fmt.Errorf("the series %q has the point %v, which the axes cannot show", s.Label, p)
 			}
 		}
 	}
+
 	if points == 0 {
 		return 0, errors.New("there are no points")
 	}
@@ -71,10 +73,12 @@ func (l *Lines) draw(c draw.Canvas) {
 	p := plot.New()
 	p.BackgroundColor = nil
 	p.X.Label.Text = l.X
+
 	for _, a := range []*plot.Axis{&p.X, &p.Y} {
 		a.Label.TextStyle.Font, a.Tick.Label.Font = style(nil).Font, style(nil).Font
 		a.Padding, a.Tick.Length, a.Label.Padding = 0, 3, 2
 	}
+
 	l.scale(p)
 	grid := plotter.NewGrid()
 	grid.Horizontal.Color, grid.Vertical.Color = color.Gray{0xdd}, nil
@@ -84,12 +88,16 @@ func (l *Lines) draw(c draw.Canvas) {
 			labelWidth = max(labelWidth, style(nil).Width(line)+labelGap)
 		}
 	}
+
 	p.Add(grid, (*linesPlotter)(l))
 	p.Draw(draw.Crop(c, lineHeight+3, -labelWidth, 0, 0))
+
 	// The library would center the y label on the axis's mean value, which is not the middle of a
 	// logarithmic axis.
 	label := style(color.Black)
-	label.Rotation, label.XAlign, label.YAlign = math.Pi/2, text.XCenter, text.YTop
+	label.Rotation = math.Pi / 2
+	label.XAlign = text.XCenter
+	label.YAlign = text.YTop
 	c.FillText(label, vg.Point{X: c.Min.X, Y: c.Center().Y + lineHeight/2}, l.Y)
 }
 
@@ -110,19 +118,24 @@ func (l *Lines) label(s Series) []string {
 // scale sets the ranges and ticks of both axes.
 func (l *Lines) scale(p *plot.Plot) {
 	var xs []float64
-	low, high := math.Inf(1), 0.0
+	low := math.Inf(1)
+	high := 0.0
 	for _, s := range l.Series {
 		for _, at := range s.Points {
-			xs, low, high = append(xs, at.X), min(low, at.Low), max(high, at.High)
+			xs = append(xs, at.X)
+			low = min(low, at.Low)
+			high = max(high, at.High)
 		}
 	}
+
 	slices.Sort(xs)
 	xs = slices.Compact(xs)
 	first, last := xs[0], xs[len(xs)-1]
 	switch few := len(xs) <= maxMarkers && !l.Cumulative; {
 	case l.LogX && few:
 		pad := max(math.Pow(last/first, 0.04), 1.02)
-		ticks, labeled := ticksAt(xs), first
+		ticks := ticksAt(xs)
+		labeled := first
 		for i, x := range xs[1:] { // Omit a label that would overlap the previous one.
 			if math.Log(x/labeled) < math.Log(last/first)/8 {
 				ticks[i+1].Label = ""
@@ -130,19 +143,29 @@ func (l *Lines) scale(p *plot.Plot) {
 				labeled = x
 			}
 		}
-		p.X.Min, p.X.Max, p.X.Tick.Marker = first/pad, last*pad, ticks
+
+		p.X.Min = first / pad
+		p.X.Max = last * pad
+		p.X.Tick.Marker = ticks
 	case l.LogX:
 		logRange(&p.X, first, last)
 	case few:
 		pad := cmp.Or((last-first)*0.04, 0.5)
-		p.X.Min, p.X.Max, p.X.Tick.Marker = first-pad, last+pad, ticksAt(xs)
+		p.X.Min = first - pad
+		p.X.Max = last + pad
+		p.X.Tick.Marker = ticksAt(xs)
 	default:
-		p.X.Min, p.X.Max, p.X.Tick.Marker = 0, cmp.Or(last, 1), steps(cmp.Or(last, 1))
+		p.X.Min = 0
+		p.X.Max = cmp.Or(last, 1)
+		p.X.Tick.Marker = steps(cmp.Or(last, 1))
 	}
+
 	if l.LogX {
 		p.X.Scale = plot.LogScale{}
 	}
-	if high = cmp.Or(high, 1); l.LogY {
+
+	high = cmp.Or(high, 1)
+	if l.LogY {
 		p.Y.Scale = plot.LogScale{}
 		logRange(&p.Y, low, high)
 	} else {
@@ -179,10 +202,13 @@ func logRange(a *plot.Axis, low, high float64) {
 		if v <= low {
 			all, powers = nil, nil
 		}
-		if all = append(all, v); e == math.Floor(e) {
+
+		all = append(all, v)
+		if e == math.Floor(e) {
 			powers = append(powers, v)
 		}
 	}
+
 	a.Min, a.Max, a.Tick.Marker = all[0], all[len(all)-1], ticksAt(all)
 	if len(all) > maxMarkers {
 		a.Tick.Marker = ticksAt(powers)
@@ -198,6 +224,7 @@ func steps(high float64) plot.ConstantTicks {
 			step = times * power
 		}
 	}
+
 	var values []float64
 	for i := 0.0; i*step <= high; i++ {
 		values = append(values, i*step)
@@ -231,10 +258,12 @@ func (e *endLabel) half() vg.Length { return vg.Length(len(e.lines)) * (lineHeig
 func (l *linesPlotter) Plot(c draw.Canvas, p *plot.Plot) {
 	x, y := p.Transforms(&c)
 	l.shade(c, x)
+
 	var names []string
 	for _, s := range l.Series {
 		names = append(names, s.Label)
 	}
+
 	colors := colorsOf(names)
 	var labels []*endLabel
 	for i, s := range l.Series {
@@ -247,6 +276,7 @@ func (l *linesPlotter) Plot(c draw.Canvas, p *plot.Plot) {
 			if at.Low < at.High {
 				c.StrokeLine2(thin, x(at.X), y(at.Low), x(at.X), y(at.High))
 			}
+
 			if len(s.Points) <= maxMarkers && !l.Cumulative {
 				c.DrawGlyph(draw.GlyphStyle{Color: label.color, Radius: 2, Shape: markers[i%len(markers)]}, label.end)
 				for _, end := range []float64{at.Low, at.High} {
@@ -254,6 +284,7 @@ func (l *linesPlotter) Plot(c draw.Canvas, p *plot.Plot) {
 				}
 			}
 		}
+
 		if l.Cumulative && label.found {
 			top, bottom := path[len(path)-1].Y, path[0].Y
 			label.y = bottom + (top-bottom)*vg.Length(len(l.Series)-i)/vg.Length(len(l.Series)+1)
@@ -261,9 +292,11 @@ func (l *linesPlotter) Plot(c draw.Canvas, p *plot.Plot) {
 				return p.Y >= label.y
 			})].X, Y: label.y}
 		}
+
 		c.StrokeLines(draw.LineStyle{Color: label.color, Width: 1, Dashes: dashes[i%len(dashes)]}, path)
 		labels = append(labels, label)
 	}
+
 	spread(labels, c.Min.Y, c.Max.Y)
 	for _, e := range labels {
 		if e.found && len(e.lines) > 0 {
@@ -273,6 +306,7 @@ func (l *linesPlotter) Plot(c draw.Canvas, p *plot.Plot) {
 			c.StrokeLines(draw.LineStyle{Color: e.color, Width: 0.25},
 				[]vg.Point{e.end, {X: c.Max.X + 2, Y: e.end.Y}, {X: c.Max.X + labelGap - 3, Y: e.y}})
 		}
+
 		for i, line := range e.lines {
 			c.FillText(style(e.color),
 				vg.Point{X: c.Max.X + labelGap - 2, Y: e.y + e.half() - (vg.Length(i)+0.5)*(lineHeight-0.5)}, line)
@@ -305,6 +339,7 @@ func (l *linesPlotter) shade(c draw.Canvas, x func(float64) vg.Length) {
 		if from >= to {
 			continue
 		}
+
 		c.FillPolygon(color.NRGBA{0xe6, 0x9f, 0x00, 0x40},
 			[]vg.Point{{X: from, Y: c.Min.Y}, {X: to, Y: c.Min.Y}, {X: to, Y: c.Max.Y}, {X: from, Y: c.Max.Y}})
 		if end := from + label.Width(s.Label) + 4; from >= free && end <= c.Max.X {

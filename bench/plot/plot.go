@@ -55,6 +55,7 @@ func Render(f Figure) (map[string][]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("draw the figure %s: %w", name, err)
 	}
+
 	titleStyle := style(color.Black)
 	titleStyle.Font.Size, titleStyle.YAlign = fontSize+1, text.YTop
 	lines := wrap(title, titleStyle, width-2*margin)
@@ -132,6 +133,7 @@ func colorsOf(labels []string) map[string]color.Color {
 			colors[l], used[c] = c, true
 		}
 	}
+
 	next := 0
 	for _, l := range labels {
 		for ; colors[l] == nil; next++ {
@@ -153,6 +155,7 @@ func Number(x float64) string {
 		rounded, _ := strconv.ParseFloat(strconv.FormatFloat(x, 'g', 3, 64), 64)
 		return strconv.FormatFloat(rounded, 'f', -1, 64)
 	}
+
 	s := strconv.FormatFloat(x, 'f', 0, 64)
 	for i := len(s) - 3; i > 0; i -= 3 {
 		s = s[:i] + "," + s[i:]

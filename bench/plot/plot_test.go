@@ -17,10 +17,12 @@ func pixels(t *testing.T, f Figure) map[color.Color]int {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m, err := png.Decode(bytes.NewReader(files["f.png"]))
 	if err != nil || !bytes.HasPrefix(files["f.pdf"], []byte("%PDF")) {
 		t.Fatalf("the files are not a PNG and a PDF: %v", err)
 	}
+
 	counts := map[color.Color]int{}
 	for y := range m.Bounds().Dy() {
 		for x := range m.Bounds().Dx() {
@@ -49,6 +51,7 @@ func TestEqualSeriesStayVisible(t *testing.T) {
 		for i := range n {
 			points = append(points, Point{float64(i + 1), Value{5, 4, 6}})
 		}
+
 		for _, chart := range []Lines{
 			{}, {LogX: true, LogY: true}, {Cumulative: true, Spans: []Span{{"fault", 1, 99}}},
 		} {
@@ -80,6 +83,7 @@ func TestSpread(t *testing.T) {
 			{lines: []string{"a"}, y: y}, {lines: []string{"b", "b"}, y: y}, {lines: []string{"c"}, y: y},
 		}
 		spread(labels, 0, 100)
+
 		free := vg.Length(0)
 		for _, e := range labels {
 			if e.y-e.half() < free || e.y+e.half() > 100 {

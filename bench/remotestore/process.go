@@ -51,16 +51,20 @@ func child(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	proxy, err := NewProxy(upstream, Model{})
 	if err != nil {
 		return err
 	}
+
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
+
 	go func() { _ = Serve(ctx, l, proxy) }() // If serving fails, so do the parent's S3 requests.
-	in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.NewFile(3, "replies"))
+	in := json.NewDecoder(os.Stdin)
+	out := json.NewEncoder(os.NewFile(3, "replies"))
 	for q := (request{}); in.Decode(&q) == nil; q = (request{}) {
 		if q.Model != nil {
 			if err := proxy.SetModel(*q.Model); err != nil {
@@ -96,36 +100,46 @@ func Start(dir string) (*Store, error) {
 	if !canStart {
 		return nil, errors.New("start the store: the program did not call remotestore.RunIfChild")
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
+
 	log, err := os.Create(filepath.Join(dir, "store.log"))
 	if err != nil {
 		return nil, err
 	}
 	defer log.Close()
+
 	replies, childEnd, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
+
 	s := &Store{cmd: exec.Command(self), log: log.Name(), replies: replies, in: json.NewDecoder(replies)}
 	s.cmd.Env = append(os.Environ(), childEnv+"="+dir)
-	s.cmd.Stdout, s.cmd.Stderr, s.cmd.ExtraFiles = log, log, []*os.File{childEnd}
+	s.cmd.Stdout = log
+	s.cmd.Stderr = log
+	s.cmd.ExtraFiles = []*os.File{childEnd}
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not stop the store before its users.
 	requests, err := s.cmd.StdinPipe()
 	if err == nil {
 		err = s.cmd.Start()
 	}
+
 	if err = errors.Join(err, childEnd.Close()); err != nil {
 		return nil, errors.Join(fmt.Errorf("start the store: %w", err), replies.Close())
 	}
-	s.PID, s.out = s.cmd.Process.Pid, json.NewEncoder(requests)
+
+	s.PID = s.cmd.Process.Pid
+	s.out = json.NewEncoder(requests)
 	first, err := s.call(request{})
 	if err != nil {
 		s.Close()
 		return nil, err
 	}
+
 	s.Endpoint, s.Server = "http://"+first.Address, first.Server
 	return s, nil
 }

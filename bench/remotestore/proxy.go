@@ -48,11 +48,13 @@ func (m Model) Check() error {
 	if m.Latency < 0 || m.Latency > 10*time.Second {
 		return fmt.Errorf("the store's latency is %v: want 0 to 10s", m.Latency)
 	}
+
 	for _, b := range []keys.Size{m.StreamBandwidth, m.TotalBandwidth} {
 		if b != 0 && b < minBandwidth {
 			return fmt.Errorf("the store's bandwidth is %v per second: want at least 10KB, or 0 for no limit", b)
 		}
 	}
+
 	if m.RequestRate != 0 && !(m.RequestRate >= 1 && m.RequestRate <= 1e9) {
 		return fmt.Errorf("the store's request rate is %v: want at least 1, or 0 for no limit", m.RequestRate)
 	}
@@ -100,9 +102,12 @@ func NewProxy(upstream string, m Model) (*Proxy, error) {
 	if err != nil || u.Scheme != "http" || u.Host == "" || len(u.Path) > 1 {
 		return nil, fmt.Errorf("the S3 server is %q: want http://HOST:PORT", upstream)
 	}
+
 	p := &Proxy{forward: &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
-			r.Out.URL.Scheme, r.Out.URL.Host, r.Out.URL.RawQuery = u.Scheme, u.Host, r.In.URL.RawQuery
+			r.Out.URL.Scheme = u.Scheme
+			r.Out.URL.Host = u.Host
+			r.Out.URL.RawQuery = r.In.URL.RawQuery
 			// Close the connection after each PUT. versitygw leaves the body of an empty upload
 			// unread, and would parse it as the next request.
 			r.Out.Close = r.In.Method == http.MethodPut
@@ -144,12 +149,14 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_ = json.NewEncoder(w).Encode(p.Counts())
 		return
 	}
+
 	l := p.limits.Load()
 	p.requests.Add(1)
 	allowed := l.requests == nil || l.requests.Allow()
 	if host.NewReal().Sleep(r.Context(), l.Latency) != nil {
 		return
 	}
+
 	if !allowed {
 		p.throttled.Add(1)
 		w.Header().Set("Content-Type", "application/xml")
@@ -157,6 +164,7 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, slowDown)
 		return
 	}
+
 	if r.ContentLength != 0 {
 		r.Body = &pacedBody{r.Body, pacer{ctx: r.Context(), limits: l, count: &p.written}}
 	}
@@ -191,6 +199,7 @@ func (p *pacer) pass(n int) error {
 	if p.stream == nil {
 		p.stream = byteLimiter(p.limits.StreamBandwidth)
 	}
+
 	for _, l := range []*rate.Limiter{p.stream, p.limits.bytes} {
 		if l != nil {
 			if err := l.WaitN(p.ctx, n); err != nil {
@@ -198,6 +207,7 @@ func (p *pacer) pass(n int) error {
 			}
 		}
 	}
+
 	p.count.Add(int64(n))
 	return nil
 }

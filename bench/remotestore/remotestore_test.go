@@ -26,6 +26,7 @@ func start(t *testing.T) (*Store, *minio.Core) {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.Close)
+
 	c, err := minio.NewCore(strings.TrimPrefix(s.Endpoint, "http://"),
 		&minio.Options{Creds: credentials.NewStaticV4(AccessKey, SecretKey, ""), Region: Region})
 	if err == nil {
@@ -55,6 +56,7 @@ func TestLimits(t *testing.T) {
 		if err := s.SetModel(tt.model); err != nil {
 			t.Fatal(err)
 		}
+
 		before, _ := s.Counts()
 		for _, request := range []func() error{
 			func() error {
@@ -77,6 +79,7 @@ func TestLimits(t *testing.T) {
 		} {
 			var all sync.WaitGroup
 			began := time.Now()
+
 			for range streams {
 				all.Go(func() {
 					if err := request(); err != nil {
@@ -84,10 +87,13 @@ func TestLimits(t *testing.T) {
 					}
 				})
 			}
-			if all.Wait(); time.Since(began) < tt.atLeast {
+
+			all.Wait()
+			if time.Since(began) < tt.atLeast {
 				t.Errorf("%+v: the requests took only %v", tt.model, time.Since(began))
 			}
 		}
+
 		after, err := s.Counts()
 		if got := after.Since(before); err != nil || got != (Counts{2 * streams, 0, streams * 1e6, streams * 1e6}) {
 			t.Errorf("%+v: the counts are %+v: %v", tt.model, got, err)
@@ -101,6 +107,7 @@ func TestRequestRate(t *testing.T) {
 	if err := s.SetModel(Model{RequestRate: 1}); err != nil {
 		t.Fatal(err)
 	}
+
 	refused := int64(0)
 	for range 20 {
 		response, err := http.Get(s.Endpoint + "/bucket")
@@ -108,10 +115,12 @@ func TestRequestRate(t *testing.T) {
 			t.Fatal(err)
 		}
 		body, _ := io.ReadAll(response.Body)
-		if response.Body.Close(); response.StatusCode == 503 && bytes.Contains(body, []byte("SlowDown")) {
+		response.Body.Close()
+		if response.StatusCode == 503 && bytes.Contains(body, []byte("SlowDown")) {
 			refused++
 		}
 	}
+
 	if counts, err := s.Counts(); err != nil || refused == 0 || refused == 20 || counts.Throttled != refused {
 		t.Errorf("%d requests were refused, and the counts are %+v: %v", refused, counts, err)
 	}

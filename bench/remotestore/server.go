@@ -29,13 +29,16 @@ const (
 // connections. The server keeps its buckets below dir, and runs until ctx ends. It changes the
 // working directory of the process, and a process can run only one.
 func RunServer(ctx context.Context, dir string) (url string, err error) {
-	if dir, err = filepath.Abs(dir); err != nil {
+	dir, err = filepath.Abs(dir)
+	if err != nil {
 		return "", err
 	}
+
 	buckets := filepath.Join(dir, "buckets")
 	if err := os.MkdirAll(buckets, 0o755); err != nil {
 		return "", err
 	}
+
 	opts := posix.PosixOpts{Concurrency: 5000, CopyObjectThreshold: 5 << 30}
 	var attributes meta.MetadataStorer = meta.XattrMeta{}
 	if (meta.XattrMeta{}).Test(buckets) != nil { // Without extended attributes, use separate files.
@@ -47,21 +50,26 @@ func RunServer(ctx context.Context, dir string) (url string, err error) {
 			return "", err
 		}
 	}
+
 	backend, err := posix.New(buckets, attributes, opts)
 	if err != nil {
 		return "", err
 	}
+
 	port, err := hosttest.FreePorts(1)
 	if err != nil {
 		return "", err
 	}
-	address, stopped := fmt.Sprintf("127.0.0.1:%d", port), make(chan error, 1)
+
+	address := fmt.Sprintf("127.0.0.1:%d", port)
+	stopped := make(chan error, 1)
 	go func() {
 		stopped <- embedgw.RunVersityGW(ctx, backend, &embedgw.Config{
 			RootUserAccess: AccessKey, RootUserSecret: SecretKey, Region: Region, Ports: []string{address},
 			MaxConnections: 100_000, MaxRequests: 100_000, MultipartMaxParts: 10_000, Quiet: true, KeepAlive: true,
 		})
 	}()
+
 	for {
 		if conn, err := net.Dial("tcp", address); err == nil {
 			return "http://" + address, conn.Close()

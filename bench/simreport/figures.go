@@ -42,6 +42,7 @@ func (f *figure) plot(r *measure.Report) *plot.Lines {
 		Title: fmt.Sprintf("%s: %s, %d workers, %d clients, seed %d",
 			f.title, r.Scenario, r.Workers, r.Clients, r.Seed),
 	}
+
 	for _, l := range f.lines {
 		s := plot.Series{Label: l.label}
 		for i, y := range l.ys {
@@ -51,6 +52,7 @@ func (f *figure) plot(r *measure.Report) *plot.Lines {
 		}
 		chart.Series = append(chart.Series, s)
 	}
+
 	for _, t := range r.Impacts {
 		chart.Spans = append(chart.Spans, plot.Span{Label: t.Kind, From: t.At.Seconds(), To: (t.At + t.For).Seconds()})
 	}

@@ -23,20 +23,24 @@ func TestRawNumbers(t *testing.T) {
 			},
 		},
 	}
+
 	rows := seriesRows(r)
 	if len(rows) != 2 || len(rows[1]) != len(columns) {
 		t.Fatalf("%d rows: %v", len(rows), rows)
 	}
+
 	plain := regexp.MustCompile(`^-?[0-9]+(\.[0-9]+)?$`)
 	seen := map[string]string{}
 	for i, name := range rows[0] {
 		if _, twice := seen[name]; twice {
 			t.Errorf("two columns are called %s", name)
 		}
-		if seen[name] = rows[1][i]; !plain.MatchString(rows[1][i]) {
+		seen[name] = rows[1][i]
+		if !plain.MatchString(rows[1][i]) {
 			t.Errorf("%s is %q", name, rows[1][i])
 		}
 	}
+
 	for name, want := range map[string]string{
 		"time_s": "1.5", "network_bytes": "4503599627370496", "master_cores": "0.0000001", "leader": "-1",
 		"median_ms": "0.000001",
@@ -53,10 +57,12 @@ func TestOperationsInOrder(t *testing.T) {
 	for _, name := range []string{"write", "append", "read", "list"} {
 		r.Kinds[name] = &measure.OperationStats{Count: len(name)}
 	}
+
 	var names []string
 	for _, row := range operationRows(r)[1:] {
 		names = append(names, row[0])
 	}
+
 	if !slices.Equal(names, []string{"append", "list", "read", "write"}) {
 		t.Errorf("%v", names)
 	}
@@ -65,10 +71,12 @@ func TestOperationsInOrder(t *testing.T) {
 // TestReportIsKept checks that Write omits the samples from the JSON without modifying the caller's
 // report.
 func TestReportIsKept(t *testing.T) {
-	dir, r := t.TempDir(), report()
+	dir := t.TempDir()
+	r := report()
 	if err := Write(dir, r, harness.New("test", nil, nil)); err != nil {
 		t.Fatal(err)
 	}
+
 	text, err := os.ReadFile(filepath.Join(dir, "report.json"))
 	var back measure.Report
 	if err != nil || json.Unmarshal(text, &back) != nil || len(back.Series.Samples) != 0 ||

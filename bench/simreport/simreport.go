@@ -24,6 +24,7 @@ func Write(dir string, r *measure.Report, result *harness.Result) error {
 	if err != nil {
 		return err
 	}
+
 	files := map[string][]byte{"report.json": append(text, '\n')}
 	for name, rows := range map[string][][]string{"series.csv": seriesRows(r), "operations.csv": operationRows(r)} {
 		var b bytes.Buffer
@@ -32,6 +33,7 @@ func Write(dir string, r *measure.Report, result *harness.Result) error {
 		}
 		files[name] = b.Bytes()
 	}
+
 	var plots []plot.Figure
 	for _, f := range figures(r) {
 		if !f.empty() {
@@ -90,6 +92,7 @@ func seriesRows(r *measure.Report) [][]string {
 	for i, c := range columns {
 		head[i] = c.name
 	}
+
 	rows := [][]string{head}
 	for i := range r.Series.Samples {
 		row := make([]string, len(columns))

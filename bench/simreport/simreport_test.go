@@ -20,6 +20,7 @@ func report() *measure.Report {
 		"read":  {Count: 5}},
 		Impacts: []*measure.FaultImpact{{Kind: "outage", At: 30 * time.Second, For: 10 * time.Second}}}
 	r.Series.Step = time.Second
+
 	for i := range 60 {
 		r.Series.Samples = append(r.Series.Samples,
 			measure.Sample{At: time.Duration(i+1) * time.Second, Operations: 100 + i, Failed: 3,
@@ -36,6 +37,7 @@ func TestWrite(t *testing.T) {
 	if err := Write(dir, report(), harness.New("test", nil, nil)); err != nil {
 		t.Fatal(err)
 	}
+
 	var names []string
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
@@ -43,12 +45,14 @@ func TestWrite(t *testing.T) {
 			names = append(names, e.Name())
 		}
 	}
+
 	if want := []string{
 		"blocks.png", "bytes.png", "latency.png", "manifest.json", "master-cpu.png", "master-queue.png",
 		"operations.csv", "report.json", "series.csv", "throughput.png", "workers.png",
 	}; !slices.Equal(names, want) {
 		t.Errorf("files %v, want %v", names, want)
 	}
+
 	series := rows(t, filepath.Join(dir, "series.csv"))
 	at := func(row int, name string) float64 {
 		f, err := strconv.ParseFloat(series[row][slices.Index(series[0], name)], 64)
@@ -61,6 +65,7 @@ func TestWrite(t *testing.T) {
 		at(5, "master_queue_ms") != 12 || at(9, "leader") != 1 {
 		t.Errorf("%d rows, the first are %v", len(series), series[:2])
 	}
+
 	operations := rows(t, filepath.Join(dir, "operations.csv"))
 	if len(operations) != 3 ||
 		!slices.Equal(operations[2], []string{"write", "7", "2", "1.000", "20.000", "1000.000"}) {
@@ -75,6 +80,7 @@ func rows(t *testing.T, path string) [][]string {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	all, err := csv.NewReader(f).ReadAll()
 	if err != nil {
 		t.Fatal(err)

@@ -51,28 +51,34 @@ func (r *run) connect(ctx context.Context) (all []*access, closeAll func(), err 
 	if err != nil {
 		return nil, nil, err
 	}
+
 	token = bytes.TrimSpace(token)
 	key, err := asAdmin.run(ctx, nil, "auth", "key", "create", user)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	var id, secret string
 	if _, err := fmt.Sscanf(string(key), "AWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s", &id, &secret); err != nil {
 		return nil, nil, fmt.Errorf("parse the access key: %w", err)
 	}
+
 	certs, err := r.cluster.Certs("user/" + user)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	ca, err := os.ReadFile(filepath.Join(certs, "ca.crt"))
 	if err != nil {
 		return nil, nil, err
 	}
+
 	onlyCA := filepath.Join(r.dir, "certs", "token")
 	err = errors.Join(os.Mkdir(onlyCA, 0o700), os.WriteFile(filepath.Join(onlyCA, "ca.crt"), ca, 0o600))
 	if err != nil {
 		return nil, nil, err
 	}
+
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca)
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, MaxIdleConnsPerHost: writers}
@@ -90,15 +96,18 @@ func (r *run) connect(ctx context.Context) (all []*access, closeAll func(), err 
 		h := httpClient{&http.Client{Transport: transport}, "https://" + g.REST, string(token)}
 		all = append(all, s3Access(s3), h.rest(), h.webHDFS())
 	}
+
 	for _, m := range r.mounts {
 		all = append(all, fuseAccess(m.Point()))
 	}
+
 	c, err := client.New(client.Config{
 		Masters: r.cluster.Masters(), Credentials: client.Credentials{Dir: onlyCA, Token: string(token)},
 	})
 	if err != nil {
 		return nil, nil, err
 	}
+
 	return append([]*access{goAccess(c, persistentTypes...)}, all...), func() {
 		transport.CloseIdleConnections()
 		_ = c.Close() // No write is in progress.
@@ -239,12 +248,14 @@ func (h httpClient) call(ctx context.Context, method, target string, body []byte
 	if err != nil {
 		return nil, err
 	}
+
 	request.Header.Set("Authorization", "Bearer "+h.token)
 	response, err := h.client.Do(request)
 	if err != nil {
 		return nil, err
 	}
 	defer response.Body.Close()
+
 	data, err := io.ReadAll(response.Body)
 	if response.StatusCode == http.StatusNotFound {
 		return nil, fmt.Errorf("%w: %s", fs.ErrNotExist, data)

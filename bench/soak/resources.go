@@ -90,6 +90,7 @@ func trends(all []Sample, duration time.Duration) (result []Trend) {
 		quarter := min(3, 4*s.Elapsed/duration)
 		values[t][quarter] = append(values[t][quarter], s.Value)
 	}
+
 	for i, t := range result {
 		for quarter, v := range values[t] {
 			result[i].Quarters[quarter] = harness.Summarize(v).Median
@@ -123,7 +124,9 @@ type process struct {
 }
 
 func (r *run) processes() ([]process, error) {
-	master, worker, gateway := r.cluster.Nodes("master")[0], r.cluster.Nodes("worker")[0], r.gateways[0]
+	master := r.cluster.Nodes("master")[0]
+	worker := r.cluster.Nodes("worker")[0]
+	gateway := r.gateways[0]
 	all := []process{
 		{"master", master.PID(), master.HTTP}, {"worker", worker.PID(), worker.HTTP},
 		{"gateway", gateway.PID(), gateway.Address},
@@ -131,6 +134,7 @@ func (r *run) processes() ([]process, error) {
 	if len(r.mounts) == 0 {
 		return all, nil
 	}
+
 	daemon, err := r.mounts[0].DaemonPID()
 	// The second supervisor is the one that restarts its daemon.
 	return append(all,
@@ -147,6 +151,7 @@ func (p process) use() (memoryMB, descriptors float64, err error) {
 			memoryMB += kib * 1024 / 1e6
 		}
 	}
+
 	open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", p.pid))
 	if err != nil || memoryMB == 0 {
 		return 0, 0, fmt.Errorf("the %s, process %d, has exited although it was not killed", p.name, p.pid)
@@ -158,11 +163,13 @@ func (p process) use() (memoryMB, descriptors float64, err error) {
 func (p process) liveHeapMB(ctx context.Context) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, opTimeout)
 	defer cancel()
+
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet,
 		"http://"+p.http+"/debug/pprof/heap?gc=1&debug=1", nil)
 	if err != nil {
 		return 0, err
 	}
+
 	var profile []byte
 	for range 2 { // A sync.Pool keeps its buffers through one collection.
 		response, err := http.DefaultClient.Do(request)
@@ -174,6 +181,7 @@ func (p process) liveHeapMB(ctx context.Context) (float64, error) {
 			return 0, err
 		}
 	}
+
 	var size float64
 	_, rest, _ := strings.Cut(string(profile), "\n# HeapAlloc = ")
 	if _, err := fmt.Sscan(rest, &size); err != nil {
@@ -197,14 +205,17 @@ func (r *run) sample(ctx context.Context, processes []process, elapsed time.Dura
 			}
 			add(Heap, p.name, heap)
 		}
+
 		memory, descriptors, err := p.use()
 		if err != nil {
 			return err
 		}
+
 		add(Memory, p.name, memory)
 		add(Descriptors, p.name, descriptors)
 		add(CPU, p.name, testcluster.ProcessCPU(p.pid).Seconds())
 	}
+
 	megabytes := func(path string) float64 { return float64(harness.DiskUsage(path)) / 1e6 }
 	logs := megabytes(filepath.Join(r.dir, "audit"))
 	var masters, workers, staging float64
@@ -221,12 +232,14 @@ func (r *run) sample(ctx context.Context, processes []process, elapsed time.Dura
 			staging += megabytes(filepath.Join(n.Dir(), "staging"))
 		}
 	}
+
 	add(Disk, "metadata", masters)
 	add(Disk, "caches", workers)
 	add(Disk, "staging", staging)
 	add(Disk, storeOverhead, max(0, megabytes(r.underStore())-float64(r.liveBytes.Load())/1e6))
 	add(Logs, "all", logs)
 	r.update(func(report *Report) { report.Samples = append(report.Samples, taken...) })
+
 	var text strings.Builder
 	for _, s := range taken {
 		fmt.Fprintf(&text, "%.0f,%s,%s,%.2f\n", s.Elapsed.Seconds(), s.Resource, s.Owner, s.Value)

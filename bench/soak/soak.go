@@ -170,9 +170,11 @@ func (r *run) underStore() string { return filepath.Join(r.dir, "under") }
 func (r *run) startCluster(ctx context.Context, capacity string) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
+
 	if err := errors.Join(os.Mkdir(r.underStore(), 0o700), os.Chmod(r.underStore(), 0o777)); err != nil {
 		return err
 	}
+
 	r.cluster, err = testcluster.Start(testcluster.Config{
 		Binary: r.Binary, Dir: r.dir, Masters: 3, Workers: 3, Capacity: capacity, RootURI: r.underStore(), TLS: true,
 		Metrics: true,
@@ -186,6 +188,7 @@ func (r *run) startCluster(ctx context.Context, capacity string) (err error) {
 	if err != nil {
 		return err
 	}
+
 	r.masters = admin.NewMasters(r.cluster.Host(), r.cluster.Masters(), opTimeout)
 	return r.cluster.Ready(ctx)
 }
@@ -201,6 +204,7 @@ func (r *run) startFrontEnds(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
+
 	for _, name := range []string{"g1", "g2"} {
 		g, err := r.cluster.Gateway(ctx, name,
 			"gateway.tls.cert="+filepath.Join(https, "tls.crt"), "gateway.tls.key="+filepath.Join(https, "tls.key"))
@@ -209,17 +213,20 @@ func (r *run) startFrontEnds(ctx context.Context) error {
 		}
 		r.gateways = append(r.gateways, g)
 	}
+
 	device, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
 	if err != nil {
 		r.report.NoFUSE = err
 		fmt.Fprintf(r.Out, "soak: skipping the FUSE mounts: %v\n", err)
 		return nil
 	}
+
 	_ = device.Close() // Nothing was written.
 	certs, err := r.cluster.Certs("user/" + user)
 	if err != nil {
 		return err
 	}
+
 	for _, name := range []string{"f1", "f2"} {
 		m, err := r.cluster.Mount(ctx, name, "--restart", "--certs", certs, "--http-profiles")
 		if err != nil {
@@ -248,10 +255,12 @@ func (r *run) load(ctx context.Context) error {
 		return err
 	}
 	defer closeAll()
+
 	processes, err := r.processes()
 	if err != nil {
 		return err
 	}
+
 	var all []*writer
 	for i := range writers {
 		w := newWriter(r, i, interfaces)
@@ -261,8 +270,10 @@ func (r *run) load(ctx context.Context) error {
 		}
 		all = append(all, w)
 	}
+
 	began := time.Now()
 	g, running := errgroup.WithContext(ctx)
+
 	// every repeats a step until the duration is over. It does not interrupt a step at that time.
 	every := func(interval func() time.Duration, step func(context.Context) error) {
 		g.Go(func() error {
@@ -271,9 +282,11 @@ func (r *run) load(ctx context.Context) error {
 				if max(next.Sub(began), time.Since(began)) >= r.Duration {
 					return nil
 				}
+
 				if err := sleep(running, time.Until(next)); err != nil {
 					return err
 				}
+
 				last = time.Now()
 				if err := step(running); err != nil {
 					return fmt.Errorf("after %v: %w", time.Since(began).Round(time.Second), err)
@@ -281,10 +294,12 @@ func (r *run) load(ctx context.Context) error {
 			}
 		})
 	}
+
 	fixed := func(d time.Duration) func() time.Duration { return func() time.Duration { return d } }
 	for _, w := range all {
 		every(fixed(writers*time.Second/time.Duration(r.Rate)), w.step)
 	}
+
 	rng := rand.New(rand.NewPCG(r.Seed, 1))
 	every(func() time.Duration { return r.Pause/2 + time.Duration(rng.Int64N(int64(r.Pause))) }, r.faults(rng))
 	every(fixed(max(r.Duration/samples, time.Second)), func(ctx context.Context) error {
@@ -295,11 +310,13 @@ func (r *run) load(ctx context.Context) error {
 	if err := g.Wait(); err != nil {
 		return err
 	}
+
 	for _, w := range all {
 		if err := w.verifyAll(ctx); err != nil {
 			return fmt.Errorf("at the end: %w", err)
 		}
 	}
+
 	r.printProgress(time.Since(began))
 	return errors.Join(r.judgeInterfaces(interfaces), r.judgeResources())
 }
@@ -322,6 +339,7 @@ func (r *run) judgeResources() (err error) {
 		fmt.Fprintf(r.Out, "soak: the growth of resources is not judged in a run shorter than %v\n", MinDuration)
 		return nil
 	}
+
 	r.report.Trends = trends(r.report.Samples, r.Duration)
 	for i := range r.report.Trends {
 		t := &r.report.Trends[i]
@@ -340,6 +358,7 @@ func (r *run) faults(rng *rand.Rand) func(context.Context) error {
 	if len(r.mounts) > 0 {
 		kinds = append(kinds, "FUSE daemon")
 	}
+
 	turn := 0
 	return func(ctx context.Context) error {
 		kind := kinds[turn%len(kinds)]
@@ -372,11 +391,13 @@ func (r *run) kill(ctx context.Context, kind string, victim int, downtime time.D
 			return err
 		}
 	}
+
 	r.logf("killing %s (%s)", n.Name, kind)
 	n.Kill()
 	if err := errors.Join(sleep(ctx, downtime), n.Start()); err != nil {
 		return err
 	}
+
 	switch n.Role {
 	case "gateway":
 		return r.gateways[1].Ready(ctx)
@@ -408,10 +429,12 @@ func (r *run) killDaemon(ctx context.Context, mount *testcluster.Node) error {
 	if err != nil {
 		return err
 	}
+
 	r.logf("killing %s (FUSE daemon)", mount.Name)
 	if err := syscall.Kill(old, syscall.SIGKILL); err != nil {
 		return err
 	}
+
 	return poll(ctx, func() error {
 		if pid, err := mount.DaemonPID(); err != nil || pid == old {
 			return fmt.Errorf("%s has no new daemon; its log:\n%s", mount.Name, mount.Log(15))

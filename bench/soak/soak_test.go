@@ -55,6 +55,7 @@ func TestUse(t *testing.T) {
 		}
 		defer f.Close()
 	}
+
 	leak := strings.Repeat("x", 64<<20)
 	moreMemory, moreDescriptors, err2 := self.use()
 	if err := errors.Join(err, err2); err != nil || moreMemory-memory < float64(len(leak))/2e6 ||
@@ -62,6 +63,7 @@ func TestUse(t *testing.T) {
 		t.Errorf("from %v MB and %v descriptors to %v and %v: %v",
 			memory, descriptors, moreMemory, moreDescriptors, err)
 	}
+
 	child := exec.Command("true")
 	if err := child.Run(); err != nil {
 		t.Fatal(err)
@@ -75,6 +77,7 @@ func TestUse(t *testing.T) {
 func TestLiveHeap(t *testing.T) {
 	server := httptest.NewServer(pprof.Handler("heap"))
 	defer server.Close()
+
 	self := process{http: server.Listener.Addr().String()}
 	before, err := self.liveHeapMB(t.Context())
 	retained := make([]byte, 20e6)
@@ -97,6 +100,7 @@ func TestWriterFindsBugs(t *testing.T) {
 			a.write = func(ctx context.Context, path string, data []byte) error { return bug(ctx, correct, path, data) }
 		}
 	}
+
 	for _, tt := range []struct {
 		name  string
 		plant func(a *access, dir string)
@@ -137,6 +141,7 @@ func TestWriterFindsBugs(t *testing.T) {
 				os.Symlink(files, filepath.Join(dir, "under"))); err != nil {
 				t.Fatal(err)
 			}
+
 			good, bad := fuseAccess(files), fuseAccess(files)
 			good.name, bad.name, bad.partialWrites = "good", "bad", false
 			good.copy = func(ctx context.Context, source, target string) error {
@@ -149,14 +154,17 @@ func TestWriterFindsBugs(t *testing.T) {
 				report: Report{Interfaces: map[string]Counts{}},
 			}, 0, []*access{good, bad})
 			w.sampleStore = true
+
 			// The directory needs no time to recover, so every check gets one attempt.
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
+
 			var err error
 			for i := 0; i < 200 && err == nil; i++ {
 				err = w.step(ctx)
 			}
-			if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+
+			if (err == nil) != (tt.want == "") || (err != nil && !strings.Contains(err.Error(), tt.want)) {
 				t.Errorf("got %v, want %q", err, tt.want)
 			}
 		})

@@ -130,7 +130,8 @@ func (w *writer) choose(ok func(*access) bool) *access {
 	total := 0
 	for _, a := range w.interfaces {
 		if ok(a) {
-			if total += a.weight; w.rng.IntN(total) < a.weight {
+			total += a.weight
+			if w.rng.IntN(total) < a.weight {
 				chosen = a
 			}
 		}
@@ -207,13 +208,16 @@ func (w *writer) apply(ctx context.Context, c change) error {
 	limited, cancel := context.WithTimeout(ctx, opTimeout)
 	err := c.do(limited)
 	cancel()
+
 	for i, f := range c.files {
 		f.record(fmt.Sprintf("%s through %s to %v: %v", c.name, c.via.name, c.result[i], err))
 	}
+
 	if err != nil {
 		w.failed(c.via, c.name, c.files[0].path, err)
 		return w.resolve(ctx, c)
 	}
+
 	w.count(c.via, func(n *Counts) { n.Changes++ })
 	for i, f := range c.files {
 		w.run.liveBytes.Add(int64(c.result[i].size - f.holds.size))
@@ -245,14 +249,16 @@ func (w *writer) resolve(ctx context.Context, c change) error {
 		}); err != nil {
 			return fmt.Errorf("%v cannot be read: %w", f, err)
 		}
+
 		// The source of a rename is read first. If it is gone, the target must have its content.
-		ok := got.is(c.result[i]) || !sourceGone && got.is(f.holds) ||
-			c.name == "write" && c.via.partialWrites && got.exists && bytes.HasPrefix(c.result[i].content(), got.data)
+		ok := got.is(c.result[i]) || (!sourceGone && got.is(f.holds)) ||
+			(c.name == "write" && c.via.partialWrites && got.exists && bytes.HasPrefix(c.result[i].content(), got.data))
 		if !ok {
 			return fmt.Errorf("%v has %v after a failed %s, want %v or %v", f, got, c.name, f.holds, c.result[i])
 		}
 		sourceGone = c.name == "rename" && !got.exists
 	}
+
 	for _, f := range c.files {
 		if err := poll(ctx, func() error {
 			_, err := observe(nil, w.interfaces[0].remove(ctx, f.path))
@@ -277,16 +283,19 @@ func (w *writer) verify(ctx context.Context, f *file, except *access) error {
 		via = w.choose(func(a *access) bool { return a.read != nil && (except == nil || a.name != except.name) })
 		limited, cancel := context.WithTimeout(ctx, opTimeout)
 		defer cancel()
-		if got, err = observe(via.read(limited, f.path)); err != nil {
+		got, err = observe(via.read(limited, f.path))
+		if err != nil {
 			w.failed(via, "read", f.path, err)
 		}
 		return err
 	}); err != nil {
 		return fmt.Errorf("%v cannot be read: %w", f, err)
 	}
+
 	if !got.is(f.holds) {
 		return fmt.Errorf("%v has %v through %s, want %v", f, got, via.name, f.holds)
 	}
+
 	w.count(via, func(n *Counts) { n.Reads++ })
 	return nil
 }

@@ -58,18 +58,23 @@ func runChild(ctx context.Context, q request) (*Outcome, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	cmd := exec.CommandContext(ctx, executable)
-	cmd.Args, cmd.Env, cmd.Stdin = os.Args[:1], append(os.Environ(), childVariable+"=1"), bytes.NewReader(input)
+	cmd.Args = os.Args[:1]
+	cmd.Env = append(os.Environ(), childVariable+"=1")
+	cmd.Stdin = bytes.NewReader(input)
 	output, err := cmd.Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && len(exit.Stderr) > 0 {
 		return nil, errors.New(strings.TrimSpace(string(exit.Stderr)))
 	} else if err != nil {
 		return nil, fmt.Errorf("the simulation's process failed: %w", err)
 	}
+
 	var o Outcome
 	if err := json.Unmarshal(output[bytes.LastIndexByte(output, '\n')+1:], &o); err != nil {
 		return nil, fmt.Errorf("read the outcome: %w", err)
 	}
+
 	o.Program, err = programHash()
 	return &o, err
 }
@@ -80,6 +85,7 @@ func RunIfChild() {
 	if os.Getenv(childVariable) == "" {
 		return
 	}
+
 	signal.Ignore(os.Interrupt) // The parent receives it too, and then kills this process.
 	out := os.Stdout
 	os.Stdout = os.Stderr // A policy may print.
@@ -87,6 +93,7 @@ func RunIfChild() {
 	if err != nil {
 		exitChild(err)
 	}
+
 	fmt.Fprintf(out, "\n%s", outcome)
 	os.Exit(0)
 }
@@ -102,25 +109,30 @@ func simulate(in io.Reader) ([]byte, error) {
 	if err := json.NewDecoder(in).Decode(&q); err != nil {
 		return nil, err
 	}
+
 	s, err := spec.Parse([]byte(q.Scenario))
 	if err != nil {
 		return nil, err
 	}
+
 	// The simulator runs one goroutine at a time, accesses its heap randomly, and allocates much
 	// more than it retains.
 	runtime.GOMAXPROCS(1)
 	if need := s.EstimateMemory(); need > 512<<20 {
 		host.HugeHeap(int(min(2*need, q.MemoryBytes)))
 	}
+
 	debug.SetGCPercent(400)
 	debug.SetMemoryLimit(q.MemoryBytes / 10 * 8)
 	go superviseChild(q.MemoryBytes, os.Getppid())
+
 	report, err := scenario.Run(context.Background(), s, scenario.Options{Seed: q.Seed})
 	if failure := scenario.FailureOf(report, err); failure != (scenario.Failure{}) {
 		return nil, errors.New(failure.Message)
 	} else if n := len(report.Phases); n == 0 || report.Phases[n-1].Name != measure.WholeRun {
 		return nil, errors.New("the load ended before the measurement began: lower measureFrom, or lengthen the run")
 	}
+
 	return json.Marshal(Outcome{
 		History: report.History, Phases: report.Phases, SimulatedSeconds: report.Simulated.Seconds(),
 		WallSeconds: report.Wall.Seconds(), PeakBytes: report.PeakMemory,
@@ -148,6 +160,7 @@ func availableMemory() int64 {
 		line, _, _ := strings.Cut(rest, "\n")
 		return line
 	}
+
 	available := int64(math.MaxInt64)
 	limit := func(text string, unit int64) {
 		var n int64
@@ -155,9 +168,11 @@ func availableMemory() int64 {
 			available = min(available, n*unit)
 		}
 	}
+
 	limit(after("/proc/meminfo", "MemAvailable:"), 1024)
 	for group := path.Join("/", after("/proc/self/cgroup", "0::")); ; group = path.Dir(group) {
-		if limit(after(path.Join("/sys/fs/cgroup", group, "memory.max"), ""), 1); group == "/" {
+		limit(after(path.Join("/sys/fs/cgroup", group, "memory.max"), ""), 1)
+		if group == "/" {
 			return available
 		}
 	}

@@ -58,6 +58,7 @@ func (s *Study) checkPlots() error {
 			s.Plots = append(s.Plots, Plot{Metric: metric, optional: true})
 		}
 	}
+
 	xs, _ := s.Axes[0].numbers()
 	for i := range s.Plots {
 		p := &s.Plots[i]
@@ -73,6 +74,7 @@ func (s *Study) checkPlots() error {
 		case p.LogX && (xs == nil || slices.Min(xs) <= 0):
 			return fmt.Errorf("plot %d: logX needs positive numbers on the first axis", i+1)
 		}
+
 		for _, name := range slices.Sorted(maps.Keys(p.Where)) {
 			if !slices.ContainsFunc(s.Axes, func(a Axis) bool {
 				return a.Name == name && slices.Contains(a.Labels, p.Where[name])
@@ -115,7 +117,8 @@ func (a Axis) numbers() (values []float64, unit string) {
 func (s *Study) Point(c *Cell, phase string) harness.Point {
 	at, labels := harness.Point{Case: phase}, c.Labels
 	if xs, _ := s.Axes[0].numbers(); xs != nil {
-		at.X, labels = xs[slices.Index(s.Axes[0].Labels, labels[0])], labels[1:]
+		at.X = xs[slices.Index(s.Axes[0].Labels, labels[0])]
+		labels = labels[1:]
 	}
 	at.System = cmp.Or(strings.Join(labels, ", "), "Forebay")
 	return at
@@ -150,10 +153,12 @@ func (s *Study) Figures(r *harness.Result) (figures []plot.Figure, err error) {
 // the metric, because the median of the others would be biased.
 func (s *Study) figure(r *harness.Result, p Plot) plot.Figure {
 	xs, unit := s.Axes[0].numbers()
-	y, title := measure.Metrics[slices.Index(metricNames(), p.Metric)].Label, cmp.Or(p.Title, s.Description)
+	y := measure.Metrics[slices.Index(metricNames(), p.Metric)].Label
+	title := cmp.Or(p.Title, s.Description)
 	if title == "" {
 		title = fmt.Sprintf("%s: phase %q, %s (simulated)", s.Name, p.Phase, plot.Count(s.Seeds, "seed"))
 	}
+
 	lines := &plot.Lines{
 		Name: p.Name, Title: title, X: cmp.Or(p.XLabel, s.Axes[0].Name+unit), Y: y, LogX: p.LogX, LogY: p.LogY,
 	}
@@ -165,15 +170,18 @@ func (s *Study) figure(r *harness.Result, p Plot) plot.Figure {
 		if !selected || summary.Runs == 0 || summary.Runs < len(r.Values(at, "duration_s")) {
 			continue
 		}
+
 		value := plot.Value{Y: summary.Median, Low: summary.Low, High: summary.High}
 		panel.Bars = append(panel.Bars, plot.Bar{Label: label, Value: value})
 		i := slices.IndexFunc(lines.Series, func(s plot.Series) bool { return s.Label == label })
 		if i < 0 {
 			i, lines.Series = len(lines.Series), append(lines.Series, plot.Series{Label: label})
 		}
+
 		lines.Series[i].Points = append(lines.Series[i].Points, plot.Point{X: at.X, Value: value})
 		slices.SortFunc(lines.Series[i].Points, func(a, b plot.Point) int { return cmp.Compare(a.X, b.X) })
 	}
+
 	switch {
 	case len(panel.Bars) == 0:
 		return nil
@@ -191,7 +199,7 @@ func (s *Study) seriesLabel(c Cell, where map[string]string, firstIsX bool) (lab
 		switch numbers, _ := a.numbers(); {
 		case fixed && want != c.Labels[i]:
 			return "", false
-		case fixed || i == 0 && firstIsX:
+		case fixed || (i == 0 && firstIsX):
 		case numbers != nil || c.Labels[i] == "true" || c.Labels[i] == "false": // The value alone says little.
 			parts = append(parts, a.Name[strings.LastIndex(a.Name, ".")+1:]+" "+c.Labels[i])
 		default:
@@ -217,6 +225,7 @@ func (s *Study) CSV(outcomes []*Outcome) []byte {
 			rows = append(rows, append(row, outcomes[i].History))
 		}
 	}
+
 	var b bytes.Buffer
 	_ = csv.NewWriter(&b).WriteAll(rows) // Writing to a buffer cannot fail.
 	return b.Bytes()
@@ -227,14 +236,17 @@ func (s *Study) table(r *harness.Result) []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "# %s\n\nSimulated medians of %s. Brackets hold a 95%% confidence interval, or with fewer "+
 		"than six seeds the range.\n", s.Name, plot.Count(s.Seeds, "seed"))
+
 	printRow := func(cells []string) { fmt.Fprintf(&b, "| %s |\n", strings.Join(cells, " | ")) }
 	for _, phase := range r.Cases() {
 		fmt.Fprintf(&b, "\n## Phase %s\n\n", phase)
 		metrics := r.Metrics(phase)
 		printRow(append(s.axisNames(), metrics...))
 		printRow(slices.Repeat([]string{"---"}, len(s.Axes)+len(metrics)))
+
 		for _, c := range s.Cells {
-			row, at := slices.Clone(c.Labels), s.Point(&c, phase)
+			row := slices.Clone(c.Labels)
+			at := s.Point(&c, phase)
 			for _, metric := range metrics {
 				text := ""
 				if x := harness.Summarize(r.Values(at, metric)); x.Runs == s.Seeds {
@@ -263,9 +275,11 @@ func (s *Study) Write(dir string, outcomes []*Outcome) ([]string, error) {
 	figures, err := s.Figures(data)
 	out := harness.New(s.Name, string(s.text), nil) // It has no samples, so there is no second CSV file.
 	out.Note("the runs used the executable with the SHA-256 prefix %s", outcomes[0].Program)
+
 	for _, o := range outcomes {
 		out.Manifest.Seconds += o.WallSeconds
 	}
+
 	err = errors.Join(out.Write(dir, figures,
 		map[string][]byte{CSVFile: s.CSV(outcomes), "table.md": s.table(data)}), err)
 	return out.Manifest.Files, err

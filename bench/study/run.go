@@ -75,6 +75,7 @@ func (s *Study) Pending(o Options) ([]Run, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	runs := slices.DeleteFunc(s.Runs(o.Shard), func(r Run) bool {
 		done := r.load(o.Dir)
 		return done != nil && done.Program == program
@@ -104,11 +105,14 @@ func (s *Study) Execute(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
+
 	for _, note := range s.notes {
 		fmt.Fprintln(o.Progress, note)
 	}
+
 	progress := newProgress(o.Progress, len(runs), len(s.Runs(o.Shard)))
-	memory, errs := semaphore.NewWeighted(o.MemoryBytes), make([]error, len(runs))
+	memory := semaphore.NewWeighted(o.MemoryBytes)
+	errs := make([]error, len(runs))
 	var running sync.WaitGroup
 	for i, r := range runs {
 		// Every run reserves at least an equal share, which also limits the number of runs.
@@ -116,19 +120,25 @@ func (s *Study) Execute(ctx context.Context, o Options) error {
 		if memory.Acquire(ctx, reserved) != nil {
 			break
 		}
+
 		running.Go(func() {
 			defer memory.Release(reserved)
 			var outcome *Outcome
-			if outcome, errs[i] = r.execute(ctx, o.Dir, reserved); ctx.Err() == nil {
+			outcome, errs[i] = r.execute(ctx, o.Dir, reserved)
+			if ctx.Err() == nil {
 				progress.finished(r, outcome)
 			}
 		})
 	}
+
 	running.Wait()
 	progress.end()
 	if ctx.Err() != nil {
 		return fmt.Errorf("the finished runs are saved in %s, so repeat the command to resume: %w", o.Dir, ctx.Err())
-	} else if errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil }); len(errs) > 0 {
+	}
+
+	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+	if len(errs) > 0 {
 		return fmt.Errorf("%d of %d runs failed, and the others are saved. The first failure: %w",
 			len(errs), len(s.Runs(o.Shard)), errs[0])
 	}
@@ -160,6 +170,7 @@ func (r Run) execute(ctx context.Context, dir string, memoryBytes int64) (*Outco
 	if err != nil {
 		return nil, err
 	}
+
 	outcome, err := runChild(ctx, request{text, uint64(r.Seed), memoryBytes})
 	if now, _ := r.Scenario.Digest(); now != r.digest {
 		return nil, fmt.Errorf("%v: its trace or cost model changed during the experiment: repeat the command", r)
@@ -169,6 +180,7 @@ func (r Run) execute(ctx context.Context, dir string, memoryBytes int64) (*Outco
 		return nil, errors.Join(fmt.Errorf("%v: %w\nreproduce it with: sim run --scenario %s --seed %d",
 			r, err, r.path(dir, "yaml"), r.Seed), harness.ReplaceFile(r.path(dir, "yaml"), []byte(text)))
 	}
+
 	saved, err := json.Marshal(outcome)
 	if err == nil {
 		err = harness.ReplaceFile(r.path(dir, "json"), saved)
@@ -187,6 +199,7 @@ func (s *Study) Collect(dirs ...string) ([]*Outcome, error) {
 			return nil, fmt.Errorf("read the runs of a shard: %w", err)
 		}
 	}
+
 	var all []*Outcome
 	var missing []Run
 	for _, r := range s.Runs(Shard{}) {
@@ -196,17 +209,22 @@ func (s *Study) Collect(dirs ...string) ([]*Outcome, error) {
 			if o != nil && found != nil && o.Program == found.Program && o.History != found.History {
 				return nil, fmt.Errorf("two runs with %v differ: a policy is not deterministic", r)
 			}
-			if found == nil || o != nil && len(all) > 0 && o.Program == all[0].Program {
+			if found == nil || (o != nil && len(all) > 0 && o.Program == all[0].Program) {
 				found = o
 			}
 		}
+
 		if found == nil {
 			missing = append(missing, r)
-		} else if all = append(all, found); found.Program != all[0].Program {
-			return nil, fmt.Errorf("the run with %v comes from another build than the first run: "+
-				"run all shards with one binary", r)
+		} else {
+			all = append(all, found)
+			if found.Program != all[0].Program {
+				return nil, fmt.Errorf("the run with %v comes from another build than the first run: "+
+					"run all shards with one binary", r)
+			}
 		}
 	}
+
 	if len(missing) > 0 {
 		return nil, fmt.Errorf("%d of %d runs are missing or damaged in %v, the first with %v: finish all "+
 			"shards, with the same file and --set flags", len(missing), len(missing)+len(all), dirs, missing[0])

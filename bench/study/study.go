@@ -94,6 +94,7 @@ func (s *Study) parse(overrides []spec.Setting) error {
 	if _, err := keys.Parse(bytes.NewReader(s.text)); err != nil { // This detects duplicate keys.
 		return err
 	}
+
 	var f file
 	d := yaml.NewDecoder(bytes.NewReader(s.text))
 	d.KnownFields(true)
@@ -101,11 +102,13 @@ func (s *Study) parse(overrides []spec.Setting) error {
 		return fmt.Errorf("%w\nthe keys are description, scenario, set, axes, seeds and plots; those of a plot are "+
 			"metric, phase, where, name, title, xLabel, logX and logY", err)
 	}
+
 	s.Description, s.Plots, s.Seeds = f.Description, f.Plots, *cmp.Or(f.Seeds, new(defaultSeeds))
 	base, common, err := baseOf(&f)
 	if err != nil {
 		return err
 	}
+
 	if err := s.parseAxes(&f.Axes, overrides); err != nil {
 		return err
 	}
@@ -127,18 +130,22 @@ func baseOf(f *file) (base *spec.Scenario, settings []spec.Setting, err error) {
 	default:
 		err = errors.New("scenario: want a file, the name of a built-in scenario, or the keys of a scenario")
 	}
+
 	if err != nil || f.Set.IsZero() {
 		return base, settings, err
 	}
+
 	more, err := settingsOf(&f.Set)
 	return base, append(settings, more...), err
 }
 
 // settingsOf returns the entries of a mapping in order.
 func settingsOf(n *yaml.Node) (settings []spec.Setting, err error) {
-	if n = cmp.Or(n.Alias, n); n.Kind != yaml.MappingNode {
+	n = cmp.Or(n.Alias, n)
+	if n.Kind != yaml.MappingNode {
 		return nil, fmt.Errorf("line %d: want keys with their values, such as {workers: 3}", n.Line)
 	}
+
 	for pair := range slices.Chunk(n.Content, 2) {
 		s := spec.Setting{Key: pair[0].Value}
 		if err := pair[1].Decode(&s.Value); err != nil {
@@ -155,12 +162,14 @@ func (s *Study) parseAxes(n *yaml.Node, overrides []spec.Setting) error {
 	if n.Kind != yaml.MappingNode || len(n.Content) == 0 {
 		return errors.New("axes: want at least one key with a list of values, such as {workers: [3, 10]}")
 	}
+
 	earlier := slices.Clone(overrides)
 	for pair := range slices.Chunk(n.Content, 2) {
 		a, err := parseAxis(pair[0].Value, cmp.Or(pair[1].Alias, pair[1]))
 		if err != nil {
 			return fmt.Errorf("axis %s: %w", pair[0].Value, err)
 		}
+
 		own := slices.Concat(a.settings...)
 		for _, e := range earlier {
 			if slices.ContainsFunc(own, func(o spec.Setting) bool { return overwrites(o.Key, e.Key) }) {
@@ -195,6 +204,7 @@ func parseAxis(name string, n *yaml.Node) (Axis, error) {
 		}
 		return a, nil
 	}
+
 	for _, item := range n.Content {
 		s := spec.Setting{Key: name}
 		if item.Kind != yaml.ScalarNode || item.Decode(&s.Value) != nil {
@@ -209,35 +219,44 @@ func parseAxis(name string, n *yaml.Node) (Axis, error) {
 func (s *Study) expand(base *spec.Scenario, common []spec.Setting) error {
 	cells := 1
 	for _, a := range s.Axes {
-		if cells *= len(a.Labels); cells > maxCells {
+		cells *= len(a.Labels)
+		if cells > maxCells {
 			return fmt.Errorf("the axes have more than %d combinations: split the experiment", maxCells)
 		}
 	}
+
 	if s.Seeds < 1 || s.Seeds > maxRuns/cells {
 		return fmt.Errorf("seeds is %d: want 1 to %d", s.Seeds, maxRuns/cells)
 	}
+
 	seen := map[string]string{} // the name of the cell with each digest
 	for i := range cells {
 		var c Cell
 		var parts []string
-		settings, stride := slices.Clone(common), cells
+		settings := slices.Clone(common)
+		stride := cells
 		for _, a := range s.Axes {
 			stride /= len(a.Labels)
 			k := i / stride % len(a.Labels)
 			c.Labels, settings = append(c.Labels, a.Labels[k]), append(settings, a.settings[k]...)
 			parts = append(parts, a.Name+"="+a.Labels[k])
 		}
+
 		c.name = strings.Join(parts, ", ")
 		var err error
-		if c.Scenario, err = base.With(settings...); err == nil {
+		c.Scenario, err = base.With(settings...)
+		if err == nil {
 			c.digest, err = c.Scenario.Digest()
 		}
+
 		if err != nil {
 			return fmt.Errorf("with %s: %w", c.name, err)
 		} else if twin, ok := seen[c.digest]; ok {
 			return fmt.Errorf("(%s) and (%s) are the same scenario: remove one of the values", twin, c.name)
 		}
-		c.MemoryBytes, seen[c.digest] = c.Scenario.EstimateMemory(), c.name
+
+		c.MemoryBytes = c.Scenario.EstimateMemory()
+		seen[c.digest] = c.name
 		s.Cells, s.notes = append(s.Cells, c), append(s.notes, c.Scenario.Notes()...)
 		slices.Sort(s.notes)
 		s.notes = slices.Compact(s.notes)

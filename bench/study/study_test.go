@@ -41,12 +41,16 @@ func (f onWrite) Write(p []byte) (int, error) { f(); return len(p), nil }
 // one command.
 func TestShardsAndResume(t *testing.T) {
 	s := must(Parse("x", []byte(small+"seeds: 2\naxes: {clients: [1, 2], worker.eviction: [lru, sieve]}")))
-	whole, merged, shards := t.TempDir(), t.TempDir(), []string{t.TempDir(), t.TempDir(), t.TempDir()}
+	whole := t.TempDir()
+	merged := t.TempDir()
+	shards := []string{t.TempDir(), t.TempDir(), t.TempDir()}
+
 	execute := func(o Options) {
 		if err := s.Execute(t.Context(), o); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	execute(Options{Dir: whole})
 	execute(Options{Dir: shards[0], Shard: Shard{0, 3}})
 	execute(Options{Dir: shards[2], Shard: Shard{2, 3}})
@@ -58,6 +62,7 @@ func TestShardsAndResume(t *testing.T) {
 	if _, err := s.Collect(shards...); err == nil || !strings.Contains(err.Error(), "2 of 8 runs are missing") {
 		t.Errorf("merging an unfinished shard: %v", err)
 	}
+
 	execute(o)
 	must(s.Write(whole, must(s.Collect(whole))))
 	must(s.Write(merged, must(s.Collect(shards...))))
@@ -78,8 +83,8 @@ func TestShardsAndResume(t *testing.T) {
 
 // TestFailedRun checks that a faulty policy fails its own runs and no others.
 func TestFailedRun(t *testing.T) {
-	s, o := must(Parse("x", []byte(small+"seeds: 1\naxes: {worker.eviction: [broken, lru]}"))),
-		Options{Dir: t.TempDir()}
+	s := must(Parse("x", []byte(small+"seeds: 1\naxes: {worker.eviction: [broken, lru]}")))
+	o := Options{Dir: t.TempDir()}
 	err := s.Execute(t.Context(), o)
 	if err == nil || !strings.Contains(err.Error(), `policy "broken" chose`) || len(must(s.Pending(o))) != 1 {
 		t.Errorf("got %v", err)
@@ -89,7 +94,8 @@ func TestFailedRun(t *testing.T) {
 // TestChangedTrace checks that an outcome is not saved under the digest of another trace, and that
 // a trace's comments and length are noticed before the start.
 func TestChangedTrace(t *testing.T) {
-	trace, progress := filepath.Join(t.TempDir(), "t.csv"), new(bytes.Buffer)
+	trace := filepath.Join(t.TempDir(), "t.csv")
+	progress := new(bytes.Buffer)
 	write := func(line string) {
 		must(0, os.WriteFile(trace, []byte("# incomplete\ntime_s,op,path,offset,length\n0,read,a,0,1\n"+line), 0o600))
 	}
@@ -98,7 +104,9 @@ func TestChangedTrace(t *testing.T) {
 	if _, err := Parse("x", []byte(text+"\nset: {duration: 10s}")); err == nil {
 		t.Error("a trace that is longer than the duration was accepted")
 	}
-	s, o := must(Parse("x", []byte(text))), Options{Dir: t.TempDir(), Progress: progress}
+
+	s := must(Parse("x", []byte(text)))
+	o := Options{Dir: t.TempDir(), Progress: progress}
 	write("1,read,b,0,1")
 	err := s.Execute(t.Context(), o)
 	if err == nil || len(must(s.Pending(o))) != 1 || !strings.Contains(progress.String(), "incomplete") {

@@ -49,7 +49,8 @@ func parseLocation(text string) (*location, error) {
 		l.dir = text
 	case scheme == "forebay":
 		masters, root, _ := strings.Cut(rest, "/")
-		l.masters, l.root = strings.Split(masters, ","), path.Join("/", root)
+		l.masters = strings.Split(masters, ",")
+		l.root = path.Join("/", root)
 		for _, m := range l.masters {
 			if _, port, err := net.SplitHostPort(m); err != nil || port == "" {
 				return nil, fmt.Errorf("target %q: want forebay://HOST:PORT/PATH, with commas between masters", text)
@@ -74,16 +75,19 @@ func parseBucket(text string) (*location, error) {
 			errors.New("an S3 target must have the form s3://BUCKET/PREFIX?endpoint=URL, with its credentials " +
 				"in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
+
 	query := u.Query()
 	for key := range query {
 		if key != "endpoint" && key != "region" {
 			return nil, fmt.Errorf("target s3://%s: unknown parameter %q: want endpoint or region", u.Host, key)
 		}
 	}
+
 	endpoint := cmp.Or(query.Get("endpoint"), os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com")
 	if strings.ContainsAny(endpoint, "@?") {
 		return nil, errors.New("the S3 endpoint must not hold credentials or parameters: want http://HOST:PORT")
 	}
+
 	return &location{name: "s3://" + u.Host + u.Path, s3: s3target.Config{
 		Endpoint: endpoint, Bucket: u.Host, Prefix: u.Path,
 		Region: cmp.Or(query.Get("region"), os.Getenv("AWS_REGION")),
@@ -99,7 +103,8 @@ type connection struct {
 }
 
 func (l *location) connect() (c connection, err error) {
-	if c.location = l; l.masters != nil {
+	c.location = l
+	if l.masters != nil {
 		c.client, err = client.New(
 			client.Config{Masters: l.masters, Identity: client.CurrentUser(), Timeout: 5 * time.Minute})
 	}
@@ -144,17 +149,21 @@ func (l *location) check(ctx context.Context, need int64) error {
 		return err
 	}
 	defer func() { _ = c.close() }()
+
 	t, err := c.targetFor(".", dfs.WriteThrough)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
+
 	if c.client != nil { // A write would create missing parent directories.
 		if _, err := c.client.Stat(ctx, c.root); err != nil {
 			return fmt.Errorf("the target must be an existing directory of a running cluster: %w", err)
 		}
 	}
+
 	name := newName()
 	if err := t.Write(ctx, name, io.NewSectionReader(strings.NewReader("test"), 0, 4)); err != nil {
 		return fmt.Errorf("the target must exist and be writable, but a test file cannot be written: %w", err)
@@ -177,14 +186,17 @@ func (l *location) start(
 	if err != nil {
 		return err
 	}
+
 	in.stops = append(in.stops, c.close)
 	dir := newName()
 	uncached, err := c.targetFor(dir, dfs.WriteThrough)
 	if err != nil {
 		return err
 	}
+
 	tracker := workloads.Track(uncached)
 	in.Target = tracker
+
 	in.stops = append(in.stops, func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), cleanTimeout)
 		defer cancel()
@@ -193,12 +205,14 @@ func (l *location) start(
 		}
 		return nil
 	})
+
 	if err := tracker.Mkdir(ctx, "."); err != nil {
 		return err
 	}
 	if err := w.Populate(ctx, host.NewReal(), tracker, watch); err != nil {
 		return err
 	}
+
 	measured, err := c.targetFor(dir, writeType)
 	if err == nil {
 		tracker.Target = measured

@@ -24,18 +24,22 @@ func Figures(r *harness.Result) (figures []plot.Figure) {
 		if metric == "shards_per_s" { // The size of a shard is arbitrary.
 			metric, unit = "mb_per_s", "MB per second"
 		}
+
 		var xs []float64
 		for _, at := range r.Points(phase) {
 			xs = append(xs, at.X)
 		}
+
 		slices.Sort(xs)
-		if xs = slices.Compact(xs); len(xs) > 1 {
+		xs = slices.Compact(xs)
+		if len(xs) > 1 {
 			figures = append(figures, &plot.Lines{
 				Name: "by-" + strings.ReplaceAll(phase, " ", "-"), Title: name + ": " + unit + " by " + phase,
 				X: phase, Y: unit, Series: r.Series(phase, metric),
 			})
 			xs = []float64{xs[0], xs[len(xs)-1]}
 		}
+
 		for _, x := range xs {
 			label := phase
 			if x != 0 {
@@ -48,7 +52,9 @@ func Figures(r *harness.Result) (figures []plot.Figure) {
 			}
 		}
 	}
-	if figures = append(figures, throughput, latency); len(requests.Panels) > 0 {
+
+	figures = append(figures, throughput, latency)
+	if len(requests.Panels) > 0 {
 		figures = append(figures, requests)
 	}
 	return figures

@@ -25,6 +25,7 @@ func (b *Testbed) RcloneCommand(ctx context.Context, args ...string) (*exec.Cmd,
 	if err != nil {
 		return nil, err
 	}
+
 	b.result.RecordVersion(ctx, "rclone", program, "version")
 	// Without --use-server-modtime, rclone sends a HEAD request for each file.
 	cmd := exec.CommandContext(ctx, program,
@@ -55,6 +56,7 @@ func (b *Testbed) rcloneMount(ctx context.Context, s System, w *workloads.Worklo
 				"reads are then not cached either", w.Name)
 		}
 	}
+
 	return b.RcloneCommand(ctx, append([]string{
 		"mount", "store:" + Bucket, point, "--cache-dir", cache, "--vfs-cache-mode", mode, "--vfs-write-back", "0",
 		"--vfs-cache-max-size", fmt.Sprintf("%dB", s.cacheBytes(w)), "--vfs-fast-fingerprint",
@@ -68,10 +70,12 @@ func (b *Testbed) s3fsMount(ctx context.Context, s System, point, cache string) 
 	if err != nil {
 		return nil, err
 	}
+
 	b.result.RecordVersion(ctx, "s3fs", program, "--version")
 	if s.CacheBytes > 0 {
 		b.result.Note("s3fs has no limit on the size of its cache")
 	}
+
 	cmd := exec.CommandContext(ctx, program, Bucket, point, "-f", "-o", fmt.Sprintf(
 		"url=%s,use_path_request_style,use_cache=%s,uid=%d,gid=%d,umask=022",
 		b.store.Endpoint, cache, os.Getuid(), os.Getgid()))
@@ -89,6 +93,7 @@ func (b *Testbed) startPeer(ctx context.Context, in *Instance, s System, w *work
 			return err
 		}
 	}
+
 	var cmd *exec.Cmd
 	var err error
 	if s.Kind == Rclone { // The daemon must outlive ctx, until it has been unmounted.
@@ -96,22 +101,28 @@ func (b *Testbed) startPeer(ctx context.Context, in *Instance, s System, w *work
 	} else {
 		cmd, err = b.s3fsMount(context.WithoutCancel(ctx), s, point, cache)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	log, err := os.Create(filepath.Join(dir, "log"))
 	if err != nil {
 		return err
 	}
 	defer log.Close()
+
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", s.Kind, err)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
+
 	exited := make(chan struct{})
 	go func() { _ = cmd.Wait(); cancel(); close(exited) }()
+
 	in.stops = append(in.stops, func() error {
 		if unix.Unmount(point, unix.MNT_DETACH) == unix.EPERM {
 			_ = exec.Command("fusermount3", "-uz", point).Run()
@@ -120,12 +131,16 @@ func (b *Testbed) startPeer(ctx context.Context, in *Instance, s System, w *work
 		<-exited
 		return nil
 	})
+
 	for st := (unix.Statfs_t{}); unix.Statfs(point, &st) != nil || st.Type != unix.FUSE_SUPER_MAGIC; {
 		if host.NewReal().Sleep(ctx, 10*time.Millisecond) != nil {
 			text, _ := os.ReadFile(log.Name())
 			return fmt.Errorf("%s did not mount the bucket; its output: %s", s.Kind, bytes.TrimSpace(text))
 		}
 	}
-	in.Target, in.Path, in.Processes["mount"] = target.Dir{Path: point}, point, []int{cmd.Process.Pid}
+
+	in.Target = target.Dir{Path: point}
+	in.Path = point
+	in.Processes["mount"] = []int{cmd.Process.Pid}
 	return nil
 }

@@ -22,6 +22,7 @@ func (b *Testbed) showProgress(system string) workloads.Watcher {
 		if f, ok := b.cfg.Progress.(*os.File); !ok || !term.IsTerminal(int(f.Fd())) || !barMu.TryLock() {
 			return func(bool) {}
 		}
+
 		// The bar has one extra step, because a full bar would print a line break.
 		bar := progressbar.NewOptions64(p.Items+1, progressbar.OptionSetWriter(b.cfg.Progress),
 			progressbar.OptionSetDescription(system+": "+p.Label()), progressbar.OptionFullWidth(),
@@ -39,6 +40,7 @@ func (b *Testbed) showProgress(system string) workloads.Watcher {
 				}
 			}
 		}()
+
 		return func(bool) {
 			close(ended)
 			<-drawn

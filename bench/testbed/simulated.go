@@ -48,11 +48,13 @@ func (b *Testbed) simulate(ctx context.Context, t Trial, run int) error {
 		Model: cmp.Or(t.System.Machine, model.Default()), OneMachine: t.System.Machine != nil,
 	})
 	defer c.Close()
+
 	for f := range t.Workload.DataSet() {
 		if err := c.Store.Put(f.Name, f.Content(), f.Size); err != nil {
 			return fmt.Errorf("fill the simulated store: %w", err)
 		}
 	}
+
 	counts := func() remotestore.Counts {
 		n := c.Store.Counts()
 		return remotestore.Counts{
@@ -60,6 +62,7 @@ func (b *Testbed) simulate(ctx context.Context, t Trial, run int) error {
 			WrittenBytes: int64(n.WrittenBytes),
 		}
 	}
+
 	watch := func(p *workloads.Phase) func(bool) {
 		before := counts()
 		return func(ok bool) {
@@ -69,6 +72,7 @@ func (b *Testbed) simulate(ctx context.Context, t Trial, run int) error {
 			}
 		}
 	}
+
 	node := w.NewNode("client", c.NodeConfig(0))
 	var done bool
 	var runErr error
@@ -76,11 +80,13 @@ func (b *Testbed) simulate(ctx context.Context, t Trial, run int) error {
 		defer func() { done = true }()
 		_ = node.Sleep(context.Background(), simulatedStart)
 		cl, err := c.ClientOn(node, func(cfg *hostclient.Config) { cfg.Timeout = 5 * time.Minute })
-		if runErr = err; err == nil {
+		runErr = err
+		if err == nil {
 			_, runErr = t.Workload.Run(context.Background(), node,
 				target.Forebay{Client: cl, Root: "/", WriteType: t.System.WriteType}, watch)
 		}
 	})
+
 	// Simulated goroutines cannot see ctx, so check it between short steps.
 	for at := time.Duration(0); !done; {
 		at += 100 * time.Millisecond

@@ -88,17 +88,23 @@ func Parse(spec string) (s System, err error) {
 		// The spec is not repeated, because it seems to hold a password.
 		return s, errors.New("a target must not hold credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
+
 	name, where, named := strings.Cut(spec, "=")
 	if !named || strings.ContainsAny(name, "/:") {
 		name, where = "", spec
 	}
+
 	if slices.Contains(Kinds(), where) {
 		s = Of(Kind(where))
-	} else if s.location, err = parseLocation(where); err != nil {
-		return s, err
 	} else {
-		s.Kind, s.Name = External, s.location.name
+		s.location, err = parseLocation(where)
+		if err != nil {
+			return s, err
+		} else {
+			s.Kind, s.Name = External, s.location.name
+		}
 	}
+
 	s.Name = cmp.Or(name, s.Name)
 	return s, nil
 }
@@ -120,13 +126,16 @@ func (b *Testbed) Available(s System) error {
 			return err
 		}
 	}
+
 	if s.Kind != FUSE && s.Kind != Rclone && s.Kind != S3FS {
 		return nil
 	}
+
 	f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
 	if err != nil {
 		return fmt.Errorf("FUSE is not available: %w", err)
 	}
+
 	_ = f.Close()
 	if _, err := exec.LookPath("fusermount3"); err != nil && (os.Geteuid() != 0 || s.Kind == Rclone) {
 		return errors.New("fusermount3 is not installed: install the package fuse3")
@@ -199,6 +208,7 @@ func (b *Testbed) Start(ctx context.Context, s System, w *workloads.Workload) (_
 			err = errors.Join(err, in.Close())
 		}
 	}()
+
 	if in.usesStore {
 		if _, err = b.Store(ctx); err == nil && w != nil {
 			err = b.FillBucket(ctx, w)
@@ -207,11 +217,13 @@ func (b *Testbed) Start(ctx context.Context, s System, w *workloads.Workload) (_
 			return nil, err
 		}
 	}
+
 	debug.FreeOSMemory() // The memory of an earlier trial must not count toward this one.
 	dir, err := b.TempDir(string(s.Kind))
 	if err != nil {
 		return nil, err
 	}
+
 	in.stops = append(in.stops, func() error { return errors.Join(os.RemoveAll(dir), syncDisk(b.dir)) })
 	switch s.Kind {
 	case Direct:
@@ -244,9 +256,11 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 			fmt.Sprint("FOREBAY_CLIENT_LOCAL=", !s.NoShortCircuit),
 			fmt.Sprint("FOREBAY_CLIENT_PREFETCH=", !s.NoPrefetch)},
 	}
+
 	if s.Eviction != "" {
 		cfg.Env = append(cfg.Env, "FOREBAY_WORKER_EVICTION="+s.Eviction)
 	}
+
 	err := os.Mkdir(cfg.RootURI, 0o755)
 	if err == nil {
 		in.Cluster, err = testcluster.Start(cfg)
@@ -254,20 +268,26 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 	if err != nil {
 		return err
 	}
+
 	in.stops = append(in.stops, in.Cluster.Close)
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
+
 	if err := in.Cluster.Ready(ctx); err != nil {
 		return err
 	}
+
 	in.Client, err = in.Cluster.Client(func(c *hostclient.Config) {
 		// A FUSE mount acts as the current user, so that user must own what the client creates.
-		c.Identity, c.DisableShortCircuit, c.Timeout = client.CurrentUser(), s.NoShortCircuit, 5*time.Minute
+		c.Identity = client.CurrentUser()
+		c.DisableShortCircuit = s.NoShortCircuit
+		c.Timeout = 5 * time.Minute
 		c.DisableTreePrefetch = s.NoPrefetch
 	})
 	if err != nil {
 		return err
 	}
+
 	in.stops = append(in.stops, in.Client.Close)
 	err = admin.For(in.Client).Mount(ctx, admin.Mount{
 		Path: DataPath, URI: "s3://" + Bucket, SyncInterval: syncInterval, Options: map[string]string{
@@ -278,6 +298,7 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 	if err != nil {
 		return err
 	}
+
 	in.Target = target.Forebay{Client: in.Client, Root: DataPath, WriteType: s.WriteType}
 	if s.Kind == FUSE {
 		mount, err := in.Cluster.Mount(ctx, "fuse")
@@ -288,6 +309,7 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 		in.Path = mount.Point() + DataPath
 		in.Target = target.Dir{Path: in.Path}
 	}
+
 	in.Processes = harness.ProcessesOf(in.Cluster)
 	return nil
 }

@@ -64,6 +64,7 @@ func New(cfg Config, result *harness.Result) (*Testbed, error) {
 	if cfg.Progress == nil {
 		cfg.Progress = io.Discard
 	}
+
 	dir, err := os.MkdirTemp(cfg.Dir, "forebay-lab-")
 	if err == nil {
 		dir, err = filepath.Abs(dir)
@@ -90,9 +91,12 @@ func (b *Testbed) Store(ctx context.Context) (_ *remotestore.Store, err error) {
 	if b.store != nil {
 		return b.store, nil
 	}
-	if b.store, err = remotestore.Start(b.dir); err != nil {
+
+	b.store, err = remotestore.Start(b.dir)
+	if err != nil {
 		return nil, err
 	}
+
 	b.s3, err = minio.New(strings.TrimPrefix(b.store.Endpoint, "http://"),
 		&minio.Options{Creds: storeCredentials(), Region: remotestore.Region})
 	if err == nil {
@@ -118,7 +122,8 @@ func (b *Testbed) Direct() (*s3target.Bucket, error) {
 
 // SetStore changes the store's performance for all later trials.
 func (b *Testbed) SetStore(m remotestore.Model) error {
-	if b.cfg.Store = m; b.store == nil {
+	b.cfg.Store = m
+	if b.store == nil {
 		return m.Check()
 	}
 	return b.store.SetModel(m)
@@ -147,22 +152,27 @@ func (b *Testbed) FillBucket(ctx context.Context, w *workloads.Workload) error {
 		b.workload = w
 		return nil
 	}
+
 	return b.Unthrottled(ctx, func() error {
 		keep := map[string]bool{}
 		for f := range w.DataSet() {
 			keep[f.Name] = same
 		}
+
 		b.workload = nil
 		err := b.removeObjects(ctx, keep)
 		if err == nil && !same {
 			var direct *s3target.Bucket
-			if direct, err = b.Direct(); err == nil {
+			direct, err = b.Direct()
+			if err == nil {
 				err = w.Populate(ctx, host.NewReal(), direct, b.showProgress("the store"))
 			}
 		}
+
 		if err != nil {
 			return fmt.Errorf("fill the embedded store: %w", err)
 		}
+
 		b.workload, b.dirty = w, false
 		return syncDisk(b.dir)
 	})
@@ -186,6 +196,7 @@ func (b *Testbed) removeObjects(ctx context.Context, keep map[string]bool) error
 			files = append(files, o.Key)
 		}
 	}
+
 	err := workloads.Parallel(ctx, host.NewReal(), 8, len(files), func(ctx context.Context, i int) error {
 		return b.s3.RemoveObject(ctx, Bucket, files[i], minio.RemoveObjectOptions{})
 	})
@@ -195,6 +206,7 @@ func (b *Testbed) removeObjects(ctx context.Context, keep map[string]bool) error
 			used[dir+"/"] = true
 		}
 	}
+
 	for _, key := range slices.Backward(markers) {
 		if err == nil && !used[key] {
 			err = b.s3.RemoveObject(ctx, Bucket, key, minio.RemoveObjectOptions{})
@@ -236,9 +248,11 @@ func (b *Testbed) Run(ctx context.Context, runs int, warmUp bool, trials ...Tria
 			absent = errors.Join(absent, fmt.Errorf("%s: %w", t.System.Name, err))
 			continue
 		}
+
 		if err := b.check(ctx, t); err != nil {
 			return fmt.Errorf("%s: %w", t.System.Name, err)
 		}
+
 		all = append(all, func(run int) error {
 			if err := b.trial(ctx, t, run); err != nil {
 				return fmt.Errorf("%s on %s: %w", t.Workload.Name, t.System.Name, err)
@@ -246,6 +260,7 @@ func (b *Testbed) Run(ctx context.Context, runs int, warmUp bool, trials ...Tria
 			return nil
 		})
 	}
+
 	if len(all) == 0 {
 		return absent
 	}
@@ -267,6 +282,7 @@ func (b *Testbed) check(ctx context.Context, t Trial) error {
 	default:
 		need += min(need, t.System.cacheBytes(t.Workload))
 	}
+
 	if b.workload != nil { // The bucket is emptied before it is filled again.
 		_, stored, _ := b.workload.Size()
 		need -= stored
@@ -298,13 +314,16 @@ func (b *Testbed) trial(ctx context.Context, t Trial, run int) (err error) {
 			return err
 		}
 	}
+
 	if t.System.Kind == Simulated {
 		return b.simulate(ctx, t, run)
 	}
+
 	in, err := b.Start(ctx, t.System, t.Workload)
 	if err != nil {
 		return err
 	}
+
 	err = b.Measure(ctx, in, t, run)
 	if left := in.Close(); left != nil { // This does not invalidate the measurements.
 		fmt.Fprintf(b.cfg.Progress, "warning: %v\n", left)
@@ -318,20 +337,25 @@ func (b *Testbed) Measure(ctx context.Context, in *Instance, t Trial, run int) e
 	if _, _, written := t.Workload.Size(); written > 0 {
 		b.dirty = true
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	go in.watchServers(ctx, cancel)
 	show := b.showProgress(t.System.Name)
 	_, err := t.Workload.Run(ctx, host.NewReal(), in.Target, func(p *workloads.Phase) func(bool) {
-		hide, stop := show(p), b.Watch(in)
+		hide := show(p)
+		stop := b.Watch(in)
 		return func(ok bool) {
 			m := PhaseMetrics(p)
 			stop(m)
-			if hide(ok); ok {
+			hide(ok)
+			if ok {
 				t.record(p, func(at harness.Point) { b.result.Add(at, run, m) })
 			}
 		}
 	})
+
 	if in.usesStore { // If the store has stopped, its counts are incomplete.
 		if _, stopped := b.store.Counts(); stopped != nil {
 			return stopped
@@ -366,6 +390,7 @@ func (b *Testbed) WatchStore(others harness.Processes) (stop func(harness.Metric
 	for name, pids := range others {
 		all[name] = pids
 	}
+
 	before, _ := b.store.Counts() // If the store has stopped, the second call fails too.
 	stopProcesses := harness.Watch(all)
 	return func(m harness.Metrics) {

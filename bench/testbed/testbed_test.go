@@ -57,7 +57,8 @@ func load(t *testing.T, name string) *workloads.Workload {
 
 // open returns a testbed, and checks at the end of the test that it leaves no files.
 func open(t *testing.T) (*Testbed, *harness.Result) {
-	r, dir := harness.New("test", nil, nil), t.TempDir()
+	r := harness.New("test", nil, nil)
+	dir := t.TempDir()
 	b, err := New(Config{Binary: testenv.Forebay(t), Dir: dir}, r)
 	if err != nil {
 		t.Fatal(err)
@@ -78,6 +79,7 @@ func TestEveryWorkloadOnEveryTarget(t *testing.T) {
 	if testing.Short() {
 		names = []string{"replay"}
 	}
+
 	b, r := open(t)
 	for _, name := range names {
 		t.Run(name, func(t *testing.T) {
@@ -86,14 +88,17 @@ func TestEveryWorkloadOnEveryTarget(t *testing.T) {
 			for _, kind := range []Kind{Direct, Forebay, FUSE, Local, Simulated} {
 				trials = append(trials, Trial{Workload: load(t, name), System: Of(kind)})
 			}
+
 			if err := b.Run(t.Context(), 1, false, trials...); err != nil {
 				t.Fatal(err)
 			}
+
 			for _, phase := range r.Cases() {
 				if n := len(r.Series(phase, "wall_s")); n != len(trials) {
 					t.Errorf("the phase %s has %d of %d targets", phase, n, len(trials))
 				}
 			}
+
 			for _, f := range Figures(r) {
 				if _, err := plot.Render(f); err != nil {
 					t.Error(err)
@@ -101,6 +106,7 @@ func TestEveryWorkloadOnEveryTarget(t *testing.T) {
 			}
 		})
 	}
+
 	for system, why := range r.Manifest.Missing {
 		t.Logf("skipped %s: %s", system, why)
 	}
@@ -122,11 +128,12 @@ func checkColdStarts(t *testing.T, kinds ...Kind) {
 			if err := b.Run(t.Context(), 2, false, Trial{Workload: w, System: Of(kind)}); err != nil {
 				t.Fatal(err)
 			}
+
 			for epoch, cached := range []bool{false, kind != Direct} {
 				read := r.Values(harness.Point{Case: "epoch", System: Of(kind).Name, X: float64(epoch + 1)},
 					"store_read_mb")
-				if len(read) != 2 || cached && slices.Max(read) > 0.01 ||
-					!cached && slices.Min(read) < float64(bytes)/1e6 {
+				if len(read) != 2 || (cached && slices.Max(read) > 0.01) ||
+					(!cached && slices.Min(read) < float64(bytes)/1e6) {
 					t.Errorf("epoch %d read %v MB from the store; the data set has %d bytes", epoch+1, read, bytes)
 				}
 			}
@@ -143,8 +150,10 @@ func TestExternalTargets(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cluster.Close()
+
 	t.Setenv("AWS_ACCESS_KEY_ID", remotestore.AccessKey)
 	t.Setenv("AWS_SECRET_ACCESS_KEY", remotestore.SecretKey)
+
 	b, _ := open(t)
 	for _, spec := range []string{
 		t.TempDir(), "s3://data/a/b?endpoint=" + owner.store.Endpoint,
@@ -154,18 +163,22 @@ func TestExternalTargets(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		c, _ := s.location.connect()
 		defer c.close()
+
 		root, _ := c.targetFor(".", 0)
 		theirs := io.NewSectionReader(strings.NewReader("x"), 0, 1)
 		if err := errors.Join(root.Mkdir(t.Context(), "."), root.Write(t.Context(), "theirs", theirs)); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, name := range []string{"replay", "checkpoint", "training-and-queries"} {
 			if err := b.Run(t.Context(), 1, false, Trial{Workload: load(t, name), System: s}); err != nil {
 				t.Errorf("%s: %v", spec, err)
 			}
 		}
+
 		// An interrupted run cleans up too.
 		ctx, cancel := context.WithCancel(t.Context())
 		interrupt := func(*workloads.Phase) (string, float64) { cancel(); return "", 0 }
@@ -185,11 +198,13 @@ func TestChangedObjectFails(t *testing.T) {
 	if err := b.FillBucket(t.Context(), w); err != nil {
 		t.Fatal(err)
 	}
+
 	bucket, _ := b.Direct()
 	other, _ := workloads.Load("tf-small-files", "files=1", "seed=2")
 	if err := other.Populate(t.Context(), host.NewReal(), bucket, nil); err != nil {
 		t.Fatal(err)
 	}
+
 	err := b.Run(t.Context(), 1, false, Trial{Workload: w, System: Of(Forebay)})
 	if !errors.Is(err, workloads.ErrWrongData) || slices.Contains(r.Cases(), "epoch") {
 		t.Errorf("%v; the recorded phases are %v", err, r.Cases())
@@ -204,10 +219,12 @@ func TestDeadWorkerFails(t *testing.T) {
 		if b.Available(Of(kind)) != nil {
 			continue
 		}
+
 		in, err := b.Start(t.Context(), Of(kind), w)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		in.Cluster.Nodes("worker")[0].Kill()
 		err = b.Measure(t.Context(), in, Trial{Workload: w, System: Of(kind)}, 1)
 		if closeErr := in.Close(); closeErr != nil || err == nil || !strings.Contains(err.Error(), "w1 exited") {

@@ -62,18 +62,22 @@ func (c *campaign) run(ctx context.Context, mutants []*mutant) ([]result, error)
 	for _, m := range mutants {
 		limit = max(limit, m.Seeds)
 	}
+
 	if limit == 0 { // Every mutant is checked by a unit test, so no simulations are needed.
 		return c.runAll(ctx, mutants, 0, false)
 	}
+
 	start := time.Now()
 	binary := filepath.Join(c.dir, "unchanged")
 	if err := c.build(ctx, c.root, nil, binary); err != nil {
 		return nil, fmt.Errorf("the unchanged tree does not build: %w", err)
 	}
+
 	v, seedTime, err := c.baseline(ctx, binary, limit)
 	if err != nil {
 		return nil, err
 	}
+
 	fmt.Fprintf(c.progress, "mutants: the unchanged tree passes %d of %d seeds in %.1f s; %d mutants\n",
 		limit-len(c.skipped.seeds), limit, time.Since(start).Seconds(), len(mutants))
 	return c.runAll(ctx, mutants, seedTime, v.unreached)
@@ -114,11 +118,13 @@ func (c *campaign) runAll(
 			}
 		})
 	}
+
 	for i := range mutants {
 		if ctx.Err() == nil {
 			next <- i
 		}
 	}
+
 	close(next)
 	jobs.Wait()
 	return results, ctx.Err()
@@ -128,32 +134,41 @@ func (c *campaign) runOne(ctx context.Context, m *mutant, seedTime time.Duration
 	start := time.Now()
 	r = result{mutant: m, Outcome: survived}
 	defer func() { r.Seconds = time.Since(start).Seconds() }()
+
 	if m.Seeds == 0 {
 		v, err := c.test(ctx, c.root, c.dir, m)
-		switch r.Message = v.message; {
+		r.Message = v.message
+		switch {
 		case err != nil:
-			r.Outcome, r.Message = invalid, err.Error()
+			r.Outcome = invalid
+			r.Message = err.Error()
 		case v.failed:
 			r.Outcome = killedByTest
 		}
 		return r
 	}
+
 	if control := m.bounds(); control != nil {
 		v, err := c.sweepMutant(ctx, control, seedTime)
 		if err == nil && v.failed && !v.unreached {
 			err = fmt.Errorf("its lowered bounds alone fail seed %d: %s", v.seed, v.message)
 		}
 		if err != nil {
-			r.Outcome, r.Message = invalid, err.Error()
+			r.Outcome = invalid
+			r.Message = err.Error()
 			return r
 		}
 	}
+
 	v, err := c.sweepMutant(ctx, m, seedTime)
 	switch {
 	case err != nil:
-		r.Outcome, r.Message = invalid, err.Error()
+		r.Outcome = invalid
+		r.Message = err.Error()
 	case v.failed && !(v.unreached && baselineUnreached):
-		r.Outcome, r.Seed, r.Message = killed, v.seed, v.message
+		r.Outcome = killed
+		r.Seed = v.seed
+		r.Message = v.message
 		if m.Explained != "" {
 			r.Outcome = wronglyKilled
 		}

@@ -45,22 +45,27 @@ func namedMutants(names ...string) (all []*mutant) {
 func TestOutcomes(t *testing.T) {
 	mutants := namedMutants("shown", "hidden", "broken", "excuse", "boast", "whole")
 	mutants[3].Explained, mutants[4].Explained = "equivalent", "equivalent"
+
 	c, progress := fakeCampaign(verdict{}, map[string]verdict{
 		"shown": {failed: true, seed: 3, message: "it is lost"},
 		"boast": {failed: true, seed: 4, message: "shown all the same"},
 		"whole": {failed: true, unreached: true, message: "sim: no seed reached [read]"},
 	})
+
 	results, err := c.run(t.Context(), mutants)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i, want := range []string{killed, survived, invalid, explained, wronglyKilled, killed} {
 		if results[i].Outcome != want || results[i].Name != mutants[i].Name {
 			t.Errorf("%s: %s, want %s", mutants[i].Name, results[i].Outcome, want)
 		}
 	}
+
 	var table bytes.Buffer
 	printTable(&table, results, time.Second)
+
 	for _, want := range []string{
 		"it is lost", "SURVIVED: hidden: of hidden", "INVALID: broken: of broken: does not build", "KILLED: boast",
 		"6 mutants in 1 s: 2 killed, 0 killed by a test, 1 explained, 1 survived, 1 killed though " +
@@ -70,6 +75,7 @@ func TestOutcomes(t *testing.T) {
 			t.Errorf("the table lacks %q:\n%s", want, &table)
 		}
 	}
+
 	if !strings.Contains(progress.String(), "6 of 6, about 0s to go") {
 		t.Errorf("progress:\n%s", progress)
 	}
@@ -79,10 +85,12 @@ func TestOutcomes(t *testing.T) {
 	if err := checkResults([]result{results[0], results[3], results[5]}); err != nil {
 		t.Errorf("expected outcomes were rejected: %v", err)
 	}
+
 	path := filepath.Join(t.TempDir(), "out.json")
 	if err := writeJSON(path, newReport(t.Context(), t.TempDir(), []string{"-x"}, results)); err != nil {
 		t.Fatal(err)
 	}
+
 	text, err := os.ReadFile(path)
 	var back struct {
 		Command string
@@ -105,6 +113,7 @@ func TestBounds(t *testing.T) {
 		c, _ := fakeCampaign(verdict{}, nil)
 		var built *mutant
 		c.build = func(_ context.Context, _ string, m *mutant, _ string) error { built = m; return nil }
+
 		c.sweep = func(context.Context, string, int, time.Duration, *skippedSeeds) (verdict, error) {
 			switch {
 			case built == nil:
@@ -114,6 +123,7 @@ func TestBounds(t *testing.T) {
 			}
 			return verdict{failed: true, seed: 9}, nil
 		}
+
 		m := namedMutants("m")
 		m[0].edits = []edit{{find: "bug"}, {find: "bound", bound: true}}
 		want := killed
@@ -121,7 +131,7 @@ func TestBounds(t *testing.T) {
 			want = invalid
 		}
 		if results, err := c.run(t.Context(), m); err != nil || results[0].Outcome != want ||
-			alone.failed && !strings.Contains(results[0].Message, "bounds alone fail seed 2") {
+			(alone.failed && !strings.Contains(results[0].Message, "bounds alone fail seed 2")) {
 			t.Errorf("%+v: %+v, %v", alone, results, err)
 		}
 	}
@@ -135,6 +145,7 @@ func TestUnchangedTree(t *testing.T) {
 	if _, err := c.run(t.Context(), namedMutants("a")); err == nil || !strings.Contains(err.Error(), "fails seed 5") {
 		t.Errorf("%v", err)
 	}
+
 	c.skipFailingSeeds = true
 	c.sweep = func(_ context.Context, _ string, _ int, _ time.Duration, skipped *skippedSeeds) (verdict, error) {
 		for seed := range 7 {
@@ -144,15 +155,18 @@ func TestUnchangedTree(t *testing.T) {
 		}
 		return verdict{}, nil
 	}
+
 	if results, err := c.run(t.Context(), namedMutants("a")); err != nil || results[0].Outcome != survived ||
 		len(c.skipped.seeds) != 2 {
 		t.Errorf("failing seeds were not skipped: %v, %v, %v", results, err, c.skipped)
 	}
+
 	missing := verdict{failed: true, unreached: true, message: "sim: no seed reached [read]"}
 	c, _ = fakeCampaign(missing, map[string]verdict{"a": missing})
 	if results, err := c.run(t.Context(), namedMutants("a")); err != nil || results[0].Outcome != survived {
 		t.Errorf("%+v, %v", results, err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := c.run(ctx, namedMutants("a", "b")); !errors.Is(err, context.Canceled) {
@@ -193,6 +207,7 @@ func TestSweep(t *testing.T) {
 		}
 		return path
 	}
+
 	for name, c := range map[string]struct {
 		text  string
 		limit time.Duration
@@ -218,6 +233,7 @@ func TestSweep(t *testing.T) {
 			t.Errorf("%s: %+v, %v; want %+v", name, got, err, c.want)
 		}
 	}
+
 	if _, err := sweep(t.Context(), filepath.Join(t.TempDir(), "none"), 9, time.Minute, &skippedSeeds{}); err == nil {
 		t.Error("sweeping a missing binary succeeded")
 	}
@@ -232,12 +248,14 @@ func TestOptions(t *testing.T) {
 			t.Errorf("%q was accepted", args)
 		}
 	}
+
 	all := namedMutants("rename-a", "rename-b", "other")
 	for only, want := range map[string]int{"": 3, "other": 1, "rename*": 2, "other,rename-b": 2} {
 		if got, err := selectMutants(all, only); err != nil || len(got) != want {
 			t.Errorf("%q: %d, %v", only, len(got), err)
 		}
 	}
+
 	for _, only := range []string{"rename", "other,none", "none*"} {
 		if _, err := selectMutants(all, only); err == nil {
 			t.Errorf("%q was accepted", only)

@@ -48,11 +48,13 @@ func TestProductionCodeRuns(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	scenario := filepath.Join(dir, "evicting.yaml")
 	if err := os.WriteFile(scenario, []byte(evicting), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	built := func(m *mutant) string {
 		binary := filepath.Join(dir, "lab")
 		if err := build(t.Context(), root, m, binary); err != nil {
@@ -60,10 +62,12 @@ func TestProductionCodeRuns(t *testing.T) {
 		}
 		return binary
 	}
+
 	unchanged := history(t, built(nil), scenario)
 	if again := history(t, built(nil), scenario); again != unchanged {
 		t.Errorf("an unchanged tree has histories %s and %s", unchanged, again)
 	}
+
 	for _, c := range changes {
 		m := &mutant{Name: c.name, edits: []edit{{file: c.file, find: c.find, replace: c.replace}}}
 		if got := history(t, built(m), scenario); got == unchanged {

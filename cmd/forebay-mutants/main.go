@@ -61,6 +61,7 @@ func parseOptions(args []string, help io.Writer) (options, error) {
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
+
 	switch {
 	case f.NArg() > 0:
 		return o, fmt.Errorf("unexpected argument %q: see -help", f.Arg(0))
@@ -78,31 +79,39 @@ func command(ctx context.Context, args []string, out, progress io.Writer) error 
 	if err != nil {
 		return err
 	}
-	if o.root, err = filepath.Abs(o.root); err != nil {
+
+	o.root, err = filepath.Abs(o.root)
+	if err != nil {
 		return err
 	}
+
 	from := "sim/mutants"
 	if o.real {
 		from, o.jobs = realMutants, 1
 	}
+
 	all, err := load(filepath.Join(o.root, filepath.FromSlash(from)))
 	if err != nil {
 		return err
 	}
+
 	chosen, err := selectMutants(all, o.only)
 	if err != nil {
 		return err
 	}
+
 	for _, m := range chosen {
 		if o.seeds > 0 && m.Seeds > 0 {
 			m.Seeds = o.seeds
 		}
 	}
+
 	dir, err := os.MkdirTemp("", "mutants-")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
+
 	c := &campaign{
 		root: o.root, dir: dir, jobs: o.jobs, progress: progress, build: build, sweep: sweep, test: runTest,
 		skipFailingSeeds: o.skipFailingSeeds,
@@ -110,11 +119,13 @@ func command(ctx context.Context, args []string, out, progress io.Writer) error 
 	if o.real {
 		c.build, c.sweep = buildReal, checkReal
 	}
+
 	start := time.Now()
 	results, err := c.run(ctx, chosen)
 	if err != nil {
 		return err
 	}
+
 	printTable(out, results, time.Since(start))
 	if o.json != "" {
 		if err := writeJSON(o.json, newReport(ctx, o.root, args, results)); err != nil {
@@ -130,12 +141,13 @@ func selectMutants(all []*mutant, only string) ([]*mutant, error) {
 	if only == "" {
 		return all, nil
 	}
+
 	var chosen []*mutant
 	for _, name := range strings.Split(only, ",") {
 		before := len(chosen)
 		prefix, many := strings.CutSuffix(name, "*")
 		for _, m := range all {
-			if m.Name == name || many && strings.HasPrefix(m.Name, prefix) {
+			if m.Name == name || (many && strings.HasPrefix(m.Name, prefix)) {
 				chosen = append(chosen, m)
 			}
 		}

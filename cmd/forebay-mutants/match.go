@@ -19,13 +19,16 @@ func scan(source string) []lexeme {
 	var s scanner.Scanner
 	file := token.NewFileSet().AddFile("", -1, len(source))
 	s.Init(file, []byte(source), nil, 0)
+
 	var out []lexeme
 	for {
 		pos, kind, text := s.Scan()
 		if text == "" {
 			text = kind.String()
 		}
-		start, n := file.Offset(pos), len(out)
+
+		start := file.Offset(pos)
+		n := len(out)
 		switch {
 		case kind == token.EOF:
 			return out
@@ -51,9 +54,11 @@ func replaceCode(source, find, replacement string) (changed string, matches int)
 			start, end = all[i].start, all[i+len(want)-1].end
 		}
 	}
+
 	if matches != 1 {
 		return source, matches
 	}
+
 	// The match ends at its last token, so a following comma or newline stays in the source. Trim
 	// the replacement to its tokens too, or that separator would appear twice.
 	if kept := scan(replacement); len(kept) > 0 {

@@ -74,6 +74,7 @@ func load(dir string) ([]*mutant, error) {
 	if len(names) == 0 {
 		return nil, fmt.Errorf("%s: no *%s files; is -root the root of a checkout?", dir, suffix)
 	}
+
 	var all []*mutant
 	var errs []error
 	for _, name := range names {
@@ -108,29 +109,36 @@ func parse(name, text string) (*mutant, error) {
 		if seen[key] {
 			addError("%s is given twice", key)
 		}
+
 		seen[key] = true
 		if err := m.set(key, strings.TrimSpace(value)); err != nil {
 			addError("%w", err)
 		}
 	}
+
 	needed, not := []string{"file", "bug", "contract", "seeds"}, []string{"why"}
 	if seen["shown-by"] {
 		needed, not = []string{"file", "bug", "contract", "why"}, []string{"seeds", "explained"}
 	}
+
 	for _, key := range needed {
 		if !seen[key] {
 			addError("%s is missing", key)
 		}
 	}
+
 	for _, key := range not {
 		if seen[key] {
 			addError("%s is out of place: use either shown-by and why, or seeds and optionally explained", key)
 		}
 	}
+
 	var err error
-	if m.edits, err = parseEdits(m.File, "---"+body); err != nil {
+	m.edits, err = parseEdits(m.File, "---"+body)
+	if err != nil {
 		addError("%w", err)
 	}
+
 	if seen["shown-by"] && m.bounds() != nil {
 		addError("--- bound cannot be used with shown-by: a test sets its own limits")
 	}
@@ -141,6 +149,7 @@ func (m *mutant) set(key, value string) error {
 	if value == "" {
 		return fmt.Errorf("%q has no value: want key: value", key)
 	}
+
 	switch key {
 	case "file":
 		m.File = value
@@ -178,7 +187,8 @@ func parseEdits(file, text string) ([]edit, error) {
 		case !isMarker && into != nil:
 			*into += line
 		case isMarker && strings.HasPrefix(marker, "in ") && (into == nil || into == &edits[last].replace):
-			file, into = strings.TrimPrefix(marker, "in "), nil
+			file = strings.TrimPrefix(marker, "in ")
+			into = nil
 			if err := checkFile(file); err != nil {
 				return nil, err
 			}
@@ -226,10 +236,12 @@ func (m *mutant) apply(read func(file string) (string, error)) (map[string]strin
 		source, ok := changed[e.file]
 		if !ok {
 			var err error
-			if source, err = read(e.file); err != nil {
+			source, err = read(e.file)
+			if err != nil {
 				return nil, err
 			}
 		}
+
 		source, n := replaceCode(source, e.find, e.replace)
 		if n != 1 {
 			return nil,

@@ -28,15 +28,18 @@ func TestParse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if m.Name != "name" || m.File != "system/a/b.go" || m.Bug != "it forgets" ||
 		m.Contract != "durability" || m.Seeds != 7 ||
 		m.Explained != "" {
 		t.Errorf("%+v", m)
 	}
+
 	if len(m.edits) != 2 || m.edits[0] != (edit{m.File, "\tone\n", "\tuno\n", false}) ||
 		m.edits[1] != (edit{m.File, "two\n", "", false}) {
 		t.Errorf("%+v", m.edits)
 	}
+
 	m, err = parse("name", strings.Replace(validMutant, "--- find\ntwo", "--- in system/c.go\n--- find\ntwo", 1))
 	if err != nil || m.edits[0].file != "system/a/b.go" || m.edits[1].file != "system/c.go" ||
 		m.edits[0].replace != "\tuno\n" {
@@ -45,11 +48,13 @@ func TestParse(t *testing.T) {
 	if m.bounds() != nil {
 		t.Error("bounds is not nil for a mutant without bound edits")
 	}
+
 	m, err = parse("name", strings.Replace(validMutant, "--- find\ntwo", "--- bound\ntwo", 1))
 	if err != nil || m.edits[0].bound || !m.edits[1].bound || len(m.bounds().edits) != 1 ||
 		m.bounds().edits[0] != m.edits[1] || len(m.edits) != 2 {
 		t.Errorf("%v, %v", err, m.edits)
 	}
+
 	m, err = parse("name",
 		strings.Replace(validMutant, "seeds: 7\n", "seeds: 7\nexplained: not in the model: see the guide\n", 1))
 	if err != nil || m.Explained != "not in the model: see the guide" {
@@ -96,6 +101,7 @@ func TestApply(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m.edits = append(m.edits, edit{"system/c.go", "five\n", "", false})
 	read := func(source string) func(string) (string, error) {
 		return func(file string) (string, error) {
@@ -105,11 +111,13 @@ func TestApply(t *testing.T) {
 			return source, nil
 		}
 	}
+
 	got, err := m.apply(read("zero\n\tone\ntwo\nthree\n"))
 	if err != nil || got["system/a/b.go"] != "zero\n\tuno\n\nthree\n" ||
 		got["system/c.go"] != "four\n\n" || len(got) != 2 {
 		t.Errorf("%q, %v", got, err)
 	}
+
 	for source, want := range map[string]string{
 		"\tone\n":             "edit 2: the code occurs 0 times in system/a/b.go",
 		"\tone\n\tone\ntwo\n": "edit 1: the code occurs 2 times",
@@ -119,6 +127,7 @@ func TestApply(t *testing.T) {
 			t.Errorf("%q: %v, want %q", source, err, want)
 		}
 	}
+
 	if _, err := m.apply(inCheckout(t.TempDir())); err == nil {
 		t.Error("applying a mutant to a missing file succeeded")
 	}
@@ -131,11 +140,13 @@ func TestLoad(t *testing.T) {
 	if _, err := load(dir); err == nil || !strings.Contains(err.Error(), "no *.mutant files") {
 		t.Errorf("empty directory: %v", err)
 	}
+
 	write := func(name, text string) {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	write("b.mutant", validMutant)
 	write("a.mutant", validMutant)
 	write("readme.md", "not one")
@@ -143,6 +154,7 @@ func TestLoad(t *testing.T) {
 	if err != nil || len(all) != 2 || all[0].Name != "a" || all[1].Name != "b" {
 		t.Errorf("%v, %v", all, err)
 	}
+
 	write("c.mutant", "bug: x\n")
 	write("d.mutant", "seeds: x\n")
 	if _, err := load(dir); err == nil || !strings.Contains(err.Error(), "c.mutant") ||
@@ -160,6 +172,7 @@ func TestOurMutants(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, m := range all {
 			if _, err := m.apply(inCheckout(root)); err != nil {
 				t.Errorf("%s: %v", m.Name, err)

@@ -47,6 +47,7 @@ func checkReal(ctx context.Context, dir string, seeds int, _ time.Duration, _ *s
 		case 3: // Power loss alone exposes missing syncs, which other faults could mask.
 			args = append(args, "--faults", "power")
 		}
+
 		cmd := exec.CommandContext(ctx, filepath.Join(dir, "forebay-lab"), args...)
 		var stderr bytes.Buffer
 		cmd.Stderr = &stderr
@@ -54,6 +55,7 @@ func checkReal(ctx context.Context, dir string, seeds int, _ time.Duration, _ *s
 		if ctx.Err() != nil {
 			return verdict{}, ctx.Err()
 		}
+
 		var exit *exec.ExitError
 		if errors.As(err, &exit) && exit.ExitCode() == codeViolation {
 			message := "a violation"
@@ -62,6 +64,7 @@ func checkReal(ctx context.Context, dir string, seeds int, _ time.Duration, _ *s
 			}
 			return verdict{failed: true, seed: seed, message: message}, nil
 		}
+
 		if err != nil {
 			failed = fmt.Errorf("seed %d ended without a verdict: %w: %s", seed, err, lastBytes(stderr.Bytes(), 2000))
 		}

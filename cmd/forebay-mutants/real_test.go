@@ -35,7 +35,7 @@ func TestCheckReal(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, err := checkReal(t.Context(), dir, 3, 0, nil)
-		if got != c.want || (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
+		if got != c.want || (err == nil) != (c.err == "") || (err != nil && !strings.Contains(err.Error(), c.err)) {
 			t.Errorf("%s: %+v, %v", name, got, err)
 		}
 	}

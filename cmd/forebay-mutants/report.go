@@ -31,13 +31,16 @@ func newReport(ctx context.Context, root string, args []string, results []result
 		Time:    time.Now().UTC().Truncate(time.Second), Mutants: results,
 		Machine: fmt.Sprintf("%s/%s, %d CPUs, %s", runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), runtime.Version()),
 	}
+
 	git := exec.CommandContext(ctx, "git", "describe", "--always", "--dirty")
 	git.Dir = root
 	if text, err := git.Output(); err == nil { // The commit stays empty if git fails.
 		r.Commit = strings.TrimSpace(string(text))
 	}
-	r.Killed, r.KilledByTests, r.Explained = count(results, killed), count(results, killedByTest),
-		count(results, explained)
+
+	r.Killed = count(results, killed)
+	r.KilledByTests = count(results, killedByTest)
+	r.Explained = count(results, explained)
 	return r
 }
 
@@ -62,8 +65,12 @@ func writeJSON(path string, r campaignReport) error {
 func printTable(out io.Writer, results []result, took time.Duration) {
 	t := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "mutant\tcontract\toutcome\tseed\tmax seeds\tkilled by a test\tseconds\tmessage")
+
 	for _, r := range results {
-		outcome, seed, within, test := r.Outcome, "-", "-", "-"
+		outcome := r.Outcome
+		seed := "-"
+		within := "-"
+		test := "-"
 		if r.Seed > 0 {
 			seed = fmt.Sprint(r.Seed)
 		}
@@ -73,15 +80,18 @@ func printTable(out io.Writer, results []result, took time.Duration) {
 		if r.Outcome == killedByTest {
 			outcome, test = killed, r.ShownBy.Test
 		}
+
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%.1f\t%s\n",
 			r.Name, r.Contract, outcome, seed, within, test, r.Seconds, shorten(r.Message))
 	}
+
 	_ = t.Flush()
 	for _, r := range results {
 		if r.Outcome == survived || r.Outcome == invalid || r.Outcome == wronglyKilled {
 			fmt.Fprintf(out, "%s: %s: %s: %s\n", r.Outcome, r.Name, r.Bug, r.Message)
 		}
 	}
+
 	fmt.Fprintf(out, "%d mutants in %.0f s: %d killed, %d killed by a test, %d explained, %d survived, %d killed "+
 		"though explained, %d invalid\n", len(results),
 		took.Seconds(), count(results, killed), count(results, killedByTest), count(results, explained),

@@ -55,6 +55,7 @@ const testLimit = time.Minute
 func runTest(ctx context.Context, root, dir string, m *mutant) (verdict, error) {
 	binary := filepath.Join(dir, m.Name+".test")
 	defer removeBinary(binary)
+
 	run := func(m *mutant, s testRef) (verdict, error) {
 		compile := []string{"test", "-c", "-vet=off", "-tags=e2e", "-o", binary}
 		if err := goWithOverlay(ctx, root, m, compile, s.Package); err != nil {
@@ -62,9 +63,11 @@ func runTest(ctx context.Context, root, dir string, m *mutant) (verdict, error) 
 		}
 		return runTestBinary(ctx, binary, filepath.Join(root, filepath.FromSlash(s.Package)), s.Test, testLimit)
 	}
+
 	if v, err := run(nil, m.ShownBy); err != nil || v.failed {
 		return v, errors.Join(err, fmt.Errorf("%s does not pass without the bug: %s", m.ShownBy.Test, v.message))
 	}
+
 	v, err := run(m, m.ShownBy)
 	if err == nil && !v.failed {
 		v.message = m.ShownBy.Test + " passes with the bug"
@@ -77,6 +80,7 @@ func runTest(ctx context.Context, root, dir string, m *mutant) (verdict, error) 
 func runTestBinary(ctx context.Context, binary, dir, test string, limit time.Duration) (verdict, error) {
 	bounded, stop := context.WithTimeout(ctx, limit)
 	defer stop()
+
 	cmd := exec.CommandContext(bounded, binary, "-test.v", "-test.run", "^"+test+"$")
 	cmd.Dir, cmd.WaitDelay = dir, time.Second
 	text, err := cmd.CombinedOutput()

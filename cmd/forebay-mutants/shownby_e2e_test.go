@@ -39,6 +39,7 @@ func TestFailing(t *testing.T) { t.Fatal("always") }
 			t.Fatal(err)
 		}
 	}
+
 	for _, c := range []struct {
 		test, replace string
 		want          verdict
@@ -57,14 +58,16 @@ func TestFailing(t *testing.T) { t.Fatal("always") }
 			edits: []edit{{file: "system/a/b.go", find: "return 1", replace: c.replace}},
 		}
 		got, err := runTest(t.Context(), root, t.TempDir(), m)
-		if c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) ||
-			c.err == "" && (err != nil || got != c.want) {
+		if (c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err))) ||
+			(c.err == "" && (err != nil || got != c.want)) {
 			t.Errorf("%s, %s: %+v, %v; want %+v, %q", c.test, c.replace, got, err, c.want, c.err)
 		}
+
 		if there := m.ShownBy.check(root) == nil; there == (c.test == "TestNone") {
 			t.Errorf("%s is there: %v", c.test, there)
 		}
 	}
+
 	hangs := filepath.Join(root, "hangs")
 	if err := os.WriteFile(hangs, []byte("#!/bin/sh\nexec sleep 600\n"),
 		0o700); err != nil { //nolint:gosec // the script must be executable

@@ -29,6 +29,7 @@ func TestParseShownBy(t *testing.T) {
 		m.Why != "nothing in a run asks again" || m.Seeds != 0 {
 		t.Errorf("%v, %+v", err, m)
 	}
+
 	for _, c := range []struct{ from, to, want string }{
 		{"why: nothing in a run asks again\n", "", "why is missing"},
 		{"why:", "seeds: 4\nwhy:", "seeds is out of place"},
@@ -57,23 +58,28 @@ func TestShownByOutcomes(t *testing.T) {
 	for _, m := range mutants {
 		m.Seeds, m.ShownBy = 0, testRef{"./system/a", "TestMemory"}
 	}
+
 	c.test = func(_ context.Context, _, _ string, m *mutant) (verdict, error) {
 		if m.Name == "broken" {
 			return verdict{}, errors.New("it does not pass without the bug")
 		}
 		return verdict{failed: m.Name == "shown", message: "of " + m.Name}, nil
 	}
+
 	results, err := c.run(t.Context(), mutants)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i, want := range []string{killedByTest, survived, invalid} {
 		if results[i].Outcome != want {
 			t.Errorf("%s: %s, want %s", mutants[i].Name, results[i].Outcome, want)
 		}
 	}
+
 	var table bytes.Buffer
 	printTable(&table, results, time.Second)
+
 	for _, want := range []string{
 		"killed by a test  seconds", "TestMemory", "SURVIVED: passes",
 		"0 killed, 1 killed by a test, 0 explained, 1 survived",
@@ -82,6 +88,7 @@ func TestShownByOutcomes(t *testing.T) {
 			t.Errorf("the table lacks %q:\n%s", want, &table)
 		}
 	}
+
 	if checkResults(results[:1]) != nil || checkResults(results[:2]) == nil {
 		t.Errorf("%v, %v", checkResults(results[:1]), checkResults(results[:2]))
 	}

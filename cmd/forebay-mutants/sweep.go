@@ -46,6 +46,7 @@ func overlay(root string, m *mutant, dir string) (file string, err error) {
 	if err != nil {
 		return "", err
 	}
+
 	replace := map[string]string{}
 	for name, source := range changed {
 		mutatedFile := filepath.Join(dir, fmt.Sprintf("changed%d.go", len(replace)))
@@ -54,10 +55,12 @@ func overlay(root string, m *mutant, dir string) (file string, err error) {
 		}
 		replace[filepath.Join(root, filepath.FromSlash(name))] = mutatedFile
 	}
+
 	list, err := json.Marshal(map[string]any{"Replace": replace})
 	if err != nil {
 		return "", err
 	}
+
 	file = filepath.Join(dir, "overlay.json")
 	return file, os.WriteFile(file, list, 0o600)
 }
@@ -89,6 +92,7 @@ func goWithOverlay(ctx context.Context, root string, m *mutant, args []string, p
 		}
 		args = append(args, "-overlay", file)
 	}
+
 	cmd := exec.CommandContext(ctx, "go", append(args, packages...)...)
 	cmd.Dir = root
 	if text, err := cmd.CombinedOutput(); err != nil {
@@ -110,19 +114,23 @@ var (
 func sweep(ctx context.Context, binary string, seeds int, limit time.Duration, skipped *skippedSeeds) (verdict, error) {
 	bounded, stop := context.WithTimeout(ctx, limit)
 	defer stop()
+
 	cmd := exec.CommandContext(bounded, binary, "sim", "sweep", "--first-seed", "1", "--seeds", strconv.Itoa(seeds),
 		"--save=", "--allow-unreached", "--jobs", "1")
 	stderr, err := cmd.StderrPipe()
 	if err != nil {
 		return verdict{}, err
 	}
+
 	if err := cmd.Start(); err != nil {
 		return verdict{}, err
 	}
+
 	v := scanSweepOutput(stderr, skipped)
 	timeoutErr := bounded.Err()
 	stop() // kills the sweep if it is still running
 	err = cmd.Wait()
+
 	switch {
 	case ctx.Err() != nil:
 		return v, ctx.Err()
@@ -133,6 +141,7 @@ func sweep(ctx context.Context, binary string, seeds int, limit time.Duration, s
 			failed: true, message: fmt.Sprintf("hangs: not finished after %v", limit.Round(time.Second)),
 		}, nil
 	}
+
 	var exit *exec.ExitError
 	if errors.As(err, &exit) && !v.failed && exit.ExitCode() > 0 && len(skipped.seeds) == 0 {
 		return verdict{failed: true, message: fmt.Sprintf("exited with code %d", exit.ExitCode())}, nil
@@ -145,6 +154,7 @@ func sweep(ctx context.Context, binary string, seeds int, limit time.Duration, s
 func scanSweepOutput(stderr io.Reader, skipped *skippedSeeds) (v verdict) {
 	lines := bufio.NewScanner(stderr)
 	lines.Buffer(nil, 1<<20)
+
 	for lines.Scan() {
 		line := lines.Text()
 		if m := seedFailed.FindStringSubmatch(line); m != nil {
@@ -154,6 +164,7 @@ func scanSweepOutput(stderr io.Reader, skipped *skippedSeeds) (v verdict) {
 			}
 			return verdict{failed: true, seed: seed, message: m[2]}
 		}
+
 		if message := lastError.FindString(line); message != "" && !v.failed {
 			v = verdict{failed: true, unreached: strings.HasPrefix(message, "sim: no seed"), message: message}
 		}

@@ -47,21 +47,25 @@ func newReadme(t *testing.T) *readme {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r := &readme{t: t, dir: filepath.Join(t.TempDir(), "forebay"), results: make(map[string]string)}
 	bin := t.TempDir()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.file(filepath.Join(bin, "forebay"), 0o755, fmt.Sprintf("#!/bin/sh\nexec '%s' \"$@\"\n", self))
 	// "forebay up" reuses the ports in an existing cluster.json. Write that file with free ports.
 	layout, _ := json.Marshal(map[string]any{"masters": 1, "workers": 3, "port": port, "capacity": "4GiB"})
 	r.file(filepath.Join(r.dir, "cluster.json"), 0o644, string(layout))
+
 	for _, entry := range os.Environ() {
 		if !strings.HasPrefix(entry, "FOREBAY_") && !strings.HasPrefix(entry, "PATH=") {
 			r.environ = append(r.environ, entry)
 		}
 	}
+
 	r.environ = append(r.environ, "PATH="+bin+":"+os.Getenv("PATH"), asForebay+"=1",
 		fmt.Sprintf("FOREBAY_MASTERS=127.0.0.1:%d", port))
 	return r
@@ -85,10 +89,12 @@ func quickStart(t *testing.T) (lines []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, section, ok := strings.Cut(string(text), "\n## Quick start\n")
 	if !ok {
 		t.Fatal("README.md has no section \"Quick start\"")
 	}
+
 	section, _, _ = strings.Cut(section, "\n## ")
 	for line := range strings.SplitSeq(section, "\n") {
 		if command, indented := strings.CutPrefix(line, "    "); indented {
@@ -109,6 +115,7 @@ func (r *readme) run(line string) (out string, code int) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
+
 	text, err := r.command(ctx, line).CombinedOutput()
 	var exit *exec.ExitError
 	switch {
@@ -117,6 +124,7 @@ func (r *readme) run(line string) (out string, code int) {
 	case err != nil:
 		r.t.Fatal(err)
 	}
+
 	r.results[line] = string(text)
 	return string(text), code
 }
@@ -152,12 +160,15 @@ func (r *readme) start(line string) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	r.up.Stderr = os.Stderr
 	if err := r.up.Start(); err != nil {
 		r.t.Fatal(err)
 	}
+
 	stuck := time.AfterFunc(time.Minute, func() { _ = r.up.Process.Kill() })
 	defer stuck.Stop()
+
 	part := make([]byte, 4096)
 	for !strings.Contains(r.upOutput.String(), "Ctrl-C stops it") {
 		n, err := out.Read(part)
@@ -166,6 +177,7 @@ func (r *readme) start(line string) {
 			r.t.Fatalf("%s ended early: %v\n%s", line, err, r.upOutput)
 		}
 	}
+
 	go func() { // Drain the output so that the process never blocks on it.
 		for err == nil {
 			_, err = out.Read(part)
@@ -179,8 +191,10 @@ func (r *readme) interrupt() {
 	if r.up == nil {
 		return
 	}
+
 	stuck := time.AfterFunc(time.Minute, func() { _ = r.up.Process.Kill() })
 	defer stuck.Stop()
+
 	_ = r.up.Process.Signal(syscall.SIGINT)
 	if err := r.up.Wait(); err != nil {
 		r.t.Errorf("after Ctrl-C: %v", err)
@@ -216,6 +230,7 @@ func contains(parts ...string) func(r *readme, line string) {
 func TestQuickStart(t *testing.T) {
 	r := newReadme(t)
 	defer r.interrupt()
+
 	const read = "for i in $(seq 25); do FOREBAY_CLIENT_LOCAL=false forebay fs cat $(yes /go/src/net/net.go | head) " +
 		"> /dev/null; sleep 0.4; done"
 	const upLine, du = "forebay up --dir " + readmeDir + " --workers 3", "forebay fs du /go/src/net"
@@ -282,6 +297,7 @@ func TestQuickStart(t *testing.T) {
 		"forebay top -n 1":                     contains("3 workers", "hit ratio"),
 		"forebay config show --origin":         contains("ORIGIN", "master.address", "environment FOREBAY_MASTERS"),
 	}
+
 	for _, line := range quickStart(t) {
 		check, known := checks[line]
 		if !known {
@@ -290,14 +306,17 @@ func TestQuickStart(t *testing.T) {
 		seen[line]++
 		check(r, line)
 	}
+
 	for line := range checks {
 		if seen[line] == 0 {
 			t.Errorf("the README lacks the line: %s", line)
 		}
 	}
+
 	if t.Failed() {
 		return
 	}
+
 	// After a restart, ls and du must show the same files and cached bytes.
 	r.until("forebay fs ls /", func(out string) bool { return strings.Contains(out, "PERSISTED 100%") })
 	files, bytes := r.results["forebay fs ls /"], r.results[du]

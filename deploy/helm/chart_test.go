@@ -54,6 +54,7 @@ func fetch(config *tls.Config, method, url, token, body string) (string, error) 
 	if err != nil {
 		return "", err
 	}
+
 	request.Header.Set("Authorization", "Bearer "+token)
 	client := http.Client{
 		Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}, Timeout: 30 * time.Second,
@@ -63,6 +64,7 @@ func fetch(config *tls.Config, method, url, token, body string) (string, error) 
 		return "", err
 	}
 	defer response.Body.Close()
+
 	text, err := io.ReadAll(response.Body)
 	if response.StatusCode/100 != 2 {
 		err = fmt.Errorf("%s %s: %s: %s", method, url, response.Status, text)
@@ -98,6 +100,7 @@ func startKubernetes(t *testing.T) *kubernetes {
 	if tools == "" {
 		testenv.Missing(t, "needs root and the programs of Kubernetes: run make test-chart")
 	}
+
 	k := &kubernetes{dir: t.TempDir()}
 	k.binary = k.path("bin/forebay")
 	must(t, errors.Join(os.Mkdir(k.path("bin"), 0o755), os.Mkdir(k.path("root"), 0o755)))
@@ -106,19 +109,23 @@ func startKubernetes(t *testing.T) *kubernetes {
 	k.chart, err = filepath.Abs("forebay")
 	must(t, err)
 	t.Setenv("PATH", k.path("bin")+":"+os.Getenv("PATH"))
+
 	for _, name := range []string{"helm", "kubectl", "kube-apiserver", "etcd"} {
 		must(t, os.Symlink(filepath.Join(tools, name), k.path("bin/"+name)))
 	}
+
 	t.Setenv("HOME", k.dir)
 	t.Setenv("KUBECONFIG", k.path("kubeconfig"))
 	k.run(t, "sh", "-ec", `ip link add br0 type bridge; ip address add 10.77.0.1/24 dev br0
 		ip link set br0 address 02:00:00:00:00:01 up; echo secret,admin,1,system:masters >tokens.csv`)
+
 	_, err = pki.Init(k.path("accounts"), "") // Its key signs the tokens of service accounts.
 	must(t, errors.Join(err, os.WriteFile(k.path("kubeconfig"), []byte(`
 clusters: [{name: c, cluster: {server: "https://127.0.0.1:6443", insecure-skip-tls-verify: true}}]
 users: [{name: u, user: {token: secret}}]
 contexts: [{name: c, context: {cluster: c, user: u}}]
 current-context: c`), 0o600)))
+
 	for _, line := range []string{
 		"etcd --data-dir etcd",
 		"kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir apiserver --advertise-address 10.77.0.1 " +
@@ -133,6 +140,7 @@ current-context: c`), 0o600)))
 		must(t, cmd.Start())
 		t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
 	}
+
 	testenv.EventuallyWithin(t, 90*time.Second, "the API server", func() error {
 		_, err := fetch(&tls.Config{InsecureSkipVerify: true}, "GET", "https://127.0.0.1:6443/readyz", "secret", "")
 		if log, _ := os.ReadFile(k.path("kube-apiserver.log")); err != nil {
@@ -140,6 +148,7 @@ current-context: c`), 0o600)))
 		}
 		return nil
 	})
+
 	crds := os.Getenv("FOREBAY_PROMETHEUS_OPERATOR") + "/example/prometheus-operator-crd/monitoring.coreos.com_"
 	k.run(t, "kubectl", "create", "-f", crds+"servicemonitors.yaml", "-f", crds+"prometheusrules.yaml")
 	k.run(t, "kubectl", "wait", "--for=condition=Established", "crd", "--all")
@@ -179,12 +188,14 @@ func (k *kubernetes) testValues(t *testing.T) {
 	name := strings.Repeat("long-", 10) + "end" // the longest that Helm allows
 	_, err := k.install(name, "options")
 	must(t, err)
+
 	for key, o := range k.release(t, "options").objects {
 		// The StatefulSet controller adds 11 characters to get the value of a label.
 		if o.Kind == "StatefulSet" && len(o.Metadata.Name) > 63-11 {
 			t.Errorf("the name of %s is too long", key)
 		}
 	}
+
 	for _, mistake := range []string{
 		"master.replicas=2", "worker.tier=x", "worker.tiers[0].capacity=10Gi", "csi.kubeletDir=relative",
 	} {
@@ -203,6 +214,7 @@ func (k *kubernetes) testGuide(t *testing.T) {
 	if len(blocks) < 3 {
 		t.Fatalf("the guide has only %d examples", len(blocks))
 	}
+
 	for _, block := range blocks {
 		must(t, os.WriteFile(k.path("example.yaml"), block[1], 0o644))
 		if !bytes.HasPrefix(block[1], []byte("apiVersion")) {
@@ -231,11 +243,13 @@ func (k *kubernetes) testTLS(t *testing.T) {
 	testenv.EventuallyWithin(t, 90*time.Second, "the first master", func() error {
 		return first.probe(first.main().StartupProbe, first.main().LivenessProbe)
 	})
+
 	if first.probe(first.main().ReadinessProbe) == nil {
 		t.Fatal("one of three masters is ready by itself")
 	} else if r.objects[masters].Spec.PodManagementPolicy != "Parallel" {
 		t.Fatal("Kubernetes would wait for the first master forever")
 	}
+
 	r.start(masters, "forebay-master-1", "b")
 	r.start(masters, "forebay-master-2", "c")
 	r.start("DaemonSet/forebay-worker", "worker-b", "b")
@@ -249,6 +263,7 @@ func (k *kubernetes) testTLS(t *testing.T) {
 
 	token, err := admin.exec("forebay", "auth", "token", "create", "root")
 	must(t, err)
+
 	token = strings.TrimSpace(token)
 	https := r.verifying("forebay-gateway-tls", "ca.crt", "forebay-gateway.tls.svc")
 	files := "https://" + gateway.address("rest") + "/api/v1/files?path="
@@ -262,6 +277,7 @@ func (k *kubernetes) testTLS(t *testing.T) {
 			t.Errorf("a file from the gateway has %q, %v", text, err)
 		}
 	}
+
 	throughGateway("/rest")
 	r.checkServices()
 	r.checkCSI()
@@ -270,10 +286,12 @@ func (k *kubernetes) testTLS(t *testing.T) {
 	for i := range 3 {
 		r.pods[fmt.Sprint("forebay-master-", i)].replace(syscall.SIGKILL)
 	}
+
 	r.pods["worker-b"].replace(syscall.SIGTERM)
 	r.waitReady()
 	admin.waitHealthy(2)
 	throughGateway("/after-failure")
+
 	// One master is replaced, and the others must find it.
 	r.pods["forebay-master-1"].replace(syscall.SIGTERM)
 	r.waitReady()
@@ -300,9 +318,11 @@ func (k *kubernetes) testInsecure(t *testing.T) {
 		"master.replicas differs") {
 		t.Fatalf("adding masters without master.join gave %v", err)
 	}
+
 	_, err = k.install("small", "insecure", "--set", "master.replicas=3,master.join=true")
 	must(t, err)
 	r.refresh()
+
 	for _, id := range []string{"small-forebay-master-1", "small-forebay-master-2"} {
 		r.start(masters, id, "b")
 		testenv.EventuallyWithin(t, 90*time.Second, "a new master", func() error {
@@ -311,6 +331,7 @@ func (k *kubernetes) testInsecure(t *testing.T) {
 			return err
 		})
 	}
+
 	r.waitReady()
 	admin = admin.replace(syscall.SIGKILL)
 	first.replace(syscall.SIGTERM)
@@ -365,6 +386,7 @@ func (r *release) checkServices() {
 			}
 		}
 	}
+
 	if scraped != 6 {
 		r.t.Errorf("Prometheus would have %d targets, want 3 masters, 2 workers and a gateway", scraped)
 	}
@@ -376,6 +398,7 @@ func (r *release) scrape(service object, port, address string) (n int) {
 	for _, monitor := range r.objects {
 		var selector struct{ MatchLabels map[string]string }
 		json.Unmarshal(monitor.Spec.Selector, &selector)
+
 		for _, e := range monitor.Spec.Endpoints {
 			if e.Port != port || !selects(selector.MatchLabels, service.Metadata.Labels) {
 				continue
@@ -383,7 +406,8 @@ func (r *release) scrape(service object, port, address string) (n int) {
 			ca := e.TLSConfig.CA.Secret
 			text, err := fetch(r.verifying(ca.Name, ca.Key, e.TLSConfig.ServerName), "GET",
 				e.Scheme+"://"+address+"/metrics", "", "")
-			if n++; !strings.Contains(text, "forebay_build_info") {
+			n++
+			if !strings.Contains(text, "forebay_build_info") {
 				r.t.Errorf("scraping %s gave no metrics: %v", service.Metadata.Name, err)
 			}
 		}
@@ -401,47 +425,60 @@ func (r *release) checkCSI() {
 	must(t, errors.Join(syscall.Mount(local, local, "", syscall.MS_BIND, ""),
 		syscall.Mount("", local, "", syscall.MS_SHARED, "")))
 	t.Cleanup(func() { syscall.Unmount(local, syscall.MNT_DETACH) })
+
 	controllerPod := r.start("Deployment/forebay-csi-controller", "csi-controller", "b")
 	nodePod := r.start("DaemonSet/forebay-csi-node", "csi-node", "a")
 	mounter := r.start("DaemonSet/forebay-csi-mounter", "csi-mounter", "a")
 	r.waitReady()
+
 	dial := func(socket string) *grpc.ClientConn {
 		link := r.path(fmt.Sprint(len(socket), ".sock")) // The path of a socket has at most 107 bytes.
 		must(t, os.Symlink(socket, link))
-		testenv.EventuallyWithin(t, 90*time.Second, "a CSI socket", func() error { _, err := os.Stat(link); return err })
+		testenv.EventuallyWithin(t, 90*time.Second, "a CSI socket", func() error {
+			_, err := os.Stat(link)
+			return err
+		})
 		conn, err := grpc.NewClient("unix://"+link, grpc.WithTransportCredentials(insecure.NewCredentials()))
 		must(t, err)
 		t.Cleanup(func() { conn.Close() })
 		return conn
 	}
+
 	_, registered, _ := strings.Cut(nodePod.owner.Spec.Template.Spec.Containers[1].Args[1], "-registration-path=")
 	nodeConn := dial(r.onNode("a", registered))
-	controller, node := csi.NewControllerClient(dial(controllerPod.volumes["socket"]+"/csi.sock")),
-		csi.NewNodeClient(nodeConn)
+	controller := csi.NewControllerClient(dial(controllerPod.volumes["socket"] + "/csi.sock"))
+	node := csi.NewNodeClient(nodeConn)
 
 	var class struct {
 		Provisioner  string
 		Parameters   map[string]string
 		MountOptions []string
 	}
+
 	must(t, json.Unmarshal([]byte(r.run(t, "kubectl", "get", "storageclass/forebay", "-o", "json")), &class))
 	plugin, pluginErr := csi.NewIdentityClient(nodeConn).GetPluginInfo(ctx, &csi.GetPluginInfoRequest{})
 	info, infoErr := node.NodeGetInfo(ctx, &csi.NodeGetInfoRequest{})
-	if must(t, errors.Join(pluginErr, infoErr)); plugin.Name != class.Provisioner || info.NodeId != "a" {
+	must(t, errors.Join(pluginErr, infoErr))
+	if plugin.Name != class.Provisioner || info.NodeId != "a" {
 		t.Errorf("the node plugin is %s on %s", plugin.Name, info.NodeId)
 	}
+
 	capability := &csi.VolumeCapability{
 		AccessType: &csi.VolumeCapability_Mount{
 			Mount: &csi.VolumeCapability_MountVolume{MountFlags: class.MountOptions},
 		},
 		AccessMode: &csi.VolumeCapability_AccessMode{Mode: csi.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER},
 	}
+
 	created, err := controller.CreateVolume(ctx, &csi.CreateVolumeRequest{
 		Name: "pvc-1", Parameters: class.Parameters, VolumeCapabilities: []*csi.VolumeCapability{capability},
 		CapacityRange: &csi.CapacityRange{RequiredBytes: 1 << 30},
 	})
 	must(t, err)
-	id, staging, target := created.Volume.VolumeId, kubelet+"/staging", kubelet+"/pod"
+	id := created.Volume.VolumeId
+	staging := kubelet + "/staging"
+	target := kubelet + "/pod"
+
 	// The directory has its group only in the namespace, and must keep it after a sync.
 	_, err = r.pods["admin"].exec("forebay", "fs", "ls", "-R", "--sync", "0s", "/")
 	must(t, err)
@@ -457,6 +494,7 @@ func (r *release) checkCSI() {
 	if text, err := r.pods["admin"].exec("forebay", "fs", "cat", id+"/file"); text != "from a pod\n" {
 		t.Errorf("a file from a volume has %q, %v", text, err)
 	}
+
 	text, err := mounter.exec("forebay", "csi", "volumes", "--socket", "/csi/mounter.sock")
 	must(t, err)
 	t.Logf("the mounter's volumes:\n%s", text)
@@ -466,6 +504,7 @@ func (r *release) checkCSI() {
 	must(t, err)
 	_, err = controller.DeleteVolume(ctx, &csi.DeleteVolumeRequest{VolumeId: id})
 	must(t, err)
+
 	for _, p := range []*pod{controllerPod, nodePod, mounter} {
 		if !p.stop(syscall.SIGTERM) {
 			t.Errorf("%s did not exit cleanly", p.name)

@@ -136,6 +136,7 @@ func (k *kubernetes) release(t *testing.T, namespace string) *release {
 			}
 		}
 	})
+
 	r.refresh()
 	return r
 }
@@ -162,6 +163,7 @@ func (r *release) files(key string) map[string][]byte {
 	} else {
 		must(r.t, json.Unmarshal(r.objects[key].Data, &texts))
 	}
+
 	for name, text := range texts {
 		files[name] = []byte(text)
 	}
@@ -186,6 +188,7 @@ func (r *release) start(owner, name, node string) *pod {
 	if len(spec.Containers) == 0 {
 		t.Fatalf("%s does not exist", owner)
 	}
+
 	p.sandbox = exec.Command("sleep", "infinity")
 	p.sandbox.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
 	must(t, p.sandbox.Start())
@@ -195,14 +198,17 @@ func (r *release) start(owner, name, node string) *pod {
 		fmt.Sprint(p.sandbox.Process.Pid), p.ip)
 	r.publishNames()
 	p.createVolumes()
+
 	for _, c := range spec.InitContainers {
 		if out, err := p.command(c, nil).CombinedOutput(); err != nil {
 			t.Fatalf("init container %s of %s: %v\n%s", c.Name, name, err, out)
 		}
 	}
+
 	log, err := os.OpenFile(filepath.Join(r.dir, name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	must(t, err)
 	defer log.Close()
+
 	for _, c := range spec.Containers {
 		if strings.HasPrefix(c.Image, "registry.k8s.io/") { // The CSI sidecars are not available.
 			continue
@@ -225,6 +231,7 @@ func (p *pod) stop(signal syscall.Signal) (clean bool) {
 		clean = cmd.Wait() == nil && clean
 		timer.Stop()
 	}
+
 	exec.Command("ip", "link", "delete", fmt.Sprint("v", p.sandbox.Process.Pid)).Run()
 	p.sandbox.Process.Kill()
 	p.sandbox.Wait()
@@ -287,11 +294,14 @@ func (p *pod) createVolumes() {
 		p.volumes[claim.Metadata.Name] = filepath.Join(p.dir, "claims", claim.Metadata.Name+"-"+p.name)
 		must(t, os.MkdirAll(p.volumes[claim.Metadata.Name], 0o755))
 	}
+
 	for _, v := range p.owner.Spec.Template.Spec.Volumes {
-		dir, files := filepath.Join(p.dir, "volumes", p.ip, v.Name), map[string][]byte{}
+		dir := filepath.Join(p.dir, "volumes", p.ip, v.Name)
+		files := map[string][]byte{}
 		switch {
 		case v.HostPath != nil:
-			if dir = p.onNode(p.node, v.HostPath.Path); v.HostPath.Type != "DirectoryOrCreate" {
+			dir = p.onNode(p.node, v.HostPath.Path)
+			if v.HostPath.Type != "DirectoryOrCreate" {
 				_, err := os.Stat(dir)
 				must(t, err)
 			}
@@ -304,10 +314,12 @@ func (p *pod) createVolumes() {
 		case v.EmptyDir == nil:
 			t.Fatalf("the test does not support the type of volume %s", v.Name)
 		}
+
 		must(t, os.MkdirAll(dir, 0o755))
 		if v.EmptyDir != nil {
 			must(t, os.Chmod(dir, 0o777))
 		}
+
 		for name, content := range files {
 			must(t, os.WriteFile(filepath.Join(dir, name), content, 0o644))
 		}
@@ -344,9 +356,11 @@ func (p *pod) command(c container, argv []string) *exec.Cmd {
 			script += fmt.Sprintf("mount -o remount,bind,ro .%s\n", m.MountPath)
 		}
 	}
+
 	if security.ReadOnlyRootFilesystem {
 		script += "mount -o remount,bind,ro $root\n"
 	}
+
 	user := *cmp.Or(security.RunAsUser, spec.SecurityContext.RunAsUser, new(10001))
 	group := *cmp.Or(security.RunAsGroup, spec.SecurityContext.RunAsGroup, new(10001))
 	args := []string{"setpriv", fmt.Sprint("--reuid=", user), fmt.Sprint("--regid=", group), "--clear-groups"}
@@ -354,10 +368,12 @@ func (p *pod) command(c container, argv []string) *exec.Cmd {
 		set := strings.ToLower(strings.Join(append([]string{"-all"}, security.Capabilities.Add...), ",+"))
 		args = append(args, "--no-new-privs", "--bounding-set="+set)
 	}
+
 	args = append(args, "env", "-i", "-C", cmp.Or(c.WorkingDir, "/"), "PATH=/image:/usr/bin:/bin")
 	if links := spec.EnableServiceLinks; links == nil || *links {
 		args = append(args, "FOREBAY_GATEWAY_PORT=tcp://10.96.0.2:20008")
 	}
+
 	fields := map[string]string{"metadata.name": p.name, "status.podIP": p.ip, "spec.nodeName": p.node}
 	var references []string
 	expand := func(s string) string { return strings.NewReplacer(references...).Replace(s) }
@@ -365,14 +381,17 @@ func (p *pod) command(c container, argv []string) *exec.Cmd {
 		value := expand(e.Value) + fields[e.ValueFrom.FieldRef.FieldPath]
 		args, references = append(args, e.Name+"="+value), append(references, "$("+e.Name+")", value)
 	}
+
 	if argv == nil {
-		if argv = slices.Concat(c.Command, c.Args); c.Command == nil {
+		argv = slices.Concat(c.Command, c.Args)
+		if c.Command == nil {
 			argv = append([]string{"forebay"}, argv...)
 		}
 		for i := range argv {
 			argv[i] = expand(argv[i])
 		}
 	}
+
 	cmd := exec.Command("nsenter", slices.Concat([]string{
 		"-t", fmt.Sprint(p.sandbox.Process.Pid), "-n", "unshare", "--mount", "--propagation", "unchanged",
 		"sh", "-ec", script + `exec chroot $root "$@"`, "sh",
@@ -408,6 +427,7 @@ func (p *pod) probe(probes ...*probe) error {
 			_, err = fetch(&tls.Config{InsecureSkipVerify: true}, http.MethodGet,
 				strings.ToLower(get.Scheme)+"://"+p.address(get.Port)+get.Path, "", "")
 		}
+
 		if err != nil {
 			return fmt.Errorf("%s: %w", p.name, err)
 		}

@@ -19,6 +19,7 @@ func (c *cluster) workerMetric(t *testing.T, prefix string) (sum float64) {
 	t.Helper()
 	text, err := get(t.Context(), "http://"+c.Nodes("worker")[0].HTTP+"/metrics")
 	must(t, err)
+
 	for line := range strings.Lines(string(text)) {
 		if fields := strings.Fields(line); strings.HasPrefix(line, "forebay_worker_"+prefix) {
 			value, err := strconv.ParseFloat(fields[len(fields)-1], 64)
@@ -32,7 +33,8 @@ func (c *cluster) workerMetric(t *testing.T, prefix string) (sum float64) {
 // TestWorkerBytes compares a worker's metrics with the bytes that clients really read and wrote.
 func TestWorkerBytes(t *testing.T) {
 	const size, local = 5 << 20, `read_bytes_total{source="local"}`
-	c, ctx := startCluster(t, 1), t.Context()
+	c := startCluster(t, 1)
+	ctx := t.Context()
 	must(t, c.client.WriteFile(ctx, "/f", make([]byte, size)))
 
 	c.command(t, "fs", "cat", "/f")
@@ -44,10 +46,12 @@ func TestWorkerBytes(t *testing.T) {
 	f, err := c.client.Open(ctx, "/f")
 	must(t, err)
 	defer f.Close()
+
 	for range reads {
 		_, err := f.ReadAt(make([]byte, 10), 0)
 		must(t, err)
 	}
+
 	testenv.EventuallyWithin(t, 30*time.Second, "short-circuit reads are counted", func() error {
 		if got := c.workerMetric(t, local) - size; got != 10*reads {
 			return fmt.Errorf("%d reads of 10 bytes count as %v bytes", reads, got)
@@ -60,6 +64,7 @@ func TestWorkerBytes(t *testing.T) {
 		must(t, c.client.WriteFile(ctx, fmt.Sprint("/", i), make([]byte, fileSize),
 			client.WithWriteType(dfs.WriteMustCache)))
 	}
+
 	testenv.EventuallyWithin(t, 30*time.Second, "unevictable bytes are counted", func() error {
 		if got := c.workerMetric(t, "tier_unevictable_bytes"); got != files*fileSize {
 			return fmt.Errorf("%v bytes are unevictable, want %d", got, files*fileSize)

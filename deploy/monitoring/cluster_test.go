@@ -52,6 +52,7 @@ func startCluster(t *testing.T, masters int, env ...string) *cluster {
 	must(t, os.MkdirAll(filepath.Join(c.under, "bucket"), 0o755))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	var err error
 	c.Cluster, err = testcluster.Start(testcluster.Config{
 		Binary: c.binary, Dir: c.dir, Masters: masters, Workers: 1, Capacity: "64MiB", RootURI: c.under,
@@ -59,10 +60,12 @@ func startCluster(t *testing.T, masters int, env ...string) *cluster {
 	})
 	must(t, err)
 	t.Cleanup(func() { _ = c.Close() })
+
 	must(t, c.Ready(ctx))
 	c.client, err = c.Client(func(cfg *hostclient.Config) { cfg.Timeout = 10 * time.Second })
 	must(t, err)
 	t.Cleanup(func() { _ = c.client.Close() })
+
 	c.gateway, err = c.Gateway(ctx, "gateway")
 	must(t, err)
 	user := client.CurrentUser().User
@@ -94,14 +97,17 @@ func get(ctx context.Context, url string, header ...string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for i := 0; i < len(header); i += 2 {
 		request.Header.Set(header[i], header[i+1])
 	}
+
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return nil, err
 	}
 	defer response.Body.Close()
+
 	body, err := io.ReadAll(response.Body)
 	if err == nil && response.StatusCode != http.StatusOK {
 		err = fmt.Errorf("GET %s: %s: %.300s", url, response.Status, body)

@@ -26,11 +26,13 @@ func TestPrometheus(t *testing.T) {
 	if tools == "" {
 		testenv.Missing(t, "needs Prometheus: run make test-metrics")
 	}
+
 	c := startCluster(t, 3)
 	targets := []string{c.gateway.Address}
 	for _, n := range append(c.Nodes("master"), c.Nodes("worker")...) {
 		targets = append(targets, n.HTTP)
 	}
+
 	point := ""
 	if device, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0); err != nil {
 		t.Logf("SKIPPED the metrics of FUSE mounts: %v", err)
@@ -39,8 +41,10 @@ func TestPrometheus(t *testing.T) {
 		mount, err := c.Mount(t.Context(), "mount")
 		must(t, err)
 		t.Cleanup(mount.Stop)
-		point, targets = mount.Point(), append(targets, mount.HTTP)
+		point = mount.Point()
+		targets = append(targets, mount.HTTP)
 	}
+
 	jobWorkerHTTP := freeAddress(t)
 	start(t, c.binary, "job-worker", "-m", strings.Join(c.Masters(), ","), "--set",
 		"executor.http.address="+jobWorkerHTTP)
@@ -58,11 +62,13 @@ func TestPrometheus(t *testing.T) {
 		}
 		return err
 	})
+
 	t.Logf("all %d queries of the dashboard return data", len(queries))
 	stopLoad()
 
 	promtool(t, tools, nil, "check", "rules", "alerts.yaml")
 	promtool(t, tools, nil, "test", "rules", "testdata/alerts_test.yaml")
+
 	var exported []byte
 	for _, target := range targets {
 		text, err := get(t.Context(), "http://"+target+"/metrics")
@@ -70,11 +76,13 @@ func TestPrometheus(t *testing.T) {
 		promtool(t, tools, text, "check", "metrics")
 		exported = append(exported, text...)
 	}
+
 	for _, name := range regexp.MustCompile(`forebay_\w+`).FindAllString(readFile(t, "alerts.yaml"), -1) {
 		if !bytes.Contains(exported, []byte("\n"+name)) {
 			t.Errorf("an alert uses %s, which no process exports", name)
 		}
 	}
+
 	if alerts := p.alerts(t, "pending|firing"); len(alerts) > 0 {
 		t.Fatalf("a healthy cluster has the alerts %v", alerts)
 	}
@@ -83,8 +91,10 @@ func TestPrometheus(t *testing.T) {
 		err = c.client.WriteFile(t.Context(), fmt.Sprint("/fill-", i), make([]byte, 1<<20),
 			client.WithWriteType(dfs.WriteMustCache))
 	}
+
 	c.Leader(t.Context()).Kill()
 	must(t, os.Rename(remote, remote+".gone"))
+
 	want := []string{"ForebayMasterDown", "ForebayStoreFailing", "ForebayTierFull"}
 	testenv.EventuallyWithin(t, 3*time.Minute, "the alerts fire", func() error {
 		err := c.client.Mkdir(t.Context(), fmt.Sprint("/remote/", time.Now().UnixNano()))

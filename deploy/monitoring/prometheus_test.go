@@ -40,6 +40,7 @@ func TestRunbooks(t *testing.T) {
 	if n := strings.Count(runbooks, "\n## "); n != len(alerts) || n == 0 {
 		t.Errorf("%d alerts have %d runbooks", len(alerts), n)
 	}
+
 	for _, alert := range alerts {
 		if !strings.Contains(runbooks, "\n## "+alert[1]+"\n") ||
 			!strings.Contains(rules, "runbooks.md#"+strings.ToLower(alert[1])+"\n") {
@@ -62,6 +63,7 @@ func (c *cluster) startLoad(t *testing.T, point string) (stop func()) {
 		if err != nil {
 			return err
 		}
+
 		_, readErr := c.client.ReadFile(ctx, cold)
 		_, s3Err := c.s3.PutObject(ctx, "bucket", "put", bytes.NewReader(data), int64(len(data)),
 			minio.PutObjectOptions{})
@@ -72,6 +74,7 @@ func (c *cluster) startLoad(t *testing.T, point string) (stop func()) {
 		}
 		return errors.Join(readErr, s3Err, restErr, hdfsErr, err)
 	}
+
 	var running sync.WaitGroup
 	running.Go(func() {
 		ticker := time.NewTicker(100 * time.Millisecond)
@@ -84,6 +87,7 @@ func (c *cluster) startLoad(t *testing.T, point string) (stop func()) {
 			<-ticker.C
 		}
 	})
+
 	stop = func() { cancel(); running.Wait() }
 	t.Cleanup(stop)
 	return stop
@@ -95,6 +99,7 @@ func dashboardQueries(t *testing.T, withFUSE bool) (queries []string) {
 		Panels []struct{ Targets []struct{ Expr string } }
 	}
 	must(t, json.Unmarshal([]byte(readFile(t, "dashboard.json")), &dashboard))
+
 	variables := strings.NewReplacer("$job", "forebay", "$__rate_interval", "10s")
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
@@ -103,6 +108,7 @@ func dashboardQueries(t *testing.T, withFUSE bool) (queries []string) {
 			}
 		}
 	}
+
 	if len(queries) == 0 {
 		t.Fatal("the dashboard has no queries")
 	}
@@ -135,7 +141,8 @@ func promtool(t *testing.T, tools string, input []byte, args ...string) {
 type prometheus string
 
 func startPrometheus(t *testing.T, tools string, targets []string) prometheus {
-	dir, address := t.TempDir(), freeAddress(t)
+	dir := t.TempDir()
+	address := freeAddress(t)
 	rules, err := filepath.Abs("alerts.yaml")
 	must(t, err)
 	config := filepath.Join(dir, "prometheus.yml")

@@ -37,8 +37,10 @@ func (c *collector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusBadRequest)
 		return
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for _, process := range data.ResourceSpans {
 		service := ""
 		for _, a := range process.Resource.Attributes {
@@ -46,6 +48,7 @@ func (c *collector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 				service = strings.TrimPrefix(a.Value.GetStringValue(), "forebay-")
 			}
 		}
+
 		for _, scope := range process.ScopeSpans {
 			for _, s := range scope.Spans {
 				id, parent := hex.EncodeToString(s.SpanId), hex.EncodeToString(s.ParentSpanId)
@@ -59,6 +62,7 @@ func (c *collector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (c *collector) chains() (all []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for id := range c.spans {
 		var chain []string
 		for ; c.spans[id].name != ""; id = c.spans[id].parent {
@@ -70,6 +74,7 @@ func (c *collector) chains() (all []string) {
 		slices.Reverse(chain)
 		all = append(all, strings.Join(chain, " > "))
 	}
+
 	slices.Sort(all)
 	return slices.Compact(all)
 }
@@ -80,11 +85,13 @@ func TestTraces(t *testing.T) {
 	received := &collector{spans: map[string]span{}}
 	server := httptest.NewServer(received)
 	t.Cleanup(server.Close)
+
 	c := startCluster(t, 1, "FOREBAY_TRACING_ENDPOINT="+server.URL, "FOREBAY_TRACING_SAMPLE=1",
 		"OTEL_BSP_SCHEDULE_DELAY=50")
 	for _, name := range []string{"cli", "hdfs", "s3"} {
 		must(t, os.WriteFile(c.under+"/bucket/"+name, make([]byte, 2<<20), 0o644))
 	}
+
 	c.command(t, "fs", "cat", "/bucket/cli")
 	c.command(t, "fs", "rm", "/bucket/cli")
 	const caller = "00f067aa0ba902b7"

@@ -30,8 +30,10 @@ func TestRelease(t *testing.T) {
 	if tools == "" {
 		testenv.Missing(t, "run make test-packages")
 	}
+
 	dir := t.TempDir()
 	snapshot(t, filepath.Join(tools, "goreleaser"), dir)
+
 	t.Run("contents", func(t *testing.T) {
 		for _, pattern := range []string{"*.deb", "*.rpm", "*.tar.gz", "checksums.txt"} {
 			if found, _ := filepath.Glob(filepath.Join(dir, "dist", pattern)); len(found) != 1 {
@@ -39,6 +41,7 @@ func TestRelease(t *testing.T) {
 			}
 		}
 	})
+
 	t.Run("deb", func(t *testing.T) { sandbox(t, dir, "testdata/deb.sh") })
 	t.Run("compose", func(t *testing.T) {
 		config := run(t, nil, filepath.Join(tools, "docker-compose"), "-f", "deploy/docker/compose.yaml",
@@ -81,31 +84,37 @@ func writeServices(t *testing.T, dir string, config []byte) {
 	for _, m := range imageSetup.FindAllStringSubmatch(dockerfile, -1) {
 		fmt.Fprintln(&image, m[1])
 	}
+
 	final := imageProcess.FindStringSubmatch(dockerfile)
 	if final == nil {
 		t.Fatal("the Dockerfile does not end with USER, WORKDIR and ENTRYPOINT")
 	}
+
 	var compose struct {
 		Services map[string]struct {
 			Entrypoint, Command []string
 			Environment         map[string]string
 		}
 	}
+
 	check(t, json.Unmarshal(config, &compose))
 	for name, s := range compose.Services {
 		words := []string{"setpriv", "--reuid", final[1], "--regid", final[2], "--clear-groups", "env", "-C", final[3]}
 		for key, value := range s.Environment {
 			words = append(words, key+"="+value)
 		}
+
 		if s.Entrypoint == nil {
 			s.Entrypoint = []string{final[4]}
 		}
+
 		fmt.Fprintf(&services, "service_%s() {", name)
 		for _, word := range slices.Concat(words, s.Entrypoint, s.Command) {
 			fmt.Fprintf(&services, " '%s'", strings.ReplaceAll(word, "'", `'\''`))
 		}
 		fmt.Fprintln(&services, ` "$@"; }`)
 	}
+
 	check(t, os.WriteFile(filepath.Join(dir, "image.sh"), []byte(image.String()), 0o644))
 	check(t, os.WriteFile(filepath.Join(dir, "services.sh"), []byte(services.String()), 0o644))
 }
@@ -121,6 +130,7 @@ func sandbox(t *testing.T, dir, script string) {
 	} else if err != nil {
 		t.Fatalf("%s: %v\n%s", script, err, out)
 	}
+
 	for _, line := range regexp.MustCompile(`(?m)^(SKIPPED|.*Overall exposure).*`).FindAll(out, -1) {
 		t.Logf("%s", line)
 	}

@@ -62,7 +62,8 @@ var plainName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.-]{0,127}$`)
 
 // parseParameters returns the settings of a new volume from the parameters of its storage class.
 func parseParameters(name string, parameters map[string]string) (settings, error) {
-	s, parent := settings{Mode: 0o777, Owner: "root", Group: "root"}, dfs.Path("/volumes")
+	s := settings{Mode: 0o777, Owner: "root", Group: "root"}
+	parent := dfs.Path("/volumes")
 	for _, key := range slices.Sorted(maps.Keys(parameters)) {
 		var err error
 		var n uint64
@@ -87,14 +88,17 @@ func parseParameters(name string, parameters map[string]string) (settings, error
 					"unknown parameter: use parent, mode, owner, group or inodes")
 			}
 		}
+
 		if err != nil {
 			return s, dfs.Errorf(dfs.InvalidArgument, "read the storage class parameter", key, "want %s, not %q",
 				want, value)
 		}
 	}
+
 	if !plainName.MatchString(name) {
 		name = fmt.Sprintf("volume_%x", sha256.Sum256([]byte(name)))
 	}
+
 	s.Path = parent.Join(name)
 	return s, nil
 }
@@ -109,8 +113,9 @@ func markOf(path dfs.Path, dir *dfs.FileStatus) (s settings, ok bool) {
 
 // quotaFor returns the quota for a requested capacity. A result of 0 means no limit.
 func quotaFor(r *spec.CapacityRange) (int64, error) {
-	required, limit := r.GetRequiredBytes(), r.GetLimitBytes()
-	if required < 0 || limit < 0 || limit > 0 && required > limit {
+	required := r.GetRequiredBytes()
+	limit := r.GetLimitBytes()
+	if required < 0 || limit < 0 || (limit > 0 && required > limit) {
 		return 0, status.Errorf(codes.InvalidArgument, "invalid capacity range from %d to %d bytes", required, limit)
 	}
 	return cmp.Or(required, limit), nil
@@ -160,35 +165,42 @@ func (c *Controller) CreateVolume(
 	case r.VolumeContentSource != nil || len(r.MutableParameters) > 0:
 		return nil, status.Error(codes.InvalidArgument, "snapshots, clones and mutable parameters are not supported")
 	}
+
 	want, parametersErr := parseParameters(r.Name, r.Parameters)
 	quota, quotaErr := quotaFor(r.CapacityRange)
 	if err := cmp.Or(checkCapabilities(r.VolumeCapabilities...), parametersErr, quotaErr); err != nil {
 		return nil, err
 	}
+
 	unlock, err := c.lock(want.Path)
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
+
 	mount, err := c.mountOf(ctx, want.Path)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := c.removePending(ctx, want.Path); err != nil {
 		return nil, err
 	}
+
 	dir, err := c.client.Stat(ctx, string(want.Path))
 	if dfs.IsKind(err, dfs.NotFound) {
 		err = c.create(ctx, want, quota)
 	} else if err == nil {
 		quota, err = c.checkExisting(ctx, dir, want, r.CapacityRange)
 	}
+
 	if err != nil {
 		return nil, err
 	}
 	if err := c.checkSameMount(ctx, want.Path, mount); err != nil {
 		return nil, err
 	}
+
 	id := volumeID(mount, want.Path)
 	return &spec.CreateVolumeResponse{Volume: &spec.Volume{VolumeId: id, CapacityBytes: quota}}, nil
 }
@@ -224,6 +236,7 @@ func (c *Controller) checkExisting(
 		return 0, dfs.Errorf(dfs.AlreadyExists, "create volume", string(want.Path),
 			"the path exists, and the driver did not create it: rename it, or use it as a static volume")
 	}
+
 	usage, err := admin.For(c.client).KnownUsage(ctx, want.Path)
 	if err == nil && (have != want || !satisfies(usage.QuotaBytes, capacity)) {
 		err = dfs.Errorf(dfs.AlreadyExists, "create volume", string(want.Path),
@@ -242,18 +255,22 @@ func (c *Controller) create(ctx context.Context, s settings, quota int64) error 
 	if dfs.IsKind(err, dfs.NotFound) {
 		err = c.client.Mkdir(ctx, string(parent), client.WithMode(0o711))
 	}
+
 	if dfs.IsKind(err, dfs.NotFound) {
 		return dfs.Errorf(dfs.Conflict, "create volume", string(s.Path),
 			"%s does not exist: create it, or mount an under store there", parent.Parent())
 	} else if err != nil && !dfs.IsKind(err, dfs.AlreadyExists) {
 		return err
 	}
+
 	// The owner creates the directory, because a change of owner fails in a directory store unless
 	// the servers run as root. The parent must therefore be writable by every user.
-	dir, owner := pendingPath(s.Path), dfs.Identity{User: s.Owner, Groups: []string{s.Group}}
+	dir := pendingPath(s.Path)
+	owner := dfs.Identity{User: s.Owner, Groups: []string{s.Group}}
 	if err := c.client.Mkdir(ctx, string(dir.Parent()), client.WithMode(0o700)); err != nil {
 		return err
 	}
+
 	// This also clears an inherited setgid bit, which would override the group.
 	if err := c.client.SetAttr(ctx, string(dir.Parent()), client.Attributes{Mode: new(uint32(0o1733))}); err != nil {
 		return err
@@ -261,10 +278,12 @@ func (c *Controller) create(ctx context.Context, s settings, quota int64) error 
 	if err := c.client.As(owner).Mkdir(ctx, string(dir), client.WithMode(s.Mode)); err != nil {
 		return err
 	}
+
 	mark, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}
+
 	if err := c.client.SetXattr(ctx, string(dir), markXattr, mark, client.XattrAny); err != nil {
 		return err
 	}
@@ -302,12 +321,17 @@ func (c *Controller) find(ctx context.Context, op, id string) (dir *dfs.FileStat
 	if err != nil {
 		return nil, nil, dfs.Errorf(dfs.NotFound, op, id, "the ID is not that of a dynamic volume")
 	}
-	if unlock, err = c.lock(path); err != nil {
+
+	unlock, err = c.lock(path)
+	if err != nil {
 		return nil, nil, err
 	}
-	if dir, err = c.client.Stat(ctx, string(path)); err == nil {
+
+	dir, err = c.client.Stat(ctx, string(path))
+	if err == nil {
 		_, err = c.checkStore(ctx, op, id, path)
 	}
+
 	if err == nil {
 		if _, ok := markOf(path, dir); ok {
 			return dir, unlock, nil
@@ -315,6 +339,7 @@ func (c *Controller) find(ctx context.Context, op, id string) (dir *dfs.FileStat
 		err = dfs.Errorf(dfs.Conflict, op, id, "the path lacks the driver's mark, so it may belong to another "+
 			"program: change it with 'forebay fs', and give its PersistentVolume the reclaim policy Retain")
 	}
+
 	unlock()
 	return nil, nil, err
 }
@@ -327,12 +352,14 @@ func (c *Controller) DeleteVolume(
 	if r.VolumeId == "" {
 		return nil, missing("volume ID")
 	}
+
 	dir, unlock, err := c.find(ctx, "delete volume", r.VolumeId)
 	if err == nil {
 		defer unlock()
 		// Without Force, this fails if the under store has entries that Forebay has not seen.
 		err = c.client.Remove(ctx, withoutHash(r.VolumeId), client.RemoveOptions{Recursive: true, Only: dir.File()})
 	}
+
 	if dfs.IsKind(err, dfs.NotFound) {
 		err = c.checkGone(ctx, r.VolumeId)
 	}
@@ -350,10 +377,12 @@ func (c *Controller) checkGone(ctx context.Context, id string) error {
 	if err != nil {
 		return nil // No volume has ever had this ID.
 	}
+
 	mount, err := c.checkStore(ctx, op, id, path)
 	if err != nil {
 		return err
 	}
+
 	switch _, err := c.client.Stat(ctx, string(path), client.WithSyncInterval(0)); {
 	case err == nil:
 		return dfs.Errorf(dfs.Conflict, op, id,
@@ -388,11 +417,13 @@ func (c *Controller) ControllerExpandVolume(
 	case quota == 0:
 		return nil, missing("capacity range")
 	}
+
 	dir, unlock, err := c.find(ctx, "expand volume", r.VolumeId)
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
+
 	usage, err := admin.For(c.client).KnownUsage(ctx, dir.Path)
 	switch {
 	case err != nil:
@@ -404,6 +435,7 @@ func (c *Controller) ControllerExpandVolume(
 	default:
 		err = admin.For(c.client).SetQuota(ctx, dir.Path, nil, &quota)
 	}
+
 	if err != nil {
 		return nil, err
 	}
@@ -420,6 +452,7 @@ func (c *Controller) ValidateVolumeCapabilities(
 	case len(r.VolumeCapabilities) == 0:
 		return nil, missing("volume capabilities")
 	}
+
 	path, err := directoryOf(r.VolumeId, r.VolumeContext)
 	if err == nil {
 		_, err = c.client.Stat(ctx, string(path))
@@ -430,6 +463,7 @@ func (c *Controller) ValidateVolumeCapabilities(
 	if err := checkCapabilities(r.VolumeCapabilities...); err != nil {
 		return &spec.ValidateVolumeCapabilitiesResponse{Message: err.Error()}, nil
 	}
+
 	return &spec.ValidateVolumeCapabilitiesResponse{Confirmed: &spec.ValidateVolumeCapabilitiesResponse_Confirmed{
 		VolumeContext: r.VolumeContext, VolumeCapabilities: r.VolumeCapabilities,
 	}}, nil

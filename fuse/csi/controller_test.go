@@ -38,23 +38,27 @@ func createRequest(name string, bytes int64, parameters map[string]string) *spec
 // TestController checks that the controller changes and removes only what it has created.
 func TestController(t *testing.T) {
 	c, under := nodetest.Embedded(t)
-	ctx, controller := t.Context(), NewController(c)
+	ctx := t.Context()
+	controller := NewController(c)
 	create := func(t *testing.T, name string) string {
 		t.Helper()
 		r, err := controller.CreateVolume(ctx, createRequest(name, 1<<20, nil))
 		must(t, err)
 		return r.Volume.VolumeId
 	}
+
 	remove := func(id string) error {
 		_, err := controller.DeleteVolume(ctx, &spec.DeleteVolumeRequest{VolumeId: id})
 		return err
 	}
+
 	expand := func(id string, bytes int64) (int64, error) {
 		r, err := controller.ControllerExpandVolume(ctx, &spec.ControllerExpandVolumeRequest{
 			VolumeId: id, CapacityRange: &spec.CapacityRange{RequiredBytes: bytes},
 		})
 		return r.GetCapacityBytes(), err
 	}
+
 	// survives checks that deleting the volume id fails, and leaves the local file in place.
 	survives := func(t *testing.T, id, file string) {
 		t.Helper()
@@ -64,6 +68,7 @@ func TestController(t *testing.T) {
 		_, err := os.Stat(file)
 		must(t, err)
 	}
+
 	writeBehind := func(t *testing.T, path string) string {
 		t.Helper()
 		file := filepath.Join(under, path)
@@ -75,20 +80,24 @@ func TestController(t *testing.T) {
 	t.Run("life cycle", func(t *testing.T) {
 		id := create(t, "a")
 		must(t, c.WriteFile(ctx, id+"/dir/file", []byte("data"), client.WithParents()))
+
 		for _, bytes := range []int64{3 << 20, 2 << 20} {
 			if got, err := expand(id, bytes); err != nil || got != 3<<20 {
 				t.Errorf("expanding to %d gave %d, %v", bytes, got, err)
 			}
 		}
+
 		must(t, remove(id))
 		must(t, remove(id))
 		if left, err := os.ReadDir(filepath.Join(under, "volumes")); err != nil || len(left) > 0 {
 			t.Errorf("the under store has %v, %v", left, err)
 		}
 	})
+
 	t.Run("parameters, after an interrupted attempt", func(t *testing.T) {
 		must(t, c.Mkdir(ctx, string(pendingPath("/team/b")), client.WithParents()))
 		must(t, c.SetAttr(ctx, "/team", client.Attributes{Mode: new(uint32(0o2755))}))
+
 		parameters := map[string]string{
 			"parent": "/team", "mode": "2770", "owner": "4321", "group": "8765", "inodes": "9",
 		}
@@ -96,6 +105,7 @@ func TestController(t *testing.T) {
 			_, err := controller.CreateVolume(ctx, createRequest("b", 5, parameters))
 			must(t, err)
 		}
+
 		s, err := c.Stat(ctx, "/team/b", client.WithSyncInterval(0))
 		must(t, err)
 		u, err := admin.For(c).KnownUsage(ctx, "/team/b")
@@ -103,18 +113,21 @@ func TestController(t *testing.T) {
 		if s.Mode != 0o2770 || s.Owner != "4321" || s.Group != "8765" || u.QuotaInodes != 9 || u.QuotaBytes != 5 {
 			t.Errorf("the volume has mode %o, owner %s:%s and usage %v", s.Mode, s.Owner, s.Group, u)
 		}
+
 		parameters["mode"] = "777"
 		_, err = controller.CreateVolume(ctx, createRequest("b", 5, parameters))
 		if !dfs.IsKind(err, dfs.AlreadyExists) {
 			t.Errorf("creating it with another mode gave %v", err)
 		}
 	})
+
 	t.Run("hostile requests", func(t *testing.T) {
 		for _, name := range []string{"..", "../x", "a/b", pendingPrefix + "a"} {
 			if id := dfs.MustPath(create(t, name)); id.Parent() != "/volumes" || id.Name() == name {
 				t.Errorf("the name %q became %s", name, id)
 			}
 		}
+
 		for _, p := range []map[string]string{
 			{"parent": "/volumes/../etc"}, {"parent": "relative"}, {"parent": "/unmounted/volumes"}, {"mode": "17777"},
 			{"inodes": "-1"}, {"typo": "1"},
@@ -124,27 +137,33 @@ func TestController(t *testing.T) {
 			}
 		}
 	})
+
 	t.Run("another program's directory", func(t *testing.T) {
 		file := writeBehind(t, "/volumes/theirs/file")
 		_, err := controller.CreateVolume(ctx, createRequest("theirs", 1, nil))
 		if !dfs.IsKind(err, dfs.AlreadyExists) {
 			t.Errorf("creating a volume there gave %v", err)
 		}
+
 		if _, err := expand("/volumes/theirs", 1); err == nil {
 			t.Error("expanding it succeeded")
 		}
+
 		for _, id := range []string{"/volumes/theirs", "/volumes/theirs/file", "/volumes", "/"} {
 			survives(t, id, file)
 		}
+
 		must(t, remove(create(t, "d")+"/../theirs")) // No volume has this ID.
 		survives(t, "/volumes/theirs", file)
 	})
+
 	t.Run("another program's file in a volume", func(t *testing.T) {
 		id := create(t, "e")
 		file := writeBehind(t, id+"/theirs")
 		survives(t, id, file)
 		survives(t, id, file) // The first attempt must not have made the file part of the volume.
 	})
+
 	t.Run("a moved volume, and a link to it", func(t *testing.T) {
 		id := create(t, "f")
 		must(t, c.WriteFile(ctx, id+"/file", []byte("data")))
@@ -153,18 +172,23 @@ func TestController(t *testing.T) {
 		survives(t, "/kept", filepath.Join(under, "kept/file"))
 		survives(t, id, filepath.Join(under, "kept/file"))
 	})
+
 	t.Run("an unmounted under store", func(t *testing.T) {
-		a, store := admin.For(c), admin.Mount{Path: "/store", URI: t.TempDir(), SyncInterval: -1}
+		a := admin.For(c)
+		store := admin.Mount{Path: "/store", URI: t.TempDir(), SyncInterval: -1}
 		must(t, a.Mount(ctx, store))
+
 		var ids []string
 		for _, name := range []string{"deleted", "h"} {
 			r, err := controller.CreateVolume(ctx, createRequest(name, 9, map[string]string{"parent": "/store/v"}))
 			must(t, err)
 			ids = append(ids, r.Volume.VolumeId)
 		}
+
 		must(t, remove(ids[0]))
 		must(t, remove(ids[0]))
-		id, file := ids[1], filepath.Join(store.URI, "v/h/file")
+		id := ids[1]
+		file := filepath.Join(store.URI, "v/h/file")
 		dir, err := directoryOf(id, nil)
 		must(t, err)
 		must(t, c.WriteFile(ctx, string(dir.Join("file")), []byte("data")))
@@ -185,8 +209,10 @@ func TestController(t *testing.T) {
 		must(t, c.Remove(ctx, string(dir), client.RemoveOptions{Recursive: true, Force: true}))
 		must(t, remove(id))
 	})
+
 	t.Run("an under store in a volume", func(t *testing.T) {
-		id, store := create(t, "g"), t.TempDir()
+		id := create(t, "g")
+		store := t.TempDir()
 		must(t, os.WriteFile(filepath.Join(store, "file"), nil, 0o644))
 		must(t, admin.For(c).Mount(ctx, admin.Mount{Path: dfs.MustPath(id + "/store"), URI: store}))
 		survives(t, id, filepath.Join(store, "file"))
@@ -221,7 +247,7 @@ func TestVolumeOf(t *testing.T) {
 			VolumeCapability: capability(c.options...),
 		})
 		if (err == nil) != (c.want != "") ||
-			err == nil && (v.Directory != c.want || !slices.Equal(v.Options, c.options)) {
+			(err == nil && (v.Directory != c.want || !slices.Equal(v.Options, c.options))) {
 			t.Errorf("%+v: got %+v, %v", c, v, err)
 		}
 	}

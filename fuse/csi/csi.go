@@ -42,6 +42,7 @@ func (p *Plugin) Serve(ctx context.Context, l net.Listener) error {
 		spec.RegisterNodeServer(server, p.Node)
 	}
 	defer context.AfterFunc(ctx, server.Stop)()
+
 	if err := server.Serve(l); ctx.Err() == nil {
 		return err
 	}

@@ -61,12 +61,14 @@ func startDriver(t *testing.T) *driver {
 	if os.Getenv("FOREBAY_CSI_SANITY") == "" {
 		testenv.Missing(t, "needs root and csi-sanity: run make test-csi")
 	}
+
 	d := &driver{binary: testenv.Forebay(t), dir: t.TempDir(), processes: map[string]*exec.Cmd{}}
 	must(t, os.Chmod(filepath.Dir(d.dir), 0o755))
 	d.kubelet = d.path("kubelet")
 	must(t, errors.Join(os.Mkdir(d.kubelet, 0o755), os.Mkdir(d.path("under"), 0o755)))
 	must(t, syscall.Mount(d.kubelet, d.kubelet, "", syscall.MS_BIND, ""))
 	t.Cleanup(func() { syscall.Unmount(d.kubelet, syscall.MNT_DETACH) })
+
 	must(t, syscall.Mount("", d.kubelet, "", syscall.MS_SHARED, ""))
 	var err error
 	d.cluster, err = testcluster.Start(testcluster.Config{
@@ -74,18 +76,21 @@ func startDriver(t *testing.T) *driver {
 	})
 	must(t, err)
 	t.Cleanup(func() { d.cluster.Close() })
+
 	must(t, d.cluster.Ready(t.Context()))
 	d.client, err = d.cluster.Client(nil)
 	must(t, err)
 	t.Cleanup(func() {
 		d.client.Close()
 		for name := range d.processes {
-			if d.kill(name); t.Failed() {
+			d.kill(name)
+			if t.Failed() {
 				log, _ := os.ReadFile(d.path(name + ".log"))
 				t.Logf("the end of the %s's log:\n%s", name, log[max(0, len(log)-4000):])
 			}
 		}
 	})
+
 	dial := func(name string) *grpc.ClientConn {
 		d.start(t, name)
 		conn, err := grpc.NewClient("unix://"+d.path(name+".sock"),
@@ -95,6 +100,7 @@ func startDriver(t *testing.T) *driver {
 		t.Cleanup(func() { conn.Close() })
 		return conn
 	}
+
 	d.start(t, "mounter")
 	d.ControllerClient, d.NodeClient = spec.NewControllerClient(dial("controller")), spec.NewNodeClient(dial("node"))
 	return d
@@ -107,6 +113,7 @@ func (d *driver) start(t *testing.T, name string) {
 	t.Helper()
 	certs, err := d.cluster.Certs("gateway/csi")
 	must(t, err)
+
 	cluster := []string{"--master", d.cluster.Masters()[0], "--certs", certs}
 	cmd := exec.Command(d.binary, append([]string{"csi", name}, map[string][]string{
 		"controller": append(cluster, "--endpoint", d.path("controller.sock")),
@@ -114,13 +121,18 @@ func (d *driver) start(t *testing.T, name string) {
 		"mounter": append(cluster,
 			"--socket", d.path("mounter.sock"), "--state-dir", d.path("state"), "--kubelet-dir", d.kubelet),
 	}[name]...)...)
+
 	log, err := os.OpenFile(d.path(name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	must(t, err)
 	defer log.Close()
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, &syscall.SysProcAttr{Setsid: true}
+
+	cmd.Stdout = log
+	cmd.Stderr = log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if name == "mounter" {
 		cmd.SysProcAttr.Cloneflags = syscall.CLONE_NEWNS
 	}
+
 	starts := d.count(name, " is up")
 	must(t, cmd.Start())
 	d.processes[name] = cmd
@@ -295,17 +307,20 @@ func (d *driver) testSanity(t *testing.T) {
 // testQuota checks that a volume's capacity is enforced, reported and expanded.
 func (d *driver) testQuota(t *testing.T) {
 	v := d.dynamic(t, 1<<20, nil)
-	target, data := v.publish(false), random(768<<10)
+	target := v.publish(false)
+	data := random(768 << 10)
 	must(t, os.WriteFile(target+"/first", data, 0o644))
 	if err := os.WriteFile(target+"/second", data, 0o644); !errors.Is(err, syscall.EDQUOT) {
 		t.Fatalf("exceeding the quota gave %v", err)
 	}
+
 	stats, err := d.NodeGetVolumeStats(t.Context(),
 		&spec.NodeGetVolumeStatsRequest{VolumeId: v.request.VolumeId, VolumePath: target})
 	must(t, err)
 	if u := stats.Usage[0]; u.Total != 1<<20 || u.Used != 768<<10 || u.Available != 256<<10 {
 		t.Errorf("the usage is %v", u)
 	}
+
 	_, err = d.ControllerExpandVolume(t.Context(), &spec.ControllerExpandVolumeRequest{
 		VolumeId: v.request.VolumeId, CapacityRange: &spec.CapacityRange{RequiredBytes: 4 << 20},
 	})
@@ -332,6 +347,7 @@ func (v volume) exceedQuota(target string) int {
 			v.t.Fatalf("exceeding the quota gave %v", err)
 		}
 	}
+
 	v.t.Fatal("the volume still accepts writes that it cannot upload")
 	return 0
 }
@@ -361,6 +377,7 @@ func (d *driver) testUnsent(t *testing.T) {
 	if total := d.removeUnsent(t); total != 3<<20 {
 		t.Errorf("the unsent files have %d bytes, want 3 MiB", total)
 	}
+
 	must(t, os.WriteFile(target+"/file", []byte("fits"), 0o644))
 	v.remove(target)
 }
@@ -374,12 +391,15 @@ func (d *driver) testSmallDisk(t *testing.T) {
 	}
 	inMounter("mount", "-t", "tmpfs", "-o", "size=16m", "tmpfs", d.path("state/staging"))
 	defer inMounter("umount", "-l", d.path("state/staging"))
+
 	v := d.dynamic(t, 10, nil)
 	target := v.publish(false)
+
 	// The kernel sends RELEASE asynchronously, so the last files may be counted late.
 	if n := v.exceedQuota(target); n < 8 || n > 13 {
 		t.Errorf("%d MiB were accepted, want about half of the disk", n)
 	}
+
 	v.remove(target)
 	wantCode(t, "staging a writable volume", d.static(t, "/volumes", "").stage(), codes.ResourceExhausted)
 	v = d.static(t, "/volumes", "", "ro")
@@ -397,6 +417,7 @@ func (d *driver) testStatic(t *testing.T) {
 	if err := os.WriteFile(reader+"/new", nil, 0o644); !errors.Is(err, syscall.EROFS) {
 		t.Errorf("writing to the read-only target gave %v", err)
 	}
+
 	must(t, os.WriteFile(writer+"/new", []byte("new"), 0o644))
 	if s, err := d.client.Stat(t.Context(), "/data/set/new", client.WithLocations()); err != nil || s.CachedBytes != 0 {
 		t.Errorf("a file written with THROUGH has the status %+v, %v", s, err)
@@ -404,11 +425,13 @@ func (d *driver) testStatic(t *testing.T) {
 	if got, err := os.ReadFile(reader + "/new"); string(got) != "new" {
 		t.Errorf("the read-only target has %q, %v", got, err)
 	}
+
 	for _, target := range []string{reader, writer} {
 		if err := exec.Command(target + "/run").Run(); !errors.Is(err, syscall.EACCES) {
 			t.Errorf("executing a file despite noexec gave %v", err)
 		}
 	}
+
 	wantCode(t, "publishing a read-only target as writable", v.publishAt(reader, false), codes.AlreadyExists)
 	wantCode(t, "the same handle for another path", d.static(t, "any handle", "/data").stage(), codes.AlreadyExists)
 	wantCode(t, "unstaging a published volume", v.unstage(), codes.FailedPrecondition)
@@ -442,6 +465,7 @@ func (d *driver) testIdentity(t *testing.T) {
 	if write() == nil {
 		t.Error("a user outside the group could write")
 	}
+
 	must(t, write(5000))
 	if s, err := d.client.Stat(t.Context(), v.request.VolumeId+"/file"); err != nil || s.Owner != "4321" ||
 		s.Group != "5000" {
@@ -455,12 +479,14 @@ func (d *driver) testIdentity(t *testing.T) {
 func (d *driver) testMountPoints(t *testing.T) {
 	v := d.dynamic(t, 1<<20, nil)
 	must(t, os.Symlink(d.path("under"), d.kubelet+"/link"))
+
 	for _, target := range []string{
 		d.path("outside"), d.kubelet, d.kubelet + "/../outside", d.kubelet + "/link", d.kubelet + "/link/x", "relative",
 	} {
 		wantCode(t, "publishing at "+target, v.publishAt(target, false), codes.InvalidArgument)
 		wantCode(t, "unpublishing "+target, v.unpublish(target), codes.InvalidArgument)
 	}
+
 	other := d.kubelet + "/other"
 	must(t, errors.Join(os.Mkdir(other, 0o755), os.WriteFile(other+"/file", nil, 0o644)))
 	wantCode(t, "unpublishing a directory with a file", v.unpublish(other), codes.FailedPrecondition)
@@ -474,21 +500,26 @@ func (d *driver) testMountPoints(t *testing.T) {
 // testPluginKilled checks that open files survive the death of the node plugin and the controller,
 // and then that of the FUSE daemon.
 func (d *driver) testPluginKilled(t *testing.T) {
-	v, data := d.dynamic(t, 1<<30, nil, "passthrough=off"), random(32<<20)
+	v := d.dynamic(t, 1<<30, nil, "passthrough=off")
+	data := random(32 << 20)
 	target := v.publish(false)
 	must(t, d.client.WriteFile(t.Context(), v.request.VolumeId+"/in", data))
+
 	// With O_DIRECT, each read needs the FUSE daemon.
 	in, err := os.OpenFile(target+"/in", os.O_RDONLY|syscall.O_DIRECT, 0)
 	must(t, err)
 	defer in.Close()
+
 	out, err := os.Create(target + "/out")
 	must(t, err)
 	defer out.Close()
+
 	copyQuarter := func() {
 		t.Helper()
 		_, err := io.CopyN(out, in, int64(len(data)/4))
 		must(t, err)
 	}
+
 	copyQuarter()
 	d.kill("node")
 	d.kill("controller")
@@ -501,6 +532,7 @@ func (d *driver) testPluginKilled(t *testing.T) {
 		all := descendants(d.processes["mounter"].Process.Pid)
 		must(t, syscall.Kill(all[len(all)-1], syscall.SIGKILL))
 	}
+
 	copyQuarter()
 	wantCode(t, "unpublishing a volume with open files", v.unpublish(target), codes.FailedPrecondition)
 	must(t, errors.Join(in.Close(), out.Close()))
@@ -529,6 +561,7 @@ func (d *driver) container(t *testing.T, target, script string) (cmd *exec.Cmd, 
 	must(t, err)
 	must(t, cmd.Start())
 	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
+
 	_, err = out.Read(make([]byte, 100))
 	must(t, err)
 	return cmd, fmt.Sprintf("/proc/%d/root%s", cmd.Process.Pid, volume)
@@ -538,25 +571,31 @@ func (d *driver) container(t *testing.T, target, script string) (cmd *exec.Cmd, 
 // pod is killed and its volume unmounted while the cluster does not respond.
 func (d *driver) testPodKilled(t *testing.T) {
 	v := d.dynamic(t, 1<<30, nil)
-	target, worker := v.publish(false), d.cluster.Nodes("worker")[0]
+	target := v.publish(false)
+	worker := d.cluster.Nodes("worker")[0]
+
 	// Closing any copy of the descriptor would flush, so the script reports through its trace.
 	pod, _ := d.container(t, target, `exec 2>&1 >"$0/file"; printf %01000000d 7; set -x; kill -STOP $$`)
 	worker.Pause()
 	defer worker.Resume()
+
 	pod.Process.Kill()
 	pod.Wait()
 	must(t, v.unpublish(target))
 	unstaged := make(chan error, 1)
 	go func() { unstaged <- v.unstage() }()
+
 	testenv.EventuallyWithin(t, time.Minute, "the unmount", func() error {
 		if mounts, _ := mountinfo.GetMounts(mountinfo.FSTypeFilter("fuse.forebay")); len(mounts) > 0 {
 			return errors.New("the volume is mounted")
 		}
 		return nil
 	})
+
 	if s, err := os.Stat(d.path("under") + v.request.VolumeId + "/file"); err == nil && s.Size() > 0 {
 		t.Fatal("the file was flushed too early for this test")
 	}
+
 	worker.Resume()
 	must(t, <-unstaged)
 	v.stored("file", fmt.Appendf(nil, "%01000000d", 7))
@@ -569,19 +608,23 @@ func (d *driver) testMounterKilled(t *testing.T) {
 	v := d.dynamic(t, 1<<20, nil)
 	writer, reader := v.publish(false), v.publish(true)
 	must(t, os.WriteFile(writer+"/file", []byte("flushed"), 0o644))
+
 	pod, inPod := d.container(t, reader, "echo ready; exec sleep 600")
 	for range 2 {
 		open, err := os.Create(writer + "/open")
 		must(t, err)
 		defer open.Close()
+
 		_, err = open.WriteString("unflushed")
 		must(t, err)
 		d.kill("mounter")
 		if err := os.WriteFile(writer+"/lost", nil, 0o644); err == nil {
 			t.Fatal("a write succeeded without a mounter")
 		}
+
 		wantCode(t, "staging without a mounter", v.stage(), codes.Unavailable)
 		d.start(t, "mounter")
+
 		for _, dir := range []string{writer, reader, inPod} {
 			testenv.EventuallyWithin(t, time.Minute, "the restored mount", func() error {
 				got, err := os.ReadFile(dir + "/file")
@@ -591,15 +634,18 @@ func (d *driver) testMounterKilled(t *testing.T) {
 				return nil
 			})
 		}
+
 		if err := open.Close(); err == nil {
 			t.Error("closing a file with lost writes succeeded")
 		}
+
 		must(t, os.WriteFile(writer+"/after", nil, 0o644))
 		if err := os.WriteFile(inPod+"/after", nil, 0o644); !errors.Is(err, syscall.EROFS) {
 			t.Errorf("writing to the restored read-only target gave %v", err)
 		}
 		must(t, d.client.Remove(t.Context(), v.request.VolumeId+"/open", client.RemoveOptions{}))
 	}
+
 	pod.Process.Kill()
 	pod.Wait()
 	v.remove(writer, reader)
@@ -616,7 +662,8 @@ func (d *driver) testMounterKilled(t *testing.T) {
 // testMounterStopped checks that a mounter serves its volumes after SIGTERM, and exits after the
 // last.
 func (d *driver) testMounterStopped(t *testing.T) {
-	v, process := d.dynamic(t, 1<<20, nil), d.processes["mounter"]
+	v := d.dynamic(t, 1<<20, nil)
+	process := d.processes["mounter"]
 	target := v.publish(false)
 	must(t, process.Process.Signal(syscall.SIGTERM))
 	d.waitForLog(t, "mounter", "stopping", 0)
@@ -625,8 +672,10 @@ func (d *driver) testMounterStopped(t *testing.T) {
 	if list, err := mounter.NewClient(d.path("mounter.sock")).List(t.Context()); err != nil || len(list) != 1 {
 		t.Errorf("the mounter lists %v, %v", list, err)
 	}
+
 	v.remove(target)
 	defer time.AfterFunc(time.Minute, func() { process.Process.Kill() }).Stop()
+
 	must(t, process.Wait())
 	delete(d.processes, "mounter")
 	v.stored("file", []byte("late"))

@@ -56,12 +56,14 @@ func volumeOf(r volumeRequest) (v mounter.Volume, err error) {
 	case capability == nil:
 		return v, missing("volume capability")
 	}
+
 	if err := checkCapabilities(capability); err != nil {
 		return v, err
 	}
 	if r.GetStagingTargetPath() == "" {
 		return v, status.Error(codes.FailedPrecondition, "the request has no staging path: stage the volume first")
 	}
+
 	v = mounter.Volume{
 		ID: r.GetVolumeId(), Point: r.GetStagingTargetPath(), Options: capability.GetMount().GetMountFlags(),
 	}
@@ -135,10 +137,12 @@ func (n *Node) NodeGetVolumeStats(
 	case r.VolumePath == "":
 		return nil, missing("volume path")
 	}
+
 	u, err := n.Mounter.Usage(ctx, r.VolumeId, r.VolumePath)
 	if err != nil {
 		return nil, err
 	}
+
 	return &spec.NodeGetVolumeStatsResponse{Usage: []*spec.VolumeUsage{
 		{Unit: spec.VolumeUsage_BYTES, Total: u.Bytes.Total, Used: u.Bytes.Used, Available: u.Bytes.Available},
 		{Unit: spec.VolumeUsage_INODES, Total: u.Inodes.Total, Used: u.Inodes.Used, Available: u.Inodes.Available},

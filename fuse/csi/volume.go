@@ -43,6 +43,7 @@ func directoryOf(id string, attributes map[string]string) (dfs.Path, error) {
 				key, pathAttribute)
 		}
 	}
+
 	if path, ok := attributes[pathAttribute]; ok {
 		return dfs.ParsePath(path)
 	}

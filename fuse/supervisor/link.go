@@ -50,9 +50,11 @@ func inherit(keys []string) (l *Link, err error) {
 		unix.CloseOnExec(fd)
 		return os.NewFile(uintptr(fd), "inherited")
 	}
+
 	l = &Link{socket: next(), BackingFiles: make(map[int32]*os.File)}
 	memory := next()
 	defer memory.Close()
+
 	for _, text := range keys {
 		key, err := strconv.ParseInt(text, 10, 32)
 		if err != nil {
@@ -60,6 +62,7 @@ func inherit(keys []string) (l *Link, err error) {
 		}
 		l.BackingFiles[int32(key)] = next()
 	}
+
 	l.Device = l.BackingFiles[deviceKey]
 	delete(l.BackingFiles, deviceKey)
 	l.Memory, err = unix.Mmap(int(memory.Fd()), 0, memoryBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
@@ -89,10 +92,13 @@ func (l *Link) send(key int32, control []byte) error {
 	if l == nil {
 		return nil
 	}
-	message, err := binary.NativeEndian.AppendUint32(nil, uint32(key)), error(unix.EINTR)
+
+	message := binary.NativeEndian.AppendUint32(nil, uint32(key))
+	err := error(unix.EINTR)
 	for errors.Is(err, unix.EINTR) {
 		err = unix.Sendmsg(int(l.socket.Fd()), message, control, nil, unix.MSG_NOSIGNAL)
 	}
+
 	if err != nil && l.OnFailure != nil {
 		l.OnFailure()
 	}

@@ -55,26 +55,31 @@ func (e ExitError) Error() string { return fmt.Sprintf("exit code %d", int(e)) }
 func Run(ctx context.Context, h host.Host, d Daemon) error {
 	runtime.LockOSThread() // Pdeathsig fires when the thread that started the child exits
 	defer runtime.UnlockOSThread()
+
 	var s Supervisor
 	defer s.Reset()
+
 	for deaths := 0; ; deaths++ {
 		start := time.Now()
 		err := s.runOnce(ctx, d)
 		stuck := errors.Is(err, ErrStuck)
-		if err == nil || deaths == 0 && !s.CanResume() && !stuck && !mountpoint.IsStale(d.MountPoint) {
+		if err == nil || (deaths == 0 && !s.CanResume() && !stuck && !mountpoint.IsStale(d.MountPoint)) {
 			return err
 		}
+
 		if time.Since(start) > healthyUptime {
 			deaths = 0
 		}
 		if deaths >= maxResumes || ctx.Err() != nil {
 			s.Reset()
 		}
+
 		if stuck && !s.CanResume() {
 			// A forced unmount aborts the FUSE connection even if the mount is busy, which lets the
 			// stuck process exit.
 			_ = syscall.Unmount(d.MountPoint, syscall.MNT_FORCE)
 		}
+
 		if ctx.Err() == nil {
 			next := "remounting; applications must reopen their files"
 			if s.CanResume() {
@@ -82,7 +87,8 @@ func Run(ctx context.Context, h host.Host, d Daemon) error {
 			}
 			fmt.Fprintf(d.Stderr, "forebay: the FUSE daemon for %s died (%v): %s\n", d.MountPoint, err, next)
 		}
-		if ctx.Err() != nil || deaths > 0 && restartBackoff.Wait(ctx, h, deaths) != nil {
+
+		if ctx.Err() != nil || (deaths > 0 && restartBackoff.Wait(ctx, h, deaths) != nil) {
 			s.Reset()
 			return mountpoint.ClearStale(d.MountPoint)
 		}
@@ -93,13 +99,16 @@ func Run(ctx context.Context, h host.Host, d Daemon) error {
 // receives terminal signals only through the supervisor.
 func (s *Supervisor) runOnce(ctx context.Context, d Daemon) error {
 	cmd := exec.CommandContext(ctx, d.Path, d.Args...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = d.Env, d.Stdout, d.Stderr
+	cmd.Env = d.Env
+	cmd.Stdout = d.Stdout
+	cmd.Stderr = d.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	wait, err := s.Start(cmd)
 	if err != nil {
 		return err
 	}
+
 	err = wait()
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && exit.Exited() { // not killed by a signal
 		return ExitError(exit.ExitCode())
@@ -120,30 +129,39 @@ func Background(ctx context.Context, d Daemon, stagingDir string) error {
 		return dfs.Errorf(dfs.AlreadyExists, "mount", d.MountPoint,
 			"a file system is already mounted there: run `umount %s` first", d.MountPoint)
 	}
+
 	stagingDir, err := staging.Prepare(stagingDir)
 	if err != nil {
 		return err
 	}
+
 	log, err := os.OpenFile(filepath.Join(stagingDir, "mount.log"), os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
+
 	start, err := log.Seek(0, io.SeekEnd)
 	if err == nil && start > maxLogBytes {
-		start, err = 0, log.Truncate(0)
+		start = 0
+		err = log.Truncate(0)
 	}
 	if err != nil {
 		return err
 	}
+
 	cmd := exec.Command(d.Path, d.Args...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = d.Env, log, log
+	cmd.Env = d.Env
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		return err
 	}
+
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
+
 	for !mountpoint.IsServed(d.MountPoint) {
 		select {
 		case err := <-exited:

@@ -68,31 +68,38 @@ func (s *Supervisor) Start(cmd *exec.Cmd) (wait func() error, err error) {
 				"create shared memory for crash recovery: %v: use --restart=false to run without it", err)
 		}
 	}
+
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, os.NewSyscallError("socketpair", err)
 	}
+
 	childSocket := os.NewFile(uintptr(pair[1]), "supervisor")
 	defer childSocket.Close()
+
 	cmd.ExtraFiles = []*os.File{childSocket, s.memory}
 	var keys []string
 	for key, file := range s.held {
 		keys, cmd.ExtraFiles = append(keys, fmt.Sprint(key)), append(cmd.ExtraFiles, file)
 	}
+
 	cmd.Env = append(cmd.Environ(), keysVariable+"="+strings.Join(keys, " "))
 	if err := cmd.Start(); err != nil {
 		return nil, errors.Join(err, unix.Close(pair[0]))
 	}
+
 	drained := make(chan struct{})
 	go func() {
 		defer close(drained)
 		s.receive(pair[0])
 	}()
+
 	return func() error {
 		defer unix.Close(pair[0])
 		err := waitForDeath(cmd)
 		_ = unix.Shutdown(pair[0], unix.SHUT_RD) // queued messages are still delivered
-		if <-drained; s.incomplete || !s.CanResume() {
+		<-drained
+		if s.incomplete || !s.CanResume() {
 			s.Reset()
 		}
 		return err
@@ -105,7 +112,8 @@ func (s *Supervisor) createMemory() error {
 	if err != nil {
 		return err
 	}
-	s.memory, s.held = os.NewFile(uintptr(fd), "recovery"), make(map[int32]*os.File)
+	s.memory = os.NewFile(uintptr(fd), "recovery")
+	s.held = make(map[int32]*os.File)
 	return s.memory.Truncate(memoryBytes)
 }
 
@@ -117,12 +125,16 @@ func (s *Supervisor) receive(socket int) {
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
-		if s.incomplete = s.incomplete || err != nil || flags&unix.MSG_CTRUNC != 0; n != keyBytes {
+
+		s.incomplete = s.incomplete || err != nil || flags&unix.MSG_CTRUNC != 0
+		if n != keyBytes {
 			return
 		}
+
 		key := int32(binary.NativeEndian.Uint32(message))
 		_ = s.held[key].Close()
 		delete(s.held, key)
+
 		if all, _ := unix.ParseSocketControlMessage(control[:controlBytes]); len(all) == 1 {
 			if fds, _ := unix.ParseUnixRights(&all[0]); len(fds) == 1 {
 				s.held[key] = os.NewFile(uintptr(fds[0]), "held")
@@ -143,12 +155,14 @@ func waitForDeath(cmd *exec.Cmd) error {
 	go func() { exited <- cmd.Wait() }()
 	ticker := time.NewTicker(stuckCheckInterval)
 	defer ticker.Stop()
+
 	for wasStuck := false; ; {
 		select {
 		case err := <-exited:
 			return err
 		case <-ticker.C:
 		}
+
 		stuck := isStuck(pid)
 		if stuck && wasStuck {
 			// Require two checks in a row, because a single one could catch a process that is about
@@ -170,11 +184,13 @@ func isStuck(pid int) bool {
 		if err != nil || strings.Contains(string(status), "\nState:\tZ") {
 			continue
 		}
+
 		var pending uint64
 		_, line, _ := strings.Cut(string(status), "\nSigPnd:")
 		if _, _ = fmt.Sscanf(line, "%x", &pending); pending&(1<<(unix.SIGKILL-1)) == 0 {
 			return false
 		}
+
 		call, err := os.ReadFile(thread + "/syscall") // not available on every system
 		if err == nil && !strings.HasPrefix(string(call), strconv.Itoa(unix.SYS_WRITEV)+" ") {
 			return false

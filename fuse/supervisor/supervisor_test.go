@@ -27,9 +27,11 @@ func TestHoldAndDrop(t *testing.T) {
 	var s Supervisor
 	ok(t, err, s.createMemory())
 	defer s.Reset()
+
 	failed := false
 	link := &Link{socket: os.NewFile(uintptr(pair[1]), "supervisor"), OnFailure: func() { failed = true }}
 	defer link.socket.Close()
+
 	ok(t, link.HoldDevice(s.memory), link.HoldBackingFile(1, s.memory), link.HoldBackingFile(2, s.memory))
 	link.DropBackingFile(1)
 	ok(t, syscall.Shutdown(pair[0], syscall.SHUT_RD))

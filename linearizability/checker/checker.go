@@ -105,16 +105,19 @@ func Check(h *history.History, cfg Config) *Report {
 	for _, o := range h.Ops {
 		bySubject[o.Subject] = append(bySubject[o.Subject], o)
 	}
+
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = time.Minute
 	}
 	if cfg.Jobs <= 0 {
 		cfg.Jobs = runtime.GOMAXPROCS(0)
 	}
+
 	r.checkSubjects(bySubject, cfg)
 	for _, subject := range r.Illegal[:min(len(r.Illegal), maxWindows)] {
 		r.Violations = append(r.Violations, shrink(subject, bySubject[subject], cfg.Timeout))
 	}
+
 	switch {
 	case len(r.Illegal) > 0:
 		r.Verdict = Violation
@@ -123,6 +126,7 @@ func Check(h *history.History, cfg Config) *Report {
 	default:
 		r.Verdict = Linearizable
 	}
+
 	r.CheckSeconds = time.Since(start).Seconds()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
@@ -145,6 +149,7 @@ func (r *Report) checkSubjects(bySubject map[string][]*history.Op, cfg Config) {
 					mu.Unlock()
 					continue
 				}
+
 				result := decide(subject, bySubject[subject], forever, cfg.Timeout)
 				mu.Lock()
 				switch result {
@@ -157,9 +162,11 @@ func (r *Report) checkSubjects(bySubject map[string][]*history.Op, cfg Config) {
 			}
 		})
 	}
+
 	for _, subject := range slices.Sorted(maps.Keys(bySubject)) {
 		next <- subject
 	}
+
 	close(next)
 	jobs.Wait()
 	slices.Sort(r.Illegal)
@@ -181,17 +188,20 @@ func summary(h *history.History) *Report {
 	for _, f := range h.Faults {
 		r.Faults[f.Fault]++
 	}
+
 	subjects, byCLI := map[string]bool{}, map[string]bool{}
 	for _, o := range h.Ops {
 		kind := &r.Trees
 		if o.Subject[:len(history.KeyPrefix)] == history.KeyPrefix {
 			kind = &r.Keys
 		}
+
 		if !subjects[o.Subject] {
 			subjects[o.Subject] = true
 			kind.Subjects++
 			r.Operations.Subjects++
 		}
+
 		kind.add(o)
 		r.Operations.add(o)
 		if o.CLI {
@@ -199,6 +209,7 @@ func summary(h *history.History) *Report {
 			r.CLI.add(o)
 		}
 	}
+
 	r.CLI.Subjects = len(byCLI)
 	if len(h.Ops) > 0 {
 		first := slices.MinFunc(h.Ops, func(a, b *history.Op) int { return cmp.Compare(a.Call, b.Call) })

@@ -21,6 +21,7 @@ func registerHistory(n, stale int) *history.History {
 		if i == stale {
 			found = fmt.Sprintf("v=%d", i-1)
 		}
+
 		h.Ops = append(h.Ops,
 			&history.Op{
 				Kind: history.Set, Subject: "key-1", Path: "v", Value: fmt.Sprint(i), Call: at, Return: at + 100,
@@ -35,6 +36,7 @@ func registerHistory(n, stale int) *history.History {
 				Result: history.OK, Found: found,
 			})
 	}
+
 	h.Faults = []*history.Fault{
 		{Fault: "pause", Node: "m2", Begin: int64(stale)*1000 + 150, End: int64(stale)*1000 + 450},
 	}
@@ -53,6 +55,7 @@ func TestLinearizable(t *testing.T) {
 		r.Trees != (Count{1, 2, 0, 1, 1}) || r.Keys.All != 1500 || r.Faults["pause"] != 1 {
 		t.Errorf("%+v", r)
 	}
+
 	if r := Check(&history.History{}, Config{}); r.Verdict != Undecided {
 		t.Errorf("verdict for an empty history is %s", r.Verdict)
 	}
@@ -66,14 +69,17 @@ func TestWindow(t *testing.T) {
 	if r.Verdict != Violation || len(r.Violations) != 1 {
 		t.Fatalf("%+v", r)
 	}
+
 	w := r.Violations[0]
 	if w.Begin != 300_400 || w.End != 300_500 || w.Operations > 2 || !strings.Contains(w.Last, "[v=299]") {
 		t.Errorf("%+v", w)
 	}
+
 	var text, page bytes.Buffer
 	if err := w.Timeline(&text, h.Faults, time.Microsecond); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, want := range []string{
 		"key-1: no order explains", "NEMESIS    pause m2", "set /v = 300: ok", "get /: ok [v=299]",
 	} {
@@ -81,6 +87,7 @@ func TestWindow(t *testing.T) {
 			t.Errorf("the timeline lacks %q:\n%s", want, text.String())
 		}
 	}
+
 	if err := w.Visualize(&page, h.Faults, time.Minute); err != nil || !strings.Contains(page.String(), "pause m2") ||
 		!strings.Contains(page.String(), "<html") {
 		t.Errorf("visualization: %v, %d bytes", err, page.Len())
@@ -98,6 +105,7 @@ func TestUndecided(t *testing.T) {
 				Result: history.Unknown,
 			})
 	}
+
 	h.Ops = append(h.Ops,
 		&history.Op{Kind: history.Get, Subject: "key-1", Call: 3, Return: 4, Result: history.OK, Found: "x=1"})
 	if r := Check(h, Config{Timeout: 20 * time.Millisecond}); r.Verdict != Undecided || len(r.Undecided) != 1 {

@@ -46,18 +46,21 @@ func shrink(subject string, ops []*history.Op, timeout time.Duration) *Window {
 		return slices.DeleteFunc(slices.Clone(ops), func(o *history.Op) bool { return slices.Contains(dropped, o) })
 	}
 	enough := sort.Search(len(reads), func(n int) bool { return !illegal(without(reads[:n+1]...), w.End) })
-	ops, reads = without(reads[:enough]...), reads[enough:]
+	ops = without(reads[:enough]...)
+	reads = reads[enough:]
 	for _, r := range reads[:min(len(reads), 100)] { // try dropping the remaining reads one by one
 		if fewer := without(r); illegal(fewer, w.End) {
 			ops = fewer
 		}
 	}
+
 	w.ops, w.Begin = ops, w.End
 	for _, o := range ops {
 		if o.IsRead() || o == ops[len(ops)-1] {
 			w.Begin = min(w.Begin, o.Call)
 		}
 	}
+
 	for _, o := range ops {
 		if o.Return >= w.Begin {
 			w.Operations++
@@ -83,11 +86,13 @@ func (w *Window) Timeline(to io.Writer, faults []*history.Fault, before time.Dur
 			lines = append(lines, line{o.Call, o.Return, fmt.Sprintf("client %-3d %s", o.Client, o)})
 		}
 	}
+
 	for _, f := range faults {
 		if f.End >= from && f.Begin <= w.End {
 			lines = append(lines, line{f.Begin, f.End, "NEMESIS    " + f.String()})
 		}
 	}
+
 	slices.SortStableFunc(lines, func(a, b line) int { return int(a.begin - b.begin) })
 	_, err := fmt.Fprintf(to,
 		"%s: no order explains the results between %s and %s s\nlast result: %s\n\n%12s %12s  event\n",
@@ -96,6 +101,7 @@ func (w *Window) Timeline(to io.Writer, faults []*history.Fault, before time.Dur
 		lines = lines[cut:]
 		fmt.Fprintf(to, "(%d earlier lines omitted)\n", cut)
 	}
+
 	for _, l := range lines {
 		if _, err := fmt.Fprintf(to, "%12s %12s  %s\n", seconds(l.begin), seconds(l.end), l.text); err != nil {
 			return err
@@ -123,6 +129,7 @@ func (w *Window) Visualize(to io.Writer, faults []*history.Fault, timeout time.D
 				})
 		}
 	}
+
 	info.AddAnnotations(notes)
 	return porcupine.Visualize(m, info, to)
 }

@@ -25,7 +25,9 @@ func registers(rng *rand.Rand, keys, ops int) *history.History {
 			Return: now[k] + rng.Int64N(90), Result: history.OK,
 		}
 		if rng.IntN(3) == 0 {
-			o.Kind, o.Path, o.Value = history.Set, "v", fmt.Sprint(i)
+			o.Kind = history.Set
+			o.Path = "v"
+			o.Value = fmt.Sprint(i)
 			values[k] = "v=" + o.Value
 		} else {
 			o.Kind, o.Found = history.Get, values[k]
@@ -44,10 +46,12 @@ func TestCorruptedRead(t *testing.T) {
 		if r := Check(h, Config{}); r.Verdict != Linearizable {
 			t.Fatalf("seed %d: verdict for a correct history is %s: %v", seed, r.Verdict, r.Illegal)
 		}
+
 		at := rng.IntN(len(h.Ops))
 		for !h.Ops[at].IsRead() {
 			at = (at + 1) % len(h.Ops)
 		}
+
 		corrupted := h.Ops[at]
 		corrupted.Found = "v=never"
 		r := Check(h, Config{Jobs: 1 + int(seed%3)})
@@ -56,6 +60,7 @@ func TestCorruptedRead(t *testing.T) {
 			t.Errorf("seed %d: %s of %v, want one of %s", seed, r.Verdict, r.Illegal, corrupted.Subject)
 			continue
 		}
+
 		if w := r.Violations[0]; w.Last != corrupted.String() || w.End != corrupted.Return ||
 			w.Begin != corrupted.Call || w.Operations > 4 {
 			t.Errorf("seed %d: %+v, want only %s and concurrent writes", seed, w, corrupted)
@@ -73,6 +78,7 @@ func TestManyViolations(t *testing.T) {
 			seen[o.Subject], o.Found = true, "v=never"
 		}
 	}
+
 	if r := Check(h, Config{}); len(r.Illegal) != 9 || len(r.Violations) != maxWindows ||
 		r.Violations[0].Subject != "key-0" {
 		t.Errorf("%v, %d minimized", r.Illegal, len(r.Violations))
@@ -88,6 +94,7 @@ func TestTimelineIsBounded(t *testing.T) {
 			Kind: history.Set, Path: "v", Value: fmt.Sprint(i), Call: 1000 + i, Return: 1000 + i, Result: history.OK,
 		})
 	}
+
 	faults := []*history.Fault{
 		{Fault: "kill", Node: "m1", Begin: 10, End: 20}, {Fault: "pause", Node: "m2", Begin: 900, End: 1990},
 		{Fault: "mute", Node: "m3", Begin: 3000, End: 4000},
@@ -96,6 +103,7 @@ func TestTimelineIsBounded(t *testing.T) {
 	if err := w.Timeline(&text, faults, 0); err != nil {
 		t.Fatal(err)
 	}
+
 	got := text.String()
 	for part, want := range map[string]bool{
 		"(51 earlier lines omitted)": true, "/v = 50:": true, fmt.Sprintf("/v = %d:", maxLines+49): true,
@@ -105,12 +113,14 @@ func TestTimelineIsBounded(t *testing.T) {
 			t.Errorf("contains %q: %v, want %v\n%.600s", part, !want, want, got)
 		}
 	}
+
 	text.Reset()
 	w.ops = w.ops[:3]
 	if err := w.Timeline(&text, faults, time.Nanosecond); err != nil ||
 		!strings.Contains(text.String(), "NEMESIS    pause m2") || strings.Contains(text.String(), "omitted") {
 		t.Errorf("%v:\n%s", err, text.String())
 	}
+
 	for free := range 3 {
 		if err := w.Timeline(&failingWriter{free: free}, faults, 0); !errors.Is(err, errFull) {
 			t.Errorf("a full disk after %d writes: %v", free, err)
@@ -124,7 +134,8 @@ var errFull = errors.New("no space left")
 type failingWriter struct{ free int }
 
 func (f *failingWriter) Write(p []byte) (int, error) {
-	if f.free--; f.free < 0 {
+	f.free--
+	if f.free < 0 {
 		return 0, errFull
 	}
 	return len(p), nil

@@ -56,16 +56,19 @@ func (w *witness) replay(state any, open, later []*history.Op) bool {
 		// Only operations without a response remain, and they may never have taken effect.
 		return true
 	}
+
 	for _, o := range candidates(open) {
 		if w.steps <= 0 {
 			return false
 		}
+
 		ok, after := w.step(state, o)
-		if !ok || !hasResult(o) && after == state {
+		if !ok || (!hasResult(o) && after == state) {
 			// Skip a mutation that the model rejects. Also postpone one without a response if it
 			// would have no effect here, because a later read may depend on it.
 			continue
 		}
+
 		if w.replay(after, slices.DeleteFunc(slices.Clone(open), func(other *history.Op) bool {
 			return other == o
 		}), later) {
@@ -97,6 +100,7 @@ func (w *witness) observe(state any, open, later []*history.Op) (stillOpen, stil
 		}
 		return false
 	}
+
 	open = slices.DeleteFunc(open, taken)
 	// An operation called after firstReturn cannot precede the one that returned then.
 	for ; len(later) > 0 && later[0].Call <= firstReturn; later = later[1:] {

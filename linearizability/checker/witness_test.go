@@ -73,7 +73,8 @@ func TestWitnessAgreesWithPorcupine(t *testing.T) {
 	for range 5000 {
 		var ops []*history.Op
 		for range 6 {
-			value, call := fmt.Sprint(rng.IntN(2)), rng.Int64N(12)
+			value := fmt.Sprint(rng.IntN(2))
+			call := rng.Int64N(12)
 			o := set(value, call, call+rng.Int64N(5), rng.Uint64N(4))
 			switch rng.IntN(8) {
 			case 0, 1, 2:
@@ -81,10 +82,12 @@ func TestWitnessAgreesWithPorcupine(t *testing.T) {
 			case 3:
 				o = unknown(o)
 			case 4:
-				o.Only, o.Result = history.OnlyNew, []string{history.OK, "already exists"}[rng.IntN(2)]
+				o.Only = history.OnlyNew
+				o.Result = []string{history.OK, "already exists"}[rng.IntN(2)]
 			}
 			ops = append(ops, o)
 		}
+
 		switch seen, legal := witnessed("key-1", ops), decide("key-1", ops, forever, 0) == porcupine.Ok; {
 		case seen && !legal:
 			t.Fatalf("the witness accepted %v", ops)
@@ -94,6 +97,7 @@ func TestWitnessAgreesWithPorcupine(t *testing.T) {
 			illegal++
 		}
 	}
+
 	if passed < 500 || illegal < 500 {
 		t.Errorf("%d passed and %d were illegal: want at least 500 of each", passed, illegal)
 	}

@@ -16,7 +16,8 @@ import (
 // accepts one.
 func treeHistory(rng *rand.Rand, n int) (ops []*history.Op) {
 	pick := func(of ...string) string { return of[rng.IntN(len(of))] }
-	paths, m := []string{"a", "b", "a/a", "b/a"}, model.Of("tree-1")
+	paths := []string{"a", "b", "a/a", "b/a"}
+	m := model.Of("tree-1")
 	for state := m.Init(); len(ops) < n; {
 		at := int64(100 + 10*len(ops))
 		o := &history.Op{
@@ -26,6 +27,7 @@ func treeHistory(rng *rand.Rand, n int) (ops []*history.Op) {
 			Result: pick(history.OK, history.OK, history.OK, "not found", "already exists", "not empty"),
 			Found:  pick("a:d755", "b:d755", "a:w644", "b:w644"),
 		}
+
 		if ok, after := m.Step(state, o, nil); ok {
 			ops, state = append(ops, o), after
 		}
@@ -46,6 +48,7 @@ func TestWitnessAcceptsCorrectTrees(t *testing.T) {
 		case 2:
 			unknown(o)
 		}
+
 		if !witnessed("tree-1", ops) {
 			t.Fatalf("seed %d was not verified: %v", seed, ops)
 		}
@@ -71,10 +74,12 @@ func TestWitnessRejectsCorruptedTrees(t *testing.T) {
 			if decide("tree-1", ops, forever, 0) == porcupine.Ok {
 				continue
 			}
-			if illegal++; witnessed("tree-1", ops) {
+			illegal++
+			if witnessed("tree-1", ops) {
 				t.Fatalf("%s, seed %d: the witness accepted %v", name, seed, ops)
 			}
 		}
+
 		if illegal < 10 {
 			t.Errorf("%s: only %d were illegal", name, illegal)
 		}

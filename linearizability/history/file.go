@@ -76,6 +76,7 @@ func (w *Writer) Close() error {
 func Read(from io.Reader) (*History, error) {
 	lines := bufio.NewScanner(from)
 	lines.Buffer(make([]byte, 64<<10), maxLineBytes)
+
 	h := &History{}
 	seen := map[string]string{}
 	for n := 0; lines.Scan(); n++ {
@@ -90,10 +91,12 @@ func Read(from io.Reader) (*History, error) {
 		default:
 			err = h.parseLine(lines.Bytes(), seen)
 		}
+
 		if err != nil {
 			return nil, fmt.Errorf("history, line %d: %w", n+1, err)
 		}
 	}
+
 	if err := lines.Err(); err != nil {
 		return nil, fmt.Errorf("read history: %w", err)
 	}
@@ -114,16 +117,19 @@ func (h *History) parseLine(text []byte, seen map[string]string) error {
 		h.Faults = append(h.Faults, f)
 		return nil
 	}
+
 	o := &Op{}
 	if err := decodeStrict(text, o); err != nil {
 		return err
 	}
+
 	for _, field := range []*string{&o.Kind, &o.Subject, &o.Path, &o.To, &o.Only, &o.Value, &o.Result, &o.Found} {
 		if _, known := seen[*field]; !known {
 			seen[*field] = *field
 		}
 		*field = seen[*field]
 	}
+
 	h.Ops = append(h.Ops, o)
 	return o.check()
 }

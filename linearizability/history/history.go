@@ -119,6 +119,7 @@ func (o *Op) IsRead() bool { return o.Kind == Stat || o.Kind == List || o.Kind =
 func (o *Op) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s /%s", o.Kind, o.Path)
+
 	for _, part := range []struct {
 		name, value string
 	}{{" to /", o.To}, {" = ", o.Value}, {" only ", o.Only}} {
@@ -126,12 +127,14 @@ func (o *Op) String() string {
 			b.WriteString(part.name + part.value)
 		}
 	}
+
 	if o.Kind == Chmod {
 		fmt.Fprintf(&b, " %o", o.Mode)
 	}
 	if o.Token != 0 {
 		fmt.Fprintf(&b, " #%d", o.Token)
 	}
+
 	b.WriteString(": " + o.Result)
 	if o.IsRead() && o.Result == OK {
 		fmt.Fprintf(&b, " [%s]", o.Found)
@@ -174,6 +177,7 @@ func (o *Op) check() error {
 	default:
 		return fmt.Errorf("subject %q has no operation %q", o.Subject, o.Kind)
 	}
+
 	switch {
 	case o.Client < 0:
 		return fmt.Errorf("client %d is negative", o.Client)

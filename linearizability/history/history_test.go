@@ -31,6 +31,7 @@ func TestRoundTrip(t *testing.T) {
 		h.Faults[0].End != 2250000 {
 		t.Fatalf("%+v", h)
 	}
+
 	var out bytes.Buffer
 	w := NewWriter(&out, h.Header)
 	w.Op(h.Ops[0])
@@ -73,19 +74,23 @@ func TestReadIsStrict(t *testing.T) {
 func FuzzRead(f *testing.F) {
 	f.Add([]byte(example))
 	f.Add([]byte("{}\n{\"end\":0}\n"))
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		h, err := Read(bytes.NewReader(text))
 		if err != nil {
 			return
 		}
+
 		var out bytes.Buffer
 		w := NewWriter(&out, h.Header)
 		for _, o := range h.Ops {
 			w.Op(o)
 		}
+
 		for _, f := range h.Faults {
 			w.Fault(f)
 		}
+
 		if err := w.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -106,6 +111,7 @@ func TestResultOf(t *testing.T) {
 			t.Errorf("%v: %q, want %q", err, got, want)
 		}
 	}
+
 	for _, err := range []error{
 		context.DeadlineExceeded, context.Canceled, errors.New("x"), dfs.Errorf(dfs.Unavailable, "", "", ""),
 		dfs.Errorf(dfs.SessionExpired, "", "", ""),
@@ -136,6 +142,7 @@ func TestFullDisk(t *testing.T) {
 	for range 2000 { // enough to overflow the buffer
 		w.Op(op)
 	}
+
 	disk.free = 1 << 30
 	w.Op(op)
 	if err := w.Close(); err == nil || !strings.Contains(err.Error(), "no space left") {
@@ -157,14 +164,17 @@ func TestManyWriters(t *testing.T) {
 			w.Fault(&Fault{Fault: "kill", Node: "m1"})
 		})
 	}
+
 	all.Wait()
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	h, err := Read(&out)
 	if err != nil || len(h.Ops) != clients*each || len(h.Faults) != clients {
 		t.Fatalf("%v: %+v", err, h)
 	}
+
 	next := make([]int64, clients)
 	for _, o := range h.Ops {
 		if o.Call != next[o.Client] {

@@ -35,11 +35,13 @@ func (w *worker) runCommands(ctx context.Context, groups []*group) {
 		if s == nil {
 			continue
 		}
+
 		s.ops.Add(1)
 		choose := w.treeCommand
 		if w.prefix == history.KeyPrefix {
 			choose = w.keyCommand
 		}
+
 		o, args := choose(s)
 		o.CLI = true
 		w.do(ctx, s, o, func(ctx context.Context) (string, error) { return command(ctx, w.cfg.CLI, o, args) })
@@ -70,6 +72,7 @@ func (w *worker) treeCommand(s *subject) (*history.Op, []string) {
 	case n < 92:
 		return &history.Op{Kind: history.Remove, Path: p}, []string{"rm", "-r", at}
 	}
+
 	mode := uint32(0o400 + w.rng.IntN(0o400))
 	return &history.Op{Kind: history.Chmod, Path: p, Mode: mode}, []string{"chmod", fmt.Sprintf("%o", mode), at}
 }
@@ -78,7 +81,8 @@ func (w *worker) treeCommand(s *subject) (*history.Op, []string) {
 // CLI has no conditional writes.
 func (w *worker) keyCommand(s *subject) (*history.Op, []string) {
 	w.seq++
-	value, dir := fmt.Sprintf("%d.%d", w.id, w.seq), string(s.dir)
+	value := fmt.Sprintf("%d.%d", w.id, w.seq)
+	dir := string(s.dir)
 	switch n := w.roll(); {
 	case n < readPercent:
 		return &history.Op{Kind: history.Get}, []string{"getfattr", dir}
@@ -98,7 +102,8 @@ func command(ctx context.Context, cli []string, o *history.Op, args []string) (f
 	if err != nil || !o.IsRead() {
 		return "", errorOfExit(err)
 	}
-	if found, err = parseOutput(o.Kind, out); err != nil {
+	found, err = parseOutput(o.Kind, out)
+	if err != nil {
 		return fmt.Sprintf("unreadable: %q", out), nil
 	}
 	return found, nil
@@ -118,6 +123,7 @@ func errorOfExit(err error) error {
 	if !errors.As(err, &exit) {
 		return err
 	}
+
 	kinds := exitCodeKinds[exit.ExitCode()]
 	for _, kind := range kinds {
 		if len(kinds) == 1 || strings.Contains(string(exit.Stderr), ": "+kind.String()) {
@@ -132,14 +138,17 @@ func parseOutput(do string, out []byte) (string, error) {
 	if do == history.Stat { // the other commands print arrays
 		out = fmt.Appendf(nil, "[%s]", out)
 	}
+
 	var items []struct {
 		Path, Type, Mode string
 		Completed        bool
 		Xattr            map[string][]byte
 	}
+
 	if err := json.Unmarshal(out, &items); err != nil {
 		return "", err
 	}
+
 	var all []string
 	for _, item := range items {
 		if do == history.Get {

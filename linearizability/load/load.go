@@ -149,6 +149,7 @@ func Run(ctx context.Context, cfg Config) error {
 			_ = w.c.Close() // closes connections only; the sessions expire
 		}
 	}()
+
 	add := func(g *group, h behavior) error {
 		id := len(workers)
 		w := &worker{group: g, id: id, behavior: h, rng: rand.New(rand.NewPCG(cfg.Seed, uint64(id)))}
@@ -158,6 +159,7 @@ func Run(ctx context.Context, cfg Config) error {
 		workers = append(workers, w)
 		return nil
 	}
+
 	var groups []*group
 	for g := range cfg.Groups {
 		one := &group{cfg: &cfg, mu: host.NewMutex(cfg.Host), number: g, prefix: history.TreePrefix}
@@ -171,11 +173,13 @@ func Run(ctx context.Context, cfg Config) error {
 			}
 		}
 	}
+
 	if cfg.CLI != nil {
 		if err := add(groups[0], viaCLI); err != nil {
 			return err
 		}
 	}
+
 	all := host.NewGroup(cfg.Host, 0)
 	for _, w := range workers {
 		_ = all.Go(ctx, "client", func() error { // cannot fail without a concurrency limit
@@ -199,12 +203,14 @@ func (w *worker) run(ctx context.Context) {
 		if s == nil {
 			continue
 		}
+
 		s.ops.Add(1)
 		if w.prefix == history.KeyPrefix {
 			w.keyOp(ctx, s)
 		} else {
 			w.treeOp(ctx, s)
 		}
+
 		if w.cfg.ThinkTime > 0 {
 			w.sleep(ctx, w.cfg.ThinkTime)
 		}
@@ -222,18 +228,22 @@ func (g *group) subject(ctx context.Context, c *client.Client) *subject {
 		return nil
 	}
 	defer g.mu.Unlock()
+
 	if g.current != nil && !g.current.exhausted(g.cfg.Host.Now()) {
 		return g.current
 	}
+
 	g.numSubjects++
 	s := &subject{name: fmt.Sprintf("%s%d-%d", g.prefix, g.number, g.numSubjects), createdAt: g.cfg.Host.Now()}
 	s.dir = dfs.Root.Join(s.name)
 	ctx, cancel := g.cfg.Host.WithTimeout(ctx, defaultDeadline)
 	defer cancel()
+
 	if err := c.Mkdir(ctx, string(s.dir), client.WithWriteType(dfs.WriteMustCache)); err != nil {
 		g.sleep(ctx, retryDelay)
 		return nil
 	}
+
 	g.current = s
 	return s
 }
@@ -244,6 +254,7 @@ func (w *worker) connect(first int) error {
 	if w.behavior == sticky {
 		timeout = stickyMasterTimeout
 	}
+
 	c, err := w.cfg.Connect(first, timeout)
 	if err != nil {
 		return err
@@ -254,6 +265,7 @@ func (w *worker) connect(first int) error {
 	if w.behavior == followerReading {
 		c = c.WithConsistency(client.Followers)
 	}
+
 	w.c = c
 	return nil
 }
@@ -309,9 +321,11 @@ func (w *worker) timed(
 
 // record adds an operation and its result to the history, and backs off after an unknown outcome.
 func (w *worker) record(s *subject, o *history.Op, found string, err error) {
-	if o.Result = history.ResultOf(err); o.Result == history.OK {
+	o.Result = history.ResultOf(err)
+	if o.Result == history.OK {
 		o.Found = found
 	}
+
 	w.cfg.Record.Op(o)
 	if o.Result == history.Unknown {
 		if !o.IsRead() {

@@ -58,12 +58,14 @@ func TestLoad(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	cluster, _ := nodetest.Cluster(t)
 	var text bytes.Buffer
 	var made atomic.Int64
 	record := history.NewWriter(&text, history.Header{Masters: 1, Clients: 8})
 	ctx, end := context.WithCancel(t.Context())
 	defer end()
+
 	done := make(chan error, 1)
 	now := clock()
 	go func() {
@@ -73,19 +75,23 @@ func TestLoad(t *testing.T) {
 				Record: record, Now: now, ThinkTime: 100 * time.Microsecond,
 			})
 	}()
+
 	time.Sleep(600 * time.Millisecond) // let the clients run
 	first := made.Load()
 	stoppedAt := now()
 	stop, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
+
 	if err := cluster.Stop(stop); err != nil {
 		t.Fatal(err)
 	}
+
 	for deadline := time.Now().Add(20 * time.Second); made.Load() == first; time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("no reconnecting client tried another master")
 		}
 	}
+
 	end()
 	select {
 	case err := <-done:
@@ -95,6 +101,7 @@ func TestLoad(t *testing.T) {
 	case <-time.After(20 * time.Second):
 		t.Fatal("clients did not stop after cancellation")
 	}
+
 	h := read(t, record, &text)
 	did, after := map[string]int{}, map[string]int{}
 	for _, o := range h.Ops {
@@ -106,6 +113,7 @@ func TestLoad(t *testing.T) {
 			after[o.Result]++
 		}
 	}
+
 	for _, do := range []string{
 		history.Create, history.Complete, history.Mkdir, history.Rename, history.Remove, history.Chmod, history.Stat,
 		history.List, history.Set, history.Unset, history.Get,
@@ -114,6 +122,7 @@ func TestLoad(t *testing.T) {
 			t.Errorf("no client performed %s: %v", do, did)
 		}
 	}
+
 	if first != 8 || after[history.Unknown] == 0 {
 		t.Errorf("%d initial clients, want 8; results after the cluster stopped: %v", first, after)
 	}
@@ -133,6 +142,7 @@ func TestSubjectLimits(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	g := &group{
 		cfg: &Config{Host: host.NewReal()}, mu: host.NewMutex(host.NewReal()), number: 4, prefix: history.TreePrefix,
 	}
@@ -153,9 +163,11 @@ func TestSubjectLimits(t *testing.T) {
 		names = append(names, s.name)
 		end(s)
 	}
+
 	if want := []string{"tree-4-1", "tree-4-2", "tree-4-3", "tree-4-4"}; !slices.Equal(names, want) {
 		t.Errorf("%v, want %v", names, want)
 	}
+
 	g.current.ops.Store(maxOps)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -203,16 +215,21 @@ func TestBehaviors(t *testing.T) {
 		cfg := &Config{Host: host.NewReal(), Record: history.NewWriter(io.Discard, history.Header{}), Connect: func(
 			_ int, timeout time.Duration,
 		) (*client.Client, error) {
-			if connects++; timeout != tt.masterTimeout {
+			connects++
+			if timeout != tt.masterTimeout {
 				t.Errorf("behavior %d: master timeout is %v, want %v", tt.behavior, timeout, tt.masterTimeout)
 			}
 			return hostclient.On(host.NewReal(), client.Config{Masters: []string{"127.0.0.1:1"}})
 		}}
+
 		w := &worker{group: &group{cfg: cfg}, behavior: tt.behavior, rng: rand.New(rand.NewPCG(1, 1))}
 		if err := w.connect(0); err != nil {
 			t.Fatal(err)
 		}
-		highest, long, short := 0, 0, 0
+
+		highest := 0
+		long := 0
+		short := 0
 		for range 4000 {
 			highest = max(highest, w.roll())
 			ctx, cancel := w.withDeadline(t.Context())
@@ -224,15 +241,18 @@ func TestBehaviors(t *testing.T) {
 				short++
 			}
 		}
-		if highest != tt.highest || short == 0 && tt.behavior == normal || long < 3000 {
+
+		if highest != tt.highest || (short == 0 && tt.behavior == normal) || long < 3000 {
 			t.Errorf("behavior %d: highest roll %d, want %d; %d deadlines of %v, %d shorter",
 				tt.behavior, highest, tt.highest, long, tt.limit, short)
 		}
+
 		s := &subject{}
 		w.record(s, &history.Op{Kind: history.Stat}, "", context.DeadlineExceeded)
 		if s.unknown.Load() != 0 {
 			t.Errorf("behavior %d: a timed-out read counted toward maxUnknown", tt.behavior)
 		}
+
 		w.record(s, &history.Op{Kind: history.Mkdir}, "", context.DeadlineExceeded)
 		w.record(s, &history.Op{Kind: history.Mkdir}, "", dfs.Errorf(dfs.AlreadyExists, "mkdir", "/a", ""))
 		if s.unknown.Load() != 1 || (connects == 3) != tt.moves {
@@ -254,9 +274,11 @@ func TestPathSpace(t *testing.T) {
 		seen[p] = true
 		levels[strings.Count(p, "/")+1] = true
 	}
+
 	if len(seen) != 3+9+27 || len(levels) != 3 {
 		t.Errorf("%d paths of %v levels, want all 39 of three", len(seen), levels)
 	}
+
 	s := &subject{dir: "/tree-1"}
 	if s.at("") != "/tree-1" || s.at("a/b") != "/tree-1/a/b" {
 		t.Errorf("%s, %s", s.at(""), s.at("a/b"))

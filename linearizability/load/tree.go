@@ -51,7 +51,8 @@ func (w *worker) treeOp(ctx context.Context, s *subject) {
 	case n < 95:
 		w.remove(ctx, s, o)
 	default:
-		o.Kind, o.Mode = history.Chmod, uint32(0o400+w.rng.IntN(0o400))
+		o.Kind = history.Chmod
+		o.Mode = uint32(0o400 + w.rng.IntN(0o400))
 		w.do(ctx, s, o, func(ctx context.Context) (string, error) {
 			return "", w.c.SetAttr(ctx, string(p), client.Attributes{Mode: &o.Mode})
 		})
@@ -77,6 +78,7 @@ func (w *worker) list(ctx context.Context, s *subject, o *history.Op) {
 	if w.rng.IntN(2) == 0 {
 		o.Path = ""
 	}
+
 	w.do(ctx, s, o, func(ctx context.Context) (string, error) {
 		var all []string
 		for e, err := range w.c.List(ctx, string(s.at(o.Path))) {
@@ -98,10 +100,12 @@ func entry(s *dfs.FileStatus) string {
 // entries. Most renames fail, and the errors are checked like any other result. A quarter use
 // WithNoReplace.
 func (w *worker) rename(ctx context.Context, s *subject, o *history.Op) {
-	o.Kind, o.To = history.Rename, w.path()
+	o.Kind = history.Rename
+	o.To = w.path()
 	var opts []client.RenameOption
 	if w.rng.IntN(4) == 0 {
-		o.Only, opts = history.OnlyNew, append(opts, client.WithNoReplace())
+		o.Only = history.OnlyNew
+		opts = append(opts, client.WithNoReplace())
 	}
 	w.do(ctx, s, o, func(ctx context.Context) (string, error) {
 		return "", w.c.Rename(ctx, string(s.at(o.Path)), string(s.at(o.To)), opts...)
@@ -127,6 +131,7 @@ func (w *worker) remove(ctx context.Context, s *subject, o *history.Op) {
 func (w *worker) create(ctx context.Context, s *subject, o *history.Op) {
 	ctx, cancel := w.withDeadline(ctx)
 	defer cancel()
+
 	w.seq++
 	o.Kind, o.Token = history.Create, w.seq<<12|w.id+1
 	var file *client.Writer
@@ -137,8 +142,10 @@ func (w *worker) create(ctx context.Context, s *subject, o *history.Op) {
 	if o.Result != history.OK {
 		return
 	}
+
 	done := &history.Op{Kind: history.Complete, Token: o.Token}
 	w.timed(ctx, s, done, func(context.Context) (string, error) { return "", file.Close() })
+
 	if done.Result == history.Unknown {
 		abandon := *done
 		abandon.Kind = history.Abandon

@@ -27,6 +27,7 @@ func stepKey(state string, o *history.Op) (result, found, after string) {
 	if o.Kind == history.Get {
 		return history.OK, state, state
 	}
+
 	all := strings.Fields(state)
 	at, exists := slices.BinarySearchFunc(all, o.Path, func(attribute, name string) int {
 		known, _, _ := strings.Cut(attribute, "=")

@@ -42,12 +42,14 @@ func Operations(ops []*history.Op, until int64) []porcupine.Operation {
 		if o.Call > until {
 			continue
 		}
+
 		client, end := o.Client, o.Return
 		if o.Return > until && o.Result != history.Unknown {
 			cut := *o
 			cut.Result, cut.Found = history.Unknown, ""
 			o = &cut
 		}
+
 		if o.Result == history.Unknown {
 			if o.IsRead() {
 				continue

@@ -19,10 +19,12 @@ func script(t *testing.T, text string) (ops []*history.Op) {
 		if len(parts) != 3 {
 			t.Fatalf("line %q", line)
 		}
+
 		o := &history.Op{Client: i}
 		if _, err := fmt.Sscan(parts[0], &o.Call, &o.Return); err != nil {
 			t.Fatalf("line %q: %v", line, err)
 		}
+
 		for n, word := range strings.Fields(parts[1]) {
 			name, value, option := strings.Cut(word, "=")
 			switch {
@@ -42,6 +44,7 @@ func script(t *testing.T, text string) (ops []*history.Op) {
 				o.To = word
 			}
 		}
+
 		o.Result, o.Found, _ = strings.Cut(parts[2], " [")
 		o.Found = strings.TrimSuffix(o.Found, "]")
 		ops = append(ops, o)
@@ -179,6 +182,7 @@ func TestPrefixes(t *testing.T) {
 		2 3: get: ok [v=1]
 		2 9: get: ok []
 		6 7: get: ok []`)
+
 	got := Operations(ops, 4)
 	if len(got) != 2 || got[0].Input.(*history.Op).Result != history.Unknown || ops[0].Result != history.OK {
 		t.Errorf("%+v", got)

@@ -53,6 +53,7 @@ func (p posix) call(o *history.Op) (found string, err error) {
 				_ = f.Close()
 			}
 		}
+
 		if err != nil {
 			return "", err
 		}
@@ -62,10 +63,12 @@ func (p posix) call(o *history.Op) (found string, err error) {
 	case history.Rename:
 		return "", syscall.Rename(at, filepath.Join(p.root, o.To)) // os.Rename adds checks of its own
 	}
+
 	info, err := os.Lstat(at)
 	if err != nil {
 		return "", err
 	}
+
 	switch {
 	case o.Kind == history.Remove && (o.Only == "" || !info.IsDir()):
 		return "", os.RemoveAll(at)
@@ -127,6 +130,7 @@ func random(rng *rand.Rand, token int) *history.Op {
 		}
 		return p
 	}
+
 	all := []string{
 		history.Create, history.Mkdir, history.Mkdir, history.Rename, history.Rename, history.Remove, history.Chmod,
 		history.Stat, history.List,
@@ -169,13 +173,15 @@ func TestTreeIsPosix(t *testing.T) {
 			if o.Kind == history.Create && result == history.OK {
 				_, _, state = state.step(&history.Op{Kind: history.Complete, Token: o.Token})
 			}
+
 			wantResult, wantFound := real.do(t, o)
 			sameResult := result == wantResult ||
-				errorMayDiffer(before, o) && result != history.OK && wantResult != history.OK
+				(errorMayDiffer(before, o) && result != history.OK && wantResult != history.OK)
 			if !sameResult || found != wantFound {
 				t.Fatalf("seed %d, step %d: %s of %q\nthe model: %s [%s]\nthe kernel: %s [%s]",
 					seed, i, o, before, result, found, wantResult, wantFound)
 			}
+
 			if got, want := state.String(), real.walk(t); got != want {
 				t.Fatalf("seed %d, step %d: after %s of %q\nthe model: %s\nthe kernel: %s",
 					seed, i, o, before, got, want)
@@ -183,6 +189,7 @@ func TestTreeIsPosix(t *testing.T) {
 			resultCounts[result]++
 		}
 	}
+
 	for _, kind := range errnoResults {
 		if resultCounts[kind] == 0 {
 			t.Errorf("no operation returned %q, so that error is untested (%v)", kind, resultCounts)

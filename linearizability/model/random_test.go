@@ -26,16 +26,19 @@ func (w *referenceService) next() *history.Op {
 		names, values := []string{"a", "b", "v"}, []string{"1", "2", "3"}
 		o := &history.Op{Kind: keyOps[w.rng.IntN(len(keyOps))], Path: names[w.rng.IntN(3)]}
 		if o.Kind == history.Set {
-			o.Value, o.Only = values[w.rng.IntN(3)], []string{"", history.OnlyNew, history.OnlyOld}[w.rng.IntN(3)]
+			o.Value = values[w.rng.IntN(3)]
+			o.Only = []string{"", history.OnlyNew, history.OnlyOld}[w.rng.IntN(3)]
 		}
 		return o
 	}
+
 	if len(w.tokens) > 0 && w.rng.IntN(5) == 0 { // Complete or abandon a file that was created earlier.
 		return &history.Op{
 			Kind:  []string{history.Complete, history.Abandon}[w.rng.IntN(2)],
 			Token: w.tokens[w.rng.IntN(len(w.tokens))],
 		}
 	}
+
 	o := random(w.rng, w.seq)
 	if o.Kind == history.Create {
 		w.tokens = append(w.tokens, w.seq)
@@ -67,9 +70,12 @@ func (w *referenceService) run(clients, ticks int) (ops []*history.Op) {
 	inFlight := make([]*call, clients)
 	giveUp := func(i int, now int64) {
 		lost := *inFlight[i].o
-		lost.Return, lost.Result, lost.Found = now, history.Unknown, ""
+		lost.Return = now
+		lost.Result = history.Unknown
+		lost.Found = ""
 		ops, inFlight[i] = append(ops, &lost), nil
 	}
+
 	var late []*history.Op // timed out but not yet applied
 	for now := int64(1); now <= int64(ticks); now++ {
 		if len(late) > 0 && w.rng.IntN(10) == 0 {
@@ -77,6 +83,7 @@ func (w *referenceService) run(clients, ticks int) (ops []*history.Op) {
 			late = late[1:]
 			w.do(&delayed)
 		}
+
 		i := w.rng.IntN(clients)
 		switch c := inFlight[i]; {
 		case c == nil:
@@ -96,6 +103,7 @@ func (w *referenceService) run(clients, ticks int) (ops []*history.Op) {
 			ops, inFlight[i] = append(ops, c.o), nil
 		}
 	}
+
 	for i, c := range inFlight {
 		if c != nil { // may already have been applied
 			giveUp(i, int64(ticks))
@@ -117,6 +125,7 @@ func TestCorrectServicesPass(t *testing.T) {
 			t.Errorf("seed %d: the history of a correct service was rejected", seed)
 			continue
 		}
+
 		for at := 0; at < len(ops); at += 1 + w.rng.IntN(60) { // corrupt one read at a time
 			if o := ops[at]; o.IsRead() && o.Result == history.OK {
 				correct := o.Found

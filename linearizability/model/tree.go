@@ -108,6 +108,7 @@ func (t *tree) lookup(path string) (e *entry, kind string, inDirectory bool) {
 	if i, ok := t.find(path); ok {
 		return &t.entries[i], "", true
 	}
+
 	above, kind, _ := t.lookup(parent(path))
 	switch {
 	case above == nil:
@@ -163,9 +164,11 @@ func (t *tree) step(o *history.Op) (result, found string, after *tree) {
 			return invalid, "", t
 		}
 	}
+
 	if e == nil {
 		return kind, "", t
 	}
+
 	switch o.Kind {
 	case history.Stat:
 		return history.OK, e.format(baseName(o.Path)), t
@@ -246,12 +249,14 @@ func (t *tree) rename(source *entry, o *history.Op) (result, found string, after
 	case !t.empty(target.path):
 		return notEmpty, "", t
 	}
+
 	moved := &tree{entries: t.without(o.To).entries}
 	for i := range moved.entries {
 		if e := &moved.entries[i]; e.path == o.Path || below(o.Path, e.path) {
 			e.path = o.To + e.path[len(o.Path):]
 		}
 	}
+
 	slices.SortFunc(moved.entries, func(a, b entry) int { return cmp.Compare(a.path, b.path) })
 	return history.OK, "", moved
 }

@@ -21,6 +21,7 @@ func injectHostFault(ctx context.Context, s Step, target *testcluster.Node, f *h
 	if err != nil {
 		return err
 	}
+
 	switch s.Fault {
 	case DiskSlow:
 		f.Node += fmt.Sprintf(" by %v", diskDelayFactor*s.Delay)
@@ -31,6 +32,7 @@ func injectHostFault(ctx context.Context, s Step, target *testcluster.Node, f *h
 		f.Node += fmt.Sprintf(" by %v", s.Jump)
 		machine.SkewNs.Store(int64(s.Jump))
 	}
+
 	sleep(ctx, s.Duration)
 	f.Affected = machine.Heal()
 	return machine.Close()

@@ -29,6 +29,7 @@ func TestHostFaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer machine.Close()
+
 	type state struct {
 		delay, skew time.Duration
 		full        bool
@@ -38,6 +39,7 @@ func TestHostFaults(t *testing.T) {
 			time.Duration(machine.SyncDelayNs.Load()), time.Duration(machine.SkewNs.Load()), machine.Full.Load(),
 		}
 	}
+
 	for _, tt := range []struct {
 		fault, node string
 		want        state

@@ -22,6 +22,7 @@ func TestCutsPreserveData(t *testing.T) {
 	for i := range sent {
 		sent[i] = byte(rnd.Uint32())
 	}
+
 	stop, stopped := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(stopped)
@@ -31,16 +32,19 @@ func TestCutsPreserveData(t *testing.T) {
 				return
 			default:
 			}
+
 			direction := [][2]string{{"a", "b"}, {"b", "a"}}[i%2]
 			if i%3 == 0 {
 				n.Cut(direction[0], direction[1])
 			} else {
 				n.Delay(direction[0], direction[1], time.Duration(i%3)*time.Millisecond)
 			}
+
 			time.Sleep(time.Millisecond)
 			n.Heal()
 		}
 	}()
+
 	go func() {
 		for rest := sent; len(rest) > 0; {
 			k, err := c.Write(rest[:min(len(rest), 100_000)])
@@ -50,11 +54,13 @@ func TestCutsPreserveData(t *testing.T) {
 			rest = rest[k:]
 		}
 	}()
+
 	_ = c.SetReadDeadline(time.Now().Add(30 * time.Second))
 	got := make([]byte, total)
 	if k, err := io.ReadFull(c, got); err != nil || !bytes.Equal(got, sent) {
 		t.Errorf("%d bytes of %d came back, equal %t: %v", k, total, bytes.Equal(got, sent), err)
 	}
+
 	close(stop)
 	<-stopped
 }
@@ -66,8 +72,10 @@ func TestCloseWhileCut(t *testing.T) {
 	if _, err := c.Write([]byte("held for ever\n")); err != nil {
 		t.Fatal(err)
 	}
+
 	closed := make(chan error, 1)
 	go func() { closed <- n.Close() }()
+
 	select {
 	case err := <-closed:
 		if err != nil {
@@ -76,6 +84,7 @@ func TestCloseWhileCut(t *testing.T) {
 	case <-time.After(20 * time.Second):
 		t.Fatal("Close did not return")
 	}
+
 	if _, err := n.Front("late", "127.0.0.1:1"); !errors.Is(err, net.ErrClosed) {
 		t.Errorf("Front after Close: %v", err)
 	}
@@ -86,7 +95,8 @@ func TestCloseWhileCut(t *testing.T) {
 func TestRetry(t *testing.T) {
 	attempts := 0
 	err := (&Nemesis{}).retry("add m1", func(ctx context.Context) error {
-		if attempts++; attempts < 3 {
+		attempts++
+		if attempts < 3 {
 			return errors.New("no leader")
 		}
 		return ctx.Err()
@@ -104,6 +114,7 @@ func TestScheduleSubset(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		seen := map[string]int{}
 		for i := range 30 {
 			step := s.Next()
@@ -115,10 +126,12 @@ func TestScheduleSubset(t *testing.T) {
 				t.Errorf("seed %d: the first round has %v", seed, seen)
 			}
 		}
+
 		if len(seen) != 3 || seen[Pause]+seen[Wipe]+seen[Slow] != 30 {
 			t.Errorf("seed %d: %v", seed, seen)
 		}
 	}
+
 	if _, err := NewSchedule(1, 3, "meteor"); err == nil || !strings.Contains(err.Error(), Replace) {
 		t.Errorf("%v", err)
 	}

@@ -42,10 +42,12 @@ func (n *Network) Lost() int64 {
 func (n *Network) applyLoss(c chunk) (arrives chunk, breaks bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	l := &n.loss
 	if l.rate == 0 || l.rng.Float64() >= l.rate {
 		return c, false
 	}
+
 	l.count++
 	if l.rng.IntN(breakOneIn) == 0 {
 		return chunk{c.data[:l.rng.IntN(len(c.data))], c.at}, true

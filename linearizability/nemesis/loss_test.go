@@ -15,6 +15,7 @@ func TestApplyLoss(t *testing.T) {
 	lost := func(seed uint64) (which []int) {
 		n := NewNetwork(nil)
 		n.Lose(0.1, seed)
+
 		sent, broken := chunk{[]byte("entry"), time.Now()}, 0
 		for i := range 3000 {
 			c, breaks := n.applyLoss(sent)
@@ -28,6 +29,7 @@ func TestApplyLoss(t *testing.T) {
 				which = append(which, i)
 			}
 		}
+
 		if len(which) < 240 || len(which) > 360 || broken < 60 || broken > 140 || n.Lost() != int64(len(which)) {
 			t.Errorf("%d lost, %d counted, %d broke the connection", len(which), n.Lost(), broken)
 		}
@@ -43,15 +45,18 @@ func TestApplyLoss(t *testing.T) {
 func TestLossLeavesNoGap(t *testing.T) {
 	n, c, r := echo(t)
 	n.Lose(1, 1)
-	if n.Heal(); !ping(t, c, r, longWait) || n.Lost() != 0 {
+	n.Heal()
+	if !ping(t, c, r, longWait) || n.Lost() != 0 {
 		t.Fatal("a healed network lost data")
 	}
+
 	n.Lose(1, 1)
 	for attempts := 0; ping(t, c, r, longWait); attempts++ {
 		if attempts == 20 {
 			t.Fatal("the connection survived 100% loss")
 		}
 	}
+
 	if _, err := io.ReadAll(r); errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Error("a line was lost but the connection stayed open")
 	}

@@ -54,9 +54,11 @@ func (n *Nemesis) replace(ctx context.Context, s Step, target *testcluster.Node)
 	if err != nil {
 		return err
 	}
+
 	if err := eraseAndStart(ctx, s.Duration/4, target); err != nil {
 		return err
 	}
+
 	return n.retry("add "+target.Name, func(ctx context.Context) error {
 		return n.changeMembership(ctx, &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Add{
 			Add: &proto.Member{Id: target.Name, Address: target.Journal, Voter: true}}})
@@ -89,6 +91,7 @@ func (n *Nemesis) changeMembership(ctx context.Context, change *proto.ChangeMemb
 func (n *Nemesis) retry(what string, attempt func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 	defer cancel()
+
 	for {
 		err := attempt(ctx)
 		if err == nil {

@@ -39,6 +39,7 @@ func IdentifyMaster(get func() *testcluster.Cluster) func(from *net.TCPAddr) str
 		if c == nil {
 			return ""
 		}
+
 		processes := map[string]int{}
 		for _, n := range c.Nodes("master") {
 			if pid := n.PID(); pid != 0 {
@@ -83,6 +84,7 @@ func (n *Nemesis) runStep(ctx context.Context, s Step) error {
 			target = leader
 		}
 	}
+
 	f := &history.Fault{Fault: s.Fault, Node: target.Name, Begin: n.Now()}
 	err := n.inject(ctx, s, target, f)
 	f.End = n.Now()
@@ -211,6 +213,7 @@ func (n *Nemesis) cut(target *testcluster.Node, outbound, inbound bool, with ...
 		if !slices.Contains(minority, a) {
 			continue
 		}
+
 		all = append(all, a.Name)
 		for _, b := range masters {
 			if slices.Contains(minority, b) {

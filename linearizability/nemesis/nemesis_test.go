@@ -25,10 +25,12 @@ func fakeCluster(t *testing.T, masters int) *Nemesis {
 	if err := os.WriteFile(binary, []byte("#!/bin/sh\nexec sleep 1000\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: masters})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	start := time.Now()
 	n := &Nemesis{Cluster: c, Network: NewNetwork(func(*net.TCPAddr) string { return "" }), Now: func() int64 {
 		return int64(time.Since(start))
@@ -62,15 +64,18 @@ func TestEveryFaultIsHealed(t *testing.T) {
 	masters := n.Cluster.Nodes("master")
 	ended, end := context.WithCancel(t.Context())
 	end()
+
 	killed := map[string]int{Kill: 1, Snapshot: 1, Outage: 3, Power: 3}
 	for _, fault := range Names() {
 		if fault == Wipe || fault == Replace || fault == DiskFull {
 			continue // these need a working cluster; make lincheck covers them
 		}
+
 		var before []int
 		for _, m := range masters {
 			before = append(before, m.PID())
 		}
+
 		f := &history.Fault{Fault: fault, Node: masters[1].Name}
 		step := Step{Fault: fault, Node: 1, Duration: time.Hour, Delay: 100 * time.Millisecond}
 		if err := n.inject(ended, step, masters[1], f); err != nil {
@@ -79,6 +84,7 @@ func TestEveryFaultIsHealed(t *testing.T) {
 		if cut := n.Network.broken(); len(cut) > 0 {
 			t.Errorf("%s leaves %v cut or slow", fault, cut)
 		}
+
 		others := 0
 		for i, m := range masters {
 			if !m.Running() || testenv.Stopped(t, m.PID()) {
@@ -88,11 +94,12 @@ func TestEveryFaultIsHealed(t *testing.T) {
 				others++
 			}
 		}
+
 		if others != killed[fault] {
 			t.Errorf("%s replaces %d processes, want %d", fault, others, killed[fault])
 		}
 		if f.Node == "" ||
-			fault != Outage && fault != Power && fault != Slow && fault != Loss && !strings.HasPrefix(f.Node, "m2") {
+			(fault != Outage && fault != Power && fault != Slow && fault != Loss && !strings.HasPrefix(f.Node, "m2")) {
 			t.Errorf("%s was recorded with node %q", fault, f.Node)
 		}
 	}
@@ -154,6 +161,7 @@ func TestRestartFailure(t *testing.T) {
 	if err := os.Mkdir(log, 0o755); err != nil { // makes the log file impossible to open
 		t.Fatal(err)
 	}
+
 	ended, end := context.WithCancel(t.Context())
 	end()
 	if err := n.runStep(ended, Step{Fault: Kill}); err == nil || !strings.Contains(err.Error(), "m1.log") {
@@ -165,6 +173,7 @@ func TestRestartFailure(t *testing.T) {
 	if err := n.Record.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	h, err := history.Read(&text)
 	if err != nil || len(h.Faults) != 1 || h.Faults[0].Fault != Kill || h.Faults[0].Node != "m1" ||
 		h.Faults[0].End < h.Faults[0].Begin {

@@ -50,6 +50,7 @@ func (n *Network) Front(master, journal string) (string, error) {
 	if !n.track(l) {
 		return "", net.ErrClosed
 	}
+
 	n.wg.Go(func() {
 		for {
 			from, err := l.Accept()
@@ -70,14 +71,17 @@ func (n *Network) serve(from net.Conn, master, journal string) {
 	if caller == "" || !n.track(from) {
 		return
 	}
+
 	to, err := net.DialTimeout("tcp", journal, time.Second)
 	if err != nil {
 		return // the master is down
 	}
 	defer n.untrack(to)
+
 	if !n.track(to) {
 		return
 	}
+
 	var both sync.WaitGroup
 	for _, direction := range []struct {
 		from, to net.Conn
@@ -118,6 +122,7 @@ func (n *Network) forward(from, to net.Conn, direction [2]string) {
 			}
 		}
 	})
+
 	for c := range sent {
 		c, breaks := n.applyLoss(c)
 		if !n.waitForLink(direction, c.at) {
@@ -127,6 +132,7 @@ func (n *Network) forward(from, to net.Conn, direction [2]string) {
 			break
 		}
 	}
+
 	_ = from.Close() // stops the reader
 	for range sent { // discard the rest
 	}
@@ -139,8 +145,12 @@ func (n *Network) waitForLink(direction [2]string, sent time.Time) bool {
 	for {
 		n.mu.Lock()
 		l := n.link(direction)
-		healed, cut, delay, done := l.healed, l.cut, l.delay, n.done
+		healed := l.healed
+		cut := l.cut
+		delay := l.delay
+		done := n.done
 		n.mu.Unlock()
+
 		switch {
 		case done:
 			return false
@@ -218,6 +228,7 @@ func (n *Network) Close() error {
 	n.mu.Lock()
 	n.done = true
 	n.heal()
+
 	var errs []error
 	for c := range n.open {
 		if err := c.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
@@ -225,6 +236,7 @@ func (n *Network) Close() error {
 		}
 	}
 	n.mu.Unlock()
+
 	n.wg.Wait()
 	return errors.Join(errs...)
 }

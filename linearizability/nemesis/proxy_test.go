@@ -16,6 +16,7 @@ func echo(t *testing.T) (*Network, net.Conn, *bufio.Reader) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	go func() {
 		for {
 			c, err := l.Accept()
@@ -25,6 +26,7 @@ func echo(t *testing.T) (*Network, net.Conn, *bufio.Reader) {
 			go func() { _, _ = io.Copy(c, c); _ = c.Close() }()
 		}
 	}()
+
 	n := NewNetwork(func(from *net.TCPAddr) string {
 		return owner(from.Port, map[string]int{"other": 1 << 30, "a": os.Getpid()})
 	})
@@ -32,6 +34,7 @@ func echo(t *testing.T) (*Network, net.Conn, *bufio.Reader) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := net.Dial("tcp", address)
 	if err != nil {
 		t.Fatal(err)
@@ -69,6 +72,7 @@ func TestCutAndHeal(t *testing.T) {
 	if !ping(t, c, r, longWait) {
 		t.Fatal("no echo on a healthy network")
 	}
+
 	for _, direction := range [][2]string{{"a", "b"}, {"b", "a"}} {
 		n.Cut(direction[0], direction[1])
 		if ping(t, c, r, shortWait) {
@@ -79,6 +83,7 @@ func TestCutAndHeal(t *testing.T) {
 			t.Errorf("%v: buffered data was not delivered exactly once after Heal", direction)
 		}
 	}
+
 	n.Cut("a", "c")
 	if !ping(t, c, r, longWait) {
 		t.Error("cutting an unrelated link blocked this one")
@@ -102,15 +107,18 @@ func TestDelay(t *testing.T) {
 func TestUnknownCallerRejected(t *testing.T) {
 	n := NewNetwork(func(*net.TCPAddr) string { return "" })
 	defer n.Close()
+
 	address, err := n.Front("b", "127.0.0.1:1")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := net.Dial("tcp", address)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	_ = c.SetReadDeadline(time.Now().Add(longWait))
 	if _, err := c.Read(make([]byte, 1)); err == nil || os.IsTimeout(err) {
 		t.Errorf("the connection stayed open: %v", err)

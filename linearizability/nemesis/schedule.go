@@ -99,6 +99,7 @@ func NewSchedule(seed uint64, masters int, only ...string) (*Schedule, error) {
 	if len(only) > 0 {
 		s.faults = nil
 	}
+
 	for _, name := range only {
 		i := slices.IndexFunc(faults, func(f weightedFault) bool { return f.name == name })
 		if i < 0 {
@@ -106,6 +107,7 @@ func NewSchedule(seed uint64, masters int, only ...string) (*Schedule, error) {
 		}
 		s.faults = append(s.faults, faults[i])
 	}
+
 	s.first = s.rng.Perm(len(s.faults))
 	return s, nil
 }
@@ -138,13 +140,16 @@ func (s *Schedule) choose() string {
 		s.first = s.first[1:]
 		return f
 	}
+
 	all := 0
 	for _, f := range s.faults {
 		all += f.weight
 	}
+
 	at := s.rng.IntN(all)
 	for _, f := range s.faults {
-		if at -= f.weight; at < 0 {
+		at -= f.weight
+		if at < 0 {
 			return f.name
 		}
 	}

@@ -44,6 +44,7 @@ func TestSchedule(t *testing.T) {
 				t.Fatalf("seed %d: %+v", seed, s)
 			}
 		}
+
 		if len(seen) != len(faults) {
 			t.Errorf("seed %d begins with %v, want all %d faults", seed, seen, len(faults))
 		}

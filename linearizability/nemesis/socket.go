@@ -15,10 +15,12 @@ func owner(port int, processes map[string]int) string {
 	if err != nil {
 		return ""
 	}
+
 	socket := socketAt(string(table), port)
 	if socket == "" {
 		return ""
 	}
+
 	for name, pid := range processes {
 		files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
 		for _, f := range files {

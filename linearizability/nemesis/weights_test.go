@@ -19,16 +19,21 @@ import (
 func TestWeights(t *testing.T) {
 	const n = 20_000
 	for _, only := range [][]string{nil, {Power, Stall, Outage}} {
-		count, leaders, nodes, all := map[string]int{}, 0, [5]int{}, 0
+		count := map[string]int{}
+		leaders := 0
+		nodes := [5]int{}
+		all := 0
 		for _, f := range faults {
 			if only == nil || slices.Contains(only, f.name) {
 				all += f.weight
 			}
 		}
+
 		s, err := NewSchedule(3, len(nodes), only...)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for range n {
 			step := s.Next()
 			count[step.Fault]++
@@ -37,16 +42,19 @@ func TestWeights(t *testing.T) {
 				leaders++
 			}
 		}
+
 		near := func(what string, got int, want float64) {
 			if off := math.Abs(float64(got) - want); off > 5*math.Sqrt(want) {
 				t.Errorf("kinds %v: %s occurred %d times, want about %.0f", only, what, got, want)
 			}
 		}
+
 		for _, f := range faults {
 			if only == nil || slices.Contains(only, f.name) {
 				near(f.name, count[f.name], n*float64(f.weight)/float64(all))
 			}
 		}
+
 		near("the leader", leaders, n*2/3)
 		for _, times := range nodes {
 			near("each master", times, n/float64(len(nodes)))
@@ -77,10 +85,12 @@ func TestOwnerOfSockets(t *testing.T) {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
 	}
+
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	port := l.Addr().(*net.TCPAddr).Port
 	if got := owner(port, map[string]int{"init": 1 << 30, "m2": os.Getpid()}); got != "m2" {
 		t.Errorf("owner of the test's own port = %q", got)
@@ -88,6 +98,7 @@ func TestOwnerOfSockets(t *testing.T) {
 	if got := owner(port, map[string]int{"m1": 1 << 30}); got != "" {
 		t.Errorf("owner of an unlisted process's port = %q", got)
 	}
+
 	_ = l.Close()
 	if got := owner(port, map[string]int{"m2": os.Getpid()}); got != "" {
 		t.Errorf("owner of a closed port = %q", got)
@@ -102,8 +113,10 @@ func TestIdentifyMaster(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	n := fakeCluster(t, 2)
 	n.Cluster.Nodes("master")[0].Kill() // a dead master has no PID to search
+
 	for name, c := range map[string]*testcluster.Cluster{"no cluster yet": nil, "connection from the test": n.Cluster} {
 		if got := IdentifyMaster(func() *testcluster.Cluster { return c })(l.Addr().(*net.TCPAddr)); got != "" {
 			t.Errorf("%s: %q", name, got)
@@ -124,12 +137,15 @@ func TestLinksAreIndependent(t *testing.T) {
 	if !n.waitForLink(ba, time.Now()) || !n.waitForLink([2]string{"a", "c"}, time.Now()) {
 		t.Error("a link that is not cut blocked")
 	}
+
 	passed := make(chan bool, 2)
 	wait := func() { go func() { passed <- n.waitForLink(ab, time.Now()) }() }
 	wait()
-	if n.Heal(); !<-passed || len(n.broken()) != 0 {
+	n.Heal()
+	if !<-passed || len(n.broken()) != 0 {
 		t.Errorf("links still broken after Heal: %v", n.broken())
 	}
+
 	n.Cut("a", "b")
 	wait()
 	if err := n.Close(); err != nil {
@@ -146,6 +162,7 @@ func TestAdminRPCFailure(t *testing.T) {
 	n := fakeCluster(t, 1)
 	ended, end := context.WithCancel(t.Context())
 	end()
+
 	master := n.Cluster.Nodes("master")[0]
 	for fault, want := range map[string]history.Fault{
 		Transfer: {Node: "m1"}, Snapshot: {Node: "m1 and kill during snapshot"},

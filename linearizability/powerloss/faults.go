@@ -23,14 +23,17 @@ func OpenFaults(dir string) (*Faults, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}
+
 	file, err := os.OpenFile(filepath.Join(dir, "faults"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, err
 	}
 	defer file.Close() // the mapping stays valid
+
 	if err := file.Truncate(int64(faultsBytes)); err != nil {
 		return nil, err
 	}
+
 	shared, err := syscall.Mmap(int(file.Fd()), 0, faultsBytes, syscall.PROT_READ|syscall.PROT_WRITE,
 		syscall.MAP_SHARED)
 	if err != nil {

@@ -30,10 +30,12 @@ func newFaultyHost(t *testing.T) (Host, vfs.File, *Faults) {
 		})
 		return f
 	}
+
 	h, err := NewHost(host.NewReal(), filepath.Join(dir, UndoDir), open())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	file, err := disk.Of(h).Create(filepath.Join(dir, "log"), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		t.Fatal(err)
@@ -46,6 +48,7 @@ func newFaultyHost(t *testing.T) (Host, vfs.File, *Faults) {
 func TestFullDisk(t *testing.T) {
 	h, file, faults := newFaultyHost(t)
 	faults.Full.Store(true)
+
 	_, create := disk.Of(h).Create(filepath.Join(t.TempDir(), "new"), vfs.WriteCategoryUnspecified)
 	_, write := file.Write([]byte("lost"))
 	_, writeAt := file.WriteAt([]byte("lost"), 0)
@@ -54,6 +57,7 @@ func TestFullDisk(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	if affected := faults.Heal(); affected != 3 {
 		t.Errorf("%d calls affected, want 3", affected)
 	}
@@ -87,10 +91,12 @@ func TestClockJumps(t *testing.T) {
 	h, _, faults := newFaultyHost(t)
 	ahead := func() time.Duration { return time.Until(h.Now()).Round(time.Hour) }
 	for _, jump := range []time.Duration{time.Hour, -time.Hour} {
-		if faults.SkewNs.Store(int64(jump)); ahead() != jump {
+		faults.SkewNs.Store(int64(jump))
+		if ahead() != jump {
 			t.Errorf("the clock is %v ahead, want %v", ahead(), jump)
 		}
-		if faults.Heal(); ahead() != 0 {
+		faults.Heal()
+		if ahead() != 0 {
 			t.Errorf("the clock is %v ahead after Heal", ahead())
 		}
 	}

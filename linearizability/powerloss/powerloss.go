@@ -95,15 +95,19 @@ func (d *Disk) wrap(f vfs.File, err error) (vfs.File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var st syscall.Stat_t
 	if err := syscall.Fstat(int(f.Fd()), &st); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	n := d.files[st.Ino]
 	if n == nil {
-		if n, err = newUndoLog(filepath.Join(d.dir, fmt.Sprint(st.Ino)), f); err != nil {
+		n, err = newUndoLog(filepath.Join(d.dir, fmt.Sprint(st.Ino)), f)
+		if err != nil {
 			return nil, errors.Join(err, f.Close())
 		}
 		d.files[st.Ino] = n
@@ -208,6 +212,7 @@ func newUndoLog(path string, f vfs.File) (*undoLog, error) {
 func (n *undoLog) saveOld(f vfs.File, offset int64, length int) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if !n.dirty {
 		info, err := f.Stat()
 		if err != nil {
@@ -218,6 +223,7 @@ func (n *undoLog) saveOld(f vfs.File, offset int64, length int) error {
 		}
 		n.dirty = true
 	}
+
 	old := make([]byte, length)
 	// A short read means that the write extends the file, which the size record undoes.
 	have, _ := f.ReadAt(old, offset)
@@ -240,11 +246,14 @@ func (n *undoLog) synced(err error) error {
 	if err != nil {
 		return err
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if !n.dirty {
 		return nil
 	}
+
 	n.dirty = false
 	if n.bytes > maxUndoBytes {
 		n.bytes = 0
@@ -281,14 +290,17 @@ func restore(path string) error {
 	if err != nil {
 		return err
 	}
+
 	size, records, err := parse(log)
 	if err != nil || size < 0 {
 		return err
 	}
+
 	f, err := os.OpenFile(path+linkSuffix, os.O_WRONLY, 0)
 	if err != nil {
 		return err
 	}
+
 	for i := len(records) - 1; i >= 0; i-- {
 		if _, err := f.WriteAt(records[i].old, records[i].offset); err != nil {
 			return errors.Join(err, f.Close())
@@ -305,7 +317,7 @@ func parse(log []byte) (size int64, records []record, err error) {
 	for len(log) >= headerBytes {
 		offset, length := int64(binary.LittleEndian.Uint64(log)), int64(binary.LittleEndian.Uint64(log[8:]))
 		log = log[headerBytes:]
-		if offset < sizeRecord || length < 0 && (offset != sizeRecord || length != sizeRecord) {
+		if offset < sizeRecord || (length < 0 && (offset != sizeRecord || length != sizeRecord)) {
 			return 0, nil, fmt.Errorf("invalid undo record: %d bytes at offset %d", length, offset)
 		}
 		if offset == sizeRecord {
@@ -315,6 +327,7 @@ func parse(log []byte) (size int64, records []record, err error) {
 		if length > int64(len(log)) {
 			break
 		}
+
 		records = append(records, record{offset, log[:length]})
 		log = log[length:]
 	}

@@ -22,12 +22,14 @@ import (
 func TestRollback(t *testing.T) {
 	dir := t.TempDir()
 	notes := filepath.Join(dir, "notes")
+
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	open := func(name string) vfs.File {
 		t.Helper()
 		h, err := NewHost(host.NewReal(), notes, &Faults{})
@@ -36,11 +38,13 @@ func TestRollback(t *testing.T) {
 		must(err)
 		return f
 	}
+
 	write := func(f vfs.File, text string, at int64) {
 		t.Helper()
 		_, err := f.WriteAt([]byte(text), at)
 		must(err)
 	}
+
 	want := func(name, text string) {
 		t.Helper()
 		must(Rollback(notes))
@@ -49,6 +53,7 @@ func TestRollback(t *testing.T) {
 			t.Errorf("%q, %v; want %q", got, err, text)
 		}
 	}
+
 	f := open("a")
 	write(f, "synced", 0)
 	must(f.SyncData())
@@ -96,7 +101,8 @@ func (m *diskModel) start() {
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	m.disk, m.open = disk.Of(h), map[string]vfs.File{}
+	m.disk = disk.Of(h)
+	m.open = map[string]vfs.File{}
 	for name, content := range m.kernel {
 		m.saved[name] = slices.Clone(content)
 	}
@@ -117,7 +123,8 @@ func (m *diskModel) file(name string) vfs.File {
 func (m *diskModel) step() {
 	m.t.Helper()
 	name := string(rune('a' + m.rnd.IntN(3)))
-	f, err := m.file(name), error(nil)
+	f := m.file(name)
+	err := error(nil)
 	switch m.rnd.IntN(8) {
 	case 0:
 		err = f.Sync()
@@ -138,6 +145,7 @@ func (m *diskModel) step() {
 			m.kernel[name] = now
 		}
 	}
+
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -149,6 +157,7 @@ func (m *diskModel) crash(lose bool) {
 	for _, f := range m.open {
 		_ = f.Close()
 	}
+
 	want := m.kernel
 	if lose {
 		want = m.saved
@@ -156,6 +165,7 @@ func (m *diskModel) crash(lose bool) {
 			m.t.Fatal(err)
 		}
 	}
+
 	for name := range m.kernel {
 		got, err := os.ReadFile(filepath.Join(m.dir, name))
 		if err != nil || !bytes.Equal(got, want[name]) {
@@ -191,11 +201,13 @@ func TestUndoLogIsBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f, err := disk.Of(h).Create(filepath.Join(dir, "f"), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	page, maximum := make([]byte, 1<<20), int64(0)
 	for range 3 * maxUndoBytes / len(page) {
 		_, written := f.WriteAt(page, 0)
@@ -209,6 +221,7 @@ func TestUndoLogIsBounded(t *testing.T) {
 			}
 		}
 	}
+
 	if maximum > maxUndoBytes+2*int64(len(page)) {
 		t.Errorf("the undo log grew to %d bytes", maximum)
 	}
@@ -230,6 +243,7 @@ func TestRollbackMissingFiles(t *testing.T) {
 	if err := Rollback(filepath.Join(dir, "none")); err != nil {
 		t.Error(err)
 	}
+
 	// A size record for an empty file.
 	log := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, math.MaxUint64), 0)
 	if err := os.WriteFile(filepath.Join(dir, "7"+undoSuffix), log, 0o644); err != nil {
@@ -251,11 +265,13 @@ func FuzzParse(f *testing.F) {
 	f.Add(whole[:len(whole)-1])
 	f.Add(record(0, -5, "x"))
 	f.Add(record(-7, 1, "x"))
+
 	f.Fuzz(func(t *testing.T, log []byte) {
 		size, records, err := parse(log)
 		if err != nil && records != nil {
 			t.Errorf("parse returned records together with error %v", err)
 		}
+
 		total := 0
 		for _, r := range records {
 			total += headerBytes + len(r.old)
@@ -263,7 +279,8 @@ func FuzzParse(f *testing.F) {
 				t.Errorf("a record of %d", r.offset)
 			}
 		}
-		if total > len(log) || size < 0 && size != -1 {
+
+		if total > len(log) || (size < 0 && size != -1) {
 			t.Errorf("size %d, and %d bytes of records in %d", size, total, len(log))
 		}
 	})

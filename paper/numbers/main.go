@@ -27,6 +27,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: numbers RESULTS-DIR PAPER-DIR")
 		os.Exit(2)
 	}
+
 	macros, err := generate(os.Args[1], filepath.Join(os.Args[2], "numbers.txt"))
 	if err == nil {
 		err = os.WriteFile(filepath.Join(os.Args[2], "numbers.tex"), []byte(macros), 0o644)
@@ -48,15 +49,18 @@ func generate(root, file string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	macros := "% Generated from results/ and numbers.txt by `make paper`. Do not edit.\n"
 	for i, line := range strings.Split(string(text), "\n") {
 		if line == "" || line[0] == '#' {
 			continue
 		}
+
 		parts := definition.FindStringSubmatch(line)
 		if parts == nil {
 			return "", fmt.Errorf("%s:%d: want NAME EXPERIMENT EXPRESSION", file, i+1)
 		}
+
 		value, err := evaluate(filepath.Join(root, parts[2]), parts[3])
 		if err != nil {
 			return "", fmt.Errorf("%s:%d: %s: %w", file, i+1, parts[1], err)
@@ -75,10 +79,12 @@ func evaluate(dir, expression string) (string, error) {
 	if !r.Manifest.Standard {
 		return "", fmt.Errorf("%s is from a quick run or has changed parameters: run the experiment in full", dir)
 	}
+
 	t, err := template.New("").Parse("{{" + expression + "}}")
 	if err != nil {
 		return "", err
 	}
+
 	var value strings.Builder
 	if err := t.Execute(&value, experiments.NumbersOf(r)); err != nil {
 		return "", err

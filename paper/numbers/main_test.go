@@ -21,6 +21,7 @@ func TestMacrosFollowTheData(t *testing.T) {
 	if err := r.Write(filepath.Join(root, "speed"), nil, nil); err != nil {
 		t.Fatal(err)
 	}
+
 	macro := func(system string) (string, error) {
 		file := filepath.Join(root, "numbers.txt")
 		if err := os.WriteFile(file, []byte(`Rate speed .Median "read" "`+system+`" 0 "files_per_s"`),
@@ -29,9 +30,11 @@ func TestMacrosFollowTheData(t *testing.T) {
 		}
 		return generate(root, file)
 	}
+
 	if got, err := macro("A"); err != nil || !strings.Contains(got, `\newcommand{\Rate}{1{,}234}`) {
 		t.Errorf("%q, %v", got, err)
 	}
+
 	raw := filepath.Join(root, "speed", harness.RawFile)
 	text, _ := os.ReadFile(raw)
 	if err := os.WriteFile(raw, []byte(strings.Replace(string(text), "1234", "7.5", 1)), 0o600); err != nil {
@@ -40,6 +43,7 @@ func TestMacrosFollowTheData(t *testing.T) {
 	if got, err := macro("A"); err != nil || !strings.Contains(got, `{7.5}`) {
 		t.Errorf("after the edit: %q, %v", got, err)
 	}
+
 	for _, system := range []string{"B", "C"} {
 		if got, err := macro(system); err == nil {
 			t.Errorf("system %s has no data, but the macros are %q", system, got)
@@ -54,15 +58,18 @@ func TestPaperIsUpToDate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got, err := os.ReadFile("../numbers.tex"); err != nil || string(got) != want {
 		t.Errorf("paper/numbers.tex is out of date: run make paper (%v)", err)
 	}
+
 	var paper []byte
 	sections, _ := filepath.Glob("../sections/*.tex")
 	for _, name := range sections {
 		text, _ := os.ReadFile(name)
 		paper = append(paper, text...)
 	}
+
 	for _, m := range regexp.MustCompile(`newcommand\{\\(\w+)`).FindAllStringSubmatch(want, -1) {
 		if !regexp.MustCompile(`\\` + m[1] + `\b`).Match(paper) {
 			t.Errorf("the paper does not use the macro %s", m[1])

@@ -27,6 +27,7 @@ func TestAbortIsRetried(t *testing.T) {
 	b.advance(time.Minute) // Outlast the client's first attempt to abort the write.
 	b.restart(0)
 	b.advance(15 * time.Second)
+
 	b.step("look", func(ctx context.Context) error {
 		if s, err := b.client.Stat(ctx, "/f"); !dfs.IsKind(err, dfs.NotFound) {
 			return fmt.Errorf("the aborted file still exists: %+v, %v", s, err)

@@ -32,15 +32,18 @@ func TestUnreadFilesMove(t *testing.T) {
 	if err := b.c.Store.Declare(set); err != nil {
 		t.Fatal(err)
 	}
+
 	b.step("mount", func(ctx context.Context) error {
 		return admin.For(b.client).Mount(ctx, admin.Mount{Path: "/cold", URI: storeURI})
 	})
+
 	b.step("add policy", func(ctx context.Context) error {
 		_, err := admin.For(b.client).PutPolicy(ctx, &proto.Policy{
 			Name: "unread", Pattern: "/data", UnreadNs: int64(3 * 24 * time.Hour), MoveTo: "/cold/archive",
 		}, "")
 		return err
 	})
+
 	for today := range days {
 		b.jumpToDay(today)
 		b.step("read every other file", func(ctx context.Context) error {
@@ -51,6 +54,7 @@ func TestUnreadFilesMove(t *testing.T) {
 			}
 			return nil
 		})
+
 		b.advance(3 * time.Second)
 		if today%3 == 2 {
 			leader := b.c.Leader()
@@ -59,15 +63,18 @@ func TestUnreadFilesMove(t *testing.T) {
 			b.restart(leader)
 			b.jumpToDay(today)
 		}
+
 		var id uint64
 		b.step("run policies", func(ctx context.Context) error {
 			all, err := admin.For(b.client).RunPolicies(ctx)
 			id = all.GetJob()
 			return err
 		})
+
 		if j := b.waitForJob(id); j.State != proto.JobState_JOB_DONE {
 			t.Fatalf("day %d: policy job = %v, want it done", today, j)
 		}
+
 		b.step("look", func(ctx context.Context) error {
 			for i := range files {
 				s, err := b.client.Stat(ctx, "/"+set.Path(i), client.WithAccess())

@@ -23,12 +23,14 @@ func TestArchiveWhileRead(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	const files = 400
 	b := newTestCluster(t, 11, Config{Masters: 3, Workers: 4, Jobs: true})
 	set := store.Dataset{Dir: "data/%04d", File: "f%06d", Files: files, PerDir: 100, Size: 1000}
 	if err := b.c.Store.Declare(set); err != nil {
 		t.Fatal(err)
 	}
+
 	same := func(ctx context.Context, c *client.Client, i int) error {
 		p := dfs.Path("/" + set.Path(i))
 		got, err := c.ReadFile(ctx, string(p))
@@ -37,17 +39,20 @@ func TestArchiveWhileRead(t *testing.T) {
 		}
 		return err
 	}
+
 	b.step("mount", func(ctx context.Context) error {
 		return admin.For(b.client).Mount(ctx, admin.Mount{Path: "/cold", URI: storeURI})
 	})
 	if err := b.c.Store.SetFaults(store.Faults{Errors: 0.1}); err != nil {
 		t.Fatal(err)
 	}
+
 	b.step("add policy", func(ctx context.Context) error {
 		_, err := admin.For(b.client).PutPolicy(ctx,
 			&proto.Policy{Name: "old", Pattern: "/data", MoveTo: "/cold/archive"}, "")
 		return err
 	})
+
 	reads, stop := 0, false
 	for i := range 4 {
 		n := b.w.NewNode(fmt.Sprintf("reader%d", i), world.NodeConfig{})
@@ -57,6 +62,7 @@ func TestArchiveWhileRead(t *testing.T) {
 				t.Error(err)
 				return
 			}
+
 			for ctx := context.Background(); !stop; reads++ {
 				at := n.Rand().IntN(files)
 				switch err := same(ctx, c, at); dfs.KindOf(err) {
@@ -67,6 +73,7 @@ func TestArchiveWhileRead(t *testing.T) {
 			}
 		})
 	}
+
 	b.advance(300 * time.Millisecond)
 	leader := b.c.Leader()
 	b.c.CrashMaster(leader)
@@ -74,6 +81,7 @@ func TestArchiveWhileRead(t *testing.T) {
 	b.c.Workers[1].Crash()
 	b.advance(2 * time.Second)
 	b.restart(leader, 1)
+
 	moved := 0
 	for range 100 {
 		b.advance(10 * time.Second)
@@ -90,14 +98,17 @@ func TestArchiveWhileRead(t *testing.T) {
 			}
 			return nil
 		})
+
 		if moved == files {
 			break
 		}
 	}
+
 	stop = true
 	if err := b.c.Store.SetFaults(store.Faults{}); err != nil {
 		t.Fatal(err)
 	}
+
 	b.step("check", func(ctx context.Context) error {
 		for i := range files {
 			if err := same(ctx, b.client, i); err != nil {
@@ -109,6 +120,7 @@ func TestArchiveWhileRead(t *testing.T) {
 		}
 		return nil
 	})
+
 	b.step("check for duplicate copies", func(ctx context.Context) error {
 		return b.client.WalkDir(ctx, "/cold/archive", func(visited string, _ *dfs.FileStatus, err error) error {
 			p := dfs.Path(visited)
@@ -118,6 +130,7 @@ func TestArchiveWhileRead(t *testing.T) {
 			return err
 		})
 	})
+
 	if moved != files || reads < 100 {
 		t.Errorf("%d of %d files moved after %v, with %d reads", moved, files, b.w.Sched.Elapsed(), reads)
 	}
@@ -133,29 +146,35 @@ func TestReadContinuesAfterArchive(t *testing.T) {
 		if err := admin.For(b.client).Mount(ctx, admin.Mount{Path: "/cold", URI: storeURI}); err != nil {
 			return err
 		}
+
 		for p := range files {
 			if err := b.client.WriteFile(ctx, string(p), content, client.WithParents(),
 				client.WithWriteType(dfs.WriteThrough)); err != nil {
 				return err
 			}
+
 			f, err := b.client.Open(context.Background(), string(p))
 			if err != nil {
 				return err
 			}
+
 			files[p] = f
 			if _, err := f.ReadAt(make([]byte, 10), 5); err != nil {
 				return err
 			}
 		}
+
 		_, err := admin.For(b.client).PutPolicy(ctx,
 			&proto.Policy{Name: "old", Pattern: "/data", MoveTo: "/cold/archive"}, "")
 		return err
 	})
+
 	b.advance(20 * time.Second)
 	b.step("read on", func(ctx context.Context) error {
 		if err := b.client.WriteFile(ctx, "/cold/archive/data/changed", content[:1<<20]); err != nil {
 			return err
 		}
+
 		rest := make([]byte, len(content)-10)
 		if n, err := files["/data/kept"].ReadAt(rest, 10); err != nil || !bytes.Equal(rest[:n], content[10:]) {
 			return fmt.Errorf("read of the remainder returned %d bytes, %w", n, err)

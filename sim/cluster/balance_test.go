@@ -26,6 +26,7 @@ func TestBalance(t *testing.T) {
 	b.c.Workers[3].Crash()
 	b.advance(40 * time.Second)
 	b.write(0, files)
+
 	b.step("write", func(ctx context.Context) error {
 		return errors.Join(
 			b.client.WriteFile(ctx, "/f-large", large(), inBlocks),
@@ -33,9 +34,11 @@ func TestBalance(t *testing.T) {
 			b.client.WriteFile(ctx, "/unpersisted", large(), inBlocks, client.WithWriteType(dfs.WriteMustCache)),
 			b.client.WriteFile(ctx, "/uncached", data(0), client.WithWriteType(dfs.WriteThrough)))
 	})
+
 	b.advance(10 * time.Second)
 	b.restart(-1, 2, 3)
 	b.advance(10 * time.Second)
+
 	asMany := func(what string) {
 		t.Helper()
 		for i := range files {
@@ -46,6 +49,7 @@ func TestBalance(t *testing.T) {
 		b.wantReplicas(what, "/unpersisted", 1)
 		b.wantReplicas(what, "/uncached", 0)
 	}
+
 	b.setStoreFaults(store.Faults{Down: true})
 	for range 2 {
 		b.step("balance during an under-store outage", func(ctx context.Context) error {
@@ -53,11 +57,13 @@ func TestBalance(t *testing.T) {
 			if err != nil {
 				return err
 			}
+
 			if _, _, err := jobclient.For(b.client.As(dfs.Identity{User: "ann"})).Balance(ctx, s, 0,
 				nil); !dfs.IsKind(err,
 				dfs.PermissionDenied) {
 				t.Errorf("Balance without write permission = %v, want PermissionDenied", err)
 			}
+
 			if _, settled, _ := jobclient.For(b.client).Balance(ctx, s, 0, nil); settled {
 				t.Error("Balance reported completion during the outage")
 			}
@@ -65,6 +71,7 @@ func TestBalance(t *testing.T) {
 		})
 		b.advance(3 * time.Second)
 	}
+
 	b.setStoreFaults(store.Faults{})
 	asMany("after the outage")
 
@@ -80,6 +87,7 @@ func TestBalance(t *testing.T) {
 	if j := b.waitForJob(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files+4 {
 		t.Fatalf("job = %v, want it done", j)
 	}
+
 	b.setStoreFaults(store.Faults{})
 	asMany("balanced")
 	if n := b.runJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/f*"}}) + b.runJob(spec); n != 0 {
@@ -99,6 +107,7 @@ func TestBalanceKeepsRequestedReplicas(t *testing.T) {
 		return b.client.WriteFile(ctx, "/f", data(0), client.WithReplication(2, 0))
 	})
 	b.runJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/f"}, Replicas: 4})
+
 	for _, test := range []struct {
 		requested int32
 		want      int
@@ -117,6 +126,7 @@ func newUnbalancedCluster(t *testing.T) *testCluster {
 	for _, w := range b.c.Workers[1:] {
 		w.Crash()
 	}
+
 	b.advance(40 * time.Second)
 	b.step("write", func(ctx context.Context) error {
 		return b.client.WriteFile(ctx, "/d/f", large(), inBlocks, client.WithParents())
@@ -141,7 +151,8 @@ func (b *testCluster) startBalance() (id uint64) {
 	b.t.Helper()
 	before := b.blocksOnWorkers()
 	id = b.submitJobAs(b.client, &proto.JobSpec{Kind: job.Balance, Paths: []string{"/d"}})
-	if b.advance(time.Second); b.blocksOnWorkers() <= before {
+	b.advance(time.Second)
+	if b.blocksOnWorkers() <= before {
 		b.t.Fatal("no block has two replicas")
 	}
 	return id
@@ -168,6 +179,7 @@ func TestBalanceConcurrentChange(t *testing.T) {
 			return c.WriteFile(ctx, "/d/f", data(1), client.WithOverwrite(), client.WithWriteType(as))
 		}
 	}
+
 	for what, test := range map[string]struct {
 		change change
 		// blocks is the expected number of blocks on all workers. It is -1 if the number is
@@ -200,11 +212,14 @@ func TestBalanceConcurrentChange(t *testing.T) {
 			if j := b.waitForJob(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != 1 {
 				t.Fatalf("job = %v, want it done", j)
 			}
-			if b.advance(time.Minute); test.blocks < 0 {
+
+			b.advance(time.Minute)
+			if test.blocks < 0 {
 				b.wantReplicas("the new content", "/d/f", 1)
 			} else if b.blocksOnWorkers() != test.blocks {
 				t.Errorf("workers have %d blocks, want %d", b.blocksOnWorkers(), test.blocks)
 			}
+
 			if test.content != nil {
 				b.wantContent("/d/f", test.content)
 			}
@@ -251,11 +266,14 @@ func TestExcessReplicasAfterWorkerReturns(t *testing.T) {
 	})
 	b.advance(30 * time.Second)
 	b.c.Workers[0].Pause()
-	if b.advance(90 * time.Second); b.blocksOnWorkers() <= 12 {
+	b.advance(90 * time.Second)
+	if b.blocksOnWorkers() <= 12 {
 		t.Fatal("no blocks were re-replicated")
 	}
+
 	b.c.Workers[0].Resume()
-	if b.advance(time.Minute); b.blocksOnWorkers() != 12 {
+	b.advance(time.Minute)
+	if b.blocksOnWorkers() != 12 {
 		t.Errorf("workers have %d blocks, want two replicas of each of six", b.blocksOnWorkers())
 	}
 	b.wantReplicas("in the end", "/f", 2)

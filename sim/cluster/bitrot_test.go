@@ -34,6 +34,7 @@ func newBitRotCluster(t *testing.T, seed uint64, faults world.DiskFaults) *bitRo
 		rng:         rand.New(rand.NewPCG(seed, 0x207)),
 		types:       map[dfs.Path]dfs.WriteType{}, want: map[dfs.Path][]byte{},
 	}
+
 	for _, n := range r.c.Workers {
 		if err := n.SetDiskFaults(faults); err != nil {
 			t.Fatal(err)
@@ -52,10 +53,14 @@ func (r *bitRotCluster) writeAll(prefix string, n int, as dfs.WriteType) {
 			for at := range data {
 				data[at] = byte(at>>8) ^ byte(at) ^ byte(i*31)
 			}
+
 			if err := r.client.WriteFile(ctx, string(p), data, client.WithWriteType(as)); err != nil {
 				return fmt.Errorf("%s: %w", p, err)
 			}
-			r.paths, r.types[p], r.want[p] = append(r.paths, p), as, data
+
+			r.paths = append(r.paths, p)
+			r.types[p] = as
+			r.want[p] = data
 		}
 		return nil
 	})
@@ -91,6 +96,7 @@ func (r *bitRotCluster) readAll() {
 				}
 				continue
 			}
+
 			if err := r.readRange(ctx, p, want); err != nil {
 				return err
 			}
@@ -105,6 +111,7 @@ func (r *bitRotCluster) readRange(ctx context.Context, p dfs.Path, want []byte) 
 		return r.check(p, nil, want, err)
 	}
 	defer func() { _ = f.Close() }()
+
 	from := r.rng.IntN(len(want))
 	got := make([]byte, 1+r.rng.IntN(len(want)-from))
 	n, err := f.ReadAt(got, int64(from))
@@ -147,6 +154,7 @@ func TestBitRot(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	for _, kind := range []struct {
 		name   string
 		faults world.DiskFaults
@@ -166,17 +174,24 @@ func TestBitRot(t *testing.T) {
 				r.writeAll("both", 8, dfs.WriteCacheThrough)
 				r.writeAll("async", 3, dfs.WriteAsyncThrough)
 				r.writeAll("cache", 3, dfs.WriteMustCache)
+
 				for round := range 3 {
 					r.readAll()
 					r.restart(round)
 				}
+
 				r.readAll()
-				bits, bad, right, lost = bits+r.bits(), bad+r.badPages(), right+r.right, lost+r.lost
+				bits = bits + r.bits()
+				bad = bad + r.badPages()
+				right = right + r.right
+				lost = lost + r.lost
 			}
+
 			t.Logf("%d bits flipped, %d checksum failures, %d correct reads, %d reported losses",
 				bits, bad, right, lost)
+
 			// Checksums also fail without bit rot, because a crash tears unsynced cached pages.
-			if bits == 0 || right == 0 || bad == 0 && kind.loses || (lost > 0) != kind.loses {
+			if bits == 0 || right == 0 || (bad == 0 && kind.loses) || (lost > 0) != kind.loses {
 				t.Error("the counts do not match the injected faults")
 			}
 		})

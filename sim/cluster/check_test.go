@@ -24,9 +24,11 @@ func (b *testCluster) runCheckJob(
 	spec *proto.JobSpec, state proto.JobState, done, failed, repaired int64, texts ...string,
 ) {
 	b.t.Helper()
-	if spec.Kind = job.Consistency; len(spec.Paths) == 0 {
+	spec.Kind = job.Consistency
+	if len(spec.Paths) == 0 {
 		spec.Paths = []string{"/data"}
 	}
+
 	id := b.submitJob(spec)
 	b.advance(time.Second)
 	leader := b.c.Leader()
@@ -37,6 +39,7 @@ func (b *testCluster) runCheckJob(
 		len(j.Problems) != len(texts) {
 		b.t.Errorf("%v ended as %v", spec, j)
 	}
+
 	slices.Sort(j.Problems)
 	for i, text := range texts {
 		if i < len(j.Problems) && !strings.Contains(j.Problems[i], text) {
@@ -63,6 +66,7 @@ func TestCheckJob(t *testing.T) {
 	if err := b.c.Store.Declare(jobData); err != nil {
 		t.Fatal(err)
 	}
+
 	b.step("write", func(ctx context.Context) error {
 		if err := b.client.WriteFile(ctx, "/data/own/f", data(1), client.WithWriteType(dfs.WriteMustCache),
 			client.WithParents()); err != nil {
@@ -70,20 +74,25 @@ func TestCheckJob(t *testing.T) {
 		}
 		return b.client.Symlink(ctx, "own/f", "/data/link")
 	})
+
 	b.waitForJob(b.submitJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}}))
 	b.advance(2 * time.Second) // wait for block reports
 	if err := b.c.Store.SetFaults(store.Faults{Errors: 0.2}); err != nil {
 		t.Fatal(err)
 	}
+
 	const all = jobFiles + 2
 	b.runCheckJob(&proto.JobSpec{Data: true}, proto.JobState_JOB_DONE, all, 0, 0)
 
-	lost, gone, changed := jobData.Path(3), jobData.Path(4), jobData.Path(900)
+	lost := jobData.Path(3)
+	gone := jobData.Path(4)
+	changed := jobData.Path(900)
 	b.step("free", func(ctx context.Context) error {
 		_, err := b.client.Free(ctx, "/"+gone, false, false)
 		return err
 	})
 	b.advance(2 * time.Second)
+
 	for _, err := range []error{
 		b.c.Store.Remove(t.Context(), lost), b.c.Store.Remove(t.Context(), gone),
 		b.c.Store.Put(changed, content.Of("/x", 1), 1000),
@@ -94,6 +103,7 @@ func TestCheckJob(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	b.runCheckJob(&proto.JobSpec{Data: true}, proto.JobState_JOB_FAILED, all-3, 5, 0,
 		lost+": the under store does not have it", gone+": the under store does not",
 		"new: the namespace does not know it", changed+": the under store has different content",
@@ -104,12 +114,14 @@ func TestCheckJob(t *testing.T) {
 	b.runCheckJob(&proto.JobSpec{Repair: true}, proto.JobState_JOB_FAILED, all-1, 1, 4,
 		"/"+lost+": the under store does not have it, and [worker-",
 		"repaired: /data/0000/", "repaired: /data/0001/new", "repaired: /"+changed, "repaired: /data/newdir")
+
 	b.step("read the last copy, and remove it", func(ctx context.Context) error {
 		if got, err := b.client.ReadFile(ctx, "/"+lost); err != nil || len(got) != 1000 {
 			t.Errorf("the last copy has %d bytes, %v", len(got), err)
 		}
 		return b.client.Remove(ctx, "/"+lost, client.RemoveOptions{})
 	})
+
 	b.runCheckJob(&proto.JobSpec{Repair: true, Data: true}, proto.JobState_JOB_DONE, all-1, 0, 0)
 	b.step("read the unpersisted file", func(ctx context.Context) error {
 		if got, err := b.client.ReadFile(ctx, "/data/own/f"); err != nil || !bytes.Equal(got, data(1)) {
@@ -125,6 +137,7 @@ func TestCheckConcurrentChanges(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	b := newTestCluster(t, 12, Config{Masters: 1, Workers: 3, Jobs: true, Store: store.Model{Latency: store.Latencies{
 		store.List:   {Median: 50 * time.Millisecond, P99: 200 * time.Millisecond},
 		store.Commit: {Median: 50 * time.Millisecond, P99: 200 * time.Millisecond}}}})
@@ -149,6 +162,7 @@ func TestCheckConcurrentChanges(t *testing.T) {
 			}
 		})
 	}
+
 	b.advance(time.Second)
 	for i := range 10 {
 		if j := b.waitForJob(
@@ -158,7 +172,9 @@ func TestCheckConcurrentChanges(t *testing.T) {
 			t.Errorf("job = %v, want it done with no repairs", j)
 		}
 	}
-	if stop = true; changes < 100 {
+
+	stop = true
+	if changes < 100 {
 		t.Errorf("only %d changes", changes)
 	}
 	b.advance(5 * time.Second)

@@ -120,11 +120,14 @@ func (c Config) withDefaults() Config {
 	if c.WorkerBytes != 0 {
 		tiers = []config.Tier{{Name: "SSD", Capacity: config.Size(c.WorkerBytes)}}
 	}
+
 	for i := range tiers {
-		if tiers[i].Dir = tierDir; i > 0 {
+		tiers[i].Dir = tierDir
+		if i > 0 {
 			tiers[i].Dir += strconv.Itoa(i)
 		}
 	}
+
 	c.Settings.Worker.Tiers = tiers
 	if c.Log == nil {
 		c.Log = discard
@@ -168,6 +171,7 @@ type Cluster struct {
 func New(w *world.World, cfg Config) *Cluster {
 	c := &Cluster{World: w, cfg: cfg.withDefaults(), servers: map[string]*security.Principal{}}
 	c.installModel()
+
 	var members []journal.Member
 	for i := range c.cfg.Masters {
 		id := fmt.Sprintf("m%d", i+1)
@@ -175,15 +179,19 @@ func New(w *world.World, cfg Config) *Cluster {
 		c.servers[id] = masterPrincipal
 		c.Masters = append(c.Masters, w.NewNode(id, c.nodeConfig(i, c.cfg.Hardware.MasterCores)))
 	}
+
 	c.quorum = simjournal.NewQuorum(w, members, c.timing())
 	c.masters = make([]*master.Master, c.cfg.Masters)
 	var err error
-	if c.Store, err = store.New(w, storeNode, c.cfg.Store); err != nil {
+	c.Store, err = store.New(w, storeNode, c.cfg.Store)
+	if err != nil {
 		panic(err)
 	}
+
 	for i := range c.Masters {
 		c.StartMaster(i)
 	}
+
 	c.workers = make([]*worker.Worker, c.cfg.Workers)
 	for i := range c.cfg.Workers {
 		n := w.NewNode(fmt.Sprintf("w%d", i+1), c.NodeConfig(i))
@@ -201,8 +209,10 @@ func (c *Cluster) NodeConfig(i int) world.NodeConfig { return c.nodeConfig(i, 0)
 func (c *Cluster) nodeConfig(i, cores int) world.NodeConfig {
 	rack := i % c.cfg.Racks
 	cfg := world.NodeConfig{Rack: fmt.Sprintf("r%d", rack), Zone: fmt.Sprintf("z%d", rack%3)}
-	cfg.Cores, cfg.NIC = cmp.Or(cores, c.cfg.Hardware.Cores), c.cfg.Hardware.NICBytes
-	if cfg = c.withModel(cfg); c.cfg.Hardware.DiskBytes > 0 {
+	cfg.Cores = cmp.Or(cores, c.cfg.Hardware.Cores)
+	cfg.NIC = c.cfg.Hardware.NICBytes
+	cfg = c.withModel(cfg)
+	if c.cfg.Hardware.DiskBytes > 0 {
 		cfg.Disk.Rate, cfg.Disk.ReadRate = c.cfg.Hardware.DiskBytes, c.cfg.Hardware.DiskBytes
 	}
 	return cfg
@@ -251,10 +261,12 @@ func (c *Cluster) startMaster(i int) error {
 	if err != nil {
 		return err
 	}
+
 	state, err := c.openState(n)
 	if err != nil {
 		return err
 	}
+
 	m, err := master.New(wiring.ConfigureMaster(&c.cfg.Settings.Master, master.Config{
 		Host: n, ID: n.Name(), Address: server.Addr(), Store: state,
 		OpenStore: func(context.Context, dfs.Path, string, map[string]string) (ufs.Store, error) {
@@ -266,10 +278,12 @@ func (c *Cluster) startMaster(i int) error {
 	if err != nil {
 		return err
 	}
+
 	m.RegisterServices(server)
 	if err := m.Start(); err != nil {
 		return err
 	}
+
 	server.Serve()
 	c.masters[i] = m
 	if c.releasing {
@@ -292,6 +306,7 @@ func (c *Cluster) Addresses() []string {
 func (c *Cluster) StartWorker(i int) {
 	n := c.Workers[i]
 	c.workers[i] = nil
+
 	n.Go("start", func() {
 		server, err := n.Listen(n.Name() + ":" + workerPort)
 		c.mustStart(n.Name(), err)
@@ -317,6 +332,7 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 	if err != nil {
 		return err
 	}
+
 	w, err := worker.New(context.Background(), wiring.ConfigureWorker(&c.cfg.Settings.Worker, worker.Config{
 		Host: n, Dir: "worker", Address: server.Addr(), Masters: c.Addresses(), Logger: c.log(n),
 		OpenUFS:    func(context.Context, *proto.Mount) (ufs.Store, error) { return c.openStore(n), nil },
@@ -328,15 +344,18 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 	if err != nil {
 		return err
 	}
+
 	w.Register(server)
 	server.Serve()
 	w.Start()
+
 	if e := c.cfg.Settings.Executor; c.cfg.Jobs && e.Tasks > 0 {
 		// The executor needs no cleanup, because it stops when the node crashes.
 		executor.Start(executor.Config{
 			Host: n, Client: peers, Name: n.Name(), Tasks: e.Tasks, Files: e.Files, Logger: c.log(n),
 		})
 	}
+
 	c.workers[i] = w
 	return nil
 }
@@ -449,6 +468,7 @@ func (c *Cluster) Recover() {
 	for i := range c.Masters {
 		c.CrashMaster(i)
 	}
+
 	c.recoveries++
 	c.releasing = true
 	survivor := c.quorum.Recover(dfs.Cluster{ID: c.Identity().ID, Generation: 1 + c.recoveries})

@@ -17,17 +17,20 @@ func TestProductionCodeRuns(t *testing.T) {
 	history := func(seed uint64) uint64 {
 		w := world.New(seed)
 		defer w.Close()
+
 		c := New(w, Config{Workers: 3})
 		n := w.NewNode("c1", world.NodeConfig{Rack: "r0", Zone: "z0"})
 		done := false
 		n.Go("test", func() {
 			ctx, cancel := n.WithTimeout(context.Background(), time.Minute)
 			defer cancel()
+
 			cl, err := c.Client(n)
 			if err != nil {
 				t.Error(err)
 				return
 			}
+
 			for i := range 20 {
 				p := dfs.Path(fmt.Sprintf("/f%d", i))
 				data := bytes.Repeat([]byte{byte(i)}, 100_000)
@@ -40,10 +43,12 @@ func TestProductionCodeRuns(t *testing.T) {
 					return
 				}
 			}
+
 			done = true
 			t.Logf("done at %v after %d events", w.Sched.Elapsed(), w.Sched.Events())
 			w.Sched.Stop()
 		})
+
 		if err := w.Sched.Run(2 * time.Minute); err != nil {
 			t.Fatal(err)
 		}
@@ -52,12 +57,14 @@ func TestProductionCodeRuns(t *testing.T) {
 		}
 		return w.Sched.History()
 	}
+
 	one := history(1)
 	for range 3 {
 		if again := history(1); again != one {
 			t.Errorf("the same seed gave history %x, then %x", one, again)
 		}
 	}
+
 	if history(2) == one {
 		t.Error("another seed gave the same history")
 	}

@@ -32,11 +32,13 @@ func (b *testCluster) waitForDecommission(
 			}
 			return err
 		})
+
 		if last != nil && want(last) {
 			return last
 		}
 		b.advance(time.Second)
 	}
+
 	b.t.Fatalf("timed out at %v; worker status: %v", b.w.Sched.Elapsed(), last)
 	return nil
 }
@@ -79,11 +81,13 @@ func TestDecommission(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	for seed := range uint64(3) {
 		b := newTestCluster(t, seed, Config{Masters: 3, Workers: 4, Jobs: true, Store: slowCommitStore})
 		if err := b.c.Store.SetFaults(verySlow); err != nil {
 			t.Fatal(err)
 		}
+
 		b.writeUnpersisted(0, 40)
 		id := string(b.c.Worker(0).ID())
 		b.decommission("w1:" + workerPort)
@@ -92,6 +96,7 @@ func TestDecommission(t *testing.T) {
 		b.c.CrashMaster(leader)
 		b.writeUnpersisted(60, 80)
 		b.c.Workers[2].Crash()
+
 		// With seed 2, the worker stays down long enough for the leader to declare it lost.
 		b.advance(time.Duration(seed) * 15 * time.Second)
 		b.restart(leader, 2)
@@ -103,14 +108,17 @@ func TestDecommission(t *testing.T) {
 		b.c.Workers[0].Wipe()
 		b.read(90)
 		b.advance(40 * time.Second) // until the master drops the worker's blocks
+
 		for i := range 90 {
 			if n := b.replicaCount(name(i)); n < 1+i%2 {
 				t.Errorf("seed %d: %s is on %d workers", seed, name(i), n)
 			}
 		}
+
 		if err := b.c.Store.SetFaults(store.Faults{}); err != nil {
 			t.Fatal(err)
 		}
+
 		b.advance(12 * time.Minute) // stalled uploads time out after five minutes
 		for i := range 90 {
 			if e, err := b.c.Store.Peek(string(name(i)[1:])); err != nil || e.Size != int64(len(data(i))) {
@@ -128,6 +136,7 @@ func TestDecommissionTooFewWorkers(t *testing.T) {
 	if err := b.c.Store.SetFaults(verySlow); err != nil {
 		t.Fatal(err)
 	}
+
 	b.writeUnpersisted(0, 40) // every second file is on both workers
 	id, other := string(b.c.Worker(0).ID()), string(b.c.Worker(1).ID())
 	problem := func(w *proto.DecommissioningWorker) bool { return w.Problem != "" }
@@ -136,6 +145,7 @@ func TestDecommissionTooFewWorkers(t *testing.T) {
 		!strings.Contains(w.Problem, "start more workers") {
 		t.Errorf("too few workers: %v", w)
 	}
+
 	b.advance(10 * time.Second)
 	// Files with one replica must move to the other worker, even though files with two cannot.
 	for i := range 40 {
@@ -148,6 +158,7 @@ func TestDecommissionTooFewWorkers(t *testing.T) {
 			t.Errorf("%s is at %v", name(i), blocks)
 		}
 	}
+
 	b.decommission(other)
 	b.advance(15 * time.Second)
 	b.read(40) // both workers are decommissioning
@@ -155,6 +166,7 @@ func TestDecommissionTooFewWorkers(t *testing.T) {
 		_, err := admin.For(b.client).Recommission(ctx, other)
 		return err
 	})
+
 	b.step("remove", func(ctx context.Context) error {
 		for i := 1; i < 40; i += 2 {
 			if err := b.client.Remove(ctx, string(name(i)), client.RemoveOptions{}); err != nil {
@@ -163,6 +175,7 @@ func TestDecommissionTooFewWorkers(t *testing.T) {
 		}
 		return nil
 	})
+
 	b.waitForDecommission(id, canStop)
 	b.step("recommission both", func(ctx context.Context) error {
 		left, err := admin.For(b.client).Recommission(ctx, id)
@@ -171,6 +184,7 @@ func TestDecommissionTooFewWorkers(t *testing.T) {
 		}
 		return err
 	})
+
 	b.advance(2 * time.Second)
 	b.writeUnpersisted(1, 2) // This write needs two replicas, so both workers must accept writes again.
 }
@@ -194,13 +208,16 @@ func TestDecommissionNoFreeSpace(t *testing.T) {
 			}
 		}
 	})
+
 	id := string(b.c.Worker(0).ID())
 	b.decommission(id)
+
 	if w := b.waitForDecommission(id, func(w *proto.DecommissioningWorker) bool {
 		return w.Problem != ""
 	}); w.Ready || !strings.Contains(w.Problem, "no other worker has room") {
 		t.Errorf("the others are full: %v", w)
 	}
+
 	b.step("free space", func(ctx context.Context) error {
 		for i := range written / 2 {
 			if err := b.client.Remove(ctx, string(name(i)), client.RemoveOptions{}); err != nil {
@@ -209,9 +226,11 @@ func TestDecommissionNoFreeSpace(t *testing.T) {
 		}
 		return nil
 	})
+
 	b.waitForDecommission(id, canStop)
 	b.c.Workers[0].Crash()
 	b.c.Workers[0].Wipe()
+
 	b.step("read", func(ctx context.Context) error {
 		for i := written / 2; i < written; i++ {
 			if got, err := b.client.ReadFile(ctx, string(name(i))); err != nil ||
@@ -229,6 +248,7 @@ func TestDecommissionLargeFiles(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	const files = 24
 	b := newTestCluster(t, 21, Config{Masters: 1, Workers: 3, Jobs: true})
 	whole := func(i int) []byte { return bytes.Repeat(data(i), 50+i*3) } // 2 to 6 MB
@@ -244,12 +264,15 @@ func TestDecommissionLargeFiles(t *testing.T) {
 		}
 		return nil
 	})
+
 	id := string(b.c.Worker(2).ID())
 	b.decommission(id)
+
 	want := map[dfs.Path]int{}
 	b.step("change", func(ctx context.Context) error {
 		for i := range files {
-			err, p := error(nil), name(i)
+			err := error(nil)
+			p := name(i)
 			switch i % 4 {
 			case 0:
 				err = b.client.Remove(ctx, string(p), client.RemoveOptions{})
@@ -262,6 +285,7 @@ func TestDecommissionLargeFiles(t *testing.T) {
 			default:
 				want[p] = i
 			}
+
 			if err != nil {
 				return fmt.Errorf("%s: %w", p, err)
 			}
@@ -271,9 +295,11 @@ func TestDecommissionLargeFiles(t *testing.T) {
 		}
 		return nil
 	})
+
 	b.waitForDecommission(id, canStop)
 	b.c.Workers[2].Crash()
 	b.c.Workers[2].Wipe()
+
 	b.step("read", func(ctx context.Context) error {
 		for p, i := range want {
 			if got, err := b.client.ReadFile(ctx, string(p)); err != nil || !bytes.Equal(got, whole(i)) {

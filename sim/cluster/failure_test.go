@@ -54,12 +54,14 @@ func (b *testCluster) step(what string, do func(ctx context.Context) error) {
 		err = do(ctx)
 		ended = true
 	})
+
 	for range 700 {
 		if ended {
 			break
 		}
 		b.advance(100 * time.Millisecond)
 	}
+
 	if !ended || err != nil {
 		b.t.Fatalf("%s at %v: finished = %v, error = %v", what, b.w.Sched.Elapsed(), ended, err)
 	}
@@ -122,22 +124,27 @@ func TestThreeMastersFailOver(t *testing.T) {
 			if l < 0 {
 				t.Fatalf("seed %d: no leader", seed)
 			}
+
 			led[l] = true
 			b.c.CrashMaster(l)
 			b.read(round*2 + 2)
 			if now := b.c.Leader(); now < 0 || now == l {
 				t.Errorf("seed %d: leader is %d after master %d crashed", seed, now, l)
 			}
+
 			b.c.Masters[l].Restart()
 			b.c.StartMaster(l)
 			b.advance(2 * time.Second)
 		}
+
 		if len(led) < 2 {
 			t.Errorf("seed %d: only %v were ever the leader", seed, led)
 		}
+
 		for i := range b.c.Masters {
 			b.c.CrashMaster(i)
 		}
+
 		b.advance(time.Second)
 		for i := range b.c.Masters {
 			b.c.Masters[i].Restart()
@@ -152,6 +159,7 @@ func TestThreeMastersFailOver(t *testing.T) {
 func TestWorkerDies(t *testing.T) {
 	b := newTestCluster(t, 2, Config{Workers: 3, Racks: 3})
 	b.write(0, 12)
+
 	for i, n := range b.c.Workers {
 		n.Crash()
 		b.read(12)
@@ -160,6 +168,7 @@ func TestWorkerDies(t *testing.T) {
 		b.advance(time.Second)
 		b.read(12)
 	}
+
 	b.write(12, 14)
 	b.read(14)
 }
@@ -169,9 +178,11 @@ func TestWorkerDies(t *testing.T) {
 func TestAllWorkersDie(t *testing.T) {
 	b := newTestCluster(t, 3, Config{Workers: 2})
 	b.write(0, 3)
+
 	for _, n := range b.c.Workers {
 		n.Crash()
 	}
+
 	b.step("read without workers", func(ctx context.Context) error {
 		short, cancel := b.n.WithTimeout(ctx, 20*time.Second)
 		defer cancel()
@@ -180,10 +191,12 @@ func TestAllWorkersDie(t *testing.T) {
 		}
 		return nil
 	})
+
 	for i, n := range b.c.Workers {
 		n.Restart()
 		b.c.StartWorker(i)
 	}
+
 	b.advance(2 * time.Second)
 	b.read(3)
 }
@@ -193,6 +206,7 @@ func TestAllWorkersDie(t *testing.T) {
 func TestNodePlacement(t *testing.T) {
 	w := world.New(1)
 	defer w.Close()
+
 	c := New(w, Config{Masters: 3, Workers: 7, Racks: 6})
 	zones := map[string]int{}
 	for i, n := range c.Workers {
@@ -201,6 +215,7 @@ func TestNodePlacement(t *testing.T) {
 			t.Errorf("worker %d is %s", i, n.Name())
 		}
 	}
+
 	if zones["z0"] != 3 || zones["z1"] != 2 || zones["z2"] != 2 || c.NodeConfig(0) != c.NodeConfig(6) {
 		t.Errorf("zones %v", zones)
 	}

@@ -53,22 +53,28 @@ func TestFollowerReads(t *testing.T) {
 		t.Run(fault, func(t *testing.T) {
 			b := newTestCluster(t, 1, Config{Masters: 3, Workers: 1})
 			b.write(0, 1)
-			if b.chmodAndStat(20); b.followerReads() != 20 {
+			b.chmodAndStat(20)
+			if b.followerReads() != 20 {
 				t.Fatalf("followers served %d of 20 reads", b.followerReads())
 			}
+
 			for i, m := range b.c.masters {
 				if m.Gauges()["follower_reads_total"]() > 0 {
 					inflict(b, b.c.Leader(), i)
 					break
 				}
 			}
+
 			begun := b.w.Sched.Elapsed()
-			if b.chmodAndStat(20); b.w.Sched.Elapsed()-begun > 5*time.Second {
+			b.chmodAndStat(20)
+			if b.w.Sched.Elapsed()-begun > 5*time.Second {
 				t.Errorf("20 reads took %v", b.w.Sched.Elapsed()-begun)
 			}
+
 			b.advance(3 * time.Second)
 			before := b.followerReads()
-			if b.chmodAndStat(20); b.followerReads() == before {
+			b.chmodAndStat(20)
+			if b.followerReads() == before {
 				t.Error("the client did not switch to the remaining follower")
 			}
 		})
@@ -80,6 +86,7 @@ func TestFollowerReads(t *testing.T) {
 func TestLeaderOnlyReads(t *testing.T) {
 	b := newTestCluster(t, 1, Config{Masters: 3, Workers: 1})
 	b.write(0, 1)
+
 	reader := b.client.WithConsistency(client.Followers)
 	b.step("ask", func(ctx context.Context) error {
 		if s, err := reader.Stat(ctx, string(name(0)), client.WithLocations()); err != nil || s.CachedBytes == 0 {
@@ -89,14 +96,17 @@ func TestLeaderOnlyReads(t *testing.T) {
 			b.followerReads() != 0 {
 			return fmt.Errorf("with a metadata sync: %v; followers served %d", err, b.followerReads())
 		}
+
 		// List once at the leader, so that the directory is loaded from the under store.
 		for range b.client.List(ctx, "/") {
 		}
+
 		for s, err := range reader.List(ctx, "/") {
 			if err != nil || s.Path != name(0) {
 				return fmt.Errorf("listed %+v, %v", s, err)
 			}
 		}
+
 		if _, err := reader.Stat(ctx, "/absent"); !dfs.IsKind(err, dfs.NotFound) || b.followerReads() != 2 {
 			return fmt.Errorf("missing file: %v; followers served %d of 2", err, b.followerReads())
 		}
@@ -119,10 +129,12 @@ func TestFollowersMatchLeader(t *testing.T) {
 		_, linked := b.client.Link(ctx, "/closed/f", "/open/hard")
 		return errors.Join(err, linked)
 	})
+
 	paths := []dfs.Path{
 		"/", "/open", "/open/below", "/open/hard", "/open/soft", "/open/absent", "/open/hard/below",
 		"/closed", "/closed/f",
 	}
+
 	observe := func(ctx context.Context, c *client.Client, p dfs.Path) (seen []any) {
 		for s, err := range c.List(ctx, string(p)) {
 			seen = append(seen, s, fmt.Sprint(err))
@@ -130,6 +142,7 @@ func TestFollowersMatchLeader(t *testing.T) {
 		s, err := c.Stat(ctx, string(p))
 		return append(seen, s, fmt.Sprint(err))
 	}
+
 	b.step("compare", func(ctx context.Context) error {
 		for _, c := range []*client.Client{b.client, b.client.As(dfs.Identity{User: "guest"})} {
 			for _, p := range paths {
@@ -141,6 +154,7 @@ func TestFollowersMatchLeader(t *testing.T) {
 		}
 		return nil
 	})
+
 	if got, want := b.followerReads(), 4*len(paths); got != want {
 		t.Errorf("followers served %d of %d reads", got, want)
 	}
@@ -165,6 +179,7 @@ func TestClientsSpreadOverFollowers(t *testing.T) {
 			}
 			return nil
 		})
+
 		for i, m := range b.c.masters {
 			if reads := m.Gauges()["follower_reads_total"](); (reads == 0) != m.Serving() {
 				t.Errorf("master %d of %d (leader: %v) served %v follower reads", i, masters, m.Serving(), reads)

@@ -38,17 +38,21 @@ func (l *syntheticInventory) ListBlocks(
 	from blockstore.Cursor, limit int,
 ) (batch []blockstore.CachedFile, next blockstore.Cursor, more bool) {
 	if from.File.Inode < firstSyntheticInode {
-		if batch, next, more = l.Store.ListBlocks(from, limit); more {
+		batch, next, more = l.Store.ListBlocks(from, limit)
+		if more {
 			return batch, next, more
 		}
 	}
+
 	for _, f := range batch {
 		limit -= len(f.Blocks)
 	}
+
 	at := 0
 	if from.File.Inode >= firstSyntheticInode {
 		at = int(from.File.Inode-firstSyntheticInode) / l.workers
 	}
+
 	end := min(at+limit, l.blocks)
 	for ; at < end; at++ {
 		batch = append(batch, blockstore.CachedFile{File: l.file(at), Blocks: firstBlock})

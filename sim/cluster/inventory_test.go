@@ -27,16 +27,19 @@ func TestSyntheticInventory(t *testing.T) {
 						n++
 					}
 				}
+
 				if n > limit {
 					t.Fatalf("%d blocks in a batch limited to %d", n, limit)
 				}
 			}
 		}
+
 		for b, n := range reported {
 			if n != 1 {
 				t.Fatalf("%v reported %d times", b, n)
 			}
 		}
+
 		if len(reported) != 300 {
 			t.Errorf("batch size %d: %d blocks reported, want 300", limit, len(reported))
 		}
@@ -61,6 +64,7 @@ func TestRegistrationStorm(t *testing.T) {
 	const workers, blocks, slow = 100, 4000, 20
 	w := world.New(3)
 	defer w.Close()
+
 	w.CPU = func(method string, bytes int) time.Duration { return slow * world.DefaultCPU(method, bytes) }
 	c := New(w, Config{Masters: 3, Workers: workers, Racks: 4, SyntheticBlocks: blocks})
 	until := func(what string, limit time.Duration, done func(leader int) bool) time.Duration {
@@ -73,9 +77,11 @@ func TestRegistrationStorm(t *testing.T) {
 				return w.Sched.Elapsed() - begin
 			}
 		}
+
 		t.Fatalf("%s: not within %v", what, limit)
 		return 0
 	}
+
 	gauge := func(leader int, name string) int { return int(c.Master(leader).Gauges()[name]()) }
 	whole := func(l int) bool { return gauge(l, "blocks") == workers*blocks }
 	until("initial block map", 20*time.Second, whole)
@@ -90,10 +96,12 @@ func TestRegistrationStorm(t *testing.T) {
 		}
 		return whole(l)
 	})
+
 	used = c.Masters[(old+1)%3].CPUTime() + c.Masters[(old+2)%3].CPUTime() - used
 	if lowest := slow * workers * blocks * 14 / 1024 * 50 * time.Microsecond; used < lowest || used > 2*lowest {
 		t.Errorf("the new leader used %v of CPU, want about %v", used, lowest)
 	}
+
 	if partial == 0 || !waiting || c.Master(c.Leader()).RegisteredWorkers() != workers {
 		t.Errorf(
 			"after %v: %d workers registered; partial block map seen %d times; workers were waiting to register: %v",

@@ -130,12 +130,14 @@ func (b *testCluster) checkTwoReplicas(ctx context.Context, p dfs.Path) error {
 	if err != nil || len(blocks[0].Workers) >= 2 {
 		return err
 	}
+
 	// Cached data is not fsynced, so the crashed worker may have lost its replica. Cache the file
 	// again, and verify that the missing replica lands on that worker.
 	s, err := b.client.Stat(ctx, string(p))
 	if err != nil {
 		return err
 	}
+
 	died := b.c.Worker(1).Store()
 	had := died.NumBlocks()
 	if _, err = b.client.Cache(ctx, s, 2); err == nil && len(blocks[0].Workers)+died.NumBlocks()-had != 2 {
@@ -162,18 +164,22 @@ func (b *testCluster) checkCopy(ctx context.Context, i int, p dfs.Path) error {
 	if err != nil {
 		return err
 	}
+
 	s, err := b.client.Stat(ctx, string(p))
 	if err != nil {
 		return err
 	}
+
 	if strings.HasSuffix(string(p), string(fileWithAttrs[len("/data"):])) &&
 		(s.Owner != "ann" || s.Mode != 0o4711 || string(s.Xattr["user.kept"]) != "yes" ||
 			(s.ReplicationMin == 2) != strings.HasPrefix(string(p), "/cold/moved")) {
 		return fmt.Errorf("%s is %+v", p, s)
 	}
+
 	if s.Length != jobData.Size || have.Size != jobData.Size || s.Persist != dfs.Persisted {
 		return fmt.Errorf("%s has %d bytes, %d in the under store, %v", p, s.Length, have.Size, s.Persist)
 	}
+
 	got, err := b.client.ReadFile(ctx, string(p), client.WithReadType(dfs.ReadNoCache))
 	if err == nil && !bytes.Equal(got, jobData.Content(i).Bytes(int(jobData.Size))) {
 		return fmt.Errorf("%s differs from its source", p)
@@ -194,6 +200,7 @@ func (b *testCluster) waitForJob(id uint64) (j *proto.Job) {
 		}
 		b.advance(5 * time.Second)
 	}
+
 	b.t.Fatalf("job not finished at %v: %v", b.w.Sched.Elapsed(), j)
 	return nil
 }
@@ -216,23 +223,29 @@ func TestJobsSurvive(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	for _, test := range jobCases {
 		t.Run(cmp.Or(test.name, test.spec.Kind), func(t *testing.T) {
-			latency, dying := store.Latencies{
+			latency := store.Latencies{
 				store.Open: {Median: 20 * time.Millisecond, P99: 50 * time.Millisecond},
-			}, []int{1}
-			if test.brief {
-				latency[store.List], dying = store.Latency{
-					Median: 2 * time.Second, P99: 3 * time.Second,
-				}, []int{0, 1, 2, 3}
 			}
+			dying := []int{1}
+			if test.brief {
+				latency[store.List] = store.Latency{
+					Median: 2 * time.Second, P99: 3 * time.Second,
+				}
+				dying = []int{0, 1, 2, 3}
+			}
+
 			b := newTestCluster(t, 3, Config{Masters: 3, Workers: 4, Jobs: true, Store: store.Model{Latency: latency}})
 			if err := b.c.Store.Declare(jobData); err != nil {
 				t.Fatal(err)
 			}
+
 			b.step("mount", func(ctx context.Context) error {
 				return admin.For(b.client).Mount(ctx, admin.Mount{Path: "/cold", URI: storeURI})
 			})
+
 			b.step("set attributes", func(ctx context.Context) error {
 				if err := b.client.SetXattr(ctx, string(fileWithAttrs), "user.kept", []byte("yes"),
 					client.XattrAny); err != nil {
@@ -241,9 +254,11 @@ func TestJobsSurvive(t *testing.T) {
 				return b.client.SetAttr(ctx, string(fileWithAttrs),
 					client.Attributes{Owner: new("ann"), Mode: new(uint32(0o4711)), ReplicationMin: new(int32(2))})
 			})
+
 			if test.before != nil {
 				test.before(b)
 			}
+
 			// Keep the error rate lower for jobs that write. The simulated under store does not
 			// retry as the real drivers do, and an overwrite needs about ten requests to succeed.
 			errorRate := 0.2
@@ -252,29 +267,35 @@ func TestJobsSurvive(t *testing.T) {
 			} else if test.spec.Target != "" {
 				errorRate = 0.1
 			}
+
 			if err := b.c.Store.SetFaults(store.Faults{Errors: errorRate}); err != nil {
 				t.Fatal(err)
 			}
+
 			var id uint64
 			b.step("submit", func(ctx context.Context) error {
 				j, err := admin.For(b.client).SubmitJob(ctx, test.spec)
 				id = j.GetId()
 				return err
 			})
+
 			b.advance(1500 * time.Millisecond)
 			leader := b.c.Leader()
 			b.c.CrashMaster(leader)
 			b.advance(3 * time.Second)
 			died := b.n.Now()
+
 			for _, i := range dying {
 				b.c.Workers[i].Crash()
 			}
+
 			b.advance(2 * time.Second)
 			b.restart(leader, dying...)
 			j := b.waitForJob(id)
 			if j.Finished < died.UnixNano() {
 				t.Errorf("the job finished before the worker crashed: %v", j)
 			}
+
 			b.advance(3 * time.Second) // wait for block reports
 			if j.State != proto.JobState_JOB_DONE || j.Counts.Done != jobFiles || j.Counts.Found != jobFiles ||
 				j.Counts.Failed != 0 {
@@ -283,12 +304,14 @@ func TestJobsSurvive(t *testing.T) {
 			if err := b.c.Store.SetFaults(store.Faults{}); err != nil {
 				t.Fatal(err)
 			}
+
 			b.step("check", func(ctx context.Context) (err error) {
 				for i := 0; i < jobFiles && err == nil; i++ {
 					err = test.check(ctx, b, i, dfs.Path("/"+jobData.Path(i)))
 				}
 				return err
 			})
+
 			if test.spec.Kind != job.Move && !test.spec.Verify && !test.spec.Data {
 				// Moves cannot be rerun, because the source is gone, and verifying jobs reread all
 				// data on every run.
@@ -320,37 +343,46 @@ func TestPoliciesSurvive(t *testing.T) {
 			Masters: 3, Workers: 4, Jobs: true,
 			Store: store.Model{Latency: store.Latencies{store.List: slow, store.Remove: slow}},
 		})
+
 	if err := errors.Join(b.c.Store.Declare(jobData), b.c.Store.SetFaults(store.Faults{Errors: 0.2})); err != nil {
 		t.Fatal(err)
 	}
+
 	for i, p := range []*proto.Policy{{Expire: new(true)}, {Pin: new(true)}, {Replicas: new(int32(2))}} {
-		p.Name, p.Pattern = fmt.Sprint("p", i), fmt.Sprintf("/data/%04d", i)
+		p.Name = fmt.Sprint("p", i)
+		p.Pattern = fmt.Sprintf("/data/%04d", i)
 		b.step("add policy", func(ctx context.Context) error {
 			_, err := admin.For(b.client).PutPolicy(ctx, p, "")
 			return err
 		})
 	}
+
 	b.advance(1500 * time.Millisecond)
 	leader := b.c.Leader()
 	b.c.CrashMaster(leader)
 	b.advance(3 * time.Second)
+
 	for _, w := range b.c.Workers {
 		w.Crash()
 	}
+
 	if _, err := b.c.Store.Peek(jobData.Path(jobData.PerDir - 1)); err != nil {
 		t.Errorf("all files expired before the workers crashed: %v", err)
 	}
+
 	b.restart(leader, 0, 1, 2, 3)
 	b.advance(3 * time.Minute)
 	if err := b.c.Store.SetFaults(store.Faults{}); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := 0; i < 4*jobData.PerDir && !t.Failed(); i++ {
 		b.step("check", func(ctx context.Context) error {
 			dir, p := i/jobData.PerDir, dfs.Path("/"+jobData.Path(i))
 			if _, err := b.c.Store.Peek(jobData.Path(i)); (err != nil) != (dir == 0) {
 				return fmt.Errorf("%s in the under store: %v", p, err)
 			}
+
 			s, err := b.client.Stat(ctx, string(p))
 			switch {
 			case dir == 0 && dfs.IsKind(err, dfs.NotFound):
@@ -399,9 +431,11 @@ func TestReplicasAreRepaired(t *testing.T) {
 		}
 		return nil
 	})
+
 	if err := b.c.Store.SetFaults(store.Faults{Errors: 0.2}); err != nil {
 		t.Fatal(err)
 	}
+
 	converge := func(what string, want int) {
 		t.Helper()
 		for range 30 {
@@ -412,6 +446,7 @@ func TestReplicasAreRepaired(t *testing.T) {
 		}
 		t.Fatalf("%s: at %v some file has only %d replicas", what, b.w.Sched.Elapsed(), b.minReplicas(files))
 	}
+
 	converge("after the write", 2)
 	b.c.Workers[0].Crash()
 	b.advance(35 * time.Second) // until the leader declares it lost
@@ -423,6 +458,7 @@ func TestReplicasAreRepaired(t *testing.T) {
 	b.c.Workers[2].Crash()
 	b.advance(45 * time.Second)
 	converge("with one worker", 1)
+
 	b.step("list jobs", func(ctx context.Context) error {
 		repairs := 0
 		for j, err := range admin.For(b.client).Jobs(ctx, true) {
@@ -434,6 +470,7 @@ func TestReplicasAreRepaired(t *testing.T) {
 			}
 			repairs++
 		}
+
 		if repairs < 3 || repairs > 8 {
 			t.Errorf("%d repairs", repairs)
 		}
@@ -455,23 +492,28 @@ func TestPersistSurvives(t *testing.T) {
 		}
 		return nil
 	})
+
 	if err := b.c.Store.SetFaults(store.Faults{Errors: 0.2}); err != nil {
 		t.Fatal(err)
 	}
+
 	var id uint64
 	b.step("submit", func(ctx context.Context) error {
 		j, err := admin.For(b.client).SubmitJob(ctx, &proto.JobSpec{Kind: job.Persist, Paths: []string{"/f*"}})
 		id = j.GetId()
 		return err
 	})
+
 	b.advance(300 * time.Millisecond)
 	leader := b.c.Leader()
 	b.c.CrashMaster(leader)
+
 	for i := range b.c.Workers {
 		b.c.Workers[i].Crash()
 		b.advance(time.Second)
 		b.restart(-1, i)
 	}
+
 	b.restart(leader)
 	if j := b.waitForJob(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files {
 		t.Fatalf("persist job = %v, want it done", j)
@@ -479,6 +521,7 @@ func TestPersistSurvives(t *testing.T) {
 	if err := b.c.Store.SetFaults(store.Faults{}); err != nil {
 		t.Fatal(err)
 	}
+
 	b.step("check", func(ctx context.Context) error {
 		for i := range files {
 			if e, err := b.c.Store.Peek(string(name(i)[1:])); err != nil || e.Size != int64(len(data(i))) {
@@ -489,9 +532,11 @@ func TestPersistSurvives(t *testing.T) {
 		id = j.GetId()
 		return err
 	})
+
 	if j := b.waitForJob(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files {
 		t.Fatalf("free job = %v, want it done", j)
 	}
+
 	b.advance(3 * time.Second)
 	if n := b.minReplicas(files); n != 0 {
 		t.Errorf("%d replicas are left", n)
@@ -518,6 +563,7 @@ func TestHotFile(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	history := func(seed uint64) (out string) {
 		b := newTestCluster(t, seed, Config{Masters: 3, Workers: 5, Jobs: true})
 		hot, other := dfs.Path("/hot/file"), dfs.Path("/other")
@@ -531,10 +577,12 @@ func TestHotFile(t *testing.T) {
 				&proto.Policy{Name: "shared", Pattern: "/hot", HotReplicas: new(int32(3)), HotReads: 10}, "")
 			return err
 		})
+
 		note := func(what string) {
 			t.Helper()
 			out += fmt.Sprintf("%s %d %d; ", what, b.replicaCount(hot), b.replicaCount(other))
 		}
+
 		read := func(seconds int) {
 			b.step("read", func(ctx context.Context) error {
 				for range seconds * 50 {
@@ -551,6 +599,7 @@ func TestHotFile(t *testing.T) {
 			})
 			b.advance(2 * time.Second) // wait for block reports
 		}
+
 		note("written")
 		read(15)
 		note("hot")
@@ -561,6 +610,7 @@ func TestHotFile(t *testing.T) {
 		note("cold")
 		return out
 	}
+
 	const want = "written 1 1; hot 3 1; a pause 3 1; cold 1 1; "
 	for _, seed := range []uint64{4, 4, 5} {
 		if got := history(seed); got != want {
@@ -586,41 +636,51 @@ func TestJobRateLimitIsGlobal(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
+
 		var id uint64
 		b.step("submit", func(ctx context.Context) error {
 			j, err := admin.For(b.client).SubmitJob(ctx, test.spec)
 			id = j.GetId()
 			return err
 		})
+
 		fetched := func() (bytes int64) {
 			for i := range b.c.Workers {
 				bytes += b.c.Worker(i).Fetcher().Counters.BytesFetched.Load()
 			}
 			return bytes
 		}
-		began, last, peak := b.w.Sched.Elapsed(), int64(0), int64(0)
+
+		began := b.w.Sched.Elapsed()
+		last := int64(0)
+		peak := int64(0)
 		limit := int64(rate)
 		if test.spec.MaxRate == 0 {
 			limit = int64(test.spec.MaxRequests) * size
 		}
+
 		for second := 0; fetched() < files*size; second++ {
 			b.advance(10 * time.Second)
 			now := fetched()
 			peak, last = max(peak, now-last), now
+
 			if second == 1 {
 				leader := b.c.Leader()
 				b.c.CrashMaster(leader)
 				b.restart(leader)
 			}
+
 			if second > 60 {
 				t.Fatalf("%v: %d bytes after %v", test.spec, now, b.w.Sched.Elapsed()-began)
 			}
 		}
+
 		took := b.w.Sched.Elapsed() - began
 		if peak > 13*limit || took > time.Duration(test.seconds*3/2+20)*time.Second {
 			t.Errorf("%v: peak of %d bytes per 10 s, total time %v; want %d bytes, %d s",
 				test.spec, peak, took, 10*limit, test.seconds)
 		}
+
 		if j := b.waitForJob(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files {
 			t.Errorf("job = %v, want it done", j)
 		}
@@ -636,13 +696,16 @@ func TestJobListsConcurrently(t *testing.T) {
 			Workers: 2, Jobs: true,
 			Store: store.Model{Latency: store.Latencies{store.List: {Median: latency, P99: latency}}},
 		})
+
 	if err := b.c.Store.Declare(store.Dataset{
 		Dir: "data/%04d", File: "f%06d", Files: 3 * dirs, PerDir: 3, Size: 10,
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	j := b.waitForJob(b.submitJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, MetadataOnly: true}))
-	took, requests := time.Duration(j.Finished-j.Started), b.c.Store.Counts().Requests
+	took := time.Duration(j.Finished - j.Started)
+	requests := b.c.Store.Counts().Requests
 	if j.Counts.Done != 3*dirs || took > dirs*latency/3 || requests > dirs*3/2 {
 		t.Errorf("after %v and %d requests: %v", took, requests, j)
 	}

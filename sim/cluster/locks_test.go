@@ -30,9 +30,11 @@ func TestExclusiveLockUnderFaults(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	for seed := range uint64(3) {
 		b := newTestCluster(t, seed, Config{Masters: 3, Workers: 1, Racks: 3})
 		b.write(0, 1)
+
 		var holder *lockHolder
 		got, lost := map[string]int{}, 0
 		var nodes []*world.Node
@@ -43,6 +45,7 @@ func TestExclusiveLockUnderFaults(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for program := range 2 {
 				n.Go("program", func() {
 					for {
@@ -51,13 +54,16 @@ func TestExclusiveLockUnderFaults(t *testing.T) {
 							_ = n.Sleep(context.Background(), time.Second)
 							continue
 						}
+
 						me := &lockHolder{fmt.Sprint(n.Name(), "/", program), cl, by}
 						if holder != nil && !holder.lost() && !me.lost() {
 							t.Errorf("seed %d, %v: %s holds the lock, but %s acquired it",
 								seed, b.w.Sched.Elapsed(), holder.name, me.name)
 						}
+
 						holder = me
 						got[me.name]++
+
 						for range n.Rand().IntN(20) {
 							_ = n.Sleep(context.Background(), 10*time.Millisecond)
 							if me.lost() {
@@ -69,15 +75,18 @@ func TestExclusiveLockUnderFaults(t *testing.T) {
 									seed, b.w.Sched.Elapsed(), holder.name, me.name)
 							}
 						}
+
 						if holder == me {
 							holder = nil
 						}
+
 						unlock()
 						_ = n.Sleep(context.Background(), time.Duration(n.Rand().IntN(100))*time.Millisecond)
 					}
 				})
 			}
 		}
+
 		for range 4 {
 			b.advance(5 * time.Second)
 			if leader := b.c.Leader(); leader >= 0 {
@@ -87,12 +96,14 @@ func TestExclusiveLockUnderFaults(t *testing.T) {
 				b.c.StartMaster(leader)
 			}
 		}
+
 		t.Logf("seed %d: %v", seed, got)
 		for me, n := range got {
 			if n < 10 {
 				t.Errorf("seed %d: %s acquired the lock only %d times", seed, me, n)
 			}
 		}
+
 		nodes[1].Pause()
 		b.advance(2 * time.Minute)
 		nodes[1].Resume()
@@ -120,9 +131,11 @@ func TestRangeLocksUnderFaults(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	for seed := range uint64(4) {
 		b := newTestCluster(t, seed, Config{Masters: 3, Workers: 1, Racks: 3})
 		b.write(0, 2)
+
 		var files [2]dfs.InodeID
 		b.step("stat", func(ctx context.Context) error {
 			for i := range files {
@@ -134,12 +147,16 @@ func TestRangeLocksUnderFaults(t *testing.T) {
 			}
 			return nil
 		})
+
 		var held []*heldRange
-		got, refused, timedOut := 0, 0, 0
+		got := 0
+		refused := 0
+		timedOut := 0
+
 		has := func(p *heldRange) { // checks p against the locks of other programs, then records it
 			for _, o := range held {
 				if o.file == p.file && o.name != p.name &&
-					(o.Excludes(p.Lock) || o.cl != p.cl && o.ExcludesRemote(p.Lock)) && !o.lost() && !p.lost() {
+					(o.Excludes(p.Lock) || (o.cl != p.cl && o.ExcludesRemote(p.Lock))) && !o.lost() && !p.lost() {
 					t.Errorf("seed %d, %v: %s holds %+v, but %s acquired %+v",
 						seed, b.w.Sched.Elapsed(), o.name, o.Lock, p.name, p.Lock)
 				}
@@ -147,6 +164,7 @@ func TestRangeLocksUnderFaults(t *testing.T) {
 			held = append(held, p)
 			got++
 		}
+
 		forget := func(p *heldRange) { held = slices.DeleteFunc(held, func(o *heldRange) bool { return o == p }) }
 		var nodes []*world.Node
 		for i := range 3 {
@@ -156,6 +174,7 @@ func TestRangeLocksUnderFaults(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for program := range 3 {
 				n.Go("program", func() {
 					for {
@@ -168,10 +187,12 @@ func TestRangeLocksUnderFaults(t *testing.T) {
 							Exclusive: rng.IntN(2) == 0, Owner: uint64(program), Start: uint64(rng.IntN(20)),
 						}
 						p.End = p.Start + uint64(rng.IntN(10))
+
 						ask := func(exclusive bool) error {
 							ctx, cancel := n.WithTimeout(context.Background(),
 								time.Duration(1+rng.IntN(3000))*time.Millisecond)
 							defer cancel()
+
 							r := filelock.Request{
 								Lock: p.Lock, File: files[p.file], Path: name(p.file), By: p.by, Wait: rng.IntN(2) == 0,
 							}
@@ -188,6 +209,7 @@ func TestRangeLocksUnderFaults(t *testing.T) {
 						if ask(p.Exclusive) == nil {
 							has(p)
 							_ = n.Sleep(context.Background(), time.Duration(rng.IntN(100))*time.Millisecond)
+
 							if p.Exclusive {
 								// Record the downgrade first, because other programs may get a
 								// shared lock before the call returns.
@@ -198,6 +220,7 @@ func TestRangeLocksUnderFaults(t *testing.T) {
 								p.Exclusive = true
 								has(p)
 							}
+
 							_ = n.Sleep(context.Background(), time.Duration(rng.IntN(50))*time.Millisecond)
 							forget(p)
 						}
@@ -208,6 +231,7 @@ func TestRangeLocksUnderFaults(t *testing.T) {
 				})
 			}
 		}
+
 		for range 3 {
 			b.advance(5 * time.Second)
 			if leader := b.c.Leader(); leader >= 0 {
@@ -217,6 +241,7 @@ func TestRangeLocksUnderFaults(t *testing.T) {
 				b.c.StartMaster(leader)
 			}
 		}
+
 		nodes[1].Pause()
 		b.advance(45 * time.Second)
 		nodes[1].Resume()

@@ -36,7 +36,10 @@ func (c *Cluster) withModel(cfg world.NodeConfig) world.NodeConfig {
 	if m == nil {
 		return cfg
 	}
-	cfg.Cores, cfg.Disk, cfg.On = cmp.Or(cfg.Cores, m.Cores), m.DiskConfig(), c.machine
+
+	cfg.Cores = cmp.Or(cfg.Cores, m.Cores)
+	cfg.Disk = m.DiskConfig()
+	cfg.On = c.machine
 	if c.machine != nil {
 		cfg.NIC = -1
 	} else {
@@ -50,7 +53,9 @@ func (c *Cluster) timing() simjournal.Timing {
 	t := simjournal.DefaultTiming
 	t.Snapshot = c.cfg.SnapshotEntries
 	if m := c.cfg.Model; m != nil {
-		t.Sync, t.Entry, t.Spread = time.Duration(m.Journal.SyncNs), time.Duration(m.Journal.EntryNs), m.Disk.SyncSpread
+		t.Sync = time.Duration(m.Journal.SyncNs)
+		t.Entry = time.Duration(m.Journal.EntryNs)
+		t.Spread = m.Disk.SyncSpread
 		t.ElectionOverhead = electionOverhead
 	}
 	return t

@@ -30,6 +30,7 @@ func TestCalibratedCluster(t *testing.T) {
 	took := func(cfg Config) (through, cold time.Duration, used time.Duration) {
 		w := world.New(1)
 		defer w.Close()
+
 		c := New(w, cfg)
 		n := w.NewNode("client", c.NodeConfig(0))
 		done := false
@@ -41,30 +42,37 @@ func TestCalibratedCluster(t *testing.T) {
 				t.Error(err)
 				return
 			}
+
 			at := w.Sched.Elapsed()
 			if err := cl.WriteFile(ctx, "/file", make([]byte, size)); err != nil {
 				t.Error(err)
 			}
+
 			through = w.Sched.Elapsed() - at
 			at = w.Sched.Elapsed()
 			if got, err := cl.ReadFile(ctx, "/file"); err != nil || len(got) != size {
 				t.Errorf("read %d bytes: %v", len(got), err)
 			}
+
 			cold = w.Sched.Elapsed() - at
 			done = true
 			w.Sched.Stop()
 		})
+
 		if err := w.Sched.Run(time.Minute); err != nil || !done {
 			t.Fatalf("%v, done %v", err, done)
 		}
+
 		for _, x := range w.Nodes() {
 			used += x.CPUTime()
 		}
 		return through, cold, used
 	}
+
 	m := expensiveModel()
 	through, cold, used := took(Config{Model: m, OneMachine: true})
 	freeThrough, freeCold, _ := took(Config{})
+
 	// A write takes two journal entries plus the under store's create, write and commit. A read
 	// takes an open and a read.
 	if lowest := 2*2*time.Millisecond + (5+20)*time.Millisecond + size/1024*100*time.Microsecond; through < lowest ||

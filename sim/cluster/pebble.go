@@ -57,6 +57,7 @@ func (c *Cluster) openState(n *world.Node) (inodestore.Store, error) {
 	if !c.cfg.Pebble {
 		return c.stores.Open(n, stateDir)
 	}
+
 	p := &c.pebbles
 	if p.disks == nil {
 		p.disks, p.open = map[*world.Node]*vfs.MemFS{}, map[*world.Node]*pebbleStore{}
@@ -64,6 +65,7 @@ func (c *Cluster) openState(n *world.Node) (inodestore.Store, error) {
 	if p.disks[n] == nil {
 		p.disks[n] = vfs.NewCrashableMem()
 	}
+
 	// The inode cache is small, so that evictions occur. Pebble's log messages are discarded,
 	// because they come from goroutines that the simulator does not control.
 	opts := inodestore.Options{InodeCacheBytes: 64 << 10, BlockCacheBytes: 1 << 20, Logger: discard}
@@ -71,6 +73,7 @@ func (c *Cluster) openState(n *world.Node) (inodestore.Store, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	p.open[n] = &pebbleStore{Store: s, all: p, node: n, fs: p.disks[n]}
 	return p.open[n], nil
 }
@@ -97,23 +100,28 @@ func (s *pebbleStore) Checkpoint(dir string) (uint64, error) {
 	if err := s.fs.RemoveAll(checkpointDir); err != nil {
 		return 0, err
 	}
+
 	index, err := s.Store.Checkpoint(checkpointDir)
 	if err != nil {
 		return 0, err
 	}
+
 	kept := vfs.NewMem()
 	if _, err := vfs.Clone(s.fs, kept, checkpointDir, checkpointDir); err != nil {
 		return 0, err
 	}
+
 	s.all.checkpoints = append(s.all.checkpoints, kept)
 	disk := s.node.FS()
 	if err := disk.MkdirAll(dir, 0o700); err != nil {
 		return 0, err
 	}
+
 	f, err := disk.Create(disk.PathJoin(dir, checkpointFile), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return 0, err
 	}
+
 	_, err = fmt.Fprint(f, len(s.all.checkpoints)-1)
 	return index, errors.Join(err, f.Sync(), f.Close())
 }
@@ -125,14 +133,17 @@ func (s *pebbleStore) Replace(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	text, err := io.ReadAll(f)
 	if err = errors.Join(err, f.Close(), disk.RemoveAll(dir), s.fs.RemoveAll(checkpointDir)); err != nil {
 		return err
 	}
+
 	number, err := strconv.Atoi(string(text))
 	if err != nil {
 		return err
 	}
+
 	if _, err := vfs.Clone(s.all.checkpoints[number], s.fs, checkpointDir, checkpointDir, vfs.CloneSync); err != nil {
 		return err
 	}

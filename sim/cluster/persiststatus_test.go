@@ -24,10 +24,12 @@ func (b *testCluster) wantPersistStatus(what string, c *client.Client, below dfs
 			if err != nil {
 				return err
 			}
-			if got[f.State]++; f.State != proto.PendingFile_WAITING && f.Reason == "" {
+			got[f.State]++
+			if f.State != proto.PendingFile_WAITING && f.Reason == "" {
 				return fmt.Errorf("no reason: %v", f)
 			}
 		}
+
 		if got != want {
 			return fmt.Errorf("waiting, failing and lost files = %v, want %v", got, want)
 		}
@@ -61,12 +63,14 @@ func TestPersistStatus(t *testing.T) {
 		}
 		return b.client.SetAttr(ctx, "/closed", client.Attributes{Mode: new(uint32(0o711))})
 	})
+
 	persist := func(p dfs.Path) {
 		b.step("persist", func(ctx context.Context) error {
 			_, err := b.client.Persist(ctx, string(p), true)
 			return err
 		})
 	}
+
 	b.wantPersistStatus("before Persist", b.client, "/", [3]int{})
 	b.setStoreFaults(store.Faults{Down: true})
 	persist("/open")
@@ -92,6 +96,7 @@ func TestFailoverReportsNoLostFiles(t *testing.T) {
 	b.step("write", func(ctx context.Context) error {
 		return b.client.WriteFile(ctx, "/f", data(0), client.WithWriteType(dfs.WriteAsyncThrough))
 	})
+
 	// Crash only the worker that has the file. The other worker must stay up, because a leader with
 	// no registered workers never declares a file lost.
 	for i, w := range b.c.Workers {
@@ -99,6 +104,7 @@ func TestFailoverReportsNoLostFiles(t *testing.T) {
 			w.Crash()
 		}
 	}
+
 	leader := b.c.Leader()
 	b.c.CrashMaster(leader)
 	b.restart(leader)
@@ -120,19 +126,23 @@ func TestPersistStatusFollowsNames(t *testing.T) {
 		}
 		return err
 	})
+
 	for _, w := range b.c.Workers { // Pausing the workers prevents the files from being persisted.
 		w.Pause()
 	}
+
 	b.step("persist", func(ctx context.Context) error {
 		_, err := b.client.Persist(ctx, "/", true)
 		return err
 	})
 	b.wantPersistStatus("sibling with the same prefix", b.client, "/a", [3]int{3})
+
 	b.step("change", func(ctx context.Context) error {
 		_, err := b.client.Link(ctx, "/a/linked", "/second")
 		return errors.Join(err, b.client.Rename(ctx, "/a/moved", "/ab/moved"),
 			b.client.Remove(ctx, "/a/removed", client.RemoveOptions{}))
 	})
+
 	b.wantPersistStatus("old directory", b.client, "/a", [3]int{1})
 	b.wantPersistStatus("new directory", b.client, "/ab", [3]int{2})
 	b.wantPersistStatus("through a hard link", b.client, "/second", [3]int{1})

@@ -18,6 +18,7 @@ import (
 func (b *testCluster) wantPinsConverged(after string) (partlyCached int) {
 	b.t.Helper()
 	b.advance(6 * time.Second)
+
 	pinned := map[dfs.FileVersion]bool{}
 	b.step("list pins", func(ctx context.Context) error {
 		return b.client.WalkDir(ctx, "/", func(_ string, s *dfs.FileStatus, err error) error {
@@ -128,16 +129,19 @@ func TestPinsConverge(t *testing.T) {
 		if seed == 0 {
 			settings.Master.Block.Limit = 1
 		}
+
 		w := &pinWorkload{
 			testCluster: newTestCluster(t, seed, Config{Masters: 3, Workers: 2, Settings: settings}),
 			content:     make([]byte, 100+(seed%2)<<21),
 			path:        "/d/f",
 		}
+
 		w.step("create", w.overwrite)
 		w.step("read", w.readLastPage)
 		if partial := w.wantPinsConverged("the first read"); partial != int(seed%2) {
 			t.Fatalf("seed %d: %d files are partly cached", seed, partial)
 		}
+
 		for range 2 { // Pin, and then unpin.
 			w.toggleWhileWorkersAreLost()
 			w.wantPinsConverged("the workers have returned")
@@ -149,6 +153,7 @@ func TestPinsConverge(t *testing.T) {
 			do(w.overwrite), do(w.rename), do(w.recreate), w.toggleAndFailOver, w.toggleWhileWorkersAreLost,
 			w.toggleAndRestartWorker,
 		}
+
 		rng := rand.New(rand.NewPCG(seed, 0))
 		for round := range 20 {
 			burst := rng.Perm(len(actions))[:2]

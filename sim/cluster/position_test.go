@@ -24,6 +24,7 @@ func TestPositionsOverFailovers(t *testing.T) {
 		}
 		last = reported.Load()
 	}
+
 	for range 3 {
 		b.step("change", func(ctx context.Context) error {
 			ctx = hostclient.WithJournalPosition(ctx, &reported)
@@ -37,6 +38,7 @@ func TestPositionsOverFailovers(t *testing.T) {
 			}
 			return nil
 		})
+
 		leader := b.c.Leader()
 		b.c.CrashMaster(leader)
 		b.advance(3 * time.Second)

@@ -35,6 +35,7 @@ type slowStore struct {
 func onSlowStore(t *testing.T, cacheBytes int64, test func(context.Context, *slowStore)) {
 	w := world.New(1)
 	defer w.Close()
+
 	model := store.Model{StreamBytes: 20e6}
 	model.Latency[store.Open] = store.Latency{Median: 100 * time.Millisecond, P99: 100 * time.Millisecond}
 	s := &slowStore{
@@ -42,6 +43,7 @@ func onSlowStore(t *testing.T, cacheBytes int64, test func(context.Context, *slo
 		node: w.NewNode("client", world.NodeConfig{Rack: "r0", Zone: "z0"}), rng: rand.New(rand.NewPCG(1, 2)),
 	}
 	s.check(s.Store.Declare(trainingSet))
+
 	done := false
 	s.node.Go("test", func() {
 		defer w.Sched.Stop()
@@ -54,20 +56,23 @@ func onSlowStore(t *testing.T, cacheBytes int64, test func(context.Context, *slo
 		test(context.Background(), s)
 		done = true
 	})
+
 	if err := w.Sched.Run(time.Hour); err != nil || !done {
 		t.Fatalf("the test did not finish: %v", err)
 	}
 }
 
 func (s *slowStore) check(err error) {
-	if s.Helper(); err != nil {
+	s.Helper()
+	if err != nil {
 		s.Error(err)
 	}
 }
 
 // measure returns how long work takes, and how many bytes are fetched until the cluster is idle.
 func (s *slowStore) measure(ctx context.Context, work func()) (seconds float64, fetched int64) {
-	before, began := s.Store.Counts().ReadBytes, s.node.Now()
+	before := s.Store.Counts().ReadBytes
+	began := s.node.Now()
 	work()
 	seconds = s.node.Now().Sub(began).Seconds()
 	s.check(s.node.Sleep(ctx, 5*time.Second))
@@ -100,7 +105,7 @@ func TestTreePrefetch(t *testing.T) {
 	all := trainingSet.Files
 	for reads, limit := range map[int]int{10: 10, all / 100: all / 10, all: all} {
 		onSlowStore(t, 1<<30, func(ctx context.Context, s *slowStore) {
-			if speedup, fetched := s.epoch(ctx, s.shuffle()[:reads]); fetched > limit || reads == all && speedup < 3 {
+			if speedup, fetched := s.epoch(ctx, s.shuffle()[:reads]); fetched > limit || (reads == all && speedup < 3) {
 				t.Errorf("%d reads: want at most %d files fetched, and a whole epoch at 3 times the direct rate",
 					reads, limit)
 			}
@@ -117,15 +122,18 @@ func TestKnownOrder(t *testing.T) {
 		began := s.Store.Counts().ReadBytes
 		_, err := s.client.Prefetch(ctx, slices.Values(slices.Concat(orders...)))
 		s.check(err)
+
 		for _, names := range orders {
 			if speedup, _ := s.epoch(ctx, names); speedup < 3 {
 				t.Error("want 3 times the direct rate")
 			}
 		}
+
 		reads := len(orders) * trainingSet.Files
 		hits := 100 - 100*float64(s.Store.Counts().ReadBytes-began)/float64(trainingSet.Size)/float64(reads)
 		optimum := 100 * float64(beladyHits(slices.Concat(orders...), trainingSet.Files/2)) / float64(reads)
-		if t.Logf("the hit ratio is %.1f%%, and Belady's is %.1f%%", hits, optimum); hits < optimum-5 {
+		t.Logf("the hit ratio is %.1f%%, and Belady's is %.1f%%", hits, optimum)
+		if hits < optimum-5 {
 			t.Error("want at most 5 points less")
 		}
 	})
@@ -136,11 +144,13 @@ func TestKnownOrder(t *testing.T) {
 func beladyHits(trace []string, capacity int) (hits int) {
 	next, upcoming := make([]int, len(trace)), map[string]int{}
 	for i, name := range slices.Backward(trace) {
-		if next[i] = upcoming[name]; next[i] == 0 {
+		next[i] = upcoming[name]
+		if next[i] == 0 {
 			next[i] = len(trace) + i
 		}
 		upcoming[name] = i
 	}
+
 	var cached []int // the next use of each cached file, in ascending order
 	for i := range trace {
 		if len(cached) > 0 && cached[0] == i {
@@ -165,7 +175,9 @@ func TestReadahead(t *testing.T) {
 			s.check(err)
 			return f
 		}
-		page, f := make([]byte, dfs.PageSizeBytes), open("random")
+
+		page := make([]byte, dfs.PageSizeBytes)
+		f := open("random")
 		const randomReads = 20
 		if _, fetched := s.measure(ctx, func() {
 			for _, i := range s.rng.Perm(size / len(page))[:randomReads] {
@@ -175,6 +187,7 @@ func TestReadahead(t *testing.T) {
 		}); fetched > 2*randomReads*dfs.PageSizeBytes {
 			t.Errorf("%d random reads of a page fetched %d bytes", randomReads, fetched)
 		}
+
 		for _, name := range []string{"Read", "ReadAt"} {
 			f := open(name)
 			r := map[string]io.Reader{"Read": struct{ io.Reader }{f}, "ReadAt": io.NewSectionReader(f, 0, size)}[name]

@@ -76,11 +76,13 @@ func TestExcessReplicasAreDropped(t *testing.T) {
 	if n := b.runJob(load); n != 0 {
 		t.Errorf("the load job fetched %d bytes, want 0", n)
 	}
+
 	b.step("add policy", func(ctx context.Context) error {
 		_, err := admin.For(b.client).PutPolicy(ctx,
 			&proto.Policy{Name: "many", Pattern: "/f", Replicas: new(int32(3))}, "")
 		return err
 	})
+
 	b.advance(10 * time.Second)
 	b.step("read", func(ctx context.Context) error {
 		if s, err := b.client.Stat(ctx, "/f"); err != nil || s.ReplicationMin != 2 {
@@ -102,14 +104,17 @@ func TestUnpersistedReplicasAreKept(t *testing.T) {
 			client.WithReplication(0, 1)); err != nil {
 			return err
 		}
+
 		s, err := b.client.Stat(ctx, "/f")
 		if err != nil {
 			return err
 		}
+
 		_, err = jobclient.For(b.client).Replicate(ctx, s, 3)
 		b.c.Workers[0].Go("drop", func() { b.c.Worker(0).Store().DropReplicas(s.File(), []uint32{0}) })
 		return err
 	})
+
 	b.advance(30 * time.Second)
 	b.wantReplicas("before it is persisted", "/f", 3)
 	b.runJob(&proto.JobSpec{Kind: job.Persist, Paths: []string{"/f"}})

@@ -96,6 +96,7 @@ func restoredWithOrders(t *testing.T) *testCluster {
 	async := client.WithWriteType(dfs.WriteAsyncThrough)
 	cached := client.WithWriteType(dfs.WriteMustCache)
 	ttl := client.Attributes{TTL: new(20 * time.Second), TTLAction: new(dfs.TTLDelete)}
+
 	b.step("write", func(ctx context.Context) error {
 		return errors.Join(
 			b.client.WriteFile(ctx, "/queued", []byte("22"), cached),
@@ -105,6 +106,7 @@ func restoredWithOrders(t *testing.T) *testCluster {
 
 	b.c.Workers[0].Crash()
 	b.submitJob(&proto.JobSpec{Kind: job.Remove, Paths: []string{"/out"}})
+
 	b.step("give orders", func(ctx context.Context) error {
 		policy := &proto.Policy{Name: "expire", Pattern: "/logs", Expire: new(true)}
 		_, policyErr := admin.For(b.client).PutPolicy(ctx, policy, "")
@@ -113,6 +115,7 @@ func restoredWithOrders(t *testing.T) *testCluster {
 		return errors.Join(policyErr, queuedErr, replacedErr,
 			b.client.SetAttr(ctx, "/ttl", ttl), b.client.SetAttr(ctx, "/ttl2", ttl))
 	})
+
 	restore := b.backUp()
 	b.putObjects(3, "out/new", "logs/new", "replaced")
 	restore()
@@ -121,6 +124,7 @@ func restoredWithOrders(t *testing.T) *testCluster {
 
 	b.putObjects(3, "other/new")
 	b.submitJob(&proto.JobSpec{Kind: job.Remove, Paths: []string{"/other"}})
+
 	b.step("work", func(ctx context.Context) error {
 		if _, err := admin.For(b.client).ControlJob(ctx, 1, proto.ControlJobRequest_RESUME); err == nil {
 			return errors.New("a held job was resumed")
@@ -130,6 +134,7 @@ func restoredWithOrders(t *testing.T) *testCluster {
 		return errors.Join(err, b.client.SetAttr(ctx, "/ttl", touch), b.client.SetAttr(ctx, "/queued", touch),
 			b.client.SetAttr(ctx, "/ttl2", ttl), b.client.WriteFile(ctx, "/fresh", []byte("333"), async))
 	})
+
 	leader := b.c.Leader()
 	b.c.CrashMaster(leader)
 	b.restart(leader)
@@ -191,12 +196,14 @@ func TestRestoreStopsInterruptedChanges(t *testing.T) {
 	slow := store.Latencies{store.Remove: {Median: 5 * time.Second, P99: 6 * time.Second}}
 	b := newTestCluster(t, 1, Config{Store: store.Model{Latency: slow}})
 	b.putObjects(1, "f")
+
 	b.step("remove", func(ctx context.Context) error {
 		ctx, cancel := b.n.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_ = b.client.Remove(ctx, "/f", client.RemoveOptions{}) // The leader continues.
 		return nil
 	})
+
 	restore := b.backUp()
 	b.advance(20 * time.Second)
 	b.putObjects(3, "f")

@@ -28,7 +28,8 @@ func (f *file) Close() error {
 // Read implements vfs.File.
 func (f *file) Read(p []byte) (int, error) {
 	n, err := f.ReadAt(p, f.offset)
-	if f.offset += int64(n); n > 0 {
+	f.offset += int64(n)
+	if n > 0 {
 		return n, nil
 	}
 	return 0, err
@@ -39,10 +40,12 @@ func (f *file) ReadAt(p []byte, offset int64) (int, error) {
 	if f.n.isDir() {
 		return 0, syscall.EISDIR
 	}
+
 	left := f.n.size() - int(offset)
 	if left <= 0 {
 		return 0, io.EOF
 	}
+
 	f.n.read(p[:min(left, len(p))], int(offset))
 	if left < len(p) {
 		return left, io.EOF

@@ -32,6 +32,7 @@ func readAll(t *testing.T, fs *FS, name string) []byte {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	data, err := io.ReadAll(f)
 	if err != nil {
 		t.Fatal(err)
@@ -62,6 +63,7 @@ func FuzzWrites(f *testing.F) {
 	f.Add(generated, uint16(0), generated[:50], uint16(0))
 	f.Add(generated, uint16(8), []byte{0}, uint16(9))
 	f.Add([]byte{1}, uint16(maxSparseBytes-1), []byte{2}, uint16(maxSparseBytes))
+
 	f.Fuzz(func(t *testing.T, a []byte, atA uint16, b []byte, atB uint16) {
 		var n node
 		n.write(a, int(atA))
@@ -87,10 +89,12 @@ func TestOpenFileOutlivesItsName(t *testing.T) {
 	if err := fs.Remove("f"); err != nil {
 		t.Fatal(err)
 	}
+
 	info, err := old.Stat()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got := make([]byte, info.Size())
 	if _, err := old.ReadAt(got, 0); err != nil || string(got) != "former" {
 		t.Errorf("%q, %v", got, err)
@@ -106,6 +110,7 @@ func TestReuseForWrite(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := f.Write([]byte("XY")); err != nil {
 		t.Fatal(err)
 	}

@@ -48,6 +48,7 @@ func (p *process) step() (seen string, err error) {
 			seen += useFile(p.rng, keptOpen{f})
 		}
 	}
+
 	if err == nil && f != nil {
 		p.open = append(p.open, f)
 	}
@@ -59,8 +60,10 @@ func (p *process) step() (seen string, err error) {
 // in the two file systems, and verifies that the previous result of Synced has not changed.
 func TestHandlesMatchPebble(t *testing.T) {
 	for seed := range uint64(12) {
-		ours, theirs := New(), vfs.NewCrashableMem()
-		a, b := process{fs: ours, rng: rand.New(rand.NewPCG(seed, 2))}, process{
+		ours := New()
+		theirs := vfs.NewCrashableMem()
+		a := process{fs: ours, rng: rand.New(rand.NewPCG(seed, 2))}
+		b := process{
 			fs: theirs, rng: rand.New(rand.NewPCG(seed, 2)),
 		}
 		copied := ours.Synced()
@@ -71,11 +74,14 @@ func TestHandlesMatchPebble(t *testing.T) {
 			if got != want || (err == nil) != (wantErr == nil) || dump(t, ours, "/") != dump(t, theirs, "/") {
 				t.Fatalf("seed %d, step %d: results or trees differ: %v, want %v", seed, i, err, wantErr)
 			}
+
 			if dump(t, copied, "/") != was {
 				t.Fatalf("seed %d, step %d modified an earlier copy", seed, i)
 			}
+
 			copied = ours.Synced()
-			if was = dump(t, copied, "/"); was != dump(t, theirs.CrashClone(vfs.CrashCloneCfg{}), "/") {
+			was = dump(t, copied, "/")
+			if was != dump(t, theirs.CrashClone(vfs.CrashCloneCfg{}), "/") {
 				t.Fatalf("seed %d, step %d: crash states differ", seed, i)
 			}
 		}

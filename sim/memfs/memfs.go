@@ -50,16 +50,21 @@ func (fs *FS) parent(name string) (dir *node, base string, err error) {
 	if name == "." {
 		return fs.root, "", nil
 	}
+
 	dir, base = fs.root, name
 	for {
 		first, rest, more := strings.Cut(base, "/")
 		if !more {
 			return dir, base, nil
 		}
-		if base = rest; first == "" {
+
+		base = rest
+		if first == "" {
 			continue
 		}
-		if dir = dir.entries[first]; dir == nil {
+
+		dir = dir.entries[first]
+		if dir == nil {
 			return nil, "", pathError(name, os.ErrNotExist)
 		}
 		if !dir.isDir() {
@@ -70,7 +75,8 @@ func (fs *FS) parent(name string) (dir *node, base string, err error) {
 
 // entryParent is like parent, but fails if the last component is empty.
 func (fs *FS) entryParent(name string) (dir *node, base string, err error) {
-	if dir, base, err = fs.parent(name); err == nil && base == "" {
+	dir, base, err = fs.parent(name)
+	if err == nil && base == "" {
 		err = pathError(name, os.ErrInvalid)
 	}
 	return dir, base, err
@@ -82,7 +88,8 @@ func (fs *FS) find(name string) (*node, error) {
 	if err != nil || base == "" {
 		return n, err
 	}
-	if n = n.entries[base]; n == nil {
+	n = n.entries[base]
+	if n == nil {
 		return nil, pathError(name, os.ErrNotExist)
 	}
 	return n, nil
@@ -132,6 +139,7 @@ func (fs *FS) Link(oldname, newname string) error {
 	if err != nil {
 		return err
 	}
+
 	dir, base, err := fs.entryParent(newname)
 	if err != nil {
 		return err
@@ -139,6 +147,7 @@ func (fs *FS) Link(oldname, newname string) error {
 	if dir.entries[base] != nil {
 		return pathError(newname, os.ErrExist)
 	}
+
 	dir.set(base, n)
 	return nil
 }
@@ -173,15 +182,18 @@ func (fs *FS) Rename(oldname, newname string) error {
 	if err != nil {
 		return err
 	}
+
 	n := from.entries[oldBase]
 	if n == nil {
 		return pathError(oldname, os.ErrNotExist)
 	}
+
 	from.set(oldBase, nil) // unlink first, so that a directory cannot move into itself
 	to, newBase, err := fs.entryParent(newname)
 	if err != nil {
 		to, newBase = from, oldBase
 	}
+
 	to.set(newBase, n)
 	return err
 }
@@ -204,7 +216,8 @@ func (fs *FS) MkdirAll(name string, _ os.FileMode) error {
 		if dir.entries[base] == nil {
 			dir.set(base, newDirectory())
 		}
-		if dir = dir.entries[base]; !dir.isDir() {
+		dir = dir.entries[base]
+		if !dir.isDir() {
 			return pathError(name, syscall.ENOTDIR)
 		}
 	}
@@ -223,6 +236,7 @@ func (fs *FS) Lock(name string) (io.Closer, error) {
 	if fs.locked == nil {
 		fs.locked = map[string]bool{}
 	}
+
 	fs.locked[name] = true
 	return &lock{fs.locked, name}, nil
 }

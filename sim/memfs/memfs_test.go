@@ -23,6 +23,7 @@ func dump(t *testing.T, fs vfs.FS, name string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	out := fmt.Sprintln(info.Name(), info.Mode(), info.Size())
 	if !info.IsDir() {
 		f, _ := fs.Open(name)
@@ -30,8 +31,10 @@ func dump(t *testing.T, fs vfs.FS, name string) string {
 		data, err := io.ReadAll(f)
 		return out + fmt.Sprintln(string(data), err)
 	}
+
 	names, _ := fs.List(name)
 	slices.Sort(names)
+
 	for _, child := range names {
 		out += dump(t, fs, fs.PathJoin(name, child))
 	}
@@ -42,10 +45,12 @@ func dump(t *testing.T, fs vfs.FS, name string) string {
 func useFile(rng *rand.Rand, f vfs.File) (seen string) {
 	defer f.Close()
 	for range rng.IntN(4) {
-		p, at := content.ID(rng.Uint64()).Bytes(1+rng.IntN(1<<rng.IntN(13))), rng.Int64N(1<<rng.IntN(12))
+		p := content.ID(rng.Uint64()).Bytes(1 + rng.IntN(1<<rng.IntN(13)))
+		at := rng.Int64N(1 << rng.IntN(12))
 		if rng.IntN(2) == 0 {
 			p[rng.IntN(len(p))] ^= 1
 		}
+
 		var n int
 		var err error
 		switch rng.IntN(4) {
@@ -68,7 +73,8 @@ func useFile(rng *rand.Rand, f vfs.File) (seen string) {
 func step(rng *rand.Rand, fs vfs.FS) (seen string, err error) {
 	dirs := []string{"/", "d", "/d/e", "a"}
 	dir := dirs[rng.IntN(len(dirs))]
-	name, other := dir+"/"+string(rune('a'+rng.IntN(3))), string(rune('b'+rng.IntN(2)))
+	name := dir + "/" + string(rune('a'+rng.IntN(3)))
+	other := string(rune('b' + rng.IntN(2)))
 	var f vfs.File
 	switch rng.IntN(12) {
 	case 0:
@@ -90,6 +96,7 @@ func step(rng *rand.Rand, fs vfs.FS) (seen string, err error) {
 	default:
 		f, err = fs.OpenReadWrite(name, "")
 	}
+
 	if f == nil {
 		return "", err
 	}
@@ -102,8 +109,10 @@ func TestMatchesPebble(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	for seed := range uint64(100) {
-		ours, theirs := New(), vfs.NewCrashableMem()
+		ours := New()
+		theirs := vfs.NewCrashableMem()
 		a, b := rand.New(rand.NewPCG(seed, 1)), rand.New(rand.NewPCG(seed, 1))
 		for i := 1; i <= 200; i++ {
 			got, err := step(a, ours)
@@ -111,8 +120,10 @@ func TestMatchesPebble(t *testing.T) {
 			if got != want || (err == nil) != (wantErr == nil) || os.IsNotExist(err) != os.IsNotExist(wantErr) {
 				t.Fatalf("seed %d, step %d: %q, %v; want %q, %v", seed, i, got, err, want, wantErr)
 			}
+
 			if i%50 == 0 {
-				ours, theirs = ours.Synced(), theirs.CrashClone(vfs.CrashCloneCfg{})
+				ours = ours.Synced()
+				theirs = theirs.CrashClone(vfs.CrashCloneCfg{})
 			}
 			if dump(t, ours, "/") != dump(t, theirs, "/") {
 				t.Fatalf("seed %d, step %d: the trees differ", seed, i)
@@ -140,10 +151,12 @@ func TestLock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_ = first.Close()
 	if _, err := fs.Lock("l"); err != nil {
 		t.Errorf("after Close: %v", err)
 	}
+
 	_ = first.Close()
 	if _, err := fs.Lock("l"); !errors.Is(err, syscall.EAGAIN) {
 		t.Errorf("a second holder: %v", err)

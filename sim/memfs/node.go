@@ -101,6 +101,7 @@ func (n *node) syncedCopy() *node {
 	if !n.isDir() {
 		return &node{body: &body{data: slices.Clone(n.synced), synced: slices.Clone(n.synced)}}
 	}
+
 	dir := newDirectory()
 	if n.undo != nil {
 		synced := maps.Clone(n.entries)
@@ -111,6 +112,7 @@ func (n *node) syncedCopy() *node {
 			}
 		}
 	}
+
 	dir.sync()
 	return dir
 }

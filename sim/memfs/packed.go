@@ -37,11 +37,13 @@ func (k packed) read(p []byte, offset int) {
 	if k == "" {
 		return
 	}
+
 	rest := []byte(k[headBytes:])
 	if k[0] == generated {
 		content.ID(binary.LittleEndian.Uint64(rest)).Fill(p, int64(offset))
 		return
 	}
+
 	clear(p)
 	for len(rest) > 0 {
 		value, n := binary.Uvarint(rest[1:])
@@ -68,9 +70,11 @@ func (k packed) with(p []byte, offset int) (packed, bool) {
 	if size > maxSparseBytes {
 		return "", false
 	}
+
 	var all [maxSparseBytes]byte
 	k.read(all[:k.size()], 0)
 	copy(all[offset:], p)
+
 	out[0] = sparse
 	for at := 0; at < size; at += wordBytes {
 		if value := binary.LittleEndian.Uint64(all[at:]); value != 0 {

@@ -40,6 +40,7 @@ func TestEveryParameterIsValidated(t *testing.T) {
 	if len(names) < 40 {
 		t.Fatalf("found only %d parameters", len(names))
 	}
+
 	for name := range names {
 		for _, bad := range []float64{-1, math.Inf(1), math.Inf(-1), math.NaN(), 1e13} {
 			m := sample()
@@ -53,6 +54,7 @@ func TestEveryParameterIsValidated(t *testing.T) {
 			}
 		}
 	}
+
 	if err := sample().Check(); err != nil {
 		t.Errorf("the unmodified sample is invalid: %v", err)
 	}

@@ -37,10 +37,12 @@ func Load(path string) (*Model, error) {
 		return nil, fmt.Errorf("read model: %w; create one with forebay-lab calibrate --out FILE", err)
 	}
 	defer f.Close()
+
 	text, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
 	if err != nil {
 		return nil, fmt.Errorf("read model %s: %w", path, err)
 	}
+
 	m, err := Parse(text)
 	if err != nil {
 		return nil, fmt.Errorf("model %s: %w", path, err)
@@ -54,6 +56,7 @@ func Parse(text []byte) (*Model, error) {
 	if len(text) > maxFileBytes {
 		return nil, fmt.Errorf("larger than %d bytes, so not a model file", maxFileBytes)
 	}
+
 	var v struct {
 		Version *int `json:"version"`
 	}
@@ -63,6 +66,7 @@ func Parse(text []byte) (*Model, error) {
 	if v.Version == nil || *v.Version != Version {
 		return nil, fmt.Errorf("version is not %d, the only supported one: calibrate again", Version)
 	}
+
 	m := &Model{}
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
@@ -98,6 +102,7 @@ func (m *Model) Check() error {
 	if m.Cores < 1 || m.Cores > maxCores {
 		c.fail("cores", float64(m.Cores), fmt.Sprintf("1 to %d", maxCores))
 	}
+
 	c.ns("latencyWaitNs", m.LatencyNs)
 	c.ns("wakeupNs", m.WakeupNs)
 	c.ns("startWaitNs", m.StartNs)
@@ -108,6 +113,7 @@ func (m *Model) Check() error {
 	c.share("spinShare", m.SpinShare)
 	c.spread("queueSpread", m.QueueSpread)
 	c.spread("messageSpread", m.MessageSpread)
+
 	for _, name := range slices.Sorted(maps.Keys(m.Methods)) {
 		x := m.Methods[name]
 		for _, e := range []struct {
@@ -120,6 +126,7 @@ func (m *Model) Check() error {
 			c.ns(at+"kibNs", e.KiBNs)
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(m.Operations)) {
 		x := m.Operations[name]
 		at := fmt.Sprintf("operations[%q].", name)
@@ -128,6 +135,7 @@ func (m *Model) Check() error {
 		c.ns(at+"clientEntryNs", x.ClientEntryNs)
 		c.ns(at+"serverEntryNs", x.ServerEntryNs)
 	}
+
 	c.tableKeys("methods", slices.Sorted(maps.Keys(m.Methods)), nil)
 	c.tableKeys("operations", slices.Sorted(maps.Keys(m.Operations)),
 		[]string{Status, List, Create, Complete, Mkdir, Other})
@@ -141,6 +149,7 @@ func (m *Model) Check() error {
 	if r := m.Disk.BytesPerSecond; !(r >= 1 && r <= maxRate) {
 		c.fail("disk.writeBytesPerSecond", r, fmt.Sprintf("1 to %g", maxRate))
 	}
+
 	c.ns("store.openNs", m.Store.OpenNs)
 	c.ns("store.readKiBNs", m.Store.ReadKiBNs)
 	c.ns("store.writeNs", m.Store.WriteNs)

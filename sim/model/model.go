@@ -179,6 +179,7 @@ func (m *Model) Message(x world.Message) time.Duration {
 	if x.Body == nil {
 		return time.Duration(e.CallNs)
 	}
+
 	ns := e.MessageNs + e.KiBNs*float64(x.Bytes)/1024
 	switch body := x.Body.(type) {
 	case *proto.OperationBatch:

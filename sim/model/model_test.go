@@ -42,18 +42,22 @@ func TestFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	path := filepath.Join(t.TempDir(), "model.json")
 	if err := os.WriteFile(path, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	m, err := Load(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	again, err := m.Encode()
 	if err != nil || !bytes.Equal(text, again) {
 		t.Errorf("the round trip changed the model: %v\n%s", err, again)
 	}
+
 	if m.Disk.SyncSpread != 0.5 || m.Store.CommitNs != 25 || m.Methods["/s/m"].Server.KiBNs != 2000 ||
 		!m.Time.Equal(sample().Time) {
 		t.Errorf("read back: %+v", m)
@@ -70,12 +74,15 @@ func modifiedSample(t testing.TB, change func(m map[string]any)) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var m map[string]any
 	if err := json.Unmarshal(text, &m); err != nil {
 		t.Fatal(err)
 	}
+
 	change(m)
-	if text, err = json.Marshal(m); err != nil {
+	text, err = json.Marshal(m)
+	if err != nil {
 		t.Fatal(err)
 	}
 	return text
@@ -168,6 +175,7 @@ func TestCharges(t *testing.T) {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}
+
 	if m.Wakeup() != 2 || m.Start(8) != 7 || m.Idle(0) != 26 || m.Idle(time.Millisecond) != 26+28 ||
 		m.Spread() != 0.25 || m.Topology().Rack != 1 || m.Topology().Far != 1 {
 		t.Error("wrong wakeup, start, idle or latency cost")
@@ -197,23 +205,28 @@ func FuzzParse(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(text)
 	f.Add([]byte(`{"version":3}`))
 	f.Add(modifiedSample(f, func(m map[string]any) { m["wakeupNs"] = 1e300 }))
 	f.Add([]byte(`{"version":3,"version":1}`))
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		m, err := Parse(text)
 		if err != nil {
 			return
 		}
+
 		again, err := m.Encode()
 		if err != nil {
 			t.Fatalf("a parsed model cannot be encoded: %v", err)
 		}
+
 		back, err := Parse(again)
 		if err != nil {
 			t.Fatalf("an encoded model cannot be parsed: %v\n%s", err, again)
 		}
+
 		if last, err := back.Encode(); err != nil || !bytes.Equal(last, again) {
 			t.Fatalf("the round trip changed the model: %v", err)
 		}

@@ -65,9 +65,12 @@ type WriteCount struct {
 // sets the baseline.
 func (o Versions) Check(client int, p dfs.Path, c *WriteCount, version uint32) {
 	if c.First == 0 {
-		c.First, c.Acknowledged, c.Started = version, 0, 0
+		c.First = version
+		c.Acknowledged = 0
+		c.Started = 0
 		return
 	}
+
 	if version < c.First+c.Acknowledged || version > c.First+c.Started {
 		o.Log.Report("versions",
 			"client %d: %s has version %d; it started at %d, and %d of %d later writes were acknowledged",
@@ -88,7 +91,8 @@ type Labels struct {
 
 // RecordWrite records a write and its error.
 func (o *Labels) RecordWrite(label string, data []byte, err error) {
-	if o.failed = err != nil; !o.failed || o.possible == nil {
+	o.failed = err != nil
+	if !o.failed || o.possible == nil {
 		o.possible = map[string][]byte{}
 	}
 	o.possible[label] = data
@@ -98,7 +102,7 @@ func (o *Labels) RecordWrite(label string, data []byte, err error) {
 // which the master then loads it without a label.
 func (o *Labels) Check(label string, data []byte) {
 	for written, want := range o.possible {
-		if bytes.Equal(data, want) && (label == written || label == "" && o.failed) {
+		if bytes.Equal(data, want) && (label == written || (label == "" && o.failed)) {
 			return
 		}
 	}

@@ -26,7 +26,8 @@ func TestJobsConverge(t *testing.T) {
 		{"not submitted", false, false, 1},
 	} {
 		o := convergence()
-		if o.CheckJob("load /x", test.state, test.ended, test.faultFree); o.Log.Count != test.violations {
+		o.CheckJob("load /x", test.state, test.ended, test.faultFree)
+		if o.Log.Count != test.violations {
 			t.Errorf("%+v: %v", test, o.Log.Recorded)
 		}
 	}

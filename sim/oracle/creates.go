@@ -55,7 +55,7 @@ func (o *ExclusiveCreates) Winner(p dfs.Path) int {
 // content matches no client. winner is the result of Winner when the read started. If winner is not
 // 0, found must equal it.
 func (o *ExclusiveCreates) CheckRead(client int, p dfs.Path, winner, found int) {
-	if found == 0 || winner != 0 && found != winner {
+	if found == 0 || (winner != 0 && found != winner) {
 		o.log.Report("exclusive-create", "client %d: %s has the content of client %d, but client %d created it",
 			client, p, found, winner)
 	}

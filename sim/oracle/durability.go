@@ -113,6 +113,7 @@ func (o *Durability) ExcusedBlocks(l Layout, replicas int, unavailable []Disk) (
 				failed = append(failed, d)
 			}
 		}
+
 		intact := func(d Disk) bool { return !slices.Contains(failed, d) }
 		if len(failed) >= max(replicas, 1) &&
 			!slices.ContainsFunc(o.holders[dfs.BlockID{File: l.File, Index: index}], intact) {

@@ -25,6 +25,7 @@ func TestTreeAgainstMap(t *testing.T) {
 			return dirs[r.IntN(len(dirs))].Join(
 				strings.Repeat("n", 1+fresh%3) + string(rune('0'+fresh%10)) + string(rune('a'+fresh/10)))
 		}
+
 		move := func(from, to dfs.Path) {
 			tree.RecordRename(from, to)
 			for _, p := range slices.Collect(maps.Keys(model)) {
@@ -35,8 +36,10 @@ func TestTreeAgainstMap(t *testing.T) {
 				}
 			}
 		}
+
 		for range 80 {
-			files, dirs := tree.Files(), tree.Dirs()
+			files := tree.Files()
+			dirs := tree.Dirs()
 			switch k := r.IntN(10); {
 			case k < 4 || len(files) == 0:
 				p := under()
@@ -62,17 +65,20 @@ func TestTreeAgainstMap(t *testing.T) {
 				tree.RecordRemoveAll(dir)
 				maps.DeleteFunc(model, func(p dfs.Path, _ uint64) bool { return dir.Contains(p) })
 			}
+
 			known := slices.Concat(tree.Files(), tree.Dirs())
 			slices.Sort(known)
 			if want := slices.Sorted(maps.Keys(model)); !slices.Equal(known, want) {
 				t.Fatalf("seed %d: paths = %v, want %v", seed, known, want)
 			}
+
 			for _, p := range tree.Files() {
 				if tree.File(p).Write != model[p] {
 					t.Fatalf("seed %d: %s is write %d, want %d", seed, p, tree.File(p).Write, model[p])
 				}
 			}
 		}
+
 		for _, dir := range append([]dfs.Path{"/home"}, tree.Dirs()...) {
 			var names []string
 			for p := range model {
@@ -80,6 +86,7 @@ func TestTreeAgainstMap(t *testing.T) {
 					names = append(names, p.Name())
 				}
 			}
+
 			tree.CheckListing(dir, names)
 			expect(t, b, "correct listing")
 			tree.CheckListing(dir, append(names, "stranger"))

@@ -59,6 +59,7 @@ func TestContents(t *testing.T) {
 		c.ID() == (Content{Name: "/a/c", Write: 3}).ID() {
 		t.Fatal("two writes have the same content")
 	}
+
 	damaged := slices.Clone(whole)
 	damaged[2047] ^= 1
 	for _, tt := range []struct {
@@ -77,13 +78,15 @@ func TestContents(t *testing.T) {
 		{"wrong offset", whole[6:18], 5, 12, 5},
 		{"an older write", Content{Name: "/a/b", Write: 2, Size: 3000}.Bytes(), 0, 3000, 0},
 	} {
-		if at := c.FirstMismatch(tt.got, tt.offset, tt.want); (at < 0) != (tt.at < 0) || tt.at == 2999 && at != 2999 {
+		if at := c.FirstMismatch(tt.got, tt.offset, tt.want); (at < 0) != (tt.at < 0) || (tt.at == 2999 && at != 2999) {
 			t.Errorf("%s: differs at %d, want %d", tt.when, at, tt.at)
 		}
+
 		right := Contents{b}.CheckRead(4, "/now/here", c, tt.got, tt.offset, tt.want)
 		if right != (tt.at < 0) {
 			t.Errorf("%s: right %v", tt.when, right)
 		}
+
 		if right {
 			expect(t, b, tt.when)
 		} else {
@@ -102,6 +105,7 @@ func TestExactlyOnce(t *testing.T) {
 		ExactlyOnce{b}.Check(1, "rename", "/f", failed(k))
 		expect(t, b, k.String(), "exactly-once: client 1: rename of /f")
 	}
+
 	for _, err := range []error{
 		nil, failed(dfs.DeadlineExceeded), failed(dfs.Unavailable), failed(dfs.SessionExpired), failed(dfs.NoSpace),
 		errors.New("other"),
@@ -124,11 +128,13 @@ func TestRegisters(t *testing.T) {
 		o.EndWrite(0, 3, n, err)
 		return n
 	}
+
 	early := o.BeginRead(0, 9)
 	o.EndReadNotFound(o.BeginRead(0, 9), nil)
 	if n := write(nil) + write(nil); n != 3 {
 		t.Fatalf("the first two values sum to %d, want 3", n)
 	}
+
 	o.EndRead(early, []byte("1")) // The stale value is valid, because this read started before both writes.
 	expect(t, b, "before and during")
 	o.EndRead(o.BeginRead(0, 9), []byte("1"))
@@ -150,12 +156,15 @@ func TestRegisters(t *testing.T) {
 	if n, _ := o.BeginWrite(0); n != 4 {
 		t.Fatal("want value 4")
 	}
+
 	o.EndRead(o.BeginRead(0, 8), []byte("4")) // A read may see a write that is still in progress.
 	o.EndRead(o.BeginRead(0, 9), []byte("3"))
 	expect(t, b, "a later read returns an older value", "client 8 saw it")
+
 	for range maxIndeterminate {
 		o.EndWrite(0, 3, 4, failed(dfs.Unavailable))
 	}
+
 	if _, ok := o.BeginWrite(0); ok {
 		t.Error("a register with many failed writes is still writable")
 	}
@@ -194,6 +203,7 @@ func TestExclusiveCreates(t *testing.T) {
 	if o.Winner(p) != 0 {
 		t.Error("a file that was never created has a winner")
 	}
+
 	o.Begin(p)
 	o.End(p, 1, failed(dfs.AlreadyExists))
 	expect(t, b, "alone", "created twice by its only writer")

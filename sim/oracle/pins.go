@@ -55,11 +55,13 @@ func (o *Pins) Check(
 				pages = append(pages, at)
 			}
 		}
+
 		i := slices.IndexFunc(w.held, func(h cachedPages) bool { return h.worker == worker })
 		if i < 0 {
 			w.held = append(w.held, cachedPages{worker, process, pages})
 			continue
 		}
+
 		h := &w.held[i]
 		for _, at := range h.pages {
 			if h.process == process && !slices.Contains(pages, at) && !damaged(ref.File, at) {

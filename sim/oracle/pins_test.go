@@ -33,6 +33,7 @@ func TestPins(t *testing.T) {
 		t.Cleanup(s.Close)
 		return s
 	}
+
 	status := &dfs.FileStatus{ID: 4, Version: 2, Path: "/pinned", Length: 3*page - 5, BlockSize: 2 * page}
 	ref := &blockstore.Ref{
 		File: status.File(), Length: status.Length, BlockSize: status.BlockSize, Persisted: true, Pinned: true,
@@ -42,9 +43,11 @@ func TestPins(t *testing.T) {
 			t.Fatal("not filled")
 		}
 	}
+
 	intact := func(dfs.FileVersion, int64) bool { return false }
 	b, _ := newLog()
-	o, s := NewPins(b), open()
+	o := NewPins(b)
+	s := open()
 	o.Track(status)
 	o.Check("w1", 1, s, intact)
 	fill(s, 0)
@@ -57,12 +60,14 @@ func TestPins(t *testing.T) {
 	expect(t, b, "evicted", "pins: worker w1: the page at 0 of /pinned", "the page at 2097152")
 	o.Check("w1", 1, s, intact)
 	expect(t, b, "already reported")
+
 	for when, tt := range map[string]struct {
 		process any
 		damaged bool
 		forget  bool
 	}{"restarted": {2, false, false}, "a damaged disk": {1, true, false}, "untracked": {1, false, true}} {
-		o, s := NewPins(b), open()
+		o := NewPins(b)
+		s := open()
 		o.Track(status)
 		fill(s, 0)
 		o.Check("w1", 1, s, intact)
@@ -70,6 +75,7 @@ func TestPins(t *testing.T) {
 		if tt.forget {
 			o.Untrack(status.File())
 		}
+
 		o.Check("w1", tt.process, s, func(dfs.FileVersion, int64) bool { return tt.damaged })
 		expect(t, b, when)
 	}

@@ -68,7 +68,8 @@ func (o *Registers) EndWrite(i, client int, number uint64, err error) {
 // observe records the highest value observed so far and the first client that observed it.
 func (b *register) observe(number uint64, client int, how string, now time.Duration) {
 	if number > b.observed {
-		b.observed, b.by = number, fmt.Sprintf("client %d %s it by %v", client, how, now)
+		b.observed = number
+		b.by = fmt.Sprintf("client %d %s it by %v", client, how, now)
 	}
 }
 
@@ -101,6 +102,7 @@ func (o *Registers) EndRead(l RegisterRead, text []byte) {
 		o.log.Report("registers", "client %d: register %d returned %d to a read that started at %v, but %s (value %d)",
 			l.client, l.i, number, l.began, l.by, l.minValue)
 	}
+
 	if err == nil {
 		b.observe(number, l.client, "saw", o.log.Now())
 	}

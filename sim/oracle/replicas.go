@@ -33,7 +33,7 @@ type Convergence struct{ Log *Log }
 
 // CheckJob checks that a job has finished. It may have failed only if the run had faults.
 func (o Convergence) CheckJob(name, state string, ended, faultFree bool) {
-	if !ended || faultFree && state != "done" {
+	if !ended || (faultFree && state != "done") {
 		o.Log.Report("convergence", "job %s is %s after everything has settled", name, state)
 	}
 }

@@ -103,6 +103,7 @@ func (t *Tree) RecordRename(from, to dfs.Path) {
 			t.RecordWrite(renamedPath(p, from, to), f)
 		}
 	}
+
 	for i, d := range t.dirs {
 		if from.Contains(d) {
 			t.dirs[i] = renamedPath(d, from, to)
@@ -169,7 +170,7 @@ func (t *Tree) IsIndeterminate(p dfs.Path) bool {
 // covers reports whether d involves p, a descendant of p, or a subtree that contains p.
 func (d *Indeterminate) covers(p dfs.Path) bool {
 	for q := range d.States[0] {
-		if q == p || q.Parent() != q && p.Contains(q) || d.Subtree && q.Contains(p) {
+		if q == p || (q.Parent() != q && p.Contains(q)) || (d.Subtree && q.Contains(p)) {
 			// Map order does not affect the result.
 			return true
 		}
@@ -222,6 +223,7 @@ func (t *Tree) CheckListing(dir dfs.Path, names []string) {
 				t.Client, dir, name)
 		}
 	}
+
 	for _, p := range slices.Sorted(maps.Keys(want)) {
 		t.Log.Report("acknowledged", "client %d: the listing of %s lacks %s among %d entries",
 			t.Client, dir, p.Name(), len(names))
@@ -236,6 +238,7 @@ func (t *Tree) children(dir dfs.Path) map[dfs.Path]bool {
 			all[p] = true
 		}
 	}
+
 	for _, d := range t.dirs {
 		if d.Parent() == dir {
 			all[d] = true
@@ -256,6 +259,7 @@ func (t *Tree) CheckResolved(d Indeterminate, found func(dfs.Path, *File) bool) 
 	if d.Subtree {
 		return
 	}
+
 	for _, s := range d.States {
 		holds := true
 		for _, p := range slices.Sorted(maps.Keys(s)) {
@@ -265,6 +269,7 @@ func (t *Tree) CheckResolved(d Indeterminate, found func(dfs.Path, *File) bool) 
 			return
 		}
 	}
+
 	t.Log.Report("acknowledged",
 		"client %d: %s of %v had an unknown outcome, and the result matches neither the old nor the new state",
 		t.Client, d.Op, slices.Sorted(maps.Keys(d.States[0])))

@@ -27,9 +27,11 @@ func TestTreeTracksMutations(t *testing.T) {
 	tree := Tree{Log: b, Client: 5}
 	tree.RecordMkdir("/d")
 	tree.RecordMkdir("/d/e")
+
 	for _, p := range []dfs.Path{"/a", "/d/b", "/d/e/c", "/da"} {
 		tree.RecordWrite(p, file(p, 1))
 	}
+
 	tree.RecordWrite("/a", file("/a", 2))
 	tree.RecordRename("/d", "/x")
 	if want := []dfs.Path{"/a", "/da", "/x/b", "/x/e/c"}; !slices.Equal(tree.Files(), want) {
@@ -39,10 +41,12 @@ func TestTreeTracksMutations(t *testing.T) {
 		tree.File("/a").Write != 2 {
 		t.Errorf("directories %v, want %v", tree.Dirs(), want)
 	}
+
 	tree.RecordRename("/a", "/da") // replaces another file
 	if tree.Len() != 3 || tree.File("/da").Name != "/a" || tree.File("/a") != nil {
 		t.Errorf("after a rename over another: %v", tree.Files())
 	}
+
 	tree.CheckListing("/x", []string{"b", "e"})
 	tree.CheckListing("/x/e", []string{"c"})
 	expect(t, b, "correct listings")
@@ -69,6 +73,7 @@ func TestIndeterminate(t *testing.T) {
 	if tree.Len() != 1 || !slices.Equal(tree.Dirs(), []dfs.Path{"/e"}) {
 		t.Errorf("known paths: %v, %v", tree.Files(), tree.Dirs())
 	}
+
 	for p, want := range map[dfs.Path]bool{
 		"/d/f": true, "/d/to": true, "/d": true, "/d/other": false, "/e": false, "/d/f/x": false,
 	} {
@@ -76,13 +81,16 @@ func TestIndeterminate(t *testing.T) {
 			t.Errorf("%s is indeterminate: %v", p, !want)
 		}
 	}
+
 	tree.RecordIndeterminateSubtree("remove", "/e")
 	if tree.Len() != 0 || len(tree.Dirs()) != 0 || !tree.IsIndeterminate("/e/any/thing") ||
 		tree.IsIndeterminate("/ee") {
 		t.Errorf("after an indeterminate subtree: %v, %v", tree.Files(), tree.Dirs())
 	}
+
 	tree.CheckListing("/", []string{"d", "e"})
 	expect(t, b, "indeterminate entries")
+
 	for _, tt := range []struct {
 		when  string
 		there []dfs.Path
@@ -109,6 +117,7 @@ func TestCheckStatus(t *testing.T) {
 	tree.RecordWrite("/f", f)
 	tree.CheckStatus("/f", statusOf(f))
 	expect(t, b, "correct status")
+
 	for when, harm := range map[string]func(*dfs.FileStatus){
 		"is a complete file": func(s *dfs.FileStatus) { s.Completed = false },
 		"has 99 bytes":       func(s *dfs.FileStatus) { s.Length-- },
@@ -121,6 +130,7 @@ func TestCheckStatus(t *testing.T) {
 		tree.CheckStatus("/f", s)
 		expect(t, b, when, when)
 	}
+
 	tree.ReportLost("/f", failed(dfs.NotFound))
 	tree.ReportResurrected("/g", statusOf(f))
 	expect(t, b, "lost and resurrected", "/f was acknowledged and is lost", "/g was removed but still exists")
@@ -134,11 +144,13 @@ func TestIndeterminateRename(t *testing.T) {
 	tree.RecordMkdir("/d")
 	tree.RecordWrite("/d/f", file("/d/f", 1))
 	tree.RecordIndeterminateRename("/d", "/e")
+
 	settle := func(there ...dfs.Path) {
 		for _, d := range tree.Indeterminates() {
 			tree.CheckResolved(d, func(p dfs.Path, f *File) bool { return slices.Contains(there, p) == (f != nil) })
 		}
 	}
+
 	settle("/d/f")
 	settle("/e/f")
 	expect(t, b, "under one name")

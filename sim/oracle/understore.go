@@ -37,11 +37,13 @@ func (o *Foreign) Check(e *ForeignEntry, intact func(dfs.Path, *ForeignEntry) bo
 	if !e.protected {
 		return
 	}
+
 	for _, p := range e.Paths {
 		if intact(p, e) {
 			return
 		}
 	}
+
 	e.protected = false
 	o.Log.Report("foreign", "another program's entry %s was changed, replaced or removed after %s",
 		e.Paths[0], e.Request)

@@ -23,7 +23,7 @@ func (o Usage) Check(dir dfs.Path, reported, listed Totals) {
 // CheckQuota checks the outcome of a request that would take the usage of dir to after.
 func (o Usage) CheckQuota(dir dfs.Path, limit, after dfs.Quota, err error) {
 	over := after.Inodes > limit.Inodes || after.Bytes > limit.Bytes
-	if over && err == nil || !over && dfs.IsKind(err, dfs.QuotaExceeded) {
+	if (over && err == nil) || (!over && dfs.IsKind(err, dfs.QuotaExceeded)) {
 		o.Log.Report("usage", "%s has the quota %+v, and a request that needs %+v returned %v", dir, limit, after, err)
 	}
 }

@@ -20,6 +20,7 @@ func Save(ctx context.Context, o scenario.Outcome) (saved.Run, error) {
 	if err != nil {
 		return saved.Run{}, err
 	}
+
 	r := saved.Run{
 		Format: saved.Format, Version: saved.Version(), Name: o.Scenario.Name, Seed: o.Seed, Kind: o.Failure.Kind,
 		Failure: o.Failure.Message, Scenario: text,
@@ -51,10 +52,12 @@ func Run(ctx context.Context, r saved.Run, o scenario.Options, anyVersion bool) 
 	if err := r.Check(saved.Version()); err != nil && !anyVersion {
 		return scenario.Outcome{}, fmt.Errorf("%w: %w; build that commit, or use --any-version", ErrOtherVersion, err)
 	}
+
 	s, err := Scenario(r)
 	if err != nil {
 		return scenario.Outcome{}, err
 	}
+
 	o.Seed = r.Seed
 	report, err := scenario.Run(ctx, s, o)
 	out := scenario.Outcome{Seed: r.Seed, Scenario: s, Report: report, Failure: scenario.FailureOf(report, err)}

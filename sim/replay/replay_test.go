@@ -22,11 +22,13 @@ func run(t *testing.T, seed uint64) saved.Run {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s.Name = "small"
 	report, err := scenario.Run(t.Context(), s, scenario.Options{Seed: seed})
 	if err != nil || report.Operations() == 0 {
 		t.Fatal(err, report)
 	}
+
 	r, err := Save(t.Context(),
 		scenario.Outcome{Seed: seed, Scenario: s, Report: report, Failure: scenario.Failure{Kind: "a", Message: "b"}})
 	if err != nil {
@@ -57,10 +59,12 @@ func TestReplayMismatch(t *testing.T) {
 		o.Report != nil || !strings.Contains(err.Error(), "--any-version") {
 		t.Errorf("%v, %+v", err, o)
 	}
+
 	other.History = "0"
 	if o, err := Run(t.Context(), other, scenario.Options{}, true); err != nil || o.Report.History != r.History {
 		t.Errorf("%v, %+v", err, o)
 	}
+
 	for name, change := range map[string]func(r *saved.Run){
 		"seed":     func(r *saved.Run) { r.Seed = 8 },
 		"scenario": func(r *saved.Run) { r.Scenario = strings.Replace(r.Scenario, "rate: 3", "rate: 4", 1) },
@@ -73,6 +77,7 @@ func TestReplayMismatch(t *testing.T) {
 			t.Errorf("another %s: %v", name, err)
 		}
 	}
+
 	r.Scenario += "wrokers: 1\n"
 	if _, err := Run(t.Context(), r, scenario.Options{}, false); err == nil ||
 		!strings.Contains(err.Error(), "wrokers") {
@@ -90,6 +95,7 @@ func TestInterrupted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if r, err := Save(ctx, scenario.Outcome{Scenario: s, Report: &measure.Report{History: "1"}}); err != nil ||
 		r.History != "" {
 		t.Errorf("%v, %+v", err, r)

@@ -56,11 +56,14 @@ func (r Run) Write(w io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("write saved run: %w", err)
 	}
+
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s%d\n", magic, Format)
+
 	for line := range strings.Lines(string(head)) {
 		b.WriteString("# " + line)
 	}
+
 	b.WriteString("\n" + r.Scenario)
 	_, err = io.WriteString(w, b.String())
 	return err
@@ -107,10 +110,12 @@ func read(in io.Reader) (Run, error) {
 	if _, err := io.ReadFull(in, first[:]); err != nil {
 		return Run{}, errors.New("the file is empty")
 	}
+
 	in = io.MultiReader(bytes.NewReader(first[:]), in)
 	if first[0] == '{' {
 		return readTrace(in)
 	}
+
 	text, err := io.ReadAll(io.LimitReader(in, maxScenarioBytes+1))
 	if err != nil {
 		return Run{}, err
@@ -153,9 +158,11 @@ func parse(text string) (r Run, err error) {
 	if !ok {
 		return r, errNotSaved
 	}
+
 	if _, err := fmt.Sscan(number, &r.Format); err != nil {
 		return r, fmt.Errorf("the first line is %q: want a format number at the end", first)
 	}
+
 	var head strings.Builder
 	for line := range strings.Lines(rest) {
 		comment, ok := strings.CutPrefix(line, "#")
@@ -165,6 +172,7 @@ func parse(text string) (r Run, err error) {
 		head.WriteString(strings.TrimPrefix(comment, " "))
 		rest = rest[len(line):]
 	}
+
 	if r.Format == Format { // other formats may have different keys
 		d := yaml.NewDecoder(strings.NewReader(head.String()))
 		d.KnownFields(true)
@@ -172,6 +180,7 @@ func parse(text string) (r Run, err error) {
 			return r, fmt.Errorf("header: %w", err)
 		}
 	}
+
 	r.Scenario = strings.TrimPrefix(rest, "\n")
 	return r, r.checkFormat()
 }
@@ -206,15 +215,18 @@ func Version() string {
 			return commit
 		}
 	}
+
 	path, err := os.Executable()
 	if err != nil {
 		return "unknown"
 	}
+
 	f, err := os.Open(path)
 	if err != nil {
 		return "unknown"
 	}
 	defer func() { _ = f.Close() }()
+
 	sum := sha256.New()
 	if _, err := io.Copy(sum, f); err != nil {
 		return "unknown"

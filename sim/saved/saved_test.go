@@ -34,6 +34,7 @@ func TestBothEncodings(t *testing.T) {
 	if err := example.Save(path); err != nil {
 		t.Fatal(err)
 	}
+
 	want := example
 	// The comment at the start of example.Scenario must not be parsed as part of the header.
 	if got, err := Load(path); err != nil || got != want {
@@ -42,10 +43,12 @@ func TestBothEncodings(t *testing.T) {
 	if left, _ := filepath.Glob(path + "*"); len(left) != 1 {
 		t.Errorf("files %v", left)
 	}
+
 	text, err := json.Marshal(example)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	trace := write(t, "{ \"forebay\": "+string(text)+", \"traceEvents\": [ nothing reads this")
 	if got, err := Load(trace); err != nil || got != want {
 		t.Errorf("%v\n got %+v\nwant %+v", err, got, want)
@@ -59,10 +62,12 @@ func TestHeaderIsComments(t *testing.T) {
 	if err := example.Write(&b); err != nil {
 		t.Fatal(err)
 	}
+
 	head, ok := strings.CutSuffix(b.String(), example.Scenario)
 	if !ok {
 		t.Fatalf("the file does not end with the scenario:\n%s", &b)
 	}
+
 	for line := range strings.Lines(head) {
 		if line != "\n" && !strings.HasPrefix(line, "# ") {
 			t.Errorf("the header has the line %q", line)
@@ -92,6 +97,7 @@ func TestLoadErrors(t *testing.T) {
 			t.Errorf("%.60q: %v, want %q", text, err, want)
 		}
 	}
+
 	if _, err := Load(filepath.Join(t.TempDir(), "none")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("no file: %v", err)
 	}
@@ -127,6 +133,7 @@ func TestVersion(t *testing.T) {
 			t.Errorf("modified %s: %q, want %q", modified, got, want)
 		}
 	}
+
 	if got := commitOf(nil); got != "" {
 		t.Errorf("without a repository: %q", got)
 	}

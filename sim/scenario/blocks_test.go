@@ -25,6 +25,7 @@ func TestCheckBlocks(t *testing.T) {
 		Data:    spec.Data{FileSize: 5000},
 		Tuning:  spec.Tuning{WorkerLostAfter: time.Hour},
 	}
+
 	r := newRun(s, newWorld(t), Options{})
 	u := user.New(r.State, 0, r.World.NewNode("c1", r.Cluster.NodeConfig(0)))
 	u.Node.Go("user", func() {
@@ -34,20 +35,23 @@ func TestCheckBlocks(t *testing.T) {
 			}
 		}
 	})
+
 	judged := func(there map[dfs.InodeID]uint32, want string) {
 		t.Helper()
 		r.Violations.Recorded, r.Violations.Count = nil, 0
 		ok(t, r.checker.CheckBlocks(t.Context(), there))
 		if told := len(r.Violations.Recorded) > 0; told != (want != "") ||
-			told && !strings.Contains(r.Violations.Recorded[0].What, want) {
+			(told && !strings.Contains(r.Violations.Recorded[0].What, want)) {
 			t.Errorf("%v, want %q", r.Violations.Recorded, want)
 		}
 	}
+
 	ok(t, r.checker.Step(t.Context(), 10*time.Second))
 	n := len(r.checker.HeldBlocks())
 	if n < 5 || n > 10 { // Some files have a TTL that has already evicted their blocks.
 		t.Fatalf("workers hold %d blocks for 10 files", n)
 	}
+
 	judged(nil, "")
 	judged(map[dfs.InodeID]uint32{}, fmt.Sprintf("workers hold blocks of %d deleted files", n))
 	r.Cluster.Workers[0].Crash()

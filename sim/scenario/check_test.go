@@ -29,10 +29,12 @@ func runWithFinalCheck(t *testing.T, do func(ctx context.Context, u *user.User))
 		Traffic: spec.Traffic{Rate: 1, Mix: map[string]int{"stat": 1}},
 		Data:    spec.Data{FileSize: 5000},
 	}
+
 	ended := false
 	remove := addTestFault(func(r *faults.Injector, _ spec.Fault, _ int) func() {
 		u := user.New(r.State, 99, r.World.NewNode("tester", r.Cluster.NodeConfig(0)))
 		r.Users.All = append(r.Users.All, u)
+
 		u.Node.Go("test", func() {
 			ctx, cancel := u.Node.WithTimeout(context.Background(), 14*time.Second)
 			defer cancel()
@@ -44,6 +46,7 @@ func runWithFinalCheck(t *testing.T, do func(ctx context.Context, u *user.User))
 		return func() {}
 	})
 	defer remove()
+
 	report := mustRun(t, s, 1)
 	if !ended {
 		t.Error("the user did not finish")
@@ -116,6 +119,7 @@ func TestFinalCheck(t *testing.T) {
 			if len(c.want) == 0 && r.ViolationCount > 0 {
 				t.Errorf("unexpected violations %q", r.Violations)
 			}
+
 			for _, want := range c.want {
 				if !slices.ContainsFunc(r.Violations, func(v string) bool { return strings.Contains(v, want) }) {
 					t.Errorf("no violation contains %q: %q", want, r.Violations)
@@ -146,7 +150,8 @@ func TestExpired(t *testing.T) {
 // which return no bytes.
 func TestTruncatedFile(t *testing.T) {
 	r := inCluster(t, 0, func(ctx context.Context, u *user.User) {
-		p, c := dfs.Path("/cut"), oracle.Content{Name: "/cut", Size: 5000}
+		p := dfs.Path("/cut")
+		c := oracle.Content{Name: "/cut", Size: 5000}
 		ok(t, u.Client.WriteFile(ctx, string(p), c.Bytes()[:100]))
 		for u.Run.Violations.Count < 20 { // a third of the reads are range reads
 			if err := u.ReadAndCheck(ctx, p, &oracle.File{Content: c}); err != nil {
@@ -171,20 +176,24 @@ func FuzzParse(f *testing.F) {
 		text, _ := s.Text()
 		f.Add([]byte(text))
 	}
+
 	f.Add([]byte("workers: 1\nclients: 1\nduration: 1s\nrate: .nan\nmix: {stat: 1}\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		s, err := spec.Parse(text)
 		if err != nil {
 			return
 		}
+
 		out, err := s.Text()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		again, err := spec.Parse([]byte(out))
 		if err != nil {
 			t.Fatalf("%v:\n%s", err, out)
 		}
+
 		if text, err := again.Text(); text != out {
 			t.Errorf("%v: written as\n%s\nand then as\n%s", err, out, text)
 		}

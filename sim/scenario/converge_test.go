@@ -53,6 +53,7 @@ func TestCheckCopies(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		w := world.New(1)
 		r := newRun(s, w, Options{})
 		jobs := []measure.JobOutcome{{State: states[0]}, {State: states[1]}}
@@ -62,7 +63,7 @@ func TestCheckCopies(t *testing.T) {
 			t.Error(err)
 		}
 		if (r.Violations.Count == 0) != (want == "") ||
-			want != "" && !strings.Contains(r.Violations.Recorded[0].String(), want) {
+			(want != "" && !strings.Contains(r.Violations.Recorded[0].String(), want)) {
 			t.Errorf("%v: %v, want %q", states, r.Violations.Recorded, want)
 		}
 		w.Close()
@@ -89,6 +90,7 @@ func TestIneffectiveSettingsAreRejected(t *testing.T) {
 func TestSetFaults(t *testing.T) {
 	a, b := small(t), small(t)
 	a.Racks, b.Racks = 1, 1
+
 	for seed := range uint64(10) {
 		a.SetFaults(seed, nil)
 		b.SetFaults(seed, nil)
@@ -96,7 +98,9 @@ func TestSetFaults(t *testing.T) {
 			t.Errorf("seed %d: %v: %v and %v", seed, err, a.Faults, b.Faults)
 		}
 	}
-	if a.SetFaults(1, []string{}); len(a.Faults) > 0 {
+
+	a.SetFaults(1, []string{})
+	if len(a.Faults) > 0 {
 		t.Errorf("none: %v", a.Faults)
 	}
 }
@@ -114,8 +118,8 @@ func TestNetworkAndClockFaults(t *testing.T) {
 	} {
 		w := world.New(1)
 		r := newRun(small(t), w, Options{})
-		first, second := faults.ByKind[kind](r.injector, spec.Fault{}, 0),
-			faults.ByKind[kind](r.injector, spec.Fault{}, 0)
+		first := faults.ByKind[kind](r.injector, spec.Fault{}, 0)
+		second := faults.ByKind[kind](r.injector, spec.Fault{}, 0)
 		during := lasts(r.State)
 		first()
 		second()

@@ -26,6 +26,7 @@ func TestLossIsExcusedOnlyByHits(t *testing.T) {
 				faults.ByKind[kind](faults.NewInjector(r, nil, nil), spec.Fault{}, worker))
 		})
 	}
+
 	for name, tt := range map[string]struct {
 		harm func(r *state.State, holder int, f dfs.FileVersion)
 		want string
@@ -64,6 +65,7 @@ func TestLossIsExcusedOnlyByHits(t *testing.T) {
 			f := u.Tree.File(u.Tree.Files()[0]).Layout.File
 			tt.harm(u.Run, u.Run.Disks.WorkerWith(u.Run.Durable.Holders(dfs.BlockID{File: f})[0]), f)
 		})
+
 		found := slices.ContainsFunc(report.Violations, func(v string) bool { return strings.Contains(v, tt.want) })
 		if found != (tt.want != "") {
 			t.Errorf("%s: violations %q, want %q", name, report.Violations, tt.want)
@@ -75,11 +77,14 @@ func TestLossIsExcusedOnlyByHits(t *testing.T) {
 // are restored from snapshots, has the same history every time.
 func TestPebbleIsDeterministic(t *testing.T) {
 	s := small(t)
-	s.InodeStore, s.SnapshotEntries, s.Settle = spec.InodeStorePebble, 10, 10*time.Second
+	s.InodeStore = spec.InodeStorePebble
+	s.SnapshotEntries = 10
+	s.Settle = 10 * time.Second
 	first := mustRun(t, s, 7)
 	if first.ViolationCount > 0 || first.Probes["a follower gets a snapshot"] == 0 {
 		t.Errorf("violations %q, probes %v", first.Violations, first.Probes)
 	}
+
 	if again := mustRun(t, s, 7); again.History != first.History {
 		t.Errorf("histories %s and %s", first.History, again.History)
 	}

@@ -22,11 +22,13 @@ func (r *run) startGenerator(seed uint64) error {
 	if err != nil {
 		return err
 	}
+
 	for f := range w.DataSet() {
 		if err := r.Cluster.Store.Put(f.Name, f.Content(), f.Size); err != nil {
 			return fmt.Errorf("add %s to the under store: %w", f.Name, err)
 		}
 	}
+
 	// The generator's own machine must not be the bottleneck.
 	n := r.World.NewNode("generator", world.NodeConfig{Cores: 16})
 	r.Working++
@@ -34,15 +36,19 @@ func (r *run) startGenerator(seed uint64) error {
 	n.Go("workload", func() {
 		ctx := context.Background()
 		_ = n.Sleep(ctx, spec.WarmUp)
+
 		for _, u := range r.users.All {
 			u.Connect()
 		}
+
 		_, err := w.Run(ctx, n, &roundRobin{r: r}, r.meter.WatchPhase)
-		if r.generatorErr = nil; errors.Is(err, workloads.ErrWrongData) {
+		r.generatorErr = nil
+		if errors.Is(err, workloads.ErrWrongData) {
 			r.Violations.Report("contents", "%v", err)
 		} else if err != nil {
 			r.generatorErr = fmt.Errorf("the workload stopped at its first failed operation: %w", err)
 		}
+
 		r.meter.End()
 		r.Working--
 	})
@@ -59,7 +65,8 @@ type roundRobin struct {
 func (t *roundRobin) begin(name string) (_ target.Forebay, end func(error) error) {
 	u := t.r.users.All[t.next%len(t.r.users.All)]
 	t.next++
-	before, span := t.r.World.Sched.Elapsed(), u.TraceOperation(name)
+	before := t.r.World.Sched.Elapsed()
+	span := u.TraceOperation(name)
 	writeType, _ := dfs.ParseWriteType(t.r.Settings.Client.WriteType) // The settings are valid.
 	return target.Forebay{Client: u.Client, Root: "/", WriteType: writeType}, func(err error) error {
 		span.End(t.r.World.Sched.Elapsed(), errorText(err))

@@ -18,6 +18,7 @@ func (r *run) startOperator() {
 	if len(r.Spec.Policies)+len(r.Spec.Jobs) == 0 {
 		return
 	}
+
 	n := r.World.NewNode("operator", world.NodeConfig{})
 	n.Go("policies", func() {
 		ctx := context.Background()
@@ -30,10 +31,12 @@ func (r *run) startOperator() {
 			}
 		}
 	})
+
 	r.meter.Report.Jobs = make([]measure.JobOutcome, len(r.Spec.Jobs))
 	for i, j := range r.Spec.Jobs {
 		out := &r.meter.Report.Jobs[i]
-		out.Job, out.State = strings.TrimSpace(j.Kind+" "+j.Path+" "+j.Target), "not submitted"
+		out.Job = strings.TrimSpace(j.Kind + " " + j.Path + " " + j.Target)
+		out.State = "not submitted"
 		n.Go("job", func() { r.trackJob(n, j, out) })
 	}
 }
@@ -46,6 +49,7 @@ func (r *run) trackJob(n *world.Node, j spec.Job, out *measure.JobOutcome) {
 	if err == nil {
 		err = n.Sleep(ctx, max(j.At, spec.WarmUp))
 	}
+
 	began := r.World.Sched.Elapsed()
 	var now *proto.Job
 	for ; err == nil && now.GetFinished() == 0; err = n.Sleep(ctx, spec.JobPollInterval) {
@@ -55,12 +59,16 @@ func (r *run) trackJob(n *world.Node, j spec.Job, out *measure.JobOutcome) {
 		} else {
 			next, failed = admin.For(c).Job(ctx, now.Id)
 		}
+
 		if failed != nil {
 			continue // no leader yet
 		}
+
 		now, out.Ended = next, next.Finished != 0
 		out.State = strings.ToLower(strings.TrimPrefix(now.State.String(), "JOB_"))
-		out.Files, out.Bytes, out.Failed, out.Took = now.Counts.GetDone(), now.Counts.GetBytes(),
-			now.Counts.GetFailed(), r.World.Sched.Elapsed()-began
+		out.Files = now.Counts.GetDone()
+		out.Bytes = now.Counts.GetBytes()
+		out.Failed = now.Counts.GetFailed()
+		out.Took = r.World.Sched.Elapsed() - began
 	}
 }

@@ -24,12 +24,14 @@ groups:
   - {name: background, weight: 1, rate: 0.1, mix: {read: 1}}
   - {name: crowd, weight: 5, rate: 1, from: 10s, until: 25s, hot: {files: 1, share: 1}, mix: {read: 1}}
 `))
+
 	ok(t, err)
 	r, err := Run(t.Context(), s, Options{Seed: 1})
 	ok(t, err)
 	if len(r.Violations) > 0 {
 		t.Fatal(r.Violations)
 	}
+
 	most := 0
 	for _, one := range r.Series.Samples {
 		most = max(most, one.HotFileReplicas)
@@ -37,6 +39,7 @@ groups:
 			t.Errorf("%d operations in the second before %v, while the hot group is inactive", one.Operations, one.At)
 		}
 	}
+
 	if last := r.Series.Samples[len(r.Series.Samples)-1]; most != 3 || last.HotFileReplicas != 1 {
 		t.Errorf("at most %d workers had the hot file and %d have it in the end, want 3 and 1",
 			most, last.HotFileReplicas)
@@ -63,6 +66,7 @@ policies:
 faults:
   - {at: 60s, kind: cut-zone, zone: z1, for: 70s}
 `))
+
 	ok(t, err)
 	r, err := Run(t.Context(), s, Options{Seed: 1})
 	ok(t, err)
@@ -73,13 +77,16 @@ faults:
 	if j := r.Jobs[1]; j.State != "not submitted" {
 		t.Errorf("a job on a missing path: %+v", j)
 	}
+
 	least, last := int64(120), r.Series.Samples[124].BlockReplicas
 	for _, one := range r.Series.Samples[59:125] {
 		least = min(least, one.BlockReplicas)
 	}
+
 	if before := r.Series.Samples[58].BlockReplicas; before != 120 || least >= 120 || last != 120 {
 		t.Errorf("60 files had %d replicas, %d after a zone was lost, and %d at the end", before, least, last)
 	}
+
 	var text strings.Builder
 	if err := r.Print(&text); err != nil || !strings.Contains(text.String(), "job load /shared: done after") {
 		t.Errorf("%v: %s", err, text.String())

@@ -24,15 +24,18 @@ func TestLongOperationsFinish(t *testing.T) {
 			Data:    spec.Data{Files: 3, FileSize: 5000, WriteTypes: map[string]int{kind.String(): 1}},
 			Tuning:  spec.Tuning{MetadataCache: true},
 		}
+
 		for _, name := range spec.LongOperations {
 			s.Mix[name] = 1
 		}
+
 		report := mustRun(t, s, 1)
 		for _, name := range spec.LongOperations {
 			if k := report.Kinds[name]; k == nil || k.Failed > 0 {
 				t.Errorf("%v: %s: %+v", kind, name, k)
 			}
 		}
+
 		if len(report.Violations) > 0 {
 			t.Errorf("%v: %v", kind, report.Violations)
 		}
@@ -46,10 +49,12 @@ func TestReadersDetectWrongContent(t *testing.T) {
 		ok(t, ops.ByName["write"](ctx, u))
 		p, _ := u.PickOwn()
 		ok(t, u.Client.WriteFile(ctx, string(p), oracle.Content{Name: p, Write: 77, Size: 5000}.Bytes()))
+
 		for _, name := range []string{"read-ranges", "walk"} {
 			for range 10 {
 				before := u.Run.Violations.Count
-				if ok(t, ops.ByName[name](ctx, u)); u.Run.Violations.Count == before {
+				ok(t, ops.ByName[name](ctx, u))
+				if u.Run.Violations.Count == before {
 					t.Errorf("%s did not detect the wrong content", name)
 				}
 			}

@@ -29,6 +29,7 @@ func inCluster(t *testing.T, files int, do func(ctx context.Context, u *user.Use
 		Traffic: spec.Traffic{Rate: 0.001, Mix: map[string]int{"stat": 1}},
 		Data:    spec.Data{Files: files, FileSize: 5000},
 	}
+
 	ended := false
 	remove := addTestFault(func(r *faults.Injector, _ spec.Fault, _ int) func() {
 		u := user.New(r.State, 99, r.World.NewNode("tester", r.Cluster.NodeConfig(0)))
@@ -47,6 +48,7 @@ func inCluster(t *testing.T, files int, do func(ctx context.Context, u *user.Use
 		return func() {}
 	})
 	defer remove()
+
 	report := mustRun(t, s, 1)
 	if !ended {
 		t.Error("the test goroutine did not finish")
@@ -141,6 +143,7 @@ func TestOracles(t *testing.T) {
 				if !harm && r.ViolationCount > 0 {
 					t.Errorf("violations on a healthy cluster: %q", r.Violations)
 				}
+
 				if harm &&
 					(r.ViolationCount != 1 || !strings.Contains(r.Violations[0], c.want) ||
 						!strings.Contains(r.Violations[0], "client 99")) {
@@ -178,26 +181,31 @@ func TestModelTracksOperations(t *testing.T) {
 		if f := u.Tree.File("/own/99/1"); f == nil || f.Size != 5000 || f.Name != "/own/99/1" {
 			t.Fatalf("after a write: %v", u.Tree.Files())
 		}
+
 		for _, name := range spec.OperationNames() {
 			if name == "job" || name == "mirror" || name == "external-symlink" || name == "import" {
 				// These operations need job executors, which this cluster lacks.
 				// TestLongOperationsFinish covers them.
 				continue
 			}
+
 			for range 6 {
 				if err := ops.ByName[name](ctx, u); err != nil && name != "contended-create" &&
 					name != "register-read" && name != "ttl" {
 					t.Errorf("%s: %v", name, err)
 				}
 			}
+
 			if u.Tree.Len() == 0 {
 				ok(t, ops.ByName["write"](ctx, u))
 			}
 		}
+
 		for _, p := range u.Tree.Files() {
 			ok(t, u.StatOwn(ctx, p))
 			ok(t, u.ReadAndCheck(ctx, p, u.Tree.File(p)))
 		}
+
 		if len(u.Tree.Indeterminates()) > 0 {
 			t.Errorf("indeterminate operations without a fault: %+v", u.Tree.Indeterminates())
 		}
@@ -218,14 +226,17 @@ func TestFailuresAreIndeterminate(t *testing.T) {
 			for range 3 {
 				ok(t, ops.ByName["write"](ctx, u))
 			}
+
 			ok(t, ops.ByName["mkdir"](ctx, u))
 			late, cancel := u.Node.WithTimeout(ctx, time.Nanosecond)
 			defer cancel()
+
 			ok(t, u.Node.Sleep(ctx, time.Second))
 			for len(u.Tree.Indeterminates()) == 0 {
 				// Loop, because replace does nothing if it picks the same file twice.
 				_ = ops.ByName[name](late, u)
 			}
+
 			for p := range u.Tree.Indeterminates()[0].States[0] {
 				if u.Tree.File(p) != nil || !u.Tree.IsIndeterminate(p) {
 					t.Errorf("%s: %s is still in the model, or is not indeterminate", name, p)
@@ -264,6 +275,7 @@ func TestFaultEffects(t *testing.T) {
 		}
 		return dead
 	}
+
 	for _, c := range []struct {
 		kind  string
 		check func(r *state.State, n int) string // describes what is wrong during the fault, or returns ""
@@ -303,15 +315,18 @@ func TestFaultEffects(t *testing.T) {
 		t.Run(c.kind, func(t *testing.T) {
 			begin, times := faults.ByKind[c.kind], 0
 			defer func() { faults.ByKind[c.kind] = begin }()
+
 			faults.ByKind[c.kind] = func(r *faults.Injector, f spec.Fault, n int) func() {
 				end := begin(r, f, n)
 				if n != times {
 					t.Errorf("occurrence number %d, want %d", n, times)
 				}
+
 				times++
 				if wrong := c.check(r.State, n); wrong != "" {
 					t.Errorf("time %d: %s", n, wrong)
 				}
+
 				return func() {
 					end()
 					if dead := alive(r.State); len(dead) > 0 || reach(r.State, "w2", "m2", true) != "" ||
@@ -320,6 +335,7 @@ func TestFaultEffects(t *testing.T) {
 					}
 				}
 			}
+
 			s := &spec.Scenario{
 				Name: "f", Masters: 3, Workers: 3, Clients: 2, Racks: 3, Duration: 30 * time.Second,
 				Faults: []spec.Fault{
@@ -328,6 +344,7 @@ func TestFaultEffects(t *testing.T) {
 				Traffic: spec.Traffic{Rate: 1, Mix: map[string]int{"stat": 1, "write": 1}},
 				Data:    spec.Data{Files: 5, FileSize: 100},
 			}
+
 			r := mustRun(t, s, 3)
 			if r.Faults != 5 || times != 5 || r.ViolationCount > 0 {
 				t.Errorf("%d faults, %d seen, violations %q", r.Faults, times, r.Violations)
@@ -344,11 +361,13 @@ func TestFaultsHealIndependently(t *testing.T) {
 		for _, kind := range []string{"cut-zone", "cut-leader"} {
 			ends[kind] = faults.ByKind[kind](faults.NewInjector(u.Run, nil, nil), spec.Fault{Kind: kind, Zone: "z1"}, 0)
 		}
+
 		u.Run.World.Net.Cut("c1", "store")
 		ends["cut-leader"]()
 		if wrong := reach(u.Run, "w2", "m1", false) + oneWay(u.Run, "c1", "store", false); wrong != "" {
 			t.Error(wrong)
 		}
+
 		ends["cut-zone"]()
 		if wrong := reach(u.Run, "w2", "m1", true) + oneWay(u.Run, "c1", "store", false); wrong != "" {
 			t.Error(wrong)

@@ -29,19 +29,23 @@ func TestRecord(t *testing.T) {
 		return func() {}
 	})
 	defer remove()
+
 	recorder := trace.New(0, trace.Filter{})
 	with, err := Run(t.Context(), s, Options{Seed: 7, Record: recorder})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	without, err := Run(t.Context(), s, Options{Seed: 7})
 	if err != nil || with.History != without.History {
 		t.Errorf("%v: history %s with a record, %s without", err, with.History, without.History)
 	}
+
 	var out bytes.Buffer
 	if err := trace.Timeline(&out, recorder.Record(with.Simulated)); err != nil {
 		t.Fatal(err)
 	}
+
 	after := out.String()
 	for _, want := range []string{
 		"  read /shared/", "  write /own/", "FAULT kill-leader\n", "crashes", "leads term 2", "FAULT test",
@@ -53,6 +57,7 @@ func TestRecord(t *testing.T) {
 		} else if !ok {
 			t.Errorf("the timeline does not contain %q", want)
 		}
+
 		if strings.Contains(want, "  ") {
 			// Only the client operations contain two spaces in a row. Their position in the
 			// timeline does not constrain the later matches.
@@ -60,12 +65,14 @@ func TestRecord(t *testing.T) {
 		}
 		after = rest
 	}
+
 	operations := 0
 	for _, e := range recorder.Record(with.Simulated).Events {
 		if e.Kind == trace.Operation && !e.Open {
 			operations++
 		}
 	}
+
 	if operations != with.Operations() {
 		t.Errorf("%d operations are in the record, %d in the report", operations, with.Operations())
 	}
@@ -77,6 +84,7 @@ func TestText(t *testing.T) {
 	for seed := range uint64(200) {
 		scenarios = append(scenarios, spec.Swarm(seed, nil))
 	}
+
 	for _, name := range spec.Names() {
 		s, err := spec.Load(name)
 		if err != nil {
@@ -84,15 +92,18 @@ func TestText(t *testing.T) {
 		}
 		scenarios = append(scenarios, s)
 	}
+
 	for _, s := range scenarios {
 		text, err := s.Text()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		back, err := spec.Parse([]byte(text))
 		if err != nil {
 			t.Fatalf("%v:\n%s", err, text)
 		}
+
 		back.Name = s.Name
 		if len(s.WriteTypes) == 0 && len(back.WriteTypes) == 0 {
 			back.WriteTypes = s.WriteTypes // The round trip may turn an empty map into nil.
@@ -106,8 +117,8 @@ func TestText(t *testing.T) {
 // TestFailureOf checks the failure kind of violations and aborted simulations, and that an
 // interrupted run is not a failure.
 func TestFailureOf(t *testing.T) {
-	held, broken := &measure.Report{},
-		&measure.Report{Oracle: "contents", Violations: []string{"first", "second"}, ViolationCount: 2}
+	held := &measure.Report{}
+	broken := &measure.Report{Oracle: "contents", Violations: []string{"first", "second"}, ViolationCount: 2}
 	for _, test := range []struct {
 		r    *measure.Report
 		err  error
@@ -125,6 +136,7 @@ func TestFailureOf(t *testing.T) {
 			t.Errorf("%+v, %v: %+v, want %+v", test.r, test.err, got, test.want)
 		}
 	}
+
 	if got := FailureOf(held, &sched.Fault{Task: "scrub", Reason: "panic: x"}); got.Kind != "fault of task scrub" ||
 		!strings.Contains(got.Message, "panic: x") {
 		t.Errorf("%+v", got)

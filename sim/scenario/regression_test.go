@@ -13,10 +13,12 @@ func TestRegressions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	files, _ := filepath.Glob("testdata/regressions/*.yaml")
 	if len(files) == 0 {
 		t.Fatal("there are no saved seeds")
 	}
+
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			run, err := saved.Load(file)

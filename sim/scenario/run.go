@@ -56,19 +56,23 @@ func Run(ctx context.Context, s *spec.Scenario, o Options) (*measure.Report, err
 	if err := s.Check(); err != nil {
 		return nil, fmt.Errorf("scenario %q: %w", s.Name, err)
 	}
+
 	w := world.New(o.Seed)
 	w.CPU, w.CopyMessages = world.DefaultCPU, o.copyMessages
 	w.EnableBuggify(s.Buggify)
 	r := newRun(s, w, o)
 	defer r.Cluster.Close()
+
 	if o.Trace != nil {
 		w.Sched.Trace(func(at time.Duration, node, task string) {
 			fmt.Fprintf(o.Trace, "%12v  %-8s %s\n", at, node, task)
 		})
 	}
+
 	r.recordTo(o.Record)
 	r.populateStore()
 	w.Sched.After(max(s.MeasureFrom, spec.WarmUp), r.meter.Begin)
+
 	for _, g := range s.ClientGroups() {
 		for number := range g.Clients {
 			i := len(r.users.All)
@@ -81,16 +85,19 @@ func Run(ctx context.Context, s *spec.Scenario, o Options) (*measure.Report, err
 			}
 		}
 	}
+
 	if s.Workload != nil {
 		if err := r.startGenerator(o.Seed); err != nil {
 			return nil, err
 		}
 	}
+
 	r.startOperator()
 	r.injector.Schedule()
 	if s.Settle > 0 {
 		r.checker.MonitorWorkers()
 	}
+
 	err := r.advance(ctx, o.Progress)
 	if s.Workload == nil {
 		r.meter.End()
@@ -99,6 +106,7 @@ func Run(ctx context.Context, s *spec.Scenario, o Options) (*measure.Report, err
 		r.injector.Heal()
 		err = r.checker.Settle(ctx, r.meter.Report.Jobs)
 	}
+
 	r.meter.Finish()
 	return r.meter.Report, err
 }
@@ -141,10 +149,12 @@ func (r *run) advance(ctx context.Context, progress io.Writer) error {
 		if err := r.World.Sched.Run(at); err != nil {
 			return err
 		}
+
 		r.meter.Sample()
 		if err := ctx.Err(); err != nil {
 			return fmt.Errorf("interrupted at %v of %v: %w", at, r.Spec.Duration, err)
 		}
+
 		if progress != nil &&
 			(at%progressInterval == 0 || at == r.Spec.Duration ||
 				r.meter.Report.Clock().Sub(told) >= progressInterval) {

@@ -43,6 +43,7 @@ faults:
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s.Name = "small"
 	return s
 }
@@ -62,6 +63,7 @@ func TestSameSeedSameHistory(t *testing.T) {
 	if want.Operations() < 100 || want.Faults != 7 || want.ViolationCount != 0 {
 		t.Errorf("%d operations, %d faults, violations %q", want.Operations(), want.Faults, want.Violations)
 	}
+
 	for _, procs := range []int{1, 2, 4} {
 		before := runtime.GOMAXPROCS(procs)
 		if got := mustRun(t, small(t), 7); got.History != want.History || got.Events != want.Events {
@@ -70,6 +72,7 @@ func TestSameSeedSameHistory(t *testing.T) {
 		}
 		runtime.GOMAXPROCS(before)
 	}
+
 	if mustRun(t, small(t), 8).History == want.History {
 		t.Error("another seed has the same history")
 	}
@@ -91,6 +94,7 @@ func TestViolationsAreDetected(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := small(t)
 			s.Faults = []spec.Fault{{At: time.Millisecond, Kind: "test"}}
+
 			remove := addTestFault(func(r *faults.Injector, _ spec.Fault, _ int) func() {
 				if err := harm(r.State); err != nil {
 					t.Error(err)
@@ -98,6 +102,7 @@ func TestViolationsAreDetected(t *testing.T) {
 				return func() {}
 			})
 			defer remove()
+
 			if r := mustRun(t, s, 1); r.ViolationCount == 0 || len(r.Violations) > 20 {
 				t.Errorf("%d violations, %d listed", r.ViolationCount, len(r.Violations))
 			}
@@ -119,6 +124,7 @@ func TestBadScenarios(t *testing.T) {
 	if _, err := spec.Parse([]byte(good)); err != nil {
 		t.Fatal(err)
 	}
+
 	for text, want := range map[string]string{
 		"":                                                             "workers is 0",
 		good + "wokers: 3\n":                                           "wokers",
@@ -161,12 +167,14 @@ func TestLoad(t *testing.T) {
 	if len(spec.Names()) < 4 {
 		t.Errorf("scenarios %v", spec.Names())
 	}
+
 	for _, name := range spec.Names() {
 		s, err := spec.Load(name)
 		if err != nil || s.Name != name || s.Description == "" {
 			t.Errorf("%s: %+v, %v", name, s, err)
 		}
 	}
+
 	file := filepath.Join(t.TempDir(), "mine.yaml")
 	if err := os.WriteFile(file, []byte("workers: 1\nclients: 1\nduration: 1s\nrate: 1\nmix: {stat: 1}\n"),
 		0o600); err != nil {
@@ -197,6 +205,7 @@ func TestInterrupted(t *testing.T) {
 		!strings.Contains(err.Error(), "1s of 20s") {
 		t.Errorf("%v, %+v", err, r)
 	}
+
 	if _, err := Run(t.Context(), small(t), Options{Seed: 1, Progress: &progress}); err != nil ||
 		strings.Count(progress.String(), "\n") != 2 {
 		t.Errorf("%v, progress %q", err, progress.String())
@@ -224,12 +233,14 @@ func TestSweep(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	var told []uint64
 	o := SweepOptions{First: 1, Count: 16, Jobs: 2}
 	w, err := RunSweep(t.Context(), o, func(one Outcome) { told = append(told, one.Seed) })
 	if err != nil || len(told) != 16 || !slices.IsSorted(told) || len(w.Failed) > 0 {
 		t.Errorf("%v, outcomes %d, failed %v (%s)", err, told, w.Failed, w.First)
 	}
+
 	missed := w.Missed(o)
 	for _, name := range spec.SwarmOperations() {
 		if slices.Contains(missed, "operation "+name) && !slices.Contains(spec.LongOperations, name) {
@@ -237,28 +248,34 @@ func TestSweep(t *testing.T) {
 			t.Errorf("no %s ever succeeded", name)
 		}
 	}
+
 	if slices.Contains(missed, "probe a time to live ends") ||
 		!slices.Contains(SweepOptions{}.coverageTargets(), "buggify a master response is lost") {
 		t.Errorf("missed %q", missed)
 	}
+
 	alone, err := RunSweep(t.Context(), SweepOptions{First: 1, Count: 3}, nil)
 	together, err2 := RunSweep(t.Context(), SweepOptions{First: 1, Count: 3, Jobs: 3}, nil)
 	if alone.History == w.History {
 		t.Errorf("3 seeds and 12 have the history %q", w.History)
 	}
+
 	alone.Wall, together.Wall = 0, 0
 	if err != nil || err2 != nil || !reflect.DeepEqual(alone, together) {
 		t.Errorf("one at a time %+v, %v; three at a time %+v, %v", alone, err, together, err2)
 	}
+
 	remove := addTestFault(func(r *faults.Injector, _ spec.Fault, _ int) func() {
 		r.Violations.Report("test", "planted")
 		return func() {}
 	})
 	defer remove()
+
 	seed, planted := uint64(1), []string{"test"}
 	for len(spec.Swarm(seed, planted).Faults) == 0 { // Not every seed draws a fault.
 		seed++
 	}
+
 	w, err = RunSweep(t.Context(), SweepOptions{First: seed, Count: 1, Kinds: planted}, nil)
 	if err != nil || len(w.Failed) == 0 || w.First == "" {
 		t.Errorf("%v, a planted violation was not found: %+v", err, w)
@@ -274,13 +291,18 @@ func TestZeroCopyMessages(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.Workers, s.Clients, s.Rate, s.Duration = 3, 20, 2, 6*time.Second
+
+		s.Workers = 3
+		s.Clients = 20
+		s.Rate = 2
+		s.Duration = 6 * time.Second
 		r, err := Run(t.Context(), s, Options{Seed: 3, copyMessages: copies})
 		if err != nil || r.ViolationCount > 0 {
 			t.Fatalf("%v, %v", err, r.Violations)
 		}
 		histories = append(histories, r.History)
 	}
+
 	if histories[0] != histories[1] {
 		t.Errorf("histories %v", histories)
 	}
@@ -304,6 +326,7 @@ faults:
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for seed := range uint64(2) {
 		if r := mustRun(t, s, seed+1); r.ViolationCount > 0 {
 			t.Errorf("seed %d: %d violations, first %s", seed+1, r.ViolationCount, r.Violations[0])
@@ -318,10 +341,12 @@ func TestFailoverGap(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	s, err := spec.Load("leader-death")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s.Duration = 50 * time.Second
 	for seed := range uint64(3) {
 		r, err := Run(t.Context(), s, Options{Seed: seed + 1})
@@ -331,6 +356,7 @@ func TestFailoverGap(t *testing.T) {
 		if r.Faults < 3 || r.ViolationCount > 0 {
 			t.Errorf("seed %d: %d leaders died, violations %v", seed+1, r.Faults, r.Violations)
 		}
+
 		for _, name := range []string{"read", "write"} {
 			if k := r.Kinds[name]; k.Count-k.Failed < 500 || k.P99 > time.Second {
 				t.Errorf("seed %d: %d of %d %ss succeeded, p99 %v", seed+1, k.Count-k.Failed, k.Count, name, k.P99)

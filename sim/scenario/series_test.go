@@ -40,6 +40,7 @@ faults: [{at: 8s, kind: kill-leader, for: 5s}]
 	if len(r.Impacts) != 1 || r.ViolationCount > 0 {
 		t.Fatalf("%d impacts, violations %q", len(r.Impacts), r.Violations)
 	}
+
 	f := r.Impacts[0]
 	if f.Kind != spec.KindKillLeader || f.At != 8*time.Second || f.Blocks < 20_000 {
 		t.Errorf("%+v", f)
@@ -54,27 +55,33 @@ faults: [{at: 8s, kind: kill-leader, for: 5s}]
 	if n := len(r.Series.Samples); n != 20 || r.Series.Step != time.Second {
 		t.Fatalf("%d samples of %v", n, r.Series.Step)
 	}
+
 	before, after := r.Series.Samples[6], r.Series.Samples[19]
 	if before.Leader == after.Leader || before.Blocks < 20_000 || after.Blocks < 20_000 || after.Registered != 20 {
 		t.Errorf("before %+v, after %+v", before, after)
 	}
+
 	operations, hits := 0, int64(0)
 	for _, one := range r.Series.Samples {
 		operations, hits = operations+one.Operations, hits+one.Hits+one.Misses
 	}
+
 	if operations != r.Operations() || r.Totals.PerSecond < 100 || r.Totals.MasterPeak <= 0 ||
 		r.Totals.MasterQueue <= 0 {
 		t.Errorf("%d operations in the samples of %d; totals %+v", operations, r.Operations(), r.Totals)
 	}
+
 	var out bytes.Buffer
 	if err := r.Print(&out); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, want := range []string{"kill-leader  8s   5s", "operations ", "busiest master", "longest wait for a core"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("the report does not contain %q:\n%s", want, &out)
 		}
 	}
+
 	if text, err := json.Marshal(r); err != nil || !bytes.Contains(text, []byte(`"blockMapNs":`)) ||
 		!bytes.Contains(text, []byte(`"masterQueueNs":`)) {
 		t.Errorf("%v: %.300s", err, text)
@@ -95,9 +102,10 @@ tables: {count: 3, size: 3MiB}
 store: {model: object, requestRate: 5000}
 mix: {read: 20, scan: 1}
 `
-	calm, slow, down := mustRun(t, parsed(t, base), 1),
-		mustRun(t, parsed(t, base+"faults: [{at: 3s, kind: brownout, for: 27s, slow: 10}]\n"), 1),
-		mustRun(t, parsed(t, base+"faults: [{at: 10s, kind: outage, for: 5s}]\n"), 1)
+
+	calm := mustRun(t, parsed(t, base), 1)
+	slow := mustRun(t, parsed(t, base+"faults: [{at: 3s, kind: brownout, for: 27s, slow: 10}]\n"), 1)
+	down := mustRun(t, parsed(t, base+"faults: [{at: 10s, kind: outage, for: 5s}]\n"), 1)
 	if c, s := calm.Kinds["read"].Median, slow.Kinds["read"].Median; s < 3*c || c < 10*time.Millisecond {
 		t.Errorf("a read takes %v, and %v with a store that is 10 times slower", c, s)
 	}
@@ -105,20 +113,24 @@ mix: {read: 20, scan: 1}
 		calm.Totals.Hits == 0 {
 		t.Errorf("without faults: %+v, scans %+v", calm.Totals, calm.Kinds["scan"])
 	}
+
 	f := down.Impacts[0]
 	if f.Failed == 0 || f.LastFailure < 3*time.Second || f.LastFailure > 8*time.Second ||
 		f.Serving != 0 || f.Complete != 0 {
 		t.Errorf("an outage of 5 s: %+v", f)
 	}
+
 	refused, at := uint64(0), 0
 	for i, one := range down.Series.Samples {
 		if one.StoreFailed > refused {
 			refused, at = one.StoreFailed, i
 		}
 	}
+
 	if at < 10 || at > 15 || down.Totals.StoreFailed < refused || refused == 0 {
 		t.Errorf("the peak of %d failed requests was in second %d", refused, at)
 	}
+
 	for _, r := range []*measure.Report{calm, slow, down} {
 		if r.ViolationCount > 0 {
 			t.Errorf("violations %q", r.Violations)
@@ -149,19 +161,26 @@ func TestAllScenariosRun(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	for _, name := range spec.Names() {
 		t.Run(name, func(t *testing.T) {
 			s, err := spec.Load(name)
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.Workers, s.Clients, s.Files, s.Blocks, s.Duration = min(s.Workers, 4), 8, min(s.Files, 100),
-				min(s.Blocks, 1000), 16*time.Second
+
+			s.Workers = min(s.Workers, 4)
+			s.Clients = 8
+			s.Files = min(s.Files, 100)
+			s.Blocks = min(s.Blocks, 1000)
+			s.Duration = 16 * time.Second
 			s.Hot.Files, s.Tables.Size = min(s.Hot.Files, 20), min(s.Tables.Size, 3<<20)
 			s.Tables.Count = min(s.Tables.Count, 100)
+
 			for i := range s.Faults {
 				s.Faults[i].At, s.Faults[i].For = time.Duration(6+5*i)*time.Second, 3*time.Second
 			}
+
 			// Keep only the first job. The others depend on it and would start after the shortened
 			// run has ended.
 			s.Jobs = s.Jobs[:min(len(s.Jobs), 1)]
@@ -169,13 +188,16 @@ func TestAllScenariosRun(t *testing.T) {
 			for i := range s.Groups {
 				s.Groups[i].Rate, s.Groups[i].From = 4, 0
 			}
-			r, few := mustRun(t, s, 1), 200
+
+			r := mustRun(t, s, 1)
+			few := 200
 			if s.Name == "trace-replay" {
 				few = 16 // the length of the example trace
 			}
 			if r.ViolationCount > 0 || r.Operations() < few || r.Faults < len(s.Faults) || len(r.Impacts) != r.Faults {
 				t.Errorf("%d operations, %d faults, violations %q", r.Operations(), r.Faults, r.Violations)
 			}
+
 			for _, g := range s.ClientGroups() {
 				for name := range g.Mix {
 					if k := r.Kinds[name]; k == nil || k.Count == k.Failed {

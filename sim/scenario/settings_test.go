@@ -34,6 +34,7 @@ func TestSettingsTakeEffect(t *testing.T) {
 		}
 		return r.Phases[1].Metrics
 	}
+
 	base := measure("")
 	for args, metric := range map[string]string{ // Each must raise its metric.
 		"worker.eviction=s3-fifo":                             "hit_ratio_pct",

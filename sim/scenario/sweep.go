@@ -52,11 +52,14 @@ func RunSweep(ctx context.Context, o SweepOptions, told func(Outcome)) (*Sweep, 
 		return sweep, fmt.Errorf("unknown profile %q: want one of %s", o.Profile,
 			strings.Join(spec.ProfileNames(), ", "))
 	}
+
 	for _, name := range o.coverageTargets() {
 		sweep.Coverage[name] = 0
 	}
+
 	began := time.Now()
 	defer func() { sweep.Wall = time.Since(began) }()
+
 	// running queues one result channel per seed in progress, in seed order. Its capacity limits
 	// the concurrent seeds to o.Jobs.
 	running := make(chan chan Outcome, max(o.Jobs-1, 0))
@@ -68,6 +71,7 @@ func RunSweep(ctx context.Context, o SweepOptions, told func(Outcome)) (*Sweep, 
 			go func() { one <- o.run(ctx, seed) }()
 		}
 	}()
+
 	for one := range running {
 		outcome := <-one
 		if ctx.Err() != nil {
@@ -101,13 +105,16 @@ func (w *Sweep) add(o Outcome) {
 			w.First = o.Failure.Message
 		}
 	}
+
 	if o.Report == nil {
 		return
 	}
+
 	w.History = fmt.Sprintf("%016x", xxhash.Sum64String(w.History+o.Report.History))
 	w.Operations += o.Report.Operations()
 	w.Faults += o.Report.Faults
 	w.Simulated += o.Report.Simulated
+
 	for name := range o.covered() {
 		w.Coverage[name]++
 	}
@@ -123,15 +130,19 @@ func (o Outcome) covered() map[string]bool {
 			all[someFailure] = true
 		}
 	}
+
 	for _, f := range o.Scenario.Faults {
 		all["fault "+f.Kind] = f.At < o.Scenario.Duration
 	}
+
 	for probe := range o.Report.Probes {
 		all["probe "+probe] = true
 	}
+
 	for path := range o.Report.Buggify {
 		all["buggify "+path] = true
 	}
+
 	for name, yes := range all {
 		if !yes {
 			delete(all, name)
@@ -151,6 +162,7 @@ func (o SweepOptions) coverageTargets() []string {
 			all = append(all, kind+" "+name)
 		}
 	}
+
 	add("operation", spec.SwarmOperations())
 	add("fault", o.faults())
 	add("probe", host.Probes())

@@ -31,10 +31,12 @@ func (r *run) work(u *user.User) {
 	if !u.Connect() {
 		return
 	}
+
 	until := r.Spec.Duration
 	if u.Group.Until > 0 {
 		until = min(until, u.Group.Until)
 	}
+
 	for n := 1; r.World.Sched.Elapsed() < until; n++ {
 		r.runOperation(ctx, u, u.Group.Choices[u.Rand.IntN(len(u.Group.Choices))])
 		if d := u.Pause(n); d > 0 {
@@ -48,19 +50,22 @@ func (r *run) work(u *user.User) {
 func (r *run) runOperation(ctx context.Context, u *user.User, name string) {
 	bounded, cancel := u.Node.WithTimeout(ctx, user.OperationTimeout)
 	defer cancel()
+
 	before := r.World.Sched.Elapsed()
 	u.Began = before
 	span := u.TraceOperation(name)
 	err := ops.ByName[name](bounded, u)
 	span.End(r.World.Sched.Elapsed(), errorText(err))
 	r.meter.RecordOperation(name, before, err)
+
 	// Two errors are acceptable without faults. Each operation checks for itself whether NotFound
 	// is legitimate, and a register's file is Incomplete while it is first being written.
 	expected := err == nil || dfs.IsKind(err, dfs.NotFound) ||
-		name == "register-read" && dfs.IsKind(err, dfs.Incomplete)
+		(name == "register-read" && dfs.IsKind(err, dfs.Incomplete))
 	if !expected && r.MustSucceed() {
 		r.Violations.Report("workload", "client %d: %s failed in a run without faults: %v", u.ID, name, err)
 	}
+
 	if r.Spec.Settle > 0 && r.World.Sched.Elapsed()-u.Audited >= user.AuditInterval {
 		u.AuditReplicas()
 	}

@@ -30,6 +30,7 @@ func TestEpochs(t *testing.T) {
 		Traffic: spec.Traffic{Order: spec.OrderEpochs},
 		Data:    spec.Data{Files: 21},
 	}
+
 	users := usersOf(s)
 	taken := make([]int, s.Files)
 	for epoch := 1; epoch <= 4; epoch++ {
@@ -42,6 +43,7 @@ func TestEpochs(t *testing.T) {
 				taken[i]++
 			}
 		}
+
 		if slices.Min(taken) != epoch || slices.Max(taken) != epoch {
 			t.Fatalf("after %d epochs files were taken %v times", epoch, taken)
 		}
@@ -55,6 +57,7 @@ func TestHot(t *testing.T) {
 		Traffic: spec.Traffic{Hot: spec.Hot{Files: 3, Share: 0.8}},
 		Data:    spec.Data{Files: 1000},
 	}
+
 	u := usersOf(s)[0]
 	hot := 0
 	for range 10_000 {
@@ -62,6 +65,7 @@ func TestHot(t *testing.T) {
 			hot++
 		}
 	}
+
 	if hot < 7800 || hot > 8200 {
 		t.Errorf("%d of 10,000 were hot, want about 8,000", hot)
 	}
@@ -81,6 +85,7 @@ func TestBatches(t *testing.T) {
 		}
 		total += d
 	}
+
 	if total < 4500*time.Second || total > 5500*time.Second {
 		t.Errorf("10,000 operations at 2 a second have pauses of %v", total)
 	}

@@ -98,6 +98,7 @@ func contextOf(ctx Context) *virtualContext {
 	if ctx.Done() == nil { // context.Background or context.WithoutCancel
 		return nil
 	}
+
 	c, _ := ctx.Value(virtualKey{}).(*virtualContext)
 	switch {
 	case c == nil:
@@ -158,8 +159,10 @@ func (c *virtualContext) AfterFunc(f func()) (stop func() bool) {
 		f()
 		return func() bool { return false }
 	}
+
 	back := &callback{f}
 	c.after = append(c.after, back)
+
 	return func() bool {
 		if c.err != nil || back.f == nil {
 			return false
@@ -184,7 +187,10 @@ func (c *virtualContext) compactCallbacks() {
 // ends first.
 func (c *virtualContext) add(t *Task) {
 	w := &t.contextWait
-	w.on, w.generation, w.left, w.right = c, t.generation, c.last, nil
+	w.on = c
+	w.generation = t.generation
+	w.left = c.last
+	w.right = nil
 	if c.last != nil {
 		c.last.right = w
 	} else {
@@ -200,25 +206,31 @@ func (w *contextWaiter) unlink() {
 	if c == nil {
 		return
 	}
+
 	if w.left != nil {
 		w.left.right = w.right
 	} else {
 		c.first = w.right
 	}
+
 	if w.right != nil {
 		w.right.left = w.left
 	} else {
 		c.last = w.left
 	}
-	w.on, w.left, w.right = nil, nil, nil
+
+	w.on = nil
+	w.left = nil
+	w.right = nil
 }
 
 // cancel cancels the context and its descendants, in creation order.
 func (c *virtualContext) cancel(err error) {
 	// The deferred cancel calls of a killed task must not affect contexts that outlive it.
-	if c.err != nil || c.s.current != nil && c.s.current.killed {
+	if c.err != nil || (c.s.current != nil && c.s.current.killed) {
 		return
 	}
+
 	c.err = err
 	if c.timer != nil {
 		c.timer.Stop()
@@ -226,20 +238,24 @@ func (c *virtualContext) cancel(err error) {
 	if c.done != nil {
 		close(c.done)
 	}
+
 	for c.first != nil {
 		w := c.first
 		task, generation := w.task, w.generation
 		w.unlink()
 		c.s.wake(task, generation)
 	}
+
 	for _, back := range c.after {
 		if back.f != nil {
 			back.f()
 		}
 	}
+
 	for _, child := range c.children {
 		child.cancel(err)
 	}
+
 	c.after, c.children = nil, nil
 	c.detach()
 }
@@ -255,15 +271,19 @@ func (c *virtualContext) detach() {
 	if up == nil || up.err != nil {
 		return
 	}
-	if up.ended++; up.ended < compactThreshold || up.ended < len(up.children)/2 {
+
+	up.ended++
+	if up.ended < compactThreshold || up.ended < len(up.children)/2 {
 		return
 	}
+
 	live := up.children[:0]
 	for _, child := range up.children {
 		if child.err == nil {
 			live = append(live, child)
 		}
 	}
+
 	clear(up.children[len(live):])
 	up.children, up.ended = live, 0
 }

@@ -25,13 +25,15 @@ func (e *Event) IsSet() bool { return e.set }
 // Set releases all current and future waiters. It does nothing when called by a killed task,
 // because the deferred calls of a crashed process must have no effect.
 func (e *Event) Set() {
-	if e.set || e.s.current != nil && e.s.current.killed {
+	if e.set || (e.s.current != nil && e.s.current.killed) {
 		return
 	}
+
 	e.set = true
 	if e.first.task != nil {
 		e.s.wake(e.first.task, e.first.generation)
 	}
+
 	for _, w := range e.more {
 		e.s.wake(w.task, w.generation)
 	}
@@ -50,12 +52,14 @@ func (e *Event) Wait(ctx Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	e.add(waiter{t, t.generation})
 	c := contextOf(ctx)
 	if c == nil {
 		t.park()
 		return nil
 	}
+
 	c.add(t)
 	t.park()
 	t.contextWait.unlink()
@@ -72,6 +76,7 @@ func (e *Event) add(w waiter) {
 		e.first = w
 		return
 	}
+
 	if len(e.more) == cap(e.more) { // append would reallocate
 		kept := e.more[:0]
 		for _, old := range e.more {

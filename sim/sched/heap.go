@@ -53,6 +53,7 @@ func (h *eventHeap) push(e event) {
 	if h.stale > compactMinStale && h.stale > len(h.heap)/compactFraction {
 		h.compact()
 	}
+
 	h.heap = append(h.heap, e)
 	i := len(h.heap) - 1
 	for i > 0 {
@@ -85,15 +86,18 @@ func (h *eventHeap) sift(i int, e event) {
 		if child >= len(h.heap) {
 			break
 		}
+
 		least := child
 		for c := child + 1; c < min(child+heapArity, len(h.heap)); c++ {
 			if before(&h.heap[c], &h.heap[least]) {
 				least = c
 			}
 		}
+
 		if !before(&h.heap[least], &e) {
 			break
 		}
+
 		h.heap[i] = h.heap[least]
 		i = least
 	}
@@ -108,6 +112,7 @@ func (h *eventHeap) compact() {
 			kept = append(kept, h.heap[i])
 		}
 	}
+
 	clear(h.heap[len(kept):])
 	h.heap, h.stale = kept, 0
 	for i := (len(kept) - 2) / heapArity; i >= 0 && len(kept) > 1; i-- {

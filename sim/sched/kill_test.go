@@ -69,6 +69,7 @@ func TestKillAtEveryWait(t *testing.T) {
 		t.Run(w.name, func(t *testing.T) {
 			s := New(3)
 			defer s.Teardown()
+
 			victim, other := s.NewGroup("victim"), s.NewGroup("other")
 			var unwound, resumed, survived bool
 			victim.Go("task", func() {
@@ -76,16 +77,19 @@ func TestKillAtEveryWait(t *testing.T) {
 				w.wait(s, victim, func() {})
 				resumed = true
 			})
+
 			other.Go("task", func() {
 				w.wait(s, other, func() {})
 				survived = s.Elapsed() >= time.Hour && s.Elapsed() < time.Hour+time.Second
 			})
+
 			s.After(time.Minute, func() {
 				victim.Kill()
 				if !unwound || victim.Tasks() != 0 {
 					t.Error("Kill returned before the task was unwound")
 				}
 			})
+
 			if err := s.Run(3 * time.Hour); err != nil {
 				t.Fatal(err)
 			}
@@ -104,6 +108,7 @@ func TestSpendBeforeEveryWait(t *testing.T) {
 			var began, ended, second, bystander time.Duration
 			s := New(5)
 			defer s.Teardown()
+
 			g := s.NewGroup("g")
 			g.Go("worker", func() {
 				s.Spend(10 * time.Minute)
@@ -112,6 +117,7 @@ func TestSpendBeforeEveryWait(t *testing.T) {
 				_ = s.Sleep(background, time.Minute)
 				second = s.Elapsed()
 			})
+
 			g.Go("bystander", func() {
 				_ = s.Sleep(background, time.Second)
 				bystander = s.Elapsed()
@@ -119,6 +125,7 @@ func TestSpendBeforeEveryWait(t *testing.T) {
 			if err := s.Run(4 * time.Hour); err != nil {
 				t.Fatal(err)
 			}
+
 			// Timeouts are measured from the task's local time.
 			if began < 10*time.Minute || ended < 70*time.Minute || ended > 70*time.Minute+time.Second ||
 				second != ended+time.Minute || bystander != time.Second {
@@ -152,8 +159,10 @@ func TestContextEndsDuringWork(t *testing.T) {
 func TestSpendOutside(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
+
 	s.Spend(time.Hour)
 	s.After(time.Second, func() { s.Spend(time.Hour) })
+
 	s.NewGroup("g").Go("task", func() {
 		s.Spend(0)
 		s.Spend(-time.Hour)
@@ -165,6 +174,7 @@ func TestSpendOutside(t *testing.T) {
 			t.Errorf("at %v", s.Elapsed())
 		}
 	})
+
 	if err := s.Run(time.Hour); err != nil {
 		t.Error(err)
 	}
@@ -175,6 +185,7 @@ func TestSpendOutside(t *testing.T) {
 func TestKilledTaskHasNoEffects(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
+
 	victim, other := s.NewGroup("victim"), s.NewGroup("other")
 	shared, cancelShared := s.WithCancel(background)
 	event := s.NewEvent()
@@ -192,6 +203,7 @@ func TestKilledTaskHasNoEffects(t *testing.T) {
 		}()
 		_ = s.Sleep(background, time.Hour)
 	})
+
 	other.Go("waiter", func() {
 		ctx, cancel := s.WithTimeout(shared, time.Unix(Epoch, 0), time.Minute)
 		defer cancel()
@@ -199,6 +211,7 @@ func TestKilledTaskHasNoEffects(t *testing.T) {
 			t.Errorf("Wait returned %v at %v", err, s.Elapsed())
 		}
 	})
+
 	s.After(time.Second, victim.Kill)
 	if err := s.Run(time.Hour); err != nil {
 		t.Error(err)
@@ -213,18 +226,22 @@ func TestKilledTaskHasNoEffects(t *testing.T) {
 func TestKillBeforeStart(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
+
 	first := s.NewGroup("first")
 	for range 3 {
 		first.Go("gone soon", func() {})
 	}
+
 	if err := s.Run(time.Second); err != nil || len(s.idle) != 3 {
 		t.Fatalf("%v, %d coroutines are idle, want 3", err, len(s.idle))
 	}
+
 	victim := s.NewGroup("victim")
 	ran := false
 	for range 5 { // Three of the five tasks reuse the idle coroutines.
 		victim.Go("task", func() { ran = true })
 	}
+
 	victim.Kill()
 	victim.Go("late", func() { ran = true })
 	if err := s.Run(time.Minute); err != nil || ran || victim.Tasks() != 0 {
@@ -237,6 +254,7 @@ func TestKillBeforeStart(t *testing.T) {
 func TestPanicDuringKill(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
+
 	g := s.NewGroup("w1")
 	g.Go("task", func() {
 		defer func() { panic("in the end") }()
@@ -258,6 +276,7 @@ func TestPanicDuringKill(t *testing.T) {
 func TestCoroutinesAreReused(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
+
 	g := s.NewGroup("g")
 	g.Go("main", func() {
 		for range 1000 {
@@ -267,6 +286,7 @@ func TestCoroutinesAreReused(t *testing.T) {
 			_ = s.Sleep(background, time.Second)
 		}
 	})
+
 	before := runtime.NumGoroutine()
 	if err := s.Run(time.Hour); err != nil {
 		t.Fatal(err)
@@ -282,6 +302,7 @@ func TestCoroutinesAreReused(t *testing.T) {
 func TestStaleEventsAreCounted(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
+
 	g := s.NewGroup("g")
 	for i := range 200 {
 		g.Go("sleeper", func() {
@@ -292,6 +313,7 @@ func TestStaleEventsAreCounted(t *testing.T) {
 			timer.Stop()
 			timer.Stop() // The second Stop must not count the timer as stale again.
 		})
+
 		e := s.NewEvent()
 		g.Go("waiter", func() {
 			ctx, cancel := s.WithCancel(background)
@@ -301,25 +323,30 @@ func TestStaleEventsAreCounted(t *testing.T) {
 			}
 		})
 	}
+
 	killed := s.NewGroup("killed")
 	for range 50 {
 		killed.Go("sleeper", func() { _ = s.Sleep(background, 1000*time.Second) })
 	}
+
 	s.After(time.Minute, killed.Kill)
 	for at := time.Duration(0); at < 2*time.Hour; at += 7 * time.Second {
 		if err := s.Run(at); err != nil {
 			t.Fatal(err)
 		}
+
 		stale := 0
 		for i := range s.events.heap {
 			if e := &s.events.heap[i]; e.stale() && (e.timer != nil || e.sleep) {
 				stale++
 			}
 		}
+
 		if s.events.stale != stale {
 			t.Fatalf("at %v: %d stale events are counted, there are %d", at, s.events.stale, stale)
 		}
 	}
+
 	if len(s.events.heap) != 0 || s.events.stale != 0 {
 		t.Errorf("%d events, %d stale", len(s.events.heap), s.events.stale)
 	}
@@ -337,6 +364,7 @@ func TestHeapCompaction(t *testing.T) {
 			s.After(500*time.Hour, func() {}).Stop()
 			most = max(most, len(s.events.heap))
 		}
+
 		if most > 4*compactMinStale {
 			t.Errorf("%d events were on the heap", most)
 		}
@@ -355,9 +383,11 @@ func TestCallbacksAreBounded(t *testing.T) {
 				t.Fatalf("stop of callback %d did not succeed exactly once", i)
 			}
 		}
+
 		if n := len(contextOf(ctx).after); n > 64 {
 			t.Errorf("%d callbacks are kept", n)
 		}
+
 		late := OnDone(ctx, func() { got = append(got, -1) })
 		cancel()
 		if late() {
@@ -366,6 +396,7 @@ func TestCallbacksAreBounded(t *testing.T) {
 		if len(got) != 11 || got[1] != 1000 || got[10] != -1 {
 			t.Errorf("callbacks %v", got)
 		}
+
 		ran := false
 		if stop := OnDone(ctx, func() { ran = true }); !ran || stop() {
 			t.Error("a callback on a canceled context did not run immediately")
@@ -389,14 +420,17 @@ func TestEventDropsStaleWaiters(t *testing.T) {
 				}
 			})
 		}
+
 		for range 5000 {
 			ctx, cancel := s.WithTimeout(background, time.Unix(Epoch, 0), time.Second)
 			_ = e.Wait(ctx)
 			cancel()
 		}
+
 		if len(e.more) > 16 {
 			t.Errorf("%d entries are kept", len(e.more))
 		}
+
 		e.Set()
 		_ = s.Sleep(background, time.Second)
 		if woken != 3 {
@@ -414,18 +448,22 @@ func TestDeadlineValues(t *testing.T) {
 		above := context.WithValue(background, key{}, "v")
 		ctx, cancel := s.WithTimeout(above, now, time.Minute)
 		defer cancel()
+
 		below := context.WithValue(ctx, key{}, "w")
 		if ctx.Value(key{}) != "v" || below.Value(key{}) != "w" || contextOf(below) != contextOf(ctx) {
 			t.Error("values")
 		}
+
 		free, end := s.WithCancel(background)
 		defer end()
+
 		if _, ok := free.Deadline(); ok {
 			t.Error("unexpected deadline")
 		}
 		if free.Err() != nil {
 			t.Error(free.Err())
 		}
+
 		// Waiting on a value wrapper is the same as waiting on the underlying context.
 		if err := s.Sleep(below, time.Hour); !errors.Is(err, context.DeadlineExceeded) || s.Elapsed() != time.Minute {
 			t.Errorf("%v at %v", err, s.Elapsed())
@@ -433,8 +471,10 @@ func TestDeadlineValues(t *testing.T) {
 		if err := s.NewEvent().Wait(below); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a wait under an ended context: %v", err)
 		}
+
 		expired, end2 := s.WithTimeout(background, now, -time.Second)
 		defer end2()
+
 		if err := s.Sleep(expired, time.Hour); !errors.Is(err, context.DeadlineExceeded) || s.Elapsed() != time.Minute {
 			t.Errorf("under a deadline in the past: %v at %v", err, s.Elapsed())
 		}
@@ -446,6 +486,7 @@ func TestDeadlineValues(t *testing.T) {
 func TestWatchdogIgnoresProgress(t *testing.T) {
 	before, beforeStuck := StuckAfter, onStuck
 	defer func() { StuckAfter, onStuck = before, beforeStuck }()
+
 	StuckAfter = 40 * time.Millisecond
 	reports := make(chan string, 100)
 	onStuck = func(r string) { reports <- r }
@@ -458,9 +499,11 @@ func TestWatchdogIgnoresProgress(t *testing.T) {
 			_ = s.Sleep(background, time.Second)
 		}
 	})
+
 	if err := s.Run(1 << 60); err != nil {
 		t.Error(err)
 	}
+
 	s.Teardown()
 	if len(reports) > 0 {
 		t.Errorf("a run that made progress was reported as stuck:\n%.300s", <-reports)
@@ -506,13 +549,16 @@ func TestMix(t *testing.T) {
 func TestEmptyRun(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
+
 	if err := s.Run(time.Hour); err != nil || s.Elapsed() != 0 || s.Events() != 0 {
 		t.Errorf("%v at %v after %d events", err, s.Elapsed(), s.Events())
 	}
+
 	s.After(time.Second, func() {}).Stop()
 	if err := s.Run(time.Hour); err != nil || s.Events() != 0 || s.Elapsed() != 0 {
 		t.Errorf("a stopped timer moved the clock to %v: %v", s.Elapsed(), err)
 	}
+
 	s.NewGroup("g").Go("forever", func() {
 		s.Stop()
 		_ = s.NewEvent().Wait(background)
@@ -520,6 +566,7 @@ func TestEmptyRun(t *testing.T) {
 	if err := s.Run(time.Hour); err != nil {
 		t.Errorf("stopped run with a blocked task: %v", err)
 	}
+
 	var d *Deadlock
 	if err := s.Run(time.Hour); !errors.As(err, &d) || !strings.Contains(err.Error(), "g/forever") {
 		t.Errorf("next Run = %v, want a deadlock", err)

@@ -55,6 +55,7 @@ func randomProgram(rng *rand.Rand) program {
 			p.deadlines[i] = unique() * 4
 		}
 	}
+
 	for i := range p.tasks {
 		p.tasks[i] = append(p.tasks[i], op{opSleep, unique(), -1}) // stagger the starts
 		for range rng.IntN(20) {
@@ -74,11 +75,13 @@ func randomProgram(rng *rand.Rand) program {
 func onScheduler(p program, seed uint64) []string {
 	s := New(seed)
 	defer s.Teardown()
+
 	g := s.NewGroup("g")
 	events := make([]*Event, modelEvents)
 	for i := range events {
 		events[i] = s.NewEvent()
 	}
+
 	contexts, cancels := make([]Context, modelContexts), make([]context.CancelFunc, modelContexts)
 	up := Context(context.Background())
 	for i, d := range p.deadlines {
@@ -89,6 +92,7 @@ func onScheduler(p program, seed uint64) []string {
 		}
 		contexts[i] = up
 	}
+
 	timers := make([]*Timer, modelEvents)
 	var trace []string
 	for i, ops := range p.tasks {
@@ -123,6 +127,7 @@ func onScheduler(p program, seed uint64) []string {
 			}
 		})
 	}
+
 	err := s.Run(1 << 62)
 	var d *Deadlock
 	if err != nil && !errors.As(err, &d) {
@@ -179,9 +184,11 @@ func onReference(p program) []string {
 			r.later(d, func() { r.end(i, context.DeadlineExceeded, r.now) })
 		}
 	}
+
 	for i := range r.tasks {
 		r.later(0, func() { r.resume(i) })
 	}
+
 	for len(r.moments) > 0 {
 		least := slices.MinFunc(r.moments, func(a, b moment) int {
 			if a.at != b.at {
@@ -193,12 +200,14 @@ func onReference(p program) []string {
 		r.now = max(r.now, least.at)
 		least.do()
 	}
+
 	waits := 0
 	for _, t := range r.tasks {
 		if t.parked {
 			waits++
 		}
 	}
+
 	if waits > 0 {
 		var names []string
 		for i, t := range r.tasks {
@@ -250,6 +259,7 @@ func (r *reference) setEvent(n int, at time.Duration) {
 func (r *reference) resume(i int) {
 	t := &r.tasks[i]
 	t.generation++
+
 	if t.parked {
 		t.parked, t.debt = false, 0
 		var err error
@@ -260,6 +270,7 @@ func (r *reference) resume(i int) {
 		}
 		r.record(i, err)
 	}
+
 	for t.at < len(r.p.tasks[i]) {
 		if r.do(i, r.p.tasks[i][t.at]) {
 			t.parked, t.busy = true, r.now+t.debt
@@ -284,6 +295,7 @@ func (r *reference) do(i int, o op) (waits bool) {
 			r.record(i, r.ended[o.n])
 			return false
 		}
+
 		t.event, t.context = -1, o.n
 		generation := t.generation
 		r.later(local+o.d, func() {
@@ -324,6 +336,7 @@ func (r *reference) do(i int, o op) (waits bool) {
 			r.timers[o.n] = 2
 		}
 	}
+
 	r.record(i, nil)
 	return false
 }
@@ -338,6 +351,7 @@ func TestAgainstReference(t *testing.T) {
 		got := onScheduler(p, seed)
 		slices.Sort(want) // simultaneous wakeups have no fixed order
 		slices.Sort(got)
+
 		if !slices.Equal(got, want) {
 			for i := range min(len(got), len(want)) {
 				if got[i] != want[i] {
@@ -346,6 +360,7 @@ func TestAgainstReference(t *testing.T) {
 			}
 			t.Fatalf("program %d: %d lines, want %d", seed, len(got), len(want))
 		}
+
 		lines += len(want)
 		for _, l := range want {
 			for _, end := range []string{"canceled", "deadline", "waiting"} {
@@ -355,6 +370,7 @@ func TestAgainstReference(t *testing.T) {
 			}
 		}
 	}
+
 	if lines < 20_000 || ends["canceled"] < 100 || ends["deadline"] < 100 || ends["waiting"] < 50 {
 		t.Errorf("%d lines, %v: the programs cover too little", lines, ends)
 	}

@@ -23,6 +23,7 @@ func (g *Group) Resume() {
 	held := g.held
 	g.paused, g.held = false, nil
 	g.resumes++
+
 	for _, e := range held {
 		if !e.stale() {
 			g.s.push(event{at: g.s.local(), timer: e.timer, task: e.task, generation: e.generation})

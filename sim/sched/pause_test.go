@@ -16,6 +16,7 @@ func TestPauseDelaysWakeups(t *testing.T) {
 			t.Run(fmt.Sprint(tc.name, " ", resume), func(t *testing.T) {
 				s := New(1)
 				defer s.Teardown()
+
 				g, other := s.NewGroup("paused"), s.NewGroup("other")
 				var at, otherAt time.Duration
 				g.Go("task", func() {
@@ -28,10 +29,12 @@ func TestPauseDelaysWakeups(t *testing.T) {
 				if err := s.Run(10 * time.Hour); err != nil {
 					t.Fatal(err)
 				}
+
 				want := max(resume, time.Hour)
 				if at < want || at > want+time.Second {
 					t.Errorf("the task resumed at %v, want %v", at, want)
 				}
+
 				if otherAt != time.Hour {
 					t.Errorf("another group's task resumed at %v", otherAt)
 				}
@@ -45,6 +48,7 @@ func TestPauseDelaysWakeups(t *testing.T) {
 func TestPauseDelaysDeadlines(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
+
 	g := s.NewGroup("paused")
 	var ended, fired time.Duration
 	g.Go("task", func() {
@@ -54,6 +58,7 @@ func TestPauseDelaysDeadlines(t *testing.T) {
 		s.After(time.Hour, func() { fired = s.Elapsed() })
 		_ = s.Sleep(background, 3*time.Hour)
 	})
+
 	s.After(time.Minute, g.Pause)
 	s.After(2*time.Hour, g.Resume)
 	if err := s.Run(10 * time.Hour); err != nil {
@@ -68,19 +73,24 @@ func TestPauseDelaysDeadlines(t *testing.T) {
 func TestStartsWhilePaused(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
+
 	g := s.NewGroup("paused")
 	g.Pause()
+
 	var got []string
 	for i := range 20 {
 		g.Go("task", func() { got = append(got, fmt.Sprint(i, " at ", s.Elapsed())) })
 	}
+
 	if err := s.Run(time.Hour); err != nil || len(got) != 0 || s.Elapsed() != time.Hour {
 		t.Fatalf("paused, at %v: %v, %v", s.Elapsed(), got, err)
 	}
+
 	g.Resume()
 	if err := s.Run(2 * time.Hour); err != nil {
 		t.Fatal(err)
 	}
+
 	slices.Sort(got)
 	if len(got) != 20 || got[0] != "0 at 1h0m0s" {
 		t.Errorf("%d: %v", len(got), got)
@@ -92,6 +102,7 @@ func TestStartsWhilePaused(t *testing.T) {
 func TestKillWhilePaused(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
+
 	g := s.NewGroup("paused")
 	resumed, unwound := 0, 0
 	for range 5 {
@@ -103,6 +114,7 @@ func TestKillWhilePaused(t *testing.T) {
 			resumed++
 		})
 	}
+
 	s.After(time.Second, g.Pause)
 	s.After(2*time.Hour, g.Kill)
 	s.After(3*time.Hour, g.Resume)
@@ -120,6 +132,7 @@ func TestKillWhilePaused(t *testing.T) {
 func TestStoppedWhilePaused(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
+
 	g := s.NewGroup("paused")
 	var err error
 	canceled := func() {}
@@ -129,6 +142,7 @@ func TestStoppedWhilePaused(t *testing.T) {
 		_ = s.Sleep(background, time.Hour)
 		err = ctx.Err()
 	})
+
 	s.After(time.Second, g.Pause)
 	s.After(2*time.Minute, func() { canceled() })
 	s.After(2*time.Hour, g.Resume)
@@ -145,12 +159,14 @@ func TestStoppedWhilePaused(t *testing.T) {
 func TestDeadlockAfterResume(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
+
 	g := s.NewGroup("paused")
 	g.Go("waits", func() { _ = s.NewEvent().Wait(background) })
 	g.Pause()
 	if err := s.Run(time.Hour); err != nil {
 		t.Fatalf("while paused: %v", err)
 	}
+
 	g.Resume()
 	var d *Deadlock
 	if err := s.Run(2 * time.Hour); !errors.As(err, &d) {
@@ -164,10 +180,12 @@ func TestPausesFollowTheSeed(t *testing.T) {
 	run := func(seed uint64) (history uint64, order string) {
 		s := New(seed)
 		defer s.Teardown()
+
 		g := s.NewGroup("paused")
 		for i := range 8 {
 			g.Go("task", func() { _ = s.Sleep(background, time.Minute); order += fmt.Sprint(i) })
 		}
+
 		s.After(time.Second, g.Pause)
 		s.After(time.Hour, g.Resume)
 		if err := s.Run(2 * time.Hour); err != nil {
@@ -175,12 +193,14 @@ func TestPausesFollowTheSeed(t *testing.T) {
 		}
 		return s.History(), order
 	}
+
 	h, o := run(1)
 	for range 3 {
 		if h2, o2 := run(1); h2 != h || o2 != o {
 			t.Errorf("the same seed gave %x %s and %x %s", h, o, h2, o2)
 		}
 	}
+
 	if _, o2 := run(2); o2 == o {
 		t.Errorf("two seeds gave the same order %s", o)
 	}

@@ -152,6 +152,7 @@ func (s *Scheduler) Run(limit time.Duration) error {
 	s.stopped = false
 	s.watchdog = s.startWatchdog()
 	defer s.watchdog.end()
+
 	for len(s.events.heap) > 0 && !s.stopped {
 		if s.events.heap[0].at > int64(limit) {
 			// Later events stay in the heap for the next Run.
@@ -163,6 +164,7 @@ func (s *Scheduler) Run(limit time.Duration) error {
 			return s.fault
 		}
 	}
+
 	if !s.stopped && s.hasHeldEvents() {
 		s.now = max(s.now, int64(limit))
 		return s.fault
@@ -182,9 +184,11 @@ func (s *Scheduler) step(e event) {
 		}
 		return
 	}
+
 	if s.hold(e) {
 		return
 	}
+
 	s.now = max(s.now, e.at)
 	s.count++
 	if e.timer != nil {
@@ -197,6 +201,7 @@ func (s *Scheduler) step(e event) {
 		fire()
 		return
 	}
+
 	s.Mix(uint64(e.at) ^ e.task.id<<40)
 	if s.trace != nil {
 		s.trace(time.Duration(s.now), e.task.group.name, e.task.name)

@@ -41,6 +41,7 @@ func TestSleepOrders(t *testing.T) {
 			})
 		}
 	})
+
 	want := []time.Duration{1e9, 2e9, 3e9, 4e9, 5e9}
 	if !slices.Equal(got, want) {
 		t.Errorf("resumed at %v, want %v", got, want)
@@ -55,6 +56,7 @@ func storm(s *Scheduler, g *Group, seed uint64) {
 	for i := range events {
 		events[i] = s.NewEvent()
 	}
+
 	for i := range tasks {
 		g.Go(fmt.Sprint("task", i), func() {
 			for range 20 {
@@ -72,6 +74,7 @@ func storm(s *Scheduler, g *Group, seed uint64) {
 					s.After(time.Duration(rng.IntN(1000)), cancel)
 					_ = s.Sleep(ctx, time.Millisecond)
 				}
+
 				cancel()
 				s.Mix(rng.Uint64())
 			}
@@ -89,6 +92,7 @@ func TestSameSeedSameHistory(t *testing.T) {
 	if events < 4000 {
 		t.Fatalf("only %d events", events)
 	}
+
 	for _, procs := range []int{1, 2, 4} {
 		before := runtime.GOMAXPROCS(procs)
 		if got, _ := history(3); got != want {
@@ -96,6 +100,7 @@ func TestSameSeedSameHistory(t *testing.T) {
 		}
 		runtime.GOMAXPROCS(before)
 	}
+
 	if got, _ := history(4); got == want {
 		t.Error("another seed has the same history")
 	}
@@ -113,6 +118,7 @@ func TestTiesFollowTheSeed(t *testing.T) {
 		})
 		seen[order] = true
 	}
+
 	if len(seen) != 6 {
 		t.Errorf("%d orders of 6: %v", len(seen), seen)
 	}
@@ -131,16 +137,19 @@ func TestEventReleasesAll(t *testing.T) {
 				}
 			})
 		}
+
 		_ = s.Sleep(background, time.Second)
 		if e.IsSet() || released != 0 {
 			t.Error("released before it was set")
 		}
+
 		e.Set()
 		e.Set()
 		if err := e.Wait(background); err != nil || !e.IsSet() {
 			t.Error(err)
 		}
 	})
+
 	if released != 10 {
 		t.Errorf("%d of 10 were released", released)
 	}
@@ -153,11 +162,14 @@ func TestContexts(t *testing.T) {
 		outer, cancelOuter := s.WithCancel(background)
 		inner, cancelInner := s.WithTimeout(outer, now, time.Minute)
 		defer cancelInner()
+
 		if at, ok := inner.Deadline(); !ok || !at.Equal(now.Add(time.Minute)) {
 			t.Errorf("deadline %v, %v", at, ok)
 		}
+
 		later, cancelLater := s.WithTimeout(inner, now, time.Hour)
 		defer cancelLater()
+
 		if at, _ := later.Deadline(); !at.Equal(now.Add(time.Minute)) {
 			t.Errorf("a child's deadline is %v, after its parent's", at)
 		}
@@ -165,8 +177,10 @@ func TestContexts(t *testing.T) {
 			s.Elapsed() != time.Minute {
 			t.Errorf("%v at %v", err, s.Elapsed())
 		}
+
 		waiting, cancelWaiting := s.WithCancel(outer)
 		defer cancelWaiting()
+
 		s.After(time.Second, cancelOuter)
 		if err := s.NewEvent().Wait(waiting); !errors.Is(err, context.Canceled) || s.Elapsed() != 61*time.Second {
 			t.Errorf("%v at %v", err, s.Elapsed())
@@ -174,6 +188,7 @@ func TestContexts(t *testing.T) {
 		if err := s.Sleep(context.WithoutCancel(waiting), time.Second); err != nil {
 			t.Errorf("Sleep under WithoutCancel: %v", err)
 		}
+
 		if born, cancel := s.WithTimeout(waiting, now, time.Hour); born.Err() == nil || s.Sleep(born, 1) == nil {
 			t.Error("the child of a canceled context is not canceled")
 		} else {
@@ -191,12 +206,15 @@ func TestContextCallbacks(t *testing.T) {
 		for i := range 3 {
 			OnDone(ctx, func() { got = append(got, i) })
 		}
+
 		stop := OnDone(ctx, func() { got = append(got, 99) })
 		if !stop() || stop() {
 			t.Error("stop did not succeed exactly once")
 		}
+
 		foreign, end := context.WithCancel(ctx)
 		defer end()
+
 		before := runtime.NumGoroutine()
 		cancel()
 		cancel()
@@ -206,6 +224,7 @@ func TestContextCallbacks(t *testing.T) {
 		if foreign.Err() == nil || runtime.NumGoroutine() > before {
 			t.Error("a standard child context was not canceled synchronously")
 		}
+
 		select {
 		case <-ctx.Done():
 		default:
@@ -220,10 +239,12 @@ func TestManyRequests(t *testing.T) {
 	run(t, 1, func(s *Scheduler, _ *Group) {
 		server, cancel := s.WithCancel(background)
 		defer cancel()
+
 		for range 100_000 {
 			_, done := s.WithTimeout(server, time.Unix(Epoch, 0), time.Hour)
 			done()
 		}
+
 		if n := len(contextOf(server).children); n > 64 {
 			t.Errorf("%d ended children are kept", n)
 		}
@@ -244,16 +265,19 @@ func TestSpend(t *testing.T) {
 				t.Errorf("woken at %v", s.Elapsed())
 			}
 		})
+
 		_ = s.Sleep(background, time.Second)
 		s.Spend(2 * time.Second)
 		if s.Elapsed() != 3*time.Second {
 			t.Errorf("the clock shows %v after the work", s.Elapsed())
 		}
+
 		e.Set()
 		_ = s.Sleep(background, time.Second)
 		if s.Elapsed() != 4*time.Second {
 			t.Errorf("slept until %v", s.Elapsed())
 		}
+
 		s.Spend(time.Second)
 		quick := s.NewEvent()
 		s.After(-time.Second, quick.Set) // fires at the task's local time
@@ -284,6 +308,7 @@ func TestKill(t *testing.T) {
 			never = true
 		})
 	}
+
 	survived := false
 	other.Go("survivor", func() {
 		_ = s.Sleep(background, time.Minute)
@@ -297,6 +322,7 @@ func TestKill(t *testing.T) {
 		t.Errorf("unwound %d, never %v, set %v, survived %v, tasks %d",
 			unwound, never, last.IsSet(), survived, victim.Tasks())
 	}
+
 	victim.Retire()
 	if len(s.groups) != 1 {
 		t.Errorf("%d groups after one was retired", len(s.groups))
@@ -308,11 +334,13 @@ func TestKill(t *testing.T) {
 func TestFault(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
+
 	g := s.NewGroup("w7")
 	g.Go("evictor", func() {
 		_ = s.Sleep(background, 3*time.Second)
 		panicHere()
 	})
+
 	var f *Fault
 	if err := s.Run(time.Hour); !errors.As(err, &f) || f.At != 3*time.Second || f.Group != "w7" ||
 		f.Task != "evictor" ||
@@ -327,11 +355,13 @@ func panicHere() { panic("boom") }
 func TestDeadlock(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
+
 	g := s.NewGroup("m1")
 	never := s.NewEvent()
 	for range 3 {
 		g.Go("reader", func() { _ = never.Wait(background) })
 	}
+
 	g.Go("writer", func() { _ = never.Wait(background) })
 	var d *Deadlock
 	err := s.Run(time.Hour)
@@ -351,11 +381,14 @@ func TestInvalidWaitsPanic(t *testing.T) {
 		}()
 		f()
 	}
+
 	s := New(1)
 	defer s.Teardown()
+
 	refused("outside of a task", func() { _ = s.Sleep(background, 1) })
 	foreign, cancel := context.WithCancel(background)
 	defer cancel()
+
 	s.NewGroup("n").Go("task", func() {
 		refused("sleep", func() { _ = s.Sleep(foreign, 1) })
 		refused("wait", func() { _ = s.NewEvent().Wait(foreign) })
@@ -366,6 +399,7 @@ func TestInvalidWaitsPanic(t *testing.T) {
 		refused("a context in between", func() { _ = s.Sleep(between, 1) })
 		refused("kill by a task", func() { s.groups[0].Kill() })
 	})
+
 	if err := s.Run(time.Hour); err != nil {
 		t.Error(err)
 	}
@@ -376,6 +410,7 @@ func TestInvalidWaitsPanic(t *testing.T) {
 func TestStuck(t *testing.T) {
 	before, beforeStuck := StuckAfter, onStuck
 	defer func() { StuckAfter, onStuck = before, beforeStuck }()
+
 	StuckAfter = 50 * time.Millisecond
 	var mu sync.Mutex
 	report := make(chan string, 1)
@@ -385,16 +420,19 @@ func TestStuck(t *testing.T) {
 	}
 	s := New(1)
 	defer s.Teardown()
+
 	g := s.NewGroup("w1")
 	g.Go("holder", func() {
 		mu.Lock()
 		_ = s.Sleep(background, time.Minute)
 	})
+
 	g.Go("taker", func() {
 		_ = s.Sleep(background, time.Second)
 		mu.Lock()
 		defer mu.Unlock()
 	})
+
 	if err := s.Run(time.Hour); err != nil {
 		t.Error(err)
 	}
@@ -418,9 +456,11 @@ func TestTeardownLeavesNothing(t *testing.T) {
 			_ = s.NewEvent().Wait(background)
 		})
 	}
+
 	if err := s.Run(time.Minute); err != nil {
 		t.Fatal(err)
 	}
+
 	s.Teardown()
 	waitForGoroutines(t, before)
 }
@@ -441,16 +481,19 @@ func waitForGoroutines(t *testing.T, before int) {
 func TestRunContinues(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
+
 	ticks := 0
 	g := s.NewGroup("n")
 	g.Go("ticker", func() {
 		for {
 			_ = s.Sleep(background, time.Second)
-			if ticks++; ticks == 7 {
+			ticks++
+			if ticks == 7 {
 				s.Stop()
 			}
 		}
 	})
+
 	for _, step := range []struct {
 		limit time.Duration
 		ticks int
@@ -475,11 +518,13 @@ func TestTrace(t *testing.T) {
 		}
 		lines++
 	})
+
 	g := s.NewGroup("node")
 	g.Go("main", func() { storm(s, g, 5) })
 	if err := s.Run(time.Hour); err != nil {
 		t.Fatal(err)
 	}
+
 	s.Teardown()
 	if lines < 1000 || s.History() != quiet.History() {
 		t.Errorf("%d trace calls, history %x, without a trace %x", lines, s.History(), quiet.History())
@@ -498,6 +543,7 @@ func TestHeapProperty(t *testing.T) {
 		for id := uint64(1); id < 3000; id++ {
 			tm := &Timer{s: s, fire: func() {}}
 			h.push(event{at: last.at + int64(rng.IntN(100)), tie: rng.Uint32N(4), id: id, timer: tm})
+
 			timers = append(timers, tm)
 			live++
 			if rng.IntN(3) == 0 {
@@ -506,9 +552,11 @@ func TestHeapProperty(t *testing.T) {
 					live--
 				}
 			}
+
 			if rng.IntN(500) == 0 {
 				h.compact()
 			}
+
 			for rng.IntN(3) == 0 && len(h.heap) > 0 {
 				e := h.pop()
 				if e.at < last.at {
@@ -521,6 +569,7 @@ func TestHeapProperty(t *testing.T) {
 				}
 			}
 		}
+
 		last.tie, last.id = 0, 0 // Events pushed since the last pop may win a tie against it.
 		for len(h.heap) > 0 {
 			e := h.pop()
@@ -532,6 +581,7 @@ func TestHeapProperty(t *testing.T) {
 			}
 			last = e
 		}
+
 		if live != 0 {
 			t.Errorf("seed %d: %d live events were lost", seed, live)
 		}
@@ -542,11 +592,13 @@ func TestHeapProperty(t *testing.T) {
 func BenchmarkSwitch(b *testing.B) {
 	s := New(1)
 	defer s.Teardown()
+
 	s.NewGroup("n").Go("task", func() {
 		for range b.N {
 			_ = s.Sleep(background, time.Microsecond)
 		}
 	})
+
 	b.ReportAllocs()
 	if err := s.Run(time.Duration(b.N+1) * time.Microsecond); err != nil {
 		b.Fatal(err)
@@ -560,6 +612,7 @@ func waitsInVain(s *Scheduler) { _ = s.NewEvent().Wait(context.Background()) }
 func TestDeadlockStacks(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
+
 	g := s.NewGroup("node")
 	g.Go("mother", func() {
 		for range 3 {
@@ -569,10 +622,12 @@ func TestDeadlockStacks(t *testing.T) {
 			})
 		}
 	})
+
 	var d *Deadlock
 	if err := s.Run(time.Second); !errors.As(err, &d) || len(d.Stacks) != 1 {
 		t.Fatalf("want a deadlock with one stack: %v", err)
 	}
+
 	for _, want := range []string{"node/child, started by mother", "sched.waitsInVain"} {
 		if !strings.Contains(d.Error(), want) {
 			t.Errorf("no %q in %v", want, d)

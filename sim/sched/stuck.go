@@ -40,25 +40,30 @@ func (s *Scheduler) deadlock() error {
 	if s.fault != nil {
 		return s.fault
 	}
+
 	d := &Deadlock{At: time.Duration(s.now)}
 	counts := map[string]int{}
 	for _, g := range s.groups {
 		for t := g.first; t != nil; t = t.right {
 			name := g.name + "/" + t.name
-			if counts[name]++; counts[name] == 1 && len(d.Stacks) < maxStacks {
+			counts[name]++
+			if counts[name] == 1 && len(d.Stacks) < maxStacks {
 				d.Stacks = append(d.Stacks, t.stackTrace())
 			}
 		}
 	}
+
 	if len(counts) == 0 {
 		return nil
 	}
+
 	for name, n := range counts {
 		if n > 1 {
 			name += fmt.Sprintf(" (%d)", n)
 		}
 		d.Waiting = append(d.Waiting, name)
 	}
+
 	slices.Sort(d.Waiting)
 	return d
 }
@@ -97,18 +102,24 @@ func (s *Scheduler) startWatchdog() *watchdog {
 	go func() {
 		tick := time.NewTicker(timeout / checksPerTimeout)
 		defer tick.Stop()
-		last, same := w.beats.Load(), 0
+
+		last := w.beats.Load()
+		same := 0
 		for {
 			select {
 			case <-w.done:
 				return
 			case <-tick.C:
 			}
+
 			if now := w.beats.Load(); now != last {
 				last, same = now, 0
-			} else if same++; same > checksPerTimeout {
-				onStuck(s.stuckReport())
-				return
+			} else {
+				same++
+				if same > checksPerTimeout {
+					onStuck(s.stuckReport())
+					return
+				}
 			}
 		}
 	}()
@@ -134,6 +145,7 @@ func (s *Scheduler) stuckReport() string {
 			}
 		}
 	}
+
 	// Dumping all goroutines is the only way to get the hung task's stack.
 	stacks := make([]byte, 4<<20)
 	b.Write(stacks[:runtime.Stack(stacks, true)])

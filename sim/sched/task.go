@@ -72,17 +72,24 @@ func (g *Group) Name() string { return g.name }
 // name appears in reports and traces, and need not be unique.
 func (g *Group) Go(name string, work func()) {
 	s := g.s
-	if g.dead || s.current != nil && s.current.killed {
+	if g.dead || (s.current != nil && s.current.killed) {
 		return
 	}
+
 	t := s.coroutine()
 	s.ids++
-	t.id, t.name, t.group, t.work = s.ids, name, g, work
-	t.killed, t.debt, t.until = false, 0, 0
+	t.id = s.ids
+	t.name = name
+	t.group = g
+	t.work = work
+	t.killed = false
+	t.debt = 0
+	t.until = 0
 	t.parked, t.parent = true, ""
 	if s.current != nil {
 		t.parent = s.current.name
 	}
+
 	g.add(t)
 	s.push(event{at: s.local(), task: t, generation: t.generation})
 }
@@ -118,7 +125,11 @@ func (g *Group) Kill() {
 	if g.s.current != nil {
 		panic("sched: Kill called by a task: use After")
 	}
-	g.dead, g.paused, g.held = true, false, nil
+
+	g.dead = true
+	g.paused = false
+	g.held = nil
+
 	for g.first != nil {
 		t := g.first
 		g.remove(t)
@@ -157,8 +168,10 @@ func (s *Scheduler) coroutine() *Task {
 		s.idle = s.idle[:n-1]
 		return t
 	}
+
 	t := &Task{s: s}
 	t.contextWait.task = t
+
 	t.next, t.stop = iter.Pull(func(yield func(struct{}) bool) {
 		t.yield = yield
 		for s.perform(t) && yield(struct{}{}) {
@@ -179,6 +192,7 @@ func (s *Scheduler) perform(t *Task) bool {
 			}
 		}
 	}()
+
 	t.work()
 	t.group.remove(t)
 	t.work = nil
@@ -219,6 +233,7 @@ func (t *Task) park() {
 	t.parked = true
 	t.until = t.s.now + t.debt
 	t.debt = 0
+
 	for t.yield(struct{}{}) {
 		if !t.parked {
 			return
@@ -255,6 +270,7 @@ func (s *Scheduler) Sleep(ctx Context, d time.Duration) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	c := contextOf(ctx)
 	s.push(event{at: s.local() + max(int64(d), 0), task: t, generation: t.generation, sleep: true})
 	t.sleeping = true
@@ -262,6 +278,7 @@ func (s *Scheduler) Sleep(ctx Context, d time.Duration) error {
 		t.park()
 		return nil
 	}
+
 	c.add(t)
 	t.park()
 	t.contextWait.unlink()

@@ -44,6 +44,7 @@ func (x *search) faults() {
 	x.list("faults", len(x.best.Scenario.Faults), func(s *spec.Scenario, from, to int) {
 		s.Faults = slices.Delete(s.Faults, from, to)
 	})
+
 	for i := range x.best.Scenario.Faults {
 		what := fmt.Sprintf("fault %d (%s)", i+1, x.best.Scenario.Faults[i].Kind)
 		if x.try(func(s *spec.Scenario) { s.Faults[i].Every = 0 }) {
@@ -62,9 +63,12 @@ func (x *search) groups() {
 	x.list("groups", len(x.best.Scenario.Groups), func(s *spec.Scenario, from, to int) {
 		s.Groups = slices.Delete(s.Groups, from, to)
 	})
+
 	for i := range x.best.Scenario.Groups {
 		if x.try(func(s *spec.Scenario) {
-			s.Groups[i].Batch, s.Groups[i].Order, s.Groups[i].Hot = 0, "", spec.Hot{}
+			s.Groups[i].Batch = 0
+			s.Groups[i].Order = ""
+			s.Groups[i].Hot = spec.Hot{}
 		}) {
 			x.logf("group %s reads single files, at random", x.best.Scenario.Groups[i].Name)
 		}
@@ -83,6 +87,7 @@ func (x *search) keys(what string, of func(*spec.Scenario) *map[string]int) {
 			delete(*of(s), name)
 		}
 	})
+
 	alike := func(s *spec.Scenario) {
 		for _, name := range names(s) {
 			(*of(s))[name] = 1
@@ -99,12 +104,14 @@ func (x *search) times() {
 	if x.try(func(s *spec.Scenario) { s.Settle = 0 }) {
 		x.logf("without settling")
 	}
+
 	seconds := func(d time.Duration) int { return int((d + time.Second - 1) / time.Second) }
 	x.number("settle, in s", 0, 1, func(s *spec.Scenario) int {
 		return seconds(s.Settle)
 	}, func(s *spec.Scenario, n int) {
 		s.Settle = time.Duration(n) * time.Second
 	})
+
 	x.number("duration, in s", 1, 1, func(s *spec.Scenario) int {
 		return seconds(s.Duration)
 	}, func(s *spec.Scenario, n int) {
@@ -141,25 +148,30 @@ func (x *search) sizes() {
 			x.logf("%s is the default", key.name)
 		}
 	}
+
 	x.number("clients", 1, 1, func(s *spec.Scenario) int { return s.Clients }, func(s *spec.Scenario, n int) {
 		s.Clients = n
 	})
 	x.number("workers", 1, 1, func(s *spec.Scenario) int { return s.Workers }, func(s *spec.Scenario, n int) {
 		s.Workers = n
 	})
+
 	for _, masters := range []int{1, 3} {
 		if x.best.Scenario.Masters > masters && x.try(func(s *spec.Scenario) { s.Masters = masters }) {
 			x.logf("masters: %d", masters)
 		}
 	}
+
 	x.number("files", 0, 1, func(s *spec.Scenario) int { return s.Files }, func(s *spec.Scenario, n int) {
 		s.Files = n
 	})
+
 	x.number("registers", 0, 1, func(s *spec.Scenario) int {
 		return s.Registers
 	}, func(s *spec.Scenario, n int) {
 		s.Registers = n
 	})
+
 	x.number("fileSize", 0, 100, func(s *spec.Scenario) int {
 		return int(s.FileSize)
 	}, func(s *spec.Scenario, n int) { s.FileSize = spec.Size(n) })

@@ -19,7 +19,9 @@ func TestAnyFailure(t *testing.T) {
 		full := large()
 		fault := full.Faults[rnd.IntN(len(full.Faults))].Kind
 		operation := operations[rnd.IntN(len(operations))]
-		clients, workers, files := 1+rnd.IntN(9), 1+rnd.IntN(5), rnd.IntN(51)
+		clients := 1 + rnd.IntN(9)
+		workers := 1 + rnd.IntN(5)
+		files := rnd.IntN(51)
 		length := time.Duration(1+rnd.IntN(30)) * time.Second
 		needs := func(s *spec.Scenario) bool {
 			return has(s, fault) && s.Mix[operation] > 0 && s.Clients >= clients && s.Workers >= workers &&
@@ -28,7 +30,8 @@ func TestAnyFailure(t *testing.T) {
 		runs, seen := 0, map[string]bool{}
 		o := failing(func(s *spec.Scenario, seed uint64) string {
 			text, err := s.Text()
-			if runs++; err != nil || seen[fmt.Sprint(seed, text)] {
+			runs++
+			if err != nil || seen[fmt.Sprint(seed, text)] {
 				t.Errorf("run %d repeats an earlier run: %v", runs, err)
 			}
 			seen[fmt.Sprint(seed, text)] = true
@@ -37,11 +40,13 @@ func TestAnyFailure(t *testing.T) {
 			}
 			return ""
 		})
+
 		o.Runs, o.Seeds = 3000, 1
 		r, err := Shrink(t.Context(), full, 1, o)
 		if err != nil || !r.Done || r.Runs != runs {
 			t.Fatalf("seed %d: %v, done %t, %d runs of %d", seed, err, r.Done, r.Runs, runs)
 		}
+
 		s := r.Last.Scenario
 		if !needs(s) || len(s.Faults) != 1 || len(s.Mix) != 1 || s.Clients != clients || s.Workers != workers ||
 			s.Duration != length ||
@@ -58,14 +63,16 @@ func TestRunLimit(t *testing.T) {
 	for limit := 1; limit < 40; limit += 3 {
 		runs := 0
 		o := failing(func(s *spec.Scenario, _ uint64) string {
-			if runs++; has(s, "cut-leader") {
+			runs++
+			if has(s, "cut-leader") {
 				return "this"
 			}
 			return ""
 		})
+
 		o.Runs = limit
 		r, err := Shrink(t.Context(), large(), 1, o)
-		if err != nil || runs > limit || r.Done && runs == limit || !has(r.Last.Scenario, "cut-leader") {
+		if err != nil || runs > limit || (r.Done && runs == limit) || !has(r.Last.Scenario, "cut-leader") {
 			t.Errorf("at most %d runs: %d, done %t, %v", limit, runs, r.Done, err)
 		}
 	}

@@ -63,6 +63,7 @@ func Shrink(ctx context.Context, s *spec.Scenario, seed uint64, o Options) (*Res
 	if o.Run == nil {
 		o.Run = run
 	}
+
 	first := o.Run(ctx, s, seed)
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -70,6 +71,7 @@ func Shrink(ctx context.Context, s *spec.Scenario, seed uint64, o Options) (*Res
 	if first.Failure == (scenario.Failure{}) {
 		return nil, fmt.Errorf("shrink scenario %q with seed %d: %w", s.Name, seed, ErrNoFailure)
 	}
+
 	x := &search{ctx: ctx, o: o, first: first, best: first, runs: 1, seen: map[string]bool{}}
 	x.logf("seed %d fails with %s: %s", seed, first.Failure.Kind, first.Failure.Message)
 	done := x.rounds()
@@ -104,10 +106,12 @@ func (x *search) try(change func(s *spec.Scenario)) bool {
 	if s.Check() != nil || !x.isNew(s) {
 		return false
 	}
+
 	for i := range uint64(x.o.Seeds) {
 		if x.exhausted() {
 			return false
 		}
+
 		x.runs++
 		out := x.o.Run(x.ctx, s, x.best.Seed+i)
 		if x.ctx.Err() == nil && out.Failure.Kind == x.first.Failure.Kind {
@@ -163,6 +167,7 @@ func (r *Result) Summary() string {
 			parts = append(parts, fmt.Sprintf("%d of %d %s", is, was, what))
 		}
 	}
+
 	count("faults", len(a.Faults), len(b.Faults))
 	count("groups", len(a.Groups), len(b.Groups))
 	count("buggify points", len(a.Buggify), len(b.Buggify))
@@ -172,17 +177,20 @@ func (r *Result) Summary() string {
 	count("workers", a.Workers, b.Workers)
 	count("masters", a.Masters, b.Masters)
 	count("files", a.Files, b.Files)
+
 	length := func(what string, was, is time.Duration) {
 		if was != is {
 			parts = append(parts, fmt.Sprintf("%v of %v of %s", is, was, what))
 		}
 	}
+
 	length("load", a.Duration, b.Duration)
 	length("settling", a.Settle, b.Settle)
 	left := "nothing could be dropped"
 	if len(parts) > 0 {
 		left = "kept " + strings.Join(parts, ", ")
 	}
+
 	end := "nothing more can be dropped"
 	if !r.Done {
 		end = "the search was cut short"

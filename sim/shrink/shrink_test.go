@@ -28,6 +28,7 @@ func large() *spec.Scenario {
 			LargeSize: 1 << 20, WriteTypes: map[string]int{"MUST_CACHE": 2, "THROUGH": 1},
 		},
 	}
+
 	for i, kind := range []string{
 		"kill-leader", "cut-client", "restart-worker", "kill-leader", "cut-leader", "cut-zone", "cut-client",
 	} {
@@ -73,10 +74,12 @@ func TestMinimum(t *testing.T) {
 		}
 		return "this"
 	}
+
 	r, err := Shrink(t.Context(), large(), 1, failing(rule))
 	if err != nil || !r.Done || r.First.Seed != 1 || r.Last.Failure.Kind != "this" {
 		t.Fatalf("%v, %+v", err, r)
 	}
+
 	s := r.Last.Scenario
 	want := &spec.Scenario{
 		Name: "large", Masters: 3, Workers: 2, Clients: 3, Duration: 11 * time.Second, Settle: 4 * time.Second,
@@ -87,14 +90,17 @@ func TestMinimum(t *testing.T) {
 	if !reflect.DeepEqual(s, want) {
 		t.Errorf("got\n%+v\nwant\n%+v", s, want)
 	}
+
 	f := s.Faults
 	if len(f) != 2 || f[0].Kind != "cut-leader" || f[1].Kind != "cut-zone" || f[0].Every+f[1].Every != 0 ||
 		f[0].For < 1200*time.Millisecond || f[0].For > 1300*time.Millisecond || f[1].For != 0 {
 		t.Errorf("remaining faults: %+v", f)
 	}
+
 	if r.Last.Seed%5 != 2 || rule(s, r.Last.Seed) != "this" {
 		t.Errorf("seed %d does not reproduce the failure", r.Last.Seed)
 	}
+
 	for _, want := range []string{
 		"2 of 7 faults", "1 of 5 kinds of operations", "1 of 2 write types", "3 of 9 clients", "2 of 5 workers",
 		"3 of 5 masters", "17 of 50 files", "11s of 30s of load",
@@ -140,6 +146,7 @@ faults:
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	left := func(rule func(s *spec.Scenario) bool) string {
 		r, err := Shrink(t.Context(), s, 1, failing(func(s *spec.Scenario, _ uint64) string {
 			if rule(s) {
@@ -150,12 +157,14 @@ faults:
 		if err != nil || !r.Done {
 			t.Fatalf("%v, %+v", err, r)
 		}
+
 		text, err := r.Last.Scenario.Text()
 		if err != nil {
 			t.Fatal(err)
 		}
 		return text
 	}
+
 	got := left(func(s *spec.Scenario) bool {
 		return len(s.Groups) > 0 && s.Groups[len(s.Groups)-1].Mix["write"] > 0
 	})
@@ -164,6 +173,7 @@ faults:
 	if got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
+
 	if again := left(func(s *spec.Scenario) bool {
 		return s.Store.Model == "object" && s.Tables.Count == 3 && s.Blocks == 100
 	}); !strings.Contains(again, "model: object") || !strings.Contains(again, "count: 3") ||
@@ -184,12 +194,15 @@ func TestDeterminism(t *testing.T) {
 			}
 			return ""
 		})
+
 		o.Progress = &progress[i]
 		var err error
-		if results[i], err = Shrink(t.Context(), input, 1, o); err != nil {
+		results[i], err = Shrink(t.Context(), input, 1, o)
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if !reflect.DeepEqual(results[0], results[1]) || progress[0].String() != progress[1].String() ||
 		strings.Count(progress[0].String(), "\n") < 10 {
 		t.Errorf("%+v\n%s\nand %+v\n%s", results[0], &progress[0], results[1], &progress[1])
@@ -207,6 +220,7 @@ func TestBounds(t *testing.T) {
 	if err != nil || !full.Done || full.Runs > 60 {
 		t.Fatalf("%v, %+v", err, full)
 	}
+
 	for _, bound := range []int{1, 2, 7, full.Runs} {
 		o := failing(always)
 		o.Runs = bound
@@ -221,6 +235,7 @@ func TestBounds(t *testing.T) {
 			t.Errorf("at most %d: %v, %d runs, %+v", bound, err, runs, r)
 		}
 	}
+
 	seen := map[string]int{}
 	o := failing(func(s *spec.Scenario, seed uint64) string {
 		text, _ := s.Text()
@@ -230,9 +245,11 @@ func TestBounds(t *testing.T) {
 		}
 		return "this"
 	})
+
 	if r, err := Shrink(t.Context(), large(), 1, o); err != nil || len(r.Last.Scenario.Faults) != 3 {
 		t.Errorf("%v, %+v", err, r)
 	}
+
 	for what, n := range seen {
 		if n > 1 {
 			t.Errorf("%d times: seed and scenario %s", n, what)
@@ -248,10 +265,12 @@ func TestNothingToShrink(t *testing.T) {
 	})); !errors.Is(err, ErrNoFailure) || r != nil || !strings.Contains(err.Error(), `"large" with seed 1`) {
 		t.Errorf("%v, %+v", err, r)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	runs := 0
 	r, err := Shrink(ctx, large(), 1, failing(func(*spec.Scenario, uint64) string {
-		if runs++; runs == 4 {
+		runs++
+		if runs == 4 {
 			cancel()
 		}
 		return "this"
@@ -260,6 +279,7 @@ func TestNothingToShrink(t *testing.T) {
 		len(r.Last.Scenario.Faults) == len(large().Faults) {
 		t.Errorf("%v, %+v", err, r)
 	}
+
 	if r, err := Shrink(ctx, large(), 1, failing(func(*spec.Scenario, uint64) string {
 		return "this"
 	})); !errors.Is(err, context.Canceled) || r != nil {
@@ -278,17 +298,22 @@ func TestRealRuns(t *testing.T) {
 		}
 		return o
 	}
+
 	s := large()
-	s.Duration, s.Settle, s.Masters = 14*time.Second, 5*time.Second, 3
+	s.Duration = 14 * time.Second
+	s.Settle = 5 * time.Second
+	s.Masters = 3
 	r, err := Shrink(t.Context(), s, 3, Options{Run: planted, Seeds: 2})
 	if err != nil || !r.Done {
 		t.Fatalf("%v, %+v", err, r)
 	}
+
 	got := r.Last.Scenario
 	if len(got.Faults) != 1 || got.Faults[0].Kind != "kill-leader" || len(got.Mix) != 1 || got.Mix["write"] != 1 ||
 		got.Clients != 1 || got.Workers != 1 || got.Masters != 1 || got.Settle != 0 || got.Files != 0 {
 		t.Errorf("got %+v", got)
 	}
+
 	if again := planted(t.Context(), got, r.Last.Seed); again.Failure.Kind != "planted" ||
 		again.Report.History != r.Last.Report.History {
 		t.Errorf("the shrunk scenario has history %s and %+v", again.Report.History, again.Failure)

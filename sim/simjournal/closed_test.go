@@ -13,12 +13,14 @@ func TestAfterClose(t *testing.T) {
 	for _, size := range []int{1, 3} {
 		f := newTestCluster(t, 1, size)
 		f.run(5 * time.Second)
+
 		i := f.leader()
 		m := f.live[i]
 		f.runOn(i, func() {
 			if err := m.Close(); err != nil {
 				t.Error(err)
 			}
+
 			term, last := m.s.term, m.s.last()
 			_, snapshot := m.Snapshot(background)
 			_, members := m.Members(background)
@@ -33,6 +35,7 @@ func TestAfterClose(t *testing.T) {
 					t.Errorf("%d members: %s after Close: %v", size, what, err)
 				}
 			}
+
 			if err := m.Close(); err != nil {
 				t.Errorf("closed twice: %v", err)
 			}

@@ -27,6 +27,7 @@ func (q *Quorum) announceExit(exited *Member) {
 		if m == nil || !m.node.Alive() {
 			continue
 		}
+
 		m.node.Go("journal probe", func() {
 			here, there := m.node.Name(), exited.node.Name()
 			if m.node.Sleep(m.ctx, exitDelay) == nil && m.leaderID == exited.id && q.live[exited.id] == nil &&
@@ -47,7 +48,8 @@ func (m *Member) suspectsLeader() bool {
 // detectFailures checks the leader periodically, and as soon as its process exits.
 func (m *Member) detectFailures() {
 	for seen := m.leaderExited; m.waitUpTo(m.q.timing.Heartbeat/5, func() bool { return m.leaderExited != seen }); {
-		if seen = m.leaderExited; m.suspectsLeader() && m.mayCampaign() {
+		seen = m.leaderExited
+		if m.suspectsLeader() && m.mayCampaign() {
 			m.campaignEarly()
 		}
 	}

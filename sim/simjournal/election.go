@@ -17,6 +17,7 @@ func (m *Member) tick() {
 			m.checkLease()
 			continue
 		}
+
 		wait := max(m.lastContact, m.timerFired) + m.timeout - m.now()
 		if wait > 0 {
 			if m.node.Sleep(m.ctx, wait) != nil {
@@ -24,6 +25,7 @@ func (m *Member) tick() {
 			}
 			continue // the leader may have made contact meanwhile
 		}
+
 		m.timerFired, m.timeout, m.leaderID = m.now(), m.electionTimeout(), ""
 		if m.mayCampaign() && m.role != leader {
 			m.requestVotes(true, m.s.term+1)
@@ -45,7 +47,7 @@ func (m *Member) checkLease() {
 	}
 	since := m.now() - m.q.timing.Lease
 	if !m.majority(func(id string) bool {
-		return id == m.id || m.peers[id] != nil && m.peers[id].lastContact >= since
+		return id == m.id || (m.peers[id] != nil && m.peers[id].lastContact >= since)
 	}) {
 		m.becomeFollower(m.s.term, "")
 		m.lastContact = m.now()
@@ -73,10 +75,12 @@ func (m *Member) requestVotes(pre bool, term uint64) {
 			return
 		}
 	}
+
 	votes := map[string]bool{m.id: true}
 	m.votes = votes
 	last := m.s.last()
 	lastTerm, _ := m.s.termAt(last)
+
 	won := func() {
 		switch {
 		case m.stopped() || m.role == leader || !m.majority(func(id string) bool { return votes[id] }):
@@ -88,6 +92,7 @@ func (m *Member) requestVotes(pre bool, term uint64) {
 			m.becomeLeader()
 		}
 	}
+
 	for _, id := range m.others() {
 		m.send(id, "vote", smallMessage, func(p *Member) {
 			granted, theirs := p.vote(pre, term, m.id, last, lastTerm)
@@ -119,9 +124,10 @@ func (m *Member) vote(pre bool, term uint64, candidate string, last, lastTerm ui
 	if term < m.s.term {
 		return false, m.s.term
 	}
+
 	mine := m.s.last()
 	myTerm, _ := m.s.termAt(mine)
-	upToDate := lastTerm > myTerm || lastTerm == myTerm && last >= mine
+	upToDate := lastTerm > myTerm || (lastTerm == myTerm && last >= mine)
 	upToDate = upToDate && (!m.s.learner || last == 0) // a learner votes only in the bootstrap election
 	if pre {
 		leaderless := m.role != leader && m.leaderID == "" && m.now()-m.lastContact >= m.q.timing.Heartbeat*9/10
@@ -130,9 +136,10 @@ func (m *Member) vote(pre bool, term uint64, candidate string, last, lastTerm ui
 	if term > m.s.term {
 		m.becomeFollower(term, "")
 	}
-	if !upToDate || m.s.vote != "" && m.s.vote != candidate {
+	if !upToDate || (m.s.vote != "" && m.s.vote != candidate) {
 		return false, m.s.term
 	}
+
 	m.s.vote, m.s.learner = candidate, false
 	m.lastContact = m.now()
 	m.sync()
@@ -144,10 +151,14 @@ func (m *Member) vote(pre bool, term uint64, candidate string, last, lastTerm ui
 // contacted, so that the leader's lease does not expire immediately.
 func (m *Member) becomeLeader() {
 	term := m.s.term
-	m.role, m.leaderID, m.term, m.transferring = leader, m.id, term, false
+	m.role = leader
+	m.leaderID = m.id
+	m.term = term
+	m.transferring = false
 	m.peers = map[string]*progress{}
 	m.note("leads term %d", term)
 	m.append(entry{})
+
 	for _, id := range m.others() {
 		m.startPeer(id)
 	}
@@ -196,7 +207,7 @@ func (m *Member) transferTo(to string, timeout time.Duration) bool {
 	term := m.s.term
 	leads := func() bool { return m.role == leader && m.s.term == term }
 	m.transferring = true
-	m.waitUpTo(timeout, func() bool { return !leads() || m.peers[to] != nil && m.peers[to].match >= m.s.last() })
+	m.waitUpTo(timeout, func() bool { return !leads() || (m.peers[to] != nil && m.peers[to].match >= m.s.last()) })
 	if leads() {
 		m.send(to, "elect", smallMessage, func(p *Member) { p.timeoutNow(term) })
 		m.waitUpTo(timeout, func() bool { return !leads() })

@@ -31,14 +31,16 @@ func (m *Member) VerifyLeader(ctx context.Context) error {
 	if m.role != leader {
 		return m.notLeader(op)
 	}
+
 	term := m.s.term
 	m.round++
 	round := m.round
 	m.notify()
+
 	leads := func() bool { return m.role == leader && m.s.term == term }
 	err := m.waitUntil(ctx, op, func() bool {
 		return !leads() || m.majority(func(id string) bool {
-			return id == m.id || m.peers[id] != nil && m.peers[id].round >= round
+			return id == m.id || (m.peers[id] != nil && m.peers[id].round >= round)
 		})
 	})
 	if err == nil && !leads() {
@@ -62,6 +64,7 @@ func (m *Member) commitInternal(ctx context.Context, op string, e entry) error {
 	if m.role != leader || m.transferring {
 		return m.notLeader(op)
 	}
+
 	term := m.s.term
 	index := m.append(e)
 	if err := m.waitUntil(ctx, op, func() bool {
@@ -69,7 +72,8 @@ func (m *Member) commitInternal(ctx context.Context, op string, e entry) error {
 	}); err != nil {
 		return err
 	}
-	if have, known := m.s.termAt(index); m.applied < index || known && have != term {
+
+	if have, known := m.s.termAt(index); m.applied < index || (known && have != term) {
 		return m.notLeader(op)
 	}
 	return nil
@@ -121,9 +125,11 @@ func (m *Member) Add(ctx context.Context, x journal.Member) error {
 		// that member keeps the leader role after Close.
 		return errClosed("add member")
 	}
+
 	if m.role != leader {
 		return m.notLeader("add member")
 	}
+
 	all := slices.DeleteFunc(slices.Clone(m.members()), func(y journal.Member) bool { return y.ID == x.ID })
 	x.Voter, x.Leader = true, false
 	return m.changeMembers(ctx, "add member", append(all, x))
@@ -137,9 +143,11 @@ func (m *Member) Remove(ctx context.Context, id string) error {
 		// that member keeps the leader role after Close.
 		return errClosed("remove member")
 	}
+
 	if m.role != leader {
 		return m.notLeader("remove member")
 	}
+
 	all := slices.DeleteFunc(slices.Clone(m.members()), func(y journal.Member) bool { return y.ID == id })
 	if len(all) == len(m.members()) {
 		return dfs.Errorf(dfs.InvalidArgument, "remove member", id, "it is not a member")
@@ -155,10 +163,12 @@ func (m *Member) changeMembers(ctx context.Context, op string, all []journal.Mem
 			return dfs.Errorf(dfs.Conflict, op, "", "another membership change is in progress")
 		}
 	}
+
 	done := m.commitInternalAsync(op, entry{members: all})
 	for _, id := range m.others() {
 		m.startPeer(id)
 	}
+
 	for id := range m.peers {
 		if !slices.ContainsFunc(all, func(x journal.Member) bool { return x.ID == id }) {
 			delete(m.peers, id)
@@ -179,7 +189,7 @@ func (m *Member) commitInternalAsync(op string, e entry) func(context.Context) e
 		if err := m.waitUntil(ctx, op, func() bool { return m.applied >= index || m.s.term != term }); err != nil {
 			return err
 		}
-		if have, known := m.s.termAt(index); m.applied < index || known && have != term {
+		if have, known := m.s.termAt(index); m.applied < index || (known && have != term) {
 			return m.notLeader(op)
 		}
 		return nil
@@ -220,6 +230,7 @@ func (m *Member) Status() journal.Status {
 	if m.s.snap != nil {
 		st.SnapshotIndex = m.s.snap.index
 	}
+
 	for i := range m.s.log {
 		st.LogBytes += int64(m.s.log[i].size())
 	}
@@ -233,19 +244,24 @@ func (m *Member) Close() error {
 	if m.stopped() {
 		return nil
 	}
+
 	if m.role == leader {
 		if to := m.mostAdvanced(); to != "" {
 			m.transferTo(to, m.q.timing.Heartbeat*2)
 		}
 	}
+
 	m.closed = true
 	m.s.synced = m.s.last()
+
 	for _, index := range sortedKeys(m.pending) {
 		m.pending[index].resolve(0, errClosed("propose"))
 	}
+
 	if m.q.live[m.id] == m {
 		delete(m.q.live, m.id)
 	}
+
 	m.notify()
 	m.cancel()
 	return nil
@@ -258,6 +274,7 @@ func (m *Member) takeSnapshots() {
 	if m.s.snap != nil {
 		taken = m.s.snap.index
 	}
+
 	due := func() bool { return m.applied > taken+uint64(m.q.timing.snapshot()) }
 	for m.waitUntil(m.ctx, "", due) == nil {
 		taken = m.applied
@@ -275,17 +292,20 @@ func (m *Member) Snapshot(ctx context.Context) (uint64, error) {
 	if m.stopped() {
 		return 0, errClosed("snapshot")
 	}
+
 	index := m.applied
 	term, known := m.s.termAt(index)
 	if m.s.snap != nil && (index <= m.s.snap.index || !known) {
 		return m.s.snap.index, nil
 	}
+
 	fs := m.node.FS()
 	dir := fmt.Sprintf("simjournal-snapshot-%s-%d", m.id, index)
 	state, err := m.sm.Checkpoint(dir)
 	if err != nil {
 		return 0, err
 	}
+
 	snap := &snapshot{index: index, term: term, state: state, files: map[string][]byte{}}
 	snap.members = m.membersAt(index)
 	if err := readTree(fs, dir, "", snap.files); err != nil {
@@ -294,10 +314,12 @@ func (m *Member) Snapshot(ctx context.Context) (uint64, error) {
 	if err := fs.RemoveAll(dir); err != nil {
 		return 0, err
 	}
+
 	m.sync()
 	if m.stopped() {
 		return 0, errClosed("snapshot")
 	}
+
 	probeSnapshot.Reached(m.node)
 	m.s.snap = snap
 	limit := min(index, m.firstUnflushed()-1)
@@ -331,6 +353,7 @@ func (m *Member) sendSnapshot(id string, p *progress, term uint64) {
 	for name, data := range snap.files {
 		bytes += len(name) + len(data)
 	}
+
 	m.send(id, "snapshot", bytes, func(f *Member) {
 		ok, theirs := f.installSnapshot(term, m.id, snap)
 		f.send(m.id, "snapshot answer", smallMessage, func(*Member) {
@@ -346,6 +369,7 @@ func (m *Member) installSnapshot(term uint64, from string, snap *snapshot) (ok b
 	if term < m.s.term {
 		return false, m.s.term
 	}
+
 	m.leaderContact(term, from)
 	if snap.index <= m.commit {
 		return true, m.s.term
@@ -354,24 +378,31 @@ func (m *Member) installSnapshot(term uint64, from string, snap *snapshot) (ok b
 		return false, m.s.term
 	}
 	defer m.applying.Unlock()
+
 	if snap.index <= m.commit { // replicated through the log meanwhile
 		return true, m.s.term
 	}
+
 	// Simulate the fsync of the snapshot before restoring it, so that a crash cannot leave the
 	// state machine ahead of the log.
 	m.sync()
 	if m.stopped() {
 		return false, m.s.term
 	}
+
 	probeInstalled.Reached(m.node)
 	m.s.snap = snap
-	m.s.log, m.s.trimmed, m.s.trimmedTerm, m.s.synced = nil, snap.index, snap.term, snap.index
+	m.s.log = nil
+	m.s.trimmed = snap.index
+	m.s.trimmedTerm = snap.term
+	m.s.synced = snap.index
 	m.s.scanned, m.s.changed = snap.index, nil
 	m.truncations++
 	m.commit, m.applied = snap.index, snap.index
 	if err := m.restore(snap); err != nil {
 		panic(fmt.Sprintf("simjournal: restore a snapshot: %v", err)) // the file system is in memory
 	}
+
 	m.lastContact = m.now()
 	m.notify()
 	return true, m.s.term
@@ -387,10 +418,12 @@ func (m *Member) restore(snap *snapshot) error {
 		if err := fs.MkdirAll(fs.PathDir(path), 0o755); err != nil {
 			return err
 		}
+
 		f, err := fs.Create(path, vfs.WriteCategoryUnspecified)
 		if err != nil {
 			return err
 		}
+
 		// Copy the data, because the snapshot is shared with the leader and an in-memory file
 		// system may modify its argument (Pebble's does under the race detector).
 		if _, err := f.Write(slices.Clone(snap.files[name])); err != nil {
@@ -403,6 +436,7 @@ func (m *Member) restore(snap *snapshot) error {
 			return err
 		}
 	}
+
 	if len(snap.files) == 0 {
 		if err := fs.MkdirAll(dir, 0o755); err != nil {
 			return err
@@ -417,22 +451,26 @@ func readTree(fs vfs.FS, dir, below string, into map[string][]byte) error {
 	if err != nil {
 		return err
 	}
+
 	for _, name := range names {
 		path := fs.PathJoin(below, name)
 		info, err := fs.Stat(fs.PathJoin(dir, path))
 		if err != nil {
 			return err
 		}
+
 		if info.IsDir() {
 			if err := readTree(fs, dir, path, into); err != nil {
 				return err
 			}
 			continue
 		}
+
 		f, err := fs.Open(fs.PathJoin(dir, path))
 		if err != nil {
 			return err
 		}
+
 		data, err := io.ReadAll(f)
 		_ = f.Close()
 		if err != nil {

@@ -88,12 +88,14 @@ func (q *Quorum) Open(node *world.Node, id string, sm journal.StateMachine) (*Me
 		s = &store{learner: true}
 		q.stores[id] = s
 	}
+
 	m := &Member{q: q, node: node, id: id, sm: sm, s: s, applying: host.NewMutex(node),
 		slots: host.NewSemaphore(node, maxInFlight), pending: map[uint64]*pending{}}
 	m.ctx, m.cancel = node.WithCancel(context.Background())
 	if err := m.recover(); err != nil {
 		return nil, err
 	}
+
 	m.lastContact, m.timeout = m.now(), m.electionTimeout()
 	q.live[id], q.nodes[id] = m, node
 	node.Go("journal ticker", m.tick)
@@ -118,11 +120,13 @@ func (m *Member) recover() error {
 		return dfs.Errorf(dfs.Corrupted, op, m.id,
 			"the state has entry %d, the log ends at %d: entries that were acknowledged are missing", applied, end)
 	}
+
 	if s.snap != nil && s.snap.state > m.sm.AppliedIndex() {
 		if err := m.restore(s.snap); err != nil {
 			return err
 		}
 	}
+
 	if m.sm.AppliedIndex() < s.trimmed && m.firstDataAfter(m.sm.AppliedIndex()) > s.trimmed && s.snap == nil {
 		return dfs.Errorf(dfs.Corrupted, op, m.id, "the state has entry %d, the log begins at %d",
 			m.sm.AppliedIndex(), s.first())
@@ -130,6 +134,7 @@ func (m *Member) recover() error {
 	if s.snap != nil {
 		m.commit, m.applied = s.snap.index, s.snap.index
 	}
+
 	m.commit = max(m.commit, min(m.sm.AppliedIndex(), s.last()))
 	m.applied = max(m.applied, m.commit, s.trimmed)
 	m.commit = m.applied
@@ -179,6 +184,7 @@ func (m *Member) notify() {
 			left = append(left, w)
 		}
 	}
+
 	clear(m.waiters[len(left):])
 	m.waiters = left
 }
@@ -191,6 +197,7 @@ func (m *Member) waitUntil(ctx context.Context, op string, ok func() bool) error
 		if m.stopped() {
 			return errClosed(op)
 		}
+
 		w := &waiter{ok, m.node.NewEvent()}
 		m.waiters = append(m.waiters, w)
 		if err := w.ready.Wait(ctx); err != nil {
@@ -231,7 +238,8 @@ func (m *Member) others() []string {
 
 // majority reports whether ok is true for a majority of the current members.
 func (m *Member) majority(ok func(id string) bool) bool {
-	n, all := 0, m.members()
+	n := 0
+	all := m.members()
 	for _, x := range all {
 		if ok(x.ID) {
 			n++

@@ -25,16 +25,19 @@ func TestStoreModel(t *testing.T) {
 			}
 			return all[index].members
 		}
+
 		for step := range 600 {
 			last, taken := uint64(len(all)-1), uint64(0)
 			if s.snap != nil {
 				taken = s.snap.index
 			}
+
 			switch k := rng.IntN(12); {
 			case k < 6:
 				e := entry{index: last + 1, term: all[last].term + uint64(rng.IntN(6)/5), data: []byte("x")}
 				if rng.IntN(5) == 0 {
-					e.data, e.members = nil, []journal.Member{{ID: fmt.Sprint(seed, step)}}
+					e.data = nil
+					e.members = []journal.Member{{ID: fmt.Sprint(seed, step)}}
 				}
 				all, s.log = append(all, e), append(s.log, e)
 			case k < 8:
@@ -52,21 +55,25 @@ func TestStoreModel(t *testing.T) {
 			case k == 11 && taken > 0:
 				s.trim(rng.Uint64N(taken + 1))
 			}
+
 			last = uint64(len(all) - 1)
-			if s.last() != last || s.synced > last || s.first() != 0 && s.first() != s.trimmed+1 {
+			if s.last() != last || s.synced > last || (s.first() != 0 && s.first() != s.trimmed+1) {
 				t.Fatalf("seed %d, step %d: %d to %d, synced %d; want the end at %d",
 					seed, step, s.first(), s.last(), s.synced, last)
 			}
+
 			if got, want := s.members(initial), changeAt(last); got[0].ID != want[0].ID {
 				t.Fatalf("seed %d, step %d: the members are %v, want %v", seed, step, got, want)
 			}
+
 			for index := range last + 3 {
-				e, there := s.at(index), index > s.trimmed && index <= last
-				if (e != nil) != there || there && (e.index != index || e.term != all[index].term) {
+				e := s.at(index)
+				there := index > s.trimmed && index <= last
+				if (e != nil) != there || (there && (e.index != index || e.term != all[index].term)) {
 					t.Fatalf("seed %d, step %d: entry %d of %d is %+v", seed, step, index, last, e)
 				}
 				term, known := s.termAt(index)
-				if there && !known || known && (index > last || term != all[index].term) {
+				if (there && !known) || (known && (index > last || term != all[index].term)) {
 					t.Fatalf("seed %d, step %d: the term at %d is %d, known %t", seed, step, index, term, known)
 				}
 			}
@@ -83,13 +90,15 @@ func TestLogMatchingModel(t *testing.T) {
 		// log appends a random suffix to shared. One caller gets even terms and the other odd
 		// terms, so that the two suffixes always conflict.
 		log := func(shared []entry, parity uint64) []entry {
-			out, term := slices.Clone(shared), uint64(2+parity)
+			out := slices.Clone(shared)
+			term := uint64(2 + parity)
 			for range 1 + rng.IntN(12) {
 				term += 2 * uint64(rng.IntN(4)/3)
 				out = append(out, entry{index: uint64(len(out) + 1), term: term, data: []byte("x")})
 			}
 			return out
 		}
+
 		shared := terms(make([]uint64, rng.IntN(4))...)
 		theirs, mine := log(shared, 0), log(shared, 1)
 		f, m := single(t, mine, 50)
@@ -102,20 +111,23 @@ func TestLogMatchingModel(t *testing.T) {
 				if prev > 0 {
 					prevTerm = theirs[prev-1].term
 				}
+
 				ok, match, _ := m.appendEntries(50, "m2", uint64(prev), prevTerm, entries,
 					rng.Uint64N(uint64(len(theirs)+1)))
-				if ok && match != uint64(prev+len(entries)) || !ok && match >= uint64(prev) {
+				if (ok && match != uint64(prev+len(entries))) || (!ok && match >= uint64(prev)) {
 					t.Errorf("seed %d: %d entries after %d got the response %t, %d",
 						seed, len(entries), prev, ok, match)
 				}
 				if ok {
 					agreed = max(agreed, match)
 				}
+
 				if m.s.last() < agreed || m.s.synced < agreed || m.commit > agreed {
 					t.Errorf("seed %d: %d were acknowledged; the log ends at %d, is synced to %d and committed to %d",
 						seed, agreed, m.s.last(), m.s.synced, m.commit)
 					return
 				}
+
 				for i := range agreed {
 					if m.s.log[i].term != theirs[i].term {
 						t.Errorf("seed %d: entry %d of %d acknowledged ones has term %d, want %d",
@@ -125,10 +137,12 @@ func TestLogMatchingModel(t *testing.T) {
 				}
 			}
 		})
+
 		if agreed == uint64(len(theirs)) {
 			sharedAll++
 		}
 	}
+
 	if sharedAll < 10 {
 		t.Errorf("only %d of 25 followers caught up, too few for a meaningful test", sharedAll)
 	}
@@ -143,7 +157,9 @@ func TestMajorities(t *testing.T) {
 		defer func() { m.role = follower }()
 		for range 500 {
 			members := []journal.Member{{ID: "m1"}}
-			m.role, m.commit, m.peers = leader, 0, map[string]*progress{"former": {match: 9}, "stranger": {match: 9}}
+			m.role = leader
+			m.commit = 0
+			m.peers = map[string]*progress{"former": {match: 9}, "stranger": {match: 9}}
 			m.s.synced = rng.Uint64N(10)
 			have := []uint64{m.s.synced}
 			for i := range rng.IntN(7) {
@@ -156,9 +172,11 @@ func TestMajorities(t *testing.T) {
 					m.peers[id] = &progress{match: have[i+1]}
 				}
 			}
+
 			rng.Shuffle(len(members), func(a, b int) { members[a], members[b] = members[b], members[a] })
 			m.q.initial = members
 			m.advanceCommit()
+
 			want := uint64(0)
 			for index := range uint64(10) {
 				n := 0
@@ -171,9 +189,11 @@ func TestMajorities(t *testing.T) {
 					want = index
 				}
 			}
+
 			if m.commit != want {
 				t.Errorf("members have %v: committed is %d, want %d", have, m.commit, want)
 			}
+
 			votes := map[string]bool{"former": true, "stranger": true}
 			for i, x := range members {
 				if got := m.majority(func(id string) bool { return votes[id] }); got != (2*i > len(members)) {
@@ -262,7 +282,7 @@ func TestRecover(t *testing.T) {
 		m := &Member{id: "m1", s: &c.s, sm: stateAt{applied: c.state}}
 		err := m.recover()
 		if (err == nil) != (c.wantErr == "") ||
-			err != nil && (!dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), c.wantErr)) {
+			(err != nil && (!dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), c.wantErr))) {
 			t.Errorf("%s: %v, want %q", c.name, err, c.wantErr)
 		}
 		if err == nil && (m.applied != c.applied || m.commit != c.applied) {
@@ -286,6 +306,7 @@ func TestWaiting(t *testing.T) {
 				woken[name] = m.waitUntil(ctx, "wait", func() bool { return value >= least })
 			})
 		}
+
 		wait("soon", time.Minute, 1)
 		wait("later", time.Minute, 2)
 		wait("never", time.Millisecond, 3)
@@ -295,6 +316,7 @@ func TestWaiting(t *testing.T) {
 		if err, gone := woken["never"]; len(woken) != 1 || !gone || err == nil || len(m.waiters) != before+3 {
 			t.Errorf("after a timeout: %v, %d waiting", woken, len(m.waiters)-before)
 		}
+
 		for value = 1; value <= 2; value++ {
 			m.notify()
 			pause()
@@ -302,13 +324,16 @@ func TestWaiting(t *testing.T) {
 				t.Errorf("at %d: %v, %d wait", value, woken, len(m.waiters)-before)
 			}
 		}
+
 		if woken["soon"] != nil || woken["later"] != nil {
 			t.Errorf("%v", woken)
 		}
+
 		value = 2
 		if err := m.Close(); err != nil {
 			t.Error(err)
 		}
+
 		pause()
 		if !dfs.IsKind(woken["at the end"], dfs.Unavailable) || len(m.waiters) != 0 {
 			t.Errorf("after Close: %v, %d waiting", woken["at the end"], len(m.waiters))

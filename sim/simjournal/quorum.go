@@ -212,11 +212,13 @@ func (s *store) members(initial []journal.Member) []journal.Member {
 	if s.scanned < s.trimmed {
 		s.scanned, s.changed = s.trimmed, nil // a snapshot was installed
 	}
+
 	for ; s.scanned < s.last(); s.scanned++ {
 		if m := s.at(s.scanned + 1).members; m != nil {
 			s.changed = m
 		}
 	}
+
 	if s.changed != nil {
 		return s.changed
 	}
@@ -260,6 +262,7 @@ func (q *Quorum) Recover(c dfs.Cluster) (survivor string) {
 	}).ID
 	q.stores[survivor].recovered = c
 	q.stores[survivor].restored = false
+
 	for _, m := range q.initial {
 		s := *q.stores[survivor]
 		s.log = slices.Clone(s.log)

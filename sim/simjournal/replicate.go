@@ -12,7 +12,8 @@ import (
 // append appends an entry to the leader's log and returns its index. The local sync runs in
 // parallel with replication (dissertation, section 10.2.1).
 func (m *Member) append(e entry) uint64 {
-	e.index, e.term = m.s.last()+1, m.s.term
+	e.index = m.s.last() + 1
+	e.term = m.s.term
 	m.s.log = append(m.s.log, e)
 	m.notify()
 	return e.index
@@ -21,14 +22,17 @@ func (m *Member) append(e entry) uint64 {
 // syncLog syncs the log in batches. Entries appended during a sync wait for the next one.
 func (m *Member) syncLog() {
 	for m.waitUntil(m.ctx, "", func() bool { return m.s.synced < m.s.last() }) == nil {
-		target, cuts := m.s.last(), m.truncations
+		target := m.s.last()
+		cuts := m.truncations
 		if work := m.q.timing.Entry; work > 0 {
 			_ = m.node.Compute(m.ctx, work*time.Duration(target-m.s.synced))
 		}
+
 		m.sync()
 		if m.stopped() {
 			return
 		}
+
 		if cuts == m.truncations {
 			// Advance synced only if the log was not truncated during the sync. After a truncation,
 			// the entries up to target may be new ones that have not been synced.
@@ -47,6 +51,7 @@ func (m *Member) advanceCommit() {
 	if m.role != leader {
 		return
 	}
+
 	var have []uint64
 	for _, x := range m.members() {
 		switch {
@@ -58,6 +63,7 @@ func (m *Member) advanceCommit() {
 			have = append(have, 0)
 		}
 	}
+
 	slices.Sort(have)
 	index := have[(len(have)-1)/2]
 	if term, ok := m.s.termAt(index); ok && term == m.s.term && index > m.commit {
@@ -82,6 +88,7 @@ func (m *Member) replicate(id string, term uint64) {
 			m.sendEntries(id, p, term)
 			m.waitUpTo(m.q.timing.Heartbeat, func() bool { return !p.waiting || m.s.term != term })
 		}
+
 		round, commit := m.round, m.commit
 		m.waitUpTo(max(beat-(m.now()-sent), 0), func() bool {
 			return m.role != leader || m.s.term != term || p.next <= m.s.last() || m.round > round ||
@@ -129,6 +136,7 @@ func (m *Member) sendEntries(id string, p *progress, term uint64) {
 		entries = append(entries, *e)
 		bytes += e.size()
 	}
+
 	commit, round := m.commit, m.round
 	m.send(id, "append", bytes, func(f *Member) {
 		ok, match, theirs := f.appendEntries(term, m.id, prev, prevTerm, entries, commit)
@@ -148,11 +156,15 @@ func (m *Member) handleResponse(p *progress, term uint64, ok bool, match, theirs
 		m.becomeFollower(theirs, "")
 		return
 	}
+
 	if m.role != leader || m.s.term != term {
 		return
 	}
-	p.waiting, p.lastContact = false, m.now()
+
+	p.waiting = false
+	p.lastContact = m.now()
 	p.round = max(p.round, round)
+
 	if ok {
 		p.match = max(p.match, match)
 		p.next = p.match + 1
@@ -175,21 +187,26 @@ func (m *Member) appendEntries(
 	if term < m.s.term {
 		return false, 0, m.s.term
 	}
+
 	m.leaderContact(term, from)
 	if have, known := m.s.termAt(prev); prev > m.s.trimmed && (!known || have != prevTerm) {
 		return false, min(prev-1, m.s.last()), m.s.term
 	}
+
 	for _, e := range entries {
 		m.storeEntry(e)
 	}
+
 	last := prev + uint64(len(entries))
 	cuts := m.truncations
 	m.notify()
+
 	if m.waitUntil(m.ctx, "", func() bool {
 		return m.s.synced >= last || m.truncations != cuts || m.s.term != term
 	}) != nil || m.s.term != term || m.truncations != cuts {
 		return false, min(prev, m.s.last()), m.s.term
 	}
+
 	if lastTerm, _ := m.s.termAt(last); lastTerm == term && last >= commit {
 		m.s.learner = false // The member has caught up: it now has every committed entry.
 	}
@@ -205,9 +222,10 @@ func (m *Member) appendEntries(
 // entries.
 func (m *Member) storeEntry(e entry) {
 	have, known := m.s.termAt(e.index)
-	if known && have == e.term || e.index <= m.s.trimmed {
+	if (known && have == e.term) || e.index <= m.s.trimmed {
 		return
 	}
+
 	if known {
 		if e.index <= m.commit {
 			panic("simjournal: a committed entry would be overwritten: two leaders of one term, or a lost sync")
@@ -252,16 +270,19 @@ func (m *Member) applyBatch() {
 			batch = append(batch, journal.Entry{Index: e.index, Data: e.data})
 		}
 	}
+
 	var answers []error
 	if len(batch) > 0 {
 		answers = m.sm.Apply(batch)
 	}
+
 	for _, e := range all {
 		var answer error
 		if len(batch) > 0 && batch[0].Index == e.index {
 			answer = answers[0]
 			batch, answers = batch[1:], answers[1:]
 		}
+
 		m.applied = e.index
 		if p := m.pending[e.index]; p != nil {
 			if p.term != e.term {
@@ -269,6 +290,7 @@ func (m *Member) applyBatch() {
 			}
 			p.resolve(e.index, answer)
 		}
+
 		if e.members != nil && m.role == leader && !m.isMember() {
 			m.becomeFollower(m.s.term, "") // the leader removed itself
 		}
@@ -293,6 +315,7 @@ func (p *pending) resolve(index uint64, err error) {
 	if p.done.IsSet() {
 		return
 	}
+
 	p.index, p.err = index, err
 	if p.key != 0 {
 		delete(p.m.pending, p.key)
@@ -323,6 +346,7 @@ func (m *Member) Propose(ctx context.Context, data []byte) journal.Pending {
 		p.resolve(0, err)
 		return p
 	}
+
 	p.slot = true
 	switch {
 	case m.stopped():

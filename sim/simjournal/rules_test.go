@@ -30,9 +30,11 @@ func single(t *testing.T, log []entry, term uint64) (*testCluster, *Member) {
 	t.Helper()
 	f := newTestCluster(t, 1, 3)
 	f.run(time.Millisecond)
+
 	for i := 1; i < 3; i++ {
 		f.crash(i)
 	}
+
 	m := f.live[0]
 	m.s.log, m.s.term, m.s.synced = slices.Clone(log), term, uint64(len(log))
 	m.s.learner = false
@@ -110,6 +112,7 @@ func TestVotes(t *testing.T) {
 func TestVoteIsSynced(t *testing.T) {
 	f, m := single(t, terms(1), 1)
 	m.q.timing.Sync = 50 * time.Millisecond
+
 	f.runOn(0, func() {
 		var second bool
 		f.nodes[0].Go("second", func() {
@@ -257,11 +260,14 @@ func TestHandleResponse(t *testing.T) {
 	f, m := single(t, terms(1, 1, 1, 1, 1), 2)
 	f.runOn(0, func() {
 		lead := func() *progress {
-			m.role, m.s.term, m.commit = leader, 2, 0
+			m.role = leader
+			m.s.term = 2
+			m.commit = 0
 			p := &progress{next: 4, waiting: true}
 			m.peers = map[string]*progress{"m2": p}
 			return p
 		}
+
 		for _, c := range []struct {
 			name        string
 			term        uint64
@@ -284,11 +290,14 @@ func TestHandleResponse(t *testing.T) {
 				t.Errorf("%s: %+v", c.name, *p)
 			}
 		}
+
 		p := lead()
 		p.match = 5
-		if m.handleResponse(p, 2, true, 3, 2, 0); p.match != 5 {
+		m.handleResponse(p, 2, true, 3, 2, 0)
+		if p.match != 5 {
 			t.Errorf("a delayed response lowered match to %d", p.match)
 		}
+
 		m.handleResponse(p, 2, true, 5, 7, 0)
 		if m.role != follower || m.s.term != 7 || m.s.vote != "" {
 			t.Errorf("after a higher term: role %d, term %d", m.role, m.s.term)
@@ -302,41 +311,51 @@ func TestStore(t *testing.T) {
 	if s.last() != 0 || s.first() != 0 || s.at(0) != nil || s.at(1) != nil {
 		t.Errorf("%+v", s)
 	}
-	s.log, s.synced = terms(1, 1, 2, 2, 3), 4
+
+	s.log = terms(1, 1, 2, 2, 3)
+	s.synced = 4
 	s.trim(2)
 	if s.first() != 3 || s.last() != 5 || s.at(2) != nil || s.at(3).term != 2 || s.at(6) != nil {
 		t.Errorf("after a trim: %+v", s)
 	}
+
 	for index, want := range map[uint64]uint64{2: 1, 3: 2, 5: 3} {
 		if term, ok := s.termAt(index); !ok || term != want {
 			t.Errorf("term at %d: %d, %v", index, term, ok)
 		}
 	}
+
 	if _, ok := s.termAt(1); ok {
 		t.Error("the term of an entry that was trimmed is known")
 	}
+
 	s.trim(1) // already trimmed
 	s.crash()
 	if s.last() != 4 || s.synced != 4 || s.first() != 3 {
 		t.Errorf("after a crash: %+v", s)
 	}
+
 	s.truncate(4)
 	if s.last() != 3 || s.synced != 3 {
 		t.Errorf("after a cut: %+v", s)
 	}
+
 	s.truncate(9) // past the end
 	s.trim(100)
 	if s.last() != 3 || s.first() != 0 || s.trimmedTerm != 2 {
 		t.Errorf("after a trim of all: %+v", s)
 	}
+
 	initial := []journal.Member{{ID: "a"}}
 	if got := s.members(initial); got[0].ID != "a" {
 		t.Errorf("%v", got)
 	}
+
 	s.snap = &snapshot{index: 3, members: []journal.Member{{ID: "b"}}}
 	if got := s.members(initial); got[0].ID != "b" {
 		t.Errorf("%v", got)
 	}
+
 	s.log = []entry{
 		{index: 4, term: 3, members: []journal.Member{{ID: "c"}}},
 		{index: 5, term: 3, members: []journal.Member{{ID: "d"}}}, {index: 6, term: 3},
@@ -352,19 +371,21 @@ func TestLease(t *testing.T) {
 	for _, cut := range []int{1, 2} {
 		f := newTestCluster(t, 3, 3)
 		f.run(2 * time.Second)
+
 		l := f.leader()
 		var outcome error
 		for n := range cut {
 			other := f.ids[(l+1+n)%3]
 			f.w.Net.Partition([]string{f.ids[l]}, []string{other})
 		}
+
 		f.propose(l, "x", func(err error) { outcome = err })
 		m := f.live[l]
 		f.run(2*time.Second + DefaultTiming.Lease*3/2)
 		if leads := m.role == leader; leads != (cut == 1) {
 			t.Errorf("%d of 2 others cut off: leads %v", cut, leads)
 		}
-		if (outcome == nil) != (cut == 1) || cut == 2 && !dfs.IsKind(outcome, dfs.NotLeader) {
+		if (outcome == nil) != (cut == 1) || (cut == 2 && !dfs.IsKind(outcome, dfs.NotLeader)) {
 			t.Errorf("%d cut off: the proposal ended with %v", cut, outcome)
 		}
 	}
@@ -383,10 +404,12 @@ func TestRejoinKeepsLeader(t *testing.T) {
 				f.w.Net.Partition([]string{f.ids[outcast]}, []string{id})
 			}
 		}
+
 		f.run(30 * time.Second)
 		if got := f.live[outcast].s.term; got != term {
 			t.Errorf("seed %d: alone it went from term %d to %d", seed, term, got)
 		}
+
 		f.w.Net.HealAll()
 		f.run(35 * time.Second)
 		if f.leader() != l || f.live[l].s.term != term {
@@ -401,10 +424,12 @@ func TestWipedMember(t *testing.T) {
 	for _, snapshots := range []bool{false, true} {
 		f := newTestCluster(t, 5, 3)
 		f.run(2 * time.Second)
+
 		l := f.leader()
 		for i := range 20 {
 			f.propose(l, fmt.Sprint("p", i), func(error) {})
 		}
+
 		f.run(3 * time.Second)
 		if snapshots {
 			f.runOn(l, func() {
@@ -417,12 +442,14 @@ func TestWipedMember(t *testing.T) {
 				}
 			})
 		}
+
 		v := (l + 1) % 3
 		f.crash(v)
 		f.q.Wipe(f.ids[v])
 		f.sms[v] = newRecorder(f, v)
 		f.restart(v)
 		f.run(f.w.Sched.Elapsed() + 3*time.Second)
+
 		if got, want := datas(f.sms[v]), datas(f.sms[l]); len(want) != 20 || !slices.Equal(got, want) ||
 			(f.sms[v].Restores() > 0) != snapshots {
 			t.Errorf("snapshots %v: it has %d entries of %d, restored %d times",
@@ -437,6 +464,7 @@ func TestSnapshotAtEveryPoint(t *testing.T) {
 	for seed := range uint64(40) {
 		f := newTestCluster(t, seed, 3)
 		f.run(2 * time.Second)
+
 		rng := rand.New(rand.NewPCG(seed, 4))
 		acked := 0
 		for round := range 4 {
@@ -448,6 +476,7 @@ func TestSnapshotAtEveryPoint(t *testing.T) {
 					}
 				})
 			}
+
 			v := rng.IntN(3)
 			m := f.live[v]
 			f.w.Sched.After(time.Duration(rng.IntN(2000))*time.Microsecond, func() {
@@ -457,6 +486,7 @@ func TestSnapshotAtEveryPoint(t *testing.T) {
 			f.w.Sched.After(time.Second, func() { f.restart(v) })
 			f.run(f.w.Sched.Elapsed() + 4*time.Second)
 		}
+
 		want := datas(f.sms[f.leader()])
 		for i, sm := range f.sms {
 			if got := datas(sm); !slices.Equal(got, want) || len(got) < acked || len(sm.Violations()) > 0 {
@@ -472,6 +502,7 @@ func TestSnapshotAtEveryPoint(t *testing.T) {
 func TestMembershipRules(t *testing.T) {
 	f := newTestCluster(t, 2, 3)
 	f.run(2 * time.Second)
+
 	l := f.leader()
 	m, other := f.live[l], f.live[(l+1)%3]
 	f.runOn((l+1)%3, func() {
@@ -485,6 +516,7 @@ func TestMembershipRules(t *testing.T) {
 			t.Errorf("a follower transfers: %v", err)
 		}
 	})
+
 	f.runOn(l, func() {
 		if err := m.Remove(background, "unknown"); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("removing an unknown member: %v", err)
@@ -495,6 +527,7 @@ func TestMembershipRules(t *testing.T) {
 		if err := m.Transfer(background, m.id); err != nil || m.role != leader {
 			t.Errorf("transferring to itself: %v", err)
 		}
+
 		var first error
 		done := false
 		f.nodes[l].Go("first", func() { first = m.Remove(background, m.id); done = true })
@@ -502,16 +535,19 @@ func TestMembershipRules(t *testing.T) {
 		if err := m.Remove(background, other.id); !dfs.IsKind(err, dfs.Conflict) {
 			t.Errorf("a second change while one is under way: %v", err)
 		}
+
 		_ = f.nodes[l].Sleep(background, time.Second)
 		if !done || first != nil || m.role == leader {
 			t.Errorf("removing itself: %v, done %v, leads %v", first, done, m.role == leader)
 		}
 	})
+
 	f.run(f.w.Sched.Elapsed() + 3*time.Second)
 	now := f.leader()
 	if now < 0 || now == l {
 		t.Fatalf("member %d leads after %d removed itself", now, l)
 	}
+
 	all, err := f.live[now].Members(background)
 	if err != nil || len(all) != 2 || slices.ContainsFunc(all, func(x journal.Member) bool {
 		return x.ID == f.ids[l] || x.Leader != (x.ID == f.ids[now])
@@ -525,6 +561,7 @@ func TestMembershipRules(t *testing.T) {
 func TestBounds(t *testing.T) {
 	f := newTestCluster(t, 2, 3)
 	f.run(2 * time.Second)
+
 	l := f.leader()
 	m := f.live[l]
 	f.runOn(l, func() {
@@ -535,24 +572,30 @@ func TestBounds(t *testing.T) {
 		if index, err := m.Propose(background, nil).Wait(background); err != nil || index == 0 {
 			t.Errorf("an empty proposal: %d, %v", index, err)
 		}
+
 		for _, id := range m.others() {
 			f.w.Net.Cut(m.id, id)
 		}
+
 		var under []journal.Pending
 		for range maxInFlight {
 			under = append(under, m.Propose(background, []byte("x")))
 		}
+
 		ctx, cancel := f.nodes[l].WithTimeout(background, 10*time.Millisecond)
 		defer cancel()
+
 		before := m.s.last()
 		if _, err := m.Propose(ctx, []byte("y")).Wait(background); err == nil || m.s.last() != before {
 			t.Errorf("one too many: %v", err)
 		}
+
 		for _, p := range under {
 			if _, err := p.Wait(background); !dfs.IsKind(err, dfs.NotLeader) {
 				t.Errorf("a proposal of a leader that was cut off: %v", err)
 			}
 		}
+
 		if len(m.pending) != 0 {
 			t.Errorf("%d proposals are kept", len(m.pending))
 		}
@@ -563,9 +606,11 @@ func TestBounds(t *testing.T) {
 func TestOpenRefusesLoss(t *testing.T) {
 	f := newTestCluster(t, 4, 3)
 	f.run(2 * time.Second)
+
 	for i := range 5 {
 		f.propose(f.leader(), fmt.Sprint(i), func(error) {})
 	}
+
 	f.run(3 * time.Second)
 	v := f.leader()
 	f.sms[v].Flush()
@@ -580,6 +625,7 @@ func TestOpenRefusesLoss(t *testing.T) {
 	if err := open(); !dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), "acknowledged") {
 		t.Errorf("a state without its log: %v", err)
 	}
+
 	f.q.stores[f.ids[v]] = &kept
 	if err := open(); err != nil {
 		t.Errorf("with its log: %v", err)
@@ -595,6 +641,7 @@ func newRecorder(f *testCluster, i int) *journaltest.Recorder {
 func TestAppliesOnlySyncedEntries(t *testing.T) {
 	f, m := single(t, terms(1, 2, 3), 3)
 	m.q.timing.Sync = 50 * time.Millisecond
+
 	f.runOn(0, func() {
 		m.role, m.term = leader, 3
 		m.peers = map[string]*progress{"m2": {match: 3, lastContact: m.now()}, "m3": {match: 3, lastContact: m.now()}}
@@ -605,6 +652,7 @@ func TestAppliesOnlySyncedEntries(t *testing.T) {
 		if m.commit != 3 || f.sms[0].AppliedIndex() != 2 {
 			t.Errorf("committed %d, applied %d, want 3 and 2", m.commit, f.sms[0].AppliedIndex())
 		}
+
 		_ = f.nodes[0].Sleep(background, 60*time.Millisecond)
 		if f.sms[0].AppliedIndex() != 3 {
 			t.Errorf("applied %d after the sync, want 3", f.sms[0].AppliedIndex())
@@ -618,14 +666,17 @@ func TestAppliesOnlySyncedEntries(t *testing.T) {
 func TestWipedMajority(t *testing.T) {
 	f := newTestCluster(t, 5, 3)
 	f.run(2 * time.Second)
+
 	for i := range 3 {
 		f.crash(i)
 	}
+
 	for i := range 2 {
 		f.q.Wipe(f.ids[i])
 		f.sms[i] = newRecorder(f, i)
 		f.restart(i)
 	}
+
 	for _, survivor := range []bool{false, true} {
 		if survivor {
 			f.restart(2)

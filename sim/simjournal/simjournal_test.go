@@ -29,6 +29,7 @@ type testCluster struct {
 func newTestCluster(t *testing.T, seed uint64, size int) *testCluster {
 	f := &testCluster{t: t, w: world.New(seed)}
 	t.Cleanup(f.w.Close)
+
 	var initialMembers []journal.Member
 	for i := range size {
 		id := fmt.Sprintf("m%d", i+1)
@@ -37,8 +38,10 @@ func newTestCluster(t *testing.T, seed uint64, size int) *testCluster {
 		f.ids, f.nodes = append(f.ids, id), append(f.nodes, n)
 		f.sms = append(f.sms, journaltest.NewRecorder(n))
 	}
+
 	f.live = make([]*Member, size)
 	f.q = NewQuorum(f.w, initialMembers, DefaultTiming)
+
 	for i := range size {
 		f.open(i)
 	}
@@ -110,6 +113,7 @@ func TestElectsAndReplicates(t *testing.T) {
 		if l < 0 {
 			t.Fatalf("%d members: no leader", size)
 		}
+
 		acked := 0
 		for i := range 50 {
 			f.propose(l, fmt.Sprintf("p%02d", i), func(err error) {
@@ -118,10 +122,12 @@ func TestElectsAndReplicates(t *testing.T) {
 				}
 			})
 		}
+
 		f.run(4 * time.Second)
 		if acked != 50 {
 			t.Errorf("%d members: %d of 50 were acknowledged", size, acked)
 		}
+
 		for i, sm := range f.sms {
 			if got := datas(sm); len(got) != 50 || len(sm.Violations()) > 0 {
 				t.Errorf("member %d has %d entries, violations %v", i, len(got), sm.Violations())
@@ -169,6 +175,7 @@ func TestChaos(t *testing.T) {
 					leaders[m.s.term] = f.ids[i]
 				}
 			}
+
 			f.randomFault(rng, size)
 			for range rng.IntN(5) {
 				if l := f.leader(); l >= 0 {
@@ -183,16 +190,19 @@ func TestChaos(t *testing.T) {
 					})
 				}
 			}
+
 			if rng.IntN(4) == 0 { // crash while the proposals are in flight
 				victim := rng.IntN(size)
 				if l := f.leader(); l >= 0 && rng.IntN(2) == 0 {
 					victim = l
 				}
+
 				f.w.Sched.After(time.Duration(rng.IntN(40_000))*time.Microsecond, func() {
 					if f.nodes[victim].Alive() {
 						f.crash(victim)
 					}
 				})
+
 				f.w.Sched.After(time.Duration(50+rng.IntN(2000))*time.Millisecond, func() {
 					if !f.nodes[victim].Alive() {
 						f.restart(victim)
@@ -201,23 +211,28 @@ func TestChaos(t *testing.T) {
 			}
 			at += time.Duration(rng.IntN(200)) * time.Millisecond
 		}
+
 		f.w.Net.HealAll()
 		f.w.Net.Loss = 0
+
 		for i := range size {
 			if !f.nodes[i].Alive() {
 				f.restart(i)
 			}
 		}
+
 		f.run(at + 10*time.Second)
 		l := f.leader()
 		if l < 0 {
 			t.Fatalf("seed %d: no leader after the faults ended", seed)
 		}
+
 		f.propose(l, "z", func(err error) {
 			if err != nil {
 				t.Errorf("seed %d: a proposal failed after the faults ended: %v", seed, err)
 			}
 		})
+
 		f.run(at + 15*time.Second)
 		want := datas(f.sms[l])
 		for i, sm := range f.sms {
@@ -228,10 +243,12 @@ func TestChaos(t *testing.T) {
 				t.Errorf("seed %d: members %d and %d differ: %d and %d entries", seed, i, l, len(got), len(want))
 			}
 		}
+
 		seen := map[string]int{}
 		for _, d := range want {
 			seen[d]++
 		}
+
 		for d := range acked {
 			if seen[d] != 1 {
 				t.Errorf("seed %d: %s was acknowledged and is there %d times", seed, d, seen[d])
@@ -239,6 +256,7 @@ func TestChaos(t *testing.T) {
 		}
 		elections += len(leaders)
 	}
+
 	if elections < 100 || lost == 0 {
 		t.Errorf("only %d leaders and %d failed proposals, too few for a meaningful test", elections, lost)
 	}

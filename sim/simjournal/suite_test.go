@@ -29,6 +29,7 @@ func newSuiteCluster(seed uint64, members int) *suiteCluster {
 			initialMembers = append(initialMembers, v.Member(i))
 		}
 	}
+
 	v.q = NewQuorum(v.w, initialMembers, DefaultTiming)
 	return v
 }

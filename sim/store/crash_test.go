@@ -36,6 +36,7 @@ func TestCallerDies(t *testing.T) {
 		if err := s.Declare(Dataset{Dir: "d", File: "%01d", Files: 1}); err != nil {
 			t.Fatal(err)
 		}
+
 		n := w.NewNode("client", world.NodeConfig{})
 		n.Go("request", func() {
 			err := tt.do(context.Background(), s.On(n))
@@ -45,8 +46,9 @@ func TestCallerDies(t *testing.T) {
 		if err := w.Sched.Run(10 * time.Second); err != nil {
 			t.Fatal(err)
 		}
+
 		for path, want := range tt.there {
-			if _, err := s.Peek(path); (err == nil) != want || err != nil && !dfs.IsKind(err, dfs.NotFound) {
+			if _, err := s.Peek(path); (err == nil) != want || (err != nil && !dfs.IsKind(err, dfs.NotFound)) {
 				t.Errorf("%s: %s is there: %v, want %v (%v)", tt.name, path, err == nil, want, err)
 			}
 		}
@@ -61,6 +63,7 @@ func TestBrokenStreams(t *testing.T) {
 	if err := s.Declare(Dataset{Dir: "d", File: "%03d", Files: files, Size: size}); err != nil {
 		t.Fatal(err)
 	}
+
 	broken, got := 0, uint64(0)
 	onNode(t, w, s, func(_ *world.Node, h ufs.Store) {
 		p := make([]byte, size)
@@ -70,6 +73,7 @@ func TestBrokenStreams(t *testing.T) {
 				t.Error(err)
 				return
 			}
+
 			for at := 0; at < size; {
 				n, err := r.Read(p[at:])
 				at, got = at+n, got+uint64(n)
@@ -80,11 +84,13 @@ func TestBrokenStreams(t *testing.T) {
 			}
 		}
 	})
+
 	if share := float64(broken) / files; share < 0.12 || share > 0.27 {
 		// Each stream has two chunks that fail with probability 0.1, so 19% should break. The
 		// bounds are about 3.5 standard deviations from that.
 		t.Errorf("%d of %d streams broke, want about 19 %%", broken, files)
 	}
+
 	if c := s.Counts(); c.ReadBytes != got || c.Errors != uint64(broken) {
 		t.Errorf("%+v, want %d bytes and %d errors", c, got, broken)
 	}

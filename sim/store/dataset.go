@@ -64,6 +64,7 @@ func parsePattern(text string, limit int) (pattern, error) {
 			fmt.Errorf("%q is not a valid pattern: want a name with one fixed-width number, such as file-%%06d",
 				text)
 	}
+
 	p := pattern{before: m[1], after: m[3], width: int(m[2][0] - '0')}
 	if len(strconv.Itoa(limit)) > p.width {
 		return pattern{}, fmt.Errorf("%q is too narrow for the number %d: make it wider", text, limit)
@@ -84,10 +85,12 @@ func (p pattern) index(name string) int {
 	if !ok {
 		return -1
 	}
+
 	rest, ok = strings.CutSuffix(rest, p.after)
 	if !ok || len(rest) != p.width {
 		return -1
 	}
+
 	i := 0
 	for _, c := range []byte(rest) {
 		if c < '0' || c > '9' {
@@ -125,20 +128,25 @@ func (d Dataset) check() (*set, error) {
 	if d.Files < 1 || d.Size < 0 {
 		err = fmt.Errorf("%d files of %d bytes: want 1 file or more, of 0 bytes or more", d.Files, d.Size)
 	}
+
 	limit := max(d.Files-1, 0)
 	var wrong error
-	if s.file, wrong = parsePattern(d.File, limit); wrong != nil {
+	s.file, wrong = parsePattern(d.File, limit)
+	if wrong != nil {
 		err = errors.Join(err, fmt.Errorf("file: %w", wrong))
 	}
+
 	if strings.Contains(d.Dir, "%") {
 		last := ""
 		s.parent, last = ufs.Split(d.Dir)
-		if s.dirs, wrong = parsePattern(last, limit/s.PerDir); wrong != nil {
+		s.dirs, wrong = parsePattern(last, limit/s.PerDir)
+		if wrong != nil {
 			err = errors.Join(err, fmt.Errorf("dir: the last component of %q: %w", d.Dir, wrong))
 		}
 	} else {
 		s.PerDir = max(d.Files, 1)
 	}
+
 	if wrong := errors.Join(ufs.CheckPath("declare", s.parent),
 		ufs.CheckPath("declare", strings.ReplaceAll(d.File, "%", "0"))); wrong != nil {
 		err = errors.Join(err, wrong)

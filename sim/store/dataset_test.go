@@ -45,16 +45,19 @@ func TestPatterns(t *testing.T) {
 			t.Errorf("%q was parsed as %+v", text, p)
 		}
 	}
+
 	if _, err := parsePattern("f%02d", 99); err != nil {
 		t.Errorf("99 in two digits: %v", err)
 	}
 	if _, err := parsePattern("f%02d", 100); err == nil || !strings.Contains(err.Error(), "wider") {
 		t.Errorf("100 in two digits: %v", err)
 	}
+
 	p, err := parsePattern("part-%03d.tar", 999)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	last := ""
 	for i := range 1000 {
 		name := p.name(i)
@@ -63,6 +66,7 @@ func TestPatterns(t *testing.T) {
 		}
 		last = name
 	}
+
 	for _, foreign := range []string{
 		"", "part-", "part-.tar", "part-01.tar", "part-0001.tar", "part-0x1.tar", "part--01.tar", "part-001.tar ",
 		"Part-001.tar", "part-001tar",
@@ -79,6 +83,7 @@ func FuzzPattern(f *testing.F) {
 	f.Add("train-%04d.rec", "train-0007.rec")
 	f.Add("%01d", "9")
 	f.Add("a%03da", "aa")
+
 	f.Fuzz(func(t *testing.T, text, name string) {
 		p, err := parsePattern(text, 0)
 		if err != nil {
@@ -123,11 +128,13 @@ func TestInvalidDatasets(t *testing.T) {
 			if err == nil {
 				t.Fatal("Declare succeeded")
 			}
+
 			for _, want := range test.want {
 				if !strings.Contains(err.Error(), want) {
 					t.Errorf("%q does not contain %q", err, want)
 				}
 			}
+
 			if all := names(t, s, "", ""); len(all) != 0 {
 				t.Errorf("the store holds %v", all)
 			}
@@ -149,6 +156,7 @@ func TestDeclaredFiles(t *testing.T) {
 			if err := s.Declare(d); err != nil {
 				t.Fatal(err)
 			}
+
 			listed := map[string][]string{}
 			for i := range d.Files {
 				path := d.Path(i)
@@ -162,6 +170,7 @@ func TestDeclaredFiles(t *testing.T) {
 					t.Fatalf("%s has the wrong content", path)
 				}
 			}
+
 			for dir, want := range listed {
 				if got := names(t, s, dir, ""); !slices.Equal(got, want) {
 					t.Errorf("%q lists %v, want %v", dir, got, want)
@@ -172,6 +181,7 @@ func TestDeclaredFiles(t *testing.T) {
 					}
 				}
 			}
+
 			if _, err := s.Peek(d.Path(d.Files)); !dfs.IsKind(err, dfs.NotFound) {
 				t.Errorf("the file after the last: %v", err)
 			}
@@ -206,6 +216,7 @@ func TestHugeDatasetCostsNothing(t *testing.T) {
 	if got := names(t, s, "big", "099997"); !slices.Equal(got, []string{"099998", "099999"}) {
 		t.Errorf("the last directories: %v", got)
 	}
+
 	tail, err := readRange(context.Background(), s, d.Path(5), 1<<40-3, 100)
 	want := make([]byte, 3)
 	d.Content(5).Fill(want, 1<<40-3)
@@ -222,6 +233,7 @@ func TestPutChangesFingerprint(t *testing.T) {
 	if err := s.Declare(d); err != nil {
 		t.Fatal(err)
 	}
+
 	seen := map[string]bool{}
 	for round := range 5 {
 		e, err := s.Peek(d.Path(1))
@@ -233,6 +245,7 @@ func TestPutChangesFingerprint(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for path, kind := range map[string]dfs.Kind{
 		"": dfs.IsDirectory, "d": dfs.IsDirectory, "d/0/x": dfs.NotDirectory, "a/../b": dfs.InvalidArgument,
 	} {

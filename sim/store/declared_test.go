@@ -47,6 +47,7 @@ func snapshot(t *testing.T, s ufs.Store, dir string, into map[string]string) map
 		if e.Name <= last {
 			t.Fatalf("%q lists %q after %q", dir, e.Name, last)
 		}
+
 		last = e.Name
 		path := ufs.Join(dir, e.Name)
 		if e.Dir {
@@ -54,6 +55,7 @@ func snapshot(t *testing.T, s ufs.Store, dir string, into map[string]string) map
 			snapshot(t, s, path, into)
 			continue
 		}
+
 		data, err := readRange(context.Background(), s, path, 0, 1<<20)
 		if err != nil || int64(len(data)) != e.Size {
 			t.Fatalf("read %q of %d bytes: %d, %v", path, e.Size, len(data), err)
@@ -77,6 +79,7 @@ func step(t *testing.T, r *rand.Rand, declared, plain ufs.Store) string {
 		}
 		return strings.Join(parts, "/")
 	}
+
 	from, to := path(), path()
 	var what string
 	var do func(s ufs.Store) error
@@ -93,6 +96,7 @@ func step(t *testing.T, r *rand.Rand, declared, plain ufs.Store) string {
 		data := fmt.Appendf(nil, "written %d", r.IntN(1000))
 		what, do = "write "+from, func(s ufs.Store) error { return writeFile(ctx, s, from, data) }
 	}
+
 	got, want := do(declared), do(plain)
 	if dfs.KindOf(got) != dfs.KindOf(want) || (got == nil) != (want == nil) {
 		t.Fatalf("%s: %v, but with real files: %v", what, got, want)
@@ -109,12 +113,14 @@ func TestDeclaredMatchesWritten(t *testing.T) {
 		if err := s.Declare(d); err != nil {
 			t.Fatal(err)
 		}
+
 		plain := mem.New(w0)
 		for i := range d.Files {
 			if err := writeFile(context.Background(), plain, d.Path(i), d.Content(i).Bytes(int(d.Size))); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		r := rand.New(rand.NewPCG(seed, 1))
 		var done []string
 		for range 60 {
@@ -126,6 +132,7 @@ func TestDeclaredMatchesWritten(t *testing.T) {
 						seed, path, got[path], data, strings.Join(done, "\n"))
 				}
 			}
+
 			for path := range got {
 				if _, ok := want[path]; !ok {
 					t.Fatalf("seed %d: %q is there and should not be, after\n%s", seed, path, strings.Join(done, "\n"))
@@ -152,22 +159,27 @@ func TestGeneratedContentIsNotStored(t *testing.T) {
 			if test.wrong >= 0 {
 				data[test.wrong] ^= 0x40
 			}
+
 			var k sink
 			for rest, i := slices.Clone(data), 0; len(rest) > 0; i++ {
 				n := min(pieces[i%len(pieces)], len(rest))
 				k.add(rest[:n])
 				rest = rest[n:]
 			}
+
 			n := k.node()
 			if n.size != size || (n.data != nil) != test.plain {
 				t.Errorf("%s in pieces of %v: %d bytes, %d of them stored", test.name, pieces, n.size, len(n.data))
 			}
+
 			got := make([]byte, size-3)
-			if n.fill(got, 3); !slices.Equal(got, data[3:]) {
+			n.fill(got, 3)
+			if !slices.Equal(got, data[3:]) {
 				t.Errorf("%s in chunks of %v: the bytes read differ from those written", test.name, pieces)
 			}
 		}
 	}
+
 	var k sink
 	k.add([]byte("ab"))
 	if n := k.node(); n.size != 2 || string(n.data) != "ab" {

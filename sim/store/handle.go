@@ -61,6 +61,7 @@ func (h *handle) request(ctx context.Context, kind Request, path string, do func
 	if err := h.checkReachable(ctx, kind.String(), path); err != nil {
 		return err
 	}
+
 	there, back, lost, err := h.s.admit(kind, path)
 	if err := h.wait(ctx, there); err != nil {
 		return dfs.Wrap(err, kind.String(), path)
@@ -100,11 +101,13 @@ func (h *handle) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entr
 				yield(ufs.Entry{}, err)
 				return
 			}
+
 			for _, e := range entries {
 				if !yield(e, nil) {
 					return
 				}
 			}
+
 			if len(entries) < listPage {
 				return
 			}
@@ -129,6 +132,7 @@ func (h *handle) Open(ctx context.Context, path string, offset, length int64) (i
 		case offset < 0 || length < 0:
 			return dfs.Errorf(dfs.InvalidArgument, "open", path, "range %d+%d: both must be at least 0", offset, length)
 		}
+
 		from := min(offset, n.size)
 		r = &reader{h: h, ctx: ctx, path: path, n: n, at: from, end: from + min(length, n.size-from)}
 		return nil
@@ -205,6 +209,7 @@ func (h *handle) SetAttr(
 		if err != nil {
 			return err
 		}
+
 		n := *old
 		if mode != nil {
 			n.mode = *mode & 0o7777
@@ -218,6 +223,7 @@ func (h *handle) SetAttr(
 		if modTime != nil {
 			n.modTime = *modTime
 		}
+
 		h.s.files.set(path, &n)
 		return nil
 	})

@@ -57,6 +57,7 @@ func TestInvalidModels(t *testing.T) {
 		}
 		w.Close()
 	}
+
 	if err := ObjectStore.Check(); err != nil {
 		t.Errorf("the object store: %v", err)
 	}
@@ -69,6 +70,7 @@ func TestInvalidFaults(t *testing.T) {
 	if err := s.SetFaults(was); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, bad := range []Faults{
 		{Slow: 0.5}, {Slow: -1}, {Slow: math.Inf(1)}, {Slow: math.NaN()}, {Errors: 1.1}, {Errors: math.NaN()},
 		{Capacity: -0.1}, {Capacity: 2},
@@ -109,6 +111,7 @@ func TestRequestsTakeTheirTime(t *testing.T) {
 				t.Errorf("slow %v: %v, want %v, %v", slow, took, want, err)
 			}
 		}
+
 		_ = s.SetFaults(Faults{})
 		for name, timeout := range map[string]time.Duration{
 			"early": 40 * time.Millisecond, "late": 60 * time.Millisecond,
@@ -131,6 +134,7 @@ func TestOutage(t *testing.T) {
 	if err := s.Put("f", 5, 3*chunkBytes); err != nil {
 		t.Fatal(err)
 	}
+
 	onNode(t, w, s, func(_ *world.Node, h ufs.Store) {
 		ctx := context.Background()
 		r, err := h.Open(ctx, "f", 0, 3*chunkBytes)
@@ -138,24 +142,29 @@ func TestOutage(t *testing.T) {
 			t.Error(err)
 			return
 		}
+
 		writing, err := h.Create(ctx, "g", ufs.CreateOptions{Mode: 0o644})
 		if err != nil {
 			t.Error(err)
 			return
 		}
+
 		p := make([]byte, 2*chunkBytes)
 		if n, err := r.Read(p); n != chunkBytes || err != nil {
 			t.Errorf("a piece: %d, %v", n, err)
 		}
+
 		_ = s.SetFaults(Faults{Down: true})
 		n, readErr := r.Read(p)
 		taken, writeErr := writing.Write(p)
 		if n != 0 || taken != 0 || !dfs.IsKind(readErr, dfs.Unavailable) || !dfs.IsKind(writeErr, dfs.Unavailable) {
 			t.Errorf("streams during the outage: %d, %v; %d, %v", n, readErr, taken, writeErr)
 		}
+
 		if err := h.Remove(ctx, "f"); !dfs.IsKind(err, dfs.Unavailable) {
 			t.Errorf("remove: %v", err)
 		}
+
 		_ = s.SetFaults(Faults{})
 		if n, err := r.Read(p); n != chunkBytes || err != nil {
 			t.Errorf("resumed stream: %d, %v", n, err)
@@ -164,6 +173,7 @@ func TestOutage(t *testing.T) {
 			t.Errorf("the file was removed during the outage: %v", err)
 		}
 	})
+
 	if c := s.Counts(); c.Errors != 3 || c.ReadBytes != 2*chunkBytes || c.WrittenBytes != 0 {
 		t.Errorf("counts: %+v", c)
 	}
@@ -178,6 +188,7 @@ func TestConcurrencyLimit(t *testing.T) {
 	}{{0, 4}, {0.5, 2}} {
 		s, w := empty(t, Model{Latency: every(time.Second), Requests: 4})
 		_ = s.SetFaults(Faults{Capacity: test.capacity})
+
 		onNode(t, w, s, func(n *world.Node, h ufs.Store) {
 			for round := range 3 {
 				throttled, left := 0, 10
@@ -189,17 +200,20 @@ func TestConcurrencyLimit(t *testing.T) {
 						if dfs.IsKind(err, dfs.Unavailable) {
 							throttled++
 						}
-						if left--; left == 0 {
+						left--
+						if left == 0 {
 							end.Set()
 						}
 					})
 				}
+
 				_ = end.Wait(context.Background())
 				if made := len(names(t, s, "", "")); throttled != 10-test.done || made != (round+1)*test.done {
 					t.Errorf("capacity %v, round %d: %d throttled, %d made", test.capacity, round, throttled, made)
 				}
 			}
 		})
+
 		if c := s.Counts(); c.Throttled != uint64(3*(10-test.done)) || c.Requests != 30 {
 			t.Errorf("counts: %+v", c)
 		}
@@ -218,6 +232,7 @@ func TestRequestRate(t *testing.T) {
 			}
 			return done
 		}
+
 		for _, test := range []struct {
 			pause time.Duration
 			want  int
@@ -243,19 +258,24 @@ func TestBandwidth(t *testing.T) {
 		if err := s.Declare(Dataset{Dir: "d", File: "%01d", Files: files, Size: size}); err != nil {
 			t.Fatal(err)
 		}
+
 		onNode(t, w, s, func(n *world.Node, h ufs.Store) {
-			began, left, end := n.Now(), test.streams, n.NewEvent()
+			began := n.Now()
+			left := test.streams
+			end := n.NewEvent()
 			for i := range test.streams {
 				n.Go("read", func() {
 					if data, err := readRange(context.Background(), h, fmt.Sprintf("d/%d", i), 0, size); err != nil ||
 						len(data) != size {
 						t.Errorf("read %d bytes, %v", len(data), err)
 					}
-					if left--; left == 0 {
+					left--
+					if left == 0 {
 						end.Set()
 					}
 				})
 			}
+
 			_ = end.Wait(context.Background())
 			if took := n.Now().Sub(began); took < test.want-time.Microsecond || took > test.want*11/10 {
 				t.Errorf("%d streams took %v, want %v", test.streams, took, test.want)
@@ -276,15 +296,18 @@ func TestPartition(t *testing.T) {
 			if took := n.Now().Sub(began); !dfs.IsKind(err, dfs.Unavailable) || took != unreachableTimeout {
 				t.Errorf("cut from %s to %s: %v after %v", cut[0], cut[1], err, took)
 			}
+
 			other := s.On(w.NewNode("other", world.NodeConfig{}))
 			if err := other.Mkdir(context.Background(), "e", ufs.Attributes{Mode: 0o755}); err != nil {
 				t.Errorf("another node: %v", err)
 			}
+
 			w.Net.Heal(cut[0], cut[1])
 			if err := h.Mkdir(context.Background(), "f", ufs.Attributes{Mode: 0o755}); err != nil {
 				t.Errorf("healed: %v", err)
 			}
 		})
+
 		if got := strings.Join(names(t, s, "", ""), " "); got != "e f" {
 			t.Errorf("the store has %q", got)
 		}
@@ -303,16 +326,19 @@ func TestLostReplies(t *testing.T) {
 			t.Error(err)
 			return
 		}
+
 		if _, err := writing.Write([]byte("data")); err != nil {
 			t.Error(err)
 		}
 		if _, err := writing.Commit(ctx); !dfs.IsKind(err, dfs.Unavailable) {
 			t.Errorf("first commit: %v", err)
 		}
+
 		made, err := s.Peek("f")
 		if err != nil || made.Size != 4 {
 			t.Errorf("after it: %+v, %v", made, err)
 		}
+
 		s.model.LostReplies = 0
 		if e, err := writing.Commit(ctx); err != nil || e.Fingerprint != made.Fingerprint {
 			t.Errorf("second commit: %+v, %v; the first made %+v", e, err, made)
@@ -320,6 +346,7 @@ func TestLostReplies(t *testing.T) {
 		if _, err := writing.Write([]byte("more")); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("write after commit: %v", err)
 		}
+
 		writing.Abort()
 		if _, err := writing.Commit(ctx); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("commit after abort: %v", err)

@@ -17,22 +17,27 @@ func TestListWhileRemoving(t *testing.T) {
 	if err := s.Declare(Dataset{Dir: "d", File: "f%05d", Files: files}); err != nil {
 		t.Fatal(err)
 	}
-	ctx, seen := context.Background(), 0
+
+	ctx := context.Background()
+	seen := 0
 	for e, err := range s.List(ctx, "d", "") {
-		if want := fmt.Sprintf("f%05d", seen); err != nil || seen < files && e.Name != want ||
-			seen == files && e.Name != "late" {
+		if want := fmt.Sprintf("f%05d", seen); err != nil || (seen < files && e.Name != want) ||
+			(seen == files && e.Name != "late") {
 			t.Fatalf("entry %d is %q, %v", seen, e.Name, err)
 		}
+
 		if seen == 10 {
 			if err := s.Put("d/late", 1, 1); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		if err := s.Remove(ctx, "d/"+e.Name); err != nil {
 			t.Fatal(err)
 		}
 		seen++
 	}
+
 	if seen != files+1 || len(names(t, s, "d", "")) != 0 {
 		t.Errorf("%d entries came, %d are left", seen, len(names(t, s, "d", "")))
 	}
@@ -49,6 +54,7 @@ func TestAttributesOfDeclaredFiles(t *testing.T) {
 	if err := s.Declare(d); err != nil {
 		t.Fatal(err)
 	}
+
 	h := s.Store.(*handle)
 	was, _ := s.Peek("d/0")
 	neighbour, _ := s.Peek("d/1")
@@ -62,8 +68,12 @@ func TestAttributesOfDeclaredFiles(t *testing.T) {
 			t.Errorf("step %d: %v", i, err)
 		}
 	}
+
 	now, err := s.Peek("d/0")
-	was.Mode, was.Owner, was.Group, was.ModTime = 0o7600, "ann", "staff", stamp
+	was.Mode = 0o7600
+	was.Owner = "ann"
+	was.Group = "staff"
+	was.ModTime = stamp
 	if err != nil || now != was {
 		t.Errorf("%+v, want %+v; %v", now, was, err)
 	}

@@ -90,27 +90,31 @@ var ObjectStore = Model{
 func (m Model) Check() error {
 	var err error
 	for kind, l := range m.Latency {
-		if l.Median < 0 || l.P99 < 0 || l.P99 > 0 && l.P99 < l.Median {
+		if l.Median < 0 || l.P99 < 0 || (l.P99 > 0 && l.P99 < l.Median) {
 			err = errors.Join(err,
 				fmt.Errorf(
 					"latency of %v is %v, 99%% within %v: want 0 or more, and the second no less than the first",
 					Request(kind), l.Median, l.P99))
 		}
 	}
+
 	limit := func(name string, value float64) {
 		if !(value >= 0) { // also rejects NaN
 			err = errors.Join(err, fmt.Errorf("%s: %v, want 0 (no limit) or more", name, value))
 		}
 	}
+
 	limit("bytes per second per stream", m.StreamBytes)
 	limit("bytes per second in total", m.TotalBytes)
 	limit("requests at a time", float64(m.Requests))
 	limit("requests per second", m.RequestRate)
+
 	share := func(name string, value float64) {
 		if !(value >= 0 && value < 1) {
 			err = errors.Join(err, fmt.Errorf("%s: %v, want at least 0 and less than 1", name, value))
 		}
 	}
+
 	share("error rate", m.ErrorRate)
 	share("lost replies", m.LostReplies)
 	share("breaks a MiB", m.Breaks)
@@ -131,7 +135,7 @@ type Faults struct {
 // Check validates the faults and reports all errors at once.
 func (t Faults) Check() error {
 	var err error
-	if !(t.Slow == 0 || t.Slow >= 1 && t.Slow <= 1e6) {
+	if !(t.Slow == 0 || (t.Slow >= 1 && t.Slow <= 1e6)) {
 		err = fmt.Errorf("slow by %v: want 1 to 1e6", t.Slow)
 	}
 	if !(t.Errors >= 0 && t.Errors <= 1) {

@@ -84,12 +84,14 @@ func (s *Store) Declare(d Dataset) error {
 	if err != nil {
 		return err
 	}
+
 	if n := s.files.get(set.parent); n != nil && !s.files.isEmpty(n, set.parent) {
 		return fmt.Errorf("dataset at %q: %q is not empty; declare into a directory of its own", d.Dir, set.parent)
 	}
 	if err := s.files.mkdir("declare", set.parent, 0o755, initialTime); err != nil {
 		return err
 	}
+
 	n := *s.files.get(set.parent)
 	n.declared = set.top()
 	s.files.dropTombstones(set.parent)
@@ -163,7 +165,9 @@ func (s *Store) clock() time.Time { return time.Unix(sched.Epoch, 0).Add(s.w.Sch
 // that enabling a fault does not change later latencies.
 func (s *Store) admit(kind Request, path string) (there, back time.Duration, lost bool, err error) {
 	s.counts.Requests++
-	z, chance, reply := s.rng.NormFloat64(), s.rng.Float64(), s.rng.Float64()
+	z := s.rng.NormFloat64()
+	chance := s.rng.Float64()
+	reply := s.rng.Float64()
 	now := int64(s.w.Sched.Elapsed())
 	switch {
 	case s.faults.Down:
@@ -180,6 +184,7 @@ func (s *Store) admit(kind Request, path string) (there, back time.Duration, los
 		s.counts.Errors++
 		err = dfs.Errorf(dfs.Unavailable, kind.String(), path, "the store had an internal error: try again")
 	}
+
 	d := time.Duration(float64(s.model.Latency[kind].at(z)) * s.faults.slow())
 	if err == nil {
 		s.busy(now + int64(d))
@@ -200,6 +205,7 @@ func (s *Store) withinLimits(now int64) bool {
 			return false
 		}
 	}
+
 	if rate := s.model.RequestRate * left; rate > 0 {
 		s.tokens = min(s.tokens+rate*float64(max(now-s.filled, 0))/1e9, rate)
 		s.filled = max(s.filled, now)
@@ -240,7 +246,8 @@ func (s *Store) prune(now int64) {
 // order.
 func (s *Store) transfer(n *world.Node, size int, to bool) time.Duration {
 	now := int64(s.w.Sched.Elapsed())
-	bytes, end := float64(size)*s.faults.slow(), now
+	bytes := float64(size) * s.faults.slow()
+	end := now
 	if s.model.StreamBytes > 0 {
 		end += int64(bytes / s.model.StreamBytes * 1e9)
 	}

@@ -28,6 +28,7 @@ func (h *handle) transferChunk(ctx context.Context, op, path string, size int, t
 		h.s.counts.Errors++
 		return dfs.Errorf(dfs.Unavailable, op, path, "the stream broke: resume at the last offset")
 	}
+
 	if to {
 		h.s.counts.WrittenBytes += uint64(size)
 	} else {
@@ -53,10 +54,12 @@ func (r *reader) Read(p []byte) (int, error) {
 	if r.at >= r.end {
 		return 0, io.EOF
 	}
+
 	p = p[:min(int64(len(p)), r.end-r.at, chunkBytes)]
 	if err := r.h.transferChunk(r.ctx, "read", r.path, len(p), false); err != nil {
 		return 0, err
 	}
+
 	r.n.fill(p, r.at)
 	r.at += int64(len(p))
 	return len(p), nil
@@ -86,6 +89,7 @@ func (w *writer) Write(p []byte) (int, error) {
 	if w.done != nil || w.aborted {
 		return 0, dfs.Errorf(dfs.InvalidArgument, "write", w.path, "the writer is already committed or aborted")
 	}
+
 	taken := 0
 	for taken < len(p) {
 		next := p[taken:min(taken+chunkBytes, len(p))]
@@ -106,21 +110,27 @@ func (w *writer) Commit(ctx context.Context) (e ufs.Entry, err error) {
 		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, "commit", w.path,
 			"the writer is already committed or aborted")
 	}
+
 	err = w.h.request(ctx, Commit, w.path, func() error {
 		if !lost {
 			if err := w.h.s.files.checkReplace("commit", w.path, w.o); err != nil {
 				return err
 			}
+
 			n := w.sink.node()
 			n.mode, n.owner, n.group, n.modTime = w.o.Mode&0o7777, w.o.Owner, w.o.Group, w.h.s.clock()
 			if old := w.h.s.files.get(w.path); old != nil {
-				n.mode, n.owner, n.group = old.mode&(0o1777|n.mode), old.owner, old.group
+				n.mode = old.mode & (0o1777 | n.mode)
+				n.owner = old.owner
+				n.group = old.group
 			}
+
 			if err := w.h.s.files.put("commit", w.path, n); err != nil {
 				return err
 			}
 			w.done = n
 		}
+
 		_, name := ufs.Split(w.path)
 		e = w.done.entry(name)
 		return nil
@@ -156,7 +166,8 @@ func (k *sink) add(p []byte) {
 		k.data = append(k.data, p...)
 		if id, ok := content.FromPrefix(k.data); ok {
 			k.id = id
-			if k.known = id.FirstMismatch(k.data, 0) < 0; k.known {
+			k.known = id.FirstMismatch(k.data, 0) < 0
+			if k.known {
 				k.data = nil
 			} else {
 				k.plain = true

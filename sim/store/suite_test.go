@@ -27,6 +27,7 @@ type bridge struct {
 func (b *bridge) do(ctx context.Context, call func(ctx context.Context)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	done := false
 	b.n.Go("call", func() {
 		inside, cancel := b.n.WithCancel(context.Background())
@@ -38,6 +39,7 @@ func (b *bridge) do(ctx context.Context, call func(ctx context.Context)) {
 		done = true
 		b.w.Sched.Stop()
 	})
+
 	if err := b.w.Sched.Run(b.w.Sched.Elapsed() + time.Hour); err != nil || !done {
 		b.t.Errorf("call: ended %v, %v", done, err)
 	}
@@ -59,6 +61,7 @@ func (b *bridge) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entr
 			items = append(items, item{e, err})
 		}
 	})
+
 	return func(yield func(ufs.Entry, error) bool) {
 		for _, i := range items {
 			if !yield(i.e, i.err) {
@@ -134,9 +137,14 @@ func (b *bridge) SetAttr(
 // the production retry wrappers over a store that fails 20% of requests.
 func TestConformance(t *testing.T) {
 	slow := ObjectStore
-	slow.ErrorRate, slow.LostReplies, slow.Breaks = 0, 0, 0
+	slow.ErrorRate = 0
+	slow.LostReplies = 0
+	slow.Breaks = 0
 	broken := ObjectStore
-	broken.ErrorRate, broken.LostReplies, broken.Breaks = 0.15, 0.05, 0.2
+	broken.ErrorRate = 0.15
+	broken.LostReplies = 0.05
+	broken.Breaks = 0.2
+
 	for _, test := range []struct {
 		name    string
 		model   Model
@@ -149,10 +157,12 @@ func TestConformance(t *testing.T) {
 				// attempt did not remove the path, while the suite expects NotFound.
 				w := world.New(5)
 				t.Cleanup(w.Close)
+
 				s, err := New(w, "store", test.model)
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				b := &bridge{w: w, n: w.NewNode("n", world.NodeConfig{}), t: t}
 				b.Store = s.On(b.n)
 				if test.retried {

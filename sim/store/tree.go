@@ -60,7 +60,8 @@ func (n *node) entry(name string) ufs.Entry {
 	e := ufs.Entry{
 		Name: name, Dir: n.dir, Size: n.size, ModTime: n.modTime, Mode: n.mode, Owner: n.owner, Group: n.group,
 	}
-	if e.Symlink = n.symlink; !n.dir && n.symlink == "" {
+	e.Symlink = n.symlink
+	if !n.dir && n.symlink == "" {
 		e.Fingerprint = n.fingerprint()
 	}
 	return e
@@ -95,6 +96,7 @@ func (t *tree) lookup(op, path string) (*node, error) {
 	if err := ufs.CheckPath(op, path); err != nil {
 		return nil, err
 	}
+
 	n, at := t.root, 0
 	for at < len(path) {
 		end := len(path)
@@ -104,7 +106,9 @@ func (t *tree) lookup(op, path string) (*node, error) {
 		if !n.dir {
 			return nil, dfs.Errorf(dfs.NotDirectory, op, path, "%q is a file", path[:at-1])
 		}
-		if n = t.child(n, path[:max(at-1, 0)], path[at:end]); n == nil {
+
+		n = t.child(n, path[:max(at-1, 0)], path[at:end])
+		if n == nil {
 			return nil, dfs.Errorf(dfs.NotFound, op, path, "no such path in the store")
 		}
 		at = end + 1
@@ -137,18 +141,23 @@ func (t *tree) stored(dir, after string, visit func(name string, n *node) bool) 
 // children visits the entries of a directory in name order. It visits only names that are greater
 // than the argument after. It merges the entries in t.nodes with those generated from a dataset.
 func (t *tree) children(n *node, dir, after string, visit func(name string, n *node) bool) {
-	l, next, more := n.declared, 0, true
+	l := n.declared
+	next := 0
+	more := true
+
 	if l == nil {
 		l = &level{}
 	} else {
 		next = l.after(after)
 	}
+
 	end := l.first + l.count
 	t.stored(dir, after, func(name string, c *node) bool {
 		for more && next < end && l.pattern().name(next) < name {
 			more = visit(l.pattern().name(next), l.node(next))
 			next++
 		}
+
 		if next < end && l.pattern().name(next) == name {
 			next++
 		}
@@ -157,6 +166,7 @@ func (t *tree) children(n *node, dir, after string, visit func(name string, n *n
 		}
 		return more
 	})
+
 	for ; more && next < end; next++ {
 		more = visit(l.pattern().name(next), l.node(next))
 	}
@@ -172,6 +182,7 @@ func (t *tree) page(dir, after string, limit int) ([]ufs.Entry, error) {
 	if !n.dir {
 		return nil, dfs.Errorf(dfs.NotDirectory, "list", dir, "it is a file")
 	}
+
 	var entries []ufs.Entry
 	t.children(n, dir, after, func(name string, c *node) bool {
 		if ufs.WhyUnmappable(name) == "" {
@@ -196,6 +207,7 @@ func (t *tree) set(path string, n *node) {
 		t.root = n
 		return
 	}
+
 	dir, name := ufs.Split(path)
 	if dir != "" {
 		parentDir, parentName := ufs.Split(dir)
@@ -237,10 +249,12 @@ func (t *tree) mkdir(op, path string, mode uint32, now time.Time) error {
 	case !dfs.IsKind(err, dfs.NotFound):
 		return err
 	}
+
 	parent, _ := ufs.Split(path)
 	if err := t.mkdir(op, parent, mode, now); err != nil {
 		return err
 	}
+
 	t.set(path, &node{dir: true, mode: mode & 0o7777, modTime: now})
 	return nil
 }
@@ -250,10 +264,12 @@ func (t *tree) put(op, path string, n *node) error {
 	if old := t.get(path); old != nil && old.dir {
 		return dfs.Errorf(dfs.IsDirectory, op, path, "a directory has that name")
 	}
+
 	parent, _ := ufs.Split(path)
 	if err := t.mkdir(op, parent, 0o755, n.modTime); err != nil {
 		return err
 	}
+
 	t.version++
 	n.fingerprintID = t.version
 	t.set(path, n)
@@ -269,6 +285,7 @@ func (t *tree) canCreate(path string) error {
 	if err := ufs.CheckPath("create", path); err != nil {
 		return err
 	}
+
 	n, err := t.lookup("create", path)
 	if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 		return err
@@ -304,9 +321,11 @@ func (t *tree) remove(path string) error {
 	case n.dir && !t.isEmpty(n, path):
 		return dfs.Errorf(dfs.NotEmpty, "remove", path, "remove its entries first")
 	}
+
 	if n.dir {
 		t.dropTombstones(path)
 	}
+
 	t.detach(path)
 	return nil
 }
@@ -318,27 +337,35 @@ func (t *tree) rename(from, to string, now time.Time) error {
 	if err := ufs.CheckRename(from, to); err != nil {
 		return err
 	}
+
 	n, err := t.lookup("rename", from)
 	if err != nil || from == to {
 		return err
 	}
+
 	target, err := t.lookup("rename", to)
 	if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 		return err
 	}
+
 	if target != nil {
 		if err := ufs.CheckReplace(n.dir, target.dir, target.dir && !t.isEmpty(target, to), to); err != nil {
 			return err
 		}
 		t.dropTombstones(to)
 	}
+
 	parent, _ := ufs.Split(to)
 	if err := t.mkdir("rename", parent, 0o755, now); err != nil {
 		return err
 	}
+
 	if target != nil && ufs.IsStaged(from) {
-		n.mode, n.owner, n.group = target.mode&(0o1777|n.mode), target.owner, target.group
+		n.mode = target.mode & (0o1777 | n.mode)
+		n.owner = target.owner
+		n.group = target.group
 	}
+
 	t.detach(from)
 	t.set(to, n)
 	if n.dir {
@@ -356,6 +383,7 @@ func (t *tree) move(from, to string) {
 	}
 	var all []child
 	t.stored(from, "", func(name string, n *node) bool { all = append(all, child{name, n}); return true })
+
 	for _, c := range all {
 		t.nodes.Delete(key(from, c.name))
 		t.nodes.Set(key(to, c.name), c.n)

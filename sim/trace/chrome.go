@@ -49,9 +49,11 @@ func Chrome(w io.Writer, r Record, origin any) error {
 	if err != nil {
 		return fmt.Errorf("trace's origin: %w", err)
 	}
+
 	fmt.Fprintf(b,
 		"{\"forebay\": %s,\n\"displayTimeUnit\": \"ms\",\n\"otherData\": {\"droppedEvents\": %d},\n\"traceEvents\": [",
 		head, r.Dropped)
+
 	separator := "\n"
 	for e := range chromeEvents(r) {
 		text, err := json.Marshal(e)
@@ -61,6 +63,7 @@ func Chrome(w io.Writer, r Record, origin any) error {
 		fmt.Fprintf(b, "%s%s", separator, text) // Flush reports any error
 		separator = ",\n"
 	}
+
 	fmt.Fprint(b, "\n]}\n")
 	return b.Flush()
 }
@@ -74,6 +77,7 @@ func chromeEvents(r Record) func(yield func(chromeEvent) bool) {
 				return
 			}
 		}
+
 		serverSpans := served(r.Events)
 		for i := range r.Events {
 			for _, e := range l.events(&r.Events[i], l.at[i], serverSpans) {
@@ -118,10 +122,12 @@ func layOut(all []Event) layout {
 		}
 		of[i], lane[i] = r, r.assignLane(e)
 	}
+
 	sorted := make([]*row, 0, len(rows))
 	for _, r := range rows { // sorted below
 		sorted = append(sorted, r)
 	}
+
 	slices.SortFunc(sorted, func(a, b *row) int {
 		return cmp.Or(compareNodes(a.node, b.node), cmp.Compare(a.order, b.order), strings.Compare(a.name, b.name))
 	})
@@ -140,6 +146,7 @@ func assignIDs(rows []*row, of []*row, lane []int) layout {
 			l.names = append(l.names, metadata("process_name", pid, 0, "name", r.node),
 				metadata("process_sort_index", pid, 0, "sort_index", pid))
 		}
+
 		first[r] = thread{pid, tid + 1}
 		for n := range max(len(r.lanes), 1) {
 			tid++
@@ -151,6 +158,7 @@ func assignIDs(rows []*row, of []*row, lane []int) layout {
 				metadata("thread_sort_index", pid, tid, "sort_index", tid))
 		}
 	}
+
 	for i, r := range of {
 		l.at[i] = thread{first[r].pid, first[r].tid + lane[i]}
 	}
@@ -168,10 +176,12 @@ func (r *row) assignLane(e *Event) int {
 	if !e.Span {
 		return 0
 	}
+
 	i := slices.IndexFunc(r.lanes, func(until time.Duration) bool { return until <= e.At })
 	if i < 0 {
 		i, r.lanes = len(r.lanes), append(r.lanes, 0)
 	}
+
 	// Treat an empty span as one nanosecond long, so that another span at the same time gets a
 	// different thread.
 	r.lanes[i] = max(e.End(), e.At+1)
@@ -208,6 +218,7 @@ func (l *layout) events(e *Event, at thread, serverSpans map[uint64]int) []chrom
 	if e.Outcome != "" {
 		self.Args = map[string]any{"outcome": e.Outcome}
 	}
+
 	if !e.Span {
 		self.Scope = "p"
 		if e.Node == RunNode {
@@ -215,11 +226,13 @@ func (l *layout) events(e *Event, at thread, serverSpans map[uint64]int) []chrom
 		}
 		return []chromeEvent{self}
 	}
+
 	took := microseconds(e.Took)
 	self.Phase, self.Took = "X", &took
 	if _, both := serverSpans[e.Flow]; !both {
 		return []chromeEvent{self}
 	}
+
 	arrow := chromeEvent{Name: "call", Cat: "call", Phase: "s", At: self.At, Pid: at.pid, Tid: at.tid, ID: e.Flow}
 	if e.Kind == Serve {
 		arrow.Phase, arrow.Bind = "f", "e"

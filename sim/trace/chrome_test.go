@@ -37,8 +37,12 @@ func validate(t *testing.T, text []byte) map[string]int {
 	if err := d.Decode(&file); err != nil || file.DisplayTimeUnit != "ms" {
 		t.Fatalf("%v, unit %q", err, file.DisplayTimeUnit)
 	}
+
 	type place struct{ pid, tid int }
-	n, named, until, last := map[string]int{}, map[place]string{}, map[place]float64{}, 0.0
+	n := map[string]int{}
+	named := map[place]string{}
+	until := map[place]float64{}
+	last := 0.0
 	arrows := map[uint64]string{}
 	for _, e := range file.TraceEvents {
 		n[e.Ph]++
@@ -49,13 +53,16 @@ func validate(t *testing.T, text []byte) map[string]int {
 			}
 			continue
 		}
+
 		if e.TS < last {
 			t.Errorf("%s at %v comes after %v", e.Name, e.TS, last)
 		}
+
 		last = e.TS
 		if named[at] == "" || named[place{e.Pid, 0}] == "" || e.Name == "" {
 			t.Errorf("%+v is on a thread or a process without a name", e)
 		}
+
 		switch e.Ph {
 		case "X":
 			if e.Dur == nil || *e.Dur < 0 || e.TS < until[at]-1e-6 {
@@ -68,8 +75,8 @@ func validate(t *testing.T, text []byte) map[string]int {
 				t.Errorf("instant %q has scope %q", e.Name, e.S)
 			}
 		case "s", "f":
-			if e.ID == 0 || e.TS > until[at] || e.Ph == "f" && (e.Bp != "e" || arrows[e.ID] != "s") ||
-				e.Ph == "s" && arrows[e.ID] != "" {
+			if e.ID == 0 || e.TS > until[at] || (e.Ph == "f" && (e.Bp != "e" || arrows[e.ID] != "s")) ||
+				(e.Ph == "s" && arrows[e.ID] != "") {
 				t.Errorf("arrow %+v: other end %q", e, arrows[e.ID])
 			}
 			arrows[e.ID] += e.Ph
@@ -77,6 +84,7 @@ func validate(t *testing.T, text []byte) map[string]int {
 			t.Errorf("phase %q", e.Ph)
 		}
 	}
+
 	for id, ends := range arrows {
 		if ends != "sf" {
 			t.Errorf("arrow %d has ends %q", id, ends)
@@ -94,6 +102,7 @@ func TestChrome(t *testing.T) {
 			At: time.Duration(ms) * time.Millisecond, Kind: kind, Node: node, Peer: "m1", What: what, Flow: flow,
 		})
 	}
+
 	end := func(s *trace.Span, ms int, outcome string) { s.End(time.Duration(ms)*time.Millisecond, outcome) }
 	a, b := begin(trace.Call, "c10", "one", 10, 1), begin(trace.Call, "c10", "two \"quoted\"\nline", 11, 2)
 	end(a, 12, "")
@@ -107,6 +116,7 @@ func TestChrome(t *testing.T) {
 	if err := trace.Chrome(&out, r.Record(time.Second), "x"); err != nil {
 		t.Fatal(err)
 	}
+
 	validate(t, out.Bytes())
 	for _, want := range []string{
 		`{"name":"process_name","ph":"M","ts":0.000,"pid":1,"tid":0,"args":{"name":"run"}}`,

@@ -40,6 +40,7 @@ func describeBatch(b *pb.OperationBatch) string {
 		}
 		words = append(words, strings.TrimSpace(string(kind.Name())+" "+fields(m.Get(kind).Message())))
 	}
+
 	if more := len(b.Operations) - maxDescribed; more > 0 {
 		words = append(words, fmt.Sprintf("and %d more", more))
 	}
@@ -75,6 +76,7 @@ func fields(m protoreflect.Message) string {
 			words = append(words, string(name)+"="+m.Get(f).String())
 		}
 	}
+
 	for _, name := range []protoreflect.Name{"file", "header"} {
 		if f := m.Descriptor().Fields().ByName(name); f != nil && f.Message() != nil && m.Has(f) {
 			words = append([]string{fields(m.Get(f).Message())}, words...)
@@ -89,6 +91,7 @@ func resultOutcome(b *pb.ResultBatch) string {
 	if b.Error != nil {
 		return errorText(b.Error)
 	}
+
 	first, failed := "", 0
 	for _, r := range b.Results {
 		if r.Error != nil {
@@ -98,6 +101,7 @@ func resultOutcome(b *pb.ResultBatch) string {
 			failed++
 		}
 	}
+
 	if failed > 1 {
 		return fmt.Sprintf("%s, and %d more errors", first, failed-1)
 	}

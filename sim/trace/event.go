@@ -86,6 +86,7 @@ func (r *Recorder) Begin(e Event) *Span {
 	if r == nil {
 		return nil
 	}
+
 	r.seq++
 	e.seq, e.Span = r.seq, true
 	s := &Span{r: r, e: e, index: len(r.open)}
@@ -102,6 +103,7 @@ func (s *Span) End(at time.Duration, outcome string) {
 	if s == nil || s.ended {
 		return
 	}
+
 	r := s.r
 	s.ended = true
 	last := r.open[len(r.open)-1]
@@ -110,8 +112,11 @@ func (s *Span) End(at time.Duration, outcome string) {
 	if r.users[s.e.Node] == s {
 		delete(r.users, s.e.Node)
 	}
+
 	r.seq++
-	s.e.Took, s.e.Outcome, s.e.ended = at-s.e.At, outcome, r.seq
+	s.e.Took = at - s.e.At
+	s.e.Outcome = outcome
+	s.e.ended = r.seq
 	r.add(s.e)
 }
 
@@ -168,14 +173,18 @@ func (r *Recorder) Record(end time.Duration) Record {
 	if r == nil {
 		return Record{End: end}
 	}
+
 	all := slices.Clone(r.kept)
 	for _, s := range r.open {
 		e := s.e
-		e.Open, e.Took, e.Outcome = true, max(end-e.At, 0), "has not ended"
+		e.Open = true
+		e.Took = max(end-e.At, 0)
+		e.Outcome = "has not ended"
 		if r.filter.passes(&e) {
 			all = append(all, e)
 		}
 	}
+
 	slices.SortFunc(all, func(a, b Event) int {
 		return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(a.seq, b.seq))
 	})

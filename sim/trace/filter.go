@@ -19,18 +19,22 @@ type Filter struct {
 // comma-separated list and match is a regular expression; both may be empty.
 func ParseFilter(from, to time.Duration, nodes, match string) (f Filter, err error) {
 	f.From, f.To = from, to
-	if from < 0 || to < 0 || to > 0 && to < from {
+	if from < 0 || to < 0 || (to > 0 && to < from) {
 		err = fmt.Errorf(
 			"from %v to %v is not a valid interval: want nonnegative times, with the end after the start", from, to)
 	}
+
 	for node := range strings.SplitSeq(nodes, ",") {
-		if node = strings.TrimSpace(node); node != "" {
+		node = strings.TrimSpace(node)
+		if node != "" {
 			f.Nodes = append(f.Nodes, node)
 		}
 	}
+
 	if match != "" {
 		var bad error
-		if f.Match, bad = regexp.Compile(match); bad != nil {
+		f.Match, bad = regexp.Compile(match)
+		if bad != nil {
 			err = errors.Join(err, fmt.Errorf("%q is not a regular expression: %w", match, bad))
 		}
 	}
@@ -39,7 +43,7 @@ func ParseFilter(from, to time.Duration, nodes, match string) (f Filter, err err
 
 // passes reports whether a finished event matches the filter.
 func (f *Filter) passes(e *Event) bool {
-	if e.End() < f.From || f.To > 0 && e.At > f.To {
+	if e.End() < f.From || (f.To > 0 && e.At > f.To) {
 		return false
 	}
 	return f.atNode(e) && (f.Match == nil || f.Match.MatchString(e.Text()+": "+e.Outcome))

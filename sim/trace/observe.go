@@ -46,6 +46,7 @@ func (o *observer) Note(node, kind, text string) {
 	case "leadership":
 		k = Leadership
 	}
+
 	o.r.Instant(Event{At: o.now(), Kind: k, Node: node, What: text})
 	if k == Process && text == "crashes" {
 		o.r.endNodeSpans(node, o.now())

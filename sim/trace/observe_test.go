@@ -33,13 +33,16 @@ func TestBatchesOfOneStream(t *testing.T) {
 			Message: m, Err: err,
 		})
 	}
+
 	user := o.r.Begin(Event{Kind: Operation, Node: "c1", What: "stat"})
 	step(world.CallBegan, false, nil, nil)
 	step(world.CallArrived, true, nil, nil)
+
 	for id := range uint64(3) {
 		step(world.CallSent, false, batch(id+1, "/a", "/b", "/c", "/d", "/e"), nil)
 		step(world.CallReceived, true, batch(id+1, "/a", "/b", "/c", "/d", "/e"), nil)
 	}
+
 	step(world.CallSent, true, &proto.ResultBatch{BatchId: 2}, nil)
 	step(world.CallReceived, false,
 		&proto.ResultBatch{
@@ -47,9 +50,11 @@ func TestBatchesOfOneStream(t *testing.T) {
 				{Error: &proto.Error{Kind: 1, Detail: "one"}}, {}, {Error: &proto.Error{Detail: "two"}},
 			},
 		}, nil)
+
 	step(world.CallEnded, false, nil, errors.New("broken"))
 	step(world.CallAnswered, true, nil, nil)
 	user.End(now, "")
+
 	ends := map[string]int{}
 	for _, e := range o.r.Record(now).Events {
 		if e.Kind == Operation && e.What != "stat /a" {
@@ -61,6 +66,7 @@ func TestBatchesOfOneStream(t *testing.T) {
 		}
 		ends[e.Node+": "+e.Outcome]++
 	}
+
 	if ends["c1: Unknown: broken"] != 3 || ends["m1: the stream ended"] != 2 || ends["m1: "] != 2 ||
 		ends["c1: : not found: one, and 1 more errors"] != 1 {
 		t.Errorf("%v", ends)
@@ -83,6 +89,7 @@ func TestCrashEndsSpans(t *testing.T) {
 		s.Step, s.AtServer = world.CallArrived, true
 		o.Call(s)
 	}
+
 	for kind, want := range map[string]Kind{
 		"disk": Machine, "network": Machine, "leadership": Leadership, "process": Process,
 	} {
@@ -91,12 +98,14 @@ func TestCrashEndsSpans(t *testing.T) {
 			t.Errorf("a note of %s has kind %d, want %d", kind, got, want)
 		}
 	}
+
 	o.r.kept = nil
 	o.Note("c2", "process", "crashes")
 	if len(o.open) != 6 || len(o.flows) != 2 || len(o.r.open) != 6 || len(o.r.kept) != 3 {
 		t.Errorf("%d ends, %d flows and %d spans are open, %d events",
 			len(o.open), len(o.flows), len(o.r.open), len(o.r.kept))
 	}
+
 	o.Note("m1", "process", "crashes")
 	if len(o.open) != 2 || len(o.flows) != 2 || len(o.r.open) != 2 {
 		t.Errorf("%d ends, %d flows and %d spans are open", len(o.open), len(o.flows), len(o.r.open))
@@ -110,6 +119,7 @@ func TestNames(t *testing.T) {
 			t.Errorf("%s is %s, want %s", full, got, want)
 		}
 	}
+
 	head := &proto.WriteRequest{
 		Header: &proto.WriteHeader{File: &proto.FileRef{Inode: 7, Version: 2, UfsPath: "d/f"}}, Offset: 4,
 	}

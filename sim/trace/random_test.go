@@ -18,12 +18,17 @@ func TestAnyRecordCanBeViewed(t *testing.T) {
 		rnd := rand.New(rand.NewPCG(seed, 5))
 		r := trace.New(0, trace.Filter{})
 		var open []*trace.Span
-		now, flow, instants, spans := time.Duration(0), uint64(0), 0, 0
+		now := time.Duration(0)
+		flow := uint64(0)
+		instants := 0
+		spans := 0
 		begin := func(e trace.Event) {
-			e.At, e.What = now, fmt.Sprintf("thing-%d\nof two lines", spans)
+			e.At = now
+			e.What = fmt.Sprintf("thing-%d\nof two lines", spans)
 			open = append(open, r.Begin(e))
 			spans++
 		}
+
 		for range 200 {
 			// The step is often zero, so that many events are simultaneous.
 			now += time.Duration(rnd.IntN(3)) * time.Microsecond * time.Duration(rnd.IntN(200_000))
@@ -46,6 +51,7 @@ func TestAnyRecordCanBeViewed(t *testing.T) {
 				open = append(open[:i], open[i+1:]...)
 			}
 		}
+
 		record := r.Record(now)
 		var file, text bytes.Buffer
 		if err := trace.Chrome(&file, record, "origin"); err != nil {
@@ -57,6 +63,7 @@ func TestAnyRecordCanBeViewed(t *testing.T) {
 		if err := trace.Timeline(&text, record); err != nil {
 			t.Fatal(err)
 		}
+
 		last := 0.0
 		for i, line := range strings.Split(strings.TrimSpace(text.String()), "\n")[1:] {
 			var at float64
@@ -65,6 +72,7 @@ func TestAnyRecordCanBeViewed(t *testing.T) {
 			}
 			last = at
 		}
+
 		for i := range spans {
 			if !strings.Contains(text.String(), fmt.Sprintf("thing-%d | of two lines", i)) &&
 				!strings.Contains(file.String(), fmt.Sprintf("thing-%d ", i)) {

@@ -14,24 +14,29 @@ func TestRecorderAgainstList(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		keep := 1 + rng.IntN(20)
 		r := New(keep, Filter{})
+
 		type open struct {
 			s    *Span
 			what string
 			node string
 		}
+
 		var under []open
 		var ended []string
 		now := time.Duration(0)
 		name := func(i int) string {
 			return string(rune('a'+i%26)) + string(rune('0'+i/26%10)) + string(rune('0'+i/260))
 		}
+
 		end := func(i int, outcome string) {
-			if under[i].s.End(now, outcome); rng.IntN(4) == 0 {
+			under[i].s.End(now, outcome)
+			if rng.IntN(4) == 0 {
 				under[i].s.End(now+time.Hour, "twice") // the second End is ignored
 			}
 			ended = append(ended, under[i].what)
 			under = slices.Delete(under, i, i+1)
 		}
+
 		for i := range 100 {
 			now += time.Duration(rng.IntN(3)) * time.Second
 			node := name(rng.IntN(3))
@@ -56,19 +61,22 @@ func TestRecorderAgainstList(t *testing.T) {
 				}
 			}
 		}
+
 		want := slices.Clone(ended[max(len(ended)-keep, 0):])
 		for _, o := range under {
 			want = append(want, o.what)
 		}
+
 		record := r.Record(now)
 		var got []string
 		for i, e := range record.Events {
-			if i > 0 && e.At < record.Events[i-1].At || e.Outcome == "twice" ||
+			if (i > 0 && e.At < record.Events[i-1].At) || e.Outcome == "twice" ||
 				e.Open != slices.ContainsFunc(under, func(o open) bool { return o.what == e.What }) {
 				t.Fatalf("seed %d: event %d is %+v", seed, i, e)
 			}
 			got = append(got, e.What)
 		}
+
 		slices.Sort(got)
 		slices.Sort(want)
 		if !slices.Equal(got, want) || record.Dropped != max(len(ended)-keep, 0) {

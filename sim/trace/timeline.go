@@ -46,11 +46,13 @@ func Timeline(w io.Writer, r Record) error {
 	for i := range r.Events {
 		width = max(width, len(r.Events[i].Node))
 	}
+
 	b := bufio.NewWriter(w)
 	if r.Dropped > 0 {
 		fmt.Fprintf(b, "# %d earlier events were dropped: narrow the filter or raise --max-events to see them\n",
 			r.Dropped)
 	}
+
 	fmt.Fprintf(b, "%14s  %-*s  %9s  what\n", "seconds", width, "node", "took")
 	serverSpans := served(r.Events)
 	for _, l := range lines(r.Events, serverSpans) {
@@ -72,6 +74,7 @@ func (l line) text(e *Event, server string) (took, text string) {
 	if outcome != "" {
 		outcome = ": " + outcome
 	}
+
 	switch {
 	case l.ends && e.Kind == Fault && outcome == "":
 		return brief(e.Took), "... " + e.Text() + " ends"
@@ -97,6 +100,7 @@ func served(all []Event) map[uint64]int {
 			calls[all[i].Flow] = true
 		}
 	}
+
 	for i := range all {
 		if all[i].Kind == Serve && calls[all[i].Flow] {
 			out[all[i].Flow] = i
@@ -118,6 +122,7 @@ func lines(all []Event, serverSpans map[uint64]int) (out []line) {
 			out = append(out, line{at: e.End(), seq: e.ended, event: i, ends: true})
 		}
 	}
+
 	slices.SortFunc(out, func(a, b line) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.seq, b.seq)) })
 	return out
 }

@@ -40,6 +40,7 @@ func TestTimeline(t *testing.T) {
 	if err := trace.Timeline(&out, r.Record(30*time.Second)); err != nil {
 		t.Fatal(err)
 	}
+
 	const want = `
        seconds  node       took  what
       3.001500  c12       1.5ms  write /f
@@ -57,6 +58,7 @@ func TestTimeline(t *testing.T) {
      13.000000  w1               log: a disk failed tier=SSD error=EIO
      27.000000  c3          21s  ... list: ok
 `
+
 	if got := "\n" + out.String(); got != want {
 		t.Errorf("got%s\nwant%s", got, want)
 	}
@@ -80,6 +82,7 @@ func TestSimultaneousEvents(t *testing.T) {
 	if err := trace.Timeline(&out, r.Record(30*time.Second)); err != nil {
 		t.Fatal(err)
 	}
+
 	after := out.String()
 	for _, want := range []string{
 		"FAULT early\n", "first", "FAULT late\n", "second", "FAULT early ends", "third", "FAULT late ends",
@@ -105,6 +108,7 @@ func TestNothingRecorded(t *testing.T) {
 	if err := trace.Timeline(&out, r.Record(0)); err != nil || strings.Count(out.String(), "\n") != 1 {
 		t.Errorf("%v: %q", err, &out)
 	}
+
 	out.Reset()
 	if err := trace.Chrome(&out, r.Record(0), nil); err != nil {
 		t.Error(err)

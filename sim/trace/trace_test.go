@@ -22,6 +22,7 @@ func small(t *testing.T, r *trace.Recorder) (history uint64, end time.Duration) 
 	t.Helper()
 	w := world.New(3)
 	defer w.Close()
+
 	r.Observe(w)
 	c := cluster.New(w, cluster.Config{Masters: 3, Workers: 2, Log: r.Logger(w.Sched.Elapsed)})
 	for i := range 2 {
@@ -32,6 +33,7 @@ func small(t *testing.T, r *trace.Recorder) (history uint64, end time.Duration) 
 				t.Error(err)
 				return
 			}
+
 			_ = n.Sleep(context.Background(), 3*time.Second)
 			for turn := 0; ; turn++ {
 				ctx, cancel := n.WithTimeout(context.Background(), 20*time.Second)
@@ -43,16 +45,19 @@ func small(t *testing.T, r *trace.Recorder) (history uint64, end time.Duration) 
 				if err == nil {
 					_, err = k.ReadFile(ctx, string(p))
 				}
+
 				outcome := ""
 				if err != nil {
 					outcome = err.Error()
 				}
+
 				span.End(w.Sched.Elapsed(), outcome)
 				_ = n.Sleep(ctx, 300*time.Millisecond)
 				cancel()
 			}
 		})
 	}
+
 	var leader int
 	w.Sched.After(6*time.Second, func() {
 		leader = c.Leader()
@@ -66,6 +71,7 @@ func small(t *testing.T, r *trace.Recorder) (history uint64, end time.Duration) 
 			fault.End(w.Sched.Elapsed(), "")
 		})
 	})
+
 	w.Sched.After(11*time.Second, func() { w.Nodes()[len(w.Nodes())-1].Crash() })
 	if err := w.Sched.Run(12 * time.Second); err != nil {
 		t.Fatal(err)
@@ -105,6 +111,7 @@ func TestWhatIsRecorded(t *testing.T) {
 			t.Errorf("no event for %s", what)
 		}
 	}
+
 	leads, joined := 0, map[uint64]int{}
 	for i := range r.Events {
 		e := &r.Events[i]
@@ -114,13 +121,14 @@ func TestWhatIsRecorded(t *testing.T) {
 		if e.Flow != 0 {
 			joined[e.Flow]++
 		}
-		if e.Kind == trace.Operation && strings.Count(e.What, "/") > 1 || e.Kind == trace.Call && e.At == 0 {
+		if (e.Kind == trace.Operation && strings.Count(e.What, "/") > 1) || (e.Kind == trace.Call && e.At == 0) {
 			t.Errorf("%+v has several paths, or began before the run", e)
 		}
-		if e.Took < 0 || e.End() > r.End || i > 0 && e.At < r.Events[i-1].At {
+		if e.Took < 0 || e.End() > r.End || (i > 0 && e.At < r.Events[i-1].At) {
 			t.Errorf("%+v is out of order or outside the run", e)
 		}
 	}
+
 	both := 0
 	for _, n := range joined {
 		if n > 2 {
@@ -130,9 +138,11 @@ func TestWhatIsRecorded(t *testing.T) {
 			both++
 		}
 	}
+
 	if leads != 2 || both < 200 {
 		t.Errorf("%d elections were won, %d calls have both ends", leads, both)
 	}
+
 	has("the master's death", func(e *trace.Event) bool {
 		return e.Kind == trace.Process && e.Node[0] == 'm' && e.What == "crashes"
 	})
@@ -193,7 +203,7 @@ func TestFilter(t *testing.T) {
 		{"text", 0, 0, "", `write|^-> m\d  create_file /f0`, func(e *trace.Event) bool {
 			text := e.Text()
 			return strings.Contains(text, "write") ||
-				strings.HasPrefix(text, "-> m") && strings.Contains(text, "  create_file /f0")
+				(strings.HasPrefix(text, "-> m") && strings.Contains(text, "  create_file /f0"))
 		}},
 		{"outcome", 0, 0, "", "not leader|process died", func(e *trace.Event) bool {
 			return strings.Contains(e.Outcome, "not leader") || strings.Contains(e.Outcome, "process died") ||
@@ -207,16 +217,19 @@ func TestFilter(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var want []string
 		for i := range all.Events {
 			if test.right(&all.Events[i]) {
 				want = append(want, fmt.Sprint(all.Events[i].At, all.Events[i].Node, all.Events[i].Text()))
 			}
 		}
+
 		var got []string
 		for _, e := range record(t, 0, f).Events {
 			got = append(got, fmt.Sprint(e.At, e.Node, e.Text()))
 		}
+
 		if !slices.Equal(got, want) || len(want) == 0 || len(want) == len(all.Events) {
 			t.Errorf("%s: %d events, want %d of %d", test.name, len(got), len(want), len(all.Events))
 		}
@@ -245,10 +258,12 @@ func TestBound(t *testing.T) {
 			open++
 		}
 	}
+
 	if len(some.Events) != 50+open || some.Dropped != len(all.Events)-open-50 {
 		t.Errorf("%d events kept of %d, %d of them open, and %d dropped",
 			len(some.Events), len(all.Events), open, some.Dropped)
 	}
+
 	first := slices.MinFunc(some.Events, func(a, b trace.Event) int { return int(a.End() - b.End()) })
 	later := 0
 	for _, e := range all.Events {
@@ -256,9 +271,11 @@ func TestBound(t *testing.T) {
 			later++
 		}
 	}
+
 	if later > len(some.Events) {
 		t.Errorf("%d events ended after the first of %d that were kept", later, len(some.Events))
 	}
+
 	var out bytes.Buffer
 	if err := trace.Timeline(&out, some); err != nil ||
 		!strings.HasPrefix(out.String(), fmt.Sprintf("# %d earlier events were dropped", some.Dropped)) {
@@ -273,10 +290,12 @@ func TestChromeOfRun(t *testing.T) {
 	if err := trace.Chrome(&out, r, map[string]any{"seed": 3}); err != nil {
 		t.Fatal(err)
 	}
+
 	n := validate(t, out.Bytes())
 	if n["X"]+n["i"] != len(r.Events) || n["s"] != n["f"] || n["s"] < 200 || n["B"]+n["E"] > 0 {
 		t.Errorf("%v of %d events", n, len(r.Events))
 	}
+
 	var top struct{ Forebay struct{ Seed int } }
 	if err := json.Unmarshal(out.Bytes(), &top); err != nil || top.Forebay.Seed != 3 {
 		t.Errorf("%v, %+v", err, top)

@@ -88,6 +88,7 @@ func newCall(ctx context.Context, x *session, method string, opts []grpc.CallOpt
 	if err != nil {
 		return nil, err
 	}
+
 	x.client.w.calls++
 	k := &call{x: x, id: x.client.w.calls, method: method, opts: opts, codec: c}
 	k.fromClient.window, k.fromServer.window = windowBytes, windowBytes
@@ -131,6 +132,7 @@ func (k *call) open(first *frame) {
 	if first != nil {
 		size += first.size
 	}
+
 	k.x.c2s.send(size, func() {
 		if first != nil {
 			k.fromClient.queue = append(k.fromClient.queue, *first)
@@ -156,6 +158,7 @@ func (k *call) sendStatus(err error, last *frame) {
 	if last != nil {
 		size += last.size
 	}
+
 	header, trailer := k.header.Copy(), k.trailer.Copy()
 	k.x.s2c.send(size, func() {
 		k.arriveHeader(header)
@@ -181,10 +184,12 @@ func (k *call) finish(err error, last *frame) {
 	if k.finished {
 		return
 	}
+
 	k.finished = true
 	if last != nil && err == nil {
 		k.fromServer.queue = append(k.fromServer.queue, *last)
 	}
+
 	k.fromServer.closed, k.fromServer.err = true, err
 	set(&k.fromServer.ready)
 	set(&k.fromClient.writable)
@@ -237,6 +242,7 @@ func (k *call) receive(ctx context.Context, atServer bool, h *direction, back *p
 			}
 			return io.EOF
 		}
+
 		if h.ready == nil {
 			h.ready = n.NewEvent()
 		}
@@ -244,20 +250,26 @@ func (k *call) receive(ctx context.Context, atServer bool, h *direction, back *p
 			return status.FromContextError(err).Err()
 		}
 	}
+
 	f := h.queue[0]
 	h.queue[0], h.last = frame{}, f.size
-	if h.queue = h.queue[1:]; len(h.queue) == 0 {
+	h.queue = h.queue[1:]
+	if len(h.queue) == 0 {
 		h.queue = nil
 	}
-	if h.consumed += f.size; h.consumed >= windowBytes/4 && !h.closed {
+
+	h.consumed += f.size
+	if h.consumed >= windowBytes/4 && !h.closed {
 		room := h.consumed
 		h.consumed = 0
 		back.send(frameBytes, func() {
-			if h.window += room; h.window > 0 {
+			h.window += room
+			if h.window > 0 {
 				set(&h.writable)
 			}
 		})
 	}
+
 	err := k.codec.decode(f, into)
 	k.charge(atServer, false, into, f.size)
 	return err
@@ -274,10 +286,12 @@ func (k *call) push(ctx context.Context, n *Node, h *direction, link *pipe, f fr
 			return status.FromContextError(err).Err()
 		}
 	}
+
 	if over() {
 		f.data.Free()
 		return io.EOF
 	}
+
 	h.window -= f.size
 	link.send(f.size, func() {
 		if h.closed {

@@ -16,12 +16,14 @@ func TestDrift(t *testing.T) {
 		if err := n.SetDrift(rate); err != nil {
 			t.Fatal(err)
 		}
+
 		near := func(what string, got, want time.Duration) {
 			t.Helper()
 			if d := got - want; d < -time.Microsecond || d > time.Microsecond {
 				t.Errorf("rate %v: %s is %v, want %v", rate, what, got, want)
 			}
 		}
+
 		ahead := func() time.Duration { return n.Now().Sub(right.Now()) }
 		n.Go("test", func() {
 			_ = n.Sleep(background, time.Hour)
@@ -30,9 +32,11 @@ func TestDrift(t *testing.T) {
 			near("the skew", ahead(), time.Hour-took)
 			ctx, cancel := n.WithTimeout(background, time.Minute)
 			defer cancel()
+
 			if at, _ := ctx.Deadline(); at.Sub(n.Now()) != time.Minute {
 				t.Errorf("rate %v: a deadline in %v, want 1m", rate, at.Sub(n.Now()))
 			}
+
 			began := w.Sched.Elapsed()
 			_ = n.Sleep(ctx, time.Hour)
 			near("a minute's timeout", w.Sched.Elapsed()-began, time.Duration(float64(time.Minute)/(1+rate)))
@@ -48,6 +52,7 @@ func TestDrift(t *testing.T) {
 			near("an accurate clock's hour", w.Sched.Elapsed()-began, time.Hour)
 			near("the skew after jump and drift", ahead(), time.Second+time.Duration(rate*float64(time.Hour)))
 		})
+
 		if err := w.Sched.Run(10 * time.Hour); err != nil {
 			t.Error(err)
 		}
@@ -72,16 +77,19 @@ func TestInvalidDrift(t *testing.T) {
 func TestFastClockMakesProgress(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	n := w.NewNode("n", NodeConfig{})
 	if err := n.SetDrift(0.1); err != nil {
 		t.Fatal(err)
 	}
+
 	sleeps := 0
 	n.Go("waiter", func() {
 		for end := time.Second; w.Sched.Elapsed() < end && sleeps < 1000; sleeps++ {
 			_ = n.Sleep(context.Background(), end-w.Sched.Elapsed())
 		}
 	})
+
 	if err := w.Sched.Run(2 * time.Second); err != nil || sleeps > 20 {
 		t.Errorf("%d sleeps, %v", sleeps, err)
 	}

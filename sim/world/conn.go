@@ -76,6 +76,7 @@ func (c *conn) session(ctx context.Context) (*session, error) {
 func (c *conn) connect(ctx context.Context) (*session, error) {
 	c.dial = c.node.NewEvent()
 	defer func() { c.dial.Set(); c.dial = nil }()
+
 	net := c.node.w.Net
 	to := net.w.nodes[hostOf(c.target)]
 	refused := func(why string) error {
@@ -84,6 +85,7 @@ func (c *conn) connect(ctx context.Context) (*session, error) {
 	if to == nil {
 		return nil, refused("no such host")
 	}
+
 	roundTrip := net.latency(c.node.nic, to.nic) + net.latency(to.nic, c.node.nic)
 	// Check for a partition only at the start of the handshake. A partition that begins later lets
 	// the handshake succeed, and delays the first message instead.
@@ -93,17 +95,20 @@ func (c *conn) connect(ctx context.Context) (*session, error) {
 		}
 		return nil, refused("connection timed out")
 	}
+
 	if err := c.node.Sleep(ctx, roundTrip); err != nil {
 		return nil, status.FromContextError(err).Err()
 	}
 	if c.closed { // closed during the round trip
 		return nil, status.Error(codes.Canceled, "the connection is closed")
 	}
+
 	// Look up the server only now, because the node may have restarted during the round trip.
 	s := to.servers[c.target]
 	if s == nil || !s.serving || s.draining || !to.Alive() {
 		return nil, refused("connection refused")
 	}
+
 	c.current = net.connect(c.node, s)
 	return c.current, nil
 }
@@ -116,11 +121,13 @@ func (c *conn) Invoke(ctx context.Context, method string, args, reply any, opts 
 		return err
 	}
 	defer k.release()
+
 	err = k.invoke(args, reply)
 	ended := CallStep{Step: CallEnded, Err: err}
 	if err == nil {
 		ended.Message = reply
 	}
+
 	k.observed(ended)
 	return err
 }
@@ -131,18 +138,22 @@ func (k *call) invoke(args, reply any) error {
 	if err != nil {
 		return err
 	}
+
 	k.charge(false, true, args, f.size)
 	k.message(CallSent, false, args, nil)
 	k.open(&f)
+
 	if !k.fromServer.closed {
 		k.fromServer.ready = k.x.client.NewEvent()
 		// This wait needs no context, because canceling the call also signals the event.
 		_ = k.fromServer.ready.Wait(context.Background())
 	}
+
 	k.fillCallOptions()
 	if k.fromServer.err != nil {
 		return k.fromServer.err
 	}
+
 	size := k.fromServer.queue[0].size
 	err = k.codec.decode(k.fromServer.queue[0], reply)
 	k.charge(false, false, reply, size)
@@ -170,12 +181,14 @@ func (c *conn) begin(ctx context.Context, method string, opts []grpc.CallOption)
 	if c.incarnation != c.node.incarnation {
 		return nil, status.Error(codes.Canceled, "the connection belongs to an earlier incarnation")
 	}
+
 	since := c.node.w.Sched.Elapsed()
 	x, err := c.session(ctx)
 	if err != nil {
 		c.observeDialFailure(method, since, err)
 		return nil, err
 	}
+
 	k, err := newCall(ctx, x, method, opts)
 	if err == nil {
 		k.observed(CallStep{Step: CallBegan, Since: since})

@@ -53,6 +53,7 @@ func TestDialing(t *testing.T) {
 			p := newPair(t, 1)
 			p.steady()
 			c.before(p)
+
 			p.run(func(client) {
 				conn, err := p.client.Dial(c.target)
 				if err != nil {
@@ -74,6 +75,7 @@ func TestDialing(t *testing.T) {
 func TestDialingIsShared(t *testing.T) {
 	p := newPair(t, 1)
 	p.w.Net.Topology = Topology{Far: 100 * time.Millisecond}
+
 	p.run(func(c client) {
 		results := map[int]error{}
 		for i, timeout := range []time.Duration{
@@ -81,12 +83,14 @@ func TestDialingIsShared(t *testing.T) {
 		} {
 			p.client.Go("caller", func() { results[i] = p.call(c, timeout) })
 		}
+
 		_ = p.client.Sleep(background, 90*time.Millisecond)
 		for i := range 2 {
 			if status.Code(results[i]) != codes.DeadlineExceeded {
 				t.Errorf("call %d: %v", i, results[i])
 			}
 		}
+
 		_ = p.client.Sleep(background, time.Minute)
 		if len(results) != 4 || results[2] != nil || results[3] != nil {
 			t.Errorf("%v", results)
@@ -102,6 +106,7 @@ func TestDialingIsShared(t *testing.T) {
 func TestCloseWhileDialing(t *testing.T) {
 	p := newPair(t, 1)
 	p.w.Net.Topology = Topology{Far: 100 * time.Millisecond}
+
 	p.run(func(client) {
 		conn, _ := p.client.Dial("server:1")
 		c := testpb.NewTestServiceClient(conn)
@@ -109,10 +114,12 @@ func TestCloseWhileDialing(t *testing.T) {
 		for range 2 {
 			p.client.Go("caller", func() { errs = append(errs, p.call(c, time.Minute)) })
 		}
+
 		_ = p.client.Sleep(background, 50*time.Millisecond)
 		if err := conn.Close(); err != nil {
 			t.Error(err)
 		}
+
 		_ = p.client.Sleep(background, time.Second)
 		errs = append(errs, p.call(c, time.Minute))
 		for i, err := range errs {
@@ -120,6 +127,7 @@ func TestCloseWhileDialing(t *testing.T) {
 				t.Errorf("call %d: %v", i, err)
 			}
 		}
+
 		if len(errs) != 3 || p.echo.calls != 0 {
 			t.Errorf("%d calls ended, %d were served", len(errs), p.echo.calls)
 		}
@@ -133,6 +141,7 @@ func TestCloseWithCalls(t *testing.T) {
 	p := newPair(t, 1)
 	p.steady()
 	p.echo.delay = time.Hour
+
 	p.run(func(client) {
 		conn, _ := p.client.Dial("server:1")
 		c := testpb.NewTestServiceClient(conn)
@@ -147,6 +156,7 @@ func TestCloseWithCalls(t *testing.T) {
 		if status.Code(unary) != codes.Unavailable || status.Code(streaming) != codes.Unavailable {
 			t.Errorf("%v, %v", unary, streaming)
 		}
+
 		_ = p.client.Sleep(background, time.Millisecond)
 		if p.echo.canceled != 2 {
 			t.Errorf("%d of 2 handlers were canceled", p.echo.canceled)
@@ -185,6 +195,7 @@ func TestLostCancellation(t *testing.T) {
 				p.w.Sched.After(time.Millisecond, func() { end.lost(p) })
 				_ = p.client.Sleep(background, time.Hour)
 			})
+
 			if err := p.w.Sched.Run(end.within + 10*time.Second/10 + 100*time.Millisecond); err != nil {
 				t.Fatal(err)
 			}
@@ -202,6 +213,7 @@ func TestClientDiesWithStreams(t *testing.T) {
 	p := newPair(t, 1)
 	p.steady()
 	other := p.w.NewNode("other", NodeConfig{})
+
 	p.client.Go("client", func() {
 		conn, _ := p.client.Dial("server:1")
 		c := testpb.NewTestServiceClient(conn)
@@ -210,6 +222,7 @@ func TestClientDiesWithStreams(t *testing.T) {
 		}
 		_ = p.client.Sleep(background, time.Hour)
 	})
+
 	answers := 0
 	other.Go("other", func() {
 		conn, _ := other.Dial("server:1")
@@ -221,6 +234,7 @@ func TestClientDiesWithStreams(t *testing.T) {
 			}
 		}
 	})
+
 	p.w.Sched.After(time.Second, p.client.Crash)
 	if err := p.w.Sched.Run(time.Second + 900*time.Microsecond); err != nil || p.echo.canceled != 0 {
 		t.Errorf("%v; %d handlers were canceled before the reset could arrive", err, p.echo.canceled)
@@ -235,6 +249,7 @@ func TestClientDiesWithStreams(t *testing.T) {
 func TestCrashDuringPartition(t *testing.T) {
 	p := newPair(t, 1)
 	p.steady()
+
 	p.run(func(c client) {
 		stream := p.open(background, c)
 		p.w.Net.Partition([]string{"client"}, []string{"server"})
@@ -246,6 +261,7 @@ func TestCrashDuringPartition(t *testing.T) {
 			took > keepaliveTimeout+2*time.Second {
 			t.Errorf("%v after %v", err, took)
 		}
+
 		p.w.Net.HealAll()
 		if err := p.call(c, time.Second); err != nil {
 			t.Errorf("after the restart: %v", err)
@@ -262,10 +278,12 @@ func TestOldIncarnation(t *testing.T) {
 		old = testpb.NewTestServiceClient(conn)
 		_ = p.call(old, time.Second)
 	})
+
 	p.w.Sched.After(time.Minute, func() { p.client.Crash(); p.client.Restart() })
 	if err := p.w.Sched.Run(2 * time.Minute); err != nil {
 		t.Fatal(err)
 	}
+
 	p.run(func(c client) {
 		if err := p.call(old, time.Second); status.Code(err) != codes.Canceled ||
 			!strings.Contains(err.Error(), "earlier incarnation") {
@@ -282,6 +300,7 @@ func TestOldIncarnation(t *testing.T) {
 func TestStopWithStreams(t *testing.T) {
 	p := newPair(t, 1)
 	p.steady()
+
 	s := p.server.servers["server:1"]
 	p.run(func(c client) {
 		polite, rude := p.open(background, c), p.open(background, c)
@@ -293,6 +312,7 @@ func TestStopWithStreams(t *testing.T) {
 			stopped = p.w.Sched.Elapsed()
 			p.serve()
 		})
+
 		_ = p.client.Sleep(background, time.Second)
 		_ = polite.Send(&testpb.StreamingOutputCallRequest{Payload: payload(1)}) // open streams continue
 		if _, err := polite.Recv(); err != nil {
@@ -301,6 +321,7 @@ func TestStopWithStreams(t *testing.T) {
 		if err := p.call(c, time.Second); status.Code(err) != codes.Unavailable {
 			t.Errorf("a new call: %v", err)
 		}
+
 		_ = polite.CloseSend()
 		if _, err := polite.Recv(); !errors.Is(err, io.EOF) {
 			t.Errorf("a stream that ends in time: %v", err)
@@ -308,6 +329,7 @@ func TestStopWithStreams(t *testing.T) {
 		if _, err := rude.Recv(); err == nil || errors.Is(err, io.EOF) || p.w.Sched.Elapsed() < 10*time.Second {
 			t.Errorf("a stream that outlasts Stop: %v at %v", err, p.w.Sched.Elapsed())
 		}
+
 		_ = p.client.Sleep(background, 2*time.Second)
 		if stopped < 10*time.Second || stopped > 11*time.Second+10*time.Millisecond {
 			t.Errorf("stopped at %v", stopped)
@@ -323,12 +345,14 @@ func TestStopWithStreams(t *testing.T) {
 func TestHandlerIgnoresContext(t *testing.T) {
 	p := newPair(t, 1)
 	p.steady()
+
 	p.server.servers["server:1"].methods["/grpc.testing.TestService/UnaryCall"] = &method{
 		unary: func(any, context.Context, func(any) error, grpc.UnaryServerInterceptor) (any, error) {
 			_ = p.server.Sleep(background, 30*time.Minute)
 			return &testpb.SimpleResponse{}, nil
 		},
 	}
+
 	s := p.server.servers["server:1"]
 	p.run(func(c client) {
 		p.server.Go("stop", func() {
@@ -340,10 +364,12 @@ func TestHandlerIgnoresContext(t *testing.T) {
 				t.Errorf("stopped at %v", at)
 			}
 		})
+
 		if err := p.call(c, 2*time.Hour); status.Code(err) != codes.Unavailable ||
 			!strings.Contains(err.Error(), "server stopped") {
 			t.Errorf("%v", err)
 		}
+
 		_ = p.client.Sleep(background, 40*time.Minute)
 		p.checkIdle()
 	})

@@ -55,6 +55,7 @@ func (k *call) charge(server, sends bool, body any, size int) {
 	if costs == nil {
 		return
 	}
+
 	d := costs.Message(Message{Method: k.method, Server: server, Sends: sends, Bytes: size, Body: body})
 	d = n.w.vary(d, costs.Spread())
 	if idle := n.w.Sched.Elapsed() - n.busyUntil; !sends && idle >= 0 {
@@ -63,8 +64,10 @@ func (k *call) charge(server, sends bool, body any, size int) {
 		d += costs.Idle(max(idle, n.idle))
 		n.idle = 0
 	}
+
 	spin := time.Duration(costs.Spin() * float64(d))
-	if n.spend(d - spin); n.Queue() == 0 {
+	n.spend(d - spin)
+	if n.Queue() == 0 {
 		n.used += spin
 	}
 }

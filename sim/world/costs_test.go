@@ -40,11 +40,13 @@ func TestCostsOfACall(t *testing.T) {
 	p := newPair(t, 1)
 	costs := &fixedCosts{send: 3 * time.Millisecond, receive: 5 * time.Millisecond, serve: 7 * time.Millisecond}
 	p.w.Costs = costs
+
 	p.run(func(c client) {
 		before := p.w.Sched.Elapsed()
 		if err := p.call(c, time.Minute); err != nil {
 			t.Error(err)
 		}
+
 		// The client and the server each send and receive once. The network adds less than a
 		// millisecond.
 		want := (3 + 5 + 2*7) * time.Millisecond
@@ -55,10 +57,12 @@ func TestCostsOfACall(t *testing.T) {
 			t.Errorf("charged %v and %v", p.client.CPUTime(), p.server.CPUTime())
 		}
 	})
+
 	order := []struct{ server, sends bool }{{false, true}, {true, false}, {true, true}, {false, false}}
 	if len(costs.seen) != len(order) {
 		t.Fatalf("charged for %d messages", len(costs.seen))
 	}
+
 	for i, m := range costs.seen {
 		if m.Server != order[i].server || m.Sends != order[i].sends || m.Body == nil ||
 			m.Method != "/grpc.testing.TestService/UnaryCall" || m.Bytes < frameBytes {
@@ -73,12 +77,14 @@ func TestCostsOfAStream(t *testing.T) {
 	p := newPair(t, 1)
 	costs := &fixedCosts{}
 	p.w.Costs = costs
+
 	p.run(func(c client) {
 		s, err := c.FullDuplexCall(background)
 		if err != nil {
 			t.Error(err)
 			return
 		}
+
 		for range 3 {
 			if err := s.Send(&testpb.StreamingOutputCallRequest{}); err != nil {
 				t.Error(err)
@@ -88,6 +94,7 @@ func TestCostsOfAStream(t *testing.T) {
 			}
 		}
 	})
+
 	begun, messages := map[bool]int{}, map[[2]bool]int{}
 	for _, m := range costs.seen {
 		if m.Body == nil {
@@ -96,9 +103,11 @@ func TestCostsOfAStream(t *testing.T) {
 			messages[[2]bool{m.Server, m.Sends}]++
 		}
 	}
+
 	if begun[false] != 1 || begun[true] != 1 {
 		t.Errorf("stream openings by endpoint: %v", begun)
 	}
+
 	for _, end := range [][2]bool{{false, false}, {false, true}, {true, false}, {true, true}} {
 		if messages[end] != 3 {
 			t.Errorf("server %v, sending %v: %d messages", end[0], end[1], messages[end])
@@ -112,6 +121,7 @@ func TestIdle(t *testing.T) {
 	p.w.Costs = &fixedCosts{
 		send: time.Millisecond, receive: time.Millisecond, serve: time.Millisecond, idle: 4 * time.Millisecond,
 	}
+
 	p.run(func(c client) {
 		before := p.w.Sched.Elapsed()
 		if err := p.call(c, time.Minute); err != nil {
@@ -123,6 +133,7 @@ func TestIdle(t *testing.T) {
 		if p.client.CPUTime() != 6*time.Millisecond || p.server.CPUTime() != 6*time.Millisecond {
 			t.Errorf("an idle client and server used %v and %v", p.client.CPUTime(), p.server.CPUTime())
 		}
+
 		_ = p.client.Sleep(background, time.Second)
 		p.server.Go("busy", func() { _ = p.server.Compute(background, time.Second) })
 		_ = p.client.Sleep(background, time.Millisecond)
@@ -171,9 +182,11 @@ func TestSpreadOfCosts(t *testing.T) {
 		})
 		return p.server.CPUTime()
 	}
+
 	if even := used(1, 0); even != 2*time.Second {
 		t.Errorf("without a spread %v", even)
 	}
+
 	one := used(1, 0.5)
 	if one < 1900*time.Millisecond || one > 2100*time.Millisecond || one == 2*time.Second {
 		t.Errorf("with a spread %v, want about 2s", one)
@@ -200,6 +213,7 @@ func TestSharedMachine(t *testing.T) {
 				})
 			}
 		}
+
 		_ = w.Sched.Run(time.Second)
 		w.Close()
 		if last := ends[len(ends)-1]; len(ends) != 20 || last < c.want || last > c.want+5*time.Millisecond {
@@ -213,6 +227,7 @@ func TestSharedMachine(t *testing.T) {
 func TestWakeupAndStartCosts(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	w.Costs = &fixedCosts{wakeup: 2 * time.Millisecond, start: 7 * time.Millisecond}
 	n := w.NewNode("n", NodeConfig{Cores: 1})
 	e := n.NewEvent()
@@ -225,6 +240,7 @@ func TestWakeupAndStartCosts(t *testing.T) {
 			woke = append(woke, w.Sched.Elapsed())
 		})
 	}
+
 	w.Sched.After(20*time.Millisecond, e.Set)
 	n.Go("late", func() {
 		if at := w.Sched.Elapsed(); at != 7*time.Millisecond {
@@ -236,14 +252,17 @@ func TestWakeupAndStartCosts(t *testing.T) {
 			t.Errorf("waiting for a set event took until %v: %v", w.Sched.Elapsed(), err)
 		}
 	})
+
 	if err := w.Sched.Run(time.Second); err != nil {
 		t.Fatal(err)
 	}
+
 	for i, at := range woke {
 		if want := 20*time.Millisecond + time.Duration(i+1)*2*time.Millisecond; at != want {
 			t.Errorf("waiter %d resumed at %v, want %v", i, at, want)
 		}
 	}
+
 	if n.CPUTime() != 6*time.Millisecond {
 		t.Errorf("charged %v", n.CPUTime())
 	}
@@ -253,9 +272,11 @@ func TestWakeupAndStartCosts(t *testing.T) {
 func TestStartWhenBusy(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	w.Costs = &fixedCosts{start: time.Millisecond}
 	n := w.NewNode("n", NodeConfig{Cores: 1})
 	n.Go("busy", func() { _ = n.Compute(background, 20*time.Millisecond) }) // starts at 1 ms
+
 	w.Sched.After(11*time.Millisecond, func() {
 		n.Go("late", func() {
 			if at := w.Sched.Elapsed(); at != 17*time.Millisecond {
@@ -265,6 +286,7 @@ func TestStartWhenBusy(t *testing.T) {
 			}
 		})
 	})
+
 	if err := w.Sched.Run(time.Second); err != nil {
 		t.Fatal(err)
 	}
@@ -275,6 +297,7 @@ func TestStartWhenBusy(t *testing.T) {
 func TestGroupCommit(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	disk := DiskConfig{Rate: 1e6, ReadRate: 1e15, Op: 1, Sync: 5 * time.Millisecond, GroupCommit: true,
 		CPU: DiskCPU{Create: time.Millisecond, KiB: 2 * time.Millisecond, Sync: 3 * time.Millisecond}}
 	on := NewMachine(4)
@@ -283,6 +306,7 @@ func TestGroupCommit(t *testing.T) {
 	for _, name := range []string{"a", "b", "c", "d"} {
 		n := w.NewNode(name, NodeConfig{On: on, Disk: disk})
 		nodes = append(nodes, n)
+
 		n.Go("write", func() {
 			f, err := n.FS().Create("f", vfs.WriteCategoryUnspecified)
 			if err == nil {
@@ -291,6 +315,7 @@ func TestGroupCommit(t *testing.T) {
 			if err == nil {
 				err = f.Sync()
 			}
+
 			_ = n.Sleep(background, 0)
 			if err != nil {
 				t.Error(err)
@@ -298,9 +323,11 @@ func TestGroupCommit(t *testing.T) {
 			ends = append(ends, w.Sched.Elapsed())
 		})
 	}
+
 	if err := w.Sched.Run(time.Second); err != nil {
 		t.Fatal(err)
 	}
+
 	// Each node uses 6 ms of CPU and 1 ms for its bytes. The first sync takes 5 ms, and the others
 	// share the next 5 ms.
 	if first, last := ends[0], ends[3]; first < 11*time.Millisecond || first > 13*time.Millisecond ||
@@ -310,6 +337,7 @@ func TestGroupCommit(t *testing.T) {
 	if nodes[2].CPUTime() != 6*time.Millisecond {
 		t.Errorf("charged %v", nodes[2].CPUTime())
 	}
+
 	began := w.Sched.Elapsed()
 	nodes[0].Go("flush", func() {
 		g := host.NewGroup(nodes[0], 0)
@@ -320,6 +348,7 @@ func TestGroupCommit(t *testing.T) {
 			t.Errorf("four flushes of 10 ms on one disk took %v: %v", w.Sched.Elapsed()-began, err)
 		}
 	})
+
 	if err := w.Sched.Run(2 * time.Second); err != nil {
 		t.Fatal(err)
 	}
@@ -329,10 +358,12 @@ func TestGroupCommit(t *testing.T) {
 func TestCrashOnASharedMachine(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	on := NewMachine(1)
 	a, b := w.NewNode("a", NodeConfig{On: on}), w.NewNode("b", NodeConfig{On: on})
 	b.Go("flush", func() { _ = b.Flush(background, 50*time.Millisecond) })
 	w.Sched.After(time.Millisecond, a.Crash)
+
 	w.Sched.After(2*time.Millisecond, func() {
 		b.Go("second", func() {
 			if err := b.Flush(background, time.Millisecond); err != nil || w.Sched.Elapsed() != 51*time.Millisecond {
@@ -340,6 +371,7 @@ func TestCrashOnASharedMachine(t *testing.T) {
 			}
 		})
 	})
+
 	if err := w.Sched.Run(time.Second); err != nil {
 		t.Fatal(err)
 	}
@@ -350,6 +382,7 @@ func TestCrashOnASharedMachine(t *testing.T) {
 func TestLogNormal(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	rng := w.Stream("spread")
 	above, far := 0, 0
 	const draws = 20_000
@@ -362,9 +395,11 @@ func TestLogNormal(t *testing.T) {
 			above++
 		}
 	}
+
 	if above < draws*48/100 || above > draws*52/100 || far < draws*9/100 || far > draws*11/100 {
 		t.Errorf("of %d draws %d were above the median and %d above the 90th percentile", draws, above, far)
 	}
+
 	next := w.Stream("spread")
 	if LogNormal(next, time.Second, 0) != time.Second || next.Uint64() != w.Stream("spread").Uint64() {
 		t.Error("a zero spread drew a random number or changed the duration")
@@ -377,11 +412,13 @@ func TestSpin(t *testing.T) {
 	for busy, want := range map[bool]time.Duration{false: 200 * time.Millisecond, true: 150 * time.Millisecond} {
 		p := newPair(t, 1)
 		p.w.Costs = &fixedCosts{serve: 100 * time.Millisecond, spin: 0.25}
+
 		if busy {
 			p.server.on = NewMachine(1)
 			// The overhead makes the machine still count as busy when the work ends.
 			p.server.on.Slack = 0.001
 		}
+
 		p.run(func(c client) {
 			before := p.w.Sched.Elapsed()
 			err := p.call(c, time.Minute)
@@ -398,6 +435,7 @@ func TestQueueSpread(t *testing.T) {
 	const pieces = 2000
 	w := New(1)
 	defer w.Close()
+
 	n := w.NewNode("n", NodeConfig{Cores: 1})
 	n.on.QueueSpread = 0.5
 	var sum, last time.Duration
@@ -409,6 +447,7 @@ func TestQueueSpread(t *testing.T) {
 		}
 		sum, last = sum+took, took
 	}
+
 	if mean := sum / pieces; overtaken < pieces/4 || mean.Round(100*time.Millisecond) != time.Second ||
 		n.Queue() != pieces*time.Millisecond {
 		t.Errorf("%d overtook, the mean is %v, and the core is busy for %v", overtaken, mean, n.Queue())
@@ -419,6 +458,7 @@ func TestQueueSpread(t *testing.T) {
 func TestCostOfNewFiles(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	n := w.NewNode("n", NodeConfig{Disk: DiskConfig{CPU: DiskCPU{Create: time.Millisecond}}})
 	n.Go("open", func() {
 		for _, name := range []string{"a", "b", "a"} {
@@ -427,6 +467,7 @@ func TestCostOfNewFiles(t *testing.T) {
 			}
 		}
 	})
+
 	if err := w.Sched.Run(time.Second); err != nil || n.CPUTime() != 2*time.Millisecond {
 		t.Errorf("two new files cost %v: %v", n.CPUTime(), err)
 	}

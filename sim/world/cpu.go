@@ -41,7 +41,7 @@ func DefaultCPU(method string, bytes int) time.Duration {
 // worker registrations are charged here, because the calibrated model does not cover them.
 func (k *call) chargeMessage() error {
 	n := k.x.server.node
-	if n.w.CPU == nil || n.w.Costs != nil && k.method != registerStream || strings.HasPrefix(k.method, dataStreams) {
+	if n.w.CPU == nil || (n.w.Costs != nil && k.method != registerStream) || strings.HasPrefix(k.method, dataStreams) {
 		return nil
 	}
 	return n.Compute(k.server, n.w.CPU(k.method, k.fromClient.last))

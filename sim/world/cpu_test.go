@@ -21,31 +21,38 @@ func TestStreamMessagesTakeCores(t *testing.T) {
 		}
 		return cost
 	}
+
 	if p.server.Queue() != 0 || p.server.CPUTime() != 0 || p.server.Cores() != defaultCores {
 		t.Errorf("at rest: a queue of %v, %v used, %d cores", p.server.Queue(), p.server.CPUTime(), p.server.Cores())
 	}
+
 	for i := range p.server.on.cores { // busy for a second
 		p.server.on.cores[i] = int64(time.Second)
 	}
+
 	if q := p.server.Queue(); q != time.Second {
 		t.Errorf("the queue is %v, want 1s", q)
 	}
+
 	p.run(func(c testpb.TestServiceClient) {
 		stream, err := c.FullDuplexCall(background)
 		if err != nil {
 			t.Error(err)
 			return
 		}
+
 		for range messages {
 			if err := errors.Join(stream.Send(&testpb.StreamingOutputCallRequest{}), receive(stream)); err != nil {
 				t.Error(err)
 			}
 		}
+
 		if at := p.w.Sched.Elapsed(); at < time.Second+messages*cost ||
 			at > time.Second+messages*cost+100*time.Millisecond {
 			t.Errorf("%d messages were answered at %v", messages, at)
 		}
 	})
+
 	if used := p.server.CPUTime(); used != messages*cost {
 		t.Errorf("%v used, want %v", used, messages*cost)
 	}
@@ -75,13 +82,16 @@ func TestCrashedServersAreCollected(t *testing.T) {
 			t.Error("a call without a deadline succeeded")
 		}
 	})
+
 	runtime.SetFinalizer(p.echo, func(*echoer) { gone.Store(true) })
 	p.echo = nil
 	p.server.Crash()
+
 	for range 5 {
 		runtime.GC()
 		time.Sleep(10 * time.Millisecond) // finalizers run in real time
 	}
+
 	if !gone.Load() {
 		t.Error("the service of a dead process is still in memory")
 	}

@@ -35,6 +35,7 @@ func (d *disk) crash() {
 		d: d, before: d.mem, after: after, survivalPercent: d.rng.IntN(101), unchanged: map[string]bool{},
 		fresh: map[string]bool{},
 	}
+
 	// Sync the directories only after c.after has been copied, because c.after must lack the
 	// unsynced names.
 	c.syncDirectories(c.before, "")
@@ -42,7 +43,9 @@ func (d *disk) crash() {
 	c.rename(d.renames)
 	c.directory("")
 	c.syncDirectories(c.after, "") // the result must survive the next crash
-	d.mem, d.FS, d.renames = after, after, nil
+	d.mem = after
+	d.FS = after
+	d.renames = nil
 	if !d.shared {
 		d.n.on.diskFree = 0
 	}
@@ -96,11 +99,13 @@ func (c *crash) rename(all []renamed) {
 			happened++
 			continue
 		}
+
 		if c.after.MkdirAll(c.after.PathDir(r.to), 0o755) != nil {
 			// The target's directory cannot be created. A file was removed from that path, but the
 			// removal was not synced, so the file is still there.
 			break
 		}
+
 		happened++
 		_, err := c.after.Stat(r.from)
 		if c.fresh[r.from] || made[r.from] || err != nil {
@@ -110,10 +115,12 @@ func (c *crash) rename(all []renamed) {
 			c.fresh[r.to] = true
 			continue
 		}
+
 		c.must(c.after.Rename(r.from, r.to))
 		delete(c.fresh, r.to)
 		delete(made, r.to)
 	}
+
 	for _, r := range all[happened:] {
 		if r.from != "" {
 			c.unchanged[r.from], c.unchanged[r.to] = true, true
@@ -167,7 +174,7 @@ func (c *crash) directory(dir string) {
 // with the same synced content count as the same.
 func (c *crash) replaced(path string) bool {
 	one, other := isDir(c.after, path), isDir(c.before, path)
-	return one != other || !one && string(read(c.after, path)) != string(read(c.durable, path))
+	return one != other || (!one && string(read(c.after, path)) != string(read(c.durable, path)))
 }
 
 // entry computes the post-crash contents of a file or directory whose name survives. there reports
@@ -180,6 +187,7 @@ func (c *crash) entry(path string, there bool) {
 		c.directory(path)
 		return
 	}
+
 	old := read(c.durable, path)
 	if torn := c.tear(old, read(c.before, path)); string(torn) != string(old) || !there {
 		f, err := c.after.Create(path, vfs.WriteCategoryUnspecified)
@@ -206,6 +214,7 @@ func (c *crash) tear(old, now []byte) []byte {
 	} else if grown < 0 && c.survives() {
 		length = len(now)
 	}
+
 	out := make([]byte, length)
 	for from := 0; from < length; from += tornBlock {
 		to := min(from+tornBlock, length)

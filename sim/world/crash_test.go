@@ -61,6 +61,7 @@ func newDiskModel(t *testing.T, fs vfs.FS, rng *rand.Rand) *diskModel {
 	for _, dir := range m.dirs[1:] {
 		m.must(fs.MkdirAll(dir, 0o755))
 	}
+
 	for i := range m.dirs {
 		m.syncDir(m.dirs[len(m.dirs)-1-i])
 	}
@@ -209,13 +210,16 @@ func (m *diskModel) decode(path string, data []byte) found {
 			m.t.Fatalf("%s: block %d belongs to no file: %x\n%s",
 				path, from/tornBlock, block[:8], strings.Join(m.log, "\n"))
 		}
+
 		owner := m.all[id-1]
 		if f.owner != nil && f.owner != owner {
 			m.t.Fatalf("%s: mixes the files %d and %d\n%s", path, f.owner.id, id, strings.Join(m.log, "\n"))
 		}
+
 		if want := owner.tag(version)[:len(block)]; string(block) != string(want) {
 			m.t.Fatalf("%s: a block is torn below the disk's unit\n%s", path, strings.Join(m.log, "\n"))
 		}
+
 		f.owner = owner
 		f.versions = append(f.versions, version)
 	}
@@ -230,6 +234,7 @@ func (m *diskModel) check(fs vfs.FS) (survivors int) {
 		if err != nil {
 			m.t.Fatalf("directory %q, which was synced, is gone: %v", dir, err)
 		}
+
 		for _, name := range list {
 			path := strings.TrimPrefix(dir+"/"+name, "/")
 			if slices.Contains(m.dirs, path) {
@@ -243,6 +248,7 @@ func (m *diskModel) check(fs vfs.FS) (survivors int) {
 			}
 		}
 	}
+
 	bad := func(format string, args ...any) {
 		m.t.Fatalf(format+"\n%s", append(args, strings.Join(m.log, "\n"))...)
 	}
@@ -284,12 +290,14 @@ func (m *diskModel) checkName(path string, f found) {
 	if !p.touched && f.owner != p.synced {
 		bad("found file %d, but %v was synced", f.owner.id, p.synced)
 	}
+
 	i := f.owner
 	if f.length < len(i.synced)*tornBlock || f.length > len(i.blocks)*tornBlock {
 		bad("length %d of file %d: %d blocks were synced, %d written", f.length, i.id, len(i.synced), len(i.blocks))
 	}
+
 	for b, version := range f.versions {
-		if version == i.blocks[b] || b < len(i.synced) && version == i.synced[b] {
+		if version == i.blocks[b] || (b < len(i.synced) && version == i.synced[b]) {
 			continue
 		}
 		bad("block %d of file %d has version %d: synced %v, written %v", b, i.id, version, i.synced, i.blocks)
@@ -316,6 +324,7 @@ func TestCrashKeepsWhatWasSynced(t *testing.T) {
 		for range 5 + m.rng.IntN(60) {
 			m.step()
 		}
+
 		n.Crash()
 		n.Restart()
 		survivors := m.check(n.FS())
@@ -323,6 +332,7 @@ func TestCrashKeepsWhatWasSynced(t *testing.T) {
 		if survivors < len(m.files) {
 			lost++
 		}
+
 		before := tree(m, n.FS())
 		n.Crash()
 		n.Restart()
@@ -332,6 +342,7 @@ func TestCrashKeepsWhatWasSynced(t *testing.T) {
 		}
 		w.Close()
 	}
+
 	if lost < 100 || kept < 1000 {
 		t.Errorf("%d crashes lost something and %d files survived, too few for a meaningful test", lost, kept)
 	}
@@ -358,18 +369,22 @@ func TestCrashFollowsTheSeed(t *testing.T) {
 	left := func(seed uint64, others int) string {
 		w := New(seed)
 		defer w.Close()
+
 		n := w.NewNode("n", NodeConfig{})
 		for i := range others {
 			w.NewNode(fmt.Sprint("other", i), NodeConfig{}).Crash()
 		}
+
 		m := newDiskModel(t, n.FS(), rand.New(rand.NewPCG(1, 1)))
 		for range 60 {
 			m.step()
 		}
+
 		n.Crash()
 		n.Restart()
 		return strings.Join(tree(m, n.FS()), "\n")
 	}
+
 	outcomes := map[string]bool{}
 	for seed := range uint64(30) {
 		one := left(seed, 0)
@@ -378,6 +393,7 @@ func TestCrashFollowsTheSeed(t *testing.T) {
 		}
 		outcomes[one] = true
 	}
+
 	if len(outcomes) < 10 {
 		t.Errorf("30 seeds have %d outcomes", len(outcomes))
 	}
@@ -396,6 +412,7 @@ func TestCrashOfDirectories(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	syncAll := func(fs vfs.FS, dirs ...string) {
 		for _, dir := range dirs {
 			d, err := fs.OpenDir(dir)
@@ -405,6 +422,7 @@ func TestCrashOfDirectories(t *testing.T) {
 			_ = d.Sync()
 		}
 	}
+
 	for _, c := range []struct {
 		name string
 		do   func(fs vfs.FS)
@@ -483,12 +501,14 @@ func TestCrashOfDirectories(t *testing.T) {
 				seen[strings.Join(walk(n.FS(), ""), " ")]++
 				w.Close()
 			}
+
 			for _, want := range c.want {
 				if seen[want] == 0 {
 					t.Errorf("outcome %q never occurred: %v", want, seen)
 				}
 				delete(seen, want)
 			}
+
 			if len(seen) > 0 {
 				t.Errorf("unexpected outcomes: %v", seen)
 			}
@@ -523,9 +543,11 @@ func TestTear(t *testing.T) {
 		for i := range old {
 			old[i] = 'o'
 		}
+
 		for i := range now {
 			now[i] = 'n'
 		}
+
 		for _, survivalPercent := range []int{0, 50, 100} {
 			c := &crash{d: &disk{rng: rng}, survivalPercent: survivalPercent}
 			got := c.tear(old, now)
@@ -535,6 +557,7 @@ func TestTear(t *testing.T) {
 			if survivalPercent == 0 && string(got) != string(old) {
 				t.Fatalf("seed %d: the file changed at a survival rate of 0", seed)
 			}
+
 			for i, b := range got {
 				if b != 'o' && b != 'n' && (i < len(old) && i < len(now)) {
 					t.Fatalf("seed %d: byte %d is %q", seed, i, b)
@@ -551,12 +574,14 @@ func TestTear(t *testing.T) {
 func TestListIsSorted(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	fs := w.NewNode("n", NodeConfig{}).FS()
 	for i := range 50 {
 		if _, err := fs.Create(fmt.Sprint("f", i*7%50), vfs.WriteCategoryUnspecified); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if all, err := fs.List(""); err != nil || len(all) != 50 || !slices.IsSorted(all) {
 		t.Errorf("%v, %v", all, err)
 	}
@@ -567,19 +592,23 @@ func TestListIsSorted(t *testing.T) {
 func TestRenamesAreBounded(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	n := w.NewNode("n", NodeConfig{})
 	fs := n.FS()
 	if _, err := fs.Create("f0", vfs.WriteCategoryUnspecified); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range 3 * maxRenames {
 		if err := fs.Rename(fmt.Sprint("f", i), fmt.Sprint("f", i+1)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if got := len(n.disk.renames); got != maxRenames {
 		t.Errorf("%d renames are kept, want %d", got, maxRenames)
 	}
+
 	n.Crash()
 	n.Restart()
 	if len(n.disk.renames) != 0 {

@@ -54,6 +54,7 @@ func TestCrashResultIsDurable(t *testing.T) {
 			n.Restart()
 			return walk(n.FS(), "")
 		}
+
 		for incarnation := range 3 {
 			shuffleTrees(n.FS(), rng)
 			if first, second := crashed(), crashed(); !slices.Equal(first, second) {

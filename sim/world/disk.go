@@ -83,7 +83,8 @@ func newDisk(n *Node, cfg DiskConfig, shared bool) *disk {
 
 // use charges the running goroutine for one operation, which starts when the disk is free.
 func (d *disk) use(fixed time.Duration, bytes int, rate float64) {
-	now, free := int64(d.w.Sched.Elapsed()), &d.n.on.diskFree
+	now := int64(d.w.Sched.Elapsed())
+	free := &d.n.on.diskFree
 	*free = max(*free, now) + d.faults.slowed(float64(fixed)+float64(bytes)/rate*1e9)
 	d.w.Sched.Spend(time.Duration(*free - now))
 }
@@ -114,6 +115,7 @@ func (d *disk) sync(f *diskFile) {
 	} else {
 		d.use(d.cfg.Sync, f.unsynced, d.cfg.Rate)
 	}
+
 	f.unsynced = 0
 	f.commitRenames()
 }
@@ -268,16 +270,18 @@ func (f *diskFile) Sync() error {
 func (f *diskFile) commitRenames() {
 	d := f.d
 	here := func(r renamed) bool {
-		return d.parent(r.to) == *f.directory || r.from != "" && d.parent(r.from) == *f.directory
+		return d.parent(r.to) == *f.directory || (r.from != "" && d.parent(r.from) == *f.directory)
 	}
 	if f.directory == nil || !slices.ContainsFunc(d.renames, here) {
 		return
 	}
+
 	if !slices.ContainsFunc(d.renames, func(r renamed) bool { return r.from != "" && here(r) }) {
 		// The directory has pending creations but no pending renames.
 		d.renames = slices.DeleteFunc(d.renames, here)
 		return
 	}
+
 	for _, r := range d.renames {
 		d.commit(d.parent(r.to))
 		if r.from != "" {

@@ -32,12 +32,13 @@ func (f DiskFaults) Check() error {
 			err = errors.Join(err, fmt.Errorf("%s: %v, want 0 to %v", name, value, limit))
 		}
 	}
+
 	share("read errors", f.ReadErrors, 1)
 	share("write errors", f.WriteErrors, 1)
 	share("sync errors", f.SyncErrors, 1)
 	share("bits read wrong, a MiB", f.RotReads, 1<<20)
 	share("bits stored wrong, a MiB", f.RotWrites, 1<<20)
-	if !(f.Slow == 0 || f.Slow >= 1 && f.Slow <= 1e6) {
+	if !(f.Slow == 0 || (f.Slow >= 1 && f.Slow <= 1e6)) {
 		err = errors.Join(err, fmt.Errorf("slow by %v: want 1 to 1e6", f.Slow))
 	}
 	return err
@@ -128,6 +129,7 @@ func (x *diskFaults) flipBits(p []byte, path string, offset int64, perMiB float6
 	if perMiB <= 0 {
 		return
 	}
+
 	gap := float64(8<<20) / perMiB
 	for bit := x.rng.ExpFloat64() * gap; bit < float64(len(p)*8); bit += 1 + x.rng.ExpFloat64()*gap {
 		p[int(bit)/8] ^= 1 << (int(bit) % 8)

@@ -57,6 +57,7 @@ func (b *diskTest) file(name string, content []byte) vfs.File {
 	if err == nil {
 		err = f.Sync()
 	}
+
 	dir, dirErr := b.n.FS().OpenDir("")
 	if err = errors.Join(err, dirErr); err == nil {
 		err = dir.Sync()
@@ -74,9 +75,10 @@ func (b *diskTest) content(name string) []byte {
 	if err != nil {
 		panic(err)
 	}
+
 	one, err := io.ReadAll(f)
 	other := make([]byte, len(one))
-	if _, atErr := f.ReadAt(other, 0); err != nil || atErr != nil && !errors.Is(atErr, io.EOF) ||
+	if _, atErr := f.ReadAt(other, 0); err != nil || (atErr != nil && !errors.Is(atErr, io.EOF)) ||
 		!bytes.Equal(one, other) {
 		b.t.Errorf("%s: %v, %v, or the two ways of reading differ", name, err, atErr)
 	}
@@ -118,6 +120,7 @@ func TestInvalidDiskFaults(t *testing.T) {
 	if err == nil {
 		t.Fatal("invalid faults were accepted")
 	}
+
 	for _, want := range []string{
 		"node n", "read errors: -0.1", "write errors: 1.1", "sync errors: NaN", "slow by 0.5",
 		"bits read wrong, a MiB: -1", "bits stored wrong",
@@ -126,17 +129,20 @@ func TestInvalidDiskFaults(t *testing.T) {
 			t.Errorf("%q does not contain %q", err, want)
 		}
 	}
+
 	for _, slow := range []float64{-1, 1e7, math.NaN(), math.Inf(1)} {
 		if (DiskFaults{Slow: slow}).Check() == nil {
 			t.Errorf("Slow %v was accepted", slow)
 		}
 	}
+
 	limit := DiskFaults{
 		Full: true, ReadErrors: 1, WriteErrors: 1, SyncErrors: 1, Slow: 1e6, RotReads: 1 << 20, RotWrites: 1 << 20,
 	}
 	if err := errors.Join(limit.Check(), DiskFaults{}.Check(), DiskFaults{Slow: 1}.Check()); err != nil {
 		t.Error(err)
 	}
+
 	b.run(func() {
 		f, _ := b.n.FS().Create("f", vfs.WriteCategoryUnspecified)
 		if _, err := f.Write([]byte("x")); !errors.Is(err, syscall.ENOSPC) {
@@ -159,6 +165,7 @@ func TestDiskErrors(t *testing.T) {
 		"sync":      func(f vfs.File) error { return f.Sync() },
 		"sync data": func(f vfs.File) error { return f.SyncData() },
 	}
+
 	for _, fault := range []struct {
 		name  string
 		f     DiskFaults
@@ -179,6 +186,7 @@ func TestDiskErrors(t *testing.T) {
 				if err != nil {
 					panic(err)
 				}
+
 				b.fault(fault.f)
 				err = ways[link](f)
 				if slices.Contains(strings.Split(fault.fails, ", "), link) {
@@ -188,6 +196,7 @@ func TestDiskErrors(t *testing.T) {
 				} else if err != nil {
 					t.Errorf("%s with fault %s: %v", link, fault.name, err)
 				}
+
 				b.fault(DiskFaults{})
 				want := "old"
 				if err == nil && strings.HasPrefix(link, "write") {
@@ -216,6 +225,7 @@ func TestFailedSync(t *testing.T) {
 				t.Errorf("sync: %v", err)
 			}
 		}
+
 		b.run(func() {
 			f = b.file("kept", []byte("old"))
 			b.fault(DiskFaults{SyncErrors: 1})
@@ -228,8 +238,10 @@ func TestFailedSync(t *testing.T) {
 			b.fault(DiskFaults{SyncErrors: 1})
 			write("new")
 		})
+
 		b.n.Crash()
 		b.n.Restart()
+
 		b.run(func() {
 			if got := b.content("kept"); string(got) != "new" {
 				t.Errorf("seed %d: after the sync that succeeded: %q", seed, got)
@@ -237,6 +249,7 @@ func TestFailedSync(t *testing.T) {
 			if string(b.content("lost")) == "old" {
 				lost++
 			}
+
 			f, err := b.n.FS().Open("kept")
 			if err == nil {
 				err = f.Sync()
@@ -246,6 +259,7 @@ func TestFailedSync(t *testing.T) {
 			}
 		})
 	}
+
 	if lost == 0 {
 		t.Error("no crash lost what a failed sync left")
 	}
@@ -260,6 +274,7 @@ func TestDiskErrorRates(t *testing.T) {
 		b.run(func() {
 			f := b.file("f", []byte("x"))
 			b.fault(DiskFaults{ReadErrors: 0.25, WriteErrors: 0.05, SyncErrors: 0.5})
+
 			count := map[string]int{}
 			try := func(what string, err error) {
 				if errors.Is(err, syscall.EIO) {
@@ -267,6 +282,7 @@ func TestDiskErrorRates(t *testing.T) {
 					failures += what[:1]
 				}
 			}
+
 			for i := range tries {
 				if i == tries/2 { // Setting the same faults again must not restart the random sequence.
 					b.fault(b.n.disk.faults.DiskFaults)
@@ -278,6 +294,7 @@ func TestDiskErrorRates(t *testing.T) {
 				try("write", err)
 				try("sync", f.Sync())
 			}
+
 			for what, share := range map[string]float64{"read": 0.25, "write": 0.05, "sync": 0.5} {
 				if got := float64(count[what]) / tries; math.Abs(got-share) > 4*math.Sqrt(share*(1-share)/tries) {
 					t.Errorf("seed %d: %v of the %ss failed, want %v", seed, got, what, share)
@@ -286,10 +303,12 @@ func TestDiskErrorRates(t *testing.T) {
 		})
 		return failures
 	}
+
 	once, again := draw(1), draw(1)
 	if once != again {
 		t.Error("the same seed gave different failures")
 	}
+
 	if one, other, _ := strings.Cut(once, "|"); one[:100] == other[:100] {
 		t.Error("the same failures came again when the fault was set again")
 	}
@@ -316,6 +335,7 @@ func TestSlowDisk(t *testing.T) {
 				times[i] = append(times[i], b.w.Sched.Elapsed()-began)
 			})
 		}
+
 		timed(func() error {
 			file, err := f.Create("f", vfs.WriteCategoryUnspecified)
 			if err == nil {
@@ -323,12 +343,14 @@ func TestSlowDisk(t *testing.T) {
 			}
 			return errors.Join(err, file.Sync())
 		})
+
 		timed(func() error {
 			file, err := f.Open("f")
 			_, readErr := file.ReadAt(make([]byte, 20_000), 0)
 			return errors.Join(err, readErr)
 		})
 	}
+
 	if want := []time.Duration{60 * time.Millisecond, 21 * time.Millisecond}; !slices.Equal(times[0], want) ||
 		!slices.Equal(times[2], want) {
 		t.Errorf("a disk without fault took %v, then %v, want %v", times[0], times[2], want)
@@ -347,6 +369,7 @@ func TestBitRot(t *testing.T) {
 	source := rand.NewChaCha8([32]byte{})
 	_, _ = source.Read(original)
 	given := slices.Clone(original)
+
 	read := func(name string) []byte {
 		f, err := b.n.FS().Open(name)
 		if err != nil {
@@ -358,16 +381,19 @@ func TestBitRot(t *testing.T) {
 		}
 		return p
 	}
+
 	near := func(what string, n int) {
 		t.Helper()
 		if want := float64(rate * size >> 20); math.Abs(float64(n)-want) > 4*math.Sqrt(want) {
 			t.Errorf("%d bits were %s wrong, want about %v", n, what, want)
 		}
 	}
+
 	b.run(func() {
 		b.file("f", slices.Clone(original)) // with -race, Pebble's file system may modify its argument
 		b.fault(DiskFaults{RotReads: rate})
-		one, counted := read("f"), b.n.FlippedBits()
+		one := read("f")
+		counted := b.n.FlippedBits()
 		near("read", flipped(original, one))
 		if nearest, widest := gaps(original, one); nearest > size/(rate*size>>20)/2 || widest < 2*size/(rate*size>>20) {
 			t.Errorf("flipped bits are too regular: %d to %d bytes apart", nearest, widest)
@@ -378,10 +404,12 @@ func TestBitRot(t *testing.T) {
 		if bytes.Equal(read("f"), one) {
 			t.Error("a second read flipped the same bits")
 		}
+
 		f, err := b.n.FS().Open("f")
 		if all, readErr := io.ReadAll(f); err != nil || readErr != nil || bytes.Equal(all, original) {
 			t.Errorf("%v, %v, or a sequential read flipped no bits", err, readErr)
 		}
+
 		b.fault(DiskFaults{})
 		if before := b.n.FlippedBits(); !bytes.Equal(read("f"), original) || b.n.FlippedBits() != before {
 			t.Error("read faults changed the stored data or continued after they were cleared")
@@ -393,6 +421,7 @@ func TestBitRot(t *testing.T) {
 		if !bytes.Equal(given, original) {
 			t.Error("the caller's buffer was modified")
 		}
+
 		stored := read("g")
 		near("stored", flipped(original, stored))
 		if !bytes.Equal(read("g"), stored) || int(b.n.FlippedBits()-counted) != flipped(original, stored) {
@@ -412,6 +441,7 @@ func TestBitRotCoversAllBits(t *testing.T) {
 			seen[i] |= p[i]
 		}
 	}
+
 	if seen != [16]byte(bytes.Repeat([]byte{0xff}, 16)) {
 		t.Errorf("flipped bits: %x", seen)
 	}
@@ -423,10 +453,12 @@ func TestDiskFaultsAreIndependent(t *testing.T) {
 	outcome := func(seed uint64, f DiskFaults) string {
 		w := New(seed)
 		t.Cleanup(w.Close)
+
 		ill, well := w.NewNode("ill", NodeConfig{}), w.NewNode("well", NodeConfig{})
 		if err := ill.SetDiskFaults(f); err != nil {
 			t.Fatal(err)
 		}
+
 		var out strings.Builder
 		for _, n := range []*Node{ill, well} {
 			// Only reads have faults here. They consume random numbers but do not change the files.
@@ -438,13 +470,16 @@ func TestDiskFaultsAreIndependent(t *testing.T) {
 				_, _ = file.Write(bytes.Repeat([]byte{byte(i)}, 20_000))
 				_, _ = file.ReadAt(make([]byte, 100), 0)
 			}
+
 			fmt.Fprint(&out, n.Rand().Uint64(), " ")
 			n.Crash()
 			n.Restart()
 		}
+
 		if err := ill.SetDiskFaults(DiskFaults{}); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, n := range []*Node{ill, well} {
 			fmt.Fprint(&out, n.Rand().Uint64())
 			for _, path := range walk(n.FS(), "") {
@@ -453,6 +488,7 @@ func TestDiskFaultsAreIndependent(t *testing.T) {
 		}
 		return out.String()
 	}
+
 	faults := DiskFaults{ReadErrors: 0.5, RotReads: 1000, Slow: 3}
 	for seed := range uint64(10) {
 		if with, without := outcome(seed, faults), outcome(seed, DiskFaults{}); with != without {
@@ -466,9 +502,11 @@ func TestDiskFaultsAreIndependent(t *testing.T) {
 func TestSyncDrops(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	n := w.NewNode("n", NodeConfig{})
 	var hits []DiskHit
 	n.OnDiskHit(func(h DiskHit) { hits = append(hits, h) })
+
 	got := make([]byte, 4)
 	n.Go("writer", func() {
 		f, _ := n.FS().Create("f", "")
@@ -479,6 +517,7 @@ func TestSyncDrops(t *testing.T) {
 		_ = f.Sync()
 		_, _ = f.ReadAt(got, 0)
 	})
+
 	if err := w.Sched.Run(time.Second); err != nil {
 		t.Fatal(err)
 	}

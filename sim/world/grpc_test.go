@@ -64,6 +64,7 @@ func randomScript(rng *rand.Rand) script {
 		}
 		return out
 	}
+
 	s := script{Kind: rng.IntN(kinds), Sends: sizes(5), Replies: sizes(5), Echo: rng.IntN(2) == 0,
 		Header: rng.IntN(2) == 0, Trailer: rng.IntN(2) == 0, Metadata: fmt.Sprint("v", rng.IntN(100))}
 	if rng.IntN(3) == 0 {
@@ -126,6 +127,7 @@ func (s *scriptServer) end(ctx context.Context) error {
 		s.transcript.record("gave up: %v", err != nil) // the error depends on which endpoint's deadline fires first
 		return status.FromContextError(err).Err()
 	}
+
 	if s.script.Code != codes.OK {
 		return status.Error(s.script.Code, "as the script says")
 	}
@@ -167,6 +169,7 @@ func (s *scriptServer) StreamingInputCall(
 		}
 		total += int32(len(in.GetPayload().GetBody()))
 	}
+
 	s.transcript.record("got %d in all", total)
 	if err := s.end(stream.Context()); err != nil {
 		return err
@@ -187,12 +190,14 @@ func (s *scriptServer) FullDuplexCall(
 		if err != nil {
 			return err
 		}
+
 		s.transcript.record("got %d", len(in.GetPayload().GetBody()))
 		if s.script.Echo {
 			s.transcript.record("sent: %v",
 				stream.Send(&testpb.StreamingOutputCallResponse{Payload: in.GetPayload()}) == nil)
 		}
 	}
+
 	for _, size := range s.script.Replies {
 		s.transcript.record("sent: %v", stream.Send(&testpb.StreamingOutputCallResponse{Payload: payload(size)}) == nil)
 	}
@@ -205,6 +210,7 @@ func runScript(client, server host.Host, listen string, sc script) (seen, served
 	if err != nil {
 		return nil, nil, err
 	}
+
 	ours, theirs := &transcript{}, &transcript{}
 	t := &scriptServer{h: server, script: sc, transcript: theirs, waits: server.NewEvent(), through: server.NewEvent()}
 	testpb.RegisterTestServiceServer(listener, t)
@@ -213,6 +219,7 @@ func runScript(client, server host.Host, listen string, sc script) (seen, served
 	if err != nil {
 		return nil, nil, err
 	}
+
 	ctx, cancel := client.WithTimeout(context.Background(), time.Minute)
 	switch sc.End {
 	case timedOut:
@@ -220,14 +227,17 @@ func runScript(client, server host.Host, listen string, sc script) (seen, served
 	case alreadyExpired:
 		ctx, cancel = client.WithTimeout(context.Background(), -time.Second)
 	}
+
 	if sc.End == canceled {
 		client.Go("cancel", func() {
 			_ = t.waits.Wait(context.Background())
 			cancel()
 		})
 	}
+
 	runClient(metadata.AppendToOutgoingContext(ctx, "x-script", sc.Metadata),
 		testpb.NewTestServiceClient(conn), sc, ours)
+
 	if sc.End != alreadyExpired {
 		waitCtx, done := server.WithTimeout(context.Background(), 20*time.Second)
 		if t.through.Wait(waitCtx) != nil {
@@ -235,6 +245,7 @@ func runScript(client, server host.Host, listen string, sc script) (seen, served
 		}
 		done()
 	}
+
 	cancel()
 	_ = conn.Close()
 	stop, cancelStop := server.WithTimeout(context.Background(), 10*time.Second)
@@ -255,37 +266,44 @@ func runClient(ctx context.Context, c testpb.TestServiceClient, sc script, saw *
 	switch sc.Kind {
 	case unary:
 		var out *testpb.SimpleResponse
-		if out, err = c.UnaryCall(ctx, &testpb.SimpleRequest{Payload: payload(len(sc.Sends) * 500)},
-			opts...); err == nil {
+		out, err = c.UnaryCall(ctx, &testpb.SimpleRequest{Payload: payload(len(sc.Sends) * 500)},
+			opts...)
+		if err == nil {
 			saw.record("got %d", len(out.GetPayload().GetBody()))
 		}
 	case serverStreams:
 		var stream grpc.ServerStreamingClient[testpb.StreamingOutputCallResponse]
-		if stream, err = c.StreamingOutputCall(ctx,
-			&testpb.StreamingOutputCallRequest{Payload: payload(len(sc.Sends) * 500)}, opts...); err == nil {
+		stream, err = c.StreamingOutputCall(ctx,
+			&testpb.StreamingOutputCallRequest{Payload: payload(len(sc.Sends) * 500)}, opts...)
+		if err == nil {
 			err = drain(stream, saw)
 		}
 	case clientStreams:
 		var stream grpc.ClientStreamingClient[testpb.StreamingInputCallRequest, testpb.StreamingInputCallResponse]
-		if stream, err = c.StreamingInputCall(ctx, opts...); err == nil {
+		stream, err = c.StreamingInputCall(ctx, opts...)
+		if err == nil {
 			for _, size := range sc.Sends {
 				if stream.Send(&testpb.StreamingInputCallRequest{Payload: payload(size)}) != nil {
 					break
 				}
 			}
 			var out *testpb.StreamingInputCallResponse
-			if out, err = stream.CloseAndRecv(); err == nil {
+			out, err = stream.CloseAndRecv()
+			if err == nil {
 				saw.record("got %d in all", out.GetAggregatedPayloadSize())
 			}
 		}
 	case bothStream:
 		err = bidirectional(ctx, c, sc, saw, opts)
 	}
+
 	st := status.Convert(err)
-	message, after := st.Message(), trailer.Get("x-trailer")
+	message := st.Message()
+	after := trailer.Get("x-trailer")
 	if sc.End == timedOut || sc.End == alreadyExpired { // gRPC's message varies
 		message = ""
 	}
+
 	// Both endpoints have the same deadline, so the trailer may or may not arrive.
 	if st.Code() == codes.DeadlineExceeded {
 		after = nil
@@ -300,6 +318,7 @@ func bidirectional(
 	if err != nil {
 		return err
 	}
+
 	for _, size := range sc.Sends {
 		if stream.Send(&testpb.StreamingOutputCallRequest{Payload: payload(size)}) != nil {
 			break
@@ -312,10 +331,12 @@ func bidirectional(
 			saw.record("echo %d", len(out.GetPayload().GetBody()))
 		}
 	}
+
 	if sc.Header && sc.Echo && len(sc.Sends) > 0 {
 		md, err := stream.Header()
 		saw.record("header %v, %v", md.Get("x-header"), err)
 	}
+
 	saw.record("half-closed: %v", stream.CloseSend() == nil)
 	return drain(stream, saw)
 }
@@ -342,6 +363,7 @@ func simulated(t *testing.T, seed uint64, sc script) (seen, served []string) {
 	t.Helper()
 	w := New(seed)
 	defer w.Close()
+
 	client, server := w.NewNode("client", NodeConfig{}), w.NewNode("server", NodeConfig{})
 	var err error
 	client.Go("conversation", func() {
@@ -360,6 +382,7 @@ func TestMatchesRealGRPC(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	const scripts = 2000
 	scriptsByEnd := map[int]int{}
 	real := host.NewReal()
@@ -369,6 +392,7 @@ func TestMatchesRealGRPC(t *testing.T) {
 		if sc.End == timedOut && scriptsByEnd[timedOut] > 40 {
 			sc.End = normally // Limit the scripts that time out, because each one waits in real time.
 		}
+
 		wantSeen, wantServed, err := runScript(real, real, "127.0.0.1:0", sc)
 		if sc.End == timedOut && errors.Is(err, errNotReceived) {
 			continue
@@ -376,10 +400,12 @@ func TestMatchesRealGRPC(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		seen, served := simulated(t, seed, sc)
 		if sc.End == alreadyExpired { // the server may or may not receive the call
 			served, wantServed = nil, nil
 		}
+
 		if !slices.Equal(seen, wantSeen) || !slices.Equal(served, wantServed) {
 			t.Fatalf("seed %d: %+v\nclient, real:\n  %s\nclient, simulated:\n  %s\nserver, real:\n  %s\nserver, "+
 				"simulated:\n  %s", seed, sc,
@@ -387,6 +413,7 @@ func TestMatchesRealGRPC(t *testing.T) {
 				strings.Join(served, "\n  "))
 		}
 	}
+
 	t.Logf("%d conversations; canceled %d, timed out %d, too late %d",
 		scripts, scriptsByEnd[canceled], scriptsByEnd[timedOut], scriptsByEnd[alreadyExpired])
 }

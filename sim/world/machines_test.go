@@ -15,13 +15,16 @@ import (
 func TestComputeCanceled(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	n := w.NewNode("n", NodeConfig{Cores: 1})
 	n.Go("task", func() {
 		if err := n.Compute(background, 0); err != nil || w.Sched.Elapsed() != 0 {
 			t.Errorf("no work: %v at %v", err, w.Sched.Elapsed())
 		}
+
 		ctx, cancel := n.WithTimeout(background, time.Second)
 		defer cancel()
+
 		if err := n.Compute(ctx, time.Minute); !errors.Is(err, context.DeadlineExceeded) ||
 			w.Sched.Elapsed() != time.Second {
 			t.Errorf("%v at %v", err, w.Sched.Elapsed())
@@ -33,6 +36,7 @@ func TestComputeCanceled(t *testing.T) {
 			t.Errorf("%v at %v", err, w.Sched.Elapsed())
 		}
 	})
+
 	if err := w.Sched.Run(time.Hour); err != nil {
 		t.Error(err)
 	}
@@ -52,11 +56,13 @@ func TestSkew(t *testing.T) {
 		p.steady()
 		p.server.SetSkew(skew)
 		p.echo.delay = time.Minute
+
 		p.run(func(c client) {
 			if err := p.call(c, 10*time.Second); status.Code(err) != codes.DeadlineExceeded ||
 				p.w.Sched.Elapsed() != 10*time.Second {
 				t.Errorf("skew %v: %v at %v", skew, err, p.w.Sched.Elapsed())
 			}
+
 			_ = p.client.Sleep(background, time.Second)
 			if p.echo.canceled != 1 {
 				t.Errorf("skew %v: the handler did not end in time", skew)
@@ -83,9 +89,11 @@ func TestHistoriesUnderFaults(t *testing.T) {
 		},
 		"cpu": func(p *pair) { p.w.CPU = DefaultCPU },
 	}
+
 	history := func(seed uint64, fault func(p *pair)) uint64 {
 		p := newPair(t, seed)
 		p.w.Sched.After(time.Second, func() { fault(p) })
+
 		p.run(func(c client) {
 			for range 50 {
 				err := p.call(c, 3*time.Second)
@@ -96,6 +104,7 @@ func TestHistoriesUnderFaults(t *testing.T) {
 		})
 		return p.w.Sched.History()
 	}
+
 	seen := map[uint64]string{}
 	for name, fault := range faults {
 		one := history(1, fault)
@@ -122,6 +131,7 @@ func TestRandomSources(t *testing.T) {
 		n.Restart()
 		return node, n.Rand().Uint64()
 	}
+
 	one, two := draw(func(*World) {})
 	three, four := draw(func(w *World) {
 		m := w.NewNode("m", NodeConfig{})
@@ -138,12 +148,14 @@ func TestRandomSources(t *testing.T) {
 func TestRestartWhileAlive(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	n := w.NewNode("n", NodeConfig{Zone: "z"})
 	n.Crash()
 	n.Crash()
 	if n.Alive() || n.Zone() != "z" || n.Name() != "n" || len(w.Nodes()) != 1 {
 		t.Errorf("%+v", n)
 	}
+
 	n.Restart()
 	defer func() {
 		if recover() == nil || !n.Alive() {

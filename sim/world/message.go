@@ -27,6 +27,7 @@ func (w *World) codecFor(opts []grpc.CallOption) (codec, error) {
 			name = subtype.ContentSubtype
 		}
 	}
+
 	c := encoding.GetCodecV2(name)
 	if c == nil {
 		return codec{}, status.Errorf(codes.Internal, "no codec %q is registered", name)
@@ -76,6 +77,7 @@ func (c codec) decode(f frame, into any) error {
 		return nil
 	}
 	defer f.data.Free()
+
 	if err := c.Unmarshal(f.data, into); err != nil {
 		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
 	}

@@ -145,6 +145,7 @@ func (n *Net) latency(from, to *nic) time.Duration {
 	case from.zone == to.zone:
 		base = n.Topology.Zone
 	}
+
 	d := float64(base) * (1 + n.Topology.Jitter*n.rng.ExpFloat64())
 	if n.Slow != nil {
 		d *= max(n.Slow(from.node, to.node), 0)
@@ -190,6 +191,7 @@ func (p *pipe) send(size int, arrive func()) {
 	} else {
 		p.last.next = sent
 	}
+
 	p.last = sent
 	if p.unsent == nil {
 		p.unsent = sent
@@ -210,14 +212,18 @@ func (p *pipe) feed() {
 			n.w.Sched.After(time.Duration(p.passed-now), p.feed)
 			return
 		}
+
 		x := p.unsent
 		size := min(x.left, int(p.credit))
 		p.credit -= int32(size)
 		p.passed = max(p.passed, n.carry(p.from, p.to, size))
-		if x.left -= size; x.left > 0 {
+		x.left -= size
+		if x.left > 0 {
 			continue
 		}
-		x.at, p.unsent = p.passed+int64(n.latency(p.from, p.to)), x.next
+
+		x.at = p.passed + int64(n.latency(p.from, p.to))
+		p.unsent = x.next
 		if n.Loss > 0 && n.rng.Float64() < n.Loss {
 			x.at += int64(firstRetransmit)
 		}
@@ -237,18 +243,23 @@ func (p *pipe) wait(at int64) {
 // next timer before delivering, because the callback may send on or close the pipe.
 func (p *pipe) arrived() {
 	if p.closed {
-		p.first, p.last, p.unsent = nil, nil, nil
+		p.first = nil
+		p.last = nil
+		p.unsent = nil
 		return
 	}
+
 	now := int64(p.net.w.Sched.Elapsed())
 	if p.net.isCut(p.from, p.to) {
 		p.retransmits = min(p.retransmits+1, 10)
 		p.wait(now + int64(min(firstRetransmit<<p.retransmits, maxRetransmit)))
 		return
 	}
+
 	p.retransmits = 0
 	first := p.first
-	if p.first = first.next; p.first == nil {
+	p.first = first.next
+	if p.first == nil {
 		p.last = nil
 	} else if p.first != p.unsent {
 		p.wait(max(now, p.first.at))
@@ -291,13 +302,16 @@ func (n *Net) SendDatagram(from, to *Node, name string, size int, arrive func())
 	if !from.Alive() {
 		return
 	}
+
 	start := int64(n.w.Sched.Elapsed())
 	n.count(size)
 	at := n.carry(from.nic, to.nic, size) + int64(n.latency(from.nic, to.nic))
+
 	// There is no retransmission, so that the journal's own retries are exercised.
 	if n.Loss > 0 && n.rng.Float64() < n.Loss {
 		return
 	}
+
 	incarnation := to.incarnation
 	n.w.Sched.After(time.Duration(at-start), func() {
 		if to.incarnation == incarnation && to.Alive() && !n.isCut(from.nic, to.nic) {

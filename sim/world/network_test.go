@@ -83,6 +83,7 @@ func TestPipesUnderCuts(t *testing.T) {
 				})
 			})
 		}
+
 		for range 20 {
 			w.Sched.After(time.Duration(rng.Int64N(int64(20*time.Second))), func() {
 				switch rng.IntN(4) {
@@ -97,6 +98,7 @@ func TestPipesUnderCuts(t *testing.T) {
 				}
 			})
 		}
+
 		w.Sched.After(20*time.Second, w.Net.HealAll)
 		if err := w.Sched.Run(20*time.Second + maxRetransmit + 200*time.Millisecond); err != nil {
 			t.Fatal(err)
@@ -104,6 +106,7 @@ func TestPipesUnderCuts(t *testing.T) {
 		if len(got) != messages || !slices.IsSorted(got) || left != messages {
 			t.Fatalf("seed %d: arrived %v", seed, got)
 		}
+
 		pipe.send(1, func() { t.Error("a closed pipe delivered") })
 		pipe.closed = true
 		pipe.send(1, func() { t.Error("a closed pipe delivered") })
@@ -119,6 +122,7 @@ func TestPipesUnderCuts(t *testing.T) {
 func TestKeepaliveRestartsWithCut(t *testing.T) {
 	p := newPair(t, 1)
 	p.steady()
+
 	third := p.w.NewNode("third", NodeConfig{})
 	p.run(func(c client) {
 		conn, _ := third.Dial("server:1")
@@ -151,35 +155,42 @@ func TestFlowControlBothWays(t *testing.T) {
 	sent, ended := 0, error(nil)
 	p.handle("StreamingOutputCall", func(_ any, stream grpc.ServerStream) error {
 		for {
-			if ended = stream.SendMsg(&testpb.StreamingOutputCallResponse{Payload: payload(1 << 20)}); ended != nil {
+			ended = stream.SendMsg(&testpb.StreamingOutputCallResponse{Payload: payload(1 << 20)})
+			if ended != nil {
 				return ended
 			}
 			sent++
 		}
 	})
+
 	p.run(func(c client) {
 		ctx, cancel := p.client.WithCancel(background)
 		stream, err := c.StreamingOutputCall(ctx, &testpb.StreamingOutputCallRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_ = p.client.Sleep(background, time.Minute)
 		full := sent
 		if full < windowBytes>>20 || full > windowBytes>>20+1 {
 			t.Errorf("%d MiB were sent to a stalled reader", full)
 		}
+
 		if err := p.call(c, time.Second); err != nil {
 			t.Errorf("another call of the connection: %v", err)
 		}
+
 		for range 4 {
 			if _, err := stream.Recv(); err != nil {
 				t.Error(err)
 			}
 		}
+
 		_ = p.client.Sleep(background, time.Minute)
 		if sent < full+2 || sent > full+4 {
 			t.Errorf("%d MiB more were sent for 4 that were read", sent-full)
 		}
+
 		cancel()
 		_ = p.client.Sleep(background, time.Minute)
 		if status.Code(ended) != codes.Canceled {
@@ -196,6 +207,7 @@ func TestSendIsCanceled(t *testing.T) {
 		_ = p.server.Sleep(stream.Context(), 10*time.Second) // never reads
 		return status.Error(codes.Aborted, "enough")
 	})
+
 	p.run(func(c client) {
 		for _, x := range []struct {
 			timeout time.Duration
@@ -206,14 +218,17 @@ func TestSendIsCanceled(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			began := p.w.Sched.Elapsed()
 			for err == nil {
 				err = stream.Send(&testpb.StreamingOutputCallRequest{Payload: payload(1 << 20)})
 			}
+
 			took := p.w.Sched.Elapsed() - began
 			if took < min(x.timeout, 10*time.Second)-time.Second || took > min(x.timeout, 10*time.Second)+time.Second {
 				t.Errorf("the send ended after %v: %v", took, err)
 			}
+
 			if _, err := stream.Recv(); status.Code(err) != x.want {
 				t.Errorf("the stream ended with %v, want %v", err, x.want)
 			}
@@ -226,11 +241,15 @@ func TestSendIsCanceled(t *testing.T) {
 func TestTopology(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	top := Topology{Rack: 100 * time.Microsecond, Zone: 300 * time.Microsecond, Far: time.Millisecond}
 	w.Net.Topology = top
 	at := func(name, rack, zone string) *nic { return w.NewNode(name, NodeConfig{Rack: rack, Zone: zone}).nic }
-	here, near, zone, far, twin := at("here", "r1", "z1"), at("near", "r1", "z1"), at("zone", "r2", "z1"),
-		at("far", "r3", "z2"), at("twin", "r1", "z2")
+	here := at("here", "r1", "z1")
+	near := at("near", "r1", "z1")
+	zone := at("zone", "r2", "z1")
+	far := at("far", "r3", "z2")
+	twin := at("twin", "r1", "z2")
 	for _, c := range []struct {
 		to   *nic
 		want time.Duration
@@ -240,6 +259,7 @@ func TestTopology(t *testing.T) {
 			t.Errorf("to %s: %v, want %v", c.to.node, got, c.want)
 		}
 	}
+
 	w.Net.Slow = func(from, to string) float64 {
 		switch {
 		case from == "here" && to == "far":
@@ -249,12 +269,14 @@ func TestTopology(t *testing.T) {
 		}
 		return 1
 	}
+
 	if out, back := w.Net.latency(here, far), w.Net.latency(far, here); out != 10*top.Far || back != top.Far {
 		t.Errorf("slow link: %v outbound, %v inbound", out, back)
 	}
 	if d := w.Net.latency(here, zone); d != 0 {
 		t.Errorf("a multiplier below zero: %v", d)
 	}
+
 	w.Net.Slow, w.Net.Topology.Jitter = nil, 0.5
 	sum := time.Duration(0)
 	for range 10_000 {
@@ -264,6 +286,7 @@ func TestTopology(t *testing.T) {
 		}
 		sum += d
 	}
+
 	if mean := sum / 10_000; mean < 1450*time.Microsecond || mean > 1550*time.Microsecond {
 		t.Errorf("mean latency %v with a jitter of 0.5, want 1.5 ms", mean)
 	}
@@ -293,13 +316,16 @@ func TestNICSharing(t *testing.T) {
 		for i := range 4 {
 			nodes = append(nodes, w.NewNode(fmt.Sprint("n", i), NodeConfig{NIC: c.rate}))
 		}
-		last, arrived := time.Duration(0), 0
+
+		last := time.Duration(0)
+		arrived := 0
 		for _, f := range c.flows {
 			pipe := &pipe{net: w.Net, from: nodes[f[0]].nic, to: nodes[f[1]].nic}
 			for range 10 {
 				pipe.send(mb, func() { last = w.Sched.Elapsed(); arrived++ })
 			}
 		}
+
 		if err := w.Sched.Run(time.Minute); err != nil {
 			t.Fatal(err)
 		}
@@ -317,13 +343,18 @@ func TestNICSharing(t *testing.T) {
 func TestSlowLinkIsIsolated(t *testing.T) {
 	w := New(1)
 	defer w.Close()
-	a, b, c := w.NewNode("a", NodeConfig{}), w.NewNode("b", NodeConfig{}), w.NewNode("c", NodeConfig{})
+
+	a := w.NewNode("a", NodeConfig{})
+	b := w.NewNode("b", NodeConfig{})
+	c := w.NewNode("c", NodeConfig{})
+
 	w.Net.Slow = func(from, _ string) float64 {
 		if from == "b" {
 			return 1e6
 		}
 		return 1
 	}
+
 	var slow, quick time.Duration
 	w.Net.SendDatagram(b, a, "slow", 1000, func() { slow = w.Sched.Elapsed() })
 	w.Net.SendDatagram(c, a, "quick", 1000, func() { quick = w.Sched.Elapsed() })
@@ -361,6 +392,7 @@ func TestSendDatagram(t *testing.T) {
 		a, b := w.NewNode("a", NodeConfig{}), w.NewNode("b", NodeConfig{})
 		arrived := 0
 		c.setup(w, a, b)
+
 		w.Net.SendDatagram(a, b, "letter", 100, func() {
 			arrived++
 			if err := b.Sleep(background, time.Second); err != nil {
@@ -368,6 +400,7 @@ func TestSendDatagram(t *testing.T) {
 				t.Error(err)
 			}
 		})
+
 		if err := w.Sched.Run(time.Minute); err != nil {
 			t.Fatal(err)
 		}
@@ -383,22 +416,27 @@ func TestSendDatagram(t *testing.T) {
 func TestDatagramsReorder(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	a, b := w.NewNode("a", NodeConfig{NIC: 1e9}), w.NewNode("b", NodeConfig{NIC: 1e9})
 	w.Net.Topology = Topology{Rack: time.Millisecond, Jitter: 1}
 	var got []int
 	for i := range 1000 {
 		w.Net.SendDatagram(a, b, "letter", 10, func() { got = append(got, i) })
 	}
+
 	if err := w.Sched.Run(time.Minute); err != nil || len(got) != 1000 || slices.IsSorted(got) {
 		t.Errorf("%v; %d arrived, in order %v", err, len(got), slices.IsSorted(got))
 	}
+
 	w.Net.Loss, got = 0.5, nil
 	for i := range 1000 {
 		w.Net.SendDatagram(a, b, "letter", 10, func() { got = append(got, i) })
 	}
+
 	if err := w.Sched.Run(2 * time.Minute); err != nil || len(got) < 400 || len(got) > 600 {
 		t.Errorf("%v; %d of 1000 arrived at 50%% loss", err, len(got))
 	}
+
 	w.Net.Loss, w.Net.Topology = 0, Topology{}
 	var took time.Duration
 	began := w.Sched.Elapsed()

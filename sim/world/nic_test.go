@@ -14,6 +14,7 @@ import (
 func TestReserveNIC(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	n, other := w.NewNode("n", NodeConfig{NIC: 1e6}), w.NewNode("other", NodeConfig{NIC: 1e6})
 	var got []time.Duration
 	n.Go("test", func() {
@@ -24,6 +25,7 @@ func TestReserveNIC(t *testing.T) {
 		_ = n.Sleep(background, time.Second)
 		got = append(got, n.ReserveNIC(1000, true))
 	})
+
 	_ = w.Sched.Run(time.Minute)
 	ms := func(x float64) time.Duration { return time.Duration(x * float64(time.Millisecond)) }
 	if want := []time.Duration{ms(1), ms(1.5), ms(0.25), ms(0.1), ms(1.5), ms(1)}; !slices.Equal(got, want) {
@@ -54,6 +56,7 @@ func TestNICIsShared(t *testing.T) {
 			if err := p.call(c, time.Minute); err != nil { // connects
 				t.Error(err)
 			}
+
 			n := p.client
 			if link.server {
 				n = p.server
@@ -61,6 +64,7 @@ func TestNICIsShared(t *testing.T) {
 			if link.slow {
 				n.ReserveNIC(defaultNICBytes, link.out)
 			}
+
 			began := p.w.Sched.Elapsed()
 			if err := p.call(c, time.Minute); err != nil {
 				t.Error(err)
@@ -85,6 +89,7 @@ func TestNICDirections(t *testing.T) {
 		if link.sender {
 			n = p.client
 		}
+
 		n.ReserveNIC(defaultNICBytes, link.out)
 		var took time.Duration
 		p.w.Net.SendDatagram(p.client, p.server, "late", 100, func() { took = p.w.Sched.Elapsed() })
@@ -99,10 +104,12 @@ func TestNICDirections(t *testing.T) {
 func TestNICRates(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	n := w.NewNode("n", NodeConfig{})
 	if n.NICRate() != defaultNICBytes {
 		t.Errorf("a card of %v", n.NICRate())
 	}
+
 	n.SetNICRate(1e6)
 	one := n.ReserveNIC(1e6, true)
 	n.SetNICRate(1e3)
@@ -110,6 +117,7 @@ func TestNICRates(t *testing.T) {
 	if one != time.Second || two != 2*time.Second || n.NICRate() != 1e3 {
 		t.Errorf("%v, then %v behind it at %v bytes a second", one, two, n.NICRate())
 	}
+
 	n.SetNICRate(-1)
 	if took := n.ReserveNIC(1<<40, false); took != 0 {
 		t.Errorf("an unlimited NIC took %v", took)
@@ -131,6 +139,7 @@ func TestNICIsFair(t *testing.T) {
 		bytes    int
 		seconds  float64
 	}
+
 	for name, flows := range map[string][]flow{
 		"alone":                     {{rate, 100e6, 1}},
 		"equals":                    {{rate, 100e6, 3}, {rate, 100e6, 3}, {rate, 100e6, 3}},
@@ -140,7 +149,8 @@ func TestNICIsFair(t *testing.T) {
 	} {
 		for _, out := range []bool{true, false} {
 			w := New(1)
-			hub, took := w.NewNode("hub", NodeConfig{NIC: rate}), make([]float64, len(flows))
+			hub := w.NewNode("hub", NodeConfig{NIC: rate})
+			took := make([]float64, len(flows))
 			for i, f := range flows {
 				p := &pipe{
 					net: w.Net, from: w.NewNode(fmt.Sprint("peer", i), NodeConfig{NIC: f.peerRate}).nic, to: hub.nic,
@@ -148,17 +158,21 @@ func TestNICIsFair(t *testing.T) {
 				if out {
 					p.from, p.to = p.to, p.from
 				}
+
 				half := false
 				p.send(f.bytes/2, func() { half = true })
+
 				p.send(f.bytes/2, func() {
 					if half { // in order
 						took[i] = w.Sched.Elapsed().Seconds()
 					}
 				})
 			}
+
 			if err := w.Sched.Run(time.Minute); err != nil {
 				t.Fatal(err)
 			}
+
 			for i, f := range flows {
 				if took[i] == 0 || math.Abs(took[i]-f.seconds) > 0.01 {
 					t.Errorf("%s, out %v: flow %d took %.3f s, want %v", name, out, i, took[i], f.seconds)

@@ -57,7 +57,10 @@ func (k *call) observed(s CallStep) {
 	if o == nil {
 		return
 	}
-	s.ID, s.From, s.To, s.Method = k.id, k.x.client.name, k.x.server.node.name, k.method
+	s.ID = k.id
+	s.From = k.x.client.name
+	s.To = k.x.server.node.name
+	s.Method = k.method
 	o.Call(s)
 }
 
@@ -89,10 +92,12 @@ func (n *Net) notePartition(a, b []string, what string) {
 	if n.w.observer == nil {
 		return
 	}
+
 	others := strings.Join(b[:min(len(b), maxNoted)], ", ")
 	if more := len(b) - maxNoted; more > 0 {
 		others += fmt.Sprintf(" and %d more", more)
 	}
+
 	for i, node := range a {
 		if more := len(a) - maxNoted; i == maxNoted-1 && more > 0 {
 			n.w.Note(node, "network", fmt.Sprintf("%s %s, as are %d more nodes", what, others, more))
@@ -107,12 +112,14 @@ func (f DiskFaults) text() string {
 	if f == (DiskFaults{}) {
 		return "is healthy"
 	}
+
 	var words []string
 	say := func(is bool, format string, args ...any) {
 		if is {
 			words = append(words, fmt.Sprintf(format, args...))
 		}
 	}
+
 	say(f.Full, "is full")
 	say(f.ReadErrors > 0, "fails %v of reads", f.ReadErrors)
 	say(f.WriteErrors > 0, "fails %v of writes", f.WriteErrors)

@@ -28,6 +28,7 @@ func (l *listener) Call(s CallStep) {
 	if s.AtServer {
 		at = s.To
 	}
+
 	text := fmt.Sprintf("%s at %s", names[s.Step], at)
 	switch m := s.Message.(type) {
 	case *testpb.SimpleRequest:
@@ -39,9 +40,11 @@ func (l *listener) Call(s CallStep) {
 	case *testpb.StreamingOutputCallResponse:
 		text += fmt.Sprintf(", %d bytes back", len(m.Payload.GetBody()))
 	}
+
 	if s.Err != nil && !errors.Is(s.Err, io.EOF) {
 		text += ", " + status.Code(s.Err).String()
 	}
+
 	l.id[s.ID] = true
 	l.events = append(l.events, text)
 }
@@ -126,6 +129,7 @@ func TestObserverChangesNothing(t *testing.T) {
 	history := func(o Observer) uint64 {
 		p := newPair(t, 1)
 		p.w.Observe(o)
+
 		p.run(func(c testpb.TestServiceClient) {
 			for range 5 {
 				_ = p.call(c, time.Second)
@@ -136,6 +140,7 @@ func TestObserverChangesNothing(t *testing.T) {
 		})
 		return p.w.Sched.History()
 	}
+
 	if with, without := history(&listener{id: map[uint64]bool{}}), history(nil); with != without {
 		t.Errorf("history %x with an observer, %x without", with, without)
 	}
@@ -146,10 +151,12 @@ func TestObserverChangesNothing(t *testing.T) {
 func TestNotes(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	var names []string
 	for i := range 12 {
 		names = append(names, w.NewNode(fmt.Sprint("n", i), NodeConfig{}).Name())
 	}
+
 	l := &listener{w: w, id: map[uint64]bool{}}
 	w.Observe(l)
 	n := w.Nodes()[0]
@@ -163,6 +170,7 @@ func TestNotes(t *testing.T) {
 	w.Net.Heal("n0", "n1")
 	w.Net.Partition(names[:1], names[1:3])
 	w.Net.Join(names[:1], names[1:3])
+
 	want := []string{
 		"disk n0 disk is full, fails 0.1 of reads, is slow by 2, flips 3 bits per MiB written",
 		"disk n0 disk is healthy",
@@ -175,8 +183,10 @@ func TestNotes(t *testing.T) {
 	if !slices.Equal(l.events, want) {
 		t.Errorf("told\n%q\nwant\n%q", l.events, want)
 	}
+
 	l.events = nil
 	w.Net.Partition(names, names[:9])
+
 	if len(l.events) != 8 ||
 		l.events[0] != "network n0 is partitioned from n0, n1, n2, n3, n4, n5, n6, n7 and 1 more" ||
 		l.events[7] != "network n7 is partitioned from n0, n1, n2, n3, n4, n5, n6, n7 and 1 more, as are 4 more nodes" {

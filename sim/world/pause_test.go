@@ -17,11 +17,13 @@ func TestPausedServer(t *testing.T) {
 		if err := p.call(c, time.Second); err != nil {
 			t.Error(err)
 		}
+
 		p.server.Pause()
 		began := p.w.Sched.Elapsed()
 		if err := p.call(c, time.Second); status.Code(err) != codes.DeadlineExceeded {
 			t.Errorf("a short call: %v", err)
 		}
+
 		var answered time.Duration
 		p.client.Go("long call", func() {
 			if err := p.call(c, time.Minute); err != nil {
@@ -29,10 +31,12 @@ func TestPausedServer(t *testing.T) {
 			}
 			answered = p.w.Sched.Elapsed()
 		})
+
 		_ = p.client.Sleep(background, 9*time.Second)
 		if p.echo.calls != 1 || !p.server.Paused() || !p.server.Alive() {
 			t.Errorf("%d calls, paused %v, alive %v", p.echo.calls, p.server.Paused(), p.server.Alive())
 		}
+
 		p.server.Resume()
 		_ = p.client.Sleep(background, time.Second)
 		if took := answered - began; took < 10*time.Second || took > 11*time.Second {
@@ -53,6 +57,7 @@ func TestPausedReader(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		p.server.Pause()
 		sent := 0
 		p.client.Go("send", func() {
@@ -65,10 +70,12 @@ func TestPausedReader(t *testing.T) {
 				sent++
 			}
 		})
+
 		_ = p.client.Sleep(background, 10*time.Second)
 		if sent < windowBytes>>20 || sent > windowBytes>>20+1 {
 			t.Errorf("%d MiB were sent to a process that reads nothing", sent)
 		}
+
 		p.server.Resume()
 		for i := range 20 {
 			out, err := stream.Recv()
@@ -88,20 +95,25 @@ func TestPausedForLong(t *testing.T) {
 		paused := p.w.nodes[end]
 		p.w.Sched.After(time.Second, paused.Pause)
 		p.w.Sched.After(30*time.Second, paused.Resume)
+
 		p.run(func(c testpb.TestServiceClient) {
 			if err := p.call(c, time.Hour); status.Code(err) != codes.Unavailable {
 				t.Errorf("%s was paused for 29 s: %v", end, err)
 			}
+
 			want := map[string]time.Duration{"server": 16 * time.Second, "client": 30 * time.Second}[end]
 			if at := p.w.Sched.Elapsed(); at < want || at > want+time.Second {
 				t.Errorf("%s: the call ended at %v, want %v", end, at, want)
 			}
-			if p.echo.delay = 0; end == "server" {
+
+			p.echo.delay = 0
+			if end == "server" {
 				_ = p.client.Sleep(background, 20*time.Second)
 			}
 			if err := p.call(c, time.Second); err != nil {
 				t.Errorf("%s, afterwards: %v", end, err)
 			}
+
 			p.server.Pause()
 			_ = p.client.Sleep(background, 14*time.Second)
 			p.server.Resume()
@@ -117,12 +129,14 @@ func TestPausedForLong(t *testing.T) {
 func TestPausedCrashes(t *testing.T) {
 	p := newPair(t, 1)
 	p.w.Sched.After(time.Second, p.server.Pause)
+
 	p.w.Sched.After(2*time.Second, func() {
 		p.server.Crash()
 		p.server.Resume() // no effect after the crash
 		p.server.Restart()
 		p.serve()
 	})
+
 	p.run(func(c testpb.TestServiceClient) {
 		_ = p.client.Sleep(background, 1500*time.Millisecond)
 		if err := p.call(c, time.Hour); status.Code(err) != codes.Unavailable {

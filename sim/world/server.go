@@ -45,17 +45,19 @@ type method struct {
 // are refused until Serve is called.
 func (n *Node) Listen(addr string, _ ...grpc.ServerOption) (host.Server, error) {
 	name, port, ok := strings.Cut(addr, ":")
-	if !ok || name != "" && name != n.name {
+	if !ok || (name != "" && name != n.name) {
 		return nil, fmt.Errorf("listen on %s: the address does not belong to node %q", addr, n.name)
 	}
 	if port == "0" {
 		n.ports++
 		port = fmt.Sprint(firstEphemeralPort + n.ports)
 	}
+
 	addr = n.name + ":" + port
 	if n.servers[addr] != nil {
 		return nil, fmt.Errorf("listen on %s: address already in use; choose a free port, or 0 for any", addr)
 	}
+
 	s := &server{node: n, addr: addr, methods: map[string]*method{}}
 	n.servers[addr] = s
 	return s, nil
@@ -91,11 +93,14 @@ func (s *server) Stop(ctx context.Context) {
 		s.closeSessions()
 		return
 	}
+
 	for _, k := range slices.Clone(s.open) {
 		k.cancelServer()
 	}
+
 	grace, cancel := s.node.WithTimeout(context.Background(), cancelGrace)
 	defer cancel()
+
 	_ = s.waitIdle(grace) // abandon handlers that ignore cancellation
 	s.closeSessions()
 }
@@ -147,9 +152,11 @@ func (s *server) serve(k *call, md metadata.MD, left time.Duration, bounded bool
 	} else {
 		k.server, k.stop = s.node.WithCancel(ctx)
 	}
+
 	if k.canceled {
 		k.stop()
 	}
+
 	last, err := s.handle(k, bounded)
 	k.served = true
 	k.stop()
@@ -158,6 +165,7 @@ func (s *server) serve(k *call, md metadata.MD, left time.Duration, bounded bool
 	if len(s.open) == 0 {
 		set(&s.idle)
 	}
+
 	if !k.x.ended {
 		k.sendStatus(err, last)
 	}
@@ -169,6 +177,7 @@ func (s *server) handle(k *call, bounded bool) (*frame, error) {
 	if m == nil {
 		return nil, unknownMethod(k.method)
 	}
+
 	if model := s.node.w.CPU; model != nil && s.node.w.Costs == nil {
 		size := 0
 		if m.unary != nil { // stream messages are charged as they are received
@@ -178,6 +187,7 @@ func (s *server) handle(k *call, bounded bool) (*frame, error) {
 			return nil, err
 		}
 	}
+
 	if m.unary == nil {
 		k.charge(true, false, nil, 0)
 		return nil, m.stream.Handler(m.impl, &serverStream{k})
@@ -186,6 +196,7 @@ func (s *server) handle(k *call, bounded bool) (*frame, error) {
 		return nil, status.Errorf(codes.InvalidArgument,
 			"%s: the request has no deadline; set one on the caller's context", k.method)
 	}
+
 	out, err := m.unary(m.impl, k.server, func(into any) error {
 		size := k.fromClient.queue[0].size
 		err := k.codec.decode(k.fromClient.queue[0], into)
@@ -196,6 +207,7 @@ func (s *server) handle(k *call, bounded bool) (*frame, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	f, err := k.codec.encodeResponse(out)
 	k.charge(true, true, out, f.size)
 	return &f, err

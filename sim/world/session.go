@@ -82,6 +82,7 @@ func without(calls []*call, k *call) []*call {
 func (x *session) close(n *Net) {
 	x.ended, x.closed = true, true
 	x.c2s.closed, x.s2c.closed = true, true
+
 	if i := slices.Index(n.sessions, x); i >= 0 {
 		n.sessions = slices.Delete(n.sessions, i, i+1)
 		if left := slices.DeleteFunc(n.pairs[x.pair()], func(other *session) bool {
@@ -136,10 +137,12 @@ func (n *Net) reset(dead *Node) {
 		if !isClient && x.server.node != dead {
 			continue
 		}
+
 		from, to := x.c2s.from, x.c2s.to
 		if !isClient {
 			from, to = to, from
 		}
+
 		x.c2s.closed, x.s2c.closed = true, true
 		notify := func() {
 			if x.closed {
@@ -152,6 +155,7 @@ func (n *Net) reset(dead *Node) {
 				x.fail("reset by peer")
 			}
 		}
+
 		if n.isCut(from, to) {
 			n.w.Sched.After(keepaliveTimeout, notify)
 			continue

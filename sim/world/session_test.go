@@ -11,19 +11,25 @@ import (
 func TestBetween(t *testing.T) {
 	w := New(1)
 	defer w.Close()
-	a, b, c := w.NewNode("a", NodeConfig{}), w.NewNode("b", NodeConfig{}), w.NewNode("c", NodeConfig{})
+
+	a := w.NewNode("a", NodeConfig{})
+	b := w.NewNode("b", NodeConfig{})
+	c := w.NewNode("c", NodeConfig{})
+
 	want := func(open ...*session) {
 		t.Helper()
 		if got := w.Net.between("b", "a"); !slices.Equal(got, open) {
 			t.Errorf("%v, want %v", got, open)
 		}
 	}
+
 	early := w.Net.connect(a, &server{node: b})
 	w.Net.connect(a, &server{node: c})
 	w.Net.connect(a, &server{node: b}).close(w.Net)
 	if w.Net.pairs != nil {
 		t.Error("the index was built before it was needed")
 	}
+
 	want(early)
 	late := w.Net.connect(b, &server{node: a})
 	want(early, late)
@@ -36,11 +42,13 @@ func TestBetween(t *testing.T) {
 func TestPipeKeepsOrder(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	p := &pipe{net: w.Net, from: &nic{}, to: &nic{}}
 	var got []int
 	for i := range 20 {
 		p.send(1, func() { got = append(got, i) })
 	}
+
 	p.send(1, func() {
 		p.send(1, func() { got = append(got, 20) })
 	})

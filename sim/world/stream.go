@@ -71,12 +71,14 @@ func (s *clientStream) RecvMsg(m any) error {
 	if err == nil && s.desc.ServerStreams {
 		return nil
 	}
+
 	if err == nil { // the single response is followed by the status
 		err = s.status()
 	} else if errors.Is(err, io.EOF) && !s.desc.ServerStreams {
 		err = status.Error(codes.Internal,
 			"cardinality violation: received no response message from non-server-streaming RPC")
 	}
+
 	k.fillCallOptions()
 	k.release()
 	return err
@@ -128,15 +130,18 @@ func (s *serverStream) SendMsg(m any) error {
 	if !k.headerSent {
 		_ = transport{k}.SendHeader(nil)
 	}
+
 	f, err := k.codec.encodeResponse(m)
 	if err != nil {
 		return err
 	}
+
 	k.charge(true, true, m, f.size)
 	err = k.push(k.server, k.x.server.node, &k.fromServer, &k.x.s2c, f, func() bool { return k.server.Err() != nil })
 	if errors.Is(err, io.EOF) {
 		return status.FromContextError(k.server.Err()).Err()
 	}
+
 	k.message(CallSent, true, m, err)
 	return err
 }

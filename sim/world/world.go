@@ -139,13 +139,16 @@ func (w *World) NewNode(name string, cfg NodeConfig) *Node {
 	if cfg.Cores <= 0 {
 		cfg.Cores = defaultCores
 	}
+
 	shared := cfg.On != nil
 	if !shared {
 		cfg.On = NewMachine(cfg.Cores)
 	}
+
 	if cfg.NIC == 0 {
 		cfg.NIC = defaultNICBytes
 	}
+
 	n := &Node{w: w, name: name, on: cfg.On}
 	n.nic = &nic{node: name, rack: cfg.Rack, zone: cfg.Zone, rate: cfg.NIC}
 	n.disk = newDisk(n, cfg.Disk, shared)
@@ -256,13 +259,16 @@ func (n *Node) Crash() {
 	if !n.Alive() {
 		return
 	}
+
 	n.w.Note(n.name, "process", "crashes")
 	n.group.Kill()
 	n.group.Retire()
+
 	for _, s := range n.servers {
 		// Peers may still refer to s, so drop its services to let them be garbage collected.
 		s.dead, s.methods = true, nil
 	}
+
 	n.w.Net.reset(n)
 	n.servers = map[string]*server{}
 	n.disk.crash()
@@ -276,8 +282,12 @@ func (n *Node) SwapDisk(contents *memfs.FS) *memfs.FS {
 	if n.Alive() {
 		panic(fmt.Sprintf("world: node %q is alive, and its disk is in use", n.name))
 	}
+
 	previous := n.disk.mem
-	n.disk.mem, n.disk.FS, n.disk.renames = contents, contents, nil
+	n.disk.mem = contents
+	n.disk.FS = contents
+	n.disk.renames = nil
+
 	if names, _ := contents.List(""); len(names) == 0 {
 		n.w.Note(n.name, "disk", "disk is empty")
 	} else {

@@ -100,6 +100,7 @@ func (p *pair) run(task func(c testpb.TestServiceClient)) {
 		ended = true
 		p.w.Sched.Stop()
 	})
+
 	if err := p.w.Sched.Run(time.Hour); err != nil || !ended {
 		p.t.Fatalf("%v; ended: %v", err, ended)
 	}
@@ -119,6 +120,7 @@ func (p *pair) call(c testpb.TestServiceClient, timeout time.Duration) error {
 func TestLatency(t *testing.T) {
 	p := newPair(t, 1)
 	p.w.Net.Topology = Topology{Rack: time.Millisecond, Zone: 2 * time.Millisecond, Far: 5 * time.Millisecond}
+
 	p.run(func(c testpb.TestServiceClient) {
 		_ = p.call(c, time.Second) // connects
 		before := p.w.Sched.Elapsed()
@@ -128,8 +130,10 @@ func TestLatency(t *testing.T) {
 		if took := p.w.Sched.Elapsed() - before; took < 10*time.Millisecond || took > 11*time.Millisecond {
 			t.Errorf("a round trip between zones took %v, want 10 ms", took)
 		}
+
 		ctx, cancel := p.client.WithTimeout(background, time.Minute)
 		defer cancel()
+
 		before = p.w.Sched.Elapsed()
 		if _, err := c.UnaryCall(ctx, &testpb.SimpleRequest{Payload: payload(12_500_000)}); err != nil {
 			// The payload should take 10 ms in each direction at 10 Gbit/s.
@@ -148,6 +152,7 @@ func TestCrash(t *testing.T) {
 	p.echo.delay = time.Minute
 	p.w.Sched.After(time.Second, p.server.Crash)
 	p.w.Sched.After(3*time.Second, func() { p.server.Restart(); p.serve() })
+
 	p.run(func(c testpb.TestServiceClient) {
 		err := p.call(c, time.Minute)
 		if at := p.w.Sched.Elapsed(); status.Code(err) != codes.Unavailable || at < time.Second ||
@@ -158,6 +163,7 @@ func TestCrash(t *testing.T) {
 			!strings.Contains(err.Error(), "refused") {
 			t.Errorf("a call after the crash: %v", err)
 		}
+
 		_ = p.client.Sleep(background, 5*time.Second)
 		if err := p.call(c, time.Minute); err != nil || p.echo.calls != 1 {
 			t.Errorf("a call after the restart: %v, %d calls", err, p.echo.calls)
@@ -169,11 +175,13 @@ func TestCrash(t *testing.T) {
 func TestClientCrash(t *testing.T) {
 	p := newPair(t, 1)
 	p.echo.delay = time.Hour
+
 	p.client.Go("caller", func() {
 		conn, _ := p.client.Dial("server:1")
 		_ = p.call(testpb.NewTestServiceClient(conn), 50*time.Minute)
 		t.Error("the caller survived its crash")
 	})
+
 	p.w.Sched.After(time.Second, p.client.Crash)
 	if err := p.w.Sched.Run(2 * time.Second); err != nil || p.echo.canceled != 1 {
 		t.Errorf("%v; %d handlers ended", err, p.echo.canceled)
@@ -188,36 +196,43 @@ func TestPartition(t *testing.T) {
 		if err := p.call(c, time.Second); err != nil {
 			t.Fatal(err)
 		}
+
 		p.w.Net.Partition([]string{"client"}, []string{"server"})
 		p.w.Sched.After(2*time.Second, p.w.Net.HealAll)
 		before := p.w.Sched.Elapsed()
 		if err := p.call(c, time.Minute); err != nil || p.w.Sched.Elapsed()-before < 2*time.Second {
 			t.Errorf("over a short partition: %v after %v", err, p.w.Sched.Elapsed()-before)
 		}
+
 		stream, err := c.FullDuplexCall(context.Background())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := stream.Send(&testpb.StreamingOutputCallRequest{Payload: payload(1)}); err != nil {
 			t.Error(err)
 		}
 		if _, err := stream.Recv(); err != nil {
 			t.Error(err)
 		}
+
 		before = p.w.Sched.Elapsed()
 		p.w.Net.Cut("server", "client") // drops only responses
 		if _, err := stream.Recv(); status.Code(err) != codes.Unavailable ||
 			p.w.Sched.Elapsed()-before != keepaliveTimeout {
 			t.Errorf("a silent stream: %v after %v", err, p.w.Sched.Elapsed()-before)
 		}
+
 		_ = p.client.Sleep(background, time.Second)
 		if p.echo.canceled != 1 {
 			t.Errorf("%d handlers were canceled", p.echo.canceled)
 		}
+
 		calls := p.echo.calls
 		if err := p.call(c, 3*time.Second); status.Code(err) != codes.Unavailable || p.echo.calls != calls {
 			t.Errorf("dialing over a cut link: %v", err)
 		}
+
 		p.w.Net.Heal("server", "client")
 		if err := p.call(c, 3*time.Second); err != nil {
 			t.Errorf("after the partition: %v", err)
@@ -232,11 +247,13 @@ func TestOrder(t *testing.T) {
 		p.w.Net.Topology.Jitter, p.w.Net.Loss = 10, 0.2
 		p.w.Sched.After(20*time.Millisecond, func() { p.w.Net.Cut("client", "server") })
 		p.w.Sched.After(900*time.Millisecond, p.w.Net.HealAll)
+
 		p.run(func(c testpb.TestServiceClient) {
 			stream, err := c.FullDuplexCall(context.Background())
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			const messages = 200
 			p.client.Go("sender", func() {
 				for i := range messages {
@@ -244,6 +261,7 @@ func TestOrder(t *testing.T) {
 					_ = p.client.Sleep(background, time.Duration(p.client.Rand().IntN(300))*time.Microsecond)
 				}
 			})
+
 			for i := range messages {
 				out, err := stream.Recv()
 				if err != nil || out.Payload.Body[0] != byte(i) {
@@ -262,6 +280,7 @@ func TestFlowControl(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		const size, messages = 1 << 20, 64
 		sent := 0
 		p.client.Go("sender", func() {
@@ -271,15 +290,18 @@ func TestFlowControl(t *testing.T) {
 				}
 			}
 		})
+
 		_ = p.client.Sleep(background, time.Minute)
 		if limit := 2*windowBytes/size + 4; sent < 8 || sent > limit {
 			t.Errorf("%d MiB were sent to stalled readers, want 8 to %d", sent, limit)
 		}
+
 		for range messages {
 			if _, err := stream.Recv(); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		if sent != messages {
 			t.Errorf("%d of %d were sent", sent, messages)
 		}
@@ -301,6 +323,7 @@ func TestStop(t *testing.T) {
 				stopped = p.w.Sched.Elapsed()
 			})
 		})
+
 		p.run(func(c testpb.TestServiceClient) {
 			err := p.call(c, 2*time.Hour)
 			if (err == nil) != (delay == time.Second) {
@@ -311,6 +334,7 @@ func TestStop(t *testing.T) {
 			}
 			_ = p.client.Sleep(background, time.Minute)
 		})
+
 		if want := min(delay, 10500*time.Millisecond); stopped < want || stopped > want+2*time.Second {
 			t.Errorf("stopped at %v, want about %v", stopped, want)
 		}
@@ -322,6 +346,7 @@ func TestCores(t *testing.T) {
 	p := newPair(t, 1)
 	p.server.on = NewMachine(2)
 	p.w.CPU = func(string, int) time.Duration { return 10 * time.Millisecond }
+
 	p.run(func(c testpb.TestServiceClient) {
 		g := host.NewGroup(p.client, 0)
 		for range 20 {
@@ -343,11 +368,13 @@ func TestDiskCrash(t *testing.T) {
 	for seed := range uint64(40) {
 		w := New(seed)
 		n := w.NewNode("n", NodeConfig{})
+
 		write := func(f vfs.File, text string) {
 			if _, err := f.Write([]byte(text)); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		n.Go("writer", func() {
 			fs := n.FS()
 			f, err := fs.Create("file", vfs.WriteCategoryUnspecified)
@@ -355,6 +382,7 @@ func TestDiskCrash(t *testing.T) {
 				t.Error(err)
 				return
 			}
+
 			write(f, "synced")
 			_ = f.Sync()
 			dir, _ := fs.OpenDir("")
@@ -362,10 +390,12 @@ func TestDiskCrash(t *testing.T) {
 			write(f, " and not synced")
 			_ = n.Sleep(background, time.Hour)
 		})
+
 		w.Sched.After(time.Second, n.Crash)
 		if err := w.Sched.Run(time.Minute); err != nil {
 			t.Fatal(err)
 		}
+
 		n.Restart()
 		var got []byte
 		n.Go("reader", func() {
@@ -376,6 +406,7 @@ func TestDiskCrash(t *testing.T) {
 			}
 			got, _ = io.ReadAll(f)
 		})
+
 		if err := w.Sched.Run(2 * time.Minute); err != nil {
 			t.Fatal(err)
 		}
@@ -387,6 +418,7 @@ func TestDiskCrash(t *testing.T) {
 		}
 		w.Close()
 	}
+
 	if kept == 0 || kept == 40 {
 		t.Errorf("unsynced data survived %d of 40 crashes, want some but not all", kept)
 	}
@@ -396,6 +428,7 @@ func TestDiskCrash(t *testing.T) {
 func TestDiskTime(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	n := w.NewNode("n", NodeConfig{Disk: DiskConfig{Rate: 1e9, Op: time.Millisecond, Sync: 10 * time.Millisecond}})
 	for range 2 {
 		n.Go("writer", func() {
@@ -409,6 +442,7 @@ func TestDiskTime(t *testing.T) {
 			_ = n.Sleep(background, 0)
 		})
 	}
+
 	if err := w.Sched.Run(time.Minute); err != nil || w.Sched.Elapsed() != 60*time.Millisecond {
 		t.Errorf("%v; two syncs of 20 MB took %v, want 60 ms", err, w.Sched.Elapsed())
 	}
@@ -419,6 +453,7 @@ func TestDiskTime(t *testing.T) {
 func TestSkewAndNames(t *testing.T) {
 	w := New(1)
 	defer w.Close()
+
 	a, b := w.NewNode("a", NodeConfig{}), w.NewNode("b", NodeConfig{})
 	b.SetSkew(time.Hour)
 	if d := b.Now().Sub(a.Now()); d != time.Hour {
@@ -433,6 +468,7 @@ func TestSkewAndNames(t *testing.T) {
 	if _, err := a.Listen("a:1"); err == nil || !strings.Contains(err.Error(), "in use") {
 		t.Errorf("a second server: %v", err)
 	}
+
 	one, err1 := a.Listen("a:0")
 	two, err2 := a.Listen(":0")
 	if err1 != nil || err2 != nil || one.Addr() == two.Addr() {

@@ -79,17 +79,21 @@ func (n *Tracker) slot(inode uint64, now time.Time) (value uint64, at int) {
 func (n *Tracker) Add(now time.Time, file *proto.FileRef) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if n.reported == nil {
 		n.reported = make([]uint64, minSlots)
 	}
+
 	value, at := n.slot(file.Inode, now)
 	if slices.Contains(n.reported[at:at+ways], value) {
 		return false
 	}
+
 	if len(n.queue) >= maxQueued {
 		n.markOverflow(file.MountId)
 		return true
 	}
+
 	n.queue = append(n.queue, &proto.FileAccess{Inode: file.Inode, MountId: file.MountId, UfsPath: file.UfsPath})
 	n.insert(value, at)
 	return true
@@ -117,9 +121,11 @@ func (n *Tracker) insert(value uint64, at int) {
 			n.used++
 		}
 	}
+
 	if own < 0 {
 		own = int(value>>roundBits) % ways
 	}
+
 	n.reported[at+own] = value
 	if n.used > len(n.reported)/2 && len(n.reported) < maxSlots {
 		n.grow()
@@ -147,9 +153,11 @@ func (n *Tracker) grow() {
 func (n *Tracker) Next(limit int) (files []*proto.FileAccess, lost []uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	bytes := 0
 	for i, f := range n.queue[:min(len(n.queue), limit)] {
-		if bytes += len(f.UfsPath); bytes > maxMessage && i > 0 {
+		bytes += len(f.UfsPath)
+		if bytes > maxMessage && i > 0 {
 			limit = i
 			break
 		}

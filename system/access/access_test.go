@@ -18,7 +18,8 @@ func drain(n *Tracker) (reported map[uint64]int, lost []uint64) {
 	reported = map[uint64]int{}
 	for more := true; more; {
 		var files []*proto.FileAccess
-		if files, lost = n.Next(1000); len(files) == 0 && len(lost) == 0 {
+		files, lost = n.Next(1000)
+		if len(files) == 0 && len(lost) == 0 {
 			return reported, lost
 		}
 		for _, f := range files {
@@ -40,11 +41,12 @@ func TestTracker(t *testing.T) {
 				n.Add(began.Add(time.Duration(step)*Interval/2), file(id+1))
 			}
 			reported, lost := drain(&n)
-			if step == 0 && len(reported) != int(files) || len(lost) > 0 {
+			if (step == 0 && len(reported) != int(files)) || len(lost) > 0 {
 				t.Errorf("%d of %d files were reported initially, overflowed %v", len(reported), files, lost)
 			}
 			total += len(reported)
 		}
+
 		if limit := int(files) * 8; total < int(files)*6 || total > limit {
 			t.Errorf("%d files were reported %d times in 6 rounds", files, total)
 		}
@@ -57,6 +59,7 @@ func TestUnacknowledgedAreKept(t *testing.T) {
 	for id := range uint64(10) {
 		n.Add(began, file(id+1))
 	}
+
 	n.Next(10)
 	if !n.Ack(4, nil) {
 		t.Error("nothing is left")
@@ -74,17 +77,23 @@ func TestOverflow(t *testing.T) {
 	for id := range uint64(maxQueued) {
 		n.Add(began, file(2*id+2)) // Even IDs belong to mount 1.
 	}
+
 	if _, lost := n.Next(1); len(lost) != 0 {
 		t.Errorf("mounts %v overflowed before the queue was full", lost)
 	}
+
 	late := file(1)
-	if n.Add(began, late); len(n.queue) != maxQueued {
+	n.Add(began, late)
+	if len(n.queue) != maxQueued {
 		t.Errorf("%d accesses are queued", len(n.queue))
 	}
+
 	reported, _ := drain(&n)
-	if n.Add(began, late); reported[1] != 0 || len(n.queue) != 1 {
+	n.Add(began, late)
+	if reported[1] != 0 || len(n.queue) != 1 {
 		t.Error("a dropped file was not reported when it was read again")
 	}
+
 	n = Tracker{queue: make([]*proto.FileAccess, maxQueued)}
 	n.Add(began, late)
 	if _, lost := n.Next(0); len(lost) != 1 || lost[0] != late.MountId {

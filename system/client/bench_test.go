@@ -26,6 +26,7 @@ func benchmarkCallers(b *testing.B, callers int, do func(i int64) error) {
 	var wg sync.WaitGroup
 	cpu := cpuTime()
 	b.ResetTimer()
+
 	for range callers {
 		wg.Go(func() {
 			for i := next.Add(1); i <= int64(b.N); i = next.Add(1) {
@@ -36,6 +37,7 @@ func benchmarkCallers(b *testing.B, callers int, do func(i int64) error) {
 			}
 		})
 	}
+
 	wg.Wait()
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "ops/s")
 	b.ReportMetric(float64(b.N)/(cpuTime()-cpu).Seconds(), "ops/cpu-s")
@@ -46,6 +48,7 @@ func BenchmarkStat(b *testing.B) {
 	if err := c.client.WriteFile(c.ctx, "/dir/file", nil, client.WithParents()); err != nil {
 		b.Fatal(err)
 	}
+
 	for _, callers := range []int{1, 64, 512} {
 		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {
 			benchmarkCallers(b, callers, func(int64) error {
@@ -87,9 +90,11 @@ func BenchmarkData(b *testing.B) {
 		}
 		b.ReportMetric((cpuTime()-cpu).Seconds()/(float64(b.N)*size/1e9), "cpu-s/GB")
 	})
+
 	b.Run("read", func(b *testing.B) {
 		b.SetBytes(size)
 		cpu := cpuTime()
+
 		for range b.N {
 			f, err := c.client.Open(c.ctx, "/f")
 			if err != nil {
@@ -102,6 +107,7 @@ func BenchmarkData(b *testing.B) {
 		}
 		b.ReportMetric((cpuTime()-cpu).Seconds()/(float64(b.N)*size/1e9), "cpu-s/GB")
 	})
+
 	b.Run("read4k", func(b *testing.B) {
 		f, err := c.client.Open(c.ctx, "/f")
 		if err != nil {

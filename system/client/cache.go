@@ -43,7 +43,9 @@ func (c *Client) LoadMetadata(ctx context.Context, name string, recursive bool) 
 		if err != nil {
 			return files, err
 		}
-		if files += result.FilesListed; skipped == nil && len(result.Skipped) > 0 {
+
+		files += result.FilesListed
+		if skipped == nil && len(result.Skipped) > 0 {
 			skipped = rpc.ErrorFromProto(result.Skipped[0])
 		}
 		if len(result.Cursor) == 0 {

@@ -20,11 +20,13 @@ func (w *memWorker) Prefetch(ctx context.Context, r *pb.PrefetchRequest) (*pb.Pr
 	fault := w.fault
 	w.prefetches++
 	w.mu.Unlock()
+
 	if fault != nil {
 		if err := fault(w, "keep"); err != nil {
 			return nil, rpc.ToStatus(err)
 		}
 	}
+
 	response := &pb.PrefetchResponse{}
 	for _, m := range r.Ranges {
 		result, err := w.prefetchOne(ctx, m)
@@ -68,6 +70,7 @@ func TestCache(t *testing.T) {
 	c.ok(c.client.WriteFile(c.ctx, "/f", want, client.WithWriteType(dfs.WriteThrough)))
 	s, err := c.client.Stat(c.ctx, "/f")
 	c.ok(err)
+
 	for _, test := range []struct {
 		copies  int
 		fetched int
@@ -82,24 +85,29 @@ func TestCache(t *testing.T) {
 			}
 		}
 	}
+
 	if _, err := c.client.Cache(c.ctx, s, 4); !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("Cache with more replicas than workers = %v, want ResourceExhausted", err)
 	}
+
 	c.ok(c.client.WriteFile(c.ctx, "/g", want[:100], client.WithWriteType(dfs.WriteThrough)))
 	s, err = c.client.Stat(c.ctx, "/g")
 	c.ok(err)
+
 	away := dfs.Errorf(dfs.Unavailable, "keep", "", "simulated outage")
 	failures := 0
 	for _, w := range c.workers {
 		w.with(func() {
 			w.fault = func(*memWorker, string) error {
-				if failures++; failures == 1 {
+				failures++
+				if failures == 1 {
 					return away
 				}
 				return nil
 			}
 		})
 	}
+
 	if _, err := c.client.Cache(c.ctx, s, 1); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("Cache with an unavailable worker = %v, want Unavailable", err)
 	}
@@ -116,6 +124,7 @@ func TestCacheRefuses(t *testing.T) {
 	w, err := c.client.Create(c.ctx, "/writing")
 	c.ok(err)
 	defer w.Abort()
+
 	for _, test := range []struct {
 		path   dfs.Path
 		copies int
@@ -129,6 +138,7 @@ func TestCacheRefuses(t *testing.T) {
 			t.Errorf("%s: %v", test.path, err)
 		}
 	}
+
 	c.ok(c.client.SetAttr(c.ctx, "/only", client.Attributes{Mode: new(uint32(0o600))}))
 	other := c.client.As(dfs.Identity{User: "other"})
 	s, err := other.Stat(c.ctx, "/only")
@@ -160,6 +170,7 @@ func TestCacheBatchesSmallFiles(t *testing.T) {
 				c.ok(err)
 				all[i] = s
 			}
+
 			w.with(func() {
 				w.fault = func(w *memWorker, _ string) error {
 					w.mu.Lock()
@@ -170,16 +181,19 @@ func TestCacheBatchesSmallFiles(t *testing.T) {
 					return nil
 				}
 			})
+
 			var wg sync.WaitGroup
 			failed := make([]error, files)
 			for i, s := range all {
 				wg.Go(func() {
 					n, err := c.client.Cache(c.ctx, s, 1)
-					if failed[i] = err; err == nil && n != s.Length {
+					failed[i] = err
+					if err == nil && n != s.Length {
 						t.Errorf("%s: %d bytes fetched, want %d", s.Path, n, s.Length)
 					}
 				})
 			}
+
 			wg.Wait()
 			lost := 0
 			for i, err := range failed {
@@ -191,10 +205,12 @@ func TestCacheBatchesSmallFiles(t *testing.T) {
 					t.Errorf("%s: %v", all[i].Path, err)
 				}
 			}
+
 			if lost > tt.fails {
 				t.Errorf("%d files failed with %d lost calls; want each file of a lost call retried individually",
 					lost, tt.fails)
 			}
+
 			w.with(func() {
 				if name == "together" && w.prefetches > files/2 {
 					t.Errorf("%d Prefetch calls for %d files, want at most half as many", w.prefetches, files)
@@ -212,6 +228,7 @@ func TestCachePaced(t *testing.T) {
 	c.ok(c.client.WriteFile(c.ctx, "/f", content(5, blocks*blockBytes-10), client.WithWriteType(dfs.WriteThrough)))
 	s, err := c.client.Stat(c.ctx, "/f")
 	c.ok(err)
+
 	for _, test := range []struct {
 		name    string
 		copies  int
@@ -238,9 +255,12 @@ func TestCachePaced(t *testing.T) {
 		) (func(int64), error) {
 			mu.Lock()
 			defer mu.Unlock()
-			if turns++; turns == test.refuses {
+
+			turns++
+			if turns == test.refuses {
 				return nil, dfs.Errorf(dfs.Canceled, "wait", "", "no turn")
 			}
+
 			asked += bytes
 			return func(fetched int64) {
 				mu.Lock()
@@ -249,12 +269,12 @@ func TestCachePaced(t *testing.T) {
 				took += fetched
 			}, nil
 		})
-		if (err != nil) != (test.fails != dfs.Unknown) || err != nil && !dfs.IsKind(err, test.fails) || took != n ||
-			test.fetched >= 0 && n != test.fetched {
+		if (err != nil) != (test.fails != dfs.Unknown) || (err != nil && !dfs.IsKind(err, test.fails)) || took != n ||
+			(test.fetched >= 0 && n != test.fetched) {
 			t.Errorf("%s: fetched %d bytes, reported %d to the throttle, err = %v", test.name, n, took, err)
 		}
-		if test.turns >= 0 && (turns != test.turns || got != test.got) ||
-			err == nil && asked != int64(test.copies)*s.Length {
+		if (test.turns >= 0 && (turns != test.turns || got != test.got)) ||
+			(err == nil && asked != int64(test.copies)*s.Length) {
 			t.Errorf("%s: %d throttle calls for %d bytes, %d calls of spent", test.name, turns, asked, got)
 		}
 	}

@@ -43,7 +43,9 @@ func remove(r *pb.Remove) *pb.Operation {
 // namespaceCalls returns the calls that work on names and attributes.
 func namespaceCalls() []call {
 	const name = "user.a"
-	stamp, ttl, action := time.Unix(12, 34), time.Hour, dfs.TTLAction(1)
+	stamp := time.Unix(12, 34)
+	ttl := time.Hour
+	action := dfs.TTLAction(1)
 	return []call{
 		{"mkdir", func(ctx context.Context, c *client.Client) error { return c.Mkdir(ctx, "/a") },
 			&pb.Operation{
@@ -150,6 +152,7 @@ func clusterCalls(t *testing.T) []call {
 		}
 		return err
 	}
+
 	return []call{
 		{"mount", func(ctx context.Context, c *client.Client) error {
 			return admin.For(c).Mount(ctx,
@@ -222,6 +225,7 @@ func TestCallsSendOperations(t *testing.T) {
 			result := &pb.Result{FilesAffected: 7, FilesListed: 7, Status: &pb.FileStatus{Path: "/a"}}
 			return clienttest.Respond(result, nil)
 		})
+
 		client.InVirtualTime(t, client.Config{}, clienttest.Scripts{script}, func(
 			_ host.Host, c *client.Client, masters []*clienttest.FakeMaster,
 		) {
@@ -229,17 +233,22 @@ func TestCallsSendOperations(t *testing.T) {
 				t.Errorf("%s: %v", tt.name, err)
 				return
 			}
+
 			last := masters[0].Requests[len(masters[0].Requests)-1].Operations
 			got := proto.Clone(last[0]).(*pb.Operation)
 			if clienttest.IsMutation(got) == tt.read || len(last) != 1 {
 				t.Errorf("%s: %d operations, the first with sequence %d", tt.name, len(last), got.Sequence)
 			}
-			if got.Sequence = 0; !proto.Equal(got, tt.want) {
+
+			got.Sequence = 0
+			if !proto.Equal(got, tt.want) {
 				t.Errorf("%s: sent %v, want %v", tt.name, got, tt.want)
 			}
+
 			refused = true
 			err := tt.do(context.Background(), c)
 			clienttest.WantKind(t, err, dfs.PermissionDenied)
+
 			for _, word := range append(tt.says, "not for you") {
 				if err == nil || !strings.Contains(err.Error(), word) {
 					t.Errorf("%s: error %v does not contain %q", tt.name, err, word)
@@ -297,10 +306,11 @@ func TestRemainingLinks(t *testing.T) {
 				if what == "link" && want == "" { // Link fails if the response has no status.
 					clienttest.WantKind(t, err, dfs.Unknown)
 				} else if err != nil || (s != nil) != (want != "") ||
-					s != nil && (s.Path != want || s.ID != 7 || s.Links != 2) {
+					(s != nil && (s.Path != want || s.ID != 7 || s.Links != 2)) {
 					t.Errorf("%s: %s returned %+v, %v; want a status at %q", tt.name, what, s, err, want)
 				}
 			}
+
 			s, err := c.Link(ctx, "/x", "/a")
 			check("link", s, err, tt.linked)
 			s, err = fuseclient.For(c).Unlink(ctx, "/a", client.RemoveOptions{})
@@ -351,6 +361,7 @@ func TestClusterResponses(t *testing.T) {
 			Blocks: []*pb.BlockLocations{{Index: 0, Workers: []string{"w", "x"}}, {Index: 2}},
 		}, nil)
 	}
+
 	client.InVirtualTime(t, client.Config{}, clienttest.Scripts{script}, func(
 		_ host.Host, c *client.Client, _ []*clienttest.FakeMaster,
 	) {
@@ -363,10 +374,12 @@ func TestClusterResponses(t *testing.T) {
 		if err != nil || !reflect.DeepEqual(mounts, want) {
 			t.Errorf("mounts %+v, %v", mounts, err)
 		}
+
 		workers, err := admin.For(c).Workers(ctx)
 		if err != nil || len(workers) != 1 {
 			t.Fatalf("workers %+v, %v", workers, err)
 		}
+
 		w := workers[0]
 		if w.ID != "w" || w.Address != "h:1" || !w.Live || !w.Registered || w.LastHeartbeat.UnixNano() != 5 ||
 			w.Started.UnixNano() != 4 || w.Version != "v" || w.Blocks != 6 {
@@ -376,6 +389,7 @@ func TestClusterResponses(t *testing.T) {
 			t.Errorf("worker uses %d of %d bytes in %d tiers, want 210 of 1100 in 3",
 				w.UsedBytes(), w.CapacityBytes(), len(w.Tiers))
 		}
+
 		blocks, err := c.Locate(ctx, "/f")
 		if err != nil || fmt.Sprint(blocks) != "[{0 [w x]} {2 []}]" {
 			t.Errorf("blocks %v, %v", blocks, err)

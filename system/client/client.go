@@ -95,13 +95,16 @@ func Dial(ctx context.Context, addresses []string, configure ...func(*Config)) (
 	for _, f := range configure {
 		f(&cfg)
 	}
+
 	if cfg.Identity.User == "" && cfg.Credentials == (Credentials{}) {
 		cfg.Identity = CurrentUser()
 	}
+
 	c, err := New(cfg)
 	if err != nil {
 		return nil, err
 	}
+
 	if _, err := c.Stat(ctx, "/", WithoutSync()); err != nil {
 		_ = c.Close()
 		return nil, dfs.Wrap(err, "dial", "")
@@ -133,6 +136,7 @@ func newClient(cfg Config, env parts.Environment) (*Client, error) {
 		}
 		env.Host = t.Host(cmp.Or[host.Host](env.Host, host.NewReal()))
 	}
+
 	conn, err := session.NewConn(session.Config{
 		Host: env.Host, Masters: cfg.Masters, Identity: cfg.Identity, Name: cfg.Name, Timeout: cfg.Timeout,
 		KeepAlive: cfg.KeepAlive, WorkerListAge: cfg.WorkerListAge, ReadType: cfg.ReadType,
@@ -143,7 +147,9 @@ func newClient(cfg Config, env parts.Environment) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	view, cache := conn.As(cfg.Identity), metacache.New(conn)
+
+	view := conn.As(cfg.Identity)
+	cache := metacache.New(conn)
 	return &Client{
 		p: parts.Parts{
 			View: view, Data: blockio.New(view, cache.Following, shared.Data), Cache: cache, Locks: new(parts.Lazy),

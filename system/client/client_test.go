@@ -56,6 +56,7 @@ func TestWriteTypesRoundTrip(t *testing.T) {
 				if status.Length != int64(size) || !status.Completed {
 					t.Fatalf("length %d, completed %v", status.Length, status.Completed)
 				}
+
 				if through := writeType == dfs.WriteThrough || writeType == dfs.WriteCacheThrough; through {
 					entry, err := c.store.Stat(c.ctx, string(path[1:]))
 					if err != nil || entry.Size != int64(size) || status.Persist != dfs.Persisted {
@@ -74,15 +75,19 @@ func readEveryWay(t *testing.T, c *cluster, path dfs.Path, want []byte) {
 	if err != nil || !bytes.Equal(whole, want) {
 		t.Fatalf("ReadFile: %d bytes, %v", len(whole), err)
 	}
+
 	f, err := c.client.Open(c.ctx, string(path))
 	c.ok(err)
 	defer f.Close()
+
 	var out bytes.Buffer
 	if _, err := f.WriteTo(&out); err != nil || !bytes.Equal(out.Bytes(), want) {
 		t.Fatalf("WriteTo: %d bytes, %v", out.Len(), err)
 	}
+
 	_, err = f.Seek(0, io.SeekStart)
 	c.ok(err)
+
 	var slow []byte
 	for buf := make([]byte, 99_991); ; {
 		n, err := f.Read(buf)
@@ -92,9 +97,11 @@ func readEveryWay(t *testing.T, c *cluster, path dfs.Path, want []byte) {
 		}
 		c.ok(err)
 	}
+
 	if !bytes.Equal(slow, want) {
 		t.Fatalf("Read: %d bytes that differ", len(slow))
 	}
+
 	r := rand.New(rand.NewPCG(1, uint64(len(want))))
 	for range 8 {
 		offset := r.IntN(len(want) + 1)
@@ -116,6 +123,7 @@ func TestConcurrentReaders(t *testing.T) {
 	f, err := c.client.Open(c.ctx, "/f")
 	c.ok(err)
 	defer f.Close()
+
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {
@@ -127,6 +135,7 @@ func TestConcurrentReaders(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Go(func() {
 		if got, err := io.ReadAll(f); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("ReadAll: %d bytes, %v", len(got), err)
@@ -141,19 +150,23 @@ func TestDamagedChunk(t *testing.T) {
 	c := newCluster(t, 3)
 	want := content(4, blockBytes)
 	c.ok(c.client.WriteFile(c.ctx, "/through", want, client.WithWriteType(dfs.WriteThrough)))
+
 	for _, w := range c.workers[:2] { // Two of the three workers send a corrupt chunk.
 		w.with(func() { w.damage = 1 })
 	}
+
 	if got, err := c.client.ReadFile(c.ctx, "/through"); err != nil || !bytes.Equal(got, want) {
 		t.Fatalf("%d bytes, %v", len(got), err)
 	}
 	if s := c.client.Stats(); s.CorruptChunks != s.Failovers || s.CorruptChunks > 2 {
 		t.Errorf("stats = %+v, want at most 2 corrupt chunks and one failover for each", s)
 	}
+
 	c.ok(c.client.WriteFile(c.ctx, "/single", want))
 	for _, w := range c.workers {
 		w.with(func() { w.damage = 1 << 30 })
 	}
+
 	_, err := c.client.ReadFile(c.ctx, "/single")
 	c.wants(dfs.Corrupted, err)
 }
@@ -175,6 +188,7 @@ func TestWorkerDiesWhileWriting(t *testing.T) {
 					return nil
 				}
 			}
+
 			want := content(5, 2*blockBytes+77)
 			c.ok(c.client.WriteFile(c.ctx, "/f", want, client.WithWriteType(writeType)))
 			if faults.Load() == 0 {
@@ -200,13 +214,16 @@ func TestDurableReplicas(t *testing.T) {
 	if len(blocks) != 1 || len(blocks[0].Workers) != 2 {
 		t.Fatalf("located %v, want one block on two workers", blocks)
 	}
+
 	f, err := c.client.Open(c.ctx, "/f")
 	c.ok(err)
+
 	for _, w := range c.workers {
 		if w.id == string(blocks[0].Workers[0]) {
 			w.kill()
 		}
 	}
+
 	if got, err := io.ReadAll(f); err != nil || !bytes.Equal(got, want) {
 		t.Fatalf("%d bytes, %v", len(got), err)
 	}
@@ -218,11 +235,13 @@ func TestDataLost(t *testing.T) {
 	c.ok(c.client.WriteFile(c.ctx, "/f", content(1, 100)))
 	blocks, err := c.client.Locate(c.ctx, "/f")
 	c.ok(err)
+
 	for _, w := range c.workers {
 		if w.id == string(blocks[0].Workers[0]) {
 			w.kill()
 		}
 	}
+
 	_, err = c.client.ReadFile(c.ctx, "/f")
 	c.wants(dfs.DataLost, err)
 }
@@ -236,6 +255,7 @@ func TestVersions(t *testing.T) {
 	f, err := c.client.Open(c.ctx, "/f")
 	c.ok(err)
 	defer f.Close()
+
 	w, err := c.client.Create(c.ctx, "/f", client.WithOverwrite())
 	c.ok(err)
 	_, err = w.Write(second)
@@ -243,6 +263,7 @@ func TestVersions(t *testing.T) {
 	if got, err := c.client.ReadFile(c.ctx, "/f"); err != nil || !bytes.Equal(got, first) {
 		t.Errorf("before the close: %d bytes, %v, want the first version", len(got), err)
 	}
+
 	c.ok(w.Close())
 	if got, err := c.client.ReadFile(c.ctx, "/f"); err != nil || !bytes.Equal(got, second) {
 		t.Errorf("after the close: %d bytes, %v, want the second version", len(got), err)
@@ -250,6 +271,7 @@ func TestVersions(t *testing.T) {
 	if got, err := io.ReadAll(f); err != nil || !bytes.Equal(got, first) {
 		t.Errorf("the open file: %d bytes, %v, want the first version", len(got), err)
 	}
+
 	w, err = c.client.Create(c.ctx, "/g")
 	c.ok(err)
 	_, err = c.client.Open(c.ctx, "/g")
@@ -268,6 +290,7 @@ func TestStaleUnderStore(t *testing.T) {
 	f, err := c.client.Open(c.ctx, "/f")
 	c.ok(err)
 	defer f.Close()
+
 	want := content(2, 2000)
 	w, err := c.store.Create(c.ctx, "f", ufs.CreateOptions{Mode: 0o644})
 	c.ok(err)
@@ -291,6 +314,7 @@ func TestExactlyOnce(t *testing.T) {
 		}
 		return nil
 	}
+
 	var wg sync.WaitGroup
 	for i := range 20 {
 		wg.Go(func() {
@@ -305,6 +329,7 @@ func TestExactlyOnce(t *testing.T) {
 				c.client.Remove(c.ctx, string(dir.Join("g")), client.RemoveOptions{}),
 				c.client.Remove(c.ctx, string(dir), client.RemoveOptions{}),
 			}
+
 			for k, err := range steps {
 				if err != nil {
 					t.Errorf("%s, step %d: %v", dir, k, err)
@@ -320,6 +345,7 @@ func TestExactlyOnce(t *testing.T) {
 func TestSessionExpires(t *testing.T) {
 	c := newCluster(t, 0)
 	c.ok(c.client.Mkdir(c.ctx, "/a"))
+
 	var answers []error
 	c.proxy.lose = func(b *pb.OperationBatch) error {
 		if len(answers) == 0 || b.Operations[0].Sequence == 0 {
@@ -329,8 +355,10 @@ func TestSessionExpires(t *testing.T) {
 		answers = answers[1:]
 		return next
 	}
+
 	expired := dfs.Errorf(dfs.SessionExpired, "check session", "", "it is not known")
 	answers = []error{expired}
+
 	// The master applies the first attempt, so the retry needs WithParents to succeed.
 	err := c.client.Mkdir(c.ctx, "/b", client.WithParents())
 	c.ok(err)
@@ -357,15 +385,18 @@ func TestNamespace(t *testing.T) {
 	if !s.Pinned || s.TTL != ttl || s.TTLAction != dfs.TTLFree {
 		t.Errorf("pinned %v, TTL %v %v", s.Pinned, s.TTL, s.TTLAction)
 	}
+
 	c.ok(fsys.Unpin(c.ctx, "/a/b/f"))
 	c.ok(fsys.SetXattr(c.ctx, "/a/b/f", "user.k", []byte("v"), client.XattrCreate))
 	c.wants(dfs.AlreadyExists, fsys.SetXattr(c.ctx, "/a/b/f", "user.k", nil, client.XattrCreate))
 	if v, err := fsys.Xattr(c.ctx, "/a/b/f", "user.k"); err != nil || string(v) != "v" {
 		t.Errorf("xattr %q, %v", v, err)
 	}
+
 	c.ok(fsys.RemoveXattr(c.ctx, "/a/b/f", "user.k"))
 	_, err = fsys.Xattr(c.ctx, "/a/b/f", "user.k")
 	c.wants(dfs.NotFound, err)
+
 	var walked []dfs.Path
 	c.ok(fsys.WalkDir(c.ctx, "/a", func(visited string, _ *dfs.FileStatus, err error) error {
 		p := dfs.Path(visited)
@@ -375,20 +406,24 @@ func TestNamespace(t *testing.T) {
 		}
 		return err
 	}))
+
 	if got := fmt.Sprint(walked); got != "[/a /a/b /a/b/c /a/b/f]" {
 		t.Errorf("walked %s", got)
 	}
 	if ok, err := fsys.Exists(c.ctx, "/a/b/none"); ok || err != nil {
 		t.Errorf("exists: %v, %v", ok, err)
 	}
+
 	mounts, err := admin.For(fsys).Mounts(c.ctx)
 	if err != nil || len(mounts) != 1 || mounts[0].URI != "mem://root" {
 		t.Errorf("mounts %v, %v", mounts, err)
 	}
+
 	workers, err := admin.For(fsys).Workers(c.ctx)
 	if err != nil || len(workers) != 1 || workers[0].CapacityBytes() != 1<<30 || !workers[0].Registered {
 		t.Errorf("workers %v, %v", workers, err)
 	}
+
 	c.wants(dfs.NotEmpty, fsys.Remove(c.ctx, "/a", client.RemoveOptions{}))
 	c.ok(fsys.Remove(c.ctx, "/a", client.RemoveOptions{Recursive: true}))
 }
@@ -408,6 +443,7 @@ func TestListPages(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	n := 0
 	for s, err := range c.client.List(c.ctx, "/") {
@@ -417,9 +453,11 @@ func TestListPages(t *testing.T) {
 		}
 		n++
 	}
+
 	if n != files {
 		t.Errorf("%d entries, want %d", n, files)
 	}
+
 	for range c.client.List(c.ctx, "/") {
 		break
 	}
@@ -429,12 +467,15 @@ func TestListPages(t *testing.T) {
 func TestFS(t *testing.T) {
 	c := newCluster(t, 1)
 	c.ok(c.client.Mkdir(c.ctx, "/dir/sub", client.WithParents()))
+
 	for _, p := range []dfs.Path{"/a.txt", "/dir/b.bin", "/dir/sub/c", "/dir/empty"} {
 		c.ok(c.client.WriteFile(c.ctx, string(p), content(uint64(len(p)), len(p)*3)))
 	}
+
 	if err := fstest.TestFS(c.client.FS(c.ctx), "a.txt", "dir/b.bin", "dir/sub/c", "dir/empty"); err != nil {
 		t.Error(err)
 	}
+
 	_, err := fs.Stat(c.client.FS(c.ctx), "none")
 	if !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("got %v, want fs.ErrNotExist", err)
@@ -467,8 +508,10 @@ func withRealWorkers(t *testing.T, workers int) *cluster {
 		defer cancel()
 		c.ok(nodes.Stop(ctx))
 	})
+
 	c.ok(nodes.Ready(c.ctx))
 	c.address = nodes.Masters()[0]
+
 	c.client = c.newClientFor(hostclient.Config{
 		Host: c.h,
 		Config: client.Config{

@@ -65,6 +65,7 @@ func (d *faultyProxy) execute(ctx context.Context, b *pb.OperationBatch) *pb.Res
 			Error: rpc.ErrorToProto(dfs.Errorf(dfs.Unavailable, "execute", "", "the master is down")),
 		}
 	}
+
 	answer, err := d.master.Execute(ctx, b)
 	if err == nil && d.lose != nil {
 		err = d.lose(b)
@@ -86,14 +87,17 @@ func newClusterLostAfter(t testing.TB, workers int, lostAfter time.Duration) *cl
 	c := &cluster{t: t, h: host.NewReal()}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	t.Cleanup(cancel)
+
 	c.ctx = ctx
 	space := &mem.Space{}
 	c.store = space.Open(c.h, "root")
 	address := c.startMaster(space, lostAfter)
 	c.address = address
+
 	for i := range workers {
 		c.workers = append(c.workers, startWorker(t, c.h, string(rune('a'+i)), c.blocks, c.store))
 	}
+
 	c.client = c.newClient(address)
 	return c
 }
@@ -104,10 +108,12 @@ func (c *cluster) startMaster(space *mem.Space, lostAfter time.Duration) (addres
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	store, err := inodestore.OpenHeap(c.h, "")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c.master, err = master.New(master.Config{
 		Host: c.h, ID: memjournal.MemberID, Address: server.Addr(), Store: store, Superuser: "root", Group: "root",
 		RootURI: "mem://root", BlockSizeBytes: blockBytes, SafeStart: time.Millisecond, WorkerLostAfter: lostAfter,
@@ -119,6 +125,7 @@ func (c *cluster) startMaster(space *mem.Space, lostAfter time.Duration) (addres
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c.proxy = &faultyProxy{h: c.h, master: c.master}
 	pb.RegisterMetadataServer(server, c.proxy)
 	pb.RegisterBlocksServer(server, c.master)
@@ -128,10 +135,12 @@ func (c *cluster) startMaster(space *mem.Space, lostAfter time.Duration) (addres
 	if err := c.master.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	conn, err := c.h.Dial(server.Addr())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c.blocks = pb.NewBlocksClient(conn)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
@@ -142,6 +151,7 @@ func (c *cluster) startMaster(space *mem.Space, lostAfter time.Duration) (addres
 			t.Error(err)
 		}
 	})
+
 	for !c.master.Serving() {
 		time.Sleep(time.Millisecond)
 	}

@@ -23,6 +23,7 @@ func (w *memWorker) ListUnderStore(
 	if err := w.fails("look"); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	answer := &pb.ListUnderStoreResponse{}
 	if !q.Children {
 		e, err := w.store.Stat(ctx, q.Path)
@@ -30,11 +31,13 @@ func (w *memWorker) ListUnderStore(
 			&pb.UnderStoreEntry{Name: e.Name, Directory: e.Dir, Size: e.Size, Fingerprint: e.Fingerprint})
 		return answer, rpc.ToStatus(err)
 	}
+
 	for e, err := range w.store.List(ctx, q.Path, q.StartAfter) {
 		if err != nil {
 			return nil, rpc.ToStatus(err)
 		}
-		if answer.Truncated = len(answer.Entries) == listPageSize; answer.Truncated {
+		answer.Truncated = len(answer.Entries) == listPageSize
+		if answer.Truncated {
 			break
 		}
 		answer.Entries = append(answer.Entries,
@@ -51,10 +54,12 @@ func (w *memWorker) Check(_ context.Context, q *pb.CheckRequest) (*pb.CheckRespo
 	if differs := dfs.IsKind(err, dfs.Corrupted); differs {
 		answer.DifferentPages, err = 1, nil
 	}
+
 	w.with(func() {
 		for b, data := range w.blocks {
 			if b.File.Inode == dfs.InodeID(q.File.Inode) {
-				if answer.ComparedBytes += int64(len(data)); answer.DifferentPages > 0 && q.Drop {
+				answer.ComparedBytes += int64(len(data))
+				if answer.DifferentPages > 0 && q.Drop {
 					delete(w.blocks, b)
 				}
 			}
@@ -82,7 +87,8 @@ func (c *cluster) fail(kinds ...dfs.Kind) (asked *int) {
 			w.fault = func(*memWorker, string) error {
 				turn <- struct{}{}
 				defer func() { <-turn }()
-				if *asked++; *asked <= len(kinds) && kinds[*asked-1] != dfs.Unknown {
+				*asked++
+				if *asked <= len(kinds) && kinds[*asked-1] != dfs.Unknown {
 					return dfs.Errorf(kinds[*asked-1], "test", "", "injected")
 				}
 				return nil
@@ -102,8 +108,10 @@ func TestStoreEntries(t *testing.T) {
 			client.WithWriteType(dfs.WriteThrough)))
 		names += fmt.Sprint(i)
 	}
+
 	dir, err := c.client.Stat(c.ctx, "/d")
 	c.ok(err)
+
 	gone := &dfs.FileStatus{Path: "/gone", MountID: dir.MountID, UfsPath: "gone"}
 	for name, test := range map[string]struct {
 		of     *dfs.FileStatus
@@ -133,25 +141,30 @@ func TestStoreEntries(t *testing.T) {
 			if last != nil {
 				t.Errorf("%s: iteration continued after an error: %v, %v", name, e, err)
 			}
-			if last = err; err == nil {
+			last = err
+			if err == nil {
 				got += e.Name
 			}
 		}
+
 		if got != test.want || (last != nil) != (test.fails != dfs.Unknown) ||
-			last != nil && !dfs.IsKind(last, test.fails) || *asked != test.asked {
+			(last != nil && !dfs.IsKind(last, test.fails)) || *asked != test.asked {
 			t.Errorf("%s: %q after %d requests, %v", name, got, *asked, last)
 		}
 	}
+
 	c.fail()
 	for range jobclient.For(c.client).StoreEntries(c.ctx, dir) {
 		break // Stopping early must not panic.
 	}
+
 	if e, err := jobclient.For(c.client).StoreEntry(c.ctx, gone); e != nil || err != nil {
 		t.Errorf("a missing entry: %v, %v", e, err)
 	}
 	if e, err := jobclient.For(c.client).StoreEntry(c.ctx, dir); err != nil || !e.Directory {
 		t.Errorf("a directory: %v, %v", e, err)
 	}
+
 	_, err = jobclient.For(newCluster(t, 0).client).StoreEntry(c.ctx, dir)
 	c.wants(dfs.Unavailable, err)
 }
@@ -167,6 +180,7 @@ func TestCompareCached(t *testing.T) {
 	if holders, err := jobclient.For(c.client).Holders(c.ctx, s); err != nil || len(holders) != 2 {
 		t.Fatalf("held by %v, %v", holders, err)
 	}
+
 	for _, test := range []struct {
 		name     string
 		faults   []dfs.Kind
@@ -186,7 +200,7 @@ func TestCompareCached(t *testing.T) {
 		c.fail(test.faults...)
 		compared, wrong, err := jobclient.For(c.client).CompareCached(c.ctx, s, test.drop)
 		if compared != test.compared || len(wrong) != test.wrong || (err != nil) != (test.fails != dfs.Unknown) ||
-			err != nil && !dfs.IsKind(err, test.fails) {
+			(err != nil && !dfs.IsKind(err, test.fails)) {
 			t.Errorf("%s: compared %d bytes, mismatches at %v, err = %v", test.name, compared, wrong, err)
 		}
 		if err != nil && !strings.Contains(err.Error(), "127.0.0.1:") {
@@ -196,6 +210,7 @@ func TestCompareCached(t *testing.T) {
 			t.Errorf("%s: unexpected replica count %d", test.name, left)
 		}
 	}
+
 	s.Unreadable = true
 	_, _, err = jobclient.For(c.client).CompareCached(c.ctx, s, true)
 	c.wants(dfs.PermissionDenied, err)
@@ -208,6 +223,7 @@ func TestCacheListedFile(t *testing.T) {
 	want := content(3, 2*blockBytes+10)
 	c.ok(c.client.WriteFile(c.ctx, "/d/cold", want, client.WithParents(), client.WithWriteType(dfs.WriteThrough)))
 	c.ok(c.client.WriteFile(c.ctx, "/d/only", want, client.WithWriteType(dfs.WriteMustCache)))
+
 	located := 0
 	c.proxy.lose = func(b *pb.OperationBatch) error {
 		for _, op := range b.Operations {
@@ -217,6 +233,7 @@ func TestCacheListedFile(t *testing.T) {
 		}
 		return nil
 	}
+
 	listed := func(opts ...client.ListOption) (all []*dfs.FileStatus) {
 		for s, err := range c.client.List(c.ctx, "/d", opts...) {
 			c.ok(err)
@@ -224,6 +241,7 @@ func TestCacheListedFile(t *testing.T) {
 		}
 		return all
 	}
+
 	old, unknown := listed(client.WithLocations()), listed()
 	for _, test := range []struct {
 		name    string
@@ -243,7 +261,7 @@ func TestCacheListedFile(t *testing.T) {
 		located = 0
 		n, err := c.client.Cache(c.ctx, test.of, test.copies)
 		if n != int64(test.fetched) || located != test.asks || (err != nil) != (test.fails != dfs.Unknown) ||
-			err != nil && !dfs.IsKind(err, test.fails) {
+			(err != nil && !dfs.IsKind(err, test.fails)) {
 			t.Errorf("%s: fetched %d bytes with %d LocateBlocks calls, err = %v", test.name, n, located, err)
 		}
 	}

@@ -37,6 +37,7 @@ func startQuorum(t *testing.T) *quorum {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	at := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", base+i) }
 	q := &quorum{t: t}
 	var peers []string
@@ -44,12 +45,17 @@ func startQuorum(t *testing.T) *quorum {
 		q.clients = append(q.clients, at(2*i))
 		peers = append(peers, fmt.Sprintf("m%d=%s/%s", i, at(2*i+1), at(2*i)))
 	}
-	dir, under, log := t.TempDir(), t.TempDir(), slog.New(slog.DiscardHandler)
+
+	dir := t.TempDir()
+	under := t.TempDir()
+	log := slog.New(slog.DiscardHandler)
 	for i := range masters {
 		cfg := config.Default()
 		own := filepath.Join(dir, fmt.Sprint("m", i))
 		cfg.Master.ID, cfg.Master.Address, cfg.Master.Journal.Address = fmt.Sprint("m", i), at(2*i), at(2*i+1)
-		cfg.Master.HTTP.Address, cfg.Master.Peers, cfg.Master.Root.URI = "", peers, under
+		cfg.Master.HTTP.Address = ""
+		cfg.Master.Peers = peers
+		cfg.Master.Root.URI = under
 		cfg.Master.Journal.Dir, cfg.Master.Metadata.Dir = filepath.Join(own, "journal"), filepath.Join(own, "metadata")
 		m, err := node.StartMaster(h, cfg, log, drivers.Drivers{})
 		if err != nil {
@@ -62,6 +68,7 @@ func startQuorum(t *testing.T) *quorum {
 			q.stop(m)
 		}
 	})
+
 	q.leader()
 	cfg := config.Default()
 	cfg.Worker.Address, cfg.Worker.HTTP.Address, cfg.Worker.Masters = at(2*masters), "", q.clients
@@ -131,6 +138,7 @@ func failoverWriter(ctx context.Context, fs *client.Client, id int, stop *atomic
 			// A duplicate would fail with NotFound.
 			func() error { return fs.Remove(ctx, string(dir.Join("g")), client.RemoveOptions{}) },
 		}
+
 		for k, step := range steps {
 			if err := step(); err != nil {
 				return rounds, fmt.Errorf("%s, step %d: %w", dir, k, err)
@@ -146,17 +154,20 @@ func TestLeaderKilled(t *testing.T) {
 	q := startQuorum(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
 	defer cancel()
+
 	fs, err := hostclient.On(host.NewReal(), client.Config{Masters: q.clients, Identity: dfs.Identity{User: "root"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer fs.Close()
+
 	want := content(1, 3<<20)
 	for err = io.EOF; err != nil; { // Retry until the worker has registered.
 		if err = fs.WriteFile(ctx, "/data", want); ctx.Err() != nil {
 			t.Fatal(err)
 		}
 	}
+
 	f, err := fs.Open(ctx, "/data")
 	if err != nil {
 		t.Fatal(err)
@@ -170,11 +181,13 @@ func TestLeaderKilled(t *testing.T) {
 	for i := range writers {
 		wg.Go(func() {
 			var err error
-			if rounds[i], err = failoverWriter(ctx, fs, i, &stop); err != nil {
+			rounds[i], err = failoverWriter(ctx, fs, i, &stop)
+			if err != nil {
 				t.Error(err)
 			}
 		})
 	}
+
 	wg.Go(func() {
 		for !stop.Load() {
 			got := make([]byte, len(want))
@@ -184,16 +197,19 @@ func TestLeaderKilled(t *testing.T) {
 			}
 		}
 	})
+
 	time.Sleep(300 * time.Millisecond)
 	q.killLeader()
 	killed := time.Now()
 	if err := fs.Mkdir(ctx, "/after"); err != nil {
 		t.Errorf("the first mutation after the kill: %v", err)
 	}
+
 	t.Logf("a mutation was served %v after the kill", time.Since(killed))
 	time.Sleep(500 * time.Millisecond)
 	stop.Store(true)
 	wg.Wait()
+
 	for i, n := range rounds {
 		if n == 0 {
 			t.Errorf("writer %d completed no iterations", i)

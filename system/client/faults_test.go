@@ -28,6 +28,7 @@ func TestDamagedChunkMidStream(t *testing.T) {
 	c := newCluster(t, 2)
 	want := content(14, 2*blockBytes)
 	c.ok(c.client.WriteFile(c.ctx, "/f", want, client.WithWriteType(dfs.WriteThrough)))
+
 	var chunks atomic.Int32
 	for _, w := range c.workers {
 		w.with(func() {
@@ -40,6 +41,7 @@ func TestDamagedChunkMidStream(t *testing.T) {
 			}
 		})
 	}
+
 	if got, err := c.client.ReadFile(c.ctx, "/f"); err != nil || !bytes.Equal(got, want) {
 		t.Fatalf("%d bytes, %v", len(got), err)
 	}
@@ -57,13 +59,16 @@ func TestReaderAgainstModel(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(seed, 99))
 			want := content(seed, 3*blockBytes+rnd.IntN(blockBytes))
 			c.ok(c.client.WriteFile(c.ctx, "/f", want, client.WithWriteType(dfs.WriteThrough)))
+
 			for i, w := range c.workers {
 				faults := rand.New(rand.NewPCG(seed, uint64(i)))
 				w.with(func() { w.fault = randomFault(faults) })
 			}
+
 			f, err := c.client.Open(c.ctx, "/f")
 			c.ok(err)
 			defer f.Close()
+
 			model := bytes.NewReader(want)
 			for step := range 100 {
 				if err := modelStep(rnd, f, model, len(want)); err != nil {
@@ -89,14 +94,18 @@ func randomFault(rnd *rand.Rand) func(w *memWorker, event string) error {
 
 // modelStep applies one random operation to both readers and compares the results.
 func modelStep(rnd *rand.Rand, f *client.File, model *bytes.Reader, size int) error {
-	p, q := make([]byte, rnd.IntN(blockBytes)), []byte(nil)
+	p := make([]byte, rnd.IntN(blockBytes))
+	q := []byte(nil)
 	q = make([]byte, len(p))
 	switch rnd.IntN(4) {
 	case 0:
-		offset, whence := int64(rnd.IntN(size+10)), io.SeekStart
+		offset := int64(rnd.IntN(size + 10))
+		whence := io.SeekStart
 		if rnd.IntN(3) == 0 {
-			offset, whence = -int64(rnd.IntN(size)), io.SeekEnd
+			offset = -int64(rnd.IntN(size))
+			whence = io.SeekEnd
 		}
+
 		a, errA := f.Seek(offset, whence)
 		b, errB := model.Seek(offset, whence)
 		if a != b || (errA == nil) != (errB == nil) {
@@ -113,6 +122,7 @@ func modelStep(rnd *rand.Rand, f *client.File, model *bytes.Reader, size int) er
 		b, errB := io.ReadFull(model, q)
 		return sameRead(fmt.Sprintf("ReadFull(+%d)", len(p)), p, q, a, b, errA, errB)
 	}
+
 	// Read may return fewer bytes, so read as many from the model.
 	a, errA := f.Read(p)
 	b, errB := model.Read(q[:a])
@@ -150,6 +160,7 @@ func TestWriterAgainstModel(t *testing.T) {
 			}
 		})
 	}
+
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for i := range 24 {
 		path := dfs.MustPath(fmt.Sprintf("/f%d", i))
@@ -157,27 +168,32 @@ func TestWriterAgainstModel(t *testing.T) {
 		w, err := c.client.Create(c.ctx, string(path), client.WithWriteType(writeType), client.WithBlockSize(1<<20),
 			client.WithDurableReplicas(2))
 		c.ok(err)
+
 		var model bytes.Buffer
 		for range rnd.IntN(6) {
 			piece := content(rnd.Uint64(), rnd.IntN(900_000))
 			model.Write(piece)
+
 			if rnd.IntN(2) == 0 {
 				_, err = w.Write(piece)
 			} else {
 				_, err = w.ReadFrom(
 					io.MultiReader(bytes.NewReader(piece[:len(piece)/3]), bytes.NewReader(piece[len(piece)/3:])))
 			}
+
 			c.ok(err)
 			if w.Length() != int64(model.Len()) {
 				t.Fatalf("%s: length %d, want %d", path, w.Length(), model.Len())
 			}
 		}
+
 		if i%5 == 4 {
 			w.Abort()
 			_, err := c.client.Stat(c.ctx, string(path))
 			c.wants(dfs.NotFound, err)
 			continue
 		}
+
 		c.ok(w.Close())
 		c.ok(w.Close())
 		if _, err := w.Write([]byte("x")); !dfs.IsKind(err, dfs.InvalidArgument) {
@@ -202,10 +218,12 @@ func TestReadFromIdleReader(t *testing.T) {
 	if _, err := w.ReadFrom(idleReader{}); !errors.Is(err, io.ErrNoProgress) {
 		t.Errorf("got %v, want io.ErrNoProgress", err)
 	}
+
 	boom := errors.New("boom")
 	if err := w.CloseWithError(boom); !errors.Is(err, boom) {
 		t.Errorf("CloseWithError = %v, want the given error", err)
 	}
+
 	_, err = c.client.Stat(c.ctx, "/f")
 	c.wants(dfs.NotFound, err)
 }
@@ -226,12 +244,15 @@ func TestFileContracts(t *testing.T) {
 	if n, err := f.ReadAt(make([]byte, 1), 10); n != 0 || !errors.Is(err, io.EOF) {
 		t.Errorf("ReadAt at the end = %d, %v; want 0, EOF", n, err)
 	}
+
 	_, err = f.ReadAt(make([]byte, 1), -1)
 	c.wants(dfs.InvalidArgument, err)
+
 	for _, bad := range [][2]int{{-1, io.SeekStart}, {-11, io.SeekEnd}, {0, 3}, {0, -1}} {
 		_, err = f.Seek(int64(bad[0]), bad[1])
 		c.wants(dfs.InvalidArgument, err)
 	}
+
 	if at, err := f.Seek(100, io.SeekStart); at != 100 || err != nil {
 		t.Errorf("Seek past the end = %d, %v; want 100, nil", at, err)
 	}
@@ -241,8 +262,10 @@ func TestFileContracts(t *testing.T) {
 	if n, err := f.Read(nil); n != 0 || err != nil {
 		t.Errorf("an empty Read: %d, %v", n, err)
 	}
+
 	c.ok(f.Close())
 	c.ok(f.Close())
+
 	for _, read := range []func() error{
 		func() error { _, err := f.ReadAt(make([]byte, 1), 0); return err },
 		func() error {
@@ -254,6 +277,7 @@ func TestFileContracts(t *testing.T) {
 	} {
 		c.wants(dfs.InvalidArgument, read())
 	}
+
 	_, err = c.client.Open(c.ctx, "/d")
 	c.wants(dfs.IsDirectory, err)
 	_, err = c.client.Open(c.ctx, "/none")
@@ -274,6 +298,7 @@ func TestWriteToShort(t *testing.T) {
 	f, err := c.client.Open(c.ctx, "/f")
 	c.ok(err)
 	defer f.Close()
+
 	out := &shortWriter{}
 	if n, err := f.WriteTo(out); !errors.Is(err, io.ErrShortWrite) || n != int64(out.n) {
 		t.Errorf("%d bytes, %v", n, err)
@@ -299,6 +324,7 @@ func TestStaleForManyReaders(t *testing.T) {
 		c.ok(err)
 		_, err = w.Commit(c.ctx)
 		c.ok(err)
+
 		var wg sync.WaitGroup
 		for i := range 8 {
 			wg.Go(func() {
@@ -308,6 +334,7 @@ func TestStaleForManyReaders(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		c.ok(f.Close())
 	}
@@ -346,11 +373,13 @@ func TestNoMasterEndsInTime(t *testing.T) {
 			default:
 				_, err = admin.For(fs).Workers(context.Background())
 			}
+
 			if !dfs.IsKind(err, dfs.DeadlineExceeded) {
 				t.Errorf("caller %d: %v", i, err)
 			}
 		})
 	}
+
 	wg.Wait()
 	if took := time.Since(began); took > 6*timeout {
 		t.Errorf("the last caller returned after %v, with a timeout of %v", took, timeout)
@@ -369,6 +398,7 @@ func TestHungMaster(t *testing.T) {
 		return nil
 	}
 	defer close(hung)
+
 	fs := c.withTimeout(400*time.Millisecond, c.address)
 	for name, call := range map[string]func() error{
 		"batch": func() error { _, err := fs.Stat(context.Background(), "/"); return err },
@@ -390,6 +420,7 @@ func TestHungWorker(t *testing.T) {
 	c.ok(c.client.WriteFile(c.ctx, "/f", want, client.WithWriteType(dfs.WriteThrough)))
 	hung := make(chan struct{})
 	defer close(hung)
+
 	var once sync.Once
 	for _, w := range c.workers {
 		w.with(func() {
@@ -402,10 +433,12 @@ func TestHungWorker(t *testing.T) {
 			}
 		})
 	}
+
 	fs := c.withTimeout(400*time.Millisecond, c.address)
 	f, err := fs.Open(context.Background(), "/f")
 	c.ok(err)
 	defer f.Close()
+
 	if got, err := io.ReadAll(f); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("%d bytes, %v", len(got), err)
 	}
@@ -424,6 +457,7 @@ func TestReadersGoOnWithoutMaster(t *testing.T) {
 	f, err := fs.Open(c.ctx, "/f")
 	c.ok(err)
 	defer f.Close()
+
 	p := make([]byte, 10)
 	_, err = f.ReadAt(p, 0) // This loads the worker list.
 	c.ok(err)
@@ -460,6 +494,7 @@ func TestNotUTF8(t *testing.T) {
 			}
 		})
 	}
+
 	for _, err := range []error{
 		c.client.SetAttr(c.ctx, "/a", client.Attributes{Owner: &bad}),
 		c.client.SetXattr(c.ctx, "/a", bad, nil, client.XattrAny),
@@ -470,6 +505,7 @@ func TestNotUTF8(t *testing.T) {
 			t.Errorf("got %v, want invalid argument", err)
 		}
 	}
+
 	close(stop)
 	wg.Wait()
 	c.ok(c.client.Mkdir(c.ctx, "/c"))
@@ -488,6 +524,7 @@ func TestCanceledContext(t *testing.T) {
 	if exists || err != nil {
 		t.Errorf("Exists after Mkdir with a canceled context = %v, %v; want false, nil", exists, err)
 	}
+
 	w, err := c.client.Create(c.ctx, "/f")
 	c.ok(err)
 	w.Abort()

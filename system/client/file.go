@@ -219,10 +219,12 @@ func (c *Client) Copy(ctx context.Context, source, target string, opts ...Create
 		return err
 	}
 	defer func() { _ = f.Close() }()
+
 	w, err := c.Create(ctx, target, append([]CreateOption{WithMode(f.Status().PlainMode())}, opts...)...)
 	if err != nil {
 		return err
 	}
+
 	_, err = f.WriteTo(w)
 	return w.CloseWithError(err)
 }

@@ -44,6 +44,7 @@ func fsError(op, name string, err error) error {
 	if err == nil {
 		return nil
 	}
+
 	match := map[dfs.Kind]error{
 		dfs.NotFound: fs.ErrNotExist, dfs.NotDirectory: fs.ErrNotExist, dfs.AlreadyExists: fs.ErrExist,
 		dfs.PermissionDenied: fs.ErrPermission, dfs.InvalidArgument: fs.ErrInvalid, dfs.NameTooLong: fs.ErrInvalid,
@@ -60,6 +61,7 @@ func (t *treeFS) Open(name string) (fs.File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	status, err := t.stat(path)
 	if err != nil {
 		return nil, fsError("open", name, err)
@@ -67,6 +69,7 @@ func (t *treeFS) Open(name string) (fs.File, error) {
 	if status.IsDir() {
 		return &fsDirectory{t: t, name: name, status: status}, nil
 	}
+
 	f, err := t.c.OpenStatus(t.ctx, status)
 	if err != nil {
 		return nil, fsError("open", name, err)
@@ -163,6 +166,7 @@ func (d *fsDirectory) ReadDir(n int) (entries []fs.DirEntry, err error) {
 		}
 		entries = append(entries, fs.FileInfoToDirEntry(NewFileInfo(status)))
 	}
+
 	if n > 0 && len(entries) == 0 {
 		return nil, io.EOF
 	}
@@ -183,6 +187,7 @@ func (d *fsDirectory) next() (*dfs.FileStatus, error) {
 		}
 		d.page, d.token, d.listed = page, token, token == ""
 	}
+
 	entry := d.page[0]
 	d.page = d.page[1:]
 	return entry, nil

@@ -31,16 +31,19 @@ func tree(files map[string]*pb.FileStatus) func(context.Context, *pb.OperationBa
 			}
 			return clienttest.Respond(nil, dfs.Errorf(dfs.NotFound, "stat", get.Path, "there is none"))
 		}
+
 		list := op.GetListStatus()
 		if list.Path == "/denied" {
 			return clienttest.Respond(nil, dfs.Errorf(dfs.PermissionDenied, "list", list.Path, "no"))
 		}
+
 		var below []string
 		for p := range files {
 			if path := dfs.Path(p); p != "/" && path.Parent() == dfs.Path(list.Path) && path.Name() > list.StartAfter {
 				below = append(below, p)
 			}
 		}
+
 		slices.Sort(below)
 		r := &pb.Result{}
 		for _, p := range below[:min(2, len(below))] {
@@ -48,6 +51,7 @@ func tree(files map[string]*pb.FileStatus) func(context.Context, *pb.OperationBa
 				Path: dfs.Path(p).Name(), Type: files[p].Type, Length: files[p].Length, Mode: files[p].Mode,
 			})
 		}
+
 		if len(below) > 2 {
 			r.NextToken = dfs.Path(below[1]).Name()
 		}
@@ -73,15 +77,18 @@ func TestFSErrors(t *testing.T) {
 			!dfs.IsKind(err, kind) {
 			t.Errorf("%v became %v", kind, err)
 		}
+
 		for _, std := range []error{fs.ErrNotExist, fs.ErrExist, fs.ErrPermission, fs.ErrInvalid} {
 			if errors.Is(err, std) != (std == want) {
 				t.Errorf("%v: is %v: %v", kind, std, errors.Is(err, std))
 			}
 		}
 	}
+
 	if fsError("open", "a", nil) != nil {
 		t.Error("fsError(nil) is not nil")
 	}
+
 	names := &treeFS{}
 	for name, want := range map[string]string{
 		".": "/", "a": "/a", "a/b c": "/a/b c", "": "", "/a": "", "a/": "", "../a": "", "a/../b": "", "a//b": "",
@@ -101,6 +108,7 @@ func TestFSDirectories(t *testing.T) {
 		p := fmt.Sprintf("/d/f%d", i)
 		files[p] = &pb.FileStatus{Path: p, Length: int64(i), Mode: 0o644, Completed: true}
 	}
+
 	files["/d"] = directory("/d")
 	inVirtualTime(t, Config{}, clienttest.Scripts{tree(files)}, func(
 		_ host.Host, c *Client, _ []*clienttest.FakeMaster,
@@ -110,12 +118,14 @@ func TestFSDirectories(t *testing.T) {
 			return &fsDirectory{t: fsys, name: string(p[1:]), status: &dfs.FileStatus{Path: p, Type: dfs.TypeDirectory}}
 		}
 		for _, portions := range [][]int{{1, 1, 1, 1, 1}, {2, 2, 1}, {3, 2}, {5}, {100}, {-1}, {0}, {4, -1}} {
-			d, got := open("/d"), 0
+			d := open("/d")
+			got := 0
 			for _, n := range portions {
 				entries, err := d.ReadDir(n)
 				if err != nil {
 					t.Fatalf("%v: %v", portions, err)
 				}
+
 				for _, e := range entries {
 					info, err := e.Info()
 					if err != nil || e.Name() != fmt.Sprintf("f%d", got) || info.Size() != int64(got) || e.IsDir() {
@@ -124,6 +134,7 @@ func TestFSDirectories(t *testing.T) {
 					got++
 				}
 			}
+
 			if _, err := d.ReadDir(1); got != 5 || !errors.Is(err, io.EOF) {
 				t.Errorf("%v: %d entries, then %v", portions, got, err)
 			}
@@ -131,12 +142,14 @@ func TestFSDirectories(t *testing.T) {
 				t.Errorf("%v: ReadDir(0) at the end returned %d entries, %v", portions, len(rest), err)
 			}
 		}
+
 		d := open("/denied")
 		for _, n := range []int{1, -1} {
 			if _, err := d.ReadDir(n); !errors.Is(err, fs.ErrPermission) {
 				t.Errorf("ReadDir(%d) without permission = %v, want fs.ErrPermission", n, err)
 			}
 		}
+
 		if _, err := d.Read(make([]byte, 1)); err == nil {
 			t.Error("reading a directory succeeded")
 		}
@@ -166,6 +179,7 @@ func TestFileInfo(t *testing.T) {
 			}
 		}
 	}
+
 	if got := NewFileInfo(&dfs.FileStatus{Path: "/", Type: dfs.TypeDirectory}).Name(); got != "." {
 		t.Errorf("name of the root = %q, want \".\"", got)
 	}
@@ -175,13 +189,15 @@ func TestFileInfo(t *testing.T) {
 func TestListErrors(t *testing.T) {
 	asked := 0
 	script := func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
-		if asked++; asked == 3 {
+		asked++
+		if asked == 3 {
 			return clienttest.Respond(nil, dfs.Errorf(dfs.NotFound, "list", "/d", "it was removed meanwhile"))
 		}
 		return clienttest.Respond(&pb.Result{
 			Entries: []*pb.FileStatus{{Path: fmt.Sprint("f", asked)}}, NextToken: fmt.Sprint("f", asked),
 		}, nil)
 	}
+
 	inVirtualTime(t, Config{}, clienttest.Scripts{script}, func(
 		_ host.Host, c *Client, masters []*clienttest.FakeMaster,
 	) {
@@ -193,6 +209,7 @@ func TestListErrors(t *testing.T) {
 			}
 			got = append(got, string(s.Path))
 		}
+
 		if fmt.Sprint(got) != "[/d/f1 /d/f2 not found]" || asked != 3 {
 			t.Errorf("listed %v with %d requests", got, asked)
 		}
@@ -208,6 +225,7 @@ func TestConfigDefaults(t *testing.T) {
 		_, err := newClient(Config{}, env)
 		clienttest.WantKind(t, err, dfs.InvalidArgument)
 	}
+
 	inVirtualTime(t, Config{WriteType: dfs.WriteThrough, Replication: 2, BlockSizeBytes: 1 << 20, Timeout: -1},
 		clienttest.Scripts{nil}, func(_ host.Host, c *Client, _ []*clienttest.FakeMaster) {
 			cfg := c.p.View.Conn.Config
@@ -217,25 +235,30 @@ func TestConfigDefaults(t *testing.T) {
 				cfg.Coalescer.CallTimeout != DefaultTimeout || cfg.Name == "" {
 				t.Errorf("unexpected defaults: %+v", cfg)
 			}
+
 			o := *c.defaults
 			if o.WriteType != dfs.WriteThrough || o.DurableReplicas != 2 || o.BlockSize != 1<<20 {
 				t.Errorf("without options: %+v", o)
 			}
+
 			if _, override := o.SyncFields(); override {
 				t.Error("the sync interval is overridden without an option")
 			}
+
 			o = option.Apply(o, []option.Any{
 				WithWriteType(dfs.WriteMustCache), WithReadType(dfs.ReadNoCache), WithBlockSize(7),
 				WithDurableReplicas(3), WithReplication(1, 4),
 				WithMode(0o600), WithOverwrite(), WithParents(), WithTTL(time.Hour, dfs.TTLFree),
 				WithSyncInterval(0), WithLocations(),
 			})
+
 			want := options{
 				ReadType: dfs.ReadNoCache, WriteType: dfs.WriteMustCache, BlockSize: 7, DurableReplicas: 3,
 				MinReplicas: 1, MaxReplicas: 4,
 				Mode: 0o600, Overwrite: true, Parents: true, TTL: time.Hour, TTLAction: dfs.TTLFree,
 				StatOptions: session.StatOptions{Locations: true, SyncInterval: o.SyncInterval},
 			}
+
 			if interval, override := o.SyncFields(); !reflect.DeepEqual(o, want) || interval != 0 || !override {
 				t.Errorf("got %+v, want %+v", o, want)
 			}

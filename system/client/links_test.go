@@ -14,12 +14,14 @@ func TestLinksAreFollowed(t *testing.T) {
 	c := newCluster(t, 1)
 	c.ok(c.client.Mkdir(c.ctx, "/a/b", client.WithParents()))
 	c.ok(c.client.WriteFile(c.ctx, "/a/file", []byte("content")))
+
 	for at, to := range map[dfs.Path]string{
 		"/a/b/up": "../file", "/far": "a/./b/up", "/absolute": "/a/b/../../far", "/beyond": "../../a/file", "/dir": "a",
 		"/none": "a/none", "/self": "self", "/ping": "pong", "/pong": "ping", "/long": string(make([]byte, 5)),
 	} {
 		c.ok(c.client.Symlink(c.ctx, to, string(at)))
 	}
+
 	fsys := c.client.FS(c.ctx)
 	for _, p := range []dfs.Path{"/a/b/up", "/far", "/absolute", "/beyond"} {
 		if got, err := c.client.ReadFile(c.ctx, string(p)); err != nil || string(got) != "content" {
@@ -33,12 +35,14 @@ func TestLinksAreFollowed(t *testing.T) {
 			t.Errorf("fs.ReadFile returned %q for %s, err = %v", got, p, err)
 		}
 	}
+
 	if entries, err := fs.ReadDir(fsys, "dir"); err != nil || len(entries) != 2 {
 		t.Errorf("ReadDir through a symlink = %v, %v; want 2 entries", entries, err)
 	}
 	if s, err := c.client.Stat(c.ctx, "/far"); err != nil || s.Symlink() != "a/./b/up" {
 		t.Errorf("%+v, %v", s, err)
 	}
+
 	for p, want := range map[dfs.Path]dfs.Kind{
 		"/none": dfs.NotFound, "/self": dfs.InvalidArgument, "/ping": dfs.InvalidArgument, "/dir": dfs.IsDirectory,
 		"/long": dfs.InvalidArgument,
@@ -59,12 +63,14 @@ func TestReplace(t *testing.T) {
 			c.ok(err)
 			return s.File()
 		}
+
 		holds := func(p dfs.Path, want string) {
 			t.Helper()
 			if got, err := c.client.ReadFile(c.ctx, string(p)); err != nil || string(got) != want {
 				t.Errorf("%v: %s holds %q, want %q: %v", w, p, got, want, err)
 			}
 		}
+
 		write("/new", "new")
 		seen := write("/file", "old")
 		now := write("/file", "changed")

@@ -58,9 +58,11 @@ func (w *memWorker) OpenLocal(_ context.Context, q *pb.OpenLocalRequest) (*pb.Op
 			here = w.here
 		}
 	})
+
 	if q.Speculative {
 		w.speculativeCalls.Add(1)
 	}
+
 	response := &pb.OpenLocalResponse{}
 	for _, read := range q.Reads {
 		response.Extents = append(response.Extents, here(read))
@@ -90,15 +92,18 @@ func startWorker(t testing.TB, h host.Host, id string, master pb.BlocksClient, s
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	w := &memWorker{id: id, h: h, store: store, server: server, stop: stop, blocks: make(map[dfs.BlockID][]byte)}
 	pb.RegisterDataServer(server, w)
 	server.Serve()
 	t.Cleanup(w.kill)
+
 	lease, err := w.register(ctx, master)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	go w.beat(ctx, master, lease)
 	return w
 }
@@ -176,6 +181,7 @@ func (w *memWorker) write(stream grpc.ClientStreamingServer[pb.WriteRequest, pb.
 	if err != nil {
 		return err
 	}
+
 	answer := &pb.WriteResponse{}
 	kept := make(map[dfs.BlockID][]byte)
 	var out ufs.Writer
@@ -184,11 +190,13 @@ func (w *memWorker) write(stream grpc.ClientStreamingServer[pb.WriteRequest, pb.
 		if nonce := first.Header.Staged; nonce != 0 {
 			path = ufs.StagedWrite(first.Header.File.Inode, first.Header.File.Version, nonce)
 		}
-		if out, err = w.store.Create(stream.Context(), path, ufs.CreateOptions{Mode: first.Header.Mode}); err != nil {
+		out, err = w.store.Create(stream.Context(), path, ufs.CreateOptions{Mode: first.Header.Mode})
+		if err != nil {
 			return err
 		}
 		defer out.Abort()
 	}
+
 	for {
 		m, err := stream.Recv()
 		switch {
@@ -199,6 +207,7 @@ func (w *memWorker) write(stream grpc.ClientStreamingServer[pb.WriteRequest, pb.
 		case m.Last:
 			return w.commit(stream, answer, kept, out)
 		}
+
 		if err := w.chunk(first.Header, m, kept, out); err != nil {
 			return err
 		}
@@ -222,15 +231,18 @@ func (w *memWorker) chunk(
 	w.await("write")
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.writes++
 	if w.fault != nil {
 		if err := w.fault(w, "write"); err != nil {
 			return err
 		}
 	}
+
 	if crc32.Checksum(m.Data, crc32.MakeTable(crc32.Castagnoli)) != m.Crc32C {
 		return dfs.Errorf(dfs.Corrupted, "write", "", "a chunk was damaged on its way")
 	}
+
 	if m.Cache {
 		b := blockOf(header.File, m.Offset)
 		if int64(len(kept[b])) != m.Offset%header.File.BlockSize {
@@ -238,6 +250,7 @@ func (w *memWorker) chunk(
 		}
 		kept[b] = append(kept[b], m.Data...)
 	}
+
 	if out != nil {
 		_, err := out.Write(m.Data)
 		return err
@@ -257,9 +270,11 @@ func (w *memWorker) commit(
 		err = fault(w, "commit")
 	}
 	w.mu.Unlock()
+
 	if err != nil {
 		return err
 	}
+
 	if out != nil {
 		entry, err := out.Commit(stream.Context())
 		if err != nil {
@@ -267,12 +282,14 @@ func (w *memWorker) commit(
 		}
 		answer.Fingerprint = entry.Fingerprint
 	}
+
 	w.mu.Lock()
 	for b, data := range kept {
 		w.blocks[b] = data
 		answer.Blocks = append(answer.Blocks, b.Index)
 	}
 	w.mu.Unlock()
+
 	w.with(func() { answer.Length += w.miscount })
 	return stream.SendAndClose(answer)
 }
@@ -313,9 +330,11 @@ func (w *memWorker) send(
 	w.mu.Lock()
 	stall := w.stall
 	w.mu.Unlock()
+
 	if stall != nil {
 		stall()
 	}
+
 	w.mu.Lock()
 	w.reads++
 	w.sent += len(data)
@@ -328,6 +347,7 @@ func (w *memWorker) send(
 		sum++
 	}
 	w.mu.Unlock()
+
 	if err != nil {
 		return err
 	}
@@ -340,12 +360,14 @@ func (w *memWorker) block(ctx context.Context, f *pb.FileRef, offset int64) (dat
 	w.mu.Lock()
 	data, cached = w.blocks[b]
 	w.mu.Unlock()
+
 	if cached {
 		return data, true, nil
 	}
 	if !f.Persisted {
 		return nil, false, dfs.Errorf(dfs.NotFound, "read", b.String(), "worker %s does not hold it", w.id)
 	}
+
 	entry, err := w.store.Stat(ctx, f.UfsPath)
 	if err != nil {
 		return nil, false, err
@@ -353,14 +375,18 @@ func (w *memWorker) block(ctx context.Context, f *pb.FileRef, offset int64) (dat
 	if entry.Fingerprint != f.Fingerprint {
 		return nil, false, dfs.Errorf(dfs.Stale, "read", f.UfsPath, "the under store has other content now")
 	}
+
 	from, err := w.store.Open(ctx, f.UfsPath, int64(b.Index)*f.BlockSize, f.BlockSize)
 	if err != nil {
 		return nil, false, err
 	}
 	defer from.Close()
-	if data, err = io.ReadAll(from); err != nil {
+
+	data, err = io.ReadAll(from)
+	if err != nil {
 		return nil, false, fmt.Errorf("fill %v: %w", b, err)
 	}
+
 	w.with(func() { w.blocks[b] = data })
 	return data, false, nil
 }

@@ -34,15 +34,18 @@ func seeEveryChange(t *testing.T, c *cluster, transport *client.Client) {
 			},
 		})
 	}
+
 	const files = 4
 	dirs := [2]dfs.Path{"/a", "/b"}
 	file := func(moves int64, i int) dfs.Path { return dirs[moves%2].Join(fmt.Sprint(i)) }
 	c.ok(c.client.Mkdir(c.ctx, string(dirs[0])))
+
 	for i := range files {
 		_, err := c.client.CreateEmpty(c.ctx, string(file(0, i)))
 		c.ok(err)
 		c.ok(c.client.SetAttr(c.ctx, string(file(0, i)), client.Attributes{ModTime: new(time.Unix(0, 0))}))
 	}
+
 	var least [files]atomic.Int64
 	var moves, checked atomic.Int64 // moves is twice the number of renames, plus one during a rename
 	var moving sync.RWMutex
@@ -63,6 +66,7 @@ func seeEveryChange(t *testing.T, c *cluster, transport *client.Client) {
 			}
 		})
 	}
+
 	all.Go(func() {
 		for time.Now().Before(end) {
 			time.Sleep(30 * time.Millisecond)
@@ -75,6 +79,7 @@ func seeEveryChange(t *testing.T, c *cluster, transport *client.Client) {
 			moving.Unlock()
 		}
 	})
+
 	for _, cl := range clients {
 		all.Go(func() {
 			for time.Now().Before(end) {
@@ -85,6 +90,7 @@ func seeEveryChange(t *testing.T, c *cluster, transport *client.Client) {
 				if before%2 == 1 || moves.Load() != before {
 					continue
 				}
+
 				checked.Add(1)
 				if err != nil || !dfs.IsKind(gone, dfs.NotFound) {
 					t.Errorf("after %d renames: Stat(new path) = %v, Stat(old path) = %v; want nil and NotFound",
@@ -95,12 +101,15 @@ func seeEveryChange(t *testing.T, c *cluster, transport *client.Client) {
 			}
 		})
 	}
+
 	all.Wait()
 	var kept int64
 	for _, cl := range clients {
 		kept += cl.Stats().MetadataCacheHits
 	}
-	if t.Logf("%d checks, %d cache hits", checked.Load(), kept); kept < 10 || checked.Load() < 10 {
+
+	t.Logf("%d checks, %d cache hits", checked.Load(), kept)
+	if kept < 10 || checked.Load() < 10 {
 		t.Error("too few checks or cache hits for a meaningful test")
 	}
 }

@@ -69,6 +69,7 @@ func (c *Client) walk(ctx context.Context, at *dfs.FileStatus, visit WalkFunc, o
 		}
 		return err
 	}
+
 	for entry, err := range c.List(ctx, string(at.Path), opts...) {
 		if dfs.IsKind(err, dfs.NotFound) {
 			return nil
@@ -213,12 +214,14 @@ func (c *Client) SetAttr(ctx context.Context, name string, a Attributes) error {
 	if a.Recursive {
 		route = session.Unary
 	}
+
 	for cursor := []byte(nil); ; {
 		set := session.Attributes(a).Message()
 		set.Path, set.Cursor = name, cursor
 		result, err := c.p.View.Mutate(ctx, "set attributes of", name,
 			&pb.Operation{Kind: &pb.Operation_SetAttribute{SetAttribute: set}}, route)
-		if cursor = result.GetCursor(); err != nil || len(cursor) == 0 {
+		cursor = result.GetCursor()
+		if err != nil || len(cursor) == 0 {
 			return err
 		}
 	}

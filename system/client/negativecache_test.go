@@ -22,6 +22,7 @@ func (c *cluster) asMount(user string) *client.Client {
 			Masters: []string{c.address}, Identity: dfs.Identity{User: user}, MetadataCache: true,
 		},
 	})
+
 	fuseclient.For(cl).OnInvalidate(func(dfs.Path, bool) {})
 	for cl.Stats().MetadataCacheHits == 0 { // Wait for a lease.
 		_, err := cl.Stat(c.ctx, "/")
@@ -79,7 +80,9 @@ func TestNegativeCache(t *testing.T) {
 	} {
 		for _, own := range []bool{false, true} {
 			top := dfs.Path(fmt.Sprint("/", name, own))
-			dir, spare, by := top+"/a/d", top+"/b/d", c.client
+			dir := top + "/a/d"
+			spare := top + "/b/d"
+			by := c.client
 			c.ok(cl.Mkdir(c.ctx, string(dir), client.WithParents()))
 			c.ok(create(by, spare+"/new"))
 			if !c.knowsAbsent(cl, dir) {
@@ -88,15 +91,18 @@ func TestNegativeCache(t *testing.T) {
 			if own {
 				by = cl
 			}
+
 			c.ok(tt.make(by, dir, spare))
 			if _, err := cl.Stat(c.ctx, string(dir+"/new")); err != nil {
 				t.Errorf("%s, own %t: %v", name, own, err)
 			}
+
 			free := func(p dfs.Path) bool {
 				before := cl.Stats().MetadataCacheMisses
 				_, _ = cl.Stat(c.ctx, string(p))
 				return cl.Stats().MetadataCacheMisses == before
 			}
+
 			// If the test machine stalls, the cache lease expires, and the client loses both the
 			// filter and the cached status of the new name. So a missing filter is an error only if
 			// that status is still cached.
@@ -116,18 +122,21 @@ func TestNoFilterIsGiven(t *testing.T) {
 	c.ok(c.client.Mkdir(c.ctx, "/blind", client.WithMode(0o711)))
 	c.ok(c.client.Mkdir(c.ctx, "/open"))
 	c.ok(c.store.Mkdir(c.ctx, "unlisted", ufs.Attributes{Mode: 0o755}))
+
 	// List them, so that the under store has been consulted.
 	for _, dir := range []dfs.Path{"/blind", "/open"} {
 		for _, err := range c.client.List(c.ctx, string(dir)) {
 			c.ok(err)
 		}
 	}
+
 	if c.knowsAbsent(cl, "/blind") || c.knowsAbsent(cl, "/unlisted") || !c.knowsAbsent(cl, "/open") {
 		t.Error("want a filter only for /open")
 	}
 	if _, err := cl.Stat(c.ctx, "/open/."); dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("Stat of a non-canonical path = %v, want anything but NotFound", err)
 	}
+
 	c.ok(c.client.SetAttr(c.ctx, "/open", client.Attributes{Mode: new(uint32(0o700))}))
 	if _, err := cl.Stat(c.ctx, "/open/none"); !dfs.IsKind(err, dfs.PermissionDenied) {
 		t.Errorf("without search permission: %v", err)
@@ -139,6 +148,7 @@ func TestNoFilterIsGiven(t *testing.T) {
 func TestConcurrentCreatesAreVisible(t *testing.T) {
 	c := newCluster(t, 0)
 	c.ok(c.client.Mkdir(c.ctx, "/d"))
+
 	const makers, each = 4, 150
 	clients := [...]*client.Client{c.asMount("root"), c.asMount("root")}
 	var made [makers]atomic.Int64
@@ -154,9 +164,11 @@ func TestConcurrentCreatesAreVisible(t *testing.T) {
 						t.Errorf("Stat before create = %v, want NotFound", err)
 					}
 				}
+
 				if _, err := cl.CreateEmpty(c.ctx, string(file(i, n))); err != nil {
 					t.Error(err)
 				}
+
 				made[i].Store(n)
 				for other := range makers {
 					if last := made[other].Load(); last > 0 {

@@ -33,29 +33,35 @@ func TestVerifiedSet(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
+
 	whole := func(want bool, when string) {
 		t.Helper()
-		if got, _, ok := verified.Whole(); ok != want || ok && got != path {
+		if got, _, ok := verified.Whole(); ok != want || (ok && got != path) {
 			t.Errorf("%s: %v, %s", when, ok, got)
 		}
 	}
+
 	read := func(from, n int64) {
 		t.Helper()
 		if _, err := io.Copy(io.Discard, io.NewSectionReader(f, from, n)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	clock.behind.Store(int64(time.Hour)) // Make the file's last change look recent.
 	read(0, size)
 	whole(false, "read within a tick of its last change")
 	clock.behind.Store(0)
 	time.Sleep(30 * time.Millisecond) // Wait out the granularity of file timestamps.
+
 	reopen := func() {
 		_ = f.Close()
-		if f, err = cl.Open(t.Context(), "/f", fuseclient.WithVerifiedSet(verified)); err != nil {
+		f, err = cl.Open(t.Context(), "/f", fuseclient.WithVerifiedSet(verified))
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	reopen()
 	read(0, 2<<20)
 	read(3<<20, 5)
@@ -87,6 +93,7 @@ func TestVerifiedSet(t *testing.T) {
 		if err := os.WriteFile(path, data, 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		time.Sleep(30 * time.Millisecond)
 		reopen()
 		read(0, size)
@@ -103,17 +110,20 @@ func TestVerifiedSet(t *testing.T) {
 // that adopting or acquiring fails if the worker that owns the file is unknown or down.
 func TestBackingFileRequests(t *testing.T) {
 	c, cl, f, _ := localFile(t, host.NewReal(), t.Context(), 1<<20, 1<<20)
-	status, verified := f.Status(), &fuseclient.VerifiedSet{}
+	status := f.Status()
+	verified := &fuseclient.VerifiedSet{}
 	if fuseclient.For(cl).AdoptBackingFile(t.Context(), status, verified) ||
 		fuseclient.For(cl).AcquireBackingFile(t.Context(), status, verified) {
 		t.Error("a file without a known holder was adopted or acquired")
 	}
+
 	// Verification counts only once the cache file's last change is old enough, so retry.
 	for deadline := time.Now().Add(10 * time.Second); ; {
 		f, err := cl.Open(t.Context(), "/f", fuseclient.WithVerifiedSet(verified))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_, err = io.Copy(io.Discard, io.NewSectionReader(f, 0, 1<<20))
 		_ = f.Close()
 		if _, _, ok := verified.Whole(); ok {
@@ -123,6 +133,7 @@ func TestBackingFileRequests(t *testing.T) {
 			t.Fatal("the file is never fully verified", err)
 		}
 	}
+
 	var asked []*pb.UpdateBackingFileRequest
 	answer := &pb.UpdateBackingFileResponse{Accepted: true}
 	c.workers[0].with(func() {
@@ -131,23 +142,28 @@ func TestBackingFileRequests(t *testing.T) {
 			return answer
 		}
 	})
+
 	if !fuseclient.For(cl).AdoptBackingFile(t.Context(), status, verified) {
 		t.Error("the file was not adopted")
 	}
+
 	fuseclient.For(cl).CloseBackingFile(t.Context(), status, verified)
 	answer = &pb.UpdateBackingFileResponse{}
 	if fuseclient.For(cl).AdoptBackingFile(t.Context(), status, verified) {
 		t.Error("the file was adopted although the worker refused")
 	}
+
 	const adopt, closeIdle = pb.BackingFileAction_BACKING_FILE_ADOPT, pb.BackingFileAction_BACKING_FILE_CLOSE_IDLE
 	if len(asked) != 3 || asked[0].Action != adopt || asked[1].Action != closeIdle || asked[2].Action != adopt {
 		t.Errorf("worker received %v, want adopt, close-idle, adopt", asked)
 	}
+
 	for _, q := range asked {
 		if q.File.GetInode() != uint64(status.ID) || q.File.GetVersion() != status.Version {
 			t.Errorf("request is for file %v, want %v", q.File, status.File())
 		}
 	}
+
 	c.workers[0].kill()
 	if fuseclient.For(cl).AdoptBackingFile(t.Context(), status, verified) ||
 		fuseclient.For(cl).AcquireBackingFile(t.Context(), status, verified) {

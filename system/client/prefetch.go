@@ -32,7 +32,8 @@ func (c *Client) Prefetch(ctx context.Context, names iter.Seq[string]) (PlanID, 
 	err := c.p.Data.SendPlan(ctx, id, func(yield func(*dfs.FileStatus, error) bool) {
 		var batch []string
 		for name := range names {
-			if batch = append(batch, name); len(batch) == statsAtOnce {
+			batch = append(batch, name)
+			if len(batch) == statsAtOnce {
 				if !c.yieldReadable(ctx, batch, yield) {
 					return
 				}
@@ -54,17 +55,20 @@ func (c *Client) Prefetch(ctx context.Context, names iter.Seq[string]) (PlanID, 
 // whether yield wants more.
 func (c *Client) yieldReadable(ctx context.Context, names []string, yield func(*dfs.FileStatus, error) bool) bool {
 	statuses, errs := make([]*dfs.FileStatus, len(names)), make([]error, len(names))
-	g, forever := host.NewGroup(c.p.View.Conn.Host, 0), context.WithoutCancel(ctx)
+	g := host.NewGroup(c.p.View.Conn.Host, 0)
+	forever := context.WithoutCancel(ctx)
 	for i, name := range names {
 		_ = g.Go(forever, "stat-planned", func() error {
 			f, err := c.Open(ctx, name)
-			if errs[i] = err; err == nil {
+			errs[i] = err
+			if err == nil {
 				statuses[i] = f.Status()
 				_ = f.Close()
 			}
 			return nil
 		})
 	}
+
 	_ = g.Wait(forever) // The lookups end with ctx.
 	for i := range names {
 		if !yield(statuses[i], errs[i]) {

@@ -43,7 +43,9 @@ func (c *cluster) readsRanges(f *client.File, data []byte, ranges []client.Range
 func (c *cluster) served() (requests, bytes, workers int) {
 	for _, w := range c.workers {
 		w.with(func() {
-			requests, bytes, workers = requests+w.asked, bytes+w.sent, workers+min(w.asked, 1)
+			requests = requests + w.asked
+			bytes = bytes + w.sent
+			workers = workers + min(w.asked, 1)
 			w.asked, w.sent = 0, 0
 		})
 	}
@@ -61,7 +63,8 @@ func (c *cluster) opens(cl *client.Client, opts ...client.OpenOption) *client.Fi
 // replicated returns a cluster with a file that is cached on both of its workers, and is large
 // enough that a read is striped across them.
 func replicated(t *testing.T) (*cluster, []byte) {
-	c, data := newClusterLostAfter(t, 2, time.Hour), content(3, 21<<20+77)
+	c := newClusterLostAfter(t, 2, time.Hour)
+	data := content(3, 21<<20+77)
 	c.ok(c.client.WriteFile(c.ctx, "/f", data, client.WithBlockSize(19<<20),
 		client.WithWriteType(dfs.WriteAsyncThrough), client.WithDurableReplicas(2)))
 	return c, data
@@ -69,8 +72,11 @@ func replicated(t *testing.T) (*cluster, []byte) {
 
 // TestReadRanges checks that ReadRanges sends one request per worker.
 func TestReadRanges(t *testing.T) {
-	c, data, r := newCluster(t, 3), content(1, 9<<20+5), rand.New(rand.NewPCG(1, 2))
+	c := newCluster(t, 3)
+	data := content(1, 9<<20+5)
+	r := rand.New(rand.NewPCG(1, 2))
 	c.ok(c.client.WriteFile(c.ctx, "/f", data))
+
 	f := c.opens(c.client)
 	for _, shape := range [][2]int{{0, 1}, {1000, 300}, {8, 5 << 20}} {
 		c.readsRanges(f, data, randomRanges(r, shape[0], len(data), shape[1]))
@@ -78,6 +84,7 @@ func TestReadRanges(t *testing.T) {
 			t.Errorf("%d ranges: %d requests to %d workers, want one per worker", shape[0], requests, workers)
 		}
 	}
+
 	c.readsRanges(f, data, randomRanges(r, 5000, 1000, 10))
 	if requests, _, _ := c.served(); requests != 2 {
 		t.Errorf("ranges beyond the per-request limit took %d requests, want 2", requests)
@@ -115,7 +122,8 @@ func TestReadRangesRefused(t *testing.T) {
 // version was evicted. A File that has not yet returned data must read all ranges from the new
 // version, and one that has must return Stale.
 func TestReadRangesOfOneVersion(t *testing.T) {
-	c, through := newCluster(t, 1), client.WithWriteType(dfs.WriteCacheThrough)
+	c := newCluster(t, 1)
+	through := client.WithWriteType(dfs.WriteCacheThrough)
 	first, second := content(1, 2*blockBytes), content(2, 2*blockBytes-9)
 	both := func() []client.Range {
 		return []client.Range{{Data: make([]byte, 50)}, {Offset: 2*blockBytes - 50, Data: make([]byte, 50)}}
@@ -143,7 +151,8 @@ var longReads = map[string]func(f *client.File, p []byte) error{
 // failures do not affect the choice of workers.
 func (c *cluster) readsLong(method string, data []byte) client.Stats {
 	c.t.Helper()
-	cl, got := c.newClient(c.address), make([]byte, len(data))
+	cl := c.newClient(c.address)
+	got := make([]byte, len(data))
 	if err := longReads[method](c.opens(cl), got); err != nil || !bytes.Equal(got, data) ||
 		cl.Stats().ReadBufferBytes != 0 {
 		c.t.Fatalf("%s: wrong data or leaked buffers: %v, %+v", method, err, cl.Stats())
@@ -176,7 +185,8 @@ func TestReplicaFails(t *testing.T) {
 			for kind, good := range map[dfs.Kind]int{dfs.Unavailable: 2, dfs.Corrupted: 0} {
 				w.with(func() {
 					w.fault = func(*memWorker, string) error {
-						if good--; good < 0 {
+						good--
+						if good < 0 {
 							return dfs.Errorf(kind, "read", "", "injected")
 						}
 						return nil
@@ -224,6 +234,7 @@ func TestReadRangesConcurrent(t *testing.T) {
 			}
 		})
 	}
+
 	if got, err := io.ReadAll(f); err != nil || !bytes.Equal(got, data) {
 		t.Errorf("concurrent ReadAll: wrong data (%d bytes), err = %v", len(got), err)
 	}
@@ -235,6 +246,7 @@ func TestReadRangesCanceled(t *testing.T) {
 	c, f, data := remoteFile(t, 1, 1000)
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
+
 	w := c.workers[0]
 	w.with(func() { w.stall = func() { cancel(); <-t.Context().Done() } })
 	ranges := []client.Range{{Offset: 7, Data: make([]byte, 9)}}
@@ -277,10 +289,12 @@ func TestReplicaHangs(t *testing.T) {
 func TestStripedReadAt(t *testing.T) {
 	const offset = 12345
 	c, data := replicated(t)
-	f, got := c.opens(c.client), make([]byte, len(data))
+	f := c.opens(c.client)
+	got := make([]byte, len(data))
 	if n, err := f.ReadAt(got, offset); err != io.EOF || !bytes.Equal(got[:n], data[offset:]) {
 		t.Fatalf("%d bytes, %v", n, err)
 	}
+
 	for _, w := range c.workers {
 		w.with(func() {
 			w.reads = 0
@@ -292,6 +306,7 @@ func TestStripedReadAt(t *testing.T) {
 			}
 		})
 	}
+
 	clear(got)
 	n, err := f.ReadAt(got, offset)
 	c.wants(dfs.Corrupted, err)

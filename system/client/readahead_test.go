@@ -30,6 +30,7 @@ func TestBuffersAreShared(t *testing.T) {
 		_, err := c.opens(cl).Read(make([]byte, 1))
 		c.ok(err)
 	}
+
 	if _, sent, _ := c.served(); sent > limit+files*64<<10 {
 		t.Errorf("workers sent %d bytes, which exceeds the readahead limit", sent)
 	}
@@ -49,10 +50,13 @@ func TestBuffersOfPatterns(t *testing.T) {
 			_, err := f.ReadAt(make([]byte, 100), i*1000)
 			c.ok(err)
 		}
+
 		if held := cl.Stats().ReadBufferBytes; held != want || client.Prefetching(f) != (want > 0) {
 			t.Errorf("ReadBufferBytes = %d with limit %d, want %d", held, limit, want)
 		}
-		if c.ok(f.Close()); cl.Stats().ReadBufferBytes != 0 {
+
+		c.ok(f.Close())
+		if cl.Stats().ReadBufferBytes != 0 {
 			t.Errorf("after Close: %+v", cl.Stats())
 		}
 	}
@@ -62,7 +66,8 @@ func TestBuffersOfPatterns(t *testing.T) {
 // release all of that memory on Close.
 func TestBuffersModel(t *testing.T) {
 	c, data := replicated(t)
-	r, buf := rand.New(rand.NewPCG(3, 4)), make([]byte, 16<<20)
+	r := rand.New(rand.NewPCG(3, 4))
+	buf := make([]byte, 16<<20)
 	for _, limit := range []int64{1, 9 << 20, 64 << 20} {
 		cl := c.withBuffers(limit)
 		files, at := []*client.File{c.opens(cl), c.opens(cl)}, []int{0, 0}
@@ -73,15 +78,18 @@ func TestBuffersModel(t *testing.T) {
 				_, err := files[i].Seek(int64(at[i]), io.SeekStart)
 				c.ok(err)
 			}
+
 			n, err := files[i].Read(buf[:len(buf)>>(r.IntN(3)*4)])
 			if err != nil || !bytes.HasPrefix(data[at[i]:], buf[:n]) {
 				t.Fatalf("limit %d: %d bytes at %d are wrong: %v", limit, n, at[i], err)
 			}
 			at[i] += n
 		}
+
 		for _, f := range files {
 			c.ok(f.Close())
 		}
+
 		if s := cl.Stats(); s.ReadBufferBytes != 0 || s.PeakReadBufferBytes > limit {
 			t.Errorf("limit %d: %+v", limit, s)
 		}
@@ -97,13 +105,16 @@ func TestBuffersAfterFailure(t *testing.T) {
 			w.with(func() { w.damage = chunks })
 		}
 	}
-	f, got := c.opens(c.client), make([]byte, len(data))
+
+	f := c.opens(c.client)
+	got := make([]byte, len(data))
 	damage(1000)
 	_, err := f.Read(got)
 	c.wants(dfs.Corrupted, err)
 	if s := c.client.Stats(); s.ReadBufferBytes != 0 || s.PeakReadBufferBytes != 16<<20 {
 		t.Errorf("%+v", s)
 	}
+
 	damage(0)
 	if _, err := io.ReadFull(f, got); err != nil || !bytes.Equal(got, data) {
 		t.Errorf("retried read: wrong data or error: %v", err)

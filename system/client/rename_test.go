@@ -34,6 +34,7 @@ func TestRenamesShareBatches(t *testing.T) {
 		}
 		return clienttest.Respond(&pb.Result{}, nil)
 	}
+
 	env := parts.Environment{Coalescer: rpc.CoalescerConfig{Linger: rpc.DefaultLinger, IdleStream: time.Hour}}
 	inEnvironment(t, Config{}, env, clienttest.Scripts{clienttest.SessionsThen(script)}, func(
 		v host.Host, c *Client, _ []*clienttest.FakeMaster,
@@ -49,6 +50,7 @@ func TestRenamesShareBatches(t *testing.T) {
 			}
 		}
 	})
+
 	if got, want := fmt.Sprint(ways), "[1 true 2 true late 2 false 3 false 4 true]"; got != want {
 		t.Errorf("(sequence number, batched) pairs = %s, want %s", got, want)
 	}

@@ -31,10 +31,12 @@ func localFile(
 		client.WithWriteType(dfs.WriteCacheThrough)); err != nil {
 		t.Fatal(err)
 	}
+
 	path := filepath.Join(t.TempDir(), "data")
 	if err := os.WriteFile(path, data, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	c.workers[0].setExtents(func(q *pb.LocalRead) *pb.LocalExtent {
 		from := int(q.Offset) / partBytes * partBytes
 		part := data[from:min(from+partBytes, size)]
@@ -45,6 +47,7 @@ func localFile(
 		}
 		return got
 	})
+
 	f, err := cl.Open(ctx, "/f")
 	if err != nil {
 		t.Fatal(err)
@@ -66,6 +69,7 @@ func TestShortCircuitClose(t *testing.T) {
 		}
 		return tell(q)
 	})
+
 	p := make([]byte, len(data))
 	if n, err := f.ReadRange(c.ctx, p, 0); err != nil || !bytes.Equal(p[:n], data) {
 		t.Errorf("ReadRange during Close: wrong data (%d bytes), err = %v", n, err)
@@ -83,11 +87,13 @@ func TestShortCircuitCancel(t *testing.T) {
 	if _, err := f.ReadAt(p, 5); err != nil {
 		t.Fatal(err)
 	}
+
 	ended, end := context.WithCancel(t.Context())
 	end()
 	if _, err := f.ReadRange(ended, p, 5); !dfs.IsKind(err, dfs.Canceled) {
 		t.Errorf("ReadRange with a canceled context = %v, want Canceled", err)
 	}
+
 	written := 0
 	n, err := f.WriteTo(writerFunc(func(b []byte) (int, error) {
 		written += len(b)
@@ -136,11 +142,13 @@ func TestShortCircuitConcurrent(t *testing.T) {
 			t.Errorf("at %d: %d bytes, %v", at, n, err)
 		}
 	}
+
 	d.during = func(offset int64) {
 		if offset == 0 {
 			once.Do(func() { read(600_000) })
 		}
 	}
+
 	read(0)
 	read(600_000)
 	if s := cl.Stats(); s.BytesLocal != 3000 {
@@ -178,24 +186,30 @@ func TestShortCircuitInvalidExtents(t *testing.T) {
 				asked.Store(true)
 				return r
 			})
+
 			f, err := cl.Open(c.ctx, "/f")
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer f.Close()
+
 			p := make([]byte, 1000)
 			if n, err := f.ReadAt(p, 77); err != nil || !bytes.Equal(p[:n], data[77:1077]) {
 				t.Errorf("%s: %d bytes, %v", name, n, err)
 			}
 		}
+
 		// After a failed short-circuit read, the client skips OpenLocal for a while. Read until it
 		// uses short-circuit reads again.
 		for before := cl.Stats().BytesLocal; before == cl.Stats().BytesLocal; {
 			read(func(*pb.LocalExtent) {})
 		}
+
 		asked.Store(false)
 		before := cl.Stats().BytesLocal
-		if read(change); !asked.Load() || (cl.Stats().BytesLocal != before) != (name == "more than there is") {
+		read(change)
+
+		if !asked.Load() || (cl.Stats().BytesLocal != before) != (name == "more than there is") {
 			// Of the invalid extents, only the one that is too long may still be read locally,
 			// because its first chunks are valid.
 			t.Errorf("%s: OpenLocal called = %v, %d bytes read locally",

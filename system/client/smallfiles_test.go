@@ -34,19 +34,23 @@ func newSmallFiles(t *testing.T) *smallFiles {
 			Masters: []string{s.address}, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
 		},
 	})
+
 	for i := range 8 {
 		path := dfs.Path(fmt.Sprintf("/f%d", i))
 		s.ok(s.client.WriteFile(s.ctx, string(path), make([]byte, smallFileBytes),
 			client.WithWriteType(dfs.WriteCacheThrough)))
+
 		s.files = append(s.files, nil)
 		for before := s.reader.Stats().MetadataCacheHits; s.reader.Stats().MetadataCacheHits == before; {
 			var err error
 			s.files[i], err = s.reader.Stat(s.ctx, string(path))
 			s.ok(err)
 		}
+
 		id := uint64(s.files[i].ID)
 		s.ok(os.WriteFile(s.extent(id).Path, content(id, smallFileBytes), 0o600))
 	}
+
 	s.workers[0].setExtents(func(q *pb.LocalRead) *pb.LocalExtent {
 		extent := s.extent(q.File.Inode)
 		if q.File.Version != 1 {
@@ -94,19 +98,23 @@ func TestReadSmallFile(t *testing.T) {
 	if s.readUntilBatched() >= 0 || s.workers[0].speculativeCalls.Load() > 0 {
 		t.Fatal("a lookup was sent to a worker that is not known to be local")
 	}
+
 	_, err := s.reader.ReadFile(s.ctx, string(s.files[0].Path))
 	if tries := s.readUntilBatched(); err != nil || tries < 100 {
 		t.Fatalf("batching began after %d reads, want at least 100; err = %v", tries, err)
 	}
+
 	s.ok(os.WriteFile(s.extent(uint64(s.files[2].ID)).Path, make([]byte, smallFileBytes), 0o600))
 	s.ok(os.Remove(s.extent(uint64(s.files[3].ID)).Path))
 	s.files[4].Version++
 	s.files[5].Unreadable = true
+
 	for i, what := range map[int]string{2: "damaged", 3: "evicted", 4: "of another version", 5: "unreadable"} {
 		if s.read(s.files[i], smallFileBytes) {
 			t.Errorf("ReadSmallFile succeeded on a file that is %s", what)
 		}
 	}
+
 	if s.read(s.files[1], smallFileBytes-1) || !s.read(s.files[1], smallFileBytes) ||
 		!s.read(s.files[7], 2*smallFileBytes) {
 		t.Error("want success only if the whole file fits")
@@ -122,17 +130,21 @@ func TestReadSmallFile(t *testing.T) {
 func TestReadSmallFileBatch(t *testing.T) {
 	s := newSmallFiles(t)
 	s.corrupt = make(map[uint64]func(*pb.LocalExtent))
+
 	bad := []func(*pb.LocalExtent){
 		func(e *pb.LocalExtent) { e.Path = "" },
 		func(e *pb.LocalExtent) { e.Length-- },
 		func(e *pb.LocalExtent) { e.Checksums[0]++ },
 		func(e *pb.LocalExtent) { e.Checksums = nil },
 	}
+
 	for i, corrupt := range bad {
 		s.corrupt[uint64(s.files[i+1].ID)] = corrupt
 	}
+
 	_, err := s.reader.ReadFile(s.ctx, string(s.files[0].Path))
 	s.ok(err)
+
 	// The metadata cache has no file after the last one, so only the callback can name upcoming
 	// files.
 	last, p := s.files[7], make([]byte, 2<<20)
@@ -143,21 +155,25 @@ func TestReadSmallFileBatch(t *testing.T) {
 			t.Fatal("batching never starts")
 		}
 	}
+
 	for i, file := range s.files[:7] {
 		if got, want := s.read(file, smallFileBytes), i == 0 || i > len(bad); got != want {
 			t.Errorf("file %d: read %v, want %v", i, got, want)
 		}
 	}
+
 	for name, change := range map[string]func(*dfs.FileStatus){
 		"empty":       func(f *dfs.FileStatus) { f.Length = 0 },
 		"large":       func(f *dfs.FileStatus) { f.Length = 1<<20 + 1 },
 		"unpersisted": func(f *dfs.FileStatus) { f.Persist = dfs.ToBePersisted },
 	} {
 		file := *last
-		if change(&file); fuseclient.For(s.reader).ReadSmallFile(s.ctx, &file, p, nil) {
+		change(&file)
+		if fuseclient.For(s.reader).ReadSmallFile(s.ctx, &file, p, nil) {
 			t.Errorf("ReadSmallFile succeeded on a file that is %s", name)
 		}
 	}
+
 	if calls := s.workers[0].speculativeCalls.Load(); calls != 1 {
 		t.Errorf("%d OpenLocal calls, want 1", calls)
 	}

@@ -23,6 +23,7 @@ func remoteFile(t *testing.T, workers, size int) (*cluster, *client.File, []byte
 		client.WithWriteType(dfs.WriteCacheThrough)); err != nil {
 		t.Fatal(err)
 	}
+
 	f, err := c.client.Open(c.ctx, "/f")
 	if err != nil {
 		t.Fatal(err)
@@ -54,6 +55,7 @@ func TestPatterns(t *testing.T) {
 		w := c.workers[0]
 		asked, sent := 0, 0
 		w.with(func() { asked, sent = w.asked, w.sent })
+
 		p := make([]byte, length)
 		for i := range 400 {
 			at := tt.at(i)
@@ -61,6 +63,7 @@ func TestPatterns(t *testing.T) {
 				t.Fatalf("%s: read %d at %d: %d bytes, %v", name, i, at, n, err)
 			}
 		}
+
 		w.with(func() { asked, sent = w.asked-asked, w.sent-sent })
 		if asked > tt.most || sent > 2*400*length {
 			t.Errorf("%s: %d requests, want at most %d; %d bytes sent for %d", name, asked, tt.most, sent, 400*length)
@@ -75,11 +78,13 @@ func TestPatternEnds(t *testing.T) {
 	if err := c.client.WriteFile(c.ctx, "/f", data, client.WithBlockSize(1<<20)); err != nil {
 		t.Fatal(err)
 	}
+
 	f, err := c.client.Open(c.ctx, "/f")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	var got []byte
 	p := make([]byte, 10_000) // not a divisor of the block size
 	for err == nil {
@@ -87,6 +92,7 @@ func TestPatternEnds(t *testing.T) {
 		n, err = f.ReadAt(p, int64(len(got)))
 		got = append(got, p[:n]...)
 	}
+
 	if !errors.Is(err, io.EOF) || !bytes.Equal(got, data) {
 		t.Errorf("%d bytes of %d, %v", len(got), len(data), err)
 	}
@@ -105,6 +111,7 @@ func TestPatternReleasesStream(t *testing.T) {
 			held++
 		}
 	}
+
 	if client.Prefetching(f) || held < 50 {
 		t.Errorf("Prefetching = %v at EOF and true during %d reads; want false and at least 50",
 			client.Prefetching(f), held)
@@ -121,6 +128,7 @@ func TestPatternUnderFaults(t *testing.T) {
 		if i%20 == 10 {
 			w.with(func() { w.damage = 1 }) // The other worker is healthy.
 		}
+
 		if i%20 == 0 {
 			w.with(func() {
 				w.fault = func(w *memWorker, _ string) error {
@@ -129,6 +137,7 @@ func TestPatternUnderFaults(t *testing.T) {
 				}
 			})
 		}
+
 		if n, err := f.ReadAt(p, int64(i)*4096); n != len(p) || err != nil || !bytes.Equal(p, data[i*4096:][:4096]) {
 			t.Fatalf("read %d: %d bytes, %v", i, n, err)
 		}
@@ -173,13 +182,16 @@ func TestPatternContext(t *testing.T) {
 		}
 		return err
 	}
+
 	for i := range 3 {
 		if err := read(c.ctx, i); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	release := make(chan struct{})
 	w.with(func() { w.stall = func() { <-release } })
+
 	for i := 3; i < 10; i++ { // Some data may have arrived before the stall.
 		short, cancel := context.WithTimeout(c.ctx, 50*time.Millisecond)
 		began := time.Now()
@@ -189,8 +201,10 @@ func TestPatternContext(t *testing.T) {
 			t.Errorf("read %d ended after %v, %v", i, took, err)
 		}
 	}
+
 	w.with(func() { w.stall = nil })
 	close(release)
+
 	for i := range 20 {
 		if err := read(c.ctx, i); err != nil {
 			t.Error(err)

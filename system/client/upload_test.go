@@ -90,11 +90,13 @@ func TestAllWorkersStall(t *testing.T) {
 			fs := c.withTimeout(200*time.Millisecond, c.address)
 			err := fs.WriteFile(context.Background(), "/f", content(1, 1000))
 			c.wants(dfs.Unavailable, err)
+
 			for _, word := range []string{"write the file again", "did not acknowledge", "paused"} {
 				if !strings.Contains(err.Error(), word) {
 					t.Errorf("error %q does not contain %q", err, word)
 				}
 			}
+
 			_, err = c.client.Stat(c.ctx, "/f")
 			c.wants(dfs.NotFound, err)
 			c.released(fs)
@@ -110,6 +112,7 @@ func TestStallsAreFew(t *testing.T) {
 	newHolder(c).at("commit", &left, c.workers...)
 	fs := c.withTimeout(200*time.Millisecond, c.address)
 	c.wants(dfs.Unavailable, fs.WriteFile(context.Background(), "/f", content(1, 1000)))
+
 	// The time limit for finding another worker starts after the first stall, and allows about two
 	// more stalls.
 	if n := 1<<30 - left.Load(); n < 2 || n > 5 {
@@ -144,6 +147,7 @@ func TestSlowCommitInUnderStore(t *testing.T) {
 			}
 		}
 	})
+
 	fs := c.withTimeout(time.Second, c.address)
 	c.ok(fs.WriteFile(c.ctx, "/f", content(1, 100), client.WithWriteType(dfs.WriteThrough)))
 	if s := fs.Stats(); s.Failovers != 0 {
@@ -171,6 +175,7 @@ func TestWorkersThatAlwaysFail(t *testing.T) {
 						}
 					})
 				}
+
 				fs := c.withTimeout(300*time.Millisecond, c.address)
 				err := fs.WriteFile(context.Background(), "/f", content(1, 1000))
 				c.wants(kind, err)
@@ -201,6 +206,7 @@ func TestPermanentWriteErrors(t *testing.T) {
 				}
 			})
 		}
+
 		c.wants(kind, c.client.WriteFile(c.ctx, "/f", content(1, 100), client.WithWriteType(dfs.WriteThrough)))
 		if n := attempts.Load(); n != 1 {
 			t.Errorf("%v: %d attempts, want 1", kind, n)
@@ -220,24 +226,29 @@ func TestFailureBeyondReplayBuffer(t *testing.T) {
 				if event != "write" {
 					return nil
 				}
-				if written++; written > blockio.MaxReplayBytesPerUpload/dfs.PageSizeBytes+2 {
+				written++
+				if written > blockio.MaxReplayBytesPerUpload/dfs.PageSizeBytes+2 {
 					return errDying(w)
 				}
 				return nil
 			}
 		})
 	}
+
 	w, err := c.client.Create(c.ctx, "/f", client.WithWriteType(dfs.WriteThrough))
 	c.ok(err)
+
 	page := content(1, 1<<20)
 	most := int64(0)
 	for written := 0; written < size && err == nil; written += len(page) {
 		_, err = w.Write(page)
 		most = max(most, c.client.Stats().WriteBufferBytes)
 	}
+
 	if err == nil {
 		err = w.Close()
 	}
+
 	c.wants(dfs.Unavailable, err)
 	if !strings.Contains(err.Error(), "write the file again") {
 		t.Errorf("error %v does not suggest a remedy", err)
@@ -262,6 +273,7 @@ func TestCopiesNeedWorkers(t *testing.T) {
 	if !strings.Contains(err.Error(), "too few live workers") {
 		t.Errorf("error %v does not mention too few live workers", err)
 	}
+
 	done := make(chan error, 1)
 	go func() { done <- c.client.WriteFile(c.ctx, "/g", []byte("x"), twice...) }()
 	c.workers = append(c.workers, startWorker(t, c.h, "late", c.blocks, c.store))
@@ -283,6 +295,7 @@ func TestSideCopiesAreOptional(t *testing.T) {
 			var main atomic.Pointer[memWorker]
 			release := make(chan struct{})
 			defer close(release)
+
 			var stalls atomic.Int32
 			for _, w := range c.workers {
 				w.with(func() {
@@ -293,6 +306,7 @@ func TestSideCopiesAreOptional(t *testing.T) {
 						stalls.Add(1)
 						<-release
 					}
+
 					w.fault = func(w *memWorker, event string) error {
 						if event == "commit" && main.Load() != w {
 							return errDying(w)
@@ -301,11 +315,13 @@ func TestSideCopiesAreOptional(t *testing.T) {
 					}
 				})
 			}
+
 			fs := c.withTimeout(800*time.Millisecond, c.address)
 			want := content(4, 12*blockBytes)
 			c.ok(fs.WriteFile(c.ctx, "/f", want, client.WithWriteType(dfs.WriteCacheThrough)))
 			blocks, err := c.client.Locate(c.ctx, "/f")
 			c.ok(err)
+
 			for _, b := range blocks {
 				for _, id := range b.Workers {
 					if string(id) != main.Load().id {
@@ -313,6 +329,7 @@ func TestSideCopiesAreOptional(t *testing.T) {
 					}
 				}
 			}
+
 			if hang && stalls.Load() > 2 {
 				t.Errorf("the write stalled %d times on two hanging workers, want at most 2", stalls.Load())
 			}
@@ -337,10 +354,12 @@ func TestAbortReleasesBuffers(t *testing.T) {
 			if w.Status().BlockSize != blockBytes {
 				t.Errorf("BlockSize = %d, want blockBytes", w.Status().BlockSize)
 			}
+
 			n, err := w.Write(content(1, size))
 			if n != size || err != nil {
 				t.Errorf("%s: wrote %d, %v", path, n, err)
 			}
+
 			w.Abort()
 			w.Abort()
 			c.released(c.client)

@@ -21,6 +21,7 @@ func randomTree(r *rand.Rand) map[string]*pb.FileStatus {
 	if r.IntN(2) == 0 {
 		files["/denied"] = directory("/denied")
 	}
+
 	dirs := []string{"/"}
 	for range 3 + r.IntN(15) {
 		parent := dirs[r.IntN(len(dirs))]
@@ -28,6 +29,7 @@ func randomTree(r *rand.Rand) map[string]*pb.FileStatus {
 		if files[p] != nil {
 			continue
 		}
+
 		if r.IntN(2) == 0 && strings.Count(p, "/") < 4 {
 			files[p] = directory(p)
 			dirs = append(dirs, p)
@@ -50,6 +52,7 @@ func TestWalkAgainstTheStandard(t *testing.T) {
 		for p := range files {
 			verdicts[p] = []error{nil, nil, nil, nil, nil, nil, fs.SkipDir, fs.SkipDir, fs.SkipAll, errStop}[r.IntN(10)]
 		}
+
 		delete(verdicts, "/") // Otherwise many walks would end at once.
 		inVirtualTime(t, Config{}, clienttest.Scripts{tree(files)}, func(
 			_ host.Host, c *Client, _ []*clienttest.FakeMaster,
@@ -64,12 +67,14 @@ func TestWalkAgainstTheStandard(t *testing.T) {
 				*seen = append(*seen, path)
 				return verdicts[path]
 			}
+
 			gotErr := c.WalkDir(ctx, "/", func(path string, status *dfs.FileStatus, err error) error {
-				if (status == nil) != (err != nil) || status != nil && string(status.Path) != path {
+				if (status == nil) != (err != nil) || (status != nil && string(status.Path) != path) {
 					t.Errorf("seed %d: visited %s with %+v and %v", seed, path, status, err)
 				}
 				return visit(&got, path, err)
 			})
+
 			wantErr := fs.WalkDir(c.FS(ctx), ".", func(path string, _ fs.DirEntry, err error) error {
 				return visit(&want, "/"+strings.TrimPrefix(path, "."), err)
 			})
@@ -101,6 +106,7 @@ func TestWalkFromNothing(t *testing.T) {
 				t.Errorf("%v: %d visits, then %v", tt.says, visits, err)
 			}
 		}
+
 		visits := 0
 		if err := c.WalkDir(context.Background(), "/f", func(string, *dfs.FileStatus, error) error {
 			visits++
@@ -118,6 +124,7 @@ func TestWalkEndsWithItsContext(t *testing.T) {
 	for _, name := range strings.Split("abcdefgh", "") {
 		files["/"+name] = &pb.FileStatus{Path: "/" + name}
 	}
+
 	all := tree(files)
 	script := func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 		if err := ctx.Err(); err != nil { // Fail as a real connection would.
@@ -125,11 +132,13 @@ func TestWalkEndsWithItsContext(t *testing.T) {
 		}
 		return all(ctx, b)
 	}
+
 	inVirtualTime(t, Config{}, clienttest.Scripts{script}, func(
 		h host.Host, c *Client, masters []*clienttest.FakeMaster,
 	) {
 		ctx, cancel := h.WithCancel(context.Background())
 		defer cancel()
+
 		var seen []string
 		err := c.WalkDir(ctx, "/", func(path string, _ *dfs.FileStatus, err error) error {
 			seen = append(seen, path)
@@ -138,6 +147,7 @@ func TestWalkEndsWithItsContext(t *testing.T) {
 			}
 			return err
 		})
+
 		asked := len(masters[0].Requests)
 		if !dfs.IsKind(err, dfs.Canceled) || strings.Join(seen, " ") != "/ /a /b /c /d /" || asked > 4 {
 			t.Errorf("WalkDir = %v after visiting %v with %d requests; want Canceled after at most 4", err, seen, asked)

@@ -88,6 +88,7 @@ func (l *Loaded) check() error {
 		parsed("client.readtype", errorOf(dfs.ParseReadType(c.Client.ReadType))),
 		parsed("client.writetype", errorOf(dfs.ParseWriteType(c.Client.WriteType))),
 	}
+
 	for _, p := range problems {
 		if p.why != "" {
 			return dfs.Errorf(dfs.InvalidArgument, "configure", l.origin(p.key), "%s: %s", p.key, MaskURI(p.why))
@@ -133,12 +134,15 @@ func advertised(key, value string) problem {
 	if value == "" {
 		return problem{}
 	}
+
 	host, port, err := net.SplitHostPort(value)
 	if err != nil {
-		host, port = strings.Trim(value, "[]"), "1"
+		host = strings.Trim(value, "[]")
+		port = "1"
 	}
+
 	number, err := strconv.ParseUint(port, 10, 16)
-	malformed := strings.ContainsAny(host, "/ ") || strings.Contains(host, ":") && net.ParseIP(host) == nil
+	malformed := strings.ContainsAny(host, "/ ") || (strings.Contains(host, ":") && net.ParseIP(host) == nil)
 	return problemIf(key, err != nil || number == 0 || malformed || IsWildcard(host),
 		fmt.Sprintf("%q cannot be dialed: want the host or host:port by which other machines reach this one", value))
 }
@@ -199,6 +203,7 @@ func tiers(all []Tier) problem {
 	if len(all) == 0 {
 		return problem{"worker.tiers", "want at least one tier"}
 	}
+
 	for _, t := range all {
 		switch {
 		case !slices.Contains([]string{"MEM", "SSD", "HDD"}, t.Name):

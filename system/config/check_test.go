@@ -16,27 +16,31 @@ func TestAddresses(t *testing.T) {
 		"": false, "h": false, "h:": false, ":65536": false, "h:-1": false, "h:http": false, "::1:80": false,
 		"[::1]": false, "h:1:2": false, "h: 1": false, "h:0x10": false,
 	} {
-		if p := address("k", text); (p.why == "") != ok || !ok && p.key != "k" {
+		if p := address("k", text); (p.why == "") != ok || (!ok && p.key != "k") {
 			t.Errorf("address %q: %+v", text, p)
 		}
 		if p := optionalAddress("k", text); (p.why == "") != (ok || text == "") {
 			t.Errorf("optional address %q: %+v", text, p)
 		}
+
 		for _, list := range [][]string{{text}, {"a:1", text}, {text, "a:1"}} {
 			if p := addresses("k", list); (p.why == "") != ok {
 				t.Errorf("addresses %q: %+v", list, p)
 			}
 		}
+
 		ok = ok && !strings.HasPrefix(text, ":") && !strings.HasPrefix(text, "0.0.0.0") // Wildcards cannot be dialed.
 		for _, peer := range []string{"m=" + text + "/a:1", "m=a:1/" + text} {
-			if p := peers([]string{"x=a:1/b:2", peer}); (p.why == "") != ok || !ok && !strings.Contains(p.why, peer) {
+			if p := peers([]string{"x=a:1/b:2", peer}); (p.why == "") != ok || (!ok && !strings.Contains(p.why, peer)) {
 				t.Errorf("peer %q: %+v", peer, p)
 			}
 		}
 	}
+
 	if addresses("k", nil).why == "" || peers(nil).why != "" {
 		t.Error("an empty master list was accepted, or an empty peer list rejected")
 	}
+
 	for _, peer := range []string{"", "m", "=a:1/b:2", "a:1/b:2", "m=a:1", "m=/", "m=a:1/b:2/c:3"} {
 		if peers([]string{peer}).why == "" {
 			t.Errorf("invalid peer %q was accepted", peer)
@@ -82,11 +86,13 @@ func TestTierChecks(t *testing.T) {
 			}
 		}
 	}
+
 	if p := tiers([]Tier{
 		good, good, {Name: "MEM", Dir: "/m", Capacity: 1 << 40}, {Name: "HDD", Dir: "/h", Capacity: 1 << 40},
 	}); p.why != "" {
 		t.Errorf("good tiers: %+v", p)
 	}
+
 	if tiers(nil).why == "" {
 		t.Error("an empty tier list was accepted")
 	}
@@ -120,20 +126,24 @@ func TestCheckReportsOrigin(t *testing.T) {
 		if err := l.check(); err != nil {
 			t.Fatalf("the defaults: %v", err)
 		}
+
 		test.change(l.Config)
 		err := l.check()
 		if !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%s: %v", key, err)
 			continue
 		}
+
 		for _, word := range []string{key, "flag --x", test.word} {
 			if !strings.Contains(err.Error(), word) {
 				t.Errorf("%s: %q does not say %q", key, err, word)
 			}
 		}
+
 		if strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: %q shows a secret", key, err)
 		}
+
 		l.Config.Client.Timeout = 0
 		// With two invalid values, the one that is checked first must be reported.
 		l.Config.Log.Level = "none"
@@ -154,6 +164,7 @@ func TestSizeText(t *testing.T) {
 			t.Errorf("%d is written as %s, want %s", int64(size), got, want)
 		}
 	}
+
 	for text, want := range map[string]Size{
 		"8191PiB": 8191 << 50, "9223372036854775807": math.MaxInt64, ".5KiB": 512, "1e3": 1000, "1.9B": 1, "0PiB": 0,
 		"1 GB ": 1e9, "1Gb": 1e9, "1g": 1 << 30,
@@ -162,6 +173,7 @@ func TestSizeText(t *testing.T) {
 			t.Errorf("%q: %d, %v, want %d", text, got, err, want)
 		}
 	}
+
 	for _, text := range []string{
 		"8192PiB", "9223372036854775808", "-1", "-0.5KiB", "Inf", "+InfB", "1,5GiB", "1Mi", "1 2", "KiB1", "0x",
 	} {
@@ -181,11 +193,13 @@ func TestVariables(t *testing.T) {
 	if len(got) != len(want) {
 		t.Errorf("got %v", got)
 	}
+
 	for name, value := range want {
 		if v, ok := got[name]; !ok || v != value {
 			t.Errorf("%s is %q, %v", name, v, ok)
 		}
 	}
+
 	names := make(map[string]string)
 	for _, s := range Keys() {
 		name := EnvironmentName(s.Key)

@@ -41,6 +41,7 @@ worker:
 client:
   timeout: 5s
 `)
+
 	l, err := Load(Sources{
 		File:    path,
 		Environ: []string{"FOREBAY_CLIENT_TIMEOUT=6s", "FOREBAY_MASTER_ID=m8", "HOME=/root", "FOREBAY_MASTERS=x:1,y:2"},
@@ -49,6 +50,7 @@ client:
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := l.Config
 	got := []any{
 		c.Master.ID, c.Master.Journal.Dir, c.Master.Metadata.Cache.Size, c.Worker.Heartbeat, c.Client.Timeout,
@@ -61,10 +63,12 @@ client:
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
+
 	tiers := []Tier{{"MEM", "/dev/shm/x", 2e9}, {"SSD", "/data:odd", 10 << 30}}
 	if !reflect.DeepEqual(c.Worker.Tiers, tiers) {
 		t.Errorf("tiers %v, want %v", c.Worker.Tiers, tiers)
 	}
+
 	origins := map[string]string{
 		"master.id": "flag --id", "client.timeout": "environment FOREBAY_CLIENT_TIMEOUT",
 		"master.metadata.cache.size": path + ":7", "master.address": "default", "worker.tiers": path + ":12",
@@ -85,10 +89,12 @@ func TestSettingsRoundTrip(t *testing.T) {
 		}
 		flags[s.Key] = Flag{"--" + s.Key, s.Value}
 	}
+
 	l, err := Load(Sources{File: write(t, ""), Flags: flags})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, s := range l.Settings() {
 		if s.Value != flags[s.Key].Value {
 			t.Errorf("%s: shown as %q, set and shown again as %q", s.Key, flags[s.Key].Value, s.Value)
@@ -120,6 +126,7 @@ func TestInvalidConfigurations(t *testing.T) {
 		{"- a", []string{":1", "sections"}},
 		{"master:\n  address: nowhere", []string{":2", "master.address", "host:port"}},
 	}
+
 	for _, tt := range tests {
 		_, err := Load(Sources{File: write(t, tt.yaml)})
 		if !dfs.IsKind(err, dfs.InvalidArgument) {
@@ -132,9 +139,11 @@ func TestInvalidConfigurations(t *testing.T) {
 			}
 		}
 	}
+
 	if _, err := Load(Sources{File: "/does/not/exist"}); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a missing file: got %v", err)
 	}
+
 	for name, want := range map[string]string{
 		"FOREBAY_CLIENT_TIMEOT": "FOREBAY_CLIENT_TIMEOUT", "FOREBAY_MASTER": "FOREBAY_MASTERS",
 	} {
@@ -143,6 +152,7 @@ func TestInvalidConfigurations(t *testing.T) {
 			t.Errorf("the mistyped variable %s: got %v", name, err)
 		}
 	}
+
 	if _, err := Load(Sources{
 		File: write(t, ""), Environ: []string{"FOREBAY_BIN=/x", "FOREBAY_REQUIRE_S3=1"},
 	}); err != nil {
@@ -160,6 +170,7 @@ func TestSizes(t *testing.T) {
 			t.Errorf("%q: got %d, %v, want %d", text, got, err, want)
 		}
 	}
+
 	for _, text := range []string{"", "MiB", "-1MiB", "1e30GiB", "1MiBs", "NaN", "x"} {
 		if got, err := ParseSize(text); err == nil {
 			t.Errorf("%q: got %d, want an error", text, got)

@@ -62,6 +62,7 @@ func (f field) kind() string {
 	case tiersType:
 		return "a list of tiers: name, dir, capacity"
 	}
+
 	switch f.value.Kind() {
 	case reflect.Int:
 		return "a whole number"
@@ -96,6 +97,7 @@ func (f field) parse(text string) (any, error) {
 	case tiersType:
 		return parseTiers(text)
 	}
+
 	switch f.value.Kind() {
 	case reflect.Int:
 		return strconv.Atoi(text)
@@ -139,7 +141,8 @@ func (f field) String() string {
 func splitList(text string) []string {
 	var list []string
 	for part := range strings.SplitSeq(text, ",") {
-		if part = strings.TrimSpace(part); part != "" {
+		part = strings.TrimSpace(part)
+		if part != "" {
 			list = append(list, part)
 		}
 	}
@@ -150,7 +153,8 @@ func splitList(text string) []string {
 func parseTiers(text string) ([]Tier, error) {
 	var tiers []Tier
 	for _, part := range splitList(text) {
-		first, last := strings.Index(part, ":"), strings.LastIndex(part, ":")
+		first := strings.Index(part, ":")
+		last := strings.LastIndex(part, ":")
 		if first == last {
 			return nil, dfs.Errorf(dfs.InvalidArgument, "parse tier", part, "want NAME:DIR:CAPACITY")
 		}
@@ -181,6 +185,7 @@ func distance(a, b string) int {
 	for j := range row {
 		row[j] = j
 	}
+
 	for i := range len(a) {
 		diagonal := row[0]
 		row[0] = i + 1

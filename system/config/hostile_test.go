@@ -69,6 +69,7 @@ func FuzzParseSize(f *testing.F) {
 	for _, s := range []string{"64MiB", "1.5 GB", "9223372036854775807", "0x10", "1e3KB", "-0B", "NaN", "Inf", " 7 "} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, text string) {
 		size, err := ParseSize(text)
 		if err != nil {
@@ -94,19 +95,22 @@ func FuzzYAML(f *testing.F) {
 	} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, text string) {
 		l := newLoader()
 		err := l.yaml("f.yaml", []byte(text))
 		if err == nil {
 			err = l.loaded.check()
 		}
+
 		if err != nil {
 			if !dfs.IsKind(err, dfs.InvalidArgument) ||
-				!strings.Contains(err.Error(), "f.yaml") && !strings.Contains(err.Error(), "default") {
+				(!strings.Contains(err.Error(), "f.yaml") && !strings.Contains(err.Error(), "default")) {
 				t.Fatalf("%q: %v", text, err)
 			}
 			return
 		}
+
 		for _, s := range l.loaded.Settings() {
 			if strings.ContainsAny(s.Value, ", \t\n") {
 				continue // Values with separators do not round-trip.
@@ -137,6 +141,7 @@ func TestYAMLForms(t *testing.T) {
 			t.Errorf("%q: %v, want %q", text, err, want)
 		}
 	}
+
 	for _, text := range []string{
 		"", "# nothing\n", "---\n", "client:\n", "client: {}\n", "client: {timeout: &t 7s}\n",
 	} {
@@ -144,6 +149,7 @@ func TestYAMLForms(t *testing.T) {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
+
 	if l, err := load(t, "client: {timeout: &t 7s, keepalive: *t}\n"); err != nil ||
 		l.Config.Client.KeepAlive != 7*time.Second {
 		t.Errorf("an alias: %v", err)
@@ -187,6 +193,7 @@ func TestNearest(t *testing.T) {
 			t.Errorf("%q: nearest is %q, want %q", text, got, want)
 		}
 	}
+
 	rnd := rand.New(rand.NewPCG(1, 2))
 	word := func() string {
 		b := make([]byte, rnd.IntN(8))
@@ -195,8 +202,11 @@ func TestNearest(t *testing.T) {
 		}
 		return string(b)
 	}
+
 	for range 500 {
-		a, b, c := word(), word(), word()
+		a := word()
+		b := word()
+		c := word()
 		if distance(a, b) != distance(b, a) || (distance(a, b) == 0) != (a == b) ||
 			distance(a, c) > distance(a, b)+distance(b, c) {
 			t.Fatalf("no metric on %q, %q, %q", a, b, c)

@@ -67,6 +67,7 @@ func Load(from Sources) (*Loaded, error) {
 	if err := l.environment(environ); err != nil {
 		return nil, err
 	}
+
 	for _, key := range sortedKeys(from.Flags) {
 		if err := l.set(key, from.Flags[key].Value, "flag "+from.Flags[key].Name); err != nil {
 			return nil, err
@@ -148,10 +149,12 @@ func (l *loader) file(named, fromEnvironment string) error {
 	if path == "" {
 		path = fromEnvironment
 	}
+
 	optional := path == ""
 	if optional {
 		path = DefaultFile
 	}
+
 	text, err := os.ReadFile(path)
 	switch {
 	case optional && errors.Is(err, fs.ErrNotExist):
@@ -173,17 +176,20 @@ func (l *loader) environment(environ map[string]string) error {
 	for _, key := range l.keys {
 		names[EnvironmentName(key)] = key
 	}
+
 	known := append(sortedKeys(names), sortedKeys(aliases)...)
 	for _, name := range sortedKeys(environ) {
 		keys := aliases[name]
 		if key, ok := names[name]; ok {
 			keys = []string{key}
 		}
+
 		if best := nearest(name, known); keys == nil && name != "FOREBAY_CONFIG" &&
 			(inSection(name) || distance(name, best) <= mistypedDistance) {
 			return dfs.Errorf(dfs.InvalidArgument, "configure", "environment "+name,
 				"there is no such variable; the nearest is %s", best)
 		}
+
 		for _, key := range keys {
 			if err := l.set(key, environ[name], "environment "+name); err != nil {
 				return err

@@ -48,12 +48,15 @@ func maskUserinfo(text string) string {
 		if !found {
 			return out.String() + text
 		}
+
 		out.WriteString(before + mark)
 		scope := rest
 		if next := strings.Index(rest, mark); next >= 0 {
 			scope = rest[:next]
 		}
-		colon, at := strings.IndexByte(scope, ':'), strings.LastIndexByte(scope, '@')
+
+		colon := strings.IndexByte(scope, ':')
+		at := strings.LastIndexByte(scope, '@')
 		if colon >= 0 && at > colon && !strings.Contains(scope[:colon], "/") {
 			out.WriteString(scope[:colon+1] + masked)
 			rest = rest[at:]
@@ -70,6 +73,7 @@ func maskParameters(text string) string {
 		if equals < 0 {
 			break
 		}
+
 		name := text[strings.LastIndexAny(text[:equals], "?&;, \t\n\"'/{[")+1 : equals]
 		out.WriteString(text[:equals+1])
 		text = text[equals+1:]
@@ -83,6 +87,7 @@ func maskParameters(text string) string {
 			out.WriteByte(text[0])
 			text = text[1:]
 		}
+
 		end := strings.IndexAny(text, "&;, \t\n\"'#}]")
 		if end < 0 {
 			end = len(text)

@@ -58,6 +58,7 @@ func TestMaskedURIsKeepNoSecret(t *testing.T) {
 		}
 		return string(b) + "END"
 	}
+
 	const odd = "aB0/+=@:?#&%;, \"'[]~-_."
 	for range 3000 {
 		password, secret := word(odd), word(odd)
@@ -71,6 +72,7 @@ func TestMaskedURIsKeepNoSecret(t *testing.T) {
 			!strings.Contains(got, "region=eu") || MaskURI(got) != got {
 			t.Fatalf("%s became %s, and again %s", u.String(), got, MaskURI(got))
 		}
+
 		// Also try an unescaped password. It must not contain "://", which starts another URI.
 		raw := "s3://key:" + strings.ReplaceAll(word("aB0/+=@:,~-_."), "://", "") + "@host/bucket"
 		if got := MaskURI(raw); got != "s3://key:***@host/bucket" {
@@ -87,6 +89,7 @@ func FuzzMaskURI(f *testing.F) {
 	} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, text string) {
 		once := MaskURI(text)
 		if again := MaskURI(once); again != once {
@@ -107,6 +110,7 @@ func TestSecretsAreMasked(t *testing.T) {
 		"environment": {File: write(t, ""), Environ: []string{"FOREBAY_MASTER_ROOT_URI=" + uri}},
 		"flag":        {File: write(t, ""), Flags: map[string]Flag{"master.root.uri": {"--root", uri}}},
 	}
+
 	for name, from := range sources {
 		l, err := Load(from)
 		if err != nil {
@@ -115,6 +119,7 @@ func TestSecretsAreMasked(t *testing.T) {
 		if l.Config.Master.Root.URI != uri {
 			t.Errorf("%s: the program gets %q", name, l.Config.Master.Root.URI)
 		}
+
 		for _, s := range l.Settings() {
 			if strings.Contains(s.Value+s.Origin+s.Doc, "hunter") {
 				t.Errorf("%s: %s shows %q", name, s.Key, s.Value)
@@ -124,11 +129,13 @@ func TestSecretsAreMasked(t *testing.T) {
 			}
 		}
 	}
+
 	for _, s := range Keys() { // Put the URI into every key.
 		l, err := Load(Sources{Flags: map[string]Flag{s.Key: {"--set", uri}}})
 		if err != nil && strings.Contains(err.Error(), "hunter") {
 			t.Errorf("%s: the error shows it: %v", s.Key, err)
 		}
+
 		if err == nil {
 			for _, s := range l.Settings() {
 				if strings.Contains(s.Value, "hunter") {
@@ -136,6 +143,7 @@ func TestSecretsAreMasked(t *testing.T) {
 				}
 			}
 		}
+
 		if err != nil && !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%s: %v", s.Key, err)
 		}

@@ -17,6 +17,7 @@ func TestSizesReadBack(t *testing.T) {
 	for range 2000 {
 		sizes = append(sizes, Size(rng.Int64()>>rng.IntN(63)<<rng.IntN(10)&math.MaxInt64))
 	}
+
 	for _, want := range sizes {
 		text := want.String()
 		for _, form := range []string{text, strings.ToLower(text), "  " + text + "\t"} {
@@ -49,6 +50,7 @@ func TestDistanceMatchesDefinition(t *testing.T) {
 		}
 		return string(b)
 	}
+
 	for range 2000 {
 		a, b := text(), text()
 		if got, want := distance(a, b), slowDistance(a, b); got != want {
@@ -76,10 +78,12 @@ func TestTierEntries(t *testing.T) {
 			t.Errorf("%s: %v, want %q at line 3", entry, err, want)
 		}
 	}
+
 	l, err := load(t, head+"    - {capacity: 1GiB, dir: /d, name: SSD}\n    - {name: HDD, dir: /e, capacity: 2GiB}\n")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got := l.Config.Worker.Tiers; len(got) != 2 || got[0] != (Tier{Name: "SSD", Dir: "/d", Capacity: 1 << 30}) ||
 		got[1].Name != "HDD" {
 		t.Errorf("tiers %v", got)
@@ -94,13 +98,16 @@ func TestTiersAsText(t *testing.T) {
 	if err != nil || len(tiers) != 2 || tiers[1].Dir != "/with:colons:in:it" {
 		t.Fatalf("%v, %v", tiers, err)
 	}
+
 	c := Default()
 	c.Worker.Tiers = tiers
+
 	for _, f := range fields(c) {
 		if f.key == "worker.tiers" && f.String() != text {
 			t.Errorf("written as %q", f.String())
 		}
 	}
+
 	for _, bad := range []string{"SSD", "SSD:/d", ":", "SSD:/d:", "SSD:/d:x", "SSD:/d:-1", "SSD:/d:1GiB,HDD"} {
 		if tiers, err := parseTiers(bad); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%q: %v, %v", bad, tiers, err)

@@ -31,14 +31,17 @@ func ParseSize(text string) (Size, error) {
 		if len(trimmed) < len(u.name) || !strings.EqualFold(trimmed[len(trimmed)-len(u.name):], u.name) {
 			continue
 		}
+
 		digits := strings.TrimSpace(trimmed[:len(trimmed)-len(u.name)])
 		if whole, err := strconv.ParseInt(digits, 10, 64); err == nil && whole >= 0 && whole <= math.MaxInt64/u.bytes {
 			return Size(whole * u.bytes), nil // Integers stay exact above 2^53, unlike floats.
 		}
+
 		number, err := strconv.ParseFloat(digits, 64)
 		if err != nil {
 			break
 		}
+
 		bytes := number * float64(u.bytes)
 		if bytes < 0 || bytes >= math.MaxInt64 || math.IsNaN(bytes) {
 			return 0, dfs.Errorf(dfs.InvalidArgument, "parse size", text, "it is negative or does not fit in 63 bits")

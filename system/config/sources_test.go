@@ -47,6 +47,7 @@ func sample(f field) (text, shown string) {
 	case "worker.watermark.low", "tracing.sample":
 		return "0.5", "0.5"
 	}
+
 	switch {
 	case f.value.Type() == tiersType:
 		return "MEM:/m:1MiB,HDD:/h:2GiB", "MEM:/m:1MiB,HDD:/h:2GiB"
@@ -59,6 +60,7 @@ func sample(f field) (text, shown string) {
 	case strings.HasSuffix(f.key, "address"):
 		return "localhost:7", "localhost:7"
 	}
+
 	switch f.kind() {
 	case "a whole number":
 		return "3", "3"
@@ -91,11 +93,13 @@ func TestEverySourceOfEveryKey(t *testing.T) {
 			t.Errorf("%s comes from %q", s.Key, s.Origin)
 		}
 	}
+
 	for _, f := range fields(Default()) {
 		text, shown := sample(f)
 		if shown == standard[f.key] {
 			t.Errorf("%s: the sample %q is the default", f.key, shown)
 		}
+
 		path := write(t, asYAML(f.key, text))
 		line := strings.Count(f.key, ".") + 1
 		environ := []string{EnvironmentName(f.key) + "=" + text}
@@ -110,6 +114,7 @@ func TestEverySourceOfEveryKey(t *testing.T) {
 				t.Errorf("%s from %s: %v", f.key, want, err)
 				continue
 			}
+
 			for _, s := range l.Settings() {
 				if s.Key == f.key && (s.Value != shown || s.Origin != want) {
 					t.Errorf("%s from %s: %q from %s, want %q", f.key, want, s.Value, s.Origin, shown)
@@ -133,6 +138,7 @@ func TestWrongValuesOfEveryKey(t *testing.T) {
 		"true or false":                         {"yes", "", "2", "on"},
 		"a list of tiers: name, dir, capacity":  {"SSD", "SSD:/x", "SSD:/x:1 apple", "SSD:/x:1GiB,MEM"},
 	}
+
 	tried := 0
 	for _, f := range fields(Default()) {
 		for _, text := range wrong[f.kind()] {
@@ -149,6 +155,7 @@ func TestWrongValuesOfEveryKey(t *testing.T) {
 					t.Errorf("%s=%q: got %v, %v", f.key, text, l, err)
 					continue
 				}
+
 				for _, word := range []string{place, f.key, fmt.Sprintf("%q", text), f.kind()} {
 					if !strings.Contains(err.Error(), word) &&
 						!strings.Contains(err.Error(), strings.ReplaceAll(word, `"`, `\"`)) {
@@ -157,6 +164,7 @@ func TestWrongValuesOfEveryKey(t *testing.T) {
 				}
 			}
 		}
+
 		for _, node := range []string{"~", "{a: b}"} { // null and a mapping in place of a value
 			path := write(t, asYAML(f.key, node))
 			if _, err := Load(Sources{File: path}); !dfs.IsKind(err, dfs.InvalidArgument) ||
@@ -165,6 +173,7 @@ func TestWrongValuesOfEveryKey(t *testing.T) {
 			}
 		}
 	}
+
 	if tried < 60 {
 		t.Errorf("only %d wrong values were tried", tried)
 	}
@@ -178,6 +187,7 @@ func TestContradictions(t *testing.T) {
 		!strings.Contains(err.Error(), "below worker.watermark.high") {
 		t.Errorf("low over high: %v", err)
 	}
+
 	if _, err := Load(Sources{File: path}); err == nil || !strings.Contains(err.Error(), "default") {
 		t.Errorf("the default of low is over the file's high: %v", err)
 	}
@@ -222,6 +232,7 @@ func TestLimitsAreInclusive(t *testing.T) {
 				t.Errorf("%s=%s: %v", key, value, err)
 			}
 		}
+
 		for _, value := range tt.bad {
 			if _, err := Load(Sources{Flags: map[string]Flag{key: {"--it", value}}}); !dfs.IsKind(err,
 				dfs.InvalidArgument) {
@@ -239,6 +250,7 @@ func TestFilePrecedence(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	a, b := filepath.Join(dir, "a"), filepath.Join(dir, "b")
 	for _, tt := range []struct{ named, environment, id string }{
 		{a, "", "a"}, {"", b, "b"}, {a, b, "a"}, {a, "/none", "a"}, {"", "/none", ""}, {"/none", a, ""},
@@ -265,6 +277,7 @@ func TestAliasAndItsKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := l.Config
 	if got := strings.Join(c.Client.Masters, " "); got != "a:1 b:2" || strings.Join(c.Worker.Masters, " ") != "w:1" ||
 		c.Client.User != "ann" {
@@ -282,15 +295,20 @@ func TestDefaultsAreValidAndFresh(t *testing.T) {
 	if err := (&Loaded{Config: a}).check(); err != nil {
 		t.Error(err)
 	}
+
 	for _, s := range Keys() {
 		if strings.HasSuffix(s.Key, "address") && s.Value != "" && !strings.HasPrefix(s.Value, "127.0.0.1:") {
 			t.Errorf("%s is %s, want a loopback address", s.Key, s.Value)
 		}
 	}
-	a.Worker.Masters[0], a.Worker.Tiers[0].Dir, a.Client.Timeout = "x", "x", time.Hour
+
+	a.Worker.Masters[0] = "x"
+	a.Worker.Tiers[0].Dir = "x"
+	a.Client.Timeout = time.Hour
 	if b.Worker.Masters[0] == "x" || b.Worker.Tiers[0].Dir == "x" || Default().Client.Timeout == time.Hour {
 		t.Error("two configurations share their values")
 	}
+
 	seen := map[string]string{}
 	for _, f := range fields(a) {
 		name := EnvironmentName(f.key)
@@ -313,10 +331,12 @@ func TestListsInFiles(t *testing.T) {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
+
 	l, err := Load(Sources{File: write(t, "client: {groups: ['a,b', c]}")})
 	if err != nil || len(l.Config.Client.Groups) != 2 || l.Config.Client.Groups[0] != "a,b" {
 		t.Errorf("a comma in an entry: %v", err)
 	}
+
 	for _, text := range []string{"[[a:1]]", "[~, {x: y}]", "{a: b}", "[a:1, [b:1]]"} {
 		if _, err := Load(Sources{File: write(t, "client: {masters: "+text+"}")}); !dfs.IsKind(err,
 			dfs.InvalidArgument) {

@@ -21,11 +21,13 @@ func (l *loader) yaml(path string, text []byte) error {
 	if err := decoder.Decode(&document); err != nil && !errors.Is(err, io.EOF) {
 		return dfs.Errorf(dfs.InvalidArgument, "configure", path, "it is not YAML: %v", err)
 	}
+
 	if err := decoder.Decode(&second); !errors.Is(err, io.EOF) {
 		// A second document would be silently ignored.
 		return dfs.Errorf(dfs.InvalidArgument, "configure", path,
 			"it is malformed or has more than one YAML document: remove any extra --- separator")
 	}
+
 	if len(document.Content) == 0 {
 		return nil // The file is empty.
 	}
@@ -38,6 +40,7 @@ func (l *loader) node(path, key string, n *yaml.Node) error {
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
+
 	at := position(path, n.Line)
 	f, isKey := l.byKey[key]
 	switch {
@@ -66,6 +69,7 @@ func (l *loader) mapping(path, prefix string, n *yaml.Node) error {
 		if seen[key] {
 			return dfs.Errorf(dfs.InvalidArgument, "configure", at, "%s: it is set twice: remove one", key)
 		}
+
 		seen[key] = true
 		if _, ok := l.byKey[key]; !ok && !l.isSection(key) {
 			return l.unknown(key, at)
@@ -99,12 +103,14 @@ func (l *loader) value(at string, f field, n *yaml.Node) error {
 	case n.Kind != yaml.SequenceNode || f.value.Kind() != reflect.Slice:
 		return wrong
 	}
+
 	var err error
 	if f.value.Type() == tiersType {
 		err = l.tiers(at, f, n)
 	} else {
 		err = l.list(f, n, wrong)
 	}
+
 	if err == nil {
 		l.loaded.origins[f.key] = at
 	}
@@ -150,18 +156,21 @@ func (l *loader) tiers(at string, f field, n *yaml.Node) error {
 				err = dfs.Errorf(dfs.InvalidArgument, "configure", "", "there is no key %s; the nearest is %s",
 					name, nearest(name, names))
 			}
+
 			seen[name] = true
 			if err != nil {
 				return dfs.Errorf(dfs.InvalidArgument, "configure", position(path, entry.Content[i].Line), "%s: %s",
 					f.key, dfs.DetailOf(err))
 			}
 		}
+
 		if t.Name == "" || t.Dir == "" {
 			return dfs.Errorf(dfs.InvalidArgument, "configure", position(path, entry.Line), "%s: want %s",
 				f.key, f.kind())
 		}
 		tiers = append(tiers, t)
 	}
+
 	f.value.Set(reflect.ValueOf(tiers))
 	return nil
 }

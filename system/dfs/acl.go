@@ -53,22 +53,26 @@ func ParseACL(text string) (ACL, error) {
 		word, rest, _ := strings.Cut(entry, ":")
 		name, letters, _ := strings.Cut(rest, ":")
 		class, perm := slices.Index(aclClasses, word), slices.Index(aclPerms, letters)
-		if class < 0 || perm < 0 || name != "" && ACLClass(class) >= ACLMask {
+		if class < 0 || perm < 0 || (name != "" && ACLClass(class) >= ACLMask) {
 			return refuse("entry %q: want one like user::rw-, user:ann:r--, group::r-x, group:staff:---, mask::rwx "+
 				"or other::---", entry)
 		}
-		if a = append(a, ACLEntry{ACLClass(class), name, uint32(perm)}); len(a) > MaxACLEntries {
+
+		a = append(a, ACLEntry{ACLClass(class), name, uint32(perm)})
+		if len(a) > MaxACLEntries {
 			return refuse("it has more than %d entries: use groups", MaxACLEntries)
 		}
 	}
+
 	slices.SortFunc(a, compareEntries)
 	for i := 1; i < len(a); i++ {
 		if compareEntries(a[i-1], a[i]) == 0 {
 			return refuse("%s:%s has two entries: want one", aclClasses[a[i].Class], a[i].Name)
 		}
 	}
+
 	if a.unnamed(ACLUser) == nil || a.unnamed(ACLGroup) == nil || a.unnamed(ACLOther) == nil ||
-		a.Extended() && a.unnamed(ACLMask) == nil {
+		(a.Extended() && a.unnamed(ACLMask) == nil) {
 		return refuse("want entries user::, group:: and other::, and mask:: if there are named entries")
 	}
 	return a, nil
@@ -118,7 +122,8 @@ func (a ACL) Mode() uint32 {
 
 // WithMode returns a copy of the list as changed by chmod(2). It returns nil for a nil list.
 func (a ACL) WithMode(mode uint32) ACL {
-	if a = slices.Clone(a); a != nil {
+	a = slices.Clone(a)
+	if a != nil {
 		a.unnamed(ACLUser).Perm, a.groupClass().Perm, a.unnamed(ACLOther).Perm = mode>>6&7, mode>>3&7, mode&7
 	}
 	return a
@@ -133,6 +138,7 @@ func (a ACL) Plain(mode uint32) uint32 {
 	if a == nil {
 		return mode
 	}
+
 	mask := mode >> 3 & 7
 	group, other := a.unnamed(ACLGroup).Perm&mask, mode&7
 	for _, e := range a {
@@ -157,14 +163,17 @@ func (a ACL) Allows(who Identity, owner, group string, want uint32) bool {
 	if who.User == owner {
 		return a.unnamed(ACLUser).Perm&want == want
 	}
-	mask, member := a.groupClass().Perm, false
+
+	mask := a.groupClass().Perm
+	member := false
 	for _, e := range a {
 		gives := e.Perm&mask&want == want
 		switch {
 		case e.Class == ACLUser && e.Name != "" && e.Name == who.User:
 			return gives
 		case e.Class == ACLGroup && who.MemberOf(cmp.Or(e.Name, group)):
-			if member = true; gives {
+			member = true
+			if gives {
 				return true
 			}
 		}

@@ -14,6 +14,7 @@ func TestParseACLRefuses(t *testing.T) {
 	for i := range MaxACLEntries {
 		long += fmt.Sprintf(",user:%d:r--", i)
 	}
+
 	for why, text := range map[string]string{
 		"empty":             "",
 		"no others":         "user::rw-,group::r--",
@@ -36,6 +37,7 @@ func TestACLAllows(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, c := range []struct {
 		why     string
 		who     Identity
@@ -64,11 +66,13 @@ func TestPlainGivesNoMore(t *testing.T) {
 		for i := range a {
 			a[i].Perm = rng.Uint32N(8)
 		}
+
 		who := Identity{
 			User:   []string{"owner", "ann", "bob"}[rng.IntN(3)],
 			Groups: []string{"staff", "guests"}[rng.IntN(2) : 1+rng.IntN(2)],
 		}
-		mode, want := a.Plain(a.Mode()), rng.Uint32N(8)
+		mode := a.Plain(a.Mode())
+		want := rng.Uint32N(8)
 		if plain.WithMode(mode).Allows(who, "owner", "staff", want) && !a.Allows(who, "owner", "staff", want) {
 			t.Fatalf("mode %o gives %v permissions %o, and %v does not", mode, who, want, a)
 		}
@@ -80,6 +84,7 @@ func TestPlainGivesNoMore(t *testing.T) {
 func FuzzParseACL(f *testing.F) {
 	f.Add(plainList, uint32(0o751))
 	f.Add(plainList+",mask::r--,group:a b:rwx", uint32(0o4070))
+
 	f.Fuzz(func(t *testing.T, text string, mode uint32) {
 		a, err := ParseACL(text)
 		if err != nil {

@@ -33,7 +33,7 @@ func TestParsePath(t *testing.T) {
 		{strings.Repeat("/"+long, MaxPathBytes/MaxNameBytes+1), "", NameTooLong},
 	} {
 		got, err := ParsePath(c.text)
-		if got != c.want || err != nil && KindOf(err) != c.kind || err == nil && c.kind != 0 {
+		if got != c.want || (err != nil && KindOf(err) != c.kind) || (err == nil && c.kind != 0) {
 			t.Errorf("ParsePath(%.40q) = %.40q, %v; want %.40q, %v", c.text, got, err, c.want, c.kind)
 		}
 	}
@@ -43,19 +43,23 @@ func FuzzParsePath(f *testing.F) {
 	for _, s := range []string{"/", "/a/b", "//", "/../x", "/\xff", "/a\x00"} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, text string) {
 		p, err := ParsePath(text)
 		if err != nil {
 			return
 		}
+
 		again, err := ParsePath(string(p))
 		if err != nil || again != p {
 			t.Fatalf("%q is not a fixed point: %q %v", p, again, err)
 		}
+
 		rebuilt := Root
 		for _, name := range p.Components() {
 			rebuilt = rebuilt.Join(name)
 		}
+
 		if rebuilt != p || p.Depth() != len(p.Components()) || !p.Parent().Contains(p) || !Root.Contains(p) {
 			t.Fatalf("%q: components %q, depth %d, parent %q", p, p.Components(), p.Depth(), p.Parent())
 		}
@@ -101,6 +105,7 @@ func TestErrorKeepsKindThroughWrapping(t *testing.T) {
 		errors.Is(wrapped, &Error{Kind: NotEmpty}) {
 		t.Errorf("kind lost: %v", wrapped)
 	}
+
 	if got := Wrap(base, "copy", "/g").Error(); got != `copy "/g": not found: open "/f": no such file` {
 		t.Errorf("message %q", got)
 	}
@@ -120,6 +125,7 @@ func TestKindOfContextErrors(t *testing.T) {
 			t.Errorf("%v: kind %v, want %v", err, got, want)
 		}
 	}
+
 	if !NotLeader.Retryable() || NotFound.Retryable() {
 		t.Error("retryable kinds are wrong")
 	}
@@ -134,11 +140,13 @@ func TestTypesParseTheirNames(t *testing.T) {
 			t.Errorf("write type %d: %v %v", i, w, err)
 		}
 	}
+
 	for i := range 3 {
 		if r, err := ParseReadType(ReadType(i).String()); err != nil || r != ReadType(i) {
 			t.Errorf("read type %d: %v %v", i, r, err)
 		}
 	}
+
 	if _, err := ParseTTLAction("EXPLODE"); !IsKind(err, InvalidArgument) ||
 		!strings.Contains(err.Error(), "DELETE, FREE") {
 		t.Errorf("unknown action: %v", err)

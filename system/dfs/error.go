@@ -103,6 +103,7 @@ func (e *Error) Is(target error) bool {
 	case fs.ErrInvalid:
 		return e.Kind == InvalidArgument
 	}
+
 	t, ok := target.(*Error)
 	return ok && t.Kind == e.Kind && t.Op == "" && t.Path == ""
 }
@@ -119,11 +120,13 @@ func Wrap(err error, op, path string) error {
 	if err == nil {
 		return nil
 	}
+
 	var e *Error
 	if errors.As(err, &e) {
 		if e.Op == op && e.Path == path {
 			return err
 		}
+
 		detail := e.Detail
 		switch {
 		case e.Path != "" && e.Path != path:

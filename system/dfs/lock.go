@@ -22,7 +22,7 @@ func (l Lock) Excludes(o Lock) bool {
 // clients conflict even if their ranges are disjoint, because each client publishes a whole
 // version and would overwrite the other's changes.
 func (l Lock) ExcludesRemote(o Lock) bool {
-	return l.Excludes(o) || l.Flock == o.Flock && l.Exclusive && o.Exclusive
+	return l.Excludes(o) || (l.Flock == o.Flock && l.Exclusive && o.Exclusive)
 }
 
 // HeldLock is a lock and its holder.

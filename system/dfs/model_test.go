@@ -25,6 +25,7 @@ func TestKindsAreAppendOnly(t *testing.T) {
 	if len(fixed) != len(kindNames) {
 		t.Errorf("%d kinds and %d names", len(fixed), len(kindNames))
 	}
+
 	seen := map[string]bool{}
 	for i, k := range fixed {
 		if int(k) != i || seen[k.String()] || k.String() == "" {
@@ -35,9 +36,11 @@ func TestKindsAreAppendOnly(t *testing.T) {
 			t.Errorf("%v: retryable %v", k, k.Retryable())
 		}
 	}
+
 	if got := Kind(1000).String(); got != "kind 1000" {
 		t.Errorf("a kind of a newer build is %q", got)
 	}
+
 	for i, name := range [][]string{readTypeNames, writeTypeNames, persistNames, ttlNames} {
 		want := [][]string{
 			{"CACHE", "CACHE_PROMOTE", "NO_CACHE"}, {"CACHE_THROUGH", "MUST_CACHE", "THROUGH", "ASYNC_THROUGH"},
@@ -47,6 +50,7 @@ func TestKindsAreAppendOnly(t *testing.T) {
 			t.Errorf("the numbers of %v changed their names to %v", want, name)
 		}
 	}
+
 	if got := WriteType(99).String(); got != "type 99" {
 		t.Errorf("a type of a newer build is %q", got)
 	}
@@ -76,6 +80,7 @@ func TestWrapKeepsTheCause(t *testing.T) {
 				}
 			}
 		}
+
 		var e *Error
 		if !IsKind(err, kind) || !errors.Is(err, root) || !errors.As(err, &e) || e.Leader != root.Leader ||
 			!strings.Contains(DetailOf(err), "the root's words") {
@@ -88,12 +93,14 @@ func TestWrapKeepsTheCause(t *testing.T) {
 			t.Fatalf("wrapping with the same operation and path changed the error: %v", again)
 		}
 	}
+
 	if errors.Is(Errorf(NotFound, "a", "/b", ""), &Error{Kind: NotFound, Op: "a"}) {
 		t.Error("a target with an operation matches by kind alone")
 	}
 	if Wrap(nil, "a", "b") != nil || IsKind(nil, Unknown) {
 		t.Error("nil became an error")
 	}
+
 	for cause, kind := range map[error]Kind{
 		context.Canceled: Canceled, context.DeadlineExceeded: DeadlineExceeded, errors.New("x"): Unknown,
 	} {
@@ -102,6 +109,7 @@ func TestWrapKeepsTheCause(t *testing.T) {
 			t.Errorf("%v became %v", cause, err)
 		}
 	}
+
 	if got := DetailOf(errors.New("plain")); got != "plain" {
 		t.Errorf("a plain error's reason is %q", got)
 	}
@@ -136,8 +144,10 @@ func TestParsePathAgainstModel(t *testing.T) {
 		for i := range b {
 			b[i] = letters[rnd.IntN(len(letters))]
 		}
+
 		text := string(b)
-		want, good := "/", strings.HasPrefix(text, "/")
+		want := "/"
+		good := strings.HasPrefix(text, "/")
 		for _, part := range strings.Split(text, "/") {
 			if part == "" {
 				continue
@@ -145,6 +155,7 @@ func TestParsePathAgainstModel(t *testing.T) {
 			good = good && part != "." && part != ".." && !strings.Contains(part, "\x00") && utf8.ValidString(part)
 			want = path.Join(want, part)
 		}
+
 		got, err := ParsePath(text)
 		if (err == nil) != good || (good && string(got) != want) {
 			t.Fatalf("%q: %q, %v; the model says %q, %v", text, got, err, want, good)
@@ -193,6 +204,7 @@ func TestBlocksCover(t *testing.T) {
 			}
 		}
 	}
+
 	for _, size := range []int64{0, -1, math.MinInt64} {
 		if n := (&FileStatus{BlockSize: size, Length: 5}).Blocks(); n != 0 {
 			t.Errorf("blocks of %d bytes: %d", size, n)
@@ -214,9 +226,11 @@ func TestIDStringsAreUnique(t *testing.T) {
 			}
 		}
 	}
+
 	if got := (BlockID{FileVersion{7, 2}, 3}).String(); got != "7.2/3" {
 		t.Errorf("got %s", got)
 	}
+
 	s := &FileStatus{ID: 7, Version: 2, Type: TypeDirectory}
 	if s.File() != (FileVersion{7, 2}) || !s.IsDir() {
 		t.Errorf("a status's key is %v", s.File())
@@ -234,6 +248,7 @@ func TestIdentities(t *testing.T) {
 			t.Errorf("%q with the owner %q: %v", tt.user, tt.owner, got)
 		}
 	}
+
 	id := Identity{User: "ann", Groups: []string{"dev", "ops"}}
 	for group, want := range map[string]bool{"dev": true, "ops": true, "ann": false, "de": false, "": false} {
 		if id.MemberOf(group) != want {

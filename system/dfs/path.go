@@ -33,6 +33,7 @@ func ParsePath(text string) (Path, error) {
 	if !strings.HasPrefix(text, "/") {
 		return "", Errorf(InvalidArgument, "parse path", text, "it is not absolute: begin it with /")
 	}
+
 	var parts []string
 	for part := range strings.SplitSeq(text, "/") {
 		if part == "" {
@@ -43,6 +44,7 @@ func ParsePath(text string) (Path, error) {
 		}
 		parts = append(parts, part)
 	}
+
 	clean := "/" + strings.Join(parts, "/")
 	if len(clean) > MaxPathBytes {
 		return "", Errorf(NameTooLong, "parse path", clip(text), "%d bytes, the limit is %d", len(clean), MaxPathBytes)
@@ -55,6 +57,7 @@ func isClean(text string) bool {
 	if len(text) < 2 || text[0] != '/' || len(text) > MaxPathBytes || !utf8.ValidString(text) {
 		return false
 	}
+
 	for rest := text[1:]; ; {
 		name, after, more := strings.Cut(rest, "/")
 		if name == "" || name == "." || name == ".." || len(name) > MaxNameBytes || strings.IndexByte(name, 0) >= 0 {

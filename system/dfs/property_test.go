@@ -34,6 +34,7 @@ func TestPathAlgebra(t *testing.T) {
 		if string(p.Parent()) != path.Dir(string(p)) {
 			t.Fatalf("%q: parent %q", p, p.Parent())
 		}
+
 		under := false
 		for at := q; ; at = at.Parent() {
 			under = under || at == p
@@ -41,9 +42,11 @@ func TestPathAlgebra(t *testing.T) {
 				break
 			}
 		}
+
 		if p.Contains(q) != under {
 			t.Fatalf("%q contains %q: %v, want %v", p, q, p.Contains(q), under)
 		}
+
 		if under {
 			back, err := ParsePath(string(p) + "/" + p.Relative(q))
 			if err != nil || back != q {
@@ -62,11 +65,13 @@ func TestParsePathAgrees(t *testing.T) {
 		for range rnd.IntN(8) {
 			text.WriteString(pieces[rnd.IntN(len(pieces))])
 		}
+
 		s := text.String()
 		slow, slowErr := ParsePath(s + "/") // A trailing slash forces the general path.
 		if s == "" {
 			continue
 		}
+
 		fast, err := ParsePath(s)
 		if fast != slow || KindOf(err) != KindOf(slowErr) || (err == nil) != (slowErr == nil) {
 			t.Fatalf("%q: %q, %v; with a slash: %q, %v", s, fast, err, slow, slowErr)
@@ -83,7 +88,7 @@ func TestCheckName(t *testing.T) {
 		strings.Repeat("ü", 127): Unknown,
 	} {
 		err := CheckName(name)
-		if KindOf(err) != want && want != Unknown || (err == nil) != (want == Unknown) {
+		if (KindOf(err) != want && want != Unknown) || (err == nil) != (want == Unknown) {
 			t.Errorf("%.20q: %v, want %v", name, err, want)
 		}
 		if err == nil && Root.Join(name).Name() != name {
@@ -127,6 +132,7 @@ func TestWrapKeeps(t *testing.T) {
 			Kind: Kind(rnd.IntN(25)), Op: "call", Path: "x:1", Detail: "d", Leader: "y:2", Err: cause,
 		}
 		kind := KindOf(err)
+
 		for range rnd.IntN(5) {
 			switch rnd.IntN(3) {
 			case 0:
@@ -137,12 +143,14 @@ func TestWrapKeeps(t *testing.T) {
 				err = Wrap(err, "call", "x:1")
 			}
 		}
+
 		var e *Error
 		if KindOf(err) != kind || !errors.As(err, &e) || e.Leader != "y:2" || !errors.Is(err, context.Canceled) ||
 			!strings.Contains(DetailOf(err), "d") {
 			t.Fatalf("lost something: %v (%+v)", err, e)
 		}
 	}
+
 	if DetailOf(errors.New("plain")) != "plain" {
 		t.Error("DetailOf does not return a plain error's text")
 	}

@@ -16,9 +16,9 @@ func ClampTime(t time.Time) time.Time {
 	// Compare seconds first, because Before and After overflow for the largest values that
 	// time.Unix accepts.
 	switch seconds := t.Unix(); {
-	case seconds < MinTime.Unix() || seconds == MinTime.Unix() && t.Before(MinTime):
+	case seconds < MinTime.Unix() || (seconds == MinTime.Unix() && t.Before(MinTime)):
 		return MinTime
-	case seconds > MaxTime.Unix() || seconds == MaxTime.Unix() && t.After(MaxTime):
+	case seconds > MaxTime.Unix() || (seconds == MaxTime.Unix() && t.After(MaxTime)):
 		return MaxTime
 	}
 	return t

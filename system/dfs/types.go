@@ -305,6 +305,7 @@ func (u Unmappable) Errors() []error {
 		errs = append(errs, Errorf(UnsupportedFeature, op, strings.ToValidUTF8(string(u.Dir.Join(e.Name)), "\uFFFD"),
 			"%s: rename or remove it in the under store", e.Reason))
 	}
+
 	if more := u.Count - int64(len(u.Entries)); more > 0 {
 		errs = append(errs,
 			Errorf(UnsupportedFeature, op, string(u.Dir), "%d more entries of this directory have no path either",

@@ -64,6 +64,7 @@ func (c *stallConn) Close() error {
 	if !ok || !c.reads || tcp.CloseWrite() != nil || !lingering.TryAcquire(1) {
 		return c.Conn.Close()
 	}
+
 	timer := time.AfterFunc(lingerTimeout, func() { _ = tcp.Close() })
 	go func() {
 		defer lingering.Release(1)

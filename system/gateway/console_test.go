@@ -69,11 +69,13 @@ func TestConsole(t *testing.T) {
 	f.ok(err)
 	f.ok(admin.For(f.root).Mount(f.ctx,
 		admin.Mount{Path: "/million", URI: "synthetic://" + spec, ReadOnly: true, SyncInterval: -1}))
+
 	load.Go(func() { // The script's first tests do not need the import.
 		if _, err := f.root.LoadMetadata(ctx, "/million", true); err != nil {
 			t.Error(err)
 		}
 	})
+
 	names := map[int64]string{}
 	for _, i := range []int64{0, 100, 200, 777_777, 999_990, 999_999} {
 		names[i] = million.File(i).Name
@@ -81,6 +83,7 @@ func TestConsole(t *testing.T) {
 
 	faults := httptest.NewServer(f.faults())
 	defer faults.Close()
+
 	cluster, err := json.Marshal(map[string]any{
 		"url": "http://" + f.gateway.REST, "faults": faults.URL, "hostile": hostileNames, "million": names,
 		"root": f.newUser("root").token.Secret, "alice": f.alice.token.Secret,
@@ -99,15 +102,18 @@ func (f *fixture) populate() {
 		f.ok(os.WriteFile(path, nil, 0o644))
 		f.ok(os.Truncate(path, length))
 	}
+
 	store := f.TempDir()
 	for i := range shards {
 		sparse(fmt.Sprintf("%s/imagenet/train-%05d.tar", store, i), shardBytes)
 	}
+
 	for name, files := range map[string]int{"coco": 5, "librispeech": 40, "wikipedia": 12} {
 		for i := range files {
 			sparse(fmt.Sprintf("%s/%s/part-%05d.parquet", store, name, i), 3<<20)
 		}
 	}
+
 	sparse(store+"/embeddings.npy", 18<<20)
 	sparse(store+"/labels.csv", 1_300_000)
 	sparse(store+"/manifest.json", 48_000)
@@ -121,6 +127,7 @@ func (f *fixture) populate() {
 	for _, name := range hostileNames {
 		f.ok(f.root.WriteFile(f.ctx, "/data/hostile/"+name[0]+"/"+name[0], []byte("x"), client.WithParents()))
 	}
+
 	f.ok(f.root.WriteFile(f.ctx, "/data/weights.bin", random(2, 18<<20), client.WithWriteType(dfs.WriteThrough)))
 	f.ok(f.root.Mkdir(f.ctx, "/data/empty"))
 	f.ok(f.root.Mkdir(f.ctx, "/data/private", client.WithMode(0o700)))
@@ -144,13 +151,15 @@ func (f *fixture) populate() {
 // ignores errors, which the faults cause.
 func (f *fixture) train(ctx context.Context) {
 	popular := rand.NewZipf(rand.New(rand.NewPCG(1, 1)), 1.3, 3, shards-1)
-	checkpoint, tick := random(1, 4<<20), time.Tick(200*time.Millisecond)
+	checkpoint := random(1, 4<<20)
+	tick := time.Tick(200 * time.Millisecond)
 	for step := 0; ; step++ {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick:
 		}
+
 		shard := fmt.Sprintf("/datasets/imagenet/train-%05d.tar", popular.Uint64())
 		if file, err := f.root.Open(ctx, shard); err == nil {
 			_, _ = file.WriteTo(io.Discard)
@@ -178,9 +187,11 @@ func (f *fixture) faults() http.Handler {
 		_, err := io.WriteString(w, n.Name)
 		return err
 	}
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
+
 		var err error
 		switch r.URL.Path {
 		case "/kill-leader":
@@ -203,6 +214,7 @@ func (f *fixture) faults() http.Handler {
 		default:
 			err = fmt.Errorf("there is no fault %s", r.URL.Path)
 		}
+
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 		}

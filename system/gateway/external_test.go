@@ -46,7 +46,8 @@ func (f *fixture) command(u user, name string, args ...string) *exec.Cmd {
 func (f *fixture) succeeds(cmd *exec.Cmd) {
 	f.Helper()
 	out, err := cmd.CombinedOutput()
-	if f.Logf("%s", out); err != nil {
+	f.Logf("%s", out)
+	if err != nil {
 		f.Errorf("%s: %v", cmd, err)
 	}
 }
@@ -76,6 +77,7 @@ func TestSchemathesis(t *testing.T) {
 	dir := tools(t, "test-rest")
 	f := start(t, 1)
 	f.put("file", []byte("content"))
+
 	// The superuser's run leaves out mounting, which could expose this machine's files to the other
 	// requests.
 	for name, more := range map[string][]string{"alice": nil, "root": {"--exclude-operation-id", "mount"}} {
@@ -99,6 +101,7 @@ func TestS3Suite(t *testing.T) {
 	out, _ := f.command(root, testenv.Versitygw(t), "test", "--access", root.key.ID,
 		"--secret", root.key.Secret,
 		"--endpoint", "http://"+f.gateway.S3, "full-flow").CombinedOutput() // It fails because of the exclusions.
+
 	lines := func(file string) []string {
 		text, err := os.ReadFile(filepath.Join("testdata", file))
 		f.ok(err)
@@ -106,22 +109,29 @@ func TestS3Suite(t *testing.T) {
 			return l == "" || l[0] == '#'
 		})
 	}
+
 	exclusions, pinned := lines("versitygw-exclusions.txt"), lines("versitygw-passes.txt")
 	var passed []string
 	failed := 0
 	for _, m := range regexp.MustCompile(`(PASS|FAIL) \x1b\[0m([^\s:]+)(.*)`).FindAllStringSubmatch(string(out), -1) {
 		if m[1] == "PASS" {
 			passed = append(passed, m[2])
-		} else if failed++; slices.Contains(pinned, m[2]) ||
-			!slices.ContainsFunc(exclusions, func(pattern string) bool {
-				matches, _ := path.Match(pattern, m[2])
-				return matches
-			}) {
-			t.Errorf("%s%.400s", m[2], m[3])
+		} else {
+			failed++
+			if slices.Contains(pinned, m[2]) ||
+				!slices.ContainsFunc(exclusions, func(pattern string) bool {
+					matches, _ := path.Match(pattern, m[2])
+					return matches
+				}) {
+				t.Errorf("%s%.400s", m[2], m[3])
+			}
 		}
 	}
+
 	t.Logf("%d tests passed, and %d failed", len(passed), failed)
-	if slices.Sort(passed); !slices.Equal(slices.Compact(passed), pinned) {
+	slices.Sort(passed)
+
+	if !slices.Equal(slices.Compact(passed), pinned) {
 		actual := filepath.Join(os.TempDir(), "versitygw-passes.txt")
 		f.ok(os.WriteFile(actual, []byte(strings.Join(slices.Compact(passed), "\n")+"\n"), 0o644))
 		t.Errorf("the passes differ from testdata/versitygw-passes.txt: see %s", actual)

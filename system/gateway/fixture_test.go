@@ -65,26 +65,31 @@ func startCluster(t *testing.T, timeout time.Duration, cfg testcluster.Config, s
 	cfg.Binary = testenv.Forebay(t)
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	t.Cleanup(cancel)
+
 	dir := t.TempDir()
 	f := &fixture{T: t, ctx: ctx, under: filepath.Join(dir, "under")}
 	f.ok(os.Mkdir(f.under, 0o755))
 	var err error
-	cfg.Dir, cfg.RootURI, cfg.TLS = dir, f.under, true
+	cfg.Dir = dir
+	cfg.RootURI = f.under
+	cfg.TLS = true
 	cfg.Env = append(cfg.Env, "FOREBAY_SECURITY_MOUNTS="+os.TempDir()+",s3://,http://,synthetic://")
 	f.cluster, err = testcluster.Start(cfg)
 	f.ok(err)
 	t.Cleanup(func() {
 		for _, n := range f.cluster.Nodes("") {
-			if log := n.Log(10_000); strings.Contains(log, "panic") || t.Failed() && n.Role == "gateway" {
+			if log := n.Log(10_000); strings.Contains(log, "panic") || (t.Failed() && n.Role == "gateway") {
 				t.Errorf("the log of %s:\n%s", n.Name, n.Log(60))
 			}
 		}
 		f.ok(f.cluster.Close())
 	})
+
 	f.ok(f.cluster.Ready(ctx))
 	f.root, err = f.cluster.Client(nil)
 	f.ok(err)
 	t.Cleanup(func() { _ = f.root.Close() })
+
 	f.ok(f.root.Mkdir(ctx, "/"+bucket, client.WithMode(0o777)))
 	f.store = auth.NewStore(f.root)
 	f.gateway, f.alice = f.addGateway("g1", settings...), f.newUser("alice")
@@ -92,7 +97,8 @@ func startCluster(t *testing.T, timeout time.Duration, cfg testcluster.Config, s
 }
 
 func (f *fixture) ok(err error) {
-	if f.Helper(); err != nil {
+	f.Helper()
+	if err != nil {
 		f.Fatal(err)
 	}
 }
@@ -116,15 +122,18 @@ func (f *fixture) mountS3() *remotestore.Store {
 	store, err := remotestore.Start(f.TempDir())
 	f.ok(err)
 	f.Cleanup(store.Close)
+
 	_, err = s3Client(store.Endpoint, remotestore.AccessKey, remotestore.SecretKey).CreateBucket(f.ctx,
 		&s3.CreateBucketInput{Bucket: new("remote")})
 	f.ok(err)
+
 	f.ok(admin.For(f.root).Mount(f.ctx, admin.Mount{
 		Path: "/remote", URI: "s3://remote", Shared: true, SyncInterval: time.Minute, Options: map[string]string{
 			"endpoint": store.Endpoint, "access_key": remotestore.AccessKey, "secret_key": remotestore.SecretKey,
 			"path_style": "true", "region": remotestore.Region,
 		},
 	}))
+
 	f.ok(f.root.SetAttr(f.ctx, "/remote", client.Attributes{Mode: new(uint32(0o777))}))
 	return store
 }
@@ -182,7 +191,8 @@ func codeOf(err error) string {
 
 // fails fails the test unless err has the S3 error code want.
 func (f *fixture) fails(want string, err error) {
-	if f.Helper(); codeOf(err) != want {
+	f.Helper()
+	if codeOf(err) != want {
 		f.Errorf("want the error %s, got %v", want, err)
 	}
 }
@@ -201,12 +211,15 @@ func (f *fixture) send(method, url string, body []byte, headers ...string) respo
 	f.Helper()
 	request, err := http.NewRequestWithContext(f.ctx, method, url, bytes.NewReader(body))
 	f.ok(err)
+
 	for i := 0; i < len(headers); i += 2 {
 		request.Header.Set(headers[i], headers[i+1])
 	}
+
 	r, err := http.DefaultClient.Do(request)
 	f.ok(err)
 	defer r.Body.Close()
+
 	text, err := io.ReadAll(r.Body)
 	f.ok(err)
 	return response{r, string(text)}

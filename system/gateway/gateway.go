@@ -76,6 +76,7 @@ func Start(cfg Config) (*Server, error) {
 	if cfg.Metrics == nil {
 		cfg.Metrics = metrics.New()
 	}
+
 	s := &Server{cfg: cfg, auth: auth.NewAuthenticator(auth.NewStore(cfg.Client), cfg.Masters, cfg.Audit)}
 	if err := errors.Join(s.startS3(), s.startREST()); err != nil {
 		return nil, errors.Join(err, s.Stop(context.Background()))
@@ -87,10 +88,13 @@ func (s *Server) startS3() (err error) {
 	if s.cfg.S3.Address == "" {
 		return nil
 	}
+
 	var l net.Listener
-	if l, s.s3URL, err = s.listen("gateway.s3.address", s.cfg.S3.Address, true); err != nil {
+	l, s.s3URL, err = s.listen("gateway.s3.address", s.cfg.S3.Address, true)
+	if err != nil {
 		return err
 	}
+
 	s.s3, err = s3api.Start(l, s3api.Config{
 		Client: s.cfg.Client, Auth: s.auth, WriteType: s.cfg.WriteType, Region: s.cfg.S3.Region,
 		Domain:       s.cfg.S3.Domain,
@@ -108,10 +112,13 @@ func (s *Server) startREST() (err error) {
 	if s.cfg.REST.Address == "" {
 		return nil
 	}
+
 	var l net.Listener
-	if l, s.restURL, err = s.listen("gateway.rest.address", s.cfg.REST.Address, false); err != nil {
+	l, s.restURL, err = s.listen("gateway.rest.address", s.cfg.REST.Address, false)
+	if err != nil {
 		return err
 	}
+
 	api, hdfs := rest.New(s.auth, s.cfg.Client, s.cfg.Masters, s.cfg.Version), webhdfs.New(s.auth)
 	running := make(chan struct{}, s.cfg.Requests)
 	s.http = &http.Server{
@@ -122,6 +129,7 @@ func (s *Server) startREST() (err error) {
 			if strings.HasPrefix(r.URL.Path, webhdfs.Prefix) {
 				serve, fail = hdfs.ServeHTTP, webhdfs.Fail
 			}
+
 			select {
 			case running <- struct{}{}:
 				defer func() { <-running }()
@@ -131,6 +139,7 @@ func (s *Server) startREST() (err error) {
 			}
 		}),
 	}
+
 	s.http.Handler = console.Wrap(s.http.Handler)
 	go func() { _ = s.http.Serve(l) }() // Serve returns when Stop is called.
 	return nil
@@ -153,14 +162,17 @@ func (s *Server) listen(key, address string, limitReads bool) (_ net.Listener, u
 		return nil, "", dfs.Errorf(dfs.InvalidArgument, "listen on", address, "%s is not a loopback address, so data "+
 			"and tokens would cross the network unencrypted: set gateway.tls.cert, or accept that with --insecure", key)
 	}
+
 	l, err := net.Listen("tcp", address)
 	if err != nil {
 		return nil, "", dfs.Errorf(dfs.Unavailable, "start gateway", address, "%v: set %s to a free port", err, key)
 	}
+
 	l = netutil.LimitListener(stallListener{l, s.cfg.Timeout, limitReads}, maxConnections)
 	if certificate == nil {
 		return l, "http://" + l.Addr().String(), nil
 	}
+
 	return tls.NewListener(l, &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		return certificate.Get(), nil
 	}}), "https://" + l.Addr().String(), nil

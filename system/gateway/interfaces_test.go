@@ -34,6 +34,7 @@ func TestEveryInterfaceReadsEveryOther(t *testing.T) {
 			func() ([]byte, error) { return []byte(f.call(root, read, nil).body), nil },
 		}
 	}
+
 	ways := map[string]way{
 		"Go": {
 			func(data []byte) { f.ok(f.root.WriteFile(f.ctx, "/data/f", data)) },
@@ -50,6 +51,7 @@ func TestEveryInterfaceReadsEveryOther(t *testing.T) {
 		"REST":    viaHTTP("PUT /api/v1/files?path=/data/f", 204, "GET /api/v1/files?path=/data/f"),
 		"WebHDFS": viaHTTP("PUT /webhdfs/v1/data/f?op=CREATE&overwrite=true", 201, "GET /webhdfs/v1/data/f?op=OPEN"),
 	}
+
 	if device, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0); err != nil || device.Close() != nil || os.Geteuid() != 0 {
 		t.Log("POSIX is left out: it needs root and /dev/fuse")
 	} else {
@@ -61,6 +63,7 @@ func TestEveryInterfaceReadsEveryOther(t *testing.T) {
 			func() ([]byte, error) { return os.ReadFile(mount.Point() + "/data/f") },
 		}
 	}
+
 	seed := byte(0)
 	for writer, w := range ways {
 		for _, size := range []int{3<<20 + 17, 0, 1000} {
@@ -126,7 +129,8 @@ func TestConditionalPutsHaveOneWinner(t *testing.T) {
 		op := porcupine.Operation{Input: in, Call: int64(time.Since(began))}
 		if in.value == "" {
 			data, err := get(f.ctx, c, bucket, in.key)
-			if out = string(data); err != nil && codeOf(err) != "NoSuchKey" {
+			out = string(data)
+			if err != nil && codeOf(err) != "NoSuchKey" {
 				return unknown
 			}
 		} else {
@@ -134,28 +138,39 @@ func TestConditionalPutsHaveOneWinner(t *testing.T) {
 				Bucket: new(bucket), Key: &in.key, Body: strings.NewReader(in.value), IfNoneMatch: new("*"),
 			}
 			if in.old != "" {
-				put.IfNoneMatch, put.IfMatch = nil, new(fmt.Sprintf(`"%x"`, md5.Sum([]byte(in.old))))
+				put.IfNoneMatch = nil
+				put.IfMatch = new(fmt.Sprintf(`"%x"`, md5.Sum([]byte(in.old))))
 			}
+
 			err := errorOf(c.PutObject(f.ctx, put))
-			if out = map[string]string{
+			out = map[string]string{
 				"": won, "PreconditionFailed": lost, "ConditionalRequestConflict": contended,
-			}[codeOf(err)]; out == "" {
+			}[codeOf(err)]
+			if out == "" {
 				t.Log(err)
 				out = unknown
 			}
 		}
-		if op.Output, op.Return = out, int64(time.Since(began)); out == unknown {
+
+		op.Output = out
+		op.Return = int64(time.Since(began))
+		if out == unknown {
 			op.Return = math.MaxInt64
 		}
+
 		mu.Lock()
 		defer mu.Unlock()
+
 		history = append(history, op)
 		return out
 	}
+
 	const rounds, racers = 90, 6
 	for round := range rounds {
 		key := fmt.Sprint("table/", round/3) // Each key is created once, and replaced twice.
-		old, leader, outcomes := do(clients[0], swap{key: key}), f.cluster.Leader(f.ctx), make(chan string, racers)
+		old := do(clients[0], swap{key: key})
+		leader := f.cluster.Leader(f.ctx)
+		outcomes := make(chan string, racers)
 		var racing sync.WaitGroup
 		for i := range racers {
 			racing.Go(func() {
@@ -163,27 +178,34 @@ func TestConditionalPutsHaveOneWinner(t *testing.T) {
 				do(clients[(i+1)%2], swap{key: key})
 			})
 		}
+
 		kill := round%10 == 5 && leader != nil
 		if kill {
 			<-time.After(time.Duration(round/10) * time.Millisecond) // so that the kills hit different steps
 			leader.Kill()
 		}
+
 		racing.Wait()
 		counts := map[string]int{}
 		for range racers {
 			counts[<-outcomes]++
 		}
+
 		if counts[won] > 1 || counts[won]+counts[unknown] == 0 {
 			t.Errorf("round %d: %v", round, counts)
 		}
 		if kill {
 			f.ok(leader.Start())
-			testenv.UntilWithin(f, time.Minute, "the old leader has caught up", func() bool { return f.cluster.CaughtUp(f.ctx, leader) })
+			testenv.UntilWithin(f, time.Minute, "the old leader has caught up", func() bool {
+				return f.cluster.CaughtUp(f.ctx, leader)
+			})
 		}
 	}
+
 	if result := porcupine.CheckOperationsTimeout(objectModel, history, time.Minute); result != porcupine.Ok {
 		t.Fatalf("the history is %s:\n%+v", result, history)
 	}
+
 	t.Logf("%d operations are linearizable", len(history))
 	history = append(history,
 		porcupine.Operation{Input: swap{"table/0", "", "second"}, Output: won, Return: math.MaxInt64})

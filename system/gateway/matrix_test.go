@@ -38,15 +38,18 @@ func TestSecurityMatrix(t *testing.T) {
 	revoked, root := f.newUser("mallory"), f.newUser("root")
 	f.ok(f.store.AddRevocation(f.ctx, "user/mallory"))
 	invalid := []string{"", f.alice.token.ID + ".wrong", revoked.token.Secret, "not.a.jwt"}
+
 	call := func(method, url, token string) (int, string) {
 		request, err := http.NewRequestWithContext(f.ctx, method, "http://"+url, nil)
 		f.ok(err)
 		if token != "" {
 			request.Header.Set("Authorization", "Bearer "+token)
 		}
+
 		response, err := http.DefaultClient.Do(request)
 		f.ok(err)
 		defer response.Body.Close()
+
 		body, err := io.ReadAll(response.Body)
 		f.ok(err)
 		return response.StatusCode, string(body)
@@ -57,23 +60,28 @@ func TestSecurityMatrix(t *testing.T) {
 	}
 	_, description := call("GET", f.gateway.REST+"/api/v1/openapi.json", "")
 	f.ok(json.Unmarshal([]byte(description), &api))
+
 	for path, methods := range api.Paths {
 		for method, op := range methods {
-			url, method := f.gateway.REST+strings.NewReplacer("{", "", "}", "").Replace(path), strings.ToUpper(method)
+			url := f.gateway.REST + strings.NewReplacer("{", "", "}", "").Replace(path)
+			method := strings.ToUpper(method)
 			access := "users"
 			if status, _ := call(method, url, ""); status != http.StatusUnauthorized {
 				access, url = "anyone", url+"?path=/data/private" // Only public paths are served.
 			} else if status, _ := call(method, url, f.alice.token.Secret); status == http.StatusForbidden {
 				access = "superuser"
 			}
+
 			if !slices.Contains(restAccess[access], op.OperationID) {
 				t.Errorf("%s is open to %s, but restAccess does not say so", op.OperationID, access)
 			}
+
 			for _, token := range invalid {
 				if status, body := call(method, url, token); status != http.StatusUnauthorized {
 					t.Errorf("%s with the token %q: %d %s", op.OperationID, token, status, body)
 				}
 			}
+
 			if status, body := call(method, url, root.token.Secret); status == 401 || status == 403 {
 				t.Errorf("%s as the superuser: %d %s", op.OperationID, status, body)
 			}
@@ -88,6 +96,7 @@ func TestSecurityMatrix(t *testing.T) {
 				t.Errorf("WebHDFS %s with the token %q: %d %s", op, token, status, body)
 			}
 		}
+
 		if status, body := call(method, url, f.alice.token.Secret); status == http.StatusUnauthorized {
 			t.Errorf("WebHDFS %s as a user: %d %s", op, status, body)
 		}
@@ -109,6 +118,7 @@ func TestSecurityMatrix(t *testing.T) {
 			}
 		}
 	}
+
 	for _, key := range []auth.Credential{revoked.key, {ID: f.alice.key.ID, Secret: "wrong"}} {
 		if _, err := s3Client("http://"+f.gateway.S3, key.ID, key.Secret).ListBuckets(f.ctx, nil); err == nil {
 			t.Errorf("S3 accepts the key %s of %q", key.ID, key.User)

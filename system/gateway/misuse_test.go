@@ -30,6 +30,7 @@ func (f *fixture) signed(line string, headers ...string) response {
 	r.Header.Set("X-Amz-Content-Sha256", payload)
 	key := aws.Credentials{AccessKeyID: f.alice.key.ID, SecretAccessKey: f.alice.key.Secret}
 	f.ok(v4.NewSigner().SignHTTP(f.ctx, key, r, payload, "s3", "us-east-1", time.Now()))
+
 	for name := range r.Header {
 		headers = append(headers, name, r.Header.Get(name))
 	}
@@ -42,6 +43,7 @@ func TestUnknownOperations(t *testing.T) {
 	f := start(t, 1)
 	old := f.put("k", []byte("outdated"))
 	current := f.put("k", []byte("original"))
+
 	for _, line := range []string{
 		"PUT /data/k?encryption", "PUT /data/k?annotation&annotationName=a", "PUT /data/k?versionId=3",
 		"DELETE /data/k?acl",
@@ -49,6 +51,7 @@ func TestUnknownOperations(t *testing.T) {
 	} {
 		f.expect(f.signed(line), 501, "NotImplemented")
 	}
+
 	f.expect(f.signed("PUT /data/k", "Content-Range", "bytes 2-5/10"), 501)
 	f.expect(f.call(f.alice, "PUT /api/v1/files?path=/data/k", nil, "Content-MD5", "AAAA"), 400)
 	f.expect(f.call(f.alice, "PUT /api/v1/xattrs?path=/data/k&name=forebay.content.etag", []byte(`{"value": "AA=="}`),
@@ -67,6 +70,7 @@ func TestPrivateFilesStayPrivate(t *testing.T) {
 	f.expect(f.signed("DELETE /data/private/a"), 204)
 	f.put("private/b", nil)
 	f.fails("AccessDenied", errorOf(get(f.ctx, bob, bucket, "private/b")))
+
 	for _, line := range []string{
 		"PUT /api/v1/files?path=/data/k&mode=600", "PUT /webhdfs/v1/data/k?op=CREATE&overwrite=true&permission=600",
 	} {
@@ -84,9 +88,11 @@ func TestUnseenChanges(t *testing.T) {
 	c := f.alice.s3(f.gateway)
 	f.put("source", []byte("old"))
 	f.ok(errorOf(c.ListObjectsV2(f.ctx, &s3.ListObjectsV2Input{Bucket: new(bucket)})))
+
 	for _, name := range []string{"source", "unseen"} {
 		f.ok(os.WriteFile(filepath.Join(f.under, bucket, name), []byte("newer"), 0o644))
 	}
+
 	in := &s3.CopyObjectInput{Bucket: new(bucket), Key: new("copy"), CopySource: new(bucket + "/source")}
 	f.fails("SlowDown", errorOf(c.CopyObject(f.ctx, in)))
 	f.ok(errorOf(c.CopyObject(f.ctx, in)))

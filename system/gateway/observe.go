@@ -21,22 +21,29 @@ func (s *Server) observe(next http.HandlerFunc) http.HandlerFunc {
 	api := s.cfg.Metrics.Part("gateway_rest").Requests("REST requests", httpResults)
 	hdfs := s.cfg.Metrics.Part("gateway_webhdfs").Requests("WebHDFS requests", httpResults)
 	return func(w http.ResponseWriter, r *http.Request) {
-		began, recorder, result := time.Now(), &statusRecorder{ResponseWriter: w}, "aborted"
+		began := time.Now()
+		recorder := &statusRecorder{ResponseWriter: w}
+		result := "aborted"
 		ctx, span := tracing.Begin(r.Context(), s.cfg.Tracer, r.Method, r.Header.Get(tracing.Header))
 		r = limitBodyStalls(w, r.WithContext(ctx), s.cfg.Timeout)
 		defer func() { // A handler aborts a response by panicking.
 			requests, operation := api, r.Pattern // set by the handler's http.ServeMux
 			if strings.HasPrefix(r.URL.Path, webhdfs.Prefix) {
-				requests, operation = hdfs, webhdfs.OperationOf(r)
+				requests = hdfs
+				operation = webhdfs.OperationOf(r)
 			}
+
 			operation = cmp.Or(operation, "other")
 			requests.Observe(operation, result, time.Since(began))
-			if span.SetName(operation); result < "500" {
+			span.SetName(operation)
+
+			if result < "500" {
 				span.End(nil)
 			} else {
 				span.End(errors.New(result))
 			}
 		}()
+
 		next(recorder, r)
 		result = strconv.Itoa(cmp.Or(recorder.status, http.StatusOK))
 	}

@@ -43,8 +43,10 @@ func TestRESTFiles(t *testing.T) {
 	if head := f.expect(call("HEAD", ""), 200); head.Header.Get("ETag") != etag || head.ContentLength != 10 {
 		t.Errorf("PUT returned the ETag %s, and HEAD %v", etag, head.Header)
 	}
+
 	f.expect(call("GET", "", "Range", "bytes=-3"), 206, "789")
 	f.expect(call("GET", "", "If-None-Match", etag), 304)
+
 	for _, r := range []response{
 		f.expect(call("GET", "", "Range", "bytes=10-"), 416),
 		f.expect(call("PUT", "x", "If-None-Match", "*"), 412),
@@ -59,6 +61,7 @@ func TestRESTFiles(t *testing.T) {
 			t.Errorf("the status %d has the type %q", r.StatusCode, got)
 		}
 	}
+
 	f.holds("/data/f", []byte("0123456789"))
 	next := f.expect(call("PUT", "0123456789", "If-Match", etag), 204).Header.Get("ETag")
 	f.expect(call("PUT", "stale", "If-Match", etag), 412)
@@ -86,11 +89,13 @@ func TestRESTMetadata(t *testing.T) {
 		step{"DELETE /files?path=/data/a", "", 409, "not-empty"},
 		step{"DELETE /files?path=/data/a&recursive=true", "", 204, ""},
 	)
+
 	var want, got []string
 	for i := range 6 {
 		want = append(want, fmt.Sprint("n &", i))
 		f.put(want[i], nil)
 	}
+
 	var page struct {
 		Items []struct{ Name string }
 		Next  string
@@ -101,6 +106,7 @@ func TestRESTMetadata(t *testing.T) {
 		f.ok(json.Unmarshal([]byte(r.body), &page))
 		got = append(got, page.Items[0].Name, page.Items[1].Name)
 	}
+
 	if !slices.Equal(got, want) {
 		t.Errorf("the pages have %q", got)
 	}
@@ -109,10 +115,12 @@ func TestRESTMetadata(t *testing.T) {
 // TestRESTAdministration checks mounts, jobs, policies and the cluster's state.
 func TestRESTAdministration(t *testing.T) {
 	f := start(t, 1)
-	root, dir := f.newUser("root"), t.TempDir()
+	root := f.newUser("root")
+	dir := t.TempDir()
 	f.ok(os.WriteFile(filepath.Join(dir, "f"), []byte("stored"), 0o644))
 	mount := fmt.Sprintf(`{"uri":%q,"readOnly":true}`, dir)
 	f.run(f.alice, "/api/v1", step{"POST /mounts?path=/m", mount, 403, ""}, step{"GET /cluster", "", 403, ""})
+
 	f.run(root, "/api/v1",
 		step{"POST /mounts?path=/m", mount, 201, ""},
 		step{"PUT /files?path=/m/g", "x", 403, "read-only"},
@@ -120,9 +128,11 @@ func TestRESTAdministration(t *testing.T) {
 		step{"GET /mounts", "", 200, `"syncInterval":"5s"`},
 		step{"POST /jobs", `{"kind":"load","paths":["/m"]}`, 201, `"id":1`},
 	)
+
 	testenv.UntilWithin(f, time.Minute, "the job is done", func() bool {
 		return strings.Contains(f.call(root, "GET /api/v1/jobs?finished=true", nil).body, `"state":"done"`)
 	})
+
 	f.run(root, "/api/v1",
 		step{"GET /jobs/1", "", 200, `"done":1`},
 		step{"POST /jobs/1/cancel", "", 409, ""},
@@ -140,7 +150,10 @@ func TestRESTAdministration(t *testing.T) {
 // TestRESTState checks the operations that the console displays.
 func TestRESTState(t *testing.T) {
 	f := start(t, 1)
-	root, master, worker := f.newUser("root"), f.cluster.Masters()[0], f.cluster.Nodes("worker")[0].Address
+	root := f.newUser("root")
+	master := f.cluster.Masters()[0]
+	worker := f.cluster.Nodes("worker")[0].Address
+
 	f.run(f.alice, "/api/v1",
 		step{"GET /whoami", "", 200, `{"name":"alice","groups":["alice"],"superuser":false}`},
 		step{"PUT /files?path=/data/d/f&parents=true", "12345", 204, ""},
@@ -149,9 +162,11 @@ func TestRESTState(t *testing.T) {
 		step{"POST /jobs", `{"kind":"setattr","paths":["/data/d"]}`, 422, "needs attributes"},
 		step{"POST /jobs", `{"kind":"setattr","paths":["/data/d"],"attributes":{"pinned":true}}`, 201, ""},
 	)
+
 	testenv.UntilWithin(f, time.Minute, "the job has pinned the file", func() bool {
 		return strings.Contains(f.call(f.alice, "GET /api/v1/status?path=/data/d/f", nil).body, `"pinned":true`)
 	})
+
 	f.run(root, "/api/v1",
 		step{"GET /whoami", "", 200, `"superuser":true`},
 		step{"POST /mounts?path=/m", `{"uri":"synthetic://100","readOnly":true}`, 201, ""},
@@ -214,6 +229,7 @@ func TestWebHDFS(t *testing.T) {
 		step{"DELETE /d?op=DELETE", "", 200, "false"},
 		step{"PUT /?op=CREATESNAPSHOT", "", 400, "UnsupportedOperationException"},
 	)
+
 	f.run(f.newUser("bob"), "/webhdfs/v1/data",
 		step{"GET /f?op=OPEN", "", 403, "AccessControlException"},
 		step{"GET /f?op=OPEN&doas=alice", "", 403, "AccessControlException"},

@@ -38,7 +38,10 @@ import (
 // TestS3Objects checks the life of an object with aws-sdk-go-v2.
 func TestS3Objects(t *testing.T) {
 	f := start(t, 1)
-	c, b, key, data := f.alice.s3(f.gateway), new(bucket), new("a/b c+%é/d"), random(1, 3<<20+5)
+	c := f.alice.s3(f.gateway)
+	b := new(bucket)
+	key := new("a/b c+%é/d")
+	data := random(1, 3<<20+5)
 	put, err := c.PutObject(f.ctx, &s3.PutObjectInput{
 		Bucket: b, Key: key, Body: bytes.NewReader(data), ContentType: new("text/x-test"), Tagging: new("k=v"),
 		Metadata: map[string]string{"origin": "test"}, IfNoneMatch: new("*"),
@@ -50,9 +53,11 @@ func TestS3Objects(t *testing.T) {
 	if stored, err := os.ReadFile(filepath.Join(f.under, bucket, *key)); !bytes.Equal(stored, data) {
 		t.Errorf("the under store has %d bytes: %v", len(stored), err)
 	}
+
 	f.ok(
 		errorOf(c.CopyObject(f.ctx,
 			&s3.CopyObjectInput{Bucket: b, Key: new("copy"), CopySource: new("data/a/b%20c%2B%25%C3%A9/d")})))
+
 	for _, key := range []*string{key, new("copy")} {
 		out, err := c.GetObject(f.ctx,
 			&s3.GetObjectInput{Bucket: b, Key: key, Range: new("bytes=1048570-1048580"), IfMatch: put.ETag})
@@ -63,6 +68,7 @@ func TestS3Objects(t *testing.T) {
 			t.Errorf("%s: got %d bytes, %+v", *key, len(got), out)
 		}
 	}
+
 	f.fails("PreconditionFailed",
 		errorOf(c.PutObject(f.ctx, &s3.PutObjectInput{Bucket: b, Key: key, IfNoneMatch: new("*")})))
 	f.fails("PreconditionFailed",
@@ -121,6 +127,7 @@ func TestS3MinioClient(t *testing.T) {
 		Transport: web, Region: "us-east-1",
 	})
 	f.ok(err)
+
 	for key, data := range map[string][]byte{"small": random(1, 100), "large": random(2, 12<<20)} {
 		f.ok(
 			errorOf(c.PutObject(f.ctx, bucket, key, bytes.NewReader(data), int64(len(data)),
@@ -137,17 +144,20 @@ func TestS3MinioClient(t *testing.T) {
 		}
 		r.Body.Close()
 	}
+
 	var once minio.PutObjectOptions
 	once.SetMatchETagExcept("*")
 	if _, err := c.PutObject(f.ctx, bucket, "small", strings.NewReader("x"), 1,
 		once); minio.ToErrorResponse(err).Code != "PreconditionFailed" {
 		t.Errorf("a second conditional put returned %v", err)
 	}
+
 	var keys []string
 	for o := range c.ListObjectsIter(f.ctx, bucket, minio.ListObjectsOptions{}) {
 		f.ok(o.Err)
 		keys = append(keys, o.Key)
 	}
+
 	if !slices.Equal(keys, []string{"large", "large2", "small", "small2"}) {
 		t.Errorf("the keys are %v", keys)
 	}
@@ -157,25 +167,33 @@ func TestS3MinioClient(t *testing.T) {
 // starts and page sizes. The names have the characters that sort just before and after the slash.
 func TestS3Listing(t *testing.T) {
 	f := start(t, 1, "client.writetype=MUST_CACHE")
-	c, rng, set := f.alice.s3(f.gateway), rand.New(rand.NewPCG(1, 2)), map[string]bool{}
+	c := f.alice.s3(f.gateway)
+	rng := rand.New(rand.NewPCG(1, 2))
+	set := map[string]bool{}
+
 	word := func(n int) (s string) {
 		for range n {
 			s += []string{"a", "a", "b", "-", "!", "0", "/", "/", "é"}[rng.IntN(9)]
 		}
 		return s
 	}
+
 	for range 600 { // Keys that are no valid path, or that clash with a directory or file, are refused.
 		key := word(1 + rng.IntN(6))
 		if _, err := c.PutObject(f.ctx, &s3.PutObjectInput{Bucket: new(bucket), Key: &key}); err == nil {
 			set[key] = true
 		}
 	}
+
 	keys := slices.Sorted(maps.Keys(set))
 	if len(keys) < 150 {
 		t.Fatalf("only %d keys were accepted", len(keys))
 	}
+
 	for range 300 {
-		prefix, delimiter, after := word(rng.IntN(3)), word(rng.IntN(3)), word(rng.IntN(2)*rng.IntN(5))
+		prefix := word(rng.IntN(3))
+		delimiter := word(rng.IntN(3))
+		after := word(rng.IntN(2) * rng.IntN(5))
 		var want, got []string
 		for _, key := range keys {
 			rest, ok := strings.CutPrefix(key, prefix)
@@ -186,6 +204,7 @@ func TestS3Listing(t *testing.T) {
 				want = append(want, key)
 			}
 		}
+
 		pages := s3.NewListObjectsV2Paginator(c, &s3.ListObjectsV2Input{
 			Bucket: new(bucket), Prefix: &prefix, Delimiter: &delimiter, StartAfter: &after,
 			MaxKeys: new(1 + rng.Int32N(40)),
@@ -194,18 +213,23 @@ func TestS3Listing(t *testing.T) {
 			page, err := pages.NextPage(f.ctx)
 			f.ok(err)
 			before := len(got)
+
 			for _, o := range page.Contents {
 				got = append(got, *o.Key)
 			}
+
 			if !slices.IsSorted(got[before:]) {
 				t.Errorf("a page is out of order: %q", got[before:])
 			}
+
 			for _, p := range page.CommonPrefixes {
 				got = append(got, *p.Prefix)
 			}
 			slices.Sort(got[before:])
 		}
-		if want = slices.Compact(want); !slices.Equal(got, want) {
+
+		want = slices.Compact(want)
+		if !slices.Equal(got, want) {
 			t.Fatalf("prefix %q, delimiter %q, after %q:\ngot  %q\nwant %q", prefix, delimiter, after, got, want)
 		}
 	}
@@ -225,13 +249,16 @@ func (f *fixture) bytesRead(n *testcluster.Node) int {
 // worker either.
 func TestS3Multipart(t *testing.T) {
 	f := start(t, 1)
-	store, second := f.mountS3(), f.addGateway("g2")
+	store := f.mountS3()
+	second := f.addGateway("g2")
 	const partBytes = 5 << 20
-	data, key := random(1, 3*partBytes+1000), new("dir/big")
+	data := random(1, 3*partBytes+1000)
+	key := new("dir/big")
 	for _, b := range []*string{new(bucket), new("remote")} {
 		clients := []*s3.Client{f.alice.s3(f.gateway), f.alice.s3(second)}
 		u, err := clients[0].CreateMultipartUpload(f.ctx, &s3.CreateMultipartUploadInput{Bucket: b, Key: key})
 		f.ok(err)
+
 		parts := make([]types.CompletedPart, 4)
 		for n, i := range []int{2, 3, 0, 1} {
 			parts[i].PartNumber = new(int32(i + 1))
@@ -242,32 +269,41 @@ func TestS3Multipart(t *testing.T) {
 			f.ok(err)
 			parts[i].ETag = out.ETag
 		}
+
 		f.gateway.Kill()
 		if page, err := clients[1].ListObjectsV2(f.ctx, &s3.ListObjectsV2Input{Bucket: b}); err != nil ||
 			len(page.Contents) > 0 {
 			t.Errorf("%s: an unfinished upload is listed: %v", *b, err)
 		}
+
 		complete := &s3.CompleteMultipartUploadInput{
 			Bucket: b, Key: key, UploadId: u.UploadId, MultipartUpload: &types.CompletedMultipartUpload{Parts: parts},
 		}
 		f.fails("AccessDenied", errorOf(f.newUser("bob").s3(second).CompleteMultipartUpload(f.ctx, complete)))
 		before, _ := store.Counts()
 		read := f.bytesRead(second.Node)
+
 		for range 2 { // The second is a retry.
 			f.ok(errorOf(clients[1].CompleteMultipartUpload(f.ctx, complete)))
 		}
+
 		after, _ := store.Counts()
-		if read = f.bytesRead(second.Node) - read; read > 1<<20 || after.Since(before).ReadBytes > 1<<20 {
+		read = f.bytesRead(second.Node) - read
+		if read > 1<<20 || after.Since(before).ReadBytes > 1<<20 {
 			t.Errorf("%s: the gateway read %d bytes, and the store counted %+v", *b, read, after.Since(before))
 		}
+
 		if got, err := get(f.ctx, clients[1], *b, *key); !bytes.Equal(got, data) {
 			t.Errorf("%s: got %d bytes: %v", *b, len(got), err)
 		}
+
 		for s, err := range f.root.List(f.ctx, "/"+*b, client.WithSyncInterval(0)) {
-			if f.ok(err); s.Name != "dir" {
+			f.ok(err)
+			if s.Name != "dir" {
 				t.Errorf("%s was left", s.Path)
 			}
 		}
+
 		f.ok(f.gateway.Start())
 		f.ok(f.gateway.Ready(f.ctx))
 	}
@@ -286,7 +322,8 @@ func TestS3UploadsExpire(t *testing.T) {
 		out, err := c.ListMultipartUploads(f.ctx, &s3.ListMultipartUploadsInput{Bucket: u.Bucket})
 		return err == nil && len(out.Uploads) == 0
 	})
-	if f.fails("NoSuchUpload", errorOf(c.UploadPart(f.ctx, part))); len(f.stored(bucket)) > 0 {
+	f.fails("NoSuchUpload", errorOf(c.UploadPart(f.ctx, part)))
+	if len(f.stored(bucket)) > 0 {
 		t.Errorf("the under store still has %v", f.stored(bucket))
 	}
 }
@@ -299,8 +336,10 @@ func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { retur
 // TestS3Refusals checks that bad requests get S3's errors and change nothing.
 func TestS3Refusals(t *testing.T) {
 	f := start(t, 1, "gateway.timeout=1s")
-	old, large := []byte("old"), random(1, 3<<20)
+	old := []byte("old")
+	large := random(1, 3<<20)
 	f.put("k", old)
+
 	put := func(c *s3.Client, key string, change func(*s3.PutObjectInput)) error {
 		in := &s3.PutObjectInput{Bucket: new(bucket), Key: &key, Body: bytes.NewReader(large)}
 		if change != nil {
@@ -308,7 +347,9 @@ func TestS3Refusals(t *testing.T) {
 		}
 		return errorOf(c.PutObject(f.ctx, in))
 	}
-	c, endpoint := f.alice.s3(f.gateway), "http://"+f.gateway.S3
+
+	c := f.alice.s3(f.gateway)
+	endpoint := "http://" + f.gateway.S3
 	f.fails("InvalidAccessKeyId", put(s3Client(endpoint, "FBNOBODY", "x"), "k", nil))
 	f.fails("SignatureDoesNotMatch", put(s3Client(endpoint, f.alice.key.ID, "wrong"), "k", nil))
 	f.fails("AccessDenied", put(f.newUser("bob").s3(f.gateway), "k", nil))
@@ -319,6 +360,7 @@ func TestS3Refusals(t *testing.T) {
 	f.fails("NotImplemented", errorOf(c.PutBucketVersioning(f.ctx, &s3.PutBucketVersioningInput{
 		Bucket: new(bucket), VersioningConfiguration: &types.VersioningConfiguration{Status: "Enabled"},
 	})))
+
 	for _, key := range []string{
 		"../k", "x/../k", "x//k", "./k", "k/below", strings.Repeat("n", 300), ".forebay-upload-1/k",
 	} {
@@ -336,6 +378,7 @@ func TestS3Refusals(t *testing.T) {
 			return http.DefaultTransport.RoundTrip(r)
 		}),
 	})
+
 	f.ok(err)
 	if _, err = tampering.PutObject(f.ctx, bucket, "k", bytes.NewReader(large), int64(len(large)),
 		minio.PutObjectOptions{}); minio.ToErrorResponse(err).Code != "SignatureDoesNotMatch" {
@@ -349,6 +392,7 @@ func TestS3Refusals(t *testing.T) {
 		f.ok(err)
 		return signed.URL
 	}
+
 	f.expect(f.send("PUT", strings.Replace(presign("j", time.Hour), "/j?", "/k?", 1), []byte("x")), 403,
 		"SignatureDoesNotMatch")
 	brief := presign("k", time.Second)
@@ -366,6 +410,7 @@ func TestS3Refusals(t *testing.T) {
 			f.sendHalf(target[0], target[1], large, true)
 		}
 	}
+
 	f.holds("/data/k", old)
 	testenv.UntilWithin(f, time.Minute, "the aborted writes are gone", func() bool {
 		_, err := f.root.Stat(f.ctx, "/data/new/k")
@@ -380,15 +425,18 @@ func (f *fixture) sendHalf(address, uri string, body []byte, stall bool) {
 	conn, err := net.Dial("tcp", address)
 	f.ok(err)
 	defer conn.Close()
+
 	token := ""
 	if address == f.gateway.REST {
 		token = "Authorization: Bearer " + f.alice.token.Secret + "\r\n"
 	}
+
 	fmt.Fprintf(conn, "PUT %s HTTP/1.1\r\nHost: %s\r\n%sContent-Length: %d\r\n\r\n%s",
 		uri, address, token, len(body), body[:len(body)/2])
 	if !stall {
 		f.ok(conn.(*net.TCPConn).CloseWrite())
 	}
+
 	f.ok(conn.SetReadDeadline(time.Now().Add(time.Minute)))
 	if reply, err := io.ReadAll(conn); os.IsTimeout(err) || !bytes.HasPrefix(reply, []byte("HTTP/1.1 400")) {
 		f.Errorf("%s, stalling %v: %v, %q", uri, stall, err, reply)
@@ -401,13 +449,16 @@ func TestAccess(t *testing.T) {
 	for _, key := range []string{"open/a", "open/private", "opened", "closed/a"} {
 		f.put(key, []byte("content"))
 	}
+
 	f.ok(f.root.SetAttr(f.ctx, "/data/open/private", client.Attributes{Mode: new(uint32(0o600))}))
 	f.ok(f.root.Symlink(f.ctx, "../closed/a", "/data/open/link"))
+
 	readable := func(u user, key string) (n int) {
 		c := u.s3(f.gateway)
 		if u.key.ID == "" {
 			c = u.s3(f.gateway, func(o *s3.Options) { o.Credentials = aws.AnonymousCredentials{} })
 		}
+
 		viaS3, _ := get(f.ctx, c, bucket, key)
 		for _, got := range []string{
 			string(viaS3), f.call(u, "GET /api/v1/files?path=/data/"+key, nil).body,
@@ -419,17 +470,22 @@ func TestAccess(t *testing.T) {
 		}
 		return n
 	}
-	anonymous, bob := user{}, f.newUser("bob")
+
+	anonymous := user{}
+	bob := f.newUser("bob")
 	if n := readable(anonymous, "open/a"); n != 0 {
 		t.Errorf("%d protocols serve anonymous requests by default", n)
 	}
+
 	f.ok(f.store.AddPublic(f.ctx, "/data/open"))
 	testenv.UntilWithin(f, time.Minute, "the path is public", func() bool { return readable(anonymous, "open/a") == 3 })
+
 	for _, key := range []string{"open/private", "open/link", "opened", "closed/a", "open/../closed/a"} {
 		if n := readable(anonymous, key); n != 0 {
 			t.Errorf("%d protocols serve %s to anyone", n, key)
 		}
 	}
+
 	f.expect(f.send("GET", "http://"+f.gateway.S3+"/data?list-type=2&prefix=open/", nil), 200, "open/a")
 	f.expect(f.send("GET", "http://"+f.gateway.S3+"/data?list-type=2&prefix=open", nil), 403)
 	f.expect(f.send("PUT", "http://"+f.gateway.S3+"/data/open/b", []byte("x")), 403)
@@ -438,9 +494,12 @@ func TestAccess(t *testing.T) {
 	if readable(bob, "open/private") != 0 || readable(f.alice, "open/private") != 3 || readable(bob, "open/link") != 3 {
 		t.Error("the modes of the files do not decide who reads them")
 	}
+
 	f.ok(f.store.Revoke(f.ctx, bob.key.Kind, bob.key.ID))
 	f.ok(f.store.Revoke(f.ctx, bob.token.Kind, bob.token.ID))
-	testenv.UntilWithin(f, time.Minute, "the credentials are refused", func() bool { return readable(bob, "closed/a") == 0 })
+	testenv.UntilWithin(f, time.Minute, "the credentials are refused", func() bool {
+		return readable(bob, "closed/a") == 0
+	})
 }
 
 // TestHTTPS checks both listeners with a certificate. Over HTTPS, the SDK sends its checksum as a
@@ -448,17 +507,22 @@ func TestAccess(t *testing.T) {
 func TestHTTPS(t *testing.T) {
 	issuer := httptest.NewTLSServer(nil) // It has a certificate for 127.0.0.1, and a client that trusts it.
 	defer issuer.Close()
-	certificate, file := issuer.TLS.Certificates[0], filepath.Join(t.TempDir(), "tls.pem")
+
+	certificate := issuer.TLS.Certificates[0]
+	file := filepath.Join(t.TempDir(), "tls.pem")
 	key, err := x509.MarshalPKCS8PrivateKey(certificate.PrivateKey)
 	if err == nil {
 		err = os.WriteFile(file,
 			append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate.Certificate[0]}),
 				pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...), 0o600)
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
-	f, data := start(t, 1, "gateway.tls.cert="+file, "gateway.tls.key="+file), random(1, 1<<20)
+
+	f := start(t, 1, "gateway.tls.cert="+file, "gateway.tls.key="+file)
+	data := random(1, 1<<20)
 	c := s3Client("https://"+f.gateway.S3, f.alice.key.ID, f.alice.key.Secret, func(o *s3.Options) {
 		o.HTTPClient = issuer.Client()
 	})
@@ -469,6 +533,7 @@ func TestHTTPS(t *testing.T) {
 		"https://" + f.gateway.REST + "/webhdfs/v1/data/k?op=OPEN&delegation=" + f.alice.token.Secret)
 	f.ok(err)
 	defer r.Body.Close()
+
 	if got, _ := io.ReadAll(r.Body); !bytes.Equal(got, data) {
 		t.Errorf("%s: %.200q", r.Status, got)
 	}

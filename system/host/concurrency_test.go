@@ -49,13 +49,16 @@ func serve(t *testing.T, service grpc_health_v1.HealthServer) (host.Server, grpc
 func TestStopDoesNotHang(t *testing.T) {
 	s := &stuckHealth{began: make(chan struct{}), release: make(chan struct{})}
 	defer close(s.release)
+
 	server, client := serve(t, s)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+
 	go func() { _, _ = client.Check(ctx, &grpc_health_v1.HealthCheckRequest{}) }()
 	<-s.began
 	short, stop := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer stop()
+
 	began := time.Now()
 	server.Stop(short)
 	if took := time.Since(began); took > 20*time.Second {
@@ -79,12 +82,16 @@ func TestDeadlines(t *testing.T) {
 		now := h.Now()
 		long, cancel := h.WithTimeout(context.Background(), time.Hour)
 		defer cancel()
+
 		short, cancel2 := h.WithTimeout(long, time.Minute)
 		defer cancel2()
+
 		child, cancel3 := h.WithCancel(short)
 		defer cancel3()
+
 		longer, cancel4 := h.WithTimeout(child, 24*time.Hour)
 		defer cancel4()
+
 		for name, tt := range map[string]struct {
 			ctx  context.Context
 			want time.Duration
@@ -95,6 +102,7 @@ func TestDeadlines(t *testing.T) {
 				t.Errorf("%s: the deadline is in %v (%v), want %v", name, deadline.Sub(now), ok, tt.want)
 			}
 		}
+
 		if _, ok := context.Background().Deadline(); ok {
 			t.Error("the background context has a deadline")
 		}
@@ -150,20 +158,23 @@ func TestQueueProperty(t *testing.T) {
 						ctx, cancel := v.WithTimeout(background, time.Duration(rnd.IntN(8))*time.Millisecond)
 						item := i*100 + k
 						if i%2 == 0 {
-							if rnd.IntN(3) == 0 && q.TrySend(item) || q.Send(ctx, item) == nil {
+							if (rnd.IntN(3) == 0 && q.TrySend(item)) || q.Send(ctx, item) == nil {
 								accepted[item] = true
 							}
 						} else if got, err := q.Recv(ctx); err == nil {
 							received[got]++
 						}
+
 						_ = v.Sleep(background, time.Duration(rnd.IntN(3))*time.Millisecond)
 						cancel()
 					}
 					return nil
 				})
 			}
+
 			check(t, g.Wait(background), nil)
 			q.Close()
+
 			for got, ok := q.TryRecv(); ok; got, ok = q.TryRecv() {
 				received[got]++
 			}
@@ -171,6 +182,7 @@ func TestQueueProperty(t *testing.T) {
 		if err != nil || len(accepted) != len(received) {
 			t.Fatalf("seed %d: %d accepted, %d received, %v", seed, len(accepted), len(received), err)
 		}
+
 		for item, n := range received {
 			if n != 1 || !accepted[item] {
 				t.Fatalf("seed %d: item %d was received %d times, accepted %v", seed, item, n, accepted[item])
@@ -189,10 +201,12 @@ func TestGroupReused(t *testing.T) {
 			check(t, g.Go(ctx, "task", func() error { ran.Add(1); return nil }), nil)
 			check(t, g.Wait(ctx), nil)
 		}
+
 		gate := h.NewEvent()
 		check(t, g.Go(ctx, "waits", func() error { return gate.Wait(ctx) }), nil)
 		short, cancel := h.WithTimeout(ctx, 5*time.Millisecond)
 		defer cancel()
+
 		check(t, g.Wait(short), context.DeadlineExceeded)
 		check(t, g.Go(short, "no place", func() error { return nil }), context.DeadlineExceeded)
 		gate.Set()
@@ -211,14 +225,18 @@ func TestTickerAfterAPause(t *testing.T) {
 		ticker := host.NewTicker(v, 100*time.Millisecond)
 		check(t, ticker.Wait(ctx), nil)
 		check(t, v.Sleep(ctx, time.Second), nil)
-		began, ticks := v.Now(), 0
+
+		began := v.Now()
+		ticks := 0
 		for v.Now().Sub(began) < 500*time.Millisecond {
 			check(t, ticker.Wait(ctx), nil)
 			ticks++
 		}
+
 		if ticks > 6 {
 			t.Errorf("%d ticks in half a second after a pause", ticks)
 		}
+
 		ended, cancel := v.WithCancel(ctx)
 		cancel()
 		check(t, ticker.Wait(ended), context.Canceled)
@@ -234,6 +252,7 @@ func TestFreePorts(t *testing.T) {
 	if base < 10_000 || base+3 > 32_000 {
 		t.Errorf("ports from %d on", base)
 	}
+
 	for i := range 3 {
 		s, err := h.Listen(fmt.Sprintf("127.0.0.1:%d", base+i))
 		check(t, err, nil)

@@ -20,6 +20,7 @@ func TestQueueCloseReleases(t *testing.T) {
 		ctx := context.Background()
 		full, empty := host.NewQueue[int](h, 0), host.NewQueue[int](h, 3) // A capacity of 0 is treated as 1.
 		check(t, full.Send(ctx, 7), nil)
+
 		g := host.NewGroup(h, 0)
 		for range 5 {
 			_ = g.Go(ctx, "sender", func() error { check(t, full.Send(ctx, 8), host.ErrQueueClosed); return nil })
@@ -29,6 +30,7 @@ func TestQueueCloseReleases(t *testing.T) {
 				return nil
 			})
 		}
+
 		check(t, h.Sleep(ctx, 5*time.Millisecond), nil)
 		full.Close()
 		full.Close()
@@ -54,10 +56,12 @@ func TestMutexIsFifo(t *testing.T) {
 		ctx := context.Background()
 		m := host.NewMutex(v)
 		check(t, m.Lock(ctx), nil)
+
 		var order []int
 		for i := range 6 {
 			wait, cancel := v.WithCancel(ctx)
 			defer cancel()
+
 			v.Go("waiter", func() {
 				if err := m.Lock(wait); err != nil {
 					order = append(order, -i)
@@ -67,6 +71,7 @@ func TestMutexIsFifo(t *testing.T) {
 				_ = v.Sleep(ctx, time.Millisecond)
 				m.Unlock()
 			})
+
 			_ = v.Sleep(ctx, time.Millisecond)
 			if i == 3 {
 				cancel()
@@ -74,9 +79,11 @@ func TestMutexIsFifo(t *testing.T) {
 			}
 		}
 		m.Unlock()
+
 		if m.TryLock() {
 			t.Error("TryLock overtook the waiters")
 		}
+
 		_ = v.Sleep(ctx, time.Second)
 		if !slices.Equal(order, []int{-3, 0, 1, 2, 4, 5}) || !m.TryLock() {
 			t.Errorf("the order was %v", order)
@@ -133,14 +140,18 @@ func TestEventsAndContexts(t *testing.T) {
 		if !e.IsSet() {
 			t.Error("it is not set")
 		}
+
 		check(t, h.Sleep(ended, time.Hour), context.Canceled)
 		outer, end := h.WithTimeout(context.Background(), 2*time.Millisecond)
 		defer end()
+
 		inner, cancelInner := h.WithCancel(outer)
 		defer cancelInner()
+
 		check(t, h.NewEvent().Wait(inner), context.DeadlineExceeded)
 		late, cancelLate := h.WithTimeout(inner, time.Hour) // The parent has already ended.
 		defer cancelLate()
+
 		check(t, late.Err(), context.DeadlineExceeded)
 		cancelInner()
 		check(t, inner.Err(), context.DeadlineExceeded)
@@ -164,13 +175,16 @@ func TestVirtualOrder(t *testing.T) {
 				})
 			}
 		})
+
 		check(t, err, nil)
 		return trace
 	}
+
 	a, b := play(), play()
 	if len(a) != 15 || !slices.Equal(a, b) {
 		t.Errorf("two runs differ:\n%v\n%v", a, b)
 	}
+
 	v := hosttest.NewVirtual(1)
 	var order []int
 	check(t, v.Run(func() {
@@ -178,6 +192,7 @@ func TestVirtualOrder(t *testing.T) {
 			v.Go("task", func() { _ = v.Sleep(context.Background(), time.Second); order = append(order, i) })
 		}
 	}), nil)
+
 	if !slices.IsSorted(order) || len(order) != 10 {
 		t.Errorf("goroutines with equal sleeps woke in order %v", order)
 	}
@@ -189,7 +204,8 @@ func TestTickerRate(t *testing.T) {
 		v := hosttest.NewVirtual(1)
 		check(t, v.Run(func() {
 			ctx := context.Background()
-			began, ticks := v.Now(), 0
+			began := v.Now()
+			ticks := 0
 			for ticker := host.NewTicker(v, 100*time.Millisecond); v.Now().Sub(began) < 10*time.Second; ticks++ {
 				check(t, ticker.Wait(ctx), nil)
 				_ = v.Sleep(ctx, work)

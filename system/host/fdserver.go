@@ -70,12 +70,15 @@ func (*Real) NewFDServer() (_ FDServer, err error) {
 	if runtime.GOOS != "linux" {
 		return nil, errors.New("pass descriptors: only supported on Linux")
 	}
+
 	s := &fdServer{started: time.Now()}
 	rand.Read(s.name[:])
 	rand.Read(s.key[:])
-	if s.listener, err = net.ListenUnix("unixpacket", socketOf(s.name[:])); err != nil {
+	s.listener, err = net.ListenUnix("unixpacket", socketOf(s.name[:]))
+	if err != nil {
 		return nil, fmt.Errorf("pass descriptors: %w", err)
 	}
+
 	for range fdHandlers {
 		s.handlers.Go(s.serve)
 	}
@@ -126,12 +129,16 @@ func (s *fdServer) handle(conn *net.UnixConn, request []byte) {
 	if err != nil || n < 2*tokenPart {
 		return
 	}
-	nonce, clientMAC, path := request[:tokenPart], request[tokenPart:2*tokenPart], request[2*tokenPart:n]
+
+	nonce := request[:tokenPart]
+	clientMAC := request[tokenPart : 2*tokenPart]
+	path := request[2*tokenPart : n]
 	mac := s.sign(nonce, path)
 	age := time.Since(s.started) - time.Duration(binary.BigEndian.Uint64(nonce))
 	if !hmac.Equal(clientMAC, mac[:tokenPart]) || age > tokenLifetime {
 		return
 	}
+
 	file, err := os.OpenFile(string(path), os.O_RDONLY|syscall.O_NOFOLLOW, 0)
 	if err != nil {
 		return
@@ -153,15 +160,18 @@ func receiveFD(path string, token []byte) (int, error) {
 	if len(token) != 4*tokenPart {
 		return 0, errTokenRejected
 	}
+
 	conn, err := net.DialUnix("unixpacket", nil, socketOf(token))
 	if err != nil {
 		return 0, err
 	}
 	defer conn.Close()
+
 	_ = conn.SetDeadline(time.Now().Add(fdTimeout))
 	if _, err := conn.Write(slices.Concat(token[tokenPart:3*tokenPart], []byte(path))); err != nil {
 		return 0, err
 	}
+
 	serverMAC, control := make([]byte, tokenPart), make([]byte, syscall.CmsgSpace(4))
 	_, n, _, _, err := conn.ReadMsgUnix(serverMAC, control)
 	var fds []int
@@ -171,6 +181,7 @@ func receiveFD(path string, token []byte) (int, error) {
 	if len(fds) == 1 && hmac.Equal(serverMAC, token[3*tokenPart:]) {
 		return fds[0], nil
 	}
+
 	for _, fd := range fds {
 		_ = syscall.Close(fd)
 	}

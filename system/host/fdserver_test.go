@@ -38,6 +38,7 @@ func TestToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer file.Close()
+
 	if accepted(path, server.Token(path)) {
 		t.Error("a closed server accepted a token")
 	}
@@ -61,6 +62,7 @@ func TestTokensRejected(t *testing.T) {
 	if err := os.Symlink(other, path+".link"); err != nil {
 		t.Fatal(err)
 	}
+
 	good := server.Token(path)
 	for name, tt := range map[string]struct {
 		path  string
@@ -77,12 +79,15 @@ func TestTokensRejected(t *testing.T) {
 			t.Errorf("%s: the token was accepted", name)
 		}
 	}
+
 	for i := range good {
 		forged := bytes.Clone(good)
-		if forged[i]++; accepted(path, forged) {
+		forged[i]++
+		if accepted(path, forged) {
 			t.Errorf("a change of byte %d was not detected", i)
 		}
 	}
+
 	if !accepted(path, good) {
 		t.Error("the valid token was rejected")
 	}
@@ -101,6 +106,7 @@ func TestImpostor(t *testing.T) {
 	}
 	defer listener.Close()
 	defer r.Close()
+
 	go func() {
 		defer w.Close()
 		if conn, err := listener.AcceptUnix(); err == nil {
@@ -110,6 +116,7 @@ func TestImpostor(t *testing.T) {
 			_, _, _ = conn.WriteMsgUnix(clientMAC[tokenPart:2*tokenPart], syscall.UnixRights(int(w.Fd())), nil)
 		}
 	}()
+
 	if accepted(path, token) {
 		t.Error("the impostor's file was accepted")
 	}
@@ -129,6 +136,7 @@ func TestIdleClients(t *testing.T) {
 		}
 		defer conn.Close()
 	}
+
 	var holders sync.WaitGroup
 	for range 3 * fdHandlers {
 		holders.Go(func() {
@@ -146,6 +154,7 @@ func FuzzFDServer(f *testing.F) {
 	f.Add([]byte("x"))
 	f.Add(append(make([]byte, 2*tokenPart), path...))
 	f.Add(make([]byte, 3*maxTokenPath))
+
 	f.Fuzz(func(t *testing.T, request []byte) {
 		conn, err := net.DialUnix("unixpacket", nil, socketOf(server.Token(path)))
 		if err != nil {

@@ -13,16 +13,20 @@ func TestFramePool(t *testing.T) {
 			if len(*b) != length || len(*other) != length {
 				t.Fatalf("asked for %d bytes, got %d and %d", length, len(*b), len(*other))
 			}
+
 			for i := range *b {
 				(*b)[i], (*other)[i] = 1, 2
 			}
+
 			if length > 0 && ((*b)[0] != 1 || (*b)[length-1] != 1) {
 				t.Fatalf("two buffers of %d bytes share memory", length)
 			}
+
 			frames.Put(b)
 			frames.Put(other)
 		}
 	}
+
 	foreign := make([]byte, 10, frameBytes)
 	frames.Put(&foreign)
 	if b := frames.Get(frameBytes); len(*b) != frameBytes {

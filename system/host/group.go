@@ -34,12 +34,15 @@ func (g *Group) Go(ctx context.Context, name string, fn func() error) error {
 			return err
 		}
 	}
+
 	g.mu.Lock()
 	if g.running == 0 {
 		g.idle = g.h.NewEvent()
 	}
+
 	g.running++
 	g.mu.Unlock()
+
 	g.h.Go(name, func() { g.finish(fn()) })
 	return nil
 }
@@ -50,10 +53,12 @@ func (g *Group) finish(err error) {
 	if g.limit != nil {
 		g.limit.Release(1)
 	}
+
 	g.mu.Lock()
 	if g.err == nil {
 		g.err = err
 	}
+
 	g.running--
 	var idle Event
 	if g.running == 0 {

@@ -42,6 +42,7 @@ func TestQueueKeepsOrderAndBound(t *testing.T) {
 			}
 			q.Close()
 		})
+
 		var got []int
 		for {
 			v, err := q.Recv(ctx)
@@ -51,6 +52,7 @@ func TestQueueKeepsOrderAndBound(t *testing.T) {
 			}
 			got = append(got, v)
 		}
+
 		if len(got) != 100 || !slices.IsSorted(got) {
 			t.Errorf("received %v", got)
 		}
@@ -66,12 +68,15 @@ func TestQueueFullAndCancel(t *testing.T) {
 		if !q.TrySend("a") || q.TrySend("b") {
 			t.Error("the bound of 1 does not hold")
 		}
+
 		ctx, cancel := h.WithTimeout(context.Background(), 5*time.Millisecond)
 		defer cancel()
+
 		check(t, q.Send(ctx, "b"), context.DeadlineExceeded)
 		if v, ok := q.TryRecv(); !ok || v != "a" {
 			t.Errorf("took %q %v", v, ok)
 		}
+
 		ctx2, cancel2 := h.WithCancel(context.Background())
 		cancel2()
 		_, err := q.Recv(ctx2)
@@ -97,12 +102,14 @@ func TestQueuePassesWakeOn(t *testing.T) {
 					return nil
 				})
 			}
+
 			check(t, v.Sleep(context.Background(), time.Millisecond), nil)
 			q.TrySend(1)
 			cancel()
 			if received == 0 {
 				check(t, v.Sleep(context.Background(), time.Millisecond), nil)
 			}
+
 			q.Close()
 			check(t, g.Wait(context.Background()), nil)
 		})
@@ -124,15 +131,19 @@ func TestMutexExcludesAndIsFair(t *testing.T) {
 					return err
 				}
 				defer m.Unlock()
-				if inside++; inside != 1 {
+
+				inside++
+				if inside != 1 {
 					t.Error("two holders")
 				}
+
 				total++
 				err := h.Sleep(ctx, 100*time.Microsecond)
 				inside--
 				return err
 			}), nil)
 		}
+
 		check(t, g.Wait(ctx), nil)
 		if total != 20 || !m.TryLock() {
 			t.Errorf("%d of 20 held it", total)
@@ -147,10 +158,12 @@ func TestSemaphoreGivesBackWhatIsCancelled(t *testing.T) {
 		check(t, s.Acquire(ctx, 2), nil)
 		short, cancel := h.WithTimeout(ctx, 2*time.Millisecond)
 		defer cancel()
+
 		check(t, s.Acquire(short, 3), context.DeadlineExceeded)
 		if !s.TryAcquire(1) {
 			t.Error("a cancelled heavy waiter still blocks a light one")
 		}
+
 		s.Release(1)
 		s.Release(2)
 		check(t, s.Acquire(ctx, 99), nil) // This exceeds the capacity, and so takes all of it.
@@ -205,12 +218,14 @@ func TestTickerDoesNotDrift(t *testing.T) {
 	err := v.Run(func() {
 		ctx, cancel := v.WithTimeout(context.Background(), 1050*time.Millisecond)
 		defer cancel()
+
 		ticker := host.NewTicker(v, 100*time.Millisecond)
 		ticks := 0
 		for ticker.Wait(ctx) == nil {
 			ticks++
 			_ = v.Sleep(ctx, 30*time.Millisecond) // This shortens the next wait.
 		}
+
 		if ticks != 10 {
 			t.Errorf("%d ticks in 1.05 s of 100 ms", ticks)
 		}

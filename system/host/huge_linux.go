@@ -20,6 +20,7 @@ func HugeHeap(bytes int) {
 	if err != nil {
 		return
 	}
+
 	_ = unix.Munmap(probe)
 	// Allocate slices, mark their address ranges with madvise, and free them. The marking stays,
 	// and Go reuses these addresses first. Use many slices, because Go might zero a single large
@@ -30,6 +31,7 @@ func HugeHeap(bytes int) {
 		room[i] = make([]byte, pieceBytes)
 		_ = unix.Madvise(room[i], unix.MADV_HUGEPAGE)
 	}
+
 	runtime.KeepAlive(room)
 	debug.FreeOSMemory() // Otherwise the untouched slices count against the memory limit.
 }

@@ -15,6 +15,7 @@ func TestHugeHeap(t *testing.T) {
 	if _, err := os.Stat("/sys/kernel/mm/transparent_hugepage"); err != nil {
 		t.Skip("this kernel has no transparent huge pages")
 	}
+
 	HugeHeap(math.MaxInt)
 	HugeHeap(256 << 20)
 	later := make([]byte, 128<<20)
@@ -23,6 +24,7 @@ func TestHugeHeap(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	inside := false
 	for line := range strings.Lines(string(maps)) {
 		var from, to uintptr

@@ -50,13 +50,16 @@ func (s *Semaphore) Acquire(ctx context.Context, weight int64) error {
 		s.mu.Unlock()
 		return nil
 	}
+
 	w := &semaphoreWaiter{weight: weight, ready: s.h.NewEvent()}
 	s.queue = append(s.queue, w)
 	s.mu.Unlock()
+
 	err := w.ready.Wait(ctx)
 	if err == nil {
 		return nil
 	}
+
 	s.mu.Lock()
 	granted := true
 	for i, x := range s.queue {
@@ -67,6 +70,7 @@ func (s *Semaphore) Acquire(ctx context.Context, weight int64) error {
 		}
 	}
 	s.mu.Unlock()
+
 	if granted { // The weight was granted just as ctx ended, so give it back.
 		s.Release(weight)
 	} else {
@@ -118,6 +122,7 @@ func (s *Semaphore) grant() {
 		s.queue = s.queue[1:]
 	}
 	s.mu.Unlock()
+
 	for _, e := range ready {
 		e.Set()
 	}

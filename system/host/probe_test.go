@@ -20,20 +20,27 @@ func (s *probingHost) Take(path string) bool { return s.take && path == "test pa
 // TestProbesAndBuggify checks that probes and buggify points are listed, and have an effect only on
 // a simulated host.
 func TestProbesAndBuggify(t *testing.T) {
-	state, path := host.NewProbe("test state"), host.NewBuggify("test path")
+	state := host.NewProbe("test state")
+	path := host.NewBuggify("test path")
 	if !slices.Contains(host.Probes(), "test state") || !slices.Contains(host.BuggifyPoints(), "test path") ||
 		!slices.IsSorted(host.BuggifyPoints()) {
 		t.Errorf("declared %v, %v", host.Probes(), host.BuggifyPoints())
 	}
+
 	real := host.NewReal()
-	if state.Reached(real); path.Taken(real) || path.Bound(real, 100, 1) != 100 {
+	state.Reached(real)
+	if path.Taken(real) || path.Bound(real, 100, 1) != 100 {
 		t.Error("the real host took a buggify point")
 	}
+
 	s := &probingHost{Host: real}
-	if state.Reached(s); len(s.reached) != 1 || path.Taken(s) || path.Bound(s, 100, 1) != 100 {
+	state.Reached(s)
+	if len(s.reached) != 1 || path.Taken(s) || path.Bound(s, 100, 1) != 100 {
 		t.Errorf("%+v", s)
 	}
-	if s.take = true; !path.Taken(s) || path.Bound(s, 100, 1) != 1 {
+
+	s.take = true
+	if !path.Taken(s) || path.Bound(s, 100, 1) != 1 {
 		t.Error("the buggify point was not taken")
 	}
 }

@@ -49,6 +49,7 @@ func (q *Queue[T]) Send(ctx context.Context, v T) error {
 			q.mu.Unlock()
 			return ErrQueueClosed
 		}
+
 		if len(q.items) < q.capacity {
 			q.items = append(q.items, v)
 			e := q.receivers.pop()
@@ -56,8 +57,10 @@ func (q *Queue[T]) Send(ctx context.Context, v T) error {
 			wake(e)
 			return nil
 		}
+
 		e := q.senders.add(q.h)
 		q.mu.Unlock()
+
 		if err := q.park(ctx, e, &q.senders); err != nil {
 			return err
 		}
@@ -75,12 +78,15 @@ func (q *Queue[T]) Recv(ctx context.Context) (T, error) {
 			wake(e)
 			return v, nil
 		}
+
 		if q.closed {
 			q.mu.Unlock()
 			return zero, ErrQueueClosed
 		}
+
 		e := q.receivers.add(q.h)
 		q.mu.Unlock()
+
 		if err := q.park(ctx, e, &q.receivers); err != nil {
 			return zero, err
 		}
@@ -122,6 +128,7 @@ func (q *Queue[T]) takeLocked() (v T, ok bool, sender Event) {
 	if len(q.items) == 0 {
 		return v, false, nil
 	}
+
 	v = q.items[0]
 	var zero T
 	q.items[0] = zero
@@ -139,12 +146,14 @@ func (q *Queue[T]) park(ctx context.Context, e Event, list *waiters) error {
 	if err == nil {
 		return nil
 	}
+
 	q.mu.Lock()
 	var next Event
 	if !list.remove(e) {
 		next = list.pop()
 	}
 	q.mu.Unlock()
+
 	wake(next)
 	return err
 }

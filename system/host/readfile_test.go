@@ -14,6 +14,7 @@ func TestReadFileAt(t *testing.T) {
 	if err := os.WriteFile(path, []byte("0123456789"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, tt := range []struct {
 		offset int64
 		size   int
@@ -26,6 +27,7 @@ func TestReadFileAt(t *testing.T) {
 			t.Errorf("%d bytes at %d: %q, %v", tt.size, tt.offset, p[:n], err)
 		}
 	}
+
 	if _, err := NewReal().ReadFileAt(path+"x", make([]byte, 1), 0); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a file that is not there: %v", err)
 	}

@@ -52,8 +52,10 @@ func (*Real) Sleep(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return nil
 	}
+
 	t := time.NewTimer(d)
 	defer t.Stop()
+
 	select {
 	case <-t.C:
 		return nil
@@ -103,6 +105,7 @@ func (*Real) ReadFileAt(path string, p []byte, offset int64) (n int, err error) 
 		return 0, &os.PathError{Op: "open", Path: path, Err: err}
 	}
 	defer syscall.Close(fd)
+
 	for n < len(p) {
 		got, err := ignoringEINTR(func() (int, error) { return syscall.Pread(fd, p[n:], offset+int64(n)) })
 		if err != nil {
@@ -119,7 +122,8 @@ func (*Real) ReadFileAt(path string, p []byte, offset int64) (n int, err error) 
 // ignoringEINTR repeats call until it is not interrupted by a signal.
 func ignoringEINTR(call func() (int, error)) (n int, err error) {
 	for {
-		if n, err = call(); err != syscall.EINTR {
+		n, err = call()
+		if err != syscall.EINTR {
 			return n, err
 		}
 	}
@@ -137,6 +141,7 @@ func (*Real) Dial(target string, options ...grpc.DialOption) (Conn, error) {
 	params.Backoff.Multiplier = 1.6
 	params.Backoff.Jitter = 0.2
 	params.Backoff.MaxDelay = dialBackoffCeiling
+
 	conn, err := grpc.NewClient("passthrough:///"+target, append([]grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithConnectParams(params),
@@ -168,6 +173,7 @@ func (*Real) Listen(addr string, options ...grpc.ServerOption) (Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w; stop any process that uses the port, or choose another", addr, err)
 	}
+
 	s := &realServer{listener: l}
 	s.Server = grpc.NewServer(append([]grpc.ServerOption{
 		grpc.InitialWindowSize(streamWindowBytes),
@@ -210,18 +216,22 @@ func (s *realServer) Stop(ctx context.Context) {
 		_ = s.listener.Close()
 		return
 	}
+
 	done := make(chan struct{})
 	go func() { s.GracefulStop(); close(done) }()
+
 	select {
 	case <-done:
 		return
 	case <-ctx.Done():
 		s.Server.Stop() // This cancels the contexts of all calls.
 	}
+
 	// Give canceled handlers time to return before the caller closes their state, but do not wait
 	// for one that hangs.
 	t := time.NewTimer(cancelGrace)
 	defer t.Stop()
+
 	select {
 	case <-done:
 	case <-t.C:

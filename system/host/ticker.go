@@ -28,9 +28,11 @@ func (t *Ticker) Wait(ctx context.Context) error {
 		wait = t.interval
 		t.next = now.Add(wait)
 	}
+
 	if err := t.h.Sleep(ctx, max(wait, 0)); err != nil {
 		return err
 	}
+
 	t.next = t.next.Add(t.interval)
 	return nil
 }

@@ -22,6 +22,7 @@ func TestControlInEveryState(t *testing.T) {
 		done, failed, canceled  = proto.JobState_JOB_DONE, proto.JobState_JOB_FAILED, proto.JobState_JOB_CANCELED
 		refused                 = proto.JobState(-1)
 	)
+
 	in := map[proto.JobState]func(b *harness) uint64{
 		queued: func(b *harness) uint64 { return b.submit("u", 3) },
 		running: func(b *harness) uint64 {
@@ -52,6 +53,7 @@ func TestControlInEveryState(t *testing.T) {
 			return id
 		},
 	}
+
 	for _, test := range []struct {
 		from                  proto.JobState
 		pause, resume, cancel proto.JobState
@@ -72,23 +74,28 @@ func TestControlInEveryState(t *testing.T) {
 			if got := b.Get(id).State; got != test.from {
 				t.Fatalf("initial job state = %v, want %v", got, test.from)
 			}
+
 			j, err := b.Control(b.now, id, action)
 			b.commit()
+
 			if want == refused {
 				if !dfs.IsKind(err, dfs.Conflict) || b.Get(id).State != test.from {
 					t.Errorf("%v in state %v = %v, %v; want Conflict and no state change", action, test.from, j, err)
 				}
 				continue
 			}
+
 			if err != nil || j.State != want {
 				t.Errorf("%v in state %v = %v, %v; want %v", action, test.from, j, err, want)
 			}
+
 			b.failover()
 			if got := b.Get(id).State; got != want {
 				t.Errorf("%v in state %v: state after failover = %v, want %v", action, test.from, got, want)
 			}
 		}
 	}
+
 	b := newHarness(t)
 	if _, err := b.Control(b.now, b.submit("u", 1), 99); !dfs.IsKind(err, dfs.UnsupportedFeature) {
 		t.Errorf("unknown action: %v", err)
@@ -114,13 +121,16 @@ func TestBackoff(t *testing.T) {
 			b.now = next
 			task = b.lease("x")
 		}
+
 		if task.Attempts > 0 {
 			pauses = append(pauses, int(b.now.Sub(began).Seconds()))
 		}
+
 		b.report(&proto.ReportTaskRequest{
 			Executor: "x", Job: id, Task: task.Id, Done: true, Retry: true, Counts: &proto.JobCounts{Failed: 1},
 		})
 	}
+
 	if want := []int{1, 2, 4, 8, 16, 32, 60, 60, 60}; !slices.Equal(pauses, want) {
 		t.Errorf("backoff delays = %v s, want %v", pauses, want)
 	}
@@ -136,6 +146,7 @@ func TestCountsOverAttempts(t *testing.T) {
 		err    *proto.Error
 		lost   bool // the executor reports progress and then dies
 	}
+
 	n := func(done, unchanged, failed int64) *proto.JobCounts {
 		return &proto.JobCounts{Done: done, Unchanged: unchanged, Failed: failed, Bytes: 10}
 	}
@@ -160,16 +171,19 @@ func TestCountsOverAttempts(t *testing.T) {
 		id := b.StartSystemJob(b.now, &proto.JobSpec{Kind: Repair}, nil,
 			[]*proto.JobTask{{Files: 5, Range: &proto.JobRange{}}})
 		b.commit()
+
 		for i, try := range test.tries {
 			b.now = b.now.Add(backoffMax)
 			task := b.lease("x")
 			if task == nil {
 				t.Fatalf("%s: no task to lease for attempt %d: %v", name, i+1, b.Get(id))
 			}
+
 			b.report(&proto.ReportTaskRequest{
 				Executor: "x", Job: id, Task: task.Id, Done: !try.lost, Counts: try.counts,
 				Retry: try.retry, Error: try.err,
 			})
+
 			if try.lost {
 				b.now = b.now.Add(LeaseTime)
 				if early := b.lease("y"); early != nil {
@@ -178,10 +192,12 @@ func TestCountsOverAttempts(t *testing.T) {
 			}
 			b.failover()
 		}
+
 		state := proto.JobState_JOB_DONE
 		if test.failed > 0 {
 			state = proto.JobState_JOB_FAILED
 		}
+
 		j := b.Get(id)
 		if c := j.Counts; j.State != state || c.Done != test.done || c.Unchanged != test.unchanged ||
 			c.Failed != test.failed || c.Retries != test.retries ||
@@ -203,21 +219,26 @@ func TestPages(t *testing.T) {
 			anns = append([]uint64{id}, anns...)
 		}
 	}
+
 	want := func(j *proto.Job) bool { return j.Owner.User == "ann" }
 	for limit := 1; limit <= len(anns)+1; limit++ {
 		var got []uint64
 		for before, more := uint64(0), true; more; {
 			var page []*proto.Job
-			if page, more = b.List(false, before, limit, want); len(page) > limit || more && len(page) < limit {
+			page, more = b.List(false, before, limit, want)
+			if len(page) > limit || (more && len(page) < limit) {
 				t.Fatalf("List with limit %d returned %d jobs, more = %v", limit, len(page), more)
 			}
+
 			for _, j := range page {
 				got, before = append(got, j.Id), j.Id
 			}
+
 			if more != (len(got) < len(anns)) {
 				t.Fatalf("after %d of %d jobs, more = %v", len(got), len(anns), more)
 			}
 		}
+
 		if !slices.Equal(got, anns) {
 			t.Errorf("page size %d: jobs = %v, want %v", limit, got, anns)
 		}
@@ -243,14 +264,17 @@ func TestOrderOfPolicies(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		// Keep the old slice, as an executor might, to check that it is not modified.
 		given := b.policies.Policies
 		err := b.PutPolicy(b.now, &proto.Policy{Name: test.name, Pattern: "/y", Pin: no}, test.before, root)
 		if (err != nil || test.err != 0) && !dfs.IsKind(err, test.err) {
 			t.Errorf("%s before %q: %v", test.name, test.before, err)
 		}
+
 		b.commit()
 		b.failover()
+
 		var order []string
 		for _, p := range b.Policies().Policies {
 			order = append(order, p.Name)
@@ -258,6 +282,7 @@ func TestOrderOfPolicies(t *testing.T) {
 				t.Errorf("%s before %q: policy %s has unexpected pattern %s", test.name, test.before, p.Name, p.Pattern)
 			}
 		}
+
 		if got := strings.Join(order, " "); got != test.order {
 			t.Errorf("%s before %q: %s, want %s", test.name, test.before, got, test.order)
 		}
@@ -312,12 +337,15 @@ func TestRangesLeaveNoGap(t *testing.T) {
 			}
 			paths[p] = true
 		}
+
 		var listed, later []dfs.Path
 		for p := range paths {
-			if later = append(later, p); rng.IntN(4) > 0 {
+			later = append(later, p)
+			if rng.IntN(4) > 0 {
 				listed = append(listed, p)
 			}
 		}
+
 		slices.SortFunc(listed, Compare)
 		var tasks []*proto.JobTask
 		next := &proto.JobRange{}
@@ -326,9 +354,11 @@ func TestRangesLeaveNoGap(t *testing.T) {
 			if enough || rng.IntN(20) == 0 || i == len(listed)-1 { // A listing can also end by timeout.
 				var found []*proto.JobTask
 				found, next = l.Found()
-				tasks, l = append(tasks, found...), NewListing(next)
+				tasks = append(tasks, found...)
+				l = NewListing(next)
 			}
 		}
+
 		for _, p := range later {
 			in := 0
 			for _, task := range tasks {
@@ -337,8 +367,9 @@ func TestRangesLeaveNoGap(t *testing.T) {
 					in++
 				}
 			}
+
 			behind := len(listed) == 0 || Compare(p, listed[len(listed)-1]) > 0
-			if want := 1; !behind && in != want || behind && in != 0 {
+			if want := 1; (!behind && in != want) || (behind && in != 0) {
 				t.Fatalf("seed %d: %s is in %d task ranges; tasks: %v", seed, p, in, tasks)
 			}
 		}
@@ -353,6 +384,7 @@ func TestReclaims(t *testing.T) {
 		executor string
 		revoked  bool
 	}
+
 	for name, test := range map[string]struct {
 		reports []said
 		free    time.Duration // when another executor can lease it
@@ -373,6 +405,7 @@ func TestReclaims(t *testing.T) {
 		id := b.StartSystemJob(b.now, &proto.JobSpec{Kind: Repair}, nil, []*proto.JobTask{{Files: 1}})
 		task := b.lease("x")
 		b.failover()
+
 		began := b.now
 		for _, r := range test.reports {
 			b.now = began.Add(r.after)
@@ -385,9 +418,11 @@ func TestReclaims(t *testing.T) {
 				t.Errorf("%s: report by %s: unexpected revoked = %v", name, r.executor, revoked)
 			}
 		}
+
 		for b.lease("z") == nil {
 			b.now = b.Next()
 		}
+
 		if got := b.now.Sub(began); got != test.free {
 			t.Errorf("%s: task became available after %v, want %v", name, got, test.free)
 		}
@@ -403,6 +438,7 @@ func TestFullService(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b.active += MaxJobs - 1 // Pretend that the scheduler is full.
 	if _, err := b.Submit(b.now, spec, nil, ann, 6); !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("Submit beyond MaxJobs = %v, want ResourceExhausted", err)
@@ -414,6 +450,7 @@ func TestFullService(t *testing.T) {
 		[]*proto.JobTask{{Files: 1}}); b.Get(id) == nil {
 		t.Error("system job was not started at MaxJobs")
 	}
+
 	b.active -= MaxJobs - 1
 	other, err := b.Submit(b.now, spec, nil, &proto.Identity{User: "bob"}, 5)
 	if err != nil || other.Id == first.Id || other.Owner.User != "bob" {
@@ -434,11 +471,13 @@ func TestTextsAreBounded(t *testing.T) {
 		}
 		b.report(r)
 	}
+
 	j := b.Get(id)
 	if len(j.Problems) != maxProblems || len(j.Planned) != MaxPlanned {
 		t.Errorf("job has %d problems and %d planned actions, want maxProblems and MaxPlanned",
 			len(j.Problems), len(j.Planned))
 	}
+
 	for _, text := range append(j.Problems, j.Planned...) {
 		if !utf8.ValidString(text) || len(text) > maxProblemBytes+3 || !strings.HasSuffix(text, "...") {
 			t.Errorf("message of %d bytes is not properly truncated: %q", len(text), text)

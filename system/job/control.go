@@ -20,6 +20,7 @@ func (s *Scheduler) Control(now time.Time, id uint64, action proto.ControlJobReq
 	if !ok {
 		return nil, ErrUnknown(op, id)
 	}
+
 	switch {
 	case action == proto.ControlJobRequest_CANCEL && e.job.State == proto.JobState_JOB_CANCELED:
 	case hasEnded(e.job.State):
@@ -56,19 +57,24 @@ func ErrUnknown(op string, id uint64) error {
 // Changes that the caller has already queued in s.changes are journaled in the same entry as this
 // job's record, which keeps the job's counts consistent with its tasks.
 func (s *Scheduler) end(now time.Time, e *entry, state proto.JobState, reason string) {
-	e.job.State, e.job.Reason, e.job.Finished = state, truncate(reason), now.UnixNano()
+	e.job.State = state
+	e.job.Reason = truncate(reason)
+	e.job.Finished = now.UnixNano()
 	e.job.Held = false
 	own := s.changes
 	s.changes = nil
 	s.releaseDependents(now, e.job)
 	s.changes = append(s.changes, own...)
+
 	for _, id := range slices.Sorted(maps.Keys(e.tasks)) {
 		s.drop(e.tasks[id])
 	}
+
 	if e.listing != nil {
 		s.release(e.listing)
 		e.listing = nil
 	}
+
 	e.queue = nil
 	s.active--
 	s.totals.ended(state)

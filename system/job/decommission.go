@@ -48,12 +48,14 @@ func (s *Scheduler) Decommission(now time.Time, workers []*proto.Decommissioning
 		one.Since = all[at].Since
 		all[at] = one
 	}
+
 	list := &proto.DecommissioningWorkers{Workers: all}
 	if len(all) > maxDecommissioning || list.SizeVT() > maxDecommissioningBytes {
 		return dfs.Errorf(dfs.ResourceExhausted, "decommission", "",
 			"%d workers are already listed: remove stopped ones with `forebay worker decommission --cancel`",
 			len(s.decommissioning))
 	}
+
 	s.setDecommissioning(all)
 	return nil
 }

@@ -21,11 +21,13 @@ func TestDecommissioningIsJournaled(t *testing.T) {
 				Id: id, Address: id + b.now.Format(":5"), Ready: true, Problem: "not to be kept",
 			})
 		}
+
 		if err := b.Decommission(b.now, all); err != nil {
 			t.Fatal(err)
 		}
 		b.commit()
 	}
+
 	want := func(text string) {
 		t.Helper()
 		for range 2 {
@@ -36,12 +38,14 @@ func TestDecommissioningIsJournaled(t *testing.T) {
 					t.Errorf("record = %v, want Ready and Problem cleared", w)
 				}
 			}
+
 			if strings.Join(got, " ") != text {
 				t.Errorf("decommissioning workers = %v, want %s", got, text)
 			}
 			b.failover()
 		}
 	}
+
 	at := func(second int64) { b.now = time.Unix(960+second, 0) }
 	at(1)
 	leave("b", "a")
@@ -52,13 +56,16 @@ func TestDecommissioningIsJournaled(t *testing.T) {
 	b.Recommission([]string{"a", "missing"})
 	b.commit()
 	want("b:2@1 c:2@2")
+
 	many := make([]*proto.DecommissioningWorker, maxDecommissioning)
 	for i := range many {
 		many[i] = &proto.DecommissioningWorker{Id: time.Unix(int64(i), 0).String()}
 	}
+
 	if err := b.Decommission(b.now, many); !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("Decommission beyond the limit = %v, want ResourceExhausted", err)
 	}
+
 	want("b:2@1 c:2@2")
 	b.Recommission([]string{"b", "c"})
 	b.commit()

@@ -16,6 +16,7 @@ func (s *Scheduler) checkDependency(id uint64) error {
 	if id == 0 {
 		return nil
 	}
+
 	e, ok := s.jobs.Get(id)
 	switch {
 	case !ok:
@@ -43,8 +44,10 @@ func (s *Scheduler) releaseDependents(now time.Time, j *proto.Job) {
 	if after := j.Spec.GetAfter(); s.dependents[after] != nil { // j ended while it was itself waiting.
 		s.dependents[after] = slices.DeleteFunc(s.dependents[after], func(e *entry) bool { return e.job == j })
 	}
+
 	waiting := s.dependents[j.Id]
 	delete(s.dependents, j.Id)
+
 	for _, e := range waiting {
 		e.blocked = false
 		if j.State == proto.JobState_JOB_DONE {

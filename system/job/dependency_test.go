@@ -45,9 +45,11 @@ func TestPriority(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if got := fmt.Sprint(b.all()); got != "[3 5 4 2 1]" && got != "[5 3 4 2 1]" {
 		t.Errorf("job order = %s, want [3 5 4 2 1] or [5 3 4 2 1]", got)
 	}
+
 	for _, bad := range []int32{-2, 2} {
 		if _, err := b.with("ann", &proto.JobSpec{Priority: bad}); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("priority %d: %v", bad, err)
@@ -69,6 +71,7 @@ func TestAfter(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		b.failover()
 		b.now = b.now.Add(2 * ReclaimTime)
 		if test.cancel != 0 {
@@ -77,23 +80,28 @@ func TestAfter(t *testing.T) {
 			}
 			b.commit()
 		}
-		turns, failed := fmt.Sprint(b.all()), []uint64{}
+
+		turns := fmt.Sprint(b.all())
+		failed := []uint64{}
 		for id := range uint64(3) {
 			if j := b.Get(id + 1); j.State == proto.JobState_JOB_FAILED &&
 				strings.Contains(j.Reason, fmt.Sprintf("job %d, on which it depends", id)) {
 				failed = append(failed, id+1)
 			}
 		}
+
 		if turns != test.turns || fmt.Sprint(failed) != test.failed ||
-			len(b.dependents) != 0 && len(b.dependents[2]) != 0 || b.Stats() != (Stats{}) {
+			(len(b.dependents) != 0 && len(b.dependents[2]) != 0) || b.Stats() != (Stats{}) {
 			t.Errorf("%+v: job order %s, failed %v, dependents %v, stats %+v",
 				test, turns, failed, b.dependents, b.Stats())
 		}
 	}
+
 	b := newHarness(t)
 	if _, err := b.with("ann", &proto.JobSpec{After: 7}); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("dependency on a missing job: got %v, want NotFound", err)
 	}
+
 	id, _ := b.with("ann", &proto.JobSpec{})
 	_, _ = b.Control(b.now, id, proto.ControlJobRequest_CANCEL)
 	if _, err := b.with("ann", &proto.JobSpec{After: id}); !dfs.IsKind(err, dfs.Conflict) {

@@ -40,6 +40,7 @@ func (s *Scheduler) offer(e *entry) {
 	if e.queued || !s.hasWork(e) {
 		return
 	}
+
 	e.queued = true
 	l := s.queue.byUser[e.user]
 	if l == nil {
@@ -50,6 +51,7 @@ func (s *Scheduler) offer(e *entry) {
 		s.queue.byUser[e.user] = l
 		s.queue.users = append(s.queue.users, l)
 	}
+
 	at := &l.jobs[MaxPriority-min(max(e.job.Spec.Priority, -MaxPriority), MaxPriority)]
 	if len(*at) == cap(*at) {
 		*at = withoutEnded(*at)
@@ -74,16 +76,19 @@ func (t *fairQueue) next() *entry {
 	if len(t.users) == 0 {
 		return nil
 	}
+
 	l := t.users[0]
 	t.users[0], t.users = nil, t.users[1:]
 	jobs := l.first() // Only users with jobs are queued.
 	e := (*jobs)[0]
 	(*jobs)[0], *jobs = nil, (*jobs)[1:]
+
 	if l.first() != nil {
 		t.users = append(t.users, l)
 	} else {
 		delete(t.byUser, l.user)
 	}
+
 	e.queued = false
 	return e
 }
@@ -166,6 +171,7 @@ func (s *Scheduler) expire(now time.Time) {
 		if !t.timer.Equal(x.at) {
 			continue // stale entry
 		}
+
 		t.timer = time.Time{}
 		switch {
 		case t.state == ready || s.find(t.Job, t.Id) != t:

@@ -21,9 +21,11 @@ func TestSystemJobsAreNotStarved(t *testing.T) {
 		[]*proto.JobRoot{{Path: p}}, &proto.Identity{User: "root"}, 0); err != nil {
 		t.Fatal(err)
 	}
+
 	repair := b.StartSystemJob(b.now, &proto.JobSpec{Kind: Repair}, &proto.Identity{User: "root"},
 		[]*proto.JobTask{{Files: 1, Paths: []string{"/x"}}})
 	b.commit()
+
 	for turns := 0; b.Get(repair).Finished == 0; turns++ {
 		if turns > 4 {
 			t.Fatalf("repair job has not finished after %d tasks: %v", turns, b.Get(repair))
@@ -45,13 +47,17 @@ func TestReportsComeTwice(t *testing.T) {
 	for range 3 {
 		b.report(failed)
 	}
+
 	if n := b.Get(id).Counts; n.Retries != 1 || n.Bytes != 7 || n.Removed != 1 {
 		t.Errorf("counts = %v, want the failed attempt counted once", n)
 	}
+
 	b.now = b.now.Add(backoffMax)
-	if task = b.lease("y"); task == nil || task.Attempts != 1 {
+	task = b.lease("y")
+	if task == nil || task.Attempts != 1 {
 		t.Fatalf("retried task = %v, want Attempts 1", task)
 	}
+
 	b.report(failed) // a late duplicate, while another executor has the task
 	b.report(b.done("y", task))
 	if j := b.Get(id); j.State != proto.JobState_JOB_DONE || j.Counts.Retries != 1 {
@@ -83,6 +89,7 @@ func TestCanceledJobsLeaveTheQueue(t *testing.T) {
 	if _, err := b.with("ann", &proto.JobSpec{Priority: 1}); err != nil {
 		t.Fatal(err)
 	}
+
 	for range 5000 {
 		id, err := b.with("ann", &proto.JobSpec{})
 		if err != nil {
@@ -92,6 +99,7 @@ func TestCanceledJobsLeaveTheQueue(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if n := len(b.queue.byUser["ann"].jobs[MaxPriority]); n > 100 {
 		t.Errorf("%d canceled jobs are still queued, want at most 100", n)
 	}
@@ -103,6 +111,7 @@ func TestStartedOnce(t *testing.T) {
 	id := b.submit("u", 40)
 	b.report(b.done("x", b.lease("x")))
 	began := b.Get(id).Started
+
 	for _, action := range []proto.ControlJobRequest_Action{
 		proto.ControlJobRequest_PAUSE, proto.ControlJobRequest_RESUME,
 	} {
@@ -112,6 +121,7 @@ func TestStartedOnce(t *testing.T) {
 		}
 		b.commit()
 	}
+
 	b.failover()
 	b.now = b.now.Add(ReclaimTime)
 	if b.lease("x") == nil || b.Get(id).Started != began || began == 0 {
@@ -130,6 +140,7 @@ func TestNoRunWithoutPolicies(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	b.size["/a"] = 0
 	for task := b.lease("x"); task != nil; task = b.lease("x") {
 		b.report(&proto.ReportTaskRequest{
@@ -137,9 +148,11 @@ func TestNoRunWithoutPolicies(t *testing.T) {
 			Next: &proto.JobRange{}, End: true,
 		})
 	}
+
 	if err := b.RemovePolicy("pin"); err != nil {
 		t.Fatal(err)
 	}
+
 	b.RunPolicies(b.now)
 	if set := b.Policies(); set.Job != 0 {
 		t.Errorf("policies = %v, want no enforcement job for a policy with only HotReplicas", set)
@@ -164,23 +177,29 @@ func TestBatches(t *testing.T) {
 		}
 		b.commit()
 	}
+
 	if _, err := b.Control(b.now, 1, proto.ControlJobRequest_CANCEL); err != nil {
 		t.Fatal(err)
 	}
+
 	batches := b.Changes()
 	if len(batches) < 5 {
 		t.Errorf("%d batches, want at least 5", len(batches))
 	}
+
 	for i, batch := range batches {
 		size := 0
 		for _, c := range batch {
 			size += len(c.Value)
 		}
+
 		if size > 5*batchBytes {
 			t.Errorf("batch %d has %d bytes, want at most 5*batchBytes", i, size)
 		}
+
 		b.apply(batch)
 		b.failover()
+
 		for id := uint64(2); id <= jobs; id++ {
 			e, _ := b.jobs.Get(id)
 			if before := b.Get(id / 2); hasEnded(before.State) && !hasEnded(e.job.State) {
@@ -188,6 +207,7 @@ func TestBatches(t *testing.T) {
 			}
 		}
 	}
+
 	if b.active != 0 {
 		t.Errorf("%d jobs are active, want 0", b.active)
 	}
@@ -202,13 +222,16 @@ func TestManyExecutorsLost(t *testing.T) {
 	for range 200 {
 		tasks = append(tasks, &proto.JobTask{Files: 1, Paths: []string{"/x"}})
 	}
+
 	id := b.StartSystemJob(b.now, &proto.JobSpec{Kind: Repair, Paths: []string{long}}, nil, tasks)
 	b.commit()
+
 	for i := range tasks {
 		if b.lease(fmt.Sprint(i)) == nil {
 			t.Fatal("no task")
 		}
 	}
+
 	b.now = b.now.Add(LeaseTime)
 	b.Lease(b.now, "x")
 	if batches := b.Changes(); len(batches) < 10 || b.Get(id).Counts.Retries != int64(len(tasks)) {

@@ -23,26 +23,32 @@ func TestHistoryBounds(t *testing.T) {
 		{History{Jobs: 1, Retention: 150 * time.Minute}, []uint64{1}},
 		{History{Retention: time.Hour}, nil},
 	} {
-		s, now := New(), time.Unix(1e9, 0)
+		s := New()
+		now := time.Unix(1e9, 0)
 		var heard, left []uint64
 		s.SetHistory(c.history, func(j *proto.Job) { heard = append(heard, j.Id) })
+
 		for range 5 { // The last job never ends.
 			if _, err := s.Submit(now, &proto.JobSpec{Kind: Load, Paths: []string{"/"}}, nil, nil, 0); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		for id := uint64(4); id > 0; id-- { // one hour apart
 			if _, err := s.Control(now, id, proto.ControlJobRequest_CANCEL); err != nil {
 				t.Fatal(err)
 			}
 			now = now.Add(time.Hour)
 		}
+
 		s.ExpireHistory(now)
 		s.Changes()
+
 		jobs, _ := s.List(true, 0, 9, func(*proto.Job) bool { return true })
 		for _, j := range jobs {
 			left = append(left, j.Id)
 		}
+
 		if !slices.Equal(left, c.left) || !slices.Equal(heard, []uint64{4, 3, 2, 1}) || s.Get(5) == nil {
 			t.Errorf("%+v: remaining jobs = %v, want %v; callback received %v", c.history, left, c.left, heard)
 		}
@@ -51,16 +57,19 @@ func TestHistoryBounds(t *testing.T) {
 
 // TestLastRetry checks that a job in backoff shows the error that caused it.
 func TestLastRetry(t *testing.T) {
-	s, now := New(), time.Unix(1e9, 0)
+	s := New()
+	now := time.Unix(1e9, 0)
 	j, err := s.Submit(now, &proto.JobSpec{Kind: Load, Paths: []string{"/"}}, []*proto.JobRoot{{Path: "/"}}, nil, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	task := s.Lease(now, "x").Task
 	s.Report(now,
 		&proto.ReportTaskRequest{Executor: "x", Job: j.Id, Task: task.Id, Began: task.Range, Done: true, Retry: true,
 			Error: rpc.ErrorToProto(dfs.Errorf(dfs.UnderStore, "list", "/", "slow down"))})
-	if j = s.Get(j.Id); j.Finished != 0 || !strings.Contains(j.LastRetry, "slow down") {
+	j = s.Get(j.Id)
+	if j.Finished != 0 || !strings.Contains(j.LastRetry, "slow down") {
 		t.Error(j)
 	}
 }
@@ -84,10 +93,12 @@ func TestDistinct(t *testing.T) {
 			}
 			roots = append(roots, root)
 		}
+
 		var got []string
 		for _, r := range Distinct(roots) {
 			got = append(got, max(r.Pattern, r.Path))
 		}
+
 		if strings.Join(got, " ") != want {
 			t.Errorf("%s: %v, want %s", given, got, want)
 		}

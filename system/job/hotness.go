@@ -74,6 +74,7 @@ func (h *Hotness) Add(now time.Time, files []*proto.FileReads) {
 			w = &trackedFile{at: now, replicas: 1}
 			h.files[id] = w
 		}
+
 		w.decay(now)
 		w.reads += float64(max(f.Reads, 0))
 		w.last = f
@@ -86,13 +87,16 @@ func (h *Hotness) Add(now time.Time, files []*proto.FileReads) {
 func (h *Hotness) forgetCoolest(now time.Time) bool {
 	var cool []dfs.InodeID
 	for id, w := range h.files {
-		if w.decay(now); w.replicas == 1 {
+		w.decay(now)
+		if w.replicas == 1 {
 			cool = append(cool, id)
 		}
 	}
+
 	slices.SortFunc(cool, func(a, b dfs.InodeID) int {
 		return cmp.Or(cmp.Compare(h.files[a].reads, h.files[b].reads), cmp.Compare(a, b))
 	})
+
 	for _, id := range cool[:min(len(cool), maxTracked/2)] {
 		delete(h.files, id)
 	}
@@ -123,6 +127,7 @@ func (h *Hotness) Update(
 	for _, id := range slices.Sorted(maps.Keys(h.files)) {
 		w := h.files[id]
 		w.decay(now)
+
 		warm := HotFile{w.last, w.replicas, w.reads / decayTime.Seconds()}
 		if w.replicas == 1 && warm.PerSecond < minRate {
 			if warm.PerSecond < minTrackedRate {
@@ -130,9 +135,12 @@ func (h *Hotness) Update(
 			}
 			continue
 		}
+
 		limit, each := rule(warm)
 		if want := w.want(now, warm.PerSecond, max(limit, 1), each); want != w.replicas {
-			w.replicas, w.coolSince, warm.Replicas = want, time.Time{}, want
+			w.replicas = want
+			w.coolSince = time.Time{}
+			warm.Replicas = want
 			changed = append(changed, warm)
 		}
 	}
@@ -152,6 +160,7 @@ func (w *trackedFile) want(now time.Time, perSecond float64, limit int32, each f
 	case w.coolSince.IsZero():
 		w.coolSince = now
 	}
+
 	if now.Sub(w.coolSince) < cooldown {
 		return w.replicas
 	}

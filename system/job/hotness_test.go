@@ -56,6 +56,7 @@ func TestHotness(t *testing.T) {
 			}
 			got += fmt.Sprint(w.run(s[0], int64(s[1])))
 		}
+
 		if got != test.changes {
 			t.Errorf("%s: %s, want %s", test.name, got, test.changes)
 		}
@@ -67,17 +68,21 @@ func TestHotness(t *testing.T) {
 func TestHotnessForgets(t *testing.T) {
 	w := hotnessDriver{now: time.Unix(1000, 0), limit: 3}
 	w.run(10, 1000)
+
 	for i := range 5 * maxTracked {
 		w.Add(w.now, []*proto.FileReads{{Inode: uint64(100 + i), Reads: int64(i)}})
 	}
+
 	if w.Len() > maxTracked || w.Len() < maxTracked/2 || w.Replicas()[5] != 3 || len(w.Replicas()) != 1 {
 		t.Errorf("%d files tracked, replicas = %v; want a bounded count and 3 replicas of inode 5 only",
 			w.Len(), w.Replicas())
 	}
+
 	w.limit = 1 // The policy was removed.
 	if got := fmt.Sprint(w.run(1, 1000)); got != "[1@1]" || len(w.Replicas()) != 0 {
 		t.Errorf("after removing the policy: changes = %s, replicas = %v; want [1@1] and none", got, w.Replicas())
 	}
+
 	w.run(200, 0)
 	if w.Len() != 0 {
 		t.Errorf("Len() = %d after reads stopped, want 0", w.Len())
@@ -97,10 +102,12 @@ func TestHotPolicies(t *testing.T) {
 			t.Errorf("%s: %d, %v", p, limit, each)
 		}
 	}
+
 	if limit, _ := HotRule(nil, &dfs.FileStatus{Path: "/b"}, time.Unix(0, 0)); limit != 1 || MinHotReads(all) != 50 ||
 		!math.IsInf(MinHotReads(nil), 1) {
 		t.Errorf("%d, %v, %v", limit, MinHotReads(all), MinHotReads(nil))
 	}
+
 	for _, bad := range []*proto.Policy{
 		hot("/a", nil, 5), hot("/a", new(int32(-1)), 0), hot("/a", new(int32(1000)), 0), hot("/a", new(int32(2)), -1),
 	} {
@@ -108,6 +115,7 @@ func TestHotPolicies(t *testing.T) {
 			t.Errorf("%v: %v", bad, err)
 		}
 	}
+
 	b := newHarness(t)
 	if err := b.PutPolicy(b.now, all[0], "", nil); err != nil || !b.Next().IsZero() || b.Stats().Active != 0 {
 		t.Errorf("PutPolicy with only HotReplicas: %v, stats %v; want no enforcement job", err, b.Stats())

@@ -69,6 +69,7 @@ func KindOf(name string) (Kind, error) {
 			names = append(names, k.Name)
 		}
 	}
+
 	return Kind{}, dfs.Errorf(dfs.InvalidArgument, "submit job", name, "there is no such kind of job: want one of %s",
 		strings.Join(names, ", "))
 }
@@ -87,6 +88,7 @@ func Check(spec *proto.JobSpec) error {
 	if err != nil {
 		return err
 	}
+
 	op := "submit " + k.Name + " job"
 	switch {
 	case k.System:
@@ -131,14 +133,17 @@ func Check(spec *proto.JobSpec) error {
 	case !k.HasTarget && spec.Target != "":
 		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target, "this kind of job takes no target")
 	}
+
 	if err := checkSpecSize(spec); err != nil {
 		return dfs.Wrap(err, op, "")
 	}
+
 	for _, text := range spec.Paths {
 		if _, err := dfs.ParsePath(text); err != nil {
 			return dfs.Wrap(err, op, text)
 		}
 	}
+
 	if k.HasTarget {
 		return checkTarget(op, spec)
 	}
@@ -165,10 +170,12 @@ func checkTarget(op string, spec *proto.JobSpec) error {
 	if err != nil {
 		return dfs.Wrap(err, op, spec.Paths[0])
 	}
+
 	target, err := dfs.ParsePath(spec.Target)
 	if err != nil {
 		return dfs.Wrap(err, op, spec.Target)
 	}
+
 	switch {
 	case source.Contains(target):
 		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target,

@@ -17,19 +17,23 @@ import (
 func (s *Scheduler) Lease(now time.Time, executor string) *proto.LeaseTaskResponse {
 	s.expire(now)
 	s.startPolicyRun(now)
+
 	for e := s.queue.next(); e != nil; e = s.queue.next() {
 		t := s.nextTask(e)
 		if t == nil {
 			continue // The job has ended, is paused or has no ready task.
 		}
+
 		s.grantLease(now, t, executor)
 		t.assignQuota(true)
+
 		if e.job.State == proto.JobState_JOB_QUEUED {
 			e.job.State = proto.JobState_JOB_RUNNING
 			if e.job.Started == 0 { // A resumed job keeps its start time.
 				e.job.Started = now.UnixNano()
 			}
 		}
+
 		s.offer(e)
 		task := &proto.JobTask{
 			Job: t.Job, Id: t.Id, Action: t.Action, Range: t.Range, Files: t.Files, Bytes: t.Bytes,
@@ -40,6 +44,7 @@ func (s *Scheduler) Lease(now time.Time, executor string) *proto.LeaseTaskRespon
 				Root: e.job.Next.GetRoot(), After: e.job.Next.GetAfter(), Cursor: e.job.Next.GetCursor(),
 			}
 		}
+
 		given := &proto.LeaseTaskResponse{
 			Task: task, Job: clone(e.job), LeaseNs: int64(LeaseTime), Quota: uint32(t.quota),
 		}
@@ -61,6 +66,7 @@ func (s *Scheduler) nextTask(e *entry) *task {
 	if s.listingDue(e) {
 		return e.listing
 	}
+
 	for len(e.queue) > 0 {
 		t := e.queue[0]
 		e.queue[0], e.queue = nil, e.queue[1:]
@@ -81,7 +87,9 @@ func (s *Scheduler) grantLease(now time.Time, t *task, executor string) {
 		t.owner.running++
 		s.running++
 	}
-	t.executor, t.until = executor, now.Add(LeaseTime)
+
+	t.executor = executor
+	t.until = now.Add(LeaseTime)
 	s.setTimer(t)
 }
 
@@ -95,7 +103,11 @@ func (s *Scheduler) release(t *task) {
 	if t.state == ready && t != t.owner.listing {
 		t.owner.ready--
 	}
-	t.state, t.executor, t.progress, t.reserved = waiting, "", nil, false
+
+	t.state = waiting
+	t.executor = ""
+	t.progress = nil
+	t.reserved = false
 }
 
 // makeReady makes t available to any executor.
@@ -125,6 +137,7 @@ func (s *Scheduler) Report(now time.Time, r *proto.ReportTaskRequest) (revoked b
 	case t.state == leased && t.executor != r.Executor, r.Done && t.state != leased && !t.reserved:
 		return true
 	}
+
 	e := t.owner
 	if !r.Done {
 		if !e.runnable() {
@@ -133,16 +146,20 @@ func (s *Scheduler) Report(now time.Time, r *proto.ReportTaskRequest) (revoked b
 			}
 			return true
 		}
+
 		known := t.state == leased
 		s.grantLease(now, t, r.Executor)
+
 		if known {
 			t.assignQuota(false)
 		} else {
 			t.reclaimQuota(int(r.Quota))
 		}
+
 		t.progress = r.Counts
 		return false
 	}
+
 	// Accept a listing only if it began where the job's next listing should begin. An executor
 	// whose lease expired may have listed the same range as its replacement, and accepting both
 	// results would count the files twice.
@@ -151,6 +168,7 @@ func (s *Scheduler) Report(now time.Time, r *proto.ReportTaskRequest) (revoked b
 			!bytes.Equal(r.Began.GetCursor(), e.job.Next.GetCursor())) {
 		return true
 	}
+
 	s.finish(now, t, r)
 	return false
 }
@@ -170,21 +188,25 @@ func (s *Scheduler) finish(now time.Time, t *task, r *proto.ReportTaskRequest) {
 	if counts == nil {
 		counts = &proto.JobCounts{}
 	}
+
 	reason := ""
 	if err := rpc.ErrorFromProto(r.Error); err != nil {
 		reason = err.Error()
 	} else if counts.Failed > 0 && len(r.Problems) > 0 {
 		reason = r.Problems[0]
 	}
+
 	if !succeeded(r) && r.Retry && t.Attempts+1 < MaxAttempts {
 		s.retry(now, t, reason, counts)
 		return
 	}
+
 	total := e.job.Counts
 	total.Bytes += counts.Bytes
 	total.Removed += counts.Removed
 	total.Repaired += counts.Repaired
 	e.plan(r.Planned)
+
 	if t.Action == proto.JobAction_JOB_LIST {
 		if r.Error != nil {
 			s.end(now, e, proto.JobState_JOB_FAILED, "its files could not be listed: "+reason)
@@ -200,6 +222,7 @@ func (s *Scheduler) finish(now time.Time, t *task, r *proto.ReportTaskRequest) {
 		if r.Error != nil {
 			done = counts.Done
 		}
+
 		total.Done += done
 		// Files that an earlier attempt changed look unchanged to this attempt, so use t.Changed,
 		// which covers all attempts.
@@ -212,6 +235,7 @@ func (s *Scheduler) finish(now time.Time, t *task, r *proto.ReportTaskRequest) {
 			}
 			e.addProblem(reason)
 		}
+
 		if kind := dfs.Kind(r.Error.GetKind()); kind == dfs.NoSpace || kind == dfs.QuotaExceeded {
 			// The other tasks would fail in the same way.
 			s.end(now, e, proto.JobState_JOB_FAILED, fullReason(e.job.Spec.Kind, rpc.ErrorFromProto(r.Error)))
@@ -219,6 +243,7 @@ func (s *Scheduler) finish(now time.Time, t *task, r *proto.ReportTaskRequest) {
 		}
 		s.drop(t)
 	}
+
 	for _, p := range r.Problems {
 		e.addProblem(p)
 	}
@@ -240,6 +265,7 @@ func (s *Scheduler) addListed(t *task, r *proto.ReportTaskRequest) {
 	e := t.owner
 	e.job.Counts.Found += r.Counts.GetDone() // The files that the leader has dealt with; see InSteps.
 	e.job.Counts.Done += r.Counts.GetDone()
+
 	for _, found := range r.Found {
 		e.job.LastTask++
 		found.Job, found.Id = e.job.Id, e.job.LastTask
@@ -247,9 +273,12 @@ func (s *Scheduler) addListed(t *task, r *proto.ReportTaskRequest) {
 		e.job.Counts.FoundBytes += found.Bytes
 		s.putTask(s.addTask(e, found))
 	}
+
 	e.job.Next, t.Attempts = r.Next, 0
 	s.release(t)
-	if e.job.Listed = r.End; r.End {
+	e.job.Listed = r.End
+
+	if r.End {
 		e.listing = nil
 	} else {
 		t.state = ready
@@ -274,16 +303,19 @@ func (s *Scheduler) retry(now time.Time, t *task, reason string, counts *proto.J
 				"%d attempts failed; the last error was: %s", MaxAttempts, reason))})
 		return
 	}
+
 	t.Reason = truncate(reason)
 	t.owner.job.LastRetry = t.Reason
 	t.countChanged(counts)
 	t.owner.job.Counts.Bytes += counts.GetBytes()
+
 	// The next attempt will not find the repaired paths again, so count them now.
 	t.owner.job.Counts.Repaired += counts.GetRepaired()
 	if !t.owner.job.Spec.DryRun {
 		// In a dry run nothing was removed, so the next attempt counts the same entries again.
 		t.owner.job.Counts.Removed += counts.GetRemoved()
 	}
+
 	t.owner.job.Counts.Retries++
 	s.release(t)
 	t.until = now.Add(min(backoffMin<<min(t.Attempts, 10), backoffMax))
@@ -313,6 +345,7 @@ func (s *Scheduler) advance(now time.Time, e *entry) {
 		s.offer(e)
 		return
 	}
+
 	counts := e.job.Counts
 	// The error can be ignored, because a job of an unknown kind cannot have listed any files.
 	k, _ := KindOf(e.job.Spec.Kind)
@@ -322,6 +355,7 @@ func (s *Scheduler) advance(now time.Time, e *entry) {
 		s.end(now, e, proto.JobState_JOB_FAILED, "no file matches "+strings.Join(e.job.Spec.Paths, " "))
 		return
 	}
+
 	if last := finalStep(e.job.Spec); last != proto.JobAction_JOB_WORK && !e.job.Finishing && counts.Failed == 0 {
 		e.job.Finishing = true
 		e.job.LastTask++
@@ -330,6 +364,7 @@ func (s *Scheduler) advance(now time.Time, e *entry) {
 		s.offer(e)
 		return
 	}
+
 	if counts.Failed > 0 {
 		reason := fmt.Sprintf("%d of %d files failed", counts.Failed, max(counts.Found, counts.Failed))
 		if k.Name == Consistency {

@@ -38,6 +38,7 @@ func (l *Listing) Add(s *dfs.FileStatus) (enough bool) {
 		l.open = &proto.JobTask{Range: &proto.JobRange{Root: l.next.Root, After: l.next.After}}
 		l.items = 0
 	}
+
 	l.open.Range.Last = string(s.Path)
 	l.items++
 	if !s.IsDir() {

@@ -45,6 +45,7 @@ func (s *Scheduler) checkOverlap(spec *proto.JobSpec) (err error) {
 	if !ok {
 		return nil
 	}
+
 	awaited := spec.After
 	s.moving.Reverse(func(id uint64, e *entry) bool {
 		// The scan goes from high to low IDs, and so does the chain of jobs that spec waits for.
@@ -52,9 +53,11 @@ func (s *Scheduler) checkOverlap(spec *proto.JobSpec) (err error) {
 		for awaited > id {
 			awaited = s.dependencyOf(awaited)
 		}
+
 		if id == awaited || e.job.Held || (spec.Kind == Copy && e.job.Spec.Kind == Copy) {
 			return true
 		}
+
 		if p := mine.overlap(e.trees); p != "" {
 			err = dfs.Errorf(dfs.Conflict, "submit "+spec.Kind+" job", string(p),
 				"it overlaps job %d, a %s by %s that has not ended: wait for it, cancel it, or use --after %d",

@@ -52,6 +52,7 @@ func TestOverlappingMoves(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		b.failover()
 		err := b.offered(test.spec)
 		if test.with != "" {
@@ -66,6 +67,7 @@ func TestOverlappingMoves(t *testing.T) {
 			test.spec.After = 0
 			err = b.offered(test.spec)
 		}
+
 		if err != nil {
 			t.Errorf("%s, without a conflicting job: %v", name, err)
 		}
@@ -81,6 +83,7 @@ func TestPoliciesOverlapNothing(t *testing.T) {
 	if err := b.PutPolicy(b.now, &proto.Policy{Name: "old", Pattern: "/a", MoveTo: "/cold"}, "", nil); err != nil {
 		t.Fatal(err)
 	}
+
 	b.lease("x")
 	if err := b.offered(between(Move, "/a/2", "/cold/2", 0)); err != nil || b.Stats().Active != 3 {
 		t.Errorf("got %v, %+v; want two moves and an enforcement job active", err, b.Stats())

@@ -17,12 +17,14 @@ func (b *harness) conflictingJob(spec *proto.JobSpec) uint64 {
 	for id := spec.After; id != 0; id = b.Get(id).Spec.After {
 		awaited[id] = true
 	}
+
 	for id := b.last; id > 0; id-- {
 		j := b.Get(id)
 		if awaited[id] || hasEnded(j.State) || spec.DryRun || j.Spec.DryRun ||
-			spec.Kind == Copy && j.Spec.Kind == Copy {
+			(spec.Kind == Copy && j.Spec.Kind == Copy) {
 			continue
 		}
+
 		for _, mine := range []string{spec.Paths[0], spec.Target} {
 			for _, theirs := range []string{j.Spec.Paths[0], j.Spec.Target} {
 				if strings.HasPrefix(mine, theirs) || strings.HasPrefix(theirs, mine) {
@@ -50,7 +52,8 @@ func (b *harness) randomTransfer(rng *rand.Rand) *proto.JobSpec {
 func TestOverlapAgainstAllPairs(t *testing.T) {
 	refused, taken := 0, 0
 	for seed := range uint64(40) {
-		b, rng := newHarness(t), rand.New(rand.NewPCG(seed, 7))
+		b := newHarness(t)
+		rng := rand.New(rand.NewPCG(seed, 7))
 		for step := range 60 {
 			switch rng.IntN(8) {
 			case 0:
@@ -64,6 +67,7 @@ func TestOverlapAgainstAllPairs(t *testing.T) {
 					b.report(b.done("x", task))
 				}
 			}
+
 			spec := b.randomTransfer(rng)
 			switch want, err := b.conflictingJob(spec), b.offered(spec); {
 			case want == 0 && err == nil:
@@ -76,6 +80,7 @@ func TestOverlapAgainstAllPairs(t *testing.T) {
 			}
 		}
 	}
+
 	if refused < 300 || taken < 300 {
 		t.Errorf("%d jobs rejected and %d accepted, want at least 300 of each", refused, taken)
 	}

@@ -27,6 +27,7 @@ func CheckPolicy(p *proto.Policy) error {
 	if err != nil {
 		return dfs.Wrap(err, op, p.GetName())
 	}
+
 	if p.MoveTo != "" {
 		to, err := dfs.ParsePath(p.MoveTo)
 		if err != nil {
@@ -38,6 +39,7 @@ func CheckPolicy(p *proto.Policy) error {
 				from, to)
 		}
 	}
+
 	switch {
 	case dfs.CheckName(p.Name) != nil:
 		return refuse("want a short name, without a slash")
@@ -54,7 +56,7 @@ func CheckPolicy(p *proto.Policy) error {
 	case p.YoungerNs > 0 && p.OlderNs >= p.YoungerNs:
 		return refuse("no file is older than %v and younger than %v",
 			time.Duration(p.OlderNs), time.Duration(p.YoungerNs))
-	case p.UnreadNs > 0 && p.UnreadNs < int64(access.Slack) || p.ReadNs > 0 && p.ReadNs < int64(access.Slack):
+	case (p.UnreadNs > 0 && p.UnreadNs < int64(access.Slack)) || (p.ReadNs > 0 && p.ReadNs < int64(access.Slack)):
 		return refuse("access times are accurate only to a day: want a day or more")
 	case p.ReadNs > 0 && p.UnreadNs >= p.ReadNs:
 		return refuse("no file is unread for %v and read within %v", time.Duration(p.UnreadNs), time.Duration(p.ReadNs))
@@ -99,13 +101,16 @@ func checkCycles(all []*proto.Policy) error {
 			moves = append(moves, p)
 		}
 	}
+
 	// feeds reports whether q may match files that p has moved.
 	feeds := func(p, q *proto.Policy) bool {
 		from, _ := RootOf(p.Pattern) // CheckPolicy has validated both patterns.
 		next, _ := RootOf(q.Pattern)
-		there, root := ArchivePath(p.MoveTo, dfs.Path(from.Path)), dfs.Path(next.Path)
+		there := ArchivePath(p.MoveTo, dfs.Path(from.Path))
+		root := dfs.Path(next.Path)
 		return there.Contains(root) || root.Contains(there)
 	}
+
 	for _, first := range moves {
 		seen, reached := map[string]bool{}, []*proto.Policy{first}
 		for len(reached) > 0 {
@@ -137,7 +142,9 @@ func Matches(p *proto.Policy, s *dfs.FileStatus, now time.Time) (fits bool, why 
 	if root, err := RootOf(p.Pattern); err != nil || !Includes(root, s.Path) {
 		return false, "it does not match " + p.Pattern
 	}
-	age, unread := now.Sub(s.ModTime), now.Sub(s.AccessTime)-access.Slack
+
+	age := now.Sub(s.ModTime)
+	unread := now.Sub(s.AccessTime) - access.Slack
 	asked := !s.AccessTime.IsZero()
 	reasons := []string{"it matches " + p.Pattern}
 	for _, c := range []struct {
@@ -184,6 +191,7 @@ func DescribeActions(p *proto.Policy) string {
 			out = append(out, m.no)
 		}
 	}
+
 	if p.Replicas != nil {
 		out = append(out, fmt.Sprintf("%d replicas", *p.Replicas))
 	}
@@ -208,6 +216,7 @@ func Decide(all []*proto.Policy, s *dfs.FileStatus, now time.Time) *proto.Policy
 		if fits, _ := Matches(p, s, now); !fits {
 			continue
 		}
+
 		// Pinning or requesting replicas implies free=false.
 		keeps := p.GetPin() || p.GetReplicas() > 0 // CheckPolicy ensures that p does not also free.
 		if want.Free == nil {
@@ -216,12 +225,14 @@ func Decide(all []*proto.Policy, s *dfs.FileStatus, now time.Time) *proto.Policy
 				want.Free = new(false)
 			}
 		}
+
 		if want.Pin == nil && !(p.GetPin() && want.GetFree()) {
 			want.Pin = p.Pin
 		}
 		if want.Replicas == nil && !(p.GetReplicas() > 0 && want.GetFree()) {
 			want.Replicas = p.Replicas
 		}
+
 		// HotReads and HotReplicas belong together, so take both from the same policy.
 		if want.HotReplicas == nil {
 			want.HotReplicas, want.HotReads = p.HotReplicas, p.HotReads
@@ -251,14 +262,17 @@ func MayNeedEnforcing(all []*proto.Policy, u *proto.Usage, since, now time.Time)
 	if u.Changed >= since.Unix() {
 		return true
 	}
+
 	for _, p := range all {
 		root, _ := RootOf(p.Pattern) // CheckPolicy has validated the pattern.
 		if !MayContain(root, dfs.Path(u.Path)) {
 			continue
 		}
+
 		if p.GetFree() || NeedsAccessTime(p) {
 			return true
 		}
+
 		for _, age := range []time.Duration{time.Duration(p.OlderNs), time.Duration(p.YoungerNs)} {
 			if age > 0 && u.Newest >= since.Add(-age).Unix() && u.Oldest <= now.Add(-age).Unix() {
 				return true

@@ -23,7 +23,8 @@ func TestDecide(t *testing.T) {
 	young := &dfs.FileStatus{Path: "/a/x", Length: 100, ModTime: now.Add(-time.Minute)}
 	read := &dfs.FileStatus{Path: "/a/x", ModTime: old.ModTime, AccessTime: now.Add(-5 * 24 * time.Hour)}
 	days := func(n int) int64 { return int64(n) * int64(24*time.Hour) }
-	free, pin := &proto.Policy{Pattern: "/a", Free: yes}, &proto.Policy{
+	free := &proto.Policy{Pattern: "/a", Free: yes}
+	pin := &proto.Policy{
 		Pattern: "/a/*", Pin: yes, Replicas: new(int32(2)),
 	}
 	aged := &proto.Policy{Pattern: "/a", OlderNs: int64(time.Minute * 30), Free: yes}
@@ -105,6 +106,7 @@ func TestCheckPolicy(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	if err := CheckPolicy(&proto.Policy{
 		Name: "x", Pattern: "/a", Free: yes, Pin: no, Replicas: new(int32(0)),
 	}); err != nil {
@@ -132,7 +134,7 @@ func TestCycles(t *testing.T) {
 			err := b.PutPolicy(b.now,
 				&proto.Policy{Name: fmt.Sprint("p", i+1), Pattern: m.pattern, MoveTo: m.to}, "", root)
 			if refused := dfs.IsKind(err, dfs.InvalidArgument); refused != (test.refuse == i+1) ||
-				!refused && err != nil {
+				(!refused && err != nil) {
 				t.Errorf("%s: rule %d: %v", name, i+1, err)
 			}
 			b.commit()
@@ -147,11 +149,13 @@ func TestPolicyRuns(t *testing.T) {
 	if b.lease("x") != nil || !b.Next().IsZero() {
 		t.Error("work is scheduled although there are no policies")
 	}
+
 	put := func(name, before string) error {
 		err := b.PutPolicy(b.now, &proto.Policy{Name: name, Pattern: "/" + name, Pin: yes}, before, root)
 		b.commit()
 		return err
 	}
+
 	round := func(want uint64) {
 		t.Helper()
 		r := b.Lease(b.now, "x")
@@ -163,17 +167,20 @@ func TestPolicyRuns(t *testing.T) {
 		if b.lease("y") != nil {
 			t.Error("two enforcement jobs run concurrently")
 		}
+
 		b.now = b.now.Add(time.Minute * 2)
 		b.report(&proto.ReportTaskRequest{Executor: "x", Job: r.Task.Job, Done: true, Began: r.Task.Range, End: true})
 		if j := b.Get(want); j.State != proto.JobState_JOB_DONE {
 			t.Fatalf("enforcement job = %v, want it done", j)
 		}
 	}
+
 	for i, before := range []string{"", "", "p0"} {
 		if err := put(fmt.Sprint("p", i), before); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	b.failover()
 	b.now = b.now.Add(ReclaimTime)
 	round(1)
@@ -184,19 +191,23 @@ func TestPolicyRuns(t *testing.T) {
 	if wait := b.Next().Sub(b.now); wait != policyPauseFactor*2*time.Minute {
 		t.Errorf("next enforcement job starts in %v, want policyPauseFactor times 2m", wait)
 	}
+
 	b.now = b.Next()
 	b.failover()
 	round(3)
+
 	order := ""
 	for _, p := range b.Policies().Policies {
 		order += p.Name
 	}
+
 	if order != "p2p0p1" {
 		t.Errorf("policy order = %s, want p2p0p1", order)
 	}
 	if err := b.RemovePolicy("p0"); err != nil || len(b.Policies().Policies) != 2 {
 		t.Error("RemovePolicy did not remove the policy:", err)
 	}
+
 	for i := range MaxPolicies {
 		if err := put(fmt.Sprint("q", i), ""); (err != nil) != (i >= MaxPolicies-2) {
 			t.Errorf("policy %d: %v", i+2, err)

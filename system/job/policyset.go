@@ -44,6 +44,7 @@ func (s *Scheduler) PutPolicy(now time.Time, p *proto.Policy, before string, own
 	if before == p.Name && at >= 0 {
 		before = "" // Keep its position.
 	}
+
 	if before != "" {
 		if at >= 0 {
 			all = slices.Delete(all, at, at+1)
@@ -58,10 +59,12 @@ func (s *Scheduler) PutPolicy(now time.Time, p *proto.Policy, before string, own
 	} else {
 		all = append(all, p)
 	}
+
 	if len(all) > MaxPolicies {
 		return dfs.Errorf(dfs.ResourceExhausted, "add policy", p.Name,
 			"there are already %d policies: remove or combine some", MaxPolicies)
 	}
+
 	set := &proto.PolicySet{Policies: all}
 	if err := dfs.CheckSize("the list of policies", set.SizeVT(), maxPoliciesBytes); err != nil {
 		return dfs.Wrap(err, "add policy", p.Name)
@@ -69,6 +72,7 @@ func (s *Scheduler) PutPolicy(now time.Time, p *proto.Policy, before string, own
 	if err := checkCycles(all); err != nil {
 		return err
 	}
+
 	s.policies.Policies, s.policies.Owner = all, owner
 	s.RunPolicies(now)
 	s.markBoundary()
@@ -101,13 +105,17 @@ func noPolicy(op, name string) error {
 // RunPolicies starts a job that enforces the policies (a policy run), either now or after the
 // current run ends. The request is journaled, so it survives a failover.
 func (s *Scheduler) RunPolicies(now time.Time) {
-	s.policies.Again, s.policies.Enforced, s.policies.Thorough = true, 0, true
+	s.policies.Again = true
+	s.policies.Enforced = 0
+	s.policies.Thorough = true
+
 	if e, ok := s.jobs.Get(s.policies.Job); !slices.ContainsFunc(s.policies.Policies, needsRun) &&
 		(!ok || hasEnded(e.job.State)) {
 		// No run will start, so clear the job ID, or callers would mistake the last run for a new
 		// one.
 		s.policies.Job = 0
 	}
+
 	s.log(policyKey, s.policies)
 	s.startPolicyRun(now)
 }
@@ -141,6 +149,7 @@ func (s *Scheduler) startPolicyRun(now time.Time) {
 	if due.IsZero() || now.Before(due) {
 		return
 	}
+
 	var roots []*proto.JobRoot
 	for _, p := range s.policies.Policies {
 		root, err := RootOf(p.Pattern)
@@ -150,14 +159,18 @@ func (s *Scheduler) startPolicyRun(now time.Time) {
 			roots = append(roots, &proto.JobRoot{Path: root.Path, Pattern: root.Pattern, SyncOnly: true}, root)
 		}
 	}
+
 	s.last++
 	e := s.add(&proto.Job{
 		Id: s.last, Spec: &proto.JobSpec{Kind: Enforce, Since: s.policies.Enforced}, Roots: roots,
 		Owner: s.policies.Owner, Created: now.UnixNano(),
 		Counts: &proto.JobCounts{}, Next: &proto.JobRange{},
 	})
+
 	s.policies.Thorough = false
-	s.policies.Job, s.policies.Again, s.policies.Next = e.job.Id, false, now.Add(policyPause).UnixNano()
+	s.policies.Job = e.job.Id
+	s.policies.Again = false
+	s.policies.Next = now.Add(policyPause).UnixNano()
 	s.log(policyKey, s.policies)
 	s.putCounter()
 	s.put(e)

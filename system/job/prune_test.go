@@ -12,14 +12,18 @@ import (
 // copying submits a copy job whose listing finds one task of two files.
 func (b *harness) copying(spec *proto.JobSpec) (id uint64, task *proto.JobTask) {
 	b.t.Helper()
-	spec.Kind, spec.Paths, spec.Target = Copy, []string{"/a"}, "/b"
+	spec.Kind = Copy
+	spec.Paths = []string{"/a"}
+	spec.Target = "/b"
 	if err := Check(spec); err != nil {
 		b.t.Fatal(err)
 	}
+
 	j, err := b.Submit(b.now, spec, []*proto.JobRoot{{Path: "/a"}}, &proto.Identity{User: "ann"}, 0)
 	if err != nil {
 		b.t.Fatal(err)
 	}
+
 	list := b.lease("x")
 	b.Report(b.now, &proto.ReportTaskRequest{
 		Executor: "x", Job: j.Id, Done: true, End: true, Began: list.Range, Next: &proto.JobRange{},
@@ -50,18 +54,21 @@ func TestPruneRunsLast(t *testing.T) {
 		if more := b.lease("y"); more != nil {
 			t.Fatalf("%+v: task %v was leased while the copy task was running", test, more)
 		}
+
 		b.Report(b.now,
 			&proto.ReportTaskRequest{
 				Executor: "x", Job: id, Task: task.Id, Done: true,
 				Counts: &proto.JobCounts{Done: 2 - test.failed, Failed: test.failed}, Planned: []string{"copy /a/1"},
 			})
+
 		b.commit()
 		b.failover()
 		b.now = b.now.Add(2 * ReclaimTime)
 		last := b.lease("y")
-		if test.last != (last.GetAction() == proto.JobAction_JOB_PRUNE) || !test.last && last != nil {
+		if test.last != (last.GetAction() == proto.JobAction_JOB_PRUNE) || (!test.last && last != nil) {
 			t.Fatalf("%+v: unexpected final task %v", test, last)
 		}
+
 		removed := int64(0)
 		if test.last {
 			tries := &proto.ReportTaskRequest{
@@ -74,11 +81,13 @@ func TestPruneRunsLast(t *testing.T) {
 			b.Report(b.now, &proto.ReportTaskRequest{
 				Executor: "y", Job: id, Task: last.Id, Done: true, Counts: &proto.JobCounts{Removed: 4},
 			})
-			if removed = 7; test.dry {
+			removed = 7
+			if test.dry {
 				// A dry run deleted nothing, so the second attempt counts everything again.
 				removed = 4
 			}
 		}
+
 		if j := b.Get(id); j.State != test.endState || !strings.Contains(j.Reason, test.reason) ||
 			j.Counts.Removed != removed || len(j.Planned) != 1 {
 			t.Errorf("%+v: unexpected final job status %v", test, j)
@@ -116,7 +125,7 @@ func TestSyncFlags(t *testing.T) {
 		{&proto.JobSpec{Kind: Load, Verify: true}, false},
 	} {
 		test.spec.Paths = []string{"/a"}
-		if err := Check(test.spec); (err == nil) != test.ok || err != nil && !dfs.IsKind(err, dfs.InvalidArgument) {
+		if err := Check(test.spec); (err == nil) != test.ok || (err != nil && !dfs.IsKind(err, dfs.InvalidArgument)) {
 			t.Errorf("%v: %v", test.spec, err)
 		}
 	}

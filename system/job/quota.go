@@ -21,6 +21,7 @@ func (t *task) assignQuota(begins bool) {
 	if !e.limited() {
 		return
 	}
+
 	left := FullQuota - (e.assignedQuota - t.quota)
 	share := min(FullQuota/max(e.running, 1), left)
 	if begins && (e.ready > 0 || e.listing != nil) {
@@ -28,6 +29,7 @@ func (t *task) assignQuota(begins bool) {
 		// this task renews its lease.
 		share = min(share, (left+1)/2)
 	}
+
 	e.assignedQuota += share - t.quota
 	t.quota = share
 }

@@ -28,6 +28,7 @@ func TestQuotasNeverExceedLimit(t *testing.T) {
 			[]*proto.JobRoot{{Path: p}}, &proto.Identity{User: "ann"}, 7); err != nil {
 			t.Fatal(err)
 		}
+
 		b.commit()
 		working := map[string]*heldQuota{}
 		report := func(name string, done bool) {
@@ -44,6 +45,7 @@ func TestQuotasNeverExceedLimit(t *testing.T) {
 			}
 			w.part = b.Quota(w.task.Job, w.task.Id)
 		}
+
 		check := func(what string) {
 			t.Helper()
 			sum := uint32(0)
@@ -55,6 +57,7 @@ func TestQuotasNeverExceedLimit(t *testing.T) {
 					seed, what, len(working), sum)
 			}
 		}
+
 		for step := range 2000 {
 			name := fmt.Sprint("x", rng.IntN(20))
 			switch w, n := working[name], rng.IntN(100); {
@@ -82,6 +85,7 @@ func TestQuotasNeverExceedLimit(t *testing.T) {
 			}
 			b.now = b.now.Add(10 * time.Millisecond)
 		}
+
 		for round := range 30 {
 			for i := range 20 {
 				if name := fmt.Sprint("x", i); working[name] != nil {
@@ -94,6 +98,7 @@ func TestQuotasNeverExceedLimit(t *testing.T) {
 			b.now = b.now.Add(RenewTime)
 			b.expire(b.now) // Expire the leases of dead executors.
 		}
+
 		sum := uint32(0)
 		for name, w := range working {
 			sum += w.part
@@ -101,6 +106,7 @@ func TestQuotasNeverExceedLimit(t *testing.T) {
 				t.Errorf("seed %d: quota of %s = %d, want about %d", seed, name, w.part, fair)
 			}
 		}
+
 		if sum < FullQuota*9/10 {
 			t.Errorf("seed %d: the quotas of %d executors sum to %d, want nearly FullQuota", seed, len(working), sum)
 		}

@@ -41,16 +41,20 @@ func (s *Scheduler) Changes() (batches [][]Change) {
 		s.forget(s.ended[0])
 		s.ended = s.ended[1:]
 	}
+
 	from, size := 0, 0
 	for i, c := range s.changes {
-		if size += len(c.Key) + len(c.Value); c.boundary && size >= batchBytes {
+		size += len(c.Key) + len(c.Value)
+		if c.boundary && size >= batchBytes {
 			batches = append(batches, s.changes[from:i+1])
 			from, size = i+1, 0
 		}
 	}
+
 	if from < len(s.changes) {
 		batches = append(batches, s.changes[from:])
 	}
+
 	s.changes = nil
 	return batches
 }
@@ -101,6 +105,7 @@ func Restore(now time.Time, records []Change) (*Scheduler, error) {
 			return nil, err
 		}
 	}
+
 	s.jobs.Scan(func(id uint64, e *entry) bool {
 		if hasEnded(e.job.State) {
 			s.ended = append(s.ended, id)
@@ -109,6 +114,7 @@ func Restore(now time.Time, records []Change) (*Scheduler, error) {
 		}
 		return true
 	})
+
 	slices.SortFunc(s.ended, func(a, b uint64) int {
 		x, _ := s.jobs.Get(a)
 		y, _ := s.jobs.Get(b)
@@ -124,9 +130,11 @@ func (s *Scheduler) restore(r Change, now time.Time) error {
 			"record %x is not a valid %s: restore this master from a backup, or replace it with an empty one",
 			r.Key, what)
 	}
+
 	if len(r.Key) < 8 {
 		return corrupted("job")
 	}
+
 	id := binary.BigEndian.Uint64(r.Key)
 	switch {
 	case bytes.Equal(r.Key, policyKey):
@@ -164,6 +172,7 @@ func (s *Scheduler) restore(r Change, now time.Time) error {
 // delays every job by up to ReclaimTime after a failover, but avoids duplicate work.
 func (s *Scheduler) awaitReclaim(t *task, now time.Time) {
 	s.release(t)
-	t.until, t.reserved = now.Add(ReclaimTime), true
+	t.until = now.Add(ReclaimTime)
+	t.reserved = true
 	s.setTimer(t)
 }

@@ -154,6 +154,7 @@ func (s *Scheduler) Submit(
 	if err := s.checkOverlap(spec); err != nil {
 		return nil, err
 	}
+
 	s.last++
 	e := s.add(&proto.Job{
 		Id: s.last, Spec: spec, Roots: roots, Owner: owner, Created: now.UnixNano(), Counts: &proto.JobCounts{},
@@ -182,6 +183,7 @@ func (s *Scheduler) StartSystemJob(
 		e.job.Counts.FoundBytes += t.Bytes
 		s.putTask(s.addTask(e, t))
 	}
+
 	s.putCounter()
 	s.put(e)
 	s.offer(e)
@@ -194,6 +196,7 @@ func (s *Scheduler) add(j *proto.Job) *entry {
 	if k, err := KindOf(j.Spec.GetKind()); err == nil && k.System {
 		e.user = systemUser
 	}
+
 	s.jobs.Set(j.Id, e)
 	if j.Nonce != 0 {
 		s.nonces[j.Nonce] = j.Id
@@ -201,6 +204,7 @@ func (s *Scheduler) add(j *proto.Job) *entry {
 	if hasEnded(j.State) {
 		return e
 	}
+
 	s.active++
 	s.addDependency(e)
 	if t, ok := treesOf(j.Spec); ok {
@@ -243,6 +247,7 @@ func (e *entry) view() *proto.Job {
 		j.State = proto.JobState_JOB_PAUSED
 		j.Reason = heldReason
 	}
+
 	j.Tasks, j.Running = int32(len(e.tasks)), int32(e.running)
 	if e.running > 0 {
 		for _, t := range e.tasks {
@@ -273,11 +278,13 @@ func (s *Scheduler) List(
 	if before == 0 {
 		before = s.last + 1
 	}
+
 	s.jobs.Descend(before-1, func(_ uint64, e *entry) bool {
 		if hasEnded(e.job.State) != ended || !want(e.job) {
 			return true
 		}
-		if more = len(jobs) == limit; !more {
+		more = len(jobs) == limit
+		if !more {
 			jobs = append(jobs, e.view())
 		}
 		return !more

@@ -52,7 +52,8 @@ func (b *harness) failover() {
 		records = append(records, Change{Key: []byte(key), Value: b.log[key]})
 	}
 	var err error
-	if b.Scheduler, err = Restore(b.now, records); err != nil {
+	b.Scheduler, err = Restore(b.now, records)
+	if err != nil {
 		b.t.Fatal(err)
 	}
 }
@@ -86,6 +87,7 @@ func (b *harness) done(executor string, task *proto.JobTask) *proto.ReportTaskRe
 	if task.Action != proto.JobAction_JOB_LIST {
 		return r
 	}
+
 	r.Counts, r.Began = nil, task.Range
 	from := 0
 	_, _ = fmt.Sscan(task.Range.After, &from)
@@ -93,6 +95,7 @@ func (b *harness) done(executor string, task *proto.JobTask) *proto.ReportTaskRe
 	for i := from; i < to; i++ {
 		r.Found = append(r.Found, &proto.JobTask{Files: 1, Bytes: 1, Range: &proto.JobRange{Last: fmt.Sprint(i)}})
 	}
+
 	r.Next, r.End = &proto.JobRange{After: fmt.Sprint(to)}, to == b.size[b.Get(task.Job).Roots[0].Path]
 	return r
 }
@@ -113,15 +116,18 @@ func TestEveryTaskOnce(t *testing.T) {
 		for i := range 5 {
 			ids = append(ids, b.submit(fmt.Sprint("u", i%2), rng.IntN(40)))
 		}
+
 		var held []*proto.ReportTaskRequest
 		for step := 0; b.active > 0; step++ {
 			if step > 20_000 {
 				t.Fatalf("seed %d: %d jobs have not ended: %v", seed, b.active, b.Get(ids[0]))
 			}
+
 			executor := fmt.Sprint("x", rng.IntN(3))
 			if task := b.lease(executor); task != nil {
 				held = append(held, b.done(executor, task))
 			}
+
 			if len(held) > 0 && rng.IntN(3) > 0 {
 				i := rng.IntN(len(held))
 				r := held[i]
@@ -131,11 +137,13 @@ func TestEveryTaskOnce(t *testing.T) {
 						Error: rpc.ErrorToProto(dfs.Errorf(dfs.Unavailable, "x", "", "as if")),
 					}
 				}
+
 				b.report(r)
 				if rng.IntN(5) > 0 { // One time in five, keep the report so that it is sent again.
 					held = slices.Delete(held, i, i+1)
 				}
 			}
+
 			switch rng.IntN(60) {
 			case 0:
 				b.failover()
@@ -144,6 +152,7 @@ func TestEveryTaskOnce(t *testing.T) {
 			}
 			b.now = b.now.Add(time.Duration(rng.IntN(2000)) * time.Millisecond)
 		}
+
 		for _, id := range ids {
 			j := b.Get(id)
 			if want := int64(b.size[j.Roots[0].Path]); j.State != proto.JobState_JOB_DONE || j.Counts.Done != want ||
@@ -151,6 +160,7 @@ func TestEveryTaskOnce(t *testing.T) {
 				t.Fatalf("seed %d: %d files: %v", seed, want, j)
 			}
 		}
+
 		if b.open != 0 || b.running != 0 || len(b.log) != len(ids)+1 {
 			t.Fatalf("seed %d: %d tasks open, %d running, %d records", seed, b.open, b.running, len(b.log))
 		}
@@ -163,6 +173,7 @@ func TestFairness(t *testing.T) {
 	for range 50 {
 		b.submit("busy", 1000)
 	}
+
 	small := b.submit("quiet", 5)
 	for turns := 0; b.Get(small).Finished == 0; turns++ {
 		if turns > 20 {
@@ -178,6 +189,7 @@ func TestFailures(t *testing.T) {
 	b := newHarness(t)
 	id := b.submit("u", 1)
 	b.report(b.done("x", b.lease("x")))
+
 	tries := 0
 	for ; b.Get(id).Finished == 0; tries++ {
 		task := b.lease("x")
@@ -189,19 +201,23 @@ func TestFailures(t *testing.T) {
 			tries--
 			continue
 		}
+
 		if next := b.lease("y"); next != nil {
 			t.Fatalf("the same task was leased twice: %v", next)
 		}
+
 		b.report(&proto.ReportTaskRequest{
 			Executor: "x", Job: id, Task: task.Id, Done: true, Retry: true, Problems: []string{"/f: no room"},
 			Counts: &proto.JobCounts{Failed: 1},
 		})
 	}
+
 	j := b.Get(id)
 	if tries != MaxAttempts || j.State != proto.JobState_JOB_FAILED || j.Counts.Failed != 1 ||
 		j.Problems[0] != "/f: no room" || !strings.Contains(j.Reason, "1 of 1") {
 		t.Errorf("after %d attempts: job = %v, want it failed after MaxAttempts", tries, j)
 	}
+
 	id = b.submit("u", 1)
 	task := b.lease("x")
 	b.report(&proto.ReportTaskRequest{Executor: "x", Job: id, Task: task.Id, Done: true, Began: task.Range,
@@ -218,13 +234,16 @@ func TestControl(t *testing.T) {
 	id := b.submit("u", 3)
 	b.report(b.done("x", b.lease("x")))
 	one, two := b.lease("x"), b.lease("x")
+
 	control := func(action proto.ControlJobRequest_Action, want proto.JobState) {
 		t.Helper()
 		j, err := b.Control(b.now, id, action)
-		if b.commit(); err != nil || j.State != want {
+		b.commit()
+		if err != nil || j.State != want {
 			t.Fatalf("%v: %v, %v", action, j, err)
 		}
 	}
+
 	control(proto.ControlJobRequest_PAUSE, proto.JobState_JOB_PAUSED)
 	b.failover()
 	if task := b.lease("y"); task != nil {
@@ -233,14 +252,18 @@ func TestControl(t *testing.T) {
 	if !b.report(&proto.ReportTaskRequest{Executor: "x", Job: id, Task: one.Id}) {
 		t.Error("a task of a paused job was not revoked")
 	}
-	if b.report(b.done("x", two)); b.Get(id).Counts.Done != 1 {
+
+	b.report(b.done("x", two))
+	if b.Get(id).Counts.Done != 1 {
 		t.Errorf("a task completed during the pause was not counted: %v", b.Get(id))
 	}
+
 	control(proto.ControlJobRequest_RESUME, proto.JobState_JOB_QUEUED)
 	b.now = b.now.Add(ReclaimTime)
-	if task := b.lease("y"); task == nil || task.Id != one.Id && task.Id != 3 {
+	if task := b.lease("y"); task == nil || (task.Id != one.Id && task.Id != 3) {
 		t.Errorf("resumed job leased %v, want an unfinished task", task)
 	}
+
 	control(proto.ControlJobRequest_CANCEL, proto.JobState_JOB_CANCELED)
 	control(proto.ControlJobRequest_CANCEL, proto.JobState_JOB_CANCELED)
 	if _, err := b.Control(b.now, id, proto.ControlJobRequest_RESUME); !dfs.IsKind(err, dfs.Conflict) {
@@ -265,6 +288,7 @@ func TestHistoryAndRetries(t *testing.T) {
 	if again, err := b.Submit(b.now, spec, nil, nil, 5); err != nil || again.Id != first.Id {
 		t.Errorf("repeated Submit = %v, %v; want the first job", again, err)
 	}
+
 	for range DefaultHistory + 10 {
 		id := b.submit("u", 0)
 		b.now = b.now.Add(time.Second)
@@ -273,16 +297,19 @@ func TestHistoryAndRetries(t *testing.T) {
 		}
 		b.commit()
 	}
+
 	b.failover()
 	all := func(*proto.Job) bool { return true }
 	if jobs, more := b.List(true, 0, DefaultHistory+1, all); len(jobs) != DefaultHistory || more ||
 		jobs[0].Id != b.last {
 		t.Errorf("%d jobs, more %v", len(jobs), more)
 	}
+
 	jobs, more := b.List(true, 500, 10, all)
 	if len(jobs) != 10 || !more || jobs[0].Id != 499 || jobs[9].Id != 490 {
 		t.Errorf("List returned %d jobs, more = %v; want jobs 499 to 490 and more", len(jobs), more)
 	}
+
 	if jobs, _ := b.List(false, 0, 10, all); len(jobs) != 1 || jobs[0].Id != first.Id {
 		t.Errorf("active: %v", jobs)
 	}

@@ -39,13 +39,15 @@ func RootOf(pattern string) (*proto.JobRoot, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	from, plain := dfs.Root, true
 	for _, name := range clean.Components() {
 		if _, err := path.Match(name, ""); err != nil {
 			return nil, dfs.Errorf(dfs.InvalidArgument, "read pattern", pattern,
 				"%q: %v; use \\ to escape a special character", name, err)
 		}
-		if plain = plain && !IsPattern(name); plain {
+		plain = plain && !IsPattern(name)
+		if plain {
 			from = from.Join(name)
 		}
 	}
@@ -59,9 +61,11 @@ func Distinct(roots []*proto.JobRoot) (out []*proto.JobRoot) {
 	for _, r := range roots {
 		plain[dfs.Path(r.Path)] = plain[dfs.Path(r.Path)] || r.Pattern == ""
 	}
+
 	for _, r := range roots {
-		p, text := dfs.Path(r.Path), r.Path+"\x00"+r.Pattern
-		within := seen[text] || r.Pattern != "" && plain[p]
+		p := dfs.Path(r.Path)
+		text := r.Path + "\x00" + r.Pattern
+		within := seen[text] || (r.Pattern != "" && plain[p])
 		for seen[text] = true; !within && !p.IsRoot(); within = plain[p] {
 			p = p.Parent()
 		}

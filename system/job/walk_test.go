@@ -38,6 +38,7 @@ func TestPatterns(t *testing.T) {
 			t.Errorf("%s begins at %v, %v; want %s", test.pattern, root, err, test.from)
 			continue
 		}
+
 		for _, p := range slices.Concat(test.takes, test.enters, test.not) {
 			if got, want := Includes(root, p), slices.Contains(test.takes, p); got != want {
 				t.Errorf("Includes(%s, %s) = %v", test.pattern, p, got)
@@ -47,6 +48,7 @@ func TestPatterns(t *testing.T) {
 			}
 		}
 	}
+
 	if _, err := RootOf("/data/[a"); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("RootOf with an unclosed bracket = %v, want InvalidArgument", err)
 	}
@@ -98,6 +100,7 @@ func TestCheck(t *testing.T) {
 			t.Errorf("%s: %v", test.name, err)
 		}
 	}
+
 	spec := &proto.JobSpec{Paths: []string{"/a/b"}, Target: "/x"}
 	if got := []dfs.Path{
 		TargetOf(spec, "/a/b"), TargetOf(spec, "/a/b/c/d"),
@@ -115,11 +118,14 @@ func TestListing(t *testing.T) {
 	}
 	add("/d", dfs.TypeDirectory, 0)
 	add("/d/large", dfs.TypeFile, TaskBytes+1)
+
 	for i := range TaskFiles + 1 {
 		add(dfs.Path("/e").Join(string(rune('a'+i))), dfs.TypeFile, 1)
 	}
+
 	l.NextRoot()
 	add("/x", dfs.TypeFile, 5)
+
 	tasks, next := l.Found()
 	var files []int64
 	after := "/before"
@@ -133,9 +139,11 @@ func TestListing(t *testing.T) {
 		}
 		after = task.Range.Last
 	}
+
 	if !slices.Equal(files, []int64{1, TaskFiles, 1, 1}) || next.Root != 1 || next.After != "/x" {
 		t.Errorf("files per task = %v, next range = %v", files, next)
 	}
+
 	for i := 0; !add(dfs.Path("/x").Join(string(rune('a'+i))), dfs.TypeFile, TaskBytes); i++ {
 		if i > ListingTasks {
 			t.Fatal("Add never reported that the listing is full")

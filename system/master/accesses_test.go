@@ -25,6 +25,7 @@ func TestAccesses(t *testing.T) {
 	h := shiftedHost{host.NewReal(), new(atomic.Int64)}
 	r := startRig(t, h)
 	t.Cleanup(r.stop)
+
 	r.must(opMount("/m", "mem://x", false))
 	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
 	var notes []*proto.FileAccess
@@ -33,21 +34,25 @@ func TestAccesses(t *testing.T) {
 		r.must(opComplete(s, dfs.WriteMustCache, 0, "", "w1"))
 		notes = append(notes, &proto.FileAccess{Inode: s.Id, MountId: s.MountId, UfsPath: s.UfsPath})
 	}
+
 	h.by.Store(int64(10 * access.Slack))
 	w.register(nil)
 	if got := w.heartbeat(&proto.HeartbeatRequest{Accessed: notes[:1]}).AccessesTaken; got != 1 {
 		t.Errorf("%d accesses from a worker were accepted, want 1", got)
 	}
+
 	if got := r.must(&proto.Operation{
 		Kind: &proto.Operation_NoteAccess{NoteAccess: &proto.NoteAccess{Files: notes[1:2]}},
 	}).AccessesAccepted; got != 1 {
 		t.Errorf("%d accesses from a client were accepted, want 1", got)
 	}
+
 	list := func(asked bool) []*proto.FileStatus {
 		return r.must(&proto.Operation{
 			Kind: &proto.Operation_ListStatus{ListStatus: &proto.ListStatus{Path: "/m", Access: asked}},
 		}).Entries
 	}
+
 	unread := func(s *proto.FileStatus) time.Duration { return h.Now().Sub(time.Unix(0, s.AccessTime)) }
 	r.until("the accesses are logged", func() bool {
 		all := list(true)
@@ -56,6 +61,7 @@ func TestAccesses(t *testing.T) {
 	if all := list(true); unread(all[2]) < 9*access.Slack {
 		t.Errorf("an unread file: %v", all[2])
 	}
+
 	for _, asked := range []bool{false, true, false} {
 		one := r.must(&proto.Operation{
 			Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: "/m/a", Access: asked}},

@@ -23,6 +23,7 @@ func TestACLWithoutAKernel(t *testing.T) {
 	r.must(opACL("/m/d", dfs.ACLXattr, list))
 	r.must(opACL("/m/d", dfs.DefaultACLXattr, list))
 	r.mustPut("/m/d/f", "THROUGH")
+
 	for i, c := range []struct {
 		user    string
 		op      *proto.Operation
@@ -42,6 +43,7 @@ func TestACLWithoutAKernel(t *testing.T) {
 			t.Errorf("step %d: %v, want %v", i, err, c.refusal)
 		}
 	}
+
 	r.user = "bob"
 	if s := r.must(opStat("/m/d/f")).Status; !s.Unreadable || dfs.ACLIn(s.Xattr, dfs.ACLXattr) == nil {
 		t.Errorf("a user denied by an inherited ACL sees %v", s)

@@ -24,7 +24,8 @@ const maxProblems = 100
 // what only the leader knows. The report is not linearizable. The count of files waiting to be
 // persisted (ToPersist) is capped at persister.MaxInFlight.
 func (m *Master) Report(ctx context.Context, req *proto.ReportRequest) (*proto.ReportResponse, error) {
-	j, store := m.journal.Status(), m.state.Store()
+	j := m.journal.Status()
+	store := m.state.Store()
 	stats := store.Stats()
 	out := &proto.ReportResponse{
 		Node: m.cfg.ID, Leader: m.leaderAddress(), AppliedIndex: store.AppliedIndex(),
@@ -38,12 +39,16 @@ func (m *Master) Report(ctx context.Context, req *proto.ReportRequest) (*proto.R
 		ClusterVersion: uint32(m.state.Version()), LatestVersion: uint32(namespace.LatestVersion),
 		Cluster: rpc.ClusterToProto(m.state.Cluster()),
 	}
+
 	out.Problems = append(m.journalProblems(ctx, j, req.GetProbe()), m.authority.Problems()...)
 	if own := m.cfg.Security.Own; own != nil && own() != nil {
 		out.Certificate = own().ToProto()
 	}
+
 	if l := m.leader.Load(); l != nil {
-		out.Serving, out.Workers, out.PurgedInodes = true, l.blocks.WorkerInfos(), l.Evaluator.PurgedInodes()
+		out.Serving = true
+		out.Workers = l.blocks.WorkerInfos()
+		out.PurgedInodes = l.Evaluator.PurgedInodes()
 		queue, err := m.state.PersistQueue(0, persister.MaxInFlight)
 		if err != nil {
 			return nil, rpc.ToStatus(err)
@@ -63,6 +68,7 @@ func (m *Master) GetActivity(context.Context, *proto.GetActivityRequest) (*proto
 	if l == nil {
 		return nil, rpc.ToStatus(m.notLeader("get activity"))
 	}
+
 	live := slices.DeleteFunc(m.workers.List(), func(w *proto.WorkerInfo) bool { return !w.Live })
 	mounts := m.state.Mounts()
 	return l.activity.Activity(m.h.Now(), live, func(f *proto.Traffic_File) string {
@@ -101,22 +107,26 @@ func (l *leader) problems() []string {
 			out = append(out, fmt.Sprintf("worker %s at %s cannot be decommissioned: %s", w.Id, w.Address, w.Problem))
 		}
 	}
+
 	if v := l.State.Version(); v < namespace.LatestVersion {
 		out = append(out, fmt.Sprintf("the cluster version is %d, but this build supports %d: "+
 			"run 'forebay admin upgrade' once all masters run the new build", v, namespace.LatestVersion))
 	}
+
 	out = append(out, l.executor.ExceededQuotas(maxProblems)...)
 	return append(out, l.persister.Problems(maxProblems)...)
 }
 
 // rootProblems describes differences between the configured root under store and the mounted one.
 func (m *Master) rootProblems() []string {
-	root, configured := m.state.Mounts().At(dfs.Root), m.cfg.RootURI
+	root := m.state.Mounts().At(dfs.Root)
+	configured := m.cfg.RootURI
 	if !m.RootMounted() {
 		return []string{
 			fmt.Sprintf("the configured under store of / (%s) is not mounted: see the leader's log", configured),
 		}
 	}
+
 	if root != nil && configured != "" && understore.AddressWithoutEndpoint(root) != ufs.Location(configured, nil) {
 		return []string{fmt.Sprintf("master.root.uri is %s, but %s is mounted at /: the setting "+
 			"applies only to a new cluster, so change it back", configured, root.URI)}
@@ -149,16 +159,19 @@ func (m *Master) Backup(req *proto.BackupRequest, stream proto.Admin_BackupServe
 	} else if !req.Any {
 		return rpc.ToStatus(m.notLeader(op))
 	}
+
 	taker, ok := m.journal.(journal.BackupTaker)
 	if !ok {
 		return rpc.ToStatus(dfs.Errorf(dfs.UnsupportedFeature, op, m.cfg.ID,
 			"this master's journal is in memory and cannot be backed up"))
 	}
+
 	backup, err := taker.Backup(ctx)
 	if err != nil {
 		return rpc.ToStatus(dfs.Wrap(err, op, m.cfg.ID))
 	}
 	defer backup.Close()
+
 	for {
 		buf := make([]byte, backupChunkBytes) // Send retains the buffer.
 		n, err := io.ReadFull(backup, buf)
@@ -169,6 +182,7 @@ func (m *Master) Backup(req *proto.BackupRequest, stream proto.Admin_BackupServe
 				return err
 			}
 		}
+
 		switch err {
 		case nil:
 		case io.EOF, io.ErrUnexpectedEOF:
@@ -185,6 +199,7 @@ func (m *Master) CheckStores(ctx context.Context, _ *proto.CheckStoresRequest) (
 	if l == nil {
 		return nil, rpc.ToStatus(m.notLeader("check under stores"))
 	}
+
 	out := l.stores.Check(ctx)
 	out.Problems = append(out.Problems, m.rootProblems()...)
 	out.Problems = append(out.Problems, l.review.Problems(ctx)...)
@@ -211,6 +226,7 @@ func (m *Master) unmappableProblems() (problems []string) {
 	if err != nil {
 		return append(problems, "cannot read the list of unmappable entries: "+err.Error())
 	}
+
 	if unnamed > 0 {
 		problems = append(problems,
 			fmt.Sprintf("%d more under-store entries have no path: 'forebay fs ls -R' names them", unnamed))
@@ -236,10 +252,12 @@ func (m *Master) Upgrade(ctx context.Context, req *proto.UpgradeRequest) (*proto
 	if l == nil {
 		return nil, rpc.ToStatus(m.notLeader(op))
 	}
+
 	members, err := m.journal.Members(ctx)
 	if err != nil {
 		return nil, rpc.ToStatus(dfs.Wrap(err, op, ""))
 	}
+
 	answer := &proto.UpgradeResponse{From: uint32(m.state.Version()), To: uint32(namespace.LatestVersion)}
 	for _, member := range members {
 		switch latest, reported := req.LatestVersions[member.ID]; {

@@ -124,6 +124,7 @@ func useJournal(j *scriptedJournal) func(*Config) {
 func TestChangeMembership(t *testing.T) {
 	j := &scriptedJournal{}
 	r := newRig(t, useJournal(j))
+
 	ids := func(q *proto.MembershipResponse) string {
 		var out []string
 		for _, m := range q.GetMembers() {
@@ -131,15 +132,18 @@ func TestChangeMembership(t *testing.T) {
 		}
 		return strings.Join(out, " ")
 	}
+
 	change := func(req *proto.ChangeMembershipRequest) (string, error) {
 		q, err := r.m.ChangeMembership(testContext(t), req)
 		return ids(q), rpc.FromStatus(err)
 	}
+
 	add := func(id, address string) *proto.ChangeMembershipRequest {
 		return &proto.ChangeMembershipRequest{
 			Change: &proto.ChangeMembershipRequest_Add{Add: &proto.Member{Id: id, Address: address}},
 		}
 	}
+
 	remove := func(id string) *proto.ChangeMembershipRequest {
 		return &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Remove{Remove: id}}
 	}
@@ -157,15 +161,17 @@ func TestChangeMembership(t *testing.T) {
 		{"nothing", &proto.ChangeMembershipRequest{}, dfs.InvalidArgument, ""},
 	} {
 		got, err := change(c.req)
-		if got != c.want || err != nil && !dfs.IsKind(err, c.kind) || err == nil && c.kind != 0 {
+		if got != c.want || (err != nil && !dfs.IsKind(err, c.kind)) || (err == nil && c.kind != 0) {
 			t.Errorf("%s: %q, %v; want %q, kind %v", c.what, got, err, c.want, c.kind)
 		}
 	}
+
 	q, err := r.m.Membership(testContext(t), nil)
 	if err != nil || q.Term != 7 || q.Leader != "127.0.0.1:1" || ids(q) != "memory m3" || !q.Members[0].Voter ||
 		!q.Members[0].Leader {
 		t.Errorf("quorum %v, %v", q, err)
 	}
+
 	j.with(func() { j.fault = dfs.Errorf(dfs.Unavailable, "list members", "", "no majority") })
 	if _, err := r.m.Membership(testContext(t), nil); !dfs.IsKind(rpc.FromStatus(err), dfs.Unavailable) {
 		t.Errorf("Membership with a failing journal: %v", err)
@@ -209,12 +215,14 @@ func TestTransfer(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			j := &scriptedJournal{}
 			j.onMove = func(string) error { return c.move(j, len(j.transfers)) }
+
 			onVirtualTime(t, func(r *rig) {
 				ctx, cancel := r.h.WithTimeout(context.Background(), 10*time.Second)
 				defer cancel()
+
 				_, err := r.m.ChangeMembership(ctx,
 					&proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Transfer{Transfer: c.target}})
-				if err = rpc.FromStatus(err); err != nil && !dfs.IsKind(err, c.want) || err == nil && c.want != 0 {
+				if err = rpc.FromStatus(err); (err != nil && !dfs.IsKind(err, c.want)) || (err == nil && c.want != 0) {
 					t.Errorf("%v, want kind %v", err, c.want)
 				}
 				if got := strings.Join(j.transfers, " "); name != "never" && got != c.asked {
@@ -240,13 +248,16 @@ func TestReportNamesProblems(t *testing.T) {
 			}
 			return strings.Join(rep.GetProblems(), "\n")
 		}
+
 		if got := report(); !strings.Contains(got, "no worker is live") {
 			t.Errorf("without workers: %s", got)
 		}
+
 		lease := r.registerWorker("w1", nil)
 		if got := report(); got != "" {
 			t.Errorf("a healthy cluster: %s", got)
 		}
+
 		r.heartbeat(&proto.HeartbeatRequest{
 			Worker: "w1", Lease: lease, Tiers: []*proto.TierInfo{{Name: "mem"}, {Name: "ssd", Failed: true}},
 		})
@@ -254,6 +265,7 @@ func TestReportNamesProblems(t *testing.T) {
 			strings.Contains(got, "mem tier") {
 			t.Errorf("a failed tier: %s", got)
 		}
+
 		half := &registration{
 			ctx: context.Background(), requests: []*proto.RegisterRequest{{Worker: worker("w2")}, {Last: true}},
 		}
@@ -262,19 +274,23 @@ func TestReportNamesProblems(t *testing.T) {
 				t.Errorf("during a registration: %s", got)
 			}
 		}
+
 		if err := r.m.register(half); err != nil {
 			t.Error(err)
 		}
+
 		j.with(func() { j.fault = dfs.Errorf(dfs.NoSpace, "append", "/disk", "no space left") })
 		if got := report(); !strings.Contains(got, "the journal cannot be written") ||
 			!strings.Contains(got, "no space left") {
 			t.Errorf("a full disk: %s", got)
 		}
+
 		j.with(func() { j.fault = nil })
 		r.sleep(DefaultWorkerLostAfter + 5*time.Second)
 		if got := report(); strings.Count(got, "was lost") != 2 || !strings.Contains(got, "no worker is live") {
 			t.Errorf("lost workers: %s", got)
 		}
+
 		l := r.m.leader.Swap(nil)
 		j.with(func() { j.leader = "" })
 		if got := report(); !strings.Contains(got, "no leader is known") {
@@ -283,6 +299,7 @@ func TestReportNamesProblems(t *testing.T) {
 		if err := r.m.Ready(); !dfs.IsKind(err, dfs.Unavailable) {
 			t.Errorf("ready without a leader: %v", err)
 		}
+
 		j.with(func() { j.leader = "m2" })
 		if err := r.m.Ready(); err != nil {
 			t.Errorf("not ready although another master leads: %v", err)
@@ -298,29 +315,35 @@ func TestNotLeaderExplainsCause(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		l := r.m.leader.Swap(nil)
 		defer l.end()
+
 		answer := func() *dfs.Error { return r.m.notLeader("ask") }
 		j.with(func() { j.leader = memjournal.MemberID })
 		if err := answer(); err.Kind != dfs.NotLeader || err.Leader != "" {
 			t.Errorf("without a leader: %v, named %q", err, err.Leader)
 		}
+
 		r.m.setLastError(dfs.Errorf(dfs.NotLeader, "propose", "", "lost an election"))
 		if err := answer(); strings.Contains(err.Detail, "election") {
 			t.Errorf("a lost election was reported as a failure: %v", err)
 		}
+
 		r.m.setLastError(dfs.Errorf(dfs.NoSpace, "propose", "", "no space left"))
 		if err := answer(); !strings.Contains(err.Detail, "last attempt to lead failed") ||
 			!strings.Contains(err.Detail, "no space left") {
 			t.Errorf("after a failure: %v", err)
 		}
+
 		j.with(func() { j.fault = dfs.Errorf(dfs.NoSpace, "append", "", "the disk is full") })
 		if err := answer(); !strings.Contains(err.Detail, "its journal cannot be written") {
 			t.Errorf("with a fault: %v", err)
 		}
+
 		j.with(func() { j.fault = nil })
 		r.sleep(leaderErrorLifetime + time.Second)
 		if err := answer(); strings.Contains(err.Detail, "no space") {
 			t.Errorf("after leaderErrorLifetime: %v", err)
 		}
+
 		j.with(func() { j.leader = "m2" })
 		if err := answer(); err.Leader != "" { // m2 has never led, so its address is unknown.
 			t.Errorf("named %q", err.Leader)
@@ -339,10 +362,12 @@ func TestRejectedEntryEndsTheEpoch(t *testing.T) {
 			!strings.Contains(err.Error(), "no space left") {
 			t.Errorf("the rejected mutation: %v", err)
 		}
+
 		r.until("a new epoch serves", func() bool { l := r.m.leader.Load(); return l != nil && l != old })
 		if now := r.m.leader.Load(); now.term != old.term {
 			t.Errorf("term %d, want the same %d", now.term, old.term)
 		}
+
 		r.must(opMkdir("/after"))
 		if _, err := r.do(opStat("/refused")); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("stat of the rejected directory: %v", err)
@@ -370,6 +395,7 @@ func TestLeadsOnceTheBarrierPasses(t *testing.T) {
 		if err := r.m.notLeader("ask"); !strings.Contains(err.Detail, "no space left") {
 			t.Errorf("NotLeader lacks the cause: %v", err)
 		}
+
 		j.with(func() { j.barrier = nil })
 		r.until("the master leads", r.m.Serving)
 		r.must(opMkdir("/after"))
@@ -388,11 +414,13 @@ func TestSoftStateStartsEmpty(t *testing.T) {
 		if r.m.blockMap.Len() != 0 || len(r.m.workers.List()) != 0 {
 			t.Errorf("%d blocks, workers %v", r.m.blockMap.Len(), r.m.workers.List())
 		}
+
 		if !r.heartbeat(&proto.HeartbeatRequest{
 			Worker: "w1", Lease: lease, Added: cachedFile(9, 1, false, 2),
 		}).Register {
 			t.Error("a worker kept its lease from the previous epoch")
 		}
+
 		if r.m.blockMap.Len() != 0 {
 			t.Error("a block report without a lease was accepted")
 		}
@@ -406,6 +434,7 @@ func TestGaugesRead(t *testing.T) {
 	r.must(opSession(1))
 	r.must(opMkdir("/d"))
 	r.registerWorker("w1", cachedFile(9, 1, false, 0, 1))
+
 	gauges := r.m.Gauges()
 	for name, want := range map[string]float64{
 		"serving": 1, "inodes": 2, "sessions": 1, "blocks": 2, "workers": 1, "registrations_running": 0, "term": 1,
@@ -414,11 +443,13 @@ func TestGaugesRead(t *testing.T) {
 			t.Errorf("%s is %v, want %v", name, got, want)
 		}
 	}
+
 	for name, gauge := range gauges {
 		if got := gauge(); got < 0 {
 			t.Errorf("%s is %v", name, got)
 		}
 	}
+
 	if gauges["applied_index"]() < 3 || gauges["commit_index"]() < gauges["applied_index"]() {
 		t.Errorf("applied %v, committed %v", gauges["applied_index"](), gauges["commit_index"]())
 	}
@@ -452,18 +483,21 @@ func TestLocate(t *testing.T) {
 			}
 			return strings.Join(out, " "), err
 		}
+
 		if _, err := locate("", 0, 2); !dfs.IsKind(err, dfs.Unavailable) {
 			t.Errorf("before any registration: %v", err)
 		}
 		if got, err := locate("/f", 0, 2); err != nil || got != "0 1" {
 			t.Errorf("by path, before any registration: %q, %v", got, err)
 		}
+
 		r.registerWorker("w1", cachedFile(s.Id, 1, false, 0, 3))
 		r.registerWorker("w2", cachedFile(s.Id, 1, false, 3))
 		r.sleep(time.Minute) // By now the new leader's start-up wait is over, and both workers are lost.
-		first, second := r.registerWorker("w1", cachedFile(s.Id, 1, false, 0, 3)),
-			r.registerWorker("w2", cachedFile(s.Id, 1, false, 3))
+		first := r.registerWorker("w1", cachedFile(s.Id, 1, false, 0, 3))
+		second := r.registerWorker("w2", cachedFile(s.Id, 1, false, 3))
 		_, _ = first, second
+
 		for _, c := range []struct {
 			path         string
 			first, count uint32
@@ -477,6 +511,7 @@ func TestLocate(t *testing.T) {
 				t.Errorf("%q from %d, %d blocks: %q, %v; want %q", c.path, c.first, c.count, got, err, c.want)
 			}
 		}
+
 		if _, err := locate("", 0, blockmanager.MaxLocateBlocks+1); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("too many: %v", err)
 		}
@@ -487,6 +522,7 @@ func TestLocate(t *testing.T) {
 			// The cached bytes are the first block and the 5-byte last block.
 			t.Errorf("%d bytes are cached", got)
 		}
+
 		mode := uint32(0o600)
 		r.must(&proto.Operation{
 			Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/f", Mode: &mode}},

@@ -37,9 +37,11 @@ func (s *registration) Recv() (*proto.RegisterRequest, error) {
 		}
 		return nil, io.EOF
 	}
+
 	if s.before != nil {
 		s.before(s.delivered)
 	}
+
 	s.delivered++
 	return s.requests[s.delivered-1], nil
 }
@@ -71,9 +73,11 @@ func (r *rig) heartbeat(req *proto.HeartbeatRequest) *proto.HeartbeatResponse {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	if r.lastSequence == nil {
 		r.lastSequence = map[uint64]uint64{}
 	}
+
 	r.lastSequence[req.Lease] = res.Sequence
 	return res
 }
@@ -175,6 +179,7 @@ func TestReportAfterUnmount(t *testing.T) {
 		if _, err := r.do(unmount); !dfs.IsKind(err, dfs.Conflict) || !strings.Contains(err.Error(), "/m/f") {
 			t.Errorf("unmount with an unpersisted file: %v", err)
 		}
+
 		r.sleep(time.Second)
 		c := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
 		r.must(opRemove("/m/f", false))
@@ -192,13 +197,17 @@ func TestReportAfterUnmount(t *testing.T) {
 func TestSessionsExpireBySilence(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		open := func(nonce uint64) uint64 { return r.must(opSession(nonce)).Session }
-		keeps, works, silent := open(1), open(2), open(3)
+		keeps := open(1)
+		works := open(2)
+		silent := open(3)
+
 		as := func(session uint64, op *proto.Operation) error {
 			r.session = session
 			_, err := r.do(op)
 			r.session = 0
 			return err
 		}
+
 		keep := func() *proto.Operation {
 			return &proto.Operation{Kind: &proto.Operation_KeepAlive{KeepAlive: &proto.KeepAlive{}}}
 		}
@@ -210,10 +219,11 @@ func TestSessionsExpireBySilence(t *testing.T) {
 			if err := as(works, opStat("/")); err != nil {
 				t.Errorf("minute %d: stat: %v", minute, err)
 			}
-			if has := r.m.state.HasSession(dfs.SessionID(silent)); minute < 9 && !has || minute > 11 && has {
+			if has := r.m.state.HasSession(dfs.SessionID(silent)); (minute < 9 && !has) || (minute > 11 && has) {
 				t.Errorf("minute %d: the silent session exists: %v", minute, has)
 			}
 		}
+
 		if err := as(silent, keep()); !dfs.IsKind(err, dfs.SessionExpired) {
 			t.Errorf("keep-alive of an expired session: %v", err)
 		}
@@ -231,6 +241,7 @@ func TestRootMountIsRetried(t *testing.T) {
 		if r.m.RootMounted() {
 			t.Error("mounted although the store cannot be opened")
 		}
+
 		r.must(opStat("/")) // The master serves requests meanwhile.
 		r.sleep(20 * time.Second)
 		if !r.m.RootMounted() || attempts != 3 {
@@ -243,7 +254,8 @@ func TestRootMountIsRetried(t *testing.T) {
 		open := c.OpenStore
 		c.RootURI = "mem://a"
 		c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
-			if attempts++; attempts < 3 {
+			attempts++
+			if attempts < 3 {
 				return nil, dfs.Errorf(dfs.Unavailable, "open", uri, "not yet")
 			}
 			return open(ctx, at, uri, o)
@@ -260,19 +272,26 @@ func TestTTLOfReadOnlyMount(t *testing.T) {
 				t.Error(err)
 			}
 		}
+
 		r.must(opMount("/ro", "mem://a", true))
 		f, pinned := r.must(opStat("/ro/f")).Status, r.must(opStat("/ro/pinned")).Status
 		lease := r.registerWorker("w1", append(cachedFile(f.Id, 1, false, 0), cachedFile(pinned.Id, 1, false, 0)...))
-		ttl, action, pin := int64(time.Millisecond), proto.TTLAction(dfs.TTLDelete), true
+		ttl := int64(time.Millisecond)
+		action := proto.TTLAction(dfs.TTLDelete)
+		pin := true
 		for p, op := range map[string]*proto.SetAttribute{"/ro/f": {}, "/ro/pinned": {Pinned: &pin}} {
-			op.Path, op.Ttl, op.TtlAction = p, &ttl, &action
+			op.Path = p
+			op.Ttl = &ttl
+			op.TtlAction = &action
 			r.must(&proto.Operation{Kind: &proto.Operation_SetAttribute{SetAttribute: op}})
 		}
+
 		r.sleep(3 * time.Second)
 		freed := r.commands("w1", lease, proto.WorkerCommand_FREE)
 		if len(freed) != 1 || freed[0].Inode != f.Id {
 			t.Errorf("FREE commands: %v", freed)
 		}
+
 		for _, p := range []string{"/ro/f", "/ro/pinned"} {
 			if s := r.must(opStat(p)).Status; s.Ttl != 0 {
 				t.Errorf("%s has a TTL of %v", p, time.Duration(s.Ttl))
@@ -291,13 +310,16 @@ func TestFailingTTLDoesNotBlockOthers(t *testing.T) {
 			return &faultyStore{Store: s, op: "remove", path: "stuck"}, err
 		}
 	}
+
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		ttl, action := int64(time.Millisecond), proto.TTLAction(dfs.TTLDelete)
+		ttl := int64(time.Millisecond)
+		action := proto.TTLAction(dfs.TTLDelete)
 		for i, name := range []string{"stuck", "goes"} {
 			if _, err := r.store(name, "data"); err != nil {
 				t.Error(err)
 			}
+
 			r.must(opStat("/m/" + name))
 			modified := int64(i + 1)
 			r.must(&proto.Operation{
@@ -308,6 +330,7 @@ func TestFailingTTLDoesNotBlockOthers(t *testing.T) {
 				},
 			})
 		}
+
 		r.sleep(5 * time.Second)
 		if _, err := r.do(opStat("/m/goes")); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("the file queued after an unremovable one: %v", err)
@@ -323,14 +346,17 @@ func TestUnmountScansWholeQueue(t *testing.T) {
 		r.must(opMount("/m", "mem://a", false))
 		r.must(opMount("/mm", "mem://b", false))
 		r.registerWorker("w1", nil)
+
 		for i := range persister.PageSize + 3 {
 			r.writeAsync(fmt.Sprintf("/m/%d", i), "w1", 4)
 		}
+
 		r.writeAsync("/mm/last", "w1", 4)
 		unmount := &proto.Operation{Kind: &proto.Operation_Unmount{Unmount: &proto.UnmountUfs{Path: "/mm"}}}
 		if _, err := r.do(unmount); !dfs.IsKind(err, dfs.Conflict) || !strings.Contains(err.Error(), "/mm/last") {
 			t.Errorf("unmount with an unpersisted file on the second page: %v", err)
 		}
+
 		r.must(opRemove("/mm/last", false))
 		r.must(unmount)
 	})
@@ -349,6 +375,7 @@ func TestBlockMapLimit(t *testing.T) {
 	if err != nil || report.Blocks != 2 || !strings.Contains(strings.Join(report.Problems, ""), "master.block.limit") {
 		t.Errorf("%d blocks, problems %q: %v", report.GetBlocks(), report.GetProblems(), err)
 	}
+
 	r.mustPut("/pinned", "MUST_CACHE")
 	r.registerWorker("w3", file(r.must(opStat("/pinned")).Status.Id, true))
 	if r.m.blockMap.Len() <= 2 {

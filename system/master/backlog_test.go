@@ -14,16 +14,20 @@ import (
 func (r *rig) fillCommandQueue(files int) (lease uint64, inodes map[uint64]bool) {
 	const backlog = 19_500 // The registry's limit is 20,000.
 	r.must(opMount("/m", "mem://a", false))
+
 	for i := range files {
 		if _, err := r.store(fmt.Sprintf("d/%04d", i), "data"); err != nil {
 			r.t.Fatal(err)
 		}
 	}
+
 	var all []*proto.CachedFile
 	inodes = map[uint64]bool{}
 	for _, s := range r.must(opList("/m/d")).Entries {
-		all, inodes[s.Id] = append(all, cachedFile(s.Id, s.Version, false, 0)...), true
+		all = append(all, cachedFile(s.Id, s.Version, false, 0)...)
+		inodes[s.Id] = true
 	}
+
 	lease = r.registerWorker("w1", all)
 	for range backlog {
 		r.m.workers.Enqueue("w1", &proto.WorkerCommand{Action: proto.WorkerCommand_UNPIN})
@@ -58,6 +62,7 @@ func TestTreesWaitForWorkers(t *testing.T) {
 				if len(missing) != files {
 					t.Errorf("the worker holds %d files", len(missing))
 				}
+
 				answered := r.start(c.op)
 				for range 15 {
 					r.sleep(500 * time.Millisecond)
@@ -65,6 +70,7 @@ func TestTreesWaitForWorkers(t *testing.T) {
 						delete(missing, sent.Inode)
 					}
 				}
+
 				if len(missing) > 0 || !answered.IsSet() {
 					t.Errorf("no command arrived for %d files; operation finished: %v", len(missing), answered.IsSet())
 				}

@@ -18,6 +18,7 @@ func TestJobRequestsCheckPaths(t *testing.T) {
 	r.must(opMode("/closed/f", 0o666, false))
 	r.must(opMode("/writable", 0o622, false))
 	r.user = "ann"
+
 	for p, want := range map[string]dfs.Kind{
 		"":               dfs.InvalidArgument,
 		"/a\x00":         dfs.InvalidArgument,
@@ -45,7 +46,7 @@ func TestDropMisplacedWaitsForBlockMap(t *testing.T) {
 	r.createFiles([]string{"/dir"}, "/cached")
 	for p, settled := range map[string]bool{"/m/stored": false, "/dir": true, "/cached": true} {
 		answer, err := r.jobs().DropMisplaced(t.Context(), &proto.DropMisplacedRequest{Identity: r.identity(), Path: p})
-		if answer.GetSettled() != settled || !settled && !dfs.IsKind(rpc.FromStatus(err), dfs.Unavailable) {
+		if answer.GetSettled() != settled || (!settled && !dfs.IsKind(rpc.FromStatus(err), dfs.Unavailable)) {
 			t.Errorf("%s: %v, %v", p, answer, err)
 		}
 	}

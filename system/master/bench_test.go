@@ -26,6 +26,7 @@ func BenchmarkCreate(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		c.Store = store
 		dir := b.TempDir()
 		c.ID = "m1"
@@ -35,6 +36,7 @@ func BenchmarkCreate(b *testing.B) {
 				Logger: slog.New(slog.DiscardHandler)}, sm)
 		}
 	})
+
 	const callers, size = 64, 64
 	var sessions [callers]uint64
 	for i := range sessions {
@@ -43,6 +45,7 @@ func BenchmarkCreate(b *testing.B) {
 		}).Session
 		r.must(opMkdir(fmt.Sprintf("/d%d", i)))
 	}
+
 	b.ResetTimer()
 	var next atomic.Int64
 	var wg sync.WaitGroup
@@ -60,6 +63,7 @@ func BenchmarkCreate(b *testing.B) {
 					op.Sequence = seq
 					batch.Operations = append(batch.Operations, op)
 				}
+
 				res, err := r.m.Execute(context.Background(), batch)
 				if err != nil || res.Error != nil || res.Results[0].Error != nil {
 					b.Errorf("%v %v", err, res)
@@ -68,6 +72,7 @@ func BenchmarkCreate(b *testing.B) {
 			}
 		})
 	}
+
 	wg.Wait()
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "creates/s")
 }

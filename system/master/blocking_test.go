@@ -85,6 +85,7 @@ func TestRetryJoinsTheFirstAttempt(t *testing.T) {
 			if _, err := r.store("f", "data"); err != nil {
 				t.Fatal(err)
 			}
+
 			r.must(opStat("/m/f"))
 			first := op()
 			first.Sequence = 50
@@ -97,6 +98,7 @@ func TestRetryJoinsTheFirstAttempt(t *testing.T) {
 			if err := <-gaveUp; !dfs.IsKind(err, dfs.Canceled) {
 				t.Errorf("the canceled caller: %v", err)
 			}
+
 			const retries = 5
 			answers := make(chan error, retries)
 			for range retries {
@@ -104,13 +106,16 @@ func TestRetryJoinsTheFirstAttempt(t *testing.T) {
 				again.Sequence = 50
 				go func() { answers <- r.send(testContext(t), again) }()
 			}
+
 			time.Sleep(5 * time.Millisecond)
 			close(s.pass)
+
 			for range retries {
 				if err := <-answers; err != nil {
 					t.Errorf("a retry: %v", err)
 				}
 			}
+
 			last := op()
 			last.Sequence = 50
 			if err := r.send(testContext(t), last); err != nil {
@@ -136,11 +141,13 @@ func TestOldVersionIsRemovedFromStore(t *testing.T) {
 			r := newRig(t)
 			r.session = r.must(opSession(3)).Session
 			r.must(opMount("/m", "mem://a", false))
+
 			for _, kind := range []string{"THROUGH", "MUST_CACHE"} {
 				if _, err := r.put("/m/f", kind); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			r.must(take)
 			if s, err := r.do(opStatNow("/m/f")); !dfs.IsKind(err, dfs.NotFound) {
 				t.Errorf("the old content came back: %v %v", s.Status, err)
@@ -159,28 +166,34 @@ func TestCompleteIsVerified(t *testing.T) {
 	if _, err := r.do(opComplete(s, dfs.WriteMustCache, 4, "made-up", "")); err == nil {
 		t.Error("published without its object")
 	}
+
 	fingerprint, err := r.store("f", "data")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := r.do(opComplete(s, dfs.WriteThrough, 400, fingerprint, "")); !dfs.IsKind(err, dfs.Conflict) {
 		t.Errorf("a length that the store does not confirm: %v", err)
 	}
+
 	victim, err := r.store("victim", "gold")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.must(opStat("/m/victim"))
 	stolen := opComplete(s, dfs.WriteThrough, 4, victim, "")
 	stolen.GetCompleteFile().Path = "/m/victim"
 	if _, err := r.do(stolen); !dfs.IsKind(err, dfs.Conflict) {
 		t.Errorf("CompleteFile with another file's object: %v", err)
 	}
+
 	r.must(opRename("/m/f", "/m/g"))
 	left, err := r.store("f", "late") // The worker commits at the old path.
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.must(opComplete(s, dfs.WriteThrough, 4, left, "not-a-worker"))
 	if got := r.must(opStatNow("/m/g")).Status; got.Length != 4 || got.Version != 1 {
 		t.Errorf("after the rename: %v", got)
@@ -198,12 +211,15 @@ func TestTTLSparesOnlyCopies(t *testing.T) {
 	w.register(nil)
 	s := r.must(opCreate("/only", dfs.WriteMustCache)).Status
 	r.must(opComplete(s, dfs.WriteMustCache, 4, "", "w1"))
-	ttl, free := int64(time.Millisecond), proto.TTLAction(dfs.TTLFree)
+
+	ttl := int64(time.Millisecond)
+	free := proto.TTLAction(dfs.TTLFree)
 	r.must(&proto.Operation{
 		Kind: &proto.Operation_SetAttribute{
 			SetAttribute: &proto.SetAttribute{Path: "/only", Ttl: &ttl, TtlAction: &free},
 		},
 	})
+
 	r.until("the TTL is cleared", func() bool { return r.must(opStat("/only")).Status.Ttl == 0 })
 	for _, c := range w.heartbeat(&proto.HeartbeatRequest{}).Commands {
 		if c.Action == proto.WorkerCommand_FREE {
@@ -219,6 +235,7 @@ func TestStuckFilesDoNotBlockOthers(t *testing.T) {
 	r.must(opMount("/m", "mem://a", false))
 	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
 	w.register(nil)
+
 	var last *proto.FileStatus
 	for i := range persister.MaxInFlight + 10 {
 		last = r.must(opCreate(fmt.Sprintf("/m/%d", i), dfs.WriteAsyncThrough)).Status
@@ -228,6 +245,7 @@ func TestStuckFilesDoNotBlockOthers(t *testing.T) {
 		}
 		r.must(opComplete(last, dfs.WriteAsyncThrough, 4, "", holder))
 	}
+
 	if c := w.await(r, proto.WorkerCommand_PERSIST); c.Inode != last.Id {
 		t.Errorf("unexpected PERSIST command %v", c)
 	}
@@ -237,21 +255,26 @@ func TestStuckFilesDoNotBlockOthers(t *testing.T) {
 func TestPermissionsOfWalks(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/m", "mem://a", false))
+
 	for _, p := range []string{"/open", "/open/shut"} {
 		r.must(opMkdir(p))
 	}
+
 	s := r.must(opCreate("/open/shut/f", dfs.WriteMustCache)).Status
 	r.must(opComplete(s, dfs.WriteMustCache, 0, "", ""))
+
 	mode := uint32(0o777)
 	for _, p := range []string{"/", "/open"} {
 		r.must(&proto.Operation{
 			Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: p, Mode: &mode}},
 		})
 	}
+
 	r.must(&proto.Operation{
 		Kind: &proto.Operation_MakeDirectory{MakeDirectory: &proto.MakeDirectory{Path: "/private", Mode: 0o700}},
 	})
 	r.user = "bob"
+
 	for name, op := range map[string]*proto.Operation{
 		"remove":  opRemove("/open", true),
 		"free":    {Kind: &proto.Operation_Free{Free: &proto.Free{Path: "/open", Recursive: true}}},
@@ -263,6 +286,7 @@ func TestPermissionsOfWalks(t *testing.T) {
 			t.Errorf("%s by another user: %v", name, err)
 		}
 	}
+
 	r.user = "root"
 	r.must(opStat("/open/shut/f"))
 }
@@ -279,11 +303,13 @@ func TestIncompleteOperations(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i, x := range res.Results[:5] {
 		if dfs.Kind(x.GetError().GetKind()) != dfs.InvalidArgument {
 			t.Errorf("operation %d: %v", i, x)
 		}
 	}
+
 	if res.Results[5].Status == nil {
 		t.Error("the valid operation has no status")
 	}
@@ -293,6 +319,7 @@ func TestLocateBounds(t *testing.T) {
 	r := newRig(t)
 	s := r.must(opCreate("/f", dfs.WriteMustCache)).Status
 	r.must(opComplete(s, dfs.WriteMustCache, 10, "", ""))
+
 	locate := func(path string, first, count uint32) (*proto.Result, error) {
 		return r.do(&proto.Operation{
 			Kind: &proto.Operation_LocateBlocks{
@@ -300,6 +327,7 @@ func TestLocateBounds(t *testing.T) {
 			},
 		})
 	}
+
 	if res, err := locate("/f", math.MaxUint32, 5); err != nil || len(res.Blocks) != 0 {
 		t.Errorf("far beyond the end: %v %v", res, err)
 	}
@@ -337,7 +365,8 @@ func newFlakyRig(t *testing.T) (*rig, *flakyJournal) {
 	r := newRig(t, func(c *Config) {
 		h := c.Host
 		c.OpenJournal = func(sm journal.StateMachine) (journal.Journal, error) {
-			j.Journal, j.events = memjournal.Open(h, sm), host.NewQueue[uint64](h, 1000)
+			j.Journal = memjournal.Open(h, sm)
+			j.events = host.NewQueue[uint64](h, 1000)
 			j.leads.Store(true)
 			return j, j.events.Send(context.Background(), 1)
 		}
@@ -361,6 +390,7 @@ func TestRapidLeadershipChanges(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 	})
+
 	wg.Go(func() {
 		for range 40 {
 			if l := r.m.leader.Load(); l != nil {
@@ -371,6 +401,7 @@ func TestRapidLeadershipChanges(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 	})
+
 	wg.Wait()
 	r.until("the last term leads", func() bool { l := r.m.leader.Load(); return l != nil && l.term == 59 })
 	r.must(opMkdir("/after"))
@@ -392,6 +423,7 @@ func TestReadsWaitForLeadershipCheck(t *testing.T) {
 			return ctx.Err()
 		}
 	}
+
 	j.verify.Store(&hold)
 	first, second := make(chan error, 1), make(chan error, 1)
 	go func() { first <- r.send(testContext(t), opStat("/")) }()
@@ -399,24 +431,30 @@ func TestReadsWaitForLeadershipCheck(t *testing.T) {
 	go func() { second <- r.send(testContext(t), opStat("/")) }()
 	short, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
 	defer cancel()
+
 	if err := r.send(short, opStat("/")); !dfs.IsKind(err, dfs.DeadlineExceeded) {
 		t.Errorf("read past its deadline: %v", err)
 	}
+
 	pass <- struct{}{}
 	if err := <-first; err != nil {
 		t.Error(err)
 	}
+
 	select {
 	case err := <-second:
 		t.Errorf("a read was served after a check that began before it: %v", err)
 	case <-began:
 	}
+
 	close(pass)
 	if err := <-second; err != nil {
 		t.Error(err)
 	}
+
 	refuse := func(context.Context) error { return dfs.Errorf(dfs.NotLeader, "verify", "", "deposed") }
 	j.verify.Store(&refuse)
+
 	for name, op := range map[string]*proto.Operation{"status": opStat("/"), "an error": opRemove("/none", false)} {
 		if err := r.send(testContext(t), op); !dfs.IsKind(err, dfs.NotLeader) {
 			t.Errorf("%s after a failed check: %v", name, err)

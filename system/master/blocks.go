@@ -31,6 +31,7 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 	if l == nil {
 		return m.notLeader("register worker")
 	}
+
 	first, err := stream.Recv()
 	if err != nil {
 		return err
@@ -39,6 +40,7 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 		return dfs.Errorf(dfs.InvalidArgument, "register worker", "",
 			"the first message must carry the worker's id and address")
 	}
+
 	longest := max(len(first.Worker.Id), len(first.Worker.Address))
 	if err := dfs.CheckSize("the worker's ID or address", longest, dfs.MaxWorkerNameBytes); err != nil {
 		return err
@@ -49,41 +51,51 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 	if err := m.workers.CheckDuplicate(first.Worker, m.h.Now()); err != nil {
 		return err
 	}
+
 	id := dfs.WorkerID(first.Worker.Id)
 	if m.workers.Supersede(id, first.Worker.Address, m.h.Now()) {
 		l.expireWorkers()
 	}
+
 	// Give the worker its new registration lease before clearing its blocks, so that an older
 	// Register stream cannot add them back. Do so before waiting on the semaphore that limits
 	// concurrent registrations, so that a waiting worker counts as live.
 	lease := m.workers.Begin(first.Worker, m.h.Now())
 	defer func() { m.workers.Abort(id, lease, m.h.Now()) }()
+
 	if err := m.registering.Acquire(stream.Context(), 1); err != nil {
 		return err
 	}
 	defer m.registering.Release(1)
+
 	l.persister.Requeue(id, "the worker that was writing it registered again")
 	if m.blockMap.Blocks(id) > 0 {
 		m.blockMap.RemoveWorker(id)
 	}
+
 	for msg := first; ; {
 		if err := l.blocks.AddRegistered(id, lease, msg); err != nil {
 			return err
 		}
+
 		corrections, err := l.blocks.ReconcilePins(msg.Files)
 		if err != nil {
 			return err
 		}
+
 		if msg.Last && !m.workers.Complete(id, lease, m.h.Now()) {
 			return dfs.Errorf(dfs.Conflict, "register worker", first.Worker.Id,
 				"another registration of this worker has started: check that no second process uses its directory")
 		}
+
 		if err := stream.Send(&proto.RegisterResponse{
 			Lease: lease, Commands: corrections, Decommissioning: m.workers.IsDecommissioning(id),
 		}); err != nil || msg.Last {
 			return err
 		}
-		if msg, err = stream.Recv(); err != nil {
+
+		msg, err = stream.Recv()
+		if err != nil {
 			if errors.Is(err, io.EOF) {
 				return nil
 			}
@@ -99,33 +111,41 @@ func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*p
 	if l == nil {
 		return nil, rpc.ToStatus(m.notLeader("heartbeat"))
 	}
+
 	if m.checkWorkerCall(ctx) != nil { // The worker will call Identify, which returns the reason.
 		return &proto.HeartbeatResponse{Register: true}, nil
 	}
+
 	response, ok := m.workers.Heartbeat(req, m.h.Now())
 	if !ok {
 		return &proto.HeartbeatResponse{Register: true}, nil
 	}
+
 	id := dfs.WorkerID(req.Worker)
 	if err := l.blocks.AddReported(id, req.Added); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	corrections, err := l.blocks.ReconcilePins(req.Added)
 	if err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	response.Commands = append(response.Commands, corrections...)
 	for _, f := range req.Removed {
 		m.blockMap.Remove(id, dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version}, f.Blocks)
 	}
+
 	if err := l.persister.Report(ctx, req.Persisted); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	l.hotFiles.Report(req.HotFiles)
 	l.activity.AddTraffic(m.h.Now(), req.Worker, req.Traffic)
 	response.AccessesTaken = int32(l.accesses.Report(req.Accessed, req.AccessesLost))
 	response.Position = m.historyPosition()
-	response.KeysVersion, response.Now = m.authority.KeysVersion(), m.h.Now().UnixNano()
+	response.KeysVersion = m.authority.KeysVersion()
+	response.Now = m.h.Now().UnixNano()
 	response.NextNs = int64(m.workers.HeartbeatInterval())
 	return response, nil
 }
@@ -137,19 +157,22 @@ func (m *Master) Mounts(ctx context.Context, req *proto.MountsRequest) (*proto.M
 	if l == nil {
 		return nil, rpc.ToStatus(m.notLeader("mounts"))
 	}
+
 	if err := m.checkWorkerCall(ctx); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
 	if err := l.ReadIndex.Wait(ctx); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	out := &proto.MountsResponse{}
 	for _, mount := range understore.ListMounts(m.state.Mounts(), nil, true) {
 		if req.Id != 0 && req.Id != mount.Id {
 			continue
 		}
 		var err error
-		if mount.Options, err = m.cfg.openOptions(mount.Options); err == nil {
+		mount.Options, err = m.cfg.openOptions(mount.Options)
+		if err == nil {
 			out.Mounts = append(out.Mounts, mount)
 		} else if req.Id != 0 { // One such mount must not keep workers from refreshing the others.
 			return nil, rpc.ToStatus(dfs.Wrap(err, "open the under store of mount", mount.Path))

@@ -28,6 +28,7 @@ func (r *rig) serve(t *testing.T) host.Conn {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.m.RegisterServices(s)
 	s.Serve()
 	conn, err := r.h.Dial(s.Addr())
@@ -55,6 +56,7 @@ func (s *fakeWorker) register(batches ...[]*proto.CachedFile) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	for i, files := range batches {
 		req := &proto.RegisterRequest{Files: files, Last: i == len(batches)-1}
 		if i == 0 {
@@ -63,6 +65,7 @@ func (s *fakeWorker) register(batches ...[]*proto.CachedFile) {
 		if err := stream.Send(req); err != nil && !errors.Is(err, io.EOF) {
 			s.t.Fatal(err)
 		}
+
 		res, err := stream.Recv()
 		if err != nil {
 			s.t.Fatal(rpc.FromStatus(err))
@@ -73,7 +76,9 @@ func (s *fakeWorker) register(batches ...[]*proto.CachedFile) {
 
 func (s *fakeWorker) heartbeat(req *proto.HeartbeatRequest) *proto.HeartbeatResponse {
 	s.t.Helper()
-	req.Worker, req.Lease, req.AckedSequence = s.id, s.lease, s.lastSequence
+	req.Worker = s.id
+	req.Lease = s.lease
+	req.AckedSequence = s.lastSequence
 	res, err := s.c.Heartbeat(testContext(s.t), req)
 	if err != nil {
 		s.t.Fatal(rpc.FromStatus(err))
@@ -115,23 +120,28 @@ func TestRegistrationAndReports(t *testing.T) {
 	if !w.heartbeat(&proto.HeartbeatRequest{}).Register {
 		t.Error("an unknown worker was not asked to register")
 	}
+
 	w.register(cachedFile(9, 1, false, 0, 1), cachedFile(9, 1, false, 2))
 	r.until("safe start is over", func() bool { return r.batch(opLocate(9, 1, 4))[0].Error == nil })
+
 	res := r.must(opLocate(9, 1, 4))
 	for i, want := range []int{1, 1, 1, 0} {
 		if got := res.Blocks[i].Workers; len(got) != want {
 			t.Errorf("block %d is at %v, want %d holders", i, got, want)
 		}
 	}
+
 	w.heartbeat(&proto.HeartbeatRequest{Removed: cachedFile(9, 1, false, 1), Added: cachedFile(9, 1, false, 3)})
 	res = r.must(opLocate(9, 1, 4))
 	if len(res.Blocks[1].Workers) != 0 || len(res.Blocks[3].Workers) != 1 {
 		t.Errorf("after a report: %v", res.Blocks)
 	}
+
 	workers := r.must(&proto.Operation{Kind: &proto.Operation_ListWorkers{ListWorkers: &proto.ListWorkers{}}}).Workers
 	if len(workers) != 1 || workers[0].Blocks != 3 || !workers[0].Registered {
 		t.Errorf("workers %v", workers)
 	}
+
 	w.register(cachedFile(9, 1, false, 0)) // The worker returns with fewer blocks.
 	res = r.must(opLocate(9, 1, 4))
 	if len(res.Blocks[0].Workers) != 1 || len(res.Blocks[2].Workers) != 0 {
@@ -152,19 +162,23 @@ func TestRegistrationsQueue(t *testing.T) {
 		}
 		return stream
 	}
+
 	for r.m.registering.TryAcquire(1) { // Exhaust the limit on concurrent registrations.
 	}
+
 	waiting := hello("w1")
 	r.until("the worker is live", func() bool { return r.m.workers.Live("w1") })
 	time.Sleep(150 * time.Millisecond) // Three times WorkerLostAfter; this rig uses the real clock.
 	if !r.m.workers.Live("w1") || r.m.workers.AllReported() {
 		t.Error("a worker waiting for a slot is lost, or counts as registered")
 	}
+
 	r.m.registering.Release(1)
 	answer, err := waiting.Recv()
 	if err != nil || answer.Lease == 0 {
 		t.Fatalf("admitted: %v, %v", answer, err)
 	}
+
 	if err := waiting.Send(&proto.RegisterRequest{Files: cachedFile(9, 1, false, 0), Last: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -198,6 +212,7 @@ func TestAsyncPersist(t *testing.T) {
 	if c.Inode != s.Id || c.UfsPath != "f" || c.Length != 4 {
 		t.Fatalf("command %v", c)
 	}
+
 	// The first attempt fails, so the command is repeated.
 	w.heartbeat(&proto.HeartbeatRequest{
 		Persisted: []*proto.PersistResult{{Inode: c.Inode, Version: c.Version, MountId: c.MountId, UfsPath: c.UfsPath,
@@ -212,6 +227,7 @@ func TestAsyncPersist(t *testing.T) {
 	if set := w.await(r, proto.WorkerCommand_SET_PERSISTED); set.Inode != s.Id {
 		t.Errorf("command %v", set)
 	}
+
 	e, err := r.space.Open(r.h, "a").Stat(context.Background(), "f")
 	if st := r.must(opStat("/m/f")).Status; err != nil || dfs.PersistState(st.Persist) != dfs.Persisted ||
 		st.Fingerprint != e.Fingerprint {
@@ -242,6 +258,7 @@ func TestPinAndFreeReachHolders(t *testing.T) {
 	if _, err := r.store("f", "data"); err != nil {
 		t.Fatal(err)
 	}
+
 	s := r.must(opStat("/m/f")).Status
 	w.register(cachedFile(s.Id, 1, false, 0))
 	pinned := true
@@ -251,16 +268,19 @@ func TestPinAndFreeReachHolders(t *testing.T) {
 	if c := w.await(r, proto.WorkerCommand_PIN); c.Inode != s.Id {
 		t.Errorf("command %v", c)
 	}
+
 	free := &proto.Operation{Kind: &proto.Operation_Free{Free: &proto.Free{Path: "/m/f"}}}
 	if _, err := r.do(free); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("freeing a pinned file: %v", err)
 	}
+
 	free.GetFree().Force = true
 	r.must(free)
 	w.await(r, proto.WorkerCommand_FREE)
 	if got := r.must(opStat("/m/f")).Status.CachedBytes; got != 4 {
 		t.Errorf("%d bytes cached before the worker reports their removal, want 4", got)
 	}
+
 	w.heartbeat(&proto.HeartbeatRequest{Removed: cachedFile(s.Id, 1, false, 0)})
 	if got := r.must(opStat("/m/f")).Status.CachedBytes; got != 0 {
 		t.Errorf("%d bytes cached after, want 0", got)
@@ -276,6 +296,7 @@ func TestLostWorker(t *testing.T) {
 	if err != nil || len(rep.Problems) < 2 {
 		t.Errorf("problems %v, %v", rep.GetProblems(), err)
 	}
+
 	if !w.heartbeat(&proto.HeartbeatRequest{}).Register {
 		t.Error("a lost worker was not asked to register")
 	}
@@ -288,11 +309,13 @@ func TestListMountsRedactsSecrets(t *testing.T) {
 	if len(shown) != 1 || shown[0].Options["secret_key"] != "***" {
 		t.Errorf("mounts %v", shown)
 	}
+
 	c := proto.NewBlocksClient(r.serve(t))
 	given, err := c.Mounts(testContext(t), &proto.MountsRequest{})
 	if err != nil || len(given.Mounts) != 1 || given.Mounts[0].Options["secret_key"] != "hush" {
 		t.Errorf("workers get %v, %v", given, err)
 	}
+
 	r.user = "bob"
 	if shown := r.must(&proto.Operation{
 		Kind: &proto.Operation_ListMounts{ListMounts: &proto.ListMounts{}},

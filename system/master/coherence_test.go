@@ -48,6 +48,7 @@ func (r *rig) openStream(session uint64) *cachingClient {
 	if session == 0 {
 		session = r.must(opSession(r.h.Rand().Uint64())).Session
 	}
+
 	w := &cachingClient{
 		r: r, in: host.NewQueue[*proto.CallbackRequest](r.h, 9), out: host.NewQueue[*proto.CallbackResponse](r.h, 9),
 		session: session, ended: r.h.NewEvent(),
@@ -58,6 +59,7 @@ func (r *rig) openStream(session uint64) *cachingClient {
 		w.cancel() // gRPC also cancels the context when the handler returns.
 		w.ended.Set()
 	})
+
 	w.send(&proto.CallbackRequest{Session: session})
 	first := w.receive()
 	w.id = first.StreamId
@@ -168,26 +170,32 @@ func TestChangesWaitForInvalidation(t *testing.T) {
 				w := r.openStream(0)
 				w.renew(1)
 				w.mustLease("/d/f")
+
 				answers := []host.Event{r.start(c.change)}
 				for _, op := range c.held {
 					answers = append(answers, r.start(op))
 				}
+
 				for i, op := range c.free {
 					if !r.start(op).IsSet() {
 						t.Errorf("unrelated operation %d is blocked: %v", i, op)
 					}
 				}
+
 				if broken := w.receive(); !slices.Equal(broken.Paths, c.paths) ||
 					!slices.Equal(broken.Trees, c.trees) || broken.Number != 1 {
 					t.Errorf("the stream received %v", broken)
 				}
+
 				for i, a := range answers {
 					if a.IsSet() {
 						t.Errorf("operation %d did not wait for the invalidation", i)
 					}
 				}
+
 				w.send(&proto.CallbackRequest{Acknowledged: 1})
 				r.sleep(time.Millisecond)
+
 				for i, a := range answers {
 					if !a.IsSet() {
 						t.Errorf("operation %d is still blocked", i)
@@ -209,6 +217,7 @@ func TestPendingInvalidationBlocksDependents(t *testing.T) {
 		slow.renew(1)
 		slow.mustLease("/d/f")
 		r.start(opRemove("/d/f", false))
+
 		filtered := r.h.NewEvent()
 		r.h.Go("filter", func() {
 			if res, _ := r.do(quick.opFilter("/d/none", 5)); len(res.GetNames()) != dfs.NameFilterBytes {
@@ -216,9 +225,12 @@ func TestPendingInvalidationBlocksDependents(t *testing.T) {
 			}
 			filtered.Set()
 		})
-		if r.sleep(time.Millisecond); filtered.IsSet() {
+
+		r.sleep(time.Millisecond)
+		if filtered.IsSet() {
 			t.Error("the name filter was returned before the acknowledgement")
 		}
+
 		slow.send(&proto.CallbackRequest{Acknowledged: slow.receive().Number})
 		_ = filtered.Wait(context.Background())
 
@@ -232,7 +244,8 @@ func TestPendingInvalidationBlocksDependents(t *testing.T) {
 
 		_, _ = r.do(slow.opFilter("/other/none", 7))
 		r.start(opMkdir("/other/unknown"))
-		if made = r.start(opMkdir("/other/unknown/new")); made.IsSet() {
+		made = r.start(opMkdir("/other/unknown/new"))
+		if made.IsSet() {
 			t.Error("mkdir below a directory that a client's filter lacks was not blocked")
 		}
 		slow.send(&proto.CallbackRequest{Acknowledged: slow.receive().Number})
@@ -267,9 +280,11 @@ func TestLeasesWithHardLinks(t *testing.T) {
 			r.must(opLink("/d/f", "/e/h"))
 			w := r.openStream(0)
 			w.renew(1)
-			if w.mustLease("/d/f"); w.leaseOn("/e/g") != 0 {
+			w.mustLease("/d/f")
+			if w.leaseOn("/e/g") != 0 {
 				t.Errorf("%s: a secondary link got a lease", c.what)
 			}
+
 			answered := r.start(c.change)
 			if waits := !answered.IsSet(); waits != c.broken {
 				t.Errorf("%s: invalidated is %v, want %v", c.what, waits, c.broken)
@@ -302,6 +317,7 @@ func TestSilentCachingClient(t *testing.T) {
 		if d := r.h.Now().Sub(began); d < coherence.StreamLease*9/10 || d > coherence.StreamLease*11/10 {
 			t.Errorf("the change waited %v, want a lease", d)
 		}
+
 		began = r.h.Now()
 		r.must(opMode("/g", 0o600, false))
 		if d := r.h.Now().Sub(began); d > 10*time.Millisecond {
@@ -325,12 +341,14 @@ func TestPingsWithoutAcknowledgement(t *testing.T) {
 		w.renew(1)
 		w.mustLease("/f")
 		changed := r.start(opMode("/f", 0o600, false))
+
 		for ping := range uint64(8) {
 			if !w.ended.IsSet() {
 				w.send(&proto.CallbackRequest{Ping: ping + 2})
 			}
 			r.sleep(coherence.StreamLease / 5)
 		}
+
 		if !changed.IsSet() {
 			t.Error("the change still waits")
 		}
@@ -349,6 +367,7 @@ func TestClientWithoutLease(t *testing.T) {
 		if !r.start(opMode("/f", 0o600, false)).IsSet() {
 			t.Error("the change waits for a client without a lease")
 		}
+
 		w.send(&proto.CallbackRequest{Ping: 2})
 		r.sleep(time.Millisecond)
 		if first := w.receive(); !slices.Equal(first.Paths, []string{"/f"}) {
@@ -360,6 +379,7 @@ func TestClientWithoutLease(t *testing.T) {
 		if r.start(opMode("/g", 0o600, false)).IsSet() {
 			t.Error("the change does not wait, although the client has a lease again")
 		}
+
 		w.cancel()
 		r.sleep(2 * coherence.StreamLease)
 	})
@@ -381,10 +401,12 @@ func TestRetriedChange(t *testing.T) {
 			r.h.Go("attempt", func() { other.must(op); a.Set() })
 			r.sleep(time.Millisecond)
 		}
+
 		w.receive()
 		if answers[0].IsSet() || answers[1].IsSet() {
 			t.Error("an attempt returned before the invalidation was acknowledged")
 		}
+
 		w.send(&proto.CallbackRequest{Acknowledged: 1})
 		r.sleep(time.Millisecond)
 		if !answers[0].IsSet() || !answers[1].IsSet() {
@@ -411,6 +433,7 @@ func TestGracePeriod(t *testing.T) {
 		if !r.start(opStat("/f")).IsSet() || !r.start(opMode("/f", 0o600, false)).IsSet() {
 			t.Error("the new leader waits although no client was caching")
 		}
+
 		one, two := r.openStream(0), r.openStream(0)
 		gone := r.openStream(0)
 		gone.cancel()
@@ -422,15 +445,18 @@ func TestGracePeriod(t *testing.T) {
 		if _ = one.ended.Wait(context.Background()); !dfs.IsKind(one.err, dfs.NotLeader) {
 			t.Errorf("the stream at the old leader ended with %v", one.err)
 		}
+
 		one = r.openStream(one.session)
 		if read.IsSet() || written.IsSet() {
 			t.Error("the new leader replied before all caching clients reconnected")
 		}
+
 		r.openStream(two.session)
 		r.sleep(time.Millisecond)
 		if !read.IsSet() || !written.IsSet() {
 			t.Error("the new leader does not reply although all caching clients reconnected")
 		}
+
 		r.newEpoch()
 		r.openStream(one.session)
 		began := r.h.Now()
@@ -438,6 +464,7 @@ func TestGracePeriod(t *testing.T) {
 		if d := r.h.Now().Sub(began); d < coherence.StreamLease*9/10 {
 			t.Errorf("the leader replied after only %v although a caching client was missing", d)
 		}
+
 		r.sleep(time.Millisecond)
 		if left, err := r.m.state.CachingSessions(); err != nil ||
 			!slices.Equal(left, []dfs.SessionID{dfs.SessionID(one.session)}) {
@@ -462,9 +489,11 @@ func TestLeaseDuration(t *testing.T) {
 			op.GetMount().SyncInterval = int64(interval)
 			r.must(op)
 		}
+
 		w := r.openStream(0)
 		w.leaseOn("/2/f")
 		r.sleep(20 * time.Second)
+
 		for path, want := range map[string]time.Duration{
 			"/0/f": coherence.MaxLease, "/1/f": 0, "/2/f": 40 * time.Second, "/": coherence.MaxLease,
 		} {

@@ -36,6 +36,7 @@ func (r *rig) runHeartbeats(workers ...*drainingWorker) *proto.DecommissioningWo
 		}
 		r.sleep(500 * time.Millisecond)
 	}
+
 	all, err := r.decommission(false)
 	if err != nil || len(all) == 0 {
 		r.t.Fatalf("decommissioning workers: %v, %v", all, err)
@@ -54,8 +55,8 @@ func TestReadyToStop(t *testing.T) {
 		held := func(s *proto.FileStatus) []*proto.CachedFile {
 			return []*proto.CachedFile{{Inode: s.Id, Version: s.Version, Blocks: []uint32{0}, Unpersisted: true}}
 		}
-		a, b := &drainingWorker{id: "a", lease: r.registerWorker("a", nil)},
-			&drainingWorker{id: "b", lease: r.registerWorker("b", nil)}
+		a := &drainingWorker{id: "a", lease: r.registerWorker("a", nil)}
+		b := &drainingWorker{id: "b", lease: r.registerWorker("b", nil)}
 		create := r.must(opCreate("/m/f", dfs.WriteMustCache)).Status
 		r.heartbeat(&proto.HeartbeatRequest{Worker: "a", Lease: a.lease, Added: held(create)})
 
@@ -63,38 +64,47 @@ func TestReadyToStop(t *testing.T) {
 			!strings.Contains(err.Error(), "nobody") {
 			t.Errorf("with an unknown worker: %v", err)
 		}
+
 		r.user = "ann"
 		if _, err := r.decommission(false, "a"); !dfs.IsKind(err, dfs.PermissionDenied) {
 			t.Errorf("Decommission by an ordinary user: %v", err)
 		}
+
 		r.user = "root"
 		if all, err := r.decommission(false, "a:1"); err != nil || len(all) != 1 || all[0].Id != "a" || all[0].Ready {
 			t.Fatalf("%v, %v", all, err)
 		}
+
 		a.closed = true
 		if w := r.runHeartbeats(a, b); w.Ready || w.Writing != 1 || w.Files != 0 {
 			t.Errorf("while a file is written: %v", w)
 		}
+
 		r.must(opComplete(create, dfs.WriteMustCache, 4, "", "a"))
 		if w := r.runHeartbeats(a, b); w.Ready || w.Files != 1 || w.Job == 0 {
 			t.Errorf("with the only copy: %v", w)
 		}
+
 		if _, err := r.jobs().Control(context.Background(), &proto.ControlJobRequest{
 			Identity: r.identity(), Id: 1, Action: proto.ControlJobRequest_CANCEL,
 		}); err != nil {
 			t.Error(err) // There is no executor, so the test adds the replica itself.
 		}
+
 		r.heartbeat(&proto.HeartbeatRequest{Worker: "b", Lease: b.lease, Added: held(create)})
 		r.runHeartbeats(a, b)
+
 		for range 4 { // Wait out the backoff after the canceled job.
 			r.runHeartbeats(a, b)
 		}
+
 		if w := r.runHeartbeats(a, b); !w.Ready {
 			t.Errorf("with another copy: %v", w)
 		}
 		if n := r.m.Gauges()["workers_decommissioned"](); n != 1 {
 			t.Errorf("workers_decommissioned is %v, want 1", n)
 		}
+
 		a.closed = false
 		a.lease = r.registerWorker("a", held(create)) // Worker a restarts, and briefly accepts writes.
 		if all, _ := r.decommission(false); all[0].Ready {
@@ -103,6 +113,7 @@ func TestReadyToStop(t *testing.T) {
 		if w := r.runHeartbeats(a, b); w.Ready {
 			t.Errorf("ready although it still accepts writes: %v", w)
 		}
+
 		a.closed = true
 		if w := r.runHeartbeats(a, b); !w.Ready {
 			t.Errorf("after it stopped accepting writes again: %v", w)
@@ -121,10 +132,12 @@ func TestDecommissionTogether(t *testing.T) {
 			Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: 1}},
 		}).Session
 		r.must(opMount("/m", "mem://a", false))
+
 		all := []*drainingWorker{{id: "a"}, {id: "b"}, {id: "c"}}
 		for _, w := range all {
 			w.lease = r.registerWorker(w.id, nil)
 		}
+
 		holds := func(s *proto.FileStatus, workers ...*drainingWorker) {
 			for _, w := range workers {
 				r.heartbeat(&proto.HeartbeatRequest{Worker: w.id, Lease: w.lease,
@@ -133,17 +146,20 @@ func TestDecommissionTogether(t *testing.T) {
 					}})
 			}
 		}
+
 		var both *proto.FileStatus
 		for _, p := range []string{"/m/removed", "/m/both"} {
 			both = r.must(opCreate(p, dfs.WriteMustCache)).Status
 			holds(both, all[0], all[1])
 			r.must(opComplete(both, dfs.WriteMustCache, 4, "", "a"))
 		}
+
 		r.mustPut("/m/stored", "THROUGH")
 		holds(r.must(opStat("/m/stored")).Status, all[0])
 		if _, err := r.decommission(false, "a", "b"); err != nil {
 			t.Fatal(err)
 		}
+
 		all[0].closed, all[1].closed = true, true
 		check := func(what string, ready bool, files int64, then func()) {
 			t.Helper()
@@ -152,11 +168,13 @@ func TestDecommissionTogether(t *testing.T) {
 			if err != nil || len(workers) != 2 {
 				t.Fatalf("%s: decommissioning workers: %v, %v", what, workers, err)
 			}
+
 			for _, w := range workers {
 				if w.Ready != ready || w.Files != files {
 					t.Errorf("%s: %v", what, w)
 				}
 			}
+
 			then()
 			if id := workers[0].Job; id != 0 { // There is no executor, so the test adds replicas itself.
 				if _, err := r.jobs().Control(context.Background(), &proto.ControlJobRequest{
@@ -169,6 +187,7 @@ func TestDecommissionTogether(t *testing.T) {
 				}
 			}
 		}
+
 		// The workers keep the blocks of /m/removed after the file is removed.
 		check("only decommissioning workers have replicas", false, 2, func() { r.must(opRemove("/m/removed", false)) })
 		check("one file was removed", false, 1, func() { holds(both, all[2]) })
@@ -194,6 +213,7 @@ func TestDecommissionByAddress(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		wantList := func(what string, cancel bool, name string, want ...string) {
 			t.Helper()
 			all, err := r.decommission(cancel, name)
@@ -201,6 +221,7 @@ func TestDecommissionByAddress(t *testing.T) {
 				t.Errorf("%s: decommissioning workers: %v, %v", what, idsOf(all), err)
 			}
 		}
+
 		join("z")
 		wantList("first worker", false, "host:1", "z")
 		r.sleep(time.Hour)

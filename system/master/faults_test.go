@@ -19,7 +19,7 @@ type faultyStore struct {
 }
 
 func (s *faultyStore) refuse(op, path string) error {
-	if s.off || op != s.op || s.path != "" && s.path != path {
+	if s.off || op != s.op || (s.path != "" && s.path != path) {
 		return nil
 	}
 	kind := s.kind

@@ -34,34 +34,42 @@ func TestFollowerReadIndex(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	leader := &oneShotLeader{}
 	proto.RegisterFollowersServer(server, leader)
 	server.Serve()
 	defer server.Stop(t.Context())
+
 	r := newRig(t, func(c *Config) { c.Address = server.Addr() })
 	r.must(opMkdir("/d"))
 	plain := opStat("/d")
 	plain.GetGetStatus().Locations = false
+
 	ask := func(ctx context.Context, index uint64) *proto.ResultBatch {
 		leader.index.Store(index)
 		return r.m.follower.Execute(ctx, server.Addr(), namespace.Request{},
 			[]*proto.Operation{plain, opStat("/d"), opMkdir("/e"), {}})
 	}
+
 	if got := ask(t.Context(), r.m.state.AppliedIndex()-1); !dfs.IsKind(rpc.ErrorFromProto(got.Error),
 		dfs.Unavailable) {
 		t.Errorf("state ahead of the read index: %v", got)
 	}
+
 	got := ask(t.Context(), r.m.state.AppliedIndex())
 	if got.Error != nil || got.Results[0].Status.GetPath() != "/d" {
 		t.Fatalf("state at the read index: %v", got)
 	}
+
 	for _, res := range got.Results[1:] {
 		if !dfs.IsKind(rpc.ErrorFromProto(res.Error), dfs.NotLeader) {
 			t.Errorf("an operation other than a plain read returned %v", res)
 		}
 	}
+
 	soon, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
+
 	if got := ask(soon, r.m.state.AppliedIndex()+1000); got.Error == nil {
 		t.Errorf("state behind the read index: %v", got)
 	}
@@ -76,14 +84,17 @@ func TestReadIndexWaitsForInvalidations(t *testing.T) {
 		w.renew(1)
 		w.mustLease("/f")
 		r.start(opMode("/f", 0o600, false))
+
 		ask := func() (*proto.ReadIndexResponse, error) {
 			soon, cancel := r.h.WithTimeout(context.Background(), coherence.StreamLease/10)
 			defer cancel()
 			return r.m.ReadIndex(soon, nil)
 		}
+
 		if got, err := ask(); err == nil {
 			t.Errorf("%v was returned during the invalidation", got)
 		}
+
 		w.send(&proto.CallbackRequest{Acknowledged: w.receive().Number})
 		if got, err := ask(); err != nil || got.Index != r.m.state.AppliedIndex() {
 			t.Errorf("after the invalidation: %v, %v", got, err)
@@ -124,6 +135,7 @@ func TestLeaderOnlyRequests(t *testing.T) {
 	r := newRig(t)
 	r.createFiles(nil, "/f")
 	r.m.leader.Swap(nil).end()
+
 	failure := func(_ any, err error) error { return rpc.FromStatus(err) }
 	ready := map[string]uint32{r.m.cfg.ID: uint32(namespace.LatestVersion)}
 	for call, err := range map[string]error{
@@ -138,6 +150,7 @@ func TestLeaderOnlyRequests(t *testing.T) {
 			t.Errorf("%s: %v", call, err)
 		}
 	}
+
 	// A follower read needs the leader's read index, whatever its consistency.
 	for consistency := range proto.Consistency_name {
 		got := r.m.execute(testContext(t), &proto.OperationBatch{

@@ -21,6 +21,7 @@ func TestHardLinkSparesForeignObject(t *testing.T) {
 	if _, err := r.do(opRemove("/m/first", false)); !dfs.IsKind(err, dfs.AlreadyExists) {
 		t.Errorf("remove the primary link: %v", err)
 	}
+
 	r.must(opRemove("/m/second", false)) // The error message advises removing this link first.
 	r.must(opRemove("/m/first", false))
 	if got, _ := r.stored("second"); got != "theirs" {
@@ -58,7 +59,8 @@ func TestConditionalRemovalSeesForeignChange(t *testing.T) {
 	seen := r.must(opStat("/m/f")).Status
 	r.mustStore("f", "theirs")
 	remove := opRemove("/m/f", false)
-	remove.GetRemove().Inode, remove.GetRemove().Version = seen.Id, seen.Version
+	remove.GetRemove().Inode = seen.Id
+	remove.GetRemove().Version = seen.Version
 	if _, err := r.do(remove); !dfs.IsKind(err, dfs.Stale) {
 		t.Errorf("remove: %v, want Stale", err)
 	}
@@ -78,10 +80,12 @@ func TestPersistLosesRaceForPath(t *testing.T) {
 			Worker: "w1", Lease: lease, Added: cachedFile(r.writeAsync("/m/f", "w1", 4).Id, 1, true, 0),
 		})
 		r.renaming.Store(new(func() { r.mustStore("f", "theirs") }))
+
 		for range 3 {
 			r.persist("w1", lease)
 			r.sleep(2 * time.Second)
 		}
+
 		if got, _ := r.stored("f"); got != "theirs" {
 			t.Errorf("the other program's object holds %q", got)
 		}

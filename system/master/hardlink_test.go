@@ -49,19 +49,23 @@ func TestSwapOfAnEarlierLeader(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newLinkedRig(t, "/m/f", "/m/g", "/m/h")
-			e, ctx := r.m.leader.Load().Evaluator, context.Background()
+			e := r.m.leader.Load().Evaluator
+			ctx := context.Background()
 			s, needed, err := e.PlanSwap("/m/f", "")
 			if err != nil || !needed {
 				t.Fatal(s, needed, err)
 			}
+
 			if err := e.BeginSwap(ctx, nil, s); err != nil {
 				t.Fatal(err)
 			}
+
 			if moved {
 				if err := r.space.Open(r.h, "a").Rename(ctx, "f", "g", ufs.RenameOptions{}); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			r.newEpoch()
 			r.wantLinks("/m/f", "/m/g", "/m/h")
 			r.must(opRemove("/m/g", false))
@@ -108,6 +112,7 @@ func TestRemoveDuringFirstLink(t *testing.T) {
 			return memjournal.Open(h, slowStateMachine{sm, late}), nil
 		}
 	})
+
 	r.mustPut("/m/f", "THROUGH")
 	late.Store(true)
 	out, err := r.m.leader.Load().Evaluator.Link(context.Background(),
@@ -115,6 +120,7 @@ func TestRemoveDuringFirstLink(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.must(opRemove("/m/f", false))
 	if err := out.Proposal.Wait(context.Background()); err != nil {
 		t.Fatal(err)
@@ -140,6 +146,7 @@ func TestOperationsThroughLinks(t *testing.T) {
 			}
 		}
 	}
+
 	if err := r.send(testContext(t), &proto.Operation{
 		Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: "/m", Recursive: true}},
 	}); err != nil {
@@ -208,6 +215,7 @@ func TestPurgeOfManyLinks(t *testing.T) {
 			return sizeLimitedJournal{memjournal.Open(h, sm), refused}, nil
 		}
 	})
+
 	r.must(opMkdir("/b"))
 	for d := range snapshots {
 		r.must(opMkdir(fmt.Sprintf("/b/%d", d)))
@@ -221,12 +229,14 @@ func TestPurgeOfManyLinks(t *testing.T) {
 			}
 			ops = append(ops, op)
 		}
+
 		for _, res := range r.batch(ops...) {
 			if res.Error != nil {
 				t.Fatal(res.Error)
 			}
 		}
 	}
+
 	r.must(opRemove("/b/0", true)) // The files survive at their other links.
 	r.until("only the other links remain", func() bool {
 		res := r.must(opList("/b/1"))
@@ -250,22 +260,27 @@ func TestTTLRemovesAllLinks(t *testing.T) {
 			}
 			r.must(opStat("/m/" + name))
 		}
+
 		r.must(opMkdir("/m/d"))
 		for _, name := range []string{"/m/g", "/m/d/h"} {
 			r.must(opLink("/m/f", name))
 		}
-		ttl, action := int64(time.Second), proto.TTLAction(dfs.TTLDelete)
+
+		ttl := int64(time.Second)
+		action := proto.TTLAction(dfs.TTLDelete)
 		r.must(&proto.Operation{
 			Kind: &proto.Operation_SetAttribute{
 				SetAttribute: &proto.SetAttribute{Path: "/m/d/h", Ttl: &ttl, TtlAction: &action},
 			},
 		})
+
 		r.sleep(20 * time.Second)
 		if got, below := entryNames(r.must(opListNow("/m"))),
 			entryNames(r.must(opListNow("/m/d"))); got != "d/ stays" ||
 			below != "empty" {
 			t.Errorf("the root has %q, and the directory has %q", got, below)
 		}
+
 		for _, name := range []string{"f", "g", "d/h"} {
 			if got := r.inStore(name); got != "nothing" {
 				t.Errorf("the store has %q at %s", got, name)
@@ -285,16 +300,20 @@ func TestSwapDuringStoreOutage(t *testing.T) {
 			r.down.Store(true)
 			ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
 			defer cancel()
+
 			if err := r.send(ctx, opRemove("/m/f", false)); err == nil {
 				t.Fatal("the removal succeeded although the store is down")
 			}
+
 			change(r)
 			r.down.Store(false)
+
 			r.until("the file is reachable through its other link", func() bool {
 				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 				defer cancel()
 				return r.send(ctx, opStatNow("/m/g")) == nil
 			})
+
 			if _, err := r.do(opRemove("/m/f", false)); err != nil && !dfs.IsKind(err, dfs.NotFound) {
 				// The first removal may have completed.
 				t.Fatal(err)

@@ -79,7 +79,9 @@ func (m *Master) Identify(ctx context.Context, req *proto.IdentifyRequest) (*pro
 	if l == nil {
 		return nil, rpc.ToStatus(m.notLeader(opAdmitWorker))
 	}
-	ours, theirs := m.state.Identity(), rpc.ClusterFromProto(req.Cluster)
+
+	ours := m.state.Identity()
+	theirs := rpc.ClusterFromProto(req.Cluster)
 	var refusal error
 	diverged := false
 	switch {
@@ -87,9 +89,11 @@ func (m *Master) Identify(ctx context.Context, req *proto.IdentifyRequest) (*pro
 		refusal = foreignWorker(theirs, ours.Cluster)
 	case theirs == ours.Cluster && req.Seen != nil:
 		var err error
-		if diverged, err = l.diverged(ctx, req.Seen); err != nil {
+		diverged, err = l.diverged(ctx, req.Seen)
+		if err != nil {
 			return nil, rpc.ToStatus(err)
 		}
+
 		if diverged {
 			refusal = dfs.Errorf(dfs.Unavailable, opAdmitWorker, "", "the worker has seen changes of cluster %v that "+
 				"the masters do not have, so their directories were replaced by an older copy and IDs may be in use "+
@@ -97,6 +101,7 @@ func (m *Master) Identify(ctx context.Context, req *proto.IdentifyRequest) (*pro
 				"directories, and start it again", ours.ID)
 		}
 	}
+
 	if refusal == nil {
 		refusal = m.workers.CheckDuplicate(req.Worker, m.h.Now())
 	}
@@ -104,6 +109,7 @@ func (m *Master) Identify(ctx context.Context, req *proto.IdentifyRequest) (*pro
 		m.workers.RecordRefusal(req.Worker, dfs.DetailOf(refusal), m.h.Now())
 		return &proto.IdentifyResponse{Refusal: rpc.ErrorToProto(refusal), Diverged: diverged}, nil
 	}
+
 	return &proto.IdentifyResponse{
 		Cluster: rpc.ClusterToProto(ours.Cluster), FirstInode: uint64(ours.FirstInode), BaseVersion: ours.BaseVersion,
 		Position: m.historyPosition(),
@@ -117,11 +123,13 @@ func (l *leader) diverged(ctx context.Context, seen *proto.HistoryPosition) (boo
 	if ok, err := l.State.Contains(p); ok || err != nil {
 		return false, err
 	}
+
 	// The position could also be missing because this master was deposed and the worker has seen
 	// entries of the next leader. Confirm leadership and check again.
 	if err := l.ReadIndex.Wait(ctx); err != nil {
 		return false, err
 	}
+
 	ok, err := l.State.Contains(p)
 	return !ok, err
 }

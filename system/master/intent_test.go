@@ -90,20 +90,24 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 				r.must(opMkdir("/m/d"))
 				r.mustPut("/m/d/f", "THROUGH")
 				r.simulateLeaderCrash(c.change(r))
+
 				if synced {
 					for _, p := range c.syncPaths {
 						_, _ = r.do(opStatNow(p)) // The path may be gone.
 					}
 				}
+
 				op := &proto.Operation{Kind: c.op.Kind}
 				first, err := r.do(op)
 				if err != nil {
 					t.Fatalf("synced %v: the retry: %v", synced, err)
 				}
+
 				again, err := r.do(op)
 				if err != nil || again.Status.GetId() != first.Status.GetId() {
 					t.Errorf("another retry: %v, %v; first %v", again, err, first)
 				}
+
 				c.check(r)
 				if n := r.intents(); n != 0 {
 					t.Errorf("%d intents are left", n)
@@ -127,6 +131,7 @@ func TestRenameTargetOverwritten(t *testing.T) {
 		r := newMountedRig(t)
 		r.mustPut("/m/new", "THROUGH")
 		r.mustPut("/m/f", "THROUGH")
+
 		const later = "what another client wrote after the rename"
 		change := func(ctx context.Context) error {
 			return r.space.Open(r.h, "a").Rename(ctx, "new", "f", ufs.RenameOptions{})
@@ -136,6 +141,7 @@ func TestRenameTargetOverwritten(t *testing.T) {
 		} else if err := change(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		r.mustStore("f", later)
 		op := opRename("/m/new", "/m/f")
 		for try := range 2 {
@@ -143,6 +149,7 @@ func TestRenameTargetOverwritten(t *testing.T) {
 				t.Errorf("intent %v, attempt %d: %v", intended, try, err)
 			}
 		}
+
 		if _, err := r.do(opStat("/m/new")); dfs.IsKind(err, dfs.NotFound) != intended {
 			t.Errorf("intent %v: the source: %v", intended, err)
 		}

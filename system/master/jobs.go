@@ -25,6 +25,7 @@ func (s *jobsServer) DropMisplaced(
 	if err != nil {
 		return nil, err
 	}
+
 	p, err := dfs.ParsePath(r.Path)
 	if err == nil {
 		err = l.ReadIndex.Wait(ctx)
@@ -32,6 +33,7 @@ func (s *jobsServer) DropMisplaced(
 	if err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	n, _, err := l.Authorize(l.RequestFor(r.Identity), namespace.PermRead|namespace.PermWrite, op, p)
 	switch {
 	case err != nil:
@@ -42,6 +44,7 @@ func (s *jobsServer) DropMisplaced(
 		return nil, rpc.ToStatus(
 			dfs.Errorf(dfs.Unavailable, op, r.Path, "workers are still registering with the leader: retry"))
 	}
+
 	res, err := replication.DropMisplaced(l.blocks, n,
 		job.CapReplicas(max(r.Replicas, n.ReplicationMin, l.hotFiles.Replicas(n.ID), 1), n.ReplicationMax))
 	return res, rpc.ToStatus(err)
@@ -76,6 +79,7 @@ func (s *jobsServer) Submit(ctx context.Context, r *proto.SubmitJobRequest) (*pr
 	if err != nil {
 		return nil, err
 	}
+
 	var submitted *proto.Job
 	err = l.jobs.With(ctx, func(_ time.Time, all *job.Scheduler) error {
 		submitted = all.Submitted(r.Identity, r.Nonce)
@@ -84,10 +88,12 @@ func (s *jobsServer) Submit(ctx context.Context, r *proto.SubmitJobRequest) (*pr
 	if err != nil || submitted != nil {
 		return submitted, rpc.ToStatus(err)
 	}
+
 	roots, err := l.validator.CheckJob(ctx, r.Spec, r.Identity)
 	if err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	err = l.jobs.With(ctx, func(now time.Time, all *job.Scheduler) (err error) {
 		if r.Spec.After != 0 {
 			// A dependent job reveals the outcome of the job that it waits for, so the caller must
@@ -118,13 +124,16 @@ func (s *jobsServer) List(ctx context.Context, r *proto.ListJobsRequest) (*proto
 	if err != nil {
 		return nil, err
 	}
+
 	limit := int(r.Limit)
 	if limit <= 0 || limit > maxListedJobs {
 		limit = maxListedJobs
 	}
+
 	if err := l.ReadIndex.Wait(ctx); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	out := &proto.ListJobsResponse{}
 	err = l.jobs.With(ctx, func(_ time.Time, all *job.Scheduler) error {
 		out.Jobs, out.More = all.List(r.History, r.Before, limit, func(one *proto.Job) bool {
@@ -142,9 +151,11 @@ func (s *jobsServer) Get(ctx context.Context, r *proto.GetJobRequest) (*proto.Jo
 	if err != nil {
 		return nil, err
 	}
+
 	if err := l.ReadIndex.Wait(ctx); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	var found *proto.Job
 	err = l.jobs.With(ctx, func(_ time.Time, all *job.Scheduler) error {
 		found, err = s.m.visible(all, op, r.Id, r.Identity)
@@ -175,6 +186,7 @@ func (s *jobsServer) Control(ctx context.Context, r *proto.ControlJobRequest) (*
 	if err != nil {
 		return nil, err
 	}
+
 	var after *proto.Job
 	err = l.jobs.With(ctx, func(now time.Time, all *job.Scheduler) error {
 		if _, err := s.m.visible(all, op, r.Id, r.Identity); err != nil {
@@ -228,19 +240,23 @@ func (s *jobsServer) Policies(ctx context.Context, r *proto.PoliciesRequest) (*p
 	if err != nil {
 		return nil, err
 	}
+
 	if changes := r.Put != nil || r.Remove != "" ||
 		r.Run; changes && !rpc.IdentityFromProto(r.Identity).Superuser(s.m.cfg.Superuser) {
 		return nil, rpc.ToStatus(dfs.Errorf(dfs.PermissionDenied, op, r.Put.GetName()+r.Remove,
 			"only the superuser may change policies, because they apply to all users' files"))
 	}
+
 	if err := l.ReadIndex.Wait(ctx); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	if r.Put != nil {
 		if err := l.validator.CheckPolicy(ctx, r.Put, r.Identity); err != nil {
 			return nil, rpc.ToStatus(err)
 		}
 	}
+
 	res := &proto.PoliciesResponse{}
 	err = l.jobs.With(ctx, func(now time.Time, all *job.Scheduler) (err error) {
 		switch {
@@ -271,6 +287,7 @@ func (s *jobsServer) Decommission(
 	if err != nil {
 		return nil, err
 	}
+
 	if len(r.Workers) > 0 && !rpc.IdentityFromProto(r.Identity).Superuser(s.m.cfg.Superuser) {
 		return nil, rpc.ToStatus(
 			dfs.Errorf(dfs.PermissionDenied, op, r.Workers[0], "only the superuser may decommission workers"))
@@ -278,6 +295,7 @@ func (s *jobsServer) Decommission(
 	if err := l.ReadIndex.Wait(ctx); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	var all []*proto.DecommissioningWorker
 	err = l.jobs.With(ctx, func(now time.Time, scheduler *job.Scheduler) error {
 		if len(r.Workers) > 0 {
@@ -285,6 +303,7 @@ func (s *jobsServer) Decommission(
 			if err != nil {
 				return err
 			}
+
 			if r.Cancel {
 				scheduler.Recommission(idsOf(named))
 			} else if err := scheduler.Decommission(now, named); err != nil {
@@ -294,6 +313,7 @@ func (s *jobsServer) Decommission(
 			// leave the registry and the scheduler with the same list.
 			l.blocks.SetDecommissioning(scheduler.Decommissioning())
 		}
+
 		all = scheduler.Decommissioning()
 		return nil
 	})
@@ -323,15 +343,18 @@ func (s *jobsServer) PersistStatus(
 	if err != nil {
 		return nil, err
 	}
+
 	below, err := dfs.ParsePath(r.Path)
 	if err == nil {
 		// Stat confirms leadership and checks permissions. It skips the metadata sync, because the
 		// under store may be down.
 		_, err = l.executor.Stat(ctx, r.Path, r.Identity, metasync.Never)
 	}
+
 	if err != nil {
 		return nil, rpc.ToStatus(dfs.Wrap(err, op, r.Path))
 	}
+
 	page, err := l.persister.Status(l.RequestFor(r.Identity), below, dfs.InodeID(r.From))
 	return page, rpc.ToStatus(err)
 }

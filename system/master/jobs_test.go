@@ -41,6 +41,7 @@ func TestSubmitRefuses(t *testing.T) {
 	r.must(opMkdir("/a/it[s]"))
 	r.must(opMkdir("/outside"))
 	r.createFiles(nil, "/a/file")
+
 	for _, test := range []struct {
 		kind, path, target string
 		want               dfs.Kind // Unknown means accepted
@@ -68,11 +69,12 @@ func TestSubmitRefuses(t *testing.T) {
 		{"dance", "/a", "", dfs.InvalidArgument, "no such kind"},
 	} {
 		j, err := r.submit(&proto.JobSpec{Kind: test.kind, Paths: []string{test.path}, Target: test.target})
-		if err == nil && (test.want != dfs.Unknown || j.State != proto.JobState_JOB_QUEUED || len(j.Roots) != 1) ||
-			err != nil && (!dfs.IsKind(err, test.want) || !strings.Contains(err.Error(), test.names)) {
+		if (err == nil && (test.want != dfs.Unknown || j.State != proto.JobState_JOB_QUEUED || len(j.Roots) != 1)) ||
+			(err != nil && (!dfs.IsKind(err, test.want) || !strings.Contains(err.Error(), test.names))) {
 			t.Errorf("%s %s %s: %v, %v", test.kind, test.path, test.target, j, err)
 		}
 	}
+
 	r.must(opMount("/b", "mem://b", false))
 	if _, err := r.submit(&proto.JobSpec{Kind: job.Move, Paths: []string{"/a"}, Target: "/b/a"}); !dfs.IsKind(err,
 		dfs.InvalidArgument) || !strings.Contains(err.Error(), "mount point") {
@@ -82,20 +84,23 @@ func TestSubmitRefuses(t *testing.T) {
 		dfs.ReadOnly) {
 		t.Errorf("move out of a read-only mount: %v", err)
 	}
+
 	r.user = "ann"
 	r.wantJobs(0)
 	r.user = "root"
 	r.wantJobs(5)
+
 	// The two endpoints could be the same server, so the buckets could be the same bucket.
 	for at, endpoint := range map[string]string{"/s1": "one:9000", "/s2": "two:9000"} {
 		op := opMount(at, "s3://data", false)
 		op.GetMount().Options = map[string]string{"endpoint": endpoint}
 		r.must(op)
 	}
+
 	r.must(opMkdir("/s1/dir"))
 	for kind, want := range map[string]string{job.Move: "same name", job.Copy: ""} {
 		_, err := r.submit(&proto.JobSpec{Kind: kind, Paths: []string{"/s1/dir"}, Target: "/s2/dir"})
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s between buckets of one name: %v, want %q", kind, err, want)
 		}
 	}
@@ -150,9 +155,11 @@ func TestExecutorsWait(t *testing.T) {
 		stay := r.startExecutors(context.Background(), 3, time.Minute)
 		r.sleep(time.Second)
 		leave()
+
 		for range 5 {
 			r.wantLeaseResult(left, "canceled")
 		}
+
 		began := r.h.Now()
 		for i := range 2 {
 			if _, err := r.submit(load); err != nil {
@@ -160,14 +167,17 @@ func TestExecutorsWait(t *testing.T) {
 			}
 			r.wantLeaseResult(stay, fmt.Sprint("job ", i+1))
 		}
+
 		if waited := r.h.Now().Sub(began); waited > time.Second {
 			t.Errorf("executors took %v to wake up", waited)
 		}
+
 		// The third executor gets the first job's task when its lease expires.
 		r.wantLeaseResult(stay, "job 1")
 		if waited := r.h.Now().Sub(began); waited < job.LeaseTime || waited > job.LeaseTime+2*time.Second {
 			t.Errorf("a lost task came back after %v", waited)
 		}
+
 		r.wantLeaseResult(r.startExecutors(context.Background(), 1, 0), "job 2")
 		r.wantLeaseResult(r.startExecutors(context.Background(), 1, 0), "none")
 	})
@@ -196,6 +206,7 @@ func TestPoliciesRequireSuperuser(t *testing.T) {
 	if answer, err := r.jobs().Policies(t.Context(), put); err != nil || answer.Set.Job != 1 {
 		t.Fatalf("%v, %v", answer, err)
 	}
+
 	r.user = "ann"
 	for _, q := range []*proto.PoliciesRequest{{Put: put.Put}, {Remove: "p"}, {Run: true}} {
 		q.Identity = r.identity()
@@ -203,6 +214,7 @@ func TestPoliciesRequireSuperuser(t *testing.T) {
 			t.Errorf("%v by an ordinary user: %v", q, err)
 		}
 	}
+
 	if answer, err := r.jobs().Policies(t.Context(), &proto.PoliciesRequest{Identity: r.identity()}); err != nil ||
 		len(answer.Set.Policies) != 1 {
 		t.Errorf("ann sees %v, %v", answer, err)
@@ -226,10 +238,12 @@ func TestSubmittedOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.must(opRename("/a/dir", "/a/moved"))
 	if again, err := r.jobs().Submit(t.Context(), request); err != nil || again.Id != first.Id {
 		t.Errorf("retried Submit: %v, %v", again, err)
 	}
+
 	r.user = "ann" // Another user has guessed the nonce.
 	request.Identity = r.identity()
 	if stolen, err := r.jobs().Submit(t.Context(), request); err == nil {
@@ -245,6 +259,7 @@ func TestAfterOwnJobs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	behind := &proto.JobSpec{Kind: job.Load, Paths: []string{"/"}, After: first.Id}
 	for _, test := range []struct {
 		user  string
@@ -266,11 +281,14 @@ func TestNoTasksOfLostJobs(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		ctx := context.Background()
 		r.must(opMkdir("/d"))
+
 		j.with(func() {
-			j.refuse, j.refusing = dfs.Errorf(dfs.Unavailable, "append", "", "no majority"), func() {
+			j.refuse = dfs.Errorf(dfs.Unavailable, "append", "", "no majority")
+			j.refusing = func() {
 				_ = r.h.Sleep(ctx, time.Second)
 			}
 		})
+
 		submitted := r.h.NewEvent()
 		r.h.Go("submit", func() {
 			defer submitted.Set()
@@ -278,6 +296,7 @@ func TestNoTasksOfLostJobs(t *testing.T) {
 				t.Error("Submit succeeded although its entry was rejected")
 			}
 		})
+
 		if given, _ := r.jobs().Lease(ctx,
 			&proto.LeaseTaskRequest{Executor: "x", WaitNs: int64(time.Minute)}); given.GetTask() != nil {
 			t.Errorf("an executor leased a task of the lost job: %v", given.Task)
@@ -296,6 +315,7 @@ func TestJobAfterAnother(t *testing.T) {
 		if err != nil || len(first.Roots) != 1 {
 			r.t.Fatal(first, err)
 		}
+
 		for _, spec := range []*proto.JobSpec{
 			{Kind: job.Load, Paths: []string{"/a/new", "/a/soon/*"}},
 			{Kind: job.Copy, Paths: []string{"/a/new"}, Target: "/a/soon/copy"},
@@ -308,12 +328,14 @@ func TestJobAfterAnother(t *testing.T) {
 				t.Errorf("%v: %v, %v", spec, j, err)
 			}
 		}
+
 		ctx := context.Background()
 		if _, err := r.jobs().Control(ctx, &proto.ControlJobRequest{
 			Identity: r.identity(), Id: first.Id, Action: proto.ControlJobRequest_CANCEL,
 		}); err != nil {
 			r.t.Fatal(err)
 		}
+
 		for _, want := range []int{3, 3, 0} {
 			if all, err := r.jobs().List(ctx,
 				&proto.ListJobsRequest{Identity: r.identity(), History: true}); err != nil || len(all.Jobs) != want {
@@ -321,11 +343,16 @@ func TestJobAfterAnother(t *testing.T) {
 			}
 			r.sleep(40 * time.Second)
 		}
+
 		if records, err := r.m.state.Jobs(); err != nil || len(records) != 1 {
 			// Only the ID counter remains.
 			t.Errorf("%d records are left, %v", len(records), err)
 		}
-	}, func(c *Config) { c.Log, c.JobHistory.Retention = slog.New(slog.NewTextHandler(&log, nil)), time.Minute })
+	}, func(c *Config) {
+		c.Log = slog.New(slog.NewTextHandler(&log, nil))
+		c.JobHistory.Retention = time.Minute
+	})
+
 	if text := log.String(); strings.Count(text, "job ended") != 3 || strings.Count(text, "JOB_FAILED") != 2 {
 		t.Errorf("the log says:\n%s", text)
 	}
@@ -336,15 +363,18 @@ func TestJobAfterAnother(t *testing.T) {
 func TestExpiryInReadOnlyMount(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/ro", "mem://ro", true))
+
 	put := func() error {
 		_, err := r.jobs().Policies(t.Context(), &proto.PoliciesRequest{
 			Identity: r.identity(), Put: &proto.Policy{Name: "p", Pattern: "/ro/*", Expire: new(true)},
 		})
 		return rpc.FromStatus(err)
 	}
+
 	if err := put(); !dfs.IsKind(err, dfs.ReadOnly) {
 		t.Error(err)
 	}
+
 	r.must(opMount("/ro/scratch", "mem://rw", false))
 	if err := put(); err != nil {
 		t.Error(err)

@@ -67,13 +67,16 @@ type leader struct {
 func (m *Master) newLeader(term uint64, onFatal func(error)) (*leader, error) {
 	ctx, cancel := m.h.WithTimeout(m.ctx, barrierTimeout)
 	defer cancel()
+
 	if err := m.journal.Barrier(ctx); err != nil {
 		return nil, err
 	}
+
 	e, err := namespace.NewEvaluator(m.h, m.state, m.journal, onFatal)
 	if err != nil {
 		return nil, err
 	}
+
 	l := &leader{term: term, leases: cachelease.New(m.h, coherence.StreamLease, &m.leaseCounters)}
 	e.SetLeaseTable(l.leases)
 	if err = e.Bootstrap(ctx, m.cfg.Superuser, m.cfg.Group, m.cfg.ID, m.cfg.Address); err == nil {
@@ -86,11 +89,13 @@ func (m *Master) newLeader(term uint64, onFatal func(error)) (*leader, error) {
 		e.Close()
 		return nil, err
 	}
+
 	l.Epoch = &leadership.Epoch{
 		Host: m.h, Log: m.log, State: m.state, Evaluator: e,
 		ReadIndex: leadership.NewReadIndex(m.h, m.journal, m.state),
 		Superuser: m.cfg.Superuser, Began: m.h.Now(), Goroutines: m.goroutines, NotLeader: m.notLeader,
 	}
+
 	l.Ctx, l.cancel = m.h.WithCancel(m.ctx)
 	l.activity = activity.New(l.Began)
 	if err = m.assemble(l); err == nil {
@@ -100,6 +105,7 @@ func (m *Master) newLeader(term uint64, onFatal func(error)) (*leader, error) {
 		l.end()
 		return nil, err
 	}
+
 	m.startBackgroundWork(l)
 	if m.cfg.RootURI != "" {
 		l.executor.MountRoot(m.cfg.RootURI, m.cfg.RootOptions, *m.cfg.RootSyncInterval)
@@ -114,33 +120,40 @@ func (m *Master) assemble(l *leader) error {
 	if err != nil {
 		return err
 	}
+
 	m.blockMap.Reset()
 	m.workers.Reset()
+
 	l.blocks = blockmanager.New(l.Epoch, blockmanager.Config{
 		Map: m.blockMap, Workers: m.workers,
 		WorkerLostAfter: m.cfg.WorkerLostAfter, SafeStart: m.cfg.SafeStart, AwaitWorkers: m.cfg.awaitWorkers,
 		MaxReplicas: m.cfg.MaxBlocks,
 	})
+
 	// This must precede any registration, or a decommissioning worker could accept writes.
 	l.blocks.SetDecommissioning(decommissioning)
 	l.Evaluator.OnPinChange(l.blocks.SendPinChange)
 	l.Evaluator.OnUnfinished(l.blocks.FreeUnfinished)
 	l.stores = understore.New(l.Epoch, m.handles, l.blocks.FreeFile)
 	l.sessions = sessions.New(l.Epoch, m.cfg.SessionTimeout, l.leases)
-	if l.coherence, err = coherence.New(l.Epoch, l.leases, l.sessions, l.stores.Syncer); err != nil {
+	l.coherence, err = coherence.New(l.Epoch, l.leases, l.sessions, l.stores.Syncer)
+	if err != nil {
 		return err
 	}
+
 	l.accesses = accesstime.New(l.Epoch)
 	l.persister = persister.New(l.Epoch, l.blocks, l.stores)
 	l.hotFiles = replication.NewHotFiles(l.Epoch, l.blocks, l.jobs, l.leases)
 	l.repairer = replication.NewRepairer(l.Epoch, l.blocks, l.jobs)
 	l.Evaluator.OnReplicated(l.repairer.Check)
 	l.decommissioner = replication.NewDecommissioner(l.Epoch, l.blocks, l.jobs)
+
 	l.executor = ops.New(l.Epoch, ops.Config{
 		Stores: l.stores, Blocks: l.blocks, Sessions: l.sessions, Coherence: l.coherence, HotFiles: l.hotFiles,
 		Accesses: l.accesses, BlockSizeBytes: m.cfg.BlockSizeBytes,
 		Secrets: m.cfg.Security.Secrets, HasReceipt: m.authority.HasReceipt,
 	})
+
 	l.validator = jobmaster.NewValidator(l.Epoch, l.stores, l.executor.Stat)
 	l.review = restore.NewReview(l.Epoch, l.jobs, l.stores)
 	l.verifier = restore.NewVerifier(l.Epoch, l.stores)
@@ -154,6 +167,7 @@ func (m *Master) startBackgroundWork(l *leader) {
 	l.Every("expire-ttls", scanInterval, l.executor.ExpireTTLs)
 	l.Every("check-workers", scanInterval, l.workerCheck())
 	l.Every("maintain-roster", m.cfg.WorkerLostAfter/3, l.blocks.MaintainRoster())
+
 	l.Go("expire-provisional-locations", func() {
 		// Do not use Every. After a jump of the clock it can tick twice in a row, which would
 		// expire a location before its worker's next heartbeat.
@@ -161,6 +175,7 @@ func (m *Master) startBackgroundWork(l *leader) {
 			m.blockMap.ExpireProvisional()
 		}
 	})
+
 	l.Every("expire-sessions", m.cfg.SessionTimeout/checksPerExpiry, l.sessions.ExpireSessions)
 	l.Every("expire-locks", l.sessions.LockLease()/checksPerExpiry, l.sessions.ExpireLocks)
 	l.Every("persist", persistInterval, l.persister.Schedule)
@@ -216,6 +231,7 @@ func (m *Master) followLeadership() {
 		if err != nil {
 			return
 		}
+
 		m.term.Store(term)
 		if m.leading.Lock(m.ctx) != nil {
 			return
@@ -247,6 +263,7 @@ func (m *Master) lead(term uint64) {
 			l.Go("restart-on-failure", func() { m.restartOnFailure(l, failed) })
 			return
 		}
+
 		m.log.Warn("cannot start serving as the leader yet", "term", term, "error", err)
 		m.setLastError(err)
 		if m.journal.Leader() != m.cfg.ID || m.h.Sleep(m.ctx, retryLeading) != nil {
@@ -282,9 +299,11 @@ func (m *Master) restartOnFailure(l *leader, failed host.Event) {
 		return
 	}
 	defer m.leading.Unlock()
+
 	if !m.leader.CompareAndSwap(l, nil) {
 		return // followLeadership has already ended this epoch.
 	}
+
 	l.end()
 	if m.h.Sleep(m.ctx, retryLeading) == nil && m.journal.Leader() == m.cfg.ID {
 		m.lead(l.term)

@@ -35,6 +35,7 @@ func TestLeasedReads(t *testing.T) {
 			},
 		}
 	}
+
 	for name, c := range map[string]struct {
 		batch    func(r *rig, w *cachingClient) ops
 		answered bool

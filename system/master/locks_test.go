@@ -36,11 +36,13 @@ func TestDelegationIsReturned(t *testing.T) {
 			time.Duration(got.LeaseNs) != sessions.MaxLockLease {
 			t.Errorf("the first lock: %v", got)
 		}
+
 		list := func() []*proto.HeldLock {
 			return r.must(&proto.Operation{
 				Kind: &proto.Operation_ListLocks{ListLocks: &proto.ListLocks{Path: "/f"}},
 			}).Locks
 		}
+
 		if all := list(); len(all) != 1 || all[0].Lock != nil || all[0].Session != a.session {
 			t.Errorf("locks during a delegation: %v", all)
 		}
@@ -50,6 +52,7 @@ func TestDelegationIsReturned(t *testing.T) {
 		if got := a.receive(); len(got.Locks) != 1 || got.Locks[0] != f.Id {
 			t.Errorf("the delegation's holder received %v", got)
 		}
+
 		r.useSession(a).must(opLock(f, false, 1))
 		if got := b.receive(); len(got.Locks) != 1 || got.Locks[0] != f.Id {
 			t.Errorf("the waiter received %v", got)
@@ -60,6 +63,7 @@ func TestDelegationIsReturned(t *testing.T) {
 		if _, err := r.useSession(b).do(opLock(f, true, 1)); !dfs.IsKind(err, dfs.Conflict) {
 			t.Errorf("second conflicting request: %v", err)
 		}
+
 		r.useSession(a).must(opLock(f, false, 0))
 		b.receive()
 		if got := r.useSession(b).must(opLock(f, true, 1)); !got.LockDelegated {
@@ -79,20 +83,24 @@ func TestSilentClientsLoseTheirLocks(t *testing.T) {
 		r.must(opLock(f, true, 1))
 		locked := r.h.Now()
 		r.session = b
+
 		for {
 			_, err := r.do(opLock(f, true, 1))
 			if err == nil {
 				break
 			}
-			if r.sleep(time.Second); !dfs.IsKind(err, dfs.Incomplete) ||
+			r.sleep(time.Second)
+			if !dfs.IsKind(err, dfs.Incomplete) ||
 				r.h.Now().Sub(locked) > 2*sessions.MaxLockLease {
 				t.Errorf("after %v: %v", r.h.Now().Sub(locked), err)
 				break
 			}
 		}
+
 		if silent := r.h.Now().Sub(locked); silent < sessions.MaxLockLease {
 			t.Errorf("the lock was reassigned after only %v", silent)
 		}
+
 		r.session = a
 		if _, err := r.do(opLock(f, false, 1)); !dfs.IsKind(err, dfs.Incomplete) {
 			t.Errorf("request by the former holder: %v", err)
@@ -113,6 +121,7 @@ func TestRetriedLock(t *testing.T) {
 		if again := r.must(lock); again.LockDelegated != first.LockDelegated {
 			t.Errorf("answered %v, then %v", first, again)
 		}
+
 		if all := r.must(&proto.Operation{
 			Kind: &proto.Operation_ListLocks{ListLocks: &proto.ListLocks{Path: "/f"}},
 		}).Locks; len(all) != 0 {
@@ -138,6 +147,7 @@ func TestWaitersOfEndedLocks(t *testing.T) {
 			if removed {
 				r.must(opRemove("/f", false))
 			}
+
 			r.sleep(2 * sessions.MaxLockLease)
 			if got := b.receive(); len(got.Locks) != 1 || got.Locks[0] != f.Id {
 				t.Errorf("removed %v: the waiter received %v", removed, got)

@@ -88,10 +88,12 @@ func New(cfg Config) (*Master, error) {
 	if err != nil {
 		return nil, dfs.Wrap(err, "open the master's state", "")
 	}
+
 	j, err := cfg.OpenJournal(state)
 	if err != nil {
 		return nil, dfs.Wrap(err, "open the journal", "")
 	}
+
 	m := &Master{
 		cfg: cfg, h: cfg.Host, log: cfg.Log, state: state, journal: j, started: cfg.Host.Now(),
 		handles: understore.NewHandles(cfg.Host, cfg.openSealedStore), blockMap: blockmap.New(),
@@ -100,6 +102,7 @@ func New(cfg Config) (*Master, error) {
 		goroutines:  host.NewGroup(cfg.Host, 0),
 		leading:     host.NewMutex(cfg.Host),
 	}
+
 	m.workers.SetPolicy(cfg.Placement)
 	m.ctx, m.cancel = m.h.WithCancel(context.Background())
 	m.follower = ops.NewFollower(m.ctx, m.h, state)
@@ -138,6 +141,7 @@ func (m *Master) Stop(ctx context.Context) error {
 	if l := m.leader.Swap(nil); l != nil {
 		l.end()
 	}
+
 	err := m.goroutines.Wait(ctx)
 	if l := m.leader.Swap(nil); l != nil { // An epoch may have started concurrently.
 		l.end()
@@ -145,6 +149,7 @@ func (m *Master) Stop(ctx context.Context) error {
 	if e := m.journal.Close(); err == nil {
 		err = e
 	}
+
 	m.handles.Close()
 	_ = m.follower.Close()
 	if e := m.cfg.Store.Close(); err == nil {
@@ -178,6 +183,7 @@ func (m *Master) notLeader(op string) *dfs.Error {
 		err.Leader = m.state.Address(id)
 		return err
 	}
+
 	if status := m.journal.Status(); status.Fault != nil {
 		err.Detail += "; its journal cannot be written: " + status.Fault.Error()
 	} else if reason := cmp.Or(status.Failure, status.Waiting); reason != nil {

@@ -54,21 +54,27 @@ func startRig(t testing.TB, h host.Host, change ...func(*Config)) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cfg := Config{
 		Host: r.h, ID: memjournal.MemberID, Address: "127.0.0.1:1", Store: store, Superuser: "root", Group: "root",
 		SafeStart:   time.Millisecond,
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) { return memjournal.Open(r.h, sm), nil },
 		OpenStore:   r.open,
 	}
+
 	for _, f := range change {
 		f(&cfg)
 	}
-	if r.m, err = New(cfg); err != nil {
+
+	r.m, err = New(cfg)
+	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := r.m.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	r.until("the master leads", r.m.Serving)
 	return r
 }
@@ -155,15 +161,18 @@ func (r *rig) batch(ops ...*proto.Operation) []*proto.Result {
 	r.t.Helper()
 	ctx, cancel := r.h.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
+
 	b := &proto.OperationBatch{BatchId: 7,
 		Session: r.session, Operations: ops, TimeoutNs: int64(20 * time.Second),
 		Identity: &proto.Identity{User: r.user, Groups: []string{r.user}}}
+
 	for _, op := range ops {
 		if !metadataops.IsRead(op) && r.session != 0 && op.Sequence == 0 {
 			r.seq++
 			op.Sequence = r.seq
 		}
 	}
+
 	res, err := r.m.Execute(ctx, b)
 	if err != nil {
 		r.t.Fatal(err)
@@ -249,6 +258,7 @@ func TestScripts(t *testing.T) {
 		r.session = r.must(&proto.Operation{
 			Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: 1}},
 		}).Session
+
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			var out strings.Builder
 			for line := range strings.SplitSeq(d.Input, "\n") {
@@ -287,10 +297,12 @@ func (r *rig) run(verb string, a []string) (string, error) {
 		if verb == "stat-now" {
 			op = opStatNow(a[0])
 		}
+
 		res, err := r.do(op)
 		if err != nil {
 			return "", err
 		}
+
 		s := res.Status
 		answer := fmt.Sprintf("version=%d length=%d %v ufs=%q",
 			s.Version, s.Length, dfs.PersistState(s.Persist), s.UfsPath)
@@ -318,6 +330,7 @@ func entryNames(res *proto.Result) string {
 		}
 		out = append(out, name)
 	}
+
 	if len(out) == 0 {
 		return "empty"
 	}
@@ -364,6 +377,7 @@ func (r *rig) mutate(verb string, a []string) (string, error) {
 	default:
 		return "", fmt.Errorf("unknown verb %q", verb)
 	}
+
 	res, err := r.do(op)
 	if err == nil && res.FilesListed > 0 {
 		return fmt.Sprintf("%d", res.FilesListed), nil
@@ -380,22 +394,27 @@ func (r *rig) put(p, kind string) (string, error) {
 	w := dfs.WriteThrough
 	if kind != "" {
 		var err error
-		if w, err = dfs.ParseWriteType(kind); err != nil {
+		w, err = dfs.ParseWriteType(kind)
+		if err != nil {
 			return "", err
 		}
 	}
+
 	op := opCreate(p, w)
 	op.GetCreateFile().Overwrite = true
 	res, err := r.do(op)
 	if err != nil {
 		return "", err
 	}
+
 	fingerprint := ""
 	if w == dfs.WriteThrough {
-		if fingerprint, err = r.store(res.Status.UfsPath, p); err != nil {
+		fingerprint, err = r.store(res.Status.UfsPath, p)
+		if err != nil {
 			return "", err
 		}
 	}
+
 	_, err = r.do(opComplete(res.Status, w, int64(len(p)), fingerprint, ""))
 	return "", err
 }
@@ -415,7 +434,8 @@ func (r *rig) store(path, content string) (string, error) {
 
 // ufs runs a script command directly on the store mem://a.
 func (r *rig) ufs(a []string) (string, error) {
-	ctx, s := context.Background(), r.space.Open(r.h, "a")
+	ctx := context.Background()
+	s := r.space.Open(r.h, "a")
 	switch a[0] {
 	case "put":
 		_, err := r.store(a[1], a[1]+a[2])

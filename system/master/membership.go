@@ -76,12 +76,15 @@ func (m *Master) Resign(ctx context.Context) {
 	if l := m.leader.Load(); l != nil {
 		l.jobs.Close() // Release waiting executors, which would delay the server's shutdown.
 	}
+
 	members, err := m.journal.Members(ctx)
 	if err != nil || len(members) < 2 || m.leader.Load() == nil {
 		return
 	}
+
 	ctx, cancel := m.h.WithTimeout(ctx, resignTimeout)
 	defer cancel()
+
 	if err := m.transfer(ctx, ""); err != nil {
 		m.log.Warn("cannot transfer leadership", "error", err)
 	}
@@ -99,15 +102,18 @@ func (m *Master) transfer(ctx context.Context, id string) error {
 	if id == m.cfg.ID {
 		return m.journal.VerifyLeader(ctx)
 	}
+
 	target := id
 	if id == "any" {
 		target = ""
 	}
+
 	for {
 		err := m.journal.Transfer(ctx, target)
 		if err != nil && !dfs.IsKind(err, dfs.Unavailable) {
 			return err
 		}
+
 		if m.transferred(ctx, target) {
 			return nil
 		}

@@ -25,9 +25,11 @@ func (m *Master) ReadIndex(ctx context.Context, _ *proto.ReadIndexRequest) (*pro
 	if l == nil {
 		return nil, rpc.ToStatus(m.notLeader("get the read index"))
 	}
+
 	if err := l.ReadIndex.Wait(ctx); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	res := &proto.ReadIndexResponse{}
 	// View holds the state machine's lock, which ensures that the cache invalidations for all
 	// entries up to this index have started.
@@ -110,6 +112,7 @@ func (m *Master) countOperations(b *proto.OperationBatch, res *proto.ResultBatch
 	if m.cfg.Requests == nil {
 		return
 	}
+
 	for i, op := range b.Operations[:min(len(b.Operations), maxOperationsInBatch)] {
 		result, failure := metrics.OK, res.Error
 		if i < len(res.Results) {
@@ -133,10 +136,12 @@ func (m *Master) executeChecked(ctx context.Context, b *proto.OperationBatch) *p
 		return reject(dfs.Errorf(dfs.InvalidArgument, op, "", "%d operations exceed the limit of %d",
 			len(b.Operations), maxOperationsInBatch))
 	}
+
 	req, err := m.admitBatch(ctx, b)
 	if err != nil {
 		return &proto.ResultBatch{Error: rpc.ErrorToProto(err)}
 	}
+
 	res := &proto.ResultBatch{}
 	if l == nil {
 		res = m.follower.Execute(ctx, m.leaderAddress(), req, b.Operations)
@@ -144,6 +149,7 @@ func (m *Master) executeChecked(ctx context.Context, b *proto.OperationBatch) *p
 		res.Results = l.executor.Execute(ctx, req, b.Consistency, b.Operations)
 		res.WorkersVersion = l.blocks.PlacementVersion()
 	}
+
 	ops.Audit(ctx, m.audit, &req, b.Operations, res.Results)
 	res.BlockTokens = m.authority.Enabled()
 	return res

@@ -27,6 +27,7 @@ func TestBadPaths(t *testing.T) {
 		"/\xff":  dfs.InvalidArgument, "/a\x00b": dfs.InvalidArgument,
 		"/" + strings.Repeat("n", 300): dfs.NameTooLong, strings.Repeat("/long", 2000): dfs.NameTooLong,
 	}
+
 	for p, want := range paths {
 		for name, op := range map[string]*proto.Operation{
 			"status": opStat(p), "list": opList(p), "create": opCreate(p, dfs.WriteMustCache), "mkdir": opMkdir(p),
@@ -64,6 +65,7 @@ func TestOddNamesWork(t *testing.T) {
 			t.Errorf("%q came back as %q", p, got)
 		}
 	}
+
 	if n := len(r.must(opList("/")).Entries); n != 8 {
 		t.Errorf("%d entries of 8", n)
 	}
@@ -77,6 +79,7 @@ func TestBatchMixesReadsAndWrites(t *testing.T) {
 	if _, err := r.store("f", "data"); err != nil {
 		t.Fatal(err)
 	}
+
 	res := r.batch(opMkdir("/a"), opStat("/nothing"), opCreate("/c", dfs.WriteMustCache), opStat("/m/f"),
 		opMkdir("/m/d"), opList("/m"), opMkdir("/a"))
 	kinds := []dfs.Kind{0, dfs.NotFound, 0, 0, 0, 0, dfs.AlreadyExists}
@@ -85,6 +88,7 @@ func TestBatchMixesReadsAndWrites(t *testing.T) {
 			t.Errorf("result %d: kind %v, want %v: %v", i, got, want, res[i].Error)
 		}
 	}
+
 	if res[3].Status.Length != 4 || len(res[5].Entries) == 0 {
 		t.Errorf("results %v", res)
 	}
@@ -96,17 +100,20 @@ func TestBatchBounds(t *testing.T) {
 	for i := range ops {
 		ops[i] = opStat("/")
 	}
+
 	res, err := r.m.Execute(testContext(t), &proto.OperationBatch{Operations: ops})
 	if err != nil || dfs.Kind(res.GetError().GetKind()) != dfs.InvalidArgument {
 		t.Errorf("an oversized batch: %v %v", res.GetError(), err)
 	}
+
 	if res, err := r.m.Execute(testContext(t), &proto.OperationBatch{}); err != nil || res.Error != nil ||
 		len(res.Results) != 0 {
 		t.Errorf("an empty batch: %v %v", res, err)
 	}
+
 	empty, err := r.m.Execute(testContext(t), &proto.OperationBatch{Operations: []*proto.Operation{{}}})
-	if err != nil || dfs.Kind(empty.Results[0].GetError().GetKind()) != dfs.InvalidArgument &&
-		dfs.Kind(empty.Results[0].GetError().GetKind()) != dfs.UnsupportedFeature {
+	if err != nil || (dfs.Kind(empty.Results[0].GetError().GetKind()) != dfs.InvalidArgument &&
+		dfs.Kind(empty.Results[0].GetError().GetKind()) != dfs.UnsupportedFeature) {
 		t.Errorf("an operation without a kind: %v %v", empty, err)
 	}
 }
@@ -132,6 +139,7 @@ func TestConcurrentCreatesOfOneName(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		n := 0
 		for _, m := range made {
@@ -139,6 +147,7 @@ func TestConcurrentCreatesOfOneName(t *testing.T) {
 				n++
 			}
 		}
+
 		if n != 1 {
 			t.Fatalf("round %d: %d creates succeeded, want 1", round, n)
 		}
@@ -149,15 +158,18 @@ func TestSessionExpiry(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.SessionTimeout = 100 * time.Millisecond })
 	r.session = r.must(opSession(5)).Session
 	r.must(opCreate("/open", dfs.WriteMustCache))
+
 	r.until("the silent session is closed and its open file dropped", func() bool {
 		res, err := r.m.Execute(testContext(t), &proto.OperationBatch{
 			Identity: &proto.Identity{User: "root"}, Operations: []*proto.Operation{opStat("/open")},
 		})
 		return err == nil && dfs.Kind(res.Results[0].GetError().GetKind()) == dfs.NotFound
 	})
+
 	if _, err := r.do(opMkdir("/late")); !dfs.IsKind(err, dfs.SessionExpired) {
 		t.Errorf("a mutation of an expired session: %v", err)
 	}
+
 	keep := &proto.Operation{Kind: &proto.Operation_KeepAlive{KeepAlive: &proto.KeepAlive{}}}
 	if _, err := r.do(keep); !dfs.IsKind(err, dfs.SessionExpired) {
 		t.Errorf("keep-alive of an expired session: %v", err)
@@ -170,13 +182,16 @@ func TestTTL(t *testing.T) {
 	if _, err := r.store("f", "data"); err != nil {
 		t.Fatal(err)
 	}
+
 	r.must(opStat("/m/f"))
-	ttl, del := int64(time.Millisecond), proto.TTLAction(dfs.TTLDelete)
+	ttl := int64(time.Millisecond)
+	del := proto.TTLAction(dfs.TTLDelete)
 	set := &proto.Operation{
 		Kind: &proto.Operation_SetAttribute{
 			SetAttribute: &proto.SetAttribute{Path: "/m/f", Ttl: &ttl, TtlAction: &del},
 		},
 	}
+
 	r.must(set)
 	r.until("the file is removed from the under store", func() bool {
 		_, err := r.space.Open(r.h, "a").Stat(context.Background(), "f")
@@ -184,6 +199,7 @@ func TestTTL(t *testing.T) {
 	})
 	s := r.must(opCreate("/keep", dfs.WriteMustCache)).Status
 	r.must(opComplete(s, dfs.WriteMustCache, 0, "", ""))
+
 	free := proto.TTLAction(dfs.TTLFree)
 	r.must(&proto.Operation{
 		Kind: &proto.Operation_SetAttribute{
@@ -198,10 +214,12 @@ func TestRecursiveRemovalIsPurged(t *testing.T) {
 	for d := range 3 {
 		r.must(opMkdir(fmt.Sprintf("/t%d", d)))
 	}
+
 	for i := range 50 {
 		s := r.must(opCreate(fmt.Sprintf("/t0/%d", i), dfs.WriteMustCache)).Status
 		r.must(opComplete(s, dfs.WriteMustCache, 0, "", ""))
 	}
+
 	r.must(opRemove("/t0", true))
 	if _, err := r.do(opStat("/t0/1")); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a removed file: %v", err)
@@ -218,6 +236,7 @@ func TestStreamAnswersEveryBatch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const batches = 100
 	for i := range batches {
 		b := &proto.OperationBatch{
@@ -227,6 +246,7 @@ func TestStreamAnswersEveryBatch(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	seen := map[uint64]bool{}
 	for range batches {
 		res, err := stream.Recv()
@@ -235,6 +255,7 @@ func TestStreamAnswersEveryBatch(t *testing.T) {
 		}
 		seen[res.BatchId] = true
 	}
+
 	if len(seen) != batches {
 		t.Errorf("%d of %d batches answered", len(seen), batches)
 	}
@@ -251,10 +272,12 @@ func TestNotLeaderNamesTheLeader(t *testing.T) {
 	if l := r.m.leader.Swap(nil); l != nil {
 		defer l.end()
 	}
+
 	res, err := r.m.Execute(testContext(t), &proto.OperationBatch{Operations: []*proto.Operation{opStat("/")}})
 	if err != nil || dfs.Kind(res.GetError().GetKind()) != dfs.NotLeader {
 		t.Errorf("a master that does not lead: %v %v", res, err)
 	}
+
 	if _, err := r.m.Heartbeat(testContext(t),
 		&proto.HeartbeatRequest{}); !dfs.IsKind(rpc.FromStatus(err), dfs.NotLeader) {
 		t.Errorf("heartbeat: %v", err)

@@ -45,6 +45,7 @@ func TestNewFilesNeedNoStore(t *testing.T) {
 			return &lossyStore{inner, &changes, &lose}, err
 		}
 	}
+
 	for name, c := range map[string]struct {
 		before func(r *rig, lease uint64) // runs after /m/f is written to w1
 		needed bool
@@ -112,15 +113,18 @@ func TestEmptyFilesWait(t *testing.T) {
 			}
 			return paths
 		}
+
 		empty := opCreate("/m/written", dfs.WriteAsyncThrough)
 		empty.GetCreateFile().Empty = true
 		r.must(empty)
 		over := opCreate("/m/written", dfs.WriteAsyncThrough)
 		over.GetCreateFile().Overwrite = true
 		writing := r.must(over).Status
+
 		for _, p := range []string{"/m/gone", "/m/stays", "/m/future"} {
 			r.writeAsync(p, "", 0)
 		}
+
 		future := r.h.Now().Add(time.Hour).UnixNano()
 		r.must(&proto.Operation{
 			Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/m/future", ModTime: &future}},
@@ -130,10 +134,12 @@ func TestEmptyFilesWait(t *testing.T) {
 		if p := persistPaths(); len(p) != 1 || p[0] != "future" {
 			t.Errorf("at once: %v", p)
 		}
+
 		r.sleep(2 * persister.EmptyFileDelay)
 		if p := persistPaths(); len(p) != 1 || p[0] != "stays" {
 			t.Errorf("after a while: %v", p)
 		}
+
 		r.must(opComplete(writing, dfs.WriteAsyncThrough, 4, "", "w1"))
 		r.sleep(persister.EmptyFileDelay / 2)
 		if p := persistPaths(); len(p) != 1 || p[0] != "written" {

@@ -22,6 +22,7 @@ func TestRefusedUnmounts(t *testing.T) {
 	r.must(opMkdir("/m/d"))
 	r.writeAsync("/m/d/waits", "", 4)
 	r.mustPut("/mm/f", "MUST_CACHE")
+
 	unmount := func(p string, want dfs.Kind, says string) {
 		t.Helper()
 		before := r.tree("/")
@@ -33,6 +34,7 @@ func TestRefusedUnmounts(t *testing.T) {
 			t.Errorf("a failed unmount changed the namespace:\n%s\nwas\n%s", after, before)
 		}
 	}
+
 	unmount("/m", dfs.Conflict, "/m/d/waits")
 	unmount("/", dfs.Conflict, "/m/d/waits")
 	unmount("/none", dfs.NotFound, "not a mount point")
@@ -52,6 +54,7 @@ func TestRefusedUnmounts(t *testing.T) {
 	if all := r.m.state.Mounts().All(); len(all) != 0 {
 		t.Errorf("mounts %v", all)
 	}
+
 	r.must(opMount("/m", "mem://a", false)) // The path can be reused immediately.
 	if r.m.leader.Load().lockFree("/") != nil {
 		t.Error("a path lock was leaked")
@@ -65,7 +68,9 @@ func TestRefusedMounts(t *testing.T) {
 	r.must(opMkdir("/full"))
 	r.must(opMkdir("/full/d"))
 	r.mustPut("/f", "MUST_CACHE")
-	before, handles := r.tree("/"), open.Load()
+	before := r.tree("/")
+	handles := open.Load()
+
 	for p, want := range map[string]dfs.Kind{
 		"/m": dfs.AlreadyExists, "/full": dfs.NotEmpty, "/f": dfs.NotDirectory, "/f/x": dfs.NotDirectory,
 		"": dfs.InvalidArgument, "m": dfs.InvalidArgument,
@@ -74,6 +79,7 @@ func TestRefusedMounts(t *testing.T) {
 			t.Errorf("%q: %v, want kind %v", p, err, want)
 		}
 	}
+
 	r.down.Store(true)
 	if _, err := r.do(opMount("/new", "mem://b", false)); !dfs.IsKind(err, dfs.Unavailable) ||
 		!strings.Contains(err.Error(), "mem://b") || strings.Contains(err.Error(), "hush") {
@@ -85,6 +91,7 @@ func TestRefusedMounts(t *testing.T) {
 	if open.Load() != handles {
 		t.Errorf("%d handles are open, before %d", open.Load(), handles)
 	}
+
 	r.down.Store(false)
 	r.must(opMount("/new", "mem://b", false))
 }

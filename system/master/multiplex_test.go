@@ -26,6 +26,7 @@ func (r *rig) openMany() *cachingClient {
 		w.cancel()
 		w.ended.Set()
 	})
+
 	for i, path := range []string{"/f", "/g"} {
 		channel := uint64(i + 1)
 		w.session = r.must(opSession(channel + 100)).Session
@@ -68,14 +69,17 @@ func TestChannelsAcknowledgeSeparately(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		w := r.openMany()
 		defer w.cancel()
+
 		answered := r.start(opMode("/f", 0o600, false))
 		invalidation := w.receiveIn(1)
 		if !slices.Equal(invalidation.Paths, []string{"/f"}) {
 			t.Errorf("received %v", invalidation)
 		}
+
 		for _, channel := range []uint64{2, 7, 1} {
 			w.send(&proto.CallbackRequest{Channel: channel, Acknowledged: invalidation.Number})
-			if r.sleep(time.Millisecond); answered.IsSet() != (channel == 1) {
+			r.sleep(time.Millisecond)
+			if answered.IsSet() != (channel == 1) {
 				t.Errorf("after an acknowledgement on channel %d, the change finished: %v", channel, answered.IsSet())
 			}
 		}
@@ -115,6 +119,7 @@ func TestChannelsEndSeparately(t *testing.T) {
 				if err := rpc.ErrorFromProto(w.receiveIn(c.channel).End); !dfs.IsKind(err, c.kind) {
 					t.Errorf("it ends with %v, want %v", err, c.kind)
 				}
+
 				w.send(&proto.CallbackRequest{Channel: c.channel, Ping: 2}) // A late ping is ignored.
 				w.renewIn(2, 2)
 				r.wantStreams(c.left)
@@ -131,7 +136,8 @@ func TestChannelsEndWithTheEpoch(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		w := r.openMany()
 		r.m.leader.Load().leases.End()
-		if r.sleep(time.Millisecond); !w.ended.IsSet() || !dfs.IsKind(w.err, dfs.NotLeader) {
+		r.sleep(time.Millisecond)
+		if !w.ended.IsSet() || !dfs.IsKind(w.err, dfs.NotLeader) {
 			t.Errorf("stream ended: %v, with %v", w.ended.IsSet(), w.err)
 		}
 	})

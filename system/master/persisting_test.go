@@ -21,6 +21,7 @@ func TestPersistBackoff(t *testing.T) {
 		r.heartbeat(&proto.HeartbeatRequest{
 			Worker: "w1", Lease: lease, Added: cachedFile(r.writeAsync("/m/f", "w1", 4).Id, 1, true, 0),
 		})
+
 		full := dfs.Errorf(dfs.NoSpace, "persist", "f", "the store is full")
 		sent := r.h.Now()
 		var waits []time.Duration
@@ -33,9 +34,11 @@ func TestPersistBackoff(t *testing.T) {
 				r.sleep(50 * time.Millisecond)
 				c = r.commands("w1", lease, proto.WorkerCommand_PERSIST)
 			}
+
 			if len(c) != 1 {
 				t.Errorf("%d commands at once, want 1", len(c))
 			}
+
 			waits = append(waits, r.h.Now().Sub(sent).Round(time.Second))
 			sent = r.h.Now()
 			r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: persistResult(c[0], full)})
@@ -46,6 +49,7 @@ func TestPersistBackoff(t *testing.T) {
 				t.Errorf("report %v, %v", rep.GetProblems(), err)
 			}
 		}
+
 		if got, want := fmt.Sprint(waits), "[0s 1s 2s 4s 8s 16s 32s 1m0s 1m0s 1m0s]"; got != want {
 			t.Errorf("commands after %s, want %s", got, want)
 		}
@@ -64,6 +68,7 @@ func TestPersistLease(t *testing.T) {
 		if c := r.commands("w1", first, proto.WorkerCommand_PERSIST); len(c) != 1 {
 			r.t.Fatalf("received %v", c)
 		}
+
 		began := r.h.Now()
 		for r.h.Now().Sub(began) < persister.Lease-5*time.Second {
 			r.sleep(time.Second)
@@ -71,10 +76,12 @@ func TestPersistLease(t *testing.T) {
 				r.t.Fatalf("the command was repeated after %v, within its lease", r.h.Now().Sub(began))
 			}
 		}
+
 		r.sleep(10 * time.Second)
 		if c := r.commands("w1", first, proto.WorkerCommand_PERSIST); len(c) != 1 {
 			t.Errorf("after the lease: %v", c)
 		}
+
 		second := r.registerWorker("w2", cachedFile(s.Id, 1, true, 0))
 		for range 40 { // Only w2 sends heartbeats.
 			r.sleep(time.Second)
@@ -91,6 +98,7 @@ func TestPersistReasons(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
 		r.writeAsync("/m/f", "", 4)
+
 		problems := func() string {
 			r.sleep(2 * time.Second)
 			rep, err := r.m.Report(context.Background(), nil)
@@ -99,9 +107,11 @@ func TestPersistReasons(t *testing.T) {
 			}
 			return strings.Join(rep.Problems, "\n")
 		}
+
 		if got := problems(); !strings.Contains(got, `not persisted yet: /m/f: waiting for workers to register`) {
 			t.Errorf("without workers: %s", got)
 		}
+
 		r.registerWorker("w1", nil)
 		if got := problems(); !strings.Contains(got, `/m/f: no live worker holds its data`) {
 			t.Errorf("without a holder: %s", got)
@@ -142,6 +152,7 @@ func TestPersistNewerVersion(t *testing.T) {
 		if len(old) != 1 || len(c) != 1 || c[0].Version != 2 {
 			r.t.Fatalf("commands %v, then %v", old, c)
 		}
+
 		r.heartbeat(&proto.HeartbeatRequest{
 			Worker: "w1", Lease: lease,
 			Persisted: persistResult(old[0], dfs.Errorf(dfs.NoSpace, "persist", "", "full")),
@@ -154,6 +165,7 @@ func TestPersistNewerVersion(t *testing.T) {
 		if again := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(again) != 0 {
 			t.Errorf("the outstanding command was repeated: %v", again)
 		}
+
 		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.runPersist(c[0], "newer")})
 		r.sleep(time.Second)
 		if s := r.must(opStat("/m/f")).Status; dfs.PersistState(s.Persist) != dfs.Persisted || s.Fingerprint == "" {
@@ -177,6 +189,7 @@ func TestPersistInRootMount(t *testing.T) {
 		if len(c) != 1 || c[0].UfsPath != "d/f" {
 			r.t.Fatalf("received %v", c)
 		}
+
 		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.runPersist(c[0], "data")})
 		r.sleep(time.Second)
 		if s := r.must(opStat("/d/f")).Status; dfs.PersistState(s.Persist) != dfs.Persisted {
@@ -196,6 +209,7 @@ func TestLatePersist(t *testing.T) {
 		fingerprint, _ := r.store("f", "newer")
 		r.must(opComplete(s, dfs.WriteThrough, 5, fingerprint, ""))
 	}
+
 	for name, c := range map[string]struct {
 		meanwhile func(r *rig)
 		want      string // the final content at the path
@@ -247,10 +261,12 @@ func TestPublishOnce(t *testing.T) {
 		if s := r.must(opStat("/m/f")).Status; len(again) != 1 || dfs.PersistState(s.Persist) != dfs.ToBePersisted {
 			t.Fatalf("after a result without a staged object: commands %v, status %v", again, s)
 		}
+
 		for range 2 {
 			r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.runPersist(again[0], "data")})
 			r.sleep(time.Second)
 		}
+
 		if set := r.commands("w1", lease, proto.WorkerCommand_SET_PERSISTED); len(set) != 1 {
 			t.Errorf("commands after a duplicate result: %v", set)
 		}
@@ -296,6 +312,7 @@ func TestPersistAfterRegistration(t *testing.T) {
 		if sent := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(sent) != 1 {
 			r.t.Fatalf("received %v", sent)
 		}
+
 		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease}) // Acknowledge the command.
 		lease = r.registerWorker("w1", cachedFile(s.Id, 1, true, 0))
 		r.sleep(2 * time.Second)
@@ -315,21 +332,26 @@ func TestPersistCommandsAreBounded(t *testing.T) {
 		for i := range persister.MaxInFlight + extra {
 			r.writeAsync(fmt.Sprintf("/m/%d", i), "w1", 4)
 		}
+
 		r.sleep(3 * time.Second)
 		sent := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
 		if len(sent) != persister.MaxInFlight {
 			t.Errorf("%d commands are outstanding, want %d", len(sent), persister.MaxInFlight)
 		}
+
 		for _, c := range sent[:extra] {
 			r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.runPersist(c, "data")})
 		}
+
 		r.sleep(3 * time.Second)
 		if more := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(more) != extra {
 			t.Errorf("%d more commands after %d results", len(more), extra)
 		}
+
 		for i := range persister.MaxInFlight + extra {
 			r.must(opRemove(fmt.Sprintf("/m/%d", i), false))
 		}
+
 		r.sleep(3 * time.Second)
 		p := r.m.leader.Load().persister
 		if p.Len() != 0 {

@@ -62,6 +62,7 @@ func TestFullTarget(t *testing.T) {
 			if name == "unauthorized user" {
 				r.user = "stranger"
 			}
+
 			_, err := r.submit(test.spec)
 			if (err != nil) != test.refused || len(begun) != test.probes {
 				t.Errorf("%s: %v, after writes to %q", name, err, begun)
@@ -69,6 +70,7 @@ func TestFullTarget(t *testing.T) {
 			if err != nil && (!dfs.IsKind(err, test.store) || !strings.Contains(err.Error(), "own words")) {
 				t.Errorf("%s: %v lacks the store's error", name, err)
 			}
+
 			for _, path := range begun {
 				if _, there := r.stored(path); there {
 					t.Errorf("%s: %s is left", name, path)

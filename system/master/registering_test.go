@@ -24,10 +24,12 @@ func TestReplacedWorker(t *testing.T) {
 		if err := r.m.register(s); err != nil {
 			r.t.Fatal(err)
 		}
+
 		live := map[string]bool{}
 		for _, w := range r.m.workers.List() {
 			live[w.Id] = w.Live
 		}
+
 		if live["w1"] || !live["w2"] || !live["w1-again"] || len(live) != 3 {
 			t.Errorf("liveness by worker: %v", live)
 		}
@@ -53,6 +55,7 @@ func TestLostWhileRegistering(t *testing.T) {
 				r.sleep(DefaultWorkerLostAfter + 5*time.Second)
 			}
 		}
+
 		if err := r.m.register(s); !dfs.IsKind(err, dfs.Conflict) {
 			t.Errorf("the second half: %v", err)
 		}
@@ -93,15 +96,18 @@ func TestRegistrationErrors(t *testing.T) {
 					c.end != nil && !errors.Is(err, broken):
 					t.Errorf("%v", err)
 				}
+
 				if r.m.RegisteredWorkers() != 0 {
 					t.Error("the worker counts as registered")
 				}
+
 				if len(c.requests) > 0 && c.requests[0].Worker.GetId() == "w" &&
 					c.requests[0].Worker.GetAddress() != "" {
 					if res := r.heartbeat(&proto.HeartbeatRequest{Worker: "w", Lease: 1}); !res.Register {
 						t.Error("a heartbeat was accepted after an incomplete registration")
 					}
 				}
+
 				if held := r.m.registering.Held(); held != 0 {
 					t.Errorf("%d slots were leaked", held)
 				}
@@ -121,6 +127,7 @@ func TestSecondProcessWithOneID(t *testing.T) {
 				r.registerWorker("w1", cachedFile(9, 1, false, 5))
 			}
 		}
+
 		if err := r.m.register(s); !dfs.IsKind(err, dfs.Conflict) {
 			t.Errorf("the first process: %v", err)
 		}
@@ -141,6 +148,7 @@ func TestReconcileStates(t *testing.T) {
 			s := r.must(op).Status
 			return r.must(opComplete(s, w, 4, "", "")).Status
 		}
+
 		replaced := put("/replaced", dfs.WriteMustCache)
 		put("/replaced", dfs.WriteMustCache)
 		writing := r.must(opCreate("/writing", dfs.WriteMustCache)).Status
@@ -152,14 +160,17 @@ func TestReconcileStates(t *testing.T) {
 		again := opCreate("/over", dfs.WriteMustCache)
 		again.GetCreateFile().Overwrite = true
 		r.must(again)
+
 		var files []*proto.CachedFile
 		for _, f := range []*proto.FileStatus{replaced, writing, removed, waits, kept, over} {
 			files = append(files, cachedFile(f.Id, 1, true, 0)...)
 		}
+
 		files = append(files, cachedFile(over.Id, 2, true, 0)...)
 		if _, err := r.put("/m/through", "THROUGH"); err != nil {
 			t.Error(err)
 		}
+
 		again = opCreate("/m/through", dfs.WriteAsyncThrough)
 		again.GetCreateFile().Overwrite = true
 		newer := r.must(again).Status
@@ -177,6 +188,7 @@ func TestReconcileStates(t *testing.T) {
 		for _, c := range r.commands("w1", lease, proto.WorkerCommand_SET_PERSISTED) {
 			got[c.Inode]++
 		}
+
 		for _, c := range []struct {
 			what string
 			file *proto.FileStatus

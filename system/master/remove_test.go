@@ -32,25 +32,31 @@ func TestRemoveTreePermissions(t *testing.T) {
 			for _, p := range dirs {
 				r.must(opMkdir(p))
 			}
+
 			for _, p := range []string{"/m/d/f", "/m/d/sub/g", "/m/d/sub/deep/h"} {
 				r.mustPut(p, "THROUGH")
 			}
+
 			for _, p := range append([]string{"/m"}, dirs...) {
 				r.must(opMode(p, 0o777, false))
 			}
+
 			for p, mode := range c.modes {
 				r.must(opMode(p, mode, false))
 			}
+
 			before := r.tree("/m")
 			r.user = "bob"
 			_, err := r.do(opRemove("/m/d", true))
-			if err != nil && !dfs.IsKind(err, c.want) || err == nil && c.want != 0 {
+			if (err != nil && !dfs.IsKind(err, c.want)) || (err == nil && c.want != 0) {
 				t.Errorf("%v, want kind %v", err, c.want)
 			}
+
 			r.user = "root"
 			if after := r.tree("/m"); (after == before) != (c.want != 0) {
 				t.Errorf("afterwards:\n%s", after)
 			}
+
 			for _, p := range []string{"d", "d/f", "d/empty", "d/sub/deep/h"} {
 				if got := r.inStore(p); (got == "nothing") != (c.want == 0) {
 					t.Errorf("the store has a %s at %s", got, p)
@@ -68,6 +74,7 @@ func TestRefusedRemovals(t *testing.T) {
 	r.mustPut("/m/d/f", "THROUGH")
 	r.must(opMkdir("/m/empty"))
 	before := r.tree("/")
+
 	for name, c := range map[string]struct {
 		path      string
 		recursive bool
@@ -82,20 +89,24 @@ func TestRefusedRemovals(t *testing.T) {
 			t.Errorf("%s: %v, want kind %v", name, err, c.want)
 		}
 	}
+
 	for _, p := range []string{"/", "/m"} { // The root and mount points can never be removed.
 		if _, err := r.do(opRemove(p, true)); err == nil {
 			t.Errorf("%s was removed", p)
 		}
 	}
+
 	if after := r.tree("/"); after != before || r.inStore("d/f") != "file" {
 		t.Errorf("a failed removal changed the namespace:\n%s\nwas\n%s", after, before)
 	}
+
 	cached := opRemove("/m/d", true)
 	cached.GetRemove().CacheOnly = true
 	r.must(cached)
 	if r.inStore("d/f") != "file" {
 		t.Error("a cache-only removal changed the store")
 	}
+
 	r.must(opStatNow("/m/d/f"))
 	r.must(opRemove("/m/empty", false))
 	if got := r.inStore("empty"); got != "nothing" {
@@ -109,6 +120,7 @@ func TestCacheOnlyRemovalKeepsUnpersistedData(t *testing.T) {
 	r := newMountedRig(t)
 	r.must(opMkdir("/m/d"))
 	r.mustPut("/m/d/f", "MUST_CACHE")
+
 	var op *proto.Operation
 	for _, p := range []string{"/m/d/f", "/m/d"} {
 		op = opRemove(p, p == "/m/d")
@@ -118,6 +130,7 @@ func TestCacheOnlyRemovalKeepsUnpersistedData(t *testing.T) {
 		}
 		r.must(opStat("/m/d/f"))
 	}
+
 	op.GetRemove().Force = true
 	r.must(op)
 }

@@ -36,6 +36,7 @@ func TestFailedRenameKeepsItsTarget(t *testing.T) {
 					return lossyRemover{inner, lost}, err
 				}
 			})
+
 			r.session = r.must(opSession(3)).Session
 			r.must(opMount("/m", "mem://a", false))
 			r.mustPut("/m/target", "THROUGH")
@@ -73,6 +74,7 @@ func TestAppliedDirectoryRenameSucceeds(t *testing.T) {
 			return lossyRenamer{inner}, err
 		}
 	})
+
 	r.session = r.must(opSession(3)).Session
 	r.must(opMount("/m", "mem://a", false))
 	r.must(opMkdir("/m/d"))

@@ -34,6 +34,7 @@ func TestNextLeaderFinishes(t *testing.T) {
 			if _, err := r.do(opRename("/m/d", "/m/other")); !dfs.IsKind(err, dfs.NotFound) {
 				t.Errorf("another rename of the directory: %v", err)
 			}
+
 			close(s.pass)
 			<-first
 			r.must(opMkdir("/m/d"))
@@ -62,6 +63,7 @@ func TestFailedMutationLosesItsRedoRecord(t *testing.T) {
 			return unreachableRemover{inner}, err
 		}
 	})
+
 	r.session = r.must(opSession(3)).Session
 	r.must(opMount("/m", "mem://a", false))
 	r.mustPut("/m/f", "THROUGH")
@@ -84,6 +86,7 @@ func TestUnregisteredWorkerIsAwaited(t *testing.T) {
 				r.must(
 					opComplete(r.must(opCreate("/f", dfs.WriteMustCache)).Status, dfs.WriteMustCache, 1, "", "unheard"))
 			}
+
 			r.sleep(DefaultWorkerLostAfter * 2 / 3)
 			r.registerWorker("w1", nil)
 			_, err := r.do(&proto.Operation{

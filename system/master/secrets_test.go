@@ -14,13 +14,16 @@ func TestRepliesHideXattrs(t *testing.T) {
 		r.must(opMkdir("/d"))
 		r.must(opMode("/d", 0o777, false))
 		r.must(opComplete(r.must(opCreate("/d/f", dfs.WriteMustCache)).Status, dfs.WriteMustCache, 0, "", ""))
+
 		r.must(&proto.Operation{
 			Kind: &proto.Operation_SetXattr{
 				SetXattr: &proto.SetXattr{Path: "/d/f", Name: "user.key", Value: []byte("secret")},
 			},
 		})
+
 		r.must(opMode("/d/f", 0o622, false)) // Others may write but not read.
 		root := r.user
+
 		xattr := func(name string) *proto.Operation {
 			return &proto.Operation{
 				Kind: &proto.Operation_SetXattr{
@@ -28,6 +31,7 @@ func TestRepliesHideXattrs(t *testing.T) {
 				},
 			}
 		}
+
 		for _, c := range []struct {
 			what string
 			op   *proto.Operation
@@ -48,12 +52,14 @@ func TestRepliesHideXattrs(t *testing.T) {
 			if err != nil {
 				t.Logf("%s is refused: %v", c.what, err)
 			}
+
 			for _, s := range append(res.Entries, res.Status) {
 				if s != nil && len(s.Xattr) > 0 {
 					t.Errorf("%s reveals %q without read permission", c.what, s.Xattr)
 				}
 			}
 		}
+
 		if s := r.must(opStat("/d/f")).Status; string(s.Xattr["user.key"]) != "secret" {
 			t.Errorf("the owner has %q", s.Xattr)
 		}

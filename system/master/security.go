@@ -39,12 +39,14 @@ func (m *Master) admitBatch(ctx context.Context, b *proto.OperationBatch) (names
 		Client: &namespace.Client{Principal: p, Batched: len(b.Operations) > 1},
 	}
 	var err error
-	if req.Identity, err = m.authority.ActAs(p, rpc.IdentityFromProto(b.Identity)); err == nil {
+	req.Identity, err = m.authority.ActAs(p, rpc.IdentityFromProto(b.Identity))
+	if err == nil {
 		err = m.authority.CheckSession(ctx, p, req.Session)
 	}
 	if err == nil {
 		err = req.Identity.Check()
 	}
+
 	cost := len(b.Operations)
 	for _, op := range b.Operations {
 		if op.GetListStatus() != nil {
@@ -52,11 +54,13 @@ func (m *Master) admitBatch(ctx context.Context, b *proto.OperationBatch) (names
 		} else if other := op.GetCompleteFile().GetCreateSession(); other != 0 && err == nil {
 			if err = m.authority.CheckSession(ctx, p, dfs.SessionID(other)); dfs.IsKind(err, dfs.SessionExpired) {
 				// The write has ended with its session, which the operation reports by itself.
-				op.GetCompleteFile().CreateSession, err = 0, nil
+				op.GetCompleteFile().CreateSession = 0
+				err = nil
 			}
 		}
 		cost += len(op.GetRenewTokens().GetReads())
 	}
+
 	if err == nil {
 		err = m.authority.Rate.Wait(ctx, p, req.Identity.User, cost)
 	} else if security.IsDenial(err) {
@@ -64,6 +68,7 @@ func (m *Master) admitBatch(ctx context.Context, b *proto.OperationBatch) (names
 			Kind: security.Denial, Principal: p, User: b.Identity.GetUser(), Op: "execute batch", Err: err,
 		})
 	}
+
 	req.Client.Signer = m.authority.Signer(p)
 	return req, err
 }
@@ -75,7 +80,8 @@ func (c *Config) openOptions(options map[string]string) (_ map[string]string, er
 		if !config.IsSecret(name) {
 			continue
 		}
-		if opened[name], err = c.Security.Secrets.Open(value); err != nil {
+		opened[name], err = c.Security.Secrets.Open(value)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -104,10 +110,12 @@ func (s *securityServer) WhoAmI(ctx context.Context, r *proto.WhoAmIRequest) (*p
 	p := security.PrincipalOf(ctx)
 	err := s.m.confirmLeadership(ctx)
 	if err == nil && r.Token != "" {
-		if p, err = s.m.authority.VerifyToken(ctx, r.Token); err == nil {
+		p, err = s.m.authority.VerifyToken(ctx, r.Token)
+		if err == nil {
 			err = s.m.Admit(ctx, p)
 		}
 	}
+
 	if err != nil {
 		return nil, rpc.ToStatus(err)
 	}

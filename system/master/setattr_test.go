@@ -83,9 +83,11 @@ func TestAttributesSentToStore(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r, a := newAttrRecordingRig(t)
 			r.must(opMkdir("/m/d"))
+
 			for _, p := range []string{"/m/f", "/m/d/a", "/m/d/b"} {
 				r.mustPut(p, "THROUGH")
 			}
+
 			r.mustPut("/m/cached", "MUST_CACHE")
 			r.must(opMount("/ro", "mem://a", true))
 			r.must(opStat("/ro/f"))
@@ -96,9 +98,10 @@ func TestAttributesSentToStore(t *testing.T) {
 			if want := int64(max(1, len(c.want))); res.FilesAffected != want {
 				t.Errorf("%d were changed, want %d", res.FilesAffected, want)
 			}
+
 			s := r.must(opStat(c.path)).Status
-			if c.op.Mode != nil && s.Mode != *c.op.Mode || c.op.Owner != nil && s.Owner != *c.op.Owner ||
-				c.op.Pinned != nil && !s.Pinned {
+			if (c.op.Mode != nil && s.Mode != *c.op.Mode) || (c.op.Owner != nil && s.Owner != *c.op.Owner) ||
+				(c.op.Pinned != nil && !s.Pinned) {
 				t.Errorf("the namespace has %v", s)
 			}
 		})
@@ -113,6 +116,7 @@ func TestRejectedAttributesSkipStore(t *testing.T) {
 	r.mustPut("/m/d/f", "THROUGH")
 	before := r.tree("/m")
 	r.user = "bob"
+
 	for name, op := range map[string]*proto.Operation{
 		"mode":                   opMode("/m/d/f", 0o777, false),
 		"owner":                  opSet("/m/d/f", &proto.SetAttribute{Owner: ptr("bob")}),
@@ -124,6 +128,7 @@ func TestRejectedAttributesSkipStore(t *testing.T) {
 			t.Errorf("%s by another user: %v", name, err)
 		}
 	}
+
 	r.user = "root"
 	for name, c := range map[string]struct {
 		op   *proto.Operation
@@ -146,6 +151,7 @@ func TestRejectedAttributesSkipStore(t *testing.T) {
 			t.Errorf("%s: %v, want kind %v", name, err, c.want)
 		}
 	}
+
 	if len(a.paths) != 0 {
 		t.Errorf("the store was asked for %q", a.paths)
 	}
@@ -164,27 +170,33 @@ func TestRecursiveChangeResumes(t *testing.T) {
 			r := newMountedRig(t, withStore(func(s ufs.Store) ufs.Store { broken.Store = s; return broken }))
 			r.must(opMkdir("/m/d"))
 			r.must(opMkdir("/m/d/e"))
+
 			for _, p := range []string{"/m/d/a", "/m/d/e/x", "/m/d/z"} {
 				r.mustPut(p, "THROUGH")
 			}
+
 			broken.off = false
 			op := opMode("/m/d", 0o711, true)
 			if _, err := r.do(op); !dfs.IsKind(err, dfs.Unavailable) {
 				t.Fatalf("%v", err)
 			}
+
 			changed := 0
 			for _, p := range order {
 				if r.must(opStat("/m/"+p)).Status.Mode == 0o711 {
 					changed++
 				}
 			}
+
 			if changed != i { // Parents precede their children, except for the root, which is last.
 				t.Errorf("%d were changed before %s failed, want %d", changed, at, i)
 			}
+
 			broken.off = true
 			if res := r.must(op); res.FilesAffected != int64(len(order)) {
 				t.Errorf("the retry changed %d, want %d", res.FilesAffected, len(order))
 			}
+
 			for _, p := range order {
 				here := r.must(opStat("/m/" + p)).Status.Mode
 				e, err := r.space.Open(r.h, "a").Stat(context.Background(), p)
@@ -201,9 +213,11 @@ func TestRecursiveChangeResumes(t *testing.T) {
 func TestRecursiveChangeSkipsRemoved(t *testing.T) {
 	r, a := newAttrRecordingRig(t)
 	r.must(opMkdir("/m/d"))
+
 	for i := range 5 {
 		r.mustPut(fmt.Sprint("/m/d/", i), "THROUGH")
 	}
+
 	a.then = func(path string) error {
 		if path == "d/1" {
 			for _, p := range []string{"/m/d/2", "/m/d/4"} {
@@ -212,12 +226,14 @@ func TestRecursiveChangeSkipsRemoved(t *testing.T) {
 		}
 		return nil
 	}
+
 	op := opMode("/m/d", 0o700, true)
 	op.Sequence = 1 << 20 // The concurrent removals get lower sequence numbers.
 	res := r.must(op)
 	if res.FilesAffected != 4 { // The count covers /m/d and its files 0, 1 and 3.
 		t.Errorf("%d were changed, want 4", res.FilesAffected)
 	}
+
 	if want := []string{"d/0", "d/1", "d/3", "d"}; !slices.Equal(a.paths, want) {
 		t.Errorf("the store was asked for %q, want %q", a.paths, want)
 	}

@@ -18,6 +18,7 @@ func TestProvisionalLocationsExpire(t *testing.T) {
 		kept := r.writeAsync("/m/kept", "w1", 4)
 		r.writeAsync("/m/lost", "w1", 4)
 		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Added: cachedFile(kept.Id, 1, true, 0)})
+
 		for _, want := range []int64{2, 1, 1} {
 			for range DefaultWorkerLostAfter/time.Second + 1 {
 				r.sleep(time.Second)
@@ -27,6 +28,7 @@ func TestProvisionalLocationsExpire(t *testing.T) {
 				t.Errorf("%d blocks are known, %d of the worker, want %d", all, its, want)
 			}
 		}
+
 		if len(r.m.blockMap.Locate(dfs.BlockID{File: dfs.FileVersion{Inode: dfs.InodeID(kept.Id), Version: 1}})) != 1 {
 			t.Error("the confirmed block was dropped")
 		}
@@ -49,10 +51,13 @@ func TestPausedLeader(t *testing.T) {
 		r.registerWorker("w1", nil)
 		r.sleep(1500 * time.Millisecond)
 		lost = 5 * time.Minute
-		if r.sleep(5 * time.Second); !r.m.workers.Live("w1") {
+		r.sleep(5 * time.Second)
+		if !r.m.workers.Live("w1") {
 			t.Error("a worker was declared lost because the leader was paused")
 		}
-		if r.sleep(DefaultWorkerLostAfter); r.m.workers.Live("w1") {
+
+		r.sleep(DefaultWorkerLostAfter)
+		if r.m.workers.Live("w1") {
 			t.Error("a worker that stays silent is not lost")
 		}
 	}, func(c *Config) { c.Host = pausedHost{c.Host, &lost} })

@@ -14,6 +14,7 @@ func TestStalePinsAreReleased(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(opSession(3)).Session
 	r.must(opMount("/m", "mem://a", false))
+
 	var held []*proto.CachedFile
 	for _, p := range []string{"/m/pinned", "/m/unpinned", "/m/removed"} {
 		r.mustPut(p, "THROUGH")
@@ -21,6 +22,7 @@ func TestStalePinsAreReleased(t *testing.T) {
 		s := r.must(opStat(p)).Status
 		held = append(held, &proto.CachedFile{Inode: s.Id, Version: s.Version, Blocks: []uint32{0}, Pinned: true})
 	}
+
 	r.must(opSet("/m/unpinned", &proto.SetAttribute{Pinned: new(false)}))
 	r.must(opRemove("/m/removed", false))
 	released := r.corrections(held, proto.WorkerCommand_UNPIN)
@@ -54,12 +56,14 @@ func (r *rig) corrections(held []*proto.CachedFile, want proto.WorkerCommand_Act
 func TestMissedPinsAreRestored(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/m", "mem://a", false))
+
 	var files []*proto.FileStatus
 	for i := range 3000 {
 		if _, err := r.store(fmt.Sprintf("%d/%d", i/500, i), "data"); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for i := range 6 {
 		dir := fmt.Sprint("/m/", i)
 		r.must(opSet(dir, &proto.SetAttribute{Recursive: true, Pinned: new(i != 2)}))
@@ -75,6 +79,7 @@ func TestMissedPinsAreRestored(t *testing.T) {
 				want = append(want, files[i].Id)
 			}
 		}
+
 		if got := r.corrections(held, proto.WorkerCommand_PIN); len(got) == 0 || !slices.Equal(got, want) {
 			t.Errorf("with one in %d files: %d are pinned, want %d", stride, len(got), len(want))
 		}

@@ -16,6 +16,7 @@ func TestUnfinishedWritesAreDropped(t *testing.T) {
 		op.GetCreateFile().Overwrite = true
 		return op
 	}
+
 	for what, end := range map[string]func(r *rig, s *proto.FileStatus){
 		"abandoned": func(r *rig, s *proto.FileStatus) {
 			r.must(&proto.Operation{
@@ -32,6 +33,7 @@ func TestUnfinishedWritesAreDropped(t *testing.T) {
 				if before {
 					r.writeAsync("/m/f", "", 4)
 				}
+
 				r.session = r.must(opSession(1)).Session
 				s := r.must(overwrite("/m/f")).Status
 				leases := map[string]uint64{
@@ -41,23 +43,26 @@ func TestUnfinishedWritesAreDropped(t *testing.T) {
 				r.heartbeat(&proto.HeartbeatRequest{
 					Worker: "w1", Lease: leases["w1"], Added: cachedFile(s.Id, s.Version, true, 1),
 				})
+
 				check := func(when string, want int) {
 					for w, lease := range leases {
 						n := 0
 						for _, c := range r.heartbeat(&proto.HeartbeatRequest{Worker: w, Lease: lease}).Commands {
 							if c.Action != proto.WorkerCommand_PERSIST && c.Inode == s.Id {
 								n++
-								if c.Action != proto.WorkerCommand_FREE || c.Version != s.Version && c.Version != 0 {
+								if c.Action != proto.WorkerCommand_FREE || (c.Version != s.Version && c.Version != 0) {
 									t.Errorf("%s, overwrite %v: %s received %v", what, before, w, c)
 								}
 							}
 						}
+
 						if n != want {
 							t.Errorf("%s, overwrite %v: %s, %s received %d commands, want %d",
 								what, before, when, w, n, want)
 						}
 					}
 				}
+
 				check("while it is being written", 0)
 				end(r, s)
 				check("afterwards", 1)

@@ -27,6 +27,7 @@ func TestUpgrade(t *testing.T) {
 			t.Errorf("with %v: %v, want %v", c.members, err, c.want)
 		}
 	}
+
 	for range 2 {
 		done, err := r.m.Upgrade(t.Context(),
 			&proto.UpgradeRequest{LatestVersions: map[string]uint32{r.m.cfg.ID: latest}})

@@ -50,13 +50,16 @@ func TestWalkInPages(t *testing.T) {
 		dir := fmt.Sprint("/", n)
 		r.must(opMkdir(dir))
 		r.fill(dir, n)
+
 		want := []string{dir}
 		for i := range n {
 			want = append(want, fmt.Sprintf("%s/%05d", dir, i))
 		}
+
 		if got, err := r.visits(context.Background(), dfs.Path(dir)); err != nil || !slices.Equal(got, want) {
 			t.Errorf("of %d entries %d were visited, %v", n, len(got)-1, err)
 		}
+
 		var got []string
 		err := l.Walk(context.Background(), dfs.Path(dir), func(at dfs.Path, _ *inodestore.Inode) error {
 			got = append(got, string(at))
@@ -69,6 +72,7 @@ func TestWalkInPages(t *testing.T) {
 		if err != nil || !slices.Equal(got, want) {
 			t.Errorf("while they were removed %d of %d were visited, %v", len(got)-1, n, err)
 		}
+
 		if left, _ := r.visits(context.Background(), dfs.Path(dir)); len(left) != 1 {
 			t.Errorf("%d of %d are left", len(left)-1, n)
 		}
@@ -82,24 +86,28 @@ func TestWalkEnds(t *testing.T) {
 	for _, p := range []string{"/d", "/d/a", "/d/a/x", "/d/b"} {
 		r.must(opMkdir(p))
 	}
+
 	l := r.m.leader.Load()
 	mine := errors.New("enough")
 	for steps := range 4 {
 		ctx, cancel := context.WithCancel(context.Background())
 		seen := 0
 		err := l.Walk(ctx, "/d", func(dfs.Path, *inodestore.Inode) error {
-			if seen++; seen == steps+1 {
+			seen++
+			if seen == steps+1 {
 				cancel()
 			}
 			return nil
 		})
-		if seen != steps+1 || steps < 3 && !dfs.IsKind(err, dfs.Canceled) || steps == 3 && err != nil {
+		if seen != steps+1 || (steps < 3 && !dfs.IsKind(err, dfs.Canceled)) || (steps == 3 && err != nil) {
 			// Canceling during the last visit has no effect.
 			t.Errorf("ended at step %d: %d visits, %v", steps, seen, err)
 		}
+
 		seen = 0
 		err = l.Walk(context.Background(), "/d", func(dfs.Path, *inodestore.Inode) error {
-			if seen++; seen == steps+1 {
+			seen++
+			if seen == steps+1 {
 				return mine
 			}
 			return nil
@@ -109,8 +117,10 @@ func TestWalkEnds(t *testing.T) {
 		}
 		cancel()
 	}
+
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
+
 	for p, want := range map[dfs.Path]dfs.Kind{"/none": dfs.NotFound, "/d/none/x": dfs.NotFound, "/d": dfs.Canceled} {
 		ctx := context.Background()
 		if p == "/d" {
@@ -127,6 +137,7 @@ func TestWalkEnds(t *testing.T) {
 func TestWalkVisitsNewEntries(t *testing.T) {
 	r := newRig(t)
 	r.must(opMkdir("/d"))
+
 	var got []string
 	err := r.m.leader.Load().Walk(context.Background(), "/d", func(at dfs.Path, _ *inodestore.Inode) error {
 		got = append(got, string(at))
@@ -136,6 +147,7 @@ func TestWalkVisitsNewEntries(t *testing.T) {
 		}
 		return nil
 	})
+
 	if want := []string{"/d", "/d/n", "/d/n/n", "/d/n/n/n"}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("visited %v, %v", got, err)
 	}
@@ -149,12 +161,14 @@ func TestWalkAgainstModel(t *testing.T) {
 		r := newRig(t)
 		modes := map[string]uint32{"/d": 0o755}
 		r.must(opMkdir("/d"))
+
 		dirs := []string{"/d"}
 		for range 25 {
 			p := dirs[rng.IntN(len(dirs))] + "/" + string(rune('a'+rng.IntN(6)))
 			if modes[p] != 0 {
 				continue
 			}
+
 			if rng.IntN(3) > 0 {
 				r.must(opMkdir(p))
 				dirs = append(dirs, p)
@@ -164,21 +178,25 @@ func TestWalkAgainstModel(t *testing.T) {
 				r.must(opComplete(s, dfs.WriteMustCache, 0, "", ""))
 				modes[p] = 0o646
 			}
+
 			if rng.IntN(8) == 0 {
 				modes[p] = []uint32{0o700, 0o744, 0o711, 0o640}[rng.IntN(4)]
 			}
 			r.must(opMode(p, modes[p], false))
 		}
+
 		var want []string
 		for p := range modes {
 			want = append(want, p)
 		}
+
 		slices.SortFunc(want, func(a, b string) int {
 			return slices.Compare(strings.Split(a, "/"), strings.Split(b, "/"))
 		})
 		if got, err := r.visits(context.Background(), "/d"); err != nil || !slices.Equal(got, want) {
 			t.Fatalf("seed %d: visited %v, %v; want %v", seed, got, err, want)
 		}
+
 		allowed := slices.IndexFunc(want, func(p string) bool {
 			need := uint32(namespace.PermWrite)
 			if slices.Contains(dirs, p) {
@@ -186,10 +204,12 @@ func TestWalkAgainstModel(t *testing.T) {
 			}
 			return modes[p]&need != need
 		})
+
 		refused := allowed >= 0
 		if refused {
 			want = want[:allowed]
 		}
+
 		var got []string
 		who := &namespace.Request{Identity: dfs.Identity{User: "bob"}, Superuser: "root"}
 		err := r.m.leader.Load().WalkAs(context.Background(), who, "/d", namespace.PermWrite, "test", func(
@@ -198,7 +218,7 @@ func TestWalkAgainstModel(t *testing.T) {
 			got = append(got, string(at))
 			return nil
 		})
-		if !slices.Equal(got, want) || dfs.IsKind(err, dfs.PermissionDenied) != refused || !refused && err != nil {
+		if !slices.Equal(got, want) || dfs.IsKind(err, dfs.PermissionDenied) != refused || (!refused && err != nil) {
 			t.Fatalf("seed %d: visited %v, %v; want %v, refused %v", seed, got, err, want, refused)
 		}
 	}

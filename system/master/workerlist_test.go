@@ -21,25 +21,30 @@ func TestListWorkersPlacement(t *testing.T) {
 	if len(first.Placement) == 0 || len(first.Workers) != 0 || first.WorkersVersion == 0 {
 		t.Fatalf("%v", first)
 	}
+
 	if same := ask(&proto.ListWorkers{Placement: true, KnownVersion: first.WorkersVersion}); same.Placement != nil ||
 		same.WorkersVersion != first.WorkersVersion {
 		t.Errorf("unchanged: %v", same)
 	}
+
 	// Until SafeStart has passed, the worker list is marked partial, and batch replies omit its
 	// version.
 	l := r.m.leader.Load()
 	for age, young := range map[time.Duration]bool{0: true, r.m.cfg.SafeStart + time.Second: false} {
 		l.Began = r.h.Now().Add(-age)
-		placement, batch := ask(&proto.ListWorkers{Placement: true}), r.m.execute(t.Context(), &proto.OperationBatch{})
+		placement := ask(&proto.ListWorkers{Placement: true})
+		batch := r.m.execute(t.Context(), &proto.OperationBatch{})
 		if placement.WorkersPartial != young || placement.WorkersVersion != first.WorkersVersion ||
 			(batch.WorkersVersion == 0) != young {
 			t.Errorf("after %v: partial %v, version %x, batch reply has %x",
 				age, placement.WorkersPartial, placement.WorkersVersion, batch.WorkersVersion)
 		}
+
 		if !young && batch.WorkersVersion != first.WorkersVersion {
 			t.Errorf("the batch reply has version %x, the placement has %x", batch.WorkersVersion, first.WorkersVersion)
 		}
 	}
+
 	r.m.workers.Begin(&proto.WorkerInfo{Id: "w2", Address: "a:2"}, r.h.Now())
 	if next := ask(&proto.ListWorkers{Placement: true, KnownVersion: first.WorkersVersion}); len(
 		next.Placement) <= len(first.Placement) || next.WorkersVersion == first.WorkersVersion {

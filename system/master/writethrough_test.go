@@ -128,13 +128,15 @@ func TestCompleteConfirms(t *testing.T) {
 				fingerprint = commit()
 				c.meanwhile(r)
 			}
+
 			_, err := r.do(opComplete(s, dfs.WriteThrough, 4, fingerprint, ""))
-			if got := dfs.KindOf(err); err != nil && got != c.want || err == nil && c.want != 0 {
+			if got := dfs.KindOf(err); (err != nil && got != c.want) || (err == nil && c.want != 0) {
 				t.Errorf("%v, want kind %v", err, c.want)
 			}
 			if c.at == "" {
 				return
 			}
+
 			st := r.must(opStat(c.at)).Status
 			if published := st.Version == 1; published != (c.want == 0) {
 				t.Errorf("published %v: %v", published, st)
@@ -142,6 +144,7 @@ func TestCompleteConfirms(t *testing.T) {
 			if c.want == 0 && r.inStore(strings.TrimPrefix(c.at, "/m/")) != "file" {
 				t.Error("the store has no file at the final path")
 			}
+
 			l := r.m.leader.Load()
 			if err := l.lockFree("/m"); err != nil {
 				t.Errorf("a path lock was leaked: %v", err)
@@ -170,6 +173,7 @@ func TestStoreRefuses(t *testing.T) {
 			Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: p, Mode: &mode}},
 		}
 	}
+
 	for name, c := range map[string]struct {
 		refuse faultyStore
 		op     func() *proto.Operation
@@ -211,6 +215,7 @@ func TestStoreRefuses(t *testing.T) {
 			for _, p := range []string{"/m/f", "/m/other"} {
 				r.mustPut(p, "THROUGH")
 			}
+
 			r.mustPut("/m/cached", "MUST_CACHE")
 			r.mustPut("/m/twice", "THROUGH")
 			r.mustPut("/m/twice", "MUST_CACHE")
@@ -218,9 +223,11 @@ func TestStoreRefuses(t *testing.T) {
 			local.GetMakeDirectory().MustCache = true
 			r.must(local)
 			r.mustStore("local/theirs", "x")
+
 			for _, p := range []string{"/m/d", "/m/d/e"} {
 				r.must(opMkdir(p))
 			}
+
 			r.mustPut("/m/d/e/deep", "THROUGH")
 			r.mustStore("unseen", "x")
 			before := r.tree("/m")
@@ -235,6 +242,7 @@ func TestStoreRefuses(t *testing.T) {
 			if err := r.m.leader.Load().lockFree("/m"); err != nil {
 				t.Errorf("a path lock was leaked: %v", err)
 			}
+
 			broken.off = true
 			if _, err := r.do(c.op()); err != nil {
 				t.Errorf("once the store works: %v", err)
@@ -265,10 +273,12 @@ func TestRenameAlreadyInStore(t *testing.T) {
 	if err := r.space.Open(r.h, "a").Rename(context.Background(), "f", "g", ufs.RenameOptions{}); err != nil {
 		t.Fatal(err)
 	}
+
 	r.must(opRename("/m/f", "/m/g"))
 	if s := r.must(opStat("/m/g")).Status; s.Version != 1 {
 		t.Errorf("status %v", s)
 	}
+
 	r.remove("g") // Now the store has neither source nor target.
 	if _, err := r.do(opRename("/m/g", "/m/h")); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a file that the store lost: %v", err)
@@ -288,11 +298,13 @@ func TestRemoveAlreadyInStore(t *testing.T) {
 	r.remove("d/a")
 	r.must(opRemove("/m/f", false))
 	r.must(opRemove("/m/d", true))
+
 	for _, p := range []string{"/m/f", "/m/d"} {
 		if _, err := r.do(opStat(p)); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("%s: %v", p, err)
 		}
 	}
+
 	if got := r.inStore("d"); got != "nothing" {
 		t.Errorf("the store has a %s", got)
 	}
@@ -306,11 +318,13 @@ func TestUnpersistedRenames(t *testing.T) {
 	r.mustPut("/m/f", "THROUGH")
 	r.mustPut("/m/f", "MUST_CACHE") // The first version stays in the store.
 	r.must(opRename("/m/f", "/m/over"))
+
 	for path, want := range map[string]string{"f": "nothing", "over": "nothing"} {
 		if got := r.inStore(path); got != want {
 			t.Errorf("the store has a %s at %s, want %s", got, path, want)
 		}
 	}
+
 	if _, err := r.do(opStatNow("/m/f")); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("the source came back: %v", err)
 	}
@@ -332,6 +346,7 @@ func TestInterruptedTreeRemoval(t *testing.T) {
 		!strings.Contains(err.Error(), "run the same command again") {
 		t.Errorf("%v", err)
 	}
+
 	slow.off = true
 	r.must(opRemove("/m/d", true))
 	if got := r.inStore("d"); got != "nothing" {
@@ -354,6 +369,7 @@ func TestMountChecksFirst(t *testing.T) {
 		!strings.Contains(err.Error(), "no such bucket") {
 		t.Errorf("a store that is not there: %v", err)
 	}
+
 	answer = func() (ufs.Entry, error) { return ufs.Entry{Name: ""}, nil }
 	if _, err := r.do(opMount("/m", "mem://a", false)); !dfs.IsKind(err, dfs.NotDirectory) {
 		t.Errorf("a file: %v", err)
@@ -361,6 +377,7 @@ func TestMountChecksFirst(t *testing.T) {
 	if opened != 2 || closed != 2 {
 		t.Errorf("%d handles were opened and %d closed", opened, closed)
 	}
+
 	r.user = "bob"
 	if _, err := r.do(opMount("/m", "mem://a", false)); !dfs.IsKind(err, dfs.PermissionDenied) || opened != 2 {
 		t.Errorf("another user: %v, %d handles", err, opened)
@@ -398,6 +415,7 @@ func TestRecursiveAttributes(t *testing.T) {
 			r.must(opMkdir("/m/d"))
 			r.mustPut("/m/d/there", "THROUGH")
 			r.mustPut("/m/d/here", "MUST_CACHE")
+
 			mode := uint32(0o640)
 			res := r.must(&proto.Operation{
 				Kind: &proto.Operation_SetAttribute{
@@ -407,11 +425,13 @@ func TestRecursiveAttributes(t *testing.T) {
 			if res.FilesAffected != 3 {
 				t.Errorf("%d were changed, want 3", res.FilesAffected)
 			}
+
 			for _, p := range []string{"/m/d", "/m/d/there", "/m/d/here"} {
 				if s := r.must(opStat(p)).Status; s.Mode != mode {
 					t.Errorf("%s has mode %o", p, s.Mode)
 				}
 			}
+
 			e, err := r.space.Open(r.h, "a").Stat(context.Background(), "d/there")
 			if err != nil || (e.Mode == mode) != (kind == 0) {
 				t.Errorf("the store's mode is %o, %v", e.Mode, err)
@@ -432,11 +452,13 @@ func TestBulkOperations(t *testing.T) {
 	r.must(&proto.Operation{
 		Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/m/d/pinned", Pinned: &pinned}},
 	})
+
 	free := func(p string, recursive, force bool) *proto.Operation {
 		return &proto.Operation{
 			Kind: &proto.Operation_Free{Free: &proto.Free{Path: p, Recursive: recursive, Force: force}},
 		}
 	}
+
 	persist := func(p string, recursive bool) *proto.Operation {
 		return &proto.Operation{Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: p, Recursive: recursive}}}
 	}
@@ -463,11 +485,12 @@ func TestBulkOperations(t *testing.T) {
 		"load all":                   {load("/m"), 0, 2},
 	} {
 		res, err := r.do(c.op)
-		if got := dfs.KindOf(err); err != nil && got != c.want ||
-			err == nil && (c.want != 0 || res.FilesAffected+res.FilesListed != c.count) {
+		if got := dfs.KindOf(err); (err != nil && got != c.want) ||
+			(err == nil && (c.want != 0 || res.FilesAffected+res.FilesListed != c.count)) {
 			t.Errorf("%s: %d, %v; want %d, kind %v", name, res.GetFilesAffected(), err, c.count, c.want)
 		}
 	}
+
 	if res := r.must(persist("/m", true)); res.FilesAffected != 1 {
 		// This persist request comes last, because it would change the counts of the cases above.
 		t.Errorf("recursive persist queued %d files, want 1", res.FilesAffected)
@@ -479,9 +502,11 @@ func TestBulkOperations(t *testing.T) {
 func TestRetryOfEveryMutation(t *testing.T) {
 	r := newMountedRig(t)
 	r.must(opMkdir("/m/d"))
+
 	for _, p := range []string{"/m/d/f", "/m/d/g", "/m/d/h"} {
 		r.mustPut(p, "THROUGH")
 	}
+
 	mode := uint32(0o600)
 	for name, op := range map[string]*proto.Operation{
 		"mkdir":  opMkdir("/m/new"),

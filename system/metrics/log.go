@@ -17,6 +17,7 @@ func NewLogger(w io.Writer, level, format string) (*slog.Logger, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "set up logging", level,
 			"no such level: want debug, info, warn or error")
 	}
+
 	options := &slog.HandlerOptions{Level: minLevel}
 	switch strings.ToLower(format) {
 	case "text":

@@ -19,6 +19,7 @@ func get(t *testing.T, url string) (int, string) {
 		t.Fatal(err)
 	}
 	defer response.Body.Close()
+
 	body, err := io.ReadAll(response.Body)
 	if err != nil {
 		t.Fatal(err)
@@ -45,9 +46,11 @@ func TestHandler(t *testing.T) {
 			t.Errorf("%q is missing", line)
 		}
 	}
+
 	if code, body := get(t, server.URL+"/readyz"); code != 200 || body != "ok\n" {
 		t.Errorf("ready: %d %q", code, body)
 	}
+
 	notReady = errors.New("not the leader yet")
 	if code, body := get(t, server.URL+"/readyz"); code != 503 || body != "not the leader yet\n" {
 		t.Errorf("not ready: %d %q", code, body)
@@ -64,11 +67,13 @@ func TestNewLogger(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	log.Info("quiet")
 	log.Warn("loud", "bytes", 3)
 	if got := out.String(); strings.Contains(got, "quiet") || !strings.Contains(got, `"bytes":3`) {
 		t.Errorf("got %s", got)
 	}
+
 	for _, bad := range [][2]string{{"loud", "text"}, {"info", "xml"}} {
 		if _, err := NewLogger(&out, bad[0], bad[1]); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%v: got %v", bad, err)

@@ -41,6 +41,7 @@ type logCount struct {
 func (l *logLimits) admit(message string, now time.Time) (ok bool, dropped int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if _, known := l.counts[message]; !known && len(l.counts) >= maxLogMessages {
 		for other, c := range l.counts {
 			if now.Sub(c.since).Abs() >= logWindow {
@@ -51,10 +52,12 @@ func (l *logLimits) admit(message string, now time.Time) (ok bool, dropped int) 
 			message = "" // The remaining messages share one count.
 		}
 	}
+
 	c := l.counts[message]
 	if now.Sub(c.since).Abs() >= logWindow {
 		dropped, c = max(c.records-logsPerWindow, 0), logCount{since: now}
 	}
+
 	c.records++
 	l.counts[message] = c
 	return c.records <= logsPerWindow, dropped

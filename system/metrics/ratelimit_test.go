@@ -17,15 +17,18 @@ func TestRateLimited(t *testing.T) {
 	for range 1000 {
 		log(0, "full")
 	}
+
 	log(0, "other")
 	log(logWindow, "full")
 	if text := out.String(); strings.Count(text, "\n") != logsPerWindow+2 || !strings.HasSuffix(text, "dropped=980\n") {
 		t.Errorf("logged:\n%s", text)
 	}
+
 	out.Reset()
 	for i := range 10 * maxLogMessages {
 		log(logWindow, fmt.Sprint(i))
 	}
+
 	if lines := strings.Count(out.String(), "\n"); lines > maxLogMessages+logsPerWindow {
 		t.Errorf("%d distinct messages were logged in one window", lines)
 	}

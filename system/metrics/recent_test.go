@@ -13,6 +13,7 @@ func TestRecentLog(t *testing.T) {
 	for i := range recentLines + 5 {
 		log.Info("line", "n", i)
 	}
+
 	log.Debug("omitted")
 	log.Warn(strings.Repeat("x", 10*recentLineBytes))
 	lines := strings.Split(strings.TrimSuffix(string(recent.Text()), "\n"), "\n")

@@ -22,6 +22,7 @@ func TestDuplicateNamesPanic(t *testing.T) {
 			r := New()
 			make1(r.Part("master"))
 			make2(r.Part("worker"))
+
 			func() {
 				defer func() {
 					if recover() == nil {
@@ -38,6 +39,7 @@ func TestDuplicateNamesPanic(t *testing.T) {
 func TestHandlerRejectsOtherRequests(t *testing.T) {
 	server := httptest.NewServer(New().Handler(nil, nil))
 	defer server.Close()
+
 	for _, tt := range []struct {
 		method, path string
 		code         int
@@ -47,10 +49,12 @@ func TestHandlerRejectsOtherRequests(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		response, err := http.DefaultClient.Do(request)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_ = response.Body.Close()
 		if response.StatusCode != tt.code {
 			t.Errorf("%s %s: %d, want %d", tt.method, tt.path, response.StatusCode, tt.code)
@@ -71,8 +75,10 @@ func TestProbesAreIndependent(t *testing.T) {
 			return err
 		}
 	}
+
 	server := httptest.NewServer(New().Handler(check("healthy", errors.New("disk failed")), check("ready", nil)))
 	defer server.Close()
+
 	var wg sync.WaitGroup
 	for range 5 {
 		wg.Go(func() {
@@ -84,6 +90,7 @@ func TestProbesAreIndependent(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	if calls["healthy"] != 5 || calls["ready"] != 5 {
 		t.Errorf("asked %v", calls)
@@ -101,10 +108,12 @@ func TestLogLevels(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			log.Debug("said-debug")
 			log.Info("said-info")
 			log.Warn("said-warn")
 			log.Error("said-error")
+
 			for k, other := range levels {
 				if got := strings.Contains(out.String(), "said-"+other); got != (k >= i) {
 					t.Errorf("%s at level %s: written %v", other, level, got)

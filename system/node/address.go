@@ -21,6 +21,7 @@ func advertisedAddress(advertise, listen, bound, fromPeers string) (string, erro
 	if _, _, err := net.SplitHostPort(advertise); err == nil {
 		return advertise, nil
 	}
+
 	host, _, _ := net.SplitHostPort(listen)
 	switch {
 	case advertise != "":
@@ -30,7 +31,8 @@ func advertisedAddress(advertise, listen, bound, fromPeers string) (string, erro
 		return fromPeers, nil
 	default:
 		var err error
-		if host, err = os.Hostname(); err != nil {
+		host, err = os.Hostname()
+		if err != nil {
 			return "", dfs.Errorf(dfs.InvalidArgument, "advertise", listen, "the machine has no name (%v): set the "+
 				"matching advertise key", err)
 		}

@@ -67,7 +67,8 @@ func (f *auditFile) Write(record []byte) (int, error) {
 	if len(f.pending) == 0 {
 		f.timer.Reset(auditDelay)
 	}
-	if f.pending = append(f.pending, record...); len(f.pending) >= auditBufferBytes {
+	f.pending = append(f.pending, record...)
+	if len(f.pending) >= auditBufferBytes {
 		f.flushLocked()
 	}
 	return len(record), nil
@@ -102,14 +103,17 @@ func (f *auditFile) append(records []byte) error {
 	} else if err != nil {
 		_ = trust.MakeDir(filepath.Dir(f.path), 0o700) // The calls below report the error.
 	}
+
 	// The directory may be shared with other programs, and may be removed while the server runs.
 	if err := trust.CheckPath(f.path); err != nil {
 		return err
 	}
+
 	file, err := os.OpenFile(f.path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
+
 	_, err = file.Write(records)
 	return errors.Join(err, file.Close())
 }

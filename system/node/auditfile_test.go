@@ -16,21 +16,26 @@ func TestAuditFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i := 10; i < 40; i++ {
 		fmt.Fprintln(f, i)
 		f.Flush()
 	}
+
 	files, _ := os.ReadDir(dir)
 	newest, _ := os.ReadFile(f.path)
 	oldest, _ := os.ReadFile(f.path + ".9")
 	if len(files) != auditFiles || string(newest) != "39\n" || string(oldest) != "30\n" || f.Err() != nil {
 		t.Errorf("%d files, from %q to %q: %v", len(files), oldest, newest, f.Err())
 	}
+
 	if err := errors.Join(os.RemoveAll(dir), os.WriteFile(dir, nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
+
 	fmt.Fprintln(f, "lost")
-	if f.Flush(); f.Err() == nil {
+	f.Flush()
+	if f.Err() == nil {
 		t.Error("a lost record is not reported")
 	}
 }

@@ -41,9 +41,11 @@ func up(t testing.TB, cfg UpConfig) (*Cluster, *client.Client) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := c.Ready(context.Background()); err != nil {
 		t.Fatal(err)
 	}
+
 	cl, err := hostclient.On(h, client.Config{
 		Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
 		Timeout: 20 * time.Second,
@@ -87,17 +89,21 @@ func TestSecondStartFindsTheData(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	down(t, c, cl)
 	c, cl = up(t, UpConfig{Dir: cfg.Dir})
 	defer func() { down(t, c, cl) }()
+
 	if c.layout.Workers != 2 || c.layout.Port != cfg.Port {
 		t.Errorf("the layout changed: %+v", c.layout)
 	}
+
 	for p, want := range content {
 		if got, err := cl.ReadFile(ctx, string(p)); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s: %d bytes of %d, %v", p, len(got), len(want), err)
 		}
 	}
+
 	if _, err := StartCluster(host.NewReal(), UpConfig{Dir: cfg.Dir, Masters: 3}); !dfs.IsKind(err,
 		dfs.InvalidArgument) {
 		t.Errorf("restart with a different number of masters: %v", err)
@@ -118,6 +124,7 @@ func TestFSInterface(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := fstest.TestFS(cl.FS(ctx), "a/b/c", "a/empty", "top"); err != nil {
 		t.Error(err)
 	}
@@ -132,6 +139,7 @@ func TestLargeFile(t *testing.T) {
 	for i := range data {
 		data[i] = byte(i*7 + i>>13)
 	}
+
 	for _, w := range []dfs.WriteType{
 		dfs.WriteCacheThrough, dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteThrough,
 	} {
@@ -139,10 +147,12 @@ func TestLargeFile(t *testing.T) {
 		if err := cl.WriteFile(ctx, string(p), data, client.WithWriteType(w), client.WithBlockSize(2<<20)); err != nil {
 			t.Fatalf("%v: %v", w, err)
 		}
+
 		f, err := cl.Open(ctx, string(p))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var wg sync.WaitGroup
 		for i := range 16 {
 			wg.Go(func() {
@@ -153,6 +163,7 @@ func TestLargeFile(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		if _, err := f.Seek(-5, io.SeekEnd); err != nil {
 			t.Error(err)
@@ -176,11 +187,13 @@ func TestOverwriteKeepsOpenReaders(t *testing.T) {
 	if err := cl.WriteFile(ctx, "/f", first); err != nil {
 		t.Fatal(err)
 	}
+
 	f, err := cl.Open(ctx, "/f")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	if err := cl.WriteFile(ctx, "/f", second, client.WithOverwrite()); err != nil {
 		t.Fatal(err)
 	}
@@ -206,16 +219,18 @@ func TestSetModTimeKeepsVersion(t *testing.T) {
 	if err := cl.WriteFile(ctx, string(p), []byte("content"), client.WithWriteType(dfs.WriteCacheThrough)); err != nil {
 		t.Fatal(err)
 	}
+
 	version := func(want uint32) {
 		t.Helper()
 		if err := cl.SetAttr(ctx, string(p), client.Attributes{ModTime: &when}); err != nil {
 			t.Fatal(err)
 		}
 		s, err := cl.Stat(ctx, string(p), client.WithSyncInterval(0))
-		if err != nil || s.Version != want || !s.ModTime.Equal(when) && want == 1 {
+		if err != nil || s.Version != want || (!s.ModTime.Equal(when) && want == 1) {
 			t.Errorf("version %d of %v: %v; want %d of %v", s.Version, s.ModTime, err, want, when)
 		}
 	}
+
 	version(1)
 	if err := os.WriteFile(filepath.Join(c.Dir, "under", "f"), []byte("CONTENT"), 0o644); err != nil {
 		t.Fatal(err)
@@ -233,18 +248,22 @@ func TestAsyncThroughArrives(t *testing.T) {
 		client.WithDurableReplicas(2), client.WithBlockSize(1<<20)); err != nil {
 		t.Fatal(err)
 	}
+
 	locations, err := cl.Locate(ctx, "/a")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, b := range locations {
 		if len(b.Workers) != 2 {
 			t.Errorf("block %d is on %d workers, want 2", b.Index, len(b.Workers))
 		}
 	}
+
 	if err := cl.Rename(ctx, "/a", "/b"); err != nil {
 		t.Fatal(err)
 	}
+
 	deadline := time.Now().Add(30 * time.Second)
 	for {
 		s, err := cl.Stat(ctx, "/b")
@@ -259,10 +278,12 @@ func TestAsyncThroughArrives(t *testing.T) {
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
+
 	got, err := os.ReadFile(filepath.Join(c.Dir, "under", "b"))
 	if err != nil || !bytes.Equal(got, data) {
 		t.Errorf("under store: %d bytes, %v", len(got), err)
 	}
+
 	if _, err := os.Stat(filepath.Join(c.Dir, "under", "a")); err == nil {
 		t.Error("the old name is in the under store too")
 	}
@@ -273,6 +294,7 @@ func TestThreeMasters(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	c, cl := start(t, 3, 1)
 	ctx := context.Background()
 	var before int
@@ -281,17 +303,20 @@ func TestThreeMasters(t *testing.T) {
 			before = i
 		}
 	}
+
 	for i := range 20 {
 		if err := cl.WriteFile(ctx, fmt.Sprintf("/f%d", i), []byte("x")); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	stopped := make(chan error, 1)
 	go func() {
 		stop, cancel := context.WithTimeout(ctx, 20*time.Second)
 		defer cancel()
 		stopped <- c.masters[before].Stop(stop)
 	}()
+
 	// The leader hands over leadership before it waits for open streams, so no write should stall
 	// for long.
 	longest := time.Duration(0)
@@ -302,12 +327,14 @@ func TestThreeMasters(t *testing.T) {
 		}
 		longest = max(longest, time.Since(begin))
 	}
+
 	if err := <-stopped; err != nil {
 		t.Errorf("stop the leader: %v", err)
 	}
 	if longest > 1500*time.Millisecond {
 		t.Errorf("a write took %v while the leader stopped", longest)
 	}
+
 	for i := range 20 {
 		if got, err := cl.ReadFile(ctx, fmt.Sprintf("/f%d", i)); err != nil || string(got) != "x" {
 			t.Errorf("file %d: %q, %v", i, got, err)
@@ -331,10 +358,12 @@ func TestProbes(t *testing.T) {
 			t.Errorf("%s: %d %.200s, %v", path, res.StatusCode, body, err)
 		}
 	}
+
 	res, err := http.Get("http://" + c.layout.address(httpWorkerPort) + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	body, _ := io.ReadAll(res.Body)
 	_ = res.Body.Close()
 	if !strings.Contains(string(body), "forebay_worker_tier_capacity_bytes") {
@@ -349,6 +378,7 @@ func TestUpRefusesImpossibleLayouts(t *testing.T) {
 			t.Errorf("%+v: %v", cfg, err)
 		}
 	}
+
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "cluster.json"), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
@@ -366,6 +396,7 @@ func TestUpExplainsAndStops(t *testing.T) {
 	go func() {
 		done <- Up(ctx, host.NewReal(), UpConfig{Dir: t.TempDir(), Port: basePort(t), Out: out})
 	}()
+
 	deadline := time.Now().Add(30 * time.Second)
 	for !strings.Contains(out.String(), "Ctrl-C") {
 		if time.Now().After(deadline) {
@@ -373,6 +404,7 @@ func TestUpExplainsAndStops(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
+
 	cancel()
 	if err := <-done; err != nil {
 		t.Errorf("a clean stop ends with %v", err)
@@ -407,9 +439,11 @@ func BenchmarkReadWarm(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
+
 	b.SetBytes(int64(len(data)))
 	b.SetParallelism(4)
 	b.ResetTimer()
+
 	b.RunParallel(func(pb *testing.PB) {
 		for i := 0; pb.Next(); i++ {
 			if got, err := cl.ReadFile(ctx, fmt.Sprintf("/f%d", i%files)); err != nil ||
@@ -431,10 +465,14 @@ func TestQuorumGrows(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	cfg := c.masterConfig(0)
 	dir := t.TempDir()
 	m := &cfg.Master
-	m.ID, m.Join, m.Peers, m.HTTP.Address = "joiner", true, nil, ""
+	m.ID = "joiner"
+	m.Join = true
+	m.Peers = nil
+	m.HTTP.Address = ""
 	m.Address, m.Journal.Address = "127.0.0.1:0", fmt.Sprintf("127.0.0.1:%d", basePort(t))
 	m.Journal.Dir, m.Metadata.Dir = filepath.Join(dir, "journal"), filepath.Join(dir, "metadata")
 	joiner, err := StartMaster(c.h, cfg, slog.New(slog.DiscardHandler), drivers.Drivers{})
@@ -446,24 +484,29 @@ func TestQuorumGrows(t *testing.T) {
 		defer cancel()
 		_ = joiner.Stop(stop)
 	}()
+
 	conn, err := c.h.Dial(c.Masters()[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
+
 	admin := proto.NewAdminClient(conn)
 	call, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
+
 	res, err := admin.ChangeMembership(call, &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Add{
 		Add: &proto.Member{Id: "joiner", Address: m.Journal.Address}}})
 	if err != nil || len(res.Members) != 2 {
 		t.Fatalf("add: %v, %v", res, err)
 	}
+
 	if _, err := admin.ChangeMembership(call, &proto.ChangeMembershipRequest{
 		Change: &proto.ChangeMembershipRequest_Transfer{Transfer: "joiner"},
 	}); err != nil {
 		t.Fatalf("transfer: %v", err)
 	}
+
 	deadline := time.Now().Add(20 * time.Second)
 	for !joiner.Serving() {
 		if time.Now().After(deadline) {
@@ -471,6 +514,7 @@ func TestQuorumGrows(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
+
 	second, err := hostclient.On(c.h, client.Config{
 		Masters: []string{joiner.Address()}, Identity: dfs.Identity{User: "root"},
 	})
@@ -478,6 +522,7 @@ func TestQuorumGrows(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer second.Close()
+
 	n := 0
 	for _, err := range second.List(ctx, "/") {
 		if err != nil {
@@ -485,33 +530,40 @@ func TestQuorumGrows(t *testing.T) {
 		}
 		n++
 	}
+
 	if n != 50 {
 		t.Errorf("the new master lists %d of 50 files", n)
 	}
+
 	// A client configured with only the old master follows the leader hint.
 	if err := cl.WriteFile(ctx, "/after", []byte("y")); err != nil {
 		t.Errorf("through the old master: %v", err)
 	}
+
 	conn2, err := c.h.Dial(joiner.Address())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn2.Close()
+
 	if _, err := proto.NewAdminClient(conn2).ChangeMembership(call,
 		&proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Transfer{Transfer: "m1"}}); err != nil {
 		t.Fatalf("transfer back: %v", err)
 	}
+
 	for !c.masters[0].Serving() {
 		if time.Now().After(deadline) {
 			t.Fatal("the old master does not lead again")
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
+
 	if res, err := admin.ChangeMembership(call, &proto.ChangeMembershipRequest{
 		Change: &proto.ChangeMembershipRequest_Remove{Remove: "joiner"},
 	}); err != nil || len(res.Members) != 1 {
 		t.Errorf("remove: %v, %v", res, err)
 	}
+
 	if err := cl.WriteFile(ctx, "/alone", []byte("z")); err != nil {
 		t.Errorf("write after removing the new master: %v", err)
 	}

@@ -18,9 +18,11 @@ func TestEvictionNames(t *testing.T) {
 			t.Error(err)
 		}
 	}
+
 	if got := config.Default().Worker.Eviction; got != eviction.Names()[0] {
 		t.Errorf("the default is %q, want %q", got, eviction.Names()[0])
 	}
+
 	_, err := config.Load(config.Sources{
 		Flags: map[string]config.Flag{"worker.eviction": {Name: "--set", Value: "none"}},
 	})

@@ -25,9 +25,11 @@ func (sandboxedHost) ReadFileAt(string, []byte, int64) (int, error) {
 // short-circuit reads, using descriptors that the worker passes to it. It covers large and small
 // files, and checks that corruption is detected.
 func TestPassedDescriptors(t *testing.T) {
-	ctx, dir := t.Context(), t.TempDir()
+	ctx := t.Context()
+	dir := t.TempDir()
 	c, owner := up(t, UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})
 	t.Cleanup(func() { down(t, c, owner) })
+
 	cl, err := hostclient.On(sandboxedHost{host.NewReal()}, client.Config{
 		Masters: c.Masters(), Identity: dfs.Identity{User: "ann"},
 	})
@@ -35,6 +37,7 @@ func TestPassedDescriptors(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
+
 	large := bytes.Repeat([]byte("0123456789abcdef-"), 300_000)
 	small := large[:100_000]
 	for path, content := range map[dfs.Path][]byte{"/large": large, "/small": small} {
@@ -42,14 +45,17 @@ func TestPassedDescriptors(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if got, err := cl.ReadFile(ctx, "/large"); err != nil || !bytes.Equal(got, large) ||
 		cl.Stats().BytesLocal != int64(len(large)) {
 		t.Errorf("%d bytes, %d of them by short-circuit read: %v", len(got), cl.Stats().BytesLocal, err)
 	}
+
 	s, err := cl.Stat(ctx, "/small")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got := make([]byte, len(small))
 	// Retry, because the client uses the batched small-file path only after many reads.
 	readSmall := func() bool {
@@ -63,11 +69,13 @@ func TestPassedDescriptors(t *testing.T) {
 	if !readSmall() || !bytes.Equal(got, small) {
 		t.Error("the small file was not read by a short-circuit read")
 	}
+
 	for _, path := range dataFiles(t, dir) {
 		if err := overwrite(path, 5); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if readSmall() {
 		t.Error("corruption of the small file was not detected")
 	}

@@ -53,28 +53,34 @@ func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway
 		return nil, err
 	}
 	defer monitor.closeOnError(&err)
+
 	log = monitor.Log
 	c := cfg.Client
 	t, err := openServiceTransport(cfg.Security, security.Gateway)
 	if err != nil {
 		return nil, err
 	}
-	h, own := t.Host(h), client.CurrentUser().User
+
+	h = t.Host(h)
+	own := client.CurrentUser().User
 	if t.UsesTLS() {
 		own = "root"
 	}
+
 	_, port, _ := net.SplitHostPort(cmp.Or(cfg.Gateway.S3.Address, cfg.Gateway.REST.Address))
 	auditFile, auditLog, err := openAuditLog(cfg.Security.Audit, "gateway-"+port)
 	if err != nil {
 		return nil, err
 	}
+
 	machine, _ := os.Hostname() // The name only labels sessions.
 	g := &Gateway{masters: admin.NewMasters(h, c.Masters, c.Timeout), audit: auditFile, monitor: monitor}
 	settings := wiring.ConfigureClient(&cfg.Client, client.Config{
 		Masters: c.Masters, Identity: dfs.Identity{User: cmp.Or(c.User, own)},
 		Name: "forebay gateway on " + machine,
 	})
-	if g.client, err = hostclient.On(h, settings); err == nil {
+	g.client, err = hostclient.On(h, settings)
+	if err == nil {
 		g.Server, err = gateway.Start(gateway.Config{
 			Gateway: cfg.Gateway, Client: g.client, Masters: g.masters, WriteType: settings.WriteType,
 			Version: version.Version, Log: log, Insecure: cfg.Security.Insecure,
@@ -82,6 +88,7 @@ func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway
 			Audit: security.NewAudit(h, security.Config{AuditLog: auditLog}, log),
 		})
 	}
+
 	if err == nil {
 		monitor.AddClient(g.client)
 		err = monitor.Serve(cfg.Gateway.HTTP, t, nil, g.Ready)
@@ -99,7 +106,8 @@ func (g *Gateway) Monitor() *Monitor { return g.monitor }
 func (g *Gateway) Stop(ctx context.Context) (err error) {
 	defer g.audit.Flush()
 	defer g.monitor.Close()
-	if g.monitor.http.close(); g.Server != nil {
+	g.monitor.http.close()
+	if g.Server != nil {
 		err = g.Server.Stop(ctx)
 	}
 	if g.client != nil {
@@ -113,14 +121,18 @@ func (c *Cluster) startGateway(ctx context.Context, log *slog.Logger) (_ string,
 	cfg := c.config()
 	g := &cfg.Gateway
 	g.S3.Address, g.REST.Address = c.layout.address(gatewayPort), c.layout.address(gatewayPort+1)
-	g.HTTP.Address, cfg.Client.Masters = c.layout.address(gatewayPort+2), c.Masters()
-	if c.gateway, err = StartGateway(c.h, cfg, cmp.Or(log, slog.New(slog.DiscardHandler))); err != nil {
+	g.HTTP.Address = c.layout.address(gatewayPort + 2)
+	cfg.Client.Masters = c.Masters()
+	c.gateway, err = StartGateway(c.h, cfg, cmp.Or(log, slog.New(slog.DiscardHandler)))
+	if err != nil {
 		return "", err
 	}
+
 	own, err := ownCredentials(ctx, auth.NewStore(c.gateway.client), filepath.Join(c.Dir, "credentials.json"))
 	if err != nil {
 		return "", err
 	}
+
 	return fmt.Sprintf(`With S3 tools, for which each top-level directory is a bucket:
   export AWS_ENDPOINT_URL=%s AWS_REGION=%s
   export AWS_ACCESS_KEY_ID=%s AWS_SECRET_ACCESS_KEY=%s
@@ -142,6 +154,7 @@ func ownCredentials(ctx context.Context, store auth.Store, path string) (map[aut
 	if text, err := os.ReadFile(path); err == nil {
 		_ = json.Unmarshal(text, &own) // Damaged credentials are replaced too.
 	}
+
 	for _, kind := range []auth.Kind{auth.Key, auth.Token} {
 		_, err := store.Get(ctx, kind, own[kind].ID)
 		if dfs.IsKind(err, dfs.NotFound) {
@@ -154,6 +167,7 @@ func ownCredentials(ctx context.Context, store auth.Store, path string) (map[aut
 			return nil, err
 		}
 	}
+
 	text, err := json.MarshalIndent(own, "", "  ")
 	if err != nil {
 		return nil, err

@@ -23,6 +23,7 @@ func diskHealth(h host.Host, c *config.Master, store inodestore.Store) func() er
 					"continues by itself")
 			}
 		}
+
 		if reporter, ok := store.(inodestore.FaultReporter); ok {
 			return reporter.Fault()
 		}

@@ -85,6 +85,7 @@ func (s site) tryWorker(i int, change func(*config.Worker)) (*Worker, error) {
 	if change != nil {
 		change(&cfg.Worker)
 	}
+
 	w, err := StartWorker(s.h, cfg, slog.New(slog.DiscardHandler), drivers.Drivers{})
 	if err == nil {
 		s.Cleanup(func() { s.stop(w) })
@@ -175,8 +176,11 @@ func TestWipedMaster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	s := newSite(t, 1)
-	m, w, old := s.master(0), s.worker(0), s.client()
+	m := s.master(0)
+	w := s.worker(0)
+	old := s.client()
 	s.awaitWorkers(m, 1)
 	s.write(old, "/a", "old")
 	status, err := old.Stat(s.Context(), "/a")
@@ -194,8 +198,10 @@ func TestWipedMaster(t *testing.T) {
 	if _, err := fresh.Stat(s.Context(), "/d"); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("the old client's directory in the new cluster: %v", err)
 	}
+
 	pool := rpc.NewPinnedPool(s.h, fuseclient.For(fresh).ClusterPin())
 	defer pool.Close()
+
 	conn, err := pool.Get(w.Address())
 	s.must(err)
 	data := workertest.Client{TB: t, Stub: proto.NewDataClient(conn)}
@@ -222,6 +228,7 @@ func TestWipedMaster(t *testing.T) {
 	s.awaitWorkers(m, 1)
 	s.write(fresh, "/b", "new")
 	s.wantContent(fresh, "/b", "new")
+
 	f, err := old.OpenStatus(s.brief(), status)
 	if err == nil {
 		defer f.Close()
@@ -238,8 +245,10 @@ func TestMasterRolledBack(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	s := newSite(t, 1)
-	m, w := s.master(0), s.worker(0)
+	m := s.master(0)
+	w := s.worker(0)
 	s.awaitWorkers(m, 1)
 	s.stop(m)
 	s.copyDir("m1", "older")
@@ -263,7 +272,9 @@ func TestMasterRolledBack(t *testing.T) {
 // TestWorkerDirectories checks that two workers cannot share a worker ID or a tier directory.
 func TestWorkerDirectories(t *testing.T) {
 	s := newSite(t, 1)
-	m, w, c := s.master(0), s.worker(0), s.client()
+	m := s.master(0)
+	w := s.worker(0)
+	c := s.client()
 	s.awaitWorkers(m, 1)
 	s.write(c, "/a", "content")
 	firstTier := func(c *config.Worker) { c.Tiers[0].Dir = s.path("w1/ssd") }
@@ -295,12 +306,14 @@ func TestStateIsPrivate(t *testing.T) {
 	for _, dir := range dirs {
 		s.must(os.MkdirAll(s.path(dir), 0o755))
 	}
+
 	m := s.master(0)
 	s.worker(0)
 	s.awaitWorkers(m, 1)
 	s.write(s.client(), "/a", "secret")
 	_, err := m.master.Checkpoint(s.Context(), &proto.CheckpointRequest{})
 	s.must(err)
+
 	for _, dir := range dirs {
 		s.must(filepath.WalkDir(s.path(dir), func(path string, d fs.DirEntry, err error) error {
 			if err != nil {
@@ -329,6 +342,7 @@ func TestInodeStoreOfAnotherCluster(t *testing.T) {
 		s.stop(m)
 		s.must(os.Rename(s.path("m1"), s.path(name)))
 	}
+
 	cfg := s.masterConfig(0)
 	cfg.Master.Journal.Dir, cfg.Master.Metadata.Dir = s.path("second/journal"), s.path("first/metadata")
 	_, err := s.tryMaster(cfg)
@@ -342,22 +356,29 @@ func TestRestoreTwice(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	s := newSite(t, 1)
-	m, w, c := s.master(0), s.worker(0), s.client()
+	m := s.master(0)
+	w := s.worker(0)
+	c := s.client()
 	s.awaitWorkers(m, 1)
 	s.write(c, "/kept", "kept")
 	s.write(c, "/f", "zero")
 	conn, err := s.h.Dial(m.Address())
 	s.must(err)
 	defer conn.Close()
+
 	stream, err := proto.NewAdminClient(conn).Backup(s.Context(), &proto.BackupRequest{})
 	s.must(err)
+
 	var backup []byte
 	for chunk, err := stream.Recv(); err == nil; chunk, err = stream.Recv() {
 		backup = append(backup, chunk.Data...)
 	}
+
 	firstRecord, err := os.ReadFile(s.path("w1/cluster.id"))
 	s.must(err)
+
 	var discarded []*dfs.FileStatus
 	for _, content := range []string{"once", "more"} {
 		before := m.master.Cluster()
@@ -370,6 +391,7 @@ func TestRestoreTwice(t *testing.T) {
 		if now := w.worker.Cluster(); now.ID != before.ID || now.Generation <= before.Generation {
 			t.Fatalf("cluster %v after %v", now, before)
 		}
+
 		held, _, _ := w.worker.Store().ListBlocks(blockstore.Cursor{}, 100)
 		for _, h := range held {
 			for _, old := range discarded {
@@ -378,6 +400,7 @@ func TestRestoreTwice(t *testing.T) {
 				}
 			}
 		}
+
 		s.wantContent(c, "/kept", "kept")
 		s.write(c, "/f", content)
 		s.wantContent(c, "/f", content)
@@ -411,24 +434,29 @@ func TestRecoverMaster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	s := newSite(t, 3)
 	masters := []*Master{s.master(0), s.master(1), s.master(2)}
 	s.worker(0)
 	c := s.client()
+
 	workertest.WaitFor(t, "the cluster", func() bool {
 		return slices.ContainsFunc(masters, func(m *Master) bool {
 			return m.Serving() && m.master.RootMounted() && m.master.RegisteredWorkers() == 1
 		})
 	})
+
 	s.write(c, "/a", "before")
 	survivor := -1
 	workertest.WaitFor(t, "a leader", func() bool {
 		survivor = slices.IndexFunc(masters, (*Master).Serving)
 		return survivor >= 0
 	})
+
 	for _, m := range masters {
 		s.stop(m)
 	}
+
 	_, err := RecoverMaster(s.h, s.masterConfig(survivor))
 	s.must(err)
 	s.awaitWorkers(s.master(survivor), 1)
@@ -449,15 +477,19 @@ func TestAdvertise(t *testing.T) {
 	s.must(err)
 	cfg, err = s.workerConfig(0)
 	s.must(err)
-	cfg.Worker.Address, cfg.Worker.Advertise, cfg.Security.Insecure = wildcard(cfg.Worker.Address), "localhost", true
+	cfg.Worker.Address = wildcard(cfg.Worker.Address)
+	cfg.Worker.Advertise = "localhost"
+	cfg.Security.Insecure = true
 	w, err := StartWorker(s.h, cfg, slog.New(slog.DiscardHandler), drivers.Drivers{})
 	s.must(err)
 	t.Cleanup(func() { _ = w.Stop(context.Background()) })
+
 	s.awaitWorkers(m, 1)
 	report, err := m.master.Report(s.Context(), &proto.ReportRequest{})
 	s.must(err)
 	quorum, err := m.master.Membership(s.Context(), &proto.MembershipRequest{})
 	s.must(err)
+
 	for _, address := range []string{report.Leader, report.Workers[0].Address, quorum.Members[0].Address} {
 		if !strings.HasPrefix(address, "localhost:") {
 			t.Errorf("%s is advertised", address)
@@ -467,6 +499,7 @@ func TestAdvertise(t *testing.T) {
 
 	machine, err := os.Hostname()
 	s.must(err)
+
 	// The columns are the four arguments of advertisedAddress and the expected result.
 	for _, row := range [][5]string{
 		{"", "name:1", "10.0.0.1:1", "", "name:1"},
@@ -509,6 +542,7 @@ func TestFullDiskFailsReadiness(t *testing.T) {
 	s.h = fullDisk{s.h, &full}
 	m := s.master(0)
 	s.awaitWorkers(m, 0)
+
 	for _, want := range []int{http.StatusServiceUnavailable, http.StatusOK} {
 		full.Store(want != http.StatusOK)
 		response, err := http.Get("http://" + m.monitor.http.Addr() + "/readyz")
@@ -526,6 +560,7 @@ func TestDeadWorkerOutlivesLeader(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	s := newSite(t, 1)
 	cfg := s.masterConfig(0)
 	cfg.Master.Worker.Lost.Timeout = 2 * time.Second

@@ -41,12 +41,14 @@ func TestCheckFindsWrongBytes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := overwrite(path, 2<<20); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Chtimes(path, before.ModTime(), before.ModTime()); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, test := range []struct {
 		spec             *proto.JobSpec
 		state            proto.JobState
@@ -64,6 +66,7 @@ func TestCheckFindsWrongBytes(t *testing.T) {
 			t.Errorf("%v ended as %v", test.spec, j)
 		}
 	}
+
 	want, _ := os.ReadFile(path)
 	if got, err := cl.ReadFile(ctx, "/data/d3/f0003"); err != nil || string(got) != string(want) {
 		t.Errorf("%d bytes, %v", len(got), err)

@@ -26,10 +26,12 @@ func TestMovesWithinOneStore(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	link := filepath.Join(c.Dir, "link") // an alias that the mount's URI does not reveal
 	if err := os.Symlink(shared, link); err != nil {
 		t.Fatal(err)
 	}
+
 	for p, uri := range map[dfs.Path]string{
 		"/m1": shared, "/m2": shared + "/", "/m3": filepath.Join(shared, "data"), "/m4": link,
 	} {
@@ -37,6 +39,7 @@ func TestMovesWithinOneStore(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for _, test := range []struct {
 		kind, from, to string
 		ok             bool
@@ -49,14 +52,17 @@ func TestMovesWithinOneStore(t *testing.T) {
 	} {
 		j, err := admin.For(cl).SubmitJob(ctx,
 			&proto.JobSpec{Kind: test.kind, Paths: []string{test.from}, Target: test.to})
-		if test.ok != (err == nil) || err != nil && !dfs.IsKind(err, dfs.InvalidArgument) {
+		if test.ok != (err == nil) || (err != nil && !dfs.IsKind(err, dfs.InvalidArgument)) {
 			t.Errorf("%+v: %v", test, err)
 		}
+
 		if err == nil {
-			if j = await(t, cl, j.Id); j.State == proto.JobState_JOB_DONE != (test.kind == job.Copy) {
+			j = await(t, cl, j.Id)
+			if j.State == proto.JobState_JOB_DONE != (test.kind == job.Copy) {
 				t.Errorf("%+v ended as %v", test, j)
 			}
 		}
+
 		for name, want := range map[string]string{"data/one": "1", "data/sub/two": "2"} {
 			if got, err := os.ReadFile(filepath.Join(shared, name)); err != nil || string(got) != want {
 				t.Fatalf("%+v: %s is %q, %v", test, name, got, err)
@@ -74,15 +80,18 @@ func TestMoveVerifiesTarget(t *testing.T) {
 	if err := admin.For(cl).Mount(ctx, admin.Mount{Path: "/other", URI: other, SyncInterval: time.Hour}); err != nil {
 		t.Fatal(err)
 	}
+
 	underFiles(t, c, "data", 3, 10)
 	spec := &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data"}, Target: "/other/data"}
 	if j := await(t, cl, submit(t, cl, spec).Id); j.Counts.Done != 3 {
 		t.Fatalf("the copy ended as %v", j)
 	}
+
 	copied := filepath.Join(other, "data", "d1", "f0001")
 	if err := os.Remove(copied); err != nil {
 		t.Fatal(err)
 	}
+
 	spec.Kind = job.Move
 	j := await(t, cl, submit(t, cl, spec).Id)
 	if got, err := os.ReadFile(copied); err != nil || len(got) != 10 || j.State != proto.JobState_JOB_DONE {

@@ -24,6 +24,7 @@ func await(t testing.TB, cl *client.Client, id uint64) *proto.Job {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	for {
 		j, err := admin.For(cl).Job(ctx, id)
 		if err != nil {
@@ -69,18 +70,22 @@ func TestLoadJob(t *testing.T) {
 		j.Counts.Bytes != 2*200*3000 {
 		t.Fatalf("the job ended as %v", j)
 	}
+
 	var held int64
 	for _, w := range c.workers {
 		held += w.worker.Fetcher().Counters.BytesFetched.Load()
 	}
+
 	if held != 2*200*3000 {
 		t.Errorf("workers fetched %d bytes", held)
 	}
+
 	j = await(t, cl, submit(t, cl, &proto.JobSpec{Kind: job.Load, Paths: []string{"/data/d[0-2]/*"}}).Id)
 	if j.State != proto.JobState_JOB_DONE || j.Counts.Unchanged != j.Counts.Done || j.Counts.Bytes != 0 ||
 		j.Counts.Found != 87 {
 		t.Errorf("the second job ended as %v", j)
 	}
+
 	for _, bad := range []*proto.JobSpec{
 		{Kind: job.Load, Paths: []string{"/missing"}}, {Kind: job.Load, Paths: []string{"/missing/*"}},
 	} {
@@ -100,11 +105,13 @@ func TestJobsActForTheirOwners(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for p, mode := range map[dfs.Path]uint32{"/tree/closed": 0o700, "/tree/open/b": 0o600, "/": 0o777} {
 		if err := root.SetAttr(ctx, string(p), client.Attributes{Mode: &mode}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	ann := root.As(dfs.Identity{User: "daemon", Groups: []string{"daemon"}})
 	j := await(t, ann, submit(t, ann, &proto.JobSpec{Kind: job.Copy, Paths: []string{"/tree"}, Target: "/mine"}).Id)
 	if j.State != proto.JobState_JOB_FAILED || j.Counts.Done != 2 || j.Counts.Failed != 2 || len(j.Problems) != 2 ||
@@ -112,6 +119,7 @@ func TestJobsActForTheirOwners(t *testing.T) {
 		!strings.Contains(j.Problems[0]+j.Problems[1], "/tree/open/b") {
 		t.Errorf("the job ended as %v", j)
 	}
+
 	if got, err := ann.ReadFile(ctx, "/mine/open/a"); err != nil || string(got) != "/tree/open/a" {
 		t.Errorf("the copy is %q, %v", got, err)
 	}
@@ -122,6 +130,7 @@ func TestJobsActForTheirOwners(t *testing.T) {
 		&proto.JobSpec{Kind: job.Load, Paths: []string{"/tree/closed/c"}}); !dfs.IsKind(err, dfs.PermissionDenied) {
 		t.Errorf("a job on a path that its owner may not see: %v", err)
 	}
+
 	mine := submit(t, ann, &proto.JobSpec{Kind: job.Free, Paths: []string{"/mine"}})
 	if _, err := admin.For(root.As(dfs.Identity{User: "bin"})).ControlJob(ctx, mine.Id,
 		proto.ControlJobRequest_CANCEL); !dfs.IsKind(err, dfs.PermissionDenied) {
@@ -136,6 +145,7 @@ func TestSyncJob(t *testing.T) {
 	ctx := t.Context()
 	underFiles(t, c, "data", 50, 100)
 	underFiles(t, c, "copy/old", 10, 100)
+
 	spec := &proto.JobSpec{
 		Kind: job.Copy, Paths: []string{"/data"}, Target: "/copy", Delete: true, Verify: true, DryRun: true,
 	}
@@ -160,6 +170,7 @@ func TestSyncJob(t *testing.T) {
 			t.Errorf("%+v: extra files exist in the target: %v", step, old())
 		}
 	}
+
 	if err := os.RemoveAll(filepath.Join(c.Dir, "under", "data")); err != nil {
 		t.Fatal(err)
 	}
@@ -167,6 +178,7 @@ func TestSyncJob(t *testing.T) {
 		// An empty source is what an unmounted disk looks like.
 		t.Fatal(err)
 	}
+
 	j := await(t, cl, submit(t, cl, spec).Id)
 	if there, err := cl.Exists(ctx, "/copy/d0/f0000"); !there || err != nil || j.State != proto.JobState_JOB_FAILED ||
 		!strings.Contains(strings.Join(j.Problems, ""), "has no files") {
@@ -186,19 +198,23 @@ func TestFullTargetJob(t *testing.T) {
 		testenv.Missing(t, "cannot mount a tmpfs: %v", err)
 	}
 	t.Cleanup(func() { _ = syscall.Unmount(small, syscall.MNT_DETACH) })
+
 	underFiles(t, c, "data", 50, 10_000)
 	if err := admin.For(cl).Mount(t.Context(), admin.Mount{Path: "/small", URI: small}); err != nil {
 		t.Fatal(err)
 	}
+
 	spec := &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data"}, Target: "/small/data", Delete: true}
 	j := await(t, cl, submit(t, cl, spec).Id)
 	if j.State != proto.JobState_JOB_FAILED || j.Counts.Done == 0 ||
 		!strings.Contains(j.Reason, "the target is full: free some space") {
 		t.Errorf("the job ended as %v", j)
 	}
+
 	if err := syscall.Mount("tmpfs", small, "tmpfs", syscall.MS_REMOUNT, "size=10m"); err != nil {
 		t.Fatal(err)
 	}
+
 	before := j.Counts.Done
 	j = await(t, cl, submit(t, cl, spec).Id)
 	if j.State != proto.JobState_JOB_DONE || j.Counts.Done != 50 || j.Counts.Unchanged < before-16 ||

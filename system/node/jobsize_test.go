@@ -20,6 +20,7 @@ func TestLargeSubmissions(t *testing.T) {
 	for i := range 900 {
 		paths = append(paths, fmt.Sprintf("/%d*", i)+strings.Repeat("/"+strings.Repeat("x", 250), 30))
 	}
+
 	if _, err := admin.For(cl).SubmitJob(t.Context(), &proto.JobSpec{Kind: job.Load, Paths: paths}); !dfs.IsKind(err,
 		dfs.InvalidArgument) {
 		t.Errorf("a job of %d bytes: %v", len(paths)*len(paths[0]), err)
@@ -35,9 +36,11 @@ func TestLargeAttributesAtOnce(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	c, cl := start(t, 1, 1)
 	const files = 400
 	value := make([]byte, 60<<10)
+
 	term := func() uint64 {
 		q, err := c.masters[0].master.Membership(t.Context(), nil)
 		if err != nil {
@@ -45,6 +48,7 @@ func TestLargeAttributesAtOnce(t *testing.T) {
 		}
 		return q.Term
 	}
+
 	before := term()
 	failed := make(chan error, files)
 	for i := range files {
@@ -57,11 +61,13 @@ func TestLargeAttributesAtOnce(t *testing.T) {
 			failed <- err
 		}()
 	}
+
 	for range files {
 		if err := <-failed; err != nil {
 			t.Error(err)
 		}
 	}
+
 	if now := term(); now != before {
 		t.Errorf("the term is %d, was %d", now, before)
 	}

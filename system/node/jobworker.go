@@ -41,15 +41,18 @@ func StartJobWorker(h host.Host, cfg *config.Config, log *slog.Logger) (_ *JobWo
 		return nil, dfs.Errorf(dfs.InvalidArgument, "start job-worker", "",
 			"executor.tasks is 0, so it would run nothing: add --set executor.tasks=4")
 	}
+
 	t, err := openServiceTransport(cfg.Security, security.Worker)
 	if err != nil {
 		return nil, err
 	}
+
 	monitor, err := NewMonitor(cfg, "job-worker", log)
 	if err != nil {
 		return nil, err
 	}
 	defer monitor.closeOnError(&err)
+
 	h = t.Host(h)
 	machine, _ := os.Hostname() // The name is used only in logs.
 	name := "job-worker " + machine
@@ -57,6 +60,7 @@ func StartJobWorker(h host.Host, cfg *config.Config, log *slog.Logger) (_ *JobWo
 	if err != nil {
 		return nil, err
 	}
+
 	monitor.AddClient(c)
 	if err := monitor.Serve(cfg.Executor.HTTP, t, nil, nil); err != nil {
 		return nil, errors.Join(err, c.Close())

@@ -23,7 +23,9 @@ func TestLimitsOfMounts(t *testing.T) {
 		{map[string]string{"max_requests": "10"}, 3 * time.Second},
 		{map[string]string{"max_rate": "1MiB"}, 4 * time.Second},
 	} {
-		v, dir, ctx := hosttest.NewVirtual(1), t.TempDir(), context.Background()
+		v := hosttest.NewVirtual(1)
+		dir := t.TempDir()
+		ctx := context.Background()
 		err := v.Run(func() {
 			s, err := OpenStore(ctx, v, dir, c.options)
 			if err != nil {
@@ -31,6 +33,7 @@ func TestLimitsOfMounts(t *testing.T) {
 				return
 			}
 			defer s.Close()
+
 			begun := v.Now()
 			for range 40 {
 				w, err := s.Create(ctx, "f", ufs.CreateOptions{Mode: 0o644})
@@ -42,6 +45,7 @@ func TestLimitsOfMounts(t *testing.T) {
 					t.Error(err)
 				}
 			}
+
 			if took := v.Now().Sub(begun); took.Round(time.Second) != c.want {
 				t.Errorf("%v: 40 requests with 5 MiB took %v, want %v", c.options, took, c.want)
 			}
@@ -50,6 +54,7 @@ func TestLimitsOfMounts(t *testing.T) {
 			t.Error(err)
 		}
 	}
+
 	for _, bad := range []string{"max_requests=0", "max_requests=many", "max_rate=1KiB", "max_rate="} {
 		key, value, _ := strings.Cut(bad, "=")
 		_, err := OpenStore(t.Context(), host.NewReal(), t.TempDir(), map[string]string{key: value})

@@ -84,22 +84,26 @@ func startMaster(
 	if err != nil {
 		return nil, err
 	}
+
 	monitor, err := NewMonitor(cfg, "master", log)
 	if err != nil {
 		return nil, err
 	}
 	defer monitor.closeOnError(&err)
+
 	log = monitor.Log
 	secure, err := openSecurity(h, cfg.Security, security.Master, "master-"+c.ID, log,
 		[2]string{"master.address", c.Address}, [2]string{"master.journal.address", c.Journal.Address})
 	if err != nil {
 		return nil, err
 	}
+
 	h = secure.Host(h)
 	server, err := host.ListenForMetadata(h, c.Address)
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "start master", c.Address, "%v", err)
 	}
+
 	m := &Master{h: h, server: server, security: secure, monitor: monitor, openInodeStore: open}
 	if err := m.open(cfg, peers, d, log); err != nil {
 		ctx, cancel := h.WithTimeout(context.Background(), stopTimeout)
@@ -107,6 +111,7 @@ func startMaster(
 		_ = m.Stop(ctx) // Report the first error.
 		return nil, err
 	}
+
 	server.Serve()
 	return m, nil
 }
@@ -120,15 +125,20 @@ func (m *Master) open(cfg *config.Config, peers []journal.Member, d drivers.Driv
 	stores.allowed = allowedStores(cfg)
 	var err error
 	_, fromPeers := ownPeer(c)
-	if m.address, err = advertisedAddress(c.Advertise, c.Address, m.server.Addr(), fromPeers); err != nil {
+	m.address, err = advertisedAddress(c.Advertise, c.Address, m.server.Addr(), fromPeers)
+	if err != nil {
 		return err
 	}
-	if m.master, err = m.openMaster(c, peers, stores, log); err != nil {
+
+	m.master, err = m.openMaster(c, peers, stores, log)
+	if err != nil {
 		return err
 	}
+
 	for _, metric := range m.master.Metrics() {
 		reg.Part("master").Value(metric.Name, metric.Help, metric.Read)
 	}
+
 	m.master.RegisterServices(m.monitor.observe(m.server,
 		reg.Part("master_rpc").Requests("RPCs other than metadata operations, such as heartbeats", kindResults)))
 	if err = m.monitor.Serve(c.HTTP, m.security.Transport, m.master.Healthy, m.master.Ready); err != nil {
@@ -145,10 +155,12 @@ func RestoreMaster(h host.Host, cfg *config.Config, backup io.Reader) (uint64, e
 		return 0, dfs.Errorf(dfs.InvalidArgument, "restore master", c.ID,
 			"master.join is set, but a joining master gets its state from the leader")
 	}
+
 	peers, err := parsePeers(c)
 	if err != nil {
 		return 0, err
 	}
+
 	if err := trust.CheckDir(c.Journal.Dir); err != nil {
 		return 0, dirError(err, "restore master", c.Journal.Dir, "master.journal.dir")
 	}
@@ -166,10 +178,12 @@ func RecoverMaster(h host.Host, cfg *config.Config) (raftjournal.Recovery, error
 	address, _ := ownPeer(c)
 	if address == "" {
 		var err error
-		if address, err = journalAddress(c); err != nil {
+		address, err = journalAddress(c)
+		if err != nil {
 			return raftjournal.Recovery{}, err
 		}
 	}
+
 	self := journal.Member{ID: c.ID, Address: address, Voter: true}
 	return raftjournal.Recover(raftjournal.Config{Host: h, ID: c.ID, Dir: c.Journal.Dir, Peers: []journal.Member{self}})
 }
@@ -186,12 +200,14 @@ func (m *Master) Stop(ctx context.Context) error {
 	return m.stop.do(ctx, m.h, func() error {
 		defer m.security.file.Flush()
 		defer m.monitor.Close()
+
 		m.monitor.http.close()
 		if m.master != nil {
 			// Give up leadership before stopping the server, so that clients can be redirected to
 			// the new leader.
 			m.master.Resign(ctx)
 		}
+
 		stopServer(ctx, m.h, m.server)
 		if m.master == nil {
 			return nil
@@ -213,10 +229,12 @@ func (m *Master) openMaster(
 	if strings.HasSuffix(advertised, ":0") {
 		advertised = "" // The port is chosen at bind time, so let the journal advertise its actual address.
 	}
+
 	store, err := m.openInodeStore(h, c, log)
 	if err != nil {
 		return nil, err
 	}
+
 	name, group := m.security.superuser()
 	members := &raftAuthenticator{serverSecurity: m.security}
 	opened, err := master.New(wiring.ConfigureMaster(c, master.Config{
@@ -236,6 +254,7 @@ func (m *Master) openMaster(
 	if err != nil {
 		_ = store.Close() // Report the first error.
 	}
+
 	members.master.Store(opened)
 	return opened, err
 }
@@ -263,6 +282,7 @@ func parsePeers(c *config.Master) ([]journal.Member, error) {
 		address, err := journalAddress(c)
 		return []journal.Member{{ID: c.ID, Address: address, Voter: true}}, err
 	}
+
 	var members []journal.Member
 	found := false
 	for _, peer := range c.Peers {
@@ -275,6 +295,7 @@ func parsePeers(c *config.Master) ([]journal.Member, error) {
 		found = found || id == c.ID
 		members = append(members, journal.Member{ID: id, Address: address, Voter: true})
 	}
+
 	if !found {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "read master.peers", c.ID,
 			"master.id is not among the peers: name this master too")

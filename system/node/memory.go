@@ -61,6 +61,7 @@ func afterCollection(c *gcSentinel) {
 		if live[0].Value.Kind() == metrics.KindUint64 && live[1].Value.Kind() == metrics.KindUint64 {
 			percent = gcPercent(live[0].Value.Uint64(), live[1].Value.Uint64())
 		}
+
 		if 10*max(percent-c.percent, c.percent-percent) > c.percent {
 			// Skip changes below 10%, because SetGCPercent stops the world.
 			debug.SetGCPercent(percent)

@@ -22,6 +22,7 @@ func TestGCPercent(t *testing.T) {
 			t.Errorf("%d bytes live: %d%%, want %d%%", live, got, want)
 		}
 	}
+
 	for stacks, want := range map[uint64]int{64 << 20: 100, 192 << 20: 50, 4 << 30: minGCPercent} {
 		if got := gcPercent(64<<20, stacks); got != want {
 			t.Errorf("%d bytes of stacks: %d%%, want %d%%", stacks, got, want)
@@ -40,6 +41,7 @@ func TestSentinelIsCollected(t *testing.T) {
 		runtime.SetFinalizer(&gcSentinel{}, func(*gcSentinel) { found <- struct{}{} })
 		live = append(live, new(int64))
 	}
+
 	runtime.GC()
 	for i := range made {
 		select {
@@ -62,21 +64,25 @@ func TestTuneMemory(t *testing.T) {
 		if role == "set" {
 			want = 70
 		}
+
 		got := 0
 		for range 200 { // Finalizers run shortly after the collection.
 			runtime.GC()
-			if got = debug.SetGCPercent(want); max(got-want, want-got) <= 2 { // The packages' own variables count too.
+			got = debug.SetGCPercent(want)
+			if max(got-want, want-got) <= 2 { // The packages' own variables count too.
 				break
 			}
 			debug.SetGCPercent(got)
 			time.Sleep(5 * time.Millisecond)
 		}
+
 		runtime.KeepAlive(held)
 		if max(got-want, want-got) > 2 {
 			t.Errorf("%d%%, want %d%%", got, want)
 		}
 		return
 	}
+
 	for role, gogc := range map[string]string{"free": "", "set": "70"} {
 		cmd := exec.Command(os.Args[0], "-test.run=^TestTuneMemory$")
 		cmd.Env = append(os.Environ(), "FOREBAY_TEST_TUNE="+role, "GOGC="+gogc)

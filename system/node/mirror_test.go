@@ -74,12 +74,14 @@ func (m *mirror) write(top, p dfs.Path) {
 	if !m.tree[p.Parent()].dir || m.tree[p].dir {
 		return
 	}
+
 	how := []dfs.WriteType{
 		dfs.WriteCacheThrough, dfs.WriteThrough, dfs.WriteMustCache, dfs.WriteAsyncThrough,
 	}[m.rng.IntN(4)]
 	if top == "/shared" {
 		how = dfs.WriteCacheThrough
 	}
+
 	e := entry{length: m.step, volatile: how == dfs.WriteMustCache}
 	m.must("write "+how.String(), p,
 		m.c.WriteFile(m.t.Context(), string(p), []byte(e.content()), client.WithWriteType(how)))
@@ -89,9 +91,12 @@ func (m *mirror) write(top, p dfs.Path) {
 // change makes a random change through Forebay. It first stats the paths to sync them with the
 // under store, because a mutation uses the master's cached metadata.
 func (m *mirror) change(top dfs.Path) {
-	ctx, p, to := m.t.Context(), m.path(top), m.path(top)
+	ctx := m.t.Context()
+	p := m.path(top)
+	to := m.path(top)
 	m.checkPath(p)
 	m.checkPath(to)
+
 	switch m.rng.IntN(4) {
 	case 0:
 		if m.canCreate(p) {
@@ -127,7 +132,7 @@ func (m *mirror) changeUnderStore() {
 	case there && m.rng.IntN(2) == 0:
 		m.must("remove directly", p, os.RemoveAll(m.localPath(p)))
 		m.remove(p)
-	case there && old.dir || !there && m.rng.IntN(3) == 0:
+	case (there && old.dir) || (!there && m.rng.IntN(3) == 0):
 		m.must("mkdir directly", p, os.MkdirAll(m.localPath(p), 0o755))
 		m.tree[p] = entry{dir: true}
 	default:
@@ -166,12 +171,14 @@ func (m *mirror) listAll() (got, want []string) {
 		}
 		return err
 	}, client.WithSyncInterval(0))
+
 	m.must("walk", "/", err)
 	for p, e := range m.tree {
 		if !p.IsRoot() {
 			want = append(want, line(p, e.dir, int64(e.length)))
 		}
 	}
+
 	slices.Sort(got)
 	slices.Sort(want)
 	return got, want
@@ -188,6 +195,7 @@ func (m *mirror) diffUnderStore() (difference string) {
 			return fmt.Sprintf("%s: %d bytes, %v; want %d", p, len(got), err, e.length)
 		}
 	}
+
 	err := filepath.WalkDir(m.under, func(path string, d fs.DirEntry, err error) error {
 		rel, _ := filepath.Rel(m.under, path)
 		if ufs.IsStaged(filepath.ToSlash(rel)) {
@@ -216,16 +224,19 @@ func TestMirror(t *testing.T) {
 		tree: map[dfs.Path]entry{"/": {dir: true}},
 	}
 	defer func() { down(t, cluster, m.c) }()
+
 	for _, top := range []dfs.Path{"/own", "/shared"} {
 		m.must("mkdir", top, m.c.Mkdir(t.Context(), string(top)))
 		m.tree[top] = entry{dir: true}
 	}
+
 	const steps = 300
 	for m.step = 1; m.step <= steps; m.step++ {
 		if m.step == steps/2 {
 			down(t, cluster, m.c)
 			cluster, m.c = up(t, UpConfig{Dir: cfg.Dir})
 		}
+
 		switch m.rng.IntN(3) {
 		case 0:
 			m.change("/own")
@@ -234,8 +245,10 @@ func TestMirror(t *testing.T) {
 		default:
 			m.changeUnderStore()
 		}
+
 		m.checkPath(m.path("/own"))
 		m.checkPath(m.path("/shared"))
+
 		if m.step%25 == 0 {
 			if got, want := m.listAll(); !slices.Equal(got, want) {
 				t.Fatalf("step %d: the tree is\n%s\nwant\n%s",
@@ -243,8 +256,10 @@ func TestMirror(t *testing.T) {
 			}
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
+
 	for difference := m.diffUnderStore(); difference != ""; difference = m.diffUnderStore() {
 		select {
 		case <-ctx.Done():

@@ -53,6 +53,7 @@ func NewMonitor(cfg *config.Config, role string, log *slog.Logger) (*Monitor, er
 	if cfg.Tracing.Endpoint == "" {
 		return m, nil
 	}
+
 	endpoint, err := url.Parse(cfg.Tracing.Endpoint)
 	var exporter sdktrace.SpanExporter
 	if err == nil {
@@ -61,19 +62,23 @@ func NewMonitor(cfg *config.Config, role string, log *slog.Logger) (*Monitor, er
 		}
 		exporter, err = otlptracehttp.New(context.Background(), otlptracehttp.WithEndpointURL(endpoint.String()))
 	}
+
 	if err != nil {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "set up tracing", config.MaskURI(cfg.Tracing.Endpoint),
 			"%s: check tracing.endpoint", config.MaskURI(err.Error()))
 	}
+
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
 		m.Log.Warn("cannot export traces; check tracing.endpoint", "error", err)
 	}))
+
 	machine, _ := os.Hostname() // The name only labels spans.
 	m.provider = sdktrace.NewTracerProvider(
 		sdktrace.WithBatcher(exporter), // It drops spans when its queue of 2,048 is full.
 		sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.TraceIDRatioBased(cfg.Tracing.Sample))),
 		sdktrace.WithResource(resource.NewSchemaless(attribute.String("service.name", "forebay-"+role),
 			attribute.String("service.version", version.Version), attribute.String("host.name", machine))))
+
 	m.Tracer = m.provider.Tracer(tracing.Scope)
 	return m, nil
 }
@@ -89,7 +94,8 @@ const flushTimeout = time.Second
 
 // Close stops the HTTP server and exports the remaining spans. It is idempotent.
 func (m *Monitor) Close() {
-	if m.http.close(); m.provider != nil {
+	m.http.close()
+	if m.provider != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
 		defer cancel()
 		if err := m.provider.Shutdown(ctx); err != nil {
@@ -129,15 +135,19 @@ const maxGoroutinesBytes = 4 << 20
 
 // diagnostics describes the process, for the GetDiagnostics RPCs.
 func (m *Monitor) diagnostics(q *proto.GetDiagnosticsRequest) *proto.Diagnostics {
-	d, defaults := &proto.Diagnostics{}, config.Keys()
+	d := &proto.Diagnostics{}
+	defaults := config.Keys()
 	for i, s := range (&config.Loaded{Config: m.cfg}).Settings() {
 		d.Settings = append(d.Settings,
 			&proto.Diagnostics_Setting{Key: s.Key, Value: s.Value, DefaultValue: defaults[i].Value, Doc: s.Doc})
 	}
+
 	if !q.SettingsOnly {
 		var stacks bytes.Buffer
 		_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1) // A bytes.Buffer never fails.
-		d.Metrics, d.Log, d.Goroutines = m.Metrics.Text(), m.recent.Text(), stacks.Next(maxGoroutinesBytes)
+		d.Metrics = m.Metrics.Text()
+		d.Log = m.recent.Text()
+		d.Goroutines = stacks.Next(maxGoroutinesBytes)
 	}
 	return d
 }

@@ -27,21 +27,26 @@ func TestConcurrentOverwrites(t *testing.T) {
 	if err := write(t.Context(), content(9, 0), dfs.WriteCacheThrough); err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, end := context.WithTimeout(t.Context(), time.Minute)
 	defer end()
+
 	var all sync.WaitGroup
 	var mu sync.Mutex
 	wrote, read := 0, 0
+
 	// The test ends after this many successful reads and writes. The number is small because
 	// concurrent writers abort each other's writes.
 	const enough = 5
 	count := func(n *int) {
 		mu.Lock()
 		defer mu.Unlock()
-		if *n++; wrote >= enough && read >= enough {
+		*n++
+		if wrote >= enough && read >= enough {
 			end()
 		}
 	}
+
 	for writer := range 3 {
 		how := []dfs.WriteType{dfs.WriteCacheThrough, dfs.WriteMustCache, dfs.WriteAsyncThrough}[writer]
 		all.Go(func() {
@@ -57,6 +62,7 @@ func TestConcurrentOverwrites(t *testing.T) {
 			}
 		})
 	}
+
 	for range 3 {
 		all.Go(func() {
 			for newest := uint32(0); ctx.Err() == nil; {
@@ -65,6 +71,7 @@ func TestConcurrentOverwrites(t *testing.T) {
 					t.Errorf("open: %v", err)
 					return
 				}
+
 				var got bytes.Buffer
 				_, err = f.WriteTo(&got)
 				version := f.Status().Version
@@ -72,6 +79,7 @@ func TestConcurrentOverwrites(t *testing.T) {
 				if dfs.IsKind(err, dfs.Stale) { // The file was replaced during the read.
 					continue
 				}
+
 				line, _, _ := bytes.Cut(got.Bytes(), []byte("\n"))
 				whole := bytes.Repeat(append(line, '\n'), size/(len(line)+1)+1)[:size]
 				if err != nil || !bytes.Equal(got.Bytes(), whole) || version < newest {
@@ -79,11 +87,13 @@ func TestConcurrentOverwrites(t *testing.T) {
 						version, newest, got.Len(), line, err)
 					return
 				}
+
 				newest = version
 				count(&read)
 			}
 		})
 	}
+
 	all.Wait()
 	if wrote < enough || read < enough {
 		t.Errorf("only %d writes and %d reads succeeded", wrote, read)

@@ -19,6 +19,7 @@ func TestModesAreTheSameInTheStore(t *testing.T) {
 	dir := t.TempDir()
 	cluster, root := up(t, UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})
 	defer func() { down(t, cluster, root) }()
+
 	daemon := root.As(dfs.Identity{User: "daemon", Groups: []string{"daemon"}})
 	for _, tt := range []struct {
 		name  string
@@ -40,6 +41,7 @@ func TestModesAreTheSameInTheStore(t *testing.T) {
 			client.WithWriteType(dfs.WriteThrough)); err != nil {
 			t.Fatal(err)
 		}
+
 		owner := "root"
 		if tt.who == daemon {
 			owner = "daemon"
@@ -51,14 +53,17 @@ func TestModesAreTheSameInTheStore(t *testing.T) {
 		if err := tt.who.SetAttr(t.Context(), string(p), tt.set); err != nil {
 			t.Fatalf("%s: %v", tt.name, err)
 		}
+
 		s, err := root.Stat(t.Context(), string(p))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		info, err := os.Stat(filepath.Join(dir, "under", tt.name))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if stored := client.NewFileInfo(s).Mode(); s.Mode != tt.want || info.Mode() != stored {
 			t.Errorf("%s: mode %04o, want %04o; the store has %v", tt.name, s.Mode, tt.want, info.Mode())
 		}
@@ -73,7 +78,9 @@ func TestReadPermission(t *testing.T) {
 	as := func(user string, groups ...string) *client.Client {
 		return root.As(dfs.Identity{User: user, Groups: groups})
 	}
-	ann, bob, eve := as("ann", "ann", "staff"), as("bob", "bob", "staff"), as("eve", "eve")
+	ann := as("ann", "ann", "staff")
+	bob := as("bob", "bob", "staff")
+	eve := as("eve", "eve")
 	for _, tt := range []struct {
 		mode  uint32
 		who   *client.Client
@@ -97,6 +104,7 @@ func TestReadPermission(t *testing.T) {
 		if err := root.SetXattr(ctx, string(p), "user.colour", []byte("blue"), client.XattrAny); err != nil {
 			t.Fatal(err)
 		}
+
 		var listed *dfs.FileStatus
 		for s, err := range tt.who.List(ctx, "/") {
 			if err != nil {
@@ -104,6 +112,7 @@ func TestReadPermission(t *testing.T) {
 			}
 			listed = s
 		}
+
 		ways := map[string]func() error{
 			"read":        func() error { _, err := tt.who.ReadFile(ctx, string(p)); return err },
 			"open listed": func() error { _, err := tt.who.OpenStatus(ctx, listed); return err },
@@ -111,18 +120,21 @@ func TestReadPermission(t *testing.T) {
 			"copy":        func() error { return tt.who.Copy(ctx, string(p), "/copy", client.WithOverwrite()) },
 			"fs":          func() error { _, err := fs.ReadFile(tt.who.FS(ctx), "secret"); return err },
 		}
+
 		if tt.who != root {
 			delete(ways, "copy") // Only root may write to the root directory.
 		}
+
 		for way, read := range ways {
 			err := read()
-			if tt.reads != (err == nil) || err != nil && !dfs.IsKind(err, dfs.PermissionDenied) {
+			if tt.reads != (err == nil) || (err != nil && !dfs.IsKind(err, dfs.PermissionDenied)) {
 				t.Errorf("mode %04o, %s, %s: %v", tt.mode, tt.name, way, err)
 			}
 			if way == "fs" && err != nil && !errors.Is(err, fs.ErrPermission) {
 				t.Errorf("%v does not match fs.ErrPermission", err)
 			}
 		}
+
 		if s, err := tt.who.Stat(ctx, string(p)); err != nil || s.Length != 4 || s.Unreadable == tt.reads ||
 			(len(s.Xattr) > 0) != tt.reads {
 			t.Errorf("mode %04o: %s gets the status %+v, %v", tt.mode, tt.name, s, err)

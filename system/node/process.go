@@ -35,12 +35,14 @@ func (o *once) do(ctx context.Context, h host.Host, stop func() error) error {
 		o.done = h.NewEvent()
 	}
 	o.mu.Unlock()
+
 	if done != nil {
 		if err := done.Wait(ctx); err != nil {
 			return dfs.Wrap(err, "stop", "")
 		}
 		return o.err
 	}
+
 	o.err = stop()
 	o.done.Set()
 	return o.err
@@ -63,19 +65,23 @@ func startHTTP(
 	if err := t.CheckListen("http.address", c.Address); err != nil {
 		return nil, err
 	}
+
 	l, err := net.Listen("tcp", c.Address)
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "start the HTTP server", c.Address,
 			"%v: set http.address (or --http) to a free port, or leave it empty", err)
 	}
+
 	if t.UsesTLS() && !transport.IsLoopback(c.Address) {
 		l = tls.NewListener(l, t.HTTPSConfig())
 	}
+
 	mux := http.NewServeMux()
 	mux.Handle("/", reg.Handler(healthy, ready))
 	if c.Profiles {
 		handleProfiles(mux)
 	}
+
 	d := &httpServer{listener: l, server: &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}}
 	go func() { _ = d.server.Serve(l) }() // Serve returns when close is called.
 	return d, nil
@@ -117,12 +123,15 @@ func run(ctx context.Context, h host.Host, log *slog.Logger, what string, start 
 	if err != nil {
 		return err
 	}
+
 	<-ctx.Done()
 	log.Info("stopping", "process", what)
 	stop, cancel := h.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
+
 	stopped := make(chan error, 1)
 	go func() { stopped <- s.Stop(stop) }()
+
 	select {
 	case err := <-stopped:
 		return err

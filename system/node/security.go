@@ -65,6 +65,7 @@ func openSecurity(
 			err = s.CheckListen(address[0], address[1])
 		}
 	}
+
 	if err == nil && role == security.Master {
 		err = s.openMaster(c)
 	}
@@ -74,11 +75,14 @@ func openSecurity(
 	if err != nil {
 		return nil, err
 	}
-	if s.config.Problems, s.config.Own = s.problems, s.Own; s.Authenticates() {
+
+	s.config.Problems, s.config.Own = s.problems, s.Own
+	if s.Authenticates() {
 		s.config.Peer = s.Peer
 	} else {
 		log.Warn("authentication is off: anyone who can connect has full access")
 	}
+
 	s.audit = security.NewAudit(h, s.config, log)
 	return s, nil
 }
@@ -87,22 +91,26 @@ func openSecurity(
 func (s *serverSecurity) openMaster(c config.Security) (err error) {
 	s.config.Random, s.config.OperationsPerSecond = rand.Reader, c.Rate
 	if c.OIDC.Issuer != "" {
-		if s.oidc, err = oidc.New(c.OIDC); err != nil {
+		s.oidc, err = oidc.New(c.OIDC)
+		if err != nil {
 			return err
 		}
 		s.config.VerifyJWT = s.oidc.Verify
 	}
+
 	if c.Secrets == "" && c.Certs != "" {
 		c.Secrets = filepath.Join(c.Certs, pki.SecretsKeyFile)
 	}
 	if c.Secrets == "" {
 		return nil
 	}
+
 	key, err := os.ReadFile(c.Secrets)
 	if err != nil {
 		return dfs.Errorf(dfs.InvalidArgument, "read the secrets key", "", "%v: copy it from another master, or for "+
 			"a new cluster make it with 'openssl rand -base64 32'", err)
 	}
+
 	s.config.Secrets, err = security.NewSealer(key)
 	return dfs.Wrap(err, "read the secrets key", c.Secrets)
 }
@@ -168,6 +176,7 @@ func (a *raftAuthenticator) Accept(raw net.Conn) (net.Conn, error) {
 	if err == nil {
 		err = a.admit(p)
 	}
+
 	// Masters detect each other's death with connections that send nothing. Those are not attempts
 	// to authenticate.
 	if security.IsDenial(err) {

@@ -35,16 +35,19 @@ func TestShortCircuitReads(t *testing.T) {
 	dir := t.TempDir()
 	c, cl := up(t, UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})
 	t.Cleanup(func() { down(t, c, cl) })
+
 	want := bytes.Repeat([]byte("0123456789abcdef-"), 300_000)
 	if err := cl.WriteFile(ctx, "/f", want, client.WithWriteType(dfs.WriteCacheThrough)); err != nil {
 		t.Fatal(err)
 	}
+
 	localBytes := func() int64 { return cl.Stats().BytesLocal }
 	f, err := cl.Open(ctx, "/f")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	at := make([]byte, 1_000_000)
 	for name, read := range map[string]func() ([]byte, []byte, error){
 		"ReadAt": func() ([]byte, []byte, error) {
@@ -66,6 +69,7 @@ func TestShortCircuitReads(t *testing.T) {
 			t.Errorf("%s did not use a short-circuit read", name)
 		}
 	}
+
 	for _, fault := range []struct {
 		name string
 		do   func(path string) error
@@ -80,6 +84,7 @@ func TestShortCircuitReads(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		var wg sync.WaitGroup
 		for range 4 {
 			wg.Go(func() {
@@ -89,6 +94,7 @@ func TestShortCircuitReads(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		if got, err := cl.ReadFile(ctx, "/f"); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("after %s and reopening: %d bytes, %v", name, len(got), err)

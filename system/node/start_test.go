@@ -123,14 +123,17 @@ func TestMasterHalfStarted(t *testing.T) {
 			if tt.wantText != "" && (!dfs.IsKind(err, tt.kind) || !strings.Contains(err.Error(), tt.wantText)) {
 				t.Errorf("got %v, want %v with %q", err, tt.kind, tt.wantText)
 			}
+
 			for _, address := range []string{good.Address, good.HTTP.Address, good.Journal.Address} {
 				checkPortFree(t, address)
 			}
+
 			cfg.Master = good
 			m, err = StartMaster(c.h, cfg, quiet, drivers.Drivers{})
 			if err != nil {
 				t.Fatalf("with the fault removed: %v", err)
 			}
+
 			c.masters = []*Master{m}
 			if err := c.awaitLeader(); err != nil {
 				t.Error(err)
@@ -172,6 +175,7 @@ func TestWorkerHalfStarted(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			good := cfg.Worker
 			good.Tiers = append([]config.Tier(nil), cfg.Worker.Tiers...)
 			tt.breakConfig(t, &cfg.Worker)
@@ -182,6 +186,7 @@ func TestWorkerHalfStarted(t *testing.T) {
 			if tt.wantText != "" && (!dfs.IsKind(err, tt.kind) || !strings.Contains(err.Error(), tt.wantText)) {
 				t.Errorf("got %v, want %v with %q", err, tt.kind, tt.wantText)
 			}
+
 			checkPortFree(t, good.Address)
 			checkPortFree(t, good.HTTP.Address)
 			cfg.Worker = good
@@ -202,16 +207,19 @@ func TestOneWorkerPerDirectory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	first, err := StartWorker(c.h, cfg, quiet, drivers.Drivers{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	id := first.worker.ID()
 	second := *cfg
 	second.Worker.Address, second.Worker.HTTP.Address = "127.0.0.1:0", ""
 	if _, err := StartWorker(c.h, &second, quiet, drivers.Drivers{}); err == nil {
 		t.Error("two workers share one directory")
 	}
+
 	stopNow(t, first)
 	again, err := StartWorker(c.h, &second, quiet, drivers.Drivers{})
 	if err != nil {
@@ -231,9 +239,11 @@ func TestStopTwice(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := c.Ready(context.Background()); err != nil {
 		t.Error(err)
 	}
+
 	ports := []string{
 		c.masters[0].Address(), c.workers[0].Address(),
 		c.masters[0].monitor.http.Addr(), c.workers[0].monitor.http.Addr(),
@@ -244,11 +254,14 @@ func TestStopTwice(t *testing.T) {
 			wg.Go(func() { stopNow(t, s) })
 		}
 	}
+
 	wg.Wait()
 	stopNow(t, c)
+
 	for _, p := range ports {
 		checkPortFree(t, p)
 	}
+
 	if c.masters[0].Serving() {
 		t.Error("a stopped master serves")
 	}
@@ -268,18 +281,23 @@ func TestOnce(t *testing.T) {
 			_ = gate.Wait(ctx)
 			return boom
 		}
+
 		began := h.NewEvent()
 		g := host.NewGroup(h, 0)
 		_ = g.Go(ctx, "first", func() error { began.Set(); return o.do(ctx, h, stop) })
 		_ = began.Wait(ctx)
+
 		for runs.Load() == 0 {
 			_ = h.Sleep(ctx, time.Millisecond)
 		}
+
 		short, cancel := h.WithTimeout(ctx, 5*time.Millisecond)
 		defer cancel()
+
 		if err := o.do(short, h, stop); !dfs.IsKind(err, dfs.DeadlineExceeded) {
 			t.Errorf("a caller with a short timeout got %v", err)
 		}
+
 		for range 5 {
 			_ = g.Go(ctx, "another", func() error {
 				if err := o.do(ctx, h, stop); !errors.Is(err, boom) {
@@ -288,6 +306,7 @@ func TestOnce(t *testing.T) {
 				return nil
 			})
 		}
+
 		gate.Set()
 		if err := g.Wait(ctx); !errors.Is(err, boom) {
 			t.Errorf("the first caller got %v", err)
@@ -296,6 +315,7 @@ func TestOnce(t *testing.T) {
 			t.Errorf("later: %v, %d runs", err, runs.Load())
 		}
 	}
+
 	t.Run("real", func(t *testing.T) { body(t, host.NewReal()) })
 	t.Run("virtual", func(t *testing.T) {
 		v := hosttest.NewVirtual(1)
@@ -314,18 +334,21 @@ type stopProbe struct {
 
 func (s *stopProbe) Stop(ctx context.Context) error {
 	deadline, _ := ctx.Deadline()
-	s.live, s.deadline = ctx.Err() == nil, time.Until(deadline)
+	s.live = ctx.Err() == nil
+	s.deadline = time.Until(deadline)
 	return s.err
 }
 
 // TestRunStopsInTime checks that run stops a process with a fresh deadline when its context ends,
 // and returns the errors of start and stop.
 func TestRunStopsInTime(t *testing.T) {
-	h, boom := host.NewReal(), errors.New("boom")
+	h := host.NewReal()
+	boom := errors.New("boom")
 	ctx, cancel := context.WithCancel(context.Background())
 	if err := run(ctx, h, quiet, "test", func() (stoppable, error) { return nil, boom }); !errors.Is(err, boom) {
 		t.Errorf("a start that fails: %v", err)
 	}
+
 	probe := &stopProbe{err: boom}
 	err := run(ctx, h, quiet, "test", func() (stoppable, error) { cancel(); return probe, nil })
 	if !errors.Is(err, boom) || !probe.live || probe.deadline <= 0 || probe.deadline > stopTimeout {
@@ -341,19 +364,23 @@ func TestHTTPServer(t *testing.T) {
 	if none.Addr() != "" {
 		t.Error("a nil server has an address")
 	}
+
 	d, err := startHTTP(config.HTTP{}, nil, metrics.New(), nil, nil)
 	if err != nil || d.Addr() != "" {
 		t.Errorf("without an address: %v", err)
 	}
+
 	d.close()
 	if _, err := startHTTP(config.HTTP{Address: usedAddress(t)}, new(transport.Transport),
 		metrics.New(), nil, nil); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("a port in use: %v", err)
 	}
+
 	d, err = startHTTP(config.HTTP{Address: "127.0.0.1:0"}, new(transport.Transport), metrics.New(), nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	address := d.Addr()
 	d.close()
 	d.close()
@@ -368,6 +395,7 @@ func TestProfiles(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for path, want := range map[string]int{
 			"/debug/pprof/heap": want, "/debug/pprof/profile?seconds=1": want, "/healthz": http.StatusOK,
 		} {
@@ -409,7 +437,8 @@ func TestParsePeers(t *testing.T) {
 			}
 			got = append(got, m.ID+"@"+m.Address)
 		}
-		if tt.want == "error" != (err != nil) || err == nil && fmt.Sprint(got) != tt.want {
+
+		if tt.want == "error" != (err != nil) || (err == nil && fmt.Sprint(got) != tt.want) {
 			t.Errorf("%s: %v, %v; want %s", name, got, err, tt.want)
 		}
 		if err != nil && !dfs.IsKind(err, dfs.InvalidArgument) {
@@ -453,17 +482,21 @@ func TestLayout(t *testing.T) {
 			t.Errorf("step %d: %+v, %v; want %+v", i, got, err, step.want)
 		}
 	}
+
 	if left, _ := filepath.Glob(path + "?*"); len(left) != 0 {
 		t.Errorf("left behind: %v", left)
 	}
+
 	before, err := os.Stat(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Chmod(dir, 0o500); err != nil { // An unchanged layout must not be rewritten.
 		t.Fatal(err)
 	}
 	defer func() { _ = os.Chmod(dir, 0o700) }()
+
 	if _, err := resolveLayout(dir, UpConfig{}); err != nil {
 		t.Errorf("an unchanged layout: %v", err)
 	}
@@ -482,6 +515,7 @@ func TestPortsAreDistinct(t *testing.T) {
 		}
 		seen[address] = what
 	}
+
 	dirs := map[string]bool{}
 	for i := range c.layout.Masters {
 		m := c.masterConfig(i).Master
@@ -493,11 +527,13 @@ func TestPortsAreDistinct(t *testing.T) {
 			t.Errorf("%s has the peers %v", m.ID, m.Peers)
 		}
 	}
+
 	for i := range c.layout.Workers {
 		cfg, err := c.workerConfig(i)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		w := cfg.Worker
 		claim(w.Dir, w.Address)
 		claim(w.Dir+" http", w.HTTP.Address)
@@ -506,6 +542,7 @@ func TestPortsAreDistinct(t *testing.T) {
 			t.Errorf("worker %d: %v, %v", i, w.Masters, w.Tiers)
 		}
 	}
+
 	if len(dirs) != 2*5+2*maxUpWorkers {
 		t.Errorf("%d directories for %d stores", len(dirs), 2*5+2*maxUpWorkers)
 	}
@@ -520,11 +557,13 @@ func TestWorkerSettings(t *testing.T) {
 	if max(s.ScrubBytesPerSecond, s.PromoteBytesPerSecond, s.DemoteBytesPerSecond) >= 0 {
 		t.Errorf("rates of 0 are %+v", s)
 	}
+
 	c.Scrub.Rate, c.Promote.Rate, c.Demote.Rate = 7, 8, 9
 	s = wiring.ConfigureWorker(&c, worker.Config{}).Store
 	if s.ScrubBytesPerSecond != 7 || s.PromoteBytesPerSecond != 8 || s.DemoteBytesPerSecond != 9 {
 		t.Errorf("the rates are %+v", s)
 	}
+
 	c.Tiers = []config.Tier{{Name: "MEM", Dir: "/m", Capacity: 1 << 20}, {Name: "HDD", Dir: "/h", Capacity: 2 << 20}}
 	got := wiring.ConfigureWorker(&c, worker.Config{}).Tiers
 	if len(got) != 2 || got[1].Name != "HDD" || got[1].Dir != "/h" || got[1].CapacityBytes != 2<<20 ||

@@ -27,12 +27,15 @@ func (s *storeCounters) of(mount dfs.Path) *ufs.Counters {
 	if mount == "" {
 		return &ufs.Counters{}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	label := strings.ToValidUTF8(string(mount), "\uFFFD")
 	if s.byMount[label] == nil && len(s.byMount) >= maxCountedMounts {
 		label = "other"
 	}
+
 	if s.byMount == nil {
 		s.byMount = map[string]*ufs.Counters{}
 	}
@@ -65,6 +68,7 @@ func (s *storeCounters) register(reg *metrics.Registry) {
 				}
 			})
 		})
+
 	reg.Values("bytes_total", "Bytes read from and written to under stores.", labels, func(emit metrics.Emit) {
 		s.each(func(mount string, op ufs.OpSnapshot) {
 			if op.Op == ufs.OpRead || op.Op == ufs.OpWrite {
@@ -72,6 +76,7 @@ func (s *storeCounters) register(reg *metrics.Registry) {
 			}
 		})
 	})
+
 	reg.Histograms("request_duration_seconds",
 		"Under-store requests, by duration. A read, write or listing lasts until its last byte.", labels,
 		func(emit func(metrics.Histogram, ...string)) {
@@ -87,7 +92,8 @@ func (s *storeCounters) register(reg *metrics.Registry) {
 func latencyHistogram(op ufs.OpSnapshot) metrics.Histogram {
 	h := metrics.Histogram{Sum: op.Total.Seconds(), Buckets: map[float64]uint64{}}
 	for i, n := range op.Latency {
-		if h.Count += uint64(n); i >= 7 && i < len(op.Latency)-1 { // The last bucket has no upper bound.
+		h.Count += uint64(n)
+		if i >= 7 && i < len(op.Latency)-1 { // The last bucket has no upper bound.
 			h.Buckets[float64(int64(1)<<i)/1e6] = h.Count
 		}
 	}

@@ -56,7 +56,9 @@ func (o *storeOpener) openUnchecked(
 	if err != nil {
 		return nil, err
 	}
-	began, counters := o.h.Now(), o.counters.of(mount)
+
+	began := o.h.Now()
+	counters := o.counters.of(mount)
 	s, err := o.drivers.Open(ctx, o.h, uri, options)
 	if err != nil {
 		// Count the failure, or a store that is down when the process starts would raise no alert.
@@ -84,6 +86,7 @@ func splitLimits(options map[string]string) (limits ufs.ThrottleOptions, others 
 		}
 		limits.RequestsPerSecond = float64(n)
 	}
+
 	if text, set := options[ufs.OptionMaxRate]; set {
 		size, err := config.ParseSize(text)
 		if err != nil || size < dfs.PageSizeBytes {
@@ -93,6 +96,7 @@ func splitLimits(options map[string]string) (limits ufs.ThrottleOptions, others 
 		}
 		limits.BytesPerSecond = float64(size)
 	}
+
 	others = maps.Clone(options)
 	for _, name := range []string{
 		ufs.OptionMaxRequests, ufs.OptionMaxRate, ufs.OptionOwner, ufs.OptionGroup, ufs.OptionFileMode,

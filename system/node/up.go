@@ -74,18 +74,22 @@ func Up(ctx context.Context, h host.Host, cfg UpConfig) error {
 	if err != nil {
 		return err
 	}
+
 	err = c.Ready(ctx)
 	var gateway string
 	if err == nil {
 		gateway, err = c.startGateway(ctx, cfg.Log)
 	}
+
 	if err == nil {
 		c.printUsage(cfg.Out, gateway)
 		<-ctx.Done()
 		fmt.Fprintln(cfg.Out, "stopping; restart with the same --dir to keep using the data")
 	}
+
 	stop, cancel := h.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
+
 	if errors.Is(err, context.Canceled) {
 		err = nil
 	}
@@ -104,14 +108,17 @@ func StartCluster(h host.Host, cfg UpConfig) (*Cluster, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
+
 	dir, err := filepath.Abs(cfg.Dir)
 	if err != nil {
 		return nil, err
 	}
+
 	l, err := resolveLayout(dir, cfg)
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Cluster{Dir: dir, h: h, layout: l}
 	if err := c.start(cfg.Log); err != nil {
 		ctx, cancel := h.WithTimeout(context.Background(), stopTimeout)
@@ -143,11 +150,13 @@ func resolveLayout(dir string, cfg UpConfig) (layout, error) {
 				"%v: restore the file, or pass an empty directory to --dir", err)
 		}
 	}
+
 	if existed && cfg.Masters != 0 && cfg.Masters != l.Masters {
 		return l, dfs.Errorf(dfs.InvalidArgument, "start cluster", dir,
 			"the cluster has %d masters, not %d: change the membership with 'forebay admin journal quorum', or use "+
 				"an empty --dir", l.Masters, cfg.Masters)
 	}
+
 	override(&l.Masters, cfg.Masters)
 	override(&l.Workers, cfg.Workers)
 	override(&l.Port, cfg.Port)
@@ -164,10 +173,12 @@ func (l layout) save(path string, before []byte) error {
 	if err != nil {
 		return err
 	}
+
 	text = append(text, '\n')
 	if bytes.Equal(text, before) {
 		return nil
 	}
+
 	temp := path + ".new"
 	if err := os.WriteFile(temp, text, 0o644); err != nil {
 		return dfs.Errorf(dfs.Unavailable, "save the cluster's layout", path,
@@ -222,6 +233,7 @@ func (c *Cluster) start(log *slog.Logger) error {
 	if err := pki.CreateSecretsKey(filepath.Join(c.Dir, pki.SecretsKeyFile)); err != nil {
 		return dfs.Errorf(dfs.Unavailable, "start cluster", c.Dir, "%v: pass a writable directory to --dir", err)
 	}
+
 	for i := range c.layout.Masters {
 		m, err := StartMaster(c.h, c.masterConfig(i), log.With("node", fmt.Sprintf("m%d", i+1)), drivers.Drivers{})
 		if err != nil {
@@ -229,9 +241,11 @@ func (c *Cluster) start(log *slog.Logger) error {
 		}
 		c.masters = append(c.masters, m)
 	}
+
 	if err := c.awaitLeader(); err != nil {
 		return err
 	}
+
 	for i := range c.layout.Workers {
 		cfg, err := c.workerConfig(i)
 		if err != nil {
@@ -250,6 +264,7 @@ func (c *Cluster) start(log *slog.Logger) error {
 func (c *Cluster) awaitLeader() error {
 	ctx, cancel := c.h.WithTimeout(context.Background(), upReadyTimeout)
 	defer cancel()
+
 	for {
 		for _, m := range c.masters {
 			if m.Serving() {
@@ -280,6 +295,7 @@ func (c *Cluster) masterConfig(i int) *config.Config {
 	m.HTTP.Address = c.layout.address(httpMasterPort + i)
 	m.Journal.Dir, m.Metadata.Dir = filepath.Join(dir, "journal"), filepath.Join(dir, "metadata")
 	m.Root.URI = filepath.Join(c.Dir, "under")
+
 	for j := range c.layout.Masters {
 		m.Peers = append(m.Peers,
 			fmt.Sprintf("m%d=%s/%s", j+1, c.layout.address(portsPerMaster*j+1), c.layout.address(portsPerMaster*j)))
@@ -295,6 +311,7 @@ func (c *Cluster) workerConfig(i int) (*config.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	w.Dir = filepath.Join(c.Dir, fmt.Sprintf("w%d", i+1))
 	w.Address, w.HTTP.Address = c.layout.address(workerPort+i), c.layout.address(httpWorkerPort+i)
 	w.Masters = c.layout.masterAddresses()
@@ -340,9 +357,11 @@ func (c *Cluster) Stop(ctx context.Context) error {
 	if c.gateway != nil {
 		errs = append(errs, c.gateway.Stop(ctx))
 	}
+
 	for _, w := range c.workers {
 		errs = append(errs, w.Stop(ctx))
 	}
+
 	for _, m := range c.masters {
 		errs = append(errs, m.Stop(ctx))
 	}
@@ -364,6 +383,7 @@ func (c *Cluster) printUsage(out io.Writer, gateway string) {
 	if masters != fmt.Sprintf("127.0.0.1:%d", DefaultPort) {
 		fmt.Fprintf(out, "  export FOREBAY_MASTERS=%s\n", masters)
 	}
+
 	fmt.Fprintln(out, "  forebay fs ls /")
 	fmt.Fprintln(out, "  forebay fs put README.md /readme")
 	fmt.Fprintln(out, "  forebay fs mount /go $(go env GOROOT) --read-only")

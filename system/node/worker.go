@@ -59,6 +59,7 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 		return nil, err
 	}
 	defer monitor.closeOnError(&err)
+
 	log = monitor.Log
 	c := &cfg.Worker
 	_, port, _ := net.SplitHostPort(c.Address)
@@ -67,19 +68,23 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 	if err != nil {
 		return nil, err
 	}
+
 	h = secure.Host(h)
 	server, err := h.Listen(c.Address)
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "start worker", c.Address, "%v", err)
 	}
+
 	w := &Worker{h: h, server: server, security: secure, monitor: monitor}
 	requests := monitor.Metrics.Part("worker").Requests("RPCs, each of which may be a whole stream", kindResults)
+
 	if err := w.open(c, newStoreOpener(h, d, monitor.Metrics), log); err != nil {
 		ctx, cancel := h.WithTimeout(context.Background(), stopTimeout)
 		defer cancel()
 		_ = w.Stop(ctx) // The error from open is the relevant one.
 		return nil, err
 	}
+
 	w.worker.Register(monitor.observe(server, requests))
 	server.Serve()
 	w.worker.Start()
@@ -93,27 +98,36 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 // last, so a health check succeeds only after recovery. On error, the caller must call Stop.
 func (w *Worker) open(c *config.Worker, stores *storeOpener, log *slog.Logger) error {
 	var err error
-	if w.address, err = advertisedAddress(c.Advertise, c.Address, w.server.Addr(), ""); err != nil {
+	w.address, err = advertisedAddress(c.Advertise, c.Address, w.server.Addr(), "")
+	if err != nil {
 		return err
 	}
-	if w.client, err = ownClient(w.h, c.Masters, "worker "+w.address); err != nil {
+
+	w.client, err = ownClient(w.h, c.Masters, "worker "+w.address)
+	if err != nil {
 		return err
 	}
+
 	if err := disk.MakePrivateDir(disk.Real, c.Dir); err != nil {
 		return dirError(err, "start worker", c.Dir, "worker.dir")
 	}
+
 	settings := wiring.ConfigureWorker(c, worker.Config{
 		Host: w.h, Dir: c.Dir, Address: w.address, Masters: c.Masters, Version: version.Version, Logger: log,
-		Security: w.security.config, ReadRemote: wiring.ReadRemote(w.client), Pin: fuseclient.For(w.client).ClusterPin(),
+		Security: w.security.config, ReadRemote: wiring.ReadRemote(w.client),
+		Pin: fuseclient.For(w.client).ClusterPin(),
 		OpenUFS: func(ctx context.Context, m *proto.Mount) (ufs.Store, error) {
 			return stores.open(ctx, dfs.Path(m.Path), m.Uri, m.Options)
 		},
 		Diagnostics: w.monitor.diagnostics,
 	})
+
 	makeAbsolute(settings.Tiers)
-	if w.worker, err = worker.New(context.Background(), settings); err != nil {
+	w.worker, err = worker.New(context.Background(), settings)
+	if err != nil {
 		return err
 	}
+
 	w.worker.RegisterMetrics(w.monitor.Metrics.Part("worker"))
 	return w.monitor.Serve(c.HTTP, w.security.Transport, nil, w.worker.Rejection)
 }
@@ -136,6 +150,7 @@ func (w *Worker) Stop(ctx context.Context) error {
 	return w.stop.do(ctx, w.h, func() error {
 		defer w.security.file.Flush()
 		defer w.monitor.Close()
+
 		w.monitor.http.close()
 		var err error
 		if w.jobs != nil {
@@ -143,6 +158,7 @@ func (w *Worker) Stop(ctx context.Context) error {
 			// master.
 			err = w.jobs.Stop(ctx)
 		}
+
 		stopServer(ctx, w.h, w.server)
 		if w.worker != nil {
 			err = errors.Join(err, w.worker.Stop(ctx))

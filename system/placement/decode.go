@@ -37,19 +37,23 @@ type sharedRing struct {
 func (c *ringCache) get(version uint64, encoded []byte) (*Ring, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if have := c.byVersion[version].Value(); have != nil && bytes.Equal(have.encoded, encoded) {
 		return &have.Ring, nil
 	}
+
 	var p pb.Placement
 	if err := proto.Unmarshal(encoded, &p); err != nil {
 		return nil, dfs.Errorf(dfs.Unknown, "list workers", "",
 			"cannot decode the master's placement (%v): see its log", err)
 	}
+
 	policy, ok := policies.Lookup(p.Policy)
 	if !ok {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "list workers", "", "the cluster uses the placement policy %q, "+
 			"but this program has only %v: use a build that registers it", p.Policy, Names())
 	}
+
 	workers := make([]Worker, len(p.Workers))
 	tiers := make([]Tier, len(p.Workers))
 	for i, w := range p.Workers {
@@ -59,6 +63,7 @@ func (c *ringCache) get(version uint64, encoded []byte) (*Ring, error) {
 			Decommissioning: w.Decommissioning,
 		}
 	}
+
 	made := &sharedRing{*newRing(workers, policy), encoded}
 	if len(c.byVersion) >= maxRings {
 		for key, p := range c.byVersion {
@@ -67,6 +72,7 @@ func (c *ringCache) get(version uint64, encoded []byte) (*Ring, error) {
 			}
 		}
 	}
+
 	if _, old := c.byVersion[version]; old || len(c.byVersion) < maxRings {
 		c.byVersion[version] = weak.Make(made)
 	}

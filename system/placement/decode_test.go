@@ -19,6 +19,7 @@ func encodedPlacement(t *testing.T, n int) []byte {
 		p.Workers = append(p.Workers,
 			&pb.PlacedWorker{Id: fmt.Sprint("w", i), Address: fmt.Sprint("a:", i), CapacityBytes: int64(i)})
 	}
+
 	data, err := proto.Marshal(p)
 	if err != nil {
 		t.Fatal(err)
@@ -38,6 +39,7 @@ func TestRingsAreShared(t *testing.T) {
 		}
 		return r
 	}
+
 	data := encodedPlacement(t, 3)
 	a := get(7, data)
 	if w := a.workers[2]; len(a.workers) != 3 || w.ID != "w2" || w.Address != "a:2" ||
@@ -53,13 +55,16 @@ func TestRingsAreShared(t *testing.T) {
 	if _, err := c.get(8, []byte{0xff}); !dfs.IsKind(err, dfs.Unknown) {
 		t.Errorf("no placement: %v", err)
 	}
+
 	var kept []*Ring
 	for i := range 3 * maxRings {
 		kept = append(kept, get(uint64(10+i), encodedPlacement(t, 10+i)))
 	}
+
 	if len(c.byVersion) != maxRings {
 		t.Errorf("%d rings are remembered, the bound is %d", len(c.byVersion), maxRings)
 	}
+
 	runtime.KeepAlive(kept)
 	runtime.GC()
 	get(5, encodedPlacement(t, 5))

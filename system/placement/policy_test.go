@@ -23,16 +23,19 @@ func TestPolicies(t *testing.T) {
 		encoded, _ := proto.Marshal(p)
 		return Decode(1, encoded)
 	}
+
 	byBlock, _ := decode("")
 	byFile, _ := decode("whole-file")
 	for i := range uint32(100) {
 		file := dfs.FileVersion{Inode: dfs.InodeID(i)}
-		got, want := byFile.Rank(dfs.BlockID{File: file, Index: i}, 8), byBlock.First(dfs.BlockID{File: file})
+		got := byFile.Rank(dfs.BlockID{File: file, Index: i}, 8)
+		want := byBlock.First(dfs.BlockID{File: file})
 		if got[0].ID != want.ID || !got[7].Decommissioning {
 			t.Fatalf("block %d: the first worker is %s and the last %s, want %s and 0",
 				i, got[0].ID, got[7].ID, want.ID)
 		}
 	}
+
 	if _, err := decode("theirs"); err == nil || !strings.Contains(err.Error(), "registers it") {
 		t.Errorf("an unknown policy gave %v", err)
 	}

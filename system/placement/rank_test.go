@@ -17,6 +17,7 @@ func TestRankIsASort(t *testing.T) {
 		for i := range capacities {
 			capacities[i] = []int64{0, 1, 100, 100, 1 << 40}[r.IntN(5)]
 		}
+
 		live := NewRing(testWorkers(capacities...))
 		for i := range 20 {
 			b := testBlock(i)
@@ -24,10 +25,12 @@ func TestRankIsASort(t *testing.T) {
 			for at := range all {
 				all[at] = at
 			}
+
 			slices.SortFunc(all, func(x, y int) int {
 				return cmp.Or(cmp.Compare(live.score(y, b, blockSeed(b)), live.score(x, b, blockSeed(b))),
 					cmp.Compare(live.workers[x].ID, live.workers[y].ID))
 			})
+
 			for n := range len(all) + 2 {
 				got := live.Rank(b, n)
 				if len(got) != min(n, len(all)) {
@@ -40,21 +43,26 @@ func TestRankIsASort(t *testing.T) {
 					}
 				}
 			}
+
 			if live.First(b) != &live.workers[all[0]] {
 				t.Fatalf("seed %d, %v: first is %s", seed, b, live.First(b).ID)
 			}
+
 			ids, want := []dfs.WorkerID{"stranger"}, []dfs.WorkerID{}
 			for _, at := range all {
 				if r.IntN(2) == 0 {
 					want = append(want, live.workers[at].ID)
 				}
 			}
+
 			ids = append(ids, want...)
 			r.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
+
 			got := []dfs.WorkerID{}
 			for _, w := range live.RankOnly(b, ids) {
 				got = append(got, w.ID)
 			}
+
 			if !slices.Equal(got, want) {
 				t.Fatalf("seed %d, %v: of %v the order is %v, want %v", seed, b, ids, got, want)
 			}

@@ -98,6 +98,7 @@ func newRing(workers []Worker, p Policy) *Ring {
 			r.smallestBytes = bytes
 		}
 	}
+
 	if len(workers) >= minWorkersToCache {
 		r.cache = make([]atomic.Pointer[ranking], rankCacheSlots)
 	}
@@ -134,6 +135,7 @@ func (r *Ring) Union(other *Ring) *Ring {
 			}
 		}
 	}
+
 	if len(more) == 0 {
 		return r
 	}
@@ -194,7 +196,7 @@ type ranked struct {
 
 // before reports whether a ranks before b. Ties are broken by worker ID so that all clients agree.
 func (r *Ring) before(a, b ranked) bool {
-	return a.score > b.score || a.score == b.score && r.workers[a.index].ID < r.workers[b.index].ID
+	return a.score > b.score || (a.score == b.score && r.workers[a.index].ID < r.workers[b.index].ID)
 }
 
 // First returns the highest-ranked worker for b, or nil if the ring is empty. It does not allocate.
@@ -206,6 +208,7 @@ func (r *Ring) First(b dfs.BlockID) *Worker {
 			best = one
 		}
 	}
+
 	if best.index < 0 {
 		return nil
 	}
@@ -219,10 +222,12 @@ func (r *Ring) Rank(b dfs.BlockID, n int) []*Worker {
 	if r.cache == nil || n > maxCachedRank {
 		return r.computeRank(b, n)
 	}
+
 	slot := &r.cache[block%rankCacheSlots]
 	if known := slot.Load(); known != nil && known.block == b && known.n == n {
 		return known.workers
 	}
+
 	workers := r.computeRank(b, n)
 	slot.Store(&ranking{b, n, workers})
 	return workers
@@ -239,12 +244,14 @@ func (r *Ring) computeRank(b dfs.BlockID, n int) []*Worker {
 		if len(best) == n && (n == 0 || !r.before(one, best[n-1])) {
 			continue
 		}
+
 		at, _ := slices.BinarySearchFunc(best, one, func(have, want ranked) int {
 			if r.before(have, want) {
 				return -1
 			}
 			return 1
 		})
+
 		best = slices.Insert(best, at, one)
 		best = best[:min(len(best), n)]
 		if r.equalWeights && len(best) == n {
@@ -281,6 +288,7 @@ func (r *Ring) RankOnly(b dfs.BlockID, ids []dfs.WorkerID) []*Worker {
 			best = append(best, ranked{i, r.score(i, b, block)})
 		}
 	}
+
 	slices.SortFunc(best, func(a, b ranked) int {
 		if r.before(a, b) {
 			return -1

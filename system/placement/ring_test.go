@@ -35,10 +35,12 @@ func TestRingBalance(t *testing.T) {
 		for i := range blocks {
 			got[r.First(testBlock(i)).ID]++
 		}
+
 		total := int64(0)
 		for _, c := range capacities {
 			total += c
 		}
+
 		for i, w := range workers {
 			want := float64(blocks) * float64(capacities[i]) / float64(total)
 			if deviation := math.Abs(float64(got[w.ID])-want) / want; deviation > 0.05 {
@@ -69,6 +71,7 @@ func TestRingIgnoresListOrder(t *testing.T) {
 	r := NewRing(workers)
 	mixed := slices.Clone(workers)
 	rand.New(rand.NewPCG(1, 2)).Shuffle(len(mixed), func(i, j int) { mixed[i], mixed[j] = mixed[j], mixed[i] })
+
 	m := NewRing(mixed)
 	for i := range 2000 {
 		b := testBlock(i)
@@ -78,10 +81,12 @@ func TestRingIgnoresListOrder(t *testing.T) {
 				t.Fatalf("%v: rank %d is %s or %s", b, k, ranked[k].ID, other[k].ID)
 			}
 		}
+
 		n := i % 9
 		if some := r.Rank(b, n); !slices.Equal(some, ranked[:min(n, len(ranked))]) {
 			t.Fatalf("%v: the first %d are not the head of all", b, n)
 		}
+
 		ids := []dfs.WorkerID{workers[i%8].ID, "gone", workers[(i+3)%8].ID}
 		only := slices.DeleteFunc(slices.Clone(ranked), func(w *Worker) bool { return !slices.Contains(ids, w.ID) })
 		if got := r.RankOnly(b, ids); !slices.Equal(got, only) {
@@ -98,7 +103,8 @@ func TestRankCache(t *testing.T) {
 	r := NewRing(testWorkers(make([]int64, minWorkersToCache)...))
 	for range 2 {
 		for i := range 3 * rankCacheSlots / 2 {
-			b, n := testBlock(i), 3+i%2
+			b := testBlock(i)
+			n := 3 + i%2
 			if got, want := r.Rank(b, n), r.computeRank(b, n); !slices.Equal(got, want) {
 				t.Fatalf("%v: cached %v, recomputed %v", b, got, want)
 			}
@@ -143,15 +149,18 @@ func TestRingGrows(t *testing.T) {
 					others = append(others, w.ID)
 				}
 			}
+
 			if after.First(b).ID == workers[4].ID {
 				reserved++
 			}
+
 			for k, w := range before.Rank(b, 9) {
 				if w.ID != others[k] {
 					t.Fatalf("%v: rank %d was %s and is %s, though it did not change", b, k, w.ID, others[k])
 				}
 			}
 		}
+
 		if reserved < 200 {
 			t.Errorf("the new worker took %d of 5000 blocks", reserved)
 		}
@@ -163,6 +172,7 @@ func TestRingEdges(t *testing.T) {
 	if w := NewRing(nil).First(testBlock(1)); w != nil || len(NewRing(nil).Rank(testBlock(1), 3)) != 0 {
 		t.Errorf("an empty ring gives %v", w)
 	}
+
 	for _, workers := range [][]Worker{testWorkers(7), testWorkers(0, 0, 0), testWorkers(0, 1<<50)} {
 		r := NewRing(workers)
 		for i := range 200 {
@@ -172,6 +182,7 @@ func TestRingEdges(t *testing.T) {
 			}
 		}
 	}
+
 	twin := Worker{ID: "twin", Tiers: []Tier{{CapacityBytes: 1}}}
 	if got := NewRing([]Worker{twin, twin}).Rank(testBlock(1), 5); len(got) != 2 {
 		t.Errorf("two of one name: ranked %d", len(got))
@@ -198,11 +209,13 @@ func TestBlocksSpread(t *testing.T) {
 				same++
 			}
 		}
+
 		for id, n := range got {
 			if n < 1800 || n > 2200 {
 				t.Errorf("%s: %s has %d of 8000 blocks", name, id, n)
 			}
 		}
+
 		if same < 1800 || same > 2200 {
 			t.Errorf("%s: %d of 8000 neighbours share a worker, want about 2000", name, same)
 		}

@@ -97,6 +97,7 @@ func (p *ClusterPin) Observe(c dfs.Cluster) error {
 				return err
 			}
 		}
+
 		if p.current.CompareAndSwap(old, &pinned{c, ClusterToProto(c), formatCluster(c)}) {
 			if f := p.notify.Load(); f != nil {
 				(*f)(c)
@@ -242,6 +243,7 @@ func (r checkedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 			return m.Handler(srv, ctx, decode, interceptor)
 		}
 	}
+
 	for i, s := range desc.Streams {
 		checked.Streams[i].Handler = func(srv any, stream grpc.ServerStream) error {
 			if err := r.admit(stream.Context()); err != nil {

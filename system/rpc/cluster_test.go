@@ -22,6 +22,7 @@ func TestClusterPinFollowsOnlyLaterGenerations(t *testing.T) {
 func FuzzParseCluster(f *testing.F) {
 	f.Add(formatCluster(dfs.Cluster{ID: 7, Generation: 1 << 63}))
 	f.Add("0/1")
+
 	f.Fuzz(func(t *testing.T, text string) {
 		c, err := parseCluster(text)
 		if err != nil {

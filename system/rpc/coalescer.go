@@ -183,11 +183,13 @@ func (c *Coalescer) Do(ctx context.Context, caller *Caller, operation *pb.Operat
 	if inner := c.beginUnary(ctx); inner != nil {
 		return c.doUnary(ctx, inner, caller, operation)
 	}
+
 	b, position, err := c.join(ctx, caller, operation)
 	if err != nil {
 		c.slots.Release(1)
 		return nil, err
 	}
+
 	err = b.done.Wait(ctx)
 	c.leave(b)
 	if err != nil {
@@ -196,6 +198,7 @@ func (c *Coalescer) Do(ctx context.Context, caller *Caller, operation *pb.Operat
 	if b.err != nil {
 		return nil, b.err
 	}
+
 	result := b.results[position]
 	return result, ErrorFromProto(result.Error)
 }
@@ -207,32 +210,39 @@ func (c *Coalescer) join(ctx context.Context, caller *Caller, operation *pb.Oper
 	deadline, bounded := ctx.Deadline()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.closed {
 		return nil, 0, errClosed()
 	}
+
 	b := c.forming[caller]
 	if b == nil {
 		b = &callBatch{caller: caller, held: c.lingers(caller), done: c.h.NewEvent()}
-		if c.forming[caller] = b; b.held {
+		c.forming[caller] = b
+		if b.held {
 			c.lingering.held = append(c.lingering.held, b)
 		} else {
 			c.queue = append(c.queue, b)
 		}
 	}
+
 	b.callers++
 	position := len(b.operations)
 	b.operations = append(b.operations, operation)
 	if len(b.operations) >= c.cfg.BatchOperations {
 		delete(c.forming, caller)
 	}
+
 	if !bounded {
 		b.unbounded = true
 	} else if deadline.After(b.deadline) {
 		b.deadline = deadline
 	}
+
 	if c.lingers(caller) {
 		c.arrivedLocked(b)
 	}
+
 	c.startSenderLocked()
 	return b, position, nil
 }
@@ -241,7 +251,8 @@ func (c *Coalescer) join(ctx context.Context, caller *Caller, operation *pb.Oper
 func (c *Coalescer) leave(b *callBatch) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if b.callers--; c.lingers(b.caller) {
+	b.callers--
+	if c.lingers(b.caller) {
 		c.lingering.active--
 	}
 	if b.finished {
@@ -276,10 +287,12 @@ func (c *Coalescer) sendNext() bool {
 		c.failQueue(err)
 		return false
 	}
+
 	id, b, more := c.take(stream)
 	if b == nil {
 		return more
 	}
+
 	if err := stream.Send(c.message(id, b)); err != nil {
 		stream.cancel() // The receiver will fail the in-flight batches.
 	}
@@ -292,6 +305,7 @@ func (c *Coalescer) sendNext() bool {
 func (c *Coalescer) take(stream *callStream) (id uint64, b *callBatch, more bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.stream != stream {
 		return 0, nil, true
 	}
@@ -299,6 +313,7 @@ func (c *Coalescer) take(stream *callStream) (id uint64, b *callBatch, more bool
 		c.sending = false
 		return 0, nil, false
 	}
+
 	b = c.queue[0]
 	c.queue[0] = nil
 	c.queue = c.queue[1:]
@@ -308,6 +323,7 @@ func (c *Coalescer) take(stream *callStream) (id uint64, b *callBatch, more bool
 	if c.lingers(b.caller) {
 		b.sentAt = c.h.Now()
 	}
+
 	c.lastID++
 	c.inFlight[c.lastID] = b
 	if c.batchSent != nil {
@@ -325,6 +341,7 @@ func (c *Coalescer) message(id uint64, b *callBatch) *pb.OperationBatch {
 		TimeoutNs: int64(c.cfg.CallTimeout), Operations: b.operations, Consistency: b.caller.Consistency,
 		AnyMaster: b.caller.AnyMaster,
 	}
+
 	if !b.unbounded {
 		m.TimeoutNs = max(int64(b.deadline.Sub(c.h.Now())), 1) // The server rejects a timeout of zero.
 	}
@@ -344,6 +361,7 @@ func (c *Coalescer) Close() {
 	c.closed = true
 	stream, cancelUnary := c.stream, c.cancelUnary
 	c.mu.Unlock()
+
 	if cancelUnary != nil {
 		cancelUnary()
 	}

@@ -51,6 +51,7 @@ func (m *flakyMaster) Execute(context.Context, *pb.OperationBatch) (*pb.ResultBa
 func (m *flakyMaster) Stream(stream rpc.OperationStream) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
+
 	return rpc.ServeStream(m.h, &cutStream{stream, ctx}, 8, func(
 		ctx context.Context, b *pb.OperationBatch,
 	) *pb.ResultBatch {
@@ -59,6 +60,7 @@ func (m *flakyMaster) Stream(stream rpc.OperationStream) error {
 		if len(b.Operations) > 8 {
 			m.oversized++
 		}
+
 		m.acked[b.Session] = max(m.acked[b.Session], b.AckedBelow)
 		for i, op := range b.Operations {
 			path := op.GetGetStatus().GetPath()
@@ -66,6 +68,7 @@ func (m *flakyMaster) Stream(stream rpc.OperationStream) error {
 			results[i] = &pb.Result{Status: &pb.FileStatus{Path: path, Owner: b.Identity.GetUser()}}
 		}
 		m.mu.Unlock()
+
 		_ = m.h.Sleep(ctx, time.Duration(m.roll(3))*time.Millisecond)
 		if m.roll(40) == 0 {
 			m.breaks.Add(1)
@@ -93,6 +96,7 @@ func (s *cutStream) Recv() (*pb.OperationBatch, error) {
 		b, err := s.OperationStream.Recv()
 		got <- received{b, err}
 	}()
+
 	select {
 	case r := <-got:
 		return r.b, r.err
@@ -109,6 +113,7 @@ func startFlaky(t *testing.T, seed uint64) (*flakyMaster, pb.MetadataClient) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	pb.RegisterMetadataServer(server, m)
 	server.Serve()
 	conn, err := h.Dial(server.Addr())
@@ -143,10 +148,12 @@ func TestCoalescerProperty(t *testing.T) {
 					if rnd.IntN(10) == 0 {
 						timeout = time.Duration(rnd.IntN(3000)) * time.Microsecond
 					}
+
 					ctx, cancel := context.WithTimeout(context.Background(), timeout)
 					who := callers[rnd.IntN(2)]
 					r, err := c.Do(ctx, who, statOf(path))
 					cancel()
+
 					switch {
 					case err == nil:
 						answered.Add(1)
@@ -167,6 +174,7 @@ func TestCoalescerProperty(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		t.Logf("seed %d: %d answered, %d broken by %d breaks, %d gave up",
 			seed, answered.Load(), broken.Load(), m.breaks.Load(), gaveUp.Load())
@@ -174,9 +182,11 @@ func TestCoalescerProperty(t *testing.T) {
 			t.Errorf("%d batches over the bound, %d breaks, %d broken, %d answered",
 				m.oversized, m.breaks.Load(), broken.Load(), answered.Load())
 		}
+
 		m.mu.Lock()
 		m.calm = true
 		m.mu.Unlock()
+
 		for i := range 100 { // Send more than QueueOperations, which would block if capacity had leaked.
 			ctx := testContext(t)
 			if _, err := c.Do(ctx, callers[0], statOf(fmt.Sprint("/after/", i))); err != nil &&
@@ -196,7 +206,9 @@ func TestMalformedOperation(t *testing.T) {
 	stub, _ := start(t, m)
 	c := rpc.NewCoalescer(h, stub, rpc.CoalescerConfig{})
 	defer c.Close()
-	ctx, who := testContext(t), caller("ann")
+
+	ctx := testContext(t)
+	who := caller("ann")
 	var wg sync.WaitGroup
 	for i := range 30 {
 		wg.Go(func() {
@@ -204,6 +216,7 @@ func TestMalformedOperation(t *testing.T) {
 			if i%10 == 0 {
 				path = "/bad\xff"
 			}
+
 			for range 200 {
 				_, err := c.Do(ctx, who, statOf(path))
 				switch {
@@ -222,10 +235,12 @@ func TestMalformedOperation(t *testing.T) {
 			t.Error("a good operation never got through")
 		})
 	}
+
 	wg.Wait()
 	if _, err := c.Do(ctx, caller("\xff"), statOf("/good")); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("a bad identity: %v", err)
 	}
+
 	if _, err := c.Call(ctx, &pb.OperationBatch{
 		TimeoutNs: 1, Operations: []*pb.Operation{statOf("/\xff")},
 	}); !dfs.IsKind(err, dfs.InvalidArgument) {
@@ -239,20 +254,25 @@ func TestCallDetectsPausedMaster(t *testing.T) {
 	h := host.NewReal()
 	hung := make(chan struct{})
 	defer close(hung)
+
 	m := &echoMaster{h: h, inFlight: 4, delay: func(*pb.OperationBatch) time.Duration { <-hung; return 0 }}
 	stub, _ := start(t, m)
 	c := rpc.NewCoalescer(h, stub, rpc.CoalescerConfig{ProbeInterval: 150 * time.Millisecond})
 	defer c.Close()
+
 	call := &pb.OperationBatch{TimeoutNs: int64(time.Minute), Operations: []*pb.Operation{statOf("/a")}}
 	slow, cancel := context.WithTimeout(context.Background(), 900*time.Millisecond)
 	defer cancel()
+
 	if _, err := c.Call(slow, call); !dfs.IsKind(err, dfs.DeadlineExceeded) {
 		t.Errorf("a slow master: %v, want the caller's own deadline", err)
 	}
+
 	m.paused.Store(true)
 	if _, err := c.Call(testContext(t), call); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("a paused master: %v, want unavailable", err)
 	}
+
 	ended, cancel2 := context.WithCancel(context.Background())
 	cancel2()
 	if _, err := c.Call(ended, call); !dfs.IsKind(err, dfs.Canceled) {
@@ -274,10 +294,12 @@ func TestErrorsAreEncodable(t *testing.T) {
 		if _, failed := proto.Marshal(batch); failed != nil {
 			t.Errorf("%q: %v", err, failed)
 		}
+
 		got := rpc.FromStatus(rpc.ToStatus(err))
 		if dfs.KindOf(got) != dfs.KindOf(err) || !utf8.ValidString(got.Error()) {
 			t.Errorf("%q: came back as %q", err, got)
 		}
+
 		s, _ := status.FromError(rpc.ToStatus(err))
 		if _, failed := proto.Marshal(s.Proto()); failed != nil {
 			t.Errorf("%q: %v", err, failed)
@@ -294,16 +316,19 @@ func TestServeStreamRequiresTimeouts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i, timeout := range []int64{0, -1, int64(time.Minute)} {
 		if err := stream.Send(&pb.OperationBatch{
 			BatchId: uint64(i), TimeoutNs: timeout, Operations: []*pb.Operation{statOf("/a")},
 		}); err != nil {
 			t.Fatal(err)
 		}
+
 		answer, err := stream.Recv()
 		if err != nil || answer.BatchId != uint64(i) {
 			t.Fatalf("batch %d: %v, %v", i, answer, err)
 		}
+
 		if refused := dfs.IsKind(rpc.ErrorFromProto(answer.Error), dfs.InvalidArgument); refused != (timeout <= 0) {
 			t.Errorf("a timeout of %d: %v", timeout, answer.Error)
 		}

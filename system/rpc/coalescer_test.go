@@ -47,11 +47,13 @@ func (m *echoMaster) answer(ctx context.Context, b *pb.OperationBatch) *pb.Resul
 	for n := int64(len(b.Operations)); n > m.largest.Load(); {
 		m.largest.Store(n)
 	}
+
 	if m.delay != nil {
 		if err := m.h.Sleep(ctx, m.delay(b)); err != nil {
 			return &pb.ResultBatch{Error: rpc.ErrorToProto(err)}
 		}
 	}
+
 	results := make([]*pb.Result, len(b.Operations))
 	for i, op := range b.Operations {
 		results[i] = m.result(b, op)
@@ -78,8 +80,10 @@ func start(tb testing.TB, m *echoMaster) (pb.MetadataClient, host.Server) {
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	pb.RegisterMetadataServer(server, m)
 	server.Serve()
+
 	pool := rpc.NewPool(h, 0)
 	tb.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
@@ -87,6 +91,7 @@ func start(tb testing.TB, m *echoMaster) (pb.MetadataClient, host.Server) {
 		_ = pool.Close()
 		server.Stop(ctx)
 	})
+
 	conn, err := pool.Get(server.Addr())
 	if err != nil {
 		tb.Fatal(err)
@@ -116,6 +121,7 @@ func TestCoalescerMatchesResponses(t *testing.T) {
 	stub, _ := start(t, m)
 	c := rpc.NewCoalescer(h, stub, rpc.CoalescerConfig{BatchOperations: 16})
 	defer c.Close()
+
 	ctx := testContext(t)
 	callers := []*rpc.Caller{caller("ann"), caller("bob"), caller("eve")}
 	var wg sync.WaitGroup
@@ -132,6 +138,7 @@ func TestCoalescerMatchesResponses(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	if got := m.largest.Load(); got > 16 {
 		t.Errorf("a batch of %d operations left, the bound is 16", got)
@@ -150,6 +157,7 @@ func TestCoalescerKeepsCallersTogether(t *testing.T) {
 	stub, _ := start(t, m)
 	c := rpc.NewCoalescer(h, stub, rpc.CoalescerConfig{})
 	defer c.Close()
+
 	ctx := testContext(t)
 	ann := caller("ann")
 	var wg sync.WaitGroup
@@ -163,6 +171,7 @@ func TestCoalescerKeepsCallersTogether(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	if n := m.batches.Load(); n > 2*rounds {
 		t.Errorf("%d batches for %d rounds of %d callers: most should leave together", n, rounds, callers)
@@ -191,6 +200,7 @@ func TestCoalescerBrokenStream(t *testing.T) {
 	stub, server := start(t, m)
 	c := rpc.NewCoalescer(h, stub, rpc.CoalescerConfig{})
 	defer c.Close()
+
 	ctx := testContext(t)
 	var wg sync.WaitGroup
 	for range 20 {
@@ -200,9 +210,11 @@ func TestCoalescerBrokenStream(t *testing.T) {
 			}
 		})
 	}
+
 	for m.batches.Load() == 0 {
 		time.Sleep(time.Millisecond)
 	}
+
 	stopNow, cancel := context.WithCancel(context.Background())
 	cancel()
 	server.Stop(stopNow)
@@ -212,10 +224,12 @@ func TestCoalescerBrokenStream(t *testing.T) {
 	if err != nil {
 		t.Skipf("the port was taken meanwhile: %v", err)
 	}
+
 	m2 := &echoMaster{h: h, inFlight: 4}
 	pb.RegisterMetadataServer(second, m2)
 	second.Serve()
 	defer second.Stop(stopNow)
+
 	for {
 		_, err := c.Do(ctx, caller("ann"), statOf("/a"))
 		if err == nil {
@@ -237,6 +251,7 @@ func TestCoalescerCallerGivesUp(t *testing.T) {
 	stub, _ := start(t, m)
 	c := rpc.NewCoalescer(h, stub, rpc.CoalescerConfig{QueueOperations: 2})
 	defer c.Close()
+
 	who := caller("ann")
 	for range 2 {
 		short, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
@@ -245,11 +260,14 @@ func TestCoalescerCallerGivesUp(t *testing.T) {
 		}
 		cancel()
 	}
+
 	full, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
 	defer cancel()
+
 	if _, err := c.Do(full, who, statOf("/b")); !dfs.IsKind(err, dfs.DeadlineExceeded) {
 		t.Errorf("got %v at the bound, want to wait until the deadline", err)
 	}
+
 	close(release)
 	if _, err := c.Do(testContext(t), who, statOf("/c")); err != nil {
 		t.Errorf("after the queue drained: %v", err)
@@ -268,9 +286,11 @@ func TestCoalescerClose(t *testing.T) {
 			t.Errorf("got %v in flight, want canceled", err)
 		}
 	})
+
 	for m.batches.Load() == 0 {
 		time.Sleep(time.Millisecond)
 	}
+
 	c.Close()
 	wg.Wait()
 	if _, err := c.Do(testContext(t), caller("ann"), statOf("/a")); !dfs.IsKind(err, dfs.Canceled) {
@@ -286,11 +306,14 @@ func TestCoalescerPausedServer(t *testing.T) {
 	stub, _ := start(t, m)
 	c := rpc.NewCoalescer(h, stub, rpc.CoalescerConfig{ProbeInterval: 20 * time.Millisecond})
 	defer c.Close()
+
 	slow, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
 	defer cancel()
+
 	if _, err := c.Do(slow, caller("ann"), statOf("/a")); !dfs.IsKind(err, dfs.DeadlineExceeded) {
 		t.Errorf("a slow server: got %v, want the caller's own deadline", err)
 	}
+
 	m.paused.Store(true)
 	if _, err := c.Do(testContext(t), caller("ann"), statOf("/a")); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("a paused server: got %v, want unavailable", err)
@@ -310,12 +333,15 @@ func benchmarkStatus(b *testing.B, tasks int, call func(pb.MetadataClient, host.
 	stub, _ := start(b, &echoMaster{h: h, inFlight: 16})
 	do, stop := call(stub, h)
 	defer stop()
+
 	if err := do("/warm"); err != nil {
 		b.Fatal(err)
 	}
+
 	b.ReportAllocs()
 	cpu := cpuTime()
 	b.ResetTimer()
+
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	for range tasks {
@@ -328,6 +354,7 @@ func benchmarkStatus(b *testing.B, tasks int, call func(pb.MetadataClient, host.
 			}
 		})
 	}
+
 	wg.Wait()
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "ops/s")
 	b.ReportMetric(float64(b.N)/(cpuTime()-cpu).Seconds(), "ops/cpu-s")

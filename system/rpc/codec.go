@@ -82,12 +82,14 @@ func marshalPage(whole proto.Message, head vtMessage, data []byte, owner *PageBu
 	if len(data) < copyBelowBytes || len(whole.ProtoReflect().GetUnknown()) > 0 {
 		return plain.Marshal(whole)
 	}
+
 	const tagAndLengthBytes = 12
 	size := head.SizeVT()
 	out := make([]byte, size, size+tagAndLengthBytes)
 	if _, err := head.MarshalToSizedBufferVT(out); err != nil {
 		return nil, err
 	}
+
 	out = protowire.AppendTag(out, dataField, protowire.BytesType)
 	out = protowire.AppendVarint(out, uint64(len(data)))
 	return mem.BufferSlice{mem.SliceBuffer(out), shareWithGRPC(data, owner)}, nil
@@ -127,15 +129,18 @@ func unmarshalPage(in mem.BufferSlice, m proto.Message, data *[]byte, buffer **P
 	if !ok {
 		return plain.Unmarshal(in, m)
 	}
+
 	if err := proto.Unmarshal(prefix[:headLength], m); err != nil {
 		return err
 	}
+
 	if buffer == nil {
 		*data = make([]byte, total-dataStart)
 	} else {
 		*buffer = NewPageBuffer(total - dataStart)
 		*data = (*buffer).Bytes()
 	}
+
 	copyFrom(*data, in, dataStart)
 	return nil
 }
@@ -150,9 +155,11 @@ func unmarshalFrames(in mem.BufferSlice, m *ReadPage) error {
 	if !ok {
 		return plain.Unmarshal(in, m.ReadResponse)
 	}
+
 	if err := proto.Unmarshal(prefix[:headLength], m.ReadResponse); err != nil {
 		return err
 	}
+
 	in.Ref()
 	m.frames, m.start = append(m.frames, in...), dataStart
 	return nil
@@ -168,6 +175,7 @@ func findData(prefix []byte, total int) (headLength, dataStart int, ok bool) {
 		if tagLength < 0 {
 			return 0, 0, false
 		}
+
 		if number == dataField && kind == protowire.BytesType {
 			length, n := protowire.ConsumeVarint(prefix[at+tagLength:])
 			start := at + tagLength + n
@@ -176,6 +184,7 @@ func findData(prefix []byte, total int) (headLength, dataStart int, ok bool) {
 			}
 			return at, start, true
 		}
+
 		valueLength := protowire.ConsumeFieldValue(number, kind, prefix[at+tagLength:])
 		if valueLength < 0 {
 			return 0, 0, false

@@ -40,10 +40,12 @@ func TestCodecIsProtobuf(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var plain pb.WriteRequest
 		if err := proto.Unmarshal(out.Materialize(), &plain); err != nil || !proto.Equal(want, &plain) {
 			t.Errorf("%d bytes: protobuf does not read what the codec wrote (%v)", n, err)
 		}
+
 		wire, _ := proto.Marshal(want)
 		for _, cut := range []int{1, 7, 16 << 10, len(wire)} {
 			if cut < 16<<10 && n > 64<<10 {
@@ -71,10 +73,12 @@ func TestCodecSharesData(t *testing.T) {
 	if len(out) != 2 || &out[1].ReadOnlyData()[0] != &buffer.Bytes()[0] {
 		t.Fatal("the data was copied")
 	}
+
 	buffer.Free()
 	if !bytes.Equal(out[1].ReadOnlyData(), pattern(1<<20)) {
 		t.Fatal("the data changed while gRPC held it")
 	}
+
 	out.Free()
 	if got := buffer.refs.Load(); got != 0 {
 		t.Fatalf("%d references are left", got)
@@ -105,12 +109,15 @@ func FuzzCodecUnmarshal(f *testing.F) {
 		f.Add(append(wire, wire...), 3)
 		f.Add(append(wire, 0xf8, 0x07, 0x01), 300)
 	}
+
 	f.Fuzz(func(t *testing.T, wire []byte, cut int) {
 		in := framed(wire, max(cut, 1))
 		var want pb.WriteRequest
 		wantErr := plain.Unmarshal(in, &want)
-		page, unpaged := NewWritePage(), &pb.WriteRequest{}
+		page := NewWritePage()
+		unpaged := &pb.WriteRequest{}
 		defer page.Free()
+
 		for _, got := range []proto.Message{page, unpaged} {
 			err := pageCodec{}.Unmarshal(in, got)
 			if (err == nil) != (wantErr == nil) {
@@ -120,13 +127,16 @@ func FuzzCodecUnmarshal(f *testing.F) {
 				t.Fatalf("%T: got %v, the plain codec says %v", got, got, &want)
 			}
 		}
+
 		if wantErr != nil {
 			return
 		}
+
 		out, err := pageCodec{}.Marshal(page)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var back pb.WriteRequest
 		if err := proto.Unmarshal(out.Materialize(), &back); err != nil || !same(&back, &want) {
 			t.Fatalf("written again: %v, %v; want %v", err, &back, &want)
@@ -150,12 +160,17 @@ func TestPagesInFrames(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, cut := range []int{5, 2000, 16 << 10, len(wire) + 1} {
 			if cut < 2000 && n > 64<<10 {
 				continue
 			}
-			page, pool, frames := NewReadPage(), &countedPool{}, 0
+
+			page := NewReadPage()
+			pool := &countedPool{}
+			frames := 0
 			page.InFrames = true
+
 			for range 2 { // The second round reuses the page.
 				var in mem.BufferSlice
 				for _, piece := range framed(wire, cut) {
@@ -165,21 +180,25 @@ func TestPagesInFrames(t *testing.T) {
 					}
 					in = append(in, mem.NewBuffer(&bytes, pool))
 				}
+
 				if err := (pageCodec{}).Unmarshal(in, page); err != nil {
 					t.Fatal(err)
 				}
+
 				in.Free() // gRPC frees its buffers after Unmarshal.
 				got := bytes.Join(page.Pieces(nil), nil)
 				if !bytes.Equal(got, want.Data) || page.Offset != want.Offset ||
 					page.Crc32C != want.Crc32C || !page.Cached {
 					t.Fatalf("%d bytes cut by %d: %d bytes, %v", n, cut, len(got), page.Offset)
 				}
+
 				for _, piece := range page.Pieces(nil) {
 					if len(piece) == 0 {
 						t.Errorf("%d bytes cut by %d: an empty piece", n, cut)
 					}
 				}
 			}
+
 			page.Free()
 			page.Free()
 			if pool.back != frames || len(page.Pieces(nil)) != 0 {

@@ -12,6 +12,7 @@ func StatusToProto(s *dfs.FileStatus) *pb.FileStatus {
 	if s == nil {
 		return nil
 	}
+
 	return &pb.FileStatus{
 		Id: uint64(s.ID), Path: string(s.Path), Type: pb.FileType(s.Type), Length: s.Length, BlockSize: s.BlockSize,
 		Version: s.Version, Completed: s.Completed, Mode: s.Mode, Owner: s.Owner, Group: s.Group,
@@ -31,6 +32,7 @@ func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 	if m == nil {
 		return nil
 	}
+
 	path := dfs.Path(m.Path)
 	s := &dfs.FileStatus{
 		ID: dfs.InodeID(m.Id), Path: path, Name: path.Name(), Type: dfs.FileType(m.Type), Length: m.Length,
@@ -43,6 +45,7 @@ func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 		Unpublished: m.Unpublished, Unreadable: m.Unreadable, HotReplicas: m.HotReplicas, Links: max(int(m.Links), 1),
 		Target: string(m.Target), Token: string(m.Token),
 	}
+
 	if m.ChangeTime != 0 {
 		s.ChangeTime = time.Unix(0, m.ChangeTime).UTC()
 	}

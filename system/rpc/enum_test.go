@@ -30,6 +30,7 @@ func TestEnumsMatch(t *testing.T) {
 			}
 		}
 	}
+
 	if got := dfs.Kind(pb.ErrorKind_ERROR_KIND_STALE); got != dfs.Stale {
 		t.Errorf("the protocol's last error kind is %v in package dfs, want %v", got, dfs.Stale)
 	}

@@ -53,11 +53,13 @@ func ToStatus(err error) error {
 	if _, isStatus := err.(interface{ GRPCStatus() *status.Status }); isStatus {
 		return err
 	}
+
 	message := ErrorToProto(err)
 	code, known := codeOfKind[dfs.Kind(message.Kind)]
 	if !known {
 		code = codes.Unknown
 	}
+
 	s := status.New(code, validUTF8(err.Error()))
 	if detailed, failed := s.WithDetails(message); failed == nil {
 		s = detailed
@@ -98,14 +100,17 @@ func FromStatus(err error) error {
 	if err == nil {
 		return nil
 	}
+
 	var known *dfs.Error
 	if errors.As(err, &known) {
 		return err
 	}
+
 	s, isStatus := status.FromError(err)
 	if !isStatus {
 		return fromLocal(err)
 	}
+
 	for _, detail := range s.Details() {
 		if message, ok := detail.(*pb.Error); ok {
 			decoded := decodeError(message)
@@ -113,6 +118,7 @@ func FromStatus(err error) error {
 			return decoded
 		}
 	}
+
 	fault, ok := transportFaults[s.Code()]
 	if !ok {
 		fault = transportFault{dfs.Unknown, "this is a server error: see its log"}
@@ -138,10 +144,12 @@ func ErrorToProto(err error) *pb.Error {
 	if err == nil {
 		return nil
 	}
+
 	var e *dfs.Error
 	if !errors.As(err, &e) {
 		return &pb.Error{Kind: pb.ErrorKind(dfs.KindOf(err)), Detail: validUTF8(err.Error())}
 	}
+
 	return &pb.Error{
 		Kind: pb.ErrorKind(e.Kind), Op: validUTF8(e.Op), Path: validUTF8(e.Path), Detail: validUTF8(e.Detail),
 		Leader: validUTF8(e.Leader),

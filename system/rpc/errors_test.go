@@ -28,6 +28,7 @@ func TestErrorRoundTrip(t *testing.T) {
 		if !errors.As(got, &e) {
 			t.Fatalf("%v: got %T", kind, got)
 		}
+
 		bare := *e
 		bare.Err = nil
 		if bare != *want {
@@ -52,6 +53,7 @@ func TestTransportErrors(t *testing.T) {
 		{context.Canceled, dfs.Canceled},
 		{io.ErrUnexpectedEOF, dfs.Unknown},
 	}
+
 	for _, tt := range tests {
 		got := rpc.FromStatus(tt.err)
 		if dfs.KindOf(got) != tt.want || dfs.DetailOf(got) == "" {
@@ -61,6 +63,7 @@ func TestTransportErrors(t *testing.T) {
 			t.Errorf("%v: the cause is lost", tt.err)
 		}
 	}
+
 	if rpc.FromStatus(nil) != nil || rpc.ToStatus(nil) != nil || rpc.ErrorToProto(nil) != nil ||
 		rpc.ErrorFromProto(nil) != nil {
 		t.Error("nil was converted to an error")
@@ -79,6 +82,7 @@ func TestStatusRoundTrip(t *testing.T) {
 			fill(t, f, v.Type().Field(i).Name)
 		}
 	}
+
 	want.Located = false // Located is set by the client, and is not part of the message.
 	if got := rpc.StatusFromProto(rpc.StatusToProto(want)); !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
@@ -112,6 +116,7 @@ func TestPool(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if again, _ := p.Get("127.0.0.1:1"); again != a {
 		t.Error("the connection is not shared")
 	}
@@ -121,6 +126,7 @@ func TestPool(t *testing.T) {
 	if _, err := p.Get("127.0.0.1:3"); !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("over the bound: got %v", err)
 	}
+
 	p.Drop("127.0.0.1:2")
 	if _, err := p.Get("127.0.0.1:3"); err != nil {
 		t.Errorf("after Drop: %v", err)
@@ -156,6 +162,7 @@ func dataStub(tb testing.TB) pb.DataClient {
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	pb.RegisterDataServer(server, pageServer{})
 	server.Serve()
 	conn, err := h.Dial(server.Addr())
@@ -178,6 +185,7 @@ func TestPagesOverGRPC(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		page := rpc.NewReadPage()
 		for n := int64(0); ; n++ {
 			err := stream.RecvMsg(page)
@@ -205,12 +213,14 @@ func BenchmarkPageStream(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
+
 			page := rpc.NewReadPage()
 			for range b.N {
 				if err := stream.RecvMsg(page); err != nil {
 					b.Fatal(err)
 				}
 			}
+
 			page.Free()
 			b.ReportMetric((cpuTime()-cpu).Seconds()/(float64(b.N)/1000), "cpu-s/GB")
 		})

@@ -37,6 +37,7 @@ func TestCodecKeepsEveryField(t *testing.T) {
 		setAllFields(read)
 		setAllFields(write)
 		read.Data, write.Data = pattern(size), pattern(size)
+
 		for _, want := range []proto.Message{
 			read, write, &ReadPage{ReadResponse: read}, &WritePage{WriteRequest: write},
 		} {
@@ -70,6 +71,7 @@ func TestPageBufferSizes(t *testing.T) {
 		if len(b.Bytes()) != n || cap(b.Bytes()) != n {
 			t.Errorf("%d bytes: length %d, capacity %d", n, len(b.Bytes()), cap(b.Bytes()))
 		}
+
 		b.Ref()
 		b.Free()
 		b.Truncate(n / 2)
@@ -78,6 +80,7 @@ func TestPageBufferSizes(t *testing.T) {
 		}
 		b.Free()
 	}
+
 	var none *PageBuffer
 	none.Free()
 }

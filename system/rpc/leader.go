@@ -52,9 +52,11 @@ func (f *LeaderFinder) Masters() (addresses []string, leader int) {
 func (f *LeaderFinder) Failed(address, hint string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if f.addresses[f.leader] != address {
 		return
 	}
+
 	if hint != "" && hint != address {
 		if !slices.Contains(f.addresses, hint) && len(f.addresses) < f.limit {
 			f.addresses = append(f.addresses, hint)
@@ -64,7 +66,9 @@ func (f *LeaderFinder) Failed(address, hint string) {
 			return
 		}
 	}
-	if f.cursor = (f.cursor + 1) % len(f.addresses); f.cursor == f.leader {
+
+	f.cursor = (f.cursor + 1) % len(f.addresses)
+	if f.cursor == f.leader {
 		f.cursor = (f.cursor + 1) % len(f.addresses)
 	}
 	f.leader = f.cursor

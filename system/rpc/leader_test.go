@@ -19,13 +19,16 @@ func TestLeaderFinder(t *testing.T) {
 		{"a", "b", "b"},
 		{"b", "", "c"}, // b is not tried twice in a row.
 	} {
-		if f.Failed(s.failed, s.hint); f.Leader() != s.want {
+		f.Failed(s.failed, s.hint)
+		if f.Leader() != s.want {
 			t.Fatalf("step %d: the leader is %s, want %s", i, f.Leader(), s.want)
 		}
 	}
+
 	for i := range 100 {
 		f.Failed(f.Leader(), strings.Repeat("x", i+1))
 	}
+
 	if addresses, _ := f.Masters(); len(addresses) != 3+maxHintedMasters {
 		t.Errorf("%d masters are known, want %d", len(addresses), 3+maxHintedMasters)
 	}

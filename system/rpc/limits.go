@@ -52,12 +52,16 @@ func measure(wire []byte, d protoreflect.MessageDescriptor, depth int, budget *i
 		} else if kind == protowire.StartGroupType { // The protocol has no groups, which can nest.
 			return errTooComplex
 		}
+
 		size := protowire.ConsumeFieldValue(number, kind, wire[n:])
 		if size < 0 {
 			return protowire.ParseError(size)
 		}
-		value, field := wire[n:n+size], d.Fields().ByNumber(number)
+
+		value := wire[n : n+size]
+		field := d.Fields().ByNumber(number)
 		wire = wire[n+size:]
+
 		switch {
 		case field == nil:
 		case kind == protowire.BytesType && field.Message() != nil:
@@ -71,6 +75,7 @@ func measure(wire []byte, d protoreflect.MessageDescriptor, depth int, budget *i
 			*budget -= elementBytes
 		}
 	}
+
 	if *budget < 0 || depth == 0 {
 		return errTooComplex
 	}

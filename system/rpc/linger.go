@@ -56,7 +56,9 @@ func (c *Coalescer) arrivedLocked(b *callBatch) {
 	if !b.held {
 		return
 	}
-	switch g.waiting++; {
+
+	g.waiting++
+	switch {
 	case late:
 		c.giveUpLocked()
 	case g.waiting >= g.target || g.credit < 0:
@@ -89,7 +91,8 @@ func (c *Coalescer) remainingLocked(now time.Time) time.Duration {
 func (c *Coalescer) linger(ctx context.Context, rest time.Duration) {
 	for c.h.Sleep(ctx, rest) == nil {
 		c.mu.Lock()
-		if rest = c.remainingLocked(c.h.Now()); rest <= 0 && ctx.Err() == nil {
+		rest = c.remainingLocked(c.h.Now())
+		if rest <= 0 && ctx.Err() == nil {
 			c.giveUpLocked()
 			c.startSenderLocked()
 		}
@@ -109,9 +112,11 @@ func (c *Coalescer) releaseLocked() {
 	for _, b := range g.held {
 		b.held = false
 	}
+
 	c.queue = append(c.queue, g.held...)
 	clear(g.held)
-	if g.held, g.waiting = g.held[:0], 0; g.end != nil {
+	g.held, g.waiting = g.held[:0], 0
+	if g.end != nil {
 		g.end()
 		g.end = nil
 	}
@@ -120,7 +125,8 @@ func (c *Coalescer) releaseLocked() {
 // respondedLocked updates the round-trip estimate when a batch of mutations finishes.
 func (c *Coalescer) respondedLocked(b *callBatch) {
 	g := &c.lingering
-	if g.last = c.h.Now(); !b.sentAt.IsZero() {
+	g.last = c.h.Now()
+	if !b.sentAt.IsZero() {
 		g.roundTrip += (min(max(g.last.Sub(b.sentAt), 0), c.cfg.Linger) - g.roundTrip) / 4
 	}
 }

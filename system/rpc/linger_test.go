@@ -30,7 +30,9 @@ func threads(
 	t *testing.T, h host.Host, c *Coalescer, who *Caller, times int, pauses ...func() time.Duration,
 ) (took []time.Duration, longest time.Duration) {
 	t.Helper()
-	ctx, began, all := context.Background(), h.Now(), host.NewGroup(h, 0)
+	ctx := context.Background()
+	began := h.Now()
+	all := host.NewGroup(h, 0)
 	took = make([]time.Duration, len(pauses))
 	for i, pause := range pauses {
 		_ = all.Go(ctx, "thread", func() error {
@@ -46,6 +48,7 @@ func threads(
 			return nil
 		})
 	}
+
 	if err := all.Wait(ctx); err != nil {
 		t.Error(err)
 	}
@@ -95,6 +98,7 @@ func TestLingeringCostsLittle(t *testing.T) {
 				took[i], longest[i] = all[0], wait
 			})
 		}
+
 		if float64(took[1]) > tt.slower*float64(took[0]) || longest[1] > longest[0]+DefaultLinger {
 			t.Errorf("%s: a thread takes %v in place of %v, and a mutation up to %v in place of %v",
 				name, took[1], took[0], longest[1], longest[0])
@@ -116,6 +120,7 @@ func TestHeldBatchesFinish(t *testing.T) {
 		withCoalescer(t, m, CoalescerConfig{Linger: DefaultLinger}, func(h host.Host, c *Coalescer) {
 			who, pause := &Caller{Session: 1}, func() time.Duration { return commit / 10 }
 			threads(t, h, c, who, 50, pause, pause, pause)
+
 			before := len(m.sizes)
 			h.Go("closer", func() {
 				if _ = h.Sleep(context.Background(), commit/8); len(m.sizes) != before {
@@ -125,8 +130,10 @@ func TestHeldBatchesFinish(t *testing.T) {
 					c.Close()
 				}
 			})
+
 			ctx, cancel := h.WithTimeout(context.Background(), tt.deadline)
 			defer cancel()
+
 			_, err := c.Do(ctx, who, stat("/last"))
 			_ = h.Sleep(context.Background(), DefaultLinger)
 			if (err == nil) != (tt.want == dfs.Unknown) || dfs.KindOf(err) != tt.want ||

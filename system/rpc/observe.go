@@ -38,6 +38,7 @@ func (r observedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 			return reply, err
 		}
 	}
+
 	for i, s := range desc.Streams {
 		observed.Streams[i].Handler = func(srv any, stream grpc.ServerStream) error {
 			ctx, done := r.observe(stream.Context(), desc.ServiceName, s.StreamName)

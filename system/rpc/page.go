@@ -43,6 +43,7 @@ func NewPageBuffer(length int) *PageBuffer {
 	default:
 		b = &PageBuffer{memory: make([]byte, length)}
 	}
+
 	b.refs.Store(1)
 	b.data = b.memory[:length:length]
 	return b
@@ -66,12 +67,14 @@ func (b *PageBuffer) Free() {
 	if b == nil {
 		return
 	}
+
 	switch refs := b.refs.Add(-1); {
 	case refs > 0:
 		return
 	case refs < 0:
 		panic("rpc: page buffer freed twice")
 	}
+
 	b.data = nil
 	switch len(b.memory) {
 	case smallBufferBytes:
@@ -99,6 +102,7 @@ func (p *ReadPage) Pieces(to [][]byte) [][]byte {
 	if len(p.Data) > 0 {
 		return append(to, p.Data)
 	}
+
 	skip := p.start
 	for _, frame := range p.frames {
 		piece := frame.ReadOnlyData()
@@ -128,7 +132,9 @@ func (p *ReadPage) Free() {
 	p.Buffer.Free()
 	p.frames.Free()
 	clear(p.frames)
-	p.Buffer, p.Data, p.frames = nil, nil, p.frames[:0]
+	p.Buffer = nil
+	p.Data = nil
+	p.frames = p.frames[:0]
 }
 
 // Free releases the data. The page can then be reused.

@@ -30,12 +30,14 @@ func (c plainCodec) Marshal(v any) (mem.BufferSlice, error) {
 	if !ok {
 		return c.CodecV2.Marshal(v)
 	}
+
 	size := m.SizeVT()
 	if mem.IsBelowBufferPoolingThreshold(size) {
 		out := make([]byte, size)
 		_, err := m.MarshalToSizedBufferVT(out)
 		return mem.BufferSlice{mem.SliceBuffer(out)}, err
 	}
+
 	pool := mem.DefaultBufferPool()
 	out := pool.Get(size)
 	if _, err := m.MarshalToSizedBufferVT((*out)[:size]); err != nil {
@@ -51,11 +53,14 @@ func (c plainCodec) Unmarshal(in mem.BufferSlice, v any) error {
 	if !ok {
 		return c.CodecV2.Unmarshal(in, v)
 	}
+
 	whole := in.MaterializeToBuffer(mem.DefaultBufferPool())
 	defer whole.Free()
+
 	if err := checkDecodedSize(whole.ReadOnlyData(), m); err != nil {
 		return err
 	}
+
 	m.Reset()
 	return m.UnmarshalVT(whole.ReadOnlyData())
 }

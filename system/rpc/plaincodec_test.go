@@ -79,12 +79,16 @@ func TestPlainCodecIsProtobuf(t *testing.T) {
 		if kind.Descriptor().ParentFile().Package() != "forebay.v1" || kind.Descriptor().IsMapEntry() {
 			return true
 		}
+
 		messages++
 		if _, ok := kind.New().Interface().(vtMessage); !ok {
 			t.Errorf("%s has no vtprotobuf methods: run make proto", kind.Descriptor().Name())
 		}
+
 		for range 50 {
-			want, read, received := kind.New(), kind.New().Interface(), kind.New()
+			want := kind.New()
+			read := kind.New().Interface()
+			received := kind.New()
 			fill(r, want, 3)
 			fill(r, received, 3)
 			out, err := plain.Marshal(want.Interface())
@@ -94,6 +98,7 @@ func TestPlainCodecIsProtobuf(t *testing.T) {
 			if err != nil || !proto.Equal(read, want.Interface()) {
 				t.Fatalf("protobuf reads %v (%v), want %v", read, err, want)
 			}
+
 			wire, _ := proto.Marshal(want.Interface())
 			if err := plain.Unmarshal(framed(wire, 1+r.IntN(100)), received.Interface()); err != nil ||
 				!proto.Equal(received.Interface(), want.Interface()) {
@@ -102,6 +107,7 @@ func TestPlainCodecIsProtobuf(t *testing.T) {
 		}
 		return true
 	})
+
 	if messages < 50 {
 		t.Errorf("only %d messages were tried", messages)
 	}
@@ -114,7 +120,9 @@ func TestPlainCodecIsDefault(t *testing.T) {
 	if _, ok := codec.(plainCodec); !ok {
 		t.Fatalf("gRPC uses %T", codec)
 	}
-	foreign, got := durationpb.New(12345), &durationpb.Duration{}
+
+	foreign := durationpb.New(12345)
+	got := &durationpb.Duration{}
 	out, err := codec.Marshal(foreign)
 	if err == nil {
 		err = codec.Unmarshal(out, got)
@@ -170,6 +178,7 @@ func FuzzPlainCodecUnmarshal(f *testing.F) {
 		wire, _ := proto.Marshal(m)
 		f.Add(wire)
 	}
+
 	f.Fuzz(func(t *testing.T, wire []byte) {
 		got, want := &pb.OperationBatch{}, &pb.OperationBatch{}
 		if plain.Unmarshal(mem.BufferSlice{mem.SliceBuffer(wire)}, got) != nil {

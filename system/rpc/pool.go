@@ -37,6 +37,7 @@ func NewPool(h host.Host, limit int) *Pool {
 func (p *Pool) Get(address string) (host.Conn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if conn, ok := p.conns[address]; ok {
 		return conn, nil
 	}
@@ -47,13 +48,16 @@ func (p *Pool) Get(address string) (host.Conn, error) {
 		return nil, dfs.Errorf(dfs.ResourceExhausted, "connect", address,
 			"%d connections are open, the limit; drop those of servers that are gone", p.limit)
 	}
+
 	conn, err := p.h.Dial(address) // Dial does not block, so mu can stay held.
 	if err != nil {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "connect", address, "%v; give the address as host:port", err)
 	}
+
 	if p.pin != nil {
 		conn = pinnedConn{conn, p.pin}
 	}
+
 	p.conns[address] = conn
 	return conn, nil
 }

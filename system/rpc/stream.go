@@ -20,26 +20,31 @@ func (c *Coalescer) ensureStream() (*callStream, error) {
 	c.mu.Lock()
 	stream, closed := c.stream, c.closed
 	c.mu.Unlock()
+
 	if closed {
 		return nil, errClosed()
 	}
 	if stream != nil {
 		return stream, nil
 	}
+
 	ctx, cancel := c.h.WithCancel(context.Background())
 	opened, err := c.master.Stream(ctx)
 	if err != nil {
 		cancel()
 		return nil, c.streamError(err)
 	}
+
 	stream = &callStream{Metadata_StreamClient: opened, cancel: cancel}
 	c.mu.Lock()
 	c.stream = stream
 	closed = c.closed
 	c.mu.Unlock()
+
 	if closed { // Close ran before c.stream was set.
 		cancel()
 	}
+
 	c.h.Go("metadata-receive", func() { c.receive(stream) })
 	c.h.Go("metadata-watch", func() { c.watchdog(ctx, stream) })
 	return stream, nil
@@ -69,10 +74,12 @@ func (c *Coalescer) handleResponse(response *pb.ResultBatch) error {
 	delete(c.inFlight, response.BatchId)
 	c.responses++
 	c.mu.Unlock()
+
 	if b == nil {
 		return dfs.Errorf(dfs.Unavailable, "call master", "", "received a response to unknown batch %d",
 			response.BatchId)
 	}
+
 	c.observe(response)
 	c.finish(b, response.Results, batchError(response, len(b.operations)))
 	return nil
@@ -104,8 +111,10 @@ func (c *Coalescer) watchdog(ctx context.Context, stream *callStream) {
 		if !pending && c.batchSent == nil {
 			c.batchSent = c.h.NewEvent()
 		}
+
 		begun := c.batchSent
 		c.mu.Unlock()
+
 		if !pending {
 			inner, cancel := c.h.WithTimeout(ctx, c.cfg.IdleStream)
 			idle := begun.Wait(inner) != nil
@@ -115,6 +124,7 @@ func (c *Coalescer) watchdog(ctx context.Context, stream *callStream) {
 			}
 			continue
 		}
+
 		silent := func() bool {
 			c.mu.Lock()
 			defer c.mu.Unlock()
@@ -123,6 +133,7 @@ func (c *Coalescer) watchdog(ctx context.Context, stream *callStream) {
 		if !c.unresponsive(ctx, &c.probeScale, silent) {
 			continue
 		}
+
 		stream.cancel()
 		return
 	}
@@ -157,6 +168,7 @@ func (c *Coalescer) unresponsive(ctx context.Context, scale *float64, silent fun
 	c.mu.Lock()
 	interval := time.Duration(*scale * float64(c.cfg.ProbeInterval))
 	c.mu.Unlock()
+
 	for _, part := range intervalDivisors {
 		if c.h.Sleep(ctx, interval/part) != nil {
 			return true
@@ -169,6 +181,7 @@ func (c *Coalescer) unresponsive(ctx context.Context, scale *float64, silent fun
 			return true
 		}
 	}
+
 	alive := c.alive(ctx, 2*interval)
 	// Lengthen the interval even after a failed probe, so that the next stream to an overloaded
 	// server is not abandoned as quickly.
@@ -213,11 +226,13 @@ func (c *Coalescer) failStream(stream *callStream, cause error) {
 		c.mu.Unlock()
 		panic("rpc: a second stream was opened before the first one ended")
 	}
+
 	c.stream = nil
 	failed := c.inFlight
 	c.inFlight = make(map[uint64]*callBatch)
 	c.startSenderLocked()
 	c.mu.Unlock()
+
 	for _, id := range slices.Sorted(maps.Keys(failed)) { // Sorted, to keep simulations deterministic.
 		c.finishBroken(failed[id], err)
 	}
@@ -230,6 +245,7 @@ func (c *Coalescer) finishBroken(b *callBatch, cause error) {
 		c.finish(b, nil, cause)
 		return
 	}
+
 	results := make([]*pb.Result, len(b.operations))
 	for i, operation := range b.operations {
 		err := malformed(&pb.OperationBatch{Identity: b.caller.Identity, Operations: []*pb.Operation{operation}})
@@ -267,6 +283,7 @@ func (c *Coalescer) Call(ctx context.Context, batch *pb.OperationBatch) (*pb.Res
 func (c *Coalescer) call(ctx context.Context, batch *pb.OperationBatch, scale *float64) (*pb.ResultBatch, error) {
 	inner, cancel := c.h.WithCancel(ctx)
 	defer cancel()
+
 	silent := c.h.NewEvent()
 	c.h.Go("metadata-watch-call", func() {
 		for inner.Err() == nil {
@@ -276,6 +293,7 @@ func (c *Coalescer) call(ctx context.Context, batch *pb.OperationBatch, scale *f
 			}
 		}
 	})
+
 	response, err := c.master.Execute(inner, batch)
 	switch {
 	case err == nil:
@@ -285,6 +303,7 @@ func (c *Coalescer) call(ctx context.Context, batch *pb.OperationBatch, scale *f
 		return nil, dfs.Errorf(dfs.Unavailable, "call master", "",
 			"it is unresponsive or has been replaced as the leader: it may be paused or cut off")
 	}
+
 	if bad := malformed(batch); bad != nil {
 		return nil, bad
 	}
@@ -310,12 +329,15 @@ func (c *Coalescer) failQueue(err error) {
 func (c *Coalescer) finish(b *callBatch, results []*pb.Result, err error) {
 	b.results, b.err = results, err
 	c.mu.Lock()
-	if b.finished = true; c.lingers(b.caller) {
+	b.finished = true
+	if c.lingers(b.caller) {
 		c.respondedLocked(b)
 	}
+
 	c.returning += b.callers
 	c.startSenderLocked()
 	c.mu.Unlock()
+
 	b.done.Set()
 	c.slots.Release(int64(len(b.operations)))
 }
@@ -327,12 +349,14 @@ func (c *Coalescer) streamError(cause error) error {
 	c.mu.Lock()
 	closed := c.closed
 	c.mu.Unlock()
+
 	if closed {
 		return errClosed()
 	}
 	if errors.Is(cause, io.EOF) {
 		return dfs.Errorf(dfs.Unavailable, "call master", "", "the server closed the stream; it is probably stopping")
 	}
+
 	err := FromStatus(cause)
 	switch dfs.KindOf(err) {
 	case dfs.Unknown, dfs.Canceled, dfs.DeadlineExceeded:

@@ -111,17 +111,20 @@ func withCoalescer(t *testing.T, m *fakeMetadata, cfg CoalescerConfig, body func
 	if m.answer == nil {
 		m.answer = echo
 	}
+
 	err := v.Run(func() {
 		c := NewCoalescer(v, m, cfg)
 		defer func() {
 			c.Close()
 			c.Close()
 			_ = v.Sleep(context.Background(), time.Hour)
+
 			if held := c.slots.Held(); held != 0 || len(c.inFlight) != 0 || len(c.queue) != 0 ||
 				len(c.forming) != 0 || c.sending {
 				t.Errorf("after Close: %d slots, %d in flight, %d queued, %d forming, sending %v",
 					held, len(c.inFlight), len(c.queue), len(c.forming), c.sending)
 			}
+
 			if g := c.lingering; g.active != 0 || g.waiting != 0 || len(g.held) != 0 || g.end != nil {
 				t.Errorf("after Close, mutations still linger: %+v", g)
 			}
@@ -146,6 +149,7 @@ func TestCoalescerBreakage(t *testing.T) {
 			return f()
 		}
 	}
+
 	first := func(
 		bad func(b *pb.OperationBatch) (*pb.ResultBatch, error),
 	) func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
@@ -158,6 +162,7 @@ func TestCoalescerBreakage(t *testing.T) {
 			return bad(b)
 		}
 	}
+
 	for name, tt := range map[string]struct {
 		m    *fakeMetadata
 		kind dfs.Kind
@@ -229,9 +234,11 @@ func TestCoalescerDuplicateResponse(t *testing.T) {
 		}
 		return echo(ctx, b)
 	}}
+
 	withCoalescer(t, m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
 		ctx, cancel := h.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
+
 		who := &Caller{}
 		if r, err := c.Do(ctx, who, stat("/a")); err != nil || r.Status.Path != "/a" {
 			t.Errorf("the first: %v", err)
@@ -255,11 +262,13 @@ func TestCoalescerBounds(t *testing.T) {
 		most = max(most, unanswered)
 		return nil
 	}
+
 	m.answer = func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 		_ = m.h.Sleep(ctx, 10*time.Millisecond)
 		unanswered--
 		return echo(ctx, b)
 	}
+
 	withCoalescer(t, m,
 		CoalescerConfig{BatchOperations: operations, BatchesInFlight: inFlight, QueueOperations: queue}, func(
 			h host.Host, c *Coalescer,
@@ -279,12 +288,14 @@ func TestCoalescerBounds(t *testing.T) {
 					return err
 				})
 			}
+
 			if err := g.Wait(context.Background()); err != nil {
 				t.Error(err)
 			}
 			if most > inFlight {
 				t.Errorf("%d batches in flight, the bound is %d", most, inFlight)
 			}
+
 			for _, n := range m.sizes {
 				if n > operations || n == 0 {
 					t.Errorf("a batch of %d operations, the bound is %d", n, operations)
@@ -312,6 +323,7 @@ func TestBatchTimeout(t *testing.T) {
 			}
 			return nil
 		}}
+
 		block := true
 		m.open = func() error { // A slow open makes all callers share one batch.
 			if block {
@@ -320,8 +332,10 @@ func TestBatchTimeout(t *testing.T) {
 			}
 			return nil
 		}
+
 		withCoalescer(t, m, CoalescerConfig{CallTimeout: 9 * time.Second}, func(h host.Host, c *Coalescer) {
-			g, who := host.NewGroup(h, 0), &Caller{}
+			g := host.NewGroup(h, 0)
+			who := &Caller{}
 			for _, d := range tt.callers {
 				ctx := context.Background()
 				if d > 0 {
@@ -334,6 +348,7 @@ func TestBatchTimeout(t *testing.T) {
 					return err
 				})
 			}
+
 			if err := g.Wait(context.Background()); err != nil {
 				t.Error(err)
 			}
@@ -370,19 +385,23 @@ func TestProbes(t *testing.T) {
 				return nil, nil
 			}}
 			m.execute = func(ctx context.Context) error {
-				if calls++; way == "call" && calls == 1 { // The call itself gets no response.
+				calls++
+				if way == "call" && calls == 1 { // The call itself gets no response.
 					return m.h.NewEvent().Wait(ctx)
 				}
 				probes++
 				return tt.probe(m.h, ctx)
 			}
+
 			withCoalescer(t, m, CoalescerConfig{ProbeInterval: time.Second}, func(h host.Host, c *Coalescer) {
 				_ = h.Sleep(context.Background(), time.Minute)
 				if probes != 0 {
 					t.Errorf("%s, %s: an idle server was probed", name, way)
 				}
+
 				ctx, cancel := h.WithTimeout(context.Background(), 20*time.Second)
 				defer cancel()
+
 				began := h.Now()
 				err := call(ctx, c)
 				spent := h.Now().Sub(began)
@@ -418,6 +437,7 @@ func TestIdleStreams(t *testing.T) {
 			}
 			return echo(ctx, b)
 		}
+
 		withCoalescer(t, m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
 			for range 5 {
 				if _, err := c.Do(context.Background(), &Caller{}, stat("/a")); err != nil {
@@ -430,6 +450,7 @@ func TestIdleStreams(t *testing.T) {
 				c.mu.Unlock()
 				_ = h.Sleep(context.Background(), tt.pause)
 			}
+
 			_ = h.Sleep(context.Background(), 3*time.Second)
 			if m.opened != 1 || open != tt.onStream || c.stream != nil {
 				t.Errorf("%s: %d streams were opened for %d operations, want one for %d; in the end %v",
@@ -450,6 +471,7 @@ func TestProbeIntervalAdapts(t *testing.T) {
 		}
 		return echo(ctx, b)
 	}
+
 	withCoalescer(t, m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
 		during := func(operations int) int {
 			before := probes
@@ -460,11 +482,13 @@ func TestProbeIntervalAdapts(t *testing.T) {
 			}
 			return probes - before
 		}
+
 		first, later := during(1), during(10)
 		if first != 3 || later > 12 {
 			// The first operation is probed after 1, 3 and 7 s, and later ones about once each.
 			t.Errorf("%d probes in the first operation, %d in ten more", first, later)
 		}
+
 		takes = 100 * time.Millisecond
 		if again := during(1000); again != 0 || c.probeScale != 1 {
 			t.Errorf("%d probes of a fast server; scale %v", again, c.probeScale)
@@ -478,7 +502,8 @@ func TestSlowCallKeepsProbeInterval(t *testing.T) {
 	gone, probes := false, 0
 	m := &fakeMetadata{answer: func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) { return nil, nil }}
 	m.execute = func(ctx context.Context) error {
-		if probes++; gone {
+		probes++
+		if gone {
 			return m.h.NewEvent().Wait(ctx)
 		}
 		if probes == 1 { // The first Execute is the slow call, not a probe.
@@ -486,6 +511,7 @@ func TestSlowCallKeepsProbeInterval(t *testing.T) {
 		}
 		return nil
 	}
+
 	withCoalescer(t, m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
 		if _, err := c.Call(context.Background(),
 			&pb.OperationBatch{Operations: []*pb.Operation{stat("/a")}}); err != nil || probes < 5 || probes > 15 {
@@ -521,14 +547,17 @@ func TestPageBufferShared(t *testing.T) {
 						b.Free()
 					})
 				}
+
 				if b.Bytes()[0] != mark {
 					t.Error("another buffer shares this memory")
 				}
+
 				held.Wait()
 				b.Free()
 			}
 		})
 	}
+
 	wg.Wait()
 	b := NewPageBuffer(2 << 20)
 	b.Free()
@@ -574,18 +603,21 @@ func TestPoolOwnership(t *testing.T) {
 		}
 		return &countingConn{closed: &closed, fails: target == "c:1"}, nil
 	}}
+
 	p := NewPool(d, 2)
 	var wg sync.WaitGroup
 	got := make([]host.Conn, 16)
 	for i := range got {
 		wg.Go(func() { got[i], _ = p.Get("a:1") })
 	}
+
 	wg.Wait()
 	for _, c := range got {
 		if c != got[0] || c == nil {
 			t.Fatal("callers got different connections")
 		}
 	}
+
 	if _, err := p.Get("bad"); !dfs.IsKind(err, dfs.InvalidArgument) || !strings.Contains(err.Error(), "host:port") {
 		t.Errorf("a bad address: %v", err)
 	}
@@ -595,6 +627,7 @@ func TestPoolOwnership(t *testing.T) {
 	if _, err := p.Get("c:1"); !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("over the bound: %v", err)
 	}
+
 	p.Drop("a:1")
 	p.Drop("a:1")
 	p.Drop("never")

@@ -16,10 +16,12 @@ import (
 func (c *Coalescer) beginUnary(ctx context.Context) context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.idleSince.IsZero() || c.closed || c.cancelUnary != nil || c.stream != nil ||
 		c.h.Now().Sub(c.idleSince) < c.cfg.IdleStream {
 		return nil
 	}
+
 	if _, bounded := ctx.Deadline(); bounded {
 		ctx, c.cancelUnary = c.h.WithCancel(ctx)
 	} else {
@@ -35,10 +37,12 @@ func (c *Coalescer) doUnary(ctx, inner context.Context, caller *Caller, operatio
 	response, err := c.call(inner,
 		c.message(0, &callBatch{caller: caller, operations: []*pb.Operation{operation}, deadline: deadline}),
 		&c.probeScale)
+
 	c.mu.Lock()
 	end := c.cancelUnary
 	c.cancelUnary, c.idleSince = nil, c.h.Now()
 	c.mu.Unlock()
+
 	end()
 	switch {
 	case err != nil && ctx.Err() != nil:
@@ -46,6 +50,7 @@ func (c *Coalescer) doUnary(ctx, inner context.Context, caller *Caller, operatio
 	case err != nil:
 		return nil, c.streamError(err)
 	}
+
 	c.adapt(&c.probeScale, 7./8)
 	if err := batchError(response, 1); err != nil {
 		return nil, err

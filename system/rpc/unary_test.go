@@ -38,8 +38,8 @@ func (m *fakeMetadata) hang() {
 
 // TestUnaryErrors checks that unary calls return the same errors as the stream.
 func TestUnaryErrors(t *testing.T) {
-	notFound, notLeader := ErrorToProto(dfs.Errorf(dfs.NotFound, "stat", "", "none")),
-		ErrorToProto(dfs.Errorf(dfs.NotLeader, "stat", "", "another"))
+	notFound := ErrorToProto(dfs.Errorf(dfs.NotFound, "stat", "", "none"))
+	notLeader := ErrorToProto(dfs.Errorf(dfs.NotLeader, "stat", "", "another"))
 	for name, tt := range map[string]struct {
 		answer *pb.ResultBatch
 		err    error
@@ -75,21 +75,26 @@ func TestUnaryCancellation(t *testing.T) {
 		"a paused master":   {paused: true, within: 4 * DefaultProbeInterval, want: dfs.Unavailable},
 	} {
 		afterPause(t, func(h host.Host, m *fakeMetadata, c *Coalescer) {
-			ctx, began := context.Background(), h.Now()
-			if m.hang(); tt.paused {
+			ctx := context.Background()
+			began := h.Now()
+			m.hang()
+			if tt.paused {
 				m.execute = func(ctx context.Context) error { return h.Sleep(ctx, time.Hour) }
 			}
+
 			if tt.deadline > 0 {
 				var cancel context.CancelFunc
 				ctx, cancel = h.WithTimeout(ctx, tt.deadline)
 				defer cancel()
 			}
+
 			if tt.closed > 0 {
 				h.Go("close", func() {
 					_ = h.Sleep(ctx, tt.closed)
 					c.Close()
 				})
 			}
+
 			_, err := c.Do(ctx, &Caller{}, stat("/a"))
 			if took := h.Now().Sub(began); !dfs.IsKind(err, tt.want) || took > tt.within {
 				t.Errorf("%s: %v after %v, want %v within %v", name, err, took, tt.want, tt.within)
@@ -109,6 +114,7 @@ func TestUnaryThenStream(t *testing.T) {
 			}
 			return echo(ctx, b)
 		}
+
 		for i, want := range []int{1, 2, 2} {
 			r, err := c.Do(ctx, &Caller{Session: 7, AckedBelow: func() uint64 { return 3 }}, stat("/a"))
 			if err != nil || r.Status.Path != "/a" || m.opened != want {
@@ -116,6 +122,7 @@ func TestUnaryThenStream(t *testing.T) {
 			}
 		}
 	})
+
 	afterPause(t, func(h host.Host, m *fakeMetadata, c *Coalescer) {
 		m.hang()
 		h.Go("slow", func() { _, _ = c.Do(ctx, &Caller{}, stat("/slow")) })

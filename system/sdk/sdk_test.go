@@ -41,6 +41,7 @@ func start(t *testing.T, target string) *fixture {
 	if f.tools == "" {
 		testenv.Missing(t, "it needs other languages: run make %s", target)
 	}
+
 	f.dir = t.TempDir()
 	under := filepath.Join(f.dir, "under")
 	f.ok(errors.Join(os.Mkdir(under, 0o700), os.Chmod(under, 0o777)))
@@ -51,15 +52,18 @@ func start(t *testing.T, target string) *fixture {
 	})
 	f.ok(err)
 	t.Cleanup(func() { f.ok(f.cluster.Close()) })
+
 	f.ok(f.cluster.Ready(t.Context()))
 	f.root, err = f.cluster.Client(nil)
 	f.ok(err)
 	t.Cleanup(func() { _ = f.root.Close() })
+
 	const user = "nobody" // A directory store can record only users that exist.
 	certs, err := f.cluster.Certs("user/" + user)
 	f.ok(err)
 	token, err := auth.NewStore(f.root).Create(t.Context(), auth.Credential{Kind: auth.Token, User: user})
 	f.ok(err)
+
 	control := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := f.control(w, r); err != nil {
 			t.Errorf("%s: %v", r.URL, err)
@@ -67,20 +71,23 @@ func start(t *testing.T, target string) *fixture {
 		}
 	}))
 	t.Cleanup(control.Close)
+
 	f.env = append(os.Environ(), "FOREBAY_MASTERS="+strings.Join(f.cluster.Masters(), ","), "FOREBAY_CERTS="+certs,
 		"TEST_TOKEN="+token.Secret, "TEST_UNDER="+under, "TEST_CONTROL="+control.URL, "PYTHONDONTWRITEBYTECODE=1")
 	return f
 }
 
 func (f *fixture) ok(err error) {
-	if f.Helper(); err != nil {
+	f.Helper()
+	if err != nil {
 		f.Fatal(err)
 	}
 }
 
 // control does what a test cannot do as an ordinary user.
 func (f *fixture) control(w http.ResponseWriter, r *http.Request) error {
-	ctx, path := r.Context(), r.FormValue("path")
+	ctx := r.Context()
+	path := r.FormValue("path")
 	switch r.URL.Path {
 	case "/private": // Create a file that only root may read.
 		return f.root.WriteFile(ctx, path, []byte("private"), client.WithMode(0o600))
@@ -91,7 +98,8 @@ func (f *fixture) control(w http.ResponseWriter, r *http.Request) error {
 	case "/cached": // List the files in a tree that are cached.
 		return f.root.WalkDir(ctx, path, func(name string, s *dfs.FileStatus, err error) error {
 			if err == nil && !s.IsDir() {
-				if s, err = f.root.Stat(ctx, name, client.WithLocations()); err == nil && s.CachedBytes == s.Length {
+				s, err = f.root.Stat(ctx, name, client.WithLocations())
+				if err == nil && s.CachedBytes == s.Length {
 					fmt.Fprintln(w, name)
 				}
 			}
@@ -112,6 +120,7 @@ func (f *fixture) holders(ctx context.Context, w http.ResponseWriter, path strin
 	if err != nil {
 		return err
 	}
+
 	blocks, err := f.root.Locate(ctx, path)
 	for _, block := range blocks {
 		for _, worker := range workers {
@@ -145,17 +154,21 @@ func (f *fixture) kill(ctx context.Context) error {
 		if err := errors.Join(f.cluster.Host().Sleep(ctx, time.Second), f.cluster.Ready(ctx)); err != nil {
 			return err
 		}
+
 		victims := []*testcluster.Node{worker}
 		if leader := f.cluster.Leader(ctx); leader != nil {
 			victims = append(victims, leader)
 		}
+
 		for _, n := range victims {
 			n.Kill()
 		}
+
 		err := f.cluster.Host().Sleep(ctx, time.Second)
 		for _, n := range victims {
 			err = errors.Join(err, n.Start())
 		}
+
 		if err := errors.Join(err, f.cluster.Ready(ctx)); err != nil {
 			return err
 		}
@@ -169,7 +182,8 @@ func (f *fixture) run(name, dir string, command ...string) {
 		cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
 		cmd.Dir, cmd.Env = dir, f.env
 		out, err := cmd.CombinedOutput()
-		if t.Logf("%s", out); err != nil {
+		t.Logf("%s", out)
+		if err != nil {
 			t.Errorf("%s: %v", cmd, err)
 		}
 	})

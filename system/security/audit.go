@@ -75,26 +75,33 @@ func (a *Audit) RecordsMutations() bool { return a.mutations }
 
 // Record writes one record. If denials were dropped, the next recorded denial reports how many.
 func (a *Audit) Record(ctx context.Context, e Event) {
-	level, principal, dropped := slog.LevelInfo, "", int64(0)
+	level := slog.LevelInfo
+	principal := ""
+	dropped := int64(0)
 	if e.Principal != nil {
 		principal = e.Principal.id
 	}
+
 	if e.Kind == Denial {
 		var admitted bool
-		if dropped, admitted = a.admitDenial(principal); !admitted {
+		dropped, admitted = a.admitDenial(principal)
+		if !admitted {
 			return
 		}
 		level = slog.LevelWarn
 	}
+
 	if p, ok := peer.FromContext(ctx); ok {
 		e.Peer = p.Addr.String()
 	}
+
 	attrs := make([]slog.Attr, 0, 8)
 	add := func(key, value string) {
 		if value != "" {
 			attrs = append(attrs, slog.String(key, value[:min(len(value), maxFieldBytes)]))
 		}
 	}
+
 	add("principal", principal)
 	add("user", e.User)
 	add("peer", e.Peer)
@@ -107,6 +114,7 @@ func (a *Audit) Record(ctx context.Context, e Event) {
 	if dropped > 0 {
 		attrs = append(attrs, slog.Int64("dropped_denials", dropped))
 	}
+
 	if handler := a.log.Handler(); handler.Enabled(ctx, level) {
 		record := slog.NewRecord(a.h.Now(), level, string(e.Kind), 0)
 		record.AddAttrs(attrs...)
@@ -118,14 +126,18 @@ func (a *Audit) Record(ctx context.Context, e Event) {
 func (a *Audit) admitDenial(principal string) (dropped int64, admitted bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if now := a.h.Now(); now.Sub(a.second).Abs() >= time.Second {
 		a.second = now
 		clear(a.denials)
 	}
-	if a.denials[principal]++; a.denials[principal] > maxDenialsPerSecond {
+
+	a.denials[principal]++
+	if a.denials[principal] > maxDenialsPerSecond {
 		a.dropped++
 		return 0, false
 	}
+
 	dropped, a.dropped = a.dropped, 0
 	return dropped, true
 }

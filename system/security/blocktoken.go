@@ -85,6 +85,7 @@ func (r *Keyring) keyOf(token []byte) *blockKey {
 func (k *blockKey) sign(head []byte, p *Principal, f *proto.FileRef, write *proto.WriteHeader) []byte {
 	m := k.macs.Get().(*macState)
 	defer k.macs.Put(m)
+
 	in := append(m.input[:0], head...)
 	number := func(n uint64) { in = binary.AppendUvarint(in, n) }
 	text := func(s string) { number(uint64(len(s))); in = append(in, s...) }
@@ -92,6 +93,7 @@ func (k *blockKey) sign(head []byte, p *Principal, f *proto.FileRef, write *prot
 	number(f.GetInode())
 	number(uint64(f.GetVersion()))
 	number(uint64(f.GetBlockSize()))
+
 	if write != nil {
 		number(uint64(write.Mode))
 		text(write.Owner)
@@ -99,6 +101,7 @@ func (k *blockKey) sign(head []byte, p *Principal, f *proto.FileRef, write *prot
 	} else {
 		number(uint64(f.GetLength()))
 	}
+
 	if write != nil || f.GetPersisted() { // Otherwise the worker does not use the under store.
 		number(f.GetMountId())
 		text(f.GetUfsPath())
@@ -106,6 +109,7 @@ func (k *blockKey) sign(head []byte, p *Principal, f *proto.FileRef, write *prot
 	if write == nil && f.GetPersisted() {
 		text(f.GetFingerprint())
 	}
+
 	m.Reset()
 	m.Write(in)
 	m.input = m.Sum(in[:0])
@@ -119,6 +123,7 @@ func (r *Keyring) verify(p *Principal, f *proto.FileRef, write *proto.WriteHeade
 	if k == nil {
 		return 0, time.Time{}
 	}
+
 	op := operation(token[headBytes-1])
 	if (op == opRead || op == opReceipt) != (write == nil) ||
 		!hmac.Equal(token, k.sign(token[:headBytes], p, f, write)) {
@@ -149,10 +154,12 @@ func (r *Keyring) Check(p *Principal, now time.Time, request any) error {
 	case *proto.WriteRequest:
 		return r.checkWrite(p, now, m)
 	}
+
 	refs := FileRefs(request)
 	if refs == nil {
 		return dfs.Errorf(dfs.PermissionDenied, "check block token", "", "there is no rule for %T", request)
 	}
+
 	for _, f := range refs {
 		if _, err := r.check(p, now, f, nil); err != nil {
 			return err
@@ -182,13 +189,16 @@ func (r *Keyring) checkWrite(p *Principal, now time.Time, m *proto.WriteRequest)
 			return dfs.Errorf(dfs.PermissionDenied, what, source.UfsPath, "the source is not in the under store")
 		}
 	}
+
 	h := m.Header
 	if h == nil {
 		return nil
 	}
+
 	if op, expiry := r.verify(p, h.File, nil); op == opRead && now.Before(expiry) && !h.ToUfs && p.Has(Worker|Admin) {
 		return nil // A job executor is adding a replica.
 	}
+
 	op, err := r.check(p, now, h.File, h)
 	switch direct := h.ToUfs && h.Staged == 0; {
 	case direct && op == opCreate && !h.Exclusive:

@@ -91,6 +91,7 @@ func (g *Guard) authenticate(ctx context.Context) (p *Principal, err error) {
 	if g.peer == nil {
 		return Unrestricted, nil
 	}
+
 	p, err = g.peer(ctx)
 	if header := metadata.ValueFromIncomingContext(ctx, "authorization"); len(header) > 0 &&
 		(err == nil || err == ErrNoCredential) {
@@ -117,22 +118,29 @@ func (g *Guard) Admit(ctx context.Context, p *Principal) error {
 
 // tokenOwner verifies a bearer token, unless it did so within tokenCacheTime.
 func (g *Guard) tokenOwner(ctx context.Context, token string) (*Principal, error) {
-	key, now := sha256.Sum256([]byte(token)), g.h.Now()
+	key := sha256.Sum256([]byte(token))
+	now := g.h.Now()
+
 	g.mu.Lock()
 	cached := g.tokens[key]
 	g.mu.Unlock()
+
 	if cached.owner != nil && now.Sub(cached.verified).Abs() < tokenCacheTime {
 		return cached.owner, nil
 	}
+
 	p, err := g.authority.VerifyToken(ctx, token)
 	if err != nil {
 		return nil, err
 	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if len(g.tokens) >= maxCachedTokens {
 		clear(g.tokens)
 	}
+
 	g.tokens[key] = cachedToken{p, now}
 	return p, nil
 }
@@ -162,6 +170,7 @@ func (r registrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 			return response, c.end(err)
 		}
 	}
+
 	for i, s := range desc.Streams {
 		name := "/" + desc.ServiceName + "/" + s.StreamName
 		guarded.Streams[i].Handler = func(srv any, stream grpc.ServerStream) error {
@@ -193,7 +202,8 @@ func (g *Guard) begin(ctx context.Context, method string) (_ *call, err error) {
 	c := &call{
 		Guard: g, rule: rules[method], ctx: ctx, name: method[strings.LastIndex(method, ".")+1:], began: g.h.Now(),
 	}
-	if c.principal, err = g.authenticate(ctx); err != nil {
+	c.principal, err = g.authenticate(ctx)
+	if err != nil {
 		return c, err
 	}
 	c.ctx = context.WithValue(ctx, principalKey{}, c.principal)
@@ -208,6 +218,7 @@ func (c *call) received(request any, err error) error {
 		}
 		return err
 	}
+
 	if c.audited {
 		c.request = request
 	}
@@ -222,11 +233,12 @@ func (c *call) end(err error) error {
 	if err == nil && !c.audited {
 		return nil
 	}
+
 	e := Event{Kind: Administration, Principal: c.principal, Op: c.name, Err: rpc.FromStatus(err)}
 	if IsDenial(e.Err) {
 		e.Kind = Denial
 	}
-	if e.Kind == Denial || c.audited && !dfs.IsKind(e.Err, dfs.NotLeader) {
+	if e.Kind == Denial || (c.audited && !dfs.IsKind(e.Err, dfs.NotLeader)) {
 		e.Detail = Describe(c.request)
 		c.audit.Record(c.ctx, e)
 	}

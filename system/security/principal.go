@@ -124,6 +124,7 @@ func (p *Principal) ActAs(claimed dfs.Identity) (dfs.Identity, error) {
 			"the caller is %v, and only the roles admin, gateway and worker may act as %.64q: omit --user", p,
 			claimed.User)
 	}
+
 	own := p.Identity()
 	if claimed.Gateway != "" {
 		own.Gateway = own.User
@@ -143,7 +144,8 @@ func (p *Principal) ToProto() *proto.Principal {
 // PrincipalFromProto is the inverse of Principal.ToProto.
 func PrincipalFromProto(m *proto.Principal) *Principal {
 	p := NewPrincipal(Role(m.Role), m.Name, m.Groups...)
-	if p.Serial = m.Serial; m.Expires != 0 {
+	p.Serial = m.Serial
+	if m.Expires != 0 {
 		p.Expires = time.Unix(0, m.Expires)
 	}
 	return p

@@ -36,6 +36,7 @@ func (r *RateLimit) Wait(ctx context.Context, p *Principal, user string, n int) 
 	if r.perSecond == 0 || n == 0 || p.Has(Admin|Worker|Master) {
 		return nil
 	}
+
 	r.mu.Lock()
 	limiter := r.users[user]
 	if limiter == nil {
@@ -46,6 +47,7 @@ func (r *RateLimit) Wait(ctx context.Context, p *Principal, user string, n int) 
 		r.users[user] = limiter
 	}
 	r.mu.Unlock()
+
 	delay, ok := limiter.Reserve(float64(n), maxRateDelay)
 	if !ok {
 		return dfs.Errorf(dfs.ResourceExhausted, "admit request", "",

@@ -52,6 +52,7 @@ func NewSealer(file []byte) (*Sealer, error) {
 		aead, _ := cipher.NewGCM(block)
 		s.keys = append(s.keys, sealingKey{hex.EncodeToString(derived[64:]), aead, derived[32:64]})
 	}
+
 	if len(s.keys) == 0 {
 		return nil, invalid
 	}
@@ -89,6 +90,7 @@ func (s *Sealer) Open(value string) (string, error) {
 	if !sealed {
 		return value, nil
 	}
+
 	id, encoded, _ := strings.Cut(rest, ":")
 	data, _ := base64.StdEncoding.DecodeString(encoded) // Damaged data fails the check below.
 	for i := 0; s != nil && i < len(s.keys); i++ {
@@ -98,6 +100,7 @@ func (s *Sealer) Open(value string) (string, error) {
 			}
 		}
 	}
+
 	return "", dfs.Errorf(dfs.Corrupted, "decrypt a secret", "", "it needs the key %.8s, which this master lacks: "+
 		"give every master the cluster's secrets.key, or set the secret again", id)
 }

@@ -38,12 +38,14 @@ func TestTokenCoversEveryField(t *testing.T) {
 	signed.Token = keyring.Signer(alice, now).Read(signed)
 	fields := signed.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
-		field, ref := fields.Get(i), protobuf.CloneOf(signed)
+		field := fields.Get(i)
+		ref := protobuf.CloneOf(signed)
 		if m := ref.ProtoReflect(); m.Has(field) {
 			m.Clear(field)
 		} else if field.Kind() == protoreflect.BoolKind {
 			m.Set(field, protoreflect.ValueOfBool(true))
 		}
+
 		harmless := field.Name() == "pinned" // The leader corrects it when the worker reports the block.
 		if err := keyring.Check(alice, now, &proto.ReadRequest{File: ref}); (err == nil) != harmless {
 			t.Errorf("with another %s: %v", field.Name(), err)
@@ -53,7 +55,8 @@ func TestTokenCoversEveryField(t *testing.T) {
 
 // TestTokenLifetime checks that tokens expire, and that only their holder can renew them.
 func TestTokenLifetime(t *testing.T) {
-	read, write := exampleRef(), &proto.WriteHeader{File: exampleRef(), Owner: "alice", ToUfs: true, Exclusive: true}
+	read := exampleRef()
+	write := &proto.WriteHeader{File: exampleRef(), Owner: "alice", ToUfs: true, Exclusive: true}
 	signer := keyring.Signer(alice, now)
 	read.Token, write.File.Token = signer.Read(read), signer.Write(write, false)
 	for _, c := range []struct {
@@ -72,6 +75,7 @@ func TestTokenLifetime(t *testing.T) {
 		if err := keyring.Check(alice, later, c.request); !dfs.IsKind(err, dfs.Unauthenticated) {
 			t.Errorf("at the expiry: %v", err)
 		}
+
 		renew := func(p *Principal) []byte {
 			if c.header != nil {
 				return keyring.Signer(p, later).RenewWrite(c.header, false)
@@ -81,6 +85,7 @@ func TestTokenLifetime(t *testing.T) {
 		if renew(NewPrincipal(User, "bob")) != nil {
 			t.Error("another user renewed the token")
 		}
+
 		c.ref.Token = renew(alice)
 		if err := keyring.Check(alice, later, c.request); err != nil {
 			t.Errorf("after the renewal: %v", err)
@@ -96,6 +101,7 @@ func TestEveryDataRequestNeedsTokens(t *testing.T) {
 		if _, ok := m.Interface().(*proto.FileRef); ok {
 			return 1
 		}
+
 		for i := range m.Descriptor().Fields().Len() {
 			if f := m.Descriptor().Fields().Get(i); f.Message() != nil && f.IsList() {
 				refs += fill(m.Mutable(f).List().AppendMutable().Message())
@@ -105,6 +111,7 @@ func TestEveryDataRequestNeedsTokens(t *testing.T) {
 		}
 		return refs
 	}
+
 	methods := proto.File_data_proto.Services().Get(0).Methods()
 	for i := range methods.Len() {
 		kind, err := protoregistry.GlobalTypes.FindMessageByName(methods.Get(i).Input().FullName())
@@ -149,10 +156,13 @@ func sealerOf(t testing.TB, keys ...byte) *Sealer {
 // FuzzSealer checks that a secret can be read with its key and with no other, and that arbitrary
 // input causes no panic.
 func FuzzSealer(f *testing.F) {
-	old, rotated, other := sealerOf(f, 1), sealerOf(f, 2, 1), sealerOf(f, 2)
+	old := sealerOf(f, 1)
+	rotated := sealerOf(f, 2, 1)
+	other := sealerOf(f, 2)
 	f.Add("secret")
 	f.Add(old.Seal("secret"))
 	f.Add(sealedPrefix + old.keys[0].id + ":AA==")
+
 	f.Fuzz(func(t *testing.T, text string) {
 		_, _ = old.Open(text)
 		_, _ = NewSealer([]byte(text))
@@ -183,6 +193,7 @@ func TestDenialFlood(t *testing.T) {
 	for range 5 * maxDenialsPerSecond {
 		a.Record(context.Background(), Event{Kind: Denial, Op: "flood"})
 	}
+
 	a.Record(context.Background(), Event{Kind: Denial, Principal: alice, Op: "quiet"})
 	*clock.now = now.Add(time.Second)
 	a.Record(context.Background(), Event{Kind: Denial, Op: "flood"})

@@ -123,6 +123,7 @@ func Stopped(t testing.TB, pid int) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, state, _ := strings.Cut(string(text), "\nState:\t")
 	_, waiting, _ := strings.Cut(string(text), "\nShdPnd:\t")
 	signals, err := strconv.ParseUint(waiting[:16], 16, 64)

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestMissingFailsInCI checks, in a subprocess, that a missing program skips a test only outside CI.
+// TestMissingFailsInCI checks, in a subprocess, that a missing program skips a test only outside
+// CI.
 func TestMissingFailsInCI(t *testing.T) {
 	if name := os.Getenv("TEST_NEEDS"); name != "" {
 		NeedPrograms(t, name)

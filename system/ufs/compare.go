@@ -22,10 +22,12 @@ func Compare(ctx context.Context, s Store, path string) (Writer, error) {
 	if e.Dir || e.Symlink != "" {
 		return nil, ErrExists("create", path)
 	}
+
 	r, err := s.Open(ctx, path, 0, e.Size)
 	if err != nil {
 		return nil, err
 	}
+
 	if opened := FingerprintOf(r); opened != "" && opened != e.Fingerprint {
 		_ = r.Close()
 		return nil, ErrExists("create", path)
@@ -49,6 +51,7 @@ func (c *comparer) Write(p []byte) (int, error) {
 	if len(c.buf) < len(p) {
 		c.buf = make([]byte, len(p))
 	}
+
 	n, err := io.ReadFull(c.r, c.buf[:len(p)])
 	if err != nil && err != io.EOF && err != io.ErrUnexpectedEOF {
 		return 0, err
@@ -56,6 +59,7 @@ func (c *comparer) Write(p []byte) (int, error) {
 	if !bytes.Equal(c.buf[:n], p) {
 		return 0, ErrExists("write", c.path)
 	}
+
 	c.compared += int64(n)
 	return n, nil
 }

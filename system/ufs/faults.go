@@ -68,12 +68,14 @@ func (f *faults) around(ctx context.Context, op, path string, do func() error) e
 			return dfs.Wrap(err, op, path)
 		}
 	}
+
 	if err := ctx.Err(); err != nil {
 		return dfs.Wrap(err, op, path) // Inject no fault into a canceled call.
 	}
 	if f.chance(f.o.ErrorRate) {
 		return injected(op, path, "before the call")
 	}
+
 	err := do()
 	if err == nil && f.chance(f.o.LostReplyRate) {
 		return injected(op, path, "after the call")
@@ -93,6 +95,7 @@ func (f *faults) List(ctx context.Context, dir, after string) iter.Seq2[Entry, e
 			yield(Entry{}, err)
 			return
 		}
+
 		for e, err := range f.Store.List(ctx, dir, after) {
 			if err == nil && f.chance(f.o.BrokenReadRate) {
 				yield(Entry{}, injected("list", dir, "between entries"))
@@ -175,8 +178,10 @@ func (w *faultyWriter) Commit(ctx context.Context) (e Entry, err error) {
 	if w.committed != nil {
 		return *w.committed, nil
 	}
+
 	err = w.f.around(ctx, "commit", w.path, func() error {
-		if e, err = w.Writer.Commit(ctx); err == nil {
+		e, err = w.Writer.Commit(ctx)
+		if err == nil {
 			w.committed = &e
 		}
 		return err

@@ -14,10 +14,12 @@ import (
 // TestFinalKinds checks that Final converts Unavailable to UnderStore in every operation, and
 // passes other results through.
 func TestFinalKinds(t *testing.T) {
-	h, ctx := host.NewReal(), context.Background()
+	h := host.NewReal()
+	ctx := context.Background()
 	inner := mem.New(h)
 	broken := ufs.Final(ufs.Faults(h, inner, ufs.FaultOptions{ErrorRate: 1, Seed: 1}))
 	mode := uint32(0o600)
+
 	for name, call := range map[string]func() error{
 		"stat":   func() error { _, err := broken.Stat(ctx, ""); return err },
 		"remove": func() error { return broken.Remove(ctx, "x") },
@@ -38,31 +40,38 @@ func TestFinalKinds(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	healthy := ufs.Final(inner)
 	if _, err := healthy.Stat(ctx, "missing"); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("another kind: %v", err)
 	}
+
 	w, err := healthy.Create(ctx, "f", ufs.CreateOptions{Mode: 0o644})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := io.WriteString(w, "data"); err != nil {
 		t.Fatal(err)
 	}
 	if e, err := w.Commit(ctx); err != nil || e.Size != 4 {
 		t.Errorf("commit: %+v, %v", e, err)
 	}
+
 	r, err := healthy.Open(ctx, "f", 0, 4)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if b, err := io.ReadAll(r); err != nil || string(b) != "data" || ufs.FingerprintOf(r) == "" {
 		t.Errorf("read %q, %v, fingerprint %q", b, err, ufs.FingerprintOf(r))
 	}
+
 	setter, ok := ufs.As[ufs.AttrSetter](healthy)
 	if !ok || setter.SetAttr(ctx, "f", &mode, nil, nil, nil) != nil {
 		t.Error("attributes cannot be set through Final")
 	}
+
 	if ufs.FinalError(nil) != nil {
 		t.Error("nil became an error")
 	}

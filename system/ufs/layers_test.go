@@ -81,7 +81,8 @@ func names(t *testing.T, s ufs.Store, dir string) (all string) {
 		if err != nil {
 			t.Error(err)
 		}
-		if all += ufs.Join(dir, e.Name) + " "; e.Dir {
+		all += ufs.Join(dir, e.Name) + " "
+		if e.Dir {
 			all += names(t, s, ufs.Join(dir, e.Name))
 		}
 	}
@@ -96,21 +97,25 @@ func TestReadOnlyTable(t *testing.T) {
 		var c ufs.Counters
 		s := ufs.ReadOnly(ufs.Metrics(v, inner, &c))
 		before := names(t, inner, "")
+
 		for _, op := range operations {
 			err := op.call(context.Background(), s)
-			if op.changes && (!dfs.IsKind(err, dfs.ReadOnly) || !strings.Contains(err.Error(), "mount update")) ||
-				!op.changes && err != nil {
+			if (op.changes && (!dfs.IsKind(err, dfs.ReadOnly) || !strings.Contains(err.Error(), "mount update"))) ||
+				(!op.changes && err != nil) {
 				t.Errorf("%s: %v", op.name, err)
 			}
 		}
+
 		if after := names(t, inner, ""); after != before {
 			t.Errorf("%s became %s", before, after)
 		}
+
 		for _, op := range c.Snapshot() {
 			if asked := op.Calls > 0; asked != (op.Op == ufs.OpStat || op.Op == ufs.OpList || op.Op == ufs.OpRead) {
 				t.Errorf("%v: the store was called %d times", op.Op, op.Calls)
 			}
 		}
+
 		if err := s.Close(); err != nil {
 			t.Error(err)
 		}
@@ -124,6 +129,7 @@ func TestThrottleEach(t *testing.T) {
 		if op.name == "set attributes" {
 			continue // SetAttr is not rate-limited.
 		}
+
 		t.Run(op.name, func(t *testing.T) {
 			virtual(t, func(v *hosttest.Virtual) {
 				inner := newPopulatedStore(v, t)
@@ -134,16 +140,19 @@ func TestThrottleEach(t *testing.T) {
 					if dfs.IsKind(err, dfs.ResourceExhausted) {
 						break
 					}
+
 					ctx, cancel := v.WithTimeout(context.Background(), time.Second)
 					if err := op.call(ctx, s); i > 0 && !dfs.IsKind(err, dfs.DeadlineExceeded) &&
 						!dfs.IsKind(err, dfs.ResourceExhausted) {
 						t.Errorf("while rate-limited: %v", err)
 					}
+
 					cancel()
 					if i > 20 {
 						t.Fatal("no call was rejected")
 					}
 				}
+
 				began := v.Now()
 				if err := op.call(context.Background(), s); !dfs.IsKind(err, dfs.ResourceExhausted) {
 					t.Errorf("over MaxWait: %v", err)
@@ -155,6 +164,7 @@ func TestThrottleEach(t *testing.T) {
 					op.name != "remove" && op.name != "rename" {
 					t.Errorf("%s became %s", before, after)
 				}
+
 				_ = v.Sleep(context.Background(), time.Hour)
 				if err := op.call(context.Background(), s); err != nil && !dfs.IsKind(err, dfs.NotFound) {
 					t.Errorf("an hour later: %v", err)
@@ -175,14 +185,18 @@ func TestClockSetBack(t *testing.T) {
 				t.Error(err)
 			}
 		}
+
 		for range 15 {
 			stat()
 		}
+
 		clock.skew = -24 * time.Hour
 		began := v.Now()
+
 		for range 10 {
 			stat()
 		}
+
 		if took := v.Now().Sub(began); took > 3*time.Second {
 			t.Errorf("ten calls took %v", took)
 		}
@@ -233,6 +247,7 @@ func TestUsualOrder(t *testing.T) {
 		if !dfs.IsKind(err, dfs.UnderStore) || !strings.Contains(err.Error(), "down") {
 			t.Errorf("got %v", err)
 		}
+
 		if n := c.Snapshot()[ufs.OpStat]; n.Calls != 4 || n.Errors[dfs.Unavailable] != 4 || len(seen) != 4 {
 			t.Errorf("%d attempts counted, the driver saw %v", n.Calls, seen)
 		}
@@ -322,18 +337,21 @@ func TestRetryWriter(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			virtual(t, func(v *hosttest.Virtual) {
-				inner, kinds := mem.New(v), test.kinds
+				inner := mem.New(v)
+				kinds := test.kinds
 				s := ufs.Retry(v, flaky{inner, &kinds}, ufs.RetryOptions{Attempts: 3})
 				w, err := s.Create(context.Background(), "o", ufs.CreateOptions{Mode: 0o644})
 				if err != nil {
 					t.Error(err)
 					return
 				}
+
 				whole := ""
 				for i := range 3 {
 					piece := strings.Repeat(fmt.Sprint(i), 100)
 					n := 0
-					if n, err = w.Write([]byte(piece)); err != nil {
+					n, err = w.Write([]byte(piece))
+					if err != nil {
 						break
 					}
 					if n != len(piece) {
@@ -341,16 +359,19 @@ func TestRetryWriter(t *testing.T) {
 					}
 					whole += piece
 				}
+
 				if err == nil {
 					_, err = w.Commit(context.Background())
 				}
+
 				w.Abort()
-				if test.want == 0 && err != nil || test.want != 0 && !dfs.IsKind(err, test.want) {
+				if (test.want == 0 && err != nil) || (test.want != 0 && !dfs.IsKind(err, test.want)) {
 					t.Errorf("got %v, want %v", err, test.want)
 				}
 				if _, statErr := inner.Stat(context.Background(), "o"); (statErr == nil) != (test.want == 0) {
 					t.Errorf("afterwards: %v", statErr)
 				}
+
 				if test.want == 0 {
 					if got := ufstest.Get(context.Background(), t, inner, "o", 0, 1000); string(got) != whole {
 						t.Errorf("it holds %q", got)
@@ -369,6 +390,7 @@ func TestRetryListEnds(t *testing.T) {
 		for i := range 5 {
 			ufstest.Put(context.Background(), t, inner, fmt.Sprint("d/", i), nil)
 		}
+
 		kinds := []dfs.Kind{dfs.Unavailable, dfs.Unavailable}
 		s := ufs.Retry(v, flaky{inner, &kinds}, ufs.RetryOptions{Attempts: 3})
 		seen := 0
@@ -376,17 +398,21 @@ func TestRetryListEnds(t *testing.T) {
 			if err != nil || e.Name != fmt.Sprint(seen+1) {
 				t.Errorf("entry %q, %v", e.Name, err)
 			}
-			if seen++; seen == 2 {
+			seen++
+			if seen == 2 {
 				break
 			}
 		}
+
 		kinds = []dfs.Kind{dfs.Unavailable, dfs.Unavailable, dfs.Unavailable}
 		var last error
 		for e, err := range s.List(context.Background(), "d", "") {
-			if last = err; err == nil {
+			last = err
+			if err == nil {
 				t.Errorf("entry %q", e.Name)
 			}
 		}
+
 		if seen != 2 || !dfs.IsKind(last, dfs.Unavailable) {
 			t.Errorf("%d entries, then %v", seen, last)
 		}
@@ -424,6 +450,7 @@ func TestMetricsStreams(t *testing.T) {
 				t.Error(err)
 				return
 			}
+
 			_, _ = w.Write([]byte("123456789"))
 			_ = v.Sleep(context.Background(), time.Second)
 			test.finish(w)
@@ -433,6 +460,7 @@ func TestMetricsStreams(t *testing.T) {
 				t.Errorf("%s: %+v", test.name, got)
 			}
 		}
+
 		var c ufs.Counters
 		s := ufs.Metrics(v, newPopulatedStore(v, t), &c)
 		for _, op := range operations[:3] {
@@ -440,6 +468,7 @@ func TestMetricsStreams(t *testing.T) {
 				t.Error(err)
 			}
 		}
+
 		if _, err := s.Open(context.Background(), "missing", 0, 1); err == nil {
 			t.Error("opened")
 		}

@@ -34,6 +34,7 @@ func Location(uri string, options map[string]string) string {
 		}
 		return url.PathEscape(strings.ToLower(strings.Trim(address, "/")))
 	}
+
 	switch scheme {
 	case "file":
 		if decoded, err := url.PathUnescape(strings.TrimPrefix(rest, "localhost")); isURI && err == nil {

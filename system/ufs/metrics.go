@@ -77,6 +77,7 @@ func (c *Counters) Snapshot() []OpSnapshot {
 				to.Calls += n
 			}
 		}
+
 		for i := range from.latency {
 			to.Latency[i] = from.latency[i].Load()
 		}

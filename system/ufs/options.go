@@ -35,6 +35,7 @@ func ParseOptions(driver string, options map[string]string, fields map[string]an
 			return dfs.Errorf(dfs.InvalidArgument, op, name, "no such option of %s: use %s", driver,
 				strings.Join(slices.Sorted(maps.Keys(fields)), ", "))
 		}
+
 		if err != nil {
 			return dfs.Errorf(dfs.InvalidArgument, op, name, "the value is %q: want %s", value, want)
 		}
@@ -87,6 +88,7 @@ func ParseModes(options map[string]string) (m Modes, err error) {
 		}
 		return otherwise
 	}
+
 	m = Modes{parse(OptionFileMode, 0o644), parse(OptionDirMode, 0o755)}
 	return m, err
 }

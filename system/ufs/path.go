@@ -27,7 +27,7 @@ func Staged(name string) string { return stagedPrefix + name }
 func IsStaged(path string) bool {
 	dir, name := Split(path)
 	return strings.HasPrefix(name, stagedPrefix) && dfs.CheckName(name) == nil &&
-		(path == name || dir != "" && !strings.Contains(dir, stagedPrefix) && CheckPath("", dir) == nil)
+		(path == name || (dir != "" && !strings.Contains(dir, stagedPrefix) && CheckPath("", dir) == nil))
 }
 
 // StagingPaths returns the possible paths of a staged object that will be renamed to target, in
@@ -63,6 +63,7 @@ func CheckPath(op, path string) error {
 	if path == "" || IsStaged(path) {
 		return nil
 	}
+
 	for name := range strings.SplitSeq(path, "/") {
 		if err := dfs.CheckName(name); err != nil {
 			return dfs.Wrap(err, op, path)
@@ -148,6 +149,7 @@ func CheckRename(from, to string) error {
 			return dfs.Errorf(dfs.InvalidArgument, "rename", from, "the root cannot be moved or replaced")
 		}
 	}
+
 	if from != to && Inside(from, to) {
 		return dfs.Errorf(dfs.InvalidArgument, "rename", from, "cannot move a directory into its own subdirectory %q",
 			to)

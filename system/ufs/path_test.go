@@ -18,6 +18,7 @@ func FuzzStorePath(f *testing.F) {
 	} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, path string) {
 		if err := ufs.CheckPath("test", path); err != nil {
 			if !dfs.IsKind(err, dfs.InvalidArgument) && !dfs.IsKind(err, dfs.NotFound) &&
@@ -26,9 +27,11 @@ func FuzzStorePath(f *testing.F) {
 			}
 			return
 		}
+
 		if path == "" {
 			return
 		}
+
 		again := ""
 		for name := range strings.SplitSeq(path, "/") {
 			if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "\x00/") {
@@ -39,6 +42,7 @@ func FuzzStorePath(f *testing.F) {
 			}
 			again = ufs.Join(again, name)
 		}
+
 		if again != path {
 			t.Fatalf("%q is %q after splitting and joining", path, again)
 		}
@@ -54,16 +58,18 @@ func TestPathParts(t *testing.T) {
 		for range r.IntN(4) {
 			dir = ufs.Join(dir, name())
 		}
+
 		last := name()
 		path := ufs.Join(dir, last)
 		if d, n := ufs.Split(path); d != dir || n != last {
 			t.Fatalf("%q and %q make %q, which is split into %q and %q", dir, last, path, d, n)
 		}
 		if !ufs.Inside(dir, path) || !ufs.Inside(path, path) || ufs.Inside(path, dir) ||
-			dir != "" && ufs.Inside(dir+"x", path) || ufs.Inside(path, path+"x") {
+			(dir != "" && ufs.Inside(dir+"x", path)) || ufs.Inside(path, path+"x") {
 			t.Fatalf("Inside is wrong for %q and %q", path, dir)
 		}
 	}
+
 	if d, n := ufs.Split(""); d != "" || n != "" {
 		t.Errorf("the root is split into %q and %q", d, n)
 	}
@@ -81,6 +87,7 @@ func TestMappableNames(t *testing.T) {
 			t.Errorf("%.20q: mappable %v, want %v", name, !shown, shown)
 		}
 	}
+
 	if !ufs.IsStaged(ufs.Staged("1-2")) || ufs.IsStaged(ufs.Staged("a/b")) || ufs.IsStaged("../"+ufs.Staged("1")) ||
 		ufs.CheckPath("t", ufs.Staged("1-2")) != nil {
 		t.Error("IsStaged or CheckPath misclassifies a staged path")
@@ -100,10 +107,11 @@ func TestRenameRules(t *testing.T) {
 		{ufs.TempPrefix + "1", "a", dfs.NotFound},
 	} {
 		err := ufs.CheckRename(tt.from, tt.to)
-		if (err == nil) != (tt.kind == 0) || err != nil && !dfs.IsKind(err, tt.kind) {
+		if (err == nil) != (tt.kind == 0) || (err != nil && !dfs.IsKind(err, tt.kind)) {
 			t.Errorf("%q to %q: %v, want %v", tt.from, tt.to, err, tt.kind)
 		}
 	}
+
 	for _, tt := range []struct {
 		fromDir, toDir, full bool
 		kind                 dfs.Kind
@@ -113,7 +121,7 @@ func TestRenameRules(t *testing.T) {
 		{true, false, false, dfs.NotDirectory},
 	} {
 		err := ufs.CheckReplace(tt.fromDir, tt.toDir, tt.full, "to")
-		if (err == nil) != (tt.kind == 0) || err != nil && !dfs.IsKind(err, tt.kind) {
+		if (err == nil) != (tt.kind == 0) || (err != nil && !dfs.IsKind(err, tt.kind)) {
 			t.Errorf("%+v: %v", tt, err)
 		}
 	}

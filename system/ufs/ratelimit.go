@@ -46,6 +46,7 @@ func (l *rateLimit) wait(ctx context.Context, op, path string, n float64) error 
 	if l.bucket == nil {
 		return nil
 	}
+
 	wait, ok := l.bucket.Reserve(n, l.maxWait)
 	if !ok {
 		return dfs.Errorf(dfs.ResourceExhausted, op, path, "the under-store mount's rate limit would delay this "+

@@ -27,7 +27,9 @@ func TestRateLimitBounds(t *testing.T) {
 		inVirtualTime(t, func(v *hosttest.Virtual) {
 			r := rand.New(rand.NewPCG(seed, 1))
 			p := newRateLimit(v, rate, maxWait)
-			began, granted, refused := v.Now(), 0.0, 0
+			began := v.Now()
+			granted := 0.0
+			refused := 0
 			for range 300 {
 				_ = v.Sleep(context.Background(), time.Duration(r.Int64N(int64(400*time.Millisecond))))
 				n := float64(1 + r.IntN(largest))
@@ -38,6 +40,7 @@ func TestRateLimitBounds(t *testing.T) {
 				case err != nil:
 					t.Error(err)
 				}
+
 				granted += n
 				if bound := rate*(v.Now().Sub(began)+burst).Seconds() + largest; granted > bound {
 					t.Errorf("seed %d: %v units after %v, at most %v", seed, granted, v.Now().Sub(began), bound)
@@ -48,6 +51,7 @@ func TestRateLimitBounds(t *testing.T) {
 					return
 				}
 			}
+
 			if refused > 0 {
 				t.Errorf("seed %d: a single sequential caller was rejected %d times", seed, refused)
 			}
@@ -59,7 +63,9 @@ func TestRateLimitBounds(t *testing.T) {
 // nor a rejected call adds to the delay.
 func TestRateLimitCharge(t *testing.T) {
 	inVirtualTime(t, func(v *hosttest.Virtual) {
-		ctx, p := context.Background(), newRateLimit(v, 10, 3*time.Second)
+		ctx := context.Background()
+		p := newRateLimit(v, 10, 3*time.Second)
+
 		waited := func(call func() error) time.Duration {
 			began := v.Now()
 			if err := call(); err != nil {
@@ -67,11 +73,13 @@ func TestRateLimitCharge(t *testing.T) {
 			}
 			return v.Now().Sub(began).Round(time.Millisecond)
 		}
+
 		turn := func() error { return p.waitForDebt(ctx, "open", "o") }
 		p.charge(10) // exactly the burst
 		if w := waited(turn); w != 0 {
 			t.Errorf("within the burst: %v", w)
 		}
+
 		p.charge(20)
 		p.charge(0)
 		p.charge(-5)
@@ -81,12 +89,14 @@ func TestRateLimitCharge(t *testing.T) {
 		if w := waited(turn); w != 0 {
 			t.Errorf("waitForDebt added a debt of %v", w)
 		}
+
 		p.charge(31)
 		for range 5 {
 			if err := p.take(ctx, "read", "o", 1000); !dfs.IsKind(err, dfs.ResourceExhausted) {
 				t.Errorf("3.1 seconds ahead: %v", err)
 			}
 		}
+
 		_ = v.Sleep(ctx, 100*time.Millisecond)
 		if w := waited(func() error { return p.take(ctx, "read", "o", 1) }); w != 3*time.Second {
 			t.Errorf("after rejected calls: waited %v, want 3s", w)
@@ -109,9 +119,11 @@ func TestBudgetStaysInBounds(t *testing.T) {
 			t.Fatalf("the budget is %v", s.budget)
 		}
 	}
+
 	for range 100 {
 		s.spend()
 	}
+
 	if s.budget != 0 || s.spend() {
 		t.Errorf("after a hundred failures %v is left", s.budget)
 	}

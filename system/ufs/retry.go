@@ -123,6 +123,7 @@ func (r *retry) List(ctx context.Context, dir, after string) iter.Seq2[Entry, er
 			}
 			return nil
 		}
+
 		for {
 			err := once()
 			attempt++
@@ -153,7 +154,8 @@ func (r *retry) Create(ctx context.Context, path string, o CreateOptions) (w Wri
 // of the call, Remove therefore returns Conflict instead of retrying. That check depends on the
 // store's clock.
 func (r *retry) Remove(ctx context.Context, path string) error {
-	began, first := r.h.Now(), true
+	began := r.h.Now()
+	first := true
 	attempts, err := r.do(ctx, func() error {
 		if !first {
 			e, err := r.Store.Stat(ctx, path)
@@ -166,6 +168,7 @@ func (r *retry) Remove(ctx context.Context, path string) error {
 						"been written since: check what is there, and remove it again if it should go")
 			}
 		}
+
 		first = false
 		return r.Store.Remove(ctx, path)
 	})
@@ -207,13 +210,16 @@ func (r *retry) renamedBefore(ctx context.Context, from, to string, o RenameOpti
 	if !o.Resume || o.Source.Fingerprint == "" {
 		return false, nil
 	}
+
 	e, err := r.Store.Stat(ctx, from)
 	if err == nil && e.Fingerprint != o.Source.Fingerprint {
 		// A store that renames by copying may give the target another fingerprint.
-		if e, err = r.Store.Stat(ctx, to); err == nil {
+		e, err = r.Store.Stat(ctx, to)
+		if err == nil {
 			return !e.Dir && e.Size == o.Source.Size && e.Fingerprint != o.Replaces, nil
 		}
 	}
+
 	if !dfs.KindOf(err).Retryable() {
 		err = nil // The rename reports any such problem itself.
 	}
@@ -284,6 +290,7 @@ func (rr *retryReader) reopen() (err error) {
 		rr.body = nil
 		return err
 	}
+
 	if fingerprint := FingerprintOf(rr.body); rr.fingerprint != "" && fingerprint != rr.fingerprint {
 		rr.closeBody() // Never return bytes of a different version.
 		return dfs.Errorf(dfs.Stale, "read", rr.path,
@@ -310,7 +317,8 @@ func (rr *retryReader) Read(p []byte) (int, error) {
 		if n > 0 {
 			rr.attempt = 0
 		}
-		if err == nil || err == io.EOF || n > 0 && dfs.IsKind(err, dfs.Unavailable) {
+
+		if err == nil || err == io.EOF || (n > 0 && dfs.IsKind(err, dfs.Unavailable)) {
 			if err != io.EOF && err != nil {
 				// Drop the error. If the failure persists, the next Read reports it.
 				rr.closeBody()
@@ -318,6 +326,7 @@ func (rr *retryReader) Read(p []byte) (int, error) {
 			}
 			return n, err
 		}
+
 		rr.attempt++
 		if !rr.r.backoff(rr.ctx, rr.attempt, err) {
 			return n, err

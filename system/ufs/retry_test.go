@@ -31,13 +31,15 @@ func (s *recreatingStore) Rename(ctx context.Context, from, to string, o ufs.Ren
 // TestRetriedRenameSparesNewSource checks that a retry does not move another program's file over
 // the one that the first attempt has moved.
 func TestRetriedRenameSparesNewSource(t *testing.T) {
-	h, ctx := host.NewReal(), t.Context()
+	h := host.NewReal()
+	ctx := t.Context()
 	inner := new(mem.Space).Open(h, "a")
 	source := ufstest.Put(ctx, t, inner, "from", []byte("ours"))
 	s := ufs.Retry(h, &recreatingStore{Store: inner, t: t}, ufs.RetryOptions{})
 	if err := s.Rename(ctx, "from", "to", ufs.RenameOptions{Source: source}); err != nil {
 		t.Fatal(err)
 	}
+
 	for path, want := range map[string]string{"from": "them", "to": "ours"} {
 		if got := string(ufstest.Get(ctx, t, inner, path, 0, 10)); got != want {
 			t.Errorf("%s holds %q, want %q", path, got, want)

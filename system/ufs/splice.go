@@ -40,6 +40,7 @@ func Append(ctx context.Context, w Writer, s Store, e Extent) error {
 		if spliced, err := w.Splice(e); spliced || err != nil {
 			return err
 		}
+
 		head := e
 		head.Length = min(transfer, e.Length)
 		if err := Transfer(ctx, w, s, head); err != nil {
@@ -61,11 +62,13 @@ func Transfer(ctx context.Context, w io.Writer, s Store, e Extent) error {
 			return err
 		}
 		defer func() { _ = r.Close() }()
+
 		if got := FingerprintOf(r); got != "" && got != e.Fingerprint {
 			return ErrChanged(e)
 		}
 		source = r
 	}
+
 	n, err := io.CopyBuffer(w, source, make([]byte, min(max(e.Length, 1), dfs.PageSizeBytes)))
 	if err == nil && n != e.Length {
 		return ErrChanged(e)

@@ -66,6 +66,7 @@ func (r *breakingReader) Close() error {
 func TestRetryReaderAtRandom(t *testing.T) {
 	content := make([]byte, 4000)
 	_, _ = rand.NewChaCha8([32]byte{1}).Read(content)
+
 	for seed := range uint64(30) {
 		virtual(t, func(v *hosttest.Virtual) {
 			rnd := rand.New(rand.NewPCG(seed, 2))
@@ -75,6 +76,7 @@ func TestRetryReaderAtRandom(t *testing.T) {
 				}
 				return dfs.Errorf(dfs.Unavailable, "read", "o", "broken")
 			}}
+
 			ufstest.Put(context.Background(), t, b.Store, "o", content)
 			from, length := rnd.Int64N(4100), rnd.Int64N(5000)
 			r, err := ufs.Retry(v, b, ufs.RetryOptions{Attempts: 40, Budget: 1e6}).Open(context.Background(),
@@ -83,6 +85,7 @@ func TestRetryReaderAtRandom(t *testing.T) {
 				t.Error(err)
 				return
 			}
+
 			var got bytes.Buffer
 			for err == nil {
 				p := make([]byte, 1+rnd.IntN(200))
@@ -90,6 +93,7 @@ func TestRetryReaderAtRandom(t *testing.T) {
 				n, err = r.Read(p)
 				got.Write(p[:n])
 			}
+
 			start := min(from, int64(len(content)))
 			if want := content[start:min(start+length, int64(len(content)))]; err != io.EOF ||
 				!bytes.Equal(got.Bytes(), want) {
@@ -125,15 +129,18 @@ func TestRetryReaderEnds(t *testing.T) {
 				defer cancel()
 				ctx = limited
 			}
+
 			r, err := ufs.Retry(v, b, ufs.RetryOptions{Attempts: 3}).Open(ctx, "o", 0, 7)
 			if err != nil {
 				t.Error(err)
 				return
 			}
+
 			n, err := r.Read(make([]byte, 7))
 			if n != 0 || !dfs.IsKind(err, test.kind) || b.opens != test.opens {
 				t.Errorf("%s: %d bytes, %v, opened %d times, want %d", test.name, n, err, b.opens, test.opens)
 			}
+
 			_ = r.Close()
 			if b.alive != 0 {
 				t.Errorf("%s: %d bodies are left open", test.name, b.alive)
@@ -149,6 +156,7 @@ func TestFaultsBeforeAndAfter(t *testing.T) {
 		if op.name == "set attributes" {
 			continue
 		}
+
 		for _, after := range []bool{false, true} {
 			virtual(t, func(v *hosttest.Virtual) {
 				inner := newPopulatedStore(v, t)
@@ -157,10 +165,12 @@ func TestFaultsBeforeAndAfter(t *testing.T) {
 				if after {
 					o = ufs.FaultOptions{LostReplyRate: 1}
 				}
+
 				err := op.call(context.Background(), ufs.Faults(v, inner, o))
 				if !dfs.IsKind(err, dfs.Unavailable) {
 					t.Errorf("%s, after %v: %v", op.name, after, err)
 				}
+
 				// A Create with a lost reply is aborted, so it changes nothing.
 				changed := op.changes && after && op.name != "write"
 				if (names(t, inner, "") != before) != changed {
@@ -191,6 +201,7 @@ func TestFaultLatency(t *testing.T) {
 			}
 		})
 	}
+
 	virtual(t, func(v *hosttest.Virtual) {
 		inner := newPopulatedStore(v, t)
 		s := ufs.Faults(v, inner, ufs.FaultOptions{LatencyMin: time.Hour, LatencyMax: time.Hour})
@@ -218,12 +229,14 @@ func TestFinalStreams(t *testing.T) {
 			t.Error(err)
 			return
 		}
+
 		n, err := r.Read(make([]byte, 4))
 		var e *dfs.Error
 		if n != 4 || !dfs.IsKind(err, dfs.UnderStore) || !errors.As(err, &e) || e.Op != "read" || e.Path != "o" ||
 			!errors.Is(err, &dfs.Error{Kind: dfs.Unavailable}) {
 			t.Errorf("%d bytes, %v", n, err)
 		}
+
 		for _, kinds := range [][]dfs.Kind{{dfs.Unavailable}, {0, dfs.Unavailable}, {dfs.NoSpace}, {0, dfs.NoSpace}} {
 			left := kinds
 			w, err := ufs.Final(flaky{mem.New(v), &left}).Create(ctx, "o", ufs.CreateOptions{Mode: 0})
@@ -231,9 +244,11 @@ func TestFinalStreams(t *testing.T) {
 				t.Error(err)
 				return
 			}
+
 			if _, err = w.Write([]byte("123")); err == nil {
 				_, err = w.Commit(ctx)
 			}
+
 			w.Abort()
 			want := kinds[len(kinds)-1]
 			if want == dfs.Unavailable {
@@ -255,12 +270,14 @@ func TestFingerprintThroughLayers(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
+
 		layers := map[string]ufs.Store{
 			"metrics":  ufs.Metrics(v, inner, &ufs.Counters{}),
 			"throttle": ufs.Throttle(v, inner, ufs.ThrottleOptions{}), "retry": ufs.Retry(v, inner, ufs.RetryOptions{}),
 			"final": ufs.Final(inner), "read-only": ufs.ReadOnly(inner),
 			"faults": ufs.Faults(v, inner, ufs.FaultOptions{}),
 		}
+
 		all := ufs.Store(inner)
 		for _, wrap := range []func(ufs.Store) ufs.Store{
 			func(s ufs.Store) ufs.Store { return ufs.Metrics(v, s, &ufs.Counters{}) }, func(s ufs.Store) ufs.Store {
@@ -270,6 +287,7 @@ func TestFingerprintThroughLayers(t *testing.T) {
 		} {
 			all = wrap(all)
 		}
+
 		layers["all"] = all
 		for name, s := range layers {
 			r, err := s.Open(context.Background(), "o", 0, 7)
@@ -277,14 +295,17 @@ func TestFingerprintThroughLayers(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 				continue
 			}
+
 			if got := ufs.FingerprintOf(r); got == "" || got != e.Fingerprint {
 				t.Errorf("%s: fingerprint %q, want %q", name, got, e.Fingerprint)
 			}
+
 			_ = r.Close()
 			if store, ok := ufs.As[*mem.Store](s); !ok || store != inner {
 				t.Errorf("%s: As does not find the driver", name)
 			}
 		}
+
 		if got := ufs.FingerprintOf(bytes.NewReader(nil)); got != "" {
 			t.Errorf("a plain reader has fingerprint %q", got)
 		}
@@ -306,24 +327,29 @@ func TestThrottledListing(t *testing.T) {
 					t.Error(err)
 				}
 			}
+
 			list := func(s ufs.Store) (n int, last error) {
 				for _, err := range s.List(context.Background(), "", "") {
-					if last = err; err == nil {
+					last = err
+					if err == nil {
 						n++
 					}
 				}
 				return n, last
 			}
+
 			began := v.Now()
 			n, err := list(ufs.Throttle(v, inner, ufs.ThrottleOptions{RequestsPerSecond: 1}))
+
 			// The burst covers the first two requests.
 			if took := v.Now().Sub(began).Round(time.Millisecond); n != test.entries || err != nil ||
 				took != test.took {
 				t.Errorf("%d entries: %d in %v, want %v; %v", test.entries, n, took, test.took, err)
 			}
+
 			n, err = list(ufs.Throttle(v, inner, ufs.ThrottleOptions{RequestsPerSecond: .01, MaxWait: time.Second}))
 			if refused := test.entries >= 1000; refused != dfs.IsKind(err, dfs.ResourceExhausted) ||
-				refused && n != 999 {
+				(refused && n != 999) {
 				t.Errorf("%d entries at a very low rate: got %d, then %v", test.entries, n, err)
 			}
 		})

@@ -63,7 +63,8 @@ func (t *throttle) List(ctx context.Context, dir, after string) iter.Seq2[Entry,
 		err := t.requests.take(ctx, "list", dir, 1)
 		if err == nil {
 			for e, listErr := range t.Store.List(ctx, dir, after) {
-				if n++; n%listPageEntries == 0 {
+				n++
+				if n%listPageEntries == 0 {
 					if err = t.requests.take(ctx, "list", dir, 1); err != nil {
 						break
 					}
@@ -73,6 +74,7 @@ func (t *throttle) List(ctx context.Context, dir, after string) iter.Seq2[Entry,
 				}
 			}
 		}
+
 		if err != nil {
 			yield(Entry{}, err)
 		}
@@ -89,6 +91,7 @@ func (t *throttle) Open(ctx context.Context, path string, offset, length int64) 
 	if err := t.bytes.waitForDebt(ctx, "open", path); err != nil {
 		return nil, err
 	}
+
 	r, err := t.Store.Open(ctx, path, offset, length)
 	if err != nil {
 		return nil, err

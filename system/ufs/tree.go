@@ -110,6 +110,7 @@ func (l *treeLister) list(prefix, after string) error {
 			return err
 		}
 	}
+
 	if name, _, inside := strings.Cut(after[len(prefix):], "/"); inside {
 		sub := prefix + name + "/"
 		if !l.Shallow {
@@ -119,6 +120,7 @@ func (l *treeLister) list(prefix, after string) error {
 		}
 		after = sub
 	}
+
 	q := fetchQueue{l: l, prefix: prefix, groupSize: 1}
 	for e, err := range l.children(prefix, after[len(prefix):]) {
 		if err != nil {
@@ -146,7 +148,7 @@ func mappable(key string) bool {
 func (l *treeLister) failed(q *fetchQueue, err error) error {
 	kind := dfs.KindOf(err)
 	if q.prefix == "" || l.Skip == nil ||
-		kind != dfs.NotFound && kind != dfs.NotDirectory && kind != dfs.PermissionDenied {
+		(kind != dfs.NotFound && kind != dfs.NotDirectory && kind != dfs.PermissionDenied) {
 		return err
 	}
 	if err := q.drain(); err != nil {
@@ -166,6 +168,7 @@ func (l *treeLister) keys(first, after, last string) (page []Entry, more bool, e
 	if after == first && first != "" {
 		after = first[:len(first)-1] + ".\U0010FFFF" // '.' precedes '/'.
 	}
+
 	page, more, err = ListKeys(l.ctx, l.Store, l.Dir, after, before)
 	for len(page) > 0 && page[0].Name < first {
 		page = page[1:]
@@ -183,19 +186,23 @@ func (l *treeLister) children(prefix, after string) iter.Seq2[Entry, error] {
 			yield(Entry{}, err)
 			return
 		}
+
 		release := func(key string) bool { // The name of each held directory is a prefix of the next.
 			for n := len(held); n > 0 && (key == "" || held[n-1].Key() < key); n = len(held) {
 				e := held[n-1]
-				if held = held[:n-1]; !yield(e, nil) {
+				held = held[:n-1]
+				if !yield(e, nil) {
 					return false
 				}
 			}
 			return true
 		}
+
 		for e, err := range l.Store.List(l.ctx, l.path(prefix), strings.TrimSuffix(after, "/")) {
 			if err == nil && e.Unmappable == "" && (e.Name == "" || strings.Contains(e.Name, "/")) {
 				e.Unmappable = "the store has listed an invalid name"
 			}
+
 			switch key := e.Key(); {
 			case err != nil || e.Unmappable != "":
 				if !yield(e, err) || err != nil {
@@ -222,7 +229,8 @@ func (l *treeLister) heldAt(prefix, after string) (held []Entry, err error) {
 			if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 				return nil, err
 			}
-			if e.Name = name; err == nil && e.Dir {
+			e.Name = name
+			if err == nil && e.Dir {
 				held = append(held, e)
 			}
 		}
@@ -253,17 +261,22 @@ func (q *fetchQueue) add(e Entry) error {
 	if q.open != nil && descend != (q.open.dirs != nil) {
 		q.start()
 	}
+
 	if q.open == nil {
 		q.open = &fetch{}
 	}
-	if e.Name = q.prefix + e.Key(); descend {
+
+	e.Name = q.prefix + e.Key()
+	if descend {
 		q.open.dirs = append(q.open.dirs, e)
 	} else {
 		q.open.entries = append(q.open.entries, e)
 	}
+
 	if len(q.open.dirs) >= q.groupSize || len(q.open.entries) >= listPageEntries {
 		q.start()
 	}
+
 	switch {
 	case len(q.items) == 0:
 		return nil
@@ -299,6 +312,7 @@ func (q *fetchQueue) visit(keep int) error {
 	for len(q.items) > keep {
 		f := q.items[0]
 		q.items[0], q.items = nil, q.items[1:]
+
 		if f.done != nil {
 			if err := f.done.Wait(q.l.ctx); err != nil {
 				return err
@@ -309,6 +323,7 @@ func (q *fetchQueue) visit(keep int) error {
 				q.groupSize = min(max(q.groupSize, 2*len(f.dirs)), maxGroup)
 			}
 		}
+
 		if err := q.finish(f); err != nil {
 			return err
 		}
@@ -324,19 +339,23 @@ func (q *fetchQueue) finish(f *fetch) error {
 			after = f.entries[i].Name
 		}
 	}
+
 	if len(f.entries) > 0 {
 		if err := q.l.Visit(f.entries); err != nil {
 			return err
 		}
 	}
+
 	if f.complete || f.dirs == nil {
 		return nil
 	}
+
 	if name, _, inside := strings.Cut(strings.TrimPrefix(after, q.prefix), "/"); inside {
 		if err := q.l.list(q.prefix+name+"/", after); err != nil {
 			return err
 		}
 	}
+
 	for _, dir := range f.dirs {
 		if dir.Name <= after {
 			continue
@@ -360,21 +379,27 @@ func (l *treeLister) fetch(f *fetch) {
 	if !l.flat {
 		f.entries = []Entry{f.dirs[0]}
 		serial := treeLister{TreeListing: l.TreeListing, ctx: l.ctx}
-		serial.Skip, serial.Visit = nil, func(page []Entry) error {
-			if f.entries = append(f.entries, page...); len(f.entries) >= fetchEntries {
+		serial.Skip = nil
+
+		serial.Visit = func(page []Entry) error {
+			f.entries = append(f.entries, page...)
+			if len(f.entries) >= fetchEntries {
 				return errFetched
 			}
 			return nil
 		}
+
 		f.complete = serial.list(first, first) == nil
 		return
 	}
+
 	for after := first; !f.complete && len(f.entries) < fetchEntries; {
 		page, more, err := l.keys(first, after, last)
-		if err != nil || more && len(page) == 0 {
+		if err != nil || (more && len(page) == 0) {
 			return
 		}
-		if f.entries, f.complete = append(f.entries, page...), !more; more {
+		f.entries, f.complete = append(f.entries, page...), !more
+		if more {
 			after = page[len(page)-1].Name
 		}
 	}

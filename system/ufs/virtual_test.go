@@ -37,7 +37,8 @@ type failingStore struct {
 
 func (d *failingStore) fails() error {
 	d.calls++
-	if d.left--; d.left < 0 {
+	d.left--
+	if d.left < 0 {
 		return nil
 	}
 	return dfs.Errorf(d.kind, "call", "x", "down")
@@ -80,7 +81,8 @@ func (d *failingStore) List(ctx context.Context, dir, after string) iter.Seq2[uf
 	return func(yield func(ufs.Entry, error) bool) {
 		n := 0
 		for e, err := range d.Store.List(ctx, dir, after) {
-			if n++; n == 3 {
+			n++
+			if n == 3 {
 				if lost := d.fails(); lost != nil {
 					yield(ufs.Entry{}, lost)
 					return
@@ -145,14 +147,17 @@ func TestRetryBudgetRecovers(t *testing.T) {
 		for range 50 {
 			_, _ = s.Stat(ctx, "")
 		}
+
 		if d.calls > 50+20 {
 			t.Errorf("%d calls for 50 while the store was down", d.calls)
 		}
+
 		d.left = 0
 		// Each success refunds 0.1, so 120 successes restore more than half of the retry budget.
 		for range 120 {
 			_, _ = s.Stat(ctx, "")
 		}
+
 		d.left, d.calls = 1, 0
 		if _, err := s.Stat(ctx, ""); err != nil || d.calls != 2 {
 			t.Errorf("after it came back: %d calls, %v", d.calls, err)
@@ -169,16 +174,19 @@ func TestLostReplies(t *testing.T) {
 		for _, name := range []string{"a", "b", "d/1", "d/2", "d/3", "d/4", "d/5"} {
 			ufstest.Put(ctx, t, inner, name, []byte(name))
 		}
+
 		d := &failingStore{Store: inner, kind: dfs.Unavailable}
 		s := ufs.Retry(v, d, ufs.RetryOptions{})
 		d.left = 1
 		if err := s.Remove(ctx, "a"); err != nil {
 			t.Errorf("remove: %v", err)
 		}
+
 		d.left = 1
 		if err := s.Rename(ctx, "b", "c", ufs.RenameOptions{}); err != nil {
 			t.Errorf("rename: %v", err)
 		}
+
 		d.left = 0
 		if err := s.Remove(ctx, "a"); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("removing what is not there: %v", err)
@@ -186,10 +194,12 @@ func TestLostReplies(t *testing.T) {
 		if err := s.Rename(ctx, "b", "x", ufs.RenameOptions{}); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("renaming what is not there: %v", err)
 		}
+
 		d.left = 1
 		if err := s.Rename(ctx, "b", "x", ufs.RenameOptions{}); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("renaming what is not there, to nothing: %v", err)
 		}
+
 		d.left = 2
 		var names []string
 		for e, err := range s.List(ctx, "d", "") {
@@ -198,9 +208,11 @@ func TestLostReplies(t *testing.T) {
 			}
 			names = append(names, e.Name)
 		}
+
 		if !slices.Equal(names, []string{"1", "2", "3", "4", "5"}) {
 			t.Errorf("a listing that broke twice: %v", names)
 		}
+
 		d.left = math.MaxInt
 		for e, err := range s.List(ctx, "d", "") {
 			if err == nil && e.Name == "1" {
@@ -221,6 +233,7 @@ func TestThrottleTiming(t *testing.T) {
 		}
 		return nil
 	}
+
 	read := func(n int64) func(s ufs.Store) error {
 		return func(s ufs.Store) error {
 			r, err := s.Open(context.Background(), "o", 0, n)
@@ -232,6 +245,7 @@ func TestThrottleTiming(t *testing.T) {
 			return err
 		}
 	}
+
 	for _, test := range []struct {
 		name    string
 		options ufs.ThrottleOptions
@@ -253,7 +267,8 @@ func TestThrottleTiming(t *testing.T) {
 				inner := mem.New(v)
 				ufstest.Put(context.Background(), t, inner, "o", make([]byte, 5000))
 				s := ufs.Throttle(v, inner, test.options)
-				start, refused := v.Now(), 0
+				start := v.Now()
+				refused := 0
 				for range test.times {
 					if err := test.call(s); dfs.IsKind(err, dfs.ResourceExhausted) {
 						refused++
@@ -261,6 +276,7 @@ func TestThrottleTiming(t *testing.T) {
 						t.Error(err)
 					}
 				}
+
 				took := v.Now().Sub(start)
 				if d := took - test.took; d < -time.Millisecond || d > 101*time.Millisecond ||
 					(refused > 0) != (test.refused > 0) {
@@ -281,12 +297,14 @@ func TestFaultsAreSeeded(t *testing.T) {
 					Seed: seed, ErrorRate: .2, LostReplyRate: .2, ShortReadRate: .3, BrokenReadRate: .1,
 					LatencyMax: time.Second,
 				})
+
 			ctx := context.Background()
 			for i := range 60 {
 				path := fmt.Sprint(i % 7)
 				err := s.Mkdir(ctx, path, ufs.Attributes{Mode: 0o755})
 				_, statErr := s.Stat(ctx, path)
 				fmt.Fprintln(&out, err, statErr, s.Remove(ctx, path), v.Now().UnixNano())
+
 				if w, err := s.Create(ctx, "o", ufs.CreateOptions{Mode: 0}); err == nil {
 					n, writeErr := w.Write([]byte("content"))
 					e, commitErr := w.Commit(ctx)
@@ -301,6 +319,7 @@ func TestFaultsAreSeeded(t *testing.T) {
 		})
 		return out.String()
 	}
+
 	if a, b := trace(3), trace(3); a != b {
 		t.Error("the same seed gave different traces")
 	}
@@ -317,6 +336,7 @@ func TestPaths(t *testing.T) {
 			t.Errorf("%q splits into %q and %q", test.path, dir, name)
 		}
 	}
+
 	for _, test := range []struct {
 		dir, path string
 		inside    bool
@@ -326,6 +346,7 @@ func TestPaths(t *testing.T) {
 			t.Errorf("%q in %q", test.path, test.dir)
 		}
 	}
+
 	for path, kind := range map[string]dfs.Kind{
 		"a//b": dfs.InvalidArgument, "..": dfs.InvalidArgument, "a/../b": dfs.InvalidArgument, ".": dfs.InvalidArgument,
 		"a/": dfs.InvalidArgument, "/a": dfs.InvalidArgument, "a\x00b": dfs.InvalidArgument,
@@ -337,6 +358,7 @@ func TestPaths(t *testing.T) {
 			t.Errorf("%q: %v, want %v", path, err, kind)
 		}
 	}
+
 	for _, test := range []struct {
 		from, to string
 		ok       bool
@@ -346,6 +368,7 @@ func TestPaths(t *testing.T) {
 			t.Errorf("%q to %q: %v", test.from, test.to, err)
 		}
 	}
+
 	for _, test := range []struct {
 		fromDir, toDir, full bool
 		kind                 dfs.Kind
@@ -368,12 +391,14 @@ func TestStaleReaderStaysStale(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ufstest.Put(t.Context(), t, inner, "o", []byte("other content"))
 	for range 3 {
 		if n, err := r.Read(make([]byte, 10)); n != 0 || !dfs.IsKind(err, dfs.Stale) {
 			t.Errorf("%d bytes of another content, %v", n, err)
 		}
 	}
+
 	if err := r.Close(); err != nil {
 		t.Error(err)
 	}

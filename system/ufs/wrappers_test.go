@@ -32,6 +32,7 @@ func TestConformance(t *testing.T) {
 		},
 		"FaultsWithoutFaults": func(s ufs.Store) ufs.Store { return ufs.Faults(h, s, ufs.FaultOptions{}) },
 	}
+
 	for name, wrap := range wrappers {
 		t.Run(name, func(t *testing.T) {
 			ufstest.Run(t, func(t *testing.T) ufs.Store {
@@ -61,12 +62,15 @@ func TestRetryBounds(t *testing.T) {
 	if _, err := s.Stat(t.Context(), "x"); !dfs.IsKind(err, dfs.Unavailable) || f.calls != 3 {
 		t.Errorf("%d calls, %v", f.calls, err)
 	}
+
 	for range 100 {
 		_, _ = s.Stat(t.Context(), "x")
 	}
+
 	if f.calls > 130 {
 		t.Errorf("%d calls for 101: the budget does not hold", f.calls)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	f.calls = 0
@@ -86,6 +90,7 @@ func TestRetryReaderDetectsChange(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ufstest.Put(t.Context(), t, inner, "o", []byte("other content"))
 	if b, err := io.ReadAll(r); !dfs.IsKind(err, dfs.Stale) {
 		t.Errorf("read %q, %v", b, err)
@@ -123,17 +128,21 @@ func TestThrottle(t *testing.T) {
 			refused++
 		}
 	}
+
 	if took := time.Since(start); took < 150*time.Millisecond || refused > 0 {
 		t.Errorf("120 requests took %v, %d refused", took, refused)
 	}
+
 	s = ufs.Throttle(h, mem.New(h), ufs.ThrottleOptions{BytesPerSecond: 1000, MaxWait: time.Millisecond})
 	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{Mode: 0o644})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for range 3 {
 		_, err = w.Write(make([]byte, 2000))
 	}
+
 	if !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("6,000 bytes at 1,000 a second: %v", err)
 	}
@@ -168,6 +177,7 @@ func TestReadOnly(t *testing.T) {
 	if !ok {
 		t.Fatal("no AttrSetter")
 	}
+
 	for what, err := range map[string]error{
 		"create": createErr, "remove": s.Remove(t.Context(), "o"),
 		"rename": s.Rename(t.Context(), "o", "p", ufs.RenameOptions{}),
@@ -178,6 +188,7 @@ func TestReadOnly(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
+
 	if got := ufstest.Get(t.Context(), t, s, "o", 0, 10); string(got) != "x" {
 		t.Errorf("read %q", got)
 	}

@@ -46,23 +46,31 @@ func (a *authority) refresh(ctx context.Context) (*keys, error) {
 		return nil, err
 	}
 	defer a.fetching.Unlock()
+
 	if k := a.keys.Load(); k != nil && k.fetch > before {
 		return k, nil
 	}
+
 	if since := a.h.Now().Sub(a.fetched); since >= 0 && since < minKeysInterval {
 		if err := a.h.Sleep(ctx, minKeysInterval-since); err != nil {
 			return nil, err
 		}
 	}
+
 	k := &keys{revoked: security.Revocations{}, fetch: a.fetches.Add(1)}
 	response, err := callSecurity(ctx, a.masters, proto.SecurityClient.GetKeys, &proto.GetKeysRequest{})
-	if a.fetched = a.h.Now(); err != nil {
+	a.fetched = a.h.Now()
+	if err != nil {
 		return nil, cannotCheck(err)
 	}
-	k.Keyring, k.version = security.NewKeyring(response.Keys), response.Version
+
+	k.Keyring = security.NewKeyring(response.Keys)
+	k.version = response.Version
+
 	for _, name := range response.Revoked {
 		k.revoked[name] = true
 	}
+
 	a.offset.Store(response.Now - a.fetched.UnixNano())
 	a.keys.Store(k)
 	return k, nil
@@ -96,7 +104,8 @@ func (a *authority) VerifyToken(ctx context.Context, token string) (*security.Pr
 func (a *authority) Admit(ctx context.Context, p *security.Principal) (err error) {
 	k := a.keys.Load()
 	if k == nil || k.revoked.Check(p) != nil { // The revocation may have been undone.
-		if k, err = a.refresh(ctx); err != nil {
+		k, err = a.refresh(ctx)
+		if err != nil {
 			return err
 		}
 	}
@@ -110,7 +119,8 @@ func (a *authority) CheckRequest(ctx context.Context, p *security.Principal, beg
 	if err == nil || k.Knows(request) {
 		return err
 	}
-	if k, err = a.refresh(ctx); err != nil {
+	k, err = a.refresh(ctx)
+	if err != nil {
 		return err
 	}
 	return k.Check(p, began.Add(time.Duration(a.offset.Load())), request)

@@ -49,10 +49,13 @@ func (w *Worker) openStore(ctx context.Context, config blockstore.Config) (err e
 	if err := w.loadCluster(); err != nil {
 		return err
 	}
+
 	recorded := w.Cluster()
-	if w.store, err = blockstore.Open(ctx, w.h, config); err != nil {
+	w.store, err = blockstore.Open(ctx, w.h, config)
+	if err != nil {
 		return err
 	}
+
 	err = w.c.Pin.Observe(w.Cluster())
 	if err == nil && w.Cluster() != recorded { // A tier recorded a newer generation.
 		err = tier.Convert(writeRecord(disk.Of(w.h), w.c.Dir, clusterFile, w.Cluster()),
@@ -62,6 +65,7 @@ func (w *Worker) openStore(ctx context.Context, config blockstore.Config) (err e
 		w.store.Close()
 		return err
 	}
+
 	w.recordClusterInTiers()
 	return nil
 }
@@ -74,6 +78,7 @@ func (w *Worker) loadCluster() error {
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return tier.Convert(err, "start worker", w.c.Dir)
 	}
+
 	w.cluster.Store(&cluster)
 	if readRecord(disk.Of(w.h), w.c.Dir, positionFile, &w.lastPosition) != nil {
 		// The position only helps the leader detect a diverged journal, so the worker can start
@@ -93,6 +98,7 @@ func (w *Worker) checkCaller(caller dfs.Cluster) error {
 	if r := w.rejection.Load(); r != nil && r.diverged {
 		return r.err
 	}
+
 	switch {
 	case !caller.Known() || caller == ours:
 		return nil
@@ -103,6 +109,7 @@ func (w *Worker) checkCaller(caller dfs.Cluster) error {
 			"cluster %v: restart the client if its cluster was replaced, or run 'forebay admin doctor'",
 			caller.ID, ours.ID)
 	}
+
 	return dfs.Errorf(dfs.Unavailable, op, w.c.Address, "the client uses cluster %v, but the worker belongs to %v: "+
 		"retry when both have reached the restored masters", caller, ours)
 }
@@ -112,23 +119,28 @@ func (w *Worker) checkCaller(caller dfs.Cluster) error {
 func (w *Worker) identify(ctx context.Context, stub proto.BlocksClient) error {
 	ctx, cancel := w.h.WithTimeout(ctx, callTimeout)
 	defer cancel()
+
 	request := &proto.IdentifyRequest{Worker: w.info(), Cluster: rpc.ClusterToProto(w.Cluster())}
 	if s := w.lastPosition; s.Number > 0 && s.Cluster == w.Cluster() {
 		request.Seen = &proto.HistoryPosition{Number: s.Number, Epoch: s.Epoch, Sequence: s.Sequence}
 	}
+
 	response, err := stub.Identify(ctx, request)
 	if err != nil {
 		return err
 	}
+
 	if err := rpc.ErrorFromProto(response.Refusal); err != nil {
 		if old := w.rejection.Swap(&rejection{err, response.Diverged}); old == nil || old.err.Error() != err.Error() {
 			w.log.Error("the leader rejected this worker", "error", err)
 		}
 		return err
 	}
+
 	if err := w.join(response); err != nil {
 		return err
 	}
+
 	w.rejection.Store(nil)
 	w.recordPosition(response.Position)
 	return nil
@@ -137,13 +149,16 @@ func (w *Worker) identify(ctx context.Context, stub proto.BlocksClient) error {
 // join records on disk that the worker belongs to the leader's cluster. It must finish before the
 // worker serves any request from that cluster.
 func (w *Worker) join(leader *proto.IdentifyResponse) error {
-	old, cluster := w.Cluster(), rpc.ClusterFromProto(leader.Cluster)
+	old := w.Cluster()
+	cluster := rpc.ClusterFromProto(leader.Cluster)
 	if cluster == old {
 		return nil
 	}
+
 	if err := w.c.Pin.Observe(cluster); err != nil {
 		return err
 	}
+
 	if old.Known() {
 		// The masters were restored from a backup. They may reuse the inode IDs from FirstInode up
 		// and the versions above BaseVersion. Cached files with such numbers were written before
@@ -152,9 +167,11 @@ func (w *Worker) join(leader *proto.IdentifyResponse) error {
 			return uint64(f.Inode) >= leader.FirstInode || f.Version > leader.BaseVersion
 		})
 	}
+
 	if err := writeRecord(disk.Of(w.h), w.c.Dir, clusterFile, cluster); err != nil {
 		return tier.Convert(err, "record the cluster ID", w.c.Dir)
 	}
+
 	w.cluster.Store(&cluster)
 	w.recordClusterInTiers()
 	w.log.Info("joined the cluster", "cluster", cluster.String())
@@ -165,7 +182,7 @@ func (w *Worker) join(leader *proto.IdentifyResponse) error {
 // once per leader term and when the worker stops. Only the report loop may call it.
 func (w *Worker) recordPosition(p *proto.HistoryPosition) {
 	old := w.lastPosition
-	if p == nil || old.Cluster == w.Cluster() && p.Number < old.Number {
+	if p == nil || (old.Cluster == w.Cluster() && p.Number < old.Number) {
 		return
 	}
 	w.lastPosition = historyPosition{w.Cluster(), p.Number, p.Epoch, p.Sequence}

@@ -21,6 +21,7 @@ func TestConfig(t *testing.T) {
 		Tiers:   []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: 64 * mib}},
 		OpenUFS: func(context.Context, *proto.Mount) (ufs.Store, error) { return nil, nil },
 	}
+
 	for name, change := range map[string]func(*worker.Config){
 		"host": func(c *worker.Config) { c.Host = nil }, "dir": func(c *worker.Config) {
 			c.Dir = ""
@@ -34,10 +35,12 @@ func TestConfig(t *testing.T) {
 			t.Errorf("without %s: %v", name, err)
 		}
 	}
+
 	w, err := worker.New(t.Context(), good)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := worker.New(t.Context(), good); !dfs.IsKind(err, dfs.Unavailable) ||
 		!strings.Contains(err.Error(), "in use") {
 		t.Errorf("a second worker in one directory: %v", err)

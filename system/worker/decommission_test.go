@@ -14,9 +14,11 @@ func TestWritesStopped(t *testing.T) {
 	m := f.masters[0]
 	closed := func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.writesStopped }
 	f.wait("the registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.beats > 0 })
+
 	for inode := uint64(1); inode <= 30; inode++ {
 		f.write(ref(inode, 1000), 0, 1000)
 	}
+
 	m.with(func() { m.decommissioning = true })
 	f.wait("WritesStopped to be reported", closed)
 	if n := m.blocks(); n != 30 {
@@ -26,6 +28,7 @@ func TestWritesStopped(t *testing.T) {
 		nil); !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("write to a decommissioning worker: %v, want ResourceExhausted", err)
 	}
+
 	f.stop()
 	m.with(func() { m.writesStopped, m.beats = false, 0 })
 	f.start(nil)

@@ -30,6 +30,7 @@ func loadIdentity(h host.Host, dir string) (id dfs.WorkerID, lock io.Closer, err
 	if err := disk.MakePrivateDir(fs, dir); err != nil {
 		return "", nil, tier.Convert(err, op, dir)
 	}
+
 	// Sync the parent, or a power loss could remove the directory and the worker would restart with
 	// a new ID. This is best effort because the parent may not be readable.
 	_ = syncDir(fs, fs.PathDir(dir))
@@ -38,6 +39,7 @@ func loadIdentity(h host.Host, dir string) (id dfs.WorkerID, lock io.Closer, err
 		return "", nil, dfs.Errorf(dfs.Unavailable, op, dir,
 			"the directory is in use (%v): stop the other worker, or give this one a directory of its own", err)
 	}
+
 	id, err = readID(fs, fs.PathJoin(dir, idFile))
 	if errors.Is(err, os.ErrNotExist) {
 		id = dfs.WorkerID(fmt.Sprintf("worker-%016x", h.Rand().Uint64()))
@@ -59,6 +61,7 @@ func readID(fs vfs.FS, path string) (dfs.WorkerID, error) {
 		return "", err
 	}
 	defer func() { _ = f.Close() }()
+
 	text, err := io.ReadAll(io.LimitReader(f, 256))
 	id := strings.TrimSpace(string(text))
 	if err == nil && !strings.HasPrefix(id, "worker-") {
@@ -76,10 +79,12 @@ func writeID(fs vfs.FS, dir string, id dfs.WorkerID) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = f.Write([]byte(id + "\n"))
 	if err == nil {
 		err = f.Sync()
 	}
+
 	if closeErr := f.Close(); err == nil {
 		err = closeErr
 	}

@@ -40,6 +40,7 @@ func TestIdentitySurvives(t *testing.T) {
 	if err != nil || !strings.HasPrefix(string(first), "worker-") {
 		t.Fatalf("%q, %v", first, err)
 	}
+
 	if _, _, err := loadIdentity(h, "/state"); !dfs.IsKind(err, dfs.Unavailable) ||
 		!strings.Contains(err.Error(), "in use") {
 		t.Errorf("a second worker in the directory: %v", err)
@@ -47,23 +48,27 @@ func TestIdentitySurvives(t *testing.T) {
 	if err := lock.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	again, lock, err := loadIdentity(h, "/state")
 	if err != nil || again != first {
 		t.Errorf("after a restart: %q, %v; it was %q", again, err, first)
 	}
+
 	_ = lock.Close()
 	for at := 0; ; at++ {
 		fs := vfs.NewCrashableMem()
 		n, failed := 0, false
 		broken := diskHost{
 			hosttest.NewVirtual(uint64(at)), errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
-				if n++; n > at && op.Kind != errorfs.OpFileClose {
+				n++
+				if n > at && op.Kind != errorfs.OpFileClose {
 					failed = true
 					return syscall.EIO
 				}
 				return nil
 			})),
 		}
+
 		id, lock, err := loadIdentity(broken, "/state")
 		if err != nil && !failed {
 			t.Errorf("operation %d: %v", at, err)
@@ -74,9 +79,10 @@ func TestIdentitySurvives(t *testing.T) {
 		if lock != nil && err == nil {
 			_ = lock.Close()
 		}
+
 		next, lock, err2 := loadIdentity(diskHost{hosttest.NewVirtual(99), fs.CrashClone(vfs.CrashCloneCfg{})},
 			"/state")
-		if err2 != nil || !failed && next != id {
+		if err2 != nil || (!failed && next != id) {
 			t.Errorf("operation %d: after a crash %q, %v; it was %q", at, next, err2, id)
 		}
 		if err2 == nil {
@@ -98,6 +104,7 @@ func TestInvalidIDFile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_, _ = f.Write([]byte(text))
 		_ = f.Close()
 		_, _, err = loadIdentity(diskHost{hosttest.NewVirtual(1), fs}, "/state")
@@ -140,7 +147,7 @@ func TestMasterClientFailover(t *testing.T) {
 			return test.answers[m.finder.Leader()]
 		})
 		if got := strings.Join(asked, " "); got != test.want || (err == nil) != (test.kind == 0) ||
-			err != nil && !dfs.IsKind(err, test.kind) {
+			(err != nil && !dfs.IsKind(err, test.kind)) {
 			t.Errorf("%s: called %s, want %s; %v", test.name, got, test.want, err)
 		}
 		if err == nil && m.finder.Leader() != asked[len(asked)-1] {
@@ -148,6 +155,7 @@ func TestMasterClientFailover(t *testing.T) {
 		}
 		m.close()
 	}
+
 	m := newMasterClient(host.NewReal(), []string{"a", "b"}, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	n := 0
@@ -159,6 +167,7 @@ func TestMasterClientFailover(t *testing.T) {
 	if n != 1 || err == nil {
 		t.Errorf("after cancellation: %d calls, %v", n, err)
 	}
+
 	m.finder.Failed("a", "")
 	m.finder.Failed("a", "") // A second goroutine reports the same failure.
 	if m.finder.Leader() != "b" {
@@ -179,11 +188,14 @@ func (c closable) Close() error { *c.closed++; return nil }
 func TestMountCache(t *testing.T) {
 	v := hosttest.NewVirtual(1)
 	err := v.Run(func() {
-		opened, closed, fail := 0, 0, error(nil)
+		opened := 0
+		closed := 0
+		fail := error(nil)
 		table := []*proto.Mount{
 			{Id: 1, Path: "/a", Uri: "mem://a"}, {Id: 2, Path: "/b", Uri: "mem://b", ReadOnly: true},
 			{Id: 65, Path: "/c", Uri: "mem://c"},
 		}
+
 		open := func(ctx context.Context, _ *proto.Mount) (ufs.Store, error) {
 			if err := v.Sleep(ctx, time.Second); err != nil {
 				return nil, err
@@ -194,6 +206,7 @@ func TestMountCache(t *testing.T) {
 			opened++
 			return closable{closed: &closed}, nil
 		}
+
 		fetch := func(context.Context, dfs.MountID) ([]*proto.Mount, error) { return table, nil }
 		c := newMountCache(v, open, fetch, slog.New(slog.DiscardHandler))
 		ctx := context.Background()
@@ -201,6 +214,7 @@ func TestMountCache(t *testing.T) {
 		if _, err := c.get(ctx, 1); !dfs.IsKind(err, dfs.PermissionDenied) {
 			t.Errorf("a store that does not open: %v", err)
 		}
+
 		fail = nil
 		var group = host.NewGroup(v, 0)
 		for range 10 {
@@ -211,24 +225,29 @@ func TestMountCache(t *testing.T) {
 				return nil
 			})
 		}
+
 		began := v.Now()
 		_ = group.Go(ctx, "other", func() error { _, err := c.get(ctx, 2); return err })
 		shortCtx, cancel := v.WithTimeout(ctx, time.Millisecond)
 		if _, err := c.get(shortCtx, 65); !dfs.IsKind(err, dfs.DeadlineExceeded) {
 			t.Errorf("get with an expired deadline: %v", err)
 		}
+
 		cancel()
 		_ = group.Wait(ctx)
 		if opened != 2 || v.Now().Sub(began) > 2*time.Second {
 			t.Errorf("%d stores opened in %v", opened, v.Now().Sub(began))
 		}
+
 		s, err := c.get(ctx, 2)
 		if err != nil || !dfs.IsKind(s.Remove(ctx, "x"), dfs.ReadOnly) {
 			t.Errorf("a read-only mount's store: %v", err)
 		}
+
 		if _, err := c.get(ctx, 9); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("get of an unknown mount: %v", err)
 		}
+
 		for _, test := range []struct {
 			change  func()
 			dropped int
@@ -245,9 +264,11 @@ func TestMountCache(t *testing.T) {
 				t.Errorf("mounts %v: %d stores dropped, want %d", table, len(dropped), test.dropped)
 			}
 		}
+
 		if _, err := c.get(ctx, 1); err != nil || opened != 3 {
 			t.Errorf("a changed mount's store: %v, %d opened", err, opened)
 		}
+
 		c.close()
 		if closed != 1 {
 			t.Errorf("%d of the 1 open stores closed", closed)
@@ -286,6 +307,7 @@ func TestSplitFiles(t *testing.T) {
 		}
 		return all
 	}
+
 	for _, test := range []struct {
 		blocks       []int
 		limit, front int
@@ -299,6 +321,7 @@ func TestSplitFiles(t *testing.T) {
 				test.blocks, test.limit, len(front), len(rest), test.front)
 		}
 	}
+
 	big := []blockstore.CachedFile{
 		{File: dfs.FileVersion{Inode: 1, Version: 2}, Blocks: make([]uint32, 2*batchBlocks+1), Unpersisted: true},
 		{File: dfs.FileVersion{Inode: 3}, Blocks: make([]uint32, 1)},
@@ -307,6 +330,7 @@ func TestSplitFiles(t *testing.T) {
 	for _, f := range filesToProto(big) {
 		sizes += fmt.Sprintf("%d:%d%v ", f.Inode, len(f.Blocks), f.Unpersisted)
 	}
+
 	if want := fmt.Sprintf("1:%dtrue 1:%dtrue 1:1true 3:1false ", batchBlocks, batchBlocks); sizes != want {
 		t.Errorf("%s, want %s", sizes, want)
 	}
@@ -326,22 +350,26 @@ func TestPersisterBounds(t *testing.T) {
 		once.Do(func() { <-block })
 		return nil, dfs.Errorf(dfs.Unavailable, "mounts", "", "no master")
 	}, w.log)
-	p, staged := newPersister(w), ufs.Staged("1")
+	p := newPersister(w)
+	staged := ufs.Staged("1")
 	for i := range maxPersistQueue + 5 {
 		p.start(&proto.WorkerCommand{Inode: uint64(i + 1), Version: 1, Staged: staged})
 		// A duplicate command is ignored if the first was queued, and rejected if the first was
 		// rejected.
 		p.start(&proto.WorkerCommand{Inode: uint64(i + 1), Version: 1, Staged: staged})
 	}
+
 	refused := p.takeResults(100)
 	if len(refused) != 10 {
 		t.Fatalf("%d results, want 10 rejections", len(refused))
 	}
+
 	for _, r := range refused {
 		if dfs.Kind(r.Error.GetKind()) != dfs.ResourceExhausted || r.Inode <= maxPersistQueue {
 			t.Errorf("inode %d: %v", r.Inode, r.Error)
 		}
 	}
+
 	close(block)
 	if err := w.group.Wait(t.Context()); err != nil {
 		t.Error(err)
@@ -349,15 +377,19 @@ func TestPersisterBounds(t *testing.T) {
 	if n := len(p.running); n != 0 {
 		t.Errorf("%d still count as running", n)
 	}
+
 	for got := 0; got < maxPersistQueue; {
 		batch := p.takeResults(300)
-		if got += len(batch); len(batch) == 0 || len(batch) > 300 {
+		got += len(batch)
+		if len(batch) == 0 || len(batch) > 300 {
 			t.Fatalf("%d outcomes in a batch, %d in all", len(batch), got)
 		}
 	}
+
 	for i := range maxPendingResults + 7 {
 		p.report(&proto.WorkerCommand{Inode: uint64(i + 1)}, nil)
 	}
+
 	all := p.takeResults(2 * maxPendingResults)
 	if len(all) != maxPendingResults || all[0].Inode != 8 {
 		t.Errorf("%d outcomes are kept, from inode %d", len(all), all[0].Inode)
@@ -394,13 +426,15 @@ func TestCopyRemote(t *testing.T) {
 			}
 			return test.read(offset, length)
 		}
+
 		var out strings.Builder
 		n, err := w.copyRemote(t.Context(), &out, ref, 0, 3, 10, errors.New("not here"))
-		if n != test.done || (err == nil) != (test.kind == 0) || err != nil && !dfs.IsKind(err, test.kind) ||
+		if n != test.done || (err == nil) != (test.kind == 0) || (err != nil && !dfs.IsKind(err, test.kind)) ||
 			int64(out.Len()) != n-3 {
 			t.Errorf("%s: %d bytes, %d written, %v", test.name, n, out.Len(), err)
 		}
 	}
+
 	if _, err := (&Worker{}).copyRemote(t.Context(), io.Discard, ref, 0, 3, 10,
 		errors.New("not here")); !dfs.IsKind(err, dfs.DataLost) {
 		t.Errorf("without other workers: %v", err)

@@ -48,11 +48,13 @@ func (m *masterClient) callConn(ctx context.Context, do func(context.Context, ho
 		if err = m.callOne(ctx, address, do); err == nil {
 			return nil
 		}
+
 		switch dfs.KindOf(err) {
 		case dfs.NotLeader, dfs.Unavailable, dfs.DeadlineExceeded, dfs.UnsupportedFeature:
 		default:
 			return err
 		}
+
 		if ctx.Err() != nil {
 			return err
 		}

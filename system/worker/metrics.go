@@ -21,6 +21,7 @@ func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
 			emit(float64(served.LocalBytes.Load()), "local")
 			emit(float64(served.PassthroughBytes.Load()), "passthrough")
 		})
+
 	reg.Count("written_bytes_total", "Bytes that clients wrote.", served.WriteBytes.Load)
 	reg.Count("fetched_bytes_total", "Bytes fetched from under stores, including prefetches and loads.",
 		w.fetcher.Counters.BytesFetched.Load)
@@ -44,8 +45,10 @@ func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
 			}
 		})
 	}
+
 	perTier("tier_capacity_bytes", "Capacity of the tier. Tier 0 is the fastest.", (*proto.TierInfo).GetCapacityBytes)
 	perTier("tier_used_bytes", "Bytes in use on the tier.", (*proto.TierInfo).GetUsedBytes)
+
 	reg.Values("tier_unevictable_bytes", "Bytes of pinned and unpersisted files on the tier.",
 		[]string{"tier", "medium"}, func(emit metrics.Emit) {
 			bytes := w.store.UnevictableBytes()
@@ -53,6 +56,7 @@ func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
 				emit(float64(bytes[i]), strconv.Itoa(i), t.Name)
 			}
 		})
+
 	perTier("tier_failed", "1 if the tier has failed or is read-only, otherwise 0.", func(t *proto.TierInfo) int64 {
 		if t.Failed {
 			return 1

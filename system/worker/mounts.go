@@ -66,18 +66,22 @@ func (c *mountCache) get(ctx context.Context, id dfs.MountID) (ufs.Store, error)
 	if s := c.cached(id); s != nil {
 		return s, nil
 	}
+
 	one := c.openLocks[id%dfs.MountID(len(c.openLocks))]
 	if err := one.Lock(ctx); err != nil {
 		return nil, dfs.Wrap(err, "open under store", "")
 	}
 	defer one.Unlock()
+
 	if s := c.cached(id); s != nil {
 		return s, nil
 	}
+
 	mounts, err := c.fetch(ctx, id)
 	if err != nil {
 		return nil, dfs.Wrap(err, "find mount", "")
 	}
+
 	for _, m := range mounts {
 		if dfs.MountID(m.Id) == id {
 			return c.add(ctx, m)
@@ -93,15 +97,19 @@ func (c *mountCache) add(ctx context.Context, m *proto.Mount) (ufs.Store, error)
 	if err != nil {
 		return nil, dfs.Wrap(err, "open under store", m.Uri)
 	}
+
 	if m.ReadOnly {
 		store = ufs.ReadOnly(store)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.closed {
 		_ = store.Close()
 		return nil, dfs.Errorf(dfs.Unavailable, "open under store", m.Uri, "the worker is stopping: use another worker")
 	}
+
 	c.stores[dfs.MountID(m.Id)] = &mountEntry{m, store}
 	return store, nil
 }
@@ -114,8 +122,10 @@ func (c *mountCache) refresh(mounts []*proto.Mount) (dropped []ufs.Store) {
 	for _, m := range mounts {
 		current[dfs.MountID(m.Id)] = m
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for id, m := range c.stores {
 		if now := current[id]; now == nil || !sameStore(now, m.mount) {
 			c.log.Info("closing an under store because its mount was removed or changed", "mount", m.mount.Path,
@@ -161,13 +171,16 @@ func (w *Worker) refreshMounts() {
 	w.mounts.mu.Lock()
 	idle := len(w.mounts.stores) == 0
 	w.mounts.mu.Unlock()
+
 	if idle {
 		return
 	}
+
 	mounts, err := w.masters.mounts(w.ctx, 0)
 	if err != nil {
 		return // The report loop logs unreachable masters.
 	}
+
 	if dropped := w.mounts.refresh(mounts); len(dropped) > 0 {
 		// w.group has no concurrency limit, so its Go method cannot fail. Stop waits for this
 		// goroutine.

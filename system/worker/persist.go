@@ -61,6 +61,7 @@ func (p *persister) start(c *proto.WorkerCommand) {
 		p.running[id] = true
 	}
 	p.mu.Unlock()
+
 	switch {
 	case again:
 	case full:
@@ -90,8 +91,10 @@ func (p *persister) run(c *proto.WorkerCommand) {
 		return // The worker is stopping.
 	}
 	defer p.slots.Release(slots)
+
 	ctx, cancel := p.w.h.WithTimeout(p.w.ctx, persistBase+time.Duration(c.Length/persistBytesPerSecond)*time.Second)
 	defer cancel()
+
 	err := p.w.persistFile(ctx, c)
 	if p.w.ctx.Err() == nil {
 		p.report(c, err)
@@ -105,11 +108,14 @@ func (p *persister) report(c *proto.WorkerCommand, err error) {
 	if err != nil {
 		p.w.log.Warn("cannot persist a file; the master will retry", "path", c.UfsPath, "inode", c.Inode, "error", err)
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if len(p.results) >= maxPendingResults {
 		p.results = p.results[1:]
 	}
+
 	p.results = append(p.results,
 		&proto.PersistResult{Inode: c.Inode, Version: c.Version, MountId: c.MountId, UfsPath: c.UfsPath,
 			Staged: c.Staged, Error: rpc.ErrorToProto(err)})
@@ -139,16 +145,19 @@ func (w *Worker) persistFile(ctx context.Context, c *proto.WorkerCommand) error 
 			"the master sent %q, which is not a staging path: check that master and worker run compatible versions",
 			c.Staged)
 	}
+
 	store, err := w.mounts.get(ctx, dfs.MountID(c.MountId))
 	if err != nil {
 		return err
 	}
+
 	o := ufs.CreateOptions{Mode: c.Mode, Owner: c.Owner, Group: c.Group}
 	out, _, err := ufs.CreateStaged(ctx, ufs.Writable(store), c.Staged, c.UfsPath, o)
 	if err != nil {
 		return dfs.Wrap(err, "persist", c.UfsPath)
 	}
 	defer out.Abort()
+
 	ref := &proto.FileRef{
 		Inode: c.Inode, Version: c.Version, Length: c.Length, BlockSize: c.BlockSize, MountId: c.MountId,
 		UfsPath: c.UfsPath,
@@ -160,6 +169,7 @@ func (w *Worker) persistFile(ctx context.Context, c *proto.WorkerCommand) error 
 		}
 		offset += n
 	}
+
 	_, err = out.Commit(ctx)
 	return dfs.Wrap(err, "persist", c.UfsPath)
 }
@@ -173,6 +183,7 @@ func (w *Worker) copyBlock(
 		return 0, dfs.Errorf(dfs.InvalidArgument, "persist", ref.UfsPath, "invalid block size %d in the command",
 			ref.BlockSize)
 	}
+
 	length := min((offset/ref.BlockSize+1)*ref.BlockSize, ref.Length) - offset
 	q := fetch.Request{File: ref, Offset: offset, Length: length, CachedOnly: true}
 	var refused error
@@ -196,11 +207,13 @@ func (w *Worker) copyRemote(
 		return done, dfs.Errorf(dfs.DataLost, "persist", ref.UfsPath, "block %d: not on this worker (%s)",
 			offset/ref.BlockSize, dfs.DetailOf(local))
 	}
+
 	body, err := w.c.ReadRemote(ctx, ref, offset+done, length-done)
 	if err != nil {
 		return done, err
 	}
 	defer func() { _ = body.Close() }()
+
 	n, err := io.Copy(out, io.LimitReader(body, length-done))
 	if err == nil && done+n < length {
 		err = dfs.Errorf(dfs.Unavailable, "persist", ref.UfsPath,

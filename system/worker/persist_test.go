@@ -95,6 +95,7 @@ func TestPersistFailures(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			f := setup(t, 1)
 			f.stop()
+
 			f.start(func(c *worker.Config) {
 				c.OpenUFS = func(context.Context, *proto.Mount) (ufs.Store, error) {
 					return failingStore{f.under, test.step}, nil
@@ -107,26 +108,32 @@ func TestPersistFailures(t *testing.T) {
 					}
 				}
 			})
-			m, r := f.masters[0], ref(1, 2*mib)
+
+			m := f.masters[0]
+			r := ref(1, 2*mib)
 			f.write(r, 0, r.Length)
 			c := persistCommand(r)
 			if test.change != nil {
 				test.change(c)
 			}
+
 			m.enqueue(c)
 			f.wait("the result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 1 })
 			if e := m.result(0).Error; e == nil || dfs.Kind(e.Kind) != test.kind || m.result(0).Staged != c.Staged {
 				t.Errorf("got %v, want %v", m.result(0), test.kind)
 			}
+
 			for e, err := range f.under.List(t.Context(), "", "") {
 				t.Errorf("left in the under store: %v, %v", e.Name, err)
 			}
+
 			if got, err := f.read(r); err != nil || !bytes.Equal(got, content(1, r.Length)) {
 				t.Errorf("the data: %d bytes, %v", len(got), err)
 			}
 			if test.step != "" {
 				return
 			}
+
 			m.enqueue(persistCommand(r))
 			f.wait("the second result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 2 })
 			if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); m.result(1).Error != nil ||
@@ -140,21 +147,25 @@ func TestPersistFailures(t *testing.T) {
 // TestPersistContinuesBlockRemotely checks that a worker that has only the first page of a block
 // reads the rest from another worker when it persists the file.
 func TestPersistContinuesBlockRemotely(t *testing.T) {
-	f, r := setup(t, 1), ref(1, 3*mib)
+	f := setup(t, 1)
+	r := ref(1, 3*mib)
 	r.BlockSize = 4 * mib
 	want := content(r.Inode, r.Length)
 	f.stop()
+
 	f.start(func(c *worker.Config) {
 		c.ReadRemote = func(_ context.Context, _ *proto.FileRef, offset, length int64) (io.ReadCloser, error) {
 			return io.NopCloser(bytes.NewReader(want[offset : offset+length])), nil
 		}
 	})
+
 	page := &blockstore.Ref{
 		File: dfs.FileVersion{Inode: 1, Version: r.Version}, Length: r.Length, BlockSize: r.BlockSize, Persisted: true,
 	}
 	if !f.w.Store().Fill(t.Context(), page, 0, want[:mib]) {
 		t.Fatal("the first page was not cached")
 	}
+
 	m := f.masters[0]
 	m.enqueue(persistCommand(r))
 	f.wait("the result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 1 })
@@ -174,6 +185,7 @@ func TestCommands(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
 	f.wait("the registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.beats > 0 })
+
 	for i, action := range []proto.WorkerCommand_Action{
 		proto.WorkerCommand_FREE, proto.WorkerCommand_PIN, proto.WorkerCommand_UNPIN,
 		proto.WorkerCommand_SET_PERSISTED, 77,
@@ -183,12 +195,14 @@ func TestCommands(t *testing.T) {
 		m.enqueue(&proto.WorkerCommand{Action: action, Inode: inode, Version: 1})
 		m.enqueue(&proto.WorkerCommand{Action: action, Inode: 9999, Version: 3}) // not cached
 	}
+
 	unpersisted := func(inode uint64) (held, flag bool) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		flag, held = m.held[dfs.BlockID{File: dfs.FileVersion{Inode: dfs.InodeID(inode), Version: 1}}]
 		return held, flag
 	}
+
 	f.wait("all commands to take effect", func() bool {
 		freed, _ := unpersisted(100)
 		_, persisted := unpersisted(103)
@@ -201,17 +215,22 @@ func TestCommands(t *testing.T) {
 func TestPersistOnce(t *testing.T) {
 	f := setup(t, 1)
 	f.stop()
+
 	started, proceed := make(chan struct{}, 10), make(chan struct{})
 	f.start(func(c *worker.Config) {
 		c.OpenUFS = func(context.Context, *proto.Mount) (ufs.Store, error) {
 			return blockingStore{f.under, started, proceed}, nil
 		}
 	})
-	m, r := f.masters[0], ref(1, mib)
+
+	m := f.masters[0]
+	r := ref(1, mib)
 	f.write(r, 0, r.Length)
+
 	for range 5 {
 		m.enqueue(persistCommand(r))
 	}
+
 	<-started
 	beats := m.beatCount()
 	f.wait("some heartbeats", func() bool { return m.beatCount() > beats+5 })
@@ -219,6 +238,7 @@ func TestPersistOnce(t *testing.T) {
 	f.wait("the result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) > 0 })
 	beats = m.beatCount()
 	f.wait("some heartbeats more", func() bool { return m.beatCount() > beats+5 })
+
 	m.with(func() {
 		if len(m.results) != 1 || len(started) != 0 {
 			t.Errorf("%d results, %d more writes", len(m.results), len(started))
@@ -259,11 +279,13 @@ func TestBatches(t *testing.T) {
 	f.write(r, 0, blocks)
 	f.wait("all blocks to be reported by heartbeats", func() bool { return m.blocks() == blocks })
 	m.with(func() { m.lease += 10 }) // Invalidate the worker's lease.
+
 	f.wait("a registration in batches", func() bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		return m.batches == 2 && len(m.held) == blocks
 	})
+
 	start := time.Now()
 	m.enqueue(&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: 1})
 	f.wait("all to be freed", func() bool { return m.blocks() == 0 })
@@ -284,24 +306,28 @@ func TestPersistInBatches(t *testing.T) {
 			started, proceed := make(chan struct{}, files), make(chan struct{})
 			release := sync.OnceFunc(func() { close(proceed) })
 			defer release()
+
 			f.start(func(c *worker.Config) {
 				c.PersistConcurrency = 1
 				c.OpenUFS = func(context.Context, *proto.Mount) (ufs.Store, error) {
 					return blockingStore{f.under, started, proceed}, nil
 				}
 			})
+
 			m := f.masters[0]
 			for i := range files {
 				r := ref(uint64(i+1), test.size)
 				f.write(r, 0, r.Length)
 				m.enqueue(persistCommand(r))
 			}
+
 			f.wait("a batch", func() bool { return len(started) >= test.concurrent })
 			beats := m.beatCount()
 			f.wait("some heartbeats", func() bool { return m.beatCount() > beats+5 })
 			if len(started) != test.concurrent {
 				t.Errorf("%d uploads in progress, want %d", len(started), test.concurrent)
 			}
+
 			release()
 			f.wait("all results", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == files })
 		})

@@ -55,6 +55,7 @@ func writeRecord(fs vfs.FS, dir, name string, value any) error {
 	if err != nil {
 		return err
 	}
+
 	path := fs.PathJoin(dir, name)
 	if err := writeVerified(fs, path+".new", data); err != nil {
 		return err
@@ -71,12 +72,14 @@ func writeVerified(fs vfs.FS, path string, data []byte) error {
 	if err != nil {
 		return err
 	}
+
 	if _, err = f.Write(bytes.Clone(data)); err == nil { // A vfs.File may modify the slice.
 		err = f.Sync()
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err
 	}
+
 	stored, err := readSmallFile(fs, path)
 	if err == nil && !bytes.Equal(stored, data) {
 		err = errors.New("the data read back differs from the data written")

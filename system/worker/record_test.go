@@ -12,14 +12,16 @@ func FuzzRecord(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add([]byte("{}\n"), uint(len(good)-14), byte(1))
 	f.Add(good, uint(0), byte(0))
+
 	f.Fuzz(func(t *testing.T, data []byte, at uint, flip byte) {
 		decodeRecord(data, new(tierOwner))
 		changed := bytes.Clone(good)
 		changed[at%uint(len(changed))] ^= flip
 		var got tierOwner
-		if ok := decodeRecord(changed, &got); ok != (flip == 0) || ok && got != want {
+		if ok := decodeRecord(changed, &got); ok != (flip == 0) || (ok && got != want) {
 			t.Errorf("%q decodes to %+v, %v", changed, got, ok)
 		}
 	})

@@ -64,11 +64,15 @@ func (w *Worker) reportLoop() {
 	for w.ctx.Err() == nil {
 		var err error
 		if lease == 0 {
-			unsent.added, unsent.removed, unsent.ackedSequence = nil, nil, 0 // Registration reports all blocks.
+			// Registration reports all blocks.
+			unsent.added = nil
+			unsent.removed = nil
+			unsent.ackedSequence = 0
 			lease, err = w.register()
 		} else {
 			lease, err = w.heartbeat(lease, &unsent)
 		}
+
 		failures = w.logOutcome(err, failures)
 		switch {
 		case err != nil:
@@ -112,6 +116,7 @@ func (w *Worker) logOutcome(err error, failures int) int {
 func (w *Worker) register() (lease uint64, err error) {
 	ctx, cancel := w.h.WithTimeout(w.ctx, registerTimeout)
 	defer cancel()
+
 	err = w.masters.call(ctx, func(ctx context.Context, stub proto.BlocksClient) error {
 		if err := w.identify(ctx, stub); err != nil {
 			return err
@@ -134,13 +139,16 @@ func (w *Worker) register() (lease uint64, err error) {
 func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease uint64, err error) {
 	ctx, cancel := w.h.WithCancel(ctx)
 	defer cancel() // closes the stream
+
 	stream, err := stub.Register(ctx)
 	if err != nil {
 		return 0, err
 	}
+
 	if _, err := w.exchange(ctx, stream, &proto.RegisterRequest{Worker: w.info()}); err != nil {
 		return 0, err
 	}
+
 	// Discard the pending changes, which the full listing below covers. Later changes go in the
 	// first heartbeat.
 	w.inventory.TakeChanges()
@@ -209,14 +217,17 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 		}
 		unsent.added, unsent.removed = filesToProto(added), filesToProto(removed)
 	}
+
 	if len(unsent.results) == 0 {
 		unsent.results = w.persist.takeResults(maxResults)
 	}
+
 	request := &proto.HeartbeatRequest{
 		Worker: string(w.id), Lease: lease, Tiers: w.store.Tiers(), Persisted: unsent.results,
 		AckedSequence: unsent.ackedSequence,
 		HotFiles:      w.data.TakeHotFiles(), Traffic: w.data.TakeTraffic(),
 	} // HotFiles and Traffic are only hints, so they are not resent after a failure.
+
 	request.Started = w.started.UnixNano()
 	request.Accessed, request.AccessesLost = w.data.Accesses().Next(maxAccessed)
 	var restAdded, restRemoved []*proto.CachedFile
@@ -233,19 +244,23 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	if err != nil {
 		return lease, err
 	}
+
 	if response.Register {
 		probeReregister.Reached(w.h)
 		return 0, nil
 	}
+
 	w.data.SetDecommissioning(response.Decommissioning)
 	w.recordPosition(response.Position)
 	if w.c.Security.Peer != nil {
 		w.authority.observe(w.ctx, response)
 	}
+
 	*unsent = pendingReport{
 		added: restAdded, removed: restRemoved, interval: time.Duration(response.NextNs),
 		ackedSequence: response.Sequence, writesStopped: unsent.writesStopped,
 	}
+
 	// If the leader accepted none of the reported file accesses, it is overloaded, so do not send
 	// the next heartbeat early.
 	unsent.moreAccesses = w.data.Accesses().Ack(int(response.AccessesTaken), request.AccessesLost) &&
@@ -276,6 +291,7 @@ func filesToProto(held []blockstore.CachedFile) []*proto.CachedFile {
 			files = append(files,
 				&proto.CachedFile{Inode: uint64(f.File.Inode), Version: f.File.Version, Pinned: f.Pinned})
 		}
+
 		for blocks := f.Blocks; len(blocks) > 0; {
 			n := min(len(blocks), batchBlocks)
 			files = append(files, &proto.CachedFile{

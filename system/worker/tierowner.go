@@ -42,7 +42,8 @@ type ownedTier struct {
 // implements blockstore.Config.AttachTier.
 func (w *Worker) attachTier(t *tier.Tier) error {
 	const op = "attach tier"
-	fs, dir := t.FS(), t.Dir()
+	fs := t.FS()
+	dir := t.Dir()
 	owned := &ownedTier{Tier: t}
 	w.tiers = append(w.tiers, owned)
 	lock, lockErr := fs.Lock(fs.PathJoin(dir, tierLockFile))
@@ -59,15 +60,17 @@ func (w *Worker) attachTier(t *tier.Tier) error {
 
 	var owner tierOwner
 	err := readRecord(fs, dir, tierOwnerFile, &owner)
-	if errors.Is(err, os.ErrNotExist) || err == nil && owner.Worker != w.id && checkNoBlocks(t) == nil {
+	if errors.Is(err, os.ErrNotExist) || (err == nil && owner.Worker != w.id && checkNoBlocks(t) == nil) {
 		owner = tierOwner{Worker: w.id, Cluster: w.Cluster(), Token: w.h.Rand().Uint64() | 1}
 		if err = checkNoBlocks(t); err == nil {
 			err = writeRecord(fs, dir, tierOwnerFile, owner)
 		}
 	}
+
 	if err != nil {
 		return tier.Convert(err, op, dir)
 	}
+
 	ours := w.Cluster()
 	switch {
 	case owner.Cluster.Known() && ours.Known() && owner.Cluster.ID != ours.ID:
@@ -85,6 +88,7 @@ func (w *Worker) attachTier(t *tier.Tier) error {
 		// or outdated.
 		w.cluster.Store(&owner.Cluster)
 	}
+
 	owned.token = owner.Token
 	return tier.Convert(lockErr, op, dir)
 }
@@ -152,10 +156,12 @@ func (s dataService) Probe(ctx context.Context, _ *proto.ProbeRequest) (*proto.P
 		return nil, rpc.ToStatus(dfs.Wrap(err, "probe tiers", ""))
 	}
 	defer w.probing.Unlock()
+
 	out := &proto.ProbeResponse{Worker: string(w.id), Cluster: rpc.ClusterToProto(w.Cluster())}
 	if w.c.Security.Problems != nil {
 		out.Problems = w.c.Security.Problems()
 	}
+
 	for _, t := range w.tiers {
 		if err := t.probe(); err != nil {
 			out.Problems = append(out.Problems,
@@ -171,14 +177,16 @@ func (t *ownedTier) probe() error {
 	if err := t.Writable(); err != nil {
 		return err
 	}
+
 	fs := t.FS()
 	var owner tierOwner
 	err := readRecord(fs, t.Dir(), tierOwnerFile, &owner)
-	if errors.Is(err, os.ErrNotExist) || err == nil && owner.Token != t.token {
+	if errors.Is(err, os.ErrNotExist) || (err == nil && owner.Token != t.token) {
 		return dfs.Errorf(dfs.Conflict, op, t.Dir(),
 			"the directory was emptied, unmounted or replaced while the worker "+
 				"was running: put it back, or empty it and restart the worker")
 	}
+
 	if err == nil {
 		path := fs.PathJoin(t.Dir(), tierProbeFile)
 		err = writeVerified(fs, path, make([]byte, maxRecordBytes))

@@ -155,41 +155,56 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	if err := c.check(); err != nil {
 		return nil, err
 	}
+
 	h := c.Host
 	w := &Worker{c: c, h: h, log: c.Logger, started: h.Now(), group: host.NewGroup(h, 0),
 		commands: host.NewQueue[*proto.WorkerCommand](h, maxCommands)}
 	var err error
-	if w.id, w.lock, err = loadIdentity(h, c.Dir); err != nil {
+	w.id, w.lock, err = loadIdentity(h, c.Dir)
+	if err != nil {
 		return nil, err
 	}
+
 	w.log = w.log.With("worker", string(w.id))
 	c.Store.Tiers, c.Store.Logger = c.Tiers, w.log
-	c.Store.AttachTier, w.probing = w.attachTier, host.NewMutex(h)
+	c.Store.AttachTier = w.attachTier
+	w.probing = host.NewMutex(h)
 	if err := w.openStore(ctx, c.Store); err != nil {
 		_ = w.releaseDirectories()
 		return nil, err
 	}
+
 	w.inventory = w.store
 	if c.Inventory != nil {
 		w.inventory = c.Inventory(w.store)
 	}
+
 	w.ctx, w.cancel = h.WithCancel(context.Background())
 	w.masters = newMasterClient(h, c.Masters, c.Pin)
 	w.authority = &authority{h: h, masters: w.masters, fetching: host.NewMutex(h)}
 	w.mounts = newMountCache(h, c.OpenUFS, w.masters.mounts, w.log)
-	c.Fetch.Store, c.Fetch.Mount, c.Fetch.Logger = w.store, w.mounts.get, w.log
+	c.Fetch.Store = w.store
+	c.Fetch.Mount = w.mounts.get
+	c.Fetch.Logger = w.log
 	w.fetcher = fetch.New(h, c.Fetch)
-	c.Data.Store, c.Data.Fetcher, c.Data.Mount, c.Data.Logger = w.store, w.fetcher, w.mounts.get, w.log
+	c.Data.Store = w.store
+	c.Data.Fetcher = w.fetcher
+	c.Data.Mount = w.mounts.get
+	c.Data.Logger = w.log
+
 	if disk, ok := h.(host.SharedDisk); ok {
-		if w.fdServer, err = disk.NewFDServer(); err != nil {
+		w.fdServer, err = disk.NewFDServer()
+		if err != nil {
 			w.log.Warn("cannot pass file descriptors; local clients without access to the tiers will not use "+
 				"short-circuit reads", "error", err)
 		}
 	}
+
 	c.Data.FDServer = w.fdServer
 	if c.Security.Peer != nil {
 		c.Data.Receipt = w.authority.receipt
 	}
+
 	w.missRatio = newEstimator(c.Store)
 	c.Data.MissRatio = w.missRatio
 	w.data = dataserver.New(h, c.Data)
@@ -243,9 +258,11 @@ func (w *Worker) Stop(ctx context.Context) error {
 	if err == nil && w.lastPosition.Number > 0 {
 		w.savePosition()
 	}
+
 	if w.fdServer != nil {
 		_ = w.fdServer.Close()
 	}
+
 	w.data.Close()
 	w.fetcher.Close()
 	w.store.Close()

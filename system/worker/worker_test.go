@@ -83,22 +83,28 @@ func (m *master) Register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 	if err := m.notLeader(); err != nil {
 		return err
 	}
+
 	for first := true; ; first = false {
 		q, err := stream.Recv()
 		if err != nil {
 			return err
 		}
+
 		m.mu.Lock()
 		if first {
 			m.lease++
 			m.sequence, m.sent = 0, 0
-			m.worker, m.held, m.batches = q.Worker, map[dfs.BlockID]bool{}, 0
+			m.worker = q.Worker
+			m.held = map[dfs.BlockID]bool{}
+			m.batches = 0
 			m.early += len(q.Files)
 		}
+
 		m.batches++
 		m.applyReport(q.Files, true)
 		lease := m.lease
 		m.mu.Unlock()
+
 		if err := stream.Send(&proto.RegisterResponse{Lease: lease}); err != nil || q.Last {
 			return err
 		}
@@ -123,16 +129,20 @@ func (m *master) Heartbeat(ctx context.Context, q *proto.HeartbeatRequest) (*pro
 		m.with(func() { m.refused += len(q.Added) })
 		return nil, err
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if q.Lease != m.lease {
 		return &proto.HeartbeatResponse{Register: true}, nil
 	}
+
 	if m.failNextChange && len(q.Added) > 0 {
 		m.failNextChange = false
 		// The worker's master client does not retry this kind of error, so the heartbeat fails.
 		return nil, rpc.ToStatus(dfs.Errorf(dfs.Unknown, "heartbeat", "", "injected failure"))
 	}
+
 	m.beats++
 	m.writesStopped = q.WritesStopped
 	taken := min(m.accessCapacity, len(q.Accessed))
@@ -144,6 +154,7 @@ func (m *master) Heartbeat(ctx context.Context, q *proto.HeartbeatRequest) (*pro
 	if q.AckedSequence == m.sequence {
 		m.commands, m.sent = m.commands[m.sent:], 0
 	}
+
 	m.sequence, m.sent = m.sequence+1, len(m.commands)
 	return &proto.HeartbeatResponse{
 		Commands: m.commands, Sequence: m.sequence, Decommissioning: m.decommissioning, AccessesTaken: int32(taken),
@@ -233,27 +244,34 @@ func (f *fixture) start(change func(*worker.Config)) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	c := worker.Config{
 		Host: f.h, Dir: "/state", Address: server.Addr(), HeartbeatInterval: 10 * time.Millisecond,
 		MountRefresh: 20 * time.Millisecond,
 		Tiers:        []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: 64 * mib}}, Version: "test",
 		Store: blockstore.Config{ScrubBytesPerSecond: -1, MaxChanges: 50},
 	}
+
 	for _, m := range f.masters {
 		c.Masters = append(c.Masters, m.address)
 	}
+
 	c.OpenUFS = func(context.Context, *proto.Mount) (ufs.Store, error) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.opened++
 		return closeCountingStore{f.under, f}, nil
 	}
+
 	if change != nil {
 		change(&c)
 	}
-	if f.w, err = worker.New(f.Context(), c); err != nil {
+
+	f.w, err = worker.New(f.Context(), c)
+	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.server = server
 	f.w.Register(server)
 	server.Serve()
@@ -306,6 +324,7 @@ func (f *fixture) read(r *proto.FileRef) ([]byte, error) {
 func TestAccessedFiles(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
+
 	for inode := range uint64(3) {
 		r := ref(inode+1, 10)
 		f.write(r, 0, r.Length)
@@ -315,13 +334,19 @@ func TestAccessedFiles(t *testing.T) {
 			}
 		}
 	}
+
 	for _, room := range []int{0, 2, 10} {
 		had, want := 0, 0
-		m.with(func() { m.accessCapacity, had, want = room, m.beats, min(len(m.accessed)+room, 3) })
+		m.with(func() {
+			m.accessCapacity = room
+			had = m.beats
+			want = min(len(m.accessed)+room, 3)
+		})
+
 		f.wait("the next heartbeats", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.beats > had+3 })
 		m.with(func() {
 			if len(m.accessed) != want ||
-				want == 3 && (m.accessed[0].Inode != 1 || m.accessed[2].Inode != 3 || m.accessed[2].UfsPath != "f3") {
+				(want == 3 && (m.accessed[0].Inode != 1 || m.accessed[2].Inode != 3 || m.accessed[2].UfsPath != "f3")) {
 				t.Errorf("with capacity %d the leader received %v", room, m.accessed)
 			}
 		})
@@ -337,8 +362,10 @@ func TestFileLifecycle(t *testing.T) {
 	if info := m.info(); info.Id != string(id) || info.Version != "test" || len(info.Tiers) != 1 {
 		t.Errorf("registered as %v", info)
 	}
+
 	r := ref(1, 5*mib+3)
 	f.write(r, 0, r.Length)
+
 	holds := func(n int, unpersisted bool) func() bool {
 		return func() bool {
 			m.mu.Lock()
@@ -351,6 +378,7 @@ func TestFileLifecycle(t *testing.T) {
 			return len(m.held) == n
 		}
 	}
+
 	f.wait("the blocks' report", holds(3, true))
 	m.enqueue(&proto.WorkerCommand{
 		Action: proto.WorkerCommand_PERSIST, Inode: 1, Version: 1, MountId: 1, UfsPath: r.UfsPath, Length: r.Length,
@@ -361,9 +389,11 @@ func TestFileLifecycle(t *testing.T) {
 	if err != nil || m.result(0).Error != nil || m.result(0).Staged != staged || e.Mode != 0o640 {
 		t.Errorf("result %v; under store %+v, %v", m.result(0), e, err)
 	}
+
 	if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); !bytes.Equal(got, content(1, r.Length)) {
 		t.Error("the persisted content differs")
 	}
+
 	m.enqueue(&proto.WorkerCommand{Action: proto.WorkerCommand_SET_PERSISTED, Inode: 1, Version: 1})
 	f.wait("the new report", holds(3, false))
 
@@ -373,10 +403,12 @@ func TestFileLifecycle(t *testing.T) {
 	if f.w.ID() != id {
 		t.Errorf("the id changed from %s to %s", id, f.w.ID())
 	}
+
 	f.wait("the recovered blocks", holds(3, false))
 	if got, err := f.read(r); err != nil || !bytes.Equal(got, content(1, r.Length)) {
 		t.Errorf("after the restart: %d bytes, %v", len(got), err)
 	}
+
 	m.enqueue(&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: 1})
 	f.wait("the blocks to be freed", holds(0, false))
 	if used := f.w.Store().Tiers()[0].UsedBytes; used != 0 {
@@ -390,15 +422,18 @@ func TestFailover(t *testing.T) {
 	for _, m := range f.masters {
 		m.with(func() { m.leader = f.masters[2].address })
 	}
+
 	f.masters[2].with(func() { f.masters[2].leader = "" })
 	registered := func(m *master) func() bool {
 		return func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.beats > 2 }
 	}
 	f.wait("the third master", registered(f.masters[2]))
 	f.write(ref(1, 3*mib), 0, 3*mib)
+
 	for _, m := range f.masters {
 		m.with(func() { m.leader = f.masters[1].address })
 	}
+
 	f.masters[1].with(func() { f.masters[1].leader = "" })
 	f.wait("the second master", registered(f.masters[1]))
 	if n := f.masters[1].blocks(); n != 2 {
@@ -407,6 +442,7 @@ func TestFailover(t *testing.T) {
 	if n := f.masters[1].early; n != 0 {
 		t.Errorf("%d files were sent before the master's first response", n)
 	}
+
 	f.masters[1].with(func() { f.masters[1].lease = 77 }) // Invalidate the worker's lease.
 	f.wait("a new registration", func() bool {
 		f.masters[1].mu.Lock()
@@ -423,6 +459,7 @@ func TestFailedHeartbeatIsResent(t *testing.T) {
 	f.wait("the registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.beats > 0 })
 	m.with(func() { m.failNextChange = true })
 	f.write(ref(1, 1000), 0, 1000)
+
 	var beats int
 	f.wait("a failed heartbeat", func() bool {
 		m.mu.Lock()
@@ -430,6 +467,7 @@ func TestFailedHeartbeatIsResent(t *testing.T) {
 		beats = m.beats
 		return !m.failNextChange
 	})
+
 	f.wait("the next heartbeat", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.beats > beats })
 	m.with(func() {
 		if len(m.held) != 1 || m.lease != 1 {
@@ -445,12 +483,14 @@ func TestOverflow(t *testing.T) {
 	f.wait("the registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.beats > 0 })
 	m.with(func() { m.leader = "127.0.0.1:1" }) // Make all heartbeats fail.
 	f.write(ref(1000, 1000), 0, 1000)
+
 	// Once a heartbeat has failed, the worker stops taking changes from the store, so the following
 	// writes accumulate there and exceed MaxChanges.
 	f.wait("a refused heartbeat", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.refused > 0 })
 	for inode := uint64(1); inode <= 60; inode++ {
 		f.write(ref(inode, 1000), 0, 1000)
 	}
+
 	m.with(func() { m.leader = "" })
 	f.wait("everything to be known", func() bool {
 		m.mu.Lock()
@@ -477,6 +517,7 @@ func TestPersistRemoteBlocks(t *testing.T) {
 	if _, err := f.under.Stat(t.Context(), staged); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a failed persist left something: %v", err)
 	}
+
 	f.stop()
 	var remote []string
 	f.start(func(c *worker.Config) {
@@ -485,6 +526,7 @@ func TestPersistRemoteBlocks(t *testing.T) {
 			return io.NopCloser(bytes.NewReader(content(4, 6*mib)[offset : offset+length])), nil
 		}
 	})
+
 	// Wait for the restarted worker to register before queuing the command. Until then, a heartbeat
 	// of the stopped worker may still be in flight and could receive the command.
 	f.wait("the second registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.lease == 2 })
@@ -514,12 +556,14 @@ func TestMounts(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	f.mu.Lock()
 	if f.opened != 1 {
 		t.Errorf("the store was opened %d times", f.opened)
 	}
 	f.mu.Unlock()
+
 	m.with(func() { m.mounts = nil })
 	other := ref(10, mib)
 	other.Persisted = true
@@ -528,8 +572,10 @@ func TestMounts(t *testing.T) {
 		return err != nil && strings.Contains(err.Error(), "unmounted")
 	})
 	f.stop()
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if f.closed != 1 {
 		t.Errorf("%d stores closed", f.closed)
 	}

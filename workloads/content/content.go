@@ -51,10 +51,12 @@ func (id ID) Fill(p []byte, offset int64) {
 		p = p[copy(p, w[skip:]):]
 		i++
 	}
+
 	for ; len(p) >= wordBytes; i++ {
 		binary.LittleEndian.PutUint64(p, id.word(i))
 		p = p[wordBytes:]
 	}
+
 	w := id.bytes(i)
 	copy(p, w[:])
 }
@@ -78,12 +80,14 @@ func (id ID) FirstMismatch(p []byte, offset int64) int {
 		}
 		i++
 	}
+
 	for ; len(p)-at >= wordBytes; i++ {
 		if d := binary.LittleEndian.Uint64(p[at:]) ^ id.word(i); d != 0 {
 			return at + bits.TrailingZeros64(d)/8
 		}
 		at += wordBytes
 	}
+
 	w := id.bytes(i)
 	for k := range p[at:] {
 		if p[at+k] != w[k] {

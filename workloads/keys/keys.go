@@ -85,6 +85,7 @@ func Override(values map[string]any, overrides []string) error {
 		if !ok || key == "" || text == "" {
 			return fmt.Errorf("%q: want KEY=VALUE", o)
 		}
+
 		var value any
 		if err := yaml.Unmarshal([]byte(text), &value); err != nil {
 			return fmt.Errorf("%q: %w", o, err)
@@ -101,14 +102,17 @@ func Override(values map[string]any, overrides []string) error {
 func Set(values map[string]any, key string, value any) error {
 	name, rest, nested := strings.Cut(key, ".")
 	if !nested {
-		if values[key] = value; value == nil {
+		values[key] = value
+		if value == nil {
 			delete(values, key)
 		}
 		return nil
 	}
+
 	if values[name] == nil {
 		values[name] = map[string]any{}
 	}
+
 	below := values[name]
 	if list, ok := below.([]any); ok {
 		index, after, _ := strings.Cut(rest, ".")
@@ -118,6 +122,7 @@ func Set(values map[string]any, key string, value any) error {
 		}
 		below, rest = list[i], after
 	}
+
 	if inner, ok := below.(map[string]any); ok {
 		return Set(inner, rest, value)
 	}
@@ -136,6 +141,7 @@ func Decode(values map[string]any, targets ...any) error {
 			}
 		}
 	}
+
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		field, ok := fields[key]
@@ -158,10 +164,12 @@ func decodeField(value any, field reflect.Value) error {
 	if nested, ok := value.(map[string]any); ok && field.Kind() == reflect.Struct {
 		return Decode(nested, field.Addr().Interface()) // so that an error names the nested key
 	}
+
 	text, err := yaml.Marshal(value)
 	if err != nil {
 		return err
 	}
+
 	d := yaml.NewDecoder(bytes.NewReader(text))
 	d.KnownFields(true)
 	err = d.Decode(field.Addr().Interface())
@@ -179,6 +187,7 @@ func describe(t reflect.Type) string {
 	case t.Name() == "Size":
 		return "a size, such as 64KiB"
 	}
+
 	switch t.Kind() {
 	case reflect.Int, reflect.Uint64:
 		return "a whole number"

@@ -58,6 +58,7 @@ func (d Dir) write(ctx context.Context, name string, flags int, data io.Reader) 
 	if err != nil {
 		return err
 	}
+
 	if err = copyData(ctx, f, data); err == nil {
 		err = f.Sync()
 	}
@@ -73,6 +74,7 @@ var buffers = sync.Pool{New: func() any { return new([1 << 20]byte) }}
 func copyData(ctx context.Context, w io.Writer, data io.Reader) error {
 	buf := buffers.Get().(*[1 << 20]byte)
 	defer buffers.Put(buf)
+
 	for ctx.Err() == nil {
 		n, err := data.Read(buf[:])
 		if n > 0 {
@@ -80,6 +82,7 @@ func copyData(ctx context.Context, w io.Writer, data io.Reader) error {
 				return err
 			}
 		}
+
 		if errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {

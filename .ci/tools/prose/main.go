@@ -34,9 +34,11 @@ func main() {
 		fmt.Fprintln(os.Stderr, "prose:", err)
 		os.Exit(2)
 	}
+
 	for _, p := range problems {
 		fmt.Println(p)
 	}
+
 	if len(problems) > 0 {
 		os.Exit(1)
 	}
@@ -47,15 +49,18 @@ func run(paths []string) (problems []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	retired, err := parseWords(string(list))
 	if err != nil {
 		return nil, err
 	}
+
 	args := append([]string{"ls-files", "-z", "--cached", "--others", "--exclude-standard", "--"}, paths...)
 	names, err := exec.Command("git", args...).Output()
 	if err != nil {
 		return nil, fmt.Errorf("listing files with git: %w", err)
 	}
+
 	for name := range strings.SplitSeq(strings.TrimSuffix(string(names), "\x00"), "\x00") {
 		text, err := os.ReadFile(name)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -73,13 +78,16 @@ func run(paths []string) (problems []string, err error) {
 func parseWords(list string) (map[string]string, error) {
 	retired := map[string]string{}
 	for line := range strings.Lines(list) {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
 			continue
 		}
+
 		old, replacement, ok := strings.Cut(line, ": ")
 		if !ok {
 			return nil, fmt.Errorf("%s: %q: want \"word, word: replacement\"", wordList, line)
 		}
+
 		for word := range strings.SplitSeq(old, ", ") {
 			retired[word] = replacement
 		}
@@ -109,6 +117,7 @@ func check(name, text string, retired map[string]string) (problems []string) {
 				}
 			}
 		}
+
 		columns := utf8.RuneCountInString(line) + (tabColumns-1)*strings.Count(line, "\t")
 		if code && columns > commentColumns && strings.HasPrefix(strings.TrimSpace(line), "// ") {
 			problems = append(problems, fmt.Sprintf("%s:%d: wrap the comment at %d columns", name, n, commentColumns))

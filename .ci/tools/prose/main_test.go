@@ -10,6 +10,7 @@ func TestCheck(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, tt := range []struct {
 		name, text string
 		problems   int
@@ -26,6 +27,7 @@ func TestCheck(t *testing.T) {
 			t.Errorf("%s, %q: got %q, want %d problems", tt.name, tt.text, got, tt.problems)
 		}
 	}
+
 	if _, err := parseWords("loan\n"); err == nil {
 		t.Error("a word without a replacement was accepted")
 	}

@@ -50,11 +50,13 @@ func generate(dir, pluginDir string) error {
 	if len(paths) == 0 {
 		return fmt.Errorf("%s has no .proto files", dir)
 	}
+
 	sort.Strings(paths)
 	var names []string
 	for _, p := range paths {
 		names = append(names, filepath.Base(p))
 	}
+
 	compiler := protocompile.Compiler{
 		Resolver:       protocompile.WithStandardImports(&protocompile.SourceResolver{ImportPaths: []string{dir}}),
 		SourceInfoMode: protocompile.SourceInfoStandard,
@@ -63,14 +65,17 @@ func generate(dir, pluginDir string) error {
 	if err != nil {
 		return err
 	}
+
 	req := &pluginpb.CodeGeneratorRequest{FileToGenerate: names}
 	seen := map[string]bool{}
 	for _, f := range files {
 		req.ProtoFile = appendFile(req.ProtoFile, seen, f)
 	}
+
 	if err := writeDescriptors(req.ProtoFile, filepath.Join(dir, descriptorFile)); err != nil {
 		return err
 	}
+
 	for _, plugin := range plugins {
 		req.Parameter = &plugin.parameter
 		if err := run(filepath.Join(pluginDir, plugin.name), req, dir); err != nil {
@@ -119,12 +124,15 @@ func run(plugin string, req *pluginpb.CodeGeneratorRequest, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	cmd := exec.Command(plugin)
-	cmd.Stdin, cmd.Stderr = bytes.NewReader(in), os.Stderr
+	cmd.Stdin = bytes.NewReader(in)
+	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	if err != nil {
 		return err
 	}
+
 	var resp pluginpb.CodeGeneratorResponse
 	if err := proto.Unmarshal(out, &resp); err != nil {
 		return err
@@ -132,6 +140,7 @@ func run(plugin string, req *pluginpb.CodeGeneratorRequest, dir string) error {
 	if resp.Error != nil {
 		return fmt.Errorf("%s", resp.GetError())
 	}
+
 	for _, f := range resp.File {
 		if err := os.WriteFile(filepath.Join(dir, f.GetName()), []byte(strict(f.GetContent())), 0o644); err != nil {
 			return err
@@ -161,6 +170,7 @@ func strict(code string) string {
 			checked = strings.Replace(checked, "import (", fmt.Sprintf("import (\n%s %q", name, path), 1)
 		}
 	}
+
 	formatted, err := format.Source([]byte(checked))
 	if err != nil || checked == code {
 		// Formatting fails only if the patterns above no longer fit the plugin's output. Return the

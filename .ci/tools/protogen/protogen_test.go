@@ -31,14 +31,17 @@ func plugin(mode, name string) int {
 	if err != nil {
 		return 9
 	}
+
 	var req pluginpb.CodeGeneratorRequest
 	if err := proto.Unmarshal(in, &req); err != nil {
 		return 8
 	}
+
 	var all []string
 	for _, f := range req.ProtoFile {
 		all = append(all, f.GetName())
 	}
+
 	text := fmt.Sprintf("generate %v\nof %v\n%s\n", req.FileToGenerate, all, req.GetParameter())
 	resp := &pluginpb.CodeGeneratorResponse{
 		File: []*pluginpb.CodeGeneratorResponse_File{{Name: proto.String(name + ".txt"), Content: &text}},
@@ -52,10 +55,12 @@ func plugin(mode, name string) int {
 		fmt.Println("\xff\xff\xff")
 		return 0
 	}
+
 	out, err := proto.Marshal(resp)
 	if err != nil {
 		return 6
 	}
+
 	_, _ = os.Stdout.Write(out)
 	return 0
 }
@@ -68,6 +73,7 @@ func pluginsOf(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, p := range plugins {
 		if err := os.WriteFile(filepath.Join(dir, p.name), fmt.Appendf(nil, "#!/bin/sh\nexec '%s' \"$0\"\n", self),
 			0o755); err != nil {
@@ -110,16 +116,19 @@ func TestOrder(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
+
 		for _, plugin := range plugins {
 			text, err := os.ReadFile(filepath.Join(dir, plugin.name+".txt"))
 			lines := strings.Split(string(text), "\n")
 			if err != nil || len(lines) != 4 || lines[2] != plugin.parameter {
 				t.Fatalf("%s: %v, %q", name, err, text)
 			}
+
 			own := strings.Fields(strings.Trim(strings.TrimPrefix(lines[0], "generate "), "[]"))
 			if len(own) != len(imports) || !slices.IsSorted(own) {
 				t.Errorf("%s: %s generates %q", name, plugin.name, own)
 			}
+
 			all := strings.Fields(strings.Trim(strings.TrimPrefix(lines[1], "of "), "[]"))
 			for i, file := range all {
 				if slices.Contains(all[:i], file) {
@@ -131,6 +140,7 @@ func TestOrder(t *testing.T) {
 					}
 				}
 			}
+
 			if name == "standard" && len(all) != 4 {
 				t.Errorf("type.proto and its imports are %q", all)
 			}
@@ -162,10 +172,12 @@ func TestFailures(t *testing.T) {
 			t.Errorf("%s: %v were written", name, left)
 		}
 	}
+
 	t.Setenv(asPlugin, "work")
 	if err := generate(protos(t, good), t.TempDir()); err == nil || !strings.Contains(err.Error(), "protoc-gen-go") {
 		t.Errorf("no plugins: %v", err)
 	}
+
 	broken := t.TempDir()
 	if err := os.WriteFile(filepath.Join(broken, "bad.proto"), []byte("syntax = \"proto3\";\nmessage {"),
 		0o600); err != nil {
@@ -184,6 +196,7 @@ func TestStrict(t *testing.T) {
 		"a = string(dAtA[iNdEx:postIndex])\nb = append(b, string(dAtA[iNdEx:end]))\n" +
 		"skippy, err := protohelpers.Skip(dAtA[iNdEx:])\n\tif err != nil {\n\t\treturn err\n\t}\n" +
 		"return a, b, fmt.Errorf(a)\n}\n"
+
 	got := strict(code)
 	for _, want := range []string{
 		"\tutf8 \"unicode/utf8\"\n",
@@ -199,6 +212,7 @@ func TestStrict(t *testing.T) {
 			t.Errorf("no %q in\n%s", want, got)
 		}
 	}
+
 	if plain := "package p\nimport (\n)\n  var x = 1\n"; strict(plain) != plain {
 		t.Errorf("a file without decoders became\n%s", strict(plain))
 	}

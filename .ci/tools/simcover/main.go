@@ -51,20 +51,24 @@ func command(ctx context.Context, args []string, out, progress io.Writer) error 
 	if err := f.Parse(args); err != nil {
 		return err
 	}
+
 	if f.NArg() > 0 || *seeds < 1 || *minCoverage < 0 || *minCoverage > 100 {
 		return fmt.Errorf(
 			"arguments %q, -seeds %d, -min-coverage %v: want no arguments, at least 1 seed, and 0 to 100 percent",
 			f.Args(), *seeds, *minCoverage)
 	}
+
 	dir, err := os.MkdirTemp("", "simcover-")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
+
 	profile, err := measure(ctx, *root, dir, *seeds, progress)
 	if err != nil {
 		return err
 	}
+
 	covered, err := parseProfile(profile)
 	if err != nil {
 		return err
@@ -78,9 +82,11 @@ func measure(ctx context.Context, root, dir string, seeds int, progress io.Write
 	if err := os.Mkdir(data, 0o755); err != nil { //nolint:gosec // a temporary directory
 		return "", err
 	}
+
 	run := func(name string, args ...string) (string, error) {
 		cmd := exec.CommandContext(ctx, name, args...)
-		cmd.Dir, cmd.Env = root, append(os.Environ(), "GOCOVERDIR="+data)
+		cmd.Dir = root
+		cmd.Env = append(os.Environ(), "GOCOVERDIR="+data)
 		var stdout, stderr bytes.Buffer
 		cmd.Stdout, cmd.Stderr = &stdout, &stderr
 		fmt.Fprintln(progress, "simcover:", filepath.Base(name), strings.Join(args, " "))
@@ -90,6 +96,7 @@ func measure(ctx context.Context, root, dir string, seeds int, progress io.Write
 		}
 		return stdout.String(), nil
 	}
+
 	// The main package must be instrumented too, or the process writes no coverage data.
 	if _, err := run("go", "build", "-p", "2", "-cover", "-coverpkg=./system/...,./cmd/forebay-lab", "-o", binary,
 		"./cmd/forebay-lab"); err != nil {
@@ -99,10 +106,12 @@ func measure(ctx context.Context, root, dir string, seeds int, progress io.Write
 		strconv.Itoa(seeds)); err != nil {
 		return "", err
 	}
+
 	listed, err := run(binary, "sim", "scenarios", "--json")
 	if err != nil {
 		return "", err
 	}
+
 	var scenarios []struct {
 		Name    string
 		Workers int
@@ -110,6 +119,7 @@ func measure(ctx context.Context, root, dir string, seeds int, progress io.Write
 	if err := json.Unmarshal([]byte(listed), &scenarios); err != nil {
 		return "", fmt.Errorf("read the list of scenarios: %w", err)
 	}
+
 	for _, s := range scenarios {
 		if s.Workers <= maxWorkers {
 			if _, err := run(binary, "sim", "run", "--quiet", "--scenario", s.Name); err != nil {
@@ -117,10 +127,12 @@ func measure(ctx context.Context, root, dir string, seeds int, progress io.Write
 			}
 		}
 	}
+
 	text := filepath.Join(dir, "profile")
 	if _, err := run("go", "tool", "covdata", "textfmt", "-i="+data, "-o="+text); err != nil {
 		return "", err
 	}
+
 	profile, err := os.ReadFile(text)
 	return string(profile), err
 }

@@ -35,6 +35,7 @@ func parseProfile(text string) (coverage, error) {
 		if len(fields) != 3 {
 			return nil, fmt.Errorf("profile: line %q: want a position and two numbers", line)
 		}
+
 		n, err := strconv.Atoi(fields[1])
 		count, err2 := strconv.ParseUint(fields[2], 10, 64)
 		if err != nil || err2 != nil || !strings.HasPrefix(fields[0], module) {
@@ -42,6 +43,7 @@ func parseProfile(text string) (coverage, error) {
 		}
 		blocks[fields[0]] = block{n, count > 0 || blocks[fields[0]].executed}
 	}
+
 	c := coverage{}
 	for position, b := range blocks {
 		file, _, _ := strings.Cut(strings.TrimPrefix(position, module), ":")
@@ -74,6 +76,7 @@ func (c coverage) report(out io.Writer, minCoverage float64) error {
 	var idle []string
 	t := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(t, "statements\texecuted\tpercent\t package")
+
 	for _, name := range slices.Sorted(maps.Keys(c)) {
 		if s := c[name]; s.executed > 0 {
 			fmt.Fprintf(t, "%d\t%d\t%.1f\t %s\n", s.all, s.executed, s.percent(), name)
@@ -81,8 +84,10 @@ func (c coverage) report(out io.Writer, minCoverage float64) error {
 			idle = append(idle, name)
 		}
 	}
+
 	_ = t.Flush()
 	fmt.Fprintln(out, "never executed:", strings.Join(idle, " "))
+
 	var low []string
 	for _, group := range groups {
 		s := c.sum(group)
@@ -91,6 +96,7 @@ func (c coverage) report(out io.Writer, minCoverage float64) error {
 			low = append(low, fmt.Sprintf("%s (%.1f%%)", group, s.percent()))
 		}
 	}
+
 	if len(low) > 0 {
 		return fmt.Errorf(
 			"the simulator executes less than %v%% of the statements in: %s: extend the sweep's workload",

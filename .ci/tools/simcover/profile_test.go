@@ -29,6 +29,7 @@ func TestProfile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got := c["system/master"]; got != (statements{4, 3}) {
 		t.Errorf("master: %+v", got)
 	}
@@ -38,10 +39,12 @@ func TestProfile(t *testing.T) {
 	if len(c) != 6 {
 		t.Errorf("packages: %v", c)
 	}
+
 	var out bytes.Buffer
 	if err := c.report(&out, 70); err != nil {
 		t.Errorf("%v", err)
 	}
+
 	for _, want := range []string{
 		"system/master/...: 9 of 10 statements, 90.0%", "system/worker/...: 7 of 10",
 		"never executed: system/masterly", "75.0",
@@ -50,6 +53,7 @@ func TestProfile(t *testing.T) {
 			t.Errorf("no %q in\n%s", want, &out)
 		}
 	}
+
 	if err := c.report(io.Discard, 71); err == nil || !strings.Contains(err.Error(), "system/worker (70.0%)") ||
 		strings.Contains(err.Error(), "master") {
 		t.Errorf("71 percent: %v", err)

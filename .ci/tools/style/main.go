@@ -179,8 +179,8 @@ func fix(text []byte) ([]byte, error) {
 	return text, nil
 }
 
-// apply returns the source with the problems' edits. It leaves a problem that lies within an earlier
-// one to the next pass.
+// apply returns the source with the problems' edits. It leaves a problem that lies within an
+// earlier one to the next pass.
 func (s *source) apply(problems []problem) (out []byte) {
 	done := s.syntax.FileStart
 	for _, p := range problems {
@@ -232,7 +232,8 @@ func feeds(stmt ast.Stmt, user ast.Node) bool {
 	return false
 }
 
-// lastName returns the variable, field or function that an expression names, such as c for a.b.c[i].
+// lastName returns the variable, field or function that an expression names, such as c for
+// a.b.c[i].
 func lastName(e ast.Expr) string {
 	switch e := ast.Unparen(e).(type) {
 	case *ast.Ident:

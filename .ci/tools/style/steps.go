@@ -7,14 +7,15 @@ import (
 )
 
 const (
-	// maxParagraphLines is the length up to which statements need no blank line between their steps.
+	// maxParagraphLines is the length up to which statements need no blank line between their
+	// steps.
 	maxParagraphLines = 10
 	// maxGuardLines is the length of the longest if statement that counts as a simple check.
 	maxGuardLines = 4
 )
 
-// unseparatedSteps finds long paragraphs with several steps. A paragraph is a sequence of statements
-// of one block with no blank line between them.
+// unseparatedSteps finds long paragraphs with several steps. A paragraph is a sequence of
+// statements of one block with no blank line between them.
 func unseparatedSteps(s *source, n ast.Node) (problems []problem) {
 	list := statements(n)
 	start := 0

@@ -36,10 +36,12 @@ func Check(install string) error {
 			return fmt.Errorf("alluxio is not installed in %q: run .ci/install/alluxio: %w", install, err)
 		}
 	}
+
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return err
 	}
+
 	const advice = "run under unshare -n sh -c 'ip link set lo up; COMMAND'"
 	for _, i := range interfaces {
 		// Allow interfaces that are down, because some kernels add tunnels to every namespace.
@@ -86,11 +88,14 @@ func Start(ctx context.Context, config Config) (_ *Cluster, err error) {
 	if config.Dir == "" || config.CacheBytes <= 0 {
 		return nil, errors.New("alluxio: Config needs Dir and a positive CacheBytes")
 	}
+
 	for _, path := range []*string{&config.Install, &config.Dir} {
-		if *path, err = filepath.Abs(*path); err != nil {
+		*path, err = filepath.Abs(*path)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	c := &Cluster{config: config}
 	if err := c.start(ctx); err != nil {
 		_ = c.Close()
@@ -103,17 +108,23 @@ func (c *Cluster) start(ctx context.Context) error {
 	if err := c.writeFiles(); err != nil {
 		return err
 	}
+
 	var err error
-	if c.master, err = c.spawn("master", c.java(masterFlags, "alluxio.master.AlluxioMaster")); err != nil {
+	c.master, err = c.spawn("master", c.java(masterFlags, "alluxio.master.AlluxioMaster"))
+	if err != nil {
 		return err
 	}
-	if c.worker, err = c.spawn("worker", c.java(workerFlags, "alluxio.worker.AlluxioWorker")); err != nil {
+
+	c.worker, err = c.spawn("worker", c.java(workerFlags, "alluxio.worker.AlluxioWorker"))
+	if err != nil {
 		return err
 	}
+
 	// Compiling separately keeps the compiler out of the clients' memory and CPU time.
 	if err := c.runTool(ctx, "javac", c.jdk("javac", "-proc:none", c.path("conf", "AlluxioDriver.java"))); err != nil {
 		return err
 	}
+
 	setup := []string{"setup"}
 	if c.config.Bucket != "" {
 		setup = append(setup, "/data", "s3://"+c.config.Bucket+"/")
@@ -127,19 +138,23 @@ func (c *Cluster) writeFiles() error {
 	if err := os.MkdirAll(c.config.Dir, 0o755); err != nil {
 		return err
 	}
+
 	for _, name := range []string{"conf", "logs", "tmp", "journal", "root", "cache"} {
 		if err := os.Mkdir(c.path(name), 0o755); err != nil {
 			return err
 		}
 	}
+
 	port, err := hosttest.FreePorts(portCount)
 	if err != nil {
 		return err
 	}
+
 	hostname, err := os.Hostname()
 	if err != nil {
 		return err
 	}
+
 	write := func(name, text string) error { return os.WriteFile(c.path("conf", name), []byte(text), 0o600) }
 	return errors.Join(
 		write("alluxio-site.properties", c.siteProperties(port)),
@@ -154,6 +169,7 @@ func (c *Cluster) runTool(ctx context.Context, name string, cmd *exec.Cmd) error
 	if err != nil {
 		return err
 	}
+
 	select {
 	case <-p.done:
 		if p.err == nil {
@@ -173,13 +189,16 @@ func (c *Cluster) runTool(ctx context.Context, name string, cmd *exec.Cmd) error
 func (c *Cluster) spawn(name string, cmd *exec.Cmd) (*process, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.closed {
 		return nil, errors.New("the cluster is closed")
 	}
+
 	p, err := startProcess(name, cmd, c.path("logs", fmt.Sprintf("%d-%s.log", len(c.processes), name)))
 	if err != nil {
 		return nil, err
 	}
+
 	c.processes = append(c.processes, p)
 	return p, nil
 }
@@ -198,7 +217,8 @@ func (c *Cluster) jdk(program string, args ...string) *exec.Cmd {
 	}
 	cmd := exec.Command(filepath.Join(c.config.Install, "jdk", "bin", program),
 		slices.Concat([]string{"-cp", classPath}, args)...)
-	cmd.Dir, cmd.Env = c.config.Dir, []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C.UTF-8"}
+	cmd.Dir = c.config.Dir
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C.UTF-8"}
 	return cmd
 }
 
@@ -216,9 +236,11 @@ func (c *Cluster) PIDs() map[string]int {
 func (c *Cluster) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.closed {
 		return nil
 	}
+
 	c.closed = true
 	var errs []error
 	for _, p := range slices.Backward(c.processes) {

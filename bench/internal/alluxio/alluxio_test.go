@@ -48,6 +48,7 @@ func TestCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// upload stores an object with the bytes at the given offsets corrupted, and returns its read.
 	upload := func(key string, size int, corrupt ...int) Op {
 		id := content.Of(key, 1)
@@ -61,6 +62,7 @@ func TestCluster(t *testing.T) {
 		}
 		return Op{Kind: "read", Path: "/data/" + key, Size: int64(size), Content: uint64(id)}
 	}
+
 	const largeBytes = 65<<20 + 3 // two blocks, and a partial word
 	reads := []Op{upload("good/large", largeBytes), upload("good/small", 4096), upload("good/tiny", 5)}
 	badWord, badTail := upload("bad/word", 2<<20, 1<<20+13), upload("bad/tail", 21, 20)
@@ -86,6 +88,7 @@ func TestCluster(t *testing.T) {
 		t.Logf("connected in %v", time.Since(start))
 		return client
 	}
+
 	run := func(client *Client, ops ...Op) {
 		t.Helper()
 		wall, latencies, err := client.Run(ctx, 4, ops)
@@ -104,6 +107,7 @@ func TestCluster(t *testing.T) {
 		}
 		return ops
 	}
+
 	run(local, Op{Kind: "mkdir", Path: "/dir"})
 	run(local, files("create")...)
 	run(remote, append(files("stat"), Op{Kind: "list", Path: "/dir", Size: 20})...)
@@ -116,6 +120,7 @@ func TestCluster(t *testing.T) {
 	if !slices.ContainsFunc(cold, func(r string) bool { return strings.HasPrefix(r, "GET /"+bucket+"/good/large") }) {
 		t.Error("a cold read did not fetch its object")
 	}
+
 	for _, client := range []*Client{local, remote} {
 		before := loopbackBytes(t)
 		run(client, reads...)
@@ -126,6 +131,7 @@ func TestCluster(t *testing.T) {
 			t.Errorf("warm reads sent S3 requests %q", requests)
 		}
 	}
+
 	run(local, Op{Kind: "list", Path: "/data/good", Size: 3},
 		Op{Kind: "stat", Path: "/data/good/large", Size: largeBytes})
 
@@ -177,6 +183,7 @@ func recordRequests(t *testing.T, address string) (endpoint string, take func() 
 		proxy.ServeHTTP(w, r)
 	}))
 	t.Cleanup(server.Close)
+
 	return server.URL, func() []string {
 		mu.Lock()
 		defer mu.Unlock()

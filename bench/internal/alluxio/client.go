@@ -66,14 +66,17 @@ func (c *Cluster) startClient(ctx context.Context, cmd *exec.Cmd) (*Client, erro
 	if err != nil {
 		return nil, err
 	}
+
 	replies, err := cmd.StdoutPipe()
 	if err != nil {
 		return nil, err
 	}
+
 	p, err := c.spawn("client", cmd)
 	if err != nil {
 		return nil, fmt.Errorf("alluxio: %w", err)
 	}
+
 	client := &Client{process: p, requests: requests, replies: bufio.NewReader(replies)}
 	// The driver answers its first request after it has connected.
 	if _, _, err := client.Run(ctx, 1, nil); err != nil {
@@ -104,12 +107,15 @@ func (c *Client) Run(ctx context.Context, threads int, ops []Op) (
 	if threads < 1 {
 		return 0, nil, fmt.Errorf("alluxio: %d threads: need at least one", threads)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if err := ctx.Err(); err != nil {
 		return 0, nil, err
 	}
 	defer context.AfterFunc(ctx, c.process.kill)()
+
 	failure, times, err := c.exchange(threads, ops)
 	if err != nil {
 		c.process.kill()
@@ -142,11 +148,13 @@ func (c *Client) exchange(threads int, ops []Op) (failure string, times []time.D
 	if length > maxFailureBytes {
 		return "", nil, fmt.Errorf("malformed reply, which starts with %q", number(nil, length))
 	}
+
 	if length > 0 {
 		message := make([]byte, length)
 		_, err := io.ReadFull(c.replies, message)
 		return string(message), nil, err
 	}
+
 	times = make([]time.Duration, 1+len(ops))
 	return "", times, binary.Read(c.replies, binary.BigEndian, times)
 }

@@ -28,10 +28,12 @@ func startProcess(name string, cmd *exec.Cmd, logPath string) (*process, error) 
 		return nil, err
 	}
 	defer func() { _ = log.Close() }()
+
 	cmd.Stderr = log
 	if cmd.Stdout == nil {
 		cmd.Stdout = log
 	}
+
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	p := &process{name: name, logPath: logPath, cmd: cmd, done: make(chan struct{})}
 	started := make(chan error)
@@ -46,6 +48,7 @@ func startProcess(name string, cmd *exec.Cmd, logPath string) (*process, error) 
 			close(p.done)
 		}
 	}()
+
 	if err := <-started; err != nil {
 		return nil, fmt.Errorf("start the %s process: %w", name, err)
 	}
@@ -81,6 +84,7 @@ func (p *process) logTail() error {
 		return err
 	}
 	defer func() { _ = log.Close() }()
+
 	_, _ = log.Seek(-logTailBytes, io.SeekEnd) // If the log is shorter, the offset stays 0.
 	tail, err := io.ReadAll(log)
 	if err != nil {

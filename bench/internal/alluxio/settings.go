@@ -74,6 +74,7 @@ func (c *Cluster) siteProperties(port int) string {
 		// The Maven artifacts do not contain the web pages.
 		"alluxio.web.ui.enabled": false,
 	}
+
 	if c.config.Bucket != "" {
 		maps.Copy(settings, map[string]any{
 			"alluxio.underfs.s3.endpoint":            c.config.Endpoint,
@@ -89,6 +90,7 @@ func (c *Cluster) siteProperties(port int) string {
 			"alluxio.underfs.object.store.breadcrumbs.enabled": false,
 		})
 	}
+
 	var text strings.Builder
 	for _, key := range slices.Sorted(maps.Keys(settings)) {
 		fmt.Fprintf(&text, "%s=%s\n", key, strings.ReplaceAll(fmt.Sprint(settings[key]), `\`, `\\`))

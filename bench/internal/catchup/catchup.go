@@ -71,24 +71,30 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
+
 	c, err := testcluster.Start(testcluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 3})
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
+
 	ready, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	if err := c.Ready(ready); err != nil {
 		return nil, err
 	}
+
 	r := &run{
 		cfg: cfg, dir: dir, c: c, conn: newLeaderConn(c.Masters()), samples: newSamples(),
 		report: &Report{Operations: cfg.Operations},
 	}
 	defer r.conn.close()
+
 	if err := r.execute(ctx); err != nil {
 		return nil, fmt.Errorf("catch-up: %w", err)
 	}
+
 	r.report.summarize(r.samples)
 	return r.report, nil
 }
@@ -103,6 +109,7 @@ func (r *run) execute(ctx context.Context) error {
 	if _, err := metadata.Fill(ctx, r.conn.execute, 1, r.cfg.Operations); err != nil {
 		return fmt.Errorf("create %d files: %w", r.cfg.Operations, err)
 	}
+
 	r.logf("%d operations in %v while %s was down",
 		r.cfg.Operations, time.Since(start).Round(time.Millisecond), follower.Name)
 	clientCtx, stop := context.WithCancel(ctx)
@@ -125,14 +132,17 @@ func (r *run) phases(ctx context.Context, follower *testcluster.Node) error {
 	if err != nil {
 		return err
 	}
+
 	r.baseline(ctx, Between)
 	fresh, err := r.c.Join()
 	if err != nil {
 		return err
 	}
+
 	if err := r.catchUp(ctx, Empty, fresh, func(ctx context.Context) error { return r.add(ctx, fresh) }); err != nil {
 		return err
 	}
+
 	r.baseline(ctx, After)
 	return ctx.Err()
 }
@@ -154,6 +164,7 @@ func (r *run) catchUp(
 ) error {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
+
 	sampleCtx, stop := context.WithCancel(ctx)
 	usageCh := make(chan Usage)
 	go func() { usageCh <- r.sampleUsage(sampleCtx, phase, node) }()
@@ -167,6 +178,7 @@ func (r *run) catchUp(
 		return fmt.Errorf("%s (%s) did not catch up within %v: %w; its log:\n%s",
 			node.Name, phase, r.cfg.Timeout, err, node.Log(10))
 	}
+
 	use.Took = took
 	r.report.Usages = append(r.report.Usages, use)
 	r.logf("%s: %s caught up in %v", phase, node.Name, took.Round(time.Millisecond))
@@ -208,13 +220,16 @@ func (r *run) startClients(ctx context.Context) <-chan error {
 	failed := make(chan error, 1)
 	errs := make([]error, r.cfg.Callers+1)
 	var wg sync.WaitGroup
+
 	// Each client session needs a unique nonce. 1<<60 is above all those that metadata.Fill used.
 	wg.Go(func() {
 		_, errs[r.cfg.Callers] = metadata.Trickle(ctx, r.conn.execute, "/load", 1<<60, r.cfg.BatchInterval)
 	})
+
 	for i := range r.cfg.Callers {
 		wg.Go(func() { errs[i] = r.caller(ctx, dfs.Path(fmt.Sprintf("/caller-%d", i))) })
 	}
+
 	go func() { wg.Wait(); failed <- errors.Join(errs...) }()
 	return failed
 }
@@ -228,6 +243,7 @@ func (r *run) caller(ctx context.Context, dir dfs.Path) error {
 		return err
 	}
 	defer cl.Close()
+
 	for i := -1; ctx.Err() == nil; i++ {
 		path := dir
 		if i >= 0 {
@@ -263,7 +279,8 @@ func (r *run) sampleUsage(ctx context.Context, phase string, node *testcluster.N
 	use := Usage{Phase: phase}
 	for first := true; ; first = false {
 		for _, n := range r.c.Nodes("master") {
-			memory, disk := n.Memory(), harness.DiskUsage(filepath.Join(r.dir, n.Name))
+			memory := n.Memory()
+			disk := harness.DiskUsage(filepath.Join(r.dir, n.Name))
 			if n == node {
 				use.Memory, use.Disk = max(use.Memory, memory), max(use.Disk, disk)
 				continue
@@ -273,6 +290,7 @@ func (r *run) sampleUsage(ctx context.Context, phase string, node *testcluster.N
 				use.OthersBefore = max(use.OthersBefore, memory)
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 			return use

@@ -9,6 +9,7 @@ import (
 func TestSummary(t *testing.T) {
 	s := newSamples()
 	s.add(time.Now(), time.Hour) // before the first phase, so ignored
+
 	for _, phase := range []string{Before, Behind} {
 		s.beginPhase(phase)
 		for i := range 100 {
@@ -19,6 +20,7 @@ func TestSummary(t *testing.T) {
 			s.add(time.Now(), took)
 		}
 	}
+
 	var r Report
 	r.summarize(s)
 	want := Latency{

@@ -33,9 +33,11 @@ func (d *leaderConn) call(ctx context.Context, send func(host.Conn) error) error
 		if err != nil {
 			return err
 		}
+
 		if err = rpc.FromStatus(send(conn)); !dfs.IsKind(err, dfs.NotLeader) && !dfs.IsKind(err, dfs.Unavailable) {
 			return err
 		}
+
 		d.finder.Failed(address, rpc.LeaderHint(err))
 		if d.h.Sleep(ctx, 20*time.Millisecond) != nil {
 			return err
@@ -48,11 +50,13 @@ func (d *leaderConn) call(ctx context.Context, send func(host.Conn) error) error
 // error.
 func (d *leaderConn) execute(ctx context.Context, b *proto.OperationBatch) (res *proto.ResultBatch, err error) {
 	failed := d.call(ctx, func(conn host.Conn) error {
-		if res, err = proto.NewMetadataClient(conn).Execute(ctx, b); err != nil {
+		res, err = proto.NewMetadataClient(conn).Execute(ctx, b)
+		if err != nil {
 			return err
 		}
 		return rpc.ErrorFromProto(res.Error)
 	})
+
 	if res == nil {
 		return nil, failed
 	}

@@ -62,6 +62,7 @@ func TestLeaderConnRetries(t *testing.T) {
 			server.Serve()
 			addresses = append(addresses, server.Addr())
 		}
+
 		d := newLeaderConn(addresses)
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		res, err := d.execute(ctx, &proto.OperationBatch{})
@@ -72,6 +73,7 @@ func TestLeaderConnRetries(t *testing.T) {
 			(res.GetError() != nil) != (failed && !c.instead) {
 			t.Errorf("%s: the caller gets %v, %v", name, res, err)
 		}
+
 		cancel()
 		d.close()
 	}
@@ -85,11 +87,13 @@ func TestSampleUsage(t *testing.T) {
 	if err := os.WriteFile(binary, []byte("#!/bin/sh\nexec sleep 1000\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 3})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	masters := c.Nodes("master")
 	for i, mib := range []int{3, 1, 2} {
 		if err := os.MkdirAll(masters[i].Dir(), 0o755); err != nil {
@@ -99,6 +103,7 @@ func TestSampleUsage(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	ended, end := context.WithCancel(t.Context())
 	end()
 	r := &run{cfg: Config{Out: io.Discard}, dir: dir, c: c}
@@ -107,6 +112,7 @@ func TestSampleUsage(t *testing.T) {
 		use.OthersMemory <= 0 || use.OthersBefore != use.OthersMemory {
 		t.Errorf("%+v", use)
 	}
+
 	if other := r.follower(masters[0]); other == nil || other == masters[0] {
 		t.Error("follower returned the leader or nil")
 	}

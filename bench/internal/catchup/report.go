@@ -80,12 +80,14 @@ func (s *samples) add(start time.Time, took time.Duration) {
 func (r *Report) summarize(s *samples) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	baseline := latenciesOf(s.all, Before, Between, After)
 	for _, phase := range []string{Before, Behind, Between, Empty, After} {
 		all := latenciesOf(s.all, phase)
 		if len(all) == 0 {
 			continue
 		}
+
 		l := Latency{
 			Phase: phase, Operations: len(all), Median: harness.Quantile(all, .5), P99: harness.Quantile(all, .99),
 			Max: all[len(all)-1],

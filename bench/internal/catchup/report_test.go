@@ -27,13 +27,16 @@ func TestSamplesOfPhases(t *testing.T) {
 			}
 		})
 	}
+
 	phases := []string{Before, Behind, Between, Empty, After}
 	for _, phase := range phases {
 		s.beginPhase(phase)
 		s.add(time.Now(), time.Hour) // ensures that every phase has a sample
 	}
+
 	close(ended)
 	callers.Wait()
+
 	at := 0
 	for i, one := range s.all {
 		for at < len(phases) && phases[at] != one.phase {
@@ -43,6 +46,7 @@ func TestSamplesOfPhases(t *testing.T) {
 			t.Fatalf("operation %d in phase %q at %v follows operations of later phases", i, one.phase, one.at)
 		}
 	}
+
 	if at != len(phases)-1 {
 		t.Errorf("the last operation is in phase %q", phases[at])
 	}
@@ -71,6 +75,7 @@ func TestSummaryWithFewSamples(t *testing.T) {
 	if len(r.Latencies) != 0 {
 		t.Errorf("of nothing: %+v", r.Latencies)
 	}
+
 	s := newSamples()
 	s.beginPhase(Empty)
 	s.add(time.Now(), time.Second)

@@ -101,17 +101,20 @@ func (cfg Config) checkFDLimit() error {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return err
 	}
+
 	limit.Cur = limit.Max
 	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		// The server processes inherit this limit.
 		return err
 	}
+
 	available := int(min(limit.Max, math.MaxInt32)) - reservedFDs - fdsPerStraggler*cfg.Stragglers
 	if need := max(2*cfg.Connections, 0); need > available {
 		return fmt.Errorf(
 			"clients: %d connections to each of 2 servers exceed the limit of %d file descriptors; use at most %d",
 			cfg.Connections, limit.Max, available/2)
 	}
+
 	if cfg.Connections == 0 && 2*cfg.Clients > available {
 		return fmt.Errorf("clients: %d clients with 2 connections each exceed the limit of %d file descriptors; use "+
 			"at most %d clients, or share connections",
@@ -126,15 +129,18 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	if err := cfg.checkFDLimit(); err != nil {
 		return nil, err
 	}
+
 	dir, err := os.MkdirTemp("", "forebay-bench-")
 	if err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
+
 	port, err := hosttest.FreePorts(2)
 	if err != nil {
 		return nil, err
 	}
+
 	httpAddrs := map[string]string{
 		"master": fmt.Sprintf("127.0.0.1:%d", port), "worker": fmt.Sprintf("127.0.0.1:%d", port+1),
 	}
@@ -147,13 +153,17 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		return nil, err
 	}
 	defer c.Close()
+
 	ready, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
+
 	if err := c.Ready(ready); err != nil {
 		return nil, err
 	}
+
 	f := &fleet{cfg: cfg, ctx: ctx, c: c, httpAddrs: httpAddrs, shared: newConnPool(host.NewReal(), cfg.Connections)}
 	defer f.close()
+
 	if err := f.prepare(); err != nil {
 		return nil, err
 	}
@@ -220,16 +230,19 @@ func (f *fleet) prepare() error {
 		return err
 	}
 	defer c.Close()
+
 	for _, dir := range []dfs.Path{"/shared", "/own"} {
 		if err := c.Mkdir(f.ctx, string(dir)); err != nil {
 			return err
 		}
 	}
+
 	for i := range f.cfg.Clients/clientsPerDir + 1 {
 		if err := c.Mkdir(f.ctx, fmt.Sprintf("/own/%03d", i)); err != nil {
 			return err
 		}
 	}
+
 	return forEach(f.files(), 16, func(i int) error {
 		return c.WriteFile(f.ctx, string(filePath(i)), content(i), client.WithWriteType(dfs.WriteMustCache))
 	})
@@ -250,6 +263,7 @@ func forEach(n, concurrency int, fn func(i int) error) error {
 			<-slots
 		})
 	}
+
 	wg.Wait()
 	for _, err := range errs {
 		if err != nil {
@@ -262,22 +276,30 @@ func forEach(n, concurrency int, fn func(i int) error) error {
 // createClients creates the clients without contacting the servers.
 func (f *fleet) createClients() error {
 	for i := 0; i < f.cfg.Connections && !f.cfg.DedicatedStreams; i++ {
-		c, err := f.c.Client(func(cfg *hostclient.Config) { cfg.Host, cfg.Timeout = f.shared.host(i), opTimeout })
+		c, err := f.c.Client(func(cfg *hostclient.Config) {
+			cfg.Host = f.shared.host(i)
+			cfg.Timeout = opTimeout
+		})
 		if err != nil {
 			return err
 		}
 		f.carriers = append(f.carriers, c)
 	}
+
 	for i := range f.cfg.Clients {
 		c, err := f.c.Client(func(cfg *hostclient.Config) {
-			cfg.Host, cfg.Name, cfg.Timeout = f.shared.host(i), fmt.Sprintf("client %d", i), opTimeout
-			if cfg.MetadataCache = i < f.cfg.CachingClients; f.carriers != nil {
+			cfg.Host = f.shared.host(i)
+			cfg.Name = fmt.Sprintf("client %d", i)
+			cfg.Timeout = opTimeout
+			cfg.MetadataCache = i < f.cfg.CachingClients
+			if f.carriers != nil {
 				cfg.SharedTransport = f.carriers[i%len(f.carriers)]
 			}
 		})
 		if err != nil {
 			return err
 		}
+
 		f.all = append(f.all,
 			&member{number: i, c: c, path: dfs.Path(fmt.Sprintf("/own/%03d/%05d", i/clientsPerDir, i)), mode: 0o644})
 	}
@@ -293,6 +315,7 @@ func (f *fleet) run() (*Report, error) {
 	if err := f.createClients(); err != nil {
 		return nil, err
 	}
+
 	for _, phase := range []struct {
 		name string
 		work func()
@@ -313,6 +336,7 @@ func (f *fleet) run() (*Report, error) {
 		}
 		report.Phases = append(report.Phases, p)
 	}
+
 	if f.cfg.Stragglers > 0 {
 		p, err := f.runWithStragglers()
 		if err != nil {
@@ -326,12 +350,15 @@ func (f *fleet) run() (*Report, error) {
 // phase runs and records one phase, including the CPU time that it used. It fails if any client
 // failed or the run was interrupted.
 func (f *fleet) phase(name string, work func()) (Phase, error) {
-	m, stop, start := harness.Metrics{}, harness.Watch(harness.ProcessesOf(f.c)), time.Now()
+	m := harness.Metrics{}
+	stop := harness.Watch(harness.ProcessesOf(f.c))
+	start := time.Now()
 	work()
 	wall := time.Since(start)
 	stop(m)
 	p := summarize(name, f.all)
-	p.Metrics, m["operations_per_s"] = m, float64(p.Operations)/wall.Seconds()
+	p.Metrics = m
+	m["operations_per_s"] = float64(p.Operations) / wall.Seconds()
 	if f.ctx.Err() != nil {
 		return p, f.ctx.Err()
 	}
@@ -339,25 +366,30 @@ func (f *fleet) phase(name string, work func()) (Phase, error) {
 		return p, fmt.Errorf("clients: %s: %d of %d clients failed; first error: %w",
 			name, p.errors, len(f.all), p.firstFailure)
 	}
+
 	p.Master, p.Worker = f.usage("master"), f.usage("worker")
 	return p, nil
 }
 
 // summarize computes a phase's statistics and clears the members' latencies.
 func summarize(name string, all []*member) Phase {
-	p, latency := Phase{Name: name, MinOps: math.MaxInt, Fastest: math.MaxInt64}, workloads.NewHistogram()
+	p := Phase{Name: name, MinOps: math.MaxInt, Fastest: math.MaxInt64}
+	latency := workloads.NewHistogram()
 	for _, m := range all {
 		if m.err != nil {
-			if p.errors++; p.firstFailure == nil {
+			p.errors++
+			if p.firstFailure == nil {
 				p.firstFailure = fmt.Errorf("client %d: %w", m.number, m.err)
 			}
 		}
+
 		sum := time.Duration(0)
 		for _, took := range m.latencies {
 			sum += took
 			_ = latency.RecordValue(int64(took)) // opTimeout keeps the value within range.
 			p.Max = max(p.Max, took)
 		}
+
 		p.MinOps, p.MaxOps = min(p.MinOps, len(m.latencies)), max(p.MaxOps, len(m.latencies))
 		if len(m.latencies) > 0 {
 			mean := sum / time.Duration(len(m.latencies))
@@ -365,6 +397,7 @@ func summarize(name string, all []*member) Phase {
 		}
 		m.latencies = nil
 	}
+
 	p.Operations = int(latency.TotalCount())
 	p.Median = min(time.Duration(latency.ValueAtPercentile(50)), p.Max)
 	p.P99 = min(time.Duration(latency.ValueAtPercentile(99)), p.Max)
@@ -377,6 +410,7 @@ func summarize(name string, all []*member) Phase {
 func (f *fleet) work(pause time.Duration) {
 	ctx, cancel := context.WithTimeout(f.ctx, f.cfg.Duration)
 	defer cancel()
+
 	start := time.Now()
 	var wg sync.WaitGroup
 	for i, m := range f.all {
@@ -401,8 +435,10 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	if d == 0 {
 		return ctx.Err() == nil
 	}
+
 	t := time.NewTimer(d)
 	defer t.Stop()
+
 	select {
 	case <-t.C:
 		return true
@@ -438,6 +474,7 @@ func (m *member) operation(ctx context.Context) error {
 		}
 		return err
 	}
+
 	i := (m.number*7919 + m.step*31) % m.files
 	got, err := m.c.ReadFile(ctx, string(filePath(i)))
 	if err == nil && !bytes.Equal(got, content(i)) {
@@ -461,6 +498,7 @@ func (f *fleet) profiles() error {
 	if f.cfg.Profiles == "" {
 		return nil
 	}
+
 	for role, addr := range f.httpAddrs {
 		for _, kind := range []string{"heap", "goroutine"} {
 			b, err := get(f.ctx, "http://"+addr+"/debug/pprof/"+kind)

@@ -26,6 +26,7 @@ func TestRun(t *testing.T) {
 		if len(r.Phases) != 3 || r.Phases[0].Operations != 40 {
 			t.Errorf("%+v", r)
 		}
+
 		for _, p := range r.Phases {
 			if p.MinOps < 1 || p.MaxOps < p.MinOps || p.Median <= 0 || p.Max < p.P99 || p.Slowest < p.Fastest ||
 				p.Metrics["operations_per_s"] <= 0 {
@@ -37,10 +38,12 @@ func TestRun(t *testing.T) {
 				}
 			}
 		}
+
 		shared, own := r.Phases[2].Master.Descriptors < 60, r.Phases[2].Master.Descriptors > 60
-		if connections == 3 && !shared || connections == 0 && !own {
+		if (connections == 3 && !shared) || (connections == 0 && !own) {
 			t.Errorf("%d connections: the master has %d descriptors", connections, r.Phases[2].Master.Descriptors)
 		}
+
 		if info, err := os.Stat(filepath.Join(dir, "master-heap.pprof")); err != nil || info.Size() == 0 {
 			t.Errorf("no profile: %v", err)
 		}

@@ -31,6 +31,7 @@ func TestSummarize(t *testing.T) {
 		}
 		return out
 	}
+
 	all := []*member{
 		{number: 0, latencies: ms(10, 30)}, {number: 1, latencies: ms(1, 1, 1, 1)},
 		{number: 2, latencies: ms(5), err: errors.New("boom")},
@@ -42,6 +43,7 @@ func TestSummarize(t *testing.T) {
 		!strings.Contains(p.firstFailure.Error(), "client 2: boom") {
 		t.Errorf("%+v", p)
 	}
+
 	if all[0].latencies != nil {
 		t.Error("summarize did not clear the latencies")
 	}
@@ -93,6 +95,7 @@ func TestConnPool(t *testing.T) {
 			if _, ok := h.(host.SharedDisk); ok {
 				t.Error("a client's host implements SharedDisk")
 			}
+
 			for _, target := range []string{"master", "worker"} {
 				conn, err := h.Dial(target)
 				if err != nil {
@@ -101,10 +104,13 @@ func TestConnPool(t *testing.T) {
 				_ = conn.Close()
 			}
 		}
+
 		if c.dialed != test.dialed || c.closed != test.closed {
 			t.Errorf("%d shared: %d connections made, %d closed", test.count, c.dialed, c.closed)
 		}
-		if l.close(); c.closed != c.dialed {
+
+		l.close()
+		if c.closed != c.dialed {
 			t.Errorf("%d shared: %d of %d closed in the end", test.count, c.closed, c.dialed)
 		}
 	}

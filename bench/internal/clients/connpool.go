@@ -48,14 +48,17 @@ func (c *pooledHost) Dial(target string, _ ...grpc.DialOption) (host.Conn, error
 	if c.pool.count == 0 {
 		return c.Host.Dial(target)
 	}
+
 	l := c.pool
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	key := connKey{target, c.number % l.count}
 	conn := l.open[key]
 	if conn == nil {
 		var err error
-		if conn, err = l.real.Dial(target); err != nil {
+		conn, err = l.real.Dial(target)
+		if err != nil {
 			return nil, err
 		}
 		l.open[key] = conn

@@ -41,12 +41,14 @@ func TestForEach(t *testing.T) {
 			}
 			return nil
 		})
-		if (err == nil) != (tt.want == "") || err != nil && len(err.Error()) != slices.Min(tt.fail) {
+		if (err == nil) != (tt.want == "") || (err != nil && len(err.Error()) != slices.Min(tt.fail)) {
 			t.Errorf("%+v: %v", tt, err)
 		}
+
 		if int(most.Load()) > tt.concurrency {
 			t.Errorf("%+v: %d at a time", tt, most.Load())
 		}
+
 		for i := range done {
 			if n := done[i].Load(); n != 1 {
 				t.Errorf("%+v: %d was done %d times", tt, i, n)
@@ -59,6 +61,7 @@ func TestForEach(t *testing.T) {
 func TestSleep(t *testing.T) {
 	over, end := context.WithCancel(t.Context())
 	end()
+
 	for _, tt := range []struct {
 		ctx  context.Context
 		d    time.Duration
@@ -81,6 +84,7 @@ func TestDo(t *testing.T) {
 			t.Errorf("%v: %+v", want, m)
 		}
 	}
+
 	if p := summarize("x", []*member{m}); p.Operations != 2 || !errors.Is(p.firstFailure, broken) {
 		t.Errorf("%+v", p)
 	}
@@ -95,17 +99,21 @@ func TestProfiles(t *testing.T) {
 		_, _ = io.WriteString(w, "profile of "+r.URL.Path)
 	}))
 	defer server.Close()
+
 	refusing := httptest.NewServer(http.NotFoundHandler())
 	defer refusing.Close()
+
 	address := func(s *httptest.Server) string { return strings.TrimPrefix(s.URL, "http://") }
 	f := &fleet{ctx: t.Context(), httpAddrs: map[string]string{"master": address(server), "worker": address(server)}}
 	if err := f.profiles(); err != nil || requests.Load() != 0 {
 		t.Errorf("without a directory: %v, %d requests", err, requests.Load())
 	}
+
 	f.cfg.Profiles = t.TempDir()
 	if err := f.profiles(); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, name := range []string{"master-heap", "master-goroutine", "worker-heap", "worker-goroutine"} {
 		_, kind, _ := strings.Cut(name, "-")
 		if b, err := os.ReadFile(filepath.Join(f.cfg.Profiles, name+".pprof")); err != nil ||
@@ -113,6 +121,7 @@ func TestProfiles(t *testing.T) {
 			t.Errorf("%s: %q, %v", name, b, err)
 		}
 	}
+
 	f.cfg.Profiles, f.httpAddrs = t.TempDir(), map[string]string{"master": address(refusing)}
 	if err := f.profiles(); err == nil || !strings.Contains(err.Error(), "404") {
 		t.Errorf("a server without profiles: %v", err)

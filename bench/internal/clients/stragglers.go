@@ -39,8 +39,10 @@ func (f *fleet) runWithStragglers() (Phase, error) {
 		client.WithWriteType(dfs.WriteMustCache)); err != nil {
 		return Phase{}, err
 	}
+
 	ctx, stop := context.WithCancel(f.ctx)
 	defer stop()
+
 	var slow []*client.File
 	for i := range f.cfg.Stragglers {
 		c, file, err := f.straggler(ctx, f.shared.host(i), 2*i)
@@ -48,15 +50,20 @@ func (f *fleet) runWithStragglers() (Phase, error) {
 			return Phase{}, err
 		}
 		defer c.Close()
+
 		slow = append(slow, file)
 		w := &blackholeHost{Host: host.NewReal()}
 		defer w.close()
-		if c, _, err = f.straggler(ctx, w, 2*i+1); err != nil {
+
+		c, _, err = f.straggler(ctx, w, 2*i+1)
+		if err != nil {
 			return Phase{}, err
 		}
+
 		w.cut.Store(true)
 		_ = c.Close() // the servers do not see this, because the proxy is cut
 	}
+
 	slowErr := make(chan error, 1)
 	go func() { slowErr <- readSlowly(ctx, slow) }()
 	p, err := f.phase(stragglerPhase, func() { f.work(f.cfg.ThinkTime) })
@@ -68,10 +75,15 @@ func (f *fleet) runWithStragglers() (Phase, error) {
 // resource: a session, a cache lease on a file that another client will change, an unfinished write
 // and an unfinished read.
 func (f *fleet) straggler(ctx context.Context, h host.Host, i int) (*client.Client, *client.File, error) {
-	c, err := f.c.Client(func(cfg *hostclient.Config) { cfg.Host, cfg.Timeout, cfg.MetadataCache = h, opTimeout, true })
+	c, err := f.c.Client(func(cfg *hostclient.Config) {
+		cfg.Host = h
+		cfg.Timeout = opTimeout
+		cfg.MetadataCache = true
+	})
 	if err != nil {
 		return nil, nil, err
 	}
+
 	file, err := startPartialIO(ctx, c, dfs.Path(fmt.Sprintf("/unfinished%d", i)))
 	if err == nil {
 		_, err = c.Stat(ctx, string(f.all[i%len(f.all)].path))
@@ -89,6 +101,7 @@ func startPartialIO(ctx context.Context, c *client.Client, path dfs.Path) (*clie
 	if err != nil {
 		return nil, err
 	}
+
 	w, err := c.Create(ctx, string(path), client.WithWriteType(dfs.WriteMustCache))
 	if err == nil {
 		_, err = w.Write(make([]byte, dfs.PageSizeBytes))
@@ -103,7 +116,8 @@ func startPartialIO(ctx context.Context, c *client.Client, path dfs.Path) (*clie
 // readSlowly reads and verifies 4 KiB per second from each file until ctx is done. It starts after
 // the first page and stops before the end of the file.
 func readSlowly(ctx context.Context, files []*client.File) error {
-	got, want := make([]byte, fileBytes), content(0)
+	got := make([]byte, fileBytes)
+	want := content(0)
 	for left := (longBytes - dfs.PageSizeBytes) / fileBytes; left > 0 && ctx.Err() == nil; left-- {
 		for i, file := range files {
 			if n, err := file.Read(got); ctx.Err() == nil && !bytes.Equal(got[:n], want) {
@@ -143,11 +157,13 @@ func (w *blackholeHost) proxyTo(target string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	w.onClose(far.Close)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return "", err
 	}
+
 	w.onClose(l.Close)
 	go func() {
 		defer l.Close()

@@ -20,6 +20,7 @@ func TestStragglers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	before, beside := r.Phases[2], r.Phases[3]
 	if before.Master.CallbackStreams < subscribed || beside.Master.CallbackStreams < subscribed+stragglers {
 		t.Errorf("%d callback streams, then %d", before.Master.CallbackStreams, beside.Master.CallbackStreams)

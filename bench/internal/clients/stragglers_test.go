@@ -24,11 +24,14 @@ func TestBlackholeHost(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	ok(err)
 	defer l.Close()
+
 	w := &blackholeHost{}
 	defer w.close()
+
 	address, err := w.proxyTo(l.Addr().String())
 	ok(err)
 	near, err := net.Dial("tcp", address)
@@ -36,11 +39,13 @@ func TestBlackholeHost(t *testing.T) {
 	far, err := l.Accept()
 	ok(err)
 	defer far.Close()
+
 	receive := func(within time.Duration) error {
 		ok(far.SetReadDeadline(time.Now().Add(within)))
 		_, err := far.Read(make([]byte, 1))
 		return err
 	}
+
 	_, err = near.Write([]byte{1})
 	ok(errors.Join(err, receive(time.Minute)))
 	w.cut.Store(true)
@@ -49,6 +54,7 @@ func TestBlackholeHost(t *testing.T) {
 	if err := receive(50 * time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("read after the cut: %v", err)
 	}
+
 	w.close()
 	if err := receive(time.Minute); !errors.Is(err, io.EOF) {
 		t.Errorf("read after closing the proxy: %v", err)
@@ -61,17 +67,21 @@ func TestReadSlowly(t *testing.T) {
 	if _, err := startPartialIO(t.Context(), c, "/unfinished"); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a straggler without its file: %v", err)
 	}
+
 	ended, end := context.WithCancel(t.Context())
 	end()
+
 	for _, data := range [][]byte{content(1), content(0)[:9], nil} {
 		if err := c.WriteFile(t.Context(), string(longPath), data); err != nil {
 			t.Fatal(err)
 		}
+
 		f, err := c.Open(t.Context(), string(longPath))
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer f.Close()
+
 		if err := readSlowly(t.Context(), []*client.File{f}); err == nil ||
 			!strings.Contains(err.Error(), "slow client 0") {
 			t.Errorf("%d bytes: %v", len(data), err)

@@ -80,10 +80,12 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	under := filepath.Join(dir, "under")
 	if err := os.Mkdir(under, 0o755); err != nil {
 		return nil, err
 	}
+
 	c, err := testcluster.Start(testcluster.Config{
 		Binary: cfg.Binary, Dir: dir, Masters: 3, Workers: 1, Capacity: "8GiB", RootURI: under,
 	})
@@ -91,6 +93,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	defer c.Close()
+
 	report, err := run(ctx, cfg, c)
 	if err != nil {
 		return nil, fmt.Errorf("%w\nseed %d; logs and data are kept in %s", err, cfg.Seed, dir)
@@ -103,11 +106,13 @@ func run(ctx context.Context, cfg Config, c *testcluster.Cluster) (*Report, erro
 	if err := ready(ctx, c); err != nil {
 		return nil, err
 	}
+
 	l, err := startLoad(ctx, c, cfg.Writers)
 	if err != nil {
 		return nil, err
 	}
 	defer l.close()
+
 	b := &injector{cfg: cfg, c: c, l: l, rng: rand.New(rand.NewPCG(cfg.Seed, 1))}
 	var events []Event
 	for i := range cfg.Kills {
@@ -117,17 +122,20 @@ func run(ctx context.Context, cfg Config, c *testcluster.Cluster) (*Report, erro
 		}
 		events = append(events, d)
 	}
+
 	took := time.Since(l.startTime)
 	acks, err := l.stop()
 	if err != nil {
 		return nil, err
 	}
+
 	measure(events, acks, took)
 	for i, d := range events {
 		fmt.Fprintf(cfg.Out,
 			"failover: %3d: %s to %s: gap %4d ms, worst %4d ms, %d elections, rejoined after %d ms\n", i+1, d.Leader,
 			d.Next, d.Gap.Milliseconds(), d.Worst.Milliseconds(), d.Terms, d.Rejoin.Milliseconds())
 	}
+
 	fmt.Fprintf(cfg.Out, "failover: verifying acknowledged operations\n")
 	n, err := l.verify(ctx)
 	return &Report{Events: events, Acknowledged: n, Took: took}, err
@@ -155,10 +163,12 @@ func (b *injector) next(ctx context.Context) (Event, error) {
 	if err := sleep(ctx, 200*time.Millisecond+time.Duration(b.rng.Int64N(int64(300*time.Millisecond)))); err != nil {
 		return Event{}, err
 	}
+
 	leader := b.c.Leader(ctx)
 	if leader == nil {
 		return Event{}, errors.New("no leader")
 	}
+
 	term := b.c.Term(ctx, leader)
 	d := Event{At: time.Since(b.l.startTime), Leader: leader.Name}
 	restore := b.fail(leader)
@@ -167,11 +177,13 @@ func (b *injector) next(ctx context.Context) (Event, error) {
 	if err != nil {
 		return d, err
 	}
+
 	d.Next = next.Name
 	begun, err := restore(ctx)
 	if err == nil {
 		err = b.waitRejoined(ctx, leader)
 	}
+
 	d.Rejoin = time.Since(begun)
 	d.Terms = b.c.Term(ctx, leader) - term
 	return d, err
@@ -201,6 +213,7 @@ func (b *injector) fail(n *testcluster.Node) (restore func(context.Context) (tim
 func (b *injector) successor(ctx context.Context, old *testcluster.Node) (*testcluster.Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
+
 	for {
 		for _, n := range b.c.Nodes("master") {
 			if n != old && b.c.Serves(ctx, n) {
@@ -245,8 +258,10 @@ func measure(events []Event, acks [][]time.Duration, end time.Duration) {
 		n, _ := slices.BinarySearch(one, end)
 		acks[i] = append(slices.Clone(one[:n]), end)
 	}
+
 	all := slices.Concat(acks...)
 	slices.Sort(all)
+
 	for i := range events {
 		until := end + 1
 		if i+1 < len(events) {
@@ -271,6 +286,7 @@ func longestGap(sorted []time.Duration, from, until time.Duration) time.Duration
 	if first == end {
 		return until - last
 	}
+
 	longest := time.Duration(0)
 	for _, at := range sorted[first:end] {
 		longest, last = max(longest, at-last), at

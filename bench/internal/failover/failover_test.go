@@ -79,6 +79,7 @@ func TestMeasureProperties(t *testing.T) {
 				acks[i] = append(acks[i], ms(at)[0])
 			}
 		}
+
 		events := []Event{{At: ms(100 + rnd.IntN(300))[0]}, {At: ms(500 + rnd.IntN(300))[0]}}
 		again := slices.Clone(events)
 		measure(events, acks, time.Second)
@@ -86,14 +87,17 @@ func TestMeasureProperties(t *testing.T) {
 		measure(again, acks, time.Second)
 		all := slices.Concat(acks...)
 		slices.Sort(all)
+
 		for i, d := range events {
 			if d != again[i] || d.Gap > d.Worst {
 				t.Fatalf("%+v, and in another order %+v", d, again[i])
 			}
+
 			until := time.Second
 			if i == 0 {
 				until = events[1].At
 			}
+
 			for k := 1; k < len(all); k++ {
 				if all[k] >= d.At && all[k] < until && all[k]-all[k-1] > d.Gap {
 					t.Fatalf("a stall of %v ending at %v is missing from %+v", all[k]-all[k-1], all[k], d)
@@ -137,16 +141,19 @@ func TestVerify(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
+
 	w := &writer{dir: "/writer", client: c}
 	if err := c.Mkdir(ctx, string(w.dir)); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range 2*kinds - 1 {
 		if err := w.step(ctx, i); err != nil {
 			t.Fatal(err)
 		}
 		w.acks = append(w.acks, time.Duration(i))
 	}
+
 	l := &load{writers: []*writer{w}}
 	if n, err := l.verify(ctx); err != nil || n != 2*kinds-1 {
 		t.Fatalf("%d operations found, %v", n, err)
@@ -158,6 +165,7 @@ func TestVerify(t *testing.T) {
 		!strings.Contains(err.Error(), "/writer/0000005 was acknowledged") {
 		t.Errorf("a file that is gone: %v", err)
 	}
+
 	w.acks = nil
 	if _, err := l.verify(ctx); err == nil {
 		t.Error("a load without operations passed verification")

@@ -45,24 +45,29 @@ func TestFailMethods(t *testing.T) {
 	if err := os.WriteFile(binary, []byte("#!/bin/sh\nexec sleep 1000\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	n := c.Nodes("master")[0]
 	ended, end := context.WithCancel(t.Context())
 	end()
+
 	for _, method := range []Method{Kill, Stop, Pause} {
 		before := n.PID()
 		restore := (&injector{cfg: Config{Method: method}, c: c}).fail(n)
 		if n.Running() != (method == Pause) {
 			t.Errorf("%s: running = %t", method, n.Running())
 		}
+
 		begun, err := restore(ended)
-		if errors.Is(err, context.Canceled) != (method == Pause) || method != Pause && err != nil || begun.IsZero() {
+		if errors.Is(err, context.Canceled) != (method == Pause) || (method != Pause && err != nil) || begun.IsZero() {
 			t.Errorf("%s: restored at %v, %v", method, begun, err)
 		}
+
 		if same := n.PID() == before; !n.Running() || same != (method == Pause) {
 			t.Errorf("%s: PID is %d, was %d", method, n.PID(), before)
 		}
@@ -78,12 +83,14 @@ func TestCheckDetectsEachViolation(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
+
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	remove := func(p dfs.Path) { t.Helper(); must(c.Remove(ctx, string(p), client.RemoveOptions{})) }
 	for name, fault := range map[string]struct {
 		corrupt func(w *writer)
@@ -111,13 +118,15 @@ func TestCheckDetectsEachViolation(t *testing.T) {
 	} {
 		w := &writer{dir: dfs.Path("/" + strings.ReplaceAll(name, " ", "-")), client: c}
 		must(c.Mkdir(ctx, string(w.dir)))
+
 		for i := range 6 {
 			must(w.step(ctx, i))
 		}
+
 		fault.corrupt(w)
 		for i := range 6 {
 			err := w.check(ctx, i, 6)
-			if (err != nil) != (i == fault.at) || err != nil && !strings.Contains(err.Error(), fault.wantErr) {
+			if (err != nil) != (i == fault.at) || (err != nil && !strings.Contains(err.Error(), fault.wantErr)) {
 				t.Errorf("%s: operation %d: %v, want an error for operation %d with %q",
 					name, i, err, fault.at, fault.wantErr)
 			}

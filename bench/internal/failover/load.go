@@ -52,6 +52,7 @@ func startLoad(ctx context.Context, c *testcluster.Cluster, n int) (*load, error
 			return nil, errors.Join(err, l.close())
 		}
 	}
+
 	for _, w := range l.writers {
 		l.done.Go(func() { w.write(ctx, l) })
 	}
@@ -168,6 +169,7 @@ func (l *load) verify(ctx context.Context) (n int, err error) {
 			}
 		})
 	}
+
 	all.Wait()
 	if n == 0 {
 		errs = append(errs, errors.New("nothing was acknowledged, so nothing was checked"))

@@ -24,6 +24,7 @@ func Simulate(cfg Config, m *model.Model, exit time.Duration) ([]Event, error) {
 	w := world.New(cfg.Seed)
 	c := cluster.New(w, cluster.Config{Masters: 3, Workers: 1, Model: m, OneMachine: true})
 	defer c.Close()
+
 	var failure error
 	acks := make([][]time.Duration, cfg.Writers)
 	for i := range acks {
@@ -33,19 +34,24 @@ func Simulate(cfg Config, m *model.Model, exit time.Duration) ([]Event, error) {
 			failure = cmp.Or(failure, err)
 		})
 	}
+
 	advance := func(d time.Duration) {
 		err := w.Sched.Run(w.Sched.Elapsed() + d)
 		failure = cmp.Or(failure, err)
 	}
 	advance(2 * settle)
-	rng, events := rand.New(rand.NewPCG(cfg.Seed, 1)), []Event{}
+
+	rng := rand.New(rand.NewPCG(cfg.Seed, 1))
+	events := []Event{}
 	for len(events) < cfg.Kills && failure == nil {
 		i := c.Leader()
 		if i < 0 {
 			return nil, errors.New("the simulated cluster has no leader")
 		}
+
 		events = append(events, Event{At: w.Sched.Elapsed()})
 		c.Masters[i].Pause()
+
 		if cfg.Method == Pause {
 			advance(pauseDuration)
 			c.Masters[i].Resume()
@@ -58,6 +64,7 @@ func Simulate(cfg Config, m *model.Model, exit time.Duration) ([]Event, error) {
 		}
 		advance(settle + time.Duration(rng.Int64N(int64(300*time.Millisecond))))
 	}
+
 	measure(events, acks, w.Sched.Elapsed())
 	return events, failure
 }
@@ -65,10 +72,13 @@ func Simulate(cfg Config, m *model.Model, exit time.Duration) ([]Event, error) {
 // simulateWriter runs a writer on n from the time start until an operation fails. It appends the
 // time of each acknowledgement to acks.
 func simulateWriter(c *cluster.Cluster, n *world.Node, start time.Duration, acks *[]time.Duration) (err error) {
-	ctx, w := context.Background(), &writer{dir: dfs.Path("/" + n.Name())}
-	if w.client, err = c.Client(n); err != nil {
+	ctx := context.Background()
+	w := &writer{dir: dfs.Path("/" + n.Name())}
+	w.client, err = c.Client(n)
+	if err != nil {
 		return err
 	}
+
 	err = cmp.Or(n.Sleep(ctx, start), w.client.Mkdir(ctx, string(w.dir)))
 	for i := 0; err == nil; i++ {
 		next := c.World.Sched.Elapsed() + interval

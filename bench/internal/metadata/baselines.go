@@ -41,6 +41,7 @@ func (l *loop) run(ctx context.Context, s shape, operations, inFlight int) (int6
 		}
 		pending = append(pending, l.propose(ctx, make([]byte, s.bytes)))
 	}
+
 	for _, wait := range pending {
 		if err := wait(ctx); err != nil {
 			return 0, err
@@ -64,10 +65,12 @@ func journalLoop(ctx context.Context, n int) (*loop, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	dir, err := os.MkdirTemp("", "forebay-bench-")
 	if err != nil {
 		return nil, err
 	}
+
 	var all []*raftjournal.Journal
 	l := &loop{stop: func() {
 		for _, j := range all {
@@ -75,6 +78,7 @@ func journalLoop(ctx context.Context, n int) (*loop, error) {
 		}
 		_ = os.RemoveAll(dir)
 	}}
+
 	h := host.NewReal()
 	for _, m := range members {
 		j, err := openMember(h, filepath.Join(dir, m.ID), members, m, &sink{})
@@ -84,6 +88,7 @@ func journalLoop(ctx context.Context, n int) (*loop, error) {
 		}
 		all = append(all, j)
 	}
+
 	for {
 		for i, j := range all {
 			if j.Leader() == members[i].ID && j.Barrier(ctx) == nil {
@@ -94,6 +99,7 @@ func journalLoop(ctx context.Context, n int) (*loop, error) {
 				return l, nil
 			}
 		}
+
 		if err := h.Sleep(ctx, time.Millisecond); err != nil {
 			l.stop()
 			return nil, err
@@ -108,10 +114,12 @@ func bareLoop(ctx context.Context, n int) (*loop, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	dir, err := os.MkdirTemp("", "forebay-bench-")
 	if err != nil {
 		return nil, err
 	}
+
 	var ends []func()
 	l := &loop{stop: func() {
 		for i := len(ends) - 1; i >= 0; i-- {
@@ -119,11 +127,13 @@ func bareLoop(ctx context.Context, n int) (*loop, error) {
 		}
 		_ = os.RemoveAll(dir)
 	}}
+
 	first := raft.Configuration{}
 	for _, m := range members {
 		first.Servers = append(first.Servers,
 			raft.Server{ID: raft.ServerID(m.ID), Address: raft.ServerAddress(m.Address)})
 	}
+
 	var all []*raft.Raft
 	for _, m := range members {
 		r, end, err := bareMember(filepath.Join(dir, m.ID), m, first)
@@ -134,6 +144,7 @@ func bareLoop(ctx context.Context, n int) (*loop, error) {
 		}
 		all = append(all, r)
 	}
+
 	for ctx.Err() == nil {
 		for _, r := range all {
 			if r.State() == raft.Leader && r.Barrier(0).Error() == nil {
@@ -146,6 +157,7 @@ func bareLoop(ctx context.Context, n int) (*loop, error) {
 		}
 		time.Sleep(time.Millisecond)
 	}
+
 	l.stop()
 	return nil, ctx.Err()
 }
@@ -156,25 +168,33 @@ func bareMember(dir string, m journal.Member, first raft.Configuration) (r *raft
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, end, err
 	}
+
 	quiet := hclog.New(&hclog.LoggerOptions{Output: io.Discard})
 	log, err := wal.Open(dir, wal.WithLogger(quiet))
 	if err != nil {
 		return nil, end, err
 	}
+
 	end = func() { _ = log.Close() }
 	transport, err := raft.NewTCPTransport(m.Address, nil, 4, 5*time.Second, io.Discard)
 	if err != nil {
 		return nil, end, err
 	}
+
 	end = func() { _ = errors.Join(transport.Close(), log.Close()) }
 	c := raft.DefaultConfig()
-	c.LocalID, c.Logger, c.BatchApplyCh, c.MaxAppendEntries = raft.ServerID(m.ID), quiet, true, 64
+	c.LocalID = raft.ServerID(m.ID)
+	c.Logger = quiet
+	c.BatchApplyCh = true
+	c.MaxAppendEntries = 64
 	c.NoLegacyTelemetry = true
 	snapshots := raft.NewDiscardSnapshotStore()
 	if err := raft.BootstrapCluster(c, log, log, snapshots, transport, first); err != nil {
 		return nil, end, err
 	}
-	if r, err = raft.NewRaft(c, noopFSM{}, log, log, snapshots, transport); err != nil {
+
+	r, err = raft.NewRaft(c, noopFSM{}, log, log, snapshots, transport)
+	if err != nil {
 		return nil, end, err
 	}
 	return r, func() { _ = errors.Join(r.Shutdown().Error(), transport.Close(), log.Close()) }, nil

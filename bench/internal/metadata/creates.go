@@ -32,6 +32,7 @@ type execute func(context.Context, *proto.OperationBatch) (*proto.ResultBatch, e
 func (f execute) all(ctx context.Context, b *proto.OperationBatch) ([]*proto.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	b.TimeoutNs = int64(time.Minute)
 	b.Identity = &proto.Identity{User: "root"}
 	res, err := f(ctx, b)
@@ -44,6 +45,7 @@ func (f execute) all(ctx context.Context, b *proto.OperationBatch) ([]*proto.Res
 	if len(res.Results) != len(b.Operations) {
 		return nil, fmt.Errorf("%d results for %d operations", len(res.Results), len(b.Operations))
 	}
+
 	for _, r := range res.Results {
 		if r.Error != nil {
 			return nil, rpc.ErrorFromProto(r.Error)
@@ -72,6 +74,7 @@ func createSome(
 	if err != nil {
 		return err
 	}
+
 	session, sequence := res[0].Session, uint64(0)
 	for i := 0; i < n; i += batchSize {
 		b := &proto.OperationBatch{Session: session, AckedBelow: sequence + 1}
@@ -82,15 +85,18 @@ func createSome(
 					Path: fmt.Sprintf("%s/sample-%08d.jpg", dir, j), Mode: 0o644,
 					WriteType: proto.WriteType(dfs.WriteMustCache)}}})
 		}
+
 		res, err := f.all(ctx, b)
 		if err != nil {
 			return err
 		}
+
 		for _, r := range res {
 			if r.Status.GetId() == 0 {
 				return fmt.Errorf("a create returned no inode: %v", r)
 			}
 		}
+
 		done.Add(int64(len(res)))
 		if pause > 0 && ctx.Err() == nil {
 			time.Sleep(pause)

@@ -11,16 +11,19 @@ import (
 func TestLoop(t *testing.T) {
 	var none *loop
 	none.close()
+
 	broken := errors.New("no quorum")
 	l := &loop{propose: func(context.Context, []byte) func(context.Context) error {
 		return func(context.Context) error { return broken }
 	}}
+
 	// With 1 the error occurs after the last proposal, and with 100 between proposals.
 	for _, operations := range []int{1, 100} {
 		if _, err := l.run(t.Context(), shape{operations: 2, bytes: 10}, operations, 3); !errors.Is(err, broken) {
 			t.Errorf("%d operations: %v", operations, err)
 		}
 	}
+
 	entries, largest := 0, 0
 	l.propose = func(_ context.Context, data []byte) func(context.Context) error {
 		entries, largest = entries+1, max(largest, len(data))

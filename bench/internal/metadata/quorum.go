@@ -44,16 +44,19 @@ func Creates(ctx context.Context, n, files, runs int, r *harness.Result) error {
 		return err
 	}
 	defer q.stop()
+
 	alone, err := journalLoop(ctx, n)
 	if err != nil {
 		return err
 	}
 	defer alone.close()
+
 	bare, err := bareLoop(ctx, n)
 	if err != nil {
 		return err
 	}
 	defer bare.close()
+
 	trial := func(system string, work func(run int) (int64, error)) func(int) error {
 		return func(run int) error {
 			m, err := harness.Time("creates", nil, func() (int64, error) { return work(run) })
@@ -64,6 +67,7 @@ func Creates(ctx context.Context, n, files, runs int, r *harness.Result) error {
 			return nil
 		}
 	}
+
 	var like shape // The masters run first in the warm-up, so this is set before a baseline runs.
 	return harness.Repeat(ctx, runs, true,
 		trial(Masters, func(run int) (int64, error) {
@@ -89,7 +93,8 @@ type masters struct {
 // startMasters starts n masters in a temporary directory and waits for a leader.
 func startMasters(ctx context.Context, n int) (_ *masters, err error) {
 	q := &masters{}
-	if q.dir, err = os.MkdirTemp("", "forebay-bench-"); err != nil {
+	q.dir, err = os.MkdirTemp("", "forebay-bench-")
+	if err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -97,16 +102,19 @@ func startMasters(ctx context.Context, n int) (_ *masters, err error) {
 			q.stop()
 		}
 	}()
+
 	h := host.NewReal()
 	members, err := loopback(n)
 	if err != nil {
 		return q, err
 	}
+
 	for _, m := range members {
 		if err := q.start(h, members, m); err != nil {
 			return q, err
 		}
 	}
+
 	for q.leader == nil {
 		if err := h.Sleep(ctx, time.Millisecond); err != nil {
 			return q, err
@@ -136,6 +144,7 @@ func (q *masters) start(h host.Host, members []journal.Member, self journal.Memb
 	if err != nil {
 		return err
 	}
+
 	q.servers = append(q.servers, server)
 	dir := filepath.Join(q.dir, self.ID)
 	store, err := inodestore.OpenPebble(h, filepath.Join(dir, "store"),
@@ -143,6 +152,7 @@ func (q *masters) start(h host.Host, members []journal.Member, self journal.Memb
 	if err != nil {
 		return err
 	}
+
 	m, err := master.New(master.Config{
 		Host: h, ID: self.ID, Address: server.Addr(), Store: store, Superuser: "root", Group: "root",
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) {
@@ -153,6 +163,7 @@ func (q *masters) start(h host.Host, members []journal.Member, self journal.Memb
 	if err != nil {
 		return errors.Join(err, store.Close())
 	}
+
 	q.all = append(q.all, m)
 	m.RegisterServices(server)
 	server.Serve()
@@ -178,13 +189,16 @@ func openMember(
 func (q *masters) stop() {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
+
 	for _, s := range q.servers {
 		s.Stop(ctx)
 	}
+
 	var all sync.WaitGroup
 	for _, m := range q.all {
 		all.Go(func() { _ = m.Stop(ctx) })
 	}
+
 	all.Wait()
 	_ = os.RemoveAll(q.dir)
 }

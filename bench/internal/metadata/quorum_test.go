@@ -11,10 +11,12 @@ func TestCreates(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	r := harness.New("test", nil, nil)
 	if err := Creates(t.Context(), 1, 2_000, 1, r); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, system := range []string{Masters, JournalAlone, BareRaft} {
 		if got := r.Values(harness.Point{Case: "members", System: system, X: 1}, "creates_per_s"); len(got) != 1 {
 			t.Errorf("%s: %v, want one run", system, got)

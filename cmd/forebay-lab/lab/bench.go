@@ -46,14 +46,17 @@ belongs to. With the name of an experiment, show the parameters that 'bench run 
 			} else if asJSON {
 				return writeJSON(cmd.OutOrStdout(), experiments.All())
 			}
+
 			table := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
 			fmt.Fprintln(table, "NAME\tSUITE\tQUESTION")
+
 			for _, x := range experiments.All() {
 				fmt.Fprintf(table, "%s\t%s\t%s\n", x.Name, x.Suite, x.Question)
 			}
 			return table.Flush()
 		},
 	}
+
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return cmd
 }
@@ -65,6 +68,7 @@ func printScenarios(cmd *cobra.Command, name string, asJSON bool) error {
 	for i := 0; i < len(selected) && err == nil; i++ {
 		all[selected[i].Name], err = selected[i].Scenario(experiments.Options{})
 	}
+
 	if err != nil {
 		return err
 	} else if asJSON {
@@ -93,27 +97,34 @@ peer or framework that is not installed is shown as missing. 'make results' and
 			if len(args) == 0 || out == "" {
 				return errors.New("bench run: give --out, and an experiment or suite from 'forebay-lab bench list'")
 			}
+
 			selected, err := experiments.Select(args...)
 			for _, x := range selected {
 				_, invalid := x.Scenario(o)
 				err = errors.Join(err, invalid, harness.CheckDir(filepath.Join(out, x.Name), x.Name))
 			}
+
 			if err == nil && tempDir != "" { // Every experiment, and every process that it starts, honors TMPDIR.
-				if tempDir, err = filepath.Abs(tempDir); err == nil {
+				tempDir, err = filepath.Abs(tempDir)
+				if err == nil {
 					err = os.Setenv("TMPDIR", tempDir)
 				}
 			}
+
 			if err != nil {
 				return err
 			}
+
 			stop, err := startProfile(profile)
 			if err != nil {
 				return err
 			}
+
 			o.Progress = cmd.ErrOrStderr()
 			return errors.Join(runExperiments(cmd, selected, out, o, asJSON), stop())
 		},
 	}
+
 	binaryFlag(cmd, &o.Binary)
 	f := cmd.Flags()
 	f.StringVar(&out, "out", "", "parent `directory` of the results")
@@ -133,17 +144,21 @@ func runExperiments(
 	for i, x := range selected {
 		fmt.Fprintf(o.Progress, "experiment %d of %d, %s: %s\n", i+1, len(selected), x.Name, x.Question)
 		result, err := x.Run(cmd.Context(), out, o)
-		if failures = errors.Join(failures, err); cmd.Context().Err() != nil {
+		failures = errors.Join(failures, err)
+		if cmd.Context().Err() != nil {
 			return failures
 		} else if err != nil {
 			fmt.Fprintln(o.Progress, "  failed:", err)
 			continue
 		}
-		if rows[x.Name] = result.Rows(); !asJSON {
+
+		rows[x.Name] = result.Rows()
+		if !asJSON {
 			fmt.Fprintf(cmd.OutOrStdout(), "# %s\n\n%s\n", x.Name, result.Table(false))
 		}
 		fmt.Fprintf(o.Progress, "  written to %s after %.0f s\n", filepath.Join(out, x.Name), result.Manifest.Seconds)
 	}
+
 	if len(rows) == 0 {
 		return failures
 	}
@@ -164,9 +179,11 @@ experiment's table, figures and README from its raw.csv, and then the index DIR/
 			found := false
 			for _, x := range experiments.All() {
 				if dir := filepath.Join(args[0], x.Name); hasManifest(dir) {
-					found, err = true, errors.Join(err, x.Report(dir))
+					found = true
+					err = errors.Join(err, x.Report(dir))
 				}
 			}
+
 			if !found {
 				return fmt.Errorf("bench report: %s has no subdirectory with the results of an experiment", args[0])
 			} else if err != nil {
@@ -200,7 +217,8 @@ Exit codes: 0 nothing got worse, 2 something got worse, 1 any other failure.`,
 		Example: `  forebay-lab bench compare /tmp/before /tmp/after
   forebay-lab bench compare results/mounts /tmp/results/mounts --relative-to rclone --all`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if o.Threshold = percent / 100; !(percent >= 0) {
+			o.Threshold = percent / 100
+			if !(percent >= 0) {
 				return fmt.Errorf("bench compare: --threshold %v: want 0 or more", percent)
 			}
 			changes, err := compareDirs(cmd, args[0], args[1], o)
@@ -210,6 +228,7 @@ Exit codes: 0 nothing got worse, 2 something got worse, 1 any other failure.`,
 			return printChanges(cmd, changes, asJSON)
 		},
 	}
+
 	f := cmd.Flags()
 	f.Float64Var(&percent, "threshold", 5, "smallest change that counts, in `percent`")
 	f.BoolVar(&o.All, "all", false, "also compare latency, CPU time, memory and traffic, not only the main metric")
@@ -233,6 +252,7 @@ func compareDirs(cmd *cobra.Command, before, after string, o harness.CompareOpti
 			}
 		}
 	}
+
 	for _, name := range names {
 		a, errA := harness.Read(filepath.Join(before, name))
 		b, errB := harness.Read(filepath.Join(after, name))
@@ -242,6 +262,7 @@ func compareDirs(cmd *cobra.Command, before, after string, o harness.CompareOpti
 		} else if err != nil {
 			return nil, err
 		}
+
 		changes, err := harness.Compare(a, b, o)
 		if err != nil && name != "." {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: skipping %s: %v\n", name, err)
@@ -249,15 +270,18 @@ func compareDirs(cmd *cobra.Command, before, after string, o harness.CompareOpti
 		} else if err != nil {
 			return nil, err
 		}
+
 		for _, d := range differences(a.Manifest.Experiment, a.Manifest.Scenario, b.Manifest.Scenario) {
 			fmt.Fprintln(cmd.ErrOrStderr(), "warning: the parameter", d)
 		}
+
 		if a.Manifest.Machine != b.Manifest.Machine {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: the two runs of %s are from different machines\n",
 				a.Manifest.Experiment)
 		}
 		all = append(all, changes...)
 	}
+
 	if len(all) == 0 {
 		return nil, fmt.Errorf("%s and %s have no results in common", before, after)
 	}
@@ -274,8 +298,10 @@ func differences(name string, before, after any) (all []string) {
 		}
 		return []string{fmt.Sprintf("%s changed from %v to %v", name, before, after)}
 	}
+
 	both := maps.Clone(a)
 	maps.Copy(both, b)
+
 	for _, key := range slices.Sorted(maps.Keys(both)) {
 		all = append(all, differences(name+"."+key, a[key], b[key])...)
 	}
@@ -289,11 +315,13 @@ func printChanges(cmd *cobra.Command, changes []harness.Change, asJSON bool) err
 	for _, c := range changes {
 		counts[c.Verdict]++
 	}
+
 	if asJSON {
 		if err := writeJSON(cmd.OutOrStdout(), changes); err != nil {
 			return err
 		}
 	}
+
 	for rest := changes; len(rest) > 0 && !asJSON; {
 		n := slices.IndexFunc(rest, func(c harness.Change) bool { return c.Experiment != rest[0].Experiment })
 		if n < 0 {
@@ -302,6 +330,7 @@ func printChanges(cmd *cobra.Command, changes []harness.Change, asJSON bool) err
 		fmt.Fprintf(cmd.OutOrStdout(), "# %s\n\n%s\n", rest[0].Experiment, harness.ChangeTable(rest[:n]))
 		rest = rest[n:]
 	}
+
 	tested := counts[harness.Better] + counts[harness.Worse] + counts[harness.Unchanged]
 	summary := fmt.Sprintf("%d better, %d worse, %d without a detected change, %d not tested",
 		counts[harness.Better], counts[harness.Worse], counts[harness.Unchanged], len(changes)-tested)
@@ -311,6 +340,7 @@ func printChanges(cmd *cobra.Command, changes []harness.Change, asJSON bool) err
 	case tested == 0:
 		return errors.New("bench compare: nothing could be tested: both sides need the same systems, with three runs")
 	}
+
 	fmt.Fprintln(cmd.ErrOrStderr(), summary)
 	return nil
 }

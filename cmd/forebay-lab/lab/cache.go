@@ -57,6 +57,7 @@ name and, optionally, its size in bytes. The default size is 1.
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
+
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.generate, "generate", nil,
 		"`names` of synthetic traces: "+strings.Join(hitratio.Generators, ", ")+
@@ -78,26 +79,31 @@ func (f *cacheFlags) run(cmd *cobra.Command) error {
 	if len(f.traces) == 0 && len(f.generate) == 0 {
 		f.generate = hitratio.Generators
 	}
+
 	shares := make([]float64, len(f.percent))
 	for i, percent := range f.percent {
-		if !(percent > 0 && percent <= 100) || i > 0 && percent <= f.percent[i-1] {
+		if !(percent > 0 && percent <= 100) || (i > 0 && percent <= f.percent[i-1]) {
 			return fmt.Errorf("cache: --sizes %v: want percentages above 0 and at most 100, smallest first", f.percent)
 		}
 		shares[i] = percent / 100
 	}
+
 	if len(shares) == 0 || len(f.policies) == 0 {
 		return fmt.Errorf("cache: %d sizes and %d policies: want at least 1 of each", len(shares), len(f.policies))
 	}
+
 	result := harness.New("cache", map[string]any{"seed": f.seed, "accesses": f.accesses}, nil)
 	if f.out != "" {
 		if err := harness.CheckDir(f.out, "cache"); err != nil {
 			return err
 		}
 	}
+
 	traces, err := f.load(cmd.InOrStdin())
 	if err != nil {
 		return fmt.Errorf("cache: %w", err)
 	}
+
 	all := []hitratio.Result{}
 	for _, t := range traces {
 		results, err := hitratio.Compare(t, f.policies, shares)
@@ -106,19 +112,23 @@ func (f *cacheFlags) run(cmd *cobra.Command) error {
 		}
 		all = append(all, results...)
 	}
+
 	table := cacheTable(traces, all, len(shares))
 	if f.asJSON {
 		err = writeJSON(cmd.OutOrStdout(), all)
 	} else {
 		_, err = fmt.Fprint(cmd.OutOrStdout(), table)
 	}
+
 	if err != nil || f.out == "" {
 		return err
 	}
+
 	experiments.AddHitRatios(result, 1, all)
 	if err := result.Write(f.out, experiments.HitRatioFigures(result), nil); err != nil {
 		return err
 	}
+
 	fmt.Fprintln(cmd.ErrOrStderr(), "cache: written to", f.out)
 	return nil
 }
@@ -133,6 +143,7 @@ func (f *cacheFlags) load(stdin io.Reader) (traces []*hitratio.Trace, err error)
 		}
 		traces = append(traces, t)
 	}
+
 	for _, path := range f.traces {
 		t, err := readTrace(path, stdin)
 		if err != nil {
@@ -166,9 +177,11 @@ func cacheTable(traces []*hitratio.Trace, all []hitratio.Result, sizes int) stri
 		results := all[i*perTrace : (i+1)*perTrace]
 		fmt.Fprintf(&b, "%s: %d accesses to %d objects; hit ratio (%%) by cache size\n%-12s",
 			t.Name, len(t.Accesses), len(t.Bytes), "")
+
 		for _, r := range results[:sizes] {
 			fmt.Fprintf(&b, " %7s", strconv.FormatFloat(100*r.CacheShare, 'g', 4, 64)+"%")
 		}
+
 		for j, r := range results {
 			if j%sizes == 0 {
 				fmt.Fprintf(&b, "\n%-12s", r.Policy)

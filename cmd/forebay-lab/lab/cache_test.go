@@ -27,6 +27,7 @@ func TestCache(t *testing.T) {
 	if err := cmd.ExecuteContext(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	// LRU has no hits when it cycles through four objects with space for two.
 	for _, want := range []string{
 		"epochs: 2000 accesses to 200 objects", "standard input: 8 accesses to 4 objects", "25%     50%",
@@ -36,24 +37,29 @@ func TestCache(t *testing.T) {
 			t.Errorf("no %q in\n%s", want, out.String())
 		}
 	}
+
 	for _, name := range []string{"manifest.json", "raw.csv", "table.md", "epochs.png", "standard-input.png"} {
 		if info, err := os.Stat(filepath.Join(dir, name)); err != nil || info.Size() == 0 {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	raw, _ := os.ReadFile(filepath.Join(dir, "raw.csv"))
 	if lines := strings.Count(string(raw), "\n"); lines != 1+2*3*2*2 { // traces, policies, sizes and metrics
 		t.Errorf("%d lines of raw data", lines)
 	}
+
 	file := filepath.Join(dir, "trace.csv")
 	if err := os.WriteFile(file, []byte("key,bytes\na,10\na,10\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	text, err := run(t, "cache", "--trace", file, "--sizes", "100", "--json")
 	var results []hitratio.Result
 	if e := json.Unmarshal([]byte(text), &results); err != nil || e != nil || len(results) != 6 {
 		t.Fatalf("%v, %v\n%s", err, e, text)
 	}
+
 	for _, r := range results {
 		if r.Trace != "trace.csv" || r.Hits != 1 || r.HitRatio != .5 || r.CacheBytes != 10 {
 			t.Errorf("%+v", r)

@@ -51,12 +51,14 @@ with --model. See docs/guide/simulator-fidelity.md.`,
 			if err := checkFidelity("calibrate", cfg); err != nil {
 				return err
 			}
+
 			cfg.Progress = cmd.ErrOrStderr()
 			start := time.Now()
 			m, _, err := fidelity.Calibrate(cmd.Context(), cfg)
 			if err != nil {
 				return err
 			}
+
 			fmt.Fprintf(cmd.ErrOrStderr(), "calibrate: took %v\n", time.Since(start).Round(time.Second))
 			text, err := m.Encode()
 			if err == nil && out != "" {
@@ -68,6 +70,7 @@ with --model. See docs/guide/simulator-fidelity.md.`,
 			return err
 		},
 	}
+
 	fidelityFlags(cmd, &cfg)
 	cmd.Flags().StringVar(&out, "out", "", "write the model to `file` (default: standard output)")
 	return cmd

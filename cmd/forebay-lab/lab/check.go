@@ -88,6 +88,7 @@ history. The Porcupine checker then searches for a sequential order that explain
 Exit codes: 0 linearizable, 2 violation, 3 undecided within --timeout, 1 any other failure.
 See docs/guide/linearizability.md for the history format and past results.`,
 	}
+
 	cmd.AddCommand(checkRunCommand(), checkVerifyCommand(), checkReportCommand())
 	return cmd
 }
@@ -138,39 +139,49 @@ other masters are in flight), deaf (a master cannot receive), mute (it cannot se
 			if _, err := nemesis.NewSchedule(cfg.Seed, cfg.Masters, cfg.Faults...); err != nil {
 				return err // reject bad flags before overwriting an earlier history file
 			}
+
 			makeHistory := linearizability.Run
 			if simulated {
 				if _, err := linearizability.SimulatedSchedule(cfg); err != nil {
 					return err
 				}
-				makeHistory, cfg.ThinkTime = linearizability.Simulate, cmp.Or(cfg.ThinkTime, simulatedThinkTime)
+				makeHistory = linearizability.Simulate
+				cfg.ThinkTime = cmp.Or(cfg.ThinkTime, simulatedThinkTime)
 			}
+
 			if cfg.Seed == 0 {
 				cfg.Seed = uint64(time.Now().UnixNano())
 			}
+
 			var err error
 			// Run the masters from this binary (see masterCommand), which can simulate power loss.
 			// Killing a plain master would lose nothing that reached the page cache.
-			if cfg.MasterBinary, err = os.Executable(); err != nil {
+			cfg.MasterBinary, err = os.Executable()
+			if err != nil {
 				return err
 			}
+
 			path := filepath.Join(c.out, "history.jsonl")
 			fmt.Fprintf(cmd.ErrOrStderr(), "check: seed %d, history in %s\n", cfg.Seed, path)
 			if err := os.MkdirAll(c.out, 0o755); err != nil {
 				return err
 			}
+
 			f, err := os.Create(path)
 			if err != nil {
 				return err
 			}
+
 			run := errors.Join(makeHistory(cmd.Context(), cfg, f), f.Close())
 			if cmd.Context().Err() != nil {
 				return run
 			}
+
 			checkErr := c.checkHistory(cmd, path, minOperations)
 			return errors.Join(checkErr, run)
 		},
 	}
+
 	binaryFlag(cmd, &cfg.Binary)
 	c.flags(cmd)
 	cmd.Flags().StringVar(&c.out, "out", "check-results",
@@ -206,6 +217,7 @@ longer --timeout. HISTORY is the file of recorded operations that 'check run' wr
 		Example: `  forebay-lab check verify check-results/history.jsonl --timeout 5m --json`,
 		RunE:    func(cmd *cobra.Command, args []string) error { return c.checkHistory(cmd, args[0], 0) },
 	}
+
 	c.flags(cmd)
 	return cmd
 }
@@ -225,6 +237,7 @@ an HTML visualization of the operations and faults involved.
 		Example: `  forebay-lab check report check-results/history.jsonl --out /tmp/why`,
 		RunE:    func(cmd *cobra.Command, args []string) error { return c.checkHistory(cmd, args[0], 0) },
 	}
+
 	c.flags(cmd)
 	cmd.Flags().StringVar(&c.out, "out", "check-results", "directory for the visualizations and timelines")
 	return cmd
@@ -241,15 +254,18 @@ func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, minOperations
 	if err != nil {
 		return err
 	}
+
 	r := checker.Check(h, checker.Config{Timeout: c.timeout, Jobs: c.jobs, NoWitness: !c.witness})
 	if c.asJSON {
 		err = writeJSON(cmd.OutOrStdout(), r)
 	} else {
 		printReport(cmd.OutOrStdout(), r)
 	}
+
 	if err == nil && c.out != "" {
 		err = c.explain(cmd, h, r)
 	}
+
 	switch {
 	case err != nil:
 		return err
@@ -277,6 +293,7 @@ func (c *checkFlags) explain(cmd *cobra.Command, h *history.History, r *checker.
 	if err := os.MkdirAll(c.out, 0o755); err != nil {
 		return err
 	}
+
 	for i, w := range r.Violations {
 		name := filepath.Join(c.out, "violation-"+w.Subject)
 		err := errors.Join(
@@ -285,6 +302,7 @@ func (c *checkFlags) explain(cmd *cobra.Command, h *history.History, r *checker.
 		if err != nil {
 			return err
 		}
+
 		fmt.Fprintf(cmd.ErrOrStderr(), "check: violation details are in %s.txt and .html\n", name)
 		if i == 0 {
 			if err := w.Timeline(cmd.ErrOrStderr(), h.Faults, 0); err != nil {
@@ -311,8 +329,10 @@ func printReport(to io.Writer, r *checker.Report) {
 	if r.Simulated {
 		fmt.Fprint(to, "simulated: ")
 	}
+
 	fmt.Fprintf(to, "%d masters, %d clients, %.1f s, seed %d\n\n", r.Masters, r.Clients, r.Seconds, r.Seed)
 	fmt.Fprintf(to, "%-12s %9s %9s %9s %9s %9s\n", "operations", "subjects", "all", "ok", "failed", "unknown")
+
 	for _, row := range []struct {
 		name string
 		checker.Count
@@ -320,16 +340,20 @@ func printReport(to io.Writer, r *checker.Report) {
 		fmt.Fprintf(to, "%-12s %9d %9d %9d %9d %9d\n",
 			row.name, row.Subjects, row.All, row.OK, row.Failed, row.Unknown)
 	}
+
 	fmt.Fprintln(to)
 	for _, name := range slices.Sorted(maps.Keys(r.Faults)) {
 		fmt.Fprintf(to, "%-12s %9d\n", name, r.Faults[name])
 	}
+
 	fmt.Fprintf(to, "\n%d subjects verified by journal order, %d by Porcupine\n",
 		r.Witnessed, r.Operations.Subjects-r.Witnessed)
 	fmt.Fprintf(to, "verdict: %s (in %.1f s and %d MiB)\n", r.Verdict, r.CheckSeconds, r.CheckMemoryMiB)
+
 	for _, w := range r.Violations {
 		fmt.Fprintf(to, "  %s, %d operations: %s\n", w.Subject, w.Operations, w.Last)
 	}
+
 	for _, subject := range r.Undecided {
 		fmt.Fprintf(to, "  %s: undecided\n", subject)
 	}

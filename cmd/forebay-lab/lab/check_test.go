@@ -14,6 +14,7 @@ import (
 func historyFile(t *testing.T, found string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "history.jsonl")
+
 	text := `{"version":1,"seed":7,"masters":3,"clients":2}
 {"kind":"set","client":0,"subject":"key-1","path":"v","value":"1","call":1,"return":2,"result":"ok"}
 {"kind":"set","client":0,"subject":"key-1","path":"v","value":"2","call":3,"return":4,"result":"ok"}
@@ -21,6 +22,7 @@ func historyFile(t *testing.T, found string) string {
 {"kind":"get","client":1,"subject":"key-1","call":5,"return":6,"result":"ok","found":"` + found + `"}
 {"end":4}
 `
+
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -55,6 +57,7 @@ func TestCheckExitCodes(t *testing.T) {
 			t.Errorf("%s: exit code %d, %v:\n%s", name, ExitCode(err), err, out)
 		}
 	}
+
 	if code := ExitCode(
 		errors.Join(errors.New("cluster did not recover"), &verdictError{codeUndecided, ""})); code != codeUndecided {
 		t.Errorf("exit code for a verdict joined with another error = %d", code)
@@ -69,6 +72,7 @@ func TestCheckReport(t *testing.T) {
 		!strings.Contains(out, `"pause": 1`) {
 		t.Errorf("%v:\n%s", err, out)
 	}
+
 	for name, want := range map[string]string{
 		"violation-key-1.txt": "NEMESIS    pause m2", "violation-key-1.html": "<html",
 	} {

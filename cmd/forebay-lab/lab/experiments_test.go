@@ -20,10 +20,12 @@ func TestProfiles(t *testing.T) {
 	if _, err := startProfile(filepath.Join(file, "none")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("missing directory: %v", err)
 	}
+
 	stop, err := startProfile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := startProfile(file + "2"); err == nil || !strings.Contains(err.Error(), file+"2") {
 		t.Errorf("second concurrent profile: %v", err)
 	}
@@ -33,10 +35,12 @@ func TestProfiles(t *testing.T) {
 	if info, err := os.Stat(file); err != nil || info.Size() == 0 {
 		t.Errorf("the profile: %v, %v", info, err)
 	}
+
 	none, err := startProfile("")
 	if err != nil || none() != nil {
 		t.Errorf("without a file: %v", err)
 	}
+
 	for _, args := range [][]string{
 		{"sim", "run", "--cpuprofile", "/none/of/this"},
 		{"bench", "run", "failover", "--out", t.TempDir(), "--cpuprofile", "/none/of/this"},
@@ -50,8 +54,10 @@ func TestProfiles(t *testing.T) {
 // TestTuneRuntime checks that environment variables take precedence, and that runs with many blocks
 // keep the default GOGC.
 func TestTuneRuntime(t *testing.T) {
-	procs, percent := runtime.GOMAXPROCS(0), debug.SetGCPercent(100)
+	procs := runtime.GOMAXPROCS(0)
+	percent := debug.SetGCPercent(100)
 	defer func() { runtime.GOMAXPROCS(procs); debug.SetGCPercent(percent) }()
+
 	for _, c := range []struct {
 		procs, gc string
 		blocks    int

@@ -13,7 +13,8 @@ import (
 // server's log output, prints no figures or success message, and writes no results.
 func TestServerExits(t *testing.T) {
 	setTempDir(t)
-	binary, results := failingBinary(t), t.TempDir()
+	binary := failingBinary(t)
+	results := t.TempDir()
 	for _, args := range [][]string{
 		{"demo", "--files", "1"}, {"demo", "--files", "1", "--json"}, {"crash", "--kills", "1", "--seed", "5"},
 		{"calibrate", "--out", filepath.Join(results, "model.json")}, {"fidelity"},
@@ -26,15 +27,18 @@ func TestServerExits(t *testing.T) {
 			!strings.Contains(err.Error(), "fake disk error") {
 			t.Errorf("%q: %v", args, err)
 		}
+
 		for _, success := range []string{"checks passed", "0 lost", "| system", "version", "| workload"} {
 			if strings.Contains(out, success) {
 				t.Errorf("%q failed but printed %q:\n%s", args, success, out)
 			}
 		}
+
 		if args[len(args)-1] == "--json" && out != "" {
 			t.Errorf("%q failed but printed a report: %s", args, out)
 		}
 	}
+
 	if left, err := os.ReadDir(results); err != nil || len(left) > 0 {
 		t.Errorf("failed experiments left results: %v, %v", left, err)
 	}

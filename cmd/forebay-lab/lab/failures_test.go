@@ -35,15 +35,18 @@ func TestCrashPrintsSeed(t *testing.T) {
 	if err == nil || !strings.HasPrefix(out, "crash: seed 77\n") || !strings.Contains(err.Error(), "seed 77") {
 		t.Fatalf("%v\n%s", err, out)
 	}
+
 	var report struct{ Kills, Acknowledged int }
 	if e := json.Unmarshal([]byte(strings.TrimPrefix(out, "crash: seed 77\n")), &report); e != nil ||
 		report.Kills != 0 {
 		t.Errorf("%v, %+v\n%s", e, report, out)
 	}
+
 	_, kept, ok := strings.Cut(err.Error(), "kept in ")
 	if _, statErr := os.Stat(filepath.Join(strings.TrimSpace(kept), "m1.log")); !ok || statErr != nil {
 		t.Errorf("logs are not where the error says: %v, %v", err, statErr)
 	}
+
 	out, _, _ = runSplit(t.Context(), "crash", "--kills", "1", "--forebay", binary)
 	if seed, _, _ := strings.Cut(strings.TrimPrefix(out, "crash: seed "), "\n"); len(seed) < 10 {
 		t.Errorf("time-based seed = %q", seed)

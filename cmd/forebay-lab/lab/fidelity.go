@@ -34,15 +34,18 @@ To save the data and a plot, use 'bench run fidelity' instead.`,
 			if err := checkFidelity("fidelity", cfg); err != nil {
 				return err
 			}
+
 			m, err := loadModel(from)
 			if err != nil {
 				return err
 			}
+
 			cfg.Progress = cmd.ErrOrStderr()
 			report, err := fidelity.CalibrateAndRun(cmd.Context(), cfg, m)
 			if err != nil {
 				return err
 			}
+
 			if asJSON {
 				err = writeJSON(cmd.OutOrStdout(), report)
 			} else {
@@ -51,6 +54,7 @@ To save the data and a plot, use 'bench run fidelity' instead.`,
 			return err
 		},
 	}
+
 	fidelityFlags(cmd, &cfg)
 	f := cmd.Flags()
 	f.StringVar(&from, "model", "", "cost model `file` written by calibrate (default: calibrate first)")

@@ -19,8 +19,11 @@ import (
 // TestFidelityCommands checks that fidelity accepts the model that calibrate writes, and prints a
 // report.
 func TestFidelityCommands(t *testing.T) {
-	binary, lab, results := testenv.Forebay(t), testenv.Lab(t), t.TempDir()
+	binary := testenv.Forebay(t)
+	lab := testenv.Lab(t)
+	results := t.TempDir()
 	tmp := setTempDir(t)
+
 	run := func(args ...string) (out, progress string, err error) {
 		var o, e bytes.Buffer
 		cmd := exec.CommandContext(t.Context(), lab, args...)
@@ -28,24 +31,29 @@ func TestFidelityCommands(t *testing.T) {
 		err = cmd.Run()
 		return o.String(), e.String(), err
 	}
+
 	file := filepath.Join(results, "model.json")
 	out, progress, err := run("calibrate", "--quick", "--forebay", binary, "--out", file)
 	if err != nil || out != "" || !strings.Contains(progress, "fitted cold reads") {
 		t.Fatalf("calibrate: %v\n%s%s", err, out, progress)
 	}
+
 	m, err := model.Load(file)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// With --quick, noise can make any single cost 0, so check only a sum.
 	if _, reads := m.Methods["/forebay.v1.Data/Read"]; m.Commit == "" || m.Machine.Kernel == "" || !reads ||
 		m.Journal.EntryNs+m.Journal.SyncNs <= 0 {
 		t.Errorf("the model: %+v", m)
 	}
+
 	out, progress, err = run("fidelity", "--quick", "--forebay", binary, "--model", file, "--json")
 	if err != nil {
 		t.Fatalf("fidelity: %v\n%s", err, progress)
 	}
+
 	var r fidelity.Report
 	if err := json.Unmarshal([]byte(out), &r); err != nil || len(r.Rows) < 20 || len(r.Worst) == 0 ||
 		r.Rows[0].Simulated.Throughput <= 0 {

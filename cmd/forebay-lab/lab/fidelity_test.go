@@ -14,6 +14,7 @@ func TestFidelityInvalidFlags(t *testing.T) {
 	if err := os.WriteFile(file, []byte(`{"version": 7}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, c := range []struct{ args, says string }{
 		{"calibrate --slices 0", "at least 1"},
 		{"calibrate --time-limit 0s", "positive time limit"},

@@ -43,6 +43,7 @@ any servers that they need on this machine, check their results and clean up, so
 existing cluster. Start with 'forebay-lab demo', and then try 'forebay-lab workload list'.`,
 		Version: harness.Commit(), SilenceUsage: true, SilenceErrors: true,
 	}
+
 	root.AddCommand(demoCommand(), workloadCommand(), benchCommand(), namespaceCommand(),
 		storeCommand(), crashCommand(), cacheCommand(),
 		simCommand(), calibrateCommand(), fidelityCommand(), checkCommand(), masterCommand())
@@ -100,6 +101,7 @@ leading master during writes, and checks that no acknowledged write is lost.`,
 			return err
 		},
 	}
+
 	binaryFlag(cmd, &cfg.Binary)
 	cmd.Flags().IntVar(&cfg.Files, "files", 1500, "number of images, of about 115 KB each")
 	cmd.Flags().StringVar(&cfg.Dir, "out", "",
@@ -130,6 +132,7 @@ acknowledged file is lost or corrupted, or if the cluster does not recover withi
 			if cfg.Seed == 0 {
 				cfg.Seed = uint64(time.Now().UnixNano())
 			}
+
 			cfg.Out = cmd.OutOrStdout()
 			fmt.Fprintf(cfg.Out, "crash: seed %d\n", cfg.Seed)
 			report, err := soak.Crash(cmd.Context(), cfg)
@@ -144,6 +147,7 @@ acknowledged file is lost or corrupted, or if the cluster does not recover withi
 			return err
 		},
 	}
+
 	binaryFlag(cmd, &cfg.Binary)
 	cmd.Flags().IntVar(&cfg.Kills, "kills", 200, "number of processes to kill, one at a time")
 	cmd.Flags().BoolVar(&cfg.LoseDisks, "lose-disks", false,

@@ -52,21 +52,26 @@ func TestHelp(t *testing.T) {
 		if cmd.Short == "" {
 			t.Errorf("%s has no summary", cmd.CommandPath())
 		}
+
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			if f.Usage == "" {
 				t.Errorf("%s --%s has no description", cmd.CommandPath(), f.Name)
 			}
 		})
+
 		for _, sub := range cmd.Commands() {
 			visit(sub)
 		}
+
 		if cmd.HasSubCommands() {
 			return
 		}
+
 		leaves++
 		if cmd.Example == "" {
 			t.Errorf("%s has no example", cmd.CommandPath())
 		}
+
 		if f := cmd.Flags().Lookup("forebay"); f != nil {
 			binaries++
 			if path := f.Value.String(); filepath.Base(path) != "forebay" || !filepath.IsAbs(path) {
@@ -74,6 +79,7 @@ func TestHelp(t *testing.T) {
 			}
 		}
 	}
+
 	visit(Command())
 	if leaves == 0 || binaries == 0 {
 		t.Errorf("%d commands, %d of them with a binary", leaves, binaries)

@@ -36,16 +36,19 @@ func untilInterrupted() context.Context {
 	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
 		signal.Notify(signals, syscall.SIGHUP)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		<-signals
 		fmt.Fprintln(os.Stderr, "\nforebay-lab: stopping and cleaning up; interrupt again to quit at once")
 		cancel()
+
 		for s := range signals {
 			if s != syscall.SIGHUP { // A terminal that closes can send SIGHUP twice.
 				break
 			}
 		}
+
 		fmt.Fprintf(os.Stderr, "forebay-lab: quit without cleaning up. Look for FUSE mounts and directories named "+
 			"forebay-* in %s, and for forebay-workload-* in your targets.\n", os.TempDir())
 		os.Exit(1)

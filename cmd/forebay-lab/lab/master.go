@@ -28,18 +28,22 @@ func masterCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			log, err := metrics.NewLogger(cmd.ErrOrStderr(), loaded.Config.Log.Level, loaded.Config.Log.Format)
 			if err != nil {
 				return err
 			}
+
 			if heap {
 				return node.RunHeapMaster(cmd.Context(), host.NewReal(), loaded.Config, log)
 			}
+
 			dir := filepath.Dir(loaded.Config.Master.Journal.Dir)
 			faults, err := powerloss.OpenFaults(dir) // stays open until the process exits
 			if err != nil {
 				return err
 			}
+
 			h, err := powerloss.NewHost(host.NewReal(), filepath.Join(dir, powerloss.UndoDir), faults)
 			if err != nil {
 				return err
@@ -47,6 +51,7 @@ func masterCommand() *cobra.Command {
 			return node.RunMaster(cmd.Context(), h, loaded.Config, log)
 		},
 	}
+
 	cmd.Flags().StringVar(&file, "config", "", "configuration `file`")
 	cmd.Flags().BoolVar(&heap, "heap", false, "keep all inodes in memory, and use the real disk")
 	return cmd

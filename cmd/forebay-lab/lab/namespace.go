@@ -43,6 +43,7 @@ again to continue. It stops the servers at the end and keeps their state, with t
 					"namespace build: give --dir, a whole number of --files from 1 to %g, and --samples above 0",
 					float64(synthetic.MaxFiles))
 			}
+
 			tree, err := namespace.NewTree(int64(files), flat)
 			if err == nil {
 				cfg.Dir, err = prepareNamespaceDir(cfg.Dir)
@@ -50,26 +51,31 @@ again to continue. It stops the servers at the end and keeps their state, with t
 			if err != nil {
 				return err
 			}
+
 			cfg.Progress = cmd.ErrOrStderr()
 			fmt.Fprintf(cfg.Progress, "%s files need up to %s MB in %s\n", plot.Number(files),
 				plot.Number(float64(namespace.DiskNeeded(tree.Files()))/1e6), cfg.Dir)
 			if err := namespace.CheckSpace(cfg.Dir, tree.Files()); err != nil {
 				return err
 			}
+
 			c, err := namespace.Start(cmd.Context(), cfg)
 			if err != nil {
 				return err
 			}
+
 			m, err := c.Build(cmd.Context(), tree, min(samples, int(files)))
 			if err = errors.Join(err, c.Close()); err != nil {
 				return err
 			} else if asJSON {
 				return writeJSON(cmd.OutOrStdout(), m)
 			}
+
 			_, err = fmt.Fprint(cmd.OutOrStdout(), buildSummary(tree, m, cfg.Dir, c.Masters()[0]))
 			return err
 		},
 	}
+
 	binaryFlag(cmd, &cfg.Binary)
 	f := cmd.Flags()
 	f.Float64Var(&files, "files", 0, "`number` of files, such as 1e6")
@@ -104,6 +110,7 @@ func buildSummary(tree *namespace.Tree, m harness.Metrics, dir, address string) 
 	if m["files_per_s"] > 0 {
 		fmt.Fprintf(&b, "import    %s s, %s files/s\n", number("wall_s"), number("files_per_s"))
 	}
+
 	fmt.Fprintf(&b, "disk      %s MB with the journal; the inode store has %s bytes per file\n",
 		number("disk_mb"), number("inode_store_bytes_per_file"))
 	fmt.Fprintf(&b, "memory    %s MB in the master, at its peak\n\nTo look around:\n", number("rss_mb.master"))

@@ -52,6 +52,7 @@ func TestFlagValidation(t *testing.T) {
 			t.Errorf("%s: %v, %q; want an error with %q", tt.args, err, out, tt.want)
 		}
 	}
+
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 		t.Errorf("left: %v, %v", left, err)
 	}
@@ -66,6 +67,7 @@ func TestCheckReportLines(t *testing.T) {
 		Trees:      checker.Count{Subjects: 2, All: 60, OK: 60},
 		Faults:     map[string]int{"pause": 3, "kill": 4}, Undecided: []string{"tree-9"},
 		Violations: []*checker.Window{{Subject: "key-4", Operations: 6, Last: "get 3"}}})
+
 	text := out.String()
 	for name, want := range map[string]string{
 		"on trees": "2 60 60 0 0", "on keys": "0 0 0 0 0", "all": "5 100 80 15 5", "kill": "4", "pause": "3",
@@ -76,6 +78,7 @@ func TestCheckReportLines(t *testing.T) {
 			t.Errorf("%s: %q, want %q", name, got, want)
 		}
 	}
+
 	if strings.Index(text, "kill") > strings.Index(text, "pause") {
 		t.Error("faults are not sorted")
 	}

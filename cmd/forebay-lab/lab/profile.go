@@ -49,12 +49,14 @@ func tuneRuntime(s *spec.Scenario) {
 	if os.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(1)
 	}
+
 	percent, limitBytes := gcSettings(s)
 	if limitBytes == manyFilesBytes {
 		hugeHeap.Do(func() { host.HugeHeap(int(limitBytes)) })
 	} else if s.Workers+s.Clients >= manyNodes {
 		hugeHeap.Do(func() { host.HugeHeap(manyNodesBytes) })
 	}
+
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(percent)
 	}
@@ -82,14 +84,17 @@ func startProfile(file string) (stop func() error, err error) {
 	if file == "" {
 		return func() error { return nil }, nil
 	}
+
 	f, err := os.Create(file)
 	if err != nil {
 		return nil, fmt.Errorf("write the CPU profile: %w", err)
 	}
+
 	if err := pprof.StartCPUProfile(f); err != nil {
 		_ = f.Close()
 		return nil, fmt.Errorf("write the CPU profile %s: %w", file, err)
 	}
+
 	return func() error {
 		pprof.StopCPUProfile()
 		if err := f.Close(); err != nil {

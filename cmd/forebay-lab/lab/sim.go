@@ -33,6 +33,7 @@ all random choices, so the same scenario and seed always produce the same run.`,
 		Args: cobra.NoArgs, // makes an unknown subcommand an error
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
+
 	sim.AddCommand(simRunCommand(), simSweepCommand(), simReplayCommand(), simShrinkCommand(), simScenariosCommand(),
 		simResultsCommand(), simExperimentCommand(), simMergeCommand())
 	return sim
@@ -69,13 +70,16 @@ func (o overrides) load(s *spec.Scenario, seed uint64) (flagText string, err err
 		s.SetFaults(seed, kinds)
 		flagText = " --faults " + o.faults
 	}
+
 	if o.model == "" {
 		return flagText, nil
 	}
+
 	m, err := model.Load(o.model)
 	if err != nil {
 		return "", err
 	}
+
 	text, err := m.Encode()
 	s.Model = string(text)
 	return flagText + " --model " + o.model, err
@@ -136,32 +140,41 @@ change the run.`,
 			if err != nil {
 				return err
 			}
+
 			flagText, err := over.load(s, o.Seed)
 			if err != nil {
 				return err
 			}
+
 			flagText += over.apply(s)
 			s, setText, err := over.withSettings(s)
-			if flagText += setText; err != nil {
+			flagText += setText
+			if err != nil {
 				return fmt.Errorf("sim run: %w", err)
 			}
-			if o.Record, err = record.recorder(asJSON); err != nil {
+
+			o.Record, err = record.recorder(asJSON)
+			if err != nil {
 				return fmt.Errorf("sim run: %w", err)
 			}
+
 			for _, note := range s.Notes() {
 				fmt.Fprintln(cmd.ErrOrStderr(), note)
 			}
+
 			if !quiet {
 				o.Progress = cmd.ErrOrStderr()
 			}
 			if traceScheduler {
 				o.Trace = cmd.ErrOrStderr()
 			}
+
 			tuneRuntime(s)
 			stop, err := startProfile(profile)
 			if err != nil {
 				return fmt.Errorf("sim run: %w", err)
 			}
+
 			report, err := scenario.Run(cmd.Context(), s, o)
 			// Stop profiling before writing the trace and the report.
 			err = firstError(err, stop())
@@ -176,6 +189,7 @@ change the run.`,
 					err = firstError(err, report.Print(cmd.OutOrStdout()))
 				}
 			}
+
 			if err == nil && report.ViolationCount > 0 {
 				err = fmt.Errorf("sim: %d violations; reproduce with: sim run --scenario %s --seed %d%s",
 					report.ViolationCount, name, o.Seed, flagText)
@@ -183,6 +197,7 @@ change the run.`,
 			return err
 		},
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&name, "scenario", "mixed", "scenario `file`, or the name of a built-in scenario (see 'sim scenarios')")
 	f.Uint64Var(&o.Seed, "seed", 1, "random seed")
@@ -238,15 +253,18 @@ faults. To run one, pass its name to 'sim run --scenario'.`,
 						"clients": s.Clients, "files": s.Files,
 					})
 			}
+
 			if asJSON {
 				return writeJSON(cmd.OutOrStdout(), all)
 			}
+
 			for _, s := range all {
 				fmt.Fprintf(cmd.OutOrStdout(), "%-21s %s\n", s["name"], s["description"])
 			}
 			return nil
 		},
 	}
+
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print the scenarios and their sizes as JSON")
 	return cmd
 }
@@ -283,8 +301,10 @@ Each failing seed is saved to a file for 'sim replay' and 'sim shrink'.`,
 			if err != nil {
 				return err
 			}
+
 			opts.Kinds = kinds
 			var saveErr error
+
 			// Keep sweeping if a failing seed cannot be saved; the other results are still useful.
 			onOutcome := func(o scenario.Outcome) {
 				if o.Failure != (scenario.Failure{}) {
@@ -294,13 +314,16 @@ Each failing seed is saved to a file for 'sim replay' and 'sim shrink'.`,
 					fmt.Fprintf(cmd.ErrOrStderr(), "sim: %d of %d seeds\n", n, opts.Count)
 				}
 			}
+
 			stop, err := startProfile(profile)
 			if err != nil {
 				return fmt.Errorf("sim sweep: %w", err)
 			}
+
 			if os.Getenv("GOGC") == "" { // Sweeps allocate heavily but have small heaps.
 				defer debug.SetGCPercent(debug.SetGCPercent(sweepGCPercent))
 			}
+
 			w, err := scenario.RunSweep(cmd.Context(), opts, onOutcome)
 			err = firstError(err, stop())
 			if asJSON {
@@ -314,6 +337,7 @@ Each failing seed is saved to a file for 'sim replay' and 'sim shrink'.`,
 					w.Operations, w.Faults, w.History, w.Simulated.Seconds(), w.Wall.Seconds(),
 					w.Simulated.Seconds()/max(w.Wall.Seconds(), 1e-9), len(w.Failed))
 			}
+
 			switch err = firstError(err, saveErr); {
 			case err != nil:
 				return err
@@ -331,6 +355,7 @@ Each failing seed is saved to a file for 'sim replay' and 'sim shrink'.`,
 			return nil
 		},
 	}
+
 	f := cmd.Flags()
 	f.IntVar(&opts.Count, "seeds", 200, "number of seeds")
 	f.Uint64Var(&opts.First, "first-seed", 1, "first seed")
@@ -360,6 +385,7 @@ func saveFailure(ctx context.Context, dir string, o scenario.Outcome) error {
 	if dir == "" {
 		return nil
 	}
+
 	run, err := replay.Save(ctx, o)
 	if err == nil {
 		err = run.Save(failureFile(dir, o.Seed))

@@ -59,6 +59,7 @@ func TestSimRunOutput(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var r measure.Report
 		if err := json.Unmarshal([]byte(out), &r); err != nil || r.Scenario != "tiny" || r.Workers != 1 ||
 			r.Clients != 2 || r.ViolationCount != 0 || r.Operations() == 0 {
@@ -72,13 +73,16 @@ func TestSimRunOutput(t *testing.T) {
 		}
 		histories[seed] = r.History
 	}
+
 	if histories["1"] == histories["2"] {
 		t.Error("two different seeds produced the same history")
 	}
+
 	out, errs, err := runSplit(t.Context(), "sim", "run", "--scenario", file, "--seed", "1", "--quiet")
 	if err != nil || errs != "" || !strings.Contains(out, "violations 0\nhistory "+histories["1"]+"\n") {
 		t.Errorf("%v\n%s%s", err, out, errs)
 	}
+
 	out, errs, err = runSplit(t.Context(), "sim", "run", "--scenario", file, "--quiet", "--trace-scheduler",
 		"--duration", "1s")
 	if err != nil || strings.Count(errs, "\n") < 10 || strings.Contains(out, "user") {
@@ -97,6 +101,7 @@ func TestSimOverrides(t *testing.T) {
 		r.Simulated < 2*time.Second || r.Simulated > 4*time.Second {
 		t.Errorf("%v, %+v", err, r)
 	}
+
 	for _, bad := range [][]string{
 		{"--workers", "-1"}, {"--clients", "-2"}, {"--duration", "-1s"}, {"--rate", "-3"}, {"--workers", "1000000000"},
 	} {
@@ -160,6 +165,7 @@ func TestSimInvalidArguments(t *testing.T) {
 			t.Errorf("%q: %v, %q; want an error with %q", tt.args, err, out, tt.want)
 		}
 	}
+
 	if out, _, err := runSplit(t.Context(), "sim"); err != nil || !strings.Contains(out, "scenarios") {
 		t.Errorf("sim without a subcommand: %v, %q", err, out)
 	}
@@ -171,10 +177,12 @@ func TestSimScenarios(t *testing.T) {
 	if err != nil || errs != "" {
 		t.Fatal(err, errs)
 	}
+
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	if len(lines) != len(spec.Names()) {
 		t.Fatalf("%d lines for %d scenarios:\n%s", len(lines), len(spec.Names()), out)
 	}
+
 	for i, name := range spec.Names() {
 		if fields := strings.Fields(lines[i]); len(fields) < 3 || fields[0] != name {
 			t.Errorf("line %q, want %s and a description", lines[i], name)
@@ -193,11 +201,13 @@ func TestSimSweep(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "no seed reached") {
 		t.Errorf("one seed reached everything: %v", err)
 	}
+
 	out, _, err = runSplit(t.Context(), "sim", "sweep", "--seeds", "0")
 	if err == nil || !strings.Contains(out, "seeds 0, operations 0") ||
 		!strings.Contains(out, "coverage operation read ") {
 		t.Errorf("no seed: %v\n%s", err, out)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, _, err := runSplit(ctx, "sim", "sweep", "--seeds", "5"); err == nil ||
@@ -218,6 +228,7 @@ func TestSimRunFaultsAndModel(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	run := []string{"sim", "run", "--scenario", scenarioFile(t, tinyScenario), "--json", "--quiet", "--duration", "16s"}
 	out, _, err := runSplit(t.Context(), append(run, "--model", scenarioFile(t, string(text)), "--faults", "drift")...)
 	var r measure.Report
@@ -227,6 +238,7 @@ func TestSimRunFaultsAndModel(t *testing.T) {
 	if r.Faults == 0 || r.Kinds["read"].Median < 40*time.Millisecond {
 		t.Errorf("%d faults; median read takes %v although a stat costs 50 ms", r.Faults, r.Kinds["read"].Median)
 	}
+
 	for flag, want := range map[string]string{"--faults": "unknown kind", "--model": "forebay-lab calibrate"} {
 		if out, _, err := runSplit(t.Context(), append(run, flag, "nonsense")...); err == nil || out != "" ||
 			!strings.Contains(err.Error(), want) {

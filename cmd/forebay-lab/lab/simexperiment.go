@@ -97,14 +97,19 @@ To use several machines, run one --shard on each, and then 'sim merge'.`,
 			if err == nil && cmd.Flags().Changed("shard") {
 				o.Shard, err = study.ParseShard(shard)
 			}
+
 			if err != nil {
 				return err
 			} else if o.Jobs < 0 {
 				return fmt.Errorf("--jobs is %d: want at least 1", o.Jobs)
 			}
-			if o.Dir, o.Progress = flags.out, cmd.ErrOrStderr(); dryRun {
+
+			o.Dir = flags.out
+			o.Progress = cmd.ErrOrStderr()
+			if dryRun {
 				return flags.printPlan(cmd, s, o)
 			}
+
 			if err := s.Execute(cmd.Context(), o); err != nil {
 				return err
 			} else if runs := len(s.Runs(o.Shard)); o.Shard.Count > 0 {
@@ -114,6 +119,7 @@ To use several machines, run one --shard on each, and then 'sim merge'.`,
 			return flags.merge(cmd, s, o.Dir)
 		},
 	}
+
 	flags.add(cmd)
 	f := cmd.Flags()
 	f.StringVar(&shard, "shard", "", "perform only part `I/N` of the runs, with I from 0 to N-1")
@@ -130,10 +136,13 @@ func (f *studyFlags) printPlan(cmd *cobra.Command, s *study.Study, o study.Optio
 	if err != nil {
 		return err
 	}
-	runs, largest := s.Runs(o.Shard), int64(0)
+
+	runs := s.Runs(o.Shard)
+	largest := int64(0)
 	for _, r := range runs {
 		largest = max(largest, r.MemoryBytes)
 	}
+
 	return f.print(cmd, map[string]any{"runs": len(runs), "pending": len(pending), "largestMemoryBytes": largest},
 		"%d runs, of which %d remain; the largest needs about %s", len(runs), len(pending), study.Gigabytes(largest))
 }
@@ -159,6 +168,7 @@ The command fails if a run is missing, or if the shards used different binaries.
 			return flags.merge(cmd, s, args[1:]...)
 		},
 	}
+
 	flags.add(cmd)
 	return cmd
 }

@@ -51,17 +51,20 @@ func (r *recordFlags) recorder(stdoutTaken bool) (*trace.Recorder, error) {
 		err = errors.Join(err,
 			errors.New("--json and --timeline - both write to standard output: write the timeline to a file"))
 	}
+
 	if r.trace == "" && r.timeline == "" {
 		if r.from != 0 || r.to != 0 || r.nodes != "" || r.match != "" {
 			err = errors.Join(err, errors.New("--from, --to, --node and --grep require --timeline or --trace"))
 		}
 		return nil, err
 	}
+
 	for _, path := range []string{r.trace, r.timeline} {
 		if path != "" && path != "-" {
 			err = errors.Join(err, toFile(path, nil, func(io.Writer) error { return nil }))
 		}
 	}
+
 	if err != nil {
 		return nil, err
 	}
@@ -91,9 +94,11 @@ func (r *recordFlags) write(stdout io.Writer, record trace.Record, origin saved.
 			return fmt.Errorf("write trace: %w", err)
 		}
 	}
+
 	if r.timeline == "" {
 		return nil
 	}
+
 	err := toFile(r.timeline, stdout, func(w io.Writer) error {
 		if _, err := fmt.Fprintf(w, "# scenario %s, seed %d, history %s, forebay-lab %s\n",
 			origin.Name, origin.Seed, origin.History, origin.Version); err != nil {

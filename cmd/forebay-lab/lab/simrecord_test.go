@@ -35,17 +35,20 @@ func read(t *testing.T, path string) string {
 // TestSimRecord checks that recording events does not change a simulated run, that filters select
 // the right events, and that a trace can be replayed.
 func TestSimRecord(t *testing.T) {
-	file, dir := scenarioFile(t, tinyScenario), t.TempDir()
+	file := scenarioFile(t, tinyScenario)
+	dir := t.TempDir()
 	plain, _, err := runSplit(t.Context(), "sim", "run", "--scenario", file, "--seed", "4", "--quiet")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	timeline, trace := filepath.Join(dir, "t.txt"), filepath.Join(dir, "t.json")
 	out, _, err := runSplit(t.Context(), "sim", "run", "--scenario", file, "--seed", "4", "--quiet", "--timeline",
 		timeline, "--trace", trace)
 	if err != nil || historyOf(t, out) != historyOf(t, plain) {
 		t.Errorf("%v, histories %s and %s", err, historyOf(t, out), historyOf(t, plain))
 	}
+
 	all := read(t, timeline)
 	for _, want := range []string{
 		"# scenario tiny, seed 4, history " + historyOf(t, plain), "leads term 1", " c2 ", "  read /", "  write /own/",
@@ -54,10 +57,12 @@ func TestSimRecord(t *testing.T) {
 			t.Errorf("the timeline lacks %q:\n%.800s", want, all)
 		}
 	}
+
 	var events struct{ TraceEvents []map[string]any }
 	if err := json.Unmarshal([]byte(read(t, trace)), &events); err != nil || len(events.TraceEvents) < 50 {
 		t.Errorf("%v, %d events", err, len(events.TraceEvents))
 	}
+
 	out, _, err = runSplit(t.Context(), "sim", "replay", trace, "--quiet", "--from", "4s", "--to", "8s", "--node",
 		"c1", "--grep", "/own/0")
 	if err != nil ||
@@ -65,23 +70,27 @@ func TestSimRecord(t *testing.T) {
 			"the run passed: no violations\nhistory "+historyOf(t, plain)+": matches the saved run\n") {
 		t.Errorf("%v\n%s", err, out)
 	}
+
 	ofWorker, _, err := runSplit(t.Context(), "sim", "replay", trace, "--quiet", "--node", "w1")
 	lines := strings.Split(ofWorker, "\n")
 	if err != nil || len(lines) < 10 || len(ofWorker) >= len(all) {
 		t.Fatalf("%v\n%s", err, ofWorker)
 	}
+
 	for _, line := range lines[2 : len(lines)-3] {
 		if !strings.Contains(line, "w1") {
 			t.Errorf("event does not involve w1: %q", line)
 		}
 	}
+
 	chosen := strings.Split(out, "\n")
 	if len(chosen) < 6 || len(out) >= len(all) {
 		t.Errorf("the filter selected no events or all events:\n%s", out)
 	}
+
 	for _, line := range chosen[2 : len(chosen)-3] {
 		if f := strings.Fields(line); !strings.Contains(line, "/own/0") || f[0] < "4" || f[0] >= "9" ||
-			f[1] != "c1" && !strings.Contains(line, "c1") {
+			(f[1] != "c1" && !strings.Contains(line, "c1")) {
 			t.Errorf("event does not match the filter: %q", line)
 		}
 	}
@@ -103,10 +112,12 @@ func TestSimReplayErrors(t *testing.T) {
 			append([]string{"sim", "replay", path, "--quiet", "--timeline", ""}, args...)...)
 		return out, err
 	}
+
 	if out, err := replayed(good); err == nil || !strings.Contains(err.Error(), "the saved run has 0123") ||
 		strings.Contains(out, "matches the saved run") {
 		t.Errorf("another history: %v\n%s", err, out)
 	}
+
 	other := good
 	other.Version = "a-commit"
 	if out, err := replayed(other); err == nil || !strings.Contains(err.Error(), "a-commit") ||
@@ -117,6 +128,7 @@ func TestSimReplayErrors(t *testing.T) {
 		!strings.Contains(out, "not compared; the saved history is 0123") {
 		t.Errorf("another version, allowed: %v\n%s", err, out)
 	}
+
 	for _, tt := range []struct {
 		args []string
 		want string
@@ -143,12 +155,14 @@ func TestSaveFailure(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	dir := filepath.Join(t.TempDir(), "failures")
 	s := spec.Swarm(5, nil)
 	report, err := scenario.Run(t.Context(), s, scenario.Options{Seed: 5})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	o := scenario.Outcome{
 		Seed: 5, Scenario: s, Report: report, Failure: scenario.Failure{Kind: "test", Message: "planted"},
 	}
@@ -158,15 +172,18 @@ func TestSaveFailure(t *testing.T) {
 	if err := saveFailure(t.Context(), dir, o); err != nil {
 		t.Fatal(err)
 	}
+
 	file := failureFile(dir, 5)
 	out, _, err := runSplit(t.Context(), "sim", "replay", file, "--quiet", "--grep", "^FAULT")
 	if err != nil || !strings.Contains(out, "history "+report.History+": matches the saved run") {
 		t.Errorf("%v\n%s", err, out)
 	}
+
 	out, _, err = runSplit(t.Context(), "sim", "run", "--scenario", file, "--seed", "5", "--quiet")
 	if err != nil || historyOf(t, out) != report.History {
 		t.Errorf("as a scenario: %v\n%s", err, out)
 	}
+
 	if err := saveFailure(t.Context(), file, o); err == nil || !strings.Contains(err.Error(), "save seed 5") {
 		t.Errorf("saving below a regular file: %v", err)
 	}

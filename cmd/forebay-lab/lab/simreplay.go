@@ -34,12 +34,16 @@ scenario anyway.`,
 			if err != nil {
 				return fmt.Errorf("sim replay: %w", err)
 			}
-			if o.Record, err = record.recorder(false); err != nil {
+
+			o.Record, err = record.recorder(false)
+			if err != nil {
 				return fmt.Errorf("sim replay: %w", err)
 			}
+
 			if !quiet {
 				o.Progress = cmd.ErrOrStderr()
 			}
+
 			out, err := replay.Run(cmd.Context(), run, o, anyVersion)
 			if out.Report != nil {
 				err = firstError(err, record.writeOutcome(cmd, o.Record, out))
@@ -48,14 +52,17 @@ scenario anyway.`,
 			if err != nil {
 				return fmt.Errorf("sim replay %s: %w", args[0], err)
 			}
+
 			same := "matches the saved run"
 			if anyVersion {
 				same = "not compared; the saved history is " + run.History
 			}
+
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "history %s: %s\n", out.Report.History, same)
 			return err
 		},
 	}
+
 	record.add(cmd, "-")
 	cmd.Flags().BoolVar(&anyVersion, "any-version", false,
 		"replay a file saved by another version, and allow the run to differ from the saved one")

@@ -37,6 +37,7 @@ traffic. With --blocks, the directory is named sim-NAME-BLOCKS.`,
 			if len(names) == 0 {
 				names = spec.Names()
 			}
+
 			var err error
 			for _, name := range names {
 				err = firstError(err, simResult(cmd, out, name, blocks, seed))
@@ -47,6 +48,7 @@ traffic. With --blocks, the directory is named sim-NAME-BLOCKS.`,
 			return err
 		},
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&out, "out", "sim-results", "parent `directory` of the results")
 	f.StringSliceVar(&names, "scenario", nil,
@@ -63,21 +65,25 @@ func simResult(cmd *cobra.Command, out, name string, blocks int, seed uint64) er
 	if err != nil {
 		return err
 	}
+
 	dir := "sim-" + s.Name
 	if blocks != 0 {
 		s.Blocks = blocks
 		dir += fmt.Sprintf("-%d", blocks)
 	}
+
 	values, err := keys.Of(s)
 	if err != nil {
 		return err
 	}
+
 	result := harness.New(dir, values, nil)
 	result.Note("seed %d; all times except wallNs are simulated", seed)
 	dir = filepath.Join(out, dir)
 	if err := harness.CheckDir(dir, result.Manifest.Experiment); err != nil {
 		return err
 	}
+
 	tuneRuntime(s)
 	report, err := scenario.Run(cmd.Context(), s, scenario.Options{Seed: seed, Progress: cmd.ErrOrStderr()})
 	if err != nil {
@@ -90,6 +96,7 @@ func simResult(cmd *cobra.Command, out, name string, blocks int, seed uint64) er
 	if err := simreport.Write(dir, report, result); err != nil {
 		return fmt.Errorf("results of %s: %w", name, err)
 	}
+
 	fmt.Fprintf(cmd.OutOrStdout(), "%s: %v simulated in %v, history %s\n",
 		dir, report.Simulated, report.Wall.Round(time.Millisecond), report.History)
 	return nil

@@ -14,12 +14,14 @@ import (
 // TestSimResults checks the name and contents of a scenario's results directory, and that an
 // unknown scenario does not stop the others.
 func TestSimResults(t *testing.T) {
-	file, dir := scenarioFile(t, tinyScenario), t.TempDir()
+	file := scenarioFile(t, tinyScenario)
+	dir := t.TempDir()
 	out, _, err := runSplit(t.Context(), "sim", "results", "--out", dir, "--scenario", "nothing,"+file, "--blocks",
 		"50", "--seed", "3")
 	if err == nil || !strings.Contains(err.Error(), `"nothing"`) || strings.Count(out, "\n") != 1 {
 		t.Fatalf("%v, %q", err, out)
 	}
+
 	resultDir := filepath.Join(dir, "sim-tiny-50")
 	var r measure.Report
 	var m harness.Manifest
@@ -29,6 +31,7 @@ func TestSimResults(t *testing.T) {
 			t.Fatalf("%s: %v", name, err)
 		}
 	}
+
 	if r.Seed != 3 || r.Operations() == 0 || !strings.Contains(out, r.History) || m.Experiment != "sim-tiny-50" ||
 		m.Commit == "" || !strings.Contains(m.Notes[0], "seed 3") {
 		t.Errorf("report of seed %d with %d operations, manifest %+v, %q", r.Seed, r.Operations(), m, out)

@@ -43,6 +43,7 @@ func (s *shrinkTarget) load(args []string) (*spec.Scenario, error) {
 		s.defaultOut(fmt.Sprintf("seed-%d", s.seed))
 		return spec.Swarm(s.seed, nil), nil
 	}
+
 	sc, err := spec.Load(s.name)
 	if err == nil {
 		s.defaultOut(fmt.Sprintf("%s-%d", sc.Name, s.seed))
@@ -92,6 +93,7 @@ smallest failing run found so far.`,
 			if !quiet {
 				o.Progress = cmd.ErrOrStderr()
 			}
+
 			r, err := shrink.Shrink(cmd.Context(), s, target.seed, o)
 			if r != nil {
 				err = firstError(err, writeShrunk(cmd, r, target.out))
@@ -102,6 +104,7 @@ smallest failing run found so far.`,
 			return nil
 		},
 	}
+
 	f := cmd.Flags()
 	f.Uint64Var(&target.seed, "seed", 0,
 		"seed of the failing run; without --scenario, use the scenario that 'sim sweep' generates from it")
@@ -121,14 +124,17 @@ func writeShrunk(cmd *cobra.Command, r *shrink.Result, file string) error {
 	if err != nil {
 		return err
 	}
+
 	if r.Last.Report != nil {
 		// r.Last is a complete run even if the search was interrupted, so its hash is valid.
 		run.History = r.Last.Report.History
 	}
+
 	run.Note = r.Summary()
 	if err := run.Save(file); err != nil {
 		return err
 	}
+
 	_, err = fmt.Fprintf(cmd.OutOrStdout(),
 		"%s\nseed %d fails with %s: %s\nwritten to %s; inspect it with 'sim replay %s'\n",
 		r.Summary(), r.Last.Seed, r.Last.Failure.Kind, r.Last.Failure.Message, file, file)

@@ -23,6 +23,7 @@ func TestSimShrinkTargets(t *testing.T) {
 	if err := run.Save(path); err != nil {
 		t.Fatal(err)
 	}
+
 	file := scenarioFile(t, tinyScenario)
 	for _, tt := range []struct {
 		target shrinkTarget
@@ -41,6 +42,7 @@ func TestSimShrinkTargets(t *testing.T) {
 			t.Errorf("%q: %v, %+v of %+v", tt.args, err, tt.target, s)
 		}
 	}
+
 	for _, tt := range []struct {
 		args []string
 		want string
@@ -69,18 +71,22 @@ func TestWriteShrunk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s.Name = "tiny"
 	report, err := scenario.Run(t.Context(), s, scenario.Options{Seed: 4})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	before := *s
 	before.Clients = 9
+
 	r := &shrink.Result{
 		Runs: 5, Done: true, First: scenario.Outcome{Scenario: &before}, Last: scenario.Outcome{
 			Seed: 4, Scenario: s, Report: report, Failure: scenario.Failure{Kind: "a-sort", Message: "some words"},
 		},
 	}
+
 	file := filepath.Join(t.TempDir(), "small.yaml")
 	cmd := simShrinkCommand()
 	var out strings.Builder
@@ -90,6 +96,7 @@ func TestWriteShrunk(t *testing.T) {
 		!strings.Contains(out.String(), "seed 4 fails with a-sort: some words") {
 		t.Errorf("%v, %q", err, out.String())
 	}
+
 	text, _ := os.ReadFile(file)
 	for _, want := range []string{
 		"# note: kept 2 of 9 clients", "# seed: 4", "# failure: some words", "# kind: a-sort",
@@ -98,6 +105,7 @@ func TestWriteShrunk(t *testing.T) {
 			t.Errorf("the file lacks %q:\n%s", want, text)
 		}
 	}
+
 	if out, _, err := runSplit(t.Context(), "sim", "replay", file, "--quiet", "--timeline", ""); err != nil ||
 		!strings.Contains(out, "matches the saved run") {
 		t.Errorf("%v\n%s", err, out)

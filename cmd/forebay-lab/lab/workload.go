@@ -70,11 +70,13 @@ space that its own writes take. To run one, pass its name to 'workload run'.`,
 			if !asJSON {
 				fmt.Fprintln(table, "NAME\tFILES\tDATA SET MB\tWRITTEN MB\tDESCRIPTION")
 			}
+
 			for _, name := range workloads.Names() {
 				w, err := workloads.Load(name)
 				if err != nil {
 					return err
 				}
+
 				files, bytes, written := w.Size()
 				all = append(all, map[string]any{
 					"name": name, "kind": w.Kind, "description": w.Description, "files": files, "bytes": bytes,
@@ -85,12 +87,14 @@ space that its own writes take. To run one, pass its name to 'workload run'.`,
 						name, files, float64(bytes)/1e6, float64(written)/1e6, w.Description)
 				}
 			}
+
 			if asJSON {
 				return writeJSON(cmd.OutOrStdout(), all)
 			}
 			return table.Flush()
 		},
 	}
+
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print the list as JSON")
 	return cmd
 }
@@ -166,6 +170,7 @@ holds the files' metadata.`,
 		Args: oneWorkload, ValidArgsFunction: completeWorkload,
 		RunE: func(cmd *cobra.Command, args []string) error { return w.run(cmd, args[0]) },
 	}
+
 	binaryFlag(cmd, &w.bed.Binary)
 	f := cmd.Flags()
 	f.StringArrayVar(&w.targets, "target", nil, "a system to measure, as `[NAME=]TARGET` (repeatable)")
@@ -207,9 +212,11 @@ func (w *workloadFlags) systems() (all []testbed.System, err error) {
 	case w.eviction != "" && !slices.Contains(eviction.Names(), w.eviction):
 		return nil, fmt.Errorf("--eviction %q: want one of %s", w.eviction, strings.Join(eviction.Names(), ", "))
 	}
+
 	if len(w.targets) == 0 {
 		w.targets = []string{string(testbed.Direct), string(testbed.Forebay)}
 	}
+
 	for _, spec := range w.targets {
 		s, err := testbed.Parse(spec)
 		if err != nil {
@@ -218,7 +225,10 @@ func (w *workloadFlags) systems() (all []testbed.System, err error) {
 		if slices.ContainsFunc(all, func(other testbed.System) bool { return other.Name == s.Name }) {
 			return nil, fmt.Errorf("two targets are called %q: name them with --target NAME=TARGET", s.Name)
 		}
-		s.Masters, s.Workers, s.CacheBytes = w.masters, w.workers, int64(w.cacheSize)
+
+		s.Masters = w.masters
+		s.Workers = w.workers
+		s.CacheBytes = int64(w.cacheSize)
 		s.Eviction, s.WriteType = w.eviction, writeType
 		all = append(all, s)
 	}
@@ -229,10 +239,12 @@ func (w *workloadFlags) run(cmd *cobra.Command, name string) error {
 	if cmd.Flags().Changed("scale") {
 		w.overrides = append(w.overrides, fmt.Sprint("scale=", w.scale))
 	}
+
 	workload, err := workloads.Load(name, w.overrides...)
 	if err != nil {
 		return err
 	}
+
 	systems, err := w.systems()
 	if err == nil && w.out != "" {
 		err = harness.CheckDir(w.out, workload.Name)
@@ -240,24 +252,29 @@ func (w *workloadFlags) run(cmd *cobra.Command, name string) error {
 	if err != nil {
 		return err
 	}
+
 	store, err := keys.Of(w.bed.Store)
 	if err != nil {
 		return err
 	}
+
 	w.bed.Progress = cmd.ErrOrStderr()
 	result := harness.New(workload.Name, map[string]any{
 		"workload": workload.Keys, "targets": w.targets, "store": store, "runs": w.runs, "warmUp": w.warmUp,
 		"masters": w.masters, "workers": w.workers, "cacheBytes": w.cacheSize, "eviction": w.eviction,
 		"writeType": w.writeType,
 	}, w.bed.Progress)
+
 	var trials []testbed.Trial
 	for _, s := range systems {
 		trials = append(trials, testbed.Trial{Workload: workload, System: s})
 	}
+
 	bed, err := testbed.New(w.bed, result)
 	if err != nil {
 		return err
 	}
+
 	files, bytes, written := workload.Size()
 	fmt.Fprintf(w.bed.Progress, "%s: the data set has %s (%s MB), and a run stores about %s MB more; %s on %s\n",
 		workload.Name, plot.Count(files, "file"), plot.Number(float64(bytes)/1e6), plot.Number(float64(written)/1e6),
@@ -269,17 +286,20 @@ func (w *workloadFlags) run(cmd *cobra.Command, name string) error {
 	if err != nil {
 		return err
 	}
+
 	if w.asJSON {
 		err = writeJSON(cmd.OutOrStdout(), map[string]any{"manifest": result.Manifest, "results": result.Rows()})
 	} else {
 		_, err = fmt.Fprint(cmd.OutOrStdout(), "\n", result.Table(false))
 	}
+
 	if w.out == "" {
 		return err
 	}
 	if err := errors.Join(err, result.Write(w.out, testbed.Figures(result), nil)); err != nil {
 		return err
 	}
+
 	fmt.Fprintf(w.bed.Progress, "\nthe table, raw.csv and the plots are in %s\n", w.out)
 	return nil
 }
@@ -304,31 +324,37 @@ requests and bytes so far.`,
 			if err := model.Check(); err != nil {
 				return err
 			}
+
 			l, err := net.Listen("tcp", address)
 			if err != nil {
 				return fmt.Errorf("store: %w; choose another address with --listen", err)
 			}
 			defer l.Close()
+
 			credentials := ""
 			if dir != "" {
 				if !l.Addr().(*net.TCPAddr).IP.IsLoopback() {
 					return errors.New("store: the built-in S3 server has fixed credentials, so it listens only on " +
 						"loopback: for other machines, run your own server and use --upstream")
 				}
-				if upstream, err = remotestore.RunServer(cmd.Context(), dir); err != nil {
+				upstream, err = remotestore.RunServer(cmd.Context(), dir)
+				if err != nil {
 					return fmt.Errorf("store: start the S3 server in %s: %w", dir, err)
 				}
 				credentials = fmt.Sprintf(" AWS_ACCESS_KEY_ID=%s AWS_SECRET_ACCESS_KEY=%s AWS_REGION=%s",
 					remotestore.AccessKey, remotestore.SecretKey, remotestore.Region)
 			}
+
 			proxy, err := remotestore.NewProxy(upstream, model)
 			if err != nil {
 				return err
 			}
+
 			fmt.Fprintf(cmd.OutOrStdout(), "export AWS_ENDPOINT_URL=http://%s%s\n", l.Addr(), credentials)
 			return remotestore.Serve(cmd.Context(), l, proxy)
 		},
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&address, "listen", "127.0.0.1:19900", "`address` of the proxy")
 	f.StringVar(&upstream, "upstream", "", "forward to the S3 server at this `URL`")

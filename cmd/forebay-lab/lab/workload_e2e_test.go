@@ -16,8 +16,10 @@ import (
 // TestWorkloadRunAndCompare runs a workload against a fast and a slow store, and checks the saved
 // files and the exit codes of bench compare.
 func TestWorkloadRunAndCompare(t *testing.T) {
-	binary, results := testenv.Forebay(t), t.TempDir()
+	binary := testenv.Forebay(t)
+	results := t.TempDir()
 	tmp := setTempDir(t)
+
 	for name, latency := range map[string]string{"fast": "0s", "slow": "400ms"} {
 		out, _, err := runSplit(t.Context(), "workload", "run", "large-reads", "--set", "fileSize=1KB", "--set",
 			"threads=4", "--target", "sim", "--store-latency", latency, "--out", filepath.Join(results, name), "--json")
@@ -26,6 +28,7 @@ func TestWorkloadRunAndCompare(t *testing.T) {
 			t.Fatalf("%v\n%s", err, out)
 		}
 	}
+
 	for _, tt := range []struct {
 		before, after, want string
 		code                int
@@ -36,17 +39,20 @@ func TestWorkloadRunAndCompare(t *testing.T) {
 			t.Errorf("%+v: %v\n%s", tt, err, out)
 		}
 	}
+
 	dir := filepath.Join(results, "default")
 	out, _, err := runSplit(t.Context(), "workload", "run", "tf-small-files", "--scale", "0.01", "--runs", "1",
 		"--forebay", binary, "--out", dir)
 	if err != nil || !strings.Contains(out, "| S3 direct") || !strings.Contains(out, "| Forebay client") {
 		t.Fatalf("%v\n%s", err, out)
 	}
+
 	for _, name := range []string{"manifest.json", "raw.csv", "table.md", "by-epoch.png", "by-epoch.pdf"} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
 			t.Error(err)
 		}
 	}
+
 	if left, _ := os.ReadDir(tmp); len(left) > 0 {
 		t.Errorf("left behind: %v", left)
 	}

@@ -109,6 +109,7 @@ func reporter(r *pb.ReportResponse) *fakeMaster {
 func TestReportQueriesMastersConcurrently(t *testing.T) {
 	var all sync.WaitGroup
 	all.Add(3)
+
 	meet := func(name string, serving bool) *fakeMaster {
 		return &fakeMaster{report: func(ctx context.Context) (*pb.ReportResponse, error) {
 			all.Done()
@@ -122,6 +123,7 @@ func TestReportQueriesMastersConcurrently(t *testing.T) {
 			}
 		}}
 	}
+
 	environ := masters(t, meet("m1", false), meet("m2", true), meet("m3", false))
 	code, out, errs := forebay(t, environ, "--timeout", "20s", "admin", "report")
 	if code != exitOK || !strings.Contains(out, "m2") || !strings.Contains(out, "leader, serving") {
@@ -145,11 +147,13 @@ func TestReportForms(t *testing.T) {
 			{Id: "w3", Address: "a:3"},
 		},
 	}
+
 	environ := masters(t, reporter(full))
 	code, out, errs := forebay(t, environ, "admin", "report")
 	if code != exitOK || errs != "" {
 		t.Fatalf("code %d, %s", code, errs)
 	}
+
 	for _, want := range []string{
 		"leader, serving", "10.0.0.1:19998", "12345", "678", "5.0GiB", "3.0MiB, 75.0% hits", "7.0MiB, from index 100",
 		"300 / 299 / 200",
@@ -159,9 +163,11 @@ func TestReportForms(t *testing.T) {
 			t.Errorf("the report does not say %q:\n%s", want, out)
 		}
 	}
+
 	if lines := strings.Count(out, "\nw"); lines != 3 {
 		t.Errorf("%d lines of workers, want 3:\n%s", lines, out)
 	}
+
 	code, out, _ = forebay(t, environ, "--json", "admin", "report")
 	var got struct {
 		Node    string
@@ -184,6 +190,7 @@ func TestReportWithoutLeader(t *testing.T) {
 		!strings.Contains(out, "follower") {
 		t.Errorf("code %d, %s%s", code, out, errs)
 	}
+
 	environ = masters(t, away)
 	if code, out, errs := forebay(t, environ, "admin", "report"); code != exitUnavailable || out != "" ||
 		!strings.Contains(errs, "it is stopping") {
@@ -200,11 +207,13 @@ func TestDoctor(t *testing.T) {
 	if want := "m1: first\nm1: second\nm2: third\n"; code != exitError || out != want {
 		t.Errorf("code %d, %q, want %q", code, out, want)
 	}
+
 	code, out, _ = forebay(t, environ, "--json", "admin", "doctor")
 	var got struct{ Problems []string }
 	if err := json.Unmarshal([]byte(out), &got); code != exitError || err != nil || len(got.Problems) != 3 {
 		t.Errorf("code %d, %v, %s", code, err, out)
 	}
+
 	well := masters(t, reporter(&pb.ReportResponse{Node: "m1", Serving: true}))
 	code, out, _ = forebay(t, well, "--json", "admin", "doctor")
 	if want := "{\n  \"masters\": 1,\n  \"problems\": []\n}\n"; code != exitOK || out != want {
@@ -220,6 +229,7 @@ func TestDoctorInterrupted(t *testing.T) {
 		<-call.Done()
 		return nil, call.Err()
 	}})
+
 	var out, errs bytes.Buffer
 	code := Main(ctx, []string{"admin", "doctor"}, Streams{In: strings.NewReader(""), Out: &out, Err: &errs}, environ)
 	if code != exitInterrupted || out.Len() > 0 {
@@ -239,6 +249,7 @@ func TestQuorumFindsTheLeader(t *testing.T) {
 	away := &fakeMaster{quorum: func() (*pb.MembershipResponse, error) {
 		return nil, dfs.Errorf(dfs.Unavailable, "quorum", "", "starting")
 	}}
+
 	leads := func() (*pb.MembershipResponse, error) {
 		return &pb.MembershipResponse{
 			Term: 7, Leader: "x:1", Members: []*pb.Member{
@@ -246,6 +257,7 @@ func TestQuorumFindsTheLeader(t *testing.T) {
 			},
 		}, nil
 	}
+
 	leader, last := &fakeMaster{quorum: leads}, &fakeMaster{quorum: leads}
 	environ := masters(t, follower, away, leader, last)
 	code, out, errs := forebay(t, environ, "admin", "journal", "quorum")
@@ -253,10 +265,12 @@ func TestQuorumFindsTheLeader(t *testing.T) {
 		strings.Count(out, "\n") != 4 {
 		t.Errorf("code %d, %s%s", code, out, errs)
 	}
+
 	if follower.Calls() != 1 || away.Calls() != 1 || leader.Calls() != 1 || last.Calls() != 0 {
 		t.Errorf("asked %d, %d, %d, %d times, want 1, 1, 1, 0",
 			follower.Calls(), away.Calls(), leader.Calls(), last.Calls())
 	}
+
 	environ = masters(t, follower)
 	code, _, errs = forebay(t, environ, "admin", "journal", "quorum")
 	if code != exitUnavailable || !strings.Contains(errs, "the leader is x:1: add it to the list of masters") {
@@ -281,6 +295,7 @@ func TestQuorumChanges(t *testing.T) {
 		code, _, errs := forebay(t, environ, append([]string{"admin", "journal", "quorum"}, args...)...)
 		return code, errs
 	}
+
 	if code, errs := change("add", "m4", "10.0.0.4:19997"); code != exitOK || got.GetAdd().GetId() != "m4" ||
 		got.GetAdd().GetAddress() != "10.0.0.4:19997" || !got.GetAdd().GetVoter() {
 		t.Errorf("add: code %d, %s, sent %v", code, errs, got)
@@ -291,6 +306,7 @@ func TestQuorumChanges(t *testing.T) {
 	if code, errs := change("transfer", "any"); code != exitOK || got.GetTransfer() != "any" {
 		t.Errorf("transfer: code %d, %s, sent %v", code, errs, got)
 	}
+
 	refusal = dfs.Errorf(dfs.Conflict, "change quorum", "m9", "it is not a member")
 	if code, errs := change("remove", "m9"); code != exitWrongState ||
 		!strings.Contains(errs, "it is not a member") || !strings.Contains(errs, leader.address) {
@@ -312,6 +328,7 @@ func TestCheckpointContinuesAfterError(t *testing.T) {
 			return &pb.CheckpointResponse{Index: index}, nil
 		}}
 	}
+
 	full := &fakeMaster{checkpoint: func() (*pb.CheckpointResponse, error) {
 		return nil, dfs.Errorf(dfs.NoSpace, "checkpoint", "/journal", "no space is left")
 	}}
@@ -322,6 +339,7 @@ func TestCheckpointContinuesAfterError(t *testing.T) {
 	if code != exitNoSpace || out != want || strings.Count(errs, "\n") != 1 || !strings.Contains(errs, full.address) {
 		t.Errorf("code %d, %q, %q", code, out, errs)
 	}
+
 	code, out, _ = forebay(t, environ, "--json", "admin", "journal", "checkpoint")
 	var got []struct {
 		Master string
@@ -339,9 +357,11 @@ func TestUnimplementedRPC(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	pb.RegisterAdminServer(s, pb.UnimplementedAdminServer{})
 	s.Serve()
 	defer s.Stop(t.Context())
+
 	for _, args := range [][]string{
 		{"admin", "report"}, {"admin", "journal", "quorum"}, {"admin", "journal", "checkpoint"},
 	} {

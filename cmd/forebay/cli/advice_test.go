@@ -11,7 +11,9 @@ import (
 // TestCacheAdviceAndTrace checks both commands on a real cluster, and that the trace can be
 // replayed.
 func TestCacheAdviceAndTrace(t *testing.T) {
-	s, dir, trace := ownCluster(t), t.TempDir(), filepath.Join(t.TempDir(), "reads.csv")
+	s := ownCluster(t)
+	dir := t.TempDir()
+	trace := filepath.Join(t.TempDir(), "reads.csv")
 	local(t, dir, map[string]string{"f": "0123456789"})
 	s.ok("fs", "mount", "/m", dir)
 	s.prints([]string{"no reads"}, "admin", "cache-advice")
@@ -27,13 +29,16 @@ func TestCacheAdviceAndTrace(t *testing.T) {
 		code, out, errs := forebay(t, s.environ, "admin", "trace", trace, "--duration", "2s")
 		ended <- fmt.Sprint(code, " ", out, errs)
 	}()
+
 	for len(ended) == 0 {
 		s.ok("fs", "cat", "/m/f")
 	}
+
 	w, err := workloads.Load("replay", "trace="+trace)
 	if err != nil {
 		t.Fatalf("%v; the command's exit code and output: %s", err, <-ended)
 	}
+
 	if files, bytes, _ := w.Size(); files != 1 || bytes != 10 {
 		t.Errorf("the trace reads %d files with %d bytes", files, bytes)
 	}

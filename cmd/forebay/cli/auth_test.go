@@ -19,10 +19,12 @@ func TestCredentials(t *testing.T) {
 		if err := json.Unmarshal([]byte(out), &c); err != nil || c.Secret == "" || c.Expires.IsZero() {
 			t.Fatalf("created %s: %v", out, err)
 		}
+
 		s.prints([]string{c.ID, "ann", "data,ops"}, "auth", kind, "ls")
 		if out := s.ok("auth", kind, "ls") + s.ok("auth", kind, "ls", "--json"); strings.Contains(out, c.Secret) {
 			t.Errorf("the list shows the secret:\n%s", out)
 		}
+
 		stranger.fails(exitPermission, "auth", kind, "create", "root")
 		stranger.fails(exitPermission, "auth", kind, "ls")
 		stranger.fails(exitPermission, "auth", kind, "revoke", c.ID)

@@ -61,12 +61,14 @@ func TestBackup(t *testing.T) {
 			if code != c.code || !strings.Contains(out+errs, c.message) {
 				t.Errorf("code %d, want %d; %q should say %q", code, c.code, out+errs, c.message)
 			}
+
 			content, err := os.ReadFile(target)
 			if there := err == nil; there != (c.code == exitOK) || string(content) != c.content {
 				t.Errorf("file exists: %v, content %q, want %q", there, content, c.content)
 			}
+
 			entries, err := os.ReadDir(dir)
-			if err != nil || len(entries) > 1 || len(entries) == 1 && c.code != exitOK {
+			if err != nil || len(entries) > 1 || (len(entries) == 1 && c.code != exitOK) {
 				t.Errorf("left in the directory: %v, %v", entries, err)
 			}
 		})
@@ -85,10 +87,12 @@ func TestConcurrentBackups(t *testing.T) {
 		}
 		return send(r, stream)
 	}
+
 	code, out, errs := forebay(t, masters(t, m), "admin", "backup", target)
 	if code != exitExists || out != "" || !strings.Contains(errs, target) {
 		t.Errorf("code %d, %q, %q", code, out, errs)
 	}
+
 	if got := contents(t, filepath.Dir(target)); len(got) != 1 || got["backup"] != "first" {
 		t.Errorf("the directory has %v", got)
 	}
@@ -101,6 +105,7 @@ func TestBackupSyncFails(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_ = part.Close() // so that Sync fails
 	if err := admincmd.CommitFile(part, filepath.Join(dir, "backup")); err == nil {
 		t.Error("commitFile succeeded although Sync failed")
@@ -135,6 +140,7 @@ func TestRestoreRefuses(t *testing.T) {
 	if err := os.WriteFile(rubbish, []byte(strings.Repeat("not a backup ", 500)), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	folders := []string{
 		"--set", "master.journal.dir=" + filepath.Join(dir, "journal"), "--set",
 		"master.metadata.dir=" + filepath.Join(dir, "metadata"),
@@ -186,12 +192,14 @@ func TestBackupToAStore(t *testing.T) {
 			if (code == exitOK) != (name == "whole") || !strings.Contains(out+errs, c.message) {
 				t.Fatalf("code %d; %q should say %q", code, out+errs, c.message)
 			}
+
 			if code != exitOK {
 				if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 					t.Errorf("left in the store: %v, %v", left, err)
 				}
 				return
 			}
+
 			content, _ := os.ReadFile(dir + c.object)
 			if info, err := os.Stat(dir + c.object); err != nil || info.Mode() != 0o600 || string(content) != "abc" {
 				t.Errorf("the object is %v with %q: %v", info, content, err)

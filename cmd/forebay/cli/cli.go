@@ -100,6 +100,7 @@ the under stores are mounted. Workers cache file data in memory or on local disk
 			"  forebay fs ls /dataset\n" +
 			"  forebay admin report",
 	}
+
 	f := root.PersistentFlags()
 	f.StringVar(&conf.Flags.Config, "config", "",
 		"configuration `file` (default FOREBAY_CONFIG, or "+config.DefaultFile+")")
@@ -132,6 +133,7 @@ func exit(con *console.Console, err error) int {
 	case errors.Is(err, exitcode.ErrFalse):
 		return exitcode.Error
 	}
+
 	if code, ok := mountcmd.ChildExitCode(err); ok {
 		return code
 	}

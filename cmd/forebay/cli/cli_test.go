@@ -35,11 +35,13 @@ func TestExitCodes(t *testing.T) {
 			seen[k] = true
 		}
 	}
+
 	for k := dfs.Unknown; !strings.HasPrefix(k.String(), "kind "); k++ {
 		if !seen[k] {
 			t.Errorf("%v has no code", k)
 		}
 	}
+
 	for kind, want := range map[dfs.Kind]int{
 		dfs.Unknown: 1, dfs.InvalidArgument: 2, dfs.NotFound: 3, dfs.AlreadyExists: 4, dfs.PermissionDenied: 5,
 		dfs.Unavailable: 6, dfs.DataLost: 7, dfs.NotEmpty: 8, dfs.NoSpace: 9, dfs.UnderStore: 10,
@@ -51,6 +53,7 @@ func TestExitCodes(t *testing.T) {
 			t.Errorf("%v: code %d, want %d", kind, got, want)
 		}
 	}
+
 	if got := exitcode.Of(errors.New("plain")); got != 1 {
 		t.Errorf("an error without a kind: code %d, want 1", got)
 	}
@@ -87,6 +90,7 @@ func TestUnavailable(t *testing.T) {
 			t.Errorf("%q: code %d, %q", args, code, errs)
 		}
 	}
+
 	code, out, _ := forebay(t, nil, "-m", "127.0.0.1:1", "--timeout", "100ms", "admin", "doctor")
 	if code != exitError || !strings.Contains(out, "no master is serving") {
 		t.Errorf("doctor: code %d, %q", code, out)
@@ -102,12 +106,14 @@ func TestHelp(t *testing.T) {
 			t.Errorf("%s: summary %q, example %q", cmd.Name(), cmd.Short, cmd.Example)
 		}
 	}
+
 	code, out, _ := forebay(t, nil, "help", "exit-codes")
 	for _, m := range exitcode.Meanings {
 		if !strings.Contains(out, m.Meaning) {
 			t.Errorf("help exit-codes (code %d) does not say %q", code, m.Meaning)
 		}
 	}
+
 	if code, out, _ := forebay(t, nil, "completion", "bash"); code != 0 || !strings.Contains(out, "forebay") {
 		t.Errorf("completion: code %d", code)
 	}
@@ -121,20 +127,24 @@ func TestConfigShow(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &all); err != nil || code != 0 {
 		t.Fatalf("code %d, %v, %s", code, err, errs)
 	}
+
 	got := make(map[string]config.Setting)
 	for _, s := range all {
 		got[s.Key] = s
 	}
+
 	if s := got["client.timeout"]; s.Value != "7s" || s.Origin != "environment FOREBAY_CLIENT_TIMEOUT" {
 		t.Errorf("got %+v", s)
 	}
 	if s := got["client.user"]; s.Value != "ann" || s.Origin != "flag --user" {
 		t.Errorf("got %+v", s)
 	}
+
 	_, table, _ := forebay(t, nil, "config", "show", "--origin")
 	if !strings.Contains(table, "ORIGIN") || !strings.Contains(table, "master.address") {
 		t.Errorf("got %s", table)
 	}
+
 	if code, out, _ := forebay(t, nil, "version"); code != 0 || !strings.HasPrefix(out, "forebay ") {
 		t.Errorf("version: code %d, %q", code, out)
 	}
@@ -158,6 +168,7 @@ func TestSizesAndModes(t *testing.T) {
 			t.Errorf("%d: got %s, want %s", n, got, want)
 		}
 	}
+
 	if got := console.ModeText(&dfs.FileStatus{Type: dfs.TypeDirectory, Mode: 0o1755}); got != "drwxr-xr-t" {
 		t.Errorf("got %s", got)
 	}

@@ -36,6 +36,7 @@ func TestConsistencyReachesTheMaster(t *testing.T) {
 		defer s.Stop(t.Context())
 		addresses = append(addresses, s.Addr())
 	}
+
 	for value, want := range map[string]string{
 		"linearizable": "LINEARIZABLE, any master: false",
 		"followers":    "LINEARIZABLE, any master: true",

@@ -25,6 +25,7 @@ func TestPutTrees(t *testing.T) {
 	s, at := shared(t)
 	dir := t.TempDir()
 	local(t, dir, map[string]string{"real": "r", "sub/deep/file": "d", "outside/x": "o"})
+
 	for _, err := range []error{
 		os.Mkdir(filepath.Join(dir, "empty"), 0o750), os.Symlink("real", filepath.Join(dir, "link")),
 		os.Symlink("../real", filepath.Join(dir, "sub", "up")),
@@ -34,6 +35,7 @@ func TestPutTrees(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	s.ok("fs", "put", "-r", dir, at+"/good")
 	back := filepath.Join(t.TempDir(), "back")
 	s.ok("fs", "get", "-r", at+"/good", back)
@@ -47,6 +49,7 @@ func TestPutTrees(t *testing.T) {
 	if info, err := os.Stat(filepath.Join(back, "real")); err != nil || info.Mode().Perm() != 0o604 {
 		t.Errorf("mode %v, %v", info.Mode(), err)
 	}
+
 	for _, err := range []error{
 		os.Symlink("nowhere", filepath.Join(dir, "sub", "dangling")),
 		os.Symlink(".", filepath.Join(dir, "sub", "around")),
@@ -56,15 +59,18 @@ func TestPutTrees(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	code, _, errs := forebay(t, s.environ, "fs", "put", "-r", dir, at+"/bad")
 	if code == exitOK || strings.Count(errs, "\n") != 4 {
 		t.Errorf("code %d, want four errors:\n%s", code, errs)
 	}
+
 	for _, name := range []string{"dangling", "around", "loop", "pipe"} {
 		if n := strings.Count(errs, "/"+name+`"`); n != 1 {
 			t.Errorf("%s is named %d times:\n%s", name, n, errs)
 		}
 	}
+
 	if !strings.Contains(errs, "link to a directory") {
 		t.Errorf("no error mentions a link to a directory:\n%s", errs)
 	}
@@ -81,6 +87,7 @@ func TestPutNames(t *testing.T) {
 	if err := os.Symlink("tree", filepath.Join(dir, "linked")); err != nil {
 		t.Fatal(err)
 	}
+
 	s.ok("fs", "mkdir", at+"/d")
 	s.play(at, dir, []step{
 		{line: "fs put LOCAL/f LOCAL/g AT/d"}, {line: "fs cat AT/d/f AT/d/g", out: "fg"},
@@ -118,6 +125,7 @@ func TestGetNames(t *testing.T) {
 	if err := os.Symlink("taken", filepath.Join(dir, "link")); err != nil {
 		t.Fatal(err)
 	}
+
 	s.play(at, dir, []step{
 		{line: "fs get AT/d/f AT/d/zero LOCAL"},
 		{line: "fs get AT/d/f AT/e/f LOCAL/none", code: exitWrongState, errs: "several files"},
@@ -131,6 +139,7 @@ func TestGetNames(t *testing.T) {
 		{line: "fs get AT/d -", code: exitWrongState, errs: "AT/d"},
 		{line: "fs get -r AT/d AT/e LOCAL"},
 	})
+
 	want := map[string]string{
 		"taken": "mine", "link": "-> taken", "f": "first", "zero": "", "d": "dir", "d/f": "first", "d/zero": "",
 		"e": "dir", "e/f": "second",
@@ -138,20 +147,23 @@ func TestGetNames(t *testing.T) {
 	if got := contents(t, dir); !maps.Equal(got, want) {
 		t.Errorf("the directory holds %v, want %v", got, want)
 	}
+
 	s.play(at, dir, []step{
 		// Replaces the symbolic link itself, not the file that it points to.
 		{line: "fs get -f AT/e/f LOCAL/link"},
 		{line: "fs get -rf AT/e LOCAL"},
 		{line: "fs get -f AT/e/f LOCAL/d", code: exitOK}, // copies into the directory
 	})
+
 	want["link"], want["d/f"] = "second", "second"
 	if got := contents(t, dir); !maps.Equal(got, want) {
 		t.Errorf("with -f the directory holds %v, want %v", got, want)
 	}
+
 	// Without -f, the second of two sources with the same name fails.
 	clash := t.TempDir()
 	s.play(at, clash, []step{{line: "fs get AT/d/f AT/e/f LOCAL", code: exitExists, errs: "LOCAL/f"}})
-	if got := contents(t, clash); len(got) != 1 || got["f"] != "first" && got["f"] != "second" {
+	if got := contents(t, clash); len(got) != 1 || (got["f"] != "first" && got["f"] != "second") {
 		t.Errorf("the directory holds %v", got)
 	}
 }
@@ -160,6 +172,7 @@ func TestGetNames(t *testing.T) {
 func TestCpTable(t *testing.T) {
 	s, at := shared(t)
 	s.ok("fs", "mkdir", "-p", at+"/d/e", at+"/into", "--mode", "750")
+
 	s.play(at, "", []step{
 		{line: "fs put - AT/d/f", in: "first"}, {line: "fs put - AT/g", in: "other"}, {line: "fs chmod 640 AT/d/f"},
 		{line: "fs cp AT/d/f AT/h"}, {line: "fs cat AT/h", out: "first"}, {line: "fs ls AT/h", has: "-rw-r-----"},
@@ -210,6 +223,7 @@ func TestBrokenInput(t *testing.T) {
 			t.Errorf("%s: code %d, the file that was to be replaced holds %d bytes", w, code, len(got))
 		}
 	}
+
 	if out := s.ok("fs", "ls", at); strings.Count(out, "\n") != 4 {
 		t.Errorf("broken writes left\n%s", out)
 	}
@@ -222,21 +236,25 @@ func TestPipes(t *testing.T) {
 	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	go func() {
 		if f, err := os.OpenFile(pipe, os.O_WRONLY, 0); err == nil {
 			_, _ = io.WriteString(f, "through a pipe")
 			_ = f.Close()
 		}
 	}()
+
 	s.ok("fs", "put", pipe, at+"/piped")
 	s.play(at, "", []step{{line: "fs cat AT/piped", out: "through a pipe"}})
 	ctx, interrupt := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer interrupt()
+
 	ended := make(chan int, 1)
 	go func() {
 		code, _, _ := s.with(ctx, strings.NewReader(""), "fs", "put", pipe, at+"/silent")
 		ended <- code
 	}()
+
 	select {
 	case code := <-ended:
 		if code == exitOK {
@@ -245,6 +263,7 @@ func TestPipes(t *testing.T) {
 	case <-time.After(20 * time.Second):
 		t.Fatal("put ignored the interrupt while waiting for the pipe")
 	}
+
 	if f, err := os.OpenFile(pipe, os.O_WRONLY|syscall.O_NONBLOCK, 0); err == nil {
 		// Unblock the goroutine that is still opening the pipe.
 		_ = f.Close()
@@ -256,12 +275,14 @@ func TestPipes(t *testing.T) {
 // round trip through put, cp and get.
 func TestManyFilesInParallel(t *testing.T) {
 	s, at := shared(t)
-	dir, want := t.TempDir(), map[string]string{}
+	dir := t.TempDir()
+	want := map[string]string{}
 	for i := range 120 {
 		name := fmt.Sprintf("d%d/f%03d", i%7, i)
 		want[name], want[filepath.Dir(name)] = strings.Repeat(fmt.Sprint(i), i*10), "dir"
 		local(t, dir, map[string]string{name: want[name]})
 	}
+
 	for _, jobs := range []string{"1", "16"} {
 		back := filepath.Join(t.TempDir(), "back")
 		s.ok("fs", "put", "-r", "-j", jobs, dir, at+"/in"+jobs)
@@ -280,6 +301,7 @@ func TestInterruptedGet(t *testing.T) {
 	big := strings.Repeat("x", 6<<20)
 	s.play(at, "",
 		[]step{{line: "fs put - AT/a", in: big}, {line: "fs put - AT/b", in: big}, {line: "fs put - AT/c", in: big}})
+
 	for i := range 6 {
 		dir := t.TempDir()
 		ctx, interrupt := context.WithCancel(t.Context())
@@ -290,12 +312,14 @@ func TestInterruptedGet(t *testing.T) {
 			}
 			interrupt()
 		}()
+
 		code, _, errs := s.with(ctx, strings.NewReader(""), "fs", "get", "-r", "-j", fmt.Sprint(1+i%2), at,
 			filepath.Join(dir, "out"))
 		interrupt()
 		if code != exitOK && code != exitInterrupted {
 			t.Errorf("code %d, %s", code, errs)
 		}
+
 		for name, text := range contents(t, filepath.Join(dir, "out")) {
 			if text != big {
 				t.Errorf("%s is left with %d bytes", name, len(text))
@@ -313,6 +337,7 @@ func TestTransferHelpers(t *testing.T) {
 	if err := tr.Directory(nil); err != nil {
 		t.Error(err)
 	}
+
 	boom := dfs.Errorf(dfs.AlreadyExists, "mkdir", "/x", "it is there")
 	if err := tr.Directory(boom); !errors.Is(err, filepath.SkipDir) || !strings.Contains(out.String(), "it is there") {
 		t.Errorf("%v, %q", err, out.String())
@@ -320,6 +345,7 @@ func TestTransferHelpers(t *testing.T) {
 	if err := tr.Wait(); !errors.Is(err, boom) || !console.WasPrinted(err) {
 		t.Errorf("%v", err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	tr = fscmd.NewTransfer(ctx, con, host.NewReal(), "x", 4)

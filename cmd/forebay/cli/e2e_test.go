@@ -43,30 +43,36 @@ func startShell(t *testing.T, dir string) (*shell, func() error) {
 	h := host.NewReal()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+
 	var last error
 	for range 20 {
 		port, err := hosttest.FreePorts(clusterPorts)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		c, err := node.StartCluster(h, node.UpConfig{Dir: dir, Masters: 1, Workers: 2, Port: port, Capacity: "256MiB"})
 		if err != nil {
 			last = err // Another process took one of the ports; try others.
 			continue
 		}
+
 		stop := func() error {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 			defer cancel()
 			return c.Stop(ctx)
 		}
+
 		if err := c.Ready(ctx); err != nil {
 			_ = stop()
 			t.Fatal(err)
 		}
+
 		return &shell{
 			t: t, environ: []string{"FOREBAY_MASTERS=" + strings.Join(c.Masters(), ","), "FOREBAY_CLIENT_USER=root"},
 		}, stop
 	}
+
 	t.Fatal(last)
 	return nil, nil
 }
@@ -106,7 +112,9 @@ func (s *shell) prints(parts []string, args ...string) {
 // unavailable cluster fail the test.
 func (s *shell) waits(part string, args ...string) {
 	s.t.Helper()
-	code, out, errs := 0, "", ""
+	code := 0
+	out := ""
+	errs := ""
 	for range 400 {
 		code, out, errs = forebay(s.t, s.environ, args...)
 		switch {
@@ -153,6 +161,7 @@ func sameTree(t *testing.T, a, b string) {
 		}
 		return all
 	}
+
 	if x, y := fmt.Sprint(read(a)), fmt.Sprint(read(b)); x != y {
 		t.Errorf("the trees differ:\n%s\n%s", x, y)
 	}
@@ -163,13 +172,17 @@ func TestTransfers(t *testing.T) {
 	s := newShell(t)
 	dir := localTree(t)
 	s.fails(exitWrongState, "fs", "put", dir, "/in")
+
 	for _, w := range []string{"MUST_CACHE", "CACHE_THROUGH", "THROUGH", "ASYNC_THROUGH"} {
-		in, around, out := "/in-"+w, "/around-"+w, filepath.Join(t.TempDir(), "out")
+		in := "/in-" + w
+		around := "/around-" + w
+		out := filepath.Join(t.TempDir(), "out")
 		s.ok("fs", "put", "-r", "-w", w, dir, in)
 		s.ok("fs", "cp", "-r", "-w", w, in, around)
 		s.ok("fs", "get", "-r", "-j", "2", around, out)
 		sameTree(t, dir, out)
 	}
+
 	file := filepath.Join(dir, "a.txt")
 	s.fails(exitExists, "fs", "put", file, "/in-THROUGH/a.txt")
 	s.ok("fs", "put", "-f", file, "/in-THROUGH/a.txt")
@@ -196,6 +209,7 @@ func TestReading(t *testing.T) {
 		s.ok("fs", "tail", "-c", "2MiB", "/t/sub/b.bin"); h != "xxx" || len(l) != 2<<20 {
 		t.Errorf("head %q, tail of %d bytes", h, len(l))
 	}
+
 	s.prints([]string{fmt.Sprintf("%x", sha256.Sum256([]byte("xxxxx"))), "/t/a.txt"}, "fs", "checksum", "/t/a.txt")
 	s.prints([]string{"-rw-r-----", `/t/line\nbreak`, "/t/sub"}, "fs", "ls", "/t")
 	s.prints([]string{"/t/sub/deep/empty"}, "fs", "ls", "-R", "/t")
@@ -204,6 +218,7 @@ func TestReading(t *testing.T) {
 		infos[1].Path != "/t/line\nbreak" {
 		t.Errorf("ls --json: %v, %+v", err, infos)
 	}
+
 	s.prints([]string{"length", "3145728", "blockSize"}, "fs", "stat", "/t/sub/b.bin")
 	s.prints([]string{"3145740", "/t"}, "fs", "du", "/t")
 	s.prints([]string{"3 dirs", "4 files", "3145740 bytes"}, "fs", "count", "/t")
@@ -212,6 +227,7 @@ func TestReading(t *testing.T) {
 		len(blocks) != 1 || len(blocks[0].Workers) == 0 {
 		t.Errorf("location: %v, %+v", err, blocks)
 	}
+
 	for args, code := range map[string]int{
 		"/t": 0, "-d /t": 0, "-f /t": 1, "-s /t": 0, "-z /t": 1, "-f /t/a.txt": 0, "-s /t/a.txt": 0,
 		"-z /t/a.txt": 1, "-e /t/none": 1,
@@ -219,6 +235,7 @@ func TestReading(t *testing.T) {
 	} {
 		s.fails(code, append([]string{"fs", "test"}, strings.Fields(args)...)...)
 	}
+
 	_, errs := s.fails(exitNotFound, "fs", "cat", "/t/none", "/t/a.txt")
 	if strings.Count(errs, "\n") != 1 {
 		t.Errorf("cat of a missing file: %q", errs)
@@ -237,6 +254,7 @@ func TestChanging(t *testing.T) {
 	s.ok("fs", "mv", "/a/g", "/a/b")
 	s.ok("fs", "test", "-z", "/a/b/g")
 	s.ok("fs", "chmod", "-R", "750", "/a")
+
 	if os.Geteuid() == 0 {
 		s.ok("fs", "chown", "daemon:daemon", "/a/b/g")
 		s.ok("fs", "chgrp", "daemon", "/a/b")
@@ -244,6 +262,7 @@ func TestChanging(t *testing.T) {
 	} else { // The under store refuses.
 		s.fails(exitPermission, "fs", "chown", "daemon:daemon", "/a/b/g")
 	}
+
 	s.ok("fs", "setTtl", "--action", "free", "72h", "/a/b/g")
 	s.ok("fs", "pin", "/a/b/g")
 	s.prints([]string{"0750", "72h0m0s", "FREE", "true"}, "fs", "stat", "/a/b/g")
@@ -266,6 +285,7 @@ func TestCacheAndMounts(t *testing.T) {
 	s.ok("fs", "mount", "--read-only", "/m", "file://"+dir)
 	s.prints([]string{"/m", "file://" + dir, "true"}, "fs", "mounts")
 	s.prints([]string{"/m: ", "4 files loaded"}, "fs", "load", "-j", "2", "/m")
+
 	// Workers report cached blocks in their next heartbeat.
 	s.waits(" PERSISTED 100%", "fs", "ls", "/m/sub/b.bin")
 	s.fails(exitPermission, "fs", "touch", "/m/new")
@@ -273,6 +293,7 @@ func TestCacheAndMounts(t *testing.T) {
 	if got := s.ok("fs", "cat", "/m/a.txt"); got != "xxxxx" {
 		t.Errorf("after free: %q", got)
 	}
+
 	s.ok("fs", "unmount", "/m")
 	s.fails(exitNotFound, "fs", "stat", "/m/a.txt")
 	s.ok("fs", "put", "-w", "MUST_CACHE", filepath.Join(dir, "a.txt"), "/p")

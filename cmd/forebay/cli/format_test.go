@@ -51,11 +51,13 @@ func TestForms(t *testing.T) {
 	if got := console.BytesText(1536, false); got != "1536" {
 		t.Errorf("an exact size: %s", got)
 	}
+
 	for d, want := range map[time.Duration]string{-1: "never", -time.Hour: "never", 0: "0s", time.Minute: "1m0s"} {
 		if got := admin.SyncText(d); got != want {
 			t.Errorf("%v: %s", d, got)
 		}
 	}
+
 	for want, w := range map[string]*pb.WorkerInfo{
 		"lost": {Registered: true}, "registering": {Live: true}, "live": {Live: true, Registered: true},
 	} {
@@ -63,6 +65,7 @@ func TestForms(t *testing.T) {
 			t.Errorf("%v: %s", w, got)
 		}
 	}
+
 	if s := (&dfs.FileStatus{}); fscmd.CachedPercent(s) != 100 {
 		t.Error("an empty file is not all cached")
 	}
@@ -95,6 +98,7 @@ func TestIdentity(t *testing.T) {
 		}
 		return id
 	}
+
 	if id := identity(config.Client{User: "ann", Groups: []string{"x"}}); id.User != "ann" || len(id.Groups) != 1 {
 		t.Errorf("%+v", id)
 	}

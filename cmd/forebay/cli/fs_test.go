@@ -62,6 +62,7 @@ func TestPredicates(t *testing.T) {
 	s.ok("fs", "mkdir", at+"/empty", at+"/full")
 	s.ok("fs", "touch", at+"/full/zero")
 	s.play(at, "", []step{{line: "fs put - AT/some", in: "x"}})
+
 	for path, holds := range map[string]string{
 		"/empty": "ed", "/full": "eds", "/full/zero": "efz", "/some": "efs", "/none": "", "/some/below": "",
 	} {
@@ -72,16 +73,19 @@ func TestPredicates(t *testing.T) {
 					want = exitError
 				}
 			}
+
 			args := []string{"fs", "test"}
 			for _, f := range flags {
 				args = append(args, "-"+string(f))
 			}
+
 			code, out, errs := forebay(t, s.environ, append(args, at+path)...)
 			if code != want || out != "" || errs != "" {
 				t.Errorf("test -%s %s: code %d, want %d; %q, %q", flags, path, code, want, out, errs)
 			}
 		}
 	}
+
 	if code, _, _ := forebay(t, s.environ, "fs", "test", "-e", at+"/empty", at+"/full"); code != exitUsage {
 		t.Errorf("two paths: code %d", code)
 	}
@@ -94,6 +98,7 @@ func TestAttributesTable(t *testing.T) {
 	s, at := shared(t)
 	s.ok("fs", "mkdir", "-p", at+"/d/e")
 	s.ok("fs", "touch", at+"/d/f", at+"/d/e/g")
+
 	s.play(at, "", []step{
 		// chmod continues with the next path after an error.
 		{line: "fs chmod 600 AT/d/f AT/none AT/d/e/g", code: exitNotFound, errs: "AT/none"},
@@ -121,6 +126,7 @@ func TestAttributesTable(t *testing.T) {
 		{line: "--user eve fs chown eve AT/d/f", code: exitPermission, errs: "AT/d/f"},
 		{line: "fs chmod 644", code: exitUsage, errs: "arg"},
 	})
+
 	got := s.object("fs", "stat", at+"/d/f")
 	for key, want := range map[string]any{
 		"mode": "0750" /* the set-uid bit went with the owner */, "owner": "daemon", "group": "sys", "ttl": "0s",
@@ -155,6 +161,7 @@ func TestXattrTable(t *testing.T) {
 	s.ok("fs", "touch", at+"/f", at+"/g")
 	value := "\x00\xff\n\""
 	s.ok("fs", "setfattr", "-n", "user.b", "-v", value, at+"/f", at+"/g")
+
 	s.play(at, "", []step{
 		{line: "fs setfattr -n user.a AT/f"}, // an empty value
 		{line: "fs getfattr AT/f", out: `AT/f  user.a=""` + "\n" + `AT/f  user.b="\x00\xff\n\""` + "\n"},
@@ -166,6 +173,7 @@ func TestXattrTable(t *testing.T) {
 		{line: "fs setfattr -v x AT/f", code: exitUsage, errs: "either"},
 		{line: "--json fs getfattr AT/none", code: exitNotFound, out: "[]\n", errs: "AT/none"},
 	})
+
 	all := s.array("fs", "getfattr", at+"/f", at+"/g")
 	want := base64.StdEncoding.EncodeToString([]byte(value))
 	if len(all) != 2 || fmt.Sprint(all[0]["xattr"]) != fmt.Sprint(map[string]any{"user.b": want}) {
@@ -178,11 +186,13 @@ func TestXattrTable(t *testing.T) {
 func TestLocksTable(t *testing.T) {
 	s, at := shared(t)
 	s.ok("fs", "touch", at+"/f")
+
 	s.play(at, "", []step{
 		{line: "fs locks AT/f", out: ""},
 		{line: "--json fs locks AT/f", out: "[]\n"},
 		{line: "fs locks AT/none", code: exitNotFound, errs: "AT/none"},
 	})
+
 	h := dfs.HeldLock{Lock: dfs.Lock{Exclusive: true, PID: 7, Start: 5, End: dfs.LockEnd}, Session: 9, Client: "db1"}
 	for want, change := range map[string]func(){
 		"/f  fcntl  exclusive  bytes 5 to the end  process 7 of db1 (session 9)": func() {},
@@ -199,6 +209,7 @@ func TestLocksTable(t *testing.T) {
 		}
 		h = before
 	}
+
 	for kind, change := range map[string]func(*dfs.HeldLock){
 		"fcntl": func(*dfs.HeldLock) {},
 		"flock": func(h *dfs.HeldLock) { h.Flock = true },
@@ -237,6 +248,7 @@ func TestReadingTable(t *testing.T) {
 		{line: "--json fs location AT/zero", out: "[]\n"},
 		{line: "fs location AT/f AT/f", code: exitUsage, errs: "arg"},
 	})
+
 	s.ok("fs", "tail", "-c", "0", at+"/f")
 	sums := s.array("fs", "checksum", "-a", "CRC32C", at+"/f")
 	if len(sums) != 1 || sums[0]["algorithm"] != "crc32c" || sums[0]["path"] != at+"/f" {
@@ -248,6 +260,7 @@ func TestReadingTable(t *testing.T) {
 func TestListingTable(t *testing.T) {
 	s, at := shared(t)
 	s.ok("fs", "mkdir", "-p", at+"/d/e")
+
 	s.play(at, "", []step{
 		{line: "fs put -w MUST_CACHE - AT/d/two", in: strings.Repeat("x", 2048)},
 		{line: "fs put - AT/d/e/three", in: "xxx"},
@@ -263,12 +276,14 @@ func TestListingTable(t *testing.T) {
 		{line: "fs du AT/none AT/d", code: exitNotFound, errs: "AT/none", has: "2051 "},
 		{line: "--json fs count AT/none", code: exitNotFound, errs: "AT/none", out: "[]\n"},
 	})
+
 	paths := func(args ...string) (out []string) {
 		for _, e := range s.array(append([]string{"fs", "ls"}, args...)...) {
 			out = append(out, strings.TrimPrefix(e["path"].(string), at))
 		}
 		return out
 	}
+
 	for want, args := range map[string][]string{
 		"[/d/e /d/two]":              {at + "/d"},
 		"[/d/e /d/e/three /d/two]":   {"-R", at + "/d"},
@@ -280,6 +295,7 @@ func TestListingTable(t *testing.T) {
 			t.Errorf("ls %v: %s, want %s", args, got, want)
 		}
 	}
+
 	if sums := s.array("fs", "du", at+"/d"); len(sums) != 1 || sums[0]["bytes"] != 2051.0 ||
 		sums[0]["files"] != 2.0 || sums[0]["directories"] != 2.0 {
 		t.Errorf("du: %v", sums)
@@ -292,6 +308,7 @@ func TestMountTable(t *testing.T) {
 	s, at := shared(t)
 	dir := t.TempDir()
 	local(t, dir, map[string]string{"f": "text"})
+
 	s.play(at, dir, []step{
 		{line: "fs mount --read-only --shared --sync 5m AT/m file://LOCAL"},
 		{line: "fs mount AT/m file://LOCAL", code: exitExists, errs: "AT/m"},
@@ -312,10 +329,12 @@ func TestMountTable(t *testing.T) {
 		{line: "fs ls AT", has: "AT/f\n"},
 		{line: "fs umount AT/m", code: exitNotFound, errs: "AT/m"},
 	})
+
 	_, _, errs := forebay(t, s.environ, "fs", "mount", "-O", "=secret", at+"/n", "file://"+dir)
 	if strings.Contains(errs, "secret") {
 		t.Errorf("an option's value is repeated: %q", errs)
 	}
+
 	if got := contents(t, dir); len(got) != 1 || got["f"] != "text" {
 		t.Errorf("the under store of a read-only mount holds %v", got)
 	}
@@ -325,6 +344,7 @@ func TestMountTable(t *testing.T) {
 func TestOutputFails(t *testing.T) {
 	s, at := shared(t)
 	s.play(at, "", []step{{line: "fs put - AT/f", in: strings.Repeat("x", 100_000)}})
+
 	for _, args := range [][]string{
 		{"fs", "ls", at}, {"fs", "cat", at + "/f"}, {"--json", "fs", "stat", at + "/f"}, {"config", "keys"},
 		{"fs", "get", at + "/f", "-"}, {"version"},

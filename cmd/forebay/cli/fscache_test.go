@@ -20,6 +20,7 @@ func TestSetReplication(t *testing.T) {
 		{line: "fs setReplication --min 3 AT/f", code: exitUsage, errs: "AT/f"},
 		{line: "--user eve fs setReplication --max 1 AT/f", code: exitPermission, errs: "eve"},
 	})
+
 	stat := s.object("fs", "stat", dir+"/f")
 	if got := fmt.Sprint(stat["replicationMin"], stat["replicationMax"]); got != "1 2" {
 		t.Errorf("the minimum and maximum are %s", got)
@@ -37,6 +38,7 @@ func TestPrefetch(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	order := "fs prefetch AT --order " + local
 	s.play(dir, "", []step{
 		{line: "fs put " + local + "/good AT/f"},
@@ -45,10 +47,12 @@ func TestPrefetch(t *testing.T) {
 		{line: order + "/empty", code: exitUsage, errs: "one path on each line"},
 		{line: "fs prefetch --cancel soon", code: exitUsage, errs: "want the ID"},
 	})
+
 	plan := s.object("fs", "prefetch", dir, "--order", local+"/good")
 	if fmt.Sprint(plan["files"]) != "2" {
 		t.Errorf("the plan is %v", plan)
 	}
+
 	cancel := fmt.Sprint("fs prefetch --cancel ", plan["plan"])
 	s.play(dir, "", []step{{line: cancel}, {line: cancel, code: exitNotFound, errs: "no worker has this plan"}})
 }

@@ -32,6 +32,7 @@ func TestPersistStatusCodes(t *testing.T) {
 		{Path: "/b", State: pb.PendingFile_FAILING, Failures: 2, Reason: "full"},
 		{Path: "/c", State: pb.PendingFile_LOST, Reason: "gone"},
 	}
+
 	for n, want := range []struct {
 		code        int
 		output, has string
@@ -43,12 +44,15 @@ func TestPersistStatusCodes(t *testing.T) {
 	} {
 		var out strings.Builder
 		con := testConsole(io.Discard)
-		con.Buffered, con.Format = bufio.NewWriter(&out), want.output
+		con.Buffered = bufio.NewWriter(&out)
+		con.Format = want.output
+
 		code := exit(con, fscmd.PrintPending(con, "/", func(yield func(*pb.PendingFile, error) bool) {
 			for _, f := range files[:n] {
 				yield(f, nil)
 			}
 		}))
+
 		if err := con.Buffered.Flush(); err != nil || code != want.code || !strings.Contains(out.String(), want.has) {
 			t.Errorf("%d files: code %d, %q, %v; want %+v", n, code, out.String(), err, want)
 		}

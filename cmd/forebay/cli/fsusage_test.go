@@ -21,9 +21,11 @@ func countLine(dirs, files, bytes int, path string) string {
 // TestQuotas checks both limits for each way of adding to a tree, and that a refused write changes
 // neither the namespace nor the under store.
 func TestQuotas(t *testing.T) {
-	s, dir := ownCluster(t), t.TempDir()
+	s := ownCluster(t)
+	dir := t.TempDir()
 	local(t, dir, map[string]string{"q/old": "1234", "big": "123456789"})
 	s.ok("fs", "mount", "/m", dir)
+
 	s.play("/m", dir, []step{
 		{line: "fs quota set AT/q", code: exitUsage, errs: "--inodes"},
 		{line: "fs quota set --inodes -1 AT/q", code: exitUsage, errs: "positive"},
@@ -49,6 +51,7 @@ func TestQuotas(t *testing.T) {
 		{line: "fs mv AT/q AT/moved"},
 		{line: "fs quota ls", has: "AT/moved"},
 	})
+
 	wantFile(t, dir+"/big", "123456789")
 	local(t, dir, map[string]string{"moved/foreign": "x"})
 	s.play("/m", dir, []step{
@@ -64,10 +67,13 @@ func TestQuotas(t *testing.T) {
 // TestQuotaStopsJob checks that concurrent writes do not exceed a quota together, and that a job
 // fails at once.
 func TestQuotaStopsJob(t *testing.T) {
-	s, dir, files := ownCluster(t), t.TempDir(), map[string]string{"q/old": ""}
+	s := ownCluster(t)
+	dir := t.TempDir()
+	files := map[string]string{"q/old": ""}
 	for i := range 40 {
 		files[fmt.Sprint("source/", i)] = "123456"
 	}
+
 	local(t, dir, files)
 	s.ok("fs", "mount", "/m", dir)
 	s.play("/m", dir, []step{
@@ -99,11 +105,14 @@ func TestQuotaOnMount(t *testing.T) {
 	s.ok("fs", "quota", "set", "--inodes", "2", "--bytes", "5", dir)
 	r, point := mounted(t, s, "--root", dir)
 	defer r.end()
+
 	if err := os.WriteFile(point+"/large", []byte("123456"), 0o644); !errors.Is(err, syscall.EDQUOT) {
 		t.Errorf("too many bytes: %v", err)
 	}
+
 	_ = os.Remove(point + "/large") // The empty file may exist.
 	check(t, os.WriteFile(point+"/f", []byte("12345"), 0o644), os.Mkdir(point+"/d", 0o755))
+
 	for what, err := range map[string]error{
 		"create": os.WriteFile(point+"/g", nil, 0o644), "mkdir": os.Mkdir(point+"/e", 0o755),
 		"symlink": os.Symlink("f", point+"/s"), "link": os.Link(point+"/f", point+"/l"),
@@ -120,10 +129,12 @@ func TestLargeTreeCommands(t *testing.T) {
 	if testing.Short() {
 		t.Skip("changes 120,000 files")
 	}
+
 	s := ownCluster(t)
 	// A sync would restore the modes of a generated store, which cannot be changed.
 	s.ok("fs", "mount", "--sync", "1h", "/big", "synthetic://120000")
 	s.ok("fs", "load", "--metadata-only", "/big")
+
 	s.play("/big", "", []step{
 		{line: "fs count AT", has: " 120000 files"},
 		{line: "fs du AT", has: "? cached"},
@@ -137,19 +148,24 @@ func TestLargeTreeCommands(t *testing.T) {
 // TestRemoveJob checks that a removal in the background spares what another program has added,
 // unless it is forced.
 func TestRemoveJob(t *testing.T) {
-	s, at, dir := ownCluster(t), "/m", t.TempDir()
+	s := ownCluster(t)
+	at := "/m"
+	dir := t.TempDir()
 	local(t, dir, map[string]string{"t/a/f": "x", "t/b/g": "y"})
 	s.ok("fs", "mount", at, dir, "--sync", "never")
 	s.ok("fs", "ls", "-R", at)
 	local(t, dir, map[string]string{"t/a/foreign": "z"})
+
 	watch := func(args ...string) int {
 		id := fmt.Sprint(s.object(args...)["id"])
 		code, _, _ := forebay(t, s.environ, "job", "watch", id)
 		return code
 	}
+
 	if code := watch("fs", "rm", "-r", "--background", at+"/t"); code == exitOK {
 		t.Error("the job reports success, although a file remains")
 	}
+
 	wantFile(t, dir+"/t/a/foreign", "z")
 	if code := watch("fs", "rm", "-rf", "--background", at+"/t"); code != exitOK {
 		t.Errorf("the forced job: code %d", code)
@@ -162,7 +178,8 @@ func TestRemoveJob(t *testing.T) {
 // TestLoadBucket checks that many small directories share list requests, and that an inventory
 // replaces the listing without hiding newer objects.
 func TestLoadBucket(t *testing.T) {
-	s, server := ownCluster(t), s3fake.Start(t)
+	s := ownCluster(t)
+	server := s3fake.Start(t)
 	const dirs = 3000
 	var rows bytes.Buffer
 	w := gzip.NewWriter(&rows)
@@ -171,6 +188,7 @@ func TestLoadBucket(t *testing.T) {
 		server.Put(key, "x")
 		fmt.Fprintf(w, "%q,\"1\",\"2026-01-02T03:04:05.000Z\",\"etag\"\n", key)
 	}
+
 	check(t, w.Close())
 	server.Put("data/0000/newer", "x")
 	server.Put("report/data/0.csv.gz", rows.String())
@@ -178,6 +196,7 @@ func TestLoadBucket(t *testing.T) {
 		"fileSchema": "Key, Size, LastModifiedDate, ETag", "files": [{"key": "0.csv.gz"}]}`)
 	s.mountBucket("/report", "s3://bucket/report", server.Options())
 	s.mountBucket("/data", "s3://bucket/data", server.Options(), "--sync", "never")
+
 	for _, c := range []struct {
 		flags  []string
 		inodes float64

@@ -31,6 +31,7 @@ func TestMountCommand(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(point, "f"), []byte("through the kernel"), 0o644); err != nil {
 		t.Error(err)
 	}
+
 	s.play(dir, "", []step{{line: "fs cat AT/f", out: "through the kernel"}})
 	if code := r.end(); code != exitOK || r.errs.String() != "" {
 		t.Errorf("code %d: %s", code, r.errs.String())
@@ -59,6 +60,7 @@ func TestMountInUse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.stop()
 	for deadline := time.Now().Add(20 * time.Second); !strings.Contains(r.errs.String(),
 		"in use"); time.Sleep(5 * time.Millisecond) {
@@ -66,6 +68,7 @@ func TestMountInUse(t *testing.T) {
 			t.Fatalf("it does not report that the mount is busy: %s", r.errs.String())
 		}
 	}
+
 	if _, err := f.WriteString("after the signal"); err != nil {
 		t.Error(err)
 	}
@@ -85,6 +88,7 @@ func TestMountUnmountedOutside(t *testing.T) {
 	if err := syscall.Unmount(point, 0); err != nil {
 		t.Fatal(err)
 	}
+
 	select {
 	case code := <-r.ended:
 		if code != exitOK {
@@ -100,6 +104,7 @@ func TestMountRefuses(t *testing.T) {
 	s, dir := shared(t)
 	point := t.TempDir()
 	s.ok("fs", "mkdir", dir+"/d")
+
 	s.play(dir, point, []step{
 		{line: "mount", code: exitUsage, errs: "arg"},
 		{line: "mount LOCAL --restart=false --root AT/none", code: exitNotFound, errs: "none"},

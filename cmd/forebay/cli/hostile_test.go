@@ -34,9 +34,11 @@ func TestUnknownCommands(t *testing.T) {
 			t.Errorf("%q: code %d, %q, %q", args, code, out, errs)
 		}
 	}
+
 	if _, _, errs := forebay(t, nil, "fs", "lss"); !strings.Contains(errs, "did you mean ls") {
 		t.Errorf("no suggestion in %q", errs)
 	}
+
 	for _, args := range [][]string{{"fs"}, {"admin"}, {"admin", "journal"}, {"config"}} {
 		if code, out, errs := forebay(t, nil, args...); code != 0 || !strings.Contains(out, "Usage:") || errs != "" {
 			t.Errorf("%q: code %d, %q, %q", args, code, out, errs)
@@ -50,6 +52,7 @@ func TestBadGlobalFlags(t *testing.T) {
 	if err := os.WriteFile(broken, []byte("client:\n  tiemout: 5s\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, tt := range []struct {
 		args []string
 		code int
@@ -102,11 +105,13 @@ func TestEveryFlagIsDocumented(t *testing.T) {
 		if cmd.Short == "" || strings.HasSuffix(cmd.Short, ".") {
 			t.Errorf("%s: summary %q", cmd.CommandPath(), cmd.Short)
 		}
+
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			if f.Usage == "" {
 				t.Errorf("%s --%s has no description", cmd.CommandPath(), f.Name)
 			}
 		})
+
 		for _, sub := range cmd.Commands() {
 			visit(sub)
 		}
@@ -135,6 +140,7 @@ func (e blockedReader) Read([]byte) (int, error) {
 func TestInterrupts(t *testing.T) {
 	s := newShell(t)
 	dir := t.TempDir()
+
 	t.Run("waiting for input", func(t *testing.T) {
 		ctx, interrupt := context.WithCancel(context.Background())
 		in := blockedReader{make(chan struct{}), make(chan struct{})}
@@ -145,9 +151,11 @@ func TestInterrupts(t *testing.T) {
 		}
 		s.fails(exitNotFound, "fs", "stat", "/typed")
 	})
+
 	t.Run("before it begins", func(t *testing.T) {
 		ctx, interrupt := context.WithCancel(context.Background())
 		interrupt()
+
 		for _, args := range [][]string{
 			{"fs", "ls", "/"}, {"fs", "mkdir", "/a", "/b"}, {"fs", "du", "/"}, {"fs", "load", "/"},
 			{"admin", "report"}, {"admin", "doctor"},
@@ -159,6 +167,7 @@ func TestInterrupts(t *testing.T) {
 		}
 		s.fails(exitNotFound, "fs", "stat", "/a")
 	})
+
 	t.Run("in a copy", func(t *testing.T) {
 		ctx, interrupt := context.WithCancel(context.Background())
 		s.ok("fs", "mkdir", "/in")
@@ -196,25 +205,30 @@ func TestHostileNames(t *testing.T) {
 		" lead and trail ", "日本", "%s%d%!",
 		strings.Repeat("n", 255), "...", "a:b;c|d`e$f", "\u202egnp.exe",
 	}
+
 	dir := t.TempDir()
 	for i, name := range names {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(fmt.Sprint(i)), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	s.ok("fs", "put", "-r", dir, "/h")
 	out := s.ok("fs", "ls", "/h")
 	if strings.Count(out, "\n") != len(names) || strings.ContainsAny(out, "\x1b\t\u202e") {
 		t.Errorf("a name breaks the listing:\n%q", out)
 	}
+
 	var infos []admin.FileInfo
 	if err := json.Unmarshal([]byte(s.ok("--json", "fs", "ls", "/h")), &infos); err != nil || len(infos) != len(names) {
 		t.Fatalf("%d entries, %v", len(infos), err)
 	}
+
 	listed := map[string]bool{}
 	for _, info := range infos {
 		listed[info.Name] = true
 	}
+
 	for i, name := range names {
 		if !listed[name] {
 			t.Errorf("%q is not listed", name)
@@ -223,9 +237,11 @@ func TestHostileNames(t *testing.T) {
 			t.Errorf("%q: %q", name, got)
 		}
 	}
+
 	back := filepath.Join(t.TempDir(), "back")
 	s.ok("fs", "get", "-r", "/h", back)
 	sameTree(t, dir, back)
+
 	for _, bad := range []string{
 		"/h/" + strings.Repeat("n", 256), "/h/\xff", "/h/..", "/h/../x", "/h/./x", "h", "", "/h/a\x00b",
 		strings.Repeat("/n", dfs.MaxPathBytes),
@@ -239,6 +255,7 @@ func TestHostileNames(t *testing.T) {
 			}
 		}
 	}
+
 	for _, args := range [][]string{
 		{"fs", "chown", "\xff", "/h"}, {"fs", "setfattr", "-n", "\xff", "-v", "x", "/h"},
 		{"fs", "mount", "/m", "file:///\xff"}, {"--user", "\xff", "fs", "mkdir", "/u"},
@@ -261,22 +278,27 @@ func TestTreeCopyContinuesAfterErrors(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := os.Symlink(filepath.Join(dir, "vanished"), filepath.Join(dir, "good", "dangling")); err != nil {
 		t.Fatal(err)
 	}
+
 	s.ok("fs", "mkdir", "/t")
 	s.ok("fs", "touch", "/t/taken") // a file where a directory is needed
+
 	// The exit code is that of the first error, the invalid name bad\xff.
 	_, errs := s.fails(exitUsage, "fs", "put", "-r", dir+"/.", "/t2")
 	if strings.Count(errs, "\n") != 2 {
 		t.Errorf("want two errors, got %q", errs)
 	}
+
 	s.ok("fs", "test", "-f", "/t2/zz/c")
 	s.ok("fs", "test", "-f", "/t2/good/a")
 	code, _, errs := forebay(t, s.environ, "fs", "cp", "-r", "/t2", "/t")
 	if code != exitOK { // /t exists, so the copy goes to /t/t2 and avoids /t/taken
 		t.Errorf("cp: code %d, %q", code, errs)
 	}
+
 	s.ok("fs", "mkdir", "/target")
 	s.ok("fs", "mkdir", "/target/t2")
 	s.ok("fs", "touch", "/target/t2/taken")
@@ -284,6 +306,7 @@ func TestTreeCopyContinuesAfterErrors(t *testing.T) {
 		"/target"); strings.Count(errs, "\n") != 1 {
 		t.Errorf("cp over a file: %q", errs)
 	}
+
 	s.ok("fs", "test", "-f", "/target/t2/zz/c")
 	out := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(out, "t2"), 0o755); err != nil {
@@ -292,10 +315,12 @@ func TestTreeCopyContinuesAfterErrors(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(out, "t2", "good"), nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	code, _, errs = forebay(t, s.environ, "fs", "get", "-r", "/t2", out)
 	if code == exitOK || strings.Count(errs, "\n") != 1 {
 		t.Errorf("get over a file: code %d, %q", code, errs)
 	}
+
 	if _, err := os.Stat(filepath.Join(out, "t2", "zz", "c")); err != nil {
 		t.Error(err)
 	}
@@ -316,6 +341,7 @@ func exitWrongStateOrExists(t *testing.T, s *shell) int {
 func TestEachErrorOnce(t *testing.T) {
 	s := newShell(t)
 	s.ok("fs", "mkdir", "/d")
+
 	for _, tt := range []struct {
 		code, lines int
 		args        []string
@@ -347,6 +373,7 @@ func TestJSONShapes(t *testing.T) {
 	s := newShell(t)
 	s.ok("fs", "mkdir", "/d")
 	s.ok("fs", "touch", "/d/f")
+
 	array, object := func() any { return &[]map[string]any{} }, func() any { return &map[string]any{} }
 	for line, shape := range map[string]func() any{
 		"fs ls /d": array, "fs ls /d/f": array, "fs du /d /d": array, "fs count /d": array, "fs checksum /d/f": array,
@@ -363,6 +390,7 @@ func TestJSONShapes(t *testing.T) {
 			t.Errorf("%s: %v\n%s", line, err, out)
 		}
 	}
+
 	s.ok("fs", "mkdir", "/empty")
 	if out := s.ok("--json", "fs", "ls", "/empty"); out != "[]\n" {
 		t.Errorf("an empty listing: %q", out)
@@ -378,9 +406,11 @@ func TestNoProgressBar(t *testing.T) {
 	if code != 0 || out != "" || errs != "" {
 		t.Errorf("code %d, %q, %q after %v", code, out, errs, time.Since(began))
 	}
+
 	if _, errs := s.fails(0, "fs", "load", "/f"); errs != "" {
 		t.Errorf("load: %q", errs)
 	}
+
 	// Without a bar, progress does not wrap writers.
 	p := &console.Progress{}
 	p.Expect(5)
@@ -403,6 +433,7 @@ func TestLocalErrors(t *testing.T) {
 			t.Errorf("%v: got %v", tt.err, got)
 		}
 	}
+
 	known := dfs.Errorf(dfs.Stale, "read", "/x", "changed")
 	if got := localfile.Error("get", "x", known); got != error(known) || localfile.Error("get", "x", nil) != nil {
 		t.Errorf("got %v", got)

@@ -13,6 +13,7 @@ func TestJobs(t *testing.T) {
 	s, dir := shared(t)
 	src := localTree(t)
 	s.ok("fs", "put", "-r", src, dir+"/in")
+
 	s.play(dir, src, []step{
 		{line: "job submit load AT/in --watch", has: "done"},
 		{line: "job submit load AT/missing", code: exitNotFound, errs: "AT/missing"},
@@ -42,6 +43,7 @@ func TestJobs(t *testing.T) {
 		{line: "job ls", has: "KIND"},
 		{line: "job history", has: "AT/in -> AT/moved"},
 	})
+
 	back := t.TempDir()
 	s.ok("fs", "get", "-r", dir+"/moved", back+"/moved")
 	sameTree(t, src, back+"/moved")
@@ -52,10 +54,12 @@ func TestJobs(t *testing.T) {
 	if j := s.object("job", "watch", id); j["state"] != "done" || j["kind"] != "free" || j["failed"] != 0.0 {
 		t.Errorf("the job is %v", j)
 	}
+
 	s.fails(exitWrongState, "job", "pause", id)
 	if jobs := s.array("job", "history"); len(jobs) < 5 || jobs[0]["id"].(float64) <= jobs[1]["id"].(float64) {
 		t.Errorf("the history is %v", jobs)
 	}
+
 	s.play(dir, src, []step{
 		{line: "--user eve job stat " + id, code: exitPermission, errs: "belongs to root"},
 		{line: "--user eve job cancel " + id, code: exitPermission, errs: "belongs to root"},
@@ -69,6 +73,7 @@ func TestSyncAndLists(t *testing.T) {
 	s, dir := shared(t)
 	src := t.TempDir()
 	local(t, src, map[string]string{"a b": "1", "c": "2", "list": dir + "/in/a b\r\n\n" + dir + "/in/c"})
+
 	s.play(dir, src, []step{
 		{line: "fs put -r LOCAL AT/in"},
 		{line: "fs mkdir -p AT/out/extra"},

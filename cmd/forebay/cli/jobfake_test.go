@@ -64,10 +64,12 @@ func (f *fakeJobs) Submit(_ context.Context, r *pb.SubmitJobRequest) (*pb.Job, e
 func (f *fakeJobs) Get(_ context.Context, r *pb.GetJobRequest) (*pb.Job, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	at := slices.IndexFunc(f.jobs, func(j *pb.Job) bool { return j.Id == r.Id })
 	if f.err != nil || at < 0 {
 		return nil, rpc.ToStatus(dfs.Wrap(f.err, "find job", "x"))
 	}
+
 	j := f.jobs[at]
 	if at+1 < len(f.jobs) && f.jobs[at+1].Id == r.Id {
 		f.jobs = slices.Delete(f.jobs, at, at+1)
@@ -79,10 +81,11 @@ func (f *fakeJobs) Get(_ context.Context, r *pb.GetJobRequest) (*pb.Job, error) 
 func (f *fakeJobs) List(_ context.Context, r *pb.ListJobsRequest) (*pb.ListJobsResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.listed++
 	answer := &pb.ListJobsResponse{}
 	for _, j := range f.jobs {
-		if (j.Finished != 0) != r.History || r.Before != 0 && j.Id >= r.Before {
+		if (j.Finished != 0) != r.History || (r.Before != 0 && j.Id >= r.Before) {
 			continue
 		}
 		if f.page > 0 && len(answer.Jobs) == f.page {
@@ -211,11 +214,13 @@ func TestWatchedJobs(t *testing.T) {
 			Id: id, Spec: spec, State: state, Reason: reason, Started: 1, Finished: int64(time.Second) + 1, Counts: n,
 		}
 	}
+
 	f := &fakeJobs{jobs: []*pb.Job{
 		{Id: 1, Spec: spec, State: pb.JobState_JOB_RUNNING, Counts: n}, ended(1, pb.JobState_JOB_DONE, ""),
 		ended(2, pb.JobState_JOB_FAILED, "1 of 2 files failed"), ended(3, pb.JobState_JOB_CANCELED, ""),
 		ended(4, pb.JobState_JOB_DONE, ""),
 	}}
+
 	environ := f.serve(t)
 	for _, test := range []struct {
 		line string
@@ -262,6 +267,7 @@ func TestWatchInterrupted(t *testing.T) {
 			{Id: 1, Spec: &pb.JobSpec{Kind: "load"}, State: pb.JobState_JOB_RUNNING, Counts: &pb.JobCounts{}},
 		},
 	}
+
 	var errs strings.Builder
 	con := testConsole(&errs)
 	c, err := connection.NewDialer(con, &settings.Loader{Environ: f.serve(t)}, host.NewReal()).Connect()
@@ -269,6 +275,7 @@ func TestWatchInterrupted(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = c.Close() }()
+
 	ctx, cancel := context.WithCancel(t.Context())
 	h := interruptingHost{host.NewReal(), cancel}
 	code := exit(con, jobcmd.Watch(ctx, con, h, c, 1))
@@ -289,12 +296,14 @@ func TestListedJobs(t *testing.T) {
 			Listed: id%2 == 0, Counts: &pb.JobCounts{Found: 9, Done: 4, Failed: 1, Bytes: 2048},
 		})
 	}
+
 	environ := f.serve(t)
 	code, out, errs := forebay(t, environ, "job", "ls")
 	lines := strings.Split(strings.TrimSuffix(out, "\n"), "\n")
 	if code != exitOK || errs != "" || len(lines) != 6 || f.listed != 3 {
 		t.Fatalf("code %d, %d requests, %d lines:\n%s%s", code, f.listed, len(lines), out, errs)
 	}
+
 	for i, want := range []string{
 		"ID KIND STATE USER DONE/FOUND FAILED BYTES PATHS", `5 copy running ann 4/9+ 1 2.0KiB /a\nb -> /t`,
 		`4 copy running ann 4/9 1 2.0KiB /a\nb -> /t`,
@@ -303,13 +312,16 @@ func TestListedJobs(t *testing.T) {
 			t.Errorf("line %d: %q, want %q", i, got, want)
 		}
 	}
+
 	_, out, _ = forebay(t, environ, "job", "ls", "--json")
 	var all []admin.JobInfo
 	if err := json.Unmarshal([]byte(out), &all); err != nil || len(all) != 5 || all[0].ID != 5 || all[4].ID != 1 ||
 		all[0].Paths[0] != "/a\nb" || all[0].Found != 9 {
 		t.Errorf("%v: %s", err, out)
 	}
-	if _, out, _ = forebay(t, environ, "job", "history", "--json"); out != "[]\n" {
+
+	_, out, _ = forebay(t, environ, "job", "history", "--json")
+	if out != "[]\n" {
 		t.Errorf("nothing has ended: %s", out)
 	}
 }
@@ -393,12 +405,14 @@ func TestListedPolicies(t *testing.T) {
 	for line := range strings.Lines(out) {
 		rows = append(rows, strings.Join(strings.Fields(line), " "))
 	}
+
 	if want := []string{
 		"NAME PATTERN CONDITIONS ACTIONS", "z /z - unpin, 2 replicas",
 		"a /a older than 1h0m0s, larger than 1.0KiB expire",
 	}; !slices.Equal(rows, want) {
 		t.Errorf("the table is %q, want %q", rows, want)
 	}
+
 	_, out, _ = forebay(t, environ, "policy", "ls", "--json")
 	var all []map[string]any
 	if err := json.Unmarshal([]byte(out), &all); err != nil || len(all) != 2 {
@@ -410,10 +424,13 @@ func TestListedPolicies(t *testing.T) {
 	if p := all[1]; len(p) != 5 || p["olderThan"] != "1h0m0s" || p["largerThan"] != 1024.0 || p["expire"] != true {
 		t.Errorf("the second is %v", p)
 	}
+
 	f.policies = &pb.PolicySet{}
-	if _, out, _ = forebay(t, environ, "policy", "ls", "--json"); out != "[]\n" {
+	_, out, _ = forebay(t, environ, "policy", "ls", "--json")
+	if out != "[]\n" {
 		t.Errorf("no policies: %q", out)
 	}
+
 	if code, _, errs := forebay(t, environ, "policy", "run"); code != exitNotFound ||
 		!strings.Contains(errs, "there are none") {
 		t.Errorf("a round without policies: code %d, %s", code, errs)

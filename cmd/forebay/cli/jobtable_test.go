@@ -23,8 +23,8 @@ func TestAgeFlag(t *testing.T) {
 		"99999999999999999999d": -1,
 	} {
 		got, err := jobcmd.AgeFlag("older-than", text)
-		if want < 0 && (!dfs.IsKind(err, dfs.InvalidArgument) || !strings.Contains(err.Error(), "--older-than")) ||
-			want >= 0 && (err != nil || got != int64(want)) {
+		if (want < 0 && (!dfs.IsKind(err, dfs.InvalidArgument) || !strings.Contains(err.Error(), "--older-than"))) ||
+			(want >= 0 && (err != nil || got != int64(want))) {
 			t.Errorf("%q: %v, %v", text, time.Duration(got), err)
 		}
 	}
@@ -124,6 +124,7 @@ func TestJobChains(t *testing.T) {
 			{line: "fs put - AT/a/f", in: "x", code: exitNotFound, errs: "AT/a"}, {line: "fs mkdir AT/a"},
 			{line: "fs put - AT/a/f", in: "x"},
 		})
+
 	id := func(args ...string) string {
 		t.Helper()
 		return strings.TrimSpace(s.ok(append([]string{"job", "submit"}, args...)...))
@@ -134,6 +135,7 @@ func TestJobChains(t *testing.T) {
 		{line: "job watch " + first + " " + second, has: "free AT/a"},
 		{line: "job submit load AT/a/none* -w", code: exitError, has: "no file matches"},
 	})
+
 	failed := strconv.Itoa(int(s.array("job", "history")[0]["id"].(float64)))
 	s.play(at, "", []step{
 		{line: "job submit free AT/a --after " + failed, code: exitWrongState, errs: "failed or was canceled"},

@@ -24,6 +24,7 @@ func (s *shell) client() *client.Client {
 			masters = value
 		}
 	}
+
 	c, err := hostclient.On(host.NewReal(), client.Config{
 		Masters: []string{masters}, Identity: dfs.Identity{User: "root"},
 		Timeout: 20 * time.Second,
@@ -51,6 +52,7 @@ func TestLinks(t *testing.T) {
 		{line: "fs mkdir AT/d"}, {line: "fs put - AT/d/file", in: "content"}, {line: "fs put - AT/other", in: "x"},
 	})
 	s.link("file", dir+"/d/link")
+
 	s.play(dir, local, []step{
 		{line: "fs ls AT/d", has: dir + "/d/link -> file\n"}, {line: "fs ls AT/d", has: "lrwxrwxrwx"},
 		{line: "fs stat --json AT/d/link", has: `"type": "symlink"`},
@@ -61,6 +63,7 @@ func TestLinks(t *testing.T) {
 		{line: "fs get -r AT/d LOCAL/out"}, {line: "fs get AT/d/link LOCAL/out", code: exitExists, errs: "link"},
 		{line: "fs get -f AT/d/link LOCAL/out"},
 	})
+
 	if to, err := os.Readlink(local + "/out/link"); err != nil || to != "file" {
 		t.Errorf("the copy points to %q: %v", to, err)
 	}
@@ -108,11 +111,13 @@ func TestGetDoesNotFollowLinks(t *testing.T) {
 	local, outside := t.TempDir(), t.TempDir()
 	s.play(dir, local, []step{{line: "fs mkdir -p AT/a/d AT/b/d/x"}, {line: "fs put - AT/b/d/x/planted", in: "x"}})
 	s.link(outside, dir+"/a/d/x")
+
 	s.play(dir, local,
 		[]step{
 			{line: "fs get -r AT/a/d LOCAL"},
 			{line: "fs get -r AT/b/d LOCAL", code: exitWrongState, errs: "it is a symbolic link"},
 		})
+
 	s.link(outside, dir+"/a/data") // Repeat the attack with a link that is itself the argument of get.
 	s.play(dir, local,
 		[]step{
@@ -120,6 +125,7 @@ func TestGetDoesNotFollowLinks(t *testing.T) {
 			{line: "fs get -r AT/a/data LOCAL"},
 			{line: "fs get -r AT/b/data LOCAL", code: exitWrongState, errs: "it is a symbolic link"},
 		})
+
 	if planted, err := os.ReadDir(outside); err != nil || len(planted) > 0 {
 		t.Errorf("written outside the target: %v: %v", planted, err)
 	}
@@ -133,6 +139,7 @@ func TestSpecialFilesAreNotCopied(t *testing.T) {
 	if err := fuseclient.For(s.client()).Special(t.Context(), dfs.Path(dir+"/d/pipe"), "fifo"); err != nil {
 		t.Fatal(err)
 	}
+
 	s.play(dir, t.TempDir(), []step{
 		{line: "fs ls AT/d", has: "prw"},
 		{line: "fs cp -r AT/d AT/e", code: exitUnsupported, errs: "special file"},

@@ -18,6 +18,7 @@ func TestMigrateTable(t *testing.T) {
 		os.Mkdir(filepath.Join(disk, "fourth"), 0o755)); err != nil {
 		t.Fatal(err)
 	}
+
 	s.play(dir, disk, []step{
 		{line: "fs mount AT/m file://LOCAL/old"},
 		{line: "fs migrate / file://LOCAL/new", code: exitUsage, errs: "root mount cannot be migrated"},
@@ -46,6 +47,7 @@ func TestMigrateTable(t *testing.T) {
 		{line: "fs migrate AT/m file://LOCAL/fourth --read-only", has: "now"},
 		{line: "fs put LOCAL/full/f AT/m/d/refused", code: exitPermission, errs: "read-only"},
 	})
+
 	if got := contents(t, filepath.Join(disk, "new")); got["d/f"] != "content" ||
 		got["d/more"] != "another's" || len(got) < 3 {
 		t.Errorf("the new store has %v", got)

@@ -18,11 +18,13 @@ import (
 
 // TestTop checks that reads appear in top, under the file's path.
 func TestTop(t *testing.T) {
-	s, dir := ownCluster(t), t.TempDir()
+	s := ownCluster(t)
+	dir := t.TempDir()
 	local(t, dir, map[string]string{"hot": strings.Repeat("x", 1000)})
 	s.ok("fs", "mount", "/m", dir)
 	s.fails(exitUsage, "top", "--interval", "0s")
 	s.prints([]string{"hit ratio -", "WORKER"}, "top", "-n", "2", "-d", "100ms")
+
 	var a admin.Activity
 	for deadline := time.Now().Add(30 * time.Second); len(a.HotFiles) == 0 && time.Now().Before(deadline); {
 		s.ok("fs", "cat", "/m/hot")
@@ -30,6 +32,7 @@ func TestTop(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if len(a.HotFiles) != 1 || a.HotFiles[0].Path != "/m/hot" || admincmd.ReadRate(a.Now) == 0 {
 		t.Errorf("got %+v", a)
 	}
@@ -38,11 +41,13 @@ func TestTop(t *testing.T) {
 // TestCollect checks that a bundle has each server's files and no secrets, and that it is written
 // even if a master is down.
 func TestCollect(t *testing.T) {
-	s, name := ownCluster(t), filepath.Join(t.TempDir(), "bundle.tar.gz")
+	s := ownCluster(t)
+	name := filepath.Join(t.TempDir(), "bundle.tar.gz")
 	var report admin.Report
 	if err := json.Unmarshal([]byte(s.ok("admin", "report", "--json")), &report); err != nil {
 		t.Fatal(err)
 	}
+
 	s.environ = append(s.environ, "FOREBAY_MASTER_ROOT_URI=s3://user:hunter2@bucket")
 	s.fails(exitError, "admin", "collect", name, "-m", report.Leader+",127.0.0.1:1")
 	s.fails(exitExists, "admin", "collect", name)
@@ -51,10 +56,12 @@ func TestCollect(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer file.Close()
+
 	plain, err := gzip.NewReader(file)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	byName := map[string]string{}
 	for archive := tar.NewReader(plain); ; {
 		header, err := archive.Next()
@@ -63,12 +70,14 @@ func TestCollect(t *testing.T) {
 		} else if err != nil {
 			t.Fatal(err)
 		}
+
 		text, _ := io.ReadAll(archive)
-		if strings.Contains(string(text), "hunter2") || path.Ext(header.Name) == ".json" && !json.Valid(text) {
+		if strings.Contains(string(text), "hunter2") || (path.Ext(header.Name) == ".json" && !json.Valid(text)) {
 			t.Errorf("%s has a secret, or is invalid:\n%s", header.Name, text)
 		}
 		byName[path.Base(header.Name)] += string(text)
 	}
+
 	for name, want := range map[string]string{
 		"errors.txt": "127.0.0.1:1", "metrics.txt": "forebay_worker_tier_used_bytes", "log.txt": "leading",
 		"goroutines.txt": "followLeadership", "settings.json": "worker.eviction", "client.json": "user:***@bucket",

@@ -27,6 +27,7 @@ func TestStoreOptions(t *testing.T) {
 	if got, err := cmdline.StoreOptions("/m", nil); err != nil || len(got) != 0 {
 		t.Errorf("no options: %v, %v", got, err)
 	}
+
 	for _, bad := range []string{"", "=secret", "key"} {
 		if _, err := cmdline.StoreOptions("/m", []string{"a=secret", bad}); !dfs.IsKind(err, dfs.InvalidArgument) ||
 			strings.Contains(err.Error(), "secret") {
@@ -77,19 +78,23 @@ func TestStatForms(t *testing.T) {
 		Completed: true, ReplicationMin: 2,
 		Xattr: map[string][]byte{"user.x": {0, 255}},
 	})
+
 	text, err := json.Marshal(info)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var object map[string]any
 	if err := json.Unmarshal(text, &object); err != nil {
 		t.Fatal(err)
 	}
+
 	if object["mode"] != "0640" || object["ttl"] != "1h0m0s" || object["type"] != "file" || object["length"] != 5.0 ||
 		object["persist"] != "PERSISTED" ||
 		object["xattr"].(map[string]any)["user.x"] != "AP8=" {
 		t.Errorf("the object is %s", text)
 	}
+
 	others := []string{"xattrs"} // only the text output has this field; JSON has the map "xattr" instead
 	fscmd.StatRows(info, func(cells ...any) {
 		key := cells[0].(string)
@@ -111,7 +116,8 @@ func TestPrintAffected(t *testing.T) {
 	} {
 		var out strings.Builder
 		con := testConsole(&out)
-		con.Buffered, con.Format = bufio.NewWriter(&out), test.form
+		con.Buffered = bufio.NewWriter(&out)
+		con.Format = test.form
 		if err := fscmd.PrintAffected(con, test.done, "freed"); err != nil || con.Buffered.Flush() != nil ||
 			out.String() != test.want {
 			t.Errorf("%+v: %q, %v, want %q", test.done, out.String(), err, test.want)

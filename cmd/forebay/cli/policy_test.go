@@ -8,9 +8,11 @@ func TestPolicies(t *testing.T) {
 	s := newShell(t)
 	s.ok("fs", "mkdir", "/logs")
 	s.ok("fs", "mkdir", "/models")
+
 	for _, p := range []string{"/logs/a.log", "/logs/b.txt", "/models/m", "/new"} {
 		s.ok("fs", "put", "policy_test.go", p)
 	}
+
 	s.ok("fs", "put", "--write-type", "MUST_CACHE", "policy_test.go", "/models/volatile")
 	s.play("", "", []step{
 		{line: "policy run", code: exitNotFound, errs: "there are none"},
@@ -51,6 +53,7 @@ func TestPolicies(t *testing.T) {
 		{line: "fs test -e /new", code: exitError},
 		{line: "policy rm fresh missing", code: exitNotFound, errs: "no such policy"},
 	})
+
 	if got := s.object("fs", "stat", "/models/m"); got["pinned"] != true || got["replicationMin"] != 2.0 {
 		t.Errorf("the model is %v", got)
 	}

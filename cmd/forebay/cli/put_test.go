@@ -16,6 +16,7 @@ func TestPutTarget(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, tt := range []struct {
 		source string
 		want   string // the name inside the directory, or "" for an error
@@ -34,6 +35,7 @@ func TestPutTarget(t *testing.T) {
 		} else if err != nil || got != dfs.Path("/d").Join(tt.want) {
 			t.Errorf("%q lands at %q, %v; want /d/%s", tt.source, got, err, tt.want)
 		}
+
 		if got, err := fscmd.PutTarget("/d", false, tt.source); got != "/d" || err != nil {
 			t.Errorf("%q becomes %q, %v; want the target", tt.source, got, err)
 		}
@@ -72,7 +74,7 @@ func TestCopyOptions(t *testing.T) {
 		{fscmd.CopyFlags{BlockSize: "many"}, -1},
 	} {
 		opts, err := tt.flags.Options()
-		if (err != nil) != (tt.options < 0) || err == nil && len(opts) != tt.options {
+		if (err != nil) != (tt.options < 0) || (err == nil && len(opts) != tt.options) {
 			t.Errorf("%+v: %d options, %v; want %d", tt.flags, len(opts), err, tt.options)
 		}
 	}

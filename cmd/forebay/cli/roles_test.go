@@ -101,38 +101,47 @@ func freePorts(t *testing.T, n int) int {
 // TestUpStopsAndComesBack checks that up exits cleanly, and that restarting with the same --dir
 // restores the files, port and workers.
 func TestUpStopsAndComesBack(t *testing.T) {
-	dir, port := filepath.Join(t.TempDir(), "new", "state"), freePorts(t, clusterPorts)
+	dir := filepath.Join(t.TempDir(), "new", "state")
+	port := freePorts(t, clusterPorts)
 	environ := []string{fmt.Sprintf("FOREBAY_MASTERS=127.0.0.1:%d", port), "FOREBAY_CLIENT_USER=root"}
 	s := &shell{t: t, environ: environ}
 	up := begin(t, "up", "--dir", dir, "--port", fmt.Sprint(port), "--workers", "2", "--capacity", "64MiB")
 	up.awaitOutput(fmt.Sprint(port))
 	s.waits("live", "admin", "report")
+
 	for _, w := range []string{"MUST_CACHE", "CACHE_THROUGH"} {
 		s.play("", "", []step{{line: "fs put -w " + w + " - /" + w, in: w}})
 	}
+
 	if code := up.end(); code != exitOK || !strings.Contains(up.out.String(), "same --dir") {
 		t.Fatalf("code %d\n%s%s", code, up.out.String(), up.errs.String())
 	}
 	if code, _, _ := forebay(t, environ, "--timeout", "200ms", "fs", "ls", "/"); code != exitUnavailable {
 		t.Errorf("after the stop: code %d", code)
 	}
+
 	up = begin(t, "up", "--dir", dir)
 	up.awaitOutput(fmt.Sprint(port))
+
 	for _, w := range []string{"MUST_CACHE", "CACHE_THROUGH"} {
 		s.play("", "", []step{{line: "fs cat /" + w, out: w}})
 	}
+
 	if workers := s.object("admin", "report")["workers"].([]any); len(workers) != 2 {
 		t.Errorf("%d workers came back", len(workers))
 	}
+
 	// A second cluster in the same directory is refused and does not disturb the first.
 	code, _, errs := forebay(t, nil, "up", "--dir", dir)
 	if code == exitOK || strings.Count(errs, "forebay: ") != 1 {
 		t.Errorf("a second up: code %d, %s", code, errs)
 	}
+
 	s.play("", "", []step{{line: "fs cat /MUST_CACHE", out: "MUST_CACHE"}})
 	if code := up.end(); code != exitOK {
 		t.Errorf("code %d\n%s", code, up.errs.String())
 	}
+
 	for _, args := range [][]string{
 		{"--masters", "3"}, {"--capacity", "none"}, {"--port", "70000"}, {"--workers", "-1"},
 	} {
@@ -140,6 +149,7 @@ func TestUpStopsAndComesBack(t *testing.T) {
 			t.Errorf("%v: code %d, %s", args, code, errs)
 		}
 	}
+
 	if err := os.WriteFile(filepath.Join(dir, "cluster.json"), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -156,8 +166,11 @@ func TestRolesStopAndComeBack(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	dir, port := t.TempDir(), freePorts(t, 3)
+
+	dir := t.TempDir()
+	port := freePorts(t, 3)
 	at := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", port+i) }
+
 	set := func(role string, pairs ...string) []string {
 		args := []string{role}
 		for _, p := range pairs {
@@ -165,10 +178,12 @@ func TestRolesStopAndComeBack(t *testing.T) {
 		}
 		return args
 	}
+
 	under := filepath.Join(dir, "under")
 	if err := os.Mkdir(under, 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	master := set("master", "master.id=m1", "master.address="+at(0), "master.http.address=",
 		"master.journal.address="+at(1),
 		"master.journal.dir="+dir+"/journal", "master.metadata.dir="+dir+"/metadata",
@@ -185,6 +200,7 @@ func TestRolesStopAndComeBack(t *testing.T) {
 		if life == 0 {
 			s.play("", "", []step{{line: "fs put -w MUST_CACHE - /kept", in: "by the worker alone"}})
 		}
+
 		s.play("", "", []step{{line: "fs cat /kept", out: "by the worker alone"}})
 		id := fmt.Sprint(life + 1)
 		s.play("", "",
@@ -192,27 +208,32 @@ func TestRolesStopAndComeBack(t *testing.T) {
 				{line: "job submit copy /kept /copy" + id, out: id + "\n"}, {line: "fs cat /kept", has: "alone"},
 				{line: "job stat " + id, has: "queued"},
 			})
+
 		j := begin(t, "job-worker", "--master", at(0))
 		s.play("", "",
 			[]step{
 				{line: "job watch " + id, has: "1 of 1 files done"},
 				{line: "fs cat /copy" + id, out: "by the worker alone"},
 			})
+
 		if code := j.end(); code != exitOK {
 			t.Errorf("life %d: the job-worker ended with %d:\n%s", life, code, j.errs.String())
 		}
+
 		for name, r := range map[string]*role{"worker": w, "master": m} {
 			if code := r.end(); code != exitOK {
 				t.Errorf("life %d: %s ended with %d:\n%s", life, name, code, r.errs.String())
 			}
 		}
 	}
+
 	// A second master with the same ports and directories fails immediately.
 	taken := begin(t, master...)
 	s.waits("leader", "admin", "report")
 	if code, _, errs := forebay(t, nil, master...); code == exitOK || !strings.Contains(errs, "forebay: ") {
 		t.Errorf("a second master on the same ports: code %d, %s", code, errs)
 	}
+
 	taken.end()
 	if code, _, errs := forebay(t, nil, set("job-worker", "executor.tasks=0")...); code != exitUsage ||
 		!strings.Contains(errs, "executor.tasks") {
@@ -228,6 +249,7 @@ func origins(t *testing.T, environ []string, args ...string) map[string]config.S
 	if err := json.Unmarshal([]byte(out), &all); code != exitOK || err != nil {
 		t.Fatalf("code %d, %v, %s", code, err, errs)
 	}
+
 	got := map[string]config.Setting{}
 	for _, s := range all {
 		got[s.Key] = s
@@ -243,6 +265,7 @@ func TestOrigins(t *testing.T) {
 		0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	byFile, byEnv := []string{"FOREBAY_CONFIG=" + file}, "FOREBAY_CLIENT_TIMEOUT=22s"
 	for name, tt := range map[string]struct {
 		environ, args []string
@@ -291,10 +314,12 @@ func TestConfigForms(t *testing.T) {
 			}
 		}
 	}
+
 	if strings.Contains(plain, "ORIGIN") || !strings.Contains(origin, "ORIGIN") ||
-		strings.Contains(plain, "default") && !strings.Contains(origin, "  default\n") {
+		(strings.Contains(plain, "default") && !strings.Contains(origin, "  default\n")) {
 		t.Errorf("columns: %.80q, %.80q", plain, origin)
 	}
+
 	for _, k := range all {
 		if k.Doc == "" || !strings.Contains(keys, k.Doc) {
 			t.Errorf("keys does not say what %s is", k.Key)
@@ -311,10 +336,12 @@ func TestVersionForms(t *testing.T) {
 			t.Errorf("version has no %s: %v", key, info)
 		}
 	}
+
 	text := s.ok("version")
 	if !strings.HasPrefix(text, "forebay "+info["version"].(string)+" ") || strings.Count(text, "\n") != 1 {
 		t.Errorf("%q", text)
 	}
+
 	if flag := s.ok("--version"); !strings.Contains(flag, info["version"].(string)) {
 		t.Errorf("%q", flag)
 	}

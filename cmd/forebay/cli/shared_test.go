@@ -49,9 +49,11 @@ func shared(t *testing.T) (s *shell, dir string) {
 			_ = os.RemoveAll(state)
 		}
 	})
+
 	if sharedCluster.shell == nil {
 		t.Fatal("the shared cluster did not start")
 	}
+
 	s = &shell{t: t, environ: sharedCluster.shell.environ}
 	// The counter keeps the name unique when go test -count repeats a test.
 	dir = fmt.Sprintf("/%s-%d", strings.ReplaceAll(t.Name(), "/", "_"), sharedCluster.tests.Add(1))
@@ -79,17 +81,19 @@ func (s *shell) play(at, local string, steps []step) {
 		for i := range args {
 			args[i] = fill.Replace(args[i])
 		}
+
 		code, out, errs := s.with(context.Background(), strings.NewReader(st.in), args...)
 		if code != st.code {
 			s.t.Errorf("%s: code %d, want %d\n%s%s", st.line, code, st.code, out, errs)
 		}
+
 		if want := fill.Replace(st.out); want != "" && out != want {
 			s.t.Errorf("%s: %q, want %q", st.line, out, want)
 		}
 		if want := fill.Replace(st.has); !strings.Contains(out, want) {
 			s.t.Errorf("%s: %q does not have %q", st.line, out, want)
 		}
-		if want := fill.Replace(st.errs); want == "" && errs != "" || !strings.Contains(errs, want) {
+		if want := fill.Replace(st.errs); (want == "" && errs != "") || !strings.Contains(errs, want) {
 			s.t.Errorf("%s: errors %q, want %q", st.line, errs, want)
 		}
 	}

@@ -21,17 +21,22 @@ func TestMinIOAsSecondWriter(t *testing.T) {
 			minio.PutObjectOptions{})
 		check(t, err)
 	}
+
 	for _, key := range []string{"dir/a", "dir/sub/b", "deleted/x", "z"} {
 		put(key)
 	}
+
 	check(t, server.Client.RemoveObject(t.Context(), bucket, "deleted/x", minio.RemoveObjectOptions{}))
-	s, target := ownCluster(t), t.TempDir()
+	s := ownCluster(t)
+	target := t.TempDir()
 	s.mountBucket("/b", "s3://"+bucket, server.Options())
 	if out := s.ok("fs", "ls", "-R", "/b"); strings.Contains(out, "deleted") || !strings.Contains(out, "/b/z") {
 		t.Errorf("listed:\n%s", out)
 	}
+
 	put("unseen")
 	put("dir/unseen")
+
 	s.play("/b", target, []step{
 		{line: "fs put - AT/unseen", in: "mine", code: 4, errs: "already exists"},
 		{line: "fs cat AT/unseen", out: "unseen"},

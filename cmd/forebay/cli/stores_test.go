@@ -60,7 +60,8 @@ func (s *shell) doctor() string {
 // the shared cluster. It returns the mount point (at) and the local directory (dir).
 func mountDirectory(t *testing.T, files map[string]string, flags ...string) (s *shell, at, dir string) {
 	s, at = shared(t)
-	at, dir = at+"/m", t.TempDir()
+	at = at + "/m"
+	dir = t.TempDir()
 	local(t, dir, files)
 	s.ok(append([]string{"fs", "mount", at, dir}, flags...)...)
 	t.Cleanup(func() { forebay(t, s.environ, "fs", "unmount", "--force", at) })
@@ -87,6 +88,7 @@ func TestStoreSymlinks(t *testing.T) {
 	check(t, os.Symlink("../releases/v1", dir+"/job/current"),
 		os.Symlink(dir+"/releases/v1/model", dir+"/job/absolute"),
 		os.Symlink("../releases/v1/model", dir+"/job/relative"), os.Symlink("../releases", dir+"/copy/extra"))
+
 	s.play(at, dir, []step{
 		{line: "fs ls AT/job", has: "AT/job/current -> ../releases/v1"},
 		{line: "fs cat AT/job/relative", out: "precious"},
@@ -99,10 +101,12 @@ func TestStoreSymlinks(t *testing.T) {
 		{line: "fs mv AT/made AT/renamed"},
 		{line: "fs rm -r AT/job"},
 	})
+
 	wantFile(t, dir+"/releases/v1/model", "precious")
 	if info, err := os.Stat(dir + "/releases/v1"); err != nil || info.Mode().Perm() == 0o700 {
 		t.Errorf("chmod -R went through a link: %v, %v", info, err)
 	}
+
 	for name, want := range map[string]string{
 		"renamed": "releases/v1", "copy/current": "../releases/v1", "copy/extra": "", "job": "",
 	} {
@@ -110,6 +114,7 @@ func TestStoreSymlinks(t *testing.T) {
 			t.Errorf("%s points to %q, want %q", name, got, want)
 		}
 	}
+
 	check(t, os.Remove(dir+"/renamed"), os.Symlink("elsewhere", dir+"/renamed"))
 	s.play(at, dir, []step{{line: "fs ls --sync 0s AT", has: "AT/renamed -> elsewhere"}})
 }
@@ -145,12 +150,15 @@ func TestPersistConflict(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	s, dir := ownCluster(t), t.TempDir()
+
+	s := ownCluster(t)
+	dir := t.TempDir()
 	s.play("/m", dir, []step{
 		{line: "fs mount AT LOCAL"},
 		{line: "fs put -w MUST_CACHE - AT/f", in: "ours"},
 		{line: "fs put -w MUST_CACHE - AT/discarded", in: "ours"},
 	})
+
 	local(t, dir, map[string]string{"f": "theirs", "discarded": "theirs"})
 	s.ok("fs", "persist", "/m/f", "/m/discarded")
 	poll(t, "doctor reports the conflict", func() bool {
@@ -158,6 +166,7 @@ func TestPersistConflict(t *testing.T) {
 	})
 	s.play("/m", dir, []step{{line: "fs mv AT/f AT/g"}, {line: "fs rm AT/discarded"}})
 	poll(t, "the renamed file is persisted", func() bool { _, err := os.Stat(dir + "/g"); return err == nil })
+
 	for name, want := range map[string]string{"f": "theirs", "discarded": "theirs", "g": "ours"} {
 		wantFile(t, filepath.Join(dir, name), want)
 	}
@@ -168,11 +177,13 @@ func TestRecursiveRemovalSparesUnseenEntries(t *testing.T) {
 	s.ok("fs", "ls", "-R", at+"/t")
 	local(t, dir, map[string]string{"t/sub/theirs": "theirs"})
 	check(t, syscall.Mkfifo(dir+"/odd/pipe", 0o644))
+
 	s.play(at, dir, []step{
 		{line: "fs rm -r AT/t", code: 8, errs: "t/sub/theirs"},
 		{line: "fs rm -r -f AT/odd", code: 8, errs: "odd/pipe"},
 		{line: "fs ls AT/odd", code: 11, has: "AT/odd/d", errs: "AT/odd/pipe"},
 	})
+
 	wantFile(t, dir+"/t/a", "a")
 	wantFile(t, dir+"/odd/d", "d")
 	s.play(at, dir, []step{{line: "fs rm -r AT/unlisted"}, {line: "fs rm -r -f AT/t"}})
@@ -187,6 +198,7 @@ func TestStorePermissions(t *testing.T) {
 		map[string]string{"private/deep/f": "secret", "later/f": "open", "home/root/f": "x"}, "--sync", "0s")
 	check(t, os.Chmod(dir+"/private", 0o700), os.Chown(dir+"/home", 1234, 1234), os.Mkdir(dir+"/tmp", 0o777),
 		os.Chmod(dir+"/tmp", 0o777))
+
 	s.play(at, dir, []step{
 		{line: "--user 1234 fs cat AT/private/deep/f", code: 5, errs: "may not search"},
 		{line: "--user 1234 fs cat AT/later/f", out: "open"},
@@ -199,6 +211,7 @@ func TestStorePermissions(t *testing.T) {
 		{line: "--user stranger fs chmod 4755 AT/tmp/f"},
 		{line: "fs ls AT/tmp", has: "stranger"},
 	})
+
 	for name, want := range map[string]string{
 		"home/a": "1234 755", "home/a/b": "1234 700", "home/a/b/f": "1234 4755", "tmp/f": "0 755",
 	} {
@@ -208,6 +221,7 @@ func TestStorePermissions(t *testing.T) {
 			t.Errorf("%s has owner and mode %s in the store, want %s", name, got, want)
 		}
 	}
+
 	check(t, os.Chmod(dir+"/later", 0o700), os.Chmod(dir+"/private", 0o755))
 	s.play(at, dir, []step{
 		{line: "--user 1234 fs cat AT/later/f", code: 5, errs: "may not search"},
@@ -224,20 +238,24 @@ func TestStickyDirectoryUsesCurrentOwner(t *testing.T) {
 	testenv.NeedRoot(t)
 	s, at, dir := mountDirectory(t, nil)
 	check(t, os.Mkdir(dir+"/tmp", 0o777), os.Chmod(dir+"/tmp", 0o777|os.ModeSticky))
+
 	for _, name := range []string{"removed", "moved", "replaced", "own"} {
 		s.play(at, dir, []step{{line: "--user 1234 fs put - AT/tmp/" + name, in: "mine"}})
 		if name != "own" {
 			check(t, os.Remove(dir+"/tmp/"+name), os.WriteFile(dir+"/tmp/"+name, []byte("root's"), 0o600))
 		}
 	}
+
 	s.play(at, dir, []step{
 		{line: "--user 1234 fs rm AT/tmp/removed", code: 5, errs: "sticky"},
 		{line: "--user 1234 fs mv AT/tmp/moved AT/tmp/away", code: 5, errs: "sticky"},
 		{line: "--user 1234 fs mv -f AT/tmp/own AT/tmp/replaced", code: 5, errs: "sticky"},
 	})
+
 	for _, name := range []string{"removed", "moved", "replaced"} {
 		wantFile(t, dir+"/tmp/"+name, "root's")
 	}
+
 	s.play(at, dir, []step{{line: "--user 1234 fs mkdir AT/tmp/d"}})
 	check(t, os.Remove(dir+"/tmp/d"), os.Mkdir(dir+"/tmp/d", 0o755))
 	s.play(at, dir,
@@ -248,18 +266,22 @@ func TestReplacedDirectoryStore(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	s, dir := ownCluster(t), filepath.Join(t.TempDir(), "share")
+
+	s := ownCluster(t)
+	dir := filepath.Join(t.TempDir(), "share")
 	local(t, dir, map[string]string{"f": "cached"})
 	s.play("/m", dir, []step{
 		{line: "fs mount --sync 0s AT LOCAL"}, {line: "fs ls AT", has: "AT/f"}, {line: "fs cat AT/f", out: "cached"},
 	})
 	check(t, os.Rename(dir, dir+".away"), os.Mkdir(dir, 0o755))
+
 	s.play("/m", dir, []step{
 		{line: "fs put -f - AT/f", in: "x", code: 10, errs: "not the directory that was mounted"},
 		{line: "fs ls AT", has: "AT/f"},
 		{line: "fs cat AT/f", out: "cached"},
 		{line: "admin doctor", code: 1, has: "--accept-store"},
 	})
+
 	// Remove fails if Forebay wrote anything into the substitute directory.
 	check(t, os.Remove(dir), os.Rename(dir+".away", dir))
 	s.play("/m", dir, []step{{line: "fs put - AT/g", in: "g"}, {line: "admin doctor", has: "no problems"}})
@@ -282,6 +304,7 @@ func TestAwkwardKeys(t *testing.T) {
 		"new\nline", "日本語", "...",
 		"tbl/part-0", "-", "a&b<c>", strings.Repeat(long+"/", 5) + strings.Repeat("k", 19),
 	}
+
 	unmappable := []string{
 		"a//b", "a//c/d", "/lead", "//lead2", "./dot", "x/./y", "../up", "x/../z", long + long, long + long + "d/below",
 		"tbl", "marker/", ".forebay-tmp-theirs", "nul\x00",
@@ -289,12 +312,16 @@ func TestAwkwardKeys(t *testing.T) {
 	for i := range 10 {
 		unmappable = append(unmappable, fmt.Sprint("many//", i))
 	}
+
 	server := s3fake.Start(t)
 	for _, key := range append(reachable, unmappable...) {
 		server.Put(key, key)
 	}
-	s, target := ownCluster(t), t.TempDir()
+
+	s := ownCluster(t)
+	target := t.TempDir()
 	s.mountBucket("/b", "s3://bucket", server.Options())
+
 	for line, want := range map[string]int{
 		"fs ls -R /b": 11, "fs load /b": 11, "fs load --metadata-only /b": 11, "fs du /b": 11,
 		"fs get -r /b " + t.TempDir(): 11,
@@ -306,9 +333,11 @@ func TestAwkwardKeys(t *testing.T) {
 			t.Errorf("%s: a directory is dated 1754:\n%s", line, out)
 		}
 	}
+
 	wantNamed(t, "doctor", s.doctor(), unmappable)
 	wantNamed(t, "migrate --skip-unmappable",
 		s.ok("fs", "migrate", "--verify", "--skip-unmappable", "/b", target), unmappable)
+
 	for _, key := range reachable {
 		wantFile(t, filepath.Join(target, key), key)
 	}
@@ -330,16 +359,21 @@ func TestDirectoryRenameSurvivesRestart(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	server, state := s3fake.Start(t), t.TempDir()
+
+	server := s3fake.Start(t)
+	state := t.TempDir()
+
 	for i := range 100 {
 		server.Put(fmt.Sprintf("from/%02d", i), fmt.Sprint(i))
 	}
+
 	server.Fail(func(r *http.Request) *s3fake.Failure {
 		if r.Method == http.MethodDelete && strings.HasSuffix(r.URL.Path, "/50") {
 			return &s3fake.Failure{Status: http.StatusServiceUnavailable}
 		}
 		return nil
 	})
+
 	s, stop := startShell(t, state)
 	s.mountBucket("/b", "s3://bucket", server.Options())
 	s.ok("fs", "ls", "/b/from")
@@ -361,6 +395,7 @@ func TestHungStore(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	server := s3fake.Start(t)
 	server.Put("dir/f", "cached")
 	s := ownCluster(t)
@@ -371,12 +406,14 @@ func TestHungStore(t *testing.T) {
 		<-answers
 		return nil
 	})
+
 	s.play("/b", "", []step{
 		{line: "fs cat AT/dir/f", out: "cached"},
 		{line: "fs ls AT/dir", has: "AT/dir/f"},
 		{line: "fs put -w ASYNC_THROUGH - AT/dir/g", in: "g"},
 		{line: "admin doctor", code: 1, has: "does not respond"},
 	})
+
 	close(answers)
 	server.Put("dir/f", "changed")
 	poll(t, "the change is visible", func() bool { return s.ok("fs", "cat", "/b/dir/f") == "changed" })
@@ -387,17 +424,20 @@ func TestMountUpdate(t *testing.T) {
 	server.Put("f", "f")
 	var accepted atomic.Value
 	accepted.Store("key")
+
 	server.Fail(func(r *http.Request) *s3fake.Failure {
 		if !strings.Contains(r.Header.Get("Authorization"), "Credential="+accepted.Load().(string)+"/") {
 			return &s3fake.Failure{Status: http.StatusForbidden, Code: "InvalidAccessKeyId"}
 		}
 		return nil
 	})
+
 	s := ownCluster(t)
 	s.mountBucket("/b", "s3://bucket", server.Options())
 	s.play("/b", "", []step{{line: "fs mounts", has: "1m0s"}, {line: "fs cat AT/f", out: "f"}})
 	id := s.object("fs", "stat", "/b/f")["id"]
 	accepted.Store("rotated")
+
 	s.play("/b", "", []step{
 		{line: "admin doctor", code: 1, has: "access_key"},
 		{line: "fs mount update AT", code: exitUsage, errs: "at least one setting"},
@@ -409,6 +449,7 @@ func TestMountUpdate(t *testing.T) {
 		{line: "fs mount update -O access_key=rotated --sync never AT"},
 		{line: "fs mounts", has: "never"},
 	})
+
 	poll(t, "the workers use the new key", func() bool { return strings.Contains(s.doctor(), "no problems") })
 	s.play("/b", "", []step{{line: "fs put - AT/g", in: "g"}})
 	if now := s.object("fs", "stat", "/b/f")["id"]; now != id {
@@ -428,12 +469,14 @@ func TestUnwritableStoreRoot(t *testing.T) {
 	root, err := os.Open(dir)
 	check(t, err)
 	defer func() { _ = root.Close() }()
+
 	const immutable = 0x10 // FS_IMMUTABLE_FL, which prevents writes even by root
 	flags, err := unix.IoctlGetUint32(int(root.Fd()), unix.FS_IOC_GETFLAGS)
 	if err != nil || unix.IoctlSetPointerInt(int(root.Fd()), unix.FS_IOC_SETFLAGS, int(flags|immutable)) != nil {
 		t.Skip("cannot make a directory immutable here")
 	}
 	defer func() { _ = unix.IoctlSetPointerInt(int(root.Fd()), unix.FS_IOC_SETFLAGS, int(flags)) }()
+
 	s.play(at, dir,
 		[]step{{line: "fs put -f - AT/team/f", in: "new"}, {line: "fs put -w ASYNC_THROUGH - AT/team/g", in: "g"}})
 	wantFile(t, dir+"/team/f", "new")
@@ -444,19 +487,23 @@ func TestUnwritableStoreRoot(t *testing.T) {
 // program changes the same files in the under store. Persisting, renaming or removing the cached
 // files must not destroy those later changes.
 func TestDelayedOverwriteSparesLaterWrite(t *testing.T) {
-	s, dir := ownCluster(t), t.TempDir()
+	s := ownCluster(t)
+	dir := t.TempDir()
 	local(t, dir, map[string]string{"persisted": "old", "moved": "old", "removed": "old", "earlier": "old"})
 	s.play("/m", dir, []step{{line: "fs mount AT LOCAL"}, {line: "fs cat AT/earlier", out: "old"}})
 	local(t, dir, map[string]string{"earlier": "written before the overwrite"})
+
 	for _, name := range []string{"persisted", "moved", "removed", "earlier"} {
 		s.play("/m", dir, []step{{line: "fs put -f -w MUST_CACHE - AT/" + name, in: "ours"}})
 	}
+
 	local(t, dir, map[string]string{"persisted": "theirs", "moved": "theirs", "removed": "theirs"})
 	s.play("/m", dir, []step{
 		{line: "fs unmount AT", code: exitcode.Of(dfs.Errorf(dfs.Conflict, "", "", "any")), errs: "--force"},
 		{line: "fs mv AT/moved AT/away"},
 		{line: "fs rm AT/removed"},
 	})
+
 	s.ok("fs", "persist", "/m/persisted", "/m/earlier")
 	poll(t, "doctor reports the conflict", func() bool {
 		return strings.Contains(s.doctor(), "another program created")
@@ -465,6 +512,7 @@ func TestDelayedOverwriteSparesLaterWrite(t *testing.T) {
 		got, _ := os.ReadFile(dir + "/earlier")
 		return string(got) == "ours"
 	})
+
 	for _, name := range []string{"persisted", "moved", "removed"} {
 		wantFile(t, filepath.Join(dir, name), "theirs")
 	}
@@ -486,6 +534,7 @@ func TestOverwriteRechecksPermissions(t *testing.T) {
 	if err := w.Close(); !dfs.IsKind(err, dfs.PermissionDenied) {
 		t.Errorf("close: %v, want PermissionDenied", err)
 	}
+
 	wantFile(t, dir+"/f", "root's")
 	poll(t, "root's file is another inode", func() bool {
 		s.ok("fs", "ls", "--sync", "0s", at)
@@ -500,11 +549,13 @@ func TestCopiesDropSetID(t *testing.T) {
 	testenv.NeedRoot(t)
 	s, at, dir := mountDirectory(t, nil)
 	check(t, os.Chmod(dir, 0o777))
+
 	s.play(at, dir, []step{
 		{line: "--user stranger fs put - AT/f", in: "x"},
 		{line: "--user stranger fs chmod 6755 AT/f"},
 		{line: "fs cp AT/f AT/by-cp"},
 	})
+
 	forebay(t, s.environ, "job", "submit", "copy", at+"/f", at+"/by-job", "--watch")
 	for _, name := range []string{"by-cp", "by-job"} {
 		if info, err := os.Stat(filepath.Join(dir, name)); err != nil || info.Mode() != 0o755 {
@@ -537,7 +588,8 @@ func TestRenameOntoItselfThroughAnotherMount(t *testing.T) {
 // TestListFileThatBecameDirectory checks that the first listing after another program has replaced
 // a file with a directory shows the directory's entries.
 func TestListFileThatBecameDirectory(t *testing.T) {
-	s, dir := ownCluster(t), t.TempDir()
+	s := ownCluster(t)
+	dir := t.TempDir()
 	for _, sync := range []string{"0s", "1ns"} {
 		name := "k" + sync
 		local(t, dir, map[string]string{name: "a file"})

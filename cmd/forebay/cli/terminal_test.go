@@ -30,21 +30,26 @@ func newTerminal(t *testing.T) *terminal {
 	if err != nil {
 		t.Skipf("no pseudo-terminals here: %v", err)
 	}
+
 	fd := int(pty.Fd())
 	if err := unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0); err != nil {
 		t.Skipf("no pseudo-terminals here: %v", err)
 	}
+
 	n, err := unix.IoctlGetInt(fd, unix.TIOCGPTN)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	tty, err := os.OpenFile(fmt.Sprintf("/dev/pts/%d", n), os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
 		t.Skipf("no pseudo-terminals here: %v", err)
 	}
+
 	if err := unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: 24, Col: 80}); err != nil {
 		t.Fatal(err)
 	}
+
 	term := &terminal{Tty: tty, pty: pty, ended: make(chan struct{})}
 	go func() {
 		defer close(term.ended)
@@ -79,6 +84,7 @@ func TestProgressOnATerminal(t *testing.T) {
 	s, at := shared(t)
 	dir := t.TempDir()
 	local(t, dir, map[string]string{"a": strings.Repeat("a", 3<<20), "b": strings.Repeat("b", 1<<20)})
+
 	for i, tt := range []struct {
 		line string
 		bar  string // the bar's label, or "" for no bar
@@ -93,9 +99,10 @@ func TestProgressOnATerminal(t *testing.T) {
 		var out bytes.Buffer
 		code := Main(t.Context(), args, Streams{In: strings.NewReader(""), Out: &out, Err: term.Tty}, s.environ)
 		shown := term.Close()
-		if code != exitOK || tt.bar == "" && shown != "" || tt.bar != "" && !strings.Contains(shown, tt.bar) {
+		if code != exitOK || (tt.bar == "" && shown != "") || (tt.bar != "" && !strings.Contains(shown, tt.bar)) {
 			t.Errorf("%d, %s: code %d, shown %q", i, tt.line, code, shown)
 		}
+
 		if strings.ContainsAny(out.String(), "\r\x1b") {
 			t.Errorf("%s: the bar is in the output: %q", tt.line, out.String())
 		}
@@ -125,6 +132,7 @@ func TestErrorsOnATerminal(t *testing.T) {
 	if code != exitNotFound || strings.Count(shown, "forebay: ") != 1 {
 		t.Fatalf("code %d, %q", code, shown)
 	}
+
 	before, _, _ := strings.Cut(shown, "forebay: ")
 	if _, line, _ := cutLast(before, "\r"); before != "" && strings.TrimSpace(line) != "" &&
 		!strings.HasSuffix(before, "\n") {
@@ -137,16 +145,19 @@ func TestIsTerminal(t *testing.T) {
 	if !console.IsTerminal(term.Tty) {
 		t.Error("a terminal was not recognized")
 	}
+
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer r.Close()
 	defer w.Close()
+
 	file, err := os.CreateTemp(t.TempDir(), "")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_ = file.Close()
 	for name, stream := range map[string]any{
 		"a pipe": w, "a buffer": &bytes.Buffer{}, "a closed file": file, "nothing": nil,
@@ -166,12 +177,14 @@ func TestProgressCounts(t *testing.T) {
 	if p.Bar == nil {
 		t.Fatal("no bar on a terminal")
 	}
+
 	p.Expect(1000)
 	p.Expect(500)
 	p.Expect(-1) // an unknown length
 	if got := p.Bar.GetMax64(); got != 1500 {
 		t.Errorf("%d bytes are expected, want 1500", got)
 	}
+
 	var wg sync.WaitGroup
 	for range 10 {
 		wg.Go(func() {
@@ -182,6 +195,7 @@ func TestProgressCounts(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	if got := p.Bar.State().CurrentNum; got != 1000 {
 		// 500 bytes, counted once when read and once when written.

@@ -14,6 +14,7 @@ func TestPermissions(t *testing.T) {
 	s, at := shared(t)
 	tree := at + "/t"
 	s.ok("fs", "chmod", "755", at)
+
 	fresh := func() {
 		s.ok("fs", "rm", "-rf", tree)
 		s.ok("fs", "mkdir", "--mode", "750", tree)
@@ -26,6 +27,7 @@ func TestPermissions(t *testing.T) {
 		s.ok("fs", "chmod", "640", tree+"/f")
 		s.ok("fs", "chmod", "600", tree+"/own")
 	}
+
 	fresh()
 	const yes, no = exitOK, exitPermission
 	users := []struct{ what, user, groups string }{
@@ -60,9 +62,10 @@ func TestPermissions(t *testing.T) {
 			as := &shell{t: t, environ: append([]string{"FOREBAY_CLIENT_GROUPS=" + who.groups}, s.environ...)}
 			args := append([]string{"--user", who.user}, strings.Fields(strings.ReplaceAll(tt.line, "AT", tree))...)
 			code, _, errs := as.with(t.Context(), strings.NewReader("new"), args...)
-			if code != tt.want[i] || code != exitOK && !strings.Contains(errs, tree) {
+			if code != tt.want[i] || (code != exitOK && !strings.Contains(errs, tree)) {
 				t.Errorf("%s by the %s: code %d, want %d; %q", tt.line, who.what, code, tt.want[i], errs)
 			}
+
 			if code == exitOK && tt.changes {
 				fresh()
 			} else if after := s.ok("fs", "ls", "-R", tree); after != before {

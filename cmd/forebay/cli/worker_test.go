@@ -51,11 +51,13 @@ func TestDecommissionCommand(t *testing.T) {
 			(errs == "") != (test.errs == "") {
 			t.Errorf("%q: code %d, %q, %q", test.line, code, out, errs)
 		}
-		if test.asked == nil && len(f.decommissions) > 0 ||
-			test.asked != nil && (len(f.decommissions) == 0 || !gproto.Equal(f.decommissions[0], test.asked)) {
+
+		if (test.asked == nil && len(f.decommissions) > 0) ||
+			(test.asked != nil && (len(f.decommissions) == 0 || !gproto.Equal(f.decommissions[0], test.asked))) {
 			t.Errorf("%q asked %v", test.line, f.decommissions)
 		}
 	}
+
 	f.err = dfs.Errorf(dfs.NotFound, "decommission", "w9", "no worker has this id or address")
 	if code, _, errs := forebay(t, environ, "worker", "decommission", "w9"); code != exitNotFound ||
 		!strings.Contains(errs, "w9") {
@@ -76,6 +78,7 @@ func TestDecommissionAtOneAddress(t *testing.T) {
 		both(&pb.DecommissioningWorker{}), both(&pb.DecommissioningWorker{Files: 2}),
 		both(&pb.DecommissioningWorker{Ready: true}),
 	}
+
 	if code, out, errs := forebay(t, environ, "worker", "decommission", "--watch", "a:1"); code != exitOK ||
 		out != "new at a:1: decommissioned\n" ||
 		errs != "a:1: 2 files have to be copied\n" {
@@ -120,6 +123,7 @@ func TestWorkers(t *testing.T) {
 	if len(workers) == 0 || workers[0]["state"] != "live" || workers[0]["decommission"] != nil {
 		t.Fatalf("the workers are %v", workers)
 	}
+
 	address := workers[0]["address"].(string)
 	s.play("", "", []step{
 		{line: "--user eve worker decommission " + address, code: exitPermission, errs: "superuser"},
@@ -133,6 +137,7 @@ func TestWorkers(t *testing.T) {
 		{line: "worker ls", has: " live "},
 		{line: "worker leave", code: exitUsage, errs: "leave"},
 	})
+
 	var one struct{ LastHeartbeat time.Time }
 	text, _ := json.Marshal(workers[0])
 	if err := json.Unmarshal(text, &one); err != nil || time.Since(one.LastHeartbeat) > time.Minute {

@@ -41,8 +41,10 @@ func generate(dir, version string) error {
 			return err
 		}
 	}
+
 	root := cli.Commands()
 	root.InitDefaultCompletionCmd()
+
 	return errors.Join(
 		root.GenBashCompletionFileV2(filepath.Join(completions, "forebay.bash"), true),
 		root.GenZshCompletionFile(filepath.Join(completions, "_forebay")),
@@ -59,17 +61,21 @@ func writePages(dir string, cmd *cobra.Command, version string) error {
 			}
 		}
 	}
-	cmd.Long, cmd.DisableAutoGenTag = markdown(cmd.Long), true
+
+	cmd.Long = markdown(cmd.Long)
+	cmd.DisableAutoGenTag = true
 	var roff, page bytes.Buffer
 	header := &doc.GenManHeader{Section: "1", Source: "Forebay " + version, Manual: "Forebay Manual"}
 	if err := doc.GenMan(cmd, header, &roff); err != nil {
 		return err
 	}
+
 	w := gzip.NewWriter(&page)
 	_, err := w.Write(flagDescription.ReplaceAll(roff.Bytes(), []byte(".RS 4\n$1\n.RE")))
 	if err := errors.Join(err, w.Close()); err != nil {
 		return err
 	}
+
 	name := strings.ReplaceAll(cmd.CommandPath(), " ", "-") + ".1.gz"
 	return os.WriteFile(filepath.Join(dir, name), page.Bytes(), 0o644)
 }

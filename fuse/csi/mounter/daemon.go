@@ -62,43 +62,53 @@ func (m *Mounter) startDaemon(v Volume) (*daemon, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	staging, err := m.store.acquireStagingDir(v.ID)
 	if err != nil {
 		return nil, err
 	}
+
 	output, input, err := os.Pipe()
 	if err != nil {
 		m.store.releaseStagingDir(staging)
 		return nil, err
 	}
+
 	cmd := exec.Command(m.cfg.Command[0], slices.Concat(m.cfg.Command[1:], flags,
 		[]string{"--allow-other", "--root=" + string(v.Directory), "--staging-dir=" + staging, "--", v.Point})...)
-	cmd.Env, cmd.SysProcAttr = slices.Concat(m.cfg.Environ, environ), daemonAttributes()
+	cmd.Env = slices.Concat(m.cfg.Environ, environ)
+	cmd.SysProcAttr = daemonAttributes()
 	cmd.Stdout, cmd.Stderr = input, input
 	d, started := &daemon{mounted: make(chan struct{}), exited: make(chan struct{})}, make(chan error, 1)
 	logged := make(chan struct{})
 	m.daemons.Go(func() {
 		runtime.LockOSThread() // Pdeathsig fires when the thread that started the child exits.
 		defer runtime.UnlockOSThread()
+
 		err := cmd.Start()
 		_ = input.Close()
-		if started <- err; err == nil {
+		started <- err
+		if err == nil {
 			_ = cmd.Wait() // The process has printed its error.
 		}
+
 		// If only the supervisor was killed, its child still serves the bind mounts. That child
 		// holds the pipe open, and needs the staging directory.
 		<-logged
 		m.store.releaseStagingDir(staging)
 		close(d.exited)
 	})
+
 	go func() {
 		defer close(logged)
 		defer output.Close()
 		m.logOutput(v, d, output)
 	}()
+
 	if err := <-started; err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "mount volume", v.ID, "start the FUSE daemon: %v", err)
 	}
+
 	select {
 	case <-d.mounted:
 		return d, nil

@@ -96,28 +96,35 @@ func (v *volume) set(s Status) {
 // Run runs a mounter. Exiting would break every open file, so after ctx ends it refuses new volumes
 // but keeps serving until the last one has been unmounted.
 func Run(ctx context.Context, cfg Config) (err error) {
-	if cfg.KubeletDir, err = filepath.EvalSymlinks(cfg.KubeletDir); err != nil || !filepath.IsAbs(cfg.KubeletDir) {
+	cfg.KubeletDir, err = filepath.EvalSymlinks(cfg.KubeletDir)
+	if err != nil || !filepath.IsAbs(cfg.KubeletDir) {
 		return dfs.Errorf(dfs.InvalidArgument, "start the mounter", "",
 			"set --kubelet-dir to the absolute path of the kubelet's directory: %v", cmp.Or(err, os.ErrInvalid))
 	}
+
 	m := &Mounter{cfg: cfg, volumes: make(map[string]*volume)}
-	if m.store, err = openStore(cfg.StateDir, cfg.Log); err != nil {
+	m.store, err = openStore(cfg.StateDir, cfg.Log)
+	if err != nil {
 		return err
 	}
 	defer m.store.close()
+
 	if err := m.load(); err != nil {
 		return err
 	}
+
 	l, err := Listen(cfg.Socket)
 	if err != nil {
 		return err
 	}
+
 	cfg.Log.Info("mounter is up", "socket", cfg.Socket, "volumes", len(m.volumes))
 	server := &http.Server{Handler: m.handler(), ReadHeaderTimeout: 10 * time.Second}
 	failed := make(chan error, 1)
 	go func() { failed <- server.Serve(l) }()
 	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()
+
 	for stop := ctx.Done(); stop != nil || len(m.all()) > 0; {
 		m.check()
 		select {
@@ -131,6 +138,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 			m.mu.Unlock()
 		}
 	}
+
 	err = server.Shutdown(context.WithoutCancel(ctx))
 	m.daemons.Wait()
 	return err
@@ -143,10 +151,12 @@ func (m *Mounter) load() error {
 	if err != nil {
 		return err
 	}
+
 	table, err := readMounts()
 	if err != nil {
 		return err
 	}
+
 	for _, s := range records {
 		s.Targets = slices.DeleteFunc(s.Targets, func(t Target) bool { return len(table[t.Path]) == 0 })
 		if len(s.Targets) > 0 || len(table[s.Point]) > 0 {
@@ -182,11 +192,13 @@ func (m *Mounter) acquire(ctx context.Context, id string) (*volume, error) {
 			return v, nil
 		}
 		m.mu.Unlock()
+
 		select {
 		case v.turn <- struct{}{}:
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
+
 		if v.status.Point != "" {
 			return v, nil
 		}
@@ -219,6 +231,7 @@ func (m *Mounter) resolve(path string) (string, error) {
 			return resolved, nil
 		}
 	}
+
 	return "", dfs.Errorf(dfs.InvalidArgument, "check mount point", path, "want a clean path below %s that is "+
 		"not a symbolic link: if the kubelet uses another directory, set --kubelet-dir", m.cfg.KubeletDir)
 }
@@ -231,8 +244,10 @@ func (m *Mounter) admit(id string, options []string) error {
 			return err
 		}
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	switch {
 	case m.stopping:
 		return dfs.Errorf(dfs.Unavailable, "mount volume", id, "the mounter is stopping: wait for its replacement")
@@ -245,17 +260,20 @@ func (m *Mounter) admit(id string, options []string) error {
 
 // mount implements Client.Mount and, if target is not nil, Client.Bind.
 func (m *Mounter) mount(ctx context.Context, want Volume, target *Target) (err error) {
-	if want.Point, err = m.resolve(want.Point); err == nil && target != nil {
+	want.Point, err = m.resolve(want.Point)
+	if err == nil && target != nil {
 		target.Path, err = m.resolve(target.Path)
 	}
 	if err != nil {
 		return err
 	}
+
 	v, err := m.acquire(ctx, want.ID)
 	if err != nil {
 		return err
 	}
 	defer m.release(v)
+
 	s := v.status
 	if s.Point == "" {
 		s.Volume, err = want, cmp.Or(m.admit(want.ID, want.Options), m.checkUnclaimed(v, want.Point))
@@ -264,8 +282,10 @@ func (m *Mounter) mount(ctx context.Context, want Volume, target *Target) (err e
 			"stop the pods on this node that use it, or give each PersistentVolume its own handle",
 			s.Directory, s.Options)
 	}
+
 	if err == nil && target != nil && !slices.Contains(s.Targets, *target) {
-		s.Targets, err = append(slices.Clip(s.Targets), *target), m.checkUnclaimed(nil, target.Path)
+		s.Targets = append(slices.Clip(s.Targets), *target)
+		err = m.checkUnclaimed(nil, target.Path)
 	}
 	if err != nil {
 		return err
@@ -273,6 +293,7 @@ func (m *Mounter) mount(ctx context.Context, want Volume, target *Target) (err e
 	if err := m.ensureDaemon(ctx, v, want); err != nil {
 		return err
 	}
+
 	// Record a target before binding it, so that the next mounter knows of every bind mount.
 	err = m.store.save(s)
 	if err == nil || v.status.Point == "" {
@@ -306,46 +327,56 @@ func (s Status) uses(path string) bool {
 // ensureDaemon starts a FUSE daemon for v unless one serves its mount point.
 func (m *Mounter) ensureDaemon(ctx context.Context, v *volume, want Volume) error {
 	table, err := readMounts()
-	if err != nil || v.daemon.running() && table.device(want.Point) != "" {
+	if err != nil || (v.daemon.running() && table.device(want.Point) != "") {
 		return err
 	}
+
 	if v.daemon.running() && !v.daemon.wait(ctx, checkInterval) {
 		// Either the supervisor is recreating the mount, or another program has unmounted it and
 		// the daemon still serves the bind mounts. It then exits when they are gone.
-		if table, err = readMounts(); err != nil || table.device(want.Point) != "" {
+		table, err = readMounts()
+		if err != nil || table.device(want.Point) != "" {
 			return err
 		}
 	}
+
 	if err := unmountAll(want.Point, true); err != nil {
 		return err
 	}
+
 	v.daemon, err = m.startDaemon(want)
 	return err
 }
 
 // unbind implements Client.Unbind. It also works for a target that has no record.
 func (m *Mounter) unbind(ctx context.Context, id, path string) (err error) {
-	if path, err = m.resolve(path); err != nil {
+	path, err = m.resolve(path)
+	if err != nil {
 		return err
 	}
+
 	v, err := m.acquire(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer m.release(v)
+
 	if err := m.checkUnclaimed(v, path); err != nil {
 		return err
 	}
 	if err := unmountAll(path, false); err != nil {
 		return err
 	}
+
 	if s := v.status; s.uses(path) {
 		s.Targets = slices.DeleteFunc(slices.Clone(s.Targets), func(t Target) bool { return t.Path == path })
-		if v.set(s); m.store.save(s) != nil {
+		v.set(s)
+		if m.store.save(s) != nil {
 			// A full disk must not keep pods from being deleted, and load ignores this target.
 			m.cfg.Log.Warn("cannot update the record of a volume", "volume", id)
 		}
 	}
+
 	if err := syscall.Rmdir(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return dfs.Errorf(dfs.Conflict, "remove mount point", path,
 			"%v: move away any files that were written there while the volume was not mounted", err)
@@ -355,32 +386,39 @@ func (m *Mounter) unbind(ctx context.Context, id, path string) (err error) {
 
 // unmount implements Client.Unmount. It also works for a volume that has no record.
 func (m *Mounter) unmount(ctx context.Context, id, point string) (err error) {
-	if point, err = m.resolve(point); err != nil {
+	point, err = m.resolve(point)
+	if err != nil {
 		return err
 	}
+
 	v, err := m.acquire(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer m.release(v)
+
 	if v.status.Point != point {
 		if err := m.checkUnclaimed(nil, point); err != nil {
 			return err
 		}
 		return unmountAll(point, false)
 	}
+
 	table, err := readMounts()
 	if err != nil {
 		return err
 	}
+
 	for _, t := range v.status.Targets {
 		if len(table[t.Path]) > 0 {
 			return dfs.Errorf(dfs.Conflict, "unmount volume", id, "it is still bound at %s: unpublish it first", t.Path)
 		}
 	}
+
 	if err := unmountAll(point, false); err != nil {
 		return err
 	}
+
 	v.set(Status{Volume: Volume{ID: id}})
 	if !v.daemon.wait(ctx, exitTimeout) {
 		// Do not fail. Another container may have a copy of the mount, which the kernel releases
@@ -398,9 +436,11 @@ func (m *Mounter) usage(ctx context.Context, id, path string) (Usage, error) {
 		s = v.snapshot()
 	}
 	m.mu.Unlock()
+
 	if resolved, err := m.resolve(path); err != nil || !s.uses(resolved) {
 		return Usage{}, dfs.Errorf(dfs.NotFound, "get the usage of volume", id, "it is not mounted at %s", path)
 	}
+
 	select {
 	case r := <-m.statfs.DoChan(id, func() (any, error) { return statfs(s.Point) }):
 		return r.Val.(Usage), r.Err
@@ -416,17 +456,20 @@ func (m *Mounter) check() {
 	if len(volumes) == 0 {
 		return
 	}
+
 	table, err := readMounts()
 	if err != nil {
 		m.cfg.Log.Warn("cannot check the volumes", "error", err)
 		return
 	}
+
 	for _, v := range volumes {
 		select {
 		case v.turn <- struct{}{}:
 		default:
 			continue
 		}
+
 		s, device := v.status, table.device(v.status.Point)
 		intact := v.daemon.running() && device != "" && s.Problem == "" &&
 			!slices.ContainsFunc(s.Targets, func(t Target) bool { return table.isStale(t.Path, device) })
@@ -448,6 +491,7 @@ func (m *Mounter) repair(v *volume) {
 	if err == nil {
 		table, err = readMounts()
 	}
+
 	for _, t := range s.Targets {
 		if table.isStale(t.Path, table.device(s.Point)) {
 			m.cfg.Log.Warn("replacing a stale mount; applications must reopen their files", "volume", s.ID,
@@ -455,8 +499,11 @@ func (m *Mounter) repair(v *volume) {
 			err = errors.Join(err, m.ensureBound(s.Point, t))
 		}
 	}
-	if s.Problem = ""; err != nil {
-		s.Problem, v.retry = err.Error(), time.Now().Add(retryInterval)
+
+	s.Problem = ""
+	if err != nil {
+		s.Problem = err.Error()
+		v.retry = time.Now().Add(retryInterval)
 		m.cfg.Log.Warn("cannot restore the mounts of a volume", "volume", s.ID, "error", err)
 	}
 	v.set(s)

@@ -31,6 +31,7 @@ func readMounts() (mountTable, error) {
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "read the mount table", "", "%v", err)
 	}
+
 	table := make(mountTable)
 	for _, info := range all {
 		entry := mountEntry{id: info.ID, parent: info.Parent, noExec: strings.Contains(info.Options, "noexec")}
@@ -56,6 +57,7 @@ func (m *Mounter) ensureBound(point string, t Target) error {
 		return err
 	}
 	defer func() { _ = syscall.Rmdir(temp) }() // The next mounter retries.
+
 	fail := func(err error) error {
 		return dfs.Errorf(dfs.Unavailable, "bind the volume to", t.Path, "%v: see the mounter's log", err)
 	}
@@ -63,13 +65,16 @@ func (m *Mounter) ensureBound(point string, t Target) error {
 		return fail(err)
 	}
 	defer func() { _ = unix.Unmount(temp, unix.MNT_DETACH) }()
+
 	if err := unix.Mount("", temp, "", unix.MS_PRIVATE, ""); err != nil {
 		return fail(err)
 	}
+
 	table, err := readMounts()
 	if err != nil {
 		return err
 	}
+
 	switch device := table.device(temp); {
 	case device == "":
 		return fail(errors.New("its FUSE mount has disappeared"))
@@ -82,6 +87,7 @@ func (m *Mounter) ensureBound(point string, t Target) error {
 			return err
 		}
 	}
+
 	if t.ReadOnly {
 		// A remount sets all flags, so repeat those of the FUSE mount.
 		flags := uintptr(unix.MS_REMOUNT | unix.MS_BIND | unix.MS_RDONLY | unix.MS_NOSUID | unix.MS_NODEV)
@@ -92,6 +98,7 @@ func (m *Mounter) ensureBound(point string, t Target) error {
 			return fail(err)
 		}
 	}
+
 	if err := unix.Mount(temp, t.Path, "", unix.MS_BIND, ""); err != nil {
 		return fail(err)
 	}
@@ -113,6 +120,7 @@ func unmountAll(path string, detach bool) error {
 		if table.device(path) == "" {
 			return errForeignMount(path)
 		}
+
 		err = unix.Unmount(path, unix.UMOUNT_NOFOLLOW)
 		if errors.Is(err, unix.EBUSY) && (detach || mountpoint.IsStale(path)) {
 			err = unix.Unmount(path, unix.UMOUNT_NOFOLLOW|unix.MNT_DETACH)
@@ -135,6 +143,7 @@ func statfs(point string) (Usage, error) {
 	if err != nil {
 		return Usage{}, dfs.Errorf(dfs.Unavailable, "get the usage of", point, "%v: see the mounter's log", err)
 	}
+
 	block := int64(s.Frsize)
 	return Usage{
 		Bytes:  Amount{int64(s.Blocks) * block, int64(s.Blocks-s.Bfree) * block, int64(s.Bavail) * block},

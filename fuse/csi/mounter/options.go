@@ -69,7 +69,7 @@ func translate(list []string) (flags, environ []string, err error) {
 		case !known:
 			return nil, nil, dfs.Errorf(dfs.InvalidArgument, "read mount option", name,
 				"a volume may have only these options: %s", strings.Join(slices.Sorted(maps.Keys(options)), ", "))
-		case hasValue != (o.valid != nil) || hasValue && !o.valid(value):
+		case hasValue != (o.valid != nil) || (hasValue && !o.valid(value)):
 			return nil, nil, dfs.Errorf(dfs.InvalidArgument, "read mount option", name,
 				"invalid value %q: see 'forebay csi mounter --help'", value)
 		case o.flag != "":

@@ -90,6 +90,7 @@ func Listen(path string) (net.Listener, error) {
 			_ = os.Remove(path) // If this fails, so does net.Listen.
 		}
 	}
+
 	umask := syscall.Umask(0o077)
 	l, err := net.Listen("unix", path)
 	syscall.Umask(umask)
@@ -111,6 +112,7 @@ func (m *Mounter) handler() http.Handler {
 			if err == nil {
 				err = do(r.Context(), in, &out)
 			}
+
 			if e, ok := errors.AsType[*dfs.Error](err); ok {
 				out.Error = &failure{e.Kind, e.Op, e.Path, dfs.DetailOf(e)}
 			} else if err != nil {
@@ -119,6 +121,7 @@ func (m *Mounter) handler() http.Handler {
 			_ = json.NewEncoder(w).Encode(out) // If the caller has gone, it will retry.
 		})
 	}
+
 	handle("mount", func(ctx context.Context, r request, _ *response) error { return m.mount(ctx, r.Volume, nil) })
 	handle("bind", func(ctx context.Context, r request, _ *response) error { return m.mount(ctx, r.Volume, &r.Target) })
 	handle("unbind", func(ctx context.Context, r request, _ *response) error {
@@ -131,6 +134,7 @@ func (m *Mounter) handler() http.Handler {
 		out.Usage, err = m.usage(ctx, r.Volume.ID, r.Target.Path)
 		return err
 	})
+
 	handle("list", func(_ context.Context, _ request, out *response) error {
 		for _, v := range m.all() {
 			if s := v.snapshot(); s.Point != "" {
@@ -203,15 +207,18 @@ func (c *Client) call(ctx context.Context, method string, in request) (out respo
 	if err != nil {
 		return out, err
 	}
+
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://mounter/v1/"+method, bytes.NewReader(body))
 	if err != nil {
 		return out, err
 	}
+
 	reply, err := c.http.Do(r)
 	if err == nil {
 		defer reply.Body.Close()
 		err = json.NewDecoder(io.LimitReader(reply.Body, maxMessageBytes)).Decode(&out)
 	}
+
 	switch e := out.Error; {
 	case err != nil && ctx.Err() != nil:
 		return out, dfs.Wrap(ctx.Err(), method+" volume", in.Volume.ID)

@@ -40,6 +40,7 @@ func openStore(dir string, log *slog.Logger) (s *store, err error) {
 			err = trust.MakeDir(filepath.Join(dir, name), 0o700)
 		}
 	}
+
 	s = &store{log: log, daemons: make(map[string]int)}
 	if err == nil {
 		s.dir, err = filepath.Abs(dir)
@@ -54,14 +55,17 @@ func openStore(dir string, log *slog.Logger) (s *store, err error) {
 		return nil, dfs.Errorf(dfs.Unavailable, "start the mounter", dir,
 			"%v: set --state-dir to a writable directory", err)
 	}
+
 	if err := syscall.Flock(int(s.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		s.close()
 		return nil, dfs.Errorf(dfs.Unavailable, "start the mounter", dir,
 			"cannot lock the state directory (%v): stop the other mounter", err)
 	}
+
 	for _, path := range s.list("bind") {
 		_ = errors.Join(unmountAll(path, true), syscall.Rmdir(path)) // A leftover does no harm.
 	}
+
 	for _, path := range s.list("staging") {
 		s.cleanStagingDir(path)
 	}
@@ -135,6 +139,7 @@ func (s *store) acquireStagingDir(id string) (string, error) {
 	s.mu.Lock()
 	s.daemons[dir]++
 	s.mu.Unlock()
+
 	err := os.MkdirAll(dir, 0o700)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, volumeFile), []byte(id+"\n"), 0o600)
@@ -151,7 +156,8 @@ func (s *store) acquireStagingDir(id string) (string, error) {
 func (s *store) releaseStagingDir(dir string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.daemons[dir]--; s.daemons[dir] == 0 {
+	s.daemons[dir]--
+	if s.daemons[dir] == 0 {
 		delete(s.daemons, dir)
 		s.cleanStagingDir(dir)
 	}
@@ -169,6 +175,7 @@ func (s *store) cleanStagingDir(dir string) {
 			kept++
 		}
 	}
+
 	if kept > 0 {
 		s.log.Warn("a staging directory holds writes that did not reach the cluster; copy or remove them",
 			"directory", dir, "files", kept)

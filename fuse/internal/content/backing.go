@@ -42,7 +42,8 @@ var releaseBackoff = flow.Backoff{Base: time.Second, Max: time.Minute}
 
 // markIdle schedules the release of the backing file. It is called when the last handle is closed.
 func (b *backing) markIdle() {
-	b.attempts, b.releaseAt = 0, time.Now().Add(idleReleaseDelay)
+	b.attempts = 0
+	b.releaseAt = time.Now().Add(idleReleaseDelay)
 	if b.Mappable {
 		b.releaseAt = time.Now().Add(mappedReleaseDelay)
 	}
@@ -64,6 +65,7 @@ func openPassthrough(f *File, s *dfs.FileStatus, flags uint32, out *fuse.OpenOut
 	if f.backingState == NoBacking {
 		return false, nil
 	}
+
 	f.pages.version = dfs.FileVersion{}
 	// Passthrough reads bypass the daemon, so assume that the application reads this version.
 	f.served.Store(true)
@@ -76,6 +78,7 @@ func openPassthrough(f *File, s *dfs.FileStatus, flags uint32, out *fuse.OpenOut
 	if _, err := f.updateBacking(s); err != nil {
 		return false, err
 	}
+
 	// Only O_RDWR allows a writable mapping. The daemon does not see writes through a mapping, so
 	// it must take the backing file over from the worker now. For O_WRONLY that can wait until the
 	// first write, which is cheaper if the file is truncated first.
@@ -90,11 +93,13 @@ func openPassthrough(f *File, s *dfs.FileStatus, flags uint32, out *fuse.OpenOut
 			return false, err
 		}
 	}
+
 	if writes {
 		// With this flag, read(2) and write(2) go to the daemon, and only mmap uses the backing
 		// file.
 		out.OpenFlags |= fuse.FOPEN_DIRECT_IO
 	}
+
 	f.handles++
 	out.OpenFlags |= fuse.FOPEN_PASSTHROUGH
 	out.BackingID = f.backing.ID
@@ -139,7 +144,7 @@ func (f *File) IsSuperseded(s *dfs.FileStatus) bool {
 // and CheckSuperseded returns nil. Threads outside the mount's PID namespace all have PID 0 and
 // cannot be distinguished, so they always get Stale.
 func (f *File) CheckSuperseded(pid uint32) error {
-	if !f.node.Superseded.Load() || pid != 0 && f.retryPID.CompareAndSwap(pid, 0) {
+	if !f.node.Superseded.Load() || (pid != 0 && f.retryPID.CompareAndSwap(pid, 0)) {
 		return nil
 	}
 	f.retryPID.Store(pid)
@@ -170,9 +175,11 @@ func overwriteBacking(f *File, s *dfs.FileStatus) error {
 		return err
 	}
 	defer dir.Adjust(-s.Length)
+
 	if err := dir.Resize(f.status.Length, s.Length); err != nil {
 		return err
 	}
+
 	fetched, err := dir.Create()
 	if err == nil {
 		defer dir.Discard(fetched)
@@ -185,6 +192,7 @@ func overwriteBacking(f *File, s *dfs.FileStatus) error {
 		dir.Adjust(f.status.Length - s.Length)
 		return err
 	}
+
 	f.status = new(*s)
 	err = copyIntoBacking(f, merge.Image{File: fetched, Length: s.Length}, 0)
 	if err == nil {
@@ -205,10 +213,12 @@ func mergeIntoBacking(f *File, s *dfs.FileStatus, merged merge.Image, remaining 
 		// writing to it through a mapping.
 		from = f.changes.FixedLength(f.status.Length)
 	}
+
 	if err := copyIntoBacking(f, merged, from); err != nil {
 		f.quarantine()
 		return stagingError(err)
 	}
+
 	f.env.Staging.Adjust(merged.Length - f.status.Length)
 	f.changes = remaining
 	f.rebase(s, merged.Length)
@@ -244,21 +254,26 @@ func (f *File) detectMappedWrites() error {
 	if !f.backingState.isCopy() || !f.backing.Mappable {
 		return nil
 	}
+
 	now, err := f.backing.Fingerprint(f.status.Length)
 	if err == nil {
 		// Sync makes the pages clean, so that the next write through a mapping updates the mtime
 		// again.
 		err = stagingError(f.copy.Sync())
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if now != f.backing.Baseline {
-		if f.trackChanges(); !f.state.unflushed() {
+		f.trackChanges()
+		if !f.state.unflushed() {
 			f.markModified(f.status.Length)
 		}
 		f.changes.Untracked = true
 	}
+
 	f.backing.Baseline = now
 	return nil
 }
@@ -315,9 +330,11 @@ func (b *BackedFiles) remove(f *File) {
 		f.env.Staging.Adjust(-f.status.Length)
 		f.clearCopy()
 	}
+
 	f.env.Passthrough.Release(f.backing.File)
 	f.backing = nil
 	f.backingState.set(NoBacking)
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.files, f)
@@ -329,15 +346,18 @@ func (b *BackedFiles) releaseIfUnused(f *File) bool {
 	if f.state.unflushed() {
 		return false
 	}
+
 	inUse := f.backing.InUse()
 	if inUse && !f.backingState.isCopy() {
 		// The process that has the file open may be the worker, so ask the worker to close it.
 		f.env.Passthrough.CloseOnWorker(f.backing.File, f.status)
 		inUse = f.backing.InUse()
 	}
+
 	if inUse || f.detectMappedWrites() != nil || f.state.unflushed() {
 		return false
 	}
+
 	b.remove(f)
 	return true
 }
@@ -350,6 +370,7 @@ func (b *BackedFiles) ReleaseIfIdle(f *File, now time.Time) {
 	f.mu.RLock()
 	due := idle() && !now.Before(f.backing.releaseAt)
 	f.mu.RUnlock()
+
 	if !due {
 		return
 	}
@@ -357,8 +378,10 @@ func (b *BackedFiles) ReleaseIfIdle(f *File, now time.Time) {
 		f.env.Log.Warn("cannot flush writes made through a mapping; will retry",
 			"file", f.env.nameOf(f.node), "error", err)
 	}
+
 	f.lock()
 	defer f.unlock()
+
 	if idle() && !b.releaseIfUnused(f) {
 		f.backing.attempts++
 		f.backing.releaseAt = now.Add(releaseBackoff.Delay(f.env.Host, f.backing.attempts))

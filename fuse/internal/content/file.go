@@ -115,11 +115,14 @@ func (f *File) whileUploading(wait func()) {
 func (f *File) openDuringUpload(h *Handle, s *dfs.FileStatus) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if !f.uploading || f.backingState != NoBacking || f.isNewer(s) {
 		return false
 	}
+
 	f.handles++
-	if h.droppedPagesFor = f.status.File(); h.writable {
+	h.droppedPagesFor = f.status.File()
+	if h.writable {
 		f.writers++
 	}
 	return true
@@ -137,13 +140,16 @@ func (f *File) Open(s *dfs.FileStatus, flags uint32, out *fuse.OpenOut) (*Handle
 	if f.openDuringUpload(h, s) {
 		return h, nil
 	}
+
 	f.collectMappedPages(s)
 	f.lock()
 	defer f.unlock()
+
 	direct, err := openPassthrough(f, s, flags, out)
 	if err != nil {
 		return nil, err
 	}
+
 	if !direct {
 		f.acquire(s)
 		f.mergeEarly(s)
@@ -155,11 +161,13 @@ func (f *File) Open(s *dfs.FileStatus, flags uint32, out *fuse.OpenOut) (*Handle
 			h.droppedPagesFor = version
 		}
 	}
+
 	if direct || out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0 {
 		// Report the access here, because the kernel will serve the reads without contacting a
 		// worker.
 		fuseclient.For(f.env.Client).NoteAccess(s)
 	}
+
 	if h.writable {
 		f.writers++
 	}
@@ -176,6 +184,7 @@ func (f *File) acquire(s *dfs.FileStatus) {
 	if f.state.hasCopy() && f.status.ID == s.ID {
 		f.status = withAttributes(f.status, s)
 	}
+
 	if f.backingState != NoBacking {
 		// A file with a backing file cannot switch versions here. See updateBacking.
 		if f.state == Remote && f.status.File() == s.File() {
@@ -183,6 +192,7 @@ func (f *File) acquire(s *dfs.FileStatus) {
 		}
 		return
 	}
+
 	if f.status != nil && s.Version < f.status.Version { // s was fetched before this mount's last flush
 		s = f.status
 	}
@@ -194,6 +204,7 @@ func (f *File) acquire(s *dfs.FileStatus) {
 		f.env.discard(merge.Image{File: f.copy, Length: f.status.Length})
 		f.clearCopy()
 	}
+
 	if f.state == Remote {
 		if f.status != nil && f.status.File() != s.File() {
 			f.closeReader()
@@ -212,23 +223,29 @@ func (f *File) acquire(s *dfs.FileStatus) {
 func (f *File) release(writer bool) {
 	f.lock()
 	defer f.unlock()
+
 	if writer {
 		f.writers--
 	}
+
 	if f.writers == 0 {
 		if err := f.flushLocked(); err != nil {
 			f.env.Log.Warn("cannot flush a closed file", "file", f.env.nameOf(f.node), "error", err)
 		}
 	}
-	if f.handles--; f.handles > 0 {
+
+	f.handles--
+	if f.handles > 0 {
 		return
 	}
+
 	f.closeReader()
 	f.env.discard(f.pages.superseded)
 	f.pages.superseded, f.movedTo = merge.Image{}, ""
 	if f.backing != nil {
 		f.backing.markIdle()
 	}
+
 	switch {
 	case f.state.unflushed():
 		f.preserveUnflushed(f.env.nameOf(f.node))
@@ -268,8 +285,12 @@ func (f *File) isNewer(s *dfs.FileStatus) bool {
 // and ctime of s.
 func withAttributes(own, s *dfs.FileStatus) *dfs.FileStatus {
 	both := *own
-	both.Mode, both.Owner, both.Group = s.Mode, s.Owner, s.Group
-	both.Xattr, both.Links, both.ChangeTime = s.Xattr, s.Links, s.ChangeTime
+	both.Mode = s.Mode
+	both.Owner = s.Owner
+	both.Group = s.Group
+	both.Xattr = s.Xattr
+	both.Links = s.Links
+	both.ChangeTime = s.ChangeTime
 	return &both
 }
 
@@ -292,6 +313,7 @@ func (f *File) Overlay(s *dfs.FileStatus) *dfs.FileStatus {
 	f.followAppends(s)
 	f.mu.RLock()
 	defer f.mu.RUnlock()
+
 	switch {
 	case f.state == Fenced:
 		return s
@@ -348,7 +370,9 @@ func (f *File) DeferModTime(t time.Time) bool {
 		return false
 	}
 	f.status = new(*f.status)
-	f.status.ModTime, f.changes.Written, f.changes.ModTimeSet = t, time.Now(), true
+	f.status.ModTime = t
+	f.changes.Written = time.Now()
+	f.changes.ModTimeSet = true
 	return true
 }
 
@@ -356,13 +380,16 @@ func (f *File) DeferModTime(t time.Time) bool {
 func (f *File) SetAttributes(a client.Attributes) {
 	f.lock()
 	defer f.unlock()
+
 	if f.status == nil {
 		return
 	}
+
 	f.status = new(*f.status)
 	assign(&f.status.Mode, a.Mode)
 	assign(&f.status.Owner, a.Owner)
 	assign(&f.status.Group, a.Group)
+
 	if f.state.unflushed() {
 		// A flush keeps the cluster's mtime if that has changed and the cluster's ctime is later
 		// than f.changes.Written. It assumes then that another client has called utimes. This

@@ -52,10 +52,13 @@ func (f *File) flushLocked() error {
 	if err := f.detectMappedWrites(); err != nil {
 		return err
 	}
+
 	ctx := context.Background()
 	streamed, release := f.takeStream(ctx)
 	defer release()
-	if f.run = (writeRun{}); streamed != nil {
+
+	f.run = writeRun{}
+	if streamed != nil {
 		defer streamed.Abort()
 	}
 	if !f.state.unflushed() {
@@ -64,6 +67,7 @@ func (f *File) flushLocked() error {
 	if err := f.checkFlushable(); err != nil {
 		return err
 	}
+
 	fl := &flush{file: f, env: f.env, takeoverDelay: takeoverDelay}
 	if streamed != nil {
 		// After an error, start again, unless the changes must not be flushed any more.
@@ -98,6 +102,7 @@ func (fl *flush) run(ctx context.Context) error {
 		// probably that upload, so preempt it without waiting.
 		fl.takeoverDelay = 0
 	}
+
 	for round := 1; ; round++ {
 		w, path, err := fl.begin(ctx)
 		if err != nil {
@@ -107,6 +112,7 @@ func (fl *flush) run(ctx context.Context) error {
 			f.state.set(Clean)
 			return nil
 		}
+
 		start := time.Now()
 		u := &upload{Writer: w, env: fl.env, path: path, transferAll: fl.transferAll}
 		err = fl.finish(ctx, u)
@@ -114,19 +120,23 @@ func (fl *flush) run(ctx context.Context) error {
 			return dfs.Errorf(dfs.Stale, "write", string(path),
 				"the changes conflict with another client's, and were preserved in the staging directory")
 		}
+
 		switch kind := dfs.KindOf(err); {
 		case err == nil || round == maxFlushRounds:
 			return err
 		case kind == dfs.AlreadyExists && round <= 2:
 			// The file is new, and something else took its path in the under store. The next round
 			// finds that as a newer version, which must not be overwritten.
-			fl.responded, fl.concurrent, f.changes.Rewritten = true, false, true
+			fl.responded = true
+			fl.concurrent = false
+			f.changes.Rewritten = true
 		case u.copied && (kind == dfs.UnderStore || kind == dfs.PermissionDenied || kind == dfs.UnsupportedFeature):
 			fl.transferAll = true // The under store could not copy the unchanged ranges.
 		case kind == dfs.Conflict && round == 1: // The file was renamed during the upload.
 		case kind != dfs.Stale && kind != dfs.NotFound:
 			return err
 		}
+
 		// Another client may have preempted the upload. Before preempting in turn, wait longer than
 		// an upload takes, or two mounts could preempt each other forever.
 		fl.takeoverDelay = takeoverDelay + 2*time.Since(start)
@@ -145,16 +155,20 @@ func (fl *flush) begin(ctx context.Context) (*client.Writer, dfs.Path, error) {
 		if dfs.IsKind(err, dfs.NotFound) {
 			return nil, "", nil
 		}
+
 		path := known
 		if f.movedTo != "" {
 			path, err = f.movedTo, nil
 		}
+
 		if err == nil {
 			var w *client.Writer
-			if w, err = fl.create(ctx, path, time.Now().Before(deadline)); err == nil {
+			w, err = fl.create(ctx, path, time.Now().Before(deadline))
+			if err == nil {
 				return w, path, nil
 			}
 		}
+
 		switch {
 		case dfs.IsKind(err, dfs.Incomplete):
 			waits++
@@ -163,13 +177,14 @@ func (fl *flush) begin(ctx context.Context) (*client.Writer, dfs.Path, error) {
 			return nil, path, err
 		case !fl.behind:
 			fl.responded, fl.behind = true, true
-		case inodes.SettledPath(f.node) != known || known != "" && f.movedTo == "" && inodes.TryNextLink(f.node):
+		case inodes.SettledPath(f.node) != known || (known != "" && f.movedTo == "" && inodes.TryNextLink(f.node)):
 			// Retry with the path from the inode table. Either this mount was renaming or removing
 			// the file, or the file has another hard link to try.
 			f.movedTo = ""
 		default:
 			searches++
-			if f.movedTo, err = fl.search(ctx); err != nil {
+			f.movedTo, err = fl.search(ctx)
+			if err != nil {
 				return nil, path, err
 			}
 			if f.movedTo == "" || searches > maxFlushRounds {
@@ -187,13 +202,16 @@ func (fl *flush) create(ctx context.Context, path dfs.Path, wait bool) (w *clien
 	if fl.behind {
 		base.Version = 0 // any version of this inode
 	}
+
 	o := []client.CreateOption{client.WithIfVersion(base)}
 	if wait {
 		o = append(o, client.WithoutTakeover())
 	}
+
 	fl.file.whileUploading(func() { w, err = fl.env.Client.Create(ctx, string(path), o...) })
 	if !fl.responded {
-		fl.responded, fl.concurrent = true, !dfs.IsKind(err, dfs.Stale)
+		fl.responded = true
+		fl.concurrent = !dfs.IsKind(err, dfs.Stale)
 	}
 	return w, err
 }
@@ -206,31 +224,40 @@ func (fl *flush) finish(ctx context.Context, w *upload) (err error) {
 			return w.CloseWithError(err)
 		}
 	}
+
 	earlier := f.changes.Attempt
 	f.changes.Attempt = merge.Attempt{Version: w.Status().Version, Length: f.status.Length}
 	w.SetBuffered(f.status.ModTime, f.changes.BaseModTime, f.changes.Written)
 	l, length, mark := f.layout(), f.status.Length, f.extensionMark(w.Status().Version)
 	w.SetContentXattrs(mark)
+
 	// This also saves the attempt, so that a restarted daemon does not append the same bytes again.
-	if f.whileUploading(func() { err = w.send(ctx, l, length) }); err == nil {
+	f.whileUploading(func() { err = w.send(ctx, l, length) })
+	if err == nil {
 		err = f.checkFlushable() // a lock may have been lost during the upload
 	}
+
 	aborted := err != nil
-	if f.whileUploading(func() { err = w.CloseWithError(err) }); err != nil {
+	f.whileUploading(func() { err = w.CloseWithError(err) })
+
+	if err != nil {
 		// A direct write leaves its object in the under store even if the leader refuses it.
 		direct := w.Status().Unpublished && f.changes.BaseLength == 0
-		if aborted || dfs.IsKind(err, dfs.Stale) && !direct || dfs.IsKind(err, dfs.AlreadyExists) {
+		if aborted || (dfs.IsKind(err, dfs.Stale) && !direct) || dfs.IsKind(err, dfs.AlreadyExists) {
 			f.changes.Attempt = earlier
 		}
 		return err
 	}
+
 	f.changes = merge.Changes{}
 	f.state.set(Clean)
 	f.epoch.Add(1)
+
 	// The kernel has applied the same writes to its page cache as to the copy. If that cache held
 	// the base version, it now holds the new one.
 	pagesCurrent := f.pages.version == f.status.File()
-	f.status.Version, f.status.Completed = w.Status().Version, true
+	f.status.Version = w.Status().Version
+	f.status.Completed = true
 	f.status.Xattr = withXattrs(f.status.Xattr, mark)
 	f.closeReader() // The base has changed.
 	if pagesCurrent {
@@ -244,12 +271,13 @@ func (fl *flush) finish(ctx context.Context, w *upload) (err error) {
 func (fl *flush) mergeCurrent(ctx context.Context, path dfs.Path) error {
 	f := fl.file
 	s, err := fl.env.Client.Stat(ctx, string(path))
-	if dfs.IsKind(err, dfs.NotFound) || err == nil && s.ID != f.status.ID {
+	if dfs.IsKind(err, dfs.NotFound) || (err == nil && s.ID != f.status.ID) {
 		return dfs.Errorf(dfs.Stale, "write", string(path), "the file was renamed or removed during the flush")
 	}
 	if err != nil || s.Version == f.status.Version {
 		return err
 	}
+
 	if err = f.merge(s, fl.concurrent); errors.Is(err, merge.ErrConflict) {
 		// If the rejected changes include a truncation, fail all writable handles, because any of
 		// them may have requested it. For "> file", a shell ignores the error from close, and would
@@ -272,29 +300,37 @@ func (fl *flush) mergeCurrent(ctx context.Context, path dfs.Path) error {
 // files. If that fails, as after a failover, it scans the file's former directory, which finds
 // rotated logs.
 func (fl *flush) search(ctx context.Context) (dfs.Path, error) {
-	c, inodes, id := fl.env.Client, fl.env.Inodes, fl.file.status.ID
+	c := fl.env.Client
+	inodes := fl.env.Inodes
+	id := fl.file.status.ID
 	s, err := fuseclient.For(c).StatInode(ctx, id)
 	if err == nil {
 		return s.Path, nil
 	}
+
 	parent, name := inodes.LastName(fl.file.node)
 	dir, _ := inodes.Path(inodes.Get(inode.RootID)) // the root always has a path
 	if dfs.IsKind(err, dfs.NotFound) && parent.ID != inode.RootID {
-		if s, err = fuseclient.For(c).StatInode(ctx, inodes.InodeOf(parent)); err != nil {
+		s, err = fuseclient.For(c).StatInode(ctx, inodes.InodeOf(parent))
+		if err != nil {
 			return "", ignoreNotFound(err)
 		}
 		dir = s.Path
 	}
+
 	if err := ignoreNotFound(err); err != nil {
 		return "", err
 	}
+
 	path := dir.Join(inode.Escape(name))
 	if s, err := c.Stat(ctx, string(path)); err == nil && s.ID == id {
 		return path, nil
 	}
+
 	seen := 0
 	for s, err := range c.List(ctx, string(dir)) {
-		if seen++; err != nil || seen > maxSearchedEntries {
+		seen++
+		if err != nil || seen > maxSearchedEntries {
 			return "", ignoreNotFound(err)
 		}
 		if s.ID == id {
@@ -331,17 +367,20 @@ func (f *File) merge(s *dfs.FileStatus, concurrent bool) error {
 		// the current version s. So the upload never completed.
 		ch.Attempt = merge.Attempt{}
 	}
+
 	remote := f.leavesRemote(s, s.Length) && !ch.ComparesContent() && ch.Spans() < maxGaps-1
 	scratch, err := f.env.copyOf(s, remote)
 	if err != nil {
 		return err
 	}
 	defer func() { f.env.discard(scratch) }()
+
 	ours := merge.Image{File: f.copy, Length: f.status.Length}
 	length, remaining, err := ch.Apply(ours, scratch, concurrent)
 	if err != nil {
 		return err
 	}
+
 	// Skip the limit check: the growth is at most the size of the old copy, which is about to be
 	// freed.
 	dir.Adjust(length - scratch.Length)
@@ -349,22 +388,30 @@ func (f *File) merge(s *dfs.FileStatus, concurrent bool) error {
 	if f.backingState.isCopy() {
 		return mergeIntoBacking(f, s, scratch, remaining)
 	}
-	if ours.Length = f.stagedBytes(); f.pages.superseded.File == nil {
+
+	ours.Length = f.stagedBytes()
+	if f.pages.superseded.File == nil {
 		f.pages.supersededGaps = f.gaps
 	}
+
 	f.gaps = nil
-	f.copy, f.changes, scratch = scratch.File, remaining, merge.Image{}
+	f.copy = scratch.File
+	f.changes = remaining
+	scratch = merge.Image{}
 	if remote {
 		f.gaps = remaining.Gaps(length)
 		dir.Adjust(-f.gaps.Bytes())
 	}
+
 	f.rebase(s, length)
 	f.save()
+
 	if f.pages.superseded.File == nil {
 		f.pages.superseded = ours
 	} else {
 		f.env.discard(ours)
 	}
+
 	f.markPagesStale()
 	return nil
 }
@@ -377,11 +424,13 @@ func (e *Env) copyOf(s *dfs.FileStatus, remote bool) (merge.Image, error) {
 	} else if err := e.Staging.Resize(0, s.Length); err != nil {
 		return merge.Image{}, err
 	}
+
 	file, err := e.emptyCopy(s.Length)
 	if err != nil {
 		e.Staging.Adjust(-s.Length)
 		return merge.Image{}, err
 	}
+
 	image := merge.Image{File: file, Length: s.Length}
 	if !remote {
 		if err := fetch(e.Client, s, file, s.Length); err != nil {
@@ -399,6 +448,7 @@ func (f *File) rebase(s *dfs.FileStatus, length int64) {
 	f.changes.Rebased = true
 	f.status = withAttributes(f.status, s)
 	f.status.Version, f.status.Length = s.Version, length
+
 	if !f.changes.ModTimeSet {
 		// The merged content differs from s, so it needs a new mtime, or applications would miss
 		// the change.
@@ -422,18 +472,25 @@ func (f *File) Publish(c *client.Client, path dfs.Path, o ...client.CreateOption
 	ctx := context.Background()
 	f.lock()
 	defer f.unlock()
+
 	if !f.state.hasCopy() {
 		return dfs.Errorf(dfs.NotFound, "link", string(path), "the file was closed")
 	}
+
 	w, err := c.Create(ctx, string(path),
 		append(o, client.WithMode(f.status.Mode), client.WithModTime(f.status.ModTime))...)
 	if err != nil {
 		return err
 	}
-	u, l, length := &upload{Writer: w, env: f.env}, layout{copy: f.copy, gaps: f.gaps}, f.status.Length
-	if f.whileUploading(func() { err = w.CloseWithError(u.send(ctx, l, length)) }); err != nil {
+
+	u := &upload{Writer: w, env: f.env}
+	l := layout{copy: f.copy, gaps: f.gaps}
+	length := f.status.Length
+	f.whileUploading(func() { err = w.CloseWithError(u.send(ctx, l, length)) })
+	if err != nil {
 		return err
 	}
+
 	created := w.Status()
 	f.status.ID, f.status.Version = created.ID, created.Version
 	f.state.set(Clean)

@@ -54,14 +54,18 @@ func (f *File) followAppends(s *dfs.FileStatus) {
 	follows := func() bool {
 		return f.handles > 0 && f.writers == 0 && f.backingState == NoBacking && f.isExtendedBy(s)
 	}
+
 	f.mu.RLock()
 	needed := follows()
 	f.mu.RUnlock()
+
 	if !needed {
 		return
 	}
+
 	f.lock()
 	defer f.unlock()
+
 	if follows() {
 		served := f.served.Load()
 		f.acquire(s)

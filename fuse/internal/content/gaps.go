@@ -62,7 +62,9 @@ func (f *File) reshape(length int64, gaps sparse.Gaps, change func() error) erro
 	if length > staging.MaxFileBytes {
 		return syscall.EFBIG
 	}
-	before, after := f.stagedBytes(), length-gaps.Bytes()
+
+	before := f.stagedBytes()
+	after := length - gaps.Bytes()
 	if err := f.env.Staging.Resize(before, after); err != nil {
 		return err
 	}
@@ -70,6 +72,7 @@ func (f *File) reshape(length int64, gaps sparse.Gaps, change func() error) erro
 		f.env.Staging.Adjust(before - after)
 		return err
 	}
+
 	f.gaps = gaps
 	return nil
 }
@@ -113,15 +116,20 @@ func (f *File) openReaderLocked() (err error) {
 	if f.reader != nil || !f.needsReader() {
 		return nil
 	}
-	ctx, s, o := context.Background(), f.status, []client.ReadOption{client.WithThisVersion()}
+
+	ctx := context.Background()
+	s := f.status
+	o := []client.ReadOption{client.WithThisVersion()}
 	if f.state == Remote {
 		o = append(o, fuseclient.WithVerifiedSet(f.env.Passthrough.Verification(s)))
 	} else {
 		path, _ := f.env.Inodes.Path(f.node) // It is empty if the file was removed.
-		if s, err = f.env.statBase(ctx, cmp.Or(f.movedTo, path), f.status.File()); err != nil {
+		s, err = f.env.statBase(ctx, cmp.Or(f.movedTo, path), f.status.File())
+		if err != nil {
 			return err
 		}
 	}
+
 	f.reader, err = f.env.Client.OpenStatus(ctx, s, o...)
 	return err
 }
@@ -133,11 +141,13 @@ func (e *Env) statBase(ctx context.Context, path dfs.Path, base dfs.FileVersion)
 	if path != "" {
 		s, err = e.Client.Stat(ctx, string(path))
 	}
-	if path == "" || dfs.IsKind(err, dfs.NotFound) || err == nil && s.File() != base {
+
+	if path == "" || dfs.IsKind(err, dfs.NotFound) || (err == nil && s.File() != base) {
 		return nil, dfs.Errorf(dfs.Stale, "read", string(path), "the file was changed, moved or removed: open it again")
 	} else if err != nil {
 		return nil, err
 	}
+
 	s = new(*s)
 	s.Unreadable = false // The mount could read the file when it made the copy.
 	return s, nil
@@ -149,6 +159,7 @@ func (f *File) readCopy(ctx context.Context, p []byte, offset int64) (int, error
 	if err != nil && !errors.Is(err, io.EOF) {
 		return n, err
 	}
+
 	for _, g := range f.gaps.Within(offset, offset+int64(n)) {
 		if !g.Remote {
 			continue
@@ -191,15 +202,18 @@ func (f *File) spill() (bool, error) {
 		f.stagedBytes() <= f.env.Staging.Limit/minShare {
 		return false, nil
 	}
+
 	flushes := f.epoch.Load()
 	wasDirty := f.state.unflushed()
-	if err := f.flushLocked(); err != nil || wasDirty && f.epoch.Load() == flushes { // The file was removed.
+	if err := f.flushLocked(); err != nil || (wasDirty && f.epoch.Load() == flushes) { // The file was removed.
 		return false, err
 	}
+
 	file, err := f.env.emptyCopy(f.status.Length)
 	if err != nil {
 		return false, err
 	}
+
 	old := merge.Image{File: f.copy, Length: f.stagedBytes()}
 	f.copy, f.gaps = file, sparse.Gaps{{End: f.status.Length, Remote: true}}
 	f.save()

@@ -81,6 +81,7 @@ func (h *Handle) Read(p []byte, offset int64) (int, error) {
 func readOpenVersion(f *File, p []byte, offset int64) (n int, _ dfs.FileVersion, err error) {
 	ctx := context.Background()
 	f.mu.RLock()
+
 	// Try the fast path for small files. Files that are eligible for passthrough skip it, because
 	// only f.reader records the checksum verification that passthrough requires.
 	if f.state == Remote && f.reader == nil && f.handles > 0 && offset == 0 &&
@@ -90,6 +91,7 @@ func readOpenVersion(f *File, p []byte, offset int64) (n int, _ dfs.FileVersion,
 		f.served.Store(true)
 		return int(f.status.Length), f.status.File(), nil
 	}
+
 	// Loop, because opening a newer version can close the reader while mu is released.
 	for f.needsReader() && f.reader == nil {
 		version := f.status.File()
@@ -100,11 +102,13 @@ func readOpenVersion(f *File, p []byte, offset int64) (n int, _ dfs.FileVersion,
 		f.mu.RLock()
 	}
 	defer f.mu.RUnlock()
+
 	if f.state.hasCopy() {
 		n, err = f.readCopy(ctx, p, offset)
 	} else {
 		n, err = f.reader.ReadRange(ctx, p, offset)
 	}
+
 	if errors.Is(err, io.EOF) {
 		err = nil
 	}
@@ -132,20 +136,27 @@ func (h *Handle) SwitchVersion(stale dfs.FileVersion) bool {
 	f, env := h.file, h.file.env
 	f.lock()
 	defer f.unlock()
+
 	if f.handles == 0 || !f.needsReader() || f.status.File() != stale {
 		return f.handles > 0 // Another request has already switched versions, or the file is closed.
 	}
+
 	path, err := env.Inodes.Path(f.node)
 	if err != nil {
 		return false
 	}
+
 	ctx := context.Background()
 	s, err := env.Client.Stat(ctx, string(cmp.Or(f.movedTo, path)), client.WithSyncInterval(0))
-	if dfs.IsKind(err, dfs.NotFound) || err == nil && s.ID != stale.Inode {
+	if dfs.IsKind(err, dfs.NotFound) || (err == nil && s.ID != stale.Inode) {
 		if moved, failure := fuseclient.For(env.Client).StatInode(ctx, stale.Inode); failure == nil {
-			s, err, f.movedTo = moved, nil, moved.Path // Another client has renamed the file.
+			// Another client has renamed the file.
+			s = moved
+			err = nil
+			f.movedTo = moved.Path
 		}
 	}
+
 	switch {
 	case err != nil:
 		return false
@@ -161,9 +172,11 @@ func (h *Handle) SwitchVersion(stale dfs.FileVersion) bool {
 		f.served.Load() && !f.isExtendedBy(s):
 		return false
 	}
+
 	if s.ID != f.status.ID && !s.SamePermissions(f.status) {
 		return false
 	}
+
 	f.closeReader()
 	f.status = s
 	env.Inodes.Rebind(f.node, s.ID)
@@ -179,7 +192,7 @@ func (f *File) replaceBase(s *dfs.FileStatus) bool {
 		f.closeReader()
 		return true
 	}
-	return f.mergeEarly(s) || f.isOutdated(s) && f.advance(s) == nil
+	return f.mergeEarly(s) || (f.isOutdated(s) && f.advance(s) == nil)
 }
 
 // SeekExtent implements SEEK_DATA and SEEK_HOLE. Only a local copy without remote gaps reports
@@ -188,6 +201,7 @@ func (h *Handle) SeekExtent(offset int64, whence int) (int64, error) {
 	f := h.file
 	f.mu.RLock()
 	defer f.mu.RUnlock()
+
 	switch {
 	case whence != unix.SEEK_DATA && whence != unix.SEEK_HOLE:
 		return 0, syscall.EINVAL

@@ -76,8 +76,10 @@ func (h *Handle) Lock(ctx context.Context, l dfs.Lock, wait bool) error {
 	if err != nil {
 		return err
 	}
+
 	h.locker.CompareAndSwap(nil, &filelock.Handle{})
-	r.By, r.Wait = h.locker.Load(), wait
+	r.By = h.locker.Load()
+	r.Wait = wait
 	r.Refresh, r.Lost = func() { refreshAfterLock(f) }, func() { handleLostLocks(f) }
 	f.locked.add(r.File)
 	if _, err := filelock.For(c).Lock(ctx, r); err != nil {
@@ -87,13 +89,14 @@ func (h *Handle) Lock(ctx context.Context, l dfs.Lock, wait bool) error {
 		filelock.For(c).Unlock(context.WithoutCancel(ctx), r.File, l)
 		return syscall.EIO
 	}
+
 	h.recordLockOwner(lockOwner{l.Owner, l.Flock}, true)
 	return nil
 }
 
 // Unlock releases a lock.
 func (h *Handle) Unlock(l dfs.Lock) {
-	if l.Flock || l.Start == 0 && l.End >= math.MaxInt64 {
+	if l.Flock || (l.Start == 0 && l.End >= math.MaxInt64) {
 		h.recordLockOwner(lockOwner{l.Owner, l.Flock}, false)
 	}
 	for _, id := range h.file.locked.get() {
@@ -114,9 +117,10 @@ func (h *Handle) UnlockOwner(owner uint64) {
 func (h *Handle) recordLockOwner(owner lockOwner, holds bool) {
 	env := h.file.env
 	if locker := h.locker.Load(); env.Recovery == nil || locker == nil ||
-		!holds && filelock.For(env.Client).Lost(locker) {
+		(!holds && filelock.For(env.Client).Lost(locker)) {
 		return
 	}
+
 	env.Handles.Update(h, func() {
 		h.lockOwners = slices.DeleteFunc(h.lockOwners, func(o lockOwner) bool { return o == owner })
 		if holds {
@@ -147,6 +151,7 @@ func (h *Handle) checkLocks() error {
 	if h.failed.Load() {
 		return syscall.EIO
 	}
+
 	f, env := h.file, h.file.env
 	if locker := h.locker.Load(); locker == nil || !filelock.For(env.Client).Lost(locker) {
 		return nil
@@ -155,6 +160,7 @@ func (h *Handle) checkLocks() error {
 		env.Log.Error("the masters were unreachable for too long and this mount lost its locks; "+
 			"locked files return EIO until they are reopened", "file", env.nameOf(f.node))
 	}
+
 	if h.Fence(filelock.For(env.Client).Losses()) {
 		env.Log.Error("not flushing changes that were made under a lost lock", "file", env.nameOf(f.node))
 		// Set the local copy aside, so that other handles see the cluster's data. This runs in the
@@ -170,7 +176,7 @@ func (h *Handle) Fence(losses int) bool {
 	f := h.file
 	f.lock()
 	defer f.unlock()
-	if f.state != Dirty && f.state != Suspect || f.lockLosses == losses {
+	if (f.state != Dirty && f.state != Suspect) || f.lockLosses == losses {
 		return false
 	}
 	f.state.set(Fenced)
@@ -190,12 +196,15 @@ func refreshAfterLock(f *File) {
 	if err != nil {
 		return
 	}
+
 	quarantined := f.quarantineIfUnsafe()
 	s, err := f.env.Client.Stat(context.Background(), string(path))
 	if err != nil || f.env.Inodes.InodeOf(f.node) != s.ID || !s.Completed {
 		return
 	}
-	if f.collectMappedPages(s); moveToVersion(f, s) || quarantined {
+
+	f.collectMappedPages(s)
+	if moveToVersion(f, s) || quarantined {
 		f.env.Kernel.InvalidatePages(f.node.ID)
 		f.pagesDropped(s.File())
 	}
@@ -206,17 +215,20 @@ func refreshAfterLock(f *File) {
 func moveToVersion(f *File, s *dfs.FileStatus) bool {
 	f.lock()
 	defer f.unlock()
+
 	if f.mergeEarly(s) {
 		return true
 	}
 	if f.handles == 0 || !f.isOutdated(s) {
 		return false
 	}
+
 	if f.backingState == NoBacking {
 		f.acquire(s)
 		f.handles--
 		return true
 	}
+
 	updated, err := f.updateBacking(s)
 	if err != nil { // the lock's holder must not read the old version
 		f.env.Log.Warn("cannot read the current version of a locked file", "file", s.Path, "error", err)
@@ -235,16 +247,20 @@ func (f *File) checkFlushable() error {
 	if !f.state.unflushed() || !f.locked.any() {
 		return nil
 	}
-	ctx, env := context.Background(), f.env
+
+	ctx := context.Background()
+	env := f.env
 	losses := filelock.For(env.Client).Losses()
 	if f.state == Dirty && f.lockLosses == losses {
 		return nil
 	}
+
 	for _, h := range env.handlesOf(f) {
 		if locker := h.locker.Load(); locker != nil && f.lockLosses != losses && filelock.For(env.Client).Lost(locker) {
 			f.state.set(Fenced)
 		}
 	}
+
 	errLockLost := dfs.Errorf(dfs.SessionExpired, "write", env.nameOf(f.node),
 		"the changes were made under a lost lock, and are preserved in the staging directory")
 	path, err := env.Inodes.Path(f.node)
@@ -252,6 +268,7 @@ func (f *File) checkFlushable() error {
 	if err == nil {
 		s, err = env.Client.Stat(ctx, string(path))
 	}
+
 	switch {
 	case f.state == Fenced && (err != nil || s.ID != f.status.ID):
 		return errLockLost
@@ -262,6 +279,7 @@ func (f *File) checkFlushable() error {
 	case err != nil:
 		return err
 	}
+
 	if f.state != Fenced && s.Version <= f.status.Version {
 		lockedByOthers, err := filelock.For(env.Client).LockedByOthers(ctx, path)
 		if err != nil {
@@ -273,12 +291,15 @@ func (f *File) checkFlushable() error {
 			return nil
 		}
 	}
+
 	if s.Version < f.status.Version { // s is out of date, so it cannot replace the copy
 		f.state.set(Fenced)
 		return errLockLost
 	}
+
 	f.quarantine()
 	f.status = s
+
 	// Use a goroutine, because invalidation waits for requests that need mu.
 	go env.Kernel.InvalidatePages(f.node.ID)
 	return errLockLost
@@ -324,11 +345,13 @@ func (f *File) preserveUnflushed(name string) {
 		path, err = f.env.Staging.Preserve(f.copy, f.status.ID, saved)
 		_ = f.copy.Close()
 	}
+
 	f.env.Log.Error("changes to a file did not reach the cluster and were preserved locally",
 		"file", name, "at", path)
 	if err != nil {
 		f.env.Log.Error("cannot give the preserved changes their own name", "file", name, "error", err)
 	}
+
 	f.env.Staging.Adjust(-f.status.Length)
 	f.clearCopy()
 	// The kernel's cached pages came from the abandoned copy, so they match no version.

@@ -29,6 +29,7 @@ func (r *record) code(c *recovery.Codec) {
 	if f.state.unflushed() {
 		f.changes.Code(c)
 	}
+
 	if f.backingState != NoBacking {
 		if c.Decoding() {
 			f.backing = &backing{File: new(passthrough.File)}
@@ -61,7 +62,7 @@ func (f *File) save() {
 // saveRecord saves what cannot be refetched from the cluster: the state of an open file, and the
 // status of a removed directory.
 func saveRecord(f *File) {
-	if f.status == nil || f.handles == 0 && f.backingState == NoBacking && !f.status.IsDir() {
+	if f.status == nil || (f.handles == 0 && f.backingState == NoBacking && !f.status.IsDir()) {
 		f.env.Recovery.Drop(&f.slot)
 		return
 	}
@@ -101,13 +102,16 @@ func (e *Env) Restore(records *recovery.Records, backingFiles map[int32]*os.File
 	if err := records.Err(); err != nil {
 		return nil, err
 	}
+
 	e.Staging.RemoveUnclaimed()
 	for id, file := range backingFiles {
 		e.Passthrough.ReleaseUnclaimed(id, file)
 	}
+
 	for _, h := range handle.Select(e.Handles, func(h *Handle) bool { return h.failed.Load() }) {
 		e.Handles.Update(h, nil) // Save the handle's failed flag, so that it survives another crash.
 	}
+
 	for _, f := range r.files {
 		r.repair(f)
 	}
@@ -119,23 +123,29 @@ func (e *Env) Restore(records *recovery.Records, backingFiles map[int32]*os.File
 func (r *restorer) restoreFile(slot recovery.Slot, c *recovery.Codec) {
 	env, id := r.env, uint64(0)
 	recovery.Int(c, &id)
+
 	n := env.Inodes.Get(id)
 	if n == nil {
 		// The crash interrupted a FORGET of this node. Restore the file anyway, so that finish can
 		// save any unflushed data.
 		n = env.Inodes.Orphan(id)
 	}
+
 	f := Of(n)
 	rec := record{file: f}
 	rec.code(c)
-	if f.slot = slot; c.Failed() {
+	f.slot = slot
+	if c.Failed() {
 		return
 	}
-	f.handles, f.lockLosses = 1, filelock.For(env.Client).Losses()
+
+	f.handles = 1
+	f.lockLosses = filelock.For(env.Client).Losses()
 	f.served.Store(true) // The record does not show whether the file was read, so assume that it was.
 	r.files = append(r.files, f)
 	r.restoreBacking(f)
 	unflushed := f.state.unflushed()
+
 	if err := r.restoreCopy(f, rec.copyID); err != nil {
 		env.Log.Error("the staging copy of an open file is gone; it returns EIO until it is reopened",
 			"file", env.nameOf(n), "error", err)
@@ -144,6 +154,7 @@ func (r *restorer) restoreFile(slot recovery.Slot, c *recovery.Codec) {
 			f.backingState = Revoked
 		}
 	}
+
 	switch {
 	case f.copy == nil:
 		// There is no local copy. If the record has unflushed changes, the copy is missing, or was
@@ -154,8 +165,10 @@ func (r *restorer) restoreFile(slot recovery.Slot, c *recovery.Codec) {
 		// The crash interrupted a merge into the backing file, so the local changes are lost.
 		f.state, r.dataLost[f] = Clean, true
 	}
+
 	if rec.locked {
-		if f.locked.add(f.status.ID); f.state == Dirty {
+		f.locked.add(f.status.ID)
+		if f.state == Dirty {
 			f.state = Suspect
 		}
 	}
@@ -165,12 +178,16 @@ func (r *restorer) restoreBacking(f *File) {
 	if f.backingState == NoBacking {
 		return
 	}
+
 	id := f.backing.ID
 	file := r.backingFiles[id]
 	if file == nil { // The crash interrupted the release of this backing file. Restore completes the release.
-		r.backingFiles[id], f.backing, f.backingState = nil, nil, NoBacking
+		r.backingFiles[id] = nil
+		f.backing = nil
+		f.backingState = NoBacking
 		return
 	}
+
 	delete(r.backingFiles, id)
 	r.env.Passthrough.Reattach(f.backing.File, file)
 	r.env.Backed.add(f)
@@ -190,6 +207,7 @@ func (r *restorer) restoreCopy(f *File, id uint64) error {
 	if err != nil || f.copy == nil {
 		return err
 	}
+
 	f.state = max(f.state, Clean)
 	info, err := f.copy.Stat()
 	switch {
@@ -202,6 +220,7 @@ func (r *restorer) restoreCopy(f *File, id uint64) error {
 		f.gaps = f.gapsAtLength(info.Size())
 		f.markModified(info.Size())
 	}
+
 	if err == nil {
 		r.env.Staging.Adjust(f.stagedBytes())
 	}
@@ -215,21 +234,27 @@ func (r *restorer) restoreHandle(nodeID uint64, c *recovery.Codec) handle.Handle
 	if n == nil {
 		return nil
 	}
+
 	f := Of(n)
 	h.file = f
 	f.handles++
+
 	if h.writable {
-		if f.writers++; f.state.unflushed() {
+		f.writers++
+		if f.state.unflushed() {
 			h.markWritten() // The record does not show which handles wrote, so assume that this one did.
 		}
 	}
+
 	if h.holdsLocks {
 		r.env.Log.Error("a lock was lost when the FUSE daemon died; the file returns EIO until it is reopened",
 			"file", r.env.nameOf(n))
-		if f.locked.add(r.env.Inodes.InodeOf(n)); f.state.unflushed() {
+		f.locked.add(r.env.Inodes.InodeOf(n))
+		if f.state.unflushed() {
 			f.state = Fenced
 		}
 	}
+
 	if h.holdsLocks || r.dataLost[f] {
 		h.holdsLocks, r.failed[f] = false, true
 		h.failed.Store(true)
@@ -242,9 +267,11 @@ func (r *restorer) restoreHandle(nodeID uint64, c *recovery.Codec) handle.Handle
 func (r *restorer) repair(f *File) {
 	f.lock()
 	defer f.unlock()
+
 	if f.backingState != Overwriting {
 		return
 	}
+
 	if err := overwriteBacking(f, f.status); err != nil {
 		r.env.Log.Error("cannot finish updating a passthrough file; it mixes two versions until it is reopened",
 			"file", r.env.nameOf(f.node), "error", err)

@@ -44,14 +44,16 @@ func (f *File) layout() layout {
 func (u *upload) send(ctx context.Context, l layout, end int64) (err error) {
 	var base *dfs.FileStatus
 	gaps, same := l.gaps.Within(u.Length(), end), l.same.Within(u.Length(), end)
-	if gaps.HasRemote() || len(same) > 0 && !u.transferAll {
-		if base, err = u.env.statBase(ctx, u.path, l.base); err != nil {
+	if gaps.HasRemote() || (len(same) > 0 && !u.transferAll) {
+		base, err = u.env.statBase(ctx, u.path, l.base)
+		if err != nil {
 			return err
 		}
 		for i := 0; i < len(same) && !u.transferAll && base.Persist == dfs.Persisted; i++ {
 			gaps = gaps.With(same[i])
 		}
 	}
+
 	for _, g := range append(gaps, sparse.Gap{Start: end, End: end}) {
 		if _, err = u.ReadFrom(io.NewSectionReader(l.copy, u.Length(), g.Start-u.Length())); err == nil &&
 			u.Length() != g.Start {
@@ -75,6 +77,7 @@ func (u *upload) sendGap(ctx context.Context, base *dfs.FileStatus, g sparse.Gap
 		u.copied = true
 		return u.WriteSource(client.Source{File: base, Offset: g.Start, Length: g.Length()})
 	}
+
 	r, err := u.env.Client.OpenStatus(ctx, base, client.WithThisVersion())
 	if err != nil {
 		return err
@@ -114,7 +117,8 @@ func (f *File) aboutToChange(offset int64) {
 // cancelStream cancels the stream, if there is one. No other starts before the next flush. mu is
 // held.
 func (f *File) cancelStream() {
-	if f.run = (writeRun{}); f.stream != nil {
+	f.run = writeRun{}
+	if f.stream != nil {
 		f.stream.canceled = true
 		f.stream.cancel()
 	}
@@ -126,13 +130,16 @@ func (f *File) wrote(start, end int64) {
 	if start != f.run.end {
 		f.run.start = start
 	}
+
 	f.run.end = end
 	if (end-f.run.start)/streamStepBytes == (start-f.run.start)/streamStepBytes || f.state != Dirty {
 		return
 	}
+
 	if f.stream == nil {
 		f.startStream()
 	}
+
 	if s := f.stream; s != nil && !s.canceled {
 		// A background flush would publish part of the file, and the stream would have to copy
 		// that.
@@ -168,21 +175,26 @@ func (s *stream) run(ctx context.Context, f *File, path dfs.Path, base dfs.FileV
 				s.upload = u
 				return
 			}
+
 			f.mu.Lock()
 			l := f.layout()
 			if !s.canceled {
 				s.claimed = max(s.claimed, f.run.end)
 			}
+
 			end := s.claimed
 			f.mu.Unlock()
+
 			if err = ctx.Err(); err == nil {
 				err = u.send(ctx, l, end)
 			}
 		}
 	}
+
 	if w != nil {
 		w.Abort()
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s.canceled = true
@@ -195,6 +207,7 @@ func (f *File) takeStream(ctx context.Context) (u *upload, release func()) {
 	if s == nil {
 		return nil, func() {}
 	}
+
 	// The upload goes to the path with which it began, which may now belong to another file.
 	path, _ := f.env.Inodes.Path(f.node)
 	base := f.status.File()
@@ -203,7 +216,9 @@ func (f *File) takeStream(ctx context.Context) (u *upload, release func()) {
 		if path == "" {
 			s.cancel()
 		}
-		if <-s.done; s.upload == nil {
+
+		<-s.done
+		if s.upload == nil {
 			return
 		}
 		if _, err := f.env.statBase(ctx, path, base); err != nil || path != s.upload.path || s.canceled {
@@ -212,6 +227,7 @@ func (f *File) takeStream(ctx context.Context) (u *upload, release func()) {
 		}
 		u = s.upload
 	})
+
 	f.stream = nil
 	return u, s.cancel
 }
@@ -249,9 +265,11 @@ func (f *File) flushInBackground(now time.Time) {
 	defer f.dropStalePages()
 	f.mu.Lock()
 	defer f.unlock()
+
 	if !f.isOverdue(now) {
 		return
 	}
+
 	began := time.Now()
 	if err := f.flushLocked(); err != nil {
 		f.env.Log.Warn("cannot flush an open file; will retry", "file", f.env.nameOf(f.node), "error", err)

@@ -35,10 +35,14 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) (n int, err error) {
 	if err := h.checkLocks(); err != nil {
 		return 0, err
 	}
-	f, offset := h.use(), int64(in.Offset)
+
+	f := h.use()
+	offset := int64(in.Offset)
 	defer h.markWritten()
+
 	f.lock()
 	defer f.unlock()
+
 	switch {
 	case in.WriteFlags&fuse.WRITE_CACHE != 0:
 		n, err = f.spillingIfFull(func() (int, error) { return writeMappedPages(f, p, offset) })
@@ -51,10 +55,13 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) (n int, err error) {
 		// Use the request's flags and not those from open, because F_SETFL can change O_APPEND.
 		return appendOnce(f, &in.InHeader, p, offset)
 	}
+
 	if err := f.stageLatest(wholeFile); err != nil {
 		return 0, err
 	}
-	if n, err = f.spillingIfFull(func() (int, error) { return f.writeCopy(p, offset) }); n > 0 {
+
+	n, err = f.spillingIfFull(func() (int, error) { return f.writeCopy(p, offset) })
+	if n > 0 {
 		f.changes.Wrote(offset, offset+int64(n))
 	}
 	return n, err
@@ -78,6 +85,7 @@ func appendOnce(f *File, request *fuse.InHeader, p []byte, kernelEnd int64) (int
 	if err := f.stageLatest(wholeFile); err != nil {
 		return 0, err
 	}
+
 	n, err := f.spillingIfFull(func() (int, error) { return f.writeCopy(p, f.status.Length) })
 	if end := f.status.Length - int64(n); n > 0 {
 		f.changes.Appended(end)
@@ -99,6 +107,7 @@ func writeMappedPages(f *File, p []byte, offset int64) (int, error) {
 		// that was mapped.
 		return 0, err
 	}
+
 	current := make([]byte, len(p))
 	if err := f.openReaderLocked(); err != nil {
 		return 0, err
@@ -106,6 +115,7 @@ func writeMappedPages(f *File, p []byte, offset int64) (int, error) {
 	if _, err := f.readCopy(context.Background(), current, offset); err != nil {
 		return 0, err
 	}
+
 	cached := current
 	if f.pages.superseded.File != nil {
 		if f.pages.supersededGaps.Within(offset, offset+int64(len(p))).HasRemote() {
@@ -117,9 +127,11 @@ func writeMappedPages(f *File, p []byte, offset int64) (int, error) {
 			return 0, stagingError(err)
 		}
 	}
+
 	if bytes.Equal(p, cached) {
 		return len(p), nil
 	}
+
 	var changed [][2]int64
 	end := 0
 	for i := 0; i < len(p); i++ {
@@ -132,9 +144,11 @@ func writeMappedPages(f *File, p []byte, offset int64) (int, error) {
 			changed, end = append(changed, [2]int64{offset + int64(start), offset + int64(i)}), i
 		}
 	}
+
 	if _, err := f.writeCopy(current[:end], offset); err != nil {
 		return 0, err
 	}
+
 	for _, span := range changed {
 		f.changes.Wrote(span[0], span[1])
 	}
@@ -146,13 +160,17 @@ func (h *Handle) Allocate(mode uint32, offset, n int64) error {
 	if err := h.checkLocks(); err != nil {
 		return err
 	}
+
 	f := h.file
 	defer h.markWritten()
+
 	f.lock()
 	defer f.unlock()
+
 	if err := f.stageLatest(wholeFile); err != nil {
 		return err
 	}
+
 	length := max(f.status.Length, offset+n)
 	if mode&unix.FALLOC_FL_KEEP_SIZE != 0 {
 		length = f.status.Length
@@ -160,6 +178,7 @@ func (h *Handle) Allocate(mode uint32, offset, n int64) error {
 	if err := f.limitGaps(); err != nil {
 		return err
 	}
+
 	// Bytes that extend the file count as stored, so that writing them cannot exceed the staging
 	// limit. Existing gaps stay gaps unless they are zeroed.
 	gaps, end := f.gaps, min(offset+n, length)
@@ -168,9 +187,11 @@ func (h *Handle) Allocate(mode uint32, offset, n int64) error {
 		f.aboutToChange(offset)
 		gaps = gaps.Without(offset, end)
 	}
+
 	if mode&unix.FALLOC_FL_PUNCH_HOLE != 0 && end-offset >= minHoleBytes && f.backingState == NoBacking {
 		gaps = gaps.With(sparse.Gap{Start: offset, End: end})
 	}
+
 	allocate := func() error { return unix.Fallocate(int(f.copy.Fd()), mode, offset, n) }
 	if err := f.reshape(length, gaps, allocate); err != nil {
 		return err
@@ -181,6 +202,7 @@ func (h *Handle) Allocate(mode uint32, offset, n int64) error {
 	if length > f.status.Length {
 		f.changes.Truncated(length)
 	}
+
 	f.markModified(length)
 	return nil
 }
@@ -205,11 +227,14 @@ func (f *File) TruncatePath(length int64, current *dfs.FileStatus) error {
 	f.acquire(current)
 	f.unlock()
 	defer f.release(false)
+
 	if err := f.Truncate(length, current); err != nil {
 		return err
 	}
+
 	f.lock()
 	defer f.unlock()
+
 	if f.handles > 1 {
 		return nil
 	}
@@ -223,28 +248,33 @@ func (f *File) TruncatePath(length int64, current *dfs.FileStatus) error {
 func (f *File) Truncate(length int64, current *dfs.FileStatus) error {
 	f.lock()
 	defer f.unlock()
+
 	if current != nil && length > 0 && !f.mergeEarly(current) && f.isOutdated(current) {
 		if err := f.advance(current); err != nil {
 			return err
 		}
 	}
+
 	if err := f.stageLatest(length); err != nil {
 		return err
 	}
 	if err := f.limitGaps(); err != nil {
 		return err
 	}
+
 	f.aboutToChange(length)
 	f.run.end = min(f.run.end, length)
 	truncate := func() error { return stagingError(f.copy.Truncate(length)) }
 	if err := f.reshape(length, f.gapsAtLength(length), truncate); err != nil {
 		return err
 	}
+
 	f.markModified(length)
 	if length == 0 && current != nil && current.ID == f.status.ID && current.Version > f.status.Version &&
 		f.state == Dirty {
 		f.rebase(current, 0)
 	}
+
 	f.changes.Truncated(length)
 	return nil
 }
@@ -257,14 +287,18 @@ func (f *File) Detach() error {
 	// An open backing file stays readable after the file is removed.
 	needed := f.handles > 0 && !f.backingState.usable() && f.needsReader()
 	f.mu.RUnlock()
+
 	if !needed {
 		return nil
 	}
+
 	f.lock()
 	defer f.unlock()
+
 	if f.handles == 0 || f.backingState.usable() {
 		return nil
 	}
+
 	err := f.stage(f.status.Length)
 	if slices.ContainsFunc(f.env.handlesOf(f), func(h *Handle) bool { return !h.writeOnly }) {
 		for _, g := range f.gaps {
@@ -273,6 +307,7 @@ func (f *File) Detach() error {
 			}
 		}
 	}
+
 	if dfs.IsKind(err, dfs.Stale) {
 		return nil // another client has already removed the version
 	}
@@ -300,20 +335,25 @@ func (f *File) writeCopy(p []byte, offset int64) (int, error) {
 	if end > staging.MaxFileBytes {
 		return 0, syscall.EFBIG
 	}
+
 	if err := f.limitGaps(); err != nil {
 		return 0, err
 	}
+
 	reserved := max(f.status.Length, end) - f.gapsAfterWrite(offset, end).Bytes()
 	if err := f.env.Staging.Resize(f.stagedBytes(), reserved); err != nil {
 		return 0, err
 	}
+
 	f.aboutToChange(offset)
 	n, err := f.copy.WriteAt(p, offset)
-	if end = offset + int64(n); n > 0 {
+	end = offset + int64(n)
+	if n > 0 {
 		f.gaps = f.gapsAfterWrite(offset, end)
 		f.markModified(max(f.status.Length, end))
 		f.wrote(offset, end)
 	}
+
 	f.env.Staging.Adjust(f.stagedBytes() - reserved)
 	return n, stagingError(err)
 }
@@ -328,7 +368,8 @@ func (f *File) markModified(length int64) {
 			f.flushAt = due
 		}
 	}
-	f.status.Length, f.status.ModTime = length, time.Now()
+	f.status.Length = length
+	f.status.ModTime = time.Now()
 	f.changes.Written, f.changes.ModTimeSet = f.status.ModTime, false
 }
 
@@ -350,16 +391,19 @@ func (f *File) stageLatest(keep int64) error {
 			return err
 		}
 	}
+
 	for round := 1; ; round++ {
 		f.trackChanges()
 		err := f.stage(keep)
 		if !dfs.IsKind(err, dfs.Stale) || round == maxFlushRounds {
 			return err
 		}
+
 		s := f.env.statQuickly(f.node, client.WithSyncInterval(0))
 		if s == nil || s.ID != f.status.ID {
 			return err
 		}
+
 		if !f.isOutdated(s) {
 			// The under store already has the new version, but the master has not recorded it yet.
 			// Wait and retry.
@@ -389,6 +433,7 @@ func (f *File) stage(keep int64) error {
 	if f.state.hasCopy() {
 		return nil
 	}
+
 	keep = min(keep, f.status.Length)
 	create, stored := fetchCopy, keep
 	if f.backingState == Shared {
@@ -396,6 +441,7 @@ func (f *File) stage(keep int64) error {
 	} else if f.leavesRemote(f.status, keep) {
 		create, stored = referToBase, 0
 	}
+
 	// Reserving first makes a file that does not fit fail before it is fetched.
 	if err := f.env.Staging.Resize(0, stored); err != nil {
 		return err
@@ -404,6 +450,7 @@ func (f *File) stage(keep int64) error {
 		f.env.Staging.Adjust(-stored)
 		return err
 	}
+
 	f.state.set(Clean)
 	// Copy the status, because it may be shared and markModified changes it in place.
 	f.status = new(*f.status)
@@ -418,12 +465,13 @@ func (f *File) stage(keep int64) error {
 func (f *File) leavesRemote(s *dfs.FileStatus, bytes int64) bool {
 	free := f.env.Staging.Free()
 	return f.backingState == NoBacking && !s.Unreadable && bytes > 0 &&
-		(bytes >= minRemoteBytes && s.Persist == dfs.Persisted || bytes > free/2)
+		((bytes >= minRemoteBytes && s.Persist == dfs.Persisted) || bytes > free/2)
 }
 
 // referToBase sets f.copy to a staging file whose keep bytes are a remote gap.
 func referToBase(f *File, keep int64) (err error) {
-	if f.copy, err = f.env.emptyCopy(keep); err == nil {
+	f.copy, err = f.env.emptyCopy(keep)
+	if err == nil {
 		f.gaps = sparse.Gaps{{End: keep, Remote: true}}
 	}
 	return err
@@ -435,12 +483,14 @@ func fetchCopy(f *File, keep int64) error {
 	if err != nil {
 		return err
 	}
+
 	if keep > 0 {
 		if err := fetch(f.env.Client, f.status, file, keep); err != nil {
 			f.env.Staging.Discard(file)
 			return err
 		}
 	}
+
 	f.copy = file
 	f.closeReader()
 	return nil
@@ -449,7 +499,8 @@ func fetchCopy(f *File, keep int64) error {
 // fetch copies the first n bytes of a version to w. It opens its own reader, so that it does not
 // disturb the readahead of concurrent reads.
 func fetch(c *client.Client, status *dfs.FileStatus, w io.Writer, n int64) error {
-	ctx, s := context.Background(), *status
+	ctx := context.Background()
+	s := *status
 	if s.Unreadable {
 		// The status was fetched as a user who can write the file but not read it. Check whether
 		// the mount's own user can read it. That is safe, because the kernel still refuses the
@@ -457,11 +508,13 @@ func fetch(c *client.Client, status *dfs.FileStatus, w io.Writer, n int64) error
 		own, err := c.Stat(ctx, string(s.Path))
 		s.Unreadable = err != nil || own.ID != s.ID || own.Unreadable
 	}
+
 	r, err := c.OpenStatus(ctx, &s, client.WithThisVersion())
 	if err != nil {
 		return err
 	}
 	defer r.Close()
+
 	if _, err = io.CopyN(w, r, n); errors.Is(err, io.EOF) {
 		return dfs.Errorf(dfs.Stale, "stage", s.Name, "the file changed while it was being copied: open it again")
 	}

@@ -62,11 +62,14 @@ func (fs *FS) Bind(n *inode.Node, s *dfs.FileStatus, listed bool) (*inode.Node, 
 	if s.IsDir() {
 		return n, s
 	}
-	if s = fs.bindVersion(n, s); s == nil {
+
+	s = fs.bindVersion(n, s)
+	if s == nil {
 		fs.Inodes.MarkStale(n)
 		fs.Forget(n.ID, 1)
 		return nil, nil
 	}
+
 	if v := versionOf(n); listed {
 		v.listed.Store(true)
 	} else if v.served.Load() {
@@ -81,6 +84,7 @@ func (fs *FS) bindVersion(n *inode.Node, s *dfs.FileStatus) *dfs.FileStatus {
 	v := versionOf(n)
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	switch old := v.status.Load(); {
 	case old == nil:
 	case old.Version < s.Version:
@@ -90,6 +94,7 @@ func (fs *FS) bindVersion(n *inode.Node, s *dfs.FileStatus) *dfs.FileStatus {
 		// cannot read the file.
 		return old
 	}
+
 	v.status.Store(s)
 	fs.Recovery.Save(&v.slot, recovery.KindContent, func(c *recovery.Codec) {
 		recovery.Int(c, &n.ID)
@@ -103,12 +108,14 @@ func (fs *FS) Status(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unli
 	if s := versionOf(n).status.Load(); s != nil {
 		return s, !fs.Inodes.HasName(n), nil
 	}
+
 	path, err := fs.Inodes.Path(n)
 	if err != nil {
 		return nil, true, err
 	}
+
 	s, err = fs.Callers.Client(caller).Stat(context.Background(), string(path))
-	if n.ID != inode.RootID && (dfs.IsKind(err, dfs.NotFound) || err == nil && s.ID != fs.Inodes.InodeOf(n)) {
+	if n.ID != inode.RootID && (dfs.IsKind(err, dfs.NotFound) || (err == nil && s.ID != fs.Inodes.InodeOf(n))) {
 		return nil, true, metadata.ErrReplaced(path)
 	}
 	return s, false, err
@@ -139,12 +146,14 @@ func (fs *FS) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadRes
 	if n == nil || versionOf(n).status.Load() == nil {
 		return nil, fuse.EBADF
 	}
+
 	count, err := fs.read(n, buf, int64(in.Offset))
 	if dfs.IsKind(err, dfs.Stale) && fs.Inodes.HasName(n) {
 		fs.Inodes.MarkStale(n)
 		parent, name := fs.Inodes.LastName(n)
 		fs.Kernel.DropEntry(parent.ID, name) // safe here, because READ holds no directory lock
 	}
+
 	if err != nil {
 		return nil, fs.Errno(err)
 	}
@@ -155,21 +164,26 @@ func (fs *FS) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadRes
 }
 
 func (fs *FS) read(n *inode.Node, p []byte, offset int64) (int, error) {
-	ctx, v := context.Background(), versionOf(n)
+	ctx := context.Background()
+	v := versionOf(n)
 	s := v.status.Load()
 	if offset == 0 && fuseclient.For(fs.Client).ReadSmallFile(ctx, s, p, func() []*dfs.FileStatus {
 		return fs.upcoming(n)
 	}) {
 		return int(s.Length), nil
 	}
+
 	v.mu.Lock()
 	reader := v.reader
 	v.mu.Unlock()
+
 	if reader == nil {
 		var err error
-		if reader, err = fs.Client.OpenStatus(ctx, s, client.WithThisVersion()); err != nil {
+		reader, err = fs.Client.OpenStatus(ctx, s, client.WithThisVersion())
+		if err != nil {
 			return 0, err
 		}
+
 		if s.Length <= server.MaxTransferBytes {
 			// Do not keep a reader per small file. One request reads such a file, and a dataset can
 			// have millions of them.
@@ -178,6 +192,7 @@ func (fs *FS) read(n *inode.Node, p []byte, offset int64) (int, error) {
 			reader = v.share(reader)
 		}
 	}
+
 	count, err := reader.ReadRange(ctx, p, offset)
 	if errors.Is(err, io.EOF) {
 		err = nil
@@ -207,6 +222,7 @@ func (fs *FS) upcoming(n *inode.Node) (files []*dfs.FileStatus) {
 	if !own.listed.Load() {
 		return nil
 	}
+
 	for _, next := range fs.Inodes.Following(n, 2*fuseclient.MaxLocalFiles) {
 		v := versionOf(next)
 		if s := v.status.Load(); s != nil && v.served.Load() == own.served.Load() {

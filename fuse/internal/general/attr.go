@@ -26,6 +26,7 @@ func (fs *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.Attr
 	if n == nil {
 		return fuse.ENOENT
 	}
+
 	if size, ok := in.GetSize(); ok {
 		var err error
 		if h := fs.Handle(in.Fh); in.Valid&fuse.FATTR_FH != 0 && h != nil {
@@ -33,6 +34,7 @@ func (fs *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.Attr
 		} else {
 			err = fs.nodes.truncate(in.Caller, n, int64(size))
 		}
+
 		if err == nil && in.Valid&fuse.FATTR_KILL_SUIDGID != 0 {
 			err = fs.killPriv(in.Caller, n)
 		}
@@ -40,6 +42,7 @@ func (fs *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.Attr
 			return fs.Errno(err)
 		}
 	}
+
 	var a client.Attributes
 	if mode, ok := in.GetMode(); ok {
 		a.Mode = new(mode & 0o7777)
@@ -50,11 +53,14 @@ func (fs *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.Attr
 	if gid, ok := in.GetGID(); ok {
 		a.Group = new(fs.Callers.Group(gid))
 	}
+
 	if t, ok := in.GetMTime(); ok {
-		if t = dfs.ClampTime(t); !content.Of(n).DeferModTime(t) {
+		t = dfs.ClampTime(t)
+		if !content.Of(n).DeferModTime(t) {
 			a.ModTime = &t
 		}
 	}
+
 	var atime *time.Time
 	if t, ok := in.GetATime(); ok {
 		atime = &t
@@ -89,6 +95,7 @@ func (fs *FS) setAttributes(caller fuse.Caller, n *inode.Node, a client.Attribut
 	if a == (client.Attributes{}) {
 		return nil
 	}
+
 	if (a.Owner != nil || a.Group != nil) && a.Mode == nil {
 		s, _, err := fs.nodes.freshStatus(caller, n)
 		if err != nil {
@@ -99,6 +106,7 @@ func (fs *FS) setAttributes(caller fuse.Caller, n *inode.Node, a client.Attribut
 			a.Mode = &mode
 		}
 	}
+
 	err := fs.setInCluster(caller, n, a)
 	if err == nil {
 		content.Of(n).SetAttributes(a)
@@ -108,7 +116,8 @@ func (fs *FS) setAttributes(caller fuse.Caller, n *inode.Node, a client.Attribut
 
 // setInCluster changes the attributes of n's own inode, never those of a file that has replaced it.
 func (fs *FS) setInCluster(caller fuse.Caller, n *inode.Node, a client.Attributes) error {
-	ctx, c := context.Background(), fs.Callers.Client(caller)
+	ctx := context.Background()
+	c := fs.Callers.Client(caller)
 	path, err := fs.Inodes.Path(n)
 	if dfs.IsKind(err, dfs.NotFound) {
 		return nil // no other client can see an unlinked file
@@ -119,12 +128,15 @@ func (fs *FS) setInCluster(caller fuse.Caller, n *inode.Node, a client.Attribute
 	if n.ID != inode.RootID {
 		a.Only = fs.Inodes.InodeOf(n)
 	}
+
 	err = c.SetAttr(ctx, string(path), a)
 	for (dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.Stale)) && fs.Inodes.TryNextLink(n) {
-		if path, err = fs.Inodes.Path(n); err == nil {
+		path, err = fs.Inodes.Path(n)
+		if err == nil {
 			err = c.SetAttr(ctx, string(path), a)
 		}
 	}
+
 	if !dfs.IsKind(err, dfs.PermissionDenied) || !fs.AllowOther {
 		return err
 	}
@@ -165,6 +177,7 @@ func (fs *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, valu
 	if !metadata.IsUserXattr(name) {
 		return fuse.Status(syscall.ENOTSUP)
 	}
+
 	mode := client.XattrAny
 	switch {
 	case in.Flags&unix.XATTR_CREATE != 0:
@@ -172,19 +185,23 @@ func (fs *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, valu
 	case in.Flags&unix.XATTR_REPLACE != 0:
 		mode = client.XattrReplace
 	}
-	ctx, c := context.Background(), fs.Callers.Client(in.Caller)
+
+	ctx := context.Background()
+	c := fs.Callers.Client(in.Caller)
 	path, err := fs.VerifiedPath(&in.InHeader)
 	if err == nil {
 		// Clone value, because its buffer is reused after this handler returns, and an RPC that
 		// timed out may still be reading it.
 		err = c.SetXattr(ctx, string(path), inode.Escape(name), slices.Clone(value), mode)
 	}
+
 	if server.IsResent(&in.InHeader) && dfs.IsKind(err, dfs.AlreadyExists) {
 		if stored, getErr := c.Xattr(ctx, string(path), inode.Escape(name)); getErr == nil &&
 			slices.Equal(stored, value) {
 			err = nil
 		}
 	}
+
 	fs.Inodes.Touch(fs.Inodes.Get(in.NodeId), nil)
 	return fs.XattrErrno(err)
 }
@@ -210,7 +227,10 @@ func (fs *FS) setACL(header *fuse.InHeader, name string, value []byte) error {
 	if err != nil {
 		return err
 	}
-	ctx, n, c := context.Background(), fs.Inodes.Get(header.NodeId), fs.Callers.Client(header.Caller)
+
+	ctx := context.Background()
+	n := fs.Inodes.Get(header.NodeId)
+	c := fs.Callers.Client(header.Caller)
 	path, err := fs.VerifiedPath(header)
 	if dfs.IsKind(err, dfs.Stale) {
 		return err
@@ -222,6 +242,7 @@ func (fs *FS) setACL(header *fuse.InHeader, name string, value []byte) error {
 		fs.Inodes.Touch(n, nil)
 		return c.SetXattr(ctx, string(path), name, []byte(a.String()), client.XattrAny)
 	}
+
 	s, _, err := fs.nodes.freshStatus(header.Caller, n)
 	if err == nil {
 		err = c.SetXattr(ctx, string(path), name, []byte(a.String()), client.XattrAny)
@@ -229,6 +250,7 @@ func (fs *FS) setACL(header *fuse.InHeader, name string, value []byte) error {
 	if err != nil {
 		return err
 	}
+
 	mode := s.Mode&0o7000 | a.Mode()
 	if header.Uid != 0 && !c.Identity().MemberOf(s.Group) {
 		// Like chmod(2), clear the setgid bit if the caller is not in the file's group.

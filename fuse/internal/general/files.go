@@ -28,12 +28,14 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 	if err != nil {
 		return fs.Errno(err)
 	}
+
 	generation := fs.Inodes.Generation()
 	s, err := fs.createEmpty(&in.InHeader, path, in.Mode)
 	created, flags := err == nil, in.Flags
 	if created {
 		flags &^= syscall.O_TRUNC
 	}
+
 	if dfs.IsKind(err, dfs.AlreadyExists) && in.Flags&syscall.O_EXCL == 0 {
 		// Another client created the file first. The kernel assumes that CREATE made a new file,
 		// and so checks no permissions on it. Open the existing file only if it is a regular file
@@ -42,13 +44,15 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 		generation = fs.Inodes.Generation()
 		s, err = fs.Callers.Client(in.Caller).Stat(context.Background(), string(path))
 		if dfs.IsKind(err, dfs.NotFound) ||
-			err == nil && (metadata.FileType(s) != syscall.S_IFREG || !fs.Callers.MayOpen(in.Caller, s, flags)) {
+			(err == nil && (metadata.FileType(s) != syscall.S_IFREG || !fs.Callers.MayOpen(in.Caller, s, flags))) {
 			return fuse.Status(syscall.ESTALE)
 		}
 	}
+
 	if status := fs.replyCreated(&in.InHeader, name, s, generation, err, &out.EntryOut); status != fuse.OK {
 		return status
 	}
+
 	n := fs.Inodes.Get(out.NodeId)
 	err = syscall.ESTALE
 	if fs.Inodes.InodeOf(n) == s.ID {
@@ -61,6 +65,7 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 	if created && in.Flags&(syscall.O_TRUNC|syscall.O_EXCL) != 0 {
 		content.Of(n).CreatedEmpty(s)
 	}
+
 	fs.FillAttr(n, content.Of(n).LastStatus(), &out.Attr)
 	return fuse.OK
 }
@@ -71,6 +76,7 @@ func (fs *FS) Tmpfile(_ <-chan struct{}, in *fuse.CreateIn, out *fuse.CreateOut)
 	if err := fs.applyUmask(&in.InHeader, &in.Mode, in.Umask); err != nil {
 		return fs.Errno(err)
 	}
+
 	n := fs.Inodes.AddTemporary()
 	f := content.Of(n)
 	h, err := f.Open(&dfs.FileStatus{
@@ -82,11 +88,14 @@ func (fs *FS) Tmpfile(_ <-chan struct{}, in *fuse.CreateIn, out *fuse.CreateOut)
 			h.Release()
 		}
 	}
+
 	if err != nil {
 		fs.Forget(n.ID, 1)
 		return fs.Errno(err)
 	}
-	out.Fh, out.NodeId = fs.Handles.Add(h, &in.InHeader, n.ID), n.ID
+
+	out.Fh = fs.Handles.Add(h, &in.InHeader, n.ID)
+	out.NodeId = n.ID
 	out.SetAttrTimeout(fs.TTL)
 	fs.FillAttr(n, f.LastStatus(), &out.Attr)
 	out.Nlink = 0
@@ -100,14 +109,17 @@ func (fs *FS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 		return fuse.ENOENT
 	}
 	defer fs.releaseLeaked(&in.InHeader)
+
 	s, err := fs.statusForOpen(in.Caller, n, in.Flags)
 	if err != nil {
 		return fs.Errno(err)
 	}
+
 	h, err := fs.open(&in.InHeader, n, s, in.Flags, out)
 	if err != nil {
 		return fs.Errno(err)
 	}
+
 	if out.OpenFlags&fuse.FOPEN_KEEP_CACHE == 0 {
 		fs.Kernel.InvalidateAttributes(n.ID) // the kernel reads only up to its cached length
 	}
@@ -120,27 +132,32 @@ func (fs *FS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 // statusForOpen returns the status of the file version that an OPEN request should use. It returns
 // Stale if the kernel must repeat its lookup or its permission check.
 func (fs *FS) statusForOpen(caller fuse.Caller, n *inode.Node, flags uint32) (*dfs.FileStatus, error) {
-	f, hadName := content.Of(n), fs.Inodes.HasName(n)
+	f := content.Of(n)
+	hadName := fs.Inodes.HasName(n)
 	s, unlinked, err := fs.nodes.clusterStatus(caller, n)
 	if err != nil {
 		return nil, err
 	}
+
 	if own := f.Overlay(s); own.Version >= s.Version {
 		// Prefer the local status, unless the cluster has a newer version into which local changes
 		// must be merged.
 		s = own
 	}
+
 	if unlinked && (hadName || f.OpenStatus() == nil) {
 		// Detach the node from its name. If the open came through /proc/self/fd, the kernel retries
 		// with this node, and the retry succeeds.
 		fs.Inodes.MarkStale(n)
 		return nil, metadata.ErrReplaced(s.Path)
 	}
+
 	if !unlinked {
 		if err := f.CheckSuperseded(caller.Pid); err != nil {
 			return nil, err
 		}
 	}
+
 	// The kernel may have allowed the open by permissions that another client has since revoked.
 	cached := n.Permissions.Load()
 	if cached != 0 && cached != identity.HashPermissions(s) && !fs.Callers.MayOpen(caller, s, flags) {
@@ -157,11 +174,13 @@ func (fs *FS) open(
 	if !s.Completed && s.Version == 0 {
 		return nil, syscall.EBUSY // another client is writing the first version
 	}
+
 	f := content.Of(n)
 	h, err := f.Open(s, flags, out)
 	if err != nil {
 		return nil, err
 	}
+
 	if flags&syscall.O_TRUNC != 0 {
 		err := f.Truncate(0, s)
 		if err == nil && header.Uid != 0 {
@@ -172,6 +191,7 @@ func (fs *FS) open(
 			return nil, err
 		}
 	}
+
 	out.Fh = fs.Handles.Add(h, header, n.ID)
 	return h, nil
 }
@@ -195,14 +215,17 @@ func (fs *FS) Write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, f
 	if h == nil {
 		return 0, fuse.EBADF
 	}
+
 	n, err := h.Write(in, data)
 	if n == 0 {
 		return 0, fs.Errno(err)
 	}
+
 	err = nil // a short write succeeds, and the next one reports the error
 	if in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0 {
 		err = fs.killPriv(in.Caller, h.Node())
 	}
+
 	// The kernel sends no FSYNC after an O_DSYNC write to a passthrough file, so flush here.
 	if f := content.Of(h.Node()); err == nil && in.Flags&syscall.O_DSYNC != 0 && fs.Files.Backed.Contains(f) {
 		err = f.Flush()
@@ -243,9 +266,11 @@ func (fs *FS) Fallocate(_ <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
 	if h == nil {
 		return fuse.EBADF
 	}
+
 	if in.Mode&^(unix.FALLOC_FL_KEEP_SIZE|unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_ZERO_RANGE) != 0 {
 		return fuse.Status(syscall.ENOTSUP)
 	}
+
 	err := h.Allocate(in.Mode, int64(in.Offset), int64(in.Length))
 	if err == nil && in.Uid != 0 {
 		err = fs.killPriv(in.Caller, h.Node())

@@ -58,7 +58,9 @@ func New(cfg Config) *FS {
 	}
 	nodes := &nodes{files: files, ttl: cfg.TTL}
 	base := metadata.New(cfg.Config, nodes, metadata.Caching{Revalidate: true, ShareHardLinks: true})
-	files.Inodes, files.Handles, nodes.callers = base.Inodes, base.Handles, base.Callers
+	files.Inodes = base.Inodes
+	files.Handles = base.Handles
+	nodes.callers = base.Callers
 	return &FS{FS: base, Files: files, nodes: nodes, noPassthrough: cfg.NoPassthrough}
 }
 
@@ -73,6 +75,7 @@ func (fs *FS) Restore(records *recovery.Records, backingFiles map[int32]*os.File
 func (fs *FS) Start(done <-chan struct{}) error {
 	go every(access.Interval, done, func(time.Time) { fs.Files.ReportAccesses() })
 	go every(5*time.Second, done, fs.Files.FlushOverdue)
+
 	// Release idle backing files even if passthrough is off, because some may have been inherited
 	// from a crashed daemon.
 	go every(time.Second, done, func(now time.Time) {
@@ -80,9 +83,11 @@ func (fs *FS) Start(done <-chan struct{}) error {
 			fs.Files.Backed.ReleaseIfIdle(f, now)
 		}
 	})
+
 	if fs.noPassthrough {
 		return errors.New("it is turned off")
 	}
+
 	probe, err := fs.Files.Staging.Create()
 	if err != nil {
 		return err
@@ -166,7 +171,8 @@ func (p *nodes) freshStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatu
 // replaced the file, clusterStatus returns the last known status for an open file, and Stale for a
 // closed one.
 func (p *nodes) clusterStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unlinked bool, err error) {
-	f, inodes := content.Of(n), p.files.Inodes
+	f := content.Of(n)
+	inodes := p.files.Inodes
 	path, err := inodes.Path(n)
 	if err != nil {
 		if s := f.LastStatus(); s != nil {
@@ -174,6 +180,7 @@ func (p *nodes) clusterStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileSta
 		}
 		return nil, true, err
 	}
+
 	ctx := context.Background()
 	dirty, _ := f.DirtyStatus()
 	if dirty != nil {
@@ -183,12 +190,14 @@ func (p *nodes) clusterStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileSta
 		ctx, cancel = context.WithTimeout(ctx, content.StatTimeout)
 		defer cancel()
 	}
+
 	s, err = p.callers.Client(caller).Stat(ctx, string(path))
 	if dfs.IsKind(err, dfs.PermissionDenied) && inodes.HasHardLinks(n) {
 		// The caller may have reached the file through another hard link and lack access to this
 		// path. Retry as the mount's own user.
 		s, err = p.files.Client.Stat(ctx, string(path))
 	}
+
 	notFound := dfs.IsKind(err, dfs.NotFound)
 	switch {
 	case dirty != nil && err != nil && !notFound:
@@ -200,6 +209,7 @@ func (p *nodes) clusterStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileSta
 	case dirty != nil && inodes.SettledPath(n) != path, inodes.TryNextLink(n):
 		return p.clusterStatus(caller, n)
 	}
+
 	if s := f.OpenStatus(); s != nil {
 		return s, true, nil
 	}

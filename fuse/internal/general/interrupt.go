@@ -23,13 +23,16 @@ func flushInterruptibly(h *content.Handle, thread uint32, interrupted <-chan str
 	if h.StillInterrupted() && isExiting(thread) {
 		return syscall.EINTR
 	}
+
 	done := make(chan error, 1)
 	go func() { done <- h.Flush() }()
+
 	select {
 	case err := <-done:
 		return err
 	case <-interrupted:
 	}
+
 	for {
 		select {
 		case err := <-done:

@@ -18,12 +18,15 @@ func (fs *FS) GetLk(_ <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) fuse.Stat
 	if h == nil {
 		return fuse.EBADF
 	}
+
 	holder, err := h.ConflictingLock(lockOf(in))
 	if err != nil {
 		return fs.Errno(lockError(err))
 	}
+
 	out.Lk = in.Lk
-	if out.Lk.Typ = syscall.F_UNLCK; holder != nil {
+	out.Lk.Typ = syscall.F_UNLCK
+	if holder != nil {
 		out.Lk = fuse.FileLock{Start: holder.Start, End: holder.End, Typ: syscall.F_RDLCK, Pid: holder.PID}
 		if holder.Exclusive {
 			out.Lk.Typ = syscall.F_WRLCK
@@ -41,6 +44,7 @@ func (fs *FS) SetLk(_ <-chan struct{}, in *fuse.LkIn) fuse.Status {
 func (fs *FS) SetLkw(interrupted <-chan struct{}, in *fuse.LkIn) fuse.Status {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
+
 	go func() {
 		defer cancel()
 		select {

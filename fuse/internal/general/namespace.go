@@ -72,12 +72,15 @@ func (fs *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.
 	if err != nil {
 		return fs.Errno(err)
 	}
+
 	var s *dfs.FileStatus
 	generation := fs.Inodes.Generation()
+
 	if fileType := in.Mode & syscall.S_IFMT; fileType == syscall.S_IFREG {
 		s, err = fs.createEmpty(&in.InHeader, path, in.Mode)
 	} else {
-		c, special := fs.Callers.Client(in.Caller), metadata.FormatSpecial(fileType, uint64(in.Rdev))
+		c := fs.Callers.Client(in.Caller)
+		special := metadata.FormatSpecial(fileType, uint64(in.Rdev))
 		err = fuseclient.For(c).Special(context.Background(), path, special, client.WithMode(in.Mode&0o7777))
 		s, err = alreadyCreated(c, &in.InHeader, path, err, func(s *dfs.FileStatus) bool {
 			return metadata.FileType(s) == fileType
@@ -89,7 +92,8 @@ func (fs *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.
 // Symlink implements fuse.RawFileSystem.
 func (fs *FS) Symlink(_ <-chan struct{}, header *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
 	path, err := fs.Inodes.ChildPath(header.NodeId, name)
-	if target = inode.Escape(target); err == nil {
+	target = inode.Escape(target)
+	if err == nil {
 		c := fs.Callers.Client(header.Caller)
 		err = c.Symlink(context.Background(), target, string(path))
 		_, err = alreadyCreated(c, header, path, err, func(s *dfs.FileStatus) bool { return s.Symlink() == target })
@@ -103,11 +107,15 @@ func (fs *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.En
 	if n == nil {
 		return fuse.ENOENT
 	}
+
 	path, err := fs.Inodes.ChildPath(in.NodeId, name)
 	if err != nil {
 		return fs.Errno(err)
 	}
-	c, f, at := fs.Callers.Client(in.Caller), content.Of(n), inode.Dentry{Parent: in.NodeId, Name: name}
+
+	c := fs.Callers.Client(in.Caller)
+	f := content.Of(n)
+	at := inode.Dentry{Parent: in.NodeId, Name: name}
 	if fs.Inodes.IsTemporary(n) {
 		if err := publishOnce(c, &in.InHeader, f, path); err != nil {
 			return fs.Errno(err)
@@ -118,27 +126,32 @@ func (fs *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.En
 		if err != nil {
 			return fs.Errno(err)
 		}
+
 		s, err := c.Link(context.Background(), string(from), string(path))
 		if err != nil {
 			s, err = alreadyCreated(c, &in.InHeader, path, err, func(s *dfs.FileStatus) bool {
 				return s.ID == fs.Inodes.InodeOf(n)
 			})
 		}
+
 		if dfs.IsKind(err, dfs.NoSpace) {
 			return fuse.Status(syscall.EMLINK)
 		}
 		if err != nil {
 			return fs.Errno(err)
 		}
+
 		fs.Inodes.Link(n, at)
 		f.SetLinkCount(s)
 	}
+
 	fs.Inodes.Touch(n, nil)
 	s, _, err := fs.nodes.Status(in.Caller, n)
 	if err != nil {
 		fs.Forget(n.ID, 1)
 		return fs.Errno(err)
 	}
+
 	out.NodeId = n.ID
 	out.SetAttrTimeout(fs.TTL)
 	fs.FillAttr(n, s, &out.Attr)
@@ -162,17 +175,22 @@ func (fs *FS) remove(header *fuse.InHeader, name string, o client.RemoveOptions)
 	if err != nil {
 		return err
 	}
-	c, at := fs.Callers.Client(header.Caller), inode.Dentry{Parent: header.NodeId, Name: name}
+
+	c := fs.Callers.Client(header.Caller)
+	at := inode.Dentry{Parent: header.NodeId, Name: name}
 	if alreadyRemoved(c, fs.Inodes, header, at, path) {
 		return nil
 	}
+
 	if err := fs.nodes.prepareUnlink(header.Caller, at); err != nil {
 		return err
 	}
+
 	// Hold Renames, so that a concurrent flush that finds the file missing waits for the table
 	// update and does not report another client's removal.
 	fs.Inodes.Renames.RLock()
 	defer fs.Inodes.Renames.RUnlock()
+
 	remaining, err := fuseclient.For(c).Unlink(context.Background(), path, o)
 	switch {
 	case server.IsResent(header) && dfs.IsKind(err, dfs.NotFound):
@@ -191,23 +209,28 @@ func (fs *FS) Rename(_ <-chan struct{}, in *fuse.RenameIn, oldName, newName stri
 	if in.Flags&^unix.RENAME_NOREPLACE != 0 {
 		return fuse.EINVAL
 	}
+
 	from, err := fs.Inodes.ChildPath(in.NodeId, oldName)
 	if err != nil {
 		return fs.Errno(err)
 	}
+
 	to, err := fs.Inodes.ChildPath(in.Newdir, newName)
 	if err != nil {
 		return fs.Errno(err)
 	}
+
 	c := fs.Callers.Client(in.Caller)
 	source, target := inode.Dentry{Parent: in.NodeId, Name: oldName}, inode.Dentry{Parent: in.Newdir, Name: newName}
 	defer fs.Leases.Renamed(fs.Inodes.At(source))
+
 	if from == to || alreadyRenamed(c, fs.Inodes, &in.InHeader, source, target, to) {
 		return fuse.OK
 	}
 	if err := fs.nodes.prepareUnlink(in.Caller, target); err != nil {
 		return fs.Errno(err)
 	}
+
 	fs.Inodes.Renames.RLock()
 	remaining, err := fuseclient.For(c).Move(context.Background(), from, to, in.Flags&unix.RENAME_NOREPLACE != 0)
 	if err == nil {
@@ -216,6 +239,7 @@ func (fs *FS) Rename(_ <-chan struct{}, in *fuse.RenameIn, oldName, newName stri
 		fs.Inodes.Rename(source, target)
 	}
 	fs.Inodes.Renames.RUnlock()
+
 	// If this request was resent, the crashed daemon's RPC may have renamed the file after the
 	// check above, so check again.
 	if err != nil && !alreadyRenamed(c, fs.Inodes, &in.InHeader, source, target, to) {
@@ -231,12 +255,14 @@ func (p *nodes) prepareUnlink(caller fuse.Caller, at inode.Dentry) error {
 	if n == nil {
 		return nil
 	}
+
 	f := content.Of(n)
 	if s := f.LastStatus(); s != nil && s.Links > 1 {
 		if s, unlinked, err := p.Status(caller, n); err == nil && !unlinked && s.Links > 1 {
 			return nil
 		}
 	}
+
 	if !n.IsDir() {
 		return f.Detach()
 	}

@@ -52,11 +52,13 @@ func alreadyRemoved(
 	if !server.IsResent(request) {
 		return false
 	}
+
 	inodes.Renames.RLock()
 	defer inodes.Renames.RUnlock()
+
 	n := inodes.At(at)
 	s, err := c.Stat(context.Background(), string(path))
-	done := n == nil || dfs.IsKind(err, dfs.NotFound) || err == nil && inodes.InodeOf(n) != s.ID
+	done := n == nil || dfs.IsKind(err, dfs.NotFound) || (err == nil && inodes.InodeOf(n) != s.ID)
 	if done {
 		inodes.UnlinkUnconfirmed(at)
 	}
@@ -71,20 +73,24 @@ func alreadyRenamed(
 	if !server.IsResent(request) {
 		return false
 	}
+
 	// Lock before the RPC, so that a concurrent flush waits for the table update and does not
 	// mistake this rename for another client's.
 	inodes.Renames.RLock()
 	defer inodes.Renames.RUnlock()
+
 	n := inodes.At(source)
 	if n == nil {
 		// The table has no node at the source name. The kernel cannot have forgotten a node that it
 		// is renaming, so the crashed daemon must have moved the node in the table already.
 		return inodes.At(target) != nil
 	}
+
 	s, err := c.Stat(context.Background(), string(to))
 	if err != nil || inodes.InodeOf(n) != s.ID {
 		return false
 	}
+
 	inodes.UnlinkUnconfirmed(target)
 	inodes.Rename(source, target)
 	return true
@@ -96,7 +102,7 @@ func publishOnce(c *client.Client, request *fuse.InHeader, f *content.File, path
 	own := f.LastStatus()
 	earlier, err := alreadyCreated(c, request, path, f.Publish(c, path), func(s *dfs.FileStatus) bool {
 		started := s.Version == 0 && s.Mode == own.Mode
-		return !s.IsDir() && (started || s.Length == own.Length && s.ModTime.Equal(own.ModTime))
+		return !s.IsDir() && (started || (s.Length == own.Length && s.ModTime.Equal(own.ModTime)))
 	})
 	if earlier == nil {
 		return err

@@ -35,16 +35,20 @@ func (m *Names) EncodeACL(a dfs.ACL) []byte {
 		switch {
 		case e.Name == "":
 		case e.Class == dfs.ACLUser:
-			k.Tag, k.ID = tagNamedUser, m.UID(e.Name)
+			k.Tag = tagNamedUser
+			k.ID = m.UID(e.Name)
 			known = k.ID != OverflowID || m.User(OverflowID) == e.Name
 		default:
-			k.Tag, k.ID = tagNamedGroup, m.GID(e.Name)
+			k.Tag = tagNamedGroup
+			k.ID = m.GID(e.Name)
 			known = k.ID != OverflowID || m.Group(OverflowID) == e.Name
 		}
+
 		if known {
 			entries = append(entries, k)
 		}
 	}
+
 	slices.SortFunc(entries, func(a, b aclEntry) int {
 		return cmp.Or(cmp.Compare(a.Tag, b.Tag), cmp.Compare(a.ID, b.ID))
 	})
@@ -58,6 +62,7 @@ func (m *Names) DecodeACL(value []byte) (dfs.ACL, error) {
 	if len(value)%8 != 4 || binary.LittleEndian.Uint32(value) != aclVersion {
 		return nil, syscall.EINVAL
 	}
+
 	entries := make([]aclEntry, len(value)/8)
 	_, _ = binary.Decode(value[4:], binary.LittleEndian, entries) // the length was checked
 	a := make(dfs.ACL, len(entries))

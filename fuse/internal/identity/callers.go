@@ -66,6 +66,7 @@ func (c *Callers) MayOpen(caller fuse.Caller, s *dfs.FileStatus, flags uint32) b
 	if caller.Uid == 0 {
 		return true
 	}
+
 	const read, write, execute = 4, 2, 1
 	const fmodeExec = 0x20 // the kernel's __FMODE_EXEC
 	want := [...]uint32{
@@ -76,6 +77,7 @@ func (c *Callers) MayOpen(caller fuse.Caller, s *dfs.FileStatus, flags uint32) b
 	} else if flags&syscall.O_TRUNC != 0 {
 		want |= write
 	}
+
 	id := c.identity(caller)
 	switch a := dfs.ACLIn(s.Xattr, dfs.ACLXattr); {
 	case a != nil && s.Mode&0o070 != 0:
@@ -129,18 +131,23 @@ func (g *groupCache) get(caller fuse.Caller) []string {
 	g.mu.Lock()
 	e, ok := g.entries[caller]
 	g.mu.Unlock()
+
 	if ok && now.Sub(e.loaded) < groupsTTL {
 		return e.gids
 	}
+
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", caller.Pid))
 	_, line, _ := strings.Cut(string(text), "\nGroups:")
 	line, _, _ = strings.Cut(line, "\n")
 	e = groupEntry{strings.Fields(line), now}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.entries == nil || len(g.entries) >= maxCacheEntries {
 		g.entries = make(map[fuse.Caller]groupEntry)
 	}
+
 	g.entries[caller] = e
 	return e.gids
 }
@@ -156,12 +163,14 @@ func (c *clientCache) get(base *client.Client, id dfs.Identity) *client.Client {
 	key := id.User + "\x00" + strings.Join(id.Groups, "\x00")
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if found := c.entries[key]; found != nil {
 		return found
 	}
 	if c.entries == nil || len(c.entries) >= maxCacheEntries {
 		c.entries = make(map[string]*client.Client)
 	}
+
 	c.entries[key] = base.As(id)
 	return c.entries[key]
 }

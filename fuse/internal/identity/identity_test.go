@@ -37,12 +37,14 @@ func (u *fakeUsers) newNames() *Names {
 		}
 		return nil, user.UnknownUserError(name)
 	}
+
 	i.lookupGroup = func(name string) (*user.Group, error) {
 		if id, ok := u.names[name]; ok {
 			return &user.Group{Gid: id, Name: name}, nil
 		}
 		return nil, user.UnknownGroupError(name)
 	}
+
 	i.lookupUID = func(id string) (*user.User, error) {
 		for name, of := range u.names {
 			if of == id {
@@ -51,6 +53,7 @@ func (u *fakeUsers) newNames() *Names {
 		}
 		return nil, errors.New("none")
 	}
+
 	i.lookupGID = func(id string) (*user.Group, error) { return nil, errors.New("none") }
 	return i
 }
@@ -72,6 +75,7 @@ func TestIDs(t *testing.T) {
 			t.Errorf("group %q is %d, want %d", name, got, want)
 		}
 	}
+
 	if got := i.User(1001); got != "ann" {
 		t.Errorf("1001 is %q", got)
 	}
@@ -88,6 +92,7 @@ func TestIDsMemory(t *testing.T) {
 	u := &fakeUsers{names: map[string]string{"ann": "1001"}}
 	i := u.newNames()
 	i.UID("ann")
+
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
@@ -98,10 +103,12 @@ func TestIDsMemory(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	if u.reads != 1 {
 		t.Errorf("%d lookups, want 1", u.reads)
 	}
+
 	for n := range 3 * maxCacheEntries {
 		if got := i.UID(fmt.Sprint(n)); got != uint32(n) {
 			t.Fatalf("%d is %d", n, got)
@@ -122,19 +129,23 @@ func TestGroups(t *testing.T) {
 	if got := g.get(me); len(got) != len(mine) {
 		t.Errorf("this process is in %q, want %d", got, len(mine))
 	}
+
 	g.entries[me] = groupEntry{[]string{"remembered"}, time.Now()}
 	if got := g.get(me); len(got) != 1 {
 		t.Errorf("read again at once: %q", got)
 	}
+
 	g.entries[me] = groupEntry{[]string{"remembered"}, time.Now().Add(-2 * groupsTTL)}
 	if got := g.get(me); len(got) != len(mine) {
 		t.Errorf("not read again: %q", got)
 	}
+
 	for pid := range uint32(maxCacheEntries + 9) {
 		if got := g.get(fuse.Caller{Pid: 1<<30 + pid}); len(got) != 0 {
 			t.Fatalf("a missing process has groups %q", got)
 		}
 	}
+
 	if len(g.entries) > maxCacheEntries {
 		t.Errorf("%d processes are cached", len(g.entries))
 	}
@@ -150,6 +161,7 @@ func TestOnlyClearsSetID(t *testing.T) {
 			t.Errorf("%04o to %04o: %v", s.Mode, mode, got)
 		}
 	}
+
 	plain := uint32(0o755)
 	if OnlyClearsSetID(s, client.Attributes{}) || OnlyClearsSetID(s, client.Attributes{Mode: &plain, Owner: &root}) ||
 		OnlyClearsSetID(&dfs.FileStatus{Mode: plain}, client.Attributes{Mode: new(uint32(0o4755))}) {
@@ -162,15 +174,18 @@ func TestClientCache(t *testing.T) {
 	c, err := hostclient.On(host.NewReal(), client.Config{Masters: []string{"127.0.0.1:1"}})
 	ok(t, err)
 	defer c.Close()
+
 	v := &clientCache{}
 	id := func(user string) dfs.Identity { return dfs.Identity{User: user, Groups: []string{"g"}} }
 	ann := v.get(c, id("ann"))
 	if again := v.get(c, id("ann")); again != ann || ann == v.get(c, id("bob")) {
 		t.Error("clients are not cached per user")
 	}
+
 	for i := range 2 * maxCacheEntries {
 		v.get(c, id(string(rune(i+1000))))
 	}
+
 	if len(v.entries) > maxCacheEntries {
 		t.Errorf("%d clients are cached", len(v.entries))
 	}
@@ -183,8 +198,10 @@ func FuzzDecodeACL(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(i.EncodeACL(seed))
 	f.Add([]byte{2, 0, 0, 0})
+
 	f.Fuzz(func(t *testing.T, value []byte) {
 		a, err := i.DecodeACL(value)
 		if err != nil || strings.Contains(a.String(), "4294967295") { // not a valid ID

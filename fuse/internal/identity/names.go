@@ -97,15 +97,19 @@ func cached[K comparable, V any](mu *sync.Mutex, cache map[K]V, key K, load func
 	mu.Lock()
 	v, ok := cache[key]
 	mu.Unlock()
+
 	if ok {
 		return v
 	}
+
 	v = load()
 	mu.Lock()
 	defer mu.Unlock()
+
 	if len(cache) >= maxCacheEntries {
 		clear(cache)
 	}
+
 	cache[key] = v
 	return v
 }

@@ -17,10 +17,11 @@ func Escape(raw string) string {
 	if utf8.ValidString(raw) && !strings.ContainsFunc(raw, isEscapeRune) {
 		return raw
 	}
+
 	var text strings.Builder
 	for raw != "" {
 		r, n := utf8.DecodeRuneInString(raw)
-		if r == utf8.RuneError && n == 1 || isEscapeRune(r) {
+		if (r == utf8.RuneError && n == 1) || isEscapeRune(r) {
 			r, n = escapeBase+rune(raw[0]), 1
 		}
 		text.WriteRune(r)
@@ -35,6 +36,7 @@ func Unescape(text string) string {
 	if !strings.ContainsFunc(text, isEscapeRune) {
 		return text
 	}
+
 	var raw []byte
 	for _, r := range text {
 		if isEscapeRune(r) {
@@ -43,6 +45,7 @@ func Unescape(text string) string {
 			raw = utf8.AppendRune(raw, r)
 		}
 	}
+
 	if Escape(string(raw)) != text {
 		return text
 	}

@@ -19,6 +19,7 @@ func TestEscape(t *testing.T) {
 			t.Errorf("%+q escapes to %+q, and %+q unescapes to %+q", raw, Escape(raw), text, Unescape(text))
 		}
 	}
+
 	if text := "caf\uefc3\uefa9"; Unescape(text) != text {
 		t.Errorf("%+q unescapes to %q", text, Unescape(text))
 	}

@@ -73,10 +73,12 @@ func (k *fakeKernel) step() {
 		k.trace = append(k.trace, fmt.Sprintf("%s makes %s, inode %d", k.name, p, k.last))
 		return
 	}
+
 	n := k.lookUp(p)
 	if n == nil {
 		return // the response is out of date
 	}
+
 	what := ""
 	switch k.rnd.IntN(6) {
 	case 0:
@@ -90,11 +92,13 @@ func (k *fakeKernel) step() {
 		if k.files[to] == inode {
 			break // rename(2) between two links of one file does nothing
 		}
+
 		what = "renames to " + string(to)
 		replaced := k.files[to]
 		if replaced != 0 {
 			k.table.Forget(k.lookUp(to).ID, 1)
 		}
+
 		delete(k.files, p)
 		k.files[to] = inode
 		if replaced != 0 {
@@ -114,6 +118,7 @@ func (k *fakeKernel) step() {
 		n.Superseded.Store(true)
 		k.table.Forget(k.table.Supersede(n).ID, 1)
 	}
+
 	k.trace = append(k.trace, fmt.Sprintf("%s %s %s, inode %d", k.name, what, p, inode))
 	k.table.Forget(n.ID, 1)
 }
@@ -133,6 +138,7 @@ func (k *fakeKernel) find(n *Node) dfs.Path {
 			return ""
 		}
 	}
+
 	k.t.Error("TryNextLink never gives up")
 	return ""
 }
@@ -151,6 +157,7 @@ func TestOpenFilesAreFound(t *testing.T) {
 			if err := k.table.CheckIndexes(); err != nil {
 				t.Fatalf("seed %d: %v\n%v", seed, err, c.trace[max(0, len(c.trace)-12):])
 			}
+
 			for n, inode := range k.open {
 				switch p := k.find(n); {
 				case p != "":
@@ -159,6 +166,7 @@ func TestOpenFilesAreFound(t *testing.T) {
 					t.Fatalf("seed %d: inode %d is not found at %v:\n%v",
 						seed, inode, c.pathsOf(inode), c.trace[max(0, len(c.trace)-12):])
 				}
+
 				if c.rnd.IntN(8) == 0 {
 					delete(k.open, n)
 					k.table.Forget(n.ID, 1)
@@ -166,6 +174,7 @@ func TestOpenFilesAreFound(t *testing.T) {
 			}
 		}
 	}
+
 	if found < 20_000 {
 		t.Errorf("open files were found only %d times", found)
 	}

@@ -26,10 +26,12 @@ func (r *record) code(c *recovery.Codec) {
 	if n := c.Len(len(r.dentries)); c.Decoding() {
 		r.dentries = make([]Dentry, n)
 	}
+
 	for i := range r.dentries {
 		recovery.Int(c, &r.dentries[i].Parent)
 		c.Text(&r.dentries[i].Name)
 	}
+
 	if recovery.Optional(c, &r.times) {
 		c.Time(&r.times.access)
 		c.Time(&r.times.change)
@@ -63,8 +65,10 @@ func (t *Table) unlock() {
 	if len(t.modified) == 0 {
 		return
 	}
+
 	t.state.Begin()
 	defer t.state.Commit()
+
 	for _, n := range t.modified {
 		if t.nodes[n.ID] != n {
 			t.state.Delete(&n.slot)
@@ -85,6 +89,7 @@ func (t *Table) Restore(records *recovery.Records) {
 		t.nodes[r.ID] = t.initNode(r.Node)
 		all = append(all, r)
 	})
+
 	// Link the nodes in a second pass, because a child's record may precede its parent's.
 	for _, r := range all {
 		if r.ID != RootID {
@@ -103,14 +108,19 @@ func (t *Table) restoreLinks(r record) {
 			links = append(links, link{parent, at.Name})
 		}
 	}
+
 	if len(links) == 0 {
 		links = []link{{parent: t.nodes[RootID]}}
 		n.unlinked, n.stale = true, n.stale || !n.unlinked
 	}
-	n.link, n.otherLinks, n.replacement = links[0], links[1:], t.nodes[n.pinnedID]
+
+	n.link = links[0]
+	n.otherLinks = links[1:]
+	n.replacement = t.nodes[n.pinnedID]
 	if r.hardLinked {
 		t.hardLinked[n.inode] = n
 	}
+
 	if !n.unlinked && n.replacement == nil {
 		for _, l := range links {
 			t.dentries[l.dentry()] = n
@@ -128,6 +138,7 @@ func (t *Table) Orphan(id uint64) *Node {
 func (t *Table) CheckIndexes() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	links := 0
 	for id, n := range t.nodes {
 		switch {
@@ -142,12 +153,15 @@ func (t *Table) CheckIndexes() error {
 		case n.unlinked, n.replacement != nil:
 			continue
 		}
+
 		for _, l := range n.links() {
-			if links++; t.dentries[l.dentry()] != n {
+			links++
+			if t.dentries[l.dentry()] != n {
 				return fmt.Errorf("node %d is not indexed at %v", id, l.dentry())
 			}
 		}
 	}
+
 	if links != len(t.dentries) {
 		return fmt.Errorf("the nodes have %d links, but %d are indexed", links, len(t.dentries))
 	}
@@ -158,10 +172,11 @@ func (t *Table) CheckIndexes() error {
 func (t *Table) CheckRecords() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	for _, n := range t.nodes {
 		// An unmodified root has no record. Superseded is set without saving the record, because a
 		// restarted daemon can recompute it.
-		if n.ID == RootID && n.times == nil || n.Superseded.Load() {
+		if (n.ID == RootID && n.times == nil) || n.Superseded.Load() {
 			continue
 		}
 		if r := t.recordLocked(n); !t.state.Matches(n.slot, r.code) {

@@ -193,9 +193,12 @@ func (t *Table) Following(n *Node, count int) (files []*Node) {
 func (t *Table) Path(n *Node) (dfs.Path, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if n = n.current(); n.unlinked && n.remainingPath != "" {
+
+	n = n.current()
+	if n.unlinked && n.remainingPath != "" {
 		return n.remainingPath, nil
 	}
+
 	var names []string
 	for ; n.parent != nil; n = n.parent {
 		if n.stale {
@@ -206,6 +209,7 @@ func (t *Table) Path(n *Node) (dfs.Path, error) {
 		}
 		names = append(names, n.name)
 	}
+
 	p := t.root
 	for _, name := range slices.Backward(names) {
 		p = p.Join(Escape(name))
@@ -228,10 +232,12 @@ func (t *Table) ChildPath(dir uint64, name string) (dfs.Path, error) {
 	if n == nil {
 		return "", dfs.Errorf(dfs.NotFound, "resolve", name, "its directory is unknown")
 	}
+
 	name = Escape(name)
 	if err := dfs.CheckName(name); err != nil {
 		return "", err
 	}
+
 	p, err := t.Path(n)
 	if err != nil {
 		return "", err
@@ -313,24 +319,28 @@ type Entry struct {
 func (t *Table) Enter(e Entry) *Node {
 	t.mu.Lock()
 	defer t.unlock()
+
 	parent, n := t.nodes[e.Parent], t.dentries[e.Dentry]
-	if parent == nil || n != nil && n.inode != e.Inode && n.linkedAt > e.Generation ||
-		n == nil && e.Listed && parent.childUnlinkedAt > e.Generation {
+	if parent == nil || (n != nil && n.inode != e.Inode && n.linkedAt > e.Generation) ||
+		(n == nil && e.Listed && parent.childUnlinkedAt > e.Generation) {
 		return nil
 	}
 	if n != nil && n.inode != e.Inode {
 		t.markStaleLocked(e.Dentry)
 		n = nil
 	}
+
 	if n == nil {
 		// Reuse the file's existing node even if this is its only remaining link, because the file
 		// may still be open through a link that was removed.
 		n = t.addHardLinkLocked(e.Inode, link{parent, e.Name})
 	}
+
 	if n == nil {
 		n = t.addLocked(&Node{link: link{parent, e.Name}, inode: e.Inode})
 		t.indexLocked(n, n.link)
 	}
+
 	if e.HardLinked {
 		t.setHardLinkedLocked(n)
 		for i := range n.otherLinks { // prefer the link that was just confirmed
@@ -339,9 +349,11 @@ func (t *Table) Enter(e Entry) *Node {
 			}
 		}
 	}
+
 	if e.Dir {
 		n.dir.Store(true)
 	}
+
 	n.lookups++
 	t.markLocked(n)
 	return n
@@ -353,20 +365,24 @@ func (t *Table) Enter(e Entry) *Node {
 func (t *Table) Forget(id, lookups uint64) (removed []*Node) {
 	t.mu.Lock()
 	defer t.unlock()
+
 	for n := t.nodes[id]; n != nil && n.parent != nil; n, lookups = t.nodes[n.pinnedID], 1 {
 		n.lookups -= min(lookups, n.lookups)
 		t.markLocked(n)
 		if n.lookups > 0 {
 			break
 		}
+
 		if !n.unlinked && n.replacement == nil {
 			for _, l := range n.links() {
 				delete(t.dentries, l.dentry())
 			}
 		}
+
 		if t.hardLinked[n.inode] == n {
 			delete(t.hardLinked, n.inode)
 		}
+
 		delete(t.nodes, n.ID)
 		removed = append(removed, n)
 	}
@@ -377,12 +393,15 @@ func (t *Table) Forget(id, lookups uint64) (removed []*Node) {
 func (t *Table) Link(n *Node, at Dentry) {
 	t.mu.Lock()
 	defer t.unlock()
+
 	n.lookups++
 	t.markLocked(n)
 	parent := t.nodes[at.Parent]
-	if n = n.current(); parent == nil || t.dentries[at] == n {
+	n = n.current()
+	if parent == nil || t.dentries[at] == n {
 		return
 	}
+
 	t.removeNameLocked(at)
 	t.addNameLocked(n, link{parent, at.Name})
 	t.setHardLinkedLocked(n)
@@ -415,17 +434,22 @@ func (t *Table) LinkTemporary(n *Node, at Dentry, inode dfs.InodeID) {
 func (t *Table) Unlink(at Dentry, remaining dfs.Path) {
 	t.mu.Lock()
 	defer t.unlock()
+
 	n := t.removeNameLocked(at)
 	if n == nil || !n.unlinked {
 		return
 	}
-	if n.remainingPath = remaining; remaining == "" {
+
+	n.remainingPath = remaining
+	if remaining == "" {
 		return
 	}
+
 	if other := t.hardLinked[n.inode]; other != nil && other.current() != n && !other.current().unlinked {
 		// The kernel has two nodes for this file. Make this node, which has lost its name, resolve
 		// to the other node's path, so that its open handles can still flush.
-		n.replacement, n.pinnedID = other.current(), other.current().ID
+		n.replacement = other.current()
+		n.pinnedID = other.current().ID
 		n.replacement.lookups++
 		t.markLocked(n.replacement)
 	} else {
@@ -461,9 +485,11 @@ func (t *Table) Rename(from, to Dentry) {
 func (t *Table) MarkStale(n *Node) {
 	t.mu.Lock()
 	defer t.unlock()
+
 	n = n.current()
 	n.remainingPath = ""
 	t.markLocked(n)
+
 	switch {
 	case n.unlinked || n.parent == nil:
 	case t.dentries[n.dentry()] == n:
@@ -478,10 +504,13 @@ func (t *Table) MarkStale(n *Node) {
 func (t *Table) TryNextLink(n *Node) bool {
 	t.mu.Lock()
 	defer t.unlock()
-	if n = n.current(); len(n.otherLinks) > 0 {
+
+	n = n.current()
+	if len(n.otherLinks) > 0 {
 		t.removeNameLocked(n.dentry())
 		return true
 	}
+
 	hadPath := n.unlinked && n.remainingPath != ""
 	n.remainingPath = ""
 	t.markLocked(n)
@@ -494,12 +523,14 @@ func (t *Table) TryNextLink(n *Node) bool {
 func (t *Table) Supersede(n *Node) *Node {
 	t.mu.Lock()
 	defer t.unlock()
+
 	n = n.current()
 	t.markLocked(n)
 	if !n.Superseded.Load() { // A concurrent lookup has already created the new node.
 		n.lookups++
 		return n
 	}
+
 	next := t.addLocked(&Node{
 		link: n.link, otherLinks: n.otherLinks, inode: n.inode, unlinked: n.unlinked,
 		remainingPath: n.remainingPath, stale: n.stale, times: n.times, lookups: 2,
@@ -509,9 +540,11 @@ func (t *Table) Supersede(n *Node) *Node {
 			t.indexLocked(next, l)
 		}
 	}
+
 	if t.hardLinked[n.inode] == n {
 		t.hardLinked[n.inode] = next
 	}
+
 	n.replacement, n.pinnedID = next, next.ID
 	return next
 }
@@ -539,7 +572,9 @@ func (t *Table) indexLocked(n *Node, l link) {
 
 func (t *Table) addNameLocked(n *Node, l link) {
 	if n.unlinked {
-		n.link, n.unlinked, n.remainingPath = l, false, ""
+		n.link = l
+		n.unlinked = false
+		n.remainingPath = ""
 	} else {
 		n.otherLinks = append(n.otherLinks, l)
 	}
@@ -552,14 +587,17 @@ func (t *Table) removeNameLocked(at Dentry) *Node {
 	if n == nil {
 		return nil
 	}
+
 	delete(t.dentries, at)
 	t.markLocked(n)
+
 	t.generation++
 	if i := slices.IndexFunc(n.otherLinks, func(l link) bool { return l.dentry() == at }); i >= 0 {
 		n.otherLinks[i].parent.childUnlinkedAt = t.generation
 		n.otherLinks = slices.Delete(n.otherLinks, i, i+1)
 		return n
 	}
+
 	n.parent.childUnlinkedAt = t.generation
 	if len(n.otherLinks) > 0 {
 		n.link, n.otherLinks = n.otherLinks[0], n.otherLinks[1:]
@@ -581,7 +619,8 @@ func (t *Table) addHardLinkLocked(inode dfs.InodeID, l link) *Node {
 	if n == nil {
 		return nil
 	}
-	if n = n.current(); n.inode != inode || n.stale || n.unlinked && n.remainingPath == "" {
+	n = n.current()
+	if n.inode != inode || n.stale || (n.unlinked && n.remainingPath == "") {
 		return nil
 	}
 	t.addNameLocked(n, l)

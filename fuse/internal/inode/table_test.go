@@ -28,7 +28,9 @@ func TestTableMatchesModel(t *testing.T) {
 		for i := range 3 {
 			dirs = append(dirs, enter(tr, dirs[i].ID, "d", dfs.InodeID(2+i), tr.Generation(), false, false))
 		}
-		files, last := map[Dentry]*Node{}, dfs.InodeID(100)
+
+		files := map[Dentry]*Node{}
+		last := dfs.InodeID(100)
 		var removed []*Node
 		for range 500 {
 			from := Dentry{dirs[rnd.IntN(4)].ID, string(rune('m' + rnd.IntN(4)))}
@@ -62,6 +64,7 @@ func TestTableMatchesModel(t *testing.T) {
 				tr.Forget(n.ID, n.lookups)
 				delete(files, from)
 			}
+
 			if err := tr.CheckIndexes(); err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
@@ -79,6 +82,7 @@ func comparePaths(t *testing.T, tr *Table, dirs []*Node, files map[Dentry]*Node,
 			t.Fatalf("node %d is at %q: %v; want %q", n.ID, p, err, want)
 		}
 	}
+
 	for _, n := range removed {
 		want := dfs.NotFound
 		if n.stale { // replaced by another client
@@ -126,6 +130,7 @@ func TestLateResponses(t *testing.T) {
 			if (n != nil) != c.accepted {
 				t.Errorf("the response was accepted: %t", n != nil)
 			}
+
 			if err := tr.CheckIndexes(); err != nil {
 				t.Error(err)
 			}
@@ -144,11 +149,13 @@ func TestInvalidOperations(t *testing.T) {
 	if _, err := tr.ChildPath(999, "x"); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a child of an unknown directory: %v", err)
 	}
+
 	for _, name := range []string{"", ".", "..", "a/b", strings.Repeat("n", dfs.MaxNameBytes+1)} {
 		if p, err := tr.ChildPath(dir.ID, name); err == nil {
 			t.Errorf("a child called %q is at %q", name, p)
 		}
 	}
+
 	tr.Rename(file.dentry(), Dentry{999, "g"})
 	tr.Rename(Dentry{RootID, "x"}, Dentry{dir.ID, "loop"})
 	tr.Unlink(Dentry{RootID, "x"}, "")
@@ -157,10 +164,12 @@ func TestInvalidOperations(t *testing.T) {
 	if p, err := tr.Path(file); err != nil || p != "/d/f" {
 		t.Errorf("the file is at %q: %v", p, err)
 	}
+
 	tr.Unlink(dir.dentry(), "")
 	if _, err := tr.Path(file); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a file below a removed directory has a path: %v", err)
 	}
+
 	tr.Forget(file.ID, 1<<40) // more lookups than it has
 	if tr.Get(file.ID) != nil {
 		t.Error("a forgotten node is still in the table")
@@ -183,23 +192,28 @@ func TestSaveDoesNotAllocate(t *testing.T) {
 // TestTimes checks how local timestamps combine with the cluster's.
 func TestTimes(t *testing.T) {
 	table := NewTable("/", nil, nil)
-	n, content := &Node{}, time.Unix(1_000, 0)
+	n := &Node{}
+	content := time.Unix(1_000, 0)
 	shown := func() (a fuse.Attr) {
 		atime, ctime := table.Times(n, &dfs.FileStatus{ModTime: content})
 		a.SetTimes(&atime, &content, &ctime)
 		return a
 	}
+
 	if a := shown(); a.Atime != 1000 || a.Mtime != 1000 || a.Ctime != 1000 {
 		t.Errorf("at first: %+v", a)
 	}
+
 	table.Touch(n, nil)
 	if a := shown(); a.Atime != 1000 || a.Mtime != 1000 || a.Ctime <= 1000 {
 		t.Errorf("changed: %+v", a)
 	}
+
 	table.Touch(n, new(time.Unix(7, 0)))
 	if a := shown(); a.Atime != 7 || a.Mtime != 1000 || a.Ctime <= 1000 {
 		t.Errorf("set: %+v", a)
 	}
+
 	content = time.Now().Add(time.Hour) // written by a mount whose clock is ahead
 	if a := shown(); a.Mtime != uint64(content.Unix()) || a.Ctime != a.Mtime {
 		t.Errorf("written elsewhere: %+v", a)

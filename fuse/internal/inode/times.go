@@ -19,12 +19,16 @@ func (t *Table) Touch(n *Node, atime *time.Time) {
 	if n == nil {
 		return
 	}
+
 	t.mu.Lock()
 	defer t.unlock()
+
 	if n.times == nil {
 		n.times = new(localTimes)
 	}
-	if n.times.change = time.Now(); atime != nil {
+
+	n.times.change = time.Now()
+	if atime != nil {
 		n.times.access = dfs.ClampTime(*atime)
 	}
 	t.markLocked(n)
@@ -35,6 +39,7 @@ func (t *Table) Touch(n *Node, atime *time.Time) {
 func (t *Table) Times(n *Node, s *dfs.FileStatus) (atime, ctime time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	atime, ctime = s.ModTime, later(s.ModTime, s.ChangeTime)
 	if local := n.times; local != nil {
 		if !local.access.IsZero() {
@@ -42,6 +47,7 @@ func (t *Table) Times(n *Node, s *dfs.FileStatus) (atime, ctime time.Time) {
 		}
 		ctime = later(ctime, local.change)
 	}
+
 	if s.IsDir() { // Ignore local times for a directory, so that all mounts report the same ctime.
 		ctime = cmp.Or(s.ChangeTime, s.ModTime)
 	}

@@ -78,11 +78,13 @@ func (t *Tracker) Start(done <-chan struct{}, c *client.Client, kernel Kernel, r
 			kernel.ExpireEntry(old.Parent, old.Name)
 		}
 	})
+
 	go t.attributes.run(done, func(id uint64, _ inode.Dentry) {
 		if t.inodes.Get(id) != nil {
 			kernel.InvalidateAttributes(id)
 		}
 	})
+
 	go t.sweepLoop(done, fuseclient.For(c).OnInvalidate(t.invalidate))
 	if resumed {
 		t.inodes.Each(func(n *inode.Node) {
@@ -125,15 +127,18 @@ func (t *Tracker) Renamed(n *inode.Node) {
 func (t *Tracker) track(path dfs.Path, g grant) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	old, known := t.tracked[path]
-	if !known && len(t.tracked) >= maxTracked || t.names.full() {
+	if (!known && len(t.tracked) >= maxTracked) || t.names.full() {
 		return false
 	}
+
 	if known && (old.node != g.node || old.dentry != g.dentry) {
 		// Invalidate the old entry now, because it is about to be overwritten and could not be
 		// found later.
 		t.enqueue(old)
 	}
+
 	g.node.Leased.Store(true)
 	t.tracked[path] = g
 	return true
@@ -143,6 +148,7 @@ func (t *Tracker) track(path dfs.Path, g grant) bool {
 func (t *Tracker) invalidate(path dfs.Path, subtree bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if g, known := t.tracked[path]; known {
 		delete(t.tracked, path)
 		t.enqueue(g)
@@ -150,6 +156,7 @@ func (t *Tracker) invalidate(path dfs.Path, subtree bool) {
 	if !subtree {
 		return
 	}
+
 	for p, g := range t.tracked {
 		if path.Contains(p) {
 			delete(t.tracked, p)
@@ -167,6 +174,7 @@ func (t *Tracker) sweepLoop(done <-chan struct{}, unsubscribe func()) {
 	defer unsubscribe()
 	ticker := time.NewTicker(maxTimeout)
 	defer ticker.Stop()
+
 	for {
 		select {
 		case <-done:
@@ -195,12 +203,14 @@ type queue struct {
 func (q *queue) add(id uint64, at inode.Dentry) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if q.nodes == nil {
 		q.nodes = make(map[uint64]inode.Dentry)
 	}
 	if q.nodes[id] == (inode.Dentry{}) {
 		q.nodes[id] = at
 	}
+
 	select {
 	case q.wake <- struct{}{}:
 	default:
@@ -226,6 +236,7 @@ func (q *queue) drain() (nodes map[uint64]inode.Dentry) {
 func (q *queue) run(done <-chan struct{}, notify func(uint64, inode.Dentry)) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
+
 	var batch, older map[uint64]inode.Dentry
 	for recent := make(map[uint64]inode.Dentry); ; {
 		select {
@@ -236,8 +247,11 @@ func (q *queue) run(done <-chan struct{}, notify func(uint64, inode.Dentry)) {
 			batch = q.drain()
 			maps.Copy(recent, batch)
 		case <-ticker.C:
-			batch, older, recent = older, recent, make(map[uint64]inode.Dentry)
+			batch = older
+			older = recent
+			recent = make(map[uint64]inode.Dentry)
 		}
+
 		for id, at := range batch {
 			notify(id, at)
 		}

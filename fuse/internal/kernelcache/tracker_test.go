@@ -12,7 +12,8 @@ import (
 // TestTrackerIsBounded checks that the tracked paths and the queues are bounded, and that no
 // invalidation is lost at the bound.
 func TestTrackerIsBounded(t *testing.T) {
-	tr, now := NewTracker(nil), time.Now()
+	tr := NewTracker(nil)
+	now := time.Now()
 	fill := func() (tracked int) {
 		for tracked <= maxTracked &&
 			tr.track(dfs.Path(fmt.Sprint("/", tracked)), grant{node: &inode.Node{ID: uint64(tracked)}, granted: now}) {
@@ -20,16 +21,23 @@ func TestTrackerIsBounded(t *testing.T) {
 		}
 		return tracked
 	}
+
 	first := fill()
 	tr.invalidate(dfs.Root, true)
-	whileFull, sent, again := fill(), len(tr.names.drain()), fill()
+	whileFull := fill()
+	sent := len(tr.names.drain())
+	again := fill()
 	if first != maxTracked || whileFull != 0 || sent != maxTracked || again != maxTracked {
 		t.Errorf("tracked %d, then %d while %d were queued, then %d", first, whileFull, sent, again)
 	}
-	if tr.sweep(now.Add(maxTimeout)); len(tr.tracked) != maxTracked {
+
+	tr.sweep(now.Add(maxTimeout))
+	if len(tr.tracked) != maxTracked {
 		t.Error("live grants were swept")
 	}
-	if tr.sweep(now.Add(time.Hour)); len(tr.tracked) != 0 {
+
+	tr.sweep(now.Add(time.Hour))
+	if len(tr.tracked) != 0 {
 		t.Error("expired grants were not swept")
 	}
 }

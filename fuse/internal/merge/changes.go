@@ -82,7 +82,9 @@ func (ch *Changes) Wrote(start, end int64) {
 		ch.spans[last] = span{min(start, ch.spans[last].start), max(end, ch.spans[last].end)}
 		return
 	}
-	if ch.spans = append(ch.spans, span{start, end}); len(ch.spans) > 2*ch.compacted+maxSavedSpans/2 {
+
+	ch.spans = append(ch.spans, span{start, end})
+	if len(ch.spans) > 2*ch.compacted+maxSavedSpans/2 {
 		ch.compact()
 	}
 }
@@ -98,6 +100,7 @@ func (ch *Changes) compact() {
 			joined = append(joined, s)
 		}
 	}
+
 	if len(joined) > maxSpans {
 		joined, ch.Untracked = nil, true
 	}
@@ -122,8 +125,10 @@ func (ch *Changes) Truncated(length int64) {
 	if length <= ch.tail {
 		ch.tail = -1
 	}
+
 	ch.tailPinned = ch.tail >= 0
 	ch.Attempt.Length = min(ch.Attempt.Length, length)
+
 	for i := range ch.spans {
 		ch.spans[i].end = min(ch.spans[i].end, length)
 	}
@@ -157,6 +162,7 @@ func (ch *Changes) Unchanged(minBytes int64) (same sparse.Gaps) {
 	if ch.Untracked || ch.Rebased || end < minBytes {
 		return nil
 	}
+
 	from := int64(0)
 	for _, s := range append(slices.SortedFunc(slices.Values(ch.spans), compareStarts), span{end, end}) {
 		if to := min(s.start, end); to-from >= minBytes {
@@ -210,6 +216,7 @@ func (ch *Changes) FixedLength(length int64) int64 {
 func (ch Changes) Apply(ours, theirs Image, concurrent bool) (int64, Changes, error) {
 	ch.spans = slices.Clone(ch.spans)
 	ch.compact()
+
 	var cmpErr error
 	differ := func(s span, holesMatch bool) bool {
 		d, err := differs(ours, theirs, s, holesMatch)
@@ -220,9 +227,11 @@ func (ch Changes) Apply(ours, theirs Image, concurrent bool) (int64, Changes, er
 		!differ(span{ch.tail, ch.Attempt.Length}, false) {
 		ch.AttemptSucceeded()
 	}
+
 	fixed := ch.FixedLength(ours.Length)
 	length, grown := theirs.Length, fixed > ch.BaseLength
 	ch.BaseLength, ch.Attempt = theirs.Length, Attempt{}
+
 	// Several applications may each create the same file with O_TRUNC and then write separate
 	// parts. So the O_TRUNC of an empty file counts as a real truncation only if this mount and the
 	// other client may have written to the same offsets.
@@ -230,11 +239,13 @@ func (ch Changes) Apply(ours, theirs Image, concurrent bool) (int64, Changes, er
 		(ch.Untracked || slices.ContainsFunc(ch.spans, func(s span) bool { return differ(s, true) })) {
 		ch.truncatedTo = 0
 	}
+
 	if ch.truncatedTo >= 0 {
 		identical := fixed == ours.Length && ours.Length == theirs.Length && !differ(span{0, fixed}, false)
 		if !concurrent && !identical {
 			return 0, ch, cmp.Or(cmpErr, ErrConflict)
 		}
+
 		length, grown = min(length, ch.truncatedTo), true
 		if err := theirs.File.Truncate(length); err != nil {
 			return 0, ch, err
@@ -243,6 +254,7 @@ func (ch Changes) Apply(ours, theirs Image, concurrent bool) (int64, Changes, er
 			ch.spans, ch.Untracked = []span{{0, fixed}}, false
 		}
 	}
+
 	from := int64(0)
 	for _, s := range append(ch.spans, span{fixed, fixed}) {
 		if ch.Untracked && differ(span{from, s.start}, false) {
@@ -250,6 +262,7 @@ func (ch Changes) Apply(ours, theirs Image, concurrent bool) (int64, Changes, er
 			// be merged.
 			return 0, ch, cmp.Or(cmpErr, ErrConflict)
 		}
+
 		if s.start < s.end {
 			if err := CopyRange(theirs.File, s.start, ours.File, s.start, s.end); err != nil {
 				return 0, ch, err
@@ -258,9 +271,11 @@ func (ch Changes) Apply(ours, theirs Image, concurrent bool) (int64, Changes, er
 		}
 		from = s.end
 	}
+
 	if grown {
 		length = max(length, fixed)
 	}
+
 	if ch.tail >= 0 {
 		if ch.tailPinned && length != ch.tail {
 			return 0, ch, ErrConflict
@@ -286,6 +301,7 @@ func differs(ours, theirs Image, s span, holesMatch bool) (bool, error) {
 		if bytes.Equal(a, b) {
 			continue
 		}
+
 		for i := range a {
 			if a[i] != b[i] && (b[i] != 0 || !holesMatch) {
 				return true, nil
@@ -317,6 +333,7 @@ func (ch *Changes) Code(c *recovery.Codec) {
 	for _, v := range []*int64{&ch.BaseLength, &ch.tail, &ch.truncatedTo, &ch.Attempt.Length} {
 		recovery.Int(c, v)
 	}
+
 	recovery.Int(c, &ch.Attempt.Version)
 	c.Time(&ch.BaseModTime)
 	c.Time(&ch.Written)
@@ -324,11 +341,15 @@ func (ch *Changes) Code(c *recovery.Codec) {
 	if len(spans) > maxSavedSpans {
 		spans, untracked = nil, true
 	}
+
 	c.Flags(&ch.ModTimeSet, &untracked, &ch.tailPinned, &ch.Rewritten)
 	if n := c.Len(len(spans)); c.Decoding() {
 		spans = make([]span, n)
-		ch.spans, ch.Untracked, ch.Rebased = spans, untracked, true
+		ch.spans = spans
+		ch.Untracked = untracked
+		ch.Rebased = true
 	}
+
 	for i := range spans {
 		recovery.Int(c, &spans[i].start)
 		recovery.Int(c, &spans[i].end)

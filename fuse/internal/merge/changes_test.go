@@ -23,11 +23,14 @@ func TestChangesReplay(t *testing.T) {
 		ok(t, err)
 		return Image{f, int64(len(content))}
 	}
+
 	resize := func(b []byte, n int) []byte { return append(b, make([]byte, max(n-len(b), 0))...)[:n] }
 	for seed := range uint64(500) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		ours, theirs := []byte(strings.Repeat(".", 1+rng.IntN(20))), []byte(strings.Repeat("t", rng.IntN(30)))
-		want, ch, plain := slices.Clone(theirs), New(&dfs.FileStatus{Length: int64(len(ours))}), true
+		want := slices.Clone(theirs)
+		ch := New(&dfs.FileStatus{Length: int64(len(ours))})
+		plain := true
 		var tail []byte
 		for step := range rng.IntN(60) {
 			text := []byte(strings.Repeat(string(rune('A'+step%26)), 1+rng.IntN(2)))
@@ -42,14 +45,20 @@ func TestChangesReplay(t *testing.T) {
 				copy(want[at:], text)
 			}
 		}
+
 		if rng.IntN(5) == 0 {
 			ch.Truncated(0)
-			ours, want, tail, plain = nil, nil, nil, false
+			ours = nil
+			want = nil
+			tail = nil
+			plain = false
 		}
+
 		a, b := file("ours", ours), file("theirs", theirs)
 		length, _, err := ch.Apply(a, b, !plain)
 		got, _ := os.ReadFile(b.File.Name())
-		if want = append(want, tail...); err != nil || string(got) != string(want) || length != int64(len(want)) {
+		want = append(want, tail...)
+		if err != nil || string(got) != string(want) || length != int64(len(want)) {
 			t.Fatalf("seed %d: got %q of length %d, %v; want %q", seed, got, length, err, want)
 		}
 		ok(t, a.File.Close(), b.File.Close())

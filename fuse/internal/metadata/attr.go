@@ -25,21 +25,29 @@ const (
 // find(1) treat as unknown. The block count derives from the length, because the cluster stores
 // holes as zeros.
 func (fs *FS) FillAttr(n *inode.Node, s *dfs.FileStatus, out *fuse.Attr) {
-	out.Ino, out.Size, out.Blocks = uint64(s.ID), uint64(s.Length), uint64(s.Length+sectorBytes-1)/sectorBytes
-	out.Mode, out.Nlink, out.Blksize = s.Mode&0o7777|FileType(s), uint32(max(s.Links, 1)), ioBlockBytes
+	out.Ino = uint64(s.ID)
+	out.Size = uint64(s.Length)
+	out.Blocks = uint64(s.Length+sectorBytes-1) / sectorBytes
+	out.Mode = s.Mode&0o7777 | FileType(s)
+	out.Nlink = uint32(max(s.Links, 1))
+	out.Blksize = ioBlockBytes
+
 	if !fs.ACL && len(s.Xattr) > 0 {
 		// Without ACL support the kernel checks only the mode, so reduce the mode until it grants
 		// no more than the ACL.
 		out.Mode = dfs.ACLIn(s.Xattr, dfs.ACLXattr).Plain(out.Mode)
 	}
+
 	_, out.Rdev = parseSpecial(s)
 	if target := linkTarget(s); target != "" {
 		out.Size = uint64(len(target))
 	}
+
 	atime, ctime := fs.Inodes.Times(n, s)
 	out.SetTimes(&atime, &s.ModTime, &ctime)
 	n.Permissions.Store(identity.HashPermissions(s))
-	out.Uid, out.Gid = fs.Callers.UID(s.Owner), fs.Callers.GID(s.Group)
+	out.Uid = fs.Callers.UID(s.Owner)
+	out.Gid = fs.Callers.GID(s.Group)
 }
 
 // linkTarget returns a symlink's target. The symlink that a tiering policy leaves in place of a

@@ -63,14 +63,18 @@ func (fs *FS) OpenDir(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fus
 	if n == nil {
 		return fuse.ENOENT
 	}
+
 	for _, id := range fs.Handles.Leaked(&in.InHeader) {
 		fs.ReleaseDir(&fuse.ReleaseIn{Fh: id})
 	}
+
 	if fs.isReplaced(in.Caller, n) {
 		return fuse.Status(syscall.ESTALE)
 	}
+
 	d := &dirHandle{node: n, caller: in.Caller, client: fs.Callers.Client(in.Caller)}
-	if out.Fh = fs.Handles.Add(d, &in.InHeader, n.ID); fs.caching.KeepListings {
+	out.Fh = fs.Handles.Add(d, &in.InHeader, n.ID)
+	if fs.caching.KeepListings {
 		out.OpenFlags |= fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
 	}
 	return fuse.OK
@@ -103,8 +107,10 @@ func (fs *FS) list(in *fuse.ReadIn, add func(*dirHandle, fuse.DirEntry, *dfs.Fil
 	if !ok {
 		return fuse.EBADF
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	offset := in.Offset
 	for ; offset < dotEntries; offset++ {
 		e := fuse.DirEntry{Name: ".."[:offset+1], Mode: syscall.S_IFDIR, Ino: fuse.FUSE_UNKNOWN_INO, Off: offset + 1}
@@ -112,11 +118,14 @@ func (fs *FS) list(in *fuse.ReadIn, add func(*dirHandle, fuse.DirEntry, *dfs.Fil
 			return fuse.OK
 		}
 	}
+
 	if err := fs.seekDir(d, offset-dotEntries); err != nil {
 		return fs.Errno(err)
 	}
+
 	d.replyStart = d.replyEnd
 	defer fs.Handles.Update(d, nil)
+
 	for {
 		s, err := d.take()
 		if s == nil || err != nil {
@@ -125,6 +134,7 @@ func (fs *FS) list(in *fuse.ReadIn, add func(*dirHandle, fuse.DirEntry, *dfs.Fil
 		if !fs.profile.Visible(s) {
 			continue
 		}
+
 		e := fuse.DirEntry{
 			Name: inode.Unescape(s.Name), Mode: FileType(s), Ino: uint64(s.ID), Off: d.consumed + dotEntries,
 		}
@@ -143,23 +153,27 @@ func (fs *FS) seekDir(d *dirHandle, n uint64) error {
 	if d.pending != nil {
 		current--
 	}
+
 	if d.next == nil || n != current {
 		d.close()
 		path, err := fs.Inodes.Path(d.node)
 		if err != nil {
 			return nil // a removed directory is empty
 		}
+
 		if fs.isReplaced(d.caller, d.node) {
 			// Do not list a replacement directory, because the kernel checked only the original's
 			// permissions.
 			return syscall.ESTALE
 		}
+
 		d.generation = fs.Inodes.Generation()
 		d.replyEnd = d.closestPosition(n)
 		d.consumed = d.replyEnd.count
 		d.next, d.stop = iter.Pull2(
 			d.client.List(context.Background(), string(path), client.WithStartAfter(d.replyEnd.name)))
 	}
+
 	for d.consumed < n {
 		if s, err := d.take(); s == nil || err != nil {
 			return err
@@ -188,6 +202,7 @@ func (d *dirHandle) take() (*dfs.FileStatus, error) {
 	if d.next == nil {
 		return nil, nil
 	}
+
 	s, err, ok := d.next()
 	if err != nil {
 		d.close()
@@ -196,6 +211,7 @@ func (d *dirHandle) take() (*dfs.FileStatus, error) {
 	if !ok {
 		return nil, nil
 	}
+
 	d.consumed++
 	return s, nil
 }
@@ -205,7 +221,10 @@ func (d *dirHandle) close() {
 	if d.stop != nil {
 		d.stop()
 	}
-	d.next, d.stop, d.pending, d.consumed = nil, nil, nil, 0
+	d.next = nil
+	d.stop = nil
+	d.pending = nil
+	d.consumed = 0
 }
 
 // ReleaseDir implements fuse.RawFileSystem.

@@ -100,7 +100,8 @@ func (fs *FS) RestoreNamespace(records *recovery.Records) {
 	fs.Inodes.Restore(records)
 	fs.Handles.Restore(records, recovery.KindDirHandle, func(nodeID uint64, c *recovery.Codec) handle.Handle {
 		d := &dirHandle{node: fs.Inodes.Get(nodeID)}
-		if d.Code(c); d.node == nil {
+		d.Code(c)
+		if d.node == nil {
 			return nil
 		}
 		d.client = fs.Callers.Client(d.caller)
@@ -138,6 +139,7 @@ func (fs *FS) Errno(err error) fuse.Status {
 	if err == nil {
 		return fuse.OK
 	}
+
 	if errno, ok := errnos[dfs.KindOf(err)]; ok {
 		if errno == syscall.ETIMEDOUT {
 			// Log timeouts. The error includes the last failed attempt, which often shows the
@@ -146,9 +148,11 @@ func (fs *FS) Errno(err error) fuse.Status {
 		}
 		return fuse.Status(errno)
 	}
+
 	if errno := syscall.Errno(0); errors.As(err, &errno) {
 		return fuse.Status(errno)
 	}
+
 	fs.Log.Warn("a FUSE request failed", "error", err)
 	return fuse.EIO
 }
@@ -175,7 +179,9 @@ func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fu
 		if err != nil {
 			return fs.Errno(err)
 		}
-		c, generation := fs.Callers.Client(header.Caller), fs.Inodes.Generation()
+
+		c := fs.Callers.Client(header.Caller)
+		generation := fs.Inodes.Generation()
 		s, err := c.Stat(context.Background(), string(path))
 		if err != nil {
 			return fs.Errno(err)
@@ -183,14 +189,17 @@ func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fu
 		if !fs.profile.Visible(s) {
 			return fuse.ENOENT
 		}
+
 		n, s := fs.Enter(inode.Entry{Dentry: inode.Dentry{Parent: header.NodeId, Name: name}, Generation: generation},
 			s, out)
 		if n == nil {
 			continue
 		}
+
 		if fs.Leases.Enabled() {
 			timeout := max(fs.TTL, fs.Leases.Timeout(c, n, path, s))
-			if out.SetAttrTimeout(timeout); out.EntryTimeout() > 0 {
+			out.SetAttrTimeout(timeout)
+			if out.EntryTimeout() > 0 {
 				out.SetEntryTimeout(timeout)
 			}
 		}
@@ -211,12 +220,14 @@ func (fs *FS) Enter(e inode.Entry, s *dfs.FileStatus, out *fuse.EntryOut) (*inod
 	if n == nil {
 		return nil, nil
 	}
+
 	out.NodeId = n.ID
 	// Do not let the kernel cache the names of a hard-linked file. OPEN does not identify the link
 	// that was used, so the daemon relies on seeing a lookup just before it.
 	if !e.HardLinked || e.Dir {
 		out.SetEntryTimeout(fs.TTL)
 	}
+
 	out.SetAttrTimeout(fs.TTL)
 	fs.FillAttr(n, s, &out.Attr)
 	return n, s
@@ -251,12 +262,15 @@ func (fs *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) 
 	if n == nil {
 		return fuse.ENOENT
 	}
+
 	s, unlinked, err := fs.profile.Status(in.Caller, n)
 	if err != nil {
 		return fs.Errno(err)
 	}
+
 	fs.FillAttr(n, s, &out.Attr)
 	out.SetTimeout(fs.TTL)
+
 	if unlinked {
 		out.Nlink = 0
 	} else if fs.Leases.Enabled() {
@@ -271,6 +285,7 @@ func (fs *FS) Readlink(_ <-chan struct{}, header *fuse.InHeader) ([]byte, fuse.S
 	if n == nil {
 		return nil, fuse.ENOENT
 	}
+
 	s, _, err := fs.profile.Status(header.Caller, n)
 	if err != nil {
 		return nil, fs.Errno(err)

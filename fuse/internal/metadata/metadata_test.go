@@ -74,7 +74,10 @@ func TestFill(t *testing.T) {
 			dfs.FileStatus{Mode: 0o600, Type: dfs.TypeSpecial, Target: "portal"}, syscall.S_IFREG | 0o600, 1, 0, 0,
 		},
 	} {
-		c.status.ID, c.status.ModTime, c.status.Owner, c.status.Group = 9, at, "1001", "unknown-group"
+		c.status.ID = 9
+		c.status.ModTime = at
+		c.status.Owner = "1001"
+		c.status.Group = "unknown-group"
 		var a fuse.Attr
 		f.FillAttr(&inode.Node{}, &c.status, &a)
 		if a.Mode != c.mode || a.Nlink != c.nlink || a.Size != c.size || a.Blocks != c.blocks {
@@ -102,11 +105,13 @@ func TestListingFails(t *testing.T) {
 		l.stop = func() { stops++ }
 		return l
 	}
+
 	l := broken()
 	var err error
 	for range 3 {
 		_, err = l.take()
 	}
+
 	if !dfs.IsKind(err, dfs.Unavailable) || l.next != nil || l.consumed != 0 || stops != 1 {
 		t.Errorf("after %v the listing is at entry %d and was stopped %d times", err, l.consumed, stops)
 	}

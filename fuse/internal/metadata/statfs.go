@@ -34,19 +34,23 @@ func (s *spaceCache) refresh(c *client.Client) {
 	if time.Since(s.fetched) < spaceLifetime {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), spaceLifetime)
 	defer cancel()
 	defer func() { s.fetched = time.Now() }()
+
 	workers, err := admin.For(c).Workers(ctx)
 	if err != nil {
 		return
 	}
+
 	s.capacity, s.cached = 0, 0
 	for i := range workers {
 		if w := &workers[i]; w.Live {
 			s.capacity, s.cached = s.capacity+w.CapacityBytes(), s.cached+w.UsedBytes()
 		}
 	}
+
 	var quotas []*pb.Usage
 	for u, err := range admin.For(c).Quotas(ctx) {
 		if err != nil {
@@ -80,14 +84,17 @@ func (fs *FS) StatFs(_ <-chan struct{}, in *fuse.InHeader, out *fuse.StatfsOut) 
 			path = own
 		}
 	}
+
 	s := &fs.space
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.refresh(fs.Client)
 	bytes := space{total: s.capacity, used: s.cached, available: s.capacity}
 	if s.capacity == 0 {
 		bytes = space{total: unknownBytes, available: unknownBytes}
 	}
+
 	inodes := space{total: unlimitedInodes, available: unlimitedInodes}
 	for _, q := range s.quotas {
 		if dfs.Path(q.Path).Contains(path) {
@@ -95,7 +102,10 @@ func (fs *FS) StatFs(_ <-chan struct{}, in *fuse.InHeader, out *fuse.StatfsOut) 
 			inodes.applyQuota(q.QuotaInodes, q.Files+q.Directories)
 		}
 	}
-	out.Bsize, out.Frsize, out.NameLen = ioBlockBytes, blockBytes, dfs.MaxNameBytes
+
+	out.Bsize = ioBlockBytes
+	out.Frsize = blockBytes
+	out.NameLen = dfs.MaxNameBytes
 	out.Blocks, out.Bavail = uint64(bytes.total/blockBytes), uint64(bytes.available/blockBytes)
 	out.Bfree = uint64(max(bytes.total-bytes.used, 0) / blockBytes)
 	out.Files, out.Ffree = uint64(inodes.total), uint64(inodes.available)

@@ -40,10 +40,12 @@ func (fs *FS) VerifiedPath(header *fuse.InHeader) (dfs.Path, error) {
 	if n == nil {
 		return "", dfs.Errorf(dfs.NotFound, "resolve", "", "the node is unknown")
 	}
+
 	path, err := fs.Inodes.Path(n)
 	if err != nil || n.ID == inode.RootID {
 		return path, err
 	}
+
 	s, err := fs.Callers.Client(header.Caller).Stat(context.Background(), string(path))
 	if err == nil && fs.Inodes.InodeOf(n) != s.ID {
 		return "", ErrReplaced(path)
@@ -74,13 +76,16 @@ func (fs *FS) GetXAttr(_ <-chan struct{}, header *fuse.InHeader, name string, de
 		}
 		return copyXattr(dest, fs.Callers.EncodeACL(a))
 	}
+
 	if !IsUserXattr(name) {
 		return 0, fuse.ENOATTR
 	}
+
 	path, err := fs.VerifiedPath(header)
 	if err != nil {
 		return 0, fs.XattrErrno(err)
 	}
+
 	value, err := fs.Callers.Client(header.Caller).Xattr(context.Background(), string(path), inode.Escape(name))
 	if err != nil {
 		return 0, fs.XattrErrno(err)
@@ -94,16 +99,19 @@ func (fs *FS) ListXAttr(_ <-chan struct{}, header *fuse.InHeader, dest []byte) (
 	if err != nil {
 		return 0, fs.Errno(err)
 	}
+
 	s, err := fs.Callers.Client(header.Caller).Stat(context.Background(), string(path))
 	if err != nil {
 		return 0, fs.Errno(err)
 	}
+
 	var names []byte
 	for _, name := range slices.Sorted(maps.Keys(s.Xattr)) {
 		if IsUserXattr(name) && (header.Uid == 0 || strings.HasPrefix(name, "user.")) {
 			names = append(append(names, inode.Unescape(name)...), 0)
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(aclXattrs)) {
 		if s.Xattr[fs.ACLXattr(name)] != nil {
 			names = append(append(names, name...), 0)
@@ -128,10 +136,12 @@ func (fs *FS) FetchACL(header *fuse.InHeader, name string) (dfs.ACL, error) {
 	if n == nil {
 		return nil, syscall.ENOENT
 	}
+
 	s, unlinked, err := fs.profile.Status(header.Caller, n)
 	if err != nil {
 		return nil, err
 	}
+
 	xattrs := s.Xattr
 	if path, err := fs.Inodes.Path(n); err == nil && !unlinked && fs.caching.Revalidate {
 		if current, err := fs.Client.Stat(context.Background(), string(path)); err == nil && current.ID == s.ID {
@@ -140,6 +150,7 @@ func (fs *FS) FetchACL(header *fuse.InHeader, name string) (dfs.ACL, error) {
 			return nil, err
 		}
 	}
+
 	a := dfs.ACLIn(xattrs, name)
 	if name == dfs.ACLXattr {
 		a = a.WithMode(s.Mode)

@@ -58,10 +58,12 @@ func (f *File) Fingerprint(length int64) (Fingerprint, error) {
 		_, err := io.Copy(hash, io.NewSectionReader(f.File, 0, length))
 		return Fingerprint{hash: hash.Sum64()}, err
 	}
+
 	info, err := f.File.Stat()
 	if err != nil {
 		return Fingerprint{}, err
 	}
+
 	time.Sleep(min(time.Until(info.ModTime().Add(kernelTick)), kernelTick))
 	return Fingerprint{modTimeNanos: info.ModTime().UnixNano()}, nil
 }
@@ -84,7 +86,8 @@ func (f *File) Code(c *recovery.Codec) {
 	recovery.Int(c, &f.Baseline.hash)
 	c.Flags(&f.Mappable)
 	worker := f.checks.Holder()
-	if c.Text(&worker); c.Decoding() {
+	c.Text(&worker)
+	if c.Decoding() {
 		f.checks = fuseclient.HeldBy(worker)
 	}
 }

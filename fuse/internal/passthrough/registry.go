@@ -88,6 +88,7 @@ func (r *Registry) Enable(probe *os.File) error {
 	if !r.cfg.Kernel.Supports(fuse.CAP_PASSTHROUGH) {
 		return errors.New("it requires Linux 6.9")
 	}
+
 	switch id, err := r.cfg.Kernel.RegisterBacking(probe); {
 	case err == nil:
 		r.cfg.Kernel.UnregisterBacking(id)
@@ -99,6 +100,7 @@ func (r *Registry) Enable(probe *os.File) error {
 	default:
 		return err
 	}
+
 	r.enabled.Store(true)
 	return nil
 }
@@ -114,8 +116,10 @@ func (r *Registry) Verification(s *dfs.FileStatus) *fuseclient.VerifiedSet {
 		s.Length < r.cfg.MinBytes || s.Length > maxFileBytes {
 		return nil
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	checks := r.verified[s.File()]
 	if checks == nil {
 		if len(r.verified) >= maxVerified {
@@ -135,23 +139,29 @@ func (r *Registry) Acquire(s *dfs.FileStatus) *File {
 	if checks == nil {
 		return nil
 	}
+
 	if r.cfg.BeforeAcquire != nil {
 		r.cfg.BeforeAcquire(r.cfg.Client, s, checks)
 	}
+
 	path, stamp, whole := checks.Whole()
 	if !whole || !r.reserve(s.File()) {
 		return nil
 	}
+
 	if file := openUnchanged(path, stamp, s.Length); file != nil {
 		f := &File{checks: checks}
-		if f.attach(file); fuseclient.For(r.cfg.Client).AcquireBackingFile(context.Background(), s, checks) &&
+		f.attach(file)
+		if fuseclient.For(r.cfg.Client).AcquireBackingFile(context.Background(), s, checks) &&
 			r.register(f) {
 			return f
 		}
 		_ = file.Close()
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.active--
 	r.retryAt[s.File()] = time.Now().Add(retryDelay)
 	return nil
@@ -182,18 +192,21 @@ func openUnchanged(path string, stamp host.FileStamp, length int64) *os.File {
 	if err != nil {
 		return nil
 	}
+
 	if unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB) == nil {
 		if now, size, ok := host.StampAt(fd); ok && now == stamp && size == length {
 			return os.NewFile(uintptr(fd), path)
 		}
 	}
+
 	_ = unix.Close(fd)
 	return nil
 }
 
 func (r *Registry) register(f *File) bool {
 	var err error
-	if f.ID, err = r.cfg.Kernel.RegisterBacking(f.File); err != nil {
+	f.ID, err = r.cfg.Kernel.RegisterBacking(f.File)
+	if err != nil {
 		r.cfg.Log.Debug("the kernel rejected a passthrough backing file", "error", err)
 		return false
 	}

@@ -36,12 +36,15 @@ func Int[T ~int | ~int32 | ~int64 | ~uint32 | ~uint64](c *Codec, v *T) {
 		return
 	}
 	got, n := binary.Uvarint(c.bytes)
-	*v, c.bytes, c.failed = T(got), c.bytes[max(n, 0):], c.failed || n <= 0
+	*v = T(got)
+	c.bytes = c.bytes[max(n, 0):]
+	c.failed = c.failed || n <= 0
 }
 
 // Enum encodes or decodes a value between 0 and last.
 func Enum[T ~int](c *Codec, v *T, last T) {
-	if Int(c, v); *v < 0 || *v > last {
+	Int(c, v)
+	if *v < 0 || *v > last {
 		*v, c.failed = 0, true
 	}
 }
@@ -50,7 +53,8 @@ func Enum[T ~int](c *Codec, v *T, last T) {
 // flag, it allocates *p.
 func Optional[T any](c *Codec, p **T) bool {
 	present := *p != nil
-	if c.Flags(&present); present && c.decoding {
+	c.Flags(&present)
+	if present && c.decoding {
 		*p = new(T)
 	}
 	return present
@@ -59,7 +63,8 @@ func Optional[T any](c *Codec, p **T) bool {
 // Len encodes or decodes the number of elements that follow, and returns it. When decoding, it
 // ignores n, and rejects a count larger than the number of remaining bytes.
 func (c *Codec) Len(n int) int {
-	if Int(c, &n); c.decoding && (n < 0 || n > len(c.bytes)) {
+	Int(c, &n)
+	if c.decoding && (n < 0 || n > len(c.bytes)) {
 		n, c.failed = 0, true
 	}
 	return n
@@ -82,7 +87,9 @@ func (c *Codec) Flags(flags ...*bool) {
 			word |= 1 << i
 		}
 	}
-	if Int(c, &word); c.decoding {
+
+	Int(c, &word)
+	if c.decoding {
 		for i, flag := range flags {
 			*flag = word&(1<<i) != 0
 		}
@@ -92,7 +99,8 @@ func (c *Codec) Flags(flags ...*bool) {
 // AtomicFlag encodes or decodes an atomic boolean.
 func (c *Codec) AtomicFlag(flag *atomic.Bool) {
 	set := flag.Load()
-	if c.Flags(&set); c.decoding {
+	c.Flags(&set)
+	if c.decoding {
 		flag.Store(set)
 	}
 }
@@ -100,9 +108,11 @@ func (c *Codec) AtomicFlag(flag *atomic.Bool) {
 // Time encodes or decodes a time. Seconds are stored separately because applications can set times
 // that overflow a count of nanoseconds.
 func (c *Codec) Time(t *time.Time) {
-	seconds, nanos := t.Unix(), int64(t.Nanosecond())
+	seconds := t.Unix()
+	nanos := int64(t.Nanosecond())
 	Int(c, &seconds)
-	if Int(c, &nanos); c.decoding {
+	Int(c, &nanos)
+	if c.decoding {
 		*t = time.Unix(seconds, nanos)
 	}
 }
@@ -111,9 +121,11 @@ func (c *Codec) Time(t *time.Time) {
 // automatically. User extended attributes are omitted: they can be large and are always refetched.
 func (c *Codec) Status(s **dfs.FileStatus) {
 	if c.decoding {
-		m, n := &pb.FileStatus{}, c.Len(0)
+		m := &pb.FileStatus{}
+		n := c.Len(0)
 		c.failed = m.UnmarshalVT(c.bytes[:n]) != nil || c.failed
-		*s, c.bytes = rpc.StatusFromProto(m), c.bytes[n:]
+		*s = rpc.StatusFromProto(m)
+		c.bytes = c.bytes[n:]
 	} else {
 		m := rpc.StatusToProto(*s)
 		m.Xattr = maps.Clone(m.Xattr)

@@ -170,9 +170,11 @@ func (s *State) Put(slot *Slot, kind Kind, encode func(*Codec)) {
 	encode(&s.encoder)
 	record := s.encoder.bytes
 	s.Delete(slot)
-	if *slot = s.allocate(slotHeaderBytes + len(record)); *slot == 0 {
+	*slot = s.allocate(slotHeaderBytes + len(record))
+	if *slot == 0 {
 		return
 	}
+
 	h := s.at(*slot)
 	// Set created before clearing retired. In the other order, a crash in between would revive the
 	// slot's previous record.
@@ -216,11 +218,13 @@ func (s *State) allocate(bytes int) Slot {
 		s.free[size] = free[:len(free)-1]
 		return free[len(free)-1]
 	}
+
 	end := s.header.end.Load()
 	if end+1<<size > uint64(len(s.memory)) {
 		s.Invalidate()
 		return 0
 	}
+
 	s.at(Slot(end)).sizeLog = uint8(size)
 	s.header.end.Store(end + 1<<size)
 	return Slot(end)
@@ -233,6 +237,7 @@ func (s *State) Recover() (*Records, error) {
 	if s.header.format.Load() != formatVersion || end > uint64(len(s.memory)) {
 		return nil, ErrInvalid
 	}
+
 	r := &Records{state: s, slots: make(map[Kind][]Slot)}
 	for slot := Slot(1 << minSlotLog); uint64(slot) < end; slot += 1 << s.at(slot).sizeLog {
 		h := s.at(slot)
@@ -240,8 +245,10 @@ func (s *State) Recover() (*Records, error) {
 			slotHeaderBytes+int(h.length) > 1<<h.sizeLog {
 			return nil, ErrInvalid
 		}
+
 		h.created.CompareAndSwap(last+1, 0)
 		h.retired.CompareAndSwap(last+1, 0)
+
 		if h.created.Load() == 0 || h.retired.Load() != 0 {
 			s.release(slot)
 		} else {
@@ -266,7 +273,8 @@ func (r *Records) Each(kind Kind, decode func(Slot, *Codec)) {
 			return
 		}
 		c := NewDecoder(r.state.record(slot))
-		if decode(slot, c); c.failed || len(c.bytes) > 0 {
+		decode(slot, c)
+		if c.failed || len(c.bytes) > 0 {
 			r.err = ErrInvalid
 		}
 	}

@@ -20,11 +20,13 @@ func recoveredTexts(t *testing.T, s *State) (all []string) {
 	next := New(first.memory)
 	found, err := next.Recover()
 	ok(t, err)
+
 	found.Each(KindNode, func(_ Slot, c *Codec) {
 		var text string
 		c.Text(&text)
 		all = append(all, text)
 	})
+
 	ok(t, found.Err())
 	slices.Sort(all)
 	return all
@@ -41,16 +43,19 @@ func TestTransactionsAreAtomic(t *testing.T) {
 		s.Begin()
 		for range 1 + rng.IntN(3) {
 			i := rng.IntN(len(slots))
-			if model[i] = ""; rng.IntN(4) == 0 {
+			model[i] = ""
+			if rng.IntN(4) == 0 {
 				s.Delete(&slots[i])
 			} else {
 				model[i] = strings.Repeat(string(rune('a'+change%26)), 1+rng.IntN(300))
 				s.Put(&slots[i], KindNode, func(c *Codec) { c.Text(&model[i]) })
 			}
+
 			if got := recoveredTexts(t, s); !slices.Equal(got, want) {
 				t.Fatalf("within change %d: %q, want %q", change, got, want)
 			}
 		}
+
 		s.Commit()
 		want = slices.DeleteFunc(slices.Sorted(slices.Values(model[:])), func(s string) bool { return s == "" })
 	}

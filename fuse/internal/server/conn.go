@@ -110,14 +110,17 @@ func (c *Conn) Resume(
 	if err := records.Err(); err != nil {
 		return err
 	}
+
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(pair[0])
+
 	if _, err := unix.Write(pair[0], init.message()); err != nil {
 		return errors.Join(err, unix.Close(pair[1]))
 	}
+
 	options.DirectMount = false
 	if err := c.Mount(fs, fmt.Sprintf("/dev/fd/%d", pair[1]), options); err != nil {
 		return err
@@ -141,11 +144,13 @@ func (c *Conn) Serve(log *slog.Logger, requests *metrics.Requests, done func()) 
 	if err != nil {
 		return fmt.Errorf("find go-fuse's descriptor for /dev/fuse: %w", err)
 	}
+
 	// c.server has answered INIT, but requests are dispatched by a separate ProtocolServer. Replay
 	// INIT to it, so that it has the negotiated settings.
 	protocol := fuse.NewProtocolServer(c.fs, new(c.options))
 	init := initRequest(*c.server.KernelSettings())
 	protocol.HandleRequest([][]byte{init.message()}, [][]byte{make([]byte, shortBytes)})
+
 	go func() {
 		l := newLoop(raw, protocol.HandleRequest, log, func() { close(c.disconnected) })
 		l.requests = requests
@@ -283,10 +288,12 @@ func deviceOf(s *fuse.Server) *os.File {
 		if v.Elem().Kind() != reflect.Struct {
 			return nil
 		}
-		if v = v.Elem().FieldByName(name); v.Kind() != reflect.Pointer {
+		v = v.Elem().FieldByName(name)
+		if v.Kind() != reflect.Pointer {
 			return nil
 		}
 	}
+
 	if v.Type() != reflect.TypeFor[*os.File]() {
 		return nil
 	}

@@ -25,6 +25,7 @@ func failSyscall(number uint32, errno unix.Errno) error {
 		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ERRNO | uint32(errno)},
 		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ALLOW},
 	}
+
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	_, _, failure := unix.Syscall(unix.SYS_PRCTL, unix.PR_SET_SECCOMP, unix.SECCOMP_MODE_FILTER,
 		uintptr(unsafe.Pointer(&program)))
@@ -58,6 +59,7 @@ func TestReplaceStale(t *testing.T) {
 			go func() {
 				replaced <- errors.Join(restrict(), c.ReplaceStale(fs, point, temp, options))
 			}()
+
 			select {
 			case err := <-replaced:
 				if err != nil {

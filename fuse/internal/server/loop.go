@@ -106,7 +106,8 @@ func (l *loop) serve() {
 }
 
 func (l *loop) addReaderLocked() {
-	if l.readers++; l.parked == 0 {
+	l.readers++
+	if l.parked == 0 {
 		l.goroutines.Go(l.work)
 		return
 	}
@@ -144,10 +145,13 @@ func (l *loop) read(r *reader) bool {
 			l.disconnect(err)
 			return false
 		}
-		start, opcode := time.Now(), (*fuse.InHeader)(unsafe.Pointer(&request[0])).Opcode
+
+		start := time.Now()
+		opcode := (*fuse.InHeader)(unsafe.Pointer(&request[0])).Opcode
 		if start.Sub(done) > watchdogInterval {
 			r.streak = 0
 		}
+
 		l.begin(opcode)
 		done = l.reply(r, opcode, request, start)
 		if keepReading, park := l.finish(r, opcode, done.Sub(start) < fastReply, buffer); !keepReading {
@@ -160,13 +164,15 @@ func (l *loop) read(r *reader) bool {
 // returned as well. A short request is copied out so that the buffer can be reused, because
 // thousands of handlers may block at once and must not each hold a large buffer.
 func (l *loop) receive(r *reader) (request, large []byte, err error) {
-	buffer, n := l.getBuffer(), 0
+	buffer := l.getBuffer()
+	n := 0
 	closed := l.device.Control(func(fd uintptr) {
 		// These errors affect a single request. All others end the connection.
 		for err = syscall.EINTR; err == syscall.EINTR || err == syscall.ENOENT || err == syscall.ENOMEM; {
 			n, err = syscall.Read(int(fd), buffer)
 		}
 	})
+
 	switch err = errors.Join(closed, err); {
 	case err != nil:
 		return nil, nil, err
@@ -175,9 +181,11 @@ func (l *loop) receive(r *reader) (request, large []byte, err error) {
 	case n > shortBytes:
 		return buffer[:n], buffer, nil
 	}
+
 	copy(r.request[:], buffer[:n])
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.putBufferLocked(buffer)
 	return r.request[:n], nil, nil
 }
@@ -221,6 +229,7 @@ func (l *loop) putBufferLocked(buffer []byte) {
 func (l *loop) begin(opcode uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.received++
 	l.readers--
 	switch {
@@ -239,19 +248,23 @@ func (l *loop) fastRun(opcode uint32) *uint8 { return &l.fastRuns[min(opcode, op
 func (l *loop) finish(r *reader, opcode uint32, fast bool, buffer []byte) (keepReading, park bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if buffer != nil {
 		l.putBufferLocked(buffer)
 	}
+
 	if run := l.fastRun(opcode); fast {
 		*run, r.streak = min(*run+1, fastRunLength), r.streak+1
 	} else {
 		*run, r.streak = 0, 0
 	}
+
 	target := l.maxReaders
 	if r.streak >= busyStreak {
 		target = l.busyReaders
 		l.startWatchdogLocked()
 	}
+
 	switch {
 	case l.stopped:
 	case l.readers < target:
@@ -270,6 +283,7 @@ func (l *loop) startWatchdogLocked() {
 	if l.watching {
 		return
 	}
+
 	l.watching = true
 	received := l.received
 	l.goroutines.Go(func() {
@@ -287,10 +301,13 @@ func (l *loop) startWatchdogLocked() {
 func (l *loop) checkProgress(before uint64) (received uint64, progress bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.received != before {
 		return l.received, true
 	}
-	if l.watching = false; l.readers == 0 && !l.stopped {
+
+	l.watching = false
+	if l.readers == 0 && !l.stopped {
 		clear(l.fastRuns[:])
 		l.addReaderLocked()
 	}
@@ -301,12 +318,17 @@ func (l *loop) checkProgress(before uint64) (received uint64, progress bool) {
 func (l *loop) disconnect(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.readers--; l.stopped {
+
+	l.readers--
+	if l.stopped {
 		return
 	}
-	if l.stopped = true; !errors.Is(err, syscall.ENODEV) { // ENODEV is a normal unmount
+
+	l.stopped = true
+	if !errors.Is(err, syscall.ENODEV) { // ENODEV is a normal unmount
 		l.log.Error("cannot read FUSE requests; stopping the FUSE mount", "error", err)
 	}
+
 	close(l.stop)
 	l.onDisconnect()
 }
@@ -321,19 +343,23 @@ func (l *loop) reply(r *reader, opcode uint32, request []byte, start time.Time) 
 		defer pool.Put(buffer)
 		reply = (*buffer)[shortBytes-headerBytes:] // aligns the payload to a cache line
 	}
+
 	r.in[0], r.out[0] = request, reply
 	n, status := l.handle(r.in[:], r.out[:])
 	if !status.Ok() { // go-fuse has logged the reason
 		copy(reply[8:headerBytes], request[8:]) // Copy the request ID into the reply's header.
 		n = putHeader(reply, headerBytes, -int32(status))
 	}
-	if finished = time.Now(); n > 0 {
+
+	finished = time.Now()
+	if n > 0 {
 		// ENOENT means that the request was interrupted or has been answered.
 		err := send(l.device, reply[:n])
 		if err != nil && !errors.Is(err, syscall.ENOENT) && !errors.Is(err, syscall.ENODEV) {
 			l.log.Warn("the kernel rejected a FUSE reply", "opcode", opcode, "error", err)
 		}
 	}
+
 	l.observe(opcode, reply[:n], finished.Sub(start))
 	r.in[0], r.out[0] = nil, nil
 	return finished

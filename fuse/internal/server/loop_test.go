@@ -41,9 +41,11 @@ func newFakeKernel(t *testing.T) *fakeKernel {
 	device := os.NewFile(uintptr(pair[1]), "device")
 	raw, err := device.SyscallConn()
 	ok(t, err)
-	k, disconnected := &fakeKernel{
+
+	k := &fakeKernel{
 		t: t, socket: os.NewFile(uintptr(pair[0]), "kernel"), served: make(chan struct{}),
-	}, make(chan struct{})
+	}
+	disconnected := make(chan struct{})
 	k.loop = newLoop(raw, func(request, reply [][]byte) (int, fuse.Status) {
 		head := *(*fuse.InHeader)(unsafe.Pointer(&request[0][0]))
 		if head.NodeId == blockedNode {
@@ -56,6 +58,7 @@ func newFakeKernel(t *testing.T) *fakeKernel {
 		return putHeader(reply[0],
 			headerBytes+copy(reply[0][headerBytes:], request[0][unsafe.Sizeof(head):]), 0), fuse.OK
 	}, slog.New(slog.DiscardHandler), func() { close(disconnected) })
+
 	go func() { k.serve(); close(k.served) }()
 	t.Cleanup(func() {
 		ok(t, k.socket.Close())
@@ -97,10 +100,12 @@ func TestNoHeadOfLineBlocking(t *testing.T) {
 			for range 3 * busyStreak * k.maxReaders {
 				k.roundTrip(opEcho, nil)
 			}
+
 			k.mu.Lock() // Mark the opcode as fast, so that the test does not depend on the machine's speed.
 			k.fastRuns[opEcho] = fastRunLength
 			k.startWatchdogLocked()
 			k.mu.Unlock()
+
 			for range k.maxReaders {
 				k.send(opcode, blockedNode, nil)
 			}
@@ -113,7 +118,10 @@ func TestNoHeadOfLineBlocking(t *testing.T) {
 // read requests to the minimum, and that a slow reply adds one.
 func TestReadersComeAndGo(t *testing.T) {
 	r := newLoop(nil, nil, nil, nil)
-	r.busyReaders, r.maxReaders, r.readers, r.watching = 1, 3, 3, true
+	r.busyReaders = 1
+	r.maxReaders = 3
+	r.readers = 3
+	r.watching = true
 	r.parked = maxParked // Pretend that idle goroutines exist, so that adding a reader only signals r.wake.
 	all := []*reader{{}, {}, {}}
 	for turn := 0; turn < 1000; turn++ {
@@ -125,12 +133,15 @@ func TestReadersComeAndGo(t *testing.T) {
 			all = append(all[:i], all[i+1:]...)
 		}
 	}
+
 	if len(all) != 1 || r.readers != 1 || len(r.wake) != 0 {
 		t.Errorf("%d readers are left, %d are counted, %d were started", len(all), r.readers, len(r.wake))
 	}
+
 	r.begin(opEcho)
 	r.finish(all[0], opEcho, false, nil)
-	if r.begin(opEcho); len(r.wake) != 1 {
+	r.begin(opEcho)
+	if len(r.wake) != 1 {
 		t.Error("no reader was added after a slow reply")
 	}
 }
@@ -150,6 +161,7 @@ func TestRepliesOfAllSizes(t *testing.T) {
 					t.Errorf("%d bytes of %d: %v", len(got), size, status)
 				}
 			}
+
 			if status, got := k.roundTrip(opRefuse, nil); status != fuse.EIO || len(got) != 0 {
 				t.Errorf("a refusal: %v with %d bytes", status, len(got))
 			}

@@ -68,6 +68,7 @@ func (gs Gaps) With(g Gap) Gaps {
 	if g.Length() <= 0 {
 		return gs
 	}
+
 	gs = gs.Without(g.Start, g.End)
 	i := gs.index(g.Start)
 	before, after := gs[:i], gs[i:]
@@ -85,10 +86,12 @@ func (gs *Gaps) Code(c *recovery.Codec) {
 	if n := c.Len(len(*gs)); c.Decoding() {
 		*gs = make(Gaps, n)
 	}
+
 	for i, g := range *gs {
 		recovery.Int(c, &g.Start)
 		recovery.Int(c, &g.End)
-		if c.Flags(&g.Remote); c.Decoding() {
+		c.Flags(&g.Remote)
+		if c.Decoding() {
 			(*gs)[i] = g
 		}
 	}

@@ -12,22 +12,27 @@ func TestGaps(t *testing.T) {
 	var gaps Gaps
 	var model [64]int
 	for range 5000 {
-		start, end, kind := rng.Int64N(64), rng.Int64N(65), rng.IntN(3)
+		start := rng.Int64N(64)
+		end := rng.Int64N(65)
+		kind := rng.IntN(3)
 		if kind == stored {
 			gaps = gaps.Without(start, end)
 		} else {
 			gaps = gaps.With(Gap{start, end, kind == remote})
 		}
+
 		for i := start; i < end; i++ {
 			model[i] = kind
 		}
+
 		var got [64]int
 		for i, g := range gaps {
 			if g.Length() <= 0 ||
-				i > 0 && (gaps[i-1].End > g.Start || gaps[i-1].End == g.Start && gaps[i-1].Remote == g.Remote) {
+				(i > 0 && (gaps[i-1].End > g.Start || (gaps[i-1].End == g.Start && gaps[i-1].Remote == g.Remote))) {
 				t.Fatalf("the gaps are empty, unordered or not joined: %v", gaps)
 			}
 		}
+
 		for i := range got {
 			if at := gaps.Within(int64(i), int64(i)+1); at.HasRemote() {
 				got[i] = remote
@@ -35,6 +40,7 @@ func TestGaps(t *testing.T) {
 				got[i] = hole
 			}
 		}
+
 		if got != model {
 			t.Fatalf("the gaps %v differ from %v", gaps, model)
 		}

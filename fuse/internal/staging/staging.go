@@ -120,10 +120,12 @@ func (d *Dir) Create() (*os.File, error) {
 		_ = file.Close()
 		d.dropRecord(file)
 	}
+
 	file, err := os.CreateTemp(d.Path, filePattern)
 	if err != nil {
 		return nil, dfs.Errorf(dfs.NoSpace, "stage", d.Path, "%v: choose another --staging-dir", err)
 	}
+
 	markInUse(file)
 	d.assignID(file)
 	return file, nil
@@ -147,12 +149,14 @@ func (d *Dir) Discard(file *os.File) {
 	if err == nil {
 		err = file.Truncate(0)
 	}
+
 	d.mu.Lock()
 	reuse := err == nil && !d.closed && len(d.spare) < maxSpareFiles
 	if reuse {
 		d.spare = append(d.spare, file)
 	}
 	d.mu.Unlock()
+
 	if !reuse {
 		_ = file.Close()
 		_ = os.Remove(file.Name())
@@ -181,6 +185,7 @@ func (d *Dir) Resize(from, to int64) error {
 	if to > from && to-from > d.Free() && d.unsent.bytes.Load() > 0 {
 		d.unsent.recount(d.Path)
 	}
+
 	for {
 		used, unsent := d.used.Load(), d.unsent.bytes.Load()
 		if to > from && to-from > d.Limit-used-unsent {
@@ -215,6 +220,7 @@ func (d *Dir) Preserve(file *os.File, inode dfs.InodeID, name string) (path stri
 	if err != nil {
 		return file.Name(), err
 	}
+
 	_ = target.Close()
 	if err := os.Rename(file.Name(), target.Name()); err != nil {
 		_ = os.Remove(target.Name())
@@ -229,6 +235,7 @@ func (d *Dir) PreserveCopy(file *os.File, inode dfs.InodeID, name string) (strin
 	if err != nil {
 		return "", err
 	}
+
 	markInUse(copied)
 	_, err = io.Copy(copied, io.NewSectionReader(file, 0, MaxFileBytes))
 	if err := errors.Join(err, copied.Close()); err != nil {
@@ -256,13 +263,16 @@ func (d *Dir) assignID(file *os.File) {
 	if d.state == nil {
 		return
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	r := d.records[file]
 	if r == nil {
 		r = &record{path: file.Name()}
 		d.records[file] = r
 	}
+
 	d.lastID++
 	r.id = d.lastID
 	d.state.Save(&r.slot, recovery.KindStagingFile, r.code)
@@ -295,12 +305,14 @@ func (d *Dir) Claim(id uint64) (*os.File, error) {
 	if r == nil {
 		return nil, nil
 	}
+
 	delete(d.unclaimed, id)
 	file, err := os.OpenFile(r.path, os.O_RDWR|syscall.O_NOFOLLOW, 0)
 	if err != nil {
 		d.state.Drop(&r.slot)
 		return nil, err
 	}
+
 	markInUse(file)
 	d.records[file] = r
 	return file, nil

@@ -36,6 +36,7 @@ func TestStagingBound(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	if used := s.Used(); used != 0 {
 		t.Errorf("%d bytes are leaked", used)
@@ -54,6 +55,7 @@ func TestStagingEdges(t *testing.T) {
 			t.Errorf("from %d to %d: %v", c.from, c.to, err)
 		}
 	}
+
 	if used := s.Used(); used != 0 {
 		t.Errorf("%d bytes are used", used)
 	}
@@ -67,9 +69,11 @@ func TestPreserve(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := file.WriteString(name); err != nil {
 			t.Fatal(err)
 		}
+
 		kept, err := s.Preserve(file, 17, name)
 		_ = file.Close()
 		if err != nil {
@@ -82,6 +86,7 @@ func TestPreserve(t *testing.T) {
 			t.Errorf("%s was kept as %s", name, base)
 		}
 	}
+
 	if all, _ := os.ReadDir(s.Path); len(all) != 5 {
 		t.Errorf("%d preserved files exist, want 5", len(all))
 	}
@@ -96,6 +101,7 @@ func TestPreserveFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer file.Close()
+
 	s.Path = filepath.Join(s.Path, "missing")
 	if kept, err := s.Preserve(file, 1, "f"); err == nil || kept != file.Name() {
 		t.Errorf("Preserve returned %s, %v; the file is at %s", kept, err, file.Name())
@@ -115,6 +121,7 @@ func TestUnsentBytes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	wantFree := func(d *Dir, free int64) {
 		t.Helper()
 		if err := d.Resize(0, free+each/2); !dfs.IsKind(err, dfs.NoSpace) {
@@ -123,8 +130,11 @@ func TestUnsentBytes(t *testing.T) {
 		must(d.Resize(0, free-each/2))
 		must(d.Resize(free-each/2, 0))
 	}
-	first, data := New(t.TempDir(), limit, nil), make([]byte, each)
+
+	first := New(t.TempDir(), limit, nil)
+	data := make([]byte, each)
 	rand.Read(data)
+
 	var files []*os.File
 	for range 3 {
 		file, err := first.Create()
@@ -134,6 +144,7 @@ func TestUnsentBytes(t *testing.T) {
 		must(err)
 		files = append(files, file)
 	}
+
 	kept, err := first.Preserve(files[0], 1, "f")
 	must(err)
 	wantFree(first, limit-each)
@@ -152,10 +163,12 @@ func TestUnsentCount(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	s := New(dir, 1<<30, nil)
 	if err := s.Admit(); !dfs.IsKind(err, dfs.NoSpace) {
 		t.Errorf("at the bound: %v", err)
 	}
+
 	_ = os.Remove(dir + "/unsent-0")
 	if err := s.Admit(); err != nil {
 		t.Errorf("below the bound: %v", err)

@@ -29,7 +29,7 @@ func CountUnsent(dir string) (files, bytes int64) {
 		}
 		staged, _ := filepath.Match(filePattern, e.Name())
 		if strings.HasPrefix(e.Name(), unsentPrefix) ||
-			staged && info.Size() > 0 && isAbandoned(filepath.Join(dir, e.Name())) {
+			(staged && info.Size() > 0 && isAbandoned(filepath.Join(dir, e.Name()))) {
 			files, bytes = files+1, bytes+diskBytes(info)
 		}
 	}

@@ -38,6 +38,7 @@ func (h *histogram) quantile(q float64) time.Duration {
 	if h.total == 0 {
 		return 0
 	}
+
 	rank := min(uint64(q*float64(h.total)), h.total-1)
 	for i, n := range h.counts {
 		if rank < n {

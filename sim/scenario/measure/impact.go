@@ -83,26 +83,34 @@ func (m *Meter) measureRecovery() {
 	if t == nil || !t.recovering() {
 		return
 	}
+
 	i := m.Cluster.Leader()
 	if i == t.deposed && m.World.Sched.Elapsed() < t.At+t.For { // A partitioned leader cannot commit.
 		return
 	}
-	if t.deposed = -1; i < 0 {
+
+	t.deposed = -1
+	if i < 0 {
 		return
 	}
+
 	now := m.World.Sched.Elapsed()
 	if t.Serving == 0 {
 		t.Serving = now - t.At
 	}
+
 	living := 0
 	for _, n := range m.Cluster.Workers {
 		if n.Alive() {
 			living++
 		}
 	}
+
 	leader := m.Cluster.Master(i)
 	if leader.RegisteredWorkers() >= living {
-		t.Complete, t.Blocks, t.recovered = now-t.At, int64(leader.Gauges()["blocks"]()), true
+		t.Complete = now - t.At
+		t.Blocks = int64(leader.Gauges()["blocks"]())
+		t.recovered = true
 	}
 }
 

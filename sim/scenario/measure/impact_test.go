@@ -42,6 +42,7 @@ func TestFaultImpacts(t *testing.T) {
 	r.recordImpact(75*time.Second, broken)
 	at(75*time.Second + 1)
 	r.recordImpact(0, broken)
+
 	if got, want := *r.Report.Impacts[0],
 		(FaultImpact{
 			Kind: "cut-zone", At: 5 * time.Second, For: 10 * time.Second, Failed: 2, LastFailure: 70 * time.Second,
@@ -49,15 +50,18 @@ func TestFaultImpacts(t *testing.T) {
 		}); got != want {
 		t.Errorf("%+v, want %+v", got, want)
 	}
+
 	r.beginImpact(spec.Fault{Kind: "drift"})
 	r.beginImpact(spec.Fault{Kind: "pause-worker"})
 	r.recordImpact(75*time.Second, broken)
 	if a, b := r.Report.Impacts[1].Failed, r.Report.Impacts[2].Failed; a != 0 || b != 1 {
 		t.Errorf("the earlier of two faults has %d failures, the later %d", a, b)
 	}
+
 	for range 2 * maxImpacts {
 		r.beginImpact(spec.Fault{Kind: "drift"})
 	}
+
 	if n := len(r.Report.Impacts); n != maxImpacts {
 		t.Errorf("%d impacts are kept", n)
 	}
@@ -68,10 +72,12 @@ func TestFaultImpacts(t *testing.T) {
 func TestImpactLastsUntilRecovery(t *testing.T) {
 	r, at := newImpactRun(t)
 	r.beginImpact(spec.Fault{Kind: spec.KindKillLeader, For: time.Second})
-	if at(time.Hour); r.currentImpact() == nil {
+	at(time.Hour)
+	if r.currentImpact() == nil {
 		t.Error("the measurement ended during the recovery")
 	}
-	if r.Report.Impacts[0].recovered = true; r.currentImpact() != nil {
+	r.Report.Impacts[0].recovered = true
+	if r.currentImpact() != nil {
 		t.Error("the measurement continues after the recovery")
 	}
 }

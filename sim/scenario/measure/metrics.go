@@ -74,12 +74,14 @@ func (c counters) since(
 		}
 		return cores
 	}
+
 	m := map[string]float64{
 		"duration_s": seconds, "operations_per_s": float64(succeeded) / seconds, "failed_operations": float64(failed),
 		"store_requests": float64(c.store.Requests - before.store.Requests),
 		"store_read_mb":  float64(c.store.ReadBytes-before.store.ReadBytes) / 1e6,
 		"master_cores":   busiest(c.masters, before.masters), "worker_cores": busiest(c.workers, before.workers),
 	}
+
 	if succeeded+failed > 0 {
 		m["p50_ms"], m["p99_ms"], m["max_ms"] = millis(quantile(0.5)), millis(quantile(0.99)), millis(quantile(1))
 	}
@@ -137,8 +139,10 @@ func (m *Meter) RecordOperation(name string, before time.Duration, err error) {
 	m.recordImpact(before, err)
 	m.World.Sched.MixText(name)
 	m.World.Sched.Mix(uint64(dfs.KindOf(err)))
+
 	if whole := m.measuring; whole != nil {
-		if whole.times.add(took); err == nil {
+		whole.times.add(took)
+		if err == nil {
 			whole.succeeded++
 		} else {
 			whole.failed++
@@ -151,9 +155,11 @@ func (m *Meter) End() {
 	if m.measuring == nil {
 		return
 	}
+
 	values := m.readCounters().since(m.measuring.before, m.measuring.succeeded, m.measuring.failed,
 		m.measuring.times.quantile)
 	m.measuring = nil
+
 	for _, t := range m.Report.Impacts {
 		if t.leader && t.Serving == 0 { // The longest failover is unknown.
 			delete(values, "failover_ms")
@@ -162,6 +168,7 @@ func (m *Meter) End() {
 			values["failover_ms"] = max(values["failover_ms"], millis(t.Serving))
 		}
 	}
+
 	if len(m.Report.Impacts) > 0 && !m.Report.Impacts[0].leader {
 		if took, ok := m.sampler.series.repairTime(m.Report.Impacts[0].At); ok {
 			values["repair_s"] = took.Seconds()
@@ -177,6 +184,7 @@ func (s *Series) repairTime(fault time.Duration) (took time.Duration, ok bool) {
 	if first < 1 {
 		return 0, false
 	}
+
 	before := s.Samples[first-1].BlockReplicas
 	lowest := before
 	for _, x := range s.Samples[first:] {

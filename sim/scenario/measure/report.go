@@ -84,6 +84,7 @@ func (r *Report) add(name string, took time.Duration, err error) {
 		k = &OperationStats{Errors: map[string]int{}}
 		r.Kinds[name] = k
 	}
+
 	k.Count++
 	k.times.add(took)
 	if err != nil {
@@ -107,20 +108,26 @@ func (m *Meter) Finish() {
 	r := m.Report
 	w := m.World
 	r.Faults = m.Faults.Injected
+
 	for _, v := range m.Violations.Recorded {
 		r.Violations = append(r.Violations, v.String())
 	}
+
 	r.ViolationCount = m.Violations.Count
 	r.Probes, r.Buggify = w.HookCounts()
 	if len(m.Violations.Recorded) > 0 {
 		r.Oracle = m.Violations.Recorded[0].Oracle
 	}
+
 	r.Simulated, r.Wall = w.Sched.Elapsed(), r.Clock().Sub(r.began)
-	r.Events, r.Messages, r.Bytes = w.Sched.Events(), w.Net.Messages, w.Net.Bytes
+	r.Events = w.Sched.Events()
+	r.Messages = w.Net.Messages
+	r.Bytes = w.Net.Bytes
 	r.PeakMemory = peakMemory()
 	r.History = fmt.Sprintf("%016x", w.Sched.History())
 	r.Series = m.sampler.series
 	r.Totals = r.Series.totals()
+
 	for _, k := range r.Kinds {
 		k.Median, k.P99, k.Max = k.times.quantile(0.5), k.times.quantile(0.99), k.times.max
 	}
@@ -132,30 +139,37 @@ func (r *Report) Print(w io.Writer) error {
 		r.Scenario, r.Seed, r.Workers, r.Clients, r.Faults)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(t, "operation\tcount\tfailed\tmedian\tp99\tmax\t")
+
 	for _, name := range slices.Sorted(maps.Keys(r.Kinds)) {
 		k := r.Kinds[name]
 		fmt.Fprintf(t, "%s\t%d\t%d\t%v\t%v\t%v\t\n",
 			name, k.Count, k.Failed, roundDuration(k.Median), roundDuration(k.P99), roundDuration(k.Max))
 	}
+
 	if err := t.Flush(); err != nil {
 		return err
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(r.Kinds)) {
 		for _, kind := range slices.Sorted(maps.Keys(r.Kinds[name].Errors)) {
 			fmt.Fprintf(w, "%s failed with %s: %d\n", name, kind, r.Kinds[name].Errors[kind])
 		}
 	}
+
 	if err := r.printImpacts(w); err != nil {
 		return err
 	}
+
 	r.printPhases(w)
 	r.printTotals(w)
 	if !r.Settled {
 		fmt.Fprintln(w, "responses were checked as they arrived; set settle in the scenario to add a final check")
 	}
+
 	for _, v := range r.Violations {
 		fmt.Fprintf(w, "VIOLATION %s\n", v)
 	}
+
 	_, err := fmt.Fprintf(w, "\nsimulated %.1f s in %.1f s: %.1f times real time\nevents %d, %.0f a "+
 		"second\nmessages %d, %.1f MB\npeak memory %d MB\nviolations %d\nhistory %s\n",
 		r.Simulated.Seconds(), r.Wall.Seconds(), r.Simulated.Seconds()/max(r.Wall.Seconds(), 1e-9), r.Events,
@@ -194,10 +208,12 @@ func (r *Report) printImpacts(w io.Writer) error {
 	if len(r.Impacts) == 0 {
 		return nil
 	}
+
 	fmt.Fprintln(w)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(t,
 		"fault\tat\tfor\tfailed operations\tuntil\tworst operation\tserving again\tblock map complete\tblocks\t")
+
 	for i, f := range r.Impacts {
 		if i == maxPrintedImpacts {
 			fmt.Fprintf(t, "and %d more\t\t\t\t\t\t\t\t\t\n", len(r.Impacts)-i)
@@ -215,6 +231,7 @@ func (r *Report) printPhases(w io.Writer) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	columns := []string{"duration_s", "operations_per_s", "p50_ms", "p99_ms", "hit_ratio_pct", "store_read_mb"}
 	fmt.Fprintf(t, "\nphase\t%s\t\n", strings.Join(columns, "\t"))
+
 	for _, p := range r.Phases {
 		fmt.Fprint(t, p.Name)
 		for _, name := range columns {
@@ -250,15 +267,19 @@ func countOrDash(n int64) string {
 func (r *Report) printTotals(w io.Writer) {
 	t := r.Totals
 	fmt.Fprintf(w, "\noperations %.1f a second\n", t.PerSecond)
+
 	for _, j := range r.Jobs {
 		fmt.Fprintf(w, "job %s: %s after %v; %d files and %.1f MB done, %d failed\n",
 			j.Job, j.State, j.Took.Round(time.Second), j.Files, float64(j.Bytes)/1e6, j.Failed)
 	}
+
 	if t.Hits+t.Misses > 0 {
 		fmt.Fprintf(w, "cache hits %.1f %% of %d pages\n", 100*t.HitRatio, t.Hits+t.Misses)
 	}
+
 	fmt.Fprintf(w, "busiest master %.3f cores, at most %.2f; longest wait for a core %v\n",
 		t.MasterCores, t.MasterPeak, roundDuration(t.MasterQueue))
+
 	if t.StoreRequests > 0 {
 		fmt.Fprintf(w, "under store %d requests, %d failed; %.1f MB read, %.1f MB written\n",
 			t.StoreRequests, t.StoreFailed,

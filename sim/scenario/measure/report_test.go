@@ -35,6 +35,7 @@ func TestHistogram(t *testing.T) {
 			all = append(all, d)
 			h.add(d)
 		}
+
 		slices.Sort(all)
 		for _, q := range []float64{0, 0.1, 0.5, 0.9, 0.99, 1} {
 			exact := all[min(int(q*float64(n)), n-1)]
@@ -42,16 +43,19 @@ func TestHistogram(t *testing.T) {
 				t.Errorf("%d samples: quantile %v = %v, want %v", n, q, got, exact)
 			}
 		}
+
 		if h.max != all[n-1] || h.total != uint64(n) || len(h.counts) > 2368 {
 			t.Errorf("%d samples: %d counted, max %v, %d buckets", n, h.total, h.max, len(h.counts))
 		}
 	}
+
 	var h histogram
 	h.add(-time.Second)
 	h.add(100 * time.Hour)
 	if h.quantile(0) != 0 || h.max != 100*time.Hour || len(h.counts) > 2368 || (&histogram{}).quantile(0.5) != 0 {
 		t.Errorf("%v, %v, %d buckets", h.quantile(0), h.max, len(h.counts))
 	}
+
 	for d, want := range map[time.Duration]time.Duration{
 		1234567: 1235 * time.Microsecond, 1234567890: 1230 * time.Millisecond,
 	} {
@@ -85,9 +89,11 @@ func TestPrint(t *testing.T) {
 				Count: 7, Failed: 3, Errors: map[string]int{"unavailable": 2, "conflict": 1}, Median: time.Millisecond,
 			}, "read": {Count: 2}},
 	}
+
 	if err := r.Print(&out); err != nil {
 		t.Fatal(err)
 	}
+
 	at := 0
 	for _, want := range []string{
 		"scenario s, seed 9", "read  ", "write  ",
@@ -108,16 +114,19 @@ func TestReport(t *testing.T) {
 	for i := range 100 {
 		r.add("read", time.Duration(100-i)*time.Millisecond, nil)
 	}
+
 	r.add("read", time.Second, dfs.Errorf(dfs.Unavailable, "read", "/x", "away"))
 	r.Violations, r.ViolationCount = []string{"at 3s: wrong"}, 1
 	k := r.Kinds["read"]
 	if k.Count != 101 || k.Failed != 1 || k.Errors["unavailable"] != 1 {
 		t.Errorf("%+v", k)
 	}
+
 	var out bytes.Buffer
 	if err := r.Print(&out); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, want := range []string{
 		"read    101       1", "read failed with unavailable: 1", "VIOLATION at 3s: wrong", "violations 1", "seed 5",
 	} {
@@ -125,6 +134,7 @@ func TestReport(t *testing.T) {
 			t.Errorf("the report does not contain %q:\n%s", want, &out)
 		}
 	}
+
 	text, err := json.Marshal(r)
 	if err != nil || !bytes.Contains(text, []byte(`"violationCount":1`)) {
 		t.Errorf("%s, %v", text, err)

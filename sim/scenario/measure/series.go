@@ -81,10 +81,13 @@ func (s *sampler) add(took time.Duration, err error) {
 func (s *sampler) take() {
 	one := Sample{At: s.r.World.Sched.Elapsed(), Operations: s.ops, Failed: s.failed,
 		Median: s.times.quantile(0.5), P99: s.times.quantile(0.99), Max: s.times.max, Leader: s.r.Cluster.Leader()}
-	s.times, s.ops, s.failed = histogram{}, 0, 0
+	s.times = histogram{}
+	s.ops = 0
+	s.failed = 0
 	s.takeMasters(&one)
 	one.Hits, one.Misses = s.takeCaches()
-	one.HotFileReplicas, one.Moved = s.r.HottestReplicas(), s.r.MovedTables()
+	one.HotFileReplicas = s.r.HottestReplicas()
+	one.Moved = s.r.MovedTables()
 	s.takeStore(&one)
 	s.series.Samples = append(s.series.Samples, one)
 }
@@ -98,11 +101,13 @@ func (s *sampler) takeMasters(one *Sample) {
 		s.masters[i] = used
 		one.MasterQueue = max(one.MasterQueue, n.LongestQueue())
 	}
+
 	if one.Leader >= 0 {
 		m := s.r.Cluster.Master(one.Leader)
 		g := m.Gauges()
-		one.Registered, one.Blocks, one.BlockReplicas = m.RegisteredWorkers(), int64(g["blocks"]()),
-			int64(g["block_replicas"]())
+		one.Registered = m.RegisteredWorkers()
+		one.Blocks = int64(g["blocks"]())
+		one.BlockReplicas = int64(g["block_replicas"]())
 	}
 }
 
@@ -134,12 +139,16 @@ func counterDelta(before map[*world.Node]int64, n *world.Node, now int64) int64 
 
 // takeStore samples the under store and the network, whose counters are never reset.
 func (s *sampler) takeStore(one *Sample) {
-	c, net := s.r.Cluster.Store.Counts(), s.r.World.Net
+	c := s.r.Cluster.Store.Counts()
+	net := s.r.World.Net
 	one.NetworkBytes = net.Bytes - s.bytes
 	one.StoreReadBytes, one.StoreWriteBytes = c.ReadBytes-s.read, c.WrittenBytes-s.write
 	one.StoreRequests, one.StoreFailed = c.Requests-s.requests, c.Throttled+c.Errors-s.lost
-	s.bytes, s.read, s.write, s.requests, s.lost = net.Bytes, c.ReadBytes, c.WrittenBytes, c.Requests,
-		c.Throttled+c.Errors
+	s.bytes = net.Bytes
+	s.read = c.ReadBytes
+	s.write = c.WrittenBytes
+	s.requests = c.Requests
+	s.lost = c.Throttled + c.Errors
 }
 
 // Totals summarizes the workload phase of a run.
@@ -169,6 +178,7 @@ func (s *Series) totals() (t Totals) {
 		t.StoreRead, t.StoreWritten = t.StoreRead+one.StoreReadBytes, t.StoreWritten+one.StoreWriteBytes
 		t.StoreRequests, t.StoreFailed = t.StoreRequests+one.StoreRequests, t.StoreFailed+one.StoreFailed
 	}
+
 	t.MasterCores /= float64(max(len(s.Samples), 1))
 	if t.Hits+t.Misses > 0 {
 		t.HitRatio = float64(t.Hits) / float64(t.Hits+t.Misses)

@@ -15,12 +15,14 @@ func TestTotals(t *testing.T) {
 	if got := (&Series{}).totals(); got != (Totals{}) {
 		t.Errorf("of nothing: %+v", got)
 	}
+
 	s := Series{Step: time.Second, Samples: []Sample{
 		{At: spec.WarmUp + time.Second, Operations: 10, Failed: 2, Hits: 3, Misses: 1, MasterCores: 0.5, MasterQueue: 4,
 			StoreReadBytes: 1, StoreWriteBytes: 2, StoreRequests: 3, StoreFailed: 1},
 		{At: spec.WarmUp + 4*time.Second, Operations: 4, Hits: 3, Misses: 1, MasterCores: 1.5, MasterQueue: 3,
 			StoreReadBytes: 10, StoreWriteBytes: 20, StoreRequests: 30},
 	}}
+
 	want := Totals{
 		PerSecond: 3, Hits: 6, Misses: 2, HitRatio: 0.75, MasterCores: 1, MasterPeak: 1.5, MasterQueue: 4,
 		StoreRead: 11, StoreWritten: 22, StoreRequests: 33, StoreFailed: 1,
@@ -28,6 +30,7 @@ func TestTotals(t *testing.T) {
 	if got := s.totals(); got != want {
 		t.Errorf("%+v, want %+v", got, want)
 	}
+
 	s.Samples = s.Samples[:1]
 	s.Samples[0].At = spec.WarmUp // the workload has not started
 	if got := s.totals(); got.PerSecond != 0 {
@@ -57,6 +60,7 @@ func TestPrintImpacts(t *testing.T) {
 	if err := r.printImpacts(&out); err != nil || out.Len() != 0 {
 		t.Errorf("without faults: %q, %v", &out, err)
 	}
+
 	r.Impacts = []*FaultImpact{
 		{Kind: "kill-leader", At: 3 * time.Second, Failed: 2, LastFailure: 1500 * time.Millisecond,
 			Serving: 700 * time.Millisecond, Complete: 1234567 * time.Microsecond, Blocks: 9},
@@ -64,13 +68,16 @@ func TestPrintImpacts(t *testing.T) {
 	for range maxPrintedImpacts + 4 {
 		r.Impacts = append(r.Impacts, &FaultImpact{Kind: "cut-zone"})
 	}
+
 	if err := r.printImpacts(&out); err != nil {
 		t.Fatal(err)
 	}
+
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
 	if len(lines) != 1+maxPrintedImpacts+1 || !strings.Contains(lines[len(lines)-1], "and 5 more") {
 		t.Errorf("%d lines, the last %q", len(lines), lines[len(lines)-1])
 	}
+
 	if got := strings.Join(strings.Fields(lines[1]), " "); got != "kill-leader 3s 0s 2 1.5s 0s 700ms 1.23s 9" {
 		t.Errorf("leader crash: %q", got)
 	}

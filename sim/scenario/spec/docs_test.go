@@ -12,9 +12,11 @@ func keysOf(t reflect.Type) (keys []string) {
 	for t.Kind() == reflect.Slice {
 		t = t.Elem()
 	}
+
 	if t.Kind() != reflect.Struct {
 		return nil
 	}
+
 	for i := range t.NumField() {
 		key, option, _ := strings.Cut(t.Field(i).Tag.Get("yaml"), ",")
 		if key != "" && key != "-" {
@@ -34,10 +36,12 @@ func TestEverythingIsDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	keys := keysOf(reflect.TypeFor[Scenario]())
 	if len(keys) < 30 {
 		t.Fatalf("only the keys %v were found", keys)
 	}
+
 	keys = append(keys, OperationNames()...)
 	for _, name := range append(keys, FaultNames()...) {
 		if !strings.Contains(string(text), "`"+name+"`") && !strings.Contains(string(text), "{"+name+",") &&

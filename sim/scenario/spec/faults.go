@@ -28,6 +28,7 @@ func ParseFaults(text string) ([]string, error) {
 	case "none":
 		return []string{}, nil
 	}
+
 	kinds := strings.Split(text, ",")
 	for _, kind := range kinds {
 		if !slices.Contains(FaultNames(), kind) {

@@ -72,13 +72,15 @@ var lastSize struct {
 func (s *Scenario) generatorSize() (workloadSize, error) {
 	lastSize.Lock()
 	defer lastSize.Unlock()
+
 	if keys := fmt.Sprintf("%#v", s.Workload); keys != lastSize.keys {
 		w, err := s.Generator(1)
 		if err != nil {
 			return workloadSize{}, err
 		}
 		lastSize.files, lastSize.bytes, lastSize.writtenBytes = w.Size()
-		lastSize.keys, lastSize.trace = keys, w.Trace()
+		lastSize.keys = keys
+		lastSize.trace = w.Trace()
 	}
 	return lastSize.workloadSize, nil
 }

@@ -14,7 +14,7 @@ import (
 // Modifies reports whether the job writes or removes anything in tree.
 func (j Job) Modifies(tree dfs.Path) bool {
 	meets := func(p string) bool { return tree.Contains(dfs.MustPath(p)) || dfs.MustPath(p).Contains(tree) }
-	return j.Target != "" && meets(j.Target) || j.Kind == job.Move && meets(j.Path)
+	return (j.Target != "" && meets(j.Target)) || (j.Kind == job.Move && meets(j.Path))
 }
 
 // Policy is a rule as given to `forebay policy add`, limited to the options that affect replication

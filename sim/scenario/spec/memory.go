@@ -20,7 +20,9 @@ func (s *Scenario) EstimateMemory() int64 {
 	var operations, files, readBytes, writtenBytes, traceLength float64
 	if s.Workload != nil {
 		w, _ := s.generatorSize()
-		files, readBytes, writtenBytes = float64(w.files), float64(w.bytes), float64(w.writtenBytes)
+		files = float64(w.files)
+		readBytes = float64(w.bytes)
+		writtenBytes = float64(w.writtenBytes)
 		operations, traceLength = max(10*files, float64(w.trace.Operations)), float64(w.trace.Operations)
 	} else {
 		var writes float64
@@ -31,18 +33,23 @@ func (s *Scenario) EstimateMemory() int64 {
 			writtenBytes += count * float64(g.Mix["write-large"]) / float64(len(g.Choices)) *
 				float64(s.LargeSizeLimit()) / 2
 		}
-		if files = float64(s.Files); len(s.Jobs)+len(s.Policies) == 0 {
+
+		files = float64(s.Files)
+		if len(s.Jobs)+len(s.Policies) == 0 {
 			files = min(files, 10*operations) // Prefetching can cache more files than clients read.
 		}
+
 		readBytes = files*float64(s.FileSize) + float64(s.Tables.Count)*float64(s.Tables.Size)
 		files, writtenBytes = files+writes, writtenBytes+writes*float64(s.FileSize)
 	}
+
 	c, _ := s.Settings()
 	workers, clients := float64(s.Workers), float64(s.Clients)
 	copies := float64(c.Client.Replication.Durable)
 	for _, p := range s.Policies {
 		copies = max(copies, float64(p.Replicas))
 	}
+
 	cached := min(copies*(readBytes+writtenBytes), workers*float64(cacheBytes(c)))
 	buffers := min(8*readBytes, float64(c.Client.ReadBuffers)) // for data in flight
 	live := baseBytes + buffers +

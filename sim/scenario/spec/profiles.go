@@ -45,7 +45,9 @@ var profiles = []Profile{
 		},
 		configure: func(s *Scenario, rng *rand.Rand) {
 			s.Workers, s.Clients = 1+rng.IntN(3), 2+rng.IntN(3)
-			s.Files, s.FileSize, s.LargeSize = 100, Size(30_000+rng.IntN(30_000)), 300<<10
+			s.Files = 100
+			s.FileSize = Size(30_000 + rng.IntN(30_000))
+			s.LargeSize = 300 << 10
 			s.WorkerCache = Size(1+rng.IntN(2)) * dfs.PageSizeBytes
 			s.WriteTypes = weights(rng, dfs.WriteAsyncThrough, dfs.WriteCacheThrough, dfs.WriteMustCache)
 		},
@@ -59,7 +61,9 @@ var profiles = []Profile{
 		oneOf:      []string{KindKillLeader, "isolate-client"},
 		moreFaults: append([]string{"cut-client", "isolate-client", "lossy-network", KindCutZone}, leaderFaults...),
 		configure: func(s *Scenario, rng *rand.Rand) {
-			s.Masters, s.Workers, s.Clients = 3, 1+rng.IntN(2), 4+rng.IntN(4)
+			s.Masters = 3
+			s.Workers = 1 + rng.IntN(2)
+			s.Clients = 4 + rng.IntN(4)
 			s.Mix["lock"] *= 3
 			// Use short leases, so that they can expire during a fault.
 			s.SessionTimeout = time.Duration(3+rng.IntN(2)) * time.Second
@@ -91,7 +95,9 @@ var profiles = []Profile{
 			KindKillLeader, "restart-worker", "cut-worker", "slow-connection", "cut-client", KindOutage,
 		},
 		configure: func(s *Scenario, rng *rand.Rand) {
-			s.Workers, s.Clients, s.Replicas = 3+rng.IntN(2), 2+rng.IntN(3), 1+rng.IntN(2)
+			s.Workers = 3 + rng.IntN(2)
+			s.Clients = 2 + rng.IntN(3)
+			s.Replicas = 1 + rng.IntN(2)
 			s.WriteTypes = weights(rng, dfs.WriteMustCache, dfs.WriteAsyncThrough)
 			s.Rate /= 2
 		},
@@ -207,26 +213,37 @@ func ProfileNamed(name string) (Profile, bool) {
 // focus replaces the load and the faults of a general scenario with those of a profile. Only faults
 // of the given kinds are used.
 func (s *Scenario) focus(rng *rand.Rand, p Profile, kinds []string) {
-	s.Duration, s.Rate, s.Clients = 20*time.Second, 15+25*rng.Float64(), 3+rng.IntN(3)
-	s.FileSize, s.LargeSize, s.WorkerCache = Size(1+rng.IntN(8000)), 100<<10, 0
-	s.Jobs, s.Policies, s.Faults, s.Mix = nil, nil, nil, map[string]int{}
+	s.Duration = 20 * time.Second
+	s.Rate = 15 + 25*rng.Float64()
+	s.Clients = 3 + rng.IntN(3)
+	s.FileSize = Size(1 + rng.IntN(8000))
+	s.LargeSize = 100 << 10
+	s.WorkerCache = 0
+	s.Jobs = nil
+	s.Policies = nil
+	s.Faults = nil
+	s.Mix = map[string]int{}
 	s.MetadataCache = rng.IntN(3) == 0
+
 	for _, name := range p.operations {
 		s.Mix[name] = 10 + rng.IntN(20)
 	}
+
 	for _, name := range p.moreOperations {
 		if rng.IntN(2) == 0 {
 			s.Mix[name] = 1 + rng.IntN(10)
 		}
 	}
+
 	p.configure(s, rng)
 	s.Replicas = min(s.Replicas, s.Workers)
 	if len(p.oneOf) > 0 {
 		p.faults = append(slices.Clone(p.faults), p.oneOf[rng.IntN(len(p.oneOf))])
 	}
+
 	for i, kind := range slices.Concat(p.faults, p.moreFaults) {
 		always := i < len(p.faults)
-		if !always && (rng.IntN(4) > 0 || slices.Contains(p.faults, kind)) || !slices.Contains(kinds, kind) {
+		if (!always && (rng.IntN(4) > 0 || slices.Contains(p.faults, kind))) || !slices.Contains(kinds, kind) {
 			continue
 		}
 		f := s.swarmFault(rng, kind)

@@ -148,17 +148,21 @@ const (
 func Load(name string) (*Scenario, error) {
 	text, err := os.ReadFile(name)
 	if errors.Is(err, fs.ErrNotExist) && !strings.ContainsAny(name, "/.") {
-		if text, err = scenarios.Files.ReadFile(name + ".yaml"); err != nil {
+		text, err = scenarios.Files.ReadFile(name + ".yaml")
+		if err != nil {
 			return nil, fmt.Errorf("unknown scenario %q: want a file, or one of %s", name, strings.Join(Names(), ", "))
 		}
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("read scenario: %w", err)
 	}
+
 	s, err := Parse(text)
 	if err != nil {
 		return nil, fmt.Errorf("scenario %q: %w", name, err)
 	}
+
 	s.Name = strings.TrimSuffix(path.Base(name), ".yaml")
 	return s, nil
 }
@@ -193,6 +197,7 @@ func (s *Scenario) Check() error {
 	if s.Duration == 0 && s.Workload != nil {
 		s.Duration = MaxSamples * time.Second
 	}
+
 	err := errors.Join(checkRange("masters", s.Masters, 1, 5), checkRange("workers", s.Workers, 1, maxWorkers),
 		checkRange("clients", s.Clients, 1, maxClients),
 		checkRange("racks", s.Racks, 0, maxWorkers), checkRange("files", s.Files, 0, maxFiles),
@@ -201,6 +206,7 @@ func (s *Scenario) Check() error {
 		checkTimeout("sessionTimeout", s.SessionTimeout), checkTimeout("workerLostAfter", s.WorkerLostAfter),
 		checkRange("registers", s.Registers, 0, maxRegisters), checkRange("fileSize", int(s.FileSize), 0, maxFileSize),
 		checkRange("largeSize", int(s.LargeSize), 0, maxFileSize))
+
 	if s.Masters%2 == 0 {
 		err = errors.Join(err,
 			fmt.Errorf("masters is %d: want 1, 3 or 5, because an even number adds no fault tolerance", s.Masters))
@@ -208,7 +214,7 @@ func (s *Scenario) Check() error {
 	if s.Duration <= 0 || s.Duration > MaxDuration {
 		err = errors.Join(err, fmt.Errorf("duration is %v: want more than 0 and at most %v", s.Duration, MaxDuration))
 	}
-	if s.MeasureFrom < 0 || s.MeasureFrom > 0 && s.MeasureFrom >= s.Duration {
+	if s.MeasureFrom < 0 || (s.MeasureFrom > 0 && s.MeasureFrom >= s.Duration) {
 		err = errors.Join(err, fmt.Errorf("measureFrom is %v: want a time within the duration", s.MeasureFrom))
 	}
 	if s.Settle < 0 || s.Settle > MaxDuration {
@@ -227,6 +233,7 @@ func (s *Scenario) Check() error {
 		err = errors.Join(err,
 			fmt.Errorf("inodeStore is %q: want %s or %s", s.InodeStore, inodeStoreHeap, InodeStorePebble))
 	}
+
 	_, storeErr := s.Store.Resolve()
 	_, costsErr := s.Costs()
 	_, configErr := s.Settings()
@@ -252,6 +259,7 @@ func (s *Scenario) Costs() (m *model.Model, err error) {
 	default:
 		m, err = model.Load(s.Model)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("model: %w", err)
 	}
@@ -290,6 +298,7 @@ func checkMix(where string, mix map[string]int) (err error) {
 		err = errors.Join(err, checkRange(where+"mix."+name, mix[name], 0, maxWeight))
 		total += max(mix[name], 0)
 	}
+
 	if total == 0 {
 		err = errors.Join(err, fmt.Errorf("%smix is empty: give at least one operation a weight", where))
 	}

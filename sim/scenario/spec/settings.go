@@ -80,8 +80,10 @@ func (s *Scenario) With(settings ...Setting) (*Scenario, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	production := map[string]any{}
 	flatten(production, "", s.Config)
+
 	for _, set := range settings {
 		// Copy the value, because a later setting may modify a part of it.
 		copied, err := keys.Of(map[string]any{"value": set.Value})
@@ -95,10 +97,12 @@ func (s *Scenario) With(settings ...Setting) (*Scenario, error) {
 		default:
 			err = keys.Set(values, key, copied["value"])
 		}
+
 		if err != nil {
 			return nil, fmt.Errorf("set %s: %w", set.Key, err)
 		}
 	}
+
 	values["config"] = production
 	changed := &Scenario{Name: s.Name}
 	if err := keys.Decode(values, changed); err != nil {
@@ -140,16 +144,21 @@ func (s *Scenario) Settings() (*config.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	loaded, err := config.Parse("config", text)
 	if err != nil {
 		return nil, errors.New("config: " + dfs.DetailOf(err))
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(flat)) {
 		if !slices.ContainsFunc(simulatedKeys, func(prefix string) bool { return strings.HasPrefix(key, prefix) }) {
 			err = errors.Join(err, fmt.Errorf("config: %s would have no effect in the simulator: remove it", key))
 		}
 	}
-	c, defaults := loaded.Config, cluster.DefaultSettings()
+
+	c := loaded.Config
+	defaults := cluster.DefaultSettings()
+
 	// unset reports whether Config lacks key. If it has the key, the short form must be absent.
 	unset := func(key, short string, hasShort bool) bool {
 		if flat[key] != nil && hasShort {
@@ -160,16 +169,21 @@ func (s *Scenario) Settings() (*config.Config, error) {
 	if unset("worker.tiers", "workerCache", s.WorkerCache != 0) {
 		c.Worker.Tiers[0].Capacity = cmp.Or(config.Size(s.WorkerCache), defaults.Worker.Tiers[0].Capacity)
 	}
+
 	if unset("master.root.sync", "syncInterval", s.SyncInterval != 0) {
-		if c.Master.Root.Sync = defaults.Master.Root.Sync; s.SyncInterval > 0 {
+		c.Master.Root.Sync = defaults.Master.Root.Sync
+		if s.SyncInterval > 0 {
 			c.Master.Root.Sync = s.SyncInterval.String()
 		}
 	}
+
 	if unset("master.session.timeout", "sessionTimeout", s.SessionTimeout != 0) && s.SessionTimeout > 0 {
-		if c.Master.Session.Timeout = s.SessionTimeout; flat["client.keepalive"] == nil {
+		c.Master.Session.Timeout = s.SessionTimeout
+		if flat["client.keepalive"] == nil {
 			c.Client.KeepAlive = s.SessionTimeout / 2
 		}
 	}
+
 	if unset("master.worker.lost.timeout", "workerLostAfter", s.WorkerLostAfter != 0) {
 		c.Master.Worker.Lost.Timeout = cmp.Or(s.WorkerLostAfter, c.Master.Worker.Lost.Timeout)
 	}
@@ -179,6 +193,7 @@ func (s *Scenario) Settings() (*config.Config, error) {
 	if unset("client.replication.durable", "replicas", s.Replicas != 0) {
 		c.Client.Replication.Durable = max(s.Replicas, 1)
 	}
+
 	unset("client.writetype", "writeTypes", len(s.WriteTypes) > 0)
 	return c, err
 }
@@ -196,9 +211,11 @@ func (s Scenario) Resolved(c *config.Config) *Scenario {
 	if len(s.WriteTypes) == 0 && c.Client.WriteType != defaults.Client.WriteType {
 		s.WriteTypes = map[string]int{c.Client.WriteType: 1}
 	}
+
 	interval, _ := dfs.ParseSyncInterval(c.Master.Root.Sync) // c is valid.
 	s.SyncInterval, s.WorkerLostAfter = max(interval, 0), c.Master.Worker.Lost.Timeout
-	s.BlockSize, s.Replicas = Size(c.Client.Block.Size), c.Client.Replication.Durable
+	s.BlockSize = Size(c.Client.Block.Size)
+	s.Replicas = c.Client.Replication.Durable
 	return &s
 }
 
@@ -219,6 +236,7 @@ func (s Scenario) Digest() (string, error) {
 	_, _ = io.WriteString(h, text)
 	flat := map[string]any{"model": s.Model}
 	flatten(flat, "workload", s.Workload)
+
 	for _, key := range slices.Sorted(maps.Keys(flat)) {
 		if key != "model" && !strings.HasSuffix(key, ".trace") {
 			continue

@@ -15,10 +15,12 @@ func TestUnderStoreConfig(t *testing.T) {
 	if err != nil || object.StreamBytes == 0 {
 		t.Fatalf("%+v, %v", object, err)
 	}
+
 	m, err := UnderStore{Model: storeObject, Requests: 7, ErrorRate: 0.5}.Resolve()
 	if err != nil || m.Requests != 7 || m.ErrorRate != 0.5 || m.StreamBytes != object.StreamBytes {
 		t.Errorf("%+v, %v", m, err)
 	}
+
 	for want, u := range map[string]UnderStore{
 		"store.model": {Model: "tape"}, "store.requests": {Requests: -1}, "store: ": {ErrorRate: 2},
 	} {
@@ -26,11 +28,12 @@ func TestUnderStoreConfig(t *testing.T) {
 			t.Errorf("%+v: %v, want %q", u, err, want)
 		}
 	}
+
 	for want, f := range map[string]Fault{
 		"apply only to brownout": {Kind: KindOutage, Slow: 2}, "a brownout needs": {Kind: KindBrownout},
 		"": {Kind: KindBrownout, Slow: 2},
 	} {
-		if err := f.checkStore(); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if err := f.checkStore(); (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%+v: %v, want %q", f, err, want)
 		}
 	}
@@ -48,9 +51,11 @@ func TestGroups(t *testing.T) {
 					Group{Name: fmt.Sprint(i), Weight: w, Workload: Workload{Rate: 1, Mix: map[string]int{"stat": 1}}})
 				total += w
 			}
+
 			if err := s.checkGroups(); err != nil {
 				t.Fatal(err)
 			}
+
 			sum := 0
 			for i, g := range s.ClientGroups() {
 				sum += g.Clients
@@ -59,6 +64,7 @@ func TestGroups(t *testing.T) {
 					t.Errorf("%d clients by %v: group %d has %d", clients, weights, i, g.Clients)
 				}
 			}
+
 			if sum != clients {
 				t.Errorf("%d clients by %v: %d are in groups", clients, weights, sum)
 			}
@@ -94,6 +100,7 @@ func TestSwarmIsValid(t *testing.T) {
 		if again := Swarm(seed, nil); fmt.Sprintf("%+v", again) != fmt.Sprintf("%+v", s) {
 			t.Fatalf("seed %d has two scenarios", seed)
 		}
+
 		for _, f := range s.Faults {
 			kinds[f.Kind]++
 			if f.Every > 0 && f.Every <= f.For {
@@ -101,6 +108,7 @@ func TestSwarmIsValid(t *testing.T) {
 			}
 		}
 	}
+
 	for _, kind := range SwarmFaults() {
 		if kinds[kind] < 5 || kinds[kind] > 250 {
 			t.Errorf("%s is in %d swarms of 500", kind, kinds[kind])
@@ -117,37 +125,45 @@ func TestSwarms(t *testing.T) {
 		if !reflect.DeepEqual(s, Swarm(seed, nil)) {
 			t.Fatalf("seed %d has two scenarios", seed)
 		}
+
 		text, err := s.Text()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		back, err := Parse([]byte(text))
 		if err != nil {
 			t.Fatalf("seed %d cannot be run: %v\n%s", seed, err, text)
 		}
+
 		if again, err := back.Text(); err != nil || again != text {
 			t.Fatalf("seed %d changed in a round trip, %v:\n%s\n%s", seed, err, text, again)
 		}
+
 		for name, weight := range s.Mix {
 			seen["operation "+name] = seen["operation "+name] || weight > 0
 		}
+
 		for _, f := range s.Faults {
 			seen["fault "+f.Kind] = true
 			if f.Every != 0 && f.Every <= f.For {
 				t.Errorf("seed %d: %+v overlaps itself", seed, f)
 			}
 		}
+
 		for _, f := range Swarm(seed, []string{"drift"}).Faults {
 			if f.Kind != "drift" {
 				t.Errorf("seed %d: %+v was not requested", seed, f)
 			}
 		}
 	}
+
 	for _, name := range SwarmOperations() {
 		if !seen["operation "+name] {
 			t.Errorf("no seed has the operation %s", name)
 		}
 	}
+
 	for _, kind := range SwarmFaults() {
 		if !seen["fault "+kind] {
 			t.Errorf("no seed has the fault %s", kind)
@@ -184,11 +200,13 @@ func TestParseFaults(t *testing.T) {
 			t.Errorf("%q: %v, %v", text, got, err)
 		}
 	}
+
 	for _, text := range []string{"", "drift,", "kill"} {
 		if _, err := ParseFaults(text); err == nil || !strings.Contains(err.Error(), "kill-all") {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
+
 	if s := Swarm(5, []string{}); len(s.Faults) != 0 {
 		t.Errorf("none: %v", s.Faults)
 	}
@@ -206,10 +224,12 @@ func TestGroupsShareClients(t *testing.T) {
 		for _, w := range c.weights {
 			s.Groups = append(s.Groups, Group{Weight: w})
 		}
+
 		var got []int
 		for _, g := range s.ClientGroups() {
 			got = append(got, g.Clients)
 		}
+
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%d clients by %v: %v, want %v", c.clients, c.weights, got, c.want)
 		}
@@ -254,6 +274,7 @@ func TestInvalidWorkloads(t *testing.T) {
 			t.Errorf("%q: %v, want an error with %q", text, err, want)
 		}
 	}
+
 	_, err := Parse([]byte(base + "groups: [{weight: 0, rate: 0, batch: -1, mix: {sing: 1}}]\n"))
 	for _, want := range []string{"weight", "rate", "batch", "sing"} {
 		if err == nil || !strings.Contains(err.Error(), want) {

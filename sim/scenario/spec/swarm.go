@@ -48,6 +48,7 @@ func SwarmOf(seed uint64, kinds []string, p Profile) *Scenario {
 	if kinds == nil {
 		kinds = SwarmFaults()
 	}
+
 	s := generalSwarm(seed, rng, kinds)
 	s.Description = "profile " + p.name
 	if p.configure != nil {
@@ -56,6 +57,7 @@ func SwarmOf(seed uint64, kinds []string, p Profile) *Scenario {
 	if rng.IntN(pebbleOdds) == 0 {
 		s.InodeStore = InodeStorePebble
 	}
+
 	if rng.IntN(3) == 0 { // This includes any policies that the program has registered.
 		pick := func(names []string) string { return names[rng.IntN(len(names))] }
 		s.Config = map[string]any{
@@ -81,28 +83,35 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 		},
 		Tuning: Tuning{Model: RoughModel},
 	}
+
 	if rng.IntN(12) == 0 {
 		s.Masters = 5
 	}
+
 	s.swarmTiming(rng)
 	s.swarmData(rng)
+
 	for _, name := range SwarmOperations() {
 		if !slices.Contains(LongOperations, name) && rng.IntN(3) > 0 {
 			s.Mix[name] = 1 + rng.IntN(20)
 		}
 	}
+
 	quiet := rng.IntN(8) == 0 // some guarantees hold only without faults, so test those too
 	if quiet {
 		delete(s.Mix, "overwrite")
 	}
+
 	if len(s.Mix) == 0 {
 		s.Mix["read"] = 1
 	}
+
 	for _, kind := range kinds {
 		if rng.IntN(2+len(kinds)/5) == 0 {
 			s.Faults = append(s.Faults, s.swarmFault(rng, kind))
 		}
 	}
+
 	if rng.IntN(2) == 0 {
 		for _, path := range host.BuggifyPoints() {
 			if rng.IntN(4) == 0 {
@@ -110,9 +119,11 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 			}
 		}
 	}
+
 	if quiet {
 		s.Faults, s.Buggify = nil, nil
 	}
+
 	s.FollowerReads = s.Masters > 1 && rng.IntN(3) == 0
 	if rng.IntN(4) == 0 {
 		s.swarmJobs(rng)
@@ -154,6 +165,7 @@ func (s *Scenario) swarmJobs(rng *rand.Rand) {
 			s.Jobs = append(s.Jobs, j)
 		}
 	}
+
 	if s.WorkerCache == 0 && rng.IntN(2) == 0 {
 		s.Policies = []Policy{{Pattern: "/shared", Replicas: 1 + rng.Int32N(int32(min(s.Workers, 3)))}}
 	}
@@ -204,18 +216,21 @@ func (s *Scenario) swarmData(rng *rand.Rand) {
 			s.WriteTypes[t.String()] = 1 + rng.IntN(3)
 		}
 	}
+
 	if rng.IntN(2) == 0 {
 		s.BlockSize = Size(1+rng.IntN(3)) * dfs.PageSizeBytes
 	}
 	if rng.IntN(3) > 0 { // Usually limit the size of large files, which are slow to simulate.
 		s.LargeSize = 200 << 10
 	}
+
 	if rng.IntN(2) == 0 {
 		s.WorkerCache = 4*s.LargeSize + Size(1+rng.IntN(2))*dfs.PageSizeBytes
 		if s.LargeSize == 0 {
 			s.WorkerCache = Size(8+rng.IntN(24)) * dfs.PageSizeBytes
 		}
 	}
+
 	if rng.IntN(2) == 0 {
 		s.Replicas = 1 + rng.IntN(min(2, s.Workers))
 	}

@@ -38,6 +38,7 @@ func (u UnderStore) Resolve() (m store.Model, err error) {
 	default:
 		return m, fmt.Errorf("store.model is %q: want %s or %s", u.Model, storeInstant, storeObject)
 	}
+
 	for _, replace := range []struct {
 		by float64
 		of *float64
@@ -47,12 +48,15 @@ func (u UnderStore) Resolve() (m store.Model, err error) {
 			*replace.of = replace.by
 		}
 	}
-	if u.Latency < 0 || u.LatencyP99 != 0 && (u.Latency == 0 || u.LatencyP99 < u.Latency) {
+
+	if u.Latency < 0 || (u.LatencyP99 != 0 && (u.Latency == 0 || u.LatencyP99 < u.Latency)) {
 		return m, errors.New("store.latency must be positive, and store.latencyP99 needs a store.latency below it")
 	}
+
 	for i := 0; i < len(m.Latency) && u.Latency > 0; i++ {
 		m.Latency[i] = store.Latency{Median: u.Latency, P99: u.LatencyP99}
 	}
+
 	if u.Requests < 0 {
 		return m, fmt.Errorf("store.requests is %d: want 0 or more", u.Requests)
 	}

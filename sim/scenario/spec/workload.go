@@ -56,16 +56,19 @@ func (d *Workload) check(where string, files int) error {
 		err = fmt.Errorf("%srate is %v: want more than 0 and at most 1000 operations per second per client",
 			where, d.Rate)
 	}
+
 	err = errors.Join(err, checkRange(where+"batch", d.Batch, 0, 10_000),
 		checkRange(where+"hot.files", d.Hot.Files, 0, files))
 	if d.Order != "" && d.Order != orderRandom && d.Order != OrderEpochs {
 		err = errors.Join(err, fmt.Errorf("%sorder is %q: want %s or %s", where, d.Order, orderRandom, OrderEpochs))
 	}
+
 	if !(d.Hot.Share >= 0 && d.Hot.Share <= 1) || (d.Hot.Share > 0) != (d.Hot.Files > 0) {
 		err = errors.Join(err,
 			fmt.Errorf("%shot has %d files and a share of %v: set both or neither, with a share of at most 1",
 				where, d.Hot.Files, d.Hot.Share))
 	}
+
 	if d.Hot.Files > 0 && d.Order == OrderEpochs {
 		err = errors.Join(err,
 			fmt.Errorf("%shot cannot be combined with order epochs, which reads every file once", where))
@@ -73,7 +76,7 @@ func (d *Workload) check(where string, files int) error {
 	if d.Zipf != 0 && (!(d.Zipf > 0 && d.Zipf <= 10) || d.Hot.Files > 0 || d.Order == OrderEpochs) {
 		err = errors.Join(err, fmt.Errorf("%szipf is %v: want 0 to 10, without hot or order epochs", where, d.Zipf))
 	}
-	if d.From < 0 || d.Until < 0 || d.Until > 0 && d.Until <= d.From {
+	if d.From < 0 || d.Until < 0 || (d.Until > 0 && d.Until <= d.From) {
 		err = errors.Join(err,
 			fmt.Errorf("%sfrom is %v and until is %v: want 0 or more, and until after from", where, d.From, d.Until))
 	}
@@ -94,6 +97,7 @@ func (s *Scenario) checkGroups() error {
 		d := s.workload()
 		return d.check("", s.Files)
 	}
+
 	err := checkRange("the number of groups", len(s.Groups), 1, min(maxGroups, max(s.Clients, 1)))
 	if s.Batch != 0 || s.Order != "" || s.Hot != (Hot{}) || len(s.Mix) > 0 {
 		err = errors.Join(err, errors.New("batch, order, hot and mix must be set per group"))
@@ -104,6 +108,7 @@ func (s *Scenario) checkGroups() error {
 	if s.Rate != 0 {
 		err = errors.Join(err, errors.New("rate must be set per group"))
 	}
+
 	for i := range s.Groups {
 		g := &s.Groups[i]
 		where := fmt.Sprintf("group %d: ", i+1)
@@ -126,10 +131,12 @@ func (s *Scenario) ClientGroups() []*ClientGroup {
 		return []*ClientGroup{{Workload: s.workload(), Choices: ExpandWeights(OperationNames(), s.Mix),
 			Clients: s.Clients}}
 	}
+
 	weights, clients := 0, s.Clients
 	for _, g := range s.Groups {
 		weights += g.Weight
 	}
+
 	var all []*ClientGroup
 	for i, g := range s.Groups {
 		n := (clients*g.Weight + weights/2) / weights

@@ -50,13 +50,16 @@ func (m *Masters) Activity(ctx context.Context) (*Activity, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	a := &Activity{Now: ratesFrom(reply.Now), History: []Rates{}, Workers: []WorkerActivity{}, HotFiles: []HotFile{}}
 	for _, r := range reply.History {
 		a.History = append(a.History, ratesFrom(r))
 	}
+
 	for _, w := range reply.Workers {
 		a.Workers = append(a.Workers, WorkerActivity{w.Id, w.Address, ratesFrom(w.Rates)})
 	}
+
 	for _, f := range reply.Files {
 		a.HotFiles = append(a.HotFiles, HotFile{f.Path, f.BytesPerSecond})
 	}

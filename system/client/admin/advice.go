@@ -50,10 +50,13 @@ func (c *Client) CacheAdvice(ctx context.Context, window time.Duration) (*CacheA
 		if err != nil {
 			return err
 		}
+
 		mu.Lock()
 		defer mu.Unlock()
+
 		advice.Workers++
 		advice.ReadBytes, cached = advice.ReadBytes+curve.ReadBytes, cached+curve.CachedBytes
+
 		for _, p := range curve.Points {
 			i, found := slices.BinarySearchFunc(advice.Predictions, p.Scale,
 				func(have CachePrediction, scale float64) int { return cmp.Compare(have.Scale, scale) })
@@ -69,10 +72,13 @@ func (c *Client) CacheAdvice(ctx context.Context, window time.Duration) (*CacheA
 	if err != nil {
 		return nil, err
 	}
-	if advice.Problems = problems; advice.ReadBytes == 0 {
+
+	advice.Problems = problems
+	if advice.ReadBytes == 0 {
 		advice.Predictions = advice.Predictions[:0]
 		return advice, nil
 	}
+
 	advice.HitRatio = float64(cached) / float64(advice.ReadBytes)
 	for i, p := range advice.Predictions { // Misses are extrapolated, so they can exceed the reads.
 		advice.Predictions[i].HitRatio = max(0, 1-float64(missed[p.Scale])/float64(advice.ReadBytes))
@@ -91,21 +97,26 @@ func (c *Client) curveDuring(
 		curve, err := worker.GetMissRatioCurve(bounded, &pb.GetMissRatioCurveRequest{})
 		return curve, rpc.FromStatus(err)
 	}
+
 	before, err := get()
 	if err != nil || window <= 0 {
 		return before, err
 	}
+
 	if err := h.Sleep(ctx, window); err != nil {
 		return nil, err
 	}
+
 	after, err := get()
 	if err != nil {
 		return nil, err
 	} else if after.Started != before.Started || len(after.Points) != len(before.Points) {
 		return nil, dfs.Errorf(dfs.Unavailable, "", "", "the worker restarted during the window")
 	}
+
 	after.ReadBytes -= before.ReadBytes
 	after.CachedBytes -= before.CachedBytes
+
 	for i, p := range before.Points {
 		after.Points[i].MissedBytes -= p.MissedBytes
 		after.Points[i].FetchedBytes -= p.FetchedBytes
@@ -122,11 +133,13 @@ func (c *Client) onWorkers(
 	if err != nil {
 		return nil, err
 	}
+
 	workers = slices.DeleteFunc(workers, func(w Worker) bool { return !w.Live && w.Decommissioning })
 	live := slices.IndexFunc(workers, func(w Worker) bool { return w.Live })
 	if live < 0 {
 		return nil, dfs.Errorf(dfs.Unavailable, op, "", "the cluster has no live worker: see `forebay admin report`")
 	}
+
 	h, errs := c.view.Conn.Host, make([]error, len(workers))
 	group := host.NewGroup(h, 0)
 	for i := range workers {
@@ -134,15 +147,18 @@ func (c *Client) onWorkers(
 			errs[i] = dfs.Errorf(dfs.Unavailable, op, "", "the worker is lost")
 			continue
 		}
+
 		_ = group.Go(context.WithoutCancel(ctx), "call-worker", func() error { // The group has no limit.
 			conn, err := h.Dial(workers[i].Address)
-			if errs[i] = err; err == nil {
+			errs[i] = err
+			if err == nil {
 				defer conn.Close()
 				errs[i] = do(&workers[i], pb.NewDataClient(conn))
 			}
 			return nil
 		})
 	}
+
 	_ = group.Wait(context.WithoutCancel(ctx)) // Each call has a deadline.
 	problems = []string{}
 	for i, w := range workers {
@@ -150,6 +166,7 @@ func (c *Client) onWorkers(
 			problems = append(problems, fmt.Sprintf("worker %s at %s: %s", w.ID, w.Address, dfs.DetailOf(errs[i])))
 		}
 	}
+
 	if len(problems) == len(workers) {
 		return nil, dfs.Wrap(errs[live], op, workers[live].Address)
 	}
@@ -183,13 +200,16 @@ func (c *Client) TraceReads(ctx context.Context, duration time.Duration, sample 
 		t.Reads, dropped = append(t.Reads, r.Reads...), dropped+r.Dropped
 		return nil
 	}
+
 	problems, err := c.onWorkers(ctx, op, func(_ *Worker, stub pb.DataClient) error {
 		bounded, cancel := c.view.Conn.Host.WithTimeout(ctx, duration+workerProbeTimeout)
 		defer cancel()
+
 		stream, err := stub.TraceReads(bounded, &pb.TraceReadsRequest{DurationNs: int64(duration), Sample: sample})
 		for err == nil {
 			var response *pb.TraceReadsResponse
-			if response, err = stream.Recv(); errors.Is(err, io.EOF) {
+			response, err = stream.Recv()
+			if errors.Is(err, io.EOF) {
 				return nil
 			} else if err == nil {
 				err = add(response)
@@ -197,16 +217,20 @@ func (c *Client) TraceReads(ctx context.Context, duration time.Duration, sample 
 		}
 		return rpc.FromStatus(err)
 	})
-	if t.Problems = problems; err != nil && len(t.Reads) == 0 {
+
+	t.Problems = problems
+	if err != nil && len(t.Reads) == 0 {
 		return nil, err
 	} else if ctx.Err() != nil {
 		t.Problems = []string{"the trace was interrupted"}
 	} else if err != nil {
 		t.Problems = []string{"the trace ended early: " + dfs.DetailOf(err)}
 	}
+
 	if dropped > 0 {
 		t.Problems = append(t.Problems, fmt.Sprintf("workers dropped %d reads: trace a smaller sample", dropped))
 	}
+
 	slices.SortStableFunc(t.Reads, func(a, b *pb.TracedRead) int { return cmp.Compare(a.TimeNs, b.TimeNs) })
 	return t, nil
 }
@@ -218,9 +242,11 @@ func (t *Trace) WriteCSV(w io.Writer) error {
 	if t.Sample < 1 {
 		fmt.Fprintf(out, "# sample %v: multiply cache capacities by this when you replay the trace\n", t.Sample)
 	}
+
 	for _, p := range t.Problems {
 		fmt.Fprintf(out, "# incomplete: %q\n", p)
 	}
+
 	fmt.Fprintln(out, "time_s,op,path,offset,length")
 	for _, r := range t.Reads {
 		fmt.Fprintf(out, "%.6f,read,%d/%d-v%d,%d,%d\n",

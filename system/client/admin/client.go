@@ -143,6 +143,7 @@ func (c *Client) Mounts(ctx context.Context) ([]Mount, error) {
 	if err != nil {
 		return nil, dfs.Wrap(err, "list mounts", "")
 	}
+
 	mounts := make([]Mount, len(result.Mounts))
 	for i, m := range result.Mounts {
 		mounts[i] = Mount{

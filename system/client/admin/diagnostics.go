@@ -55,6 +55,7 @@ func (m *Masters) diagnostics(ctx context.Context, address, method string, setti
 	if err != nil {
 		return Diagnostics{}, dfs.Wrap(err, "get diagnostics", address)
 	}
+
 	d := Diagnostics{Metrics: reply.Metrics, Log: reply.Log, Goroutines: reply.Goroutines}
 	for _, s := range reply.Settings {
 		d.Settings = append(d.Settings, Setting{s.Key, s.Value, s.DefaultValue, s.Doc})

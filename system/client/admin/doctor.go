@@ -40,6 +40,7 @@ func (m *Masters) Doctor(ctx context.Context) (*Diagnosis, error) {
 		mounts, storeProblems := m.checkStores(ctx, reports)
 		problems = slices.Concat(problems, storeProblems, m.probeWorkers(ctx, best, mounts))
 	}
+
 	if err := ctx.Err(); err != nil {
 		return nil, dfs.Wrap(err, "check the cluster", "")
 	}
@@ -54,6 +55,7 @@ func (m *Masters) probeMasters(ctx context.Context) []masterReport {
 	if slices.ContainsFunc(reports, isServing) {
 		return reports
 	}
+
 	for _, r := range reports {
 		if leader := r.report.GetLeader(); leader != "" && !slices.Contains(m.addresses, leader) {
 			return append(reports, m.reportFrom(ctx, leader, request))
@@ -76,6 +78,7 @@ func masterProblems(reports []masterReport) (problems []string) {
 			problems = append(problems, r.report.Node+": "+p)
 		}
 	}
+
 	if !slices.ContainsFunc(reports, isServing) {
 		problems = append(problems, "no master is serving: wait for an election, or check that a majority "+
 			"of the masters are running and can reach each other")
@@ -104,6 +107,7 @@ func (m *Masters) checkStores(ctx context.Context, reports []masterReport) (heal
 	if i < 0 {
 		return nil, nil
 	}
+
 	leader := reports[i]
 	checked, err := call(ctx, m, leader.address, storeCheckTimeout,
 		func(ctx context.Context, conn host.Conn) (*pb.CheckStoresResponse, error) {
@@ -113,6 +117,7 @@ func (m *Masters) checkStores(ctx context.Context, reports []masterReport) (heal
 		err = dfs.Wrap(err, "query the leader", leader.address)
 		return nil, []string{"the under stores were not checked: " + err.Error()}
 	}
+
 	for _, mount := range leader.report.Mounts {
 		if slices.Contains(checked.HealthyMounts, mount.Id) {
 			healthy = append(healthy, mount)
@@ -136,6 +141,7 @@ func (m *Masters) probeWorkers(ctx context.Context, report *pb.ReportResponse, m
 			found[i] = []string{fmt.Sprintf("worker %s at %s was not probed: %v", w.Id, w.Address, err)}
 		}
 	}
+
 	_ = g.Wait(context.WithoutCancel(ctx)) // Each probe has a deadline, and none returns an error.
 	return slices.Concat(found...)
 }
@@ -157,6 +163,7 @@ func (m *Masters) probeWorker(
 	bounded, cancel := m.h.WithTimeout(ctx, workerProbeTimeout)
 	response, err := worker.Probe(bounded, &pb.ProbeRequest{})
 	cancel()
+
 	switch theirs := rpc.ClusterFromProto(response.GetCluster()); {
 	case err != nil:
 		return []string{fmt.Sprintf("%s does not answer a probe: check that it is running, that its disks "+
@@ -166,9 +173,11 @@ func (m *Masters) probeWorker(
 		return []string{fmt.Sprintf("%s: %s of cluster %v answers at this address: correct worker.advertise",
 			name, response.Worker, theirs.ID)}
 	}
+
 	for _, p := range response.Problems {
 		problems = append(problems, name+": "+p)
 	}
+
 	for _, mount := range mounts {
 		bounded, cancel := m.h.WithTimeout(ctx, workerProbeTimeout)
 		_, err := worker.ListUnderStore(bounded, &pb.ListUnderStoreRequest{MountId: mount.Id})

@@ -47,6 +47,7 @@ func (c *Client) Jobs(ctx context.Context, ended bool) iter.Seq2[*pb.Job, error]
 				yield(nil, err)
 				return
 			}
+
 			for _, j := range page.Jobs {
 				if !yield(j, nil) {
 					return
@@ -118,6 +119,7 @@ func (c *Client) PersistStatus(ctx context.Context, path dfs.Path) iter.Seq2[*pb
 				yield(nil, err)
 				return
 			}
+
 			for _, f := range page.Files {
 				if !yield(f, nil) {
 					return

@@ -126,6 +126,7 @@ func DescribeJob(j *pb.Job) JobInfo {
 		}
 		return new(time.Unix(0, nanos).UTC())
 	}
+
 	n := j.GetCounts()
 	return JobInfo{
 		ID: j.Id, Kind: j.GetSpec().GetKind(), State: JobState(j), Reason: j.Reason, Paths: j.GetSpec().GetPaths(),
@@ -150,6 +151,7 @@ func DescribePolicy(p *pb.Policy) PolicyInfo {
 		}
 		return time.Duration(nanos).String()
 	}
+
 	return PolicyInfo{
 		Name: p.Name, Pattern: p.Pattern, OlderThan: span(p.OlderNs), YoungerThan: span(p.YoungerNs),
 		UnreadFor: span(p.UnreadNs), ReadWithin: span(p.ReadNs), LargerThan: p.LargerBytes,
@@ -176,6 +178,7 @@ func DescribeFile(s *dfs.FileStatus) FileInfo {
 		HotReplicas: s.HotReplicas,
 		Target:      s.Symlink(), Links: s.Links,
 	}
+
 	if !s.AccessTime.IsZero() {
 		i.AccessTime = &s.AccessTime
 	}

@@ -177,6 +177,7 @@ func (m *Masters) Upgrade(ctx context.Context) (from, to uint32, err error) {
 			request.LatestVersions[r.report.Node] = r.report.LatestVersion
 		}
 	}
+
 	response, err := callLeader(ctx, m, "upgrade the cluster",
 		func(ctx context.Context, conn host.Conn) (*pb.UpgradeResponse, error) {
 			return pb.NewAdminClient(conn).Upgrade(ctx, request)
@@ -222,12 +223,15 @@ func (m *Masters) backupFrom(
 	if err != nil {
 		return info, err
 	}
+
 	ctx, cancel := m.h.WithCancel(ctx)
 	defer cancel()
+
 	stream, err := pb.NewAdminClient(conn).Backup(ctx, &pb.BackupRequest{Any: o.AnyMaster})
 	if err != nil {
 		return info, dfs.Wrap(rpc.FromStatus(err), op, address)
 	}
+
 	for want := int64(-1); ; {
 		chunk, err := stream.Recv()
 		switch {
@@ -239,9 +243,11 @@ func (m *Masters) backupFrom(
 		case err != nil:
 			return info, dfs.Wrap(rpc.FromStatus(err), op, address)
 		}
+
 		if want < 0 && o.OnStart != nil {
 			o.OnStart(chunk.TotalBytes)
 		}
+
 		want, info.Index = chunk.TotalBytes, chunk.Index
 		n, err := w.Write(chunk.Data)
 		info.SizeBytes += int64(n)

@@ -58,17 +58,20 @@ func (m *Migration) Run(ctx context.Context, h host.Host, c *client.Client) erro
 	if err != nil {
 		return err
 	}
+
 	if err := m.copy(ctx, c, staging, false); err != nil {
 		m.Warnf("%s is unchanged. Run the migration again to continue, or abandon it with 'forebay fs unmount %s'.",
 			m.Path, staging)
 		return err
 	}
+
 	if err := changeMountWhenDrained(ctx, h, c, m.Path, true, ""); err != nil {
 		return err
 	}
 	if err = m.copy(ctx, c, staging, m.Verify); err == nil {
 		err = changeMountWhenDrained(ctx, h, c, staging, readOnly, m.Path)
 	}
+
 	if err != nil {
 		// Restore the original read-only setting even if ctx was canceled, so that writes can
 		// resume.
@@ -87,6 +90,7 @@ func (m *Migration) prepare(ctx context.Context, c *client.Client, staging dfs.P
 	if err != nil {
 		return false, err
 	}
+
 	var old, next *Mount
 	for i := range mounts {
 		switch mounts[i].Path {
@@ -96,6 +100,7 @@ func (m *Migration) prepare(ctx context.Context, c *client.Client, staging dfs.P
 			next = &mounts[i]
 		}
 	}
+
 	switch {
 	case m.Path.IsRoot():
 		err = dfs.Errorf(dfs.InvalidArgument, op, "/",
@@ -117,6 +122,7 @@ func (m *Migration) prepare(ctx context.Context, c *client.Client, staging dfs.P
 			"it is read-only, possibly because a migration was interrupted: "+
 				"choose its final setting with --read-only or --read-only=false")
 	}
+
 	if err != nil {
 		return false, err
 	}
@@ -141,6 +147,7 @@ func (m *Migration) requireEmpty(ctx context.Context, c *client.Client, staging 
 		found = append(found, s.Name)
 		break
 	}
+
 	if len(found) == 0 {
 		return For(c).ChangeMount(ctx, staging, false, "")
 	}

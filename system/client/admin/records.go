@@ -59,11 +59,14 @@ func (r Records) List(ctx context.Context, prefix, from string) iter.Seq2[*pb.Re
 				yield(nil, dfs.Wrap(err, "read gateway records", ""))
 				return
 			}
+
 			for _, record := range result.Records {
-				if from = string(record.Key) + "\x00"; !yield(record, nil) {
+				from = string(record.Key) + "\x00"
+				if !yield(record, nil) {
 					return
 				}
 			}
+
 			if !result.MoreRecords {
 				return
 			}

@@ -103,6 +103,7 @@ func (m *Masters) Report(ctx context.Context) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	out := &Report{
 		Node: r.Node, Leader: r.Leader, Serving: r.Serving,
 		Cluster: rpc.ClusterFromProto(r.Cluster).String(), Started: time.Unix(0, r.Started).UTC(),
@@ -114,6 +115,7 @@ func (m *Masters) Report(ctx context.Context) (*Report, error) {
 		CommitIndex: r.CommitIndex, AppliedIndex: r.AppliedIndex, FlushedIndex: r.FlushedIndex,
 		Workers: []WorkerReport{}, Problems: append([]string{}, r.Problems...),
 	}
+
 	for _, w := range r.Workers {
 		worker := WorkerReport{
 			ID: w.Id, Address: w.Address, State: StateOf(w.Live, w.Registered, w.Decommissioning), Blocks: w.Blocks,
@@ -121,6 +123,7 @@ func (m *Masters) Report(ctx context.Context) (*Report, error) {
 		if w.LastHeartbeat != 0 {
 			worker.LastHeartbeat = time.Unix(0, w.LastHeartbeat).UTC()
 		}
+
 		for _, t := range w.Tiers {
 			worker.UsedBytes += t.UsedBytes
 			worker.CapacityBytes += t.CapacityBytes
@@ -175,6 +178,7 @@ func bestReport(reports []masterReport) (*pb.ReportResponse, error) {
 			fallback = r.report
 		}
 	}
+
 	if fallback == nil {
 		return nil, failure
 	}

@@ -58,12 +58,15 @@ func (c *Client) Quotas(ctx context.Context) iter.Seq2[*pb.Usage, error] {
 				yield(nil, dfs.Wrap(err, "list quotas", ""))
 				return
 			}
+
 			for _, u := range result.Usage {
 				if !yield(u, nil) {
 					return
 				}
 			}
-			if from = result.NextQuotaInode; from == 0 {
+
+			from = result.NextQuotaInode
+			if from == 0 {
 				return
 			}
 		}
@@ -89,11 +92,13 @@ func (c *Client) LoadStep(ctx context.Context, op *pb.Load) (LoadStep, error) {
 	if err != nil {
 		return LoadStep{}, err
 	}
+
 	step := LoadStep{Files: result.FilesListed, Cursor: result.Cursor, SkippedCount: result.SkippedCount}
 	if result.Unmappable != nil {
 		dir, _ := dfs.ParsePath(op.Path) // The leader has accepted it.
 		step.Unmappable = rpc.UnmappableFromProto(dir, result.Unmappable)
 	}
+
 	for _, e := range result.Skipped {
 		step.Skipped = append(step.Skipped, rpc.ErrorFromProto(e))
 	}

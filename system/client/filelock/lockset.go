@@ -34,6 +34,7 @@ func (m *manager) request(ctx context.Context, c *Client, f *lockedFile, r *Requ
 		ctx, cancel = m.c.WithDefaultTimeout(ctx)
 		defer cancel()
 	}
+
 	w := &pendingLock{heldLock: heldLock{r.Lock, r.By}}
 	answered, err := m.serialized(ctx, f, func() error {
 		m.mu.Lock()
@@ -48,11 +49,14 @@ func (m *manager) request(ctx context.Context, c *Client, f *lockedFile, r *Requ
 	if answered {
 		return err
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if w.granted {
 		return nil
 	}
+
 	w.abandoned = true
 	return err
 }
@@ -63,9 +67,11 @@ func (m *manager) serialized(ctx context.Context, f *lockedFile, update func() e
 	if err := f.updateMu.Lock(ctx); err != nil {
 		return true, err
 	}
+
 	m.mu.Lock()
 	f.users++
 	m.mu.Unlock()
+
 	var failed error
 	ended := m.c.Host.NewEvent()
 	m.c.Host.Go("update-locks", func() {
@@ -74,6 +80,7 @@ func (m *manager) serialized(ctx context.Context, f *lockedFile, update func() e
 		m.release(f)
 		ended.Set()
 	})
+
 	if err := ended.Wait(ctx); err != nil {
 		return false, err
 	}
@@ -90,6 +97,7 @@ func (m *manager) sendLockSet(c *Client, f *lockedFile, w *pendingLock, delegate
 		if err != nil {
 			return err
 		}
+
 		op, syncData, err := m.lockSetOf(f, w, delegated)
 		if err != nil {
 			return err
@@ -97,12 +105,14 @@ func (m *manager) sendLockSet(c *Client, f *lockedFile, w *pendingLock, delegate
 		if syncData != nil { // Flush before other clients can get the lock.
 			syncData()
 		}
+
 		sentAt := m.c.Host.Now()
 		result, err := m.send(c, s, op)
 		if dfs.IsKind(err, dfs.SessionExpired) {
 			m.c.Sessions[session.Batched].Forget(s)
 			continue
 		}
+
 		if done, err := m.applyResponse(f, w, generation, sentAt, result, err); done {
 			return err
 		}
@@ -113,9 +123,11 @@ func (m *manager) sendLockSet(c *Client, f *lockedFile, w *pendingLock, delegate
 // record locks that the client has lost, it first releases them there.
 func (m *manager) currentSession(c *Client) (s *session.Session, generation int, err error) {
 	for {
-		if s, err = m.c.Sessions[session.Batched].Get(m.c.Context); err != nil {
+		s, err = m.c.Sessions[session.Batched].Get(m.c.Context)
+		if err != nil {
 			return nil, 0, err
 		}
+
 		m.mu.Lock()
 		if m.session != s {
 			if m.session != nil {
@@ -123,8 +135,10 @@ func (m *manager) currentSession(c *Client) (s *session.Session, generation int,
 			}
 			m.session, m.orphaned = s, false
 		}
+
 		remaining, generation := m.orphaned, m.generation
 		m.mu.Unlock()
+
 		if !remaining {
 			return s, generation, nil
 		}
@@ -140,19 +154,24 @@ func (m *manager) clear(c *Client, s *session.Session) error {
 		return err
 	}
 	defer m.clearing.Unlock()
+
 	m.mu.Lock()
 	remaining, generation := m.orphaned && m.session == s, m.generation
 	m.mu.Unlock()
+
 	if !remaining {
 		return nil
 	}
+
 	_, err := m.send(c, s, &pb.LockFile{})
 	if dfs.IsKind(err, dfs.SessionExpired) {
 		m.c.Sessions[session.Batched].Forget(s)
 		return nil
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if err == nil && generation == m.generation {
 		m.orphaned = false
 	}
@@ -167,12 +186,15 @@ func (m *manager) lockSetOf(
 ) (op *pb.LockFile, syncData func(), err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if f.unlinked { // The master dropped the file's locks when the file was removed.
 		return nil, nil, errDecidedLocally
 	}
+
 	table := f.table
 	op = &pb.LockFile{Path: string(f.path), Inode: uint64(f.id), Delegate: delegated}
 	weakened := f.excess
+
 	if w != nil && w.lost() {
 		if !w.sent {
 			return nil, nil, errLostLock
@@ -181,16 +203,21 @@ func (m *manager) lockSetOf(
 		// granted w after it cleared the lost locks, so send it a lock set without w.
 		w.abandoned = true
 	}
+
 	if w != nil {
 		w.sent = !w.abandoned
 	}
+
 	if w != nil && !w.abandoned {
 		weakened = weakened || table.weakenedBy(w.Lock)
-		table, op.Notify = table.with(w.heldLock), true
+		table = table.with(w.heldLock)
+		op.Notify = true
 	}
+
 	for _, h := range table {
 		op.Locks = append(op.Locks, rpc.LockToProto(h.Lock))
 	}
+
 	f.excess = false
 	if weakened {
 		syncData = f.syncData
@@ -206,13 +233,15 @@ func (m *manager) send(c *Client, s *session.Session, op *pb.LockFile) (*pb.Resu
 		return nil, err
 	}
 	defer slots.Release(1)
+
 	m.c.Counters.LockRequests.Add(1)
 	sequence := s.Begin()
 	defer s.End(sequence)
+
 	for {
 		numbered := &pb.Operation{Sequence: sequence, Kind: &pb.Operation_LockFile{LockFile: op}}
 		result, _, err := m.c.Execute(m.c.Context, c.view.Caller(s, session.Batched), numbered, session.Batched)
-		if !dfs.IsKind(err, dfs.DeadlineExceeded) && !dfs.IsKind(err, dfs.Canceled) || m.c.Context.Err() != nil {
+		if (!dfs.IsKind(err, dfs.DeadlineExceeded) && !dfs.IsKind(err, dfs.Canceled)) || m.c.Context.Err() != nil {
 			return result, err
 		}
 	}
@@ -227,6 +256,7 @@ func (m *manager) applyResponse(
 ) (done bool, _ error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	f.responses++
 	switch {
 	case err != nil:
@@ -237,10 +267,13 @@ func (m *manager) applyResponse(
 	case m.generation != generation:
 		return false, nil
 	}
-	m.renewed, m.lease = sentAt, time.Duration(result.LeaseNs)
+
+	m.renewed = sentAt
+	m.lease = time.Duration(result.LeaseNs)
 	if m.expireLocked() { // The response arrived so late that its lease has already expired.
 		return false, nil
 	}
+
 	f.delegated = result.LockDelegated
 	if !m.renewing {
 		m.renewing = true
@@ -256,14 +289,17 @@ func (m *manager) applyResponse(
 	if w.lost() {
 		return f.delegated || !w.sent, errLostLock
 	}
+
 	if w.abandoned {
 		// If the master may have granted the abandoned lock, return false. The caller then sends
 		// another update, which releases the lock.
 		return f.delegated || !w.sent, context.Canceled
 	}
+
 	w.granted = true
 	weaker := f.table.weakenedBy(w.Lock)
-	if f.table = f.table.with(w.heldLock); weaker {
+	f.table = f.table.with(w.heldLock)
+	if weaker {
 		f.wakeLocked(m.c.Host)
 	}
 	return true, nil
@@ -279,6 +315,7 @@ func (m *manager) onCallback(ids []uint64) {
 			f.wakeLocked(m.c.Host)
 		}
 		m.mu.Unlock()
+
 		if f != nil {
 			m.returnDelegation(f, true)
 		} else if f, err := m.acquire(dfs.InodeID(id)); err == nil {
@@ -297,9 +334,11 @@ func (m *manager) disown(f *lockedFile) {
 		return
 	}
 	defer f.updateMu.Unlock()
+
 	m.mu.Lock()
 	known := f.delegated || len(f.table) > 0
 	m.mu.Unlock()
+
 	if !known { // If f has locks by now, a concurrent request has already updated the master.
 		_ = m.sendLockSet(m.view, f, nil, false)
 	}
@@ -311,19 +350,24 @@ func (m *manager) disown(f *lockedFile) {
 func (m *manager) returnDelegation(f *lockedFile, wanted bool) (ended host.Event) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if !f.delegated || f.returning {
 		return nil
 	}
+
 	f.returning = true
 	f.users++
+
 	ended = m.c.Host.NewEvent()
 	m.c.Host.Go("return-locks", func() {
 		defer ended.Set()
 		defer m.release(f)
+
 		if f.updateMu.Lock(m.c.Context) != nil {
 			return
 		}
 		defer f.updateMu.Unlock()
+
 		m.mu.Lock()
 		delegated := f.delegated
 		f.delegated, f.returning, f.excess = false, false, f.excess || delegated
@@ -331,6 +375,7 @@ func (m *manager) returnDelegation(f *lockedFile, wanted bool) (ended host.Event
 			f.contendedUntil = m.c.Host.Now().Add(contendedFor)
 		}
 		m.mu.Unlock()
+
 		if !delegated { // The delegation was lost while waiting for updateMu.
 			return
 		}
@@ -345,6 +390,7 @@ func (m *manager) keepAlive() {
 	for {
 		m.mu.Lock()
 		m.expireLocked()
+
 		s, every := m.session, m.lease/renewalsPerLease
 		if every <= 0 || len(m.files) == 0 {
 			m.renewing = false
@@ -352,11 +398,14 @@ func (m *manager) keepAlive() {
 			return
 		}
 		m.mu.Unlock()
+
 		if m.c.Host.Sleep(m.c.Context, every) != nil {
 			return
 		}
+
 		sentAt := m.c.Host.Now()
 		err := m.c.Sessions[session.Batched].Renew(s)
+
 		m.mu.Lock()
 		switch {
 		case m.session != s:
@@ -375,13 +424,16 @@ func (m *manager) watchLease() {
 	for {
 		m.mu.Lock()
 		m.expireLocked()
+
 		if m.lease <= 0 || len(m.files) == 0 {
 			m.watching = false
 			m.mu.Unlock()
 			return
 		}
+
 		remaining := m.renewed.Add(time.Duration(float64(m.lease) * metacache.LeaseFraction)).Sub(m.c.Host.Now())
 		m.mu.Unlock()
+
 		if m.c.Host.Sleep(m.c.Context, max(remaining, time.Millisecond)) != nil {
 			return
 		}
@@ -399,6 +451,7 @@ func (m *manager) returnIdle(idle time.Duration) (ended []host.Event) {
 		}
 	}
 	m.mu.Unlock()
+
 	for _, f := range files {
 		if e := m.returnDelegation(f, false); e != nil {
 			ended = append(ended, e)
@@ -429,43 +482,54 @@ func (c *Client) Holder(ctx context.Context, r Request) (*dfs.HeldLock, error) {
 		return nil, err
 	}
 	defer m.release(f)
+
 	ctx, cancel := c.m.c.WithDefaultTimeout(ctx)
 	defer cancel()
+
 	for began, polls := c.m.c.Host.Now(), 0; ; {
 		m.mu.Lock()
 		m.expireLocked()
 		f.path, f.unlinked = r.Path, r.Path == ""
-		blocker, local, changed := f.table.blocking(r.Lock), m.decidesLocked(f), f.changed
+		blocker := f.table.blocking(r.Lock)
+		local := m.decidesLocked(f)
+		changed := f.changed
 		m.mu.Unlock()
+
 		if blocker != nil {
 			return &dfs.HeldLock{Lock: blocker.Lock}, nil
 		}
 		if local {
 			return nil, nil
 		}
+
 		all, err := c.Locks(ctx, r.Path)
 		if err != nil {
 			return nil, dfs.Wrap(err, op, string(r.Path))
 		}
+
 		delegated := false
 		for _, h := range all {
 			own := m.ownsSession(h.Session)
-			if delegated = delegated || h.Delegated && !own; !h.Delegated && !own && h.ExcludesRemote(r.Lock) {
+			delegated = delegated || (h.Delegated && !own)
+			if !h.Delegated && !own && h.ExcludesRemote(r.Lock) {
 				return &h, nil
 			}
 		}
+
 		if !delegated {
 			return nil, nil
 		}
 		if c.m.c.Host.Now().Sub(began) > delegationReturnTimeout {
 			return &dfs.HeldLock{Lock: dfs.Lock{Flock: r.Flock, Exclusive: true, End: dfs.LockEnd}}, nil
 		}
+
 		// Request the delegation, so that the master revokes it from the other client, which then
 		// reports its locks.
 		_, err = m.serialized(ctx, f, func() error { return m.sendLockSet(c, f, nil, true) })
 		if err != nil && !dfs.IsKind(err, dfs.Incomplete) && !errors.Is(err, errDecidedLocally) {
 			return nil, dfs.Wrap(err, op, string(r.Path))
 		}
+
 		if err := m.await(ctx, f, &r, changed, false, &polls); err != nil {
 			return nil, dfs.Wrap(err, op, string(r.Path))
 		}
@@ -488,6 +552,7 @@ func (c *Client) Locks(ctx context.Context, path dfs.Path) ([]dfs.HeldLock, erro
 	if err != nil {
 		return nil, dfs.Wrap(err, "list locks of", string(path))
 	}
+
 	all := make([]dfs.HeldLock, len(result.Locks))
 	for i, h := range result.Locks {
 		all[i] = dfs.HeldLock{

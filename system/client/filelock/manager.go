@@ -152,6 +152,7 @@ var pollBackoff = flow.Backoff{Base: 3 * lockFloor, Max: lockCeiling * 3 / 2, Ji
 func (m *manager) acquire(id dfs.InodeID) (*lockedFile, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	f := m.files[id]
 	if f == nil {
 		if len(m.files) >= maxFilesLocked {
@@ -164,6 +165,7 @@ func (m *manager) acquire(id dfs.InodeID) (*lockedFile, error) {
 		}
 		m.files[id] = f
 	}
+
 	f.users++
 	return f, nil
 }
@@ -203,18 +205,25 @@ func (m *manager) loseLocked() {
 		if f.unlinked {
 			continue
 		}
+
 		for _, h := range f.table {
-			if lost = true; h.by != nil {
+			lost = true
+			if h.by != nil {
 				h.by.lost.Store(true)
 			}
 		}
+
 		if len(f.table) > 0 && f.lost != nil {
 			m.c.Host.Go("report-lost-locks", f.lost)
 		}
-		f.table, f.delegated, f.excess = nil, false, false
+
+		f.table = nil
+		f.delegated = false
+		f.excess = false
 		f.wakeLocked(m.c.Host)
 		m.forgetLocked(f)
 	}
+
 	if lost {
 		m.c.Counters.LocksLost.Add(1)
 	}
@@ -269,7 +278,10 @@ func (c *Client) Lock(ctx context.Context, r Request) (viaMaster bool, err error
 		return false, err
 	}
 	defer m.release(f)
-	began, polls, tried := c.m.c.Host.Now(), 0, false
+
+	began := c.m.c.Host.Now()
+	polls := 0
+	tried := false
 	for {
 		changed, blocked, err := m.grantLocally(f, &r)
 		if err == nil && changed == nil {
@@ -278,20 +290,23 @@ func (c *Client) Lock(ctx context.Context, r Request) (viaMaster bool, err error
 		if err != nil || changed == nil {
 			return viaMaster, dfs.Wrap(err, op, string(r.Path))
 		}
+
 		if err = errBlocked; !blocked {
 			viaMaster = true
 			if err = m.request(ctx, c, f, &r); errors.Is(err, errDecidedLocally) {
 				continue
 			}
 		}
+
 		if err == nil {
 			m.refresh(f, &r)
 		}
+
 		returning := dfs.IsKind(err, dfs.Incomplete)
 		switch {
-		case err == nil || !returning && !dfs.IsKind(err, dfs.Conflict):
+		case err == nil || (!returning && !dfs.IsKind(err, dfs.Conflict)):
 			return viaMaster, dfs.Wrap(err, op, string(r.Path))
-		case r.Wait || returning && c.m.c.Host.Now().Sub(began) < delegationReturnTimeout:
+		case r.Wait || (returning && c.m.c.Host.Now().Sub(began) < delegationReturnTimeout):
 		case r.Flock && !tried:
 			// Retry once. The holder may have closed the file already, because close(2) returns
 			// before the kernel sends the FUSE RELEASE that frees its flock.
@@ -302,6 +317,7 @@ func (c *Client) Lock(ctx context.Context, r Request) (viaMaster bool, err error
 		default:
 			return viaMaster, dfs.Wrap(err, op, string(r.Path))
 		}
+
 		if r.Wait && r.Flock {
 			c.unlock(ctx, r.File, func(t lockTable) lockTable { return t.without(r.Lock) })
 		}
@@ -319,14 +335,17 @@ func (m *manager) refresh(f *lockedFile, r *Request) {
 		defer m.mu.Unlock()
 		return f.responses, f.responses != f.refreshed
 	}
+
 	if _, yes := stale(); !yes || r.Refresh == nil || f.refreshing.Lock(m.c.Context) != nil {
 		return
 	}
 	defer f.refreshing.Unlock()
+
 	answers, yes := stale()
 	if !yes {
 		return
 	}
+
 	r.Refresh()
 	m.mu.Lock()
 	f.refreshed = answers
@@ -344,11 +363,15 @@ var errDecidedLocally = errors.New("decided locally")
 func (m *manager) grantLocally(f *lockedFile, r *Request) (changed host.Event, blocked bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.expireLocked()
 	if r.By != nil && r.By.lost.Load() {
 		return nil, false, errLostLock
 	}
-	f.used, f.path, f.unlinked = m.c.Host.Now(), r.Path, r.Path == ""
+
+	f.used = m.c.Host.Now()
+	f.path = r.Path
+	f.unlinked = r.Path == ""
 	if r.Sync != nil {
 		f.syncData = r.Sync
 	}
@@ -361,13 +384,16 @@ func (m *manager) grantLocally(f *lockedFile, r *Request) (changed host.Event, b
 	if !m.decidesLocked(f) {
 		return f.changed, false, nil
 	}
+
 	table := f.table.with(heldLock{r.Lock, r.By})
 	if len(table) > maxLocksInFile {
 		return nil, false, dfs.Errorf(dfs.NoSpace, "lock", string(r.Path),
 			"the file would have %d locks, the limit is %d", len(table), maxLocksInFile)
 	}
+
 	weaker := f.table.weakenedBy(r.Lock)
-	if f.table = table; weaker {
+	f.table = table
+	if weaker {
 		f.wakeLocked(m.c.Host)
 	}
 	return nil, false, nil
@@ -392,6 +418,7 @@ func (m *manager) await(
 		_ = changed.Wait(short)
 		return m.c.Err(ctx)
 	}
+
 	if !r.Flock { // flock(2) does not detect deadlocks.
 		w := &lockWait{f, r.Lock}
 		m.mu.Lock()
@@ -402,6 +429,7 @@ func (m *manager) await(
 				Detail: "the process that holds the lock is waiting for this one", Err: ErrDeadlock,
 			}
 		}
+
 		m.waiting[r.Owner] = append(m.waiting[r.Owner], w)
 		m.mu.Unlock()
 		defer func() {
@@ -428,6 +456,7 @@ func (m *manager) cycleLocked(w *lockWait, owner uint64, seen map[uint64]bool) b
 		if h.Owner == owner {
 			return true
 		}
+
 		seen[h.Owner] = true
 		for _, next := range m.waiting[h.Owner] {
 			if m.cycleLocked(next, owner, seen) {
@@ -472,21 +501,27 @@ func (c *Client) unlock(ctx context.Context, id dfs.InodeID, change func(lockTab
 		m.mu.Unlock()
 		return
 	}
+
 	before := f.table
-	if f.table = change(before); slices.Equal(before, f.table) {
+	f.table = change(before)
+	if slices.Equal(before, f.table) {
 		m.mu.Unlock()
 		return
 	}
+
 	f.used = c.m.c.Host.Now()
 	f.wakeLocked(c.m.c.Host)
+
 	if m.decidesLocked(f) {
 		m.forgetLocked(f)
 		m.mu.Unlock()
 		return
 	}
+
 	f.excess = true
 	f.users++
 	m.mu.Unlock()
+
 	sent := c.m.c.Host.NewEvent()
 	c.m.c.Host.Go("unlock-file", func() {
 		defer sent.Set()
@@ -505,9 +540,11 @@ func (m *manager) releaseExcess(f *lockedFile) {
 		return
 	}
 	defer f.updateMu.Unlock()
+
 	m.mu.Lock()
 	excess := f.excess && !f.delegated
 	m.mu.Unlock()
+
 	if !excess { // A concurrent request has already updated the master.
 		return
 	}

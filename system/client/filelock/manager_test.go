@@ -28,6 +28,7 @@ func withLockMaster(
 		}
 		return clienttest.Respond(&pb.Result{Session: b.Session}, nil)
 	}
+
 	inVirtualTime(t, client.Config{}, clienttest.Scripts{clienttest.SessionsThen(script)}, func(
 		v host.Host, c *Client, m []*clienttest.FakeMaster,
 	) {
@@ -47,7 +48,8 @@ func exclusive(owner uint64, wait bool) Request {
 func TestExpiredGrantIsIgnored(t *testing.T) {
 	var got []string
 	withLockMaster(t, func(h host.Host, l *pb.LockFile) (*pb.Result, error) {
-		if got = append(got, fmt.Sprint(l.Inode, len(l.Locks))); len(got) == 1 {
+		got = append(got, fmt.Sprint(l.Inode, len(l.Locks)))
+		if len(got) == 1 {
 			_ = h.Sleep(context.Background(), 40*time.Second)
 		}
 		return &pb.Result{LockDelegated: true, LeaseNs: int64(30 * time.Second)}, nil
@@ -93,7 +95,8 @@ func withLeader(t *testing.T, body func(h host.Host, c *Client, l *delegatingMas
 	t.Helper()
 	l := &delegatingMaster{fakeCallbacks: &fakeCallbacks{}}
 	script := func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
-		op, r := b.Operations[0].GetLockFile(), &pb.Result{LeaseNs: int64(30 * time.Second)}
+		op := b.Operations[0].GetLockFile()
+		r := &pb.Result{LeaseNs: int64(30 * time.Second)}
 		how := "listed"
 		if op.Delegate {
 			how, r.LockDelegated = "delegated", true
@@ -101,6 +104,7 @@ func withLeader(t *testing.T, body func(h host.Host, c *Client, l *delegatingMas
 		l.updates = append(l.updates, fmt.Sprint(how, " ", len(op.Locks)))
 		return clienttest.Respond(r, nil)
 	}
+
 	inVirtualTime(t, client.Config{}, clienttest.Scripts{clienttest.SessionsThen(script)}, func(
 		v host.Host, c *Client, m []*clienttest.FakeMaster,
 	) {
@@ -139,10 +143,12 @@ func TestDelegation(t *testing.T) {
 				t.Error(err)
 			}
 		}
+
 		for i := range uint64(100) {
 			lock(i%3, i)
 			c.Unlock(ctx, 7, dfs.Lock{Owner: i % 3, Start: i, End: i})
 		}
+
 		lock(1, 1)
 		lock(2, 2)
 		l.want(t, "delegated", "delegated 1")
@@ -155,9 +161,11 @@ func TestDelegation(t *testing.T) {
 		lock(1, 1)
 		lock(4, 4)
 		l.want(t, "later", "delegated 3")
+
 		for owner := range uint64(5) {
 			c.UnlockOwner(ctx, 7, false, owner)
 		}
+
 		_ = h.Sleep(ctx, delegationIdleTime/2)
 		l.want(t, "soon after the last lock")
 		_ = h.Sleep(ctx, delegationIdleTime)
@@ -165,6 +173,7 @@ func TestDelegation(t *testing.T) {
 		if n := len(c.m.files); n != 0 {
 			t.Errorf("the client tracks %d files, want 0", n)
 		}
+
 		l.callBack(h, 8)
 		l.want(t, "after a callback for an unknown file", "listed 0")
 	})
@@ -182,6 +191,7 @@ func TestReturnDelegations(t *testing.T) {
 				t.Error(err)
 			}
 		}
+
 		c.UnlockOwner(ctx, 11, false, 1)
 		l.updates = nil
 		c.ReturnDelegations(ctx)
@@ -200,26 +210,31 @@ func TestDeadlockDetection(t *testing.T) {
 				_, err := c.Lock(ctx, r)
 				return err
 			}
+
 			for i := range n {
 				if err := lock(i, i, false); err != nil {
 					t.Error(err)
 				}
 			}
+
 			got := make([]error, n)
 			for i := range n - 1 { // Each owner waits for the next.
 				h.Go("waits", func() { got[i] = lock(i, i+1, true) })
 				_ = h.Sleep(ctx, time.Millisecond)
 			}
+
 			if err := lock(n, 0, false); !dfs.IsKind(err, dfs.Conflict) || errors.Is(err, ErrDeadlock) {
 				t.Errorf("a non-blocking request: %v", err)
 			}
 			if err := lock(n-1, 0, true); !errors.Is(err, ErrDeadlock) {
 				t.Errorf("cycle of %d owners: got %v, want ErrDeadlock", n, err)
 			}
+
 			for i := range n { // Unlock from the last, which unblocks the others in turn.
 				c.UnlockOwner(ctx, 7, false, n-1-i)
 				_ = h.Sleep(ctx, time.Millisecond)
 			}
+
 			if err := errors.Join(got...); err != nil {
 				t.Error(err)
 			}
@@ -233,24 +248,31 @@ func TestBoundsOfLocks(t *testing.T) {
 		by := &Handle{}
 		lock := func(file dfs.InodeID, start uint64) error {
 			r := exclusive(1, false)
-			r.By, r.File, r.Start, r.End = by, file, start, start
+			r.By = by
+			r.File = file
+			r.Start = start
+			r.End = start
 			_, err := c.Lock(context.Background(), r)
 			return err
 		}
+
 		for i := range uint64(maxLocksInFile) {
 			if err := lock(7, 2*i); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		clienttest.WantKind(t, lock(7, 2*maxLocksInFile), dfs.NoSpace)
 		if err := lock(7, 1); err != nil { // This merges two locks.
 			t.Error(err)
 		}
+
 		for i := range dfs.InodeID(maxFilesLocked - 1) {
 			if err := lock(100+i, 0); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		clienttest.WantKind(t, lock(99, 0), dfs.NoSpace)
 		if err := lock(100, 5); err != nil {
 			t.Error(err)
@@ -271,12 +293,14 @@ func TestWeakerLocksWakeWaiters(t *testing.T) {
 					_, err := c.Lock(ctx, r)
 					return err
 				}
+
 				if err := lock(1, true); err != nil {
 					t.Error(err)
 				}
 				if !delegated {
 					l.callBack(h, 7)
 				}
+
 				got := errors.New("it waits")
 				h.Go("waits", func() { got = lock(2, false) })
 				_ = h.Sleep(ctx, time.Millisecond)
@@ -298,12 +322,15 @@ func TestDataIsSentBeforeItsLock(t *testing.T) {
 		ctx := context.Background()
 		lock := func(owner, start uint64, strong bool) {
 			r := exclusive(owner, false)
-			r.Start, r.End, r.Exclusive = start, start, strong
+			r.Start = start
+			r.End = start
+			r.Exclusive = strong
 			r.Sync = func() { l.updates = append(l.updates, "data") }
 			if _, err := c.Lock(ctx, r); err != nil {
 				t.Error(err)
 			}
 		}
+
 		lock(1, 1, true)
 		l.callBack(h, 7)
 		l.want(t, "delegation returned", "delegated 1", "data", "listed 1")
@@ -315,11 +342,13 @@ func TestDataIsSentBeforeItsLock(t *testing.T) {
 		if err := f.updateMu.Lock(ctx); err != nil {
 			t.Error(err)
 		}
+
 		h.Go("asks first", func() { lock(3, 3, true) })
 		_ = h.Sleep(ctx, time.Millisecond)
 		h.Go("unlocks", func() { c.UnlockOwner(ctx, 7, false, 2) })
 		_ = h.Sleep(ctx, time.Millisecond)
 		f.updateMu.Unlock()
+
 		_ = h.Sleep(ctx, time.Millisecond)
 		l.want(t, "unlock sent with another owner's request", "data", "listed 2")
 	})
@@ -338,10 +367,12 @@ func TestUnlinkDuringDelegationReturn(t *testing.T) {
 		if _, err := c.Lock(ctx, r); err != nil {
 			t.Error(err)
 		}
+
 		f := c.m.files[7]
 		if err := f.updateMu.Lock(ctx); err != nil {
 			t.Error(err)
 		}
+
 		ended := c.m.returnDelegation(f, true)
 		r = exclusive(2, false)
 		r.Path = ""
@@ -374,17 +405,21 @@ func TestRequestDuringLockLoss(t *testing.T) {
 		if _, err := c.Lock(ctx, r); err != nil {
 			t.Error(err)
 		}
+
 		var second error
 		h.Go("second", func() {
 			r := r
 			r.Start, r.End = 5, 5
 			_, second = c.Lock(ctx, r)
 		})
+
 		_ = h.Sleep(ctx, time.Millisecond)
 		m := c.m
+
 		m.mu.Lock()
 		m.loseLocked()
 		m.mu.Unlock()
+
 		if _, _, err := m.currentSession(c); err != nil {
 			t.Error(err)
 		}
@@ -398,7 +433,9 @@ func TestRequestDuringLockLoss(t *testing.T) {
 // Refresh.
 func TestLocalGrantsWaitForRefresh(t *testing.T) {
 	withLeader(t, func(h host.Host, c *Client, l *delegatingMaster) {
-		ctx, began, refreshed := context.Background(), h.Now(), 0
+		ctx := context.Background()
+		began := h.Now()
+		refreshed := 0
 		lock := func(owner uint64) {
 			r := exclusive(owner, false)
 			r.Exclusive = false
@@ -411,6 +448,7 @@ func TestLocalGrantsWaitForRefresh(t *testing.T) {
 					owner, h.Now().Sub(began), refreshed, err)
 			}
 		}
+
 		h.Go("asks", func() { lock(1) })
 		_ = h.Sleep(ctx, time.Millisecond)
 		lock(2)
@@ -434,10 +472,12 @@ func TestLossIsNoticed(t *testing.T) {
 		}
 		return nil, dfs.Errorf(dfs.Unavailable, "execute", "", "scripted")
 	}
+
 	inVirtualTime(t, client.Config{}, clienttest.Scripts{silent}, func(
 		h host.Host, c *Client, m []*clienttest.FakeMaster,
 	) {
-		began, lost := h.Now(), time.Duration(0)
+		began := h.Now()
+		lost := time.Duration(0)
 		r := exclusive(1, false)
 		r.Lost = func() { lost = h.Now().Sub(began) }
 		if _, err := c.Lock(context.Background(), r); err != nil {

@@ -41,11 +41,13 @@ func (t lockTable) without(l dfs.Lock) lockTable {
 			remaining = append(remaining, h)
 			continue
 		}
+
 		if h.Start < l.Start {
 			before := h
 			before.End = l.Start - 1
 			remaining = append(remaining, before)
 		}
+
 		if h.End > l.End {
 			h.Start = l.End + 1
 			remaining = append(remaining, h)
@@ -62,6 +64,7 @@ func (t lockTable) with(l heldLock) lockTable {
 		if h.Flock != l.Flock || h.Owner != l.Owner || h.Exclusive != l.Exclusive || h.by != l.by || h.PID != l.PID {
 			return false
 		}
+
 		switch {
 		case h.End+1 == l.Start:
 			l.Start = h.Start

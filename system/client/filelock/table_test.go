@@ -22,19 +22,23 @@ func TestLockTableAgainstModel(t *testing.T) {
 					Start: uint64(rng.IntN(size)),
 				},
 			}
+
 			l.End = l.Start + uint64(rng.IntN(size-int(l.Start)))
 			kind, want := 0, false
 			if l.Flock {
 				kind = 1
 			}
+
 			for owner := range bytes[kind] {
 				for _, b := range bytes[kind][owner][l.Start : l.End+1] {
-					want = want || owner != int(l.Owner) && (b == 2 || b == 1 && l.Exclusive)
+					want = want || (owner != int(l.Owner) && (b == 2 || (b == 1 && l.Exclusive)))
 				}
 			}
+
 			if got := table.blocking(l.Lock) != nil; got != want {
 				t.Fatalf("seed %d, step %d: %+v blocked = %v, want %v; table: %+v", seed, step, l, got, want, table)
 			}
+
 			if want || rng.IntN(3) == 0 {
 				table = table.without(l.Lock)
 				clear(bytes[kind][l.Owner][l.Start : l.End+1])
@@ -47,6 +51,7 @@ func TestLockTableAgainstModel(t *testing.T) {
 					}
 				}
 			}
+
 			entries := 0
 			for kind := range bytes {
 				for owner := range bytes[kind] {
@@ -59,6 +64,7 @@ func TestLockTableAgainstModel(t *testing.T) {
 					}
 				}
 			}
+
 			if len(table) != entries {
 				t.Fatalf("seed %d, step %d: %d entries, want %d: %+v", seed, step, len(table), entries, table)
 			}

@@ -21,6 +21,7 @@ func (c *Client) Content(ctx context.Context, s *dfs.FileStatus, opts ...client.
 		if !s.Moved() {
 			return s, nil
 		}
+
 		to, err := dfs.ParsePath(s.Symlink())
 		if err == nil {
 			s, err = c.client.Stat(ctx, string(to), opts...)
@@ -32,6 +33,7 @@ func (c *Client) Content(ctx context.Context, s *dfs.FileStatus, opts ...client.
 			return nil, dfs.Wrap(err, op, string(link))
 		}
 	}
+
 	return nil, dfs.Errorf(dfs.InvalidArgument, op, string(link), "more than %d levels of symbolic links",
 		session.MaxLinks)
 }
@@ -51,6 +53,7 @@ func (c *Client) Archived(
 		if err != nil {
 			break // A policy would have written an absolute target, so this link is not a stub.
 		}
+
 		next, err := c.client.Stat(ctx, string(to), opts...)
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 			break

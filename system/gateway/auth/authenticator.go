@@ -67,6 +67,7 @@ func (a *Authenticator) Lookup(ctx context.Context, kind Kind, id string) (Crede
 		} else if err != nil {
 			return c, err
 		}
+
 		// A revocation of the user covers all of the user's credentials.
 		revoked, err := a.store.IsRevoked(ctx, c.Principal(a.store.client.Identity().User).String())
 		if revoked {
@@ -101,24 +102,30 @@ func (a *Authenticator) lookup(key string, fetch func() (Credential, error)) (Cr
 	a.mu.Lock()
 	c := a.cached[key]
 	a.mu.Unlock()
+
 	if now.Sub(c.read) > CacheTime {
 		var err error
-		if c.Credential, err = fetch(); dfs.IsKind(err, dfs.NotFound) {
+		c.Credential, err = fetch()
+		if dfs.IsKind(err, dfs.NotFound) {
 			return Credential{}, Caller{}, ErrUnauthenticated
 		} else if err != nil {
 			return Credential{}, Caller{}, cannotAuthenticate(err)
 		}
+
 		own := a.store.client
 		c.read, c.caller = now, Caller{
 			Client: own.As(c.Identity()), Superuser: c.Identity().Superuser(own.Identity().User),
 		}
+
 		a.mu.Lock()
 		if len(a.cached) >= maxCached {
 			clear(a.cached)
 		}
+
 		a.cached[key] = c
 		a.mu.Unlock()
 	}
+
 	if !c.Expires.IsZero() && now.After(c.Expires) {
 		return Credential{}, Caller{}, ErrUnauthenticated
 	}
@@ -142,15 +149,19 @@ func (a *Authenticator) PublicPaths(ctx context.Context) ([]dfs.Path, error) {
 	a.mu.Lock()
 	paths, fresh := a.public, now.Sub(a.listed) <= CacheTime
 	a.mu.Unlock()
+
 	if fresh {
 		return paths, nil
 	}
+
 	paths, err := a.store.Public(ctx)
 	if err != nil {
 		return nil, cannotAuthenticate(err)
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	a.public, a.listed = paths, now
 	return paths, nil
 }
@@ -186,6 +197,7 @@ func (a *Authenticator) FromToken(ctx context.Context, token string) (Caller, er
 	if security.IsJWT(token) {
 		return a.fromJWT(ctx, token)
 	}
+
 	id, _, _ := strings.Cut(token, ".")
 	c, caller, err := a.Lookup(ctx, Token, id)
 	if err == nil && !c.Matches(token) {

@@ -50,12 +50,16 @@ func (s Store) Create(ctx context.Context, c Credential) (Credential, error) {
 	if c.User == "" || slices.Contains(c.Groups, "") {
 		return c, dfs.Errorf(dfs.InvalidArgument, "create "+string(c.Kind), "", "a user or group name is empty")
 	}
-	c.ID, c.Secret, c.Created = "FB"+rand.Text()[:18], (rand.Text() + rand.Text())[:40], time.Now().UTC()
+
+	c.ID = "FB" + rand.Text()[:18]
+	c.Secret = (rand.Text() + rand.Text())[:40]
+	c.Created = time.Now().UTC()
 	stored := c
 	if c.Kind == Token {
 		c.Secret = c.ID + "." + c.Secret
 		stored.Secret = security.HashToken(c.Secret)
 	}
+
 	value, err := json.Marshal(stored)
 	if err == nil {
 		err = s.credentials.Put(ctx, security.CredentialKey(c.Kind, c.ID), value)
@@ -90,7 +94,8 @@ func (s Store) List(ctx context.Context, kind Kind) iter.Seq2[Credential, error]
 			if err == nil {
 				err = json.Unmarshal(record.Value, &c)
 			}
-			if c.Secret = ""; !yield(c, describe(err, "list each", kind, "")) || err != nil {
+			c.Secret = ""
+			if !yield(c, describe(err, "list each", kind, "")) || err != nil {
 				return
 			}
 		}

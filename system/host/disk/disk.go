@@ -77,7 +77,8 @@ func (f *diskFile) WriteAt(p []byte, offset int64) (n int, err error) {
 	for {
 		piece := p[n:min(len(p), n+writePieceBytes)]
 		wrote, err := f.File.WriteAt(piece, offset+int64(n))
-		if n += wrote; err != nil || n >= len(p) {
+		n += wrote
+		if err != nil || n >= len(p) {
 			return n, err
 		}
 	}
@@ -101,7 +102,8 @@ func (f *diskFile) Guard() bool {
 func (f *diskFile) Unguard() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.guards--; f.guards == 0 {
+	f.guards--
+	if f.guards == 0 {
 		unlock(f.Fd())
 	}
 }

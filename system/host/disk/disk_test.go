@@ -32,6 +32,7 @@ func (f *limitedFile) WriteAt(p []byte, offset int64) (int, error) {
 func TestWriteAtInPieces(t *testing.T) {
 	content := make([]byte, 3*writePieceBytes+5)
 	_, _ = rand.NewChaCha8([32]byte{1}).Read(content)
+
 	for _, test := range []struct {
 		length, offset, room, n, writes int
 	}{
@@ -45,16 +46,19 @@ func TestWriteAtInPieces(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		cut := &limitedFile{File: file.(*diskFile).File, size: test.room}
 		n, err := (&diskFile{File: cut}).WriteAt(content[:test.length], int64(test.offset))
 		if n != test.n || (err == nil) != (test.n == test.length) || cut.writes != test.writes {
 			t.Errorf("%+v: wrote %d bytes in %d calls, %v", test, n, cut.writes, err)
 		}
+
 		if err := file.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		want := append(make([]byte, test.offset), content[:test.n]...)
-		if got, err := os.ReadFile(path); err != nil || test.n > 0 && !bytes.Equal(got, want) {
+		if got, err := os.ReadFile(path); err != nil || (test.n > 0 && !bytes.Equal(got, want)) {
 			t.Errorf("%+v: the file has %d bytes, want %d, %v", test, len(got), len(want), err)
 		}
 	}
@@ -72,16 +76,19 @@ func TestGuard(t *testing.T) {
 		t.Cleanup(func() { _ = f.Close() })
 		return f.(Guarder)
 	}
+
 	one, other := open(), open()
 	for range 2 {
 		if !one.Guard() || other.Guard() {
 			t.Error("want exactly the first descriptor to hold the guard")
 		}
 	}
+
 	one.Unguard()
 	if other.Guard() {
 		t.Error("the first Unguard released both guards")
 	}
+
 	one.Unguard()
 	if !other.Guard() || one.Guard() {
 		t.Error("the file cannot be guarded after its release")

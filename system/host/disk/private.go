@@ -51,10 +51,12 @@ func restrictIfEmpty(files vfs.FS, dir string) error {
 	if err != nil || info.Mode().Perm()&^privateDirMode == 0 || info.Mode()&fs.ModeSticky != 0 {
 		return err
 	}
+
 	names, err := files.List(dir)
 	if err != nil || slices.ContainsFunc(names, func(name string) bool { return name != "lost+found" }) {
 		return err
 	}
+
 	if err := os.Chmod(dir, privateDirMode); !errors.Is(err, fs.ErrPermission) && !errors.Is(err, syscall.EROFS) {
 		return err
 	}

@@ -27,6 +27,7 @@ func (b Backoff) Delay(h host.Host, attempt int) time.Duration {
 	if limit <= 0 {
 		limit = math.MaxInt64 / 2
 	}
+
 	delay := limit
 	if doublings := max(attempt-1, 0); b.Base <= limit>>doublings {
 		delay = b.Base << doublings

@@ -20,15 +20,19 @@ func TestBackoff(t *testing.T) {
 			t.Errorf("attempt %d: %v, want %v", attempt, got, want)
 		}
 	}
+
 	if got := (Backoff{Base: time.Second, Jitter: .5}).Delay(h, 1000); got < time.Hour {
 		t.Errorf("without a cap: %v", got)
 	}
+
 	b.Jitter = .5
-	lowest, highest := time.Hour, time.Duration(0)
+	lowest := time.Hour
+	highest := time.Duration(0)
 	for range 1000 {
 		d := b.Delay(h, 3)
 		lowest, highest = min(lowest, d), max(highest, d)
 	}
+
 	if lowest != 20 || highest != 40 {
 		t.Errorf("delays from %v to %v, want 20ns to 40ns", lowest, highest)
 	}
@@ -73,18 +77,21 @@ func TestLimiterDebt(t *testing.T) {
 			t.Errorf("%s: delay %v, want %v", when, got, delay)
 		}
 	}
+
 	if wait, ok := l.Reserve(30, 0); wait != 0 || !ok {
 		t.Errorf("a request larger than the burst: %v, %v", wait, ok)
 	}
 	if _, ok := l.Reserve(1, time.Second); ok {
 		t.Error("a reservation beyond maxWait was granted")
 	}
+
 	want("after a rejected reservation", 2*time.Second)
 	l.SetRate(5, 5)
 	want("at half the rate", 4*time.Second)
 	l.Refund(1000)
 	l.Charge(10)
 	want("after a refund beyond the burst", time.Second)
+
 	for _, rate := range []float64{0, 1e-300} {
 		l.SetRate(rate, rate)
 		want("at a vanishing rate", MaxDelay)
@@ -95,7 +102,9 @@ func TestLimiterDebt(t *testing.T) {
 // that a later caller starts a new call.
 func TestSingleflight(t *testing.T) {
 	h := hosttest.NewVirtual(1)
-	ctx, s, calls := context.Background(), NewSingleflight[string, int](h), 0
+	ctx := context.Background()
+	s := NewSingleflight[string, int](h)
+	calls := 0
 	slow := func() (int, error) {
 		calls++
 		return calls, h.Sleep(ctx, time.Second)
@@ -108,12 +117,15 @@ func TestSingleflight(t *testing.T) {
 				}
 			})
 		}
+
 		_ = h.Sleep(ctx, time.Millisecond)
 		short, cancel := h.WithTimeout(ctx, time.Millisecond)
 		defer cancel()
+
 		if _, shared, err := s.Do(short, "key", slow); shared || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a waiter with a short deadline: shared %v, %v", shared, err)
 		}
+
 		_ = h.Sleep(ctx, time.Minute)
 		if got, shared, _ := s.Do(ctx, "key", slow); got != 2 || shared || s.Len() != 0 {
 			t.Errorf("a later caller: %d, shared %v, %d calls left", got, shared, s.Len())

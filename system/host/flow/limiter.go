@@ -77,7 +77,8 @@ func (l *Limiter) Delay() time.Duration {
 func (l *Limiter) Reserve(n float64, maxWait time.Duration) (wait time.Duration, ok bool) {
 	l.lock()
 	defer l.mu.Unlock()
-	if wait = l.delay(); wait > maxWait {
+	wait = l.delay()
+	if wait > maxWait {
 		return 0, false
 	}
 	l.balance -= n

@@ -38,16 +38,19 @@ func (s *Singleflight[K, V]) Do(ctx context.Context, key K, fn func() (V, error)
 		s.calls[key] = c
 	}
 	s.mu.Unlock()
+
 	if running {
 		if err := c.done.Wait(ctx); err != nil {
 			return value, false, err
 		}
 		return c.value, true, c.err
 	}
+
 	c.value, c.err = fn()
 	s.mu.Lock()
 	delete(s.calls, key)
 	s.mu.Unlock()
+
 	c.done.Set()
 	return c.value, false, c.err
 }

@@ -81,10 +81,13 @@ func (v *Virtual) Run(main func()) error {
 	v.mu.Lock()
 	v.startLocked(main)
 	v.mu.Unlock()
+
 	v.pass()
 	<-v.idle
+
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	if v.live > 0 {
 		return fmt.Errorf("deadlock: %d goroutines are blocked", v.live)
 	}
@@ -96,6 +99,7 @@ func (v *Virtual) Run(main func()) error {
 func (v *Virtual) pass() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	for len(v.ready) == 0 {
 		if v.timers.Len() == 0 {
 			close(v.idle)
@@ -107,6 +111,7 @@ func (v *Virtual) pass() {
 		}
 		t.fire()
 	}
+
 	next := v.ready[0]
 	v.ready = v.ready[1:]
 	close(next)
@@ -117,6 +122,7 @@ func (v *Virtual) startLocked(fn func()) {
 	baton := make(chan struct{})
 	v.live++
 	v.ready = append(v.ready, baton)
+
 	go func() {
 		<-baton
 		defer func() { // This also runs when t.Fatal ends the goroutine.
@@ -218,6 +224,7 @@ func (e *event) Wait(ctx context.Context) error {
 		e.v.mu.Unlock()
 		return err
 	}
+
 	baton := make(chan struct{})
 	e.waiting = append(e.waiting, baton)
 	c, _ := ctx.Value(canceledKey{}).(*cancellation)
@@ -225,6 +232,7 @@ func (e *event) Wait(ctx context.Context) error {
 		c.waiting = append(c.waiting, waiter{e, baton})
 	}
 	e.v.mu.Unlock()
+
 	e.v.pass()
 	<-baton
 	if e.IsSet() {
@@ -276,8 +284,10 @@ func (c *cancellation) endLocked(cause error) {
 	if c.done {
 		return
 	}
+
 	c.done = true
 	c.cancel(cause)
+
 	for _, w := range c.waiting {
 		for i, b := range w.e.waiting {
 			if b == w.baton {
@@ -287,6 +297,7 @@ func (c *cancellation) endLocked(cause error) {
 			}
 		}
 	}
+
 	for _, child := range c.children {
 		child.endLocked(cause)
 	}
@@ -322,6 +333,7 @@ func (v *Virtual) WithCancel(ctx context.Context) (context.Context, context.Canc
 func (v *Virtual) WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	inner, c := v.withLocked(ctx)
 	inner.deadline = v.now.Add(d)
 	t := v.afterLocked(d, func() { c.endLocked(context.DeadlineExceeded) })

@@ -1,5 +1,5 @@
-// Package trust checks that other users of the machine cannot have prepared a local path, and cannot
-// redirect it later. Commands call it before they keep state there.
+// Package trust checks that other users of the machine cannot have prepared a local path, and
+// cannot redirect it later. Commands call it before they keep state there.
 package trust
 
 import (
@@ -43,12 +43,14 @@ func CheckPath(path string) error {
 		if next == resolved {
 			continue
 		}
+
 		info, err := checkStep(resolved, next)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		} else if err != nil {
 			return err
 		}
+
 		if info.Mode().Type() != fs.ModeSymlink {
 			resolved = next
 			continue
@@ -58,6 +60,7 @@ func CheckPath(path string) error {
 		if links > maxLinks {
 			return &fs.PathError{Op: "resolve", Path: path, Err: syscall.ELOOP}
 		}
+
 		target, err := os.Readlink(next)
 		if err != nil {
 			return err
@@ -95,16 +98,19 @@ func CheckDir(dir string) error {
 	if err := CheckPath(dir); err != nil {
 		return err
 	}
+
 	info, err := os.Stat(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
 		return err
 	}
+
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return err
 	}
+
 	if err := checkWriters(dir, info); err != nil {
 		return err
 	}
@@ -160,8 +166,8 @@ func hasTrustedGroup(info fs.FileInfo) bool {
 }
 
 // isVolume reports whether dir is a mount point. Kubernetes creates many kinds of volumes with the
-// mode 0777 or 1777, and keeps other users out by mounting them in only one pod. The machine's sticky
-// temporary directories do not count.
+// mode 0777 or 1777, and keeps other users out by mounting them in only one pod. The machine's
+// sticky temporary directories do not count.
 func isVolume(dir string, info fs.FileInfo) bool {
 	for _, temp := range []string{"/tmp", "/var/tmp", "/dev/shm"} {
 		other, err := os.Stat(temp)

@@ -13,6 +13,7 @@ import (
 func TestMakeDir(t *testing.T) {
 	testenv.NeedRoot(t)
 	t.Setenv("SUDO_UID", "4001")
+
 	const volume = "mkdir a; mount --bind a a || exit 77; chmod 777 a; "
 	for _, c := range []struct {
 		name, script string

@@ -72,19 +72,23 @@ func (t *attempt) inServiceWorkers(ctx context.Context) (int32, error) {
 	t.mu.Lock()
 	inService, counted := t.inService, t.counted
 	t.mu.Unlock()
+
 	if !counted.IsZero() && t.h.Now().Sub(counted) < workerCountTTL {
 		return inService, nil
 	}
+
 	workers, err := admin.For(t.c).Workers(ctx)
 	if err != nil {
 		return 0, err
 	}
+
 	inService = 0
 	for _, w := range workers {
 		if w.Live && !w.Decommissioning {
 			inService++
 		}
 	}
+
 	t.mu.Lock()
 	t.inService, t.counted = inService, t.h.Now()
 	t.mu.Unlock()
@@ -150,7 +154,8 @@ func (t *attempt) awaitPersisted(ctx context.Context) error {
 	until := t.h.Now().Add(persistTimeout)
 	for waiting := t.pending; ; {
 		late := !t.h.Now().Before(until)
-		if waiting = t.stillWaiting(ctx, waiting, late); len(waiting) == 0 || late {
+		waiting = t.stillWaiting(ctx, waiting, late)
+		if len(waiting) == 0 || late {
 			return ctx.Err()
 		}
 		if err := t.h.Sleep(ctx, persistPoll); err != nil {
@@ -172,10 +177,12 @@ func (t *attempt) stillWaiting(ctx context.Context, files []*dfs.FileStatus, lat
 			break // ctx has ended.
 		}
 	}
+
 	_ = g.Wait(context.WithoutCancel(ctx)) // The goroutines observe ctx themselves.
 	if ctx.Err() != nil {
 		return nil
 	}
+
 	for i, s := range files {
 		switch {
 		case dfs.IsKind(errs[i], dfs.NotFound): // removed concurrently

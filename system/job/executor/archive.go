@@ -21,6 +21,7 @@ func archive(t *attempt, ctx context.Context, s *dfs.FileStatus, target dfs.Path
 	if err := t.copyParents(ctx, s.Path.Parent(), target.Parent()); err != nil {
 		return outcome{}, err
 	}
+
 	target, done, err := t.copyAside(ctx, s, target)
 	if err == nil {
 		err = t.checkUnchanged(ctx, s, target)
@@ -31,6 +32,7 @@ func archive(t *attempt, ctx context.Context, s *dfs.FileStatus, target dfs.Path
 	if err == nil {
 		return done, nil
 	}
+
 	if now, gone := t.c.Stat(ctx, string(s.Path)); gone == nil && now.Moved() && now.Symlink() == string(target) {
 		// A concurrent attempt has already archived the file, and this attempt has overwritten the
 		// xattr that ties the archived content to its symbolic link. Restore the xattr.
@@ -66,13 +68,15 @@ func (t *attempt) copyAside(ctx context.Context, s *dfs.FileStatus, target dfs.P
 		target = uniqueName(target, s.ID)
 		have, err = t.earlierCopy(ctx, s, target)
 	}
-	if err != nil || have != nil && have.CopyOf(s) {
+	if err != nil || (have != nil && have.CopyOf(s)) {
 		return target, outcome{}, err
 	}
+
 	var how []client.CreateOption
 	if have != nil {
 		how = append(how, client.WithOverwrite())
 	}
+
 	w, err := t.createCopy(ctx, s, target, how...)
 	if dfs.IsKind(err, dfs.AlreadyExists) {
 		err = dfs.Errorf(dfs.Conflict, "archive", string(s.Path),
@@ -85,6 +89,7 @@ func (t *attempt) copyAside(ctx context.Context, s *dfs.FileStatus, target dfs.P
 		client.XattrAny); err != nil {
 		return target, outcome{}, w.CloseWithError(err)
 	}
+
 	done, err := t.fillCopy(ctx, s, w)
 	return target, done, err
 }
@@ -103,16 +108,19 @@ func (t *attempt) earlierCopy(ctx context.Context, s *dfs.FileStatus, p dfs.Path
 	if err != nil {
 		return nil, err
 	}
+
 	file, _ := have.ArchivedFor()
 	own := file == s.ID
 	if !own && !have.IsDir() && !have.Completed {
 		// An attempt may have died before it could mark its copy, which then ends with its session.
 		return nil, dfs.Errorf(dfs.Incomplete, "archive", string(s.Path), "%s is still being written: try again", p)
 	}
+
 	timely := have.ModTime.Equal(s.ModTime) || have.ModTime.Unix() >= time.Unix(0, t.job.Created).Unix()
 	if len(have.Xattr) == 0 && have.Type == dfs.TypeFile && have.Links <= 1 && have.Persist == dfs.Persisted && timely {
 		own, err = t.sameBytes(ctx, s, p)
 	}
+
 	if err == nil && !own {
 		err = dfs.Errorf(dfs.Conflict, "archive", string(s.Path), "another file is at %s: rename it", p)
 	}
@@ -121,7 +129,8 @@ func (t *attempt) earlierCopy(ctx context.Context, s *dfs.FileStatus, p dfs.Path
 
 // uniqueName returns target with a suffix like ".~17~", in the style of cp's numbered backups.
 func uniqueName(target dfs.Path, id dfs.InodeID) dfs.Path {
-	name, suffix := target.Name(), fmt.Sprintf(".~%d~", id)
+	name := target.Name()
+	suffix := fmt.Sprintf(".~%d~", id)
 	return target.Parent().Join(strings.ToValidUTF8(name[:min(len(name), dfs.MaxNameBytes-len(suffix))], "") + suffix)
 }
 
@@ -132,6 +141,7 @@ func (t *attempt) prepareStub(ctx context.Context, s *dfs.FileStatus, link, targ
 		!dfs.IsKind(err, dfs.AlreadyExists) {
 		return err
 	}
+
 	made, err := t.c.Stat(ctx, string(link))
 	if err == nil && made.Symlink() != string(target) {
 		// The link is left over from an earlier run, when the policy had a different target.
@@ -143,12 +153,14 @@ func (t *attempt) prepareStub(ctx context.Context, s *dfs.FileStatus, link, targ
 	if err == nil {
 		err = t.c.SetXattr(ctx, string(link), dfs.MovedXattr, nil, client.XattrAny)
 	}
+
 	if mark := s.Xattr[dfs.ArchivedXattr]; mark != nil && err == nil {
 		// The file s is being archived a second time: an older symbolic link already points to it.
 		// The new link will replace s, so the new link needs the xattr that ties s to the older
 		// link.
 		err = t.c.SetXattr(ctx, string(link), dfs.ArchivedXattr, mark, client.XattrAny)
 	}
+
 	if err != nil {
 		return err
 	}
@@ -226,6 +238,7 @@ func (t *attempt) copyParents(ctx context.Context, source, target dfs.Path) erro
 	if err := t.copyParents(ctx, source.Parent(), target.Parent()); err != nil {
 		return err
 	}
+
 	s, err := t.c.Stat(ctx, string(source))
 	if err != nil {
 		return err

@@ -49,23 +49,27 @@ func TestArchive(t *testing.T) {
 	if err := c.SetTTL(ctx, "/hot/closed/passing", time.Hour, dfs.TTLDelete); err != nil {
 		t.Fatal(err)
 	}
+
 	for p, mode := range map[dfs.Path]uint32{"/hot/closed": 0o700, "/hot/f": 0o640} {
 		if err := c.SetAttr(ctx, string(p), client.Attributes{Mode: &mode, Owner: new("daemon")}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	before := stat(t, c, "/hot/f")
 	// Simulate an interrupted run, which leaves a dangling symbolic link under a hidden name.
 	if err := c.Symlink(ctx, "/cold/hot/f",
 		fmt.Sprintf("/hot/.forebay-link-%d-%d", before.ID, before.Version)); err != nil {
 		t.Fatal(err)
 	}
+
 	for round, changed := range []int64{2, 0} {
 		if r := archiving(ctx, c); r.Error != nil || r.Counts.Failed != 0 ||
 			r.Counts.Done-r.Counts.Unchanged != changed {
 			t.Fatalf("round %d: %v", round+1, r)
 		}
 	}
+
 	for _, p := range []dfs.Path{"/hot/f", "/hot/closed/deep/g"} {
 		if got, err := c.ReadFile(ctx, string(p)); err != nil || string(got) != string(p) {
 			t.Errorf("%s holds %q: %v", p, got, err)
@@ -77,6 +81,7 @@ func TestArchive(t *testing.T) {
 			t.Errorf("the target under store has %q for %s: %v", got, p, err)
 		}
 	}
+
 	if s := stat(t, c, "/hot/closed/passing"); s.Symlink() != "" {
 		t.Error("a file with a delete TTL was archived")
 	}
@@ -96,6 +101,7 @@ func TestArchive(t *testing.T) {
 	if got, err := c.ReadFile(ctx, "/hot/closed/deep/f"); err != nil || string(got) != "/hot/f" {
 		t.Errorf("ReadFile after rename = %q, %v; want the original content", got, err)
 	}
+
 	for s, err := range c.List(ctx, "/hot") {
 		if err != nil || s.Name != "closed" {
 			t.Errorf("unexpected entry left in /hot: %v, %v", s, err)

@@ -56,9 +56,11 @@ func (s *stores) rotate() {
 // hold enforces one policy, on /hot by default.
 func (s *stores) hold(p *proto.Policy) {
 	s.Helper()
-	if p.Name = "p"; p.Pattern == "" {
+	p.Name = "p"
+	if p.Pattern == "" {
 		p.Pattern = "/hot"
 	}
+
 	j := &proto.Job{
 		Spec: &proto.JobSpec{Kind: job.Enforce}, Roots: []*proto.JobRoot{{Path: p.Pattern}},
 		Owner: &proto.Identity{User: "root"}, Counts: &proto.JobCounts{},
@@ -76,11 +78,13 @@ func (s *stores) job(kind, from, to string, failed int64, change ...func(*proto.
 	for _, f := range change {
 		f(spec)
 	}
+
 	executor.ListAll(s.Context(), s.c, spec, []*proto.JobRoot{{Path: from}})
 	r := work(s.T, s.c, spec)
 	if r.Error != nil || r.Counts.Failed != failed {
 		s.Fatal(r)
 	}
+
 	if spec.Delete {
 		if last := executor.Try(s.Context(), s.c, spec, proto.JobAction_JOB_PRUNE); last.Error != nil {
 			s.Fatal(last)
@@ -127,6 +131,7 @@ func TestArchivedFiles(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	type files = map[string]string
 	const log, kept = "/hot/d/log", "/cold/hot/d/log"
 	for name, c := range map[string]struct {
@@ -273,12 +278,14 @@ func TestArchivedFiles(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newStores(t)
 			c.do(s)
+
 			for p, want := range c.reads {
 				if got, err := s.c.ReadFile(t.Context(), p); string(got) != want ||
 					dfs.IsKind(err, dfs.NotFound) != (want == "") {
 					t.Errorf("%s holds %q, %v; want %q", p, got, err, want)
 				}
 			}
+
 			if got := s.onDisks(); !maps.Equal(got, c.stored) {
 				t.Errorf("under store contents = %v, want %v", got, c.stored)
 			}
@@ -292,8 +299,11 @@ func TestMarksNeedSuperuser(t *testing.T) {
 	testenv.NeedRoot(t)
 	s := newStores(t)
 	const link, content = "/hot/d/log", "/cold/hot/d/log"
-	ctx, owner, other := t.Context(), s.c.As(dfs.Identity{User: "daemon"}), s.c.As(dfs.Identity{User: "nobody"})
+	ctx := t.Context()
+	owner := s.c.As(dfs.Identity{User: "daemon"})
+	other := s.c.As(dfs.Identity{User: "nobody"})
 	s.must(s.c.SetAttr(ctx, content, client.Attributes{Owner: new("daemon"), Mode: new(uint32(0o666))}))
+
 	for i, err := range []error{
 		other.SetXattr(ctx, link, dfs.ArchivedXattr, dfs.ArchiveMark(1, 2), client.XattrAny),
 		other.RemoveXattr(ctx, link, dfs.MovedXattr),
@@ -313,12 +323,14 @@ func TestMarksNeedSuperuser(t *testing.T) {
 func TestTargetStoreDecides(t *testing.T) {
 	s := newStores(t)
 	s.put("/other/d/f", "right")
+
 	for _, from := range []string{"/other/d", "/other/d", "/other/d/f"} {
 		_ = os.Remove(filepath.Join(s.dirs["/cold"], "d/f")) // It does not exist the first time.
 		if r := s.job(job.Copy, from, "/cold"+strings.TrimPrefix(from, "/other"), 0); r.Counts.Unchanged != 0 {
 			t.Errorf("%s: %v", from, r)
 		}
 	}
+
 	s.job(job.Load, "/cold/d", "", 0)
 	s.rot("/cold", "d/f")
 	s.job(job.Move, "/other/d", "/cold/d", 0, verifying)
@@ -335,6 +347,7 @@ func TestListingsWarn(t *testing.T) {
 	large := filepath.Join(s.dirs["/other"], "large")
 	s.must(os.WriteFile(large, nil, 0o644))
 	s.must(os.Truncate(large, 40<<20)) // The worker has 64 MiB.
+
 	for want, c := range map[string]struct {
 		roots    []*proto.JobRoot
 		replicas int32

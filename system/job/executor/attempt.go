@@ -88,12 +88,17 @@ func (t *attempt) run(ctx context.Context) *proto.ReportTaskRequest {
 		err = dfs.Errorf(dfs.UnsupportedFeature, "work on task", "",
 			"this worker does not support action %d: upgrade it", t.task.Action)
 	}
+
 	if err != nil {
 		r.Error = rpc.ErrorToProto(err)
 		t.retry = t.retry || !isPermanent(err)
 	}
+
 	t.counts.Done = max(t.counts.Done-t.wrong, 0)
-	r.Counts, r.Problems, r.Planned, r.Retry = &t.counts, t.problems, t.planned, t.retry
+	r.Counts = &t.counts
+	r.Problems = t.problems
+	r.Planned = t.planned
+	r.Retry = t.retry
 	return r
 }
 
@@ -106,10 +111,12 @@ func (t *attempt) work(ctx context.Context) error {
 		return dfs.Errorf(dfs.UnsupportedFeature, "work on task", "",
 			"this worker does not support %s jobs: upgrade it", t.job.Spec.Kind)
 	}
+
 	kind, err := job.KindOf(t.job.Spec.Kind)
 	if err != nil {
 		return err
 	}
+
 	g := host.NewGroup(t.h, t.concurrency())
 	err = t.each(ctx, func(s *dfs.FileStatus) error {
 		if s.IsDir() && !kind.Directories {
@@ -120,18 +127,21 @@ func (t *attempt) work(ctx context.Context) error {
 		}
 		return g.Go(ctx, "job-file", func() error { t.processFile(ctx, do, s); return nil })
 	})
+
 	_ = g.Wait(context.WithoutCancel(ctx)) // The goroutines observe ctx and record their own results.
 	if ctx.Err() != nil {
 		// Files that were interrupted are not counted as failed. Return an error, or the task would
 		// appear to have succeeded.
 		return ctx.Err()
 	}
+
 	if full := t.fullError(); full != nil {
 		return full
 	}
 	if errors.Is(err, errEnough) {
 		err = nil
 	}
+
 	if err == nil && len(t.pending) > 0 {
 		await := t.awaitPersisted
 		if kind.Name == job.Balance {
@@ -139,6 +149,7 @@ func (t *attempt) work(ctx context.Context) error {
 		}
 		err = await(ctx)
 	}
+
 	if dfs.IsKind(err, dfs.NotFound) { // The job's root directory was removed after the task was created.
 		return nil
 	}
@@ -187,6 +198,7 @@ func (t *attempt) each(ctx context.Context, visit func(*dfs.FileStatus) error) e
 		}
 		return w.run(dfs.Path(t.task.Range.After))
 	}
+
 	for _, p := range t.task.Paths {
 		s, err := t.c.Stat(ctx, p, t.statOptions()...)
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
@@ -207,16 +219,19 @@ func (t *attempt) each(ctx context.Context, visit func(*dfs.FileStatus) error) e
 func (t *attempt) processFile(ctx context.Context, do action, s *dfs.FileStatus) {
 	var done outcome
 	var err error
-	tries, look := fileTries, t.statOptions()
+	tries := fileTries
+	look := t.statOptions()
 	if t.job.Spec.Kind == job.Consistency {
 		tries = checkTries
 	}
+
 	for n := 1; ; n++ {
 		done, err = do(t, ctx, s)
 		t.addBytes(done.bytes)
 		if err == nil || isPermanent(err) || n == tries || t.h.Sleep(ctx, filePause<<n) != nil {
 			break
 		}
+
 		now, gone := t.c.Stat(ctx, string(s.Path), look...) // The file may have been overwritten.
 		if gone == nil {
 			s = now
@@ -224,9 +239,11 @@ func (t *attempt) processFile(ctx context.Context, do action, s *dfs.FileStatus)
 			break
 		}
 	}
+
 	if ctx.Err() != nil {
 		return // The task was abandoned.
 	}
+
 	if dfs.IsKind(err, dfs.NotFound) {
 		if _, gone := t.c.Stat(ctx, string(s.Path), look...); dfs.IsKind(gone, dfs.NotFound) {
 			// It was removed concurrently, so there is nothing to do.
@@ -272,6 +289,7 @@ func (t *attempt) warn(text string) {
 func (t *attempt) record(s *dfs.FileStatus, done outcome, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	switch {
 	case err != nil:
 		t.counts.Failed++

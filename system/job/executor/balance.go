@@ -33,6 +33,7 @@ func (t *attempt) awaitBalanced(ctx context.Context) error {
 		if err := t.h.Sleep(ctx, balancePoll); err != nil {
 			return err
 		}
+
 		var still []*dfs.FileStatus
 		for _, s := range waiting {
 			var done outcome
@@ -40,6 +41,7 @@ func (t *attempt) awaitBalanced(ctx context.Context) error {
 			if err == nil {
 				done, err = balance(t, ctx, now)
 			}
+
 			t.addBytes(done.bytes)
 			switch {
 			case ctx.Err() != nil:
@@ -54,6 +56,7 @@ func (t *attempt) awaitBalanced(ctx context.Context) error {
 		}
 		waiting = still
 	}
+
 	for _, s := range waiting {
 		t.record(s, outcome{}, dfs.Errorf(dfs.Unavailable, "balance", string(s.Path),
 			"old replicas remain: check with 'forebay worker ls' for full or lost workers, and whether a FUSE mount "+

@@ -44,15 +44,18 @@ func check(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) 
 		}
 		return outcome{}, err
 	}
+
 	root := t.job.Roots[t.task.Range.GetRoot()]
 	if s.Path == dfs.Path(root.Path) || !job.Includes(root, s.Path.Parent()) {
 		if !mustMatchStore(s) {
 			return outcome{unchanged: true}, nil
 		}
+
 		e, err := t.storeEntry(ctx, s)
 		if err != nil {
 			return outcome{}, err
 		}
+
 		if differs(s, e) != "" {
 			if err = t.confirm(ctx, []suspect{{s.Path, s, e}}, f); err == nil {
 				t.addFindings(f)
@@ -60,6 +63,7 @@ func check(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) 
 			return outcome{unchanged: true}, err
 		}
 	}
+
 	if !t.job.Spec.Data || !mustMatchStore(s) || s.Length == 0 {
 		return outcome{unchanged: true}, nil
 	}
@@ -138,15 +142,19 @@ func (t *attempt) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *
 	if err := t.limiter.take(ctx, 0, 1); err != nil {
 		return err
 	}
+
 	there, stop := iter.Pull2(jobclient.For(t.c).StoreEntries(ctx, dir))
 	defer stop()
+
 	var suspects []suspect
 	var failed error
 	met := 0
 	next := func() *proto.UnderStoreEntry {
-		if met++; met%listPageEntries == 0 && failed == nil {
+		met++
+		if met%listPageEntries == 0 && failed == nil {
 			failed = t.limiter.take(ctx, 0, 1)
 		}
+
 		e, err, ok := there()
 		if ok && err != nil {
 			failed = err
@@ -156,24 +164,33 @@ func (t *attempt) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *
 		}
 		return e
 	}
+
 	e := next()
 	suspected := func(known *dfs.FileStatus, there *proto.UnderStoreEntry) error {
 		if differs(known, there) == "" {
 			return nil
 		}
+
 		s := suspect{known: known, there: there}
 		if known != nil {
 			s.path = known.Path
-		} else if s.path = dir.Path.Join(there.Name); dfs.CheckName(there.Name) != nil {
-			return nil // The name is not valid in the namespace.
+		} else {
+			s.path = dir.Path.Join(there.Name)
+			if dfs.CheckName(there.Name) != nil {
+				return nil // The name is not valid in the namespace.
+			}
 		}
-		if suspects = append(suspects, s); len(suspects) < suspectsAtOnce {
+
+		suspects = append(suspects, s)
+		if len(suspects) < suspectsAtOnce {
 			return nil
 		}
+
 		all := suspects
 		suspects = nil
 		return t.confirm(ctx, all, f)
 	}
+
 	for s, err := range t.c.List(ctx, string(dir.Path), noSync()) {
 		if dfs.IsKind(err, dfs.NotFound) {
 			return nil // removed concurrently
@@ -181,29 +198,35 @@ func (t *attempt) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *
 		if err != nil {
 			return err
 		}
+
 		for ; e != nil && e.Name < s.Name; e = next() {
 			if err := suspected(nil, e); err != nil {
 				return err
 			}
 		}
+
 		if failed != nil {
 			// The under store's listing failed, so the remaining entries would wrongly appear to be
 			// missing.
 			return failed
 		}
+
 		var same *proto.UnderStoreEntry
 		if e != nil && e.Name == s.Name {
 			same, e = e, next()
 		}
+
 		if err := suspected(s, same); err != nil {
 			return err
 		}
 	}
+
 	for ; e != nil; e = next() {
 		if err := suspected(nil, e); err != nil {
 			return err
 		}
 	}
+
 	if failed != nil {
 		return failed
 	}
@@ -227,6 +250,7 @@ func (t *attempt) confirm(ctx context.Context, suspects []suspect, f *findings) 
 	if err := t.h.Sleep(ctx, suspectPause); err != nil {
 		return err
 	}
+
 	for _, s := range suspects {
 		known, err := t.c.Stat(ctx, string(s.path), noSync())
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
@@ -234,9 +258,11 @@ func (t *attempt) confirm(ctx context.Context, suspects []suspect, f *findings) 
 		} else if err != nil {
 			return err
 		}
+
 		if (known == nil) != (s.known == nil) {
 			continue // It was created or removed concurrently.
 		}
+
 		at := known
 		if at == nil {
 			// The path is not in the namespace, so derive its under-store path from its parent
@@ -251,10 +277,12 @@ func (t *attempt) confirm(ctx context.Context, suspects []suspect, f *findings) 
 				Path: s.path, MountID: dir.MountID, UfsPath: strings.TrimPrefix(dir.UfsPath+"/"+s.path.Name(), "/"),
 			}
 		}
+
 		there, err := t.storeEntry(ctx, at)
 		if err != nil {
 			return err
 		}
+
 		if how := differs(known, there); how != "" {
 			if err := t.handleDifference(ctx, s.path, known, there, how, f); err != nil {
 				return err
@@ -276,6 +304,7 @@ func (t *attempt) handleDifference(
 		if err != nil {
 			return err
 		}
+
 		if keep != "" {
 			how += ", and " + keep
 		} else {
@@ -289,6 +318,7 @@ func (t *attempt) handleDifference(
 			repaired = true
 		}
 	}
+
 	if repaired { // Count the repair now, because a repeated comparison would no longer find the difference.
 		t.warn(fmt.Sprintf("repaired: %s: %s", p, how))
 		t.mu.Lock()
@@ -296,6 +326,7 @@ func (t *attempt) handleDifference(
 		t.mu.Unlock()
 		return nil
 	}
+
 	f.differ++
 	if known != nil && !known.IsDir() {
 		f.files++
@@ -310,9 +341,10 @@ func (t *attempt) handleDifference(
 // "" if there is none. If the under store has lost a file, cached replicas may be the last copy. An
 // unreachable worker may also hold such a replica, unless it was decommissioned.
 func (t *attempt) dataAtRisk(ctx context.Context, known *dfs.FileStatus, there *proto.UnderStoreEntry) (string, error) {
-	if known == nil || there != nil && !there.Directory && !known.IsDir() {
+	if known == nil || (there != nil && !there.Directory && !known.IsDir()) {
 		return "", nil
 	}
+
 	if known.IsDir() {
 		for s, err := range t.c.List(ctx, string(known.Path), noSync()) {
 			if err != nil {
@@ -322,6 +354,7 @@ func (t *attempt) dataAtRisk(ctx context.Context, known *dfs.FileStatus, there *
 		}
 		return "", nil
 	}
+
 	holders, err := jobclient.For(t.c).Holders(ctx, known)
 	if err != nil {
 		return "", err
@@ -330,6 +363,7 @@ func (t *attempt) dataAtRisk(ctx context.Context, known *dfs.FileStatus, there *
 		return fmt.Sprintf("%v may have the last copy: copy it elsewhere with `forebay fs cp`, or remove it",
 			holders), nil
 	}
+
 	workers, err := admin.For(t.c).Workers(ctx)
 	for _, w := range workers {
 		if !w.Live && !w.Decommissioning {
@@ -346,10 +380,12 @@ func (t *attempt) compareBytes(ctx context.Context, s *dfs.FileStatus) (outcome,
 	spent := func(int64) {}
 	if turn := t.limiter.fetches(); turn != nil {
 		var err error
-		if spent, err = turn(ctx, s.Length); err != nil {
+		spent, err = turn(ctx, s.Length)
+		if err != nil {
 			return outcome{}, err
 		}
 	}
+
 	compared, wrong, err := jobclient.For(t.c).CompareCached(ctx, s, t.job.Spec.Repair)
 	if err == nil { // After an error, the amount read is unknown.
 		spent(compared)
@@ -361,10 +397,12 @@ func (t *attempt) compareBytes(ctx context.Context, s *dfs.FileStatus) (outcome,
 	if err != nil || len(wrong) == 0 {
 		return outcome{bytes: compared, unchanged: true}, err
 	}
+
 	how := "cached data differs from the under store: " + strings.Join(wrong, ", ")
 	if !t.job.Spec.Repair {
 		return outcome{bytes: compared}, dfs.Errorf(dfs.DataLost, "compare", string(s.Path), "%s", how)
 	}
+
 	t.warn("repaired: " + string(s.Path) + ": " + how)
 	t.mu.Lock()
 	t.counts.Repaired++

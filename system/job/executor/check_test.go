@@ -19,6 +19,7 @@ func TestDiffers(t *testing.T) {
 		}
 		return s
 	}
+
 	dir := &dfs.FileStatus{MountID: 1, Type: dfs.TypeDirectory, Persist: dfs.Persisted}
 	link := file(func(s *dfs.FileStatus) { s.Type, s.Target = dfs.TypeSymlink, "x" })
 	there := func(size int64, fingerprint string) *proto.UnderStoreEntry {

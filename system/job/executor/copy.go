@@ -30,15 +30,18 @@ func copyOne(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 func (t *attempt) copyVerified(ctx context.Context, name dfs.Path, s *dfs.FileStatus) (outcome, error) {
 	target := job.TargetOf(t.job.Spec, name)
 	done, err := t.copyChanged(ctx, name, s, false)
-	if err != nil || !t.job.Spec.Verify || s.IsDir() || s.Symlink() != "" || t.job.Spec.DryRun && !done.unchanged {
+	if err != nil || !t.job.Spec.Verify || s.IsDir() || s.Symlink() != "" || (t.job.Spec.DryRun && !done.unchanged) {
 		return done, err
 	}
+
 	same, err := t.sameBytes(ctx, s, target)
 	if err == nil && !same && done.unchanged {
-		if done, err = t.copyChanged(ctx, name, s, true); err == nil && !t.job.Spec.DryRun {
+		done, err = t.copyChanged(ctx, name, s, true)
+		if err == nil && !t.job.Spec.DryRun {
 			same, err = t.sameBytes(ctx, s, target)
 		}
 	}
+
 	if err == nil && !same && !t.job.Spec.DryRun {
 		err = dfs.Errorf(dfs.Corrupted, "verify", string(name),
 			"the new copy %s has different content: check the target's under store", target)
@@ -58,10 +61,12 @@ func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileSta
 		// still has the copy.
 		look = append(look, fresh)
 	}
+
 	have, err := t.c.Stat(ctx, string(target), look...)
 	if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 		return outcome{}, err
 	}
+
 	there := err == nil
 	switch {
 	case s.IsDir() && there && !have.IsDir():
@@ -76,17 +81,20 @@ func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileSta
 		return outcome{}, dfs.Errorf(dfs.Incomplete, "copy", string(name),
 			"it is still being written: run the job again when it is complete")
 	}
+
 	if err := s.CheckCopyable(); err != nil {
 		return outcome{}, err
 	}
+
 	if there {
-		if same, err := t.isCopy(ctx, name, s, have, look); same && !force || err != nil {
+		if same, err := t.isCopy(ctx, name, s, have, look); (same && !force) || err != nil {
 			return outcome{unchanged: true}, err
 		}
 		if err := checkNotArchived("copy to", have); err != nil {
 			return outcome{}, err
 		}
 	}
+
 	switch {
 	case t.job.Spec.DryRun:
 		t.plan(t.job.Spec.Kind, name)
@@ -107,9 +115,10 @@ func (t *attempt) isCopy(
 	ctx context.Context, name dfs.Path, s, have *dfs.FileStatus, look []client.StatOption,
 ) (bool, error) {
 	if !have.Moved() {
-		return have.ID == s.ID && name != s.Path ||
-			have.Completed && have.Symlink() == s.Symlink() && (s.Symlink() != "" || have.CopyOf(s)), nil
+		return (have.ID == s.ID && name != s.Path) ||
+			(have.Completed && have.Symlink() == s.Symlink() && (s.Symlink() != "" || have.CopyOf(s))), nil
 	}
+
 	content, err := jobclient.For(t.c).Content(ctx, have, look...)
 	switch {
 	case dfs.IsKind(err, dfs.NotFound):
@@ -134,24 +143,30 @@ func (t *attempt) copyOverLink(ctx context.Context, name dfs.Path, s, link *dfs.
 	if link.Links > 1 { // The link has other hard links, which still need the archived content.
 		chain = nil
 	}
+
 	source := slices.IndexFunc(chain, func(kept *dfs.FileStatus) bool { return kept.Path == name || kept.ID == s.ID })
 	if source >= 0 {
 		chain, name = chain[:source], chain[source].Path
 	}
+
 	if err = cmp.Or(err, t.checkNotInSource(link, chain)); err != nil {
 		return outcome{}, err
 	}
+
 	part := link.Path.Parent().Join(fmt.Sprintf(".forebay-copy-%d", link.ID))
 	done, err := t.copyContent(ctx, s, part)
 	if err == nil {
 		err = t.c.Rename(ctx, string(part), string(link.Path), client.WithIfVersion(link.File()))
 	}
+
 	if err != nil {
 		// The next attempt overwrites any leftover.
 		_ = t.c.Remove(ctx, string(part), client.RemoveOptions{FileOnly: true})
 		return done, err
 	}
-	if t.dropArchived(ctx, link, chain); source >= 0 {
+
+	t.dropArchived(ctx, link, chain)
+	if source >= 0 {
 		return done, t.unmark(ctx, name)
 	}
 	return done, nil
@@ -171,15 +186,18 @@ func (t *attempt) copyDirectory(ctx context.Context, s *dfs.FileStatus, target d
 	if t.job.Spec.DryRun {
 		return nil
 	}
+
 	if s.Mode&ownerWrites != ownerWrites {
 		// Add the owner's write and search bits, or nothing could be copied into the directory.
 		open := *s
 		open.Mode |= ownerWrites
 		s = &open
 	}
+
 	if err := t.c.Mkdir(ctx, string(target), client.WithParents(), client.WithMode(s.PlainMode())); err != nil {
 		return err
 	}
+
 	made, err := t.c.Stat(ctx, string(target))
 	if err != nil {
 		return err
@@ -194,9 +212,11 @@ func (t *attempt) copyAttributes(ctx context.Context, s, made *dfs.FileStatus) e
 	if err != nil {
 		return err
 	}
+
 	if err := t.copyACLs(ctx, s, made); err != nil {
 		return err
 	}
+
 	set := client.Attributes{}
 	mode, err := t.modeOfCopy(ctx, s, made)
 	if err != nil {
@@ -205,6 +225,7 @@ func (t *attempt) copyAttributes(ctx context.Context, s, made *dfs.FileStatus) e
 	if mode != made.Mode || given { // Changing the owner clears the set-ID bits.
 		set.Mode = &mode
 	}
+
 	if t.job.Spec.Kind != job.Copy && !s.IsDir() {
 		if s.Pinned {
 			set.Pinned = &s.Pinned
@@ -216,11 +237,13 @@ func (t *attempt) copyAttributes(ctx context.Context, s, made *dfs.FileStatus) e
 			set.ReplicationMin, set.ReplicationMax = &s.ReplicationMin, &s.ReplicationMax
 		}
 	}
+
 	if set != (client.Attributes{}) {
 		if err := t.c.SetAttr(ctx, string(made.Path), set); err != nil {
 			return err
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(s.Xattr)) {
 		if name == dfs.CopiedXattr || name == dfs.ArchivedXattr || name == dfs.MovedXattr || name == dfs.ACLXattr ||
 			name == dfs.DefaultACLXattr || bytes.Equal(made.Xattr[name], s.Xattr[name]) {
@@ -271,6 +294,7 @@ func (t *attempt) copyOwner(ctx context.Context, s, made *dfs.FileStatus) (given
 	if s.Owner == made.Owner && s.Group == made.Group {
 		return false, nil
 	}
+
 	err = t.c.SetAttr(ctx, string(made.Path), client.Attributes{Owner: &s.Owner, Group: &s.Group})
 	switch dfs.KindOf(err) {
 	case dfs.PermissionDenied:
@@ -296,11 +320,13 @@ func (t *attempt) copyLink(ctx context.Context, s *dfs.FileStatus, target dfs.Pa
 			return err
 		}
 	}
+
 	// The link's directory is copied concurrently and may not exist yet.
 	if err := t.c.Symlink(ctx, s.Symlink(), string(target), client.WithParents(),
 		client.WithWriteType(dfs.WriteThrough)); err != nil {
 		return err
 	}
+
 	made, err := t.c.Stat(ctx, string(target))
 	if err != nil {
 		return err
@@ -309,6 +335,7 @@ func (t *attempt) copyLink(ctx context.Context, s *dfs.FileStatus, target dfs.Pa
 		t.warn(string(target) +
 			" is a symbolic link, which its under store cannot hold: it exists only in Forebay's namespace")
 	}
+
 	_, err = t.copyOwner(ctx, s, made)
 	return err
 }
@@ -344,17 +371,21 @@ func (t *attempt) fillCopy(ctx context.Context, s *dfs.FileStatus, w *client.Wri
 		return outcome{}, w.CloseWithError(err)
 	}
 	defer func() { _ = f.Close() }()
+
 	n, err := f.WriteTo(t.limiter.writer(ctx, w))
 	if err == nil && (n != s.Length || f.Status().File() != s.File()) {
 		err = dfs.Errorf(dfs.Stale, "copy", string(s.Path), "it changed while it was being copied")
 	}
+
 	if err = w.CloseWithError(err); err != nil {
 		return outcome{bytes: n}, err
 	}
+
 	made := w.Status()
 	if err := t.copyAttributes(ctx, s, made); err != nil {
 		return outcome{bytes: n}, err
 	}
+
 	return outcome{bytes: n}, t.c.SetXattr(ctx, string(made.Path), dfs.CopiedXattr,
 		[]byte(dfs.CopyMark(s, made.Version)), client.XattrAny)
 }

@@ -46,6 +46,7 @@ func work(t *testing.T, c *client.Client, spec *proto.JobSpec) *proto.ReportTask
 func TestExtraNeedsASource(t *testing.T) {
 	c := connect(t)
 	write(t, c, "/a/both", "/a/file", "/b/both", "/b/only", "/b/file/below")
+
 	spec := &proto.JobSpec{Kind: job.Copy, Paths: []string{"/a"}, Target: "/b", Delete: true}
 	for _, test := range []struct {
 		path  dfs.Path
@@ -55,9 +56,11 @@ func TestExtraNeedsASource(t *testing.T) {
 			t.Errorf("%s: %v, %v", test.path, extra, err)
 		}
 	}
+
 	if err := c.Remove(t.Context(), "/a", client.RemoveOptions{Recursive: true}); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, p := range []dfs.Path{"/b/both", "/b/only"} {
 		if extra, err := executor.IsExtra(t.Context(), c, spec, p); err == nil || extra {
 			t.Errorf("IsExtra(%s) after removing the source = %v, %v; want an error", p, extra, err)
@@ -71,12 +74,14 @@ func TestReadOnlyDirectoriesAreCopied(t *testing.T) {
 	root := connect(t)
 	ctx := t.Context()
 	write(t, root, "/a/closed/deep/file", "/mine/x")
+
 	for p, mode := range map[dfs.Path]uint32{"/a/closed": 0o555, "/a/closed/deep": 0o555, "/a": 0o555, "/mine": 0o777} {
 		defer root.SetAttr(ctx, string(p), client.Attributes{Mode: new(uint32(0o755))}) // for the cleanup
 		if err := root.SetAttr(ctx, string(p), client.Attributes{Mode: &mode}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for user, c := range map[string]*client.Client{
 		"root": root, "daemon": root.As(dfs.Identity{User: "daemon", Groups: []string{"daemon"}}),
 	} {
@@ -92,6 +97,7 @@ func TestReadOnlyDirectoriesAreCopied(t *testing.T) {
 			t.Errorf("%s: %v; %q, %v", user, r, got, err)
 		}
 	}
+
 	if s := stat(t, root, "/mine/root/closed"); s.Mode&0o777 != 0o755 {
 		t.Errorf("mode of the superuser's copy = %o, want 755", s.Mode)
 	}
@@ -102,20 +108,24 @@ func TestActions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	c := connect(t)
 	ctx := t.Context()
 	write(t, c, "/d/cached", "/d/pinned")
+
 	for p, w := range map[dfs.Path]dfs.WriteType{"/d/cold": dfs.WriteThrough, "/d/volatile": dfs.WriteMustCache} {
 		if err := c.WriteFile(ctx, string(p), []byte(p), client.WithWriteType(w)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := c.WriteFile(ctx, "/d/empty", nil); err != nil {
 		t.Fatal(err)
 	}
 	if err := c.SetAttr(ctx, "/d/pinned", client.Attributes{Pinned: new(true)}); err != nil {
 		t.Fatal(err)
 	}
+
 	cached := func() string {
 		var out []string
 		for _, name := range []string{"cached", "cold", "empty", "pinned", "volatile"} {
@@ -125,6 +135,7 @@ func TestActions(t *testing.T) {
 		}
 		return strings.Join(out, " ")
 	}
+
 	awaits := func(want string) {
 		t.Helper()
 		for end := time.Now().Add(10 * time.Second); cached() != want; time.Sleep(5 * time.Millisecond) {
@@ -133,6 +144,7 @@ func TestActions(t *testing.T) {
 			}
 		}
 	}
+
 	for i, step := range []struct {
 		spec      *proto.JobSpec
 		unchanged int64
@@ -157,6 +169,7 @@ func TestActions(t *testing.T) {
 			awaits(step.cached)
 		}
 	}
+
 	for _, p := range []dfs.Path{"/d/volatile", "/d/cold"} {
 		if got, err := c.ReadFile(ctx, string(p)); err != nil || string(got) != string(p) {
 			t.Errorf("%s is %q, %v", p, got, err)
@@ -172,6 +185,7 @@ func TestEnforce(t *testing.T) {
 		client.WithWriteType(dfs.WriteMustCache)); err != nil {
 		t.Fatal(err)
 	}
+
 	j := &proto.Job{
 		Spec: &proto.JobSpec{Kind: job.Enforce}, Roots: []*proto.JobRoot{{Path: "/d"}}, Counts: &proto.JobCounts{},
 	}
@@ -183,6 +197,7 @@ func TestEnforce(t *testing.T) {
 			t.Errorf("%v: %v", policies, r)
 		}
 	}
+
 	pin := &proto.Policy{Name: "pin", Pattern: "/d/a", Pin: new(true), Replicas: new(int32(1))}
 	persist := &proto.Policy{Name: "persist", Pattern: "/d/*", Persist: new(true)}
 	free := &proto.Policy{Name: "free", Pattern: "/d/[ab]", Free: new(true)}
@@ -192,12 +207,14 @@ func TestEnforce(t *testing.T) {
 	if s := stat(t, c, "/d/a"); !s.Pinned || s.ReplicationMin != 1 {
 		t.Errorf("status = %+v, want pinned with ReplicationMin 1", s)
 	}
+
 	hold(3, persist)
 	hold(4, persist)
 	hold(3, pin, free) // The first policy keeps /d/a cached.
 	if s := stat(t, c, "/d/a", client.WithLocations()); s.CachedBytes == 0 {
 		t.Error("a pinned file was freed")
 	}
+
 	hold(4, &proto.Policy{Pattern: "/d", OlderNs: int64(time.Hour), Expire: new(true)})
 	hold(3, &proto.Policy{Pattern: "/d/c", Expire: new(true)})
 	if got := tree(t, c, "/d"); got != " a b volatile" {
@@ -213,6 +230,7 @@ func TestListings(t *testing.T) {
 	if err := c.Mkdir(t.Context(), "/a/empty"); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, test := range []struct {
 		kind  string
 		roots []*proto.JobRoot
@@ -239,6 +257,7 @@ func TestListings(t *testing.T) {
 				last = append(last, found.Range.Last)
 			}
 		}
+
 		end := reports[len(reports)-1]
 		if files != test.files || strings.Join(last, " ") != test.last ||
 			dfs.Kind(end.Error.GetKind()) != test.fails || end.Retry {
@@ -252,6 +271,7 @@ func TestListings(t *testing.T) {
 func TestTasksWithPaths(t *testing.T) {
 	c := connect(t)
 	write(t, c, "/d/a", "/d/b")
+
 	j := &proto.Job{Spec: &proto.JobSpec{Kind: job.Repair}, Counts: &proto.JobCounts{}}
 	r := executor.TryTask(t.Context(), c, j,
 		&proto.JobTask{
@@ -261,6 +281,7 @@ func TestTasksWithPaths(t *testing.T) {
 	if r.Error != nil || r.Counts.Done != 2 || r.Counts.Failed != 0 {
 		t.Errorf("report = %v, want 2 files done and the 3 missing paths skipped", r)
 	}
+
 	r = executor.TryTask(t.Context(), c, j, &proto.JobTask{Job: 1, Id: 1, Action: 99})
 	if dfs.Kind(r.Error.GetKind()) != dfs.UnsupportedFeature || r.Retry ||
 		!strings.Contains(r.Error.Detail, "upgrade") {
@@ -276,6 +297,7 @@ func TestMovesBetweenStores(t *testing.T) {
 	if err := admin.For(c).Mount(ctx, admin.Mount{Path: "/other", URI: other, SyncInterval: time.Hour}); err != nil {
 		t.Fatal(err)
 	}
+
 	write(t, c, "/a/file", "/a/dir/deep", "/a/gone")
 	if err := c.Mkdir(ctx, "/a/empty", client.WithMode(0o711)); err != nil {
 		t.Fatal(err)
@@ -283,20 +305,24 @@ func TestMovesBetweenStores(t *testing.T) {
 	if err := c.Symlink(ctx, "file", "/a/link"); err != nil {
 		t.Fatal(err)
 	}
+
 	mode := uint32(0o640)
 	if err := c.SetAttr(ctx, "/a/file", client.Attributes{
 		Mode: &mode, Pinned: new(true), TTL: new(time.Hour), TTLAction: new(dfs.TTLFree),
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := c.SetXattr(ctx, "/a/file", "user.kept", []byte("yes"), client.XattrAny); err != nil {
 		t.Fatal(err)
 	}
+
 	spec := &proto.JobSpec{Kind: job.Move, Paths: []string{"/a"}, Target: "/other/a", DryRun: true}
 	if r := work(t, c, spec); r.Error != nil || r.Counts.Done != 4 || len(r.Planned) != 4 ||
 		tree(t, c, "/other") != "" {
 		t.Errorf("dry run: report = %v, want 4 planned files and an empty target", r)
 	}
+
 	spec.Kind, spec.DryRun = job.Copy, false
 	if r := work(t, c, spec); r.Error != nil || r.Counts.Done != 4 {
 		t.Errorf("copy: report = %v, want 4 files done", r)
@@ -307,12 +333,14 @@ func TestMovesBetweenStores(t *testing.T) {
 	if err := os.Remove(filepath.Join(other, "a", "gone")); err != nil {
 		t.Fatal(err)
 	}
+
 	spec.Kind = job.Move
 	for i, done := range []int64{4, 0} {
 		if r := work(t, c, spec); r.Error != nil || r.Counts.Failed != 0 || r.Counts.Done != done {
 			t.Errorf("attempt %d: %v", i, r)
 		}
 	}
+
 	if got, err := os.ReadFile(filepath.Join(other, "a", "gone")); err != nil || string(got) != "/a/gone" {
 		t.Errorf("copy deleted from the under store = %q, %v; want it copied again", got, err)
 	}
@@ -325,11 +353,13 @@ func TestMovesBetweenStores(t *testing.T) {
 	if got := tree(t, c, "/other/a"); got != " dir dir/deep empty file gone link" {
 		t.Errorf("unexpected target entries: %q", got)
 	}
+
 	s := stat(t, c, "/other/a/file")
 	if s.Mode&0o777 != mode || s.TTL != time.Hour || s.TTLAction != dfs.TTLFree ||
 		string(s.Xattr["user.kept"]) != "yes" || !s.Pinned {
 		t.Errorf("moved file lost attributes: %+v", s)
 	}
+
 	if s := stat(t, c, "/other/a/empty"); s.Mode&0o777 != 0o711 {
 		t.Errorf("mode of the moved directory = %o, want 711", s.Mode)
 	}

@@ -22,6 +22,7 @@ func changeStore(t *testing.T, dir string, remove []string, files ...string) {
 			t.Fatal(err)
 		}
 	}
+
 	for _, name := range files {
 		p := filepath.Join(dir, name)
 		if err := os.MkdirAll(filepath.Dir(p), 0o755); err != nil {
@@ -43,12 +44,14 @@ func TestCheckOfOtherTypes(t *testing.T) {
 	if err := admin.For(c).Mount(ctx, admin.Mount{Path: "/m", URI: "file://" + dir, SyncInterval: -1}); err != nil {
 		t.Fatal(err)
 	}
+
 	write(t, c, "/m/same", "/m/file", "/m/full/x", "/m/gone/y")
 	for _, p := range []dfs.Path{"/m/empty", "/m/lost"} {
 		if err := c.Mkdir(ctx, string(p)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	left := []string{
 		"/m/full: the under store has a file where the namespace has a directory, and the namespace has x in it",
 		"/m/gone: the under store does not have it, and the namespace has y in it",
@@ -74,6 +77,7 @@ func TestCheckOfOtherTypes(t *testing.T) {
 	} {
 		changeStore(t, dir, test.remove, test.create...)
 		r := executor.Check(ctx, c, &proto.JobSpec{Paths: []string{"/m"}, Repair: test.repair}, nil, nil)
+
 		// Ignore the messages about entries inside directories that only the namespace has.
 		texts := slices.DeleteFunc(slices.Clone(r.Problems), func(text string) bool {
 			return strings.Contains(text, "/x: ") || strings.Contains(text, "/y: ")
@@ -85,6 +89,7 @@ func TestCheckOfOtherTypes(t *testing.T) {
 			t.Errorf("%s: %v\nwant %q", test.name, r, test.texts)
 		}
 	}
+
 	for p, want := range map[dfs.Path]string{
 		"/m/file": "from behind", "/m/empty": "from behind", "/m/new": "from behind", "/m/full/x": "/m/full/x",
 		"/m/same": "/m/same",
@@ -102,10 +107,12 @@ func TestCheckRetries(t *testing.T) {
 	dir := mount(t, c, "/m")
 	write(t, c, "/m/f")
 	changeStore(t, dir, nil, "f")
+
 	for _, failures := range []int{0, 1, 3} {
 		n := 0
 		r := executor.Check(t.Context(), c, &proto.JobSpec{Paths: []string{"/m/f"}}, func(dfs.Path) error {
-			if n++; n <= failures {
+			n++
+			if n <= failures {
 				return dfs.Errorf(dfs.Unavailable, "look", "", "as if the store was away")
 			}
 			return nil
@@ -125,15 +132,18 @@ func TestCheckCannotConfirm(t *testing.T) {
 	write(t, root, "/m/way/d/f")
 	changeStore(t, dir, nil, "way/d/new")
 	defer os.Chmod(filepath.Join(dir, "way"), 0o755) // for the cleanup
+
 	c := root.As(dfs.Identity{User: "daemon", Groups: []string{"daemon"}})
 	looks := 0
 	for closed := range 6 {
 		if err := root.SetAttr(ctx, "/m/way", client.Attributes{Mode: new(uint32(0o755))}); err != nil {
 			t.Fatal(err)
 		}
+
 		looks = 0
 		r := executor.Check(ctx, c, &proto.JobSpec{Paths: []string{"/m/way/d"}}, nil, func() {
-			if looks++; looks == closed {
+			looks++
+			if looks == closed {
 				if err := root.SetAttr(ctx, "/m/way", client.Attributes{Mode: new(uint32(0))}); err != nil {
 					t.Error(err)
 				}
@@ -143,6 +153,7 @@ func TestCheckCannotConfirm(t *testing.T) {
 			t.Errorf("permission revoked at namespace read %d of %d, but the check succeeded: %v", closed, looks, r)
 		}
 	}
+
 	if looks < 4 {
 		t.Errorf("%d namespace reads, want at least 4", looks)
 	}

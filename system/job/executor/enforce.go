@@ -22,6 +22,7 @@ func enforce(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 	if len(chain) > 0 {
 		s = chain[len(chain)-1]
 	}
+
 	want := job.Decide(t.policies, job.PolicyStatus(name, chain), t.h.Now())
 	if want.GetExpire() {
 		err := t.remove(ctx, name, chain, client.RemoveOptions{FileOnly: true, Only: name.File()})
@@ -30,27 +31,32 @@ func enforce(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 		}
 		return outcome{}, err
 	}
+
 	done := outcome{unchanged: true}
 	var set client.Attributes
 	if want.Pin != nil && *want.Pin != s.Pinned {
 		set.Pinned = want.Pin
 	}
+
 	if least := job.CapReplicas(want.GetReplicas(), s.ReplicationMax); want.Replicas != nil &&
 		least != s.ReplicationMin {
 		set.ReplicationMin = &least
 	}
+
 	if set.Pinned != nil || set.ReplicationMin != nil {
 		if err := t.c.SetAttr(ctx, string(s.Path), set); err != nil {
 			return outcome{}, err
 		}
 		done.unchanged = false
 	}
+
 	if want.GetPersist() && s.Persist == dfs.NotPersisted && s.Completed {
 		return persist(t, ctx, s)
 	}
 	if want.MoveTo != "" && movable(name) {
 		return archive(t, ctx, s, job.ArchivePath(want.MoveTo, s.Path))
 	}
+
 	if want.GetFree() && s.Persist == dfs.Persisted && !s.Pinned {
 		if now, err := t.c.Stat(ctx, string(s.Path), client.WithLocations()); err != nil || now.CachedBytes == 0 {
 			return done, err

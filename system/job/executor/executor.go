@@ -80,11 +80,13 @@ func Start(c Config) *Executor {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
+
 	x := &Executor{
 		c: c, name: fmt.Sprintf("%s/%08x", c.Name, c.Host.Rand().Uint32()),
 		slots: host.NewSemaphore(c.Host, int64(c.Tasks)),
 		tasks: host.NewGroup(c.Host, 0),
 	}
+
 	x.ctx, x.cancel = c.Host.WithCancel(context.Background())
 	// Go cannot fail, because the group has no concurrency limit.
 	_ = x.tasks.Go(x.ctx, "lease-tasks", func() error { x.run(); return nil })
@@ -110,6 +112,7 @@ func (x *Executor) run() {
 			})
 			continue
 		}
+
 		x.slots.Release(1)
 		if err != nil && x.ctx.Err() == nil {
 			x.c.Logger.Debug("failed to lease a task", "error", err)
@@ -123,10 +126,12 @@ func (x *Executor) run() {
 func (x *Executor) work(given *proto.LeaseTaskResponse) {
 	ctx, cancel := x.c.Host.WithCancel(x.ctx)
 	defer cancel()
+
 	t := x.newAttempt(given)
 	renewing := host.NewGroup(x.c.Host, 0)
 	_ = renewing.Go(ctx, "renew-lease", func() error { x.renew(ctx, cancel, t); return nil })
 	report := t.run(ctx)
+
 	// ctx ends if the lease is lost or the executor stops. If the lease was lost, there is nothing
 	// to report. If the executor is stopping, a report lets the leader reassign the task without
 	// waiting for the lease to expire.
@@ -136,12 +141,16 @@ func (x *Executor) work(given *proto.LeaseTaskResponse) {
 	if revoked {
 		return
 	}
-	last, done := context.WithoutCancel(x.ctx), finalReportTimeout
+
+	last := context.WithoutCancel(x.ctx)
+	done := finalReportTimeout
 	if x.ctx.Err() == nil {
 		last, done = x.ctx, job.LeaseTime
 	}
+
 	last, cancel = x.c.Host.WithTimeout(last, done)
 	defer cancel()
+
 	if _, err := jobclient.For(x.c.Client).ReportTask(last, report); err != nil && x.ctx.Err() == nil {
 		x.c.Logger.Warn("failed to report a task's result; the task will be repeated", "job", report.Job, "task",
 			report.Task, "error", err)
@@ -157,6 +166,7 @@ func (x *Executor) renew(ctx context.Context, giveUp context.CancelFunc, t *atte
 		bounded, cancel := h.WithTimeout(ctx, until.Sub(h.Now()))
 		answer, err := jobclient.For(x.c.Client).ReportTask(bounded, t.progress())
 		cancel()
+
 		switch {
 		case err == nil && !answer.Revoked:
 			t.limiter.setQuota(answer.Quota)

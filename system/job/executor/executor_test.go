@@ -28,12 +28,14 @@ func connect(t *testing.T) *client.Client {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	h := host.NewReal()
 	c, err := node.StartCluster(h,
 		node.UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 1, Port: port, Capacity: "64MiB"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cl, err := hostclient.On(h, client.Config{
 		Masters: c.Masters(), Identity: dfs.Identity{User: "root"}, Timeout: 20 * time.Second,
 	})
@@ -46,6 +48,7 @@ func connect(t *testing.T) *client.Client {
 			t.Error(err)
 		}
 	})
+
 	if err := c.Ready(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -70,6 +73,7 @@ func TestWalksVisitEverythingOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for _, root := range []*proto.JobRoot{
 		{Path: "/tree"}, {Path: "/tree", Pattern: "/tree/a*"}, {Path: "/tree", Pattern: "/tree/*/b"},
 		{Path: "/tree", Pattern: "/tree/???/[a-cé]*"},
@@ -81,19 +85,23 @@ func TestWalksVisitEverythingOnce(t *testing.T) {
 			}
 			return met
 		}
+
 		whole := piece("", "")
 		if len(whole) < 5 || !slices.IsSortedFunc(whole, job.Compare) {
 			t.Fatalf("%v: walk visited %q, want at least 5 sorted paths", root, whole)
 		}
+
 		for range 40 {
 			cuts := []dfs.Path{whole[rng.IntN(len(whole))], whole[rng.IntN(len(whole))], "/tree/a/gone/deep"}
 			slices.SortFunc(cuts, job.Compare)
+
 			var met []dfs.Path
 			after := dfs.Path("")
 			for _, cut := range append(cuts, "") {
 				met = append(met, piece(after, cut)...)
 				after = cut
 			}
+
 			if !slices.Equal(met, whole) {
 				t.Fatalf("%v split at %q:\n%q\nwant\n%q", root, cuts, met, whole)
 			}
@@ -112,11 +120,13 @@ func TestCopiesAreMadeOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	write("/a/one", "one")
 	write("/a/two", "two")
 	if err := c.Symlink(ctx, "one", "/a/link"); err != nil {
 		t.Fatal(err)
 	}
+
 	spec := &proto.JobSpec{Kind: job.Copy, Paths: []string{"/a"}, Target: "/b"}
 	for i, step := range []struct {
 		before    func()
@@ -139,6 +149,7 @@ func TestCopiesAreMadeOnce(t *testing.T) {
 			t.Errorf("step %d: unexpected content of the copy: %q, %v", i, got, err)
 		}
 	}
+
 	if s, err := c.Stat(ctx, "/b/link"); err != nil || s.Symlink() != "one" {
 		t.Errorf("copied symlink = %+v, %v; want target \"one\"", s, err)
 	}
@@ -153,11 +164,13 @@ func TestObstacles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	writing, err := c.Create(ctx, "/a/writing")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer writing.Abort()
+
 	r := executor.Try(ctx, c, &proto.JobSpec{Kind: job.Copy, Paths: []string{"/a"}, Target: "/b"},
 		proto.JobAction_JOB_WORK)
 	told := strings.Join(r.Problems, "\n")
@@ -166,6 +179,7 @@ func TestObstacles(t *testing.T) {
 			t.Errorf("problems do not mention %q:\n%s", part, told)
 		}
 	}
+
 	if r.Counts.Done != 1 || r.Counts.Failed != 4 || !r.Retry { // The incomplete file may be finished later.
 		t.Errorf("report = %v, want 1 done, 4 failed and Retry", r)
 	}
@@ -185,6 +199,7 @@ func TestMoveKeepsLateFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	move := &proto.JobSpec{Kind: job.Move, Paths: []string{"/a"}, Target: "/b"}
 	if r := executor.Try(ctx, c, move, proto.JobAction_JOB_WORK); r.Error != nil || r.Counts.Done != 5 {
 		t.Fatalf("report = %v, want 5 files done", r)
@@ -227,6 +242,7 @@ func TestPrune(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	const all, left = " both dir dir/only dir/x gone gone/deep gone/deep/y gone/z only", " both dir dir/x"
 	for _, step := range []struct {
 		source  string
@@ -248,6 +264,7 @@ func TestPrune(t *testing.T) {
 			step.dry != (len(r.Planned) == 6) {
 			t.Errorf("%+v: %v", step, r)
 		}
+
 		if have := tree(t, c, "/b"); have != step.left {
 			t.Errorf("%+v leaves %q", step, have)
 		}
@@ -260,11 +277,13 @@ func TestVerify(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	spec := &proto.JobSpec{Kind: job.Copy, Paths: []string{"/a"}, Target: "/b", Verify: true}
+
 	for _, p := range []dfs.Path{"/a/one", "/a/two"} {
 		if err := c.WriteFile(ctx, string(p), []byte("right"), client.WithParents()); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	try := func(what string, unchanged, bytes int64, want string) {
 		t.Helper()
 		r := executor.Try(ctx, c, spec, proto.JobAction_JOB_WORK)
@@ -274,8 +293,10 @@ func TestVerify(t *testing.T) {
 			t.Errorf("%s: %v; %q, %v", what, r, got, err)
 		}
 	}
+
 	try("at first", 0, 10, "right")
 	try("again", 2, 0, "right")
+
 	mark := func() []byte {
 		t.Helper()
 		s, err := c.Stat(ctx, "/b/one")
@@ -284,19 +305,23 @@ func TestVerify(t *testing.T) {
 		}
 		return s.Xattr[dfs.CopiedXattr]
 	}
+
 	before := mark()
 	if err := c.WriteFile(ctx, "/b/one", []byte("wrong")); err != nil {
 		t.Fatal(err)
 	}
+
 	s, err := c.Stat(ctx, "/b/one")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, rest, _ := strings.Cut(string(before), " ")
 	if err := c.SetXattr(ctx, "/b/one", dfs.CopiedXattr, fmt.Appendf(nil, "%d %s", s.Version, rest),
 		client.XattrAny); err != nil {
 		t.Fatal(err)
 	}
+
 	spec.Verify = false
 	try("without Verify", 2, 0, "wrong")
 	spec.Verify, spec.DryRun = true, true

@@ -71,8 +71,10 @@ func ListAll(
 			job:  &proto.Job{Spec: spec, Roots: roots, Counts: &proto.JobCounts{}},
 			task: &proto.JobTask{Job: 1, Action: proto.JobAction_JOB_LIST, Range: next},
 		}
+
 		r := t.run(ctx)
-		if reports = append(reports, r); r.Error != nil || r.End {
+		reports = append(reports, r)
+		if r.Error != nil || r.End {
 			return reports
 		}
 		next = r.Next
@@ -121,6 +123,7 @@ func Check(
 	spec.Kind = job.Consistency
 	real, known := actions[spec.Kind], noSync
 	defer func() { actions[spec.Kind], noSync = real, known }()
+
 	if fails != nil {
 		actions[spec.Kind] = func(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 			if err := fails(s.Path); err != nil {
@@ -129,6 +132,7 @@ func Check(
 			return real(t, ctx, s)
 		}
 	}
+
 	if looks != nil {
 		var mu sync.Mutex // The walk runs concurrently with the comparison.
 		noSync = func() client.SyncOption {
@@ -138,6 +142,7 @@ func Check(
 			return known()
 		}
 	}
+
 	t := &attempt{
 		h: noSleepHost{host.NewReal()}, c: c, files: 1, executor: "test",
 		job:  &proto.Job{Spec: spec, Roots: []*proto.JobRoot{{Path: spec.Paths[0]}}, Counts: &proto.JobCounts{}},

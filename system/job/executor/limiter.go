@@ -83,6 +83,7 @@ func (b *limiter) take(ctx context.Context, bytes, requests int64) error {
 		return err
 	}
 	defer b.queue.Unlock()
+
 	for {
 		wait := b.tryTake(bytes, requests)
 		if wait == 0 {
@@ -99,6 +100,7 @@ func (b *limiter) take(ctx context.Context, bytes, requests int64) error {
 func (b *limiter) tryTake(bytes, requests int64) (wait time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	delay := func(tokens *flow.Limiter, rate float64, cost int64) time.Duration {
 		if rate == 0 || cost == 0 {
 			return 0
@@ -111,6 +113,7 @@ func (b *limiter) tryTake(bytes, requests int64) (wait time.Duration) {
 		}
 		return 0
 	}
+
 	wait = max(delay(b.byteTokens, b.rate, bytes), delay(b.requestTokens, b.requests, requests))
 	if wait == 0 {
 		b.byteTokens.Charge(float64(bytes))
@@ -131,6 +134,7 @@ func (b *limiter) fetches() jobclient.Throttle {
 	if b == nil {
 		return nil
 	}
+
 	return func(ctx context.Context, bytes int64) (func(int64), error) {
 		return func(fetched int64) {
 			b.byteTokens.Refund(float64(max(bytes-fetched, 0)))

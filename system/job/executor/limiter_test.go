@@ -37,11 +37,13 @@ func TestLimiter(t *testing.T) {
 			b := newLimiter(v, test.spec, test.quota)
 			ctx, cancel := v.WithTimeout(context.Background(), time.Minute)
 			defer cancel()
+
 			g := host.NewGroup(v, 0)
 			for range 20 {
 				_ = g.Go(ctx, "ask", func() error {
 					for b.take(ctx, test.bytes, test.requests) == nil {
-						if got++; test.bytes == 0 && v.Sleep(ctx, 20*time.Millisecond) != nil {
+						got++
+						if test.bytes == 0 && v.Sleep(ctx, 20*time.Millisecond) != nil {
 							break
 						}
 					}
@@ -52,6 +54,7 @@ func TestLimiter(t *testing.T) {
 		}); err != nil {
 			t.Error(err)
 		}
+
 		if got < test.pieces*95/100 || got > test.pieces*105/100+2 {
 			t.Errorf("%s: %d calls in a minute, want %d", test.name, got, test.pieces)
 		}
@@ -63,7 +66,8 @@ func TestLimiter(t *testing.T) {
 func TestQuotaGrows(t *testing.T) {
 	v := hosttest.NewVirtual(1)
 	if err := v.Run(func() {
-		ctx, began := context.Background(), v.Now()
+		ctx := context.Background()
+		began := v.Now()
 		b := newLimiter(v, &proto.JobSpec{MaxRate: 1000, MaxRequests: 10}, 1)
 		_ = b.take(ctx, 1_000_000, 1) // At this quota, repaying these bytes would take more than an hour.
 		v.Go("report", func() {
@@ -74,6 +78,7 @@ func TestQuotaGrows(t *testing.T) {
 		if took := v.Now().Sub(began); took < 1000*time.Second || took > 1006*time.Second {
 			t.Errorf("take returned after %v, want 1000s to 1006s", took)
 		}
+
 		began = v.Now()
 		turn := b.fetches()
 		for range 1000 {
@@ -83,12 +88,14 @@ func TestQuotaGrows(t *testing.T) {
 			}
 			spent(0)
 		}
+
 		if took := v.Now().Sub(began); took > time.Second {
 			t.Errorf("already cached data was throttled for %v, want at most 1s", took)
 		}
 	}); err != nil {
 		t.Error(err)
 	}
+
 	var none *limiter
 	none.setQuota(1)
 	if none.take(t.Context(), 1<<60, 1<<60) != nil || none.fetches() != nil || none.currentQuota() != 0 {
@@ -123,15 +130,19 @@ func TestRefundIsNoBurst(t *testing.T) {
 				}
 				under = append(under, spent)
 			}
+
 			for _, spent := range under {
 				spent(0)
 			}
+
 			ctx, cancel := v.WithTimeout(ctx, 10*time.Second)
 			defer cancel()
+
 			got := int64(0)
 			for b.take(ctx, test.bytes, test.requests) == nil {
 				got++
 			}
+
 			if got > test.most || got < test.most*8/10 {
 				t.Errorf("%s: %d calls in ten seconds, want just under %d", test.name, got, test.most)
 			}
@@ -152,15 +163,18 @@ func TestLimiterCancellation(t *testing.T) {
 		_ = b.take(ctx, 5000, 0)
 		short, cancel := v.WithTimeout(ctx, time.Second)
 		defer cancel()
+
 		var kept strings.Builder
 		for _, err := range []error{b.take(short, 1<<40, 0), writes(b.writer(short, &kept), "late")} {
 			if !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("throttled call past its deadline = %v, want DeadlineExceeded", err)
 			}
 		}
+
 		if _, err := b.fetches()(short, 1<<40); err == nil || kept.Len() > 0 {
 			t.Errorf("after the deadline: err = %v, wrote %q; want an error and no data", err, kept.String())
 		}
+
 		began := v.Now()
 		if err := writes(b.writer(ctx, &kept), "in time"); err != nil || kept.String() != "in time" {
 			t.Errorf("%q was written, %v", kept.String(), err)
@@ -168,6 +182,7 @@ func TestLimiterCancellation(t *testing.T) {
 		if took := v.Now().Sub(began); took < 3900*time.Millisecond || took > 4100*time.Millisecond {
 			t.Errorf("call after canceled calls waited %v, want about 4s", took)
 		}
+
 		clock.back = time.Hour
 		began = v.Now()
 		_ = b.take(ctx, 2000, 0)

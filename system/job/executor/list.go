@@ -30,15 +30,18 @@ func (t *attempt) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 	if err != nil {
 		return err
 	}
+
 	r.Began = t.task.Range
 	l := job.NewListing(t.task.Range)
-	after, until := dfs.Path(t.task.Range.After), t.h.Now().Add(listingTime)
+	after := dfs.Path(t.task.Range.After)
+	until := t.h.Now().Add(listingTime)
 	if t.task.Range.Root == 0 && after == "" {
 		until = t.h.Now().Add(firstListingTime)
 	}
 	if job.InSteps(t.job.Spec, t.job.Roots[t.task.Range.Root]) {
 		return t.runSteps(ctx, r, t.h.Now().Add(listingTime))
 	}
+
 	var next *prefetcher
 	if t.syncsWhileListing() && t.limiter == nil {
 		// A rate-limited job does not prefetch directories, because prefetching bypasses the
@@ -46,17 +49,20 @@ func (t *attempt) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 		next = newPrefetcher(t.h, until)
 	}
 	defer next.wait()
+
 	ctx, cancel := t.h.WithCancel(ctx)
 	defer cancel()
+
 	add := func(s *dfs.FileStatus) bool {
 		late := t.h.Now().Sub(until)
-		return l.Add(s) || late > 0 && !next.busy() || late > 2*listingTime
+		return l.Add(s) || (late > 0 && !next.busy()) || late > 2*listingTime
 	}
 	for _, root := range t.job.Roots[t.task.Range.Root:] {
 		if job.InSteps(t.job.Spec, root) {
 			err = errEnough // The next listing task handles it.
 			break
 		}
+
 		err = t.listRoot(&walk{ctx: ctx, c: t.c, root: root, prefetcher: next, skip: t.unchangedSince(ctx)}, kind,
 			after, add)
 		if errors.Is(err, errEnough) {
@@ -65,9 +71,11 @@ func (t *attempt) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 		if err != nil {
 			return err
 		}
+
 		l.NextRoot()
 		after = ""
 	}
+
 	r.Found, r.Next = l.Found()
 	r.End = err == nil
 	t.warnIfTooLarge(ctx, r.Found)
@@ -86,12 +94,17 @@ func (t *attempt) syncsWhileListing() bool {
 // listRoot walks one of the job's roots, starting after the path after, and passes each entry to
 // add. It returns errEnough as soon as add returns true. It warns if the root matches nothing.
 func (t *attempt) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs.FileStatus) (enough bool)) error {
-	ctx, root, met := w.ctx, w.root, after != ""
-	if w.opts = []client.StatOption{fresh}; !t.syncsWhileListing() {
+	ctx := w.ctx
+	root := w.root
+	met := after != ""
+	w.opts = []client.StatOption{fresh}
+	if !t.syncsWhileListing() {
 		w.opts = []client.StatOption{noSync()}
 	}
+
 	w.beforePage = func() error { return t.limiter.take(ctx, 0, 1) }
 	w.denied = func(dir dfs.Path, err error) { t.record(&dfs.FileStatus{Path: dir}, outcome{}, err) }
+
 	if kind.HasTarget || kind.Name == job.Load || kind.Name == job.Consistency || kind.Name == job.Remove {
 		w.unmappable = func(u dfs.Unmappable) {
 			if job.Includes(root, u.Dir) {
@@ -99,9 +112,12 @@ func (t *attempt) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs
 			}
 		}
 	}
+
 	w.visit = func(s *dfs.FileStatus) error {
 		named := string(s.Path) == root.Path
-		switch met = true; {
+		met = true
+
+		switch {
 		case kind.HasTarget && (s.IsDir() || named):
 			if err := t.syncTarget(ctx, s); err != nil {
 				return err
@@ -109,15 +125,18 @@ func (t *attempt) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs
 		case named && !kind.System && kind.Name != job.Remove && s.Symlink() != "" && !s.Moved():
 			t.warn(fmt.Sprintf("%s is a symbolic link, which jobs do not follow: name %s", s.Path, s.Symlink()))
 		}
+
 		if (!s.IsDir() || kind.Directories) && add(s) {
 			return errEnough
 		}
 		return nil
 	}
+
 	err := w.run(after)
 	if kind.System && dfs.IsKind(err, dfs.NotFound) { // A policy's directory need not exist.
 		return nil
 	}
+
 	if err == nil && !met && !kind.System && len(t.job.Roots) > 1 {
 		// Warn only if the job has several roots. With a single root, the whole job fails if
 		// nothing matches.
@@ -161,15 +180,18 @@ func (t *attempt) warnIfTooLarge(ctx context.Context, found []*proto.JobTask) {
 	if spec.Kind != job.Load && spec.Kind != job.Replicate {
 		return
 	}
+
 	copies := int64(max(spec.Replicas, 1))
 	before := copies * t.job.Counts.GetFoundBytes()
 	after, capacity := before, int64(0)
 	for _, task := range found {
 		after += copies * task.Bytes
 	}
+
 	if after == before {
 		return
 	}
+
 	workers, err := admin.For(t.c).Workers(ctx)
 	for _, w := range workers {
 		for _, tier := range w.Tiers {
@@ -178,6 +200,7 @@ func (t *attempt) warnIfTooLarge(ctx context.Context, found []*proto.JobTask) {
 			}
 		}
 	}
+
 	if err == nil && capacity > 0 && before <= capacity && capacity < after {
 		t.warn(fmt.Sprintf("the files need more than the %d MiB of cache that all workers have, so some will be "+
 			"evicted: load less, or add workers", capacity>>20))

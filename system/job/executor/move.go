@@ -18,6 +18,7 @@ func moveOne(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 	if s.IsDir() || t.job.Spec.DryRun { // Source directories are removed by the final step, removeEmpty.
 		return copyOne(t, ctx, s)
 	}
+
 	target := job.TargetOf(t.job.Spec, s.Path)
 	if err := t.checkMovable(ctx, s, target); err != nil {
 		return outcome{}, err
@@ -25,24 +26,29 @@ func moveOne(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 	if err := t.rename(ctx, s, target); !dfs.IsKind(err, dfs.CrossMount) {
 		return outcome{}, err
 	}
+
 	from, err := jobclient.For(t.c).Content(ctx, s)
 	if err != nil {
 		return outcome{}, err
 	}
+
 	done, err := t.copyVerified(ctx, s.Path, from)
 	if err != nil {
 		return done, err
 	}
+
 	copied, err := t.persistedCopy(ctx, from, target, done.unchanged)
 	if err != nil {
 		return done, err
 	}
+
 	if err = t.checkUnchanged(ctx, from, target); err == nil {
 		err = t.removeMoved(ctx, s, from, copied, target)
 	}
 	if dfs.IsKind(err, dfs.NotFound) {
 		err = nil
 	}
+
 	done.unchanged = false
 	return done, err
 }
@@ -55,7 +61,7 @@ func (t *attempt) checkMovable(ctx context.Context, s *dfs.FileStatus, target df
 		return nil
 	}
 	link, err := t.c.Stat(ctx, string(target))
-	if _, own := s.ArchivedFor(); dfs.IsKind(err, dfs.NotFound) || err == nil && (link.ID != own || link.Links > 1) {
+	if _, own := s.ArchivedFor(); dfs.IsKind(err, dfs.NotFound) || (err == nil && (link.ID != own || link.Links > 1)) {
 		return kept
 	}
 	return err
@@ -68,19 +74,23 @@ func (t *attempt) rename(ctx context.Context, s *dfs.FileStatus, target dfs.Path
 	if err := t.limiter.take(ctx, 0, 1); err != nil {
 		return err
 	}
+
 	err := t.c.Rename(ctx, string(source), string(target), client.WithNoReplace())
 	if dfs.IsKind(err, dfs.NotFound) { // The target's directory may not exist yet.
 		if err = t.c.Mkdir(ctx, string(target.Parent()), client.WithParents()); err == nil {
 			err = t.c.Rename(ctx, string(source), string(target), client.WithNoReplace())
 		}
 	}
+
 	if !dfs.IsKind(err, dfs.AlreadyExists) {
 		return err
 	}
+
 	have, err := t.c.Stat(ctx, string(target))
 	if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 		return err
 	}
+
 	if err == nil && (s.Symlink() != "" || have.Moved() || checkNotArchived("move to", have) != nil) {
 		// Return CrossMount so that the caller copies the file instead; the copy code handles links
 		// and archived files.
@@ -99,6 +109,7 @@ func (t *attempt) persistedCopy(
 	if err == nil {
 		have, err = jobclient.For(t.c).Content(ctx, have)
 	}
+
 	switch {
 	case err != nil || s.Symlink() != "":
 	case have.Persist != dfs.Persisted:
@@ -117,9 +128,11 @@ func (t *attempt) removeMoved(ctx context.Context, s, content, copied *dfs.FileS
 	if err != nil {
 		return err
 	}
+
 	if n := len(chain); n > 0 && !chain[n-1].Moved() && chain[n-1].File() != content.File() {
 		return dfs.Errorf(dfs.Stale, "move", string(s.Path), "it changed while it was copied")
 	}
+
 	how := client.RemoveOptions{FileOnly: true, Only: s.File()}
 	if copied.ID != content.ID {
 		return t.remove(ctx, s, chain, how)
@@ -135,7 +148,7 @@ func (t *attempt) removeMoved(ctx context.Context, s, content, copied *dfs.FileS
 // through two mounts.
 func (t *attempt) checkUnchanged(ctx context.Context, s *dfs.FileStatus, target dfs.Path) error {
 	now, err := t.c.Stat(ctx, string(s.Path), fresh)
-	if err != nil || now.File() == s.File() && now.Fingerprint == s.Fingerprint {
+	if err != nil || (now.File() == s.File() && now.Fingerprint == s.Fingerprint) {
 		return err
 	}
 	if made, err := t.c.Stat(ctx, string(target), fresh); err == nil && made.Fingerprint == now.Fingerprint {
@@ -149,12 +162,13 @@ func (t *attempt) checkUnchanged(ctx context.Context, s *dfs.FileStatus, target 
 // returns NotEmpty if one has appeared.
 func (t *attempt) removeEmpty(ctx context.Context, dir dfs.Path) error {
 	s, err := t.c.Stat(ctx, string(dir), t.statOptions()...)
-	if dfs.IsKind(err, dfs.NotFound) || err == nil && !s.IsDir() {
+	if dfs.IsKind(err, dfs.NotFound) || (err == nil && !s.IsDir()) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
+
 	for s, err := range t.c.List(ctx, string(dir), listOptions(t.statOptions())...) {
 		if err != nil {
 			return err
@@ -165,6 +179,7 @@ func (t *attempt) removeEmpty(ctx context.Context, dir dfs.Path) error {
 			}
 		}
 	}
+
 	err = t.c.Remove(ctx, string(dir), client.RemoveOptions{DirectoryOnly: true})
 	switch {
 	case dfs.IsKind(err, dfs.NotEmpty) && t.job.Spec.Kind == job.Remove:

@@ -45,6 +45,7 @@ func (a *prefetcher) through(w *walk, entries iter.Seq2[*dfs.FileStatus, error])
 	if a == nil {
 		return entries
 	}
+
 	return func(yield func(*dfs.FileStatus, error) bool) {
 		var held []*dfs.FileStatus
 		directories := 0
@@ -59,21 +60,27 @@ func (a *prefetcher) through(w *walk, entries iter.Seq2[*dfs.FileStatus, error])
 			}
 			return true
 		}
+
 		var failed error
 		for s, err := range entries {
-			if failed = err; err != nil {
+			failed = err
+			if err != nil {
 				break
 			}
-			if held = append(held, s); s.IsDir() {
+
+			held = append(held, s)
+			if s.IsDir() {
 				directories++
 				a.begin(w, s.Path)
 			}
+
 			if !pass(func() bool {
 				return directories == 0 || directories >= prefetchDirectories || len(held) >= prefetchEntries
 			}) {
 				return
 			}
 		}
+
 		if pass(func() bool { return true }) && failed != nil {
 			yield(nil, failed)
 		}
@@ -86,6 +93,7 @@ func (a *prefetcher) begin(w *walk, dir dfs.Path) {
 	if !job.MayContain(w.root, dir) || a.h.Now().After(a.until) {
 		return
 	}
+
 	c := &prefetch{done: a.h.NewEvent()}
 	if a.tasks.Go(w.ctx, "list-ahead", func() error {
 		defer c.done.Set()

@@ -26,10 +26,12 @@ func (t *attempt) sameBytes(ctx context.Context, s *dfs.FileStatus, copied dfs.P
 	if err != nil || have.Length != s.Length {
 		return false, err
 	}
+
 	source, err := t.checksum(ctx, s, t.c.OpenStatus)
 	if err != nil {
 		return false, err
 	}
+
 	target, err := t.checksum(ctx, have, jobclient.For(t.c).OpenStored)
 	return bytes.Equal(source, target), err
 }
@@ -43,11 +45,13 @@ func (t *attempt) checksum(
 	if err := t.limiter.take(ctx, 0, requestsFor(s.Length)); err != nil {
 		return nil, err
 	}
+
 	f, err := open(ctx, s, client.WithReadType(dfs.ReadNoCache))
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = f.Close() }()
+
 	sum := sha256.New()
 	n, err := f.WriteTo(t.limiter.writer(ctx, sum))
 	if err == nil && n != s.Length {
@@ -64,16 +68,20 @@ func (t *attempt) prune(ctx context.Context) error {
 	if err != nil || !s.IsDir() { // A single file has nothing to prune.
 		return err
 	}
+
 	if t.job.Counts.GetFound() == 0 {
 		// An empty source may just be an unmounted disk, and pruning would then delete the whole
 		// target.
 		return dfs.Errorf(dfs.InvalidArgument, "prune", string(target),
 			"the source %s has no files: if that is correct, remove the target with `forebay fs rm -r`", source)
 	}
+
 	ctx, cancel := t.h.WithCancel(ctx)
 	defer cancel()
+
 	p := &pruning{t: t, ctx: ctx, cancel: cancel, files: host.NewGroup(t.h, t.files)}
 	err = p.directory(target)
+
 	if failed := p.files.Wait(context.WithoutCancel(ctx)); failed != nil {
 		// Return this failure rather than err, which is only the cancellation that the failure
 		// caused.
@@ -132,15 +140,18 @@ func (p *pruning) directory(dir dfs.Path) error {
 	if err := p.t.limiter.take(p.ctx, 0, 1); err != nil {
 		return err
 	}
+
 	for e, err := range p.list(dir) {
 		if dfs.IsKind(err, dfs.NotFound) {
 			// The directory was removed concurrently, or was never created because this is a dry
 			// run.
 			return nil
 		}
+
 		if err != nil {
 			return err
 		}
+
 		switch {
 		case e.MountPoint:
 			p.t.warn(string(e.Path) + " was skipped: another store is mounted there")
@@ -196,9 +207,11 @@ func (p *pruning) checkSource(path dfs.Path) (bool, error) {
 		}
 		_, err = p.t.c.Stat(p.ctx, string(from), fresh)
 	}
+
 	if !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotDirectory) {
 		return false, err
 	}
+
 	// Verify that the source's root still exists. If it was just unmounted or moved, every path
 	// would appear to be missing from the source.
 	_, err = p.t.c.Stat(p.ctx, spec.Paths[0], fresh)
@@ -216,11 +229,13 @@ func (p *pruning) tree(dir *dfs.FileStatus) error {
 			p.t.warn(string(e.Path) + " was skipped: another store is mounted there")
 			return nil
 		}
+
 		if err == nil && e.IsDir() {
 			err = p.tree(e)
 		} else if err == nil {
 			err = p.remove(e)
 		}
+
 		if err != nil {
 			return err
 		}
@@ -236,6 +251,7 @@ func (p *pruning) remove(e *dfs.FileStatus) error {
 		t.warn(string(e.Path) + " was skipped: it holds the content of an archived file")
 		return nil
 	}
+
 	if t.job.Spec.DryRun {
 		t.plan("remove", e.Path)
 	} else {
@@ -243,6 +259,7 @@ func (p *pruning) remove(e *dfs.FileStatus) error {
 		if e.IsDir() {
 			how = client.RemoveOptions{DirectoryOnly: true}
 		}
+
 		err := t.withRetries(p.ctx, func() error {
 			chain, err := jobclient.For(t.c).Archived(p.ctx, e)
 			if err == nil {
@@ -253,6 +270,7 @@ func (p *pruning) remove(e *dfs.FileStatus) error {
 			}
 			return t.remove(p.ctx, e, chain, how)
 		})
+
 		switch {
 		case dfs.IsKind(err, dfs.NotFound):
 			return nil
@@ -266,6 +284,7 @@ func (p *pruning) remove(e *dfs.FileStatus) error {
 			return err
 		}
 	}
+
 	t.mu.Lock()
 	t.counts.Removed++
 	t.mu.Unlock()

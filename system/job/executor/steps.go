@@ -37,10 +37,12 @@ func (t *attempt) runSteps(ctx context.Context, r *proto.ReportTaskRequest, unti
 			}
 		}
 	}
+
 	var err error
 	if len(at.Cursor) > 0 {
 		err = work()
 	}
+
 	if err == nil {
 		w := &walk{ctx: ctx, c: t.c, root: root, opts: []client.StatOption{fresh}, visit: func(
 			s *dfs.FileStatus,
@@ -48,6 +50,7 @@ func (t *attempt) runSteps(ctx context.Context, r *proto.ReportTaskRequest, unti
 			at.After = string(s.Path)
 			return work()
 		}}
+
 		w.skip = func(dir dfs.Path) (bool, error) { return job.Includes(root, dir), nil }
 		w.denied = func(dir dfs.Path, err error) { t.record(&dfs.FileStatus{Path: dir}, outcome{}, err) }
 		if root.Pattern == "" || root.Pattern == root.Path {
@@ -55,9 +58,10 @@ func (t *attempt) runSteps(ctx context.Context, r *proto.ReportTaskRequest, unti
 		}
 		err = w.run(dfs.Path(at.After))
 	}
+
 	switch {
 	case errors.Is(err, errEnough):
-	case err == nil || root.SyncOnly && dfs.IsKind(err, dfs.NotFound): // A policy's directory need not exist.
+	case err == nil || (root.SyncOnly && dfs.IsKind(err, dfs.NotFound)): // A policy's directory need not exist.
 		if at.After == "" && !root.SyncOnly && len(t.job.Roots) > 1 {
 			t.warn("nothing matches " + root.Pattern)
 		}
@@ -65,6 +69,7 @@ func (t *attempt) runSteps(ctx context.Context, r *proto.ReportTaskRequest, unti
 	default:
 		return err
 	}
+
 	r.Next, r.End = at, int(at.Root) == len(t.job.Roots)
 	return nil
 }
@@ -74,7 +79,9 @@ func (t *attempt) step(ctx context.Context, root *proto.JobRoot, at *proto.JobRa
 	spec, done := t.job.Spec, int64(0)
 	if spec.Kind == job.SetAttributes {
 		op := gproto.CloneOf(spec.Attributes)
-		op.Path, op.Recursive, op.Cursor = at.After, true, at.Cursor
+		op.Path = at.After
+		op.Recursive = true
+		op.Cursor = at.Cursor
 		done, at.Cursor, err = jobclient.For(t.c).SetAttributeStep(ctx, op)
 	} else {
 		var step admin.LoadStep
@@ -82,20 +89,25 @@ func (t *attempt) step(ctx context.Context, root *proto.JobRoot, at *proto.JobRa
 			Path: at.After, Recursive: true, Cursor: at.Cursor, Inventory: spec.Inventory,
 			MaxRequests: spec.MaxRequests, IfNeeded: root.SyncOnly,
 		})
-		if at.Cursor = step.Cursor; !root.SyncOnly {
+		at.Cursor = step.Cursor
+		if !root.SyncOnly {
 			done = step.Files
 			t.noteUnmappable(step.Unmappable)
 		}
+
 		for _, err := range step.Skipped {
 			t.warn(err.Error())
 		}
+
 		t.mu.Lock()
 		t.counts.Failed += step.SkippedCount
 		t.mu.Unlock()
 	}
+
 	t.mu.Lock()
 	t.counts.Done += done
 	t.mu.Unlock()
+
 	if dfs.IsKind(err, dfs.NotFound) && at.After != root.Path { // A match was removed meanwhile.
 		return nil
 	}

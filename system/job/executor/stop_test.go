@@ -15,6 +15,7 @@ func TestStoppedWorkIsNotDone(t *testing.T) {
 	if err := c.WriteFile(t.Context(), "/file", []byte("x")); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, spec := range []*proto.JobSpec{
 		{Kind: job.Load, Paths: []string{"/file"}}, {Kind: job.Copy, Paths: []string{"/file"}, Target: "/copy"},
 		{Kind: job.Move, Paths: []string{"/file"}, Target: "/moved"}, {Kind: job.Free, Paths: []string{"/file"}},
@@ -24,6 +25,7 @@ func TestStoppedWorkIsNotDone(t *testing.T) {
 			t.Errorf("%s: final report = %v, want a retryable error and no counted files", spec.Kind, r)
 		}
 	}
+
 	if there, err := c.Exists(t.Context(), "/file"); !there || err != nil {
 		t.Errorf("Exists(/file) = %v, %v; want true", there, err)
 	}

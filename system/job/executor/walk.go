@@ -46,11 +46,13 @@ func (w *walk) run(after dfs.Path) error {
 	if err != nil {
 		return err
 	}
+
 	if after == "" {
 		if err := w.meet(s); err != nil {
 			return err
 		}
 	}
+
 	if !s.IsDir() {
 		return nil
 	}
@@ -77,6 +79,7 @@ func (w *walk) below(dir, after dfs.Path) error {
 			return err
 		}
 	}
+
 	start := ""
 	if after != "" && after != dir {
 		start, _, _ = strings.Cut(dir.Relative(after), "/")
@@ -84,42 +87,51 @@ func (w *walk) below(dir, after dfs.Path) error {
 			return err
 		}
 	}
+
 	if w.beforePage == nil {
 		w.beforePage = func() error { return nil }
 	}
 	if err := w.beforePage(); err != nil {
 		return err
 	}
+
 	met, opts := 0, w.opts
 	if w.prefetcher.take(w.ctx, dir) {
 		opts = []client.StatOption{noSync()}
 	}
+
 	for s, err := range w.prefetcher.through(w,
 		w.c.List(w.ctx, string(dir),
 			append(listOptions(opts), client.WithStartAfter(start), client.WithUnmappable(w.unmappable))...)) {
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 			return nil
 		}
+
 		if dfs.IsKind(err, dfs.PermissionDenied) && string(dir) != w.root.Path {
 			if w.denied != nil {
 				w.denied(dir, err)
 			}
 			return nil
 		}
+
 		if err != nil {
 			return err
 		}
-		if met++; met%listPageEntries == 0 {
+
+		met++
+		if met%listPageEntries == 0 {
 			if err := w.beforePage(); err != nil {
 				return err
 			}
 		}
+
 		if !job.MayContain(w.root, s.Path) {
 			continue
 		}
 		if err := w.meet(s); err != nil {
 			return err
 		}
+
 		if s.IsDir() {
 			if err := w.below(s.Path, ""); err != nil {
 				return err

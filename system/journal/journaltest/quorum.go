@@ -16,6 +16,7 @@ func testAgree(t *testing.T, e *env) {
 	for i := range e.d.Members {
 		e.wantAll(i, entrySet{"a", 100})
 	}
+
 	for i := 1; i < e.d.Members; i++ {
 		if !slices.EqualFunc(e.sms[0].Entries(), e.sms[i].Entries(), func(a, b journal.Entry) bool {
 			return a.Index == b.Index
@@ -38,16 +39,19 @@ func testNotLeader(t *testing.T, e *env) {
 		"remove":   func() error { return j.Remove(e.ctx(), e.cluster.Member(0).ID) },
 		"transfer": func() error { return j.Transfer(e.ctx(), "") },
 	}
+
 	for name, call := range calls {
 		if err := call(); !dfs.IsKind(err, dfs.NotLeader) {
 			t.Errorf("%s at a follower: %v", name, err)
 		}
 	}
+
 	e.until("the follower knows the leader", func() bool { return j.Leader() == e.cluster.Member(leader).ID })
 	members, err := j.Members(e.ctx())
 	if err != nil || len(members) != e.d.Members {
 		t.Errorf("members at a follower: %v, %v", members, err)
 	}
+
 	// If the follower forwarded a proposal that it rejected, a retry would apply it twice.
 	if len(e.sms[leader].Entries()) != 0 {
 		t.Error("a rejected proposal took effect")
@@ -71,6 +75,7 @@ func testLeaderDies(t *testing.T, e *env) {
 			all = append(all, e.journals[leader].Propose(ctx, fmt.Appendf(nil, "r%d-%02d", round, i)))
 			cancel()
 		}
+
 		for i, p := range all {
 			if _, err := p.Wait(e.ctx()); err == nil {
 				acknowledged = append(acknowledged, fmt.Sprintf("r%d-%02d", round, i))
@@ -78,6 +83,7 @@ func testLeaderDies(t *testing.T, e *env) {
 				t.Fatalf("round %d, proposal %d: %v", round, i, err)
 			}
 		}
+
 		e.kill(leader)
 		next := e.leader()
 		wantInOrder(t, payloads(e.sms[next].Entries()), acknowledged)
@@ -99,6 +105,7 @@ func wantInOrder(t *testing.T, got, want []string) {
 			want = want[1:]
 		}
 	}
+
 	if len(want) > 0 {
 		t.Fatalf("%d acknowledged entries are missing or out of order, from %s", len(want), want[0])
 	}
@@ -119,11 +126,13 @@ func testCatchUp(t *testing.T, e *env) {
 	e.sms[lagging].Flush()
 	e.kill(lagging)
 	e.propose(leader, "b", 100)
+
 	for range 2 {
 		if _, err := e.journals[leader].Snapshot(e.ctx()); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	e.propose(leader, "c", 30)
 	e.open(lagging)
 	e.wantAll(lagging, entrySet{"a", 10}, entrySet{"b", 100}, entrySet{"c", 30})
@@ -156,25 +165,30 @@ func testMembership(t *testing.T, e *env) {
 	leader := e.leader()
 	e.propose(leader, "a", 10)
 	spare := e.d.Members
+
 	// Start the member first, because Add may wait for it to catch up.
 	e.open(spare)
 	if err := e.journals[leader].Add(e.ctx(), e.cluster.Member(spare)); err != nil {
 		t.Fatal(err)
 	}
+
 	e.wantAll(spare, entrySet{"a", 10})
 	e.wantMembers(leader, e.d.Members+1)
 	removed := e.follower(leader)
 	if err := e.journals[leader].Remove(e.ctx(), e.cluster.Member(removed).ID); err != nil {
 		t.Fatal(err)
 	}
+
 	e.wantMembers(leader, e.d.Members)
 	e.propose(leader, "b", 10)
 	e.wantAll(spare, entrySet{"a", 10}, entrySet{"b", 10})
 	e.close(removed)
+
 	// When the leader removes itself, another member takes over.
 	if err := e.journals[leader].Remove(e.ctx(), e.cluster.Member(leader).ID); err != nil {
 		t.Fatal(err)
 	}
+
 	e.close(leader)
 	next := e.leader()
 	e.wantMembers(next, e.d.Members-1)
@@ -202,6 +216,7 @@ func testTransfer(t *testing.T, e *env) {
 	if term, err := e.journals[leader].Leadership(e.ctx()); err != nil || term == 0 {
 		t.Fatalf("leadership before: %d, %v", term, err)
 	}
+
 	var acknowledged []string
 	done := e.start(func() {
 		for i := 0; ; i++ {
@@ -213,6 +228,7 @@ func testTransfer(t *testing.T, e *env) {
 			acknowledged = append(acknowledged, data)
 		}
 	})
+
 	if err := e.journals[leader].Transfer(e.ctx(), e.cluster.Member(target).ID); err != nil {
 		t.Fatal(err)
 	}
@@ -228,6 +244,7 @@ func testTransfer(t *testing.T, e *env) {
 	if err := e.journals[target].Barrier(e.ctx()); err != nil {
 		t.Fatal(err)
 	}
+
 	wantInOrder(t, payloads(e.sms[target].Entries()), acknowledged)
 	if err := e.journals[target].Transfer(e.ctx(), "unknown"); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("transfer to an unknown member: %v", err)
@@ -255,6 +272,7 @@ func testLostQuorum(t *testing.T, e *env) {
 	if term, err := j.Leadership(e.ctx()); err != nil || term == 0 {
 		t.Fatalf("leadership: %d, %v", term, err)
 	}
+
 	var dead []int
 	for i := range e.d.Members {
 		if i != leader {
@@ -262,6 +280,7 @@ func testLostQuorum(t *testing.T, e *env) {
 			e.kill(i)
 		}
 	}
+
 	if _, err := j.Propose(e.ctx(), []byte("lost?")).Wait(e.ctx()); !dfs.IsKind(err, dfs.NotLeader) {
 		t.Fatalf("acknowledged without a quorum: %v", err)
 	}
@@ -271,9 +290,11 @@ func testLostQuorum(t *testing.T, e *env) {
 	if err := j.VerifyLeader(e.ctx()); !dfs.IsKind(err, dfs.NotLeader) {
 		t.Fatalf("verified without a quorum: %v", err)
 	}
+
 	for _, i := range dead {
 		e.open(i)
 	}
+
 	next := e.leader()
 	if got := payloads(e.sms[next].Entries()); len(got) < 5 || got[4] != "a4" {
 		t.Fatalf("after the quorum is back: %q", got)

@@ -53,11 +53,14 @@ func (r *Recorder) Apply(entries []journal.Entry) []error {
 	// Wait without the lock, so that tests can inspect the state meanwhile.
 	gate := r.gate
 	r.mu.Unlock()
+
 	if gate != nil {
 		_ = gate.Wait(background)
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	results := make([]error, len(entries))
 	for i, e := range entries {
 		results[i] = r.apply(e)
@@ -71,11 +74,13 @@ func (r *Recorder) apply(e journal.Entry) error {
 		r.violations = append(r.violations, fmt.Sprintf("entry %d came after %d", e.Index, r.state.Applied))
 		return nil
 	}
+
 	r.state.Applied = e.Index
 	r.fromLog = append(r.fromLog, e.Index)
 	if strings.HasPrefix(string(e.Data), RefusePrefix) {
 		return dfs.Errorf(dfs.Conflict, "apply", "", "%s", e.Data)
 	}
+
 	r.state.Entries = append(r.state.Entries, journal.Entry{Index: e.Index, Data: append([]byte{}, e.Data...)})
 	return nil
 }
@@ -123,11 +128,13 @@ func (r *Recorder) Checkpoint(dir string) (uint64, error) {
 	r.flush()
 	state := r.flushed
 	r.mu.Unlock()
+
 	fs := disk.Of(r.host)
 	data, err := json.Marshal(state)
 	if err != nil {
 		return 0, err
 	}
+
 	if err := fs.MkdirAll(fs.PathJoin(dir, "sub"), 0o755); err != nil {
 		return 0, err
 	}
@@ -148,19 +155,24 @@ func (r *Recorder) Restore(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	var state recorderState
 	if err := json.Unmarshal(data, &state); err != nil {
 		return err
 	}
+
 	applied, err := readFile(fs, fs.PathJoin(dir, "applied"))
 	if err != nil {
 		return err
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if string(applied) != fmt.Sprint(state.Applied) {
 		r.violations = append(r.violations, "a checkpoint's files do not belong together")
 	}
+
 	r.state = state
 	r.restores++
 	r.flush()
@@ -216,6 +228,7 @@ func writeFile(fs vfs.FS, name string, data []byte) error {
 	if err != nil {
 		return err
 	}
+
 	if _, err := f.Write(data); err != nil {
 		return err
 	}

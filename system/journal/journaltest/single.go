@@ -20,6 +20,7 @@ func testOrder(t *testing.T, e *env) {
 	for i := range 200 {
 		all = append(all, e.journals[leader].Propose(e.ctx(), fmt.Append(nil, i)))
 	}
+
 	var last uint64
 	entries := map[uint64]string{}
 	for i, p := range all {
@@ -33,10 +34,12 @@ func testOrder(t *testing.T, e *env) {
 		last = index
 		entries[index] = fmt.Sprint(i)
 	}
+
 	got := e.sms[leader].Entries()
 	if len(got) != len(all) {
 		t.Fatalf("%d entries were applied, want %d", len(got), len(all))
 	}
+
 	for _, x := range got {
 		if entries[x.Index] != string(x.Data) {
 			t.Fatalf("index %d holds %q, but Wait returned it for %q", x.Index, x.Data, entries[x.Index])
@@ -73,6 +76,7 @@ func testBackPressure(t *testing.T, e *env) {
 	j := e.journals[leader]
 	release := e.sms[leader].Hold()
 	defer release()
+
 	var taken []journal.Pending
 	var gaveUp journal.Pending
 	for gaveUp == nil {
@@ -84,25 +88,31 @@ func testBackPressure(t *testing.T, e *env) {
 		} else {
 			taken = append(taken, p)
 		}
+
 		cancel()
 		if len(taken) > 10 {
 			t.Fatal("Propose never blocks")
 		}
 	}
+
 	if _, err := gaveUp.Wait(e.ctx()); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("timed-out Propose: %v", err)
 	}
+
 	waiting, cancel := e.withTimeout(time.Millisecond)
 	defer cancel()
+
 	if _, err := taken[0].Wait(waiting); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("timed-out Wait: %v", err)
 	}
+
 	release()
 	for i, p := range taken {
 		if _, err := p.Wait(e.ctx()); err != nil {
 			t.Fatalf("proposal %d: %v", i, err)
 		}
 	}
+
 	e.propose(leader, "after", 1)
 	e.wantAll(leader, entrySet{"p", len(taken)}, entrySet{"after", 1})
 }
@@ -140,6 +150,7 @@ func testCommitIndex(t *testing.T, e *env) {
 		}
 		e.until("the commit index is applied", func() bool { return e.sms[leader].AppliedIndex() >= index })
 	}
+
 	reached(0)
 	for range 5 {
 		index, err := e.journals[leader].Propose(e.ctx(), []byte("x")).Wait(e.ctx())
@@ -152,12 +163,14 @@ func testCommitIndex(t *testing.T, e *env) {
 		}
 		reached(index)
 	}
+
 	if e.d.Durable {
 		e.kill(leader)
 		e.open(leader)
 		leader = e.leader()
 		reached(0)
 	}
+
 	if st := e.journals[leader].Status(); st.AppliedIndex != e.sms[leader].AppliedIndex() ||
 		st.LeaderID == "" || st.Term == 0 {
 		t.Errorf("status %+v", st)
@@ -173,14 +186,18 @@ func testLeadership(t *testing.T, e *env) {
 	if err != nil || term == 0 {
 		t.Fatalf("leadership: term %d, %v", term, err)
 	}
+
 	if j.Leader() != e.cluster.Member(leader).ID {
 		t.Fatalf("leader is %q", j.Leader())
 	}
+
 	ctx, cancel := e.withTimeout(5 * time.Millisecond)
 	defer cancel()
+
 	if term, err := j.Leadership(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("leadership reported twice: term %d, %v", term, err)
 	}
+
 	members, err := j.Members(e.ctx())
 	if err != nil || len(members) != e.d.Members {
 		t.Fatalf("members: %v, %v", members, err)
@@ -202,6 +219,7 @@ func testClosed(t *testing.T, e *env) {
 	if err := j.VerifyLeader(e.ctx()); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("verify leader: %v", err)
 	}
+
 	// Unreported leadership changes are delivered before the error.
 	for {
 		term, err := j.Leadership(e.ctx())
@@ -212,6 +230,7 @@ func testClosed(t *testing.T, e *env) {
 			t.Fatalf("leadership: term %d, %v", term, err)
 		}
 	}
+
 	if err := j.Close(); err != nil {
 		t.Errorf("a second close: %v", err)
 	}

@@ -63,6 +63,7 @@ func Run(t *testing.T, d Driver) {
 					defer e.end()
 					test(t, e)
 				}
+
 				if d.Drive == nil {
 					body()
 					return
@@ -71,6 +72,7 @@ func Run(t *testing.T, d Driver) {
 			})
 		}
 	}
+
 	run("order and results", true, testOrder)
 	run("EntryLimit", true, testEntryLimit)
 	run("refusal", true, testRefusal)
@@ -112,6 +114,7 @@ func newEnv(t *testing.T, d Driver, c Cluster) *env {
 	for i := range e.sms {
 		e.sms[i] = e.recorder(i)
 	}
+
 	for i := range d.Members {
 		e.open(i)
 	}
@@ -261,6 +264,7 @@ func (e *env) wantAll(i int, sets ...entrySet) {
 			want = append(want, fmt.Sprintf("%s%d", s.prefix, k))
 		}
 	}
+
 	e.until(fmt.Sprintf("member %d has %d entries", i, len(want)), func() bool {
 		return len(e.sms[i].Entries()) >= len(want)
 	})

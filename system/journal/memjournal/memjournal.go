@@ -97,6 +97,7 @@ func (j *Journal) enqueue(ctx context.Context, p *pending, data []byte) error {
 	// Hold the j.order mutex until p is queued, so that a caller that gives up leaves no gap in the
 	// indexes.
 	defer j.order.Unlock()
+
 	p.entry = journal.Entry{Index: j.CommitIndex() + 1, Data: data}
 	switch err := j.queue.Send(ctx, p); err {
 	case nil:
@@ -105,6 +106,7 @@ func (j *Journal) enqueue(ctx context.Context, p *pending, data []byte) error {
 	default:
 		return err
 	}
+
 	j.mu.Lock()
 	j.last = p.entry.Index
 	j.mu.Unlock()
@@ -119,6 +121,7 @@ func (j *Journal) apply() {
 		if err != nil {
 			return
 		}
+
 		batch := []*pending{p}
 		for len(batch) < inFlight {
 			more, ok := j.queue.TryRecv()
@@ -140,10 +143,12 @@ func (j *Journal) applyBatch(batch []*pending) {
 			entries = append(entries, p.entry)
 		}
 	}
+
 	var results []error
 	if len(entries) > 0 {
 		results = j.sm.Apply(entries)
 	}
+
 	for _, p := range batch {
 		if p.barrier {
 			p.resolve(nil)
@@ -159,6 +164,7 @@ func (j *Journal) Barrier(ctx context.Context) error {
 	if j.closed.IsSet() {
 		return errClosed("barrier")
 	}
+
 	marker := &pending{done: j.host.NewEvent(), barrier: true}
 	if err := j.queue.Send(ctx, marker); err != nil {
 		if err == host.ErrQueueClosed {
@@ -166,6 +172,7 @@ func (j *Journal) Barrier(ctx context.Context) error {
 		}
 		return err
 	}
+
 	_, err := marker.Wait(ctx)
 	return err
 }
@@ -191,6 +198,7 @@ func (j *Journal) Leadership(ctx context.Context) (uint64, error) {
 	reported := j.reported
 	j.reported = true
 	j.mu.Unlock()
+
 	if !reported && !j.closed.IsSet() {
 		return 1, nil
 	}

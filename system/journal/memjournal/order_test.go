@@ -32,10 +32,13 @@ func TestTimedOutProposalsLeaveNoGap(t *testing.T) {
 			_ = group.Go(ctx, "propose", func() error {
 				limited, cancel := v.WithTimeout(ctx, time.Duration(1+i%7)*time.Second)
 				defer cancel()
+
 				p := j.Propose(limited, fmt.Append(nil, i))
 				_, err := p.Wait(ctx)
+
 				mu.Lock()
 				defer mu.Unlock()
+
 				switch {
 				case err == nil:
 					took++
@@ -47,6 +50,7 @@ func TestTimedOutProposalsLeaveNoGap(t *testing.T) {
 				return nil
 			})
 		}
+
 		_ = v.Sleep(ctx, 3500*time.Millisecond)
 		release()
 		_ = group.Wait(ctx)
@@ -81,6 +85,7 @@ func TestCanceledWaitKeepsProposal(t *testing.T) {
 	if err := j.Barrier(ended); !errors.Is(err, context.Canceled) {
 		t.Errorf("barrier: %v", err)
 	}
+
 	release()
 	if index, err := p.Wait(t.Context()); index != 1 || err != nil {
 		t.Errorf("later: %d, %v", index, err)
@@ -97,6 +102,7 @@ func TestSingleMember(t *testing.T) {
 	sm := journaltest.NewRecorder(host.NewReal())
 	j := memjournal.Open(host.NewReal(), sm)
 	defer func() { _ = j.Close() }()
+
 	ctx := t.Context()
 	for name, err := range map[string]error{
 		"add": j.Add(ctx, journal.Member{ID: "x"}), "remove": j.Remove(ctx, "x"), "transfer": j.Transfer(ctx, ""),
@@ -105,6 +111,7 @@ func TestSingleMember(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	for i := range 5 {
 		if _, err := j.Propose(ctx, fmt.Append(nil, i)).Wait(ctx); err != nil {
 			t.Fatal(err)
@@ -113,6 +120,7 @@ func TestSingleMember(t *testing.T) {
 			sm.Flush()
 		}
 	}
+
 	if index, err := j.Snapshot(ctx); index != 3 || err != nil {
 		t.Errorf("Snapshot returned %d, %v; want the flushed index, 3", index, err)
 	}
@@ -120,8 +128,10 @@ func TestSingleMember(t *testing.T) {
 		st.LeaderID != memjournal.MemberID || st.Fault != nil {
 		t.Errorf("status %+v", st)
 	}
+
 	next := memjournal.Open(host.NewReal(), sm.Crash())
 	defer func() { _ = next.Close() }()
+
 	if index, err := next.Propose(ctx, []byte("x")).Wait(ctx); index != 4 || err != nil {
 		t.Errorf("first entry after a crash: %d, %v; want 4", index, err)
 	}
@@ -144,21 +154,25 @@ func TestConcurrentClose(t *testing.T) {
 						!dfs.IsKind(barrier, dfs.Unavailable) {
 						t.Errorf("barrier: %v", barrier)
 					}
+
 					if err != nil {
 						if !dfs.IsKind(err, dfs.Unavailable) {
 							t.Errorf("propose: %v", err)
 						}
 						return
 					}
+
 					mu.Lock()
 					highest = max(highest, index)
 					mu.Unlock()
 				}
 			})
 		}
+
 		if err := j.Close(); err != nil {
 			t.Error(err)
 		}
+
 		applied := sm.AppliedIndex()
 		wg.Wait()
 		if highest > applied {

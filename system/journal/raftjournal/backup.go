@@ -33,10 +33,12 @@ func (j *Journal) Backup(context.Context) (*journal.Backup, error) {
 		readers: 1, dropped: true,
 	}
 	store.mu.Unlock()
+
 	index, size, err := j.checkpointInto(snap.dir)
 	if err != nil {
 		return nil, errors.Join(diskError(err, "back up", snap.dir), j.fs.RemoveAll(snap.dir))
 	}
+
 	snap.manifest.StateIndex = index
 	return &journal.Backup{ReadCloser: &snapshotReader{store: store, snapshot: snap}, Index: index, Size: size}, nil
 }
@@ -47,16 +49,19 @@ func (j *Journal) checkpointInto(dir string) (index uint64, size int64, err erro
 	if err := j.fs.MkdirAll(dir, 0o755); err != nil {
 		return 0, 0, err
 	}
+
 	state := j.fs.PathJoin(dir, stateDirName)
 	j.fsm.restoreMu.Lock()
 	index, err = j.sm.Checkpoint(state)
 	j.fsm.restoreMu.Unlock()
+
 	if err == nil && index == 0 {
 		err = dfs.Errorf(dfs.Unavailable, "back up", j.config.Dir, "this member has no state yet: retry in a moment")
 	}
 	if err != nil {
 		return 0, 0, err
 	}
+
 	size, err = streamSize(j.fs, state, index)
 	return index, size, err
 }
@@ -75,16 +80,19 @@ func Restore(config Config, backup io.Reader) (uint64, error) {
 	if err := config.setDefaults(); err != nil {
 		return 0, err
 	}
+
 	const op = "restore journal"
 	dir, fs := config.Dir, fileSystem{disk.Of(config.Host)}
 	if !canRestoreInto(fs, dir) {
 		return 0, dfs.Errorf(dfs.AlreadyExists, op, dir,
 			"the directory is not empty: move it away, or restore into a new one")
 	}
+
 	index, stream, err := peekIndex(backup)
 	if err != nil {
 		return 0, dfs.Errorf(dfs.Corrupted, op, dir, "not a Forebay backup: %v", err)
 	}
+
 	if err := config.unpack(fs, index, stream); err != nil {
 		// Removing dir is safe, because it was empty before the restore.
 		err = errors.Join(err, fs.RemoveAll(dir))
@@ -139,15 +147,18 @@ func (c *Config) unpack(fs fileSystem, index uint64, stream io.Reader) error {
 	if err := c.createLog(fs, index); err != nil {
 		return err
 	}
+
 	store, err := openSnapshots(c.Host, fs, fs.PathJoin(c.Dir, snapshotsDirName))
 	if err != nil {
 		return err
 	}
+
 	// Term 1 precedes every election, so the log can continue after the snapshot.
 	sink, err := store.Create(raft.SnapshotVersionMax, index, 1, c.initialConfiguration(), index, nil)
 	if err != nil {
 		return err
 	}
+
 	if _, err = io.Copy(sink, stream); err != nil {
 		return errors.Join(err, sink.Cancel())
 	}
@@ -173,10 +184,12 @@ func peekIndex(r io.Reader) (uint64, io.Reader, error) {
 	if _, err := io.ReadFull(r, start); err != nil {
 		return 0, nil, err
 	}
+
 	data, err := readEntry(tar.NewReader(bytes.NewReader(start)), streamHeadName, tarBlockBytes)
 	if err != nil {
 		return 0, nil, err
 	}
+
 	var head streamHead
 	if err := json.Unmarshal(data, &head); err != nil {
 		return 0, nil, err

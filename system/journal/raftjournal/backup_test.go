@@ -23,18 +23,23 @@ func takeBackup(t *testing.T, entries int) (backup []byte, index uint64) {
 		t.Fatal(err)
 	}
 	defer c.Kill(0)
+
 	waitLeader(t, c)
 	for i := range entries {
-		if index, err = j.Propose(t.Context(), fmt.Appendf(nil, "entry %d", i)).Wait(t.Context()); err != nil {
+		index, err = j.Propose(t.Context(), fmt.Appendf(nil, "entry %d", i)).Wait(t.Context())
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	b, err := c.running[0].Backup(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer b.Close()
-	if backup, err = io.ReadAll(b); err != nil || int64(len(backup)) != b.Size || b.Index != index {
+
+	backup, err = io.ReadAll(b)
+	if err != nil || int64(len(backup)) != b.Size || b.Index != index {
 		t.Fatalf("%d bytes of %d, index %d of %d, %v", len(backup), b.Size, b.Index, index, err)
 	}
 	return backup, index
@@ -55,6 +60,7 @@ func TestRestoreBootstrapsCluster(t *testing.T) {
 			t.Errorf("restored a second time: %v", err)
 		}
 	}
+
 	for i := range 3 {
 		machines = append(machines, journaltest.NewRecorder(host.NewReal()))
 		if _, err := c.Open(i, machines[i]); err != nil {
@@ -62,15 +68,18 @@ func TestRestoreBootstrapsCluster(t *testing.T) {
 		}
 		defer c.Kill(i)
 	}
+
 	leader := waitLeader(t, c)
 	next, err := c.running[leader].Propose(t.Context(), []byte("new")).Wait(t.Context())
 	if err != nil || next <= index {
 		t.Fatalf("the next entry has index %d, want more than %d; %v", next, index, err)
 	}
+
 	entries := machines[leader].Entries()
 	if len(entries) != 21 || string(entries[0].Data) != "entry 0" || string(entries[20].Data) != "new" {
 		t.Errorf("%d entries, want 21 from \"entry 0\" to \"new\"", len(entries))
 	}
+
 	for i, m := range machines {
 		if v := m.Violations(); len(v) > 0 {
 			t.Errorf("member %d: %v", i, v)
@@ -91,15 +100,18 @@ func TestRestoreDamaged(t *testing.T) {
 			t.Errorf("%s: snapshots are left (%v)", what, err)
 		}
 	}
+
 	for _, size := range []int{
 		0, 1, tarBlockBytes, 2*tarBlockBytes - 1, 2 * tarBlockBytes, len(backup) / 2, len(backup) - 3*tarBlockBytes,
 	} {
 		check(fmt.Sprintf("cut to %d bytes", size), backup[:size])
 	}
+
 	at := bytes.Index(backup, []byte("Entries")) // a byte within the state machine's data
 	if at < 0 {
 		t.Fatal("the backup does not have its entries")
 	}
+
 	changed := bytes.Clone(backup)
 	changed[at]++
 	check("one byte changed", changed)

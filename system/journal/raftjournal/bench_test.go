@@ -63,6 +63,7 @@ func BenchmarkPropose(b *testing.B) {
 			c, leader := startMembers(b, members, func(c *Config) { c.SegmentBytes = 64 << 20 })
 			j := c.running[leader]
 			b.ResetTimer()
+
 			var inFlight []journal.Pending
 			for range b.N {
 				data := make([]byte, operations*operationBytes)
@@ -74,6 +75,7 @@ func BenchmarkPropose(b *testing.B) {
 					inFlight = inFlight[1:]
 				}
 			}
+
 			for _, p := range inFlight {
 				if _, err := p.Wait(b.Context()); err != nil {
 					b.Fatal(err)
@@ -130,6 +132,7 @@ func BenchmarkFailover(b *testing.B) {
 		}
 		<-time.After(300 * time.Millisecond) // Let the restarted member catch up.
 	}
+
 	slices.Sort(gaps)
 	b.ReportMetric(float64(gaps[len(gaps)/2].Milliseconds()), "p50-ms")
 	b.ReportMetric(float64(gaps[len(gaps)*99/100].Milliseconds()), "p99-ms")

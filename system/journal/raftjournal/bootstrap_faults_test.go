@@ -41,6 +41,7 @@ func TestCrashInFirstStart(t *testing.T) {
 		disk         *vfs.MemFS
 		acknowledged int
 	}
+
 	var crashes []crash
 	acknowledged := 0
 	watch := &lockedWriteHook{}
@@ -50,9 +51,11 @@ func TestCrashInFirstStart(t *testing.T) {
 			disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng}), acknowledged})
 		return nil
 	}
+
 	c := singleMemberConfig(errorfs.Wrap(disk, watch))
 	j := mustOpen(t, c, journaltest.NewRecorder(c.Host))
 	awaitLeadership(t, j)
+
 	for i := range 3 {
 		if err := propose(t, j, fmt.Sprint("e", i)); err != nil {
 			t.Fatal(err)
@@ -61,12 +64,14 @@ func TestCrashInFirstStart(t *testing.T) {
 		acknowledged++
 		watch.mu.Unlock()
 	}
+
 	if err := j.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if len(crashes) < 30 {
 		t.Errorf("only %d crash points were tested", len(crashes))
 	}
+
 	for i, crash := range crashes {
 		after := singleMemberConfig(crash.disk)
 		sm := journaltest.NewRecorder(after.Host)
@@ -75,6 +80,7 @@ func TestCrashInFirstStart(t *testing.T) {
 			t.Errorf("%s: %v", crash.when, err)
 			continue
 		}
+
 		if i%3 == 0 { // Verify the entries for only every third crash, because each election takes 100 ms.
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			if term, err := k.Leadership(ctx); err != nil || term == 0 || k.Barrier(ctx) != nil {
@@ -83,6 +89,7 @@ func TestCrashInFirstStart(t *testing.T) {
 			cancel()
 			wantEntries(t, sm, "e", crash.acknowledged)
 		}
+
 		if err := k.Close(); err != nil {
 			t.Errorf("%s: %v", crash.when, err)
 		}
@@ -94,30 +101,37 @@ func TestCrashInFirstStart(t *testing.T) {
 func TestFirstStartOnFullDisk(t *testing.T) {
 	for step, failed := 0, true; failed; step++ {
 		failed = false
-		disk, what := vfs.NewMem(), ""
+		disk := vfs.NewMem()
+		what := ""
 		full := &lockedWriteHook{}
 		opened := false
 		full.at = func(n int, op errorfs.Op) error {
 			if opened || n != step {
 				return nil
 			}
-			failed, what = true, fmt.Sprintf("step %d (%v %s)", n, op.Kind, op.Path)
+			failed = true
+			what = fmt.Sprintf("step %d (%v %s)", n, op.Kind, op.Path)
 			return syscall.ENOSPC
 		}
+
 		c := singleMemberConfig(errorfs.Wrap(disk, full))
 		j, err := Open(c, journaltest.NewRecorder(c.Host))
+
 		full.mu.Lock()
 		opened = true
 		full.mu.Unlock()
+
 		if err == nil {
 			_ = j.stop(nil)
 		}
+
 		again := singleMemberConfig(disk)
 		k, err := Open(again, journaltest.NewRecorder(again.Host))
 		if err != nil {
 			t.Errorf("%s, and started again: %v", what, err)
 			continue
 		}
+
 		if step%5 == 0 {
 			awaitLeadership(t, k)
 		}
@@ -139,27 +153,32 @@ func TestAllMembersCrashInFirstStart(t *testing.T) {
 		if err := config.setDefaults(); err != nil {
 			t.Fatal(err)
 		}
+
 		fs := fileSystem{disk.Of(config.Host)}
 		dir := fs.PathJoin(config.Dir, logDirName)
 		if err := fs.MkdirAll(config.Dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
+
 		log, err := openLog(config.Host, fs, dir, config.SegmentBytes, raftLogger(config.Logger))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		stable := &stableStore{host: config.Host, ctx: t.Context(), meta: log.meta, logger: raftLogger(config.Logger)}
 		if err := errors.Join(log.markLearner(3, 1), stable.SetUint64([]byte("CurrentTerm"), 1),
 			log.close()); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for i := range 3 {
 		if _, err := c.Open(i, journaltest.NewRecorder(host.NewReal())); err != nil {
 			t.Fatal(err)
 		}
 		defer c.Kill(i)
 	}
+
 	leader := waitLeader(t, c)
 	if _, err := c.running[leader].Propose(testContext(t), []byte("x")).Wait(testContext(t)); err != nil {
 		t.Error(err)

@@ -43,11 +43,15 @@ func (p *catchUpLimiter) wait(id raft.ServerID, batch *raft.AppendEntriesRequest
 	if last, known := p.committed.Swap(id, batch.LeaderCommitIndex); !known || last == batch.LeaderCommitIndex {
 		return
 	}
+
 	const stepBytes = catchUpBytesPerSecond / int64(time.Second/catchUpStep)
-	owed, before := int64(0), p.appended.Load()
+	owed := int64(0)
+	before := p.appended.Load()
+
 	for _, e := range batch.Entries {
 		owed += int64(len(e.Data))
 	}
+
 	for step := int64(1); step <= catchUpSteps && step*stepBytes+2*(p.appended.Load()-before) <= owed; step++ {
 		if p.host.Sleep(p.ctx, catchUpStep) != nil {
 			return

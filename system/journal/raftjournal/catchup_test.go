@@ -68,6 +68,7 @@ func TestTrailingLogsStable(t *testing.T) {
 	c.TrailingLogs, c.TrailingBytes = 1<<20, 4<<10
 	j := mustOpen(t, c, journaltest.NewRecorder(c.Host))
 	awaitLeadership(t, j)
+
 	var kept []uint64
 	for round := range 10 {
 		for i := range 20 {
@@ -80,6 +81,7 @@ func TestTrailingLogsStable(t *testing.T) {
 		}
 		kept = append(kept, j.raft.ReloadableConfig().TrailingLogs)
 	}
+
 	if kept[9] < kept[0]/2 {
 		t.Errorf("trailing entries after each snapshot: %v", kept)
 	}

@@ -99,6 +99,7 @@ func (c *Config) setDefaults() error {
 	if c.Host == nil || c.ID == "" || c.Dir == "" {
 		return dfs.Errorf(dfs.InvalidArgument, "open journal", c.Dir, "Host, ID and Dir are required")
 	}
+
 	setDefault(&c.BindAddr, "127.0.0.1:0")
 	setDefault(&c.Timing.Heartbeat, 250*time.Millisecond)
 	setDefault(&c.Timing.Election, max(250*time.Millisecond, c.Timing.Heartbeat))
@@ -110,6 +111,7 @@ func (c *Config) setDefaults() error {
 	setDefault(&c.TrailingBytes, 64<<20)
 	setDefault(&c.SegmentBytes, 64<<20)
 	setDefault(&c.Logger, slog.Default())
+
 	if len(c.Peers) > 0 {
 		for _, p := range c.Peers {
 			if p.ID == c.ID {

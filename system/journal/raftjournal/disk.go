@@ -86,21 +86,25 @@ func (f fileSystem) walk(dir, prefix string, each func(rel string, size int64) e
 	if err != nil {
 		return err
 	}
+
 	slices.Sort(names)
 	for _, name := range names {
 		rel := name
 		if prefix != "" {
 			rel = prefix + "/" + name
 		}
+
 		info, err := f.Stat(f.PathJoin(dir, rel))
 		if err != nil {
 			return err
 		}
+
 		if info.IsDir() {
 			err = f.walk(dir, rel, each)
 		} else {
 			err = each(rel, info.Size())
 		}
+
 		if err != nil {
 			return err
 		}
@@ -142,15 +146,18 @@ func (s segmentFS) Create(dir, name string, size uint64) (types.WritableFile, er
 	if s.fs.exists(path) {
 		return nil, oserror.ErrExist
 	}
+
 	f, err := s.fs.OpenReadWrite(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return nil, err
 	}
+
 	// Preallocation does not rule out ENOSPC later: the segment's last batch and its index (4 bytes
 	// per entry) can extend past size. repairTail handles that case.
 	if err := preallocate(f, int64(size)); err != nil {
 		return nil, errors.Join(err, f.Close(), s.fs.Remove(path))
 	}
+
 	made, err := newSegmentFile(f, s.fs, dir)
 	if err != nil { // Remove the file so that the name can be reused.
 		return nil, errors.Join(err, s.fs.Remove(path))

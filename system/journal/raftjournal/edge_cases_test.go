@@ -50,22 +50,27 @@ func TestSlotReleasedOnce(t *testing.T) {
 		if err := j.slots.Acquire(t.Context(), 1); err != nil {
 			t.Fatal(err)
 		}
+
 		steps(j, p)
 		if index, err := p.Wait(t.Context()); err != first || index == 8 || len(j.waiting) != 0 {
 			t.Errorf("%s: %d, %v; %d still wait", name, index, err, len(j.waiting))
 		}
+
 		all, cancel := context.WithCancel(t.Context())
 		cancel() // A canceled context makes Acquire non-blocking.
+
 		if err := j.slots.Acquire(all, MaxInFlight); err != nil {
 			t.Errorf("%s: the slot was not released: %v", name, err)
 		} else if j.slots.Acquire(all, 1) == nil {
 			t.Errorf("%s: the slot was released twice", name)
 		}
 	}
+
 	j := &Journal{host: h, waiting: map[*pending]struct{}{}, closing: true}
 	if _, err := j.newPending().Wait(t.Context()); !dfs.IsKind(err, dfs.Unavailable) || len(j.waiting) != 0 {
 		t.Errorf("after Close: %v", err)
 	}
+
 	j.failure = first
 	if _, err := j.newPending().Wait(t.Context()); err != first {
 		t.Errorf("after a failure: %v", err)
@@ -81,6 +86,7 @@ func TestReceiver(t *testing.T) {
 	if err := writeStream(&stream, source, "/from", 42); err != nil {
 		t.Fatal(err)
 	}
+
 	var broken atomic.Bool
 	receive := func(data []byte) (*receiver, fileSystem, error) {
 		fs := fileSystem{errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -93,6 +99,7 @@ func TestReceiver(t *testing.T) {
 		_, err := r.Write(bytes.Clone(data))
 		return r, fs, err
 	}
+
 	r, fs, err := receive(stream.Bytes())
 	if index, end := r.finish(); err != nil || end != nil || index != 42 {
 		t.Errorf("complete stream: index %d, %v, %v", index, err, end)
@@ -111,7 +118,8 @@ func TestReceiver(t *testing.T) {
 	}
 
 	broken.Store(true)
-	if r, _, err = receive(stream.Bytes()); !errors.Is(err, syscall.ENOSPC) || r.abort() {
+	r, _, err = receive(stream.Bytes())
+	if !errors.Is(err, syscall.ENOSPC) || r.abort() {
 		t.Errorf("on a full disk: Write returned %v; want ENOSPC and no files kept", err)
 	}
 }
@@ -130,10 +138,12 @@ func TestNewestSnapshotWins(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			makeTree(t, one.fs, sink.(*snapshotSink).stateDir(), map[string][]byte{"state": []byte("x")})
 			if err := sink.Close(); err != nil {
 				t.Fatal(err)
 			}
+
 			if err := one.fs.walk("/", "", func(rel string, _ int64) error {
 				// Copy all snapshots to one disk.
 				data, err := one.fs.readFile("/" + rel)
@@ -143,6 +153,7 @@ func TestNewestSnapshotWins(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		makeTree(t, all, "/journal/snapshots", map[string][]byte{"99999999999999999999-9.tmp/state/x": nil})
 		want := slices.MaxFunc(order, func(a, b at) int {
 			return int(a.index)*100 + int(a.term) - int(b.index)*100 - int(b.term)
@@ -165,14 +176,16 @@ func TestMetaFileIsFull(t *testing.T) {
 	if err := m.SetStable([]byte("term"), []byte("7")); err != nil {
 		t.Fatal(err)
 	}
+
 	// Only the first size fits, even with the encoding overhead.
 	for _, size := range []int{metaSlotBytes / 2, 2 * metaSlotBytes} {
 		err := m.SetStable([]byte("large"), make([]byte, size))
 		if fits := size < metaSlotBytes; (err == nil) != fits ||
-			!fits && (!dfs.IsKind(err, dfs.ResourceExhausted) || !strings.Contains(err.Error(), "trimmed")) {
+			(!fits && (!dfs.IsKind(err, dfs.ResourceExhausted) || !strings.Contains(err.Error(), "trimmed"))) {
 			t.Errorf("%d bytes: %v", size, err)
 		}
 	}
+
 	for what, one := range map[string]*metaFile{"in memory": m, "after a restart": newMeta(t, fs)} {
 		if keys := slices.Sorted(maps.Keys(one.state.Stable)); !slices.Equal(keys, []string{"large", "term"}) ||
 			len(one.state.Stable["large"]) != metaSlotBytes/2 {
@@ -192,17 +205,21 @@ func TestSegmentFS(t *testing.T) {
 		}
 		return nil
 	}))}}
+
 	if err := memory.MkdirAll("/log", 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	w, err := seg.Create("/log", "1.wal", 4096)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	broken.Store(true)
 	if err := w.Sync(); !errors.Is(err, syscall.EIO) {
 		t.Errorf("Sync with a failing directory sync: %v", err)
 	}
+
 	broken.Store(false)
 	if err := w.Sync(); !errors.Is(err, syscall.EIO) {
 		t.Errorf("second Sync after a failed directory sync: %v", err)

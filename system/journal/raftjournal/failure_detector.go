@@ -88,6 +88,7 @@ func (v *failureDetector) forward(received <-chan raft.RPC) {
 				rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: v.header(), Term: request.Term, Granted: true}, nil)
 				continue
 			}
+
 			if request, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && v.followsStaleTail(request) {
 				v.appendAfterSnapshot(rpc, request)
 				continue
@@ -122,8 +123,10 @@ func (v *failureDetector) run() {
 	every := v.config.Timing.Heartbeat / 5
 	ticks := time.NewTicker(every)
 	defer ticks.Stop()
+
 	for {
-		begun, ended := time.Now(), false
+		begun := time.Now()
+		ended := false
 		select {
 		case <-v.connEnded:
 			ended = true
@@ -131,12 +134,14 @@ func (v *failureDetector) run() {
 		case <-v.ctx.Done():
 			return
 		}
+
 		if time.Since(begun) > 2*every {
 			// This process was stalled, so messages from a live leader may still be unread.
 			v.mu.Lock()
 			v.resumedAt = time.Now()
 			v.mu.Unlock()
 		}
+
 		if ended {
 			v.probe()
 		}
@@ -150,23 +155,27 @@ func (v *failureDetector) run() {
 // makes contact meanwhile. A host that is down does not refuse connections, and is left to the
 // silence timeout.
 func (v *failureDetector) probe() {
-	begin, backoff := time.Now(), flow.Backoff{Base: time.Millisecond}
+	begin := time.Now()
+	backoff := flow.Backoff{Base: time.Millisecond}
 	for attempt := 1; attempt <= probeAttempts; attempt++ {
 		address, leader := v.raft.LeaderWithID()
 		if address == "" || v.raft.State() != raft.Follower || v.lastContact().After(begin) {
 			return
 		}
+
 		term := v.raft.CurrentTerm()
 		conn, err := net.DialTimeout("tcp", string(address), probeTimeout)
 		if err == nil {
 			_ = conn.Close()
 		}
+
 		if errors.Is(err, syscall.ECONNREFUSED) {
 			v.mu.Lock()
 			v.exit = leaderExit{leader, term, begin}
 			v.mu.Unlock()
 			return
 		}
+
 		if backoff.Wait(v.ctx, v.host, attempt) != nil {
 			return
 		}
@@ -182,12 +191,14 @@ func (v *failureDetector) suspectsLeader() (leader raft.ServerID, term uint64, s
 	if leader == "" || v.raft.State() != raft.Follower {
 		return leader, term, false
 	}
+
 	v.mu.Lock()
 	exit, resumed := v.exit, v.resumedAt
 	v.mu.Unlock()
+
 	contact := v.lastContact()
 	silent := min(time.Since(contact), time.Since(resumed)) > v.silenceTimeout()
-	return leader, term, silent || exit.leader == leader && exit.term == term && !contact.After(exit.at)
+	return leader, term, silent || (exit.leader == leader && exit.term == term && !contact.After(exit.at))
 }
 
 // maybeCampaign waits for this member's turn and starts an election if a majority agrees that
@@ -197,24 +208,29 @@ func (v *failureDetector) maybeCampaign(leader raft.ServerID, term uint64) {
 	if rank < 0 || v.host.Sleep(v.ctx, time.Duration(rank)*campaignStagger) != nil {
 		return
 	}
+
 	for range preVoteAttempts {
 		if now, t, suspected := v.suspectsLeader(); !suspected || now != leader || t != term {
 			return
 		}
+
 		v.mu.Lock()
 		granted := v.lastGrant
 		v.mu.Unlock()
+
 		if rank > 0 && time.Since(granted) < v.config.Timing.Election {
 			// Another member is campaigning, and its syncs take longer than campaignStagger. Do not
 			// depose it.
 			return
 		}
+
 		if v.preVote(others, term) {
 			v.logger.Info("the leader has failed; starting an election", "leader", leader, "term", term)
 			v.campaign()
 			_ = v.host.Sleep(v.ctx, campaignStagger) // Give Raft time to become a candidate.
 			return
 		}
+
 		if v.host.Sleep(v.ctx, preVoteRetryInterval) != nil {
 			return
 		}
@@ -249,6 +265,7 @@ func (v *failureDetector) preVote(others []raft.Server, term uint64) bool {
 	if !ok {
 		return false
 	}
+
 	request := raft.RequestPreVoteRequest{RPCHeader: v.header(), Term: term + 1, LastLogIndex: index, LastLogTerm: last}
 	grants := make(chan bool, len(others))
 	for _, s := range others {
@@ -258,10 +275,12 @@ func (v *failureDetector) preVote(others []raft.Server, term uint64) bool {
 			grants <- err == nil && response.Granted
 		})
 	}
+
 	// A majority of all len(others)+2 voters needs this many grants besides our own vote.
 	need := (len(others) + 2) / 2
 	late := time.NewTimer(preVoteTimeout)
 	defer late.Stop()
+
 	for range others {
 		select {
 		case yes := <-grants:
@@ -271,6 +290,7 @@ func (v *failureDetector) preVote(others []raft.Server, term uint64) bool {
 		case <-late.C:
 			return false
 		}
+
 		if need <= 0 {
 			return true
 		}
@@ -291,7 +311,7 @@ func (v *failureDetector) grantsPreVote(request *raft.RequestPreVoteRequest) boo
 		return false
 	}
 	index, last, ok := v.lastEntry()
-	return ok && (request.LastLogTerm > last || request.LastLogTerm == last && request.LastLogIndex >= index)
+	return ok && (request.LastLogTerm > last || (request.LastLogTerm == last && request.LastLogIndex >= index))
 }
 
 // lastEntry returns the index and term of this member's last entry. ok is false while the log is

@@ -27,13 +27,16 @@ func TestFailureDetector(t *testing.T) {
 		_, id := other.raft.LeaderWithID()
 		return id == raft.ServerID(old.config.ID)
 	})
+
 	other.detector.mu.Lock()
 	other.detector.exit = leaderExit{raft.ServerID(old.config.ID), term, time.Now().Add(time.Hour)}
 	other.detector.mu.Unlock()
+
 	other.detector.maybeCampaign(raft.ServerID(old.config.ID), term)
 	if old.raft.State() != raft.Leader || other.raft.CurrentTerm() != term {
 		t.Fatalf("one member's suspicion caused an election: term %d after %d", other.raft.CurrentTerm(), term)
 	}
+
 	other.detector.mu.Lock()
 	other.detector.exit = leaderExit{}
 	other.detector.mu.Unlock()
@@ -43,6 +46,7 @@ func TestFailureDetector(t *testing.T) {
 	if err := old.stop(nil); err != nil { // Stop the leader without transferring leadership.
 		t.Fatal(err)
 	}
+
 	next := waitLeader(t, c)
 	if took := time.Since(begin); took > old.config.Timing.Heartbeat*9/10 {
 		t.Errorf("failover took %v", took)
@@ -67,6 +71,7 @@ func TestGrantsPreVote(t *testing.T) {
 	if !ok {
 		t.Fatal("cannot read the last entry")
 	}
+
 	ask := func(id string, term, index, last uint64) bool {
 		return j.detector.grantsPreVote(&raft.RequestPreVoteRequest{
 			RPCHeader: raft.RPCHeader{ID: []byte(id)}, Term: term, LastLogIndex: index, LastLogTerm: last,
@@ -75,9 +80,11 @@ func TestGrantsPreVote(t *testing.T) {
 	if ask(candidate, term+1, index+9, last) {
 		t.Error("granted although the leader is alive")
 	}
+
 	j.detector.mu.Lock()
 	j.detector.exit = leaderExit{id, term, time.Now().Add(time.Hour)}
 	j.detector.mu.Unlock()
+
 	for name, got := range map[string]bool{
 		"an old term": ask(candidate, term, index+9, last), "an older log": ask(candidate, term+1, index+9, last-1),
 		"a shorter log": ask(candidate, term+1, index-1, last), "a stranger": ask("m9", term+1, index+9, last),
@@ -86,6 +93,7 @@ func TestGrantsPreVote(t *testing.T) {
 			t.Errorf("granted to %s", name)
 		}
 	}
+
 	if !ask(candidate, term+1, index+9, last) || !ask(candidate, term+1, 1, last+1) {
 		t.Error("refused to a newer log")
 	}

@@ -92,12 +92,14 @@ func TestCrash(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	fs := vfs.NewCrashableMem()
 	c := singleMemberConfig(fs)
 	c.SnapshotEntries, c.Timing.TrimInterval = 40, 5*time.Millisecond
 	sm := journaltest.NewRecorder(c.Host)
 	j := mustOpen(t, c, sm)
 	awaitLeadership(t, j)
+
 	rng := rand.New(rand.NewPCG(8, 9))
 	for i := range 400 {
 		p := j.Propose(testContext(t), fmt.Appendf(nil, "e%d", i))
@@ -107,11 +109,13 @@ func TestCrash(t *testing.T) {
 			}
 			continue
 		}
+
 		// Crash with a proposal, and possibly a snapshot, in flight.
 		clone := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng})
 		if _, err := p.Wait(testContext(t)); err != nil {
 			t.Fatal(err)
 		}
+
 		after := singleMemberConfig(clone)
 		restarted := journaltest.NewRecorder(after.Host) // An empty state forces recovery from the journal.
 		k := mustOpen(t, after, restarted)
@@ -124,6 +128,7 @@ func TestCrash(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if v := sm.Violations(); len(v) > 0 {
 		t.Error(v)
 	}
@@ -204,6 +209,7 @@ func testDiskFull(t *testing.T, how string, entryBytes int) {
 	sm := journaltest.NewRecorder(c.Host)
 	j := mustOpen(t, c, sm)
 	awaitLeadership(t, j)
+
 	var acknowledged []string
 	next := func() error {
 		data := fmt.Sprintf("%0*d", entryBytes, len(acknowledged))
@@ -213,29 +219,36 @@ func testDiskFull(t *testing.T, how string, entryBytes int) {
 		}
 		return err
 	}
+
 	for round := range 4 {
 		for range 5 {
 			if err := next(); err != nil {
 				t.Fatalf("round %d: %v", round, err)
 			}
 		}
+
 		fs.log.Store(true)
 		for next() == nil { // A preallocated segment accepts writes until it is full.
 		}
+
 		for range 3 {
 			if err := next(); !dfs.IsKind(err, dfs.NoSpace) || !strings.Contains(err.Error(), "free space") {
 				t.Fatalf("on a full disk: %v", err)
 			}
 		}
+
 		fs.log.Store(false)
 		awaitLeadership(t, j)
 	}
+
 	if err := j.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	again := journaltest.NewRecorder(c.Host)
 	k := mustOpen(t, c, again)
 	awaitLeadership(t, k)
+
 	for name, sm := range map[string]*journaltest.Recorder{"before": sm, "after a restart": again} {
 		got := sm.Entries()
 		if len(got) != len(acknowledged) {
@@ -262,17 +275,21 @@ func TestVoteCannotBeSaved(t *testing.T) {
 		// This failure makes the leader step down. It then blocks trying to save the next term.
 		t.Fatalf("on a full disk: %v", err)
 	}
+
 	ctx, cancel := context.WithTimeout(testContext(t), 300*time.Millisecond)
 	defer cancel()
+
 	if term, err := j.Leadership(ctx); err != nil || term != 0 {
 		t.Fatalf("leadership: %d, %v", term, err)
 	}
+
 	fs.log.Store(false)
 	fs.meta.Store(false)
 	awaitLeadership(t, j)
 	if err := propose(t, j, "y"); err != nil {
 		t.Fatal(err)
 	}
+
 	fs.meta.Store(true)
 	fs.log.Store(true)
 	_ = propose(t, j, "z")
@@ -284,27 +301,34 @@ func TestVoteCannotBeSaved(t *testing.T) {
 // damagedLog writes a log to the real disk, closes it, and applies edit to its last segment.
 func damagedLog(t *testing.T, edit func(data []byte) []byte) (Config, *journaltest.Recorder) {
 	c := singleMemberConfig(nil)
-	c.Host, c.Dir, c.SegmentBytes = host.NewReal(), t.TempDir(), 64<<10
+	c.Host = host.NewReal()
+	c.Dir = t.TempDir()
+	c.SegmentBytes = 64 << 10
 	sm := journaltest.NewRecorder(c.Host)
 	j := mustOpen(t, c, sm)
 	awaitLeadership(t, j)
+
 	for i := range 20 {
 		if err := propose(t, j, fmt.Sprintf("entry number %d", i)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := j.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	segments, err := filepath.Glob(filepath.Join(c.Dir, "log", "*.wal"))
 	if err != nil || len(segments) == 0 {
 		t.Fatal(segments, err)
 	}
+
 	name := segments[len(segments)-1]
 	data, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(name, edit(data), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -344,6 +368,7 @@ func TestTornTail(t *testing.T) {
 		copy(data[end:], "\x01\x00\x00\x00\x20\x00\x00\x00half of an ent")
 		return data
 	})
+
 	sm := journaltest.NewRecorder(c.Host)
 	j := mustOpen(t, c, sm)
 	awaitLeadership(t, j)
@@ -372,6 +397,7 @@ func TestUnreadableWhileRunning(t *testing.T) {
 	if err := propose(t, j, "the entry"); err != nil {
 		t.Fatal(err)
 	}
+
 	index := j.CommitIndex()
 	j.log.cache.invalidate(0, index)
 	fs := fileSystem{disk.Of(c.Host)}
@@ -379,21 +405,25 @@ func TestUnreadableWhileRunning(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, name := range names {
 		if strings.HasSuffix(name, ".wal") {
 			flipBit(t, fs, "/journal/log/"+name, "the entry")
 		}
 	}
+
 	done := make(chan struct{})
 	go func() { // Use a separate goroutine, because GetLog calls runtime.Goexit on a damaged entry.
 		defer close(done)
 		var l raft.Log
 		t.Errorf("read a damaged entry: %v", logReader{j.log, j}.GetLog(index, &l))
 	}()
+
 	<-done
 	<-waitStopped(j)
 	wantCorrupted(t, propose(t, j, "more"), c.Dir)
 	wantCorrupted(t, j.Barrier(testContext(t)), c.Dir)
+
 	for {
 		if term, err := j.Leadership(testContext(t)); err != nil {
 			wantCorrupted(t, err, c.Dir)
@@ -402,6 +432,7 @@ func TestUnreadableWhileRunning(t *testing.T) {
 			continue
 		}
 	}
+
 	if err := j.Close(); err != nil {
 		t.Error(err)
 	}
@@ -423,14 +454,17 @@ func flipBit(t *testing.T, fs fileSystem, name, text string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	at := strings.Index(string(data), text)
 	if at < 0 {
 		return
 	}
+
 	f, err := fs.OpenReadWrite(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := f.WriteAt([]byte{data[at] ^ 1}, int64(at)); err != nil {
 		t.Fatal(err)
 	}
@@ -441,14 +475,17 @@ func flipBit(t *testing.T, fs fileSystem, name, text string) {
 
 func TestInUse(t *testing.T) {
 	c := singleMemberConfig(nil)
-	c.Host, c.Dir = host.NewReal(), t.TempDir()
+	c.Host = host.NewReal()
+	c.Dir = t.TempDir()
 	j := mustOpen(t, c, journaltest.NewRecorder(c.Host))
 	if _, err := Open(c, journaltest.NewRecorder(c.Host)); !dfs.IsKind(err, dfs.Unavailable) ||
 		!strings.Contains(err.Error(), c.Dir) {
 		t.Errorf("the directory is in use: %v", err)
 	}
+
 	other := c
-	other.Dir, other.BindAddr = t.TempDir(), string(j.transport.LocalAddr())
+	other.Dir = t.TempDir()
+	other.BindAddr = string(j.transport.LocalAddr())
 	if _, err := Open(other, journaltest.NewRecorder(c.Host)); !dfs.IsKind(err, dfs.Unavailable) ||
 		!strings.Contains(err.Error(), other.BindAddr) {
 		t.Errorf("the address is in use: %v", err)
@@ -480,7 +517,11 @@ func TestConfigIsChecked(t *testing.T) {
 func TestAutomaticTrim(t *testing.T) {
 	for name, tune := range map[string]func(*Config){
 		"entries": func(c *Config) { c.SnapshotEntries = 50 },
-		"bytes":   func(c *Config) { c.SnapshotBytes, c.TrailingLogs, c.TrailingBytes = 20<<10, 1<<20, 4<<10 },
+		"bytes": func(c *Config) {
+			c.SnapshotBytes = 20 << 10
+			c.TrailingLogs = 1 << 20
+			c.TrailingBytes = 4 << 10
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := singleMemberConfig(vfs.NewMem())
@@ -489,11 +530,13 @@ func TestAutomaticTrim(t *testing.T) {
 			sm := journaltest.NewRecorder(c.Host)
 			j := mustOpen(t, c, sm)
 			awaitLeadership(t, j)
+
 			for i := range 1000 {
 				if err := propose(t, j, fmt.Sprintf("e%d", i)); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			for ctx := testContext(t); ctx.Err() == nil; time.Sleep(time.Millisecond) {
 				names, err := disk.Of(c.Host).List("/journal/snapshots")
 				if err != nil {
@@ -522,11 +565,13 @@ func TestSnapshotIsNotConsumed(t *testing.T) {
 	if _, err := j.Snapshot(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
+
 	for range 2 {
 		if err := j.fsm.restore(j.snapshots, j.snapshots.newest()); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	wantEntries(t, sm, "e", 1)
 	names, err := disk.Of(c.Host).List("/journal/snapshots")
 	if err != nil || len(names) != 1 {

@@ -29,6 +29,7 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	results := make([]any, len(logs))
 	entries := make([]journal.Entry, 0, len(logs))
 	positions := make([]int, 0, len(logs))
+
 	// Only this goroutine changes the applied index, so one read is enough.
 	applied := f.sm.AppliedIndex()
 	for i, l := range logs {
@@ -43,15 +44,18 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 		entries = append(entries, journal.Entry{Index: l.Index, Data: l.Data})
 		positions = append(positions, i)
 	}
+
 	if len(entries) == 0 {
 		return results
 	}
+
 	// A rejection is the proposal's result, identical on every member, and not a journal failure.
 	refusals := f.sm.Apply(entries)
 	if len(refusals) != len(entries) {
 		panic(fmt.Sprintf("raftjournal: the state machine returned %d results for %d entries",
 			len(refusals), len(entries)))
 	}
+
 	for i, err := range refusals {
 		if err != nil {
 			results[positions[i]] = err
@@ -80,6 +84,7 @@ func (c *checkpointer) Persist(sink raft.SnapshotSink) error {
 	s := sink.(*snapshotSink)
 	c.fsm.restoreMu.Lock()
 	defer c.fsm.restoreMu.Unlock()
+
 	// Apply runs concurrently, so the checkpoint may be ahead of minIndex, but never behind it.
 	index, err := c.fsm.sm.Checkpoint(s.stateDir())
 	if err != nil {
@@ -88,6 +93,7 @@ func (c *checkpointer) Persist(sink raft.SnapshotSink) error {
 	if index < c.minIndex {
 		return fmt.Errorf("checkpoint at %d, but %d was applied", index, c.minIndex)
 	}
+
 	s.manifest.StateIndex = index
 	return nil
 }
@@ -112,6 +118,7 @@ func (f *fsm) Restore(rc io.ReadCloser) error {
 func (f *fsm) restore(store *snapshotStore, snap *snapshot) error {
 	f.restoreMu.Lock()
 	defer f.restoreMu.Unlock()
+
 	fs := store.fs
 	// The state machine consumes a copy, so that the snapshot survives a failed restore. The
 	// temporary suffix makes the next start remove the copy after a crash.
@@ -125,11 +132,13 @@ func (f *fsm) restore(store *snapshotStore, snap *snapshot) error {
 	if err := f.sm.Restore(dir); err != nil {
 		return err
 	}
+
 	if fs.exists(dir) {
 		if err := fs.RemoveAll(dir); err != nil {
 			return diskError(err, "restore snapshot", dir)
 		}
 	}
+
 	if applied := f.sm.AppliedIndex(); applied != snap.manifest.StateIndex {
 		return dfs.Errorf(dfs.Corrupted, "restore snapshot", snap.dir,
 			"the restored state is at index %d, but the snapshot is at %d", applied,

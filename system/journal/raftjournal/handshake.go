@@ -72,6 +72,7 @@ func readHello(r io.Reader) (h hello, err error) {
 	if string(head[:len(helloMagic)]) != helloMagic {
 		return h, errors.New("the other end is not a master's journal: check the address")
 	}
+
 	body := make([]byte, binary.BigEndian.Uint16(head[len(helloMagic):]))
 	if _, err := io.ReadFull(r, body); err != nil {
 		return h, err
@@ -100,6 +101,7 @@ func (a *admission) describe(full bool) hello {
 	if !full || !a.running.Load() {
 		return h
 	}
+
 	h.Members, _ = a.Members(background)
 	h.LastIndex, h.LastTerm, _ = a.detector.lastEntry()
 	mark, _ := a.log.meta.GetStable(learnerKey)
@@ -116,6 +118,7 @@ func (j *Journal) exchange(ctx context.Context, address string, request hello) (
 	if err != nil {
 		return nil, hello{}, err
 	}
+
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	conn := raw
 	if a := j.config.Authenticator; a != nil {
@@ -124,6 +127,7 @@ func (j *Journal) exchange(ctx context.Context, address string, request hello) (
 	if err == nil {
 		err = writeHello(conn, request)
 	}
+
 	var response hello
 	if err == nil {
 		response, err = readHello(conn)
@@ -149,6 +153,7 @@ type probeResult struct {
 func (j *Journal) probeAll(ctx context.Context, members []journal.Member, limit time.Duration) []probeResult {
 	ctx, cancel := j.host.WithTimeout(ctx, limit)
 	defer cancel()
+
 	all := make([]probeResult, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
@@ -160,6 +165,7 @@ func (j *Journal) probeAll(ctx context.Context, members []journal.Member, limit 
 			all[i] = probeResult{m.ID, m.Address, response, err}
 		})
 	}
+
 	wg.Wait()
 	return all
 }
@@ -169,6 +175,7 @@ func (a *admission) dial(address raft.ServerAddress, timeout time.Duration) (net
 	if err := a.beginDial(); err != nil {
 		return nil, err
 	}
+
 	request := a.describe(false)
 	if a.running.Load() {
 		members, _ := a.Members(background)
@@ -176,8 +183,10 @@ func (a *admission) dial(address raft.ServerAddress, timeout time.Duration) (net
 			request.Target = members[i].ID
 		}
 	}
+
 	ctx, cancel := a.host.WithTimeout(a.ctx, timeout)
 	defer cancel()
+
 	conn, response, err := a.exchange(ctx, string(address), request)
 	if err == nil && response.Refusal != "" {
 		_ = conn.Close()
@@ -224,6 +233,7 @@ func (c *acceptedConn) Read(b []byte) (int, error) {
 func (c *acceptedConn) handshake() error {
 	a := c.admission
 	_ = c.SetDeadline(time.Now().Add(handshakeTimeout))
+
 	if authenticator := a.config.Authenticator; authenticator != nil {
 		secured, err := authenticator.Accept(c.Conn)
 		if err != nil {
@@ -231,10 +241,12 @@ func (c *acceptedConn) handshake() error {
 		}
 		c.Conn = secured
 	}
+
 	peer, err := readHello(c.Conn)
 	if err != nil {
 		return err
 	}
+
 	var refusal string
 	if !peer.Probe {
 		if err := a.admit(c.Conn, peer); err != nil {
@@ -243,6 +255,7 @@ func (c *acceptedConn) handshake() error {
 		}
 		c.admitted = refusal == ""
 	}
+
 	response := a.describe(peer.Probe)
 	response.Refusal = refusal
 	if writeHello(c.Conn, response) != nil || !c.admitted {

@@ -26,9 +26,11 @@ func (v *failureDetector) heartbeat(rpc raft.RPC) {
 		v.pass(rpc)
 		return
 	}
+
 	v.mu.Lock()
 	v.lastHeartbeat = time.Now()
 	v.mu.Unlock()
+
 	// Also offer the heartbeat to Raft, so that Raft resets its election timer. If Raft's loop is
 	// busy, the heartbeat can be dropped, because the message that Raft is processing resets the
 	// timer too.
@@ -36,6 +38,7 @@ func (v *failureDetector) heartbeat(rpc raft.RPC) {
 	case v.rpcs <- raft.RPC{Command: request, RespChan: make(chan raft.RPCResponse, 1)}:
 	default:
 	}
+
 	rpc.Respond(&raft.AppendEntriesResponse{RPCHeader: v.header(), Term: request.Term, LastLog: v.raft.LastIndex(),
 		Success: true}, nil)
 }

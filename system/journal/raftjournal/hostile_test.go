@@ -38,6 +38,7 @@ func streamOf(t testing.TB, parts ...part) []byte {
 			t.Fatal(err)
 		}
 	}
+
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -121,6 +122,7 @@ func TestHostileStreams(t *testing.T) {
 			[]part{headOf(t, streamHead{Format: streamFormat, Reused: []string{"a"}}), checksumsOf()}, "broken/a",
 		},
 	}
+
 	for _, name := range []string{
 		"a", "/secret", "../secret", "state", "state//secret", "state/../secret", "state/../../secret",
 		"state/a/../../../secret", "state/./a", "state/.", "state/..",
@@ -130,14 +132,16 @@ func TestHostileStreams(t *testing.T) {
 			wantErr string
 		}{[]part{head, {name: name, data: "x"}, checksumsOf("x")}, invalidName}
 	}
+
 	for name, c := range cases {
 		fs := fileSystem{vfs.NewMem()}
 		makeTree(t, fs, "/", map[string][]byte{"secret": []byte("mine")})
 		index, err := readStream(bytes.NewReader(streamOf(t, c.parts...)), fs, "/in/state", "/broken")
-		if c.wantErr == "" && (err != nil || index != 9) ||
-			c.wantErr != "" && (err == nil || !strings.Contains(err.Error(), c.wantErr)) {
+		if (c.wantErr == "" && (err != nil || index != 9)) ||
+			(c.wantErr != "" && (err == nil || !strings.Contains(err.Error(), c.wantErr))) {
 			t.Errorf("%s: index %d, %v; want %q", name, index, err, c.wantErr)
 		}
+
 		names, _ := fs.List("/")
 		names = slices.DeleteFunc(names, func(name string) bool { return name == "in" })
 		if data, err := fs.readFile("/secret"); err != nil || string(data) != "mine" || len(names) != 1 {
@@ -154,10 +158,12 @@ func TestPeekIndex(t *testing.T) {
 	if err != nil || index != 9 {
 		t.Fatalf("index %d: %v", index, err)
 	}
+
 	var all bytes.Buffer
 	if _, err := all.ReadFrom(stream); err != nil || !bytes.Equal(all.Bytes(), whole) {
 		t.Errorf("%d of %d bytes are left of the stream: %v", all.Len(), len(whole), err)
 	}
+
 	for name, data := range map[string][]byte{
 		"nothing": nil, "a short file": whole[:2*tarBlockBytes-1], "zeros": make([]byte, 4096),
 		"text":            bytes.Repeat([]byte("backup "), 500),
@@ -192,13 +198,15 @@ func TestRestoreDirectoryStates(t *testing.T) {
 		for _, f := range strings.Fields(c.files) {
 			files[f] = nil
 		}
+
 		makeTree(t, fs, "/j", files)
 		if got := canRestoreInto(fs, "/j"); got != c.vacant {
 			t.Errorf("%s: canRestoreInto = %t", name, got)
 		}
+
 		err := checkRestored(fs, "/j")
 		if (err == nil) != c.starts ||
-			err != nil && (!dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), "/j")) {
+			(err != nil && (!dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), "/j"))) {
 			t.Errorf("%s: checkRestored = %v", name, err)
 		}
 	}

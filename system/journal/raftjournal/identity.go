@@ -125,6 +125,7 @@ func (j *Journal) loadIdentity() error {
 		}
 		err = j.log.writeIdentity(id)
 	}
+
 	j.admission = &admission{Journal: j, process: j.host.Rand().Uint64(), id: id, inbound: map[net.Conn]bool{}}
 	return err
 }
@@ -170,17 +171,24 @@ func nextGeneration(c dfs.Cluster, now time.Time) dfs.Cluster {
 func (a *admission) createCluster() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	id := a.id
 	if id.Bootstrapped || a.open > 0 || a.hasHistory(id) {
 		return nil
 	}
-	id.Origin, id.Creator, id.Bootstrapped = id.Backup, true, true
-	if id.Cluster = nextGeneration(id.Backup.Cluster, a.host.Now()); !id.Cluster.Known() {
+
+	id.Origin = id.Backup
+	id.Creator = true
+	id.Bootstrapped = true
+	id.Cluster = nextGeneration(id.Backup.Cluster, a.host.Now())
+	if !id.Cluster.Known() {
 		id.Cluster = dfs.Cluster{ID: dfs.ClusterID(a.host.Rand().Uint64() | 1), Generation: 1}
 	}
+
 	if err := a.setIdentity(id); err != nil {
 		return err
 	}
+
 	a.config.Logger.Info("journal: bootstrapped the cluster", "cluster", id.Cluster.String())
 	return nil
 }
@@ -192,12 +200,15 @@ func (a *admission) bootstrapAlone() (waited bool, err error) {
 	if id := a.identity(); len(a.config.Peers) != 1 || id.Cluster.Known() {
 		return false, nil
 	}
-	if waited = !strings.HasSuffix(a.config.BindAddr, ":0"); waited {
+
+	waited = !strings.HasSuffix(a.config.BindAddr, ":0")
+	if waited {
 		// A leader retries an unreachable member at least twice in this time.
 		if err := a.host.Sleep(a.ctx, a.config.Timing.Heartbeat); err != nil {
 			return false, err
 		}
 	}
+
 	if a.identity().Cluster.Known() {
 		return false, nil
 	}
@@ -213,13 +224,16 @@ func (a *admission) bootstrapLoop() {
 		if id := a.identity(); id.Bootstrapped || a.hasHistory(id) {
 			return
 		}
+
 		err := a.checkBootstrap()
 		if err == nil {
 			err = a.createCluster()
 		}
+
 		a.mu.Lock()
 		a.waiting = err
 		a.mu.Unlock()
+
 		if err != nil && attempt%600 == 40 { // after two seconds, then twice a minute
 			a.config.Logger.Warn("journal: this master is empty and waits to bootstrap or join a cluster",
 				"reason", dfs.DetailOf(err))
@@ -237,9 +251,11 @@ func (a *admission) checkBootstrap() error {
 	wait := func(format string, args ...any) error {
 		return dfs.Errorf(dfs.Unavailable, "bootstrap", a.config.ID, format, args...)
 	}
-	ours, reached := a.describe(false), 1
+	ours := a.describe(false)
+	reached := 1
 	var reason error
 	peers := a.probeAll(a.ctx, a.others(a.config.Peers), probeTimeLimit)
+
 	// A leftover ForceBootstrap setting must not replace a cluster that is known to exist.
 	a.sawCluster = a.sawCluster || ours.Cluster.Known() ||
 		slices.ContainsFunc(peers, func(p probeResult) bool { return p.Cluster.Known() })
@@ -272,12 +288,13 @@ func (a *admission) checkBootstrap() error {
 				"peer %s and this master were not restored from the same backup: restore the same file on all", p.ID)
 		case p.Peers != 0 && p.Peers != ours.Peers:
 			return wait("peer %s has a different master.peers: give all masters the same list", p.ID)
-		case reason == nil && (p.Creator || p.Peers != 0 && p.Force && !ours.Force ||
-			p.Peers != 0 && p.Force == ours.Force && p.ID < a.config.ID):
+		case reason == nil && (p.Creator || (p.Peers != 0 && p.Force && !ours.Force) ||
+			(p.Peers != 0 && p.Force == ours.Force && p.ID < a.config.ID)):
 			reason = wait("peer %s is about to bootstrap the cluster: see its log if this lasts", p.ID)
 		}
 		reached++
 	}
+
 	if reason == nil && reached <= len(a.config.Peers)/2 {
 		reason = wait("only %d of %d peers answer: start a majority", reached, len(a.config.Peers))
 	}
@@ -289,6 +306,7 @@ func (a *admission) checkBootstrap() error {
 func (a *admission) admit(conn net.Conn, peer hello) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	err := a.adopt(peer)
 	if err != nil {
 		a.refusal, a.refusedAt = err, a.host.Now()
@@ -303,6 +321,7 @@ func (a *admission) admit(conn net.Conn, peer hello) error {
 		}
 		return err
 	}
+
 	a.open++
 	a.inbound[conn] = true
 	return nil
@@ -315,7 +334,8 @@ func (a *admission) adopt(peer hello) error {
 		return dfs.Errorf(dfs.Conflict, "accept a connection from", peer.Member, format, args...)
 	}
 	id := a.id
-	history, alone := a.hasHistory(id), id.Creator && len(a.config.Peers) == 1
+	history := a.hasHistory(id)
+	alone := id.Creator && len(a.config.Peers) == 1
 	switch {
 	case peer.Target != "" && peer.Target != id.Member:
 		return refuse("it expects master %s at this address, but this is master %s: correct master.id or the addresses",
@@ -335,6 +355,7 @@ func (a *admission) adopt(peer hello) error {
 			"master %s was restored from a backup of cluster %v that cluster %v was not restored from: stop the "+
 				"old masters and restore them too", id.Member, id.Backup.Cluster.ID, peer.Cluster)
 	}
+
 	if len(a.config.Peers) == 1 {
 		// markLearner did not make this member a learner, because the configuration lists no other
 		// members. The member is joining an existing cluster after all, so make it a learner now.
@@ -342,7 +363,11 @@ func (a *admission) adopt(peer hello) error {
 			return err
 		}
 	}
-	id.Cluster, id.Origin, id.Creator, id.Bootstrapped = peer.Cluster, peer.Origin, false, !peer.History
+
+	id.Cluster = peer.Cluster
+	id.Origin = peer.Origin
+	id.Creator = false
+	id.Bootstrapped = !peer.History
 	a.refusal = nil
 	return a.setIdentity(id)
 }
@@ -355,10 +380,12 @@ func mismatch(one string, ones dfs.Cluster, other string, others dfs.Cluster) st
 				"on the wrong directories, and correct or empty its master.journal.dir and master.metadata.dir",
 			one, ones.ID, other, others.ID)
 	}
+
 	older := one
 	if others.Generation < ones.Generation {
 		older = other
 	}
+
 	return fmt.Sprintf(
 		"master %s belongs to cluster %v, but master %s to %v: %s is left over from before a restore or "+
 			"recovery; stop it, empty its master.journal.dir and master.metadata.dir, start it, and add it "+
@@ -371,7 +398,7 @@ func mismatch(one string, ones dfs.Cluster, other string, others dfs.Cluster) st
 func (a *admission) beginDial() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.id.Cluster.Known() || !a.id.Bootstrapped && !a.hasHistory(a.id) {
+	if !a.id.Cluster.Known() || (!a.id.Bootstrapped && !a.hasHistory(a.id)) {
 		return errLearner
 	}
 	a.open++

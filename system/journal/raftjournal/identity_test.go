@@ -38,10 +38,12 @@ func startWithEntry(t *testing.T, members int, tune func(*Config)) (*cluster, in
 	for i := range members {
 		sms = append(sms, c.start(t, i))
 	}
+
 	at := stableLeader(t, c.running[:members])
 	if err := propose(t, c.running[at], "e0"); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, sm := range sms {
 		testenv.Until(t, "the entry is applied", func() bool { return len(sm.Entries()) == 1 })
 	}
@@ -72,19 +74,23 @@ func TestBootstrapNeedsAllPeers(t *testing.T) {
 	c := newCluster(t, 3, quiet)
 	c.start(t, 0)
 	c.start(t, 1)
+
 	for _, j := range c.running[:2] {
 		awaitWaiting(t, j, "m2 at "+c.members[2].Address+" does not answer")
 		if j.Status().Cluster.Known() {
 			t.Fatal("a cluster was created")
 		}
 	}
+
 	c.Kill(1)
 	forced := c.config(1)
 	forced.ForceBootstrap = true
 	c.running[1] = mustOpen(t, forced, &nullMachine{})
 	leader := c.running[waitLeader(t, c)]
 	c.start(t, 2)
-	testenv.Until(t, "the last member joins", func() bool { return c.running[2].Status().Cluster == leader.Status().Cluster })
+	testenv.Until(t, "the last member joins", func() bool {
+		return c.running[2].Status().Cluster == leader.Status().Cluster
+	})
 }
 
 // TestRecoverFromLostMajority wipes two members of three. It checks that they do not bootstrap a
@@ -107,10 +113,12 @@ func TestRecoverFromLostMajority(t *testing.T) {
 		c.Kill(i)
 		c.Wipe(i)
 	}
+
 	for i := range sms {
 		sms[i] = c.start(t, i)
 		awaitWaiting(t, c.running[i], "run 'forebay admin recover' on m2")
 	}
+
 	testenv.Until(t, "the survivor has contacted the empty members", func() bool {
 		return c.running[0].Status().Cluster == before && c.running[1].Status().Cluster == before
 	})
@@ -125,8 +133,10 @@ func TestRecoverFromLostMajority(t *testing.T) {
 	if err != nil || result.Cluster.ID != before.ID || result.Cluster.Generation <= before.Generation {
 		t.Fatalf("recovered %+v from %v, %v", result, before, err)
 	}
+
 	c.start(t, 2)
 	awaitLeadership(t, c.running[2])
+
 	for i, sm := range sms {
 		if err := c.running[2].Add(testContext(t), c.members[i]); err != nil {
 			t.Fatal(err)
@@ -143,9 +153,11 @@ func TestOldGenerationStops(t *testing.T) {
 	for i := range 3 {
 		c.Kill(i)
 	}
+
 	if _, err := Recover(c.config(0)); err != nil {
 		t.Fatal(err)
 	}
+
 	// Start member 1 first. Its startup check cannot reach the recovered member, so a later
 	// periodic check must stop it.
 	c.start(t, 1)
@@ -164,12 +176,14 @@ func TestWrongDirectories(t *testing.T) {
 	ours := c.running[at].Status().Cluster.ID.String()
 	c.Kill(i)
 	swapped := c.config(at)
-	swapped.Dir, swapped.BindAddr = c.config(i).Dir, c.members[3].Address
+	swapped.Dir = c.config(i).Dir
+	swapped.BindAddr = c.members[3].Address
 	_, err := Open(swapped, &nullMachine{})
 	wantRefusal(t, err, "belongs to master "+c.members[i].ID)
 
 	clone := c.config(i)
-	clone.Dir, clone.BindAddr = t.TempDir(), c.members[3].Address
+	clone.Dir = t.TempDir()
+	clone.BindAddr = c.members[3].Address
 	if err := os.CopyFS(clone.Dir, os.DirFS(c.config(i).Dir)); err != nil {
 		t.Fatal(err)
 	}
@@ -179,7 +193,8 @@ func TestWrongDirectories(t *testing.T) {
 	c.Kill(i)
 
 	other := c.config(i)
-	other.Dir, other.BindAddr = t.TempDir(), c.members[3].Address
+	other.Dir = t.TempDir()
+	other.BindAddr = c.members[3].Address
 	other.Peers = []journal.Member{{ID: other.ID, Address: other.BindAddr}}
 	foreign := mustOpen(t, other, &nullMachine{})
 	awaitLeadership(t, foreign)
@@ -208,6 +223,7 @@ func TestWipedFirstMemberRejoins(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	testenv.Until(t, "all know the quorum", func() bool {
 		return len(c.running[1].voters()) == 3 && len(c.running[2].voters()) == 3
 	})
@@ -227,21 +243,26 @@ func TestWipedFirstMemberRejoins(t *testing.T) {
 func TestMembershipKeepsLiveMajority(t *testing.T) {
 	t.Parallel()
 	c, at := startWithEntry(t, 3, quiet)
-	j, live, dead := c.running[at], c.members[(at+1)%3], c.members[(at+2)%3]
+	j := c.running[at]
+	live := c.members[(at+1)%3]
+	dead := c.members[(at+2)%3]
 	c.Kill((at + 2) % 3)
 	if problems := j.Problems(testContext(t)); len(problems) != 1 || !strings.Contains(problems[0], "remove "+dead.ID) {
 		t.Errorf("problems: %q", problems)
 	}
+
 	wantRefusal(t, j.Remove(testContext(t), "unknown"), "not a member")
 	wantRefusal(t, j.Remove(testContext(t), live.ID), "no majority", dead.ID)
 	wantRefusal(t, j.Remove(testContext(t), j.config.ID), "no majority", dead.ID)
 	wantRefusal(t, j.Add(testContext(t), journal.Member{ID: live.ID, Address: c.members[3].Address}), "does not answer")
 	wantRefusal(t, j.Add(testContext(t), journal.Member{ID: "typo", Address: live.Address}), live.ID+" answers")
+
 	for _, m := range []journal.Member{dead, live} {
 		if err := j.Remove(testContext(t), m.ID); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	wantRefusal(t, j.Remove(testContext(t), j.config.ID), "only voter")
 	if err := propose(t, j, "e1"); err != nil {
 		t.Fatal(err)
@@ -262,6 +283,7 @@ func TestUnhealthyLeaderStepsDown(t *testing.T) {
 			return nil
 		}
 	})
+
 	next := (at + 2) % 3
 	healthy.Store(&c.members[next].ID)
 	testenv.Until(t, "the healthy member leads", func() bool { return c.running[next].raft.State() == raft.Leader })
@@ -275,8 +297,10 @@ func FuzzReadHello(f *testing.F) {
 	if err := writeHello(&seed, hello{Member: "m1", Cluster: dfs.Cluster{ID: 1 << 63, Generation: 1}}); err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(seed.Bytes())
 	f.Add([]byte("GET / HTTP/1.1"))
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		h, err := readHello(bytes.NewReader(data))
 		var again bytes.Buffer

@@ -23,11 +23,13 @@ type internalEntries struct {
 func (o *internalEntries) record(l *raft.Log) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	// If l does not follow the previous entry, start a new range at l. This happens for the first
 	// entry, and after a gap left by a snapshot.
 	if l.Index != o.next {
 		o.since, o.indexes = l.Index, make(map[uint64]struct{})
 	}
+
 	o.next = l.Index + 1
 	if l.Type != raft.LogCommand {
 		o.indexes[l.Index] = struct{}{}
@@ -38,9 +40,11 @@ func (o *internalEntries) record(l *raft.Log) {
 func (o *internalEntries) truncateFrom(index uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	if index >= o.next {
 		return
 	}
+
 	o.next = max(index, o.since)
 	for i := range o.indexes {
 		if i >= index {
@@ -53,9 +57,11 @@ func (o *internalEntries) truncateFrom(index uint64) {
 func (o *internalEntries) forget(index uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	if index < o.since || index >= o.next {
 		return
 	}
+
 	o.since = index + 1
 	for i := range o.indexes {
 		if i <= index {
@@ -92,6 +98,7 @@ func (s *logStore) lastCommand(index, applied uint64) uint64 {
 	if s.internal.count() > maxInternalEntries {
 		s.internal.forget(applied)
 	}
+
 	for ; index > applied; index-- {
 		own, seen := s.internal.lookup(index)
 		if seen && own {
@@ -100,6 +107,7 @@ func (s *logStore) lastCommand(index, applied uint64) uint64 {
 		if seen {
 			return index
 		}
+
 		var l raft.Log
 		err := s.GetLog(index, &l)
 		switch {

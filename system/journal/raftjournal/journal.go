@@ -80,6 +80,7 @@ type pending struct {
 func (j *Journal) newPending() *pending {
 	p := &pending{journal: j, done: j.host.NewEvent()}
 	j.mu.Lock()
+
 	// j.closing is set under j.mu. So if the journal is stopping, either p is registered in time
 	// for resolveAll to fail it, or p fails here.
 	err := j.stoppedError("")
@@ -87,6 +88,7 @@ func (j *Journal) newPending() *pending {
 		j.waiting[p] = struct{}{}
 	}
 	j.mu.Unlock()
+
 	if err != nil {
 		p.err = err
 		p.done.Set()
@@ -105,8 +107,10 @@ func (p *pending) resolve(index uint64, err error) {
 	if first {
 		p.index, p.err = index, err
 	}
+
 	slot := first && p.slot
 	p.journal.mu.Unlock()
+
 	if first {
 		p.done.Set()
 	}
@@ -154,6 +158,7 @@ func (j *Journal) Propose(ctx context.Context, data []byte) journal.Pending {
 	if p.done.IsSet() {
 		return p
 	}
+
 	if err := journal.CheckEntry(data); err != nil {
 		p.resolve(0, err)
 		return p
@@ -162,10 +167,12 @@ func (j *Journal) Propose(ctx context.Context, data []byte) journal.Pending {
 		p.resolve(0, err)
 		return p
 	}
+
 	p.holdSlot()
 	// Without a timeout, ApplyLog returns only once the entry is in Raft's queue, which preserves
 	// proposal order. The checksum is verified when the entry is read and when it is applied.
 	f := j.raft.ApplyLog(raft.Log{Data: data, Extensions: checksum(data)}, 0)
+
 	// At most MaxInFlight of these goroutines run. If Raft shuts down without resolving f,
 	// resolveAll resolves p.
 	j.host.Go("journal proposal", func() {
@@ -243,9 +250,11 @@ func (j *Journal) Status() journal.Status {
 	id := j.admission.identity()
 	st.Cluster = id.Cluster
 	st.Restored = (id.Origin != origin{} || id.Backup != origin{}) && !id.Recovered
+
 	j.mu.Lock()
 	st.Failure = j.failure
 	j.mu.Unlock()
+
 	st.Waiting = j.admission.blocked()
 	// The indexes are 0 while the log is being reopened.
 	st.FirstLogIndex, _ = j.log.FirstIndex()
@@ -295,9 +304,11 @@ func (j *Journal) Leadership(ctx context.Context) (uint64, error) {
 			defer j.mu.Unlock()
 			return j.term, nil
 		}
+
 		err := j.stoppedError("watch leadership")
 		changed := j.changed
 		j.mu.Unlock()
+
 		if err != nil {
 			return 0, err
 		}
@@ -357,6 +368,7 @@ func (j *Journal) stop(cause error) error {
 		j.mu.Lock()
 		j.closing = true
 		j.mu.Unlock()
+
 		j.cancel()
 		err := j.transport.Close()
 		err = errors.Join(err, j.raft.Shutdown().Error())
@@ -367,6 +379,7 @@ func (j *Journal) stop(cause error) error {
 		j.stopErr = err
 		j.stopped.Set()
 	})
+
 	_ = j.stopped.Wait(background)
 	return j.stopErr
 }
@@ -377,12 +390,14 @@ func (j *Journal) resolveAll(cause error) {
 		cause = dfs.Errorf(dfs.Unavailable, "wait for the journal", "", "the journal was closed during the operation; "+
 			"its outcome is unknown")
 	}
+
 	j.mu.Lock()
 	var all []*pending
 	for p := range j.waiting {
 		all = append(all, p)
 	}
 	j.mu.Unlock()
+
 	for _, p := range all {
 		p.resolve(0, cause)
 	}
@@ -403,6 +418,7 @@ func (l logReader) GetLog(index uint64, log *raft.Log) error {
 	if errors.Is(err, raft.ErrLogNotFound) && l.journal.staleEntry(index, log) {
 		return nil
 	}
+
 	for dfs.IsKind(err, dfs.Unavailable) && l.journal.running.Load() {
 		if l.journal.host.Sleep(l.journal.ctx, stableRetryInterval) != nil {
 			runtime.Goexit()
@@ -410,9 +426,11 @@ func (l logReader) GetLog(index uint64, log *raft.Log) error {
 		l.tryRepair()
 		err = l.logStore.GetLog(index, log)
 	}
-	if err == nil || !l.journal.running.Load() || errors.Is(err, raft.ErrLogNotFound) && !l.inRange(index) {
+
+	if err == nil || !l.journal.running.Load() || (errors.Is(err, raft.ErrLogNotFound) && !l.inRange(index)) {
 		return err
 	}
+
 	// Reads are not synchronized with appends and trimming, so retry before declaring corruption.
 	if err = l.logStore.GetLog(index, log); err == nil {
 		return nil

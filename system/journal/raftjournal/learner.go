@@ -61,6 +61,7 @@ func (j *Journal) transportFor(stable *stableStore) (t raft.Transport, received 
 	if err != nil || mark == 0 {
 		return transport, j.transport.Consumer(), err
 	}
+
 	n := &learner{memberTransport: transport, journal: j, stable: stable, begin: mark - 1, rpcs: make(chan raft.RPC)}
 	j.host.Go("journal learner", n.listen)
 	return n, n.rpcs, nil
@@ -88,6 +89,7 @@ func (n *learner) handle(rpc raft.RPC, done <-chan struct{}) bool {
 	if n.promoted.Load() {
 		return n.pass(rpc, done)
 	}
+
 	switch request := rpc.Command.(type) {
 	case *raft.RequestVoteRequest:
 		if request.LastLogIndex > n.begin {
@@ -138,6 +140,7 @@ func (n *learner) follow(rpc raft.RPC, request *raft.AppendEntriesRequest, done 
 	if !n.pass(rpc, done) {
 		return false
 	}
+
 	select {
 	case response := <-responseCh:
 		if resp, ok := response.Response.(*raft.AppendEntriesResponse); ok && response.Error == nil && resp.Success &&

@@ -55,24 +55,29 @@ func TestWipedMemberGivesNoVote(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for i := range sms {
 		sms[i] = journaltest.NewRecorder(host.NewReal())
 		open(i)
 	}
+
 	leader := awaitLeader(t, c.running[:3])
 	behind, wiped := (leader+1)%3, (leader+2)%3
+
 	for i := range sms { // Wait until no member is a learner, so that only the wipe can prevent an election.
 		testenv.Until(t, "the member is no longer a learner", func() bool {
 			mark, err := c.running[i].log.meta.GetStable(learnerKey)
 			return err == nil && string(mark) == string(make([]byte, 8))
 		})
 	}
+
 	c.Kill(behind)
 	for range 20 {
 		if err := propose(t, c.running[leader], "acknowledged"); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	c.Kill(wiped)
 	c.Kill(leader)
 	c.Wipe(wiped)
@@ -81,15 +86,18 @@ func TestWipedMemberGivesNoVote(t *testing.T) {
 	open(behind)
 	open(wiped)
 	testenv.Until(t, "the lagging member requests votes", func() bool { return refusals.Load() > 0 })
+
 	for _, i := range []int{behind, wiped} {
 		if c.running[i].raft.State() == raft.Leader {
 			t.Fatal("a majority without the acknowledged entries elected a leader")
 		}
 	}
+
 	open(leader)
 	for i := range sms {
 		testenv.Until(t, "all members have all entries", func() bool { return len(sms[i].Entries()) == 20 })
 	}
+
 	for i := range sms {
 		c.Kill(i)
 	}
@@ -98,12 +106,14 @@ func TestWipedMemberGivesNoVote(t *testing.T) {
 // TestLostLog checks that a member that lost only its log refuses to start.
 func TestLostLog(t *testing.T) {
 	c := singleMemberConfig(vfs.NewMem())
-	fs, sm := disk.Of(c.Host), journaltest.NewRecorder(c.Host)
+	fs := disk.Of(c.Host)
+	sm := journaltest.NewRecorder(c.Host)
 	j := mustOpen(t, c, sm)
 	awaitLeadership(t, j)
 	if err := j.stop(nil); err != nil {
 		t.Fatal(err)
 	}
+
 	dir := fs.PathJoin(c.Dir, logDirName)
 	for range 2 { // The second time, the log directory exists but is empty.
 		if err := fs.RemoveAll(dir); err != nil {
@@ -125,8 +135,10 @@ func TestAddWaits(t *testing.T) {
 	if err := propose(t, j, "x"); err != nil {
 		t.Fatal(err)
 	}
+
 	short, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
+
 	if err := j.Add(short, c.members[1]); !dfs.IsKind(err, dfs.Unavailable) ||
 		!strings.Contains(err.Error(), "does not answer") {
 		t.Fatalf("a member that does not run was added: %v", err)
@@ -140,6 +152,7 @@ func TestAddWaits(t *testing.T) {
 	if err := j.Add(testContext(t), c.members[1]); err != nil {
 		t.Fatal(err)
 	}
+
 	members, err := j.Members(t.Context())
 	if err != nil || len(members) != 2 || !members[1].Voter {
 		t.Errorf("members: %v, %v", members, err)

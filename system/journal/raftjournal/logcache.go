@@ -33,17 +33,21 @@ func (c *logCache) get(index uint64, log *raft.Log) bool {
 func (c *logCache) add(logs []*raft.Log) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if n := len(c.logs); n > 0 && c.logs[n-1].Index+1 != logs[0].Index {
 		c.reset()
 	}
+
 	c.logs = append(c.logs, logs...)
 	for _, l := range logs {
 		c.bytes += logBytes(l)
 	}
+
 	drop := 0
 	for ; c.bytes > c.limit && drop < len(c.logs); drop++ {
 		c.bytes -= logBytes(c.logs[drop])
 	}
+
 	clear(c.logs[:drop]) // Let the evicted entries be garbage collected.
 	c.logs = c.logs[drop:]
 }

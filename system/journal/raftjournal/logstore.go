@@ -93,15 +93,19 @@ func (s *logStore) open(keep uint64) error {
 	if err := s.repairTail(keep); err != nil {
 		return err
 	}
+
 	w, err := wal.Open(s.dir, wal.WithMetaStore(sharedMeta{s.meta}), wal.WithLogger(s.logger),
 		wal.WithSegmentSize(s.segmentBytes),
 		wal.WithSegmentFiler(segment.NewFiler(s.dir, segmentFS{s.fs})))
 	if err != nil {
 		return err
 	}
-	if s.last, err = w.LastIndex(); err != nil {
+
+	s.last, err = w.LastIndex()
+	if err != nil {
 		return errors.Join(err, w.Close())
 	}
+
 	s.wal = w
 	return nil
 }
@@ -112,6 +116,7 @@ func (s *logStore) repair() error {
 	if s.writeErr == nil {
 		return nil
 	}
+
 	// raft-wal returns ErrSealed, instead of the real cause, after it has failed to start a new
 	// segment. Repair without the usual delay in that case, to find the cause. This cannot loop,
 	// because ErrSealed occurs only after a successful append.
@@ -119,6 +124,7 @@ func (s *logStore) repair() error {
 	if !errors.Is(s.writeErr, wal.ErrSealed) && now.Sub(s.repairedAt) < repairInterval {
 		return s.writeErr
 	}
+
 	s.repairedAt = now
 	s.writeErr = s.reopen()
 	return s.writeErr
@@ -129,6 +135,7 @@ func (s *logStore) repair() error {
 func (s *logStore) reopen() error {
 	s.walMu.Lock()
 	defer s.walMu.Unlock()
+
 	if s.wal != nil {
 		w := s.wal
 		s.wal = nil // The WAL is unusable even if Close fails.
@@ -136,13 +143,16 @@ func (s *logStore) reopen() error {
 			return err
 		}
 	}
+
 	if err := s.undoDeletion(); err != nil {
 		return err
 	}
+
 	acknowledged := s.last
 	err := s.open(acknowledged)
 	found := s.last
 	s.last = acknowledged
+
 	switch {
 	case err != nil:
 		return err
@@ -164,14 +174,17 @@ func (s *logStore) undoDeletion() error {
 	if s.undo == nil {
 		return nil
 	}
+
 	state, err := s.meta.Load(s.dir)
 	if err != nil {
 		return err
 	}
+
 	state.Segments = s.undo.Segments
 	if err := s.meta.CommitState(state); err != nil {
 		return err
 	}
+
 	s.undo = nil
 	return nil
 }
@@ -230,10 +243,12 @@ func (s *logStore) GetLog(index uint64, log *raft.Log) error {
 	if s.cache.get(index, log) {
 		return nil
 	}
+
 	err := s.view(func(w *wal.WAL) error { return w.GetLog(index, log) })
 	if err != nil {
 		return err
 	}
+
 	if !checksumOK(log) || log.Index != index {
 		return dfs.Errorf(dfs.Corrupted, "read log", s.dir, "entry %d does not match its checksum", index)
 	}
@@ -265,6 +280,7 @@ func (s *logStore) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Lo
 func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
+
 	err := s.closeGap(logs[0].Index)
 	if err == nil {
 		err = s.append(logs)
@@ -273,17 +289,21 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 		// A background rotation failed. Retry, so that the repair fixes or reports the cause.
 		err = s.append(logs)
 	}
+
 	if err != nil {
 		err = diskError(err, "write log", s.dir)
 		s.failure.Store(&err)
 		return err
 	}
+
 	s.failure.Store(nil)
 	s.last = logs[len(logs)-1].Index
+
 	for _, l := range logs {
 		s.internal.record(l)
 		s.appended.Add(int64(logBytes(l)))
 	}
+
 	// Update the cache last, so that it never has an entry that the log lacks.
 	s.cache.add(logs)
 	return nil
@@ -322,21 +342,25 @@ func (s *logStore) deleteRange(min, max uint64) error {
 	if err := s.repair(); err != nil {
 		return err
 	}
+
 	// Read the first index before deleting. The code below uses it to tell whether a suffix or the
 	// whole log was deleted.
 	first, err := s.FirstIndex()
 	if err != nil {
 		return err
 	}
+
 	before, err := s.meta.Load(s.dir)
 	if err != nil {
 		return err
 	}
+
 	s.cache.invalidate(min, max) // first, so that the cache never has an entry that the log lacks
 	if err := s.exclusive(func(w *wal.WAL) error { return w.DeleteRange(min, max) }); err != nil {
 		s.writeErr, s.undo = err, &before
 		return err
 	}
+
 	switch {
 	case max < s.last:
 	case min <= first:

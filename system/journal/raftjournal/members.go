@@ -22,6 +22,7 @@ func (j *Journal) Members(context.Context) ([]journal.Member, error) {
 	if err := f.Error(); err != nil {
 		return nil, j.raftError(err, "list members")
 	}
+
 	leader := j.Leader()
 	var members []journal.Member
 	for _, s := range f.Configuration().Servers {
@@ -39,10 +40,13 @@ func (j *Journal) Add(ctx context.Context, m journal.Member) error {
 	if m.ID == "" || m.Address == "" {
 		return dfs.Errorf(dfs.InvalidArgument, op, m.ID, "a member needs an ID and an address")
 	}
-	id, address := raft.ServerID(m.ID), raft.ServerAddress(m.Address)
+
+	id := raft.ServerID(m.ID)
+	address := raft.ServerAddress(m.Address)
 	if err := j.checkAddress(ctx, m); err != nil {
 		return err
 	}
+
 	if !j.isVoter(id) {
 		if err := j.await(ctx, op, func() raft.Future { return j.raft.AddNonvoter(id, address, 0, 0) }); err != nil {
 			return err
@@ -51,6 +55,7 @@ func (j *Journal) Add(ctx context.Context, m journal.Member) error {
 			return err
 		}
 	}
+
 	if err := j.membershipMu.Lock(ctx); err != nil {
 		return err
 	}
@@ -75,12 +80,14 @@ func (j *Journal) waitCaughtUp(ctx context.Context, id raft.ServerID, address ra
 		if j.raft.State() != raft.Leader {
 			return j.raftError(raft.ErrNotLeader, "add member")
 		}
+
 		term := j.raft.CurrentTerm()
 		request := raft.RequestPreVoteRequest{
 			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(j.config.ID),
 				Addr: j.transport.EncodePeer(raft.ServerID(j.config.ID), j.transport.LocalAddr())}, Term: term,
 			LastLogIndex: math.MaxUint64, LastLogTerm: term,
 		}
+
 		var response raft.RequestPreVoteResponse
 		if err := j.transport.RequestPreVote(id, address, &request, &response); err == nil && response.Granted {
 			return nil
@@ -103,18 +110,22 @@ func (j *Journal) Remove(ctx context.Context, id string) error {
 		return err
 	}
 	defer j.membershipMu.Unlock()
+
 	if j.raft.State() != raft.Leader {
 		return j.raftError(raft.ErrNotLeader, op)
 	}
+
 	members, err := j.Members(ctx)
 	if err != nil {
 		return err
 	}
+
 	named := func(m journal.Member) bool { return m.ID == id }
 	if !slices.ContainsFunc(members, named) {
 		return dfs.Errorf(dfs.InvalidArgument, op, id,
 			"it is not a member: 'forebay admin journal quorum' lists the IDs")
 	}
+
 	if err := j.checkLiveMajority(ctx, op, id, slices.DeleteFunc(j.voters(), named)); err != nil {
 		return err
 	}
@@ -128,12 +139,14 @@ func (j *Journal) checkLiveMajority(ctx context.Context, op, id string, voters [
 	if len(voters) == 0 {
 		return dfs.Errorf(dfs.InvalidArgument, op, id, "it is the only voter: add another master first")
 	}
+
 	var down []string
 	for _, p := range j.probeAll(ctx, j.others(voters), probeTimeLimit) {
 		if !j.isLive(p) {
 			down = append(down, p.ID)
 		}
 	}
+
 	if live := len(voters) - len(down); live <= len(voters)/2 {
 		return dfs.Errorf(dfs.Conflict, op, id, "only %d of the %d voters would be live, which is no majority: first "+
 			"start or remove %s", live, len(voters), strings.Join(down, ", "))
@@ -148,10 +161,13 @@ func (j *Journal) checkAddress(ctx context.Context, m journal.Member) error {
 	if j.raft.State() != raft.Leader {
 		return j.raftError(raft.ErrNotLeader, op)
 	}
+
 	if host, _, err := net.SplitHostPort(m.Address); err != nil || host == "" || net.ParseIP(host).IsUnspecified() {
 		return dfs.Errorf(dfs.InvalidArgument, op, m.ID, "%q is not a host:port that other masters can dial", m.Address)
 	}
-	p, ours := j.probeAll(ctx, []journal.Member{m}, probeTimeLimit)[0], j.admission.identity().Cluster
+
+	p := j.probeAll(ctx, []journal.Member{m}, probeTimeLimit)[0]
+	ours := j.admission.identity().Cluster
 	voters := j.voters()
 	at := slices.IndexFunc(voters, func(v journal.Member) bool { return v.ID == m.ID })
 	switch {
@@ -168,6 +184,7 @@ func (j *Journal) checkAddress(ctx context.Context, m journal.Member) error {
 			"it is a member at %s, and does not answer at %s: start it there first (%v)",
 			voters[at].Address, m.Address, p.err)
 	}
+
 	voters[at].Address = m.Address
 	return j.checkLiveMajority(ctx, op, m.ID, voters)
 }
@@ -187,30 +204,37 @@ func (j *Journal) Transfer(ctx context.Context, id string) error {
 	if !leading() {
 		return j.raftError(raft.ErrNotLeader, op)
 	}
+
 	targets := slices.DeleteFunc(j.others(j.voters()), func(m journal.Member) bool { return id != "" && m.ID != id })
 	if len(targets) == 0 {
 		return dfs.Errorf(dfs.InvalidArgument, op, id, "there is no such voter besides the leader")
 	}
+
 	if err := j.slots.Acquire(ctx, MaxInFlight); err != nil {
 		return err
 	}
 	defer j.slots.Release(MaxInFlight)
+
 	target, ok := j.firstUpToDate(ctx, targets)
 	if !ok {
 		return dfs.Errorf(dfs.Unavailable, op, id,
 			"no target is live, healthy and up to date: see 'forebay admin doctor'")
 	}
+
 	if !leading() {
 		return j.raftError(raft.ErrNotLeader, op)
 	}
+
 	j.host.Go("journal transfer", func() {
 		request := &raft.TimeoutNowRequest{RPCHeader: j.detector.header()}
 		// A failure shows as a timeout below.
 		_ = j.transport.TimeoutNow(raft.ServerID(target.ID), raft.ServerAddress(target.Address), request,
 			new(raft.TimeoutNowResponse))
 	})
+
 	ctx, cancel := j.host.WithTimeout(ctx, 2*j.config.Timing.Election)
 	defer cancel()
+
 	for leading() {
 		if j.host.Sleep(ctx, transferPoll) != nil {
 			return dfs.Errorf(dfs.Unavailable, op, target.ID, "it did not start an election in time: try again")
@@ -224,6 +248,7 @@ func (j *Journal) Transfer(ctx context.Context, id string) error {
 func (j *Journal) firstUpToDate(ctx context.Context, targets []journal.Member) (journal.Member, bool) {
 	ctx, cancel := j.host.WithTimeout(ctx, j.config.Timing.Election)
 	defer cancel()
+
 	ready := make(chan journal.Member, len(targets))
 	for _, m := range targets {
 		j.host.Go("journal transfer probe", func() {
@@ -240,6 +265,7 @@ func (j *Journal) firstUpToDate(ctx context.Context, targets []journal.Member) (
 			}
 		})
 	}
+
 	select {
 	case m := <-ready:
 		return m, true

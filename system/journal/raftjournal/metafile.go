@@ -77,19 +77,24 @@ func (m *metaFile) open(dir string) (err error) {
 			return err
 		}
 	}
-	if m.file, err = m.fs.OpenReadWrite(m.path, vfs.WriteCategoryUnspecified); err != nil {
+
+	m.file, err = m.fs.OpenReadWrite(m.path, vfs.WriteCategoryUnspecified)
+	if err != nil {
 		return err
 	}
+
 	data := make([]byte, 2*metaSlotBytes)
 	n, err := m.file.ReadAt(data, 0)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
+
 	for _, slot := range [][]byte{data[:metaSlotBytes], data[metaSlotBytes:]} {
 		if state, sequence, ok := readSlot(slot); ok && sequence > m.sequence {
 			m.state, m.sequence = state, sequence
 		}
 	}
+
 	if m.sequence == 0 {
 		err := errors.Join(dfs.Errorf(dfs.Corrupted, "read", m.path, "no valid slot in its %d bytes", n),
 			m.file.Close())
@@ -107,6 +112,7 @@ func (m *metaFile) create(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	copy(data, slot)
 	if err := m.fs.writeFile(m.path+".new", data); err != nil {
 		return err
@@ -128,6 +134,7 @@ func makeSlot(state metaState, sequence uint64) ([]byte, error) {
 		return nil, dfs.Errorf(dfs.ResourceExhausted, "write", metaFileName,
 			"the log has too many segments: it must be trimmed by a snapshot")
 	}
+
 	slot := binary.BigEndian.AppendUint64(nil, sequence)
 	slot = binary.BigEndian.AppendUint32(slot, uint32(len(body)))
 	slot = append(slot, 0, 0, 0, 0)
@@ -146,10 +153,12 @@ func readSlot(slot []byte) (state metaState, sequence uint64, ok bool) {
 	if len(slot) < metaHeaderSize {
 		return state, 0, false
 	}
+
 	size := uint64(binary.BigEndian.Uint32(slot[8:]))
 	if size > uint64(len(slot)-metaHeaderSize) {
 		return state, 0, false
 	}
+
 	slot = slot[:metaHeaderSize+size]
 	if binary.BigEndian.Uint32(slot[12:]) != slotChecksum(slot) ||
 		json.Unmarshal(slot[metaHeaderSize:], &state) != nil {
@@ -169,16 +178,19 @@ func (m *metaFile) write(state metaState) error {
 	if m.file == nil {
 		return os.ErrClosed
 	}
+
 	slot, err := makeSlot(state, m.sequence+1)
 	if err != nil {
 		return err
 	}
+
 	if _, err := m.file.WriteAt(slot, int64((m.sequence+1)%2*metaSlotBytes)); err != nil {
 		return err
 	}
 	if err := m.file.SyncData(); err != nil {
 		return err
 	}
+
 	m.sequence++
 	m.state = state
 	return nil
@@ -258,6 +270,7 @@ func (s *stableStore) Set(key, value []byte) error {
 			}
 			return nil
 		}
+
 		if attempt == 0 && s.ctx.Err() == nil {
 			s.logger.Error("cannot save the term or vote; this member is blocked until its disk recovers", "error", err)
 		}

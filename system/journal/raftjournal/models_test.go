@@ -26,6 +26,7 @@ func TestInternalEntriesModel(t *testing.T) {
 	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		var o internalEntries
+
 		// For each index, whether the entry is Raft's own (such as a no-op) and not a command.
 		log := map[uint64]bool{}
 		var last uint64
@@ -58,9 +59,11 @@ func TestInternalEntriesModel(t *testing.T) {
 				if last < seenFrom {
 					seenFrom = last // The log was truncated below the pruned range.
 				}
+
 				o.record(&raft.Log{Index: last, Type: kind})
 				log[last] = own
 			}
+
 			for i := uint64(1); i <= last+3; i++ {
 				own, seen := o.lookup(i)
 				was, there := log[i]
@@ -72,6 +75,7 @@ func TestInternalEntriesModel(t *testing.T) {
 					t.Fatalf("seed %d, step %d: entry %d is internal but outside the covered range", seed, step, i)
 				}
 			}
+
 			if n := o.count(); n > len(log) {
 				t.Fatalf("seed %d: %d remembered of %d", seed, n, len(log))
 			}
@@ -113,6 +117,7 @@ func TestLogCacheModel(t *testing.T) {
 					log[next] = batch[len(batch)-1]
 					next++
 				}
+
 				c.add(batch)
 				var got raft.Log
 				if last := batch[len(batch)-1]; logBytes(last) <= c.limit &&
@@ -120,13 +125,16 @@ func TestLogCacheModel(t *testing.T) {
 					t.Fatalf("seed %d, step %d: the newest entry is not there", seed, step)
 				}
 			}
+
 			bytes := 0
 			for _, l := range c.logs {
 				bytes += logBytes(l)
 			}
+
 			if bytes != c.bytes || bytes > c.limit {
 				t.Fatalf("seed %d, step %d: %d bytes, counted %d, limit %d", seed, step, bytes, c.bytes, c.limit)
 			}
+
 			for i := uint64(0); i <= next+1; i++ {
 				var got raft.Log
 				if c.get(i, &got) && (log[i] == nil || got.Index != i || len(got.Data) != len(log[i].Data)) {
@@ -150,11 +158,13 @@ func TestMetaFileDamage(t *testing.T) {
 		}
 		return fs, m
 	}
+
 	corrupt := func(fs vfs.FS, offsets ...int64) {
 		f, err := fs.OpenReadWrite("/meta", vfs.WriteCategoryUnspecified)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, at := range offsets {
 			var b [1]byte
 			_, _ = f.ReadAt(b[:], at)
@@ -165,6 +175,7 @@ func TestMetaFileDamage(t *testing.T) {
 		}
 		_ = f.Close()
 	}
+
 	_, sound := build()
 	newest := int64(sound.sequence%2) * metaSlotBytes
 	older := metaSlotBytes - newest
@@ -178,6 +189,7 @@ func TestMetaFileDamage(t *testing.T) {
 		if got, _ := m.GetStable([]byte("term")); string(got) != "0" {
 			t.Errorf("byte %d of the newest slot: term %q", place, got)
 		}
+
 		corrupt(fs, older+place)
 		_, err := (&metaFile{fs: fileSystem{fs}}).Load("/")
 		if !dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), "/meta") {
@@ -198,10 +210,12 @@ func TestMetaFileFailures(t *testing.T) {
 			}
 			return nil
 		}))
+
 		m := newMeta(t, disk)
 		for i := range 10 {
 			before, sequence := m.state, m.sequence
 			broken.Store(true)
+
 			for range 3 {
 				if err := m.SetStable([]byte("vote"), fmt.Append(nil, "lost", i)); err == nil {
 					t.Fatal("SetStable succeeded on a failing disk")
@@ -210,10 +224,12 @@ func TestMetaFileFailures(t *testing.T) {
 					t.Fatal("CommitState succeeded on a failing disk")
 				}
 			}
+
 			if m.sequence != sequence || m.state.Log.NextSegmentID != before.Log.NextSegmentID ||
 				string(m.state.Stable["vote"]) != string(before.Stable["vote"]) {
 				t.Fatalf("after failures: %+v", m.state)
 			}
+
 			broken.Store(false)
 			if err := m.SetStable([]byte("vote"), fmt.Append(nil, i)); err != nil {
 				t.Fatal(err)
@@ -222,6 +238,7 @@ func TestMetaFileFailures(t *testing.T) {
 				t.Fatalf("after a restart: %q, want %d", got, i)
 			}
 		}
+
 		if err := errors.Join(m.Close(), m.Close()); err != nil {
 			t.Error(err)
 		}
@@ -240,6 +257,7 @@ func TestStableStore(t *testing.T) {
 		}
 		return nil
 	}))
+
 	ctx, cancel := context.WithCancel(t.Context())
 	s := &stableStore{host: host.NewReal(), ctx: ctx, meta: newMeta(t, disk), logger: raftLogger(discardLogger())}
 	if n, err := s.GetUint64([]byte("CurrentTerm")); n != 0 || err != nil {
@@ -251,15 +269,19 @@ func TestStableStore(t *testing.T) {
 	if n, err := s.GetUint64([]byte("short")); n != 0 || err != nil {
 		t.Errorf("not a number: %d, %v", n, err)
 	}
+
 	broken.Store(true)
 	saved := make(chan error, 1)
 	go func() { saved <- s.SetUint64([]byte("CurrentTerm"), 7) }()
+
 	for range 2 {
 		<-refused
 	}
+
 	if len(saved) > 0 {
 		t.Fatalf("saved on a full disk: %v", <-saved)
 	}
+
 	broken.Store(false)
 	if err := <-saved; err != nil {
 		t.Fatal(err)
@@ -267,6 +289,7 @@ func TestStableStore(t *testing.T) {
 	if n, err := s.GetUint64([]byte("CurrentTerm")); n != 7 || err != nil {
 		t.Errorf("after it: %d, %v", n, err)
 	}
+
 	broken.Store(true)
 	ended, returned := make(chan struct{}), false
 	go func() {
@@ -274,6 +297,7 @@ func TestStableStore(t *testing.T) {
 		_ = s.SetUint64([]byte("CurrentTerm"), 8)
 		returned = true
 	}()
+
 	cancel()
 	<-ended
 	if returned {
@@ -299,16 +323,19 @@ func TestOpenLogFailures(t *testing.T) {
 			t.Errorf("%v: %v, want %v with %q", test.err, err, test.kind, test.word)
 		}
 	}
+
 	for at := 1; ; at++ {
 		n := 0
 		memory := vfs.NewMem()
 		disk := errorfs.Wrap(memory, errorfs.InjectorFunc(func(op errorfs.Op) error {
-			if n++; n == at && op.Kind != errorfs.OpFileClose && op.Kind != errorfs.OpStat {
+			n++
+			if n == at && op.Kind != errorfs.OpFileClose && op.Kind != errorfs.OpStat {
 				// Stat is exempt above, because its callers treat any error as "does not exist".
 				return syscall.ENOSPC
 			}
 			return nil
 		}))
+
 		s, err := openLog(host.NewReal(), fileSystem{disk}, "/journal/log", 4<<10, raftLogger(discardLogger()))
 		if err != nil && !dfs.IsKind(err, dfs.NoSpace) {
 			t.Errorf("operation %d: %v", at, err)
@@ -316,13 +343,16 @@ func TestOpenLogFailures(t *testing.T) {
 		if err == nil {
 			_ = s.close()
 		}
+
 		again, err := openLog(host.NewReal(), fileSystem{memory}, "/journal/log", 4<<10, raftLogger(discardLogger()))
 		if err != nil {
 			t.Fatalf("operation %d: after freeing space: %v", at, err)
 		}
+
 		if err := again.StoreLogs([]*raft.Log{command(1, 10)}); err != nil {
 			t.Errorf("operation %d: %v", at, err)
 		}
+
 		_ = again.close()
 		if n < at {
 			return

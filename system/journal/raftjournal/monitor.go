@@ -43,10 +43,12 @@ func (j *Journal) stepDownLoop() {
 		if j.raft.State() != raft.Leader {
 			continue
 		}
+
 		fault := j.fault()
 		if fault == nil {
 			continue
 		}
+
 		// Transfer blocks proposals, so call it only if there is a target.
 		if slices.ContainsFunc(j.probeAll(j.ctx, j.others(j.voters()), probeTimeLimit), j.canLead) {
 			err := j.Transfer(j.ctx, "")
@@ -76,6 +78,7 @@ func (j *Journal) checkPeers(limit time.Duration) error {
 	if !ours.History {
 		return nil
 	}
+
 	members, _ := j.Members(background)
 	targets := slices.Clone(members)
 	for _, p := range j.config.Peers {
@@ -83,6 +86,7 @@ func (j *Journal) checkPeers(limit time.Duration) error {
 			targets = append(targets, p)
 		}
 	}
+
 	foreign := map[dfs.ClusterID]int{} // configured peers, by their cluster
 	for _, p := range j.probeAll(j.ctx, targets, limit) {
 		peer := journal.Member{ID: p.ID, Address: p.Address}
@@ -100,7 +104,7 @@ func (j *Journal) checkPeers(limit time.Duration) error {
 			expectsUs := slices.ContainsFunc(j.config.Peers, func(m journal.Member) bool {
 				return m.ID == ours.Member && hasMember(p.Members, m)
 			})
-			if foreign[p.Cluster.ID] > len(j.config.Peers)/2 || expectsUs && !hasMember(members, peer) {
+			if foreign[p.Cluster.ID] > len(j.config.Peers)/2 || (expectsUs && !hasMember(members, peer)) {
 				return refuse(
 					"its directories belong to cluster %v, but its peers to cluster %v: correct master.peers or "+
 						"the directories, or empty master.journal.dir and master.metadata.dir to get the state "+
@@ -136,16 +140,19 @@ func (j *Journal) canLead(p probeResult) bool { return j.isLive(p) && p.Fault ==
 func (j *Journal) Problems(ctx context.Context) []string {
 	var out []string
 	a := j.admission
+
 	a.mu.Lock()
 	if a.refusal != nil && j.host.Now().Sub(a.refusedAt) < refusalLifetime {
 		out = append(out, a.refusal.Error())
 	}
 	a.mu.Unlock()
+
 	members, _ := j.Members(ctx)
 	ours := a.describe(false)
 	if j.ctx.Err() != nil || !ours.History {
 		return out
 	}
+
 	if len(j.others(members)) == len(members) {
 		return append(out,
 			"this master is not a member of the quorum: stop it, or add it with 'forebay admin journal quorum add'")
@@ -154,12 +161,14 @@ func (j *Journal) Problems(ctx context.Context) []string {
 		// The leader reports on the other members, so a follower checks only the leader's address.
 		members = slices.DeleteFunc(members, func(m journal.Member) bool { return m.ID != leader })
 	}
+
 	for _, m := range members {
 		if !m.Voter {
 			out = append(out,
 				fmt.Sprintf("member %s at %s has no vote: add it again once it runs, or remove it", m.ID, m.Address))
 		}
 	}
+
 	for _, p := range j.probeAll(ctx, j.others(members), probeTimeLimit) {
 		var problem string
 		switch {

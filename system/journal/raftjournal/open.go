@@ -35,6 +35,7 @@ func Open(config Config, sm journal.StateMachine) (*Journal, error) {
 	if err := config.setDefaults(); err != nil {
 		return nil, err
 	}
+
 	j := &Journal{
 		config:  config,
 		host:    config.Host,
@@ -50,12 +51,14 @@ func Open(config Config, sm journal.StateMachine) (*Journal, error) {
 
 		membershipMu: host.NewMutex(config.Host),
 	}
+
 	j.fsm = &fsm{journal: j, sm: sm}
 	j.ctx, j.cancel = j.host.WithCancel(background)
 	if err := j.open(); err != nil {
 		j.cancel()
 		return nil, errors.Join(err, j.closeDisk())
 	}
+
 	// From here on, an unreadable entry stops the member instead of failing Open.
 	j.running.Store(true)
 	j.host.Go("journal leadership", j.watchLeadership)
@@ -63,6 +66,7 @@ func Open(config Config, sm journal.StateMachine) (*Journal, error) {
 	if err := j.checkPeers(openCheckLimit); err != nil {
 		return nil, errors.Join(err, j.stop(err))
 	}
+
 	j.host.Go("journal bootstrap", j.admission.bootstrapLoop)
 	j.host.Go("journal peer check", j.peerCheckLoop)
 	j.host.Go("journal step down", j.stepDownLoop)
@@ -95,10 +99,13 @@ func (j *Journal) openDisk() error {
 	if err := j.openLog(); err != nil {
 		return err
 	}
+
 	var err error
-	if j.snapshots, err = openSnapshots(j.host, j.fs, j.fs.PathJoin(j.config.Dir, snapshotsDirName)); err != nil {
+	j.snapshots, err = openSnapshots(j.host, j.fs, j.fs.PathJoin(j.config.Dir, snapshotsDirName))
+	if err != nil {
 		return err
 	}
+
 	j.log.snapshotIndex = func() uint64 {
 		if snap := j.snapshots.newest(); snap != nil {
 			return snap.manifest.Raft.Index
@@ -117,6 +124,7 @@ func (j *Journal) lockDir() (err error) {
 	if err := j.fs.syncDir(j.fs.PathDir(dir)); err != nil {
 		return diskError(err, "open journal", dir)
 	}
+
 	j.lock, err = j.fs.Lock(j.fs.PathJoin(dir, lockFileName))
 	if err != nil {
 		return &dfs.Error{
@@ -135,7 +143,8 @@ func (j *Journal) openLog() (err error) {
 	if j.fs.exists(j.fs.PathJoin(j.config.Dir, snapshotsDirName)) && !j.fs.exists(j.fs.PathJoin(dir, metaFileName)) {
 		return corruptedError("open journal", j.config.Dir, "its log is missing (%s)", dir)
 	}
-	if j.log, err = openLog(j.host, j.fs, dir, j.config.SegmentBytes, j.logger); err != nil {
+	j.log, err = openLog(j.host, j.fs, dir, j.config.SegmentBytes, j.logger)
+	if err != nil {
 		return err
 	}
 	// Initial members begin with the configuration entry at index 1.
@@ -152,19 +161,23 @@ func (j *Journal) recover() error {
 			return err
 		}
 	}
+
 	// Without a snapshot, the log must begin at index 1.
 	covered := uint64(0)
 	if snap != nil {
 		covered = snap.manifest.Raft.Index
 	}
+
 	first, err := j.log.FirstIndex()
 	if err != nil {
 		return diskError(err, "open journal", j.config.Dir)
 	}
+
 	last, err := j.log.LastIndex()
 	if err != nil {
 		return diskError(err, "open journal", j.config.Dir)
 	}
+
 	if last > 0 && last < covered {
 		// The member crashed after installing a snapshot but before deleting the old log, which
 		// cannot be continued after a gap.
@@ -185,6 +198,7 @@ func (j *Journal) checkChain(first, last, covered uint64) error {
 		return corruptedError("open journal", dir, "the log begins at entry %d, the newest snapshot ends at %d",
 			first, covered)
 	}
+
 	// The snapshot's state may be ahead of its Raft index, so check StateIndex too.
 	if applied := j.sm.AppliedIndex(); applied > max(last, covered) {
 		if snap := j.snapshots.newest(); snap == nil || applied > snap.manifest.StateIndex {
@@ -193,6 +207,7 @@ func (j *Journal) checkChain(first, last, covered uint64) error {
 					"that were acknowledged are missing", applied, max(last, covered))
 		}
 	}
+
 	for index := max(covered+1, first); index <= last; index++ {
 		var l raft.Log
 		if err := j.log.GetLog(index, &l); err != nil {
@@ -210,14 +225,18 @@ func (j *Journal) startRaft() (err error) {
 			err = corruptedError("start raft", j.config.Dir, "%v", r)
 		}
 	}()
+
 	j.detector = newFailureDetector(j)
-	if j.transport, err = listen(&j.config, j.logger, j.admission); err != nil {
+	j.transport, err = listen(&j.config, j.logger, j.admission)
+	if err != nil {
 		return err
 	}
+
 	waited, err := j.admission.bootstrapAlone()
 	if err != nil {
 		return errors.Join(err, j.transport.Close())
 	}
+
 	rc := j.config.raft()
 	rc.Logger = j.logger
 	rc.NotifyCh = j.notify
@@ -225,6 +244,7 @@ func (j *Journal) startRaft() (err error) {
 	if err := j.bootstrap(rc, stable); err != nil {
 		return errors.Join(diskError(err, "bootstrap", j.config.Dir), j.transport.Close())
 	}
+
 	transport, received, err := j.transportFor(stable)
 	if err == nil {
 		j.raft, err = raft.NewRaft(rc, j.fsm, logReader{j.log, j}, stable, j.snapshots, transport)
@@ -232,6 +252,7 @@ func (j *Journal) startRaft() (err error) {
 	if err != nil {
 		return errors.Join(corruptedError("start raft", j.config.Dir, "%v", err), j.transport.Close())
 	}
+
 	j.detector.start(received)
 	if waited { // bootstrapAlone has already waited for a leader, so start an election without waiting again.
 		j.host.Go("journal campaign", j.detector.campaign)

@@ -55,13 +55,16 @@ func (p *pipeline) Close() error {
 func (p *pipeline) run() {
 	var buffered []raft.AppendFuture
 	for {
-		in, out, next := p.AppendPipeline.Consumer(), chan<- raft.AppendFuture(nil), raft.AppendFuture(nil)
+		in := p.AppendPipeline.Consumer()
+		out := chan<- raft.AppendFuture(nil)
+		next := raft.AppendFuture(nil)
 		if len(buffered) > 0 {
 			out, next = p.responses, buffered[0]
 		}
 		if len(buffered) == maxBufferedResponses {
 			in = nil
 		}
+
 		select {
 		case response := <-in:
 			buffered = append(buffered, response)

@@ -54,19 +54,23 @@ func TestPipelineWithoutReader(t *testing.T) {
 	p := newPipeline(newUnbufferedPipeline())
 	ended := make(chan struct{})
 	go func() { p.run(); close(ended) }()
+
 	for range 100 { // Without the wrapper, the second call would block.
 		if _, err := p.AppendEntries(nil, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for range 50 {
 		if response := <-p.Consumer(); response.Response().Success {
 			t.Fatal("a response was modified")
 		}
 	}
+
 	if err := p.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	<-ended
 	if response := <-p.Consumer(); response.Error() != nil || response.Response().Success {
 		t.Errorf("after Close the reader got %v", response)

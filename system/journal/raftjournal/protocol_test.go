@@ -64,6 +64,7 @@ func TestLearnerVotes(t *testing.T) {
 				if !n.handle(raft.RPC{Command: request, RespChan: answers}, nil) {
 					t.Fatal("it ended")
 				}
+
 				if got := len(answers) == 1; got != (refused && !settled) || len(n.rpcs) == len(answers) {
 					t.Errorf("%T with last index %d, promoted %t: refused %t, %d forwarded",
 						request, index, settled, got, len(n.rpcs))
@@ -71,6 +72,7 @@ func TestLearnerVotes(t *testing.T) {
 				if len(answers) == 0 {
 					continue
 				}
+
 				granted, term := true, uint64(0)
 				switch response := (<-answers).Response.(type) {
 				case *raft.RequestVoteResponse:
@@ -78,6 +80,7 @@ func TestLearnerVotes(t *testing.T) {
 				case *raft.RequestPreVoteResponse:
 					granted, term = response.Granted, response.Term
 				}
+
 				if granted || term != 3 {
 					t.Errorf("%T: granted %t in term %d", request, granted, term)
 				}
@@ -161,14 +164,17 @@ func TestLearnerPromotion(t *testing.T) {
 			rpc := <-n.rpcs
 			rpc.Respond(&raft.AppendEntriesResponse{Term: c.request.Term, Success: !c.refuses}, nil)
 		}()
+
 		if !n.handle(raft.RPC{Command: &c.request, RespChan: answers}, nil) {
 			t.Fatal("it ended")
 		}
+
 		<-responseCh
 		response, ok := (<-answers).Response.(*raft.AppendEntriesResponse)
 		if !ok || response.Success == c.refuses {
 			t.Errorf("%s: the leader received %+v", name, response)
 		}
+
 		if n.promoted.Load() != c.promotes || n.marked(t) == c.promotes {
 			t.Errorf("%s: promoted %t, durably %t; want %t", name, n.promoted.Load(), !n.marked(t), c.promotes)
 		}
@@ -179,6 +185,7 @@ func TestLearnerPromotion(t *testing.T) {
 func TestLearnerStopsWithJournal(t *testing.T) {
 	ended := make(chan struct{})
 	close(ended)
+
 	for _, command := range []any{
 		&raft.AppendEntriesRequest{Term: 4}, &raft.RequestVoteRequest{}, &raft.InstallSnapshotRequest{},
 	} {
@@ -204,7 +211,8 @@ func (p *rejectingMachine) AppliedIndex() uint64 { return p.applied }
 func (p *rejectingMachine) Apply(entries []journal.Entry) []error {
 	answers := make([]error, len(entries))
 	for i, e := range entries {
-		if p.got = append(p.got, string(e.Data)); strings.HasPrefix(string(e.Data), "no") {
+		p.got = append(p.got, string(e.Data))
+		if strings.HasPrefix(string(e.Data), "no") {
 			answers[i] = errRejected
 		}
 	}
@@ -224,14 +232,17 @@ func TestApplyBatchResults(t *testing.T) {
 		log(14, raft.LogCommand, "no 14"), log(15, raft.LogNoop, ""), log(16, raft.LogCommand, ""),
 		log(17, raft.LogCommand, "no 17"),
 	})
+
 	for i, response := range answers {
-		if refused := i == 4 || i == 7; (response == errRejected) != refused || !refused && response != nil {
+		if refused := i == 4 || i == 7; (response == errRejected) != refused || (!refused && response != nil) {
 			t.Errorf("entry %d has result %v", 10+i, response)
 		}
 	}
+
 	if got := strings.Join(sm.got, ","); len(answers) != 8 || got != "yes,no 14,,no 17" {
 		t.Errorf("%d results; applied %q", len(answers), got)
 	}
+
 	sm.got = nil
 	if answers := (&fsm{sm: sm}).ApplyBatch([]*raft.Log{
 		log(12, raft.LogNoop, ""), log(9, raft.LogCommand, "old"),
@@ -247,6 +258,7 @@ func TestLeadershipCoalesces(t *testing.T) {
 	j := &Journal{host: h, changed: h.NewEvent()}
 	ended, end := context.WithCancel(t.Context())
 	end()
+
 	next := func() (uint64, bool) { // The canceled context makes Leadership non-blocking.
 		term, err := j.Leadership(ended)
 		return term, err == nil
@@ -296,8 +308,8 @@ func TestRaftLogger(t *testing.T) {
 	} {
 		out.Reset()
 		l.Log(level, "it happened", "peer", "m2")
-		if got := out.String(); want == "" && got != "" || want != "" &&
-			(!strings.Contains(got, "level="+want) || !strings.Contains(got, `"journal: it happened" peer=m2`)) {
+		if got := out.String(); (want == "" && got != "") || (want != "" &&
+			(!strings.Contains(got, "level="+want) || !strings.Contains(got, `"journal: it happened" peer=m2`))) {
 			t.Errorf("%v: %q, want level %q", level, got, want)
 		}
 	}

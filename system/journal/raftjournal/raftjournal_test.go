@@ -96,6 +96,7 @@ func TestConformance(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	for _, members := range []int{1, 3} {
 		t.Run(fmt.Sprint(members), func(t *testing.T) {
 			journaltest.Run(t, journaltest.Driver{Members: members, Durable: true, New: func(

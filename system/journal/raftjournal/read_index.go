@@ -51,7 +51,7 @@ func (p *leaderChecks) current() uint64 {
 func (p *leaderChecks) acknowledged(id raft.ServerID, term, sequence uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if last := p.acks[id]; last.term > term || last.term == term && last.sequence >= sequence {
+	if last := p.acks[id]; last.term > term || (last.term == term && last.sequence >= sequence) {
 		return
 	}
 	p.acks[id] = followerAck{term, sequence}
@@ -72,6 +72,7 @@ func (p *leaderChecks) wait(ctx context.Context, voters []raft.ServerID, enough 
 				count++
 			}
 		}
+
 		if count >= enough {
 			p.mu.Unlock()
 			return nil
@@ -79,8 +80,10 @@ func (p *leaderChecks) wait(ctx context.Context, voters []raft.ServerID, enough 
 		if p.nextAck == nil {
 			p.nextAck = p.host.NewEvent()
 		}
+
 		nextAck := p.nextAck
 		p.mu.Unlock()
+
 		if err := nextAck.Wait(ctx); err != nil {
 			return err
 		}
@@ -118,15 +121,18 @@ func (t memberTransport) AppendEntries(
 // leaderChecks decides which acknowledgements count. The heartbeats are repeated periodically, so
 // that lost leadership is reported before ctx ends.
 func (j *Journal) VerifyLeader(ctx context.Context) error {
-	term, begun := j.raft.CurrentTerm(), j.checks.begin()
+	term := j.raft.CurrentTerm()
+	begun := j.checks.begin()
 	for {
 		if err := j.await(ctx, "verify leader", func() raft.Future { return j.raft.VerifyLeader() }); err != nil {
 			return err
 		}
+
 		voters, enough := j.followers()
 		if enough == 0 {
 			return nil
 		}
+
 		round, cancel := j.host.WithTimeout(ctx, j.config.Timing.Heartbeat)
 		err := j.checks.wait(round, voters, enough, term, begun)
 		cancel()

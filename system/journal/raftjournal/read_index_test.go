@@ -18,6 +18,7 @@ func TestLeaderChecks(t *testing.T) {
 		term uint64
 		late bool // sent after the check began
 	}
+
 	for name, c := range map[string]struct {
 		acks      []ack
 		enough    int
@@ -44,6 +45,7 @@ func TestLeaderChecks(t *testing.T) {
 				}
 				p.acknowledged(a.id, a.term, sent)
 			}
+
 			ctx, cancel := context.WithCancel(context.Background())
 			cancel() // A canceled context makes wait non-blocking.
 			err := p.wait(ctx, []raft.ServerID{"b", "c"}, c.enough, 3, begun)
@@ -61,6 +63,7 @@ func TestLeaderCheckWaits(t *testing.T) {
 	begun := p.begin()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+
 	confirmed := make(chan error, 1)
 	go func() { confirmed <- p.wait(ctx, []raft.ServerID{"b", "c", "d", "e"}, 2, 1, begun) }()
 	p.acknowledged("b", 1, p.current())

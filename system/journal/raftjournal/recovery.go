@@ -31,6 +31,7 @@ func Recover(config Config) (result Recovery, err error) {
 	if err := config.setDefaults(); err != nil {
 		return result, err
 	}
+
 	j := &Journal{
 		config: config, host: config.Host, fs: fileSystem{disk.Of(config.Host)}, logger: raftLogger(config.Logger),
 	}
@@ -44,13 +45,16 @@ func Recover(config Config) (result Recovery, err error) {
 		return result, empty
 	}
 	defer func() { err = errors.Join(err, j.closeDisk()) }()
+
 	if err := j.openDisk(); err != nil {
 		return result, err
 	}
+
 	id, _, err := j.log.readIdentity()
 	if err != nil {
 		return result, err
 	}
+
 	end, err := j.readLogEnd()
 	if err != nil {
 		return result, err
@@ -64,13 +68,15 @@ func Recover(config Config) (result Recovery, err error) {
 
 	// Write the new generation before the new membership. If a crash left only the new membership,
 	// the old members would still accept connections from this member.
-	id.Cluster, id.Recovered = nextGeneration(id.Cluster, j.host.Now()), true
+	id.Cluster = nextGeneration(id.Cluster, j.host.Now())
+	id.Recovered = true
 	if err := j.log.writeIdentity(id); err != nil {
 		return result, err
 	}
 	if err := j.log.meta.SetStable(learnerKey, make([]byte, 8)); err != nil {
 		return result, diskError(err, op, config.Dir)
 	}
+
 	// A snapshot's state can be ahead of the log. New entries must come after it, or they would be
 	// skipped.
 	var entries []*raft.Log
@@ -78,12 +84,14 @@ func Recover(config Config) (result Recovery, err error) {
 	for snap := j.snapshots.newest(); snap != nil && next <= snap.manifest.StateIndex; next++ {
 		entries = append(entries, &raft.Log{Index: next, Term: end.term, Type: raft.LogNoop})
 	}
+
 	alone := Config{Peers: config.Peers[self : self+1]}
 	entries = append(entries, &raft.Log{Index: next, Term: end.term, Type: raft.LogConfiguration,
 		Data: raft.EncodeConfiguration(alone.initialConfiguration())})
 	if err := j.log.StoreLogs(entries); err != nil {
 		return result, err
 	}
+
 	result = Recovery{Cluster: id.Cluster, Index: end.index}
 	for _, m := range j.others(end.members) {
 		result.Removed = append(result.Removed, m.ID)
@@ -102,22 +110,28 @@ func (j *Journal) readLogEnd() (end logEnd, err error) {
 	var configuration raft.Configuration
 	if snap := j.snapshots.newest(); snap != nil {
 		meta := snap.manifest.Raft
-		end.index, end.term, configuration = meta.Index, meta.Term, meta.Configuration
+		end.index = meta.Index
+		end.term = meta.Term
+		configuration = meta.Configuration
 	}
+
 	last, err := j.log.LastIndex()
 	if err != nil {
 		return end, err
 	}
+
 	for end.index < last {
 		var l raft.Log
 		if err := j.log.GetLog(end.index+1, &l); err != nil {
 			return end, dfs.Errorf(dfs.Corrupted, "recover", j.config.Dir, "entry %d cannot be read: %v; recover from "+
 				"another master, or restore a backup", end.index+1, err)
 		}
-		if end.index, end.term = l.Index, l.Term; l.Type == raft.LogConfiguration {
+		end.index, end.term = l.Index, l.Term
+		if l.Type == raft.LogConfiguration {
 			configuration = raft.DecodeConfiguration(l.Data)
 		}
 	}
+
 	for _, s := range configuration.Servers {
 		end.members = append(end.members, journal.Member{ID: string(s.ID), Address: string(s.Address),
 			Voter: s.Suffrage == raft.Voter})
@@ -141,13 +155,15 @@ func (j *Journal) checkMajorityLost(cluster dfs.Cluster, end logEnd) error {
 			continue
 		case p.Cluster.Generation > cluster.Generation:
 			return refuse("%s", mismatch(p.Member, p.Cluster, j.config.ID, cluster))
-		case p.LastTerm > end.term || p.LastTerm == end.term && p.LastIndex > end.index:
+		case p.LastTerm > end.term || (p.LastTerm == end.term && p.LastIndex > end.index):
 			ahead = &p
 		}
+
 		if p.Voting {
 			live++
 		}
 	}
+
 	switch {
 	case len(others) > 0 && live > len(voters)/2:
 		return refuse("with this master, %d of %d are available, which is a majority: start it instead",

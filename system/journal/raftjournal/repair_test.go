@@ -40,6 +40,7 @@ func seals(batch []byte) bool {
 	if len(batch) > segmentHeaderBytes && batch[0] > segment.FrameCommit {
 		at = segmentHeaderBytes
 	}
+
 	for at+frameHeaderBytes <= len(batch) {
 		if batch[at] == segment.FrameIndex {
 			return true
@@ -188,6 +189,7 @@ func (m *model) store(count int) error {
 	for i := range count {
 		batch = append(batch, entry(m.next+uint64(i), m.attempt))
 	}
+
 	err := m.log.StoreLogs(batch)
 	if err == nil {
 		m.want = append(m.want, batch...)
@@ -202,9 +204,10 @@ func (m *model) check(extra bool) {
 	m.t.Helper()
 	m.log.cache.invalidate(0, m.next)
 	last, err := m.log.LastIndex()
-	if err != nil || last < m.next-1 || last > m.next-1 && !extra {
+	if err != nil || last < m.next-1 || (last > m.next-1 && !extra) {
 		m.t.Fatalf("the log ends at %d (%v), %d was acknowledged", last, err, m.next-1)
 	}
+
 	for _, want := range m.want {
 		var got raft.Log
 		if err := m.log.GetLog(want.Index, &got); err != nil || string(got.Data) != string(want.Data) {
@@ -245,6 +248,7 @@ func TestRepair(t *testing.T) {
 				if err := m.store(1 + round); err != nil {
 					t.Fatal(err)
 				}
+
 				disk.step.Store(&s)
 				var err error
 				for i := 0; err == nil; i++ {
@@ -252,21 +256,28 @@ func TestRepair(t *testing.T) {
 						t.Fatal("the fault was never triggered")
 					}
 				}
+
 				wantNoSpace(t, err, "/log")
-				opens, began := disk.opens.Load(), time.Now()
+				opens := disk.opens.Load()
+				began := time.Now()
+
 				for range 100 {
 					wantNoSpace(t, m.store(3), "/log") // Use a different batch from the one that failed.
 				}
+
 				if n := disk.opens.Load() - opens; n > 4*(1+int64(time.Since(began)/repairInterval)) {
 					t.Errorf("%d opens in %v", n, time.Since(began))
 				}
+
 				crashed := *m
 				rng := rand.New(rand.NewPCG(3, uint64(round)))
 				crashed.reopen(memory.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rng}))
 				crashed.check(true)
-				if crashed.next, err = crashed.log.LastIndex(); err != nil {
+				crashed.next, err = crashed.log.LastIndex()
+				if err != nil {
 					t.Fatal(err)
 				}
+
 				crashed.next++
 				crashed.rotate()
 				disk.step.Store(nil)
@@ -274,13 +285,16 @@ func TestRepair(t *testing.T) {
 				if err := m.store(2); err != nil {
 					t.Fatalf("after freeing space: %v", err)
 				}
+
 				m.check(false)
 				m.rotate()
 				m.check(false)
 			}
+
 			if err := m.log.close(); err != nil {
 				t.Fatal(err)
 			}
+
 			m.reopen(memory)
 			m.check(false)
 		})
@@ -294,8 +308,10 @@ func TestSealWithoutRotation(t *testing.T) {
 	m := openModel(t, disk)
 	noList := writeStep("", func(path string, _ []byte) bool { return isMeta(path) }, func(int) int { return 0 })
 	disk.step.Store(&noList)
+
 	for m.store(1) == nil { // Append until a segment is sealed and recording that in the meta file fails.
 	}
+
 	_ = m.log.close() // Closing here leaves the same files as a crash would.
 	disk.step.Store(nil)
 	m.reopen(disk)
@@ -320,6 +336,7 @@ func TestDeletionFails(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
+
 				disk.step.Store(&s)
 				err := m.log.DeleteRange(cut[0], cut[1])
 				if err != nil {
@@ -333,12 +350,14 @@ func TestDeletionFails(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
+
 				disk.step.Store(nil)
 				if name == "prefix" {
 					m.want = m.want[20:]
 				} else {
 					m.want, m.next = m.want[:cut[0]-1], cut[0]
 				}
+
 				m.check(false)
 				m.rotate()
 				m.check(false)
@@ -356,6 +375,7 @@ func TestGapAfterSnapshot(t *testing.T) {
 	if err := m.store(1); err == nil {
 		t.Fatal("an append after a gap succeeded")
 	}
+
 	time.Sleep(repairInterval)
 	m.log.snapshotIndex = func() uint64 { return m.next - 1 }
 	m.want = nil
@@ -375,10 +395,13 @@ func stepMembers(t *testing.T, count int) (js []*Journal, disks []*stepDisk, sms
 				Heartbeat: 50 * time.Millisecond, Election: 50 * time.Millisecond, Lease: 50 * time.Millisecond,
 			}
 		}
+
 		disk := &stepDisk{FS: vfs.NewMem()}
 		config.Host, config.Dir = diskHost{host.NewReal(), disk}, "/journal"
 		sm := journaltest.NewRecorder(config.Host)
-		js, disks, sms = append(js, mustOpen(t, config, sm)), append(disks, disk), append(sms, sm)
+		js = append(js, mustOpen(t, config, sm))
+		disks = append(disks, disk)
+		sms = append(sms, sm)
 	}
 	return js, disks, sms
 }
@@ -413,9 +436,11 @@ func TestFullDiskHeals(t *testing.T) {
 func testFullDiskHeals(t *testing.T, members int, s step) {
 	js, disks, sms := stepMembers(t, members)
 	leader := js[awaitLeader(t, js)]
+
 	for _, d := range disks {
 		d.step.Store(&s)
 	}
+
 	// Faults in the meta file also keep a member from saving its term and vote, which blocks it;
 	// see stableStore.
 	votes := strings.HasPrefix(s.name, "list of segments")
@@ -434,10 +459,11 @@ func testFullDiskHeals(t *testing.T, members int, s step) {
 					mu.Unlock()
 					continue
 				}
+
 				if ctx.Err() != nil {
 					t.Errorf("no answer: %v", err)
 				}
-				if !dfs.IsKind(err, dfs.NoSpace) && !dfs.IsKind(err, dfs.NotLeader) ||
+				if (!dfs.IsKind(err, dfs.NoSpace) && !dfs.IsKind(err, dfs.NotLeader)) ||
 					strings.Contains(err.Error(), "sealed") {
 					t.Errorf("refused with %v", err)
 				}
@@ -446,14 +472,17 @@ func testFullDiskHeals(t *testing.T, members int, s step) {
 			t.Error("the disk never failed")
 		})
 	}
+
 	if votes {
 		time.AfterFunc(500*time.Millisecond, func() { disks[0].step.Store(nil); disks[len(disks)-1].step.Store(nil) })
 	}
+
 	writers.Wait()
 	if !votes {
 		for range 3 {
 			for _, j := range js {
-				verify, barrier := j.VerifyLeader(testContext(t)), j.Barrier(testContext(t))
+				verify := j.VerifyLeader(testContext(t))
+				barrier := j.Barrier(testContext(t))
 				if members == 1 {
 					wantNoSpace(t, barrier, "/journal")
 					if verify != nil { // The member may lead briefly, until its first append fails.
@@ -463,13 +492,16 @@ func testFullDiskHeals(t *testing.T, members int, s step) {
 			}
 		}
 	}
+
 	for _, d := range disks {
 		d.step.Store(nil)
 	}
+
 	leader = js[awaitLeader(t, js)]
 	if err := propose(t, leader, "after"); err != nil {
 		t.Fatal(err)
 	}
+
 	index := leader.CommitIndex()
 	for i, sm := range sms {
 		for ctx := testContext(t); sm.AppliedIndex() < index; time.Sleep(time.Millisecond) {
@@ -477,15 +509,18 @@ func testFullDiskHeals(t *testing.T, members int, s step) {
 				t.Fatalf("member %d does not catch up: %+v", i, js[i].Status())
 			}
 		}
+
 		have := make(map[string]bool)
 		for _, e := range sm.Entries() {
 			have[string(e.Data)] = true
 		}
+
 		for data := range acknowledged {
 			if !have[data] {
 				t.Fatalf("member %d lost %.10q", i, data)
 			}
 		}
+
 		if v := sm.Violations(); len(v) > 0 {
 			t.Error(v)
 		}

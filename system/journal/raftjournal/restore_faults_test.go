@@ -40,14 +40,17 @@ func TestRestoreOnFullDisk(t *testing.T) {
 	backup, index := takeBackup(t, 5)
 	for step, failed := 0, true; failed; step += 2 {
 		failed = false
-		disk, what := vfs.NewMem(), ""
+		disk := vfs.NewMem()
+		what := ""
 		full := errorfs.Wrap(disk, &writeHook{at: func(n int, op errorfs.Op) error {
 			if n != step {
 				return nil
 			}
-			failed, what = true, fmt.Sprintf("step %d, %v %s", n, op.Kind, op.Path)
+			failed = true
+			what = fmt.Sprintf("step %d, %v %s", n, op.Kind, op.Path)
 			return syscall.ENOSPC
 		}})
+
 		_, err := Restore(singleMemberConfig(full), bytes.NewReader(backup))
 		if !failed {
 			if err != nil || step < 10 {
@@ -55,6 +58,7 @@ func TestRestoreOnFullDisk(t *testing.T) {
 			}
 			break
 		}
+
 		if err == nil { // Some removals and closes may fail harmlessly.
 			wantRestored(t, disk, 5, what)
 			continue
@@ -83,6 +87,7 @@ func wantRestored(t *testing.T, disk vfs.FS, entries int, when string) {
 		return
 	}
 	defer func() { _ = j.stop(nil) }()
+
 	if got := sm.Entries(); len(got) != entries {
 		t.Errorf("%s: the state has %d entries, want %d", when, len(got), entries)
 	}
@@ -109,11 +114,14 @@ func TestCrashWhileRestoring(t *testing.T) {
 				disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng})})
 		return nil
 	}})
+
 	if _, err := Restore(singleMemberConfig(watched), bytes.NewReader(backup)); err != nil {
 		t.Fatal(err)
 	}
+
 	after := disk.CrashClone(vfs.CrashCloneCfg{RNG: rng})
 	wantRestored(t, after, 5, "after the restore")
+
 	whole := 0
 	for _, c := range crashes {
 		got, err := Restore(singleMemberConfig(c.disk), bytes.NewReader(backup))
@@ -126,6 +134,7 @@ func TestCrashWhileRestoring(t *testing.T) {
 		}
 		wantRestored(t, c.disk, 5, c.when)
 	}
+
 	if whole == len(crashes) || len(crashes) < 10 {
 		t.Errorf("of %d crashes %d came after the restore", len(crashes), whole)
 	}
@@ -143,11 +152,13 @@ func TestInterruptedRestoreDoesNotStart(t *testing.T) {
 		if names, _ := clone.List("/journal"); len(names) == 0 {
 			return nil // The restore has not written anything yet.
 		}
+
 		c := singleMemberConfig(clone)
 		sm := journaltest.NewRecorder(c.Host)
 		j, err := Open(c, sm)
 		if err != nil {
-			if refused++; refused%8 != 1 {
+			refused++
+			if refused%8 != 1 {
 				return nil
 			}
 			if _, err := Restore(c, bytes.NewReader(backup)); err != nil {
@@ -156,11 +167,13 @@ func TestInterruptedRestoreDoesNotStart(t *testing.T) {
 			return nil
 		}
 		defer func() { _ = j.stop(nil) }()
+
 		if got := sm.Entries(); len(got) != 5 {
 			t.Errorf("step %d (%v %s): started with %d entries of 5", n, op.Kind, op.Path, len(got))
 		}
 		return nil
 	}})
+
 	if _, err := Restore(singleMemberConfig(watched), bytes.NewReader(backup)); err != nil {
 		t.Fatal(err)
 	}

@@ -52,7 +52,10 @@ func stableLeader(t *testing.T, members []*Journal) int {
 	t.Helper()
 	awaitLeader(t, members)
 	for _, j := range members {
-		testenv.Until(t, "every member votes", func() bool { h := j.admission.describe(true); return h.Voting && h.History })
+		testenv.Until(t, "every member votes", func() bool {
+			h := j.admission.describe(true)
+			return h.Voting && h.History
+		})
 	}
 	return awaitLeader(t, members)
 }
@@ -66,6 +69,7 @@ func TestDeposedLeaderWritesNothing(t *testing.T) {
 	if err := propose(t, j, "first"); err != nil && !dfs.IsKind(err, dfs.NotLeader) {
 		t.Fatal(err)
 	}
+
 	led := j.raft.CurrentTerm()
 	heartbeat := &raft.AppendEntriesRequest{RPCHeader: successor.detector.header(), Term: led + 1}
 	err := successor.transport.AppendEntries(raft.ServerID(c.members[at].ID), raft.ServerAddress(c.members[at].Address),
@@ -73,6 +77,7 @@ func TestDeposedLeaderWritesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	response := propose(t, j, "late")
 	last, _ := j.log.LastIndex()
 	for index := uint64(1); index <= last; index++ {
@@ -105,6 +110,7 @@ func TestSlowDisks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	t.Parallel()
 	c, delay := startOnSlowDisks(t, longTimeouts)
 	at := stableLeader(t, c.running[:3])
@@ -140,17 +146,20 @@ func TestTransferToHungMember(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	t.Parallel()
 	c, _ := startMembers(t, 3, longTimeouts)
 	at := stableLeader(t, c.running[:3])
 	j, hung := c.running[at], (at+1)%3
 	c.Kill(hung)
+
 	// Listen without accepting, so that the member appears to hang.
 	silent, err := net.Listen("tcp", c.members[hung].Address)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer silent.Close()
+
 	for i := range 3 {
 		if err := propose(t, j, "x"); err != nil {
 			t.Fatalf("after %d transfers: %v", i, err)
@@ -159,6 +168,7 @@ func TestTransferToHungMember(t *testing.T) {
 			t.Fatalf("transfer %d: %v", i, err)
 		}
 	}
+
 	if err := propose(t, j, "y"); err != nil {
 		t.Fatal(err)
 	}
@@ -175,10 +185,12 @@ func TestSnapshotOverDivergentLog(t *testing.T) {
 				// Use tiny segments, because trimming removes only whole segments.
 				config.TrailingLogs, config.SegmentBytes = 1, 256
 			})
+
 			var members []*Journal
 			for i := range 3 {
 				members = append(members, mustOpen(t, c.config(i), journaltest.NewRecorder(host.NewReal())))
 			}
+
 			at := stableLeader(t, members)
 			behind, other := (at+1)%3, (at+2)%3
 			oldTerm := members[at].raft.CurrentTerm()
@@ -193,6 +205,7 @@ func TestSnapshotOverDivergentLog(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			snapshot, err := j.Snapshot(testContext(t))
 			if err != nil {
 				t.Fatal(err)
@@ -206,6 +219,7 @@ func TestSnapshotOverDivergentLog(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			_ = log.close()
 			sm := journaltest.NewRecorder(host.NewReal())
 			mustOpen(t, config, sm)
@@ -213,6 +227,7 @@ func TestSnapshotOverDivergentLog(t *testing.T) {
 			if err := propose(t, j, "e10"); err != nil {
 				t.Fatal(err)
 			}
+
 			testenv.Until(t, "the follower catches up", func() bool { return len(sm.Entries()) == 11 })
 			wantEntries(t, sm, "e", 11)
 			if n := sm.Restores(); n != 1 {
@@ -241,12 +256,15 @@ func TestTruncatedTailIsReadable(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := log.DeleteRange(5, 5); err != nil {
 		t.Fatal(err)
 	}
+
 	_ = log.close()
 	log = mustOpenLog(t, fs, "/log")
 	defer log.close()
+
 	if err := log.GetLog(1, new(raft.Log)); err != nil || log.last != 4 {
 		t.Errorf("the log ends at %d, and reading entry 1 returns %v", log.last, err)
 	}
@@ -264,15 +282,19 @@ func TestRecoveredEntriesAreDurable(t *testing.T) {
 		}
 		return nil
 	})}, "/log")
+
 	for index := uint64(1); index <= 2; index++ {
 		_ = log.StoreLog(&raft.Log{Index: index, Term: 1, Type: raft.LogNoop})
 		killed.Store(true)
 	}
+
 	_ = log.close()
 	restarted := mustOpenLog(t, fileSystem{disk}, "/log")
 	defer restarted.close()
+
 	afterPowerLoss := mustOpenLog(t, fileSystem{disk.CrashClone(vfs.CrashCloneCfg{})}, "/log")
 	defer afterPowerLoss.close()
+
 	if restarted.last != 2 || afterPowerLoss.last != 2 {
 		t.Errorf("the log ends at %d after the restart, and at %d after the power failure",
 			restarted.last, afterPowerLoss.last)

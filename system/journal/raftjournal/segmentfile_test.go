@@ -17,6 +17,7 @@ func TestZeroAhead(t *testing.T) {
 	const size = 3 * zeroAheadBytes
 	rng := rand.New(rand.NewPCG(1, 2))
 	seg := segmentFS{fileSystem{vfs.NewMem()}}
+
 	open := func(w types.WritableFile, err error) *segmentFile {
 		t.Helper()
 		if err != nil {
@@ -26,6 +27,7 @@ func TestZeroAhead(t *testing.T) {
 		f.size = size // The in-memory file system does not preallocate.
 		return f
 	}
+
 	w := open(seg.Create("", "s", size))
 	want := make([]byte, size)
 	offset := int64(0)
@@ -34,6 +36,7 @@ func TestZeroAhead(t *testing.T) {
 		for j := range entry {
 			entry[j] = byte(1 + rng.IntN(255))
 		}
+
 		if offset+int64(len(entry)) > size+1000 { // The last write may extend past the preallocated size.
 			break
 		}
@@ -43,8 +46,10 @@ func TestZeroAhead(t *testing.T) {
 		if err := w.Sync(); err != nil {
 			t.Fatal(err)
 		}
+
 		want = append(want, make([]byte, max(0, offset+int64(len(entry))-int64(len(want))))...)
 		copy(want[offset:], entry)
+
 		switch {
 		case i%5 != 4: // Every fifth entry is overwritten, as after a failed write.
 			offset += int64(len(entry))
@@ -55,13 +60,16 @@ func TestZeroAhead(t *testing.T) {
 			w = open(seg.OpenWriter("", "s"))
 		}
 	}
+
 	if offset < 2*zeroAheadBytes {
 		t.Fatalf("the segment was left at %d", offset)
 	}
+
 	got, err := io.ReadAll(io.NewSectionReader(w.File, 0, size+zeroAheadBytes))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got = append(got, make([]byte, max(0, len(want)-len(got)))...)
 	for i := range got {
 		if i >= len(want) || got[i] != want[i] {
@@ -97,6 +105,7 @@ func TestZeroAheadIsRare(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		f := w.(*segmentFile)
 		f.size = size // The in-memory file system does not preallocate.
 		counted := &countedFile{File: f.File, refuse: refuse}
@@ -110,6 +119,7 @@ func TestZeroAheadIsRare(t *testing.T) {
 				t.Fatalf("refuse %v: %v", refuse, err)
 			}
 		}
+
 		if counted.zeros < 3 || counted.zeros > 5 {
 			t.Errorf("refuse %v: zeros were written %d times, want about 4", refuse, counted.zeros)
 		}

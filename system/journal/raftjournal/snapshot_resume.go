@@ -54,6 +54,7 @@ func inventoryError(fs fileSystem, partial string) error {
 			return err
 		}
 	}
+
 	list, err := json.Marshal(have)
 	if err != nil {
 		return err
@@ -79,6 +80,7 @@ func linkReusedFiles(fs fileSystem, partial, dir string, reused []string) error 
 		if !isLocalPath(rel) {
 			return fmt.Errorf("snapshot stream: invalid file name %q", rel)
 		}
+
 		to := fs.PathJoin(dir, rel)
 		if err := fs.MkdirAll(fs.PathDir(to), 0o755); err != nil {
 			return err
@@ -100,12 +102,14 @@ func matchingFiles(fs fileSystem, dir string, have map[string]string) (reused []
 		if !isLocalPath(rel) {
 			continue
 		}
+
 		name := fs.PathJoin(dir, rel)
 		if info, err := fs.Stat(name); err != nil || info.IsDir() {
 			// Skip a file that this snapshot lacks. An error here would make every later transfer
 			// fail too.
 			continue
 		}
+
 		ours, err := fileDigest(fs, name)
 		if err != nil {
 			return nil, err
@@ -114,6 +118,7 @@ func matchingFiles(fs fileSystem, dir string, have map[string]string) (reused []
 			reused = append(reused, rel)
 		}
 	}
+
 	slices.Sort(reused)
 	return reused, nil
 }
@@ -150,6 +155,7 @@ func (t resumingTransport) InstallSnapshot(
 			}
 		}
 	}
+
 	err := t.NetworkTransport.InstallSnapshot(id, target, &request, resp, data)
 	if err != nil {
 		t.interrupted.Store(id, true)
@@ -167,14 +173,18 @@ func (t resumingTransport) omitReceivedFiles(
 	if err != nil {
 		return err
 	}
+
 	request := *args
 	request.Size = int64(len(query))
 	var ignored raft.InstallSnapshotResponse
 	have := parseInventory(t.NetworkTransport.InstallSnapshot(id, target, &request, &ignored, bytes.NewReader(query)))
-	dir, index := reader.snapshot.stateDir(t.fs), reader.snapshot.manifest.StateIndex
-	if reader.reused, err = matchingFiles(t.fs, dir, have); err != nil || len(reader.reused) == 0 {
+	dir := reader.snapshot.stateDir(t.fs)
+	index := reader.snapshot.manifest.StateIndex
+	reader.reused, err = matchingFiles(t.fs, dir, have)
+	if err != nil || len(reader.reused) == 0 {
 		return err
 	}
+
 	args.Size, err = streamSize(t.fs, dir, index, reader.reused...)
 	return err
 }

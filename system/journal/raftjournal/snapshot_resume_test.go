@@ -57,14 +57,17 @@ func (m *filesMachine) Restore(dir string) error {
 			return fmt.Errorf("%s: %d bytes, %v", rel, len(got), err)
 		}
 	}
+
 	text, err := m.fs.readFile(filepath.Join(dir, "index"))
 	if err != nil {
 		return err
 	}
+
 	var index uint64
 	if _, err := fmt.Sscan(string(text), &index); err != nil {
 		return err
 	}
+
 	m.applied.Store(index)
 	m.restored.Store(true)
 	return nil
@@ -78,6 +81,7 @@ func breakingProxy(t *testing.T, address string, cuts int64, limit int64) (front
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = l.Close() })
+
 	carried = new(atomic.Int64)
 	var cut atomic.Int64
 	go func() {
@@ -86,6 +90,7 @@ func breakingProxy(t *testing.T, address string, cuts int64, limit int64) (front
 			if err != nil {
 				return
 			}
+
 			go func() {
 				defer from.Close()
 				to, err := net.Dial("tcp", address)
@@ -93,6 +98,7 @@ func breakingProxy(t *testing.T, address string, cuts int64, limit int64) (front
 					return
 				}
 				defer to.Close()
+
 				go func() { _, _ = io.Copy(from, to); _ = from.Close() }()
 				n, err := io.Copy(to, io.LimitReader(from, limit))
 				carried.Add(n)
@@ -119,6 +125,7 @@ func TestSnapshotTransferResumes(t *testing.T) {
 		t.Cleanup(func() { _ = c.running[i].stop(nil) })
 		return m
 	}
+
 	open(0)
 	leader := awaitLeader(t, c.running[:1])
 	for range 20 { // Fill several segments, so that the snapshot trims some.
@@ -126,21 +133,27 @@ func TestSnapshotTransferResumes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if _, err := c.running[leader].Snapshot(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
+
 	const whole = 8 * 256 << 10
 	m := open(1)
+
 	// Break the transfer twice, each time after three files and part of a fourth.
 	front, carried := breakingProxy(t, c.members[1].Address, 2, whole*5/12)
 	if err := c.running[leader].Add(testContext(t), journal.Member{ID: c.members[1].ID, Address: front}); err != nil {
 		t.Fatal(err)
 	}
+
 	testenv.Until(t, "the snapshot is installed", m.restored.Load)
 	c.Kill(1) // Close the connections, so that the proxy counts all bytes.
+
 	for end := time.Now().Add(10 * time.Second); carried.Load() < whole &&
 		time.Now().Before(end); time.Sleep(time.Millisecond) {
 	}
+
 	if got := carried.Load(); got < whole || got > whole*3/2 {
 		t.Errorf("%d KiB were sent for a snapshot of %d", got>>10, whole>>10)
 	}
@@ -167,7 +180,8 @@ func TestResumeAfterAnyInterruption(t *testing.T) {
 	for seed := range uint64(40) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		sender, receiver := fileSystem{vfs.NewMem()}, fileSystem{vfs.NewMem()}
-		files, sent := randomTree(rnd), 0
+		files := randomTree(rnd)
+		sent := 0
 		for attempt := 0; ; attempt++ {
 			from, to := fmt.Sprintf("/state%d", attempt), fmt.Sprintf("/in%d", attempt)
 			makeTree(t, sender, from, files)
@@ -175,6 +189,7 @@ func TestResumeAfterAnyInterruption(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			var stream bytes.Buffer
 			if err := writeStream(&stream, sender, from, 7, kept...); err != nil {
 				t.Fatal(err)
@@ -182,6 +197,7 @@ func TestResumeAfterAnyInterruption(t *testing.T) {
 			if size, err := streamSize(sender, from, 7, kept...); err != nil || size != int64(stream.Len()) {
 				t.Fatalf("seed %d: streamSize is %d, but the stream has %d bytes: %v", seed, size, stream.Len(), err)
 			}
+
 			sent += len(kept)
 			if attempt == 4 {
 				if index, err := readStream(&stream, receiver, to, "/broken"); err != nil || index != 7 {
@@ -190,6 +206,7 @@ func TestResumeAfterAnyInterruption(t *testing.T) {
 				wantTree(t, receiver, to, files)
 				break
 			}
+
 			// Cut before the trailing tar padding, whose loss would not be an error.
 			cut := stream.Bytes()[:rnd.IntN(stream.Len()-3*tarBlockBytes)]
 			if _, err := readStream(bytes.NewReader(cut), receiver, to, "/broken"); err == nil {
@@ -198,11 +215,13 @@ func TestResumeAfterAnyInterruption(t *testing.T) {
 			if err := receiver.RemoveAll("/broken"); err != nil { // Imitate snapshotSink.Cancel.
 				t.Fatal(err)
 			}
+
 			if receiver.exists(to) {
 				if err := receiver.Rename(to, "/broken"); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			for name := range files { // Change some files for the next snapshot.
 				if rnd.IntN(4) == 0 {
 					files[name] = append(bytes.Clone(files[name]), byte(attempt))
@@ -211,6 +230,7 @@ func TestResumeAfterAnyInterruption(t *testing.T) {
 		}
 		all += sent
 	}
+
 	if all == 0 {
 		t.Error("no file was ever reused")
 	}
@@ -227,6 +247,7 @@ func TestInvalidInventories(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	whole := inventoryPrefix + fmt.Sprintf(`{"a":%q,"../secret":%q,"/secret":%q,"none":%q,"folder":%q,"":""}`,
 		sum, sum, sum, sum, sum)
 	for name, c := range map[string]struct {

@@ -54,8 +54,10 @@ func streamSize(fs fileSystem, dir string, stateIndex uint64, reused ...string) 
 	if err != nil {
 		return 0, err
 	}
+
 	entry := func(size int64) int64 { return tarBlockBytes + (size+tarBlockBytes-1)/tarBlockBytes*tarBlockBytes }
-	total, files := entry(int64(len(head))), 0
+	total := entry(int64(len(head)))
+	files := 0
 	err = fs.walk(dir, "", func(rel string, size int64) error {
 		if slices.Contains(reused, rel) {
 			return nil
@@ -75,9 +77,11 @@ func writeStream(w io.Writer, fs fileSystem, dir string, stateIndex uint64, reus
 	if err != nil {
 		return err
 	}
+
 	if err := writeEntry(tw, streamHeadName, head); err != nil {
 		return err
 	}
+
 	var checksums []byte
 	err = fs.walk(dir, "", func(rel string, size int64) error {
 		if slices.Contains(reused, rel) {
@@ -90,6 +94,7 @@ func writeStream(w io.Writer, fs fileSystem, dir string, stateIndex uint64, reus
 	if err != nil {
 		return err
 	}
+
 	if err := writeEntry(tw, streamChecksumsName, checksums); err != nil {
 		return err
 	}
@@ -118,14 +123,17 @@ func writeStreamFile(tw *tar.Writer, fs fileSystem, file, name string, size int6
 	if len(name) > maxName {
 		return 0, fmt.Errorf("snapshot: %s: a name of more than %d bytes cannot be sent", name, maxName)
 	}
+
 	f, err := fs.Open(file, vfs.SequentialReadsOption)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	if err := tw.WriteHeader(tarHeader(name, size)); err != nil {
 		return 0, err
 	}
+
 	hash := crc32.New(castagnoli)
 	_, err = io.CopyN(io.MultiWriter(tw, hash), f, size)
 	return hash.Sum32(), err
@@ -186,6 +194,7 @@ func readStream(r io.Reader, fs fileSystem, dir, partial string) (stateIndex uin
 	if err != nil {
 		return 0, err
 	}
+
 	if err := json.Unmarshal(data, &head); err != nil || head.Format != streamFormat {
 		return 0, fmt.Errorf("snapshot stream: unsupported format %d (%v): check the masters' versions",
 			head.Format, err)
@@ -199,6 +208,7 @@ func readStream(r io.Reader, fs fileSystem, dir, partial string) (stateIndex uin
 	if err := linkReusedFiles(fs, partial, dir, head.Reused); err != nil {
 		return 0, err
 	}
+
 	checksums, err := readFiles(tr, fs, dir)
 	if err != nil {
 		return 0, err
@@ -227,27 +237,32 @@ func readFiles(tr *tar.Reader, fs fileSystem, dir string) (checksums []byte, err
 		if err != nil {
 			return nil, fmt.Errorf("snapshot stream: %w", err)
 		}
+
 		if h.Name == streamChecksumsName {
 			if h.Size > maxChecksumsBytes {
 				return nil, fmt.Errorf("snapshot stream: %d bytes of checksums", h.Size)
 			}
 			break
 		}
+
 		// The stream may be damaged, so reject names that escape dir.
 		rel := strings.TrimPrefix(h.Name, streamPrefix)
 		if h.Typeflag != tar.TypeReg || rel == h.Name || !isLocalPath(rel) {
 			return nil, fmt.Errorf("snapshot stream: invalid file name or type for entry %q", h.Name)
 		}
+
 		name := fs.PathJoin(dir, rel)
 		for parent := fs.PathDir(name); !dirs[parent]; parent = fs.PathDir(parent) {
 			dirs[parent] = true
 		}
+
 		sum, err := readStreamFile(tr, fs, name)
 		if err != nil {
 			return nil, err
 		}
 		checksums = fmt.Appendf(checksums, "%08x\n", sum)
 	}
+
 	for d := range dirs {
 		if err := fs.syncDir(d); err != nil {
 			return nil, err
@@ -267,13 +282,16 @@ func readStreamFile(tr *tar.Reader, fs fileSystem, name string) (sum uint32, err
 	if err := fs.MkdirAll(fs.PathDir(name), 0o755); err != nil {
 		return 0, err
 	}
+
 	f, err := fs.Create(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return 0, err
 	}
+
 	// Sync gradually, because one large sync would stall other I/O.
 	f = vfs.NewSyncingFile(f, vfs.SyncingFileOptions{BytesPerSync: 512 << 10})
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	hash := crc32.New(castagnoli)
 	// Hash first, because a vfs.File may modify the buffer that it writes.
 	if _, err := io.Copy(io.MultiWriter(hash, f), tr); err != nil {

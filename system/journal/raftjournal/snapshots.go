@@ -65,18 +65,22 @@ func openSnapshots(h host.Host, fs fileSystem, dir string) (*snapshotStore, erro
 	if err := fs.syncDir(fs.PathDir(dir)); err != nil {
 		return nil, diskError(err, "open snapshots", dir)
 	}
+
 	names, err := fs.List(dir)
 	if err != nil {
 		return nil, diskError(err, "open snapshots", dir)
 	}
+
 	// A crash between finishing a snapshot and removing its predecessor leaves several.
 	slices.Sort(names) // by index
 	slices.Reverse(names)
+
 	for _, name := range names {
 		if err := s.load(name); err != nil {
 			return nil, err
 		}
 	}
+
 	s.dropOld()
 	return s, nil
 }
@@ -88,6 +92,7 @@ func (s *snapshotStore) load(name string) error {
 	if strings.HasSuffix(name, temporarySuffix) {
 		return diskError(s.fs.RemoveAll(dir), "remove an unfinished snapshot", dir)
 	}
+
 	snap := &snapshot{dir: dir}
 	data, err := s.fs.readFile(s.fs.PathJoin(dir, manifestName))
 	if err == nil {
@@ -96,6 +101,7 @@ func (s *snapshotStore) load(name string) error {
 	if err != nil {
 		return corruptedError("open snapshot", dir, "%v", err)
 	}
+
 	s.snapshots = append(s.snapshots, snap)
 	return nil
 }
@@ -124,10 +130,12 @@ func (s *snapshotStore) dropOld() {
 			remove = append(remove, old.dir)
 		}
 	}
+
 	if len(s.snapshots) > 1 {
 		s.snapshots = s.snapshots[:1]
 	}
 	s.mu.Unlock()
+
 	for _, dir := range remove {
 		s.remove(dir)
 	}
@@ -188,6 +196,7 @@ func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 	s.created++
 	id := fmt.Sprintf("%020d-%020d-%020d-%06d", index, term, s.host.Now().UnixNano(), s.created)
 	s.mu.Unlock()
+
 	sink := &snapshotSink{store: s, final: s.fs.PathJoin(s.dir, id)}
 	sink.dir = sink.final + temporarySuffix
 	sink.manifest.Raft = raft.SnapshotMeta{Version: version, ID: id, Index: index, Term: term,
@@ -252,15 +261,18 @@ func (s *snapshotSink) finish() error {
 	} else if err := fs.syncDir(s.stateDir()); err != nil {
 		return err
 	}
+
 	size, err := streamSize(fs, s.stateDir(), s.manifest.StateIndex)
 	if err != nil {
 		return err
 	}
+
 	s.manifest.Raft.Size = size
 	data, err := json.MarshalIndent(s.manifest, "", "  ")
 	if err != nil {
 		return err
 	}
+
 	if err := fs.writeFile(fs.PathJoin(s.dir, manifestName), data); err != nil {
 		return err
 	}
@@ -273,8 +285,10 @@ func (s *snapshotSink) finish() error {
 	if err := fs.syncDir(s.store.dir); err != nil {
 		return err
 	}
+
 	s.store.mu.Lock()
 	defer s.store.mu.Unlock()
+
 	s.store.snapshots = append([]*snapshot{{dir: s.final, manifest: s.manifest}}, s.store.snapshots...)
 	return nil
 }

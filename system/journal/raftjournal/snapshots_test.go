@@ -38,6 +38,7 @@ func takeSnapshot(t *testing.T, s *snapshotStore, index uint64, files map[string
 	if err != nil {
 		return err
 	}
+
 	own := sink.(*snapshotSink)
 	for name, data := range files {
 		path := s.fs.PathJoin(own.stateDir(), name)
@@ -51,6 +52,7 @@ func takeSnapshot(t *testing.T, s *snapshotStore, index uint64, files map[string
 			return errors.Join(err, sink.Cancel())
 		}
 	}
+
 	own.manifest.StateIndex = index
 	return sink.Close()
 }
@@ -68,7 +70,8 @@ func list(t *testing.T, fs vfs.FS) []string {
 // checks that the first remains the newest until the second is complete, and that a restart finds
 // exactly one intact snapshot.
 func TestSnapshotFailures(t *testing.T) {
-	old, next := map[string][]byte{"a": []byte("old")}, someFiles()
+	old := map[string][]byte{"a": []byte("old")}
+	next := someFiles()
 	for _, errno := range []error{syscall.ENOSPC, syscall.EIO} {
 		for at := 1; ; at++ {
 			memory := vfs.NewCrashableMem()
@@ -77,16 +80,19 @@ func TestSnapshotFailures(t *testing.T) {
 				if n < 0 || op.Kind == errorfs.OpRemoveAll || op.Kind == errorfs.OpFileClose {
 					return nil
 				}
-				if n++; n == at {
+				n++
+				if n == at {
 					failed = true
 					return errno
 				}
 				return nil
 			}))
+
 			s := openStore(t, disk)
 			if err := takeSnapshot(t, s, 5, old); err != nil {
 				t.Fatal(err)
 			}
+
 			n = 0
 			err := takeSnapshot(t, s, 9, next)
 			n = -1
@@ -94,7 +100,7 @@ func TestSnapshotFailures(t *testing.T) {
 			if err != nil {
 				want = 5
 			}
-			if !failed && err != nil || failed && err == nil && s.newest().manifest.Raft.Index != 9 {
+			if (!failed && err != nil) || (failed && err == nil && s.newest().manifest.Raft.Index != 9) {
 				t.Fatalf("operation %d: %v", at, err)
 			}
 			if err != nil && errno == syscall.ENOSPC && !errors.Is(err, syscall.ENOSPC) {
@@ -103,6 +109,7 @@ func TestSnapshotFailures(t *testing.T) {
 			if got := s.newest().manifest.Raft.Index; got != want && err != nil {
 				t.Errorf("operation %d: the newest is %d, want %d (%v)", at, got, want, err)
 			}
+
 			for _, clone := range []vfs.FS{memory, memory.CrashClone(vfs.CrashCloneCfg{}),
 				memory.CrashClone(vfs.CrashCloneCfg{
 					UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(1, uint64(at))),
@@ -112,15 +119,18 @@ func TestSnapshotFailures(t *testing.T) {
 				if snap == nil {
 					t.Fatalf("operation %d: no snapshot after a restart, there are %q", at, list(t, clone))
 				}
+
 				files := next
 				if snap.manifest.Raft.Index == 5 {
 					files = old
 				}
+
 				wantTree(t, again.fs, snap.stateDir(again.fs), files)
 				if names := list(t, clone); len(names) != 1 {
 					t.Errorf("operation %d: %q are left", at, names)
 				}
 			}
+
 			if !failed {
 				t.Logf("%d operations", at-1)
 				break
@@ -144,6 +154,7 @@ func TestSnapshotReaders(t *testing.T) {
 		if err := takeSnapshot(t, s, index, map[string][]byte{"f": fmt.Append(nil, index)}); err != nil {
 			t.Fatal(err)
 		}
+
 		for range random.IntN(3) {
 			metas, err := s.List()
 			if err != nil || len(metas) != 1 || metas[0].Index != index {
@@ -155,6 +166,7 @@ func TestSnapshotReaders(t *testing.T) {
 			}
 			open = append(open, reading{index, r})
 		}
+
 		for len(open) > random.IntN(6) {
 			k := random.IntN(len(open))
 			one := open[k]
@@ -166,18 +178,22 @@ func TestSnapshotReaders(t *testing.T) {
 					t.Fatalf("snapshot %d: %v", one.index, err)
 				}
 			}
+
 			if err := errors.Join(one.r.Close(), one.r.Close()); err != nil { // Raft closes readers twice.
 				t.Fatal(err)
 			}
 		}
+
 		want := map[uint64]bool{index: true}
 		for _, o := range open {
 			want[o.index] = true
 		}
+
 		if names := list(t, memory); len(names) != len(want) {
 			t.Fatalf("at %d: got snapshots %q, want %v", index, names, want)
 		}
 	}
+
 	if _, _, err := s.Open("gone"); err == nil {
 		t.Error("a snapshot that is not there was opened")
 	}
@@ -192,29 +208,34 @@ func TestCanceledSnapshots(t *testing.T) {
 	if err := writeStream(&stream, fs, "/from", 7); err != nil {
 		t.Fatal(err)
 	}
+
 	s := openStore(t, fs.FS)
 	for at := 0; at <= stream.Len(); at += 1 + stream.Len()/13 {
 		sink, err := s.Create(1, 7, 1, raft.Configuration{}, 1, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if at > 0 {
 			if n, err := sink.Write(stream.Bytes()[:at]); err != nil || n != at {
 				t.Fatalf("%d bytes: %d, %v", at, n, err)
 			}
 		}
+
 		if err := errors.Join(sink.Cancel(), sink.Cancel(), sink.Close()); err != nil {
 			t.Errorf("cancelled at %d: %v", at, err)
 		}
 		if names := list(t, fs.FS); len(names) > 1 ||
-			len(names) == 1 && (at == 0 || names[0] != fs.PathBase(s.partialDir())) || s.newest() != nil {
+			(len(names) == 1 && (at == 0 || names[0] != fs.PathBase(s.partialDir()))) || s.newest() != nil {
 			t.Errorf("cancelled at %d: %q are left", at, names)
 		}
 	}
+
 	own, err := s.Create(1, 7, 1, raft.Configuration{}, 1, nil)
 	if err != nil || own.Cancel() != nil || len(list(t, fs.FS)) != 0 {
 		t.Fatalf("a canceled local snapshot leaves %q; %v", list(t, fs.FS), err)
 	}
+
 	// Closing a truncated stream must fail and leave nothing.
 	for _, at := range []int{1, 600, stream.Len() / 2, stream.Len() - 3*tarBlockBytes} {
 		sink, err := s.Create(1, 7, 1, raft.Configuration{}, 1, nil)
@@ -226,10 +247,12 @@ func TestCanceledSnapshots(t *testing.T) {
 			t.Errorf("closed at %d: %v, %q are left", at, err, list(t, fs.FS))
 		}
 	}
+
 	sink, err := s.Create(1, 7, 1, raft.Configuration{}, 1, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := sink.Write(stream.Bytes()); err != nil {
 		t.Fatal(err)
 	}
@@ -249,10 +272,12 @@ func TestDamagedSnapshot(t *testing.T) {
 		if err := takeSnapshot(t, s, 5, someFiles()); err != nil {
 			t.Fatal(err)
 		}
+
 		dir := s.newest().dir
 		if err := s.fs.writeFile(memory.PathJoin(dir, manifestName), []byte(text)); err != nil {
 			t.Fatal(err)
 		}
+
 		_, err := openSnapshots(host.NewReal(), fileSystem{memory}, "/journal/snapshots")
 		if !dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), dir) ||
 			!strings.Contains(err.Error(), "backup") {
@@ -270,6 +295,7 @@ func TestLongFileNames(t *testing.T) {
 	if err := writeStream(io.Discard, fs, "/from", 1); err == nil || !strings.Contains(err.Error(), "cannot be sent") {
 		t.Errorf("got %v", err)
 	}
+
 	makeTree(t, fs, "/fits", map[string][]byte{strings.Repeat("x", 100-len(streamPrefix)): []byte("data")})
 	var stream bytes.Buffer
 	if err := writeStream(&stream, fs, "/fits", 1); err != nil {

@@ -32,8 +32,10 @@ func (v *failureDetector) appendAfterSnapshot(rpc raft.RPC, request *raft.Append
 		v.staleIndex.Store(request.PrevLogEntry + 1)
 		defer v.staleIndex.Store(0)
 	}
+
 	responseCh := make(chan raft.RPCResponse, 1)
 	v.pass(raft.RPC{Command: &checked, RespChan: responseCh})
+
 	select {
 	case response := <-responseCh:
 		rpc.RespChan <- response

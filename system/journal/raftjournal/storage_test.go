@@ -35,19 +35,23 @@ func TestMetaFileCrash(t *testing.T) {
 		if err := m.CommitState(types.PersistentState{NextSegmentID: uint64(i)}); err != nil {
 			t.Fatal(err)
 		}
+
 		// Tear the next write at a random offset.
 		slot, err := makeSlot(metaState{Stable: map[string][]byte{"term": []byte("torn")}}, m.sequence+1)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		clone := fs.CrashClone(vfs.CrashCloneCfg{})
 		f, err := clone.OpenReadWrite("/meta", vfs.WriteCategoryUnspecified)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := f.WriteAt(slot[:rng.IntN(len(slot))], int64((m.sequence+1)%2*metaSlotBytes)); err != nil {
 			t.Fatal(err)
 		}
+
 		again := newMeta(t, clone)
 		if got, _ := again.GetStable([]byte("term")); string(got) != fmt.Sprint(i) ||
 			again.state.Log.NextSegmentID != uint64(i) {
@@ -69,13 +73,16 @@ func TestTermAfterClose(t *testing.T) {
 	if err := meta.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	ended, saved := make(chan struct{}), false
 	go func() {
 		defer close(ended)
 		_ = s.SetUint64([]byte("CurrentTerm"), 2)
 		saved = true
 	}()
-	if <-ended; saved {
+
+	<-ended
+	if saved {
 		t.Error("a term was saved in a closed file")
 	}
 }
@@ -142,10 +149,12 @@ func TestStream(t *testing.T) {
 	if err := writeStream(&stream, fs, "/from", 42); err != nil {
 		t.Fatal(err)
 	}
+
 	size, err := streamSize(fs, "/from", 42)
 	if err != nil || size != int64(stream.Len()) {
 		t.Fatalf("the stream has %d bytes, but streamSize is %d (%v)", stream.Len(), size, err)
 	}
+
 	index, err := readStream(bytes.NewReader(stream.Bytes()), fs, "/to", "/broken")
 	if err != nil || index != 42 {
 		t.Fatal(index, err)
@@ -163,6 +172,7 @@ func TestStream(t *testing.T) {
 			}
 			wantTree(t, fs, dir, files)
 		}
+
 		if _, err := readStream(bytes.NewReader(stream.Bytes()[:at]), fs, dir+"cut", "/broken"); err == nil &&
 			at < stream.Len()-3*tarBlockBytes {
 			t.Fatalf("accepted the first %d of %d bytes", at, stream.Len())
@@ -177,12 +187,13 @@ func FuzzReadStream(f *testing.F) {
 	if err := writeStream(&stream, fs, "/from", 1); err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(stream.Bytes())
 	f.Fuzz(func(t *testing.T, data []byte) {
 		fs := fileSystem{vfs.NewMem()}
 		_, _ = readStream(bytes.NewReader(data), fs, "/in/to", "/broken")
 		names, _ := fs.List("/")
-		if len(names) > 1 || len(names) == 1 && names[0] != "in" {
+		if len(names) > 1 || (len(names) == 1 && names[0] != "in") {
 			t.Fatalf("it wrote outside its directory: %q", names)
 		}
 	})
@@ -201,14 +212,17 @@ func TestLogCacheBound(t *testing.T) {
 			t.Fatalf("%d bytes, limit %d", c.bytes, c.limit)
 		}
 	}
+
 	var l raft.Log
 	if !c.get(999, &l) || l.Index != 999 || c.get(1, &l) || c.get(1000, &l) {
 		t.Fatal("the cache does not hold exactly the newest entries")
 	}
+
 	c.add([]*raft.Log{command(2000, 1)}) // Add an entry that does not follow the cached ones.
 	if c.get(999, &l) || !c.get(2000, &l) {
 		t.Fatal("a gap within the cache")
 	}
+
 	c.invalidate(1990, 2000)
 	if c.get(2000, &l) {
 		t.Fatal("a removed entry is there")
@@ -226,14 +240,17 @@ func TestLastCommand(t *testing.T) {
 		}
 		return s
 	}
+
 	s := open()
 	own := func(index uint64) *raft.Log { return &raft.Log{Index: index, Type: raft.LogNoop} }
+
 	store := func(logs ...*raft.Log) {
 		t.Helper()
 		if err := s.StoreLogs(logs); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	want := func(index, applied, want uint64) {
 		t.Helper()
 		if got := s.lastCommand(index, applied); got != want {
@@ -242,6 +259,7 @@ func TestLastCommand(t *testing.T) {
 			t.Fatalf("last command at or below %d with %d applied: %d, want %d", index, applied, got, want)
 		}
 	}
+
 	want(0, 0, 0)
 	store(own(1), own(2), command(3, 1), own(4), own(5))
 	want(2, 0, 0)
@@ -250,12 +268,14 @@ func TestLastCommand(t *testing.T) {
 	if err := s.DeleteRange(3, 5); err != nil { // A new leader overwrites these entries.
 		t.Fatal(err)
 	}
+
 	store(own(3), command(4, 1), own(5))
 	want(5, 0, 4)
 	want(3, 0, 0)
 	if err := s.close(); err != nil {
 		t.Fatal(err)
 	}
+
 	s = open()
 	want(5, 0, 4)
 	want(3, 0, 0)
@@ -263,14 +283,17 @@ func TestLastCommand(t *testing.T) {
 	if err := s.DeleteRange(1, 6); err != nil { // Install a snapshot at index 90 whose last command is 88.
 		t.Fatal(err)
 	}
+
 	store(own(91), own(92))
 	want(92, 88, 88)
 	want(90, 88, 88)
 	store(command(93, 1))
 	want(93, 88, 93)
+
 	for i := uint64(94); i < 94+2*maxInternalEntries; i++ {
 		store(own(i))
 	}
+
 	want(93+2*maxInternalEntries, 93, 93)
 	if n := s.internal.count(); n > 2*maxInternalEntries {
 		t.Errorf("%d internal entries are still tracked", n)

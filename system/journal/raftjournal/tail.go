@@ -54,16 +54,19 @@ func (s *logStore) repairTail(keep uint64) error {
 	if err != nil || len(state.Segments) == 0 {
 		return err
 	}
+
 	// Earlier segments were recorded as sealed only after their last sync.
 	tail := state.Segments[len(state.Segments)-1]
 	path := s.fs.PathJoin(s.dir, segment.FileName(tail))
 	if !tail.SealTime.IsZero() || !s.fs.exists(path) { // raft-wal creates a listed segment that is missing.
 		return nil
 	}
+
 	file, err := s.fs.OpenReadWrite(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}
+
 	end, err := repairSegment(file, tail, keep)
 	if err = errors.Join(err, file.Close()); err != nil || end.indexStart == 0 {
 		return err
@@ -83,6 +86,7 @@ func repairSegment(file vfs.File, info types.SegmentInfo, keep uint64) (tailEnd,
 	if keep != noLimit {
 		limit = max(keep+1, info.BaseIndex) - info.BaseIndex
 	}
+
 	end, stray, err := scanTail(file, limit)
 	switch {
 	case err != nil:
@@ -119,6 +123,7 @@ func scanTail(file io.ReaderAt, limit uint64) (end tailEnd, stray bool, err erro
 			}
 			break
 		}
+
 		length := binary.LittleEndian.Uint32(header[4:])
 		now.offset += frameHeaderBytes
 		kind := header[0]
@@ -128,13 +133,18 @@ func scanTail(file io.ReaderAt, limit uint64) (end tailEnd, stray bool, err erro
 		case segment.FrameIndex:
 			now.indexStart = uint64(now.offset)
 		case segment.FrameCommit:
-			before, end, sum, length = end, now, length, 0
+			before = end
+			end = now
+			sum = length
+			length = 0
 		}
+
 		if kind == segment.FrameInvalid || kind > segment.FrameCommit { // zeros or a torn sector
 			break
 		}
 		now.offset += (int64(length) + 7) / 8 * 8
 	}
+
 	if now.entries == end.entries && now.indexStart == end.indexStart && end.offset > 0 {
 		whole, err := batchIntact(file, before.offset, end.offset-frameHeaderBytes, sum)
 		if err != nil {
@@ -163,6 +173,7 @@ func zeroFrom(file vfs.File, offset int64) error {
 		if err != nil && !errors.Is(err, io.EOF) {
 			return err
 		}
+
 		if slices.ContainsFunc(chunk[:n], func(b byte) bool { return b != 0 }) {
 			clear(chunk)
 			changed = true
@@ -170,11 +181,13 @@ func zeroFrom(file vfs.File, offset int64) error {
 				return err
 			}
 		}
+
 		offset += int64(n)
 		if n < len(chunk) {
 			break
 		}
 	}
+
 	if !changed {
 		return nil
 	}

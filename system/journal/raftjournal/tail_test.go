@@ -31,6 +31,7 @@ func (w *segmentBuilder) batch(seals bool, sizes ...int) {
 	if w.data == nil {
 		w.data = make([]byte, segmentHeaderBytes)
 	}
+
 	end, from := tailEnd{offset: segmentHeaderBytes}, segmentHeaderBytes
 	if n := len(w.batches); n > 0 {
 		end = w.batches[n-1]
@@ -39,14 +40,17 @@ func (w *segmentBuilder) batch(seals bool, sizes ...int) {
 	if len(w.batches) == 0 {
 		from = 0 // The first checksum includes the segment header.
 	}
+
 	for _, size := range sizes {
 		w.frame(segment.FrameEntry, uint32(size), bytes.Repeat([]byte{7}, size))
 		end.entries++
 	}
+
 	if seals {
 		end.indexStart = uint64(len(w.data) + frameHeaderBytes)
 		w.frame(segment.FrameIndex, uint32(4*end.entries), make([]byte, 4*end.entries))
 	}
+
 	w.frame(segment.FrameCommit, crc32.Checksum(w.data[from:], castagnoli), nil)
 	end.offset = int64(len(w.data))
 	w.batches = append(w.batches, end)
@@ -62,13 +66,16 @@ func repairBytes(t testing.TB, data []byte, keep uint64) (tailEnd, []byte) {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	if _, err := f.WriteAt(append(bytes.Clone(data), make([]byte, 256)...), 0); err != nil {
 		t.Fatal(err)
 	}
+
 	end, err := repairSegment(f, types.SegmentInfo{BaseIndex: 1}, keep)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	after := make([]byte, len(data))
 	if _, err := f.ReadAt(after, 0); err != nil {
 		t.Fatal(err)
@@ -116,6 +123,7 @@ func TestRepairSegmentSealed(t *testing.T) {
 	if end, after := repairBytes(t, w.data, noLimit); end != want || !bytes.Equal(after, w.data) {
 		t.Errorf("end %+v, want %+v", end, want)
 	}
+
 	// If acknowledged entries are missing, the file must be left unchanged.
 	if end, after := repairBytes(t, w.data, 99); end != (tailEnd{}) || !bytes.Equal(after, w.data) {
 		t.Errorf("entries are missing: %+v", end)
@@ -135,17 +143,21 @@ func FuzzRepairSegment(f *testing.F) {
 	damaged.batch(false, 3)
 	damaged.data[len(damaged.data)-1] ^= 1
 	f.Add(append(damaged.data, segment.FrameIndex, 0, 0, 0, 4, 0, 0, 0), uint64(noLimit))
+
 	f.Fuzz(func(t *testing.T, data []byte, keep uint64) {
 		if len(data) > 1<<12 {
 			return
 		}
+
 		end, after := repairBytes(t, data, keep)
 		if end.offset < 0 || end.offset > int64(len(data))+256 {
 			t.Fatalf("the end is %+v of %d bytes", end, len(data))
 		}
+
 		if n := min(end.offset, int64(len(data))); !bytes.Equal(after[:n], data[:n]) {
 			t.Errorf("data before offset %d was changed", n)
 		}
+
 		// The first repair drops a torn last batch. If the batch before it is damaged too, only the
 		// second repair drops that one. So compare the second result with the third.
 		again, after := repairBytes(t, after, keep)

@@ -54,10 +54,12 @@ func listen(c *Config, logger hclog.Logger, a *admission) (*raft.NetworkTranspor
 		return nil, &dfs.Error{Kind: dfs.Unavailable, Op: "listen for the journal", Path: c.BindAddr, Err: err,
 			Detail: err.Error() + "; give this member another address, or port 0 for any"}
 	}
+
 	advertised := c.AdvertiseAddr
 	if advertised == "" {
 		advertised = l.Addr().String()
 	}
+
 	t := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: &streamLayer{l, advertisedAddr(advertised), a},
 		// The RPC timeout bounds how long a hung member blocks a goroutine.
@@ -65,6 +67,7 @@ func listen(c *Config, logger hclog.Logger, a *admission) (*raft.NetworkTranspor
 		MaxPool: 4,
 		Logger:  logger,
 	})
+
 	// A snapshot transfer gets one Timeout per 4 MiB. With the default of 256 KiB, a hung transfer
 	// would take hours to time out.
 	t.TimeoutScale = 4 << 20
@@ -84,13 +87,16 @@ type slogSink struct{ to *slog.Logger }
 
 // Accept implements hclog.SinkAdapter.
 func (s slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
-	to, ctx := slog.LevelDebug, context.Background()
+	to := slog.LevelDebug
+	ctx := context.Background()
+
 	switch level {
 	case hclog.Error:
 		to = slog.LevelWarn
 	case hclog.Warn:
 		to = slog.LevelInfo
 	}
+
 	if level >= hclog.Info && s.to.Enabled(ctx, to) {
 		s.to.Log(ctx, to, "journal: "+msg, args...)
 	}

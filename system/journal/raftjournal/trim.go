@@ -15,7 +15,8 @@ func (j *Journal) trimLoop() {
 	// Raft's own snapshot loop is disabled, because it ignores the log's size in bytes.
 	ticker := host.NewTicker(j.host, j.config.Timing.TrimInterval)
 	for ticker.Wait(j.ctx) == nil {
-		entries, bytes := j.untrimmed(), j.log.appended.Load()-j.snapshotAt.Load()
+		entries := j.untrimmed()
+		bytes := j.log.appended.Load() - j.snapshotAt.Load()
 		if entries < j.config.SnapshotEntries && (bytes < j.config.SnapshotBytes || entries == 0) {
 			continue
 		}
@@ -48,6 +49,7 @@ func (j *Journal) Snapshot(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	j.snapshotAt.Store(mark)
 	if snap := j.snapshots.newest(); snap != nil {
 		return snap.manifest.Raft.Index, nil

@@ -77,8 +77,10 @@ func BenchmarkChild(b *testing.B) {
 				for i := range b.N {
 					parents[i], names[i] = nextKey(i)
 				}
+
 				b.ReportAllocs()
 				b.ResetTimer()
+
 				for i := range b.N {
 					if n, err := s.Child(parents[i], names[i]); err != nil || (n != nil) != want {
 						b.Fatal(n, err)
@@ -86,6 +88,7 @@ func BenchmarkChild(b *testing.B) {
 				}
 			})
 		}
+
 		one := func(i int) (dfs.InodeID, string) { n := benchInode(i); return n.Parent, n.Name }
 		run("absent", func(i int) (dfs.InodeID, string) {
 			p, n := one(rand.IntN(benchFiles))
@@ -123,6 +126,7 @@ func BenchmarkDisk(b *testing.B) {
 	if err := s.current.Load().db.Compact(b.Context(), []byte{0}, []byte{0xff}, true); err != nil {
 		b.Fatal(err)
 	}
+
 	st := s.Stats()
 	m := s.current.Load().db.Metrics()
 	b.Log(m.String())
@@ -142,6 +146,7 @@ func BenchmarkCreates(b *testing.B) {
 				b.Fatal(err)
 			}
 			defer s.Close()
+
 			b.ReportAllocs()
 			id := dfs.InodeID(1000)
 			index := uint64(0)

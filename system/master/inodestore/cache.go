@@ -61,8 +61,10 @@ func (c *cache) get(parent dfs.InodeID, name string) (n *Inode, version uint64, 
 	if c == nil {
 		return nil, 0, false
 	}
+
 	key := cacheKey{parent, name}
 	s, hash := c.locate(key)
+
 	s.mu.RLock()
 	_, slot, hit := s.index.find(hash, s.slots, key)
 	if !hit {
@@ -71,12 +73,14 @@ func (c *cache) get(parent dfs.InodeID, name string) (n *Inode, version uint64, 
 		s.misses.Add(1)
 		return nil, version, false
 	}
+
 	e := &s.slots[slot]
 	n = e.inode
 	if atomic.LoadUint32(&e.used) == 0 {
 		atomic.StoreUint32(&e.used, 1)
 	}
 	s.mu.RUnlock()
+
 	s.hits.Add(1)
 	return n, 0, true
 }
@@ -103,10 +107,13 @@ func (c *cache) apply(parent dfs.InodeID, name string, n *Inode) {
 	if c == nil {
 		return
 	}
+
 	key := cacheKey{parent, name}
 	s, hash := c.locate(key)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.version++
 	if _, _, cached := s.index.find(hash, s.slots, key); cached {
 		s.put(hash, key, n)
@@ -119,10 +126,13 @@ func (c *cache) invalidate(parent dfs.InodeID, name string) {
 	if c == nil {
 		return
 	}
+
 	key := cacheKey{parent, name}
 	s, hash := c.locate(key)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.version++
 	if bucketIndex, slot, ok := s.index.find(hash, s.slots, key); ok {
 		s.drop(bucketIndex, slot)
@@ -134,11 +144,16 @@ func (c *cache) clear() {
 	if c == nil {
 		return
 	}
+
 	for i := range c.shards {
 		s := &c.shards[i]
 		s.mu.Lock()
 		s.version++
-		s.index, s.slots, s.free, s.hand, s.bytes = slotIndex{}, nil, nil, 0, 0
+		s.index = slotIndex{}
+		s.slots = nil
+		s.free = nil
+		s.hand = 0
+		s.bytes = 0
 		s.mu.Unlock()
 	}
 }
@@ -148,6 +163,7 @@ func (c *cache) stats(st *Stats) {
 	if c == nil {
 		return
 	}
+
 	for i := range c.shards {
 		s := &c.shards[i]
 		s.mu.RLock()
@@ -194,9 +210,11 @@ func (s *cacheShard) put(hash uint64, key cacheKey, n *Inode) {
 		s.slots[slot].hash, s.slots[slot].key = hash, key
 		s.index.insert(hash, slot, s.slots)
 	}
+
 	e := &s.slots[slot]
 	s.bytes += int64(cost - e.cost)
 	e.inode, e.cost = n, cost
+
 	for s.bytes > s.limit {
 		s.evictOne()
 	}
@@ -221,6 +239,7 @@ func (s *cacheShard) evictOne() {
 		if s.hand >= len(s.slots) {
 			s.hand = 0
 		}
+
 		e := &s.slots[s.hand]
 		switch {
 		case e.cost == 0:
@@ -282,6 +301,7 @@ func (x *slotIndex) find(hash uint64, slots []cacheEntry, key cacheKey) (bucketI
 	if len(x.buckets) == 0 {
 		return 0, 0, false
 	}
+
 	mask := len(x.buckets) - 1
 	tag := uint32(hash >> 32)
 	for i := int(hash) & mask; ; i = (i + 1) & mask {
@@ -329,6 +349,7 @@ func (x *slotIndex) grow(slots []cacheEntry) {
 func (x *slotIndex) remove(i int, slots []cacheEntry) {
 	mask := len(x.buckets) - 1
 	x.used--
+
 	for j := (i + 1) & mask; x.buckets[j].slot != 0; j = (j + 1) & mask {
 		home := int(slots[x.buckets[j].slot-1].hash) & mask
 		if (j-home)&mask >= (j-i)&mask {

@@ -18,11 +18,13 @@ func TestCacheRefusesStaleFill(t *testing.T) {
 	if hit {
 		t.Fatal("hit in an empty cache")
 	}
+
 	c.apply(1, "a", current)
 	c.fill(version, 1, "a", old)
 	if n, _, hit := c.get(1, "a"); hit {
 		t.Fatalf("a fill from before the Apply was cached: %v", n)
 	}
+
 	_, version, _ = c.get(1, "b")
 	c.clear()
 	c.fill(version, 1, "b", old)
@@ -43,15 +45,19 @@ func TestCacheBound(t *testing.T) {
 		if rng.IntN(3) > 0 {
 			n = &Inode{Name: name, Fingerprint: string(make([]byte, rng.IntN(300)))}
 		}
+
 		c.insert(dfs.InodeID(i%7), name, n)
 		c.invalidate(dfs.InodeID(i%5), name) // This key is usually not in the cache.
+
 		if i%1000 == 0 {
 			var st Stats
-			if c.stats(&st); st.CacheBytes > limit {
+			c.stats(&st)
+			if st.CacheBytes > limit {
 				t.Fatalf("%d bytes, limit %d", st.CacheBytes, limit)
 			}
 		}
 	}
+
 	for i := range c.shards {
 		s := &c.shards[i]
 		for s.bytes > 0 {
@@ -71,18 +77,21 @@ func TestCacheKeepsHot(t *testing.T) {
 	for i := range 1000 {
 		c.insert(1, hot(i), &Inode{Name: hot(i)})
 	}
+
 	for i := range 50_000 {
 		name := fmt.Sprintf("cold%d", i)
 		c.insert(2, name, &Inode{Name: name})
 		c.get(1, hot(i%1000))
 		c.get(1, hot(i*7%1000))
 	}
+
 	kept := 0
 	for i := range 1000 {
 		if _, _, hit := c.get(1, hot(i)); hit {
 			kept++
 		}
 	}
+
 	if kept < 900 {
 		t.Errorf("%d of 1000 hot entries were kept", kept)
 	}
@@ -103,8 +112,10 @@ func benchmarkHit(b *testing.B, entries int) {
 		names[i] = fmt.Sprintf("part-%05d.parquet", i)
 		c.insert(dfs.InodeID(i%16), names[i], &Inode{Name: names[i]})
 	}
+
 	b.ReportAllocs()
 	b.ResetTimer()
+
 	b.RunParallel(func(pb *testing.PB) {
 		i := rand.IntN(len(names))
 		for pb.Next() {
@@ -137,14 +148,16 @@ func TestSlotIndex(t *testing.T) {
 			hash := uint64(key.parent)%5<<32 | uint64(key.parent)%7 + 14
 			bucketIndex, slot, ok := x.find(hash, slots, key)
 			want, there := present[key]
-			if ok != there || ok && slot != want {
+			if ok != there || (ok && slot != want) {
 				t.Fatalf("seed %d, step %d: found %v %d, want %v %d", seed, step, ok, slot, there, want)
 			}
+
 			if ok {
 				x.remove(bucketIndex, slots)
 				delete(present, key)
 				continue
 			}
+
 			slots = append(slots, cacheEntry{hash: hash, key: key})
 			present[key] = uint32(len(slots) - 1)
 			x.insert(hash, uint32(len(slots)-1), slots)
@@ -153,6 +166,7 @@ func TestSlotIndex(t *testing.T) {
 					seed, step, x.used, len(x.buckets), len(present))
 			}
 		}
+
 		for key, want := range present {
 			hash := slots[want].hash
 			if _, slot, ok := x.find(hash, slots, key); !ok || slot != want {
@@ -170,7 +184,8 @@ func TestNoCache(t *testing.T) {
 		c.fill(0, 1, "a", &Inode{Name: "a"})
 		c.clear()
 		var st Stats
-		if c.stats(&st); st != (Stats{}) {
+		c.stats(&st)
+		if st != (Stats{}) {
 			t.Errorf("limit %d: %+v", limit, st)
 		}
 		if _, _, hit := c.get(1, "a"); hit {
@@ -187,10 +202,13 @@ func TestCacheTooLargeEntry(t *testing.T) {
 	if _, _, hit := c.get(1, "big"); hit {
 		t.Error("kept beyond the limit")
 	}
+
 	var st Stats
-	if c.stats(&st); st.CacheBytes != 0 {
+	c.stats(&st)
+	if st.CacheBytes != 0 {
 		t.Errorf("an empty cache accounts for %d bytes", st.CacheBytes)
 	}
+
 	c.insert(1, "small", &Inode{Name: "small"})
 	if n, _, hit := c.get(1, "small"); !hit || n.Name != "small" {
 		t.Error("a small one is not kept afterwards")
@@ -206,16 +224,20 @@ func TestCacheNegativeEntries(t *testing.T) {
 	if n, _, hit := c.get(1, "a"); !hit || n != nil {
 		t.Errorf("absence: %v, hit %v", n, hit)
 	}
+
 	c.insert(1, "a", &Inode{Name: "a"})
 	if n, _, hit := c.get(1, "a"); !hit || n == nil {
 		t.Error("the absence outlived the entry")
 	}
+
 	c.apply(1, "a", nil)
 	if n, _, hit := c.get(1, "a"); !hit || n != nil {
 		t.Errorf("a deletion: %v, hit %v", n, hit)
 	}
+
 	var st Stats
-	if c.stats(&st); st.CacheHits != 3 || st.CacheMisses != 1 {
+	c.stats(&st)
+	if st.CacheHits != 3 || st.CacheMisses != 1 {
 		t.Errorf("%d hits, %d misses", st.CacheHits, st.CacheMisses)
 	}
 }
@@ -230,9 +252,11 @@ func TestCacheModel(t *testing.T) {
 		found   *Inode
 		read    bool
 	}
+
 	const limit = cacheShardCount * 2000
 	rng := rand.New(rand.NewPCG(8, 1))
-	c, store := newCache(limit), map[string]*Inode{}
+	c := newCache(limit)
+	store := map[string]*Inode{}
 	var readers []reader
 	halfway := map[string]bool{} // written to the store but not yet applied to the cache
 	hits := 0
@@ -255,8 +279,11 @@ func TestCacheModel(t *testing.T) {
 			n, version, hit := c.get(1, name)
 			if !hit {
 				readers = append(readers, reader{name: name, version: version})
-			} else if hits++; n != store[name] && !halfway[name] {
-				t.Fatalf("step %d: the cache has %+v, the store %+v", step, n, store[name])
+			} else {
+				hits++
+				if n != store[name] && !halfway[name] {
+					t.Fatalf("step %d: the cache has %+v, the store %+v", step, n, store[name])
+				}
 			}
 		case len(readers) > 0:
 			i := rng.IntN(len(readers))
@@ -267,16 +294,20 @@ func TestCacheModel(t *testing.T) {
 			c.fill(readers[i].version, 1, readers[i].name, readers[i].found)
 			readers = append(readers[:i], readers[i+1:]...)
 		}
+
 		if step%1000 == 999 { // Store.Replace clears the cache like this.
 			c.clear()
 		}
+
 		if step%100 == 0 {
 			var st Stats
-			if c.stats(&st); st.CacheBytes > limit {
+			c.stats(&st)
+			if st.CacheBytes > limit {
 				t.Fatalf("step %d: %d bytes, the limit is %d", step, st.CacheBytes, limit)
 			}
 		}
 	}
+
 	if hits < 1000 {
 		t.Errorf("only %d hits: too few to test anything", hits)
 	}
@@ -290,11 +321,13 @@ func (c *cache) insert(parent dfs.InodeID, name string, n *Inode) {
 
 // TestCacheWriteAround checks that a write updates a cached entry but does not add one.
 func TestCacheWriteAround(t *testing.T) {
-	c, n := newCache(1<<20), &Inode{Name: "a"}
+	c := newCache(1 << 20)
+	n := &Inode{Name: "a"}
 	c.apply(1, "a", n)
 	if _, _, hit := c.get(1, "a"); hit {
 		t.Error("an entry that was never read is cached")
 	}
+
 	c.insert(1, "a", nil)
 	c.apply(1, "a", n)
 	if got, _, _ := c.get(1, "a"); got != n {
@@ -317,6 +350,7 @@ func (x *slotIndex) check(slots []cacheEntry) error {
 			}
 		}
 	}
+
 	if used != x.used || used*4 > len(x.buckets)*3 {
 		return fmt.Errorf("%d buckets of %d are used, counted are %d", used, len(x.buckets), x.used)
 	}
@@ -335,6 +369,7 @@ func TestIndexAgainstMap(t *testing.T) {
 		"all the same":   func(*rand.Rand) uint64 { return 42 },
 		"few neighbours": func(r *rand.Rand) uint64 { return r.Uint64()<<32 | uint64(r.IntN(8)) },
 	}
+
 	for name, hash := range hashes {
 		r := rand.New(rand.NewPCG(1, 9))
 		var x slotIndex
@@ -357,18 +392,23 @@ func TestIndexAgainstMap(t *testing.T) {
 				x.remove(bucketIndex, slots)
 				delete(there, slot)
 			}
+
 			if step%50 == 0 {
 				if err := x.check(slots); err != nil {
 					t.Fatalf("%s, step %d: %v", name, step, err)
 				}
 			}
+
 			if len(there) > 400 { // Start over, to exercise small tables too.
-				x, slots, there = slotIndex{}, nil, map[uint32]bool{}
+				x = slotIndex{}
+				slots = nil
+				there = map[uint32]bool{}
 			}
 		}
+
 		for slot := range uint32(len(slots)) {
 			if _, found, ok := x.find(slots[slot].hash, slots, slots[slot].key); ok != there[slot] ||
-				ok && found != slot {
+				(ok && found != slot) {
 				t.Errorf("%s: slot %d is found %t, and is there %t", name, slot, ok, there[slot])
 			}
 		}

@@ -38,6 +38,7 @@ func TestMetamorphic(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	for name, opts := range pebbleVariants {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(6) {
@@ -55,6 +56,7 @@ func TestHeapInMemory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := s.Apply(4, func(b inodestore.Batch) { b.PutInode(inodestoretest.File(1, 2, "a")) }); err != nil {
 		t.Fatal(err)
 	}

@@ -100,6 +100,7 @@ func (d *decoder) digest() string {
 		d.fail("truncated digest")
 		return ""
 	}
+
 	var text [2 * dfs.DigestBytes]byte
 	hex.Encode(text[:], d.buf[:dfs.DigestBytes])
 	d.buf = d.buf[dfs.DigestBytes:]
@@ -139,6 +140,7 @@ func (d *decoder) xattr() map[string][]byte {
 	if d.mask&hasXattr == 0 {
 		return nil
 	}
+
 	count := d.uvarint()
 	if count > uint64(len(d.buf)) { // Bound the allocation for a corrupted count.
 		d.fail("more attributes than bytes")
@@ -147,6 +149,7 @@ func (d *decoder) xattr() map[string][]byte {
 	if count == 0 { // Canonicalize an empty map to nil.
 		return nil
 	}
+
 	attributes := make(map[string][]byte, count)
 	for range count {
 		name := string(d.bytes())
@@ -172,6 +175,7 @@ func (n *Inode) decode(parent dfs.InodeID, name string, record []byte) error {
 	if d.mask&^knownBits != 0 {
 		d.fail("unknown field: upgrade Forebay")
 	}
+
 	d.fields(n)
 	n.Parent, n.Name = parent, name
 	n.ID += parent
@@ -199,6 +203,7 @@ func (d *decoder) fields(n *Inode) {
 	default:
 		d.fail("more than one file type")
 	}
+
 	*n = defaults(kind)
 	n.Owner = d.principal(hasOwner, n.Owner)
 	n.Group = d.principal(hasGroup, n.Group)
@@ -209,6 +214,7 @@ func (d *decoder) fields(n *Inode) {
 	if d.mask&hasNegativeLength != 0 {
 		n.Length = ^n.Length
 	}
+
 	n.Fingerprint = d.digest()
 	n.ModTime = d.time(hasModTime, hasModNanos)
 	n.Version = uint32(d.uint(hasVersion, uint64(n.Version), math.MaxUint32))
@@ -218,6 +224,7 @@ func (d *decoder) fields(n *Inode) {
 	if d.mask&hasFingerprint != 0 {
 		n.Fingerprint = string(d.bytes())
 	}
+
 	n.MountID = dfs.MountID(d.uint(hasMountID, 0, math.MaxUint64))
 	n.Pinned = d.mask&hasPinned != 0
 	n.Loaded = d.mask&hasLoaded != 0
@@ -253,12 +260,15 @@ func (i *interner) intern(b []byte) string {
 	i.mu.RLock()
 	s, ok := i.shared[string(b)] // does not allocate
 	i.mu.RUnlock()
+
 	if ok {
 		return s
 	}
+
 	s = string(b)
 	i.mu.Lock()
 	defer i.mu.Unlock()
+
 	if i.shared == nil {
 		i.shared = make(map[string]string)
 	}

@@ -94,6 +94,7 @@ func maskOf(n *Inode) uint64 {
 			mask |= bit
 		}
 	}
+
 	set(hasDirectory, n.Type == dfs.TypeDirectory)
 	set(hasSymlink, n.Type == dfs.TypeSymlink)
 	set(hasSpecial, n.Type == dfs.TypeSpecial)
@@ -193,10 +194,12 @@ func AppendInode(dst []byte, n *Inode) []byte {
 	if length < 0 {
 		length = ^length
 	}
+
 	e.uint(hasLength, uint64(length))
 	if e.mask&hasDigest != 0 {
 		e.buf, _ = hex.AppendDecode(e.buf, []byte(n.Fingerprint)) // isDigest has checked the digits.
 	}
+
 	e.time(hasModTime, hasModNanos, n.ModTime)
 	e.uint(hasVersion, uint64(n.Version))
 	e.uint(hasLastVersion, uint64(n.LastVersion))
@@ -222,10 +225,12 @@ func (e *encoder) xattr(attributes map[string][]byte) {
 	if len(attributes) == 0 {
 		return
 	}
+
 	names := make([]string, 0, len(attributes))
 	for name := range attributes {
 		names = append(names, name)
 	}
+
 	slices.Sort(names)
 	e.buf = binary.AppendUvarint(e.buf, uint64(len(names)))
 	for _, name := range names {

@@ -60,6 +60,7 @@ func fillField(rng *rand.Rand, f reflect.Value) {
 		f.Set(reflect.ValueOf(map[string][]byte{"user.x": {1, 2}, "": {}, "\xff": []byte("y")}))
 		return
 	}
+
 	switch f.Kind() {
 	case reflect.String:
 		b := make([]byte, bits%64)
@@ -80,6 +81,7 @@ func TestRoundTrip(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	rng := rand.New(rand.NewPCG(1, 2))
 	for i := range 20000 {
 		n := defaults(dfs.FileType(i % 2))
@@ -95,6 +97,7 @@ func TestRoundTrip(t *testing.T) {
 		if again := AppendInode(nil, got); !bytes.Equal(again, record) {
 			t.Fatalf("%d: a second encoding differs: %x and %x", i, again, record)
 		}
+
 		for cut := range record { // No prefix of a record may decode.
 			if got, err := DecodeInode(n.Parent, n.Name, record[:cut]); !dfs.IsKind(err, dfs.Corrupted) {
 				t.Fatalf("%d: the first %d of %d bytes: %+v, %v", i, cut, len(record), got, err)
@@ -106,7 +109,9 @@ func TestRoundTrip(t *testing.T) {
 // TestStoredForm checks that the on-disk encoding does not change.
 func TestStoredForm(t *testing.T) {
 	n := typicalFile()
-	n.Owner, n.Fingerprint, n.Pinned = "ann", "e", true
+	n.Owner = "ann"
+	n.Fingerprint = "e"
+	n.Pinned = true
 	want := []byte{0xa6, 0xc0, 2, 3, 'a', 'n', 'n', 0xf6, 1, 0x80, 0x80, 0x40, 0x80, 0x82, 0x98, 0xa4, 1, 1, 'e'}
 	if got := AppendInode(nil, n); !bytes.Equal(got, want) {
 		t.Errorf("got %#v, want %#v", got, want)
@@ -116,12 +121,14 @@ func TestStoredForm(t *testing.T) {
 func FuzzDecodeInode(f *testing.F) {
 	f.Add([]byte{}, uint64(1))
 	f.Add(AppendInode(nil, typicalFile()), uint64(7))
+
 	rng := rand.New(rand.NewPCG(3, 4))
 	for range 20 {
 		var n Inode
 		fill(rng, &n)
 		f.Add(AppendInode(nil, &n), uint64(n.Parent))
 	}
+
 	f.Fuzz(func(t *testing.T, record []byte, parent uint64) {
 		n, err := DecodeInode(dfs.InodeID(parent), "x", record)
 		if err != nil {
@@ -130,6 +137,7 @@ func FuzzDecodeInode(f *testing.F) {
 			}
 			return
 		}
+
 		again, err := DecodeInode(dfs.InodeID(parent), "x", AppendInode(nil, n))
 		if err != nil || !reflect.DeepEqual(n, again) {
 			t.Fatalf("decoded %+v, and again %+v, %v", n, again, err)
@@ -198,6 +206,7 @@ func TestCanonicalEncoding(t *testing.T) {
 		}
 		return b
 	}
+
 	plain := form(0)
 	for name, record := range map[string][]byte{
 		"a default mode": append(
@@ -217,6 +226,7 @@ func TestCanonicalEncoding(t *testing.T) {
 			t.Errorf("%s: it is written as %x, want %x", name, again, plain)
 		}
 	}
+
 	here, there := typicalFile(), typicalFile()
 	there.ModTime = there.ModTime.In(time.FixedZone("", 5*3600))
 	if !bytes.Equal(AppendInode(nil, here), AppendInode(nil, there)) {
@@ -232,11 +242,13 @@ func TestPrincipalsAreShared(t *testing.T) {
 	if unsafe.StringData(a) != unsafe.StringData(b) {
 		t.Error("two copies of one name")
 	}
+
 	for n := range internLimit + 100 {
 		if got := i.intern(fmt.Appendf(nil, "user%d", n)); got != fmt.Sprintf("user%d", n) {
 			t.Fatalf("user %d became %q", n, got)
 		}
 	}
+
 	if len(i.shared) != internLimit {
 		t.Errorf("%d names are shared, the limit is %d", len(i.shared), internLimit)
 	}
@@ -248,9 +260,11 @@ func FuzzReadTable(f *testing.F) {
 	if err := w.Add(typicalFile()); err != nil {
 		f.Fatal(err)
 	}
+
 	table, _ := w.Finish()
 	f.Add(table)
 	f.Add(table[1:])
+
 	f.Fuzz(func(t *testing.T, table []byte) {
 		if err := readTable(table, func(*Inode) {}); err != nil && !dfs.IsKind(err, dfs.Corrupted) {
 			t.Fatal(err)

@@ -40,8 +40,9 @@ func TestErrorRemedies(t *testing.T) {
 		if tt.opening {
 			convert = func(err error) error { return openError(err, "/state") }
 		}
+
 		err := convert(tt.err)
-		if err == nil || tt.kind != 0 && !dfs.IsKind(err, tt.kind) || !strings.Contains(err.Error(), tt.wantText) ||
+		if err == nil || (tt.kind != 0 && !dfs.IsKind(err, tt.kind)) || !strings.Contains(err.Error(), tt.wantText) ||
 			!strings.Contains(err.Error(), "/state") {
 			t.Errorf("%s: %v", tt.name, err)
 		}
@@ -49,6 +50,7 @@ func TestErrorRemedies(t *testing.T) {
 			t.Errorf("%s: the advice is wrong: %v", tt.name, err)
 		}
 	}
+
 	if diskError(nil, "flush", "/state") != nil {
 		t.Error("nil became an error")
 	}
@@ -64,10 +66,12 @@ func TestPebbleLogger(t *testing.T) {
 		if got := strings.Contains(out.String(), "pebble: compacted 5"); got != (level == slog.LevelDebug) {
 			t.Errorf("at level %v, informational message logged: %v", level, got)
 		}
-		if l.Errorf("lost %s", "x"); !strings.Contains(out.String(), "pebble: lost x") {
+		l.Errorf("lost %s", "x")
+		if !strings.Contains(out.String(), "pebble: lost x") {
 			t.Errorf("the error was not logged: %s", &out)
 		}
 	}
+
 	for _, l := range []pebble.Logger{pebbleLogger{slog.New(slog.DiscardHandler)}, silentLogger{}} {
 		func() {
 			defer func() {
@@ -89,10 +93,12 @@ func TestDefaults(t *testing.T) {
 		o.CompactionTasks != 1 || o.Logger == nil {
 		t.Errorf("%+v", o)
 	}
+
 	none := Options{InodeCacheBytes: -1, CompactionTasks: -4}.withDefaults()
 	if none.InodeCacheBytes != -1 || none.CompactionTasks != 1 {
 		t.Errorf("%+v", none)
 	}
+
 	if po := o.pebble(nil, nil); po.Levels[len(po.Levels)-1].FilterPolicy != pebble.NoFilterPolicy ||
 		po.Levels[0].FilterPolicy == pebble.NoFilterPolicy || !po.DisableWAL {
 		t.Errorf("unexpected Pebble options:\n%s", po)

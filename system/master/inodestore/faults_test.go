@@ -52,11 +52,14 @@ func (f *fault) MaybeError(op errorfs.Op) error {
 func (f *fault) set(err error, match func(op errorfs.Op) bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.match, f.err, f.hits = match, err, 0
+	f.match = match
+	f.err = err
+	f.hits = 0
 }
 
 func faultyDisk() (host.Host, *fault, *vfs.MemFS) {
-	fs, f := vfs.NewMem(), &fault{}
+	fs := vfs.NewMem()
+	f := &fault{}
 	return inodestoretest.NewDisk(errorfs.Wrap(fs, f)), f, fs
 }
 
@@ -100,21 +103,25 @@ func TestHeapFlushFailsAtEveryStep(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	putFile(t, s, 1, "a")
 	n := len(steps(f, func() { _ = s.Flush() }))
 	if n < 4 {
 		t.Fatalf("a flush has %d steps", n)
 	}
+
 	for i := range n {
 		disk, f, _ := faultyDisk()
 		s, err := openHeap(disk)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		putFile(t, s, 1, "first")
 		if err := s.Flush(); err != nil {
 			t.Fatal(err)
 		}
+
 		putFile(t, s, 2, "second")
 		step := -1
 		f.set(syscall.ENOSPC, func(op errorfs.Op) bool {
@@ -123,6 +130,7 @@ func TestHeapFlushFailsAtEveryStep(t *testing.T) {
 			}
 			return step == i
 		})
+
 		err = s.Flush()
 		f.set(nil, nil)
 		if err == nil {
@@ -131,11 +139,12 @@ func TestHeapFlushFailsAtEveryStep(t *testing.T) {
 		if !dfs.IsKind(err, dfs.NoSpace) || s.FlushedIndex() != 1 {
 			t.Errorf("step %d: %v, flushed %d", i, err, s.FlushedIndex())
 		}
+
 		again, err := openHeap(disk) // Open the directory again without closing the store, as after a crash.
 		if err != nil {
 			t.Fatalf("step %d: the store cannot be opened: %v", i, err)
 		}
-		if !has(t, again, "first") || again.AppliedIndex() == 1 && has(t, again, "second") {
+		if !has(t, again, "first") || (again.AppliedIndex() == 1 && has(t, again, "second")) {
 			t.Errorf("step %d: at index %d the store lacks what was flushed, or has half", i, again.AppliedIndex())
 		}
 		if err := s.Flush(); err != nil || s.FlushedIndex() != 2 {
@@ -154,10 +163,12 @@ func TestCheckpointFails(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			putFile(t, s, 1, "a")
 			if err := s.Flush(); err != nil {
 				t.Fatal(err)
 			}
+
 			f.set(syscall.ENOSPC, func(op errorfs.Op) bool {
 				return op.Kind.ReadOrWrite() == errorfs.OpIsWrite && strings.HasPrefix(op.Path, "/copy")
 			})
@@ -165,6 +176,7 @@ func TestCheckpointFails(t *testing.T) {
 				!strings.Contains(err.Error(), "free space") {
 				t.Errorf("%v", err)
 			}
+
 			f.set(nil, nil)
 			putFile(t, s, 2, "b")
 			if index, err := s.Checkpoint("/second"); err != nil || index != 2 {
@@ -202,8 +214,10 @@ func TestReplaceFails(t *testing.T) {
 			return op.Kind == errorfs.OpCreate && strings.Contains(op.Path, "CURRENT.new")
 		},
 	}
+
 	triggered := hits{}
 	defer triggered.all(t, len(kinds))
+
 	for name, open := range faultDrivers {
 		for what, match := range kinds {
 			t.Run(name+"/"+what, func(t *testing.T) {
@@ -212,25 +226,30 @@ func TestReplaceFails(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				putFile(t, s, 1, "old")
 				if _, err := s.Checkpoint("/copy"); err != nil {
 					t.Fatal(err)
 				}
+
 				putFile(t, s, 2, "newer")
 				f.set(syscall.EIO, match)
 				err = s.Replace("/copy")
 				hits := f.hits
 				f.set(nil, nil)
-				if triggered[what] += hits; hits == 0 { // This fault applies only to the other driver.
+				triggered[what] += hits
+				if hits == 0 { // This fault applies only to the other driver.
 					return
 				}
 				if err == nil || s.AppliedIndex() != 2 || !has(t, s, "newer") {
 					t.Errorf("%v, index %d, newer there: %v", err, s.AppliedIndex(), has(t, s, "newer"))
 				}
+
 				putFile(t, s, 3, "after")
 				if _, err := s.Checkpoint("/copy2"); err != nil {
 					t.Fatal(err)
 				}
+
 				putFile(t, s, 4, "dropped")
 				if err := s.Replace("/copy2"); err != nil {
 					t.Fatalf("the next replace: %v", err)
@@ -241,6 +260,7 @@ func TestReplaceFails(t *testing.T) {
 				if err := s.Close(); err != nil {
 					t.Error(err)
 				}
+
 				again, err := open(disk)
 				if err != nil || again.AppliedIndex() != 3 || !has(t, again, "after") {
 					t.Fatalf("after a restart: %v", err)
@@ -259,18 +279,23 @@ func TestReadsFail(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range uint64(2000) {
 		putFile(t, s, i+1, fmt.Sprintf("name-%06d", i*7919%2000))
 	}
+
 	if err := s.Flush(); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if s, err = openPebble(disk); err != nil { // Reopen with empty caches.
+
+	s, err = openPebble(disk)
+	if err != nil { // Reopen with empty caches.
 		t.Fatal(err)
 	}
+
 	broken := errors.New("the disk is broken")
 	f.set(broken, func(op errorfs.Op) bool {
 		return op.Kind.ReadOrWrite() == errorfs.OpIsRead && strings.HasSuffix(op.Path, ".sst")
@@ -287,6 +312,7 @@ func TestReadsFail(t *testing.T) {
 	if got := s.FlushedIndex(); got != 0 && got != 2000 {
 		t.Errorf("flushed index %d", got)
 	}
+
 	f.set(nil, nil)
 	if !has(t, s, "name-000007") {
 		t.Error("the failure was remembered as absence")
@@ -298,6 +324,7 @@ func TestReadsFail(t *testing.T) {
 func TestOpenFails(t *testing.T) {
 	triggered := hits{}
 	defer triggered.all(t, 3)
+
 	for name, c := range map[string]struct {
 		err  error
 		op   errorfs.OpKind
@@ -315,15 +342,18 @@ func TestOpenFails(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				putFile(t, s, 1, "a")
 				if err := s.Close(); err != nil {
 					t.Fatal(err)
 				}
+
 				f.set(c.err, func(op errorfs.Op) bool { return op.Kind == c.op && op.Path == c.path })
 				s, err = open(disk)
 				hits := f.hits
 				f.set(nil, nil)
-				if triggered[name] += hits; hits == 0 { // This fault applies only to the other driver.
+				triggered[name] += hits
+				if hits == 0 { // This fault applies only to the other driver.
 					_ = s.Close()
 					return
 				}
@@ -333,6 +363,7 @@ func TestOpenFails(t *testing.T) {
 				if c.want == dfs.NoSpace && !dfs.IsKind(err, c.want) {
 					t.Errorf("%v", err)
 				}
+
 				again, err := open(disk)
 				if err != nil || !has(t, again, "a") {
 					t.Fatalf("once the disk works: %v", err)
@@ -353,6 +384,7 @@ func TestCheckpointDuringApply(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			stop, stopped := make(chan struct{}), make(chan struct{})
 			go func() {
 				defer close(stopped)
@@ -362,6 +394,7 @@ func TestCheckpointDuringApply(t *testing.T) {
 						return
 					default:
 					}
+
 					if err := s.Apply(i, func(b inodestore.Batch) {
 						b.PutInode(inodestoretest.File(1, dfs.InodeID(i+1), fmt.Sprintf("%09d", i)))
 						b.PutRecord(inodestore.TableMeta, []byte("last"), fmt.Appendf(nil, "%d", i))
@@ -371,9 +404,11 @@ func TestCheckpointDuringApply(t *testing.T) {
 					}
 				}
 			}()
+
 			for s.AppliedIndex() < 50 {
 				_ = disk.Sleep(t.Context(), 1)
 			}
+
 			type copied struct {
 				dir   string
 				index uint64
@@ -387,12 +422,15 @@ func TestCheckpointDuringApply(t *testing.T) {
 				}
 				copies = append(copies, copied{dir, index})
 			}
+
 			close(stop)
 			<-stopped
+
 			for _, c := range copies {
 				if err := s.Replace(c.dir); err != nil {
 					t.Fatal(err)
 				}
+
 				n, last := uint64(0), ""
 				if err := s.List(1, "", func(f *inodestore.Inode) bool {
 					n++
@@ -401,6 +439,7 @@ func TestCheckpointDuringApply(t *testing.T) {
 				}); err != nil {
 					t.Fatal(err)
 				}
+
 				record, _ := s.Record(inodestore.TableMeta, []byte("last"))
 				if s.AppliedIndex() != c.index || n != c.index || last != fmt.Sprintf("%09d", c.index) ||
 					string(record) != fmt.Sprint(c.index) {
@@ -408,6 +447,7 @@ func TestCheckpointDuringApply(t *testing.T) {
 						c.index, s.AppliedIndex(), n, last, record)
 				}
 			}
+
 			if err := s.Close(); err != nil {
 				t.Error(err)
 			}

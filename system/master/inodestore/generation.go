@@ -87,6 +87,7 @@ func (g *generation) release() {
 	if g.refs.Add(-1) > 0 {
 		return
 	}
+
 	err := g.db.Close()
 	if g.retired.Load() {
 		err = errors.Join(err, g.store.fs.RemoveAll(g.dir))
@@ -108,13 +109,16 @@ func (s *pebbleStore) openCurrent() error {
 	if err != nil {
 		return err
 	}
+
 	if err := s.removeOthers(number); err != nil {
 		return diskError(err, "open inode store", s.dir)
 	}
+
 	g, index, err := s.openGeneration(number, s.generationDir(number))
 	if err != nil {
 		return err
 	}
+
 	s.current.Store(g)
 	s.applied.Store(index)
 	return nil
@@ -131,6 +135,7 @@ func (s *pebbleStore) readCurrent() (uint64, error) {
 	if err != nil {
 		return 0, diskError(err, "open inode store", name)
 	}
+
 	number, err := strconv.ParseUint(strings.TrimSpace(string(data)), 10, 64)
 	if err != nil || number < firstGeneration {
 		return 0, corruptedError("open inode store", name, "it does not name a database")
@@ -145,6 +150,7 @@ func (s *pebbleStore) removeOthers(keep uint64) error {
 	if err != nil {
 		return err
 	}
+
 	for _, name := range names {
 		number, err := strconv.ParseUint(name, 10, 64)
 		if err != nil || number == keep {
@@ -164,13 +170,17 @@ func (s *pebbleStore) openGeneration(number uint64, dir string) (g *generation, 
 			err = corruptedError("open inode store", dir, r)
 		}
 	}()
+
 	db, err := pebble.Open(dir, s.health.watch(s.opts.pebble(markerFS{s.fs}, s.block)))
 	if err != nil {
 		return nil, 0, openError(err, dir)
 	}
-	if index, err = readApplied(db, nil); err != nil {
+
+	index, err = readApplied(db, nil)
+	if err != nil {
 		return nil, 0, errors.Join(openError(err, dir), db.Close())
 	}
+
 	g = &generation{store: s, number: number, dir: dir, db: db, closed: make(chan error, 1)}
 	g.refs.Store(1)
 	return g, index, nil
@@ -184,6 +194,7 @@ func (s *pebbleStore) Replace(dir string) error {
 	if err := s.repairCurrent(old.number); err != nil {
 		return diskError(err, "replace inode store", s.dir)
 	}
+
 	number := old.number + 1
 	next := s.generationDir(number)
 	if _, err := s.fs.Stat(dir); err != nil {
@@ -195,15 +206,18 @@ func (s *pebbleStore) Replace(dir string) error {
 	if err := s.fs.Rename(dir, next); err != nil {
 		return diskError(err, "replace inode store", dir)
 	}
+
 	g, index, err := s.openGeneration(number, next)
 	if err != nil {
 		return dfs.Wrap(err, "replace inode store", dir)
 	}
+
 	if err := s.makeCurrent(number); err != nil {
 		s.currentDirty.Store(true)
 		_ = s.repairCurrent(old.number) // If this fails too, the next Flush or Replace retries.
 		return errors.Join(diskError(err, "replace inode store", s.dir), g.db.Close())
 	}
+
 	s.current.Store(g)
 	// A reader notes the cache's version before it acquires a database. Clearing the cache advances
 	// the version, so a reader of the old database cannot add its result to the cache afterwards.

@@ -33,6 +33,7 @@ func generations(t *testing.T, fs vfs.FS) (found []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	slices.Sort(names)
 	for _, name := range names {
 		if name[0] >= '0' && name[0] <= '9' {
@@ -59,18 +60,22 @@ func TestReplacedGenerationIsRemoved(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := s.List(1, "", func(*Inode) bool { return true }); err != nil {
 		t.Fatal(err)
 	}
+
 	reader := s.acquire()
 	replace()
 	if got := generations(t, fs); !slices.Equal(got, []string{"000001", "000002"}) {
 		t.Fatalf("with a reader: %q", got)
 	}
+
 	reader.release()
 	if got := generations(t, fs); !slices.Equal(got, []string{"000002"}) {
 		t.Fatalf("after the reader: %q", got)
 	}
+
 	replace()
 	if got := generations(t, fs); !slices.Equal(got, []string{"000003"}) {
 		t.Fatalf("without a reader: %q", got)
@@ -78,10 +83,12 @@ func TestReplacedGenerationIsRemoved(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	// The next open removes a database directory left by a crash during Replace.
 	if err := fs.MkdirAll("/s/000004", 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	s = openMem(t, fs)
 	if got := generations(t, fs); !slices.Equal(got, []string{"000003"}) {
 		t.Fatalf("after a restart: %q", got)
@@ -119,6 +126,7 @@ func TestReadCurrent(t *testing.T) {
 		if err := s.fs.writeFile("/"+currentName, []byte(content)); err != nil {
 			t.Fatal(err)
 		}
+
 		got, err := s.readCurrent()
 		if got != want || dfs.IsKind(err, dfs.Corrupted) != (want == 0) {
 			t.Errorf("%q names generation %d, want %d: %v", content, got, want, err)
@@ -127,6 +135,7 @@ func TestReadCurrent(t *testing.T) {
 			t.Errorf("%q: the file is not named: %v", content, err)
 		}
 	}
+
 	s := &pebbleStore{fs: fileSystem{vfs.NewMem()}, dir: "/"}
 	if got, err := s.readCurrent(); got != firstGeneration || err != nil {
 		t.Errorf("a store that was never replaced: generation %d, %v", got, err)
@@ -142,14 +151,17 @@ func TestOnlyGenerationsAreRemoved(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for _, name := range []string{currentName, lockFileName} {
 		if err := s.fs.writeFile("/s/"+name, []byte("2\n")); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := s.removeOthers(2); err != nil {
 		t.Fatal(err)
 	}
+
 	left, err := s.fs.List("/s")
 	slices.Sort(left)
 	if want := []string{"-5", "000002", "000002.bak", currentName, lockFileName, "lost+found"}; err != nil ||

@@ -112,11 +112,13 @@ func (s *heapStore) List(parent dfs.InodeID, after string, yield func(*Inode) bo
 			return true
 		})
 		s.mu.RUnlock()
+
 		for _, n := range chunk {
 			if !yield(n) {
 				return nil
 			}
 		}
+
 		if len(chunk) < scanChunk {
 			return nil
 		}
@@ -150,11 +152,13 @@ func (s *heapStore) Records(t Table, prefix, from []byte, yield func(key, value 
 			return true
 		})
 		s.mu.RUnlock()
+
 		for _, r := range chunk {
 			if !yield([]byte(r.key[1:]), r.value) {
 				return nil
 			}
 		}
+
 		if len(chunk) < scanChunk {
 			return nil
 		}
@@ -237,11 +241,14 @@ func (b *heapBatch) DeleteRecord(t Table, key []byte) {
 // Apply implements Store. It fails only for a malformed sorted table. fill runs without the lock.
 func (s *heapStore) Apply(index uint64, fill func(Batch)) error {
 	var b heapBatch
-	if fill(&b); b.err != nil {
+	fill(&b)
+	if b.err != nil {
 		return b.err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for i := range b.effects {
 		e := &b.effects[i]
 		if s.shared != nil && e.inode != nil && !e.remove {
@@ -249,6 +256,7 @@ func (s *heapStore) Apply(index uint64, fill func(Batch)) error {
 		}
 		s.state.apply(e)
 	}
+
 	s.applied.Store(index)
 	return nil
 }

@@ -19,6 +19,7 @@ func TestListDuringChanges(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		index := uint64(0)
 		apply := func(fill func(Batch)) {
 			index++
@@ -26,6 +27,7 @@ func TestListDuringChanges(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		const all = 4 * scanChunk
 		name := func(i int) string { return fmt.Sprintf("%05d", i) }
 		apply(func(b Batch) {
@@ -36,6 +38,7 @@ func TestListDuringChanges(t *testing.T) {
 			b.PutInode(&Inode{Parent: 6, Name: "another's"})
 			b.PutRecord(TableJob, []byte("6another's"), nil)
 		})
+
 		change := func() { // Remove an odd name, or add one after it.
 			i := 1 + 2*rng.IntN(all/2)
 			apply(func(b Batch) {
@@ -48,6 +51,7 @@ func TestListDuringChanges(t *testing.T) {
 				}
 			})
 		}
+
 		var inodes, records []string
 		if err := s.List(5, "", func(n *Inode) bool {
 			inodes = append(inodes, n.Name)
@@ -56,6 +60,7 @@ func TestListDuringChanges(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := s.Records(TableJob, []byte("5"), nil, func(key, _ []byte) bool {
 			records = append(records, string(key[1:]))
 			change()
@@ -63,15 +68,18 @@ func TestListDuringChanges(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
+
 		for what, got := range map[string][]string{"entries": inodes, "records": records} {
 			if last := got[len(got)-1]; last == "another's" {
 				t.Fatalf("seed %d: the scan of %s ran into the next directory", seed, what)
 			}
+
 			for i := range got[1:] {
 				if got[i] >= got[i+1] {
 					t.Fatalf("seed %d: %s: %s precedes %s", seed, what, got[i], got[i+1])
 				}
 			}
+
 			for i := 0; i < all; i += 2 {
 				if _, there := slices.BinarySearch(got, name(i)); !there {
 					t.Fatalf("seed %d: %s: %s is missing", seed, what, name(i))
@@ -97,6 +105,7 @@ func TestHeapsShareEqualInodes(t *testing.T) {
 		n, _ = s.Child(1, "f")
 		got = append(got, n)
 	}
+
 	if got[0] != got[1] || string(got[2].Xattr["a"]) != "other" {
 		t.Errorf("%p and %p should be one; the third has %q", got[0], got[1], got[2].Xattr)
 	}
@@ -110,6 +119,7 @@ func TestHeapsAreBounded(t *testing.T) {
 	for id := range dfs.InodeID(maxRecent + 10) {
 		last = heaps.share(&Inode{ID: id})
 	}
+
 	if len(heaps.recent) > maxRecent {
 		t.Errorf("%d inodes are remembered", len(heaps.recent))
 	}

@@ -68,11 +68,13 @@ func TestHeapFileRefuses(t *testing.T) {
 			t.Errorf("%s: %v, want %q", name, err, c.wantErr)
 		}
 	}
+
 	whole := heapBytes(t, 7, func(w *checksumWriter) { file(w); w.entry([]byte("s1"), nil); end(w) })
 	if index, state, err := parseHeapFile(whole); err != nil || index != 7 || state.inodes.Len() != 1 ||
 		state.records.Len() != 1 {
 		t.Fatalf("a whole file: index %d, %v", index, err)
 	}
+
 	for at := range whole { // Flip a bit in each byte, and truncate at each offset.
 		changed := bytes.Clone(whole)
 		changed[at] ^= 0x40
@@ -92,8 +94,11 @@ func TestHeapFileIsCanonical(t *testing.T) {
 	for i := range 300 {
 		n := defaults(dfs.FileType(i % 2))
 		fill(rng, &n)
+
 		// Some parent IDs have the top bit set.
-		n.Parent, n.Name = dfs.InodeID(rng.Uint64()>>rng.IntN(64)), fmt.Sprint(i)
+		n.Parent = dfs.InodeID(rng.Uint64() >> rng.IntN(64))
+		n.Name = fmt.Sprint(i)
+
 		effects = append(effects, heapEffect{inode: &n},
 			heapEffect{
 				record: heapRecord{
@@ -101,6 +106,7 @@ func TestHeapFileIsCanonical(t *testing.T) {
 				},
 			})
 	}
+
 	s := &heapStore{fs: fileSystem{vfs.NewMem()}}
 	var files [2][]byte
 	var states [2]heapState
@@ -109,18 +115,23 @@ func TestHeapFileIsCanonical(t *testing.T) {
 		for k := range effects {
 			states[i].apply(&effects[k])
 		}
+
 		if err := s.writeFile("/f", 42, states[i]); err != nil {
 			t.Fatal(err)
 		}
+
 		var err error
-		if files[i], err = s.fs.readFile("/f"); err != nil {
+		files[i], err = s.fs.readFile("/f")
+		if err != nil {
 			t.Fatal(err)
 		}
 		rng.Shuffle(len(effects), func(a, b int) { effects[a], effects[b] = effects[b], effects[a] })
 	}
+
 	if !bytes.Equal(files[0], files[1]) {
 		t.Error("the order of the effects shows in the file")
 	}
+
 	index, got, err := parseHeapFile(files[0])
 	if err != nil || index != 42 {
 		t.Fatalf("index %d: %v", index, err)
@@ -143,8 +154,10 @@ func TestKeyOrder(t *testing.T) {
 			all = append(all, &Inode{Parent: parent, Name: name})
 		}
 	}
+
 	for _, a := range all {
-		key, first := string(inodeKey(nil, a.Parent, a.Name)), inodeKey(nil, a.Parent, "")
+		key := string(inodeKey(nil, a.Parent, a.Name))
+		first := inodeKey(nil, a.Parent, "")
 		for _, b := range all {
 			other := string(inodeKey(nil, b.Parent, b.Name))
 			if less(a, b) != (key < other) {
@@ -154,6 +167,7 @@ func TestKeyOrder(t *testing.T) {
 				t.Errorf("%d/%q is in the range of directory %d: %t", b.Parent, b.Name, a.Parent, within)
 			}
 		}
+
 		if record := string(recordKey(nil, TableIntent, []byte(a.Name))); record >= string(first) &&
 			record < string(prefixEnd(first)) {
 			t.Errorf("record %q is in the range of directory %d", a.Name, a.Parent)
@@ -166,7 +180,8 @@ func TestKeyOrder(t *testing.T) {
 type fullAfter struct{ capacity, refusals int }
 
 func (f *fullAfter) Write(p []byte) (int, error) {
-	if f.capacity -= len(p); f.capacity < 0 {
+	f.capacity -= len(p)
+	if f.capacity < 0 {
 		f.refusals++
 		return 0, fmt.Errorf("refusal %d", f.refusals)
 	}

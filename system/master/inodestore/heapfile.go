@@ -89,15 +89,19 @@ func (s *heapStore) writeFile(name string, index uint64, state heapState) error 
 	if err != nil {
 		return err
 	}
+
 	w := newChecksumWriter(f)
 	w.raw([]byte(heapMagic))
 	w.raw(binary.BigEndian.AppendUint64(nil, index))
+
 	var key, value []byte
 	state.inodes.Scan(func(n *Inode) bool {
-		key, value = inodeKey(key[:0], n.Parent, n.Name), AppendInode(value[:0], n)
+		key = inodeKey(key[:0], n.Parent, n.Name)
+		value = AppendInode(value[:0], n)
 		w.entry(key, value)
 		return w.err == nil
 	})
+
 	state.records.Scan(func(r heapRecord) bool {
 		w.entry([]byte(r.key), r.value)
 		return w.err == nil
@@ -160,10 +164,12 @@ func (s *heapStore) load() error {
 	if err != nil {
 		return diskError(err, "read inode store", name)
 	}
+
 	index, state, err := parseHeapFile(data)
 	if err != nil {
 		return corruptedError("open inode store", name, err)
 	}
+
 	s.state = state
 	s.applied.Store(index)
 	s.flushed.Store(index)
@@ -180,6 +186,7 @@ func (s *heapStore) Replace(dir string) error {
 	if err := next.load(); err != nil {
 		return err
 	}
+
 	flushed := uint64(0)
 	if s.dir != "" {
 		if err := s.adopt(dir); err != nil {
@@ -188,6 +195,7 @@ func (s *heapStore) Replace(dir string) error {
 		}
 		flushed = next.applied.Load()
 	}
+
 	s.mu.Lock()
 	s.state = next.state
 	s.applied.Store(next.applied.Load())
@@ -214,6 +222,7 @@ func parseHeapFile(data []byte) (uint64, heapState, error) {
 	if !ok {
 		return 0, state, errHeapFile
 	}
+
 	index := binary.BigEndian.Uint64(body)
 	d := decoder{buf: body[8:]}
 	for {
@@ -225,6 +234,7 @@ func parseHeapFile(data []byte) (uint64, heapState, error) {
 			return 0, state, err
 		}
 	}
+
 	if d.failure != "" || len(d.buf) > 0 {
 		return 0, state, errHeapFile
 	}
@@ -251,14 +261,17 @@ func (st *heapState) addEntry(key, value []byte) error {
 		st.records.Load(heapRecord{key: string(key), value: append([]byte{}, value...)})
 		return nil
 	}
+
 	const prefixLen = 1 + 8
 	if len(key) < prefixLen {
 		return fmt.Errorf("%w: a key of %d bytes", errHeapFile, len(key))
 	}
+
 	n, err := DecodeInode(dfs.InodeID(binary.BigEndian.Uint64(key[1:])), string(key[prefixLen:]), value)
 	if err != nil {
 		return err
 	}
+
 	st.inodes.Load(n)
 	return nil
 }

@@ -29,7 +29,8 @@ func (m storeMachine) Apply(entries []journal.Entry) []error {
 	results := make([]error, len(entries))
 	for i, e := range entries {
 		var n inodestore.Inode
-		if results[i] = json.Unmarshal(e.Data, &n); results[i] == nil {
+		results[i] = json.Unmarshal(e.Data, &n)
+		if results[i] == nil {
 			results[i] = m.Store.Apply(e.Index, func(b inodestore.Batch) { b.PutInode(&n) })
 		}
 	}
@@ -51,10 +52,13 @@ func (m *journaledMember) open(t *testing.T, open func(d inodestoretest.Disk) (i
 	disk := inodestoretest.NewDisk(m.fs)
 	m.config.Host = disk
 	var err error
-	if m.store, err = open(disk); err != nil {
+	m.store, err = open(disk)
+	if err != nil {
 		t.Fatal(err)
 	}
-	if m.journal, err = raftjournal.Open(m.config, storeMachine{m.store}); err != nil {
+
+	m.journal, err = raftjournal.Open(m.config, storeMachine{m.store})
+	if err != nil {
 		t.Fatal(err)
 	}
 }
@@ -77,6 +81,7 @@ func testJournaled(t *testing.T, open func(d inodestoretest.Disk) (inodestore.St
 	for _, m := range members {
 		m.open(t, open)
 	}
+
 	rng := rand.New(rand.NewPCG(4, 4))
 	count := 0
 	write := func(more int) {
@@ -89,32 +94,40 @@ func testJournaled(t *testing.T, open func(d inodestoretest.Disk) (inodestore.St
 			count++
 		}
 	}
+
 	caughtUp := func(m *journaledMember) {
 		testenv.Until(t, "the member has caught up", func() bool {
 			n, err := m.store.Child(1, fmt.Sprintf("f%05d", count-1))
 			return n != nil && err == nil
 		})
 	}
+
 	for round := range 8 {
 		write(60)
 		// A wiped member does not vote until it has caught up, so wait before stopping another.
 		for _, m := range members {
 			caughtUp(m)
 		}
+
 		m := members[rng.IntN(len(members))]
 		if err := m.journal.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		lost := m.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50 * (round % 2), RNG: rng})
 		if err := m.store.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if m.fs = lost; round == 5 {
+
+		m.fs = lost
+		if round == 5 {
 			m.fs = vfs.NewCrashableMem()
 		}
+
 		write(60)
 		m.open(t, open)
 	}
+
 	write(5)
 	for i, m := range members {
 		caughtUp(m)
@@ -128,10 +141,12 @@ func testJournaled(t *testing.T, open func(d inodestoretest.Disk) (inodestore.St
 		}); err != nil || found != count {
 			t.Fatalf("member %d has %d of %d, %v", i, found, count, err)
 		}
+
 		if st := m.journal.Status(); st.SnapshotIndex == 0 || st.LastLogIndex-st.FirstLogIndex > 300 {
 			t.Errorf("member %d: the log is not trimmed: %+v", i, st)
 		}
 	}
+
 	for _, m := range members {
 		if err := m.journal.Close(); err != nil {
 			t.Fatal(err)
@@ -147,10 +162,12 @@ func newJournaled(t *testing.T) []*journaledMember {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var peers []journal.Member
 	for i := range 3 {
 		peers = append(peers, journal.Member{ID: fmt.Sprintf("m%d", i), Address: fmt.Sprintf("127.0.0.1:%d", port+i)})
 	}
+
 	var members []*journaledMember
 	for _, p := range peers {
 		members = append(members, &journaledMember{fs: vfs.NewCrashableMem(), config: raftjournal.Config{ID: p.ID,

@@ -22,20 +22,25 @@ func TestCrashWhileMarkerMoves(t *testing.T) {
 		"made": keepMadeMarkers, "removed": keepRemovedMarkers,
 	} {
 		t.Run(name, func(t *testing.T) {
-			fs, f := vfs.NewCrashableMem(), &fault{}
+			fs := vfs.NewCrashableMem()
+			f := &fault{}
+
 			life := func(disk vfs.FS, index uint64) {
 				s, err := openPebble(inodestoretest.NewDisk(disk))
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				if at := s.AppliedIndex(); index > 1 && (at == 0 || !has(t, s, "f1")) {
 					t.Errorf("the store is at %d and has lost the flushed entry", at)
 				}
+
 				putFile(t, s, index, fmt.Sprint("f", index))
 				if err := s.Close(); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			life(fs, 1)
 			before := markers(t, fs)
 			var crashes []vfs.FS
@@ -49,10 +54,12 @@ func TestCrashWhileMarkerMoves(t *testing.T) {
 				}
 				return false
 			})
+
 			life(errorfs.Wrap(fs, f), 2)
 			if slices.Equal(before, markers(t, fs)) {
 				t.Fatalf("no marker moved: %v", before)
 			}
+
 			for _, disk := range crashes {
 				life(disk, 3)
 			}
@@ -66,11 +73,13 @@ func markers(t *testing.T, fs vfs.FS) (paths []string) {
 	if err != nil {
 		t.Error(err)
 	}
+
 	for _, name := range names {
 		if strings.HasPrefix(name, "marker.") {
 			paths = append(paths, "/s/000001/"+name)
 		}
 	}
+
 	slices.Sort(paths)
 	return paths
 }

@@ -23,6 +23,7 @@ func TestCrashAtAnyWrite(t *testing.T) {
 				disk    *vfs.MemFS
 				flushed uint64
 			}
+
 			var (
 				mu      sync.Mutex // Pebble writes from its own goroutines.
 				crashes []crash
@@ -30,6 +31,7 @@ func TestCrashAtAnyWrite(t *testing.T) {
 				fs, f   = vfs.NewCrashableMem(), &fault{}
 				rng     = rand.New(rand.NewPCG(1, 2))
 			)
+
 			f.set(nil, func(op errorfs.Op) bool {
 				if op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
 					mu.Lock()
@@ -39,11 +41,13 @@ func TestCrashAtAnyWrite(t *testing.T) {
 				}
 				return false
 			})
+
 			for life := range uint64(2) {
 				s, err := open(inodestoretest.NewDisk(errorfs.Wrap(fs, f)))
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				for i := range uint64(4) {
 					index := 4*life + i + 1
 					putFile(t, s, index, fmt.Sprint("f", index))
@@ -56,28 +60,34 @@ func TestCrashAtAnyWrite(t *testing.T) {
 						mu.Unlock()
 					}
 				}
+
 				if err := s.Close(); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			if len(crashes) < 10 {
 				t.Errorf("only %d writes were seen", len(crashes))
 			}
+
 			for _, c := range crashes {
 				s, err := open(inodestoretest.NewDisk(c.disk))
 				if err != nil {
 					t.Errorf("%s: %v", c.when, err)
 					continue
 				}
+
 				at := s.AppliedIndex()
 				if at < c.flushed {
 					t.Errorf("%s: the store is at %d, and %d was flushed", c.when, at, c.flushed)
 				}
+
 				for index := uint64(1); index <= 8; index++ {
 					if there := has(t, s, fmt.Sprint("f", index)); there != (index <= at) {
 						t.Errorf("%s: the store is at %d, and entry %d is there: %v", c.when, at, index, there)
 					}
 				}
+
 				putFile(t, s, at+1, "goes on")
 				if err := s.Close(); err != nil {
 					t.Errorf("%s: %v", c.when, err)
@@ -100,20 +110,25 @@ func TestFirstOpenFailsAtAnyWrite(t *testing.T) {
 					if op.Kind.ReadOrWrite() != errorfs.OpIsWrite {
 						return false
 					}
-					if n++; n == step {
-						failed, what = true, fmt.Sprint(op.Kind, " ", op.Path)
+					n++
+					if n == step {
+						failed = true
+						what = fmt.Sprint(op.Kind, " ", op.Path)
 					}
 					return n == step
 				})
+
 				if s, err := open(disk); err == nil {
 					_ = s.Close()
 				}
+
 				f.set(nil, nil)
 				s, err := open(inodestoretest.NewDisk(fs))
 				if err != nil {
 					t.Errorf("after write %d (%s) had failed: %v", step, what, err)
 					continue
 				}
+
 				putFile(t, s, 1, "a")
 				if err := s.Close(); err != nil {
 					t.Errorf("after write %d (%s) had failed: %v", step, what, err)

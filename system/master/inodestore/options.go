@@ -81,17 +81,21 @@ func (o Options) pebble(fs vfs.FS, cache *pebble.Cache) *pebble.Options {
 		CompactionConcurrencyRange:  func() (int, int) { return 1, o.CompactionTasks },
 		Logger:                      pebbleLogger{o.Logger},
 	}
+
 	po.TargetFileSizes[0] = tableBytes / 2
 	for i := range po.TargetFileSizes[1:] {
 		po.TargetFileSizes[i+1] = tableBytes
 	}
+
 	po.Experimental.EnableColumnarBlocks = func() bool { return false }
 	// Without a write-ahead log, a table that is ingested through the memtable would not be
 	// durable.
 	po.Experimental.DisableIngestAsFlushable = func() bool { return true }
+
 	for i := range po.Levels {
 		o.level(&po.Levels[i], i, len(po.Levels)-1)
 	}
+
 	// Pebble retries after background errors, and calls pebbleLogger.Fatalf for unrecoverable ones.
 	po.EventListener = &pebble.EventListener{
 		BackgroundError: func(err error) { o.Logger.Error("inode store: background error", "err", err.Error()) },
@@ -102,6 +106,7 @@ func (o Options) pebble(fs vfs.FS, cache *pebble.Cache) *pebble.Options {
 			o.Logger.Warn("inode store: writes are stalled", "reason", info.Reason)
 		},
 	}
+
 	po.EventListener.EnsureDefaults(silentLogger{})
 	return po
 }
@@ -117,6 +122,7 @@ func (o Options) level(l *pebble.LevelOptions, i, last int) {
 	if i >= last-1 {
 		profile = sstable.ZstdCompression
 	}
+
 	l.Compression = func() *block.CompressionProfile { return profile }
 	l.FilterPolicy = bloom.FilterPolicy(filterBits)
 	if i == last {

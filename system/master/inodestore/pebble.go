@@ -58,12 +58,14 @@ func OpenPebble(h host.Host, dir string, opts Options) (Store, error) {
 	if err := s.fs.makeDir(dir); err != nil {
 		return nil, diskError(err, "open inode store", dir)
 	}
+
 	lock, err := s.fs.Lock(s.fs.PathJoin(dir, lockFileName))
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "open inode store", dir,
 			"another process uses this directory: stop it, or "+
 				"give this master a directory of its own; %v", err)
 	}
+
 	s.lock = lock
 	// Pebble takes the space for its memtables out of the block cache, and normally holds two: the
 	// active one and a spare. Without this allowance, a small cache would hold no blocks at all.
@@ -103,7 +105,8 @@ func recordKey(dst []byte, t Table, key []byte) []byte { return append(append(ds
 func prefixEnd(prefix []byte) []byte {
 	end := append([]byte{}, prefix...)
 	for i := len(end) - 1; ; i-- {
-		if end[i]++; end[i] != 0 {
+		end[i]++
+		if end[i] != 0 {
 			return end[:i+1]
 		}
 	}
@@ -115,11 +118,13 @@ func (s *pebbleStore) Child(parent dfs.InodeID, name string) (*Inode, error) {
 	if hit {
 		return n, nil
 	}
+
 	name = cloneName(name)
 	n, err := s.readChild(parent, name)
 	if err != nil {
 		return nil, err
 	}
+
 	s.cache.fill(version, parent, name, n)
 	return n, nil
 }
@@ -128,14 +133,17 @@ func (s *pebbleStore) Child(parent dfs.InodeID, name string) (*Inode, error) {
 func (s *pebbleStore) readChild(parent dfs.InodeID, name string) (*Inode, error) {
 	buf := keyPool.Get().(*[]byte)
 	defer keyPool.Put(buf)
+
 	*buf = inodeKey((*buf)[:0], parent, name)
 	g := s.acquire()
 	defer g.release()
+
 	if record, written := g.buffer.get(*buf); record != nil {
 		return DecodeInode(parent, name, record)
 	} else if written {
 		return nil, nil
 	}
+
 	record, done, err := g.db.Get(*buf)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil, nil
@@ -143,6 +151,7 @@ func (s *pebbleStore) readChild(parent dfs.InodeID, name string) (*Inode, error)
 	if err != nil {
 		return nil, diskError(err, "read inode", s.dir)
 	}
+
 	n, err := DecodeInode(parent, name, record)
 	return n, errors.Join(err, done.Close())
 }
@@ -166,10 +175,12 @@ func (s *pebbleStore) List(parent dfs.InodeID, after string, yield func(*Inode) 
 func (s *pebbleStore) Record(t Table, key []byte) ([]byte, error) {
 	g := s.acquire()
 	defer g.release()
+
 	key = recordKey(nil, t, key)
 	if value, written := g.buffer.get(key); written {
 		return value, nil
 	}
+
 	value, done, err := g.db.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil, nil
@@ -177,13 +188,15 @@ func (s *pebbleStore) Record(t Table, key []byte) ([]byte, error) {
 	if err != nil {
 		return nil, diskError(err, "read record", s.dir)
 	}
+
 	value = append([]byte{}, value...)
 	return value, done.Close()
 }
 
 // Records implements Reader. Like List, it reads a consistent snapshot.
 func (s *pebbleStore) Records(t Table, prefix, from []byte, yield func(key, value []byte) bool) error {
-	lower, upper := recordKey(nil, t, prefix), prefixEnd(recordKey(nil, t, prefix))
+	lower := recordKey(nil, t, prefix)
+	upper := prefixEnd(recordKey(nil, t, prefix))
 	if start := recordKey(nil, t, from); string(start) > string(lower) {
 		lower = start
 	}
@@ -199,17 +212,21 @@ func (s *pebbleStore) Records(t Table, prefix, from []byte, yield func(key, valu
 func (s *pebbleStore) scan(opts *pebble.IterOptions, op string, each func(key, value []byte) (bool, error)) error {
 	g := s.acquire()
 	defer g.release()
+
 	if err := g.buffer.drainFor(g.db, opts.LowerBound); err != nil {
 		return diskError(err, op, s.dir)
 	}
+
 	it, err := g.db.NewIter(opts)
 	if err != nil {
 		return diskError(err, op, s.dir)
 	}
+
 	more := true
 	for ok := it.First(); ok && more && err == nil; ok = it.Next() {
 		more, err = each(it.Key(), it.Value())
 	}
+
 	if closeErr := it.Close(); closeErr != nil && err == nil {
 		err = diskError(closeErr, op, s.dir)
 	}
@@ -290,6 +307,7 @@ func (s *pebbleStore) Apply(index uint64, fill func(Batch)) error {
 
 	s.applyMu.Lock()
 	defer s.applyMu.Unlock()
+
 	g := s.current.Load() // Replace never runs concurrently with Apply.
 	for _, table := range b.tables {
 		if err := s.ingest(g.db, g.dir, table); err != nil {
@@ -297,13 +315,17 @@ func (s *pebbleStore) Apply(index uint64, fill func(Batch)) error {
 		}
 		s.ingested += uint64(len(table))
 	}
+
 	waiting, err := g.buffer.add(&b.writes)
 	switch {
 	case err != nil:
 	case s.ingested >= s.opts.MemTableBytes/2 || index >= s.flushStarted+maxReplayEntries:
 		// Neither ingested tables nor small entries fill a memtable soon, but both take long to
 		// replay.
-		if s.ingested, s.flushStarted, err = 0, index, g.buffer.drain(g.db); err == nil {
+		s.ingested = 0
+		s.flushStarted = index
+		err = g.buffer.drain(g.db)
+		if err == nil {
 			_, err = g.db.AsyncFlush()
 		}
 	case waiting >= bufferLimitBytes:
@@ -311,9 +333,11 @@ func (s *pebbleStore) Apply(index uint64, fill func(Batch)) error {
 	case waiting >= bufferDrainBytes:
 		g.drainInBackground()
 	}
+
 	if err != nil {
 		return diskError(err, "apply to inode store", s.dir)
 	}
+
 	for i := range b.touched {
 		t := &b.touched[i]
 		if t.encoded {
@@ -322,6 +346,7 @@ func (s *pebbleStore) Apply(index uint64, fill func(Batch)) error {
 		}
 		s.cache.apply(t.parent, t.name, t.inode)
 	}
+
 	s.applied.Store(index)
 	return nil
 }
@@ -332,7 +357,8 @@ func (b *pebbleBatch) reset() {
 	b.tables = nil
 	const keep = 1 << 14
 	clear(b.touched)
-	if b.touched = b.touched[:0]; cap(b.touched) > keep {
+	b.touched = b.touched[:0]
+	if cap(b.touched) > keep {
 		b.touched = nil
 	}
 }
@@ -363,8 +389,10 @@ func (s *pebbleStore) Flush() error {
 	if s.FlushedIndex() == s.AppliedIndex() {
 		return nil
 	}
+
 	g := s.acquire()
 	defer g.release()
+
 	if err := g.buffer.drain(g.db); err != nil {
 		return diskError(err, "flush inode store", s.dir)
 	}
@@ -378,13 +406,17 @@ func (s *pebbleStore) Checkpoint(dir string) (uint64, error) {
 	if err := s.Flush(); err != nil {
 		return 0, err
 	}
+
 	s.applyMu.Lock()
 	defer s.applyMu.Unlock()
+
 	if err := s.Flush(); err != nil {
 		return 0, err
 	}
+
 	g := s.acquire()
 	defer g.release()
+
 	index := s.applied.Load()
 	if err := g.db.Checkpoint(dir); err != nil {
 		return 0, diskError(err, "checkpoint inode store", dir)

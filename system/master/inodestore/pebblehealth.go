@@ -65,13 +65,19 @@ func (d *diskHealth) watch(options *pebble.Options) *pebble.Options {
 	options.EventListener.FlushEnd = func(info pebble.FlushInfo) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		if d.flush = systemError(info.Err); d.flush == nil {
+
+		d.flush = systemError(info.Err)
+		if d.flush == nil {
 			d.failures = 0
-		} else if d.failures++; d.failures >= maxFlushFailures && d.gaveUp != nil {
-			close(d.gaveUp)
-			d.gaveUp = nil
+		} else {
+			d.failures++
+			if d.failures >= maxFlushFailures && d.gaveUp != nil {
+				close(d.gaveUp)
+				d.gaveUp = nil
+			}
 		}
 	}
+
 	options.EventListener.CompactionEnd = func(info pebble.CompactionInfo) {
 		d.mu.Lock()
 		defer d.mu.Unlock()

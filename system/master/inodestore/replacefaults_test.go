@@ -33,11 +33,13 @@ func newReplaceFixture(t *testing.T, open func(host.Host) (inodestore.Store, err
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.s = s
 	putFile(t, s, 1, "old")
 	if _, err := s.Checkpoint("/copy"); err != nil {
 		t.Fatal(err)
 	}
+
 	putFile(t, s, 2, "newer")
 	if err := s.Flush(); err != nil {
 		t.Fatal(err)
@@ -67,6 +69,7 @@ func (r *replaceFixture) checkAfterCrash(flushed uint64) {
 			r.t.Errorf("after a crash that kept %d%% the store is at %d, %d was flushed; old present: %v",
 				kept, again.AppliedIndex(), flushed, has(r.t, again, "old"))
 		}
+
 		putFile(r.t, again, 9, "goes on")
 		if err := again.Close(); err != nil {
 			r.t.Errorf("after a crash that kept %d%%: %v", kept, err)
@@ -93,9 +96,11 @@ func TestReplaceFailsAtEveryStep(t *testing.T) {
 			}
 			return false
 		})
+
 		if err := probe.s.Replace("/copy"); err != nil || n < 2 {
 			t.Fatalf("%d steps, %v", n, err)
 		}
+
 		_ = probe.s.Close()
 		for i := range n {
 			for _, lasting := range []bool{false, true} {
@@ -112,21 +117,24 @@ func testReplaceFailsAt(t *testing.T, r *replaceFixture, i int, lasting bool) {
 	r.f.set(syscall.EIO, func(op errorfs.Op) bool {
 		if replaceStep(op) {
 			step++
-			return step == i || lasting && step > i
+			return step == i || (lasting && step > i)
 		}
 		return false
 	})
+
 	err := r.s.Replace("/copy")
 	r.f.set(nil, nil)
 	if err == nil || r.s.AppliedIndex() == 1 {
 		_ = r.s.Close() // Only a cleanup step failed.
 		return
 	}
+
 	r.checkUnchanged()
 	r.checkAfterCrash(r.s.FlushedIndex())
 	if _, err := r.s.Checkpoint("/copy2"); err != nil {
 		t.Fatal(err)
 	}
+
 	r.checkAfterCrash(2)
 	r.f.set(syscall.EIO, func(op errorfs.Op) bool {
 		return op.Kind == errorfs.OpRename && strings.HasPrefix(op.Path, "/copy2")
@@ -134,6 +142,7 @@ func testReplaceFailsAt(t *testing.T, r *replaceFixture, i int, lasting bool) {
 	if err := r.s.Replace("/copy2"); err == nil {
 		t.Fatal("Replace succeeded although its rename failed")
 	}
+
 	r.f.set(nil, nil)
 	r.checkUnchanged()
 	r.checkAfterCrash(2)
@@ -141,11 +150,13 @@ func testReplaceFailsAt(t *testing.T, r *replaceFixture, i int, lasting bool) {
 	if err := r.s.Replace("/copy2"); err != nil {
 		t.Fatalf("the next replace: %v", err)
 	}
+
 	r.checkUnchanged()
 	r.checkAfterCrash(2)
 	if err := r.s.Close(); err != nil {
 		t.Error(err)
 	}
+
 	names, err := r.fs.List("/s")
 	if err != nil || slices.ContainsFunc(names, func(s string) bool { return strings.HasSuffix(s, ".new") }) {
 		t.Errorf("left behind: %q, %v", names, err)

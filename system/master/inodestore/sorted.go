@@ -69,19 +69,23 @@ func readTable(table []byte, visit func(*Inode)) (err error) {
 			err = dfs.Errorf(dfs.Corrupted, "read sorted table", "", "%v", err)
 		}
 	}()
+
 	r, err := sstable.NewMemReader(table, sstable.ReaderOptions{})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
+
 	if visit == nil {
 		return nil
 	}
+
 	it, err := r.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, it.Close()) }()
+
 	for kv := it.First(); kv != nil; kv = it.Next() {
 		key := kv.K.UserKey
 		n, err := DecodeInode(dfs.InodeID(binary.BigEndian.Uint64(key[1:])), string(key[1+8:]), kv.InPlaceValue())

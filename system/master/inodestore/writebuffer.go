@@ -57,7 +57,8 @@ func (b *writeBuffer) add(l *writeList) (bytes int, err error) {
 func (b *writeBuffer) get(key []byte) (value []byte, written bool) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
-	if value, written = b.filling.get(key); written {
+	value, written = b.filling.get(key)
+	if written {
 		return value, true
 	}
 	return b.draining.get(key)
@@ -90,6 +91,7 @@ func (b *writeBuffer) drain(db *pebble.DB) error {
 
 	batch := db.NewBatch()
 	defer batch.Close() // only releases memory
+
 	b.order = b.draining.sorted(b.order)
 	for _, w := range b.order { // Delete and Set only append to a buffer, and cannot fail.
 		if w.deleted {
@@ -102,7 +104,8 @@ func (b *writeBuffer) drain(db *pebble.DB) error {
 
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.err = err; err == nil {
+	b.err = err
+	if err == nil {
 		b.draining.reset()
 	}
 	return err
@@ -183,8 +186,10 @@ func (s *writeSet) set(key, value []byte, deleted bool) {
 			*s.bucket(s.keyOf(w)) = uint32(i + 1)
 		}
 	}
+
 	s.add(key, value, deleted)
 	s.touched[rangeOf(key)] = true
+
 	if b, last := s.bucket(key), len(s.writes)-1; *b == 0 {
 		*b = uint32(last + 1)
 	} else {

@@ -25,10 +25,12 @@ func TestWriteSetIsAMap(t *testing.T) {
 	for _, keys := range []int{1, 3000, 3000, 5, 200} {
 		want := map[string][]byte{}
 		for range 3 * keys {
-			key, value := fmt.Sprint(r.IntN(keys)), [][]byte{nil, {}, fmt.Append(nil, r.Int())}[r.IntN(3)]
+			key := fmt.Sprint(r.IntN(keys))
+			value := [][]byte{nil, {}, fmt.Append(nil, r.Int())}[r.IntN(3)]
 			s.set([]byte(key), value, value == nil)
 			want[key] = value
 		}
+
 		for i := range keys + 10 {
 			value, known := want[fmt.Sprint(i)]
 			if got, written := s.get(fmt.Append(nil, i)); written != known || !bytes.Equal(got, value) ||
@@ -36,10 +38,12 @@ func TestWriteSetIsAMap(t *testing.T) {
 				t.Fatalf("key %d is %#v, %v; want %#v, %v", i, got, written, value, known)
 			}
 		}
+
 		var order []string
 		for _, w := range s.sorted(nil) {
 			order = append(order, string(s.keyOf(w)))
 		}
+
 		if !slices.Equal(order, slices.Sorted(maps.Keys(want))) {
 			t.Fatalf("%d keys are not sorted, or not there once each", keys)
 		}
@@ -67,6 +71,7 @@ func TestReadersDuringDrains(t *testing.T) {
 	const last = 2000
 	s := openMem(t, vfs.NewMem())
 	defer s.Close()
+
 	stamp(t, s, 1)
 	var readers sync.WaitGroup
 	readers.Go(func() {
@@ -77,6 +82,7 @@ func TestReadersDuringDrains(t *testing.T) {
 			}
 		}
 	})
+
 	readers.Go(func() {
 		for applied := uint64(1); applied < last/2 && !t.Failed(); applied = s.AppliedIndex() {
 			var seen []uint64
@@ -89,6 +95,7 @@ func TestReadersDuringDrains(t *testing.T) {
 			}
 		}
 	})
+
 	for index := uint64(2); index <= last; index++ {
 		stamp(t, s, index)
 	}
@@ -113,18 +120,22 @@ func TestLateDrain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for index := uint64(1); index <= last; index++ {
 		stamp(t, s, index)
 		if held := len(s.(*pebbleStore).current.Load().buffer.filling.data); held >= bufferLimitBytes {
 			t.Fatalf("the buffer holds %d bytes", held)
 		}
 	}
+
 	if err := s.Close(); err != nil || len(h.goroutines) != 1 {
 		t.Fatalf("closed with %v and %d goroutines, want one", err, len(h.goroutines))
 	}
+
 	h.goroutines[0]()
 	again := openMem(t, h.fs)
 	defer again.Close()
+
 	if got := again.AppliedIndex(); got != last {
 		t.Errorf("reopened at %d, want %d", got, last)
 	}
@@ -138,12 +149,14 @@ func TestFailedDrain(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	db, err := pebble.Open(s.generationDir(firstGeneration),
 		&pebble.Options{FS: fs, ReadOnly: true, Logger: silentLogger{}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer db.Close()
+
 	var b writeBuffer
 	var l writeList
 	l.add([]byte("key"), []byte("value"), false)
@@ -166,15 +179,18 @@ func TestFailedDrain(t *testing.T) {
 func TestScansDrainOnlyTheirRange(t *testing.T) {
 	s := openMem(t, vfs.NewMem())
 	defer s.Close()
+
 	if err := s.Apply(1, func(b Batch) { b.PutInode(&Inode{Parent: 2, Name: "a"}) }); err != nil {
 		t.Fatal(err)
 	}
+
 	found := 0
 	count := func(*Inode) bool { found++; return true }
 	err := errors.Join(s.List(3, "", count), s.Records(TableTTL, nil, nil, func(_, _ []byte) bool { return true }))
 	if err != nil || len(s.current.Load().buffer.filling.writes) == 0 {
 		t.Errorf("scans of other things drained the buffer: %v", err)
 	}
+
 	if err := s.List(2, "", count); err != nil || found != 1 {
 		t.Errorf("found %d entries, %v", found, err)
 	}
@@ -190,31 +206,37 @@ func TestCrashesDuringDrains(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
+
 	whole := func(s Store, minIndex uint64) {
 		t.Helper()
-		at, stamped := s.AppliedIndex(), 0
+		at := s.AppliedIndex()
+		stamped := 0
 		err := s.Records(TableJob, nil, nil, func(_, value []byte) bool {
 			if binary.BigEndian.Uint64(value) == at {
 				stamped++
 			}
 			return true
 		})
-		if err != nil || at < minIndex || at > 0 && stamped != 100 {
+		if err != nil || at < minIndex || (at > 0 && stamped != 100) {
 			t.Fatalf("at entry %d, want %d or later, with %d of its 100 records: %v", at, minIndex, stamped, err)
 		}
 	}
+
 	const last = 1001
 	for index := uint64(1); index <= last; index++ {
-		if stamp(t, s, index); index%97 == 0 {
+		stamp(t, s, index)
+		if index%97 == 0 {
 			flushed := s.FlushedIndex()
 			crashed := openMem(t, fs.CrashClone(vfs.CrashCloneCfg{}))
 			whole(crashed, flushed)
 			_ = crashed.Close()
 		}
 	}
+
 	if _, err := s.Checkpoint("/checkpoint"); err != nil {
 		t.Fatal(err)
 	}
+
 	stamp(t, s, last+1) // This entry is still in the write buffer, and Replace must discard it.
 	if err := s.Replace("/checkpoint"); err != nil {
 		t.Fatal(err)

@@ -65,6 +65,7 @@ func Start(t testing.TB, cfg node.UpConfig) *node.Cluster {
 			t.Error(err)
 		}
 	})
+
 	if err := cluster.Ready(ctx); err != nil {
 		t.Fatal(err)
 	}

@@ -29,6 +29,7 @@ func TestBackupAndRestore(t *testing.T) {
 		}
 		return out, errs
 	}
+
 	put := func(content, path string) {
 		t.Helper()
 		source := filepath.Join(dir, "source")
@@ -37,12 +38,14 @@ func TestBackupAndRestore(t *testing.T) {
 		}
 		run(0, "fs", "put", "-f", source, path)
 	}
+
 	reads := func(want, path string) {
 		t.Helper()
 		if out, _ := run(0, "fs", "cat", path); out != want {
 			t.Errorf("%s has %q, want %q", path, out, want)
 		}
 	}
+
 	run(0, "fs", "mkdir", "/a")
 	put("kept", "/a/file")
 	put("one1", "/a/changed")
@@ -53,11 +56,13 @@ func TestBackupAndRestore(t *testing.T) {
 	if _, errs := run(4, "admin", "backup", file); !strings.Contains(errs, "never replaces") {
 		t.Errorf("a second backup to the same file says %q", errs)
 	}
+
 	// Cache data under inode IDs and versions that the restored masters will not know.
 	put("two2", "/a/changed")
 	put("thr3", "/a/changed")
 	run(0, "admin", "journal", "quorum", "transfer", "any")
 	ready(t, c)
+
 	for i := range 5 {
 		put("old"+strconv.Itoa(i), "/a/later-"+strconv.Itoa(i))
 	}
@@ -65,13 +70,16 @@ func TestBackupAndRestore(t *testing.T) {
 	for _, m := range c.Nodes("master") {
 		m.Kill()
 	}
+
 	if _, errs, code := restore(t, dir, "m1", file); code == 0 || !strings.Contains(errs, "move it away") {
 		t.Errorf("restore over a master's state: code %d, %s", code, errs)
 	}
+
 	backup, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	damaged := filepath.Join(dir, "damaged.backup")
 	for _, m := range c.Nodes("master") {
 		for _, part := range []string{"journal", "metadata"} {
@@ -79,6 +87,7 @@ func TestBackupAndRestore(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		flipped := append([]byte(nil), backup...)
 		flipped[len(flipped)/2] ^= 1
 		for what, bytes := range map[string][]byte{
@@ -91,24 +100,29 @@ func TestBackupAndRestore(t *testing.T) {
 				t.Errorf("restore from a backup that is %s: code %d, %s", what, code, errs)
 			}
 		}
+
 		if out, errs, code := restore(t, dir, m.Name, file); code != 0 {
 			t.Fatalf("restore %s: code %d\n%s%s", m.Name, code, out, errs)
 		}
 	}
+
 	for _, m := range c.Nodes("master") {
 		if err := m.Start(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	ready(t, c)
 	reads("kept", "/a/file")
 	if out, _ := run(0, "admin", "held", "ls", "--json"); !strings.Contains(out, `"kind":"policy","name":"old"`) {
 		t.Errorf("the held orders are %s", out)
 	}
+
 	run(0, "admin", "held", "discard", "policy", "old")
 	if out, _ := run(0, "admin", "held", "ls"); out != "" {
 		t.Errorf("still held: %s", out)
 	}
+
 	// Create files whose inode IDs could collide with those of the files written after the backup.
 	for i := range 5 {
 		if err := os.WriteFile(filepath.Join(dir, "under", "new-"+strconv.Itoa(i)), []byte("new"+strconv.Itoa(i)),
@@ -116,14 +130,17 @@ func TestBackupAndRestore(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for i := range 5 {
 		reads("new"+strconv.Itoa(i), "/new-"+strconv.Itoa(i))
 	}
+
 	run(0, "fs", "load", "/a/changed")
 	reads("thr3", "/a/changed")
 	if out, _ := run(0, "fs", "getfattr", "-n", "user.colour", "/a/file"); !strings.Contains(out, "blue") {
 		t.Errorf("its attribute is %q", out)
 	}
+
 	put("four", "/a/changed")
 	reads("four", "/a/changed")
 	noPanics(t, c)

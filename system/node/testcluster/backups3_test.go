@@ -28,9 +28,11 @@ func TestBackupInS3(t *testing.T) {
 			t.Fatalf("forebay %v: code %d, want %d and %q\n%s%s", args, code, want, says, out, errs)
 		}
 	}
+
 	if _, errs, code := forebay(t, c, "fs", "setfattr", "-n", "user.colour", "-v", "blue", "/"); code != 0 {
 		t.Fatal(errs)
 	}
+
 	options["secret_key"] += "-mistyped"
 	run(5, "secret_key", "fs", "mount", "/bucket", bucket)
 	run(5, "secret_key", "admin", "backup", bucket+"/b/1")
@@ -41,17 +43,20 @@ func TestBackupInS3(t *testing.T) {
 
 	m := c.Nodes("master")[0]
 	m.Kill()
+
 	for _, part := range []string{"journal", "metadata"} {
 		if err := os.RemoveAll(filepath.Join(dir, m.Name, part)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	config := filepath.Join(dir, m.Name+".yaml")
 	run(3, "/b/2", "admin", "restore", bucket+"/b/2", "--config", config)
 	run(0, "has the state at index", "admin", "restore", bucket+"/b/1", "--config", config)
 	if err := m.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	ready(t, c)
 	options = nil
 	run(0, "blue", "fs", "getfattr", "-n", "user.colour", "/")

@@ -77,13 +77,16 @@ func Start(cfg Config) (*Cluster, error) {
 			return nil, err
 		}
 	}
+
 	ports, err := freePorts(2*cfg.Masters + cfg.Workers)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := c.configure(ports); err != nil {
 		return nil, err
 	}
+
 	for _, n := range c.nodes {
 		if err := n.Start(); err != nil {
 			c.Close()
@@ -116,13 +119,15 @@ func (c *Cluster) configure(ports []string) error {
 		journal := ports[2*i+1]
 		if c.cfg.JournalProxy != nil {
 			var err error
-			if journal, err = c.cfg.JournalProxy(fmt.Sprintf("m%d", i+1), journal); err != nil {
+			journal, err = c.cfg.JournalProxy(fmt.Sprintf("m%d", i+1), journal)
+			if err != nil {
 				return err
 			}
 		}
 		masters, journals = append(masters, ports[2*i]), append(journals, journal)
 		peers = append(peers, fmt.Sprintf("m%d=%s/%s", i+1, journal, ports[2*i]))
 	}
+
 	for i := range c.cfg.Masters {
 		if err := c.addMaster(fmt.Sprintf("m%d", i+1), ports[2*i], ports[2*i+1],
 			map[string]any{"peers": peers}); err != nil {
@@ -130,6 +135,7 @@ func (c *Cluster) configure(ports []string) error {
 		}
 		c.nodes[i].Journal = journals[i]
 	}
+
 	for i := range c.cfg.Workers {
 		name := fmt.Sprintf("w%d", i+1)
 		dir := filepath.Join(c.cfg.Dir, name)
@@ -141,6 +147,7 @@ func (c *Cluster) configure(ports []string) error {
 			ports[2*c.cfg.Masters+i] = strings.Replace(ports[2*c.cfg.Masters+i], "127.0.0.1",
 				fmt.Sprint("127.0.0.", i+2), 1)
 		}
+
 		err := c.add(name, "worker", ports[2*c.cfg.Masters+i], map[string]any{"worker": map[string]any{
 			"address": ports[2*c.cfg.Masters+i], "http": map[string]any{"address": ""}, "masters": masters, "dir": dir,
 			"tiers": []any{map[string]any{"name": "SSD", "dir": tier, "capacity": c.cfg.Capacity}},
@@ -173,10 +180,12 @@ func (c *Cluster) Join() (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	name := fmt.Sprintf("m%d", len(c.Nodes("master"))+1)
 	if err := c.addMaster(name, ports[0], ports[1], map[string]any{"join": true}); err != nil {
 		return nil, err
 	}
+
 	n := c.nodes[len(c.nodes)-1]
 	n.Journal = ports[1]
 	return n, n.Start()
@@ -194,13 +203,16 @@ func (c *Cluster) add(name, role, address string, config map[string]any) error {
 		n.HTTP = ports[0]
 		config[role].(map[string]any)["http"] = map[string]any{"address": n.HTTP}
 	}
+
 	text, err := yaml.Marshal(config)
 	if err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(filepath.Join(c.cfg.Dir, name), 0o755); err != nil {
 		return err
 	}
+
 	c.nodes = append(c.nodes, n)
 	return os.WriteFile(n.config, text, 0o600)
 }
@@ -258,8 +270,10 @@ func (c *Cluster) Report(ctx context.Context, n *Node) *proto.ReportResponse {
 		return nil
 	}
 	defer conn.Close()
+
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
+
 	r, err := proto.NewAdminClient(conn).Report(ctx, &proto.ReportRequest{})
 	if err != nil {
 		return nil
@@ -285,8 +299,10 @@ func (c *Cluster) Term(ctx context.Context, n *Node) uint64 {
 		return 0
 	}
 	defer conn.Close()
+
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
+
 	r, err := proto.NewAdminClient(conn).Membership(ctx, &proto.MembershipRequest{})
 	if err != nil {
 		return 0
@@ -310,11 +326,13 @@ func (c *Cluster) Ready(ctx context.Context) error {
 		if c.isReady(ctx) {
 			return nil
 		}
+
 		for _, n := range c.nodes {
 			if n.exited() {
 				return fmt.Errorf("%s exited unexpectedly; its log:\n%s", n.Name, n.Log(20))
 			}
 		}
+
 		if err := c.h.Sleep(ctx, pause); err != nil {
 			return fmt.Errorf("the cluster is not ready: %w; logs are in %s", err, c.cfg.Dir)
 		}
@@ -329,12 +347,14 @@ func (c *Cluster) isReady(ctx context.Context) bool {
 	if leader == nil {
 		return false
 	}
+
 	registered := map[string]bool{}
 	for _, w := range c.Report(ctx, leader).GetWorkers() {
 		if w.Live && w.Registered {
 			registered[w.Address] = true
 		}
 	}
+
 	for _, n := range c.Nodes("worker") {
 		if n.Running() && !registered[n.Address] {
 			return false

@@ -24,6 +24,7 @@ func ProcessCPU(pid int) time.Duration {
 	if err := unix.ClockGettime(int32(^pid<<3|scheduled), &t); pid > 0 && pid <= maxPID && err == nil {
 		return time.Duration(t.Nano())
 	}
+
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0

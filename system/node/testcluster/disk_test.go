@@ -29,6 +29,7 @@ func mountTmpfs(t *testing.T, dir string, megabytes int) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, fmt.Sprintf("size=%dm", megabytes)); err != nil {
 		if os.Getuid() == 0 && os.Getenv("CI") != "" {
 			t.Logf("root cannot mount a tmpfs here: %v", err)
@@ -48,6 +49,7 @@ func TestFullDiskOfAWorker(t *testing.T) {
 	if err := os.Mkdir(under, 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := testcluster.Start(testcluster.Config{
 		Binary: testenv.Forebay(t), Dir: dir, Masters: 1, Workers: 1, Capacity: "1GiB", RootURI: under, TierDir: tiers,
 	})
@@ -55,6 +57,7 @@ func TestFullDiskOfAWorker(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	ready(t, c)
 	cl := connect(t, c)
 	ctx := context.Background()
@@ -67,22 +70,26 @@ func TestFullDiskOfAWorker(t *testing.T) {
 		}
 		acked++
 	}
+
 	if err == nil {
 		t.Fatal("48 MiB fit on a disk of 24 MiB")
 	}
 	if k := dfs.KindOf(err); k != dfs.NoSpace && k != dfs.ResourceExhausted {
 		t.Errorf("a full disk: %v", err)
 	}
+
 	for i := range acked {
 		if got, err := cl.ReadFile(ctx, fmt.Sprintf("/f%d", i)); err != nil || !bytes.Equal(got, data) {
 			t.Errorf("acknowledged file %d: %d bytes, %v", i, len(got), err)
 		}
 	}
+
 	for i := range acked {
 		if err := cl.Remove(ctx, fmt.Sprintf("/f%d", i), client.RemoveOptions{}); err != nil {
 			t.Error(err)
 		}
 	}
+
 	testenv.Eventually(t, "write after freeing space", func() error {
 		return cl.WriteFile(ctx, "/again", data, client.WithWriteType(dfs.WriteMustCache), client.WithOverwrite())
 	})
@@ -94,11 +101,14 @@ func TestFullDiskOfAWorker(t *testing.T) {
 func TestFullDiskOfAMaster(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "disk")
 	mountTmpfs(t, dir, 200)
-	c, err := testcluster.Start(testcluster.Config{Binary: testenv.Forebay(t), Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB"})
+	c, err := testcluster.Start(testcluster.Config{
+		Binary: testenv.Forebay(t), Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	ready(t, c)
 	cl := connect(t, c)
 	ctx := context.Background()
@@ -108,20 +118,24 @@ func TestFullDiskOfAMaster(t *testing.T) {
 		// Long names fill the journal faster.
 		return cl.Mkdir(short, fmt.Sprintf("/%06d-%s", i, strings.Repeat("n", 200)))
 	}
+
 	ballast := filepath.Join(dir, "ballast")
 	f, err := os.Create(ballast)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	chunk := make([]byte, 1<<20)
 	for {
 		if _, err := f.Write(chunk); err != nil {
 			break
 		}
 	}
+
 	_ = f.Close()
 	acked, refused := []int{}, 0
 	var refusal error
+
 	// Many mutations are needed, because writes succeed until the preallocated journal segment is
 	// full.
 	for i := 0; i < 400_000 && refused < 1; i += 2000 {
@@ -130,6 +144,7 @@ func TestFullDiskOfAMaster(t *testing.T) {
 		for j := range errs {
 			_ = g.Go(ctx, "mkdir", func() error { errs[j] = mkdir(i + j); return nil })
 		}
+
 		_ = g.Wait(ctx)
 		failed := false
 		for j, err := range errs {
@@ -139,6 +154,7 @@ func TestFullDiskOfAMaster(t *testing.T) {
 				failed, refusal = true, err
 			}
 		}
+
 		if failed {
 			refused++
 		}
@@ -146,9 +162,11 @@ func TestFullDiskOfAMaster(t *testing.T) {
 			break
 		}
 	}
+
 	if refusal == nil && c.Nodes("master")[0].Running() {
 		t.Fatal("the disk is full and every change is acknowledged")
 	}
+
 	t.Logf("%d acknowledged; then: %.400v; the master runs: %v", len(acked), refusal, c.Nodes("master")[0].Running())
 	if refusal != nil && !strings.Contains(refusal.Error(), "no space") {
 		t.Errorf("the error does not give the reason: %v", refusal)
@@ -156,12 +174,14 @@ func TestFullDiskOfAMaster(t *testing.T) {
 	if err := os.Remove(ballast); err != nil {
 		t.Fatal(err)
 	}
+
 	if n := c.Nodes("master")[0]; !n.Running() {
 		t.Errorf("the master ended on a full disk:\n%s", n.Log(15))
 		if err := n.Start(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	deadline := time.Now().Add(60 * time.Second)
 	for i := 1_000_000; mkdir(i) != nil; i++ {
 		if time.Now().After(deadline) {
@@ -169,6 +189,7 @@ func TestFullDiskOfAMaster(t *testing.T) {
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
+
 	names := map[string]bool{}
 	for s, err := range cl.List(ctx, "/") {
 		if err != nil {
@@ -176,6 +197,7 @@ func TestFullDiskOfAMaster(t *testing.T) {
 		}
 		names[s.Name] = true
 	}
+
 	for _, i := range acked {
 		if !names[fmt.Sprintf("%06d-%s", i, strings.Repeat("n", 200))] {
 			t.Fatalf("acknowledged directory %d is lost", i)
@@ -205,18 +227,21 @@ func writable(t *testing.T, dir string) {
 func mountImage(t *testing.T, dir string, megabytes int) (fail, repair func()) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "image")
+
 	command := func(name string, args ...string) error {
 		if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
 			return fmt.Errorf("%s %v: %w: %s", name, args, err, out)
 		}
 		return nil
 	}
+
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	must(os.MkdirAll(dir, 0o755))
 	must(os.WriteFile(file, nil, 0o600))
 	must(os.Truncate(file, int64(megabytes)<<20))
@@ -228,6 +253,7 @@ func mountImage(t *testing.T, dir string, megabytes int) (fail, repair func()) {
 		t.Skipf("a failing disk needs ext4, loop devices and the right to mount: %v", err)
 	}
 	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
+
 	fail = func() { must(command("mount", "-o", "remount,abort", dir)) }
 	repair = func() {
 		must(command("umount", dir))
@@ -246,10 +272,12 @@ func TestReadOnlyDiskOfAWorker(t *testing.T) {
 	if err := os.Mkdir(under, 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	data := bytes.Repeat([]byte("0123456789abcdef"), 1<<17) // 2 MiB
 	if err := os.WriteFile(filepath.Join(under, "cold"), data, 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := testcluster.Start(testcluster.Config{
 		Binary: testenv.Forebay(t), Dir: dir, Masters: 1, Workers: 1, Capacity: "48MiB", RootURI: under, TierDir: tiers,
 	})
@@ -257,13 +285,16 @@ func TestReadOnlyDiskOfAWorker(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	ready(t, c)
 	cl := connect(t, c)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
+
 	if err := cl.WriteFile(ctx, "/warm", data, client.WithWriteType(dfs.WriteMustCache)); err != nil {
 		t.Fatal(err)
 	}
+
 	fail()
 	err = cl.WriteFile(ctx, "/refused", data, client.WithWriteType(dfs.WriteMustCache))
 	if err == nil {
@@ -272,11 +303,13 @@ func TestReadOnlyDiskOfAWorker(t *testing.T) {
 	if !strings.Contains(err.Error(), "read-only") {
 		t.Errorf("the error does not give the reason: %v", err)
 	}
+
 	for _, p := range []dfs.Path{"/warm", "/cold"} {
 		if got, err := cl.ReadFile(ctx, string(p)); err != nil || !bytes.Equal(got, data) {
 			t.Errorf("read %s with a read-only cache: %d bytes, %v", p, len(got), err)
 		}
 	}
+
 	noPanics(t, c)
 	worker := c.Nodes("worker")[0]
 	worker.Kill()
@@ -284,6 +317,7 @@ func TestReadOnlyDiskOfAWorker(t *testing.T) {
 	if err := worker.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	testenv.Eventually(t, "write to the repaired disk", func() error {
 		return cl.WriteFile(ctx, "/again", data, client.WithWriteType(dfs.WriteMustCache), client.WithOverwrite())
 	})
@@ -296,25 +330,31 @@ func TestReadOnlyDiskOfAMaster(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "m1")
 	fail, repair := mountImage(t, disk, 256)
-	c, err := testcluster.Start(testcluster.Config{Binary: testenv.Forebay(t), Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB"})
+	c, err := testcluster.Start(testcluster.Config{
+		Binary: testenv.Forebay(t), Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	ready(t, c)
 	cl := connect(t, c)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
+
 	mkdir := func(i int) error {
 		short, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
 		return cl.Mkdir(short, fmt.Sprintf("/d%d", i))
 	}
+
 	for i := range 50 {
 		if err := mkdir(i); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	fail()
 	master := c.Nodes("master")[0]
 	if err := mkdir(50); err == nil {
@@ -322,23 +362,28 @@ func TestReadOnlyDiskOfAMaster(t *testing.T) {
 	} else if output := err.Error() + master.Log(20); !strings.Contains(output, "read-only") {
 		t.Errorf("neither the error nor the log gives the reason: %v\n%s", err, master.Log(20))
 	}
+
 	short, cancelStat := context.WithTimeout(ctx, 3*time.Second)
 	defer cancelStat()
+
 	if _, err := cl.Stat(short, "/d7"); err != nil && !strings.Contains(err.Error(), "read-only") {
 		t.Errorf("the only master stepped down without giving the reason: %v", err)
 	}
+
 	noPanics(t, c)
 	master.Kill()
 	repair()
 	if err := master.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	ready(t, c)
 	for i := range 50 {
 		if _, err := cl.Stat(ctx, fmt.Sprintf("/d%d", i)); err != nil {
 			t.Errorf("acknowledged directory %d: %v", i, err)
 		}
 	}
+
 	testenv.Eventually(t, "change on the repaired disk", func() error { return mkdir(60) })
 	noPanics(t, c)
 }
@@ -371,29 +416,36 @@ func TestReadOnlyDiskAtStart(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer c.Close()
+
 			ready(t, c)
 			ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 			defer cancel()
+
 			if err := connect(t, c).Mkdir(ctx, "/kept"); err != nil {
 				t.Fatal(err)
 			}
+
 			for _, n := range append(c.Nodes("master"), c.Nodes("worker")...) {
 				n.Kill()
 			}
+
 			readOnly(t, dir)
 			n := c.Nodes(role)[0]
+
 			// Capture the output directly, because the node's usual log file is on the read-only
 			// disk.
 			out := startExpectingFailure(t, role, filepath.Join(dir, n.Name+".yaml"))
 			if !strings.Contains(out, "read-only") || !strings.Contains(out, dir) {
 				t.Errorf("a %s on a read-only disk says:\n%s", role, out)
 			}
+
 			writable(t, dir)
 			for _, n := range append(c.Nodes("master"), c.Nodes("worker")...) {
 				if err := n.Start(); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			ready(t, c)
 			if _, err := connect(t, c).Stat(ctx, "/kept"); err != nil {
 				t.Errorf("what was acknowledged before: %v", err)

@@ -37,6 +37,7 @@ func awaitDoctor(t *testing.T, master *testcluster.Node, words ...string) {
 			t.Logf("doctor printed:\n%s", out)
 		}
 	}()
+
 	workertest.WaitFor(t, "doctor to report "+strings.Join(words, ", "), func() bool {
 		var code int
 		out, _, code = forebayAlone(t, "-m", master.Address, "admin", "doctor")
@@ -60,11 +61,14 @@ func TestLeaderWithFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "m1", "metadata")
 	mountTmpfs(t, disk, 16)
-	c, err := testcluster.Start(testcluster.Config{Binary: testenv.Forebay(t), Dir: dir, Masters: 3, Workers: 1, Capacity: "16MiB"})
+	c, err := testcluster.Start(testcluster.Config{
+		Binary: testenv.Forebay(t), Dir: dir, Masters: 3, Workers: 1, Capacity: "16MiB",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	ready(t, c)
 	full, other := c.Nodes("master")[0], c.Nodes("master")[1]
 	workertest.WaitFor(t, "m1 to lead", func() bool {
@@ -76,6 +80,7 @@ func TestLeaderWithFullDisk(t *testing.T) {
 		!strings.Contains(errs, "no space") {
 		t.Errorf("a checkpoint on a full disk: code %d, %s", code, errs)
 	}
+
 	workertest.WaitFor(t, "another leader", func() bool { l := c.Leader(t.Context()); return l != nil && l != full })
 	awaitDoctor(t, other, "member m1", "no space")
 	if _, errs, code := forebay(t, c, "fs", "mkdir", "/after"); code != 0 {

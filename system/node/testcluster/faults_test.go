@@ -32,6 +32,7 @@ func start(t *testing.T, masters, workers int) (*testcluster.Cluster, string) {
 	if err := os.Mkdir(under, 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := testcluster.Start(testcluster.Config{
 		Binary: testenv.Forebay(t), Dir: dir, Masters: masters, Workers: workers, Capacity: "256MiB", RootURI: under,
 	})
@@ -43,6 +44,7 @@ func start(t *testing.T, masters, workers int) (*testcluster.Cluster, string) {
 			t.Error(err)
 		}
 	})
+
 	ready(t, c)
 	return c, dir
 }
@@ -79,6 +81,7 @@ func forebayAlone(t *testing.T, args ...string) (stdout, stderr string, code int
 	binary := testenv.Forebay(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 45*time.Second)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, binary, args...)
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
@@ -147,21 +150,26 @@ func TestDamagedPages(t *testing.T) {
 			if err := cl.WriteFile(ctx, "/kept", data); err != nil {
 				t.Fatal(err)
 			}
+
 			for _, p := range dataFiles(t, dir) {
 				damage(t, p, fault)
 			}
+
 			got, err := cl.ReadFile(ctx, "/kept")
 			if err != nil || !bytes.Equal(got, data) {
 				t.Errorf("%d bytes, %v", len(got), err)
 			}
+
 			if err := cl.WriteFile(ctx, "/only", data, client.WithWriteType(dfs.WriteMustCache)); err != nil {
 				t.Fatal(err)
 			}
+
 			for _, p := range dataFiles(t, dir) {
 				damage(t, p, fault)
 			}
+
 			got, err = cl.ReadFile(ctx, "/only")
-			if err == nil || !dfs.IsKind(err, dfs.Corrupted) && !dfs.IsKind(err, dfs.DataLost) ||
+			if err == nil || (!dfs.IsKind(err, dfs.Corrupted) && !dfs.IsKind(err, dfs.DataLost)) ||
 				!strings.Contains(err.Error(), "/only") {
 				t.Errorf("the damaged only copy: %d bytes, %v", len(got), err)
 			}
@@ -181,12 +189,14 @@ func TestCorruptedJournalTail(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	victim := c.Nodes("master")[0]
 	victim.Kill()
 	wals, err := filepath.Glob(filepath.Join(dir, victim.Name, "journal", "log", "*.wal"))
 	if err != nil || len(wals) == 0 {
 		t.Fatalf("no log segments: %v", err)
 	}
+
 	damage(t, wals[len(wals)-1], func(b []byte) []byte {
 		end := len(bytes.TrimRight(b, "\x00"))
 		for i := max(0, end-20); i < end; i++ {
@@ -194,11 +204,13 @@ func TestCorruptedJournalTail(t *testing.T) {
 		}
 		return b
 	})
+
 	// The log already has this line from the first run.
 	started := strings.Count(victim.Log(10_000), "master is up")
 	if err := victim.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	deadline := time.Now().Add(30 * time.Second)
 	for victim.Running() && strings.Count(victim.Log(10_000), "master is up") <= started {
 		if time.Now().After(deadline) {
@@ -206,6 +218,7 @@ func TestCorruptedJournalTail(t *testing.T) {
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
+
 	if !victim.Running() {
 		log := victim.Log(5)
 		if !strings.Contains(log, "corrupted") || !strings.Contains(log, "journal") {
@@ -213,6 +226,7 @@ func TestCorruptedJournalTail(t *testing.T) {
 		}
 		t.Logf("it refuses to start: %s", log)
 	}
+
 	for i := range 20 {
 		if got, err := cl.ReadFile(ctx, fmt.Sprintf("/f%d", i)); err != nil || string(got) != "x" {
 			t.Errorf("file %d: %q, %v", i, got, err)
@@ -230,6 +244,7 @@ func TestUnderStoreUnavailable(t *testing.T) {
 	if err := cl.WriteFile(ctx, "/cached", []byte("here")); err != nil {
 		t.Fatal(err)
 	}
+
 	under := filepath.Join(dir, "under")
 	if err := os.WriteFile(filepath.Join(under, "cold"), []byte("there"), 0o644); err != nil {
 		t.Fatal(err)
@@ -243,8 +258,10 @@ func TestUnderStoreUnavailable(t *testing.T) {
 	if got, err := cl.ReadFile(ctx, "/cached"); err != nil || string(got) != "here" {
 		t.Errorf("what is cached: %q, %v", got, err)
 	}
+
 	short, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
+
 	begin := time.Now()
 	if got, err := cl.ReadFile(short, "/cold"); err == nil {
 		// The driver holds the root directory open, so the read may succeed despite the rename.
@@ -254,6 +271,7 @@ func TestUnderStoreUnavailable(t *testing.T) {
 	} else if !strings.Contains(err.Error(), "cold") {
 		t.Errorf("the error does not name the file: %v", err)
 	}
+
 	if took := time.Since(begin); took > 20*time.Second {
 		t.Errorf("it took %v, past its deadline", took)
 	}
@@ -274,6 +292,7 @@ func TestCommandLineErrors(t *testing.T) {
 	if err := os.WriteFile(local, []byte("x"), 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, cse := range []struct {
 		args []string
 		code int
@@ -292,16 +311,18 @@ func TestCommandLineErrors(t *testing.T) {
 		{[]string{"--config", filepath.Join(dir, "none.yaml"), "fs", "ls", "/"}, -1, "none.yaml"},
 	} {
 		out, errs, code := forebay(t, c, cse.args...)
-		if code == 0 || cse.code >= 0 && code != cse.code || !strings.Contains(errs, cse.want) ||
+		if code == 0 || (cse.code >= 0 && code != cse.code) || !strings.Contains(errs, cse.want) ||
 			strings.Count(errs, "\n") > 2 {
 			t.Errorf("forebay %.60q: exit %d (want %d), %q %q, want %q in it",
 				cse.args, code, cse.code, out, errs, cse.want)
 		}
 	}
+
 	odd := "/with\nnewline"
 	if _, errs, code := forebay(t, c, "fs", "put", local, odd); code != 0 {
 		t.Errorf("a name with a newline: exit %d, %s", code, errs)
 	}
+
 	out, _, _ := forebay(t, c, "fs", "ls", "/")
 	if strings.Count(out, "\n") != 1 || strings.Contains(out, odd) {
 		t.Errorf("a newline in a name breaks the listing: %q", out)
@@ -316,15 +337,18 @@ func TestStartErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	dir := t.TempDir()
 	broken := filepath.Join(dir, "broken.yaml")
 	if err := os.WriteFile(broken, []byte("master:\n  adress: 127.0.0.1:1\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	file := filepath.Join(dir, "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	base := []string{
 		"--set", "master.http.address=", "--set", "master.journal.address=127.0.0.1:0", "--set",
 		"master.address=127.0.0.1:0",
@@ -349,17 +373,20 @@ func TestStartErrors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 			defer cancel()
+
 			cmd := exec.CommandContext(ctx, testenv.Forebay(t), c.args...)
 			cmd.Dir = t.TempDir()
 			out, err := cmd.CombinedOutput()
 			if err == nil || ctx.Err() != nil {
 				t.Fatalf("it started, or hangs: %v\n%s", err, out)
 			}
+
 			for _, want := range c.want {
 				if !strings.Contains(string(out), want) {
 					t.Errorf("the error does not name %q: %s", want, out)
 				}
 			}
+
 			if strings.Contains(string(out), "goroutine ") {
 				t.Errorf("it panicked:\n%s", out)
 			}

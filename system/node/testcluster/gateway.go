@@ -22,6 +22,7 @@ func (c *Cluster) Gateway(ctx context.Context, name string, settings ...string) 
 	if err != nil {
 		return nil, err
 	}
+
 	n := &Node{Name: name, Role: "gateway", Address: ports[2], cluster: c, log: filepath.Join(c.cfg.Dir, name+".log")}
 	n.args = []string{"gateway", "--master", strings.Join(c.Masters(), ",")}
 	for _, setting := range append([]string{
@@ -29,9 +30,11 @@ func (c *Cluster) Gateway(ctx context.Context, name string, settings ...string) 
 	}, settings...) {
 		n.args = append(n.args, "--set", setting)
 	}
+
 	if err := n.Start(); err != nil {
 		return nil, err
 	}
+
 	c.nodes = append(c.nodes, n)
 	g := &Gateway{n, ports[0], ports[1]}
 	return g, g.Ready(ctx)
@@ -44,11 +47,13 @@ func (g *Gateway) Ready(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		if response, err := http.DefaultClient.Do(request); err == nil {
 			if _ = response.Body.Close(); response.StatusCode == http.StatusOK {
 				return nil
 			}
 		}
+
 		if g.exited() {
 			return fmt.Errorf("%s exited unexpectedly; its log:\n%s", g.Name, g.Log(20))
 		}

@@ -31,6 +31,7 @@ func fill(t *testing.T, dir string, files int) (want map[string]string) {
 		if err := os.MkdirAll(filepath.Dir(p), 0o755); err != nil {
 			t.Fatal(err)
 		}
+
 		want[rel] = fmt.Sprintf("%0*d", i%4000, i)
 		if i%100 == 0 {
 			want[rel] = ""
@@ -89,15 +90,18 @@ func TestMoveSurvivesKills(t *testing.T) {
 	if err := os.Mkdir(cold, 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	cl := connect(t, c)
 	if err := admin.For(cl).Mount(t.Context(), admin.Mount{Path: "/cold", URI: cold}); err != nil {
 		t.Fatal(err)
 	}
+
 	j, err := admin.For(cl).SubmitJob(t.Context(),
 		&proto.JobSpec{Kind: job.Move, Paths: []string{"/data"}, Target: "/cold/data"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	awaitProgress(t, cl, j.Id)
 	leader := c.Leader(t.Context())
 	leader.Kill()
@@ -107,15 +111,19 @@ func TestMoveSurvivesKills(t *testing.T) {
 	restart(t, leader, victim)
 	ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
 	defer cancel()
+
 	for j.Finished == 0 {
 		time.Sleep(50 * time.Millisecond)
-		if j, err = admin.For(cl).Job(ctx, j.Id); err != nil {
+		j, err = admin.For(cl).Job(ctx, j.Id)
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if j.State != proto.JobState_JOB_DONE || j.Counts.Done != int64(len(want)) || j.Counts.Failed != 0 {
 		t.Errorf("the job ended as %v", j)
 	}
+
 	checkContents(t, filepath.Join(cold, "data"), want)
 	if _, err := os.Stat(filepath.Join(dir, "under", "data")); !os.IsNotExist(err) {
 		t.Errorf("the source is still there: %v", err)

@@ -51,6 +51,7 @@ func checkAsLeader(
 			t.Fatalf("transfer to %s: code %d, %s\n%s", master.Name, code, errs, master.Log(20))
 		}
 	}
+
 	ready(t, c)
 	for prefix, n := range prefixes {
 		for i := range n {
@@ -82,6 +83,7 @@ func TestDeletedLogDirectory(t *testing.T) {
 	victim.Kill()
 	erase(t, dir, victim, "journal/log")
 	mkdirs(t, cl, "b", 5)
+
 	output := startExpectingFailure(t, "master", filepath.Join(dir, victim.Name+".yaml"))
 	for _, want := range []string{
 		"corrupted", filepath.Join(dir, victim.Name, "journal"), "log is missing", "start it again",
@@ -90,10 +92,12 @@ func TestDeletedLogDirectory(t *testing.T) {
 			t.Errorf("the error lacks %q:\n%s", want, output)
 		}
 	}
+
 	erase(t, dir, victim, "journal", "metadata")
 	if err := victim.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	checkAsLeader(t, c, cl, victim, map[string]int{"a": 20, "b": 5})
 	noPanics(t, c)
 }
@@ -113,11 +117,13 @@ func TestDeletedDataDirectory(t *testing.T) {
 	if err := victim.Erase(); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, n := range []*testcluster.Node{behind, victim} {
 		if err := n.Start(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	const refusal = "has not caught up with a leader"
 	testenv.Eventually(t, "the master that lost its log refuses its vote", func() error {
 		if !strings.Contains(victim.Log(100), refusal) {
@@ -125,14 +131,17 @@ func TestDeletedDataDirectory(t *testing.T) {
 		}
 		return nil
 	})
+
 	short, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
+
 	if err := cl.Mkdir(short, "/split"); err == nil {
 		t.Error("two masters that lack acknowledged entries accepted a mutation")
 	}
 	if err := leader.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	ready(t, c)
 	for _, n := range []*testcluster.Node{victim, behind, leader} {
 		checkAsLeader(t, c, cl, n, map[string]int{"a": 5, "b": 20})

@@ -39,10 +39,12 @@ func TestMigrate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := admin.For(cl).Mount(t.Context(),
 		admin.Mount{Path: "/data", URI: "file://" + old, SyncInterval: -1}); err != nil {
 		t.Fatal(err)
 	}
+
 	var reads atomic.Int64
 	var written []dfs.Path
 	stop := make(chan struct{})
@@ -54,6 +56,7 @@ func TestMigrate(t *testing.T) {
 			return true
 		}
 	}
+
 	var programs sync.WaitGroup
 	for reader := range 2 {
 		programs.Go(func() { // Read random files, with and without caching.
@@ -68,11 +71,13 @@ func TestMigrate(t *testing.T) {
 			}
 		})
 	}
+
 	open, err := cl.Open(t.Context(), string(path(files-1)), client.WithReadType(dfs.ReadNoCache))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer open.Close()
+
 	programs.Go(func() { // Keep reading a file that was opened before the migration.
 		want := content(files - 1)
 		for again := true; again; again = running() {
@@ -83,6 +88,7 @@ func TestMigrate(t *testing.T) {
 			}
 		}
 	})
+
 	programs.Go(func() {
 		for i := 0; running(); i++ {
 			p := dfs.Path(fmt.Sprintf("/data/new%d", i))
@@ -95,10 +101,12 @@ func TestMigrate(t *testing.T) {
 			}
 		}
 	})
+
 	args := []string{"fs", "migrate", "/data", "s3://" + server.Bucket(t), "--verify"}
 	for k, v := range server.Options() {
 		args = append(args, "-O", k+"="+v)
 	}
+
 	stdout, stderr, code := forebay(t, c, args...)
 	close(stop)
 	programs.Wait()
@@ -109,17 +117,20 @@ func TestMigrate(t *testing.T) {
 	if reads.Load() < 10 || len(written) == 0 {
 		t.Errorf("only %d reads and %d writes, too few for a meaningful test", reads.Load(), len(written))
 	}
+
 	for _, p := range written {
 		if got, err := cl.ReadFile(t.Context(), string(p)); err != nil || string(got) != string(p) {
 			t.Errorf("%s was acknowledged: %q, %v", p, got, err)
 		}
 	}
+
 	if s, err := cl.Stat(t.Context(), string(path(1))); err != nil || s.Persist != dfs.Persisted {
 		t.Errorf("%+v, %v", s, err)
 	}
 	if err := errors.Join(admin.For(cl).Unmount(t.Context(), "/data.migration"), os.RemoveAll(old)); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range files {
 		if got, err := cl.ReadFile(t.Context(), string(path(i)), client.WithReadType(dfs.ReadNoCache)); err != nil ||
 			!bytes.Equal(got, content(i)) {

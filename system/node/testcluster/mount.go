@@ -28,6 +28,7 @@ func (c *Cluster) Mount(ctx context.Context, name string, args ...string) (*Node
 			return nil, err
 		}
 	}
+
 	n.args = append([]string{
 		"mount", n.Point(), "--master", strings.Join(c.Masters(), ","), "--staging-dir", n.staging(), "--restart=false",
 	}, args...)
@@ -38,9 +39,11 @@ func (c *Cluster) Mount(ctx context.Context, name string, args ...string) (*Node
 		}
 		n.HTTP, n.args = ports[0], append(n.args, "--http", ports[0])
 	}
+
 	if err := n.Start(); err != nil {
 		return nil, err
 	}
+
 	c.nodes = append(c.nodes, n)
 	for !n.mounted() {
 		if n.exited() {

@@ -53,16 +53,21 @@ type mountWorkload struct {
 func contentOf(i int) []byte { return bytes.Repeat(fmt.Appendf(nil, "file %08d ", i), 5000) }
 
 func (s *mountWorkload) open(point string) (err error) {
-	if s.dir, err = os.OpenRoot(point); err != nil {
+	s.dir, err = os.OpenRoot(point)
+	if err != nil {
 		return err
 	}
+
 	if err := s.dir.WriteFile("held", contentOf(-1), 0o644); err != nil {
 		return err
 	}
-	if s.reader, err = s.dir.OpenFile("held", os.O_RDONLY|syscall.O_DIRECT, 0); err != nil {
+
+	s.reader, err = s.dir.OpenFile("held", os.O_RDONLY|syscall.O_DIRECT, 0)
+	if err != nil {
 		// O_DIRECT sends every read to the daemon.
 		return err
 	}
+
 	s.log, err = s.dir.OpenFile("log", os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	return err
 }
@@ -115,15 +120,18 @@ func TestMountSurvives(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(m.Unmount)
+
 	var s mountWorkload
 	if err := s.open(m.Point()); err != nil {
 		t.Fatal(err)
 	}
 	defer s.close()
+
 	var stop atomic.Bool
 	var program sync.WaitGroup
 	end := func() { stop.Store(true); program.Wait() }
 	defer end()
+
 	program.Go(func() {
 		for ; !stop.Load(); s.steps.Add(1) {
 			if err := s.step(int(s.steps.Load())); err != nil {
@@ -132,6 +140,7 @@ func TestMountSurvives(t *testing.T) {
 			}
 		}
 	})
+
 	checkProgress := func(after string) {
 		t.Helper()
 		before := s.steps.Load()
@@ -145,6 +154,7 @@ func TestMountSurvives(t *testing.T) {
 			return nil
 		})
 	}
+
 	checkProgress("the start")
 	for range 2 {
 		leader := c.Leader(t.Context())
@@ -154,22 +164,26 @@ func TestMountSurvives(t *testing.T) {
 		if err := syscall.Kill(daemonPID(t, m), syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
+
 		checkProgress("the mount's death")
 		worker := c.Nodes("worker")[0]
 		worker.Kill()
 		checkProgress("a worker's death")
 		restart(t, worker)
 	}
+
 	end()
 	for i := range int(s.steps.Load()) {
 		err = errors.Join(err, s.check(i))
 	}
+
 	if err := errors.Join(err, s.close()); err != nil {
 		t.Error(err)
 	}
 	if got, err := connect(t, c).ReadFile(t.Context(), "/log"); err != nil || !bytes.Equal(got, s.lines.Bytes()) {
 		t.Errorf("the log has %d bytes, which are not the %d that were written: %v", len(got), s.lines.Len(), err)
 	}
+
 	m.Stop()
 	if mounts, err := os.ReadFile("/proc/self/mounts"); err != nil || bytes.Contains(mounts, []byte(m.Point())) {
 		t.Errorf("it stays mounted: %v\n%s\n%s", err, mounts, m.Log(10))
@@ -187,6 +201,7 @@ func TestMountCrashLoop(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(m.Unmount)
+
 	for mounts := 1; ; mounts++ {
 		testenv.Eventually(t, "serve", func() error {
 			if log := m.Log(100); strings.Count(log, "is mounted at") < mounts {
@@ -194,6 +209,7 @@ func TestMountCrashLoop(t *testing.T) {
 			}
 			return nil
 		})
+
 		if err := os.WriteFile(filepath.Join(m.Point(), strconv.Itoa(mounts)), nil, 0o644); err != nil || mounts > 10 {
 			t.Fatalf("process %d: %v\n%s", mounts, err, m.Log(100))
 		}
@@ -216,11 +232,13 @@ func TestMountHelper(t *testing.T) {
 	if err := errors.Join(os.Symlink(testenv.Forebay(t), helper), os.Mkdir(point, 0o755)); err != nil {
 		t.Fatal(err)
 	}
+
 	mount := func(source, options string) (string, error) {
 		out, err := exec.Command(helper, source, point, "-o",
 			options+",staging_dir="+filepath.Join(dir, "staging")).CombinedOutput()
 		return string(out), err
 	}
+
 	masters := strings.Join(c.Masters(), ",")
 	if out, err := mount(masters+"/none", "rw"); err == nil || !strings.Contains(out, "/none") {
 		t.Errorf("a directory that is not there: %v: %s", err, out)
@@ -229,12 +247,14 @@ func TestMountHelper(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	t.Cleanup(func() { _ = syscall.Unmount(point, syscall.MNT_DETACH) })
+
 	if err := os.WriteFile(filepath.Join(point, "f"), []byte("x"), 0o644); err != nil {
 		t.Error(err)
 	}
 	if got, err := connect(t, c).ReadFile(t.Context(), "/f"); err != nil || string(got) != "x" {
 		t.Errorf("the cluster has %q: %v", got, err)
 	}
+
 	fstab := filepath.Join(dir, "fstab")
 	if err := os.WriteFile(fstab, []byte(masters+"/ "+point+" fuse.forebay _netdev 0 0\n"), 0o644); err != nil {
 		t.Fatal(err)
@@ -266,9 +286,11 @@ func TestBackgroundMount(t *testing.T) {
 		t.Fatalf("exit code %d: %s", code, stderr)
 	}
 	defer syscall.Unmount(point, syscall.MNT_DETACH) // The supervisor then exits.
+
 	if err := os.WriteFile(filepath.Join(point, "f"), []byte("hello"), 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	testenv.Eventually(t, "the file reaches the under store", func() error {
 		_, err := os.Stat(filepath.Join(dir, "under", "f"))
 		return err

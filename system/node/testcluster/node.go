@@ -36,24 +36,30 @@ type Node struct {
 func (n *Node) Start() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	log, err := os.OpenFile(n.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
+
 	binary := n.cluster.cfg.Binary
 	if n.Role == "master" && n.cluster.cfg.MasterBinary != "" {
 		binary = n.cluster.cfg.MasterBinary
 	}
+
 	args := n.args
 	if args == nil {
 		args = []string{n.Role, "--config", n.config}
 	}
+
 	if n.Role == "master" {
 		args = append(args, n.cluster.cfg.MasterArgs...)
 	}
+
 	cmd := exec.Command(binary, args...)
 	cmd.Stdout, cmd.Stderr = log, log
+
 	// The user's own settings, such as FOREBAY_MASTERS, would connect this process to a real
 	// cluster.
 	inherited := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "FOREBAY_") })
@@ -61,12 +67,14 @@ func (n *Node) Start() error {
 	if err != nil {
 		return err
 	}
+
 	cmd.Env = slices.Concat(inherited, secure, n.cluster.cfg.Env)
 	// The child must not outlive this process.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", n.Name, err)
 	}
+
 	n.cmd, n.done = cmd, make(chan struct{})
 	go func(done chan struct{}) {
 		_ = cmd.Wait() // The log has the reason.
@@ -118,9 +126,11 @@ func (n *Node) PID() int {
 func (n *Node) terminate(sig syscall.Signal) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if n.cmd == nil {
 		return
 	}
+
 	_ = n.cmd.Process.Signal(sig) // The process may have exited.
 	select {
 	case <-n.done:
@@ -143,9 +153,11 @@ func (n *Node) Running() bool {
 func (n *Node) exited() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if n.cmd == nil {
 		return false
 	}
+
 	select {
 	case <-n.done:
 		return true

@@ -40,6 +40,7 @@ func startStubs(t *testing.T, rest string, masters, workers int) *Cluster {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = c.Close() })
+
 	for _, n := range c.Nodes("") {
 		n.pid(t)
 	}
@@ -63,6 +64,7 @@ func (n *Node) pid(t *testing.T) int {
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
+
 	t.Fatalf("%s does not start:\n%s", n.Name, n.Log(10))
 	return 0
 }
@@ -79,21 +81,25 @@ func TestRestarts(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	n := c.Nodes("")[0]
 	for life, end := range []func(){n.Kill, n.Stop, func() { _ = c.Close() }} {
 		pid := n.pid(t)
 		if !n.Running() || n.exited() || !exists(pid) {
 			t.Fatalf("run %d: the process is not running", life)
 		}
+
 		end()
 		if n.Running() || n.exited() || exists(pid) || n.CPU() != 0 {
 			t.Errorf("run %d: the process is still running, or counts as having exited unexpectedly", life)
 		}
+
 		end() // A second call does nothing.
 		if err := n.Start(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	n.pid(t)
 	if log := n.Log(100); strings.Count(log, "started master") != 4 {
 		t.Errorf("the log of four runs:\n%s", log)
@@ -120,13 +126,16 @@ func TestReadyNotices(t *testing.T) {
 	c := startStubs(t, "case $1 in worker) echo 'no disk'; exit 4;; esac\n"+sleeps, 1, 1)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	if err := c.Ready(ctx); err == nil || !strings.Contains(err.Error(), "w1 exited unexpectedly") ||
 		!strings.Contains(err.Error(), "no disk") {
 		t.Errorf("%v", err)
 	}
+
 	c.Nodes("worker")[0].Kill()
 	soon, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
+
 	if err := c.Ready(soon); err == nil || strings.Contains(err.Error(), "unexpectedly") ||
 		!strings.Contains(err.Error(), c.cfg.Dir) {
 		t.Errorf("a killed worker: %v", err)
@@ -143,10 +152,12 @@ func TestStartUndoes(t *testing.T) {
 		// A directory at the log's path makes starting w1 fail.
 		t.Fatal(err)
 	}
+
 	c, err := Start(Config{Binary: binary, Dir: dir, Masters: 3, Workers: 1, Capacity: "1MiB"})
 	if err == nil || c != nil || !strings.Contains(err.Error(), "w1.log") {
 		t.Fatalf("%v, %v", c, err)
 	}
+
 	for _, name := range []string{"m1", "m2", "m3"} {
 		if b, err := os.ReadFile(filepath.Join(dir, name+".pid")); err == nil {
 			// The stub may have been killed before it recorded its PID.
@@ -155,6 +166,7 @@ func TestStartUndoes(t *testing.T) {
 			}
 		}
 	}
+
 	if _, err := Start(Config{Binary: binary + ".none", Dir: t.TempDir(), Masters: 1}); err == nil ||
 		!strings.Contains(err.Error(), "start m1") {
 		t.Errorf("no binary: %v", err)
@@ -169,6 +181,7 @@ func TestConfigure(t *testing.T) {
 		len(c.Nodes("bogus")) != 0 {
 		t.Fatalf("%d nodes", got)
 	}
+
 	seen := map[string]string{}
 	own := func(node, what string) {
 		if other, taken := seen[what]; taken || what == "" {
@@ -176,15 +189,18 @@ func TestConfigure(t *testing.T) {
 		}
 		seen[what] = node
 	}
+
 	for _, n := range c.Nodes("") {
 		info, err := os.Stat(n.config)
 		if err != nil || info.Mode().Perm() != 0o600 {
 			t.Errorf("%s: %v, %v", n.Name, info.Mode(), err)
 		}
+
 		loaded, err := config.Load(config.Sources{File: n.config})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		m, w := loaded.Config.Master, loaded.Config.Worker
 		if n.Role == "worker" {
 			own(n.Name, w.Address)
@@ -194,9 +210,11 @@ func TestConfigure(t *testing.T) {
 			}
 			continue
 		}
+
 		for _, what := range []string{m.ID, m.Address, m.Journal.Address, m.Journal.Dir, m.Metadata.Dir} {
 			own(n.Name, what)
 		}
+
 		if len(m.Peers) != 3 || m.Address != n.Address {
 			t.Errorf("%s at %s has peers %v", n.Name, m.Address, m.Peers)
 		}
@@ -212,6 +230,7 @@ func TestLog(t *testing.T) {
 	if err := os.WriteFile(n.log, []byte("a\nb\nc\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for lines, want := range map[int]string{0: "", 1: "c", 2: "b\nc", 3: "a\nb\nc", 4: "a\nb\nc"} {
 		if got := n.Log(lines); got != want {
 			t.Errorf("%d lines: %q, want %q", lines, got, want)
@@ -232,6 +251,7 @@ func TestStatCPU(t *testing.T) {
 			t.Errorf("%q: %v, want %v", text, got, want)
 		}
 	}
+
 	if got := ProcessCPU(1 << 30); got != 0 {
 		t.Errorf("a process that does not exist used %v", got)
 	}
@@ -239,7 +259,8 @@ func TestStatCPU(t *testing.T) {
 
 // TestCPUGrows checks that ProcessCPU and OwnCPU roughly agree on this process's work.
 func TestCPUGrows(t *testing.T) {
-	own, proc := OwnCPU(), ProcessCPU(os.Getpid())
+	own := OwnCPU()
+	proc := ProcessCPU(os.Getpid())
 	for sum := 0; OwnCPU()-own < 200*time.Millisecond; sum++ {
 	}
 	if d := ProcessCPU(os.Getpid()) - proc; d < 150*time.Millisecond {

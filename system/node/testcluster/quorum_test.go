@@ -33,30 +33,36 @@ func TestGrowAndShrink(t *testing.T) {
 		mkdirs(t, cl, prefix, 5)
 		made[prefix] = 5
 	}
+
 	change("alone")
 	for size := 2; size <= 5; size++ {
 		n, err := c.Join()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		testenv.Eventually(t, n.Name+" joins", func() error {
 			if _, errs, code := forebay(t, c, "admin", "journal", "quorum", "add", n.Name, n.Journal); code != 0 {
 				return fmt.Errorf("code %d, %s", code, errs)
 			}
 			return nil
 		})
+
 		if out := quorum(t, c); strings.Count(out, "true") < size {
 			t.Errorf("%d members, and not all have a vote:\n%s", size, out)
 		}
 		change(fmt.Sprintf("of%d-", size))
 	}
+
 	masters := c.Nodes("master")
 	last := masters[4]
 	checkAsLeader(t, c, connect(t, c), last, made)
+
 	for _, n := range masters[:4] {
 		quorum(t, c, "remove", n.Name)
 		n.Stop()
 	}
+
 	change("last")
 	checkAsLeader(t, c, connect(t, c), last, made)
 	noPanics(t, c)

@@ -11,8 +11,8 @@ import (
 	"github.com/forebay/forebay/system/testenv"
 )
 
-// TestSmoke is the one test of make test that runs the forebay binary. It writes a file to a secured
-// cluster, kills the leader, and finds the file in the cluster and in the under store.
+// TestSmoke is the one test of make test that runs the forebay binary. It writes a file to a
+// secured cluster, kills the leader, and finds the file in the cluster and in the under store.
 func TestSmoke(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow: builds forebay")

@@ -17,15 +17,19 @@ const adminPrincipal = "admin/test"
 // createCA creates the cluster's CA, unless Dir has one, and makes c.h an admin's host.
 func (c *Cluster) createCA() (err error) {
 	dir := filepath.Join(c.cfg.Dir, "ca")
-	if c.ca, err = pki.Open(dir); err != nil {
-		if c.ca, err = pki.Init(dir, ""); err != nil {
+	c.ca, err = pki.Open(dir)
+	if err != nil {
+		c.ca, err = pki.Init(dir, "")
+		if err != nil {
 			return err
 		}
 	}
+
 	certs, err := c.Certs(adminPrincipal)
 	if err != nil {
 		return err
 	}
+
 	t, err := transport.Open(transport.Config{Dir: certs})
 	if err == nil {
 		c.h = t.Host(c.h)
@@ -68,10 +72,12 @@ func (c *Cluster) securityEnv(n *Node) ([]string, error) {
 	if !c.cfg.TLS {
 		return nil, nil
 	}
+
 	role := n.Role
 	if role == "mount" {
 		role = "gateway"
 	}
+
 	dir, err := c.Certs(role + "/" + n.Name)
 	return []string{
 		"FOREBAY_CERTS=" + dir, "FOREBAY_SECURITY_AUDIT=" + filepath.Join(c.cfg.Dir, "audit"),

@@ -27,7 +27,8 @@ import (
 func ConfigureMaster(c *config.Master, m master.Config) master.Config {
 	m.WorkerLostAfter, m.SessionTimeout = c.Worker.Lost.Timeout, c.Session.Timeout
 	m.BlockSizeBytes, m.MaxBlocks = int64(c.Block.Size), int64(c.Block.Limit)
-	m.RootSyncInterval, m.Placement = rootSyncInterval(c), c.Placement
+	m.RootSyncInterval = rootSyncInterval(c)
+	m.Placement = c.Placement
 	m.JobHistory = job.History{Jobs: c.Jobs.History, Retention: c.Jobs.Retention}
 	return m
 }
@@ -100,11 +101,13 @@ func ReadRemote(
 			Persist: dfs.NotPersisted, MountID: dfs.MountID(ref.MountId), UfsPath: ref.UfsPath,
 			Path: dfs.Path("/" + ref.UfsPath),
 		}
+
 		// WithThisVersion keeps the client from looking up the made-up path.
 		f, err := c.OpenStatus(ctx, status, client.WithThisVersion())
 		if err != nil {
 			return nil, err
 		}
+
 		return struct {
 			io.Reader
 			io.Closer

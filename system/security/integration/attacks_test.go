@@ -60,11 +60,14 @@ func (f *fixture) write(worker pb.DataClient, header *pb.WriteHeader, source *pb
 	if err != nil {
 		return err
 	}
+
 	chunk := &pb.WriteRequest{Source: source, Last: true}
 	if source == nil {
-		chunk.Data, chunk.Cache = []byte("x"), true
+		chunk.Data = []byte("x")
+		chunk.Cache = true
 		chunk.Crc32C = crc32.Checksum(chunk.Data, crc32.MakeTable(crc32.Castagnoli))
 	}
+
 	_, _ = stream.Send(&pb.WriteRequest{Header: header}), stream.Send(chunk) // CloseAndRecv returns the error.
 	_, err = stream.CloseAndRecv()
 	return err
@@ -88,41 +91,52 @@ func failure[T any](_ T, err error) error { return err }
 func TestUserAgainstMasters(t *testing.T) {
 	onBoth(t, func(f *fixture) {
 		h, _ := f.attacker()
-		mallory, master, masters, ctx := f.client(h), f.dial(h, f.masters[0]), f.mastersOf(h), f.ctx
+		mallory := f.client(h)
+		master := f.dial(h, f.masters[0])
+		masters := f.mastersOf(h)
+		ctx := f.ctx
 		f.ok(f.root.WriteFile(ctx, "/secret", []byte("secret"), client.WithMode(0o600)))
-		asRoot, etc := mallory.As(dfs.Identity{User: "root"}), admin.Mount{Path: "/etc", URI: "/etc"}
+		asRoot := mallory.As(dfs.Identity{User: "root"})
+		etc := admin.Mount{Path: "/etc", URI: "/etc"}
 
 		f.refused("read as root", "execute batch", func() error { return failure(asRoot.ReadFile(ctx, "/secret")) })
 		f.refused("mount /etc as root", "execute batch", func() error { return admin.For(asRoot).Mount(ctx, etc) })
 		f.refused("mount /etc", "mount", func() error { return admin.For(mallory).Mount(ctx, etc) })
+
 		for _, claim := range []dfs.Identity{{Groups: []string{"root"}}, {Gateway: "root"}} {
 			f.ok(f.root.SetAttr(ctx, "/secret", client.Attributes{Mode: new(uint32(0o660))}))
 			if s := f.status(mallory.As(claim), "/secret"); !s.Unreadable || s.Token != "" {
 				f.Errorf("claiming %+v made the file readable", claim)
 			}
 		}
+
 		f.refused("submit a job as root", "Jobs/Submit", func() error {
 			return failure(pb.NewJobsClient(master).Submit(ctx, &pb.SubmitJobRequest{
 				Identity: &pb.Identity{User: "root"}, Spec: &pb.JobSpec{Kind: "remove", Paths: []string{"/secret"}},
 			}))
 		})
+
 		f.refused("get the secrets of mounts", "Blocks/Mounts", func() error {
 			return failure(pb.NewBlocksClient(master).Mounts(ctx, &pb.MountsRequest{}))
 		})
+
 		f.refused("take a backup", "Admin/Backup", func() error {
 			stream, err := pb.NewAdminClient(master).Backup(ctx, &pb.BackupRequest{})
 			f.ok(err)
 			return failure(stream.Recv())
 		})
+
 		f.refused("add a master", "Admin/ChangeMembership", func() error {
 			return failure(masters.AddMember(ctx, "evil", "127.0.0.1:1"))
 		})
+
 		f.refused("register a worker", "Blocks/Register", func() error {
 			stream, err := pb.NewBlocksClient(master).Register(ctx)
 			f.ok(err)
 			_ = stream.Send(&pb.RegisterRequest{Worker: &pb.WorkerInfo{Id: "evil", Address: "127.0.0.1:1"}, Last: true})
 			return failure(stream.Recv())
 		})
+
 		f.refused("create a token", "put_record", func() error {
 			return failure(auth.NewStore(mallory).Create(ctx, auth.Credential{Kind: auth.Token, User: "root"}))
 		})
@@ -161,8 +175,10 @@ func (f *fixture) attackRaft() error {
 		conn, err = tls.Dial("tcp", f.journal,
 			&tls.Config{Certificates: []tls.Certificate{pair}, InsecureSkipVerify: true})
 	}
+
 	f.ok(err)
 	defer conn.Close()
+
 	const hello, appendEntries = "FBJ1\x00\x02{}", "\x00\x81\xa4Term\xcf\xff\xff\xff\xff\xff\xff\xff\xff"
 	_, err = conn.Write([]byte(hello + appendEntries))
 	f.ok(err)
@@ -177,7 +193,9 @@ func (f *fixture) attackRaft() error {
 func TestUserAgainstWorkers(t *testing.T) {
 	onBoth(t, func(f *fixture) {
 		h, _ := f.attacker()
-		mallory, worker, ctx := f.client(h), pb.NewDataClient(f.dial(h, f.worker)), f.ctx
+		mallory := f.client(h)
+		worker := pb.NewDataClient(f.dial(h, f.worker))
+		ctx := f.ctx
 		f.ok(f.root.WriteFile(ctx, "/secret", []byte("secret"), client.WithMode(0o600)))
 		f.ok(f.root.WriteFile(ctx, "/public", []byte("public"), client.WithMode(0o644)))
 		f.ok(f.root.Mkdir(ctx, "/tmp", client.WithMode(0o1777)))
@@ -202,6 +220,7 @@ func TestUserAgainstWorkers(t *testing.T) {
 				f.Errorf("renew %s: %v", what, err)
 			}
 		}
+
 		f.refused("list a store", "Data/ListUnderStore", func() error {
 			return failure(worker.ListUnderStore(ctx,
 				&pb.ListUnderStoreRequest{MountId: public.MountId, Children: true}))
@@ -222,6 +241,7 @@ func TestUserAgainstWorkers(t *testing.T) {
 		} {
 			f.refused("write "+what, "Data/Write", func() error { return f.write(worker, header, nil) })
 		}
+
 		f.refused("copy from a secret file", "Data/Write", func() error {
 			return f.write(worker, own, &pb.SourceRange{File: secret, Length: secret.Length})
 		})
@@ -232,6 +252,7 @@ func TestUserAgainstWorkers(t *testing.T) {
 		if !dfs.IsKind(err, dfs.Stale) {
 			f.Errorf("renew the token of a finished write: %v", err)
 		}
+
 		if got, err := os.ReadFile(filepath.Join(f.dir, "under", "public")); string(got) != "public" {
 			f.Errorf("the store has %q (%v)", got, err)
 		}
@@ -246,15 +267,18 @@ func TestFakeWorker(t *testing.T) {
 			runtime.LockOSThread()
 			_ = syscall.Setfsuid(attackerUID)
 		}
+
 		server, err := h.Listen("127.0.0.1:0")
 		if f.cluster == nil {
 			_ = syscall.Setfsuid(0)
 			runtime.UnlockOSThread()
 		}
+
 		f.ok(err)
 		pb.RegisterDataServer(server, pb.UnimplementedDataServer{})
 		server.Serve()
 		defer server.Stop(f.ctx)
+
 		f.status(f.root, "/")
 		err = rpc.FromStatus(f.write(pb.NewDataClient(f.dial(f.adminHost, server.Addr())), &pb.WriteHeader{}, nil))
 		if !dfs.IsKind(err, dfs.Unavailable) || !strings.Contains(err.Error(), "not trusted") {
@@ -269,6 +293,7 @@ func TestInvalidCredentials(t *testing.T) {
 	f := startTLS(t)
 	f.ok(f.root.WriteFile(f.ctx, "/public", []byte("public"), client.WithMode(0o644)))
 	public := refOf(f.status(f.root, "/public"))
+
 	// issue returns a host with a certificate from ca, which trusts the cluster's servers.
 	issue := func(ca *pki.CA, expires time.Duration) host.Host {
 		dir := f.TempDir()
@@ -276,6 +301,7 @@ func TestInvalidCredentials(t *testing.T) {
 		f.ok(os.Rename(filepath.Join(f.caOnly(), pki.CAFile), filepath.Join(dir, pki.CAFile)))
 		return f.hostWith(transport.Config{Dir: dir, Cluster: f.cluster.CA().Cluster})
 	}
+
 	otherCA, err := pki.Init(f.TempDir(), f.cluster.CA().Cluster)
 	f.ok(err)
 	otherCluster := *f.cluster.CA() // An outside CA may serve several clusters.
@@ -307,6 +333,7 @@ func TestInvalidCredentials(t *testing.T) {
 func TestRevocation(t *testing.T) {
 	f := startTLS(t)
 	f.ok(f.root.WriteFile(f.ctx, "/public", []byte("public"), client.WithMode(0o644)))
+
 	token := strings.TrimSpace(f.mustRun("auth", "token", "create", "carol"))
 	for _, c := range []struct {
 		h      host.Host
@@ -316,15 +343,19 @@ func TestRevocation(t *testing.T) {
 		{f.hostOf("user/bob"), []string{"revoke", "user/bob"}},
 		{f.hostWith(transport.Config{Dir: f.caOnly(), Token: token}), []string{"token", "revoke", token}},
 	} {
-		user, worker := f.client(c.h), pb.NewDataClient(f.dial(c.h, f.worker))
+		user := f.client(c.h)
+		worker := pb.NewDataClient(f.dial(c.h, f.worker))
 		ref := refOf(f.status(user, "/public"))
 		f.ok(f.read(worker, ref))
 		f.mustRun(append([]string{"auth"}, c.revoke...)...)
-		testenv.UntilWithin(f, time.Minute, "the master refuses", func() bool { return failure(user.Stat(f.ctx, "/public")) != nil })
+		testenv.UntilWithin(f, time.Minute, "the master refuses", func() bool {
+			return failure(user.Stat(f.ctx, "/public")) != nil
+		})
 		testenv.UntilWithin(f, time.Minute, "the worker refuses", func() bool { return f.read(worker, ref) != nil })
 		f.refused("stat after "+c.revoke[1], "Metadata/", func() error { return failure(user.Stat(f.ctx, "/public")) })
 		f.refused("read after "+c.revoke[1], "Data/Read", func() error { return f.read(worker, ref) })
 	}
+
 	f.mustRun("auth", "revoke", "--undo", "user/bob")
 	f.ok(failure(f.client(f.hostOf("user/bob")).ReadFile(f.ctx, "/public")))
 }
@@ -333,8 +364,10 @@ func TestRevocation(t *testing.T) {
 // invalid, unless the user has lost permission.
 func TestOpenFilesRenewTokens(t *testing.T) {
 	f := startTLS(t)
-	ctx, data := f.ctx, bytes.Repeat([]byte("0123456789abcdef"), 1<<18)
+	ctx := f.ctx
+	data := bytes.Repeat([]byte("0123456789abcdef"), 1<<18)
 	f.ok(f.root.Mkdir(ctx, "/tmp", client.WithMode(0o1777)))
+
 	alice := f.client(f.hostOf("user/alice"))
 	open := func(path string) *client.File {
 		f.ok(f.root.WriteFile(ctx, path, data, client.WithMode(0o644)))
@@ -342,13 +375,16 @@ func TestOpenFilesRenewTokens(t *testing.T) {
 		f.ok(err)
 		return file
 	}
+
 	kept, lost := open("/kept"), open("/lost")
 	w, err := alice.Create(ctx, "/tmp/new")
 	f.ok(err)
 	f.ok(f.root.SetAttr(ctx, "/lost", client.Attributes{Mode: new(uint32(0o600))}))
 	f.mustRun("auth", "rotate", "--drop-old")
 	worker := pb.NewDataClient(f.dial(f.hostOf("user/alice"), f.worker))
-	testenv.UntilWithin(f, time.Minute, "the worker refuses the old token", func() bool { return f.read(worker, refOf(kept.Status())) != nil })
+	testenv.UntilWithin(f, time.Minute, "the worker refuses the old token", func() bool {
+		return f.read(worker, refOf(kept.Status())) != nil
+	})
 
 	if got, err := io.ReadAll(kept); !bytes.Equal(got, data) {
 		f.Errorf("read %d bytes: %v", len(got), err)
@@ -374,6 +410,7 @@ func TestSafeDefaults(t *testing.T) {
 			t.Errorf("forebay %s: %v\n%s", args, err, out)
 		}
 	}
+
 	f.ok(os.Symlink("/etc", filepath.Join(f.dir, "under", "link")))
 	for args, want := range map[string]string{
 		"/etc":                    "allow-list",

@@ -22,22 +22,27 @@ import (
 func TestClaimedObjects(t *testing.T) {
 	f := startTLS(t)
 	h, _ := f.attacker()
-	mallory, master, worker := f.client(h), f.dial(h, f.masters[0]), pb.NewDataClient(f.dial(h, f.worker))
+	mallory := f.client(h)
+	master := f.dial(h, f.masters[0])
+	worker := pb.NewDataClient(f.dial(h, f.worker))
 	f.ok(f.root.Mkdir(f.ctx, "/tmp", client.WithMode(0o777)))
 	opened, err := f.execute(master, &pb.OperationBatch{},
 		&pb.Operation{Kind: &pb.Operation_OpenSession{OpenSession: &pb.OpenSession{Nonce: 1}}})
 	f.ok(err)
+
 	sequence := uint64(0)
 	mutate := func(op *pb.Operation) (*pb.Result, error) {
 		sequence++
 		op.Sequence = sequence
 		return f.execute(master, &pb.OperationBatch{Session: opened.Session}, op)
 	}
+
 	created, err := mutate(&pb.Operation{
 		Kind: &pb.Operation_CreateFile{CreateFile: &pb.CreateFile{Path: "/tmp/theirs"}},
 	})
 	f.ok(err)
 	f.ok(os.WriteFile(filepath.Join(f.dir, "under/tmp/theirs"), []byte("secret"), 0o600))
+
 	for _, path := range []string{"/tmp/theirs", "/elsewhere"} {
 		f.refused("complete with the path "+path, "complete_file", func() error {
 			return failure(mutate(&pb.Operation{Kind: &pb.Operation_CompleteFile{CompleteFile: &pb.CompleteFile{
@@ -50,7 +55,8 @@ func TestClaimedObjects(t *testing.T) {
 	renamed, err := mutate(&pb.Operation{Kind: &pb.Operation_Rename{Rename: &pb.Rename{
 		Source: "/tmp/private", Target: "/tmp/p",
 	}}})
-	if f.ok(err); renamed.Status.GetFingerprint()+f.status(mallory, "/tmp/p").Fingerprint != "" {
+	f.ok(err)
+	if renamed.Status.GetFingerprint()+f.status(mallory, "/tmp/p").Fingerprint != "" {
 		t.Error("a user sees the fingerprint of a private file")
 	}
 
@@ -74,13 +80,15 @@ func TestClaimedObjects(t *testing.T) {
 // files.
 func TestGatewayAgainstServerFiles(t *testing.T) {
 	f := startTLS(t)
-	gateway, dir := admin.For(f.client(f.hostOf("gateway/g"))), filepath.Join(f.dir, "ca")
+	gateway := admin.For(f.client(f.hostOf("gateway/g")))
+	dir := filepath.Join(f.dir, "ca")
 	for _, option := range []string{"follow_symlinks", "server_auth", "access_key_file", "secret_key_env"} {
 		f.refused("use "+option, "mount", func() error {
 			return gateway.Mount(f.ctx,
 				admin.Mount{Path: "/m", URI: dir, ReadOnly: true, Options: map[string]string{option: "true"}})
 		})
 	}
+
 	if out, err := f.run("fs", "mount", "/m", dir, "--read-only", "-O", "follow_symlinks=true"); err == nil ||
 		!strings.Contains(out, "allow-list") {
 		t.Errorf("%v: %s", err, out)
@@ -120,9 +128,11 @@ func TestRemovedCA(t *testing.T) {
 func TestNewSecretsKey(t *testing.T) {
 	f := startTLS(t)
 	token := strings.TrimSpace(f.mustRun("auth", "token", "create", "alice"))
-	file, master := filepath.Join(f.dir, "certs/master/m1", pki.SecretsKeyFile), f.cluster.Nodes("master")[0]
+	file := filepath.Join(f.dir, "certs/master/m1", pki.SecretsKeyFile)
+	master := f.cluster.Nodes("master")[0]
 	old, err := os.ReadFile(file)
 	f.ok(err)
+
 	key := strings.Repeat("A", 43) + "=\n"
 	testenv.UntilWithin(f, time.Minute, "the token works with only the new key", func() bool {
 		for _, keys := range []string{key + string(old), key} {

@@ -67,11 +67,13 @@ func startTLS(t *testing.T, env ...string) *fixture {
 	})
 	f.ok(err)
 	t.Cleanup(func() { f.ok(c.Close()) })
+
 	f.ok(c.Ready(f.ctx))
 	m := c.Nodes("master")[0]
 	f.cluster, f.masters, f.worker, f.journal, f.masterPID = c, c.Masters(),
 		c.Nodes("worker")[0].Address, m.Journal, m.PID()
-	f.cli, f.adminHost = c.CLI(), c.Host()
+	f.cli = c.CLI()
+	f.adminHost = c.Host()
 	f.root = f.client(f.adminHost)
 	return f
 }
@@ -88,7 +90,12 @@ func startUp(t *testing.T) *fixture {
 	out, err := cmd.StdoutPipe()
 	f.ok(err)
 	f.ok(cmd.Start())
-	t.Cleanup(func() { _, _, _ = cmd.Process.Kill(), cmd.Wait(), log.Close() })
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+		_ = log.Close()
+	})
+
 	_, err = out.Read(make([]byte, 1)) // It prints nothing until it is ready.
 	f.ok(err)
 	at := func(offset int) string { return fmt.Sprintf("127.0.0.1:%d", port+offset) }
@@ -106,7 +113,8 @@ func onBoth(t *testing.T, test func(*fixture), env ...string) {
 }
 
 func (f *fixture) ok(err error) {
-	if f.Helper(); err != nil {
+	f.Helper()
+	if err != nil {
 		f.Fatal(err)
 	}
 }
@@ -203,15 +211,20 @@ type auditRecord struct{ Msg, Principal, User, Peer, Op, Path, Detail, Error str
 func (f *fixture) auditCount(kind security.EventKind, op string) (n int) {
 	files, err := filepath.Glob(filepath.Join(f.dir, "audit", "*.log"))
 	f.ok(err)
+
 	for _, name := range files {
 		file, err := os.Open(name)
 		f.ok(err)
+
 		for d := json.NewDecoder(file); ; {
 			var r auditRecord
 			if err := d.Decode(&r); err == io.EOF || err == io.ErrUnexpectedEOF {
 				break
-			} else if f.ok(err); r.Msg == string(kind) && strings.HasPrefix(r.Op, op) && r.Peer != "" {
-				n++
+			} else {
+				f.ok(err)
+				if r.Msg == string(kind) && strings.HasPrefix(r.Op, op) && r.Peer != "" {
+					n++
+				}
 			}
 		}
 		f.ok(file.Close())

@@ -46,11 +46,13 @@ printf '#!/bin/bash\nto=${!#}; exec cp "${@:1:$#-1}" "%s/${to/://}"\n' "$PWD" >b
 func guideBlocks(f *fixture, section string) (blocks []string) {
 	guide, err := os.ReadFile("../../../docs/guide/security.md")
 	f.ok(err)
+
 	_, text, _ := strings.Cut(string(guide), "\n## "+section+"\n")
 	text, _, _ = strings.Cut(text, "\n## ")
 	for _, match := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(text, -1) {
 		blocks = append(blocks, match[1])
 	}
+
 	if len(blocks) == 0 {
 		f.Fatalf("the guide has no commands under %q", section)
 	}
@@ -65,17 +67,21 @@ func TestGuide(t *testing.T) {
 		if out, err := exec.Command("unshare", "-nm", "sh", "-c", probe).CombinedOutput(); err != nil {
 			testenv.Missing(t, "network namespaces need root, unshare and ip: %v %s", err, out)
 		}
+
 		cmd := exec.Command("unshare", "-nmpf", "--kill-child", "--mount-proc", os.Args[0],
 			"-test.run=^TestGuide$", "-test.v")
 		cmd.Env = append(os.Environ(), "TEST_IN_NAMESPACE=1")
 		out, err := cmd.CombinedOutput()
-		if t.Logf("%s", out); err != nil {
+		t.Logf("%s", out)
+		if err != nil {
 			t.Fatal(err)
 		}
 		return
 	}
+
 	f := newFixture(t)
 	t.Setenv("PATH", filepath.Join(f.dir, "bin")+":"+filepath.Dir(testenv.Forebay(t))+":"+os.Getenv("PATH"))
+
 	shell := func(script string, args ...string) string {
 		cmd := exec.CommandContext(f.ctx, "bash", append([]string{"-ec", script, "bash"}, args...)...)
 		cmd.Dir = f.dir
@@ -100,14 +106,19 @@ func TestGuide(t *testing.T) {
 			}
 		}
 	}
+
 	if commands > 5 {
 		t.Errorf("the guide needs %d commands", commands)
 	}
+
 	f.masters = []string{"m1:19998", "m2:19998", "m3:19998"}
 	f.cli = []string{
-		testenv.Forebay(t), "--master", strings.Join(f.masters, ","), "--certs", filepath.Join(f.dir, "certs/admin/ops"),
+		testenv.Forebay(t), "--master", strings.Join(f.masters, ","), "--certs",
+		filepath.Join(f.dir, "certs/admin/ops"),
 	}
-	testenv.UntilWithin(f, time.Minute, "the cluster is healthy", func() bool { return failure(f.run("admin", "doctor")) == nil })
+	testenv.UntilWithin(f, time.Minute, "the cluster is healthy", func() bool {
+		return failure(f.run("admin", "doctor")) == nil
+	})
 	environment, _, _ := strings.Cut(guideBlocks(f, "Add users")[0], "\n") // exports the admin's settings
 	t.Log(shell(strings.Join(guideBlocks(f, "Add users"), "")))
 
@@ -116,9 +127,12 @@ func TestGuide(t *testing.T) {
 		load.progress()
 		shell(environment + "\n" + guideBlocks(f, "Rotate certificates and keys")[0])
 	}
+
 	load.progress()
 	t.Logf("%d rounds of write, read and remove; none failed", load.stop())
-	testenv.UntilWithin(f, time.Minute, "the cluster is healthy", func() bool { return failure(f.run("admin", "doctor")) == nil })
+	testenv.UntilWithin(f, time.Minute, "the cluster is healthy", func() bool {
+		return failure(f.run("admin", "doctor")) == nil
+	})
 	if out, err := f.run("--certs", filepath.Join(f.dir, "old/admin/ops"), "auth", "whoami"); err == nil {
 		t.Errorf("the old certificate still works:\n%s", out)
 	}
@@ -128,11 +142,14 @@ func TestGuide(t *testing.T) {
 func (f *fixture) startOn(machine, script string) {
 	var log bytes.Buffer
 	cmd := exec.Command("ip", "netns", "exec", machine, "unshare", "-u", "bash", "-ec", "hostname "+machine+"\n"+script)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = filepath.Join(f.dir, machine), &log, &log
+	cmd.Dir = filepath.Join(f.dir, machine)
+	cmd.Stdout = &log
+	cmd.Stderr = &log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	f.ok(cmd.Start())
 	f.Cleanup(func() {
-		_, _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL), cmd.Wait()
+		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
+		_ = cmd.Wait()
 		if f.Failed() {
 			f.Logf("%s:\n%s", machine, &log)
 		}
@@ -149,15 +166,20 @@ type load struct {
 
 func (f *fixture) startLoad(credentials client.Credentials, dir string) *load {
 	c, err := client.Dial(f.ctx, f.masters, func(c *client.Config) {
-		c.Credentials, c.MetadataCache, c.DisableShortCircuit = credentials, true, true
+		c.Credentials = credentials
+		c.MetadataCache = true
+		c.DisableShortCircuit = true
 	})
+
 	f.ok(err)
 	l := &load{f: f}
 	f.Cleanup(func() { l.stop(); _ = c.Close() })
+
 	data := bytes.Repeat([]byte("data"), 1<<19)
 	f.ok(c.WriteFile(f.ctx, dir+"/open", data))
 	open, err := c.Open(f.ctx, dir+"/open")
 	f.ok(err)
+
 	for i := range 4 {
 		l.running.Go(func() {
 			for path := fmt.Sprint(dir, "/", i); !l.stopped.Load(); l.rounds.Add(1) {
@@ -182,7 +204,8 @@ func round(ctx context.Context, c *client.Client, path string, data []byte, open
 
 // progress waits for several hundred rounds, and for at least two heartbeats of the worker.
 func (l *load) progress() {
-	rounds, began := l.rounds.Load()+300, time.Now()
+	rounds := l.rounds.Load() + 300
+	began := time.Now()
 	testenv.UntilWithin(l.f, time.Minute, "the load progresses", func() bool {
 		return l.rounds.Load() > rounds && time.Since(began) > 3*time.Second
 	})

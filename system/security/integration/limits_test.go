@@ -46,6 +46,7 @@ func hostileMessages(d protoreflect.MessageDescriptor, yield func([]byte)) {
 		} else if field.IsList() || field.IsMap() {
 			yield(bytes.Repeat(empty, maxMessageBytes/len(empty)))
 		}
+
 		if field.Message() != nil {
 			hostileMessages(field.Message(), func(inner []byte) { yield(nest(inner)) })
 		}
@@ -65,22 +66,28 @@ func (f *fixture) peakMiB(pid int) int {
 // were decoded, from the role that may make the call.
 func TestHostileMessages(t *testing.T) {
 	f := startUp(t) // The owner of a loopback cluster has all roles.
-	before, sent := f.peakMiB(f.masterPID), 0
+	before := f.peakMiB(f.masterPID)
+	sent := 0
 	for method := range allMethods {
 		conn := f.dial(f.adminHost, f.serverOf(method))
 		hostileMessages(method.Input(), func(wire []byte) {
-			if sent++; f.send(conn, method, raw(wire)) == nil {
+			sent++
+			if f.send(conn, method, raw(wire)) == nil {
 				t.Errorf("%s accepted a hostile message", method.FullName())
 			}
 		})
 	}
+
 	after := f.peakMiB(f.masterPID)
 	t.Logf("%d messages raised the peak memory from %d to %d MiB", sent, before, after)
 	if sent < 30 || after > before+400 {
 		t.Error("want at least 30 messages, and at most 400 MiB more")
 	}
+
 	f.ok(f.root.WriteFile(f.ctx, "/still-works", []byte("x")))
-	testenv.UntilWithin(f, time.Minute, "they are audited", func() bool { return f.auditCount(security.Denial, "") >= sent })
+	testenv.UntilWithin(f, time.Minute, "they are audited", func() bool {
+		return f.auditCount(security.Denial, "") >= sent
+	})
 }
 
 // TestResponsesAreBounded checks that a small batch cannot make the master build a huge response.
@@ -88,11 +95,13 @@ func TestResponsesAreBounded(t *testing.T) {
 	f := startUp(t)
 	f.mustRun("fs", "mount", "/many", "synthetic://1000/flat", "--read-only")
 	f.mustRun("fs", "ls", "/many")
+
 	batch := &pb.OperationBatch{TimeoutNs: int64(time.Minute)}
 	for i := range 4096 {
 		list := &pb.ListStatus{Path: "/many", StartAfter: fmt.Sprint("!", i)}
 		batch.Operations = append(batch.Operations, &pb.Operation{Kind: &pb.Operation_ListStatus{ListStatus: list}})
 	}
+
 	response, err := pb.NewMetadataClient(f.dial(f.adminHost, f.masters[0])).Execute(f.ctx, batch)
 	f.ok(err)
 	if first, last := response.Results[0], response.Results[4095]; len(first.Entries) == 0 ||
@@ -105,7 +114,8 @@ func TestResponsesAreBounded(t *testing.T) {
 func TestRateLimit(t *testing.T) {
 	const rate, floods = 100, 300
 	f := startTLS(t, fmt.Sprint("FOREBAY_SECURITY_RATE=", rate))
-	mallory, began := f.client(f.hostOf("user/mallory")), time.Now()
+	mallory := f.client(f.hostOf("user/mallory"))
+	began := time.Now()
 	var flood sync.WaitGroup
 	for range floods {
 		flood.Go(func() {
@@ -116,11 +126,13 @@ func TestRateLimit(t *testing.T) {
 			}
 		})
 	}
+
 	conn := f.dial(f.hostOf("user/alice"), f.masters[0])
 	for range rate / 2 { // Without a client, a refusal is not retried.
 		f.ok(failure(f.execute(conn, &pb.OperationBatch{},
 			&pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: &pb.GetStatus{Path: "/"}}})))
 	}
+
 	flood.Wait()
 	// The burst and the last batch, of at most floods operations, pass without a delay.
 	if took, least := time.Since(began), (floods-rate)*time.Second/rate; took < least {

@@ -40,6 +40,7 @@ func allMethods(yield func(protoreflect.MethodDescriptor) bool) {
 		}
 		return true
 	})
+
 	slices.SortFunc(all, func(a, b protoreflect.MethodDescriptor) int {
 		return cmp.Compare(a.FullName(), b.FullName())
 	})
@@ -57,10 +58,14 @@ func (f *fixture) serverOf(method protoreflect.MethodDescriptor) string {
 func (f *fixture) send(conn host.Conn, method protoreflect.MethodDescriptor, request protobuf.Message) error {
 	ctx, cancel := context.WithTimeout(f.ctx, 20*time.Second)
 	defer cancel()
+
 	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true},
 		fmt.Sprintf("/%s/%s", method.Parent().FullName(), method.Name()))
 	f.ok(err)
-	_, _ = stream.SendMsg(request), stream.CloseSend() // RecvMsg returns the error.
+
+	// RecvMsg returns the error.
+	_ = stream.SendMsg(request)
+	_ = stream.CloseSend()
 	if err = stream.RecvMsg(raw(nil)); err == io.EOF {
 		return nil
 	}
@@ -84,6 +89,7 @@ func TestMatrix(t *testing.T) {
 	for _, role := range roles {
 		hosts[role] = f.hostOf(role + "/matrix")
 	}
+
 	anonymous := f.hostWith(transport.Config{Dir: f.caOnly()})
 	var page strings.Builder
 	page.WriteString(matrixIntroduction)
@@ -91,10 +97,12 @@ func TestMatrix(t *testing.T) {
 		fmt.Fprintf(&page, "\n## %s\n\n| %s | %s |\n|---|%s\n", title, what, strings.Join(roles, " | "),
 			strings.Repeat("---|", len(roles)))
 	}
+
 	row := func(name string, try func(host.Host) error) {
 		if err := try(anonymous); !security.IsDenial(err) {
 			t.Errorf("%s without a credential: %v", name, err)
 		}
+
 		cells := ""
 		for _, role := range roles {
 			if err := try(hosts[role]); security.IsDenial(err) && strings.Contains(err.Error(), " role ") {
@@ -103,6 +111,7 @@ func TestMatrix(t *testing.T) {
 				cells += " **yes** |"
 			}
 		}
+
 		if !strings.Contains(cells, "yes") {
 			t.Errorf("no role may use %s: add a rule for it", name)
 		}
@@ -115,21 +124,25 @@ func TestMatrix(t *testing.T) {
 			return f.send(f.dial(h, f.serverOf(method)), method, raw(nil))
 		})
 	}
+
 	header("Metadata operations", "operation")
 	kinds := new(pb.Operation).ProtoReflect().Descriptor().Oneofs().ByName("kind").Fields()
 	for i := range kinds.Len() {
 		op := &pb.Operation{}
 		op.ProtoReflect().Mutable(kinds.Get(i))
-		name, ops := string(kinds.Get(i).Name()), map[string]*pb.Operation{"": op}
+		name := string(kinds.Get(i).Name())
+		ops := map[string]*pb.Operation{"": op}
 		if op.GetPutRecord() != nil {
 			clear(ops)
 			for _, kind := range []pb.RecordKind{1, 2, 3, 4} {
 				ops[" "+strings.ToLower(strings.TrimPrefix(kind.String(), "RECORD_KIND_"))] =
 					changed(op, func(op *pb.Operation) {
-						op.GetPutRecord().Kind, op.GetPutRecord().Remove = kind, true
+						op.GetPutRecord().Kind = kind
+						op.GetPutRecord().Remove = true
 					})
 			}
 		}
+
 		for _, suffix := range slices.Sorted(maps.Keys(ops)) {
 			row(name+suffix, func(h host.Host) error {
 				return failure(f.execute(f.dial(h, f.masters[0]), &pb.OperationBatch{}, ops[suffix]))

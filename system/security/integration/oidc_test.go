@@ -34,12 +34,14 @@ func TestOIDC(t *testing.T) {
 	}}}
 	issuer := httptest.NewTLSServer(handler)
 	defer issuer.Close()
+
 	handler.SetIssuer(issuer.URL)
 	ca, file := filepath.Join(t.TempDir(), "ca"), filepath.Join(t.TempDir(), "token")
 	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: issuer.Certificate().Raw}),
 		0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	f := startTLS(t, "FOREBAY_SECURITY_OIDC_ISSUER="+issuer.URL, "FOREBAY_SECURITY_OIDC_CA="+ca,
 		"FOREBAY_SECURITY_OIDC_PREFIX=")
 	const subject = "system:serviceaccount:ml:trainer"
@@ -52,6 +54,7 @@ func TestOIDC(t *testing.T) {
 		text, _ := json.Marshal(claims)
 		return oidctest.SignIDToken(key, "1", "RS256", string(text))
 	}
+
 	for what, token := range map[string]string{
 		"another key":      sign(otherKey, "aud", "forebay"),
 		"another audience": sign(key, "aud", "kubernetes"),
@@ -72,23 +75,27 @@ func TestOIDC(t *testing.T) {
 	})
 	f.ok(err)
 	defer c.Close()
+
 	valid := sign(key, "aud", "forebay")
 	for i := 0; time.Since(expiry) < 2*time.Second; i++ {
 		f.ok(c.WriteFile(f.ctx, fmt.Sprint("/ml/", i), []byte("data")))
 		f.ok(os.WriteFile(file, []byte(valid), 0o600))
 	}
+
 	if owner := f.status(f.root, "/ml/0").Owner; owner != subject {
 		t.Errorf("the file belongs to %q", owner)
 	}
 
 	gateway, err := f.cluster.Gateway(f.ctx, "g1")
 	f.ok(err)
+
 	for token, want := range map[string]int{valid: 200, sign(otherKey, "aud", "forebay"): 401} {
 		request, _ := http.NewRequestWithContext(f.ctx, "GET", "http://"+gateway.REST+"/api/v1/entries?path=/ml", nil)
 		request.Header.Set("Authorization", "Bearer "+token)
 		response, err := http.DefaultClient.Do(request)
 		f.ok(err)
-		if f.ok(response.Body.Close()); response.StatusCode != want {
+		f.ok(response.Body.Close())
+		if response.StatusCode != want {
 			t.Errorf("the REST API responds with %d, want %d", response.StatusCode, want)
 		}
 	}

@@ -34,10 +34,12 @@ func TestPlantedSecrets(t *testing.T) {
 			said.WriteString(out)
 			return err
 		}
+
 		f.ok(say("fs mount /" + control + " s3://bucket --option endpoint=URL --option path_style=true " +
 			"--option region=us-east-1 --option access_key=SECRET1 --option secret_key=SECRET2"))
 		f.ok(say("fs mount update /" + control + " --option session_token=SECRET3"))
 		f.ok(f.root.WriteFile(f.ctx, "/"+control+"/file", []byte("data"))) // The worker needs the secrets.
+
 		for _, failing := range []string{
 			"s3://user:SECRET@bucket",
 			"s3://b --option endpoint=URL --option access_key=a --option secret_key=SECRET --option unknown=1",
@@ -51,14 +53,17 @@ func TestPlantedSecrets(t *testing.T) {
 				f.Errorf("mounted %s", failing)
 			}
 		}
+
 		secrets := []string{planted}
 		for _, kind := range []string{"key", "token"} {
 			var c auth.Credential
 			f.ok(json.Unmarshal([]byte(f.mustRun("auth", kind, "create", "alice", "--json")), &c))
 			secrets = append(secrets, c.Secret[len(c.Secret)-30:])
 		}
+
 		store.Fail(func(*http.Request) *s3fake.Failure { return &s3fake.Failure{Status: 403, Code: "AccessDenied"} })
 		_ = say("admin doctor") // It reports the failing store.
+
 		for _, line := range []string{
 			"fs mounts", "fs mounts --json", "admin report --json", "auth key ls --json", "auth token ls --json",
 			"config show", "admin journal checkpoint", "admin backup " + filepath.Join(f.dir, "backup"),
@@ -67,20 +72,25 @@ func TestPlantedSecrets(t *testing.T) {
 				f.Fatalf("%s: %v\n%s", line, err, &said)
 			}
 		}
+
 		for _, url := range f.metrics {
 			response, err := http.Get(url)
 			f.ok(err)
 			f.ok(failure(io.Copy(&said, response.Body)))
 			f.ok(response.Body.Close())
 		}
+
 		f.ok(os.WriteFile(filepath.Join(f.dir, "output"), []byte(said.String()), 0o600))
-		testenv.UntilWithin(f, time.Minute, "the backup is audited", func() bool { return f.auditCount("administration", "Admin/Backup") > 0 })
+		testenv.UntilWithin(f, time.Minute, "the backup is audited", func() bool {
+			return f.auditCount("administration", "Admin/Backup") > 0
+		})
 
 		var withControl []string
 		f.ok(filepath.WalkDir(f.dir, func(path string, d fs.DirEntry, err error) error {
 			if err != nil || !d.Type().IsRegular() {
 				return err
 			}
+
 			content, _ := os.ReadFile(path) // The servers may have removed the file.
 			for _, secret := range secrets {
 				for _, form := range []string{secret, base64.StdEncoding.EncodeToString([]byte(secret))} {
@@ -89,11 +99,13 @@ func TestPlantedSecrets(t *testing.T) {
 					}
 				}
 			}
+
 			if bytes.Contains(content, []byte(control)) {
 				withControl = append(withControl, path)
 			}
 			return nil
 		}))
+
 		for _, place := range []string{"/journal/", "/metadata/", "/backup", "/audit/", "/output"} {
 			if !strings.Contains(strings.Join(withControl, " "), place) {
 				f.Errorf("the search is blind: it does not find the mount's path in %s", place)

@@ -49,6 +49,7 @@ func New(cfg config.OIDC) (*Verifier, error) {
 		}
 		transport.TLSClientConfig = &tls.Config{RootCAs: roots}
 	}
+
 	v := &Verifier{cfg: cfg}
 	v.client = &http.Client{
 		Timeout:   requestTimeout,
@@ -92,13 +93,17 @@ func (v *Verifier) discover(ctx context.Context) (*oidc.IDTokenVerifier, error) 
 	v.mu.Lock()
 	verifier := v.verifier
 	v.mu.Unlock()
+
 	if verifier != nil {
 		return verifier, nil
 	}
+
 	provider, err := oidc.NewProvider(oidc.ClientContext(ctx, v.client), v.cfg.Issuer)
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.failure = err; err == nil {
+
+	v.failure = err
+	if err == nil {
 		v.verifier = provider.Verifier(&oidc.Config{ClientID: v.cfg.Audience})
 	}
 	return v.verifier, err
@@ -112,22 +117,26 @@ func (v *Verifier) Verify(ctx context.Context, token string) (*security.Principa
 	if err == nil {
 		verified, err = verifier.Verify(ctx, token)
 	}
+
 	var claims map[string]any
 	if err == nil {
 		err = verified.Claims(&claims)
 	}
+
 	if err != nil {
 		if unreachable := v.Err(); unreachable != nil {
 			return nil, unreachable
 		}
 		return nil, security.Refuse("the JWT is not valid: %.200s", err.Error())
 	}
+
 	name, _ := claims[v.cfg.User].(string)
 	if name == "" || len(name) > dfs.MaxNameBytes {
 		return nil, security.Refuse("the JWT has no usable claim %q: check security.oidc.user", v.cfg.User)
 	} else if v.cfg.User == "email" && claims["email_verified"] != true {
 		return nil, security.Refuse("the JWT's email address is not verified")
 	}
+
 	p := security.NewPrincipal(security.User, v.cfg.Prefix+name)
 	p.Expires = verified.Expiry
 	groups, _ := claims[v.cfg.Groups].([]any)

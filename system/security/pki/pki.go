@@ -61,10 +61,12 @@ func Name(cert *x509.Certificate) (cluster string, p *security.Principal, err er
 		role, name, _ := strings.Cut(strings.TrimPrefix(cert.URIs[0].Path, "/"), "/")
 		if r := security.ParseRole(role); r != 0 && validName.MatchString(name) {
 			p = security.NewPrincipal(r, name, cert.Subject.Organization...)
-			p.Serial, p.Expires = cert.SerialNumber.Text(16), cert.NotAfter
+			p.Serial = cert.SerialNumber.Text(16)
+			p.Expires = cert.NotAfter
 			return cert.URIs[0].Host, p, nil
 		}
 	}
+
 	return "", nil, security.Refuse("the certificate of %.64q needs exactly one URI name of the form "+
 		"spiffe://CLUSTER/ROLE/NAME", cert.Subject.CommonName)
 }
@@ -89,6 +91,7 @@ func ParseCertificates(text []byte) (certs []*x509.Certificate, err error) {
 		}
 		certs = append(certs, cert)
 	}
+
 	if len(certs) == 0 {
 		return nil, errors.New("it has no PEM certificate")
 	}
@@ -113,15 +116,18 @@ func Init(dir, cluster string) (*CA, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, dir,
 			"the cluster ID %q must consist of up to 63 lowercase letters, digits, dots and hyphens", cluster)
 	}
+
 	if err := trust.MakeDir(dir, 0o700); err != nil {
 		return nil, fileError(op, dir, err)
 	}
+
 	for _, name := range []string{CAKeyFile, CAFile} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 			return nil, dfs.Errorf(dfs.AlreadyExists, op, dir,
 				"it already has %s: issue certificates with 'forebay auth cert', or choose another directory", name)
 		}
 	}
+
 	now := time.Now()
 	cert, key, err := create(&x509.Certificate{
 		Subject: pkix.Name{CommonName: "Forebay CA " + cluster}, URIs: []*url.URL{{Scheme: scheme, Host: cluster}},
@@ -192,6 +198,7 @@ func (ca *CA) Issue(dir string, r Request) (*security.Principal, error) {
 	if err := r.Check(); err != nil {
 		return nil, err
 	}
+
 	roleName, name, _ := strings.Cut(r.Principal, "/")
 	template := &x509.Certificate{
 		Subject:   pkix.Name{CommonName: name, Organization: r.Groups},
@@ -199,16 +206,20 @@ func (ca *CA) Issue(dir string, r Request) (*security.Principal, error) {
 		NotBefore: time.Now().Add(-backdate), NotAfter: r.Expires, BasicConstraintsValid: true,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
+
 	if r.Expires.After(ca.cert.NotAfter) {
 		template.NotAfter = ca.cert.NotAfter
 	}
-	role, copied := security.ParseRole(roleName), []string{CAFile}
+
+	role := security.ParseRole(roleName)
+	copied := []string{CAFile}
 	if role&(security.Master|security.Worker|security.Gateway) != 0 {
 		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 	}
 	if role == security.Master {
 		copied = append(copied, SecretsKeyFile)
 	}
+
 	for _, host := range r.Hosts {
 		if ip := net.ParseIP(host); ip != nil {
 			template.IPAddresses = append(template.IPAddresses, ip)
@@ -216,6 +227,7 @@ func (ca *CA) Issue(dir string, r Request) (*security.Principal, error) {
 			template.DNSNames = append(template.DNSNames, host)
 		}
 	}
+
 	cert, key, err := create(template, ca)
 	for _, name := range copied {
 		var content []byte
@@ -226,16 +238,19 @@ func (ca *CA) Issue(dir string, r Request) (*security.Principal, error) {
 			err = writeFile(filepath.Join(dir, name), content)
 		}
 	}
+
 	if err == nil {
 		err = errors.Join(writeFile(filepath.Join(dir, KeyFile), key), writeFile(filepath.Join(dir, CertFile), cert))
 	}
 	if err != nil {
 		return nil, fileError(op, dir, err)
 	}
+
 	issued, err := ParseCertificates(cert)
 	if err != nil {
 		return nil, err
 	}
+
 	_, p, err := Name(issued[0])
 	return p, err
 }
@@ -246,13 +261,16 @@ func create(template *x509.Certificate, ca *CA) (certPEM, keyPEM []byte, err err
 	if err != nil {
 		return nil, nil, err
 	}
+
 	if ca == nil {
 		ca = &CA{cert: template, key: key}
 	}
+
 	cert, err := x509.CreateCertificate(rand.Reader, template, ca.cert, key.Public(), ca.key)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	encoded, err := x509.MarshalPKCS8PrivateKey(key)
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}),
 		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: encoded}), err
@@ -263,11 +281,13 @@ func writeFile(path string, content []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
+
 	f, err := os.CreateTemp(filepath.Dir(path), ".new-*")
 	if err != nil {
 		return err
 	}
 	defer os.Remove(f.Name())
+
 	_, err = f.Write(content)
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err

@@ -18,14 +18,17 @@ func TestIssue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := Init(dir, "test"); !dfs.IsKind(err, dfs.AlreadyExists) {
 		t.Errorf("a second Init: %v", err)
 	}
+
 	for _, name := range []string{"alice", "user/", "user/..", "user/a/b", "owner/a", "user/root"} {
 		if _, err := ca.Issue(t.TempDir(), Request{Principal: name}); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%q: %v", name, err)
 		}
 	}
+
 	for _, name := range []string{"master/m", "worker/w", "gateway/g", "admin/a", "user/u@example.com"} {
 		out := t.TempDir()
 		p, err := ca.Issue(out, Request{Principal: name, Groups: []string{"g"}, Expires: time.Now().Add(time.Hour)})
@@ -48,10 +51,12 @@ func FuzzName(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	for _, name := range []string{CAFile, CertFile} {
 		text, _ := os.ReadFile(filepath.Join(dir, name))
 		f.Add(text)
 	}
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		certs, _ := ParseCertificates(text)
 		for _, cert := range certs {

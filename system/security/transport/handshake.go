@@ -41,10 +41,12 @@ func (t *Transport) recheck(info *connInfo) error {
 	if info.chain == nil || info.principal == nil {
 		return nil
 	}
+
 	c := t.certs.Get()
 	if c == info.verified.Load() {
 		return nil
 	}
+
 	_, err := c.verify(info.chain, info.usage)
 	if err == nil {
 		info.verified.Store(c)
@@ -75,11 +77,13 @@ func (t *Transport) accept(raw net.Conn) (net.Conn, *connInfo, error) {
 	case !t.Authenticates():
 		return raw, &connInfo{principal: security.Unrestricted}, nil
 	}
+
 	uid, err := connectionOwner(raw.RemoteAddr(), raw.LocalAddr())
 	if err != nil {
 		return raw, &connInfo{err: security.Refuse("the kernel does not say which user is calling (%v): if the "+
 			"caller is in another network namespace, use TLS", err)}, nil
 	}
+
 	name, groups := Account(uid)
 	if trustsUID(uid) {
 		return raw, &connInfo{principal: security.NewPrincipal(security.Owner, name, groups...)}, nil
@@ -94,6 +98,7 @@ func Account(uid int) (name string, groups []string) {
 	if err != nil {
 		return strconv.Itoa(uid), nil
 	}
+
 	ids, _ := account.GroupIds() // On error, the user has no groups.
 	for _, id := range ids {
 		if g, err := user.LookupGroupId(id); err == nil {
@@ -108,6 +113,7 @@ func (t *Transport) connect(ctx context.Context, raw net.Conn) (net.Conn, *connI
 	if t.certs != nil {
 		return t.connectTLS(ctx, raw)
 	}
+
 	info := &connInfo{uid: -1}
 	if address, ok := raw.RemoteAddr().(*net.TCPAddr); ok && address.IP.IsLoopback() {
 		info.loopback = true
@@ -134,6 +140,7 @@ func (t *Transport) checkServer(info *connInfo, role security.Role) error {
 	if trustsUID(info.uid) || t.masterUID.Load() == int64(info.uid)+1 {
 		return nil
 	}
+
 	return dfs.Errorf(dfs.PermissionDenied, "serve as a "+role.String(), "", "the port belongs to user ID %d: "+
 		"run all servers of a loopback cluster as one user, or use TLS", info.uid)
 }
@@ -191,10 +198,12 @@ func (c grpcCredentials) GetRequestMetadata(ctx context.Context, _ ...string) (m
 	if err := c.t.checkServer(info, role); err != nil {
 		return nil, status.Error(codes.Unavailable, "the server is not trusted: "+err.Error())
 	}
+
 	token := c.t.cfg.Token
 	if c.t.token != nil {
 		token = c.t.token.Get()
 	}
+
 	if token == "" {
 		return nil, nil
 	} else if info.principal == nil && !info.loopback {

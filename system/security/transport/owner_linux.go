@@ -51,8 +51,11 @@ func socketOwner(local, remote *net.TCPAddr, state uint8) (int, error) {
 	q.NlMsghdr = unix.NlMsghdr{Len: uint32(binary.Size(q)), Type: unix.SOCK_DIAG_BY_FAMILY, Flags: unix.NLM_F_REQUEST}
 	from, to := local.IP, remote.IP
 	if from.To4() != nil {
-		q.Family, from, to = unix.AF_INET, from.To4(), to.To4()
+		q.Family = unix.AF_INET
+		from = from.To4()
+		to = to.To4()
 	}
+
 	copy(q.ID.Local[:], from)
 	copy(q.ID.Remote[:], to)
 	binary.BigEndian.PutUint16(q.ID.LocalPort[:], uint16(local.Port))
@@ -62,6 +65,7 @@ func socketOwner(local, remote *net.TCPAddr, state uint8) (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("sock_diag: %w", err)
 	}
+
 	// The kernel reports user 0 for a socket that its process has closed. A caller could otherwise
 	// become root by sending a request and closing the connection at once.
 	if response.State != state || response.Inode == 0 {
@@ -76,10 +80,12 @@ func askKernel(q diagRequest) (response diagResponse, err error) {
 		return response, err
 	}
 	defer unix.Close(fd)
+
 	request, _ := binary.Append(nil, binary.NativeEndian, q) // q has a fixed size.
 	if err := unix.Sendto(fd, request, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 		return response, err
 	}
+
 	buf := make([]byte, 1024)
 	_, sender, err := unix.Recvfrom(fd, buf, unix.MSG_DONTWAIT) // The kernel has responded within Sendto.
 	if err != nil {
@@ -87,6 +93,7 @@ func askKernel(q diagRequest) (response diagResponse, err error) {
 	} else if from, ok := sender.(*unix.SockaddrNetlink); !ok || from.Pid != 0 {
 		return response, errors.New("the response is not from the kernel")
 	}
+
 	if _, err = binary.Decode(buf, binary.NativeEndian, &response); response.Type == unix.NLMSG_ERROR {
 		err = syscall.Errno(-int32(binary.NativeEndian.Uint32(buf[unix.SizeofNlMsghdr:])))
 	}

@@ -62,6 +62,7 @@ func newRedialingConn(t *Transport, dial func() (host.Conn, error)) (host.Conn, 
 func (r *redialingConn) acquire() *countedConn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if old, v := r.current, r.t.version(false); v != old.version && r.open != nil {
 		if conn, err := r.dial(); err == nil { // It fails only for a malformed address.
 			r.current = &countedConn{Conn: conn, version: v}
@@ -69,6 +70,7 @@ func (r *redialingConn) acquire() *countedConn {
 			r.closeIfUnused(old)
 		}
 	}
+
 	r.current.calls++
 	return r.current
 }

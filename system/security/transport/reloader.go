@@ -54,7 +54,8 @@ func (r *Reloader[T]) get(maxAge time.Duration) T {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if time.Since(r.checked) >= maxAge {
-		r.checked, r.err = time.Now(), nil
+		r.checked = time.Now()
+		r.err = nil
 		if err := r.read(); err != nil {
 			r.err = dfs.Errorf(dfs.InvalidArgument, "read credentials", "", "%s", dfs.DetailOf(err))
 		}
@@ -68,13 +69,16 @@ func (r *Reloader[T]) read() error {
 		var err error
 		// A file that was present and is now missing is probably being replaced.
 		optional := i > 0 && (r.contents == nil || r.contents[i] == nil)
-		if contents[i], err = os.ReadFile(path); err != nil && !(optional && errors.Is(err, fs.ErrNotExist)) {
+		contents[i], err = os.ReadFile(path)
+		if err != nil && !(optional && errors.Is(err, fs.ErrNotExist)) {
 			return err
 		}
 	}
+
 	if slices.EqualFunc(contents, r.contents, bytes.Equal) {
 		return nil
 	}
+
 	value, err := r.parse(contents)
 	if err == nil {
 		r.value, r.contents = value, contents

@@ -30,18 +30,22 @@ func openCertificates(cfg Config) (*Reloader[*certificates], error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", ca, err)
 		}
+
 		c := &certificates{roots: x509.NewCertPool(), cluster: pki.ClusterOf(authorities[0])}
 		for _, cert := range authorities {
 			c.roots.AddCert(cert)
 		}
+
 		if files[1] != nil || files[2] != nil {
-			if c.pair, err = tls.X509KeyPair(files[1], files[2]); err == nil {
+			c.pair, err = tls.X509KeyPair(files[1], files[2])
+			if err == nil {
 				c.cluster, c.own, err = pki.Name(c.pair.Leaf)
 			}
 			if err != nil {
 				return nil, fmt.Errorf("%s and %s in %s: %w", pki.CertFile, pki.KeyFile, cfg.Dir, err)
 			}
 		}
+
 		if cfg.Cluster != "" {
 			c.cluster = cfg.Cluster
 		} else if c.cluster == "" {
@@ -56,6 +60,7 @@ func (c *certificates) verify(chain []*x509.Certificate, usage x509.ExtKeyUsage)
 	if len(chain) == 0 {
 		return nil, security.ErrNoCredential
 	}
+
 	cluster, p, err := pki.Name(chain[0])
 	if err != nil {
 		return nil, err
@@ -63,12 +68,14 @@ func (c *certificates) verify(chain []*x509.Certificate, usage x509.ExtKeyUsage)
 		return nil, security.Refuse("the certificate of %v belongs to cluster %.64q, not to %q: check --certs and "+
 			"the masters' addresses", p, cluster, c.cluster)
 	}
+
 	options := x509.VerifyOptions{
 		Roots: c.roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage},
 	}
 	for _, cert := range chain[1:] {
 		options.Intermediates.AddCert(cert)
 	}
+
 	if _, err := chain[0].Verify(options); err != nil {
 		return nil, security.Refuse("the certificate of %v is not valid (%v): replace it, or check ca.crt and the "+
 			"clocks", p, err)
@@ -86,6 +93,7 @@ func (c *certificates) verifyOwn() error {
 		}
 		chain = append(chain, cert)
 	}
+
 	_, err := c.verify(chain, x509.ExtKeyUsageClientAuth)
 	if err == nil && c.own.Has(security.Master|security.Worker) {
 		_, err = c.verify(chain, x509.ExtKeyUsageServerAuth)
@@ -111,17 +119,22 @@ func tlsConfig() *tls.Config {
 
 // connectTLS performs a client's handshake. It succeeds only with a server of the cluster.
 func (t *Transport) connectTLS(ctx context.Context, raw net.Conn) (net.Conn, *connInfo, error) {
-	c, info, cfg := t.certs.Reload(), &connInfo{}, tlsConfig()
+	c := t.certs.Reload()
+	info := &connInfo{}
+	cfg := tlsConfig()
 	cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c.pair, nil }
 	cfg.InsecureSkipVerify = true // VerifyConnection checks the cluster and role instead of a host name.
+
 	cfg.VerifyConnection = func(s tls.ConnectionState) (err error) {
-		if info.principal, err = c.verify(s.PeerCertificates, x509.ExtKeyUsageServerAuth); err != nil {
+		info.principal, err = c.verify(s.PeerCertificates, x509.ExtKeyUsageServerAuth)
+		if err != nil {
 			return fmt.Errorf("the server is not trusted: %w", err)
 		}
 		info.chain, info.usage = s.PeerCertificates, x509.ExtKeyUsageServerAuth
 		info.verified.Store(c)
 		return info.principal.Require(security.Master|security.Worker, "serve the cluster")
 	}
+
 	conn := tls.Client(raw, cfg)
 	err := conn.HandshakeContext(ctx)
 	if _, plain := errors.AsType[tls.RecordHeaderError](err); plain {
@@ -144,13 +157,18 @@ func (t *Transport) acceptTLS(raw net.Conn) (net.Conn, *connInfo, error) {
 		return peeked, &connInfo{err: security.Refuse(
 			"this cluster requires TLS: give --certs a directory from 'forebay auth cert'")}, nil
 	}
-	c, info, cfg := t.certs.Reload(), &connInfo{}, tlsConfig()
+
+	c := t.certs.Reload()
+	info := &connInfo{}
+	cfg := tlsConfig()
 	cfg.Certificates, cfg.ClientAuth = []tls.Certificate{c.pair}, tls.RequestClientCert
 	conn := tls.Server(peeked, cfg)
 	if err := conn.Handshake(); err != nil {
 		return nil, nil, err
 	}
-	info.chain, info.usage = conn.ConnectionState().PeerCertificates, x509.ExtKeyUsageClientAuth
+
+	info.chain = conn.ConnectionState().PeerCertificates
+	info.usage = x509.ExtKeyUsageClientAuth
 	info.principal, info.err = c.verify(info.chain, info.usage)
 	info.verified.Store(c)
 	return conn, info, nil

@@ -58,6 +58,7 @@ func Open(cfg Config) (*Transport, error) {
 	if cfg.Dir != "" {
 		t.certs, err = openCertificates(cfg)
 	}
+
 	if cfg.TokenFile != "" && err == nil {
 		t.token, err = NewReloader(func(files [][]byte) (string, error) { return parseToken(string(files[0])) },
 			cfg.TokenFile)
@@ -94,11 +95,13 @@ func (t *Transport) Require(role security.Role) error {
 	if t.certs == nil {
 		return nil
 	}
+
 	c := t.certs.Get()
 	if c.own == nil || !c.own.Has(role) {
 		return dfs.Errorf(dfs.InvalidArgument, "read certificates", t.cfg.Dir, "this process needs a certificate "+
 			"with the role %v: issue one with 'forebay auth cert %[1]v/NAME'", role)
 	}
+
 	if err := c.verifyOwn(); err != nil {
 		return dfs.Errorf(dfs.InvalidArgument, "read certificates", t.cfg.Dir, "%s", dfs.DetailOf(err))
 	}
@@ -121,7 +124,7 @@ func (t *Transport) Own() *security.Principal {
 
 // Authenticates reports whether a server can tell who its callers are.
 func (t *Transport) Authenticates() bool {
-	return t.certs != nil || !t.cfg.Insecure && runtime.GOOS == "linux"
+	return t.certs != nil || (!t.cfg.Insecure && runtime.GOOS == "linux")
 }
 
 // Peer implements security.Config.Peer.
@@ -157,6 +160,7 @@ func (t *Transport) Problems() (problems []string) {
 	if t.certs == nil {
 		return nil
 	}
+
 	c := t.certs.Reload()
 	if err := t.certs.Err(); err != nil {
 		problems = append(problems, "the previous certificate is still in use: "+err.Error())
@@ -164,6 +168,7 @@ func (t *Transport) Problems() (problems []string) {
 	if c.own == nil {
 		return problems
 	}
+
 	leaf := c.pair.Leaf
 	if err := c.verifyOwn(); err != nil {
 		return append(problems, dfs.DetailOf(err))

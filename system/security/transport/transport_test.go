@@ -26,6 +26,7 @@ func TestClosedSocketHasNoOwner(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("needs Linux")
 	}
+
 	for _, address := range []string{"127.0.0.1:0", "[::1]:0"} {
 		l, err := net.Listen("tcp", address)
 		if err != nil {
@@ -33,15 +34,18 @@ func TestClosedSocketHasNoOwner(t *testing.T) {
 			continue
 		}
 		defer l.Close()
+
 		client := must(net.Dial("tcp", l.Addr().String()))
 		server := must(l.Accept())
 		defer server.Close()
+
 		if uid, err := connectionOwner(server.RemoteAddr(), server.LocalAddr()); uid != os.Geteuid() || err != nil {
 			t.Errorf("%s: the open socket belongs to %d (%v)", address, uid, err)
 		}
 		if uid, err := listenerOwner(l.Addr().(*net.TCPAddr)); uid != os.Geteuid() || err != nil {
 			t.Errorf("%s: the listener belongs to %d (%v)", address, uid, err)
 		}
+
 		_ = client.Close()
 		if uid, err := connectionOwner(server.RemoteAddr(), server.LocalAddr()); err == nil {
 			t.Errorf("%s: the closed socket belongs to %d", address, uid)
@@ -52,12 +56,15 @@ func TestClosedSocketHasNoOwner(t *testing.T) {
 // TestReload checks that a half-replaced certificate is reported but not used, and that one near
 // its expiry is reported.
 func TestReload(t *testing.T) {
-	ca, live, next := must(pki.Init(t.TempDir(), "")), t.TempDir(), t.TempDir()
+	ca := must(pki.Init(t.TempDir(), ""))
+	live := t.TempDir()
+	next := t.TempDir()
 	first := must(ca.Issue(live, pki.Request{Principal: "worker/w", Expires: time.Now().Add(time.Minute)}))
 	second := must(ca.Issue(next, pki.Request{Principal: "worker/w", Expires: time.Now().Add(time.Hour)}))
 	if _, err := OpenServer(Config{Dir: live}, security.Master, nil); err == nil {
 		t.Error("a master starts with a worker's certificate")
 	}
+
 	tr := must(OpenServer(Config{Dir: live}, security.Worker, nil))
 	for _, step := range []struct{ replace, problem, serial string }{
 		{"", "expires at", first.Serial},
@@ -68,7 +75,7 @@ func TestReload(t *testing.T) {
 			must(0, os.Rename(filepath.Join(next, step.replace), filepath.Join(live, step.replace)))
 		}
 		problems := strings.Join(tr.Problems(), "\n")
-		if !strings.Contains(problems, step.problem) || step.problem == "" && problems != "" ||
+		if !strings.Contains(problems, step.problem) || (step.problem == "" && problems != "") ||
 			tr.Own().Serial != step.serial {
 			t.Errorf("after replacing %q: serial %s, problems %q", step.replace, tr.Own().Serial, problems)
 		}

@@ -57,13 +57,18 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 	if err != nil {
 		return nil, err
 	}
+
 	b := &bucket{h: h}
-	if b.transport, err = o.Transport(); err != nil {
+	b.transport, err = o.Transport()
+	if err != nil {
 		return nil, err
 	}
-	if b.client, err = o.connect(name, b.transport); err != nil {
+
+	b.client, err = o.connect(name, b.transport)
+	if err != nil {
 		return nil, err
 	}
+
 	switch tier := blob.AccessTier(o.storageClass); tier {
 	case blob.AccessTierHot, blob.AccessTierCool, blob.AccessTierCold:
 		b.tier = &tier
@@ -71,14 +76,17 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 	default:
 		return nil, ufs.InvalidOption("storage_class", "want Hot, Cool or Cold")
 	}
+
 	if o.encryptionScope != "" {
 		b.scope = &blob.CPKScopeInfo{EncryptionScope: &o.encryptionScope}
 	}
+
 	// If the request fails, for example for lack of permission, assume a flat namespace.
 	if info, err := b.client.GetAccountInfo(ctx, nil); err == nil && valueOf(info.IsHierarchicalNamespaceEnabled) {
 		b.readOnly = dfs.Errorf(dfs.ReadOnly, "", "",
 			"Forebay cannot write to an account with a hierarchical namespace: mount it with --read-only")
 	}
+
 	return objectstore.Open(ctx, h, b, objectstore.Config{
 		URI: "az://" + name, Prefix: prefix, PartBytes: o.PartBytes, MaxParts: maxParts,
 		Forbidden: `\`, // The server turns it into a slash.
@@ -95,6 +103,7 @@ func (o options) connect(name string, transport http.RoundTripper) (c *container
 			o.connectionString = os.Getenv("AZURE_STORAGE_CONNECTION_STRING")
 		}
 	}
+
 	// The SDK's second attempt covers an idle connection that the server has closed.
 	base := azcore.ClientOptions{
 		Transport: &http.Client{Transport: transport},
@@ -105,7 +114,8 @@ func (o options) connect(name string, transport http.RoundTripper) (c *container
 	url := strings.TrimSuffix(cmp.Or(o.endpoint, "https://"+o.account+".blob.core.windows.net"), "/") + "/" + name
 	switch {
 	case o.connectionString != "":
-		if c, err = container.NewClientFromConnectionString(o.connectionString, name, co); err != nil {
+		c, err = container.NewClientFromConnectionString(o.connectionString, name, co)
+		if err != nil {
 			return nil, ufs.InvalidOption("connection_string", "%v", err)
 		} else if checkAccount && (o.account == "" || !strings.Contains(c.URL(), "/"+o.account)) {
 			return nil, ufs.InvalidOption("account", "give the name of the account that the connection string is for")
@@ -124,6 +134,7 @@ func (o options) connect(name string, transport http.RoundTripper) (c *container
 	case o.anonymous:
 		return container.NewClientWithNoCredential(url, co)
 	}
+
 	identity, err := azidentity.NewDefaultAzureCredential(nil)
 	if err != nil {
 		return nil, ufs.InvalidOption("account_key", "it is not set, and there are no default credentials: %v", err)
@@ -179,6 +190,7 @@ func (b *bucket) List(ctx context.Context, q objectstore.Query) (page objectstor
 	} else if q.StartAfter != "" {
 		o.StartFrom = new(strings.ToValidUTF8(q.StartAfter, ""))
 	}
+
 	var items []*container.BlobItem
 	if q.Delimited {
 		r, err := b.client.NewListBlobsHierarchyPager("/", &o).NextPage(ctx)
@@ -200,13 +212,15 @@ func (b *bucket) List(ctx context.Context, q objectstore.Query) (page objectstor
 		}
 		items, page.Next = r.Segment.BlobItems, valueOf(r.NextMarker)
 	}
+
 	for _, item := range items {
 		p := valueOf(item.Properties)
 		o := objectstore.Object{
 			Key: valueOf(item.Name), Size: valueOf(p.ContentLength), ModTime: valueOf(p.LastModified),
 			Version: versionOf(p.ETag),
 		}
-		if o.Dir = isFolder(o, item.Metadata); o.Key > q.StartAfter {
+		o.Dir = isFolder(o, item.Metadata)
+		if o.Key > q.StartAfter {
 			page.Objects = append(page.Objects, o)
 		}
 	}
@@ -233,6 +247,7 @@ func (b *bucket) Get(ctx context.Context, key string, offset, length int64) (io.
 	} else if err != nil {
 		return nil, "", err
 	}
+
 	if err := objectstore.CheckRange(valueOf(r.ContentRange), valueOf(r.ContentLength), offset); err != nil {
 		return nil, "", errors.Join(err, r.Body.Close())
 	}

@@ -63,12 +63,14 @@ func (u upload) Complete(ctx context.Context, parts []objectstore.Part) (string,
 	for i, part := range parts {
 		ids[i] = part.ETag
 	}
+
 	r, err := u.blob.CommitBlockList(ctx, ids, &blockblob.CommitBlockListOptions{
 		Tier: u.tier, CPKScopeInfo: u.scope, AccessConditions: conditions(u.exclusive),
 	})
 	if err == nil || objectstore.IsTransient(u, err) {
 		return versionOf(r.ETag), err
 	}
+
 	list, listErr := u.blob.GetBlockList(ctx, blockblob.BlockListTypeCommitted, nil)
 	if blocks := list.CommittedBlocks; len(blocks) == len(ids) && valueOf(blocks[0].Name) == ids[0] {
 		return versionOf(list.ETag), nil
@@ -89,6 +91,7 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 	if b.readOnly != nil {
 		return b.readOnly
 	}
+
 	from, target := b.client.NewBlobClient(source.Key), b.client.NewBlobClient(to)
 	o := &blob.StartCopyFromURLOptions{
 		AccessConditions: conditions(exclusive),
@@ -96,12 +99,14 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 			SourceIfMatch: new(azcore.ETag(`"` + source.Version + `"`)),
 		},
 	}
+
 	properties := source.DriverMetadata.(blob.GetPropertiesResponse)
 	if valueOf(properties.AccessTier) == string(blob.AccessTierArchive) {
 		return dfs.Errorf(dfs.UnsupportedFeature, "", "", "the blob is archived: rehydrate it first")
 	} else if properties.AccessTier != nil && !valueOf(properties.AccessTierInferred) {
 		o.Tier = new(blob.AccessTier(*properties.AccessTier))
 	}
+
 	if valueOf(properties.TagCount) > 0 {
 		tags, err := from.GetTags(ctx, nil)
 		if err != nil {
@@ -112,6 +117,7 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 			o.BlobTags[valueOf(tag.Key)] = valueOf(tag.Value)
 		}
 	}
+
 	started, err := target.StartCopyFromURL(ctx, from.URL(), o)
 	status := valueOf(started.CopyStatus)
 	for attempt := 1; err == nil && status == blob.CopyStatusTypePending; attempt++ {
@@ -119,10 +125,12 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 		if err = copyBackoff.Wait(ctx, b.h, attempt); err == nil {
 			now, err = target.GetProperties(ctx, nil)
 		}
-		if status = valueOf(now.CopyStatus); valueOf(now.CopyID) != valueOf(started.CopyID) {
+		status = valueOf(now.CopyStatus)
+		if valueOf(now.CopyID) != valueOf(started.CopyID) {
 			status = "overwritten"
 		}
 	}
+
 	if err == nil && status != blob.CopyStatusTypeSuccess {
 		return dfs.Errorf(dfs.UnderStore, "", "", "the copy to %q has the status %q: try again", to, status)
 	}

@@ -63,12 +63,14 @@ func testCluster(t *testing.T, b *table, servers map[string]*server) {
 	})
 	must(t, err)
 	defer c.Close()
+
 	must(t, c.Ready(t.Context()))
 	for _, scheme := range storeserver.Schemes {
 		if s := servers[scheme]; s != nil {
 			b.run(t, "UfsTest-"+scheme, s, "", func(t *testing.T) {
 				uri := s.newURI(t)
-				if c.forebay(t, s, "ufs", "test", uri, "--size", "8MiB"); names(t,
+				c.forebay(t, s, "ufs", "test", uri, "--size", "8MiB")
+				if names(t,
 					s.open(t, uri, nil), "") != "" {
 					t.Error("the test has left files")
 				}
@@ -76,6 +78,7 @@ func testCluster(t *testing.T, b *table, servers map[string]*server) {
 			b.run(t, "Mounted-"+scheme, s, "", func(t *testing.T) { c.testMounted(t, s) })
 		}
 	}
+
 	c.testRing(t, b, servers)
 	if hdfs, s3 := servers["hdfs"], servers["s3"]; hdfs != nil && s3 != nil {
 		b.run(t, "MigrateToS3", hdfs, "", func(t *testing.T) { c.testMigrate(t, hdfs, s3) })
@@ -87,17 +90,21 @@ func testCluster(t *testing.T, b *table, servers map[string]*server) {
 
 // testMounted changes files in a mounted store, and reads them without the cache.
 func (c cluster) testMounted(t *testing.T, s *server) {
-	uri, dir := s.newURI(t), "/"+filepath.Base(t.Name())
+	uri := s.newURI(t)
+	dir := "/" + filepath.Base(t.Name())
 	mount, isBucket := []string{"fs", "mount", dir, uri}, !strings.HasPrefix(uri, "hdfs:")
 	if isBucket {
 		mount = append(mount, "-O", "owner=ann", "-O", "file_mode=640")
 	}
+
 	c.forebay(t, s, mount...)
 	at := c.fuse(t) + dir
 	must(t, os.MkdirAll(at+"/a/empty", 0o755))
+
 	for _, content := range []string{"first", "second"} {
 		must(t, os.WriteFile(at+"/a/f", []byte(content), 0o644))
 	}
+
 	must(t, os.WriteFile(at+"/gone", []byte("x"), 0o644))
 	c.forebay(t, nil, "fs", "put", "--write-type", "ASYNC_THROUGH", writeFile(t, "later"), dir+"/a/async")
 	must(t, os.Rename(at+"/a/f", at+"/a/g"))
@@ -108,14 +115,17 @@ func (c cluster) testMounted(t *testing.T, s *server) {
 	})
 	c.forebay(t, nil, "fs", "free", "-r", dir)
 	c.forebay(t, nil, "fs", "mount", "update", dir, "--sync", "0s")
+
 	for _, command := range [][]string{{"rm", dir + "/unseen"}, {"mv", dir + "/unseen", dir + "/seen"}} {
 		ufstest.Put(t.Context(), t, s.open(t, uri, nil), "unseen", []byte("theirs"))
 		c.forebay(t, nil, append([]string{"fs"}, command...)...)
 	}
+
 	if line := c.forebay(t, nil, "fs", "ls", dir+"/seen"); isBucket &&
 		!regexp.MustCompile(`-rw-r-----.* ann `).MatchString(line) {
 		t.Errorf("another program's object is shown as %s", line)
 	}
+
 	want := map[string]string{"b/": "", "b/empty/": "", "b/g": "second", "b/async": "later", "seen": "theirs"}
 	for where, got := range map[string]map[string]string{
 		"the mount": readTree(t, at), "the store": readTree(t, s.fetch(t, uri)),
@@ -151,6 +161,7 @@ func realTree(t *testing.T) string {
 	must(t, os.Mkdir(dir+"/empty directory", 0o755))
 	large := make([]byte, 17<<20)
 	_, _ = rand.Read(large)
+
 	for name, content := range map[string][]byte{"empty": nil, "json.txt": {1}, "a+b %20 日本?#&": {2}, "large": large} {
 		must(t, os.WriteFile(dir+"/"+name, content, 0o644))
 	}
@@ -160,33 +171,41 @@ func realTree(t *testing.T) string {
 // testRing copies a tree from a directory through all stores and back. Each copy is read from its
 // store, not from the cache.
 func (c cluster) testRing(t *testing.T, b *table, servers map[string]*server) {
-	source, last, from := realTree(t), t.TempDir(), "/source"
+	source := realTree(t)
+	last := t.TempDir()
+	from := "/source"
 	want := readTree(t, source)
 	c.forebay(t, nil, "fs", "mount", from, source)
+
 	hop := func(t *testing.T, s *server, uri, to string) {
 		c.forebay(t, s, "fs", "mount", to, uri)
 		c.forebay(t, nil, "job", "submit", "copy", from, to+"/tree", "--verify", "--watch")
 		from = to + "/tree"
 		c.forebay(t, nil, "fs", "free", "-r", from)
 	}
+
 	for _, scheme := range storeserver.Schemes {
 		if s := servers[scheme]; s != nil {
 			b.run(t, "Ring-"+scheme, s, "", func(t *testing.T) {
 				uri := s.newURI(t)
-				if hop(t, s, uri, "/"+scheme); !maps.Equal(readTree(t, s.fetch(t, uri+"/tree")), want) {
+				hop(t, s, uri, "/"+scheme)
+				if !maps.Equal(readTree(t, s.fetch(t, uri+"/tree")), want) {
 					t.Error("the store's own client finds another tree")
 				}
 			})
 		}
 	}
-	if hop(t, nil, last, "/last"); !maps.Equal(readTree(t, last+"/tree"), want) {
+
+	hop(t, nil, last, "/last")
+	if !maps.Equal(readTree(t, last+"/tree"), want) {
 		t.Error("the tree has changed on its way")
 	}
 }
 
 // testMigrate moves a mount from HDFS to S3 while its files are read through FUSE.
 func (c cluster) testMigrate(t *testing.T, hdfs, s3 *server) {
-	source, target := realTree(t), s3.newURI(t)
+	source := realTree(t)
+	target := s3.newURI(t)
 	want := readTree(t, source)
 	hdfs.hadoop(t, "-put", source, "/warehouse")
 	c.forebay(t, hdfs, "fs", "mount", "/warehouse", hdfs.Root+"/warehouse")
@@ -196,6 +215,7 @@ func (c cluster) testMigrate(t *testing.T, hdfs, s3 *server) {
 	var readers sync.WaitGroup
 	defer readers.Wait()
 	defer stop.Store(true)
+
 	for range 2 {
 		readers.Go(func() {
 			for !stop.Load() && !t.Failed() {
@@ -209,13 +229,15 @@ func (c cluster) testMigrate(t *testing.T, hdfs, s3 *server) {
 			}
 		})
 	}
+
 	testenv.UntilWithin(t, 3*time.Minute, "files are read", func() bool { return reads.Load() > 20 })
 	c.forebay(t, s3, "fs", "migrate", "/warehouse", target, "--verify")
 	during := reads.Load()
 	testenv.UntilWithin(t, 3*time.Minute, "all files are read again", func() bool {
 		return t.Failed() || reads.Load() > during+4*int64(len(want))
 	})
-	if t.Logf("%d reads", reads.Load()); !maps.Equal(readTree(t, s3.fetch(t, target)), want) {
+	t.Logf("%d reads", reads.Load())
+	if !maps.Equal(readTree(t, s3.fetch(t, target)), want) {
 		t.Error("S3 has another tree")
 	}
 }
@@ -232,18 +254,20 @@ func (c cluster) testNotifications(t *testing.T) {
 		"MINIO_NOTIFY_WEBHOOK_ENDPOINT_forebay=http://" + gateway.REST + "/api/v1/notifications",
 	}})
 	must(t, err)
-	direct, queue, all := s.MinIO(),
-		notification.NewConfig(notification.NewArn("minio", "sqs", "", "forebay", "webhook")),
-		notification.Configuration{}
+	direct := s.MinIO()
+	queue := notification.NewConfig(notification.NewArn("minio", "sqs", "", "forebay", "webhook"))
+	all := notification.Configuration{}
 	queue.AddEvents(notification.ObjectCreatedAll, notification.ObjectRemovedAll)
 	all.AddQueue(queue)
 	testenv.UntilWithin(t, 3*time.Minute, "MinIO has loaded its webhook", func() bool {
 		return direct.SetBucketNotification(ctx, "bucket", all) == nil
 	})
 	c.forebay(t, s, "fs", "mount", "--sync", "never", "/pushed", "s3://bucket/data")
-	dir, slowest := c.fuse(t)+"/pushed/", time.Duration(0)
+	dir := c.fuse(t) + "/pushed/"
+	slowest := time.Duration(0)
 	const name = "new dir/a+b é"
 	readTree(t, filepath.Clean(dir))
+
 	for _, content := range []string{"created", "changed", "longer than before", ""} {
 		if content == "" {
 			must(t, direct.RemoveObject(ctx, "bucket", "data/"+name, minio.RemoveObjectOptions{}))
@@ -252,6 +276,7 @@ func (c cluster) testNotifications(t *testing.T) {
 				minio.PutObjectOptions{})
 			must(t, err)
 		}
+
 		changed := time.Now()
 		testenv.UntilWithin(t, 3*time.Minute, "the mount shows "+content, func() bool {
 			got, _ := os.ReadFile(dir + name)

@@ -40,7 +40,8 @@ func (b *table) set(row, column, outcome, note string) {
 			*list = append(*list, name)
 		}
 	}
-	if b.cells[[2]string{row, column}] = outcome; note != "" {
+	b.cells[[2]string{row, column}] = outcome
+	if note != "" {
 		b.cells[[2]string{row, column}] += fmt.Sprintf(" [%d]", slices.Index(b.notes, note)+1)
 	}
 }
@@ -63,6 +64,7 @@ func (b *table) run(t *testing.T, name string, s *server, note string, test func
 func (b *table) print() {
 	w := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "\ncase\t"+strings.Join(b.columns, "\t"))
+
 	for _, row := range b.rows {
 		fmt.Fprint(w, row)
 		for _, column := range b.columns {
@@ -70,6 +72,7 @@ func (b *table) print() {
 		}
 		fmt.Fprintln(w)
 	}
+
 	_ = w.Flush()
 	for i, note := range b.notes {
 		fmt.Printf("[%d] %s\n", i+1, note)
@@ -82,8 +85,10 @@ func TestServers(t *testing.T) {
 	if os.Getenv(storeserver.InstalledEnv) == "" {
 		testenv.Missing(t, "it needs a server for each driver: run make test-ufs")
 	}
+
 	b, servers := &table{cells: map[[2]string]string{}}, map[string]*server{}
 	defer b.print()
+
 	specific := map[string]func(*testing.T, *table, *server){
 		"hdfs": testHDFS, "swift": testSwift, "s3": testS3, "az": testAzure, "gs": testGCS,
 	}
@@ -92,9 +97,11 @@ func TestServers(t *testing.T) {
 			b.set("Server", scheme, "not run", "FOREBAY_ONLY_STORES excludes it")
 			continue
 		}
+
 		s, err := start(t, storeserver.Config{Scheme: scheme})
 		must(t, err)
 		servers[scheme] = s
+
 		t.Run(scheme, func(t *testing.T) {
 			t.Run("Conformance", func(t *testing.T) { testConformance(t, b, s) })
 			b.run(t, "OpenErrors", s, "", func(t *testing.T) { testOpenErrors(t, s) })
@@ -107,7 +114,9 @@ func TestServers(t *testing.T) {
 
 func testConformance(t *testing.T, b *table, s *server) {
 	o := ufstest.OptionsFor(s.open(t, s.Root, nil))
-	o.Model, o.LoseReply = func() ufs.Store { return mem.New(host.NewReal()) }, s.Proxy.LoseReply
+	o.Model = func() ufs.Store { return mem.New(host.NewReal()) }
+	o.LoseReply = s.Proxy.LoseReply
+
 	if o.NoAttributes && !strings.HasPrefix(s.Root, "s3:") {
 		// MinIO refuses such keys; see TestForeignKeys in package s3.
 		o.PutKey = func(ctx context.Context, store ufs.Store, key, content string) error {
@@ -116,6 +125,7 @@ func testConformance(t *testing.T, b *table, s *server) {
 			return err
 		}
 	}
+
 	for r := range ufstest.Check(t.Context(), func(string) (ufs.Store, error) {
 		return drivers.Open(t.Context(), host.NewReal(), s.newURI(t), s.Options)
 	}, o) {
@@ -147,11 +157,13 @@ func testOpenErrors(t *testing.T, s *server) {
 	if s.WrongSecret != nil {
 		s.refuses(t, s.Root, s.WrongSecret, dfs.PermissionDenied, "")
 	}
+
 	if strings.HasPrefix(s.Root, "hdfs:") {
 		s.refuses(t, s.Root+"/missing", nil, dfs.NotFound, "create the directory")
 	} else {
 		s.refuses(t, s.Root+"-missing", nil, dfs.NotFound, "create the bucket")
 	}
+
 	s.refuses(t, s.Root, map[string]string{"pasword": "x"}, dfs.InvalidArgument, "no such option")
 	s.Proxy.SetDown(true)
 	defer s.Proxy.SetDown(false)
@@ -161,11 +173,13 @@ func testOpenErrors(t *testing.T, s *server) {
 // testOutage writes, renames and reads files of several sizes during an outage. Any of that may
 // fail, but no read may return a wrong byte, and every acknowledged file must be there in the end.
 func testOutage(t *testing.T, s *server) {
-	store, ctx := ufs.Retry(host.NewReal(), s.open(t, s.newURI(t), nil), ufs.RetryOptions{}), t.Context()
+	store := ufs.Retry(host.NewReal(), s.open(t, s.newURI(t), nil), ufs.RetryOptions{})
+	ctx := t.Context()
 	content := func(name string, n int) []byte {
 		size := []int{1000, 300_000, 18 << 20}[n%3]
 		return bytes.Repeat([]byte(name), size/len(name))
 	}
+
 	read := func(name string, want []byte) error {
 		r, err := store.Open(ctx, name, 0, 1<<30)
 		if err != nil {
@@ -173,17 +187,19 @@ func testOutage(t *testing.T, s *server) {
 		}
 		defer r.Close()
 		got, err := io.ReadAll(r)
-		if !bytes.HasPrefix(want, got) || err == nil && len(got) != len(want) {
+		if !bytes.HasPrefix(want, got) || (err == nil && len(got) != len(want)) {
 			t.Errorf("%s: %d bytes of %d, or wrong ones: %v", name, len(got), len(want), err)
 		}
 		return err
 	}
+
 	var acknowledged sync.Map
 	var written, failed atomic.Int64
 	var stop atomic.Bool
 	var writers sync.WaitGroup
 	defer writers.Wait()
 	defer stop.Store(true)
+
 	for i := range 3 {
 		writers.Go(func() {
 			for n := i; !stop.Load(); n += 3 {
@@ -195,27 +211,37 @@ func testOutage(t *testing.T, s *server) {
 					}
 					w.Abort()
 				}
+
 				if err == nil {
 					acknowledged.Store(name, n)
 					_ = store.Rename(ctx, name+".new", name, ufs.RenameOptions{NoReplace: true})
 					err = read(name, content(name, n))
 				}
-				if written.Add(1); err != nil {
+
+				written.Add(1)
+				if err != nil {
 					failed.Add(1)
 					time.Sleep(50 * time.Millisecond) // Do not spin during the outage.
 				}
 			}
 		})
 	}
+
 	for range 2 {
 		before := written.Load() - failed.Load()
-		testenv.UntilWithin(t, 3*time.Minute, "files are written", func() bool { return written.Load()-failed.Load() > before+20 })
+		testenv.UntilWithin(t, 3*time.Minute, "files are written", func() bool {
+			return written.Load()-failed.Load() > before+20
+		})
 		must(t, s.Outage(ctx))
 	}
+
 	before := written.Load() - failed.Load()
-	testenv.UntilWithin(t, 3*time.Minute, "writes succeed again", func() bool { return written.Load()-failed.Load() > before+20 })
+	testenv.UntilWithin(t, 3*time.Minute, "writes succeed again", func() bool {
+		return written.Load()-failed.Load() > before+20
+	})
 	stop.Store(true)
 	writers.Wait()
+
 	for key, value := range acknowledged.Range {
 		name := key.(string)
 		want := content(name, value.(int))

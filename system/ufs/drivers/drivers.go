@@ -57,6 +57,7 @@ func (d Drivers) Open(ctx context.Context, h host.Host, uri string, options map[
 	if remoteDrivers[scheme] != nil {
 		return openRemote(ctx, h, scheme, rest, options)
 	}
+
 	switch scheme {
 	case "file":
 		return openLocal(h, uri, rest, isURI, options)
@@ -69,6 +70,7 @@ func (d Drivers) Open(ctx context.Context, h host.Host, uri string, options map[
 		}
 		return d.Mem.Open(h, rest), nil
 	}
+
 	return nil, dfs.Errorf(dfs.InvalidArgument, op, uri,
 		"no driver for %q: use /path, or a URI that begins with file, s3, gs, az, swift or hdfs", scheme)
 }
@@ -80,6 +82,7 @@ func openLocal(h host.Host, uri, path string, isURI bool, options map[string]str
 	if err != nil {
 		return nil, err
 	}
+
 	if isURI {
 		decoded, err := url.PathUnescape(strings.TrimPrefix(path, "localhost"))
 		if err != nil || !strings.HasPrefix(decoded, "/") {
@@ -87,6 +90,7 @@ func openLocal(h host.Host, uri, path string, isURI bool, options map[string]str
 		}
 		path = decoded
 	}
+
 	s, err := local.Open(h, path, o)
 	if err != nil {
 		return nil, err // Avoid returning a typed nil.
@@ -102,6 +106,7 @@ func openRemote(ctx context.Context, h host.Host, scheme, rest string, options m
 	} else if authority == "" && scheme != "hdfs" {
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, scheme+"://"+rest, "want %s://bucket/prefix", scheme)
 	}
+
 	r := &reloadingStore{h: h, options: options, checked: h.Now()}
 	r.open = func(ctx context.Context, resolved map[string]string) (ufs.Store, error) {
 		return remoteDrivers[scheme](ctx, h, authority, strings.Trim(path, "/"), resolved)
@@ -110,6 +115,7 @@ func openRemote(ctx context.Context, h host.Host, scheme, rest string, options m
 	if err != nil {
 		return nil, err
 	}
+
 	if UsesServerCredentials(scheme+"://"+rest, options) {
 		r.serverFiles = serverCredentialFiles(scheme)
 		r.serverContents = readServerFiles(r.serverFiles)

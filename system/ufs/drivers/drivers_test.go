@@ -21,10 +21,12 @@ func TestOpen(t *testing.T) {
 	if _, err := drivers.Open(t.Context(), host.NewReal(), dir, nil); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("missing: %v", err)
 	}
+
 	parent := open(t, dir[:strings.LastIndex(dir, "/")])
 	if err := parent.Mkdir(t.Context(), "with space", ufs.Attributes{Mode: 0o755}); err != nil {
 		t.Fatal(err)
 	}
+
 	ufstest.Put(t.Context(), t, open(t, dir), "o", []byte("content"))
 	for _, uri := range []string{
 		dir, "file://" + dir, "file://" + strings.ReplaceAll(dir, " ", "%20"), "FILE://localhost" + dir,
@@ -33,6 +35,7 @@ func TestOpen(t *testing.T) {
 			t.Errorf("%q reads %q", uri, got)
 		}
 	}
+
 	for _, uri := range []string{"", "relative", "file://relative", "ftp://name/x", "mem://x", "s3://"} {
 		s, err := drivers.Open(t.Context(), host.NewReal(), uri, nil)
 		if !dfs.IsKind(err, dfs.InvalidArgument) || s != nil {
@@ -68,7 +71,8 @@ func writeFile(t *testing.T, content string) string {
 }
 
 func must(t *testing.T, err error) {
-	if t.Helper(); err != nil {
+	t.Helper()
+	if err != nil {
 		t.Fatal(err)
 	}
 }

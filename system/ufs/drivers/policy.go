@@ -28,10 +28,12 @@ func (l AllowList) Check(uri string, options map[string]string) error {
 	if l == nil {
 		return nil
 	}
+
 	all := append(endpoints(options), uri)
 	if follows, _ := strconv.ParseBool(options[ufs.OptionFollowSymlinks]); follows {
 		all = append(all, "/") // Any user who can create a link in the directory chooses what it leads to.
 	}
+
 	for _, needed := range all {
 		at := allowKey(needed)
 		if !slices.ContainsFunc(l, func(entry string) bool { return strings.HasPrefix(at, allowKey(entry)) }) {
@@ -50,6 +52,7 @@ func endpoints(options map[string]string) (all []string) {
 			named = append(named, value)
 		}
 	}
+
 	for _, endpoint := range named {
 		if endpoint != "" && !strings.Contains(endpoint, "://") {
 			all = append(all, "https://"+endpoint)

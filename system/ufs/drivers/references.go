@@ -48,14 +48,18 @@ func resolve(options map[string]string) (resolved map[string]string, hasFiles bo
 			return nil, false, dfs.Errorf(dfs.InvalidArgument, op, name,
 				"it is given twice: keep only one of %[1]s, %[1]s_file and %[1]s_env", name)
 		}
+
 		// The errors omit the value, which may be the secret itself, given by mistake.
-		if hasFiles = hasFiles || isFile; isFile {
-			if value, err = readReference(value); err != nil {
+		hasFiles = hasFiles || isFile
+		if isFile {
+			value, err = readReference(value)
+			if err != nil {
 				return nil, false, dfs.Errorf(dfs.InvalidArgument, op, given,
 					"%v: it must be the absolute path of a file that every master and worker can read", err)
 			}
 		} else if isVariable {
-			if value = os.Getenv(value); value == "" {
+			value = os.Getenv(value)
+			if value == "" {
 				return nil, false, dfs.Errorf(dfs.InvalidArgument, op, given,
 					"the variable is not set: it must be in the environment of every master and worker")
 			}
@@ -78,11 +82,13 @@ func readReference(path string) (string, error) {
 	default:
 		content, err = os.ReadFile(path)
 	}
+
 	if err != nil {
 		return "", errors.Unwrap(err)
 	} else if text := string(content); utf8.ValidString(text) && !strings.Contains(text, "\x00") {
 		content = []byte(strings.TrimRight(text, "\r\n"))
 	}
+
 	if len(content) == 0 {
 		return "", errors.New("the file is empty")
 	}

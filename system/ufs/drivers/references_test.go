@@ -18,7 +18,9 @@ import (
 // TestRotation checks that a store picks up a new token from its file, after the old one has
 // expired.
 func TestRotation(t *testing.T) {
-	server, token := s3fake.Start(t), writeFile(t, "first\n")
+	server := s3fake.Start(t)
+	token := writeFile(t, "first\n")
+
 	accept := func(valid string) {
 		server.Fail(func(r *http.Request) *s3fake.Failure {
 			if r.Header.Get("X-Amz-Security-Token") != valid {
@@ -27,18 +29,24 @@ func TestRotation(t *testing.T) {
 			return nil
 		})
 	}
+
 	accept("first")
 	options := server.Options()
 	options["session_token_file"] = token
 	s, err := drivers.Open(t.Context(), host.NewReal(), "s3://bucket", options)
 	must(t, err)
 	defer s.Close()
+
 	accept("second")
 	if _, err := s.Stat(t.Context(), ""); !dfs.IsKind(err, dfs.PermissionDenied) || !ufs.Supports[ufs.KeyLister](s) {
 		t.Errorf("with the expired token: %v", err)
 	}
+
 	must(t, os.WriteFile(token, []byte("second"), 0o600))
-	testenv.UntilWithin(t, 3*time.Minute, "the new token is used", func() bool { _, err := s.Stat(t.Context(), ""); return err == nil })
+	testenv.UntilWithin(t, 3*time.Minute, "the new token is used", func() bool {
+		_, err := s.Stat(t.Context(), "")
+		return err == nil
+	})
 }
 
 // TestServerCredentialsRotation checks that a store picks up a new key from each of AWS's files.
@@ -49,6 +57,7 @@ func TestServerCredentialsRotation(t *testing.T) {
 			file := writeFile(t, "")
 			t.Setenv("AWS_SHARED_CREDENTIALS_FILE", file+".missing")
 			t.Setenv(variable, file)
+
 			rotate := func(key string) {
 				must(t, os.WriteFile(file, []byte("[default]\naws_secret_access_key=s\naws_access_key_id="+key), 0o600))
 				server.Fail(func(r *http.Request) *s3fake.Failure {

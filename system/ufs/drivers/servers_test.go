@@ -35,7 +35,8 @@ func start(t *testing.T, cfg storeserver.Config) (*server, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t.Cleanup(s.Close); cfg.Scheme != "hdfs" {
+	t.Cleanup(s.Close)
+	if cfg.Scheme != "hdfs" {
 		s.Options["part_size"] = fmt.Sprint(objectstore.MinPartBytes)
 	}
 	return &server{Server: s}, nil
@@ -102,10 +103,12 @@ func (s *server) fetch(t *testing.T, uri string) string {
 		s.hadoop(t, "-get", cmp.Or(path, "/"), dir)
 		return dir
 	}
+
 	args := []string{storeserver.Installed("python/bin/python"), "testdata/fetch.py", uri, dir}
 	for name, value := range s.Options {
 		args = append(args, name+"="+value)
 	}
+
 	output(t, nil, args...)
 	return dir
 }

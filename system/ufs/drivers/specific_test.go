@@ -52,6 +52,7 @@ func roundTrip(t *testing.T, s ufs.Store) {
 			t.Errorf("%s has another content", name)
 		}
 	}
+
 	if got := names(t, s, ""); got != "large small" {
 		t.Errorf("the store has %s", got)
 	}
@@ -74,6 +75,7 @@ func (s *server) intercept(
 ) *httptest.Server {
 	target, err := url.Parse(s.Options[option])
 	must(t, err)
+
 	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: target.Host})
 	forward.ModifyResponse = func(r *http.Response) error {
 		if u := r.Header.Get("X-Storage-Url"); u != "" && r.Request.TLS != nil { // Swift does not know of the TLS.
@@ -81,6 +83,7 @@ func (s *server) intercept(
 		}
 		return nil
 	}
+
 	front := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !handled(w, r) {
 			forward.ServeHTTP(w, r)
@@ -111,12 +114,14 @@ func testHTTP(t *testing.T, b *table, s *server, option string, throttled int) {
 			w.WriteHeader(throttled)
 			return true
 		})
+
 		front.Start()
 		store := s.open(t, s.newURI(t), s.through(option, front))
 		throttling.Store(true)
 		roundTrip(t,
 			ufs.Retry(host.NewReal(), store, ufs.RetryOptions{Attempts: 40, Max: time.Millisecond, Budget: 1000}))
 	})
+
 	b.run(t, "PrivateCA", s, "", func(t *testing.T) {
 		front := s.intercept(t, option, func(http.ResponseWriter, *http.Request) bool { return false })
 		front.Config.ErrorLog = log.New(io.Discard, "", 0)
@@ -138,11 +143,13 @@ func testForeignMarkers(t *testing.T, b *table, s *server, mark func(key string)
 		for _, dir := range []string{"empty", "full", "full/sub"} {
 			must(t, mark(prefix+dir))
 		}
+
 		ufstest.Put(t.Context(), t, store, "full/f", nil)
 		ufstest.Put(t.Context(), t, store, "full.txt", nil)
 		if got := names(t, store, "") + "|" + names(t, store, "empty"); got != "empty/ full/ full.txt|" {
 			t.Errorf("the store has %s", got)
 		}
+
 		must(t, store.Rename(t.Context(), "full", "moved", ufs.RenameOptions{}))
 		must(t, store.Remove(t.Context(), "empty"))
 		if got := names(t, store, "") + "|" + names(t, store, "moved"); got != "full.txt moved/|f sub/" {
@@ -165,6 +172,7 @@ func testS3(t *testing.T, b *table, s *server) {
 			}
 		}
 	})
+
 	b.run(t, "RequesterPays", s, "", func(t *testing.T) {
 		front := s.intercept(t, "endpoint", func(_ http.ResponseWriter, r *http.Request) bool {
 			if !strings.Contains(r.Header.Get("Authorization"), "x-amz-request-payer") {
@@ -175,10 +183,12 @@ func testS3(t *testing.T, b *table, s *server) {
 		front.Start()
 		roundTrip(t, s.open(t, s.newURI(t), map[string]string{"endpoint": front.URL, "requester_pays": "true"}))
 	})
+
 	b.run(t, "Credentials", s, "S3: profile, role_arn, references", func(t *testing.T) {
 		t.Setenv("AWS_SHARED_CREDENTIALS_FILE",
 			writeFile(t, "[lab]\naws_access_key_id=tester\naws_secret_access_key=secret-key\n"))
 		t.Setenv("THE_KEY", "tester")
+
 		profile := map[string]string{"access_key": "", "secret_key": "", "profile": "lab"}
 		for _, options := range []map[string]string{
 			profile, {"role_arn": "arn:aws:iam::123456789012:role/test", "sts_endpoint": s.Options["endpoint"]},
@@ -187,6 +197,7 @@ func testS3(t *testing.T, b *table, s *server) {
 		} {
 			roundTrip(t, s.open(t, s.newURI(t), options))
 		}
+
 		profile["profile"] = "missing"
 		s.refuses(t, s.Root, profile, dfs.InvalidArgument, "missing")
 		s.refuses(t, s.Root, map[string]string{"session_token": "expired"}, dfs.PermissionDenied, "")
@@ -200,6 +211,7 @@ func testAzure(t *testing.T, b *table, s *server) {
 			&blockblob.UploadOptions{Metadata: map[string]*string{"hdi_isfolder": new("true")}})
 		return err
 	})
+
 	b.run(t, "ObjectProperties", s, "", func(t *testing.T) {
 		store := s.open(t, s.newURI(t), map[string]string{"storage_class": "Cool"})
 		roundTrip(t, store)
@@ -209,6 +221,7 @@ func testAzure(t *testing.T, b *table, s *server) {
 			t.Errorf("%+v: %v", p, err)
 		}
 	})
+
 	b.run(t, "Credentials", s, "Azure: sas_token, valid and expired, and connection_string", func(t *testing.T) {
 		token := func(lifetime time.Duration) map[string]string {
 			all := sas.ContainerPermissions{Read: true, Add: true, Create: true, Write: true, Delete: true, List: true}
@@ -216,6 +229,7 @@ func testAzure(t *testing.T, b *table, s *server) {
 			must(t, err)
 			return map[string]string{"account_key": "", "sas_token": signed[strings.Index(signed, "?"):]}
 		}
+
 		roundTrip(t, s.open(t, s.newURI(t), token(time.Hour)))
 		s.refuses(t, s.Root, token(-time.Hour), dfs.PermissionDenied, "")
 		roundTrip(t, s.open(t, s.newURI(t), map[string]string{"account_key": "", "connection_string": fmt.Sprintf(
@@ -237,11 +251,12 @@ func testGCS(t *testing.T, b *table, s *server) {
 			} else if r.URL.Path == "/token" {
 				fmt.Fprint(w, `{"access_token": "granted", "token_type": "Bearer", "expires_in": 3600}`)
 			} else if r.Header.Get("Authorization") != "Bearer granted" ||
-				r.URL.Query().Get("userProject") != "payer" && !r.URL.Query().Has("upload_id") {
+				(r.URL.Query().Get("userProject") != "payer" && !r.URL.Query().Has("upload_id")) {
 				t.Errorf("%s %s has no token or no project", r.Method, r.URL)
 			}
 			return r.URL.Path == "/token"
 		})
+
 		front.Start()
 		key, err := rsa.GenerateKey(rand.Reader, 2048)
 		must(t, err)
@@ -258,11 +273,13 @@ func testGCS(t *testing.T, b *table, s *server) {
 
 func testSwift(t *testing.T, b *table, s *server) {
 	const rateLimited = 498
-	c, ctx := s.Swift(), t.Context()
+	c := s.Swift()
+	ctx := t.Context()
 	testHTTP(t, b, s, "auth_url", rateLimited)
 	testForeignMarkers(t, b, s, func(key string) error {
 		return c.ObjectPutBytes(ctx, "bucket", key, nil, "application/directory")
 	})
+
 	b.run(t, "Credentials", s, "Swift: TempAuth with expiring tokens, and Keystone v3", func(t *testing.T) {
 		store := s.open(t, s.newURI(t), nil)
 		s.expireTokens(t)
@@ -278,15 +295,18 @@ func testSwift(t *testing.T, b *table, s *server) {
 		options["password"] = "wrong"
 		s.refuses(t, "swift://keystone", options, dfs.PermissionDenied, "credentials")
 	})
+
 	b.run(t, "LargeObjects", s, "", func(t *testing.T) {
 		must(t, c.ContainerCreate(ctx, "theirs", nil))
 		store := s.open(t, s.newURI(t), map[string]string{"segments_container": "ours", "part_size": "67108864"})
 		_, prefix := objectstore.BucketOf(store)
+
 		segments := func(container string) int {
 			all, err := c.ObjectNamesAll(ctx, container, nil)
 			must(t, err)
 			return len(all)
 		}
+
 		content := []byte(strings.Repeat("0123456789", 300))
 		for name, create := range map[string]func(
 			context.Context, *swift.LargeObjectOpts,
@@ -301,30 +321,36 @@ func testSwift(t *testing.T, b *table, s *server) {
 			must(t, errors.Join(err, f.Close()))
 			want, err := store.Stat(ctx, name)
 			must(t, err)
+
 			for e := range store.List(ctx, "", "") {
 				if e.Size != int64(len(content)) || e.Fingerprint != want.Fingerprint {
 					t.Errorf("%s is listed as %+v, but is %+v", name, e, want)
 				}
 			}
+
 			must(t, store.Rename(ctx, name, "moved", ufs.RenameOptions{}))
 			if got := ufstest.Get(ctx, t, store, "moved", 5, 2000); !bytes.Equal(got, content[5:2005]) {
 				t.Errorf("%s reads %.20q", name, got)
 			}
 			must(t, store.Remove(ctx, "moved"))
 		}
+
 		_, err := c.ObjectSymlinkCreate(ctx, "bucket", prefix+"dir/link", "", "bucket", "gone", "")
 		must(t, err)
 		if err := store.Rename(ctx, "dir", "other",
 			ufs.RenameOptions{}); !strings.Contains(fmt.Sprint(err), "broken link") {
 			t.Errorf("the rename of a directory with a broken link: %v", err)
 		}
+
 		huge := bytes.Repeat(content, 90_000) // It is copied in segments.
 		ufstest.Put(ctx, t, store, "huge", huge)
 		must(t, store.Rename(ctx, "huge", "moved", ufs.RenameOptions{NoReplace: true}))
 		if !bytes.Equal(ufstest.Get(ctx, t, store, "moved", 0, 1<<30), huge) || segments("ours") != 2 {
 			t.Errorf("after a rename, the content differs or there are %d segments", segments("ours"))
 		}
-		if ufstest.Put(ctx, t, store, "moved", nil); segments("ours") != 0 || segments("theirs") != 6 {
+
+		ufstest.Put(ctx, t, store, "moved", nil)
+		if segments("ours") != 0 || segments("theirs") != 6 {
 			t.Errorf("%d of our segments remain, and %d of theirs", segments("ours"), segments("theirs"))
 		}
 	})
@@ -349,12 +375,14 @@ func testHDFS(t *testing.T, b *table, s *server) {
 		if got := strings.Join(strings.Fields(s.hadoop(t, "-getfacl", "/owners/f")), " "); got != want {
 			t.Errorf("after two overwrites: %s", got)
 		}
+
 		roundTrip(t, s.open(t, s.newURI(t), map[string]string{"user": "ann"}))
 		if _, err := s.open(t, uri, map[string]string{"user": "eve"}).Open(t.Context(), "f", 0, 1); !dfs.IsKind(err,
 			dfs.PermissionDenied) {
 			t.Errorf("a stranger reads: %v", err)
 		}
 	})
+
 	b.run(t, "Standby", s, "", func(t *testing.T) {
 		s.refuses(t, "hdfs://"+s.NameNodes()[0], nil, dfs.Unavailable, "no NameNode is active")
 	})
@@ -366,7 +394,9 @@ func testHDFS(t *testing.T, b *table, s *server) {
 func testKerberos(t *testing.T) {
 	port, err := hosttest.FreePorts(1)
 	must(t, err)
-	dir, address := t.TempDir(), fmt.Sprint("127.0.0.1:", port)
+
+	dir := t.TempDir()
+	address := fmt.Sprint("127.0.0.1:", port)
 	conf := writeFile(t, fmt.Sprintf(`[libdefaults]
 default_realm = TEST
 udp_preference_limit = 1
@@ -380,16 +410,20 @@ database_name = %[2]s/principals
 key_stash_file = %[2]s/stash
 }
 `, address, dir))
+
 	env, keytab := []string{"KRB5_CONFIG=" + conf, "KRB5_KDC_PROFILE=" + conf}, dir+"/keytab"
 	output(t, env, "kdb5_util", "create", "-s", "-P", "secret")
+
 	for _, command := range []string{
 		"addprinc -randkey hdfs/localhost", "addprinc -randkey HTTP/localhost", "addprinc -randkey ann",
 		"ktadd -k " + dir + "/outdated ann", "ktadd -k " + keytab + " hdfs/localhost HTTP/localhost ann",
 	} {
 		output(t, env, "kadmin.local", "-q", command)
 	}
+
 	kdc := &storeserver.Process{Args: []string{"krb5kdc", "-n"}, Env: env, Address: address, Log: dir + "/log"}
 	defer kdc.Kill()
+
 	must(t, kdc.Start(t.Context()))
 	settings := map[string]string{
 		"hadoop.security.authentication": "kerberos", "hadoop.rpc.protection": "privacy",
@@ -398,6 +432,7 @@ key_stash_file = %[2]s/stash
 		"dfs.datanode.kerberos.principal": "hdfs/localhost@TEST", "dfs.datanode.keytab.file": keytab,
 		"dfs.web.authentication.kerberos.principal": "HTTP/localhost@TEST",
 	}
+
 	s, err := start(t, storeserver.Config{
 		Scheme: "hdfs", Env: []string{"JAVA_TOOL_OPTIONS=-Djava.security.krb5.conf=" + conf}, Settings: settings,
 	})

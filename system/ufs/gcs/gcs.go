@@ -57,25 +57,33 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 	if err != nil {
 		return nil, err
 	}
-	if b.transport, err = b.Transport(); err != nil {
+
+	b.transport, err = b.Transport()
+	if err != nil {
 		return nil, err
 	}
+
 	httpClient, err := b.authorize(noTranscodingTransport{b.transport})
 	if err != nil {
 		return nil, err
 	}
+
 	clientOptions := []option.ClientOption{option.WithHTTPClient(httpClient)}
 	if b.endpoint != "" {
 		b.endpoint = strings.TrimSuffix(strings.TrimSuffix(b.endpoint, "/"), "/storage/v1")
 		clientOptions = append(clientOptions, option.WithEndpoint(b.endpoint+"/storage/v1/"))
 	}
+
 	client, err := storage.NewService(context.WithoutCancel(ctx), clientOptions...)
 	if err != nil {
 		return nil, ufs.InvalidOption("endpoint", "%v", err)
 	}
-	if b.objects = client.Objects; b.billingProject != "" {
+
+	b.objects = client.Objects
+	if b.billingProject != "" {
 		b.payer = append(b.payer, googleapi.QueryParameter("userProject", b.billingProject))
 	}
+
 	return objectstore.Open(ctx, h, b, objectstore.Config{
 		URI: "gs://" + name, Prefix: prefix, PartBytes: b.PartBytes, MaxParts: maxParts, FlatListing: true,
 		SequentialParts: true,
@@ -101,6 +109,7 @@ func (o options) authorize(transport http.RoundTripper) (*http.Client, error) {
 	if o.anonymous {
 		return client, nil
 	}
+
 	scopes := []string{"https://www.googleapis.com/auth/cloud-platform"}
 	detect := &credentials.DetectOptions{Scopes: scopes, Client: &http.Client{Transport: transport}}
 	found, err := o.findCredentials(detect)
@@ -109,6 +118,7 @@ func (o options) authorize(transport http.RoundTripper) (*http.Client, error) {
 			TargetPrincipal: o.impersonate, Scopes: scopes, Credentials: found,
 		})
 	}
+
 	if err != nil {
 		return nil, dfs.Errorf(dfs.PermissionDenied, "obtain credentials", "",
 			"%v: set credentials_file to the key of a service account, or set anonymous", err)
@@ -142,20 +152,24 @@ func (b *bucket) List(ctx context.Context, q objectstore.Query) (page objectstor
 	if q.Delimited {
 		call.Delimiter("/")
 	}
+
 	found, err := call.Do(b.payer...)
 	if err != nil {
 		return page, err
 	}
+
 	for _, prefix := range found.Prefixes {
 		if prefix > q.StartAfter {
 			page.Prefixes = append(page.Prefixes, prefix)
 		}
 	}
+
 	for _, o := range found.Items {
 		if o.Name > q.StartAfter {
 			page.Objects = append(page.Objects, objectOf(o))
 		}
 	}
+
 	page.Next = found.NextPageToken
 	return page, nil
 }
@@ -171,12 +185,14 @@ func (b *bucket) Head(ctx context.Context, key string) (objectstore.Object, erro
 func (b *bucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, string, error) {
 	call := b.objects.Get(b.name, key).Context(ctx)
 	call.Header().Set("Range", objectstore.RangeHeader(offset, length))
+
 	r, err := call.Download(b.payer...)
 	if statusOf(err) == http.StatusRequestedRangeNotSatisfiable {
 		return nil, "", objectstore.ErrRange
 	} else if err != nil {
 		return nil, "", err
 	}
+
 	if err := objectstore.CheckRange(r.Header.Get("Content-Range"), r.ContentLength, offset); err != nil {
 		return nil, "", errors.Join(err, r.Body.Close())
 	}
@@ -202,7 +218,8 @@ func (*bucket) Classify(err error) (dfs.Kind, string, bool) {
 		return dfs.PermissionDenied, "cannot obtain a token: " + strings.Join(strings.Fields(token.Error()), " ") +
 			": check the mount's credentials", true
 	}
-	status, r := statusOf(err), &googleapi.Error{}
+	status := statusOf(err)
+	r := &googleapi.Error{}
 	errors.As(err, &r)
 	kind, detail := objectstore.ClassifyStatus(status, cmp.Or(r.Message, http.StatusText(status)))
 	return kind, detail, status != 0

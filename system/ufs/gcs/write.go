@@ -22,7 +22,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 func (b *bucket) insert(
 	ctx context.Context, key string, data io.Reader, chunkBytes int, exclusive bool,
 ) (version string, err error) {
-	o, sum := &storage.Object{Name: key, StorageClass: b.storageClass}, crc32.New(castagnoli)
+	o := &storage.Object{Name: key, StorageClass: b.storageClass}
+	sum := crc32.New(castagnoli)
 	call := b.objects.Insert(b.name, o).Context(ctx).
 		Media(io.TeeReader(data, sum), googleapi.ChunkSize(chunkBytes), googleapi.EnableAutoChecksum(),
 			googleapi.ContentType("application/octet-stream"))
@@ -35,9 +36,12 @@ func (b *bucket) insert(
 	if chunkBytes > 0 {
 		call.WithRetry(nil, func(err error) bool { return objectstore.IsTransient(b, err) })
 	}
-	if o, err = call.Do(b.payer...); err != nil {
+
+	o, err = call.Do(b.payer...)
+	if err != nil {
 		return "", err
 	}
+
 	if o.Crc32c != "" && o.Crc32c != base64.StdEncoding.EncodeToString(sum.Sum(nil)) { // GCS itself rejects a mismatch.
 		_ = b.objects.Delete(b.name, o.Name).Context(ctx).IfGenerationMatch(o.Generation).Do(b.payer...)
 		return "", dfs.Errorf(dfs.UnderStore, "", "",
@@ -66,9 +70,11 @@ func (b *bucket) NewUpload(ctx context.Context, key string, exclusive bool) (obj
 	r, w := io.Pipe()
 	u := &upload{pipe: w, cancel: cancel, done: make(chan struct{})}
 	context.AfterFunc(ctx, func() { w.CloseWithError(dfs.Errorf(dfs.Canceled, "", "", "the upload was aborted")) })
+
 	go func() {
 		defer cancel()
-		if u.version, u.err = b.insert(ctx, key, r, int(b.PartBytes), exclusive); objectstore.IsTransient(b, u.err) {
+		u.version, u.err = b.insert(ctx, key, r, int(b.PartBytes), exclusive)
+		if objectstore.IsTransient(b, u.err) {
 			_, detail := objectstore.Classify(b, u.err)
 			u.err = dfs.Errorf(dfs.UnderStore, "", "", "the upload cannot continue, so write the file again: %s",
 				detail)
@@ -108,12 +114,14 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 		ContentDisposition: o.ContentDisposition, CacheControl: o.CacheControl, CustomTime: o.CustomTime,
 		Metadata: o.Metadata, StorageClass: o.StorageClass,
 	}).Context(ctx).IfSourceGenerationMatch(o.Generation)
+
 	if exclusive {
 		call.IfGenerationMatch(0)
 	}
 	if key, _, _ := strings.Cut(o.KmsKeyName, "/cryptoKeyVersions/"); key != "" {
 		call.DestinationKmsKeyName(key)
 	}
+
 	for { // A large object takes several requests.
 		r, err := call.Do(b.payer...)
 		if err != nil || r.Done {

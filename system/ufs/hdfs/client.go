@@ -56,16 +56,20 @@ func (p *pool) acquire() (*client, error) {
 	if len(p.clients) > 0 {
 		c = slices.MinFunc(p.clients, func(a, b *client) int { return a.users - b.users })
 	}
-	if c == nil || c.users > 0 && len(p.clients) < maxClients {
+
+	if c == nil || (c.users > 0 && len(p.clients) < maxClients) {
 		c = &client{pool: p}
 		c.connect = sync.OnceValue(c.dial)
 		p.clients = append(p.clients, c)
 	}
-	if c.users++; c.idle != nil {
+
+	c.users++
+	if c.idle != nil {
 		c.idle.Stop()
 		c.idle = nil
 	}
 	p.mu.Unlock()
+
 	if err := c.connect(); err != nil {
 		c.retire()
 		c.release()
@@ -76,7 +80,8 @@ func (p *pool) acquire() (*client, error) {
 
 // dial connects to the active NameNode.
 func (c *client) dial() (err error) {
-	if c.Client, err = hdfs.NewClient(c.pool.options); err != nil {
+	c.Client, err = hdfs.NewClient(c.pool.options)
+	if err != nil {
 		return err
 	}
 	// The library lacks a no-replace rename, a listing that starts after a name, and millisecond
@@ -121,7 +126,8 @@ func (c *client) release() {
 	p := c.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c.users--; !slices.Contains(p.clients, c) {
+	c.users--
+	if !slices.Contains(p.clients, c) {
 		c.closeIfUnused()
 	} else if c.users == 0 {
 		c.idle = time.AfterFunc(idleTimeout, c.retire)
@@ -150,6 +156,7 @@ func (c *client) call(method, message string, values fields) (protoreflect.Messa
 		}
 		messages[i] = t.New()
 	}
+
 	request, response := messages[0], messages[1]
 	for name, value := range values {
 		request.Set(request.Descriptor().Fields().ByName(name), protoreflect.ValueOf(value))
@@ -179,10 +186,12 @@ func (c *client) list(name, after string) (page []*hdfs.FileStatus, more bool, e
 	if err != nil {
 		return nil, false, err
 	}
+
 	listing := field(response, "dirList").Message()
 	if !listing.IsValid() {
 		return nil, false, os.ErrNotExist
 	}
+
 	entries := field(listing, "partialListing").List()
 	for i := range entries.Len() {
 		page = append(page, entries.Get(i).Message().Interface().(*hdfs.FileStatus))
@@ -210,6 +219,7 @@ func (c *client) removeTemporaries(dir string) bool {
 		slices.ContainsFunc(page, func(st *hdfs.FileStatus) bool { return !ufs.IsTemporary(string(st.GetPath())) }) {
 		return false
 	}
+
 	for _, st := range page {
 		if c.Remove(path.Join(dir, string(st.GetPath()))) != nil {
 			return false
@@ -247,9 +257,11 @@ func (c *client) keepAttributes(old string, st *hdfs.FileStatus, replacement str
 			err = c.SetXAttr(replacement, name, value)
 		}
 	}
+
 	if kindOf(err) == dfs.Unavailable { // Ignore other errors: extended attributes may be disabled.
 		return err
 	}
+
 	if st.GetFlags()&hasACL != 0 {
 		acl, err := c.GetAclStatus(old)
 		if err == nil {
@@ -259,6 +271,7 @@ func (c *client) keepAttributes(old string, st *hdfs.FileStatus, replacement str
 			return err
 		}
 	}
+
 	if err := c.Chmod(replacement, os.FileMode(st.GetPermission().GetPerm()&permissionBits)); err != nil {
 		return err
 	}

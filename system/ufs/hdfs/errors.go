@@ -41,6 +41,7 @@ func classify(err error) (dfs.Kind, string) {
 	if errors.As(err, &wrapper) {
 		err = wrapper.Err
 	}
+
 	switch text := err.Error(); {
 	case errors.As(err, &own):
 		return own.Kind, own.Detail

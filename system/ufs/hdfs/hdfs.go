@@ -44,10 +44,12 @@ func Open(ctx context.Context, h host.Host, authority, root string, mountOptions
 	if err != nil {
 		return nil, err
 	}
+
 	clientOptions, err := o.resolve(authority, s)
 	if err != nil {
 		return nil, err
 	}
+
 	s.pool = &pool{options: clientOptions}
 	e, err := s.Stat(ctx, "")
 	if err == nil && !e.Dir {
@@ -55,6 +57,7 @@ func Open(ctx context.Context, h host.Host, authority, root string, mountOptions
 	} else if dfs.IsKind(err, dfs.NotFound) {
 		err = dfs.Errorf(dfs.NotFound, op, s.uri(""), "create the directory, or correct the mount's URI")
 	}
+
 	if err != nil {
 		s.pool.close()
 		return nil, err
@@ -82,6 +85,7 @@ func (s *Store) do(ctx context.Context, op, p string, f func(*client) error) err
 	if err := ufs.CheckPath(op, p); err != nil {
 		return err
 	}
+
 	return s.convert(s.await(ctx, func() error {
 		c, err := s.pool.acquire()
 		if err != nil {
@@ -98,8 +102,10 @@ func (s *Store) await(ctx context.Context, f func() error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	done := make(chan error, 1)
 	s.h.Go("hdfs-call", func() { done <- f() })
+
 	select {
 	case err := <-done:
 		return err
@@ -148,6 +154,7 @@ func (s *Store) Mkdir(ctx context.Context, p string, a ufs.Attributes) error {
 		} else if !isAbsent(err) {
 			return err
 		}
+
 		if err := s.makeParents(c, p); err != nil {
 			return err
 		}
@@ -179,6 +186,7 @@ func (s *Store) makeParents(c *client, p string) error {
 	case dir == "":
 		return dfs.Errorf(dfs.UnderStore, "", "", "the mounted directory %s no longer exists", s.root)
 	}
+
 	if err := s.makeParents(c, dir); err != nil {
 		return err
 	}
@@ -191,6 +199,7 @@ func (s *Store) Remove(ctx context.Context, p string) error {
 		return dfs.Errorf(dfs.InvalidArgument, "remove", p,
 			"the root cannot be removed: unmount the under store instead")
 	}
+
 	return s.do(ctx, "remove", p, func(c *client) error {
 		if _, err := c.stat(s.name(p)); err != nil {
 			return err
@@ -208,11 +217,13 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 	if err := ufs.CheckRename(from, to); err != nil {
 		return err
 	}
+
 	return s.do(ctx, "rename", from, func(c *client) error {
 		source, err := c.stat(s.name(from))
 		if err != nil || from == to {
 			return err
 		}
+
 		target, err := c.stat(s.name(to))
 		switch {
 		case isAbsent(err):
@@ -226,6 +237,7 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 				err = c.keepAttributes(s.name(to), target, s.name(from))
 			}
 		}
+
 		if err != nil {
 			return err
 		}

@@ -33,6 +33,7 @@ func (s *Store) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry
 					return
 				}
 			}
+
 			if !o.release("") || o.limit == "" {
 				return
 			}
@@ -51,12 +52,13 @@ type listPass struct {
 // add takes the NameNode's next entry. It returns false if the caller has stopped.
 func (o *listPass) add(e ufs.Entry) bool {
 	switch {
-	case e.Name <= o.after || o.limit != "" && e.Name > o.limit:
+	case e.Name <= o.after || (o.limit != "" && e.Name > o.limit):
 	case !strings.ContainsFunc(e.Name, func(r rune) bool { return r >= utf8.RuneSelf }):
 		return o.release(e.Name) && o.yield(e, nil)
 	default:
-		o.unsorted = o.unsorted || len(o.held) > 0 && e.Name < o.held[len(o.held)-1].Name
-		if o.held = append(o.held, e); len(o.held) > maxHeldEntries {
+		o.unsorted = o.unsorted || (len(o.held) > 0 && e.Name < o.held[len(o.held)-1].Name)
+		o.held = append(o.held, e)
+		if len(o.held) > maxHeldEntries {
 			o.sort()
 			o.held = o.held[:len(o.held)/2]
 			o.limit = o.held[len(o.held)-1].Name
@@ -96,18 +98,22 @@ func (s *Store) listSigned(ctx context.Context, dir, after string) iter.Seq2[ufs
 				yield(ufs.Entry{}, err)
 				return
 			}
+
 			more = remaining && len(page) > 0
 			for _, st := range page {
-				if from = string(st.GetPath()); from == "" { // The listing of a file has the file itself.
+				from = string(st.GetPath())
+				if from == "" { // The listing of a file has the file itself.
 					yield(ufs.Entry{}, dfs.Errorf(dfs.NotDirectory, "list", s.uri(dir), "it is a file"))
 					return
 				}
+
 				e := entryOf(from, st)
 				if reason := ufs.WhyUnmappable(from); reason != "" {
 					e = ufs.Entry{Name: from, Unmappable: reason}
 				} else if len(st.GetSymlink()) > 0 {
 					e = ufs.Entry{Name: from, Unmappable: "symbolic links in HDFS are not supported"}
 				}
+
 				if !ufs.IsTemporary(from) && !yield(e, nil) {
 					return
 				}

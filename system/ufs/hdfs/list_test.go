@@ -17,12 +17,14 @@ func TestListPass(t *testing.T) {
 		return slices.CompareFunc([]byte(a), []byte(b), func(x, y byte) int { return int(int8(x)) - int(int8(y)) })
 	}
 	for seed := range uint64(200) {
-		r, names := rand.New(rand.NewPCG(seed, 0)), make([]string, 60)
+		r := rand.New(rand.NewPCG(seed, 0))
+		names := make([]string, 60)
 		for i := range names {
 			for range 1 + r.IntN(3) {
 				names[i] += []string{"a", "b", "z", "é", "日"}[r.IntN(5)]
 			}
 		}
+
 		slices.SortFunc(names, signed)
 		names = slices.Compact(names)
 		after := []string{"", names[r.IntN(len(names))]}[seed%2]
@@ -39,6 +41,7 @@ func TestListPass(t *testing.T) {
 			}
 			o.release("")
 		}
+
 		want := slices.DeleteFunc(slices.Sorted(slices.Values(names)), func(name string) bool { return name <= after })
 		if !slices.Equal(got, want) {
 			t.Fatalf("after %q: %q, want %q", after, got, want)

@@ -30,10 +30,15 @@ func (o options) resolve(authority string, s *Store) (c hdfs.ClientOptions, err 
 	var conf hadoopconf.HadoopConf
 	if o.confDir == "" {
 		conf, err = hadoopconf.LoadFromEnvironment()
-	} else if conf, err = hadoopconf.Load(o.confDir); err == nil && conf == nil {
-		return c, ufs.InvalidOption("conf_dir", "%s has no core-site.xml or hdfs-site.xml: put them on every server",
-			o.confDir)
+	} else {
+		conf, err = hadoopconf.Load(o.confDir)
+		if err == nil && conf == nil {
+			return c,
+				ufs.InvalidOption("conf_dir", "%s has no core-site.xml or hdfs-site.xml: put them on every server",
+					o.confDir)
+		}
 	}
+
 	if err != nil {
 		return c, ufs.InvalidOption("conf_dir", "%v", err)
 	} else if s.replication < 0 {
@@ -41,6 +46,7 @@ func (o options) resolve(authority string, s *Store) (c hdfs.ClientOptions, err 
 	} else if s.blockSize < 0 || s.blockSize%512 != 0 {
 		return c, ufs.InvalidOption("block_size", "it must be a positive multiple of 512")
 	}
+
 	configured, _ := strconv.ParseInt(conf["dfs.replication"], 10, 16) // If it is missing, this is 0.
 	s.replication = cmp.Or(s.replication, configured)
 
@@ -50,25 +56,30 @@ func (o options) resolve(authority string, s *Store) (c hdfs.ClientOptions, err 
 	} else if authority != "" {
 		c.Addresses = strings.Split(authority, ",")
 	}
+
 	for i, address := range c.Addresses {
 		if _, _, err := net.SplitHostPort(address); err != nil {
 			c.Addresses[i] = address + ":8020"
 		}
 	}
+
 	if len(c.Addresses) == 0 {
 		return c, ufs.InvalidOption("conf_dir",
 			"no NameNode is configured: mount hdfs://HOST:PORT/PATH, or set conf_dir")
 	}
+
 	dial := (&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 15 * time.Second}).DialContext
 	c.NamenodeDialFunc, c.DatanodeDialFunc = dial, dial
 	c.NamenodeReadTimeout, c.NamenodeWriteTimeout = ioTimeout, ioTimeout
-	if c.User = cmp.Or(o.user, os.Getenv("HADOOP_USER_NAME")); c.User == "" {
+	c.User = cmp.Or(o.user, os.Getenv("HADOOP_USER_NAME"))
+	if c.User == "" {
 		current, err := user.Current()
 		if err != nil {
 			return c, ufs.InvalidOption("user", "it is not set, and this process's user has no name: %v", err)
 		}
 		c.User = current.Username
 	}
+
 	if c.KerberosClient != nil || o.principal+o.keytab != "" {
 		if c.KerberosServicePrincipleName == "" {
 			return c, ufs.InvalidOption("conf_dir", "Kerberos needs dfs.namenode.kerberos.principal in hdfs-site.xml")
@@ -83,18 +94,22 @@ func (o options) kerberos() (*krbclient.Client, error) {
 	if o.principal == "" || o.keytab == "" {
 		return nil, ufs.InvalidOption("principal", "Kerberos needs principal and keytab_file")
 	}
+
 	keys := keytab.New()
 	if keys.Unmarshal([]byte(o.keytab)) != nil { // The error would show the keys.
 		return nil, ufs.InvalidOption("keytab", "it is not a keytab: to name a file, use keytab_file")
 	}
+
 	conf, err := krbconfig.Load(cmp.Or(o.krb5Conf, os.Getenv("KRB5_CONFIG"), "/etc/krb5.conf"))
 	if _, tolerable := err.(krbconfig.UnsupportedDirective); err != nil && !tolerable {
 		return nil, ufs.InvalidOption("krb5_conf", "%v", err)
 	}
+
 	name, realm, _ := strings.Cut(o.principal, "@")
 	if machine, err := os.Hostname(); err == nil {
 		name = strings.Replace(name, "/_HOST", "/"+strings.ToLower(machine), 1)
 	}
+
 	return krbclient.NewWithKeytab(name, cmp.Or(realm, conf.LibDefaults.DefaultRealm), keys, conf,
 		krbclient.DisablePAFXFAST(true)), nil
 }

@@ -19,30 +19,37 @@ func (s *Store) Open(ctx context.Context, p string, offset, length int64) (io.Re
 	if offset < 0 || length < 0 {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "open", p, "range %d+%d: both must be at least 0", offset, length)
 	}
+
 	r := &reader{s: s, ctx: ctx, path: p}
 	err := s.do(ctx, "open", p, func(c *client) (err error) {
-		if r.file, err = c.Open(s.name(p)); kindOf(err) == dfs.PermissionDenied {
+		r.file, err = c.Open(s.name(p))
+		if kindOf(err) == dfs.PermissionDenied {
 			if _, why := c.stat(s.name(p)); why != nil {
 				return why
 			}
 		}
+
 		if err != nil {
 			return err
 		}
+
 		st := r.file.Stat().Sys().(*hdfs.FileStatus)
 		e := entryOf("", st)
-		if r.fingerprint, r.left = e.Fingerprint, min(length, max(e.Size-offset, 0)); e.Dir {
+		r.fingerprint, r.left = e.Fingerprint, min(length, max(e.Size-offset, 0))
+		if e.Dir {
 			return dfs.Errorf(dfs.IsDirectory, "", "", "only files can be read")
 		} else if r.left == 0 {
 			return nil
 		} else if st.GetEcPolicy() != nil {
 			return errErasureCoded
 		}
+
 		// An empty read looks up the blocks by name, so check afterwards that they are those of
 		// this file.
 		if _, err := r.file.Read(nil); err != nil && err != io.EOF {
 			return err
 		}
+
 		now, err := c.stat(s.name(p))
 		if err == nil && entryOf("", now).Fingerprint != r.fingerprint {
 			return dfs.Errorf(dfs.Unavailable, "", "", "the file changed while it was being opened: try again")

@@ -82,9 +82,11 @@ func (w *writer) replaced(c *client) (*hdfs.FileStatus, error) {
 
 func (w *writer) createTemp() (err error) {
 	s := w.s
-	if w.leaseHolder, err = s.pool.acquire(); err != nil {
+	w.leaseHolder, err = s.pool.acquire()
+	if err != nil {
 		return err
 	}
+
 	w.temp = path.Join(path.Dir(s.name(w.path)),
 		fmt.Sprintf("%s%d-%d-%08x", ufs.TempPrefix, os.Getpid(), s.h.Now().UnixNano(), s.h.Rand().Uint32()))
 	w.file, err = w.leaseHolder.CreateFile(w.temp,
@@ -93,6 +95,7 @@ func (w *writer) createTemp() (err error) {
 	if err != nil {
 		return w.leaseHolder.retireIfUnavailable(err)
 	}
+
 	st, err := w.leaseHolder.stat(w.temp)
 	if err == nil && st.GetEcPolicy() != nil {
 		return errErasureCoded
@@ -108,13 +111,17 @@ func (w *writer) discardTemp() {
 	if w.leaseHolder != nil {
 		w.leaseHolder.release()
 	}
+
 	if c, err := w.s.pool.acquire(); err == nil {
 		if w.temp != "" {
 			_ = c.retireIfUnavailable(c.Remove(w.temp))
 		}
 		c.release()
 	}
-	w.temp, w.leaseHolder, w.file = "", nil, nil
+
+	w.temp = ""
+	w.leaseHolder = nil
+	w.file = nil
 }
 
 // exchange calls f with mu held.
@@ -136,14 +143,19 @@ func (w *writer) Write(p []byte) (int, error) {
 	if !w.mu.TryLock() { // An earlier exchange has outlived its context, or the writer is aborted.
 		return 0, dfs.Errorf(dfs.Canceled, "write", w.path, "the write was canceled")
 	}
-	full := w.done || w.failure != nil || len(w.buffer) > 0 && len(w.buffer)+len(p) > maxBufferedBytes
-	if w.mu.Unlock(); full {
+
+	full := w.done || w.failure != nil || (len(w.buffer) > 0 && len(w.buffer)+len(p) > maxBufferedBytes)
+	w.mu.Unlock()
+
+	if full {
 		if err := w.exchange(w.ctx, "write", func() error { return w.send(w.ctx, false) }); err != nil {
 			return 0, err
 		}
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.buffer = append(w.buffer, p...)
 	return len(p), nil
 }
@@ -156,12 +168,14 @@ func (w *writer) send(ctx context.Context, last bool) (err error) {
 	if w.temp == "" {
 		err = w.createTemp()
 	}
+
 	for data := w.buffer; err == nil && len(data) > 0; {
 		var n int
 		_ = w.file.SetDeadline(deadline(ctx)) // The write reports a closed connection.
 		n, err = w.file.Write(data[:min(len(data), dfs.PageSizeBytes)])
 		data = data[n:]
 	}
+
 	if err == nil && last {
 		_ = w.file.SetDeadline(deadline(ctx))
 		err = w.file.Close()
@@ -171,15 +185,19 @@ func (w *writer) send(ctx context.Context, last bool) (err error) {
 				err = w.file.Close()
 			}
 		}
+
 		if err == nil {
 			w.finished, err = w.leaseHolder.stat(w.temp)
 		}
 	}
+
 	if err != nil {
 		if w.leaseHolder != nil {
 			_ = w.leaseHolder.retireIfUnavailable(err)
 		}
-		if w.discardTemp(); w.streamed {
+
+		w.discardTemp()
+		if w.streamed {
 			kind, detail := classify(err)
 			if kind == dfs.Unavailable {
 				kind, detail = dfs.UnderStore, "the file cannot be continued, so write it again: "+detail
@@ -188,9 +206,13 @@ func (w *writer) send(ctx context.Context, last bool) (err error) {
 		}
 		return cmp.Or(w.failure, err)
 	}
-	if w.buffer, w.streamed = w.buffer[:0], true; last {
+
+	w.buffer, w.streamed = w.buffer[:0], true
+	if last {
 		w.leaseHolder.release()
-		w.buffer, w.leaseHolder, w.file = nil, nil, nil
+		w.buffer = nil
+		w.leaseHolder = nil
+		w.file = nil
 	}
 	return nil
 }
@@ -204,11 +226,13 @@ func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
 				return err
 			}
 		}
+
 		c, err := w.s.pool.acquire()
 		if err != nil {
 			return err
 		}
 		defer c.release()
+
 		st, err = w.publish(c)
 		w.done = err == nil
 		return c.retireIfUnavailable(err)
@@ -216,6 +240,7 @@ func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
 	if err != nil {
 		return ufs.Entry{}, err
 	}
+
 	_, name := ufs.Split(w.path)
 	return entryOf(name, st), nil
 }
@@ -235,12 +260,14 @@ func (w *writer) publish(c *client) (*hdfs.FileStatus, error) {
 	case err == nil:
 		err = c.keepAttributes(name, old, w.temp)
 	}
+
 	if isAbsent(err) { // Another program may just have replaced or removed the old file.
 		a := ufs.Attributes{Mode: w.o.Mode, Owner: w.o.Owner, Group: w.o.Group}
 		if err = c.Chmod(w.temp, os.FileMode(modeOr(a, 0o644))); err == nil {
 			err = c.chownIfPermitted(w.temp, a.Owner, a.Group)
 		}
 	}
+
 	var st *hdfs.FileStatus
 	if err == nil {
 		st, err = c.stat(w.temp)

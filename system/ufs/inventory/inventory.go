@@ -59,10 +59,12 @@ func Open(ctx context.Context, store ufs.Store, manifest string) (*Report, error
 		return nil, dfs.Wrap(err, op, manifest)
 	}
 	defer func() { _ = in.Close() }()
+
 	text, err := io.ReadAll(in)
 	if err != nil {
 		return nil, dfs.Wrap(err, op, manifest)
 	}
+
 	r, err := parseManifest(manifest, text)
 	if err == nil {
 		r.store = store
@@ -83,6 +85,7 @@ func parseManifest(name string, text []byte) (*Report, error) {
 		return nil, dfs.Errorf(dfs.UnsupportedFeature, op, name,
 			"the report's format is %q: configure the inventory to produce CSV", m.FileFormat)
 	}
+
 	r := &Report{Bucket: m.SourceBucket, columns: strings.Split(strings.ReplaceAll(m.FileSchema, " ", ""), ",")}
 	for _, column := range []string{"Key", "Size", "LastModifiedDate", "ETag"} {
 		if !slices.Contains(r.columns, column) {
@@ -90,6 +93,7 @@ func parseManifest(name string, text []byte) (*Report, error) {
 				"the report has no field %s: configure the inventory to include the size, date and ETag", column)
 		}
 	}
+
 	for _, f := range m.Files {
 		r.files = append(r.files, path.Join(path.Dir(name), "../data", path.Base(f.Key)))
 	}
@@ -120,11 +124,13 @@ func (r *Report) readFile(ctx context.Context, from Position, yield func(Row, er
 	if err != nil {
 		return false, err
 	}
+
 	in, err := r.store.Open(ctx, name, 0, e.Size)
 	if err != nil {
 		return false, err
 	}
 	defer func() { _ = in.Close() }()
+
 	text, err := gzip.NewReader(in)
 	if err != nil {
 		return false, malformed(name, 1, err)
@@ -137,6 +143,7 @@ func (r *Report) decode(name string, text io.Reader, from Position, yield func(R
 	limited := &io.LimitedReader{R: text}
 	rows := csv.NewReader(limited)
 	rows.ReuseRecord, rows.FieldsPerRecord = true, len(r.columns)
+
 	for n := int64(1); ; n++ {
 		limited.N = maxRowBytes
 		fields, err := rows.Read()
@@ -150,6 +157,7 @@ func (r *Report) decode(name string, text io.Reader, from Position, yield func(R
 		case n <= from.Row:
 			continue
 		}
+
 		e, current, err := r.parse(fields)
 		if err != nil {
 			return false, malformed(name, n, err)
@@ -179,12 +187,17 @@ func (r *Report) parse(fields []string) (e ufs.Entry, current bool, err error) {
 			e.Fingerprint = ufs.Digest(strings.Trim(value, `"`))
 		}
 	}
-	if e.Name, err = url.QueryUnescape(key); err != nil {
+
+	e.Name, err = url.QueryUnescape(key)
+	if err != nil {
 		return e, false, err
 	}
-	if e.Size, err = strconv.ParseInt(size, 10, 64); err != nil || e.Size < 0 || e.Size > maxObjectBytes {
+
+	e.Size, err = strconv.ParseInt(size, 10, 64)
+	if err != nil || e.Size < 0 || e.Size > maxObjectBytes {
 		return e, false, fmt.Errorf("%q is not a size", size)
 	}
+
 	e.ModTime, err = time.Parse(time.RFC3339, date)
 	return e, true, err
 }

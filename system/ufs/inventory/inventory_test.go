@@ -33,13 +33,16 @@ func compress(text string) []byte {
 func read(t *testing.T, manifest string, from Position, files ...[]byte) (rows []Row, err error) {
 	s := new(mem.Space).Open(host.NewReal(), "reports")
 	ufstest.Put(t.Context(), t, s, "b/daily/2026-01-03T01-00Z/manifest.json", []byte(manifest))
+
 	for i, data := range files {
 		ufstest.Put(t.Context(), t, s, fmt.Sprintf("b/daily/data/%d.csv.gz", i), data)
 	}
+
 	r, err := Open(t.Context(), s, "b/daily/2026-01-03T01-00Z/manifest.json")
 	if err != nil {
 		return nil, err
 	}
+
 	for row, err := range r.Rows(t.Context(), from) {
 		if err != nil {
 			return rows, err
@@ -60,6 +63,7 @@ func TestRows(t *testing.T) {
 	if err != nil || len(rows) != 2 {
 		t.Fatalf("%+v, %v", rows, err)
 	}
+
 	if e := rows[0].Entry; e.Name != "a b+c" || e.Size != 5 || e.Fingerprint != ufs.Digest("etag") ||
 		e.ModTime.Day() != 2 {
 		t.Errorf("the first row is %+v", e)
@@ -100,6 +104,7 @@ func FuzzReport(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		_, err = r.decode("data", strings.NewReader(data), Position{}, func(row Row, _ error) bool {
 			if row.Entry.Size < 0 {
 				t.Errorf("%+v", row)

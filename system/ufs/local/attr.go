@@ -34,28 +34,34 @@ func (s *Store) SetAttr(
 	if err != nil {
 		return err
 	}
+
 	dir, name, err := s.openParent(ctx, op, path, forWriting)
 	if err != nil {
 		return err
 	}
 	defer dir.close()
+
 	st, err := dir.lstat(name)
 	if err != nil {
 		return convert(err, op, path)
 	}
-	if uid >= 0 && uint32(uid) != st.Uid || gid >= 0 && uint32(gid) != st.Gid {
+
+	if (uid >= 0 && uint32(uid) != st.Uid) || (gid >= 0 && uint32(gid) != st.Gid) {
 		if err := unix.Fchownat(dir.fd, name, uid, gid, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 			return convert(err, op, path)
 		}
 	}
+
 	if mode != nil && !isSymlink(st) {
 		if err := dir.chmod(name, *mode, uid, gid); err != nil {
 			return convert(err, op, path)
 		}
 	}
+
 	if modTime == nil {
 		return nil
 	}
+
 	mtime, err := unix.TimeToTimespec(*modTime)
 	if err == nil {
 		err = unix.UtimesNanoAt(dir.fd, name, []unix.Timespec{st.Atim, mtime}, unix.AT_SYMLINK_NOFOLLOW)
@@ -122,6 +128,7 @@ func chownIfPermitted(chown func(uid, gid int) error, uid, gid int) error {
 	if uid < 0 && gid < 0 {
 		return nil
 	}
+
 	err := chown(uid, gid)
 	if refused(err) && uid >= 0 && gid >= 0 {
 		err = chown(-1, gid)
@@ -153,14 +160,17 @@ func copyXattrs(dir directory, name string, fd int) error {
 		return err
 	}
 	defer func() { _ = unix.Close(from) }()
-	if size, err := unix.Flistxattr(from, nil); refused(err) || err == nil && size == 0 {
+
+	if size, err := unix.Flistxattr(from, nil); refused(err) || (err == nil && size == 0) {
 		return nil
 	}
+
 	buf := make([]byte, maxXattrBytes)
 	size, err := unix.Flistxattr(from, buf)
 	if err != nil {
 		return err
 	}
+
 	// Reverse alphabetical order sets the "user." attributes before the "system." ones, whose ACL
 	// could revoke the write permission needed to set them.
 	for _, attr := range slices.Backward(slices.Sorted(strings.SplitSeq(string(buf[:size]), "\x00"))) {
@@ -184,9 +194,11 @@ func copyXattrs(dir directory, name string, fd int) error {
 func lookupIDs(op, path string, owner, group *string) (uid, gid int, err error) {
 	uid, gid = -1, -1
 	if owner != nil {
-		if uid, err = numericID(op, path, *owner); err != nil {
+		uid, err = numericID(op, path, *owner)
+		if err != nil {
 			return 0, 0, err
 		}
+
 		if uid < 0 {
 			u, err := user.Lookup(*owner)
 			if err != nil {
@@ -196,10 +208,13 @@ func lookupIDs(op, path string, owner, group *string) (uid, gid int, err error) 
 			uid, _ = strconv.Atoi(u.Uid)
 		}
 	}
+
 	if group != nil {
-		if gid, err = numericID(op, path, *group); err != nil {
+		gid, err = numericID(op, path, *group)
+		if err != nil {
 			return 0, 0, err
 		}
+
 		if gid < 0 {
 			g, err := user.LookupGroup(*group)
 			if err != nil {
@@ -262,16 +277,20 @@ func (n *idNames) group(id uint32) string {
 func (n *idNames) lookup(names *map[uint32]string, id uint32, find func(string) (string, error)) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if name, ok := (*names)[id]; ok {
 		return name
 	}
+
 	name, err := find(strconv.FormatUint(uint64(id), 10))
 	if err != nil {
 		name = strconv.FormatUint(uint64(id), 10)
 	}
+
 	if *names == nil || len(*names) >= idNamesMax {
 		*names = map[uint32]string{}
 	}
+
 	(*names)[id] = name
 	return name
 }

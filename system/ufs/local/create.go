@@ -21,25 +21,32 @@ func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (u
 		// Do not create parents here; the master creates them with the right owners and modes.
 		why = forWriting
 	}
+
 	dir, name, err := s.openParent(ctx, op, path, why)
 	if err != nil {
 		return nil, err
 	}
 	defer dir.close()
+
 	w := &writer{s: s, ctx: ctx, path: path, o: o}
 	old, err := w.replaced(op, dir, name)
 	if err != nil {
 		return nil, err
 	}
+
 	w.temp = fmt.Sprintf("%s%d-%d-%08x", ufs.TempPrefix, os.Getpid(), s.temps.Add(1), s.h.Rand().Uint32())
 	if ufs.IsStaged(path) && old == nil { // A staged object already has a hidden name, so write it in place.
 		w.temp = name
 	}
-	if w.fd, err = dir.open(w.temp, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, 0o600); err != nil {
+
+	w.fd, err = dir.open(w.temp, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, 0o600)
+	if err != nil {
 		return nil, convert(err, op, path)
 	}
+
 	w.f = os.NewFile(uintptr(w.fd), path)
-	if w.dir, err = dir.child(".", false); err != nil {
+	w.dir, err = dir.child(".", false)
+	if err != nil {
 		_ = w.f.Close()
 		_ = unix.Unlinkat(dir.fd, w.temp, 0)
 		return nil, convert(err, op, path)
@@ -101,20 +108,24 @@ func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
 	if w.done {
 		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, op, w.path, "the writer is already committed or aborted")
 	}
+
 	dir, name, err := w.s.openParent(ctx, op, w.path, forWriting)
 	if err != nil {
 		return ufs.Entry{}, err
 	}
 	defer dir.close()
+
 	if err := w.publish(dir, name); errors.Is(err, unix.EEXIST) {
 		return ufs.Entry{}, ufs.ErrExists(op, w.path)
 	} else if err != nil {
 		return ufs.Entry{}, convert(err, op, w.path)
 	}
+
 	st, err := fstat(w.fd)
 	if err != nil {
 		return ufs.Entry{}, convert(err, op, w.path)
 	}
+
 	w.release()
 	return w.s.entry(name, st), nil
 }
@@ -127,28 +138,34 @@ func (w *writer) publish(dir directory, name string) error {
 		// fails and the file is written again.
 		return w.finishFile(dir, name, nil)
 	}
+
 	own, err := fstat(w.fd)
 	if err != nil {
 		return err
 	}
+
 	if there, err := dir.lstat(name); err == nil && idOf(there) == idOf(own) {
 		// An earlier attempt already published the file. If it used link(2), the temporary name
 		// still exists.
 		_ = unix.Unlinkat(dir.fd, w.temp, 0)
 		return dir.sync()
 	}
+
 	old, err := w.replaced("commit", dir, name)
 	if err != nil {
 		return err
 	}
+
 	if err := w.finishFile(dir, name, old); err != nil {
 		return err
 	}
+
 	if w.o.Exclusive {
 		err = dir.renameNoReplace(w.temp, dir, name)
 	} else {
 		err = unix.Renameat(dir.fd, w.temp, dir.fd, name)
 	}
+
 	if err != nil {
 		return err
 	}
@@ -166,9 +183,11 @@ func (w *writer) finishFile(dir directory, name string, old *unix.Stat_t) error 
 	} else if err = chownIfPermitted(w.f.Chown, uid, gid); err == nil && (w.o.Mode != 0 || w.o.Owner != "") {
 		err = fchmodSafely(w.fd, w.o.Mode, uid, gid)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if w.syncErr == nil {
 		if err := w.f.Sync(); err != nil {
 			w.syncErr = convert(err, "commit", w.path)
@@ -210,11 +229,13 @@ func (s *Store) Symlink(ctx context.Context, path, target string, a ufs.Attribut
 		return err
 	}
 	defer dir.close()
+
 	if err := unix.Symlinkat(target, dir.fd, name); errors.Is(err, unix.EEXIST) {
 		return ufs.ErrExists(op, path)
 	} else if err != nil {
 		return convert(err, op, path)
 	}
+
 	uid, gid := knownIDs(a.Owner, a.Group)
 	lchown := func(uid, gid int) error { return unix.Fchownat(dir.fd, name, uid, gid, unix.AT_SYMLINK_NOFOLLOW) }
 	if err := chownIfPermitted(lchown, uid, gid); err != nil {

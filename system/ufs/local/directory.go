@@ -52,21 +52,25 @@ func (s *Store) openParent(ctx context.Context, op, path string, why purpose) (d
 		return directory{}, "", dfs.Errorf(dfs.ReadOnly, op, path, "a mount with %s is read-only",
 			ufs.OptionFollowSymlinks)
 	}
+
 	dir, err := s.openRoot(op)
 	if err != nil || path == "" {
 		return dir, ".", err
 	}
+
 	for rest := path; ; {
 		name, below, more := strings.Cut(rest, "/")
 		if !more {
 			return dir, name, nil
 		}
+
 		next, err := dir.child(name, s.follow)
 		if notExist(err) && why == forCreating {
 			if err = dir.mkdir(name, ufs.Attributes{Mode: 0o755}); err == nil {
 				next, err = dir.child(name, false)
 			}
 		}
+
 		dir.close()
 		if err != nil {
 			return directory{}, "", convert(err, op, path)
@@ -101,10 +105,12 @@ func (d directory) child(name string, follow bool) (directory, error) {
 		fd, err := d.open(name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 		return directory{fd: fd}, err
 	}
+
 	fd, err := d.open(name, unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return directory{}, err
 	}
+
 	child := directory{fd: fd}
 	st, err := child.lstat(".")
 	if err == nil && name != "." && d.hasAncestor(st) {
@@ -114,6 +120,7 @@ func (d directory) child(name string, follow bool) (directory, error) {
 		child.close()
 		return directory{}, err
 	}
+
 	child.ancestors = append(slices.Clip(d.ancestors), idOf(st))
 	return child, nil
 }
@@ -170,21 +177,25 @@ func (d directory) mkdir(name string, a ufs.Attributes) error {
 	} else if err != nil {
 		return err
 	}
+
 	made, err := d.child(name, false)
 	if err != nil {
 		return err
 	}
 	defer made.close()
+
 	st, err := fstat(made.fd)
 	if err != nil {
 		return err
 	}
+
 	uid, gid := knownIDs(a.Owner, a.Group)
 	if err := chownIfPermitted(func(uid, gid int) error {
 		return unix.Fchown(made.fd, uid, gid)
 	}, uid, gid); err != nil {
 		return err
 	}
+
 	if a.Mode != 0 || a.Owner != "" {
 		// Keep the setgid bit that the directory inherited from its parent.
 		if err := unix.Fchmod(made.fd, a.Mode&0o7777|permissions(st)&modeSetGID); err != nil {
@@ -201,12 +212,14 @@ func (d directory) renameNoReplace(from string, target directory, to string) err
 	if !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOSYS) && !errors.Is(err, unix.ENOTSUP) {
 		return err
 	}
+
 	// NFS has no RENAME_NOREPLACE, but link(2) is exclusive there.
 	if err = unix.Linkat(d.fd, from, target.fd, to, 0); err == nil {
 		return unix.Unlinkat(d.fd, from, 0)
 	} else if !refused(err) {
 		return err
 	}
+
 	// Hard links are not possible for directories or on some file systems. Check the target and
 	// then rename, which is not atomic.
 	if _, err := target.lstat(to); err == nil {

@@ -44,10 +44,12 @@ func convert(err error, op, path string) error {
 	if err == nil {
 		return nil
 	}
+
 	var already *dfs.Error
 	if errors.As(err, &already) {
 		return err
 	}
+
 	kind, remedy := classify(err)
 	detail := cause(err)
 	if remedy != "" {

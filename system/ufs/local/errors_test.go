@@ -46,6 +46,7 @@ func TestErrnoKinds(t *testing.T) {
 			}
 		}
 	}
+
 	if err := convert(nil, "write", "o"); err != nil {
 		t.Errorf("nil became %v", err)
 	}

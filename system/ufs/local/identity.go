@@ -35,11 +35,13 @@ func parseIdentity(text string) (id identity, err error) {
 	if text == "" || text == ufs.AnyStoreID {
 		return id, nil
 	}
+
 	if strings.Contains(text, "-") {
 		_, err = fmt.Sscanf(text, "%d-%d-%d", &id.inode, &id.birthSeconds, &id.birthNanos)
 	} else {
 		id.inode, err = strconv.ParseUint(text, 10, 64)
 	}
+
 	if err != nil || id.String() != text {
 		return id, dfs.Errorf(dfs.InvalidArgument, opOpenStore, ufs.OptionStoreID,
 			"value %q: want %q or an ID that Forebay recorded", text, ufs.AnyStoreID)
@@ -51,7 +53,7 @@ func parseIdentity(text string) (id identity, err error) {
 // if both have one, because an NFS client may not report the creation time that the server's file
 // system does.
 func (id identity) matches(other identity) bool {
-	return id == other || id.inode == other.inode && (id.birthSeconds == 0 || other.birthSeconds == 0)
+	return id == other || (id.inode == other.inode && (id.birthSeconds == 0 || other.birthSeconds == 0))
 }
 
 // ID implements ufs.Identifier.
@@ -78,6 +80,7 @@ func (s *Store) openRoot(op string) (directory, error) {
 		return root, dfs.Errorf(dfs.Unavailable, op, s.dir, "the store's directory cannot be opened (%v): %s",
 			err, remedy)
 	}
+
 	found, err := identify(root.fd)
 	if err == nil && !s.id.matches(found) {
 		err = dfs.Errorf(dfs.Unavailable, op, s.dir,

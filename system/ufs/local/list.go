@@ -32,16 +32,19 @@ func (s *Store) list(ctx context.Context, path, after string, yield func(ufs.Ent
 	if err != nil {
 		return err
 	}
+
 	dir, err := parent.child(name, s.follow)
 	parent.close()
 	if err != nil {
 		return convert(err, op, path)
 	}
 	defer dir.close()
+
 	names, err := dir.names()
 	if err != nil {
 		return convert(err, op, path)
 	}
+
 	for _, name := range names {
 		if err := ctx.Err(); err != nil {
 			return dfs.Wrap(err, op, path)
@@ -53,14 +56,17 @@ func (s *Store) list(ctx context.Context, path, after string, yield func(ufs.Ent
 			s.removeAbandoned(dir, name)
 			continue
 		}
+
 		e := ufs.Entry{Name: name, Unmappable: ufs.WhyUnmappable(name)}
 		if e.Unmappable == "" {
-			if e, err = s.describe(dir, name); notExist(err) {
+			e, err = s.describe(dir, name)
+			if notExist(err) {
 				continue // removed since the names were read
 			} else if err != nil {
 				return convert(err, op, ufs.Join(path, name))
 			}
 		}
+
 		if !yield(e) {
 			return nil
 		}

@@ -64,7 +64,8 @@ func ParseOptions(options map[string]string) (o Options, err error) {
 		case ufs.OptionStoreID:
 			o.ID = value
 		case ufs.OptionFollowSymlinks:
-			if o.FollowSymlinks, err = strconv.ParseBool(value); err != nil {
+			o.FollowSymlinks, err = strconv.ParseBool(value)
+			if err != nil {
 				return o, dfs.Errorf(dfs.InvalidArgument, opOpenStore, name, "value %q: want true or false", value)
 			}
 		default:
@@ -92,10 +93,12 @@ func Open(h host.Host, dir string, o Options) (*Store, error) {
 	if !filepath.IsAbs(dir) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, opOpenStore, dir, "give an absolute path, or file:///path")
 	}
+
 	id, err := parseIdentity(o.ID)
 	if err != nil {
 		return nil, err
 	}
+
 	s := &Store{h: h, dir: dir, id: id, follow: o.FollowSymlinks}
 	root, err := s.openRoot(opOpenStore)
 	switch {
@@ -109,6 +112,7 @@ func Open(h host.Host, dir string, o Options) (*Store, error) {
 	case err != nil:
 		return nil, err
 	}
+
 	root.close()
 	return s, nil
 }
@@ -124,6 +128,7 @@ func (s *Store) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 		return ufs.Entry{}, err
 	}
 	defer dir.close()
+
 	e, err := s.describe(dir, name)
 	if err != nil {
 		return ufs.Entry{}, convert(err, op, path)
@@ -131,6 +136,7 @@ func (s *Store) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	if e.Unmappable != "" {
 		return ufs.Entry{}, errSpecialFile(op, path)
 	}
+
 	_, e.Name = ufs.Split(path)
 	return e, nil
 }
@@ -148,14 +154,17 @@ func (s *Store) describe(dir directory, name string) (ufs.Entry, error) {
 	if err != nil {
 		return ufs.Entry{}, err
 	}
+
 	if isSymlink(st) && s.follow {
 		if target, err := dir.stat(name, 0); err == nil && !dir.hasAncestor(target) {
 			st = target
 		}
 	}
+
 	if !isDir(st) && !isRegular(st) && !isSymlink(st) {
 		return ufs.Entry{Name: name, Unmappable: "it is a pipe, device or socket"}, nil
 	}
+
 	e := s.entry(name, st)
 	if isSymlink(st) {
 		e.Symlink, err = dir.readlink(name)
@@ -188,11 +197,13 @@ func (s *Store) Remove(ctx context.Context, path string) error {
 	if path == "" {
 		return dfs.Errorf(dfs.InvalidArgument, op, path, "the root cannot be removed: unmount the under store instead")
 	}
+
 	dir, name, err := s.openParent(ctx, op, path, forWriting)
 	if err != nil {
 		return err
 	}
 	defer dir.close()
+
 	st, err := dir.lstat(name)
 	if err != nil {
 		return convert(err, op, path)
@@ -200,6 +211,7 @@ func (s *Store) Remove(ctx context.Context, path string) error {
 	if !isDir(st) {
 		return convert(unix.Unlinkat(dir.fd, name, 0), op, path)
 	}
+
 	err = unix.Unlinkat(dir.fd, name, unix.AT_REMOVEDIR)
 	if errors.Is(err, unix.ENOTEMPTY) && removeTemporaries(dir, name) {
 		err = unix.Unlinkat(dir.fd, name, unix.AT_REMOVEDIR)
@@ -215,15 +227,18 @@ func removeTemporaries(parent directory, name string) bool {
 		return false
 	}
 	defer dir.close()
+
 	names, err := dir.names()
 	if err != nil {
 		return false
 	}
+
 	for _, name := range names {
 		if !ufs.IsTemporary(name) {
 			return false
 		}
 	}
+
 	for _, name := range names {
 		_ = unix.Unlinkat(dir.fd, name, 0) // If this fails, the caller's rmdir reports an error.
 	}

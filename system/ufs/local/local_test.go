@@ -41,6 +41,7 @@ func TestOpenErrors(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "file")
 	must(t, os.WriteFile(file, nil, 0o644))
+
 	for _, test := range []struct {
 		dir  string
 		kind dfs.Kind
@@ -101,6 +102,7 @@ func TestTemporaryFiles(t *testing.T) {
 	w, err := s.Create(t.Context(), "dir/o", ufs.CreateOptions{Mode: 0o644})
 	must(t, err)
 	defer w.Abort()
+
 	stale := filepath.Join(root, "dir", ufs.TempPrefix+"1-1-0000000a")
 	must(t, os.WriteFile(stale, []byte("left by a crash"), 0o600))
 	old := time.Now().Add(-25 * time.Hour)
@@ -108,6 +110,7 @@ func TestTemporaryFiles(t *testing.T) {
 	if got := list(t, s, "dir"); len(got) != 0 {
 		t.Errorf("listed %v", got)
 	}
+
 	names, err := os.ReadDir(filepath.Join(root, "dir"))
 	must(t, err)
 	if len(names) != 1 || names[0].Name() == filepath.Base(stale) {
@@ -140,6 +143,7 @@ func TestDiskFull(t *testing.T) {
 		testenv.Missing(t, "cannot mount a small tmpfs: %v", err)
 	}
 	defer func() { _ = syscall.Unmount(root, syscall.MNT_DETACH) }()
+
 	s := open(t, root)
 	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{Mode: 0o644})
 	must(t, err)
@@ -147,6 +151,7 @@ func TestDiskFull(t *testing.T) {
 	if !dfs.IsKind(err, dfs.NoSpace) {
 		t.Errorf("write to a full disk: %v", err)
 	}
+
 	w.Abort()
 	if got := list(t, s, ""); len(got) != 0 {
 		t.Errorf("left: %v", got)
@@ -171,15 +176,18 @@ func TestRemoveDirectoryWithWriters(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx := context.Background()
 	for _, entry := range []bool{false, true} {
 		w, err := s.Create(ctx, "d/f", ufs.CreateOptions{Mode: 0o644})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if entry {
 			ufstest.Put(ctx, t, s, "d/real", []byte("x"))
 		}
+
 		removed := s.Remove(ctx, "d")
 		_, committed := w.Commit(ctx)
 		w.Abort()
@@ -195,10 +203,12 @@ func TestRemoveDirectoryWithWriters(t *testing.T) {
 // TestSpecialFilesAreNotReplaced checks that neither a write nor a rename replaces a pipe.
 func TestSpecialFilesAreNotReplaced(t *testing.T) {
 	dir := t.TempDir()
-	s, ctx := open(t, dir), t.Context()
+	s := open(t, dir)
+	ctx := t.Context()
 	if err := syscall.Mkfifo(filepath.Join(dir, "pipe"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	ufstest.Put(ctx, t, s, "f", []byte("x"))
 	if w, err := s.Create(ctx, "pipe", ufs.CreateOptions{Mode: 0o644}); !dfs.IsKind(err, dfs.UnsupportedFeature) {
 		t.Errorf("written to: %v", err)
@@ -216,15 +226,18 @@ func TestSpecialFilesAreNotReplaced(t *testing.T) {
 // not one with a real entry.
 func TestRenameOverWriters(t *testing.T) {
 	for _, entry := range []bool{false, true} {
-		s, ctx := open(t, t.TempDir()), t.Context()
+		s := open(t, t.TempDir())
+		ctx := t.Context()
 		ufstest.Put(ctx, t, s, "from/new", []byte("x"))
 		w, err := s.Create(ctx, "to/late", ufs.CreateOptions{Mode: 0o644})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if entry {
 			ufstest.Put(ctx, t, s, "to/old", []byte("x"))
 		}
+
 		err = s.Rename(ctx, "from", "to", ufs.RenameOptions{})
 		_, committed := w.Commit(ctx)
 		w.Abort()

@@ -16,24 +16,30 @@ func TestIDNamesCache(t *testing.T) {
 	var names map[uint32]string
 	lookups := 0
 	find := func(id string) (string, error) {
-		if lookups++; id == "7" {
+		lookups++
+		if id == "7" {
 			return "seven", nil
 		}
 		return "", errors.New("unknown")
 	}
+
 	for range 3 {
 		if a, b := n.lookup(&names, 7, find), n.lookup(&names, 8, find); a != "seven" || b != "8" {
 			t.Errorf("7 is called %q, 8 %q", a, b)
 		}
 	}
+
 	if lookups != 2 {
 		t.Errorf("two IDs took %d lookups", lookups)
 	}
+
 	for id := range uint32(3 * idNamesMax) {
-		if n.lookup(&names, id, find); len(names) > idNamesMax {
+		n.lookup(&names, id, find)
+		if len(names) > idNamesMax {
 			t.Fatalf("%d names are cached", len(names))
 		}
 	}
+
 	if got := n.lookup(&names, 7, find); got != "seven" {
 		t.Errorf("after eviction, 7 is called %q", got)
 	}
@@ -46,6 +52,7 @@ func TestOwnersByNameAndNumber(t *testing.T) {
 	if err != nil {
 		t.Skip("this process has no user")
 	}
+
 	mine, _ := strconv.Atoi(me.Uid)
 	for _, tt := range []struct {
 		owner, group *string
@@ -57,6 +64,7 @@ func TestOwnersByNameAndNumber(t *testing.T) {
 			t.Errorf("%+v: %d and %d, %v", tt, uid, gid, err)
 		}
 	}
+
 	unknown := new("no-such-name-here")
 	for _, tt := range [][2]*string{{unknown, nil}, {nil, unknown}, {new("1"), unknown}, {new(""), nil},
 		// chown(2) would read these as root or as "no change".

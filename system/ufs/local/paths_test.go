@@ -24,17 +24,22 @@ func everyOperation(ctx context.Context, s ufs.Store, path string) map[string]er
 	for _, err := range s.List(ctx, path, "") {
 		errs["list"] = err
 	}
+
 	r, err := s.Open(ctx, path, 0, 10)
-	if errs["open"] = err; err == nil {
+	errs["open"] = err
+	if err == nil {
 		_, errs["read"] = io.ReadAll(r)
 		_ = r.Close()
 	}
+
 	w, err := s.Create(ctx, path, ufs.CreateOptions{Mode: 0o644})
-	if errs["create"] = err; err == nil {
+	errs["create"] = err
+	if err == nil {
 		_, errs["write"] = w.Write([]byte("x"))
 		_, errs["commit"] = w.Commit(ctx)
 		w.Abort()
 	}
+
 	errs["mkdir"] = s.Mkdir(ctx, path, ufs.Attributes{Mode: 0o755})
 	errs["remove"] = s.Remove(ctx, path)
 	errs["rename from"] = s.Rename(ctx, path, "x", ufs.RenameOptions{})
@@ -54,6 +59,7 @@ func FuzzPaths(f *testing.F) {
 	} {
 		f.Add(path)
 	}
+
 	f.Fuzz(func(t *testing.T, path string) {
 		top := t.TempDir()
 		root := filepath.Join(top, "root")
@@ -104,6 +110,7 @@ func TestSwappedLinks(t *testing.T) {
 			_ = os.Rename(filepath.Join(root, "kept"), filepath.Join(root, "d"))
 		}
 	})
+
 	for i := range 300 {
 		if w, err := s.Create(t.Context(), fmt.Sprintf("d/sub%d/o", i%7), ufs.CreateOptions{Mode: 0o644}); err == nil {
 			_, _ = w.Write([]byte("x"))
@@ -111,6 +118,7 @@ func TestSwappedLinks(t *testing.T) {
 			w.Abort()
 		}
 	}
+
 	close(stop)
 	wg.Wait()
 	if names, err := os.ReadDir(outside); err != nil || len(names) != 0 {
@@ -127,9 +135,11 @@ func TestCanceledCallers(t *testing.T) {
 	r, err := s.Open(ctx, "x", 0, 7)
 	must(t, err)
 	defer func() { _ = r.Close() }()
+
 	w, err := s.Create(ctx, "y", ufs.CreateOptions{Mode: 0o644})
 	must(t, err)
 	defer w.Abort()
+
 	cancel()
 	errs := everyOperation(ctx, s, "x")
 	_, errs["read"] = r.Read(make([]byte, 5))
@@ -140,6 +150,7 @@ func TestCanceledCallers(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	if got := list(t, s, ""); len(got) != 1 || got["x"].Size != 7 {
 		t.Errorf("afterwards %v", got)
 	}
@@ -154,7 +165,9 @@ func TestAttributes(t *testing.T) {
 	must(t, err)
 	group, err := user.LookupGroupId(me.Gid)
 	must(t, err)
-	mode, when := uint32(0o6751), time.Unix(1_600_000_000, 123_000_000)
+
+	mode := uint32(0o6751)
+	when := time.Unix(1_600_000_000, 123_000_000)
 	unknown := "no such user on any machine"
 	for _, test := range []struct {
 		name         string
@@ -177,9 +190,10 @@ func TestAttributes(t *testing.T) {
 		before, err := s.Stat(t.Context(), "o")
 		must(t, err)
 		err = s.SetAttr(t.Context(), "o", test.mode, test.owner, test.group, test.modTime)
-		if test.kind != 0 && !dfs.IsKind(err, test.kind) || test.kind == 0 && err != nil {
+		if (test.kind != 0 && !dfs.IsKind(err, test.kind)) || (test.kind == 0 && err != nil) {
 			t.Errorf("%s: %v", test.name, err)
 		}
+
 		want := before
 		if test.mode != nil {
 			want.Mode = *test.mode
@@ -187,6 +201,7 @@ func TestAttributes(t *testing.T) {
 		if test.modTime != nil {
 			want.ModTime = *test.modTime
 		}
+
 		got, err := s.Stat(t.Context(), "o")
 		must(t, err)
 		if got.Owner != me.Username || got.Group != group.Name || got.Mode&0o777 != want.Mode&0o777 ||
@@ -198,6 +213,7 @@ func TestAttributes(t *testing.T) {
 			t.Errorf("mode %o, want %o", got.Mode, mode)
 		}
 	}
+
 	if err := s.SetAttr(t.Context(), "missing", &mode, nil, nil, nil); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("of a missing file: %v", err)
 	}
@@ -216,13 +232,16 @@ func TestRepeatedCommit(t *testing.T) {
 	if _, err := w.Commit(ended); !dfs.IsKind(err, dfs.Canceled) {
 		t.Errorf("canceled commit: %v", err)
 	}
+
 	e, err := w.Commit(t.Context())
 	if err != nil || e.Size != 7 || e.Name != "o" {
 		t.Fatalf("%+v, %v", e, err)
 	}
+
 	if _, err := w.Commit(t.Context()); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("a second commit: %v", err)
 	}
+
 	ufstest.Put(t.Context(), t, s, "d/o", []byte("another"))
 	w.Abort()
 	if got := ufstest.Get(t.Context(), t, s, "d/o", 0, 100); string(got) != "another" {

@@ -19,21 +19,25 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 	if offset < 0 || length < 0 {
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, path, "range %d+%d: both must be at least 0", offset, length)
 	}
+
 	dir, name, err := s.openParent(ctx, op, path, forReading)
 	if err != nil {
 		return nil, err
 	}
 	defer dir.close()
+
 	flags := unix.O_RDONLY | unix.O_NONBLOCK // opening a pipe must not wait for a writer
 	if !s.follow {
 		flags |= unix.O_NOFOLLOW
 	}
+
 	fd, err := dir.open(name, flags, 0)
 	if errors.Is(err, unix.ELOOP) {
 		return nil, ufs.ErrIsSymlink(op, path)
 	} else if err != nil {
 		return nil, convert(err, op, path)
 	}
+
 	st, err := fstat(fd)
 	switch {
 	case err != nil:
@@ -43,10 +47,12 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 	case !isRegular(st):
 		err = errSpecialFile(op, path)
 	}
+
 	if err != nil {
 		_ = unix.Close(fd)
 		return nil, err
 	}
+
 	f := os.NewFile(uintptr(fd), path)
 	return &reader{ctx: ctx, f: f, fd: fd, r: io.NewSectionReader(f, offset, length), path: path, opened: st}, nil
 }
@@ -68,10 +74,12 @@ func (r *reader) Read(p []byte) (int, error) {
 	if err := r.ctx.Err(); err != nil {
 		return 0, dfs.Wrap(err, op, r.path)
 	}
+
 	n, readErr := r.r.Read(p)
 	if readErr != nil && readErr != io.EOF {
 		return 0, convert(readErr, op, r.path)
 	}
+
 	now, err := fstat(r.fd)
 	if err != nil {
 		return 0, convert(err, op, r.path)

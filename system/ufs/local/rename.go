@@ -17,15 +17,18 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 	if err := ufs.CheckRename(from, to); err != nil {
 		return err
 	}
+
 	fromDir, fromName, err := s.openParent(ctx, op, from, forWriting)
 	if err != nil {
 		return err
 	}
 	defer fromDir.close()
+
 	source, err := fromDir.lstat(fromName)
 	if err != nil || from == to {
 		return convert(err, op, from)
 	}
+
 	toDir, toName, err := s.openParent(ctx, op, to, forCreating)
 	if err != nil {
 		return err
@@ -57,12 +60,14 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 			err = unix.ENOTEMPTY // POSIX allows EEXIST or ENOTEMPTY for a non-empty target directory.
 		}
 	}
+
 	if errors.Is(err, unix.EXDEV) && ufs.IsStaged(from) {
 		return s.copyStaged(ctx, s.entry(fromName, source), from, to, o.NoReplace)
 	}
 	if err == nil {
 		err = toDir.sync()
 	}
+
 	fromParent, _ := ufs.Split(from)
 	if toParent, _ := ufs.Split(to); err == nil && fromParent != toParent && !ufs.IsStaged(from) {
 		err = fromDir.sync()
@@ -78,18 +83,21 @@ func (s *Store) copyStaged(ctx context.Context, source ufs.Entry, from, to strin
 		return err
 	}
 	defer func() { _ = r.Close() }()
+
 	w, err := s.Create(ctx, to,
 		ufs.CreateOptions{Mode: source.Mode, Owner: source.Owner, Group: source.Group, Exclusive: exclusive})
 	if err != nil {
 		return err
 	}
 	defer w.Abort()
+
 	if _, err := io.Copy(w, r); err != nil {
 		return err
 	}
 	if _, err := w.Commit(ctx); err != nil {
 		return err
 	}
+
 	_ = s.Remove(ctx, from) // If this fails, a later listing removes the staged object.
 	return nil
 }
@@ -104,6 +112,7 @@ func prepareReplace(
 	if err := ufs.CheckReplace(isDir(source), isDir(target), false, to); err != nil {
 		return err
 	}
+
 	switch {
 	case isDir(target):
 		removeTemporaries(toDir, toName)
@@ -122,6 +131,7 @@ func prepareReplace(
 			return convert(err, op, from)
 		}
 		defer func() { _ = unix.Close(fd) }()
+
 		return convert(
 			keepAttributes(fd, toDir, toName, target, permissions(source), int(source.Uid), int(source.Gid)), op, to)
 	}

@@ -48,11 +48,13 @@ func TestSetIDNeedsTheRealOwner(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(root, "replaced"), nil, 0o755))
 	must(t, syscall.Chmod(filepath.Join(root, "replaced"), 0o6755))
 	write(t, s, "replaced", stranger)
+
 	for _, name := range []string{"new", "chmod", "replaced"} {
 		if _, mode := ownerAndMode(t, filepath.Join(root, name)); mode != 0o755 {
 			t.Errorf("%s has mode %04o", name, mode)
 		}
 	}
+
 	e, err := s.Stat(t.Context(), "new")
 	must(t, err)
 	must(t, s.SetAttr(t.Context(), "new", new(uint32(0o4755)), &e.Owner, nil, nil))
@@ -66,7 +68,8 @@ func TestSetIDNeedsTheRealOwner(t *testing.T) {
 func TestOwnership(t *testing.T) {
 	testenv.NeedRoot(t)
 	root := t.TempDir()
-	s, file := open(t, root), filepath.Join(root, "file")
+	s := open(t, root)
+	file := filepath.Join(root, "file")
 	write(t, s, "file", ufs.CreateOptions{Mode: 0o640, Owner: "1234", Group: "1234"})
 	must(t, s.Mkdir(t.Context(), "dir", ufs.Attributes{Mode: 0o700, Owner: "1234"}))
 	must(t, s.Symlink(t.Context(), "link", "file", ufs.Attributes{Owner: "1234"}))
@@ -76,11 +79,13 @@ func TestOwnership(t *testing.T) {
 	write(t, s, ufs.Staged("1"), ufs.CreateOptions{Mode: 0o666, Owner: "99"})
 	must(t, s.Rename(t.Context(), ufs.Staged("1"), "file", ufs.RenameOptions{}))
 	must(t, s.SetAttr(t.Context(), "link", new(uint32(0o777)), nil, nil, new(time.Unix(1, 0))))
+
 	for name, want := range map[string]uint32{"file": 0o640, "dir": 0o700, "link": 0o777} {
 		if uid, mode := ownerAndMode(t, filepath.Join(root, name)); uid != 1234 || mode != want {
 			t.Errorf("%s: owner %d, mode %04o", name, uid, mode)
 		}
 	}
+
 	value := make([]byte, 16)
 	if n, err := unix.Getxattr(file, "user.origin", value); hasXattrs && (err != nil || string(value[:n]) != "camera") {
 		t.Errorf("the extended attribute after two overwrites: %q, %v", value, err)
@@ -110,12 +115,14 @@ func TestIdentity(t *testing.T) {
 		for _, err := range s.List(t.Context(), "", "") {
 			errs = append(errs, err)
 		}
+
 		for i, err := range errs {
 			if !dfs.IsKind(err, dfs.Unavailable) || len(errs) != 5 {
 				t.Errorf("%s: operation %d of %d: %v", when, i, len(errs), err)
 			}
 		}
 	}
+
 	must(t, os.Rename(root, root+".away"))
 	wantOutage("missing")
 	must(t, os.Mkdir(root, 0o755))
@@ -132,12 +139,14 @@ func TestIdentity(t *testing.T) {
 // TestChangeDuringRead checks that a reader never returns bytes written after it was opened.
 func TestChangeDuringRead(t *testing.T) {
 	root := t.TempDir()
-	s, file := open(t, root), filepath.Join(root, "f")
+	s := open(t, root)
+	file := filepath.Join(root, "f")
 	must(t, os.WriteFile(file, []byte("aaaaaaaa"), 0o644))
 	must(t, os.Chtimes(file, time.Time{}, time.Unix(1e9, 0)))
 	r, err := s.Open(t.Context(), "f", 0, 8)
 	must(t, err)
 	defer func() { _ = r.Close() }()
+
 	half := make([]byte, 4)
 	_, err = io.ReadFull(r, half)
 	must(t, err)
@@ -152,9 +161,11 @@ func TestChangeDuringRead(t *testing.T) {
 func TestFollowSymlinks(t *testing.T) {
 	root, outside := t.TempDir(), t.TempDir()
 	must(t, os.WriteFile(filepath.Join(outside, "blob"), []byte("data"), 0o644))
+
 	for name, target := range map[string]string{"file": outside + "/blob", "dir": outside, "dangling": "nowhere"} {
 		must(t, os.Symlink(target, filepath.Join(root, name)))
 	}
+
 	must(t, os.Symlink(root, filepath.Join(outside, "back")))
 	s, err := local.Open(host.NewReal(), root, local.Options{FollowSymlinks: true})
 	must(t, err)
@@ -164,6 +175,7 @@ func TestFollowSymlinks(t *testing.T) {
 	if got := list(t, s, "dir"); got["back"].Symlink != root {
 		t.Errorf("a link to an ancestor: %+v", got["back"])
 	}
+
 	for _, path := range []string{"file", "dir/blob"} {
 		if got := string(ufstest.Get(t.Context(), t, s, path, 0, 10)); got != "data" {
 			t.Errorf("%s reads %q", path, got)
@@ -183,6 +195,7 @@ func TestStagedAcrossFileSystems(t *testing.T) {
 		testenv.Missing(t, "cannot mount a tmpfs: %v", err)
 	}
 	defer func() { _ = syscall.Unmount(nested, syscall.MNT_DETACH) }()
+
 	s := open(t, root)
 	ufstest.Put(t.Context(), t, s, "nested/f", []byte("old"))
 	ufstest.Put(t.Context(), t, s, ufs.Staged("1"), []byte("new"))
@@ -190,6 +203,7 @@ func TestStagedAcrossFileSystems(t *testing.T) {
 		dfs.AlreadyExists) {
 		t.Errorf("no-replace rename: %v", err)
 	}
+
 	must(t, s.Rename(t.Context(), ufs.Staged("1"), "nested/f", ufs.RenameOptions{}))
 	left, _ := os.ReadDir(root)
 	if got := string(ufstest.Get(t.Context(), t, s, "nested/f", 0, 10)); got != "new" || len(left) != 1 {

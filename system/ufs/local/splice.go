@@ -25,13 +25,16 @@ func (w *writer) Splice(e ufs.Extent) (bool, error) {
 	if err != nil {
 		return false, convert(err, op, w.path)
 	}
+
 	if e.Path != "" {
 		err = w.copyExtent(e, start)
 	}
+
 	end := start
 	if err == nil {
 		end += e.Length
 	}
+
 	_, seekErr := w.f.Seek(end, io.SeekStart)
 	if failed := errors.Join(seekErr, w.f.Truncate(end)); failed != nil {
 		// The file's position and length are now unknown, so the call must not be repeated.
@@ -49,25 +52,30 @@ func (w *writer) copyExtent(e ufs.Extent, start int64) error {
 		return err
 	}
 	defer func() { _ = opened.Close() }()
+
 	source, end := opened.(*reader), e.Offset+e.Length
 	if source.Fingerprint() != e.Fingerprint || source.opened.Size < end {
 		return ufs.ErrChanged(e)
 	}
+
 	for from, to := nextData(source.f, e.Offset, end); from < end; from, to = nextData(source.f, to, end) {
 		if err := w.ctx.Err(); err != nil {
 			return dfs.Wrap(err, "write", w.path)
 		}
+
 		_, sourceErr := source.f.Seek(from, io.SeekStart)
 		_, err := w.f.Seek(start+from-e.Offset, io.SeekStart)
 		if err = errors.Join(sourceErr, err); err == nil {
 			_, err = io.CopyN(w.f, source.f, to-from)
 		}
+
 		if errors.Is(err, io.EOF) {
 			return ufs.ErrChanged(e)
 		} else if err != nil {
 			return convert(err, "write", w.path)
 		}
 	}
+
 	// Read fails if the source has been modified since it was opened.
 	if _, err := source.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
 		return err
@@ -84,7 +92,9 @@ func nextData(f *os.File, offset, end int64) (from, to int64) {
 	} else if err != nil { // The file system cannot report holes.
 		from = offset
 	}
-	if to, err = f.Seek(from, unix.SEEK_HOLE); err != nil || to <= from {
+
+	to, err = f.Seek(from, unix.SEEK_HOLE)
+	if err != nil || to <= from {
 		to = end
 	}
 	return min(from, end), min(to, end, from+copyStepBytes)

@@ -31,6 +31,7 @@ func (d directory) chmod(name string, mode uint32, uid, gid int) error {
 		return err
 	}
 	defer func() { _ = unix.Close(fd) }()
+
 	st, err := fstat(fd)
 	if err != nil || isSymlink(st) {
 		return err

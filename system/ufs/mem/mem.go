@@ -101,6 +101,7 @@ func (s *Store) lookup(op, path string) (*node, error) {
 	if n := s.get(path); n != nil {
 		return n, nil
 	}
+
 	for dir, _ := ufs.Split(path); dir != ""; dir, _ = ufs.Split(dir) {
 		if n := s.get(dir); n != nil && !n.dir {
 			return nil, dfs.Errorf(dfs.NotDirectory, op, path, "%q is a file", dir)
@@ -136,11 +137,13 @@ func (s *Store) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry
 				yield(ufs.Entry{}, err)
 				return
 			}
+
 			for _, e := range entries {
 				if !yield(e, nil) {
 					return
 				}
 			}
+
 			if len(entries) < listPage {
 				return
 			}
@@ -154,6 +157,7 @@ func (s *Store) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry
 func (s *Store) children(dir, after string) ([]ufs.Entry, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	n, err := s.lookup("list", dir)
 	if err != nil {
 		return nil, err
@@ -161,6 +165,7 @@ func (s *Store) children(dir, after string) ([]ufs.Entry, error) {
 	if !n.dir {
 		return nil, dfs.Errorf(dfs.NotDirectory, "list", dir, "it is a file")
 	}
+
 	var entries []ufs.Entry
 	s.ascend(dir, after, func(path string, n *node) bool {
 		if !ufs.IsStaged(path) {
@@ -198,6 +203,7 @@ func (r reader) Fingerprint() string { return r.fingerprint }
 func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	n, err := s.lookup("open", path)
 	if err != nil {
 		return nil, err
@@ -212,6 +218,7 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 		return nil, dfs.Errorf(dfs.InvalidArgument, "open", path, "range %d+%d: both must be at least 0",
 			offset, length)
 	}
+
 	from := min(offset, int64(len(n.data)))
 	to := from + min(length, int64(len(n.data))-from)
 	return reader{bytes.NewReader(n.data[from:to]), n.fingerprint}, ctx.Err()
@@ -225,9 +232,11 @@ func (s *Store) Close() error { return nil }
 func (s *Store) Mkdir(ctx context.Context, path string, a ufs.Attributes) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if err := ufs.CheckPath("mkdir", path); err != nil {
 		return err
 	}
+
 	existed := s.get(path) != nil
 	if err := s.mkdir("mkdir", path, a.Mode); err != nil {
 		return err
@@ -242,16 +251,19 @@ func (s *Store) Mkdir(ctx context.Context, path string, a ufs.Attributes) error 
 func (s *Store) Symlink(_ context.Context, path, target string, a ufs.Attributes) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if err := ufs.CheckPath("symlink", path); err != nil {
 		return err
 	}
 	if path == "" || s.get(path) != nil {
 		return ufs.ErrExists("symlink", path)
 	}
+
 	parent, _ := ufs.Split(path)
 	if err := s.mkdir("symlink", parent, 0o755); err != nil {
 		return err
 	}
+
 	s.nodes.Set(key(path), &node{symlink: target, mode: 0o777, owner: a.Owner, group: a.Group, modTime: s.h.Now()})
 	return nil
 }
@@ -262,16 +274,19 @@ func (s *Store) mkdir(op, path string, mode uint32) error {
 	if path == "" {
 		return nil
 	}
+
 	if n := s.get(path); n != nil {
 		if !n.dir {
 			return dfs.Errorf(dfs.NotDirectory, op, path, "a file of that name exists")
 		}
 		return nil
 	}
+
 	parent, _ := ufs.Split(path)
 	if err := s.mkdir(op, parent, mode); err != nil {
 		return err
 	}
+
 	s.nodes.Set(key(path), &node{dir: true, mode: mode, modTime: s.h.Now()})
 	return nil
 }
@@ -280,6 +295,7 @@ func (s *Store) mkdir(op, path string, mode uint32) error {
 func (s *Store) Remove(ctx context.Context, path string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	n, err := s.lookup("remove", path)
 	switch {
 	case err != nil:
@@ -290,6 +306,7 @@ func (s *Store) Remove(ctx context.Context, path string) error {
 	case n.dir && s.hasChildren(path):
 		return dfs.Errorf(dfs.NotEmpty, "remove", path, "remove its entries first")
 	}
+
 	s.nodes.Delete(key(path))
 	return nil
 }
@@ -305,13 +322,16 @@ func (s *Store) hasChildren(path string) bool {
 func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if err := ufs.CheckRename(from, to); err != nil {
 		return err
 	}
+
 	n, err := s.lookup("rename", from)
 	if err != nil || from == to {
 		return err
 	}
+
 	target, err := s.lookup("rename", to)
 	if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 		return err
@@ -322,18 +342,24 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 	if target != nil && target.symlink != "" && ufs.IsStaged(from) {
 		return ufs.ErrIsSymlink("rename", to)
 	}
+
 	if target != nil {
 		if err := ufs.CheckReplace(n.dir, target.dir, target.dir && s.hasChildren(to), to); err != nil {
 			return err
 		}
 	}
+
 	parent, _ := ufs.Split(to)
 	if err := s.mkdir("rename", parent, 0o755); err != nil {
 		return err
 	}
+
 	if target != nil && ufs.IsStaged(from) {
-		n.mode, n.owner, n.group = target.mode&(0o1777|n.mode), target.owner, target.group
+		n.mode = target.mode & (0o1777 | n.mode)
+		n.owner = target.owner
+		n.group = target.group
 	}
+
 	s.move(from, to)
 	return nil
 }
@@ -346,8 +372,10 @@ func (s *Store) move(from, to string) {
 	if !n.dir {
 		return
 	}
+
 	var below []string
 	s.ascend(from, "", func(path string, _ *node) bool { below = append(below, path); return true })
+
 	for _, path := range below {
 		s.move(path, to+path[len(from):])
 	}
@@ -360,10 +388,12 @@ func (s *Store) SetAttr(
 ) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	n, err := s.lookup("set attributes", path)
 	if err != nil {
 		return err
 	}
+
 	if mode != nil {
 		n.mode = *mode & 0o7777
 	}
@@ -384,13 +414,16 @@ func (s *Store) SetAttr(
 func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if path == "" {
 		return nil, dfs.Errorf(dfs.IsDirectory, "create", path, "the root is a directory: give a path below it")
 	}
+
 	n, err := s.lookup("create", path)
 	if err != nil && (!dfs.IsKind(err, dfs.NotFound) || ufs.CheckPath("create", path) != nil) {
 		return nil, err
 	}
+
 	if err := checkReplace("create", path, n, o); err != nil {
 		return nil, err
 	}
@@ -431,6 +464,7 @@ func (w *writer) Write(p []byte) (int, error) { return w.data.Write(p) }
 func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
 	w.s.mu.Lock()
 	defer w.s.mu.Unlock()
+
 	if err := ctx.Err(); err != nil {
 		return ufs.Entry{}, dfs.Wrap(err, "commit", w.path)
 	}
@@ -438,21 +472,28 @@ func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
 		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, "commit", w.path,
 			"the writer is already committed or aborted")
 	}
+
 	old := w.s.get(w.path)
 	if err := checkReplace("commit", w.path, old, w.o); err != nil {
 		return ufs.Entry{}, err
 	}
+
 	parent, _ := ufs.Split(w.path)
 	if err := w.s.mkdir("commit", parent, 0o755); err != nil {
 		return ufs.Entry{}, err
 	}
+
 	w.done = true
 	w.s.version++
+
 	n := &node{data: w.data.Bytes(), mode: w.o.Mode & 0o7777, owner: w.o.Owner, group: w.o.Group, modTime: w.s.h.Now(),
 		fingerprint: fmt.Sprintf("%d-%d", w.s.version, w.data.Len())}
 	if old != nil {
-		n.mode, n.owner, n.group = old.mode&(0o1777|n.mode), old.owner, old.group
+		n.mode = old.mode & (0o1777 | n.mode)
+		n.owner = old.owner
+		n.group = old.group
 	}
+
 	w.s.nodes.Set(key(w.path), n)
 	return n.entry(w.path), nil
 }

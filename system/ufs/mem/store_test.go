@@ -23,7 +23,8 @@ func paths(t *testing.T, s ufs.Store, dir string) (all []string) {
 			t.Fatal(err)
 		}
 		path := ufs.Join(dir, e.Name)
-		if all = append(all, path); e.Dir {
+		all = append(all, path)
+		if e.Dir {
 			all = append(all, paths(t, s, path)...)
 		}
 	}
@@ -64,6 +65,7 @@ func TestRefusedMoves(t *testing.T) {
 	for _, path := range []string{"d/o", "e/o", "o"} {
 		ufstest.Put(t.Context(), t, s, path, []byte(path))
 	}
+
 	before := paths(t, s, "")
 	for _, test := range []struct {
 		from, to string
@@ -79,6 +81,7 @@ func TestRefusedMoves(t *testing.T) {
 			t.Errorf("%q to %q: %v, want %v", test.from, test.to, err, test.kind)
 		}
 	}
+
 	if after := paths(t, s, ""); !slices.Equal(after, before) {
 		t.Errorf("%v became %v", before, after)
 	}
@@ -98,10 +101,12 @@ func TestCommitConflicts(t *testing.T) {
 		}
 		return w
 	}
+
 	taken, through := begin("a"), begin("b/c")
 	if err := s.Mkdir(t.Context(), "a", ufs.Attributes{Mode: 0}); err != nil {
 		t.Fatal(err)
 	}
+
 	ufstest.Put(t.Context(), t, s, "b", nil)
 	if _, err := taken.Commit(t.Context()); !dfs.IsKind(err, dfs.IsDirectory) {
 		t.Errorf("over a directory: %v", err)
@@ -109,13 +114,16 @@ func TestCommitConflicts(t *testing.T) {
 	if _, err := through.Commit(t.Context()); !dfs.IsKind(err, dfs.NotDirectory) {
 		t.Errorf("through a file: %v", err)
 	}
+
 	for _, path := range []string{"a", "b"} {
 		if err := s.Remove(t.Context(), path); err != nil {
 			t.Error(err)
 		}
 	}
+
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
+
 	for path, w := range map[string]ufs.Writer{"a": taken, "b/c": through} {
 		if _, err := w.Commit(canceled); !dfs.IsKind(err, dfs.Canceled) {
 			t.Errorf("%s with a canceled context: %v", path, err)
@@ -123,6 +131,7 @@ func TestCommitConflicts(t *testing.T) {
 		if e, err := w.Commit(t.Context()); err != nil || e.Size != int64(len(path)) || e.Mode != 0o644 {
 			t.Errorf("%s: %+v, %v", path, e, err)
 		}
+
 		w.Abort()
 		if _, err := w.Commit(t.Context()); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%s again: %v", path, err)
@@ -146,10 +155,12 @@ func TestReadersKeepTheirContent(t *testing.T) {
 		}
 		readers = append(readers, r)
 	}
+
 	second := ufstest.Put(t.Context(), t, s, "o", []byte("other"))
 	if second.Fingerprint == first.Fingerprint {
 		t.Error("two contents of one length share a fingerprint")
 	}
+
 	for i, r := range readers {
 		if b, err := io.ReadAll(r); string(b) != "irst" || err != nil || ufs.FingerprintOf(r) != first.Fingerprint {
 			t.Errorf("reader %d: %q, %v, fingerprint %q", i, b, err, ufs.FingerprintOf(r))
@@ -168,32 +179,39 @@ func TestListAcrossPages(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	var got []string
 	i := 0
 	for e, err := range s.List(t.Context(), "d", "00000") {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got = append(got, e.Name); i%3 == 0 { // Add an entry after the cursor and remove the one at it.
+		got = append(got, e.Name)
+		if i%3 == 0 { // Add an entry after the cursor and remove the one at it.
 			_ = s.Mkdir(t.Context(), "d/"+e.Name+"-new", ufs.Attributes{Mode: 0})
 			_ = s.Remove(t.Context(), "d/"+e.Name)
 		}
 		i++
 	}
+
 	even := slices.DeleteFunc(slices.Clone(got), func(name string) bool { return len(name) != 5 })
 	if len(even) != n-1 || !slices.IsSorted(got) || len(slices.Compact(slices.Clone(got))) != len(got) {
 		t.Errorf("%d names that stayed, want %d; sorted: %v", len(even), n-1, slices.IsSorted(got))
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	seen := 0
 	var last error
 	for _, err := range s.List(ctx, "d", "") {
-		if last = err; err == nil {
+		last = err
+		if err == nil {
 			seen++
 		}
 		cancel()
 	}
+
 	if !dfs.IsKind(last, dfs.Canceled) || seen > 1000 {
 		t.Errorf("%d entries after cancellation, then %v", seen, last)
 	}
@@ -204,7 +222,10 @@ func TestListAcrossPages(t *testing.T) {
 func TestSetAttr(t *testing.T) {
 	s := mem.New(host.NewReal())
 	before := ufstest.Put(t.Context(), t, s, "o", []byte("x"))
-	mode, owner, group, when := uint32(0o104711), "ann", "staff", time.Unix(1_600_000_000, 0)
+	mode := uint32(0o104711)
+	owner := "ann"
+	group := "staff"
+	when := time.Unix(1_600_000_000, 0)
 	if err := s.SetAttr(t.Context(), "o", nil, nil, nil, nil); err != nil {
 		t.Error(err)
 	}
@@ -218,6 +239,7 @@ func TestSetAttr(t *testing.T) {
 		!e.ModTime.Equal(when) || e.Fingerprint != before.Fingerprint {
 		t.Errorf("set: %+v", e)
 	}
+
 	for path, kind := range map[string]dfs.Kind{
 		"missing": dfs.NotFound, "o/x": dfs.NotDirectory, "../o": dfs.InvalidArgument,
 	} {

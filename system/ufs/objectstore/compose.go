@@ -21,14 +21,18 @@ func (w *writer) Splice(e ufs.Extent) (bool, error) {
 	if err := w.checkOpen("write"); err != nil {
 		return false, err
 	}
+
 	count := (e.Length + CopyPartBytes - 1) / CopyPartBytes
 	if !w.s.cfg.CopiesParts || e.Path == "" || e.Length < MinPartBytes ||
 		int64(len(w.parts))+count+1 > int64(w.s.cfg.MaxParts) {
 		return false, nil
 	}
-	if w.aligning = len(w.buffer) > 0 && len(w.buffer) < MinPartBytes; w.aligning {
+
+	w.aligning = len(w.buffer) > 0 && len(w.buffer) < MinPartBytes
+	if w.aligning {
 		return false, nil
 	}
+
 	if err := w.flush(w.ctx); err != nil {
 		return false, err
 	}
@@ -38,11 +42,13 @@ func (w *writer) Splice(e ufs.Extent) (bool, error) {
 	if err := w.await(w.ctx, max(concurrentCopies-int(count), 0)); err != nil {
 		return false, err
 	}
+
 	for i := range count { // Equal parts, so that none is too small.
 		part := e
 		part.Offset, part.Length = e.Offset+e.Length*i/count, e.Length*(i+1)/count-e.Length*i/count
 		w.addPart(0, func(ctx context.Context, number int) (Part, error) { return w.copyPart(ctx, number, part) })
 	}
+
 	w.size += e.Length
 	return true, nil
 }
@@ -54,12 +60,14 @@ func (w *writer) copyPart(ctx context.Context, number int, source ufs.Extent) (p
 		return part, dfs.Wrap(err, op, source.Path)
 	}
 	defer w.copies.Release(1)
+
 	object, err := w.s.head(ctx, op, w.s.key(source.Path))
-	if dfs.IsKind(err, dfs.NotFound) || err == nil && fingerprint(object.Version) != source.Fingerprint {
+	if dfs.IsKind(err, dfs.NotFound) || (err == nil && fingerprint(object.Version) != source.Fingerprint) {
 		return part, ufs.ErrChanged(source)
 	} else if err != nil {
 		return part, err
 	}
+
 	part, err = w.upload.(PartCopier).CopyPart(ctx, number, object, source.Offset, source.Length)
 	if err = w.s.convert(err, op, object.Key); dfs.IsKind(err, dfs.Conflict) {
 		return part, ufs.ErrChanged(source)
@@ -77,6 +85,7 @@ func CopyInParts(ctx context.Context, h host.Host, u Upload, source Object, part
 		part, err = u.(PartCopier).CopyPart(ctx, len(parts)+1, source, offset, min(partBytes, source.Size-offset))
 		parts = append(parts, part)
 	}
+
 	if err == nil {
 		_, err = u.Complete(ctx, parts)
 	}

@@ -46,6 +46,7 @@ func (o Options) Transport() (*http.Transport, error) {
 			o.PartBytes, MinPartBytes,
 			maxPartBytes)
 	}
+
 	dialer := &net.Dialer{Timeout: 5 * time.Second, KeepAlive: 15 * time.Second}
 	t := &http.Transport{
 		Proxy:                 http.ProxyFromEnvironment,
@@ -58,6 +59,7 @@ func (o Options) Transport() (*http.Transport, error) {
 		WriteBufferSize:       64 << 10,
 		ReadBufferSize:        64 << 10,
 	}
+
 	if o.CA != "" {
 		roots, err := x509.SystemCertPool()
 		if err != nil {
@@ -106,6 +108,7 @@ func Classify(b Bucket, err error) (dfs.Kind, string) {
 	case errors.As(err, &certificate):
 		return dfs.UnderStore, certificate.Error() + ": check the endpoint, or trust its issuer with the option ca_file"
 	}
+
 	if kind, detail, ok := b.Classify(err); ok {
 		return kind, detail
 	} else if errors.As(err, &network) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF) {

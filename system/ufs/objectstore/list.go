@@ -33,20 +33,24 @@ func (s *Store) keys(ctx context.Context, prefix string, pageSize int) iter.Seq2
 		if len(prefix) > maxKeyBytes {
 			return
 		}
+
 		for token := ""; ; pageSize = pageKeys {
 			page, err := s.page(ctx, Query{Prefix: prefix, Token: token, Limit: pageSize})
 			if err != nil {
 				yield(Object{}, err)
 				return
 			}
+
 			for _, o := range page.Objects {
 				if !yield(o, nil) {
 					return
 				}
 			}
+
 			// Do not stop at an empty page. In a versioned bucket, a page whose keys are all delete
 			// markers is empty, although more pages may follow.
-			if token = page.Next; token == "" {
+			token = page.Next
+			if token == "" {
 				return
 			}
 		}
@@ -59,7 +63,8 @@ func (s *Store) firstKeys(ctx context.Context, prefix string, limit int) (keys [
 		if err != nil {
 			return nil, err
 		}
-		if keys = append(keys, o.Key); len(keys) == limit {
+		keys = append(keys, o.Key)
+		if len(keys) == limit {
 			break
 		}
 	}
@@ -89,19 +94,24 @@ func (s flatStore) ListKeys(ctx context.Context, dir, after, before string) (pag
 	if err := s.begin(ctx, "list", dir); err != nil {
 		return nil, false, err
 	}
-	root, startAfter := s.dirKey(dir), ""
+
+	root := s.dirKey(dir)
+	startAfter := ""
 	if after != "" {
 		startAfter = root + after
 	}
+
 	prefix := root + commonDirectory(after, before)
 	if len(prefix) > maxKeyBytes {
 		return nil, false, nil
 	}
+
 	for token := ""; ; { // A page of delete markers is empty, but need not be the last.
 		result, err := s.page(ctx, Query{Prefix: prefix, StartAfter: startAfter, Token: token, Limit: pageKeys})
 		if err != nil {
 			return nil, false, dfs.Wrap(err, "list", dir)
 		}
+
 		token, more = result.Next, result.Next != ""
 		for _, o := range result.Objects {
 			key := strings.TrimPrefix(o.Key, root)
@@ -110,6 +120,7 @@ func (s flatStore) ListKeys(ctx context.Context, dir, after, before string) (pag
 			}
 			page = append(page, entryOf(key, o))
 		}
+
 		if len(page) > 0 || !more {
 			return page, more, nil
 		}

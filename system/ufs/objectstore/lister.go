@@ -52,6 +52,7 @@ func (l *lister) run() error {
 	if len(l.prefix) > maxKeyBytes {
 		return l.checkExists()
 	}
+
 	for {
 		if len(l.ahead) == 0 {
 			if !l.more {
@@ -62,6 +63,7 @@ func (l *lister) run() error {
 			}
 			continue
 		}
+
 		ok, err := l.step(l.ahead[0])
 		if err != nil || !ok {
 			return err
@@ -88,20 +90,24 @@ func (l *lister) fetch() error {
 	if l.after != "" {
 		q.StartAfter = l.prefix + l.after
 	}
+
 	page, err := l.s.page(l.ctx, q)
 	if err != nil {
 		return err
 	}
+
 	l.more, l.token = page.Next != "", page.Next
 	items := make([]item, 0, len(page.Objects)+len(page.Prefixes))
 	for _, o := range page.Objects {
 		key := strings.TrimPrefix(o.Key, l.prefix)
 		items = append(items, item{key, entryOf(key, o)})
 	}
+
 	for _, p := range page.Prefixes {
 		key := strings.TrimPrefix(p, l.prefix)
 		items = append(items, item{key, ufs.Entry{Name: strings.TrimSuffix(key, "/"), Dir: true}})
 	}
+
 	slices.SortFunc(items, func(a, b item) int { return strings.Compare(a.key, b.key) })
 	l.seen = l.seen || len(items) > 0
 	l.ahead = append(l.ahead, items...)
@@ -118,16 +124,19 @@ func (l *lister) step(it item) (bool, error) {
 		}
 		return l.yield(ufs.Entry{Unmappable: "the key ends with a slash but has content"}), nil
 	}
+
 	l.known = slices.DeleteFunc(l.known, func(c candidate) bool { return !strings.HasPrefix(it.key, c.name) })
 	name := it.entry.Name
 	for i := 1; i < len(name); i++ {
 		if name[i] >= '/' || l.isKnown(name[:i]) {
 			continue
 		}
+
 		exists, err := l.directoryAhead(name[:i])
 		if err != nil {
 			return false, err
 		}
+
 		l.known = append(l.known, candidate{name[:i], exists})
 		if exists {
 			if ok, err := l.emit(ufs.Entry{Name: name[:i], Dir: true}); !ok {
@@ -135,6 +144,7 @@ func (l *lister) step(it item) (bool, error) {
 			}
 		}
 	}
+
 	if it.entry.Dir {
 		if l.wasYielded(name) {
 			return true, nil
@@ -143,10 +153,12 @@ func (l *lister) step(it item) (bool, error) {
 		l.known = append(l.known, candidate{name, true})
 		return l.emit(it.entry)
 	}
+
 	shadowed, err := l.directoryAhead(name)
 	if err != nil {
 		return false, err
 	}
+
 	l.known = append(l.known, candidate{name, true})
 	if !shadowed {
 		return l.emit(it.entry)
@@ -161,9 +173,10 @@ func (l *lister) step(it item) (bool, error) {
 // a directory whose name is not valid in the namespace, emit instead reports every key below it as
 // unmappable. It returns false if the caller has stopped.
 func (l *lister) emit(e ufs.Entry) (bool, error) {
-	if l.after != "" && e.Name <= l.after || !e.Dir && ufs.IsTemporary(e.Name) {
+	if (l.after != "" && e.Name <= l.after) || (!e.Dir && ufs.IsTemporary(e.Name)) {
 		return true, nil
 	}
+
 	reason := ufs.WhyUnmappable(e.Name)
 	switch {
 	case reason == "":
@@ -171,6 +184,7 @@ func (l *lister) emit(e ufs.Entry) (bool, error) {
 	case !e.Dir:
 		return l.yield(ufs.Entry{Name: e.Name, Unmappable: reason}), nil
 	}
+
 	for o, err := range l.s.keys(l.ctx, l.prefix+e.Name+"/", pageKeys) {
 		if err != nil || !l.yield(ufs.Entry{Name: strings.TrimPrefix(o.Key, l.prefix), Unmappable: reason}) {
 			return false, err
@@ -193,6 +207,7 @@ func (l *lister) directoryAhead(name string) (bool, error) {
 	if name <= l.after {
 		return false, nil // Names up to l.after are not listed anyway.
 	}
+
 	key := name + "/"
 	for {
 		_, found := slices.BinarySearchFunc(l.ahead, key, func(it item, k string) int {
@@ -201,6 +216,7 @@ func (l *lister) directoryAhead(name string) (bool, error) {
 		if found || !l.more || l.ahead[len(l.ahead)-1].key >= key {
 			return found, nil
 		}
+
 		if len(l.ahead) > lookAheadKeys-pageKeys {
 			keys, err := l.s.firstKeys(l.ctx, l.prefix+key, 1)
 			return len(keys) > 0, err

@@ -21,14 +21,17 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 	if path == "" {
 		return nil, dfs.Errorf(dfs.IsDirectory, "open", path, "only objects can be read")
 	}
+
 	const maxOffset = 1 << 62 // larger than any object; keeps offset + length from overflowing
 	if length == 0 || offset >= maxOffset {
 		return s.openEmpty(ctx, path, maxOffset)
 	}
+
 	body, version, err := s.bucket.Get(ctx, s.key(path), offset, min(length, maxOffset-offset))
 	if err == nil {
 		return &reader{s: s, path: path, body: body, left: length, fingerprint: fingerprint(version)}, nil
 	}
+
 	// Both errors are ambiguous, so openEmpty calls Stat. NotFound may mean that the path is a
 	// directory, and ErrRange may mean that the object was replaced during the request.
 	if err = s.convert(err, "open", s.key(path)); errors.Is(err, ErrRange) || dfs.IsKind(err, dfs.NotFound) {

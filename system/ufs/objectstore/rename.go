@@ -49,11 +49,13 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 	if err := ufs.CheckRename(from, to); err != nil {
 		return err
 	}
+
 	for _, path := range []string{from, to} {
 		if err := s.begin(ctx, opRename, path); err != nil {
 			return err
 		}
 	}
+
 	source, err := s.Stat(ctx, from)
 	switch {
 	case from == to:
@@ -63,10 +65,12 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 	case err != nil && !dfs.IsKind(err, dfs.NotFound):
 		return unfinishedIf(o.Resume, dfs.Wrap(err, opRename, from))
 	}
+
 	r := &directoryRename{s: s, from: from, to: to, copied: map[uint64]struct{}{}}
 	if err := r.readMark(ctx); err != nil {
 		return unfinishedIf(o.Resume, err)
 	}
+
 	if r.phase == notStarted {
 		if err == nil {
 			err = s.checkTarget(ctx, true, to, o)
@@ -106,6 +110,7 @@ func (s *Store) checkTarget(ctx context.Context, sourceIsDir bool, to string, o 
 	case o.NoReplace:
 		return ufs.ErrExists(opRename, to)
 	}
+
 	full := false
 	if target.Dir && sourceIsDir {
 		keys, err := s.firstKeys(ctx, s.dirKey(to), 2)
@@ -128,12 +133,14 @@ func (s *Store) renameObject(ctx context.Context, source ufs.Entry, from, to str
 		// copy.
 		o.Resume = true
 	}
+
 	if dfs.IsKind(err, dfs.AlreadyExists) && o.Resume {
 		err = s.verifyCopy(ctx, source, from, to)
 	}
 	if err != nil {
 		return err
 	}
+
 	if !ufs.IsStaged(from) {
 		now, err := s.head(ctx, opRename, s.key(from))
 		if err != nil && !dfs.IsKind(err, dfs.NotFound) {
@@ -143,6 +150,7 @@ func (s *Store) renameObject(ctx context.Context, source ufs.Entry, from, to str
 			return nil
 		}
 	}
+
 	if err = s.delete(ctx, opRename, s.key(from)); err != nil && !transient(err) {
 		return dfs.Errorf(dfs.KindOf(err), opRename, from, "it was copied to %q, but remains at its old name too: %v",
 			to, err)
@@ -158,6 +166,7 @@ func (s *Store) replace(ctx context.Context, source ufs.Entry, from, to, old str
 	if err != nil {
 		return err
 	}
+
 	target, err := s.head(ctx, op, s.key(to))
 	if replacer, ok := s.bucket.(Replacer); err == nil && fingerprint(target.Version) != old {
 		err = dfs.Errorf(dfs.Conflict, op, to, "the target has changed")
@@ -166,6 +175,7 @@ func (s *Store) replace(ctx context.Context, source ufs.Entry, from, to, old str
 	} else if err == nil {
 		err = s.convert(s.bucket.Copy(ctx, object, target.Key, false), op, object.Key)
 	}
+
 	if dfs.IsKind(err, dfs.Conflict) {
 		err = s.verifyCopy(ctx, source, from, to)
 	}
@@ -188,6 +198,7 @@ func (s *Store) copy(ctx context.Context, from, to, want string, exclusive bool)
 		return dfs.Errorf(dfs.Conflict, op, strings.TrimPrefix(from, s.prefix),
 			"another program changed the object during the rename: try again")
 	}
+
 	err = s.convert(s.bucket.Copy(ctx, source, to, exclusive), op, from)
 	if exclusive && dfs.IsKind(err, dfs.Conflict) {
 		if _, missing := s.head(ctx, op, to); missing == nil {
@@ -209,17 +220,20 @@ func (s *Store) verifyCopy(ctx context.Context, source ufs.Entry, from, to strin
 	case target.Fingerprint == source.Fingerprint:
 		return nil
 	}
+
 	// A copy may have another version than its source, so compare the contents.
 	w, err := ufs.Compare(ctx, s, to)
 	if err != nil {
 		return err
 	}
 	defer w.Abort()
+
 	r, err := s.Open(ctx, from, 0, source.Size)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = r.Close() }()
+
 	if _, err = io.Copy(w, r); err == nil {
 		_, err = w.Commit(ctx)
 	}
@@ -256,6 +270,7 @@ func (r *directoryRename) readMark(ctx context.Context) error {
 	if len(r.markKey()) > maxKeyBytes {
 		return nil
 	}
+
 	body, _, err := r.s.bucket.Get(ctx, r.markKey(), 0, 2*maxKeyBytes)
 	if err = r.s.convert(err, opRename, r.markKey()); dfs.IsKind(err, dfs.NotFound) ||
 		dfs.IsKind(err, dfs.NotDirectory) {
@@ -264,6 +279,7 @@ func (r *directoryRename) readMark(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = body.Close() }()
+
 	content, err := io.ReadAll(io.LimitReader(body, 2*maxKeyBytes))
 	switch string(content) {
 	case r.from:
@@ -298,6 +314,7 @@ func (r *directoryRename) run(ctx context.Context) error {
 			return unfinishedIf(transient(err), err)
 		}
 	}
+
 	err := r.copyAll(ctx, resumed)
 	if err != nil && !transient(err) && r.phase == copying {
 		if failed := r.rollBack(ctx); transient(failed) {
@@ -309,6 +326,7 @@ func (r *directoryRename) run(ctx context.Context) error {
 		}
 		return dfs.Errorf(dfs.KindOf(err), opRename, r.from, "nothing was renamed: %v", err)
 	}
+
 	if err == nil {
 		// Write the target's directory marker, so that an empty directory survives the rename.
 		err = r.s.putMarker(ctx, opRename, r.to)
@@ -316,23 +334,28 @@ func (r *directoryRename) run(ctx context.Context) error {
 	if err == nil && r.phase == copying {
 		err = r.writeMark(ctx, deleting)
 	}
+
 	if err == nil {
 		err = r.deleteAll(ctx, r.from, func(o Object) bool {
 			_, copied := r.copied[versionOf(o)]
 			return copied
 		})
 	}
+
 	if err == nil && r.remaining == 0 {
 		err = r.s.deleteForeignMarker(ctx, opRename, r.from)
 	}
+
 	if err == nil {
 		if err = r.s.delete(ctx, opRename, r.markKey()); !transient(err) && r.remaining > 0 {
 			err = nil // The store refuses deletes. The progress object can stay, because listings hide it.
 		}
 	}
+
 	if err != nil {
 		return unfinishedIf(true, err)
 	}
+
 	if r.remaining > 0 {
 		return withCause(dfs.Errorf(dfs.UnderStore, opRename, r.from,
 			"the directory was copied to its new name, but %d objects remain at the old one: %v",
@@ -345,7 +368,8 @@ func (r *directoryRename) run(ctx context.Context) error {
 func (r *directoryRename) recordRemaining(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.remaining++; r.remainingErr == nil {
+	r.remaining++
+	if r.remainingErr == nil {
 		r.remainingErr = err
 	}
 }
@@ -366,6 +390,7 @@ func (r *directoryRename) each(
 		}
 		return first
 	}
+
 	group := host.NewGroup(r.s.h, renameParallelism)
 	for o, err := range objects {
 		if err == nil {
@@ -375,6 +400,7 @@ func (r *directoryRename) each(
 			break
 		}
 	}
+
 	_ = group.Wait(context.WithoutCancel(ctx)) // The note function has already recorded any errors.
 	return dfs.Wrap(first, opRename, r.from)
 }
@@ -385,21 +411,24 @@ func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 	remember := func(o Object) error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if r.copied[versionOf(o)] = struct{}{}; len(r.copied) > maxRenameObjects {
+		r.copied[versionOf(o)] = struct{}{}
+		if len(r.copied) > maxRenameObjects {
 			return dfs.Errorf(dfs.InvalidArgument, opRename, r.from, "it has more than %d objects: use a move job",
 				maxRenameObjects)
 		}
 		return nil
 	}
+
 	objects := r.s.keys(ctx, source, pageKeys)
 	if resumed {
 		objects = r.notYetCopied(ctx, objects, remember)
 	}
+
 	return r.each(ctx, objects, func(o Object) (err error) {
 		rest := strings.TrimPrefix(o.Key, source)
 		path := strings.TrimPrefix(o.Key, r.s.prefix)
 		switch {
-		case rest == "" && o.Size == 0 || rest == renameMark:
+		case (rest == "" && o.Size == 0) || rest == renameMark:
 			// Do not copy the directory's own marker, or the progress object of an earlier rename.
 		case len(target+rest) > maxKeyBytes:
 			err = dfs.Errorf(dfs.NameTooLong, "copy", path, "its new key would have more than %d bytes", maxKeyBytes)
@@ -414,6 +443,7 @@ func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 		default:
 			err = r.s.copy(ctx, o.Key, target+rest, fingerprint(o.Version), false)
 		}
+
 		if dfs.IsKind(err, dfs.NotFound) {
 			if keys, listErr := r.s.firstKeys(ctx, o.Key, 1); listErr != nil {
 				err = listErr
@@ -422,6 +452,7 @@ func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 					"it is listed but cannot be read, as a broken link is: remove it with the store's own tools first")
 			}
 		}
+
 		switch {
 		case err == nil:
 			return remember(o)
@@ -444,20 +475,24 @@ func (r *directoryRename) notYetCopied(
 	return func(yield func(Object, error) bool) {
 		next, stop := iter.Pull2(r.s.keys(ctx, r.s.dirKey(r.to), pageKeys))
 		defer stop()
+
 		have, listErr, more := next()
 		for o, err := range sources {
 			want := r.s.dirKey(r.to) + strings.TrimPrefix(o.Key, r.s.dirKey(r.from))
 			for err == nil && more && listErr == nil && have.Key < want {
 				have, listErr, more = next()
 			}
+
 			if err == nil {
 				err = listErr
 			}
+
 			if err == nil && have.Key == want && isCopyOf(have, o) {
 				if err = remember(o); err == nil {
 					continue
 				}
 			}
+
 			if !yield(o, err) {
 				return
 			}
@@ -470,7 +505,7 @@ func (r *directoryRename) notYetCopied(
 // counts as a copy.
 func isCopyOf(target, source Object) bool {
 	return target.Size == source.Size &&
-		(target.Version == source.Version || !source.Backdated && target.ModTime.After(source.ModTime))
+		(target.Version == source.Version || (!source.Backdated && target.ModTime.After(source.ModTime)))
 }
 
 // deleteAll deletes the objects below dir that match. Objects that the store refuses to delete are
@@ -486,6 +521,7 @@ func (r *directoryRename) deleteAll(ctx context.Context, dir string, match func(
 		}
 		return nil
 	}
+
 	// Delete directory markers last: servers that store keys as files can remove a marker only once
 	// its directory is empty.
 	var markers []Object
@@ -500,9 +536,11 @@ func (r *directoryRename) deleteAll(ctx context.Context, dir string, match func(
 			}
 		}
 	}
+
 	if err := r.each(ctx, objects, remove); err != nil {
 		return err
 	}
+
 	for _, marker := range slices.Backward(markers) {
 		if err := remove(marker); err != nil {
 			return err
@@ -527,6 +565,7 @@ func (r *directoryRename) rollBack(ctx context.Context) error {
 			originals[xxhash.Sum64String(rest)] = struct{}{}
 		}
 	}
+
 	err := r.deleteAll(ctx, r.to, func(o Object) bool {
 		_, found := originals[xxhash.Sum64String(strings.TrimPrefix(o.Key, r.s.dirKey(r.to)))]
 		return found

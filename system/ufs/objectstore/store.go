@@ -67,6 +67,7 @@ func Open(ctx context.Context, h host.Host, b Bucket, cfg Config) (ufs.Store, er
 	if cfg.Prefix != "" {
 		s.prefix = cfg.Prefix + "/"
 	}
+
 	err := ufs.CheckPath(op, cfg.Prefix)
 	if err == nil {
 		_, err = b.List(ctx, Query{Prefix: s.prefix, Delimited: true, Limit: 1})
@@ -114,7 +115,7 @@ func (s *Store) self() *Store { return s }
 // nil unchanged, and also a dfs.Error that has an operation.
 func (s *Store) convert(err error, op, key string) error {
 	var already *dfs.Error
-	if err == nil || errors.As(err, &already) && already.Op != "" {
+	if err == nil || (errors.As(err, &already) && already.Op != "") {
 		return err
 	}
 	kind, detail := Classify(s.bucket, err)
@@ -169,6 +170,7 @@ func (s *Store) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 		_, err := s.page(ctx, Query{Prefix: s.prefix, Delimited: true, Limit: 1})
 		return ufs.Entry{Dir: true}, dfs.Wrap(err, op, path)
 	}
+
 	var below []string
 	var listErr error
 	listed := make(chan struct{})
@@ -178,6 +180,7 @@ func (s *Store) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	})
 	info, err := s.head(ctx, op, s.key(path))
 	<-listed
+
 	_, name := ufs.Split(path)
 	switch {
 	case listErr != nil:
@@ -221,6 +224,7 @@ func (s *Store) Mkdir(ctx context.Context, path string, a ufs.Attributes) error 
 	if a.Checked {
 		return s.putMarker(ctx, "mkdir", path)
 	}
+
 	e, err := s.Stat(ctx, path)
 	switch {
 	case err == nil && e.Dir:
@@ -250,6 +254,7 @@ func (s *Store) Remove(ctx context.Context, path string) error {
 		return dfs.Errorf(dfs.InvalidArgument, "remove", path,
 			"the root cannot be removed: unmount the under store instead")
 	}
+
 	e, err := s.Stat(ctx, path)
 	if err != nil {
 		return dfs.Wrap(err, "remove", path)
@@ -257,7 +262,9 @@ func (s *Store) Remove(ctx context.Context, path string) error {
 	if !e.Dir {
 		return s.delete(ctx, "remove", s.key(path))
 	}
-	marker, staleMark := s.dirKey(path), s.dirKey(path)+renameMark
+
+	marker := s.dirKey(path)
+	staleMark := s.dirKey(path) + renameMark
 	keys, err := s.firstKeys(ctx, marker, 3)
 	if err != nil {
 		return dfs.Wrap(err, "remove", path)
@@ -265,6 +272,7 @@ func (s *Store) Remove(ctx context.Context, path string) error {
 	if slices.ContainsFunc(keys, func(key string) bool { return key != marker && key != staleMark }) {
 		return dfs.Errorf(dfs.NotEmpty, "remove", path, "remove its entries first")
 	}
+
 	for _, key := range slices.Backward(keys) {
 		if key == marker {
 			info, err := s.head(ctx, "remove", key)

@@ -75,7 +75,8 @@ func (s *Store) dropRecord(ctx context.Context, r uploadRecord) {
 
 // sweepIfDue starts a sweep in the background, at most once in each sweepInterval.
 func (s *Store) sweepIfDue(ctx context.Context) {
-	now, due := s.h.Now(), s.nextSweep.Load()
+	now := s.h.Now()
+	due := s.nextSweep.Load()
 	if now.UnixNano() >= due && s.nextSweep.CompareAndSwap(due, now.Add(sweepInterval).UnixNano()) {
 		inBackground(ctx, s.h, s.sweep)
 	}
@@ -103,16 +104,19 @@ func (s *Store) abortRecorded(ctx context.Context, key string) bool {
 	if !ok {
 		return false
 	}
+
 	body, _, err := s.bucket.Get(ctx, key, 0, maxRecordBytes)
 	if err != nil {
 		return false
 	}
 	defer func() { _ = body.Close() }()
+
 	var r uploadRecord
 	if json.NewDecoder(io.LimitReader(body, maxRecordBytes)).Decode(&r) != nil || r.ID == "" ||
 		!strings.HasPrefix(r.Key, s.prefix) {
 		return false
 	}
+
 	err = s.convert(aborter.AbortUpload(ctx, r.Key, r.ID), "abort upload", r.Key)
 	return err == nil || dfs.IsKind(err, dfs.NotFound)
 }

@@ -40,9 +40,11 @@ func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (u
 	if path == "" {
 		return nil, dfs.Errorf(dfs.IsDirectory, op, path, "the root is a directory: give a path below it")
 	}
+
 	s.sweepIfDue(ctx)
 	w := &writer{s: s, ctx: ctx, path: path, exclusive: o.Exclusive}
-	if w.unchecked = o.Exclusive; !o.Exclusive || o.Checked && s.honorsConditions(ctx) {
+	w.unchecked = o.Exclusive
+	if !o.Exclusive || (o.Checked && s.honorsConditions(ctx)) {
 		return w, nil
 	}
 	if err := w.checkFree(ctx); err != nil {
@@ -69,6 +71,7 @@ func (s *Store) honorsConditions(ctx context.Context) bool {
 			_, err = s.bucket.Put(ctx, key, nil, true)
 			_ = s.delete(ctx, op, key) // If this fails, sweep removes the object.
 		}
+
 		if err = s.convert(err, op, key); dfs.IsKind(err, dfs.Conflict) {
 			s.conditions.Store(conditionsHonored)
 		} else if transient(err) {
@@ -133,11 +136,13 @@ func (w *writer) checkFree(ctx context.Context) error {
 	if !w.unchecked {
 		return nil
 	}
+
 	if _, err := w.s.Stat(ctx, w.path); err == nil {
 		return ufs.ErrExists(op, w.path)
 	} else if !dfs.IsKind(err, dfs.NotFound) {
 		return dfs.Wrap(err, op, w.path)
 	}
+
 	w.unchecked = false
 	return nil
 }
@@ -159,6 +164,7 @@ func (w *writer) Write(p []byte) (int, error) {
 	if err := w.checkOpen("write"); err != nil {
 		return 0, err
 	}
+
 	taken := 0
 	for len(p) > 0 {
 		free := w.partBytes() - int64(len(w.buffer))
@@ -168,6 +174,7 @@ func (w *writer) Write(p []byte) (int, error) {
 			}
 			continue
 		}
+
 		n := int(min(free, int64(len(p))))
 		w.grow(n)
 		w.buffer = append(w.buffer, p[:n]...)
@@ -184,10 +191,12 @@ func (w *writer) grow(n int) {
 	if need <= int64(cap(w.buffer)) {
 		return
 	}
+
 	size := min(w.partBytes(), max(need, 2*int64(cap(w.buffer))))
 	if w.upload != nil {
 		size = w.partBytes()
 	}
+
 	bigger := make([]byte, len(w.buffer), size)
 	copy(bigger, w.buffer)
 	w.buffer = bigger
@@ -201,11 +210,13 @@ func (w *writer) startUpload(ctx context.Context) error {
 	if err := w.checkFree(ctx); err != nil { // Some servers ignore the condition of an upload in parts.
 		return err
 	}
+
 	key := w.s.key(w.path)
 	upload, err := w.s.bucket.NewUpload(ctx, key, w.exclusive)
 	if err != nil {
 		return w.s.convertForBucket(err, "write", key)
 	}
+
 	w.upload, w.copies = upload, host.NewSemaphore(w.s.h, concurrentCopies)
 	w.partsCtx, w.cancel = w.s.h.WithCancel(context.WithoutCancel(ctx))
 	w.record = w.s.newRecord(key, upload)
@@ -226,11 +237,15 @@ func (w *writer) flush(ctx context.Context) error {
 	if err := w.startUpload(ctx); err != nil {
 		return err
 	}
+
 	w.s.keepRecord(ctx, &w.record)
-	limit, data, reserved := concurrentParts, w.buffer, int64(0)
+	limit := concurrentParts
+	data := w.buffer
+	reserved := int64(0)
 	if w.s.cfg.SequentialParts {
 		limit = 1
 	}
+
 	for len(w.pending) > 0 && reserved == 0 {
 		if len(w.pending) < limit && w.s.partMemory.TryAcquire(int64(cap(data))) {
 			reserved = int64(cap(data))
@@ -238,6 +253,7 @@ func (w *writer) flush(ctx context.Context) error {
 			return err
 		}
 	}
+
 	w.addPart(reserved, func(ctx context.Context, number int) (Part, error) {
 		part, err := w.upload.PutPart(ctx, number, data)
 		if err = w.s.convertForBucket(err, "write", w.s.key(w.path)); w.exclusive && dfs.IsKind(err, dfs.Conflict) {
@@ -245,7 +261,10 @@ func (w *writer) flush(ctx context.Context) error {
 		}
 		return part, err
 	}).data = data
-	w.buffer, w.spare, w.aligning = w.spare, nil, false
+
+	w.buffer = w.spare
+	w.spare = nil
+	w.aligning = false
 	return nil
 }
 
@@ -273,10 +292,11 @@ func (w *writer) await(ctx context.Context, limit int) error {
 	for _, p := range w.pending {
 		// After an outage all pending parts have failed. Restart them together, so that the outage
 		// costs the caller one retry.
-		if p.done == nil || p != w.pending[0] && p.done.IsSet() && dfs.IsKind(p.err, dfs.Unavailable) {
+		if p.done == nil || (p != w.pending[0] && p.done.IsSet() && dfs.IsKind(p.err, dfs.Unavailable)) {
 			w.start(p)
 		}
 	}
+
 	for len(w.pending) > limit {
 		p := w.pending[0]
 		if err := p.done.Wait(ctx); err != nil {
@@ -286,6 +306,7 @@ func (w *writer) await(ctx context.Context, limit int) error {
 			p.done = nil
 			return p.err
 		}
+
 		w.s.partMemory.Release(p.reserved)
 		w.parts[p.number-1], w.pending[0], w.pending = p.result, nil, w.pending[1:]
 		if p.data != nil {
@@ -302,14 +323,20 @@ func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
 	if err := w.checkOpen("commit"); err != nil {
 		return ufs.Entry{}, err
 	}
+
 	version, err := w.publish(ctx)
 	if err != nil {
 		return ufs.Entry{}, err
 	}
-	if w.done, w.buffer, w.spare = true, nil, nil; w.upload != nil {
+
+	w.done = true
+	w.buffer = nil
+	w.spare = nil
+	if w.upload != nil {
 		w.cancel()
 		w.s.dropRecord(ctx, w.record)
 	}
+
 	_, name := ufs.Split(w.path)
 	return ufs.Entry{Name: name, Size: w.size, ModTime: w.s.h.Now(), Fingerprint: fingerprint(version)}, nil
 }
@@ -330,11 +357,14 @@ func (w *writer) publish(ctx context.Context) (version string, err error) {
 		}
 		version, err = w.upload.Complete(ctx, w.parts)
 	}
+
 	if err = w.s.convertForBucket(err, op, key); !w.exclusive || !dfs.IsKind(err, dfs.Conflict) {
 		return version, err
 	}
+
 	if w.upload == nil && w.puts.Load() > 1 {
-		if version, err = w.findOwn(ctx, key); version != "" || transient(err) {
+		version, err = w.findOwn(ctx, key)
+		if version != "" || transient(err) {
 			return version, err
 		}
 	}
@@ -350,11 +380,13 @@ func (w *writer) findOwn(ctx context.Context, key string) (string, error) {
 	} else if w.size == 0 {
 		return r.Version, nil
 	}
+
 	body, version, err := w.s.bucket.Get(ctx, key, 0, w.size+1)
 	if err != nil {
 		return "", w.s.convert(err, "commit", key)
 	}
 	defer func() { _ = body.Close() }()
+
 	content, err := io.ReadAll(io.LimitReader(body, w.size+1))
 	if err != nil || !bytes.Equal(content, w.buffer) {
 		return "", w.s.convert(err, "commit", key)
@@ -374,9 +406,14 @@ func (w *writer) Abort() {
 	if w.done {
 		return
 	}
-	if w.done, w.buffer, w.spare = true, nil, nil; w.upload == nil {
+
+	w.done = true
+	w.buffer = nil
+	w.spare = nil
+	if w.upload == nil {
 		return
 	}
+
 	w.cancel()
 	inBackground(w.ctx, w.s.h, func(ctx context.Context) {
 		for _, p := range w.pending {

@@ -13,16 +13,20 @@ func TestPartBuffer(t *testing.T) {
 			t.Fatalf("%d bytes in a buffer of %d", len(w.buffer), cap(w.buffer))
 		}
 	}
+
 	for i, b := range w.buffer {
 		if b != byte(i) {
 			t.Fatalf("byte %d is %d", i, b)
 		}
 	}
+
 	w.parts = make([]Part, 9)
 	if n := w.partBytes(); n != 1000 {
 		t.Errorf("the last small part has %d bytes", n)
 	}
-	if w.parts = append(w.parts, Part{}); w.partBytes() != 10_000 {
+
+	w.parts = append(w.parts, Part{})
+	if w.partBytes() != 10_000 {
 		t.Errorf("the first large part has %d bytes", w.partBytes())
 	}
 }

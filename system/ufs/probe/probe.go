@@ -73,11 +73,13 @@ func (p Probe) Run(ctx context.Context) (r *Report, err error) {
 		return nil, err
 	}
 	defer func() { _ = s.Close() }()
+
 	scratch := fmt.Sprintf("forebay-test-%016x", p.Host.Rand().Uint64())
 	if err := s.Mkdir(ctx, scratch, ufs.Attributes{Mode: 0o700}); err != nil {
 		return nil, dfs.Errorf(dfs.KindOf(err), "test", p.URI,
 			"cannot create the scratch directory (the store can still be mounted with --read-only): %v", err)
 	}
+
 	r = &Report{Scratch: strings.TrimSuffix(p.URI, "/") + "/" + scratch, Features: featuresOf(s)}
 	defer func() {
 		ctx, cancel := p.Host.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
@@ -87,10 +89,12 @@ func (p Probe) Run(ctx context.Context) (r *Report, err error) {
 		}
 	}()
 
-	options, o := maps.Clone(p.Options), ufstest.OptionsFor(s)
+	options := maps.Clone(p.Options)
+	o := ufstest.OptionsFor(s)
 	if b, _ := objectstore.BucketOf(s); b != nil {
 		options["part_size"] = fmt.Sprint(objectstore.MinPartBytes)
 	}
+
 	delete(options, ufs.OptionStoreID)
 	for result := range ufstest.Check(ctx, func(name string) (ufs.Store, error) {
 		if err := s.Mkdir(ctx, scratch+"/"+name, ufs.Attributes{Mode: 0o755}); err != nil {
@@ -101,6 +105,7 @@ func (p Probe) Run(ctx context.Context) (r *Report, err error) {
 		r.Cases = append(r.Cases, result)
 		p.Progress()
 	}
+
 	if err := p.measureLatency(ctx, s, scratch, r); err != nil {
 		return r, err
 	}
@@ -155,10 +160,12 @@ func (p Probe) measureThroughput(ctx context.Context, s ufs.Store, path string, 
 	if err := write(ctx, s, path, p.SizeBytes); err != nil {
 		return err
 	}
+
 	written := p.Host.Now()
 	if err := read(ctx, s, path, p.SizeBytes); err != nil {
 		return err
 	}
+
 	r.WriteMBPerSecond = float64(p.SizeBytes) / 1e6 / written.Sub(began).Seconds()
 	r.ReadMBPerSecond = float64(p.SizeBytes) / 1e6 / p.Host.Now().Sub(written).Seconds()
 	return nil
@@ -186,6 +193,7 @@ func read(ctx context.Context, s ufs.Store, path string, size int64) error {
 		return err
 	}
 	defer func() { _ = r.Close() }()
+
 	got, want, expected := make([]byte, min(size, dfs.PageSizeBytes)),
 		make([]byte, min(size, dfs.PageSizeBytes)), content(size)
 	for left := size; left > 0; left -= int64(len(got)) {
@@ -214,6 +222,7 @@ func (p Probe) removeAll(ctx context.Context, s ufs.Store, path string, isDir bo
 	if b, _ := objectstore.BucketOf(s); b != nil {
 		return objectstore.DeleteTree(ctx, s, path)
 	}
+
 	if isDir {
 		children, err := entries(ctx, s, path)
 		for i := 0; i < len(children) && err == nil; i++ {

@@ -23,12 +23,14 @@ func TestAbortedUploadIsNoSuccess(t *testing.T) {
 	const size = 6 << 20
 	server := s3fake.Start(t)
 	server.Put("o", strings.Repeat("a", size))
+
 	server.Fail(func(r *http.Request) *s3fake.Failure {
 		if r.Method == http.MethodPost && r.URL.Query().Has("uploadId") {
 			server.ForgetUploads()
 		}
 		return nil
 	})
+
 	if err := put(openFake(t, server, "s3://bucket"), "o", strings.Repeat("b", size)); err == nil {
 		t.Error("the overwrite was acknowledged, but the store has the old content")
 	}
@@ -46,6 +48,7 @@ func TestExclusiveWriteWithLostReply(t *testing.T) {
 			}
 			return nil
 		})
+
 		w, err := openFake(t, server, "s3://bucket").Create(t.Context(), "o", ufs.CreateOptions{Exclusive: true})
 		if err == nil {
 			_, err = w.Write(make([]byte, size))
@@ -68,6 +71,7 @@ func TestRenameFailures(t *testing.T) {
 		}
 		return keys
 	}
+
 	for name, c := range map[string]struct {
 		fail  func(*http.Request) bool
 		reply s3fake.Failure
@@ -92,21 +96,25 @@ func TestRenameFailures(t *testing.T) {
 		for _, key := range keysBelow("from") {
 			server.Put(key, key)
 		}
+
 		server.Fail(func(r *http.Request) *s3fake.Failure {
 			if c.fail(r) && strings.HasSuffix(r.URL.Path, "/25") {
 				return &c.reply
 			}
 			return nil
 		})
+
 		err := openFake(t, server, "s3://bucket").Rename(t.Context(), "from", "to", ufs.RenameOptions{})
 		if err == nil || !strings.Contains(err.Error(), "from/25") {
 			t.Errorf("%s: %v", name, err)
 		}
+
 		for _, cause := range []error{ufs.ErrRenameUnfinished, ufs.ErrSourceRemains} {
 			if errors.Is(err, cause) != (cause == c.cause) {
 				t.Errorf("%s: %v, want cause %v", name, err, c.cause)
 			}
 		}
+
 		got := server.Keys()
 		if c.want == nil { // unfinished: the source must be intact
 			got, c.want = got[:50], keysBelow("from")
@@ -125,6 +133,7 @@ func TestRenameSparesConcurrentWrites(t *testing.T) {
 	server.Put("from/b", "b")
 	var bothCopying sync.WaitGroup
 	bothCopying.Add(2)
+
 	server.Fail(func(r *http.Request) *s3fake.Failure {
 		if isCopy(r) {
 			bothCopying.Done()
@@ -136,6 +145,7 @@ func TestRenameSparesConcurrentWrites(t *testing.T) {
 		}
 		return nil
 	})
+
 	if err := openFake(t, server, "s3://bucket").Rename(t.Context(), "from", "to", ufs.RenameOptions{}); err != nil {
 		t.Fatal(err)
 	}

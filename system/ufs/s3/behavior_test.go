@@ -23,6 +23,7 @@ func TestRanges(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, tt := range []struct {
 		path           string
 		offset, length int64
@@ -39,10 +40,12 @@ func TestRanges(t *testing.T) {
 			t.Errorf("%s %d+%d: %v", tt.path, tt.offset, tt.length, err)
 			continue
 		}
+
 		got, err := io.ReadAll(r)
 		if err != nil || string(got) != tt.want || r.Close() != nil {
 			t.Errorf("%s %d+%d: %q, %v, want %q", tt.path, tt.offset, tt.length, got, err, tt.want)
 		}
+
 		if f, ok := r.(ufs.Fingerprinted); tt.path == "o" && (!ok || f.Fingerprint() != o.Fingerprint) {
 			t.Errorf("%s %d+%d: the fingerprint is not that of the object", tt.path, tt.offset, tt.length)
 		}
@@ -60,12 +63,14 @@ func TestWriterLifecycle(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if n, err := io.WriteString(w, strings.Repeat("x", size)); n != size || err != nil {
 				t.Fatalf("%s: %d bytes, %v", name, n, err)
 			}
 			if _, err := s.Stat(t.Context(), name); !dfs.IsKind(err, dfs.NotFound) {
 				t.Errorf("%s is visible before its commit: %v", name, err)
 			}
+
 			if commit {
 				e, err := w.Commit(t.Context())
 				now, statErr := s.Stat(t.Context(), name)
@@ -74,6 +79,7 @@ func TestWriterLifecycle(t *testing.T) {
 					t.Errorf("%s: committed %+v, %v; there is %+v, %v", name, e, err, now, statErr)
 				}
 			}
+
 			w.Abort()
 			w.Abort()
 			if _, err := w.Write([]byte("y")); !dfs.IsKind(err, dfs.InvalidArgument) {
@@ -117,9 +123,11 @@ func TestForeignKeys(t *testing.T) {
 	for pageKeys := range 4 {
 		server := s3fake.Start(t)
 		server.MaxKeys = pageKeys
+
 		for _, key := range append([]string{"a-", "a/below", "d/x", "d/y/z", "dd"}, unmappable...) {
 			server.Put("p/"+key, "x")
 		}
+
 		server.Put("px", "x")
 		s := openFake(t, server, "s3://bucket/p")
 		var files, reported []string
@@ -138,23 +146,28 @@ func TestForeignKeys(t *testing.T) {
 				}
 			}
 		}
+
 		walk("")
-		if slices.Sort(reported); !slices.Equal(reported, slices.Sorted(slices.Values(unmappable))) {
+		slices.Sort(reported)
+		if !slices.Equal(reported, slices.Sorted(slices.Values(unmappable))) {
 			t.Errorf("%d keys a page: unmappable %q", pageKeys, reported)
 		}
 		if got := strings.Join(files, " "); got != "a/below a- d/x d/y/z dd" {
 			t.Errorf("%d keys a page: files %s", pageKeys, got)
 		}
+
 		for path, dir := range map[string]bool{"a": true, "d": true, "d/y": true, "dd": false, "m": true} {
 			if e, err := s.Stat(t.Context(), path); err != nil || e.Dir != dir {
 				t.Errorf("%s: %+v, %v", path, e, err)
 			}
 		}
+
 		for _, path := range []string{"x", "d/", "../px", "/a"} {
 			if e, err := s.Stat(t.Context(), path); err == nil {
 				t.Errorf("%q is %+v", path, e)
 			}
 		}
+
 		if err := s.Remove(t.Context(), "m"); !dfs.IsKind(err, dfs.NotEmpty) {
 			t.Errorf("remove of a directory whose marker has content: %v", err)
 		}
@@ -172,16 +185,19 @@ func TestListEdgeCases(t *testing.T) {
 	if err := s.Mkdir(t.Context(), "empty", ufs.Attributes{Mode: 0}); err != nil {
 		t.Errorf("made again: %v", err)
 	}
+
 	server.Put("o", "x")
 	if got := names(t, s, "empty"); got != "" {
 		t.Errorf("an empty directory has %q", got)
 	}
+
 	for path, kind := range map[string]dfs.Kind{
 		"o": dfs.NotDirectory, "none": dfs.NotFound, "empty/none": dfs.NotFound, "../x": dfs.InvalidArgument,
 	} {
 		calls := 0
 		for e, err := range s.List(t.Context(), path, "") {
-			if calls++; !dfs.IsKind(err, kind) {
+			calls++
+			if !dfs.IsKind(err, kind) {
 				t.Errorf("%s: %+v, %v, want %v", path, e, err, kind)
 			}
 		}
@@ -189,9 +205,11 @@ func TestListEdgeCases(t *testing.T) {
 			t.Errorf("%s: %d results", path, calls)
 		}
 	}
+
 	for range s.List(t.Context(), "", "") {
 		break
 	}
+
 	if got := names(t, s, ""); got != "empty/ o" {
 		t.Errorf("the root has %q", got)
 	}
@@ -215,17 +233,21 @@ func TestRenames(t *testing.T) {
 	} {
 		server := s3fake.Start(t)
 		s := openFake(t, server, "s3://bucket")
+
 		for _, key := range []string{"o", "p", "d/x"} {
 			server.Put(key, "content of "+key)
 		}
+
 		server.Put("e/", "")
 		if tt.kind != 0 {
 			tt.keys = strings.Join(server.Keys(), " ")
 		}
+
 		err := s.Rename(t.Context(), tt.from, tt.to, ufs.RenameOptions{})
-		if tt.kind == 0 && err != nil || tt.kind != 0 && !dfs.IsKind(err, tt.kind) {
+		if (tt.kind == 0 && err != nil) || (tt.kind != 0 && !dfs.IsKind(err, tt.kind)) {
 			t.Errorf("%s to %s: %v, want %v", tt.from, tt.to, err, tt.kind)
 		}
+
 		if got := strings.Join(server.Keys(), " "); got != tt.keys {
 			t.Errorf("%s to %s: there are %s, want %s", tt.from, tt.to, got, tt.keys)
 		}

@@ -94,6 +94,7 @@ func (b *bucket) copyInParts(
 	for name, value := range info.UserMetadata {
 		o.UserMetadata["X-Amz-Meta-"+name] = value
 	}
+
 	if info.UserTagCount > 0 {
 		tags, err := b.core.GetObjectTagging(ctx, b.name, source.Key, minio.GetObjectTaggingOptions{})
 		if err != nil {
@@ -101,10 +102,12 @@ func (b *bucket) copyInParts(
 		}
 		o.UserTags = tags.ToMap()
 	}
+
 	id, err := b.core.NewMultipartUpload(ctx, b.name, to, o)
 	if err != nil {
 		return err
 	}
+
 	partBytes := min(objectstore.CopyPartBytes, b.copyLimitBytes)
 	return objectstore.CopyInParts(ctx, b.h, upload{b, to, id, exclusive}, source, partBytes)
 }

@@ -28,31 +28,38 @@ func (o options) credentials(ctx context.Context, transport http.RoundTripper) (
 	} else if o.accessKey != "" && o.roleARN == "" {
 		return credentials.NewStaticV4(o.accessKey, o.secretKey, o.sessionToken), nil
 	}
+
 	cfg, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithSharedConfigProfile(o.profile),
 		awsconfig.WithRegion(o.region), awsconfig.WithDefaultRegion(defaultRegion))
 	if err != nil {
 		return nil, ufs.InvalidOption("profile", "%v: check AWS's configuration files on every server", err)
 	}
+
 	if o.accessKey != "" {
 		cfg.Credentials = awscredentials.NewStaticCredentialsProvider(o.accessKey, o.secretKey, o.sessionToken)
 	}
 	if o.roleARN == "" {
 		return credentials.New(sdkCredentials{cfg.Credentials}), nil
 	}
+
 	client := sts.NewFromConfig(cfg, func(s *sts.Options) {
-		if s.HTTPClient = (&http.Client{Transport: transport}); o.stsEndpoint != "" {
+		s.HTTPClient = (&http.Client{Transport: transport})
+		if o.stsEndpoint != "" {
 			s.BaseEndpoint = &o.stsEndpoint
 		}
 	})
+
 	var role aws.CredentialsProvider = stscreds.NewAssumeRoleProvider(client, o.roleARN,
 		func(r *stscreds.AssumeRoleOptions) {
-			if r.RoleSessionName, r.Duration = "forebay", time.Hour; o.externalID != "" {
+			r.RoleSessionName, r.Duration = "forebay", time.Hour
+			if o.externalID != "" {
 				r.ExternalID = &o.externalID
 			}
 		})
 	if o.webIdentityToken != "" {
 		role = stscreds.NewWebIdentityRoleProvider(client, o.roleARN, identityToken(o.webIdentityToken))
 	}
+
 	cache := aws.NewCredentialsCache(role, func(c *aws.CredentialsCacheOptions) { c.ExpiryWindow = 5 * time.Minute })
 	return credentials.New(sdkCredentials{cache}), nil
 }
@@ -73,11 +80,13 @@ const credentialsTimeout = 20 * time.Second
 func (c sdkCredentials) Retrieve() (credentials.Value, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), credentialsTimeout)
 	defer cancel()
+
 	v, err := c.provider.Retrieve(ctx)
 	if err != nil {
 		return credentials.Value{}, dfs.Errorf(dfs.PermissionDenied, "", "",
 			"cannot obtain credentials: %v: set access_key and secret_key, profile, role_arn, or anonymous", err)
 	}
+
 	return credentials.Value{
 		AccessKeyID: v.AccessKeyID, SecretAccessKey: v.SecretAccessKey, SessionToken: v.SessionToken,
 		SignerType: credentials.SignatureV4,
@@ -107,10 +116,12 @@ func (t requesterPays) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	region := ""
 	if match := signedRegion.FindStringSubmatch(r.Header.Get("Authorization")); match != nil {
 		region = match[1]
 	}
+
 	r = r.Clone(r.Context())
 	r.Header.Set("X-Amz-Request-Payer", "requester")
 	r = signer.SignV4(*r, v.AccessKeyID, v.SecretAccessKey, v.SessionToken, cmp.Or(region, defaultRegion))

@@ -72,6 +72,7 @@ func (*bucket) Classify(err error) (dfs.Kind, string, bool) {
 	if !errors.As(err, &r) {
 		return 0, "", false
 	}
+
 	detail := cmp.Or(strings.TrimSuffix(r.Message, "."), http.StatusText(r.StatusCode))
 	if known, ok := codes[r.Code]; ok {
 		if known.remedy != "" {
@@ -79,6 +80,7 @@ func (*bucket) Classify(err error) (dfs.Kind, string, bool) {
 		}
 		return known.kind, detail, true
 	}
+
 	kind, detail := objectstore.ClassifyStatus(r.StatusCode, r.Code+": "+detail)
 	return kind, detail, true
 }

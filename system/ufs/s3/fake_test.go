@@ -59,6 +59,7 @@ func TestKinds(t *testing.T) {
 	s := openFake(t, server, "s3://bucket")
 	ufstest.Put(t.Context(), t, s, "o", []byte("content"))
 	ufstest.Put(t.Context(), t, s, "d/o", []byte("content"))
+
 	operations := map[string]func() error{
 		"stat":   func() error { _, err := s.Stat(t.Context(), "o"); return err },
 		"open":   func() error { _, err := s.Open(t.Context(), "o", 0, 5); return err },
@@ -84,6 +85,7 @@ func TestKinds(t *testing.T) {
 			return err
 		},
 	}
+
 	for _, test := range []struct {
 		status int
 		code   string
@@ -105,6 +107,7 @@ func TestKinds(t *testing.T) {
 		server.Fail(func(*http.Request) *s3fake.Failure {
 			return &s3fake.Failure{Status: test.status, Code: test.code}
 		})
+
 		for name, do := range operations {
 			err := do()
 			if (name == "stat" || name == "mkdir" || name == "remove" || name == "rename") &&
@@ -114,18 +117,21 @@ func TestKinds(t *testing.T) {
 			if !dfs.IsKind(err, test.kind) {
 				t.Errorf("%s, %d %s: %v, want %v", name, test.status, test.code, err, test.kind)
 			}
+
 			var e *dfs.Error
 			if !errors.As(err, &e) || e.Op == "" {
 				t.Errorf("%s, %d %s: %v does not name the operation", name, test.status, test.code, err)
 			}
 		}
 	}
+
 	server.Fail(func(*http.Request) *s3fake.Failure { return &s3fake.Failure{HangUp: true} })
 	for name, do := range operations {
 		if err := do(); !dfs.IsKind(err, dfs.Unavailable) {
 			t.Errorf("%s of a server that hangs up: %v", name, err)
 		}
 	}
+
 	server.Fail(nil)
 	if got := server.Keys(); !slices.Equal(got, []string{"d/o", "o"}) {
 		t.Errorf("operations that failed left %v", got)
@@ -167,6 +173,7 @@ func TestLostReplies(t *testing.T) {
 				for _, key := range []string{"d/a", "d/b", "o"} {
 					server.Put(key, "content")
 				}
+
 				s := ufs.Retry(host.NewReal(), openFake(t, server, "s3://bucket"),
 					ufs.RetryOptions{Base: time.Microsecond, Max: time.Microsecond})
 				var requests atomic.Int64 // a directory rename sends requests concurrently
@@ -177,14 +184,17 @@ func TestLostReplies(t *testing.T) {
 					}
 					return nil
 				})
+
 				if err := test.do(s); err != nil {
 					t.Errorf("request %d lost: %v", at, err)
 				}
 				if got := server.Keys(); !slices.Equal(got, test.want) {
 					t.Errorf("request %d lost: %v, want %v", at, got, test.want)
 				}
+
 				server.Fail(nil)
 				lost = int(requests.Load()) >= at
+
 				for _, r := range server.Requests() {
 					if strings.HasPrefix(r, "POST") && strings.Contains(r, "uploads") && name == "small" {
 						t.Errorf("a small object was uploaded in parts: %s", r)
@@ -202,9 +212,11 @@ func put(s ufs.Store, path, content string) error {
 		return err
 	}
 	defer w.Abort()
+
 	if _, err := io.WriteString(w, content); err != nil {
 		return err
 	}
+
 	e, err := w.Commit(context.Background())
 	if err == nil && e.Size != int64(len(content)) {
 		return fmt.Errorf("committed %d bytes of %d", e.Size, len(content))
@@ -222,18 +234,22 @@ func TestForgottenUpload(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := w.Write(make([]byte, 11<<20)); err != nil {
 		t.Fatal(err)
 	}
+
 	server.Fail(func(r *http.Request) *s3fake.Failure {
 		if r.Method == http.MethodPost { // This POST is CompleteMultipartUpload.
 			server.ForgetUploads()
 		}
 		return nil
 	})
+
 	if _, err := w.Commit(t.Context()); !dfs.IsKind(err, dfs.UnderStore) {
 		t.Errorf("commit of an upload that is gone: %v", err)
 	}
+
 	w.Abort()
 	if got := ufstest.Get(t.Context(), t, s, "o", 0, 100); string(got) != "an old content" {
 		t.Errorf("the object holds %.20q", got)
@@ -250,16 +266,21 @@ func TestAbortEndsTheUpload(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := w.Write(make([]byte, 11<<20)); err != nil || server.Uploads() != 1 {
 		t.Fatalf("%d uploads, %v", server.Uploads(), err)
 	}
+
 	cancel()
 	w.Abort()
+
 	for end := time.Now().Add(10 * time.Second); server.Uploads()+len(server.Keys()) > 0; {
-		if time.Sleep(time.Millisecond); time.Now().After(end) {
+		time.Sleep(time.Millisecond)
+		if time.Now().After(end) {
 			t.Fatal("the upload or its record is still there")
 		}
 	}
+
 	if _, err := w.Write([]byte("x")); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("a write after the abort: %v", err)
 	}
@@ -277,22 +298,26 @@ func TestFailedPartIsKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.Abort()
+
 	content := make([]byte, 12<<20)
 	for i := range content {
 		content[i] = byte(i>>10 + i>>20)
 	}
+
 	server.Fail(func(r *http.Request) *s3fake.Failure {
 		if r.URL.Query().Get("partNumber") != "" {
 			return &s3fake.Failure{Status: 503, Code: "SlowDown"}
 		}
 		return nil
 	})
+
 	if _, err = w.Write(content); err == nil {
 		_, err = w.Commit(t.Context())
 	}
 	if !dfs.IsKind(err, dfs.Unavailable) {
 		t.Fatalf("during the outage: %v", err)
 	}
+
 	server.Fail(nil)
 	// A part that was still in flight when the outage ended may fail once more.
 	for range 3 {
@@ -300,6 +325,7 @@ func TestFailedPartIsKept(t *testing.T) {
 			break
 		}
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -314,6 +340,7 @@ func TestBrokenBody(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	server.Put("o", strings.Repeat("0123456789", 1000))
+
 	breaks := 2
 	server.Fail(func(r *http.Request) *s3fake.Failure {
 		if r.Method != http.MethodGet || breaks == 0 {
@@ -322,13 +349,16 @@ func TestBrokenBody(t *testing.T) {
 		breaks--
 		return &s3fake.Failure{Partial: 3333}
 	})
+
 	r, err := s.Open(t.Context(), "o", 0, 10_000)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if b, err := io.ReadAll(r); !dfs.IsKind(err, dfs.Unavailable) || len(b) > 3333 {
 		t.Errorf("%d bytes, %v", len(b), err)
 	}
+
 	_ = r.Close()
 	breaks = 2
 	retrying := ufs.Retry(host.NewReal(), s, ufs.RetryOptions{Base: time.Microsecond})
@@ -336,11 +366,13 @@ func TestBrokenBody(t *testing.T) {
 		9_000); string(got) != strings.Repeat("0123456789", 1000)[5:9005] {
 		t.Errorf("wrong content of %d bytes", len(got))
 	}
+
 	breaks = 1
 	r, err = retrying.Open(t.Context(), "o", 0, 10_000)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	server.Put("o", strings.Repeat("abcdefghij", 1000))
 	if _, err := io.ReadAll(r); !dfs.IsKind(err, dfs.Stale) {
 		t.Errorf("object replaced during the read: %v", err)
@@ -360,13 +392,16 @@ func interruptAnywhere(t *testing.T, earlier bool) {
 	for at := 1; ; at++ {
 		server := s3fake.Start(t)
 		server.MaxKeys = 2
+
 		for i := range 5 {
 			server.Put(fmt.Sprintf("from/%d", i), fmt.Sprint(i))
 		}
+
 		server.Put("from/sub/", "")
 		if earlier {
 			server.Put("from/.forebay-tmp-rename", "elsewhere")
 		}
+
 		s := openFake(t, server, "s3://bucket")
 		var requests atomic.Int64
 		server.Fail(func(*http.Request) *s3fake.Failure {
@@ -375,23 +410,27 @@ func interruptAnywhere(t *testing.T, earlier bool) {
 			}
 			return nil
 		})
+
 		err := s.Rename(t.Context(), "from", "to", ufs.RenameOptions{})
 		server.Fail(nil)
 		cut := requests.Load() >= int64(at)
 		if (err == nil) == cut {
 			t.Fatalf("request %d: cut %v, %v", at, cut, err)
 		}
+
 		keys := server.Keys()
 		for i := range 5 {
 			if !slices.Contains(keys, fmt.Sprintf("from/%d", i)) && !slices.Contains(keys, fmt.Sprintf("to/%d", i)) {
 				t.Errorf("request %d: object %d is lost: %v", at, i, keys)
 			}
 		}
+
 		if cut {
 			if err := s.Rename(t.Context(), "from", "to", ufs.RenameOptions{}); err != nil {
 				t.Errorf("request %d: resuming: %v, keys %v", at, err, keys)
 			}
 		}
+
 		if got := server.Keys(); fmt.Sprint(got) != "[to/ to/0 to/1 to/2 to/3 to/4 to/sub/]" {
 			t.Errorf("request %d: at the end %v", at, got)
 		}

@@ -34,27 +34,33 @@ func (b *bucket) List(ctx context.Context, q objectstore.Query) (page objectstor
 	if err != nil {
 		return page, err
 	}
+
 	if q.Delimited {
 		delimiter = "/"
 	}
 	if q.Token != "" {
 		q.StartAfter = ""
 	}
+
 	result, err := core.ListObjectsV2(b.name, q.Prefix, q.StartAfter, q.Token, delimiter, q.Limit)
 	if minio.ToErrorResponse(err).Code == "NoSuchBucket" {
 		return page, dfs.Errorf(dfs.NotFound, "", "", "%v", err)
 	} else if err != nil {
 		return page, cmp.Or(ctx.Err(), err)
 	}
+
 	if result.IsTruncated {
 		page.Next = result.NextContinuationToken
 	}
+
 	for _, o := range result.Contents {
 		page.Objects = append(page.Objects, objectOf(o.Key, o))
 	}
+
 	for _, p := range result.CommonPrefixes {
 		page.Prefixes = append(page.Prefixes, p.Prefix)
 	}
+
 	page.Prefixes, err = b.livePrefixes(ctx, page.Prefixes)
 	return page, err
 }
@@ -69,6 +75,7 @@ func (b *bucket) livePrefixes(ctx context.Context, prefixes []string) ([]string,
 	if len(prefixes) == 0 || !b.isVersioned(ctx) {
 		return prefixes, nil
 	}
+
 	group := host.NewGroup(b.h, prefixParallelism)
 	var err error
 	for i := 0; i < len(prefixes) && err == nil; i++ {
@@ -77,13 +84,16 @@ func (b *bucket) livePrefixes(ctx context.Context, prefixes []string) ([]string,
 				page, err := b.List(ctx, q)
 				if err != nil || len(page.Objects) > 0 {
 					return err
-				} else if q.Token = page.Next; q.Token == "" {
+				}
+				q.Token = page.Next
+				if q.Token == "" {
 					prefixes[i] = ""
 					return nil
 				}
 			}
 		})
 	}
+
 	if err := cmp.Or(group.Wait(context.WithoutCancel(ctx)), err); err != nil {
 		return nil, err
 	}

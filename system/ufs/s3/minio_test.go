@@ -25,7 +25,8 @@ import (
 func TestMinIO(t *testing.T) {
 	server := s3server.StartMinIO(t)
 	open := func(t *testing.T) (ufs.Store, string) {
-		bucket, options := server.Bucket(t), server.Options()
+		bucket := server.Bucket(t)
+		options := server.Options()
 		options["part_size"] = fmt.Sprint(5 << 20)
 		s, err := drivers.Open(t.Context(), host.NewReal(), "s3://"+bucket, options)
 		if err != nil {
@@ -46,6 +47,7 @@ func TestMinIO(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		sizes := map[string]int{"small": 10, "multipart": 6 << 20}
 		for name, size := range sizes {
 			_, err := server.Client.PutObject(t.Context(), bucket, "from/"+name,
@@ -60,6 +62,7 @@ func TestMinIO(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		describe := func(key string) string {
 			info, err := server.Client.StatObject(t.Context(), bucket, key, minio.StatObjectOptions{})
 			var set *tags.Tags
@@ -71,13 +74,16 @@ func TestMinIO(t *testing.T) {
 			}
 			return fmt.Sprint(info.Size, info.Metadata, set)
 		}
+
 		before := map[string]string{}
 		for name := range maps.Keys(sizes) {
 			before[name] = describe("from/" + name)
 		}
+
 		if err := s.Rename(t.Context(), "from", "to", ufs.RenameOptions{}); err != nil {
 			t.Fatal(err)
 		}
+
 		for name, want := range before {
 			if got := describe("to/" + name); got != want {
 				t.Errorf("%s after the rename:\n got %s\nwant %s", name, got, want)
@@ -94,9 +100,11 @@ func TestMinIO(t *testing.T) {
 		if _, err := s.Stat(t.Context(), "gone"); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("a prefix of delete markers: %v", err)
 		}
+
 		for e, err := range s.List(t.Context(), "", "") {
 			t.Errorf("the empty bucket lists %+v, %v", e, err)
 		}
+
 		w, err := s.Create(t.Context(), "gone/deep/x", ufs.CreateOptions{Exclusive: true})
 		if err == nil {
 			_, err = w.Commit(t.Context())

@@ -38,6 +38,7 @@ func parseOptions(given map[string]string) (o options, err error) {
 		"sts_endpoint": &o.stsEndpoint, "encryption": &o.encryption, "kms_key": &o.kmsKey,
 		"storage_class": &o.storageClass,
 	}))
+
 	switch {
 	case err != nil:
 	case (o.accessKey == "") != (o.secretKey == ""):
@@ -56,8 +57,9 @@ func parseOptions(given map[string]string) (o options, err error) {
 func (o options) putOptions() (put minio.PutObjectOptions, err error) {
 	put.StorageClass = o.storageClass
 	put.DisableContentSha256 = true // See hashOf.
+
 	switch {
-	case o.encryption == "aws:kms" || o.encryption == "" && o.kmsKey != "":
+	case o.encryption == "aws:kms" || (o.encryption == "" && o.kmsKey != ""):
 		put.ServerSideEncryption, err = encrypt.NewSSEKMS(o.kmsKey, nil)
 	case o.encryption == "AES256" && o.kmsKey == "":
 		put.ServerSideEncryption = encrypt.NewSSE()
@@ -76,6 +78,7 @@ func (o options) parseEndpoint() (endpoint string, secure bool, err error) {
 	if !strings.Contains(o.endpoint, "://") {
 		return o.endpoint, !o.insecure, nil
 	}
+
 	u, err := url.Parse(o.endpoint)
 	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.Trim(u.Path, "/") != "" {
 		return "", false, ufs.InvalidOption("endpoint", "want http://host:port or https://host:port")

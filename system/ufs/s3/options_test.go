@@ -51,8 +51,8 @@ func TestEndpoints(t *testing.T) {
 		{"http://h:port", false, "", false}, {"://h", false, "", false},
 	} {
 		host, secure, err := options{endpoint: test.endpoint, insecure: test.insecure}.parseEndpoint()
-		if test.host == "" && !dfs.IsKind(err, dfs.InvalidArgument) ||
-			test.host != "" && (err != nil || host != test.host || secure != test.secure) {
+		if (test.host == "" && !dfs.IsKind(err, dfs.InvalidArgument)) ||
+			(test.host != "" && (err != nil || host != test.host || secure != test.secure)) {
 			t.Errorf("%q, insecure %v: %q, %v, %v", test.endpoint, test.insecure, host, secure, err)
 		}
 	}

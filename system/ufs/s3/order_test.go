@@ -18,6 +18,7 @@ func TestListsInNameOrder(t *testing.T) {
 		server := s3fake.Start(t)
 		server.MaxKeys = r.IntN(5)
 		s := openFake(t, server, "s3://bucket/base")
+
 		name := func() string {
 			for {
 				b := make([]byte, 1+r.IntN(4))
@@ -29,6 +30,7 @@ func TestListsInNameOrder(t *testing.T) {
 				}
 			}
 		}
+
 		isDir := map[string]bool{}
 		for range 30 {
 			top := name()
@@ -37,6 +39,7 @@ func TestListsInNameOrder(t *testing.T) {
 				dir = r.IntN(2) == 0
 				isDir[top] = dir
 			}
+
 			path := top
 			if dir {
 				path = ufs.Join(top, name())
@@ -45,10 +48,12 @@ func TestListsInNameOrder(t *testing.T) {
 				t.Fatalf("put %q: %v", path, err)
 			}
 		}
+
 		var want []string
 		for top := range isDir {
 			want = append(want, top)
 		}
+
 		slices.Sort(want)
 		for _, after := range append([]string{"", "a", "a-", "~~~~~"}, want[r.IntN(len(want))]) {
 			var got []string
@@ -61,6 +66,7 @@ func TestListsInNameOrder(t *testing.T) {
 				}
 				got = append(got, e.Name)
 			}
+
 			from, _ := slices.BinarySearch(want, after+"\x00")
 			if !slices.Equal(got, want[from:]) {
 				t.Errorf("seed %d, %d keys per page: after %q got\n%s\nwant\n%s",

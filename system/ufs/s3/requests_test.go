@@ -25,6 +25,7 @@ func TestRequestCounts(t *testing.T) {
 			return r.Close()
 		}
 	}
+
 	for name, test := range map[string]struct {
 		do       func(ctx context.Context, s ufs.Store) error
 		requests int
@@ -78,17 +79,21 @@ func TestRequestCounts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			server := s3fake.Start(t)
 			s := openFake(t, server, "s3://bucket")
+
 			for key, content := range map[string]string{"o": "content", "d/o": "content", "empty/": ""} {
 				server.Put(key, content)
 			}
+
 			server.Requests()
 			err := test.do(t.Context(), s)
-			if test.kind == 0 && err != nil || test.kind != 0 && !dfs.IsKind(err, test.kind) {
+			if (test.kind == 0 && err != nil) || (test.kind != 0 && !dfs.IsKind(err, test.kind)) {
 				t.Errorf("got %v, want %v", err, test.kind)
 			}
+
 			if got := server.Requests(); len(got) != test.requests {
 				t.Errorf("%d requests, want %d: %v", len(got), test.requests, got)
 			}
+
 			canceled, cancel := context.WithCancel(t.Context())
 			cancel()
 			if err := test.do(canceled, s); err == nil && !strings.HasPrefix(name, "write") &&
@@ -110,6 +115,7 @@ func TestKeyLimit(t *testing.T) {
 	if _, err := s.Stat(t.Context(), at); err != nil {
 		t.Errorf("at the limit: %v", err)
 	}
+
 	server.Requests()
 	if _, err := s.Stat(t.Context(), long[:len(at)+1]); !dfs.IsKind(err, dfs.NameTooLong) ||
 		len(server.Requests()) > 0 {
@@ -127,6 +133,7 @@ func TestMarkersHaveNoBody(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	server.Put("d/o", "content")
+
 	var markers atomic.Int32
 	server.Fail(func(r *http.Request) *s3fake.Failure {
 		if r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, "/") {
@@ -137,6 +144,7 @@ func TestMarkersHaveNoBody(t *testing.T) {
 		}
 		return nil
 	})
+
 	if err := s.Mkdir(t.Context(), "new", ufs.Attributes{Mode: 0}); err != nil {
 		t.Error(err)
 	}

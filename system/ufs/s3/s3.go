@@ -47,10 +47,12 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 	if err != nil {
 		return nil, err
 	}
+
 	b := &bucket{h: h, name: name, copyLimitBytes: maxCopyBytes}
 	if err := b.connect(ctx, o); err != nil {
 		return nil, err
 	}
+
 	return objectstore.Open(ctx, h, b, objectstore.Config{
 		URI: "s3://" + name, Prefix: prefix, PartBytes: o.PartBytes, MaxParts: maxParts, CopiesParts: true,
 		FlatListing: true,
@@ -61,19 +63,27 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 // look it up.
 func (b *bucket) connect(ctx context.Context, o options) (err error) {
 	const op = "open under store"
-	if b.transport, err = o.Transport(); err != nil {
+	b.transport, err = o.Transport()
+	if err != nil {
 		return err
 	}
-	if b.put, err = o.putOptions(); err != nil {
+
+	b.put, err = o.putOptions()
+	if err != nil {
 		return err
 	}
+
 	b.options = minio.Options{Region: o.region, Transport: b.transport, MaxRetries: attempts}
-	if b.endpoint, b.options.Secure, err = o.parseEndpoint(); err != nil {
+	b.endpoint, b.options.Secure, err = o.parseEndpoint()
+	if err != nil {
 		return err
 	}
-	if b.options.Creds, err = o.credentials(ctx, b.transport); err != nil {
+
+	b.options.Creds, err = o.credentials(ctx, b.transport)
+	if err != nil {
 		return err
 	}
+
 	if o.requesterPays {
 		b.options.Transport = requesterPays{b.transport, b.options.Creds}
 	}
@@ -83,13 +93,17 @@ func (b *bucket) connect(ctx context.Context, o options) (err error) {
 	if o.region == "" && o.endpoint != "" {
 		b.options.Region = defaultRegion
 	}
+
 	for {
-		if b.core, err = minio.NewCore(b.endpoint, &b.options); err != nil {
+		b.core, err = minio.NewCore(b.endpoint, &b.options)
+		if err != nil {
 			return dfs.Errorf(dfs.InvalidArgument, op, b.endpoint, "%v: correct the endpoint", err)
 		} else if b.options.Region != "" {
 			return nil
 		}
-		if b.options.Region, err = b.core.GetBucketLocation(ctx, b.name); err != nil {
+
+		b.options.Region, err = b.core.GetBucketLocation(ctx, b.name)
+		if err != nil {
 			kind, detail := objectstore.Classify(b, err)
 			return dfs.Errorf(kind, op, "s3://"+b.name, "%s", detail)
 		}
@@ -115,12 +129,14 @@ func (b *bucket) Head(ctx context.Context, key string) (objectstore.Object, erro
 func (b *bucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, string, error) {
 	var o minio.GetObjectOptions
 	o.Set("Range", objectstore.RangeHeader(offset, length)) // SetRange treats the range 0-0 as the whole object.
+
 	body, info, header, err := b.core.GetObject(ctx, b.name, key, o)
 	if minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable {
 		return nil, "", objectstore.ErrRange
 	} else if err != nil {
 		return nil, "", err
 	}
+
 	if err := objectstore.CheckRange(header.Get("Content-Range"), info.Size, offset); err != nil {
 		return nil, "", errors.Join(err, body.Close())
 	}

@@ -51,8 +51,10 @@ func TestOpenErrors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	closedAddress := closed.Addr().String()
 	_ = closed.Close()
+
 	for _, test := range []struct {
 		name, uri, option, value string
 		kind                     dfs.Kind
@@ -74,6 +76,7 @@ func TestOpenErrors(t *testing.T) {
 			if test.option != "" {
 				options[test.option] = test.value
 			}
+
 			s, err := drivers.Open(t.Context(), host.NewReal(), test.uri, options)
 			if !dfs.IsKind(err, test.kind) || !strings.Contains(err.Error(), test.word) {
 				t.Errorf("got %v, want %v with %q", err, test.kind, test.word)
@@ -93,8 +96,10 @@ func TestDeadline(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = silent.Close() }()
+
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
+
 	start := time.Now()
 	_, err = drivers.Open(ctx, host.NewReal(), "s3://bucket", map[string]string{
 		"endpoint": "http://" + silent.Addr().String(), "access_key": "x", "secret_key": "y"})
@@ -111,11 +116,13 @@ func TestRenameResumes(t *testing.T) {
 	for i := range files {
 		ufstest.Put(t.Context(), t, s, fmt.Sprintf("from/%02d", i), []byte(fmt.Sprint(i)))
 	}
+
 	cut, ok := 0, false
 	for wait := time.Millisecond; !ok; wait = wait * 3 / 2 {
 		ctx, cancel := context.WithTimeout(t.Context(), wait)
 		err := s.Rename(ctx, "from", "to", ufs.RenameOptions{})
 		cancel()
+
 		switch {
 		case err == nil:
 			ok = true
@@ -128,9 +135,11 @@ func TestRenameResumes(t *testing.T) {
 			t.Fatalf("after %d timeouts: %v", cut, err)
 		}
 	}
+
 	if cut == 0 {
 		t.Error("no attempt timed out")
 	}
+
 	names := 0
 	for e, err := range s.List(t.Context(), "to", "") {
 		if err != nil {
@@ -141,6 +150,7 @@ func TestRenameResumes(t *testing.T) {
 		}
 		names++
 	}
+
 	if _, err := s.Stat(t.Context(), "from"); names != files || !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("%d of %d files arrived; the source: %v", names, files, err)
 	}
@@ -152,20 +162,24 @@ func TestListBeyondLookAhead(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes 3,100 objects")
 	}
+
 	server := s3server.Start(t)
 	s := open(t, server, "s3://"+server.Bucket(t))
 	want := []string{"a"}
 	ufstest.Put(t.Context(), t, s, "a/in", nil)
+
 	for i := range 3100 {
 		name := fmt.Sprintf("a.%04d", i)
 		want = append(want, name)
 		ufstest.Put(t.Context(), t, s, name, nil)
 	}
+
 	for _, after := range []int{-1, 0, 1, 999, 1000, 1001, 2500} {
 		name := ""
 		if after >= 0 {
 			name = want[after]
 		}
+
 		var got []string
 		for e, err := range s.List(t.Context(), "", name) {
 			if err != nil {
@@ -173,6 +187,7 @@ func TestListBeyondLookAhead(t *testing.T) {
 			}
 			got = append(got, e.Name)
 		}
+
 		if !slices.Equal(got, want[after+1:]) {
 			t.Errorf("after %q: %d names, want %d", name, len(got), len(want)-after-1)
 		}

@@ -28,21 +28,26 @@ func (h *laterHost) Go(_ string, fn func()) { fn() }
 // TestSweep checks that the upload and the staged object of a crashed writer are removed after a
 // day, and that another program's upload is not.
 func TestSweep(t *testing.T) {
-	ctx, server, h := t.Context(), s3fake.Start(t), &laterHost{Host: host.NewReal()}
+	ctx := t.Context()
+	server := s3fake.Start(t)
+	h := &laterHost{Host: host.NewReal()}
 	s, err := drivers.Open(ctx, h, "s3://bucket", server.Options())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	crashed, err := s.Create(ctx, "large", ufs.CreateOptions{})
 	if err == nil {
 		_, err = crashed.Write(make([]byte, objectstore.DefaultPartBytes+1))
 	}
+
 	if bucket, _ := objectstore.BucketOf(s); err == nil {
 		_, err = bucket.NewUpload(ctx, "foreign", false)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ufstest.Put(ctx, t, s, ufs.Staged("left"), nil)
 	for _, step := range []struct {
 		hours, uploads, hidden int

@@ -28,7 +28,8 @@ func (b *bucket) hashOf(data []byte) string {
 
 func (b *bucket) Put(ctx context.Context, key string, data []byte, exclusive bool) (etag string, err error) {
 	err = conditionally(exclusive, func(exclusive bool) error {
-		o, sum := withCondition(b.put, exclusive), b.hashOf(data)
+		o := withCondition(b.put, exclusive)
+		sum := b.hashOf(data)
 		info, err := b.core.PutObject(ctx, b.name, key, bytes.NewReader(data), int64(len(data)), "", sum, o)
 		etag = objectstore.Unquote(info.ETag)
 		return err
@@ -86,22 +87,26 @@ func (u upload) CopyPart(
 // Complete may be refused because an earlier request has completed the upload and its reply was
 // lost. It then succeeds if the object has the ETag that follows from the parts.
 func (u upload) Complete(ctx context.Context, parts []objectstore.Part) (etag string, err error) {
-	listed, sum := make([]minio.CompletePart, len(parts)), md5.New()
+	listed := make([]minio.CompletePart, len(parts))
+	sum := md5.New()
 	for i, part := range parts {
 		listed[i] = minio.CompletePart{PartNumber: part.Number, ETag: part.ETag}
 		// If a part's ETag is not hexadecimal, the result simply matches no object.
 		digest, _ := hex.DecodeString(objectstore.Unquote(part.ETag))
 		sum.Write(digest)
 	}
+
 	err = conditionally(u.exclusive, func(exclusive bool) error {
 		info, err := u.core.CompleteMultipartUpload(ctx, u.name, u.key, u.id, listed,
 			withCondition(minio.PutObjectOptions{}, exclusive))
 		etag = objectstore.Unquote(info.ETag)
 		return err
 	})
+
 	if r := minio.ToErrorResponse(err); r.Code != "NoSuchUpload" && r.StatusCode != http.StatusPreconditionFailed {
 		return etag, err
 	}
+
 	o, headErr := u.Head(ctx, u.key)
 	if headErr == nil && o.Version == fmt.Sprintf("%x-%d", sum.Sum(nil), len(parts)) {
 		return o.Version, nil

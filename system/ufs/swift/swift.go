@@ -50,6 +50,7 @@ func Open(ctx context.Context, h host.Host, name, prefix string, options map[str
 			return nil, ufs.InvalidOption("auth_url", "%v", err)
 		}
 	}
+
 	err := ufs.ParseOptions("swift", options, common.Fields(map[string]any{
 		"auth_url": &c.AuthUrl, "auth_version": &version, "user": &c.UserName, "password": &c.ApiKey,
 		"user_domain": &c.Domain, "project": &c.Tenant, "project_domain": &c.TenantDomain, "region": &c.Region,
@@ -60,16 +61,23 @@ func Open(ctx context.Context, h host.Host, name, prefix string, options map[str
 		return nil, err
 	} else if u, err := url.Parse(c.AuthUrl); err != nil || u.Host == "" {
 		return nil, ufs.InvalidOption("auth_url", "want one like https://keystone:5000/v3 or http://swift/auth/v1.0")
-	} else if c.AuthVersion = cmp.Or(int(version), c.AuthVersion, guessVersion(u.Path)); c.AuthVersion < 1 ||
-		c.AuthVersion > 3 {
-		return nil, ufs.InvalidOption("auth_version", "want 1 for TempAuth, or 2 or 3 for Keystone")
+	} else {
+		c.AuthVersion = cmp.Or(int(version), c.AuthVersion, guessVersion(u.Path))
+		if c.AuthVersion < 1 ||
+			c.AuthVersion > 3 {
+			return nil, ufs.InvalidOption("auth_version", "want 1 for TempAuth, or 2 or 3 for Keystone")
+		}
 	}
+
 	if c.AuthVersion == 3 && c.ApplicationCredentialId+c.DomainId == "" {
 		c.Domain = cmp.Or(c.Domain, "Default")
 	}
-	if b.transport, err = common.Transport(); err != nil {
+
+	b.transport, err = common.Transport()
+	if err != nil {
 		return nil, err
 	}
+
 	c.Transport = b.transport
 	return objectstore.Open(ctx, h, b, objectstore.Config{
 		URI: "swift://" + name, Prefix: prefix, PartBytes: common.PartBytes, MaxParts: maxParts,
@@ -123,12 +131,14 @@ func (b *bucket) List(ctx context.Context, q objectstore.Query) (page objectstor
 	if q.Delimited {
 		o.Delimiter = '/'
 	}
+
 	found, err := b.connection.Objects(ctx, b.name, o)
 	if err != nil {
 		return page, err
 	} else if len(found) >= q.Limit {
 		page.Next = found[len(found)-1].Name
 	}
+
 	var empty []int
 	for _, f := range found {
 		object := objectstore.Object{
@@ -136,7 +146,9 @@ func (b *bucket) List(ctx context.Context, q objectstore.Query) (page objectstor
 			Version:   objectstore.Unquote(cmp.Or(f.SLOHash, f.Hash)),
 			Backdated: true,
 		}
-		switch object.Dir = isMarker(object, f.ContentType); {
+
+		object.Dir = isMarker(object, f.ContentType)
+		switch {
 		case f.Name <= q.StartAfter:
 		case f.PseudoDirectory:
 			page.Prefixes = append(page.Prefixes, f.Name)
@@ -147,6 +159,7 @@ func (b *bucket) List(ctx context.Context, q objectstore.Query) (page objectstor
 			page.Objects = append(page.Objects, object)
 		}
 	}
+
 	heads := host.NewGroup(b.h, concurrentHeads)
 	for _, i := range empty {
 		err = cmp.Or(err, heads.Go(ctx, "swift-head", func() error {
@@ -169,10 +182,13 @@ func (b *bucket) Head(ctx context.Context, key string) (objectstore.Object, erro
 	if err != nil {
 		return objectstore.Object{}, err
 	}
+
 	o := objectstore.Object{Key: key, Version: versionOf(r), Backdated: true, DriverMetadata: r.Header}
-	if o.Size, err = strconv.ParseInt(r.Header.Get("Content-Length"), 10, 64); err != nil {
+	o.Size, err = strconv.ParseInt(r.Header.Get("Content-Length"), 10, 64)
+	if err != nil {
 		return o, errors.New("the server does not report the object's length")
 	}
+
 	o.ModTime, _ = http.ParseTime(r.Header.Get("Last-Modified")) // Ceph omits it for some large objects.
 	o.Dir = isMarker(o, r.Header.Get("Content-Type"))
 	return o, nil
@@ -192,6 +208,7 @@ func (b *bucket) Get(ctx context.Context, key string, offset, length int64) (io.
 	} else if err != nil {
 		return nil, "", err
 	}
+
 	if err := objectstore.CheckRange(r.Header.Get("Content-Range"), r.ContentLength, offset); err != nil {
 		return nil, "", errors.Join(err, r.Body.Close())
 	}
@@ -220,6 +237,7 @@ func (*bucket) Classify(err error) (dfs.Kind, string, bool) {
 	case http.StatusUnprocessableEntity:
 		return dfs.Unavailable, "the data was damaged on its way to the server", true
 	}
+
 	detail, _, _ := strings.Cut(err.Error(), "<html>")
 	kind, detail := objectstore.ClassifyStatus(status, strings.TrimRight(detail, ": \n"))
 	return kind, detail, true

@@ -30,12 +30,14 @@ const uploadHeader = "X-Object-Meta-Forebay-Upload"
 // put sends a PUT request with a body, and returns the new object's version.
 func (b *bucket) put(ctx context.Context, r swift.RequestOpts, body []byte, exclusive bool) (string, error) {
 	r.Operation, r.NoResponse, r.Headers = http.MethodPut, true, maps.Clone(r.Headers)
-	if r.Headers["Content-Length"] = strconv.Itoa(len(body)); len(body) > 0 {
+	r.Headers["Content-Length"] = strconv.Itoa(len(body))
+	if len(body) > 0 {
 		r.Body = bytes.NewReader(body)
 	}
 	if exclusive {
 		r.Headers["If-None-Match"] = "*"
 	}
+
 	response, err := b.call(ctx, r)
 	if err != nil {
 		return "", err
@@ -52,6 +54,7 @@ func (b *bucket) replace(ctx context.Context, key, keep string, change func() er
 	} else if err := change(); err != nil {
 		return err
 	}
+
 	header, _ := old.DriverMetadata.(http.Header)
 	if id := header.Get(uploadHeader); id != "" && id != keep && !b.keepsVersions(ctx) {
 		_ = upload{bucket: b, key: key, id: id}.deleteSegments(ctx) // If this fails, they only waste space.
@@ -86,6 +89,7 @@ func (b *bucket) Put(ctx context.Context, key string, data []byte, exclusive boo
 	if exclusive || strings.HasSuffix(key, "/") {
 		return b.put(ctx, r, data, exclusive)
 	}
+
 	err = b.replace(ctx, key, "", func() error {
 		version, err = b.put(ctx, r, data, false)
 		return err
@@ -116,7 +120,8 @@ func (b *bucket) newUpload(ctx context.Context, key string, exclusive bool) (upl
 	_, err := b.containerHeaders(ctx, b.segments)
 	if statusOf(err) == http.StatusNotFound {
 		var own http.Header
-		if own, err = b.containerHeaders(ctx, b.name); err == nil {
+		own, err = b.containerHeaders(ctx, b.name)
+		if err == nil {
 			policy := swift.Headers{}
 			if name := own.Get("X-Storage-Policy"); name != "" {
 				policy["X-Storage-Policy"] = name
@@ -124,6 +129,7 @@ func (b *bucket) newUpload(ctx context.Context, key string, exclusive bool) (upl
 			err = b.connection.ContainerCreate(ctx, b.segments, policy)
 		}
 	}
+
 	if statusOf(err) == http.StatusForbidden {
 		err = dfs.Errorf(dfs.PermissionDenied, "", "",
 			"large objects need the container %q: grant access to it, or set segments_container", b.segments)
@@ -172,6 +178,7 @@ func (u upload) Complete(ctx context.Context, parts []objectstore.Part) (version
 		manifest = append(manifest,
 			map[string]any{"path": u.segments + "/" + u.segment(p.Number), "etag": p.ETag, "size_bytes": p.Size})
 	}
+
 	body, _ := json.Marshal(manifest) // Strings and numbers can always be encoded.
 	u.headers[uploadHeader] = u.id
 	err = u.replace(ctx, u.key, u.id, func() error {
@@ -250,6 +257,7 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 				return err
 			}
 		}
+
 		return b.replace(ctx, to, "", func() error {
 			headers := b.copyHeaders(source)
 			headers[uploadHeader] = ""
@@ -257,10 +265,12 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 			return err
 		})
 	}
+
 	u, err := b.newUpload(ctx, to, exclusive)
 	if err != nil {
 		return err
 	}
+
 	for name, values := range source.DriverMetadata.(http.Header) {
 		switch name {
 		case "Content-Type", "Content-Encoding", "Content-Disposition", "Content-Language", "Cache-Control":

@@ -47,6 +47,7 @@ func Open(spec string) (*Store, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "open under store", "synthetic://"+spec,
 			"want synthetic://FILES or synthetic://FILES/flat, with 1 to %d files", MaxFiles)
 	}
+
 	root := &directory{files: files, seed: uint64(files), owner: owners[0]}
 	if flat {
 		root.level, root.style = levelLeaf, &styles[len(styles)-1]
@@ -88,6 +89,7 @@ func (s *Store) find(ctx context.Context, op, path string) (ufs.Entry, *director
 	if err := ufs.CheckPath(op, path); err != nil {
 		return ufs.Entry{}, nil, err
 	}
+
 	d, key := s.root, path+"/"
 	for path != "" && d.key != key && d.level != levelLeaf {
 		children := s.children(d)
@@ -97,9 +99,11 @@ func (s *Store) find(ctx context.Context, op, path string) (ufs.Entry, *director
 		}
 		d = children[i]
 	}
+
 	if path == "" || d.key == key {
 		return d.entry(), d, nil
 	}
+
 	if d.level == levelLeaf {
 		if e := d.file(max(d.fileAfter(path)-1, 0)); e.Name == path {
 			e.Name = path[len(d.key):]
@@ -140,7 +144,8 @@ func (s *Store) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry
 		default:
 			for i := d.fileAfter(d.key + after); i < d.files; i++ {
 				e := d.file(i)
-				if e.Name = e.Name[len(d.key):]; !yield(e, nil) {
+				e.Name = e.Name[len(d.key):]
+				if !yield(e, nil) {
 					return
 				}
 			}
@@ -156,12 +161,15 @@ func (s *Store) ListKeys(ctx context.Context, dir, after, before string) (page [
 	} else if err != nil {
 		return nil, false, err
 	}
+
 	page = make([]ufs.Entry, 0, pageKeys)
 	s.walk(d, d.key+after, func(e ufs.Entry) bool {
-		if e.Name = e.Name[len(d.key):]; before != "" && e.Name >= before {
+		e.Name = e.Name[len(d.key):]
+		if before != "" && e.Name >= before {
 			return false
 		}
-		if more = len(page) == pageKeys; !more {
+		more = len(page) == pageKeys
+		if !more {
 			page = append(page, e)
 		}
 		return !more
@@ -180,11 +188,13 @@ func (s *Store) walk(d *directory, after string, yield func(ufs.Entry) bool) boo
 		}
 		return true
 	}
+
 	children := s.children(d)
 	from := sort.Search(len(children), func(c int) bool { return children[c].key > after })
 	for _, c := range children[max(from-1, 0):] {
 		e := c.entry()
-		if e.Name = c.key; c.key > after && !yield(e) || !s.walk(c, after, yield) {
+		e.Name = c.key
+		if (c.key > after && !yield(e)) || !s.walk(c, after, yield) {
 			return false
 		}
 	}

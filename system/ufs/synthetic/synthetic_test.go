@@ -17,26 +17,32 @@ func TestViewsAgree(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		keys := ufstest.ListTree(t, s, "", "")
 		// The wrapper hides ListKeys.
 		if byDirectory := ufstest.ListTree(t, struct{ ufs.Store }{s}, "", ""); !slices.Equal(keys, byDirectory) {
 			t.Fatalf("%s: %d keys from flat listings, but %d from List", spec, len(keys), len(byDirectory))
 		}
+
 		middle := len(keys) / 2
 		if rest := ufstest.ListTree(t, s, "", keys[middle]); !slices.Equal(rest, keys[middle+1:]) {
 			t.Fatalf("%s: %d keys after key %d of %d", spec, len(rest), middle, len(keys))
 		}
+
 		files := slices.DeleteFunc(keys, func(key string) bool { return strings.HasSuffix(key, "/") })
 		if int64(len(files)) != s.Files() {
 			t.Fatalf("%s: %d files were listed", spec, len(files))
 		}
+
 		for i, key := range files {
 			want := s.File(int64(i))
 			got, err := s.Stat(t.Context(), key)
-			if got.Name = key; err != nil || got != want {
+			got.Name = key
+			if err != nil || got != want {
 				t.Fatalf("%s: file %d is %+v, but Stat returns %+v, %v", spec, i, want, got, err)
 			}
 		}
+
 		if _, err := s.Stat(t.Context(), files[0]+"x"); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("%s: a missing file: %v", spec, err)
 		}
@@ -75,6 +81,7 @@ func TestNamesAscend(t *testing.T) {
 			}
 			return
 		}
+
 		children := d.split()
 		for i, c := range children {
 			if i > 0 && c.key <= children[i-1].key {
@@ -83,6 +90,7 @@ func TestNamesAscend(t *testing.T) {
 			check(c)
 		}
 	}
+
 	for _, spec := range []string{"20000000", "50000000", "100000000", "1000000000", "10000000000/flat"} {
 		s, _ := Open(spec)
 		check(s.root)

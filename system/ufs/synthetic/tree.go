@@ -129,13 +129,17 @@ func (d *directory) split() []*directory {
 	default:
 		n = max(d.files/d.style.leafFiles, 1)
 	}
+
 	n = min(n, d.files)
 	weights, total := make([]int64, n), int64(0)
 	for i := range n {
 		weights[i] = int64(d.logNormal(i) * 100)
 		total += weights[i]
 	}
-	children, first, sum := make([]*directory, n), d.first, int64(0)
+
+	children := make([]*directory, n)
+	first := d.first
+	sum := int64(0)
 	for i := range n {
 		sum += weights[i]
 		end := d.first + i + 1 + (d.files-n)*sum/total
@@ -144,13 +148,17 @@ func (d *directory) split() []*directory {
 		}
 		switch c.level {
 		case levelProject:
-			c.name, c.owner = string(pad([]byte("project-"), uint64(i), 10, 3)), owners[c.seed%uint64(len(owners))]
+			c.name = string(pad([]byte("project-"), uint64(i), 10, 3))
+			c.owner = owners[c.seed%uint64(len(owners))]
 		case levelDataset:
 			c.name, c.style = string(pad([]byte("dataset-"), uint64(i), 10, 4)), styleOf(c.seed)
 		default:
 			c.name = string(d.style.leaf(nil, d, i))
 		}
-		c.key, children[i], first = d.key+c.name+"/", c, end
+
+		c.key = d.key + c.name + "/"
+		children[i] = c
+		first = end
 	}
 	return children
 }

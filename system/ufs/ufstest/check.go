@@ -35,7 +35,9 @@ func Check(ctx context.Context, open func(name string) (ufs.Store, error), o Opt
 				}
 				r.NotApplicable = c.runOn(r, s, o)
 			})
-			if running.Wait(); ctx.Err() != nil || !yield(r.Result) {
+
+			running.Wait()
+			if ctx.Err() != nil || !yield(r.Result) {
 				return
 			}
 		}

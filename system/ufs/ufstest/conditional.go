@@ -15,12 +15,14 @@ func (f *fixture) write(path string, o ufs.CreateOptions, content []byte, before
 		return err
 	}
 	defer w.Abort()
+
 	if _, err := w.Write(content); err != nil {
 		return err
 	}
 	if beforeCommit != nil {
 		beforeCommit()
 	}
+
 	_, err = w.Commit(f.ctx)
 	return err
 }
@@ -44,6 +46,7 @@ func testExclusive(t TB, f *fixture) {
 			t.Errorf("%s: the other writer's object has %d bytes", name, len(got))
 		}
 	}
+
 	f.want(dfs.AlreadyExists, "exclusive write over a directory", f.write("free", exclusive, nil, nil))
 	f.wantList("", "", "big", "free/", "small")
 }
@@ -62,6 +65,7 @@ func testNoReplace(t TB, f *fixture) {
 	if a, b := f.get("a"), f.get("b"); a != "ours" || b != "theirs" {
 		t.Errorf("after refused renames: %q, %q", a, b)
 	}
+
 	f.ok("file to a free path", f.s.Rename(f.ctx, "a", "c", noReplace))
 	f.ok("directory to a free path", f.s.Rename(f.ctx, "dir", "moved", noReplace))
 	f.wantList("", "", "b", "c", "empty/", "moved/")
@@ -74,8 +78,10 @@ func testSymlinks(t TB, f *fixture) {
 		f.notApplicable = "the store has no symbolic links"
 		return
 	}
+
 	f.put("dir/file", "precious")
 	f.put("other", "x")
+
 	for path, target := range map[string]string{"dirlink": "dir", "filelink": "dir/file", "new/dangling": "/nowhere"} {
 		f.ok("symlink", linker.Symlink(f.ctx, path, target, ufs.Attributes{}))
 		if e, err := f.s.Stat(f.ctx, path); err != nil || e.Symlink != target || e.Dir || e.Size != 0 ||
@@ -83,6 +89,7 @@ func testSymlinks(t TB, f *fixture) {
 			t.Errorf("stat %s: %+v, %v", path, e, err)
 		}
 	}
+
 	f.wantList("", "", "dir/", "dirlink", "filelink", "new/", "other")
 	f.want(dfs.AlreadyExists, "symlink over a file", linker.Symlink(f.ctx, "other", "x", ufs.Attributes{}))
 
@@ -92,9 +99,11 @@ func testSymlinks(t TB, f *fixture) {
 	f.want(dfs.NotDirectory, "open through a link", err)
 	_, err = f.s.Open(f.ctx, "filelink", 0, 1)
 	f.want(dfs.Conflict, "open of a link", err)
+
 	for _, err = range f.s.List(f.ctx, "dirlink", "") {
 		break
 	}
+
 	f.want(dfs.NotDirectory, "list of a link", err)
 	f.want(dfs.NotDirectory, "remove through a link", f.s.Remove(f.ctx, "dirlink/file"))
 	f.want(dfs.NotDirectory, "rename out through a link",
@@ -108,7 +117,8 @@ func testSymlinks(t TB, f *fixture) {
 	f.ok("rename of a link", f.s.Rename(f.ctx, "dirlink", "renamed", ufs.RenameOptions{}))
 	f.ok("remove of a link to a directory", f.s.Remove(f.ctx, "renamed"))
 	f.ok("remove of a link to a file", f.s.Remove(f.ctx, "filelink"))
-	if f.wantList("dir", "", "file"); f.get("dir/file") != "precious" {
+	f.wantList("dir", "", "file")
+	if f.get("dir/file") != "precious" {
 		t.Error("the links' target changed")
 	}
 }
@@ -125,8 +135,10 @@ func testCompare(t TB, f *fixture) {
 		if _, err = w.Write([]byte(content)); err == nil {
 			e, err = w.Commit(f.ctx)
 		}
+
 		w.Abort()
-		if same && (err != nil || e.Fingerprint != stored.Fingerprint) || !same && !dfs.IsKind(err, dfs.AlreadyExists) {
+		if (same && (err != nil || e.Fingerprint != stored.Fingerprint)) ||
+			(!same && !dfs.IsKind(err, dfs.AlreadyExists)) {
 			t.Errorf("%q: %+v, %v", content, e, err)
 		}
 	}

@@ -22,11 +22,13 @@ func testChangeDuringRead(t TB, f *fixture) {
 	r, err := ufs.Retry(host.NewReal(), f.s, ufs.RetryOptions{}).Open(f.ctx, "o", 0, size)
 	f.ok("open", err)
 	defer func() { _ = r.Close() }()
+
 	_, err = io.ReadFull(r, make([]byte, 1000))
 	f.ok("read", err)
 	Put(f.ctx, t, f.s, "o", bytes.Repeat([]byte{'n'}, int(size)))
+
 	rest, err := io.ReadAll(r)
-	if !bytes.HasPrefix(old, rest) || err == nil && int64(len(rest)) != size-1000 {
+	if !bytes.HasPrefix(old, rest) || (err == nil && int64(len(rest)) != size-1000) {
 		t.Errorf("read %d bytes, of which %d are new: %v", len(rest), bytes.Count(rest, []byte{'n'}), err)
 	} else if err != nil {
 		f.want(dfs.Stale, "read", err)
@@ -40,11 +42,13 @@ func testForeignKeys(t TB, f *fixture) {
 		f.notApplicable = "it needs to write keys that are not paths"
 		return
 	}
+
 	files := []string{"a/below", "a-", "d/x"}
 	odd := []string{"a", "d//e", "m/", strings.Repeat("n", 300), ufs.TempPrefix + "1"}
 	for _, key := range slices.Concat(files, odd) {
 		f.ok("put the key "+key, f.o.PutKey(f.ctx, f.s, key, "x"))
 	}
+
 	var listed, reported []string
 	var walk func(dir string)
 	walk = func(dir string) {
@@ -59,11 +63,14 @@ func testForeignKeys(t TB, f *fixture) {
 			}
 		}
 	}
+
 	walk("")
 	slices.Sort(odd)
-	if slices.Sort(reported); !slices.Equal(listed, files) || !slices.Equal(reported, odd) {
+	slices.Sort(reported)
+	if !slices.Equal(listed, files) || !slices.Equal(reported, odd) {
 		t.Errorf("the files are %q, and the unmappable keys %q", listed, reported)
 	}
+
 	f.ok("remove", f.s.Remove(f.ctx, "d/x"))
 	f.want(dfs.NotEmpty, "remove a directory that has an unmappable key", f.s.Remove(f.ctx, "d"))
 	f.want(dfs.NotEmpty, "remove a directory whose marker has content", f.s.Remove(f.ctx, "m"))
@@ -77,6 +84,7 @@ func testLostReplies(t TB, f *fixture) {
 		f.notApplicable = "it needs a proxy that drops replies"
 		return
 	}
+
 	big := strings.Repeat("x", int(max(f.o.BigObjectBytes, 1<<20)))
 	direct := *f
 	write := func(path, content string) error {
@@ -118,7 +126,8 @@ func testLostReplies(t TB, f *fixture) {
 // slash.
 func (f *fixture) sizes(root, dir string) (all []string) {
 	for e, err := range f.s.List(f.ctx, strings.TrimSuffix(root+"/"+dir, "/"), "") {
-		if f.ok("list", err); e.Dir {
+		f.ok("list", err)
+		if e.Dir {
 			all = append(append(all, dir+e.Key()), f.sizes(root, dir+e.Key())...)
 		} else {
 			all = append(all, fmt.Sprintf("%s%s=%d", dir, e.Name, e.Size))

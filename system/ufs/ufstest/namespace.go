@@ -22,6 +22,7 @@ func testList(t TB, f *fixture) {
 	f.wantList("a", "", "1", "2/")
 	f.wantList("a/2", "", "3")
 	f.wantList("c", "")
+
 	for e, err := range f.s.List(f.ctx, "", "a") {
 		f.ok("list", err)
 		if e.Name == "b" && (e.Size != 5 || e.Dir || e.ModTime.IsZero()) {
@@ -29,6 +30,7 @@ func testList(t TB, f *fixture) {
 		}
 		break // Stopping early is allowed.
 	}
+
 	for what, dir := range map[string]string{"missing": "missing", "missing below": "a/missing"} {
 		var err error
 		for _, err = range f.s.List(f.ctx, dir, "") {
@@ -36,6 +38,7 @@ func testList(t TB, f *fixture) {
 				break
 			}
 		}
+
 		f.want(dfs.NotFound, "list "+what, err)
 		for _, err = range f.s.List(f.ctx, dir, "m") {
 			if err != nil {
@@ -44,6 +47,7 @@ func testList(t TB, f *fixture) {
 		}
 		f.want(dfs.NotFound, "list after of "+what, err)
 	}
+
 	var err error
 	for _, err = range f.s.List(f.ctx, "b", "") {
 		if err != nil {
@@ -78,6 +82,7 @@ func (f *fixture) populate(dir string, names []string) []string {
 		}
 		want = append(want, name)
 	}
+
 	slices.SortFunc(want, func(a, b string) int {
 		return strings.Compare(strings.TrimSuffix(a, "/"), strings.TrimSuffix(b, "/"))
 	})
@@ -106,6 +111,7 @@ func testListAfter(t TB, f *fixture) {
 	for i, name := range all {
 		f.wantList("dir", strings.TrimSuffix(name, "/"), all[i+1:]...)
 	}
+
 	for _, after := range []string{"!", "a ", "a-", "a/", "b.b", "zz", "\xff"} {
 		var want []string
 		for _, name := range all {
@@ -129,6 +135,7 @@ func testRemove(t TB, f *fixture) {
 	if k := f.statKind("d"); k != dfs.NotFound {
 		t.Errorf("stat after remove: %v", k)
 	}
+
 	f.want(dfs.NotFound, "remove a missing path", f.s.Remove(f.ctx, "never/was"))
 	f.want(dfs.InvalidArgument, "remove the root", f.s.Remove(f.ctx, ""))
 }
@@ -141,11 +148,13 @@ func testRenameObject(t TB, f *fixture) {
 	if f.get("new/dir/b") != "content" || f.statKind("a") != dfs.NotFound {
 		t.Error("the object did not move")
 	}
+
 	f.put("c", "other")
 	f.ok("rename over", f.s.Rename(f.ctx, "c", "new/dir/b", ufs.RenameOptions{}))
 	if f.get("new/dir/b") != "other" || f.statKind("c") != dfs.NotFound {
 		t.Error("the target was not replaced")
 	}
+
 	f.ok("rename onto itself", f.s.Rename(f.ctx, "new/dir/b", "new/dir/b", ufs.RenameOptions{}))
 	if f.get("new/dir/b") != "other" {
 		t.Error("a rename onto itself lost the object")
@@ -159,14 +168,17 @@ func testRenameDirectory(t TB, f *fixture) {
 	for i := range 25 {
 		f.put(fmt.Sprintf("from/%02d/x", i), fmt.Sprint(i))
 	}
+
 	f.put("from.txt", "stays")
 	f.ok("mkdir", f.s.Mkdir(f.ctx, "from/empty", ufs.Attributes{Mode: 0o755}))
 	f.ok("rename", f.s.Rename(f.ctx, "from", "up/to", ufs.RenameOptions{}))
+
 	for i := range 25 {
 		if got := f.get(fmt.Sprintf("up/to/%02d/x", i)); got != fmt.Sprint(i) {
 			t.Errorf("object %d: %q", i, got)
 		}
 	}
+
 	if got := f.list("up/to", ""); len(got) != 26 {
 		t.Errorf("%d entries, want 26: %q", len(got), got)
 	}
@@ -190,6 +202,7 @@ func testRenameErrors(t TB, f *fixture) {
 	if f.get("d/x") != "x" || f.get("e/y") != "y" || f.get("o") != "o" {
 		t.Error("a refused rename changed something")
 	}
+
 	f.ok("mkdir", f.s.Mkdir(f.ctx, "empty", ufs.Attributes{Mode: 0o755}))
 	f.ok("onto an empty directory", f.s.Rename(f.ctx, "d", "empty", ufs.RenameOptions{}))
 	f.wantList("empty", "", "x")
@@ -206,6 +219,7 @@ func testMkdir(t TB, f *fixture) {
 	if !e.Dir {
 		t.Errorf("%+v", e)
 	}
+
 	f.wantList("a/b", "", "c/")
 	f.wantList("a/b/c", "")
 	f.put("o", "x")
@@ -230,9 +244,11 @@ func testConfinement(t TB, f *fixture) {
 		f.want(dfs.InvalidArgument, fmt.Sprintf("rename to %q", path),
 			f.s.Rename(f.ctx, "x", path, ufs.RenameOptions{}))
 	}
+
 	if k := f.statKind(ufs.TempPrefix + "x"); k != dfs.NotFound {
 		t.Errorf("stat of a temporary name: %v", k)
 	}
+
 	_, err := f.s.Create(f.ctx, "d/"+ufs.TempPrefix+"x", ufs.CreateOptions{Mode: 0o644})
 	f.want(dfs.NotFound, "create of a temporary name", err)
 }
@@ -249,15 +265,19 @@ func testStaged(t TB, f *fixture) {
 	if a, b := f.get("d/kept"), f.get("e/new"); a != "new" || b != "late" {
 		t.Errorf("published %q and %q", a, b)
 	}
+
 	f.put(ufs.Staged("3"), "never")
 	f.ok("remove", f.s.Remove(f.ctx, ufs.Staged("3")))
+
 	for _, n := range []string{"1", "2", "3"} {
 		if k := f.statKind(ufs.Staged(n)); k != dfs.NotFound {
 			t.Errorf("staged object %s afterwards: %v", n, k)
 		}
 	}
+
 	f.want(dfs.NotFound, "publish of a missing object",
 		f.s.Rename(f.ctx, ufs.Staged("1"), "d/kept", ufs.RenameOptions{}))
+
 	for _, path := range []string{ufs.Staged("1/2"), ufs.Staged("../d")} {
 		_, err := f.s.Create(f.ctx, path, ufs.CreateOptions{Mode: 0o644})
 		if err == nil || ufs.IsStaged(path) {
@@ -274,19 +294,23 @@ func testNames(t TB, f *fixture) {
 	if _, err := f.s.Stat(f.ctx, `back\slash`); dfs.IsKind(err, dfs.InvalidArgument) { // A store may refuse this one.
 		names = slices.DeleteFunc(names, func(name string) bool { return name == `back\slash` })
 	}
+
 	for _, name := range names {
 		f.put("dir/"+name, name)
 	}
+
 	for _, name := range names {
 		if got := f.get("dir/" + name); got != name {
 			t.Errorf("%q reads %q", name, got)
 		}
 	}
+
 	got := f.list("dir", "")
 	slices.Sort(names)
 	if !slices.Equal(got, names) {
 		t.Errorf("listed %q, want %q", got, names)
 	}
+
 	for _, name := range names {
 		f.ok("rename", f.s.Rename(f.ctx, "dir/"+name, "other/"+name, ufs.RenameOptions{}))
 		f.ok("remove", f.s.Remove(f.ctx, "other/"+name))
@@ -304,9 +328,11 @@ func testSetAttr(t TB, f *fixture) {
 		f.notApplicable = "the store has no owners and modes"
 		return
 	}
+
 	if !ok {
 		t.Fatal("no AttrSetter")
 	}
+
 	f.put("o", "x")
 	mode := uint32(0o640)
 	f.ok("set mode", setter.SetAttr(f.ctx, "o", &mode, nil, nil, nil))
@@ -314,7 +340,8 @@ func testSetAttr(t TB, f *fixture) {
 	f.ok("stat", err)
 	stamp := e.ModTime.Add(-1e9 * 3600)
 	f.ok("set time", setter.SetAttr(f.ctx, "o", nil, nil, nil, &stamp))
-	if e, err = f.s.Stat(f.ctx, "o"); err != nil || e.Mode != mode || !e.ModTime.Equal(stamp) {
+	e, err = f.s.Stat(f.ctx, "o")
+	if err != nil || e.Mode != mode || !e.ModTime.Equal(stamp) {
 		t.Errorf("%+v, %v; want mode %o time %v", e, err, mode, stamp)
 	}
 	f.want(dfs.NotFound, "set attributes of a missing object", setter.SetAttr(f.ctx, "missing", &mode, nil, nil, nil))

@@ -18,6 +18,7 @@ func testRandom(t TB, f *fixture) {
 		f.notApplicable = "it needs a model to compare with"
 		return
 	}
+
 	names := []string{"a", "a.", "a-b", "b", "é"}
 	for seed := range uint64(4) {
 		r := rand.New(rand.NewPCG(seed, 77))
@@ -25,6 +26,7 @@ func testRandom(t TB, f *fixture) {
 		model := f.o.Model()
 		f.ok("mkdir", f.s.Mkdir(f.ctx, top, ufs.Attributes{Mode: 0o755}))
 		f.ok("mkdir", model.Mkdir(f.ctx, top, ufs.Attributes{Mode: 0o755}))
+
 		path := func() string {
 			p := top
 			for range 1 + r.IntN(3) {
@@ -32,13 +34,17 @@ func testRandom(t TB, f *fixture) {
 			}
 			return p
 		}
+
 		for step := range 120 {
-			from, to, operation := path(), path(), r.IntN(9)
+			from := path()
+			to := path()
+			operation := r.IntN(9)
 			content := strings.Repeat(fmt.Sprint(step, " "), r.IntN(50))
 			what, do := randomStep(f, operation, from, to, content)
 			if f.o.NoFileAsDirectory && differsOnObjectStore(f, model, operation, from, to) {
 				continue // An object store legitimately differs from the model here.
 			}
+
 			want, got := do(model), do(f.s)
 			// Operations 5 to 7 are removals and renames. If a retry of one returns NotFound,
 			// ufs.Retry assumes that an earlier attempt took effect. It can therefore report
@@ -52,6 +58,7 @@ func testRandom(t TB, f *fixture) {
 			if kindOf(want) != kindOf(got) {
 				t.Fatalf("seed %d, step %d, %s: %v, in memory %v", seed, step, what, got, want)
 			}
+
 			// Comparing trees is expensive, so do it every 20 steps, which includes the last.
 			if step%20 == 19 {
 				if got, want := tree(f, f.s, top), tree(f, model, top); !slices.Equal(got, want) {
@@ -106,16 +113,19 @@ func differsOnObjectStore(f *fixture, model ufs.Store, operation int, from, to s
 	if operation == 7 {
 		paths = append(paths, to)
 	}
+
 	for _, p := range paths {
 		for dir, _ := ufs.Split(p); dir != ""; dir, _ = ufs.Split(dir) {
 			if e, err := model.Stat(f.ctx, dir); err != nil || !e.Dir {
 				return true
 			}
 		}
+
 		e, err := model.Stat(f.ctx, p)
-		if operation < 5 && err == nil && e.Dir != (operation == 4) || operation == 7 {
+		if (operation < 5 && err == nil && e.Dir != (operation == 4)) || operation == 7 {
 			return true
 		}
+
 		if operation == 5 || operation == 6 { // Removing the last object also removes an implicit directory.
 			return true
 		}

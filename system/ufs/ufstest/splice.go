@@ -20,10 +20,12 @@ func testAppend(t TB, f *fixture) {
 	extent := func(offset, length int64) ufs.Extent {
 		return ufs.Extent{Path: "old", Fingerprint: source.Fingerprint, Offset: offset, Length: length}
 	}
+
 	build := func(extents ...ufs.Extent) (want []byte, err error) {
 		w, err := f.s.Create(f.ctx, "new", ufs.CreateOptions{Mode: 0o644})
 		f.ok("create", err)
 		defer w.Abort()
+
 		for i, e := range extents {
 			if i > 0 {
 				if _, err := w.Write([]byte("patch")); err != nil {
@@ -31,23 +33,28 @@ func testAppend(t TB, f *fixture) {
 				}
 				want = append(want, "patch"...)
 			}
+
 			if err := ufs.Append(f.ctx, w, f.s, e); err != nil {
 				return nil, err
 			}
+
 			if e.Path == "" {
 				want = append(want, make([]byte, e.Length)...)
 			} else {
 				want = append(want, old[e.Offset:][:e.Length]...)
 			}
 		}
+
 		_, err = w.Commit(f.ctx)
 		return want, err
 	}
+
 	want, err := build(extent(0, size), extent(3, size-3), extent(size-10, 10), ufs.Extent{Length: 1 << 20})
 	f.ok("build an object", err)
 	if got := f.get("new"); !bytes.Equal([]byte(got), want) {
 		t.Errorf("the object has %d bytes that differ from the %d expected", len(got), len(want))
 	}
+
 	old = append(old, 1)
 	f.ok("replace the source", f.write("old", ufs.CreateOptions{Mode: 0o644}, old, nil))
 	_, err = build(extent(0, size))

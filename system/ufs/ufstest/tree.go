@@ -21,16 +21,19 @@ func testTreeListing(t TB, f *fixture) {
 		for range rng.IntN(4) {
 			key += dirs[rng.IntN(len(dirs))] + "/"
 		}
-		if key += files[rng.IntN(len(files))]; !slices.Contains(keys, key) {
+		key += files[rng.IntN(len(files))]
+		if !slices.Contains(keys, key) {
 			keys = append(keys, key)
 			f.put("top/"+key, key)
 		}
 	}
+
 	f.put("top.sibling/f", "")
 	f.put("top0", "")
 	f.ok("mkdir", f.s.Mkdir(f.ctx, "top/empty", ufs.Attributes{Mode: 0o755}))
 	keys = append(keys, "empty/")
 	slices.Sort(keys)
+
 	for _, after := range append([]string{"", "a", "a/", "a.d/", "b/missing/f", "zz"}, keys...) {
 		got := slices.DeleteFunc(ListTree(f, f.s, "top", after), func(key string) bool {
 			return strings.HasSuffix(key, "/") && key != "empty/" // Other directories may be implied.

@@ -126,9 +126,11 @@ func Put(ctx context.Context, t TB, s ufs.Store, path string, content []byte) uf
 		t.Fatalf("create %q: %v", path, err)
 	}
 	defer w.Abort()
+
 	if n, err := w.Write(content); err != nil || n != len(content) {
 		t.Fatalf("write %q: %d, %v", path, n, err)
 	}
+
 	e, err := w.Commit(ctx)
 	if err != nil {
 		t.Fatalf("commit %q: %v", path, err)
@@ -144,6 +146,7 @@ func Get(ctx context.Context, t TB, s ufs.Store, path string, offset, length int
 		t.Fatalf("open %q: %v", path, err)
 	}
 	defer func() { _ = r.Close() }()
+
 	b, err := io.ReadAll(r)
 	if err != nil {
 		t.Fatalf("read %q: %v", path, err)
@@ -221,12 +224,14 @@ func testCreateOpen(t TB, f *fixture) {
 			t.Errorf("got %d bytes, want %d", len(got), len(content))
 		}
 	}
+
 	_, err := f.s.Open(f.ctx, "missing", 0, 1)
 	f.want(dfs.NotFound, "open of a missing object", err)
 	_, err = f.s.Open(f.ctx, "d1", 0, 1)
 	f.want(dfs.IsDirectory, "open of a directory", err)
 	_, err = f.s.Create(f.ctx, "", ufs.CreateOptions{Mode: 0o644})
 	f.want(dfs.IsDirectory, "create of the root", err)
+
 	if !f.o.NoFileAsDirectory {
 		_, err = f.s.Create(f.ctx, "d1", ufs.CreateOptions{Mode: 0o644})
 		f.want(dfs.IsDirectory, "create over a directory", err)
@@ -242,6 +247,7 @@ func testRanges(t TB, f *fixture) {
 	content := "0123456789"
 	f.put("o", content)
 	f.put("empty", "")
+
 	for _, r := range []struct{ offset, length int64 }{
 		{0, 10}, {0, 0}, {0, 1}, {3, 4}, {9, 1}, {9, 100}, {10, 5}, {50, 5}, {5, 0},
 		{0, math.MaxInt64}, {3, math.MaxInt64}, {1 << 62, 5}, {1<<62 + 1, 5}, {math.MaxInt64, math.MaxInt64},
@@ -253,9 +259,11 @@ func testRanges(t TB, f *fixture) {
 			t.Errorf("range %d+%d = %q, want %q", r.offset, r.length, got, want)
 		}
 	}
+
 	if got := Get(f.ctx, f, f.s, "empty", 0, 10); len(got) != 0 {
 		t.Errorf("empty object reads %q", got)
 	}
+
 	_, err := f.s.Open(f.ctx, "o", -1, 5)
 	f.want(dfs.InvalidArgument, "negative offset", err)
 	_, err = f.s.Open(f.ctx, "missing", 5, 0)
@@ -272,6 +280,7 @@ func testReplace(t TB, f *fixture) {
 	if got := f.get("o"); got != "first content" {
 		t.Errorf("before the commit: %q", got)
 	}
+
 	_, err = w.Commit(f.ctx)
 	f.ok("commit", err)
 	w.Abort() // safe after Commit
@@ -302,20 +311,24 @@ func testBig(t TB, f *fixture) {
 	if size == 0 {
 		size = 3 << 20
 	}
+
 	r := rand.New(rand.NewPCG(1, 2))
 	content := make([]byte, size)
 	for i := range content {
 		content[i] = byte(r.Uint32())
 	}
+
 	w, err := f.s.Create(f.ctx, "big", ufs.CreateOptions{Mode: 0o600})
 	f.ok("create", err)
 	defer w.Abort()
+
 	for rest := content; len(rest) > 0; {
 		n := min(len(rest), 1+r.IntN(1<<20))
 		_, err := w.Write(rest[:n])
 		f.ok("write", err)
 		rest = rest[n:]
 	}
+
 	e, err := w.Commit(f.ctx)
 	f.ok("commit", err)
 	if e.Size != size {
@@ -338,6 +351,7 @@ func testStat(t TB, f *fixture) {
 	if !root.Dir || root.Name != "" {
 		t.Errorf("root: %+v", root)
 	}
+
 	committed := f.put("a/b/c", "content")
 	for _, dir := range []string{"a", "a/b"} {
 		e, err := f.s.Stat(f.ctx, dir)
@@ -347,11 +361,13 @@ func testStat(t TB, f *fixture) {
 			t.Errorf("%q: %+v", dir, e)
 		}
 	}
+
 	e, err := f.s.Stat(f.ctx, "a/b/c")
 	f.ok("stat", err)
 	if e.Dir || e.Name != "c" || e.Size != 7 || e.Fingerprint != committed.Fingerprint {
 		t.Errorf("stat %+v, commit said %+v", e, committed)
 	}
+
 	for _, missing := range []string{"x", "a/x", "x/y/z", "a/b/cc", "a/b/"[:3] + "x"} {
 		if k := f.statKind(missing); k != dfs.NotFound {
 			t.Errorf("stat %q: %v", missing, k)
@@ -368,6 +384,7 @@ func testFingerprint(t TB, f *fixture) {
 	if got := ufs.FingerprintOf(r); got != "" && got != first.Fingerprint {
 		t.Errorf("the reader's fingerprint %q, commit's %q", got, first.Fingerprint)
 	}
+
 	f.ok("close", r.Close())
 	for e, err := range f.s.List(f.ctx, "", "") {
 		f.ok("list", err)
@@ -375,6 +392,7 @@ func testFingerprint(t TB, f *fixture) {
 			t.Errorf("the listing's fingerprint %q, commit's %q", e.Fingerprint, first.Fingerprint)
 		}
 	}
+
 	if second := f.put("o", "bbbb"); second.Fingerprint == first.Fingerprint {
 		t.Error("the same fingerprint for another content")
 	}
@@ -391,6 +409,7 @@ func testCanceled(t TB, f *fixture) {
 	if err != nil {
 		f.want(dfs.Canceled, "stat", err)
 	}
+
 	for _, err = range f.s.List(ctx, "", "") {
 		if err != nil {
 			break
@@ -411,6 +430,7 @@ func testConcurrent(t TB, f *fixture) {
 					t.Errorf("create: %v", err)
 					return
 				}
+
 				_, err = w.Write(content)
 				if err == nil {
 					_, err = w.Commit(f.ctx)
@@ -422,6 +442,7 @@ func testConcurrent(t TB, f *fixture) {
 			}
 		})
 	}
+
 	wg.Wait()
 	got := f.get("shared")
 	if len(got) != 10_000 || got != string(bytes.Repeat([]byte{got[0]}, 10_000)) {

@@ -17,6 +17,7 @@ func benchStore(b *testing.B) *blockstore.Store {
 		b.Skip(err)
 	}
 	b.Cleanup(func() { _ = os.RemoveAll(dir) })
+
 	s, err := blockstore.Open(b.Context(), host.NewReal(), blockstore.Config{ScrubBytesPerSecond: -1,
 		Tiers: []tier.Config{{Name: "MEM", Dir: dir, CapacityBytes: 1 << 30}}})
 	if err != nil {
@@ -32,6 +33,7 @@ func BenchmarkFillSmall(b *testing.B) {
 	data := make([]byte, 100<<10)
 	inode := dfs.InodeID(0)
 	b.SetBytes(int64(len(data)))
+
 	for b.Loop() {
 		inode++
 		s.Fill(b.Context(),
@@ -50,9 +52,11 @@ func benchmarkRead(b *testing.B, bytes int64) {
 	for at := int64(0); at < r.Length; at += mib {
 		s.Fill(b.Context(), r, at, page)
 	}
+
 	p := make([]byte, bytes)
 	at := int64(0)
 	b.SetBytes(bytes)
+
 	for b.Loop() {
 		at = (at + 7*mib + 4096*(bytes/mib^1)) % (r.Length - bytes)
 		at = at / bytes * bytes

@@ -93,13 +93,16 @@ func (b *block) set(g geometry, page int, checksums *pageChecksums, pageBytes in
 	start, _ := g.span(b.index, page)
 	b.end = max(b.end, start+pageBytes)
 	b.writtenEnd = max(b.writtenEnd, b.end)
+
 	for page>>6 >= len(b.valid) {
 		b.valid = append(b.valid, 0)
 	}
+
 	chunks := int(pageBytes+chunkBytes-1) / chunkBytes
 	if need := page*chunksPerPage + chunks; need > len(b.checksums) {
 		b.checksums = slices.Grow(b.checksums, need-len(b.checksums))[:need]
 	}
+
 	copy(b.checksums[page*chunksPerPage:], checksums[:chunks])
 	if !b.has(page) {
 		b.valid[page>>6] |= 1 << (page & 63)

@@ -13,6 +13,7 @@ var chunkShift = func() (tables [4][256]uint32) {
 	for i := 1; i < 32; i++ {
 		operator[i] = 1 << (i - 1)
 	}
+
 	for bits := 1; bits < chunkBytes*8; bits *= 2 {
 		var squared [32]uint32
 		for i := range squared {
@@ -20,6 +21,7 @@ var chunkShift = func() (tables [4][256]uint32) {
 		}
 		operator = squared
 	}
+
 	for k := range tables {
 		for b := range tables[k] {
 			tables[k][b] = gf2Multiply(&operator, uint32(b)<<(8*k))
@@ -55,6 +57,7 @@ func verify(data []byte, checksums []uint32) (crc uint32, ok bool) {
 		if i >= len(checksums) || checksums[i] != c {
 			return 0, false
 		}
+
 		switch {
 		case i == 0:
 			crc = c

@@ -24,12 +24,14 @@ func runWorkload(t *testing.T, s *blockstore.Store, acknowledged map[dfs.InodeID
 	for inode := dfs.InodeID(1); inode <= 3; inode++ {
 		fill(t, s, ref(inode, smallLength, smallBlock), 0, smallLength)
 	}
+
 	for inode := dfs.InodeID(11); inode <= 13; inode++ {
 		if _, err := write(t, s, ref(inode, smallLength, smallBlock), false); err != nil {
 			t.Fatal(err)
 		}
 		acknowledged[inode] = true
 	}
+
 	w, err := s.NewWriter(*ref(21, 0, smallBlock)) // an aborted write
 	must(t, err)
 	must(t, w.Append(t.Context(), 0, content(21, 0, smallLength)))
@@ -42,6 +44,7 @@ func runWorkload(t *testing.T, s *blockstore.Store, acknowledged map[dfs.InodeID
 	if _, err := write(t, s, ref(13, smallLength, smallBlock), false); err != nil { // Rewrite the freed file.
 		t.Fatal(err)
 	}
+
 	acknowledged[13] = true
 	s.Free(2, 0)
 	s.Promote(ref(3, smallLength, smallBlock), 0)
@@ -59,8 +62,10 @@ func TestCrashAtEveryOperation(t *testing.T) {
 		n := 0
 		var disk faultyDisk
 		s := open(t, newNode(disk.wrap(memory)), tiers(8, 8))
+
 		disk.set(func(errorfs.Op) error {
-			if n++; n == at {
+			n++
+			if n == at {
 				expected = maps.Clone(acknowledged)
 				for _, percent := range []int{0, 40, 100} {
 					crashed = append(crashed,
@@ -71,6 +76,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 			}
 			return nil
 		})
+
 		runWorkload(t, s, acknowledged)
 		disk.set(nil)
 		s.Close()
@@ -78,6 +84,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 			t.Logf("%d operations", at-1)
 			return
 		}
+
 		for _, fs := range crashed {
 			after := open(t, newNode(fs), tiers(8, 8))
 			for inode := dfs.InodeID(1); inode <= 21; inode++ {
@@ -87,22 +94,27 @@ func TestCrashAtEveryOperation(t *testing.T) {
 					t.Errorf("operation %d: %d of 2 pages of file %d, which was acknowledged", at, got, inode)
 				}
 			}
+
 			if lost := after.Counters.LostPages.Load(); lost > 0 {
 				t.Errorf("operation %d: %d pages lost", at, lost)
 			}
+
 			for inode := dfs.InodeID(1); inode <= 21; inode++ {
 				after.Free(inode, 0)
 			}
+
 			for _, ti := range after.Tiers() {
 				if ti.UsedBytes != 0 || ti.Failed {
 					t.Errorf("operation %d: tier after freeing all files: %v", at, ti)
 				}
 			}
+
 			if left := files(fs); len(left) != 0 {
 				t.Errorf("operation %d: left on disk after freeing all files: %v", at, left)
 			}
 			after.Close()
 		}
+
 		if t.Failed() {
 			return
 		}
@@ -122,20 +134,23 @@ func TestDamageAnywhere(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		s.Close()
 		names := files(fs)
 		victim := names[random.IntN(len(names))]
 		corruptFile(t, fs, victim, random)
+
 		s = open(t, newNode(fs), tiers(8))
 		for inode := dfs.InodeID(1); inode <= 4; inode++ {
 			result, err := s.Check(t.Context(), ref(inode, 0, smallBlock).File)
 			must(t, err)
 			hit := strings.Contains(victim, pairName(inode))
 			n := readable(t, s, ref(inode, smallLength, smallBlock))
-			if !hit && (n != 2 || result.BadPages != 0) || int64(n) != result.Pages-result.BadPages {
+			if (!hit && (n != 2 || result.BadPages != 0)) || int64(n) != result.Pages-result.BadPages {
 				t.Errorf("seed %d: after damaging %s, file %d has %d readable pages; Check returned %+v",
 					seed, victim, inode, n, result)
 			}
+
 			if n := fill(t, s, ref(inode, smallLength, smallBlock), 0, smallLength); n != 2 ||
 				readable(t, s, ref(inode, smallLength, smallBlock)) != 2 {
 				t.Errorf("seed %d: file %d cannot be filled again: %d pages", seed, inode, n)
@@ -157,11 +172,13 @@ func corruptFile(t *testing.T, fs vfs.FS, name string, random *rand.Rand) {
 	_, err = f.ReadAt(data, 0)
 	must(t, err)
 	must(t, f.Close())
+
 	if random.IntN(2) == 0 {
 		data = data[:at]
 	} else {
 		data[at] ^= 1 << random.IntN(8)
 	}
+
 	f, err = fs.Create(name, vfs.WriteCategoryUnspecified)
 	must(t, err)
 	_, err = f.Write(data)

@@ -59,11 +59,13 @@ func failing(err error, part string, kinds ...errorfs.OpKind) func(errorfs.Op) e
 		if !strings.Contains(op.Path, part) {
 			return nil
 		}
+
 		for _, k := range kinds {
 			if op.Kind == k {
 				return err
 			}
 		}
+
 		if len(kinds) == 0 {
 			return err
 		}
@@ -83,6 +85,7 @@ func TestFailedDisk(t *testing.T) {
 	fill(t, s, r, 0, r.Length)
 	s.TakeChanges()
 	disk.set(failing(syscall.EIO, "/MEM"))
+
 	refused := 0
 	for inode := dfs.InodeID(10); !s.Tiers()[0].Failed; inode++ {
 		if fill(t, s, ref(inode, mib, mib), 0, mib) == 0 {
@@ -92,6 +95,7 @@ func TestFailedDisk(t *testing.T) {
 			t.Fatal("the tier was not marked as failed")
 		}
 	}
+
 	if refused > tier.MaxBadFiles {
 		t.Errorf("%d fills failed before the tier was marked as failed", refused)
 	}
@@ -107,6 +111,7 @@ func TestFailedDisk(t *testing.T) {
 	if _, err := write(t, s, ref(3, mib, mib), false); err != nil {
 		t.Errorf("a write beside a failed disk: %v", err)
 	}
+
 	met := disk.count()
 	fill(t, s, ref(40, mib, mib), 0, mib)
 	s.Free(1, 0)
@@ -120,12 +125,15 @@ func TestFailedDisk(t *testing.T) {
 func TestOneBadFile(t *testing.T) {
 	var disk faultyDisk
 	s := open(t, newNode(disk.wrap(vfs.NewMem())), tiers(40))
-	cached, owned, other := ref(1, 2*mib, 2*mib), ref(2, 2*mib, 2*mib), ref(3, 2*mib, 2*mib)
+	cached := ref(1, 2*mib, 2*mib)
+	owned := ref(2, 2*mib, 2*mib)
+	other := ref(3, 2*mib, 2*mib)
 	fill(t, s, cached, 0, cached.Length)
 	fill(t, s, other, 0, other.Length)
 	if _, err := write(t, s, owned, false); err != nil {
 		t.Fatal(err)
 	}
+
 	owned.Persisted = false
 	s.TakeChanges()
 
@@ -137,9 +145,11 @@ func TestOneBadFile(t *testing.T) {
 			t.Fatalf("read of an unpersisted page: hit %v, %v", hit, err)
 		}
 	}
+
 	if _, err := s.Check(t.Context(), owned.File); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("check: %v", err)
 	}
+
 	disk.set(failing(syscall.EIO, pairName(1), errorfs.OpFileReadAt))
 	if _, hit, err := s.Read(t.Context(), cached, mib, p); hit || err != nil {
 		t.Errorf("a cached page: hit %v, %v", hit, err)
@@ -147,6 +157,7 @@ func TestOneBadFile(t *testing.T) {
 	if result, err := s.Check(t.Context(), cached.File); err != nil || result.BadPages != 1 || result.Pages != 1 {
 		t.Errorf("check of the rest: %+v, %v", result, err)
 	}
+
 	disk.set(nil)
 	if s.Tiers()[0].Failed {
 		t.Fatal("two bad files failed the tier")
@@ -190,6 +201,7 @@ func TestFailedWrites(t *testing.T) {
 			if !dfs.IsKind(err, dfs.Unavailable) || !strings.Contains(err.Error(), "check the disk") {
 				t.Errorf("got %v", err)
 			}
+
 			disk.set(nil)
 			if used := s.Tiers()[0].UsedBytes; used != 0 || readable(t, s, r) != 0 || s.Tiers()[0].Failed {
 				t.Errorf("%d bytes used, %d pages, failed %v", used, readable(t, s, r), s.Tiers()[0].Failed)
@@ -241,6 +253,7 @@ func TestFullDisk(t *testing.T) {
 		fill(t, s, held, 0, held.Length)
 		used := s.Tiers()[0].UsedBytes
 		disk.set(failing(errno, "", errorfs.OpFileWriteAt, errorfs.OpCreate))
+
 		for inode := dfs.InodeID(2); inode < 20; inode++ {
 			if n := fill(t, s, ref(inode, mib, mib), 0, mib); n != 0 {
 				t.Errorf("%d pages stored on a full disk", n)
@@ -250,9 +263,11 @@ func TestFullDisk(t *testing.T) {
 				t.Fatalf("a write to a full disk: %v", err)
 			}
 		}
+
 		if ti := s.Tiers()[0]; ti.Failed || ti.UsedBytes != used || readable(t, s, held) != 2 {
 			t.Errorf("%v: tier %v, %d bytes before", errno, ti, used)
 		}
+
 		disk.set(nil)
 		if n := fill(t, s, ref(2, mib, mib), 0, mib); n != 1 {
 			t.Error("a fill failed after the disk had space again")
@@ -284,6 +299,7 @@ func TestRecoverBesideBadFile(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	s.Close()
 	pages := func(bad ...dfs.InodeID) (n int, failed bool, err error) {
 		var disk faultyDisk
@@ -296,11 +312,13 @@ func TestRecoverBesideBadFile(t *testing.T) {
 			}
 			return nil
 		})
+
 		s, err := blockstore.Open(t.Context(), newNode(disk.wrap(memory)), tiers(40))
 		if err != nil {
 			return 0, true, err
 		}
 		defer s.Close()
+
 		disk.set(nil)
 		for inode := dfs.InodeID(1); inode <= 6; inode++ {
 			r := ref(inode, mib, mib)
@@ -309,6 +327,7 @@ func TestRecoverBesideBadFile(t *testing.T) {
 		}
 		return n, s.Tiers()[0].Failed, nil
 	}
+
 	if n, failed, err := pages(2, 5); n != 4 || failed || err != nil {
 		t.Errorf("%d pages beside two bad files, failed %v, %v", n, failed, err)
 	}
@@ -331,18 +350,20 @@ func TestOpenBesideFailedTier(t *testing.T) {
 		var disk faultyDisk
 		disk.set(failing(syscall.EIO, test.part, errorfs.OpList))
 		s, err := blockstore.Open(t.Context(), newNode(disk.wrap(vfs.NewMem())), tiers(20, 20))
-		if (err == nil) != test.opened || err != nil && !dfs.IsKind(err, dfs.Unavailable) {
+		if (err == nil) != test.opened || (err != nil && !dfs.IsKind(err, dfs.Unavailable)) {
 			t.Errorf("%s: %v", test.part, err)
 		}
 		if err != nil {
 			continue
 		}
+
 		failed := 0
 		for _, ti := range s.Tiers() {
 			if ti.Failed {
 				failed++
 			}
 		}
+
 		if failed != test.fails || fill(t, s, ref(1, mib, mib), 0, mib) != 1 {
 			t.Errorf("%s: tiers %v", test.part, s.Tiers())
 		}
@@ -362,16 +383,18 @@ func TestSurvivesEveryFailure(t *testing.T) {
 			s := open(t, newNode(disk.wrap(memory)), c)
 			n, reached := 0, false
 			disk.set(func(op errorfs.Op) error {
-				if n++; n <= at {
+				n++
+				if n <= at {
 					return nil
 				}
-				if reached || errno == syscall.ENOSPC && op.Kind == errorfs.OpRemove {
+				if reached || (errno == syscall.ENOSPC && op.Kind == errorfs.OpRemove) {
 					// Remove cannot fail with ENOSPC.
 					return nil
 				}
 				reached = true
 				return errno
 			})
+
 			acknowledged := map[dfs.InodeID]*blockstore.Ref{}
 			for inode := dfs.InodeID(1); inode <= 2; inode++ {
 				r := ref(inode, 100_000, 64<<10)
@@ -385,11 +408,13 @@ func TestSurvivesEveryFailure(t *testing.T) {
 					_ = s.SetPersisted(t.Context(), 11, 1)
 				}
 			}
+
 			s.Free(1, 0)
 			s.Free(12, 0)
 			delete(acknowledged, 12)
 			failed := s.Tiers()[0].Failed || s.Tiers()[1].Failed
 			disk.set(nil)
+
 			check := func(s *blockstore.Store, when string) {
 				for inode := dfs.InodeID(1); inode <= 12; inode++ {
 					r := ref(inode, 100_000, 64<<10)
@@ -402,15 +427,18 @@ func TestSurvivesEveryFailure(t *testing.T) {
 					t.Errorf("operation %d: %d bad pages on a full disk", at, bad)
 				}
 			}
+
 			check(s, "afterwards")
 			for inode := dfs.InodeID(1); inode <= 12; inode++ {
 				s.Free(inode, 0)
 			}
+
 			for _, ti := range s.Tiers() {
 				if ti.UsedBytes != 0 {
 					t.Errorf("operation %d (%v): %d bytes left in use on %s", at, errno, ti.UsedBytes, ti.Name)
 				}
 			}
+
 			s.Close()
 			if !failed && !t.Failed() {
 				left := files(memory)
@@ -418,6 +446,7 @@ func TestSurvivesEveryFailure(t *testing.T) {
 					t.Errorf("operation %d (%v): %s is left", at, errno, filepath.Base(name))
 				}
 			}
+
 			if !reached {
 				t.Logf("%d operations", at)
 				break
@@ -441,21 +470,25 @@ func TestMisread(t *testing.T) {
 		if _, err := write(t, s, r, persisted); err != nil {
 			t.Fatal(err)
 		}
+
 		r.Persisted = persisted
 		for wrong := range 5 {
 			reads := 0
 			disk.set(func(op errorfs.Op) error {
 				if op.Kind == errorfs.OpFileReadAt && strings.HasSuffix(op.Path, ".data") {
-					if reads++; reads == 1 && wrong > 0 || reads == wrong+1 && wrong > 0 {
+					reads++
+					if (reads == 1 && wrong > 0) || (reads == wrong+1 && wrong > 0) {
 						// This runs twice: once to flip a bit, and once to flip it back.
 						damage(t, fs, at, false)
 					}
 				}
 				return nil
 			})
+
 			p := make([]byte, 100)
 			crc, hit, err := s.Read(t.Context(), r, at-50, p)
 			disk.set(nil)
+
 			if wrong < 3 {
 				if want := content(1, at-50, 100); !hit || err != nil || string(p) != string(want) ||
 					crc != crc32.Checksum(want, crc32.MakeTable(crc32.Castagnoli)) {
@@ -463,6 +496,7 @@ func TestMisread(t *testing.T) {
 				}
 				continue
 			}
+
 			if hit || dfs.IsKind(err, dfs.Corrupted) == persisted || s.Counters.BadPages.Load() != 1 {
 				t.Errorf("persisted %v, %d corrupt reads: hit %v, %v, %d bad pages",
 					persisted, wrong, hit, err, s.Counters.BadPages.Load())

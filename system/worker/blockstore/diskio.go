@@ -92,20 +92,27 @@ func (d *diskIO) acquirePair(ctx context.Context, f *file, tierIndex int) (*file
 		return nil, dfs.Wrap(err, "open backing file", f.id.String())
 	}
 	defer d.index.unlockFile(f)
+
 	if b := d.acquireOpenPair(f, tierIndex); b != nil {
 		return b, nil
 	}
+
 	data, meta, sequence, err := d.openPair(f, tierIndex)
 	if err != nil {
 		return nil, d.diskError(tierIndex, err, "open backing file", d.pairPath(tierIndex, f.id))
 	}
+
 	d.index.mu.Lock()
 	b := d.index.pairFor(f, tierIndex)
-	b.data, b.meta, b.users, b.recent = data, meta, b.users+1, true
+	b.data = data
+	b.meta = meta
+	b.users = b.users + 1
+	b.recent = true
 	b.sequence = max(b.sequence, sequence)
 	d.open = append(d.open, b)
 	idle := d.trimOpenPairs()
 	d.index.mu.Unlock()
+
 	closeAll(idle)
 	return b, nil
 }
@@ -145,6 +152,7 @@ func (d *diskIO) trimOpenPairs() (idle []diskFile) {
 		if d.hand >= len(d.open) {
 			d.hand = 0
 		}
+
 		b := d.open[d.hand]
 		switch {
 		case b.data == nil: // already closed
@@ -158,6 +166,7 @@ func (d *diskIO) trimOpenPairs() (idle []diskFile) {
 		default:
 			idle = append(idle, b.detachIfIdle()...)
 		}
+
 		last := len(d.open) - 1
 		d.open[d.hand] = d.open[last]
 		d.open[last] = nil
@@ -189,14 +198,19 @@ func (d *diskIO) openPair(f *file, tierIndex int) (data, meta diskFile, sequence
 	if err := d.makeDir(tierIndex, subdir(f.id)); err != nil {
 		return nil, nil, 0, err
 	}
+
 	name := d.pairPath(tierIndex, f.id)
-	if meta, err = fs.OpenReadWrite(name+metaSuffix, vfs.WriteCategoryUnspecified); err != nil {
+	meta, err = fs.OpenReadWrite(name+metaSuffix, vfs.WriteCategoryUnspecified)
+	if err != nil {
 		return nil, nil, 0, err
 	}
-	if data, err = fs.OpenReadWrite(name+dataSuffix, vfs.WriteCategoryUnspecified); err != nil {
+
+	data, err = fs.OpenReadWrite(name+dataSuffix, vfs.WriteCategoryUnspecified)
+	if err != nil {
 		_ = meta.Close()
 		return nil, nil, 0, err
 	}
+
 	sequence, err = d.initHeader(f, meta)
 	if err != nil {
 		_ = meta.Close()
@@ -215,13 +229,16 @@ var slotBuffers = sync.Pool{New: func() any { return new([recordsStart]byte) }}
 func (d *diskIO) initHeader(f *file, meta diskFile) (uint64, error) {
 	slots := slotBuffers.Get().(*[recordsStart]byte)
 	defer slotBuffers.Put(slots)
+
 	n, _ := meta.ReadAt(slots[:], 0) // A short or failed read counts as no header.
 	if h, ok := newestHeader(slots[:n]); ok && h.id == f.id {
 		return h.sequence, nil
 	}
+
 	d.index.mu.Lock()
 	h := d.index.currentHeader(f)
 	d.index.mu.Unlock()
+
 	h.sequence = 1
 	_, err := meta.WriteAt(h.encode(), slotOffset(h.sequence))
 	return 1, err
@@ -239,6 +256,7 @@ func (d *diskIO) writeHeader(ctx context.Context, b *filePair, persisted bool) e
 		return dfs.Wrap(err, "write header", b.file.id.String()) // not a disk error
 	}
 	defer d.index.unlockFile(b.file)
+
 	d.index.mu.Lock()
 	b.sequence++
 	h := d.index.currentHeader(b.file)
@@ -246,6 +264,7 @@ func (d *diskIO) writeHeader(ctx context.Context, b *filePair, persisted bool) e
 	h.persisted = h.persisted || persisted
 	meta := b.meta
 	d.index.mu.Unlock()
+
 	_, err := meta.WriteAt(h.encode(), slotOffset(h.sequence))
 	return err
 }
@@ -292,8 +311,10 @@ func (d *diskIO) failTier(tierIndex int, cause error) {
 	if !t.Fail(cause) {
 		return
 	}
+
 	d.log.Error("a tier failed and is out of service until restart; its data will be fetched again", "tier", t.Name(),
 		"directory", t.Dir(), "error", cause)
+
 	d.index.mu.Lock()
 	var idle []blockHandle
 	for _, f := range d.index.allFiles() {
@@ -309,6 +330,7 @@ func (d *diskIO) failTier(tierIndex int, cause error) {
 		}
 	}
 	d.index.mu.Unlock()
+
 	for _, x := range idle {
 		d.reclaimBlock(x.file, x.block)
 	}
@@ -320,9 +342,11 @@ func (d *diskIO) makeDir(tierIndex int, sub byte) error {
 	d.index.mu.Lock()
 	known := d.dirs[tierIndex].has(sub)
 	d.index.mu.Unlock()
+
 	if known {
 		return nil
 	}
+
 	fs := d.tiers[tierIndex].FS()
 	if err := fs.MkdirAll(d.subdirPath(tierIndex, sub), 0o755); err != nil {
 		return err
@@ -330,6 +354,7 @@ func (d *diskIO) makeDir(tierIndex int, sub byte) error {
 	if err := syncDir(fs, d.tiers[tierIndex].Dir()); err != nil {
 		return err
 	}
+
 	d.index.mu.Lock()
 	d.dirs[tierIndex].set(sub)
 	d.index.mu.Unlock()
@@ -364,12 +389,15 @@ func (d *diskIO) freeBlockSpace(f *file, b *block, tierIndex int) {
 			d.eraseBlock(f, b, tierIndex)
 		}
 	}
+
 	d.index.mu.Lock()
 	exposed := f.pairs[tierIndex].exposed
 	d.index.mu.Unlock()
+
 	if exposed {
 		erase()
 	}
+
 	d.unrefPair(f, tierIndex, erase)
 	d.tiers[tierIndex].Release(b.used)
 }
@@ -388,6 +416,7 @@ func (d *diskIO) unrefPair(f *file, tierIndex int, erase func()) {
 			b.refs--
 		}
 		d.index.mu.Unlock()
+
 		if others || d.ctx.Err() != nil {
 			// If the store is closing, leave the files for recovery at the next start.
 			return
@@ -404,17 +433,20 @@ func (d *diskIO) removeIfLast(f *file, tierIndex int) bool {
 		return false
 	}
 	defer d.index.unlockFile(f)
+
 	d.index.mu.Lock()
 	b := f.pairs[tierIndex]
 	if b.refs > 1 {
 		d.index.mu.Unlock()
 		return false
 	}
+
 	f.pairs[tierIndex] = nil
 	b.refs, b.dropped = 0, true
 	delete(d.index.passthrough, b)
 	idle := b.detachIfIdle()
 	d.index.mu.Unlock()
+
 	closeAll(idle)
 	d.removePair(tierIndex, f.id)
 	return true
@@ -426,7 +458,8 @@ func (d *diskIO) removePair(tierIndex int, id dfs.FileVersion) {
 	if d.tiers[tierIndex].Writable() != nil {
 		return
 	}
-	fs, name := d.tiers[tierIndex].FS(), d.pairPath(tierIndex, id)
+	fs := d.tiers[tierIndex].FS()
+	name := d.pairPath(tierIndex, id)
 	for _, suffix := range []string{metaSuffix, dataSuffix} {
 		if err := fs.Remove(name + suffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 			_ = d.fatalDiskError(tierIndex, err, "remove backing file", name+suffix)
@@ -444,15 +477,18 @@ func (d *diskIO) eraseBlock(f *file, erased *block, tierIndex int) {
 		return
 	}
 	defer d.releasePair(b)
+
 	d.index.mu.Lock()
 	g := geometry{f.geometry.blockSize, erased.writtenEnd}
 	d.index.mu.Unlock()
+
 	if zero := make([]byte, g.pagesIn(erased.index)*recordBytes); len(zero) > 0 {
 		if _, err := b.meta.WriteAt(zero, g.recordOffset(erased.index, 0)); err != nil {
 			_ = d.fatalDiskError(tierIndex, err, "evict block", d.pairPath(tierIndex, f.id)+metaSuffix)
 			return
 		}
 	}
+
 	start, end := g.blockSpan(erased.index)
 	d.punchHole(b, start, end)
 }
@@ -466,6 +502,7 @@ func (d *diskIO) punchHole(b *filePair, start, end int64) {
 		return
 	}
 	defer unguard()
+
 	if p, ok := b.data.(disk.HolePuncher); ok && end > start {
 		if err := p.PunchHole(start, end-start); err != nil {
 			d.log.Warn("cannot punch a hole: the space is freed with the file", "file",
@@ -491,9 +528,11 @@ func (d *diskIO) syncErasure(ctx context.Context, f *file, tierIndex int, pair, 
 			return d.diskError(tierIndex, err, "sync", d.pairPath(tierIndex, f.id)+metaSuffix)
 		}
 	}
+
 	if !dir {
 		return nil
 	}
+
 	path := d.subdirPath(tierIndex, subdir(f.id))
 	return d.diskErrorOrNil(tierIndex, syncDir(d.tiers[tierIndex].FS(), path), "sync directory", path)
 }
@@ -527,15 +566,19 @@ func (d *diskIO) diskErrorOrNil(tierIndex int, err error, op, path string) error
 func (d *diskIO) copyBlock(ctx context.Context, x blockHandle, target int, records bool) error {
 	f, b := x.file, x.block
 	d.index.mu.Lock()
-	pages, g := b.pageList(), f.geometry
+	pages := b.pageList()
+	g := f.geometry
 	d.index.mu.Unlock()
+
 	to, err := d.acquirePair(ctx, f, target)
 	if err != nil {
 		return err
 	}
 	defer d.releasePair(to)
+
 	buffer := scratch.Get().(*[]byte)
 	defer scratch.Put(buffer)
+
 	for _, page := range pages {
 		stored := b.pageInfo(g, page)
 		data := (*buffer)[:stored.end-stored.start]
@@ -545,8 +588,10 @@ func (d *diskIO) copyBlock(ctx context.Context, x blockHandle, target int, recor
 		if err := d.writeData(to, stored.start, data); err != nil {
 			return err
 		}
+
 		var checksums pageChecksums
-		if copy(checksums[:], stored.checksums); !records {
+		copy(checksums[:], stored.checksums)
+		if !records {
 			continue
 		}
 		if err := d.writeRecord(to, g.recordOffset(b.index, page), stored.start, int64(len(data)),
@@ -562,9 +607,11 @@ func (d *diskIO) copyBlock(ctx context.Context, x blockHandle, target int, recor
 func (d *diskIO) rewriteHeader(ctx context.Context, pair *filePair) error {
 	f := pair.file
 	defer d.unretainPair(f, pair.tier)
+
 	if d.tiers[pair.tier].Writable() != nil {
 		return nil
 	}
+
 	b, err := d.acquirePair(ctx, f, pair.tier)
 	if err != nil {
 		return err
@@ -642,6 +689,7 @@ func (d *diskIO) refreshPassthrough(tierIndex int) {
 		pair  *filePair
 		times int
 	}
+
 	d.index.mu.Lock()
 	var grants []grant
 	for b := range d.index.passthrough {
@@ -651,15 +699,18 @@ func (d *diskIO) refreshPassthrough(tierIndex int) {
 		}
 	}
 	d.index.mu.Unlock()
+
 	for _, l := range grants {
 		free := false
 		if b, err := d.acquirePair(d.ctx, l.pair.file, tierIndex); err == nil {
 			var end func()
-			if free, end = b.lockForWrite(); free {
+			free, end = b.lockForWrite()
+			if free {
 				end()
 			}
 			d.releasePair(b)
 		}
+
 		d.index.mu.Lock()
 		if free && l.pair.passthroughGrants == l.times {
 			l.pair.passthroughGrants = 0
@@ -694,7 +745,9 @@ var scratch = sync.Pool{New: func() any { b := make([]byte, dfs.PageSizeBytes); 
 func (d *diskIO) readVerified(
 	ctx context.Context, x blockHandle, page pageInfo, offset int64, p []byte,
 ) (uint32, error) {
-	start, end, checksums := page.start, page.end, page.checksums
+	start := page.start
+	end := page.end
+	checksums := page.checksums
 	from := start + (offset-start)/chunkBytes*chunkBytes
 	to := min(start+(offset+int64(len(p))-start+chunkBytes-1)/chunkBytes*chunkBytes, end)
 	whole := p
@@ -703,10 +756,12 @@ func (d *diskIO) readVerified(
 		defer scratch.Put(buffer)
 		whole = (*buffer)[:to-from]
 	}
+
 	b, err := d.acquirePair(ctx, x.file, x.block.tier)
 	if err != nil {
 		return 0, err
 	}
+
 	crc, err := readChunks(b.data, whole, from, checksums[min(int((from-start)/chunkBytes), len(checksums)):])
 	d.releasePair(b)
 	if err != nil && !errors.Is(err, errBadPage) {

@@ -15,14 +15,17 @@ import (
 // TestFileLockIsFreed checks that canceled waiters do not affect a file lock's holder and that the
 // last user frees the lock.
 func TestFileLockIsFreed(t *testing.T) {
-	s, f := openStore(t, vfs.NewMem(), 16<<20), &file{}
+	s := openStore(t, vfs.NewMem(), 16<<20)
+	f := &file{}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
+
 	for i := range 3 {
 		if err := s.index.lockFile(ended, f); (err == nil) != (i == 0) {
 			t.Fatalf("caller %d: %v", i, err)
 		}
 	}
+
 	s.index.unlockFile(f)
 	if f.lock != nil {
 		t.Error("an unused lock was not freed")
@@ -40,7 +43,8 @@ func TestPairPath(t *testing.T) {
 
 // TestFileLockExcludes checks mutual exclusion while the lock is repeatedly freed and reallocated.
 func TestFileLockExcludes(t *testing.T) {
-	s, f := openStore(t, vfs.NewMem(), 16<<20), &file{}
+	s := openStore(t, vfs.NewMem(), 16<<20)
+	f := &file{}
 	var holders atomic.Int32
 	var all sync.WaitGroup
 	for range 3 {
@@ -53,9 +57,11 @@ func TestFileLockExcludes(t *testing.T) {
 				if holders.Add(1) > 1 {
 					t.Error("two goroutines hold the lock")
 				}
+
 				runtime.Gosched()
 				holders.Add(-1)
 				s.index.unlockFile(f)
+
 				for range i % 8 { // Leave the lock unused at times.
 					runtime.Gosched()
 				}

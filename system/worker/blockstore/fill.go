@@ -17,6 +17,7 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 	if start, end := g.span(index, page); start != offset || end-start != int64(len(data)) || len(data) == 0 {
 		return false
 	}
+
 	x, ok := s.prepareFill(ctx, ref, index, page, diskUsage(int64(len(data))))
 	if !ok {
 		s.Counters.FillsRefused.Add(1)
@@ -25,8 +26,10 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 	if x.block == nil {
 		return true // already cached
 	}
+
 	checksums := checksumPage(data)
 	err := s.disk.writePage(ctx, x, g, page, data, &checksums)
+
 	s.index.mu.Lock()
 	if err != nil || x.block.dead || x.block.has(page) {
 		x.block.used -= diskUsage(int64(len(data)))
@@ -35,11 +38,13 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 		s.index.installPage(x.file, x.block, page, &checksums, int64(len(data)))
 		s.Counters.Filled.Add(1)
 	}
+
 	empty := err != nil && x.block.pages == 0 && x.block.refs == 1 && !x.block.dead && x.file.busy[index] == nil
 	if empty {
 		s.index.dropBlock(x.file, x.block)
 	}
 	s.index.mu.Unlock()
+
 	s.disk.releaseBlock(x.file, x.block)
 	return err == nil
 }
@@ -60,6 +65,7 @@ func (s *Store) prepareFill(
 			s.index.mu.Unlock()
 			return x, false
 		}
+
 		b := f.blocks.get(index)
 		switch {
 		case f.busy[index] != nil:
@@ -71,6 +77,7 @@ func (s *Store) prepareFill(
 			s.index.mu.Unlock()
 			return x, true
 		}
+
 		tierIndex, reserved := s.space.reserve(b, bytes)
 		if reserved {
 			if b == nil {
@@ -80,8 +87,10 @@ func (s *Store) prepareFill(
 			b.refs++
 			b.used += bytes
 		}
+
 		s.index.releaseFile(f)
 		s.index.mu.Unlock()
+
 		if reserved {
 			return blockHandle{f, b}, true
 		}
@@ -104,15 +113,18 @@ func (s *Store) WriteBack(ctx context.Context, ref *Ref, offset, length int64) {
 		s.index.mu.Unlock()
 		return
 	}
+
 	block := f.blocks.get(index)
 	block.refs++
 	s.index.mu.Unlock()
 	defer s.disk.releaseBlock(f, block)
+
 	b, err := s.disk.acquirePair(ctx, f, block.tier)
 	if err != nil {
 		return
 	}
 	defer s.disk.releasePair(b)
+
 	if data, ok := b.data.(disk.WriteBacker); ok {
 		// The error can be ignored: data that was not written fails checksum verification and is
 		// fetched again.

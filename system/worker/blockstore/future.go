@@ -39,12 +39,16 @@ func (s *Store) SetNextUse(key dfs.BlockID, at int64) {
 	ix := s.index
 	ix.mu.Lock()
 	defer ix.mu.Unlock()
+
 	if ix.future.planned == nil {
 		ix.future.planned = map[dfs.BlockID]int64{}
 	}
-	if ix.future.planned[key] = at; at < 0 {
+
+	ix.future.planned[key] = at
+	if at < 0 {
 		delete(ix.future.planned, key)
 	}
+
 	// A busy block is not in a policy. It gets its next use when it is added again.
 	if f, ok := ix.files.get(key.File); ok && f.busy[key.Index] == nil {
 		if b := f.blocks.get(key.Index); b != nil && b.pages > 0 {
@@ -92,6 +96,7 @@ func (s *Store) HasFreeSpace(bytes int64) bool {
 func (ix *memIndex) victim(tierIndex int) (dfs.BlockID, bool) {
 	protected, now := ix.future.readahead, ix.h.Now()
 	maps.DeleteFunc(protected, func(_ dfs.FileVersion, p protectedBlocks) bool { return now.After(p.until) })
+
 	if len(protected) > 0 {
 		if key, ok := ix.policies[tierIndex].Evict(func(key dfs.BlockID) bool {
 			p, ok := protected[key.File]

@@ -35,18 +35,22 @@ func TestPagesTileTheFile(t *testing.T) {
 					start < blockStart || end > blockEnd {
 					t.Fatalf("%+v: page %d of block %d, [%d,%d), does not start at %d", g, page, block, start, end, at)
 				}
+
 				if b, p := g.locate(end - 1); b != block || p != page {
 					t.Fatalf("%+v: the last byte of page %d/%d lies in %d/%d", g, block, page, b, p)
 				}
+
 				next := g.recordOffset(block, page)
 				if next <= record || (next-recordsStart)%recordBytes != 0 || next != longer.recordOffset(block, page) {
 					t.Fatalf("%+v: the record of page %d/%d is at %d, the one before at %d",
 						g, block, page, next, record)
 				}
+
 				record = next
 				pages[block]++
 				at = end
 			}
+
 			for block, n := range pages {
 				if g.pagesIn(block) != n || n > g.pagesPerBlock() {
 					t.Fatalf("%+v: block %d has %d pages, it says %d of %d",
@@ -68,16 +72,19 @@ func TestGeometryLimits(t *testing.T) {
 			t.Errorf("%+v is taken", g)
 		}
 	}
+
 	for _, blockSize := range []int64{1, 1000, 1 << 20, 64<<20 + 1, maxBlockBytes} {
 		g := geometry{blockSize: blockSize}
 		g.length = g.maxLength()
 		if !g.valid() {
 			t.Errorf("%+v is refused", g)
 		}
+
 		block, page := g.locate(g.length - 1)
 		if int64(block) != (g.length-1)/blockSize {
 			t.Errorf("%+v: the last block, %d, does not fit its index", g, (g.length-1)/blockSize)
 		}
+
 		if _, end := g.span(block, page); end != g.length || g.recordOffset(block, page) < recordsStart {
 			t.Errorf("%+v: the last page ends at %d, its record lies at %d", g, end, g.recordOffset(block, page))
 		}
@@ -108,6 +115,7 @@ func TestBlockAgainstMap(t *testing.T) {
 				b.set(g, page, &checksums, end-start)
 				model[page] = checksums
 			}
+
 			if want := slices.Sorted(maps.Keys(model)); b.pages != len(model) || !slices.Equal(b.pageList(), want) {
 				t.Fatalf("seed %d: %d pages %v, want %v", seed, b.pages, b.pageList(), want)
 			}
@@ -115,6 +123,7 @@ func TestBlockAgainstMap(t *testing.T) {
 				t.Fatalf("seed %d: page %d is held: %v", seed, page, b.has(page))
 			}
 		}
+
 		for page, checksums := range model {
 			start, end := g.span(index, page)
 			stored := b.pageInfo(g, page)
@@ -125,6 +134,7 @@ func TestBlockAgainstMap(t *testing.T) {
 					seed, page, stored.start, stored.end, len(stored.checksums), start, end, chunks)
 			}
 		}
+
 		if _, end := b.span(g, pages-1); b.writtenEnd < end {
 			t.Fatalf("seed %d: written up to %d, but writtenEnd is %d", seed, end, b.writtenEnd)
 		}
@@ -139,6 +149,7 @@ func TestCombinedChecksums(t *testing.T) {
 	for i := range data {
 		data[i] = byte(random.Uint32())
 	}
+
 	for _, n := range []int{0, 1, chunkBytes - 1, chunkBytes, chunkBytes + 1, 3 * chunkBytes, len(data)} {
 		checksums := checksumPage(data[:n])
 		got, ok := verify(data[:n], checksums[:(n+chunkBytes-1)/chunkBytes])
@@ -151,6 +162,7 @@ func TestCombinedChecksums(t *testing.T) {
 		if _, ok := verify(data[:n], checksums[:(n-1)/chunkBytes]); ok {
 			t.Errorf("%d bytes passed verification with a missing checksum", n)
 		}
+
 		at := random.IntN(n)
 		data[at] ^= 4
 		if _, ok := verify(data[:n], checksums[:]); ok {
@@ -200,15 +212,18 @@ func TestErasureIsSynced(t *testing.T) {
 		if !s.Fill(t.Context(), ref, 0, pages(1)) || !s.space.evictOne(0) || s.TierOf(ref, 0) != 1 {
 			t.Fatalf("block 0 lies on tier %d, want it on the lower one", s.TierOf(ref, 0))
 		}
+
 		before := fs.count.Load()
 		fs.fail.Store(broken)
 		w, err := s.NewWriter(*ref)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := w.Append(t.Context(), ref.BlockSize, pages(4)); err != nil {
 			t.Fatal(err)
 		}
+
 		_, err = w.Commit(t.Context(), false)
 		w.Abort()
 		if (err != nil) != broken || s.Has(ref, ref.BlockSize) == broken {

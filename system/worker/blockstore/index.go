@@ -123,6 +123,7 @@ func (ix *memIndex) acquireFile(ref *Ref, create bool) *file {
 		ix.files.put(f)
 		ix.recordPin(f)
 	}
+
 	if f.geometry.blockSize != ref.BlockSize {
 		return nil
 	}
@@ -130,6 +131,7 @@ func (ix *memIndex) acquireFile(ref *Ref, create bool) *file {
 		ix.removeIfUnused(f)
 		return nil
 	}
+
 	if ref.Pinned && !f.pinned {
 		f.pinned = true
 		// If ref.Pinned is out of date, the master sees the pin in the block report and sends
@@ -137,10 +139,12 @@ func (ix *memIndex) acquireFile(ref *Ref, create bool) *file {
 		ix.recordPin(f)
 		ix.recordAllBlocks(f)
 	}
+
 	if ref.Persisted && !f.persisted {
 		f.persisted = true
 		ix.recordAllBlocks(f)
 	}
+
 	f.refs++
 	return f
 }
@@ -155,6 +159,7 @@ func (ix *memIndex) updateLength(f *file, length int64) bool {
 	if length == old || length == 0 {
 		return true
 	}
+
 	if f.blocks.empty() && len(f.busy) == 0 {
 		f.geometry.length = length
 		return true
@@ -163,12 +168,14 @@ func (ix *memIndex) updateLength(f *file, length int64) bool {
 		f.geometry.length = max(old, length)
 		return length > old
 	}
+
 	index, page := f.geometry.locate(old - 1)
 	b := f.blocks.get(index)
 	_, full := geometry{f.geometry.blockSize, math.MaxInt64}.span(index, page)
 	if b != nil && b.end == old && old < full {
 		return false
 	}
+
 	was := b != nil && ix.isComplete(f, b)
 	f.geometry.length = length
 	if was && !ix.isComplete(f, b) {
@@ -193,14 +200,17 @@ func (ix *memIndex) removeIfUnused(f *file) {
 	if f.refs > 0 || !f.blocks.empty() || len(f.busy) > 0 {
 		return
 	}
+
 	for _, b := range f.pairs {
 		if b != nil && b.refs > 0 {
 			return
 		}
 	}
+
 	if now, _ := ix.files.get(f.id); now != f {
 		panic("blockstore: a file was removed from the index while in use")
 	}
+
 	ix.files.remove(f)
 	delete(ix.changes.pins, f.id)
 }
@@ -218,9 +228,11 @@ func (ix *memIndex) lockFile(ctx context.Context, f *file) error {
 	if f.lock == nil {
 		f.lock = &fileLock{Mutex: host.NewMutex(ix.h)}
 	}
+
 	l := f.lock
 	l.users++
 	ix.mu.Unlock()
+
 	err := l.Lock(ctx)
 	if err != nil {
 		ix.unrefLock(f)
@@ -238,7 +250,8 @@ func (ix *memIndex) unrefLock(f *file) *fileLock {
 	ix.mu.Lock()
 	defer ix.mu.Unlock()
 	l := f.lock
-	if l.users--; l.users == 0 {
+	l.users--
+	if l.users == 0 {
 		f.lock = nil
 	}
 	return l
@@ -396,6 +409,7 @@ func (ix *memIndex) passthroughTier(ref *Ref) (tierIndex int, ok bool) {
 	if !found || !f.persisted || f.geometry != ref.geometry() || ref.Length == 0 || len(f.busy) > 0 {
 		return 0, false
 	}
+
 	last, _ := f.geometry.locate(ref.Length - 1)
 	for index := range last + 1 {
 		b := f.blocks.get(index)
@@ -426,6 +440,7 @@ func (ix *memIndex) clearPage(f *file, b *block, page int) {
 	if ix.isComplete(f, b) {
 		ix.recordChange(f, b.index, false)
 	}
+
 	start, end := b.span(f.geometry, page)
 	b.clear(f.geometry, page)
 	b.used -= diskUsage(end - start)

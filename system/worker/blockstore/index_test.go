@@ -23,6 +23,7 @@ func TestBlockSetIsAMap(t *testing.T) {
 			delete(want, index)
 			f.blocks.remove(index)
 		}
+
 		if f.blocks.get(index) != want[index] || f.blocks.empty() != (len(want) == 0) {
 			t.Fatalf("step %d: %+v, want %v", step, f.blocks, want)
 		}
@@ -42,6 +43,7 @@ func TestFileTreeOrder(t *testing.T) {
 	for _, id := range slices.Backward(ids) {
 		tree.put(&file{id: id})
 	}
+
 	var got []dfs.FileVersion
 	tree.ascend(dfs.FileVersion{Inode: 2}, func(f *file) bool {
 		got = append(got, f.id)

@@ -48,6 +48,7 @@ func TestHostileAppend(t *testing.T) {
 			w.Abort()
 		}
 	}
+
 	if ti := s.Tiers()[0]; ti.Failed || ti.UsedBytes != 0 {
 		t.Errorf("the tier: %v", ti)
 	}
@@ -60,10 +61,12 @@ func FuzzAppend(f *testing.F) {
 	f.Add(int64(1), int64(1)<<32, uint16(10), int64(3), uint16(10), true)
 	f.Add(int64(1)<<40, int64(math.MaxInt64-3), uint16(10), int64(math.MinInt64), uint16(10), false)
 	f.Add(int64(math.MaxInt64), int64(5), uint16(10), int64(70), uint16(10), false)
+
 	f.Fuzz(func(t *testing.T, blockSize, at1 int64, n1 uint16, at2 int64, n2 uint16, commit bool) {
 		if blockSize > 0 && blockSize < 500 {
 			blockSize += 500 // Smaller blocks only slow the test down.
 		}
+
 		s := open(t, newNode(vfs.NewMem()), tiers(20))
 		r := ref(1, 0, blockSize)
 		w, err := s.NewWriter(*r)
@@ -71,6 +74,7 @@ func FuzzAppend(f *testing.F) {
 			return
 		}
 		defer w.Abort()
+
 		taken := int64(0)
 		for _, c := range []struct {
 			at int64
@@ -85,6 +89,7 @@ func FuzzAppend(f *testing.F) {
 				t.Errorf("a chunk at %d was accepted", c.at)
 			}
 		}
+
 		if commit && taken < 1<<40 {
 			if _, err := w.Commit(t.Context(), true); err == nil && taken > 0 {
 				r.Length = taken
@@ -93,13 +98,14 @@ func FuzzAppend(f *testing.F) {
 						start, end := r.PageSpan(at)
 						p := make([]byte, end-start)
 						if _, hit, err := s.Read(t.Context(), r, start, p); err != nil ||
-							hit && !bytes.Equal(p, content(1, start, end-start)) {
+							(hit && !bytes.Equal(p, content(1, start, end-start))) {
 							t.Errorf("read at %d: %v, %v", start, hit, err)
 						}
 					}
 				}
 			}
 		}
+
 		w.Abort()
 		s.Free(1, 0)
 		if ti := s.Tiers()[0]; ti.Failed || ti.UsedBytes != 0 {
@@ -119,6 +125,7 @@ func TestWrongLength(t *testing.T) {
 			r.Persisted = false
 			_, err := write(t, s, r, false)
 			must(t, err)
+
 			wrong := *r
 			wrong.Length += delta
 			for at := int64(0); at < wrong.Length; {
@@ -136,6 +143,7 @@ func TestWrongLength(t *testing.T) {
 				}
 				at = end
 			}
+
 			wrong.Persisted = true
 			if start, end := wrong.PageSpan(wrong.Length - 1); s.Fill(t.Context(), &wrong, start,
 				make([]byte, end-start)) {
@@ -144,6 +152,7 @@ func TestWrongLength(t *testing.T) {
 			if got, err := s.Check(t.Context(), r.File); err != nil || got.Pages != 3 || got.BadPages != 0 {
 				t.Errorf("check: %+v, %v", got, err)
 			}
+
 			must(t, s.SetPinned(t.Context(), 1, 0, true)) // rewrites the header
 			s.Close()
 			s = open(t, newNode(fs), tiers(100))
@@ -165,23 +174,28 @@ func TestSpill(t *testing.T) {
 	if err != nil || len(blocks) != 2 {
 		t.Fatalf("blocks %v, %v", blocks, err)
 	}
+
 	if n := readable(t, s, r); n != 10 || s.TierOf(r, 0) != 1 {
 		t.Errorf("%d pages, the first on tier %d", n, s.TierOf(r, 0))
 	}
 	if a, b := s.Tiers()[0].UsedBytes, s.Tiers()[1].UsedBytes; a+b != 9*mib+4096 || b < 8*mib {
 		t.Errorf("%d and %d bytes used", a, b)
 	}
+
 	crashed := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 0})
 	s.Close()
 	s = open(t, newNode(crashed), tiers(2, 40))
 	if n := readable(t, s, r); n != 10 {
 		t.Errorf("%d of 10 pages after a crash", n)
 	}
+
 	w, err := s.NewWriter(*ref(2, 0, 8*mib))
 	must(t, err)
+
 	for at := int64(0); at < 6*mib; at += mib {
 		must(t, w.Append(t.Context(), at, content(2, at, mib)))
 	}
+
 	w.Abort()
 	s.Free(1, 0)
 	if a, b := s.Tiers()[0].UsedBytes, s.Tiers()[1].UsedBytes; a != 0 || b != 0 || len(files(crashed)) != 0 {
@@ -198,9 +212,11 @@ func TestSpillIsNotRecorded(t *testing.T) {
 	w, err := s.NewWriter(*r)
 	must(t, err)
 	defer w.Abort()
+
 	for at := int64(0); at < 6*mib; at += mib {
 		must(t, w.Append(t.Context(), at, content(1, at, mib)))
 	}
+
 	again := open(t,
 		newNode(fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})),
 		tiers(2, 40))
@@ -215,18 +231,22 @@ func FuzzMeta(f *testing.F) {
 	f.Add(0, []byte{1}, 1, []byte{1})
 	f.Add(512, []byte("Forebay1"), 1024, bytes.Repeat([]byte{0}, 72))
 	f.Add(28, []byte{3}, 40, []byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f})
+
 	f.Fuzz(func(t *testing.T, at1 int, change1 []byte, at2 int, change2 []byte) {
 		fs := vfs.NewMem()
 		s := open(t, newNode(fs), tiers(20))
 		r := ref(1, mib+500, 300_000)
 		fill(t, s, r, 0, r.Length)
 		s.Close()
+
 		for _, name := range files(fs) {
 			if name[len(name)-5:] != ".meta" {
 				continue
 			}
+
 			file, err := fs.OpenReadWrite(name, vfs.WriteCategoryUnspecified)
 			must(t, err)
+
 			for _, c := range []struct {
 				at int
 				b  []byte
@@ -238,11 +258,13 @@ func FuzzMeta(f *testing.F) {
 			}
 			must(t, file.Close())
 		}
+
 		s = open(t, newNode(fs), tiers(20))
 		readable(t, s, r)
 		if used := s.Tiers()[0].UsedBytes; used < 0 || used > 2*mib {
 			t.Errorf("%d bytes used", used)
 		}
+
 		s.Free(1, 0)
 		if used := s.Tiers()[0].UsedBytes; used != 0 {
 			t.Errorf("%d bytes used after Free", used)
@@ -262,6 +284,7 @@ func TestShorterAttempt(t *testing.T) {
 			t.Errorf("length %d: blocks %v, %v", r.Length, blocks, err)
 		}
 	}
+
 	if n := readable(t, s, short); n != 4 || s.Has(long, 4*mib) {
 		t.Errorf("%d pages, block 2 held: %v", n, s.Has(long, 4*mib))
 	}

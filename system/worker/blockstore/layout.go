@@ -184,6 +184,7 @@ func (h header) encode() []byte {
 	if h.pinned {
 		b[28] |= 2
 	}
+
 	binary.LittleEndian.PutUint64(b[32:], uint64(h.geometry.blockSize))
 	binary.LittleEndian.PutUint64(b[40:], uint64(h.geometry.length))
 	binary.LittleEndian.PutUint32(b[headerDataBytes:], crc32.Checksum(b[:headerDataBytes], castagnoli))
@@ -197,6 +198,7 @@ func decodeHeader(b []byte) (h header, ok bool) {
 		binary.LittleEndian.Uint32(b[headerDataBytes:]) != crc32.Checksum(b[:headerDataBytes], castagnoli) {
 		return h, false
 	}
+
 	h.sequence = binary.LittleEndian.Uint64(b[8:])
 	h.id = dfs.FileVersion{
 		Inode: dfs.InodeID(binary.LittleEndian.Uint64(b[16:])), Version: binary.LittleEndian.Uint32(b[24:]),

@@ -17,6 +17,7 @@ func FuzzHeader(f *testing.F) {
 	copy(slots[slotOffset(4):], h.encode())
 	f.Add(slots)
 	f.Add(slots[:100])
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		got, ok := newestHeader(b)
 		if !ok {
@@ -68,6 +69,7 @@ func FuzzRecord(f *testing.F) {
 		if _, ok := parseRecord(dfs.FileVersion{Inode: id.Inode, Version: version + 1}, start, length, r[:]); ok {
 			t.Error("accepted for another version")
 		}
+
 		if n := len(r) - 8; at >= 0 && at < n && flip != 0 {
 			r[at] ^= flip
 			if _, ok := parseRecord(id, start, length, r[:]); ok {

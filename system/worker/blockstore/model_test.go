@@ -54,7 +54,8 @@ func (m *model) fail(format string, args ...any) { panic(fmt.Sprintf(format, arg
 
 func (m *model) open() {
 	var err error
-	if m.s, err = blockstore.Open(context.Background(), m.h, m.config); err != nil {
+	m.s, err = blockstore.Open(context.Background(), m.h, m.config)
+	if err != nil {
 		m.fail("open: %v", err)
 	}
 	m.reported = map[dfs.BlockID]bool{}
@@ -128,12 +129,14 @@ func (m *model) write(f *modelFile) {
 		m.fail("writer: %v", err)
 	}
 	defer w.Abort()
+
 	f.owned, f.pins = false, map[int64]bool{} // Even a failed write drops the previous data.
 	for at := int64(0); at < f.ref.Length; at += 50_000 {
 		if w.Append(context.Background(), at, content(f.ref.File.Inode, at, min(50_000, f.ref.Length-at))) != nil {
 			return // no space
 		}
 	}
+
 	if m.r.IntN(4) == 0 {
 		return // Simulate a client crash.
 	}
@@ -200,10 +203,12 @@ func (m *model) checkAll() {
 			m.check(f)
 		}
 	}
+
 	added, removed, overflow := m.s.TakeChanges()
 	if overflow {
 		m.fail("overflow")
 	}
+
 	for _, change := range []struct {
 		held []blockstore.CachedFile
 		in   bool
@@ -211,26 +216,32 @@ func (m *model) checkAll() {
 		for _, h := range change.held {
 			for _, index := range h.Blocks {
 				id := dfs.BlockID{File: h.File, Index: index}
-				if delete(m.reported, id); change.in {
+				delete(m.reported, id)
+				if change.in {
 					m.reported[id] = true
 				}
 			}
 		}
 	}
+
 	count := 0
 	m.scan(func(id dfs.BlockID) {
-		if count++; !m.reported[id] {
+		count++
+		if !m.reported[id] {
 			m.fail("block %v is held and was not reported", id)
 		}
 	})
+
 	if count != len(m.reported) {
 		m.fail("%d blocks reported, %d held", len(m.reported), count)
 	}
+
 	for _, ti := range m.s.Tiers() {
 		if ti.UsedBytes > ti.CapacityBytes || ti.Failed {
 			m.fail("tier %v", ti)
 		}
 	}
+
 	if bad := m.s.Counters.BadPages.Load(); bad > 0 {
 		m.fail("%d bad pages", bad)
 	}
@@ -245,6 +256,7 @@ func (m *model) crashed(fs *vfs.MemFS) *vfs.MemFS {
 	all := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(0, 0))})
 	percent := m.r.IntN(101)
 	lucky := func() bool { return m.r.IntN(100) < percent }
+
 	read := func(fs vfs.FS, name string) (data []byte, found bool) {
 		f, err := fs.Open(name)
 		if err != nil {
@@ -254,11 +266,13 @@ func (m *model) crashed(fs *vfs.MemFS) *vfs.MemFS {
 		data, _ = io.ReadAll(f) // cannot fail in memory
 		return data, true
 	}
+
 	for _, name := range slices.Sorted(slices.Values(files(all))) {
 		data, synced := read(after, name)
 		if !synced && !lucky() {
 			continue
 		}
+
 		written, _ := read(all, name)
 		for at := 0; at < len(written); at += blockBytes {
 			if end := min(at+blockBytes, len(written)); lucky() {
@@ -266,10 +280,12 @@ func (m *model) crashed(fs *vfs.MemFS) *vfs.MemFS {
 				copy(data[at:], written[at:end])
 			}
 		}
+
 		f, err := after.Create(name, vfs.WriteCategoryUnspecified)
 		if err != nil {
 			m.fail("crash: %v", err)
 		}
+
 		_, err = f.Write(data)
 		dir, dirErr := after.OpenDir(after.PathDir(name))
 		if err = errors.Join(err, dirErr, f.Sync(), f.Close(), dir.Sync(), dir.Close()); err != nil {
@@ -288,6 +304,7 @@ func (m *model) restart(crash bool) {
 	} else {
 		m.s.Close()
 	}
+
 	m.open()
 	for inode := range dfs.InodeID(21) { // Resend the commands that a master would.
 		f := m.files[inode]
@@ -295,21 +312,25 @@ func (m *model) restart(crash bool) {
 			m.s.Free(inode, 0) // A crash may restore freed files.
 			continue
 		}
+
 		for version := uint32(1); version < f.ref.File.Version; version++ {
 			m.s.Free(inode, version)
 		}
+
 		if crash {
 			f.pins, f.ref.Pinned = map[int64]bool{}, false
 			if m.s.SetPinned(context.Background(), inode, 0, false) != nil ||
-				f.ref.Persisted && m.s.SetPersisted(context.Background(), inode, 0) != nil {
+				(f.ref.Persisted && m.s.SetPersisted(context.Background(), inode, 0) != nil) {
 				m.fail("headers")
 			}
 		}
+
 		if crash && !f.owned { // Drop torn pages of persisted data.
 			_, _ = m.s.Check(context.Background(), f.ref.File)
 		}
 		m.check(f)
 	}
+
 	if lost := m.s.Counters.LostPages.Load(); lost > 0 && !crash {
 		m.fail("%d pages lost", lost)
 	}
@@ -319,6 +340,7 @@ func (m *model) restart(crash bool) {
 func (m *model) run(steps int) {
 	m.open()
 	defer func() { m.s.Close() }()
+
 	for i := range steps {
 		m.step()
 		switch {
@@ -328,14 +350,17 @@ func (m *model) run(steps int) {
 			m.restart(i%2 == 0)
 		}
 	}
+
 	for inode := range m.files {
 		m.s.Free(inode, 0)
 	}
+
 	for _, ti := range m.s.Tiers() {
 		if ti.UsedBytes != 0 {
 			m.fail("%d bytes used on %s after everything was freed", ti.UsedBytes, ti.Name)
 		}
 	}
+
 	if left := files(m.h.fs); len(left) > 0 {
 		m.fail("left on the disks: %v", left)
 	}
@@ -348,6 +373,7 @@ func TestModel(t *testing.T) {
 	if testing.Short() {
 		seeds = 1
 	}
+
 	for seed := range seeds {
 		for _, policy := range eviction.Names() {
 			m := &model{
@@ -355,6 +381,7 @@ func TestModel(t *testing.T) {
 				r:     rand.New(rand.NewPCG(seed, 99)),
 				files: map[dfs.InodeID]*modelFile{}, config: tiers(1, 2),
 			}
+
 			m.config.Policy = policy
 			err := m.h.Run(func() {
 				defer func() {
@@ -367,6 +394,7 @@ func TestModel(t *testing.T) {
 			if err != nil && !t.Failed() {
 				t.Errorf("seed %d: %v", seed, err)
 			}
+
 			if t.Failed() {
 				return
 			}
@@ -381,6 +409,7 @@ func TestConcurrentOperations(t *testing.T) {
 	s := open(t, host.Host(newNode(fs)), tiers(1, 2))
 	ctx, cancel := context.WithTimeout(t.Context(), 700*time.Millisecond)
 	defer cancel()
+
 	bg := t.Context()
 	var wg sync.WaitGroup
 	for g := range uint64(6) {
@@ -395,7 +424,7 @@ func TestConcurrentOperations(t *testing.T) {
 				case 3, 4:
 					p := make([]byte, end-start)
 					if _, hit, err := s.Read(bg, rf, start, p); err != nil ||
-						hit && !bytes.Equal(p, content(rf.File.Inode, start, end-start)) {
+						(hit && !bytes.Equal(p, content(rf.File.Inode, start, end-start))) {
 						t.Errorf("read: %v, %v", hit, err)
 					}
 				case 5:
@@ -424,10 +453,12 @@ func TestConcurrentOperations(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	for inode := range dfs.InodeID(5) {
 		s.Free(inode, 0)
 	}
+
 	for _, ti := range s.Tiers() {
 		for range 1000 { // Poll, because a block that is being moved is freed only when the move ends.
 			if ti.UsedBytes == 0 {
@@ -440,10 +471,12 @@ func TestConcurrentOperations(t *testing.T) {
 				}
 			}
 		}
+
 		if ti.UsedBytes != 0 || ti.Failed {
 			t.Errorf("after everything was freed: %v", ti)
 		}
 	}
+
 	if left := files(fs); len(left) > 0 {
 		t.Errorf("left: %v", left)
 	}

@@ -21,26 +21,32 @@ func (s *Store) AcquirePassthrough(ref *Ref) (path string, ok bool) {
 	tierIndex, ok := s.index.passthroughTier(ref)
 	full := ok && s.index.passthroughUsage(tierIndex)+ref.Length > s.tiers[tierIndex].Capacity()/2
 	s.index.mu.Unlock()
+
 	if !ok {
 		return "", false
 	}
 	if full {
 		s.disk.refreshPassthrough(tierIndex)
 	}
+
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
+
 	again, ok := s.index.passthroughTier(ref)
 	if !ok || again != tierIndex {
 		return "", false
 	}
+
 	f, _ := s.index.files.get(ref.File)
 	b := f.pairs[tierIndex]
 	if b.passthroughGrants == 0 && s.index.passthroughUsage(tierIndex)+ref.Length > s.tiers[tierIndex].Capacity()/2 {
 		return "", false
 	}
+
 	b.passthroughGrants++
 	b.exposed = true
 	s.index.passthrough[b] = ref.Length
+
 	for _, index := range f.indexes() {
 		s.index.policies[tierIndex].Touch(dfs.BlockID{File: f.id, Index: index})
 	}

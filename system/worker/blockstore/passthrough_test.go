@@ -21,9 +21,11 @@ func startPassthrough(t *testing.T, s *blockstore.Store, r *blockstore.Ref) (*os
 	if !ok {
 		t.Fatal("the file is not cached")
 	}
+
 	f, err := os.OpenFile(part.Path, os.O_RDWR, 0)
 	must(t, err)
 	t.Cleanup(func() { _ = f.Close() })
+
 	must(t, syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB))
 	path, ok := s.AcquirePassthrough(r)
 	if ok && path != part.Path {
@@ -35,7 +37,9 @@ func startPassthrough(t *testing.T, s *blockstore.Store, r *blockstore.Ref) (*os
 // realDiskStore returns a store on the real file system, which supports flock.
 func realDiskStore(t *testing.T, capacity int64) *blockstore.Store {
 	c := tiers(capacity)
-	c.Tiers[0].Dir, c.Policy = t.TempDir(), "lru" // for a predictable eviction order
+	// for a predictable eviction order
+	c.Tiers[0].Dir = t.TempDir()
+	c.Policy = "lru"
 	return open(t, host.NewReal(), c)
 }
 
@@ -58,10 +62,12 @@ func TestPassthrough(t *testing.T) {
 	if !ok {
 		t.Fatal("passthrough was denied")
 	}
+
 	for inode := range 8 { // Evict everything else.
 		other := ref(dfs.InodeID(10+inode), 8*mib, 4*mib)
 		fill(t, s, other, 0, other.Length)
 	}
+
 	if n := readable(t, s, r); n != 10 {
 		t.Errorf("%d of 10 pages of the passthrough file are left", n)
 	}
@@ -78,16 +84,19 @@ func TestPassthrough(t *testing.T) {
 	if _, ok := s.AcquirePassthrough(r); ok {
 		t.Error("passthrough was granted for an incomplete file")
 	}
+
 	_, err = f.WriteAt(content(1, 5*mib, 6), 5*mib)
 	must(t, err)
 	must(t, syscall.Flock(int(f.Fd()), syscall.LOCK_UN))
 	if fill(t, s, r, 5*mib, 6*mib) != 1 || readable(t, s, r) != 10 {
 		t.Error("the page cannot be refilled after passthrough ended")
 	}
+
 	for inode := range 8 {
 		other := ref(dfs.InodeID(20+inode), 8*mib, 4*mib)
 		fill(t, s, other, 0, other.Length)
 	}
+
 	if n := readable(t, s, r); n != 0 {
 		t.Errorf("%d pages were not evicted after passthrough ended", n)
 	}
@@ -108,10 +117,12 @@ func TestPassthroughFreed(t *testing.T) {
 			if !ok {
 				t.Fatal("passthrough was denied")
 			}
+
 			free(s, r)
 			if readable(t, s, r) != 0 {
 				t.Error("the file is still cached")
 			}
+
 			checkUnchanged(t, f, r)
 			_, err := f.WriteAt([]byte("the mount writes to it"), 4*mib)
 			must(t, err)
@@ -119,6 +130,7 @@ func TestPassthroughFreed(t *testing.T) {
 			if readable(t, s, r) != 6 {
 				t.Error("the file cannot be cached again")
 			}
+
 			again, ok := startPassthrough(t, s, r) // a new data file
 			if !ok {
 				t.Error("the second passthrough was denied")
@@ -145,15 +157,18 @@ func TestPassthroughDenied(t *testing.T) {
 	if _, ok := startPassthrough(t, s, only); ok || s.ReleaseForAdoption(only.File) {
 		t.Error("an unpersisted file was granted for passthrough or adoption")
 	}
+
 	f, ok := startPassthrough(t, s, limit)
 	if !ok {
 		t.Error("passthrough was denied below half of the tier")
 	}
+
 	more := ref(4, 5*mib, 4*mib)
 	fill(t, s, more, 0, more.Length)
 	if _, ok := startPassthrough(t, s, more); ok {
 		t.Error("passthrough was granted beyond half of the tier")
 	}
+
 	must(t, f.Close())
 	if _, ok := s.AcquirePassthrough(more); !ok {
 		t.Error("a closed passthrough file still counts against the limit")
@@ -173,17 +188,21 @@ func TestPassthroughRandom(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+
 	const capacity = 12
 	for seed := range uint64(2) {
 		rnd := rand.New(rand.NewPCG(seed, 31))
 		c := tiers(capacity)
+
 		// Skip fills quickly when the tier is full.
-		c.Tiers[0].Dir, c.FillWait = t.TempDir(), time.Millisecond
+		c.Tiers[0].Dir = t.TempDir()
+		c.FillWait = time.Millisecond
 		s := open(t, host.NewReal(), c)
 		var refs []*blockstore.Ref
 		for i := range 8 {
 			refs = append(refs, ref(dfs.InodeID(1+i), int64(1+i%3)*mib+int64(i), mib))
 		}
+
 		var grants []*grant
 		granted := 0
 		for step := range 100 {
@@ -197,8 +216,10 @@ func TestPassthroughRandom(t *testing.T) {
 				if !held || current >= 0 {
 					break
 				}
+
 				f, err := os.OpenFile(part.Path, os.O_RDWR, 0)
 				must(t, err)
+
 				if syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) != nil {
 					// The store holds the lock.
 					must(t, f.Close())
@@ -226,6 +247,7 @@ func TestPassthroughRandom(t *testing.T) {
 			case 7:
 				s.CloseIdle(r.File)
 			}
+
 			total := int64(0)
 			for _, l := range grants {
 				checkUnchanged(t, l.file, l.ref)
@@ -238,10 +260,12 @@ func TestPassthroughRandom(t *testing.T) {
 						"passthrough", seed, step, pages, l.ref.Length, l.ref.File.Inode)
 				}
 			}
+
 			if total > capacity*mib/2 {
 				t.Fatalf("seed %d, step %d: %d bytes are in passthrough", seed, step, total)
 			}
 		}
+
 		if granted < 5 {
 			t.Errorf("seed %d: only %d passthrough grants, too few for a meaningful test", seed, granted)
 		}

@@ -21,6 +21,7 @@ func TestMoveLimiter(t *testing.T) {
 				moved += tt.block
 			}
 		}
+
 		if moved != tt.want {
 			t.Errorf("%+v: %d bytes moved", tt, moved)
 		}
@@ -54,7 +55,8 @@ func TestHotness(t *testing.T) {
 
 // onSlowTier returns a store with an empty fast tier and one page on the slow tier.
 func onSlowTier(t *testing.T) (*Store, *Ref) {
-	s, ref := openStore(t, vfs.NewMem(), 4<<20, 64<<20), smallRef(1, 1<<20)
+	s := openStore(t, vfs.NewMem(), 4<<20, 64<<20)
+	ref := smallRef(1, 1<<20)
 	if !s.tiers[0].Reserve(4<<20) || !s.Fill(t.Context(), ref, 0, pages(1)) || s.TierOf(ref, 0) != 1 {
 		t.Fatal("the page is not on the slow tier")
 	}
@@ -74,18 +76,22 @@ func TestPromotionDeferred(t *testing.T) {
 		f := s.fileOf(1)
 		set := func(n int) { s.index.mu.Lock(); defer s.index.mu.Unlock(); hold(f, n) }
 		set(1)
+
 		for range 5 {
 			if s.RecordRead(ref, 0, ref.Length) || s.Promote(ref, 0) || s.space.promoteLimiter.spent != 0 {
 				t.Fatalf("%s: the block was promoted or charged", name)
 			}
 		}
+
 		set(0)
 		hot := s.RecordRead(ref, 0, ref.Length)
-		if hot = hot || s.RecordRead(ref, 0, ref.Length); !hot || !s.Promote(ref, 0) {
+		hot = hot || s.RecordRead(ref, 0, ref.Length)
+		if !hot || !s.Promote(ref, 0) {
 			// The condition reads a second time because the block's hotness may just have been
 			// halved at a minute boundary.
 			t.Errorf("%s: the block was not promoted afterwards", name)
 		}
+
 		if s.RecordRead(ref, 0, ref.Length) || f.blocks.get(0).hotness != 0 {
 			t.Errorf("%s: hotness was not reset by the promotion", name)
 		}

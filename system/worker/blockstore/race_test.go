@@ -31,6 +31,7 @@ func openStore(t *testing.T, fs vfs.FS, capacities ...int64) *Store {
 		name := []string{"MEM", "SSD"}[i]
 		c.Tiers = append(c.Tiers, tier.Config{Name: name, Dir: "/" + name, CapacityBytes: capacity})
 	}
+
 	s, err := Open(t.Context(), memNode{host.NewReal(), fs}, c)
 	if err != nil {
 		t.Fatal(err)
@@ -65,13 +66,16 @@ func TestCancelledCommitKeepsTheTier(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := w.Append(t.Context(), 0, pages(1)); err != nil {
 			t.Fatal(err)
 		}
+
 		f := s.fileOf(1)
 		if err := s.index.lockFile(t.Context(), f); err != nil {
 			t.Fatal(err)
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		_, err = w.Commit(ctx, persisted)
 		cancel()
@@ -82,6 +86,7 @@ func TestCancelledCommitKeepsTheTier(t *testing.T) {
 		if failed := s.tiers[0].Failed(); failed != nil {
 			t.Errorf("the tier was marked as failed: %v", failed)
 		}
+
 		w.Abort()
 		if used := s.tiers[0].Used(); used != 0 {
 			t.Errorf("%d bytes used after the abort", used)
@@ -100,23 +105,29 @@ func TestFailedCommitDoesNotPersist(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer w.Abort()
+
 		if err := w.Append(t.Context(), offset, pages(1)); err != nil {
 			t.Fatal(err)
 		}
+
 		_, err = w.Commit(ctx, persisted)
 		unlock()
 		return err
 	}
+
 	if err := write(t.Context(), 0, false, func() {}); err != nil {
 		t.Fatal(err)
 	}
+
 	f := s.fileOf(1)
 	_ = s.index.lockFile(t.Context(), f)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	err := write(ctx, 4*dfs.PageSizeBytes, true, func() { s.index.unlockFile(f) })
+
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
+
 	if err == nil || f.persisted {
 		t.Errorf("commit: %v, persisted: %v", err, f.persisted)
 	}
@@ -129,12 +140,15 @@ func TestSpaceFreedBeforeWait(t *testing.T) {
 	if !s.tiers[0].Reserve(4 << 20) {
 		t.Fatal("cannot reserve space on an empty tier")
 	}
+
 	if _, ok := s.space.reserve(nil, 1<<20); ok {
 		t.Fatal("reserved space on a full tier")
 	}
+
 	s.tiers[0].Release(2 << 20) // Free space, as a concurrent eviction would.
 	done := make(chan bool, 1)
 	go func() { done <- s.space.waitForSpace(t.Context(), 0, 1<<20, time.Minute) }()
+
 	select {
 	case ok := <-done:
 		if !ok {
@@ -163,9 +177,11 @@ func TestConcurrentUnrefPair(t *testing.T) {
 		}
 		wg.Wait()
 	}
+
 	if n := s.index.files.len(); n != 0 {
 		t.Errorf("%d files in memory", n)
 	}
+
 	subs, _ := fs.List("/MEM")
 	for _, sub := range subs {
 		if names, _ := fs.List("/MEM/" + sub); len(names) > 0 {
@@ -215,15 +231,18 @@ func TestPinnedDuringDemotion(t *testing.T) {
 	if !s.Fill(t.Context(), ref, 0, pages(1)) {
 		t.Fatal("not filled")
 	}
+
 	fs.mu.Lock()
 	fs.prefix = "/SSD"
 	fs.mu.Unlock()
+
 	done := make(chan bool)
 	go func() { done <- s.space.evictOne(0) }()
 	<-fs.entered
 	if err := s.SetPinned(t.Context(), 1, 0, true); err != nil {
 		t.Error(err)
 	}
+
 	close(fs.proceed)
 	<-done
 	if !s.Has(ref, 0) || s.Counters.EvictedBlocks.Load() != 0 {
@@ -259,19 +278,24 @@ func TestAbortPunches(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer first.Abort()
+
 	if err := errors.Join(first.Append(t.Context(), 0, pages(1))); err != nil {
 		t.Fatal(err)
 	}
+
 	second, err := s.NewWriter(ref)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := second.Append(t.Context(), 8*dfs.PageSizeBytes, pages(3)); err != nil {
 		t.Fatal(err)
 	}
+
 	second.Abort()
 	punched.mu.Lock()
 	defer punched.mu.Unlock()
+
 	if len(punched.holes) != 1 || punched.holes[0] != [2]int64{8 << 20, 3 << 20} {
 		t.Errorf("holes: %v", punched.holes)
 	}
@@ -311,21 +335,26 @@ func TestRecoverDuplicates(t *testing.T) {
 			s.Fill(context.Background(), ref, at, pages(1))
 		}
 	}
+
 	s := openStore(t, fs, 64<<20, 64<<20)
 	fillBoth(s)
+
 	s.index.mu.Lock()
 	f, _ := s.index.files.get(ref.File)
 	b := f.blocks.get(1)
 	s.index.pairFor(f, 1).refs += 2 // as if blocks 0 and 1 were being moved
 	s.index.mu.Unlock()
+
 	for _, b := range []*block{f.blocks.get(0), b} {
 		if err := s.disk.copyBlock(t.Context(), blockHandle{f, b}, 1, true); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	s.index.mu.Lock()
 	f.busy = map[uint32]*busyMarker{0: {done: s.h.NewEvent()}}
 	s.index.mu.Unlock()
+
 	s.disk.eraseBlock(f, f.blocks.get(0), 0) // Only the move of block 0 finished.
 	s.Close()
 	again := openStore(t, fs, 64<<20, 64<<20)
@@ -335,11 +364,14 @@ func TestRecoverDuplicates(t *testing.T) {
 	if a, b := again.tiers[0].Used(), again.tiers[1].Used(); a != 4<<20 || b != 4<<20 {
 		t.Errorf("%d and %d bytes used", a, b)
 	}
+
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
+
 	if last := fs.holes[len(fs.holes)-1]; last != [2]int64{4 << 20, 4 << 20} {
 		t.Errorf("the duplicate's space was not freed: %v", fs.holes)
 	}
+
 	again.Free(1, 0)
 	if a, b := again.tiers[0].Used(), again.tiers[1].Used(); a != 0 || b != 0 {
 		t.Errorf("%d and %d bytes used after Free", a, b)
@@ -376,16 +408,19 @@ func TestUpdateLength(t *testing.T) {
 				t.Fatal(test.name)
 			}
 		}
+
 		s.TakeChanges()
 		s.index.mu.Lock()
 		f := s.index.acquireFile(smallRef(1, 0), true)
 		if len(test.held) == 0 {
 			f.geometry.length = test.old
 		}
+
 		ok := s.index.updateLength(f, test.length)
 		became := f.geometry.length
 		s.index.releaseFile(f)
 		s.index.mu.Unlock()
+
 		_, removed, _ := s.TakeChanges()
 		if ok != test.ok || became != test.becomes || (len(removed) > 0) != test.reported {
 			t.Errorf("%s: %v, length %d, removed %v", test.name, ok, became, removed)

@@ -25,10 +25,12 @@ func (s *Store) Has(ref *Ref, offset int64) bool {
 func (s *Store) TierOf(ref *Ref, offset int64) int {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
+
 	f, ok := s.index.files.get(ref.File)
 	if !ok || f.geometry.blockSize != ref.BlockSize {
 		return -1
 	}
+
 	index, page := ref.geometry().locate(offset)
 	if b := f.blocks.get(index); b.covers(ref, page) {
 		return b.tier
@@ -67,11 +69,13 @@ func (s *Store) Read(ctx context.Context, ref *Ref, offset int64, p []byte) (crc
 		return 0, false, dfs.Errorf(dfs.InvalidArgument, "read page", ref.describe(),
 			"range %d+%d is not within one page of the file", offset, len(p))
 	}
+
 	x, page, stored, err := s.acquirePage(ctx, ref, offset)
 	if err != nil || x.block == nil {
 		return 0, false, err
 	}
 	defer s.disk.releaseBlock(x.file, x.block)
+
 	crc, err = s.disk.readVerified(ctx, x, stored, offset, p)
 	if err == nil {
 		s.Counters.Hits.Add(1)
@@ -111,6 +115,7 @@ func (s *Store) acquirePage(
 			s.Counters.Misses.Add(1)
 			return blockHandle{}, page, stored, nil
 		}
+
 		if w := f.busy[index]; w != nil && !w.writing {
 			s.index.releaseFile(f)
 			s.index.mu.Unlock()
@@ -119,6 +124,7 @@ func (s *Store) acquirePage(
 			}
 			continue
 		}
+
 		b := f.blocks.get(index)
 		if !b.covers(ref, page) {
 			s.index.releaseFile(f)
@@ -126,6 +132,7 @@ func (s *Store) acquirePage(
 			s.Counters.Misses.Add(1)
 			return blockHandle{}, page, stored, nil
 		}
+
 		b.refs++
 		stored = b.pageInfo(f.geometry, page)
 		s.index.policies[b.tier].Touch(b.id(f))
@@ -142,13 +149,16 @@ func (s *Store) dropPage(ctx context.Context, x blockHandle, page int, ref *Ref)
 	probeBadPage.Reached(s.h)
 	s.Counters.BadPages.Add(1)
 	f, b := x.file, x.block
+
 	s.index.mu.Lock()
 	persisted, g := f.persisted, f.geometry
 	start, end := b.span(g, page)
 	s.index.clearPage(f, b, page)
 	s.index.mu.Unlock()
+
 	s.log.Warn("dropping a page that is unreadable or fails its checksum", "file", ref.describe(), "block",
 		b.id(f).String(), "page", page, "persisted", persisted)
+
 	if bk, err := s.disk.acquirePair(ctx, f, b.tier); err == nil {
 		var absent [recordBytes]byte
 		if _, err := bk.meta.WriteAt(absent[:], g.recordOffset(b.index, page)); err != nil {
@@ -156,9 +166,11 @@ func (s *Store) dropPage(ctx context.Context, x blockHandle, page int, ref *Ref)
 		}
 		s.disk.releasePair(bk)
 	}
+
 	if persisted {
 		return nil
 	}
+
 	probeLostPage.Reached(s.h)
 	s.Counters.LostPages.Add(1)
 	return dfs.Errorf(dfs.Corrupted, "read page", ref.describe(),

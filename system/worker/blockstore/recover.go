@@ -25,11 +25,13 @@ func (s *Store) recoverTier(ctx context.Context, tierIndex int) error {
 	if err != nil {
 		return s.disk.fatalDiskError(tierIndex, err, "recover", t.Dir())
 	}
+
 	// The loop below marks the existing subdirectories as durable. The previous process may have
 	// been killed before it synced them, so sync their parent first.
 	if err := syncDir(t.FS(), t.Dir()); err != nil {
 		return s.disk.fatalDiskError(tierIndex, err, "recover", t.Dir())
 	}
+
 	slices.Sort(subs)
 	for _, sub := range subs {
 		if len(sub) != 2 {
@@ -38,16 +40,19 @@ func (s *Store) recoverTier(ctx context.Context, tierIndex int) error {
 		if number, err := strconv.ParseUint(sub, 16, 8); err == nil {
 			s.disk.dirs[tierIndex].set(byte(number))
 		}
+
 		dir := t.FS().PathJoin(t.Dir(), sub)
 		names, err := t.FS().List(dir)
 		if err != nil {
 			return s.disk.fatalDiskError(tierIndex, err, "recover", dir)
 		}
+
 		slices.Sort(names)
 		for _, name := range names {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
+
 			if err := s.recoverEntry(tierIndex, dir, name, names); err != nil {
 				// Skip an unreadable file but leave it on disk. It may be the only copy of the
 				// data, and a later start may be able to read it.
@@ -74,11 +79,13 @@ func (s *Store) recoverEntry(tierIndex int, dir, name string, names []string) er
 		}
 		return nil
 	}
+
 	path := fs.PathJoin(dir, base)
 	kept, err := s.recoverPair(tierIndex, path)
 	if err != nil || kept {
 		return err
 	}
+
 	for _, suffix := range []string{metaSuffix, dataSuffix} {
 		if err := fs.Remove(path + suffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
@@ -95,19 +102,23 @@ func (s *Store) recoverPair(tierIndex int, path string) (kept bool, err error) {
 		return false, err
 	}
 	defer func() { _ = meta.Close() }()
+
 	var slots [recordsStart]byte
 	n, err := meta.ReadAt(slots[:], 0)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return false, err
 	}
+
 	h, ok := newestHeader(slots[:n])
 	if !ok || s.disk.pairPath(tierIndex, h.id) != path {
 		return false, nil
 	}
+
 	pages, err := s.readRecords(meta, h)
 	if err != nil || len(pages) == 0 {
 		return false, err
 	}
+
 	kept, duplicates := s.addRecovered(tierIndex, h, pages)
 	if kept {
 		s.eraseDuplicates(tierIndex, h.id, duplicates)
@@ -141,21 +152,25 @@ func (s *Store) readRecords(meta diskFile, h header) (pages []recoveredPage, err
 		block, page := h.geometry.locate(h.geometry.length - 1)
 		total = int64(block)*int64(perBlock) + int64(page) + 1
 	}
+
 	for first := int64(0); first < total; first += recoveryReadBytes / recordBytes {
 		n, err := meta.ReadAt(buffer, recordsStart+first*recordBytes)
 		if err != nil && !errors.Is(err, io.EOF) {
 			return nil, err
 		}
+
 		for i := 0; (i+1)*recordBytes <= n && first+int64(i) < total; i++ {
 			number := first + int64(i)
 			p := recoveredPage{block: uint32(number / int64(perBlock)), page: int(number % int64(perBlock))}
 			start, end := h.geometry.span(p.block, p.page)
 			p.bytes = end - start
 			var whole bool
-			if p.checksums, whole = parseRecord(h.id, start, p.bytes, buffer[i*recordBytes:(i+1)*recordBytes]); whole {
+			p.checksums, whole = parseRecord(h.id, start, p.bytes, buffer[i*recordBytes:(i+1)*recordBytes])
+			if whole {
 				pages = append(pages, p)
 			}
 		}
+
 		if n < recoveryReadBytes {
 			break
 		}
@@ -172,14 +187,17 @@ func (s *Store) readRecords(meta diskFile, h header) (pages []recoveredPage, err
 func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (kept bool, duplicates []*block) {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
+
 	f, ok := s.index.files.get(h.id)
 	if !ok {
 		f = &file{id: h.id, geometry: h.geometry, persisted: h.persisted, pinned: h.pinned,
 			pairs: make([]*filePair, len(s.config.Tiers))}
 		s.index.files.put(f)
 	}
+
 	f.geometry.length = max(f.geometry.length, h.geometry.length)
 	f.persisted = f.persisted && h.persisted
+
 	for i := range pages {
 		p := &pages[i]
 		b := f.blocks.get(p.block)
@@ -187,11 +205,13 @@ func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (ke
 			duplicates = appendDuplicate(duplicates, p, f.geometry)
 			continue
 		}
+
 		if b == nil {
 			b = s.index.newBlock(f, p.block, tierIndex)
 			f.blocks.put(b)
 			s.Counters.RecoveredBlocks.Add(1)
 		}
+
 		b.set(f.geometry, p.page, &p.checksums, p.bytes)
 		b.used += diskUsage(p.bytes)
 		s.tiers[tierIndex].ForceReserve(diskUsage(p.bytes))

@@ -52,6 +52,7 @@ func TestFreedAtTheEndOfAMove(t *testing.T) {
 	if !s.Fill(t.Context(), ref, 0, pages(1)) {
 		t.Fatal("not filled")
 	}
+
 	done := make(chan bool)
 	go func() { done <- s.space.evictOne(0) }()
 	<-fs.entered
@@ -72,10 +73,12 @@ func TestRecreateDuringRemoval(t *testing.T) {
 	if !s.Fill(t.Context(), ref, 0, pages(1)) {
 		t.Fatal("not filled")
 	}
+
 	f := s.fileOf(1)
 	s.index.mu.Lock()
 	s.index.retainPair(f, f.pairs[0]) // as updateFlags does
 	s.index.mu.Unlock()
+
 	s.Free(1, 0)
 	var wg sync.WaitGroup
 	wg.Go(func() { s.disk.unretainPair(f, 0) })
@@ -83,6 +86,7 @@ func TestRecreateDuringRemoval(t *testing.T) {
 	if s.Has(ref, 0) {
 		t.Error("held after Free")
 	}
+
 	wg.Go(func() {
 		w, err := s.NewWriter(*ref)
 		if err != nil {
@@ -90,6 +94,7 @@ func TestRecreateDuringRemoval(t *testing.T) {
 			return
 		}
 		defer w.Abort()
+
 		if err := w.Append(t.Context(), 0, pages(1)); err != nil {
 			t.Error(err)
 		}
@@ -97,6 +102,7 @@ func TestRecreateDuringRemoval(t *testing.T) {
 			t.Error(err)
 		}
 	})
+
 	time.Sleep(20 * time.Millisecond) // Let the write proceed until it blocks.
 	close(fs.proceed)
 	wg.Wait()
@@ -126,15 +132,19 @@ func TestFreedAtTheEndOfACommit(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.Abort()
+
 	if err := w.Append(t.Context(), 0, pages(12)); err != nil {
 		t.Fatal(err)
 	}
+
 	s.index.mu.Lock()
 	s.index.spaceFreed = onSet{s.index.spaceFreed, func() { s.Free(1, 0) }}
 	s.index.mu.Unlock()
+
 	if complete, err := w.Commit(t.Context(), true); err != nil || len(complete) != 3 {
 		t.Fatalf("%v complete, %v", complete, err)
 	}
+
 	w.Abort()
 	if used := s.tiers[0].Used(); used != 0 || fs.left() != 0 || s.index.files.len() != 0 {
 		t.Errorf("%d bytes used, %d files on the disk, %d in memory", used, fs.left(), s.index.files.len())

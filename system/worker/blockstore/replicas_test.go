@@ -12,10 +12,12 @@ func TestDropReplicas(t *testing.T) {
 	if !ok {
 		t.Fatal("passthrough was denied")
 	}
+
 	s.DropReplicas(r.File, []uint32{0, 1, 2})
 	if n := s.NumBlocks(); n != 3 {
 		t.Errorf("%d of 3 blocks in passthrough are left", n)
 	}
+
 	checkUnchanged(t, f, r)
 	must(t, f.Close())
 	s.DropReplicas(r.File, []uint32{1}) // This call drops nothing, but detects that passthrough has ended.
@@ -26,6 +28,7 @@ func TestDropReplicas(t *testing.T) {
 	if n := readable(t, s, r); n != 2 || s.Has(r, mib) {
 		t.Errorf("%d pages are left, want the first and the last", n)
 	}
+
 	s.DropReplicas(r.File, []uint32{0, 1, 2})
 	if n := s.NumBlocks(); n != 0 {
 		t.Errorf("%d blocks are left", n)

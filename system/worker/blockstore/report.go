@@ -25,11 +25,13 @@ type CachedFile struct {
 func (s *Store) TakeChanges() (added, removed []CachedFile, overflow bool) {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
+
 	overflow = s.index.changes.overflow
 	ids := make([]dfs.BlockID, 0, len(s.index.changes.blocks))
 	for id := range s.index.changes.blocks {
 		ids = append(ids, id)
 	}
+
 	slices.SortFunc(ids, compareBlocks)
 	for _, id := range ids {
 		list := &removed
@@ -77,6 +79,7 @@ type Cursor struct {
 func (s *Store) ListBlocks(from Cursor, limit int) (batch []CachedFile, next Cursor, more bool) {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
+
 	count := 0
 	s.index.files.ascend(from.File, func(f *file) bool {
 		var indexes []uint32
@@ -91,6 +94,7 @@ func (s *Store) ListBlocks(from Cursor, limit int) (batch []CachedFile, next Cur
 			indexes = append(indexes, index)
 			count++
 		}
+
 		if len(indexes) > 0 {
 			batch = append(batch, CachedFile{File: f.id, Blocks: indexes, Unpersisted: !f.persisted, Pinned: f.pinned})
 		}
@@ -99,9 +103,9 @@ func (s *Store) ListBlocks(from Cursor, limit int) (batch []CachedFile, next Cur
 	return batch, next, more
 }
 
-// ListPartial returns entries without blocks for the files that ListBlocks may omit: those that have
-// a partly cached block, or no block yet. It visits up to limit files starting at from, and reports
-// whether more follow.
+// ListPartial returns entries without blocks for the files that ListBlocks may omit: those that
+// have a partly cached block, or no block yet. It visits up to limit files starting at from, and
+// reports whether more follow.
 func (s *Store) ListPartial(from dfs.FileVersion, limit int) (batch []CachedFile, next dfs.FileVersion, more bool) {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()

@@ -31,7 +31,7 @@ func listAll(t *testing.T, s *Store, limit int) (out []string) {
 	for cursor := (Cursor{}); ; {
 		batch, next, more := s.ListBlocks(cursor, limit)
 		got := flatten(batch)
-		if len(got) > limit || more && len(got) == 0 {
+		if len(got) > limit || (more && len(got) == 0) {
 			t.Fatalf("a batch of %d blocks, at most %d", len(got), limit)
 		}
 		out = append(out, got...)
@@ -64,17 +64,21 @@ func TestBatchesAreOneList(t *testing.T) {
 			want = append(want, fmt.Sprintf("%v:%d", ref.File, b))
 		}
 	}
+
 	if !s.Fill(t.Context(), smallRef(9, 2*dfs.PageSizeBytes), 0, pages(1)) { // half a block
 		t.Fatal("not filled")
 	}
+
 	for _, limit := range []int{1, 2, 3, 7, 1000} {
 		if got := listAll(t, s, limit); !slices.Equal(got, want) {
 			t.Errorf("%d at a time: %v, want %v", limit, got, want)
 		}
 	}
+
 	if n := s.NumBlocks(); n != len(want)+1 {
 		t.Errorf("%d blocks are counted, want %d and the incomplete one", n, len(want))
 	}
+
 	_, next, more := s.ListBlocks(Cursor{}, 4) // The cursor stops within file 3.
 	s.Free(next.File.Inode, 0)
 	rest, _, _ := s.ListBlocks(next, 1000)
@@ -104,6 +108,7 @@ func TestChangesAddUp(t *testing.T) {
 				s.Fill(t.Context(), smallBlocks(inode, 20), 100*random.Int64N(20), make([]byte, 100))
 			}
 		}
+
 		added, removed, overflow := s.TakeChanges()
 		if overflow {
 			overflows++
@@ -116,17 +121,21 @@ func TestChangesAddUp(t *testing.T) {
 				known[b] = true
 			}
 		}
+
 		for _, b := range flatten(removed) {
 			delete(known, b)
 		}
+
 		for _, b := range flatten(added) {
 			known[b] = true
 		}
+
 		held := listAll(t, s, 1000)
 		if len(held) != len(known) || slices.ContainsFunc(held, func(b string) bool { return !known[b] }) {
 			t.Fatalf("round %d: the master knows %d blocks, %d are held", round, len(known), len(held))
 		}
 	}
+
 	if overflows == 0 || overflows == 60 {
 		t.Errorf("%d of 60 rounds overflowed, want some but not all", overflows)
 	}

@@ -22,6 +22,7 @@ func (s *Store) Check(ctx context.Context, id dfs.FileVersion) (r CheckResult, e
 		indexes = f.indexes()
 	}
 	s.index.mu.Unlock()
+
 	for _, index := range indexes {
 		if err := s.checkBlock(ctx, f, index, nil, &r); err != nil {
 			return r, err
@@ -40,6 +41,7 @@ func (s *Store) checkBlock(ctx context.Context, f *file, index uint32, ticker *h
 		pages = b.pageList()
 	}
 	s.index.mu.Unlock()
+
 	for _, page := range pages {
 		if err := ctx.Err(); err != nil {
 			return dfs.Wrap(err, "check", f.id.String())
@@ -47,6 +49,7 @@ func (s *Store) checkBlock(ctx context.Context, f *file, index uint32, ticker *h
 		if err := s.checkPage(ctx, f, index, page, r); err != nil {
 			return err
 		}
+
 		if ticker != nil {
 			if err := ticker.Wait(ctx); err != nil {
 				return err
@@ -64,12 +67,15 @@ func (s *Store) checkPage(ctx context.Context, f *file, index uint32, page int, 
 		s.index.mu.Unlock()
 		return nil
 	}
+
 	b.refs++
 	stored := b.pageInfo(f.geometry, page)
 	s.index.mu.Unlock()
 	defer s.disk.releaseBlock(f, b)
+
 	buffer := scratch.Get().(*[]byte)
 	defer scratch.Put(buffer)
+
 	bytes := stored.end - stored.start
 	r.Pages++
 	r.Bytes += bytes
@@ -98,6 +104,7 @@ func (s *Store) scrubLoop() {
 			}
 			continue
 		}
+
 		last = f.id
 		for _, index := range indexes {
 			var r CheckResult

@@ -27,19 +27,22 @@ func (s *Store) Locate(ref *Ref, offset int64) (extent Extent, ok bool) {
 		// aligned if the block size is not a multiple of the page size.
 		return extent, false
 	}
+
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
+
 	f, found := s.index.files.get(ref.File)
 	if !found || f.geometry.blockSize != ref.BlockSize {
 		return extent, false
 	}
+
 	on := -1
 	var last *block
 	for at := offset / dfs.PageSizeBytes * dfs.PageSizeBytes; at < ref.Length &&
 		extent.Length < maxExtentPages*dfs.PageSizeBytes; at += dfs.PageSizeBytes {
 		index, page := ref.geometry().locate(at)
 		b := f.blocks.get(index)
-		if w := f.busy[index]; w != nil && !w.writing || !b.covers(ref, page) || on >= 0 && b.tier != on {
+		if w := f.busy[index]; (w != nil && !w.writing) || !b.covers(ref, page) || (on >= 0 && b.tier != on) {
 			break
 		}
 		if on < 0 {
@@ -50,6 +53,7 @@ func (s *Store) Locate(ref *Ref, offset int64) (extent Extent, ok bool) {
 			s.index.policies[b.tier].Touch(b.id(f))
 			last = b
 		}
+
 		stored := b.pageInfo(f.geometry, page)
 		extent.Length += stored.end - stored.start
 		extent.Checksums = append(extent.Checksums,
@@ -58,6 +62,7 @@ func (s *Store) Locate(ref *Ref, offset int64) (extent Extent, ok bool) {
 			break
 		}
 	}
+
 	s.Counters.Hits.Add((extent.Length + dfs.PageSizeBytes - 1) / dfs.PageSizeBytes)
 	return extent, extent.Length > 0
 }

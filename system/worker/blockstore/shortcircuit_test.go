@@ -24,6 +24,7 @@ func TestLocate(t *testing.T) {
 	fill(t, s, long, 4*mib, long.Length)
 	odd := ref(3, 3*mib, mib+mib/2)
 	fill(t, s, odd, 0, odd.Length)
+
 	for _, tt := range []struct {
 		name             string
 		ref              *blockstore.Ref
@@ -49,22 +50,26 @@ func TestLocate(t *testing.T) {
 		if !ok {
 			continue
 		}
+
 		f, err := n.fs.Open(part.Path)
 		must(t, err)
 		got := make([]byte, part.Length)
 		if _, err := f.ReadAt(got, part.Offset); err != nil && err != io.EOF {
 			t.Errorf("%s: %v", tt.name, err)
 		}
+
 		must(t, f.Close())
 		if string(got) != string(content(tt.ref.File.Inode, part.Offset, part.Length)) {
 			t.Errorf("%s: the extent has the wrong data", tt.name)
 		}
+
 		for i, sum := range part.Checksums {
 			chunk := got[i*blockstore.ChunkBytes : min((i+1)*blockstore.ChunkBytes, len(got))]
 			if crc32.Checksum(chunk, crc32.MakeTable(crc32.Castagnoli)) != sum {
 				t.Errorf("%s: wrong checksum of chunk %d", tt.name, i)
 			}
 		}
+
 		if want := (tt.size + blockstore.ChunkBytes - 1) / blockstore.ChunkBytes; int64(len(part.Checksums)) != want {
 			t.Errorf("%s: %d sums, want %d", tt.name, len(part.Checksums), want)
 		}
@@ -83,11 +88,13 @@ func TestFreeWithOpenReader(t *testing.T) {
 		if !ok {
 			t.Fatalf("%s: not held", name)
 		}
+
 		f, err := os.Open(part.Path)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer f.Close()
+
 		taken := func() int64 {
 			info, err := f.Stat()
 			if err != nil {
@@ -95,8 +102,10 @@ func TestFreeWithOpenReader(t *testing.T) {
 			}
 			return info.Sys().(*syscall.Stat_t).Blocks * 512
 		}
+
 		before := taken()
 		s.Free(r.File.Inode, 0)
+
 		if _, err := os.Stat(part.Path); before < r.Length || taken() > 4096 || !os.IsNotExist(err) {
 			// The check allows 4096 bytes because hole punching only zeroes a partial last disk
 			// block.

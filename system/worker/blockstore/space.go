@@ -36,6 +36,7 @@ func (m *spaceManager) reserve(b *block, bytes int64) (tierIndex int, ok bool) {
 	if b != nil {
 		first, last = b.tier, b.tier
 	}
+
 	waitFor := first
 	for i := first; i <= last; i++ {
 		if m.tiers[i].Reserve(bytes) {
@@ -65,17 +66,21 @@ func (m *spaceManager) waitForSpace(ctx context.Context, tierIndex int, bytes in
 	if t.Writable() != nil || bytes > t.Capacity() {
 		return false
 	}
+
 	m.index.mu.Lock()
 	if t.Used()+bytes <= t.Capacity() {
 		m.index.mu.Unlock()
 		return ctx.Err() == nil
 	}
+
 	freed := m.index.spaceFreed
 	m.bytesWanted[tierIndex] += bytes
 	m.index.mu.Unlock()
+
 	m.wakeEvictor.TrySend(struct{}{})
 	waitCtx, cancel := m.h.WithTimeout(ctx, limit)
 	defer cancel()
+
 	err := freed.Wait(waitCtx)
 	m.index.mu.Lock()
 	m.bytesWanted[tierIndex] -= bytes
@@ -118,11 +123,14 @@ func (m *spaceManager) evictTier(tierIndex int) {
 	if t.Writable() != nil {
 		return
 	}
-	begun, refreshed := t.OverHigh(), false
+
+	begun := t.OverHigh()
+	refreshed := false
 	for m.ctx.Err() == nil {
 		m.index.mu.Lock()
 		wanted := t.Used()+m.bytesWanted[tierIndex] > t.Capacity()
 		m.index.mu.Unlock()
+
 		if !wanted && !(begun && t.OverLow()) {
 			return
 		}
@@ -146,11 +154,13 @@ func (m *spaceManager) evictOne(tierIndex int) bool {
 		m.index.mu.Unlock()
 		return false
 	}
+
 	if !m.index.evictable(key) {
 		m.index.mu.Unlock()
 		panic(fmt.Sprintf("the eviction policy %q chose the block %v, which is not cached or not evictable",
 			m.config.Policy, key))
 	}
+
 	f, _ := m.index.files.get(key.File)
 	b := f.blocks.get(key.Index)
 	if below := m.demotionTarget(tierIndex, b.used); below >= 0 {
@@ -162,15 +172,18 @@ func (m *spaceManager) evictOne(tierIndex int) bool {
 		}
 		m.index.mu.Lock()
 	}
+
 	if f.blocks.get(key.Index) != b || !m.index.evictable(key) {
 		m.index.mu.Unlock()
 		return true // The block was freed, referenced or pinned during the failed move.
 	}
+
 	probeEvicted.Reached(m.h)
 	m.counters.EvictedBlocks.Add(1)
 	m.counters.EvictedBytes.Add(b.used)
 	m.index.dropBlock(f, b)
 	m.index.mu.Unlock()
+
 	m.disk.reclaimBlock(f, b)
 	return true
 }
@@ -210,6 +223,7 @@ func (m *spaceManager) move(x blockHandle, target int) bool {
 			m.disk.freeBlockSpace(f, b, target)
 		}
 	}
+
 	m.index.mu.Lock()
 	dead := b.dead // The block was freed, or its tier failed.
 	if moved && !dead {
@@ -220,12 +234,14 @@ func (m *spaceManager) move(x blockHandle, target int) bool {
 		m.index.policies[b.tier].Touch(b.id(f))
 	}
 	m.index.mu.Unlock()
+
 	if dead && moved {
 		m.disk.freeBlockSpace(f, b, target)
 	}
 	if dead || moved {
 		m.disk.freeBlockSpace(f, b, from)
 	}
+
 	m.finishMove(x, dead)
 	return moved && !dead
 }
@@ -292,19 +308,23 @@ func (m *spaceManager) promote(ref *Ref, offset int64) bool {
 		m.index.mu.Lock()
 		x = m.index.slowTierBlock(ref, offset)
 	}
+
 	if !m.mayPromote(x) {
 		m.index.mu.Unlock()
 		return false
 	}
+
 	f, b := x.file, x.block
 	m.promoteLimiter.spent += b.used
 	b.hotness = 0 // The block must become hot again before another attempt.
 	f.markBusy(b.index, &busyMarker{done: m.h.NewEvent()})
 	m.index.policies[b.tier].Remove(b.id(f))
 	m.index.mu.Unlock()
+
 	if !m.move(x, 0) {
 		return false
 	}
+
 	m.counters.PromotedBlocks.Add(1)
 	return true
 }

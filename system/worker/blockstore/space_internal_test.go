@@ -39,16 +39,20 @@ func TestReserveTakesTheFastest(t *testing.T) {
 				t.Fatal(tt.name)
 			}
 		}
+
 		if tt.setup != nil {
 			tt.setup(s)
 		}
+
 		var b *block
 		if tt.on >= 0 {
 			b = &block{tier: tt.on}
 		}
+
 		s.index.mu.Lock()
 		tier, ok := s.space.reserve(b, mib)
 		s.index.mu.Unlock()
+
 		if tier != tt.tier || ok != tt.ok {
 			t.Errorf("%s: tier %d, %v; want %d, %v", tt.name, tier, ok, tt.tier, tt.ok)
 		}
@@ -62,8 +66,10 @@ func TestDemotionRateLimit(t *testing.T) {
 	const mib = 1 << 20
 	s := openStore(t, vfs.NewMem(), 4*mib, 64*mib)
 	s.config.DemoteBytesPerSecond = 10 * mib
+
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
+
 	move := func(bytes int64) (moved int64) {
 		for range 50 {
 			if s.space.demotionTarget(0, bytes) == 1 {
@@ -72,10 +78,12 @@ func TestDemotionRateLimit(t *testing.T) {
 		}
 		return moved
 	}
+
 	s.space.demoteLimiter = moveLimiter{at: s.h.Now().Add(time.Minute)} // as after the clock was set back
 	if moved := move(3*mib) + move(mib); moved != 10*mib {
 		t.Errorf("%d MiB in the first second", moved/mib)
 	}
+
 	s.space.demoteLimiter.at = s.space.demoteLimiter.at.Add(-time.Minute)
 	if moved := move(4 * mib); moved != 8*mib {
 		t.Errorf("%d MiB in the next", moved/mib)
@@ -83,6 +91,7 @@ func TestDemotionRateLimit(t *testing.T) {
 	if s.space.demotionTarget(1, mib) != -1 {
 		t.Error("there is a tier below the last")
 	}
+
 	s.space.demoteLimiter.at = s.space.demoteLimiter.at.Add(-time.Minute)
 	if !s.tiers[1].Reserve(64*mib) || move(mib) != 0 || s.space.demoteLimiter.spent != 0 {
 		t.Errorf("to a full tier: %d bytes of the budget are spent", s.space.demoteLimiter.spent)

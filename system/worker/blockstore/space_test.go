@@ -24,6 +24,7 @@ func TestEviction(t *testing.T) {
 	if _, err := write(t, s, unpersisted, false); err != nil {
 		t.Fatal(err)
 	}
+
 	unpersisted.Persisted = false
 	var wg sync.WaitGroup
 	for g := range 4 {
@@ -40,24 +41,29 @@ func TestEviction(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	if n, m := readable(t, s, pinned), readable(t, s, unpersisted); n != 2 || m != 2 {
 		t.Errorf("pinned %d, unpersisted %d pages of 2", n, m)
 	}
+
 	c := &s.Counters
 	if c.EvictedBlocks.Load() == 0 || c.DemotedBlocks.Load() == 0 || c.Filled.Load() < 300 {
 		t.Errorf("evicted %d, demoted %d, filled %d, refused %d",
 			c.EvictedBlocks.Load(), c.DemotedBlocks.Load(), c.Filled.Load(), c.FillsRefused.Load())
 	}
+
 	time.Sleep(50 * time.Millisecond)
 	s.Close()
 	if bad := c.BadPages.Load(); bad != 0 {
 		t.Errorf("%d bad pages", bad)
 	}
+
 	again := open(t, newNode(fs), tiers(3, 4))
 	if n := readable(t, again, pinned); n != 2 {
 		t.Errorf("after a restart: %d pinned pages", n)
 	}
+
 	for i, ti := range again.Tiers() {
 		if was := s.Tiers()[i].UsedBytes; ti.UsedBytes != was {
 			t.Errorf("%s: %d bytes used after a restart, %d before", ti.Name, ti.UsedBytes, was)
@@ -74,14 +80,17 @@ func TestBackPressure(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	start := time.Now()
 	_, err := write(t, s, ref(4, 2*mib, 2*mib), false)
 	if !dfs.IsKind(err, dfs.ResourceExhausted) || time.Since(start) < 150*time.Millisecond {
 		t.Errorf("a full store, after %v: %v", time.Since(start), err)
 	}
+
 	if s.Fill(t.Context(), ref(9, mib, mib), 0, content(9, 0, mib)) {
 		t.Error("a full store accepted a fill")
 	}
+
 	done := make(chan error, 1)
 	go func() {
 		_, err := write(t, s, ref(5, 2*mib, 2*mib), false)
@@ -102,6 +111,7 @@ func TestPromote(t *testing.T) {
 	for inode := dfs.InodeID(1); inode <= 12; inode++ {
 		fill(t, s, ref(inode, 2*mib, 2*mib), 0, 2*mib)
 	}
+
 	for range 100 { // until the evictor has demoted something
 		for inode := dfs.InodeID(1); inode <= 12 && on < 0; inode++ {
 			if s.TierOf(ref(inode, 2*mib, 2*mib), 0) == 1 {
@@ -110,17 +120,21 @@ func TestPromote(t *testing.T) {
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
+
 	if on < 0 {
 		t.Fatal("nothing on the lower tier")
 	}
+
 	r := ref(dfs.InodeID(on), 2*mib, 2*mib)
 	ok := false
 	for range 50 {
-		if ok = s.Promote(r, 0); ok {
+		ok = s.Promote(r, 0)
+		if ok {
 			break
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
+
 	if !ok || s.TierOf(r, 0) != 0 || readable(t, s, r) != 2 {
 		t.Errorf("promoted %v, tier %d, %d pages", ok, s.TierOf(r, 0), readable(t, s, r))
 	}
@@ -132,6 +146,7 @@ func TestReadersAndFree(t *testing.T) {
 	r := ref(1, 4*mib, 2*mib)
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
+
 	var wg sync.WaitGroup
 	for range 4 {
 		wg.Go(func() {
@@ -141,12 +156,14 @@ func TestReadersAndFree(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Go(func() {
 		for ctx.Err() == nil {
 			s.Free(1, 1)
 			time.Sleep(time.Millisecond)
 		}
 	})
+
 	wg.Wait()
 	s.Free(1, 0)
 	if used, bad := s.Tiers()[0].UsedBytes, s.Counters.BadPages.Load(); used != 0 || bad != 0 {
@@ -157,7 +174,8 @@ func TestReadersAndFree(t *testing.T) {
 // TestRealDisk checks eviction and recovery on the real file system with a low limit on open files.
 func TestRealDisk(t *testing.T) {
 	c := tiers(64)
-	c.Tiers[0].Dir, c.MaxOpenFiles = t.TempDir(), 4
+	c.Tiers[0].Dir = t.TempDir()
+	c.MaxOpenFiles = 4
 	s := open(t, host.NewReal(), c)
 	for inode := dfs.InodeID(1); inode <= 30; inode++ {
 		r := ref(inode, 5*mib/2, mib)
@@ -168,6 +186,7 @@ func TestRealDisk(t *testing.T) {
 		must(t, s.SetPersisted(t.Context(), inode, 1))
 		readable(t, s, r)
 	}
+
 	s.Close()
 	again := open(t, host.NewReal(), c)
 	if got, was := again.Tiers()[0].UsedBytes, s.Tiers()[0].UsedBytes; got != was || got > 64*mib || got < 20*mib {
@@ -192,6 +211,7 @@ func TestScrub(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
+
 	if bad, pages := s.Counters.BadPages.Load(), s.Counters.ScrubbedPages.Load(); bad != 1 || pages != 4 {
 		t.Errorf("%d bad of %d pages, want 1 of 4", bad, pages)
 	}

@@ -112,11 +112,13 @@ func newStore(h host.Host, c Config) *Store {
 	n := len(c.Tiers)
 	s := &Store{h: h, config: c, log: c.Logger, tiers: make([]*tier.Tier, n), group: host.NewGroup(h, 0)}
 	s.ctx, s.cancel = h.WithCancel(context.Background())
+
 	s.index = &memIndex{
 		h: h, config: &s.config, tiers: s.tiers, files: newFileTree(),
 		policies: make([]*eviction.Planned[dfs.BlockID], n), passthrough: map[*filePair]int64{},
 		spaceFreed: h.NewEvent(),
 	}
+
 	s.index.changes.reset()
 	s.disk = &diskIO{
 		h: h, config: &s.config, log: s.log, tiers: s.tiers, ctx: s.ctx, index: s.index, dirs: make([]dirSet, n),
@@ -136,6 +138,7 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "open block store", "",
 			"no tiers: configure at least one directory")
 	}
+
 	s := newStore(h, c)
 	var failure error
 	for i, tc := range c.Tiers {
@@ -144,12 +147,14 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 			s.cancel()
 			return nil, err
 		}
+
 		policy := eviction.New(c.Policy)
 		if policy == nil {
 			s.cancel()
 			return nil, dfs.Errorf(dfs.InvalidArgument, "open block store", c.Policy,
 				"unknown eviction policy: use one of %v", eviction.Names())
 		}
+
 		s.tiers[i], s.index.policies[i] = t, eviction.NewPlanned(policy, s.index.future.nextUse)
 		switch err := s.attachTier(t); {
 		case dfs.IsKind(err, dfs.Conflict), dfs.IsKind(err, dfs.Corrupted):
@@ -160,6 +165,7 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 			s.disk.failTier(i, err)
 			continue
 		}
+
 		if err := s.recoverTier(ctx, i); err != nil {
 			if ctx.Err() != nil {
 				s.cancel()
@@ -169,10 +175,12 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 			s.disk.failTier(i, err)
 		}
 	}
+
 	if !s.anyTierWorks() {
 		s.cancel()
 		return nil, failure
 	}
+
 	// Discard the changes recorded during recovery; the first block report lists all blocks anyway.
 	s.index.changes.reset()
 	_ = s.group.Go(s.ctx, "evictor", func() error { s.space.evictLoop(); return nil })
@@ -205,6 +213,7 @@ func (s *Store) FreeIf(match func(dfs.FileVersion) bool) {
 		}
 	}
 	s.index.mu.Unlock()
+
 	for _, id := range ids {
 		s.Free(id.Inode, id.Version)
 	}
@@ -226,6 +235,7 @@ func (s *Store) Close() {
 	s.cancel()
 	s.space.wakeEvictor.Close()
 	_ = s.group.Wait(context.WithoutCancel(s.ctx))
+
 	s.index.mu.Lock()
 	s.disk.closed = true
 	open := s.disk.open
@@ -255,12 +265,14 @@ func (s *Store) UnevictableBytes() []int64 {
 	for next, more := (dfs.FileVersion{}), true; more; {
 		visited := 0
 		more = false
+
 		s.index.mu.Lock()
 		s.index.files.ascend(next, func(f *file) bool {
 			if visited >= batchSize {
 				next, more = f.id, true
 				return false
 			}
+
 			visited++
 			if f.pinned || !f.persisted {
 				for _, index := range f.indexes() {
@@ -298,6 +310,7 @@ func (s *Store) Free(inode dfs.InodeID, version uint32) {
 		}
 	}
 	s.index.mu.Unlock()
+
 	for _, x := range idle {
 		s.disk.reclaimBlock(x.file, x.block)
 	}
@@ -342,12 +355,14 @@ func (s *Store) updateFlags(ctx context.Context, inode dfs.InodeID, version uint
 		}
 	}
 	s.index.mu.Unlock()
+
 	var first error
 	for _, b := range pairs {
 		if err := s.disk.rewriteHeader(ctx, b); err != nil && first == nil {
 			first = err
 		}
 	}
+
 	s.space.wakeEvictor.TrySend(struct{}{})
 	return first
 }
@@ -371,9 +386,11 @@ func (s *Store) DropReplicas(id dfs.FileVersion, blocks []uint32) {
 		}
 	}
 	s.index.mu.Unlock()
+
 	for _, x := range idle {
 		s.disk.reclaimBlock(x.file, x.block)
 	}
+
 	for tierIndex := range inPassthrough {
 		if inPassthrough[tierIndex] {
 			// Check whether passthrough has ended. If so, the skipped blocks can be dropped when

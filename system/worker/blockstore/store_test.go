@@ -100,6 +100,7 @@ func write(t *testing.T, s *blockstore.Store, r *blockstore.Ref, persisted bool)
 		t.Fatal(err)
 	}
 	defer w.Abort()
+
 	for at := int64(0); at < r.Length; at += 300_000 {
 		if err := w.Append(t.Context(), at, content(r.File.Inode, at, min(300_000, r.Length-at))); err != nil {
 			return nil, err
@@ -118,6 +119,7 @@ func readable(t *testing.T, s *blockstore.Store, r *blockstore.Ref) (pages int) 
 		if err != nil {
 			t.Fatalf("read at %d: %v", at, err)
 		}
+
 		if hit {
 			pages++
 			if want := content(r.File.Inode, at, end-at); !bytes.Equal(p, want) {
@@ -145,10 +147,12 @@ func TestReadFill(t *testing.T) {
 			if n := readable(t, s, r); n != 0 {
 				t.Errorf("%d pages in an empty store", n)
 			}
+
 			n := fill(t, s, r, 0, r.Length)
 			if got := readable(t, s, r); got != n || n == 0 {
 				t.Errorf("%d pages filled, %d readable", n, got)
 			}
+
 			random := rand.New(rand.NewPCG(1, 1))
 			for range 200 {
 				at := random.Int64N(r.Length)
@@ -161,6 +165,7 @@ func TestReadFill(t *testing.T) {
 					t.Fatalf("read %d+%d: hit %v, %v", at, len(p), hit, err)
 				}
 			}
+
 			added, _, _ := s.TakeChanges()
 			blocks := int((test.length + test.blockSize - 1) / test.blockSize)
 			if len(added) != 1 || len(added[0].Blocks) != blocks || added[0].Unpersisted {
@@ -180,14 +185,17 @@ func TestWrite(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for at := int64(0); at < r.Length; at += mib / 2 {
 		if err := w.Append(t.Context(), at, content(1, at, min(mib/2, r.Length-at))); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if n := readable(t, s, r); n != 0 {
 		t.Errorf("%d pages before the commit", n)
 	}
+
 	w.Abort()
 	if used := s.Tiers()[0].UsedBytes; used != 0 {
 		t.Errorf("%d bytes used after the abort", used)
@@ -195,22 +203,28 @@ func TestWrite(t *testing.T) {
 	if names := files(fs); len(names) != 0 {
 		t.Errorf("left after the abort: %v", names)
 	}
+
 	blocks, err := write(t, s, r, false)
 	if err != nil || len(blocks) != 3 {
 		t.Fatalf("blocks %v, %v", blocks, err)
 	}
+
 	if n := readable(t, s, r); n != 6 {
 		t.Errorf("%d pages after the commit, want 6", n)
 	}
 	if added, _, _ := s.TakeChanges(); len(added) != 1 || !added[0].Unpersisted {
 		t.Errorf("changes: %+v", added)
 	}
-	if blocks, err = write(t, s, r, false); err != nil || len(blocks) != 3 { // a retry by the client
+
+	blocks, err = write(t, s, r, false)
+	if err != nil || len(blocks) != 3 { // a retry by the client
 		t.Errorf("again: blocks %v, %v", blocks, err)
 	}
+
 	if n := readable(t, s, r); n != 6 {
 		t.Errorf("%d pages after the second commit", n)
 	}
+
 	s.Free(1, 0)
 	if used := s.Tiers()[0].UsedBytes; used != 0 || len(files(fs)) != 0 {
 		t.Errorf("after free: %d bytes used, files %v", used, files(fs))
@@ -226,18 +240,22 @@ func TestWriteWithGaps(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.Abort()
+
 	for _, at := range []int64{0, 1, 4, 5, 7} { // all of blocks 0 and 2, and part of block 3
 		if err := w.Append(t.Context(), at*mib, content(1, at*mib, mib)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := w.Append(t.Context(), 0, []byte("x")); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("append at a lower offset: %v", err)
 	}
+
 	blocks, err := w.Commit(t.Context(), true)
 	if err != nil || fmt.Sprint(blocks) != "[0 2]" {
 		t.Errorf("blocks %v, %v", blocks, err)
 	}
+
 	if n := readable(t, s, r); n != 5 {
 		t.Errorf("%d pages, want 5", n)
 	}
@@ -264,6 +282,7 @@ func damage(t *testing.T, fs vfs.FS, at int64, truncate bool) {
 		if !strings.HasSuffix(name, ".data") {
 			continue
 		}
+
 		if truncate {
 			old, err := fs.Open(name)
 			must(t, err)
@@ -279,6 +298,7 @@ func damage(t *testing.T, fs vfs.FS, at int64, truncate bool) {
 			must(t, fs.Rename(name+"x", name))
 			return
 		}
+
 		f, err := fs.OpenReadWrite(name, vfs.WriteCategoryUnspecified)
 		must(t, err)
 		var b [1]byte
@@ -311,8 +331,10 @@ func TestDamage(t *testing.T) {
 			if _, err := write(t, s, r, test.persisted); err != nil {
 				t.Fatal(err)
 			}
+
 			r.Persisted = test.persisted
 			s.TakeChanges()
+
 			if test.truncate {
 				s.Close()
 				damage(t, fs, 2*mib+100, true)
@@ -320,6 +342,7 @@ func TestDamage(t *testing.T) {
 			} else {
 				damage(t, fs, 2*mib+100, false)
 			}
+
 			p := make([]byte, mib)
 			_, hit, err := s.Read(t.Context(), r, 2*mib, p)
 			if hit {
@@ -328,23 +351,27 @@ func TestDamage(t *testing.T) {
 			if test.persisted && err != nil {
 				t.Errorf("cached: %v", err)
 			}
+
 			if !test.persisted &&
 				(!dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), "/file1") ||
 					!strings.Contains(err.Error(), "1.1/1")) {
 				t.Errorf("unpersisted: %v", err)
 			}
+
 			if n := s.Counters.BadPages.Load(); n != 1 {
 				t.Errorf("%d bad pages counted", n)
 			}
 			if _, removed, _ := s.TakeChanges(); len(removed) != 1 || removed[0].Blocks[0] != 1 {
 				t.Errorf("removed: %+v", removed)
 			}
+
 			if test.persisted {
 				fill(t, s, r, 2*mib, 3*mib)
 				if n := readable(t, s, r); n != 3 {
 					t.Errorf("%d pages after the refill", n)
 				}
 			}
+
 			if used := s.Tiers()[0].UsedBytes; used != int64(3-btoi(!test.persisted))*mib {
 				t.Errorf("%d bytes used", used)
 			}
@@ -370,7 +397,9 @@ func TestCheckFindsDamage(t *testing.T) {
 	if err != nil || got != (blockstore.CheckResult{Pages: 4, BadPages: 1, Bytes: 4 * mib}) {
 		t.Errorf("%+v, %v", got, err)
 	}
-	if got, err = s.Check(t.Context(), r.File); err != nil || got.BadPages != 0 || got.Pages != 3 {
+
+	got, err = s.Check(t.Context(), r.File)
+	if err != nil || got.BadPages != 0 || got.Pages != 3 {
 		t.Errorf("again: %+v, %v", got, err)
 	}
 }
@@ -384,6 +413,7 @@ func TestRestart(t *testing.T) {
 	if _, err := write(t, s, unpersisted, false); err != nil {
 		t.Fatal(err)
 	}
+
 	must(t, s.SetPinned(t.Context(), 1, 0, true))
 	must(t, s.SetPinned(t.Context(), 2, 0, true)) // rewrites the header, which must stay unpersisted
 	must(t, s.SetPinned(t.Context(), 2, 0, false))
@@ -396,6 +426,7 @@ func TestRestart(t *testing.T) {
 	if n := readable(t, s, cached); n != 4 {
 		t.Errorf("%d cached pages", n)
 	}
+
 	batch, _, more := s.ListBlocks(blockstore.Cursor{}, 100)
 	if more || len(batch) != 2 || batch[0].Unpersisted || !batch[1].Unpersisted ||
 		fmt.Sprint(batch[0].Blocks) != "[1 2]" {
@@ -419,6 +450,7 @@ func TestCrash(t *testing.T) {
 					t.Fatalf("seed %d round %d: %d of %d pages of a committed file", seed, round, n, want)
 				}
 			}
+
 			for i := range 12 {
 				inode := dfs.InodeID(round*100 + i + 1)
 				r := ref(inode, 1+random.Int64N(mib/2), mib/4)
@@ -437,6 +469,7 @@ func TestCrash(t *testing.T) {
 					must(t, w.Append(t.Context(), 0, content(inode, 0, r.Length)))
 				}
 			}
+
 			crashed := fs.CrashClone(vfs.CrashCloneCfg{
 				UnsyncedDataPercent: random.IntN(101), RNG: rand.New(rand.NewPCG(seed, uint64(round))),
 			})
@@ -446,15 +479,18 @@ func TestCrash(t *testing.T) {
 			for i := range 12 {
 				readable(t, check, ref(dfs.InodeID(round*100+i+1), 0, mib/4))
 			}
+
 			all := []dfs.FileVersion{}
 			batch, _, _ := check.ListBlocks(blockstore.Cursor{}, 1000)
 			for _, h := range batch {
 				all = append(all, h.File)
 			}
+
 			for _, id := range all {
 				_, err := check.Check(t.Context(), id)
 				must(t, err)
 			}
+
 			if n := check.Counters.LostPages.Load(); n > 0 {
 				t.Fatalf("seed %d round %d: %d committed pages lost", seed, round, n)
 			}

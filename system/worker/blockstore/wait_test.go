@@ -18,6 +18,7 @@ func TestWaitForSpace(t *testing.T) {
 	const mib = 1 << 20
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
+
 	for _, tt := range []struct {
 		name    string
 		ctx     context.Context
@@ -40,9 +41,11 @@ func TestWaitForSpace(t *testing.T) {
 		if !s.tiers[0].Reserve(4 * mib) {
 			t.Fatal("cannot reserve space on an empty tier")
 		}
+
 		if tt.setup != nil {
 			tt.setup(s)
 		}
+
 		if tt.free > 0 {
 			go func() {
 				for waits := false; !waits; time.Sleep(time.Millisecond) {
@@ -57,11 +60,14 @@ func TestWaitForSpace(t *testing.T) {
 				room.Set()
 			}()
 		}
+
 		began := time.Now()
 		ok := s.space.waitForSpace(tt.ctx, 0, tt.bytes, tt.limit)
-		if took := time.Since(began); ok != tt.ok || took > 20*time.Second || !tt.instant && !tt.ok && took < tt.limit {
+		if took := time.Since(began); ok != tt.ok || took > 20*time.Second ||
+			(!tt.instant && !tt.ok && took < tt.limit) {
 			t.Errorf("%s: %v after %v", tt.name, ok, took)
 		}
+
 		s.index.mu.Lock()
 		if s.space.bytesWanted[0] != 0 {
 			t.Errorf("%s: bytesWanted is still %d", tt.name, s.space.bytesWanted[0])
@@ -86,12 +92,14 @@ func TestAppendDuplicate(t *testing.T) {
 			want[block]++
 		}
 	}
+
 	if len(duplicates) != len(want) {
 		t.Fatalf("%d blocks of pages, want %d", len(duplicates), len(want))
 	}
+
 	for i, b := range duplicates {
 		if _, end := g.blockSpan(b.index); b.pages != want[b.index] || b.writtenEnd > end ||
-			i > 0 && b.index <= duplicates[i-1].index {
+			(i > 0 && b.index <= duplicates[i-1].index) {
 			t.Errorf("block %d has %d pages up to %d, want %d", b.index, b.pages, b.writtenEnd, want[b.index])
 		}
 	}

@@ -30,8 +30,10 @@ func (s *Store) NewWriter(ref Ref) (*Writer, error) {
 	if err := ref.Check("write"); err != nil {
 		return nil, err
 	}
+
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
+
 	f := s.index.acquireFile(&ref, true)
 	if f == nil {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "write", ref.describe(),
@@ -52,6 +54,7 @@ func (w *Writer) Append(ctx context.Context, offset int64, data []byte) error {
 			"%d bytes at offset %d: a file with block size %d can have at most %d bytes",
 			len(data), offset, w.ref.BlockSize, limit)
 	}
+
 	if offset < w.next {
 		return dfs.Errorf(dfs.InvalidArgument, "write", w.ref.describe(),
 			"offset %d after %d bytes: chunks must ascend", offset, w.next)
@@ -59,6 +62,7 @@ func (w *Writer) Append(ctx context.Context, offset int64, data []byte) error {
 	if offset > w.next {
 		w.filled = 0 // After a gap, discard the partial page.
 	}
+
 	w.next = offset + int64(len(data))
 	for len(data) > 0 {
 		g := w.unboundedGeometry()
@@ -77,6 +81,7 @@ func (w *Writer) Append(ctx context.Context, offset int64, data []byte) error {
 			if w.buffer == nil {
 				w.buffer = scratch.Get().(*[]byte)
 			}
+
 			w.filled += copy((*w.buffer)[w.filled:], piece)
 			if offset < end {
 				continue
@@ -93,21 +98,25 @@ func (w *Writer) Append(ctx context.Context, offset int64, data []byte) error {
 // flush writes one page to its final location in the data file. The page stays invisible until
 // Commit writes its checksum record. On failure the space stays reserved until Abort.
 func (w *Writer) flush(ctx context.Context, index uint32, page int, data []byte) error {
-	s, bytes := w.s, diskUsage(int64(len(data)))
+	s := w.s
+	bytes := diskUsage(int64(len(data)))
 	b, err := w.stagePage(ctx, index, bytes)
 	if err != nil {
 		return err
 	}
+
 	checksums := checksumPage(data)
 	bk, err := s.disk.acquirePair(ctx, w.file, b.tier)
 	if err != nil {
 		return err
 	}
 	defer s.disk.releasePair(bk)
+
 	start, _ := w.unboundedGeometry().span(index, page)
 	if err := s.disk.writeData(bk, start, data); err != nil {
 		return err
 	}
+
 	b.set(w.unboundedGeometry(), page, &checksums, int64(len(data)))
 	return nil
 }
@@ -121,16 +130,19 @@ func (w *Writer) Abort() {
 	if w.ended {
 		return
 	}
+
 	w.ended = true
 	for _, b := range w.blocks {
 		w.s.disk.freeBlockSpace(w.file, b, b.tier)
 		w.s.index.clearBusy(w.file, b.index)
 	}
+
 	w.blocks = nil
 	if w.buffer != nil {
 		scratch.Put(w.buffer)
 		w.buffer = nil
 	}
+
 	w.s.index.mu.Lock()
 	w.s.index.releaseFile(w.file)
 	w.s.index.mu.Unlock()
@@ -147,6 +159,7 @@ func (w *Writer) stagePage(ctx context.Context, index uint32, bytes int64) (*blo
 	} else if err := w.markWriting(ctx, index); err != nil {
 		return nil, err
 	}
+
 	deadline := w.s.h.Now().Add(w.s.config.WriteWait)
 	for wait := min(w.s.config.FillWait, w.s.config.WriteWait); ; wait = deadline.Sub(w.s.h.Now()) {
 		grown, tierIndex := w.reserve(b, index, bytes)
@@ -159,6 +172,7 @@ func (w *Writer) stagePage(ctx context.Context, index uint32, bytes int64) (*blo
 		if b != nil && w.spill(ctx, b, bytes) {
 			return b, nil
 		}
+
 		if left := deadline.Sub(w.s.h.Now()); left <= 0 || ctx.Err() != nil || w.s.tiers[tierIndex].Writable() != nil {
 			if b == nil {
 				w.s.index.clearBusy(w.file, index)
@@ -173,14 +187,17 @@ func (w *Writer) stagePage(ctx context.Context, index uint32, bytes int64) (*blo
 func (w *Writer) reserve(b *block, index uint32, bytes int64) (grown *block, tierIndex int) {
 	w.s.index.mu.Lock()
 	defer w.s.index.mu.Unlock()
+
 	tierIndex, ok := w.s.space.reserve(b, bytes)
 	if !ok {
 		return nil, tierIndex
 	}
+
 	if b == nil {
 		b = w.s.index.newBlock(w.file, index, tierIndex)
 		w.blocks = append(w.blocks, b)
 	}
+
 	b.used += bytes
 	return b, tierIndex
 }
@@ -194,9 +211,11 @@ func (w *Writer) spill(ctx context.Context, b *block, bytes int64) bool {
 		if !s.tiers[to].Reserve(b.used + bytes) {
 			continue
 		}
+
 		s.index.mu.Lock()
 		s.index.pairFor(w.file, to).refs++
 		s.index.mu.Unlock()
+
 		// The variable left describes the copy of the block that is freed below. That is the old
 		// copy if the move succeeds, and the new copy if it fails.
 		left := &block{index: b.index, used: b.used, writtenEnd: b.writtenEnd}
@@ -205,10 +224,12 @@ func (w *Writer) spill(ctx context.Context, b *block, bytes int64) bool {
 			s.disk.freeBlockSpace(w.file, left, to)
 			continue
 		}
+
 		s.index.mu.Lock()
 		b.tier = to
 		b.used += bytes
 		s.index.mu.Unlock()
+
 		s.disk.freeBlockSpace(w.file, left, from)
 		return true
 	}
@@ -240,6 +261,7 @@ func (w *Writer) markWriting(ctx context.Context, index uint32) error {
 	s := w.s
 	waitCtx, cancel := s.h.WithTimeout(ctx, busyWriteTimeout)
 	defer cancel()
+
 	for {
 		s.index.mu.Lock()
 		other := w.file.busy[index]
@@ -281,11 +303,13 @@ func (w *Writer) Commit(ctx context.Context, persisted bool) ([]uint32, error) {
 	w.file.geometry.length = length
 	w.file.persisted = w.file.persisted && persisted
 	s.index.mu.Unlock()
+
 	if w.filled > 0 && w.next < length {
 		if err := w.truncate(); err != nil {
 			return nil, err
 		}
 	}
+
 	if w.filled > 0 {
 		index, page := w.unboundedGeometry().locate(w.next - 1)
 		if err := w.flush(ctx, index, page, (*w.buffer)[:w.filled]); err != nil {
@@ -293,17 +317,20 @@ func (w *Writer) Commit(ctx context.Context, persisted bool) ([]uint32, error) {
 		}
 		w.filled = 0
 	}
+
 	var tiers []int
 	for _, b := range w.blocks {
 		if !slices.Contains(tiers, b.tier) {
 			tiers = append(tiers, b.tier)
 		}
 	}
+
 	for _, t := range tiers {
 		if err := w.writeRecords(ctx, t, w.unboundedGeometry(), persisted); err != nil {
 			return nil, err
 		}
 	}
+
 	if !persisted {
 		if err := w.syncOtherTiers(ctx, tiers); err != nil {
 			return nil, err
@@ -319,6 +346,7 @@ func (w *Writer) truncate() error {
 	s, f := w.s, w.file
 	last, _ := w.unboundedGeometry().locate(w.next - 1)
 	var idle []blockHandle
+
 	s.index.mu.Lock()
 	for index := range f.busy {
 		if index > last {
@@ -327,13 +355,16 @@ func (w *Writer) truncate() error {
 				"the write ends at %d, but block %d is in use: two writers are writing the same version", w.next, index)
 		}
 	}
+
 	for _, index := range f.indexes() {
 		if b := f.blocks.get(index); index > last && s.index.dropBlock(f, b) {
 			idle = append(idle, blockHandle{f, b})
 		}
 	}
+
 	f.geometry.length = w.next
 	s.index.mu.Unlock()
+
 	for _, x := range idle {
 		s.disk.reclaimBlock(x.file, x.block)
 	}
@@ -349,6 +380,7 @@ func (w *Writer) syncOtherTiers(ctx context.Context, written []int) error {
 		if slices.Contains(written, t) || s.tiers[t].Writable() != nil {
 			continue
 		}
+
 		s.index.mu.Lock()
 		b, known := w.file.pairs[t], s.disk.dirs[t].has(subdir(w.file.id))
 		if kept := b != nil && b.refs > 0; kept {
@@ -357,6 +389,7 @@ func (w *Writer) syncOtherTiers(ctx context.Context, written []int) error {
 			b = nil
 		}
 		s.index.mu.Unlock()
+
 		if err := s.disk.syncErasure(ctx, w.file, t, b != nil, known); err != nil {
 			return err
 		}
@@ -373,12 +406,14 @@ func (w *Writer) writeRecords(ctx context.Context, tierIndex int, g geometry, pe
 		return err
 	}
 	defer s.disk.releasePair(bk)
+
 	name := s.disk.pairPath(tierIndex, w.file.id)
 	if !persisted {
 		if err := bk.data.Sync(); err != nil {
 			return s.disk.diskError(tierIndex, err, "sync", name+dataSuffix)
 		}
 	}
+
 	for _, b := range w.blocks {
 		if b.tier != tierIndex {
 			continue
@@ -387,6 +422,7 @@ func (w *Writer) writeRecords(ctx context.Context, tierIndex int, g geometry, pe
 			return s.disk.diskError(tierIndex, err, "write records", name+metaSuffix)
 		}
 	}
+
 	if err := s.disk.writeHeader(ctx, bk, persisted); err != nil {
 		return s.disk.diskError(tierIndex, err, "write header", name+metaSuffix)
 	}
@@ -426,12 +462,14 @@ func (w *Writer) publish(persisted bool) (complete []uint32, err error) {
 				s.tiers[b.tier].Name(), failed)
 		}
 	}
+
 	blocks := w.blocks
 	w.blocks = nil
 	if persisted && !w.file.persisted {
 		w.file.persisted = true
 		s.index.recordAllBlocks(w.file)
 	}
+
 	var wake []func()
 	for _, b := range blocks {
 		w.file.blocks.put(b)
@@ -443,6 +481,7 @@ func (w *Writer) publish(persisted bool) (complete []uint32, err error) {
 		wake = append(wake, s.index.clearBusyLocked(w.file, b.index))
 	}
 	s.index.mu.Unlock()
+
 	for _, end := range wake {
 		end()
 	}

@@ -86,11 +86,13 @@ func (e *Epoch[K]) Touch(key K) {
 	if !ok || i == e.q.head {
 		return
 	}
+
 	if age := e.age(i); age >= e.current {
 		e.votes = max(e.votes-1, 0)
 	} else if age > e.correlationWindow() {
 		e.vote()
 	}
+
 	e.a.entries[i].stamp = e.tick()
 	e.q.remove(i)
 	e.q.push(i)
@@ -98,7 +100,8 @@ func (e *Epoch[K]) Touch(key K) {
 
 // vote counts a second access. If that decides the vote, the new epoch began with the first vote.
 func (e *Epoch[K]) vote() {
-	if e.votes++; e.votes == 1 {
+	e.votes++
+	if e.votes == 1 {
 		e.votingSince = e.clock
 	}
 	if e.votes > min(maxVotes, e.q.length/128) {
@@ -123,6 +126,7 @@ func (e *Epoch[K]) Evict(evictable func(K) bool) (K, bool) {
 	if e.q.length == 0 {
 		return zero, false
 	}
+
 	e.evictions++
 	length := e.last - e.current // length of the previous epoch
 	renew := e.current > length+length/8 && e.evictions%renewEvery == 0
@@ -131,6 +135,7 @@ func (e *Epoch[K]) Evict(evictable func(K) bool) (K, bool) {
 			return key, true
 		}
 	}
+
 	for i := e.q.tail; i != none; i = e.a.entries[i].prev {
 		if key := e.a.entries[i].key; evictable(key) {
 			e.Remove(key)

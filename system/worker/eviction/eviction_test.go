@@ -43,14 +43,17 @@ func TestOrder(t *testing.T) {
 		{"w-tinylfu", []int{4, 1, 1}, nil, []int{2, 3, 4, 1}}, // key 1 is in the protected queue
 		{"w-tinylfu", nil, map[int]bool{4: true, 1: true}, []int{2, 3}},
 	}
+
 	for _, test := range tests {
 		p := eviction.NewOf[int](test.policy)
 		for key := 1; key <= 4; key++ {
 			p.Add(key, 100)
 		}
+
 		for _, key := range test.touch {
 			p.Touch(key)
 		}
+
 		var got []int
 		for {
 			key, ok := p.Evict(func(k int) bool { return !test.refuse[k] })
@@ -59,16 +62,19 @@ func TestOrder(t *testing.T) {
 			}
 			got = append(got, key)
 		}
+
 		if len(got) != len(test.want) {
 			t.Errorf("%+v: got %v", test, got)
 			continue
 		}
+
 		for i := range got {
 			if got[i] != test.want[i] {
 				t.Errorf("%+v: got %v", test, got)
 				break
 			}
 		}
+
 		if p.Len() != len(test.refuse) {
 			t.Errorf("%+v: %d left", test, p.Len())
 		}
@@ -99,6 +105,7 @@ func TestModel(t *testing.T) {
 				if ok && (!held[victim] || victim%2 != odd) {
 					t.Fatalf("%s: evicted %d, held %v", name, victim, held[victim])
 				}
+
 				if !ok {
 					for k := range held {
 						if k%2 == odd {
@@ -108,6 +115,7 @@ func TestModel(t *testing.T) {
 				}
 				delete(held, victim)
 			}
+
 			if p.Len() != len(held) {
 				t.Fatalf("%s: %d keys, want %d", name, p.Len(), len(held))
 			}
@@ -125,11 +133,13 @@ func missRatio(p eviction.Policy[int], capacity, accesses int, next func(i int) 
 			p.Touch(key)
 			continue
 		}
+
 		misses++
 		for p.Len() >= capacity {
 			victim, _ := p.Evict(all)
 			delete(held, victim)
 		}
+
 		p.Add(key, 1)
 		held[key] = true
 	}
@@ -155,6 +165,7 @@ func TestBetterThanLRU(t *testing.T) {
 				return int(zipf.Uint64())
 			})
 		}
+
 		t.Logf("%s: miss ratio LRU %.4f, S3-FIFO %.4f", test.name, ratio["lru"], ratio["s3-fifo"])
 		if ratio["s3-fifo"] > ratio["lru"]*(1-test.gain) {
 			t.Errorf("%s: S3-FIFO misses %.4f, LRU %.4f", test.name, ratio["s3-fifo"], ratio["lru"])

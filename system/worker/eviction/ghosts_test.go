@@ -23,10 +23,12 @@ func (s *S3FIFO[K]) check(t *testing.T) {
 			length++
 			bytes += e.bytes
 		}
+
 		if length != q.length || bytes != q.bytes {
 			t.Fatalf("queue %d: %d keys of %d bytes, counted %d of %d", number, length, bytes, q.length, q.bytes)
 		}
 	}
+
 	if len(seen) != len(s.a.index) {
 		t.Fatalf("%d keys in queues, %d in the index", len(seen), len(s.a.index))
 	}

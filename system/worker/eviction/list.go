@@ -78,11 +78,13 @@ func (q *queue[K]) remove(i int32) {
 	} else {
 		q.head = e.next
 	}
+
 	if e.next != none {
 		q.a.entries[e.next].prev = e.prev
 	} else {
 		q.tail = e.prev
 	}
+
 	q.length--
 	q.bytes -= e.bytes
 }

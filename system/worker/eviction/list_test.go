@@ -16,8 +16,11 @@ func (q *queue[K]) walk(t *testing.T) (keys []K) {
 			t.Fatalf("entry %d of %v: prev is %d, want %d; the index has %d",
 				i, e.key, e.prev, before, q.a.index[e.key])
 		}
-		keys, bytes, before = append(keys, e.key), bytes+e.bytes, i
+		keys = append(keys, e.key)
+		bytes = bytes + e.bytes
+		before = i
 	}
+
 	if q.tail != before || q.length != len(keys) || q.bytes != bytes {
 		t.Fatalf("tail %d, want %d; length %d, want %d; %d bytes, want %d",
 			q.tail, before, q.length, len(keys), q.bytes, bytes)
@@ -57,6 +60,7 @@ func TestQueuesAreLists(t *testing.T) {
 			default:
 				q.grow(a.index[(*model)[r.IntN(len(*model))]], r.Int64N(50)-20)
 			}
+
 			maximum = max(maximum, len(models[0])+len(models[1]))
 			if step%50 == 0 {
 				for i := range queues {
@@ -66,6 +70,7 @@ func TestQueuesAreLists(t *testing.T) {
 				}
 			}
 		}
+
 		if len(a.entries) > maximum || len(a.index) != len(models[0])+len(models[1]) {
 			t.Errorf("seed %d: %d entries for %d keys, %d of them known", seed, len(a.entries), maximum, len(a.index))
 		}
@@ -79,9 +84,11 @@ func TestNames(t *testing.T) {
 			t.Errorf("%q is %T", name, NewOf[int](name))
 		}
 	}
+
 	if _, ok := NewOf[int]("lru").(*LRU[int]); !ok {
 		t.Errorf("lru is %T", NewOf[int]("lru"))
 	}
+
 	for _, name := range []string{"LRU", "fifo", " lru"} {
 		if p := NewOf[int](name); p != nil {
 			t.Errorf("%q is %T", name, p)
@@ -97,8 +104,10 @@ func TestGhostsReturnToMain(t *testing.T) {
 	if key, ok := s.Evict(func(string) bool { return true }); key != "dropped" || !ok {
 		t.Fatalf("evicted %q, %v", key, ok)
 	}
+
 	s.Add("removed", 10)
 	s.Remove("removed")
+
 	for key, want := range map[string]uint8{"dropped": inMain, "removed": inSmall} {
 		s.Add(key, 10)
 		if got := s.a.entries[s.a.index[key]].queue; got != want {

@@ -77,6 +77,7 @@ func (m *s3Model) Add(key int, bytes int64) {
 		it.bytes += bytes
 		return
 	}
+
 	for i, g := range m.ghosts {
 		if g.key == key && g.live {
 			m.ghosts[i].live = false
@@ -107,11 +108,12 @@ func sum(queue []item) (bytes int64) {
 
 func (m *s3Model) Evict(evictable func(int) bool) (int, bool) {
 	for refused, steps := 0, 5*(m.Len()+1); steps > 0 && m.Len() > 0 && refused <= m.Len(); steps-- {
-		fromSmall := len(m.main) == 0 || len(m.small) > 0 && 10*sum(m.small) >= sum(m.small)+sum(m.main)
+		fromSmall := len(m.main) == 0 || (len(m.small) > 0 && 10*sum(m.small) >= sum(m.small)+sum(m.main))
 		q := &m.main
 		if fromSmall {
 			q = &m.small
 		}
+
 		it := (*q)[0]
 		*q = (*q)[1:]
 		switch {
@@ -131,6 +133,7 @@ func (m *s3Model) Evict(evictable func(int) bool) (int, bool) {
 			return it.key, true
 		}
 	}
+
 	for _, it := range append(slices.Clone(m.small), m.main...) {
 		if evictable(it.key) {
 			m.Remove(it.key)
@@ -183,6 +186,7 @@ func (m *sieveModel) Remove(key int) {
 	if i < 0 {
 		return
 	}
+
 	m.queue = slices.Delete(m.queue, i, i+1)
 	if i < m.hand {
 		m.hand--
@@ -233,16 +237,21 @@ func (m *epochModel) Touch(key int) {
 	if i < 0 || i == len(m.queue)-1 {
 		return
 	}
+
 	if m.queue[i].uses <= m.began {
 		m.votes = max(m.votes-1, 0)
 	} else if m.now-m.queue[i].uses > min(64, len(m.queue)/8) {
-		if m.votes++; m.votes == 1 {
+		m.votes++
+		if m.votes == 1 {
 			m.firstVote = m.now
 		}
 		if m.votes > min(16, len(m.queue)/128) {
-			m.votes, m.lastBegan, m.began = 0, m.began, m.firstVote
+			m.votes = 0
+			m.lastBegan = m.began
+			m.began = m.firstVote
 		}
 	}
+
 	it := m.queue[i]
 	m.queue = slices.Delete(m.queue, i, i+1)
 	m.use(it)
@@ -262,6 +271,7 @@ func (m *epochModel) Evict(evictable func(int) bool) (int, bool) {
 	if len(m.queue) == 0 {
 		return 0, false
 	}
+
 	m.evictions++
 	length := m.began - m.lastBegan
 	late := m.now-m.began > length+length/8
@@ -274,6 +284,7 @@ func (m *epochModel) Evict(evictable func(int) bool) (int, bool) {
 			}
 		}
 	}
+
 	for i := range m.queue {
 		if evictable(m.queue[i].key) {
 			return m.take(i)
@@ -292,17 +303,23 @@ func TestAgainstModels(t *testing.T) {
 		"sieve": func() eviction.Policy[int] { return &sieveModel{} },
 		"epoch": func() eviction.Policy[int] { return &epochModel{} },
 	}
+
 	for name := range models {
 		for seed := range uint64(30) {
 			r := rand.New(rand.NewPCG(seed, 11))
-			p, m := eviction.NewOf[int](name), models[name]()
-			keys, pinned := 20+r.IntN(300), r.IntN(4) // pinned keys per ten
+			p := eviction.NewOf[int](name)
+			m := models[name]()
+
+			// pinned keys per ten
+			keys := 20 + r.IntN(300)
+			pinned := r.IntN(4)
 			evictable := func(k int) bool { return (k*7+int(seed))%10 >= pinned }
 			for step := range 1500 {
 				key := r.IntN(keys)
 				if r.IntN(3) == 0 {
 					key = r.IntN(1 + keys/10) // a few hot keys
 				}
+
 				switch r.IntN(9) {
 				case 0, 1, 2, 3:
 					bytes := r.Int64N(1 << 20)
@@ -322,6 +339,7 @@ func TestAgainstModels(t *testing.T) {
 							name, seed, step, got, ok, want, wantOK)
 					}
 				}
+
 				if p.Len() != m.Len() {
 					t.Fatalf("%s, seed %d, step %d: %d keys, the model has %d", name, seed, step, p.Len(), m.Len())
 				}

@@ -36,7 +36,7 @@ const (
 func NewPlanned[K comparable](base Policy[K], nextUse func(K) (at int64, known bool)) *Planned[K] {
 	return &Planned[K]{base: base, nextUse: nextUse, keys: map[K]*plannedKey[K]{},
 		byUse: btree.NewBTreeGOptions(func(a, b *plannedKey[K]) bool {
-			return a.at < b.at || a.at == b.at && a.sequence < b.sequence
+			return a.at < b.at || (a.at == b.at && a.sequence < b.sequence)
 		}, btree.Options{NoLocks: true})}
 }
 
@@ -46,11 +46,14 @@ func (p *Planned[K]) Add(key K, bytes int64) {
 		k.bytes += bytes
 		return
 	}
+
 	at, known := p.nextUse(key)
-	if p.count(known); !known {
+	p.count(known)
+	if !known {
 		p.base.Add(key, bytes)
 		return
 	}
+
 	p.base.Remove(key)
 	p.added++
 	p.keys[key] = &plannedKey[K]{key: key, at: at, bytes: bytes, sequence: p.added}
@@ -68,13 +71,15 @@ func (p *Planned[K]) Reschedule(key K, bytes int64) {
 // Touch implements Policy.
 func (p *Planned[K]) Touch(key K) {
 	planned := p.keys[key] != nil
-	if p.count(planned); !planned {
+	p.count(planned)
+	if !planned {
 		p.base.Touch(key)
 	}
 }
 
 func (p *Planned[K]) count(planned bool) {
-	if p.unplanned *= 1 - shareSmoothing; !planned {
+	p.unplanned *= 1 - shareSmoothing
+	if !planned {
 		p.unplanned += shareSmoothing
 	}
 }
@@ -106,11 +111,13 @@ func (p *Planned[K]) Evict(evictable func(K) bool) (K, bool) {
 
 func (p *Planned[K]) evictPlanned(evictable func(K) bool) (key K, found bool) {
 	p.byUse.Reverse(func(k *plannedKey[K]) bool {
-		if found = evictable(k.key); found {
+		found = evictable(k.key)
+		if found {
 			key = k.key
 		}
 		return !found
 	})
+
 	if found {
 		p.Remove(key)
 	}

@@ -23,6 +23,7 @@ func TestEveryKeyOnce(t *testing.T) {
 				}
 				p.Add(r.IntN(key+1), 5) // resizes an existing key
 			}
+
 			evicted := map[int]int{}
 			for {
 				key, ok := p.Evict(all)
@@ -31,9 +32,11 @@ func TestEveryKeyOnce(t *testing.T) {
 				}
 				evicted[key]++
 			}
+
 			if len(evicted) != n || p.Len() != 0 {
 				t.Errorf("%s, seed %d: %d of %d keys evicted, %d left", name, seed, len(evicted), n, p.Len())
 			}
+
 			for key, times := range evicted {
 				if times != 1 {
 					t.Errorf("%s: key %d evicted %d times", name, key, times)
@@ -55,11 +58,13 @@ func TestEvictIsBounded(t *testing.T) {
 					p.Touch(key)
 				}
 			}
+
 			asked := 0
 			key, ok := p.Evict(func(k int) bool { asked++; return k == free })
-			if ok != (free >= 0) || ok && key != free {
+			if ok != (free >= 0) || (ok && key != free) {
 				t.Errorf("%s: evicted %d, %v; only %d is evictable", name, key, ok, free)
 			}
+
 			if asked > 6*1000 {
 				t.Errorf("%s: %d calls of evictable for 1000 keys", name, asked)
 			}
@@ -79,6 +84,7 @@ func TestUnknownKeys(t *testing.T) {
 		if _, ok := p.Evict(func(string) bool { return true }); ok || p.Len() != 0 {
 			t.Errorf("%s: an empty policy evicted a key", name)
 		}
+
 		p.Add("a", 1)
 		p.Remove("a")
 		p.Remove("a")
@@ -87,6 +93,7 @@ func TestUnknownKeys(t *testing.T) {
 			t.Errorf("%s: %q, %v, %d left", name, key, ok, p.Len())
 		}
 	}
+
 	if eviction.NewOf[int]("fifo") != nil {
 		t.Error("New accepted an unknown name")
 	}
@@ -99,6 +106,7 @@ func TestScanResistance(t *testing.T) {
 		for key := range 100 {
 			p.Add(key, 1)
 		}
+
 		for scan := 1000; scan < 1800; scan++ {
 			for hot := range 10 { // S3-FIFO needs two accesses to promote a key.
 				p.Touch(hot)

@@ -89,9 +89,11 @@ func (s *S3FIFO[K]) Evict(evictable func(K) bool) (K, bool) {
 		if !ok {
 			break
 		}
+
 		e := &s.a.entries[i]
 		q := s.queueOf(i)
 		q.remove(i)
+
 		switch {
 		case e.queue == inSmall && e.uses > 1:
 			e.queue, e.uses = inMain, 0
@@ -101,7 +103,8 @@ func (s *S3FIFO[K]) Evict(evictable func(K) bool) (K, bool) {
 			s.main.push(i)
 		case !evictable(e.key):
 			q.push(i)
-			if refused++; refused > s.Len() {
+			refused++
+			if refused > s.Len() {
 				return s.evictAny(evictable)
 			}
 		default:

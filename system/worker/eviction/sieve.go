@@ -52,15 +52,18 @@ func (s *Sieve[K]) Evict(evictable func(K) bool) (K, bool) {
 		if s.hand == none {
 			s.hand = s.q.tail
 		}
+
 		e := &s.a.entries[s.hand]
 		if e.uses == 0 && evictable(e.key) {
 			key := e.key
 			s.Remove(key)
 			return key, true
 		}
+
 		e.uses = 0
 		s.hand = e.prev
 	}
+
 	var zero K
 	return zero, false
 }

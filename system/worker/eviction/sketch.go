@@ -43,9 +43,12 @@ func (s *sketch) add(hash uint64) {
 			*c++
 		}
 	}
-	if s.uses++; s.uses < sketchSample*len(s.rows[0]) {
+
+	s.uses++
+	if s.uses < sketchSample*len(s.rows[0]) {
 		return
 	}
+
 	s.uses /= 2
 	for i := range s.rows {
 		for j := range s.rows[i] {

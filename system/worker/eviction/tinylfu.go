@@ -71,11 +71,13 @@ func (t *TinyLFU[K]) Touch(key K) {
 	if !ok {
 		return
 	}
+
 	t.uses.add(t.hash(key))
 	if t.a.entries[i].queue == inWindow {
 		t.moveTo(i, inWindow)
 		return
 	}
+
 	t.moveTo(i, inProtected)
 	for t.protected.length > 1 &&
 		float64(t.protected.bytes) > protectedShare*float64(t.protected.bytes+t.probation.bytes) {
@@ -98,10 +100,12 @@ func (t *TinyLFU[K]) Len() int { return t.window.length + t.probation.length + t
 // cache, and evicts the less frequently used one. On a tie it evicts the window's key, so that a
 // scan does not change the main cache. It calls evictable at most once per key.
 func (t *TinyLFU[K]) Evict(evictable func(K) bool) (K, bool) {
-	candidate, victim := none, t.oldest(evictable, &t.probation, &t.protected)
+	candidate := none
+	victim := t.oldest(evictable, &t.probation, &t.protected)
 	if t.windowFull() || victim == none {
 		candidate = t.oldest(evictable, &t.window)
 	}
+
 	if candidate != none && victim != none {
 		if t.frequency(candidate) > t.frequency(victim) {
 			t.moveTo(candidate, inProbation)
@@ -111,10 +115,12 @@ func (t *TinyLFU[K]) Evict(evictable func(K) bool) (K, bool) {
 	} else if victim == none {
 		victim = candidate
 	}
+
 	if victim == none {
 		var zero K
 		return zero, false
 	}
+
 	key := t.a.entries[victim].key
 	t.Remove(key)
 	t.capacity = t.bytes()

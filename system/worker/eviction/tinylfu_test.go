@@ -11,8 +11,10 @@ import (
 // also checks that growing the sketch preserves the estimates, and that they are halved after many
 // accesses.
 func TestSketch(t *testing.T) {
-	s, r := newSketch(), rand.New(rand.NewPCG(5, 5))
+	s := newSketch()
+	r := rand.New(rand.NewPCG(5, 5))
 	s.grow(1000)
+
 	counts := map[uint64]int{}
 	zipf := rand.NewZipf(r, 1.1, 1, 5000)
 	for range 5000 {
@@ -20,6 +22,7 @@ func TestSketch(t *testing.T) {
 		counts[hash]++
 		s.add(hash)
 	}
+
 	high := 0
 	before := map[uint64]uint8{}
 	for hash, count := range counts {
@@ -32,22 +35,27 @@ func TestSketch(t *testing.T) {
 		}
 		before[hash] = s.estimate(hash)
 	}
+
 	if high*20 > len(counts) {
 		t.Errorf("%d of %d estimates are too high by more than 1", high, len(counts))
 	}
+
 	s.grow(5000)
 	if len(s.rows[0]) != 8192 {
 		t.Errorf("%d counters for 5000 keys", len(s.rows[0]))
 	}
+
 	for hash, want := range before {
 		if got := s.estimate(hash); got != want {
 			t.Fatalf("%d became %d when the sketch grew", want, got)
 		}
 	}
+
 	often := mix(1)
 	for uses := 0; uses <= s.uses; s.add(often) { // until the sketch is halved
 		uses = s.uses
 	}
+
 	if got := s.estimate(often); got != sketchMaxCount/2 {
 		t.Errorf("after a halving %d, want %d", got, sketchMaxCount/2)
 	}
@@ -68,6 +76,7 @@ func TestHashes(t *testing.T) {
 			}
 		}
 	}
+
 	if got := hashOf[string]()("a"); got != mix(0xaf63dc4c8601ec8c) { // FNV-1a of "a"
 		t.Errorf("%x", got)
 	}
@@ -96,6 +105,7 @@ func TestTinyLFUInvariants(t *testing.T) {
 		default:
 			l.Evict(func(k int) bool { return k%5 != 0 })
 		}
+
 		total := 0
 		for number, q := range []*queue[int]{&l.window, &l.probation, &l.protected} {
 			for _, key := range q.walk(t) {
@@ -105,10 +115,12 @@ func TestTinyLFUInvariants(t *testing.T) {
 				}
 			}
 		}
+
 		if total != len(l.a.index) || total != l.Len() {
 			t.Fatalf("%d keys in queues, %d known", total, len(l.a.index))
 		}
 	}
+
 	if n := len(l.uses.rows[0]); n > 512 {
 		t.Errorf("%d counters a row for 300 keys", n)
 	}
@@ -122,14 +134,17 @@ func TestSieveHand(t *testing.T) {
 		for key := range 4 {
 			s.Add(key, 1)
 		}
+
 		s.Touch(0)
 		s.Evict(func(k int) bool { return k == 1 }) // the hand is at 2 now
+
 		for _, key := range removed {
 			s.Remove(key)
 			if s.hand != none && s.a.index[s.a.entries[s.hand].key] != s.hand {
 				t.Fatalf("%v removed: the hand is at a free entry", removed)
 			}
 		}
+
 		for left := s.Len(); left > 0; left-- {
 			if _, ok := s.Evict(func(int) bool { return true }); !ok {
 				t.Fatalf("%v removed: %d keys are never evicted", removed, left)
@@ -144,6 +159,7 @@ func TestEpochClockWraps(t *testing.T) {
 	run := func(start uint32) (victims []int) {
 		e := NewEpoch[int]()
 		e.clock = start
+
 		for i := range 2000 {
 			key := i * 7 % 100
 			if _, ok := e.a.index[key]; ok {
@@ -158,10 +174,12 @@ func TestEpochClockWraps(t *testing.T) {
 		}
 		return victims
 	}
+
 	want, got := run(0), run(^uint32(0)-1000)
 	if len(want) != len(got) || len(want) < 500 {
 		t.Fatalf("%d evictions, but %d with wraparound", len(want), len(got))
 	}
+
 	for i := range want {
 		if want[i] != got[i] {
 			t.Fatalf("eviction %d: key %d, but %d with wraparound", i, want[i], got[i])

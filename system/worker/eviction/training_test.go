@@ -16,27 +16,35 @@ func TestOverlappingEpochs(t *testing.T) {
 			rng := rand.New(rand.NewPCG(1, 2))
 			var trace []int
 			for epoch := range epochs {
-				if trace = append(trace, rng.Perm(keys)...); epoch > 0 {
+				trace = append(trace, rng.Perm(keys)...)
+				if epoch > 0 {
 					edge := trace[epoch*keys-overlap : epoch*keys+overlap]
 					rng.Shuffle(len(edge), func(i, j int) { edge[i], edge[j] = edge[j], edge[i] })
 				}
 			}
-			p, cached, hits := NewOf[int](name), map[int]bool{}, 0
+
+			p := NewOf[int](name)
+			cached := map[int]bool{}
+			hits := 0
 			for _, key := range trace {
 				if cached[key] {
 					p.Touch(key)
 					hits++
 					continue
 				}
+
 				if len(cached) == keys/2 {
 					victim, _ := p.Evict(anyKey)
 					delete(cached, victim)
 				}
+
 				p.Add(key, 1)
 				cached[key] = true
 			}
+
 			ratio := float64(hits) / (keys * (epochs - 1))
-			if t.Logf("%s with an overlap of %d: %.3f", name, overlap, ratio); ratio < want {
+			t.Logf("%s with an overlap of %d: %.3f", name, overlap, ratio)
+			if ratio < want {
 				t.Errorf("want a hit ratio of %.2f", want)
 			}
 		}
@@ -51,23 +59,28 @@ func TestPlanned(t *testing.T) {
 	for _, key := range []int{1, 2, 3, 4, 8, 9} {
 		p.Add(key, 1)
 	}
+
 	evicts := func(want int) {
 		t.Helper()
 		if got, _ := p.Evict(anyKey); got != want {
 			t.Fatalf("evicted %d, want %d", got, want)
 		}
 	}
+
 	evicts(8)
 	for range 1000 {
 		p.Touch(9)
 	}
+
 	evicts(1)
 	next[4] = 40
 	p.Reschedule(4, 1)
 	evicts(4)
+
 	for range 1000 {
 		p.Touch(2)
 	}
+
 	evicts(9)
 	evicts(3)
 }

@@ -46,11 +46,13 @@ func TestConcurrentReservations(t *testing.T) {
 					mine = mine[1:]
 				}
 			}
+
 			for _, n := range mine {
 				tr.Release(n)
 			}
 		})
 	}
+
 	wg.Wait()
 	if tr.Used() != 0 {
 		t.Errorf("%d bytes left", tr.Used())
@@ -102,6 +104,7 @@ func TestConvertTable(t *testing.T) {
 			}
 		}
 	}
+
 	if tier.Convert(nil, "write", "x") != nil {
 		t.Error("nil became an error")
 	}

@@ -29,6 +29,7 @@ func TestWatermarks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		high, low := int64(test.wantHigh*100*mib), int64(test.wantLow*100*mib)
 		at := func(used int64) {
 			tr.Release(tr.Used())
@@ -36,18 +37,24 @@ func TestWatermarks(t *testing.T) {
 				t.Fatalf("%+v: %d bytes are too many", test, used)
 			}
 		}
+
 		for _, step := range []struct {
 			used              int64
 			overHigh, overLow bool
 		}{{low, false, false}, {high, false, high > low}} {
-			if at(step.used); tr.OverHigh() != step.overHigh || tr.OverLow() != step.overLow {
+			at(step.used)
+			if tr.OverHigh() != step.overHigh || tr.OverLow() != step.overLow {
 				t.Errorf("%+v at %d: over high %v, over low %v", test, step.used, tr.OverHigh(), tr.OverLow())
 			}
 		}
-		if at(low); low < tr.Capacity() && (!tr.Reserve(1) || !tr.OverLow()) {
+
+		at(low)
+		if low < tr.Capacity() && (!tr.Reserve(1) || !tr.OverLow()) {
 			t.Errorf("%+v: a byte over the low mark does not count", test)
 		}
-		if at(high); !tr.BelowHigh(0) || tr.BelowHigh(1) || high < tr.Capacity() && (!tr.Reserve(1) || !tr.OverHigh()) {
+
+		at(high)
+		if !tr.BelowHigh(0) || tr.BelowHigh(1) || (high < tr.Capacity() && (!tr.Reserve(1) || !tr.OverHigh())) {
 			t.Errorf("%+v: a byte over the high mark does not count", test)
 		}
 	}
@@ -57,15 +64,19 @@ func TestWatermarks(t *testing.T) {
 func TestBadFilesModel(t *testing.T) {
 	for seed := range uint64(30) {
 		r := rand.New(rand.NewPCG(seed, 3))
-		tr, now, last := open(t, 2*mib), time.Unix(1_700_000_000, 0), map[string]time.Time{}
+		tr := open(t, 2*mib)
+		now := time.Unix(1_700_000_000, 0)
+		last := map[string]time.Time{}
 		for step := range 200 {
 			now = now.Add(time.Duration(r.Int64N(int64(4 * time.Minute))))
 			file := fmt.Sprint("f", r.IntN(8))
+
 			for name, at := range last {
 				if now.Sub(at) > tier.BadWindow {
 					delete(last, name)
 				}
 			}
+
 			last[file] = now
 			want := len(last) >= tier.MaxBadFiles
 			if got := tr.RecordFileError(now, file); got != want {
@@ -118,7 +129,9 @@ func TestInfo(t *testing.T) {
 	if tr.Reserve(0) || tr.BelowHigh(0) || !tr.OverHigh() {
 		t.Error("an overcommitted tier has space")
 	}
-	if tr.Release(2 * mib); !tr.Reserve(0) || tr.Reserve(1) {
+
+	tr.Release(2 * mib)
+	if !tr.Reserve(0) || tr.Reserve(1) {
 		t.Error("an exactly full tier must accept 0 bytes and reject 1")
 	}
 }

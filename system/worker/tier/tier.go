@@ -67,6 +67,7 @@ func Open(h host.Host, c Config) (*Tier, error) {
 	if c.Low == 0 {
 		c.Low = math.Min(DefaultLow, c.High)
 	}
+
 	switch {
 	case c.Name == "" || c.Dir == "":
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, c.Name, "a tier needs a name and a directory")
@@ -77,14 +78,17 @@ func Open(h host.Host, c Config) (*Tier, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, c.Name,
 			"watermarks low %v, high %v: want 0 <= low <= high <= 1", c.Low, c.High)
 	}
+
 	if err := disk.MakePrivateDir(disk.Of(h), c.Dir); err != nil {
 		return nil, Convert(err, op, c.Dir)
 	}
+
 	if parent, err := disk.Of(h).OpenDir(disk.Of(h).PathDir(c.Dir)); err == nil {
 		// Make the new directory durable.
 		_ = parent.Sync()
 		_ = parent.Close()
 	}
+
 	return &Tier{
 		config: c, fs: disk.Of(h), high: int64(c.High * float64(c.CapacityBytes)),
 		low: int64(c.Low * float64(c.CapacityBytes)),
@@ -128,7 +132,8 @@ func (t *Tier) ForceReserve(bytes int64) {
 func (t *Tier) Release(bytes int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.used -= bytes; t.used < 0 {
+	t.used -= bytes
+	if t.used < 0 {
 		panic("tier " + t.config.Name + ": released more than was reserved")
 	}
 }
@@ -196,17 +201,20 @@ func (t *Tier) writableLocked() error {
 func (t *Tier) RecordFileError(now time.Time, path string) (tooMany bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	for other, at := range t.bad {
 		if age := now.Sub(at); age > BadWindow {
 			delete(t.bad, other)
 		}
 	}
+
 	if _, known := t.bad[path]; !known && len(t.bad) >= MaxBadFiles {
 		return true
 	}
 	if t.bad == nil {
 		t.bad = map[string]time.Time{}
 	}
+
 	t.bad[path] = now
 	return len(t.bad) >= MaxBadFiles
 }

@@ -19,6 +19,7 @@ func TestAccounting(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	steps := []struct {
 		reserve, release           int64
 		ok, overHigh, overLow, big bool
@@ -30,6 +31,7 @@ func TestAccounting(t *testing.T) {
 		{reserve: 1 * mib, ok: true, overLow: true, overHigh: true},
 		{release: 6 * mib, ok: true, big: true},
 	}
+
 	for i, s := range steps {
 		ok := true
 		if s.release > 0 {
@@ -42,6 +44,7 @@ func TestAccounting(t *testing.T) {
 				i, ok, tr.OverHigh(), tr.OverLow(), tr.BelowHigh(3*mib))
 		}
 	}
+
 	if !tr.Fail(errors.New("bad")) || tr.Fail(errors.New("worse")) || tr.Reserve(1) || !tr.Info().Failed ||
 		tr.Failed().Error() != "bad" {
 		t.Error("wrong state after Fail")
@@ -82,6 +85,7 @@ func TestBadFiles(t *testing.T) {
 		file  string
 		give  bool
 	}
+
 	for name, steps := range map[string][]step{
 		"one file": {
 			{0, "a", false}, {0, "a", false}, {time.Second, "a", false}, {0, "a", false}, {0, "a", false},
@@ -125,6 +129,7 @@ func TestSetReadOnly(t *testing.T) {
 	if !tr.Reserve(1<<20) || tr.Writable() != nil {
 		t.Fatal("a new tier is not writable")
 	}
+
 	first, second := errors.New("first"), errors.New("second")
 	if !tr.SetReadOnly(first) || tr.SetReadOnly(second) {
 		t.Error("SetReadOnly must return true only the first time")
@@ -132,6 +137,7 @@ func TestSetReadOnly(t *testing.T) {
 	if tr.Reserve(1) || tr.BelowHigh(1) || !errors.Is(tr.Writable(), first) || tr.Failed() != nil || !tr.Info().Failed {
 		t.Errorf("read-only tier: writable %v, failed %v, info %v", tr.Writable(), tr.Failed(), tr.Info())
 	}
+
 	tr.Release(1 << 20)
 	if tr.Used() != 0 {
 		t.Errorf("%d bytes are still taken", tr.Used())

@@ -98,13 +98,16 @@ func (c Client) Upload(
 ) (*proto.WriteResponse, error) {
 	ctx, cancel := context.WithTimeout(c.Context(), 10*time.Second)
 	defer cancel()
+
 	stream, err := c.Stub.Write(ctx, rpc.PageCodec())
 	if err != nil {
 		return nil, err
 	}
+
 	if err := stream.Send(&proto.WriteRequest{Header: header}); err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
+
 	for at := 0; at < len(content); at += chunk {
 		m := Chunk(offset+int64(at), content[at:min(at+chunk, len(content))])
 		if change != nil {
@@ -114,9 +117,11 @@ func (c Client) Upload(
 			break // CloseAndRecv returns the reason.
 		}
 	}
+
 	if last {
 		_ = stream.Send(&proto.WriteRequest{Last: true})
 	}
+
 	response, err := stream.CloseAndRecv()
 	return response, rpc.FromStatus(err)
 }
@@ -132,14 +137,17 @@ func Chunk(offset int64, data []byte) *proto.WriteRequest {
 func (c Client) Download(q *proto.ReadRequest, codec bool) (content []byte, cached bool, err error) {
 	ctx, cancel := context.WithTimeout(c.Context(), 10*time.Second)
 	defer cancel()
+
 	var opts []grpc.CallOption
 	if codec {
 		opts = append(opts, rpc.PageCodec())
 	}
+
 	stream, err := c.Stub.Read(ctx, q, opts...)
 	if err != nil {
 		return nil, false, err
 	}
+
 	cached = true
 	for {
 		m, err := stream.Recv()
@@ -152,6 +160,7 @@ func (c Client) Download(q *proto.ReadRequest, codec bool) (content []byte, cach
 		if crc32.Checksum(m.Data, Table) != m.Crc32C {
 			c.Errorf("checksum of the piece at %d", m.Offset)
 		}
+
 		cached = cached && m.Cached
 		content = append(content, m.Data...)
 	}

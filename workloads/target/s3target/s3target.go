@@ -37,13 +37,15 @@ type Config struct {
 // New returns a target without contacting the server.
 func New(cfg Config) (*Bucket, error) {
 	u, err := url.Parse(cfg.Endpoint)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || strings.Trim(u.Path, "/") != "" {
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.Trim(u.Path, "/") != "" {
 		return nil, fmt.Errorf("the S3 endpoint is %q: want http://HOST:PORT or https://HOST", cfg.Endpoint)
 	}
+
 	transport, err := minio.DefaultTransport(u.Scheme == "https")
 	if err != nil {
 		return nil, err
 	}
+
 	// Keep a connection for each thread, so that no request has to connect first.
 	transport.MaxIdleConns, transport.MaxIdleConnsPerHost = 4096, 4096
 	core, err := minio.NewCore(u.Host, &minio.Options{
@@ -76,7 +78,8 @@ type object struct {
 // Read implements io.Reader.
 func (o *object) Read(p []byte) (n int, err error) {
 	if o.body == nil {
-		if o.body, _, _, err = o.s.core.GetObject(o.ctx, o.s.bucket, o.key, minio.GetObjectOptions{}); err != nil {
+		o.body, _, _, err = o.s.core.GetObject(o.ctx, o.s.bucket, o.key, minio.GetObjectOptions{})
+		if err != nil {
 			return 0, err
 		}
 	}
@@ -99,11 +102,13 @@ func (o *object) ReadAt(p []byte, offset int64) (int, error) {
 	if err := opts.SetRange(offset, offset+int64(len(p))-1); err != nil {
 		return 0, err
 	}
+
 	body, _, _, err := o.s.core.GetObject(o.ctx, o.s.bucket, o.key, opts)
 	if err != nil {
 		return 0, err
 	}
 	defer body.Close()
+
 	n, err := io.ReadFull(&object{body: body}, p)
 	if errors.Is(err, io.ErrUnexpectedEOF) {
 		err = io.EOF

@@ -60,21 +60,24 @@ func (c *Checker) checkWorkers() {
 	if c.workerStarts == nil {
 		c.workerStarts = make([]workerStart, len(c.Cluster.Workers))
 	}
+
 	for i, n := range c.Cluster.Workers {
 		w := c.Cluster.Worker(i)
 		if w == nil {
 			continue
 		}
+
 		limit := capacityGrace
 		if n.DiskFaults().Slow > 1 {
 			limit = capacityGraceSlowDisk
 		}
-		if c.workerStarts[i].w != w || c.World.Sched.Elapsed()-c.workerStarts[i].at <= limit && !c.reachesLeader(n) {
+		if c.workerStarts[i].w != w || (c.World.Sched.Elapsed()-c.workerStarts[i].at <= limit && !c.reachesLeader(n)) {
 			c.workerStarts[i] = workerStart{w, c.World.Sched.Elapsed()}
 		}
 		if c.World.Sched.Elapsed()-c.workerStarts[i].at > limit {
 			oracle.Capacity{Log: c.Violations}.Check(n.Name(), w.Store().Tiers())
 		}
+
 		c.Pins.Check(n.Name(), w, w.Store(), func(f dfs.FileVersion, offset int64) bool {
 			return c.Durable.WasHit(f, c.Disks.Of(i), offset, offset+dfs.PageSizeBytes) || c.Disks.Unreadable(i, f)
 		})
@@ -103,22 +106,26 @@ func (c *Checker) Settle(ctx context.Context, jobs []measure.JobOutcome) error {
 	if c.Faults.MaxClockOffset > 0 { // timeouts take longer on a slow clock
 		users += users / 5
 	}
+
 	for at := time.Duration(0); at < max(c.Spec.Settle, users) &&
 		(at < c.Spec.Settle || c.Working > 0); at += time.Second {
 		if err := c.Step(ctx, time.Second); err != nil {
 			return err
 		}
 	}
+
 	if c.Working > 0 {
 		c.Violations.Report("workload", "%d clients have operations that outlived their deadlines", c.Working)
 	}
 	if err := c.checkJobs(ctx, jobs); err != nil {
 		return err
 	}
+
 	judge := user.New(c.State, -1, c.World.NewNode("judge", world.NodeConfig{Rack: "r0", Zone: "z0"}))
 	j := &Final{User: judge, users: c.users.All, Jobs: jobs}
 	done := false
 	j.Node.Go("judge", func() { j.checkAll(); done = true })
+
 	for began := c.World.Sched.Elapsed(); !done; {
 		if c.World.Sched.Elapsed()-began > finalCheckTimeout {
 			c.Violations.Report("workload", "the final check did not finish within %v, although no fault is active",
@@ -129,6 +136,7 @@ func (c *Checker) Settle(ctx context.Context, jobs []measure.JobOutcome) error {
 			return err
 		}
 	}
+
 	c.checkLeaks()
 	if err := c.checkReplicas(ctx, j.replicated); err != nil {
 		return err
@@ -179,11 +187,15 @@ func (c *Checker) CheckBlocks(ctx context.Context, there map[dfs.InodeID]uint32)
 	if c.Spec.Blocks > 0 { // The block map has synthetic blocks that no worker holds.
 		return nil
 	}
+
 	for i := 0; ; i++ {
-		known, all, gone := 0, map[dfs.BlockID]bool{}, []dfs.BlockID(nil)
+		known := 0
+		all := map[dfs.BlockID]bool{}
+		gone := []dfs.BlockID(nil)
 		if l := c.Cluster.Leader(); l >= 0 {
 			known = int(c.Cluster.Master(l).Gauges()["blocks"]())
 		}
+
 		for _, f := range c.HeldBlocks() {
 			for _, index := range f.Blocks {
 				all[dfs.BlockID{File: f.File, Index: index}] = true
@@ -192,7 +204,8 @@ func (c *Checker) CheckBlocks(ctx context.Context, there map[dfs.InodeID]uint32)
 				gone = append(gone, dfs.BlockID{File: f.File, Index: f.Blocks[0]})
 			}
 		}
-		if i == maxReportRounds || known == len(all) && len(gone) == 0 {
+
+		if i == maxReportRounds || (known == len(all) && len(gone) == 0) {
 			oracle.BlockMap{Log: c.Violations}.Check(known, len(all), gone)
 			return nil
 		}
@@ -219,7 +232,7 @@ var leaveCachedBlocks = []string{
 func (c *Checker) mustBeDropped(f blockstore.CachedFile, there map[dfs.InodeID]uint32) bool {
 	version, ok := there[f.File.Inode]
 	if f.Unpersisted || f.Pinned {
-		return !ok || version != beingWritten && version != f.File.Version
+		return !ok || (version != beingWritten && version != f.File.Version)
 	}
 	_, justRead := c.LastRead[f.File.Inode]
 	return !ok && !justRead && c.FaultFree() && !slices.ContainsFunc(leaveCachedBlocks, func(name string) bool {
@@ -260,6 +273,7 @@ func (c *Checker) checkJobs(ctx context.Context, jobs []measure.JobOutcome) erro
 	if err := c.await(ctx, func() bool { return !slices.ContainsFunc(jobs, running) }); err != nil {
 		return err
 	}
+
 	for _, j := range jobs {
 		// If the scenario limits the cache size, a job may fail for lack of space even without
 		// faults.
@@ -275,6 +289,7 @@ func (c *Checker) checkReplicas(ctx context.Context, files []*dfs.FileStatus) er
 	if len(files) == 0 {
 		return nil
 	}
+
 	copies := map[dfs.BlockID]int{}
 	o := oracle.Convergence{Log: c.Violations}
 	err := c.await(ctx, func() bool {

@@ -36,27 +36,33 @@ func (j *Final) checkAll() {
 	if j.Run.Spec.NeedsJobs() {
 		j.request(func(ctx context.Context) error { return user.Recommission(ctx, j.Client) })
 	}
+
 	for _, u := range j.users {
 		u.AuditReplicas()
 		for _, p := range slices.Clone(u.Tree.Files()) {
 			j.checkFile(u, p)
 		}
+
 		if u.Tree.Len() > 0 {
 			j.request(func(ctx context.Context) error { return j.checkListing(ctx, u, u.Home()) })
 			for _, d := range u.Tree.Dirs() {
 				j.request(func(ctx context.Context) error { return j.checkListing(ctx, u, d) })
 			}
 		}
+
 		for _, d := range u.Tree.Indeterminates() {
 			u.Tree.CheckResolved(d, func(p dfs.Path, f *oracle.File) bool { return j.matches(p, f, d.Op == "rename") })
 		}
+
 		for _, m := range u.TTLs {
 			j.CheckExpired(u, m)
 		}
 	}
+
 	for i := range j.Run.Registers.Len() {
 		j.request(func(ctx context.Context) error { return j.checkRegister(ctx, i) })
 	}
+
 	j.checkLeftovers()
 	j.Run.Foreign.CheckAll(j.Run.ForeignIntact)
 	j.CheckCopies()
@@ -112,12 +118,14 @@ func (j *Final) checkFile(u *user.User, p dfs.Path) {
 		if err != nil {
 			return u.CheckReadError(ctx, p, f, err)
 		}
+
 		u.Tree.CheckStatus(p, s)
 		lost := j.Run.Disks.LostBlocks(s, f)
 		if f.WriteType != dfs.WriteMustCache && len(lost) == 0 && s.Persist != dfs.Persisted {
 			j.Run.Violations.Report("persisted", "%s was written with %v and is %v after everything has settled",
 				p, f.WriteType, s.Persist)
 		}
+
 		inStore = inStore || s.Persist == dfs.Persisted
 		err = j.readExcept(ctx, s, lost, func(got []byte, offset, length int64) {
 			oracle.Contents{Log: j.Run.Violations}.CheckRead(j.ID, p, f.Content, got, offset, length)
@@ -127,6 +135,7 @@ func (j *Final) checkFile(u *user.User, p dfs.Path) {
 		}
 		return err
 	})
+
 	if inStore {
 		j.Run.CheckStored(u.ID, p, f)
 	}
@@ -143,11 +152,13 @@ func (j *Final) readExcept(
 		}
 		return err
 	}
+
 	f, err := j.Client.Open(ctx, string(s.Path))
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }()
+
 	for index := range s.Blocks() {
 		if slices.Contains(skip, index) {
 			continue
@@ -193,13 +204,15 @@ func (j *Final) matches(p dfs.Path, f *oracle.File, contentOnly bool) bool {
 		if f == nil || s.Length != f.Size {
 			return nil
 		}
-		if !contentOnly && (f.Mode != 0 && f.Mode != s.Mode || string(s.Xattr[oracle.AttributeName]) != f.Attribute) {
+		if !contentOnly && ((f.Mode != 0 && f.Mode != s.Mode) || string(s.Xattr[oracle.AttributeName]) != f.Attribute) {
 			return nil
 		}
+
 		lost := j.Run.Disks.LostBlocks(s, f)
 		if f.WriteType != dfs.WriteMustCache && len(lost) == 0 && s.Persist != dfs.Persisted {
 			return nil
 		}
+
 		there = true
 		return j.readExcept(ctx, s, lost, func(got []byte, offset, length int64) {
 			there = there && f.FirstMismatch(got, offset, length) < 0
@@ -213,6 +226,7 @@ func (j *Final) CheckExpired(u *user.User, m user.ExpiringFile) {
 	if j.Run.World.Sched.Elapsed() < m.Expiry+30*time.Second {
 		return
 	}
+
 	j.request(func(ctx context.Context) error {
 		s, err := j.Client.Stat(ctx, string(m.Path))
 		if err == nil {
@@ -226,13 +240,16 @@ func (j *Final) CheckExpired(u *user.User, m user.ExpiringFile) {
 // checkRegister reads register i (see oracle.Registers) one last time, to verify that it has not
 // gone back to an older value.
 func (j *Final) checkRegister(ctx context.Context, i int) error {
-	p, l := j.Run.Registers.Path(i), j.Run.Registers.BeginRead(i, j.ID)
-	text, err := []byte(nil), error(nil)
+	p := j.Run.Registers.Path(i)
+	l := j.Run.Registers.BeginRead(i, j.ID)
+	text := []byte(nil)
+	err := error(nil)
 	if j.Run.Registers.InContent(i) {
 		text, err = j.Client.ReadFile(ctx, string(p))
 	} else {
 		text, err = j.Client.Xattr(ctx, string(p), oracle.AttributeName)
 	}
+
 	switch {
 	case err == nil:
 		j.Run.Registers.EndRead(l, text)
@@ -262,6 +279,7 @@ func (j *Final) checkLeftoversIn(u *user.User, dir dfs.Path) {
 		if err != nil {
 			return // the directory does not exist
 		}
+
 		p := dir.Join(e.Name)
 		switch {
 		case e.Dir:
@@ -285,6 +303,7 @@ func (j *Final) CheckCopies() {
 			copies = append(copies, submitted.Target)
 		}
 	}
+
 	for _, dir := range copies {
 		for i := range j.Run.Spec.Files {
 			f := &oracle.File{Content: j.Run.SharedContent(i), WriteType: dfs.WriteThrough}
@@ -302,6 +321,7 @@ func (j *Final) checkContendedDir(ctx context.Context) error {
 	if j.Run.ContendedIndeterminate {
 		opts = append(opts, client.WithSyncInterval(0))
 	}
+
 	known := map[dfs.Path]bool{}
 	err := j.Client.WalkDir(ctx, string(state.ContendedDir), func(visited string, s *dfs.FileStatus, err error) error {
 		p := dfs.Path(visited)
@@ -313,10 +333,12 @@ func (j *Final) checkContendedDir(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	stored := map[dfs.Path]bool{}
 	if err := j.listStored(ctx, state.ContendedDir, stored); err != nil && !dfs.IsKind(err, dfs.NotFound) {
 		return err
 	}
+
 	oracle.StoreConsistency{Log: j.Run.Violations}.Check(known, stored)
 	return nil
 }
@@ -345,12 +367,14 @@ func (j *Final) checkUsage(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	listed, reported := map[dfs.Path]oracle.Totals{}, map[dfs.Path]oracle.Totals{}
 	lengths := map[dfs.InodeID]int64{}
 	err = j.Client.WalkDir(ctx, "/", func(_ string, s *dfs.FileStatus, err error) error {
 		if err != nil {
 			return err
 		}
+
 		for p := s.Path; !p.IsRoot(); {
 			p = p.Parent()
 			sum := listed[p]
@@ -361,23 +385,29 @@ func (j *Final) checkUsage(ctx context.Context) error {
 			}
 			listed[p] = sum
 		}
-		if lengths[s.ID] = s.Length; s.IsDir() && len(reported) < maxUsageChecks {
+
+		lengths[s.ID] = s.Length
+		if s.IsDir() && len(reported) < maxUsageChecks {
 			u, err := admin.For(j.Client).KnownUsage(ctx, s.Path)
 			reported[s.Path] = oracle.Totals{Files: u.GetFiles(), Directories: u.GetDirectories()}
 			return err
 		}
 		return nil
 	}, client.WithoutSync())
+
 	after, errAfter := admin.For(j.Client).KnownUsage(ctx, dfs.Root)
 	// A TTL or a policy was at work.
 	if err != nil || errAfter != nil || user.TotalsOf(before) != user.TotalsOf(after) {
 		return cmp.Or(err, errAfter)
 	}
+
 	root := listed[dfs.Root]
 	for _, length := range lengths {
 		root.Bytes += length
 	}
-	listed[dfs.Root], reported[dfs.Root] = root, user.TotalsOf(after)
+
+	listed[dfs.Root] = root
+	reported[dfs.Root] = user.TotalsOf(after)
 	for _, p := range slices.Sorted(maps.Keys(reported)) {
 		oracle.Usage{Log: j.Run.Violations}.Check(p, reported[p], listed[p])
 	}

@@ -105,6 +105,7 @@ func (in *Injector) scheduleFault(f spec.Fault, after time.Duration, n int) {
 		if in.healed {
 			return
 		}
+
 		// Trace the fault first, so that its immediate effects appear inside its span.
 		ended := in.traceFault(f)
 		in.earlierFaultsUntil = in.Faults.Until
@@ -112,6 +113,7 @@ func (in *Injector) scheduleFault(f spec.Fault, after time.Duration, n int) {
 		end := in.inject(f, n)
 		in.injected(f)
 		now := &activeFault{end: func() { end(); ended() }}
+
 		// Drop finished faults to bound memory in long runs.
 		in.active = append(slices.DeleteFunc(in.active, func(f *activeFault) bool { return f.finished }), now)
 		in.Faults.Injected++
@@ -204,6 +206,7 @@ func killLeader(in *Injector, _ spec.Fault, n int) func() {
 	if i < 0 {
 		i = n % len(in.Cluster.Masters)
 	}
+
 	in.Cluster.CrashMaster(i)
 	return func() {
 		if !in.Cluster.Masters[i].Alive() {
@@ -221,12 +224,14 @@ func cutLeader(in *Injector, _ spec.Fault, _ int) func() {
 	if i < 0 {
 		return func() {}
 	}
+
 	var others []string
 	for j, n := range in.Cluster.Masters {
 		if j != i {
 			others = append(others, n.Name())
 		}
 	}
+
 	leader := []string{in.Cluster.Masters[i].Name()}
 	in.World.Net.Partition(leader, others)
 	return func() { in.World.Net.Join(leader, others) } // leaves other faults' partitions in place
@@ -254,7 +259,8 @@ func loseMessages(in *Injector, _ spec.Fault, _ int) func() {
 	in.lossy++
 	in.World.Net.Loss = 0.05
 	return func() {
-		if in.lossy--; in.lossy == 0 {
+		in.lossy--
+		if in.lossy == 0 {
 			in.World.Net.Loss = 0
 		}
 	}

@@ -29,9 +29,11 @@ func killAll(in *Injector, _ spec.Fault, _ int) func() {
 	for i := range in.Cluster.Masters {
 		in.Cluster.CrashMaster(i)
 	}
+
 	for _, n := range in.Cluster.Workers {
 		n.Crash()
 	}
+
 	return func() {
 		in.startMasters()
 		for i := range in.Cluster.Workers {
@@ -87,10 +89,12 @@ func cutWorker(in *Injector, f spec.Fault, n int) func() {
 func drift(in *Injector, f spec.Fault, n int) func() {
 	in.Faults.DriftUntil = max(in.Faults.DriftUntil, in.World.Sched.Elapsed()+f.For)
 	in.Faults.MaxClockOffset += f.For / 5
+
 	for i, node := range in.World.Nodes() {
 		rate := 0.02 * float64((i*7+n+int(f.At/time.Millisecond))%11-5)
 		_ = node.SetDrift(rate) // the rate is in range
 	}
+
 	return func() {
 		for _, node := range in.World.Nodes() {
 			_ = node.SetDrift(0)
@@ -135,6 +139,7 @@ func diskFault(faults world.DiskFaults) func(in *Injector, f spec.Fault, n int) 
 		if faults.Full || faults.Slow > 0 {
 			return func() { _ = node.SetDiskFaults(world.DiskFaults{}) }
 		}
+
 		return func() {
 			_ = node.SetDiskFaults(world.DiskFaults{})
 			if faults.SyncErrors > 0 && node.Alive() {

@@ -36,10 +36,12 @@ func operatorError(begin func(in *Injector, f spec.Fault, n int) (end func())) f
 		if in.operatorErrorActive || in.Draining || !in.Cluster.Identity().Known() || in.Cluster.HasLearner() {
 			return func() {}
 		}
+
 		end := begin(in, f, n)
 		if end == nil {
 			return func() {}
 		}
+
 		in.operatorErrorActive = true
 		return func() {
 			end()
@@ -83,6 +85,7 @@ func (in *Injector) emptyMasters(first, count int) (restore func()) {
 		}
 		in.startMasters()
 	}
+
 	swap()
 	return swap
 }
@@ -94,6 +97,7 @@ func wipeMajority(in *Injector, _ spec.Fault, n int) func() {
 	if len(in.Cluster.Masters) < 3 {
 		return nil
 	}
+
 	restore := in.emptyMasters(n, len(in.Cluster.Masters)/2+1)
 	return func() {
 		if i := in.Cluster.Leader(); i >= 0 {
@@ -120,6 +124,7 @@ func wipeMasters(in *Injector, _ spec.Fault, _ int) func() {
 			return nil // A worker that has not joined the original cluster yet could join the new one.
 		}
 	}
+
 	restore := in.emptyMasters(0, len(in.Cluster.Masters))
 	reader := user.New(in.State, -2,
 		in.World.NewNode(fmt.Sprintf("reader%d", len(in.World.Nodes())), world.NodeConfig{}))
@@ -137,6 +142,7 @@ func readOtherCluster(u *user.User) {
 	if err != nil {
 		panic(err) // the configuration is known to be valid
 	}
+
 	for u.Run.Spec.Files > 0 && u.Node.Sleep(context.Background(), 20*time.Millisecond) == nil {
 		want := u.Run.SharedContent(u.Rand.IntN(u.Run.Spec.Files))
 		ctx, cancel := u.Node.WithTimeout(context.Background(), 100*time.Millisecond)
@@ -153,8 +159,8 @@ func readOtherCluster(u *user.User) {
 
 // twoWorkers picks two different workers that are running and have no disk faults.
 func (in *Injector) twoWorkers(f spec.Fault, n int) (i, j int, ok bool) {
-	i, j = slices.Index(in.Cluster.Workers, in.workerNode(f, n)),
-		slices.Index(in.Cluster.Workers, in.workerNode(f, n+1))
+	i = slices.Index(in.Cluster.Workers, in.workerNode(f, n))
+	j = slices.Index(in.Cluster.Workers, in.workerNode(f, n+1))
 	healthy := func(i int) bool {
 		return in.Cluster.Worker(i) != nil && in.Cluster.Workers[i].DiskFaults() == world.DiskFaults{}
 	}
@@ -178,6 +184,7 @@ func swapWorkers(in *Injector, f spec.Fault, n int) func() {
 	if !ok {
 		return nil
 	}
+
 	in.recordMovedDisks(f, i, j)
 	a, b := in.Cluster.Workers[i], in.Cluster.Workers[j]
 	a.Crash()
@@ -193,21 +200,25 @@ func swapTiers(in *Injector, f spec.Fault, n int) func() {
 	if !ok {
 		return nil
 	}
+
 	in.recordMovedDisks(f, i, j)
 	stop := func() { in.Cluster.Workers[i].Crash(); in.Cluster.Workers[j].Crash() }
 	start := func() { in.restart(i); in.restart(j) }
 	stop()
+
 	if len(in.Cluster.OnDisk(i)) == 0 || len(in.Cluster.OnDisk(j)) == 0 {
 		// One of the two tier directories is empty. A worker is allowed to start on an empty tier
 		// directory, so there is nothing to test.
 		return start
 	}
+
 	swap := func(misconfigured bool) {
 		in.Cluster.SwapTiers(i, j)
 		in.Disks.ByWorker[i].ID, in.Disks.ByWorker[j].ID = in.Disks.ByWorker[j].ID, in.Disks.ByWorker[i].ID
 		in.Cluster.Misconfigured = misconfigured
 		start()
 	}
+
 	swap(true)
 	return func() {
 		for _, k := range []int{i, j} {
@@ -229,6 +240,7 @@ func cloneWorker(in *Injector, f spec.Fault, n int) func() {
 	if !ok {
 		return nil
 	}
+
 	in.recordMovedDisks(f, i, j)
 	original, count, began := in.Cluster.Worker(i), in.Faults.Injected+1, in.World.Sched.Elapsed()
 	alone := original.Cluster().Known() && !state.ActiveAt(in.earlierFaultsUntil, began-5*time.Second)
@@ -237,6 +249,7 @@ func cloneWorker(in *Injector, f spec.Fault, n int) func() {
 	own := node.SwapDisk(in.Cluster.Workers[i].CopyDisk())
 	in.Disks.ByWorker[j].ID = in.Disks.NewID()
 	in.restart(j)
+
 	return func() {
 		clone := in.Cluster.Worker(j)
 		refused := clone != nil && clone.Rejection() != nil && original.Rejection() == nil
@@ -246,6 +259,7 @@ func cloneWorker(in *Injector, f spec.Fault, n int) func() {
 			in.Violations.Report("identity", "a copy of %s was not refused, or has displaced it",
 				in.Cluster.Workers[i].Name())
 		}
+
 		in.Disks.Destroy(j)
 		node.SwapDisk(own)
 		in.Disks.ByWorker[j].ID = id
@@ -268,16 +282,20 @@ func retireWorker(in *Injector, f spec.Fault, n int) func() {
 		in.Cluster.Worker(i) == nil {
 		return func() {}
 	}
-	id, disk := string(in.Cluster.Worker(i).ID()), in.Disks.Of(i)
+
+	id := string(in.Cluster.Worker(i).ID())
+	disk := in.Disks.Of(i)
 	operator := in.World.NewNode(fmt.Sprintf("operator%d", len(in.World.Nodes())), world.NodeConfig{})
 	in.Draining = true
 	in.Working++
+
 	done := func() { in.Draining = false; in.Working-- }
 	operator.Go("retire", func() {
 		c, err := in.Cluster.Client(operator)
 		if err != nil {
 			panic(err) // the configuration is known to be valid
 		}
+
 		if !awaitReady(operator, c, id) || in.Disks.Of(i) != disk {
 			ctx, cancel := operator.WithTimeout(context.Background(), retireLimit)
 			defer cancel()
@@ -285,6 +303,7 @@ func retireWorker(in *Injector, f spec.Fault, n int) func() {
 			done()
 			return
 		}
+
 		probeRetired.Reached(operator)
 		in.World.Sched.After(0, func() { // a goroutine must not crash a node
 			in.Faults.Until = max(in.Faults.Until, in.World.Sched.Elapsed()+f.For)
@@ -307,6 +326,7 @@ func retireWorker(in *Injector, f spec.Fault, n int) func() {
 func awaitReady(n *world.Node, c *client.Client, id string) bool {
 	ctx, cancel := n.WithTimeout(context.Background(), retireLimit)
 	defer cancel()
+
 	decommissioning, err := admin.For(c).Decommission(ctx, id)
 	for err == nil {
 		if slices.ContainsFunc(decommissioning, func(w *proto.DecommissioningWorker) bool {

@@ -18,7 +18,9 @@ import (
 // faults, but a job that reports success must have done its work.
 func submitJob(ctx context.Context, u *user.User) error {
 	dir := u.Scratch()
-	from, synced, moved := dir.Join("from"), dir.Join("synced"), dir.Join("moved")
+	from := dir.Join("from")
+	synced := dir.Join("synced")
+	moved := dir.Join("moved")
 	f, extra := u.NewFile(from+"/d/f", 100), u.NewFile(synced+"/e/extra", 100)
 	run := func(j spec.Job) func() error { return func() error { return runJob(ctx, u, j) } }
 	return u.RunSteps("job", dir,
@@ -54,6 +56,7 @@ func mirror(ctx context.Context, u *user.User) error {
 			if err == nil {
 				err = u.Node.Sleep(ctx, 4*time.Second)
 			}
+
 			u.Run.CheckStored(u.ID, extra.Name, extra)
 			repair()
 			if err == nil {
@@ -111,13 +114,16 @@ func drain(ctx context.Context, u *user.User) error {
 	if u.ID != 0 || u.Run.Spec.Workers <= max(u.Run.Spec.Replicas, 1) || u.Run.Draining {
 		return nil
 	}
+
 	u.Run.Draining = true
 	defer func() { u.Run.Draining = false }()
+
 	workers, err := admin.For(u.Client).Workers(ctx)
 	w, ok := user.Choose(u, workers)
 	if !ok {
 		return err
 	}
+
 	if _, err = admin.For(u.Client).Decommission(ctx, string(w.ID)); err == nil {
 		err = u.Node.Sleep(ctx, 3*time.Second)
 	}
@@ -133,6 +139,7 @@ func persistStatus(ctx context.Context, u *user.User) error {
 	if u.Tree.Len() == 0 {
 		return nil
 	}
+
 	for waiting, err := range admin.For(u.Client).PersistStatus(ctx, u.Home()) {
 		if err != nil {
 			return err

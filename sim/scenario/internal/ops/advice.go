@@ -23,13 +23,16 @@ func cacheAdvice(ctx context.Context, u *user.User) error {
 	if !ok || u.ID != 0 {
 		return nil
 	}
+
 	s, err := u.Client.Stat(ctx, string(spec.SharedPath(i)))
 	if err != nil {
 		return err
 	}
+
 	var trace *admin.Trace
 	var advice *admin.CacheAdvice
-	began, observers := u.Run.World.Sched.Elapsed(), host.NewGroup(u.Node, 0)
+	began := u.Run.World.Sched.Elapsed()
+	observers := host.NewGroup(u.Node, 0)
 	err = cmp.Or(
 		observers.Go(ctx, "trace", func() (err error) {
 			trace, err = admin.For(u.Client).TraceReads(ctx, window, 1)
@@ -43,10 +46,12 @@ func cacheAdvice(ctx context.Context, u *user.User) error {
 	if err == nil {
 		_, err = u.Client.ReadFile(ctx, string(s.Path))
 	}
+
 	inTime := u.Run.World.Sched.Elapsed()-began < window
 	if err := cmp.Or(err, observers.Wait(context.WithoutCancel(ctx))); err != nil {
 		return err
 	}
+
 	// The read lies within both windows only if they started before it did.
 	inTime = inTime && u.Run.World.Sched.Elapsed()-began < window+margin
 	traced := slices.ContainsFunc(trace.Reads, func(r *proto.TracedRead) bool { return r.Inode == uint64(s.ID) })
@@ -54,6 +59,7 @@ func cacheAdvice(ctx context.Context, u *user.User) error {
 		u.Run.Violations.Report("cache-advice", "the workers did not record a read of %s: traced %v, advice %+v",
 			s.Path, traced, advice)
 	}
+
 	if advice.ReadBytes < 0 || slices.ContainsFunc(advice.Predictions, func(p admin.CachePrediction) bool {
 		return p.HitRatio > 1 || p.StoreBytes < 0
 	}) {
@@ -70,6 +76,7 @@ func activity(ctx context.Context, u *user.User) error {
 	if !ok || u.ID != 0 {
 		return nil
 	}
+
 	// The leader spreads a heartbeat's bytes over the time since the previous heartbeat.
 	from := u.Node.Now().Add(-settle)
 	data, err := u.Client.ReadFile(ctx, string(spec.SharedPath(i)))
@@ -79,12 +86,15 @@ func activity(ctx context.Context, u *user.User) error {
 	if err != nil {
 		return err
 	}
+
 	masters := admin.NewMasters(u.Node, u.Run.Cluster.Addresses(), user.OperationTimeout)
 	defer masters.Close()
+
 	a, err := masters.Activity(ctx)
 	if err != nil {
 		return err
 	}
+
 	var bytes float64
 	for _, r := range a.History {
 		if !(min(r.CacheBytesPerSecond, r.StoreBytesPerSecond, r.WriteBytesPerSecond) >= 0) { // or NaN
@@ -94,6 +104,7 @@ func activity(ctx context.Context, u *user.User) error {
 			bytes += (r.CacheBytesPerSecond + r.StoreBytesPerSecond) * step.Seconds()
 		}
 	}
+
 	covered := len(a.History) > 0 && a.History[0].Time.Add(-step).Before(from)
 	if covered && u.Run.FaultFree() && math.Round(bytes) < float64(len(data)) {
 		u.Run.Violations.Report("activity", "the history has %.0f bytes since a read of %d", bytes, len(data))

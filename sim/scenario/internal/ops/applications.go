@@ -35,11 +35,13 @@ func lock(ctx context.Context, u *user.User) error {
 	if err != nil {
 		return err
 	}
+
 	l := dfs.Lock{Flock: u.Rand.IntN(2) == 0, Exclusive: u.Rand.IntN(3) > 0, Owner: 1, End: dfs.LockEnd}
 	if !l.Flock {
 		l.Start = u.Rand.Uint64N(10)
 		l.End = l.Start + u.Rand.Uint64N(10)
 	}
+
 	r := filelock.Request{Lock: l, File: s.ID, Path: p, By: &filelock.Handle{}, Wait: u.Rand.IntN(2) == 0}
 	if _, err = filelock.For(u.Client).Lock(ctx, r); dfs.IsKind(err, dfs.Conflict) && !r.Wait {
 		_, err = filelock.For(u.Client).Holder(ctx, r)
@@ -47,6 +49,7 @@ func lock(ctx context.Context, u *user.User) error {
 	} else if err != nil {
 		return err
 	}
+
 	granted := u.Run.World.Sched.Elapsed()
 	lost := func() bool {
 		return filelock.For(u.Client).Lost(r.By) ||
@@ -57,8 +60,10 @@ func lock(ctx context.Context, u *user.User) error {
 	if u.Rand.IntN(6) == 0 { // long enough for a short lease to expire
 		longest = 8 * time.Second
 	}
+
 	err = u.Node.Sleep(ctx, time.Duration(u.Rand.Int64N(int64(longest))))
 	release()
+
 	if u.Rand.IntN(2) == 0 {
 		filelock.For(u.Client).Unlock(ctx, s.ID, l)
 	} else {
@@ -72,7 +77,9 @@ func lock(ctx context.Context, u *user.User) error {
 // name.
 func link(ctx context.Context, u *user.User) error {
 	dir := u.Scratch()
-	first, second, third := dir.Join("d").Join("first"), dir.Join("second"), dir.Join("third")
+	first := dir.Join("d").Join("first")
+	second := dir.Join("second")
+	third := dir.Join("third")
 	old, now := u.NewFile(first, 100), u.NewFile(second, 200)
 	return u.RunSteps("link", dir,
 		func() error { return u.Put(ctx, first, old) },
@@ -109,26 +116,31 @@ func readRanges(ctx context.Context, u *user.User) error {
 	if !ok {
 		return nil
 	}
+
 	want := u.Tree.File(p).Content
 	f, err := u.Client.Open(ctx, string(p))
 	if err != nil {
 		return u.CheckReadError(ctx, p, u.Tree.File(p), err)
 	}
 	defer func() { _ = f.Close() }()
+
 	pieces := make([]client.Range, 12)
 	stride := want.Size/int64(len(pieces)) + 1
 	length := max(stride>>u.Rand.IntN(3), 1)
 	for i := range pieces {
 		pieces[i] = client.Range{Offset: int64(i) * stride, Data: make([]byte, length)}
 	}
+
 	if u.Rand.IntN(3) == 0 {
 		u.Rand.Shuffle(len(pieces), func(i, j int) { pieces[i], pieces[j] = pieces[j], pieces[i] })
 	}
+
 	if mode := u.Rand.IntN(3); mode == 0 {
 		err = f.ReadRanges(ctx, pieces)
 	} else {
 		err = readEach(f, pieces, mode == 1)
 	}
+
 	for i := 0; err == nil && i < len(pieces); i++ {
 		oracle.Contents{Log: u.Run.Violations}.CheckRead(u.ID, p, want, pieces[i].Data[:pieces[i].N],
 			pieces[i].Offset, length)
@@ -157,19 +169,23 @@ func walk(ctx context.Context, u *user.User) error {
 	if u.Tree.Len() == 0 {
 		return nil
 	}
-	tree, left := u.Client.FS(ctx), 2
+
+	tree := u.Client.FS(ctx)
+	left := 2
 	return fs.WalkDir(tree, string(u.Home()[1:]), func(name string, _ fs.DirEntry, err error) error {
 		p := dfs.Path("/" + name)
 		want := u.Tree.File(p)
 		if err != nil || want == nil || left == 0 {
 			return err
 		}
+
 		left--
 		f, err := tree.Open(name)
 		if err != nil {
 			return u.CheckReadError(ctx, p, want, err)
 		}
 		defer func() { _ = f.Close() }()
+
 		var got bytes.Buffer
 		if _, err = io.Copy(&got, f); err == nil {
 			oracle.Contents{Log: u.Run.Violations}.CheckRead(u.ID, p, want.Content, got.Bytes(), 0, want.Size)
@@ -185,7 +201,9 @@ func mount(ctx context.Context, u *user.User) error {
 	if !ok {
 		return nil
 	}
-	name, c := u.Scratch().Name(), u.Run.SharedContent(i)
+
+	name := u.Scratch().Name()
+	c := u.Run.SharedContent(i)
 	at := dfs.Root.Join("view-" + name)
 	return u.RunSteps("mount", at,
 		func() error {

@@ -52,11 +52,13 @@ func xattr(ctx context.Context, u *user.User) error {
 	if !ok {
 		return nil
 	}
+
 	f := u.Tree.File(p)
 	if f.Attribute != "" {
 		err := u.Client.RemoveXattr(ctx, string(p), oracle.AttributeName)
 		return recordAttrChange(u, "remove attribute", p, withChange(f, func(f *oracle.File) { f.Attribute = "" }), err)
 	}
+
 	u.Seq++
 	value := strconv.Itoa(u.Seq)
 	err := u.Client.SetXattr(ctx, string(p), oracle.AttributeName, []byte(value), client.XattrCreate)
@@ -71,6 +73,7 @@ func deniedAccess(ctx context.Context, u *user.User) error {
 	if !ok {
 		return nil
 	}
+
 	stranger := u.Client.As(dfs.Identity{User: "stranger", Groups: []string{"strangers"}})
 	what, err := "removed", error(nil)
 	if f := u.Tree.File(p); f.Mode != 0 && f.Mode&0o004 == 0 && f.Size > 0 {
@@ -79,6 +82,7 @@ func deniedAccess(ctx context.Context, u *user.User) error {
 	} else {
 		err = stranger.Remove(ctx, string(p), client.RemoveOptions{})
 	}
+
 	oracle.Permissions{Log: u.Run.Violations}.CheckDenied(u.ID, what, p, err)
 	if dfs.IsKind(err, dfs.PermissionDenied) {
 		return nil
@@ -109,11 +113,13 @@ func persist(ctx context.Context, u *user.User) error {
 	if !ok || u.Tree.File(p).WriteType != dfs.WriteMustCache {
 		return nil
 	}
+
 	n, err := u.Client.Persist(ctx, string(p), u.Rand.IntN(2) == 0)
 	if err == nil && n > 1 {
 		u.Run.Violations.Report("acknowledged", "client %d: persist of the single file %s reported %d files", u.ID, p,
 			n)
 	}
+
 	return recordAttrChange(u, "persist", p, withChange(u.Tree.File(p), func(f *oracle.File) {
 		f.WriteType = dfs.WriteAsyncThrough
 	}), err)
@@ -157,13 +163,16 @@ func writeRegister(ctx context.Context, u *user.User) error {
 	if !ok {
 		return nil
 	}
-	p, text := u.Run.Registers.Path(i), []byte(strconv.FormatUint(number, 10))
+
+	p := u.Run.Registers.Path(i)
+	text := []byte(strconv.FormatUint(number, 10))
 	var err error
 	if u.Run.Registers.InContent(i) {
 		err = u.Client.WriteFile(ctx, string(p), text, client.WithParents(), client.WithOverwrite())
 	} else if err = u.Client.Mkdir(ctx, string(p), client.WithParents()); err == nil {
 		err = u.Client.SetXattr(ctx, string(p), oracle.AttributeName, text, client.XattrAny)
 	}
+
 	u.Run.Registers.EndWrite(i, u.ID, number, err)
 	return err
 }
@@ -172,7 +181,8 @@ func writeRegister(ctx context.Context, u *user.User) error {
 // least as new as any that a client had seen before the read started.
 func readRegister(ctx context.Context, u *user.User) error {
 	i := u.Rand.IntN(u.Run.Registers.Len())
-	p, l := u.Run.Registers.Path(i), u.Run.Registers.BeginRead(i, u.ID)
+	p := u.Run.Registers.Path(i)
+	l := u.Run.Registers.BeginRead(i, u.ID)
 	var text []byte
 	var err error
 	if u.Run.Registers.InContent(i) {
@@ -180,6 +190,7 @@ func readRegister(ctx context.Context, u *user.User) error {
 	} else {
 		text, err = u.Client.Xattr(ctx, string(p), oracle.AttributeName)
 	}
+
 	switch {
 	case err == nil:
 		u.Run.Registers.EndRead(l, text)
@@ -200,6 +211,7 @@ func contendedCreate(ctx context.Context, u *user.User) error {
 	if err != nil && !dfs.IsKind(err, dfs.AlreadyExists) {
 		return err
 	}
+
 	winner := u.Run.Creates.Winner(p)
 	text, err := u.Client.ReadFile(ctx, string(p))
 	if err == nil {
@@ -207,7 +219,8 @@ func contendedCreate(ctx context.Context, u *user.User) error {
 		found, _ := strconv.Atoi(string(text))
 		u.Run.Creates.CheckRead(u.ID, p, winner, found)
 	}
-	if dfs.IsKind(err, dfs.Incomplete) || dfs.IsKind(err, dfs.NotFound) && winner == 0 {
+
+	if dfs.IsKind(err, dfs.Incomplete) || (dfs.IsKind(err, dfs.NotFound) && winner == 0) {
 		// The other writer is still writing, or has aborted.
 		return nil
 	}
@@ -227,6 +240,7 @@ func pin(ctx context.Context, u *user.User) error {
 		return errors.Join(u.Client.Unpin(ctx, string(p.Path)),
 			u.Client.Remove(ctx, string(p.Path), client.RemoveOptions{}))
 	}
+
 	u.Seq++
 	c := oracle.Content{Name: dfs.Path(fmt.Sprintf("/pinned/%d-%d", u.ID, u.Seq)), Size: int64(u.Run.Spec.FileSize)}
 	err := u.CreateExclusive(ctx, c.Name, c.Bytes(), client.WithWriteType(dfs.WriteThrough))
@@ -237,6 +251,7 @@ func pin(ctx context.Context, u *user.User) error {
 	if err := u.Client.Pin(ctx, string(c.Name)); err != nil {
 		return err
 	}
+
 	s, err := u.Client.Stat(ctx, string(c.Name))
 	if err != nil {
 		return err
@@ -244,6 +259,7 @@ func pin(ctx context.Context, u *user.User) error {
 	if !s.Pinned {
 		u.Run.Violations.Report("pins", "client %d: %s was pinned, but its status is unpinned", u.ID, c.Name)
 	}
+
 	err = u.ReadAndCheck(ctx, c.Name,
 		&oracle.File{Content: c, WriteType: dfs.WriteThrough, Layout: oracle.Layout{File: s.File()}})
 	if err == nil {

@@ -22,11 +22,13 @@ import (
 // newer object in the under store.
 func appendRecord(ctx context.Context, u *user.User) error {
 	i := u.Rand.IntN(state.SharedLogs)
-	p, acknowledged := dfs.Path(fmt.Sprintf("/logs/%d", i)), u.Run.Appends[i]
+	p := dfs.Path(fmt.Sprintf("/logs/%d", i))
+	acknowledged := u.Run.Appends[i]
 	var sync []client.StatOption
 	if u.Rand.IntN(2) == 0 {
 		sync = append(sync, client.WithSyncInterval(0))
 	}
+
 	s, err := u.Client.Stat(ctx, string(p), sync...)
 	if dfs.IsKind(err, dfs.NotFound) {
 		if len(acknowledged) > 0 {
@@ -35,15 +37,19 @@ func appendRecord(ctx context.Context, u *user.User) error {
 		}
 		s, err = u.Client.CreateEmpty(ctx, string(p), client.WithParents(), client.WithMode(0o666))
 	}
+
 	if err != nil {
 		return ignoreWriteConflict(err)
 	}
+
 	text, err := readVersion(ctx, u, s)
 	if err != nil {
 		return ignoreWriteConflict(err)
 	}
+
 	records := strings.Fields(string(text))
 	slices.Sort(records)
+
 	for _, record := range acknowledged {
 		if _, found := slices.BinarySearch(records, record); !found {
 			u.Run.Violations.Report("acknowledged", "client %d: version %d of %s lacks the record %s",
@@ -51,6 +57,7 @@ func appendRecord(ctx context.Context, u *user.User) error {
 			break
 		}
 	}
+
 	if n := len(records); len(slices.Compact(records)) != n {
 		u.Run.Violations.Report("acknowledged", "client %d: version %d of %s has a record twice", u.ID, s.Version, p)
 	}
@@ -61,14 +68,17 @@ func appendRecord(ctx context.Context, u *user.User) error {
 	if u.Rand.IntN(2) == 0 {
 		how = append(how, client.WithoutTakeover())
 	}
+
 	w, err := u.Client.Create(ctx, string(p), how...)
 	if err != nil {
 		return ignoreWriteConflict(err)
 	}
+
 	_, err = w.Write(append(text, record+"\n"...))
 	if err == nil && u.Rand.IntN(3) == 0 {
 		err = u.Node.Sleep(ctx, time.Duration(u.Rand.IntN(1000))*time.Millisecond)
 	}
+
 	if err = w.CloseWithError(err); err == nil {
 		u.Run.Appends[i] = append(u.Run.Appends[i], record)
 	}
@@ -103,12 +113,14 @@ func directoryTimes(ctx context.Context, u *user.User) error {
 	if err := u.Client.Mkdir(ctx, string(dir), client.WithParents()); err != nil {
 		return err
 	}
+
 	u.Seq++
 	a, b := dir.Join(fmt.Sprint("a", u.Seq)), dir.Join(fmt.Sprint("b", u.Seq))
 	before, err := u.Client.Stat(ctx, string(dir))
 	if err != nil {
 		return err
 	}
+
 	for i, step := range []func() error{
 		func() error { return u.Client.Mkdir(ctx, string(a)) },
 		func() error { return u.Client.Rename(ctx, string(a), string(b)) },
@@ -117,14 +129,16 @@ func directoryTimes(ctx context.Context, u *user.User) error {
 		if err := step(); err != nil {
 			return err
 		}
+
 		// Passing an option makes Stat bypass the client's metadata cache.
 		after, err := u.Client.Stat(ctx, string(dir), client.WithSyncInterval(-1))
 		if err != nil {
 			return err
 		}
+
 		// In the first step, the mtime only has to change. Its previous value may come from a clock
 		// that is ahead, such as the under store's or an earlier leader's.
-		advanced := after.ModTime.After(before.ModTime) || i == 0 && !after.ModTime.Equal(before.ModTime)
+		advanced := after.ModTime.After(before.ModTime) || (i == 0 && !after.ModTime.Equal(before.ModTime))
 		if !advanced || !after.ChangeTime.After(before.ChangeTime) {
 			u.Run.Violations.Report("acknowledged",
 				"client %d: step %d changed the mtime and ctime of %s from %v and %v to %v and %v",
@@ -132,9 +146,11 @@ func directoryTimes(ctx context.Context, u *user.User) error {
 		}
 		before = after
 	}
+
 	if err := u.Node.Sleep(ctx, time.Second); err != nil {
 		return err
 	}
+
 	cached, err := u.Client.Stat(ctx, string(dir))
 	if err == nil && cached.ModTime.Before(before.ModTime) {
 		u.Run.Violations.Report("acknowledged", "client %d: %s still shows %v a second after %v",

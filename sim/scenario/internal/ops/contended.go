@@ -54,6 +54,7 @@ func contendedStep(ctx context.Context, u *user.User) error {
 			return nil
 		}
 	}
+
 	if err != nil && !slices.Contains(rejections, dfs.KindOf(err)) {
 		u.Run.ContendedIndeterminate = true
 		return err

@@ -27,17 +27,21 @@ func readInOrder(ctx context.Context, u *user.User) error {
 		}
 		indexes, names = append(indexes, i), append(names, string(spec.SharedPath(i)))
 	}
+
 	plan, err := u.Client.Prefetch(ctx, slices.Values(names))
 	if err != nil {
 		return err
 	}
+
 	for batch := range slices.Chunk(indexes[:files-u.Rand.IntN(2)*batchFiles], batchFiles) {
 		statuses := make([]*dfs.FileStatus, len(batch))
 		for j, i := range batch {
-			if statuses[j], err = u.Client.Stat(ctx, string(spec.SharedPath(i))); err != nil {
+			statuses[j], err = u.Client.Stat(ctx, string(spec.SharedPath(i)))
+			if err != nil {
 				return err
 			}
 		}
+
 		for j, got := range u.Client.ReadFiles(ctx, statuses) {
 			if got.Err != nil {
 				return got.Err
@@ -47,6 +51,7 @@ func readInOrder(ctx context.Context, u *user.User) error {
 			}
 		}
 	}
+
 	if u.Rand.IntN(2) == 0 {
 		_, err = u.Client.CancelPrefetch(ctx, plan)
 	}
@@ -59,13 +64,16 @@ func readInOrder(ctx context.Context, u *user.User) error {
 // because the next one has to cope with whatever that has left in the under store.
 func flush(ctx context.Context, u *user.User) (failure error) {
 	u.Seq++
-	p, writeType := fmt.Sprintf("/flushed/%d-%d", u.ID, u.Seq), client.WithWriteType(u.WriteType())
+	p := fmt.Sprintf("/flushed/%d-%d", u.ID, u.Seq)
+	writeType := client.WithWriteType(u.WriteType())
 	base, err := u.Client.CreateEmpty(ctx, p, client.WithParents(), writeType)
 	if err != nil {
 		return err
 	}
+
 	versions := oracle.Labels{Log: u.Run.Violations, Client: u.ID, Path: dfs.Path(p)}
 	versions.RecordWrite("", nil, nil)
+
 	var data []byte
 	for _, label := range []string{"first", "second", "third"} {
 		hole := []int64{0, 100, dfs.PageSizeBytes}[u.Rand.IntN(8)%3]
@@ -79,9 +87,11 @@ func flush(ctx context.Context, u *user.User) (failure error) {
 			}
 			err = w.CloseWithError(err)
 		}
+
 		versions.RecordWrite(label, slices.Concat(data, make([]byte, hole), tail), err)
 		failure = cmp.Or(failure, err)
-		if base, err = u.Client.Stat(ctx, p, client.WithoutSync()); err == nil {
+		base, err = u.Client.Stat(ctx, p, client.WithoutSync())
+		if err == nil {
 			data, err = readVersion(ctx, u, base)
 		}
 		if err != nil {

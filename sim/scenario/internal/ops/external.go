@@ -99,6 +99,7 @@ func (c *collision) createAndModify(ctx context.Context) error {
 	if err := c.Put(ctx, c.name, c.NewFile(c.name, 100)); err != nil {
 		return err
 	}
+
 	switch mode := uint32(0o600); c.Rand.IntN(5) {
 	case 0:
 		return c.Client.Remove(ctx, string(c.name), client.RemoveOptions{})
@@ -125,6 +126,7 @@ func newCollision(ctx context.Context, u *user.User) (*collision, error) {
 	if err == nil {
 		_, err = listNames(ctx, u, c.dir, client.WithSyncInterval(0))
 	}
+
 	p := c.outside.Join("victim")
 	victim := &oracle.ForeignEntry{
 		Paths: []dfs.Path{p}, Content: oracle.Content{Name: p, Size: 50}, Request: "a request for a link to it",
@@ -143,6 +145,7 @@ func externalCreate(ctx context.Context, u *user.User) error {
 	if err != nil {
 		return err
 	}
+
 	request, _ := user.Choose(u, collisionRequests)
 	c.entry = &oracle.ForeignEntry{Paths: []dfs.Path{c.name}, Request: request.what}
 	switch u.Rand.IntN(4) {
@@ -151,6 +154,7 @@ func externalCreate(ctx context.Context, u *user.User) error {
 	case 1:
 		c.entry.Paths[0] = c.name.Join("inner")
 	}
+
 	// Match the size of the client's files, so that size alone cannot distinguish them.
 	c.entry.Content = oracle.Content{Name: c.entry.Paths[0], Size: 100}
 	over := false
@@ -160,11 +164,13 @@ func externalCreate(ctx context.Context, u *user.User) error {
 			u.Run.Foreign.Protect(c.entry)
 		}
 	}
+
 	if u.Rand.IntN(2) == 0 {
 		create()
 	} else { // Create the entry during the request, after a random delay of up to 128 ms.
 		u.Run.World.Sched.After(time.Duration(u.Rand.Int64N(int64(time.Millisecond)<<u.Rand.IntN(8))), create)
 	}
+
 	err = request.do(c, ctx)
 	over = true
 	u.Run.Foreign.Check(c.entry, u.Run.ForeignIntact)
@@ -187,16 +193,19 @@ func externalSymlink(ctx context.Context, u *user.User) error {
 	if err != nil {
 		return err
 	}
+
 	target, _ := user.Choose(u, []string{"../outside", string(c.outside)})
 	if !u.Run.ForeignPut(c.name, &oracle.ForeignEntry{Symlink: target}) {
 		return nil
 	}
+
 	began := u.Run.World.Sched.Elapsed()
 	s, err := u.Client.Stat(ctx, string(c.name), client.WithSyncInterval(0))
-	if (dfs.IsKind(err, dfs.NotFound) || err == nil && s.Symlink() != target) && u.Run.StoreHealthySince(began) {
+	if (dfs.IsKind(err, dfs.NotFound) || (err == nil && s.Symlink() != target)) && u.Run.StoreHealthySince(began) {
 		u.Run.Violations.Report("foreign", "client %d: %s is a link to %s in the under store, and shows as %+v, %v",
 			u.ID, c.name, target, s, err)
 	}
+
 	if err == nil {
 		other := c.dir.Parent().Join("other")
 		switch u.Rand.IntN(3) {
@@ -218,11 +227,13 @@ func externalSymlink(ctx context.Context, u *user.User) error {
 // content, the new content or an error. After the metadata sync interval, the client must see all
 // three changes.
 func externalChange(ctx context.Context, u *user.User) error {
-	dir, store := u.Scratch(), u.Run.Cluster.Store
+	dir := u.Scratch()
+	store := u.Run.Cluster.Store
 	size := int64(100)
 	if u.Rand.IntN(10) == 0 {
 		size += dfs.PageSizeBytes
 	}
+
 	old, removed := u.NewFile(dir+"/replaced", size), u.NewFile(dir+"/removed", 100)
 	old.WriteType, _ = user.Choose(u, []dfs.WriteType{dfs.WriteThrough, dfs.WriteCacheThrough})
 	removed.WriteType = dfs.WriteCacheThrough
@@ -234,6 +245,7 @@ func externalChange(ctx context.Context, u *user.User) error {
 	if err != nil {
 		return err
 	}
+
 	delay := time.Duration(u.Rand.Int64N(int64(time.Millisecond) << u.Rand.IntN(7)))
 	u.Run.World.Sched.After(delay, func() {
 		err := errors.Join(store.Put(state.StorePath(old.Name), replaced.ID(), replaced.Size),
@@ -244,6 +256,7 @@ func externalChange(ctx context.Context, u *user.User) error {
 				u.ID, dir, err)
 		}
 	})
+
 	got, err := u.Client.ReadFile(ctx, string(old.Name))
 	if err == nil && old.FirstMismatch(got, 0, old.Size) >= 0 && replaced.FirstMismatch(got, 0, replaced.Size) >= 0 {
 		u.Run.Violations.Report("foreign", "client %d: %s was replaced during a read, which returned neither version",
@@ -256,10 +269,12 @@ func externalChange(ctx context.Context, u *user.User) error {
 		wait = 0
 		sync = append(sync, client.WithSyncInterval(0))
 	}
+
 	began := u.Run.World.Sched.Elapsed()
 	if err := u.Node.Sleep(ctx, delay+wait+time.Millisecond); err != nil {
 		return err
 	}
+
 	stale, err := staleness(ctx, u, dir, []*oracle.File{created, replaced}, removed.Name, sync)
 	if stale != "" && u.Run.StoreHealthySince(began) && !state.ActiveAt(u.Run.Faults.JumpUntil, began) {
 		u.Run.Violations.Report("foreign", "client %d: after the sync interval, %s", u.ID, stale)
@@ -291,12 +306,14 @@ func staleness(
 			return fmt.Sprintf("%s lists %v", dir, names), nil
 		}
 	}
+
 	if _, err := u.Client.Stat(ctx, string(removed), stat...); err == nil {
 		return fmt.Sprintf("%s still exists", removed), nil
 	}
+
 	for _, f := range files {
 		got, err := u.Client.ReadFile(ctx, string(f.Name), open...)
-		if dfs.IsKind(err, dfs.NotFound) || err == nil && f.FirstMismatch(got, 0, f.Size) >= 0 {
+		if dfs.IsKind(err, dfs.NotFound) || (err == nil && f.FirstMismatch(got, 0, f.Size) >= 0) {
 			return fmt.Sprintf("%s does not have the other program's content: %v", f.Name, err), nil
 		} else if err != nil {
 			return "", err

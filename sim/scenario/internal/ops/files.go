@@ -26,6 +26,7 @@ func write(ctx context.Context, u *user.User) error {
 		// then, its cached data is evicted.
 		more = append(more, client.WithTTL(5*time.Second, dfs.TTLFree))
 	}
+
 	err := u.Put(ctx, p, f, more...)
 	u.CheckExactlyOnce("write", p, err)
 	u.RecordWrite(p, nil, f, err)
@@ -50,14 +51,18 @@ func overwrite(ctx context.Context, u *user.User) error {
 	if !ok {
 		return nil
 	}
+
 	before := u.Tree.File(p)
 	f := u.NewFile(p, u.Rand.Int64N(2*int64(u.Run.Spec.FileSize)+1))
-	f.Mode, f.Attribute, f.Writes = before.Mode, before.Attribute, before.Writes
+	f.Mode = before.Mode
+	f.Attribute = before.Attribute
+	f.Writes = before.Writes
 	f.Writes.Started++
 	err := u.Put(ctx, p, f, client.WithOverwrite())
 	if err == nil {
 		f.Writes.Acknowledged++
 	}
+
 	u.RecordWrite(p, before, f, err)
 	return err
 }
@@ -69,18 +74,22 @@ func rename(ctx context.Context, u *user.User) error {
 	if !ok {
 		return nil
 	}
+
 	to := u.NewPath("r")
 	var opts []client.RenameOption
 	if u.Rand.IntN(2) == 0 {
 		opts = append(opts, client.WithNoReplace())
 	}
+
 	err := u.Client.Rename(ctx, string(p), string(to), opts...)
 	u.CheckExactlyOnce("rename", p, err)
+
 	if err != nil {
 		u.Tree.RecordIndeterminate("rename", oracle.State{p: u.Tree.File(p), to: nil},
 			oracle.State{p: nil, to: u.Tree.File(p)})
 		return err
 	}
+
 	u.Tree.RecordRename(p, to)
 	return u.CheckAbsent(ctx, p)
 }
@@ -93,13 +102,16 @@ func replace(ctx context.Context, u *user.User) error {
 	if !ok || p == to {
 		return nil
 	}
+
 	err := u.Client.Rename(ctx, string(p), string(to))
 	u.CheckExactlyOnce("rename", p, err)
+
 	if err != nil {
 		f, old := u.Tree.File(p), u.Tree.File(to)
 		u.Tree.RecordIndeterminate("rename", oracle.State{p: f, to: old}, oracle.State{p: nil, to: f})
 		return err
 	}
+
 	u.Tree.RecordRename(p, to)
 	return u.CheckAbsent(ctx, p)
 }
@@ -110,12 +122,14 @@ func remove(ctx context.Context, u *user.User) error {
 	if !ok {
 		return nil
 	}
+
 	err := u.Client.Remove(ctx, string(p), client.RemoveOptions{})
 	u.CheckExactlyOnce("remove", p, err)
 	if err != nil {
 		u.Tree.RecordIndeterminate("remove", oracle.State{p: u.Tree.File(p)}, oracle.State{p: nil})
 		return err
 	}
+
 	u.Tree.RecordRemove(p)
 	return u.CheckAbsent(ctx, p)
 }
@@ -129,6 +143,7 @@ func mkdir(ctx context.Context, u *user.User) error {
 		// The home directory does not exist until the user has written a file.
 		return nil
 	}
+
 	p := u.NewPath("d")
 	err := u.Client.Mkdir(ctx, string(p))
 	u.CheckExactlyOnce("mkdir", p, err)
@@ -136,6 +151,7 @@ func mkdir(ctx context.Context, u *user.User) error {
 		u.Tree.RecordIndeterminateSubtree("mkdir", p)
 		return err
 	}
+
 	u.Tree.RecordMkdir(p)
 	return nil
 }
@@ -146,6 +162,7 @@ func moveDir(ctx context.Context, u *user.User) error {
 	if !ok {
 		return nil
 	}
+
 	u.Seq++
 	to := u.Home().Join(fmt.Sprintf("m%d", u.Seq))
 	err := u.Client.Rename(ctx, string(from), string(to))
@@ -154,6 +171,7 @@ func moveDir(ctx context.Context, u *user.User) error {
 		u.Tree.RecordIndeterminateRename(from, to)
 		return err
 	}
+
 	u.Tree.RecordRename(from, to)
 	return u.CheckAbsent(ctx, from)
 }
@@ -164,12 +182,14 @@ func removeTree(ctx context.Context, u *user.User) error {
 	if !ok {
 		return nil
 	}
+
 	err := u.Client.Remove(ctx, string(dir), client.RemoveOptions{Recursive: true})
 	u.CheckExactlyOnce("remove", dir, err)
 	if err != nil {
 		u.Tree.RecordIndeterminateRemoveAll(dir)
 		return err
 	}
+
 	for _, p := range slices.Sorted(maps.Keys(u.Tree.RecordRemoveAll(dir))) {
 		_ = u.CheckAbsent(ctx, p)
 	}
@@ -190,6 +210,7 @@ func expire(ctx context.Context, u *user.User) error {
 		}
 		return err
 	}
+
 	u.Seq++
 	p := dfs.Path(fmt.Sprintf("/mortal/%d-%d", u.ID, u.Seq))
 	began := u.Run.World.Sched.Elapsed()

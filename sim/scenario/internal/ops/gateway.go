@@ -29,12 +29,15 @@ func compose(ctx context.Context, u *user.User) error {
 	if !ok {
 		return nil
 	}
+
 	source, err := u.Client.Stat(ctx, string(spec.SharedPath(i)))
 	if err != nil {
 		return err
 	}
+
 	u.Seq++
-	p, data := fmt.Sprintf("/composed/%d-%d", u.ID, u.Seq), u.Run.SharedContent(i).Bytes()
+	p := fmt.Sprintf("/composed/%d-%d", u.ID, u.Seq)
+	data := u.Run.SharedContent(i).Bytes()
 	versions := oracle.Labels{Log: u.Run.Violations, Client: u.ID, Path: dfs.Path(p)}
 	for _, label := range []string{"composed", "appended", ""} {
 		var sources []client.Source
@@ -46,13 +49,16 @@ func compose(ctx context.Context, u *user.User) error {
 			}
 			sources, want = append(sources, s), append(want, data[offset:offset+s.Length]...)
 		}
+
 		tail := oracle.Content{Name: dfs.Path(p + label), Size: u.Rand.Int64N(1000)}.Bytes()
 		data = append(want, tail...)
 		failure := writeLabeled(ctx, u, p, label, sources, tail)
 		versions.RecordWrite(label, data, failure)
-		if source, err = u.Client.Stat(ctx, p, client.WithoutSync()); err != nil || !source.Completed {
+		source, err = u.Client.Stat(ctx, p, client.WithoutSync())
+		if err != nil || !source.Completed {
 			return err
 		}
+
 		got, err := readVersion(ctx, u, source)
 		if err == nil {
 			versions.Check(string(source.Xattr[labelXattr]), got)
@@ -81,7 +87,8 @@ func writeLabeled(ctx context.Context, u *user.User, p, label string, sources []
 // record creates, replaces and removes a gateway record of its own, and reads it after each step.
 func record(ctx context.Context, u *user.User) error {
 	u.Seq++
-	records, key := admin.For(u.Client).Records(proto.RecordKind_RECORD_KIND_UPLOAD), fmt.Sprintf("%d-%d.", u.ID, u.Seq)
+	records := admin.For(u.Client).Records(proto.RecordKind_RECORD_KIND_UPLOAD)
+	key := fmt.Sprintf("%d-%d.", u.ID, u.Seq)
 	for _, want := range [][]byte{[]byte("first"), []byte("second"), nil} {
 		var err error
 		if want != nil {
@@ -89,9 +96,12 @@ func record(ctx context.Context, u *user.User) error {
 		} else {
 			err = records.Remove(ctx, key)
 		}
-		if u.CheckExactlyOnce("change record", dfs.Path(key), err); err != nil {
+
+		u.CheckExactlyOnce("change record", dfs.Path(key), err)
+		if err != nil {
 			return err
 		}
+
 		got, err := records.Get(ctx, key)
 		if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 			return err

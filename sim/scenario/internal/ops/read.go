@@ -16,12 +16,14 @@ func stat(ctx context.Context, u *user.User) error {
 	if p, own := u.PickOwn(); own && u.Rand.IntN(2) == 0 {
 		return u.StatOwn(ctx, p)
 	}
+
 	i, ok := u.PickShared()
 	if !ok {
 		return nil
 	}
+
 	s, err := u.Client.Stat(ctx, string(spec.SharedPath(i)))
-	if dfs.IsKind(err, dfs.NotFound) || err == nil && s.Length != int64(u.Run.Spec.FileSize) {
+	if dfs.IsKind(err, dfs.NotFound) || (err == nil && s.Length != int64(u.Run.Spec.FileSize)) {
 		u.Run.Violations.Report("acknowledged", "client %d: wrong status of the shared file %s: %+v, %v",
 			u.ID, spec.SharedPath(i), s, err)
 	}
@@ -48,6 +50,7 @@ func list(ctx context.Context, u *user.User) error {
 	if below, ok := user.Choose(u, u.Tree.Dirs()); ok && u.Rand.IntN(2) == 0 {
 		dir = below
 	}
+
 	if u.Tree.Len() == 0 {
 		i, ok := u.PickShared()
 		if !ok {
@@ -55,12 +58,14 @@ func list(ctx context.Context, u *user.User) error {
 		}
 		dir = spec.SharedPath(i).Parent()
 	}
+
 	var opts []client.ListOption
 	if u.Rand.IntN(3) == 0 {
 		// Force a metadata sync, to verify that it does not drop unpersisted files from the
 		// listing.
 		opts = append(opts, client.WithSyncInterval(0))
 	}
+
 	var names []string
 	for s, err := range u.Client.List(ctx, string(dir), opts...) {
 		if err != nil {
@@ -68,6 +73,7 @@ func list(ctx context.Context, u *user.User) error {
 		}
 		names = append(names, s.Name)
 	}
+
 	if u.Home().Contains(dir) {
 		u.Tree.CheckListing(dir, names)
 	}

@@ -23,10 +23,11 @@ func readByRoute(ctx context.Context, u *user.User) error {
 	if !ok || leader < 0 || u.Run.Spec.FileSize == 0 {
 		return nil
 	}
+
 	want := u.Run.SharedContent(i).Bytes()
 	got, err := followRoute(ctx, u, u.Run.Cluster.Addresses()[leader], spec.SharedPath(i))
-	if err == nil && (len(got) == 0 || !bytes.HasPrefix(want, got)) ||
-		security.IsDenial(err) && !errors.Is(err, errWorker) {
+	if (err == nil && (len(got) == 0 || !bytes.HasPrefix(want, got))) ||
+		(security.IsDenial(err) && !errors.Is(err, errWorker)) {
 		u.Run.Violations.Report("route", "client %d read %d bytes that do not begin %s: %v",
 			u.ID, len(got), spec.SharedPath(i), err)
 	}
@@ -39,10 +40,12 @@ var errWorker = errors.New("at the worker")
 func followRoute(ctx context.Context, u *user.User, master string, p dfs.Path) ([]byte, error) {
 	conns := rpc.NewPool(u.Node, 0)
 	defer conns.Close()
+
 	conn, err := conns.Get(master)
 	if err != nil {
 		return nil, err
 	}
+
 	route := func(op *proto.Operation) (*proto.Route, error) {
 		response, err := proto.NewMetadataClient(conn).Execute(ctx,
 			&proto.OperationBatch{Operations: []*proto.Operation{op}})
@@ -51,6 +54,7 @@ func followRoute(ctx context.Context, u *user.User, master string, p dfs.Path) (
 		}
 		return response.Results[0].Route, rpc.ErrorFromProto(response.Results[0].Error)
 	}
+
 	r, err := route(&proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{
 		Path: string(p), Route: 1,
 	}}})
@@ -59,12 +63,14 @@ func followRoute(ctx context.Context, u *user.User, master string, p dfs.Path) (
 			File: r.File, Count: 1,
 		}}})
 	}
+
 	if err == nil {
 		conn, err = conns.Get(r.Blocks[0].Workers[0].Address)
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	stream, err := proto.NewDataClient(conn).Read(ctx,
 		&proto.ReadRequest{File: r.File, Length: min(r.File.Length, 1000)})
 	var data []byte
@@ -73,6 +79,7 @@ func followRoute(ctx context.Context, u *user.User, master string, p dfs.Path) (
 		chunk, err = stream.Recv()
 		data = append(data, chunk.GetData()...)
 	}
+
 	if err == io.EOF {
 		return data, nil
 	}

@@ -16,12 +16,14 @@ func scan(ctx context.Context, u *user.User) error {
 	if t.Count == 0 {
 		return nil
 	}
+
 	p := spec.TablePath(u.Rand.IntN(t.Count))
 	f, err := u.Client.Open(ctx, string(p))
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }()
+
 	size := int64(t.Size)
 	c := oracle.Content{Name: p, Write: 0, Size: size}
 	for offset, length := range workloads.Scan(u.Rand, size) {

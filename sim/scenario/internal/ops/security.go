@@ -30,22 +30,27 @@ func useToken(ctx context.Context, u *user.User) error {
 	if err != nil {
 		return err
 	}
+
 	err = admin.For(u.Client).Records(proto.RecordKind_RECORD_KIND_CREDENTIAL).
 		Put(ctx, security.CredentialKey(security.BearerToken, name), record)
 	if err != nil {
 		return err
 	}
+
 	guest, err := u.Run.Cluster.ClientOn(u.Node, func(c *hostclient.Config) {
-		c.Host, c.Identity = cluster.WithToken(u.Node, token), dfs.Identity{}
+		c.Host = cluster.WithToken(u.Node, token)
+		c.Identity = dfs.Identity{}
 	})
 	if err != nil {
 		return err
 	}
 	defer guest.Close()
+
 	u.Run.Guests++
 	if err := readAcrossRotation(ctx, u, guest); err != nil {
 		return err
 	}
+
 	check := oracle.Credentials{Log: u.Run.Violations, Client: u.ID}
 	_, err = guest.As(dfs.Identity{User: "root"}).Stat(ctx, "/", client.WithoutSync())
 	check.Refused("acted as root with a user's token", err)
@@ -67,14 +72,18 @@ func readAcrossRotation(ctx context.Context, u *user.User, c *client.Client) err
 	if !ok {
 		return nil
 	}
+
 	check := oracle.Credentials{Log: u.Run.Violations, Client: u.ID}
 	f, err := c.Open(ctx, string(spec.SharedPath(i)))
-	if check.Accepted("open a shared file", err); err != nil {
+	check.Accepted("open a shared file", err)
+	if err != nil {
 		return err
 	}
 	defer f.Close()
+
 	masters := admin.NewMasters(u.Node, u.Run.Cluster.Addresses(), user.OperationTimeout)
 	defer masters.Close()
+
 	_, _ = masters.RotateKeys(ctx, true) // It does not retry, so it fails during an election.
 	_, err = io.Copy(io.Discard, f)
 	check.Accepted("read a shared file after a key rotation", err)

@@ -23,7 +23,8 @@ import (
 // client changes it. The program then changes the tree, which is synced again. Finally, jobs
 // change the mode of the tree and remove it.
 func importTree(ctx context.Context, u *user.User) error {
-	dir, stored := u.Scratch(), map[dfs.Path]int64{}
+	dir := u.Scratch()
+	stored := map[dfs.Path]int64{}
 	mode := uint32(0o750)
 	return u.RunSteps("import", dir,
 		func() error { changeStoredTree(u, dir, stored, 5+u.Rand.IntN(40)); return nil },
@@ -60,6 +61,7 @@ func disturbImport(ctx context.Context, u *user.User, dir dfs.Path, stored map[d
 	if err := u.Node.Sleep(ctx, time.Duration(u.Rand.Int64N(int64(time.Millisecond)<<u.Rand.IntN(8)))); err != nil {
 		return err
 	}
+
 	from, to := dir.Join("b"), dir.Join(renamedDuringImport)
 	switch paths := slices.Sorted(maps.Keys(stored)); u.Rand.IntN(3) {
 	case 0:
@@ -91,6 +93,7 @@ func changeStoredTree(u *user.User, dir dfs.Path, stored map[dfs.Path]int64, n i
 		for range u.Rand.IntN(4) {
 			p = p.Join(dirs[u.Rand.IntN(len(dirs))])
 		}
+
 		p = p.Join(files[u.Rand.IntN(len(files))])
 		if _, there := stored[p]; there && len(stored) > 1 && u.Rand.IntN(2) == 0 {
 			_ = u.Run.Cluster.Store.Remove(context.Background(), state.StorePath(p)) // A failure shows as a difference.
@@ -110,6 +113,7 @@ func checkImported(ctx context.Context, u *user.User, dir dfs.Path, stored map[d
 	if err != nil {
 		return err
 	}
+
 	known, listed := map[dfs.Path]int64{}, oracle.Totals{Directories: -1}
 	err = u.Client.WalkDir(ctx, string(dir), func(_ string, s *dfs.FileStatus, err error) error {
 		switch {
@@ -119,7 +123,9 @@ func checkImported(ctx context.Context, u *user.User, dir dfs.Path, stored map[d
 		case mode != 0 && s.Mode != mode:
 			u.Run.Violations.Report("acknowledged", "client %d: %s has the mode %o, not %o", u.ID, s.Path, s.Mode, mode)
 		default:
-			known[s.Path], listed.Files, listed.Bytes = s.Length, listed.Files+1, listed.Bytes+s.Length
+			known[s.Path] = s.Length
+			listed.Files = listed.Files + 1
+			listed.Bytes = listed.Bytes + s.Length
 		}
 		return err
 	}, client.WithoutSync())
@@ -138,12 +144,15 @@ func checkImported(ctx context.Context, u *user.User, dir dfs.Path, stored map[d
 // requests that would exceed a limit must be refused.
 func quota(ctx context.Context, u *user.User) error {
 	top := u.Scratch()
-	dir, limit, used := top.Join("limited"), dfs.Quota{Inodes: 1 + u.Rand.Int64N(4), Bytes: 250}, dfs.Quota{}
+	dir := top.Join("limited")
+	limit := dfs.Quota{Inodes: 1 + u.Rand.Int64N(4), Bytes: 250}
+	used := dfs.Quota{}
 	sizes := map[dfs.Path]int64{}
 	err := u.Client.Mkdir(ctx, string(dir), client.WithParents())
 	if err == nil {
 		err = admin.For(u.Client).SetQuota(ctx, dir, &limit.Inodes, &limit.Bytes)
 	}
+
 	for i := 0; i < 8 && err == nil; i++ {
 		if p, ok := user.Choose(u, slices.Sorted(maps.Keys(sizes))); ok && u.Rand.IntN(4) == 0 {
 			err = u.Client.Remove(ctx, string(p), client.RemoveOptions{})
@@ -151,6 +160,7 @@ func quota(ctx context.Context, u *user.User) error {
 			delete(sizes, p)
 			continue
 		}
+
 		p := dir.Join(fmt.Sprint(i))
 		f := u.NewFile(p, 1+u.Rand.Int64N(150))
 		if outside := top.Join(p.Name()); u.Rand.IntN(2) == 0 {
@@ -158,8 +168,10 @@ func quota(ctx context.Context, u *user.User) error {
 		} else if err = u.Put(ctx, outside, f); err == nil {
 			err = u.Client.Rename(ctx, string(outside), string(p))
 		}
+
 		after := dfs.Quota{Inodes: used.Inodes + 1, Bytes: used.Bytes + f.Size}
 		oracle.Usage{Log: u.Run.Violations}.CheckQuota(dir, limit, after, err)
+
 		if err == nil {
 			sizes[p], used = f.Size, after
 		} else if dfs.IsKind(err, dfs.QuotaExceeded) {

@@ -76,7 +76,8 @@ func (ds *Disks) watchDisks() {
 // ForgetErrors clears the record of a disk's I/O errors. It is called when the worker restarts.
 func (ds *Disks) ForgetErrors(worker int) {
 	if d := &ds.ByWorker[worker]; d.Failed != nil {
-		d.Failed, d.Recovered = nil, ds.w.Sched.Elapsed()
+		d.Failed = nil
+		d.Recovered = ds.w.Sched.Elapsed()
 	}
 }
 

@@ -108,9 +108,11 @@ func New(s *spec.Scenario, w *world.World, log *slog.Logger) *State {
 		Jobs: s.NeedsJobs(), SyntheticBlocks: (s.Blocks + s.Workers - 1) / s.Workers,
 		Store: model, Model: costs,
 	})
+
 	r.Store = r.Cluster.Store
 	r.Disks = &Disks{w: w, cluster: r.Cluster, durable: &r.Durable}
 	r.Disks.watchDisks()
+
 	for _, name := range spec.ExpandWeights(slices.Sorted(maps.Keys(s.WriteTypes)), s.WriteTypes) {
 		t, _ := dfs.ParseWriteType(name) // Scenario.Check has validated the name.
 		r.WriteTypes = append(r.WriteTypes, t)

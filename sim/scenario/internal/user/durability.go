@@ -22,21 +22,25 @@ const blockReportDelay = 2 * time.Second
 func (u *User) recordAcknowledged(p dfs.Path, f *oracle.File, s *dfs.FileStatus) {
 	r := u.Run
 	f.Layout = oracle.Layout{File: s.File(), Length: f.Size, BlockSize: s.BlockSize}
+
 	if f.Writes.First == 0 {
 		f.Writes = oracle.WriteCount{First: s.Version}
 	} else if r.Cluster.Recovered() && s.Version > f.Writes.First+1000 {
 		// Version numbers jump ahead after a disaster recovery.
 		f.Writes = oracle.WriteCount{First: s.Version - 1, Started: 1}
 	}
+
 	if f.WrittenThrough() {
 		return
 	}
+
 	for index := range f.Layout.Blocks() {
 		b := dfs.BlockID{File: s.File(), Index: index}
 		r.Disks.RecordHolders(b)
 		if len(r.Durable.Holders(b)) >= f.Replicas {
 			continue
 		}
+
 		// Too few workers hold the block now. A fault may have destroyed a replica, or made it
 		// unavailable, after the worker acknowledged the block but before the master acknowledged
 		// the file. Count such replicas too.
@@ -50,6 +54,7 @@ func (u *User) recordAcknowledged(p dfs.Path, f *oracle.File, s *dfs.FileStatus)
 				copies = append(copies, r.Disks.Of(i))
 			}
 		}
+
 		// Too few replicas are acceptable if the file is already persisted, or if an operator moved
 		// a disk to another worker during the write.
 		if !r.Cluster.Store.HasContent(string(p[1:]), f.ID(), f.Size) && !state.ActiveAt(r.Faults.MovedUntil, u.Began) {
@@ -75,6 +80,7 @@ func (u *User) AuditReplicas() {
 		if f.WrittenThrough() || r.Cluster.Store.HasContent(string(p[1:]), f.ID(), f.Size) {
 			continue
 		}
+
 		for index := range f.Layout.Blocks() {
 			b := dfs.BlockID{File: f.Layout.File, Index: index}
 			from, to := f.Layout.Span(index)
@@ -83,6 +89,7 @@ func (u *User) AuditReplicas() {
 				if i < 0 || r.Cluster.Worker(i) == nil {
 					continue
 				}
+
 				held, protected := r.Disks.BlockOn(i, b)
 				name := r.Cluster.Workers[i].Name()
 				switch {
@@ -108,10 +115,12 @@ func (u *User) mayBeUnreachable(ctx context.Context, f *oracle.File) bool {
 	if f.WrittenThrough() || r.FaultFree() {
 		return false
 	}
+
 	away := slices.Clone(r.Faults.Moved) // The leader may not have learned yet where these moved disks are.
 	if !state.ActiveAt(r.Faults.MovedUntil, u.Began-r.Spec.WorkerLostAfter) {
 		away = nil
 	}
+
 	for i, d := range r.Disks.ByWorker {
 		// When a worker's tier fails, the leader removes the tier's blocks from its block map. The
 		// leader learns of them again only when the restarted worker has registered. So the disk
@@ -120,13 +129,16 @@ func (u *User) mayBeUnreachable(ctx context.Context, f *oracle.File) bool {
 			away = append(away, r.Disks.Of(i))
 		}
 	}
+
 	if len(r.Durable.ExcusedBlocks(f.Layout, f.Replicas, away)) > 0 {
 		return true
 	}
+
 	workers, err := admin.For(u.Client).Workers(ctx)
 	if err != nil {
 		return true // no leader is available
 	}
+
 	// A worker that has started since the operation began was not registered when the read failed.
 	began := u.Node.Now().Add(u.Began - r.World.Sched.Elapsed())
 	for i := range r.Disks.ByWorker {

@@ -83,7 +83,8 @@ func New(r *state.State, id int, node *world.Node) *User {
 func (u *User) Connect() bool {
 	var err error
 	u.Client, err = u.Run.Cluster.ClientOn(u.Node, func(cfg *hostclient.Config) {
-		if cfg.MetadataCache = u.Run.Spec.MetadataCache; cfg.MetadataCache { // configured like a FUSE mount
+		cfg.MetadataCache = u.Run.Spec.MetadataCache
+		if cfg.MetadataCache { // configured like a FUSE mount
 			cfg.Coalescer.Linger = rpc.DefaultLinger
 		}
 	})
@@ -92,6 +93,7 @@ func (u *User) Connect() bool {
 			cfg.MetadataCache, cfg.SharedTransport = true, u.Client
 		})
 	}
+
 	if err != nil {
 		u.Run.Violations.Report("workload", "cannot create client %d: %v", u.ID, err)
 	} else if level, ok := wiring.Consistency(&u.Run.Settings.Client); ok {
@@ -160,6 +162,7 @@ func (u *User) CheckReadError(ctx context.Context, p dfs.Path, f *oracle.File, e
 	if u.Run.Spec.Settle > 0 {
 		u.Run.LastRead[f.Layout.File.Inode] = u.Run.World.Sched.Elapsed()
 	}
+
 	switch {
 	case dfs.IsKind(err, dfs.NotFound):
 		u.Tree.ReportLost(p, err)

@@ -39,6 +39,7 @@ func (u *User) Put(ctx context.Context, p dfs.Path, f *oracle.File, more ...clie
 	if f.WriteType == dfs.WriteAsyncThrough {
 		opts = append(opts, client.WithDurableReplicas(int32(f.Replicas)))
 	}
+
 	w, err := u.create(ctx, p, f.Bytes(), opts...)
 	if err == nil {
 		u.recordAcknowledged(p, f, w.Status())

@@ -41,6 +41,7 @@ func (c *Client) NoteAccess(s *dfs.FileStatus) {
 func (c *Client) reportAccesses() {
 	a := &c.core.accessed
 	defer a.running.Store(false)
+
 	for more := true; more; {
 		if c.core.Host.Sleep(c.core.Context, accessPause) != nil {
 			return

@@ -16,22 +16,28 @@ import (
 // TestNoteAccess checks that accesses are reported in batches, once per interval, and again if the
 // master did not accept them.
 func TestNoteAccess(t *testing.T) {
-	got, buf, calls := map[uint64]int{}, 2, 0
+	got := map[uint64]int{}
+	buf := 2
+	calls := 0
 	script := clienttest.SessionsThen(func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 		note := b.Operations[0].GetNoteAccess()
 		if note == nil {
 			t.Errorf("unexpected request %v", b)
 			return clienttest.Respond(&pb.Result{}, nil)
 		}
-		if calls++; calls == 1 {
+
+		calls++
+		if calls == 1 {
 			return clienttest.Refuse(dfs.Unavailable, "")
 		}
+
 		reserved := min(buf, len(note.Files))
 		for _, f := range note.Files[:reserved] {
 			got[f.Inode]++
 		}
 		return clienttest.Respond(&pb.Result{AccessesAccepted: int64(reserved)}, nil)
 	})
+
 	inVirtualTime(t, session.Config{}, clienttest.Scripts{script}, func(
 		h host.Host, c *Client, _ []*clienttest.FakeMaster,
 	) {
@@ -40,10 +46,12 @@ func TestNoteAccess(t *testing.T) {
 				c.NoteAccess(&dfs.FileStatus{ID: id + 1, Path: "/f", UfsPath: "f"})
 			}
 		}
+
 		_ = h.Sleep(t.Context(), 10*accessPause)
 		if len(got) != 5 || got[1] != 1 || got[5] != 1 || calls > 5 {
 			t.Errorf("reported %v in %d calls", got, calls)
 		}
+
 		_ = h.Sleep(t.Context(), access.Interval+time.Minute)
 		c.NoteAccess(&dfs.FileStatus{ID: 1, Path: "/f", UfsPath: "f"})
 		_ = h.Sleep(t.Context(), 2*accessPause)

@@ -48,8 +48,10 @@ func (c *Client) Cache(
 		return 0, dfs.Errorf(dfs.PermissionDenied, op, string(s.Path), "you may not read it (mode %04o, owner %s:%s)",
 			s.Mode, s.Owner, s.Group)
 	}
+
 	t := newContent(c, s)
 	t.throttle = throttle
+
 	for first := uint32(0); first < s.Blocks() && err == nil; first += locateAtOnce {
 		var n int64
 		n, err = t.cacheBlocks(ctx, first, min(locateAtOnce, s.Blocks()-first), max(replicas, 1))
@@ -72,12 +74,14 @@ func (t *content) cacheBlocks(ctx context.Context, first, count uint32, replicas
 			holders[b.Index] = b.Workers
 		}
 	}
+
 	if !t.fileRef().Persisted {
 		return 0, t.checkReplicas(holders, first, count, replicas)
 	}
 	if count == 1 { // Most files have one block and need no goroutines.
 		return t.cacheBlock(ctx, first, replicas, holders[first])
 	}
+
 	g := host.NewGroup(t.c.core.Host, cachedAtOnce)
 	fetched := make([]int64, count)
 	for i := range count {
@@ -88,11 +92,13 @@ func (t *content) cacheBlocks(ctx context.Context, first, count uint32, replicas
 			break // ctx has ended
 		}
 	}
+
 	err := g.Wait(context.WithoutCancel(ctx))
 	var total int64
 	for _, n := range fetched {
 		total += n
 	}
+
 	if err == nil {
 		err = ctx.Err()
 	}
@@ -124,11 +130,13 @@ func (t *content) cacheBlock(
 	if err != nil {
 		return 0, err
 	}
+
 	ranked := workers.preferred(inService(live.Rank(t.block(index), replicas+workers.suspectedCount())))
 	if len(ranked) < replicas {
 		return 0, dfs.Errorf(dfs.ResourceExhausted, "cache", string(t.status.Path),
 			"%d replicas are wanted, but there are %d live workers: start more", replicas, len(ranked))
 	}
+
 	for _, w := range ranked[:replicas] {
 		if slices.Contains(holders, w.ID) {
 			continue
@@ -149,14 +157,17 @@ func (t *content) prefetchBlock(ctx context.Context, w *Worker, index uint32) (f
 	if t.throttle == nil {
 		return t.prefetchRange(ctx, w, offset, end-offset)
 	}
+
 	for ; offset < end && err == nil; offset += PacedBytes {
 		length := min(PacedBytes, end-offset)
 		spent, refused := t.throttle(ctx, length)
 		if refused != nil {
 			return fetched, refused
 		}
+
 		var n int64
-		if n, err = t.prefetchRange(ctx, w, offset, length); err == nil {
+		n, err = t.prefetchRange(ctx, w, offset, length)
+		if err == nil {
 			spent(n)
 		}
 		fetched += n
@@ -172,19 +183,23 @@ func (t *content) prefetchRange(ctx context.Context, w *Worker, offset, length i
 	if err != nil {
 		return 0, err
 	}
+
 	request := &pb.PrefetchRange{File: t.fileRef(), Offset: offset, Length: length}
 	fetched, err := int64(0), errRetryUnbatched
 	if length <= maxBatchedPrefetchBytes {
 		fetched, err = core.prefetches.do(ctx, stub, w.Address, request)
 	}
+
 	if err == errRetryUnbatched {
 		bounded, cancel := core.Host.WithTimeout(ctx, cacheBase+cachingTime(length))
 		defer cancel()
 		var results []*pb.PrefetchResult
-		if results, err = callPrefetch(bounded, stub, pb.PrefetchReason_PREFETCH_LOAD, request); err == nil {
+		results, err = callPrefetch(bounded, stub, pb.PrefetchReason_PREFETCH_LOAD, request)
+		if err == nil {
 			fetched, err = results[0].FetchedBytes, rpc.ErrorFromProto(results[0].Error)
 		}
 	}
+
 	if err == nil {
 		core.workers.clearSuspicion(w.Address)
 		return fetched, nil
@@ -249,12 +264,14 @@ func (k *prefetchBatcher) do(
 		l = &prefetchQueue{}
 		k.queues[address] = l
 	}
+
 	l.waiting = append(l.waiting, own)
 	if l.senders < prefetchCallsInFlight {
 		l.senders++
 		k.h.Go("prefetch-ranges", func() { k.send(stub, address, l) })
 	}
 	k.mu.Unlock()
+
 	if err := own.done.Wait(ctx); err != nil {
 		return 0, rpc.FromStatus(err)
 	}
@@ -269,8 +286,10 @@ func (k *prefetchBatcher) send(stub pb.DataClient, address string, l *prefetchQu
 		n := min(len(l.waiting), maxPrefetchBatch)
 		together := l.waiting[:n:n]
 		l.waiting = l.waiting[n:]
+
 		if n == 0 {
-			if l.senders--; l.senders == 0 {
+			l.senders--
+			if l.senders == 0 {
 				delete(k.queues, address)
 			}
 			k.mu.Unlock()
@@ -288,9 +307,11 @@ func (k *prefetchBatcher) call(stub pb.DataClient, together []*pendingPrefetch) 
 	for i, o := range together {
 		ranges[i] = o.request
 	}
+
 	ctx, cancel := k.h.WithTimeout(k.life, cacheBase)
 	results, err := callPrefetch(ctx, stub, pb.PrefetchReason_PREFETCH_LOAD, ranges...)
 	cancel()
+
 	for i, o := range together {
 		switch {
 		case err == nil:

@@ -61,6 +61,7 @@ func New(view *session.View, following func(dfs.Path, int) []*dfs.FileStatus, tr
 		prefetcher: prefetch.New(conn.Context, conn.Host, conn.Config.ReadaheadBytes,
 			!conn.Config.DisableTreePrefetch),
 	}
+
 	e.readahead.limit = conn.Config.ReadBufferBytes
 	if transport != nil {
 		e.workers = transport.core.workers

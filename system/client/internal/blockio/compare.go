@@ -24,6 +24,7 @@ func (c *Client) StoreEntries(ctx context.Context, dir *dfs.FileStatus) iter.Seq
 				yield(nil, err)
 				return
 			}
+
 			for _, e := range page.Entries {
 				if !yield(e, nil) {
 					return
@@ -57,14 +58,17 @@ func (c *Client) listUnderStore(
 	if err != nil {
 		return nil, err
 	}
+
 	ranked := c.core.workers.preferred(
 		live.Rank(dfs.BlockID{File: s.File()}, maxCandidates+c.core.workers.suspectedCount()))
 	err = dfs.Errorf(dfs.Unavailable, op, string(s.Path), "the cluster has no live worker: start one")
 	for _, w := range ranked {
 		var stub pb.DataClient
-		if stub, err = c.core.DataClient(w.Address); err != nil {
+		stub, err = c.core.DataClient(w.Address)
+		if err != nil {
 			continue
 		}
+
 		bounded, cancel := c.core.Host.WithTimeout(ctx, cacheBase)
 		response, err = stub.ListUnderStore(bounded, q)
 		cancel()
@@ -87,6 +91,7 @@ func (c *Client) Holders(ctx context.Context, s *dfs.FileStatus) (holders []dfs.
 		if err != nil {
 			return nil, dfs.Wrap(err, "locate", string(s.Path))
 		}
+
 		for _, b := range blocks {
 			for _, w := range b.Workers {
 				if !slices.Contains(holders, w) {
@@ -107,25 +112,30 @@ func (c *Client) CompareCached(
 		return 0, nil, dfs.Errorf(dfs.PermissionDenied, op, string(s.Path),
 			"you may not read it (mode %04o, owner %s:%s)", s.Mode, s.Owner, s.Group)
 	}
+
 	holders, err := c.Holders(ctx, s)
 	if err != nil {
 		return 0, nil, err
 	}
+
 	live, err := c.core.workers.get(ctx)
 	if err != nil {
 		return 0, nil, err
 	}
+
 	for _, w := range live.RankOnly(dfs.BlockID{File: s.File()}, holders) {
 		stub, err := c.core.DataClient(w.Address)
 		if err != nil {
 			return compared, wrong, err
 		}
+
 		bounded, cancel := c.core.Host.WithTimeout(ctx, cacheBase+cachingTime(s.Length))
 		response, err := stub.Check(bounded, &pb.CheckRequest{File: refOf(s), Compare: true, Drop: drop})
 		cancel()
 		if err != nil {
 			return compared, wrong, dfs.Wrap(session.AtAddress(rpc.FromStatus(err), w.Address), op, string(s.Path))
 		}
+
 		compared += response.ComparedBytes
 		if response.DifferentPages > 0 {
 			wrong = append(wrong, w.Address)

@@ -92,13 +92,16 @@ func (t *content) candidates(ctx context.Context, index uint32) ([]*Worker, erro
 	if err != nil {
 		return nil, err
 	}
+
 	if t.fileRef().Persisted {
 		return t.fetchers(live, index)
 	}
+
 	holders, err := t.holdersOf(ctx, index)
 	if err != nil {
 		return nil, err
 	}
+
 	found := t.c.core.workers.preferred(live.RankOnly(t.block(index), holders))
 	switch {
 	case len(found) > 0:
@@ -129,7 +132,9 @@ func (t *content) fetchers(live *placement.Ring, index uint32) ([]*Worker, error
 		return nil, dfs.Errorf(dfs.Unavailable, "read", string(t.status.Path),
 			"the cluster has no live worker: start one, or look at `forebay admin report`")
 	}
-	if hot = min(hot, len(ranked)); hot > 1 {
+
+	hot = min(hot, len(ranked))
+	if hot > 1 {
 		first := int(t.hotOffset % uint32(hot))
 		// Rotate the hot replicas to spread readers over them. Work on a copy, because the ranking
 		// is shared.
@@ -157,10 +162,12 @@ func (t *content) withoutHolder(ctx context.Context, index uint32, live *placeme
 		t.mu.Unlock()
 		return t.fetchers(live, index)
 	}
+
 	all, err := t.c.core.workers.all(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	var lost []string
 	for i := range all {
 		if all[i].Live && !all[i].Registered {
@@ -171,12 +178,14 @@ func (t *content) withoutHolder(ctx context.Context, index uint32, live *placeme
 			lost = append(lost, all[i].Address)
 		}
 	}
+
 	remedy := "it was written without the under store, and no worker that the leader knows has it: start workers " +
 		"that are missing, or write the file again"
 	if len(lost) > 0 {
 		remedy = fmt.Sprintf("only lost workers may have it: start %s again, or write the file again",
 			strings.Join(lost, ", "))
 	}
+
 	probeDataLost.Reached(t.c.core.Host)
 	return nil, dfs.Errorf(dfs.DataLost, "read", string(path), "block %d: %s", index, remedy)
 }
@@ -187,9 +196,11 @@ func (t *content) holdersOf(ctx context.Context, index uint32) ([]dfs.WorkerID, 
 	t.mu.Lock()
 	holders, known := t.holders[index]
 	t.mu.Unlock()
+
 	if known {
 		return holders, nil
 	}
+
 	count := min(max(t.status.Blocks(), index+1)-index, locateAtOnce)
 	// Locate by inode rather than by path, because the master then waits for workers that are still
 	// registering their blocks.
@@ -199,11 +210,14 @@ func (t *content) holdersOf(ctx context.Context, index uint32) ([]dfs.WorkerID, 
 	if err != nil {
 		return nil, err
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if len(t.holders) > maxKnownBlocks {
 		clear(t.holders)
 	}
+
 	for _, b := range blocks {
 		if len(b.Workers) > 0 {
 			t.holders[b.Index] = b.Workers

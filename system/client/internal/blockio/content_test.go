@@ -61,6 +61,7 @@ func TestCandidates(t *testing.T) {
 			Persist: pb.PersistState(persist), UfsPath: "f",
 		}
 	}
+
 	for name, tt := range map[string]struct {
 		world blockWorld
 		want  string // the expected worker IDs, sorted
@@ -105,6 +106,7 @@ func TestCandidates(t *testing.T) {
 			for _, w := range found {
 				ids = append(ids, string(w.ID))
 			}
+
 			slices.Sort(ids)
 			switch {
 			case tt.want == "any four":
@@ -118,6 +120,7 @@ func TestCandidates(t *testing.T) {
 			case !dfs.IsKind(err, tt.kind) || !strings.Contains(err.Error(), tt.words):
 				t.Errorf("%s: got %v, want %v with %q", name, err, tt.kind, tt.words)
 			}
+
 			if file.holders[1] != nil && tt.want == "" {
 				t.Errorf("%s: the stale holders are still cached", name)
 			}
@@ -135,11 +138,13 @@ func TestHoldersAreCached(t *testing.T) {
 		status := cachedFile()
 		status.BlockSize, status.Length = 1, 10_000
 		file := newContent(c, status)
+
 		for i := range uint32(10_000) {
 			if i != 5 {
 				world.holders[i] = []string{"A"}
 			}
 		}
+
 		for i := range uint32(10_000) {
 			if _, err := file.holdersOf(context.Background(), i); err != nil {
 				t.Fatal(err)
@@ -148,20 +153,25 @@ func TestHoldersAreCached(t *testing.T) {
 				t.Fatalf("holders of %d blocks are cached, which exceeds the limit", len(file.holders))
 			}
 		}
+
 		if n := len(world.located); n > 10_000/locateAtOnce+4 {
 			t.Errorf("%d LocateBlocks calls for 10,000 blocks, want them batched", n)
 		}
+
 		for _, l := range world.located {
 			if l.Path != "" || l.Inode != 7 || l.Version != 2 || l.Count > locateAtOnce ||
 				l.First+l.Count > 10_000 || l.Count == 0 {
 				t.Fatalf("invalid LocateBlocks request %v", l)
 			}
 		}
+
 		asked := len(world.located)
 		file.forget(9_999)
+
 		for range 2 {
 			_, _ = file.holdersOf(context.Background(), 9_999)
 		}
+
 		if n := len(world.located) - asked; n != 1 {
 			t.Errorf("%d LocateBlocks calls for a forgotten block, want 1", n)
 		}

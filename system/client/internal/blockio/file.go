@@ -55,6 +55,7 @@ func (c *Client) Open(ctx context.Context, status *dfs.FileStatus, o Options) (*
 		return nil, dfs.Errorf(dfs.Incomplete, "open", string(status.Path),
 			"it is still being written: wait for its writer to close it")
 	}
+
 	f := &File{
 		c: c, o: o, content: newContent(c, status), readMu: host.NewMutex(c.core.Host), window: firstWindowBytes,
 		reopenMu: host.NewMutex(c.core.Host),
@@ -105,11 +106,14 @@ func (f *File) ReadRange(ctx context.Context, p []byte, offset int64) (int, erro
 		if err != nil {
 			return 0, err
 		}
+
 		n, err := f.readFrom(ctx, t, p[done:], offset+int64(done))
 		if n > 0 && !f.deliver(t) {
 			continue
 		}
-		if done += n; f.reopen(ctx, t, err) {
+
+		done += n
+		if f.reopen(ctx, t, err) {
 			continue
 		}
 		if err != nil && !errors.Is(err, io.EOF) {
@@ -127,18 +131,23 @@ func (f *File) readFrom(ctx context.Context, t *content, p []byte, offset int64)
 		if at >= t.status.Length {
 			return n, io.EOF
 		}
+
 		if got := t.readLocal(ctx, f.o.ReadType, p[n:], at); got > 0 {
 			n += got
 			continue
 		}
+
 		if n == 0 {
-			if n = f.strided.read(ctx, t, f.o.ReadType, p, at); n > 0 {
+			n = f.strided.read(ctx, t, f.o.ReadType, p, at)
+			if n > 0 {
 				continue
 			}
-			if n = t.readStriped(ctx, f.o.ReadType, p, at); n > 0 {
+			n = t.readStriped(ctx, f.o.ReadType, p, at)
+			if n > 0 {
 				continue
 			}
 		}
+
 		r := t.newRangeReader(ctx, at, at+int64(len(p)-n), f.o.ReadType)
 		got, err := r.readFull(p[n:min(len(p), n+int(r.end-at))])
 		r.close()
@@ -173,23 +182,29 @@ func (f *File) reopen(ctx context.Context, stale *content, cause error) bool {
 		return false
 	}
 	defer f.reopenMu.Unlock()
+
 	f.mu.Lock()
 	replaced, refused := f.content != stale, f.reopened
 	f.reopened = true
 	f.mu.Unlock()
+
 	if replaced { // Another reader has already switched versions.
 		return true
 	}
+
 	now, err := f.c.Follow(ctx, stale.status.Path, &session.StatOptions{SyncInterval: new(time.Duration)})
 	if err != nil || now.IsDir() || !now.Completed || now.Unreadable || now.File() == stale.status.File() {
 		return false
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if (refused || f.delivered) && !now.CopyOf(stale.status) {
 		// Another reader may have delivered bytes during the lookup.
 		return false
 	}
+
 	stale.close()
 	f.content = newContent(f.c, now)
 	return true
@@ -200,17 +215,20 @@ func (f *File) Close() error {
 	f.mu.Lock()
 	f.closed = true
 	f.mu.Unlock()
+
 	f.stop()
 	if err := f.readMu.Lock(context.WithoutCancel(f.ctx)); err != nil {
 		return err
 	}
 	defer f.readMu.Unlock()
+
 	f.dropAhead()
 	f.current().close()
 	if err := f.strided.readMu.Lock(context.WithoutCancel(f.ctx)); err != nil {
 		return err
 	}
 	defer f.strided.readMu.Unlock()
+
 	f.strided.drop()
 	return nil
 }

@@ -22,11 +22,13 @@ func (c *Client) List(ctx context.Context, dir dfs.Path, o Options) iter.Seq2[*d
 				yield(nil, err)
 				return
 			}
+
 			for _, entry := range page {
 				if !yield(entry, nil) {
 					return
 				}
 			}
+
 			if next == "" {
 				return
 			}
@@ -51,6 +53,7 @@ func (c *Client) ListPage(
 	if result.Unmappable != nil && o.Unmappable != nil {
 		o.Unmappable(rpc.UnmappableFromProto(dir, result.Unmappable))
 	}
+
 	entries := make([]*dfs.FileStatus, len(result.Entries))
 	for i, e := range result.Entries {
 		entries[i] = rpc.StatusFromProto(e)

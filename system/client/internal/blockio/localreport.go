@@ -41,6 +41,7 @@ type localReport struct {
 func (r *localReporter) add(address string, s *dfs.FileStatus, readType dfs.ReadType, offset, length int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.pending == nil {
 		r.pending = map[string]*localReport{}
 		r.conn.Host.Go("report-local-reads", func() {
@@ -49,6 +50,7 @@ func (r *localReporter) add(address string, s *dfs.FileStatus, readType dfs.Read
 			}
 		})
 	}
+
 	report := r.pending[address]
 	if report == nil {
 		report = &localReport{files: map[dfs.FileVersion]*pb.LocalFileReads{}}
@@ -59,14 +61,17 @@ func (r *localReporter) add(address string, s *dfs.FileStatus, readType dfs.Read
 
 func (r *localReport) add(s *dfs.FileStatus, readType dfs.ReadType, offset, length int64) {
 	r.request.Bytes += length
-	f, full := r.files[s.File()], r.ranges == maxReportedRanges
+	f := r.files[s.File()]
+	full := r.ranges == maxReportedRanges
 	if f == nil || f.ReadType != pb.ReadType(readType) {
 		if full {
 			return
 		}
 		f = &pb.LocalFileReads{File: refOf(s), ReadType: pb.ReadType(readType)}
-		r.files[s.File()], r.request.Files = f, append(r.request.Files, f)
+		r.files[s.File()] = f
+		r.request.Files = append(r.request.Files, f)
 	}
+
 	f.Bytes += length
 	if last := len(f.Ranges) - 1; last >= 0 && f.Ranges[last].Offset+f.Ranges[last].Length == offset {
 		f.Ranges[last].Length += length
@@ -81,14 +86,17 @@ func (r *localReport) add(s *dfs.FileStatus, readType dfs.ReadType, offset, leng
 func (r *localReporter) flush() {
 	ctx, cancel := r.conn.Host.WithTimeout(r.conn.Context, localReportTimeout)
 	defer cancel()
+
 	// After a timeout, still clear pending, so that the next read schedules a flush.
 	if r.sending.Lock(ctx) == nil {
 		defer r.sending.Unlock()
 	}
+
 	r.mu.Lock()
 	pending := r.pending
 	r.pending = nil
 	r.mu.Unlock()
+
 	for _, address := range slices.Sorted(maps.Keys(pending)) {
 		if stub, err := r.conn.DataClient(address); err == nil {
 			_, _ = stub.ReportLocalReads(ctx, &pending[address].request)

@@ -42,14 +42,17 @@ func (c *VerifiedSet) identify(h host.Host, address, path string, file host.Read
 	if c == nil {
 		return cacheFile{}
 	}
+
 	real, ok := file.(*os.File)
 	if !ok {
 		return cacheFile{}
 	}
+
 	info, err := real.Stat()
 	if err != nil {
 		return cacheFile{}
 	}
+
 	stamp, _ := host.StampOf(info)
 	if stamp == (host.FileStamp{}) || h.Now().UnixNano()-stamp.Changed < int64(stampGranularity) {
 		return cacheFile{} // A later change might leave the stamp unchanged.
@@ -62,18 +65,24 @@ func (c *VerifiedSet) add(part *localExtent, offset, n int64) {
 	if c == nil || part.identity == (cacheFile{}) {
 		return
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.file != part.identity {
 		chunks := (part.identity.length + part.chunkBytes - 1) / part.chunkBytes
-		c.file, c.left, c.seen = part.identity, chunks, make([]uint64, (chunks+63)/64)
+		c.file = part.identity
+		c.left = chunks
+		c.seen = make([]uint64, (chunks+63)/64)
 	}
+
 	for i := offset / part.chunkBytes; c.left > 0 && i*part.chunkBytes < min(offset+n, c.file.length); i++ {
 		if c.seen[i/64]&(1<<(i%64)) == 0 {
 			c.seen[i/64] |= 1 << (i % 64)
 			c.left--
 		}
 	}
+
 	if c.left == 0 {
 		c.seen = nil
 	}
@@ -127,8 +136,10 @@ func (c *Client) updateBackingFile(
 	if err != nil {
 		return nil
 	}
+
 	ctx, cancel := c.core.Host.WithTimeout(ctx, localTimeout)
 	defer cancel()
+
 	response, err := stub.UpdateBackingFile(ctx, &pb.UpdateBackingFileRequest{File: refOf(status), Action: action})
 	if err != nil {
 		return nil

@@ -22,6 +22,7 @@ func TestDecommissioningRanksLast(t *testing.T) {
 			len(inService(r.Rank(b, 2))) != 2 {
 			t.Fatalf("block %v: the decommissioning worker is not the last of %v", b, ranked)
 		}
+
 		others := ranked[:3]
 		for _, w := range before.Rank(b, 4) {
 			if w.ID != "worker-2" {
@@ -32,9 +33,11 @@ func TestDecommissioningRanksLast(t *testing.T) {
 			}
 		}
 	}
+
 	for i := range all {
 		all[i].Decommissioning = i != 1
 	}
+
 	r = placement.NewRing(all)
 	p := &replicaPicker{
 		c: &engine{workers: &workerList{}}, live: r, block: testBlock(1), ranked: r.Rank(testBlock(1), 4),
@@ -72,11 +75,13 @@ func TestReplicaPicker(t *testing.T) {
 	if a == nil || b == nil || a.ID == b.ID {
 		t.Fatalf("got %v and %v, want two workers", a, b)
 	}
+
 	p.fail(a)
 	c := p.take()
 	if c == nil || c.ID == a.ID || c.ID == b.ID {
 		t.Fatalf("got %v after %v failed, want the third", c, a)
 	}
+
 	if d := p.take(); d != nil {
 		t.Fatalf("got %v, want none", d)
 	}

@@ -29,12 +29,15 @@ func (p prefetchCluster) Prefetch(
 	if err != nil {
 		return 0, err
 	}
+
 	stub, err := p.c.core.DataClient(workers[0].Address)
 	if err != nil {
 		return 0, err
 	}
+
 	ctx, cancel := p.c.core.Host.WithTimeout(ctx, cacheBase)
 	defer cancel()
+
 	results, err := callPrefetch(ctx, stub, why, &pb.PrefetchRange{File: t.fileRef(), Offset: offset, Length: length})
 	if err != nil {
 		return 0, err
@@ -61,6 +64,7 @@ type planPart struct {
 func (c *Client) SendPlan(ctx context.Context, id uint64, files iter.Seq2[*dfs.FileStatus, error]) error {
 	var parts []*planPart
 	byAddress := map[string]*planPart{}
+
 	send := func(part *planPart) error {
 		q := part.request
 		if len(q.Blocks) == 0 {
@@ -70,21 +74,25 @@ func (c *Client) SendPlan(ctx context.Context, id uint64, files iter.Seq2[*dfs.F
 		_, err := c.updatePlan(ctx, part.address, q)
 		return err
 	}
+
 	for s, err := range files {
 		if err != nil {
 			return err
 		}
+
 		t := newContent(c, s)
 		for index := uint32(0); index < s.Blocks() && s.Length > 0 && s.Persist == dfs.Persisted; index++ {
 			workers, err := t.candidates(ctx, index)
 			if err != nil {
 				return err
 			}
+
 			part := byAddress[workers[0].Address]
 			if part == nil {
 				part = &planPart{workers[0].Address, &pb.UpdatePlanRequest{Plan: id}}
 				byAddress[part.address], parts = part, append(parts, part)
 			}
+
 			part.request.Blocks = append(part.request.Blocks, &pb.PlannedBlock{File: t.fileRef(), Index: index})
 			if len(part.request.Blocks) == plannedBlocksPerRequest {
 				if err := send(part); err != nil {
@@ -93,6 +101,7 @@ func (c *Client) SendPlan(ctx context.Context, id uint64, files iter.Seq2[*dfs.F
 			}
 		}
 	}
+
 	for _, part := range parts {
 		if err := send(part); err != nil {
 			return err
@@ -107,9 +116,11 @@ func (c *Client) CancelPlan(ctx context.Context, id uint64) (existed bool, failu
 	if err != nil {
 		return false, err
 	}
+
 	for _, w := range live.Workers() {
 		had, err := c.updatePlan(ctx, w.Address, &pb.UpdatePlanRequest{Plan: id, Cancel: true})
-		if existed = existed || had; failure == nil {
+		existed = existed || had
+		if failure == nil {
 			failure = err
 		}
 	}
@@ -121,8 +132,10 @@ func (c *Client) updatePlan(ctx context.Context, address string, q *pb.UpdatePla
 	if err != nil {
 		return false, err
 	}
+
 	ctx, cancel := c.core.Host.WithTimeout(ctx, c.core.Config.Timeout)
 	defer cancel()
+
 	response, err := stub.UpdatePlan(ctx, q)
 	if err = rpc.FromStatus(err); dfs.IsKind(err, dfs.Unavailable) {
 		c.core.workers.suspect(address) // A repeated call then avoids this worker.

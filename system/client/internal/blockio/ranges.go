@@ -35,11 +35,13 @@ func (f *File) ReadRanges(ctx context.Context, ranges []Range) error {
 	for i := range ranges {
 		lowest, ranges[i].N = min(lowest, ranges[i].Offset), 0
 	}
+
 	for {
 		t, err := f.begin("read ranges", lowest)
 		if err != nil {
 			return err
 		}
+
 		err = t.readPieces(ctx, f.o.ReadType, t.split(ranges))
 		if err == nil && f.deliver(t) {
 			for i, r := range ranges {
@@ -47,6 +49,7 @@ func (f *File) ReadRanges(ctx context.Context, ranges []Range) error {
 			}
 			return nil
 		}
+
 		if err != nil && !f.reopen(ctx, t, err) {
 			return dfs.Wrap(err, "read ranges", string(t.status.Path))
 		}
@@ -93,6 +96,7 @@ func (t *content) readPieces(ctx context.Context, readType dfs.ReadType, pieces 
 	for range parallelRounds {
 		pieces = t.readParallel(ctx, readType, pieces)
 	}
+
 	for _, p := range pieces {
 		r := t.newRangeReader(ctx, p.offset, p.offset+int64(len(p.buf)), readType)
 		_, err := r.readFull(p.buf)
@@ -140,6 +144,7 @@ func (t *content) readParallel(ctx context.Context, readType dfs.ReadType, piece
 			return nil
 		})
 	}
+
 	// Wait even if ctx has ended, because the goroutines write to the caller's buffers.
 	_ = group.Wait(context.WithoutCancel(ctx))
 	return slices.DeleteFunc(pieces, (*piece).done)
@@ -154,12 +159,15 @@ func (t *content) batches(ctx context.Context, readType dfs.ReadType, pieces []*
 		if len(replicas) == 0 {
 			break
 		}
+
 		for n := 1; n > 0; p.advance(n) {
 			n = t.readLocal(ctx, readType, p.buf, p.offset)
 		}
+
 		if p.done() {
 			continue
 		}
+
 		w := replicaAt(replicas, p.offset)
 		e := open[w.ID]
 		if e == nil || len(e.pieces) == rangesInRequest {
@@ -178,6 +186,7 @@ func (t *content) fetch(ctx context.Context, readType dfs.ReadType, e *rangeBatc
 	for _, p := range e.pieces {
 		ranges = append(ranges, &pb.Range{Offset: p.offset, Length: int64(len(p.buf))})
 	}
+
 	s, err := t.openRange(ctx, e.worker,
 		&pb.ReadRequest{File: t.fileRef(), Offset: ranges[0].Offset, Length: ranges[0].Length,
 			ReadType: pb.ReadType(readType), ExtraRanges: ranges[1:]})
@@ -185,6 +194,7 @@ func (t *content) fetch(ctx context.Context, readType dfs.ReadType, e *rangeBatc
 		return err
 	}
 	defer s.close()
+
 	for _, p := range e.pieces {
 		for s.next, s.end = p.offset, p.offset+int64(len(p.buf)); !p.done(); p.advance(s.copyTo(p.buf)) {
 			if _, err := s.peek(); err != nil {
@@ -207,10 +217,12 @@ func (t *content) stripeWorkers(ctx context.Context, offset int64) []*Worker {
 	if err != nil {
 		return nil
 	}
+
 	n := len(all)
 	if t.fileRef().Persisted {
 		n = min(n, max(int(t.status.ReplicationMin), int(t.status.HotReplicas), 1))
 	}
+
 	// Leave out workers that have failed recently, which are at the end.
 	for n > 1 && t.c.core.workers.suspected(all[n-1].Address) {
 		n--

@@ -44,14 +44,17 @@ func (t *content) openRange(ctx context.Context, w *Worker, request *pb.ReadRequ
 	if err != nil {
 		return nil, err
 	}
+
 	inner, cancel := c.Host.WithCancel(ctx)
 	stream, err := stub.Read(inner, request, rpc.PageCodec())
 	if err != nil {
 		cancel()
 		return nil, rpc.FromStatus(err)
 	}
+
 	page := rpc.NewReadPage()
 	page.InFrames = true
+
 	s := &rangeStream{
 		c: c, content: t, readType: dfs.ReadType(request.ReadType), worker: w, stream: stream, cancel: cancel,
 		page: page,
@@ -76,7 +79,8 @@ func (s *rangeStream) peek() ([]byte, error) {
 
 // skip consumes n bytes of what peek or whole returned.
 func (s *rangeStream) skip(n int) {
-	if s.rest[0] = s.rest[0][n:]; len(s.rest[0]) == 0 {
+	s.rest[0] = s.rest[0][n:]
+	if len(s.rest[0]) == 0 {
 		s.rest = s.rest[1:]
 	}
 }
@@ -105,10 +109,12 @@ func (s *rangeStream) whole() []byte {
 	if len(s.rest) < 2 {
 		return s.rest[0]
 	}
+
 	length := 0
 	for _, piece := range s.rest {
 		length += len(piece)
 	}
+
 	s.joined.Free()
 	s.joined = rpc.NewPageBuffer(length)
 	s.copyTo(s.joined.Bytes())
@@ -131,30 +137,36 @@ func (s *rangeStream) receive() error {
 	case err != nil:
 		return session.AtAddress(rpc.FromStatus(err), s.worker.Address)
 	}
+
 	s.pieces = s.page.Pieces(s.pieces[:0])
 	length, sum := int64(0), uint32(0)
 	for _, piece := range s.pieces {
 		length += int64(len(piece))
 		sum = crc32.Update(sum, castagnoli, piece)
 	}
+
 	if s.page.Offset != s.next || length > s.end-s.next {
 		return dfs.Errorf(dfs.Unknown, "read from worker", s.worker.Address,
 			"it sent bytes [%d,+%d) for [%d,%d): see its log", s.page.Offset, length, s.next, s.end)
 	}
+
 	if sum != s.page.Crc32C {
 		s.c.Counters.CorruptChunks.Add(1)
 		return dfs.Errorf(dfs.Corrupted, "read from worker", s.worker.Address,
 			"the checksum of bytes [%d,+%d) is %08x, not %08x: check the worker's disks and memory",
 			s.next, length, sum, s.page.Crc32C)
 	}
+
 	if !s.served {
 		s.served = true
 		s.c.workers.clearSuspicion(s.worker.Address)
 	}
+
 	s.c.Counters.BytesRead.Add(length)
 	if s.page.Cached {
 		s.c.Counters.BytesFromCache.Add(length)
 	}
+
 	s.content.c.noteRead(s.content.status, s.readType, s.next, length, s.page.Cached)
 	s.rest = s.pieces
 	s.next += length
@@ -166,7 +178,9 @@ func (s *rangeStream) close() {
 	s.cancel()
 	s.page.Free()
 	s.joined.Free()
-	s.joined, s.rest, s.pieces = nil, nil, nil
+	s.joined = nil
+	s.rest = nil
+	s.pieces = nil
 }
 
 // rangeReader reads a range within one block, failing over between workers. After a failure, it
@@ -209,15 +223,18 @@ func (r *rangeReader) peek() ([]byte, error) {
 		if r.next >= r.end {
 			return nil, io.EOF
 		}
+
 		if r.stream == nil {
 			if err := r.open(); err != nil {
 				return nil, err
 			}
 		}
+
 		data, err := r.stream.peek()
 		if err == nil {
 			return data, nil
 		}
+
 		if err := r.failed(r.stream.worker, err); err != nil {
 			return nil, err
 		}
@@ -277,6 +294,7 @@ func (r *rangeReader) open() error {
 			}
 			continue
 		}
+
 		w := r.candidates[0]
 		r.candidates = r.candidates[1:]
 		stream, err := r.content.openRange(r.ctx, w, r.request())
@@ -307,6 +325,7 @@ func (r *rangeReader) nextRound() error {
 			return session.GaveUp(ended, r.last)
 		}
 	}
+
 	candidates, err := r.content.candidates(r.ctx, r.index)
 	switch {
 	case err == nil:
@@ -329,6 +348,7 @@ func (r *rangeReader) failed(w *Worker, err error) error {
 	if ended := r.ctx.Err(); ended != nil {
 		return dfs.Wrap(ended, "read", string(r.content.status.Path))
 	}
+
 	core := r.content.c.core
 	switch dfs.KindOf(err) {
 	case dfs.Stale, dfs.PermissionDenied, dfs.InvalidArgument:
@@ -344,6 +364,7 @@ func (r *rangeReader) failed(w *Worker, err error) error {
 		core.workers.suspect(w.Address)
 		r.content.forget(r.index) // The next round locates the block again.
 	}
+
 	core.Counters.Failovers.Add(1)
 	if r.progress {
 		probeFailover.Reached(core.Host)
@@ -352,6 +373,7 @@ func (r *rangeReader) failed(w *Worker, err error) error {
 		r.last = err
 		return nil
 	}
+
 	// Data was delivered since the last failure, so start over with all candidates and a new
 	// timeout, without backing off.
 	r.progress, r.candidates, r.last, r.retry = false, nil, nil, core.NewRetrier(r.ctx)

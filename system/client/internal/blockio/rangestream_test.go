@@ -41,6 +41,7 @@ func good(offset int64, text string) *pb.ReadResponse {
 func TestChunksAreValidated(t *testing.T) {
 	damaged := good(10, "01234")
 	damaged.Data = []byte("01x34")
+
 	for _, tt := range []struct {
 		name    string
 		chunks  []*pb.ReadResponse
@@ -67,6 +68,7 @@ func TestChunksAreValidated(t *testing.T) {
 			ctx, cancel := h.WithCancel(context.Background())
 			w := &Worker{ID: "w", Address: "w:1"}
 			c.core.workers.suspect(w.Address)
+
 			s := &rangeStream{
 				content: newContent(c, &dfs.FileStatus{}),
 				c:       c.core, worker: w, stream: &scriptedReads{chunks: tt.chunks, end: tt.end}, cancel: cancel,
@@ -74,19 +76,23 @@ func TestChunksAreValidated(t *testing.T) {
 				stall: c.core.newStallDetector(ctx, cancel),
 			}
 			defer s.close()
+
 			text, err := "", error(nil)
 			for err == nil {
 				var data []byte
-				if data, err = s.peek(); err == nil { // Consume part of a chunk at a time.
+				data, err = s.peek()
+				if err == nil { // Consume part of a chunk at a time.
 					n := (len(data) + 1) / 2
 					text += string(data[:n])
 					s.skip(n)
 				}
 			}
+
 			whole := len(tt.text) == 10
-			if whole != (err == io.EOF) || !whole && !dfs.IsKind(err, tt.kind) || text != tt.text {
+			if whole != (err == io.EOF) || (!whole && !dfs.IsKind(err, tt.kind)) || text != tt.text {
 				t.Errorf("%s: %q, then %v; want %q, then %v", tt.name, text, err, tt.text, tt.kind)
 			}
+
 			if c.core.workers.suspected(w.Address) == tt.cleared {
 				t.Errorf("%s: the worker is suspected: %v", tt.name, !tt.cleared)
 			}
@@ -123,24 +129,28 @@ func TestReadFailureKinds(t *testing.T) {
 				if tt.persisted {
 					status.Persist = dfs.Persisted
 				}
+
 				file := newContent(c, status)
 				file.holders[1] = []dfs.WorkerID{"A"}
 				ctx, cancel := h.WithCancel(context.Background())
 				defer cancel()
+
 				r := file.newRangeReader(ctx, 1000, 1500, dfs.ReadCache)
 				r.progress, r.candidates = progress, []*Worker{{ID: "B"}}
 				w := &Worker{ID: "A", Address: "A:1"}
 				err := r.failed(w, dfs.Errorf(tt.kind, "read", "/f", "x"))
-				if (err == nil) != (tt.ends == 0) || err != nil && !dfs.IsKind(err, tt.ends) {
+				if (err == nil) != (tt.ends == 0) || (err != nil && !dfs.IsKind(err, tt.ends)) {
 					t.Errorf("%s: %v, want %v", name, err, tt.ends)
 				}
+
 				if c.core.workers.suspected(w.Address) != tt.suspected || (file.holders[1] == nil) != tt.forgotten {
 					t.Errorf("%s: suspected %v, holders %v", name, !tt.suspected, file.holders[1])
 				}
-				if tt.ends == 0 && (r.last == nil) != progress || tt.ends == 0 &&
-					(len(r.candidates) == 0) != progress || c.Conn.Counters.Failovers.Load() > 0 != (tt.ends == 0) {
+				if (tt.ends == 0 && (r.last == nil) != progress) || (tt.ends == 0 &&
+					(len(r.candidates) == 0) != progress) || c.Conn.Counters.Failovers.Load() > 0 != (tt.ends == 0) {
 					t.Errorf("%s: last %v, %d candidates, %+v", name, r.last, len(r.candidates), &c.Conn.Counters)
 				}
+
 				cancel()
 				clienttest.WantKind(t, r.failed(w, dfs.Errorf(tt.kind, "read", "/f", "x")), dfs.Canceled)
 			})

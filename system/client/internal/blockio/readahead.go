@@ -67,12 +67,15 @@ func (f *File) readAhead(t *content, wanted int64) *rangeReader {
 	window := max(f.window, wanted)
 	r := t.newRangeReader(f.ctx, f.pos, f.pos+window, f.o.ReadType)
 	if len(f.stripes) > 0 || r.end-r.next >= 2*stripeBytes {
-		if f.openStripes(t, r.end); len(f.stripes) > 0 {
+		f.openStripes(t, r.end)
+		if len(f.stripes) > 0 {
 			r, f.stripes = f.stripes[0], f.stripes[1:]
 			return r
 		}
 	}
-	if r.reserved = f.c.core.readahead.reserve(r.end - r.next); r.reserved == 0 {
+
+	r.reserved = f.c.core.readahead.reserve(r.end - r.next)
+	if r.reserved == 0 {
 		r.end = min(r.end, r.next+min(max(wanted, minWindowBytes), dfs.PageSizeBytes))
 	}
 	return r
@@ -82,13 +85,16 @@ func (f *File) readAhead(t *content, wanted int64) *rangeReader {
 // arrives in the streams' flow-control windows while earlier stripes are read. With one replica it
 // does nothing, because one long stream is cheaper. f.readMu must be held.
 func (f *File) openStripes(t *content, end int64) {
-	replicas, at := t.stripeWorkers(f.ctx, f.pos), f.pos
+	replicas := t.stripeWorkers(f.ctx, f.pos)
+	at := f.pos
 	if n := len(f.stripes); n > 0 {
 		at = f.stripes[n-1].end
 	}
+
 	for len(replicas) > 1 && len(f.stripes) < workersAtOnce && at < end {
 		r := t.newRangeReader(f.ctx, at, t.stripeEnd(at), f.o.ReadType)
-		if r.reserved = f.c.core.readahead.reserve(r.end - at); r.reserved == 0 {
+		r.reserved = f.c.core.readahead.reserve(r.end - at)
+		if r.reserved == 0 {
 			return
 		}
 		r.stream, _ = t.openRange(f.ctx, replicaAt(replicas, at), r.request())
@@ -113,12 +119,14 @@ func (f *File) Read(p []byte) (int, error) {
 		return 0, dfs.Wrap(err, "read", string(f.Status().Path))
 	}
 	defer f.readMu.Unlock()
+
 	if n := f.readLocalAtPos(p); n > 0 {
 		return n, nil
 	}
 	if _, err := f.peek(int64(len(p))); err != nil {
 		return 0, err
 	}
+
 	n := f.ahead.copyTo(p)
 	f.pos += int64(n)
 	return n, nil
@@ -130,12 +138,14 @@ func (f *File) WriteTo(w io.Writer) (written int64, err error) {
 		return 0, dfs.Wrap(err, "read", string(f.Status().Path))
 	}
 	defer f.readMu.Unlock()
+
 	for {
 		here, err := f.writeLocal(w)
 		written += here
 		if err != nil {
 			return written, err
 		}
+
 		_, err = f.peek(f.c.core.Config.ReadaheadBytes)
 		if errors.Is(err, io.EOF) {
 			return written, nil
@@ -143,6 +153,7 @@ func (f *File) WriteTo(w io.Writer) (written int64, err error) {
 		if err != nil {
 			return written, err
 		}
+
 		data := f.ahead.stream.whole()
 		n, err := w.Write(data)
 		written += int64(n)
@@ -162,16 +173,19 @@ func (f *File) Seek(offset int64, whence int) (int64, error) {
 		return 0, dfs.Wrap(err, "seek", string(f.Status().Path))
 	}
 	defer f.readMu.Unlock()
+
 	switch whence {
 	case io.SeekCurrent:
 		offset += f.pos
 	case io.SeekEnd:
 		offset += f.Size()
 	}
+
 	if offset < 0 || whence < io.SeekStart || whence > io.SeekEnd {
 		return 0, dfs.Errorf(dfs.InvalidArgument, "seek", string(f.Status().Path), "offset %d, whence %d",
 			offset, whence)
 	}
+
 	if offset != f.pos {
 		f.dropAhead()
 		f.window = firstWindowBytes
@@ -191,11 +205,13 @@ func (f *File) peek(wanted int64) ([]byte, error) {
 		if f.pos >= t.status.Length {
 			return nil, io.EOF
 		}
+
 		f.ensureReadahead(t, wanted)
 		data, err := f.ahead.peek()
 		if err == nil && f.deliver(t) {
 			return data, nil
 		}
+
 		f.dropAhead()
 		if err == nil { // The bytes belong to a version that was just replaced.
 			continue
@@ -215,6 +231,7 @@ func (f *File) ensureReadahead(t *content, wanted int64) {
 	if f.ahead != nil {
 		f.window = min(2*f.window, f.c.core.Config.ReadaheadBytes)
 	}
+
 	if f.ahead != nil && f.ahead.content == t {
 		f.ahead.release() // Keep the following stripes.
 	} else {

@@ -42,14 +42,17 @@ func (c *Client) ReadFiles(ctx context.Context, files []*dfs.FileStatus, o Optio
 		}
 		_ = g.Wait(context.WithoutCancel(ctx))
 	}
+
 	batches := c.batchFiles(ctx, files)
 	inParallel(len(batches), func(i int) { c.readBatch(ctx, batches[i], files, o.ReadType, results) })
+
 	var rest []int
 	for i := range results {
 		if results[i].Data == nil {
 			rest = append(rest, i)
 		}
 	}
+
 	inParallel(len(rest), func(i int) {
 		r := &results[rest[i]]
 		r.Data, r.Err = c.ReadWhole(ctx, files[rest[i]], o)
@@ -64,10 +67,12 @@ func (c *Client) batchFiles(ctx context.Context, files []*dfs.FileStatus) (batch
 		if !isSmallPersisted(s) || s.Length > s.BlockSize {
 			continue
 		}
+
 		workers, err := newContent(c, s).candidates(ctx, 0)
 		if err != nil {
 			break
 		}
+
 		b := open[workers[0].Address]
 		if b == nil || len(b.indexes) == filesPerRequest || b.bytes+s.Length > fileBytesPerRequest {
 			b = &fileBatch{address: workers[0].Address}
@@ -87,16 +92,20 @@ func (c *Client) readBatch(
 	if err != nil {
 		return
 	}
+
 	q := &pb.ReadFilesRequest{ReadType: pb.ReadType(readType)}
 	for _, i := range b.indexes {
 		q.Files = append(q.Files, refOf(files[i]))
 	}
+
 	ctx, cancel := c.core.Host.WithTimeout(ctx, c.core.Config.Timeout/2)
 	defer cancel()
+
 	response, err := stub.ReadFiles(ctx, q)
 	if err != nil || len(response.Files) != len(b.indexes) {
 		return
 	}
+
 	for j, got := range response.Files {
 		s := files[b.indexes[j]]
 		if got.Error != nil || int64(len(got.Data)) != s.Length {
@@ -105,8 +114,10 @@ func (c *Client) readBatch(
 			c.core.Counters.CorruptChunks.Add(1)
 			continue
 		}
+
 		results[b.indexes[j]].Data = got.Data
-		if c.core.Counters.BytesRead.Add(s.Length); got.Cached {
+		c.core.Counters.BytesRead.Add(s.Length)
+		if got.Cached {
 			c.core.Counters.BytesFromCache.Add(s.Length)
 		}
 		c.noteRead(s, readType, 0, s.Length, got.Cached)
@@ -120,6 +131,7 @@ func (c *Client) ReadWhole(ctx context.Context, status *dfs.FileStatus, o Option
 		return nil, err
 	}
 	defer func() { _ = f.Close() }()
+
 	for {
 		data := make([]byte, f.Size())
 		n, err := f.ReadAt(data, 0)

@@ -24,8 +24,10 @@ func (c *Client) Balance(
 	if err != nil {
 		return 0, false, err
 	}
+
 	t := newContent(c, s)
 	t.throttle = throttle
+
 	for _, index := range response.Missing {
 		if index >= s.Blocks() {
 			return fetched, false, dfs.Errorf(dfs.Stale, op, string(s.Path), "the file has changed: stat it again")
@@ -53,6 +55,7 @@ func (c *Client) Replicate(ctx context.Context, s *dfs.FileStatus, replicas int)
 	if s.IsDir() || !s.Completed {
 		return 0, dfs.Errorf(dfs.InvalidArgument, op, string(s.Path), "it is not a complete file")
 	}
+
 	t := newContent(c, s)
 	for first := uint32(0); first < s.Blocks(); first += locateAtOnce {
 		count := min(locateAtOnce, s.Blocks()-first)
@@ -63,6 +66,7 @@ func (c *Client) Replicate(ctx context.Context, s *dfs.FileStatus, replicas int)
 		if err != nil {
 			return copied, dfs.Wrap(err, op, string(s.Path))
 		}
+
 		for _, b := range known {
 			if t.fileRef().Persisted {
 				// Reading an earlier block revealed that the file has been persisted, so it needs
@@ -88,6 +92,7 @@ func (t *content) replicateBlock(
 	if err != nil {
 		return 0, err
 	}
+
 	have, others := 0, 0
 	for i := range p.live.Workers() {
 		switch w := &p.live.Workers()[i]; {
@@ -99,6 +104,7 @@ func (t *content) replicateBlock(
 			others++
 		}
 	}
+
 	for want := min(replicas, have+others); have < want; have++ {
 		n, err := t.copyBlock(ctx, index, p)
 		copied += n
@@ -110,6 +116,7 @@ func (t *content) replicateBlock(
 			return copied, err
 		}
 	}
+
 	if have < replicas {
 		return copied, dfs.Errorf(dfs.InvalidArgument, "copy block", string(t.status.Path),
 			"%d replicas are needed, but only %d workers are in service: start more workers, or "+
@@ -124,27 +131,33 @@ func (t *content) copyBlock(ctx context.Context, index uint32, p *replicaPicker)
 	end := min(offset+t.status.BlockSize, t.status.Length)
 	r := t.newRangeReader(ctx, offset, end, dfs.ReadNoCache)
 	defer r.close()
+
 	u := &upload{c: t.c.core, ctx: ctx, path: t.status.Path, picker: p, replayable: true,
 		header: &pb.WriteHeader{
 			File: t.fileRef(), WriteType: pb.WriteType(dfs.WriteAsyncThrough), Mode: t.status.PlainMode(),
 		}}
 	defer u.close()
+
 	for at := offset; at < end; {
 		page := rpc.NewPageBuffer(int(min(dfs.PageSizeBytes, end-at)))
 		n, err := r.readFull(page.Bytes())
 		if err == nil {
 			err = u.send(newChunk(at, page))
 		}
+
 		page.Free()
 		if err != nil {
 			return copied, err
 		}
+
 		at += int64(n)
 		copied += int64(n)
 	}
+
 	if err := u.finish(); err != nil {
 		return copied, err
 	}
+
 	_, err = u.result()
 	return copied, err
 }

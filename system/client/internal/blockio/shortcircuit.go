@@ -86,15 +86,18 @@ func (n *shortCircuit) worthAsking(address string) bool {
 func (n *shortCircuit) record(address string, useful bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if useful {
 		delete(n.skips, address)
 		return
 	}
+
 	s := n.skips[address]
 	if s == nil {
 		s = &skipState{}
 		n.skips[address] = s
 	}
+
 	s.refusals = min(s.refusals+1, maxSkipExponent)
 	s.skip = 1<<s.refusals - 1
 }
@@ -121,22 +124,27 @@ func (t *content) readLocal(ctx context.Context, readType dfs.ReadType, p []byte
 	if t.c.core.shortCircuit.disk == nil || ctx.Err() != nil {
 		return 0
 	}
+
 	p = p[:min(int64(len(p)), max(t.status.Length-offset, 0))]
 	if len(p) == 0 {
 		return 0
 	}
+
 	part := t.acquireExtent(offset)
 	if part == nil {
-		if part = t.lookUpLocal(ctx, readType, offset); part == nil {
+		part = t.lookUpLocal(ctx, readType, offset)
+		if part == nil {
 			return 0
 		}
 	}
+
 	n, err := part.read(p, offset)
 	t.releaseExtent(part, err != nil)
 	if err != nil {
 		t.c.core.shortCircuit.record(part.address, false)
 		return 0
 	}
+
 	t.c.noteLocalRead(part.address, t.status, readType, offset, int64(n))
 	t.verified.add(part, offset, int64(n))
 	return n
@@ -175,16 +183,19 @@ func (t *content) setExtent(part *localExtent) {
 	t.mu.Lock()
 	part.users = 1
 	before := t.part
+
 	if t.closed {
 		part.retired = true
 	} else {
 		t.part = part
 	}
+
 	last := before != nil && before.users == 0
 	if before != nil {
 		before.retired = true
 	}
 	t.mu.Unlock()
+
 	if last {
 		t.closeExtent(before)
 	}
@@ -200,6 +211,7 @@ func (t *content) close() {
 		part.retired = true
 	}
 	t.mu.Unlock()
+
 	if last {
 		t.closeExtent(part)
 	}
@@ -220,17 +232,20 @@ func (t *content) lookUpLocal(ctx context.Context, readType dfs.ReadType, offset
 	if err != nil || !sc.worthAsking(candidates[0].Address) {
 		return nil
 	}
+
 	address := candidates[0].Address
 	if sc.open.Add(1) > maxLocalExtents {
 		sc.open.Add(-1)
 		return nil
 	}
+
 	part := t.openLocal(ctx, address, readType, offset)
 	sc.record(address, part != nil)
 	if part == nil {
 		sc.open.Add(-1)
 		return nil
 	}
+
 	sc.local.LoadOrStore(address, true)
 	t.setExtent(part)
 	return part
@@ -242,18 +257,22 @@ func (t *content) openLocal(ctx context.Context, address string, readType dfs.Re
 	if err != nil {
 		return nil
 	}
+
 	inner, cancel := t.c.core.Host.WithTimeout(ctx, localTimeout)
 	defer cancel()
+
 	response, err := stub.OpenLocal(inner, &pb.OpenLocalRequest{
 		Reads: []*pb.LocalRead{{File: t.fileRef(), Offset: offset}}, ReadType: pb.ReadType(readType),
 	})
 	if err != nil || len(response.Extents) != 1 {
 		return nil
 	}
+
 	extent := response.Extents[0]
 	if extent.Path == "" || offset < extent.Offset || offset >= extent.Offset+extent.Length || !plausible(extent) {
 		return nil
 	}
+
 	h := t.c.core.Host
 	part := &localExtent{
 		until: h.Now().Add(access.Interval), address: address, from: extent.Offset, to: extent.Offset + extent.Length,
@@ -261,8 +280,11 @@ func (t *content) openLocal(ctx context.Context, address string, readType dfs.Re
 	}
 	if file, err := t.c.core.shortCircuit.disk.OpenFile(extent.Path); err == nil {
 		part.file, part.identity = file, t.verified.identify(h, address, extent.Path, file)
-	} else if part.file, err = t.c.core.openWithToken(extent.Path, extent.DescriptorToken); err != nil {
-		return nil
+	} else {
+		part.file, err = t.c.core.openWithToken(extent.Path, extent.DescriptorToken)
+		if err != nil {
+			return nil
+		}
 	}
 	return part
 }
@@ -297,11 +319,14 @@ func (l *localExtent) read(p []byte, offset int64) (int, error) {
 	if start == offset && n > 0 {
 		return int(n), l.readVerified(p[:n], offset)
 	}
+
 	buf := chunks.Get().(*[]byte)
 	defer chunks.Put(buf)
+
 	if int64(len(*buf)) < l.chunkBytes {
 		*buf = make([]byte, l.chunkBytes)
 	}
+
 	chunk := (*buf)[:min(l.chunkBytes, l.to-start)]
 	if err := l.readVerified(chunk, start); err != nil {
 		return 0, err
@@ -314,6 +339,7 @@ func (l *localExtent) readVerified(p []byte, offset int64) error {
 	if n, err := l.file.ReadAt(p, offset); n < len(p) {
 		return errors.Join(errChanged, err)
 	}
+
 	for i := (offset - l.from) / l.chunkBytes; len(p) > 0; i++ {
 		n := min(int64(len(p)), l.chunkBytes)
 		if crc32.Checksum(p[:n], castagnoli) != l.checksums[i] {
@@ -330,14 +356,17 @@ func (f *File) readLocalAtPos(p []byte) int {
 	if f.ahead != nil && f.ahead.next < f.ahead.end {
 		return 0
 	}
+
 	t, err := f.begin("read", f.pos)
 	if err != nil {
 		return 0
 	}
+
 	n := t.readLocal(f.ctx, f.o.ReadType, p, f.pos)
 	if n == 0 || !f.deliver(t) {
 		return 0
 	}
+
 	f.dropAhead()
 	f.pos += int64(n)
 	return n
@@ -351,13 +380,16 @@ func (f *File) writeLocal(w io.Writer) (written int64, err error) {
 	if f.c.core.shortCircuit.disk == nil {
 		return 0, nil
 	}
+
 	buf := buffers.Get().(*[]byte)
 	defer buffers.Put(buf)
+
 	for {
 		got := f.readLocalAtPos(*buf)
 		if got == 0 {
 			return written, nil
 		}
+
 		n, err := w.Write((*buf)[:got])
 		written += int64(n)
 		f.pos -= int64(got - n)

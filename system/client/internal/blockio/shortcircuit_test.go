@@ -22,6 +22,7 @@ func newTestExtent(t *testing.T, fs vfs.FS, from, n, chunk int) (*localExtent, [
 	for i := range all {
 		all[i] = byte(i*7 + i>>8)
 	}
+
 	f, err := fs.Create("part", vfs.WriteCategoryUnspecified)
 	if err == nil {
 		_, err = f.Write(bytes.Clone(all))
@@ -36,6 +37,7 @@ func newTestExtent(t *testing.T, fs vfs.FS, from, n, chunk int) (*localExtent, [
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = f.Close() })
+
 	part := &localExtent{file: f, from: int64(from), to: int64(n), chunkBytes: int64(chunk)}
 	for at := from; at < n; at += chunk {
 		part.checksums = append(part.checksums, crc32.Checksum(all[at:min(at+chunk, n)], castagnoli))
@@ -57,6 +59,7 @@ func TestLocalPartReads(t *testing.T) {
 			}
 		}
 	}
+
 	part, all := newTestExtent(t, vfs.NewMem(), 128, 300, 64)
 	p := make([]byte, 200)
 	if got, err := part.read(p, 192); err != nil || got != 108 || !bytes.Equal(p[:got], all[192:]) {
@@ -75,6 +78,7 @@ func TestLocalPartChanged(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, tt := range []struct {
 		offset int64
 		size   int
@@ -84,6 +88,7 @@ func TestLocalPartChanged(t *testing.T) {
 			t.Errorf("%d bytes at %d: %v", tt.size, tt.offset, err)
 		}
 	}
+
 	part.to, part.checksums = 1280, append(part.checksums, part.checksums...)
 	if _, err := part.read(make([]byte, 64), 640); err == nil {
 		t.Error("a read past the end of the file succeeded")
@@ -117,6 +122,7 @@ func TestStalledFDServer(t *testing.T) {
 			}
 			h.now = h.now.Add(time.Second)
 		}
+
 		if h.asked != want {
 			t.Errorf("%v: %d OpenWithToken calls, want %d", err, h.asked, want)
 		}
@@ -129,10 +135,12 @@ func TestLookupBackoff(t *testing.T) {
 	if newShortCircuit(host.NewReal(), true).disk != nil {
 		t.Error("short-circuit reads are enabled despite the setting")
 	}
+
 	n := newShortCircuit(host.NewReal(), false)
 	if n.disk == nil {
 		t.Fatal("short-circuit reads are disabled, want enabled")
 	}
+
 	asked := 0
 	for range 5000 {
 		if n.worthAsking("w") {
@@ -140,11 +148,14 @@ func TestLookupBackoff(t *testing.T) {
 			n.record("w", false)
 		}
 	}
+
 	if asked < 10 || asked > 16 {
 		t.Errorf("%d requests of 5000", asked)
 	}
+
 	for !n.worthAsking("w") {
 	}
+
 	n.record("w", true)
 	for range 10 {
 		if !n.worthAsking("w") || !n.worthAsking("other") {

@@ -59,11 +59,13 @@ func (s *blockSink) write(index uint32, piece chunk) error {
 			return err
 		}
 	}
+
 	if len(s.uploads) == 0 {
 		if err := s.begin(index); err != nil {
 			return err
 		}
 	}
+
 	for _, u := range s.uploads {
 		if err := u.send(piece); err != nil {
 			return err
@@ -94,12 +96,14 @@ func (s *blockSink) commit() error {
 			return err
 		}
 	}
+
 	for _, u := range s.uploads {
 		if _, err := u.result(); err != nil {
 			return err
 		}
 		s.w.located(s.index, u.worker.ID)
 	}
+
 	s.uploads = nil
 	return nil
 }
@@ -133,6 +137,7 @@ func (s *throughSink) write(index uint32, piece chunk) error {
 	if err := s.main.send(piece); err != nil {
 		return err
 	}
+
 	if s.caches() {
 		s.cacheElsewhere(index, piece)
 	} else if s.side != nil {
@@ -148,12 +153,15 @@ func (s *throughSink) start() error {
 	if s.main != nil {
 		return nil
 	}
+
 	p, err := s.w.c.core.newReplicaPicker(s.w.ctx, s.w.block(0))
 	if err != nil {
 		return err
 	}
+
 	s.main = s.w.newUpload(p, true)
 	s.main.cache = s.cachedByMain
+
 	// An overwrite is written to a temporary object. The leader moves that into place only if no
 	// later write has superseded this one.
 	s.main.staged = !s.w.direct()
@@ -190,6 +198,7 @@ func (s *throughSink) cacheElsewhere(index uint32, piece chunk) {
 	if s.side == nil && (index != s.index || piece.offset == int64(index)*s.w.blockSize()) {
 		s.beginSide(index)
 	}
+
 	s.index = index
 	if s.side == nil {
 		return
@@ -238,14 +247,19 @@ func (s *throughSink) commit() error {
 	if err := s.main.finish(); err != nil {
 		return err
 	}
+
 	response, err := s.main.result()
 	if err != nil {
 		return err
 	}
+
 	for _, index := range response.Blocks {
 		s.w.located(index, s.main.worker.ID)
 	}
-	s.w.fingerprint, s.w.receipt, s.w.staged = response.Fingerprint, response.Receipt, s.main.nonce
+
+	s.w.fingerprint = response.Fingerprint
+	s.w.receipt = response.Receipt
+	s.w.staged = s.main.nonce
 	s.endSide()
 	return nil
 }

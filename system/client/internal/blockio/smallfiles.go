@@ -56,12 +56,14 @@ func (c *Client) ReadSmallFile(
 	if !isSmallPersisted(file) || int64(len(p)) < file.Length || c.core.Counters.BytesLocal.Load() == 0 {
 		return false
 	}
+
 	cache, now := &c.core.shortCircuit.locations, c.core.Host.Now()
 	l, batching := cache.find(file.File(), now)
 	if l == nil {
 		if !batching {
 			return false
 		}
+
 		var next []*dfs.FileStatus
 		if upcoming != nil {
 			next = upcoming()
@@ -69,21 +71,25 @@ func (c *Client) ReadSmallFile(
 		if len(next) == 0 {
 			next = c.core.following(file.Path, MaxLocalFiles)
 		}
+
 		done := c.core.Host.NewEvent()
 		var batch []pendingLocation
 		l, batch = cache.begin(append([]*dfs.FileStatus{file}, next...), now, done)
 		c.lookUpLocations(ctx, batch)
 		done.Set()
 	}
+
 	if l.done.Wait(ctx) != nil || l.extent == nil {
 		return false
 	}
+
 	// Use each location only once. The worker does not see short-circuit reads, so only a new
 	// lookup shows it that the file is still in use.
 	cache.remove(file.File())
 	if c.core.readExtent(l.extent, p[:file.Length]) != nil {
 		return false
 	}
+
 	c.NoteAccess(file)
 	c.noteLocalRead(l.address, file, c.core.Config.ReadType, 0, file.Length)
 	return true
@@ -98,8 +104,11 @@ func isSmallPersisted(s *dfs.FileStatus) bool {
 func (c *locationCache) find(version dfs.FileVersion, now time.Time) (l *location, batching bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.reads++; c.reads >= minReadsPerSecond {
-		c.batching, c.reads, c.windowStart = now.Sub(c.windowStart) < time.Second, 0, now
+	c.reads++
+	if c.reads >= minReadsPerSecond {
+		c.batching = now.Sub(c.windowStart) < time.Second
+		c.reads = 0
+		c.windowStart = now
 	}
 	return c.getLocked(version, now), c.batching && now.Sub(c.windowStart) <= time.Second
 }
@@ -125,13 +134,16 @@ func (c *locationCache) begin(
 ) (first *location, batch []pendingLocation) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.entries == nil || len(c.entries) >= maxLocations {
 		c.entries = make(map[dfs.FileVersion]*location)
 	}
+
 	for _, s := range files {
 		if len(batch) < MaxLocalFiles && isSmallPersisted(s) && c.getLocked(s.File(), now) == nil {
 			l := &location{started: now, done: done}
-			c.entries[s.File()], batch = l, append(batch, pendingLocation{l, s})
+			c.entries[s.File()] = l
+			batch = append(batch, pendingLocation{l, s})
 		}
 	}
 	return c.entries[files[0].File()], batch
@@ -166,6 +178,7 @@ func (c *Client) lookUpLocations(ctx context.Context, batch []pendingLocation) {
 		}
 		byWorker[address] = append(byWorker[address], p)
 	}
+
 	for _, address := range addresses {
 		if near := c.core.shortCircuit; near.isLocal(address) && near.worthAsking(address) {
 			near.record(address, c.lookUpAt(ctx, address, byWorker[address]))
@@ -179,16 +192,20 @@ func (c *Client) lookUpAt(ctx context.Context, address string, batch []pendingLo
 	if err != nil {
 		return false
 	}
+
 	request := &pb.OpenLocalRequest{ReadType: pb.ReadType(c.core.Config.ReadType), Speculative: true}
 	for _, p := range batch {
 		request.Reads = append(request.Reads, &pb.LocalRead{File: refOf(p.file)})
 	}
+
 	ctx, cancel := c.core.Host.WithTimeout(ctx, localTimeout)
 	defer cancel()
+
 	response, err := stub.OpenLocal(ctx, request)
 	if err != nil || len(response.Extents) > len(batch) {
 		return false
 	}
+
 	for i, e := range response.Extents {
 		if e.Path != "" && e.Offset == 0 && e.Length == batch[i].file.Length && plausible(e) {
 			c.core.shortCircuit.locations.complete(batch[i].location, address, e)

@@ -49,11 +49,13 @@ func (w *Writer) WriteSource(s Source) error {
 	if f := s.File; f.Persist == dfs.Persisted && w.o.writesThrough() {
 		return w.splice(&pb.SourceRange{File: refOf(f), Offset: s.Offset, Length: s.Length})
 	}
+
 	f, err := w.c.Open(w.ctx, s.File, Options{ReadType: w.o.ReadType, ThisVersion: true})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }()
+
 	_, err = w.ReadFrom(io.NewSectionReader(f, s.Offset, s.Length))
 	return err
 }
@@ -67,6 +69,7 @@ func (w *Writer) WriteZeros(length int64) error {
 	if length >= minHoleBytes && w.o.writesThrough() {
 		return w.splice(&pb.SourceRange{Length: length})
 	}
+
 	for length > 0 {
 		space, err := w.space()
 		if err != nil {
@@ -74,7 +77,8 @@ func (w *Writer) WriteZeros(length int64) error {
 		}
 		n := min(int64(len(space)), length)
 		clear(space[:n])
-		if length -= n; w.advance(int(n)) != nil {
+		length -= n
+		if w.advance(int(n)) != nil {
 			break
 		}
 	}
@@ -90,10 +94,12 @@ func (w *Writer) splice(source *pb.SourceRange) error {
 	if _, err := w.space(); err != nil { // The Writer has failed or is closed.
 		return err
 	}
+
 	w.spliced = true
 	if err := w.flush(); err != nil {
 		return err
 	}
+
 	w.page.Free() // If the page is empty, flush has kept it, but its size depends on its offset.
 	w.page = nil
 	err := w.sink.write(w.blockIndex(w.length), chunk{offset: w.length, source: source})

@@ -52,7 +52,9 @@ func (w *stallDetector) run(ctx context.Context) {
 			before, silent = now, 0
 			continue
 		}
-		if silent++; silent >= w.limit.Load() {
+
+		silent++
+		if silent >= w.limit.Load() {
 			w.stalled.Store(true)
 			w.cancel()
 			return

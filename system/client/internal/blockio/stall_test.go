@@ -39,9 +39,11 @@ func TestStallDetector(t *testing.T) {
 		) {
 			ctx, cancel := h.WithCancel(context.Background())
 			defer cancel()
+
 			w := c.core.newStallDetector(ctx, cancel)
 			w.limit.Store(tt.limit)
 			_ = h.Sleep(ctx, tt.idle)
+
 			for i, d := range tt.steps {
 				spent := clienttest.Took(h, func() { _ = w.during(func() error { return h.Sleep(ctx, d) }) })
 				lowest, peak := time.Duration(tt.limit)*interval, time.Duration(tt.limit+1)*interval
@@ -49,6 +51,7 @@ func TestStallDetector(t *testing.T) {
 					t.Errorf("%s: canceled after %v, want %v to %v", name, spent, lowest, peak)
 				}
 			}
+
 			if w.stalled.Load() != tt.stalls {
 				t.Errorf("%s: stalled %v, want %v", name, w.stalled.Load(), tt.stalls)
 			}
@@ -112,6 +115,7 @@ func TestSearches(t *testing.T) {
 			_ = h.Sleep(ctx, after)
 			return u.beginSearch(failure)
 		}
+
 		for i, step := range []struct {
 			after    time.Duration
 			stalled  bool
@@ -130,11 +134,13 @@ func TestSearches(t *testing.T) {
 				t.Fatalf("step %d: %v, %d searches, expired %v; want %+v", i, err, u.searches, u.search.Expired(), step)
 			}
 		}
+
 		for range maxSearches - 2 {
 			if err := fails(time.Hour, false); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		if err := fails(time.Hour, false); !dfs.IsKind(err, dfs.Unavailable) {
 			t.Errorf("search %d: got %v, want Unavailable", u.searches, err)
 		}

@@ -55,16 +55,21 @@ func newStridedReader(h host.Host, ctx context.Context) *stridedReader {
 func (p *stridedReader) learn(offset, length int64) (predicted, begin bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	step := offset - p.last
 	same := length == p.length && step == p.step && step != 0
-	p.last, p.length, p.step = offset, length, step
+	p.last = offset
+	p.length = length
+	p.step = step
 	if p.left > 0 && same && offset == p.nextOffset {
 		p.nextOffset += step
-		if p.left--; p.left == 0 {
+		p.left--
+		if p.left == 0 {
 			p.count, p.needed = 2*p.count, patternRepeats
 		}
 		return true, false
 	}
+
 	if p.left > 0 {
 		p.mispredicted()
 		same = false
@@ -73,23 +78,28 @@ func (p *stridedReader) learn(offset, length int64) (predicted, begin bool) {
 		p.repeats = 0
 		return false, false
 	}
+
 	p.repeats++
 	return false, p.repeats >= p.needed
 }
 
 // mispredicted resets the detector. p.mu must be held.
 func (p *stridedReader) mispredicted() {
-	p.left, p.repeats, p.count, p.needed = 0, 0, patternFirst, min(2*p.needed, patternMaxRepeats)
+	p.left = 0
+	p.repeats = 0
+	p.count = patternFirst
+	p.needed = min(2*p.needed, patternMaxRepeats)
 }
 
 // read serves a read from prefetched data. It either fills all of buffer and returns len(buffer),
 // or returns 0 if the caller must read the data itself.
 func (p *stridedReader) read(ctx context.Context, t *content, readType dfs.ReadType, buffer []byte, offset int64) int {
 	predicted, begin := p.learn(offset, int64(len(buffer)))
-	if !predicted && !begin || p.readMu.Lock(ctx) != nil {
+	if (!predicted && !begin) || p.readMu.Lock(ctx) != nil {
 		return 0
 	}
 	defer p.readMu.Unlock()
+
 	if begin && !p.open(ctx, t, readType, offset, int64(len(buffer))) {
 		return 0
 	}
@@ -100,6 +110,7 @@ func (p *stridedReader) read(ctx context.Context, t *content, readType dfs.ReadT
 		p.stream.next, p.stream.end = p.more[0].Offset, p.more[0].Offset+p.more[0].Length
 		p.more = p.more[1:]
 	}
+
 	if p.stream.next-p.stream.ready() != offset || !p.fill(ctx, buffer) {
 		p.drop()
 		p.mu.Lock()
@@ -107,6 +118,7 @@ func (p *stridedReader) read(ctx context.Context, t *content, readType dfs.ReadT
 		p.mu.Unlock()
 		return 0
 	}
+
 	if len(p.more) == 0 && p.stream.next-p.stream.ready() == p.stream.end {
 		// All prefetched data was read. Close the stream now to free its buffer.
 		p.drop()
@@ -126,6 +138,7 @@ func (p *stridedReader) fill(ctx context.Context, buffer []byte) bool {
 			}
 		})
 	}
+
 	for n := 0; n < len(buffer); {
 		if _, err := p.stream.peek(); err != nil {
 			return false
@@ -141,13 +154,16 @@ func (p *stridedReader) fill(ctx context.Context, buffer []byte) bool {
 func (p *stridedReader) open(ctx context.Context, t *content, readType dfs.ReadType, offset, length int64) bool {
 	p.drop()
 	index, blockEnd := t.blockAt(offset)
+
 	p.mu.Lock()
 	step := p.step
 	count := int(min(int64(p.count), patternMaxBytes/length))
 	p.mu.Unlock()
+
 	if step != length { // The reads are not contiguous.
 		count = min(count, patternMaxRanges)
 	}
+
 	fits := func(at int64) bool {
 		if at < 0 || at+length > blockEnd {
 			return false
@@ -155,24 +171,31 @@ func (p *stridedReader) open(ctx context.Context, t *content, readType dfs.ReadT
 		i, _ := t.blockAt(at)
 		return i == index
 	}
+
 	var ranges []*pb.Range
 	for at := offset; len(ranges) < count && fits(at); at += step {
 		ranges = append(ranges, &pb.Range{Offset: at, Length: length})
 	}
+
 	if len(ranges) < 2 {
 		return false
 	}
+
 	candidates, err := t.candidates(ctx, index)
 	if err != nil {
 		return false
 	}
-	if p.reserved = t.c.core.readahead.reserve(length * int64(len(ranges))); p.reserved == 0 {
+
+	p.reserved = t.c.core.readahead.reserve(length * int64(len(ranges)))
+	if p.reserved == 0 {
 		return false
 	}
+
 	predicted := len(ranges) - 1
 	if step == length {
 		ranges = []*pb.Range{{Offset: offset, Length: length * int64(len(ranges))}}
 	}
+
 	stream, err := t.openRange(p.ctx, candidates[0],
 		&pb.ReadRequest{File: t.fileRef(), Offset: ranges[0].Offset, Length: ranges[0].Length,
 			ReadType: pb.ReadType(readType), ExtraRanges: ranges[1:]})
@@ -180,9 +203,14 @@ func (p *stridedReader) open(ctx context.Context, t *content, readType dfs.ReadT
 		t.c.core.readahead.release(&p.reserved)
 		return false
 	}
-	p.content, p.stream, p.more = t, stream, ranges[1:]
+
+	p.content = t
+	p.stream = stream
+	p.more = ranges[1:]
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.nextOffset, p.left = offset+step, predicted
 	return true
 }
@@ -192,7 +220,9 @@ func (p *stridedReader) drop() {
 	if p.stream != nil {
 		p.stream.close()
 		p.stream.c.readahead.release(&p.reserved)
-		p.stream, p.content, p.more = nil, nil, nil
+		p.stream = nil
+		p.content = nil
+		p.more = nil
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -99,6 +99,7 @@ func (u *upload) send(piece chunk) error {
 			return err
 		}
 	}
+
 	u.buffer(piece)
 	u.length += piece.dataBytes()
 	u.copied += piece.source.GetLength()
@@ -143,6 +144,7 @@ func (u *upload) response() (response *pb.WriteResponse, err error) {
 	if u.header.ToUfs {
 		u.stall.limit.Store(u.storeStallLimit())
 	}
+
 	err = u.stall.during(func() (err error) {
 		response, err = u.stream.CloseAndRecv()
 		return err
@@ -178,14 +180,17 @@ func (u *upload) buffer(piece chunk) {
 	if !u.replayable {
 		return
 	}
+
 	size := max(piece.dataBytes(), minBufferedBytes)
 	if u.bufferedBytes+size > MaxReplayBytesPerUpload || !u.c.replay.TryAcquire(size) {
 		u.drop()
 		return
 	}
+
 	if piece.page != nil {
 		piece.page.Ref()
 	}
+
 	u.buffered = append(u.buffered, piece)
 	u.bufferedBytes += size
 }
@@ -196,20 +201,24 @@ func (u *upload) drop() {
 		piece.page.Free()
 	}
 	u.c.replay.Release(u.bufferedBytes)
-	u.buffered, u.bufferedBytes, u.replayable = nil, 0, false
+	u.buffered = nil
+	u.bufferedBytes = 0
+	u.replayable = false
 }
 
 // restart connects to the next worker and replays the buffer. failure is the previous worker's
 // error, or nil for the first connection.
 func (u *upload) restart(failure error) error {
 	if failure != nil {
-		if failure = u.retryIfRefused(failure); failure == nil {
+		failure = u.retryIfRefused(failure)
+		if failure == nil {
 			return nil
 		}
 		if err := u.beginSearch(failure); err != nil {
 			return err
 		}
 	}
+
 	for {
 		if failure != nil {
 			if err := u.failed(failure); err != nil {
@@ -219,16 +228,20 @@ func (u *upload) restart(failure error) error {
 				return u.searchFailed(failure)
 			}
 		}
+
 		for u.worker = u.picker.take(); u.worker == nil; u.worker = u.picker.take() {
 			if err := u.awaitWorkers(failure); err != nil {
 				return err
 			}
 		}
+
 		last := failure
-		if failure = u.retryIfRefused(u.replay(u.worker)); failure == nil {
+		failure = u.retryIfRefused(u.replay(u.worker))
+		if failure == nil {
 			u.steady = u.c.Host.Now()
 			return nil
 		}
+
 		if last == nil {
 			if err := u.beginSearch(failure); err != nil {
 				return err
@@ -257,9 +270,12 @@ func (u *upload) beginSearch(failure error) error {
 	if u.search != nil && (stalled || !served) {
 		return nil
 	}
-	if u.searches++; u.searches > maxSearches {
+
+	u.searches++
+	if u.searches > maxSearches {
 		return u.searchFailed(failure)
 	}
+
 	search := u.c.NewRetrier(u.ctx)
 	u.search = &search
 	return nil
@@ -285,6 +301,7 @@ func (u *upload) awaitWorkers(failure error) error {
 	case !session.Retryable(failure):
 		return failure
 	}
+
 	if ended := u.search.Wait(u.ctx); ended != nil {
 		if u.ctx.Err() == nil && u.c.Context.Err() == nil {
 			return u.searchFailed(failure)
@@ -302,6 +319,7 @@ func (u *upload) failed(failure error) error {
 	if ended := u.ctx.Err(); ended != nil {
 		return dfs.Wrap(ended, "write", string(u.path))
 	}
+
 	switch dfs.KindOf(failure) {
 	case dfs.Unavailable, dfs.DeadlineExceeded:
 		u.c.workers.suspect(u.worker.Address)
@@ -309,10 +327,12 @@ func (u *upload) failed(failure error) error {
 	default: // Every worker would fail in the same way.
 		return failure
 	}
+
 	if !u.replayable {
 		return &dfs.Error{Kind: dfs.KindOf(failure), Op: "write", Path: string(u.path), Err: failure,
 			Detail: "the worker failed after more data than can be replayed; write the file again: " + failure.Error()}
 	}
+
 	u.c.Counters.Failovers.Add(1)
 	return nil
 }
@@ -324,15 +344,18 @@ func (u *upload) replay(w *Worker) error {
 	if err != nil {
 		return err
 	}
+
 	if err := u.renewToken(); err != nil {
 		return err
 	}
+
 	inner, cancel := u.c.Host.WithCancel(u.ctx)
 	stream, err := stub.Write(inner, rpc.PageCodec())
 	if err != nil {
 		cancel()
 		return rpc.FromStatus(err)
 	}
+
 	u.stream, u.cancel, u.stall = stream, cancel, u.c.newStallDetector(inner, cancel)
 	header := u.header
 	if u.staged {
@@ -345,14 +368,17 @@ func (u *upload) replay(w *Worker) error {
 		header = protobuf.CloneOf(header)
 		header.Resent = true
 	}
+
 	if err := u.message(&pb.WriteRequest{Header: header}); err != nil {
 		return err
 	}
+
 	for _, piece := range u.buffered {
 		if err := u.transmit(piece); err != nil {
 			return err
 		}
 	}
+
 	if u.finished {
 		return u.transmitLast()
 	}
@@ -362,21 +388,27 @@ func (u *upload) replay(w *Worker) error {
 // renewToken replaces the header's block token if it is missing, old or was refused. A write does
 // not wait for a refusal as a read does, because it may be unable to send its data again.
 func (u *upload) renewToken() error {
-	now, isCopy := u.c.Host.Now(), u.issued.IsZero()
+	now := u.c.Host.Now()
+	isCopy := u.issued.IsZero()
 	fresh := len(u.header.File.Token) > 0 && (isCopy || now.Sub(u.issued).Abs() < security.WriteTokenLifetime/4)
 	if !u.refused && (fresh || !u.c.TokensRequired()) {
 		return nil
 	}
+
 	request := &pb.RenewTokens{Reads: []*pb.FileRef{u.header.File}}
 	if !isCopy {
 		request = &pb.RenewTokens{Write: u.header}
 	}
+
 	tokens, err := u.c.RenewTokens(u.ctx, request)
 	if err != nil {
 		return err
 	}
-	u.header, u.refused = protobuf.CloneOf(u.header), false
-	if u.header.File.Token = tokens[0]; !isCopy {
+
+	u.header = protobuf.CloneOf(u.header)
+	u.refused = false
+	u.header.File.Token = tokens[0]
+	if !isCopy {
 		u.issued = now
 	}
 	return nil
@@ -406,6 +438,7 @@ func (u *upload) transmit(piece chunk) error {
 		u.stall.limit.Store(u.storeStallLimit()) // The worker takes no data while it copies.
 		return u.message(&rpc.WritePage{WriteRequest: &pb.WriteRequest{Offset: piece.offset, Source: source}})
 	}
+
 	request := &pb.WriteRequest{
 		Offset: piece.offset, Cache: u.cache == nil || u.cache(piece), Crc32C: piece.crc32c, Data: piece.page.Bytes(),
 	}
@@ -427,6 +460,7 @@ func (u *upload) message(m any) error {
 	if u.stall.stalled.Load() {
 		return stalledError("write to worker", u.worker.Address, "took no data", u.stall)
 	}
+
 	_, err := u.response()
 	if err == nil {
 		return dfs.Errorf(dfs.Unknown, "write to worker", u.worker.Address,

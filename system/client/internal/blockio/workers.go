@@ -57,8 +57,10 @@ func (w *workerList) observe(version uint64) {
 	if version == 0 {
 		return
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	switch {
 	case w.live == nil:
 	case version != w.version:
@@ -74,10 +76,12 @@ func (w *workerList) observe(version uint64) {
 func (w *workerList) cached() (live *placement.Ring, recent bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	now := w.c.Host.Now()
 	if w.live != nil && now.Before(w.retryAfter) {
 		return w.live, true
 	}
+
 	age := now.Sub(w.loaded)
 	limit := w.c.Config.WorkerListAge
 	if w.stale || w.live == nil || len(w.live.Workers()) == 0 {
@@ -96,6 +100,7 @@ func (w *workerList) get(ctx context.Context) (*placement.Ring, error) {
 	if live != nil && !w.loading.TryLock() {
 		return live, nil // Another caller is refreshing.
 	}
+
 	if live == nil {
 		bounded, cancel := w.c.WithDefaultTimeout(ctx)
 		defer cancel()
@@ -105,7 +110,9 @@ func (w *workerList) get(ctx context.Context) (*placement.Ring, error) {
 		ctx = bounded
 	}
 	defer w.loading.Unlock()
-	if live, recent = w.cached(); recent {
+
+	live, recent = w.cached()
+	if recent {
 		return live, nil
 	}
 	return w.refresh(ctx, live)
@@ -119,6 +126,7 @@ func (w *workerList) refresh(ctx context.Context, old *placement.Ring) (*placeme
 		defer cancel()
 		inner = bounded
 	}
+
 	live, err := w.load(inner)
 	switch {
 	case err == nil:
@@ -126,8 +134,10 @@ func (w *workerList) refresh(ctx context.Context, old *placement.Ring) (*placeme
 	case old == nil || ctx.Err() != nil:
 		return nil, err
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.retryAfter = w.c.Host.Now().Add(refreshTimeout)
 	return old, nil
 }
@@ -138,10 +148,12 @@ func (w *workerList) load(ctx context.Context) (*placement.Ring, error) {
 	w.mu.Lock()
 	live, known := w.live, w.version
 	w.mu.Unlock()
+
 	route := session.Unary
 	if known != 0 {
 		route = session.Batched
 	}
+
 	list := &pb.Operation{
 		Kind: &pb.Operation_ListWorkers{ListWorkers: &pb.ListWorkers{Placement: true, KnownVersion: known}},
 	}
@@ -149,21 +161,27 @@ func (w *workerList) load(ctx context.Context) (*placement.Ring, error) {
 	if err != nil {
 		return nil, dfs.Wrap(err, "list workers", "")
 	}
+
 	version := result.WorkersVersion
 	if known == 0 || version != known {
 		old := live
-		if live, err = placement.Decode(version, result.Placement); err != nil {
+		live, err = placement.Decode(version, result.Placement)
+		if err != nil {
 			return nil, err
 		}
+
 		if result.WorkersPartial {
 			// A new leader does not know all workers yet. Keep the old ones too, and fetch the
 			// whole list again next time.
-			live, version = live.Union(old), 0
+			live = live.Union(old)
+			version = 0
 		}
 		w.smallest.Store(live.SmallestCapacityBytes())
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.live, w.version, w.loaded, w.stale = live, version, w.c.Host.Now(), false
 	return live, nil
 }
@@ -186,6 +204,7 @@ func (w *workerList) all(ctx context.Context) ([]Worker, error) {
 func (w *workerList) suspect(address string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.stale = true
 	now := w.c.Host.Now()
 	for known, until := range w.suspects {
@@ -193,6 +212,7 @@ func (w *workerList) suspect(address string) {
 			delete(w.suspects, known)
 		}
 	}
+
 	if w.suspects == nil {
 		w.suspects = make(map[string]time.Time)
 	}
@@ -234,9 +254,11 @@ func (w *workerList) suspectedCount() int {
 func (w *workerList) preferred(ranked []*Worker) []*Worker {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if len(w.suspects) == 0 {
 		return ranked
 	}
+
 	now := w.c.Host.Now()
 	var good, suspected []*Worker
 	for _, worker := range ranked {
@@ -255,6 +277,7 @@ func workerFromProto(info *pb.WorkerInfo) Worker {
 		LastHeartbeat: time.Unix(0, info.LastHeartbeat), Started: time.Unix(0, info.Started), Version: info.Version,
 		Blocks: info.Blocks, Decommissioning: info.Decommissioning,
 	}
+
 	for _, t := range info.Tiers {
 		w.Tiers = append(w.Tiers, placement.Tier{
 			Name: t.Name, CapacityBytes: t.CapacityBytes, UsedBytes: t.UsedBytes, Failed: t.Failed,

@@ -25,6 +25,7 @@ func workersResponse(names string) (*pb.ResultBatch, error) {
 			p.Workers = append(p.Workers,
 				&pb.PlacedWorker{Id: string(n), Address: string(n) + ":1", CapacityBytes: 100})
 		}
+
 		r.Workers = append(r.Workers, &pb.WorkerInfo{
 			Id: string(n), Address: string(n) + ":1", Live: n >= 'A' && n <= 'Z', Registered: true,
 			Tiers: []*pb.TierInfo{
@@ -32,6 +33,7 @@ func workersResponse(names string) (*pb.ResultBatch, error) {
 			},
 		})
 	}
+
 	r.Placement, _ = proto.Marshal(p)
 	return clienttest.Respond(r, nil)
 }
@@ -53,7 +55,8 @@ func TestWorkerListAge(t *testing.T) {
 	inVirtualTime(t, session.Config{WorkerListAge: 2 * time.Second}, clienttest.Scripts{script}, func(
 		h host.Host, c *Client, masters []*clienttest.FakeMaster,
 	) {
-		ctx, w := context.Background(), c.core.workers
+		ctx := context.Background()
+		w := c.core.workers
 		asked := 0
 		for i, step := range []struct {
 			wait   time.Duration
@@ -91,14 +94,17 @@ func TestWorkerListAge(t *testing.T) {
 				t.Fatalf("step %d: %d ListWorkers calls, want %d", i, n, asked)
 			}
 		}
+
 		live, err := w.get(ctx)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		all, err := c.Workers(ctx)
 		if err != nil || names(all) != "ABc" || names(live.Workers()) != "AB" {
 			t.Errorf("all %s, live %s, %v", names(all), names(live.Workers()), err)
 		}
+
 		if a := all[0]; a.CapacityBytes() != 100 || a.UsedBytes() != 10 || a.Address != "A:1" || !a.Registered {
 			t.Errorf("unexpected worker %+v", a)
 		}
@@ -123,13 +129,16 @@ func TestWorkerListWithoutMaster(t *testing.T) {
 		}
 		return workersResponse("AB")
 	}
+
 	inVirtualTime(t, session.Config{Timeout: 5 * time.Second, WorkerListAge: time.Second},
 		clienttest.Scripts{script}, func(v host.Host, c *Client, masters []*clienttest.FakeMaster) {
 			h = v
-			ctx, w := context.Background(), c.core.workers
+			ctx := context.Background()
+			w := c.core.workers
 			if _, err := w.get(ctx); err != nil {
 				t.Error(err)
 			}
+
 			hung = true
 			_ = v.Sleep(ctx, 2*time.Second)
 			slow := 0
@@ -150,29 +159,35 @@ func TestWorkerListWithoutMaster(t *testing.T) {
 					return nil
 				})
 			}
+
 			_ = g.Wait(ctx)
 			if slow != 1 || masters[0].Count(isListWorkers) != 2 {
 				t.Errorf("%d readers waited, %d ListWorkers calls; want 1 and 2",
 					slow, masters[0].Count(isListWorkers))
 			}
+
 			_ = v.Sleep(ctx, refreshTimeout-time.Millisecond)
 			if _, err := w.get(ctx); err != nil || masters[0].Count(isListWorkers) != 2 {
 				t.Errorf("refreshed again too soon: %v", err)
 			}
+
 			_ = v.Sleep(ctx, 2*time.Millisecond)
 			short, cancel := v.WithTimeout(ctx, 100*time.Millisecond)
 			defer cancel()
+
 			_, err := w.get(short)
 			clienttest.WantKind(t, err, dfs.DeadlineExceeded) // The caller's own deadline is an error.
 
 			w.with(func() { w.live, w.retryAfter = nil, time.Time{} })
 			for _, d := range []time.Duration{0, 700 * time.Millisecond} {
-				ctx, limit := context.Background(), 5*time.Second
+				ctx := context.Background()
+				limit := 5 * time.Second
 				if d > 0 {
 					bounded, cancel := v.WithTimeout(ctx, d)
 					defer cancel()
 					ctx, limit = bounded, d
 				}
+
 				done := host.NewGroup(v, 0)
 				for range 3 { // The callers wait for the same lock, and their timeouts must not add up.
 					_ = done.Go(context.Background(), "first", func() error {
@@ -185,6 +200,7 @@ func TestWorkerListWithoutMaster(t *testing.T) {
 				}
 				_ = done.Wait(context.Background())
 			}
+
 			if held := w.loading.TryLock(); !held {
 				t.Error("the loading lock was not released")
 			}
@@ -202,12 +218,14 @@ func TestSuspects(t *testing.T) {
 		for _, n := range "abcde" {
 			ranked = append(ranked, &Worker{ID: dfs.WorkerID(string(n)), Address: string(n) + ":1"})
 		}
+
 		order := func() (s string) {
 			for _, r := range w.preferred(ranked) {
 				s += string(r.ID)
 			}
 			return s
 		}
+
 		for i, step := range []struct {
 			do   func()
 			want string
@@ -231,10 +249,12 @@ func TestSuspects(t *testing.T) {
 				t.Fatalf("step %d: %s, want %s", i, got, step.want)
 			}
 		}
+
 		for i := range 100_000 {
 			w.suspect(fmt.Sprintf("gone-%d:1", i))
 			_ = h.Sleep(context.Background(), time.Second)
 		}
+
 		if n := len(w.suspects); n > int(suspicionPeriod/time.Second)+1 {
 			t.Errorf("%d suspects are recorded, want expired ones removed", n)
 		}
@@ -257,6 +277,7 @@ func TestPickerAgainstModel(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			used, failed := map[dfs.WorkerID]*Worker{}, map[dfs.WorkerID]bool{}
 			for range 60 {
 				switch rnd.IntN(5) {
@@ -268,6 +289,7 @@ func TestPickerAgainstModel(t *testing.T) {
 							break
 						}
 					}
+
 					got := p.take()
 					if got != want {
 						t.Fatalf("take() = %v, want %v", got, want)
@@ -306,10 +328,12 @@ func TestWorkerListVersion(t *testing.T) {
 		r.WorkersVersion = got
 		return r, err
 	}
+
 	inVirtualTime(t, session.Config{WorkerListAge: 2 * time.Second}, clienttest.Scripts{script}, func(
 		h host.Host, c *Client, masters []*clienttest.FakeMaster,
 	) {
-		ctx, w := context.Background(), c.core.workers
+		ctx := context.Background()
+		w := c.core.workers
 		asks := func(what string, want int) {
 			t.Helper()
 			for range 10 {
@@ -321,10 +345,12 @@ func TestWorkerListVersion(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			if n := masters[0].Count(isListWorkers); n != want {
 				t.Errorf("%s: %d ListWorkers calls so far, want %d", what, n, want)
 			}
 		}
+
 		asks("no version: every two seconds", 5)
 		got = w.version
 		asks("the same version", 5)
@@ -347,10 +373,12 @@ func TestPartialPlacement(t *testing.T) {
 		all.Results[0].WorkersPartial = partial
 		return all, err
 	}
+
 	inVirtualTime(t, session.Config{WorkerListAge: 2 * time.Second}, clienttest.Scripts{script}, func(
 		h host.Host, c *Client, _ []*clienttest.FakeMaster,
 	) {
-		ctx, w := context.Background(), c.core.workers
+		ctx := context.Background()
+		w := c.core.workers
 		for i, step := range []struct {
 			list    string
 			partial bool

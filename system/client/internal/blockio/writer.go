@@ -53,18 +53,22 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, o Options) (*Writer,
 	if stored {
 		o.WriteType = dfs.WriteThrough // The workers never see all of the data.
 	}
+
 	result, err := c.Mutate(ctx, "create", string(path), o.CreateOperation(path, false), session.Batched)
 	if err != nil {
 		return nil, err
 	}
+
 	status, err := session.StatusOf(result, "create", path)
 	if err != nil {
 		return nil, err
 	}
+
 	w := &Writer{c: c, o: o, status: status, ref: refOf(status), blocks: make(map[uint32][]string)}
 	w.created = c.core.Host.Now()
 	w.ctx, w.cancel = c.core.Host.WithCancel(ctx)
 	w.sink = w.newSink()
+
 	for _, source := range o.Sources {
 		if err := w.WriteSource(source); err != nil {
 			w.Abort()
@@ -94,12 +98,14 @@ func (w *Writer) Status() *dfs.FileStatus { return w.status }
 // created empty and has not reached the store. A FUSE mount writes all new files in that way.
 func (w *Writer) direct() bool {
 	s := w.status
-	return s.Version <= 1 || s.Version == 2 && w.o.IfVersion.Version == 1 && s.Unpublished && s.Length == 0
+	return s.Version <= 1 || (s.Version == 2 && w.o.IfVersion.Version == 1 && s.Unpublished && s.Length == 0)
 }
 
 // SetBuffered implements client.Writer.SetBuffered.
 func (w *Writer) SetBuffered(modTime, baseModTime, written time.Time) {
-	w.o.ModTime, w.baseModTime, w.writtenTime = modTime, dfs.UnixNanos(baseModTime), dfs.UnixNanos(written)
+	w.o.ModTime = modTime
+	w.baseModTime = dfs.UnixNanos(baseModTime)
+	w.writtenTime = dfs.UnixNanos(written)
 }
 
 // SetContentXattrs implements client.Writer.SetContentXattrs.
@@ -150,6 +156,7 @@ func (w *Writer) ReadFrom(r io.Reader) (total int64, err error) {
 		if err != nil {
 			return total, err
 		}
+
 		n, readErr := r.Read(space)
 		total += int64(n)
 		if err := w.advance(n); err != nil {
@@ -176,6 +183,7 @@ func (w *Writer) space() ([]byte, error) {
 	case w.done:
 		return nil, dfs.Errorf(dfs.InvalidArgument, "write", string(w.status.Path), "the file is closed")
 	}
+
 	if w.page == nil {
 		size := int64(dfs.PageSizeBytes)
 		// Pages are aligned and never cross a block.
@@ -200,6 +208,7 @@ func (w *Writer) flush() error {
 	if w.filled == 0 {
 		return nil
 	}
+
 	w.page.Truncate(w.filled)
 	offset := w.length - int64(w.filled)
 	piece := newChunk(offset, w.page)
@@ -243,18 +252,22 @@ func (w *Writer) commit() error {
 	if err != nil {
 		return dfs.Wrap(err, "write", string(w.status.Path))
 	}
+
 	complete := &pb.CompleteFile{
 		Inode: uint64(w.status.ID), Version: w.status.Version, Length: w.length, Fingerprint: w.fingerprint,
 		WriteType: pb.WriteType(w.o.WriteType), Path: string(w.status.Path),
 		Staged: w.staged, Conditional: w.o.IfVersion.Inode != 0, BaseModTime: w.baseModTime, WrittenTime: w.writtenTime,
 		Xattrs: w.xattrs, Receipt: w.receipt,
 	}
+
 	if !w.o.ModTime.IsZero() {
 		complete.ModTime = new(dfs.UnixNanos(w.o.ModTime))
 	}
+
 	for _, index := range slices.Sorted(maps.Keys(w.blocks)) {
 		complete.Blocks = append(complete.Blocks, &pb.BlockLocations{Index: index, Workers: w.blocks[index]})
 	}
+
 	ctx, route := w.ctx, session.Batched
 	if copying := ufs.RenameTime(w.length); w.staged != 0 && copying > 0 {
 		// The leader renames the temporary object into place, and an object store does that by
@@ -269,6 +282,7 @@ func (w *Writer) commit() error {
 			defer cancel()
 		}
 	}
+
 	_, err = w.c.Mutate(ctx, "complete", complete.Path,
 		&pb.Operation{Kind: &pb.Operation_CompleteFile{CompleteFile: complete}}, route)
 	return err
@@ -285,8 +299,10 @@ func (w *Writer) end(abandon bool) {
 	if !abandon {
 		return
 	}
+
 	ctx, cancel := w.c.core.Host.WithTimeout(context.WithoutCancel(w.ctx), abandonTimeout)
 	defer cancel()
+
 	abandoned := abandonRequest{w.c, w.status.Path, w.status.File()}
 	if !abandoned.send(ctx) {
 		abandoned.retryInBackground()

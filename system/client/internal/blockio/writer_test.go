@@ -58,6 +58,7 @@ func TestWriterCutsPages(t *testing.T) {
 			for i := 0; i < len(want); i += 97 {
 				want[i] = byte(r.Uint32())
 			}
+
 			sink := &recordingSink{broken: -1}
 			w := &Writer{
 				c: c, ctx: context.Background(), status: &dfs.FileStatus{Path: "/f", BlockSize: blockSize}, sink: sink,
@@ -70,17 +71,21 @@ func TestWriterCutsPages(t *testing.T) {
 				} else {
 					_, err = w.ReadFrom(iotest.HalfReader(io.LimitReader(bytes.NewReader(rest), int64(n))))
 				}
+
 				if err != nil {
 					t.Fatalf("seed %d: %v", seed, err)
 				}
+
 				rest = rest[n:]
 				if w.Length() != int64(len(want)-len(rest)) {
 					t.Fatalf("seed %d: Length() = %d, want %d", seed, w.Length(), len(want)-len(rest))
 				}
 			}
+
 			if err := w.flush(); err != nil {
 				t.Fatal(err)
 			}
+
 			at := int64(0)
 			for _, s := range sink.sent {
 				end := s.offset + int64(len(s.data))
@@ -90,6 +95,7 @@ func TestWriterCutsPages(t *testing.T) {
 					t.Fatalf("seed %d, block size %d: invalid chunk [%d,%d) of block %d after offset %d",
 						seed, blockSize, s.offset, end, s.index, at)
 				}
+
 				if end != blockEnd && end != int64(len(want)) && end%dfs.PageSizeBytes != 0 {
 					t.Fatalf("seed %d, block size %d: chunk ends at %d, which is no page, block or file boundary",
 						seed, blockSize, end)
@@ -99,6 +105,7 @@ func TestWriterCutsPages(t *testing.T) {
 				}
 				at = end
 			}
+
 			if at != int64(len(want)) {
 				t.Fatalf("seed %d: %d of %d bytes were sent", seed, at, len(want))
 			}
@@ -118,6 +125,7 @@ func TestWriterErrorsStick(t *testing.T) {
 			1 || err != iotest.ErrTimeout {
 			t.Errorf("ReadFrom a failing reader = %d, %v; want 1, ErrTimeout", n, err)
 		}
+
 		_, first := w.Write(make([]byte, 1000))
 		clienttest.WantKind(t, first, dfs.NoSpace)
 		_, again := w.Write([]byte{1})
@@ -155,17 +163,20 @@ func TestReplayBuffersAreBounded(t *testing.T) {
 				step.u.buffer(newChunk(0, page))
 				page.Free()
 			}
+
 			if held := c.core.replay.Held(); held != step.held*size || step.u.replayable != step.keeps ||
 				int64(len(step.u.buffered))*size != step.u.bufferedBytes {
 				t.Errorf("step %d: %d bytes are held, want %d; replayable %v with %d chunks",
 					i, held, step.held*size, step.u.replayable, len(step.u.buffered))
 			}
 		}
+
 		c.core.replay = host.NewSemaphore(h, maxReplayBytes)
 		full := &upload{c: c.core, replayable: true, bufferedBytes: MaxReplayBytesPerUpload - size}
 		if !c.core.replay.TryAcquire(full.bufferedBytes) {
 			t.Fatal("TryAcquire on the replay semaphore failed")
 		}
+
 		for _, keeps := range []bool{true, false} {
 			page := rpc.NewPageBuffer(size)
 			full.buffer(newChunk(0, page))

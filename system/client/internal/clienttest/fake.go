@@ -28,6 +28,7 @@ func Run(t *testing.T, scripts Scripts, body func(h host.Host, addresses []strin
 		m := &FakeMaster{h: h, Address: string(rune('a'+i)) + ":1", script: script}
 		h.masters[m.Address], addresses, masters = m, append(addresses, m.Address), append(masters, m)
 	}
+
 	if err := h.Run(func() { body(h, addresses, masters) }); err != nil {
 		t.Error(err)
 	}

@@ -106,17 +106,20 @@ func (s *Cache) OnLockCallback(f func(inodes []uint64)) { s.onLocks.Store(&f) }
 func (s *Cache) Stat(ctx context.Context, c *session.View, path dfs.Path) (*dfs.FileStatus, error) {
 	cached, a := s.find(c.ReadCaller, path)
 	if a == nil {
-		if s.c.Counters.MetadataCacheHits.Add(1); cached == nil {
+		s.c.Counters.MetadataCacheHits.Add(1)
+		if cached == nil {
 			return nil, dfs.Errorf(dfs.NotFound, "stat", string(path), "no such file or directory")
 		}
 		return cached, nil
 	}
+
 	s.c.Counters.MetadataCacheMisses.Add(1)
 	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: a.message()}}, session.Batched)
 	var status *dfs.FileStatus
 	if err == nil {
 		status, err = session.StatusOf(result, "stat", path)
 	}
+
 	s.complete(a, status, time.Duration(result.GetLeaseNs()))
 	s.updateNegative(a, !dfs.IsKind(err, dfs.NotFound), result)
 	if status != nil && result.LeaseNs > 0 && !a.wasCached {
@@ -131,6 +134,7 @@ func (s *Cache) find(who *rpc.Caller, path dfs.Path) (*dfs.FileStatus, *request)
 	now := s.c.Host.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	// Renewing the lease with a ping costs the leader about as much as serving a lookup. So renew
 	// it only if the client makes more than one lookup per lease period.
 	rounds := 0
@@ -141,6 +145,7 @@ func (s *Cache) find(who *rpc.Caller, path dfs.Path) (*dfs.FileStatus, *request)
 	} else if now.Sub(s.lastLookup) < roundsInLease*s.pingInterval {
 		rounds = roundsInLease
 	}
+
 	s.lastLookup = now
 	s.useLocked(rounds)
 	if v := s.lookupLocked(who, path, now); v != nil {
@@ -149,6 +154,7 @@ func (s *Cache) find(who *rpc.Caller, path dfs.Path) (*dfs.FileStatus, *request)
 	if s.absentLocked(who, path, now) {
 		return nil, nil
 	}
+
 	a := s.beginLocked(who, path, now)
 	s.wantFilterLocked(a)
 	return nil, a
@@ -264,6 +270,7 @@ func (s *Cache) EnsureStream() {
 func (s *Cache) complete(a *request, status *dfs.FileStatus, leased time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	i := slices.Index(s.requests, a)
 	last := len(s.requests) - 1
 	s.requests[i], s.requests[last] = s.requests[last], nil
@@ -271,6 +278,7 @@ func (s *Cache) complete(a *request, status *dfs.FileStatus, leased time.Duratio
 	if status == nil || leased <= 0 || a.invalidated || a.streamID != s.streamID {
 		return
 	}
+
 	v := cachedStatus{who: a.who, status: cloneStatus(status), span: Span{a.sent, leased}}
 	k := s.entries[a.path]
 	if k == nil {
@@ -281,6 +289,7 @@ func (s *Cache) complete(a *request, status *dfs.FileStatus, leased time.Duratio
 		s.entries[a.path] = k
 		s.list = append(s.list, k)
 	}
+
 	k.statuses = slices.DeleteFunc(k.statuses, func(o cachedStatus) bool { return o.who == a.who })
 	if len(k.statuses) >= maxIdentities {
 		k.statuses = k.statuses[1:]
@@ -295,8 +304,10 @@ func (s *Cache) Mutated(mutation *pb.Operation, result *pb.Result) {
 	if !s.c.Config.MetadataCache || len(result.GetDirectoryTimes()) == 0 {
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, path := range [...]string{
 		mutation.GetCreateFile().GetPath(), mutation.GetMakeDirectory().GetPath(), mutation.GetRemove().GetPath(),
 		mutation.GetRename().GetSource(), mutation.GetRename().GetTarget(), mutation.GetLinkFile().GetTarget(),
@@ -304,10 +315,12 @@ func (s *Cache) Mutated(mutation *pb.Operation, result *pb.Result) {
 		if !strings.HasPrefix(path, "/") {
 			continue
 		}
+
 		dir := dfs.Path(path).Parent()
 		for _, a := range s.requests {
 			a.invalidated = a.invalidated || a.path == dir
 		}
+
 		k := s.entries[dir]
 		for i := 0; k != nil && i < len(k.statuses); i++ {
 			status := cloneStatus(k.statuses[i].status)
@@ -335,10 +348,12 @@ func (s *Cache) dropLocked(k *entry) {
 func (s *Cache) apply(w *callbackStream, r *pb.CallbackResponse) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if r.StreamId != 0 {
 		s.streamID = r.StreamId
 		s.pingInterval = time.Duration(float64(r.LeaseNs) * LeaseFraction / roundsInLease)
 	}
+
 	for _, path := range r.Paths {
 		s.notifyLocked(dfs.Path(path), false)
 		if k := s.entries[dfs.Path(path)]; k != nil {
@@ -348,9 +363,11 @@ func (s *Cache) apply(w *callbackStream, r *pb.CallbackResponse) {
 			a.invalidated = a.invalidated || a.path == dfs.Path(path)
 		}
 	}
+
 	for _, tree := range r.Trees {
 		s.forgetLocked(dfs.Path(tree))
 	}
+
 	if len(r.Filters) > 0 {
 		s.dropFiltersLocked(func(a *negativeDir) bool { return slices.Contains(r.Filters, a.filter.id) })
 	}
@@ -380,7 +397,9 @@ func (s *Cache) forgetLocked(tree dfs.Path) {
 func (s *Cache) forgetAll() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.streamID, s.lease, s.wanted = 0, lease{}, nil
+	s.streamID = 0
+	s.lease = lease{}
+	s.wanted = nil
 	s.forgetLocked(dfs.Root)
 }
 
@@ -396,10 +415,12 @@ func (s *Cache) roundLength() time.Duration {
 func (s *Cache) Following(path dfs.Path, limit int) (files []*dfs.FileStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	k := s.entries[path]
 	if k == nil {
 		return nil
 	}
+
 	for _, next := range s.list[k.index+1 : min(k.index+limit, len(s.list))] {
 		if next.path.Parent() == path.Parent() {
 			files = append(files, next.statuses[len(next.statuses)-1].status)

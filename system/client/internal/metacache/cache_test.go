@@ -61,7 +61,8 @@ func (p *fakeLeader) script(ctx context.Context, b *pb.OperationBatch) (*pb.Resu
 func (p *fakeLeader) Open(
 	ctx context.Context, _ ...grpc.CallOption,
 ) (grpc.BidiStreamingClient[pb.CallbackRequest, pb.CallbackResponse], error) {
-	if p.tries++; p.refused != nil {
+	p.tries++
+	if p.refused != nil {
 		return nil, p.refused
 	}
 	p.streams++
@@ -85,7 +86,8 @@ func (w *fakeStream) Send(r *pb.CallbackRequest) error {
 		w.acknowledged = r.Acknowledged
 	}
 	if r.Ping != 0 {
-		if w.pings++; !w.p.silent {
+		w.pings++
+		if !w.p.silent {
 			w.out.TrySend(&pb.CallbackResponse{Pong: r.Ping})
 		}
 	}
@@ -107,6 +109,7 @@ func withCache(
 		if h != nil {
 			c.Conn.Host = h(v)
 		}
+
 		length := func(path dfs.Path) int64 {
 			s, err := c.Stat(context.Background(), path)
 			if err != nil {
@@ -114,6 +117,7 @@ func withCache(
 			}
 			return s.Length
 		}
+
 		p.stopListening = c.cache.OnInvalidate(func(dfs.Path, bool) {})
 		length("/")
 		_ = v.Sleep(context.Background(), 500*time.Millisecond)
@@ -218,11 +222,13 @@ func TestInvalidatedInFlight(t *testing.T) {
 				answered := h.NewEvent()
 				h.Go("request", func() { length("/d/f"); answered.Set() })
 				_ = h.Sleep(context.Background(), time.Millisecond)
+
 				if invalidated != nil {
 					p.stream.out.TrySend(invalidated)
 				} else {
 					p.stream.out.Close()
 				}
+
 				_ = h.Sleep(context.Background(), time.Second)
 				p.length = 2
 				p.late.Set()
@@ -277,11 +283,12 @@ func TestLeaseRenewalIsProportional(t *testing.T) {
 func TestSlowLeader(t *testing.T) {
 	for _, mount := range []bool{false, true} {
 		withCache(t, nil, func(h host.Host, p *fakeLeader, _ func(dfs.Path) int64) {
-			if p.silent = true; !mount {
+			p.silent = true
+			if !mount {
 				p.stopListening()
 			}
 			_ = h.Sleep(context.Background(), 25*time.Second)
-			if mount && p.streams < 12 || !mount && p.streams > 5 {
+			if (mount && p.streams < 12) || (!mount && p.streams > 5) {
 				t.Errorf("a mount: %v; %d streams", mount, p.streams)
 			}
 		})
@@ -299,9 +306,11 @@ func TestCacheIsBounded(t *testing.T) {
 	for i := range maxEntries + 1000 {
 		keep(fmt.Sprintf("/%d/%d", i%10, i))
 	}
+
 	if len(s.entries) != maxEntries || len(s.list) != maxEntries || len(s.requests) != 0 {
 		t.Errorf("%d paths, %d in the list, %d requests", len(s.entries), len(s.list), len(s.requests))
 	}
+
 	s.forgetLocked(dfs.Path(fmt.Sprint("/", rand.IntN(10))))
 	for i, k := range s.list {
 		if k.index != i || s.entries[k.path] != k {
@@ -315,6 +324,7 @@ func TestStatusesAreCopied(t *testing.T) {
 	withCache(t, nil, func(_ host.Host, p *fakeLeader, length func(dfs.Path) int64) {
 		p.xattr = map[string][]byte{"k": []byte("v")}
 		begun := p.asked
+
 		for i := range 3 {
 			s, err := p.c.Stat(context.Background(), "/f")
 			if err != nil || s.Length != 1 || string(s.Xattr["k"]) != "v" || len(s.Xattr) != 1 {
@@ -335,18 +345,21 @@ func TestStatusPerIdentity(t *testing.T) {
 		for i := range maxIdentities + 1 {
 			users = append(users, p.c.As(dfs.Identity{User: fmt.Sprint("user", i)}))
 		}
+
 		ask := func(what string, c *testClient, path dfs.Path, asked int, kind dfs.Kind) {
 			t.Helper()
 			begun := p.asked
 			if _, err := c.Stat(context.Background(), path); p.asked != begun+asked ||
-				(err != nil) != (kind != dfs.Unknown) || err != nil && !dfs.IsKind(err, kind) {
+				(err != nil) != (kind != dfs.Unknown) || (err != nil && !dfs.IsKind(err, kind)) {
 				t.Errorf("%s: %d requests, %v", what, p.asked-begun, err)
 			}
 		}
+
 		for i, c := range users {
 			ask(fmt.Sprint("first lookup of user ", i), c, "/f", 1, dfs.Unknown)
 			ask(fmt.Sprint("second lookup of user ", i), c, "/f", 0, dfs.Unknown)
 		}
+
 		ask("an evicted identity", users[0], "/f", 1, dfs.Unknown)
 		ask("the most recent identity", users[maxIdentities], "/f", 0, dfs.Unknown)
 		p.fails = dfs.NotFound
@@ -375,15 +388,18 @@ func TestRefusedStreams(t *testing.T) {
 			p.stream.out.Close()
 			_ = h.Sleep(context.Background(), time.Second)
 			p.tries = 0
+
 			for i := range 10 {
 				begun := p.asked
 				p.length = int64(i)
 				p.want(t, fmt.Sprint("without a stream: ", test.refused), length("/f"), int64(i), begun+1)
 				_ = h.Sleep(context.Background(), time.Minute)
 			}
+
 			if p.tries < test.least || p.tries > test.most {
 				t.Errorf("%v: %d attempts in ten minutes, want %d to %d", test.refused, p.tries, test.least, test.most)
 			}
+
 			p.refused = nil
 			_ = h.Sleep(context.Background(), test.after)
 			length("/f")
@@ -409,8 +425,10 @@ func TestLeaseRemaining(t *testing.T) {
 				p.c.cache.LeaseRemaining(p.c.View, "/g", s) != 0 {
 				t.Errorf("LeaseRemaining = %v of a %v lease, or is nonzero for an uncached status", left, leased)
 			}
+
 			lost := false
 			defer p.c.cache.OnInvalidate(func(path dfs.Path, below bool) { lost = path.IsRoot() && below })()
+
 			_ = h.Sleep(context.Background(), left-time.Second)
 			p.silent = true
 			if _ = h.Sleep(context.Background(), 2*time.Second); !lost ||
@@ -457,7 +475,8 @@ func TestLeasedFlag(t *testing.T) {
 			return s
 		}, func(h host.Host, p *fakeLeader, length func(dfs.Path) int64) {
 			c.change(h, p)
-			if length("/f"); p.leased != c.leased {
+			length("/f")
+			if p.leased != c.leased {
 				t.Errorf("%s: Leased is %v", what, p.leased)
 			}
 		})

@@ -49,6 +49,7 @@ func (s *Cache) negativeDirLocked(who *rpc.Caller, path dfs.Path) *negativeDir {
 	if len(s.negativeDirs) == 0 {
 		return nil
 	}
+
 	of := dirKey{who, path.Parent()}
 	for i, a := range slices.Backward(s.negativeDirs) {
 		if a.dirKey == of {
@@ -66,10 +67,12 @@ func (s *Cache) absentLocked(who *rpc.Caller, path dfs.Path, now time.Time) bool
 		a.filter.names.MayHave(dfs.HashName(path.Name())) {
 		return false
 	}
+
 	if clean, err := dfs.ParsePath(string(path)); err != nil || clean != path || path == dfs.Root {
 		// Leave unclean and invalid paths to the master.
 		return false
 	}
+
 	a.filter.hits++
 	probeNegativeHit.Reached(s.c.Host)
 	return true
@@ -80,7 +83,7 @@ func (s *Cache) absentLocked(who *rpc.Caller, path dfs.Path, now time.Time) bool
 func (s *Cache) wantFilterLocked(q *request) {
 	a := s.negativeDirLocked(q.who, q.path)
 	if a == nil || s.streamID == 0 || a.misses < a.threshold ||
-		a.filter != nil && (a.filter.span.Length == 0 || a.filter.span.Holds(q.sent)) {
+		(a.filter != nil && (a.filter.span.Length == 0 || a.filter.span.Holds(q.sent))) {
 		return
 	}
 	a.filter, a.misses = &filter{id: s.c.Host.Rand().Uint64() | 1}, 0
@@ -93,8 +96,10 @@ func (s *Cache) updateNegative(q *request, found bool, result *pb.Result) {
 	if found && q.filter == nil {
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	names := result.GetNames()
 	switch {
 	case q.filter == nil:
@@ -131,7 +136,8 @@ func (a *negativeDir) drop() {
 	if a.filter == nil {
 		return
 	}
-	if a.threshold = min(2*a.threshold, maxMissThreshold); a.filter.hits >= usefulHits {
+	a.threshold = min(2*a.threshold, maxMissThreshold)
+	if a.filter.hits >= usefulHits {
 		a.threshold = minMissThreshold
 	}
 	a.filter, a.misses = nil, 0
@@ -161,15 +167,19 @@ func (s *Cache) NameHint(who *rpc.Caller, mutation *pb.Operation) *pb.NameHint {
 	case *pb.Operation_LinkFile:
 		path = dfs.Path(k.LinkFile.Target)
 	}
+
 	if path == "" || !s.c.Config.MetadataCache {
 		return nil
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	a := s.negativeDirLocked(who, path)
 	if a == nil || a.filter == nil {
 		return nil
 	}
+
 	name := dfs.HashName(path.Name())
 	a.filter.names.Add(name)
 	return &pb.NameHint{Filter: a.filter.id, Name: uint64(name)}

@@ -52,17 +52,26 @@ type statahead struct {
 func (s *Cache) missed(c *session.View, path dfs.Path, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	a := s.stataheadLocked(dirKey{c.ReadCaller, path.Parent()}, now)
 	if a == nil || path == dfs.Root || path == a.last {
 		return
 	}
-	a.credit, a.wanted, a.last = a.credit+stataheadCredit, now, path
+
+	a.credit = a.credit + stataheadCredit
+	a.wanted = now
+	a.last = path
 	if a.credit < stataheadBatch || a.running {
 		return
 	}
-	if a.running = true; a.began == "" {
-		a.began, a.after, a.wrapped = path.Name(), path.Name(), false
+
+	a.running = true
+	if a.began == "" {
+		a.began = path.Name()
+		a.after = path.Name()
+		a.wrapped = false
 	}
+
 	s.c.Host.Go("statahead", func() {
 		for gained, more := true, true; s.pay(a, gained, more); {
 			gained, more = s.fetchAhead(c, a)
@@ -86,6 +95,7 @@ func (s *Cache) stataheadLocked(of dirKey, now time.Time) *statahead {
 			oldest = a
 		}
 	}
+
 	if len(s.stataheads) < maxStataheads {
 		oldest = &statahead{}
 		s.stataheads = append(s.stataheads, oldest)
@@ -101,13 +111,16 @@ func (s *Cache) stataheadLocked(of dirKey, now time.Time) *statahead {
 func (s *Cache) pay(a *statahead, gained, more bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if !more {
 		a.credit, a.began = 0, ""
 	}
 	if !gained {
 		a.credit = -stataheadPenalty
 	}
-	if a.running = a.credit >= stataheadBatch; a.running {
+
+	a.running = a.credit >= stataheadBatch
+	if a.running {
 		a.credit -= stataheadBatch
 	}
 	return a.running
@@ -119,14 +132,17 @@ func (s *Cache) pay(a *statahead, gained, more bool) bool {
 func (s *Cache) fetchAhead(c *session.View, a *statahead) (gained, more bool) {
 	ctx, cancel := s.c.WithDefaultTimeout(s.c.Context)
 	defer cancel()
+
 	list := &pb.ListStatus{Path: string(a.dir), StartAfter: a.after, Limit: stataheadBatch}
 	page, err := s.c.Attempt(ctx, c.ReadCaller,
 		&pb.Operation{Kind: &pb.Operation_ListStatus{ListStatus: list}}, session.Unary)
 	if err != nil {
 		return false, false
 	}
+
 	gained = s.sendBatch(ctx, c, s.requestUncached(c.ReadCaller, a.dir, page.Entries))
-	if a.after = page.NextToken; a.after == "" && !a.wrapped {
+	a.after = page.NextToken
+	if a.after == "" && !a.wrapped {
 		a.after, a.wrapped = firstName, true
 		// An empty page means only that prefetching began at the directory's last name. Count it as
 		// a gain, so that it does not reduce the directory's credit.
@@ -157,11 +173,13 @@ func (s *Cache) sendBatch(ctx context.Context, c *session.View, requests []*requ
 		get.Statahead = true
 		batch.Operations = append(batch.Operations, &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: get}})
 	}
+
 	var answer *pb.ResultBatch
 	m, err := s.c.Leader()
 	if err == nil && len(requests) > 0 {
 		answer, _ = m.Stream.Call(ctx, batch)
 	}
+
 	for i, q := range requests {
 		if results := answer.GetResults(); len(results) == len(requests) && results[i].Error == nil &&
 			results[i].Status != nil {

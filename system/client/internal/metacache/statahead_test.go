@@ -35,9 +35,11 @@ func (f *fakeDir) script(ctx context.Context, b *pb.OperationBatch) (*pb.ResultB
 	if !b.Operations[0].GetGetStatus().Statahead {
 		return f.fakeLeader.script(ctx, b)
 	}
+
 	out := &pb.ResultBatch{}
 	for _, op := range b.Operations {
-		if f.ahead++; f.noStatuses {
+		f.ahead++
+		if f.noStatuses {
 			out.Results = append(out.Results, &pb.Result{})
 			continue
 		}
@@ -45,6 +47,7 @@ func (f *fakeDir) script(ctx context.Context, b *pb.OperationBatch) (*pb.ResultB
 			Status: &pb.FileStatus{Path: op.GetGetStatus().Path, Length: f.length}, LeaseNs: int64(f.leaseTime),
 		})
 	}
+
 	if f.meanwhile != nil {
 		f.meanwhile()
 	}
@@ -52,13 +55,16 @@ func (f *fakeDir) script(ctx context.Context, b *pb.OperationBatch) (*pb.ResultB
 }
 
 func (f *fakeDir) list(list *pb.ListStatus) (*pb.ResultBatch, error) {
-	if f.fromStart = f.fromStart || list.StartAfter == ""; f.closed {
+	f.fromStart = f.fromStart || list.StartAfter == ""
+	if f.closed {
 		return clienttest.Respond(nil, dfs.Errorf(dfs.PermissionDenied, "list", list.Path, "scripted"))
 	}
+
 	r := &pb.Result{}
 	for i := 0; i < dirFiles && r.NextToken == ""; i++ {
 		if name := inDir(i).Name(); name > list.StartAfter {
-			if r.Entries = append(r.Entries, &pb.FileStatus{Path: name}); len(r.Entries) == int(list.Limit) {
+			r.Entries = append(r.Entries, &pb.FileStatus{Path: name})
+			if len(r.Entries) == int(list.Limit) {
 				r.NextToken = name
 			}
 		}
@@ -75,6 +81,7 @@ func (f *fakeDir) visit(t *testing.T, order []int, pause time.Duration) {
 		f.h, m[0].Callbacks = h, f
 		c.cache.EnsureStream()
 		_ = h.Sleep(ctx, time.Second)
+
 		for _, i := range order {
 			want := f.length
 			if s, err := c.Stat(ctx, inDir(i)); err != nil || s.Path != inDir(i) || s.Length != want {
@@ -83,6 +90,7 @@ func (f *fakeDir) visit(t *testing.T, order []int, pause time.Duration) {
 			}
 			_ = h.Sleep(ctx, pause)
 		}
+
 		if n := len(c.cache.requests); n > 0 || f.fromStart {
 			t.Errorf("%d requests are still open; listed from the start: %v", n, f.fromStart)
 		}
@@ -116,7 +124,8 @@ func TestStatahead(t *testing.T) {
 		{"without permission to list", shuffled[:40], time.Millisecond, time.Hour, true, 40, 0},
 	} {
 		f := &fakeDir{fakeLeader: fakeLeader{leaseTime: c.leased}, closed: c.closed}
-		if f.visit(t, c.order, c.pause); f.asked > c.single || f.ahead > c.ahead {
+		f.visit(t, c.order, c.pause)
+		if f.asked > c.single || f.ahead > c.ahead {
 			t.Errorf("%s: %d single requests and %d by statahead, want at most %d and %d",
 				c.what, f.asked, f.ahead, c.single, c.ahead)
 		}
@@ -126,7 +135,8 @@ func TestStatahead(t *testing.T) {
 // TestStataheadWithoutLeases checks that statahead stops if the leader does not lease its results.
 func TestStataheadWithoutLeases(t *testing.T) {
 	f := &fakeDir{fakeLeader: fakeLeader{leaseTime: time.Hour}, noStatuses: true}
-	if f.visit(t, ascending(200), time.Millisecond); f.ahead != stataheadBatch {
+	f.visit(t, ascending(200), time.Millisecond)
+	if f.ahead != stataheadBatch {
 		t.Errorf("statahead requested %d statuses, want one batch", f.ahead)
 	}
 }
@@ -139,7 +149,8 @@ func TestStataheadInvalidated(t *testing.T) {
 		f.stream.out.TrySend(&pb.CallbackResponse{Number: uint64(f.length), Trees: []string{"/d"}})
 		_ = f.h.Sleep(context.Background(), time.Millisecond)
 	}
-	if f.visit(t, ascending(40), 10*time.Millisecond); f.ahead == 0 {
+	f.visit(t, ascending(40), 10*time.Millisecond)
+	if f.ahead == 0 {
 		t.Error("statahead never ran")
 	}
 }

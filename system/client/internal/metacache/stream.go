@@ -48,12 +48,14 @@ func (s *Cache) run() {
 		began := s.c.Host.Now()
 		current, address, err := s.runStream()
 		s.forgetAll()
+
 		switch kind := dfs.KindOf(err); {
 		case kind == dfs.SessionExpired && current != nil:
 			s.c.Sessions[session.Batched].Forget(current)
 		case address != "" && (kind == dfs.NotLeader || kind == dfs.Unavailable):
 			s.c.MasterFailed(address, err)
 		}
+
 		// A stream that lasted resets the backoff.
 		if s.c.Host.Now().Sub(began) > time.Second {
 			attempt = 1
@@ -70,16 +72,21 @@ func (s *Cache) run() {
 func (s *Cache) runStream() (current *session.Session, address string, err error) {
 	ctx, cancel := s.c.Host.WithCancel(s.c.Context)
 	defer cancel()
-	if current, err = s.c.Sessions[session.Batched].Get(ctx); err != nil {
+
+	current, err = s.c.Sessions[session.Batched].Get(ctx)
+	if err != nil {
 		return nil, "", err
 	}
+
 	m, err := s.c.Leader()
 	if err != nil {
 		return nil, "", err
 	}
+
 	w := s.newCallbackStream()
 	stream, done, err := s.c.OpenCallbacks(ctx, m)
 	defer done()
+
 	w.stream = stream
 	if err == nil {
 		err = w.send(ctx, &pb.CallbackRequest{Session: current.ID})
@@ -87,12 +94,14 @@ func (s *Cache) runStream() (current *session.Session, address string, err error
 	if err != nil {
 		return current, m.Address, rpc.FromStatus(err)
 	}
+
 	s.c.Host.Go("cache-lease", func() { w.renew(ctx, cancel) })
 	for {
 		r, err := w.stream.Recv()
 		if err != nil {
 			return current, m.Address, rpc.FromStatus(err)
 		}
+
 		// Invalidate before acknowledging, because the leader makes the change visible as soon as
 		// it has the acknowledgment.
 		s.apply(w, r)
@@ -141,6 +150,7 @@ func (w *callbackStream) renew(ctx context.Context, cancel context.CancelFunc) {
 		case ping != 0 && w.send(ctx, &pb.CallbackRequest{Ping: ping}) != nil:
 			return
 		}
+
 		if w.s.c.Host.Sleep(ctx, w.s.roundLength()) != nil {
 			return
 		}
@@ -155,6 +165,7 @@ func (w *callbackStream) next() (ping uint64, wanted host.Event, silent bool) {
 	s := w.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.round++
 	if !w.answered || s.streamID == 0 {
 		// Reconnecting adds load to a slow leader, so double the timeout after each reconnect. A
@@ -164,11 +175,13 @@ func (w *callbackStream) next() (ping uint64, wanted host.Event, silent bool) {
 		if s.streamID == 0 || len(s.listeners) == 0 {
 			limit <<= s.silences
 		}
-		if silent = s.round-w.inRound > limit; silent {
+		silent = s.round-w.inRound > limit
+		if silent {
 			s.silences = min(s.silences+1, maxSilences)
 		}
 		return 0, nil, silent
 	}
+
 	if s.round > s.until {
 		s.lease = lease{}
 		if s.wanted == nil {
@@ -176,8 +189,11 @@ func (w *callbackStream) next() (ping uint64, wanted host.Event, silent bool) {
 		}
 		return 0, s.wanted, false
 	}
+
 	w.ping++
-	w.sent, w.inRound, w.answered = s.c.Host.Now(), s.round, false
+	w.sent = s.c.Host.Now()
+	w.inRound = s.round
+	w.answered = false
 	return w.ping, nil, false
 }
 

@@ -51,18 +51,22 @@ func (p *Prefetcher) readSequential(c Cluster, file *dfs.FileStatus, offset, len
 		runs = append(runs[max(len(runs)+1-maxRunsPerFile, 0):], &run{end: offset, fromStart: offset == 0})
 		p.runs[file.File()], i = runs, len(runs)-1
 	}
+
 	r := runs[i]
 	if offset+length > r.end {
 		r.end, r.bytes = offset+length, r.bytes+min(length, offset+length-r.end)
 	}
+
 	r.cold = r.cold || !cached
-	if !r.cold || r.bytes <= sequentialBytes && (!r.fromStart || r.bytes < dfs.PageSizeBytes) {
+	if !r.cold || (r.bytes <= sequentialBytes && (!r.fromStart || r.bytes < dfs.PageSizeBytes)) {
 		return
 	}
+
 	window := min(max(windowGrowth*r.bytes, minWindowBytes), p.maxWindowBytes)
 	if capacity := c.CacheBytes(); capacity > 0 {
 		window = min(window, capacity/4) // A larger window would evict itself.
 	}
+
 	r.requested = max(r.requested, r.end)
 	for r.requested < min(r.end+window, file.Length) && p.readaheads < maxReadaheads {
 		from, blockBytes := r.requested, max(file.BlockSize, 1)

@@ -54,14 +54,17 @@ func (p *Prefetcher) readSmall(c Cluster, file *dfs.FileStatus, cached bool) {
 	if i := slices.IndexFunc(p.walks, func(w *walk) bool { return w.root.Contains(file.Path) }); !cached && i >= 0 {
 		w = p.walks[i]
 	}
+
 	if w != nil {
 		w.credit += filesPerRead * entriesPerFile
 		w.wake.TrySend(struct{}{})
 		return
 	}
+
 	if cached || slices.Contains(p.misses, file.Path) {
 		return
 	}
+
 	p.misses = append(p.misses[max(len(p.misses)+1-recentMisses, 0):], file.Path)
 	if root, found := p.missedTree(file); found && len(p.walks) < maxWalks {
 		w = &walk{
@@ -100,7 +103,8 @@ func (p *Prefetcher) run(w *walk) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.walks = slices.DeleteFunc(p.walks, func(other *walk) bool { return other == w }); len(p.walks) == 0 {
+	p.walks = slices.DeleteFunc(p.walks, func(other *walk) bool { return other == w })
+	if len(p.walks) == 0 {
 		p.prefetched = nil
 	}
 }
@@ -118,12 +122,14 @@ func (p *Prefetcher) visit(w *walk, dir dfs.Path) bool {
 		if err != nil {
 			break
 		}
+
 		wanted := s.Type == dfs.TypeFile && s.Persist == dfs.Persisted && !s.Unreadable && s.CachedBytes < s.Length &&
 			s.Length <= min(smallFileBytes, s.BlockSize)
 		cost := 1
 		if wanted || s.IsDir() { // Listing a directory may take a request to the under store too.
 			cost = entriesPerFile
 		}
+
 		switch {
 		case s.MountID != w.mount:
 		case !p.spend(w, cost):
@@ -147,12 +153,15 @@ func (p *Prefetcher) spend(w *walk, credit int) bool {
 			w.credit -= credit
 		}
 		p.mu.Unlock()
+
 		if ready || failed {
 			return !failed
 		}
+
 		ctx, cancel := p.h.WithTimeout(p.ctx, walkIdleTimeout)
 		_, err := w.wake.Recv(ctx)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return false
 		}
 	}
@@ -174,12 +183,14 @@ func (p *Prefetcher) fetchNow(w *walk, s *dfs.FileStatus) {
 	began := p.h.Now()
 	fetched, err := w.cluster.Prefetch(p.ctx, s, 0, s.Length, pb.PrefetchReason_PREFETCH_SPECULATIVE)
 	latency := p.h.Now().Sub(began)
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	w.fetches--
 	switch {
 	case err != nil:
-		w.failed = w.failed || !dfs.IsKind(err, dfs.Stale) && !dfs.IsKind(err, dfs.NotFound)
+		w.failed = w.failed || (!dfs.IsKind(err, dfs.Stale) && !dfs.IsKind(err, dfs.NotFound))
 	case fetched == 0: // The master had not heard yet that the file is cached.
 		w.credit += entriesPerFile - 1
 		delete(p.prefetched, s.File())

@@ -59,6 +59,7 @@ func (c *Config) setDefaults() {
 	if c.Pin == nil {
 		c.Pin = new(rpc.ClusterPin)
 	}
+
 	c.Name = cmp.Or(c.Name, "forebay-client")
 	setDefault(&c.Timeout, DefaultTimeout)
 	setDefault(&c.KeepAlive, DefaultKeepAlive)
@@ -122,21 +123,29 @@ type Conn struct {
 func NewConn(cfg Config, transport *Conn) (*Conn, error) {
 	parent := context.Background()
 	if transport != nil {
-		cfg.Host, cfg.Masters, cfg.Pin = transport.Host, transport.Config.Masters, transport.Config.Pin
+		cfg.Host = transport.Host
+		cfg.Masters = transport.Config.Masters
+		cfg.Pin = transport.Config.Pin
 		parent = transport.Context
 	}
+
 	if len(cfg.Masters) == 0 {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "make client", "",
 			"no master address was given: set at least one host:port, with --master or FOREBAY_MASTERS")
 	}
+
 	cfg.setDefaults()
 	c := &Conn{
 		Host: cfg.Host, Config: cfg, OwnCaller: &rpc.Caller{Identity: rpc.IdentityToProto(cfg.Identity)},
 		budget: flow.NewLimiter(cfg.Host, budgetPerSecond, budgetBurst),
 	}
 	c.Context, c.end = c.Host.WithCancel(parent)
+
 	if transport != nil {
-		c.sharesTransport, c.conns, c.masters, c.tokens = true, transport.conns, transport.masters, transport.tokens
+		c.sharesTransport = true
+		c.conns = transport.conns
+		c.masters = transport.masters
+		c.tokens = transport.tokens
 	} else {
 		c.tokens = &tokens{}
 		cfg.Coalescer.Observe = func(response *pb.ResultBatch) {
@@ -147,9 +156,11 @@ func NewConn(cfg Config, transport *Conn) (*Conn, error) {
 				c.OnWorkersVersion(response.WorkersVersion)
 			}
 		}
+
 		c.conns = rpc.NewPinnedPool(c.Host, cfg.Pin)
 		c.masters = newMasters(c.Host, c.conns, cfg)
 	}
+
 	for route := range c.Sessions {
 		c.Sessions[route] = newManager(c)
 	}
@@ -159,7 +170,8 @@ func NewConn(cfg Config, transport *Conn) (*Conn, error) {
 // Close ends c.Context and closes the connections, unless they belong to another Conn. The master
 // expires the sessions by itself.
 func (c *Conn) Close() error {
-	if c.end(); c.sharesTransport {
+	c.end()
+	if c.sharesTransport {
 		return nil
 	}
 	c.masters.close()

@@ -27,14 +27,16 @@ const (
 func (m *masters) follower() *Master {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	addresses, leader := m.finder.Masters()
 	n := len(addresses)
-	if rested := m.h.Now().Sub(m.followerFailed); n < 2 || rested >= 0 && rested < followerRest {
+	if rested := m.h.Now().Sub(m.followerFailed); n < 2 || (rested >= 0 && rested < followerRest) {
 		return nil
 	}
 	if m.followerOffset == 0 {
 		m.followerOffset = 1 + m.h.Rand().IntN(n-1)
 	}
+
 	// On error, return nil. The read then goes to the leader, which reports the error.
 	found, _ := m.getLocked(addresses[(leader+1+m.followerOffset%(n-1))%n])
 	return found
@@ -58,12 +60,15 @@ func (m *masters) followerFailure(begun time.Time) {
 func (c *View) readAtFollower(
 	ctx context.Context, operation *pb.Operation, route Route,
 ) (result *pb.Result, answered bool, err error) {
-	m, begun := c.Conn.masters.follower(), c.Conn.Host.Now()
+	m := c.Conn.masters.follower()
+	begun := c.Conn.Host.Now()
 	if m == nil {
 		return nil, false, nil
 	}
+
 	bounded, cancel := c.Conn.Host.WithTimeout(ctx, followerTimeout)
 	defer cancel()
+
 	result, err = m.do(bounded, c.anyMaster, operation, route, int64(followerTimeout))
 	switch kind := dfs.KindOf(err); {
 	case err == nil, kind == dfs.NotFound, kind == dfs.NotDirectory, kind == dfs.PermissionDenied:
@@ -123,10 +128,12 @@ func (m *masters) getLocked(address string) (*Master, error) {
 	if m.closed {
 		return nil, dfs.Errorf(dfs.Canceled, "call master", address, "the client is closed")
 	}
+
 	conn, err := m.conns.Get(address)
 	if err != nil {
 		return nil, err
 	}
+
 	created := &Master{
 		Address: address, Stream: rpc.NewCoalescer(m.h, pb.NewMetadataClient(conn), m.coalescerConfig(address)),
 		callbacks: pb.NewCallbacksClient(conn),
@@ -153,6 +160,7 @@ func (m *masters) replaced(ctx context.Context, address string) bool {
 	if err != nil || other.Address == address { // There is no other master.
 		return false
 	}
+
 	leader := other.Address
 	if err := other.Stream.Probe(ctx, replacedTimeout); err != nil {
 		leader = rpc.LeaderHint(err)
@@ -160,6 +168,7 @@ func (m *masters) replaced(ctx context.Context, address string) bool {
 	if leader == "" || leader == address {
 		return false
 	}
+
 	m.finder.Failed(address, leader)
 	return true
 }
@@ -207,18 +216,22 @@ func (m *Master) do(
 	if route == Batched && !tracing.Active(ctx) {
 		return m.Stream.Do(ctx, caller, operation)
 	}
+
 	batch := &pb.OperationBatch{
 		Session: caller.Session, Identity: caller.Identity, TimeoutNs: timeoutNs,
 		Operations:  []*pb.Operation{operation},
 		Consistency: caller.Consistency, AnyMaster: caller.AnyMaster,
 	}
+
 	if caller.AckedBelow != nil {
 		batch.AckedBelow = caller.AckedBelow()
 	}
+
 	answer, err := m.Stream.Call(ctx, batch)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := rpc.ErrorFromProto(answer.Error); err != nil {
 		return nil, err
 	}

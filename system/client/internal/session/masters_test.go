@@ -29,6 +29,7 @@ func someMasters(t *testing.T, n int) (*masters, *setClock) {
 	for i := range n {
 		cfg.Masters = append(cfg.Masters, fmt.Sprint("127.0.0.1:", i+1))
 	}
+
 	m := newMasters(clock, rpc.NewPool(clock.Host, 0), cfg)
 	t.Cleanup(func() {
 		m.close()
@@ -46,15 +47,18 @@ func TestFollowersRotate(t *testing.T) {
 		for _, leader := range addresses {
 			had := map[string]bool{leader: true}
 			for range n - 1 {
-				one, begun := m.follower(), clock.now
+				one := m.follower()
+				begun := clock.now
 				if one == nil || had[one.Address] || m.follower() != one {
 					t.Fatalf("%d masters, already used %v: follower() = %+v, want a stable unused follower",
 						n, had, one)
 				}
+
 				had[one.Address] = true
 				m.followerFailure(begun)
 				clock.move(followerRest - 1)
-				if m.followerFailure(begun); m.follower() != nil {
+				m.followerFailure(begun)
+				if m.follower() != nil {
 					t.Fatal("follower() returned a master before followerRest had passed")
 				}
 				clock.move(1)
@@ -73,6 +77,7 @@ func TestFollowersWithAClockSetBack(t *testing.T) {
 	if dead == nil {
 		t.Fatal("follower() = nil after the clock was set back")
 	}
+
 	m.followerFailure(clock.now)
 	clock.move(followerRest)
 	if next := m.follower(); next == nil || next == dead {
@@ -84,7 +89,8 @@ func TestFollowersWithAClockSetBack(t *testing.T) {
 func TestClosedClientHasNoFollower(t *testing.T) {
 	m, _ := someMasters(t, 3)
 	m.follower()
-	if m.close(); m.follower() != nil {
+	m.close()
+	if m.follower() != nil {
 		t.Error("a closed client has a follower")
 	}
 }
@@ -97,6 +103,7 @@ func TestSilentLeader(t *testing.T) {
 			return clienttest.Hang(*h, ctx)
 		}
 	}
+
 	answers := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
 		return clienttest.Respond(&pb.Result{}, nil)
 	}
@@ -117,9 +124,11 @@ func TestSilentLeader(t *testing.T) {
 			) {
 				h = v
 				masters[1].Leader = tt.named
-				if masters[2].Leader = tt.named; tt.named == masters[2].Address {
+				masters[2].Leader = tt.named
+				if tt.named == masters[2].Address {
 					masters[2].Leader = ""
 				}
+
 				var err error
 				spent := clienttest.Took(v, func() { _, err = c.Read(context.Background(), clienttest.ARead(), route) })
 				if (err != nil) != tt.fails || spent > tt.atMost {

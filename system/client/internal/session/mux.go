@@ -54,11 +54,13 @@ type channel struct {
 func (m *Master) channel(ctx context.Context, h host.Host) *channel {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.mux != nil {
 		if ch := m.mux.add(ctx); ch != nil {
 			return ch
 		}
 	}
+
 	life, cancel := h.WithCancel(context.Background())
 	t := &mux{
 		h: h, cancel: cancel, out: host.NewQueue[*pb.CallbackRequest](h, muxRequests), channels: map[uint64]*channel{},
@@ -88,6 +90,7 @@ func (t *mux) run(ctx context.Context, master pb.CallbacksClient) error {
 	if err != nil {
 		return err
 	}
+
 	t.h.Go("callback-mux-send", func() {
 		for {
 			r, err := t.out.Recv(ctx)
@@ -101,6 +104,7 @@ func (t *mux) run(ctx context.Context, master pb.CallbacksClient) error {
 			}
 		}
 	})
+
 	for {
 		r, err := stream.Recv()
 		if err != nil {
@@ -154,13 +158,17 @@ func (ch *channel) Recv() (*pb.CallbackResponse, error) {
 func (ch *channel) leave() {
 	t := ch.t
 	ch.in.Close()
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if delete(t.channels, ch.number); len(t.channels) == 0 {
+
+	delete(t.channels, ch.number)
+	if len(t.channels) == 0 {
 		t.channels = nil
 		t.cancel()
 		return
 	}
+
 	t.h.Go("callback-mux-leave", func() {
 		_ = t.out.Send(context.Background(), &pb.CallbackRequest{Channel: ch.number, Close: true})
 	})

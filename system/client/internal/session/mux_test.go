@@ -66,18 +66,24 @@ func TestMuxLosesNothing(t *testing.T) {
 			e.responses.TrySend(&pb.CallbackResponse{Channel: a.number, Number: i})
 			e.responses.TrySend(&pb.CallbackResponse{Channel: b.number, Number: many + i})
 		}
+
 		settle()
 		b.leave()
+
 		for i := range uint64(many) {
 			if r, err := a.Recv(); err != nil || r.Number != i {
 				t.Errorf("response %d: %v, %v", i, r, err)
 			}
 		}
-		if settle(); e.opened != 1 || e.ctx.Err() != nil || len(e.received) != 1 || !e.received[0].Close ||
+
+		settle()
+		if e.opened != 1 || e.ctx.Err() != nil || len(e.received) != 1 || !e.received[0].Close ||
 			e.received[0].Channel != b.number {
 			t.Errorf("%d streams, %v; the master received %v", e.opened, e.ctx.Err(), e.received)
 		}
-		if a.leave(); e.ctx.Err() == nil {
+
+		a.leave()
+		if e.ctx.Err() == nil {
 			t.Error("the stream outlives its last channel")
 		}
 	})
@@ -93,16 +99,20 @@ func TestMuxErrors(t *testing.T) {
 		settle()
 		next := another()
 		defer next.leave()
+
 		for ch, want := range map[*channel]dfs.Kind{a: dfs.SessionExpired, b: dfs.NotLeader} {
 			err := ch.Send(&pb.CallbackRequest{Ping: 1})
 			if err == nil {
 				_, err = ch.Recv()
 			}
-			if ch.leave(); !dfs.IsKind(rpc.FromStatus(err), want) {
+			ch.leave()
+			if !dfs.IsKind(rpc.FromStatus(err), want) {
 				t.Errorf("channel %d ends with %v, want %v", ch.number, err, want)
 			}
 		}
-		if settle(); e.opened != 2 || e.ctx.Err() != nil {
+
+		settle()
+		if e.opened != 2 || e.ctx.Err() != nil {
 			t.Errorf("%d streams opened, context error of the last = %v; want 2 and nil", e.opened, e.ctx.Err())
 		}
 	})

@@ -109,8 +109,10 @@ func (c *Conn) Execute(
 		ctx, span = tracing.Start(ctx, "client", rpc.OperationName(operation), "")
 		defer func() { span.End(err) }()
 	}
+
 	ctx, cancel := c.WithDefaultTimeout(ctx)
 	defer cancel()
+
 	retry := c.NewRetrier(ctx)
 	var before error // the previous attempt's error
 	for ; ; before = err {
@@ -119,9 +121,11 @@ func (c *Conn) Execute(
 		} else {
 			result, err = c.Attempt(ctx, caller, operation, route)
 		}
+
 		if err == nil || !Retryable(err) {
 			return result, indeterminate, err
 		}
+
 		indeterminate = indeterminate || mayHaveApplied(err)
 		if ended := c.Err(ctx); ended != nil {
 			if dfs.KindOf(err) != dfs.KindOf(ended) {
@@ -133,6 +137,7 @@ func (c *Conn) Execute(
 			}
 			return nil, indeterminate, err
 		}
+
 		if ended := retry.Wait(ctx); ended != nil {
 			return nil, indeterminate, GaveUp(ended, err)
 		}
@@ -160,14 +165,18 @@ func (c *Conn) Attempt(
 	if err != nil {
 		return nil, err
 	}
+
 	timeout := c.Config.Timeout
 	if deadline, bounded := ctx.Deadline(); bounded {
 		timeout = max(deadline.Sub(c.Host.Now()), 1)
 	}
+
 	result, err := m.do(ctx, caller, operation, route, int64(timeout))
 	if err == nil && buggifyLostResponse.Taken(c.Host) {
-		result, err = nil, dfs.Errorf(dfs.Unavailable, "call master", "", "simulated loss of the response")
+		result = nil
+		err = dfs.Errorf(dfs.Unavailable, "call master", "", "simulated loss of the response")
 	}
+
 	switch {
 	case dfs.IsKind(err, dfs.NotLeader), dfs.IsKind(err, dfs.Unavailable):
 		c.MasterFailed(m.Address, err)
@@ -238,12 +247,14 @@ func CallJobs[T any](
 ) (T, error) {
 	ctx, cancel := c.WithDefaultTimeout(ctx)
 	defer cancel()
+
 	retry := c.NewRetrier(ctx)
 	for {
 		answer, err := callJobsOnce(ctx, c, attemptTimeout, call)
 		if err == nil || !Retryable(err) {
 			return answer, dfs.Wrap(err, op, "")
 		}
+
 		ended := c.Err(ctx)
 		if ended == nil {
 			ended = retry.Wait(ctx)
@@ -262,16 +273,20 @@ func callJobsOnce[T any](
 	if err != nil {
 		return answer, err
 	}
+
 	conn, err := c.conns.Get(m.Address)
 	if err != nil {
 		return answer, err
 	}
+
 	bounded, cancel := c.Host.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
+
 	answer, err = call(bounded, pb.NewJobsClient(conn))
 	if err = rpc.FromStatus(err); err == nil {
 		return answer, nil
 	}
+
 	silent := dfs.IsKind(err, dfs.DeadlineExceeded) && ctx.Err() == nil
 	if silent || dfs.IsKind(err, dfs.NotLeader) || dfs.IsKind(err, dfs.Unavailable) {
 		c.MasterFailed(m.Address, err)

@@ -45,12 +45,14 @@ func TestExecuteEndsInTime(t *testing.T) {
 			v host.Host, c *View, _ []*clienttest.FakeMaster,
 		) {
 			h = v
-			ctx, limit := context.Background(), timeout
+			ctx := context.Background()
+			limit := timeout
 			if tt.deadline > 0 {
 				bounded, cancel := v.WithTimeout(ctx, tt.deadline)
 				defer cancel()
 				ctx, limit = bounded, tt.deadline
 			}
+
 			var err error
 			spent := clienttest.Took(v, func() { _, err = c.Read(ctx, clienttest.ARead(), Unary) })
 			if !dfs.IsKind(err, dfs.DeadlineExceeded) || !strings.Contains(err.Error(), tt.words) {
@@ -151,6 +153,7 @@ func TestFailoverFollowsHints(t *testing.T) {
 				return clienttest.Refuse(dfs.NotLeader, hint)
 			})
 		}
+
 		inVirtualTime(t, Config{Timeout: time.Second}, all, func(
 			_ host.Host, c *View, masters []*clienttest.FakeMaster,
 		) {
@@ -162,6 +165,7 @@ func TestFailoverFollowsHints(t *testing.T) {
 					t.Errorf("%s: %v", name, err)
 				}
 			}
+
 			for i, want := range tt.asked {
 				if got := len(masters[i].Requests); got != want {
 					t.Errorf("%s: master %d received %d requests, want %d", name, i, got, want)
@@ -181,14 +185,17 @@ func TestAttemptsCarryRemainingTime(t *testing.T) {
 		inVirtualTime(t, Config{Timeout: time.Second}, clienttest.Scripts{script}, func(
 			h host.Host, c *View, masters []*clienttest.FakeMaster,
 		) {
-			ctx, most := context.Background(), time.Second
+			ctx := context.Background()
+			most := time.Second
 			if deadline > 0 {
 				bounded, cancel := h.WithTimeout(ctx, deadline)
 				defer cancel()
 				ctx, most = bounded, deadline
 			}
+
 			_, err := c.Read(ctx, clienttest.ARead(), Unary)
 			clienttest.WantKind(t, err, dfs.DeadlineExceeded)
+
 			before := int64(most) + 1
 			for i, b := range masters[0].Requests {
 				if b.TimeoutNs <= 0 || b.TimeoutNs >= before {
@@ -223,11 +230,13 @@ func TestAttemptsArePaced(t *testing.T) {
 func TestEmptyBudgetDelays(t *testing.T) {
 	left := 3
 	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
-		if left--; left > 0 {
+		left--
+		if left > 0 {
 			return clienttest.Refuse(dfs.Unavailable, "")
 		}
 		return clienttest.Respond(&pb.Result{}, nil)
 	}
+
 	inVirtualTime(t, Config{Timeout: time.Minute}, clienttest.Scripts{script}, func(
 		h host.Host, c *View, _ []*clienttest.FakeMaster,
 	) {
@@ -261,6 +270,7 @@ func TestMalformedResponses(t *testing.T) {
 			}
 		})
 	}
+
 	script := clienttest.SessionsThen(func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
 		return clienttest.Respond(&pb.Result{}, nil)
 	})
@@ -282,6 +292,7 @@ func TestErrorsNameTheMaster(t *testing.T) {
 			t.Errorf("path %q became %v", tt.path, got)
 		}
 	}
+
 	if err := AtAddress(nil, "a:1"); err != nil {
 		t.Errorf("AtAddress(nil) = %v, want nil", err)
 	}
@@ -313,12 +324,14 @@ func TestWaitEnds(t *testing.T) {
 				defer cancel()
 				ctx = bounded
 			}
+
 			if tt.closes > 0 {
 				h.Go("close", func() {
 					_ = h.Sleep(context.Background(), tt.closes)
 					_ = c.Conn.Close()
 				})
 			}
+
 			r := c.Conn.NewRetrier(ctx)
 			var err error
 			took := clienttest.Took(h, func() {

@@ -110,9 +110,11 @@ func (s *Manager) Get(ctx context.Context) (*Session, error) {
 		return nil, dfs.Wrap(err, "open session", "")
 	}
 	defer s.opening.Unlock()
+
 	if current := s.Current(); current != nil {
 		return current, nil
 	}
+
 	// The nonce makes retries idempotent.
 	open := &pb.Operation{Kind: &pb.Operation_OpenSession{OpenSession: &pb.OpenSession{
 		Client: s.c.Config.Name, Nonce: s.c.Host.Rand().Uint64(),
@@ -125,6 +127,7 @@ func (s *Manager) Get(ctx context.Context) (*Session, error) {
 	if result.Session == 0 {
 		return nil, dfs.Errorf(dfs.Unknown, "open session", "", "the master gave no session: see its log")
 	}
+
 	opened := newSession(result.Session)
 	s.adopt(opened)
 	return opened, nil
@@ -185,29 +188,35 @@ func (s *Manager) Renew(current *Session) error {
 func (c *View) Mutate(ctx context.Context, op, path string, mutation *pb.Operation, route Route) (*pb.Result, error) {
 	ctx, cancel := c.Conn.WithDefaultTimeout(ctx)
 	defer cancel()
+
 	s := c.Conn.Sessions[route]
 	if err := s.Slots.Acquire(ctx, 1); err != nil {
 		return nil, dfs.Wrap(err, op, path)
 	}
 	defer s.Slots.Release(1)
+
 	for reopens := 0; ; reopens++ {
 		current, err := s.Get(ctx)
 		if err != nil {
 			return nil, dfs.Wrap(err, op, path)
 		}
+
 		sequence := current.Begin()
 		numbered := &pb.Operation{Sequence: sequence, Kind: mutation.Kind}
 		if c.Conn.Cache != nil {
 			numbered.NameHint = c.Conn.Cache.NameHint(c.ReadCaller, mutation)
 		}
+
 		result, indeterminate, err := c.Conn.Execute(ctx, c.Caller(current, route), numbered, route)
 		current.End(sequence)
+
 		if dfs.IsKind(err, dfs.SessionExpired) {
 			s.Forget(current)
 			if !indeterminate && reopens < maxReopens {
 				continue
 			}
 		}
+
 		recordPosition(ctx, result)
 		if c.Conn.Cache != nil {
 			c.Conn.Cache.Mutated(mutation, result)
@@ -221,12 +230,14 @@ func mutationError(err error, op, path string, indeterminate bool) error {
 	if err == nil {
 		return nil
 	}
+
 	wrapped := dfs.Wrap(err, op, path)
 	kind := dfs.KindOf(err)
 	unknown := kind == dfs.DeadlineExceeded || kind == dfs.Canceled || (kind == dfs.SessionExpired && indeterminate)
 	if !unknown {
 		return wrapped
 	}
+
 	return &dfs.Error{Kind: kind, Op: op, Path: path, Err: wrapped,
 		Detail: "its outcome is unknown: check whether it took effect before you try again; " + dfs.DetailOf(err)}
 }

@@ -34,6 +34,7 @@ func TestSessionAckedBelow(t *testing.T) {
 			s.End(open[i])
 			open = slices.Delete(open, i, i+1)
 		}
+
 		want := s.next
 		if len(open) > 0 {
 			want = slices.Min(open)
@@ -57,6 +58,7 @@ func TestMutationErrors(t *testing.T) {
 		{context.DeadlineExceeded, false, true},
 		{context.Canceled, true, true},
 	}
+
 	for _, tt := range tests {
 		got := mutationError(tt.err, "rename", "/a", tt.indeterminate)
 		if unknown := strings.Contains(got.Error(), "outcome is unknown"); unknown != tt.unknown {
@@ -85,6 +87,7 @@ func TestRetriesKeepTheSequence(t *testing.T) {
 		}
 		return clienttest.Respond(&pb.Result{}, nil)
 	})
+
 	inVirtualTime(t, Config{}, clienttest.Scripts{script, script}, func(
 		h host.Host, c *View, _ []*clienttest.FakeMaster,
 	) {
@@ -95,14 +98,17 @@ func TestRetriesKeepTheSequence(t *testing.T) {
 				return err
 			})
 		}
+
 		if err := g.Wait(context.Background()); err != nil {
 			t.Error(err)
 		}
+
 		for sequence, n := range attempts {
 			if sequence > 40 || n != int(sequence%4)+1 {
 				t.Errorf("sequence %d had %d attempts", sequence, n)
 			}
 		}
+
 		if s := c.Conn.Sessions[Unary].Current(); s.ackedBelow() != 41 {
 			t.Errorf("ackedBelow = %d after 40 mutations, want 41", s.ackedBelow())
 		}
@@ -129,6 +135,7 @@ func TestSessionIsOpenedOnce(t *testing.T) {
 		}
 		return inner(ctx, b)
 	}
+
 	inVirtualTime(t, Config{Name: "tester"}, clienttest.Scripts{script}, func(
 		h host.Host, c *View, _ []*clienttest.FakeMaster,
 	) {
@@ -139,6 +146,7 @@ func TestSessionIsOpenedOnce(t *testing.T) {
 				return err
 			})
 		}
+
 		if err := g.Wait(context.Background()); err != nil {
 			t.Error(err)
 		}
@@ -188,11 +196,13 @@ func TestExpiredSessionIsReplaced(t *testing.T) {
 				lost = true
 				return clienttest.Refuse(dfs.Unavailable, "")
 			}
-			if expired++; expired <= tt.expire {
+			expired++
+			if expired <= tt.expire {
 				return clienttest.Refuse(dfs.SessionExpired, "")
 			}
 			return clienttest.Respond(&pb.Result{}, nil)
 		})
+
 		inVirtualTime(t, Config{}, clienttest.Scripts{script}, func(
 			_ host.Host, c *View, masters []*clienttest.FakeMaster,
 		) {
@@ -230,6 +240,7 @@ func TestKeepAlive(t *testing.T) {
 		}
 		return inner(ctx, b)
 	}
+
 	inVirtualTime(t, Config{KeepAlive: 10 * time.Second}, clienttest.Scripts{script}, func(
 		h host.Host, c *View, masters []*clienttest.FakeMaster,
 	) {
@@ -239,10 +250,12 @@ func TestKeepAlive(t *testing.T) {
 				t.Error(err)
 			}
 		}
+
 		_ = h.Sleep(ctx, time.Minute)
 		if n := masters[0].Count(clienttest.IsKeepAlive); n != 0 {
 			t.Errorf("%d renewals without a session", n)
 		}
+
 		do()
 		_ = h.Sleep(ctx, 65*time.Second)
 		if n := masters[0].Count(clienttest.IsKeepAlive); n != 6 {
@@ -251,11 +264,13 @@ func TestKeepAlive(t *testing.T) {
 		if acked[0] != 2 {
 			t.Errorf("AckedBelow = %d after one mutation, want 2", acked[0])
 		}
+
 		forgotten = true
 		_ = h.Sleep(ctx, 60*time.Second)
 		if n := masters[0].Count(clienttest.IsKeepAlive); n != 7 {
 			t.Errorf("an expired session was renewed %d times more, want once", n-6)
 		}
+
 		forgotten = false
 		do()
 		_ = h.Sleep(ctx, 60*time.Second)
@@ -278,6 +293,7 @@ func TestKeepAliveAtADeadMaster(t *testing.T) {
 		}
 		return inner(ctx, b)
 	}
+
 	inVirtualTime(t, Config{KeepAlive: 2 * time.Second}, clienttest.Scripts{script}, func(
 		v host.Host, c *View, masters []*clienttest.FakeMaster,
 	) {
@@ -285,6 +301,7 @@ func TestKeepAliveAtADeadMaster(t *testing.T) {
 		if _, err := c.Mutate(context.Background(), "rename", "/a", clienttest.AMutation(), Unary); err != nil {
 			t.Error(err)
 		}
+
 		dead = true
 		_ = v.Sleep(context.Background(), 21*time.Second)
 		if n := masters[0].Count(clienttest.IsKeepAlive); n < 4 || n > 6 {
@@ -313,9 +330,11 @@ func TestViewsShareASession(t *testing.T) {
 				t.Error(err)
 			}
 		}
+
 		if len(users) != 2 || users["root"] != users["ann"] || masters[0].Count(clienttest.IsOpenSession) != 1 {
 			t.Errorf("sessions by user: %v, %d opened", users, masters[0].Count(clienttest.IsOpenSession))
 		}
+
 		s := c.Conn.Sessions[Unary].Current()
 		if first, second := ann.Caller(s, Unary), ann.Caller(s, Unary); first != second || first == c.Caller(s, Unary) {
 			t.Error("want exactly one distinct Caller per View")
@@ -341,11 +360,13 @@ func TestMutationsAreBounded(t *testing.T) {
 		if err := buf.Acquire(context.Background(), maxOutstandingMutations); err != nil {
 			t.Error(err)
 		}
+
 		_, err := c.Mutate(context.Background(), "rename", "/a", clienttest.AMutation(), Unary)
 		clienttest.WantKind(t, err, dfs.DeadlineExceeded)
 		if n := masters[0].Count(clienttest.IsMutation); n != 0 {
 			t.Errorf("%d mutations were sent beyond the limit, want 0", n)
 		}
+
 		buf.Release(1)
 		if _, err := c.Mutate(context.Background(), "rename", "/a", clienttest.AMutation(), Unary); err != nil {
 			t.Errorf("Mutate after a slot was released: %v", err)

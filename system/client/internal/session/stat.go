@@ -32,11 +32,13 @@ func (c *View) Stat(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.Fi
 	if o == nil && c.Conn.Config.MetadataCache && c.ReadCaller.Consistency == pb.Consistency_LINEARIZABLE {
 		return c.Conn.Cache.Stat(ctx, c, path)
 	}
+
 	get := &pb.GetStatus{Path: string(path)}
 	if o != nil {
 		get.Locations, get.Access = o.Locations, o.Access
 		get.SyncInterval, get.SyncOverride = o.SyncFields()
 	}
+
 	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: get}}, Batched)
 	if err != nil {
 		return nil, dfs.Wrap(err, "stat", string(path))
@@ -55,16 +57,19 @@ func (c *View) Follow(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.
 		if err != nil || s.Symlink() == "" {
 			return s, err
 		}
+
 		to := s.Symlink()
 		if !strings.HasPrefix(to, "/") {
 			to = string(path.Parent()) + "/" + to
 		}
+
 		next, err := dfs.ParsePath(gopath.Clean(to))
 		if err != nil {
 			return nil, dfs.Wrap(err, "follow link", string(path))
 		}
 		path = next
 	}
+
 	return nil, dfs.Errorf(dfs.InvalidArgument, "follow link", string(path), "more than %d levels of symbolic links",
 		MaxLinks)
 }
@@ -77,6 +82,7 @@ func (c *View) Locate(ctx context.Context, l *pb.LocateBlocks) ([]dfs.BlockLocat
 	if err != nil {
 		return nil, dfs.Wrap(err, "locate blocks of", l.Path)
 	}
+
 	blocks := make([]dfs.BlockLocation, len(result.Blocks))
 	for i, b := range result.Blocks {
 		blocks[i].Index = b.Index

@@ -61,13 +61,15 @@ func (c *Conn) RenewTokens(ctx context.Context, op *pb.RenewTokens) ([][]byte, e
 // is set or if one is missing.
 func (c *Conn) withTokens(ctx context.Context, request any, renew bool) (any, error) {
 	refs := security.FileRefs(request)
-	if len(refs) == 0 || !renew && !c.TokensRequired() {
+	if len(refs) == 0 || (!renew && !c.TokensRequired()) {
 		return request, nil
 	}
+
 	latest, replaced := make([][]byte, len(refs)), false
 	c.tokens.mu.RLock()
 	for i, f := range refs {
-		if latest[i] = f.Token; len(c.tokens.renewed) > 0 {
+		latest[i] = f.Token
+		if len(c.tokens.renewed) > 0 {
 			if token := c.tokens.renewed[keyOf(f)]; token != nil {
 				latest[i], replaced = token, true
 			}
@@ -75,26 +77,33 @@ func (c *Conn) withTokens(ctx context.Context, request any, renew bool) (any, er
 		renew = renew || len(latest[i]) == 0
 	}
 	c.tokens.mu.RUnlock()
+
 	if !renew && !replaced {
 		return request, nil
 	}
+
 	request = protobuf.Clone(request.(protobuf.Message))
 	copies := security.FileRefs(request)
 	for i, f := range copies {
 		f.Token = latest[i]
 	}
+
 	if !renew {
 		return request, nil
 	}
+
 	latest, err := c.RenewTokens(ctx, &pb.RenewTokens{Reads: copies})
 	if err != nil {
 		return nil, err
 	}
+
 	c.tokens.mu.Lock()
 	defer c.tokens.mu.Unlock()
+
 	if c.tokens.renewed == nil || len(c.tokens.renewed) >= maxRenewedTokens {
 		c.tokens.renewed = map[renewalKey][]byte{}
 	}
+
 	for i, f := range copies {
 		f.Token, c.tokens.renewed[keyOf(refs[i])] = latest[i], latest[i]
 	}
@@ -169,14 +178,17 @@ func (s *renewingStream) RecvMsg(m any) error {
 	if err := s.ClientStream.RecvMsg(m); !TokenRefused(err) {
 		return err
 	}
+
 	request, err := s.c.withTokens(s.ctx, s.request, true)
 	if err != nil {
 		return err
 	}
+
 	stream, err := s.open()
 	if err != nil {
 		return err
 	}
+
 	s.ClientStream = stream
 	if err := errors.Join(stream.SendMsg(request), stream.CloseSend()); err != nil {
 		return err

@@ -80,13 +80,16 @@ func (c *View) Remove(ctx context.Context, path string, o RemoveOptions) (*pb.Re
 func (c *View) Caller(s *Session, route Route) *rpc.Caller {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if cached := c.mutations[route]; cached != nil && cached.Session == s.ID {
 		return cached
 	}
+
 	created := &rpc.Caller{Identity: c.ReadCaller.Identity, Session: s.ID, AckedBelow: s.ackedBelow}
 	if route == Unary {
 		created.MaxTimeout = batchedRenameTimeout // for renames that are tried in a batch first
 	}
+
 	c.mutations[route] = created
 	return created
 }

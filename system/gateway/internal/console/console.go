@@ -79,6 +79,7 @@ func Wrap(api http.Handler) http.Handler {
 		h := w.Header()
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Content-Security-Policy", dataPolicy)
+
 		f, found := files()[r.URL.Path]
 		switch reads := r.Method == http.MethodGet || r.Method == http.MethodHead; {
 		case reads && found:

@@ -29,7 +29,8 @@ func TestRouting(t *testing.T) {
 		{"GET", "/console/../api/v1/files?path=/page.html", "", fromAPI, dataPolicy},
 		{"GET", "/webhdfs/v1/console/?op=OPEN", "", fromAPI, dataPolicy},
 	} {
-		r, w := httptest.NewRequestWithContext(t.Context(), c.method, c.url, nil), httptest.NewRecorder()
+		r := httptest.NewRequestWithContext(t.Context(), c.method, c.url, nil)
+		w := httptest.NewRecorder()
 		r.Header.Set("If-None-Match", c.etag)
 		handler.ServeHTTP(w, r)
 		if w.Code != c.status || w.Header().Get("Content-Security-Policy") != c.policy ||
@@ -51,6 +52,7 @@ func TestFiles(t *testing.T) {
 		if found := unsafe.Find(f.content); found != nil {
 			t.Errorf("%s uses %s", url, found)
 		}
+
 		for _, m := range reference.FindAllSubmatch(f.content, -1) {
 			if _, found := files()[path.Join(path.Dir(url), string(m[1]))]; !found {
 				t.Errorf("%s refers to %s, which is not embedded", url, m[1])

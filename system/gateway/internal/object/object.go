@@ -107,25 +107,32 @@ func (p Put) Do(ctx context.Context, c *client.Client) (*dfs.FileStatus, error) 
 	var head []byte
 	var err error
 	if p.Body != nil {
-		if head, err = io.ReadAll(io.LimitReader(p.Body, bufferedBytes)); err != nil {
+		head, err = io.ReadAll(io.LimitReader(p.Body, bufferedBytes))
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	if p.Mode != nil {
 		if err := p.restrict(ctx, c); err != nil {
 			return nil, err
 		}
 		p.Options = append(p.Options, client.WithMode(*p.Mode))
 	}
+
 	w, err := p.create(ctx, c)
 	if err != nil {
 		return nil, err
 	}
+
 	if _, err = w.Write(head); err == nil && len(head) == bufferedBytes {
 		_, err = w.ReadFrom(p.Body)
 	}
+
 	written := *w.Status()
-	if written.Length, written.Xattr = w.Length(), nil; err == nil && p.Xattrs != nil {
+	written.Length = w.Length()
+	written.Xattr = nil
+	if err == nil && p.Xattrs != nil {
 		written.Xattr = p.Xattrs()
 		w.SetContentXattrs(written.Xattr)
 	}
@@ -133,6 +140,7 @@ func (p Put) Do(ctx context.Context, c *client.Client) (*dfs.FileStatus, error) 
 		w.Abort()
 		return nil, err
 	}
+
 	switch err = w.Close(); {
 	case dfs.IsKind(err, dfs.AlreadyExists) && p.Prepare != nil: // Another program has created it in the under store.
 		if current, statErr := c.Stat(ctx, string(p.Path)); statErr == nil {
@@ -154,6 +162,7 @@ func (p Put) restrict(ctx context.Context, c *client.Client) error {
 	if err != nil || s.Type != dfs.TypeFile || s.Mode&^*p.Mode&read == 0 {
 		return nil // The write reports any error.
 	}
+
 	if p.Prepare != nil {
 		if _, err := p.Prepare(s); err != nil {
 			return err
@@ -170,14 +179,17 @@ func (p Put) create(ctx context.Context, c *client.Client) (*client.Writer, erro
 		if err != nil {
 			return nil, err
 		}
+
 		if !late {
 			opts = append(opts, client.WithoutTakeover())
 		}
+
 		w, err := c.Create(ctx, string(p.Path), append(opts, p.Options...)...)
 		raced := p.Prepare != nil && (dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.Stale))
 		if !raced && !dfs.IsKind(err, dfs.Incomplete) {
 			return w, err
 		}
+
 		if late || time.Since(began) > maxWait || retryBackoff.Wait(ctx, realHost, attempt) != nil {
 			return nil, dfs.Errorf(dfs.Incomplete, "write", string(p.Path),
 				"another client is writing the file: try again")
@@ -190,9 +202,10 @@ func (p Put) conditions(ctx context.Context, c *client.Client) ([]client.CreateO
 	if p.Prepare == nil {
 		return []client.CreateOption{client.WithOverwrite(), client.WithSources(p.Sources...)}, nil
 	}
+
 	current, err := c.Stat(ctx, string(p.Path))
 	switch {
-	case IsAbsent(err) || err == nil && !current.IsDir() && !current.Completed:
+	case IsAbsent(err) || (err == nil && !current.IsDir() && !current.Completed):
 		sources, err := p.Prepare(nil)
 		return []client.CreateOption{client.WithSources(sources...)}, err
 	case err != nil:
@@ -200,6 +213,7 @@ func (p Put) conditions(ctx context.Context, c *client.Client) ([]client.CreateO
 	case current.IsDir():
 		return nil, dfs.Errorf(dfs.IsDirectory, "write", string(p.Path), "a directory has this name")
 	}
+
 	sources, err := p.Prepare(current)
 	if err == nil && current.Type != dfs.TypeFile {
 		err = dfs.Errorf(dfs.AlreadyExists, "write", string(p.Path), "it is not a regular file: remove it first")
@@ -248,10 +262,12 @@ func Usage(ctx context.Context, c auth.Caller, p dfs.Path) (*proto.Usage, error)
 	if err != nil {
 		return nil, err
 	}
+
 	u, err := admin.For(c.Client).KnownUsage(ctx, s.Path)
 	if err != nil || u.Unloaded == 0 {
 		return u, err
 	}
+
 	if _, err := c.LoadMetadata(ctx, string(s.Path), true); err != nil {
 		return nil, err
 	}
@@ -271,20 +287,26 @@ func Blocks(ctx context.Context, c *client.Client, s *dfs.FileStatus) ([]Block, 
 	if err != nil {
 		return nil, err
 	}
+
 	workers, err := admin.For(c).Workers(ctx)
 	if err != nil {
 		return nil, err
 	}
-	addresses, blocks := map[dfs.WorkerID]string{}, make([]Block, s.Blocks())
+
+	addresses := map[dfs.WorkerID]string{}
+	blocks := make([]Block, s.Blocks())
+
 	for _, w := range workers {
 		if w.Live {
 			addresses[w.ID] = w.Address
 		}
 	}
+
 	for i := range blocks {
 		offset := int64(i) * s.BlockSize
 		blocks[i] = Block{offset, min(s.BlockSize, s.Length-offset), []string{}}
 	}
+
 	for _, l := range located {
 		for _, id := range l.Workers {
 			if address, live := addresses[id]; live && int(l.Index) < len(blocks) { // The file may have been replaced.

@@ -26,10 +26,12 @@ func ReadRange(ctx context.Context, c *client.Client, s *dfs.FileStatus, offset,
 	if length == 0 {
 		return io.NopCloser(strings.NewReader("")), nil
 	}
+
 	f, err := c.OpenStatus(ctx, s, client.WithThisVersion())
 	if err != nil {
 		return nil, err
 	}
+
 	body := &rangeReader{
 		file: f, offset: offset, end: offset + length, buffer: buffers.Get().(*[dfs.PageSizeBytes]byte),
 	}
@@ -47,6 +49,7 @@ func (b *rangeReader) fill() error {
 	} else if b.offset == b.end {
 		return io.EOF
 	}
+
 	piece := b.buffer[:min(b.end-b.offset, dfs.PageSizeBytes-b.offset%dfs.PageSizeBytes)]
 	if n, err := b.file.ReadAt(piece, b.offset); n < len(piece) {
 		if err == io.EOF {
@@ -54,6 +57,7 @@ func (b *rangeReader) fill() error {
 		}
 		return err
 	}
+
 	b.unread, b.offset = piece, b.offset+int64(len(piece))
 	return nil
 }
@@ -70,10 +74,12 @@ func (b *rangeReader) Read(p []byte) (int, error) {
 func (b *rangeReader) WriteTo(w io.Writer) (total int64, err error) {
 	for err = b.fill(); err == nil; err = b.fill() {
 		n, err := w.Write(b.unread)
-		if total, b.unread = total+int64(n), nil; err != nil {
+		total, b.unread = total+int64(n), nil
+		if err != nil {
 			return total, err
 		}
 	}
+
 	if err == io.EOF {
 		err = nil
 	}
@@ -84,7 +90,9 @@ func (b *rangeReader) WriteTo(w io.Writer) (total int64, err error) {
 func (b *rangeReader) Close() error {
 	if b.buffer != nil {
 		buffers.Put(b.buffer)
-		b.buffer, b.unread, b.offset = nil, nil, b.end
+		b.buffer = nil
+		b.unread = nil
+		b.offset = b.end
 	}
 	return b.file.Close()
 }

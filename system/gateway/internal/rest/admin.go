@@ -61,7 +61,8 @@ func mount(ctx context.Context, c auth.Caller, p dfs.Path, in mountInput) (_ *no
 		Options: b.Options, SyncInterval: dfs.DefaultSyncInterval,
 	}
 	if b.SyncInterval != "" {
-		if m.SyncInterval, err = dfs.ParseSyncInterval(b.SyncInterval); err != nil {
+		m.SyncInterval, err = dfs.ParseSyncInterval(b.SyncInterval)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -84,7 +85,8 @@ func updateMount(ctx context.Context, c auth.Caller, p dfs.Path, in updateMountI
 	u := admin.MountUpdate{SetOptions: b.Options, UnsetOptions: b.UnsetOptions, ReadOnly: b.ReadOnly, Shared: b.Shared}
 	if b.SyncInterval != "" {
 		d, err := dfs.ParseSyncInterval(b.SyncInterval)
-		if u.SyncInterval = &d; err != nil {
+		u.SyncInterval = &d
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -98,6 +100,7 @@ func (s *server) registerJobs() {
 		func(ctx context.Context, c auth.Caller, in *JobParam) (*body[admin.JobInfo], error) {
 			return replyJob(admin.For(c.Client).Job(ctx, uint64(in.ID)))
 		})
+
 	register(s, route{"POST", "/jobs/{id}/{action}", "control-job", "Pause, resume or cancel a job", users, 0, nil},
 		func(ctx context.Context, c auth.Caller, in *controlInput) (*body[admin.JobInfo], error) {
 			action := proto.ControlJobRequest_Action(proto.ControlJobRequest_Action_value[strings.ToUpper(in.Action)])
@@ -133,6 +136,7 @@ func listJobs(ctx context.Context, c auth.Caller, in *listJobsInput) (*body[Page
 		return nil, dfs.Errorf(dfs.InvalidArgument, "read after", in.After,
 			"want the value of next in the previous page")
 	}
+
 	page := Page[admin.JobInfo]{Items: []admin.JobInfo{}}
 	for j, err := range admin.For(c.Client).Jobs(ctx, in.Finished) {
 		if err != nil {
@@ -174,11 +178,13 @@ func submitJob(ctx context.Context, c auth.Caller, in *body[NewJob]) (*body[admi
 	var attributes *proto.SetAttribute
 	if j.Attributes != nil {
 		a, err := j.Attributes.parse()
-		if a.Recursive = true; err != nil {
+		a.Recursive = true
+		if err != nil {
 			return nil, err
 		}
 		attributes = admin.JobAttributes(a)
 	}
+
 	return replyJob(admin.For(c.Client).SubmitJob(ctx, &proto.JobSpec{
 		Kind: j.Kind, Paths: j.Paths, Target: j.Target, Replicas: j.Replicas, Priority: j.Priority,
 		After:   uint64(j.After),
@@ -226,6 +232,7 @@ func putPolicy(ctx context.Context, c auth.Caller, in *policyInput) (*body[[]adm
 		errs = append(errs, err)
 		return int64(d)
 	}
+
 	b := in.Body
 	p := &proto.Policy{
 		Name: b.Name, Pattern: b.Pattern, OlderNs: age("olderThan", b.OlderThan),
@@ -235,6 +242,7 @@ func putPolicy(ctx context.Context, c auth.Caller, in *policyInput) (*body[[]adm
 		Persist: b.Persist, Expire: b.Expire,
 		HotReplicas: b.HotReplicas, HotReads: b.HotReads, MoveTo: b.MoveTo,
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}

@@ -87,6 +87,7 @@ func (s *server) workers(ctx context.Context) ([]Worker, error) {
 			},
 			Version: w.Version, Started: w.Started.UTC(), Tiers: make([]Tier, len(w.Tiers)),
 		}
+
 		for j, t := range w.Tiers {
 			all[i].Tiers[j] = Tier(t)
 		}
@@ -104,6 +105,7 @@ func (s *server) settings(ctx context.Context, _ auth.Caller, in *settingsInput)
 	if slices.Contains(s.masters.Addresses(), in.Node) {
 		return reply(s.masters.Settings(ctx, in.Node))
 	}
+
 	workers, err := admin.For(s.own).Workers(ctx)
 	if err != nil {
 		return nil, err

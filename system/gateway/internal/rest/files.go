@@ -48,13 +48,14 @@ type Conditions struct {
 func (c Conditions) check(current *dfs.FileStatus) error {
 	matches := func(list string) bool {
 		for etag := range strings.SplitSeq(list, ",") {
-			if etag = strings.TrimSpace(etag); current != nil && (etag == "*" || etag == object.ETag(current)) {
+			etag = strings.TrimSpace(etag)
+			if current != nil && (etag == "*" || etag == object.ETag(current)) {
 				return true
 			}
 		}
 		return false
 	}
-	if c.IfMatch != "" && !matches(c.IfMatch) || matches(strings.ReplaceAll(c.IfNoneMatch, "W/", "")) {
+	if (c.IfMatch != "" && !matches(c.IfMatch)) || matches(strings.ReplaceAll(c.IfNoneMatch, "W/", "")) {
 		return newProblem(http.StatusPreconditionFailed, "the file's current ETag does not meet the condition")
 	}
 	return nil
@@ -74,6 +75,7 @@ func (s *server) registerFiles() {
 			"304": {Description: "The file matches If-None-Match"},
 		}}
 	}
+
 	register(s, route{"GET", "/files", "read-file", "Read a file", anonymous, 0, reads()}, onPath(readFile))
 	register(s,
 		route{"HEAD", "/files", "head-file", "Get a file's length and ETag", anonymous, 200, reads()}, onPath(readFile))
@@ -93,6 +95,7 @@ func readFile(ctx context.Context, c auth.Caller, p dfs.Path, _ readInput) (*hum
 	if err != nil {
 		return nil, err
 	}
+
 	return &huma.StreamResponse{Body: func(ctx huma.Context) {
 		defer func() { _ = f.Close() }()
 		r, w := humago.Unwrap(ctx)
@@ -100,7 +103,8 @@ func readFile(ctx context.Context, c auth.Caller, p dfs.Path, _ readInput) (*hum
 		w.Header().Set("Content-Type", "application/octet-stream") // A browser must not run a user's file.
 		w.Header().Set("Content-Disposition", "attachment")
 		held, content := &heldResponse{ResponseWriter: w}, &watchedFile{ReadSeeker: f}
-		if http.ServeContent(held, r, "", f.Status().ModTime, content); !held.sent && content.err != nil {
+		http.ServeContent(held, r, "", f.Status().ModTime, content)
+		if !held.sent && content.err != nil {
 			Fail(w, content.err)
 			return
 		}
@@ -116,7 +120,8 @@ type watchedFile struct {
 
 // Read implements io.Reader.
 func (f *watchedFile) Read(p []byte) (n int, err error) {
-	if n, err = f.ReadSeeker.Read(p); err != nil && err != io.EOF {
+	n, err = f.ReadSeeker.Read(p)
+	if err != nil && err != io.EOF {
 		f.err = err
 	}
 	return n, err
@@ -162,10 +167,12 @@ func writeFile(ctx context.Context, c auth.Caller, p dfs.Path, in writeInput) (*
 			return nil, newProblem(http.StatusBadRequest, "a PUT does not support the header "+name+": remove it")
 		}
 	}
+
 	put := object.Put{Path: p, Body: object.RequestBody(r.Body, r.ContentLength)}
 	for _, o := range in.options() {
 		put.Options = append(put.Options, o)
 	}
+
 	if in.Mode != "" {
 		put.Mode = new(parseMode(in.Mode))
 	}
@@ -175,6 +182,7 @@ func writeFile(ctx context.Context, c auth.Caller, p dfs.Path, in writeInput) (*
 	if in.Conditions != (Conditions{}) {
 		put.Prepare = func(current *dfs.FileStatus) ([]client.Source, error) { return nil, in.check(current) }
 	}
+
 	s, err := put.Do(ctx, c.Client)
 	if err != nil {
 		return nil, err
@@ -193,7 +201,8 @@ func remove(ctx context.Context, c auth.Caller, p dfs.Path, in removeInput) (*no
 	if in.Conditions != (Conditions{}) {
 		s, err := c.Stat(ctx, string(p))
 		if err == nil {
-			o.Only, err = s.File(), in.check(s)
+			o.Only = s.File()
+			err = in.check(s)
 		}
 		if err != nil {
 			return nil, err

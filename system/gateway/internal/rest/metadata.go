@@ -150,6 +150,7 @@ func getSummary(ctx context.Context, c auth.Caller, p dfs.Path, _ PathParam) (*b
 	if err != nil {
 		return nil, err
 	}
+
 	summary := Summary{Usage: usageOf(u), Complete: u.Unloaded == 0}
 	// A walk would import the directories that were never listed, and so could take hours.
 	if summary.Complete && u.Files+u.Directories <= maxSummaryEntries {
@@ -204,6 +205,7 @@ func (a Attributes) parse() (client.Attributes, error) {
 	if action, err := dfs.ParseTTLAction(a.TTLAction); err == nil {
 		parsed.TTLAction = &action
 	}
+
 	ttl, err := parseDuration("ttl", a.TTL)
 	if a.TTL != "" {
 		parsed.TTL = &ttl
@@ -219,7 +221,8 @@ type attributesInput struct {
 
 func setAttributes(ctx context.Context, c auth.Caller, p dfs.Path, in attributesInput) (*none, error) {
 	a, err := in.Body.parse()
-	if a.Recursive = in.Recursive; err != nil {
+	a.Recursive = in.Recursive
+	if err != nil {
 		return nil, err
 	}
 	return nil, c.SetAttr(ctx, string(p), a)

@@ -47,8 +47,10 @@ func (s *server) registerNotifications() {
 			if err != nil {
 				return nil, err
 			}
+
 			syncs, ctx := errgroup.WithContext(ctx)
 			syncs.SetLimit(concurrentSyncs)
+
 			for _, record := range in.Body.Records {
 				key, _ := url.QueryUnescape(record.S3.Object.Key) // A malformed key names no object.
 				for _, m := range mounts {
@@ -57,6 +59,7 @@ func (s *server) registerNotifications() {
 					}
 				}
 			}
+
 			if syncs.Wait() != nil {
 				return nil, dfs.Errorf(dfs.Unavailable, "sync", "", "the under store or the leader failed: try again")
 			}

@@ -37,7 +37,10 @@ type server struct {
 func New(a *auth.Authenticator, own *client.Client, masters *admin.Masters, version string) http.Handler {
 	cfg := huma.DefaultConfig("Forebay", version)
 	cfg.Info.Description = "The files, mounts, jobs, policies and state of a Forebay cluster."
-	cfg.OpenAPIPath, cfg.DocsPath, cfg.SchemasPath, cfg.CreateHooks = prefix+"/openapi", "", "", nil
+	cfg.OpenAPIPath = prefix + "/openapi"
+	cfg.DocsPath = ""
+	cfg.SchemasPath = ""
+	cfg.CreateHooks = nil
 	cfg.RejectUnknownQueryParameters = true // A misspelled parameter must not select a default.
 	cfg.Components.SecuritySchemes = map[string]*huma.SecurityScheme{
 		"token": {Type: "http", Scheme: "bearer", Description: "Create a token with `forebay auth token create`."},
@@ -55,6 +58,7 @@ func New(a *auth.Authenticator, own *client.Client, masters *admin.Masters, vers
 	s.registerJobs()
 	s.registerPolicies()
 	s.registerCluster()
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		if _, pattern := mux.Handler(r); pattern != "" {
@@ -103,6 +107,7 @@ func (s *server) admit(ctx context.Context, r route) (auth.Caller, error) {
 		err = dfs.Errorf(dfs.PermissionDenied, r.id, "", "only the superuser may do that, and %q is not",
 			c.Identity().User)
 	}
+
 	if errors.Is(err, auth.ErrUnauthenticated) || dfs.IsKind(err, dfs.PermissionDenied) {
 		s.auth.Refused(ctx, requestOf(ctx).RemoteAddr, "REST "+r.id, err)
 	}
@@ -115,11 +120,17 @@ func register[I, O any](s *server, r route, handle func(context.Context, auth.Ca
 	if r.more != nil {
 		op = *r.more
 	}
-	op.Method, op.Path, op.OperationID, op.Summary, op.DefaultStatus = r.method, prefix+r.path, r.id,
-		r.summary, r.status
-	if op.Security = []map[string][]string{{"token": {}}}; r.access == anonymous {
+
+	op.Method = r.method
+	op.Path = prefix + r.path
+	op.OperationID = r.id
+	op.Summary = r.summary
+	op.DefaultStatus = r.status
+	op.Security = []map[string][]string{{"token": {}}}
+	if r.access == anonymous {
 		op.Security = append(op.Security, map[string][]string{})
 	}
+
 	// Authenticate in a middleware, so that a refused request's body is never read.
 	op.Middlewares = append(op.Middlewares, func(ctx huma.Context, next func(huma.Context)) {
 		c, err := s.admit(ctx.Context(), r)
@@ -130,6 +141,7 @@ func register[I, O any](s *server, r route, handle func(context.Context, auth.Ca
 		}
 		next(huma.WithValue(ctx, callerKey{}, c))
 	})
+
 	huma.Register(s.api, op, func(ctx context.Context, in *I) (*O, error) {
 		out, err := handle(ctx, ctx.Value(callerKey{}).(auth.Caller), in)
 		if errors.Is(err, auth.ErrUnauthenticated) {
@@ -141,6 +153,7 @@ func register[I, O any](s *server, r route, handle func(context.Context, auth.Ca
 		}
 		return out, nil
 	})
+
 	item := s.api.OpenAPI().Paths[op.Path]
 	for _, added := range []*huma.Operation{item.Get, item.Head, item.Put, item.Post, item.Patch, item.Delete} {
 		if added != nil && added.Responses["default"] == nil { // huma omits it if there are several successes.
@@ -203,10 +216,12 @@ func problem(err error) (p *huma.ErrorModel) {
 	case errors.Is(err, object.ErrBody):
 		return newProblem(http.StatusBadRequest, err.Error())
 	}
+
 	status, known := statuses[dfs.KindOf(err)]
 	if !known {
 		status = http.StatusInternalServerError
 	}
+
 	p = newProblem(status, err.Error())
 	p.Type = "urn:forebay:error:" + strings.ReplaceAll(dfs.KindOf(err).String(), " ", "-")
 	return p

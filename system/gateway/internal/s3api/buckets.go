@@ -33,10 +33,12 @@ func (b *store) ListBuckets(
 			} else if !s.IsDir() || !strings.HasPrefix(s.Name, in.Prefix) {
 				continue
 			}
+
 			if n := len(out.Buckets.Bucket); n > 0 && n >= int(in.MaxBuckets) {
 				out.ContinuationToken = out.Buckets.Bucket[n-1].Name
 				break
 			}
+
 			out.Buckets.Bucket = append(out.Buckets.Bucket,
 				s3response.ListAllMyBucketsEntry{Name: s.Name, CreationDate: s.ModTime})
 		}
@@ -64,6 +66,7 @@ func (b *store) GetBucketAcl(ctx context.Context, in *s3.GetBucketAclInput) ([]b
 	if ctx.Value(readsObject) != nil && header(ctx, "X-Amz-Expected-Bucket-Owner") == nil {
 		return []byte("{}"), nil
 	}
+
 	p, err := bucketPath(text(in.Bucket))
 	var s *dfs.FileStatus
 	if err == nil {
@@ -72,6 +75,7 @@ func (b *store) GetBucketAcl(ctx context.Context, in *s3.GetBucketAclInput) ([]b
 	if err != nil {
 		return nil, b.convert(err)
 	}
+
 	return json.Marshal(vauth.ACL{Owner: s.Owner, Grantees: []vauth.Grantee{
 		{Permission: vauth.PermissionFullControl, Access: s.Owner, Type: types.TypeCanonicalUser},
 	}})
@@ -84,10 +88,12 @@ func (b *store) GetBucketPolicy(ctx context.Context, bucket string) ([]byte, err
 	if account, _ := ctx.Value(string(utils.ContextKeyAccount)).(vauth.Account); account.Access != "" {
 		return nil, s3err.GetBucketErr(s3err.ErrNoSuchBucketPolicy, bucket)
 	}
+
 	p, err := bucketPath(bucket)
 	if err != nil {
 		return nil, err
 	}
+
 	public, err := b.Auth.PublicPaths(b.ctx)
 	if err != nil {
 		return nil, b.convert(err)
@@ -95,6 +101,7 @@ func (b *store) GetBucketPolicy(ctx context.Context, bucket string) ([]byte, err
 	if !slices.ContainsFunc(public, func(q dfs.Path) bool { return q.Contains(p) || p.Contains(q) }) {
 		return nil, s3err.GetAPIError(s3err.ErrAccessDenied)
 	}
+
 	arn := "arn:aws:s3:::" + bucket
 	return json.Marshal(map[string]any{"Version": "2012-10-17", "Statement": []any{map[string]any{
 		"Effect": "Allow", "Principal": "*", "Action": []string{"s3:GetObject", "s3:ListBucket"},
@@ -111,18 +118,22 @@ func (b *store) CreateBucket(ctx context.Context, in *s3.CreateBucketInput, _ []
 		if !bucketName.MatchString(name) || net.ParseIP(name) != nil {
 			return s3err.GetBucketErr(s3err.ErrInvalidBucketName, name)
 		}
+
 		var tags map[string]string
 		var err error
 		if in.CreateBucketConfiguration != nil {
-			if tags, err = backend.ParseCreateBucketTags(in.CreateBucketConfiguration.Tags); err != nil {
+			tags, err = backend.ParseCreateBucketTags(in.CreateBucketConfiguration.Tags)
+			if err != nil {
 				return err
 			}
 		}
+
 		if err = r.c.Mkdir(r.ctx, string(r.bucket)); err == nil {
 			return r.setTags(r.bucket, tags)
 		} else if !dfs.IsKind(err, dfs.AlreadyExists) {
 			return err
 		}
+
 		if s, err := r.statBucket(r.bucket); err == nil && s.Owner == r.c.Identity().User {
 			return s3err.GetBucketErr(s3err.ErrBucketAlreadyOwnedByYou, name)
 		}
@@ -139,6 +150,7 @@ func (b *store) DeleteBucket(ctx context.Context, bucket string) error {
 		} else if len(page.objects) > 0 {
 			return notEmpty
 		}
+
 		for u, err := range r.ownUploads("", "") {
 			if err == nil {
 				err = r.removeUpload(u)
@@ -147,6 +159,7 @@ func (b *store) DeleteBucket(ctx context.Context, bucket string) error {
 				return err
 			}
 		}
+
 		if err := r.c.Remove(r.ctx, string(r.bucket),
 			client.RemoveOptions{DirectoryOnly: true}); !dfs.IsKind(err, dfs.NotEmpty) {
 			return err

@@ -15,11 +15,13 @@ func FuzzPathOf(f *testing.F) {
 	for _, key := range []string{"a", "a/b/", "", "/", "/a", "a//b", "../x", "a/./b", "\x00", uploadPrefix + "x/1"} {
 		f.Add(key)
 	}
+
 	f.Fuzz(func(t *testing.T, key string) {
 		p, isDir, err := pathOf("/bucket", key)
 		if err != nil {
 			return
 		}
+
 		back, below := strings.CutPrefix(string(p), "/bucket/")
 		if isDir {
 			back += "/"
@@ -36,6 +38,7 @@ func FuzzMetadata(f *testing.F) {
 	f.Add(encode(metadata{Upload: "u", Parts: []partRun{{2, 40}, {1, 20}}}), int32(3))
 	f.Add([]byte(`{"parts":[{"count":-1,"size":9223372036854775807},{"count":5,"size":-3}]}`), int32(2))
 	f.Add([]byte(`{"checksum":{"algorithm":"Type","value":"x"}}`), int32(1))
+
 	f.Fuzz(func(t *testing.T, value []byte, part int32) {
 		s := &dfs.FileStatus{Length: 100, Xattr: map[string][]byte{metadataXattr: value, tagsXattr: value}}
 		sel := selection{FileStatus: s, metadata: metadataOf(s)}

@@ -64,20 +64,26 @@ func (r *request) list(prefix, delimiter, after string, limit int) (page, error)
 			l.from = successor(common)
 		}
 	}
-	dir, key := r.bucket, prefix[:strings.LastIndexByte(prefix, '/')+1]
+
+	dir := r.bucket
+	key := prefix[:strings.LastIndexByte(prefix, '/')+1]
 	var err error
 	if key != "" {
-		if dir, _, err = pathOf(r.bucket, key); err != nil {
+		dir, _, err = pathOf(r.bucket, key)
+		if err != nil {
 			return page{}, r.c.CheckRead(r.bucket) // No key has such a prefix.
 		}
 	}
+
 	if err := r.c.CheckRead(dir); err != nil || limit == 0 {
 		return page{}, err
 	}
+
 	s, err := r.c.Stat(r.ctx, string(dir))
-	if object.IsAbsent(err) || err == nil && !s.IsDir() {
+	if object.IsAbsent(err) || (err == nil && !s.IsDir()) {
 		return page{}, nil
 	}
+
 	for err == nil || errors.Is(err, errSeek) {
 		if err = l.directory(s, key); err == nil || errors.Is(err, errPageFull) {
 			return l.page, nil
@@ -114,17 +120,20 @@ func (l *lister) add(key string, s *dfs.FileStatus) error {
 		l.next = l.last
 		return errPageFull
 	}
+
 	if common, ok := l.commonPrefix(key); ok {
 		l.prefixes, l.last, l.from = append(l.prefixes, common), common, successor(common)
 	} else {
-		l.objects, l.last, l.from = append(l.objects, listed{key, s}), key, key+"\x00"
+		l.objects = append(l.objects, listed{key, s})
+		l.last = key
+		l.from = key + "\x00"
 	}
 	return nil
 }
 
 // wants reports whether the directory with the given key may have wanted keys.
 func (l *lister) wants(dir string) bool {
-	return l.from <= dir || strings.HasPrefix(l.from, dir) && l.from != successor(dir)
+	return l.from <= dir || (strings.HasPrefix(l.from, dir) && l.from != successor(dir))
 }
 
 // directory adds the wanted keys of the directory s, whose own key is key.
@@ -132,6 +141,7 @@ func (l *lister) directory(s *dfs.FileStatus, key string) error {
 	if !l.wants(key) {
 		return nil
 	}
+
 	own := key != "" && key >= l.from // The key of the directory itself is wanted.
 	if _, grouped := l.commonPrefix(key); own && (grouped || s.Xattr[metadataXattr] != nil) {
 		if err := l.add(key, s); err != nil || grouped {
@@ -139,10 +149,12 @@ func (l *lister) directory(s *dfs.FileStatus, key string) error {
 		}
 		own = false
 	}
+
 	from, empty := "", true
 	if strings.HasPrefix(l.from, key) {
 		from, _, _ = strings.Cut(strings.TrimRight(validPrefix(l.from[len(key):]), "\x00"), "/")
 	}
+
 	var held []*dfs.FileStatus // directories deferred to keep key order; each name is a prefix of the next
 	release := func(before string) error {
 		for n := len(held); n > 0 && held[n-1].Name+"/" < before; n = len(held) {
@@ -154,12 +166,14 @@ func (l *lister) directory(s *dfs.FileStatus, key string) error {
 		}
 		return nil
 	}
+
 	skipped, began := 0, l.from
 	err := l.entries(s.Path, from, func(e *dfs.FileStatus) error {
 		empty = false
 		if err := release(e.Name); err != nil {
 			return err
 		}
+
 		switch name := key + e.Name; {
 		case !strings.HasPrefix(name, l.prefix) && name > l.prefix:
 			return errEndOfPrefix
@@ -192,9 +206,10 @@ var errEndOfPrefix = errors.New("no later entry has the prefix")
 // directory "a" is still needed, because "a/" sorts after "a-b".
 func (l *lister) entries(dir dfs.Path, from string, visit func(*dfs.FileStatus) error) error {
 	for i := 1; i <= min(len(from), dfs.MaxNameBytes); i++ {
-		if i < len(from) && from[i] >= '/' || dfs.CheckName(from[:i]) != nil {
+		if (i < len(from) && from[i] >= '/') || dfs.CheckName(from[:i]) != nil {
 			continue
 		}
+
 		s, err := l.c.Stat(l.ctx, string(dir.Join(from[:i])))
 		if err == nil {
 			named := *s
@@ -203,12 +218,14 @@ func (l *lister) entries(dir dfs.Path, from string, visit func(*dfs.FileStatus) 
 		} else if object.IsAbsent(err) || dfs.IsKind(err, dfs.NameTooLong) {
 			err = nil
 		}
+
 		if err != nil {
 			return err
 		}
 	}
+
 	for s, err := range l.c.List(l.ctx, string(dir), client.WithStartAfter(from)) {
-		if object.IsAbsent(err) || err == nil && s.Path == dir { // The directory was removed or replaced.
+		if object.IsAbsent(err) || (err == nil && s.Path == dir) { // The directory was removed or replaced.
 			return nil
 		} else if err == nil {
 			err = visit(s)
@@ -229,6 +246,7 @@ func (l *lister) file(key string, s *dfs.FileStatus) (err error) {
 			return nil
 		}
 	}
+
 	if err != nil || s.Type != dfs.TypeFile || !s.Completed {
 		return err
 	}
@@ -268,6 +286,7 @@ func (p page) contents(e keyEncoder, withOwner bool) (objects []s3response.Objec
 		}
 		objects = append(objects, o)
 	}
+
 	for _, prefix := range p.prefixes {
 		prefixes = append(prefixes, types.CommonPrefix{Prefix: e.encode(prefix)})
 	}
@@ -299,6 +318,7 @@ func (b *store) ListObjectsV2(ctx context.Context, in *s3.ListObjectsV2Input) (s
 			return out, apiError(http.StatusBadRequest, "InvalidArgument",
 				"The continuation token provided is incorrect")
 		}
+
 		p, err := r.list(text(in.Prefix), text(in.Delimiter), max(string(last), text(in.StartAfter)), int(*in.MaxKeys))
 		e := encoderOf(ctx)
 		out = s3response.ListObjectsV2Result{
@@ -309,6 +329,7 @@ func (b *store) ListObjectsV2(ctx context.Context, in *s3.ListObjectsV2Input) (s
 			IsTruncated:           new(p.next != ""), KeyCount: new(int32(len(p.objects) + len(p.prefixes))),
 			EncodingType: types.EncodingType(e),
 		}
+
 		out.Contents, out.CommonPrefixes = p.contents(e, in.FetchOwner != nil && *in.FetchOwner)
 		return out, err
 	})
@@ -328,9 +349,11 @@ func (b *store) ListObjectVersions(
 			KeyMarker: e.encode(text(in.KeyMarker)), NextKeyMarker: e.encode(p.next), IsTruncated: new(p.next != ""),
 			CommonPrefixes: prefixes, EncodingType: types.EncodingType(e),
 		}
+
 		if p.next != "" {
 			out.NextVersionIdMarker = new("null")
 		}
+
 		for _, o := range objects {
 			out.Versions = append(out.Versions, s3response.ObjectVersion{
 				Key: o.Key, ETag: o.ETag, Size: o.Size, LastModified: o.LastModified, Owner: o.Owner,

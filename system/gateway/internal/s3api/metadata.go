@@ -119,7 +119,8 @@ func (m metadata) setHeaders(output any, s *dfs.FileStatus) {
 	}
 	setField(output, "ExpiresString", m.Headers["Expires"])
 	guess := cmp.Or(mime.TypeByExtension(path.Ext(s.Name)), "application/octet-stream")
-	if setField(output, "ContentType", cmp.Or(m.Headers["ContentType"], guess)); s.IsDir() {
+	setField(output, "ContentType", cmp.Or(m.Headers["ContentType"], guess))
+	if s.IsDir() {
 		setField(output, "ContentType", backend.DirContentType)
 	}
 }

@@ -24,8 +24,10 @@ func (b *store) observe(c fiber.Ctx) error {
 	began := time.Now()
 	ctx, span := tracing.Begin(b.ctx, b.Tracer, "S3", c.Get(tracing.Header))
 	c.Locals(traceKey, ctx)
+
 	err := c.Next()
-	status, failure := c.Response().StatusCode(), err
+	status := c.Response().StatusCode()
+	failure := err
 	if refusal := (*fiber.Error)(nil); errors.As(err, &refusal) {
 		status = refusal.Code
 	} else if err != nil {
@@ -33,6 +35,7 @@ func (b *store) observe(c fiber.Ctx) error {
 	} else if status >= fiber.StatusInternalServerError {
 		failure = errors.New(strconv.Itoa(status))
 	}
+
 	action, _ := c.Locals(actionKey).(string)
 	action = cmp.Or(action, "other")
 	b.Requests.Observe(action, strconv.Itoa(status), time.Since(began))

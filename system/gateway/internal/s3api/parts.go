@@ -36,11 +36,13 @@ func (r *request) writePart(u upload, number int32, body io.Reader, want checksu
 	if required := u.Metadata.Checksum.Algorithm; required != "" && want.Algorithm != "" && want.Algorithm != required {
 		return nil, s3err.GetChecksumTypeMismatchErr(required, want.Algorithm)
 	}
+
 	want.Algorithm = cmp.Or(want.Algorithm, u.Metadata.Checksum.Algorithm)
 	d, err := newDigest(body, want)
 	if err != nil {
 		return nil, err
 	}
+
 	put := object.Put{Path: u.Dir.Join(partName(int(number))), Body: d, Xattrs: func() map[string][]byte {
 		return xattrsOf(d.etag(), metadata{Checksum: d.checksum()}, nil)
 	}}
@@ -60,14 +62,17 @@ func (b *store) UploadPart(ctx context.Context, in *s3.UploadPartInput) (*s3.Upl
 		if err != nil {
 			return nil, err
 		}
+
 		want := requestedChecksum(in, in.ChecksumAlgorithm, in.Body)
 		if c := u.Metadata.Checksum; want.Algorithm == "" && c.Type == types.ChecksumTypeComposite {
 			return nil, s3err.GetChecksumTypeMismatchErr(c.Algorithm, "null")
 		}
+
 		d, err := r.writePart(u, *in.PartNumber, uploadedData(in.Body, *in.ContentLength), want)
 		if err != nil {
 			return nil, err
 		}
+
 		out := &s3.UploadPartOutput{ETag: new(d.etag())}
 		if want.Algorithm != "" || u.Metadata.Checksum.Algorithm != "" {
 			d.checksum().setIn(out)
@@ -84,6 +89,7 @@ func (b *store) UploadPartCopy(ctx context.Context, in *s3.UploadPartCopyInput) 
 		if err != nil {
 			return out, err
 		}
+
 		source, err := r.copySource(in.CopySource, in.ExpectedSourceBucketOwner)
 		if err == nil {
 			err = checkRead(source, in.CopySourceIfMatch, in.CopySourceIfNoneMatch, in.CopySourceIfModifiedSince,
@@ -92,20 +98,25 @@ func (b *store) UploadPartCopy(ctx context.Context, in *s3.UploadPartCopyInput) 
 		if err != nil {
 			return out, err
 		}
+
 		offset, length, err := backend.ParseCopySourceRange(source.Length, text(in.CopySourceRange))
 		if err != nil {
 			return out, err
 		}
+
 		body, err := object.ReadRange(r.ctx, r.c.Client, source, offset, min(length, source.Length-offset))
 		if err != nil {
 			return out, err
 		}
 		defer func() { _ = body.Close() }()
+
 		d, err := r.writePart(u, *in.PartNumber, body, checksum{})
 		if err != nil {
 			return out, err
 		}
-		out.ETag, out.LastModified = new(d.etag()), r.modTime(u.Dir.Join(partName(int(*in.PartNumber))))
+
+		out.ETag = new(d.etag())
+		out.LastModified = r.modTime(u.Dir.Join(partName(int(*in.PartNumber))))
 		if u.Metadata.Checksum.Algorithm != "" {
 			d.checksum().setIn(&out)
 		}
@@ -130,6 +141,7 @@ func (r *request) parts(u upload, after int) iter.Seq2[part, error] {
 				yield(part{}, err)
 				return
 			}
+
 			// Skip a part that another program has changed. The change dropped its ETag attribute.
 			number, err := strconv.Atoi(s.Name)
 			if err == nil && s.Xattr[object.ETagXattr] != nil && !yield(part{number, s}, nil) {
@@ -146,6 +158,7 @@ func (b *store) ListParts(ctx context.Context, in *s3.ListPartsInput) (s3respons
 		if err != nil {
 			return out, err
 		}
+
 		after, _ := strconv.Atoi(text(in.PartNumberMarker)) // versitygw has checked it.
 		out = s3response.ListPartsResult{
 			Bucket: text(in.Bucket), Key: u.Key, UploadID: u.ID, Owner: u.owner(),
@@ -153,10 +166,13 @@ func (b *store) ListParts(ctx context.Context, in *s3.ListPartsInput) (s3respons
 			StorageClass: types.StorageClassStandard, PartNumberMarker: after, MaxParts: int(*in.MaxParts),
 			ChecksumAlgorithm: u.Metadata.Checksum.Algorithm, ChecksumType: u.Metadata.Checksum.Type,
 		}
+
 		for p, err := range r.parts(u, after) {
-			if out.IsTruncated = len(out.Parts) == out.MaxParts; err != nil || out.IsTruncated {
+			out.IsTruncated = len(out.Parts) == out.MaxParts
+			if err != nil || out.IsTruncated {
 				return out, err
 			}
+
 			entry := s3response.Part{
 				PartNumber: p.number, ETag: etagOf(p.FileStatus), Size: p.Length, LastModified: p.ModTime,
 			}
@@ -182,14 +198,17 @@ func (b *store) CompleteMultipartUpload(
 		if err != nil {
 			return out, s3err.GetNoSuchUploadErr(text(in.UploadId))
 		}
+
 		s, err := r.complete(p, in)
 		if err != nil {
 			var statErr error
-			if s, statErr = r.c.Stat(r.ctx, string(p)); statErr != nil || text(in.UploadId) == "" ||
+			s, statErr = r.c.Stat(r.ctx, string(p))
+			if statErr != nil || text(in.UploadId) == "" ||
 				metadataOf(s).Upload != text(in.UploadId) {
 				return out, err
 			}
 		}
+
 		out = s3response.CompleteMultipartUploadResult{Bucket: in.Bucket, Key: in.Key, ETag: new(etagOf(s))}
 		if c := metadataOf(s).Checksum; c.Value != "" {
 			out.ChecksumType = &c.Type
@@ -206,18 +225,23 @@ func (r *request) complete(p dfs.Path, in *s3.CompleteMultipartUploadInput) (*df
 	if err != nil {
 		return nil, err
 	}
+
 	parts, err := r.listedParts(u, in)
 	if err != nil {
 		return nil, err
 	}
+
 	m := u.Metadata
-	if m.Checksum, err = combineChecksums(u, parts, in); err != nil {
+	m.Checksum, err = combineChecksums(u, parts, in)
+	if err != nil {
 		return nil, err
 	}
+
 	etag, err := backend.ComputeMultipartETagFromPartETags(in.MultipartUpload.Parts)
 	if err != nil {
 		return nil, err
 	}
+
 	var sources []client.Source
 	for _, part := range parts {
 		if n := len(m.Parts); n == 0 || m.Parts[n-1].Size != part.Length {
@@ -226,9 +250,12 @@ func (r *request) complete(p dfs.Path, in *s3.CompleteMultipartUploadInput) (*df
 		m.Parts[len(m.Parts)-1].Count++
 		sources = append(sources, object.Whole(part))
 	}
-	if m.Upload = u.ID; len(m.Parts) > maxPartRuns {
+
+	m.Upload = u.ID
+	if len(m.Parts) > maxPartRuns {
 		m.Parts = nil
 	}
+
 	s, err := r.put(object.Put{
 		Path: p, NoTakeover: true, Xattrs: func() map[string][]byte { return xattrsOf(etag, m, u.Tags) },
 		Prepare: func(current *dfs.FileStatus) ([]client.Source, error) {
@@ -257,11 +284,13 @@ func (r *request) listedParts(u upload, in *s3.CompleteMultipartUploadInput) (fi
 		}
 		uploaded[int32(p.number)] = p.FileStatus
 	}
+
 	last, size := int32(0), int64(0)
 	for i, listed := range in.MultipartUpload.Parts {
 		if listed.PartNumber == nil || listed.ETag == nil {
 			return nil, s3err.GetAPIError(s3err.ErrMalformedXML)
 		}
+
 		number := *listed.PartNumber
 		switch s := uploaded[number]; {
 		case number < 1:
@@ -273,9 +302,12 @@ func (r *request) listedParts(u upload, in *s3.CompleteMultipartUploadInput) (fi
 		case s.Length < backend.MinPartSize && i < len(in.MultipartUpload.Parts)-1:
 			return nil, s3err.GetEntityTooSmallErr(s.Length, backend.MinPartSize)
 		default:
-			files, last, size = append(files, s), number, size+s.Length
+			files = append(files, s)
+			last = number
+			size = size + s.Length
 		}
 	}
+
 	if in.MpuObjectSize != nil && *in.MpuObjectSize != size {
 		return nil, s3err.GetIncorrectMpObjectSizeErr(size, *in.MpuObjectSize)
 	}
@@ -286,21 +318,26 @@ func (r *request) listedParts(u upload, in *s3.CompleteMultipartUploadInput) (fi
 // checksums that the request lists. If the upload names no algorithm, the object gets a checksum
 // only if all parts use the same CRC algorithm.
 func combineChecksums(u upload, parts []*dfs.FileStatus, in *s3.CompleteMultipartUploadInput) (c checksum, err error) {
-	if c = u.Metadata.Checksum; in.ChecksumType != "" && in.ChecksumType != c.Type {
+	c = u.Metadata.Checksum
+	if in.ChecksumType != "" && in.ChecksumType != c.Type {
 		return c, s3err.GetChecksumTypeMismatchOnMpErr(cmp.Or(c.Type, "null"))
 	}
 	if c.Algorithm == "" {
 		c = checksum{Algorithm: metadataOf(parts[0]).Checksum.Algorithm, Type: types.ChecksumTypeFullObject}
 	}
+
 	var composite *utils.CompositeChecksumReader
 	if c.Type == types.ChecksumTypeComposite {
-		if composite, err = utils.NewCompositeChecksumReader(hashType(c.Algorithm)); err != nil {
+		composite, err = utils.NewCompositeChecksumReader(hashType(c.Algorithm))
+		if err != nil {
 			return c, err
 		}
 	}
+
 	combinable := composite != nil || utils.IsChecksumComposable(c.Algorithm)
 	for i, s := range parts {
-		own, listed := metadataOf(s).Checksum, in.MultipartUpload.Parts[i]
+		own := metadataOf(s).Checksum
+		listed := in.MultipartUpload.Parts[i]
 		for _, given := range checksumsIn(listed) {
 			if !utils.IsValidChecksum(given.Value, given.Algorithm) {
 				return c, s3err.GetInvalidArgumentErr(s3err.InvalidArgChecksumPart, given.Value)
@@ -308,7 +345,9 @@ func combineChecksums(u upload, parts []*dfs.FileStatus, in *s3.CompleteMultipar
 				return c, s3err.GetInvalidPartErr(u.ID, *listed.PartNumber, *listed.ETag)
 			}
 		}
-		switch combinable = combinable && own.Algorithm == c.Algorithm; {
+
+		combinable = combinable && own.Algorithm == c.Algorithm
+		switch {
 		case !combinable:
 		case composite != nil:
 			err = composite.Process(own.Value)
@@ -317,18 +356,21 @@ func combineChecksums(u upload, parts []*dfs.FileStatus, in *s3.CompleteMultipar
 		default:
 			c.Value, err = utils.AddCRCChecksum(c.Algorithm, c.Value, own.Value, s.Length)
 		}
+
 		if err != nil {
 			return c, err
 		}
 	}
+
 	if !combinable {
 		c = checksum{}
 	} else if composite != nil {
 		c.Value = fmt.Sprintf("%s-%d", composite.Sum(), len(parts))
 	}
+
 	for _, given := range checksumsIn(in) {
 		if bare, _, _ := strings.Cut(c.Value, "-"); given.Algorithm != c.Algorithm ||
-			given.Value != c.Value && given.Value != bare {
+			(given.Value != c.Value && given.Value != bare) {
 			return c, s3err.GetChecksumBadDigestErr(given.Algorithm)
 		}
 	}

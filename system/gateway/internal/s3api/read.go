@@ -30,23 +30,26 @@ func (r *request) find(bucket dfs.Path, key, version string) (*dfs.FileStatus, e
 	if err := checkVersion(version); err != nil {
 		return nil, err
 	}
+
 	p, isDir, err := pathOf(bucket, key)
 	if err != nil {
 		return nil, r.missing(bucket)
 	}
+
 	s, err := object.Stat(r.ctx, r.c, p)
 	switch {
 	case object.IsAbsent(err):
 		return nil, r.missing(bucket)
 	case err != nil:
 		return nil, err
-	case s.IsDir() != isDir || !isDir && (s.Type != dfs.TypeFile || !s.Completed):
+	case s.IsDir() != isDir || (!isDir && (s.Type != dfs.TypeFile || !s.Completed)):
 		return nil, r.missing(bucket)
 	case s.Unreadable:
 		return nil, s3err.GetAPIError(s3err.ErrAccessDenied)
 	case !isDir || s.Xattr[metadataXattr] != nil:
 		return s, nil
 	}
+
 	for _, err := range r.c.List(r.ctx, string(s.Path)) { // Without metadataXattr, it is a key only if it is empty.
 		if err != nil {
 			return nil, err
@@ -88,9 +91,11 @@ type selection struct {
 // selectRange finds an object, checks the request's conditions, and resolves its range or part
 // number.
 func (r *request) selectRange(in *s3.GetObjectInput) (sel selection, err error) {
-	if sel.FileStatus, err = r.find(r.bucket, text(in.Key), text(in.VersionId)); err != nil {
+	sel.FileStatus, err = r.find(r.bucket, text(in.Key), text(in.VersionId))
+	if err != nil {
 		return sel, err
 	}
+
 	sel.metadata = metadataOf(sel.FileStatus)
 	if err := checkRead(sel.FileStatus, in.IfMatch, in.IfNoneMatch, in.IfModifiedSince,
 		in.IfUnmodifiedSince); err != nil {
@@ -100,6 +105,7 @@ func (r *request) selectRange(in *s3.GetObjectInput) (sel selection, err error) 
 		sel.offset, sel.length, sel.partial, err = backend.ParseObjectRange(sel.Length, text(in.Range))
 		return sel, err
 	}
+
 	err = sel.selectPart(*in.PartNumber)
 	return sel, err
 }
@@ -110,16 +116,20 @@ func (sel *selection) selectPart(number int32) error {
 	if runs == nil {
 		runs = []partRun{{1, sel.Length}}
 	}
+
 	for _, run := range runs {
 		if n := min(number-1-before, run.Count); n >= 0 {
 			sel.offset, sel.length = sel.offset+int64(n)*run.Size, run.Size
 		}
 		before += run.Count
 	}
+
 	if number > before || sel.offset < 0 || sel.length < 0 || sel.length > sel.Length-sel.offset {
 		return s3err.GetInvalidPartNumberRangeErr(before, number)
 	}
-	if sel.partial = sel.length > 0; sel.Upload != "" {
+
+	sel.partial = sel.length > 0
+	if sel.Upload != "" {
 		sel.parts = &before
 	}
 	return nil
@@ -130,12 +140,14 @@ func (sel *selection) selectPart(number int32) error {
 func (sel selection) describe(output any, mode types.ChecksumMode) types.ChecksumType {
 	sel.setHeaders(output, sel.FileStatus)
 	setField(output, "ETag", etagOf(sel.FileStatus))
-	if setField(output, "AcceptRanges", "bytes"); sel.partial {
+	setField(output, "AcceptRanges", "bytes")
+	if sel.partial {
 		setField(output, "ContentRange", fmt.Sprintf("bytes %d-%d/%d", sel.offset, sel.offset+sel.length-1, sel.Length))
 	}
 	if mode != types.ChecksumModeEnabled || sel.length != sel.Length {
 		return ""
 	}
+
 	sel.Checksum.setIn(output)
 	return sel.Checksum.Type
 }
@@ -158,6 +170,7 @@ func (b *store) HeadObject(ctx context.Context, in *s3.HeadObjectInput) (*s3.Hea
 		if err != nil {
 			return nil, err
 		}
+
 		out := &s3.HeadObjectOutput{
 			ContentLength: &sel.length, LastModified: new(sel.ModTime.UTC()), Metadata: sel.User, PartsCount: sel.parts,
 			StorageClass: types.StorageClassStandard, TagCount: sel.tagCount(),
@@ -183,17 +196,22 @@ func (b *store) GetObject(ctx context.Context, in *s3.GetObjectInput) (*s3.GetOb
 			if err != nil {
 				return nil, err
 			}
+
 			// A client that resumes the download of an older version needs the whole object.
 			if want := header(ctx, "If-Range"); want != nil && in.PartNumber == nil &&
 				!isVersion(sel.FileStatus, *want) {
-				sel.offset, sel.length, sel.partial = 0, sel.Length, false
+				sel.offset = 0
+				sel.length = sel.Length
+				sel.partial = false
 			}
+
 			body, err := object.ReadRange(r.ctx, r.c.Client, sel.FileStatus, sel.offset, sel.length)
 			if (dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound)) && attempt < maxReadAttempts {
 				continue
 			} else if err != nil {
 				return nil, err
 			}
+
 			out := &s3.GetObjectOutput{
 				Body: body, ContentLength: &sel.length, LastModified: new(sel.ModTime.UTC()), Metadata: sel.User,
 				PartsCount: sel.parts, StorageClass: types.StorageClassStandard, TagCount: sel.tagCount(),
@@ -213,6 +231,7 @@ func (b *store) GetObjectAttributes(
 		if err != nil {
 			return out, err
 		}
+
 		out.ETag, out.ObjectSize, out.LastModified = new(strings.Trim(etagOf(s), `"`)), &s.Length, new(s.ModTime.UTC())
 		out.StorageClass = types.StorageClassStandard
 		if c := metadataOf(s).Checksum; c.Value != "" {

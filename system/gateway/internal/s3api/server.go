@@ -70,22 +70,26 @@ func Start(l net.Listener, cfg Config) (*Server, error) {
 		s3api.WithMiddleware("/", b.screen), s3api.WithMiddleware("/", preparePayload),
 		s3api.WithConcurrencyLimiter(cfg.MaxConnections, cfg.MaxRequests),
 	}
+
 	if cfg.Domain != "" {
 		options = append(options, s3api.WithHostStyle(cfg.Domain))
 	}
+
 	root := middlewares.RootUserConfig{Access: rand.Text(), Secret: rand.Text()} // required, but never used
 	server, err := s3api.New(b, root, cfg.Region, accounts{store: b}, nil, nil, nil, actionNamer{}, options...)
 	if err != nil {
 		cancel()
 		return nil, err
 	}
+
 	// versitygw serves only listeners that it creates, and those have no timeouts. To serve l
 	// instead, read its private fiber.App by reflection.
 	s := &Server{
 		app:      (*fiber.App)(reflect.ValueOf(server).Elem().FieldByName("app").UnsafePointer()),
 		listener: l, cancel: cancel,
 	}
-	s.app.Server().DisablePreParseMultipartForm, s.app.Server().Name = true, "Forebay"
+	s.app.Server().DisablePreParseMultipartForm = true
+	s.app.Server().Name = "Forebay"
 	s.app.Server().ErrorHandler = reportTimeouts(s.app.Server().ErrorHandler)
 	s.running.Go(func() { _ = s.app.Listener(l, fiber.ListenConfig{DisableStartupMessage: true}) })
 	s.running.Go(b.expireUploads)
@@ -185,7 +189,7 @@ func isUnsupportedParameter(method, target, name string, query *fasthttp.Args) b
 	case name == "versionId" && query.Has("tagging"):
 		return false
 	}
-	return changes && !slices.Contains(known, name) || name == "annotation" || name == "torrent"
+	return (changes && !slices.Contains(known, name)) || name == "annotation" || name == "torrent"
 }
 
 // maxDocumentBytes limits request bodies other than data, which versitygw holds in memory. It
@@ -210,25 +214,31 @@ var errForbidden = errors.New("403 Forbidden")
 // screen refuses requests that ask for features that do not exist, or that would take too much
 // memory.
 func (b *store) screen(c fiber.Ctx) error {
-	request, query := c.Request(), c.Request().URI().QueryArgs()
+	request := c.Request()
+	query := c.Request().URI().QueryArgs()
+
 	for name, value := range request.Header.All() {
 		if name := strings.ToLower(string(name)); isUnsupportedHeader(name, string(value)) {
 			return refuse(c, notImplemented("the header "+name))
 		}
 	}
+
 	_, key, _ := strings.Cut(strings.TrimPrefix(c.Path(), "/"), "/")
 	if b.Domain != "" && strings.Contains(string(request.Host()), "."+b.Domain) {
 		key = strings.TrimPrefix(c.Path(), "/")
 	}
+
 	target := "object"
 	if key == "" {
 		target = "bucket"
 	}
+
 	for name := range query.All() {
 		if isUnsupportedParameter(c.Method(), target, string(name), query) {
 			return refuse(c, notImplemented("the parameter "+string(name)+" in this request"))
 		}
 	}
+
 	plain := key != "" && !slices.ContainsFunc([]string{"acl", "tagging", "retention", "legal-hold"}, query.Has)
 	switch method := c.Method(); {
 	case method == fiber.MethodPost &&
@@ -239,6 +249,7 @@ func (b *store) screen(c fiber.Ctx) error {
 	case (method == fiber.MethodGet || method == fiber.MethodHead) && plain && !query.Has("uploadId"):
 		c.Locals(readsObject, true)
 	}
+
 	if stream := request.BodyStream(); stream != nil && request.Header.ContentLength() != 0 {
 		body, err := io.ReadAll(io.LimitReader(stream, maxDocumentBytes+1))
 		if err != nil {

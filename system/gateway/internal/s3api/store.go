@@ -50,6 +50,7 @@ func serve[T any](
 	} else {
 		r.c, err = b.Auth.AsAnonymous(b.ctx)
 	}
+
 	if err == nil && bucket != nil {
 		r.bucket, err = bucketPath(*bucket)
 	}
@@ -94,6 +95,7 @@ func pathOf(bucket dfs.Path, key string) (p dfs.Path, isDir bool, err error) {
 	if len(key) > maxKeyBytes {
 		return "", false, s3err.GetKeyTooLongErr(int64(len(key)), maxKeyBytes)
 	}
+
 	key, isDir = strings.CutSuffix(key, "/")
 	for name := range strings.SplitSeq(key, "/") {
 		if err := dfs.CheckName(name); err != nil {
@@ -118,7 +120,7 @@ func (r *request) missing(bucket dfs.Path) error {
 // statBucket returns the directory of a bucket.
 func (b *store) statBucket(bucket dfs.Path) (*dfs.FileStatus, error) {
 	s, err := b.Client.Stat(b.ctx, string(bucket))
-	if object.IsAbsent(err) || err == nil && !s.IsDir() {
+	if object.IsAbsent(err) || (err == nil && !s.IsDir()) {
 		return nil, s3err.GetBucketErr(s3err.ErrNoSuchBucket, bucket.Name())
 	}
 	return s, err
@@ -136,6 +138,7 @@ func (r *request) prune(dir dfs.Path) {
 		} else if err != nil || !u.Directory || u.Files+u.Directories+u.QuotaBytes+u.QuotaInodes > 0 {
 			return
 		}
+
 		s, err := r.c.Stat(r.ctx, string(dir), client.WithoutSync())
 		if err != nil || s.MountPoint || len(s.Xattr) > 0 || r.hasOwnPermissions(s) ||
 			r.c.Remove(r.ctx, string(dir), client.RemoveOptions{DirectoryOnly: true}) != nil {
@@ -153,7 +156,8 @@ func (r *request) hasOwnPermissions(s *dfs.FileStatus) bool {
 		return false
 	}
 	parent, err := r.c.Stat(r.ctx, string(s.Path.Parent()), client.WithoutSync())
-	return err != nil || s.Mode != defaultMode && s.Mode != parent.Mode || s.Owner != user && s.Owner != parent.Owner
+	return err != nil || (s.Mode != defaultMode && s.Mode != parent.Mode) ||
+		(s.Owner != user && s.Owner != parent.Owner)
 }
 
 func apiError(status int, code, description string) s3err.APIError {
@@ -202,6 +206,7 @@ func (b *store) convert(err error) error {
 	case errors.Is(err, object.ErrBody):
 		return s3err.GetAPIError(s3err.ErrIncompleteBody)
 	}
+
 	converted, ok := errorCodes[dfs.KindOf(err)]
 	if !ok {
 		converted = s3err.GetAPIError(s3err.ErrInternalError)

@@ -58,7 +58,7 @@ func (u upload) owner() s3response.Owner { return s3response.Owner{ID: u.User, D
 
 // mayUse reports whether the caller has started u, or is the superuser.
 func (r *request) mayUse(u upload) bool {
-	return r.c.Superuser || !r.c.Anonymous && u.User == r.c.Identity().User
+	return r.c.Superuser || (!r.c.Anonymous && u.User == r.c.Identity().User)
 }
 
 // findUpload returns an upload that the caller may use.
@@ -113,13 +113,15 @@ func (b *store) CreateMultipartUpload(
 		} else if isDir {
 			return out, s3err.GetAPIError(s3err.ErrDirectoryObjectContainsData)
 		}
+
 		now := time.Now().UTC()
 		u := upload{
 			Bucket: r.bucket, Key: text(in.Key), ID: fmt.Sprintf("%016x%s", now.UnixNano(), rand.Text()[:16]),
 			User: r.c.Identity().User, Created: now, Metadata: newMetadata(in, in.Metadata),
 		}
 		u.Metadata.Checksum = checksum{Algorithm: in.ChecksumAlgorithm, Type: in.ChecksumType}
-		if u.Tags, err = backend.ParseObjectTags(text(in.Tagging)); err == nil {
+		u.Tags, err = backend.ParseObjectTags(text(in.Tagging))
+		if err == nil {
 			err = r.createUpload(u, p)
 		}
 		return s3response.InitiateMultipartUploadResult{Bucket: text(in.Bucket), Key: u.Key, UploadId: u.ID}, err
@@ -147,6 +149,7 @@ func (r *request) createUpload(u upload, target dfs.Path) error {
 		}
 		places = append(places, dir)
 	}
+
 	var err error = s3err.GetBucketErr(s3err.ErrNoSuchBucket, r.bucket.Name())
 	for _, dir := range places {
 		u.Dir = dir.Join(uploadPrefix + u.ID)
@@ -160,6 +163,7 @@ func (r *request) createUpload(u upload, target dfs.Path) error {
 			break
 		}
 	}
+
 	_ = r.removeUpload(u) // If this fails, the upload expires.
 	return err
 }
@@ -200,6 +204,7 @@ func (b *store) expireUploads() {
 			return
 		case <-tick:
 		}
+
 		for u, err := range b.eachUpload("", "") {
 			if err == nil && time.Since(u.Created) > b.UploadExpiry {
 				err = r.removeUpload(u)
@@ -221,12 +226,15 @@ func (b *store) ListMultipartUploads(
 			KeyMarker:      text(in.KeyMarker),
 			UploadIDMarker: text(in.UploadIdMarker), MaxUploads: int(*in.MaxUploads),
 		}
+
 		from, groups := "", lister{prefix: out.Prefix, delimiter: out.Delimiter}
 		if out.KeyMarker != "" {
-			if from = uploadKey(r.bucket, out.KeyMarker, out.UploadIDMarker); out.UploadIDMarker == "" {
+			from = uploadKey(r.bucket, out.KeyMarker, out.UploadIDMarker)
+			if out.UploadIDMarker == "" {
 				from = successor(from)
 			}
 		}
+
 		key, id := out.KeyMarker, ""
 		for u, err := range r.ownUploads(out.Prefix, from+"\x00") {
 			common, grouped := groups.commonPrefix(u.Key)
@@ -235,15 +243,21 @@ func (b *store) ListMultipartUploads(
 			} else if grouped && common <= key {
 				continue
 			}
+
 			if len(out.Uploads)+len(out.CommonPrefixes) == out.MaxUploads {
-				out.IsTruncated, out.NextKeyMarker, out.NextUploadIDMarker = out.MaxUploads > 0, key, id
+				out.IsTruncated = out.MaxUploads > 0
+				out.NextKeyMarker = key
+				out.NextUploadIDMarker = id
 				break
 			}
-			if key, id = u.Key, u.ID; grouped {
+
+			key, id = u.Key, u.ID
+			if grouped {
 				key, id = common, ""
 				out.CommonPrefixes = append(out.CommonPrefixes, s3response.CommonPrefix{Prefix: common})
 				continue
 			}
+
 			out.Uploads = append(out.Uploads, s3response.Upload{
 				Key: u.Key, UploadID: u.ID, Owner: u.owner(), Initiator: s3response.Initiator(u.owner()),
 				Initiated:    u.Created,

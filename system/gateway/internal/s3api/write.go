@@ -43,6 +43,7 @@ func (r *request) put(p object.Put, c conditions) (*dfs.FileStatus, error) {
 	if p.Prepare == nil && c != (conditions{}) {
 		p.Prepare = func(current *dfs.FileStatus) ([]client.Source, error) { return p.Sources, c.check(current) }
 	}
+
 	p.Options = append(p.Options, client.WithParents())
 	s, err := p.Do(r.ctx, r.c.Client)
 	if err == nil {
@@ -68,10 +69,12 @@ func (r *request) putDirectory(p dfs.Path, key string, xattrs map[string][]byte,
 			return err
 		}
 	}
+
 	mode := client.XattrAny
 	if c.ifNoneMatch != nil {
 		mode = client.XattrCreate
 	}
+
 	var err error
 	for range maxPruneRaces {
 		if err = r.c.Mkdir(r.ctx, string(p), client.WithParents()); dfs.IsKind(err, dfs.AlreadyExists) {
@@ -83,6 +86,7 @@ func (r *request) putDirectory(p dfs.Path, key string, xattrs map[string][]byte,
 			break
 		}
 	}
+
 	if dfs.IsKind(err, dfs.AlreadyExists) {
 		return s3err.GetPreconditionFailedErr(s3err.ConditionIfNoneMatch)
 	} else if err != nil {
@@ -98,16 +102,20 @@ func (b *store) PutObject(ctx context.Context, in s3response.PutObjectInput) (s3
 		if err != nil {
 			return out, err
 		}
+
 		tags, err := backend.ParseObjectTags(text(in.Tagging))
 		if err != nil {
 			return out, err
 		}
+
 		d, err := newDigest(uploadedData(in.Body, *in.ContentLength),
 			requestedChecksum(in, in.ChecksumAlgorithm, in.Body))
 		if err != nil {
 			return out, err
 		}
-		m, c := newMetadata(in, in.Metadata), conditions{in.IfMatch, in.IfNoneMatch}
+
+		m := newMetadata(in, in.Metadata)
+		c := conditions{in.IfMatch, in.IfNoneMatch}
 		xattrs := func() map[string][]byte {
 			m.Checksum = d.checksum()
 			return xattrsOf(d.etag(), m, tags)
@@ -119,6 +127,7 @@ func (b *store) PutObject(ctx context.Context, in s3response.PutObjectInput) (s3
 		} else if _, err = io.Copy(io.Discard, d); err == nil {
 			err = r.putDirectory(p, text(in.Key), xattrs(), c)
 		}
+
 		out = s3response.PutObjectOutput{ETag: d.etag(), Size: in.ContentLength, ChecksumType: m.Checksum.Type}
 		m.Checksum.setIn(&out)
 		return out, err
@@ -131,10 +140,12 @@ func (r *request) copySource(source, expectedOwner *string) (*dfs.FileStatus, er
 	if err != nil {
 		return nil, err
 	}
+
 	bucket, err := bucketPath(name)
 	if err != nil {
 		return nil, err
 	}
+
 	if text(expectedOwner) != "" {
 		if s, err := r.statBucket(bucket); err == nil && s.Owner != *expectedOwner {
 			return nil, s3err.GetAPIError(s3err.ErrAccessDenied)
@@ -152,6 +163,7 @@ func (b *store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (
 		if err != nil {
 			return out, err
 		}
+
 		source, err := r.copySource(in.CopySource, in.ExpectedSourceBucketOwner)
 		if err == nil {
 			err = checkRead(source, in.CopySourceIfMatch, in.CopySourceIfNoneMatch, in.CopySourceIfModifiedSince,
@@ -160,32 +172,44 @@ func (b *store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (
 		if err != nil {
 			return out, err
 		}
-		m, tags, etag := metadataOf(source), tagsIn(source.Xattr), etagOf(source)
+
+		m := metadataOf(source)
+		tags := tagsIn(source.Xattr)
+		etag := etagOf(source)
+
 		if in.MetadataDirective == types.MetadataDirectiveReplace {
 			given := newMetadata(in, in.Metadata)
 			m.Headers, m.User = given.Headers, given.User
 		} else if source.Path == p {
 			return out, s3err.GetAPIError(s3err.ErrInvalidCopyDest)
 		}
+
 		if m.Headers == nil {
 			m.Headers = map[string]string{}
 		}
+
 		m.Headers["WebsiteRedirectLocation"] = text(in.WebsiteRedirectLocation) // S3 never copies this one.
 		if in.TaggingDirective == types.TaggingDirectiveReplace {
-			if tags, err = backend.ParseObjectTags(text(in.Tagging)); err != nil {
+			tags, err = backend.ParseObjectTags(text(in.Tagging))
+			if err != nil {
 				return out, err
 			}
 		}
+
 		c := conditions{header(ctx, "If-Match"), header(ctx, "If-None-Match")}
 		put := object.Put{Path: p, Xattrs: func() map[string][]byte { return xattrsOf(etag, m, tags) }}
+
 		if in.ChecksumAlgorithm != "" && in.ChecksumAlgorithm != m.Checksum.Algorithm {
-			if m.Checksum, err = r.checksumOf(source, in.ChecksumAlgorithm); err != nil {
+			m.Checksum, err = r.checksumOf(source, in.ChecksumAlgorithm)
+			if err != nil {
 				return out, err
 			}
 		}
+
 		if !source.IsDir() {
 			put.Sources = []client.Source{object.Whole(source)}
 		}
+
 		if isDir && source.Length > 0 {
 			return out, s3err.GetAPIError(s3err.ErrDirectoryObjectContainsData)
 		} else if isDir {
@@ -193,10 +217,12 @@ func (b *store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (
 		} else {
 			_, err = r.put(put, c)
 		}
+
 		if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.Incomplete) {
 			// Another program may have changed the source. Let the client's retry see that.
 			_, _ = r.c.Stat(r.ctx, string(source.Path), client.WithSyncInterval(0))
 		}
+
 		out.CopyObjectResult = &s3response.CopyObjectResult{
 			ETag: &etag, LastModified: new(r.modTime(p)), ChecksumType: m.Checksum.Type,
 		}
@@ -212,10 +238,12 @@ func (r *request) checksumOf(s *dfs.FileStatus, algorithm types.ChecksumAlgorith
 		return checksum{}, err
 	}
 	defer func() { _ = body.Close() }()
+
 	d, err := newDigest(body, checksum{Algorithm: algorithm})
 	if err != nil {
 		return checksum{}, err
 	}
+
 	_, err = io.Copy(io.Discard, d)
 	return d.checksum(), err
 }
@@ -243,25 +271,30 @@ func (r *request) remove(key, version string, c backend.ObjectDeletePrecondition
 	if err := checkVersion(version); err != nil || invalid != nil {
 		return err
 	}
+
 	s, err := r.c.Stat(r.ctx, string(p))
 	if object.IsAbsent(err) { // Success must mean that the under store does not have the object either.
 		s, err = r.c.Stat(r.ctx, string(p), client.WithSyncInterval(0))
 	}
-	if object.IsAbsent(err) || err == nil && (s.IsDir() != isDir || !isDir && !s.Completed) {
+
+	if object.IsAbsent(err) || (err == nil && (s.IsDir() != isDir || (!isDir && !s.Completed))) {
 		return nil
 	} else if err != nil {
 		return err
 	}
+
 	o := client.RemoveOptions{DirectoryOnly: isDir, FileOnly: !isDir}
 	if text(c.IfMatch) == "*" {
 		c.IfMatch = nil
 	}
+
 	if c != (backend.ObjectDeletePreconditions{}) {
 		if err := backend.EvaluateObjectDeletePreconditions(etagOf(s), s.ModTime, s.Length, c); err != nil {
 			return err
 		}
 		o.Only = s.File()
 	}
+
 	switch err = r.c.Remove(r.ctx, string(p), o); {
 	case isDir && (dfs.IsKind(err, dfs.NotEmpty) || s.MountPoint): // The directory remains as a prefix of other keys.
 		if s.Xattr[metadataXattr] == nil {
@@ -271,6 +304,7 @@ func (r *request) remove(key, version string, c backend.ObjectDeletePrecondition
 	case err != nil && !object.IsAbsent(err):
 		return err
 	}
+
 	r.prune(p.Parent())
 	return nil
 }
@@ -284,6 +318,7 @@ func (b *store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (s
 		objects, errs := in.Delete.Objects, make([]error, len(in.Delete.Objects))
 		var removals errgroup.Group
 		removals.SetLimit(concurrentDeletes)
+
 		for i, o := range objects {
 			removals.Go(func() error {
 				errs[i] = r.convert(r.remove(text(o.Key), text(o.VersionId), backend.ObjectDeletePreconditions{
@@ -292,6 +327,7 @@ func (b *store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (s
 				return nil
 			})
 		}
+
 		_ = removals.Wait() // The errors are in errs.
 		for i, o := range objects {
 			var failure s3err.S3Error

@@ -50,15 +50,18 @@ func (r *request) aclStatus() (fields, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	entries := []string{}
 	for _, e := range dfs.ACLIn(s.Xattr, dfs.ACLXattr) {
 		if e.Name != "" || e.Class == dfs.ACLGroup {
 			entries = append(entries, dfs.ACL{e}.String())
 		}
 	}
+
 	for _, e := range dfs.ACLIn(s.Xattr, dfs.DefaultACLXattr) {
 		entries = append(entries, "default:"+dfs.ACL{e}.String())
 	}
+
 	return fields{"AclStatus": fields{
 		"owner": s.Owner, "group": s.Group, "permission": permission(s), "stickyBit": s.Mode&0o1000 != 0,
 		"entries": entries,
@@ -79,7 +82,7 @@ func parseSpec(spec string) (access, defaults entrySet, err error) {
 		class, rest, _ := strings.Cut(rest, ":")
 		name, letters, _ := strings.Cut(rest, ":")
 		bits := slices.Index(permissions, letters)
-		if !slices.Contains([]string{"user", "group", "mask", "other"}, class) || bits < 0 && letters != "" {
+		if !slices.Contains([]string{"user", "group", "mask", "other"}, class) || (bits < 0 && letters != "") {
 			return nil, nil, illegal("read the ACL entry", entry, "want one like user:ann:rw- or default:group::r-x")
 		} else if isDefault {
 			defaults[class+":"+name] = bits
@@ -109,9 +112,11 @@ func (set entrySet) toACL(keepMask bool) (dfs.ACL, error) {
 			union, named = union|bits, named || tag != "group:"
 		}
 	}
+
 	if _, masked := set[maskTag]; !keepMask && (named || masked) {
 		set[maskTag] = union
 	}
+
 	var entries []string
 	for tag, bits := range set {
 		entries = append(entries, fmt.Sprintf("%s:%s", tag, permissions[bits]))
@@ -154,12 +159,16 @@ func editACL(apply edit) func(*request) (fields, error) {
 		} else if len(defaults) > 0 && !s.IsDir() {
 			return nil, illegal("set the ACL of", string(r.path), "only a directory can have a default ACL")
 		}
-		changed, base := map[string]dfs.ACL{}, setOf(accessACL(s))
+
+		changed := map[string]dfs.ACL{}
+		base := setOf(accessACL(s))
 		if len(access) > 0 {
-			if changed[dfs.ACLXattr], err = base.toACL(apply(base, access)); err != nil {
+			changed[dfs.ACLXattr], err = base.toACL(apply(base, access))
+			if err != nil {
 				return nil, err
 			}
 		}
+
 		list := setOf(dfs.ACLIn(s.Xattr, dfs.DefaultACLXattr))
 		if len(defaults) > 0 {
 			if keepMask := apply(list, defaults); len(list) > 0 {
@@ -168,13 +177,15 @@ func editACL(apply edit) func(*request) (fields, error) {
 						list[tag] = base[tag]
 					}
 				}
-				if changed[dfs.DefaultACLXattr], err = list.toACL(keepMask); err != nil {
+				changed[dfs.DefaultACLXattr], err = list.toACL(keepMask)
+				if err != nil {
 					return nil, err
 				}
 			} else {
 				changed[dfs.DefaultACLXattr] = nil
 			}
 		}
+
 		for _, name := range slices.Sorted(maps.Keys(changed)) {
 			if err := r.putACL(s, name, changed[name]); err != nil {
 				return nil, err

@@ -66,12 +66,14 @@ func (r *request) open() (fields, error) {
 	if err != nil || r.redirect() {
 		return nil, err
 	}
+
 	length = min(length, s.Length-offset)
 	body, err := object.ReadRange(r.ctx, r.c.Client, s, offset, length)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = body.Close() }()
+
 	r.w.Header().Set("Content-Type", "application/octet-stream")
 	r.w.Header().Set("Content-Length", strconv.FormatInt(length, 10))
 	_, _ = io.Copy(r.w, body) // After an error, the client sees that the body is too short.
@@ -89,29 +91,37 @@ const (
 // bytes.
 func fileChecksum(data io.Reader, length int64) (fields, error) {
 	var blocks []byte
-	table, block, chunk := crc32.MakeTable(crc32.Castagnoli), md5.New(), make([]byte, bytesPerCRC)
+	table := crc32.MakeTable(crc32.Castagnoli)
+	block := md5.New()
+	chunk := make([]byte, bytesPerCRC)
 	for n, left, data := 1, length, bufio.NewReaderSize(data, 64<<10); left > 0; n++ {
 		chunk = chunk[:min(left, bytesPerCRC)]
 		if _, err := io.ReadFull(data, chunk); err != nil {
 			return nil, err
 		}
 		block.Write(binary.BigEndian.AppendUint32(nil, crc32.Checksum(chunk, table)))
-		if left -= int64(len(chunk)); left == 0 || n%crcsPerBlock == 0 {
+		left -= int64(len(chunk))
+		if left == 0 || n%crcsPerBlock == 0 {
 			blocks = block.Sum(blocks)
 			block.Reset()
 		}
 	}
+
 	padded := 32 // HDFS hashes all of its buffer, whose size doubles as it grows.
 	for padded < len(blocks) {
 		padded *= 2
 	}
+
 	sum := md5.Sum(append(blocks, make([]byte, padded-len(blocks))...))
-	perCRC, perBlock, crc := uint32(bytesPerCRC), uint64(0), "CRC32C"
+	perCRC := uint32(bytesPerCRC)
+	perBlock := uint64(0)
+	crc := "CRC32C"
 	if length == 0 {
 		perCRC, crc = 0, "CRC32"
 	} else if len(blocks) > md5.Size {
 		perBlock = crcsPerBlock
 	}
+
 	encoded := append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, perCRC), perBlock), sum[:]...)
 	return fields{
 		"algorithm": fmt.Sprintf("MD5-of-%dMD5-of-%d%s", perBlock, perCRC, crc), "bytes": hex.EncodeToString(encoded),
@@ -124,11 +134,13 @@ func (r *request) checksum() (fields, error) {
 	if err != nil || r.redirect() {
 		return nil, err
 	}
+
 	body, err := object.ReadRange(r.ctx, r.c.Client, s, 0, s.Length)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = body.Close() }()
+
 	sum, err := fileChecksum(body, s.Length)
 	return fields{"FileChecksum": sum}, err
 }
@@ -140,10 +152,12 @@ func (r *request) create() (fields, error) {
 	if strings.Contains(flags, "APPEND") {
 		r.refuse("createflag", "no APPEND: use the operation APPEND")
 	}
+
 	put := object.Put{Path: r.path, Body: r.body(), Mode: new(r.mode(0o644))}
 	if r.flag("createparent", true) {
 		put.Options = append(put.Options, client.WithParents())
 	}
+
 	exists := dfs.Errorf(dfs.AlreadyExists, "create", string(r.path), "%s already exists", r.path)
 	if !r.flag("overwrite", false) && !strings.Contains(flags, "OVERWRITE") {
 		put.Prepare = func(current *dfs.FileStatus) ([]client.Source, error) {
@@ -153,22 +167,26 @@ func (r *request) create() (fields, error) {
 			return nil, nil
 		}
 	}
+
 	if r.invalid != nil {
 		return nil, r.invalid
 	}
+
 	if !r.flag("data", false) { // Fail early, because the client sees later errors only when it closes the file.
-		if s, err := r.c.Stat(r.ctx, string(r.path)); err == nil && (s.IsDir() || put.Prepare != nil && s.Completed) {
+		if s, err := r.c.Stat(r.ctx, string(r.path)); err == nil && (s.IsDir() || (put.Prepare != nil && s.Completed)) {
 			return nil, exists
 		} else if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 			return nil, err
 		}
 	}
+
 	if r.redirect() {
 		return nil, nil
 	}
 	if _, err := put.Do(r.ctx, r.c.Client); err != nil {
 		return nil, err
 	}
+
 	r.w.WriteHeader(http.StatusCreated)
 	return nil, nil
 }
@@ -205,10 +223,12 @@ func (r *request) truncate() (fields, error) {
 	if length < 0 {
 		r.refuse("newlength", "a length")
 	}
+
 	s, err := r.file(r.path)
 	if err != nil {
 		return nil, err
 	}
+
 	return fields{"boolean": true}, r.rewrite(s, nil, func(current *dfs.FileStatus) ([]client.Source, error) {
 		if length > current.Length {
 			return nil, illegal("truncate", string(r.path), "Cannot truncate to a larger file size: it has %d bytes",
@@ -224,6 +244,7 @@ func (r *request) concat() (fields, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var sources []client.Source
 	seen := map[dfs.InodeID]bool{s.ID: true}
 	for name := range strings.SplitSeq(r.params.Get("sources"), ",") {
@@ -231,23 +252,29 @@ func (r *request) concat() (fields, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		source, err := r.file(p)
 		if err != nil {
 			return nil, err
 		} else if seen[source.ID] || source.Path != p || p.Parent() != r.path.Parent() {
 			return nil, illegal("concatenate", name, "the sources must be distinct files in the target's directory")
 		}
-		sources, seen[source.ID] = append(sources, object.Whole(source)), true
+
+		sources = append(sources, object.Whole(source))
+		seen[source.ID] = true
 	}
+
 	dir, err := r.statOf(r.path.Parent())
 	if err == nil {
 		err = r.allows(dir, 0o3)
 	}
+
 	if err == nil {
 		err = r.rewrite(s, nil, func(current *dfs.FileStatus) ([]client.Source, error) {
 			return slices.Insert(slices.Clone(sources), 0, object.Whole(current)), nil
 		})
 	}
+
 	for i := 0; i < len(sources) && err == nil; i++ {
 		f := sources[i].File
 		err = dfs.Wrap(r.c.Remove(r.ctx, string(f.Path), client.RemoveOptions{Only: f.File()}),
@@ -265,6 +292,7 @@ func (r *request) blocks() (*dfs.FileStatus, []object.Block, error) {
 	} else if r.c.Anonymous { // The workers' addresses are not public.
 		return s, nil, dfs.Errorf(dfs.PermissionDenied, "locate", string(r.path), "a token is required")
 	}
+
 	all, err := object.Blocks(r.ctx, r.c.Client, s)
 	return s, slices.DeleteFunc(all, func(b object.Block) bool {
 		return b.Offset+b.Length <= offset || b.Offset-offset >= cmp.Or(length, math.MaxInt64)
@@ -277,11 +305,16 @@ func (r *request) blockLocations() (fields, error) {
 	_, blocks, err := r.blocks()
 	locations := []fields{}
 	for _, b := range blocks {
-		hosts, racks, types := []string{}, []string{}, []string{}
+		hosts := []string{}
+		racks := []string{}
+		types := []string{}
 		for _, address := range b.Workers {
 			host, _, _ := net.SplitHostPort(address)
-			hosts, racks, types = append(hosts, host), append(racks, defaultRack+"/"+address), append(types, "DISK")
+			hosts = append(hosts, host)
+			racks = append(racks, defaultRack+"/"+address)
+			types = append(types, "DISK")
 		}
+
 		locations = append(locations, fields{
 			"offset": b.Offset, "length": b.Length, "names": b.Workers, "hosts": hosts, "cachedHosts": []string{},
 			"topologyPaths": racks, "storageTypes": types, "corrupt": false,
@@ -297,6 +330,7 @@ func (r *request) locatedBlocks() (fields, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	located := []fields{}
 	for _, b := range blocks {
 		nodes := []fields{}
@@ -309,6 +343,7 @@ func (r *request) locatedBlocks() (fields, error) {
 				"networkLocation": defaultRack,
 			})
 		}
+
 		located = append(located, fields{
 			"block": fields{
 				"blockPoolId": "forebay", "blockId": b.Offset / s.BlockSize, "numBytes": b.Length,
@@ -318,6 +353,7 @@ func (r *request) locatedBlocks() (fields, error) {
 			"startOffset": b.Offset, "isCorrupt": false, "locations": nodes, "cachedLocations": []fields{},
 		})
 	}
+
 	return fields{"LocatedBlocks": fields{
 		"fileLength": s.Length, "isUnderConstruction": false, "isLastBlockComplete": true, "locatedBlocks": located,
 	}}, nil

@@ -11,6 +11,7 @@ func FuzzACLSpec(f *testing.F) {
 	f.Add("user::rwx,user:ann:r--,group::r-x,other::---,default:mask::rwx")
 	f.Add("user:ann,group::,mask")
 	f.Add("user:a:b:c:rwx,,other:x:---")
+
 	f.Fuzz(func(t *testing.T, spec string) {
 		access, _, err := parseSpec(spec)
 		if err != nil {
@@ -27,6 +28,7 @@ func FuzzXattrValue(f *testing.F) {
 	for _, text := range []string{"", `"`, `"a"`, "0x6162", "0Xf", "0sYWI=", "plain"} {
 		f.Add(text)
 	}
+
 	f.Fuzz(func(t *testing.T, text string) {
 		value, err := decodeValue(text)
 		if err != nil {

@@ -43,7 +43,10 @@ func statusOf(s *dfs.FileStatus, name string) fileStatus {
 	if f.Symlink != "" {
 		f.Type = "SYMLINK"
 	} else if !s.IsDir() {
-		f.Type, f.Length, f.BlockSize, f.Replication = "FILE", s.Length, s.BlockSize, max(1, s.ReplicationMin)
+		f.Type = "FILE"
+		f.Length = s.Length
+		f.BlockSize = s.BlockSize
+		f.Replication = max(1, s.ReplicationMin)
 	}
 	return f
 }
@@ -85,16 +88,19 @@ func (r *request) entries(after string, visit func(fileStatus) bool) error {
 		visit(statusOf(dir, ""))
 		return nil
 	}
+
 	for s, err := range r.c.List(r.ctx, string(dir.Path), client.WithStartAfter(after)) {
 		if err != nil {
 			return err
 		}
+
 		name := s.Name
 		if s.Symlink() != "" { // Links to directories stay links, so that a recursive removal does not follow them.
 			if target, err := object.Stat(r.ctx, r.c, s.Path); err == nil && !target.IsDir() {
 				s = target
 			}
 		}
+
 		if !visit(statusOf(s, name)) {
 			break
 		}
@@ -104,18 +110,22 @@ func (r *request) entries(after string, visit func(fileStatus) bool) error {
 
 // list streams the entries, so that a directory of any size takes little memory.
 func (r *request) list() (fields, error) {
-	separator, encoder := `{"FileStatuses":{"FileStatus":[`, json.NewEncoder(r.w)
+	separator := `{"FileStatuses":{"FileStatus":[`
+	encoder := json.NewEncoder(r.w)
 	r.w.Header().Set("Content-Type", "application/json")
+
 	err := r.entries("", func(s fileStatus) bool {
 		_, _ = io.WriteString(r.w, separator) // Encode reports that the client is gone.
 		separator = ","
 		return encoder.Encode(s) == nil
 	})
+
 	if separator != "," {
 		return fields{"FileStatuses": fields{"FileStatus": []fileStatus{}}}, err
 	} else if err != nil {
 		panic(http.ErrAbortHandler) // The client must not take the entries so far for all of them.
 	}
+
 	_, _ = io.WriteString(r.w, "]}}\n")
 	return nil, nil
 }
@@ -134,6 +144,7 @@ func (r *request) listBatch() (fields, error) {
 		}
 		return remaining == 0
 	})
+
 	return fields{"DirectoryListing": fields{
 		"partialListing": fields{"FileStatuses": fields{"FileStatus": page}}, "remainingEntries": remaining,
 	}}, err
@@ -144,6 +155,7 @@ func (r *request) contentSummary() (fields, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	directories, quota := u.Directories, int64(-1)
 	if u.Directory { // HDFS counts the directory itself, also toward its quota.
 		directories++
@@ -151,6 +163,7 @@ func (r *request) contentSummary() (fields, error) {
 	if u.QuotaInodes > 0 {
 		quota = u.QuotaInodes + 1
 	}
+
 	return fields{"ContentSummary": fields{
 		"length": u.Bytes, "spaceConsumed": u.Bytes, "fileCount": u.Files, "directoryCount": directories,
 		"fileAndDirectoryCount": u.Files + directories, "quota": quota, "spaceQuota": cmp.Or(u.QuotaBytes, -1),
@@ -188,20 +201,24 @@ func (r *request) rename() (fields, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if options := strings.ToUpper(r.params.Get("renameoptions")); strings.Contains(options, "OVERWRITE") {
 		return nil, r.c.Rename(r.ctx, string(r.path), string(target))
 	} else if options != "" {
 		return nil, r.c.Rename(r.ctx, string(r.path), string(target), client.WithNoReplace())
 	}
+
 	if s, err := r.c.Stat(r.ctx, string(target)); err == nil && s.IsDir() && !r.path.IsRoot() {
 		target = target.Join(r.path.Name())
 	} else if err != nil && !object.IsAbsent(err) {
 		return nil, err
 	}
+
 	if target == r.path {
 		exists, err := r.c.Exists(r.ctx, string(target))
 		return fields{"boolean": exists && !target.IsRoot()}, err
 	}
+
 	err = r.c.Rename(r.ctx, string(r.path), string(target), client.WithNoReplace())
 	if object.IsAbsent(err) || dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.InvalidArgument) {
 		return fields{"boolean": false}, nil
@@ -261,7 +278,7 @@ func (r *request) setTimes() (fields, error) {
 func (r *request) setReplication() (fields, error) {
 	n := int32(r.number("replication", 10, 1, math.MaxInt16, 1))
 	s, err := r.stat()
-	if dfs.IsKind(err, dfs.NotFound) || err == nil && s.IsDir() {
+	if dfs.IsKind(err, dfs.NotFound) || (err == nil && s.IsDir()) {
 		return fields{"boolean": false}, nil
 	}
 	return fields{"boolean": true}, r.setAttr(client.Attributes{ReplicationMin: &n})

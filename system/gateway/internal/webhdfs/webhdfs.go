@@ -111,6 +111,7 @@ func New(a *auth.Authenticator) http.Handler {
 		if r.URL.Path == tokenPath {
 			serve = exchangeToken
 		}
+
 		if result, err := serve(a, w, r); err != nil {
 			if errors.Is(err, auth.ErrUnauthenticated) || security.IsDenial(err) {
 				a.Refused(r.Context(), r.RemoteAddr, "WebHDFS "+r.Method+" "+r.URL.Path, err)
@@ -140,19 +141,27 @@ func serveOperation(a *auth.Authenticator, w http.ResponseWriter, h *http.Reques
 	if err != nil {
 		return nil, illegal("read the query", "", "%v", err)
 	}
+
 	for name, values := range query {
 		name = strings.ToLower(name)
 		r.params[name] = append(r.params[name], values...)
 	}
-	if r.c, err = a.FromToken(r.ctx, cmp.Or(auth.TokenOf(h), r.params.Get("delegation"))); err != nil {
+
+	r.c, err = a.FromToken(r.ctx, cmp.Or(auth.TokenOf(h), r.params.Get("delegation")))
+	if err != nil {
 		return nil, err
 	}
+
 	path, ok := strings.CutPrefix(h.URL.Path, filesPath)
 	if !ok {
 		return nil, illegal("serve", h.URL.Path, "the URL must begin with %s/", filesPath)
-	} else if r.path, err = dfs.ParsePath(cmp.Or(path, "/")); err != nil {
+	}
+
+	r.path, err = dfs.ParsePath(cmp.Or(path, "/"))
+	if err != nil {
 		return nil, err
 	}
+
 	name := strings.ToUpper(r.params.Get("op"))
 	switch handle, user := operations[h.Method+" "+name], r.params.Get("doas"); {
 	case r.c.Anonymous && (h.Method != http.MethodGet || r.c.CheckRead(r.path) != nil):
@@ -198,7 +207,7 @@ func (r *request) flag(name string, otherwise bool) bool {
 	if text != "" && text != "true" && text != "false" {
 		r.refuse(name, "true or false")
 	}
-	return text == "true" || text == "" && otherwise
+	return text == "true" || (text == "" && otherwise)
 }
 
 // mode returns the parameter permission.
@@ -212,6 +221,7 @@ func (r *request) redirect() bool {
 	if r.flag("data", false) {
 		return false
 	}
+
 	next := url.URL{Scheme: "http", Host: r.Host, Path: r.URL.Path, RawQuery: r.URL.RawQuery + "&data=true"}
 	if r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" {
 		next.Scheme = "https"
@@ -220,6 +230,7 @@ func (r *request) redirect() bool {
 		respond(r.w, http.StatusOK, fields{"Location": next.String()})
 		return true
 	}
+
 	r.w.Header().Set("Location", next.String())
 	r.w.WriteHeader(http.StatusTemporaryRedirect)
 	return true
@@ -276,6 +287,7 @@ func Fail(w http.ResponseWriter, err error) {
 	case !known:
 		e = exception{"java.io.IOException", http.StatusForbidden}
 	}
+
 	respond(w, e.status, fields{"RemoteException": fields{
 		"exception": e.class[strings.LastIndexByte(e.class, '.')+1:], "javaClassName": e.class, "message": err.Error(),
 	}})

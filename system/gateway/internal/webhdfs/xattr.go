@@ -51,16 +51,20 @@ func encodeValue(value []byte, encoding string) string {
 }
 
 func (r *request) setXattr() (fields, error) {
-	name, flags, mode := r.xattrName(), strings.ToUpper(r.params.Get("flag")), client.XattrAny
+	name := r.xattrName()
+	flags := strings.ToUpper(r.params.Get("flag"))
+	mode := client.XattrAny
 	if flags == "CREATE" {
 		mode = client.XattrCreate
 	} else if flags == "REPLACE" {
 		mode = client.XattrReplace
 	}
+
 	value, err := decodeValue(r.params.Get("xattr.value"))
 	if err != nil {
 		r.refuse("xattr.value", "hex digits after 0x, or base64 after 0s")
 	}
+
 	s, err := r.stat()
 	if err != nil {
 		return nil, err
@@ -103,10 +107,12 @@ func (r *request) getXattrs() (fields, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	wanted, found := r.params["xattr.name"], []fields{}
 	if len(wanted) == 0 {
 		wanted = names
 	}
+
 	for _, name := range wanted {
 		if !slices.Contains(names, name) {
 			return nil, fmt.Errorf("get the attributes of %q: there is no attribute %q", r.path, name)

@@ -19,9 +19,11 @@ func Compare(t *testing.T, a, b Driver, seed uint64, operations int) {
 		c.hosts[i], _ = newDisk(t)
 		c.stores[i] = open(t, c.drivers[i], c.hosts[i])
 	}
+
 	for c.step = range operations {
 		c.randomOperation()
 	}
+
 	c.compareAll()
 	for _, s := range c.stores {
 		must(t, s.Close())
@@ -87,6 +89,7 @@ func (c *comparison) apply() {
 	for range 1 + c.rng.IntN(6) {
 		effects = append(effects, c.effect())
 	}
+
 	for _, s := range c.stores {
 		must(c.t, s.Apply(c.index, func(b inodestore.Batch) {
 			for _, e := range effects {
@@ -98,7 +101,10 @@ func (c *comparison) apply() {
 
 // effect returns one random write.
 func (c *comparison) effect() func(inodestore.Batch) {
-	parent, name, table, key := c.parent(), c.name(), c.table(), c.key()
+	parent := c.parent()
+	name := c.name()
+	table := c.table()
+	key := c.key()
 	switch c.rng.IntN(5) {
 	case 0, 1:
 		n := RandomInode(c.rng, parent, name)
@@ -137,9 +143,11 @@ func (c *comparison) list(parent dfs.InodeID, after string, limit int) {
 			return len(got[i]) < limit
 		}))
 	}
+
 	if len(got[0]) != len(got[1]) {
 		c.fatalf("list %d after %q: %d and %d entries", parent, after, len(got[0]), len(got[1]))
 	}
+
 	for i := range got[0] {
 		if why := Difference(got[0][i], got[1][i]); why != "" {
 			c.fatalf("list %d after %q, entry %d: %s", parent, after, i, why)
@@ -202,14 +210,17 @@ func (c *comparison) checkpoint() {
 			c.fatalf("checkpoint at %d, want %d", index, c.index)
 		}
 	}
+
 	kept := c.index
 	for range c.rng.IntN(10) {
 		c.apply()
 	}
+
 	c.compareAll()
 	for _, s := range c.stores {
 		must(c.t, s.Replace(dir))
 	}
+
 	c.index = kept
 	c.checkIndexes()
 	c.compareAll()
@@ -234,8 +245,15 @@ func RandomInode(r *rand.Rand, parent dfs.InodeID, name string) *inodestore.Inod
 			set()
 		}
 	}
+
 	sometimes(func() { n.Type, n.Target = dfs.TypeSymlink, "../target" })
-	sometimes(func() { n.Type, n.Mode, n.BlockSize, n.Version = dfs.TypeDirectory, 0o755, 0, 0 })
+	sometimes(func() {
+		n.Type = dfs.TypeDirectory
+		n.Mode = 0o755
+		n.BlockSize = 0
+		n.Version = 0
+	})
+
 	sometimes(func() { n.Mode = r.Uint32() & 0o7777 })
 	sometimes(func() { n.Owner, n.Group = "", "root" })
 	sometimes(func() { n.Owner, n.Group = "root", "" })
@@ -254,7 +272,10 @@ func RandomInode(r *rand.Rand, parent dfs.InodeID, name string) *inodestore.Inod
 	sometimes(func() { n.Loaded = true })
 	sometimes(func() { n.ReplicationMin, n.ReplicationMax = int32(r.Uint32()), int32(r.Uint32()) })
 	sometimes(func() { n.ReplicationDurable = 2 })
-	sometimes(func() { n.TTL, n.TTLAction = time.Duration(r.Int64()), dfs.TTLFree })
+	sometimes(func() {
+		n.TTL = time.Duration(r.Int64())
+		n.TTLAction = dfs.TTLFree
+	})
 	sometimes(func() {
 		n.Xattr = map[string][]byte{"user.a": {}, "user.b": []byte(name), "": {0, 255}}
 	})

@@ -29,6 +29,7 @@ func testReopen(t *testing.T, d Driver) {
 	must(t, s.Close()) // Close flushes the store.
 	s = open(t, d, h)
 	defer func() { must(t, s.Close()) }()
+
 	wantIndexes(t, s, 11, 11)
 	wantChild(t, s, 1, "a", a)
 	wantChild(t, s, 1, "b", b)
@@ -47,11 +48,13 @@ func testCrash(t *testing.T, d Driver) {
 			b.PutRecord(inodestore.TableMeta, []byte("current"), fmt.Append(nil, index))
 		})
 	}
+
 	for index := uint64(5); index < 200; index++ {
 		step(index)
 		if index%20 == 0 {
 			must(t, s.Flush())
 		}
+
 		// The clone is the disk as a crash would leave it; the store itself keeps running.
 		if index%7 == 0 {
 			flushed := s.FlushedIndex()
@@ -70,17 +73,21 @@ func wantCrashed(t *testing.T, d Driver, h Disk, flushed, applied uint64) {
 	t.Helper()
 	s := open(t, d, h)
 	defer func() { must(t, s.Close()) }()
+
 	index := s.AppliedIndex()
 	if index < flushed || index > applied {
 		t.Fatalf("after a crash at %d with %d flushed: applied %d", applied, flushed, index)
 	}
+
 	wantIndexes(t, s, index, index)
 	if index == 0 {
 		wantChild(t, s, 1, "current", nil)
 		return
 	}
+
 	wantChild(t, s, 1, "current", File(1, dfs.InodeID(index), "current"))
 	wantRecord(t, s, inodestore.TableMeta, "current", fmt.Sprint(index))
+
 	for i := max(index, 10) - 4; i < index+4; i++ {
 		var want *inodestore.Inode
 		if i+3 > index && i <= index {
@@ -110,6 +117,7 @@ func testCheckpoint(t *testing.T, d Driver) {
 	if _, err := s.Checkpoint("/master/checkpoint"); err == nil {
 		t.Fatal("a checkpoint overwrote another")
 	}
+
 	put(t, s, 3, File(1, 4, "c"))
 	apply(t, s, 4, func(batch inodestore.Batch) { batch.DeleteInode(1, "a") })
 	must(t, s.Flush())
@@ -124,6 +132,7 @@ func testCheckpoint(t *testing.T, d Driver) {
 		wantChild(t, s, 1, "b", b)
 		wantChild(t, s, 1, "c", nil)
 	}
+
 	wantState()
 	must(t, s.Close())
 	s = open(t, d, h)
@@ -160,10 +169,12 @@ func testReplaceRefuses(t *testing.T, d Driver) {
 	h, fs := newDisk(t)
 	s := open(t, d, h)
 	defer func() { must(t, s.Close()) }()
+
 	put(t, s, 1, File(1, 2, "a"))
 	if err := s.Replace("/master/nothing"); err == nil {
 		t.Fatal("replaced by a directory that is not there")
 	}
+
 	wantChild(t, s, 1, "a", File(1, 2, "a"))
 	_, err := s.Checkpoint("/master/checkpoint")
 	must(t, err)
@@ -171,6 +182,7 @@ func testReplaceRefuses(t *testing.T, d Driver) {
 	if err := s.Replace("/master/checkpoint"); !dfs.IsKind(err, dfs.Corrupted) {
 		t.Fatalf("replaced by a damaged checkpoint: %v", err)
 	}
+
 	wantIndexes(t, s, 1, 1)
 	wantChild(t, s, 1, "a", File(1, 2, "a"))
 }
@@ -180,6 +192,7 @@ func testReplaceRefuses(t *testing.T, d Driver) {
 func testConcurrent(t *testing.T, d Driver) {
 	s := fresh(t, d)
 	const keys, rounds, readers = 8, 3000, 4
+
 	// The last applied length of each key's inode, which readers must see or exceed.
 	var done [keys]atomic.Int64
 	name := func(i int) string { return fmt.Sprintf("k%d", i) }
@@ -205,6 +218,7 @@ func testConcurrent(t *testing.T, d Driver) {
 			}
 		})
 	}
+
 	rng := rand.New(rand.NewPCG(7, 99))
 	for i := int64(1); i <= rounds; i++ {
 		k := rng.IntN(keys)
@@ -213,6 +227,7 @@ func testConcurrent(t *testing.T, d Driver) {
 		put(t, s, uint64(i), n)
 		done[k].Store(i)
 	}
+
 	stop.Store(true)
 	wg.Wait()
 }
@@ -224,6 +239,7 @@ func testReplaceUnderReaders(t *testing.T, d Driver) {
 	var stop atomic.Bool
 	var wg sync.WaitGroup
 	put(t, s, 1, File(1, 2, "n"), File(1, 2, "o"))
+
 	for range 3 {
 		wg.Go(func() {
 			for !stop.Load() {
@@ -231,6 +247,7 @@ func testReplaceUnderReaders(t *testing.T, d Driver) {
 					t.Errorf("child: %v, %v", n, err)
 					return
 				}
+
 				entries := 0
 				err := s.List(1, "", func(*inodestore.Inode) bool {
 					n, err := s.Child(1, "o") // a nested read
@@ -241,14 +258,17 @@ func testReplaceUnderReaders(t *testing.T, d Driver) {
 					t.Errorf("list: %d entries, %v", entries, err)
 					return
 				}
+
 				if _, err := s.Record(inodestore.TableMeta, []byte("k")); err != nil {
 					t.Error(err)
 				}
+
 				s.Stats()
 				s.FlushedIndex()
 			}
 		})
 	}
+
 	for i := range 20 {
 		_, err := s.Checkpoint("/master/checkpoint")
 		must(t, err)
@@ -256,6 +276,7 @@ func testReplaceUnderReaders(t *testing.T, d Driver) {
 		must(t, s.Replace("/master/checkpoint"))
 		wantChild(t, s, 1, "n", File(1, 2, "n"))
 	}
+
 	stop.Store(true)
 	wg.Wait()
 }
@@ -268,6 +289,7 @@ func testDamage(t *testing.T, d Driver) {
 	for i := range uint64(50) {
 		put(t, s, i+1, File(1, dfs.InodeID(i+2), fmt.Sprintf("f%d", i)))
 	}
+
 	must(t, s.Close())
 	damage(t, fs, dir)
 	s, err := d.Open(h, dir)
@@ -285,6 +307,7 @@ func damage(t *testing.T, fs vfs.FS, name string) {
 	t.Helper()
 	files, err := fs.List(name)
 	must(t, err)
+
 	for _, base := range files {
 		info, err := fs.Stat(fs.PathJoin(name, base))
 		must(t, err)
@@ -295,13 +318,16 @@ func damage(t *testing.T, fs vfs.FS, name string) {
 		if base == "LOCK" || strings.HasPrefix(base, "OPTIONS") || strings.HasPrefix(base, "marker") {
 			continue
 		}
+
 		f, err := fs.OpenReadWrite(fs.PathJoin(name, base), vfs.WriteCategoryUnspecified)
 		must(t, err)
 		data, err := io.ReadAll(f)
 		must(t, err)
+
 		for i := len(data) / 4; i < len(data)*3/4; i++ {
 			data[i] ^= 0x5a
 		}
+
 		_, err = f.WriteAt(data, 0)
 		must(t, err)
 		must(t, f.Close())
@@ -315,6 +341,7 @@ func testIngest(t *testing.T, d Driver) {
 	for i := range 5000 {
 		must(t, w.Add(File(7, dfs.InodeID(8+i), fmt.Sprintf("f%04d", i))))
 	}
+
 	table, err := w.Finish()
 	must(t, err)
 	changed := File(7, 9, "f0001")
@@ -323,6 +350,7 @@ func testIngest(t *testing.T, d Driver) {
 		apply(t, s, 1, func(b inodestore.Batch) { b.Ingest(table) })
 		apply(t, s, 2, func(b inodestore.Batch) { b.DeleteInode(7, "f0000"); b.PutInode(changed) })
 	}
+
 	check := func(s inodestore.Store) {
 		wantChild(t, s, 7, "f0000", nil)
 		wantChild(t, s, 7, "f0001", changed)
@@ -331,6 +359,7 @@ func testIngest(t *testing.T, d Driver) {
 			t.Fatalf("%d entries", len(got))
 		}
 	}
+
 	h, fs := newDisk(t)
 	s := open(t, d, h)
 	replay(s)
@@ -338,6 +367,7 @@ func testIngest(t *testing.T, d Driver) {
 	beforeFlush := open(t, d, NewDisk(fs.CrashClone(vfs.CrashCloneCfg{})))
 	replay(beforeFlush)
 	must(t, s.Flush())
+
 	afterFlush := open(t, d, NewDisk(fs.CrashClone(vfs.CrashCloneCfg{})))
 	for _, s := range []inodestore.Store{s, beforeFlush, afterFlush} {
 		check(s)

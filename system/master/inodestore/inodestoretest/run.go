@@ -33,6 +33,7 @@ func Run(t *testing.T, d Driver) {
 		{"damaged files", testDamage},
 		{"in use", testInUse},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) { tt.test(t, d) })
 	}
@@ -72,6 +73,7 @@ func testList(t *testing.T, d Driver) {
 			b.PutInode(File(5, dfs.InodeID(100+i), name))
 		}
 	})
+
 	if got := names(t, s, 5, "", 5000); !slices.Equal(got, want) {
 		t.Fatalf("got %d names", len(got))
 	}
@@ -84,6 +86,7 @@ func testList(t *testing.T, d Driver) {
 	if got := names(t, s, 5, "f0999", 1); len(got) != 0 {
 		t.Fatalf("after the last: %q", got)
 	}
+
 	must(t, s.Flush())
 	apply(t, s, 2, func(b inodestore.Batch) { b.DeleteInode(5, "f0001") })
 	if got := names(t, s, 5, "", 2); !slices.Equal(got, []string{"f0000", "f0002"}) {
@@ -98,6 +101,7 @@ func testListBounds(t *testing.T, d Driver) {
 	parents := []dfs.InodeID{0, 1, 2, 255, 256, 1<<16 - 1, 1<<63 - 1, 1<<64 - 2, 1<<64 - 1}
 	all := []string{"a", "a!", "ab", "b", "é", "\x01", "\U0010ffff"}
 	slices.Sort(all)
+
 	apply(t, s, 1, func(b inodestore.Batch) {
 		for _, p := range parents {
 			for _, name := range all {
@@ -105,6 +109,7 @@ func testListBounds(t *testing.T, d Driver) {
 			}
 		}
 	})
+
 	for _, p := range parents {
 		if got := names(t, s, p, "", 100); !slices.Equal(got, all) {
 			t.Fatalf("directory %d: %q", p, got)
@@ -113,6 +118,7 @@ func testListBounds(t *testing.T, d Driver) {
 			t.Fatalf("directory %d after a: %q", p, got)
 		}
 	}
+
 	if got := names(t, s, 3, "", 100); len(got) != 0 {
 		t.Fatalf("an empty directory: %q", got)
 	}
@@ -131,10 +137,12 @@ func testRecords(t *testing.T, d Driver) {
 		b.PutRecord(inodestore.TableMeta, []byte("x"), []byte("y"))
 		b.PutInode(File(1, 2, "b"))
 	})
+
 	wantRecord(t, s, inodestore.TableSession, "ba", "vba")
 	wantRecord(t, s, inodestore.TableSession, "", "v")
 	wantRecord(t, s, inodestore.TableMount, "b", "") // empty but present
 	wantRecord(t, s, inodestore.TableMount, "ba", nil)
+
 	tests := []struct{ prefix, from, want string }{
 		{"", "", "[ a a\xff a\xff\xff b ba bb c]"},
 		{"b", "", "[b ba bb]"},
@@ -145,14 +153,17 @@ func testRecords(t *testing.T, d Driver) {
 		{"d", "", "[]"},
 		{"", "b", "[b ba bb c]"},
 	}
+
 	for _, tt := range tests {
 		if got := fmt.Sprint(keys(t, s, tt.prefix, tt.from, 100)); got != tt.want {
 			t.Errorf("prefix %q from %q: got %q, want %q", tt.prefix, tt.from, got, tt.want)
 		}
 	}
+
 	if got := fmt.Sprint(keys(t, s, "", "", 2)); got != "[ a]" {
 		t.Errorf("stopped early: %q", got)
 	}
+
 	apply(t, s, 2, func(b inodestore.Batch) { b.DeleteRecord(inodestore.TableSession, []byte("b")) })
 	wantRecord(t, s, inodestore.TableSession, "b", nil)
 	wantRecord(t, s, inodestore.TableMount, "b", "")
@@ -185,6 +196,7 @@ func testBatchOrder(t *testing.T, d Driver) {
 		b.PutRecord(inodestore.TableMeta, []byte("k"), []byte("1"))
 		b.DeleteRecord(inodestore.TableMeta, []byte("k"))
 	})
+
 	wantChild(t, s, 1, "a", second)
 	wantChild(t, s, 1, "b", nil)
 	wantRecord(t, s, inodestore.TableMeta, "k", nil)
@@ -198,6 +210,7 @@ func testBatchReads(t *testing.T, d Driver) {
 	s := fresh(t, d)
 	a := File(1, 2, "a")
 	put(t, s, 1, a)
+
 	apply(t, s, 2, func(b inodestore.Batch) {
 		b.DeleteInode(1, "a")
 		wantChild(t, s, 1, "a", a)
@@ -207,6 +220,7 @@ func testBatchReads(t *testing.T, d Driver) {
 		copy(key, "xxx")
 		copy(value, "xxxxx")
 	})
+
 	wantChild(t, s, 1, "a", nil)
 	wantRecord(t, s, inodestore.TableMeta, "key", "value")
 }

@@ -134,12 +134,14 @@ func wantRecord(t testing.TB, s inodestore.Reader, table inodestore.Table, key s
 	t.Helper()
 	got, err := s.Record(table, []byte(key))
 	must(t, err)
+
 	if want == nil {
 		if got != nil {
 			t.Fatalf("record %q: got %q, want none", key, got)
 		}
 		return
 	}
+
 	if got == nil || string(got) != want {
 		t.Fatalf("record %q: got %q (nil: %v), want %q", key, got, got == nil, want)
 	}
@@ -162,6 +164,7 @@ func Difference(got, want *inodestore.Inode) string {
 		}
 		return fmt.Sprintf("got %+v, want %+v", got, want)
 	}
+
 	a, b := *got, *want
 	if !a.ModTime.Equal(b.ModTime) {
 		return fmt.Sprintf("time: got %v, want %v", a.ModTime, b.ModTime)
@@ -169,6 +172,7 @@ func Difference(got, want *inodestore.Inode) string {
 	if !a.ChangeTime.Equal(b.ChangeTime) {
 		return fmt.Sprintf("change time: got %v, want %v", a.ChangeTime, b.ChangeTime)
 	}
+
 	a.ModTime, b.ModTime, a.ChangeTime, b.ChangeTime = time.Time{}, time.Time{}, time.Time{}, time.Time{}
 	if x, y := fmt.Sprintf("%+v", a), fmt.Sprintf("%+v", b); x != y { // fmt sorts maps
 		return fmt.Sprintf("got %s, want %s", x, y)

@@ -40,13 +40,16 @@ func (a *Recorder) Report(files []*proto.FileAccess, lost []uint64) (taken int) 
 	if len(files)+len(lost) == 0 {
 		return 0
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	for _, id := range lost {
 		if !slices.Contains(a.lost, id) && (id == 0 || a.State.Mounts().ByID(dfs.MountID(id)) != nil) {
 			a.lost = append(a.lost, id)
 		}
 	}
+
 	taken = min(len(files), maxAccesses-len(a.files))
 	a.files = append(a.files, files[:taken]...)
 	return taken
@@ -61,14 +64,17 @@ func (a *Recorder) Flush() {
 	if len(a.files) == 0 {
 		a.files = nil
 	}
+
 	lost := a.lost
 	a.lost = nil
 	a.mu.Unlock()
+
 	if len(lost) > 0 {
 		a.Log.Warn(
 			"access reports were dropped: policies will treat all files of these under-store mounts as recently read",
 			"mounts", lost)
 	}
+
 	for len(now)+len(lost) > 0 {
 		n := min(len(now), accessStep)
 		if _, err := a.Evaluator.NoteAccess(a.Ctx, now[:n], lost); err != nil {

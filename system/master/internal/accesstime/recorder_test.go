@@ -17,12 +17,14 @@ func TestAccessesAreBounded(t *testing.T) {
 		for i := range many {
 			many[i] = &proto.FileAccess{Inode: uint64(1_000_000 + i)}
 		}
+
 		if taken := a.Report(many, nil); taken != maxAccesses {
 			t.Errorf("%d notes were taken", taken)
 		}
 		if taken := a.Report(many, []uint64{0, 0, 12345}); taken != 0 || len(a.lost) != 1 {
 			t.Errorf("%d notes were taken without room, and %v are lost", taken, a.lost)
 		}
+
 		a.Flush()
 		if taken := a.Report(many, nil); taken != accessesPerSecond || len(a.lost) != 0 {
 			t.Errorf("%d notes were taken after a second, want %d", taken, accessesPerSecond)

@@ -67,15 +67,18 @@ func (r *Recorder) AddOperations(now time.Time, n int) {
 func (r *Recorder) AddTraffic(now time.Time, worker string, t *proto.Traffic) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if t.GetIntervalNs() <= 0 {
 		delete(r.workers, worker)
 		return
 	}
+
 	r.workers[worker] = report{now, t}
 	from := now.Add(-min(time.Duration(t.IntervalNs), (historySeconds-1)*time.Second))
 	for from.Before(now) {
 		length := min(time.Second-time.Duration(from.Nanosecond()), now.Sub(from))
-		s, share := r.at(from.Unix()), float64(length)/float64(t.IntervalNs)
+		s := r.at(from.Unix())
+		share := float64(length) / float64(t.IntervalNs)
 		s.cache += share * float64(t.CacheBytes)
 		s.store += share * float64(t.StoreBytes)
 		s.write += share * float64(t.WriteBytes)
@@ -93,31 +96,37 @@ func (r *Recorder) Activity(
 ) *proto.Activity {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	a := &proto.Activity{Now: &proto.Rates{Time: now.UnixNano(), Operations: r.at(now.Unix() - 1).operations}}
 	last := now.Unix() - settleSeconds
 	first := max(r.began, now.Unix()-historySeconds+1)
 	for from := (first + stepSeconds - 1) / stepSeconds * stepSeconds; from+stepSeconds <= last; from += stepSeconds {
 		a.History = append(a.History, r.step(from))
 	}
+
 	files := map[string]float64{}
 	for _, w := range workers {
 		rates := &proto.Rates{Time: now.UnixNano()}
 		if t, busy := r.workers[w.Id]; busy {
 			seconds := time.Duration(t.IntervalNs).Seconds()
-			rates.Time, rates.CacheBytes = t.at.UnixNano(), float64(t.CacheBytes)/seconds
+			rates.Time = t.at.UnixNano()
+			rates.CacheBytes = float64(t.CacheBytes) / seconds
 			rates.StoreBytes, rates.WriteBytes = float64(t.StoreBytes)/seconds, float64(t.WriteBytes)/seconds
 			for _, f := range t.Files {
 				files[pathOf(f)] += float64(f.Bytes) / seconds
 			}
 		}
+
 		a.Workers = append(a.Workers, &proto.WorkerActivity{Id: w.Id, Address: w.Address, Rates: rates})
 		a.Now.CacheBytes += rates.CacheBytes
 		a.Now.StoreBytes += rates.StoreBytes
 		a.Now.WriteBytes += rates.WriteBytes
 	}
+
 	for path, rate := range files {
 		a.Files = append(a.Files, &proto.BusyFile{Path: path, BytesPerSecond: rate})
 	}
+
 	slices.SortFunc(a.Files, func(x, y *proto.BusyFile) int {
 		return cmp.Or(cmp.Compare(y.BytesPerSecond, x.BytesPerSecond), cmp.Compare(x.Path, y.Path))
 	})

@@ -83,11 +83,14 @@ func (a *Authority) current() *decoded {
 	if d := a.decoded.Load(); d != nil && d.from == records {
 		return d
 	}
+
 	d, keys := &decoded{from: records, revoked: slices.Sorted(maps.Keys(records.Revoked))}, &proto.Keys{}
 	var plain string
-	if plain, d.err = a.Secrets.Open(string(records.BlockKeys)); d.err == nil {
+	plain, d.err = a.Secrets.Open(string(records.BlockKeys))
+	if d.err == nil {
 		d.err = keys.UnmarshalVT([]byte(plain))
 	}
+
 	for _, k := range keys.Keys {
 		if k.Dropped == 0 {
 			d.keys = append(d.keys, k)
@@ -95,11 +98,13 @@ func (a *Authority) current() *decoded {
 			d.dropped = append(d.dropped, k)
 		}
 	}
+
 	d.keyring = security.NewKeyring(d.keys)
 	sum := fnv.New64a()
 	for _, k := range d.keys {
 		sum.Write(binary.BigEndian.AppendUint32(nil, k.Id))
 	}
+
 	sum.Write([]byte(strings.Join(d.revoked, "\x00")))
 	d.version = sum.Sum64()
 	a.decoded.Store(d)
@@ -141,7 +146,7 @@ func (a *Authority) RotateIfDue(ctx context.Context, e *namespace.Evaluator) err
 	d := a.current()
 	_, needsReseal := a.Secrets.Reseal(string(d.from.BlockKeys))
 	fresh := len(d.keys) > 0 && a.Host.Now().Sub(time.Unix(0, d.keys[0].Created)).Abs() < KeyLifetime
-	if !a.Enabled() || fresh && !needsReseal {
+	if !a.Enabled() || (fresh && !needsReseal) {
 		return nil
 	}
 	_, err := a.Rotate(ctx, e, needsReseal)
@@ -156,14 +161,17 @@ func (a *Authority) Rotate(
 	if !a.Enabled() {
 		return nil, dfs.Errorf(dfs.UnsupportedFeature, op, "", "the masters run with --insecure, and use no tokens")
 	}
+
 	if err := a.rotating.Lock(ctx); err != nil {
 		return nil, err
 	}
 	defer a.rotating.Unlock()
+
 	random := make([]byte, 4+keyBytes)
 	if _, err := io.ReadFull(a.Random, random); err != nil {
 		return nil, dfs.Wrap(err, op, "")
 	}
+
 	// The ID is random, because a counter would repeat after a restore.
 	keys := []*proto.BlockKey{
 		{Id: binary.BigEndian.Uint32(random), Secret: random[4:], Created: a.Host.Now().UnixNano()},
@@ -177,6 +185,7 @@ func (a *Authority) Rotate(
 			keys = append(keys, k)
 		}
 	}
+
 	encoded, err := (&proto.Keys{Keys: slices.Concat(keys, dropped[max(len(dropped)-maxKeys, 0):])}).MarshalVT()
 	if err == nil {
 		err = e.SetBlockKeys(ctx, []byte(a.Secrets.Seal(string(encoded))))
@@ -203,6 +212,7 @@ func (a *Authority) VerifyToken(ctx context.Context, token string) (*security.Pr
 		}
 		return a.VerifyJWT(ctx, token)
 	}
+
 	id, _, _ := strings.Cut(token, ".")
 	c, err := a.credential(security.CredentialKey(security.BearerToken, id))
 	if err != nil || !c.Matches(token) {
@@ -256,7 +266,11 @@ func (a *Authority) CheckRequest(ctx context.Context, p *security.Principal, _ t
 		if err != nil {
 			return err
 		}
-		user, claimed.User, claimed.Groups, claimed.Gateway = id.User, id.User, id.Groups, id.Gateway
+
+		user = id.User
+		claimed.User = id.User
+		claimed.Groups = id.Groups
+		claimed.Gateway = id.Gateway
 	}
 	return a.Rate.Wait(ctx, p, user, 1)
 }
@@ -286,6 +300,7 @@ func (a *Authority) CheckSession(ctx context.Context, p *security.Principal, id 
 	if id == 0 || p.MayImpersonate() {
 		return nil
 	}
+
 	owner, exists := a.State.SessionOwner(id)
 	if !exists {
 		if err := a.ConfirmLeadership(ctx); err != nil {
@@ -293,6 +308,7 @@ func (a *Authority) CheckSession(ctx context.Context, p *security.Principal, id 
 		}
 		owner, exists = a.State.SessionOwner(id)
 	}
+
 	if !exists {
 		return dfs.Errorf(dfs.SessionExpired, op, "", "session %d has expired or was never opened: open a new one", id)
 	} else if owner != p.String() {

@@ -30,6 +30,7 @@ func (m *Manager) OnComplete(op *proto.CompleteFile) func(before, after *inodest
 					dfs.BlockID{File: FileVersion(after, after.Version), Index: b.Index})
 			}
 		}
+
 		if before.Version != 0 && before.Persist != dfs.Persisted {
 			// Make the old version evictable instead of freeing it, so that readers that have it
 			// open can continue.
@@ -94,9 +95,11 @@ func (m *Manager) FreeUnfinished(f dfs.FileVersion) {
 	var notified []dfs.WorkerID
 	for index, missing := uint32(0), 0; missing < maxUnreportedBlocks && index < namespace.MaxFileBlocks; index++ {
 		holders := m.Map.Locate(dfs.BlockID{File: f, Index: index})
-		if missing++; len(holders) > 0 {
+		missing++
+		if len(holders) > 0 {
 			missing = 0
 		}
+
 		for _, w := range holders {
 			if !slices.Contains(notified, w) {
 				notified = append(notified, w)

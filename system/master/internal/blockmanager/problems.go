@@ -20,17 +20,20 @@ func (m *Manager) Problems() []string {
 		if !w.Live && w.Decommissioning { // It was stopped on purpose.
 			continue
 		}
+
 		if !w.Live {
 			out = append(out,
 				fmt.Sprintf("worker %s at %s was lost: restart it, or decommission it if it was removed on purpose",
 					w.Id, w.Address))
 			continue
 		}
+
 		live++
 		if !w.Registered {
 			out = append(out,
 				fmt.Sprintf("worker %s at %s is still registering: its blocks are not all known yet", w.Id, w.Address))
 		}
+
 		for _, t := range w.Tiers {
 			if t.Failed {
 				out = append(out,
@@ -39,6 +42,7 @@ func (m *Manager) Problems() []string {
 			}
 		}
 	}
+
 	out = append(out, m.rosterProblems(workers)...)
 	out = append(out, m.Workers.Refusals(m.Host.Now())...)
 	if n := m.untracked.Load(); n > 0 {
@@ -46,6 +50,7 @@ func (m *Manager) Problems() []string {
 			fmt.Sprintf("the block map reached its limit of %d replicas and has ignored %d, so free and "+
 				"replication miss them: raise master.block.limit and restart the masters", m.MaxReplicas, n))
 	}
+
 	if live == 0 {
 		out = append(out, "no worker is live: data cannot be read or written; start 'forebay worker'")
 	}
@@ -62,20 +67,24 @@ const (
 
 // LostFiles describes the unpersisted files that have blocks on no live worker.
 func (m *Manager) LostFiles(ctx context.Context) (problems []string) {
-	lost, deadline := 0, m.Host.Now().Add(lostFilesTime)
+	lost := 0
+	deadline := m.Host.Now().Add(lostFilesTime)
 	for from, more := dfs.InodeID(0), true; more; more = from != 0 {
 		if ctx.Err() != nil || m.Host.Now().After(deadline) {
 			problems = append(problems, "the search for lost files timed out: 'forebay fs persist --status' lists "+
 				"the files that wait to be persisted")
 			break
 		}
+
 		files, next, err := m.State.Unpersisted(from, lostFilesPage)
 		if err != nil {
 			return append(problems, "cannot search for lost files: "+err.Error())
 		}
+
 		for _, file := range files {
 			if missing := file.Inode.Length - m.CachedBytes(file.Inode); missing > 0 {
-				if lost++; lost <= maxProblems {
+				lost++
+				if lost <= maxProblems {
 					problems = append(problems,
 						fmt.Sprintf("lost file %s: %d of its %d bytes are on no live worker and in no under store: "+
 							"start the workers that held them, or write the file again, or remove it",
@@ -86,12 +95,14 @@ func (m *Manager) LostFiles(ctx context.Context) (problems []string) {
 		}
 		from = next
 	}
+
 	if lost > 0 && m.Awaiting() {
 		return []string{
 			fmt.Sprintf("%d unpersisted files have blocks that no worker has reported yet: run doctor again once "+
 				"all workers have registered", lost),
 		}
 	}
+
 	if lost > maxProblems {
 		problems = append(problems, fmt.Sprintf("%d more files are lost", lost-maxProblems))
 	}

@@ -25,6 +25,7 @@ func (m *Manager) AddReported(id dfs.WorkerID, files []*proto.CachedFile) error 
 		return dfs.Errorf(dfs.ResourceExhausted, "register worker", string(id),
 			"this leader has seen more than 65,535 workers: transfer leadership to reset its worker table")
 	}
+
 	for _, f := range files {
 		if !f.Unpersisted {
 			continue
@@ -45,6 +46,7 @@ func (m *Manager) trackable(files []*proto.CachedFile) []*proto.CachedFile {
 	if len(files) == 0 || !m.Full() {
 		return files
 	}
+
 	var needed []*proto.CachedFile
 	for _, f := range files {
 		if f.Unpersisted || f.Pinned {
@@ -62,6 +64,7 @@ func blockIDs(files []*proto.CachedFile) []dfs.BlockID {
 	for _, f := range files {
 		n += len(f.Blocks)
 	}
+
 	ids := make([]dfs.BlockID, 0, n)
 	for _, f := range files {
 		for _, index := range f.Blocks {
@@ -82,7 +85,7 @@ func (m *Manager) reconcile(f dfs.FileVersion) proto.WorkerCommand_Action {
 	switch {
 	case dfs.IsKind(err, dfs.NotFound):
 		return proto.WorkerCommand_SET_PERSISTED // The file was removed or persisted.
-	case err != nil || n.Writing && f.Version == n.LastVersion:
+	case err != nil || (n.Writing && f.Version == n.LastVersion):
 		return proto.WorkerCommand_NONE // The worker keeps the data.
 	case f.Version != n.Version || n.Persist == dfs.Persisted:
 		// The version was replaced, abandoned or persisted.

@@ -31,6 +31,7 @@ func BenchmarkTakeBatch(b *testing.B) {
 				}
 				m.AddList(dfs.WorkerID(fmt.Sprint("worker-", i/4)), blockIDs(got.Files))
 			}
+
 			blocks := float64(b.N * batch)
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/blocks, "ns/block")
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(bytes)*1024, "ns/KiB")
@@ -48,6 +49,7 @@ func batchOf(files, perFile, i int) []byte {
 		}
 		message.Files = append(message.Files, held)
 	}
+
 	encoded, err := gproto.Marshal(message)
 	if err != nil {
 		panic(err)

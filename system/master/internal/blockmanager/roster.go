@@ -27,10 +27,12 @@ func (m *Manager) MaintainRoster() func() {
 	var version uint64
 	var checked time.Time
 	return func() {
-		current, now := m.Workers.Version(), m.Host.Now()
+		current := m.Workers.Version()
+		now := m.Host.Now()
 		if current == version && now.Sub(checked).Abs() < rosterRecheck {
 			return
 		}
+
 		updates, err := m.rosterUpdates(now)
 		switch {
 		case err != nil:
@@ -48,6 +50,7 @@ func (m *Manager) rosterUpdates(now time.Time) (updates []namespace.RosterEntry,
 	if err != nil {
 		return nil, err
 	}
+
 	workers := m.Workers.List()
 	live, taken := map[dfs.WorkerID]bool{}, map[string]bool{}
 	for _, w := range workers {
@@ -55,18 +58,20 @@ func (m *Manager) rosterUpdates(now time.Time) (updates []namespace.RosterEntry,
 			live[dfs.WorkerID(w.Id)], taken[w.Address] = true, true
 		}
 	}
+
 	listed := map[dfs.WorkerID]namespace.RosterEntry{}
 	for _, e := range roster {
 		listed[e.ID] = e
 		switch {
 		case live[e.ID]:
 		case taken[e.Address] || m.Workers.IsDecommissioning(e.ID) ||
-			!e.LostAt.IsZero() && now.Sub(e.LostAt) > rosterLifetime:
+			(!e.LostAt.IsZero() && now.Sub(e.LostAt) > rosterLifetime):
 			updates = append(updates, namespace.RosterEntry{ID: e.ID})
 		case e.LostAt.IsZero() && m.workersOverdue(now):
 			updates = append(updates, namespace.RosterEntry{ID: e.ID, Address: e.Address, LostAt: now})
 		}
 	}
+
 	for _, w := range workers {
 		e := namespace.RosterEntry{ID: dfs.WorkerID(w.Id), Address: w.Address}
 		switch old, known := listed[e.ID]; {
@@ -92,6 +97,7 @@ func (m *Manager) absentWorkers(registered []*proto.WorkerInfo) (absent []namesp
 	for _, w := range registered {
 		known[dfs.WorkerID(w.Id)] = true
 	}
+
 	roster, err := m.State.Roster()
 	for _, e := range roster {
 		if !known[e.ID] && !m.Workers.IsDecommissioning(e.ID) {
@@ -117,6 +123,7 @@ func (m *Manager) CountWorkers() (live, lost int) {
 			lost++
 		}
 	}
+
 	absent, _ := m.absentWorkers(registered) // Problems reports the error.
 	for _, e := range absent {
 		if m.isLost(e) {
@@ -132,6 +139,7 @@ func (m *Manager) rosterProblems(registered []*proto.WorkerInfo) (out []string) 
 	if err != nil {
 		return []string{"the list of workers cannot be read: " + err.Error()}
 	}
+
 	for _, e := range absent {
 		if m.isLost(e) {
 			out = append(out,

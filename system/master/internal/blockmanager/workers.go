@@ -50,9 +50,11 @@ func (m *Manager) FindWorkers(
 	if err != nil {
 		return nil, err
 	}
+
 	for _, e := range absent {
 		known = append(known, &proto.WorkerInfo{Id: string(e.ID), Address: e.Address})
 	}
+
 	slices.SortStableFunc(known, func(a, b *proto.WorkerInfo) int { return cmp.Compare(btoi(b.Live), btoi(a.Live)) })
 	for _, name := range names {
 		var one *proto.DecommissioningWorker

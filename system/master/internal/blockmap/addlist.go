@@ -12,6 +12,7 @@ func (m *Map) AddList(w dfs.WorkerID, blocks []dfs.BlockID) bool {
 	if !ok {
 		return false
 	}
+
 	added := int64(0)
 	if len(blocks) < minSortedList {
 		for _, b := range blocks {
@@ -25,6 +26,7 @@ func (m *Map) AddList(w dfs.WorkerID, blocks []dfs.BlockID) bool {
 		m.addCount(n, added)
 		return true
 	}
+
 	sorted, ends := byShard(blocks)
 	from := int32(0)
 	for i, end := range ends {
@@ -36,6 +38,7 @@ func (m *Map) AddList(w dfs.WorkerID, blocks []dfs.BlockID) bool {
 			from = end
 		}
 	}
+
 	m.addCount(n, added)
 	return true
 }
@@ -49,9 +52,11 @@ func byShard(blocks []dfs.BlockID) (sorted []dfs.BlockID, ends [mapShards]int32)
 	for _, b := range blocks {
 		ends[hashOf(b)>>(64-shardBits)]++
 	}
+
 	for i := 1; i < mapShards; i++ {
 		ends[i] += ends[i-1]
 	}
+
 	sorted = make([]dfs.BlockID, len(blocks))
 	// Fill backwards. Afterwards ends[i] is the start of shard i's blocks.
 	for i := len(blocks) - 1; i >= 0; i-- {
@@ -59,6 +64,7 @@ func byShard(blocks []dfs.BlockID) (sorted []dfs.BlockID, ends [mapShards]int32)
 		*at--
 		sorted[*at] = blocks[i]
 	}
+
 	copy(ends[:], ends[1:])
 	ends[mapShards-1] = int32(len(blocks))
 	return sorted, ends
@@ -72,6 +78,7 @@ func (s *shard) addAll(blocks []dfs.BlockID, n uint16) (added int64) {
 			s.prefetchSink += s.held.entries[s.held.home(hashOf(b))].holders[0]
 		}
 	}
+
 	for _, b := range blocks {
 		if s.add(b, n) {
 			added++

@@ -55,17 +55,21 @@ func (m *Map) intern(w dfs.WorkerID) (uint16, bool) {
 	m.mu.RLock()
 	n, ok := m.numbers[w]
 	m.mu.RUnlock()
+
 	if ok {
 		return n, true
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if n, ok := m.numbers[w]; ok {
 		return n, true
 	}
 	if len(m.names) > 0xffff {
 		return 0, false
 	}
+
 	n = uint16(len(m.names))
 	m.names, m.counts = append(m.names, w), append(m.counts, 0)
 	m.numbers[w] = n
@@ -92,6 +96,7 @@ func (m *Map) Add(w dfs.WorkerID, f dfs.FileVersion, blocks []uint32) bool {
 	if !ok {
 		return false
 	}
+
 	added := int64(0)
 	for _, index := range blocks {
 		b := dfs.BlockID{File: f, Index: index}
@@ -102,6 +107,7 @@ func (m *Map) Add(w dfs.WorkerID, f dfs.FileVersion, blocks []uint32) bool {
 		}
 		s.mu.Unlock()
 	}
+
 	m.addCount(n, added)
 	return true
 }
@@ -114,6 +120,7 @@ func (m *Map) AddProvisional(w dfs.WorkerID, b dfs.BlockID) {
 	if !ok {
 		return
 	}
+
 	s := m.shardOf(b)
 	s.mu.Lock()
 	_, again := s.provisional[location{b, n}]
@@ -125,6 +132,7 @@ func (m *Map) AddProvisional(w dfs.WorkerID, b dfs.BlockID) {
 		s.provisional[location{b, n}] = false
 	}
 	s.mu.Unlock()
+
 	if added {
 		m.addCount(n, 1)
 	}
@@ -137,6 +145,7 @@ func (m *Map) ExpireProvisional() {
 	for i := range m.shards {
 		var from []uint16
 		s := &m.shards[i]
+
 		s.mu.Lock()
 		for c, seen := range s.provisional {
 			if !seen {
@@ -149,6 +158,7 @@ func (m *Map) ExpireProvisional() {
 			}
 		}
 		s.mu.Unlock()
+
 		for _, n := range from {
 			m.addCount(n, -1)
 		}
@@ -160,9 +170,11 @@ func (m *Map) Remove(w dfs.WorkerID, f dfs.FileVersion, blocks []uint32) {
 	m.mu.RLock()
 	n, ok := m.numbers[w] // Do not intern an unknown worker.
 	m.mu.RUnlock()
+
 	if !ok {
 		return
 	}
+
 	removed := int64(0)
 	for _, index := range blocks {
 		b := dfs.BlockID{File: f, Index: index}
@@ -187,14 +199,17 @@ func (m *Map) RemoveWorker(ids ...dfs.WorkerID) {
 	if gone == nil {
 		return
 	}
+
 	for i := range m.shards {
 		s := &m.shards[i]
 		s.mu.Lock()
 		s.removeAll(gone)
 		s.mu.Unlock()
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	for _, w := range ids {
 		m.total -= m.counts[m.numbers[w]]
 		m.counts[m.numbers[w]] = 0
@@ -228,11 +243,14 @@ func (m *Map) Locate(b dfs.BlockID) []dfs.WorkerID {
 		numbers = append(numbers, s.extra[b]...)
 	}
 	s.mu.RUnlock()
+
 	if len(numbers) == 0 {
 		return nil
 	}
+
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	out := make([]dfs.WorkerID, 0, len(numbers))
 	for _, n := range numbers {
 		if int(n) < len(m.names) { // Skip numbers invalidated by Reset.
@@ -293,8 +311,12 @@ func (m *Map) Reset() {
 		s.tracking, s.changed = false, nil
 		s.mu.Unlock()
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	clear(m.numbers)
-	m.names, m.counts, m.total = []dfs.WorkerID{""}, []int64{0}, 0
+	m.names = []dfs.WorkerID{""}
+	m.counts = []int64{0}
+	m.total = 0
 }

@@ -15,17 +15,20 @@ func file(i int) dfs.FileVersion { return dfs.FileVersion{Inode: dfs.InodeID(i),
 // TestAgainstModel runs random reports against a plain map of sets.
 func TestAgainstModel(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	m, model := New(), map[dfs.BlockID]map[dfs.WorkerID]bool{}
+	m := New()
+	model := map[dfs.BlockID]map[dfs.WorkerID]bool{}
 	workers := make([]dfs.WorkerID, 12) // Use more workers than fit in a table entry.
 	for i := range workers {
 		workers[i] = dfs.WorkerID(fmt.Sprint("w", i))
 	}
+
 	for step := range 20_000 {
 		b := dfs.BlockID{File: file(rng.IntN(20)), Index: uint32(rng.IntN(3))}
 		w := workers[rng.IntN(len(workers))]
 		if model[b] == nil {
 			model[b] = map[dfs.WorkerID]bool{}
 		}
+
 		switch op := rng.IntN(100); {
 		case op < 60:
 			m.Add(w, b.File, []uint32{b.Index})
@@ -39,10 +42,12 @@ func TestAgainstModel(t *testing.T) {
 				delete(set, w)
 			}
 		}
+
 		if got := m.Locate(b); len(got) != len(model[b]) {
 			t.Fatalf("step %d: %v held by %v, want %v", step, b, got, model[b])
 		}
 	}
+
 	counts, blocks := map[dfs.WorkerID]int64{}, int64(0)
 	for b, set := range model {
 		got := m.Locate(b)
@@ -56,6 +61,7 @@ func TestAgainstModel(t *testing.T) {
 			blocks++
 		}
 	}
+
 	total := int64(0)
 	for _, w := range workers {
 		total += counts[w]
@@ -63,6 +69,7 @@ func TestAgainstModel(t *testing.T) {
 			t.Errorf("%s: %d blocks, want %d", w, m.Blocks(w), counts[w])
 		}
 	}
+
 	if m.Len() != blocks || m.Replicas() != total {
 		t.Errorf("%d blocks in %d copies, want %d in %d", m.Len(), m.Replicas(), blocks, total)
 	}
@@ -76,9 +83,11 @@ func TestProvisional(t *testing.T) {
 	m.Add("b", file(9), []uint32{0})
 	kept, dropped := dfs.BlockID{File: file(1), Index: 0}, dfs.BlockID{File: file(1), Index: 1}
 	m.Remove("a", file(1), []uint32{1})
+
 	for _, b := range []dfs.BlockID{kept, dropped, kept} {
 		m.AddProvisional("a", b)
 	}
+
 	m.AddProvisional("b", dropped)
 	if got := m.Locate(kept); !slices.Equal(got, []dfs.WorkerID{"a"}) || m.Blocks("a") != 2 {
 		t.Errorf("the block is on %v, and a has %d", got, m.Blocks("a"))
@@ -86,11 +95,15 @@ func TestProvisional(t *testing.T) {
 	if got := m.Locate(dropped); !slices.Equal(got, []dfs.WorkerID{"b"}) {
 		t.Errorf("the block that a dropped is on %v", got)
 	}
-	if m.Add("a", file(1), []uint32{1}); m.Blocks("a") != 3 {
+
+	m.Add("a", file(1), []uint32{1})
+	if m.Blocks("a") != 3 {
 		t.Error("a block that a reported again is missing")
 	}
+
 	m.Reset()
-	if m.AddProvisional("a", dropped); m.Blocks("a") != 1 {
+	m.AddProvisional("a", dropped)
+	if m.Blocks("a") != 1 {
 		t.Error("a removal from before Reset still has an effect")
 	}
 }
@@ -108,6 +121,7 @@ func TestHoldersAndReset(t *testing.T) {
 	if m.Locate(dfs.BlockID{File: dfs.FileVersion{Inode: 1, Version: 2}}) != nil {
 		t.Error("another version has the same holders")
 	}
+
 	m.Reset()
 	if m.Len() != 0 || m.Blocks("a") != 0 || m.Holders(file(1), 3) != nil {
 		t.Error("something is left after Reset")
@@ -128,6 +142,7 @@ func TestConcurrentReports(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	for w := range 8 {
 		if n := m.Blocks(dfs.WorkerID(fmt.Sprint(w))); n != 1000 {
@@ -154,17 +169,20 @@ func TestResetForgetsWorkers(t *testing.T) {
 	for i := range 100 {
 		m.Add(dfs.WorkerID(rune('a'+i)), f, []uint32{0})
 	}
+
 	n, _ := m.intern("z")
 	m.Reset()
 	if len(m.numbers) != 0 || len(m.names) != 1 {
 		t.Errorf("%d workers are known after the reset", len(m.numbers))
 	}
+
 	s := m.shardOf(dfs.BlockID{File: f})
 	s.add(dfs.BlockID{File: f}, n) // a report that obtained its number before Reset
 	m.addCount(n, 1)
 	if w := m.Locate(dfs.BlockID{File: f}); len(w) != 0 {
 		t.Errorf("located at %v", w)
 	}
+
 	m.Remove("never-seen", f, []uint32{0})
 	if len(m.numbers) != 0 {
 		t.Error("a removal made a worker known")
@@ -194,17 +212,20 @@ func TestOrderOfHolders(t *testing.T) {
 			default:
 				m.Remove(w, file(1), []uint32{3, 3, 4})
 			}
+
 			if i >= 0 {
 				want = slices.Delete(want, i, i+1)
 			}
 			if got := m.Locate(b); !slices.Equal(got, want) {
 				t.Fatalf("seed %d, step %d: %v, want %v", seed, step, got, want)
 			}
+
 			s := m.shardOf(b)
 			if extra := len(s.extra[b]); extra != max(0, len(want)-inlineHolders) ||
-				len(want) == 0 && s.held.used != 0 {
+				(len(want) == 0 && s.held.used != 0) {
 				t.Fatalf("seed %d, step %d: %d holders, %d of them in extra", seed, step, len(want), extra)
 			}
+
 			for _, w := range want {
 				if m.Blocks(w) != 1 {
 					t.Fatalf("seed %d, step %d: %s holds %d blocks", seed, step, w, m.Blocks(w))
@@ -223,14 +244,17 @@ func TestTableOfWorkersIsBounded(t *testing.T) {
 			t.Fatalf("worker %d was refused", i)
 		}
 	}
+
 	if m.Add("late", file(1), []uint32{0}) || m.Len() != 0 || m.Blocks("late") != 0 {
 		t.Error("one worker too many")
 	}
+
 	m.Remove("late", file(1), []uint32{0})
 	m.RemoveWorker("late")
 	if !m.Add("65534", file(1), []uint32{0}) || m.Locate(dfs.BlockID{File: file(1)})[0] != "65534" {
 		t.Error("a known worker was refused")
 	}
+
 	m.Reset()
 	if !m.Add("late", file(1), []uint32{0}) {
 		t.Error("refused after the reset")
@@ -245,8 +269,10 @@ func TestRemovalBesideReports(t *testing.T) {
 	for i := range files {
 		m.Add("gone", file(i), []uint32{0, 1})
 	}
+
 	var wg sync.WaitGroup
 	wg.Go(func() { m.RemoveWorker("gone") })
+
 	for w := range 3 {
 		wg.Go(func() {
 			for i := range files {
@@ -259,6 +285,7 @@ func TestRemovalBesideReports(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	for i := range files {
 		got := m.Locate(dfs.BlockID{File: file(i), Index: 1})
@@ -267,6 +294,7 @@ func TestRemovalBesideReports(t *testing.T) {
 			t.Fatalf("file %d is at %v", i, got)
 		}
 	}
+
 	if m.Blocks("gone") != 0 || m.Len() != 2*files {
 		t.Errorf("%d blocks of the removed worker, %d in all", m.Blocks("gone"), m.Len())
 	}
@@ -280,12 +308,14 @@ func TestRemovalOfMany(t *testing.T) {
 	for i := range 200 {
 		w := dfs.WorkerID(fmt.Sprint("w", i))
 		m.Add(w, file(0), []uint32{0})
-		if m.Add(w, file(1+i), []uint32{0, 1}); i%3 == 2 {
+		m.Add(w, file(1+i), []uint32{0, 1})
+		if i%3 == 2 {
 			stay = append(stay, w)
 		} else {
 			lost = append(lost, w)
 		}
 	}
+
 	for range 2 {
 		m.RemoveWorker(append(lost, "unknown")...)
 		if got := m.Locate(dfs.BlockID{File: file(0)}); !slices.Equal(got, stay) || m.Len() != int64(1+2*len(stay)) ||
@@ -294,12 +324,14 @@ func TestRemovalOfMany(t *testing.T) {
 		}
 		m.Add(lost[100], file(0), []uint32{0})
 	}
+
 	searched := 0
 	for i := range m.shards {
 		if m.shards[i].known.has(m.numbers[lost[100]]) {
 			searched++
 		}
 	}
+
 	if searched != 1 {
 		t.Errorf("%d shards would be searched for a worker with one block", searched)
 	}

@@ -71,6 +71,7 @@ type location struct {
 func (s *shard) add(b dfs.BlockID, n uint16) bool {
 	delete(s.provisional, location{b, n})
 	s.known.add(n)
+
 	e := s.held.entryFor(b)
 	for i := range e.holders {
 		if e.holders[i] == n {
@@ -82,12 +83,14 @@ func (s *shard) add(b dfs.BlockID, n uint16) bool {
 			return true
 		}
 	}
+
 	if slices.Contains(s.extra[b], n) {
 		return false
 	}
 	if s.extra == nil {
 		s.extra = map[dfs.BlockID][]uint16{}
 	}
+
 	s.extra[b] = append(s.extra[b], n)
 	s.noteChange(b)
 	return true
@@ -110,10 +113,12 @@ func (s *shard) removeAt(at int, b dfs.BlockID, n uint16) bool {
 		s.setExtra(b, slices.Delete(extra, i, i+1))
 		return true
 	}
+
 	i := slices.Index(h[:], n)
 	if i < 0 {
 		return false
 	}
+
 	copy(h[i:], h[i+1:])
 	h[inlineHolders-1] = 0
 	if len(extra) > 0 {
@@ -135,6 +140,7 @@ func (s *shard) removeAll(gone workerSet) {
 	if !s.known.subtract(gone) {
 		return
 	}
+
 	for i := 0; i < len(s.held.entries); {
 		e := &s.held.entries[i]
 		if n := s.holder(e, gone); n == 0 {
@@ -152,6 +158,7 @@ func (s *shard) holder(e *entry, of workerSet) uint16 {
 			return n
 		}
 	}
+
 	for _, n := range s.extra[e.block()] {
 		if of.has(n) {
 			return n

@@ -63,7 +63,8 @@ func (t *table) find(b dfs.BlockID) int {
 
 // after returns the next slot to probe, wrapping around.
 func (t *table) after(i int) int {
-	if i++; i < len(t.entries) {
+	i++
+	if i < len(t.entries) {
 		return i
 	}
 	return 0
@@ -74,12 +75,14 @@ func (t *table) entryFor(b dfs.BlockID) *entry {
 	if t.full() {
 		t.grow()
 	}
+
 	i := t.home(hashOf(b))
 	for ; t.entries[i].holders[0] != 0; i = t.after(i) {
 		if t.entries[i].is(b) {
 			return &t.entries[i]
 		}
 	}
+
 	t.used++
 	t.entries[i] = entry{inode: b.File.Inode, version: b.File.Version, index: b.Index}
 	return &t.entries[i]
@@ -111,6 +114,7 @@ func (t *table) delete(hole int) {
 			hole = i
 		}
 	}
+
 	t.entries[hole] = entry{}
 	t.used--
 }

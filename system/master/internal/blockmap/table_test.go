@@ -22,6 +22,7 @@ func (t *table) check() error {
 			return fmt.Errorf("the entry at %d of %d is found at %d", i, len(t.entries), at)
 		}
 	}
+
 	if used != t.used {
 		return fmt.Errorf("%d entries, %d are counted", used, t.used)
 	}
@@ -61,10 +62,12 @@ func TestTableAgainstMap(t *testing.T) {
 				}
 				s.add(b, model[b])
 			}
+
 			if err := s.held.check(); err != nil || s.held.used != len(model) {
 				t.Fatalf("step %d: %v; %d entries, want %d", step, err, s.held.used, len(model))
 			}
 		}
+
 		for b, n := range model {
 			if at := s.held.find(b); at < 0 || s.held.entries[at].holders != (holders{n}) {
 				t.Fatalf("%v is at %d, want a holder %d", b, at, n)
@@ -99,6 +102,7 @@ func TestAddListIsAdd(t *testing.T) {
 			blocks[i] = dfs.BlockID{File: file(rng.IntN(1000)), Index: uint32(rng.IntN(3))}
 			one.Add(w, blocks[i].File, []uint32{blocks[i].Index})
 		}
+
 		if !list.AddList(w, blocks) {
 			t.Fatal("refused")
 		}
@@ -107,6 +111,7 @@ func TestAddListIsAdd(t *testing.T) {
 				round, list.Blocks(w), w, list.Len(), one.Blocks(w), one.Len())
 		}
 	}
+
 	for i := range 1000 {
 		for index := range uint32(3) {
 			b := dfs.BlockID{File: file(i), Index: index}

@@ -38,6 +38,7 @@ func filterDentry(dir dfs.InodeID) Dentry { return Dentry{Parent: dir} }
 func (t *Table) GrantNames(streamID, id uint64, dir dfs.InodeID, names *dfs.NameFilter) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	w := t.streams[streamID]
 	if w == nil || w.closed || w.flush != 0 || t.filters[id] != nil { // A known ID means a duplicate request.
 		return false
@@ -48,6 +49,7 @@ func (t *Table) GrantNames(streamID, id uint64, dir dfs.InodeID, names *dfs.Name
 	if len(t.filters) >= maxFilters || w.flush != 0 {
 		return false
 	}
+
 	f := &filter{id: id, stream: w, dir: dir, names: *names}
 	t.filters[id], t.filtered[dir], w.filters = f, append(t.filtered[dir], f), append(w.filters, f)
 	t.busy.Add(1)
@@ -97,7 +99,8 @@ func (t *Table) dropFilterLocked(f *filter) {
 	it := func(o *filter) bool { return o == f }
 	delete(t.filters, f.id)
 	f.stream.filters = slices.DeleteFunc(f.stream.filters, it)
-	if t.filtered[f.dir] = slices.DeleteFunc(t.filtered[f.dir], it); len(t.filtered[f.dir]) == 0 {
+	t.filtered[f.dir] = slices.DeleteFunc(t.filtered[f.dir], it)
+	if len(t.filtered[f.dir]) == 0 {
 		delete(t.filtered, f.dir)
 	}
 	t.busy.Add(-1)

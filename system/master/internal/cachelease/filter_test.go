@@ -20,10 +20,14 @@ func TestFiltersNeverHideNames(t *testing.T) {
 		onVirtualTime(t, seed, func(v *hosttest.Virtual, table *Table) {
 			rng := rand.New(rand.NewPCG(seed, 2))
 			var names []string
-			clients, ids, filters := make([]*fakeClient, 3), make([]uint64, 3), make([]*dfs.NameFilter, 3)
+			clients := make([]*fakeClient, 3)
+			ids := make([]uint64, 3)
+			filters := make([]*dfs.NameFilter, 3)
+
 			for i := range clients {
 				clients[i] = &fakeClient{stream: table.Open(dfs.SessionID(i + 1))}
 			}
+
 			for step := range 200 {
 				i := rng.IntN(len(clients))
 				switch k := clients[i]; rng.IntN(8) {
@@ -46,7 +50,7 @@ func TestFiltersNeverHideNames(t *testing.T) {
 					before := k.stream
 					k.receive(table)
 					if n := len(k.arrived); k.stream != before ||
-						n > 0 && slices.Contains(k.arrived[n-1].Filters, ids[i]) {
+						(n > 0 && slices.Contains(k.arrived[n-1].Filters, ids[i])) {
 						filters[i] = nil
 					}
 				case 5:
@@ -61,30 +65,36 @@ func TestFiltersNeverHideNames(t *testing.T) {
 				case 7:
 					_ = v.Sleep(context.Background(), time.Duration(rng.IntN(300))*time.Millisecond)
 				}
+
 				for _, name := range names {
 					if len(table.At([]Dentry{at(name)}, 0).pending) > 0 {
 						waited++
 						continue
 					}
+
 					for i, k := range clients {
 						if filters[i] == nil || !v.Now().Before(k.lease) {
 							continue
 						}
-						if used++; !filters[i].MayHave(dfs.HashName(name)) {
+						used++
+						if !filters[i].MayHave(dfs.HashName(name)) {
 							panic(fmt.Sprintf("seed %d: a client's filter lacks the existing name %s", seed, name))
 						}
 					}
 				}
 			}
+
 			for _, k := range clients {
 				k.stream.Close()
 			}
+
 			if _ = v.Sleep(context.Background(), 2*lease); len(table.filters)+len(table.filtered)+
 				len(table.blocked) != 0 || table.Busy() {
 				panic(fmt.Sprintf("seed %d: the table is not empty: %+v", seed, table))
 			}
 		})
 	}
+
 	if waited < 1000 || used < 1000 {
 		t.Errorf("too little coverage: %d waits and %d cache hits", waited, used)
 	}
@@ -95,11 +105,14 @@ func TestFiltersNeverHideNames(t *testing.T) {
 // limit.
 func TestFiltersAreBounded(t *testing.T) {
 	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
-		w, none := table.Open(1), new(dfs.NameFilter)
+		w := table.Open(1)
+		none := new(dfs.NameFilter)
 		w.Renew(1)
+
 		for i := range uint64(maxFiltersPerStream + 1) {
 			table.GrantNames(w.ID, i+1, dfs.RootID+dfs.InodeID(i), none)
 		}
+
 		table.change("new")
 		if r, _ := w.next(); !slices.Equal(r.Filters, []uint64{1}) || len(table.filters) != maxFiltersPerStream ||
 			len(table.At([]Dentry{at("new")}, 0).pending) != 1 {
@@ -108,9 +121,11 @@ func TestFiltersAreBounded(t *testing.T) {
 		if table.GrantNames(w.ID, 2, dfs.RootID, none) {
 			t.Error("a filter ID was granted twice")
 		}
+
 		for i := range uint64(maxFilters) {
 			table.GrantNames(table.Open(dfs.SessionID(i+2)).ID, i+1000, dfs.InodeID(i), none)
 		}
+
 		if len(table.filters) != maxFilters {
 			t.Errorf("%d filters", len(table.filters))
 		}
@@ -128,10 +143,12 @@ func TestLinkCountChangeSparesTree(t *testing.T) {
 			r, _ := w.next()
 			return fmt.Sprint(r.GetPaths(), r.GetTrees())
 		}
+
 		table.grantFile(w, "file")
 		if got := invalidate(Change{Count: true}); got != "[] []" {
 			t.Errorf("a client that only traversed the directory received %s", got)
 		}
+
 		table.Grant(w.ID, dfs.Root, []Dentry{{}}, true)
 		table.grantFile(w, "file")
 		if got := invalidate(Change{Count: true}); got != "[/] []" {

@@ -44,16 +44,20 @@ type Stream struct {
 func (t *Table) Open(session dfs.SessionID) *Stream {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	w := &Stream{
 		ID: t.h.Rand().Uint64() | 1, Session: session, t: t, opened: t.opened, removed: t.h.NewEvent(),
 		held: map[Dentry]*grant{},
 		out:  &proto.CallbackResponse{}, wake: t.h.NewEvent(), closed: t.ended,
 	}
+
 	t.opened++
 	t.streams[w.ID] = w
+
 	for _, before := range t.sessions[session] {
 		before.closeLocked()
 	}
+
 	t.sessions[session] = append(t.sessions[session], w)
 	w.out.StreamId, w.out.LeaseNs = w.ID, int64(t.lease)
 	w.wakeLocked()
@@ -82,6 +86,7 @@ func (w *Stream) Next(ctx context.Context) (*proto.CallbackResponse, error) {
 	for {
 		w.t.mu.Lock()
 		wake := w.wake
+
 		if w.closed {
 			defer w.t.mu.Unlock()
 			if w.t.ended {
@@ -90,6 +95,7 @@ func (w *Stream) Next(ctx context.Context) (*proto.CallbackResponse, error) {
 			return nil, dfs.Errorf(dfs.DeadlineExceeded, "callback", "",
 				"the callback stream has ended: open a new one")
 		}
+
 		if wake.IsSet() {
 			out := w.out
 			w.out, w.open, w.wake = &proto.CallbackResponse{}, nil, w.t.h.NewEvent()
@@ -97,6 +103,7 @@ func (w *Stream) Next(ctx context.Context) (*proto.CallbackResponse, error) {
 			return out, nil
 		}
 		w.t.mu.Unlock()
+
 		if err := wake.Wait(ctx); err != nil {
 			return nil, err
 		}
@@ -108,7 +115,8 @@ func (w *Stream) Next(ctx context.Context) (*proto.CallbackResponse, error) {
 func (w *Stream) OnReady(news func()) {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()
-	if w.onReady = news; w.wake.IsSet() {
+	w.onReady = news
+	if w.wake.IsSet() {
 		news()
 	}
 }
@@ -125,14 +133,17 @@ func (w *Stream) wakeLocked() {
 func (t *Table) NotifyLocks(session dfs.SessionID, locks dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	all := t.sessions[session]
 	if len(all) == 0 {
 		return
 	}
+
 	w := all[len(all)-1]
 	if w.closed || len(w.out.Locks) >= maxBacklog || slices.Contains(w.out.Locks, uint64(locks)) {
 		return
 	}
+
 	w.out.Locks = append(w.out.Locks, uint64(locks))
 	w.wakeLocked()
 }
@@ -147,6 +158,7 @@ func (w *Stream) invalidateLocked(path string, tree bool) *invalidation {
 	default:
 		w.out.Paths = append(w.out.Paths, path)
 	}
+
 	if w.leases == 0 {
 		return nil
 	}
@@ -156,7 +168,8 @@ func (w *Stream) invalidateLocked(path string, tree bool) *invalidation {
 // hasSpaceLocked reports whether the next response can hold another invalidation. If it cannot,
 // hasSpaceLocked makes the response invalidate the client's whole cache instead.
 func (w *Stream) hasSpaceLocked() bool {
-	if w.numberLocked(); len(w.out.Paths)+len(w.out.Trees)+len(w.out.Filters) < maxBacklog {
+	w.numberLocked()
+	if len(w.out.Paths)+len(w.out.Trees)+len(w.out.Filters) < maxBacklog {
 		return true
 	}
 	w.flushLocked()
@@ -176,7 +189,9 @@ func (w *Stream) numberLocked() {
 // table until it acknowledges the invalidation.
 func (w *Stream) flushLocked() {
 	w.numberLocked()
-	w.out.Paths, w.out.Filters, w.out.Trees = nil, nil, []string{string(dfs.Root)}
+	w.out.Paths = nil
+	w.out.Filters = nil
+	w.out.Trees = []string{string(dfs.Root)}
 	w.flush, w.refused = w.out.Number, 0
 }
 
@@ -195,10 +210,12 @@ func (w *Stream) invalidationLocked() *invalidation {
 func (w *Stream) Acknowledge(number uint64) {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()
+
 	for len(w.pending) > 0 && w.pending[0].number <= number {
 		w.t.completeLocked(w.pending[0])
 		w.pending = w.pending[1:]
 	}
+
 	if w.flush != 0 && w.flush <= number {
 		w.flush = 0
 		w.dropAllLocked()
@@ -235,14 +252,18 @@ func (w *Stream) grantLeaseLocked() {
 func (w *Stream) expireLease() {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()
-	if w.leases--; w.leases > 0 {
+
+	w.leases--
+	if w.leases > 0 {
 		return
 	}
+
 	if len(w.pending) > 0 && !w.closed {
 		w.closed = true
 		w.t.count.Expired.Add(1)
 		w.wakeLocked()
 	}
+
 	if w.closed {
 		w.removeLocked()
 	}
@@ -271,14 +292,17 @@ func (w *Stream) removeLocked() {
 	if w.removed.IsSet() {
 		return
 	}
+
 	w.dropAllLocked()
 	for _, r := range w.pending {
 		w.t.completeLocked(r)
 	}
+
 	w.pending = nil
 	delete(w.t.streams, w.ID)
 	left := slices.DeleteFunc(slices.Clone(w.t.sessions[w.Session]), func(o *Stream) bool { return o == w })
-	if w.t.sessions[w.Session] = left; len(left) == 0 {
+	w.t.sessions[w.Session] = left
+	if len(left) == 0 {
 		delete(w.t.sessions, w.Session)
 	}
 	w.removed.Set()

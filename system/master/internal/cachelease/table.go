@@ -150,19 +150,23 @@ func (t *Table) Len() (grants, streamCount int) {
 func (t *Table) Grant(streamID uint64, p dfs.Path, dentries []Dentry, dir bool) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	w := t.streams[streamID]
 	if w == nil || w.closed || w.flush != 0 {
 		return false
 	}
+
 	// When the table is full, refuse new grants for a while before invalidating the client's whole
 	// cache. Otherwise a working set just above the limit would be flushed constantly.
 	full := len(w.held)+len(dentries) > maxPerStream || t.grants+len(dentries) > maxGrants
 	if full && slices.ContainsFunc(dentries, func(at Dentry) bool { return w.held[at] == nil }) {
-		if w.refused++; w.refused >= maxRefused {
+		w.refused++
+		if w.refused >= maxRefused {
 			w.flushLocked()
 		}
 		return false
 	}
+
 	end := 1 // p[:end] is the path of the current dentry
 	for i, place := range dentries {
 		if i > 0 {
@@ -173,11 +177,13 @@ func (t *Table) Grant(streamID uint64, p dfs.Path, dentries []Dentry, dir bool) 
 				end++
 			}
 		}
+
 		known := w.held[place]
 		if known == nil {
 			known = &grant{stream: w, dentry: place}
 			t.addLocked(known)
 		}
+
 		known.path, known.tree = string(p[:end]), dir || i < len(dentries)-1
 		known.shown = known.shown || i == len(dentries)-1
 	}
@@ -195,7 +201,8 @@ func (t *Table) GrantTimes(streamID uint64, at Dentry) {
 
 // addLocked links p into the table.
 func (t *Table) addLocked(p *grant) {
-	if p.next = t.held[p.dentry]; p.next != nil {
+	p.next = t.held[p.dentry]
+	if p.next != nil {
 		p.next.prev = p
 	}
 	t.held[p.dentry] = p
@@ -214,9 +221,11 @@ func (t *Table) dropLocked(p *grant) {
 	default:
 		t.held[p.dentry] = p.next
 	}
+
 	if p.next != nil {
 		p.next.prev = p.prev
 	}
+
 	delete(p.stream.held, p.dentry)
 	t.grants--
 	t.busy.Add(-1)
@@ -233,11 +242,14 @@ func (t *Table) Invalidate(changes []Change) {
 	if len(changes) == 0 {
 		return
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.ended {
 		return
 	}
+
 	for _, c := range changes {
 		if c.Ancestor { // Changes below a directory wait for the directory's own invalidation.
 			for _, r := range t.blocked[c.Dentry] {
@@ -247,6 +259,7 @@ func (t *Table) Invalidate(changes []Change) {
 			}
 			continue
 		}
+
 		for p := t.held[c.Dentry]; p != nil; {
 			next := p.next
 			if !c.Times || p.timed {
@@ -256,13 +269,16 @@ func (t *Table) Invalidate(changes []Change) {
 			}
 			p = next
 		}
+
 		if c.Times {
 			continue
 		}
+
 		t.invalidateFiltersLocked(c.Dentry)
 		if len(t.pending) == 0 {
 			continue
 		}
+
 		for _, at := range [...]Dentry{c.Dentry, filterDentry(c.Parent)} {
 			for _, r := range t.blocked[at] {
 				t.blockLocked(r, changes)
@@ -293,6 +309,7 @@ func (t *Table) blockLocked(r *invalidation, changes []Change) {
 			t.blocked[c.Dentry] = append(t.blocked[c.Dentry], r)
 			r.dentries = append(r.dentries, c.Dentry)
 		}
+
 		if c.Dir && !r.trees[c.Dentry] {
 			if r.trees == nil {
 				r.trees = map[Dentry]bool{}
@@ -316,9 +333,11 @@ func (t *Table) blocksLocked(r *invalidation, at Dentry) bool {
 func (t *Table) InvalidateAll() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.ended {
 		return
 	}
+
 	for _, w := range t.inOrderLocked() {
 		w.flushLocked()
 		if w.leases > 0 {
@@ -342,10 +361,12 @@ func (t *Table) inOrderLocked() []*Stream {
 func (t *Table) completeLocked(r *invalidation) {
 	for _, at := range r.dentries {
 		left := slices.DeleteFunc(t.blocked[at], func(o *invalidation) bool { return o == r })
-		if t.blocked[at] = left; len(left) == 0 {
+		t.blocked[at] = left
+		if len(left) == 0 {
 			delete(t.blocked, at)
 		}
 	}
+
 	t.pending = slices.DeleteFunc(t.pending, func(o *invalidation) bool { return o == r })
 	t.waits.Add(-1)
 	t.trees.Add(-int64(len(r.trees)))
@@ -381,7 +402,7 @@ var errEnded = dfs.Errorf(dfs.NotLeader, "callback", "", "this master is no long
 func (t *Table) At(dentries []Dentry, below dfs.InodeID) Invalidations {
 	return t.find(func(r *invalidation) bool {
 		return r.all || slices.ContainsFunc(dentries, func(at Dentry) bool { return t.blocksLocked(r, at) }) ||
-			below != 0 && slices.ContainsFunc(r.dentries, func(at Dentry) bool { return at.Parent == below })
+			(below != 0 && slices.ContainsFunc(r.dentries, func(at Dentry) bool { return at.Parent == below }))
 	})
 }
 
@@ -392,12 +413,14 @@ func (t *Table) All() Invalidations { return t.find(func(*invalidation) bool { r
 func (t *Table) find(wanted func(*invalidation) bool) (found Invalidations) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	found.ended = t.ended
 	for _, r := range t.pending {
 		if wanted(r) {
 			found.pending = append(found.pending, r)
 		}
 	}
+
 	if len(found.pending) > 0 {
 		t.count.Waits.Add(1)
 	}
@@ -409,15 +432,19 @@ func (t *Table) find(wanted func(*invalidation) bool) (found Invalidations) {
 func (t *Table) End() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.ended {
 		return
 	}
+
 	t.ended = true
 	t.waits.Add(1) // This is never decremented, so that later replies check the table and fail too.
+
 	for _, r := range t.pending {
 		r.lost = true
 		r.settled.Set()
 	}
+
 	t.pending, t.blocked = nil, map[Dentry][]*invalidation{}
 	for _, w := range t.inOrderLocked() {
 		w.pending = nil

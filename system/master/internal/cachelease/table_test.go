@@ -70,9 +70,11 @@ func (k *fakeClient) receive(table *Table) {
 	if err != nil {
 		return
 	}
+
 	for _, path := range r.Paths {
 		delete(k.cached, path[1:])
 	}
+
 	if len(r.Trees) > 0 {
 		clear(k.cached)
 	}
@@ -95,8 +97,10 @@ func TestNoStaleCacheEntries(t *testing.T) {
 			for i := range clients {
 				clients[i] = &fakeClient{stream: table.Open(dfs.SessionID(i + 1)), cached: map[string]int{}}
 			}
+
 			for range 200 {
-				i, name := rng.IntN(len(clients)), names[rng.IntN(len(names))]
+				i := rng.IntN(len(clients))
+				name := names[rng.IntN(len(names))]
 				k := clients[i]
 				switch rng.IntN(7) {
 				case 0, 1:
@@ -125,17 +129,21 @@ func TestNoStaleCacheEntries(t *testing.T) {
 						k.stream.Close()
 					}
 				}
+
 				for _, name := range names {
 					if len(table.At([]Dentry{at(name)}, 0).pending) > 0 {
 						waited++
 						continue
 					}
+
 					for _, k := range clients {
 						known, knows := k.cached[name]
 						if !knows || !v.Now().Before(k.lease) {
 							continue
 						}
-						if used++; known < versions[name] {
+
+						used++
+						if known < versions[name] {
 							panic(
 								fmt.Sprintf(
 									"seed %d: a client has cached version %d of %s, but the current version is %d",
@@ -144,9 +152,11 @@ func TestNoStaleCacheEntries(t *testing.T) {
 					}
 				}
 			}
+
 			for _, k := range clients {
 				k.stream.Close()
 			}
+
 			_ = v.Sleep(context.Background(), 2*lease)
 			if p, w := table.Len(); p != 0 || w != 0 ||
 				len(table.held)+len(table.blocked)+len(table.pending)+len(table.sessions) != 0 || table.Busy() {
@@ -154,6 +164,7 @@ func TestNoStaleCacheEntries(t *testing.T) {
 			}
 		})
 	}
+
 	if waited < 1000 || used < 1000 {
 		t.Errorf("too little coverage: %d waits and %d cache hits", waited, used)
 	}
@@ -189,12 +200,16 @@ func TestBounds(t *testing.T) {
 				if !slices.Equal(r.Trees, []string{"/"}) || len(r.Paths) != 0 {
 					t.Errorf("invalidated trees %v and %d paths, want only the root tree", r.Trees, len(r.Paths))
 				}
+
 				if table.grantFile(w, "another") {
 					t.Error("a lease was granted before the acknowledgement")
 				}
-				if table.change("first"); len(table.At([]Dentry{at("first")}, 0).pending) != 1 {
+
+				table.change("first")
+				if len(table.At([]Dentry{at("first")}, 0).pending) != 1 {
 					t.Error("a change before the acknowledgement does not wait")
 				}
+
 				w.Acknowledge(r.Number)
 				if n, _ := table.Len(); n != 0 || !table.grantFile(w, "another") {
 					t.Errorf("after the acknowledgement: %d leases remain, or a new one was refused", n)
@@ -214,16 +229,19 @@ func TestNotifyLocks(t *testing.T) {
 		if _, err := w.next(); err != nil {
 			t.Error(err)
 		}
+
 		for i := range dfs.InodeID(2 * maxBacklog) {
 			table.NotifyLocks(1, i)
 			table.NotifyLocks(1, i)
 		}
+
 		if r, err := w.next(); err != nil || len(r.Locks) != maxBacklog || r.Number != 0 || r.Locks[5] != 5 {
 			t.Errorf("%d notifications in response %d: %v", len(r.GetLocks()), r.GetNumber(), err)
 		}
 		if r, err := old.next(); err == nil {
 			t.Errorf("the old stream received %v", r)
 		}
+
 		w.Close()
 		table.NotifyLocks(1, 7)
 		if table.Busy() {

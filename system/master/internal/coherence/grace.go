@@ -28,18 +28,22 @@ func startGracePeriod(epoch *leadership.Epoch, table *cachelease.Table) (*graceP
 	if err != nil {
 		return nil, err
 	}
+
 	f := &gracePeriod{over: epoch.Host.NewEvent(), missing: map[dfs.SessionID]bool{}}
 	for _, id := range ids {
 		f.missing[id] = true
 	}
+
 	if len(ids) == 0 {
 		f.over.Set()
 		return f, nil
 	}
+
 	epoch.Go("await-watches", func() {
 		if epoch.Host.Sleep(epoch.Ctx, StreamLease) != nil {
 			return
 		}
+
 		f.over.Set()
 		for _, id := range ids {
 			f.mu.Lock()
@@ -59,7 +63,8 @@ func startGracePeriod(epoch *leadership.Epoch, table *cachelease.Table) (*graceP
 func (f *gracePeriod) returned(id dfs.SessionID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if delete(f.missing, id); len(f.missing) == 0 {
+	delete(f.missing, id)
+	if len(f.missing) == 0 {
 		f.over.Set()
 	}
 }

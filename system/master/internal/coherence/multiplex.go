@@ -51,11 +51,13 @@ func (s *Service) ServeMany(stream CallbackStream) error {
 	h := s.Host
 	ctx, cancel := h.WithCancel(stream.Context())
 	defer cancel()
+
 	c := &multiplexer{
 		service: s, pings: host.NewQueue[ping](h, maxChannels), ready: host.NewQueue[*channel](h, maxChannels),
 		open: map[uint64]*channel{},
 	}
 	defer c.close()
+
 	ends := host.NewQueue[error](h, 1) // holds the first error
 	h.Go("callback-requests", func() { ends.TrySend(c.receive(ctx, stream)); cancel() })
 	h.Go("callback-pings", func() { ends.TrySend(c.renew(ctx)); cancel() })
@@ -82,6 +84,7 @@ func (c *multiplexer) receive(ctx context.Context, stream CallbackStream) error 
 func (c *multiplexer) handle(ctx context.Context, r *proto.CallbackRequest) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	ch := c.open[r.Channel]
 	switch {
 	case c.open == nil, ch == nil && r.Session == 0: // The channel has ended.
@@ -114,8 +117,10 @@ func (c *multiplexer) handle(ctx context.Context, r *proto.CallbackRequest) erro
 func (c *multiplexer) begin(ctx context.Context, ch *channel, session dfs.SessionID) {
 	defer ch.cancel()
 	w, err := c.service.openStream(ctx, session)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	ch.stream, ch.refusal = w, err
 	switch {
 	case err != nil:
@@ -137,14 +142,17 @@ func (c *multiplexer) renew(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		pings := []ping{first}
 		for range c.pings.Len() {
 			next, _ := c.pings.TryRecv()
 			pings = append(pings, next)
 		}
+
 		if err := c.service.ReadIndex.Wait(ctx); err != nil {
 			return err
 		}
+
 		for _, p := range pings {
 			c.service.sessions.Touch(p.stream.Session)
 			p.stream.Renew(p.number)
@@ -159,6 +167,7 @@ func (c *multiplexer) send(ctx context.Context, stream CallbackStream) error {
 		if err != nil {
 			return err
 		}
+
 		var out *proto.CallbackResponse
 		if err = ch.refusal; err == nil {
 			out, err = ch.stream.Next(ctx) // This does not block.
@@ -166,12 +175,14 @@ func (c *multiplexer) send(ctx context.Context, stream CallbackStream) error {
 		if dfs.IsKind(err, dfs.NotLeader) {
 			return err
 		}
+
 		if err != nil {
 			out = &proto.CallbackResponse{End: rpc.ErrorToProto(err)}
 			c.mu.Lock()
 			c.endLocked(ch)
 			c.mu.Unlock()
 		}
+
 		out.Channel = ch.number
 		if err := stream.Send(out); err != nil {
 			return err
@@ -180,7 +191,8 @@ func (c *multiplexer) send(ctx context.Context, stream CallbackStream) error {
 }
 
 func (c *multiplexer) endLocked(ch *channel) {
-	if delete(c.open, ch.number); ch.stream != nil {
+	delete(c.open, ch.number)
+	if ch.stream != nil {
 		c.service.closeStream(ch.stream)
 	}
 }

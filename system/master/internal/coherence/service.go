@@ -59,15 +59,18 @@ func (s *Service) Serve(stream CallbackStream) error {
 	if err != nil {
 		return err
 	}
+
 	w, err := s.openStream(ctx, dfs.SessionID(first.Session))
 	if err != nil {
 		return err
 	}
 	defer s.closeStream(w)
+
 	s.Host.Go("callback-requests", func() {
 		s.receive(ctx, stream, w)
 		w.Close()
 	})
+
 	for {
 		out, err := w.Next(ctx)
 		if err != nil {
@@ -89,6 +92,7 @@ func (s *Service) openStream(ctx context.Context, id dfs.SessionID) (*cachelease
 	if err := ctx.Err(); err != nil {
 		return nil, err // The client may have opened a newer stream, which Open would close.
 	}
+
 	w := s.Table.Open(id)
 	// A client empties its cache before it opens a stream, so the grace period need not wait for
 	// this session any longer.
@@ -122,6 +126,7 @@ func (s *Service) receive(ctx context.Context, stream CallbackStream, w *cachele
 		if err != nil {
 			return
 		}
+
 		w.Acknowledge(r.Acknowledged)
 		if r.Ping == 0 {
 			continue
@@ -129,6 +134,7 @@ func (s *Service) receive(ctx context.Context, stream CallbackStream, w *cachele
 		if s.ReadIndex.Wait(ctx) != nil {
 			return
 		}
+
 		s.sessions.Touch(w.Session)
 		w.Renew(r.Ping)
 	}
@@ -141,6 +147,7 @@ func (s *Service) Grant(r inodestore.Reader, op *proto.GetStatus, p dfs.Path, n 
 	if op.Locations || op.SyncOverride {
 		return 0
 	}
+
 	rest := MaxLease
 	if mount, _ := s.State.Mounts().Resolve(p); mount != nil {
 		rest = min(rest, s.syncer.TimeUntilDue(p, false, mount.Interval()))
@@ -148,10 +155,12 @@ func (s *Service) Grant(r inodestore.Reader, op *proto.GetStatus, p dfs.Path, n 
 	if rest <= 0 {
 		return 0
 	}
+
 	dentries, err := namespace.Dentries(r, p)
 	if err != nil || !s.Table.Grant(op.StreamId, p, dentries, n.IsDir()) {
 		return 0
 	}
+
 	if n.IsDir() {
 		if s.Host.Now().Sub(namespace.EntriesChanged(r, n)).Abs() < busyDirectory {
 			return min(rest, busyDirectoryTTL)
@@ -184,12 +193,15 @@ func (s *Service) GrantNames(
 	if err != nil || !dir.IsDir() || !namespace.MayRead(req, dir) || op.SyncOverride || op.Path != string(p) {
 		return
 	}
+
 	rest := MaxLease
 	if mount, _ := s.State.Mounts().Resolve(p); mount != nil {
-		if rest = min(rest, s.syncer.TimeUntilDue(parent, true, mount.Interval())); rest <= 0 || !dir.Loaded {
+		rest = min(rest, s.syncer.TimeUntilDue(parent, true, mount.Interval()))
+		if rest <= 0 || !dir.Loaded {
 			return
 		}
 	}
+
 	names, count := new(dfs.NameFilter), 0
 	err = r.List(dir.ID, "", func(n *inodestore.Inode) bool {
 		names.Add(dfs.HashName(n.Name))
@@ -199,6 +211,7 @@ func (s *Service) GrantNames(
 	if err != nil || count > maxFilteredNames {
 		return
 	}
+
 	dentries, err := namespace.Dentries(r, parent)
 	if err == nil && s.Table.Grant(op.StreamId, parent, dentries, true) &&
 		s.Table.GrantNames(op.StreamId, op.Filter, dir.ID, names) {
@@ -220,13 +233,16 @@ func (s *Service) Pending(r inodestore.Reader, read Read) cachelease.Invalidatio
 	if !s.Table.Invalidating() || read.Path == "" {
 		return cachelease.Invalidations{}
 	}
+
 	p, err := dfs.ParsePath(read.Path)
 	if err != nil {
 		return cachelease.Invalidations{}
 	}
+
 	if read.Children && s.State.HasHardLinks() { // The entries can be links to files anywhere.
 		return s.Table.All()
 	}
+
 	dentries, err := namespace.Dentries(r, p)
 	below := dfs.InodeID(0)
 	if err == nil && read.Siblings {
@@ -238,6 +254,7 @@ func (s *Service) Pending(r inodestore.Reader, read Read) cachelease.Invalidatio
 	if err != nil {
 		return s.Table.All()
 	}
+
 	if read.Children {
 		last := dentries[len(dentries)-1]
 		if n, err := r.Child(last.Parent, last.Name); err == nil && n != nil {

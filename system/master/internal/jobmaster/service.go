@@ -53,11 +53,13 @@ func (j *Service) With(ctx context.Context, f func(now time.Time, s *job.Schedul
 	if err := j.lock.Lock(ctx); err != nil {
 		return err
 	}
+
 	err := j.load()
 	if err == nil {
 		now := j.Host.Now()
 		j.scheduler.ExpireHistory(now)
 		err = f(now, j.scheduler)
+
 		for _, changes := range j.scheduler.Changes() {
 			// Use the leadership epoch's context, because the change must be logged even if the
 			// caller gives up.
@@ -72,15 +74,20 @@ func (j *Service) With(ctx context.Context, f func(now time.Time, s *job.Schedul
 			j.logged = proposal.Wait
 		}
 	}
-	wake, wait, ended := j.wakeLocked(), j.logged, j.ended
+
+	wake := j.wakeLocked()
+	wait := j.logged
+	ended := j.ended
 	j.ended = nil
 	j.lock.Unlock()
+
 	if wake != nil {
 		wake.Set()
 	}
 	if wait == nil {
 		return err
 	}
+
 	for _, e := range ended { // Write the log messages before waiting, because the caller may give up.
 		j.Log.Info("job ended", "job", e.Id, "kind", e.Spec.GetKind(), "state", e.State.String(), "reason", e.Reason,
 			"done", e.Counts.Done, "failed", e.Counts.Failed, "bytes", e.Counts.Bytes)
@@ -96,6 +103,7 @@ func (j *Service) load() error {
 	if j.scheduler != nil {
 		return nil
 	}
+
 	if j.logged != nil { // The records must include all that an earlier scheduler proposed.
 		if err := j.logged(j.Ctx); err != nil {
 			return err
@@ -106,7 +114,8 @@ func (j *Service) load() error {
 	if err != nil {
 		return err
 	}
-	if j.scheduler, err = job.Restore(j.Host.Now(), records); err == nil {
+	j.scheduler, err = job.Restore(j.Host.Now(), records)
+	if err == nil {
 		j.scheduler.SetTotals(j.totals)
 		j.scheduler.SetHistory(j.history, func(e *proto.Job) { j.ended = append(j.ended, e) })
 	}
@@ -116,7 +125,7 @@ func (j *Service) load() error {
 // wakeLocked dequeues the first waiting executor if there is work, and returns its event for the
 // caller to set after unlocking. That executor wakes the next one in turn.
 func (j *Service) wakeLocked() host.Event {
-	if len(j.waiting) == 0 || j.scheduler == nil || !j.closed && !j.scheduler.HasWork() {
+	if len(j.waiting) == 0 || j.scheduler == nil || (!j.closed && !j.scheduler.HasWork()) {
 		return nil
 	}
 	e := j.waiting[0]
@@ -150,12 +159,14 @@ func (j *Service) Lease(
 			j.leave(work)
 			return nil, err
 		}
+
 		if given != nil {
 			return given, nil
 		}
 		if work == nil {
 			return &proto.LeaseTaskResponse{}, nil
 		}
+
 		bounded, cancel := h.WithTimeout(ctx, max(next.Sub(h.Now()), time.Millisecond))
 		_ = work.Wait(bounded)
 		cancel()
@@ -172,16 +183,19 @@ func (j *Service) leave(e host.Event) {
 	_ = j.lock.Lock(context.Background()) // The lock is never held for long.
 	found := false
 	for i := range j.waiting {
-		if found = j.waiting[i] == e; found {
+		found = j.waiting[i] == e
+		if found {
 			j.waiting = slices.Delete(j.waiting, i, i+1)
 			break
 		}
 	}
+
 	var wake host.Event
 	if !found {
 		wake = j.wakeLocked()
 	}
 	j.lock.Unlock()
+
 	if wake != nil {
 		wake.Set()
 	}

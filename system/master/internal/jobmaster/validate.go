@@ -44,6 +44,7 @@ func (v *Validator) CheckJob(
 	if err := job.Check(spec); err != nil {
 		return nil, err
 	}
+
 	op := "submit " + spec.Kind + " job"
 	var roots []*proto.JobRoot
 	for _, text := range spec.Paths {
@@ -53,10 +54,13 @@ func (v *Validator) CheckJob(
 		}
 		roots = append(roots, root)
 	}
+
 	if spec.Kind == job.Remove {
 		return roots, v.checkRemove(op, dfs.Path(roots[0].Path))
 	}
-	if roots = job.Distinct(roots); spec.Target == "" {
+
+	roots = job.Distinct(roots)
+	if spec.Target == "" {
 		return roots, nil
 	}
 	if err := v.checkTarget(ctx, op, spec, owner); err != nil || spec.DryRun || spec.After != 0 {
@@ -66,8 +70,9 @@ func (v *Validator) CheckJob(
 	if !v.mayWrite(owner, dfs.MustPath(spec.Target)) { // The tasks will report the permission errors.
 		return roots, nil
 	}
+
 	if err := v.probe(ctx, dfs.MustPath(spec.Target)); dfs.IsKind(err, dfs.ReadOnly) ||
-		dfs.IsKind(err, dfs.NoSpace) && !spec.Delete {
+		(dfs.IsKind(err, dfs.NoSpace) && !spec.Delete) {
 		// A full store does not cause a job with Delete to be rejected, because such a job may free
 		// space.
 		return nil, dfs.Errorf(dfs.KindOf(err), op, spec.Target,
@@ -98,16 +103,20 @@ func (v *Validator) rootOf(
 	if spec.Kind == job.Consistency { // A sync would repair the differences that the job looks for.
 		interval = metasync.Never
 	}
+
 	root := &proto.JobRoot{Path: text}
 	if p, err := dfs.ParsePath(text); err == nil {
 		root.Path = string(p)
 	}
+
 	_, err := v.status(ctx, text, owner, interval)
 	if dfs.IsKind(err, dfs.NotFound) && job.IsPattern(text) && spec.Target == "" && spec.Kind != job.Remove {
-		if root, err = job.RootOf(text); err == nil {
+		root, err = job.RootOf(text)
+		if err == nil {
 			_, err = v.status(ctx, root.Path, owner, interval)
 		}
 	}
+
 	if dfs.IsKind(err, dfs.NotFound) && spec.After != 0 {
 		return root, nil
 	}
@@ -133,19 +142,23 @@ const (
 func (v *Validator) probe(ctx context.Context, target dfs.Path) error {
 	ctx, cancel := v.Host.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+
 	at, err := v.stores.Locate(ctx, target)
 	if err != nil || at.Store == nil {
 		return err
 	}
+
 	name := ufs.Staged(fmt.Sprintf("probe-%x", v.Host.Rand().Uint64()))
 	w, name, err := ufs.CreateStaged(ctx, at.Store, name, ufs.Join(at.Rel, name), ufs.CreateOptions{Mode: 0o600})
 	if err != nil {
 		return err
 	}
 	defer w.Abort()
+
 	if _, err := w.Write(make([]byte, probeBytes)); err != nil {
 		return err
 	}
+
 	_, err = w.Commit(ctx)
 	tidying, done := v.Host.WithTimeout(v.Ctx, probeTimeout) // Clean up even if ctx has ended.
 	defer done()
@@ -166,6 +179,7 @@ func (v *Validator) checkTarget(ctx context.Context, op string, spec *proto.JobS
 		return dfs.Errorf(dfs.ReadOnly, op, spec.Target,
 			"the mount at %s is read-only: choose a target in another one", m.Path)
 	}
+
 	if spec.Kind != job.Copy && !spec.DryRun {
 		if m, _ := mounts.Resolve(source); m != nil && m.ReadOnly {
 			return dfs.Errorf(dfs.ReadOnly, op, string(source),
@@ -176,16 +190,19 @@ func (v *Validator) checkTarget(ctx context.Context, op string, spec *proto.JobS
 				"it is or contains a mount point: move its contents, or copy it")
 		}
 	}
+
 	if from, to := understore.Overlap(mounts, source, target, understore.Address); from != "" {
 		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target, "%s and %s are the same files in a shared under "+
 			"store, so a copy would overwrite its source: choose another target", from, to)
 	}
+
 	if from, to := understore.Overlap(mounts, source, target,
 		understore.AddressWithoutEndpoint); spec.Kind != job.Copy && from != "" {
 		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target,
 			"the buckets of %s and %s have the same name; if the two endpoints lead to one bucket, "+
 				"a move would lose its files: copy them, verify the copies, and then remove the source", from, to)
 	}
+
 	if spec.After != 0 { // The job that this one waits for may create or change the paths.
 		return nil
 	}
@@ -204,12 +221,14 @@ func (v *Validator) checkTargetType(
 	if err != nil {
 		return dfs.Wrap(err, op+": find the target's directory", string(target.Parent()))
 	}
+
 	to, err := v.status(ctx, string(target), owner, metasync.Never)
 	if err != nil {
 		return nil // The job will create it.
 	}
+
 	from, err := v.status(ctx, string(source), owner, metasync.Never)
-	switch dir := into || err == nil && from.IsDir(); {
+	switch dir := into || (err == nil && from.IsDir()); {
 	case dir && !to.IsDir():
 		return dfs.Errorf(dfs.NotDirectory, op, string(target),
 			"the target must be a directory, but is a file or a link: remove it, or choose another target")
@@ -227,19 +246,23 @@ func (v *Validator) CheckPolicy(ctx context.Context, p *proto.Policy, owner *pro
 	if err := job.CheckPolicy(p); err != nil {
 		return err
 	}
+
 	root, err := job.RootOf(p.Pattern)
 	if err != nil {
 		return err
 	}
+
 	mounts := v.State.Mounts()
 	if m, _ := mounts.Resolve(dfs.Path(root.Path)); p.GetExpire() && m != nil && m.ReadOnly &&
 		len(mounts.Below(dfs.Path(root.Path))) == 0 {
 		return dfs.Errorf(dfs.ReadOnly, "add policy", p.Name,
 			"the mount at %s is read-only, so its files cannot expire: free them instead", m.Path)
 	}
+
 	if p.MoveTo == "" {
 		return nil
 	}
+
 	return v.checkTarget(ctx, "add policy",
 		&proto.JobSpec{Kind: job.Enforce, Paths: []string{root.Path}, Target: p.MoveTo}, owner)
 }

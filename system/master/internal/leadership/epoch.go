@@ -63,7 +63,8 @@ func (e *Epoch) Authorize(
 	who *namespace.Request, want uint32, op string, p dfs.Path,
 ) (n *inodestore.Inode, at dfs.Path, err error) {
 	err = e.State.View(func(r inodestore.Reader) error {
-		if n, at, err = e.State.Status(r, who, p); err != nil {
+		n, at, err = e.State.Status(r, who, p)
+		if err != nil {
 			return err
 		}
 		return namespace.CheckAccess(who, n, want, op, p)

@@ -84,12 +84,14 @@ func (r *Rounds) Join(ctx context.Context, h host.Host, f func() (uint64, error)
 	if r.next == nil {
 		r.next = &round{done: h.NewEvent()}
 	}
+
 	next := r.next
 	if !r.running {
 		r.running = true
 		h.Go("read-index", func() { r.run(f) })
 	}
 	r.mu.Unlock()
+
 	if err := next.done.Wait(ctx); err != nil {
 		return 0, err
 	}
@@ -118,10 +120,13 @@ func (r *Rounds) run(f func() (uint64, error)) {
 func (r *ReadIndex) check() error {
 	ctx, cancel := r.h.WithTimeout(context.Background(), CheckTimeout)
 	defer cancel()
-	index, begun := r.j.CommitIndex(), r.h.Now()
+
+	index := r.j.CommitIndex()
+	begun := r.h.Now()
 	if err := r.j.VerifyLeader(ctx); err != nil {
 		return err
 	}
+
 	r.mu.Lock()
 	r.checked = begun
 	r.mu.Unlock()

@@ -37,19 +37,22 @@ func TestConsistency(t *testing.T) {
 	err := h.Run(func() {
 		store, _ := inodestore.OpenHeap(h, "")
 		state, _ := namespace.NewStateMachine(h, store)
-		w, ctx := &countingJournal{}, context.Background()
+		w := &countingJournal{}
+		ctx := context.Background()
 		r := NewReadIndex(h, w, state)
 		read := func(when string, c proto.Consistency, refused bool) {
-			if err := r.Await(ctx, c); dfs.IsKind(err, dfs.NotLeader) != refused || !refused && err != nil {
+			if err := r.Await(ctx, c); dfs.IsKind(err, dfs.NotLeader) != refused || (!refused && err != nil) {
 				t.Errorf("a %v read %s: %v", c, when, err)
 			}
 		}
+
 		read("before any check", proto.Consistency_LEASE, false)
 		read("after a check", proto.Consistency_LEASE, false)
 		read("after a check", proto.Consistency_STALE, false)
 		if w.checks != 1 {
 			t.Errorf("%d checks, want 1", w.checks)
 		}
+
 		w.cutOff = true
 		read("without a quorum", proto.Consistency_LINEARIZABLE, true)
 		read("without a quorum", proto.Consistency(9), true)

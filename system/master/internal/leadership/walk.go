@@ -51,20 +51,25 @@ func (e *Epoch) walkFrom(
 	if err := ctx.Err(); err != nil {
 		return dfs.Wrap(err, "walk", string(p))
 	}
-	store, after := e.State.Store(), ""
+
+	store := e.State.Store()
+	after := ""
 	if w.After != "" && p.Contains(w.After) {
 		after, _, _ = strings.Cut(p.Relative(w.After), "/")
 	} else if err := visit(p, n); err != nil {
 		return err
 	}
+
 	if !n.IsDir() {
 		return nil
 	}
+
 	if w.Descend != nil {
 		if usage, err := namespace.UsageOf(store, n); err != nil || !w.Descend(usage) {
 			return err
 		}
 	}
+
 	var page []*inodestore.Inode
 	if after != "" {
 		if child, err := store.Child(n.ID, after); err != nil {
@@ -73,6 +78,7 @@ func (e *Epoch) walkFrom(
 			page = append(page, child)
 		}
 	}
+
 	for more := true; more; page = page[:0] {
 		err := store.List(n.ID, after, func(child *inodestore.Inode) bool {
 			page = append(page, child)
@@ -81,6 +87,7 @@ func (e *Epoch) walkFrom(
 		if err != nil {
 			return err
 		}
+
 		more = len(page) == walkPage
 		for _, child := range page {
 			after = child.Name
@@ -107,6 +114,7 @@ func (e *Epoch) WalkAs(
 				return nil // The link's file is gone.
 			}
 		}
+
 		need := want
 		if n.IsDir() {
 			need = namespace.PermRead | namespace.PermSearch

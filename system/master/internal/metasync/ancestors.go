@@ -21,17 +21,20 @@ func (s *Syncer) Ancestors(ctx context.Context, p dfs.Path, self bool, interval 
 	if mount == nil || !mount.POSIX {
 		return nil
 	}
+
 	names := p.Components()
 	for dir := mount.Path; dir != p || self; dir = dir.Join(names[dir.Depth()]) {
 		n, _, _, err := s.m.Peek(dir)
 		if err != nil || n == nil || !n.IsDir() {
 			return nil // The sync of p itself loads the missing ancestors.
 		}
+
 		if n.Persist == dfs.Persisted && s.Due(dir, false, interval) {
 			store, err := s.open(ctx, mount)
 			if err != nil {
 				return err
 			}
+
 			began := s.h.Now()
 			entry, err := store.Stat(ctx, mount.Path.Relative(dir))
 			switch {
@@ -45,6 +48,7 @@ func (s *Syncer) Ancestors(ctx context.Context, p dfs.Path, self bool, interval 
 				}
 			}
 		}
+
 		if dir == p {
 			break
 		}
@@ -62,15 +66,19 @@ func (s *Syncer) syncMountPoint(ctx context.Context, store ufs.Store, p dfs.Path
 	} else if err != nil {
 		return dfs.Wrap(err, op, string(p))
 	}
+
 	if n, _, _, err := s.m.Peek(p); err != nil || n == nil || !namespace.AttributesChanged(n, entry) {
 		return err
 	}
+
 	lock, err := s.e.LockForSync(ctx, p)
 	if err != nil {
 		return err
 	}
 	defer lock.Unlock()
-	if entry, err = store.Stat(ctx, ""); err != nil {
+
+	entry, err = store.Stat(ctx, "")
+	if err != nil {
 		// Stat again, because a chmod may have finished while this call waited for the lock.
 		return dfs.Wrap(err, op, string(p))
 	}

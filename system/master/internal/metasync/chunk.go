@@ -32,13 +32,17 @@ type openDirectory struct {
 func newChunker(root dfs.Path, after string, shallow, partial bool) *chunker {
 	c := &chunker{rootBytes: len(root.Join("x")) - 1, shallow: shallow, partial: partial, first: after, last: after}
 	c.open = []openDirectory{{"", &namespace.Listing{Partial: partial}}}
+
 	for {
 		top := c.top()
 		name, _, isDir := strings.Cut(after[len(top.prefix):], "/")
-		if top.After = name; isDir {
+		top.After = name
+		if isDir {
 			top.After += "/"
 		}
-		if top.Last = top.After; !isDir || shallow || c.whyUnmappable(name) != "" {
+
+		top.Last = top.After
+		if !isDir || shallow || c.whyUnmappable(name) != "" {
 			return c
 		}
 		c.enter(name, &namespace.Listing{Partial: partial})
@@ -69,7 +73,9 @@ func (c *chunker) enter(name string, l *namespace.Listing) {
 // leave closes the directories that do not contain key, and reports whether there were any.
 func (c *chunker) leave(key string) (left bool) {
 	for top := c.top(); !strings.HasPrefix(key, top.prefix); top = c.top() {
-		top.Complete, c.open, left = true, c.open[:len(c.open)-1], true
+		top.Complete = true
+		c.open = c.open[:len(c.open)-1]
+		left = true
 		sortEntries(top.Listing)
 	}
 	return left
@@ -84,30 +90,38 @@ func (c *chunker) add(e *ufs.Entry) {
 		addUnmappable(c.top().Listing, rest, e.Unmappable)
 		return
 	}
+
 	for c.last = e.Name; rest != ""; c.entries++ {
 		top := c.top()
 		name, below, isDir := strings.Cut(rest, "/")
 		top.Last = rest[:len(rest)-len(below)]
+
 		if reason := c.whyUnmappable(name); reason != "" {
 			if isDir || !ufs.IsTemporary(name) {
 				addUnmappable(top.Listing, rest, reason)
 			}
 			return
 		}
+
 		if !isDir {
 			e.Name, top.Entries = name, append(top.Entries, e)
 			return
 		}
+
 		dir := ufs.Entry{Dir: true}
 		if e.Dir && below == "" {
 			dir = *e
 		}
-		if dir.Name, top.Entries = name, append(top.Entries, &dir); c.shallow {
+
+		dir.Name, top.Entries = name, append(top.Entries, &dir)
+		if c.shallow {
 			return
 		}
+
 		c.enter(name, &namespace.Listing{Partial: c.partial})
 		rest = below
 	}
+
 	if e.Size > 0 {
 		addUnmappable(c.top().Listing, "", "the key ends with a slash but has content")
 	}
@@ -115,7 +129,8 @@ func (c *chunker) add(e *ufs.Entry) {
 
 // skip records that the directory with the given key could not be listed completely.
 func (c *chunker) skip(key string) {
-	if c.leave(key); c.top().prefix == key {
+	c.leave(key)
+	if c.top().prefix == key {
 		c.top().Partial = true
 	}
 }
@@ -143,6 +158,7 @@ func sortEntries(l *namespace.Listing) {
 	if !slices.ContainsFunc(l.Entries, func(e *ufs.Entry) bool { return e.Dir }) {
 		return
 	}
+
 	slices.SortStableFunc(l.Entries, func(a, b *ufs.Entry) int { return strings.Compare(a.Name, b.Name) })
 	kept := l.Entries[:0]
 	for i, e := range l.Entries {

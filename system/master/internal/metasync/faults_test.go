@@ -34,7 +34,8 @@ func (b *faultyStore) List(ctx context.Context, dir, after string) iter.Seq2[ufs
 				yield(ufs.Entry{}, b.err)
 				return
 			}
-			if n++; !yield(e, err) {
+			n++
+			if !yield(e, err) {
 				return
 			}
 		}
@@ -66,31 +67,38 @@ func TestBrokenListing(t *testing.T) {
 			for i := range 6 {
 				r.put(fmt.Sprintf("d/%d", i), "old")
 			}
+
 			r.must(r.s.Path(ctx, "/m/d"))
-			b.after, b.err = after, dfs.Errorf(dfs.Unavailable, "list", "d", "the server went away")
+			b.after = after
+			b.err = dfs.Errorf(dfs.Unavailable, "list", "d", "the server went away")
 			if err := r.s.Children(ctx, "/m/d"); !dfs.IsKind(err, dfs.Unavailable) {
 				t.Errorf("%v", err)
 			}
 			if r.peek("/m/d").Loaded {
 				t.Error("an incomplete listing marked the directory as loaded")
 			}
+
 			b.after = -1
 			r.must(r.s.Children(ctx, "/m/d"))
 			if !r.peek("/m/d").Loaded || len(r.knownTree()) != 7 {
 				t.Errorf("known: %v", r.knownTree())
 			}
+
 			for i := range 3 {
 				r.must(r.store.Remove(ctx, fmt.Sprintf("d/%d", 2*i)))
 			}
+
 			b.after = 1 // The listing reaches "1", so only "0" is known to be missing.
 			if err := r.s.Children(ctx, "/m/d"); err == nil {
 				t.Error("no error")
 			}
+
 			for i := 2; i < 6; i++ {
 				if r.peek(dfs.Path(fmt.Sprintf("/m/d/%d", i))) == nil {
 					t.Errorf("%d was removed by a listing that did not reach it", i)
 				}
 			}
+
 			b.after = -1
 			r.must(r.s.Children(ctx, "/m/d"))
 			if got, want := r.knownTree(), r.storeTree(""); !slices.Equal(got, want) {
@@ -104,13 +112,15 @@ func TestBrokenListing(t *testing.T) {
 func TestFailedSyncIsNotRecorded(t *testing.T) {
 	r, b := faultyFixture(t)
 	r.put("f", "x")
-	b.stat, b.err = "f", dfs.Errorf(dfs.Unavailable, "stat", "f", "the server went away")
+	b.stat = "f"
+	b.err = dfs.Errorf(dfs.Unavailable, "stat", "f", "the server went away")
 	if err := r.s.Path(ctx, "/m/f"); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("%v", err)
 	}
 	if !r.s.Due("/m/f", false, time.Hour) || r.s.inFlight.Len() != 0 {
 		t.Errorf("due %v, %d syncs in flight", r.s.Due("/m/f", false, time.Hour), r.s.inFlight.Len())
 	}
+
 	b.err = nil
 	r.must(r.s.Path(ctx, "/m/f"))
 	if r.s.Due("/m/f", false, time.Hour) || r.peek("/m/f") == nil {
@@ -124,6 +134,7 @@ func TestStoreCannotBeOpened(t *testing.T) {
 	r, _ := faultyFixture(t)
 	refused := errors.New("connection refused")
 	r.s.open = func(context.Context, *mounttable.Mount) (ufs.Store, error) { return nil, refused }
+
 	for range 2 * maxConcurrent {
 		if err := r.s.Path(ctx, "/m/f"); !errors.Is(err, refused) {
 			t.Fatal(err)
@@ -132,6 +143,7 @@ func TestStoreCannotBeOpened(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	lock, err := r.e.LockPaths(ctx, "/m")
 	r.must(err)
 	lock.Unlock()
@@ -160,31 +172,38 @@ func TestConcurrentCallersShareSync(t *testing.T) {
 			b := &faultyStore{after: -1}
 			r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { b.Store = s; g.Store = b; return g })
 			defer r.close(nil)
+
 			r.put("f", "x")
 			r.put("g", "x")
 			if fail != nil {
 				b.after, b.err = 1, fail
 			}
+
 			var wg sync.WaitGroup
 			results := make(chan error, 20)
 			ask := func() { results <- r.s.Children(ctx, "/m") }
 			wg.Go(ask)
 			<-g.reached
+
 			for range cap(results) - 1 {
 				wg.Go(ask)
 			}
+
 			gone, cancel := context.WithCancel(ctx)
 			cancel()
 			if err := r.s.Children(gone, "/m"); err == nil {
 				t.Error("a canceled call succeeded")
 			}
+
 			close(g.pass)
 			wg.Wait()
+
 			for range cap(results) {
 				if err := <-results; (err == nil) != (fail == nil) {
 					t.Errorf("%v, but the sync returned %v", err, fail)
 				}
 			}
+
 			if r.s.inFlight.Len() != 0 {
 				t.Errorf("%d syncs are still in flight", r.s.inFlight.Len())
 			}

@@ -68,12 +68,14 @@ func (s *Syncer) Load(
 	if op.Inventory != "" {
 		return progress, s.loadInventory(ctx, r, p, op, until, progress)
 	}
+
 	roots := []dfs.Path{p}
 	for _, mount := range s.m.Mounts().Below(p) {
 		if op.Recursive {
 			roots = append(roots, mount.Path)
 		}
 	}
+
 	slices.Sort(roots)
 	at, after, _ := strings.Cut(string(op.Cursor), "\x00")
 	for _, root := range roots {
@@ -82,17 +84,19 @@ func (s *Syncer) Load(
 		} else if string(root) > at {
 			after = ""
 		}
+
 		t, err := s.newLoad(ctx, r, root, op, after, progress)
 		if root != p && dfs.IsKind(err, dfs.PermissionDenied) {
 			progress.add(&Progress{Skipped: []error{err}})
 			continue
 		}
+
 		if t != nil {
 			t.until = until
 			err = t.run(ctx, false)
 			// After other errors, return the progress too. The next call meets the error if it
 			// persists.
-			if errors.Is(err, errPaused) || err != nil && t.cursor != after && ctx.Err() == nil {
+			if errors.Is(err, errPaused) || (err != nil && t.cursor != after && ctx.Err() == nil) {
 				progress.Cursor = string(root) + "\x00" + t.cursor
 				return progress, nil
 			}
@@ -103,6 +107,7 @@ func (s *Syncer) Load(
 				err = dfs.Errorf(dfs.NotFound, "load", string(root), "it was renamed or removed meanwhile")
 			}
 		}
+
 		if err != nil {
 			return nil, dfs.Wrap(err, "load", string(root))
 		}
@@ -117,14 +122,16 @@ func (s *Syncer) newLoad(
 ) (*treeSync, error) {
 	mount, rel := s.m.Mounts().Resolve(root)
 	n, usage, err := s.listable(r, root)
-	if mount == nil || err == nil && op.IfNeeded && mount.Interval() < 0 && n.Loaded && usage.Unloaded == 0 {
+	if mount == nil || (err == nil && op.IfNeeded && mount.Interval() < 0 && n.Loaded && usage.Unloaded == 0) {
 		return nil, err
 	}
+
 	if after == "" && (err == nil || isAbsent(err)) {
 		if err = s.SyncNow(ctx, root, false); err == nil {
 			n, _, err = s.listable(r, root)
 		}
 	}
+
 	if err != nil {
 		return nil, err
 	}
@@ -132,13 +139,16 @@ func (s *Syncer) newLoad(
 		progress.Files++
 		return nil, nil
 	}
+
 	store, err := s.open(ctx, mount)
 	if err != nil {
 		return nil, err
 	}
+
 	if op.MaxRequests > 0 {
 		store = ufs.Throttle(s.h, store, ufs.ThrottleOptions{RequestsPerSecond: float64(op.MaxRequests)})
 	}
+
 	t := &treeSync{
 		s: s, mountID: mount.ID, store: store, root: root, rel: rel, shallow: !op.Recursive, cursor: after,
 		progress: progress,
@@ -152,10 +162,12 @@ func (s *Syncer) newLoad(
 // listable returns the inode at p and its usage. It fails if p is a directory that r may not list.
 func (s *Syncer) listable(r *namespace.Request, p dfs.Path) (n *inodestore.Inode, u namespace.Usage, err error) {
 	err = s.m.View(func(reader inodestore.Reader) error {
-		if n, _, err = s.m.Status(reader, r, p); err != nil || !n.IsDir() {
+		n, _, err = s.m.Status(reader, r, p)
+		if err != nil || !n.IsDir() {
 			return err
 		}
-		if u, err = namespace.UsageOf(reader, n); err != nil {
+		u, err = namespace.UsageOf(reader, n)
+		if err != nil {
 			return err
 		}
 		return namespace.CheckAccess(r, n, namespace.PermRead|namespace.PermSearch, "load", p)
@@ -173,14 +185,17 @@ func (s *Syncer) loadInventory(
 	if err != nil {
 		return err
 	}
+
 	var at inventory.Position
 	if _, err := fmt.Sscan(string(op.Cursor), &at.File, &at.Row); err != nil && len(op.Cursor) > 0 {
 		return dfs.Errorf(dfs.InvalidArgument, "load", string(p), "the cursor is malformed")
 	}
+
 	t, err := s.newLoad(ctx, r, p, &proto.Load{Recursive: true}, "", progress)
 	if err != nil || t == nil {
 		return err
 	}
+
 	flush := func() error {
 		slices.SortFunc(t.inventory, func(a, b ufs.Entry) int { return strings.Compare(a.Name, b.Name) })
 		t.inventory = slices.CompactFunc(t.inventory, func(a, b ufs.Entry) bool { return a.Name == b.Name })
@@ -190,18 +205,24 @@ func (s *Syncer) loadInventory(
 		}
 		return t.run(ctx, false)
 	}
+
 	rows := 0
 	for row, err := range report.Rows(ctx, at) {
 		if err != nil {
 			return err
 		}
+
 		var below bool
-		if row.Entry.Name, below = strings.CutPrefix(row.Entry.Name, prefix); below {
+		row.Entry.Name, below = strings.CutPrefix(row.Entry.Name, prefix)
+		if below {
 			t.inventory = append(t.inventory, row.Entry)
 		}
-		if rows++; rows%largeChunk != 0 {
+
+		rows++
+		if rows%largeChunk != 0 {
 			continue
 		}
+
 		if err := flush(); err != nil || s.h.Now().After(until) {
 			progress.Cursor = fmt.Sprint(row.Next.File, row.Next.Row)
 			return err
@@ -219,23 +240,28 @@ func (s *Syncer) openInventory(
 	if !r.Identity.Superuser(r.Superuser) {
 		return nil, "", dfs.Errorf(dfs.PermissionDenied, op, manifest, "only the superuser may load an inventory")
 	}
+
 	at, err := dfs.ParsePath(manifest)
 	if err != nil {
 		return nil, "", err
 	}
+
 	holder, rel := s.m.Mounts().Resolve(at)
 	if holder == nil {
 		return nil, "", dfs.Errorf(dfs.NotFound, op, manifest, "no under store is mounted here: mount the "+
 			"bucket that receives the reports, and give the path of manifest.json in Forebay")
 	}
+
 	store, err := s.open(ctx, holder)
 	if err != nil {
 		return nil, "", err
 	}
+
 	report, err := inventory.Open(ctx, store, rel)
 	if err != nil {
 		return nil, "", err
 	}
+
 	bucket, prefix := bucketOf(s.m.Mounts().Resolve(p))
 	if bucket != report.Bucket {
 		return nil, "", dfs.Errorf(dfs.InvalidArgument, op, manifest,
@@ -252,7 +278,8 @@ func bucketOf(mount *mounttable.Mount, rel string) (bucket, prefix string) {
 	}
 	_, rest, _ := strings.Cut(mount.URI, "://")
 	bucket, prefix, _ = strings.Cut(rest, "/")
-	if prefix = strings.Trim(strings.Trim(prefix, "/")+"/"+rel, "/"); prefix != "" {
+	prefix = strings.Trim(strings.Trim(prefix, "/")+"/"+rel, "/")
+	if prefix != "" {
 		prefix += "/"
 	}
 	return bucket, prefix

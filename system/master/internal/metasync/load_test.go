@@ -43,12 +43,14 @@ func (r *fixture) load(short bool) (files int64, err error) {
 	if short {
 		until = time.Unix(1, 0)
 	}
+
 	for op := (&proto.Load{Recursive: true}); ; {
 		progress, err := r.s.Load(ctx, &root, "/m", op, until)
 		if err != nil {
 			return 0, err
 		}
-		if files, op.Cursor = files+progress.Files, []byte(progress.Cursor); progress.Cursor == "" {
+		files, op.Cursor = files+progress.Files, []byte(progress.Cursor)
+		if progress.Cursor == "" {
 			return files, nil
 		}
 	}
@@ -58,15 +60,18 @@ func (r *fixture) load(short bool) (files int64, err error) {
 // inode store has nothing else once the purge queue is empty.
 func (r *fixture) checkLoaded(what string) {
 	r.t.Helper()
-	got, want := r.knownTree(), r.storeTree("")
+	got := r.knownTree()
+	want := r.storeTree("")
 	if !slices.Equal(got, want) {
 		r.t.Fatalf("%s:\n got  %v\n want %v", what, got, want)
 	}
+
 	for purged := 1; purged > 0; {
 		var err error
 		purged, err = r.e.Purge(ctx, 100, func(*inodestore.Inode) {})
 		r.must(err)
 	}
+
 	u, err := namespace.UsageOf(r.m.Store(), r.peek("/m"))
 	if stored := r.m.Store().Stats().Inodes; err != nil || u.Inodes() != int64(len(want)) || u.Unloaded != 0 ||
 		stored != u.Inodes()+2 || !r.peek("/m").Loaded {
@@ -94,10 +99,12 @@ func TestLoadModel(t *testing.T) {
 				}
 				r.mutateStoreAt(rng, path)
 			}
+
 			files, err := r.load(rng.IntN(2) == 0)
 			for tries := 0; dfs.IsKind(err, dfs.Unavailable) && tries < 200; tries++ {
 				files, err = r.load(true)
 			}
+
 			what := fmt.Sprintf("seed %d, round %d", seed, round)
 			stored := slices.DeleteFunc(r.storeTree(""), func(e string) bool { return strings.HasSuffix(e, "/") })
 			if err != nil || files != int64(len(stored)) {
@@ -116,8 +123,10 @@ func TestReloadWritesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r := newFixture(t, host.NewReal(), func(ufs.Store) ufs.Store { return store })
 	defer r.close(nil)
+
 	for _, maxEntries := range []uint64{50, 0} {
 		before := r.m.Store().AppliedIndex()
 		files, err := r.load(false)
@@ -126,6 +135,7 @@ func TestReloadWritesNothing(t *testing.T) {
 			t.Fatalf("%d files in %d journal entries, want at most %d: %v", files, entries, maxEntries, err)
 		}
 	}
+
 	for i := int64(0); i < store.Files(); i += 97 {
 		want := store.File(i)
 		if n := r.peek(dfs.Path("/m/" + want.Name)); n == nil || namespace.Differs(n, &want) {
@@ -140,18 +150,22 @@ func TestLoadRacesWithClients(t *testing.T) {
 	g := &gate{reached: make(chan struct{}), pass: make(chan struct{}), after: "z"}
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { g.Store = s; return g })
 	defer r.close(nil)
+
 	for _, path := range []string{"d/gone", "d/kept", "e/f", "gone", "z"} {
 		r.put(path, "x")
 	}
+
 	done := make(chan error, 1)
 	go func() { _, err := r.load(false); done <- err }()
 	<-g.reached
+
 	for _, path := range []string{"d/gone", "gone"} {
 		p := dfs.Path("/m/" + path)
 		r.must(r.s.SyncNow(ctx, p, false))
 		r.must(r.store.Remove(ctx, path))
 		r.must(r.s.SyncNow(ctx, p, false))
 	}
+
 	r.put("b", "new")
 	r.must(r.s.SyncNow(ctx, "/m/b", false))
 	close(g.pass)
@@ -178,9 +192,11 @@ func (o oddKeys) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entr
 func TestManyUnmappableNames(t *testing.T) {
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { return oddKeys{s} })
 	defer r.close(nil)
+
 	for i := range minStaged {
 		r.put(fmt.Sprintf("d%d/f%d", i%50, i), "x")
 	}
+
 	before := r.m.Store().AppliedIndex()
 	_, err := r.load(false)
 	r.must(err)

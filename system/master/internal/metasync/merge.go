@@ -45,19 +45,22 @@ func (m *merge) run(chunk *namespace.Listing) error {
 			root, _, _, err = m.s.m.Peek(m.root)
 		}
 	}
+
 	switch {
 	case err != nil:
 		return err
 	case root == nil || !root.IsDir():
 		return dfs.Errorf(dfs.NotFound, "sync", string(m.root), "the directory was removed meanwhile")
 	}
+
 	// Staging checks no permissions, so use it only for the superuser or in an object store.
 	mount := m.s.m.Mounts().ByID(m.mountID)
-	if m.user == nil || mount != nil && !mount.POSIX {
+	if m.user == nil || (mount != nil && !mount.POSIX) {
 		if err := m.findNewTrees(root, chunk); err != nil {
 			return err
 		}
 	}
+
 	if len(m.trees) > 0 && m.inodes >= buggifyAlwaysStage.Bound(m.s.h, minStaged, 1) {
 		defer m.s.e.Discard(m.trees)
 		if err := m.s.e.Stage(m.ctx, m.trees, m.inodes, namespace.ModesOf(mount)); err != nil {
@@ -83,6 +86,7 @@ func (m *merge) findNewTrees(dir *inodestore.Inode, l *namespace.Listing) error 
 		case n != nil && n.IsDir() && n.MountID == 0:
 			err = m.findNewTrees(n, sub)
 		}
+
 		if err != nil {
 			return err
 		}
@@ -109,12 +113,14 @@ func (m *merge) directory(p dfs.Path, dir *inodestore.Inode, l *namespace.Listin
 			return nil
 		}
 	}
+
 	j := &join{merge: m, dir: dir, listing: l, sync: namespace.ListingSync{
 		Watch: m.watch, Lock: m.lock, Dir: p, ID: dir.ID, OnRemoved: m.s.onRemoved,
 	}}
 	if err := j.run(); err != nil {
 		return err
 	}
+
 	m.count(p, l)
 	for _, name := range slices.Sorted(maps.Keys(l.Subdirs)) {
 		sub := l.Subdirs[name]
@@ -122,6 +128,7 @@ func (m *merge) directory(p dfs.Path, dir *inodestore.Inode, l *namespace.Listin
 			m.countTree(p.Join(name), sub)
 			continue
 		}
+
 		n, err := m.s.m.Store().Child(dir.ID, name)
 		if err == nil && n != nil && n.IsDir() && n.MountID == 0 {
 			err = m.directory(p.Join(name), n, sub)
@@ -140,6 +147,7 @@ func (m *merge) count(p dfs.Path, l *namespace.Listing) {
 			m.done.Files++
 		}
 	}
+
 	if l.Unmappable != nil {
 		m.done.addUnmappable(p, l.Unmappable.Message())
 	}
@@ -173,26 +181,32 @@ func (j *join) run() error {
 	if l.Partial && (j.dir.Loaded || len(entries) == 0) {
 		return nil // A partial listing must not add entries to a loaded directory.
 	}
+
 	for n, err := range j.children {
 		for ; err == nil && len(entries) > 0 && entries[0].Name < n.Name; entries = entries[1:] {
 			err = j.compare(nil, entries[0])
 		}
+
 		switch {
 		case err != nil:
 		case len(entries) > 0 && entries[0].Name == n.Name:
-			err, entries = j.compare(n, entries[0]), entries[1:]
+			err = j.compare(n, entries[0])
+			entries = entries[1:]
 		case l.Covers((&ufs.Entry{Name: n.Name, Dir: n.IsDir()}).Key()):
 			err = j.compare(n, nil)
 		}
+
 		if err != nil {
 			return err
 		}
 	}
+
 	for _, e := range entries {
 		if err := j.compare(nil, e); err != nil {
 			return err
 		}
 	}
+
 	// Log the entries with invalid names before marking the directory as loaded. Otherwise a
 	// client's listing could omit those entries without reporting them.
 	if err := j.sync.SetUnmappable(j.ctx, l); err != nil {
@@ -212,6 +226,7 @@ func (j *join) children(yield func(*inodestore.Inode, error) bool) {
 		first := l.Entries[0].Name
 		after = first[:len(first)-1]
 	}
+
 	for i := 1; i <= len(after) && !l.Partial; i++ { // The key of a directory "a" is greater than "a.txt".
 		if i == len(after) || after[i] < '/' {
 			if n, err := store.Child(j.dir.ID, after[:i]); (n != nil || err != nil) && !yield(n, err) {
@@ -219,10 +234,12 @@ func (j *join) children(yield func(*inodestore.Inode, error) bool) {
 			}
 		}
 	}
+
 	for more := true; more; {
 		var page []*inodestore.Inode
 		err := store.List(j.dir.ID, after, func(n *inodestore.Inode) bool {
-			if more = n.Name <= l.Last || l.Complete && !l.Partial; more {
+			more = n.Name <= l.Last || (l.Complete && !l.Partial)
+			if more {
 				page, after = append(page, n), n.Name
 			}
 			return more && len(page) < batchEntries
@@ -231,6 +248,7 @@ func (j *join) children(yield func(*inodestore.Inode, error) bool) {
 			yield(nil, err)
 			return
 		}
+
 		more = more && len(page) == batchEntries
 		for _, n := range page {
 			if !yield(n, nil) {
@@ -246,10 +264,11 @@ func (j *join) compare(n *inodestore.Inode, e *ufs.Entry) error {
 	d := namespace.Difference{Known: n}
 	switch {
 	case n == nil:
-		if d.Entry = *e; e.Dir && j.listing.Subdirs[e.Name] != nil {
+		d.Entry = *e
+		if e.Dir && j.listing.Subdirs[e.Name] != nil {
 			d.Staged = j.listing.Subdirs[e.Name].Staged
 		}
-	case j.listing.Partial || namespace.Protected(n) || e != nil && !namespace.Differs(n, e):
+	case j.listing.Partial || namespace.Protected(n) || (e != nil && !namespace.Differs(n, e)):
 		return nil
 	case e != nil:
 		d.Entry = *e
@@ -258,6 +277,7 @@ func (j *join) compare(n *inodestore.Inode, e *ufs.Entry) error {
 	default:
 		d.Name, d.Gone = n.Name, true
 	}
+
 	if n != nil && n.IsDir() != d.Dir {
 		// A whole tree is at stake, and a flat listing may have both an object and a directory with
 		// this name. Unless the listing is locked, ask the store again.
@@ -269,12 +289,15 @@ func (j *join) compare(n *inodestore.Inode, e *ufs.Entry) error {
 			return err
 		}
 	}
+
 	// Attaching a directory logs its unmappable names, and many such lists would not fit one
 	// journal entry.
 	large := d.Staged != nil && j.listing.Subdirs[d.Name].Unmappable != nil
-	if j.batch = append(j.batch, d); len(j.batch) < batchEntries && !large {
+	j.batch = append(j.batch, d)
+	if len(j.batch) < batchEntries && !large {
 		return nil
 	}
+
 	began := j.s.h.Now()
 	err := j.flush(nil)
 	if err == nil && j.lock == nil && len(j.listing.Entries) > smallChunk { // Let client requests run.
@@ -288,11 +311,14 @@ func (j *join) flush(finished *namespace.Listing) error {
 	if len(j.batch) == 0 && finished == nil {
 		return nil
 	}
+
 	recheck, err := j.sync.Apply(j.ctx, j.batch, finished)
 	j.batch = j.batch[:0]
+
 	for i := 0; i < len(recheck) && err == nil; i++ {
 		err = j.s.syncPath(j.ctx, j.sync.Dir.Join(recheck[i]))
 	}
+
 	if err != nil || len(recheck) == 0 {
 		return err
 	}

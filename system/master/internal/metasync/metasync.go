@@ -151,22 +151,27 @@ func (s *Syncer) SyncNow(ctx context.Context, p dfs.Path, children bool) error {
 // each path lock before taking the next, because locks on a path and its parent conflict.
 func (s *Syncer) syncPath(ctx context.Context, p dfs.Path) error {
 	mount, rel := s.m.Mounts().Resolve(p)
-	if mount == nil || rel == "" && !mount.POSIX || ufs.IsStaged(rel) {
+	if mount == nil || (rel == "" && !mount.POSIX) || ufs.IsStaged(rel) {
 		return nil
 	}
+
 	store, err := s.open(ctx, mount)
 	if err != nil {
 		return err
 	}
+
 	if rel == "" {
 		return s.syncMountPoint(ctx, store, p)
 	}
+
 	lock, err := s.e.LockForSync(ctx, p)
 	if err != nil {
 		return err
 	}
+
 	known, err := s.syncLocked(ctx, lock, store, p, rel)
 	lock.Unlock()
+
 	if errors.Is(err, errParentUnknown) {
 		if err := s.syncPath(ctx, p.Parent()); err != nil {
 			return err
@@ -176,9 +181,11 @@ func (s *Syncer) syncPath(ctx context.Context, p dfs.Path) error {
 		}
 		return s.syncPath(ctx, p)
 	}
+
 	if err != nil || known {
 		return err
 	}
+
 	blocked := s.belowFile(p)
 	if err := s.syncPath(ctx, p.Parent()); err != nil { // The parent may be new too.
 		return err
@@ -202,7 +209,7 @@ func (s *Syncer) belowFile(p dfs.Path) bool {
 // isFile reports whether p or one of its ancestors is a file in the namespace.
 func (s *Syncer) isFile(p dfs.Path) bool {
 	n, _, _, err := s.m.Peek(p)
-	return n != nil && !n.IsDir() || dfs.IsKind(err, dfs.NotDirectory)
+	return (n != nil && !n.IsDir()) || dfs.IsKind(err, dfs.NotDirectory)
 }
 
 // syncLocked syncs p under a path lock. It returns false if the caller must sync p's parent, which
@@ -216,6 +223,7 @@ func (s *Syncer) syncLocked(
 	if err != nil && !gone {
 		return true, dfs.Wrap(err, "look up in the under store", string(p))
 	}
+
 	n, _, missing, err := s.m.Peek(p)
 	if dfs.IsKind(err, dfs.NotDirectory) {
 		return false, nil // An ancestor is a file in the namespace and must be synced first.
@@ -229,10 +237,12 @@ func (s *Syncer) syncLocked(
 	if missing > 1 && entry.Owner != "" {
 		return true, errParentUnknown
 	}
+
 	entry.Name = p.Name()
 	if err := s.removeDescendants(ctx, lock, p, n, entry); err != nil {
 		return true, err
 	}
+
 	_, err = s.e.SyncChildren(ctx, lock, p.Parent(), []namespace.SyncEntry{{Entry: entry, Gone: gone}},
 		false, s.onRemoved)
 	return true, err
@@ -244,17 +254,20 @@ func (s *Syncer) syncChildren(ctx context.Context, dir dfs.Path) error {
 	if mount == nil {
 		return nil
 	}
+
 	store, err := s.open(ctx, mount)
 	if err != nil {
 		return err
 	}
+
 	// Sync the directory itself first if its owner and mode are unknown, or if it may be new in the
 	// under store.
-	if n, _, _, _ := s.m.Peek(dir); n == nil && mount.POSIX || n != nil && n.IsDir() && n.Persist != dfs.Persisted {
+	if n, _, _, _ := s.m.Peek(dir); (n == nil && mount.POSIX) || (n != nil && n.IsDir() && n.Persist != dfs.Persisted) {
 		if err := s.syncPath(ctx, dir); err != nil {
 			return err
 		}
 	}
+
 	if s.isFile(dir) {
 		// The namespace has a file at this path, which may have become a directory in the under
 		// store. Sync the path before listing it.
@@ -262,6 +275,7 @@ func (s *Syncer) syncChildren(ctx context.Context, dir dfs.Path) error {
 			return err
 		}
 	}
+
 	t := &treeSync{
 		s: s, mountID: mount.ID, store: store, root: dir, rel: rel, shallow: true, progress: &Progress{path: dir},
 	}

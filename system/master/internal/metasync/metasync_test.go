@@ -58,12 +58,14 @@ func newFixture(t testing.TB, h host.Host, wrap func(ufs.Store) ufs.Store) *fixt
 	if wrap != nil {
 		r.wrapped = wrap(r.store)
 	}
+
 	open := func(context.Context, *mounttable.Mount) (ufs.Store, error) { return r.wrapped, nil }
 	r.s = New(h, r.m, r.e, open, func(n *inodestore.Inode) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.removed = append(r.removed, n.Name)
 	})
+
 	out, err := r.e.Mount(ctx, root, mounttable.Mount{Path: "/m", URI: "mem://a", SyncInterval: Never})
 	r.must(err)
 	r.must(out.Proposal.Wait(ctx))
@@ -155,6 +157,7 @@ func (r *fixture) knownTree() (out []string) {
 		r.must(r.m.View(func(v inodestore.Reader) error {
 			return v.List(id, "", func(n *inodestore.Inode) bool { children = append(children, n); return true })
 		}))
+
 		for _, n := range children {
 			at := ufs.Join(path, n.Name)
 			if n.IsDir() {
@@ -162,6 +165,7 @@ func (r *fixture) knownTree() (out []string) {
 				walk(n.ID, at)
 				continue
 			}
+
 			line := fmt.Sprintf("%s %d %s", at, n.Length, n.Fingerprint)
 			if n.Persist != dfs.Persisted {
 				line = at + " ours"
@@ -169,6 +173,7 @@ func (r *fixture) knownTree() (out []string) {
 			out = append(out, line)
 		}
 	}
+
 	walk(r.peek("/m").ID, "")
 	return out
 }
@@ -178,10 +183,12 @@ func (r *fixture) syncAll(p dfs.Path) error {
 	if err := r.s.SyncNow(ctx, p, true); err != nil {
 		return err
 	}
+
 	n := r.peek(p)
 	if n == nil || !n.IsDir() {
 		return nil
 	}
+
 	var dirs []string
 	r.must(r.m.View(func(v inodestore.Reader) error {
 		return v.List(n.ID, "", func(c *inodestore.Inode) bool {
@@ -191,6 +198,7 @@ func (r *fixture) syncAll(p dfs.Path) error {
 			return true
 		})
 	}))
+
 	for _, name := range dirs {
 		if err := r.syncAll(p.Join(name)); err != nil {
 			return err
@@ -246,12 +254,14 @@ func TestModel(t *testing.T) {
 			for range 1 + rng.IntN(6) {
 				r.mutateStore(rng)
 			}
+
 			for range rng.IntN(4) { // Sync some individual paths first.
 				p := dfs.Path("/m/" + randomName(rng))
 				if err := r.s.SyncNow(ctx, p, rng.IntN(2) == 0); err != nil && !dfs.IsKind(err, dfs.Unavailable) {
 					t.Fatalf("seed %d, round %d, %s: %v", seed, round, p, err)
 				}
 			}
+
 			for tries := 0; ; tries++ {
 				err := r.syncAll("/m")
 				if err == nil {
@@ -261,6 +271,7 @@ func TestModel(t *testing.T) {
 					t.Fatalf("seed %d, round %d: %v", seed, round, err)
 				}
 			}
+
 			if got, want := r.knownTree(), r.storeTree(""); !slices.Equal(got, want) {
 				t.Fatalf("seed %d, round %d:\n got  %v\n want %v", seed, round, got, want)
 			}
@@ -280,11 +291,13 @@ func TestUnpersistedFilesSurvive(t *testing.T) {
 			if err := r.syncAll("/m"); err != nil {
 				t.Fatalf("seed %d, round %d: %v", seed, round, err)
 			}
+
 			p := dfs.Path("/m/" + randomName(rng))
 			if n, _, _, err := r.m.Peek(p); n == nil && err == nil && rng.IntN(3) == 0 {
 				r.create(p, dfs.WriteAsyncThrough)
 				ours[p] = true
 			}
+
 			for p := range ours {
 				if n := r.peek(p); n == nil || n.Persist == dfs.Persisted {
 					t.Fatalf("seed %d, round %d: the unpersisted file %s is %+v", seed, round, p, n)
@@ -322,6 +335,7 @@ func TestListingRace(t *testing.T) {
 	g := &gate{reached: make(chan struct{}), pass: make(chan struct{}), after: "m"}
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { g.Store = s; return g })
 	defer r.close(nil)
+
 	r.put("m", "middle")
 	r.put("z", "end")
 	done := make(chan error, 1)
@@ -343,6 +357,7 @@ func TestSyncNowIsFresh(t *testing.T) {
 	g := &gate{reached: make(chan struct{}), pass: make(chan struct{}), after: "z"}
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { g.Store = s; return g })
 	defer r.close(nil)
+
 	r.put("z", "end")
 	early := make(chan error, 1)
 	go func() { early <- r.s.Children(ctx, "/m") }()
@@ -365,6 +380,7 @@ func TestMissingMountRoot(t *testing.T) {
 	missing := &rootless{}
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { missing.Store = s; return missing })
 	defer r.close(nil)
+
 	r.put("d/f", "data")
 	r.must(r.syncAll("/m"))
 	missing.gone = true
@@ -394,23 +410,28 @@ func (s *rootless) List(ctx context.Context, dir, after string) iter.Seq2[ufs.En
 func TestLargeDirectories(t *testing.T) {
 	r := newFixture(t, host.NewReal(), nil)
 	defer r.close(nil)
+
 	const files = 2*batchEntries + 7
 	for i := range files {
 		r.put(fmt.Sprintf("d/%05d", i), "x")
 	}
+
 	r.must(r.syncAll("/m"))
 	if n := len(r.knownTree()); n != files+1 {
 		t.Fatalf("%d known", n)
 	}
+
 	for i := range files {
 		if i%3 > 0 {
 			r.must(r.store.Remove(ctx, fmt.Sprintf("d/%05d", i)))
 		}
 	}
+
 	r.must(r.syncAll("/m"))
 	if got, want := r.knownTree(), r.storeTree(""); !slices.Equal(got, want) {
 		t.Fatalf("%d in the namespace, %d in the under store", len(got), len(want))
 	}
+
 	r.removeTree("d")
 	r.must(r.s.Path(ctx, "/m/d"))
 	if got := r.knownTree(); len(got) != 0 {
@@ -425,6 +446,7 @@ func TestLargeDirectories(t *testing.T) {
 func TestFileBecomesDirectory(t *testing.T) {
 	r := newFixture(t, host.NewReal(), nil)
 	defer r.close(nil)
+
 	r.put("x", "file")
 	r.must(r.s.Path(ctx, "/m/x"))
 	r.removeTree("x")
@@ -433,6 +455,7 @@ func TestFileBecomesDirectory(t *testing.T) {
 	if n := r.peek("/m/x/y/z"); n == nil || n.Length != 4 {
 		t.Errorf("below what was a file: %+v", n)
 	}
+
 	r.removeTree("x")
 	r.put("x", "again")
 	r.must(r.s.Children(ctx, "/m/x"))
@@ -447,8 +470,10 @@ func TestDue(t *testing.T) {
 	err := v.Run(func() {
 		r := newFixture(t, v, nil)
 		defer func() { r.e.Close() }()
+
 		r.put("d/f", "x")
 		r.must(r.s.Children(ctx, "/m/d"))
+
 		for _, c := range []struct {
 			p        dfs.Path
 			children bool
@@ -472,6 +497,7 @@ func TestDue(t *testing.T) {
 				t.Errorf("%+v: due %v", c, got)
 			}
 		}
+
 		r.s.synced[target{"/m/d", true}] = v.Now().Add(time.Hour) // The clock was an hour ahead.
 		if !r.s.Due("/m/d", true, time.Minute) {
 			t.Error("setting the clock back delayed the next sync")
@@ -487,9 +513,11 @@ func TestDue(t *testing.T) {
 func TestSyncTimesAreBounded(t *testing.T) {
 	r := newFixture(t, host.NewReal(), nil)
 	defer r.close(nil)
+
 	for i := range maxSyncTimes {
 		r.s.synced[target{dfs.Path(fmt.Sprint(i)), false}] = r.h.Now()
 	}
+
 	r.must(r.s.Path(ctx, "/m/x"))
 	if n := len(r.s.synced); n != 1 {
 		t.Errorf("%d remembered", n)
@@ -504,6 +532,7 @@ func TestWaiterRetries(t *testing.T) {
 	g := &gate{reached: make(chan struct{}), pass: make(chan struct{}), after: "f"}
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { g.Store = s; return g })
 	defer r.close(nil)
+
 	r.put("f", "x")
 	short, cancel := context.WithCancel(ctx)
 	first := make(chan error, 1)

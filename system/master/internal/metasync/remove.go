@@ -22,12 +22,14 @@ func (s *Syncer) removeDescendants(
 	if n == nil || !n.IsDir() || now.Dir || n.MountID != 0 || n.Persist != dfs.Persisted {
 		return nil
 	}
+
 	for after, more := "", true; more; {
 		var gone []namespace.SyncEntry
 		page, err := s.page(n.ID, after)
 		if err != nil {
 			return err
 		}
+
 		for _, child := range page {
 			after = child.Name
 			if err := s.removeDescendants(ctx, lock, p.Join(child.Name), child, ufs.Entry{}); err != nil {
@@ -35,7 +37,9 @@ func (s *Syncer) removeDescendants(
 			}
 			gone = append(gone, namespace.SyncEntry{Entry: ufs.Entry{Name: child.Name}, Gone: true})
 		}
-		if more = len(page) == batchEntries; len(gone) == 0 {
+
+		more = len(page) == batchEntries
+		if len(gone) == 0 {
 			return nil
 		}
 		if _, err := s.e.SyncChildren(ctx, lock, p, gone, false, s.onRemoved); err != nil {

@@ -26,7 +26,7 @@ func (s *Syncer) syncShared(
 	for first := true; ; first = false {
 		_, shared, err := s.inFlight.Do(ctx, t, func() (struct{}, error) { return struct{}{}, s.runSync(ctx, t, work) })
 		abandoned := dfs.IsKind(err, dfs.Canceled) || dfs.IsKind(err, dfs.DeadlineExceeded)
-		if !shared || !abandoned && !(fresh && first) {
+		if !shared || (!abandoned && !(fresh && first)) {
 			return err
 		}
 	}
@@ -35,15 +35,18 @@ func (s *Syncer) syncShared(
 // runSync runs work within the mount's concurrency limit. On success it records the start time as
 // the time of the sync, since changes during the sync may have been missed.
 func (s *Syncer) runSync(ctx context.Context, t target, work func(context.Context, dfs.Path) error) error {
-	at, slots := s.h.Now(), s.slotsFor(t.path)
+	at := s.h.Now()
+	slots := s.slotsFor(t.path)
 	err := slots.Acquire(ctx, 1)
 	if err == nil {
 		at = s.h.Now()
 		err = work(ctx, t.path)
 		slots.Release(1)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if err == nil {
 		s.recordLocked(t, at)
 	}
@@ -61,12 +64,15 @@ func (s *Syncer) recordLocked(t target, at time.Time) {
 
 // slotsFor returns the semaphore that limits concurrent syncs in the mount that contains p.
 func (s *Syncer) slotsFor(p dfs.Path) *host.Semaphore {
-	mounts, id := s.m.Mounts(), dfs.MountID(0)
+	mounts := s.m.Mounts()
+	id := dfs.MountID(0)
 	if mount, _ := mounts.Resolve(p); mount != nil {
 		id = mount.ID
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.slots[id] == nil {
 		maps.DeleteFunc(s.slots, func(id dfs.MountID, _ *host.Semaphore) bool { return mounts.ByID(id) == nil })
 		s.slots[id] = host.NewSemaphore(s.h, maxConcurrent)

@@ -61,13 +61,16 @@ func changedFixture(t *testing.T) (*fixture, *nthCallStore) {
 	s := &nthCallStore{n: -1, kind: dfs.Unavailable}
 	r := newFixture(t, host.NewReal(), func(store ufs.Store) ufs.Store { s.Store = store; return s })
 	t.Cleanup(func() { r.close(nil) })
+
 	for _, p := range []string{"d/a", "d/b/x", "d/b/y/z", "d/c", "d/e", "gone/1", "gone/2/3"} {
 		r.put(p, "old")
 	}
+
 	r.must(r.syncAll("/m"))
 	for _, p := range []string{"d/a", "d/b", "d/c", "gone"} {
 		r.removeTree(p)
 	}
+
 	r.put("d/a/new", "a directory now")
 	r.put("d/b", "a file now")
 	r.put("d/e", "changed")
@@ -88,9 +91,10 @@ func TestFailsAtEachCall(t *testing.T) {
 			s.n = n
 			err := r.syncAll("/m")
 			failed = s.calls > n
-			if failed != dfs.IsKind(err, kind) || !failed && err != nil {
+			if failed != dfs.IsKind(err, kind) || (!failed && err != nil) {
 				t.Fatalf("call %d failed %v: %v", n, failed, err)
 			}
+
 			want := r.storeTree("")
 			for _, line := range r.knownTree() {
 				isDir := line[len(line)-1] == '/'
@@ -98,12 +102,15 @@ func TestFailsAtEachCall(t *testing.T) {
 					t.Errorf("call %d: %s is neither the old nor the new state", n, line)
 				}
 			}
+
 			lock, err := r.e.LockPaths(ctx, "/m")
 			r.must(err)
 			lock.Unlock()
+
 			if r.s.inFlight.Len() != 0 {
 				t.Errorf("call %d: %d syncs are still in flight", n, r.s.inFlight.Len())
 			}
+
 			r.must(r.s.slotsFor("/m").Acquire(ctx, maxConcurrent))
 			r.s.slotsFor("/m").Release(maxConcurrent)
 			s.n = -1
@@ -126,12 +133,15 @@ func TestCanceledAtEachCall(t *testing.T) {
 		s.n, s.end = n, cancel
 		err := r.s.Children(short, "/m/d")
 		reached = s.calls > n
-		if err != nil && !dfs.IsKind(err, dfs.Canceled) && !errors.Is(err, context.Canceled) || !reached && err != nil {
+		if (err != nil && !dfs.IsKind(err, dfs.Canceled) && !errors.Is(err, context.Canceled)) ||
+			(!reached && err != nil) {
 			t.Errorf("call %d: %v", n, err)
 		}
+
 		lock, err := r.e.LockPaths(ctx, "/m")
 		r.must(err)
 		lock.Unlock()
+
 		s.n = -1
 		r.must(r.syncAll("/m"))
 		if got, want := r.knownTree(), r.storeTree(""); !slices.Equal(got, want) {
@@ -150,14 +160,18 @@ func TestMissingDirectoryKeepsUnpersisted(t *testing.T) {
 		t.Run(fmt.Sprint(ours), func(t *testing.T) {
 			r := newFixture(t, host.NewReal(), nil)
 			defer r.close(nil)
+
 			for i := range files {
 				r.put(fmt.Sprintf("d/%05d", i+1), "x")
 			}
+
 			r.put("d/sub/theirs", "x")
 			r.must(r.syncAll("/m"))
+
 			for _, name := range ours {
 				r.create(dfs.Path("/m/d/"+name), dfs.WriteMustCache)
 			}
+
 			r.removeTree("d")
 			r.must(r.s.Path(ctx, "/m/d"))
 			if len(r.removedNames()) != files+1 {
@@ -166,17 +180,20 @@ func TestMissingDirectoryKeepsUnpersisted(t *testing.T) {
 			if told := r.removedNames(); len(slices.Compact(slices.Sorted(slices.Values(told)))) != files+1 {
 				t.Error("some files were reported more than once")
 			}
+
 			known := 0
 			for _, line := range r.knownTree() {
 				if line[len(line)-1] != '/' {
 					known++
 				}
 			}
+
 			for _, name := range ours {
 				if r.peek(dfs.Path("/m/d/"+name)) == nil {
 					t.Errorf("the unpersisted file %s was removed", name)
 				}
 			}
+
 			if known != len(ours) || (r.peek("/m/d") != nil) != (len(ours) > 0) {
 				t.Errorf("%d files are left of %d, known: %v", known, len(ours), r.knownTree())
 			}
@@ -192,16 +209,19 @@ func TestPageBoundaries(t *testing.T) {
 		for i := range known {
 			r.put(fmt.Sprintf("%05d", 2*i), "x")
 		}
+
 		r.must(r.s.Children(ctx, "/m"))
 		if got := len(r.knownTree()); got != known {
 			t.Errorf("%d of %d are known", got, known)
 		}
+
 		for i := range known { // Replace every other file with one that sorts after it.
 			if i%2 == 0 {
 				r.must(r.store.Remove(ctx, fmt.Sprintf("%05d", 2*i)))
 				r.put(fmt.Sprintf("%05d", 2*i+1), "y")
 			}
 		}
+
 		r.must(r.s.Children(ctx, "/m"))
 		if got, want := r.knownTree(), r.storeTree(""); !slices.Equal(got, want) {
 			t.Errorf("of %d: %d in the namespace, %d in the under store", known, len(got), len(want))
@@ -235,6 +255,7 @@ func TestConcurrencyLimit(t *testing.T) {
 	c := &blockingStore{pass: make(chan struct{})}
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { c.Store = s; return c })
 	defer r.close(nil)
+
 	const callers = 3 * maxConcurrent
 	results := make(chan error, callers)
 	syncOne := func(i int) { results <- r.s.Path(ctx, dfs.Path(fmt.Sprint("/m/", i))) }
@@ -242,21 +263,26 @@ func TestConcurrencyLimit(t *testing.T) {
 		r.put(fmt.Sprint(i), "x")
 		go syncOne(i)
 	}
+
 	for c.now.Load() < maxConcurrent { // Wait until the concurrency limit is reached.
 		r.must(r.h.Sleep(ctx, 100_000))
 	}
+
 	gone, cancel := context.WithCancel(ctx)
 	cancel()
 	if err := r.s.Path(gone, "/m/late"); !dfs.IsKind(err, dfs.Canceled) {
 		t.Errorf("a canceled call: %v", err)
 	}
+
 	for i := maxConcurrent; i < callers; i++ {
 		go syncOne(i)
 	}
+
 	close(c.pass)
 	for range callers {
 		r.must(<-results)
 	}
+
 	if peak := c.peak.Load(); peak != maxConcurrent {
 		t.Errorf("%d concurrent syncs, want %d", peak, maxConcurrent)
 	}

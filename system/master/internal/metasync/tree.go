@@ -64,11 +64,14 @@ func (t *treeSync) run(ctx context.Context, lock bool) error {
 		if !errors.Is(err, namespace.ErrListingOutdated) {
 			return err
 		}
+
 		probeOutdated.Reached(t.s.h)
 		if t.cursor != before {
 			outdated = 0
 		}
-		if outdated++; outdated == maxOutdated {
+
+		outdated++
+		if outdated == maxOutdated {
 			return dfs.Errorf(dfs.Conflict, "sync", string(t.root),
 				"its directories keep being renamed or removed: try again")
 		}
@@ -79,25 +82,33 @@ func (t *treeSync) run(ctx context.Context, lock bool) error {
 func (t *treeSync) attempt(ctx context.Context, lock bool) (err error) {
 	a := &attempt{treeSync: t, chunker: newChunker(t.root, t.cursor, t.shallow, t.inventory != nil)}
 	if lock {
-		if a.lock, err = t.s.e.LockForSync(ctx, t.root); err != nil {
+		a.lock, err = t.s.e.LockForSync(ctx, t.root)
+		if err != nil {
 			return err
 		}
 		defer a.unlock()
 	}
-	if a.watch, err = t.s.e.Watch(ctx); err != nil {
+
+	a.watch, err = t.s.e.Watch(ctx)
+	if err != nil {
 		return err
 	}
 	defer a.watch.Close()
+
 	if mount, _ := t.s.m.Mounts().Resolve(t.root); mount == nil || mount.ID != t.mountID {
 		return dfs.Errorf(dfs.Conflict, "sync", string(t.root), "its under store was unmounted or replaced: try again")
 	}
-	a.ctx, a.began, a.merging = ctx, t.s.h.Now(), host.NewGroup(t.s.h, 1)
+
+	a.ctx = ctx
+	a.began = t.s.h.Now()
+	a.merging = host.NewGroup(t.s.h, 1)
 	a.chunkEntries = buggifySmallChunk.Bound(t.s.h, largeChunk, 3)
 	defer func() {
 		if a.large {
 			t.s.largeListings.Release(1)
 		}
 	}()
+
 	if err = a.list(); err == nil || errors.Is(err, errPaused) {
 		return cmp.Or(a.cut(err == nil, false), err)
 	}
@@ -138,14 +149,17 @@ func (a *attempt) list() error {
 		}
 		return a.visit(rest)
 	}
+
 	err := ufs.TreeListing{
 		Host: a.s.h, Store: a.store, Dir: a.rel, Shallow: a.shallow, Visit: a.visit,
 		Skip: func(key string, err error) {
-			if a.chunker.skip(key); !isAbsent(err) {
+			a.chunker.skip(key)
+			if !isAbsent(err) {
 				a.skipped = append(a.skipped, dfs.Wrap(err, "list", string(a.root.Join(key[:len(key)-1]))))
 			}
 		},
 	}.Run(a.ctx, a.cursor)
+
 	if n, _, _, _ := a.s.m.Peek(a.root); isAbsent(err) && a.rel != "" && n != nil && n.Persist != dfs.Persisted {
 		return nil // The directory exists only in the namespace.
 	}
@@ -161,11 +175,13 @@ func (a *attempt) visit(page []ufs.Entry) error {
 				"the store listed %q after %q: Forebay needs a store that lists in ascending order",
 				page[i].Name, c.last)
 		}
+
 		limit := a.chunkEntries
 		if a.shallow || a.lock != nil {
 			limit = min(limit, smallChunk)
 		}
-		if left := c.leave(page[i].Name); c.entries >= limit && (left || limit <= smallChunk) ||
+
+		if left := c.leave(page[i].Name); (c.entries >= limit && (left || limit <= smallChunk)) ||
 			c.entries >= limit+limit/4 {
 			if err := a.cut(false, true); err != nil {
 				return err
@@ -173,12 +189,14 @@ func (a *attempt) visit(page []ufs.Entry) error {
 		}
 		c.add(&page[i])
 	}
+
 	if c.entries > smallChunk && !a.large {
 		if err := a.s.largeListings.Acquire(a.ctx, 1); err != nil {
 			return err
 		}
 		a.large = true
 	}
+
 	if !a.until.IsZero() && a.s.h.Now().After(a.until) && c.last != c.first {
 		return errPaused
 	}
@@ -191,6 +209,7 @@ func (a *attempt) cut(end, background bool) error {
 	if err := a.merging.Wait(context.Background()); err != nil {
 		return err
 	}
+
 	m := &merge{attempt: a, lock: a.lock}
 	m.done.Skipped, a.skipped = a.skipped, nil
 	last, chunk := a.chunker.last, a.chunker.cut(end)
@@ -202,6 +221,7 @@ func (a *attempt) cut(end, background bool) error {
 		a.progress.add(&m.done)
 		return nil
 	}
+
 	if background && a.lock == nil {
 		return a.merging.Go(a.ctx, "merge-listing", run)
 	}

@@ -109,6 +109,7 @@ func (t *Table) Resolve(p dfs.Path) (*Mount, string) {
 	if len(t.all) == 0 {
 		return nil, ""
 	}
+
 	for q := p; ; q = q.Parent() {
 		if m := t.byPath[q]; m != nil {
 			return m, q.Relative(p)

@@ -36,6 +36,7 @@ func TestResolveFindsTheInnermost(t *testing.T) {
 			t.Errorf("%s resolves to %v %q, want %s %q", c.p, m, rel, c.mount, c.rel)
 		}
 	}
+
 	root := table("/")
 	if m, rel := root.Resolve("/x/y"); m == nil || rel != "x/y" {
 		t.Errorf("root mount: %v %q", m, rel)
@@ -64,12 +65,14 @@ func TestEncodeAndRedact(t *testing.T) {
 		!got.ReadOnly || got.ID != 7 {
 		t.Errorf("decoded %+v, %v", got, err)
 	}
+
 	red := m.Redacted()
 	for _, k := range []string{"secret_key", "access_key", "session_token"} {
 		if red[k] != "***" {
 			t.Errorf("%s is shown: %q", k, red[k])
 		}
 	}
+
 	if red["endpoint"] != "e" || m.Options["secret_key"] != "hush" {
 		t.Error("redacting changed what is not secret, or the mount itself")
 	}
@@ -90,6 +93,7 @@ func TestTableAgainstPrefixes(t *testing.T) {
 			}
 			return p
 		}
+
 		seen := map[dfs.Path]bool{}
 		var paths []dfs.Path
 		for range rng.IntN(6) {
@@ -98,6 +102,7 @@ func TestTableAgainstPrefixes(t *testing.T) {
 				paths = append(paths, p)
 			}
 		}
+
 		tab := table(paths...)
 		for range 100 {
 			p := path()
@@ -113,8 +118,9 @@ func TestTableAgainstPrefixes(t *testing.T) {
 					below++
 				}
 			}
+
 			m, rel := tab.Resolve(p)
-			if (m == nil) != (innermost == "") || m != nil && m.Path != innermost {
+			if (m == nil) != (innermost == "") || (m != nil && m.Path != innermost) {
 				t.Fatalf("seed %d: %s in %v is in %v, want %q", seed, p, paths, m, innermost)
 			}
 			if m != nil && m.Path.Join(rel) != p && rel != "" {
@@ -140,11 +146,13 @@ func TestSecretsAreKnownByName(t *testing.T) {
 			t.Errorf("%s would be shown", key)
 		}
 	}
+
 	for _, key := range []string{"endpoint", "region", "bucket", "path_style", "key_prefix", ""} {
 		if config.IsSecret(key) {
 			t.Errorf("%s would be hidden", key)
 		}
 	}
+
 	m := &Mount{Options: map[string]string{"password": "p", "region": "r"}}
 	if got := m.Redacted(); got["password"] != "***" || got["region"] != "r" || m.Options["password"] != "p" {
 		t.Errorf("redacted %v, and the mount has %v", got, m.Options)
@@ -161,8 +169,10 @@ func FuzzDecode(f *testing.F) {
 			ID: 3, Path: "/m", URI: "s3://b", ReadOnly: true,
 			Options: map[string]string{"region": "x"}, SyncInterval: -1,
 		}).Encode())
+
 	f.Add([]byte(`{"ID":-1}`))
 	f.Add([]byte(`null`))
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := Decode(b)
 		if err != nil {
@@ -171,6 +181,7 @@ func FuzzDecode(f *testing.F) {
 			}
 			return
 		}
+
 		again, err := Decode(m.Encode())
 		if err != nil || again.Path != m.Path || again.URI != m.URI || again.ID != m.ID ||
 			len(again.Options) != len(m.Options) {

@@ -45,6 +45,7 @@ func lastAccess(record recordReader, n *inodestore.Inode, mount dfs.MountID) (ti
 	if found := time.Unix(int64(n.DiscoveredHour)*3600, 0); n.DiscoveredHour != 0 && found.After(last) {
 		last = found
 	}
+
 	for _, id := range []uint64{uint64(n.ID), uint64(mount), allFiles} {
 		at, err := accessRecord(record, id)
 		if err != nil {
@@ -74,6 +75,7 @@ func (e *Evaluator) NoteAccess(ctx context.Context, files []*proto.FileAccess, l
 				t.putRecord(inodestore.TableAccess, idKey(id), accessValue(now))
 			}
 		}
+
 		for _, f := range files {
 			n, err := e.accessed(f)
 			if err != nil {
@@ -82,6 +84,7 @@ func (e *Evaluator) NoteAccess(ctx context.Context, files []*proto.FileAccess, l
 			if n == nil || n.IsDir() {
 				continue
 			}
+
 			last, err := lastAccess(e.view.record, n, dfs.MountID(f.MountId))
 			if err != nil {
 				return err

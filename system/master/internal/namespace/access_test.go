@@ -43,6 +43,7 @@ func (b *accessFixture) lead() {
 	if b.e != nil {
 		b.e.Close()
 	}
+
 	e, err := NewEvaluator(b.h, b.tee.StateMachine, memjournal.Open(b.h, b.tee), nil)
 	if err == nil {
 		err = e.Bootstrap(background, "root", "root", "m1", "a:1")
@@ -50,6 +51,7 @@ func (b *accessFixture) lead() {
 	if err != nil {
 		b.t.Fatal(err)
 	}
+
 	b.e = e
 	b.t.Cleanup(e.Close)
 }
@@ -78,6 +80,7 @@ func (b *accessFixture) read(lost []uint64, files ...*inodestore.Inode) bool {
 	for _, n := range files {
 		notes = append(notes, &proto.FileAccess{Inode: uint64(n.ID), MountId: mount, UfsPath: n.Name})
 	}
+
 	before := b.tee.AppliedIndex()
 	proposal, err := b.e.NoteAccess(background, notes, lost)
 	if err == nil {
@@ -113,20 +116,24 @@ func TestAccess(t *testing.T) {
 	if b.read(nil, a) {
 		t.Error("an access to a new file was logged")
 	}
+
 	b.h.ahead = 3 * day
 	b.wantIdle("before the first read", "/m/a", 3*day)
 	if !b.read(nil, a) || b.read(nil, a) {
 		t.Error("want one record for two accesses")
 	}
+
 	b.h.ahead += access.RecordAfter - time.Hour
 	if b.read(nil, a) {
 		t.Error("an access was logged although a recent one was recorded")
 	}
+
 	b.wantIdle("in use", "/m/a", access.RecordAfter-time.Hour)
 	b.h.ahead += 2 * time.Hour
 	if !b.read(nil, a) {
 		t.Error("an access after RecordAfter was not logged")
 	}
+
 	b.wantIdle("in use", "/m/a", 0)
 	b.wantIdle("not in use", "/m/idle", b.h.ahead)
 	b.lead()
@@ -144,11 +151,13 @@ func TestAccess(t *testing.T) {
 	if !b.read(nil, b.mustPeek("/m/b")) {
 		t.Error("an access under the new name was not logged")
 	}
+
 	out, err = b.e.Remove(background, asRoot, "/m/b", &proto.Remove{}, nil)
 	done(t, out, err)
 	if b.read(nil, a, idle) == false || b.read(nil, a) {
 		t.Error("want a record only for the file that still exists")
 	}
+
 	checkRecords(t, b.tee.StateMachine)
 	if at, err := accessRecord(b.tee.store.Record, uint64(a.ID)); !at.IsZero() || err != nil {
 		t.Errorf("a removed file has access time %v, %v", at, err)
@@ -166,6 +175,7 @@ func TestNothingIsColdAtFirst(t *testing.T) {
 		out, err := b.e.SetAttribute(background, asRoot, p, &proto.SetAttribute{ModTime: &old}, nil)
 		done(t, out, err)
 	}
+
 	set("/m/a")
 	b.wantIdle("just created with an old modification time", "/m/a", 0)
 	b.h.ahead = 2 * day
@@ -185,6 +195,7 @@ func TestNothingIsColdAtFirst(t *testing.T) {
 	}); err != nil || len(keys) < 3 {
 		t.Fatal(len(keys), err)
 	}
+
 	b.wantIdle("without records", "/m/a", 1002*day)
 	b.lead()
 	b.wantIdle("after an upgrade", "/m/a", 0)
@@ -216,17 +227,20 @@ func TestSyncedFilesCountAsAccessed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	records := func() (n int) {
 		_ = b.tee.View(func(r inodestore.Reader) error {
 			return r.Records(inodestore.TableAccess, nil, nil, func(_, _ []byte) bool { n++; return true })
 		})
 		return n
 	}
+
 	before := records()
 	sync("first", 1)
 	if records() != before {
 		t.Error("an access record was created for a file of a new mount")
 	}
+
 	b.h.ahead = 100 * day
 	b.wantIdle("never read", "/m/first", 100*day)
 	sync("moved", 1)

@@ -23,10 +23,12 @@ func (e *Evaluator) SetAttribute(
 		if err := checkChange(&r, n, op, p); err != nil {
 			return err
 		}
+
 		mode := ModeAfter(&r, n, op)
 		if err := setAttributes(n, op, p); err != nil {
 			return err
 		}
+
 		chmod(n, mode)
 		t.setsTTL = op.Ttl != nil || op.TtlAction != nil
 		if op.Mode != nil || op.Owner != nil || op.Group != nil || op.ModTime != nil {
@@ -47,6 +49,7 @@ func ModeAfter(r *Request, n *inodestore.Inode, op *proto.SetAttribute) uint32 {
 	if op.Group != nil {
 		group = *op.Group
 	}
+
 	if op.Mode != nil {
 		mode = *op.Mode
 		if !r.super() && !r.Identity.MemberOf(group) {
@@ -61,7 +64,7 @@ func ModeAfter(r *Request, n *inodestore.Inode, op *proto.SetAttribute) uint32 {
 // group.
 func withoutSetID(r *Request, n *inodestore.Inode) uint32 {
 	mode := n.Mode &^ modeSetUID
-	if mode&(permExecute<<3) != 0 || !r.super() && !r.Identity.MemberOf(n.Group) {
+	if mode&(permExecute<<3) != 0 || (!r.super() && !r.Identity.MemberOf(n.Group)) {
 		mode &^= modeSetGID
 	}
 	return mode
@@ -85,6 +88,7 @@ func checkChange(r *Request, n *inodestore.Inode, op *proto.SetAttribute, p dfs.
 	if op.Mode != nil || op.Owner != nil || op.Group != nil {
 		return checkOwner(r, n, what, p)
 	}
+
 	timeOnly := op.Pinned == nil && op.Ttl == nil && op.TtlAction == nil && op.ReplicationMin == nil &&
 		op.ReplicationMax == nil
 	if op.ModTime != nil && timeOnly && r.Identity.User == n.Owner {
@@ -102,6 +106,7 @@ func setAttributes(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) erro
 		}
 		n.Mode = *op.Mode
 	}
+
 	if op.Owner != nil {
 		n.Owner = *op.Owner
 	}
@@ -114,6 +119,7 @@ func setAttributes(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) erro
 	if op.Pinned != nil {
 		n.Pinned = *op.Pinned
 	}
+
 	if op.TtlAction != nil {
 		if uint32(*op.TtlAction) > uint32(dfs.TTLFree) {
 			return dfs.Errorf(dfs.InvalidArgument, "set attribute", string(p), "unknown TTL action %d: want 0 to %d",
@@ -121,6 +127,7 @@ func setAttributes(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) erro
 		}
 		n.TTLAction = dfs.TTLAction(*op.TtlAction)
 	}
+
 	if op.ReplicationMin != nil {
 		n.ReplicationMin = *op.ReplicationMin
 	}
@@ -171,6 +178,7 @@ func (e *Evaluator) change(
 		if linkedFile(f.inode) != 0 {
 			return ErrPrimaryMoved
 		}
+
 		n := *f.inode
 		if err := r.onlyIf(&n, op, p); err != nil {
 			return err
@@ -178,6 +186,7 @@ func (e *Evaluator) change(
 		if err := edit(t, &n); err != nil {
 			return err
 		}
+
 		keepStored(e.m.Mounts(), p, f.inode, &n)
 		recordStored(&n, r.Stored)
 		t.putInode(&n)
@@ -185,7 +194,10 @@ func (e *Evaluator) change(
 		if err := t.keepAccessTime(&n, f.inode.ModTime); err != nil {
 			return err
 		}
-		t.result.inode, t.result.version, t.result.count = n.ID, n.Version, 1
+
+		t.result.inode = n.ID
+		t.result.version = n.Version
+		t.result.count = 1
 		out.Inode = &n
 		if onApplied != nil {
 			t.then(func() { onApplied(&n) })
@@ -230,6 +242,7 @@ func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *pro
 		if err := checkAccess(&r, n, permWrite, what, p); err != nil {
 			return err
 		}
+
 		_, exists := n.Xattr[op.Name]
 		switch {
 		case op.Name == "" || len(op.Name) > dfs.MaxNameBytes:
@@ -257,7 +270,7 @@ func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *pro
 // change those, except that the owner may remove the mark from archived content. For all other
 // attributes, mayMark returns true.
 func mayMark(r *Request, n *inodestore.Inode, op *proto.SetXattr) bool {
-	if op.Name != dfs.MovedXattr && op.Name != dfs.ArchivedXattr || r.super() {
+	if (op.Name != dfs.MovedXattr && op.Name != dfs.ArchivedXattr) || r.super() {
 		return true
 	}
 	return op.Name == dfs.ArchivedXattr && op.Remove && r.Identity.User == n.Owner
@@ -274,6 +287,7 @@ func changeXattr(n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) error {
 		all[k] = v
 		total += len(k) + len(v)
 	}
+
 	if !op.Remove {
 		if total > maxXattrTotal {
 			return dfs.Errorf(dfs.NoSpace, "set xattr", string(p), "%d bytes of attributes, the limit is %d",
@@ -281,6 +295,7 @@ func changeXattr(n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) error {
 		}
 		all[op.Name] = append([]byte{}, op.Value...)
 	}
+
 	n.Xattr = all
 	return nil
 }

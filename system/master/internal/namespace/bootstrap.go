@@ -20,6 +20,7 @@ func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address
 		if err != nil {
 			return err
 		}
+
 		if root == nil {
 			root = &inodestore.Inode{ID: dfs.RootID, Type: dfs.TypeDirectory, Mode: 0o755, Owner: owner, Group: group,
 				ModTime: e.now(), Persist: dfs.Persisted}
@@ -28,6 +29,7 @@ func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address
 			t.putVersion(LatestVersion)
 			t.putRecord(inodestore.TableMeta, metaNextID, idKey(e.reserved))
 		}
+
 		t.putRecord(inodestore.TableMeta, []byte(metaAddress+member), []byte(address))
 		since, err := e.view.record(inodestore.TableAccess, idKey(allFiles))
 		if err == nil && since == nil { // No accesses have been recorded yet, so treat all files as read now.
@@ -68,11 +70,14 @@ func (e *Evaluator) Renumber(ctx context.Context) error {
 			e.nextID, e.reserved = id, id+idReservation
 			t.putRecord(inodestore.TableMeta, metaNextID, idKey(e.reserved))
 		}
+
 		v := uint64(max(now.Sub(versionsSince), 0)/time.Minute) * versionsPerMinute
-		if v = max(v, uint64(e.versions)+versionsPerRestore); v < math.MaxUint32 {
+		v = max(v, uint64(e.versions)+versionsPerRestore)
+		if v < math.MaxUint32 {
 			e.versions = uint32(v)
 			t.putRecord(inodestore.TableMeta, metaVersions, idKey(v))
 		}
+
 		t.putRecord(inodestore.TableAccess, idKey(allFiles), accessValue(now))
 		return nil
 	})
@@ -135,10 +140,12 @@ func (m *StateMachine) reloadIdentity() error {
 	if err != nil {
 		return err
 	}
+
 	identity, err := decodeIdentity(record)
 	if err != nil {
 		return err
 	}
+
 	m.identity.Store(&identity)
 	record, err = m.store.Record(inodestore.TableMeta, metaEpochs)
 	m.epochs = keyID(record)

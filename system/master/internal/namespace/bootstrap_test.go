@@ -24,6 +24,7 @@ func TestRenumber(t *testing.T) {
 	if v := write("/file"); v != 1 {
 		t.Fatalf("a new file's version is %d", v)
 	}
+
 	kept := l.peek(t, "/file").ID
 	if err := l.e.Renumber(background); err != nil {
 		t.Fatal(err)
@@ -31,6 +32,7 @@ func TestRenumber(t *testing.T) {
 	if n := l.peek(t, "/file"); n.ID != kept || n.LastVersion != 1 {
 		t.Errorf("a restored file became inode %d, version %d", n.ID, n.LastVersion)
 	}
+
 	check := func(name dfs.Path) {
 		t.Helper()
 		if n := l.mkdir(t, name); uint64(n.ID) < uint64(before.Unix())*idsPerSecond || n.ID <= old.ID ||
@@ -38,6 +40,7 @@ func TestRenumber(t *testing.T) {
 			t.Errorf("%s has id %d", name, n.ID)
 		}
 	}
+
 	check("/new")
 	first := write("/file")
 	if least := uint32(before.Sub(versionsSince)/time.Minute) * versionsPerMinute; first <= least {
@@ -53,10 +56,12 @@ func TestRenumber(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(next.Close)
+
 	l.e = next
 	if err := l.e.Bootstrap(background, "root", "root", "m1", "a:1"); err != nil {
 		t.Fatal(err)
 	}
+
 	check("/newer")
 	write("/other")
 	if v := write("/other"); v <= first-1 {
@@ -84,8 +89,10 @@ func TestVersionTooNew(t *testing.T) {
 		again.Version() != LatestVersion {
 		t.Fatalf("the replica has version %d, and %d after a restart: %v", m.Version(), again.Version(), err)
 	}
+
 	var newer txn
 	newer.putVersion(LatestVersion + 1)
+
 	applied := m.AppliedIndex()
 	func() {
 		defer func() {
@@ -97,7 +104,9 @@ func TestVersionTooNew(t *testing.T) {
 			{Index: applied + 1, Data: appendEntry(nil, entryHeader{epoch: 2, sequence: 1}, newer.effects)},
 		})
 	}()
-	store, e := newTestStateMachine(t, l.h).store, newer.effects[0]
+
+	store := newTestStateMachine(t, l.h).store
+	e := newer.effects[0]
 	if err := store.Apply(1, func(b inodestore.Batch) { b.PutRecord(e.table, e.key, e.value) }); err != nil {
 		t.Fatal(err)
 	}
@@ -121,6 +130,7 @@ func TestVersionComesWithASnapshot(t *testing.T) {
 		}
 		return m
 	}
+
 	from, to := open("/from"), open("/to")
 	for v := Version1; v <= LatestVersion+1; v++ {
 		dir := fmt.Sprint("/snapshot", v)
@@ -130,6 +140,7 @@ func TestVersionComesWithASnapshot(t *testing.T) {
 		if _, err := from.Checkpoint(dir); put != nil || err != nil {
 			t.Fatal(put, err)
 		}
+
 		switch err := to.Restore(dir); {
 		case v > LatestVersion:
 			if !dfs.IsKind(err, dfs.UnsupportedFeature) {

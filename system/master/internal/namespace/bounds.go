@@ -27,13 +27,13 @@ func checkCreate(op *proto.CreateFile, p dfs.Path) error {
 	case len(op.Symlink) >= dfs.MaxLinkBytes:
 		return dfs.Errorf(dfs.NameTooLong, what, string(p), "the link's target has %d bytes: want fewer than %d",
 			len(op.Symlink), dfs.MaxLinkBytes)
-	case len(op.Special) > maxSpecialBytes || op.Special != "" && op.Symlink != "":
+	case len(op.Special) > maxSpecialBytes || (op.Special != "" && op.Symlink != ""):
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p),
 			"a special file needs a description of at most %d bytes, and cannot be a symbolic link", maxSpecialBytes)
 	case op.Symlink+op.Special != "" && op.Overwrite:
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p),
 			"a symbolic link or special file cannot replace anything")
-	case op.WriteType != proto.WriteType(dfs.WriteMustCache) && (op.Special != "" || op.Symlink != "" && !op.Empty):
+	case op.WriteType != proto.WriteType(dfs.WriteMustCache) && (op.Special != "" || (op.Symlink != "" && !op.Empty)):
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p),
 			"a symbolic link has no content, and a special file exists only in the namespace (MUST_CACHE)")
 	case op.Empty && op.Overwrite:

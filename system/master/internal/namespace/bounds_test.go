@@ -60,7 +60,7 @@ func TestCreateBounds(t *testing.T) {
 	} {
 		err := checkCreate(c.op, "/dir/file")
 		if (err == nil) != (c.want == 0) ||
-			err != nil && (!dfs.IsKind(err, c.want) || !strings.Contains(err.Error(), "/dir/file")) {
+			(err != nil && (!dfs.IsKind(err, c.want) || !strings.Contains(err.Error(), "/dir/file"))) {
 			t.Errorf("%s: %v, want kind %d", name, err, c.want)
 		}
 	}
@@ -82,6 +82,7 @@ func TestLengthBounds(t *testing.T) {
 			}
 		}
 	}
+
 	if err := checkLength(math.MaxInt64, 0, "load", "/directory"); err != nil {
 		// Without a block size there is no limit.
 		t.Error(err)
@@ -95,6 +96,7 @@ func TestXattrFlags(t *testing.T) {
 	l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
 	out, err := l.e.SetXattr(background, asRoot, "/f", &proto.SetXattr{Name: "user.there", Value: []byte("old")})
 	done(t, out, err)
+
 	for _, c := range []struct {
 		what string
 		op   *proto.SetXattr
@@ -113,14 +115,17 @@ func TestXattrFlags(t *testing.T) {
 			t.Errorf("%s: %v", c.what, err)
 		}
 	}
+
 	if _, err := l.e.SetXattr(background, as("eve"), "/f",
 		&proto.SetXattr{Name: "user.there", Create: true}); !dfs.IsKind(err, dfs.PermissionDenied) {
 		t.Errorf("without write permission: %v, want PermissionDenied", err)
 	}
+
 	before := l.peek(t, "/f")
 	if len(before.Xattr) != 1 || string(before.Xattr["user.there"]) != "old" {
 		t.Errorf("failed calls changed the attributes to %q", before.Xattr)
 	}
+
 	for _, op := range []*proto.SetXattr{
 		{Name: "user.new", Create: true}, {Name: "user.there", Replace: true, Value: []byte("new")},
 		{Name: "user.new", Remove: true},
@@ -128,10 +133,11 @@ func TestXattrFlags(t *testing.T) {
 		out, err := l.e.SetXattr(background, asRoot, "/f", op)
 		done(t, out, err)
 		value, there := l.peek(t, "/f").Xattr[op.Name]
-		if there == op.Remove || there && (value == nil || string(value) != string(op.Value)) {
+		if there == op.Remove || (there && (value == nil || string(value) != string(op.Value))) {
 			t.Errorf("after %+v the value is %q, present %t", op, value, there)
 		}
 	}
+
 	if after := l.peek(t, "/f"); after.Version != before.Version || !after.ModTime.Equal(before.ModTime) {
 		t.Errorf("attributes changed the content: version %d to %d, %v to %v",
 			before.Version, after.Version, before.ModTime, after.ModTime)

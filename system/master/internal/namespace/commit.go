@@ -104,11 +104,14 @@ func (e *Evaluator) AwaitApplied(ctx context.Context) error {
 		// Propose a no-op entry behind those in flight, and wait for that.
 		b.effects = append(b.effects, e.noopEffect())
 	}
+
 	failed := e.failed
 	e.mu.Unlock()
+
 	if failed != nil {
 		return failed
 	}
+
 	if !idle {
 		if err := b.wait(ctx); err != nil {
 			return err
@@ -144,16 +147,19 @@ func (e *Evaluator) commitLoop() {
 		e.mu.Lock()
 		due := e.open.due
 		e.mu.Unlock()
+
 		if due.Wait(e.ctx) != nil || e.slots.Acquire(e.ctx, 1) != nil {
 			return
 		}
 		if buggifyLateEntry.Taken(e.h) {
 			_ = e.h.Sleep(e.ctx, lateEntry)
 		}
+
 		b, header, ok := e.closeBatch()
 		if !ok {
 			return
 		}
+
 		buf = appendEntry(buf[:0], header, b.effects)
 		e.m.local.Store(entryKey{e.epoch, b.sequence}, b.effects)
 		pending := e.j.Propose(e.ctx, append([]byte(nil), buf...))
@@ -167,14 +173,17 @@ func (e *Evaluator) commitLoop() {
 func (e *Evaluator) closeBatch() (*batch, entryHeader, bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	b := e.open
 	if e.failed != nil {
 		return nil, entryHeader{}, false
 	}
+
 	e.logUsage(b)
 	for _, id := range slices.Sorted(maps.Keys(b.results)) {
 		b.effects = append(b.effects, effect{kind: effectResults, results: b.results[id]})
 	}
+
 	e.inFlight[b.sequence] = b
 	e.open = e.newBatch()
 	e.lastTime = max(e.lastTime, e.h.Now().UnixNano())
@@ -187,11 +196,13 @@ func (e *Evaluator) closeBatch() (*batch, entryHeader, bool) {
 func (e *Evaluator) await(b *batch, pending journal.Pending) {
 	index, err := pending.Wait(e.ctx)
 	e.slots.Release(1)
+
 	if err != nil {
 		e.m.local.Delete(entryKey{e.epoch, b.sequence})
 		e.fail(err)
 		return
 	}
+
 	e.mu.Lock()
 	if e.inFlight[b.sequence] == nil {
 		// The leadership epoch has ended, and Evaluator.fail has already woken this batch's
@@ -199,10 +210,12 @@ func (e *Evaluator) await(b *batch, pending journal.Pending) {
 		e.mu.Unlock()
 		return
 	}
+
 	delete(e.inFlight, b.sequence)
 	b.index = index
 	e.retireLocked(b)
 	e.mu.Unlock()
+
 	for _, f := range b.after {
 		f()
 	}
@@ -214,15 +227,18 @@ func (e *Evaluator) await(b *batch, pending journal.Pending) {
 func (e *Evaluator) retireLocked(b *batch) {
 	for i := range b.effects {
 		effect := &b.effects[i]
-		if e.view.forget(effect, b.sequence); effect.kind == effectPutRecord {
+		e.view.forget(effect, b.sequence)
+		if effect.kind == effectPutRecord {
 			e.lowerQueueStart(effect.table, effect.key)
 		}
 	}
+
 	for id, s := range b.results {
 		for _, a := range s.results {
 			delete(e.pending, pendingKey{id, a.sequence})
 		}
 	}
+
 	for _, nonce := range b.nonces {
 		delete(e.nonces, nonce)
 	}
@@ -237,23 +253,29 @@ func (e *Evaluator) fail(err error) {
 	if first {
 		e.failed = failure(err)
 	}
+
 	var doomed []*batch // in order, to keep simulations deterministic
 	for _, sequence := range slices.Sorted(maps.Keys(e.inFlight)) {
 		doomed = append(doomed, e.inFlight[sequence])
 	}
+
 	doomed = append(doomed, e.open)
 	for _, b := range doomed {
 		if b.err == nil { // Never overwrite err, because callers may already be reading it without a lock.
 			b.err = e.failed
 		}
 	}
+
 	clear(e.inFlight)
-	waiting, onFatal := e.pathLocks.takeWaiters(), e.onFatal
+	waiting := e.pathLocks.takeWaiters()
+	onFatal := e.onFatal
 	e.mu.Unlock()
+
 	e.cancel()
 	for _, b := range doomed {
 		b.done.Set()
 	}
+
 	if waiting != nil {
 		waiting.Set()
 	}

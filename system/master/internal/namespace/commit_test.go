@@ -40,10 +40,12 @@ func newBlockedEvaluator(t *testing.T) (*Evaluator, *blockingJournal) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	j.pass <- struct{}{}
 	if err := e.Bootstrap(background, "root", "root", "m1", "a:1"); err != nil {
 		t.Fatal(err)
 	}
+
 	<-j.proposed
 	return e, j
 }
@@ -53,9 +55,11 @@ func newBlockedEvaluator(t *testing.T) (*Evaluator, *blockingJournal) {
 func TestFullBatchBlocksCallers(t *testing.T) {
 	e, j := newBlockedEvaluator(t)
 	defer e.Close()
+
 	if _, err := e.MakeDirectory(background, asRoot, "/first", &proto.MakeDirectory{}, false); err != nil {
 		t.Fatal(err)
 	}
+
 	<-j.proposed // The journal is blocked from here on.
 	var last Outcome
 	made := 0
@@ -71,10 +75,13 @@ func TestFullBatchBlocksCallers(t *testing.T) {
 		}
 		last = out
 	}
-	if e.mu.Lock(); len(e.open.effects) < maxBatchEffects || len(e.open.effects) > maxBatchEffects+8 {
+
+	e.mu.Lock()
+	if len(e.open.effects) < maxBatchEffects || len(e.open.effects) > maxBatchEffects+8 {
 		t.Errorf("the open batch has %d effects, but its limit is %d", len(e.open.effects), maxBatchEffects)
 	}
 	e.mu.Unlock()
+
 	resumed := make(chan error, 1)
 	go func() {
 		_, err := e.MakeDirectory(background, asRoot, "/goes-on", &proto.MakeDirectory{}, false)
@@ -92,21 +99,26 @@ func TestFullBatchBlocksCallers(t *testing.T) {
 func TestAwaitAppliedWaitsForInFlightEntries(t *testing.T) {
 	e, j := newBlockedEvaluator(t)
 	defer e.Close()
+
 	if _, err := e.MakeDirectory(background, asRoot, "/d", &proto.MakeDirectory{}, false); err != nil {
 		t.Fatal(err)
 	}
+
 	<-j.proposed
 	settled := make(chan error, 1)
 	go func() { settled <- e.AwaitApplied(background) }()
 	short, cancel := context.WithTimeout(background, 10*time.Millisecond)
 	defer cancel()
+
 	if err := e.AwaitApplied(short); err == nil {
 		t.Error("AwaitApplied returned before the entry was applied")
 	}
+
 	out, err := e.MakeDirectory(background, asRoot, "/d", &proto.MakeDirectory{Recursive: true}, false)
 	if err != nil || out.Proposal.batch == nil {
 		t.Errorf("a result that depends on a pending entry does not wait for it: %v", err)
 	}
+
 	close(j.pass)
 	if err := <-settled; err != nil {
 		t.Error(err)
@@ -122,29 +134,36 @@ func TestAwaitAppliedWaitsForInFlightEntries(t *testing.T) {
 func TestPathLockOutlivesUnlock(t *testing.T) {
 	e, j := newBlockedEvaluator(t)
 	defer e.Close()
+
 	lock, err := e.LockPaths(background, "/d")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	under := asRoot
 	under.Lock = lock
 	if _, err := e.MakeDirectory(background, under, "/d", &proto.MakeDirectory{}, false); err != nil {
 		t.Fatal(err)
 	}
+
 	<-j.proposed
 	lock.Unlock()
+
 	short, cancel := context.WithTimeout(background, 10*time.Millisecond)
 	defer cancel()
+
 	if early, err := e.LockPaths(short, "/d"); err == nil {
 		t.Error("the path was unlocked before the directory was applied")
 		early.Unlock()
 	}
+
 	close(j.pass)
 	next, err := e.LockPaths(background, "/d")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer next.Unlock()
+
 	if n, _, _, err := e.m.Peek("/d"); err != nil || n == nil {
 		t.Errorf("the next lock holder does not see the directory: %v", err)
 	}
@@ -155,6 +174,7 @@ func TestPathLockOutlivesUnlock(t *testing.T) {
 func TestBatchedRequests(t *testing.T) {
 	canceled, cancel := context.WithCancel(background)
 	cancel()
+
 	for name, release := range map[string]func(*Evaluator, *Proposal){
 		"the last request": func(e *Evaluator, _ *Proposal) {
 			_, _ = e.MakeDirectory(background, asRoot, "/last", &proto.MakeDirectory{}, false)
@@ -170,6 +190,7 @@ func TestBatchedRequests(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			e, j := newBlockedEvaluator(t)
 			defer e.Close()
+
 			close(j.pass)
 			r := asRoot
 			r.More = 1
@@ -177,7 +198,9 @@ func TestBatchedRequests(t *testing.T) {
 			if err != nil || first.Proposal.batch.due.IsSet() {
 				t.Fatalf("the request is not held back: %v", err)
 			}
-			if release(e, first.Proposal); !first.Proposal.batch.due.IsSet() {
+
+			release(e, first.Proposal)
+			if !first.Proposal.batch.due.IsSet() {
 				t.Fatal("the request is still held back")
 			}
 			done(t, first, nil)
@@ -190,15 +213,18 @@ func TestBatchedRequests(t *testing.T) {
 func TestProposedAgain(t *testing.T) {
 	e, j := newBlockedEvaluator(t)
 	defer e.Close()
+
 	made, err := e.MakeDirectory(background, asRoot, "/d", &proto.MakeDirectory{}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	<-j.proposed
 	removed, err := e.Remove(background, asRoot, "/d", &proto.Remove{}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	j.pass <- struct{}{} // Let the mkdir commit.
 	done(t, made, nil)
 	<-j.proposed // The removal stays pending.
@@ -206,6 +232,7 @@ func TestProposedAgain(t *testing.T) {
 	if err != nil {
 		t.Errorf("mkdir after a pending removal: %v", err)
 	}
+
 	close(j.pass)
 	done(t, removed, nil)
 	if err == nil {
@@ -234,8 +261,10 @@ func TestPathLockWaiterDoesNotBlockOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer lock.Unlock()
+
 	ctx, cancel := context.WithCancel(background)
 	defer cancel()
+
 	w := &signalingContext{Context: ctx, reached: make(chan struct{})}
 	ended := make(chan error, 1)
 	go func() {
@@ -248,6 +277,7 @@ func TestPathLockWaiterDoesNotBlockOthers(t *testing.T) {
 		_, err := l.e.MakeDirectory(background, asRoot, "/b", &proto.MakeDirectory{}, false)
 		beside <- err
 	}()
+
 	select {
 	case err := <-beside:
 		if err != nil {
@@ -256,6 +286,7 @@ func TestPathLockWaiterDoesNotBlockOthers(t *testing.T) {
 	case <-time.After(5 * time.Second):
 		t.Error("a mutation of an unrelated path is blocked")
 	}
+
 	cancel()
 	if err := <-ended; err == nil {
 		t.Error("a conflicting path lock was granted")
@@ -268,6 +299,7 @@ func TestPositionsFollowTheJournal(t *testing.T) {
 	l := newLeader(t)
 	r, last := asRoot, uint64(0)
 	r.More = 1
+
 	for entry := range 3 {
 		var together []Outcome
 		for i := range 4 {
@@ -278,6 +310,7 @@ func TestPositionsFollowTheJournal(t *testing.T) {
 			}
 			together = append(together, out)
 		}
+
 		for i, out := range together {
 			done(t, out, nil)
 			at := out.Proposal.Position()
@@ -294,15 +327,20 @@ func TestPositionsFollowTheJournal(t *testing.T) {
 func TestReplayHasNoPosition(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
-	r.Session, r.Sequence, r.More = l.session(t, 5), 1, 1
+	r.Session = l.session(t, 5)
+	r.Sequence = 1
+	r.More = 1
 	first, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{}, false)
 	for _, when := range []string{"before", "after"} {
 		again, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{}, false)
-		if done(t, again, err); again.Proposal.Position() != 0 {
+		done(t, again, err)
+		if again.Proposal.Position() != 0 {
 			t.Errorf("%s: the retry has position %#x", when, again.Proposal.Position())
 		}
 	}
-	if done(t, first, err); first.Proposal.Position() == 0 {
+
+	done(t, first, err)
+	if first.Proposal.Position() == 0 {
 		t.Error("the original request has no position")
 	}
 }

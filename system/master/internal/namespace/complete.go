@@ -29,17 +29,22 @@ func (e *Evaluator) Complete(
 		if err != nil {
 			return err
 		}
+
 		n := *before
-		n.Version, n.Length, n.ModTime = op.Version, op.Length, e.now()
+		n.Version = op.Version
+		n.Length = op.Length
+		n.ModTime = e.now()
 		if op.ModTime != nil {
 			n.ModTime = time.Unix(0, *op.ModTime)
 		}
+
 		if op.WrittenTime != 0 && dfs.UnixNanos(before.ModTime) != op.BaseModTime &&
 			before.ChangeTime.After(time.Unix(0, op.WrittenTime)) {
 			// Another client set the modification time after this client's last buffered write, so
 			// keep it.
 			n.ModTime = before.ModTime
 		}
+
 		n.Fingerprint, n.Writing = op.Fingerprint, false
 		n.Xattr = withContentXattrs(n.Xattr, op.Xattrs)
 		n.Persist = persistAfter(open.writeType)
@@ -49,19 +54,23 @@ func (e *Evaluator) Complete(
 		} else if before.Persist == dfs.Persisted && before.Fingerprint != "" {
 			n.Replaces = replacement(e.m.Mounts(), op.Path, before.Fingerprint)
 		}
+
 		t.publish(before, &n)
 		if err := t.keepAccessTime(&n, e.now()); err != nil {
 			return err
 		}
+
 		if n.Persist == dfs.Persisted {
 			if err := t.persistParents(&n); err != nil {
 				return err
 			}
 		}
+
 		t.result.inode, t.result.version = n.ID, n.Version
 		if onApplied != nil {
 			t.then(func() { onApplied(before, &n) })
 		}
+
 		out.Inode = &n
 		return nil
 	})
@@ -161,6 +170,7 @@ func (e *Evaluator) writing(
 func (e *Evaluator) CheckOldPath(r Request, p dfs.Path, op string) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	f, err := lookup(e.view, &r, p)
 	switch {
 	case err != nil:
@@ -180,11 +190,13 @@ func (o *overlay) openVersion(id dfs.InodeID, version uint32, op, path string) (
 	if err != nil {
 		return nil, openWrite{}, dfs.Wrap(err, op, path)
 	}
+
 	if !found || open.version != version {
 		return nil, openWrite{}, dfs.Errorf(dfs.Stale, op, path,
 			"version %d of inode %d is not being written: it was completed, removed, taken over by another writer, "+
 				"or its session expired", version, id)
 	}
+
 	n, err := open.find(o, id)
 	if err == nil && n == nil {
 		err = dfs.Errorf(dfs.NotFound, op, path, "the file was removed while it was being written")
@@ -223,12 +235,13 @@ func (t *txn) abandon(n *inodestore.Inode) {
 		t.drop(n)
 		// Update the parent's modification time only if the parent still exists. A removed
 		// directory must not get a new record.
-		if dir, err := inodeByID(t.e.view, t.e.view.record, n.Parent); err == nil && dir != nil ||
+		if dir, err := inodeByID(t.e.view, t.e.view.record, n.Parent); (err == nil && dir != nil) ||
 			n.Parent == dfs.RootID {
 			t.touch(n.Parent)
 		}
 		return
 	}
+
 	t.unfinished(n)
 	after := *n
 	after.Writing = false
@@ -251,6 +264,7 @@ func checkContentXattrs(xattrs map[string][]byte, op, path string) error {
 		total += len(name) + len(value)
 		valid = valid && strings.HasPrefix(name, dfs.ContentXattrPrefix) && len(name) <= dfs.MaxNameBytes
 	}
+
 	if !valid || total > maxXattrBytes {
 		return dfs.Errorf(dfs.InvalidArgument, op, path,
 			"the attributes of a version must begin with %q, and have at most %d bytes in all",
@@ -265,10 +279,12 @@ func withContentXattrs(old, content map[string][]byte) map[string][]byte {
 	if len(old)+len(content) == 0 {
 		return nil
 	}
+
 	all := make(map[string][]byte, len(content))
 	maps.Copy(all, old)
 	maps.DeleteFunc(all, func(name string, _ []byte) bool { return strings.HasPrefix(name, dfs.ContentXattrPrefix) })
-	if maps.Copy(all, content); len(all) == 0 {
+	maps.Copy(all, content)
+	if len(all) == 0 {
 		return nil
 	}
 	return all

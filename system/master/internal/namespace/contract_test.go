@@ -37,8 +37,11 @@ func TestChecksAgree(t *testing.T) {
 		mode := uint32(0o777)
 		out, err := l.e.SetAttribute(background, asRoot, "/", &proto.SetAttribute{Mode: &mode}, nil)
 		done(t, out, err)
+
 		for step := range 400 {
-			r, p, to := as([]string{"root", "ann", "bob"}[rng.IntN(3)]), randomPath(rng), randomPath(rng)
+			r := as([]string{"root", "ann", "bob"}[rng.IntN(3)])
+			p := randomPath(rng)
+			to := randomPath(rng)
 			yes := rng.IntN(2) == 0
 			var check, verdict error
 			what := ""
@@ -69,6 +72,7 @@ func TestChecksAgree(t *testing.T) {
 				_, _ = l.e.Create(background, r, p,
 					&proto.CreateFile{Mode: 0o644, Recursive: yes, WriteType: proto.WriteType(dfs.WriteMustCache)})
 			}
+
 			if dfs.KindOf(check) != dfs.KindOf(verdict) || (check == nil) != (verdict == nil) {
 				t.Fatalf("seed %d, step %d, %s by %s: the check returned %v, the mutation %v",
 					seed, step, what, r.Identity.User, check, verdict)
@@ -102,7 +106,7 @@ func TestPermissionTable(t *testing.T) {
 			t.Errorf("%s with mode %o, permissions %d: allowed = %v", c.who.Identity.User, c.mode, c.want, got)
 		}
 		err := CheckAccess(&c.who, n, c.want, "read", "/f")
-		if (err == nil) != c.may || err != nil && !dfs.IsKind(err, dfs.PermissionDenied) {
+		if (err == nil) != c.may || (err != nil && !dfs.IsKind(err, dfs.PermissionDenied)) {
 			t.Errorf("%s with mode %o: %v", c.who.Identity.User, c.mode, err)
 		}
 	}
@@ -113,6 +117,7 @@ func TestPermissionTable(t *testing.T) {
 func TestXattrBounds(t *testing.T) {
 	l := newLeader(t)
 	l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
+
 	set := func(name string, size int) error {
 		out, err := l.e.SetXattr(background, asRoot, "/f", &proto.SetXattr{Name: name, Value: make([]byte, size)})
 		if err == nil {
@@ -120,17 +125,20 @@ func TestXattrBounds(t *testing.T) {
 		}
 		return err
 	}
+
 	if err := set("a", maxXattrBytes+1); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("value too large: %v", err)
 	}
 	if err := set(strings.Repeat("n", dfs.MaxNameBytes+1), 1); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("name too long: %v", err)
 	}
+
 	for _, name := range []string{"a", "b", "c"} {
 		if err := set(name, maxXattrBytes); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	rest := maxXattrTotal - 3*(maxXattrBytes+1) - 1
 	if err := set("d", rest+1); !dfs.IsKind(err, dfs.NoSpace) {
 		t.Errorf("total one byte over the limit: %v", err)
@@ -141,6 +149,7 @@ func TestXattrBounds(t *testing.T) {
 	if err := set("d", 1); err != nil { // The old value of "d" does not count toward the total.
 		t.Errorf("replacing with a smaller value: %v", err)
 	}
+
 	out, err := l.e.SetXattr(background, asRoot, "/f", &proto.SetXattr{Name: "a", Remove: true})
 	done(t, out, err)
 	if n := l.peek(t, "/f"); len(n.Xattr) != 3 {
@@ -173,10 +182,12 @@ func TestListPages(t *testing.T) {
 		p := dfs.Path(fmt.Sprintf("/f%03d", i))
 		l.create(t, asRoot, p, dfs.WriteMustCache)
 		out, err := l.e.SetXattr(background, asRoot, p, &proto.SetXattr{Name: "x", Value: make([]byte, maxXattrBytes)})
-		if last = out; err != nil {
+		last = out
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	done(t, last, nil)
 	page := func(after string, limit int) (names []string, next string) {
 		t.Helper()
@@ -193,22 +204,26 @@ func TestListPages(t *testing.T) {
 		}
 		return names, next
 	}
+
 	for _, limit := range []int{0, -1, 1, 7, 119, 120, 121, MaxListEntries + 1} {
 		var all []string
 		for after, pages := "", 0; ; pages++ {
 			names, next := page(after, limit)
-			if limit > 0 && len(names) > limit || len(names) > maxListBytes/maxXattrBytes+1 || pages > 121 {
+			if (limit > 0 && len(names) > limit) || len(names) > maxListBytes/maxXattrBytes+1 || pages > 121 {
 				t.Fatalf("limit %d: a page of %d", limit, len(names))
 			}
 			all = append(all, names...)
-			if after = next; next == "" {
+			after = next
+			if next == "" {
 				break
 			}
 		}
+
 		if len(all) != 120 || !slices.IsSorted(all) || all[0] != "f000" || all[119] != "f119" {
 			t.Errorf("limit %d: %d entries in total", limit, len(all))
 		}
 	}
+
 	if names, next := page("f118", 5); len(names) != 1 || next != "" {
 		t.Errorf("the last page: %v, next %q", names, next)
 	}
@@ -224,31 +239,37 @@ func TestWaitApplied(t *testing.T) {
 	if err := m.WaitApplied(background, 0); err != nil {
 		t.Error(err)
 	}
+
 	done := map[uint64]chan error{}
 	for _, index := range []uint64{3, 1, 2} {
 		answer := make(chan error, 1)
 		done[index] = answer
 		go func() { answer <- m.WaitApplied(background, index) }()
 	}
+
 	waiting := func() int {
 		m.waitMu.Lock()
 		defer m.waitMu.Unlock()
 		return len(m.waiting)
 	}
+
 	for waiting() < 3 {
 		time.Sleep(time.Microsecond)
 	}
+
 	gone, cancel := context.WithCancel(background)
 	cancel()
 	if err := m.WaitApplied(gone, 9); err == nil || waiting() != 3 {
 		t.Errorf("canceled call: %v, %d waiters", err, waiting())
 	}
+
 	for index := uint64(1); index <= 3; index++ {
 		apply(index)
 		if err := <-done[index]; err != nil || waiting() != int(3-index) {
 			t.Errorf("index %d: %v, %d wait", index, err, waiting())
 		}
 	}
+
 	if err := m.WaitApplied(gone, 3); err != nil {
 		t.Errorf("waiting for an applied index: %v", err)
 	}
@@ -272,23 +293,28 @@ func TestRestore(t *testing.T) {
 		}
 		return m
 	}
+
 	from := &tee{StateMachine: open("/from")}
 	e, err := NewEvaluator(h, from.StateMachine, memjournal.Open(h, from), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	l := &leader{h: h, tee: from, e: e}
 	if err := e.Bootstrap(background, "root", "root", "m1", "a:1"); err != nil {
 		t.Fatal(err)
 	}
+
 	l.mount(t, "/m", false)
 	r := asRoot
-	r.Session, r.Sequence = l.session(t, 5), 1
+	r.Session = l.session(t, 5)
+	r.Sequence = 1
 	l.create(t, r, "/m/f", dfs.WriteAsyncThrough)
 	index, err := from.Checkpoint("/snapshot")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	to := open("/to")
 	// Give the target an older history of its own.
 	to.Apply([]journal.Entry{{Index: 1, Data: appendEntry(nil, entryHeader{epoch: 99, sequence: 1}, nil)}})
@@ -309,13 +335,16 @@ func TestRestore(t *testing.T) {
 	if a, ok := to.sessions.byID[r.Session].results[1]; !ok || a.version != 1 {
 		t.Errorf("the session's result is %+v, %v", a, ok)
 	}
+
 	taken := len(from.entries)
 	l.mkdir(t, "/later")
+
 	for _, entry := range from.entries[taken:] {
 		if err := to.Apply([]journal.Entry{entry})[0]; err != nil {
 			t.Errorf("the entry after the snapshot: %v", err)
 		}
 	}
+
 	if err := to.Restore("/nowhere"); err == nil {
 		t.Error("restoring a missing snapshot succeeded")
 	}
@@ -334,22 +363,26 @@ func TestSessionEdgeCases(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// The first OpenSession may not be applied yet.
 	_, b, err := l.e.OpenSession(background, security.Unrestricted, 77, "client")
 	if err != nil || a != b || first.Wait(background) != nil {
 		t.Errorf("one nonce yielded sessions %d and %d, %v", a, b, err)
 	}
+
 	if _, c, err := l.e.OpenSession(background, security.Unrestricted, 77, "client"); err != nil || c != a {
 		t.Errorf("a later retry yielded session %d, %v", c, err)
 	}
 	if got := l.tee.SessionIDs(); len(got) != 1 || got[0] != a {
 		t.Errorf("sessions %v", got)
 	}
+
 	r := asRoot
 	r.Session = a
 	if t2, err := l.e.Replay(r); t2 != nil || err != nil {
 		t.Errorf("a request without a sequence: %v, %v", t2, err)
 	}
+
 	r.Sequence = 1
 	out, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{}, false)
 	n := done(t, out, err)
@@ -357,23 +390,27 @@ func TestSessionEdgeCases(t *testing.T) {
 	if id, _, _ := again.Result(); err != nil || !again.Replayed || id != n.ID {
 		t.Errorf("the recorded result has inode %d, %v", id, err)
 	}
+
 	for range 2 {
 		if err := l.e.CloseSession(background, a); err != nil {
 			t.Error(err)
 		}
 	}
+
 	if _, err := l.e.Replay(r); !dfs.IsKind(err, dfs.SessionExpired) || l.tee.HasSession(a) {
 		t.Errorf("after CloseSession: %v", err)
 	}
 	if _, d, err := l.e.OpenSession(background, security.Unrestricted, 77, "client"); err != nil || d == a {
 		t.Errorf("the nonce yielded the closed session %d again, %v", d, err)
 	}
+
 	stranger := asRoot
 	stranger.Sequence = 4 // A result cannot be recorded without a session.
 	if _, err := l.e.MakeDirectory(background, stranger, "/e", &proto.MakeDirectory{}, false); !dfs.IsKind(err,
 		dfs.SessionExpired) {
 		t.Errorf("a sequence without a session: %v", err)
 	}
+
 	l.e.Close()
 	if _, err := l.e.Replay(r); !dfs.IsKind(err, dfs.NotLeader) {
 		t.Errorf("after the epoch ended: %v", err)

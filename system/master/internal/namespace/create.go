@@ -44,24 +44,28 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 		return Outcome{}, dfs.Errorf(dfs.InvalidArgument, what, string(p),
 			"block size %d: want a multiple of 1 MiB between 1 MiB and 4 GiB", op.BlockSize)
 	}
+
 	if p.IsRoot() {
 		return Outcome{}, dfs.Errorf(dfs.IsDirectory, what, string(p), "the root is a directory")
 	}
 	if err := checkCreate(op, p); err != nil {
 		return Outcome{}, err
 	}
+
 	var out Outcome
 	var err error
 	out.Proposal, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
 		if err := checkWritable(e.m.Mounts(), what, p, dfs.WriteType(op.WriteType)); err != nil {
 			return err
 		}
+
 		f, err := lookup(e.view, &r, p)
 		if op.IfInode != 0 &&
 			(dfs.IsKind(err, dfs.NotDirectory) ||
-				err == nil && (f.inode == nil || uint64(fileID(f.inode)) != op.IfInode)) {
+				(err == nil && (f.inode == nil || uint64(fileID(f.inode)) != op.IfInode))) {
 			return dfs.Errorf(dfs.Stale, what, string(p), "the file was removed, renamed or replaced")
 		}
+
 		if err != nil {
 			return dfs.Wrap(err, what, string(p))
 		}
@@ -69,6 +73,7 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 			out.Inode, err = t.overwrite(&r, f, p, op)
 			return err
 		}
+
 		parent, err := t.parents(&r, f, p, op.Recursive, dfs.NotPersisted, what)
 		if err == nil {
 			err = e.checkCreateQuota(&r, f, p, op)
@@ -76,6 +81,7 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 		if err != nil {
 			return err
 		}
+
 		// The first version of a file goes straight to its path in the under store, where an
 		// overwrite may replace an unknown object. A quota could then no longer refuse it. Later
 		// versions are staged.
@@ -83,6 +89,7 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 		if op.Overwrite && !op.Empty && e.limitedBy(f.deepest.ID) != 0 {
 			version++
 		}
+
 		out.Inode = t.newFile(&r, parent, p.Name(), version, op)
 		return nil
 	})
@@ -97,8 +104,10 @@ func (e *Evaluator) CheckCreate(r Request, p dfs.Path, op *proto.CreateFile) err
 		checkWritable(e.m.Mounts(), what, p, dfs.WriteType(op.WriteType))); err != nil {
 		return err
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	f, err := lookup(e.view, &r, p)
 	switch {
 	case err != nil:
@@ -137,6 +146,7 @@ func checkWritable(mounts *mounttable.Table, op string, p dfs.Path, w dfs.WriteT
 			"no under store is mounted here, which %s needs: mount one with 'forebay fs mount', or write "+
 				"with MUST_CACHE", w)
 	}
+
 	if mount.ReadOnly {
 		return dfs.Errorf(dfs.ReadOnly, op, string(p), "the mount at %s is read-only", mount.Path)
 	}
@@ -174,19 +184,23 @@ func (t *txn) newFile(
 	if n.BlockSize == 0 {
 		n.BlockSize = dfs.DefaultBlockSizeBytes
 	}
+
 	switch {
 	case op.Symlink != "":
 		n.Type, n.Target = dfs.TypeSymlink, op.Symlink
 	case op.Special != "":
 		n.Type, n.Target = dfs.TypeSpecial, op.Special
 	}
+
 	inherit(n, parent)
 	n.Unpublished = !op.Overwrite
+
 	if !op.Empty {
 		t.putInode(n)
 		t.beginWrite(r, n, dfs.WriteType(op.WriteType))
 		return n
 	}
+
 	n.Version, n.Writing = n.LastVersion, false
 	if r.Stored != nil { // The caller has created a symbolic link in the under store.
 		n.Persist, n.Unpublished = dfs.Persisted, false
@@ -194,6 +208,7 @@ func (t *txn) newFile(
 	} else if op.WriteType != proto.WriteType(dfs.WriteMustCache) && !isContentless(n) {
 		n.Persist = dfs.ToBePersisted
 	}
+
 	t.putInode(n)
 	t.reindex(&inodestore.Inode{ID: n.ID}, n)
 	t.result.inode, t.result.version = n.ID, n.Version
@@ -238,6 +253,7 @@ func (t *txn) overwrite(r *Request, f found, p dfs.Path, op *proto.CreateFile) (
 		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p),
 			"a symbolic link has this name: write to its target %q, or remove it first", f.inode.Target)
 	}
+
 	// A FUSE mount flushes writes made through descriptors that were opened earlier. As in POSIX, a
 	// chmod after the open must not make those writes fail.
 	flush := op.IfInode != 0 && r.opened(f.inode)
@@ -254,17 +270,20 @@ func (t *txn) overwrite(r *Request, f found, p dfs.Path, op *proto.CreateFile) (
 	if f.inode.Writing {
 		t.unfinished(f.inode)
 	}
+
 	n := *f.inode
 	// Clear Unpublished if the file has no completed version, because its earlier writer may
 	// already have created an object at the file's path in the under store.
 	n.Unpublished = n.Unpublished && n.Version > 0
-	n.LastVersion, n.Writing = t.e.nextVersion(n.LastVersion), true
+	n.LastVersion = t.e.nextVersion(n.LastVersion)
+	n.Writing = true
 	if !r.super() && !flush { // A FUSE mount has already cleared the set-ID bits at the time of the write.
 		n.Mode = withoutSetID(r, &n) // Writing clears the set-ID bits, as in write(2).
 	}
 	if op.BlockSize != 0 && n.Version == 0 {
 		n.BlockSize = op.BlockSize
 	}
+
 	t.putInode(&n)
 	t.beginWrite(r, &n, dfs.WriteType(op.WriteType))
 	return &n, nil

@@ -14,6 +14,7 @@ import (
 func TestCreateEmpty(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
+
 	for p, w := range map[dfs.Path]dfs.WriteType{
 		"/m/kept": dfs.WriteCacheThrough, "/m/later": dfs.WriteAsyncThrough, "/m/here": dfs.WriteMustCache,
 	} {
@@ -24,6 +25,7 @@ func TestCreateEmpty(t *testing.T) {
 		if !n.Completed() || n.Writing || n.Length != 0 || n.Version != 1 || n.Mode != 0o640 {
 			t.Errorf("%s is %+v", p, n)
 		}
+
 		if id, version, _ := out.Proposal.Result(); id != n.ID || version != 1 {
 			t.Errorf("%s: the result has inode %v, version %d", p, id, version)
 		}
@@ -32,13 +34,16 @@ func TestCreateEmpty(t *testing.T) {
 			t.Errorf("%s was completed again: %v", p, err)
 		}
 	}
+
 	queue, err := l.tee.PersistQueue(0, 9)
 	if err != nil || len(queue) != 2 || queue[0].Path == "/m/here" || queue[1].Path == "/m/here" {
 		t.Errorf("the persist queue is %+v: %v", queue, err)
 	}
+
 	if due, _, err := l.tee.DueTTLs(time.Now().Add(2*time.Hour), nil, 9); err != nil || len(due) != 3 {
 		t.Errorf("%d files expire: %v", len(due), err)
 	}
+
 	for name, op := range map[string]*proto.CreateFile{
 		"existing file":                {Empty: true},
 		"existing file with overwrite": {Empty: true, Overwrite: true},
@@ -72,14 +77,17 @@ func TestSymlinksStaySymlinks(t *testing.T) {
 	if !dfs.IsKind(err, dfs.AlreadyExists) || l.peek(t, "/m/link").Writing {
 		t.Errorf("overwrite: %v", err)
 	}
+
 	for _, p := range []dfs.Path{"/m/link", "/m/file"} {
 		out, err := l.e.RequestPersist(background, asRoot, p)
 		done(t, out, err)
 	}
+
 	queue, err := l.tee.PersistQueue(0, 9)
 	if err != nil || len(queue) != 1 || queue[0].Path != "/m/file" {
 		t.Errorf("the persist queue is %+v: %v", queue, err)
 	}
+
 	if link("/m/link") != "../there" || link("/m/file") != "" {
 		t.Errorf("the link's target is %q, and the file's is %q", link("/m/link"), link("/m/file"))
 	}
@@ -116,6 +124,7 @@ func TestInvalidSymlinks(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	if n := l.peek(t, "/l"); n != nil {
 		t.Errorf("an inode was created: %+v", n)
 	}

@@ -41,12 +41,14 @@ func (t *txn) touch(dir dfs.InodeID) {
 	if slices.ContainsFunc(t.touched, func(d *proto.DirectoryTime) bool { return d.Inode == uint64(dir) }) {
 		return
 	}
+
 	key := idKey(uint64(dir))
 	at, err := dirTime(t.e.view.record, dir)
 	if err != nil {
 		t.readErr = err
 		return
 	}
+
 	pending := t.e.view.records[recordKey{inodestore.TableDirTimes, string(key)}]
 	if pending.value == nil || pending.sequence != t.e.open.sequence {
 		if !at.IsZero() {
@@ -64,8 +66,8 @@ func (t *txn) touch(dir dfs.InodeID) {
 // directory for the first time does not update its modification time.
 func (t *txn) touchIfSynced(dir *inodestore.Inode, firstNew uint64) {
 	if dir.Loaded && slices.ContainsFunc(t.effects, func(e effect) bool {
-		return e.kind == effectDeleteInode && e.parent == dir.ID ||
-			e.kind == effectPutInode && e.inode.Parent == dir.ID && uint64(e.inode.ID) >= firstNew
+		return (e.kind == effectDeleteInode && e.parent == dir.ID) ||
+			(e.kind == effectPutInode && e.inode.Parent == dir.ID && uint64(e.inode.ID) >= firstNew)
 	}) {
 		t.touch(dir.ID)
 	}
@@ -115,11 +117,13 @@ func (t *txn) countSubdirs() error {
 		if err != nil {
 			return err
 		}
+
 		for _, e := range t.effects { // The transaction's last write wins.
 			if e.table == inodestore.TableDirs && string(e.key) == string(key) {
 				value = e.value
 			}
 		}
+
 		if before, n := binary.Uvarint(value); n > 0 && t.dirs[dir] != 0 {
 			t.putRecord(inodestore.TableDirs, key, binary.AppendUvarint(nil, uint64(max(int(before)+t.dirs[dir], 0))))
 		}
@@ -144,7 +148,7 @@ func Links(r inodestore.Reader, dir *inodestore.Inode) int {
 // changedDirectory returns the dentry of the directory whose link count or times e changes. It
 // returns false for other effects, and for directories that no longer exist.
 func (m *StateMachine) changedDirectory(e *effect) (at cachelease.Dentry, ok bool) {
-	if e.kind != effectPutRecord || e.table != inodestore.TableDirs && e.table != inodestore.TableDirTimes {
+	if e.kind != effectPutRecord || (e.table != inodestore.TableDirs && e.table != inodestore.TableDirTimes) {
 		return at, false
 	}
 	return m.directoryDentry(e.key)

@@ -126,6 +126,7 @@ func appendEffect(dst []byte, e *effect) []byte {
 			dst[mark], dst[mark+1] = byte(n&0x7f)|0x80, byte(n>>7)
 			break
 		}
+
 		value := append([]byte(nil), dst[mark+2:]...)
 		dst = appendBytes(dst[:mark], value)
 	case effectDeleteInode:
@@ -275,18 +276,25 @@ func (d *decoder) effect() effect {
 	switch e.kind {
 	// The parent and name are the inode's key, and are not part of its record.
 	case effectPutInode:
-		e.parent, e.name, e.value = dfs.InodeID(d.uvarint()), string(d.bytes()), d.bytes()
+		e.parent = dfs.InodeID(d.uvarint())
+		e.name = string(d.bytes())
+		e.value = d.bytes()
 		if d.err == nil && inodestore.CheckInode(e.parent, e.name, e.value) != nil {
 			d.fail()
 		}
 	case effectDeleteInode:
-		e.parent, e.name = dfs.InodeID(d.uvarint()), string(d.bytes())
+		e.parent = dfs.InodeID(d.uvarint())
+		e.name = string(d.bytes())
 	case effectPutRecord:
-		e.table, e.key, e.value = inodestore.Table(d.byte()), d.bytes(), d.bytes()
+		e.table = inodestore.Table(d.byte())
+		e.key = d.bytes()
+		e.value = d.bytes()
 	case effectDeleteRecord:
-		e.table, e.key = inodestore.Table(d.byte()), d.bytes()
+		e.table = inodestore.Table(d.byte())
+		e.key = d.bytes()
 	case effectIngest:
-		if e.value = d.bytes(); d.err == nil && inodestore.CheckTable(e.value) != nil {
+		e.value = d.bytes()
+		if d.err == nil && inodestore.CheckTable(e.value) != nil {
 			d.fail()
 		}
 	case effectResults:

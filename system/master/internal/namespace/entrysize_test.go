@@ -91,6 +91,7 @@ func TestCloseLargeSession(t *testing.T) {
 	for i := range uint64(1000) {
 		locks = append(locks, fileLock(false, 1<<62+i, 1<<62+i))
 	}
+
 	for i := range 170 {
 		p := fmt.Sprint("/locked", i)
 		id := uint64(l.create(t, asRoot, dfs.Path(p), dfs.WriteMustCache).ID)
@@ -107,6 +108,7 @@ func TestCloseLargeSession(t *testing.T) {
 	if l.tee.HasSession(closing.Session) || len(l.e.Lockers()) != 1 {
 		t.Errorf("the session or its locks remain: %v", l.e.Lockers())
 	}
+
 	for _, p := range paths {
 		if l.peek(t, p).Writing {
 			t.Errorf("%s is still being written", p)
@@ -132,11 +134,13 @@ func TestSyncLargeInodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer watch.Close()
+
 	var differences []Difference
 	for i, p := range paths {
 		entries[i].Size = 2
 		differences = append(differences, Difference{SyncEntry: entries[i], Known: l.peek(t, p)})
 	}
+
 	sync := ListingSync{Watch: watch, Dir: "/m", ID: l.peek(t, "/m").ID}
 	if _, err := sync.Apply(background, differences, nil); err != nil {
 		t.Fatal(err)

@@ -109,6 +109,7 @@ func NewEvaluator(h host.Host, m *StateMachine, j journal.Journal, onFatal func(
 		},
 		queueStarts: map[inodestore.Table][]byte{inodestore.TableTTL: {}, inodestore.TablePurgeQueue: {}},
 	}
+
 	err := m.store.Records(inodestore.TableQuota, nil, nil, func(_, _ []byte) bool {
 		e.hasQuotas = true
 		return false
@@ -116,10 +117,12 @@ func NewEvaluator(h host.Host, m *StateMachine, j journal.Journal, onFatal func(
 	if err != nil {
 		return nil, err
 	}
+
 	next, err := m.store.Record(inodestore.TableMeta, metaNextID)
 	if err != nil {
 		return nil, err
 	}
+
 	e.nextID = max(keyID(next), uint64(dfs.RootID)+1)
 	e.reserved = e.nextID
 	e.newFiles = newFileSet{firstID: e.nextID, publishing: map[dfs.InodeID]bool{}}
@@ -127,10 +130,13 @@ func NewEvaluator(h host.Host, m *StateMachine, j journal.Journal, onFatal func(
 	if err != nil {
 		return nil, err
 	}
+
 	e.versions = uint32(keyID(versions))
-	if e.locks, err = m.loadLocks(); err != nil {
+	e.locks, err = m.loadLocks()
+	if err != nil {
 		return nil, err
 	}
+
 	e.open = e.newBatch()
 	e.ctx, e.cancel = h.WithCancel(context.Background())
 	h.Go("group-commit", e.commitLoop)
@@ -294,6 +300,7 @@ func (e *Evaluator) evaluateAndUnlock(r *Request, paths []dfs.Path, f func(t *tx
 	if e.triedInStore(r) {
 		return nil, ErrNeedsStore
 	}
+
 	t := &e.txn
 	clear(t.effects)
 	*t = txn{e: e, effects: t.effects[:0]}
@@ -312,6 +319,7 @@ func (e *Evaluator) evaluateAndUnlock(r *Request, paths []dfs.Path, f func(t *tx
 		r.bytes = t.size()
 		err = e.checkSpace(r.bytes, paths)
 	}
+
 	if err != nil {
 		e.usages.rollBack()
 		if e.reserved != reserved {
@@ -323,6 +331,7 @@ func (e *Evaluator) evaluateAndUnlock(r *Request, paths []dfs.Path, f func(t *tx
 		}
 		return nil, err
 	}
+
 	if t.partial {
 		t.commit(Request{}) // Only the last step records the result.
 		return nil, errEvaluateAgain
@@ -330,6 +339,7 @@ func (e *Evaluator) evaluateAndUnlock(r *Request, paths []dfs.Path, f func(t *tx
 	if r.Lock != nil && (r.HasIntent || r.Stored != nil) && len(e.usages.undo) > 0 {
 		r.Lock.reserved = reservation{} // The totals now include it.
 	}
+
 	proposal := t.commit(*r)
 	r.Lock.track(proposal)
 	return proposal, nil
@@ -359,7 +369,7 @@ func (e *Evaluator) obstacle(r Request, paths []dfs.Path) host.Event {
 	if e.failed != nil {
 		return nil
 	}
-	if len(e.open.effects) >= maxBatchEffects || len(e.open.effects) > 0 && buggifySmallBatch.Taken(e.h) ||
+	if len(e.open.effects) >= maxBatchEffects || (len(e.open.effects) > 0 && buggifySmallBatch.Taken(e.h)) ||
 		e.open.bytes >= maxBatchBytes || (e.open.bytes > 0 && e.open.bytes+r.bytes > maxEntryBytes) {
 		return e.open.done
 	}
@@ -458,34 +468,41 @@ func (t *txn) commit(r Request) *Proposal {
 	if n := len(t.effects); n > 0 {
 		t.effects[n-1].last = true
 	}
+
 	for _, w := range e.watches {
 		if w != r.watch {
 			w.noteEffects(t.effects)
 		}
 	}
+
 	e.usages.commit(b)
 	first := len(b.effects)
+
 	for i := range t.effects {
 		e.view.note(&t.effects[i], b.sequence)
 		if t.effects[i].table == inodestore.TableLock {
 			e.locks.note(&t.effects[i])
 		}
 	}
+
 	b.bytes += t.effectBytes()
 	if first+len(t.effects) > cap(b.effects) {
 		// Double the capacity; append would grow a long slice by only a quarter.
 		b.effects = slices.Grow(b.effects, 2*first)
 	}
+
 	b.effects = append(b.effects, t.effects...)
 	end := len(b.effects)
 	b.after = append(b.after, t.after...)
 	t.result.sequence = r.Sequence
+
 	if r.Session != 0 && r.Sequence != 0 {
 		s := b.results[r.Session]
 		if s == nil {
 			s = &sessionResults{session: r.Session, results: make([]result, 0, 1+r.More)}
 			b.results[r.Session] = s
 		}
+
 		// A client cannot have received the result of the request that it is sending, so cap the
 		// acknowledgment. Otherwise this result would be dropped from memory but stay in the inode
 		// store.
@@ -494,12 +511,14 @@ func (t *txn) commit(r Request) *Proposal {
 		b.bytes += resultBytes
 		e.pending[pendingKey{r.Session, r.Sequence}] = pendingResult{t.result, b}
 	}
+
 	if b.empty() {
 		if e.idleLocked() {
 			return &Proposal{result: t.result, e: e} // There is nothing to log or to wait for.
 		}
 		b.effects = append(b.effects, e.noopEffect())
 	}
+
 	if r.More == 0 {
 		b.due.Set()
 	}

@@ -37,22 +37,27 @@ func (e *Evaluator) PutRecord(ctx context.Context, r Request, op *proto.PutRecor
 	if err := checkRecordAccess(&r, op.Kind, what); err != nil {
 		return nil, err
 	}
+
 	if op.Kind != proto.RecordKind_RECORD_KIND_UPLOAD { // A gateway must not be able to make itself an admin.
 		if err := r.Principal().Require(security.Admin, what); err != nil {
 			return nil, err
 		}
 	}
+
 	key, value := append([]byte{byte(op.Kind)}, op.Record.GetKey()...), append([]byte{}, op.Record.GetValue()...)
-	if r.bytes = len(key) + len(value); r.bytes > maxRecordBytes {
+	r.bytes = len(key) + len(value)
+	if r.bytes > maxRecordBytes {
 		return nil, dfs.Errorf(dfs.InvalidArgument, what, "", "it has %d bytes, the limit is %d",
 			r.bytes, maxRecordBytes)
 	}
+
 	return e.do(ctx, r, nil, func(t *txn) error {
 		countKey := []byte{0, byte(op.Kind)}
 		old, err := e.view.record(inodestore.TableGateway, key)
 		if err != nil {
 			return err
 		}
+
 		encoded, err := e.view.record(inodestore.TableGateway, countKey)
 		count, _ := binary.Uvarint(encoded)
 		switch {
@@ -66,10 +71,12 @@ func (e *Evaluator) PutRecord(ctx context.Context, r Request, op *proto.PutRecor
 		case old == nil && count >= maxRecordsPerKind:
 			return dfs.Errorf(dfs.NoSpace, what, "", "there are %d of this kind already: remove some", count)
 		default:
-			if t.putRecord(inodestore.TableGateway, key, value); old == nil {
+			t.putRecord(inodestore.TableGateway, key, value)
+			if old == nil {
 				count++
 			}
 		}
+
 		t.putRecord(inodestore.TableGateway, countKey, binary.AppendUvarint(nil, count))
 		return nil
 	})
@@ -82,9 +89,13 @@ func ListRecords(
 	if err := checkRecordAccess(r, op.Kind, "read gateway records"); err != nil {
 		return nil, false, err
 	}
-	prefix, from, size := append([]byte{byte(op.Kind)}, op.Prefix...), append([]byte{byte(op.Kind)}, op.From...), 0
+
+	prefix := append([]byte{byte(op.Kind)}, op.Prefix...)
+	from := append([]byte{byte(op.Kind)}, op.From...)
+	size := 0
 	err = reader.Records(inodestore.TableGateway, prefix, from, func(key, value []byte) bool {
-		if more = size >= recordPageBytes; !more {
+		more = size >= recordPageBytes
+		if !more {
 			page = append(page, &proto.Record{Key: bytes.Clone(key[1:]), Value: bytes.Clone(value)})
 			size += len(key) + len(value)
 		}

@@ -104,20 +104,24 @@ func (e *Evaluator) Link(ctx context.Context, r Request, from, to dfs.Path) (Out
 		if err != nil {
 			return err
 		}
+
 		if limited := e.limitedBy(parent.ID); limited != 0 && limited != e.limitedBy(file.Parent) {
 			return dfs.Errorf(dfs.CrossMount, what, string(to),
 				"the file's bytes would not count toward the quota of %s: copy or move the file instead",
 				e.directoryPath(limited))
 		}
+
 		if err := e.checkQuota(&r, parent.ID, 0, dfs.Quota{Inodes: 1}, what, to); err != nil {
 			return err
 		}
+
 		link := &inodestore.Inode{
 			ID: dfs.InodeID(t.newID()), Parent: parent.ID, Name: to.Name(), Type: dfs.TypeFile, Mode: 0o777,
 			Owner: file.Owner, Group: file.Group, ModTime: e.now(), BlockSize: dfs.DefaultBlockSizeBytes,
 			Version: 1, LastVersion: 1, Persist: dfs.NotPersisted,
 			Xattr: map[string][]byte{linkXattr: idKey(uint64(file.ID))},
 		}
+
 		t.touch(parent.ID)
 		t.putInode(link)
 		t.reindex(&inodestore.Inode{ID: link.ID}, link)
@@ -144,10 +148,12 @@ func (e *Evaluator) planLink(r *Request, from, to dfs.Path) (file, parent *inode
 	if err != nil {
 		return nil, nil, dfs.Wrap(err, what, string(from))
 	}
+
 	dst, err := lookup(e.view, r, to)
 	if err != nil {
 		return nil, nil, dfs.Wrap(err, what, string(to))
 	}
+
 	a, _ := e.m.Mounts().Resolve(from)
 	b, rel := e.m.Mounts().Resolve(to)
 	switch {
@@ -167,9 +173,11 @@ func (e *Evaluator) planLink(r *Request, from, to dfs.Path) (file, parent *inode
 		return nil, nil, dfs.Errorf(dfs.NoSpace, what, string(from),
 			"it already has the maximum of %d hard links: copy it", maxSecondaryLinks+1)
 	}
+
 	if err = checkAccess(r, dst.deepest, permWrite|permExecute, what, to); err == nil {
 		err = checkName(what, to, rel)
 	}
+
 	if err == nil && !r.super() && r.Identity.User != file.Owner &&
 		(isContentless(file) || file.Mode&(modeSetUID|modeSetGID) != 0 || !allowed(r, file, permRead|permWrite)) {
 		err = dfs.Errorf(dfs.PermissionDenied, what, string(from),
@@ -231,13 +239,16 @@ func (t *txn) trackLinked(id dfs.InodeID, n *inodestore.Inode) {
 func (t *txn) dropLink(n *inodestore.Inode) {
 	id := linkedFile(n)
 	t.deleteRecord(inodestore.TableHardLink, linkKey(id, n.ID))
+
 	file, known := t.files[id]
 	if !known {
 		var err error
-		if file, err = inodeByID(t.e.view, t.e.view.record, id); err != nil {
+		file, err = inodeByID(t.e.view, t.e.view.record, id)
+		if err != nil {
 			t.readErr = err
 		}
 	}
+
 	if file != nil {
 		t.setLinkCount(file, secondaryLinks(file)-1)
 	}
@@ -258,18 +269,22 @@ func (t *txn) purgeLink(file, id dfs.InodeID) error {
 	if err != nil || link == nil {
 		return err
 	}
+
 	t.deleteInode(link)
 	dir, err := inodeByID(t.e.view, t.e.view.record, link.Parent)
 	if err != nil || dir == nil {
 		return err
 	}
+
 	p, err := pathOf(t.e.view, t.e.view.record, dir)
 	if dfs.IsKind(err, dfs.NotFound) { // The directory was removed.
 		return nil
 	}
+
 	if mount, _ := t.e.m.Mounts().Resolve(p); err != nil || mount == nil {
 		return err
 	}
+
 	t.unloadDirectory(dir)
 	return nil
 }
@@ -284,11 +299,13 @@ func (e *Evaluator) linksOf(file dfs.InodeID) ([]dfs.InodeID, error) {
 		found[dfs.InodeID(keyID(key[len(prefix):]))] = true
 		return true
 	})
+
 	for k, p := range e.view.records {
 		if k.table == inodestore.TableHardLink && k.key[:len(prefix)] == string(prefix) {
 			found[dfs.InodeID(keyID([]byte(k.key[len(prefix):])))] = p.value != nil
 		}
 	}
+
 	maps.DeleteFunc(found, func(_ dfs.InodeID, there bool) bool { return !there })
 	return slices.Sorted(maps.Keys(found)), err
 }
@@ -300,6 +317,7 @@ func (e *Evaluator) nextPrimary(file *inodestore.Inode, removing dfs.Path) (*ino
 	if secondaryLinks(file) == 0 {
 		return nil, "", nil
 	}
+
 	ids, err := e.linksOf(file.ID)
 	for _, id := range ids {
 		link, err := inodeByID(e.view, e.view.record, id)
@@ -309,6 +327,7 @@ func (e *Evaluator) nextPrimary(file *inodestore.Inode, removing dfs.Path) (*ino
 		if link == nil {
 			continue
 		}
+
 		p, err := pathOf(e.view, e.view.record, link)
 		switch {
 		case err == nil && (removing == "" || !removing.Contains(p)):
@@ -348,12 +367,15 @@ func (e *Evaluator) PlanSwap(p, removing dfs.Path) (Swap, bool, error) {
 	if !e.m.HasHardLinks() {
 		return Swap{}, false, nil
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	f, err := lookup(e.view, &Request{Identity: dfs.Identity{User: "root"}}, p)
 	if err != nil || f.inode == nil {
 		return Swap{}, false, nil // The caller's next evaluation reports the error.
 	}
+
 	link, to, err := e.nextPrimary(f.inode, removing)
 	if err != nil || link == nil {
 		return Swap{}, false, err
@@ -384,10 +406,12 @@ func (e *Evaluator) EndSwap(ctx context.Context, lock *PathLock, s Swap) error {
 		if err != nil || file == nil {
 			return err
 		}
+
 		link, err := inodeByID(e.view, e.view.record, s.Link)
 		if err != nil || link == nil {
 			return err
 		}
+
 		there, here := *file, *link
 		there.Parent, there.Name, here.Parent, here.Name = link.Parent, link.Name, file.Parent, file.Name
 		there.Unpublished = unpublishedAfterMove(file)
@@ -424,7 +448,8 @@ func (m *StateMachine) Swaps() (begun []Swap, err error) {
 		var fault error
 		err := r.Records(inodestore.TablePrimarySwap, nil, nil, func(key, value []byte) bool {
 			s := Swap{File: dfs.InodeID(keyID(key)), Link: dfs.InodeID(keyID(value))}
-			if s.From, fault = pathByID(r, s.File); fault == nil {
+			s.From, fault = pathByID(r, s.File)
+			if fault == nil {
 				s.To, fault = pathByID(r, s.Link)
 			}
 			begun = append(begun, s)
@@ -458,9 +483,12 @@ func resolveLink(
 	if id == 0 {
 		return n, p, nil
 	}
-	if file, err = inodeByID(r, r.Record, id); err != nil || file == nil {
+
+	file, err = inodeByID(r, r.Record, id)
+	if err != nil || file == nil {
 		return nil, "", err
 	}
+
 	at, err = pathOf(r, r.Record, file)
 	if dfs.IsKind(err, dfs.NotFound) { // The file's directory was removed.
 		return nil, "", nil
@@ -475,6 +503,7 @@ func (m *StateMachine) PrimaryPath(req *Request, p dfs.Path) (at dfs.Path, id df
 	if !m.HasHardLinks() {
 		return p, 0
 	}
+
 	at = p
 	_ = m.View(func(r inodestore.Reader) error {
 		f, err := lookup(r, req, p)
@@ -514,10 +543,12 @@ func (m *StateMachine) AppendPrimaryDentries(
 	if err != nil || n == nil || linkedFile(n) == 0 {
 		return dentries, err
 	}
+
 	file, at := m.Resolve(r, n, "")
 	if file == nil {
 		return dentries, nil
 	}
+
 	rest, err := Dentries(r, at)
 	return append(dentries, rest...), err
 }

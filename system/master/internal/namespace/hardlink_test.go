@@ -22,6 +22,7 @@ func newLinkPermissionLeader(t *testing.T) *leader {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
 	l.mount(t, "/stored", false)
+
 	for dir, mode := range map[dfs.Path]uint32{
 		"/": 0o777, "/m": 0o777, "/open": 0o777, "/sticky": 0o1777, "/listed": 0o755, "/shut": 0o700,
 	} {
@@ -29,6 +30,7 @@ func newLinkPermissionLeader(t *testing.T) *leader {
 		out, err := l.e.SetAttribute(background, asRoot, dir, &proto.SetAttribute{Mode: &mode}, nil)
 		done(t, out, err)
 	}
+
 	for p, f := range map[dfs.Path]struct {
 		owner string
 		op    *proto.CreateFile
@@ -48,10 +50,12 @@ func newLinkPermissionLeader(t *testing.T) *leader {
 		out, err := l.e.Create(background, r, p, f.op)
 		l.complete(t, r, done(t, out, err))
 	}
+
 	entries := []SyncEntry{{Entry: ufs.Entry{Name: "f", Size: 3, Mode: 0o666, Owner: "ann", Fingerprint: "x"}}}
 	if _, err := l.e.SyncChildren(background, nil, "/stored", entries, true, nil); err != nil {
 		t.Fatal(err)
 	}
+
 	out, err := l.e.ChangeMount(background, asRoot, "/stored", true, "")
 	done(t, out, err)
 	out, err = l.e.Link(background, asRoot, "/shut/f", "/open/way")
@@ -108,7 +112,7 @@ func TestLinkPermissions(t *testing.T) {
 		if err == nil {
 			err = out.Proposal.Wait(background)
 		}
-		if c.want == 0 && err != nil || c.want != 0 && !dfs.IsKind(err, c.want) {
+		if (c.want == 0 && err != nil) || (c.want != 0 && !dfs.IsKind(err, c.want)) {
 			t.Errorf("%s links %s to %s: %v, want %v", c.user, c.from, c.to, err, c.want)
 		}
 		if now := dump(t, l.tee.StateMachine); err != nil && now != before {
@@ -130,16 +134,19 @@ func TestLinkLimit(t *testing.T) {
 	var last Outcome
 	for i := range maxSecondaryLinks {
 		out, err := l.e.Link(background, asRoot, "/f", name(i))
-		if last = out; err != nil {
+		last = out
+		if err != nil {
 			t.Fatal(i, err)
 		}
 	}
+
 	done(t, last, nil)
 	for _, from := range []dfs.Path{"/f", name(0), name(maxSecondaryLinks - 1)} {
 		if _, err := l.e.Link(background, asRoot, from, "/more"); !dfs.IsKind(err, dfs.NoSpace) {
 			t.Errorf("link beyond the limit from %s: %v", from, err)
 		}
 	}
+
 	out, err := l.e.Remove(background, asRoot, name(7), &proto.Remove{}, nil)
 	done(t, out, err)
 	out, err = l.e.Link(background, asRoot, name(8), "/more")
@@ -147,6 +154,7 @@ func TestLinkLimit(t *testing.T) {
 
 	out, err = l.e.Abandon(background, asRoot, &proto.AbandonFile{Inode: uint64(f.ID), Version: 1})
 	done(t, out, err)
+
 	for steps := 0; ; steps++ {
 		n, err := l.e.Purge(background, 500, func(*inodestore.Inode) {})
 		if err != nil || n > 501 || steps > maxSecondaryLinks/500+2 {
@@ -156,16 +164,19 @@ func TestLinkLimit(t *testing.T) {
 			break
 		}
 	}
+
 	checkRecords(t, l.tee.StateMachine)
 	if n := l.peek(t, name(1)); n != nil || l.peek(t, "/more") != nil || l.peek(t, "/d/e") == nil {
 		t.Errorf("a dangling link remains, or a directory was purged: %+v", n)
 	}
+
 	follower := newTestStateMachine(t, l.h)
 	for _, err := range follower.Apply(l.tee.entries) {
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if got, want := dump(t, follower), dump(t, l.tee.StateMachine); got != want || !follower.HasHardLinks() {
 		t.Errorf("the follower differs: %s", firstDifference(got, want))
 	}
@@ -213,28 +224,33 @@ func TestDanglingLinks(t *testing.T) {
 			l.mkdir(t, "/d/e")
 			l.complete(t, asRoot, l.create(t, asRoot, "/other", dfs.WriteMustCache))
 			f := l.create(t, asRoot, "/f", dfs.WriteMustCache)
+
 			for _, p := range []dfs.Path{"/d/g", "/d/h"} {
 				out, err := l.e.Link(background, asRoot, "/f", p)
 				done(t, out, err)
 			}
+
 			out, err := l.e.Abandon(background, asRoot, &proto.AbandonFile{Inode: uint64(f.ID), Version: 1})
 			done(t, out, err)
 			if _, err := l.e.Create(background, asRoot, "/d/g", plain("/d/g")); err != ErrPrimaryMoved {
 				t.Errorf("written to: %v", err)
 			}
+
 			if err := l.tee.View(func(r inodestore.Reader) error {
 				_, _, err := l.tee.Status(r, &asRoot, "/d/g")
 				return err
 			}); !dfs.IsKind(err, dfs.NotFound) {
 				t.Errorf("status: %v", err)
 			}
+
 			out, err = c.do(l)
 			if err == nil {
 				err = out.Proposal.Wait(background)
 			}
-			if c.want == 0 && err != nil || c.want != 0 && !dfs.IsKind(err, c.want) {
+			if (c.want == 0 && err != nil) || (c.want != 0 && !dfs.IsKind(err, c.want)) {
 				t.Errorf("%v, want %v", err, c.want)
 			}
+
 			l.purge(t)
 			checkRecords(t, l.tee.StateMachine)
 			if n := l.peek(t, "/d"); n != nil && l.links(t, "/d") != 3 {
@@ -272,6 +288,7 @@ func directories(m *StateMachine) (at map[dfs.Path]*inodestore.Inode, below map[
 			return true
 		})
 	}
+
 	walk(dfs.RootID, "/")
 	return at, below
 }
@@ -295,7 +312,8 @@ func (l *leader) changeTree(t *testing.T, rng *rand.Rand) (out Outcome, err erro
 	case 5:
 		return l.e.ChangeMount(background, asRoot, "/m", false, "/n")
 	case 6:
-		if out, err = l.e.Unmount(background, asRoot, "/n"); err == nil {
+		out, err = l.e.Unmount(background, asRoot, "/n")
+		if err == nil {
 			done(t, out, err)
 			l.mount(t, "/n", false)
 		}
@@ -319,11 +337,13 @@ func TestDirectoryLinkCounts(t *testing.T) {
 		l := newLeader(t)
 		l.mount(t, "/m", false)
 		l.mount(t, "/n", false)
+
 		uncounted, checks := map[dfs.InodeID]bool{}, map[bool]int{}
 		for step := range 300 {
 			if out, err := l.changeTree(t, rng); err == nil && out.Proposal != nil {
 				done(t, out, err)
 			}
+
 			l.purge(t)
 			at, below := directories(l.tee.StateMachine)
 			for _, p := range slices.Sorted(maps.Keys(at)) {
@@ -335,6 +355,7 @@ func TestDirectoryLinkCounts(t *testing.T) {
 				if got := l.links(t, p); got != want {
 					t.Fatalf("seed %d, step %d: %s has %d links, want %d", seed, step, p, got, want)
 				}
+
 				checks[want == 1]++
 				if rng.IntN(500) == 0 && !uncounted[n.ID] {
 					uncounted[n.ID] = true
@@ -346,6 +367,7 @@ func TestDirectoryLinkCounts(t *testing.T) {
 				}
 			}
 		}
+
 		if len(uncounted) == 0 || checks[true] < 100 || checks[false] < 100 {
 			t.Errorf("seed %d: too little coverage: %d directories without a count record, checks by unknown count: %v",
 				seed, len(uncounted), checks)
@@ -368,6 +390,7 @@ func (l *leader) files(t *testing.T, dir dfs.Path) string {
 			found[string(p)] = fmt.Sprintf("v%d*%d", file.Version, 1+SecondaryLinks(file))
 		}
 	}
+
 	walk(dir)
 	var all []string
 	for _, p := range slices.Sorted(maps.Keys(found)) {
@@ -386,10 +409,12 @@ func TestHardLinksFollowMount(t *testing.T) {
 			return err
 		}
 	}
+
 	file := func(name string, size int64) SyncEntry {
 		return SyncEntry{Entry: ufs.Entry{Name: name, Size: size, Fingerprint: fmt.Sprint(size)}}
 	}
 	gone := func(name string) SyncEntry { return SyncEntry{Entry: ufs.Entry{Name: name}, Gone: true} }
+
 	mutation := func(op func(l *leader) (Outcome, error)) func(*leader) error {
 		return func(l *leader) error {
 			out, err := op(l)
@@ -399,6 +424,7 @@ func TestHardLinksFollowMount(t *testing.T) {
 			return err
 		}
 	}
+
 	for name, c := range map[string]struct {
 		do   func(*leader) error
 		m, n string // the expected files in each mount
@@ -434,6 +460,7 @@ func TestHardLinksFollowMount(t *testing.T) {
 			l.mount(t, "/m", false)
 			l.mount(t, "/n", false)
 			l.mkdir(t, "/m/d")
+
 			for _, names := range [][]dfs.Path{{"/m/f", "/m/g", "/m/d/h"}, {"/n/x", "/n/y"}} {
 				f := l.complete(t, asRoot, l.create(t, asRoot, names[0], dfs.WriteAsyncThrough))
 				if err := l.e.SetPersisted(background, nil, names[0], f.ID, 1,
@@ -445,14 +472,18 @@ func TestHardLinksFollowMount(t *testing.T) {
 					done(t, out, err)
 				}
 			}
+
 			if err := c.do(l); err != nil {
 				t.Fatal(err)
 			}
+
 			l.purge(t)
 			checkRecords(t, l.tee.StateMachine)
+
 			for dir, want := range map[dfs.Path]string{"/m": c.m, "/n": c.n} {
 				if got := ""; l.peek(t, dir) != nil {
-					if got = l.files(t, dir); got != want {
+					got = l.files(t, dir)
+					if got != want {
 						t.Errorf("%s contains %q, want %q", dir, got, want)
 					}
 				} else if want != "" {
@@ -497,12 +528,14 @@ func TestHardLinkRetries(t *testing.T) {
 			r.Sequence = 1
 			out, err = c.do(b, r)
 			done(t, out, err)
+
 			if c.meanwhile != "" {
 				out, err := withPrimarySwap(b.e, func() (Outcome, error) {
 					return b.e.Remove(background, asRoot, c.meanwhile, &proto.Remove{}, nil)
 				}, c.meanwhile)
 				done(t, out, err)
 			}
+
 			b.lead()
 			again, err := c.do(b, r)
 			done(t, again, err)
@@ -529,11 +562,14 @@ func TestHardLinksOnBrokenDisk(t *testing.T) {
 	if err := l.e.AwaitApplied(background); err != nil {
 		t.Fatal(err)
 	}
+
 	for tries := 0; !l.e.idleNow() && tries < 1000; tries++ {
 		_ = l.h.Sleep(background, time.Millisecond)
 	}
+
 	before := dump(t, l.tee.StateMachine)
 	s.unreadable = "f"
+
 	for name, op := range map[string]func() error{
 		"status": func() error {
 			return l.tee.View(func(r inodestore.Reader) error {
@@ -565,6 +601,7 @@ func TestHardLinksOnBrokenDisk(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	s.unreadable = ""
 	if after := dump(t, l.tee.StateMachine); after != before {
 		t.Errorf("the state changed: %s", firstDifference(after, before))

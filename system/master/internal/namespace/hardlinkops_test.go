@@ -38,6 +38,7 @@ func newLinkFixture(t *testing.T, mode uint32, s fileState, late bool) *linkFixt
 	b.mount(t, "/m", false)
 	out, err := b.e.SetAttribute(background, asRoot, "/m", &proto.SetAttribute{Mode: &mode}, nil)
 	done(t, out, err)
+
 	for _, p := range threeNames {
 		out, err := b.e.MakeDirectory(background, asRoot, p.Parent(), &proto.MakeDirectory{Mode: 0o777}, false)
 		done(t, out, err)
@@ -45,29 +46,35 @@ func newLinkFixture(t *testing.T, mode uint32, s fileState, late bool) *linkFixt
 		out, err = b.e.SetAttribute(background, asRoot, p.Parent(), &proto.SetAttribute{Mode: &mode}, nil)
 		done(t, out, err)
 	}
+
 	op := s.create
 	if op == nil {
 		op = &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)}
 	}
+
 	op.Mode = 0o644
 	out, err = b.e.Create(background, as("eve"), threeNames[0], op)
 	n := done(t, out, err)
 	if !s.begun {
 		b.complete(t, as("eve"), n)
 	}
+
 	prepare := func() {
 		b.set(threeNames[0], &proto.SetAttribute{Owner: new("ann")})
 		if s.after != nil {
 			s.after(b, threeNames[0], uint64(n.ID))
 		}
 	}
+
 	if !late {
 		prepare()
 	}
+
 	for _, p := range threeNames[1:] {
 		out, err := b.e.Link(background, asRoot, threeNames[0], p)
 		done(t, out, err)
 	}
+
 	if late {
 		prepare()
 	}
@@ -124,6 +131,7 @@ func (b *linkFixture) describe() string {
 		if err != nil {
 			return err
 		}
+
 		s := ToProto(n, at, b.tee.Mounts())
 		held, err := b.tee.Locks(r, &root, threeNames[2])
 		text = fmt.Sprintf("links=%d v%d/%d completed=%v writing=%v length=%d mode=%o %s:%s persist=%d pinned=%v "+
@@ -135,16 +143,19 @@ func (b *linkFixture) describe() string {
 	if err != nil {
 		b.t.Fatal(err)
 	}
+
 	waiting, err := b.tee.PersistQueue(0, 9)
 	copied, failed := b.tee.Replicated(0, 9)
 	due, _, late := b.tee.DueTTLs(time.Now().Add(24*time.Hour), nil, 9)
 	if err != nil || failed != nil || late != nil {
 		b.t.Fatal(err, failed, late)
 	}
+
 	listed := append(waiting, copied...)
 	for _, d := range due {
 		listed = append(listed, File{d.Path, d.Inode})
 	}
+
 	for _, f := range listed {
 		if n := b.peek(b.t, f.Path); n == nil || n.ID != f.Inode.ID {
 			b.t.Errorf("a queue has inode %d at %s, but that path holds %+v", f.Inode.ID, f.Path, n)
@@ -298,10 +309,12 @@ func (op *nameOp) run(t *testing.T, s fileState, user string, mode uint32, by df
 	t.Helper()
 	b := newLinkFixture(t, mode, s, late)
 	defer b.e.Close()
+
 	out, err := op.do(b, as(user), by)
 	if err == nil {
 		err = out.Proposal.Wait(background)
 	}
+
 	b.purge(t)
 	checkRecords(t, b.tee.StateMachine)
 	kind := dfs.Kind(0)
@@ -325,12 +338,14 @@ func TestAllLinksAreEquivalent(t *testing.T) {
 					}
 				}
 			}
+
 			for _, s := range fileStates {
 				first := ""
 				for _, late := range []bool{false, true} {
 					for _, by := range threeNames[:2] {
 						kind, state := op.run(t, s, "ann", 0o777, by, late)
-						if state = fmt.Sprintf("%v: %s", kind, state); first == "" {
+						state = fmt.Sprintf("%v: %s", kind, state)
+						if first == "" {
 							first = state
 						} else if state != first {
 							t.Errorf("%s, through %s, state entered after linking: %v\n got  %s\n want %s",

@@ -34,9 +34,10 @@ func intentKey(session dfs.SessionID, sequence uint64) []byte {
 // mutation, and may be empty. Requests without a sequence number are never retried and get no
 // intent.
 func (e *Evaluator) LogIntent(ctx context.Context, r *Request, plan []byte) error {
-	if r.Session == 0 || r.Sequence == 0 || r.HasIntent && len(plan) == 0 {
+	if r.Session == 0 || r.Sequence == 0 || (r.HasIntent && len(plan) == 0) {
 		return nil
 	}
+
 	t, err := e.do(ctx, Request{Lock: r.Lock}, nil, func(t *txn) error {
 		if _, err := e.replay(*r); err != nil { // If the session has ended, nothing would delete the intent.
 			return err
@@ -47,6 +48,7 @@ func (e *Evaluator) LogIntent(ctx context.Context, r *Request, plan []byte) erro
 	if err == nil {
 		err = t.Wait(ctx)
 	}
+
 	r.HasIntent = err == nil
 	return err
 }
@@ -96,10 +98,13 @@ func (e *Evaluator) FindIntent(r *Request) error {
 	if r.Session == 0 || r.Sequence == 0 {
 		return nil
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	value, err := e.view.record(inodestore.TableIntent, intentKey(r.Session, r.Sequence))
-	if r.HasIntent = value != nil; r.HasIntent {
+	r.HasIntent = value != nil
+	if r.HasIntent {
 		probeIntentFound.Reached(e.h)
 	}
 	return err
@@ -125,15 +130,18 @@ func (e *Evaluator) intents(session dfs.SessionID) ([]uint64, error) {
 		found[keyID(key[len(prefix):])] = true
 		return true
 	})
+
 	for k, p := range e.view.records {
 		if k.table == inodestore.TableIntent && p.value != nil && k.key[:len(prefix)] == string(prefix) {
 			found[keyID([]byte(k.key[len(prefix):]))] = true
 		}
 	}
+
 	all := make([]uint64, 0, len(found))
 	for sequence := range found {
 		all = append(all, sequence)
 	}
+
 	slices.Sort(all)
 	return all, err
 }
@@ -171,6 +179,7 @@ func (e *Evaluator) AdoptDirectory(
 		if f.inode == nil || !f.inode.IsDir() {
 			return existing(&inodestore.Inode{}, false, p)
 		}
+
 		after := *f.inode
 		after.Mode, after.Owner, after.Group, after.Persist = op.Mode&0o7777, r.Identity.User,
 			groupOf(&r, f.parent), dfs.Persisted

@@ -24,20 +24,25 @@ func (l *leader) hasIntent(t *testing.T, r Request) bool {
 func TestIntents(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
-	r.Session, r.Sequence = l.session(t, 1), 5
+	r.Session = l.session(t, 1)
+	r.Sequence = 5
+
 	intend := func(r *Request) {
 		t.Helper()
 		if err := l.e.LogIntent(background, r, nil); err != nil || !r.HasIntent {
 			t.Fatalf("intended %t: %v", r.HasIntent, err)
 		}
 	}
+
 	intend(&r)
 	other, foreign := r, r
-	other.Sequence, foreign.Session = 6, l.session(t, 2)
+	other.Sequence = 6
+	foreign.Session = l.session(t, 2)
 	if !l.hasIntent(t, r) || l.hasIntent(t, other) || l.hasIntent(t, foreign) {
 		t.Errorf("found by its retry %t, by another mutation %t, by another session %t",
 			l.hasIntent(t, r), l.hasIntent(t, other), l.hasIntent(t, foreign))
 	}
+
 	out, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{}, false)
 	done(t, out, err)
 	if l.hasIntent(t, r) {
@@ -54,6 +59,7 @@ func TestIntents(t *testing.T) {
 		other.Sequence, other.HasIntent = sequence, false
 		intend(&other)
 	}
+
 	if all, err := l.e.intents(r.Session); err != nil || !slices.Equal(all, []uint64{7, 8, 9}) {
 		t.Errorf("the session's intents are %v: %v", all, err)
 	}
@@ -63,6 +69,7 @@ func TestIntents(t *testing.T) {
 	if all, err := l.e.intents(r.Session); err != nil || len(all) != 0 {
 		t.Errorf("intents %v remain after CloseSession: %v", all, err)
 	}
+
 	other.Sequence, other.HasIntent = 10, false
 	if err := l.e.LogIntent(background, &other, nil); !dfs.IsKind(err, dfs.SessionExpired) || other.HasIntent ||
 		l.hasIntent(t, other) {
@@ -86,31 +93,37 @@ func TestNoIntentWithoutSession(t *testing.T) {
 func TestIntentSurvivesFailover(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
-	r.Session, r.Sequence = l.session(t, 1), 1
+	r.Session = l.session(t, 1)
+	r.Sequence = 1
 	if err := l.e.LogIntent(background, &r, nil); err != nil {
 		t.Fatal(err)
 	}
+
 	l.e.Close()
 	next, err := NewEvaluator(l.h, l.tee.StateMachine, memjournal.Open(l.h, l.tee), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(next.Close)
+
 	l.e = next
 	r.HasIntent = false
 	if err := l.e.FindIntent(&r); err != nil || !r.HasIntent {
 		t.Fatalf("found %t: %v", r.HasIntent, err)
 	}
+
 	made := l.mkdir(t, "/d") // Create the directory as if a sync had found it in the meantime.
 	r.Identity = dfs.Identity{User: "ann", Groups: []string{"staff"}}
 	out, err := l.e.AdoptDirectory(background, r, "/d", &proto.MakeDirectory{Mode: 0o2750})
 	if n := done(t, out, err); n.ID != made.ID || n.Mode != 0o2750 || n.Owner != "ann" {
 		t.Errorf("adopted is %+v", n)
 	}
+
 	again, err := l.e.AdoptDirectory(background, r, "/d", &proto.MakeDirectory{Mode: 0o700})
 	if err != nil || !again.Proposal.Replayed || l.peek(t, "/d").Mode != 0o2750 {
 		t.Errorf("second retry: %+v, %v, mode %o", again.Proposal, err, l.peek(t, "/d").Mode)
 	}
+
 	if l.hasIntent(t, r) {
 		t.Error("the intent remains")
 	}
@@ -129,7 +142,7 @@ func TestAcknowledge(t *testing.T) {
 	}{{"/f", file.ID}, {"/removed", 0}} {
 		r.Sequence = uint64(i + 1)
 		out, err := l.e.Acknowledge(background, r, c.path)
-		if n := done(t, out, err); (n == nil) != (c.want == 0) || n != nil && n.ID != c.want {
+		if n := done(t, out, err); (n == nil) != (c.want == 0) || (n != nil && n.ID != c.want) {
 			t.Errorf("%s: %+v", c.path, n)
 		}
 		if again, err := l.e.Acknowledge(background, r, c.path); err != nil || !again.Proposal.Replayed {

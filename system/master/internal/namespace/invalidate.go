@@ -23,6 +23,7 @@ func (m *StateMachine) invalidate(t *cachelease.Table, effects []effect, mountsC
 	if mountsChanged { // Every status depends on the mount table.
 		t.InvalidateAll()
 	}
+
 	changes := m.changes[:0]
 	for i := range effects {
 		e := &effects[i]
@@ -37,6 +38,7 @@ func (m *StateMachine) invalidate(t *cachelease.Table, effects []effect, mountsC
 					cachelease.Change{Dentry: at, Count: true, Times: e.table == inodestore.TableDirTimes})
 			}
 		}
+
 		// Invalidate all dentries of an operation together, or a client could see half of a rename.
 		if e.last || i == len(effects)-1 {
 			if t.InvalidatingTrees() {
@@ -74,6 +76,7 @@ func (t *Proposal) awaitInvalidations(ctx context.Context) error {
 	if t.Replayed || t.first == t.end {
 		return t.e.leases.All().Wait(ctx)
 	}
+
 	var dentries []cachelease.Dentry
 	for _, e := range t.batch.effects[t.first:t.end] {
 		switch e.kind {
@@ -101,6 +104,7 @@ func Dentries(r inodestore.Reader, p dfs.Path) ([]cachelease.Dentry, error) {
 	if names[0] == "" {
 		return dentries, nil
 	}
+
 	parent := dfs.RootID
 	for i, name := range names {
 		dentries = append(dentries, cachelease.Dentry{Parent: parent, Name: name})
@@ -133,6 +137,7 @@ func (e *Evaluator) MarkCaching(ctx context.Context, id dfs.SessionID, caching f
 		if err != nil {
 			return err
 		}
+
 		switch wanted := caching(); {
 		case wanted && value == nil:
 			t.putRecord(inodestore.TableMeta, key, []byte{1})

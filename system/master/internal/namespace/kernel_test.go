@@ -47,6 +47,7 @@ func newKernel(t *testing.T) *kernel {
 	if err := errors.Join(os.Chmod(filepath.Dir(k.root), 0o755), os.Chmod(k.root, 0o777)); err != nil {
 		t.Fatal(err)
 	}
+
 	ready := make(chan error, 1)
 	go func() {
 		// The thread is never unlocked, so that no other goroutine inherits its credentials.
@@ -58,6 +59,7 @@ func newKernel(t *testing.T) *kernel {
 		}
 	}()
 	t.Cleanup(func() { close(k.acts) })
+
 	if err := <-ready; err != nil {
 		t.Skipf("cannot give a thread its own umask: %v", err)
 	}
@@ -73,6 +75,7 @@ func (k *kernel) as(user string, act func() error) (err error) {
 		for _, g := range k.members(user) {
 			groups = append(groups, uint32(gids[g]))
 		}
+
 		// Use a raw system call, because syscall.Setgroups changes all threads.
 		_, _, errno := syscall.RawSyscall(syscall.SYS_SETGROUPS, uintptr(len(groups)),
 			uintptr(unsafe.Pointer(&groups[0])), 0)
@@ -80,12 +83,14 @@ func (k *kernel) as(user string, act func() error) (err error) {
 			err = fmt.Errorf("set groups: %w", errno)
 			return
 		}
+
 		_ = unix.Setfsgid(gids[user])
 		_ = unix.Setfsuid(uids[user])
 		err = act()
 		_ = unix.Setfsuid(0)
 		_ = unix.Setfsgid(0)
 	}
+
 	<-done
 	return err
 }
@@ -166,8 +171,10 @@ func (c *permissionComparison) operation(user string) (what string, forebayErr, 
 			// These cases fail for reasons other than permissions.
 			return "", nil, nil
 		}
+
 		out, forebayErr = c.l.e.Create(background, r, p,
 			&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache), Overwrite: true})
+
 		kernelErr = c.k.as(user, func() error {
 			fd, err := syscall.Open(c.k.at(p), syscall.O_WRONLY, 0)
 			if err != nil {
@@ -189,6 +196,7 @@ func (c *permissionComparison) operation(user string) (what string, forebayErr, 
 		out, forebayErr = c.l.e.SetAttribute(background, r, p, &proto.SetAttribute{Mode: &mode}, nil)
 		kernelErr = c.k.as(user, func() error { return syscall.Chmod(c.k.at(p), mode) })
 	}
+
 	if forebayErr == nil {
 		forebayErr = out.Proposal.Wait(background)
 	}
@@ -237,9 +245,11 @@ func (c *permissionComparison) compare(what string, p dfs.Path, n *inodestore.In
 
 // chown sets the owner of p, its group or both to random values.
 func (c *permissionComparison) chown(user string, p dfs.Path) (out Outcome, forebayErr, kernelErr error) {
-	owner, group := []string{"root", "ann", "bob", "eve"}[c.rng.IntN(4)],
-		[]string{"root", "ann", "bob", "eve", "staff"}[c.rng.IntN(5)]
-	op, uid, gid := &proto.SetAttribute{}, -1, -1
+	owner := []string{"root", "ann", "bob", "eve"}[c.rng.IntN(4)]
+	group := []string{"root", "ann", "bob", "eve", "staff"}[c.rng.IntN(5)]
+	op := &proto.SetAttribute{}
+	uid := -1
+	gid := -1
 	which := c.rng.IntN(3)
 	if which != 0 {
 		op.Owner, uid = &owner, uids[owner]
@@ -247,6 +257,7 @@ func (c *permissionComparison) chown(user string, p dfs.Path) (out Outcome, fore
 	if which != 1 {
 		op.Group, gid = &group, gids[group]
 	}
+
 	out, forebayErr = c.l.e.SetAttribute(background, c.request(user), p, op, nil)
 	return out, forebayErr, c.k.as(user, func() error { return syscall.Chown(c.k.at(p), uid, gid) })
 }
@@ -264,9 +275,11 @@ func TestPermissionsMatchKernel(t *testing.T) {
 		if err := errors.Join(os.Mkdir(k.root, 0o777), os.Chmod(k.root, 0o777)); err != nil {
 			t.Fatal(err)
 		}
+
 		open := uint32(0o777)
 		out, err := c.l.e.SetAttribute(background, asRoot, "/", &proto.SetAttribute{Mode: &open}, nil)
 		done(t, out, err)
+
 		for step := range 700 {
 			user := users[c.rng.IntN(len(users))]
 			what, forebayErr, kernelErr := c.operation(user)
@@ -279,6 +292,7 @@ func TestPermissionsMatchKernel(t *testing.T) {
 			}
 		}
 	}
+
 	if allowed < 500 {
 		t.Errorf("%d operations were allowed, too few to compare", allowed)
 	}

@@ -57,7 +57,7 @@ func Differs(n *inodestore.Inode, e *ufs.Entry) bool {
 // Protected reports whether a sync leaves n alone, because it is a mount point or has newer content
 // than the under store.
 func Protected(n *inodestore.Inode) bool {
-	return linkedFile(n) == 0 && (n.MountID != 0 || n.Writing || n.Persist != dfs.Persisted && !n.IsDir())
+	return linkedFile(n) == 0 && (n.MountID != 0 || n.Writing || (n.Persist != dfs.Persisted && !n.IsDir()))
 }
 
 // ListingSync applies differences between a listing and the namespace to one directory.
@@ -87,21 +87,25 @@ func (s ListingSync) Apply(
 	if s.Lock != nil {
 		paths = s.Lock.paths
 	}
+
 	proposal, err := e.do(ctx, r, paths, func(t *txn) error {
 		f, err := lookup(e.view, &r, s.Dir)
 		if err != nil && !dfs.IsKind(err, dfs.NotDirectory) {
 			return err
 		}
-		if err != nil || f.inode == nil || f.inode.ID != s.ID || s.Lock == nil && s.Watch.outdated(s.Dir) {
+		if err != nil || f.inode == nil || f.inode.ID != s.ID || (s.Lock == nil && s.Watch.outdated(s.Dir)) {
 			return ErrListingOutdated
 		}
+
 		recheck = nil
 		firstNew := e.nextID
+
 		for i := range differences {
 			d := &differences[i]
 			if d.Staged != nil {
 				d.Staged.attached = false // A discarded evaluation may have set it.
 			}
+
 			applied, err := s.applyOne(t, f.inode, d)
 			if err != nil {
 				return err
@@ -113,6 +117,7 @@ func (s ListingSync) Apply(
 				t.putRecord(inodestore.TablePurgeQueue, idKey(uint64(d.Staged.root.ID)), []byte{})
 			}
 		}
+
 		t.touchIfSynced(f.inode, firstNew)
 		if finished == nil || f.inode.Loaded || len(recheck) > 0 || s.Watch.unloaded[s.ID] {
 			return nil
@@ -130,6 +135,7 @@ func (s ListingSync) Apply(
 		}
 		return nil, err
 	}
+
 	for _, d := range differences {
 		if d.Staged != nil {
 			d.Staged.settled = true
@@ -160,10 +166,12 @@ func (s ListingSync) applyOne(t *txn, parent *inodestore.Inode, d *Difference) (
 		if s.Lock == nil {
 			return false, nil
 		}
-		if n, err = t.e.view.Child(parent.ID, d.Name); err != nil {
+		n, err = t.e.view.Child(parent.ID, d.Name)
+		if err != nil {
 			return false, err
 		}
 	}
+
 	if n == nil && d.Staged != nil && d.Staged.root.Parent == parent.ID {
 		t.attach(d.Staged)
 		if parent.Loaded {
@@ -171,6 +179,7 @@ func (s ListingSync) applyOne(t *txn, parent *inodestore.Inode, d *Difference) (
 		}
 		return true, nil
 	}
+
 	_, err = t.syncChild(parent, n, d.SyncEntry, s.Dir, s.OnRemoved)
 	return true, err
 }
@@ -185,7 +194,8 @@ func (t *txn) advanceListing(dir *inodestore.Inode, l *Listing) error {
 	case l.Complete:
 		loaded := *dir
 		loaded.Loaded = true
-		if t.putInode(&loaded); reached != nil {
+		t.putInode(&loaded)
+		if reached != nil {
 			t.deleteRecord(inodestore.TableListing, key)
 		}
 	case l.Last > string(reached):
@@ -245,13 +255,16 @@ type NewTree struct {
 func (e *Evaluator) Stage(ctx context.Context, trees []NewTree, inodes int, modes ufs.Modes) error {
 	s := &staging{e: e, ctx: ctx, modes: modes, tableBytes: buggifySmallTable.Bound(e.h, maxTableBytes, 1)}
 	defer func() { _, _ = s.table.Finish() }() // Release the writer after an error.
+
 	_, err := e.do(ctx, Request{}, nil, func(t *txn) error {
-		s.nextID, s.now = t.newIDs(uint64(inodes)), e.now()
+		s.nextID = t.newIDs(uint64(inodes))
+		s.now = e.now()
 		return nil
 	})
 	if err != nil {
 		return err
 	}
+
 	for _, tree := range trees {
 		root := new(inodestore.Inode)
 		s.describe(root, tree.Parent, tree.Entry, tree.Listing)
@@ -262,9 +275,11 @@ func (e *Evaluator) Stage(ctx context.Context, trees []NewTree, inodes int, mode
 			value: idKey(e.epoch),
 		})
 	}
+
 	for i := 0; i < len(s.dirs) && s.err == nil; i++ { // Breadth first, which is the order of the IDs.
 		s.addEntries(s.dirs[i])
 	}
+
 	s.logTable()
 	for i := len(s.dirs) - 1; i >= len(trees) && s.err == nil; i-- { // children before their parents
 		d := s.dirs[i]
@@ -274,7 +289,9 @@ func (e *Evaluator) Stage(ctx context.Context, trees []NewTree, inodes int, mode
 			kind: effectPutRecord, table: inodestore.TableUsage, key: idKey(uint64(d.root.ID)), value: d.usage.encode(),
 		})
 	}
-	if s.flush(); s.err != nil {
+
+	s.flush()
+	if s.err != nil {
 		return s.err
 	}
 	return s.last.applied(ctx)
@@ -325,18 +342,23 @@ func (s *staging) addEntries(d *stagedDirectory) {
 	if d.listing == nil {
 		return
 	}
+
 	var n inodestore.Inode
 	for i, entry := range d.listing.Entries {
 		var sub *Listing
 		if entry.Dir {
 			sub = d.listing.Subdirs[entry.Name]
 		}
-		if s.describe(&n, d.root, entry, sub); entry.Dir {
+
+		s.describe(&n, d.root, entry, sub)
+		if entry.Dir {
 			s.dirs = append(s.dirs, &stagedDirectory{root: new(n), listing: sub, up: d})
 			d.subdirs++
 		}
+
 		d.usage.count(&n, 1)
-		if s.err = s.table.Add(&n); s.err == nil && i%sizeCheckInterval == 0 && s.table.Size() >= s.tableBytes {
+		s.err = s.table.Add(&n)
+		if s.err == nil && i%sizeCheckInterval == 0 && s.table.Size() >= s.tableBytes {
 			s.logTable()
 		}
 		if s.err != nil {
@@ -389,10 +411,13 @@ func (d *stagedDirectory) records() []effect {
 			effects = append(effects, effect{kind: effectPutRecord, table: table, key: key, value: value})
 		}
 	}
+
 	put(inodestore.TableLocation, location{d.root.Parent, d.root.Name}.encode())
 	put(inodestore.TableDirs, binary.AppendUvarint(nil, d.subdirs))
+
 	if l := d.listing; l != nil {
-		if put(inodestore.TableUnmappable, l.Unmappable.encode()); !l.Complete && !l.Partial {
+		put(inodestore.TableUnmappable, l.Unmappable.encode())
+		if !l.Complete && !l.Partial {
 			put(inodestore.TableListing, []byte(l.Last))
 		}
 	}

@@ -49,10 +49,12 @@ func (m *StateMachine) loadLocks() (*lockTable, error) {
 	t := &lockTable{files: map[dfs.InodeID][]lockSet{}, sessions: map[dfs.SessionID]map[dfs.InodeID]bool{}}
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	var fault error
 	err := m.store.Records(inodestore.TableLock, nil, nil, func(key, value []byte) bool {
 		var sets []lockSet
-		if sets, fault = decodeLockSets(value); fault != nil {
+		sets, fault = decodeLockSets(value)
+		if fault != nil {
 			return false
 		}
 		t.set(dfs.InodeID(keyID(key)), slices.DeleteFunc(sets, func(s lockSet) bool {
@@ -78,14 +80,17 @@ func (t *lockTable) note(e *effect) {
 // set replaces the lock sets of a file.
 func (t *lockTable) set(id dfs.InodeID, sets []lockSet) {
 	for _, s := range t.files[id] {
-		if delete(t.sessions[s.session], id); len(t.sessions[s.session]) == 0 {
+		delete(t.sessions[s.session], id)
+		if len(t.sessions[s.session]) == 0 {
 			delete(t.sessions, s.session)
 		}
 	}
+
 	if len(sets) == 0 {
 		delete(t.files, id)
 		return
 	}
+
 	t.files[id] = sets
 	for _, s := range sets {
 		if t.sessions[s.session] == nil {
@@ -140,6 +145,7 @@ func decodeLockSets(b []byte) (sets []lockSet, err error) {
 		}
 		sets = append(sets, s)
 	}
+
 	if d.err != nil {
 		return nil, dfs.Errorf(dfs.Corrupted, "decode locks", "", "impossible value %x", b)
 	}
@@ -170,35 +176,42 @@ func (e *Evaluator) LockFile(ctx context.Context, r Request, op *proto.LockFile)
 		out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error { t.unlockAll(r.Session); return nil })
 		return out, err
 	}
+
 	wanted := lockSet{session: r.Session, delegated: op.Delegate}
 	for _, l := range op.Locks {
 		wanted.locks = append(wanted.locks, rpc.LockFromProto(l))
 	}
+
 	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
 		sets := e.locks.files[id]
 		own := slices.IndexFunc(sets, func(s lockSet) bool { return s.session == r.Session })
 		others := slices.DeleteFunc(slices.Clone(sets), func(s lockSet) bool { return s.session == r.Session })
 		t.result.inode = id
+
 		if len(wanted.locks) == 0 && !wanted.delegated {
 			if own >= 0 {
 				t.putLockSets(id, others)
 			}
 			return nil
 		}
+
 		if own < 0 {
 			if err := e.mayLock(&r, op, what); err != nil {
 				return err
 			}
 		}
+
 		if len(others) > 0 && others[0].delegated {
 			out.Delegate = others[0].session
 			return dfs.Errorf(dfs.Incomplete, what, op.Path,
 				"session %d holds a lock delegation and has been asked to return it: retry shortly", out.Delegate)
 		}
+
 		if err := checkConflicts(wanted, others, op.Path); err != nil {
 			probeLockRefused.Reached(e.h)
 			return err
 		}
+
 		wanted.delegated = wanted.delegated && len(others) == 0
 		if wanted.delegated {
 			wanted.locks = nil // With a delegation, the client tracks its locks itself.
@@ -207,6 +220,7 @@ func (e *Evaluator) LockFile(ctx context.Context, r Request, op *proto.LockFile)
 		if len(wanted.locks) > 0 || wanted.delegated {
 			others = append(others, wanted)
 		}
+
 		t.putLockSets(id, others)
 		return nil
 	})
@@ -228,6 +242,7 @@ func checkConflicts(wanted lockSet, others []lockSet, path string) error {
 			}
 		}
 	}
+
 	if n > maxLocksOfFile {
 		return dfs.Errorf(dfs.NoSpace, "lock", path, "the file would have %d locks, the limit is %d", n, maxLocksOfFile)
 	}
@@ -242,10 +257,12 @@ func (e *Evaluator) mayLock(r *Request, op *proto.LockFile, what string) error {
 			"too many locks: %d files are locked, %d of them by this session",
 			len(e.locks.files), len(e.locks.sessions[r.Session]))
 	}
+
 	p, err := dfs.ParsePath(op.Path)
 	if err != nil {
 		return err
 	}
+
 	f, err := lookup(e.view, r, p)
 	if err == nil {
 		err = f.mustExist(what, p)
@@ -253,6 +270,7 @@ func (e *Evaluator) mayLock(r *Request, op *proto.LockFile, what string) error {
 	if err != nil {
 		return dfs.Wrap(err, what, op.Path)
 	}
+
 	file, err := e.view.resolveLinkOrSelf(f.inode)
 	if err != nil {
 		return dfs.Wrap(err, what, op.Path)
@@ -328,10 +346,12 @@ func (m *StateMachine) Locks(r inodestore.Reader, req *Request, p dfs.Path) ([]d
 	if err != nil {
 		return nil, err
 	}
+
 	value, err := r.Record(inodestore.TableLock, idKey(uint64(n.ID)))
 	if err != nil {
 		return nil, err
 	}
+
 	sets, err := decodeLockSets(value)
 	var held []dfs.HeldLock
 	for _, s := range sets {

@@ -22,6 +22,7 @@ func (l *leader) sessionOn(t *testing.T, nonce uint64, user string) Request {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r := as(user)
 	r.Session = id
 	return r
@@ -84,7 +85,7 @@ func TestLockDelegation(t *testing.T) {
 	} {
 		delegated, err := l.lock(step.client, step.op)
 		if delegated != step.delegated || (err == nil) != (step.kind == dfs.Unknown) ||
-			err != nil && !dfs.IsKind(err, step.kind) {
+			(err != nil && !dfs.IsKind(err, step.kind)) {
 			t.Fatalf("step %d: delegated %v, %v", i, delegated, err)
 		}
 	}
@@ -103,14 +104,16 @@ func TestLockPermissions(t *testing.T) {
 		done(t, out, err)
 		_, err = l.lock(l.sessionOn(t, uint64(i+1), "ann"),
 			&proto.LockFile{Path: "/f", Inode: uint64(f.ID), Locks: []*proto.FileLock{fileLock(false, 0, 0)}})
-		if (err == nil) != c.may || err != nil && !dfs.IsKind(err, dfs.PermissionDenied) {
+		if (err == nil) != c.may || (err != nil && !dfs.IsKind(err, dfs.PermissionDenied)) {
 			t.Errorf("mode %o: %v", c.mode, err)
 		}
 	}
+
 	many := make([]*proto.FileLock, maxLocksOfFile+1)
 	for i := range many {
 		many[i] = fileLock(false, uint64(i), uint64(i))
 	}
+
 	if _, err := l.lock(l.sessionOn(t, 99, "root"),
 		&proto.LockFile{Path: "/f", Inode: uint64(f.ID), Locks: many}); !dfs.IsKind(err, dfs.NoSpace) {
 		t.Errorf("%d locks: %v", len(many), err)
@@ -122,14 +125,18 @@ func TestLockPermissions(t *testing.T) {
 // locks, and that the records match the leader's table.
 func TestLocksOfRandomSessions(t *testing.T) {
 	for seed := range uint64(20) {
-		rng, l := rand.New(rand.NewPCG(seed, 9)), newLeader(t)
+		rng := rand.New(rand.NewPCG(seed, 9))
+		l := newLeader(t)
 		var client [3]Request
 		files := []dfs.Path{"/a", "/b"}
+
 		for i := range client {
 			client[i] = l.sessionOn(t, uint64(i+1), "root")
 		}
+
 		for step := range 300 {
-			i, p := rng.IntN(len(client)), files[rng.IntN(len(files))]
+			i := rng.IntN(len(client))
+			p := files[rng.IntN(len(files))]
 			n := l.peek(t, p)
 			switch kind := rng.IntN(40); {
 			case n == nil:
@@ -157,16 +164,19 @@ func TestLocksOfRandomSessions(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			again, err := l.tee.loadLocks()
 			if err != nil || !reflect.DeepEqual(again, l.e.locks) {
 				t.Fatalf("seed %d, step %d: the records have %+v, the leader has %+v: %v",
 					seed, step, again, l.e.locks, err)
 			}
+
 			for id, sets := range again.files {
 				for i, s := range sets {
-					if s.delegated && len(sets) > 1 || !l.tee.HasSession(s.session) {
+					if (s.delegated && len(sets) > 1) || !l.tee.HasSession(s.session) {
 						t.Fatalf("seed %d, step %d: inode %d has %+v", seed, step, id, sets)
 					}
+
 					for _, o := range sets[:i] {
 						for _, x := range s.locks {
 							for _, y := range o.locks {
@@ -208,6 +218,7 @@ func TestExpireLocksRechecksSilence(t *testing.T) {
 		&proto.LockFile{Path: "/f", Inode: uint64(f.ID), Locks: []*proto.FileLock{fileLock(true, 0, 9)}}); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, silent := range []bool{false, true} {
 		if err := l.e.ExpireLocks(background, a.Session, func() bool { return silent }); err != nil {
 			t.Fatal(err)

@@ -38,6 +38,7 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 		return found{}, dfs.Errorf(dfs.Unavailable, "look up", string(p),
 			"the namespace has no root yet: retry in a moment")
 	}
+
 	f := found{inode: root, deepest: root}
 	rest := string(p)
 	for rest != "" && rest != "/" {
@@ -48,15 +49,18 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 		} else {
 			rest = ""
 		}
+
 		if f.inode == nil {
 			f.missing++
 			f.parent = nil
 			continue
 		}
+
 		if !f.inode.IsDir() {
 			return f, dfs.Errorf(dfs.NotDirectory, "look up", string(p), "%q in the path is not a directory",
 				f.inode.Name)
 		}
+
 		if r.File == 0 && !allowed(r, f.inode, permExecute) {
 			// The permission check is skipped if r.File is set. In that case the client named
 			// another hard link to the file, and the caller has checked the permissions along that
@@ -65,14 +69,17 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 				"user %q may not search directory %q (mode %04o, owner %s:%s)",
 				r.Identity.User, nameOf(f.inode), f.inode.Mode, f.inode.Owner, f.inode.Group)
 		}
+
 		f.parent, f.deepest = f.inode, f.inode
-		if f.inode, err = t.Child(f.parent.ID, name); err != nil {
+		f.inode, err = t.Child(f.parent.ID, name)
+		if err != nil {
 			return f, dfs.Wrap(err, "look up", string(p))
 		}
 		if f.inode == nil {
 			f.missing = 1
 		}
 	}
+
 	if r.File != 0 && (f.inode == nil || f.inode.ID != r.File) {
 		return f, ErrPrimaryMoved
 	}
@@ -134,6 +141,7 @@ func (m *StateMachine) Status(r inodestore.Reader, req *Request, p dfs.Path) (*i
 	if err != nil {
 		return nil, p, dfs.Wrap(err, "status", string(p))
 	}
+
 	n, at, err := resolveLink(r, f.inode, p)
 	if err != nil {
 		return nil, p, dfs.Wrap(err, "status", string(p))
@@ -158,7 +166,8 @@ func (m *StateMachine) Peek(p dfs.Path) (n, known *inodestore.Inode, missing int
 // for inodes in removed directories.
 func (m *StateMachine) PathOf(id dfs.InodeID) (p dfs.Path, n *inodestore.Inode, err error) {
 	err = m.View(func(r inodestore.Reader) error {
-		if n, err = inodeByID(r, r.Record, id); err != nil {
+		n, err = inodeByID(r, r.Record, id)
+		if err != nil {
 			return err
 		}
 		if n == nil {
@@ -193,6 +202,7 @@ func (m *StateMachine) List(
 	if limit <= 0 {
 		limit = DefaultListEntries
 	}
+
 	limit = min(limit, MaxListEntries)
 	size := 0
 	err = r.List(f.inode.ID, after, func(n *inodestore.Inode) bool {
@@ -219,11 +229,13 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 		ChangeTime:  unixNanos(n.ChangeTime),
 		Unpublished: n.Unpublished,
 	}
+
 	if n.Target != "" {
 		s.Target = []byte(n.Target)
 	}
 	if everLinked(n) {
-		s.Links, s.Xattr = uint32(1+secondaryLinks(n)), withoutLinkCount(n.Xattr)
+		s.Links = uint32(1 + secondaryLinks(n))
+		s.Xattr = withoutLinkCount(n.Xattr)
 	}
 	if mount, rel := mounts.Resolve(p); mount != nil {
 		s.MountId, s.UfsPath = uint64(mount.ID), rel

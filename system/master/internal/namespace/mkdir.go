@@ -31,10 +31,12 @@ func (e *Evaluator) MakeDirectory(
 		if err := checkDirectory(e.m.Mounts(), p); err != nil {
 			return err
 		}
+
 		state := dfs.NotPersisted
 		if persisted {
 			state = dfs.Persisted
 		}
+
 		parent, err := t.parents(&r, f, p, op.Recursive, state, what)
 		if err == nil && !persisted { // CheckMakeDirectory has checked before the store was changed.
 			err = e.checkQuota(&r, f.deepest.ID, 0, dfs.Quota{Inodes: int64(f.missing)}, what, p)
@@ -42,6 +44,7 @@ func (e *Evaluator) MakeDirectory(
 		if err != nil {
 			return err
 		}
+
 		out.Inode = t.newDirectory(&r, parent, p.Name(), op.Mode, state, true)
 		// Modifying the new inode is safe, because it is not shared before the commit.
 		recordStored(out.Inode, r.Stored)
@@ -49,6 +52,7 @@ func (e *Evaluator) MakeDirectory(
 			// Start at an existing directory, because lookups do not see this transaction.
 			err = t.persistUp(f.deepest)
 		}
+
 		t.result.inode = out.Inode.ID
 		return err
 	})
@@ -79,6 +83,7 @@ func checkDirectory(mounts *mounttable.Table, p dfs.Path) error {
 func (e *Evaluator) CheckMakeDirectory(r Request, p dfs.Path, op *proto.MakeDirectory) (exists bool, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	f, err := lookup(e.view, &r, p)
 	if err != nil {
 		return false, dfs.Wrap(err, "mkdir", string(p))
@@ -93,6 +98,7 @@ func (e *Evaluator) CheckMakeDirectory(r Request, p dfs.Path, op *proto.MakeDire
 		return false, dfs.Errorf(dfs.NotFound, "mkdir", string(p),
 			"directory %q does not exist: create it first", ancestor(p, f.missing-1))
 	}
+
 	return false, cmp.Or(checkAccess(&r, f.deepest, permWrite|permExecute, "mkdir", p),
 		e.checkQuota(&r, f.deepest.ID, 0, dfs.Quota{Inodes: int64(f.missing)}, "mkdir", p))
 }
@@ -109,11 +115,13 @@ func (t *txn) parents(
 	if err := checkAccess(r, f.deepest, permWrite|permExecute, op, p); err != nil {
 		return nil, err
 	}
+
 	t.touch(f.deepest.ID)
 	dir, mode := f.deepest, uint32(0o755)
 	if dfs.ACLIn(dir.Xattr, dfs.DefaultACLXattr) != nil { // A default ACL replaces the umask.
 		mode = 0o777
 	}
+
 	names := p.Components()
 	for _, name := range names[len(names)-f.missing : len(names)-1] {
 		dir = t.newDirectory(r, dir, name, mode, persist, true)
@@ -131,9 +139,11 @@ func (t *txn) newDirectory(
 		Mode:  mode&0o7777 | parent.Mode&modeSetGID,
 		Owner: r.Identity.User, Group: groupOf(r, parent), ModTime: t.e.now(), Persist: persist, Loaded: empty,
 	}
+
 	if empty { // A directory that is loaded from an under store inherits no ACL.
 		inherit(n, parent)
 	}
+
 	t.putInode(n)
 	t.putLocation(n)
 	t.startEmpty(n.ID)

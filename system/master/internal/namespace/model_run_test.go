@@ -49,6 +49,7 @@ func (p deadPending) Wait(ctx context.Context) (uint64, error) {
 func (j *lossyJournal) Propose(ctx context.Context, data []byte) journal.Pending {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	if j.spare != 0 {
 		j.spare--
 		return j.Journal.Propose(ctx, data)
@@ -56,6 +57,7 @@ func (j *lossyJournal) Propose(ctx context.Context, data []byte) journal.Pending
 	if j.lastTaken {
 		return deadPending{}
 	}
+
 	j.lastTaken = true
 	return deadPending{j.Journal.Propose(ctx, data)}
 }
@@ -117,12 +119,15 @@ func newTrial(t *testing.T, seed uint64) *trial {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	tr := &trial{
 		t: t, rng: rand.New(rand.NewPCG(seed, 77)), h: h, store: store, model: newModel(),
 		inodes: map[int]dfs.InodeID{},
 	}
 	tr.lead()
-	if tr.mounted = seed%2 == 0; tr.mounted {
+
+	tr.mounted = seed%2 == 0
+	if tr.mounted {
 		tr.retry(func() error {
 			out, err := tr.e.Mount(background, Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"},
 				mounttable.Mount{Path: "/", URI: "mem://a"})
@@ -135,6 +140,7 @@ func newTrial(t *testing.T, seed uint64) *trial {
 			return err
 		})
 	}
+
 	for i := range tr.sessions {
 		tr.openSession(i)
 	}
@@ -168,6 +174,7 @@ func (tr *trial) lead() {
 	tr.must(tr.e.Bootstrap(background, "root", "root", "m1", "a:1"))
 	begun, err := m.Swaps()
 	tr.must(err)
+
 	for _, s := range begun {
 		tr.must(tr.e.EndSwap(background, nil, s))
 	}
@@ -181,6 +188,7 @@ func (tr *trial) failover() {
 	tr.must(tr.j.Journal.Close())
 	tr.lead()
 	tr.note("FAILOVER, %d indeterminate", len(tr.pending))
+
 	for _, f := range tr.pending {
 		t, err := f.send()
 		if err != nil {
@@ -273,16 +281,19 @@ func (tr *trial) mutate(
 				r.AckedBelow = min(r.AckedBelow, f.sequence)
 			}
 		}
+
 		out, err := op(r)
 		return out.Proposal, err
 	}
+
 	tr.note("%s by %s in session %d: want %v", name, user, session, want)
 	proposal, err := send()
 	for err != nil && dfs.IsKind(err, dfs.NotLeader) {
 		tr.failover()
 		proposal, err = send()
 	}
-	if got := dfs.KindOf(err); err != nil && got != want || err == nil && want != 0 {
+
+	if got := dfs.KindOf(err); (err != nil && got != want) || (err == nil && want != 0) {
 		tr.fatalf("%s by %s: %v, want %v", name, user, err, want)
 	}
 	if err != nil {
@@ -291,6 +302,7 @@ func (tr *trial) mutate(
 	if learn == nil {
 		learn = func(*Proposal) {}
 	}
+
 	learn(proposal)
 	f := &inFlight{name, session, sequence, proposal, send, learn}
 	tr.pending = append(tr.pending, f)
@@ -325,7 +337,8 @@ func (tr *trial) step() {
 	case 5, 6, 7:
 		tr.endWrite(user, session)
 	case 8, 9:
-		to, noReplace := randomPath(tr.rng), tr.rng.IntN(4) == 0
+		to := randomPath(tr.rng)
+		noReplace := tr.rng.IntN(4) == 0
 		want := tr.model.rename(user, p, to, noReplace)
 		tr.mutate(fmt.Sprintf("rename %s %s", p, to), user, session, want, func(r Request) (Outcome, error) {
 			return withPrimarySwap(tr.e, func() (Outcome, error) {
@@ -338,11 +351,13 @@ func (tr *trial) step() {
 		if want == 0 && recursive {
 			tr.swapPrimariesOut(p)
 		}
+
 		tr.mutate("remove "+string(p), user, session, want, func(r Request) (Outcome, error) {
 			return withPrimarySwap(tr.e, func() (Outcome, error) {
 				return tr.e.Remove(background, r, p, &proto.Remove{Recursive: recursive}, nil)
 			}, p)
 		}, nil)
+
 		if want == 0 && recursive {
 			// Purge now. Until removed files are purged, writers can still reach them by ID, and
 			// the model does not represent that.
@@ -381,11 +396,13 @@ func (tr *trial) swapPrimariesOut(dir dfs.Path) {
 				return true
 			})
 		}
+
 		if n, _, _, err := tr.m.Peek(dir); err != nil || n == nil || !n.IsDir() {
 			return err
 		} else {
 			walk(n.ID, dir)
 		}
+
 		for _, file := range files {
 			if err := swapPrimary(tr.e, file, dir); err != nil {
 				return err
@@ -448,6 +465,7 @@ func (tr *trial) create(user string, session int, p dfs.Path) {
 			dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteThrough, dfs.WriteCacheThrough,
 		}[tr.rng.IntN(4)]
 	}
+
 	n, version, want := tr.model.create(user, session, p, overwrite, recursive)
 	learn := func(t *Proposal) {
 		id, v, _ := t.Result()
@@ -456,6 +474,7 @@ func (tr *trial) create(user string, session int, p dfs.Path) {
 		}
 		tr.inodes[n.id] = id
 	}
+
 	tr.mutate("create "+string(p), user, session, want, func(r Request) (Outcome, error) {
 		return atPrimary(tr.m, r, p, func(r Request, p dfs.Path) (Outcome, error) {
 			return tr.e.Create(background, r, p, &proto.CreateFile{
@@ -464,6 +483,7 @@ func (tr *trial) create(user string, session int, p dfs.Path) {
 			})
 		})
 	}, learn)
+
 	if want == 0 {
 		tr.begun = append(tr.begun, begunVersion{n, version, session})
 	}
@@ -475,15 +495,18 @@ func (tr *trial) endWrite(user string, session int) {
 	if len(tr.begun) == 0 {
 		return
 	}
+
 	i := len(tr.begun) - 1 - tr.rng.IntN(min(4, len(tr.begun)))
 	b := tr.begun[i]
 	if tr.rng.IntN(10) > 0 {
 		session, user = b.session, b.node.owner
 	}
+
 	if tr.rng.IntN(4) == 0 {
 		if len(b.node.names) > 1 {
 			defer tr.purge() // If the file is deleted, purge its other links.
 		}
+
 		want := tr.model.abandon(user, session, b.node, b.version)
 		tr.mutate(fmt.Sprintf("abandon node %d v%d", b.node.id, b.version), user, session, want, func(
 			r Request,
@@ -493,6 +516,7 @@ func (tr *trial) endWrite(user string, session int) {
 		}, nil)
 		return
 	}
+
 	length := int64(tr.rng.IntN(1000))
 	want := tr.model.complete(user, session, b.node, b.version, length)
 	tr.mutate(fmt.Sprintf("complete node %d v%d", b.node.id, b.version), user, session, want, func(
@@ -515,12 +539,16 @@ func (tr *trial) change(user string, session int, p dfs.Path) {
 		owner := []string{"root", "ann", "bob"}[tr.rng.IntN(3)]
 		op.Owner, want = &owner, tr.model.chown(user, p, owner)
 	case 2:
-		pinned, copies := tr.rng.IntN(2) == 0, int32(tr.rng.IntN(3))
-		op.Pinned, op.ReplicationMin, want = &pinned, &copies, tr.model.setPinOrTTL(user, p, false)
+		pinned := tr.rng.IntN(2) == 0
+		copies := int32(tr.rng.IntN(3))
+		op.Pinned = &pinned
+		op.ReplicationMin = &copies
+		want = tr.model.setPinOrTTL(user, p, false)
 	case 3:
 		ttl := int64(tr.rng.IntN(2)) * int64(time.Hour)
 		op.Ttl, want = &ttl, tr.model.setPinOrTTL(user, p, ttl > 0)
 	}
+
 	tr.mutate("set "+string(p), user, session, want, func(r Request) (Outcome, error) {
 		return atPrimary(tr.m, r, p, func(r Request, p dfs.Path) (Outcome, error) {
 			return tr.e.SetAttribute(background, r, p, op, nil)
@@ -536,6 +564,7 @@ func (tr *trial) persistOne() {
 	if len(queue) == 0 {
 		return
 	}
+
 	f := queue[tr.rng.IntN(len(queue))]
 	err = tr.e.SetPersisted(background, nil, f.Path, f.Inode.ID, f.Inode.Version, ufs.Entry{Fingerprint: "f"})
 	if err != nil && !dfs.IsKind(err, dfs.Stale) && !dfs.IsKind(err, dfs.NotLeader) {
@@ -551,10 +580,12 @@ func (tr *trial) tree() string {
 	walk = func(id dfs.InodeID, path string) {
 		tr.must(tr.store.List(id, "", func(n *inodestore.Inode) bool {
 			name := n.Name
-			if n, _ = tr.m.Resolve(tr.store, n, ""); n == nil {
+			n, _ = tr.m.Resolve(tr.store, n, "")
+			if n == nil {
 				fmt.Fprintf(&b, "%s/%s is dangling\n", path, name)
 				return true
 			}
+
 			fmt.Fprintf(&b, "%s/%s dir=%v v%d/%d len=%d mode=%o %s:%s writing=%v\n",
 				path, name, n.IsDir(), n.Version, n.LastVersion, n.Length, n.Mode, n.Owner, n.Group, n.Writing)
 			if n.IsDir() {
@@ -563,6 +594,7 @@ func (tr *trial) tree() string {
 			return true
 		}))
 	}
+
 	walk(dfs.RootID, "")
 	return b.String()
 }
@@ -583,11 +615,13 @@ func checkRecords(t *testing.T, m *StateMachine) {
 					t.Errorf("inode %d %q: its location record is %v, %v", n.ID, n.Name, l, err)
 				}
 			}
+
 			if value, _ := m.store.Record(inodestore.TableReplicas,
 				idKey(uint64(n.ID))); replicated(n) != (value != nil) {
 				t.Errorf("inode %d %q: ReplicationMin is %d, but its record is %v",
 					n.ID, n.Name, n.ReplicationMin, value)
 			}
+
 			if _, found, err := openWriteOf(m.store.Record, n.ID); found != n.Writing || err != nil {
 				t.Errorf("inode %d %q: Writing is %v, but open write found is %v, %v",
 					n.ID, n.Name, n.Writing, found, err)
@@ -598,6 +632,7 @@ func checkRecords(t *testing.T, m *StateMachine) {
 			return true
 		})
 	}
+
 	walk(dfs.RootID)
 	names := map[dfs.InodeID]int{}
 	for _, n := range located {
@@ -609,12 +644,14 @@ func checkRecords(t *testing.T, m *StateMachine) {
 			}
 		}
 	}
+
 	for _, n := range located {
 		if names[n.ID] != secondaryLinks(n) {
 			t.Errorf("inode %d %q: it counts %d secondary links but has %d",
 				n.ID, n.Name, secondaryLinks(n), names[n.ID])
 		}
 	}
+
 	checkUsage(t, m, located)
 	dirs := map[dfs.InodeID]uint64{}
 	for _, n := range located {
@@ -622,12 +659,14 @@ func checkRecords(t *testing.T, m *StateMachine) {
 			dirs[n.Parent]++
 		}
 	}
+
 	for id, n := range located {
 		value, _ := m.store.Record(inodestore.TableDirs, idKey(uint64(id)))
 		if count, _ := binary.Uvarint(value); (value != nil) != n.IsDir() || count != dirs[id] {
 			t.Errorf("inode %d %q: it has %d subdirectories, but its record is %v", n.ID, n.Name, dirs[id], value)
 		}
 	}
+
 	for table, fits := range map[inodestore.Table]func(n *inodestore.Inode, key []byte) bool{
 		inodestore.TableLocation: func(n *inodestore.Inode, _ []byte) bool { return needsLocation(n) },
 		inodestore.TablePersist:  func(n *inodestore.Inode, _ []byte) bool { return n.Persist == dfs.ToBePersisted },
@@ -657,6 +696,7 @@ func checkRecords(t *testing.T, m *StateMachine) {
 			return true
 		})
 	}
+
 	_ = m.store.Records(inodestore.TableAccess, nil, nil, func(key, _ []byte) bool {
 		id := keyID(key)
 		if n := located[dfs.InodeID(id)]; id != allFiles && m.Mounts().ByID(dfs.MountID(id)) == nil &&
@@ -665,6 +705,7 @@ func checkRecords(t *testing.T, m *StateMachine) {
 		}
 		return true
 	})
+
 	_ = m.store.Records(inodestore.TableTTL, nil, nil, func(key, _ []byte) bool {
 		if n := located[dfs.InodeID(keyID(key[8:]))]; n == nil || string(ttlKey(expiry(n), n.ID)) != string(key) {
 			t.Errorf("TTL record %x does not match inode %+v", key, n)
@@ -684,6 +725,7 @@ func checkUsage(t *testing.T, m *StateMachine, inodes map[dfs.InodeID]*inodestor
 			sums[dir] = sum
 		}
 	}
+
 	for id, n := range inodes {
 		if u, err := UsageOf(m.store, n); n.IsDir() &&
 			(err != nil || u.Totals != sums[id].Totals || u.parent != n.Parent) {
@@ -718,15 +760,18 @@ func TestModel(t *testing.T) {
 				tr.failover()
 			}
 		}
+
 		tr.purge()
 		if got, want := tr.tree(), tr.model.String(); got != want {
 			tr.fatalf("seed %d: the tree differs: %s", seed, firstDifference(got, want))
 		}
+
 		checkRecords(t, tr.m)
 		failovers, replays = failovers+tr.failovers, replays+tr.replays
 		tr.e.Close()
 		tr.must(tr.j.Journal.Close())
 	}
+
 	if failovers < 20 || replays == 0 { // The number of replays depends on scheduling.
 		t.Errorf("too little coverage: %d failovers and %d replayed results", failovers, replays)
 	}

@@ -58,6 +58,7 @@ func (n *node) may(user string, bits uint32) bool {
 	if user == "root" {
 		return true
 	}
+
 	mode := n.mode
 	switch user { // Each test user belongs only to the group of the same name.
 	case n.owner:
@@ -82,8 +83,10 @@ func (m *model) find(user string, p dfs.Path) (n, last *node, missing int, kind 
 		case !n.may(user, 1):
 			return nil, last, 0, dfs.PermissionDenied
 		}
+
 		last = n
-		if n = n.children[name]; n == nil {
+		n = n.children[name]
+		if n == nil {
 			missing = 1
 		}
 	}
@@ -128,6 +131,7 @@ func (m *model) parents(user string, p dfs.Path, last *node, missing int, recurs
 	if !last.may(user, 3) {
 		return nil, dfs.PermissionDenied
 	}
+
 	names := p.Components()
 	for _, name := range names[len(names)-missing : len(names)-1] {
 		last = m.add(last, name, user, 0o755, true)
@@ -140,12 +144,14 @@ func (m *model) mkdir(user string, p dfs.Path, mode uint32, recursive bool) dfs.
 	if kind != 0 {
 		return kind
 	}
+
 	if n != nil {
 		if n.dir() && recursive {
 			return 0
 		}
 		return dfs.AlreadyExists
 	}
+
 	parent, kind := m.parents(user, p, last, missing, recursive)
 	if kind == 0 {
 		m.add(parent, p.Name(), user, mode, true)
@@ -157,6 +163,7 @@ func (m *model) create(user string, session int, p dfs.Path, overwrite, recursiv
 	if p.IsRoot() {
 		return nil, 0, dfs.IsDirectory
 	}
+
 	n, last, missing, kind := m.find(user, p)
 	switch {
 	case kind != 0:
@@ -174,9 +181,11 @@ func (m *model) create(user string, session int, p dfs.Path, overwrite, recursiv
 		}
 		n = m.add(parent, p.Name(), user, 0o644, false)
 	}
+
 	if n.writing {
 		delete(m.writes, writeKey{n, n.last})
 	}
+
 	n.last, n.writing = n.last+1, true
 	m.writes[writeKey{n, n.last}] = &write{session}
 	return n, n.last, 0
@@ -201,7 +210,9 @@ func (m *model) complete(user string, session int, n *node, version uint32, leng
 		return kind
 	}
 	delete(m.writes, writeKey{n, version})
-	n.version, n.length, n.writing = version, length, false
+	n.version = version
+	n.length = length
+	n.writing = false
 	return 0
 }
 
@@ -232,7 +243,8 @@ func (m *model) unlink(n *node) {
 
 // dropLink removes one name, and deletes the node if it was the last.
 func (m *model) dropLink(n, parent *node, name string) {
-	if n.removeName(parent, name); len(n.names) == 0 {
+	n.removeName(parent, name)
+	if len(n.names) == 0 {
 		m.forget(n)
 	}
 }
@@ -259,6 +271,7 @@ func (m *model) remove(user string, p dfs.Path, recursive bool) dfs.Kind {
 	if p.IsRoot() {
 		return dfs.InvalidArgument
 	}
+
 	n, parent, _, kind := m.find(user, p)
 	switch {
 	case kind != 0:
@@ -270,6 +283,7 @@ func (m *model) remove(user string, p dfs.Path, recursive bool) dfs.Kind {
 	case !recursive && len(n.children) > 0:
 		return dfs.NotEmpty
 	}
+
 	m.dropLink(n, parent, p.Name())
 	return 0
 }
@@ -279,6 +293,7 @@ func (m *model) link(user string, from, to dfs.Path) dfs.Kind {
 	if kind != 0 {
 		return kind
 	}
+
 	target, last, missing, kind := m.find(user, to)
 	switch {
 	case kind != 0:
@@ -292,14 +307,16 @@ func (m *model) link(user string, from, to dfs.Path) dfs.Kind {
 	case !last.may(user, 3), user != "root" && user != n.owner && !n.may(user, 6):
 		return dfs.PermissionDenied
 	}
+
 	n.addName(last, to.Name())
 	return 0
 }
 
 func (m *model) rename(user string, from, to dfs.Path, noReplace bool) dfs.Kind {
-	if from.IsRoot() || to.IsRoot() || from != to && from.Contains(to) {
+	if from.IsRoot() || to.IsRoot() || (from != to && from.Contains(to)) {
 		return dfs.InvalidArgument
 	}
+
 	n, parent, _, kind := m.find(user, from)
 	switch {
 	case kind != 0:
@@ -309,6 +326,7 @@ func (m *model) rename(user string, from, to dfs.Path, noReplace bool) dfs.Kind 
 	case !m.mayUnlink(user, parent, n):
 		return dfs.PermissionDenied
 	}
+
 	target, last, missing, kind := m.find(user, to)
 	switch {
 	case kind != 0:
@@ -332,9 +350,11 @@ func (m *model) rename(user string, from, to dfs.Path, noReplace bool) dfs.Kind 
 	case target != nil && len(target.children) > 0:
 		return dfs.NotEmpty
 	}
+
 	if target != nil {
 		m.dropLink(target, last, to.Name())
 	}
+
 	n.removeName(parent, from.Name())
 	n.addName(last, to.Name())
 	return 0
@@ -397,6 +417,7 @@ func (m *model) String() string {
 		for name := range n.children {
 			names = append(names, name)
 		}
+
 		slices.Sort(names)
 		for _, name := range names {
 			c := n.children[name]
@@ -405,6 +426,7 @@ func (m *model) String() string {
 			walk(c, path+"/"+name)
 		}
 	}
+
 	walk(m.root, "")
 	return b.String()
 }

@@ -29,10 +29,12 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 			return dfs.Errorf(dfs.AlreadyExists, what, string(m.Path), "%s is mounted here: unmount it first",
 				other.URI)
 		}
+
 		f, err := lookup(e.view, &r, m.Path)
 		if err != nil {
 			return dfs.Wrap(err, what, string(m.Path))
 		}
+
 		dir := f.inode
 		if dir == nil {
 			parent, err := t.parents(&r, f, m.Path, true, dfs.NotPersisted, what)
@@ -43,19 +45,25 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 		} else if err := e.checkMountPoint(dir, m.Path); err != nil {
 			return err
 		}
+
 		point := *dir
 		m.ID = dfs.MountID(t.newID())
-		point.MountID, point.Loaded, point.Persist = m.ID, false, dfs.Persisted
+		point.MountID = m.ID
+		point.Loaded = false
+		point.Persist = dfs.Persisted
 		if r.Stored != nil {
 			adoptAttributes(&point, *r.Stored)
 		}
+
 		point.Owner = cmp.Or(m.Options[ufs.OptionOwner], point.Owner)
 		point.Group = cmp.Or(m.Options[ufs.OptionGroup], point.Group)
 		if m.Options[ufs.OptionDirMode] != "" {
 			chmod(&point, ModesOf(&m).Dir)
 		}
+
 		t.putInode(&point)
 		t.putRecord(inodestore.TableMount, idKey(uint64(m.ID)), m.Encode())
+
 		// Earlier reads of the mount's files are unknown, so treat all of them as read now.
 		t.putRecord(inodestore.TableAccess, idKey(uint64(m.ID)), accessValue(e.now()))
 		t.result.inode = point.ID
@@ -73,6 +81,7 @@ func (e *Evaluator) checkMountPoint(dir *inodestore.Inode, p dfs.Path) error {
 	if dir.MountID != 0 { // A mount is proposed but not yet in the table.
 		return dfs.Errorf(dfs.AlreadyExists, "mount", string(p), "a store is being mounted here: unmount it first")
 	}
+
 	full, err := e.view.hasChildren(dir.ID)
 	if err == nil && full {
 		err = dfs.Errorf(dfs.NotEmpty, "mount", string(p),
@@ -92,14 +101,17 @@ func (e *Evaluator) Unmount(ctx context.Context, r Request, p dfs.Path) (Outcome
 		if !r.super() {
 			return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may unmount")
 		}
+
 		m := e.m.Mounts().At(p)
 		if m == nil {
 			return dfs.Errorf(dfs.NotFound, what, string(p), "it is not a mount point: see 'forebay fs mounts'")
 		}
+
 		if below := e.m.Mounts().Below(p); len(below) > 0 {
 			return dfs.Errorf(dfs.NotEmpty, what, string(p), "the mount at %s is below it: unmount that first",
 				below[0].Path)
 		}
+
 		f, err := lookup(e.view, &r, p)
 		if err == nil {
 			err = f.mustExist(what, p)
@@ -107,6 +119,7 @@ func (e *Evaluator) Unmount(ctx context.Context, r Request, p dfs.Path) (Outcome
 		if err != nil {
 			return err
 		}
+
 		t.deleteRecord(inodestore.TableMount, idKey(uint64(m.ID)))
 		t.deleteRecord(inodestore.TableAccess, idKey(uint64(m.ID)))
 		if err := t.unmountPoint(f.inode); err != nil {
@@ -128,18 +141,22 @@ func (e *Evaluator) ChangeMount(
 	if swap != "" {
 		paths = append(paths, swap)
 	}
+
 	var out Outcome
 	var err error
 	out.Proposal, err = e.do(ctx, r, paths, func(t *txn) error {
 		if !r.super() {
 			return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may change a mount")
 		}
+
 		m := e.m.Mounts().At(p)
 		if m == nil {
 			return dfs.Errorf(dfs.NotFound, what, string(p), "it is not a mount point: see 'forebay fs mounts'")
 		}
+
 		changed := *m
 		changed.ReadOnly = readOnly
+
 		if swap != "" && swap != p {
 			other := e.m.Mounts().At(swap)
 			if other == nil {
@@ -152,6 +169,7 @@ func (e *Evaluator) ChangeMount(
 			changed.Path, moved.Path = moved.Path, changed.Path
 			t.putRecord(inodestore.TableMount, idKey(uint64(moved.ID)), moved.Encode())
 		}
+
 		t.putRecord(inodestore.TableMount, idKey(uint64(changed.ID)), changed.Encode())
 		return nil
 	})
@@ -191,6 +209,7 @@ func (t *txn) swapMountPoints(r *Request, a, b dfs.Path, what string) error {
 			return dfs.Errorf(dfs.NotEmpty, what, string(p), "the mount at %s is below it: unmount that first",
 				below[0].Path)
 		}
+
 		f, err := lookup(t.e.view, r, p)
 		if err == nil {
 			err = f.mustExist(what, p)
@@ -200,10 +219,12 @@ func (t *txn) swapMountPoints(r *Request, a, b dfs.Path, what string) error {
 		}
 		points[i] = *f.inode
 	}
+
 	x, y := points[0], points[1]
 	x.Parent, x.Name, y.Parent, y.Name = y.Parent, y.Name, x.Parent, x.Name
 	t.deleteInode(&points[0])
 	t.deleteInode(&points[1])
+
 	for _, moved := range []*inodestore.Inode{&x, &y} {
 		t.putInode(moved)
 		if err := t.relocate(moved); err != nil {
@@ -220,12 +241,14 @@ func (t *txn) unmountPoint(n *inodestore.Inode) error {
 		t.drop(n)
 		return nil
 	}
+
 	full, err := t.e.view.hasChildren(n.ID)
 	if err != nil || full {
 		return errors.Join(err, dfs.Errorf(dfs.NotEmpty, "unmount", "/",
 			"remove its entries from the namespace first: 'forebay fs rm -r --cache-only' leaves the under "+
 				"store unchanged"))
 	}
+
 	root := *n
 	root.MountID, root.Loaded = 0, false
 	t.putInode(&root)

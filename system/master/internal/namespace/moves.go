@@ -49,6 +49,7 @@ func (m *StateMachine) Find(r inodestore.Reader, req *Request, id dfs.InodeID) (
 	if err != nil {
 		return "", err
 	}
+
 	if n != nil {
 		p, err := pathOf(r, r.Record, n)
 		if err == nil {

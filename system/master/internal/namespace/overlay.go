@@ -60,6 +60,7 @@ func (o *overlay) Child(parent dfs.InodeID, name string) (*inodestore.Inode, err
 	if o.absent.absent(parent, name) {
 		return nil, nil
 	}
+
 	n, err := o.base.Child(parent, name)
 	if n == nil && err == nil {
 		err = o.absent.missed(o.base, parent, names)
@@ -96,6 +97,7 @@ func (o *overlay) hasChildren(dir dfs.InodeID) (bool, error) {
 			return true, nil
 		}
 	}
+
 	found := false
 	err := o.base.List(dir, "", func(n *inodestore.Inode) bool {
 		_, deleted := names[n.Name]
@@ -156,6 +158,7 @@ func (o *overlay) drop(parent dfs.InodeID, name string, sequence uint64) {
 	if names[name].sequence != sequence {
 		return
 	}
+
 	delete(names, name)
 	if len(names) == 0 {
 		delete(o.dirs, parent)
@@ -247,9 +250,12 @@ func (a *nameCache) missed(base inodestore.Reader, dir dfs.InodeID, pending map[
 		s = &nameSet{}
 		a.add(dir, s)
 	}
-	if s.misses++; s.misses < learnAfterMisses || s.tooLarge || s.hashes != nil {
+
+	s.misses++
+	if s.misses < learnAfterMisses || s.tooLarge || s.hashes != nil {
 		return nil
 	}
+
 	hashes := make(map[uint64]struct{})
 	err := base.List(dir, "", func(n *inodestore.Inode) bool {
 		hashes[xxhash.Sum64String(n.Name)] = struct{}{}
@@ -258,15 +264,18 @@ func (a *nameCache) missed(base inodestore.Reader, dir dfs.InodeID, pending map[
 	if err != nil {
 		return err
 	}
+
 	if len(hashes) > maxLearnedEntries {
 		s.tooLarge = true
 		return nil
 	}
+
 	for name, p := range pending {
 		if p.inode != nil {
 			hashes[xxhash.Sum64String(name)] = struct{}{}
 		}
 	}
+
 	s.hashes = hashes
 	a.total += len(hashes)
 	return nil

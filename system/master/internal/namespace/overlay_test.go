@@ -21,7 +21,8 @@ type proposed struct {
 // overlay must end up empty.
 func TestOverlayModel(t *testing.T) {
 	for seed := range uint64(5) {
-		rng, store := rand.New(rand.NewPCG(seed, 2)), newStore(t)
+		rng := rand.New(rand.NewPCG(seed, 2))
+		store := newStore(t)
 		o := newOverlay(store)
 		inodes, records := map[string]*inodestore.Inode{}, map[string][]byte{}
 		var waiting, applied []proposed
@@ -34,6 +35,7 @@ func TestOverlayModel(t *testing.T) {
 			}
 			waiting, applied = waiting[1:], append(applied, p)
 		}
+
 		notice := func() {
 			i := rng.IntN(len(applied))
 			for k := range applied[i].effects {
@@ -41,10 +43,12 @@ func TestOverlayModel(t *testing.T) {
 			}
 			applied = slices.Delete(applied, i, i+1)
 		}
+
 		for sequence := uint64(1); sequence < 1000; sequence++ {
 			p := proposed{sequence: sequence}
 			for range 1 + rng.IntN(4) {
-				dir, name := dfs.InodeID(1+rng.IntN(3)), fmt.Sprint(rng.IntN(6))
+				dir := dfs.InodeID(1 + rng.IntN(3))
+				name := fmt.Sprint(rng.IntN(6))
 				at := fmt.Sprint(dir, "/", name)
 				switch rng.IntN(4) {
 				case 0:
@@ -66,16 +70,20 @@ func TestOverlayModel(t *testing.T) {
 						effect{kind: effectDeleteRecord, table: inodestore.TableLocation, key: []byte(name)})
 				}
 			}
+
 			for i := range p.effects {
 				o.note(&p.effects[i], sequence)
 			}
+
 			waiting = append(waiting, p)
 			for len(waiting) > 0 && rng.IntN(3) > 0 {
 				apply()
 			}
+
 			for len(applied) > 0 && rng.IntN(3) > 0 {
 				notice()
 			}
+
 			for dir := range dfs.InodeID(4) {
 				full := false
 				for i := range 6 {
@@ -86,24 +94,29 @@ func TestOverlayModel(t *testing.T) {
 						t.Fatalf("seed %d, entry %d: %d/%s is %+v, want %+v: %v",
 							seed, sequence, dir, name, n, want, err)
 					}
+
 					if value, err := o.record(inodestore.TableLocation, []byte(name)); err != nil ||
 						string(value) != string(records[name]) || (value == nil) != (records[name] == nil) {
 						t.Fatalf("seed %d, entry %d: record %s is %x, want %x: %v",
 							seed, sequence, name, value, records[name], err)
 					}
 				}
+
 				if has, err := o.hasChildren(dir); err != nil || has != full {
 					t.Fatalf("seed %d, entry %d: directory %d has children %t, want %t: %v",
 						seed, sequence, dir, has, full, err)
 				}
 			}
 		}
+
 		for len(waiting) > 0 {
 			apply()
 		}
+
 		for len(applied) > 0 {
 			notice()
 		}
+
 		if len(o.dirs)+len(o.records) != 0 {
 			t.Errorf("seed %d: %d directories and %d records are left", seed, len(o.dirs), len(o.records))
 		}
@@ -121,6 +134,7 @@ func TestPendingWritesOfASession(t *testing.T) {
 	for _, inode := range []uint64{1 << 40, 300, 7, 20} {
 		note(1, inodestore.TableOpenWrite, inode, write(4))
 	}
+
 	note(2, inodestore.TableOpenWrite, 8, write(5))
 	note(2, inodestore.TableLocation, 9, write(4)) // The same bytes in another table are not an open write.
 	o.note(&effect{kind: effectDeleteRecord, table: inodestore.TableOpenWrite, key: idKey(20)}, 3)

@@ -42,6 +42,7 @@ func (e *Evaluator) lock(ctx context.Context, c *PathLock) (*PathLock, error) {
 			defer e.mu.Unlock()
 			return nil, e.failed
 		}
+
 		wait := e.pathLocks.conflict(e.h, nil, c.paths)
 		if wait == nil {
 			e.pathLocks.add(c)
@@ -52,6 +53,7 @@ func (e *Evaluator) lock(ctx context.Context, c *PathLock) (*PathLock, error) {
 			return c, nil
 		}
 		e.mu.Unlock()
+
 		if err := wait.Wait(ctx); err != nil {
 			return nil, err
 		}
@@ -74,10 +76,12 @@ func (c *PathLock) Unlock() {
 	c.e.mu.Lock()
 	last := c.last
 	c.e.mu.Unlock()
+
 	if last == nil || last.done.IsSet() {
 		c.release()
 		return
 	}
+
 	c.e.h.Go("release-path-lock", func() {
 		_ = last.wait(context.Background()) // It returns when the epoch ends, at the latest.
 		c.release()
@@ -125,6 +129,7 @@ func (t *pathLockTable) conflict(h host.Host, own *PathLock, paths []dfs.Path) h
 		if c == own {
 			continue
 		}
+
 		for _, p := range c.paths {
 			for _, q := range paths {
 				if p.Contains(q) || q.Contains(p) {

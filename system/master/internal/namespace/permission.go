@@ -24,15 +24,19 @@ func allowed(r *Request, n *inodestore.Inode, want uint32) bool {
 	if r.super() {
 		return true
 	}
+
 	if r.opened(n) {
-		if want &^= permRead | permExecute; want == 0 {
+		want &^= permRead | permExecute
+		if want == 0 {
 			return true
 		}
 	}
+
 	if a := dfs.ACLIn(n.Xattr, dfs.ACLXattr); a != nil && n.Mode&0o070 != 0 {
 		// Linux also ignores an ACL with an empty mask.
 		return a.Allows(r.Identity, n.Owner, n.Group, want)
 	}
+
 	shift := 0
 	switch {
 	case r.Identity.User == n.Owner:
@@ -119,6 +123,7 @@ func setACL(r *Request, n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) err
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "%d bytes, the limit is %d",
 			len(op.Value), maxXattrBytes)
 	}
+
 	a, err := dfs.ParseACL(string(op.Value))
 	switch {
 	case err != nil:
@@ -129,6 +134,7 @@ func setACL(r *Request, n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) err
 	case !n.IsDir():
 		return dfs.Errorf(dfs.NotDirectory, what, string(p), "only a directory can have a default ACL")
 	}
+
 	putACL(n, op.Name, a)
 	return nil
 }
@@ -137,7 +143,8 @@ func setACL(r *Request, n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) err
 func putACL(n *inodestore.Inode, name string, a dfs.ACL) {
 	all := map[string][]byte{}
 	maps.Copy(all, n.Xattr)
-	if delete(all, name); a.Extended() || a != nil && name == dfs.DefaultACLXattr {
+	delete(all, name)
+	if a.Extended() || (a != nil && name == dfs.DefaultACLXattr) {
 		all[name] = []byte(a.String())
 	}
 	n.Xattr = all

@@ -63,7 +63,8 @@ func filesOf(r inodestore.Reader, table inodestore.Table, from dfs.InodeID, limi
 	var fault error
 	err = r.Records(table, nil, idKey(uint64(from)), func(key, _ []byte) bool {
 		var f File
-		if f, fault = fileByID(r, dfs.InodeID(keyID(key))); f.Inode != nil {
+		f, fault = fileByID(r, dfs.InodeID(keyID(key)))
+		if f.Inode != nil {
 			files = append(files, f)
 		}
 		return fault == nil && len(files) < limit
@@ -78,10 +79,12 @@ func fileByID(r inodestore.Reader, id dfs.InodeID) (File, error) {
 		root, err := r.Child(0, "")
 		return File{dfs.Root, root}, err
 	}
+
 	n, err := inodeByID(r, r.Record, id)
 	if err != nil || n == nil {
 		return File{}, err
 	}
+
 	p, err := pathOf(r, r.Record, n)
 	if dfs.IsKind(err, dfs.NotFound) {
 		return File{}, nil
@@ -106,6 +109,7 @@ func (e *Evaluator) RequestPersist(ctx context.Context, r Request, p dfs.Path) (
 		if n.Version == 0 {
 			return dfs.Errorf(dfs.Incomplete, "persist", string(p), "it is still being written")
 		}
+
 		n.Persist = dfs.ToBePersisted
 		return nil
 	}, nil)
@@ -144,8 +148,11 @@ func (e *Evaluator) SetPersisted(
 		if err != nil {
 			return err
 		}
+
 		after := *n
-		after.Persist, after.Fingerprint, after.Unpublished = dfs.Persisted, stored.Fingerprint, false
+		after.Persist = dfs.Persisted
+		after.Fingerprint = stored.Fingerprint
+		after.Unpublished = false
 		after.Replaces = ""
 		recordStored(&after, &stored)
 		t.putInode(&after)
@@ -169,15 +176,19 @@ func (m *StateMachine) Unpersisted(from dfs.InodeID, limit int) (files []File, n
 		var fault error
 		err := r.Records(inodestore.TableLocation, nil, idKey(uint64(from)), func(key, _ []byte) bool {
 			id := dfs.InodeID(keyID(key))
-			if limit--; limit < 0 {
+			limit--
+			if limit < 0 {
 				next = id
 				return false
 			}
+
 			var n *inodestore.Inode
-			if n, fault = inodeByID(r, r.Record, id); n == nil || n.IsDir() ||
+			n, fault = inodeByID(r, r.Record, id)
+			if n == nil || n.IsDir() ||
 				n.Persist == dfs.Persisted || n.Length == 0 {
 				return fault == nil
 			}
+
 			if p, err := pathOf(r, r.Record, n); err == nil {
 				files = append(files, File{p, n})
 			} else if !dfs.IsKind(err, dfs.NotFound) {
@@ -216,7 +227,8 @@ func StoredAttributes(n *inodestore.Inode) ufs.Attributes {
 }
 
 func setStored(n *inodestore.Inode, a ufs.Attributes) {
-	if n.StoredAttributes = ""; a != attributesOf(n) {
+	n.StoredAttributes = ""
+	if a != attributesOf(n) {
 		n.StoredAttributes = fmt.Sprintf("%o\x00%s\x00%s", a.Mode, a.Owner, a.Group)
 	}
 }
@@ -264,6 +276,7 @@ func adoptAttributes(n *inodestore.Inode, e ufs.Entry) bool {
 	if !AttributesChanged(n, e) {
 		return false
 	}
+
 	was := StoredAttributes(n)
 	if e.Owner != was.Owner {
 		n.Owner = e.Owner
@@ -271,6 +284,7 @@ func adoptAttributes(n *inodestore.Inode, e ufs.Entry) bool {
 	if e.Group != was.Group {
 		n.Group = e.Group
 	}
+
 	// Adopt the mode even if only the owner changed, so that n keeps no set-ID bit that the store
 	// has cleared.
 	chmod(n, e.Mode)

@@ -14,8 +14,8 @@ type PinChange struct {
 	Before, After uint32
 }
 
-// OnPinChange sets a callback for files that are pinned or unpinned, or that get a new version while
-// they are pinned. It must be called before the first mutation.
+// OnPinChange sets a callback for files that are pinned or unpinned, or that get a new version
+// while they are pinned. It must be called before the first mutation.
 func (e *Evaluator) OnPinChange(f func(PinChange)) { e.onPinChange = f }
 
 // pinnedVersion returns the version of n that workers must not evict, or 0.

@@ -21,9 +21,11 @@ func (e *Evaluator) QueueStart(table inodestore.Table) (first []byte, err error)
 	from := e.queueStarts[table]
 	e.queueStarts[table] = nil
 	e.mu.Unlock()
+
 	if from == nil {
 		return nil, nil
 	}
+
 	err = e.m.store.Records(table, nil, from, func(key, _ []byte) bool {
 		first = bytes.Clone(key)
 		return false
@@ -31,8 +33,10 @@ func (e *Evaluator) QueueStart(table inodestore.Table) (first []byte, err error)
 	if err != nil {
 		first = from
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	if first != nil {
 		e.lowerQueueStart(table, first)
 	}
@@ -73,6 +77,7 @@ func (e *Evaluator) Purge(ctx context.Context, limit int, onRemoved Removed) (in
 	if err != nil || len(pages) == 0 {
 		return 0, err
 	}
+
 	var p *purge
 	proposal, err := e.do(ctx, Request{}, nil, func(t *txn) (err error) {
 		p = &purge{t: t, limit: limit, position: e.purged}
@@ -92,6 +97,7 @@ func (e *Evaluator) Purge(ctx context.Context, limit int, onRemoved Removed) (in
 	if err != nil {
 		return 0, err
 	}
+
 	e.purged = p.position
 	e.purgedInodes.Add(int64(p.inodes))
 	return max(p.removed, 1), nil
@@ -106,6 +112,7 @@ func (e *Evaluator) nextToPurge(limit int) (pages []*purgePage, err error) {
 	if err != nil || start == nil {
 		return nil, err
 	}
+
 	var fault error
 	err = e.m.store.Records(inodestore.TablePurgeQueue, nil, start, func(key, value []byte) bool {
 		if keyID(value) == e.epoch { // An import is about to attach this directory.
@@ -122,20 +129,27 @@ func (e *Evaluator) nextToPurge(limit int) (pages []*purgePage, err error) {
 
 // readPurgePage reads up to limit entries of page.dir.
 func (e *Evaluator) readPurgePage(page *purgePage, limit int) error {
-	after, low, high := "", dfs.InodeID(math.MaxUint64), dfs.InodeID(0)
+	after := ""
+	low := dfs.InodeID(math.MaxUint64)
+	high := dfs.InodeID(0)
 	if e.purged.dir == page.dir {
 		after = e.purged.after
 	}
+
 	page.last = true
 	err := e.m.store.List(page.dir, after, func(n *inodestore.Inode) bool {
-		if page.last = len(page.entries) < limit; page.last {
-			page.entries, low, high = append(page.entries, n), min(low, n.ID), max(high, n.ID)
+		page.last = len(page.entries) < limit
+		if page.last {
+			page.entries = append(page.entries, n)
+			low = min(low, n.ID)
+			high = max(high, n.ID)
 		}
 		return page.last
 	})
 	if err != nil || high-low > dfs.InodeID(2*len(page.entries)) {
 		return err
 	}
+
 	// The IDs are dense, as they are after a listing, so one short scan finds the access records.
 	// That avoids a second tombstone per file.
 	page.accessed = map[dfs.InodeID]bool{}
@@ -162,7 +176,9 @@ func (p *purge) full() bool {
 
 // page deletes the entries of page, and after the last one takes its directory out of the queue.
 func (p *purge) page(page *purgePage) error {
-	t, key := p.t, idKey(uint64(page.dir))
+	t := p.t
+	key := idKey(uint64(page.dir))
+
 	if t.e.m.HasHardLinks() { // The queue also holds removed files with secondary links.
 		links, err := t.e.linksOf(page.dir)
 		for i := 0; i < len(links) && err == nil; i++ {
@@ -172,28 +188,37 @@ func (p *purge) page(page *purgePage) error {
 			err = t.purgeLink(page.dir, links[i])
 			p.removed++
 		}
+
 		if err != nil {
 			return err
 		}
 	}
+
 	for _, n := range page.entries {
 		if p.full() {
 			return nil
 		}
+
 		p.position = purgePosition{page.dir, n.Name}
 		if !n.Writing && !needsLocation(n) && page.accessed != nil && !page.accessed[n.ID] &&
 			t.e.locks.files[n.ID] == nil {
 			t.deleteInode(n) // The file has no records, and nothing can reach it.
 		} else if current, err := p.current(n); err != nil {
 			return err
-		} else if n = current; n != nil {
-			t.drop(n)
+		} else {
+			n = current
+			if n != nil {
+				t.drop(n)
+			}
 		}
+
 		p.inodes++
-		if p.removed++; n != nil && !n.IsDir() {
+		p.removed++
+		if n != nil && !n.IsDir() {
 			p.files = append(p.files, n)
 		}
 	}
+
 	if page.last {
 		t.deleteRecord(inodestore.TablePurgeQueue, key)
 		p.removed++

@@ -117,7 +117,7 @@ func decodeOpenWrite(b []byte) (openWrite, error) {
 // which saves one record per create.
 func needsLocation(n *inodestore.Inode) bool {
 	return n.IsDir() ||
-		n.Version > 0 && (n.Persist != dfs.Persisted || n.Pinned || n.TTL > 0 || replicated(n) || everLinked(n))
+		(n.Version > 0 && (n.Persist != dfs.Persisted || n.Pinned || n.TTL > 0 || replicated(n) || everLinked(n)))
 }
 
 // replicated reports whether n is listed in TableReplicas, as a file with content and replication
@@ -141,12 +141,14 @@ func (t *txn) reindex(before, n *inodestore.Inode) {
 	case before.Persist == dfs.ToBePersisted:
 		t.deleteRecord(inodestore.TablePersist, idKey(uint64(n.ID)))
 	}
+
 	switch {
 	case needsLocation(n):
 		t.putLocation(n)
 	case needsLocation(before):
 		t.deleteRecord(inodestore.TableLocation, idKey(uint64(n.ID)))
 	}
+
 	switch {
 	case replicated(n):
 		t.putRecord(inodestore.TableReplicas, idKey(uint64(n.ID)), []byte{})
@@ -156,14 +158,17 @@ func (t *txn) reindex(before, n *inodestore.Inode) {
 	case replicated(before):
 		t.deleteRecord(inodestore.TableReplicas, idKey(uint64(n.ID)))
 	}
+
 	was, is := expiry(before), expiry(n)
 	renewed := t.setsTTL || before.Version != n.Version
 	if was.Equal(is) && !renewed {
 		return
 	}
+
 	if !was.IsZero() {
 		t.deleteRecord(inodestore.TableTTL, ttlKey(was, n.ID))
 	}
+
 	if !is.IsZero() && n.Completed() {
 		stamp := orderStamp(t.e.versions)
 		if !renewed {
@@ -184,6 +189,7 @@ func (t *txn) persistParents(n *inodestore.Inode) error {
 		if parent == nil || parent.Persist == dfs.Persisted || parent.MountID != 0 {
 			return nil
 		}
+
 		marked := *parent
 		marked.Persist = dfs.Persisted
 		t.putInode(&marked)
@@ -213,6 +219,7 @@ func inodeByID(t tree, record recordReader, id dfs.InodeID) (*inodestore.Inode, 
 	if err != nil {
 		return nil, err
 	}
+
 	if value == nil {
 		open, found, err := openWriteOf(record, id)
 		if err != nil || !found {
@@ -220,6 +227,7 @@ func inodeByID(t tree, record recordReader, id dfs.InodeID) (*inodestore.Inode, 
 		}
 		return open.find(t, id)
 	}
+
 	l, err := decodeLocation(value)
 	if err != nil {
 		return nil, err
@@ -258,10 +266,12 @@ func pathOf(t tree, record recordReader, n *inodestore.Inode) (dfs.Path, error) 
 		if depth > maxTreeDepth {
 			panic("namespace: the tree has a cycle")
 		}
+
 		names = append(names, n.Name)
 		if n.Parent == dfs.RootID {
 			break
 		}
+
 		up, err := inodeByID(t, record, n.Parent)
 		if err != nil {
 			return "", err
@@ -271,11 +281,13 @@ func pathOf(t tree, record recordReader, n *inodestore.Inode) (dfs.Path, error) 
 		}
 		n = up
 	}
+
 	var b strings.Builder
 	for i := len(names) - 1; i >= 0; i-- {
 		b.WriteByte('/')
 		b.WriteString(names[i])
 	}
+
 	if b.Len() == 0 {
 		return dfs.Root, nil
 	}
@@ -300,22 +312,28 @@ func (m *StateMachine) DueTTLs(now time.Time, from []byte, limit int) (due []Due
 		if len(key) != 16 || keyID(key) > uint64(now.UnixNano()) {
 			return false
 		}
-		if limit--; limit < 0 {
+
+		limit--
+		if limit < 0 {
 			next = slices.Clone(key)
 			return false
 		}
+
 		var n *inodestore.Inode
-		if n, fault = inodeByID(r, r.Record, dfs.InodeID(keyID(key[8:]))); n == nil {
+		n, fault = inodeByID(r, r.Record, dfs.InodeID(keyID(key[8:])))
+		if n == nil {
 			return fault == nil
 		}
 		if n.TTLAction == dfs.TTLDelete && m.isHeld(stamp) {
 			return true
 		}
+
 		if _, known := parents[n.Parent]; !known {
 			var dir File
 			dir, fault = fileByID(r, n.Parent)
 			parents[n.Parent] = dir.Path
 		}
+
 		if dir := parents[n.Parent]; dir != "" {
 			due = append(due, Due{dir.Join(n.Name), n, n.TTLAction})
 		}

@@ -23,10 +23,12 @@ func TestRecordsRoundTrip(t *testing.T) {
 		for i := range name {
 			name[i] = byte(r.Uint32())
 		}
+
 		l := location{dfs.InodeID(number()), string(name)}
 		if got, err := decodeLocation(l.encode()); err != nil || got != l {
 			t.Fatalf("%+v decoded as %+v, %v", l, got, err)
 		}
+
 		w := openWrite{
 			location: l, version: uint32(number()), session: dfs.SessionID(number()),
 			writeType: dfs.WriteType(r.IntN(4)),
@@ -39,6 +41,7 @@ func TestRecordsRoundTrip(t *testing.T) {
 			t.Fatalf("truncation of %x: %v, want Corrupted", b, err)
 		}
 	}
+
 	if _, err := decodeLocation(nil); !dfs.IsKind(err, dfs.Corrupted) {
 		t.Errorf("an empty location: %v", err)
 	}
@@ -52,8 +55,10 @@ func TestRecordsRoundTrip(t *testing.T) {
 func TestDecoderPrimitives(t *testing.T) {
 	r := rand.New(rand.NewPCG(2, 3))
 	for range 500 {
-		u, v, fixed, text := r.Uint64()>>r.IntN(64), int64(r.Uint64())>>r.IntN(64), r.Uint64(),
-			strings.Repeat("x", r.IntN(200))
+		u := r.Uint64() >> r.IntN(64)
+		v := int64(r.Uint64()) >> r.IntN(64)
+		fixed := r.Uint64()
+		text := strings.Repeat("x", r.IntN(200))
 		b := binary.AppendUvarint(nil, u)
 		b = binary.AppendVarint(b, v)
 		b = binary.BigEndian.AppendUint64(b, fixed)
@@ -67,6 +72,7 @@ func TestDecoderPrimitives(t *testing.T) {
 		} else if _ = append(gt, '!'); d.byte() != 'e' || d.err != nil || len(d.b) != 0 {
 			t.Fatalf("append overwrote the input, or input remains: %v, %x", d.err, d.b)
 		}
+
 		d = decoder{b: b[:r.IntN(len(b)-1)]}
 		d.uvarint()
 		d.varint()
@@ -76,6 +82,7 @@ func TestDecoderPrimitives(t *testing.T) {
 			t.Fatalf("decoding truncated input continued with %d of %d bytes left: %v", len(d.b), len(b), d.err)
 		}
 	}
+
 	huge := decoder{b: binary.AppendUvarint(nil, math.MaxUint64)}
 	if huge.bytes() != nil || huge.err == nil {
 		t.Error("a length beyond the end of the input was accepted")
@@ -102,7 +109,8 @@ func TestExpired(t *testing.T) {
 		{"maximum TTL", func(n *inodestore.Inode) { n.TTL = math.MaxInt64 }, 1e6 * time.Hour, false},
 	} {
 		n := file
-		if tt.change(&n); Expired(&n, born.Add(tt.after)) != tt.want {
+		tt.change(&n)
+		if Expired(&n, born.Add(tt.after)) != tt.want {
 			t.Errorf("%s: expired %v, want %v", tt.name, !tt.want, tt.want)
 		}
 	}
@@ -121,6 +129,7 @@ func TestEveryMode(t *testing.T) {
 				text[i] = '-'
 			}
 		}
+
 		n := &inodestore.Inode{Owner: "ann", Group: "staff", Mode: mode}
 		// The owner's bits take precedence over the group's.
 		for class, who := range []Request{both, member, stranger} {
@@ -159,13 +168,16 @@ func (l listedNames) List(dir dfs.InodeID, _ string, yield func(*inodestore.Inod
 func TestNameCacheModel(t *testing.T) {
 	for seed := range uint64(20) {
 		r := rand.New(rand.NewPCG(seed, 4))
-		a, base := newNameCache(), listedNames{names: map[dfs.InodeID]map[string]bool{}}
+		a := newNameCache()
+		base := listedNames{names: map[dfs.InodeID]map[string]bool{}}
 		for dir := range dfs.InodeID(4) { // These directories exist but are not cached.
 			base.names[dir] = map[string]bool{"0": true, "1": true}
 		}
+
 		answered := 0
 		for range 5000 {
-			dir, name := dfs.InodeID(r.IntN(8)), fmt.Sprint(r.IntN(40))
+			dir := dfs.InodeID(r.IntN(8))
+			name := fmt.Sprint(r.IntN(40))
 			there := base.names[dir]
 			switch k := r.IntN(40); {
 			case k == 0:
@@ -180,7 +192,8 @@ func TestNameCacheModel(t *testing.T) {
 			case k < 8:
 				delete(there, name)
 			case a.absent(dir, name):
-				if answered++; there[name] {
+				answered++
+				if there[name] {
 					t.Fatalf("seed %d: %s exists in directory %d but is reported absent", seed, name, dir)
 				}
 			case !there[name]:
@@ -188,14 +201,17 @@ func TestNameCacheModel(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			total := 0
 			for _, s := range a.dirs {
 				total += len(s.hashes) + dirWeight
 			}
+
 			if total != a.total {
 				t.Fatalf("seed %d: the cache's size is %d, but it counts %d", seed, total, a.total)
 			}
 		}
+
 		if answered < 500 {
 			t.Errorf("seed %d: too little coverage: %d cache hits", seed, answered)
 		}

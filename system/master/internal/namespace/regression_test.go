@@ -93,6 +93,7 @@ func TestFullSessionRecovers(t *testing.T) {
 	r := asRoot
 	r.Session = l.session(t, 4)
 	l.mkdir(t, "/d")
+
 	var last Outcome
 	for i := range maxResultsPerSession {
 		r.Sequence = uint64(i + 1)
@@ -102,17 +103,20 @@ func TestFullSessionRecovers(t *testing.T) {
 		}
 		last = out
 	}
+
 	done(t, last, nil)
 	r.Sequence = 17
 	if out, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{Recursive: true}, false); err != nil ||
 		!out.Proposal.Replayed {
 		t.Errorf("replay in a full session: %+v, %v", out.Proposal, err)
 	}
+
 	r.Sequence = maxResultsPerSession + 1
 	_, err := l.e.MakeDirectory(background, r, "/e", &proto.MakeDirectory{}, false)
 	if !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("mutation beyond the limit: %v", err)
 	}
+
 	r.AckedBelow = maxResultsPerSession
 	out, err := l.e.MakeDirectory(background, r, "/e", &proto.MakeDirectory{}, false)
 	done(t, out, err)
@@ -128,7 +132,9 @@ func TestFullSessionRecovers(t *testing.T) {
 func TestAcknowledgingTooMuch(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
-	r.Session, r.Sequence, r.AckedBelow = l.session(t, 4), 1, math.MaxUint64
+	r.Session = l.session(t, 4)
+	r.Sequence = 1
+	r.AckedBelow = math.MaxUint64
 	out, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{}, false)
 	done(t, out, err)
 	again, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{}, false)
@@ -144,6 +150,7 @@ func TestIDsStayReserved(t *testing.T) {
 	l.e.mu.Lock()
 	l.e.nextID = l.e.reserved
 	l.e.mu.Unlock()
+
 	_, err := l.e.do(background, asRoot, nil, func(tx *txn) error {
 		tx.newID()
 		return dfs.Errorf(dfs.NotEmpty, "test", "", "injected failure")
@@ -151,6 +158,7 @@ func TestIDsStayReserved(t *testing.T) {
 	if !dfs.IsKind(err, dfs.NotEmpty) {
 		t.Fatal(err)
 	}
+
 	n := l.mkdir(t, "/d")
 	logged, _ := l.tee.store.Record(inodestore.TableMeta, metaNextID)
 	if uint64(n.ID) >= keyID(logged) {
@@ -168,6 +176,7 @@ func TestMkdirMarksItsParents(t *testing.T) {
 	done(t, out, err)
 	out, err = l.e.MakeDirectory(background, asRoot, "/m/kept/a/b/c", &proto.MakeDirectory{Recursive: true}, true)
 	done(t, out, err)
+
 	for _, p := range []dfs.Path{"/m/kept", "/m/kept/a", "/m/kept/a/b", "/m/kept/a/b/c"} {
 		if n := l.peek(t, p); n == nil || n.Persist != dfs.Persisted {
 			t.Errorf("%s: %+v", p, n)
@@ -185,6 +194,7 @@ func TestResultsIncludeInode(t *testing.T) {
 	if id, _, _ := out.Proposal.Result(); id != d.ID {
 		t.Errorf("mkdir of an existing directory returned inode %d, want %d", id, d.ID)
 	}
+
 	out, err = l.e.Rename(background, asRoot, "/d", "/d", &proto.Rename{}, nil)
 	done(t, out, err)
 	if id, _, _ := out.Proposal.Result(); id != d.ID {
@@ -198,12 +208,15 @@ func TestPurgeRemovesPendingRecords(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
 	l.mkdir(t, "/m/d")
+
 	var begun []*inodestore.Inode
 	for i := range 20 {
 		begun = append(begun, l.create(t, asRoot, dfs.Path(fmt.Sprintf("/m/d/%d", i)), dfs.WriteAsyncThrough))
 	}
+
 	out, err := l.e.Remove(background, asRoot, "/m/d", &proto.Remove{Recursive: true}, nil)
 	done(t, out, err)
+
 	for i, n := range begun { // Do not wait, so that Purge runs while these are pending.
 		op := &proto.CompleteFile{Inode: uint64(n.ID), Version: n.LastVersion}
 		if i%2 == 0 {
@@ -215,6 +228,7 @@ func TestPurgeRemovesPendingRecords(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	l.purge(t)
 	checkRecords(t, l.tee.StateMachine)
 	if queue, _ := l.tee.PersistQueue(0, 10); len(queue) > 0 {
@@ -228,7 +242,8 @@ func TestCloseSessionAbandonsPendingWrites(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
 	for round := range 20 {
-		r.Session, r.Sequence = l.session(t, uint64(round+10)), 0
+		r.Session = l.session(t, uint64(round+10))
+		r.Sequence = 0
 		for i := range 5 {
 			r.Sequence++
 			if _, err := l.e.Create(background, r, dfs.Path(fmt.Sprintf("/f%d-%d", round, i)),
@@ -236,8 +251,10 @@ func TestCloseSessionAbandonsPendingWrites(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		closed := make(chan error, 1)
 		go func() { closed <- l.e.CloseSession(background, r.Session) }()
+
 		for { // Keep creating files until the session is closed.
 			r.Sequence++
 			_, err := l.e.Create(background, r, dfs.Path(fmt.Sprintf("/late%d-%d", round, r.Sequence)),
@@ -249,10 +266,12 @@ func TestCloseSessionAbandonsPendingWrites(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		if err := <-closed; err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	left := 0
 	_ = l.tee.store.Records(inodestore.TableOpenWrite, nil, nil, func(_, _ []byte) bool { left++; return true })
 	if left > 0 {
@@ -271,9 +290,13 @@ func TestWritesBelongToTheirSession(t *testing.T) {
 	done(t, out, err)
 	n := l.create(t, ann, "/f", dfs.WriteMustCache)
 	complete := &proto.CompleteFile{Inode: uint64(n.ID), Version: 1, Length: 3}
-	other, impostor, sessionless := ann, ann, asRoot
-	other.Session, other.Sequence = l.session(t, 2), 1
+	other := ann
+	impostor := ann
+	sessionless := asRoot
+	other.Session = l.session(t, 2)
+	other.Sequence = 1
 	impostor.Identity.User, impostor.Sequence = "bob", 2 // Session IDs are not secret.
+
 	for name, r := range map[string]Request{
 		"another session": other, "another user": impostor, "no session": sessionless,
 	} {
@@ -285,12 +308,14 @@ func TestWritesBelongToTheirSession(t *testing.T) {
 			t.Errorf("abandon by %s: %v", name, err)
 		}
 	}
+
 	unknown := ann
 	unknown.Session, unknown.Sequence = 4711, 0
 	if _, err := l.e.Create(background, unknown, "/g",
 		&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)}); !dfs.IsKind(err, dfs.SessionExpired) {
 		t.Errorf("a write in a session that does not exist: %v", err)
 	}
+
 	ann.Sequence = 2
 	l.complete(t, ann, n)
 }
@@ -300,6 +325,7 @@ func TestWritesBelongToTheirSession(t *testing.T) {
 func TestOutOfRangeNumbers(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
+
 	for name, op := range map[string]*proto.CreateFile{
 		"write type 200":       {WriteType: 200},
 		"write type 257":       {WriteType: 257},
@@ -317,6 +343,7 @@ func TestOutOfRangeNumbers(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	n := l.create(t, asRoot, "/m/f", dfs.WriteMustCache)
 	for _, length := range []int64{-1, math.MinInt64, math.MaxInt64, n.BlockSize * MaxFileBlocks} {
 		_, err := l.e.Complete(background, asRoot,
@@ -325,8 +352,12 @@ func TestOutOfRangeNumbers(t *testing.T) {
 			t.Errorf("length %d: %v", length, err)
 		}
 	}
+
 	l.complete(t, asRoot, n)
-	action, ttl, low, mode := proto.TTLAction(256), int64(-5), int32(-1), uint32(0o10000)
+	action := proto.TTLAction(256)
+	ttl := int64(-5)
+	low := int32(-1)
+	mode := uint32(0o10000)
 	for name, op := range map[string]*proto.SetAttribute{
 		"action": {TtlAction: &action}, "ttl": {Ttl: &ttl}, "min": {ReplicationMin: &low}, "mode": {Mode: &mode},
 	} {
@@ -334,6 +365,7 @@ func TestOutOfRangeNumbers(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	year := int64(365 * 24 * time.Hour)
 	if _, err := l.e.SetAttribute(background, asRoot, "/m", &proto.SetAttribute{Ttl: &year}, nil); !dfs.IsKind(err,
 		dfs.InvalidArgument) {
@@ -353,6 +385,7 @@ func TestTTLKeysSort(t *testing.T) {
 			t.Errorf("%v sorts after %v", times[i], times[i+1])
 		}
 	}
+
 	l := newLeader(t)
 	for i, at := range []int64{math.MinInt64, -1, 1, math.MaxInt64} {
 		p := dfs.Path(fmt.Sprintf("/f%d", i))
@@ -364,10 +397,12 @@ func TestTTLKeysSort(t *testing.T) {
 		out, err := l.e.SetAttribute(background, asRoot, p, &proto.SetAttribute{ModTime: &at, Ttl: &ttl}, nil)
 		done(t, out, err)
 	}
+
 	due, next, err := l.tee.DueTTLs(time.Now(), nil, 2)
 	if err != nil || len(due) != 2 || next == nil {
 		t.Fatalf("first page %v, next %x, %v", due, next, err)
 	}
+
 	more, next, err := l.tee.DueTTLs(time.Now(), next, 2)
 	if err != nil || len(more) != 1 || next != nil {
 		t.Errorf("second page %v, next %x, %v", more, next, err)
@@ -401,6 +436,7 @@ func TestOnlyIf(t *testing.T) {
 func TestSyncKeepsDirectoryWithUnpersistedFiles(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
+
 	sync := func(dir dfs.Path, entries ...SyncEntry) int {
 		t.Helper()
 		n, err := l.e.SyncChildren(background, nil, dir, entries, true, nil)
@@ -409,6 +445,7 @@ func TestSyncKeepsDirectoryWithUnpersistedFiles(t *testing.T) {
 		}
 		return n
 	}
+
 	sync("/m", SyncEntry{Entry: ufs.Entry{Name: "d", Dir: true}})
 	l.complete(t, asRoot, l.create(t, asRoot, "/m/d/waits", dfs.WriteAsyncThrough))
 	gone := SyncEntry{Entry: ufs.Entry{Name: "d"}, Gone: true}
@@ -416,6 +453,7 @@ func TestSyncKeepsDirectoryWithUnpersistedFiles(t *testing.T) {
 	if n := l.peek(t, "/m/d"); n == nil || n.Persist != dfs.NotPersisted || l.peek(t, "/m/d/waits") == nil {
 		t.Fatalf("the directory or its unpersisted file was lost: %+v", n)
 	}
+
 	asFile := SyncEntry{Entry: ufs.Entry{Name: "d", Size: 5, Fingerprint: "x"}}
 	if n := sync("/m", gone, asFile); n != 0 || l.peek(t, "/m/d/waits") == nil {
 		t.Errorf("%d changes although the directory has an unpersisted file", n)
@@ -436,6 +474,7 @@ func TestClosedEvaluatorProposesNothing(t *testing.T) {
 	for i := range 50 {
 		_, _ = l.e.MakeDirectory(background, asRoot, dfs.Path(fmt.Sprintf("/%d", i)), &proto.MakeDirectory{}, false)
 	}
+
 	l.e.Close()
 	if !l.e.stopped.IsSet() {
 		t.Error("the commit loop still runs")
@@ -454,17 +493,20 @@ func TestPathLockWaitersShareAnEvent(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer lock.Unlock()
+
 	gone, cancel := context.WithCancel(background)
 	cancel()
 	if _, err := l.e.LockPaths(gone, "/a"); err == nil {
 		t.Fatal("a conflicting path lock was granted")
 	}
+
 	first := l.e.pathLocks.released
 	for range 100 {
 		if _, err := l.e.LockPaths(gone, "/a/b"); err == nil {
 			t.Fatal("a conflicting path lock was granted")
 		}
 	}
+
 	if l.e.pathLocks.released != first {
 		t.Error("each waiter has its own event")
 	}
@@ -484,6 +526,7 @@ func TestEntriesAreBoundedInBytes(t *testing.T) {
 		}
 		last = out
 	}
+
 	done(t, last, nil)
 	for _, e := range l.tee.entries {
 		if len(e.Data) > maxBatchBytes+2*maxXattrBytes {
@@ -501,9 +544,11 @@ func TestNameCacheIsBounded(t *testing.T) {
 			a.dirs[dfs.InodeID(i)].hashes = nil // Save memory in the test.
 		}
 	}
+
 	if a.total > maxNames || len(a.dirs) > maxNames/dirWeight {
 		t.Errorf("%d directories, total size %d", len(a.dirs), a.total)
 	}
+
 	a.drop(5)
 	a.addEmpty(7)
 	a.put(7, "x")
@@ -522,6 +567,7 @@ func TestSyncHandlesExtremeSizes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if n := l.peek(t, "/m/huge"); n.Length/n.BlockSize >= MaxFileBlocks {
 		t.Errorf("%d bytes in blocks of %d", n.Length, n.BlockSize)
 	}
@@ -544,17 +590,20 @@ func FuzzDecodeRecords(f *testing.F) {
 	f.Add(location{7, "name"}.encode())
 	f.Add(openWrite{location{7, "name"}, 2, 9, dfs.WriteThrough}.encode())
 	f.Add(appendResults(nil, &sessionResults{session: 1, ackedBelow: 3, results: []result{{1, 2, 3, -4}}}))
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if l, err := decodeLocation(b); err == nil {
 			if again, err := decodeLocation(l.encode()); err != nil || again != l {
 				t.Errorf("location %+v became %+v, %v", l, again, err)
 			}
 		}
+
 		if w, err := decodeOpenWrite(b); err == nil {
 			if again, err := decodeOpenWrite(w.encode()); err != nil || again != w {
 				t.Errorf("open write %+v became %+v, %v", w, again, err)
 			}
 		}
+
 		if a, err := decodeResults(1, b); err == nil {
 			again, err := decodeResults(1, appendResults(nil, a))
 			if err != nil || len(again.results) != len(a.results) || again.ackedBelow != a.ackedBelow {

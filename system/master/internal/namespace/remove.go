@@ -33,23 +33,29 @@ func (e *Evaluator) Remove(
 		if err != nil {
 			return err
 		}
+
 		if err := e.newFiles.checkMetadataOnly(&r, n); err != nil {
 			return err
 		}
+
 		if op.CacheOnly {
 			if err := t.unload(&r, p); err != nil {
 				return err
 			}
 		}
-		t.result.inode, t.result.count = fileID(n), 1
+
+		t.result.inode = fileID(n)
+		t.result.count = 1
 		t.touch(n.Parent)
 		if linkedFile(n) != 0 {
 			return t.removeLink(n, &out)
 		}
+
 		t.drop(n)
 		if onRemoved != nil && !n.IsDir() {
 			t.then(func() { onRemoved(n) })
 		}
+
 		out.Inode = n
 		return nil
 	})
@@ -59,10 +65,12 @@ func (e *Evaluator) Remove(
 // removeLink removes the secondary link n, and describes its file in out.
 func (t *txn) removeLink(n *inodestore.Inode, out *Outcome) (err error) {
 	t.drop(n)
-	if out.Inode = t.files[linkedFile(n)]; out.Inode == nil {
+	out.Inode = t.files[linkedFile(n)]
+	if out.Inode == nil {
 		out.Inode = n // The link was dangling.
 		return nil
 	}
+
 	out.Path, err = pathOf(t.e.view, t.e.view.record, out.Inode)
 	if dfs.IsKind(err, dfs.NotFound) { // The file is in a removed directory.
 		return nil
@@ -87,6 +95,7 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 	if p.IsRoot() {
 		return nil, dfs.Errorf(dfs.InvalidArgument, what, string(p), "the root cannot be removed")
 	}
+
 	f, err := lookup(e.view, r, p)
 	if err == nil {
 		err = f.mustExist(what, p)
@@ -94,6 +103,7 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 	if err != nil {
 		return nil, dfs.Wrap(err, what, string(p))
 	}
+
 	table := e.m.Mounts()
 	mount, _ := table.Resolve(p)
 	switch {
@@ -103,7 +113,7 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 	case mount != nil && mount.ReadOnly && !op.CacheOnly:
 		return nil, dfs.Errorf(dfs.ReadOnly, what, string(p), "the mount at %s is read-only", mount.Path)
 	case mount != nil && op.CacheOnly && !r.super() &&
-		(e.limitedBy(f.parent.ID) != 0 || f.inode.IsDir() && e.limitedBy(f.inode.ID) != 0):
+		(e.limitedBy(f.parent.ID) != 0 || (f.inode.IsDir() && e.limitedBy(f.inode.ID) != 0)):
 		return nil, dfs.Errorf(dfs.PermissionDenied, what, string(p),
 			"its data would stay in the under store without counting toward a quota: run 'forebay fs free' instead")
 	case op.Directory && !f.inode.IsDir():
@@ -114,6 +124,7 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 	case op.File && f.inode.IsDir():
 		return nil, dfs.Errorf(dfs.IsDirectory, what, string(p), "it is a directory: remove it recursively")
 	}
+
 	file, err := e.view.resolveLinkOrSelf(f.inode)
 	if err == nil {
 		err = r.onlyIf(file, what, p)
@@ -130,6 +141,7 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 	if op.Recursive {
 		return f.inode, nil
 	}
+
 	full, err := e.view.hasChildren(f.inode.ID)
 	if err == nil && full {
 		err = dfs.Errorf(dfs.NotEmpty, what, string(p), "the directory is not empty: remove it recursively")
@@ -141,6 +153,7 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 func (t *txn) drop(n *inodestore.Inode) {
 	key := idKey(uint64(n.ID))
 	t.deleteInode(n)
+
 	switch {
 	case linkedFile(n) != 0:
 		t.dropLink(n)
@@ -151,6 +164,7 @@ func (t *txn) drop(n *inodestore.Inode) {
 			t.putRecord(inodestore.TablePurgeQueue, key, []byte{})
 		}
 	}
+
 	if needsLocation(n) {
 		t.deleteRecord(inodestore.TableLocation, key)
 	}
@@ -163,6 +177,7 @@ func (t *txn) drop(n *inodestore.Inode) {
 	if replicated(n) {
 		t.deleteRecord(inodestore.TableReplicas, key)
 	}
+
 	if n.IsDir() {
 		t.putRecord(inodestore.TablePurgeQueue, key, []byte{})
 		t.deleteRecord(inodestore.TableDirs, key)
@@ -175,9 +190,11 @@ func (t *txn) drop(n *inodestore.Inode) {
 		t.e.view.absent.drop(n.ID)
 		return
 	}
+
 	if t.e.locks.files[n.ID] != nil {
 		t.deleteRecord(inodestore.TableLock, key)
 	}
+
 	t.deleteRecord(inodestore.TableAccess, key) // A blind delete is cheaper than a lookup.
 	if n.Persist == dfs.ToBePersisted {
 		t.deleteRecord(inodestore.TablePersist, key)

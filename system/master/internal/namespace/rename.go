@@ -26,18 +26,25 @@ func (e *Evaluator) Rename(
 		if err != nil {
 			return err
 		}
+
 		if err := e.newFiles.checkMetadataOnly(&r, plan.source, plan.replaced); err != nil {
 			return err
 		}
-		t.result.inode, t.result.version = fileID(plan.source), plan.source.Version
-		if out.Inode = plan.source; plan.same {
+
+		t.result.inode = fileID(plan.source)
+		t.result.version = plan.source.Version
+		out.Inode = plan.source
+		if plan.same {
 			return nil
 		}
+
 		if plan.replaced != nil {
 			t.drop(plan.replaced)
 			if id := linkedFile(plan.replaced); id != 0 {
-				if out.Left = t.files[id]; out.Left != nil {
-					if out.LeftPath, err = pathOf(e.view, e.view.record, out.Left); err != nil &&
+				out.Left = t.files[id]
+				if out.Left != nil {
+					out.LeftPath, err = pathOf(e.view, e.view.record, out.Left)
+					if err != nil &&
 						!dfs.IsKind(err, dfs.NotFound) {
 						return err
 					}
@@ -46,37 +53,47 @@ func (e *Evaluator) Rename(
 				t.then(func() { onReplaced(plan.replaced) })
 			}
 		}
+
 		moved := *plan.source
-		moved.Parent, moved.Name = plan.parent.ID, to.Name()
+		moved.Parent = plan.parent.ID
+		moved.Name = to.Name()
+
 		if moved.IsDir() {
 			t.attributesChanged(&moved, false)
 		} else {
 			e.m.moves.add(&moved)
 		}
+
 		if moved.IsDir() && moved.ID < e.m.Identity().FirstInode {
 			e.oldMoves.Add(1)
 		}
+
 		t.touch(plan.source.Parent)
 		t.touch(moved.Parent)
+
 		// A rename without NoReplace may replace whatever is at the target. So clear Unpublished,
 		// which would keep the file from overwriting an under-store object there when the file is
 		// persisted.
 		moved.Unpublished = op.NoReplace && unpublishedAfterMove(&moved)
 		t.deleteInode(plan.source)
 		t.putInode(&moved)
+
 		if moved.IsDir() {
 			t.subdirs(plan.source.Parent, -1)
 			t.subdirs(moved.Parent, 1)
 			t.deleteRecord(inodestore.TableRename, idKey(uint64(moved.ID)))
 		}
+
 		if err := t.relocate(&moved); err != nil {
 			return err
 		}
+
 		if moved.Persist == dfs.Persisted {
 			if err := t.persistParents(&moved); err != nil {
 				return err
 			}
 		}
+
 		out.Inode = &moved
 		return nil
 	})
@@ -91,10 +108,12 @@ func (t *txn) relocate(moved *inodestore.Inode) error {
 	if !moved.Writing {
 		return nil
 	}
+
 	open, found, err := openWriteOf(t.e.view.record, moved.ID)
 	if err != nil || !found {
 		return err
 	}
+
 	open.location = location{moved.Parent, moved.Name}
 	t.putOpenWrite(moved.ID, open)
 	return nil
@@ -128,6 +147,7 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 	if err := checkRenamePaths(e.m.Mounts(), from, to); err != nil {
 		return plan, err
 	}
+
 	src, err := lookup(e.view, r, from)
 	if err == nil {
 		err = src.mustExist(what, from)
@@ -141,6 +161,7 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 	if err != nil {
 		return plan, dfs.Wrap(err, what, string(from))
 	}
+
 	plan.source = src.inode
 	dst, err := lookup(e.view, r, to)
 	if err != nil {
@@ -149,17 +170,22 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 	if dst.missing > 1 {
 		return plan, dst.mustExist(what, to)
 	}
+
 	plan.parent = dst.deepest
 	if dst.inode != nil {
 		plan.parent = dst.parent
 	}
+
 	// As in rename(2), two links to one file are left unchanged.
-	if plan.same = dst.inode != nil && fileID(dst.inode) == fileID(src.inode) && (from == to || !noReplace); plan.same {
+	plan.same = dst.inode != nil && fileID(dst.inode) == fileID(src.inode) && (from == to || !noReplace)
+	if plan.same {
 		return plan, nil
 	}
+
 	if r.OnlyIf != nil && dst.inode == nil {
 		return plan, dfs.Errorf(dfs.Stale, what, string(to), "the file to be replaced no longer exists")
 	}
+
 	if dst.inode == nil {
 		if err := checkAccess(r, plan.parent, permWrite|permExecute, what, to); err != nil {
 			return plan, err
@@ -169,6 +195,7 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 		}
 		return plan, cmp.Or(e.checkRenameQuota(r, &plan, to), e.checkLastLink(src.inode, ""))
 	}
+
 	plan.replaced = dst.inode
 	if r.OnlyIf != nil {
 		file, err := e.view.resolveLinkOrSelf(dst.inode)
@@ -179,6 +206,7 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 			return plan, err
 		}
 	}
+
 	if noReplace {
 		return plan, dfs.Errorf(dfs.AlreadyExists, what, string(to), "it exists, and replacing it was not requested")
 	}
@@ -226,17 +254,20 @@ func checkRenamePaths(mounts *mounttable.Table, from, to dfs.Path) error {
 	if from != to && from.Contains(to) {
 		return dfs.Errorf(dfs.InvalidArgument, what, string(from), "the target %q is inside it", to)
 	}
+
 	for _, p := range []dfs.Path{from, to} {
 		if mounts.At(p) != nil || len(mounts.Below(p)) > 0 {
 			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "it is or contains a mount point: unmount first")
 		}
 	}
+
 	a, _ := mounts.Resolve(from)
 	b, rel := mounts.Resolve(to)
 	if a != b {
 		return dfs.Errorf(dfs.CrossMount, what, string(from),
 			"%q is in another under-store mount: copy with 'forebay fs cp' and then remove the source", to)
 	}
+
 	if a != nil && a.ReadOnly {
 		return dfs.Errorf(dfs.ReadOnly, what, string(from), "the mount at %s is read-only", a.Path)
 	}
@@ -254,6 +285,7 @@ func (e *Evaluator) checkReplace(source, target *inodestore.Inode, to dfs.Path) 
 	case !target.IsDir():
 		return nil
 	}
+
 	full, err := e.view.hasChildren(target.ID)
 	if err == nil && full {
 		err = dfs.Errorf(dfs.NotEmpty, what, string(to), "only an empty directory can be replaced")
@@ -267,7 +299,7 @@ func (e *Evaluator) checkReplace(source, target *inodestore.Inode, to dfs.Path) 
 // The exception is a file that is being written, because the writer's object may still be moved to
 // the new path.
 func unpublishedAfterMove(n *inodestore.Inode) bool {
-	return n.Unpublished || !n.IsDir() && !n.Writing && n.Persist != dfs.Persisted
+	return n.Unpublished || (!n.IsDir() && !n.Writing && n.Persist != dfs.Persisted)
 }
 
 // Rename describes a directory rename that has begun in an object store and is not yet in the
@@ -316,7 +348,8 @@ func (m *StateMachine) Renames() (all []Rename, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		return r.Records(inodestore.TableRename, nil, nil, func(_, value []byte) bool {
 			var rename Rename
-			if decodeErr = json.Unmarshal(value, &rename); decodeErr == nil {
+			decodeErr = json.Unmarshal(value, &rename)
+			if decodeErr == nil {
 				all = append(all, rename)
 			}
 			return decodeErr == nil

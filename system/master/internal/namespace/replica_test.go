@@ -55,9 +55,11 @@ func newLeader(t testing.TB) *leader {
 		t.Fatal(err)
 	}
 	t.Cleanup(e.Close)
+
 	if err := e.Bootstrap(context.Background(), "root", "root", "m1", "a:1"); err != nil {
 		t.Fatal(err)
 	}
+
 	l.e = e
 	return l
 }
@@ -94,6 +96,7 @@ func dump(t testing.TB, m *StateMachine) string {
 			t.Fatal(err)
 		}
 	}
+
 	walk(dfs.RootID, "")
 	for _, table := range []inodestore.Table{
 		inodestore.TableMeta, inodestore.TableLocation, inodestore.TableSession, inodestore.TableTTL,
@@ -122,6 +125,7 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 		}
 		return p
 	}
+
 	ctx := context.Background()
 	var out Outcome
 	var err error
@@ -130,12 +134,14 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 		out, err = l.e.MakeDirectory(ctx, r, path(),
 			&proto.MakeDirectory{Mode: 0o755, Recursive: rng.IntN(2) == 0}, false)
 	case 2, 3:
-		p, own := path(), Request{Identity: r.Identity}
+		p := path()
+		own := Request{Identity: r.Identity}
 		out, err = l.e.Create(ctx, r, p,
 			&proto.CreateFile{Mode: 0o644, Overwrite: rng.IntN(2) == 0, WriteType: proto.WriteType(dfs.WriteMustCache)})
 		if err != nil {
 			break
 		}
+
 		id, v, _ := out.Proposal.Result()
 		switch rng.IntN(6) {
 		case 0: // Leave the write open.
@@ -152,7 +158,8 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 			return l.e.Rename(ctx, r, from, to, &proto.Rename{}, nil)
 		}, from, to)
 	case 5:
-		p, recursive := path(), rng.IntN(2) == 0
+		p := path()
+		recursive := rng.IntN(2) == 0
 		out, err = withPrimarySwap(l.e, func() (Outcome, error) {
 			return l.e.Remove(ctx, r, p, &proto.Remove{Recursive: recursive}, nil)
 		}, p)
@@ -166,6 +173,7 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 		_, err = l.e.Purge(ctx, 3, func(*inodestore.Inode) {})
 		return err
 	}
+
 	if err != nil {
 		return nil // Random operations may fail.
 	}
@@ -185,6 +193,7 @@ func TestReplicasConverge(t *testing.T) {
 		if err != nil || proposal.Wait(context.Background()) != nil {
 			t.Fatal(err)
 		}
+
 		for i := range 400 {
 			r := Request{
 				Identity: dfs.Identity{User: "root"}, Superuser: "root", Session: session, Sequence: uint64(i + 1),
@@ -194,9 +203,11 @@ func TestReplicasConverge(t *testing.T) {
 				t.Fatalf("seed %d, step %d: %v", seed, i, err)
 			}
 		}
+
 		if err := l.e.AwaitApplied(context.Background()); err != nil {
 			t.Fatal(err)
 		}
+
 		// Entries leave the overlay asynchronously after they are applied.
 		for tries := 0; !l.e.idleNow(); tries++ {
 			if tries > 1000 {
@@ -204,6 +215,7 @@ func TestReplicasConverge(t *testing.T) {
 			}
 			_ = l.h.Sleep(context.Background(), time.Millisecond)
 		}
+
 		want := dump(t, l.tee.StateMachine)
 		follower := newTestStateMachine(t, l.h)
 		for entries := l.tee.entries; len(entries) > 0; {
@@ -213,13 +225,16 @@ func TestReplicasConverge(t *testing.T) {
 					t.Fatalf("seed %d: the follower refused an entry: %v", seed, err)
 				}
 			}
+
 			entries = entries[n:]
 			if rng.IntN(10) == 0 { // Restart from the store.
-				if follower, err = NewStateMachine(l.h, follower.store); err != nil {
+				follower, err = NewStateMachine(l.h, follower.store)
+				if err != nil {
 					t.Fatal(err)
 				}
 			}
 		}
+
 		if got := dump(t, follower); got != want {
 			t.Fatalf("seed %d: the follower differs:\n%s", seed, firstDifference(got, want))
 		}
@@ -258,6 +273,7 @@ func TestGapIsRefused(t *testing.T) {
 			Index: index, Data: appendEntry(nil, entryHeader{epoch: epoch, sequence: sequence}, []effect{e}),
 		}
 	}
+
 	for _, c := range []struct {
 		entry journal.Entry
 		ok    bool
@@ -267,9 +283,10 @@ func TestGapIsRefused(t *testing.T) {
 		{entry(6, 8, 2), false}, {entry(7, 8, 1), true}, {entry(8, 7, 4), false}, {entry(9, 8, 2), true},
 	} {
 		err := m.Apply([]journal.Entry{c.entry})[0]
-		if (err == nil) != c.ok || err != nil && !dfs.IsKind(err, dfs.NotLeader) {
+		if (err == nil) != c.ok || (err != nil && !dfs.IsKind(err, dfs.NotLeader)) {
 			t.Errorf("entry %d: %v, want accepted %v", c.entry.Index, err, c.ok)
 		}
+
 		value, _ := m.store.Record(inodestore.TableMeta, []byte("k"))
 		if got := binary.BigEndian.Uint64(value) == c.entry.Index; got != c.ok {
 			t.Errorf("entry %d: took effect %v, want %v", c.entry.Index, got, c.ok)
@@ -278,6 +295,7 @@ func TestGapIsRefused(t *testing.T) {
 			t.Errorf("applied index %d after entry %d", m.AppliedIndex(), c.entry.Index)
 		}
 	}
+
 	if errs := m.Apply([]journal.Entry{entry(5, 9, 1)}); errs[0] != nil || m.AppliedIndex() != 9 {
 		t.Errorf("an entry that was applied before: %v", errs)
 	}
@@ -296,20 +314,25 @@ func FuzzDecodeEntry(f *testing.F) {
 		{kind: effectDeleteRecord, table: 'l', key: []byte("k")},
 		{kind: effectResults, results: &sessionResults{session: 9, ackedBelow: 4, results: []result{{5, 6, 7, 8}}}},
 	}))
+
 	f.Add([]byte{})
 	f.Add([]byte{entryFormat})
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		h, effects, err := decodeEntry(nil, b)
 		if err != nil {
 			return
 		}
+
 		for i := range effects {
 			if e := &effects[i]; e.kind == effectPutInode {
-				if e.inode, err = inodestore.DecodeInode(e.parent, e.name, e.value); err != nil {
+				e.inode, err = inodestore.DecodeInode(e.parent, e.name, e.value)
+				if err != nil {
 					t.Fatalf("an inode accepted by decodeEntry does not decode: %v", err)
 				}
 			}
 		}
+
 		again, effects2, err := decodeEntry(nil, appendEntry(nil, h, effects))
 		if err != nil || again != h || len(effects2) != len(effects) {
 			t.Fatalf("the entry does not round-trip: %v, %d and %d effects", err, len(effects), len(effects2))
@@ -329,7 +352,9 @@ func TestLargeInodeInEntry(t *testing.T) {
 		if err != nil || len(effects) != 2 || effects[1].name != "after" {
 			t.Fatalf("xattr of %d bytes: %v, %d effects", size, err, len(effects))
 		}
-		if n, err = inodestore.DecodeInode(1, "n", effects[0].value); err != nil || len(n.Xattr["user.x"]) != size {
+
+		n, err = inodestore.DecodeInode(1, "n", effects[0].value)
+		if err != nil || len(n.Xattr["user.x"]) != size {
 			t.Errorf("xattr of %d bytes: %v, %v", size, n, err)
 		}
 	}
@@ -341,6 +366,7 @@ func TestNameCacheNeverHidesAName(t *testing.T) {
 	l := newLeader(t)
 	ctx := context.Background()
 	r := Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}
+
 	must := func(out Outcome, err error) *inodestore.Inode {
 		t.Helper()
 		if err != nil || out.Proposal.Wait(ctx) != nil {
@@ -348,14 +374,17 @@ func TestNameCacheNeverHidesAName(t *testing.T) {
 		}
 		return out.Inode
 	}
+
 	must(l.e.MakeDirectory(ctx, r, "/d", &proto.MakeDirectory{}, false))
 	for i := range 50 {
 		must(l.e.Create(ctx, r, dfs.Path(fmt.Sprintf("/d/%d", i)),
 			&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)}))
 	}
+
 	l.e.mu.Lock()
 	*l.e.view.absent = *newNameCache() // Empty the negative lookup cache, as a failover would.
 	l.e.mu.Unlock()
+
 	for i := range 300 {
 		name := dfs.Path(fmt.Sprintf("/d/%d", i%100))
 		_, err := l.e.Create(ctx, r, name, &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)})
@@ -364,24 +393,29 @@ func TestNameCacheNeverHidesAName(t *testing.T) {
 			t.Fatalf("step %d, %s: exists %v, but Create returned %v", i, name, exists, err)
 		}
 	}
+
 	for i := range 2 * learnAfterMisses {
 		if _, err := l.e.CheckRemove(r, dfs.Path(fmt.Sprintf("/d/absent-%d", i)),
 			&proto.Remove{}); !dfs.IsKind(err, dfs.NotFound) {
 			t.Fatal(err)
 		}
 	}
+
 	dir := must(l.e.SetAttribute(ctx, r, "/d", &proto.SetAttribute{}, nil))
 	l.e.mu.Lock()
 	defer l.e.mu.Unlock()
+
 	s := l.e.view.absent.dirs[dir.ID]
 	if s == nil || len(s.hashes) != 100 {
 		t.Fatalf("the directory's names were not cached: %+v", s)
 	}
+
 	for i := range 100 {
 		if l.e.view.absent.absent(dir.ID, fmt.Sprint(i)) {
 			t.Errorf("name %d is reported absent", i)
 		}
 	}
+
 	if !l.e.view.absent.absent(dir.ID, "never") {
 		t.Error("a missing name is not reported absent")
 	}
@@ -397,9 +431,11 @@ func TestPathLocksExclude(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := l.e.MakeDirectory(ctx, r, "/free", &proto.MakeDirectory{}, false); err != nil {
 		t.Errorf("unrelated path: %v", err)
 	}
+
 	for _, p := range []dfs.Path{"/a", "/a/b", "/a/b/c", "/"} {
 		short, cancel := context.WithTimeout(ctx, 2e6)
 		if _, err := l.e.MakeDirectory(short, r, p, &proto.MakeDirectory{}, false); err == nil {
@@ -410,17 +446,20 @@ func TestPathLocksExclude(t *testing.T) {
 		}
 		cancel()
 	}
+
 	own := r
 	own.Lock = lock
 	if _, err := l.e.MakeDirectory(ctx, own, "/a", &proto.MakeDirectory{}, false); err != nil {
 		t.Errorf("lock holder: %v", err)
 	}
+
 	done := make(chan error, 1)
 	go func() {
 		_, err := l.e.MakeDirectory(ctx, r, "/a/b", &proto.MakeDirectory{}, false)
 		done <- err
 	}()
 	lock.Unlock()
+
 	if err := <-done; err != nil {
 		t.Errorf("after Unlock: %v", err)
 	}
@@ -436,6 +475,7 @@ func TestFailedCommitEndsTheEpoch(t *testing.T) {
 	if !dfs.IsKind(err, dfs.Unavailable) || !strings.Contains(err.Error(), "no space left") {
 		t.Errorf("after a lost entry: %v", err)
 	}
+
 	if _, err := l.e.LockPaths(ctx, "/x"); err == nil {
 		t.Error("LockPaths succeeded after the epoch ended")
 	}
@@ -451,23 +491,28 @@ func TestSessionBounds(t *testing.T) {
 	if err != nil || proposal.Wait(ctx) != nil {
 		t.Fatal(err)
 	}
+
 	r := Request{Identity: dfs.Identity{User: "root"}, Superuser: "root", Session: id}
 	var last Outcome
 	for i := range maxResultsPerSession + 1 {
 		r.Sequence = uint64(i + 1)
-		if last, err = l.e.MakeDirectory(ctx, r, dfs.Path(fmt.Sprintf("/%d", i)), &proto.MakeDirectory{},
-			false); err != nil {
+		last, err = l.e.MakeDirectory(ctx, r, dfs.Path(fmt.Sprintf("/%d", i)), &proto.MakeDirectory{},
+			false)
+		if err != nil {
 			break
 		}
+
 		if i%512 == 511 {
 			if err := last.Proposal.Wait(ctx); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
+
 	if !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("a session that acknowledges nothing: %v", err)
 	}
+
 	r.AckedBelow, r.Sequence = r.Sequence-1, r.Sequence-1
 	r.Sequence++
 	out, err := l.e.MakeDirectory(ctx, Request{Identity: r.Identity, Superuser: "root"}, "/other",
@@ -475,6 +520,7 @@ func TestSessionBounds(t *testing.T) {
 	if err != nil || out.Proposal.Wait(ctx) != nil {
 		t.Errorf("request outside the full session: %v", err)
 	}
+
 	_, err = l.e.MakeDirectory(ctx, Request{Identity: r.Identity, Session: 12345, Sequence: 1}, "/x",
 		&proto.MakeDirectory{}, false)
 	if !dfs.IsKind(err, dfs.SessionExpired) {

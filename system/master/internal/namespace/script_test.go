@@ -23,12 +23,13 @@ import (
 )
 
 // TestScripts runs the scripts in testdata. Each block lists operations, and its output has one
-// result per operation. To update the output, run `go test ./system/master/internal/namespace -rewrite` and
-// review the diff.
+// result per operation. To update the output, run `go test ./system/master/internal/namespace
+// -rewrite` and review the diff.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := newScript(t)
 		defer s.close()
+
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			var out strings.Builder
 			for line := range strings.SplitSeq(d.Input, "\n") {
@@ -52,6 +53,7 @@ func (s *script) checkClean(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	if queued == 0 {
 		checkRecords(t, s.m)
 	}
@@ -89,11 +91,14 @@ func (s *script) lead() {
 	if err != nil {
 		panic(err)
 	}
+
 	s.m = m
 	j := memjournal.Open(s.h, m)
-	if s.e, err = NewEvaluator(s.h, m, j, nil); err != nil {
+	s.e, err = NewEvaluator(s.h, m, j, nil)
+	if err != nil {
 		panic(err)
 	}
+
 	if err := s.e.Bootstrap(s.ctx(), "root", "root", "m1", "127.0.0.1:1"); err != nil {
 		panic(err)
 	}
@@ -116,7 +121,10 @@ func (s *script) line(line string) string {
 	if len(fields) == 0 || strings.HasPrefix(line, "#") {
 		return ""
 	}
-	verb, args, opts := fields[0], []string{}, map[string]string{}
+
+	verb := fields[0]
+	args := []string{}
+	opts := map[string]string{}
 	for _, f := range fields[1:] {
 		if k, v, ok := strings.Cut(f, "="); ok {
 			opts[k] = v
@@ -124,6 +132,7 @@ func (s *script) line(line string) string {
 			args = append(args, f)
 		}
 	}
+
 	output, err := s.run(verb, args, opts)
 	if err != nil {
 		return err.Error()
@@ -181,6 +190,7 @@ func (s *script) run(verb string, args []string, opts map[string]string) (string
 	}[verb]; ok {
 		return f(p, args, opts)
 	}
+
 	switch verb {
 	case "as":
 		s.user = args[0]
@@ -189,7 +199,8 @@ func (s *script) run(verb string, args []string, opts map[string]string) (string
 		if err == nil {
 			err = t.Wait(s.ctx())
 		}
-		s.session, s.sequence = id, uint64(number(opts, "after"))
+		s.session = id
+		s.sequence = uint64(number(opts, "after"))
 		return "", err
 	case "no-session":
 		s.session = 0
@@ -308,12 +319,14 @@ func (s *script) mv(p dfs.Path, args []string, _ map[string]string) (string, err
 			&proto.Rename{NoReplace: flag(args, "-n")}, s.onFreed))
 		return err
 	}
+
 	err := rename()
 	if errors.Is(err, ErrPrimaryLink) {
 		if err = errors.Join(swapPrimary(s.e, p, ""), swapPrimary(s.e, s.path(args, 1), "")); err == nil {
 			err = rename()
 		}
 	}
+
 	if len(s.removed) > 0 && err == nil {
 		return "replaced " + s.freed(), nil
 	}
@@ -354,9 +367,11 @@ func (s *script) ls(p dfs.Path, _ []string, opts map[string]string) (string, err
 			}
 			names = append(names, name)
 		}
+
 		next = token
 		return err
 	})
+
 	if next != "" {
 		names = append(names, "more after "+next)
 	}
@@ -374,6 +389,7 @@ func (s *script) stat(p dfs.Path, _ []string, _ map[string]string) (string, erro
 		if err != nil {
 			return err
 		}
+
 		st := ToProto(n, at, s.m.Mounts())
 		out = fmt.Sprintf("id=%d version=%d/%d length=%d mode=%04o %s:%s %v",
 			n.ID, n.Version, n.LastVersion, n.Length, n.Mode, n.Owner, n.Group, n.Persist)
@@ -386,6 +402,7 @@ func (s *script) stat(p dfs.Path, _ []string, _ map[string]string) (string, erro
 		if st.Links != 0 {
 			out += fmt.Sprintf(" links=%d at %s", st.Links, at)
 		}
+
 		for _, k := range sortedKeys(st.Xattr) {
 			out += fmt.Sprintf(" %s=%q", k, st.Xattr[k])
 		}
@@ -410,6 +427,7 @@ func (s *script) set(p dfs.Path, _ []string, opts map[string]string) (string, er
 		mode := uint32(n)
 		op.Mode = &mode
 	}
+
 	if v, ok := opts["owner"]; ok {
 		op.Owner = &v
 	}
@@ -420,15 +438,18 @@ func (s *script) set(p dfs.Path, _ []string, opts map[string]string) (string, er
 		pinned := v == "true"
 		op.Pinned = &pinned
 	}
+
 	if v, ok := opts["ttl"]; ok {
 		d, _ := time.ParseDuration(v)
 		ns := int64(d)
 		op.Ttl = &ns
 	}
+
 	if _, ok := opts["min"]; ok {
 		low, high := int32(number(opts, "min")), int32(number(opts, "max"))
 		op.ReplicationMin, op.ReplicationMax = &low, &high
 	}
+
 	_, err := s.wait(s.e.SetAttribute(s.ctx(), s.request(), p, op, nil))
 	return "", err
 }
@@ -480,6 +501,7 @@ func (s *script) sync(p dfs.Path, args []string, _ map[string]string) (string, e
 			entries = append(entries, SyncEntry{Entry: ufs.Entry{Name: parts[0], Size: size, Fingerprint: parts[2]}})
 		}
 	}
+
 	n, err := s.e.SyncChildren(s.ctx(), nil, p, entries, loaded, s.onFreed)
 	return fmt.Sprintf("%d changed, freed: %s", n, s.freed()), err
 }
@@ -529,13 +551,16 @@ func (s *script) writes(dfs.Path, []string, map[string]string) (string, error) {
 			out = append(out, err.Error())
 			return true
 		}
+
 		at := "dangling"
 		if n, err := w.find(s.store, id); err == nil && n != nil {
 			at = n.Name
 		}
+
 		out = append(out, fmt.Sprintf("%d v%d %v %s", id, w.version, w.writeType, at))
 		return true
 	})
+
 	if len(out) == 0 {
 		out = []string{"none"}
 	}
@@ -548,11 +573,13 @@ func (s *script) queue(_ dfs.Path, _ []string, opts map[string]string) (string, 
 	if opts["limit"] != "" {
 		limit = int(number(opts, "limit"))
 	}
+
 	queue, err := s.m.PersistQueue(dfs.InodeID(number(opts, "from")), limit)
 	var out []string
 	for _, f := range queue {
 		out = append(out, fmt.Sprintf("%s v%d", f.Path, f.Inode.Version))
 	}
+
 	if len(out) == 0 {
 		out = []string{"none"}
 	}

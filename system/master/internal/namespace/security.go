@@ -16,7 +16,7 @@ var blockKeysRecord = []byte{0xff}
 const revocationKind = byte(proto.RecordKind_RECORD_KIND_REVOCATION)
 
 func isSecurityRecord(key []byte) bool {
-	return bytes.Equal(key, blockKeysRecord) || len(key) > 0 && key[0] == revocationKind
+	return bytes.Equal(key, blockKeysRecord) || (len(key) > 0 && key[0] == revocationKind)
 }
 
 // SecurityRecords holds the replicated state that every request is checked against. It is
@@ -35,12 +35,14 @@ func (m *StateMachine) reloadSecurity() error {
 	if err != nil {
 		return err
 	}
+
 	records := &SecurityRecords{bytes.Clone(keys), security.Revocations{}}
 	err = m.store.Records(inodestore.TableGateway, []byte{revocationKind}, nil, func(key, _ []byte) bool {
 		records.Revoked[string(key[1:])] = true
 		return true
 	})
-	if m.securityChanged = false; err == nil {
+	m.securityChanged = false
+	if err == nil {
 		m.security.Store(records)
 	}
 	return err

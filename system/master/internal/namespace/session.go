@@ -65,28 +65,34 @@ func (t *sessionTable) observe(key, value []byte) error {
 			if s := t.byID[id]; s != nil {
 				delete(t.byNonce, s.nonce)
 				delete(t.byID, id)
-				if t.byOwner[s.owner]--; t.byOwner[s.owner] == 0 {
+				t.byOwner[s.owner]--
+				if t.byOwner[s.owner] == 0 {
 					delete(t.byOwner, s.owner)
 				}
 			}
 			return nil
 		}
+
 		s := &session{id: id, nonce: keyID(value), results: map[uint64]result{}}
 		if len(value) >= 10 {
 			end := min(10+int(binary.BigEndian.Uint16(value[8:])), len(value))
 			s.owner, s.client = string(value[10:end]), string(value[end:])
 		}
+
 		t.byID[id], t.byNonce[s.nonce] = s, id
 		t.byOwner[s.owner]++
 		return nil
 	}
+
 	if value == nil || len(key) != 16 {
 		return nil
 	}
+
 	a, err := decodeResults(id, value)
 	if err != nil {
 		return err
 	}
+
 	t.remember(a)
 	return nil
 }
@@ -98,12 +104,14 @@ func (t *sessionTable) remember(a *sessionResults) *session {
 	if s == nil || len(a.results) == 0 {
 		return s
 	}
+
 	rec := resultRecord{key: a.results[0].sequence}
 	for _, x := range a.results {
 		s.results[x.sequence] = x
 		rec.key = min(rec.key, x.sequence)
 		rec.last = max(rec.last, x.sequence)
 	}
+
 	s.records = append(s.records, rec)
 	s.ackedBelow = max(s.ackedBelow, a.ackedBelow)
 	return s
@@ -121,10 +129,12 @@ func (t *sessionTable) applyResults(b inodestore.Batch, a *sessionResults) {
 	if s == nil {
 		return
 	}
+
 	if len(a.results) > 0 {
 		last := s.records[len(s.records)-1]
 		b.PutRecord(inodestore.TableSession, resultsKey(s.id, last.key), appendResults(nil, a))
 	}
+
 	s.ackedBelow = max(s.ackedBelow, a.ackedBelow)
 	kept := s.records[:0]
 	for _, r := range s.records {
@@ -134,6 +144,7 @@ func (t *sessionTable) applyResults(b inodestore.Batch, a *sessionResults) {
 		}
 		b.DeleteRecord(inodestore.TableSession, resultsKey(s.id, r.key))
 	}
+
 	s.records = kept
 	s.trim()
 }
@@ -160,9 +171,11 @@ func (t *sessionTable) load(r inodestore.Reader) error {
 		fault = t.observe(key, value)
 		return fault == nil
 	})
+
 	for _, s := range t.byID { // Records can contain acknowledged results.
 		s.trim()
 	}
+
 	if fault != nil {
 		return fault
 	}
@@ -185,16 +198,22 @@ func (e *Evaluator) OpenSession(
 		if len(client) > dfs.MaxNameBytes {
 			client = client[:dfs.MaxNameBytes]
 		}
-		if id = e.sessionOf(nonce); id != 0 {
+
+		id = e.sessionOf(nonce)
+		if id != 0 {
 			return nil
 		}
+
 		e.m.mu.RLock()
-		all, own := len(e.m.sessions.byID), e.m.sessions.byOwner[owner.String()]
+		all := len(e.m.sessions.byID)
+		own := e.m.sessions.byOwner[owner.String()]
 		e.m.mu.RUnlock()
-		if all >= maxSessions || own >= maxSessionsPerUser && !owner.MayImpersonate() {
+
+		if all >= maxSessions || (own >= maxSessionsPerUser && !owner.MayImpersonate()) {
 			return dfs.Errorf(dfs.ResourceExhausted, "open session", "",
 				"%d sessions are open, %d of them of %v: close some clients, or retry later", all, own, owner)
 		}
+
 		id = dfs.SessionID(t.newID())
 		t.putRecord(inodestore.TableSession, idKey(uint64(id)), sessionHead(nonce, owner.String(), client))
 		e.nonces[nonce] = id
@@ -253,10 +272,11 @@ func (m *StateMachine) OpenWriteOf(
 	if found && s != nil && open.version == f.Version {
 		n, err = open.find(r, f.Inode)
 	}
+
 	if n != nil {
 		p, err = pathOf(r, r.Record, n)
 	}
-	if n == nil && err == nil || dfs.IsKind(err, dfs.NotFound) {
+	if (n == nil && err == nil) || dfs.IsKind(err, dfs.NotFound) {
 		err = dfs.Errorf(dfs.Stale, "write", "", "the file was removed or replaced while it was being written")
 	}
 	if err != nil {
@@ -366,13 +386,16 @@ func (e *Evaluator) replay(r Request) (*Proposal, error) {
 		probeReplayedPending.Reached(e.h)
 		return &Proposal{batch: p.batch, result: p.result, Replayed: true, e: e}, nil
 	}
+
 	e.m.mu.RLock()
 	defer e.m.mu.RUnlock()
+
 	s := e.m.sessions.byID[r.Session]
 	if s == nil || e.view.sessionClosing(r.Session) {
 		return nil, dfs.Errorf(dfs.SessionExpired, "check session", "",
 			"session %d has expired or was never opened: open a new one", r.Session)
 	}
+
 	if r.Sequence == 0 {
 		return nil, nil
 	}
@@ -400,15 +423,18 @@ func (s *session) checkCapacity(ackedBelow uint64) error {
 	if len(s.results) < maxResultsPerSession {
 		return nil
 	}
+
 	waiting := 0
 	for sequence := range s.results {
 		if sequence >= ackedBelow {
 			waiting++
 		}
 	}
+
 	if waiting < maxResultsPerSession {
 		return nil
 	}
+
 	return dfs.Errorf(dfs.ResourceExhausted, "check session", "",
 		"the session has %d unacknowledged results: send acked_below", waiting)
 }

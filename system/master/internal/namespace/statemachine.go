@@ -66,6 +66,7 @@ func (m *StateMachine) reload() error {
 	if err != nil {
 		return err
 	}
+
 	m.version.Store(uint32(versionOf(version)))
 	if err := CheckVersion(m.Version()); err != nil {
 		return err
@@ -73,19 +74,23 @@ func (m *StateMachine) reload() error {
 	if err := m.reloadIdentity(); err != nil {
 		return err
 	}
+
 	sessions := newSessionTable()
 	if err := sessions.load(m.store); err != nil {
 		return err
 	}
+
 	position, err := m.store.Record(inodestore.TableMeta, metaPosition)
 	if err != nil {
 		return err
 	}
+
 	if len(position) == 16 {
 		m.epoch, m.sequence = binary.BigEndian.Uint64(position), binary.BigEndian.Uint64(position[8:])
 	} else {
 		m.epoch, m.sequence = 0, 0
 	}
+
 	m.sessions = sessions
 	err = m.store.Records(inodestore.TableHardLink, nil, nil, func(_, _ []byte) bool {
 		m.linked.Store(true)
@@ -166,6 +171,7 @@ func (m *StateMachine) Checkpoint(dir string) (uint64, error) { return m.store.C
 func (m *StateMachine) Restore(dir string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.local.Clear()
 	if err := m.store.Replace(dir); err != nil {
 		return err
@@ -173,6 +179,7 @@ func (m *StateMachine) Restore(dir string) error {
 	if err := m.reload(); err != nil {
 		return err
 	}
+
 	m.wakeApplied(m.store.AppliedIndex())
 	return nil
 }
@@ -187,12 +194,15 @@ func (m *StateMachine) Apply(entries []journal.Entry) []error {
 	if len(entries) == 0 {
 		return nil
 	}
+
 	results := make([]error, len(entries))
 	var accepted [][]effect
 	applied := m.store.AppliedIndex()
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	defer m.releaseDecoded()
+
 	for i, entry := range entries {
 		if entry.Index <= applied {
 			continue
@@ -204,10 +214,12 @@ func (m *StateMachine) Apply(entries []journal.Entry) []error {
 		}
 		accepted = append(accepted, effects)
 	}
+
 	last := entries[len(entries)-1].Index
 	if last <= applied {
 		return results
 	}
+
 	mountsChanged := false
 	err := m.store.Apply(last, func(b inodestore.Batch) {
 		for _, effects := range accepted {
@@ -223,16 +235,19 @@ func (m *StateMachine) Apply(entries []journal.Entry) []error {
 	if err == nil && m.securityChanged {
 		err = m.reloadSecurity()
 	}
+
 	if err != nil {
 		// The entry is committed, so a replica that cannot apply it must stop serving.
 		panic(dfs.Wrap(err, "apply journal entry to the inode store", "").Error() +
 			": this master stops; repair its disk, or delete its data so that it rejoins the cluster")
 	}
+
 	if t := m.leases.Load(); t != nil && t.Busy() {
 		for _, effects := range accepted {
 			m.invalidate(t, effects, mountsChanged)
 		}
 	}
+
 	m.wakeApplied(last)
 	return results
 }
@@ -241,7 +256,8 @@ func (m *StateMachine) Apply(entries []journal.Entry) []error {
 // holds m.mu for writing.
 func (m *StateMachine) releaseDecoded() {
 	clear(m.decoded)
-	if m.decoded = m.decoded[:0]; cap(m.decoded) > maxInFlight*maxBatchEffects {
+	m.decoded = m.decoded[:0]
+	if cap(m.decoded) > maxInFlight*maxBatchEffects {
 		m.decoded = nil
 	}
 }
@@ -255,12 +271,14 @@ func (m *StateMachine) admit(entry journal.Entry) ([]effect, error) {
 	if err != nil {
 		return nil, err
 	}
-	inOrder := h.epoch == m.epoch && h.sequence == m.sequence+1 || h.epoch != m.epoch && h.sequence == 1
+
+	inOrder := (h.epoch == m.epoch && h.sequence == m.sequence+1) || (h.epoch != m.epoch && h.sequence == 1)
 	local, ours := m.local.LoadAndDelete(entryKey{h.epoch, h.sequence})
 	if !inOrder {
 		return nil, dfs.Errorf(dfs.NotLeader, "apply journal entry", "",
 			"entry %d of epoch %x follows one that was lost: retry at the leader", h.sequence, h.epoch)
 	}
+
 	var effects []effect
 	if ours {
 		effects = local.([]effect)
@@ -271,9 +289,11 @@ func (m *StateMachine) admit(entry journal.Entry) ([]effect, error) {
 		}
 		effects, m.decoded = all[len(m.decoded):], all
 	}
+
 	if h.epoch != m.epoch {
 		m.beginEpoch()
 	}
+
 	m.epoch, m.sequence = h.epoch, h.sequence
 	return effects, nil
 }
@@ -306,8 +326,9 @@ func (m *StateMachine) applyEffects(b inodestore.Batch, effects []effect) (mount
 		case effectResults:
 			m.sessions.applyResults(b, e.results)
 		}
+
 		mountsChanged = mountsChanged || e.table == inodestore.TableMount
-		m.securityChanged = m.securityChanged || e.table == inodestore.TableGateway && isSecurityRecord(e.key)
+		m.securityChanged = m.securityChanged || (e.table == inodestore.TableGateway && isSecurityRecord(e.key))
 		if e.table == inodestore.TableSession {
 			m.observeSession(b, e)
 		}
@@ -340,14 +361,17 @@ func (m *StateMachine) WaitApplied(ctx context.Context, index uint64) error {
 	if m.store.AppliedIndex() >= index {
 		return nil
 	}
+
 	w := applyWaiter{index: index, ready: m.h.NewEvent()}
 	m.waitMu.Lock()
 	if m.store.AppliedIndex() >= index {
 		m.waitMu.Unlock()
 		return nil
 	}
+
 	m.waiting = append(m.waiting, w)
 	m.waitMu.Unlock()
+
 	err := w.ready.Wait(ctx)
 	if err != nil {
 		m.forgetWaiter(w.ready)
@@ -372,6 +396,7 @@ func (m *StateMachine) forgetWaiter(e host.Event) {
 func (m *StateMachine) wakeApplied(index uint64) {
 	m.waitMu.Lock()
 	defer m.waitMu.Unlock()
+
 	kept := m.waiting[:0]
 	for _, w := range m.waiting {
 		if w.index <= index {

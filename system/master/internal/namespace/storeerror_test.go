@@ -27,7 +27,7 @@ type failingStore struct {
 var errBroken = errors.New("the disk is broken")
 
 func (s *failingStore) Child(p dfs.InodeID, name string) (*inodestore.Inode, error) {
-	if s.broken || s.unreadable != "" && name == s.unreadable {
+	if s.broken || (s.unreadable != "" && name == s.unreadable) {
 		return nil, errBroken
 	}
 	return s.Store.Child(p, name)
@@ -68,16 +68,20 @@ func newFailing(t *testing.T) (*leader, *failingStore) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s := &failingStore{Store: store}
 	m, err := NewStateMachine(h, s)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	l := &leader{h: h, tee: &tee{StateMachine: m}}
-	if l.e, err = NewEvaluator(h, m, memjournal.Open(h, l.tee), nil); err != nil {
+	l.e, err = NewEvaluator(h, m, memjournal.Open(h, l.tee), nil)
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(l.e.Close)
+
 	if err := l.e.Bootstrap(background, "root", "root", "m1", "a:1"); err != nil {
 		t.Fatal(err)
 	}
@@ -91,19 +95,23 @@ func TestQueueWithUnreadableEntry(t *testing.T) {
 	l, s := newFailing(t)
 	l.mount(t, "/m", false)
 	l.mkdir(t, "/m/dir")
+
 	for _, p := range []dfs.Path{"/m/first", "/m/dir/second", "/m/third"} {
 		l.complete(t, asRoot, l.create(t, asRoot, p, dfs.WriteAsyncThrough))
 	}
+
 	for _, name := range []string{"first", "second", "third", "dir"} {
 		s.unreadable = name
 		if queue, err := l.tee.PersistQueue(0, 5); !errors.Is(err, errBroken) {
 			t.Errorf("%s cannot be read: %d files, %v", name, len(queue), err)
 		}
 	}
+
 	s.unreadable = "third"
 	if queue, err := l.tee.PersistQueue(0, 2); err != nil || len(queue) != 2 {
 		t.Errorf("the page before the entry: %d files, %v", len(queue), err)
 	}
+
 	s.unreadable = ""
 	if queue, err := l.tee.PersistQueue(0, 5); err != nil || len(queue) != 3 {
 		t.Errorf("after the repair: %d files, %v", len(queue), err)
@@ -122,12 +130,15 @@ func TestBrokenDisk(t *testing.T) {
 	if err := l.e.AwaitApplied(background); err != nil {
 		t.Fatal(err)
 	}
+
 	for attempts := 0; !l.e.idleNow() && attempts < 1000; attempts++ {
 		_ = l.h.Sleep(background, time.Millisecond)
 	}
+
 	l.e.mu.Lock()
 	*l.e.view.absent = *newNameCache()
 	l.e.mu.Unlock()
+
 	before := dump(t, l.tee.StateMachine)
 	s.broken = true
 	complete := &proto.CompleteFile{Inode: uint64(n.ID), Version: 1}
@@ -187,13 +198,16 @@ func TestBrokenDisk(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	if l.tee.Address("m1") != "" {
 		t.Error("Address returned a value although the store cannot be read")
 	}
+
 	s.broken = false
 	if after := dump(t, l.tee.StateMachine); after != before {
 		t.Errorf("the state changed: %s", firstDifference(after, before))
 	}
+
 	l.complete(t, asRoot, n)
 	checkRecords(t, l.tee.StateMachine)
 }
@@ -210,6 +224,7 @@ func TestApplyPanicsOnWriteError(t *testing.T) {
 			t.Errorf("panic message is %q", text)
 		}
 	}()
+
 	l.tee.StateMachine.Apply([]journal.Entry{
 		{Index: 1000, Data: appendEntry(nil, entryHeader{epoch: 5, sequence: 1}, nil)},
 	})
@@ -230,6 +245,7 @@ func TestDamagedRecords(t *testing.T) {
 			t.Errorf("%s: opened", name)
 		}
 	}
+
 	m := newTestStateMachine(t, host.NewReal())
 	if err := m.store.Apply(1, func(b inodestore.Batch) {
 		b.PutRecord(inodestore.TableOpenWrite, idKey(7), []byte{})
@@ -237,6 +253,7 @@ func TestDamagedRecords(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	for id := dfs.InodeID(7); id <= 8; id++ {
 		if _, _, err := m.PathOf(id); !dfs.IsKind(err, dfs.Corrupted) {
 			t.Errorf("inode %d: %v", id, err)
@@ -257,16 +274,18 @@ func TestTruncatedEntries(t *testing.T) {
 	for i := range len(effects) + 1 {
 		ends[len(appendEntry(nil, entryHeader{1, 2, 3}, effects[:i]))] = i
 	}
+
 	for cut := range len(whole) + 1 {
 		_, got, err := decodeEntry(nil, whole[:cut])
 		want, boundary := ends[cut]
-		if boundary != (err == nil) || boundary && len(got) != want {
+		if boundary != (err == nil) || (boundary && len(got) != want) {
 			t.Errorf("%d of %d bytes: %d effects, %v", cut, len(whole), len(got), err)
 		}
 		if err != nil && !dfs.IsKind(err, dfs.Corrupted) {
 			t.Errorf("%d bytes: %v, want Corrupted", cut, err)
 		}
 	}
+
 	for name, b := range map[string][]byte{
 		"an unknown effect": append(whole[:len(whole):len(whole)], 99), "a newer format": {entryFormat + 1},
 	} {

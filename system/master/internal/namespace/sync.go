@@ -33,18 +33,21 @@ func (e *Evaluator) SyncChildren(
 ) (int, error) {
 	r := Request{Identity: dfs.Identity{User: "root"}, Lock: lock}
 	changed := 0
+
 	// Wait for conflicts only on the paths that the caller has locked. Waiting for all of dir could
 	// deadlock with operations that hold locks on other entries of dir.
 	paths := []dfs.Path{dir}
 	if lock != nil {
 		paths = lock.paths
 	}
+
 	t, err := e.do(ctx, r, paths, func(t *txn) error {
 		changed = 0
 		f, err := lookup(e.view, &r, dir)
 		if err != nil {
 			return err
 		}
+
 		parent := f.inode
 		if parent == nil {
 			parent = t.syncParents(f, dir)
@@ -53,11 +56,13 @@ func (e *Evaluator) SyncChildren(
 			return dfs.Errorf(dfs.NotDirectory, "sync", string(dir), "the namespace has a file here")
 		}
 		defer t.touchIfSynced(parent, e.nextID)
+
 		for _, entry := range entries {
 			n, err := e.view.Child(parent.ID, entry.Name)
 			if err != nil {
 				return err
 			}
+
 			did, err := t.syncChild(parent, n, entry, dir, onRemoved)
 			if err != nil {
 				return err
@@ -66,6 +71,7 @@ func (e *Evaluator) SyncChildren(
 				changed++
 			}
 		}
+
 		if loaded && !parent.Loaded {
 			mark := *parent
 			mark.Loaded = true
@@ -82,6 +88,7 @@ func (e *Evaluator) SyncChildren(
 		second, err := e.SyncChildren(ctx, lock, dir, entries[half:], loaded, onRemoved)
 		return first + second, err
 	}
+
 	if err != nil {
 		return 0, err
 	}
@@ -111,17 +118,19 @@ func (t *txn) syncChild(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Pa
 		t.drop(n)
 		n = nil
 	}
+
 	switch {
 	case n == nil && entry.Gone:
 		return false, nil
 	case n == nil:
 		t.addFromStore(parent, dir, &entry.Entry)
 		return true, nil
-	case n.MountID != 0 || n.Writing || n.Persist != dfs.Persisted && !n.IsDir():
+	case n.MountID != 0 || n.Writing || (n.Persist != dfs.Persisted && !n.IsDir()):
 		return false, nil // It is a mount point, or has newer content than the store.
 	case n.IsDir() && !entry.Dir:
 		return t.syncGoneDirectory(parent, n, entry, dir)
 	}
+
 	if entry.Gone || n.IsDir() != entry.Dir || n.Target != entry.Symlink || replacedInStore(n, entry.Entry) {
 		t.drop(n)
 		if !n.IsDir() && onRemoved != nil {
@@ -142,6 +151,7 @@ func (t *txn) syncGoneDirectory(parent, n *inodestore.Inode, entry SyncEntry, di
 	if len(t.e.m.Mounts().Below(dir.Join(entry.Name))) > 0 {
 		return false, nil
 	}
+
 	full, err := t.e.view.hasChildren(n.ID)
 	switch {
 	case err != nil:
@@ -154,6 +164,7 @@ func (t *txn) syncGoneDirectory(parent, n *inodestore.Inode, entry SyncEntry, di
 	case full || n.Persist != dfs.Persisted:
 		return false, nil
 	}
+
 	t.drop(n)
 	if !entry.Gone {
 		t.addFromStore(parent, dir, &entry.Entry)
@@ -169,22 +180,29 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) bool {
 	after := *n
 	changed := adoptAttributes(&after, entry)
 	if n.IsDir() && n.Persist != dfs.Persisted {
-		after.Persist, after.Loaded, changed = dfs.Persisted, false, true
+		after.Persist = dfs.Persisted
+		after.Loaded = false
+		changed = true
 	}
-	if n.IsDir() || n.Fingerprint == entry.Fingerprint && n.Length == entry.Size || entry.Size < 0 {
+
+	if n.IsDir() || (n.Fingerprint == entry.Fingerprint && n.Length == entry.Size) || entry.Size < 0 {
 		if changed {
 			t.putInode(&after)
 		}
 		return changed
 	}
+
 	after.LastVersion = t.e.nextVersion(after.LastVersion)
 	after.Version = after.LastVersion
-	after.Length, after.ModTime, after.Fingerprint = entry.Size, entry.ModTime, entry.Fingerprint
+	after.Length = entry.Size
+	after.ModTime = entry.ModTime
+	after.Fingerprint = entry.Fingerprint
 	after.DiscoveredHour = discoveredHour(entry.ModTime, t.e.now())
 	after.Xattr = withContentXattrs(after.Xattr, nil)
 	if after.TTLAction == dfs.TTLDelete { // The TTL was meant for the old content, not for another program's.
 		after.TTL = 0
 	}
+
 	t.effects = append(t.effects, effect{kind: effectPutInode, inode: &after, replaces: n})
 	t.reindex(n, &after)
 	return true
@@ -195,7 +213,8 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) bool {
 func (t *txn) addFromStore(parent *inodestore.Inode, dir dfs.Path, entry *ufs.Entry) {
 	n := new(fromStore(dfs.InodeID(t.newID()), parent, entry, t.modesAt(dir), t.e.now()))
 	n.Name = strings.Clone(n.Name) // The name may be part of a longer key.
-	if t.putInode(n); entry.Dir {
+	t.putInode(n)
+	if entry.Dir {
 		t.putLocation(n)
 		t.startEmpty(n.ID)
 		t.subdirs(parent.ID, 1)
@@ -218,22 +237,29 @@ func fromStore(
 		// A directory in an object store is only a key prefix, and has no modification time.
 		n.ModTime = now
 	}
+
 	if entry.Dir {
-		if n.Type = dfs.TypeDirectory; n.Mode == 0 && entry.Owner == "" {
+		n.Type = dfs.TypeDirectory
+		if n.Mode == 0 && entry.Owner == "" {
 			n.Mode = modes.Dir
 		}
 		return n
 	}
+
 	if n.Mode == 0 && entry.Owner == "" {
 		n.Mode = modes.File
 	}
 	if entry.Symlink != "" {
 		n.Type, n.Target = dfs.TypeSymlink, entry.Symlink
 	}
-	n.Length, n.Fingerprint, n.BlockSize = max(entry.Size, 0), entry.Fingerprint, dfs.DefaultBlockSizeBytes
+
+	n.Length = max(entry.Size, 0)
+	n.Fingerprint = entry.Fingerprint
+	n.BlockSize = dfs.DefaultBlockSizeBytes
 	for n.BlockSize < maxBlockSizeBytes && n.Length >= n.BlockSize*MaxFileBlocks {
 		n.BlockSize *= 2
 	}
+
 	n.Version, n.LastVersion, n.DiscoveredHour = 1, 1, discoveredHour(n.ModTime, now)
 	return n
 }
@@ -270,8 +296,10 @@ func (u *UnmappableList) Add(e ufs.Entry) bool {
 	}) {
 		return false
 	}
+
 	u.list.Count++
-	if u.bytes += len(e.Name) + len(e.Unmappable); len(u.list.Entries) < maxUnmappableNames &&
+	u.bytes += len(e.Name) + len(e.Unmappable)
+	if len(u.list.Entries) < maxUnmappableNames &&
 		u.bytes <= maxUnmappableBytes {
 		u.list.Entries = append(u.list.Entries, &proto.UnmappableEntry{Name: []byte(e.Name), Reason: e.Unmappable})
 	}
@@ -303,20 +331,24 @@ func (u *UnmappableList) encode() []byte {
 func (s ListingSync) SetUnmappable(ctx context.Context, l *Listing) error {
 	e, key := s.Watch.e, idKey(uint64(s.ID))
 	recorded, err := UnmappableIn(e.m.store, s.ID)
-	if err != nil || recorded == nil && l.Unmappable == nil {
+	if err != nil || (recorded == nil && l.Unmappable == nil) {
 		return err
 	}
+
 	var before, after UnmappableList
-	if before.AddAll(recorded, ""); l.After != "" || l.Partial {
+	before.AddAll(recorded, "")
+	if l.After != "" || l.Partial {
 		after.AddAll(recorded, "")
 	}
 	if l.Unmappable != nil {
 		after.AddAll(&l.Unmappable.list, "")
 	}
+
 	value := after.encode()
 	if bytes.Equal(before.encode(), value) {
 		return nil
 	}
+
 	return e.logOwn(ctx, s.Lock, func(t *txn) {
 		if u, err := e.usage(s.ID); err != nil || u.removed || len(value) == 0 {
 			t.deleteRecord(inodestore.TableUnmappable, key)
@@ -352,10 +384,12 @@ func (m *StateMachine) EachUnmappable(visit func(dfs.Path, *proto.Unmappable)) e
 				u, err = UnmappableIn(r, dirs[i].Inode.ID)
 				return err
 			})
-			if from = dirs[i].Inode.ID + 1; u != nil {
+			from = dirs[i].Inode.ID + 1
+			if u != nil {
 				visit(dirs[i].Path, u)
 			}
 		}
+
 		if err != nil || len(dirs) < page {
 			return err
 		}

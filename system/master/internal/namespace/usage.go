@@ -100,11 +100,13 @@ func decodeUsage(b []byte) (u Usage, err error) {
 // count adds sign times the inode n, without its descendants, to u.
 func (u *Usage) count(n *inodestore.Inode, sign int64) {
 	if n.IsDir() {
-		if u.Directories += sign; !n.Loaded {
+		u.Directories += sign
+		if !n.Loaded {
 			u.Unloaded += sign
 		}
 		return
 	}
+
 	u.Files += sign
 	u.Bytes += sign * n.Length
 	if n.Persist != dfs.Persisted {
@@ -113,18 +115,21 @@ func (u *Usage) count(n *inodestore.Inode, sign int64) {
 	if secondaryLinks(n) > 0 {
 		u.Linked += sign
 	}
+
 	switch {
 	case sign < 0:
 	case isContentless(n): // A link stands for a file whose time is not known here.
 		u.Oldest, u.Newest = math.MinInt64, math.MaxInt64
 	default:
-		u.Oldest, u.Newest = min(u.Oldest, n.ModTime.Unix()), max(u.Newest, n.ModTime.Unix())
+		u.Oldest = min(u.Oldest, n.ModTime.Unix())
+		u.Newest = max(u.Newest, n.ModTime.Unix())
 	}
 }
 
 // include adds sign times the tree that o describes to u.
 func (u *Usage) include(o *Usage, sign int64) {
-	if u.add(o.Totals, sign); sign > 0 {
+	u.add(o.Totals, sign)
+	if sign > 0 {
 		u.Oldest, u.Newest = min(u.Oldest, o.Oldest), max(u.Newest, o.Newest)
 	}
 }
@@ -199,6 +204,7 @@ func (e *Evaluator) usage(dir dfs.InodeID) (*cachedUsage, error) {
 	if u := e.usages.dirs[dir]; u != nil {
 		return u, nil
 	}
+
 	value, err := e.view.record(inodestore.TableUsage, idKey(uint64(dir)))
 	u := &cachedUsage{removed: value == nil}
 	if err == nil && value != nil {
@@ -207,6 +213,7 @@ func (e *Evaluator) usage(dir dfs.InodeID) (*cachedUsage, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	e.usages.dirs[dir] = u
 	return u, nil
 }
@@ -247,30 +254,41 @@ func (t *txn) account(firstNew uint64) {
 			clear(written)
 		}
 	}()
+
 	var removed []dfs.InodeID
-	change, now := newUsage(0), int64(0) // the change to change.parent that is not yet propagated
+	// the change to change.parent that is not yet propagated
+	change := newUsage(0)
+	now := int64(0)
 	for i := range t.effects {
 		e := &t.effects[i]
 		if e.kind != effectPutInode && e.kind != effectDeleteInode {
 			continue
 		}
-		at, before, after := e.dentry(), t.replaced(e, firstNew), e.inode
-		if written[at] = after; now == 0 {
+
+		at := e.dentry()
+		before := t.replaced(e, firstNew)
+		after := e.inode
+		written[at] = after
+		if now == 0 {
 			now = t.e.now().Unix()
 		}
 		if at.Parent != change.parent {
 			t.propagate(&change, now)
 			change = newUsage(at.Parent)
 		}
+
 		same := before != nil && after != nil && before.ID == after.ID
 		if before != nil {
-			if change.count(before, -1); before.IsDir() && !same {
+			change.count(before, -1)
+			if before.IsDir() && !same {
 				change.include(&t.editUsage(before.ID).Usage, -1)
 				removed = append(removed, before.ID)
 			}
 		}
+
 		if after != nil {
-			if change.count(after, 1); after.IsDir() && !same {
+			change.count(after, 1)
+			if after.IsDir() && !same {
 				u := t.editUsage(after.ID)
 				u.parent, u.Moved = after.Parent, now
 				change.include(&u.Usage, 1)
@@ -278,10 +296,12 @@ func (t *txn) account(firstNew uint64) {
 			}
 		}
 	}
+
 	t.propagate(&change, now)
 	for _, id := range removed {
 		u := t.editUsage(id)
-		if u.removed = true; u.Quota != (dfs.Quota{}) {
+		u.removed = true
+		if u.Quota != (dfs.Quota{}) {
 			t.deleteRecord(inodestore.TableQuota, idKey(uint64(id)))
 		}
 	}
@@ -295,6 +315,7 @@ func (t *txn) replaced(e *effect, firstNew uint64) *inodestore.Inode {
 	if e.kind == effectDeleteInode || e.replaces != nil || uint64(e.inode.ID) >= firstNew {
 		return e.replaces
 	}
+
 	n, err := t.e.view.Child(e.inode.Parent, e.inode.Name)
 	if err != nil {
 		t.readErr = err
@@ -355,11 +376,14 @@ func (e *Evaluator) logUsage(b *batch) {
 	for _, id := range c.dirty {
 		write := effect{kind: effectDeleteRecord, table: inodestore.TableUsage, key: idKey(uint64(id))}
 		if u := c.dirs[id]; !u.removed {
-			write.kind, write.value = effectPutRecord, u.encode()
+			write.kind = effectPutRecord
+			write.value = u.encode()
 		}
 		b.effects = append(b.effects, write)
 	}
-	if c.dirty = c.dirty[:0]; len(c.dirs) > maxCachedUsage {
+
+	c.dirty = c.dirty[:0]
+	if len(c.dirs) > maxCachedUsage {
 		maps.DeleteFunc(c.dirs, func(_ dfs.InodeID, u *cachedUsage) bool {
 			return u.sequence != b.sequence && e.inFlight[u.sequence] == nil
 		})
@@ -376,6 +400,7 @@ func (e *Evaluator) SetQuota(ctx context.Context, r Request, p dfs.Path, inodes,
 		if !r.super() {
 			return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may change quotas")
 		}
+
 		f, err := lookup(e.view, &r, p)
 		if err == nil {
 			err = f.mustExist(what, p)
@@ -386,6 +411,7 @@ func (e *Evaluator) SetQuota(ctx context.Context, r Request, p dfs.Path, inodes,
 		if !f.inode.IsDir() {
 			return dfs.Errorf(dfs.NotDirectory, what, string(p), "only a directory can have a quota")
 		}
+
 		quota := &t.editUsage(f.inode.ID).Quota
 		if inodes != nil {
 			quota.Inodes = *inodes
@@ -393,6 +419,7 @@ func (e *Evaluator) SetQuota(ctx context.Context, r Request, p dfs.Path, inodes,
 		if bytes != nil {
 			quota.Bytes = *bytes
 		}
+
 		switch key := idKey(uint64(f.inode.ID)); {
 		case quota.Inodes < 0 || quota.Bytes < 0:
 			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "a limit must be positive, or 0 for none")
@@ -402,6 +429,7 @@ func (e *Evaluator) SetQuota(ctx context.Context, r Request, p dfs.Path, inodes,
 			t.putRecord(inodestore.TableQuota, key, []byte{})
 			e.hasQuotas = true
 		}
+
 		out.Inode, t.result.inode = f.inode, f.inode.ID
 		return nil
 	})
@@ -424,6 +452,7 @@ func (e *Evaluator) checkQuota(r *Request, dir, source dfs.InodeID, growth dfs.Q
 	if !e.hasQuotas || r.HasIntent || r.Stored != nil || dir == source {
 		return nil
 	}
+
 	var exempt []dfs.InodeID
 	for source != 0 {
 		u, err := e.usage(source)
@@ -432,6 +461,7 @@ func (e *Evaluator) checkQuota(r *Request, dir, source dfs.InodeID, growth dfs.Q
 		}
 		exempt, source = append(exempt, source), u.parent
 	}
+
 	granted := reservation{growth: growth}
 	for dir != 0 && !slices.Contains(exempt, dir) {
 		u, err := e.usage(dir)
@@ -442,11 +472,19 @@ func (e *Evaluator) checkQuota(r *Request, dir, source dfs.InodeID, growth dfs.Q
 			dir = u.parent
 			continue
 		}
+
 		reserved := e.reservedIn(dir, r.Lock)
-		unit, used, limit, needed := "files and directories", u.Inodes()+reserved.Inodes, u.Quota.Inodes, growth.Inodes
+		unit := "files and directories"
+		used := u.Inodes() + reserved.Inodes
+		limit := u.Quota.Inodes
+		needed := growth.Inodes
 		if !exceeds(used, needed, limit) {
-			unit, used, limit, needed = "bytes", u.Bytes+reserved.Bytes, u.Quota.Bytes, growth.Bytes
+			unit = "bytes"
+			used = u.Bytes + reserved.Bytes
+			limit = u.Quota.Bytes
+			needed = growth.Bytes
 		}
+
 		if exceeds(used, needed, limit) {
 			return dfs.Errorf(dfs.QuotaExceeded, op, string(p), "%s has %d of the %d %s that its quota allows, and "+
 				"this needs %d more: remove files, or have the limit raised with 'forebay fs quota set'",
@@ -454,6 +492,7 @@ func (e *Evaluator) checkQuota(r *Request, dir, source dfs.InodeID, growth dfs.Q
 		}
 		granted.dirs, dir = append(granted.dirs, dir), u.parent
 	}
+
 	if r.Lock != nil {
 		r.Lock.reserved = granted
 	}
@@ -513,10 +552,13 @@ func (e *Evaluator) checkRenameQuota(r *Request, plan *renamePlan, to dfs.Path) 
 	if !e.hasQuotas {
 		return nil
 	}
+
 	growth := newUsage(0)
-	if growth.count(plan.source, 1); plan.replaced != nil {
+	growth.count(plan.source, 1)
+	if plan.replaced != nil {
 		growth.count(plan.replaced, -1)
 	}
+
 	if plan.source.IsDir() {
 		begun, err := e.view.record(inodestore.TableRename, idKey(uint64(plan.source.ID)))
 		if err != nil || begun != nil { // The under store has been changed.
@@ -528,6 +570,7 @@ func (e *Evaluator) checkRenameQuota(r *Request, plan *renamePlan, to dfs.Path) 
 		}
 		growth.include(&u.Usage, 1)
 	}
+
 	return e.checkQuota(r, plan.parent.ID, plan.source.Parent,
 		dfs.Quota{Inodes: growth.Inodes(), Bytes: growth.Bytes}, "rename", to)
 }

@@ -36,16 +36,19 @@ func (e *Evaluator) Watch(ctx context.Context) (*Watch, error) {
 	w := &Watch{
 		e: e, written: map[cachelease.Dentry]bool{}, locked: map[dfs.Path]bool{}, unloaded: map[dfs.InodeID]bool{},
 	}
+
 	e.mu.Lock()
 	for _, lock := range e.pathLocks.held {
 		w.noteLock(lock)
 	}
+
 	e.watches = append(e.watches, w)
 	last := e.open
 	if last.empty() {
 		last = e.inFlight[last.sequence-1]
 	}
 	e.mu.Unlock()
+
 	if last != nil {
 		if err := last.wait(ctx); err != nil {
 			w.Close()
@@ -82,9 +85,11 @@ func (w *Watch) noteLock(lock *PathLock) {
 	if lock.readOnly || !w.hasRoom() {
 		return
 	}
+
 	for _, p := range lock.paths {
 		for w.locked[p] = true; !p.IsRoot(); {
-			if p = p.Parent(); !w.locked[p] {
+			p = p.Parent()
+			if !w.locked[p] {
 				w.locked[p] = false
 			}
 		}
@@ -122,10 +127,12 @@ func (t *txn) unloadDirectory(dir *inodestore.Inode) {
 			w.unloaded[dir.ID] = true
 		}
 	}
+
 	if !dir.Loaded {
 		t.deleteRecord(inodestore.TableListing, idKey(uint64(dir.ID)))
 		return
 	}
+
 	unloaded := *dir
 	unloaded.Loaded = false
 	t.putInode(&unloaded)

@@ -31,15 +31,18 @@ func Audit(
 		if s == nil {
 			continue
 		}
+
 		kind := s.audit
 		if result.GetError().GetKind() == proto.ErrorKind(dfs.PermissionDenied) {
 			kind = security.Denial
 		} else if ops[i].GetPutRecord().GetKind() == proto.RecordKind_RECORD_KIND_UPLOAD {
 			kind = security.Mutation
 		}
-		if kind == "" || kind == security.Mutation && !audit.RecordsMutations() {
+
+		if kind == "" || (kind == security.Mutation && !audit.RecordsMutations()) {
 			continue
 		}
+
 		audit.Record(ctx, security.Event{
 			Kind: kind, Principal: req.Principal(), User: req.Identity.User, Op: string(s.field.Name()),
 			Path: s.path(ops[i]), Detail: describe(ops[i]), Err: rpc.ErrorFromProto(result.GetError()),

@@ -61,14 +61,17 @@ func (x *Executor) Execute(
 	for i := range ops {
 		b.dispatch(i)
 	}
+
 	b.awaitMutations()
 	b.serveReads()
 	b.confirmErrors()
+
 	if b.blocking != nil {
 		if err := b.blocking.Wait(context.WithoutCancel(ctx)); err != nil {
 			panic(err) // The goroutines report errors in their results.
 		}
 	}
+
 	b.awaitGracePeriod()
 	for i, result := range b.results {
 		if !req.Identity.Superuser(req.Superuser) && !IsRead(ops[i]) && // statusFor has already done this for reads.
@@ -92,6 +95,7 @@ func (b *batch) dispatch(i int) {
 			"operation %d of the batch is empty or unknown to this master", i))
 		return
 	}
+
 	if err := cmp.Or(s.authorize(&b.req), checkFields(op)); err != nil {
 		b.fail(i, err)
 		return
@@ -106,6 +110,7 @@ func (b *batch) dispatch(i int) {
 	if !s.blocks && b.runInline(i, s) {
 		return
 	}
+
 	req := b.req
 	req.Sequence = op.Sequence
 	b.spawn(i, "metadata-operation", func() *proto.Result { return b.runBlocking(b.ctx, req, s, op) })
@@ -116,7 +121,9 @@ func (b *batch) dispatch(i int) {
 func (b *batch) runInline(i int, s *spec) bool {
 	op, file := b.resolvePrimary(&b.req, s, b.ops[i])
 	req := b.req
-	req.Sequence, req.File, req.More = op.Sequence, file, len(b.ops)-1-i
+	req.Sequence = op.Sequence
+	req.File = file
+	req.More = len(b.ops) - 1 - i
 	res, err := s.mutate(b.ctx, &b.call, req, op)
 	switch {
 	case err == nil && res != nil:
@@ -165,11 +172,13 @@ func (b *batch) awaitMutations() {
 	for _, m := range b.pending {
 		m.proposal.Propose()
 	}
+
 	for i := range b.pending {
 		if m := &b.pending[i]; m.early && !m.proposal.Replayed {
 			m.result = m.build(m.proposal)
 		}
 	}
+
 	for _, m := range b.pending {
 		if err := m.proposal.Wait(b.ctx); err != nil {
 			b.fail(m.index, err)
@@ -203,22 +212,26 @@ func (b *batch) serveReads() {
 	if len(b.reads) == 0 {
 		return
 	}
+
 	check := b.consistency
 	if b.leased() {
 		probeLeasedRead.Reached(b.Host)
 		check = proto.Consistency_STALE
 	}
+
 	if err := b.ReadIndex.Await(b.ctx, check); err != nil {
 		for _, i := range b.reads {
 			b.fail(i, err)
 		}
 		return
 	}
+
 	type unfinished struct {
 		index   int
 		sync    *syncRequest
 		pending cachelease.Invalidations
 	}
+
 	var rest []unfinished
 	for some := range slices.Chunk(b.reads, readsInView) {
 		_ = b.State.View(func(r inodestore.Reader) error {
@@ -234,11 +247,13 @@ func (b *batch) serveReads() {
 			return nil
 		})
 	}
+
 	for _, u := range rest {
 		if err := u.pending.Wait(b.ctx); err != nil {
 			b.fail(u.index, err)
 		}
 	}
+
 	for _, u := range rest {
 		if u.sync != nil {
 			b.spawn(u.index, "metadata-sync", func() *proto.Result {
@@ -256,7 +271,8 @@ func (b *batch) leased() bool {
 	checked := uint64(0)
 	for _, i := range b.reads {
 		get := b.ops[i].GetGetStatus()
-		if !get.GetLeased() || get.StreamId == 0 || get.StreamId != checked && !b.Coherence.Table.Leased(get.StreamId) {
+		if !get.GetLeased() || get.StreamId == 0 ||
+			(get.StreamId != checked && !b.Coherence.Table.Leased(get.StreamId)) {
 			return false
 		}
 		checked = get.StreamId

@@ -43,12 +43,15 @@ func (x *Executor) enter(r namespace.Request) (_ *run, mine bool) {
 	if r.Session == 0 || r.Sequence == 0 {
 		return run, true
 	}
+
 	key := runKey{r.Session, r.Sequence}
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	if first := x.running[key]; first != nil {
 		return first, false
 	}
+
 	x.running[key] = run
 	return run, true
 }
@@ -73,6 +76,7 @@ func (x *Executor) runBlocking(ctx context.Context, r namespace.Request, s *spec
 		}
 		return res
 	}
+
 	for {
 		run, mine := x.enter(r)
 		if mine {
@@ -94,15 +98,18 @@ func (x *Executor) start(ctx context.Context, r namespace.Request, s *spec, op *
 		x.leave(r, run, errorResult(dfs.Wrap(err, "wait for other under-store operations", s.path(op))))
 		return
 	}
+
 	work := func(ctx context.Context) {
 		res := x.attempt(ctx, r, s, op)
 		x.slots.Release(1)
 		x.leave(r, run, res)
 	}
+
 	if s.detached == nil || !s.detached(op) {
 		work(ctx)
 		return
 	}
+
 	x.Go("under-store-operation", func() {
 		ctx, cancel := x.Host.WithTimeout(tracing.Continue(x.Ctx, ctx), timeoutOf(op))
 		defer cancel()
@@ -116,9 +123,11 @@ func (x *Executor) attempt(ctx context.Context, r namespace.Request, s *spec, op
 	if err == nil {
 		return res
 	}
+
 	if x.Ctx.Err() != nil { // The next leader continues the mutation.
 		return errorResult(x.NotLeader("execute operation"))
 	}
+
 	if k := dfs.KindOf(err); k == dfs.Canceled || k == dfs.DeadlineExceeded {
 		// Skip Barrier. It would fail too, and its error would hide err, which says how far the
 		// mutation got.
@@ -142,6 +151,7 @@ func (x *Executor) replayOrRun(
 		}
 		return c.statusReply(namespace.Outcome{}, s.path(op))(p), nil
 	}
+
 	return c.retryOnRelink(ctx, func() (*proto.Result, error) {
 		r := r
 		resolved, file := x.resolvePrimary(&r, s, op)

@@ -21,6 +21,7 @@ func free(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *pro
 	if err := c.Stores.LoadIfUnknown(ctx, p); err != nil {
 		return nil, err
 	}
+
 	n, err := c.Evaluator.CheckSetAttribute(r, p, &proto.SetAttribute{})
 	if err != nil {
 		return nil, dfs.Wrap(err, "free", string(p))
@@ -31,9 +32,10 @@ func free(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *pro
 	if n.Pinned && !op.Force {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "free", string(p), "it is pinned: unpin it, or use force")
 	}
+
 	count := int64(0)
 	err = c.WalkAs(ctx, &r, p, namespace.PermWrite, "free", func(_ dfs.Path, n *inodestore.Inode) error {
-		if n.IsDir() || n.Persist != dfs.Persisted || n.Pinned && !op.Force {
+		if n.IsDir() || n.Persist != dfs.Persisted || (n.Pinned && !op.Force) {
 			return nil
 		}
 		if err := c.Blocks.AwaitHolders(ctx, n); err != nil {
@@ -64,9 +66,11 @@ func requestPersist(
 			}
 			return nil
 		}
-		if n.Persist != dfs.NotPersisted || n.Version == 0 && at != p {
+
+		if n.Persist != dfs.NotPersisted || (n.Version == 0 && at != p) {
 			return nil
 		}
+
 		count++
 		_, err := c.reply(ctx, string(at))(c.Evaluator.RequestPersist(ctx, below, at))
 		return err
@@ -100,12 +104,14 @@ func load(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *pro
 	if err != nil {
 		return nil, err
 	}
+
 	res := &proto.Result{
 		FilesListed: progress.Files, Cursor: []byte(progress.Cursor), SkippedCount: progress.SkippedCount,
 	}
 	if u := progress.Unmappable.Message(); u.Count > 0 {
 		res.Unmappable = u
 	}
+
 	for _, err := range progress.Skipped {
 		res.Skipped = append(res.Skipped, rpc.ErrorToProto(err))
 	}

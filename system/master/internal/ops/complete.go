@@ -22,6 +22,7 @@ func completeFile(ctx context.Context, c *call, r namespace.Request, op *proto.C
 		}
 		// The write was revoked, but its object is in the under store.
 	}
+
 	if err := c.mayBlock(); err != nil {
 		return nil, err
 	}
@@ -47,10 +48,12 @@ func completeThrough(ctx context.Context, c *call, r namespace.Request, op *prot
 	if op.Staged != 0 {
 		return completeStaged(ctx, c, r, op)
 	}
+
 	written, err := dfs.ParsePath(op.Path)
 	if err != nil {
 		return nil, err
 	}
+
 	version := dfs.FileVersion{Inode: dfs.InodeID(op.Inode), Version: op.Version}
 	if mount, rel := c.State.Mounts().Resolve(written); !r.Principal().MayImpersonate() {
 		claimed := security.Object{File: version, Path: rel, Length: op.Length, Fingerprint: op.Fingerprint}
@@ -62,6 +65,7 @@ func completeThrough(ctx context.Context, c *call, r namespace.Request, op *prot
 				"no worker has confirmed that it wrote this object: write the file again")
 		}
 	}
+
 	write := c.Stores.Writes.End(version)
 	res, err := publishDirect(ctx, c, r, written, write, op)
 	if (dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.Conflict)) &&
@@ -83,25 +87,32 @@ func publishDirect(
 		return nil, err
 	}
 	defer lock.Unlock()
+
 	r.Lock = lock
 	// Check before followRename can replace an object. removeIfOverQuota handles quotas.
 	if _, err := c.Evaluator.CheckComplete(r, op); err != nil && !dfs.IsKind(err, dfs.QuotaExceeded) {
 		return nil, err
 	}
+
 	began := c.Host.Now()
-	entry, mounts := ufs.Entry{Size: op.Length, Fingerprint: op.Fingerprint}, c.State.Mounts()
+	entry := ufs.Entry{Size: op.Length, Fingerprint: op.Fingerprint}
+	mounts := c.State.Mounts()
+
 	// Skip the request if no rename, link or mount change has happened since the write began. A
 	// POSIX store is always asked, because the inode must get the attributes that the file has
 	// there.
 	if mount, _ := mounts.Resolve(p); mount == nil || mount.POSIX || op.Fingerprint == "" || p != written ||
 		write != c.Stores.Writes.Snapshot(p, mounts) {
-		if entry, err = confirmWritten(ctx, c, r, written, p, op); err != nil {
+		entry, err = confirmWritten(ctx, c, r, written, p, op)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	if err := removeIfOverQuota(ctx, c, r, p, op); err != nil {
 		return nil, err
 	}
+
 	r.Stored = &entry
 	c.Stores.Syncer.MarkSynced(p, false, began)
 	confirmed := withFingerprint(op, entry.Fingerprint)
@@ -116,6 +127,7 @@ func removeIfOverQuota(ctx context.Context, c *call, r namespace.Request, p dfs.
 	if !dfs.IsKind(refusal, dfs.QuotaExceeded) || !n.Unpublished {
 		return nil
 	}
+
 	at, err := c.Stores.Locate(ctx, p)
 	if err == nil {
 		err = c.Barrier(ctx) // A deposed leader could refuse a write that its successor accepts.
@@ -139,20 +151,24 @@ func lockOpenFile(
 		}
 		return p, err
 	}
+
 	for {
 		p, err := find()
 		if err != nil {
 			return "", nil, err
 		}
+
 		lock, err := c.Evaluator.LockPaths(ctx, p, written)
 		if err != nil {
 			return "", nil, err
 		}
+
 		now, err := find()
 		if err == nil && now == p {
 			return p, lock, nil
 		}
 		lock.Unlock()
+
 		if err != nil {
 			return "", nil, err
 		}
@@ -173,23 +189,27 @@ func confirmWritten(
 		return ufs.Entry{}, dfs.Errorf(dfs.Conflict, "complete", string(p),
 			"the mount was removed while the file was being written")
 	}
+
 	// An object that this call did not move could belong to another user. Its fingerprint must
 	// therefore match, unless the caller may impersonate users.
 	moved := written != p && r.Principal().MayImpersonate()
 	if from, rel := c.State.Mounts().Resolve(written); written != p && from == at.Mount {
 		movedNow, err := followRename(ctx, c, r, at, written, rel, op.Fingerprint)
-		if moved = moved || movedNow; err != nil {
+		moved = moved || movedNow
+		if err != nil {
 			return ufs.Entry{}, err
 		}
 	}
+
 	entry, err := at.Store.Stat(ctx, at.Rel)
 	if err != nil {
 		return entry, dfs.Wrap(err, "complete: confirm in the under store", string(p))
 	}
-	if entry.Dir || !moved && entry.Fingerprint != op.Fingerprint || entry.Size != op.Length {
+	if entry.Dir || (!moved && entry.Fingerprint != op.Fingerprint) || entry.Size != op.Length {
 		return entry, dfs.Errorf(dfs.Conflict, "complete", string(p),
 			"another writer replaced the object in the under store meanwhile: write again")
 	}
+
 	// If the file was not persisted yet, a chmod or chown during the write changed only the
 	// namespace. Apply it to the store now.
 	if n, err := c.Evaluator.CheckComplete(r, op); err == nil && n.Persist != dfs.Persisted {

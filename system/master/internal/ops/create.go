@@ -35,13 +35,15 @@ func evaluateCreate(
 	write := c.Stores.Writes.Snapshot(p, c.State.Mounts())
 	out, err := c.Evaluator.Create(ctx, r, p, op)
 	if n := out.Inode; err == nil && n != nil && writesThrough(op) &&
-		(n.LastVersion == 1 || n.LastVersion == 2 && understore.AwaitsContent(n)) {
+		(n.LastVersion == 1 || (n.LastVersion == 2 && understore.AwaitsContent(n))) {
 		c.Stores.Writes.Add(dfs.FileVersion{Inode: n.ID, Version: n.LastVersion}, write)
 	}
 	if err != nil {
 		return nil, err
 	}
-	build, signer := c.statusReply(out, op.Path), r.Signer()
+
+	build := c.statusReply(out, op.Path)
+	signer := r.Signer()
 	return c.await(ctx, out.Proposal, func(t *namespace.Proposal) *proto.Result {
 		res := build(t)
 		// A replayed result gets no token, because its write may have ended long ago.
@@ -75,6 +77,7 @@ func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
 	if cacheOnly && !op.Overwrite {
 		return plan
 	}
+
 	mount, _ := c.State.Mounts().Resolve(p)
 	if op.Symlink != "" && (mount == nil || !mount.Symlinks) {
 		op.WriteType = proto.WriteType(dfs.WriteMustCache)
@@ -83,18 +86,22 @@ func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
 	if mount == nil || mount.ReadOnly {
 		return plan
 	}
+
 	n, deepest, missing, err := c.State.Peek(p)
 	if err != nil {
 		return plan
 	}
+
 	syncs := mount.Interval() >= 0
 	through := writesThrough(op)
+
 	// Sync an existing file first, because an overwrite that is persisted later must know which
 	// under-store object it will replace.
 	plan.refresh = n != nil && syncs && (mount.POSIX || !through) && op.Overwrite && n.Persist == dfs.Persisted
 	if cacheOnly {
 		return plan
 	}
+
 	// A write-through that may replace an object does not depend on whether there is one.
 	plan.discover = n == nil && syncs && (!through || !op.Overwrite || mount.POSIX || missing > 1)
 	plan.loadStored = n != nil && op.Overwrite && mayHaveStoredContent(n)
@@ -112,6 +119,7 @@ func createThrough(
 	if r.Lock != nil { // A new leader is resuming the creation of a symbolic link.
 		return symlinkLocked(ctx, c, r, p, op)
 	}
+
 	c.Stores.RefreshAncestors(ctx, &r, p)
 	var err error
 	switch plan := planCreate(c, p, op); {
@@ -124,23 +132,28 @@ func createThrough(
 	default:
 		err = c.Stores.LoadIfUnknown(ctx, p)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	plan := planCreate(c, p, op) // The sync may have loaded the path or its ancestors.
 	if plan.parents && op.Recursive {
 		if err := makeMissingParents(ctx, c, r, p); err != nil {
 			return nil, err
 		}
 	}
+
 	if plan.symlink {
 		return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 			return symlinkLocked(ctx, c, r, p, op)
 		}, p)
 	}
+
 	if !plan.parents {
 		return evaluateCreate(ctx, c, r, p, op)
 	}
+
 	return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 		at, err := c.Stores.Locate(ctx, p)
 		if err == nil && c.Evaluator.CheckCreate(r, p, op) == nil { // Otherwise Create returns the error.
@@ -166,15 +179,18 @@ func loadIfStored(ctx context.Context, c *call, p dfs.Path) {
 	if mount == nil {
 		return
 	}
+
 	_ = c.Stores.Try(ctx, mount, understore.StaleReadLimit, func(ctx context.Context) error {
 		lock, err := c.Evaluator.LockPaths(ctx, p)
 		if err != nil {
 			return err
 		}
 		defer lock.Unlock()
+
 		if err := c.Barrier(ctx); err != nil {
 			return err
 		}
+
 		at, err := c.Stores.Locate(ctx, p)
 		if n, _, _, _ := c.State.Peek(p); err == nil && at.Store != nil && n != nil && mayHaveStoredContent(n) {
 			return c.Stores.LoadStoredContent(ctx, lock, at, n)
@@ -192,6 +208,7 @@ func symlinkLocked(
 	if err := c.Evaluator.FindIntent(&r); err != nil {
 		return nil, err
 	}
+
 	resumed := r.HasIntent
 	if n, _, _, _ := c.State.Peek(p); resumed && n != nil && n.Type == dfs.TypeSymlink && n.Target == op.Symlink {
 		// An earlier attempt created the link in the store, and a sync has already loaded it.
@@ -200,6 +217,7 @@ func symlinkLocked(
 	if err := c.Evaluator.CheckCreate(r, p, op); err != nil {
 		return nil, err
 	}
+
 	at, err := c.Stores.Locate(ctx, p)
 	if err != nil {
 		return nil, err
@@ -207,22 +225,27 @@ func symlinkLocked(
 	if at.Store == nil || !at.Mount.Symlinks {
 		return nil, dfs.Errorf(dfs.Conflict, what, string(p), "its under-store mount changed concurrently: try again")
 	}
+
 	err = c.changeStore(ctx, &r, func() error {
 		if err := c.Stores.PersistAncestors(ctx, r.Lock, at, p); err != nil {
 			return err
 		}
+
 		linker, ok := ufs.As[ufs.Symlinker](at.Store)
 		if !ok {
 			return dfs.Errorf(dfs.UnsupportedFeature, what, at.Rel, "the under store cannot hold symbolic links")
 		}
+
 		err := linker.Symlink(ctx, at.Rel, op.Symlink, c.newAttributes(&r, p, op.Mode))
 		if err != nil && !dfs.IsKind(err, dfs.Unavailable) && !(resumed && dfs.IsKind(err, dfs.AlreadyExists)) {
 			return err
 		}
+
 		entry, statErr := at.Store.Stat(ctx, at.Rel)
 		if err != nil && (statErr != nil || entry.Symlink != op.Symlink) {
 			return err
 		}
+
 		r.Stored = &entry
 		return nil
 	})

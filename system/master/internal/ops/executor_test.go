@@ -71,6 +71,7 @@ func TestTableIsComplete(t *testing.T) {
 			t.Errorf("%s follows links, but its path cannot be redirected", kinds.Get(i).Name())
 		}
 	}
+
 	if rows := len(operations()); rows != kinds.Len() {
 		t.Errorf("the table has %d rows for %d kinds", rows, kinds.Len())
 	}
@@ -85,13 +86,16 @@ func TestKeepAliveDoesNotQueue(t *testing.T) {
 			&proto.Operation{Kind: &proto.Operation_KeepAlive{KeepAlive: &proto.KeepAlive{}}}); err != nil {
 			t.Error(err)
 		}
+
 		short, cancel := f.Host.WithTimeout(f.Ctx, time.Second)
 		defer cancel()
+
 		mkdir := &proto.MakeDirectory{Path: "/m/d"}
 		op := &proto.Operation{Sequence: 1, Kind: &proto.Operation_MakeDirectory{MakeDirectory: mkdir}}
 		if err := f.do(short, op); !dfs.IsKind(err, dfs.DeadlineExceeded) || f.Running() != 0 {
 			t.Errorf("without a slot: %v, and %d attempts are still registered", err, f.Running())
 		}
+
 		f.slots.Release(maxBlocking)
 		if err := f.do(f.Ctx, op); err != nil {
 			t.Errorf("the retry: %v", err)
@@ -129,6 +133,7 @@ func TestIntentLifetime(t *testing.T) {
 			}
 			return found.HasIntent
 		}
+
 		for _, kind := range []dfs.Kind{dfs.PermissionDenied, dfs.DeadlineExceeded} {
 			attempt := r
 			err := f.background().changeStore(f.Ctx, &attempt, func() error {
@@ -141,12 +146,14 @@ func TestIntentLifetime(t *testing.T) {
 				t.Errorf("after %v: the intent is logged: %v", err, logged())
 			}
 		}
+
 		if err := f.Evaluator.CloseSession(f.Ctx, r.Session); err != nil || logged() {
 			t.Errorf("the intent outlives its session: %v", err)
 		}
 		if err := f.Evaluator.LogIntent(f.Ctx, &r, nil); !dfs.IsKind(err, dfs.SessionExpired) || logged() {
 			t.Errorf("an intent of a closed session: %v", err)
 		}
+
 		none := namespace.Request{}
 		if err := f.Evaluator.LogIntent(f.Ctx, &none, nil); err != nil || none.HasIntent {
 			t.Errorf("an intent of a request without a session: %v", err)

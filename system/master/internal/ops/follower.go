@@ -57,6 +57,7 @@ func (f *Follower) Execute(
 	if err != nil {
 		return unavailable(err)
 	}
+
 	results, seen := make([]*proto.Result, 0, len(ops)), index
 	for some := range slices.Chunk(ops, readsInView) {
 		err := f.state.View(func(r inodestore.Reader) error {
@@ -73,6 +74,7 @@ func (f *Follower) Execute(
 			return unavailable(err)
 		}
 	}
+
 	if seen > index {
 		// The reads saw entries beyond the read index, whose cache invalidations may still be
 		// pending. Get another read index. The leader returns it only after those invalidations are
@@ -112,12 +114,15 @@ func (f *Follower) fetchReadIndex() (uint64, error) {
 	if address == "" {
 		return 0, dfs.Errorf(dfs.Unavailable, op, "", "no leader is known")
 	}
+
 	conn, err := f.conns.Get(address)
 	if err != nil {
 		return 0, err
 	}
+
 	ctx, cancel := f.host.WithTimeout(f.ctx, leadership.CheckTimeout)
 	defer cancel()
+
 	res, err := proto.NewFollowersClient(conn).ReadIndex(ctx, &proto.ReadIndexRequest{})
 	return res.GetIndex(), dfs.Wrap(rpc.FromStatus(err), op, address)
 }

@@ -21,9 +21,11 @@ func linkFile(ctx context.Context, c *call, r namespace.Request, op *proto.LinkF
 	if err != nil {
 		return nil, err
 	}
+
 	// Once the file has another link, removing the first one moves the file to the other path.
 	c.Stores.Writes.RecordMove()
 	defer c.Stores.Writes.RecordMove()
+
 	if !c.Stores.Known(from) || !c.Stores.Known(to) || c.Stores.MayHideEntry(to) {
 		if err := c.mayBlock(); err != nil {
 			return nil, err
@@ -42,10 +44,12 @@ func (x *Executor) resolvePrimary(r *namespace.Request, s *spec, op *proto.Opera
 	if !x.State.HasHardLinks() || s.followsLinks == nil || !s.followsLinks(op) {
 		return op, 0
 	}
+
 	p, err := dfs.ParsePath(s.path(op))
 	if err != nil {
 		return op, 0 // The handler reports the error.
 	}
+
 	primary, id := x.State.PrimaryPath(r, p)
 	if id == 0 {
 		return op, 0
@@ -102,10 +106,12 @@ func demotePrimary(ctx context.Context, c *call, p, removing dfs.Path) error {
 		if err != nil || !needed {
 			return err
 		}
+
 		lock, err := c.Evaluator.LockPaths(ctx, swap.From, swap.To)
 		if err != nil {
 			return err
 		}
+
 		if now, _, err := c.Evaluator.PlanSwap(p, removing); err != nil || now != swap {
 			// The links changed between planning and locking, so plan again.
 			lock.Unlock()
@@ -114,6 +120,7 @@ func demotePrimary(ctx context.Context, c *call, p, removing dfs.Path) error {
 			}
 			continue
 		}
+
 		done := c.Host.NewEvent()
 		c.Go("swap-names", func() {
 			defer done.Set()
@@ -122,6 +129,7 @@ func demotePrimary(ctx context.Context, c *call, p, removing dfs.Path) error {
 				err = finishSwap(c, lock, swap)
 			}
 		})
+
 		if waited := done.Wait(ctx); waited != nil {
 			return dfs.Wrap(waited, "move a file to another hard link", string(p))
 		}
@@ -159,6 +167,7 @@ func finishSwap(c *call, lock *namespace.PathLock, s namespace.Swap) error {
 				continue
 			}
 		}
+
 		if err != nil {
 			return errors.Join(err, c.Evaluator.CancelSwap(c.Ctx, lock, s))
 		}
@@ -172,8 +181,10 @@ func swapInStore(c *call, s namespace.Swap) error {
 	if err != nil || n == nil {
 		return err
 	}
+
 	ctx, cancel := c.Host.WithTimeout(c.Ctx, understore.OperationTimeout)
 	defer cancel()
+
 	// Use NoReplace. This file has no object at s.To, so any object there belongs to another
 	// program.
 	err = moveInStore(ctx, c, n, s.From, s.To, ufs.RenameOptions{NoReplace: true, Resume: true})
@@ -196,10 +207,12 @@ func (x *Executor) resumeSwaps(ctx context.Context) error {
 			}
 			continue
 		}
+
 		lock, err := x.Evaluator.LockPaths(ctx, s.From, s.To)
 		if err != nil {
 			return err
 		}
+
 		x.Go("resume-swap", func() {
 			defer lock.Unlock()
 			if err := finishSwap(x.background(), lock, s); err != nil && x.Ctx.Err() == nil {
@@ -219,11 +232,13 @@ func linkedOutside(ctx context.Context, c *call, dir dfs.Path, limit int) (files
 	if err := c.Evaluator.AwaitApplied(ctx); err != nil { // Include links that are not applied yet.
 		return nil, err
 	}
+
 	w := leadership.Walk{Descend: func(u namespace.Usage) bool { return u.Linked > 0 }}
 	err = c.WalkPart(ctx, dir, w, func(at dfs.Path, n *inodestore.Inode) error {
 		if n.IsDir() || namespace.SecondaryLinks(n) == 0 {
 			return nil
 		}
+
 		_, outside, err := c.Evaluator.PlanSwap(at, dir)
 		if outside {
 			files = append(files, at)

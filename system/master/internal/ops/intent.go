@@ -87,16 +87,19 @@ func (x *Executor) resume(r namespace.Request, logged []byte) bool {
 	if json.Unmarshal(logged, &p) != nil || op.UnmarshalVT(p.Operation) != nil || !x.current(p) {
 		return false
 	}
+
 	s := specOf(op)
 	if s == nil {
 		return false
 	}
+
 	atOnce, cancel := x.Host.WithCancel(x.Ctx)
 	cancel()
 	lock, err := x.Evaluator.LockPaths(atOnce, p.Paths...)
 	if err != nil {
 		return false
 	}
+
 	probeResumed.Reached(x.Host)
 	r.Identity, r.Lock = p.Identity, lock
 	run, _ := x.enter(r)

@@ -22,18 +22,22 @@ func locateBlocks(v *view, op *proto.LocateBlocks) (*proto.Result, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		n, _, err := v.state.Status(v.reader, v.req, p)
 		if err != nil {
 			return nil, err
 		}
+
 		if err := namespace.CheckAccess(v.req, n, namespace.PermRead, "locate blocks", p); err != nil {
 			return nil, err
 		}
+
 		file = blockmanager.FileVersion(n, n.Version)
 		if total := blockmanager.BlockCount(n); count == 0 || uint64(op.First)+uint64(count) > uint64(total) {
 			count = total - min(op.First, total)
 		}
 	}
+
 	if uint64(op.First)+uint64(count) > math.MaxUint32 {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "locate blocks", op.Path,
 			"the range from block %d with %d blocks is out of bounds", op.First, count)
@@ -42,6 +46,7 @@ func locateBlocks(v *view, op *proto.LocateBlocks) (*proto.Result, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "locate blocks", op.Path,
 			"%d blocks exceed the limit of %d: split the request", count, blockmanager.MaxLocateBlocks)
 	}
+
 	res := &proto.Result{}
 	for i := range count {
 		res.Blocks = append(res.Blocks, v.leader.Blocks.Locate(dfs.BlockID{File: file, Index: op.First + i}))

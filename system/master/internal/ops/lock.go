@@ -24,6 +24,7 @@ func lockFile(ctx context.Context, c *call, r namespace.Request, op *proto.LockF
 		}
 		return nil, err
 	}
+
 	return c.await(ctx, out.Proposal, func(p *namespace.Proposal) *proto.Result {
 		c.Sessions.WakeWaiters(id, r.Session)
 		return &proto.Result{LockDelegated: p.LockDelegated(), LeaseNs: int64(c.Sessions.LockLease())}
@@ -36,10 +37,12 @@ func listLocks(v *view, op *proto.ListLocks) (*proto.Result, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	held, err := v.state.Locks(v.reader, v.req, p)
 	if err != nil {
 		return nil, err
 	}
+
 	res := &proto.Result{}
 	for _, h := range held {
 		m := &proto.HeldLock{Session: uint64(h.Session), Client: h.Client}

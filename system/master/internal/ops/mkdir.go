@@ -13,7 +13,7 @@ import (
 func makeDirectory(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.MakeDirectory,
 ) (*proto.Result, error) {
-	if op.MustCache && c.Stores.Known(p) || c.Stores.OutsideMounts(p) {
+	if (op.MustCache && c.Stores.Known(p)) || c.Stores.OutsideMounts(p) {
 		return c.reply(ctx, op.Path)(c.Evaluator.MakeDirectory(ctx, r, p, op, false))
 	}
 	if err := c.mayBlock(); err != nil {
@@ -37,11 +37,16 @@ func makeMissingParents(ctx context.Context, c *call, r namespace.Request, p dfs
 	if err != nil || missing <= 1 {
 		return nil // The caller's evaluation reports the error.
 	}
+
 	op := &proto.MakeDirectory{Path: string(p.Parent()), Mode: 0o755, Recursive: true}
 	if dfs.ACLIn(deepest.Xattr, dfs.DefaultACLXattr) != nil { // A default ACL replaces the umask.
 		op.Mode = 0o777
 	}
-	r.Session, r.Sequence, r.Operation, r.HasIntent = 0, 0, nil, false
+
+	r.Session = 0
+	r.Sequence = 0
+	r.Operation = nil
+	r.HasIntent = false
 	_, err = makeDirectoryThrough(ctx, c, r, p.Parent(), op)
 	return err
 }
@@ -55,12 +60,14 @@ func makeDirectoryThrough(
 	if err != nil {
 		return nil, err
 	}
+
 	checked := false
 	if r.Lock == nil && !op.MustCache {
 		// A mutation that a new leader resumes already has its lock, and its first attempt did
 		// these steps.
 		c.Stores.RefreshAncestors(ctx, &r, p)
-		if checked, err = c.Stores.DiscoverNew(ctx, p); err != nil {
+		checked, err = c.Stores.DiscoverNew(ctx, p)
+		if err != nil {
 			return nil, err
 		}
 		if op.Recursive && at.Mount != nil && at.Mount.POSIX {
@@ -69,19 +76,23 @@ func makeDirectoryThrough(
 			}
 		}
 	}
+
 	return c.loadAndLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 		if err := c.Evaluator.FindIntent(&r); err != nil {
 			return nil, err
 		}
+
 		exists, err := c.Evaluator.CheckMakeDirectory(r, p, op)
 		if r.HasIntent && (exists || dfs.IsKind(err, dfs.AlreadyExists)) {
 			// An earlier attempt created the directory in the store, and a sync has already loaded
 			// it.
 			return c.reply(ctx, string(p))(c.Evaluator.AdoptDirectory(ctx, r, p, op))
 		}
+
 		if err != nil {
 			return nil, err
 		}
+
 		persist := at.Store != nil && !op.MustCache
 		if persist && !exists {
 			err := c.changeStore(ctx, &r, func() error {
@@ -95,6 +106,7 @@ func makeDirectoryThrough(
 			if err != nil {
 				return nil, dfs.Wrap(err, "mkdir in the under store", string(p))
 			}
+
 			r.Stored = at.StoredEntry(ctx)
 			c.Stores.Syncer.MarkSynced(p, true, c.Host.Now())
 		}

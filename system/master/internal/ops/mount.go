@@ -28,6 +28,7 @@ func mountStore(
 		// confidential.
 		return nil, dfs.Errorf(dfs.PermissionDenied, "mount", string(p), "only the superuser may mount")
 	}
+
 	m := mounttable.Mount{
 		Path: p, URI: op.Uri, ReadOnly: op.ReadOnly, Shared: op.Shared, Options: c.seal(op.Options),
 		SyncInterval: time.Duration(op.SyncInterval),
@@ -35,10 +36,12 @@ func mountStore(
 	if err := checkServerOptions(&r, m.Options); err != nil {
 		return nil, err
 	}
+
 	root, err := inspectStore(ctx, c, &m)
 	if err != nil {
 		return nil, dfs.Wrap(err, "mount", config.MaskURI(op.Uri))
 	}
+
 	r.Stored = &root
 	return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 		return c.reply(ctx, string(p))(c.Evaluator.Mount(ctx, r, m))
@@ -82,11 +85,13 @@ func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (ufs.Entry,
 		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, op, m.URI, "%s needs a read-only mount: add --read-only",
 			ufs.OptionFollowSymlinks)
 	}
+
 	store, err := c.Stores.Open(ctx, m.URI, m.Options)
 	if err != nil {
 		return ufs.Entry{}, dfs.Wrap(err, op, m.URI)
 	}
 	defer func() { _ = store.Close() }() // The mount opens its own handle on first use.
+
 	root, err := store.Stat(ctx, "")
 	if err != nil {
 		return root, dfs.Wrap(err, op, m.URI)
@@ -94,6 +99,7 @@ func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (ufs.Entry,
 	if !root.Dir {
 		return root, dfs.Errorf(dfs.NotDirectory, op, m.URI, "the under store's root is a file: mount its directory")
 	}
+
 	_, m.Symlinks = ufs.As[ufs.Symlinker](store)
 	m.POSIX = ufs.IsPOSIX(store)
 	for _, name := range []string{ufs.OptionOwner, ufs.OptionGroup, ufs.OptionFileMode, ufs.OptionDirMode} {
@@ -102,9 +108,11 @@ func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (ufs.Entry,
 				"this store has its own owners and modes: remove the option %s", name)
 		}
 	}
+
 	if _, err := ufs.ParseModes(m.Options); err != nil {
 		return root, err
 	}
+
 	if identifier, ok := ufs.As[ufs.Identifier](store); ok && m.Options[ufs.OptionStoreID] == "" {
 		id, err := identifier.ID(ctx)
 		if err != nil {
@@ -127,13 +135,16 @@ func updateMount(
 	if !r.Identity.Superuser(c.Superuser) {
 		return nil, dfs.Errorf(dfs.PermissionDenied, op, string(p), "only the superuser may change a mount")
 	}
+
 	old := c.State.Mounts().At(p)
 	if old == nil {
 		return nil, dfs.Errorf(dfs.NotFound, op, string(p), "it is not a mount point: see 'forebay fs mounts'")
 	}
+
 	m := *old
 	m.Options = map[string]string{}
 	maps.Copy(m.Options, old.Options)
+
 	for _, name := range u.UnsetOptions {
 		if _, set := m.Options[name]; !set || name == ufs.OptionStoreID {
 			return nil, dfs.Errorf(dfs.InvalidArgument, op, string(p),
@@ -141,29 +152,35 @@ func updateMount(
 		}
 		delete(m.Options, name)
 	}
+
 	if u.AcceptStore {
 		delete(m.Options, ufs.OptionStoreID)
 	}
+
 	maps.Copy(m.Options, c.seal(u.SetOptions))
 	if err := dfs.CheckSize("the mount", len(m.Encode()), max(dfs.MaxMountBytes, len(old.Encode()))); err != nil {
 		return nil, dfs.Wrap(err, op, string(p))
 	}
+
 	if !maps.Equal(m.Options, old.Options) {
 		if err := checkServerOptions(&r, m.Options); err != nil {
 			return nil, err
 		}
 	}
+
 	if understore.Address(&m) != understore.Address(old) && !u.AcceptStore {
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, string(p),
 			"another endpoint may be another store, and files that it "+
 				"lacks would leave the namespace: add --accept-store if you are sure")
 	}
+
 	for _, name := range []string{ufs.OptionOwner, ufs.OptionGroup} {
 		if m.Options[name] != old.Options[name] {
 			return nil, dfs.Errorf(dfs.InvalidArgument, op, string(p),
 				"the option %s applies only when mounting: use 'forebay fs chown -R'", name)
 		}
 	}
+
 	if u.SyncInterval != nil {
 		m.SyncInterval = time.Duration(*u.SyncInterval)
 	}
@@ -173,11 +190,13 @@ func updateMount(
 	if u.Shared != nil {
 		m.Shared = *u.Shared
 	}
-	if !maps.Equal(m.Options, old.Options) || old.ReadOnly && !m.ReadOnly {
+
+	if !maps.Equal(m.Options, old.Options) || (old.ReadOnly && !m.ReadOnly) {
 		if _, err := inspectStore(ctx, c, &m); err != nil {
 			return nil, dfs.Errorf(dfs.KindOf(err), op, string(p), "the mount is unchanged: %v", err)
 		}
 	}
+
 	out, err := c.Evaluator.UpdateMount(ctx, r, old, &m)
 	if err == nil {
 		err = out.Proposal.Wait(ctx)
@@ -185,6 +204,7 @@ func updateMount(
 	if err != nil {
 		return nil, err
 	}
+
 	c.Stores.Syncer.Reset()
 	for _, w := range c.Blocks.Workers.List() {
 		if w.Live {
@@ -211,6 +231,7 @@ func unmountLocked(ctx context.Context, c *call, r namespace.Request, p dfs.Path
 	if err := checkNoPendingPersists(c, p, "unmount"); err != nil {
 		return nil, err
 	}
+
 	mounts := c.State.Mounts()
 	// Look for cache-only files only if the request is otherwise valid. Evaluator.Unmount reports
 	// the other errors.
@@ -219,10 +240,12 @@ func unmountLocked(ctx context.Context, c *call, r namespace.Request, p dfs.Path
 			return nil, err
 		}
 	}
+
 	out, err := c.Evaluator.Unmount(ctx, r, p)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := out.Proposal.Wait(ctx); err != nil {
 		return nil, err
 	}
@@ -238,6 +261,7 @@ func changeMount(
 	if op.Update != nil {
 		return updateMount(ctx, c, r, p, op.Update)
 	}
+
 	change := func(swap dfs.Path, paths ...dfs.Path) (*proto.Result, error) {
 		return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 			if swap != "" {
@@ -250,9 +274,11 @@ func changeMount(
 			return c.reply(ctx, string(p))(c.Evaluator.ChangeMount(ctx, r, p, op.ReadOnly, swap))
 		}, paths...)
 	}
+
 	if op.Swap == "" {
 		return change("", p)
 	}
+
 	swap, err := dfs.ParsePath(op.Swap)
 	if err != nil {
 		return nil, err
@@ -273,6 +299,7 @@ func checkNoPendingPersists(c *call, p dfs.Path, what string) error {
 		if err != nil {
 			return err
 		}
+
 		for _, w := range waiting {
 			if p.Contains(w.Path) {
 				return dfs.Errorf(dfs.Conflict, what, string(p),
@@ -299,6 +326,7 @@ func (x *Executor) MountRoot(uri string, options map[string]string, syncInterval
 	if len(x.State.Mounts().All()) > 0 {
 		return
 	}
+
 	op := &proto.MountUfs{Path: "/", Uri: uri, Options: options, SyncInterval: int64(syncInterval)}
 	attempted := x.Host.NewEvent()
 	x.Go("mount-root", func() {
@@ -315,6 +343,7 @@ func (x *Executor) MountRoot(uri string, options map[string]string, syncInterval
 			}
 		}
 	})
+
 	ctx, cancel := x.Host.WithTimeout(x.Ctx, mountRootWait)
 	defer cancel()
 	_ = attempted.Wait(ctx) // After a timeout the master serves without the mount.

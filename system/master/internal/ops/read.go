@@ -42,10 +42,12 @@ func (v *view) read(op *proto.Operation) *proto.Result {
 		return errorResult(dfs.Errorf(dfs.ResourceExhausted, "execute batch", "",
 			"the results of the batch are too large: send fewer operations at a time"))
 	}
+
 	res, err := specOf(op).read(v, op)
 	if err != nil {
 		return errorResult(err)
 	}
+
 	if client != nil && client.Batched {
 		client.ResponseBytes.Add(int64(res.SizeVT()))
 	}
@@ -57,10 +59,12 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 	if op.Inode != 0 {
 		return statusByID(v, dfs.InodeID(op.Inode))
 	}
+
 	p, err := dfs.ParsePath(op.Path)
 	if err != nil {
 		return nil, err
 	}
+
 	v.reveals = coherence.Read{Path: op.Path, Siblings: op.Filter != 0}
 	every := interval(op.SyncOverride, op.SyncInterval)
 	n, primary, err := v.state.Status(v.reader, v.req, p)
@@ -71,39 +75,47 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 	if sync {
 		v.sync = &syncRequest{path: p, interval: every}
 	}
+
 	wantsLease := op.StreamId != 0 && !sync
 	if wantsLease && op.Filter != 0 && dfs.IsKind(err, dfs.NotFound) {
 		res := errorResult(err)
 		v.leader.Coherence.GrantNames(v.reader, v.req, op, p, res)
 		return res, nil
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	res := &proto.Result{}
 	if wantsLease && primary == p {
 		// A cache lease covers only the directory entries of p, so it cannot be granted through an
 		// additional hard link, whose inode is elsewhere.
 		res.LeaseNs = int64(v.leader.Coherence.Grant(v.reader, op, p, n))
 	}
+
 	s := statusFor(v.reader, v.req, n, primary, v.state.Mounts())
 	s.Path = string(p)
+
 	if v.leader != nil {
 		// Read the replica count after granting the lease, so that any later change to it
 		// invalidates the lease.
 		s.HotReplicas = v.leader.HotFiles.Replicas(n.ID)
 	}
+
 	if op.Locations && !n.IsDir() {
 		s.CachedBytes = v.leader.Blocks.CachedBytes(n)
 	}
 	if op.Access {
 		err = v.addAccessTime(n, s)
 	}
+
 	if op.Route > 0 && !n.IsDir() && s.Completed && !s.Unreadable && err == nil {
 		file := refOf(s)
 		file.Token = s.Token
 		res.Route, err = v.routeBlocks(file, 0, op.Route)
 	}
+
 	res.Status = s
 	return res, err
 }
@@ -126,19 +138,23 @@ func listStatus(v *view, op *proto.ListStatus) (*proto.Result, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	v.reveals = coherence.Read{Path: op.Path, Children: true}
 	every := interval(op.SyncOverride, op.SyncInterval)
 	dir, primary, err := v.state.Status(v.reader, v.req, p)
 	if v.mustSync(primary, dir, err, every, true) && op.StartAfter == "" {
 		v.sync = &syncRequest{path: p, children: true, interval: every}
 	}
-	if err != nil || v.sync != nil && dir.IsDir() && !dir.Loaded {
+	if err != nil || (v.sync != nil && dir.IsDir() && !dir.Loaded) {
 		return &proto.Result{}, err
 	}
-	index, key := v.state.AppliedIndex(), keyOf(v.req, op)
+
+	index := v.state.AppliedIndex()
+	key := keyOf(v.req, op)
 	listed, cached := v.pages.get(index, key)
 	if uncacheable := op.Locations || op.Access; !cached || uncacheable {
-		if listed, err = v.readPage(p, dir, op); err != nil {
+		listed, err = v.readPage(p, dir, op)
+		if err != nil {
 			v.sync = nil
 			return nil, err
 		}
@@ -146,6 +162,7 @@ func listStatus(v *view, op *proto.ListStatus) (*proto.Result, error) {
 			v.pages.put(index, key, listed)
 		}
 	}
+
 	s := statusFor(v.reader, v.req, dir, primary, v.state.Mounts())
 	s.Path = string(p)
 	res := &proto.Result{NextToken: listed.next, Status: s, Entries: listed.entries}
@@ -188,10 +205,13 @@ func statusFor(
 	if n.IsDir() {
 		s.Links = uint32(namespace.Links(r, n))
 		if at := namespace.EntriesChanged(r, n); !at.IsZero() {
-			s.ModTime, s.ChangeTime = at.UnixNano(), max(s.ChangeTime, at.UnixNano())
+			s.ModTime = at.UnixNano()
+			s.ChangeTime = max(s.ChangeTime, at.UnixNano())
 		}
 	}
-	if s.Unreadable = !namespace.MayRead(req, n); s.Unreadable {
+
+	s.Unreadable = !namespace.MayRead(req, n)
+	if s.Unreadable {
 		s.Xattr = namespace.PublicXattrs(n.Xattr)
 		hideFingerprint(req, s)
 	} else if !n.IsDir() && s.Completed && s.Length > 0 {
@@ -208,6 +228,7 @@ func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus)
 	if err != nil {
 		return page{}, err
 	}
+
 	mounts := v.state.Mounts()
 	out := page{make([]*proto.FileStatus, 0, len(entries)), next}
 	for _, n := range entries {
@@ -215,15 +236,18 @@ func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus)
 		if dir.IsDir() {
 			name = p.Join(n.Name)
 		}
+
 		n, at := v.state.Resolve(r, n, name)
 		if n == nil {
 			continue
 		}
+
 		s := statusFor(r, req, n, at, mounts)
 		s.Path = string(name)
 		if op.Locations && !n.IsDir() {
 			s.CachedBytes = v.leader.Blocks.CachedBytes(n)
 		}
+
 		if op.Access {
 			if err := v.addAccessTime(n, s); err != nil {
 				return page{}, err

@@ -30,6 +30,7 @@ func listRecords(v *view, op *proto.ListRecords) (*proto.Result, error) {
 	if more {
 		res.MoreRecords = true
 	}
+
 	for _, record := range page {
 		if op.Kind == proto.RecordKind_RECORD_KIND_CREDENTIAL && err == nil {
 			record.Value, err = v.openCredential(record)
@@ -49,10 +50,12 @@ func (v *view) openCredential(record *proto.Record) ([]byte, error) {
 	} else if v.req.Principal().Has(security.Gateway) {
 		return []byte(plain), nil
 	}
+
 	var c security.Credential
 	if err := json.Unmarshal([]byte(plain), &c); err != nil {
 		return nil, err
 	}
+
 	c.Secret = ""
 	return json.Marshal(c)
 }

@@ -34,6 +34,7 @@ func remove(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *p
 			return c.reply(ctx, op.Path)(out, err)
 		}
 	}
+
 	if err := c.mayBlock(); err != nil {
 		return nil, err
 	}
@@ -52,6 +53,7 @@ func removeThrough(
 			return nil, err
 		}
 	}
+
 	for {
 		res, err := withoutPrimaryLinks(ctx, c, r.Removing, func() (*proto.Result, error) {
 			return c.loadAndLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
@@ -61,6 +63,7 @@ func removeThrough(
 		if !errors.Is(err, errLinkedOutside) {
 			return res, err
 		}
+
 		if err := moveLinksOut(ctx, c, p); err != nil {
 			return nil, err
 		}
@@ -97,20 +100,24 @@ func removeLocked(
 	if err := c.Evaluator.FindIntent(&r); err != nil {
 		return nil, err
 	}
+
 	n, err := c.Evaluator.CheckRemove(r, p, op)
 	if r.HasIntent && dfs.IsKind(err, dfs.NotFound) {
 		// An earlier attempt deleted the entry from the store, and a sync has already removed it
 		// from the namespace.
 		return c.reply(ctx, string(p))(c.Evaluator.Acknowledge(ctx, r, p))
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	if op.Recursive && n.IsDir() && !r.Identity.Superuser(c.Superuser) {
 		if err := checkRemoveBelow(ctx, c, &r, p); err != nil {
 			return nil, err
 		}
 	}
+
 	if op.Recursive && n.IsDir() {
 		files, err := linkedOutside(ctx, c, p, 1)
 		switch {
@@ -123,11 +130,13 @@ func removeLocked(
 			return nil, errLinkedOutside
 		}
 	}
+
 	if op.CacheOnly && !op.Force {
 		if err := checkPersisted(ctx, c, "remove", p); err != nil {
 			return nil, err
 		}
 	}
+
 	if !op.CacheOnly && mayBeInStore(n) {
 		if err := removeInStore(ctx, c, &r, p, n, op); err != nil {
 			return nil, err
@@ -158,16 +167,18 @@ func removeInStore(
 	if err != nil || at.Store == nil {
 		return err
 	}
+
 	remove := func() error { return at.Store.Remove(ctx, at.Rel) }
 	if n.IsDir() {
 		entry, err := at.Store.Stat(ctx, at.Rel)
-		if understore.IsAbsent(err) || err == nil && !entry.Dir {
+		if understore.IsAbsent(err) || (err == nil && !entry.Dir) {
 			// The directory is gone from the store. If a file or link has taken its path, that
 			// belongs to another program.
 			return nil
 		} else if err != nil {
 			return dfs.Wrap(err, "remove from the under store", string(p))
 		}
+
 		if op.Recursive {
 			t := &understore.TreeRemoval{
 				Host: c.Host, State: c.State, Request: r, Store: at.Store, Top: p, Force: op.Force,
@@ -178,6 +189,7 @@ func removeInStore(
 			remove = func() error { return t.Remove(ctx, at.Rel, n) }
 		}
 	}
+
 	err = c.changeStore(ctx, r, func() error {
 		if err := remove(); !understore.IsAbsent(err) {
 			return err
@@ -199,6 +211,7 @@ func checkRemoveBelow(ctx context.Context, c *call, r *namespace.Request, p dfs.
 		if !n.IsDir() {
 			return nil
 		}
+
 		empty := true
 		err := c.State.View(func(r inodestore.Reader) error {
 			return r.List(n.ID, "", func(*inodestore.Inode) bool { empty = false; return false })

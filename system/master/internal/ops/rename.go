@@ -19,14 +19,17 @@ func rename(ctx context.Context, c *call, r namespace.Request, op *proto.Rename)
 	if err != nil {
 		return nil, err
 	}
+
 	if overlapInStore(c, from, to) {
 		// Do not return CrossMount here. The mv command would fall back to copying the file onto
 		// itself, and would then remove it.
 		return nil, dfs.Errorf(dfs.InvalidArgument, "rename", string(from),
 			"%q overlaps the source in the under store, through another mount: choose another target", to)
 	}
+
 	c.Stores.Writes.RecordMove()
 	defer c.Stores.Writes.RecordMove()
+
 	onlyVersion(&r, op.Inode, op.Version)
 	if r.Lock == nil && c.Stores.Known(from) && c.Stores.Known(to) && !c.Stores.AbsenceIsStale(from) &&
 		!(op.NoReplace && c.Stores.MayHideEntry(to)) {
@@ -36,6 +39,7 @@ func rename(ctx context.Context, c *call, r namespace.Request, op *proto.Rename)
 			return c.reply(ctx, op.Target)(out, err)
 		}
 	}
+
 	if err := c.mayBlock(); err != nil {
 		return nil, err
 	}
@@ -44,7 +48,8 @@ func rename(ctx context.Context, c *call, r namespace.Request, op *proto.Rename)
 
 // parsePaths parses the source and target of an operation.
 func parsePaths(source, target string) (from, to dfs.Path, err error) {
-	if from, err = dfs.ParsePath(source); err == nil {
+	from, err = dfs.ParsePath(source)
+	if err == nil {
 		to, err = dfs.ParsePath(target)
 	}
 	return from, to, err
@@ -58,12 +63,14 @@ func renameThrough(
 	if err := c.Evaluator.FindIntent(&r); err != nil {
 		return nil, err
 	}
+
 	c.discoverSource(ctx, r, from)
 	for _, p := range []dfs.Path{from, to} {
 		if err := c.Stores.RefreshBeforeUnlink(ctx, &r, p); err != nil {
 			return nil, err
 		}
 	}
+
 	if !r.HasIntent {
 		// Look for a target that another program has created in the store. A retry skips this,
 		// because the store's entry at the target may come from the first attempt.
@@ -71,6 +78,7 @@ func renameThrough(
 			return nil, err
 		}
 	}
+
 	return withoutPrimaryLinks(ctx, c, "", func() (*proto.Result, error) {
 		return c.loadAndLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 			return renameLocked(ctx, c, r, from, to, op)
@@ -96,33 +104,39 @@ func renameLocked(
 	if err := c.Evaluator.FindIntent(&r); err != nil {
 		return nil, err
 	}
+
 	try := r
 	try.MetadataOnly = true // Now that both paths are loaded, the store may not be needed.
 	if out, err := c.Evaluator.Rename(ctx, try, from, to, op, c.Blocks.FreeFile); !errors.Is(err,
 		namespace.ErrNeedsStore) {
 		return c.reply(ctx, string(to))(out, err)
 	}
+
 	source, err := c.Evaluator.CheckRename(r, from, to, op.NoReplace)
 	if r.HasIntent && dfs.IsKind(err, dfs.NotFound) && c.exists(to) {
 		// An earlier attempt renamed the entry in the store, and a sync has already applied that to
 		// the namespace.
 		return c.reply(ctx, string(to))(c.Evaluator.Acknowledge(ctx, r, to))
 	}
+
 	if r.HasIntent && dfs.IsKind(err, dfs.AlreadyExists) && goneFromStore(ctx, c, from) {
 		// An earlier attempt renamed the entry in the store, and a sync has loaded the target. Only
 		// the source remains to be removed from the namespace.
 		return c.reply(ctx, string(to))(c.Evaluator.Remove(ctx, r, from, &proto.Remove{}, c.Blocks.FreeFile))
 	}
+
 	if mount, _ := c.State.Mounts().Resolve(from); err == nil && source != nil && source.IsDir() &&
 		mount != nil && !mount.POSIX {
 		return renameDirectory(ctx, c, r, source, namespace.Rename{From: from, To: to, NoReplace: op.NoReplace})
 	}
+
 	if err == nil && source != nil {
 		if r.HasIntent && targetOverwritten(ctx, c, source, from, to) {
 			return c.reply(ctx, string(to))(c.Evaluator.Remove(ctx, r, from, &proto.Remove{}, c.Blocks.FreeFile))
 		}
 		err = renameInStore(ctx, c, &r, source, from, to, op.NoReplace)
 	}
+
 	if err != nil {
 		return nil, err
 	}
@@ -155,9 +169,11 @@ func targetOverwritten(ctx context.Context, c *call, source *inodestore.Inode, f
 		namespace.SecondaryLinks(source) > 0 {
 		return false
 	}
+
 	if _, err := src.Store.Stat(ctx, src.Rel); !dfs.IsKind(err, dfs.NotFound) {
 		return false
 	}
+
 	_, rel := c.State.Mounts().Resolve(to)
 	there, err := src.Store.Stat(ctx, rel)
 	return err == nil && !there.Dir && there.Size != source.Length
@@ -172,6 +188,7 @@ func renameInStore(
 	if err != nil || at.Store == nil {
 		return err
 	}
+
 	o := ufs.RenameOptions{NoReplace: noReplace, Resume: r.HasIntent}
 	return c.changeStore(ctx, r, func() error {
 		if source.Persist == dfs.Persisted {
@@ -189,6 +206,7 @@ func moveInStore(ctx context.Context, c *call, source *inodestore.Inode, from, t
 	if err != nil || src.Store == nil {
 		return err
 	}
+
 	_, rel := c.State.Mounts().Resolve(to)
 	if source.Persist != dfs.Persisted {
 		return renameUnpersisted(ctx, c, src, source, from, to, rel, o)
@@ -196,6 +214,7 @@ func moveInStore(ctx context.Context, c *call, source *inodestore.Inode, from, t
 	if target, _, _, _ := c.State.Peek(to); target != nil && target.Fingerprint != source.Fingerprint {
 		o.Replaces = target.Fingerprint
 	}
+
 	o.Source = ufs.Entry{Fingerprint: source.Fingerprint, Size: source.Length}
 	err = src.Store.Rename(ctx, src.Rel, rel, o)
 	if err != nil && !errors.Is(err, ufs.ErrRenameUnfinished) && renamedDespite(ctx, err, src, rel, source, o) {
@@ -222,12 +241,14 @@ func renamedDespite(
 		}
 		o.Resume = true
 	}
+
 	there, err := src.Store.Stat(ctx, target)
 	if err != nil || there.Dir != source.IsDir() || there.Size != source.Length {
 		return false
 	}
-	return there.Fingerprint != "" && there.Fingerprint == source.Fingerprint ||
-		o.Resume && (o.Replaces == "" || there.Fingerprint != o.Replaces)
+
+	return (there.Fingerprint != "" && there.Fingerprint == source.Fingerprint) ||
+		(o.Resume && (o.Replaces == "" || there.Fingerprint != o.Replaces))
 }
 
 // exists reports whether the namespace has an entry at p.
@@ -251,6 +272,7 @@ func renameUnpersisted(
 			return dfs.Wrap(err, "rename: clear the source in the under store", string(from))
 		}
 	}
+
 	if !o.NoReplace {
 		err := removeReplaced(ctx, c, src.Store, rel)
 		// The target directory may be non-empty because an earlier attempt already moved entries
@@ -260,13 +282,15 @@ func renameUnpersisted(
 			return dfs.Wrap(err, "rename: remove the replaced target from the under store", string(to))
 		}
 	}
+
 	if !source.IsDir() {
 		return nil
 	}
+
 	// An unpersisted directory may still exist in the store and contain persisted files.
 	err := src.Store.Rename(ctx, src.Rel, rel, o)
 	if understore.IsAbsent(err) ||
-		err != nil && !errors.Is(err, ufs.ErrRenameUnfinished) && renamedDespite(ctx, err, src, rel, source, o) {
+		(err != nil && !errors.Is(err, ufs.ErrRenameUnfinished) && renamedDespite(ctx, err, src, rel, source, o)) {
 		return nil
 	}
 	return dfs.Wrap(err, "rename in the under store", string(from))
@@ -282,6 +306,7 @@ func removeReplaced(ctx context.Context, c *call, store ufs.Store, rel string) e
 	} else if err != nil {
 		return err // The store is down, and nothing has changed.
 	}
+
 	err := understore.RemoveIfExists(ctx, store, rel)
 	for err != nil {
 		_, statErr := store.Stat(ctx, rel)
@@ -299,5 +324,5 @@ func removeReplaced(ctx context.Context, c *call, store ufs.Store, rel string) e
 // older version, a write that a worker has not reported yet, or a directory created for one of
 // these.
 func mayBeInStore(n *inodestore.Inode) bool {
-	return n.IsDir() || !n.Unpublished && (n.Persist != dfs.NotPersisted || n.LastVersion > 1)
+	return n.IsDir() || (!n.Unpublished && (n.Persist != dfs.NotPersisted || n.LastVersion > 1))
 }

@@ -39,7 +39,8 @@ func (r *renameErrors) setError(id dfs.InodeID, err error) {
 	if r.errors == nil {
 		r.errors = map[dfs.InodeID]error{}
 	}
-	if r.errors[id] = err; err == nil {
+	r.errors[id] = err
+	if err == nil {
 		delete(r.errors, id)
 	}
 }
@@ -55,10 +56,13 @@ func renameDirectory(
 	if err != nil {
 		return nil, err
 	}
+
 	if _, err := at.Store.Stat(ctx, at.Rel); err != nil && !understore.IsAbsent(err) {
 		return nil, dfs.Wrap(err, "rename in the under store", string(rename.From))
 	}
-	rename.Directory, rename.Began = source.ID, c.Host.Now().UTC()
+
+	rename.Directory = source.ID
+	rename.Began = c.Host.Now().UTC()
 	rename.Session, rename.Sequence = r.Session, r.Sequence
 	resume := r.HasIntent
 	if err := c.Evaluator.LogIntent(ctx, &r, nil); err != nil {
@@ -78,21 +82,25 @@ func finishRename(
 	defer c.renames.setError(rename.Directory, nil)
 	var storeErr error
 	for pause := renameBackoffMin; ; pause = min(2*pause, renameBackoffMax) {
-		if _, storeErr = c.Stores.Locate(c.Ctx, rename.From); storeErr == nil {
+		_, storeErr = c.Stores.Locate(c.Ctx, rename.From)
+		if storeErr == nil {
 			storeErr = moveInStore(c.Ctx, c, source, rename.From, rename.To,
 				ufs.RenameOptions{NoReplace: rename.NoReplace, Resume: resume})
 			if !errors.Is(storeErr, ufs.ErrRenameUnfinished) && c.Ctx.Err() == nil {
 				break
 			}
 		}
+
 		c.renames.setError(rename.Directory, storeErr)
 		if err := c.Host.Sleep(c.Ctx, pause); err != nil {
 			return nil, err
 		}
+
 		c.Log.Warn("continuing an interrupted directory rename", "from", rename.From, "to", rename.To,
 			"error", storeErr)
 		resume = true
 	}
+
 	if storeErr != nil && !errors.Is(storeErr, ufs.ErrSourceRemains) {
 		c.Evaluator.DropIntent(c.Ctx, r)
 		return nil, errors.Join(storeErr, c.Evaluator.CancelRename(c.Ctx, r.Lock, rename))
@@ -108,13 +116,16 @@ func finishRename(
 		own.Lock = r.Lock
 		out, err = c.Evaluator.Rename(c.Ctx, own, rename.From, rename.To, op, c.Blocks.FreeFile)
 	}
+
 	if err != nil {
 		return nil, errors.Join(err, c.Evaluator.CancelRename(c.Ctx, r.Lock, rename))
 	}
+
 	res, err := c.reply(c.Ctx, op.Target)(out, nil)
 	if storeErr == nil || err != nil {
 		return res, err
 	}
+
 	c.Log.Warn("a directory rename left objects at its source", "from", rename.From, "to", rename.To, "error", storeErr)
 	remains := []namespace.SyncEntry{{Entry: ufs.Entry{Name: rename.From.Name(), Dir: true}}}
 	_, err = c.Evaluator.SyncChildren(c.Ctx, r.Lock, rename.From.Parent(), remains, false, c.Blocks.FreeFile)
@@ -129,6 +140,7 @@ func (x *Executor) resumeRenames(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for _, rename := range unfinished {
 		source, _, _, _ := x.State.Peek(rename.From)
 		if source == nil || source.ID != rename.Directory {
@@ -137,10 +149,13 @@ func (x *Executor) resumeRenames(ctx context.Context) error {
 			}
 			continue
 		}
+
 		r := x.SystemRequest()
-		if r.Lock, err = x.Evaluator.LockPaths(ctx, rename.From, rename.To); err != nil {
+		r.Lock, err = x.Evaluator.LockPaths(ctx, rename.From, rename.To)
+		if err != nil {
 			return err
 		}
+
 		r.Session, r.Sequence, r.HasIntent = rename.Session, rename.Sequence, rename.Session != 0
 		run, _ := x.enter(r)
 		x.Go("resume-rename", func() {
@@ -164,8 +179,10 @@ func (x *Executor) RenameProblems() (problems []string) {
 	if err != nil {
 		return []string{"cannot read the unfinished renames: " + err.Error()}
 	}
+
 	x.renames.mu.Lock()
 	defer x.renames.mu.Unlock()
+
 	for _, rename := range unfinished {
 		state := "it is still copying or deleting objects: wait for it"
 		if err := x.renames.errors[rename.Directory]; err != nil {

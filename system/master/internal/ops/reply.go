@@ -35,9 +35,11 @@ func (c *call) statusReply(out namespace.Outcome, text string) replyBuilder {
 		} else {
 			res.Status = &proto.FileStatus{Id: uint64(id), Path: cleaned(text), Completed: true}
 		}
+
 		if version != 0 {
 			res.Status.Version = version
 		}
+
 		res.Status.Xattr = namespace.PublicXattrs(res.Status.Xattr)
 		if out.Left != nil {
 			left := namespace.ToProto(out.Left, out.LeftPath, c.State.Mounts())
@@ -66,6 +68,7 @@ func (c *call) await(ctx context.Context, p *namespace.Proposal, build replyBuil
 	if err := p.Wait(ctx); err != nil {
 		return nil, err
 	}
+
 	res := build(p)
 	res.Position = p.Position()
 	return res, nil

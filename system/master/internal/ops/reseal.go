@@ -34,9 +34,11 @@ func (x *Executor) resealMounts() error {
 				m.Options[name], _ = x.Secrets.Reseal(value)
 			}
 		}
+
 		if maps.Equal(m.Options, old.Options) {
 			continue
 		}
+
 		out, err := x.Evaluator.UpdateMount(x.Ctx, x.SystemRequest(), old, &m)
 		if err == nil {
 			err = out.Proposal.Wait(x.Ctx)
@@ -49,7 +51,8 @@ func (x *Executor) resealMounts() error {
 }
 
 func (x *Executor) resealCredentials() error {
-	r, list := x.SystemRequest(), &proto.ListRecords{Kind: proto.RecordKind_RECORD_KIND_CREDENTIAL}
+	r := x.SystemRequest()
+	list := &proto.ListRecords{Kind: proto.RecordKind_RECORD_KIND_CREDENTIAL}
 	for more := true; more; {
 		var page []*proto.Record
 		err := x.State.View(func(reader inodestore.Reader) (err error) {
@@ -62,6 +65,7 @@ func (x *Executor) resealCredentials() error {
 				err = x.Evaluator.ReplaceCredential(x.Ctx, record, []byte(sealed))
 			}
 		}
+
 		if err != nil {
 			return err
 		}

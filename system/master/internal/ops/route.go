@@ -41,19 +41,24 @@ func (v *view) routeBlocks(f *proto.FileRef, first, count uint32) (*proto.Route,
 	if err != nil {
 		return nil, err
 	}
+
 	route, blocks := &proto.Route{File: f}, int64(0)
 	if f.Length > 0 && f.BlockSize > 0 {
 		blocks = (f.Length-1)/f.BlockSize + 1
 	}
+
 	hot := v.leader.HotFiles.Replicas(dfs.InodeID(f.Inode)) > 1
 	for i := int64(first); i < min(blocks, int64(first)+int64(min(count, blockmanager.MaxLocateBlocks))); i++ {
 		block, one := dfs.BlockID{File: versionOf(f), Index: uint32(i)}, &proto.BlockRoute{Index: uint32(i)}
 		appendWorkers(one, ring.RankOnly(block, v.leader.Blocks.Map.Locate(block)))
-		if one.Holders = int32(len(one.Workers)); hot { // Spread the readers over the replicas.
+		one.Holders = int32(len(one.Workers))
+
+		if hot { // Spread the readers over the replicas.
 			v.leader.Host.Rand().Shuffle(len(one.Workers), func(i, j int) {
 				one.Workers[i], one.Workers[j] = one.Workers[j], one.Workers[i]
 			})
 		}
+
 		if f.Persisted {
 			appendWorkers(one, ring.Rank(block, readCandidates))
 		}
@@ -69,17 +74,22 @@ func routeRead(v *view, op *proto.RouteRead) (res *proto.Result, err error) {
 	if f == nil {
 		return nil, dfs.Errorf(dfs.InvalidArgument, what, "", "the request names no file")
 	}
-	if f.Token, err = v.renewRead(f); err != nil {
+
+	f.Token, err = v.renewRead(f)
+	if err != nil {
 		return nil, err
 	}
+
 	var n *inodestore.Inode
 	if !f.Persisted { // The file may have been persisted and evicted since it was opened.
 		var p dfs.Path
-		if n, p, _ = v.find(f); n != nil && n.Version == f.Version && n.Persist == dfs.Persisted {
+		n, p, _ = v.find(f)
+		if n != nil && n.Version == f.Version && n.Persist == dfs.Persisted {
 			f = refOf(namespace.ToProto(n, p, v.state.Mounts()))
 			f.Token = v.req.Signer().Read(f)
 		}
 	}
+
 	route, err := v.routeBlocks(f, op.First, op.Count)
 	switch {
 	case err != nil || len(route.Blocks) == 0 || len(route.Blocks[0].Workers) > 0:
@@ -90,6 +100,7 @@ func routeRead(v *view, op *proto.RouteRead) (res *proto.Result, err error) {
 	case n == nil || n.Version != f.Version:
 		return nil, dfs.Errorf(dfs.Stale, what, f.UfsPath, "this version was replaced or removed: open the file again")
 	}
+
 	return nil, dfs.Errorf(dfs.DataLost, what, f.UfsPath, "block %d is on no live worker, and not in the under store: "+
 		"start the missing workers, or write the file again", op.First)
 }
@@ -100,19 +111,23 @@ func routeWrite(v *view, op *proto.RouteWrite) (*proto.Result, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ring, err := v.ring()
 	if err != nil {
 		return nil, err
 	}
+
 	route := &proto.Route{Header: headerOf(s), Replicas: 1, Blocks: []*proto.BlockRoute{{Index: op.Block}}}
 	h := route.Header
-	switch h.WriteType = op.WriteType; dfs.WriteType(op.WriteType) {
+	h.WriteType = op.WriteType
+	switch dfs.WriteType(op.WriteType) {
 	case dfs.WriteThrough, dfs.WriteCacheThrough:
 		route.Staged = s.Version > 1
 		h.ToUfs, h.Exclusive = true, s.Unpublished && !route.Staged
 	case dfs.WriteAsyncThrough:
 		route.Replicas = max(s.ReplicationDurable, 1)
 	}
+
 	h.File.Token = writeToken(v.req.Signer(), s)
 	appendWorkers(route.Blocks[0], ring.Rank(dfs.BlockID{File: versionOf(h.File), Index: op.Block}, writeCandidates))
 	if len(route.Blocks[0].Workers) < int(route.Replicas) {

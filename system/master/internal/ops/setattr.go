@@ -40,6 +40,7 @@ func setAttributeThrough(
 	if err := c.Stores.LoadIfUnknown(ctx, p); err != nil {
 		return nil, err
 	}
+
 	t := &treeChange{c: c, r: r, op: op, until: c.stepEnd(ctx), began: c.Host.Now()}
 	if op.Recursive {
 		t.r.Sequence, t.r.Session = 0, 0
@@ -49,6 +50,7 @@ func setAttributeThrough(
 			return nil, err
 		}
 	}
+
 	res, err := setOne(ctx, c, r, p, op)
 	if err == nil {
 		res.FilesAffected = t.count + 1
@@ -79,19 +81,25 @@ func (t *treeChange) run(ctx context.Context, root dfs.Path) error {
 			if t.count > 0 && t.c.Host.Now().After(t.until) {
 				return errEnough
 			}
+
 			if n.IsDir() && (!n.Loaded || t.c.Stores.Unverified(p, true)) && !t.c.Stores.OutsideMounts(p) {
 				if err := cmp.Or(t.wait(ctx), t.c.Stores.Syncer.Children(ctx, p)); err != nil {
 					return err
 				}
 			}
+
 			if p == root {
 				return nil
 			}
+
 			err := t.change(ctx, p, n)
-			if t.last = p; dfs.IsKind(err, dfs.NotFound) {
+			t.last = p
+			if dfs.IsKind(err, dfs.NotFound) {
 				return nil
 			}
-			if t.count++; err == nil && t.count%changeStep == 0 {
+
+			t.count++
+			if err == nil && t.count%changeStep == 0 {
 				err = t.wait(ctx)
 				t.c.Pause(t.began)
 				t.began = t.c.Host.Now()
@@ -109,16 +117,19 @@ func (t *treeChange) change(ctx context.Context, p dfs.Path, n *inodestore.Inode
 			return dfs.Wrap(err, "wait for workers to pin or unpin", string(p))
 		}
 	}
+
 	at, err := c.Stores.Locate(ctx, p)
 	inStore := op.Mode != nil || op.Owner != nil || op.Group != nil
-	if op.ModTime == nil && (!inStore || err == nil && (at.Store == nil || !ufs.Supports[ufs.AttrSetter](at.Store))) {
+	if op.ModTime == nil && (!inStore || (err == nil && (at.Store == nil || !ufs.Supports[ufs.AttrSetter](at.Store)))) {
 		r := t.r
 		r.More = 1
 		_, err := c.Evaluator.SetAttribute(ctx, r, p, op, nil)
-		if t.pending = true; !errors.Is(err, namespace.ErrPrimaryMoved) {
+		t.pending = true
+		if !errors.Is(err, namespace.ErrPrimaryMoved) {
 			return err
 		}
 	}
+
 	_, err = setOne(ctx, c, t.r, p, op)
 	return err
 }
@@ -141,6 +152,7 @@ func setOne(
 	if r.File != 0 { // The caller has already resolved hard links, and it retries if the file moves.
 		find = func(_ context.Context, f func() (*proto.Result, error)) (*proto.Result, error) { return f() }
 	}
+
 	return find(ctx, func() (*proto.Result, error) {
 		r, p := r, name
 		if r.File == 0 {
@@ -162,8 +174,8 @@ func syncBeforeSetAttribute(ctx context.Context, c *call, p dfs.Path, op *proto.
 	if err != nil || n == nil || mount == nil || n.Persist != dfs.Persisted {
 		return nil // The evaluation reports any error.
 	}
-	if op.ModTime != nil && !n.IsDir() ||
-		mount.POSIX && !mount.ReadOnly && (op.Mode != nil || op.Owner != nil || op.Group != nil) {
+	if (op.ModTime != nil && !n.IsDir()) ||
+		(mount.POSIX && !mount.ReadOnly && (op.Mode != nil || op.Owner != nil || op.Group != nil)) {
 		return c.Stores.Syncer.SyncNow(ctx, p, false)
 	}
 	return nil
@@ -180,15 +192,19 @@ func setPrimary(
 		if err != nil {
 			return nil, err
 		}
+
 		if n.Persist == dfs.Persisted && (op.Mode != nil || op.Owner != nil || op.Group != nil || op.ModTime != nil) {
 			stored, err := setInStore(ctx, c, p, n, op,
 				dfs.ACLIn(n.Xattr, dfs.ACLXattr).Plain(namespace.ModeAfter(&r, n, op)))
+
 			// A new modification time changes the fingerprint, but not the content.
-			if r.Stored = stored; stored != nil && op.ModTime != nil && stored.Fingerprint != n.Fingerprint &&
+			r.Stored = stored
+			if stored != nil && op.ModTime != nil && stored.Fingerprint != n.Fingerprint &&
 				stored.Size == n.Length && stored.ModTime.Equal(*timeOf(op.ModTime)) {
 				err = c.Evaluator.SetPersisted(ctx, r.Lock, p, n.ID, n.Version,
 					ufs.Entry{Fingerprint: stored.Fingerprint})
 			}
+
 			if err != nil {
 				return nil, err
 			}
@@ -208,12 +224,15 @@ func setInStore(
 	if err != nil || at.Store == nil || at.Mount.ReadOnly {
 		return nil, err
 	}
+
 	setter, ok := ufs.As[ufs.AttrSetter](at.Store)
 	if !ok {
 		return nil, nil
 	}
+
 	var mode *uint32
 	owner, group := op.Owner, op.Group
+
 	// A chown normally clears the set-ID bits, but the driver skips a chown that changes nothing.
 	// So also set the mode explicitly if those bits change.
 	if op.Mode != nil || (n.Mode^after)&(understore.ModeSetUID|understore.ModeSetGID) != 0 {
@@ -221,12 +240,14 @@ func setInStore(
 		trueOwner, trueGroup := understore.SetIDPrincipals(n, after, namespace.StoredAttributes(n))
 		owner, group = cmp.Or(owner, trueOwner), cmp.Or(group, trueGroup)
 	}
+
 	err = setter.SetAttr(ctx, at.Rel, mode, owner, group, timeOf(op.ModTime))
 	if dfs.IsKind(err, dfs.UnsupportedFeature) || dfs.IsKind(err, dfs.NotFound) {
 		return nil, nil
 	} else if err != nil {
 		return nil, dfs.Wrap(err, "set attribute in the under store", string(p))
 	}
+
 	if now, err := at.Store.Stat(ctx, at.Rel); err == nil {
 		return &now, nil
 	}

@@ -28,6 +28,7 @@ func completeStaged(ctx context.Context, c *call, r namespace.Request, op *proto
 	if err != nil {
 		return nil, err
 	}
+
 	staged := ufs.StagedWrite(op.Inode, op.Version, op.Staged)
 	res, err := publishStaged(ctx, c, r, written, staged, op)
 	if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.Conflict) ||
@@ -50,18 +51,22 @@ func publishStaged(ctx context.Context, c *call, r namespace.Request, written df
 	if r.Lock != nil { // A new leader is resuming the intent.
 		p = r.Lock.Paths()[0]
 	} else {
-		if p, r.Lock, err = lockOpenFile(ctx, c, dfs.InodeID(op.Inode), written); err != nil {
+		p, r.Lock, err = lockOpenFile(ctx, c, dfs.InodeID(op.Inode), written)
+		if err != nil {
 			return nil, err
 		}
 		defer c.unlock(r)
 	}
+
 	if err := c.Evaluator.FindIntent(&r); err != nil {
 		return nil, err
 	}
+
 	n, err := c.Evaluator.CheckComplete(r, op)
 	if err != nil {
 		return nil, err
 	}
+
 	at, err := c.Stores.Locate(ctx, p)
 	if err != nil {
 		return nil, err
@@ -70,10 +75,12 @@ func publishStaged(ctx context.Context, c *call, r namespace.Request, written df
 		return nil, dfs.Errorf(dfs.Conflict, "complete", string(p),
 			"the under store was unmounted while the file was being written")
 	}
+
 	_, writtenRel := c.State.Mounts().Resolve(written)
 	if err := moveStaged(ctx, c, &r, at, at.FindStaged(ctx, staged, writtenRel, at.Rel), n, op); err != nil {
 		return nil, dfs.Wrap(err, "complete", string(p))
 	}
+
 	began := c.Host.Now()
 	entry, err := at.Store.Stat(ctx, at.Rel)
 	if err != nil {
@@ -83,11 +90,14 @@ func publishStaged(ctx context.Context, c *call, r namespace.Request, written df
 		return nil, dfs.Errorf(dfs.Conflict, "complete", string(p),
 			"another writer replaced the object in the under store: write again")
 	}
+
 	if n.Persist != dfs.Persisted { // An earlier chmod or chown has not reached the store.
-		if entry, err = at.ApplyAttributes(ctx, n, entry); err != nil {
+		entry, err = at.ApplyAttributes(ctx, n, entry)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	r.Stored = &entry
 	c.Stores.Syncer.MarkSynced(p, false, began)
 	confirmed := withFingerprint(op, entry.Fingerprint)
@@ -109,21 +119,25 @@ func moveStaged(ctx context.Context, c *call, r *namespace.Request, at understor
 	case err != nil:
 		return err
 	}
+
 	before, err := at.Store.Stat(ctx, at.Rel)
 	if err != nil && !understore.IsAbsent(err) {
 		return err
 	}
+
 	exists := err == nil
 	// The object at the target may be a copy made by an earlier attempt.
 	mayBeOurs := r.HasIntent && exists && before.Size == op.Length
 	if op.Conditional && !mayBeOurs && n.Persist == dfs.Persisted &&
-		(!exists || before.Size >= 0 && (before.Fingerprint != n.Fingerprint || before.Size != n.Length)) {
+		(!exists || (before.Size >= 0 && (before.Fingerprint != n.Fingerprint || before.Size != n.Length))) {
 		return dfs.Errorf(dfs.Stale, "compare with the under store", at.Rel,
 			"another program has changed or removed the object")
 	}
+
 	if exists && n.Unpublished {
 		return ufs.ErrExists("publish", at.Rel)
 	}
+
 	if exists && !r.HasIntent && before.Fingerprint != n.Fingerprint && namespace.AttributesChanged(n, before) &&
 		(n.Persist == dfs.Persisted || namespace.Superseded(n, at.Path(), before)) {
 		// Another program has put its own file here since the writer's permissions were checked.
@@ -132,6 +146,7 @@ func moveStaged(ctx context.Context, c *call, r *namespace.Request, at understor
 			return err
 		}
 	}
+
 	return c.changeStore(ctx, r, func() error {
 		err := c.Stores.RenameStaged(ctx, r.Lock, at, staged, n,
 			ufs.RenameOptions{Replaces: before.Fingerprint, IfUnchanged: op.Conditional && exists})
@@ -151,7 +166,7 @@ func moveStaged(ctx context.Context, c *call, r *namespace.Request, at understor
 // or at least no longer have its old fingerprint.
 func confirmReplaced(ctx context.Context, at understore.Location, old, staged string) error {
 	now, err := at.Store.Stat(ctx, at.Rel)
-	if understore.IsAbsent(err) || err == nil && now.Fingerprint == old && old != staged {
+	if understore.IsAbsent(err) || (err == nil && now.Fingerprint == old && old != staged) {
 		return dfs.Errorf(dfs.Conflict, "publish", at.Rel, "the under store has lost what was written: write again")
 	}
 	return err

@@ -38,12 +38,14 @@ func (x *Executor) readSynced(
 	} else if mount != nil {
 		every = mount.Interval()
 	}
+
 	sync := func(ctx context.Context) error { return x.Stores.SyncNow(ctx, p, want.children, every) }
 	if mount != nil && (want.interval == nil || every != 0) && x.mayServeStale(p, known, every) {
 		limit := understore.StaleReadLimit
 		if every == 0 {
 			limit = 0
 		}
+
 		if err := x.Stores.Try(ctx, mount, limit, sync); err != nil && ctx.Err() == nil {
 			// The sync also fails if this master is no longer the leader. Check that before
 			// treating the failure as an under-store outage.
@@ -60,15 +62,18 @@ func (x *Executor) readSynced(
 			return errorResult(dfs.Wrap(err, "wait for the under store", string(want.path)))
 		}
 		err := sync(ctx)
-		if x.slots.Release(1); err != nil {
+		x.slots.Release(1)
+		if err != nil {
 			return errorResult(err)
 		}
 	}
+
 	// Confirm leadership again, because the batch's leadership check came before the changes that
 	// the sync has logged.
 	if err := x.ReadIndex.Wait(ctx); err != nil {
 		return errorResult(err)
 	}
+
 	var res *proto.Result
 	var pending cachelease.Invalidations
 	_ = x.State.View(func(r inodestore.Reader) error {
@@ -77,6 +82,7 @@ func (x *Executor) readSynced(
 		pending = x.Coherence.Pending(r, v.reveals)
 		return nil
 	})
+
 	if err := pending.Wait(ctx); err != nil {
 		return errorResult(err)
 	}
@@ -116,6 +122,7 @@ func (v *view) mustSync(p dfs.Path, n *inodestore.Inode, err error, override *ti
 	if mount == nil {
 		return false
 	}
+
 	every := mount.Interval()
 	if override != nil {
 		every = mount.IntervalFor(*override)
@@ -132,6 +139,7 @@ func (v *view) mustSync(p dfs.Path, n *inodestore.Inode, err error, override *ti
 	if children && n.IsDir() && !n.Loaded {
 		return true
 	}
+
 	if n.Persist != dfs.Persisted && !(children && n.IsDir()) {
 		// The entry is not in the under store, so there is nothing to compare. The exception is the
 		// listing of a directory, because another program may have created the same directory in

@@ -23,6 +23,7 @@ func operations() []spec {
 		managers             = security.Admin | security.Gateway
 		mutates, administers = security.Mutation, security.Administration
 	)
+
 	return []spec{
 		{handler: read((*op).GetGetStatus, getStatus), roles: clients},
 		{handler: read((*op).GetListStatus, listStatus), roles: clients},
@@ -134,6 +135,7 @@ func newHandler[M message](get func(*proto.Operation) M) handler {
 		}
 		return nil
 	}}
+
 	kinds := new(proto.Operation).ProtoReflect().Descriptor().Oneofs().ByName("kind").Fields()
 	for i := range kinds.Len() {
 		if kinds.Get(i).Message() == none.ProtoReflect().Descriptor() {

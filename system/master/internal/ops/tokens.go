@@ -46,6 +46,7 @@ func renewTokens(v *view, op *proto.RenewTokens) (*proto.Result, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, opRenew, "", "%d files exceed the limit of %d", len(op.Reads),
 			maxRenewals)
 	}
+
 	res := &proto.Result{}
 	for _, f := range op.Reads {
 		token, err := v.renewRead(f)
@@ -79,6 +80,7 @@ func (v *view) checkReadable(f *proto.FileRef) error {
 	if n != nil && !namespace.MayRead(v.req, n) && n.Owner != v.req.Identity.User {
 		return namespace.CheckAccess(v.req, n, namespace.PermRead, opRenew, p)
 	}
+
 	if n != nil && !n.IsDir() && n.Completed() {
 		now := refOf(namespace.ToProto(n, p, v.state.Mounts()))
 		stored := now.Persisted && now.MountId == f.MountId && now.UfsPath == f.UfsPath &&
@@ -101,11 +103,12 @@ func (v *view) find(f *proto.FileRef) (*inodestore.Inode, dfs.Path, error) {
 	if mount := v.state.Mounts().ByID(dfs.MountID(f.MountId)); dfs.IsKind(err, dfs.NotFound) && mount != nil {
 		p, err = dfs.ParsePath(string(mount.Path) + "/" + f.UfsPath) // Most persisted files cannot be found by ID.
 	}
+
 	var n *inodestore.Inode
 	if err == nil {
 		n, p, err = v.state.Status(v.reader, v.req, p)
 	}
-	if understore.IsAbsent(err) || err == nil && uint64(n.ID) != f.Inode {
+	if understore.IsAbsent(err) || (err == nil && uint64(n.ID) != f.Inode) {
 		return nil, "", nil
 	}
 	return n, p, err

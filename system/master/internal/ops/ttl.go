@@ -30,13 +30,15 @@ func (x *Executor) ExpireTTLs() {
 	for err == nil && next != nil && x.Blocks.AwaitBacklog(x.Ctx) == nil {
 		began := x.Host.Now()
 		var due []namespace.Due
-		if due, next, err = x.State.DueTTLs(now, next, buggifySmallTTL.Bound(x.Host, ttlStep, 1)); err == nil {
+		due, next, err = x.State.DueTTLs(now, next, buggifySmallTTL.Bound(x.Host, ttlStep, 1))
+		if err == nil {
 			x.expire(due)
 		}
 		if next != nil {
 			x.Pause(began)
 		}
 	}
+
 	if err != nil {
 		x.Log.Warn("cannot list expired TTLs", "error", err)
 	}
@@ -45,7 +47,8 @@ func (x *Executor) ExpireTTLs() {
 // expire applies the TTL actions of files, provided that each is still at its path and still
 // expired. Those that need no under store share a journal entry.
 func (x *Executor) expire(due []namespace.Due) {
-	c, slow := x.background(), host.NewGroup(x.Host, ttlParallelism)
+	c := x.background()
+	slow := host.NewGroup(x.Host, ttlParallelism)
 	var last *namespace.Proposal
 	for _, d := range due {
 		probeTTL.Reached(x.Host)
@@ -64,10 +67,13 @@ func (x *Executor) expire(due []namespace.Due) {
 				return nil
 			})
 		}
-		if x.logExpiry(d, err); proposal != nil {
+
+		x.logExpiry(d, err)
+		if proposal != nil {
 			last = proposal
 		}
 	}
+
 	if last != nil {
 		_ = last.Wait(x.Ctx) // It fails only if the epoch ends.
 	}
@@ -80,12 +86,13 @@ func proposeExpiry(c *call, r namespace.Request, d namespace.Due, remove *proto.
 	r.More = 1
 	mount, _ := c.State.Mounts().Resolve(d.Path)
 	switch {
-	case d.Action != dfs.TTLDelete || mount != nil && mount.ReadOnly:
+	case d.Action != dfs.TTLDelete || (mount != nil && mount.ReadOnly):
 		// A file in a read-only mount cannot be deleted, so free its cached copies instead.
 		return freeExpired(c, r, d)
 	case mount != nil:
 		return nil, namespace.ErrNeedsStore
 	}
+
 	out, err := c.Evaluator.Remove(c.Ctx, r, d.Path, remove, c.Blocks.FreeFile)
 	return out.Proposal, err
 }

@@ -30,6 +30,7 @@ func listQuotas(v *view, op *proto.ListQuotas) (*proto.Result, error) {
 	if len(dirs) == quotaPage {
 		res.NextQuotaInode = uint64(dirs[quotaPage-1].Inode.ID + 1)
 	}
+
 	for _, dir := range dirs {
 		if usage, err := v.usage(dir.Path); err == nil {
 			res.Usage = append(res.Usage, usage)
@@ -49,18 +50,22 @@ func (v *view) usage(p dfs.Path) (*proto.Usage, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	u, err := namespace.UsageOf(v.reader, n)
 	if err != nil {
 		return nil, err
 	}
+
 	out := &proto.Usage{
 		Path: string(p), Inode: uint64(n.ID), Directory: n.IsDir(), Files: u.Files, Directories: u.Directories,
 		Bytes: u.Bytes, Unloaded: u.Unloaded, QuotaInodes: u.Quota.Inodes, QuotaBytes: u.Quota.Bytes,
 		Oldest: u.Oldest, Newest: u.Newest,
 	}
+
 	if mount, _ := v.state.Mounts().Resolve(p); mount != nil && n.IsDir() && !n.Loaded {
 		out.Unloaded++
 	}
+
 	out.Changed, err = namespace.LastChange(v.reader, u)
 	return out, err
 }
@@ -88,16 +93,19 @@ func (x *Executor) ExceededQuotas(limit int) (problems []string) {
 		if err != nil {
 			return append(problems, "cannot check the quotas: "+err.Error())
 		}
+
 		for _, u := range page.Usage {
 			inodes := u.Files + u.Directories
 			if len(problems) < limit &&
-				(u.QuotaInodes > 0 && inodes > u.QuotaInodes || u.QuotaBytes > 0 && u.Bytes > u.QuotaBytes) {
+				((u.QuotaInodes > 0 && inodes > u.QuotaInodes) || (u.QuotaBytes > 0 && u.Bytes > u.QuotaBytes)) {
 				problems = append(problems,
 					u.Path+" is over its quota, so nothing can be added to it: see 'forebay fs "+
 						"quota ls', and remove files or raise the limit")
 			}
 		}
-		if from = page.NextQuotaInode; from == 0 || len(problems) == limit {
+
+		from = page.NextQuotaInode
+		if from == 0 || len(problems) == limit {
 			return problems
 		}
 	}

@@ -47,14 +47,17 @@ func (c *call) changeStore(ctx context.Context, r *namespace.Request, change fun
 	if err != nil {
 		return err
 	}
+
 	if err := c.Evaluator.LogIntent(ctx, r, plan); err != nil {
 		return err
 	}
+
 	err = change()
 	switch dfs.KindOf(err) {
 	case dfs.DeadlineExceeded, dfs.Canceled, dfs.Unavailable, dfs.Unknown:
 		return err
 	}
+
 	if err != nil {
 		c.Evaluator.DropIntent(c.Ctx, *r)
 		r.HasIntent = false

@@ -103,10 +103,12 @@ func (p *Persister) Schedule() {
 		p.Log.Warn("cannot read the persist queue", "error", err)
 		return
 	}
+
 	next := dfs.InodeID(0)
 	if len(queue) == page {
 		next = queue[len(queue)-1].Inode.ID + 1
 	}
+
 	for _, file := range queue {
 		if busy >= MaxInFlight {
 			next = file.Inode.ID // Resume here after workers have reported.
@@ -116,6 +118,7 @@ func (p *Persister) Schedule() {
 			busy++
 		}
 	}
+
 	p.mu.Lock()
 	p.cursor = next
 	p.mu.Unlock()
@@ -128,9 +131,11 @@ func (p *Persister) Schedule() {
 func (p *Persister) startPage() (from dfs.InodeID, busy int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.cursor == 0 {
 		p.round++
 	}
+
 	now := p.Host.Now()
 	for id, state := range p.attempts {
 		switch {
@@ -149,8 +154,10 @@ func (p *Persister) startPage() (from dfs.InodeID, busy int) {
 func (p *Persister) assign(file namespace.File) bool {
 	held := p.State.CheckPersistHold(file.Inode.ID)
 	now := p.Host.Now()
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	state := p.attempts[file.Inode.ID]
 	if state != nil {
 		state.round = p.round
@@ -162,14 +169,16 @@ func (p *Persister) assign(file namespace.File) bool {
 		state = &attempt{version: file.Inode.Version, round: p.round, firstSeen: now}
 		p.attempts[file.Inode.ID] = state
 	}
+
 	state.length = file.Inode.Length
 	if held != nil {
 		return false
 	}
-	if tooEarly(file.Inode, now) && now.Sub(state.firstSeen) < maxEmptyFileDelay ||
-		file.Inode.Writing && understore.AwaitsContent(file.Inode) {
+	if (tooEarly(file.Inode, now) && now.Sub(state.firstSeen) < maxEmptyFileDelay) ||
+		(file.Inode.Writing && understore.AwaitsContent(file.Inode)) {
 		return false
 	}
+
 	mount, rel := p.State.Mounts().Resolve(file.Path)
 	worker := p.choose(file)
 	switch {
@@ -180,11 +189,14 @@ func (p *Persister) assign(file namespace.File) bool {
 	case worker == "" && file.Inode.Length > 0:
 		state.problem = "no live worker holds its data: start the workers that held it"
 	}
+
 	if mount == nil || worker == "" {
 		state.until = now.Add(persistBackoffMin)
 		return false
 	}
-	state.worker, state.until = worker, now.Add(Lease)
+
+	state.worker = worker
+	state.until = now.Add(Lease)
 	p.commands++
 	p.blocks.Workers.Enqueue(worker, &proto.WorkerCommand{
 		Action: proto.WorkerCommand_PERSIST, Inode: uint64(file.Inode.ID), Version: file.Inode.Version,
@@ -201,7 +213,7 @@ func (p *Persister) assign(file namespace.File) bool {
 // written, renamed or removed, which is cheaper before the under store has them.
 func tooEarly(n *inodestore.Inode, now time.Time) bool {
 	age := now.Sub(n.ModTime) // Users can set any time, so this may be negative.
-	return n.Length == 0 && (n.Writing || age >= 0 && age < EmptyFileDelay)
+	return n.Length == 0 && (n.Writing || (age >= 0 && age < EmptyFileDelay))
 }
 
 // choose returns a live worker that holds the file's first block, or any live worker for an empty
@@ -212,9 +224,11 @@ func (p *Persister) choose(file namespace.File) dfs.WorkerID {
 			return w
 		}
 	}
+
 	if file.Inode.Length > 0 {
 		return ""
 	}
+
 	for _, w := range p.blocks.Workers.List() {
 		if w.Live {
 			return dfs.WorkerID(w.Id)
@@ -242,8 +256,10 @@ func (p *Persister) Problems(limit int) []string {
 	if err != nil {
 		return []string{"cannot read the persist queue: " + err.Error()}
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	var out []string
 	for _, file := range queue {
 		if state := p.attempts[file.Inode.ID]; state != nil && state.problem != "" && len(out) < limit {

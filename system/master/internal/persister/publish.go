@@ -45,12 +45,15 @@ func (p *Persister) finish(res *proto.PersistResult) {
 	if err == nil {
 		err = p.publish(res)
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	state := p.attempts[id]
 	if state == nil || state.version != res.Version {
 		return // The result is for an older version.
 	}
+
 	if err == nil {
 		delete(p.attempts, id)
 		return
@@ -59,8 +62,10 @@ func (p *Persister) finish(res *proto.PersistResult) {
 		state.worker, state.until = "", time.Time{}
 		return
 	}
+
 	state.failures++
-	state.worker, state.problem = "", err.Error()
+	state.worker = ""
+	state.problem = err.Error()
 	backoff := min(persistBackoffMin<<min(state.failures-1, 10), persistBackoffMax)
 	state.until = p.Host.Now().Add(backoff)
 	p.Log.Warn("cannot persist a file; will retry", "inode", res.Inode, "path", res.UfsPath, "failures",
@@ -79,35 +84,42 @@ func (p *Persister) publish(res *proto.PersistResult) error {
 	if mount == nil {
 		return nil // The store was unmounted and must not be changed.
 	}
+
 	if !ufs.IsStaged(res.Staged) {
 		return dfs.Errorf(dfs.InvalidArgument, "publish", res.UfsPath,
 			"the worker reported %q, which is not a staged object", res.Staged)
 	}
+
 	path, err := dfs.ParsePath(string(mount.Path) + "/" + res.UfsPath)
 	if err != nil {
 		return err
 	}
+
 	lock, err := p.Evaluator.LockPaths(p.Ctx, path)
 	if err != nil {
 		return err
 	}
 	defer lock.Unlock()
+
 	at, err := p.stores.Locate(p.Ctx, path)
 	if err != nil {
 		return err
 	}
+
 	if err := p.ReadIndex.Wait(p.Ctx); err != nil {
 		return err
 	}
+
 	staged := at.FindStaged(p.Ctx, res.Staged, at.Rel)
 	n, err := p.Evaluator.CheckPersisted(path, dfs.InodeID(res.Inode), res.Version)
-	if dfs.IsKind(err, dfs.Stale) || err == nil && n.Persist == dfs.Persisted {
+	if dfs.IsKind(err, dfs.Stale) || (err == nil && n.Persist == dfs.Persisted) {
 		probeLatePersist.Reached(p.Host)
 		if err == nil { // A duplicate result; the worker may evict the file.
 			p.blocks.Send(n, res.Version, persistedCommand(res))
 		}
 		return understore.RemoveIfExists(p.Ctx, at.Store, staged)
 	}
+
 	if err != nil {
 		return err
 	}
@@ -118,15 +130,18 @@ func (p *Persister) publish(res *proto.PersistResult) error {
 		// The open write may be a direct one, which would fail if the empty object took the path.
 		return cmp.Or(understore.RemoveIfExists(p.Ctx, at.Store, staged), errBeingWritten)
 	}
+
 	entry, err := p.install(lock, at, staged, n)
 	if dfs.IsKind(err, dfs.AlreadyExists) {
 		return errors.Join(p.conflict(lock, at, n), understore.RemoveIfExists(p.Ctx, at.Store, staged))
 	} else if err != nil {
 		return err
 	}
+
 	if err := p.Evaluator.SetPersisted(p.Ctx, lock, path, dfs.InodeID(res.Inode), res.Version, entry); err != nil {
 		return err
 	}
+
 	p.blocks.Send(n, res.Version, persistedCommand(res))
 	return nil
 }
@@ -148,10 +163,12 @@ func (p *Persister) install(
 	case err != nil && !understore.IsAbsent(err):
 		return before, dfs.Wrap(err, op, at.Rel)
 	}
+
 	o := ufs.RenameOptions{Replaces: before.Fingerprint}
 	if err := p.stores.RenameStaged(ctx, lock, at, staged, n, o); err != nil {
 		return before, dfs.Wrap(err, op, at.Rel)
 	}
+
 	e, err := at.Store.Stat(ctx, at.Rel)
 	if err != nil {
 		return e, dfs.Wrap(err, op, at.Rel)

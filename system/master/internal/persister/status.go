@@ -18,14 +18,18 @@ func (p *Persister) Status(
 	if err != nil {
 		return nil, err
 	}
+
 	queue, err := p.State.PersistQueue(from, PageSize)
 	if err != nil {
 		return nil, err
 	}
-	page, starting := &proto.PersistStatusResponse{}, p.blocks.Awaiting()
+
+	page := &proto.PersistStatusResponse{}
+	starting := p.blocks.Awaiting()
 	if len(queue) == PageSize {
 		page.Next = uint64(queue[len(queue)-1].Inode.ID) + 1
 	}
+
 	for _, file := range queue {
 		if !below.Contains(file.Path) {
 			continue
@@ -55,11 +59,13 @@ func (p *Persister) checkListable(who *namespace.Request, top, dir dfs.Path) (er
 func (p *Persister) pending(file namespace.File, starting bool) *proto.PendingFile {
 	n := file.Inode
 	out := &proto.PendingFile{Path: string(file.Path), Length: n.Length}
+
 	p.mu.Lock()
 	if state := p.attempts[n.ID]; state != nil && state.version == n.Version {
 		out.Reason, out.Failures = state.problem, int32(state.failures)
 	}
 	p.mu.Unlock()
+
 	if err := p.State.CheckPersistHold(n.ID); err != nil {
 		out.State = proto.PendingFile_FAILING
 		out.Reason = dfs.DetailOf(err)

@@ -77,20 +77,24 @@ func (d *Decommissioner) Scan() {
 	if d.seenGeneration != generation { // New workers may have free space, so end the backoff.
 		d.seenGeneration, d.notBefore = generation, time.Time{}
 	}
+
 	now := d.Host.Now()
 	if len(workers) == 0 || d.blocks.Starting() {
 		return
 	}
+
 	busy := d.busy(now)
 	d.mu.Lock()
 	d.working, d.problem = d.job, d.lastErr
 	d.mu.Unlock()
+
 	if busy {
 		return
 	}
 	if d.round == nil {
 		d.round = newDrainRound(now, workers, generation)
 	}
+
 	r := d.round
 	for r.part < blockmap.Parts && len(r.underReplicated) < maxJobFiles && r.bytes < maxJobPathBytes {
 		if d.Ctx.Err() != nil || d.Host.Now().Sub(now) > scanBudget {
@@ -104,6 +108,7 @@ func (d *Decommissioner) Scan() {
 		}
 		r.part++
 	}
+
 	if len(r.underReplicated) > 0 {
 		d.submit(r.underReplicated)
 		r.underReplicated, r.bytes = nil, 0
@@ -138,34 +143,41 @@ func (d *Decommissioner) checkBlock(r *drainRound, b dfs.BlockID) error {
 	if err != nil {
 		return err
 	}
+
 	writing := n.Writing && b.File.Version == n.LastVersion
 	if !writing && (b.File.Version != n.Version || n.Persist == dfs.Persisted) {
 		return nil
 	}
+
 	holders := d.blocks.Map.Locate(b)
 	stay := d.blocks.CountInService(holders)
 	if !writing && stay >= max(int(n.ReplicationDurable), 1) {
 		return nil
 	}
+
 	for _, w := range holders {
 		f := r.found[w]
 		if f == nil {
 			continue
 		}
+
 		f.ready = false
 		if r.seen[n.ID] {
 			continue
 		}
+
 		if writing {
 			f.writing++
 		} else {
 			f.files++
 		}
 	}
+
 	if !r.seen[n.ID] && !writing {
 		r.underReplicated = append(r.underReplicated, namespace.File{Path: p, Inode: n})
 		r.bytes += len(p)
 	}
+
 	r.seen[n.ID] = true
 	return nil
 }
@@ -175,21 +187,27 @@ func (d *Decommissioner) checkBlock(r *drainRound, b dfs.BlockID) error {
 // still fail.
 func (d *Decommissioner) finishRound(r *drainRound) {
 	now := d.Host.Now()
-	took, idle := now.Sub(r.began), true
+	took := now.Sub(r.began)
+	idle := true
 	for id, f := range r.found {
 		idle = idle && f.ready
 		if f.ready {
 			d.Log.Info("decommissioned worker can be stopped", "worker", id)
 		}
 	}
+
 	if idle {
 		d.notBefore = now.Add(max(idlePause, 10*took))
 	} else if d.job == 0 {
 		d.notBefore = now.Add(took)
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.generation, d.found, d.round = r.generation, r.found, nil
+
+	d.generation = r.generation
+	d.found = r.found
+	d.round = nil
 }
 
 // Workers returns the live workers that are being decommissioned.
@@ -209,11 +227,14 @@ func (d *Decommissioner) Status(all []*proto.DecommissioningWorker) []*proto.Dec
 	_, generation := d.blocks.Workers.Decommissioning()
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	out := make([]*proto.DecommissioningWorker, len(all))
 	for i, w := range all {
 		out[i] = &proto.DecommissioningWorker{Id: w.Id, Address: w.Address, Since: w.Since}
 		if f := d.found[dfs.WorkerID(w.Id)]; f != nil && d.generation == generation {
-			out[i].Ready, out[i].Files, out[i].Writing = f.ready, f.files, f.writing
+			out[i].Ready = f.ready
+			out[i].Files = f.files
+			out[i].Writing = f.writing
 		}
 		if !out[i].Ready {
 			out[i].Job, out[i].Problem = d.working, d.problem

@@ -28,10 +28,12 @@ func DropMisplaced(
 		if len(holders) == 0 {
 			continue
 		}
+
 		first, err := placement.FirstFor(version, encoded, b, int(copies))
 		if err != nil {
 			return nil, err
 		}
+
 		others := slices.DeleteFunc(slices.Clone(holders), func(id dfs.WorkerID) bool {
 			return slices.Contains(first, id)
 		})
@@ -41,6 +43,7 @@ func DropMisplaced(
 			answer.Missing = append(answer.Missing, index)
 		}
 	}
+
 	sendDrops(blocks, n, d)
 	answer.Settled = len(d) == 0 && len(answer.Missing) == 0
 	return answer, nil
@@ -80,6 +83,7 @@ func dropExcess(blocks *blockmanager.Manager, n *inodestore.Inode) bool {
 	if limit == 0 || n.Persist != dfs.Persisted {
 		return false
 	}
+
 	d := drops{}
 	for index := range blockmanager.BlockCount(n) {
 		b := dfs.BlockID{File: blockmanager.FileVersion(n, n.Version), Index: index}
@@ -92,6 +96,7 @@ func dropExcess(blocks *blockmanager.Manager, n *inodestore.Inode) bool {
 			d.add(index, ranked[limit:])
 		}
 	}
+
 	sendDrops(blocks, n, d)
 	return len(d) > 0
 }

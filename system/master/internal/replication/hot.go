@@ -68,9 +68,11 @@ func (h *HotFiles) Update() {
 	h.mu.Lock()
 	watched := h.files.Len()
 	h.mu.Unlock()
+
 	if watched == 0 || h.blocks.Starting() {
 		return
 	}
+
 	var policies []*proto.Policy
 	err := h.jobs.With(h.Ctx, func(_ time.Time, s *job.Scheduler) error {
 		policies = s.Policies().Policies
@@ -79,10 +81,14 @@ func (h *HotFiles) Update() {
 	if err != nil {
 		return // The next call tries again.
 	}
-	now, live := h.Host.Now(), int32(h.blocks.InServiceWorkers())
+
+	now := h.Host.Now()
+	live := int32(h.blocks.InServiceWorkers())
 	minReads := job.MinHotReads(policies)
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	changed := h.files.Update(now, minReads, func(w job.HotFile) (int32, float64) {
 		n, p := h.find(w.FileReads)
 		if n == nil || n.Persist != dfs.Persisted {
@@ -97,10 +103,12 @@ func (h *HotFiles) Update() {
 	if len(changed) == 0 {
 		return
 	}
+
 	served := h.files.Replicas()
 	// Publish the new counts before dropping replicas, so that new readers do not make workers
 	// fetch them again.
 	h.served.Store(&served)
+
 	for _, w := range changed {
 		h.change(w)
 	}
@@ -112,11 +120,13 @@ func (h *HotFiles) change(w job.HotFile) {
 	n, p := h.find(w.FileReads)
 	h.Log.Info("changed the replica count of a hot file", "path", p, "reads_per_second", int(w.PerSecond),
 		"workers", w.Replicas)
+
 	if n != nil {
 		// The replica count is part of the status that clients cache, but not of the inode. No
 		// journal entry will invalidate the status, so do it here.
 		h.leases.Invalidate([]cachelease.Change{{Dentry: cachelease.Dentry{Parent: n.Parent, Name: n.Name}}})
 	}
+
 	id := dfs.InodeID(w.Inode)
 	before, known := h.held[id]
 	if !known && n != nil {
@@ -126,6 +136,7 @@ func (h *HotFiles) change(w job.HotFile) {
 		before = len(h.blocks.Map.Locate(dfs.BlockID{File: blockmanager.FileVersion(n, n.Version)}))
 		h.held[id] = before
 	}
+
 	if w.Replicas == 1 {
 		delete(h.held, id)
 	}
@@ -141,10 +152,12 @@ func (h *HotFiles) find(f *proto.FileReads) (*inodestore.Inode, dfs.Path) {
 	if mount == nil {
 		return nil, ""
 	}
+
 	p, err := dfs.ParsePath(string(mount.Path) + "/" + f.UfsPath)
 	if err != nil {
 		return nil, ""
 	}
+
 	n, _, _, err := h.State.Peek(p)
 	if err != nil || n == nil || uint64(n.ID) != f.Inode || n.IsDir() {
 		return nil, p
@@ -168,6 +181,7 @@ func (h *HotFiles) trim(n *inodestore.Inode, copies int) {
 			wanted[id] = true
 		}
 	}
+
 	for _, id := range h.blocks.Map.Holders(blockmanager.FileVersion(n, n.Version), blockmanager.BlockCount(n)) {
 		if !wanted[id] {
 			h.blocks.Workers.Enqueue(id,

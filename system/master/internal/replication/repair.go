@@ -83,6 +83,7 @@ func (r *Repairer) Scan() {
 	if r.blocks.Starting() || r.blocks.Full() || r.busy(r.Host.Now()) {
 		return
 	}
+
 	var underReplicated []namespace.File
 	var again []dfs.InodeID
 	bytes := 0
@@ -93,9 +94,11 @@ func (r *Repairer) Scan() {
 			r.blocks.Map.TrackChanges()
 			r.inService, r.decommissioning = r.workers()
 		}
+
 		for _, f := range files {
 			r.mostReplicas = max(r.mostReplicas, int(f.Inode.ReplicationMin))
-			excess, lacking := dropExcess(r.blocks, f.Inode), r.underReplicated(f.Inode, r.inService)
+			excess := dropExcess(r.blocks, f.Inode)
+			lacking := r.underReplicated(f.Inode, r.inService)
 			if excess || lacking {
 				again = append(again, f.Inode.ID)
 			}
@@ -103,13 +106,16 @@ func (r *Repairer) Scan() {
 				underReplicated, bytes = append(underReplicated, f), bytes+len(f.Path)
 			}
 		}
+
 		if !more {
 			break
 		}
 	}
+
 	for _, id := range again {
 		r.Check(id)
 	}
+
 	if len(underReplicated) > 0 {
 		r.submit(underReplicated)
 	}
@@ -135,10 +141,12 @@ func (r *Repairer) collectChanges() {
 	for _, id := range files {
 		r.Check(id)
 	}
+
 	inService, decommissioning := r.workers()
 	retiring := slices.ContainsFunc(decommissioning, func(id string) bool {
 		return !slices.Contains(r.decommissioning, id)
 	})
+
 	r.mu.Lock()
 	r.needPass = r.needPass || !complete || retiring || r.inService < min(inService, r.mostReplicas)
 	r.mu.Unlock()
@@ -151,15 +159,20 @@ func (r *Repairer) nextFiles(preferQueue bool) (files []namespace.File, more boo
 	var ids []dfs.InodeID
 	r.mu.Lock()
 	if r.needPass && !r.passing {
-		r.needPass, r.passing, r.cursor = false, true, 0
+		r.needPass = false
+		r.passing = true
+		r.cursor = 0
 	}
+
 	if preferQueue || !r.passing {
 		n := min(len(r.queue), replicaPage)
 		ids, r.queue = r.queue[:n], r.queue[n:]
 	}
+
 	for _, id := range ids {
 		delete(r.queued, id)
 	}
+
 	more = len(r.queue) > 0
 	r.mu.Unlock()
 
@@ -167,12 +180,14 @@ func (r *Repairer) nextFiles(preferQueue bool) (files []namespace.File, more boo
 	if len(ids) > 0 {
 		files, err = r.State.ReplicatedFiles(ids)
 	} else if r.passing {
-		if files, err = r.State.Replicated(r.cursor, replicaPage); len(files) == replicaPage {
+		files, err = r.State.Replicated(r.cursor, replicaPage)
+		if len(files) == replicaPage {
 			r.cursor = files[replicaPage-1].Inode.ID + 1
 		} else {
 			r.passing = err != nil
 		}
 	}
+
 	if err != nil {
 		r.Log.Warn("cannot check the replication of files", "error", err)
 		for _, id := range ids {
@@ -190,6 +205,7 @@ func (r *Repairer) underReplicated(n *inodestore.Inode, live int) bool {
 	if n.Persist != dfs.Persisted {
 		return false
 	}
+
 	want := min(int(n.ReplicationMin), live)
 	for index := range blockmanager.BlockCount(n) {
 		if r.blocks.CountInService(

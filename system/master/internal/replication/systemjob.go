@@ -43,23 +43,30 @@ func (c *systemJob) busy(now time.Time) bool {
 	if c.job == 0 {
 		return now.Before(c.notBefore)
 	}
+
 	var last *proto.Job
 	err := c.jobs.With(c.Ctx, func(_ time.Time, s *job.Scheduler) error {
 		last = s.Get(c.job)
 		return nil
 	})
-	if err != nil || last != nil && last.Finished == 0 {
+	if err != nil || (last != nil && last.Finished == 0) {
 		return true
 	}
+
 	c.job, c.lastErr = 0, ""
 	// An unknown job finished long ago and was dropped from the history.
 	if last == nil || last.State == proto.JobState_JOB_DONE {
-		c.failed, c.notBefore = 0, now.Add(reportDelay) // Wait for the workers to report their new blocks.
+		// Wait for the workers to report their new blocks.
+		c.failed = 0
+		c.notBefore = now.Add(reportDelay)
 		return true
 	}
+
 	c.notBefore = now.Add(min(minBackoff<<min(c.failed, 10), maxBackoff))
 	c.failed++
-	if c.lastErr = last.Reason; last.Counts.Failed > 0 && len(last.Problems) > 0 &&
+
+	c.lastErr = last.Reason
+	if last.Counts.Failed > 0 && len(last.Problems) > 0 &&
 		!strings.Contains(last.Problems[0], last.Reason) {
 		// Use the first failure's message, because Reason gives only the number of failures.
 		c.lastErr = last.Problems[0]
@@ -87,6 +94,7 @@ func (c *systemJob) submit(files []namespace.File) {
 		t.Files++
 		t.Bytes += f.Inode.Length
 	}
+
 	err := c.jobs.With(c.Ctx, func(now time.Time, s *job.Scheduler) error {
 		former, _ := s.List(false, 0, 1, func(j *proto.Job) bool { return j.Spec.Kind == c.kind })
 		if len(former) > 0 {

@@ -58,9 +58,11 @@ func (r *Review) Page(ctx context.Context, req *proto.HeldOrdersRequest) (*proto
 	if err != nil {
 		return nil, err
 	}
+
 	if err := r.ReadIndex.Wait(ctx); err != nil {
 		return nil, err
 	}
+
 	orders, next, err := r.find(ctx, kinds[at], from, req.Action)
 	if err != nil {
 		return nil, err
@@ -84,6 +86,7 @@ func (r *Review) Page(ctx context.Context, req *proto.HeldOrdersRequest) (*proto
 		}
 		page.Orders = append(page.Orders, held)
 	}
+
 	if req.Action == proto.HeldOrdersRequest_LIST {
 		return page, nil
 	}
@@ -150,6 +153,7 @@ func (r *Review) findJobs(ctx context.Context, from string) (orders []order, nex
 		}
 		orders = append(orders, order{fmt.Sprint(j.Id), describeJob(j), end})
 	}
+
 	if more {
 		next = orders[len(orders)-1].name
 	}
@@ -187,6 +191,7 @@ func (r *Review) findPolicies(ctx context.Context) (orders []order, err error) {
 				return s.RemovePolicy(p.Name)
 			})
 		}
+
 		if p.Held {
 			p.Held = false // Describe this copy as it would act.
 			orders = append(orders, order{p.Name, p.Pattern + ": " + job.DescribeActions(p), end})

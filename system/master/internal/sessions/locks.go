@@ -66,6 +66,7 @@ func (t *Tracker) ExpireLocks() {
 		if !silent() {
 			continue
 		}
+
 		lost := false
 		if t.Evaluator.ExpireLocks(t.Ctx, id, func() bool { lost = silent(); return lost }) != nil {
 			return
@@ -74,6 +75,7 @@ func (t *Tracker) ExpireLocks() {
 			t.Log.Warn("released the locks of an unresponsive client", "session", uint64(id), "silent", t.silence(id))
 		}
 	}
+
 	for _, id := range t.Evaluator.Unlocked(t.waiters.contended()) {
 		t.WakeWaiters(id, 0)
 	}

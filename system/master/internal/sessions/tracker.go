@@ -66,6 +66,7 @@ func (t *Tracker) ExpireSessions() {
 	now := t.Host.Now()
 	ids := t.State.SessionIDs()
 	var expired []dfs.SessionID
+
 	t.mu.Lock()
 	known := make(map[dfs.SessionID]time.Time, len(ids))
 	for _, id := range ids {
@@ -78,8 +79,10 @@ func (t *Tracker) ExpireSessions() {
 			expired = append(expired, id)
 		}
 	}
+
 	t.lastSeen = known
 	t.mu.Unlock()
+
 	for _, id := range expired {
 		if err := t.Evaluator.CloseSession(t.Ctx, id); err != nil {
 			if t.Ctx.Err() != nil {

@@ -16,13 +16,17 @@ func TestTrackerIsBounded(t *testing.T) {
 		tracker := New(e, time.Minute, nil)
 		id := leadershiptest.OpenSession(t, e)
 		tracker.Touch(id)
+
 		for i := range maxSeen + 10 {
 			tracker.Touch(dfs.SessionID(1_000_000 + i))
 		}
+
 		if len(tracker.lastSeen) != maxSeen {
 			t.Errorf("%d sessions are tracked, want the limit of %d", len(tracker.lastSeen), maxSeen)
 		}
-		if tracker.ExpireSessions(); len(tracker.lastSeen) != 1 {
+
+		tracker.ExpireSessions()
+		if len(tracker.lastSeen) != 1 {
 			t.Errorf("%d sessions are tracked after the scan, want 1", len(tracker.lastSeen))
 		}
 	})
@@ -34,7 +38,8 @@ func TestSilenceIsCountedPerEpoch(t *testing.T) {
 		id := leadershiptest.OpenSession(t, e)
 		for range 3 {
 			_ = e.Host.Sleep(e.Ctx, 9*time.Minute)
-			if New(e, 10*time.Minute, nil).ExpireSessions(); !e.State.HasSession(id) {
+			New(e, 10*time.Minute, nil).ExpireSessions()
+			if !e.State.HasSession(id) {
 				t.Error("a new leader expired the session immediately")
 			}
 		}

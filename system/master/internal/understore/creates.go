@@ -41,13 +41,16 @@ type burst struct {
 func (b *bursts) add(dir dfs.Path, now time.Time) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if b.byDir == nil || len(b.byDir) >= maxBursts {
 		b.byDir = map[dfs.Path]burst{}
 	}
+
 	state := b.byDir[dir]
 	if now.Sub(state.last) > burstGap {
 		state = burst{}
 	}
+
 	state.creates, state.last = state.creates+1, now
 	b.byDir[dir] = state
 	return state.creates > burstCreates && !state.unlisted
@@ -81,14 +84,17 @@ func (m *Manager) listRecently(ctx context.Context, mount *mounttable.Mount, dir
 	if recent() {
 		return true
 	}
+
 	err := m.Try(ctx, mount, StaleReadLimit, func(ctx context.Context) error {
 		at, err := m.Locate(ctx, dir)
 		if err != nil || at.Store == nil {
 			return err
 		}
+
 		entries := 0
 		for _, err := range at.Store.List(ctx, at.Rel, "") {
-			if entries++; err != nil {
+			entries++
+			if err != nil {
 				return err
 			} else if entries > maxBurstEntries {
 				return nil

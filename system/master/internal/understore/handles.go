@@ -42,6 +42,7 @@ func NewHandles(h host.Host, open OpenFunc) *Handles {
 func (s *Handles) lookup(m *mounttable.Mount) (*storeHandle, ufs.Store) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	handle := s.byID[m.ID]
 	if handle == nil {
 		handle = &storeHandle{opening: host.NewMutex(s.h)}
@@ -59,21 +60,26 @@ func (s *Handles) Get(ctx context.Context, m *mounttable.Mount) (ufs.Store, erro
 	if store != nil {
 		return store, nil
 	}
+
 	if err := handle.opening.Lock(ctx); err != nil {
 		return nil, err
 	}
 	defer handle.opening.Unlock()
+
 	if _, store := s.lookup(m); store != nil {
 		return store, nil
 	}
+
 	store, err := s.open(ctx, m.Path, m.URI, m.Options)
 	if err != nil {
 		return nil, dfs.Wrap(err, "open the under store of mount", string(m.Path))
 	}
+
 	s.mu.Lock()
 	old := handle.store
 	handle.store, handle.options = store, m.Options
 	s.mu.Unlock()
+
 	if old != nil {
 		_ = old.Close() // Running operations continue; Close releases only idle resources.
 	}
@@ -93,6 +99,7 @@ func (s *Handles) Retain(t *mounttable.Table) {
 		}
 	}
 	s.mu.Unlock()
+
 	for _, store := range gone {
 		_ = store.Close()
 	}

@@ -19,7 +19,8 @@ import (
 // TestStoresAgainstModel checks, for random sequences of mounts, uses and unmounts, that exactly
 // one handle is open for each mount in use.
 func TestStoresAgainstModel(t *testing.T) {
-	h, ctx := host.NewReal(), context.Background()
+	h := host.NewReal()
+	ctx := context.Background()
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		var open atomic.Int64
@@ -31,6 +32,7 @@ func TestStoresAgainstModel(t *testing.T) {
 			open.Add(1)
 			return &counting{mem.New(h), &open}, nil
 		})
+
 		var mounts []*mounttable.Mount
 		used := map[dfs.MountID]ufs.Store{}
 		for step := range 100 {
@@ -49,6 +51,7 @@ func TestStoresAgainstModel(t *testing.T) {
 				if len(mounts) == 0 {
 					continue
 				}
+
 				m := mounts[rng.IntN(len(mounts))]
 				fails = rng.IntN(3) == 0
 				got, err := s.Get(ctx, m)
@@ -62,11 +65,13 @@ func TestStoresAgainstModel(t *testing.T) {
 					used[m.ID] = got
 				}
 			}
+
 			if int(open.Load()) != len(used) {
 				t.Fatalf("seed %d, step %d: %d handles are open and %d known, want %d",
 					seed, step, open.Load(), len(s.byID), len(used))
 			}
 		}
+
 		s.Close()
 		s.Close()
 		if open.Load() != 0 {
@@ -83,46 +88,56 @@ func TestStoresAreOpenedOnce(t *testing.T) {
 	fail, pass := true, make(chan struct{})
 	s := NewHandles(h, func(context.Context, dfs.Path, string, map[string]string) (ufs.Store, error) {
 		<-pass
-		if opened.Add(1); fail {
+		opened.Add(1)
+		if fail {
 			return nil, dfs.Errorf(dfs.Unavailable, "open", "", "not yet")
 		}
 		return &counted{mem.New(h), &closed}, nil
 	})
+
 	m := &mounttable.Mount{ID: 7, Path: "/m"}
 	first := make(chan error, 1)
 	go func() { _, err := s.Get(context.Background(), m); first <- err }()
 	gone, cancel := context.WithCancel(context.Background())
 	cancel()
+
 	// Wait until the first caller is opening the store.
 	for handle, _ := s.lookup(m); handle.opening.TryLock(); {
 		handle.opening.Unlock()
 		time.Sleep(time.Microsecond)
 	}
+
 	if _, err := s.Get(gone, m); err == nil {
 		t.Error("a caller who gave up got a handle")
 	}
+
 	close(pass)
 	if err := <-first; !dfs.IsKind(err, dfs.Unavailable) || !strings.Contains(err.Error(), "/m") {
 		t.Errorf("a store that cannot be opened: %v", err)
 	}
+
 	fail = false
 	got := make(chan ufs.Store, 20)
 	for range cap(got) {
 		go func() { store, _ := s.Get(context.Background(), m); got <- store }()
 	}
+
 	handle := <-got
 	for range cap(got) - 1 {
 		if <-got != handle {
 			t.Error("two handles of one mount")
 		}
 	}
+
 	if opened.Load() != 2 {
 		t.Errorf("opened %d times, want one failure and one handle", opened.Load())
 	}
+
 	s.Retain(mounttable.New([]*mounttable.Mount{m}))
 	if closed.Load() != 0 {
 		t.Error("a handle in use was closed")
 	}
+
 	s.Retain(mounttable.New(nil))
 	if closed.Load() != 1 || s.byID[7] != nil {
 		t.Errorf("closed %d times after the unmount", closed.Load())

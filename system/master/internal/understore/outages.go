@@ -17,6 +17,7 @@ import (
 func (m *Manager) Check(ctx context.Context) *proto.CheckStoresResponse {
 	ctx, cancel := m.Host.WithTimeout(ctx, rootProbeTimeout)
 	defer cancel()
+
 	mounts := m.State.Mounts().All()
 	results := make([]func() error, len(mounts))
 	for i, mount := range mounts {
@@ -24,12 +25,14 @@ func (m *Manager) Check(ctx context.Context) *proto.CheckStoresResponse {
 			results[i] = func() error { return errHung(mount) }
 			continue
 		}
+
 		var err error
 		done := m.Host.NewEvent()
 		m.Go("check-store", func() {
 			err = m.statRoot(ctx, mount)
 			done.Set()
 		})
+
 		results[i] = func() error {
 			if done.Wait(ctx) != nil && !done.IsSet() {
 				return errHung(mount)
@@ -37,6 +40,7 @@ func (m *Manager) Check(ctx context.Context) *proto.CheckStoresResponse {
 			return err
 		}
 	}
+
 	out := &proto.CheckStoresResponse{}
 	for i, mount := range mounts {
 		switch err := results[i](); {
@@ -90,15 +94,18 @@ func (m *Manager) Try(
 	if m.hung(mount.ID) {
 		return errHung(mount)
 	}
+
 	h := m.Host
 	if limit > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = h.WithTimeout(ctx, limit)
 		defer cancel()
 	}
+
 	if err := m.slots.Acquire(ctx, 1); err != nil {
 		return err
 	}
+
 	var result error
 	done := h.NewEvent()
 	work, cancel := h.WithTimeout(m.Ctx, OperationTimeout)
@@ -108,6 +115,7 @@ func (m *Manager) Try(
 		m.slots.Release(1)
 		done.Set()
 	})
+
 	for !m.wait(ctx, done) {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -144,9 +152,11 @@ func (m *Manager) probe(mount *mounttable.Mount) *probe {
 		m.probes[mount.ID] = p
 	}
 	m.mu.Unlock()
+
 	if running {
 		return p
 	}
+
 	m.Go("probe-store", func() {
 		for timedOut := true; timedOut && m.Ctx.Err() == nil; {
 			current := m.State.Mounts().ByID(mount.ID) // Its options may have been updated.
@@ -157,6 +167,7 @@ func (m *Manager) probe(mount *mounttable.Mount) *probe {
 			timedOut = m.statRoot(ctx, current) != nil && ctx.Err() != nil
 			cancel()
 		}
+
 		m.mu.Lock()
 		delete(m.probes, mount.ID)
 		m.mu.Unlock()
@@ -183,6 +194,7 @@ func (m *Manager) LogStale(mount *mounttable.Mount, err error) {
 		m.lastLog = now
 	}
 	m.mu.Unlock()
+
 	if due {
 		m.Log.Warn("serving reads from the namespace because the under store is failing or slow", "mount",
 			mount.Path, "error", err)

@@ -38,14 +38,17 @@ func (m *Manager) PersistAncestors(ctx context.Context, lock *namespace.PathLock
 	if at.Store == nil || !at.Mount.POSIX || p == at.Mount.Path {
 		return nil
 	}
+
 	dir := p.Parent()
 	n, _, _, err := m.State.Peek(dir)
-	if err != nil || n != nil && n.Persist == dfs.Persisted {
+	if err != nil || (n != nil && n.Persist == dfs.Persisted) {
 		return err
 	}
+
 	if err := m.PersistAncestors(ctx, lock, at, dir); err != nil || n == nil {
 		return err
 	}
+
 	at.Rel = at.Mount.Path.Relative(dir)
 	if err := at.Store.Mkdir(ctx, at.Rel, namespace.PlainAttributes(n)); err != nil {
 		return dfs.Wrap(err, "mkdir in the under store", string(dir))
@@ -63,15 +66,19 @@ func (at Location) ApplyAttributes(ctx context.Context, n *inodestore.Inode, ent
 	if !ok || entry.Owner == "" {
 		return entry, nil
 	}
+
 	if entry.Owner != want.Owner || entry.Group != want.Group {
 		if setter.SetAttr(ctx, at.Rel, nil, &want.Owner, &want.Group, nil) == nil {
 			now, err := at.Store.Stat(ctx, at.Rel)
 			if err != nil {
 				return entry, dfs.Wrap(err, op, at.Rel)
 			}
-			entry.Mode, entry.Owner, entry.Group = now.Mode, now.Owner, now.Group
+			entry.Mode = now.Mode
+			entry.Owner = now.Owner
+			entry.Group = now.Group
 		}
 	}
+
 	owner, group := SetIDPrincipals(n, want.Mode, ufs.Attributes{Owner: entry.Owner, Group: entry.Group})
 	if owner == nil {
 		want.Mode &^= ModeSetUID
@@ -85,6 +92,7 @@ func (at Location) ApplyAttributes(ctx context.Context, n *inodestore.Inode, ent
 	if err := setter.SetAttr(ctx, at.Rel, &want.Mode, owner, group, nil); err != nil {
 		return entry, dfs.Wrap(err, op, at.Rel)
 	}
+
 	now, err := at.Store.Stat(ctx, at.Rel) // Read the mode back, because some file systems ignore chmod.
 	entry.Mode = now.Mode
 	return entry, dfs.Wrap(err, op, at.Rel)

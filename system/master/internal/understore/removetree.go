@@ -59,6 +59,7 @@ func (t *TreeRemoval) Remove(ctx context.Context, dir string, n *inodestore.Inod
 		if err != nil {
 			return err
 		}
+
 		if err = t.Store.Remove(ctx, dir); !dfs.IsKind(err, dfs.NotEmpty) || try == removeAttempts {
 			return err
 		}
@@ -82,21 +83,25 @@ func (t *TreeRemoval) each(
 		} else if err != nil {
 			return dfs.Wrap(err, op, string(t.Top))
 		}
+
 		path := ufs.Join(dir, entry.Name)
 		if entry.Unmappable != "" {
 			return dfs.Errorf(dfs.NotEmpty, op, string(t.Top),
 				"the under store has %q, which Forebay cannot address (%s): remove it there first",
 				path, entry.Unmappable)
 		}
+
 		child, err := t.counterpart(n, entry)
 		if err != nil {
 			return err
 		}
+
 		if child == nil && n != nil && n.Loaded && !t.Force {
 			return dfs.Errorf(dfs.NotEmpty, op, string(t.Top),
 				"the under store has %q, which was added after its directory was "+
 					"listed: review it with 'forebay fs ls -R --sync 0s' and try again, or use --force", path)
 		}
+
 		if err := visit(path, entry, child); err != nil && !IsAbsent(err) {
 			return err
 		}
@@ -110,11 +115,12 @@ func (t *TreeRemoval) counterpart(dir *inodestore.Inode, entry ufs.Entry) (child
 	if dir == nil {
 		return nil, nil
 	}
+
 	err = t.State.View(func(r inodestore.Reader) error {
 		child, err = r.Child(dir.ID, entry.Name)
 		return err
 	})
-	if child == nil || child.IsDir() != entry.Dir || child.Unpublished && !child.Writing {
+	if child == nil || child.IsDir() != entry.Dir || (child.Unpublished && !child.Writing) {
 		return nil, err
 	}
 	return child, err

@@ -40,7 +40,8 @@ func (l *growingStore) Remove(ctx context.Context, path string) error {
 
 // TestRemoveTreeCatchesUp checks that entries which appear during a tree's removal are removed too.
 func TestRemoveTreeCatchesUp(t *testing.T) {
-	h, ctx := host.NewReal(), context.Background()
+	h := host.NewReal()
+	ctx := context.Background()
 	s := &growingStore{Store: mem.New(h), late: 3}
 	if err := s.Mkdir(ctx, "d/e/f", ufs.Attributes{Mode: 0o755}); err != nil {
 		t.Fatal(err)
@@ -51,9 +52,11 @@ func TestRemoveTreeCatchesUp(t *testing.T) {
 	if _, err := s.Stat(ctx, "d"); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("the directory is still there: %v", err)
 	}
+
 	s.late = 1 << 30
 	short, cancel := h.WithTimeout(ctx, 200*time.Millisecond)
 	defer cancel()
+
 	if err := s.Mkdir(ctx, "d", ufs.Attributes{Mode: 0o755}); err != nil {
 		t.Fatal(err)
 	}
@@ -104,6 +107,7 @@ func someTree(t *testing.T, h host.Host) *mem.Store {
 			t.Fatal(err)
 		}
 	}
+
 	for _, p := range []string{"t/1", "t/a/2", "t/a/deep/er/3", "tt/4", "z"} {
 		w, err := s.Create(context.Background(), p, ufs.CreateOptions{Mode: 0o644})
 		if err == nil {
@@ -131,35 +135,41 @@ func there(s ufs.Store, path string) bool {
 // returned, children go before their parents, nothing outside the tree is removed, and a second run
 // finishes the job.
 func TestRemoveTreeFailsAtEachCall(t *testing.T) {
-	h, ctx := host.NewReal(), context.Background()
+	h := host.NewReal()
+	ctx := context.Background()
 	for n := 0; ; n++ {
 		s := &failsAt{Store: someTree(t, h), n: n}
 		err := removeTree(ctx, h, s, "t")
 		failed := s.calls > n
-		if failed != dfs.IsKind(err, dfs.Unavailable) || !failed && err != nil {
+		if failed != dfs.IsKind(err, dfs.Unavailable) || (!failed && err != nil) {
 			t.Fatalf("call %d failed %v: %v", n, failed, err)
 		}
 		if failed != there(s, "t") {
 			t.Errorf("call %d failed %v, and the top is there %v", n, failed, !failed)
 		}
+
 		if failed {
 			if err := removeTree(ctx, h, s, "t"); err != nil {
 				t.Errorf("after call %d: again: %v", n, err)
 			}
 		}
+
 		for i, p := range s.removed {
 			if slices.ContainsFunc(s.removed[i:], func(later string) bool { return strings.HasPrefix(later, p+"/") }) {
 				t.Errorf("after call %d: %s went before what it holds: %v", n, p, s.removed)
 			}
 		}
+
 		if len(s.removed) != 8 || s.removed[7] != "t" {
 			t.Errorf("after call %d: removed %v", n, s.removed)
 		}
+
 		for _, p := range []string{"tt", "tt/4", "s", "z"} {
 			if !there(s, p) {
 				t.Errorf("after call %d: %s, beside the tree, is gone", n, p)
 			}
 		}
+
 		if !failed {
 			if n < 13 { // A complete run makes five listings and eight removals.
 				t.Errorf("only %d calls", n)
@@ -188,8 +198,10 @@ func TestRemoveTreeRetries(t *testing.T) {
 			if err := s.Mkdir(context.Background(), "d", ufs.Attributes{Mode: 0o755}); err != nil {
 				t.Error(err)
 			}
+
 			ctx, cancel := v.WithTimeout(context.Background(), c.limit)
 			defer cancel()
+
 			began := v.Now()
 			err := removeTree(ctx, v, s, "d")
 			if took := v.Now().Sub(began); !dfs.IsKind(err, c.want) || took < c.min || took > c.max {
@@ -207,7 +219,8 @@ func TestRemoveTreeRetries(t *testing.T) {
 
 // TestRemoveTreeGivesUp checks that a removal stops when its context ends or a listing fails.
 func TestRemoveTreeGivesUp(t *testing.T) {
-	h, ctx := host.NewReal(), context.Background()
+	h := host.NewReal()
+	ctx := context.Background()
 	s := &refusing{Store: mem.New(h), op: "remove", path: "d", kind: dfs.NotEmpty}
 	w, err := s.Create(ctx, "d/f", ufs.CreateOptions{Mode: 0o644})
 	if err == nil {
@@ -217,6 +230,7 @@ func TestRemoveTreeGivesUp(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	canceled, cancel := context.WithCancel(ctx)
 	cancel()
 	if err := removeTree(canceled, h, s, "d"); err == nil {
@@ -237,7 +251,7 @@ type refusing struct {
 }
 
 func (s *refusing) refuse(op, path string) error {
-	if op != s.op || s.path != "" && s.path != path {
+	if op != s.op || (s.path != "" && s.path != path) {
 		return nil
 	}
 	kind := s.kind

@@ -17,6 +17,7 @@ func (at Location) FindStaged(ctx context.Context, name string, targets ...strin
 	if at.Mount == nil || !at.Mount.POSIX {
 		return name
 	}
+
 	for _, target := range targets {
 		for _, path := range ufs.StagingPaths(name, target) {
 			if _, err := at.Store.Stat(ctx, path); !IsAbsent(err) {
@@ -37,6 +38,7 @@ func (m *Manager) RenameStaged(
 	if err := m.PersistAncestors(ctx, lock, at, at.Path()); err != nil {
 		return err
 	}
+
 	// Record before the rename that the store may have this file, because the rename can take
 	// effect even if its reply is lost.
 	m.Evaluator.Publishing(n.ID)
@@ -45,6 +47,7 @@ func (m *Manager) RenameStaged(
 			return err
 		}
 	}
+
 	o.NoReplace = n.Unpublished
 	err := at.Store.Rename(ctx, staged, at.Rel, o)
 	if n.Unpublished && dfs.IsKind(err, dfs.AlreadyExists) {

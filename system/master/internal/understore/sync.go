@@ -65,6 +65,7 @@ func (m *Manager) discover(ctx context.Context, p dfs.Path) (checked bool, err e
 		err := m.Syncer.Path(ctx, p)
 		return err == nil, err
 	}
+
 	if m.MayHideEntry(p) {
 		_, _, missing, _ := m.State.Peek(p)
 		first := p
@@ -86,18 +87,21 @@ func (m *Manager) SyncIfReachable(ctx context.Context, probe, p dfs.Path) bool {
 	if mount == nil {
 		return false
 	}
+
 	err := m.Try(ctx, mount, StaleReadLimit, func(ctx context.Context) error {
 		at, err := m.Locate(ctx, probe)
 		if err != nil || at.Store == nil {
 			return err
 		}
+
 		entry, err := at.Store.Stat(ctx, at.Rel)
 		if err != nil && !IsAbsent(err) {
 			return err
 		}
+
 		n, _, _, _ := m.State.Peek(probe)
-		if n == nil && err != nil ||
-			n != nil && err == nil && entry.Fingerprint == n.Fingerprint && !namespace.AttributesChanged(n, entry) {
+		if (n == nil && err != nil) ||
+			(n != nil && err == nil && entry.Fingerprint == n.Fingerprint && !namespace.AttributesChanged(n, entry)) {
 			return nil
 		}
 		return m.Syncer.SyncNow(ctx, p, false)
@@ -127,15 +131,18 @@ func (m *Manager) Sync(ctx context.Context, p dfs.Path, children bool) error {
 	if !children {
 		return m.Syncer.Path(ctx, p)
 	}
+
 	n, _, _, err := m.State.Peek(p)
 	if err != nil {
 		return err
 	}
+
 	if n == nil {
 		if err := m.Syncer.Path(ctx, p); err != nil {
 			return err
 		}
-		if n, _, _, err = m.State.Peek(p); err != nil || n == nil {
+		n, _, _, err = m.State.Peek(p)
+		if err != nil || n == nil {
 			return err
 		}
 	}
@@ -160,6 +167,7 @@ func (m *Manager) RefreshBeforeUnlink(ctx context.Context, r *namespace.Request,
 	if r.Lock != nil || r.HasIntent || mount == nil || mount.ReadOnly {
 		return nil
 	}
+
 	m.RefreshAncestors(ctx, r, p)
 	switch {
 	case n != nil && n.Replaces != "",
@@ -168,7 +176,7 @@ func (m *Manager) RefreshBeforeUnlink(ctx context.Context, r *namespace.Request,
 	case n == nil || n.Persist != dfs.Persisted:
 		return nil
 	case m.Unverified(p, false),
-		r.OnlyIf != nil || mount.POSIX && (mount.Interval() >= 0 || !r.Identity.Superuser(m.Superuser)):
+		r.OnlyIf != nil || (mount.POSIX && (mount.Interval() >= 0 || !r.Identity.Superuser(m.Superuser))):
 		return m.Syncer.SyncNow(ctx, p, false)
 	}
 	return nil
@@ -195,16 +203,19 @@ func (m *Manager) disownSuperseded(ctx context.Context, p dfs.Path) error {
 		return err
 	}
 	defer lock.Unlock()
+
 	at, err := m.Locate(ctx, p)
 	if err != nil || at.Store == nil {
 		return err
 	}
+
 	entry, err := at.Store.Stat(ctx, at.Rel)
 	if IsAbsent(err) {
 		return nil
 	} else if err != nil {
 		return dfs.Wrap(err, "look up in the under store", string(p))
 	}
+
 	if n, _, _, _ := m.State.Peek(p); n != nil && m.State.Outdated(n, p, entry) {
 		return m.Evaluator.SetUnpublished(ctx, lock, p, n.ID, true)
 	}

@@ -80,21 +80,26 @@ func (m *Manager) RemoveRefused(ctx context.Context, p dfs.Path, fingerprint str
 		return err
 	}
 	defer lock.Unlock()
+
 	// A deposed leader could refuse a write that its successor accepts.
 	if err := m.Barrier(ctx); err != nil {
 		return err
 	}
+
 	n, _, _, err := m.State.Peek(p)
-	if err != nil || n != nil && !n.Unpublished {
+	if err != nil || (n != nil && !n.Unpublished) {
 		return err
 	}
+
 	at, err := m.Locate(ctx, p)
 	if err != nil || at.Store == nil {
 		return err
 	}
+
 	if entry, err := at.Store.Stat(ctx, at.Rel); err != nil || entry.Dir || entry.Fingerprint != fingerprint {
 		return err
 	}
+
 	m.Writes.RecordMove() // Another write of the same content may have created the object.
 	return RemoveIfExists(ctx, at.Store, at.Rel)
 }

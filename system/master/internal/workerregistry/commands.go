@@ -33,15 +33,18 @@ func (r *Registry) HeartbeatInterval() time.Duration {
 func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (response *proto.HeartbeatResponse, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	w := r.leased(dfs.WorkerID(req.Worker), req.Lease)
 	if w == nil || w.overflow || req.Started != w.info.Started {
 		// The process start time is compared too, because each master numbers its leases from 1, so
 		// a lease from another master could match.
 		return nil, false
 	}
+
 	w.markAlive(now)
 	decommissioning := r.decommissioning[dfs.WorkerID(req.Worker)]
 	w.writesStopped = decommissioning && req.WritesStopped
+
 	if len(req.Tiers) > 0 {
 		changed := capacity(w.info) != capacity(&proto.WorkerInfo{Tiers: req.Tiers})
 		w.info.Tiers = req.Tiers
@@ -49,9 +52,11 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 			r.updatePlacement(w)
 		}
 	}
+
 	if req.AckedSequence == w.sequence {
 		w.commands, w.sent = w.commands[w.sent:], 0
 	}
+
 	w.sent = min(len(w.commands), commandsPerHeartbeat)
 	w.sequence++
 	return &proto.HeartbeatResponse{
@@ -82,7 +87,9 @@ func (w *worker) enqueue(c *proto.WorkerCommand) {
 		return
 	}
 	if len(w.commands) >= maxCommands {
-		w.overflow, w.commands, w.sent = true, nil, 0
+		w.overflow = true
+		w.commands = nil
+		w.sent = 0
 		return
 	}
 	w.commands = append(w.commands, c)

@@ -21,10 +21,12 @@ type DecommissionStatus struct {
 func (r *Registry) SetDecommissioning(ids []dfs.WorkerID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.decommissioning = map[dfs.WorkerID]bool{}
 	for _, id := range ids {
 		r.decommissioning[id] = true
 	}
+
 	r.generation++
 	for id, w := range r.workers {
 		w.writesStopped = w.writesStopped && r.decommissioning[id]

@@ -37,7 +37,8 @@ func (r *Registry) SetPolicy(name string) {
 func (r *Registry) updatePlacement(w *worker) {
 	now := uint64(0)
 	if w.live {
-		if now = entryHash(w.info); r.decommissioning[dfs.WorkerID(w.info.Id)] {
+		now = entryHash(w.info)
+		if r.decommissioning[dfs.WorkerID(w.info.Id)] {
 			now = mix(now)
 		}
 	}
@@ -112,6 +113,7 @@ func (r *Registry) encode() []byte {
 			m.Workers = append(m.Workers, one)
 		}
 	}
+
 	slices.SortFunc(m.Workers, func(a, b *proto.PlacedWorker) int { return strings.Compare(a.Id, b.Id) })
 	encoded, err := gproto.Marshal(m)
 	if err != nil {

@@ -26,6 +26,7 @@ func TestVersion(t *testing.T) {
 		}
 		last = r.Version()
 	}
+
 	tiers := func(capacity, used int64, failed bool) []*proto.TierInfo {
 		return []*proto.TierInfo{{Name: "SSD", CapacityBytes: capacity, UsedBytes: used, Failed: failed}}
 	}
@@ -75,21 +76,26 @@ func TestPlacement(t *testing.T) {
 			{Name: "SSD", CapacityBytes: capacity, UsedBytes: rand.Int64N(10)},
 			{Name: "HDD", CapacityBytes: 7, Failed: true}}}
 	}
+
 	a, b := New(10*time.Second), New(10*time.Second)
 	for _, id := range []string{"x", "y", "z"} {
 		a.Begin(info(id, 100), now)
 	}
+
 	for _, w := range []*proto.WorkerInfo{info("old", 5), info("z", 1)} {
 		b.Touch(dfs.WorkerID(w.Id), b.Begin(w, now.Add(-time.Hour)), now.Add(-time.Hour))
 	}
+
 	b.Expire(now)                                     // This declares both workers lost.
 	for _, id := range []string{"z", "x", "x", "y"} { // Worker x registers twice.
 		b.Begin(info(id, 100), now)
 	}
+
 	version, encoded := a.Placement()
 	if v, e := b.Placement(); v != version || !bytes.Equal(e, encoded) || v != a.Version() {
 		t.Errorf("versions %x and %x of\n%q\n%q", version, v, encoded, e)
 	}
+
 	var p proto.Placement
 	if err := gproto.Unmarshal(encoded, &p); err != nil || len(p.Workers) != 3 || p.Workers[0].Id != "x" ||
 		p.Workers[0].Address != "x:1" || p.Workers[0].CapacityBytes != 100 {
@@ -98,6 +104,7 @@ func TestPlacement(t *testing.T) {
 	if _, again := a.Placement(); &again[0] != &encoded[0] {
 		t.Error("nothing changed and it was encoded again")
 	}
+
 	a.Begin(info("y", 101), now)
 	if v, e := a.Placement(); v == version || bytes.Equal(e, encoded) {
 		t.Error("a capacity changed and the placement did not")

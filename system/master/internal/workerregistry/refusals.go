@@ -31,8 +31,8 @@ func (r *Registry) CheckDuplicate(info *proto.WorkerInfo, now time.Time) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	w := r.workers[dfs.WorkerID(info.GetId())]
-	if w == nil || !w.live || !w.waiting && now.Sub(w.lastSeen) > r.lostAfter/3 ||
-		w.info.Address == info.Address && w.info.Started <= info.Started {
+	if w == nil || !w.live || (!w.waiting && now.Sub(w.lastSeen) > r.lostAfter/3) ||
+		(w.info.Address == info.Address && w.info.Started <= info.Started) {
 		return nil
 	}
 	return dfs.Errorf(dfs.Unavailable, "admit worker", "", "another process at %s is live with the same worker ID, so "+

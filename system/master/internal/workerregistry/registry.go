@@ -67,9 +67,11 @@ func New(lostAfter time.Duration) *Registry {
 func (r *Registry) Begin(info *proto.WorkerInfo, now time.Time) uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	delete(r.refused, info.Address)
 	r.leases++
 	r.generation++
+
 	w := &worker{info: info, lease: r.leases, lastSeen: now, live: true, waiting: true}
 	if old := r.workers[dfs.WorkerID(info.Id)]; old != nil {
 		if !old.overflow {
@@ -77,6 +79,7 @@ func (r *Registry) Begin(info *proto.WorkerInfo, now time.Time) uint64 {
 		}
 		r.removeFromPlacement(old)
 	}
+
 	r.workers[dfs.WorkerID(info.Id)] = w
 	r.updatePlacement(w)
 	return w.lease
@@ -88,10 +91,13 @@ func (r *Registry) Begin(info *proto.WorkerInfo, now time.Time) uint64 {
 func (r *Registry) Supersede(id dfs.WorkerID, address string, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	found := false
 	for other, w := range r.workers {
 		if w.live && other != id && w.info.Address == address {
-			w.lastSeen, w.waiting, found = now.Add(-r.lostAfter-1), false, true
+			w.lastSeen = now.Add(-r.lostAfter - 1)
+			w.waiting = false
+			found = true
 		}
 	}
 	return found
@@ -167,18 +173,24 @@ func (r *Registry) ExtendDeadlines(pause time.Duration, now time.Time) {
 func (r *Registry) Expire(now time.Time) []dfs.WorkerID {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	var lost []dfs.WorkerID
 	for id, w := range r.workers {
 		if w.live && !w.waiting && now.Sub(w.lastSeen) > r.lostAfter {
-			w.live, w.complete, w.commands, w.sent = false, false, nil, 0
+			w.live = false
+			w.complete = false
+			w.commands = nil
+			w.sent = 0
 			r.updatePlacement(w)
 			r.generation++
 			lost = append(lost, id)
 		}
+
 		if !w.live && now.Sub(w.lastSeen) > forgetAfter {
 			delete(r.workers, id)
 		}
 	}
+
 	sort.Slice(lost, func(i, j int) bool { return lost[i] < lost[j] })
 	return lost
 }
@@ -208,6 +220,7 @@ func (r *Registry) AllReported() bool {
 func (r *Registry) List() []*proto.WorkerInfo {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	out := make([]*proto.WorkerInfo, 0, len(r.workers))
 	for _, w := range r.workers {
 		out = append(out, &proto.WorkerInfo{
@@ -216,6 +229,7 @@ func (r *Registry) List() []*proto.WorkerInfo {
 			Decommissioning: r.decommissioning[dfs.WorkerID(w.info.Id)],
 		})
 	}
+
 	sort.Slice(out, func(i, j int) bool { return out[i].Id < out[j].Id })
 	return out
 }

@@ -21,6 +21,7 @@ func TestWorkerLifecycle(t *testing.T) {
 	if _, ok := r.Heartbeat(beat("w", 1), start); ok {
 		t.Error("the heartbeat of an unknown worker was accepted")
 	}
+
 	lease := r.Begin(&proto.WorkerInfo{Id: "w", Address: "a:1"}, start)
 	if r.AllReported() {
 		t.Error("AllReported during a registration")
@@ -68,25 +69,31 @@ func TestCommandsAreBoundedAndInOrder(t *testing.T) {
 	r := New(time.Minute)
 	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, start)
 	r.Complete("w", lease, start)
+
 	for i := range commandsPerHeartbeat + 5 {
 		r.Enqueue("w", &proto.WorkerCommand{Inode: uint64(i)})
 	}
+
 	r.Enqueue("unknown", &proto.WorkerCommand{})
 	first, _ := r.Heartbeat(beat("w", lease), start)
 	again, _ := r.Heartbeat(beat("w", lease), start) // The first response was lost.
 	heard := beat("w", lease)
 	heard.AckedSequence = again.Sequence
-	got, rest := again.Commands, commandsOf(r.Heartbeat(heard, start))
+	got := again.Commands
+	rest := commandsOf(r.Heartbeat(heard, start))
 	if len(first.Commands) != commandsPerHeartbeat || len(got) != commandsPerHeartbeat || len(rest) != 5 ||
 		got[1].Inode != 1 || rest[0].Inode != commandsPerHeartbeat {
 		t.Fatalf("%d, %d again, then %d commands", len(first.Commands), len(got), len(rest))
 	}
+
 	for range maxCommands + 1 {
 		r.Enqueue("w", &proto.WorkerCommand{})
 	}
+
 	if _, ok := r.Heartbeat(beat("w", lease), start); ok {
 		t.Error("a heartbeat was accepted after the queue overflowed")
 	}
+
 	lease = r.Begin(&proto.WorkerInfo{Id: "w"}, start)
 	if c, ok := r.Heartbeat(beat("w", lease), start); !ok || len(c.Commands) != 0 {
 		t.Errorf("after registering again: %d commands, %v", len(c.Commands), ok)
@@ -101,6 +108,7 @@ func TestCommandsSurviveReRegistration(t *testing.T) {
 	if c := commandsOf(r.Heartbeat(beat("w", lease), start)); len(c) != 1 || c[0].Inode != 5 {
 		t.Errorf("commands %v", c)
 	}
+
 	r.Reset()
 	if len(r.List()) != 0 || r.Live(dfs.WorkerID("w")) {
 		t.Error("something is left after Reset")
@@ -136,11 +144,13 @@ func TestAbortedRegistration(t *testing.T) {
 	if r.AllReported() {
 		t.Error("AllReported after an aborted registration")
 	}
+
 	second := r.Begin(info, now)
 	r.Abort("w", first, now)
 	if !r.Complete("w", second, now) || !beat(second) {
 		t.Error("an old stream's end broke the new registration")
 	}
+
 	r.Abort("w", second, now)
 	if !beat(second) {
 		t.Error("Abort ended a complete registration")
@@ -153,6 +163,7 @@ func TestLostWorkersAreForgotten(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	r := New(time.Minute)
 	r.Touch("w", r.Begin(&proto.WorkerInfo{Id: "w", Address: "w:1"}, now), now)
+
 	for _, c := range []struct {
 		after time.Duration
 		known int
@@ -172,6 +183,7 @@ func TestLostWhileRegistering(t *testing.T) {
 	if !r.Touch("w", lease, start.Add(9*time.Second)) {
 		t.Error("a live registration was ended")
 	}
+
 	if lost := r.Expire(start.Add(18 * time.Second)); len(lost) != 0 {
 		t.Errorf("lost between two batches: %v", lost)
 	}
@@ -181,13 +193,16 @@ func TestLostWhileRegistering(t *testing.T) {
 	if r.Touch("w", lease, start.Add(21*time.Second)) || r.Complete("w", lease, start.Add(21*time.Second)) {
 		t.Error("the registration of a lost worker goes on")
 	}
+
 	again := r.Begin(&proto.WorkerInfo{Id: "w"}, start.Add(22*time.Second))
 	if !r.Live("w") || !r.Complete("w", again, start.Add(22*time.Second)) || !r.AllReported() {
 		t.Error("the worker cannot register again")
 	}
+
 	if r.Touch("never", 1, start) || r.Complete("never", 1, start) || r.Live("never") {
 		t.Error("an unknown worker has a lease")
 	}
+
 	r.Abort("never", 1, start)
 	r.Enqueue("never", &proto.WorkerCommand{})
 }
@@ -201,6 +216,7 @@ func TestQueuedRegistration(t *testing.T) {
 	if lost := r.Expire(later); len(lost) != 0 || !r.Live("w") || r.AllReported() {
 		t.Errorf("queued: lost %v, live %v, all reported %v", lost, r.Live("w"), r.AllReported())
 	}
+
 	r.Abort("w", lease, later)
 	if lost := r.Expire(later.Add(10 * time.Second)); len(lost) != 0 {
 		t.Errorf("lost 10 s after its stream ended: %v", lost)
@@ -222,16 +238,21 @@ func TestRegistryAgainstModel(t *testing.T) {
 		sent     int // commands in the last response
 		sequence uint64
 	}
+
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 2))
-		r, model, now := New(10*time.Second), map[string]*life{}, start
+		r := New(10 * time.Second)
+		model := map[string]*life{}
+		now := start
 		for step := range 2000 {
 			id := []string{"a", "b", "c"}[rng.IntN(3)]
-			w, state := dfs.WorkerID(id), model[id]
+			w := dfs.WorkerID(id)
+			state := model[id]
 			lease := uint64(rng.IntN(3)) // This random lease is usually invalid.
 			if state != nil && rng.IntN(4) > 0 {
 				lease = state.lease
 			}
+
 			valid := state != nil && state.live && lease == state.lease && lease != 0
 			var got, want any
 			op := rng.IntN(8)
@@ -245,12 +266,16 @@ func TestRegistryAgainstModel(t *testing.T) {
 				got, want = lease > 0, true
 				model[id] = &life{lease: lease, seen: now, live: true, waiting: true, queued: queued}
 			case 1:
-				got, want = r.Complete(w, lease, now), valid
+				got = r.Complete(w, lease, now)
+				want = valid
 				if valid {
-					state.complete, state.seen, state.waiting = true, now, false
+					state.complete = true
+					state.seen = now
+					state.waiting = false
 				}
 			case 2:
-				got, want = r.Touch(w, lease, now), valid
+				got = r.Touch(w, lease, now)
+				want = valid
 				if valid {
 					state.seen, state.waiting = now, false
 				}
@@ -259,15 +284,19 @@ func TestRegistryAgainstModel(t *testing.T) {
 				if state != nil && rng.IntN(2) == 0 {
 					req.AckedSequence = state.sequence
 				}
+
 				response, ok := r.Heartbeat(req, now)
-				got, want = fmt.Sprint(ok, len(response.GetCommands())), "false 0"
+				got = fmt.Sprint(ok, len(response.GetCommands()))
+				want = "false 0"
 				if valid {
 					if req.AckedSequence == state.sequence {
 						state.queued, state.sent = state.queued-state.sent, 0
 					}
 					want = fmt.Sprint(true, state.queued)
-					state.seen, state.sent, state.sequence, state.waiting = now, state.queued,
-						response.GetSequence(), false
+					state.seen = now
+					state.sent = state.queued
+					state.sequence = response.GetSequence()
+					state.waiting = false
 				}
 			case 4:
 				r.Abort(w, lease, now)
@@ -288,16 +317,21 @@ func TestRegistryAgainstModel(t *testing.T) {
 				lost := []dfs.WorkerID{}
 				for _, id := range []string{"a", "b", "c"} {
 					if l := model[id]; l != nil && l.live && !l.waiting && now.Sub(l.seen) > 10*time.Second {
-						l.live, l.complete, l.queued, l.sent = false, false, 0, 0
+						l.live = false
+						l.complete = false
+						l.queued = 0
+						l.sent = 0
 						lost = append(lost, dfs.WorkerID(id))
 					}
 				}
 				got, want = fmt.Sprint(r.Expire(now)), fmt.Sprint(lost)
 			}
+
 			if got != want {
 				t.Fatalf("seed %d, step %d: operation %d on %s with lease %d: %v, want %v",
 					seed, step, op, id, lease, got, want)
 			}
+
 			settled := len(model) > 0
 			for id, l := range model {
 				settled = settled && (!l.live || l.complete)
@@ -305,6 +339,7 @@ func TestRegistryAgainstModel(t *testing.T) {
 					t.Fatalf("seed %d, step %d: %s is live: %v", seed, step, id, !l.live)
 				}
 			}
+
 			if r.AllReported() != settled {
 				t.Fatalf("seed %d, step %d: AllReported is %v", seed, step, !settled)
 			}

@@ -142,14 +142,17 @@ func (s *Server) Get(key string) (content string, found bool) {
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	key := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/bucket"), "/")
 	body := readBody(r)
+
 	s.mu.Lock()
 	s.requests = append(s.requests, strings.TrimSuffix(r.Method+" "+key+"?"+r.URL.RawQuery, "?"))
 	fail := s.fail
 	s.mu.Unlock()
+
 	var f *Failure
 	if fail != nil {
 		f = fail(r)
 	}
+
 	if f != nil && f.Partial == 0 {
 		if f.After {
 			s.execute(httptest.NewRecorder(), r, key, body)
@@ -160,6 +163,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 		writeError(w, f.Status, f.Code)
 		return
 	}
+
 	if f != nil {
 		recorder := httptest.NewRecorder()
 		s.execute(recorder, r, key, body)
@@ -189,18 +193,21 @@ func readBody(r *http.Request) []byte {
 		data, _ := io.ReadAll(r.Body)
 		return data
 	}
+
 	var data bytes.Buffer
 	for in := bufio.NewReader(r.Body); ; {
 		line, err := in.ReadString('\n')
 		if err != nil {
 			return data.Bytes()
 		}
+
 		size, _, _ := strings.Cut(strings.TrimSpace(line), ";")
 		n, err := strconv.ParseInt(size, 16, 64)
 		if err != nil || n == 0 {
 			_, _ = io.Copy(io.Discard, in)
 			return data.Bytes()
 		}
+
 		_, _ = io.CopyN(&data, in, n)
 		_, _ = in.ReadString('\n')
 	}
@@ -210,6 +217,7 @@ func readBody(r *http.Request) []byte {
 func (s *Server) execute(w http.ResponseWriter, r *http.Request, key string, body []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	q := r.URL.Query()
 	switch {
 	case !strings.HasPrefix(r.URL.Path, "/bucket"):
@@ -308,6 +316,7 @@ func (s *Server) multipart(w http.ResponseWriter, r *http.Request, key string, q
 			sum := md5.Sum(parts[number])
 			whole, sums = append(whole, parts[number]...), append(sums, sum[:]...)
 		}
+
 		o := s.put(key, whole, fmt.Sprintf("%x-%d", md5.Sum(sums), len(parts)))
 		delete(s.uploads, id)
 		fmt.Fprintf(w,
@@ -344,9 +353,11 @@ func (s *Server) list(w http.ResponseWriter, q url.Values) {
 	if err != nil || limit > 1000 {
 		limit = 1000
 	}
+
 	if s.MaxKeys > 0 {
 		limit = min(limit, s.MaxKeys)
 	}
+
 	after := max(q.Get("start-after"), q.Get("continuation-token"))
 	prefix, delimiter := q.Get("prefix"), q.Get("delimiter")
 	escape := func(key string) string { return key }
@@ -354,10 +365,12 @@ func (s *Server) list(w http.ResponseWriter, q url.Values) {
 	if result.EncodingType == "url" {
 		escape = url.QueryEscape
 	}
+
 	keys := make([]string, 0, len(s.objects))
 	for key := range s.objects {
 		keys = append(keys, key)
 	}
+
 	slices.Sort(keys)
 	last := ""
 	for _, key := range keys {
@@ -365,6 +378,7 @@ func (s *Server) list(w http.ResponseWriter, q url.Values) {
 		if !ours {
 			continue
 		}
+
 		item := key
 		if i := strings.Index(rest, delimiter); delimiter != "" && i >= 0 {
 			item = prefix + rest[:i+1]
@@ -376,15 +390,18 @@ func (s *Server) list(w http.ResponseWriter, q url.Values) {
 			result.IsTruncated, result.NextContinuationToken = true, last
 			break
 		}
+
 		last = item
-		if item != key || delimiter != "" && rest != "" && strings.HasSuffix(rest, delimiter) {
+		if item != key || (delimiter != "" && rest != "" && strings.HasSuffix(rest, delimiter)) {
 			result.CommonPrefixes = append(result.CommonPrefixes, listPrefix{escape(item)})
 			continue
 		}
+
 		o := s.objects[key]
 		result.Contents = append(result.Contents,
 			listObject{escape(key), o.at.UTC().Format(time.RFC3339), `"` + o.etag + `"`, int64(len(o.data))})
 	}
+
 	w.Header().Set("Content-Type", "application/xml")
 	_ = xml.NewEncoder(w).Encode(result)
 }

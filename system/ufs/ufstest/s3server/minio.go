@@ -31,16 +31,19 @@ func StartMinIO(t testing.TB) *MinIO {
 	if binary == "" {
 		testenv.Missing(t, "needs a MinIO server: run 'make test-minio', or set FOREBAY_MINIO to its binary")
 	}
+
 	address, err := freeAddress()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	log, err := os.Create(filepath.Join(dir, "minio.log"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = log.Close() }()
+
 	cmd := exec.Command(binary, "server", "--quiet", "--address", address, "--certs-dir", filepath.Join(dir, "certs"),
 		filepath.Join(dir, "data"))
 	cmd.Env = append(os.Environ(), "MINIO_ROOT_USER="+AccessKey, "MINIO_ROOT_PASSWORD="+SecretKey,
@@ -55,15 +58,18 @@ func StartMinIO(t testing.TB) *MinIO {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 	})
+
 	for deadline := time.Now().Add(time.Minute); !healthy(address); time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			text, _ := os.ReadFile(log.Name())
 			t.Fatalf("MinIO is not ready at %s after a minute:\n%s", address, text)
 		}
 	}
+
 	m := &MinIO{server: Server{Address: address}}
-	if m.Client, err = minio.New(address,
-		&minio.Options{Creds: credentials.NewStaticV4(AccessKey, SecretKey, "")}); err != nil {
+	m.Client, err = minio.New(address,
+		&minio.Options{Creds: credentials.NewStaticV4(AccessKey, SecretKey, "")})
+	if err != nil {
 		t.Fatal(err)
 	}
 	return m

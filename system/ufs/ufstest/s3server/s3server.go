@@ -45,29 +45,37 @@ func Start(t testing.TB) *Server {
 // run starts the server binary on dir and waits until it accepts connections. Call stop to kill it.
 func run(binary, dir string) (s *Server, stop func(), err error) {
 	s = &Server{Dir: filepath.Join(dir, "buckets")}
-	if s.Address, err = freeAddress(); err != nil {
+	s.Address, err = freeAddress()
+	if err != nil {
 		return nil, nil, err
 	}
+
 	if err := os.MkdirAll(s.Dir, 0o755); err != nil {
 		return nil, nil, err
 	}
+
 	log, err := os.Create(filepath.Join(dir, "versitygw.log"))
 	if err != nil {
 		return nil, nil, err
 	}
+
 	cmd := exec.Command(binary,
 		"--port", s.Address, "--access", AccessKey, "--secret", SecretKey, "--quiet", "posix", s.Dir)
-	cmd.Stdout, cmd.Stderr, cmd.Dir = log, log, dir
+	cmd.Stdout = log
+	cmd.Stderr = log
+	cmd.Dir = dir
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // Do not outlive this process.
 	if err := cmd.Start(); err != nil {
 		return nil, nil, errors.Join(err, log.Close())
 	}
+
 	s.PID = cmd.Process.Pid
 	stop = func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 		_ = log.Close()
 	}
+
 	if err := s.waitReady(log.Name()); err != nil {
 		stop()
 		return nil, nil, err

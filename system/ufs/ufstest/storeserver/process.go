@@ -34,14 +34,20 @@ func (p *Process) Start(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = log.Close() }()
-	cmd, exited := exec.Command(p.Args[0], p.Args[1:]...), make(chan struct{})
-	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), p.Env...), log, log
+
+	cmd := exec.Command(p.Args[0], p.Args[1:]...)
+	exited := make(chan struct{})
+	cmd.Env = append(os.Environ(), p.Env...)
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if p.stdin, err = cmd.StdinPipe(); err != nil {
+	p.stdin, err = cmd.StdinPipe()
+	if err != nil {
 		return err
 	} else if err := cmd.Start(); err != nil {
 		return err
 	}
+
 	p.cmd, p.exited = cmd, exited
 	go func() { _ = cmd.Wait(); close(exited) }()
 	return p.waitUntil(ctx, "it listens", func() bool {
@@ -54,6 +60,7 @@ func (p *Process) Start(ctx context.Context) error {
 func (p *Process) waitUntil(ctx context.Context, what string, done func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
+
 	for !done() {
 		var why any
 		select {
@@ -64,6 +71,7 @@ func (p *Process) waitUntil(ctx context.Context, what string, done func() bool) 
 		case <-ctx.Done():
 			why = ctx.Err()
 		}
+
 		text := p.output()
 		return fmt.Errorf("%s: wait until %s: %v; its log:\n%s", p.Args[0], what, why, text[max(0, len(text)-4000):])
 	}

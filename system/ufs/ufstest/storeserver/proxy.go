@@ -26,6 +26,7 @@ func (p *Proxy) forward(from, to string) error {
 	if err != nil {
 		return err
 	}
+
 	p.listeners = append(p.listeners, l)
 	go func() {
 		for client, err := l.Accept(); err == nil; client, err = l.Accept() {
@@ -49,14 +50,17 @@ func (p *Proxy) serve(client net.Conn, address string) {
 		return
 	}
 	defer p.forget(server)
+
 	if !p.admit(server) {
 		return
 	}
+
 	var asked atomic.Bool
 	go func() {
 		_, _ = io.Copy(writerFunc(func(b []byte) (int, error) { asked.Store(true); return server.Write(b) }), client)
 		_ = server.Close()
 	}()
+
 	_, _ = io.Copy(writerFunc(func(b []byte) (int, error) {
 		if asked.Swap(false) {
 			if p.countdown.Add(-1) == 0 {
@@ -90,7 +94,8 @@ func (p *Proxy) forget(c net.Conn) {
 func (p *Proxy) SetDown(down bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.down = down; down {
+	p.down = down
+	if down {
 		for c := range p.open {
 			_ = c.Close()
 		}

@@ -21,18 +21,23 @@ const Bucket = "bucket"
 // In all functions of this file, the server listens on its port 0, and the proxy on port 1.
 
 func (s *Server) startMinIO(ctx context.Context) error {
-	s.Name, s.Root, s.WrongSecret = "S3 (MinIO)", "s3://"+Bucket, map[string]string{"secret_key": "wrong"}
+	s.Name = "S3 (MinIO)"
+	s.Root = "s3://" + Bucket
+	s.WrongSecret = map[string]string{"secret_key": "wrong"}
 	s.Options = map[string]string{
 		"endpoint": "http://" + s.address(1), "access_key": "tester", "secret_key": "secret-key",
 	}
+
 	p, err := s.run(ctx, 0, append([]string{
 		"MINIO_ROOT_USER=tester", "MINIO_ROOT_PASSWORD=secret-key", "MINIO_BROWSER=off", "MINIO_UPDATE=off",
 		"MINIO_CI_CD=1", "MINIO_KMS_SECRET_KEY=test-key:Zm9yZWJheS10ZXN0LWtleS0zMi1ieXRlcy1sb25nISE=",
 	}, s.cfg.Env...), Installed("minio/bin/minio"), "server", "--quiet", "--address", s.address(0),
 		"--certs-dir", s.path("certs"), s.path("data"))
+
 	if err = errors.Join(err, s.Proxy.forward(s.address(1), s.address(0))); err != nil {
 		return err
 	}
+
 	s.useRestartOutage(p)
 	return p.waitUntil(ctx, "the bucket exists", func() bool {
 		return s.MinIO().MakeBucket(ctx, Bucket, minio.MakeBucketOptions{}) == nil
@@ -51,7 +56,9 @@ func (s *Server) MinIO() *minio.Client {
 const AzuriteKey = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw=="
 
 func (s *Server) startAzurite(ctx context.Context) error {
-	s.Name, s.Root, s.WrongSecret = "Azure (Azurite)", "az://"+Bucket, map[string]string{"account_key": "d3Jvbmc="}
+	s.Name = "Azure (Azurite)"
+	s.Root = "az://" + Bucket
+	s.WrongSecret = map[string]string{"account_key": "d3Jvbmc="}
 	s.Options = map[string]string{
 		"endpoint": "http://" + s.address(1) + "/devstoreaccount1", "account": "devstoreaccount1",
 		"account_key": AzuriteKey,
@@ -75,8 +82,9 @@ func (s *Server) Azure() *container.Client {
 
 func (s *Server) startGCS(ctx context.Context) error {
 	endpoint := "http://" + s.address(1)
-	s.Name, s.Root, s.Options = "GCS (fake)", "gs://"+Bucket,
-		map[string]string{"endpoint": endpoint, "anonymous": "true"}
+	s.Name = "GCS (fake)"
+	s.Root = "gs://" + Bucket
+	s.Options = map[string]string{"endpoint": endpoint, "anonymous": "true"}
 	s.useDisconnectOutage()
 	_, err := s.run(ctx, 0, nil, Installed("fake-gcs-server"), "-scheme", "http", "-host", "127.0.0.1",
 		"-port", s.port(0),
@@ -84,6 +92,7 @@ func (s *Server) startGCS(ctx context.Context) error {
 	if err = errors.Join(err, s.Proxy.forward(s.address(1), s.address(0))); err != nil {
 		return err
 	}
+
 	r, err := http.Post(endpoint+"/storage/v1/b?project=test", "application/json",
 		strings.NewReader(`{"name":"`+Bucket+`"}`))
 	if err != nil {
@@ -93,7 +102,9 @@ func (s *Server) startGCS(ctx context.Context) error {
 }
 
 func (s *Server) startSwift(ctx context.Context) error {
-	s.Name, s.Root, s.WrongSecret = "Swift", "swift://"+Bucket, map[string]string{"password": "wrong"}
+	s.Name = "Swift"
+	s.Root = "swift://" + Bucket
+	s.WrongSecret = map[string]string{"password": "wrong"}
 	s.Options = map[string]string{
 		"auth_url": "http://" + s.address(1) + "/auth/v1.0", "user": "test:tester", "password": "secret",
 	}
@@ -103,6 +114,7 @@ func (s *Server) startSwift(ctx context.Context) error {
 		s.port(3), s.port(4),
 		s.Memcached,
 	}
+
 	_, err := s.run(ctx, 5, nil, "memcached", "-l", "127.0.0.1", "-p", s.port(5), "-u", "nobody")
 	if err == nil && s.cfg.Keystone {
 		s.KeystoneURL = "http://" + s.address(6) + "/v3"
@@ -110,13 +122,16 @@ func (s *Server) startSwift(ctx context.Context) error {
 		_, err = s.run(ctx, 6, nil, "bash", s.path("scripts/keystone_server"), s.path("keystone"),
 			s.port(6), s.address(1))
 	}
+
 	if err != nil {
 		return err
 	}
+
 	p, err := s.run(ctx, 0, nil, args...)
 	if err = errors.Join(err, s.Proxy.forward(s.address(1), s.address(0))); err != nil {
 		return err
 	}
+
 	s.useRestartOutage(p)
 	return s.Swift().ContainerCreate(ctx, Bucket, nil)
 }
@@ -137,14 +152,17 @@ func (s *Server) startHDFS(ctx context.Context) error {
 		"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", s.path("scripts/MiniCluster.java"), s.path("data"),
 		s.port(0), s.port(2),
 	}
+
 	for key, value := range s.cfg.Settings {
 		args = append(args, key+"="+value)
 	}
+
 	p, err := s.run(ctx, 0, s.cfg.Env, args...)
 	if err = errors.Join(err, s.writeHadoopConf(), s.Proxy.forward(s.address(1), s.address(0)),
 		s.Proxy.forward(s.address(3), s.address(2))); err != nil {
 		return err
 	}
+
 	answers := 0
 	await := func(ctx context.Context) error {
 		answers++
@@ -152,6 +170,7 @@ func (s *Server) startHDFS(ctx context.Context) error {
 			return strings.Count("\n"+p.output(), "\nready") >= answers
 		})
 	}
+
 	s.OutageKind, s.Outage = "failover, DataNode restart", func(ctx context.Context) error {
 		for _, command := range []string{"failover", "restart-datanode"} {
 			if _, err := fmt.Fprintln(p.stdin, command); err != nil {
@@ -173,11 +192,13 @@ func (s *Server) writeHadoopConf() error {
 		"dfs.client.failover.proxy.provider.cluster": "org.apache.hadoop.hdfs.server.namenode.ha." +
 			"ConfiguredFailoverProxyProvider",
 	}
+
 	maps.Copy(properties, s.cfg.Settings)
 	xml := []byte("<configuration>\n")
 	for name, value := range properties {
 		xml = fmt.Appendf(xml, "<property><name>%s</name><value>%s</value></property>\n", name, value)
 	}
+
 	return errors.Join(os.Mkdir(s.path("conf"), 0o755),
 		os.WriteFile(s.path("conf/core-site.xml"), []byte("<configuration/>\n"), 0o644),
 		os.WriteFile(s.path("conf/hdfs-site.xml"), append(xml, "</configuration>\n"...), 0o644))

@@ -85,7 +85,9 @@ func Start(ctx context.Context, cfg Config) (_ *Server, err error) {
 	} else if _, err := os.Stat(kind.needs); err != nil {
 		return nil, fmt.Errorf("%s is missing: %w", kind.needs, ErrMissing)
 	}
-	if s.firstPort, err = hosttest.FreePorts(portsPerServer); err == nil {
+
+	s.firstPort, err = hosttest.FreePorts(portsPerServer)
+	if err == nil {
 		err = errors.Join(os.CopyFS(cfg.Dir, scripts), os.Mkdir(s.path("data"), 0o755))
 	}
 	if err == nil {
@@ -119,7 +121,8 @@ func (s *Server) run(ctx context.Context, i int, env []string, args ...string) (
 
 // useRestartOutage makes an outage kill and restart p.
 func (s *Server) useRestartOutage(p *Process) {
-	s.OutageKind, s.Outage = "SIGKILL", func(ctx context.Context) error {
+	s.OutageKind = "SIGKILL"
+	s.Outage = func(ctx context.Context) error {
 		p.Kill()
 		return p.Start(ctx)
 	}

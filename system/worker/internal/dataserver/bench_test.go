@@ -38,16 +38,20 @@ func benchmarkRead(b *testing.B, size int64) {
 	}
 	defer disk.Of(h).RemoveAll("/dev/shm/forebay-bench")
 	defer store.Close()
+
 	under := mem.New(h)
 	mount := func(context.Context, dfs.MountID) (ufs.Store, error) { return under, nil }
 	fetcher := fetch.New(h, fetch.Config{Store: store, Mount: mount})
 	defer fetcher.Close()
+
 	server, _ := h.Listen("127.0.0.1:0")
 	proto.RegisterDataServer(server, dataserver.New(h, dataserver.Config{Store: store, Fetcher: fetcher, Mount: mount}))
 	server.Serve()
 	defer server.Stop(b.Context())
+
 	conn, _ := h.Dial(server.Addr())
 	defer conn.Close()
+
 	ref := file(7, size)
 	ref.Persisted = true
 	ref.BlockSize = 64 * mib
@@ -56,11 +60,13 @@ func benchmarkRead(b *testing.B, size int64) {
 	_, _ = w.Commit(b.Context())
 	stub := proto.NewDataClient(conn)
 	b.SetBytes(size)
+
 	for b.Loop() {
 		stream, err := stub.Read(b.Context(), &proto.ReadRequest{File: ref, Length: size}, rpc.PageCodec())
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		page := rpc.NewReadPage()
 		for {
 			if err := stream.RecvMsg(page); err != nil {

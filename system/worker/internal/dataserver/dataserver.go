@@ -86,6 +86,7 @@ func New(h host.Host, c Config) *Server {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
+
 	return &Server{
 		h: h, c: c, reads: host.NewSemaphore(h, c.MaxReads), writes: host.NewSemaphore(h, c.MaxWrites),
 		planner: plan.New(h, c.Store, c.Fetcher.Prefetch), traffic: traffic{taken: h.Now()},
@@ -128,23 +129,30 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 		return dfs.Errorf(dfs.InvalidArgument, "read", q.File.UfsPath,
 			"%d ranges in one request, the limit is %d: send several", len(q.ExtraRanges), maxRanges)
 	}
+
 	if err := s.reads.Acquire(ctx, 1); err != nil {
 		return dfs.Wrap(err, "read", q.File.UfsPath)
 	}
 	defer s.reads.Release(1)
+
 	s.noteRead(q.File, q.Offset)
 	response := &proto.ReadResponse{}
 	page := &rpc.ReadPage{ReadResponse: response}
+
 	// The response can be reused, because SendMsg does not retain it.
 	send := func(p fetch.Piece) error {
 		if buggifyReadFails.Taken(s.h) {
 			return dfs.Errorf(dfs.Unavailable, "read", q.File.UfsPath, "injected fault: the worker aborted the read")
 		}
 		response.Reset()
-		response.Offset, response.Cached, response.Crc32C, response.Data = p.Offset, p.Cached, p.CRC32C, p.Data
+		response.Offset = p.Offset
+		response.Cached = p.Cached
+		response.Crc32C = p.CRC32C
+		response.Data = p.Data
 		page.Buffer = p.Buffer
 		return stream.SendMsg(page)
 	}
+
 	// Index -1 is the request's first range, which precedes ExtraRanges.
 	for i := -1; i < len(q.ExtraRanges); i++ {
 		r := fetch.Request{
@@ -166,18 +174,22 @@ func (s *Server) Check(ctx context.Context, q *proto.CheckRequest) (*proto.Check
 	if q.File == nil {
 		return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, "check", "", "the request names no file"))
 	}
+
 	r, err := s.c.Store.Check(ctx, dfs.FileVersion{Inode: dfs.InodeID(q.File.Inode), Version: q.File.Version})
 	if err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	response := &proto.CheckResponse{Pages: r.Pages, BadPages: r.BadPages, Bytes: r.Bytes, Tiers: s.c.Store.Tiers()}
 	if !q.Compare {
 		return response, nil
 	}
+
 	c, err := s.c.Fetcher.Compare(ctx, q.File)
 	if err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	response.ComparedBytes, response.DifferentPages = c.Bytes, c.Different
 	if q.Drop && c.Different > 0 {
 		// Compare has just read this version from the under store, so the cached copy is not the

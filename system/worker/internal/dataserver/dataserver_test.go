@@ -52,6 +52,7 @@ func serve(t *testing.T, capacity int64) *cluster {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c.store = store
 	fetcher := fetch.New(h, fetch.Config{Store: store, Mount: mount})
 	c.server = dataserver.New(h, dataserver.Config{Store: store, Fetcher: fetcher, Mount: mount, MaxWrites: 1})
@@ -105,6 +106,7 @@ func TestWriteRead(t *testing.T) {
 				(response.Fingerprint != "") != header.ToUfs {
 				t.Fatalf("response %v, %v", response, err)
 			}
+
 			if header.ToUfs {
 				e, err := c.ufs.Stat(t.Context(), ref.UfsPath)
 				if err != nil || e.Mode != 0o640 || e.Fingerprint != response.Fingerprint {
@@ -112,6 +114,7 @@ func TestWriteRead(t *testing.T) {
 				}
 				ref.Persisted, ref.Fingerprint = true, response.Fingerprint
 			}
+
 			// Only the first read shows whether the write was cached, because that read fills the
 			// cache itself.
 			for _, codec := range []bool{true, false} {
@@ -129,6 +132,7 @@ func TestWriteRead(t *testing.T) {
 func TestBrokenWrites(t *testing.T) {
 	c := start(t, 100*mib)
 	content := random(3 * mib)
+
 	tests := []struct {
 		name   string
 		header *proto.WriteHeader
@@ -151,6 +155,7 @@ func TestBrokenWrites(t *testing.T) {
 		{"outside", &proto.WriteHeader{File: &proto.FileRef{Inode: 9, BlockSize: mib, UfsPath: "../x"}, ToUfs: true},
 			true, nil, dfs.InvalidArgument},
 	}
+
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			_, err := c.upload(test.header, content, mib, test.last, test.change)
@@ -159,6 +164,7 @@ func TestBrokenWrites(t *testing.T) {
 			}
 		})
 	}
+
 	workertest.WaitFor(t, "the space to be released", func() bool { return c.store.Tiers()[0].UsedBytes == 0 })
 	for e, err := range c.ufs.List(t.Context(), "", "") {
 		t.Errorf("left in the under store: %+v, %v", e, err)
@@ -170,6 +176,7 @@ func TestBrokenWrites(t *testing.T) {
 func TestFullCache(t *testing.T) {
 	c := start(t, 2*mib)
 	over := file(1, 0)
+
 	// In an overwrite, Persisted describes the previous version. It must not make the new data
 	// evictable.
 	over.Persisted = true
@@ -177,11 +184,13 @@ func TestFullCache(t *testing.T) {
 		random(2*mib), mib, true, nil); err != nil {
 		t.Fatal(err)
 	}
+
 	_, err := c.upload(&proto.WriteHeader{File: file(2, 0), WriteType: proto.WriteType(dfs.WriteMustCache)},
 		random(2*mib), mib, true, nil)
 	if !dfs.IsKind(err, dfs.ResourceExhausted) || !strings.Contains(err.Error(), "dir/2") {
 		t.Errorf("a full cache: %v", err)
 	}
+
 	response, err := c.upload(&proto.WriteHeader{File: file(3, 0), ToUfs: true}, random(2*mib), mib, true, nil)
 	if err != nil || len(response.Blocks) != 0 || response.Length != 2*mib {
 		t.Errorf("a write through: %v, %v", response, err)
@@ -201,12 +210,15 @@ func TestRanges(t *testing.T) {
 		q.ExtraRanges = append(q.ExtraRanges, &proto.Range{Offset: at, Length: 60_000})
 		want = append(want, content[at:min(at+60_000, int64(len(content)))]...)
 	}
+
 	got, _, err := c.client.Download(q, true)
 	if err != nil || !bytes.Equal(got, want) {
 		t.Errorf("%d bytes, want %d, %v", len(got), len(want), err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
+
 	workertest.WaitFor(t, "every page to be stored", func() bool {
 		check, err := c.client.Stub.Check(ctx, &proto.CheckRequest{File: ref})
 		return err == nil && check.Pages == 9 && check.BadPages == 0 && check.Bytes == 9*mib && len(check.Tiers) == 1
@@ -219,6 +231,7 @@ func TestPrefetchBatch(t *testing.T) {
 	c := start(t, 100*mib)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
+
 	request := func(inode uint64, length int64) *proto.PrefetchRange {
 		name := "dir/" + strconv.FormatUint(inode, 10)
 		ref := file(inode, length)
@@ -226,18 +239,22 @@ func TestPrefetchBatch(t *testing.T) {
 			ufstest.Put(ctx, t, c.ufs, name, random(length)).Fingerprint
 		return &proto.PrefetchRange{File: ref, Length: length}
 	}
+
 	for _, bad := range []int{-1, 0, 5} { // index of the range with a stale fingerprint
 		all := make([]*proto.PrefetchRange, 10)
 		for i := range all {
 			all[i] = request(uint64(100*(bad+2)+i), int64(1000+i))
 		}
+
 		if bad >= 0 {
 			all[bad].File.Fingerprint = "another"
 		}
+
 		response, err := c.client.Stub.Prefetch(ctx, &proto.PrefetchRequest{Ranges: all})
 		if err != nil || len(response.Results) != 10 {
 			t.Fatalf("%v, %v", response, err)
 		}
+
 		for i, one := range response.Results {
 			err := rpc.ErrorFromProto(one.Error)
 			if i == bad && dfs.IsKind(err, dfs.Stale) {
@@ -249,10 +266,11 @@ func TestPrefetchBatch(t *testing.T) {
 			}
 		}
 	}
+
 	for n, want := range map[int]bool{0: false, 256: true, 257: false} {
 		batch := &proto.PrefetchRequest{Ranges: slices.Repeat([]*proto.PrefetchRange{request(uint64(9000+n), 10)}, n)}
 		_, err := c.client.Stub.Prefetch(ctx, batch)
-		if (err == nil) != want || !want && !dfs.IsKind(rpc.FromStatus(err), dfs.InvalidArgument) {
+		if (err == nil) != want || (!want && !dfs.IsKind(rpc.FromStatus(err), dfs.InvalidArgument)) {
 			t.Errorf("a batch of %d ranges: %v", n, err)
 		}
 	}

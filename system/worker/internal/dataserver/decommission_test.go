@@ -16,6 +16,7 @@ func TestDecommissioning(t *testing.T) {
 	if c.server.WritesStopped() {
 		t.Error("WritesStopped before decommissioning")
 	}
+
 	content := random(2 * mib)
 	under := make(chan error)
 	begun := make(chan struct{})
@@ -30,26 +31,31 @@ func TestDecommissioning(t *testing.T) {
 		})
 		under <- err
 	}()
+
 	<-begun
 	workertest.WaitFor(t, "the write's header to arrive", func() bool { return c.mounted.Load() > 0 })
 	c.server.SetDecommissioning(true)
 	if c.server.WritesStopped() {
 		t.Error("WritesStopped during a write")
 	}
+
 	begun <- struct{}{}
 	if err := <-under; err != nil {
 		t.Errorf("the write in progress: %v", rpc.FromStatus(err))
 	}
+
 	workertest.WaitFor(t, "the write to release its slot", c.server.WritesStopped)
 	if _, err := c.upload(&proto.WriteHeader{File: file(2, mib), ToUfs: true}, random(mib), mib, true,
 		nil); !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("a write to a decommissioning worker: %v", err)
 	}
+
 	ref := file(1, 2*mib)
 	if got, _, err := c.client.Download(&proto.ReadRequest{File: ref, Length: ref.Length}, true); err != nil ||
 		string(got) != string(content) {
 		t.Errorf("read %d bytes, %v", len(got), err)
 	}
+
 	c.server.SetDecommissioning(false)
 	if _, err := c.upload(&proto.WriteHeader{File: file(3, mib)}, random(mib), mib, true, nil); err != nil ||
 		c.server.WritesStopped() {

@@ -33,10 +33,12 @@ func TestHostileReads(t *testing.T) {
 		r.Persisted, r.Fingerprint = true, e.Fingerprint
 		return r
 	}
+
 	if n, err := c.hostileRequest(&proto.ReadRequest{File: good(), Length: math.MaxInt64}); err != nil ||
 		n != len(content) {
 		t.Fatalf("%d bytes, %v", n, err)
 	}
+
 	for _, test := range []struct {
 		name   string
 		change func(*proto.ReadRequest)
@@ -55,7 +57,9 @@ func TestHostileReads(t *testing.T) {
 			q.File.Length = math.MaxInt64
 		}, dfs.InvalidArgument, 0},
 		{"an index past 32 bits", func(q *proto.ReadRequest) {
-			q.File.BlockSize, q.File.Length, q.Offset = 1, 1<<40, 1<<32
+			q.File.BlockSize = 1
+			q.File.Length = 1 << 40
+			q.Offset = 1 << 32
 		}, dfs.InvalidArgument, 0},
 		{"negative offset", func(q *proto.ReadRequest) { q.Offset = -1 }, dfs.InvalidArgument, 0},
 		{"smallest offset", func(q *proto.ReadRequest) { q.Offset = math.MinInt64 }, dfs.InvalidArgument, 0},
@@ -83,16 +87,24 @@ func TestHostileReads(t *testing.T) {
 			q.Offset, q.Length, q.File.Length = 3*mib, mib, 3*mib+4
 		}, 0, 4},
 		{"another version", func(q *proto.ReadRequest) {
-			q.Length, q.File.Version, q.File.Fingerprint = 5, 9, "x"
+			q.Length = 5
+			q.File.Version = 9
+			q.File.Fingerprint = "x"
 		}, dfs.Stale, 0},
 		{"path outside the under store", func(q *proto.ReadRequest) {
-			q.Length, q.File.Inode, q.File.UfsPath = 5, 9, "../../etc/passwd"
+			q.Length = 5
+			q.File.Inode = 9
+			q.File.UfsPath = "../../etc/passwd"
 		}, dfs.InvalidArgument, 0},
 		{"unpersisted and not cached", func(q *proto.ReadRequest) {
-			q.Length, q.File.Inode, q.File.Persisted = 5, 9, false
+			q.Length = 5
+			q.File.Inode = 9
+			q.File.Persisted = false
 		}, dfs.NotFound, 0},
 		{"cached only and not cached", func(q *proto.ReadRequest) {
-			q.Length, q.File.Inode, q.CachedOnly = 5, 9, true
+			q.Length = 5
+			q.File.Inode = 9
+			q.CachedOnly = true
 		}, dfs.NotFound, 0},
 	} {
 		q := &proto.ReadRequest{File: good()}
@@ -102,10 +114,11 @@ func TestHostileReads(t *testing.T) {
 		// before the error.
 		partly := test.name == "a longer file" && n == len(content)%mib
 		if (test.kind == 0 && err != nil) || (test.kind != 0 && !dfs.IsKind(err, test.kind)) ||
-			n != test.bytes && !partly {
+			(n != test.bytes && !partly) {
 			t.Errorf("%s: %d bytes, %v; want %d, %v", test.name, n, err, test.bytes, test.kind)
 		}
 	}
+
 	if n, err := c.hostileRequest(&proto.ReadRequest{File: good(), Length: math.MaxInt64}); err != nil ||
 		n != len(content) {
 		t.Errorf("afterwards: %d bytes, %v", n, err)
@@ -137,21 +150,25 @@ func FuzzRead(f *testing.F) {
 		f.Add(n, int64(2*mib), int64(5), n, false)
 		f.Add(int64(3*mib+9), n, mib/2+n/2, int64(10), true)
 	}
+
 	f.Fuzz(func(t *testing.T, fileLength, blockSize, offset, length int64, persisted bool) {
 		if blockSize > 0 && blockSize < 10_000 {
 			blockSize += 10_000 // Smaller pages only slow the test down.
 		}
+
 		c := serve(t, 4*mib)
 		ufstest.Put(t.Context(), t, c.ufs, "dir/1", make([]byte, 3*mib+9))
 		r := file(1, fileLength)
 		r.BlockSize, r.Persisted = blockSize, persisted
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
+
 		a := &fakeReadStream{ctx: ctx}
 		err := c.server.Read(&proto.ReadRequest{File: r, Offset: offset, Length: length}, a)
 		if ctx.Err() != nil {
 			t.Error("the read did not finish")
 		}
+
 		if a.bytes > max(length, 0) ||
 			(err == nil && length > 0 && offset >= 0 && offset < fileLength &&
 				a.bytes != min(length, fileLength-offset)) {
@@ -174,6 +191,7 @@ func TestCutAtEveryMessage(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				for i := range messages {
 					if i == 0 {
 						_ = stream.Send(&proto.WriteRequest{Header: &proto.WriteHeader{File: file(1, 0), ToUfs: toUfs}})
@@ -183,6 +201,7 @@ func TestCutAtEveryMessage(t *testing.T) {
 					data := content[at:min(at+mib, len(content))]
 					_ = stream.Send(workertest.Chunk(int64(at), data))
 				}
+
 				if halfClose {
 					_, err = stream.CloseAndRecv()
 					if err := rpc.FromStatus(err); !dfs.IsKind(err, dfs.Canceled) {
@@ -193,10 +212,12 @@ func TestCutAtEveryMessage(t *testing.T) {
 			}
 		}
 	}
+
 	workertest.WaitFor(t, "the space to be released", func() bool { return c.store.Tiers()[0].UsedBytes == 0 })
 	for e, err := range c.ufs.List(t.Context(), "", "") {
 		t.Errorf("left in the under store: %+v, %v", e, err)
 	}
+
 	if response, err := c.upload(&proto.WriteHeader{File: file(1, 0)}, content, mib, true, nil); err != nil ||
 		len(response.Blocks) != 2 {
 		t.Errorf("a whole write afterwards: %v, %v", response, err)
@@ -212,12 +233,15 @@ func TestSilentLoss(t *testing.T) {
 	}); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("a chunk without a destination: %v", err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
+
 	stream, err := c.client.Stub.Write(ctx, rpc.PageCodec())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	data := random(100)
 	_ = stream.Send(&proto.WriteRequest{
 		Header: header, Cache: true, Crc32C: crc32.Checksum(data, workertest.Table), Data: data,
@@ -236,12 +260,15 @@ func FuzzPlan(f *testing.F) {
 		f.Add(int64(3*mib+9), n, uint32(1))
 		f.Add(n, n, uint32(n))
 	}
+
 	f.Fuzz(func(t *testing.T, fileLength, blockSize int64, index uint32) {
 		if blockSize > 0 && blockSize < 10_000 {
 			blockSize += 10_000 // Smaller pages only slow the test down.
 		}
+
 		c := serve(t, 4*mib)
 		defer c.server.Close()
+
 		ufstest.Put(t.Context(), t, c.ufs, "dir/1", make([]byte, 3*mib+9))
 		r := file(1, fileLength)
 		r.BlockSize, r.Persisted = blockSize, true

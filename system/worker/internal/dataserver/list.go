@@ -22,16 +22,19 @@ func (s *Server) ListUnderStore(
 		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
 	}
 	defer s.reads.Release(1)
+
 	store, err := s.c.Mount(ctx, dfs.MountID(q.MountId))
 	if err != nil {
 		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
 	}
+
 	response := &proto.ListUnderStoreResponse{}
 	if !q.Children {
 		e, err := store.Stat(ctx, q.Path)
 		response.Entries = append(response.Entries, entryOf(e))
 		return response, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
 	}
+
 	for e, err := range store.List(ctx, q.Path, q.StartAfter) {
 		if err != nil {
 			return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
@@ -40,7 +43,9 @@ func (s *Server) ListUnderStore(
 			// Skip entries whose names are not valid in the namespace; the master reports those.
 			continue
 		}
-		if response.Truncated = len(response.Entries) == maxListEntries; response.Truncated {
+
+		response.Truncated = len(response.Entries) == maxListEntries
+		if response.Truncated {
 			break
 		}
 		response.Entries = append(response.Entries, entryOf(e))

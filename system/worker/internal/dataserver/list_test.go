@@ -33,16 +33,19 @@ func TestListUnderStore(t *testing.T) {
 	c := start(t, 10*mib)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	const files = 2300
 	for i := range files {
 		c.put(fmt.Sprintf("d/%05d", i), []byte("four"))
 	}
+
 	met, q := 0, &proto.ListUnderStoreRequest{Path: "d", Children: true}
 	for more, pages := true, 0; more; pages++ {
 		response, err := c.client.Stub.ListUnderStore(ctx, q)
 		if err != nil || pages > 3 {
 			t.Fatalf("page %d: %v", pages, rpc.FromStatus(err))
 		}
+
 		for _, e := range response.Entries {
 			if e.Name != fmt.Sprintf("%05d", met) || e.Size != 4 || e.Directory || e.Fingerprint == "" {
 				t.Fatalf("entry %d is %v", met, e)
@@ -51,9 +54,11 @@ func TestListUnderStore(t *testing.T) {
 		}
 		more = response.Truncated
 	}
+
 	if met != files {
 		t.Errorf("%d files, want %d", met, files)
 	}
+
 	for path, want := range map[string]struct {
 		children bool
 		kind     dfs.Kind
@@ -64,6 +69,7 @@ func TestListUnderStore(t *testing.T) {
 			t.Errorf("%s: %v, want %v", path, rpc.FromStatus(err), want.kind)
 		}
 	}
+
 	if response, err := c.client.Stub.ListUnderStore(ctx, &proto.ListUnderStoreRequest{Path: "d"}); err != nil ||
 		len(response.Entries) != 1 || !response.Entries[0].Directory {
 		t.Errorf("the directory itself: %v, %v", response, err)
@@ -77,23 +83,27 @@ func TestCompare(t *testing.T) {
 	c := start(t, 100*mib)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	const length = 5*mib + 321
 	content := random(length)
 	ref := file(1, length)
 	c.put(ref.UfsPath, content)
 	ref.Persisted = true
+
 	if r, err := c.client.Stub.Prefetch(ctx,
 		&proto.PrefetchRequest{
 			Ranges: []*proto.PrefetchRange{{File: ref, Offset: 0, Length: 2 * mib}},
 		}); err != nil || r.Results[0].Error != nil {
 		t.Fatal(r, err)
 	}
+
 	if r, err := c.client.Stub.Prefetch(ctx,
 		&proto.PrefetchRequest{
 			Ranges: []*proto.PrefetchRange{{File: ref, Offset: 5 * mib, Length: mib}},
 		}); err != nil || r.Results[0].Error != nil {
 		t.Fatal(r, err)
 	}
+
 	compare := func(what string, drop bool, compared, different int64) {
 		t.Helper()
 		r, err := c.client.Stub.Check(ctx, &proto.CheckRequest{File: ref, Compare: true, Drop: drop})
@@ -101,6 +111,7 @@ func TestCompare(t *testing.T) {
 			t.Errorf("%s: %v, %v", what, r, rpc.FromStatus(err))
 		}
 	}
+
 	const held = 2*mib + 321
 	compare("unchanged", true, held, 0)
 	content[3*mib]++ // This page is not cached.
@@ -114,11 +125,13 @@ func TestCompare(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ref.Fingerprint = e.Fingerprint + "x"
 	if _, err := c.client.Stub.Check(ctx,
 		&proto.CheckRequest{File: ref, Compare: true, Drop: true}); !dfs.IsKind(rpc.FromStatus(err), dfs.Stale) {
 		t.Errorf("stale fingerprint: %v", rpc.FromStatus(err))
 	}
+
 	ref.Fingerprint = ""
 	compare("still cached", true, held, 2)
 	compare("dropped", true, 0, 0)

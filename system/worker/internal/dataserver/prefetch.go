@@ -26,6 +26,7 @@ func (s *Server) Prefetch(ctx context.Context, q *proto.PrefetchRequest) (*proto
 		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Ranges[0].GetFile().GetUfsPath()))
 	}
 	defer s.reads.Release(1)
+
 	results := make([]*proto.PrefetchResult, len(q.Ranges))
 	prefetch := func(i int) {
 		fetched, err := s.prefetch(ctx, q.Ranges[i], q.Reason)
@@ -36,6 +37,7 @@ func (s *Server) Prefetch(ctx context.Context, q *proto.PrefetchRequest) (*proto
 		// A group without a limit never rejects a goroutine.
 		_ = g.Go(ctx, "keep-range", func() error { prefetch(i); return nil })
 	}
+
 	prefetch(0)
 	// This wait is bounded, because each goroutine returns when ctx is canceled.
 	_ = g.Wait(context.WithoutCancel(ctx))
@@ -64,6 +66,7 @@ func (s *Server) UpdatePlan(_ context.Context, q *proto.UpdatePlanRequest) (*pro
 	if err := checkBatchSize(op, len(q.Blocks), maxPlannedBlocks); err != nil && !q.Cancel {
 		return nil, rpc.ToStatus(err)
 	}
+
 	for _, b := range q.Blocks {
 		ref, err := fetch.Ref(b.GetFile())
 		if err == nil && (ref.Length == 0 || int64(b.Index) > (ref.Length-1)/ref.BlockSize) {
@@ -73,6 +76,7 @@ func (s *Server) UpdatePlan(_ context.Context, q *proto.UpdatePlanRequest) (*pro
 			return nil, rpc.ToStatus(err)
 		}
 	}
+
 	existed, err := s.planner.Update(q)
 	return &proto.UpdatePlanResponse{Existed: existed}, rpc.ToStatus(err)
 }

@@ -23,8 +23,10 @@ func TestShortCircuitReadsPromote(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer store.Close()
+
 	fetcher := fetch.New(h, fetch.Config{Store: store})
 	defer fetcher.Close()
+
 	server := dataserver.New(h, dataserver.Config{Store: store, Fetcher: fetcher})
 	cold, hot := file(1, mib), file(2, 100_000)
 	for want, f := range []*proto.FileRef{cold, hot} {
@@ -33,6 +35,7 @@ func TestShortCircuitReadsPromote(t *testing.T) {
 			t.Fatalf("file %d is not on tier %d", f.Inode, want)
 		}
 	}
+
 	isOn := func(f *proto.FileRef, dir string) bool {
 		r, err := server.OpenLocal(t.Context(), &proto.OpenLocalRequest{Reads: []*proto.LocalRead{{File: f}}})
 		return err == nil && strings.HasPrefix(r.Extents[0].Path, dir)

@@ -26,31 +26,38 @@ func (s *Server) ReadFiles(ctx context.Context, q *proto.ReadFilesRequest) (*pro
 	if err := checkBatchSize(op, len(q.Files), maxReadFiles); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	total := int64(0)
 	for _, file := range q.Files {
 		if _, err := fetch.Ref(file); err != nil {
 			return nil, rpc.ToStatus(err)
 		}
-		if total += min(file.Length, maxReadFilesBytes+1); total > maxReadFilesBytes {
+		total += min(file.Length, maxReadFilesBytes+1)
+		if total > maxReadFilesBytes {
 			return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, op, "",
 				"the files have more than %d bytes: send several requests", maxReadFilesBytes))
 		}
 	}
+
 	weight := min(1+total/readFilesWeightBytes, s.c.MaxReads)
 	if err := s.reads.Acquire(ctx, weight); err != nil {
 		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Files[0].UfsPath))
 	}
 	defer s.reads.Release(weight)
-	results, misses := make([]*proto.FileData, len(q.Files)), host.NewGroup(s.h, 0)
+
+	results := make([]*proto.FileData, len(q.Files))
+	misses := host.NewGroup(s.h, 0)
 	for i, file := range q.Files {
 		s.noteRead(file, 0)
 		r := fetch.Request{File: file, Length: file.Length, ReadType: dfs.ReadType(q.ReadType), CachedOnly: true}
-		if results[i] = s.readFile(ctx, r); results[i].Error != nil && file.Persisted {
+		results[i] = s.readFile(ctx, r)
+		if results[i].Error != nil && file.Persisted {
 			r.CachedOnly = false
 			// If the group refuses because ctx has ended, the first error stays.
 			_ = misses.Go(ctx, "read-file", func() error { results[i] = s.readFile(ctx, r); return nil })
 		}
 	}
+
 	_ = misses.Wait(context.WithoutCancel(ctx)) // Each goroutine returns when ctx is canceled.
 	return &proto.ReadFilesResponse{Files: results}, nil
 }
@@ -58,7 +65,8 @@ func (s *Server) ReadFiles(ctx context.Context, q *proto.ReadFilesRequest) (*pro
 func (s *Server) readFile(ctx context.Context, r fetch.Request) *proto.FileData {
 	result := &proto.FileData{Cached: true}
 	err := s.serve(ctx, r, func(p fetch.Piece) error {
-		if result.Crc32C = p.CRC32C; p.Offset > 0 {
+		result.Crc32C = p.CRC32C
+		if p.Offset > 0 {
 			result.Crc32C = crc32.Update(crc32.Checksum(result.Data, castagnoli), castagnoli, p.Data)
 		}
 		result.Data, result.Cached = append(result.Data, p.Data...), result.Cached && p.Cached

@@ -25,10 +25,12 @@ func (s *Server) OpenLocal(_ context.Context, q *proto.OpenLocalRequest) (*proto
 	if err := checkBatchSize("open local", len(q.Reads), maxLocalReads); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	response, checksums := &proto.OpenLocalResponse{}, 0
 	for i, read := range q.Reads {
 		extent := s.localExtent(read, dfs.ReadType(q.ReadType), q.Speculative)
-		if checksums += len(extent.Checksums); i > 0 && checksums > maxLocalChecksums {
+		checksums += len(extent.Checksums)
+		if i > 0 && checksums > maxLocalChecksums {
 			break
 		}
 		response.Extents = append(response.Extents, extent)
@@ -42,13 +44,15 @@ func (s *Server) OpenLocal(_ context.Context, q *proto.OpenLocalRequest) (*proto
 // a slower tier, which the client must send through the Read RPC.
 func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, speculative bool) *proto.LocalExtent {
 	ref, err := fetch.Ref(read.File)
-	if err != nil || readType == dfs.ReadCachePromote && s.c.Store.TierOf(ref, read.Offset) > 0 {
+	if err != nil || (readType == dfs.ReadCachePromote && s.c.Store.TierOf(ref, read.Offset) > 0) {
 		return &proto.LocalExtent{}
 	}
+
 	cached, ok := s.c.Store.Locate(ref, read.Offset)
 	if !ok || !filepath.IsAbs(cached.Path) {
 		return &proto.LocalExtent{}
 	}
+
 	// The worker cannot know how much the client will read, so it counts a read of one page toward
 	// the block's hotness. That is enough to promote a small file, but too little for the blocks of
 	// a large file. Those blocks therefore stay together on one tier, which passthrough requires.
@@ -59,6 +63,7 @@ func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, specu
 		s.accesses.Add(s.h.Now(), read.File)
 		s.planner.Read(read.File, read.Offset)
 	}
+
 	extent := &proto.LocalExtent{
 		Path: cached.Path, Offset: cached.Offset, Length: cached.Length,
 		ChunkBytes: blockstore.ChunkBytes, Checksums: cached.Checksums,
@@ -85,6 +90,7 @@ func (s *Server) ReportLocalReads(
 			"want at most %d bytes, %d blocks and %d ranges, all within their files",
 			int64(maxReportedBytes), maxReportedBlocks, maxReportedRanges))
 	}
+
 	s.Counters.LocalBytes.Add(q.Bytes)
 	for _, f := range q.Files {
 		s.traffic.files.AddN(f.File, f.Bytes)
@@ -102,11 +108,15 @@ func validReport(q *proto.ReportLocalReadsRequest) bool {
 	if q.Bytes < 0 || q.Bytes > maxReportedBytes {
 		return false
 	}
-	reportBytesLeft, ranges, blocks := q.Bytes, 0, int64(0)
+
+	reportBytesLeft := q.Bytes
+	ranges := 0
+	blocks := int64(0)
 	for _, f := range q.Files {
 		if _, err := fetch.Ref(f.File); err != nil || len(f.Ranges) == 0 || f.Bytes > reportBytesLeft {
 			return false
 		}
+
 		fileBytesLeft := f.Bytes
 		for _, r := range f.Ranges {
 			if r.Offset < 0 || r.Length <= 0 || r.Length > min(fileBytesLeft, f.File.Length-r.Offset) {
@@ -115,6 +125,7 @@ func validReport(q *proto.ReportLocalReadsRequest) bool {
 			fileBytesLeft -= r.Length
 			blocks += r.Length/f.File.BlockSize + 1
 		}
+
 		reportBytesLeft -= f.Bytes
 		ranges += len(f.Ranges)
 	}
@@ -129,6 +140,7 @@ func (s *Server) UpdateBackingFile(
 	if err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+
 	switch q.Action {
 	case proto.BackingFileAction_BACKING_FILE_ACQUIRE:
 		path, ok := s.c.Store.AcquirePassthrough(ref)
@@ -144,6 +156,7 @@ func (s *Server) UpdateBackingFile(
 		s.c.Store.CloseIdle(ref.File)
 		return &proto.UpdateBackingFileResponse{Accepted: true}, nil
 	}
+
 	return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, "update backing file", q.File.UfsPath,
 		"unknown action %v", q.Action))
 }

@@ -26,21 +26,25 @@ func TestOpenLocalBatch(t *testing.T) {
 		}
 		return &proto.LocalRead{File: ref}
 	}
+
 	open := func(reads ...*proto.LocalRead) ([]*proto.LocalExtent, error) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		response, err := c.client.Stub.OpenLocal(ctx, &proto.OpenLocalRequest{Reads: reads})
 		return response.GetExtents(), rpc.FromStatus(err)
 	}
+
 	got, err := open(cached(1, 100_000), &proto.LocalRead{File: file(9, 5)}, &proto.LocalRead{}, cached(2, 200_000))
 	if err != nil || len(got) != 4 || got[0].Length != 100_000 || got[1].Path != "" || got[2].Path != "" ||
 		got[3].Length != 200_000 || len(got[3].Checksums) != 4 {
 		t.Errorf("%v, %v", got, err)
 	}
+
 	large := []*proto.LocalRead{cached(3, 32*mib)} // 512 checksums
 	if got, err := open(slices.Repeat(large, 256)...); err != nil || len(got) != 128 {
 		t.Errorf("got %d extents of 512 checksums each, want 128: %v", len(got), err)
 	}
+
 	for _, n := range []int{0, 257} {
 		if _, err := open(slices.Repeat(large, n)...); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("a batch of %d reads: %v, want InvalidArgument", n, err)
@@ -62,6 +66,7 @@ func TestMessagesAreFlat(t *testing.T) {
 			}
 		}
 	}
+
 	for i, all := 0, proto.File_data_proto.Messages(); i < all.Len(); i++ {
 		visit(all.Get(i), nil)
 	}
@@ -78,10 +83,12 @@ func TestInvalidLocalReports(t *testing.T) {
 		})
 		return rpc.FromStatus(err)
 	}
+
 	ten := &proto.Range{Offset: 90, Length: 10}
 	if err := report(30, 20, ten); err != nil {
 		t.Errorf("a valid report: %v", err)
 	}
+
 	for name, err := range map[string]error{
 		"a negative total":     report(-10, -10, ten),
 		"a huge total":         report(1<<62, 10, ten),

@@ -17,24 +17,31 @@ func (u *upload) writeSource(ctx context.Context, m *proto.WriteRequest) error {
 		return dfs.Errorf(dfs.InvalidArgument, "write", u.name,
 			"the source at %d must be a valid range that continues a write to the under store, without data", m.Offset)
 	}
+
 	if u.cache != nil {
 		u.cache.Abort()
 		u.cache = nil
 	}
+
 	mount := u.header.File.MountId
 	e := ufs.Extent{Offset: source.Offset, Length: source.Length}
 	if f := source.File; f != nil {
-		mount, e.Path, e.Fingerprint = f.MountId, f.UfsPath, f.Fingerprint
+		mount = f.MountId
+		e.Path = f.UfsPath
+		e.Fingerprint = f.Fingerprint
 	}
+
 	store, err := u.s.c.Mount(ctx, dfs.MountID(mount))
 	if err != nil {
 		return dfs.Wrap(err, "copy from", e.Path)
 	}
+
 	if mount == u.header.File.MountId {
 		err = ufs.Append(ctx, u.ufs, store, e)
 	} else {
 		err = ufs.Transfer(ctx, u.ufs, store, e)
 	}
+
 	u.next, u.received = u.next+e.Length, u.received+e.Length
 	return dfs.Wrap(err, "write", u.name)
 }

@@ -38,7 +38,8 @@ type trace struct {
 func (s *Server) serve(ctx context.Context, r fetch.Request, consume func(fetch.Piece) error) error {
 	var length, cached int64
 	err := s.c.Fetcher.Read(ctx, r, func(p fetch.Piece) error {
-		if length += int64(len(p.Data)); p.Cached {
+		length += int64(len(p.Data))
+		if p.Cached {
 			cached += int64(len(p.Data))
 		}
 		return consume(p)
@@ -60,8 +61,10 @@ func (s *Server) recordRead(r fetch.Request, cachedBytes int64) {
 	if s.c.MissRatio != nil {
 		s.c.MissRatio.Read(r.File, r.Offset, r.Length, cachedBytes)
 	}
+
 	s.traces.mu.Lock()
 	defer s.traces.mu.Unlock()
+
 	for _, t := range s.traces.active {
 		switch hash := missratio.Hash(dfs.BlockID{File: dfs.FileVersion{Inode: dfs.InodeID(r.File.Inode)}}); {
 		case float64(hash) > t.sample*(1<<64):
@@ -85,12 +88,14 @@ func (s *Server) TraceReads(
 	if q.DurationNs <= 0 || !(q.Sample > 0 && q.Sample <= 1) {
 		return rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, op, "", "want a positive duration and a sample in (0, 1]"))
 	}
+
 	t := &trace{started: s.h.Now(), sample: q.Sample, unsent: &proto.TraceReadsResponse{}}
 	if !s.traces.add(t) {
 		return rpc.ToStatus(dfs.Errorf(dfs.ResourceExhausted, op, "",
 			"%d traces are already running: wait until one ends", maxTraces))
 	}
 	defer s.traces.remove(t)
+
 	for {
 		left := time.Duration(q.DurationNs) - s.h.Now().Sub(t.started)
 		if err := stream.Send(s.traces.take(t)); err != nil || left <= 0 {

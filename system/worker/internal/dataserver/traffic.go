@@ -49,11 +49,15 @@ func (s *Server) TakeTraffic() *proto.Traffic {
 		IntervalNs: int64(now.Sub(last.taken)),
 		CacheBytes: cache - last.cache, StoreBytes: store - last.store, WriteBytes: write - last.write,
 	}
-	last.taken, last.cache, last.store, last.write = now, cache, store, write
+	last.taken = now
+	last.cache = cache
+	last.store = store
+	last.write = write
 	files := last.files.Take()
 	if t.CacheBytes+t.StoreBytes+t.WriteBytes == 0 {
 		return nil
 	}
+
 	for _, f := range files[:min(len(files), maxBusyFiles)] {
 		t.Files = append(t.Files,
 			&proto.Traffic_File{Inode: f.Inode, MountId: f.MountId, UfsPath: f.UfsPath, Bytes: f.Reads})

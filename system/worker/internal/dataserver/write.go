@@ -34,8 +34,10 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 		return nil, dfs.Wrap(err, "write", "")
 	}
 	defer s.writes.Release(1)
+
 	page := rpc.NewWritePage()
 	defer page.Free()
+
 	if err := stream.RecvMsg(page); err != nil {
 		return nil, recvError(err, "")
 	}
@@ -47,24 +49,28 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 		return nil, dfs.Errorf(dfs.ResourceExhausted, "write", page.Header.GetFile().GetUfsPath(),
 			"this worker is being decommissioned and accepts no writes: use another worker")
 	}
+
 	u, err := s.begin(ctx, page.Header)
 	if err != nil {
 		return nil, err
 	}
 	// abort does nothing after a successful commit.
 	defer u.abort()
+
 	for !page.Last {
 		// The buffer is reused for the next message; the writers copy the data.
 		page.Free()
 		if err := stream.RecvMsg(page); err != nil {
 			return nil, recvError(err, u.name)
 		}
+
 		received := u.received
 		if page.Source != nil {
 			err = u.writeSource(ctx, page.WriteRequest)
 		} else if len(page.Data) > 0 {
 			err = u.writeChunk(ctx, page.WriteRequest)
 		}
+
 		if err != nil {
 			return nil, err
 		}
@@ -106,6 +112,7 @@ func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*upload,
 		return nil, dfs.Errorf(dfs.InvalidArgument, "write", "",
 			"the first message of a write must have a header that names the file")
 	}
+
 	file := header.File
 	u := &upload{s: s, header: header, name: file.UfsPath}
 	ref := blockstore.Ref{
@@ -113,9 +120,11 @@ func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*upload,
 		Pinned: file.Pinned, Name: file.UfsPath,
 	}
 	var err error
-	if u.cache, err = s.c.Store.NewWriter(ref); err != nil {
+	u.cache, err = s.c.Store.NewWriter(ref)
+	if err != nil {
 		return nil, err
 	}
+
 	if header.ToUfs {
 		u.ufs, err = s.create(ctx, header)
 	}
@@ -133,19 +142,24 @@ func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (w ufs.W
 	if err != nil {
 		return nil, dfs.Wrap(err, "write", path)
 	}
+
 	o := ufs.CreateOptions{
 		Mode: header.Mode, Owner: header.Owner, Group: header.Group, Exclusive: header.Exclusive,
 		// The leader looked for the path when it created the file. If that lookup failed, a
 		// directory of this name goes undetected, but an object is still not replaced.
 		Checked: !header.Resent,
 	}
+
 	if header.Staged != 0 {
 		w, _, err = ufs.CreateStaged(ctx, store,
 			ufs.StagedWrite(header.File.Inode, header.File.Version, header.Staged), path, o)
-	} else if w, err = store.Create(ctx, path, o); header.Resent && dfs.IsKind(err, dfs.AlreadyExists) {
-		// An earlier attempt of this write may have created the object, so succeed if it has the
-		// same content.
-		w, err = ufs.Compare(ctx, store, path)
+	} else {
+		w, err = store.Create(ctx, path, o)
+		if header.Resent && dfs.IsKind(err, dfs.AlreadyExists) {
+			// An earlier attempt of this write may have created the object, so succeed if it has
+			// the same content.
+			w, err = ufs.Compare(ctx, store, path)
+		}
 	}
 	return w, dfs.Wrap(err, "write", path)
 }
@@ -166,6 +180,7 @@ func (u *upload) writeChunk(ctx context.Context, m *proto.WriteRequest) error {
 		return dfs.Errorf(dfs.InvalidArgument, "write", u.name,
 			"the chunk at %d is for neither the cache nor the under store", m.Offset)
 	}
+
 	if u.ufs != nil {
 		if m.Offset != u.next {
 			return dfs.Errorf(dfs.InvalidArgument, "write", u.name,
@@ -176,6 +191,7 @@ func (u *upload) writeChunk(ctx context.Context, m *proto.WriteRequest) error {
 		}
 		u.next += int64(len(m.Data))
 	}
+
 	if m.Cache && u.cache != nil {
 		if err := u.cache.Append(ctx, m.Offset, m.Data); err != nil {
 			if !u.cacheIsOptional() || ctx.Err() != nil || dfs.IsKind(err, dfs.InvalidArgument) {
@@ -184,6 +200,7 @@ func (u *upload) writeChunk(ctx context.Context, m *proto.WriteRequest) error {
 			u.dropCache(err)
 		}
 	}
+
 	u.received += int64(len(m.Data))
 	return nil
 }
@@ -218,6 +235,7 @@ func (u *upload) commit(ctx context.Context) (*proto.WriteResponse, error) {
 		if err != nil {
 			return nil, dfs.Wrap(err, "write", u.name)
 		}
+
 		response.Fingerprint = e.Fingerprint
 		if f := u.header.File; u.s.c.Receipt != nil && u.header.Staged == 0 {
 			response.Receipt = u.s.c.Receipt(ctx, security.Object{
@@ -226,9 +244,11 @@ func (u *upload) commit(ctx context.Context) (*proto.WriteResponse, error) {
 			})
 		}
 	}
+
 	if u.cache == nil {
 		return response, nil
 	}
+
 	blocks, err := u.cache.Commit(ctx, u.persisted())
 	if err != nil && !u.cacheIsOptional() {
 		return nil, err
@@ -236,6 +256,7 @@ func (u *upload) commit(ctx context.Context) (*proto.WriteResponse, error) {
 	if err != nil {
 		u.dropCache(err)
 	}
+
 	// If the optional cache commit failed, blocks is nil and the write still succeeds.
 	response.Blocks = blocks
 	return response, nil

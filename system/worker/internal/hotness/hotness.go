@@ -42,6 +42,7 @@ func (s *Sketch) Add(file *proto.FileRef) { s.AddN(file, 1) }
 func (s *Sketch) AddN(file *proto.FileRef, n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	lowest := 0
 	for i := range s.counts {
 		c := &s.counts[i]
@@ -53,10 +54,12 @@ func (s *Sketch) AddN(file *proto.FileRef, n int64) {
 			lowest = i
 		}
 	}
+
 	if len(s.counts) < Counters {
 		s.counts = append(s.counts, counter{file: file, count: n})
 		return
 	}
+
 	c := &s.counts[lowest]
 	*c = counter{file: file, count: c.count + n, inherited: c.count}
 }
@@ -68,6 +71,7 @@ func (s *Sketch) Take() []*proto.FileReads {
 	counts := s.counts
 	s.counts = nil
 	s.mu.Unlock()
+
 	var out []*proto.FileReads
 	for _, c := range counts {
 		if n := c.count - c.inherited; n >= MinReads {
@@ -75,6 +79,7 @@ func (s *Sketch) Take() []*proto.FileReads {
 				&proto.FileReads{Inode: c.file.Inode, MountId: c.file.MountId, UfsPath: c.file.UfsPath, Reads: n})
 		}
 	}
+
 	slices.SortFunc(out, func(a, b *proto.FileReads) int {
 		return cmp.Or(cmp.Compare(b.Reads, a.Reads), cmp.Compare(a.Inode, b.Inode))
 	})

@@ -27,25 +27,30 @@ func TestSketch(t *testing.T) {
 				reads = append(reads, id)
 			}
 		}
+
 		for i := range tt.cold {
 			reads = append(reads, uint64(1000+i))
 		}
+
 		rand.New(rand.NewPCG(1, 2)).Shuffle(len(reads), func(i, j int) { reads[i], reads[j] = reads[j], reads[i] })
 		var s Sketch
 		for _, id := range reads {
 			s.Add(&proto.FileRef{Inode: id, MountId: 7, UfsPath: "f"})
 		}
+
 		got := s.Take()
 		if len(got) != len(tt.want) {
 			t.Errorf("%s: %v", name, got)
 			continue
 		}
+
 		for i, h := range got {
 			if h.Inode != tt.want[i] || h.Reads > int64(tt.hot[h.Inode]) || h.Reads < int64(tt.hot[h.Inode])/3 ||
 				h.MountId != 7 || h.UfsPath != "f" {
 				t.Errorf("%s: entry %d is %v, but the file had %d reads", name, i, h, tt.hot[h.Inode])
 			}
 		}
+
 		if again := s.Take(); again != nil {
 			t.Errorf("%s: the second Take returned %v", name, again)
 		}

@@ -94,6 +94,7 @@ func (e *Estimator) sampled(b dfs.BlockID) bool { return bits.LeadingZeros64(Has
 func (e *Estimator) Read(f *proto.FileRef, offset, length, cachedBytes int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	e.read, e.found = e.read+length, e.found+cachedBytes
 	id := dfs.BlockID{File: dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version}}
 	for end := min(offset+length, f.Length); offset < end; {
@@ -114,8 +115,10 @@ func (e *Estimator) Read(f *proto.FileRef, offset, length, cachedBytes int64) {
 // readBlock models a read of the bytes [from, to) of a block with the given size.
 func (e *Estimator) readBlock(c *cache, id dfs.BlockID, size, from, to int64) {
 	if c.policy == nil {
-		c.policy, c.blocks = eviction.New(e.c.Eviction), map[dfs.BlockID]block{}
+		c.policy = eviction.New(e.c.Eviction)
+		c.blocks = map[dfs.BlockID]block{}
 	}
+
 	b, added := c.blocks[id], int64(0)
 	for start := from - from%dfs.PageSizeBytes; start < to; start += dfs.PageSizeBytes {
 		page, end := uint32(start/dfs.PageSizeBytes), min(start+dfs.PageSizeBytes, size)
@@ -124,12 +127,14 @@ func (e *Estimator) readBlock(c *cache, id dfs.BlockID, size, from, to int64) {
 			c.policy.Touch(id)
 			continue
 		}
+
 		b.pages = slices.Insert(b.pages, at, page)
 		c.pages++
 		c.missed += (min(end, to) - max(start, from)) << e.shift
 		c.fetched += (end - start) << e.shift
 		added += (end - start + diskBlockBytes - 1) / diskBlockBytes * diskBlockBytes
 	}
+
 	if added > 0 {
 		b.bytes += added
 		c.blocks[id], c.used = b, c.used+added
@@ -171,6 +176,7 @@ func (e *Estimator) halveRate() {
 				removed = append(removed, id)
 			}
 		}
+
 		// The order can affect a policy's state, so it must be deterministic.
 		slices.SortFunc(removed, func(a, b dfs.BlockID) int { return cmp.Compare(Hash(a), Hash(b)) })
 		for _, id := range removed {

@@ -21,7 +21,9 @@ func TestSampledCurve(t *testing.T) {
 		"epochs": func(i int) int { return workloads.InEpochs(i, files, 1) },
 	} {
 		e := New(Config{HighBytes: capacity * diskBlockBytes, LowBytes: capacity * diskBlockBytes})
-		doubled, cached, misses := eviction.New(""), map[dfs.BlockID]bool{}, 0.0
+		doubled := eviction.New("")
+		cached := map[dfs.BlockID]bool{}
+		misses := 0.0
 		for i := range reads {
 			id := dfs.BlockID{File: dfs.FileVersion{Inode: dfs.InodeID(1 + pick(i))}}
 			e.Read(&proto.FileRef{Inode: uint64(id.File.Inode), Length: 100, BlockSize: 1 << 20}, 0, 100, 0)
@@ -29,12 +31,15 @@ func TestSampledCurve(t *testing.T) {
 				doubled.Touch(id)
 				continue
 			}
+
 			cached[id], misses = true, misses+1
-			if doubled.Add(id, diskBlockBytes); len(cached) > 2*capacity {
+			doubled.Add(id, diskBlockBytes)
+			if len(cached) > 2*capacity {
 				victim, _ := doubled.Evict(func(eviction.Key) bool { return true })
 				delete(cached, victim)
 			}
 		}
+
 		curve := e.Curve()
 		if got := float64(curve.Points[3].MissedBytes) / float64(curve.ReadBytes); math.Abs(got-misses/reads) > 0.02 {
 			t.Errorf("%s: the estimated miss ratio is %.3f, want %.3f", name, got, misses/reads)
@@ -48,8 +53,8 @@ func TestSampledCurve(t *testing.T) {
 // TestPartialReads checks that a miss costs whole pages, across blocks and at the end of a file.
 func TestPartialReads(t *testing.T) {
 	const page = dfs.PageSizeBytes
-	e, f := New(Config{HighBytes: 1e9, LowBytes: 1e9}),
-		&proto.FileRef{Inode: 1, Length: 2*page + 50, BlockSize: 2 * page}
+	e := New(Config{HighBytes: 1e9, LowBytes: 1e9})
+	f := &proto.FileRef{Inode: 1, Length: 2*page + 50, BlockSize: 2 * page}
 	e.Read(f, 2*page-10, 20, 0)
 	e.Read(f, page-5, page, page-5)
 	if p := e.Curve().Points[0]; p.MissedBytes != 25 || p.FetchedBytes != f.Length {

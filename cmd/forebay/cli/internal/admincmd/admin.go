@@ -57,6 +57,7 @@ func printReport(con *console.Console, h host.Host, r *admin.Report) error {
 	if err := con.Table("MASTER\t"+r.Node, func(row func(...any)) { masterRows(r, row) }); err != nil {
 		return err
 	}
+
 	con.Printf("\n")
 	err := con.Table("WORKER\tADDRESS\tSTATE\tBLOCKS\tUSED\tCAPACITY\tLAST HEARTBEAT", func(row func(...any)) {
 		for _, w := range r.Workers {
@@ -65,6 +66,7 @@ func printReport(con *console.Console, h host.Host, r *admin.Report) error {
 				console.Ago(h, w.LastHeartbeat))
 		}
 	})
+
 	for _, p := range r.Problems {
 		con.Printf("\nproblem: %s\n", console.Escape(p))
 	}
@@ -76,10 +78,12 @@ func masterRows(r *admin.Report, row func(...any)) {
 	if r.Serving {
 		state = "leader, serving"
 	}
+
 	hits := 0.0
 	if lookups := r.InodeCacheHits + r.InodeCacheMisses; lookups > 0 {
 		hits = 100 * float64(r.InodeCacheHits) / float64(lookups)
 	}
+
 	row("state", state)
 	row("leader", r.Leader)
 	row("cluster", r.Cluster)
@@ -117,6 +121,7 @@ The exit code is 1 if there are any problems.`,
 					con.Printf("%s\n", console.Escape(p))
 				}
 			}
+
 			if err == nil && len(d.Problems) > 0 {
 				return exitcode.ErrFalse
 			}
@@ -135,6 +140,7 @@ writes its current state to disk, and then deletes the journal entries that it n
 		RunE: dialer.OnMasters(func(ctx context.Context, m *admin.Masters, _ []string) error {
 			out := con.NewListing()
 			defer out.End()
+
 			var failed console.Failures
 			for _, address := range m.Addresses() {
 				index, err := m.Checkpoint(ctx, address)
@@ -164,6 +170,7 @@ func quorumCommand(con *console.Console, dialer *connection.Dialer) *cobra.Comma
 			}),
 		}
 	}
+
 	quorum := command("quorum", "List, add or remove the members of the masters' Raft group", 0,
 		func(ctx context.Context, m *admin.Masters, _ []string) (*admin.Membership, error) {
 			return m.Membership(ctx)
@@ -173,6 +180,7 @@ func quorumCommand(con *console.Console, dialer *connection.Dialer) *cobra.Comma
   forebay admin journal quorum add master-4 10.0.0.4:19997
   forebay admin journal quorum remove master-1
   forebay admin journal quorum transfer any`
+
 	quorum.AddCommand(
 		command("add ID JOURNAL-ADDRESS",
 			"Add a running master to the Raft group, given its master.id and master.journal.address", 2,

@@ -39,9 +39,12 @@ measure the current load instead. The exit code is 1 if a worker is left out.`,
 			if window < 0 || window > maxObservation {
 				return dfs.Errorf(dfs.InvalidArgument, "get cache advice", "", "--window is %v: want 0 to 168h", window)
 			}
+
 			stop := console.ShowWait(ctx, con, h, "observing reads", window)
 			advice, err := admin.For(c).CacheAdvice(ctx, window)
-			if stop(); err != nil {
+			stop()
+
+			if err != nil {
 				return err
 			} else if con.AsJSON() {
 				err = con.PrintJSON(advice)
@@ -51,6 +54,7 @@ measure the current load instead. The exit code is 1 if a worker is left out.`,
 			return reportIncomplete(con, err, advice.Problems)
 		}),
 	}
+
 	cmd.Flags().DurationVar(&window, "window", 0, "wait for this long, and consider only the reads during that time")
 	return cmd
 }
@@ -63,8 +67,10 @@ func printAdvice(con *console.Console, advice *admin.CacheAdvice) error {
 		con.Printf("The workers served no reads. Run this command during or after your workload.\n")
 		return nil
 	}
+
 	con.Printf("The workers served %s, of which %.1f%% came from the cache.\n\n",
 		console.BytesText(advice.ReadBytes, true), 100*advice.HitRatio)
+
 	err := con.Table("SCALE\tCAPACITY\tPREDICTED HIT RATIO\tREAD FROM STORES", func(row func(...any)) {
 		for _, p := range advice.Predictions {
 			scale := fmt.Sprintf("%vx", p.Scale)
@@ -75,6 +81,7 @@ func printAdvice(con *console.Console, advice *admin.CacheAdvice) error {
 				console.BytesText(p.StoreBytes, true))
 		}
 	})
+
 	now := advice.Predictions[at(1)].StoreBytes
 	if saved := now - advice.Predictions[at(2)].StoreBytes; saved > now/100 {
 		con.Printf("\nTwice the cache would have saved %s, or %.0f%% of the reads from under stores.\n",
@@ -106,17 +113,22 @@ trace is incomplete.`,
 				return dfs.Errorf(dfs.InvalidArgument, op, "",
 					"want a --duration above 0 and at most 168h, and a --sample above 0 and at most 1")
 			}
+
 			f, err := os.OpenFile(args[0], os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
 			if err != nil {
 				return localfile.Error(op, args[0], err)
 			}
+
 			stop := console.ShowWait(ctx, con, h, "tracing reads", duration)
 			trace, err := admin.For(c).TraceReads(ctx, duration, sample)
-			if stop(); err != nil {
+			stop()
+
+			if err != nil {
 				_ = f.Close()
 			} else {
 				err = localfile.Error(op, args[0], errors.Join(trace.WriteCSV(f), f.Close()))
 			}
+
 			if err != nil {
 				_ = os.Remove(args[0]) // Report the first error.
 				return err
@@ -130,6 +142,7 @@ trace is incomplete.`,
 			return reportIncomplete(con, err, trace.Problems)
 		}),
 	}
+
 	cmd.Flags().DurationVar(&duration, "duration", time.Minute, "how long to record")
 	cmd.Flags().Float64Var(&sample, "sample", 1, "`fraction` of the files to trace")
 	return cmd

@@ -44,23 +44,28 @@ the backup.`,
 				info, err = m.Backup(ctx, bar.Writer(w), admin.BackupOptions{AnyMaster: anyMaster, OnStart: bar.Expect})
 				return err
 			}
+
 			var err error
 			if isURI(args[0]) {
 				err = backupToStore(ctx, h, args[0], options, write)
 			} else {
 				err = backupToFile(args[0], write)
 			}
+
 			if err != nil {
 				return err
 			}
+
 			target := args[0]
 			if con.AsJSON() {
 				return con.PrintJSON(map[string]any{"file": target, "index": info.Index, "bytes": info.SizeBytes})
 			}
+
 			con.Printf("%s: backed up the state at index %d, %d bytes\n", target, info.Index, info.SizeBytes)
 			return nil
 		}),
 	}
+
 	cmd.Flags().BoolVar(&anyMaster, "any", false,
 		"accept a possibly stale backup from any master; use this when no leader can be elected")
 	cmd.Flags().StringArrayVarP(&options, "option", "O", nil,
@@ -75,6 +80,7 @@ func backupToFile(target string, write func(io.Writer) error) error {
 	if _, err := os.Lstat(target); !errors.Is(err, fs.ErrNotExist) {
 		return errBackupExists(target)
 	}
+
 	part, err := os.CreateTemp(filepath.Dir(target), ".forebay-*.part")
 	if err != nil {
 		return localfile.Error(op, target, err)
@@ -83,6 +89,7 @@ func backupToFile(target string, write func(io.Writer) error) error {
 		_ = part.Close()
 		_ = os.Remove(part.Name())
 	}()
+
 	if err := write(part); err != nil {
 		return err
 	}
@@ -132,10 +139,12 @@ Credentials that were revoked after the backup work again, so repeat those revoc
 			if err != nil {
 				return err
 			}
+
 			loaded, err := conf.Load(flags)
 			if err != nil {
 				return err
 			}
+
 			restore := func(backup io.Reader, size int64) error {
 				return restoreBackup(con, h, backup, size, loaded.Config)
 			}
@@ -145,6 +154,7 @@ Credentials that were revoked after the backup work again, so repeat those revoc
 			return readFromFile(args[0], restore)
 		},
 	}
+
 	cmd.Flags().StringArrayVar(&set, "set", nil, "set a configuration `key=value`; may be repeated")
 	cmd.Flags().StringArrayVarP(&options, "option", "O", nil,
 		"under-store option for a URI, as `key=value` (see 'fs mount'); may be repeated")
@@ -162,6 +172,7 @@ func readFromFile(file string, use func(io.Reader, int64) error) error {
 		return dfs.Errorf(kind, "restore", file, "%v", err)
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil {
 		return localfile.Error("restore", file, err)
@@ -182,6 +193,7 @@ func restoreBackup(con *console.Console, h host.Host, backup io.Reader, size int
 	if con.AsJSON() {
 		return con.PrintJSON(map[string]any{"master": cfg.Master.ID, "index": index})
 	}
+
 	con.Printf("master %s has the state at index %d: start it once all of its peers are restored\n", cfg.Master.ID,
 		index)
 	con.Printf("old jobs, policies, TTLs and uploads will be held: see 'forebay admin held ls'\n")
@@ -197,17 +209,20 @@ func isURI(place string) bool { return strings.Contains(place, "://") }
 func withObject(
 	ctx context.Context, h host.Host, op, uri string, options []string, use func(s ufs.Store, name string) error,
 ) error {
-	shown, at := config.MaskURI(uri), strings.LastIndex(uri, "/")
+	shown := config.MaskURI(uri)
+	at := strings.LastIndex(uri, "/")
 	if shown != uri { // Credentials in the URI would become part of the object's name.
 		return dfs.Errorf(dfs.InvalidArgument, op, shown, "pass credentials with -O, not in the URI")
 	}
 	if at < strings.Index(uri, "://")+len("://") || at == len(uri)-1 {
 		return dfs.Errorf(dfs.InvalidArgument, op, shown, "name the object, as in s3://bucket/forebay.backup")
 	}
+
 	parsed, err := cmdline.StoreOptions(dfs.Path(shown), options)
 	if err != nil {
 		return err
 	}
+
 	s, err := node.OpenStore(ctx, h, uri[:at+1], parsed)
 	if err != nil {
 		return err
@@ -225,12 +240,14 @@ func backupToStore(ctx context.Context, h host.Host, uri string, options []strin
 		} else if !dfs.IsKind(err, dfs.NotFound) {
 			return err
 		}
+
 		// Use mode 0600, because a backup contains under-store credentials.
 		w, err := s.Create(ctx, name, ufs.CreateOptions{Mode: 0o600})
 		if err != nil {
 			return err
 		}
 		defer w.Abort()
+
 		if err = write(w); err == nil {
 			_, err = w.Commit(ctx)
 		}
@@ -275,22 +292,27 @@ available, or if a running master has a more recent journal.`,
 			if err != nil {
 				return err
 			}
+
 			loaded, err := conf.Load(flags)
 			if err != nil {
 				return err
 			}
+
 			r, err := node.RecoverMaster(h, loaded.Config)
 			if err != nil {
 				return err
 			}
+
 			id := loaded.Config.Master.ID
 			if con.AsJSON() {
 				return con.PrintJSON(map[string]any{"master": id, "cluster": r.Cluster.ID.String(),
 					"generation": r.Cluster.Generation, "index": r.Index, "removed": r.Removed})
 			}
+
 			con.Printf("master %s is now the only member of cluster %v, with all entries up to %d: start it\n",
 				id, r.Cluster, r.Index)
 			con.Printf("old jobs, policies, TTLs and uploads will be held: see 'forebay admin held ls'\n")
+
 			if len(r.Removed) > 0 {
 				con.Printf("removed %s: start each with empty directories, and add it with 'forebay admin journal "+
 					"quorum add'\n",
@@ -299,6 +321,7 @@ available, or if a running master has a more recent journal.`,
 			return nil
 		},
 	}
+
 	cmd.Flags().StringArrayVar(&set, "set", nil, "set a configuration `key=value`; may be repeated")
 	return cmd
 }

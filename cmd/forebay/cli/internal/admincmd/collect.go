@@ -58,18 +58,21 @@ func collectCommand(
 			if maxWorkers < 0 {
 				return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--workers", "want at least 0")
 			}
+
 			b := &bundle{conf: conf, dialer: dialer, h: h, masters: m, created: h.Now()}
 			b.dir = "forebay-support-" + b.created.UTC().Format("20060102-150405")
 			name := append(args, b.dir+".tar.gz")[0]
 			if name == "-" {
 				return dfs.Errorf(dfs.InvalidArgument, op, name, "it cannot be written to standard output: name a file")
 			}
+
 			file, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 			if errors.Is(err, os.ErrExist) {
 				return dfs.Errorf(dfs.AlreadyExists, op, name, "remove the file, or choose another name")
 			} else if err != nil {
 				return fmt.Errorf("%s: %w", op, err)
 			}
+
 			compressed := gzip.NewWriter(file)
 			b.archive = tar.NewWriter(compressed)
 			err = b.collect(ctx, maxWorkers)
@@ -77,6 +80,7 @@ func collectCommand(
 				_ = os.Remove(name) // Report the first error.
 				return dfs.Wrap(err, op, name)
 			}
+
 			if con.AsJSON() {
 				err = con.PrintJSON(map[string]any{"file": name, "problems": append([]string{}, b.problems...)})
 			} else {
@@ -85,6 +89,7 @@ func collectCommand(
 			return reportIncomplete(con, err, b.problems)
 		}),
 	}
+
 	cmd.Flags().IntVar(&maxWorkers, "workers", 100, "include at most this `number` of workers, unhealthy ones first")
 	return cmd
 }
@@ -111,31 +116,38 @@ func (b *bundle) collect(ctx context.Context, maxWorkers int) error {
 	if err != nil {
 		return err
 	}
+
 	b.addJSON("report.json", report, nil)
 	b.addJSON("client.json", map[string]any{
 		"version": version.Version, "go": runtime.Version(), "platform": runtime.GOOS + "/" + runtime.GOARCH,
 		"settings": b.conf.Loaded.Settings(),
 	}, nil)
+
 	tasks := []func(){
 		func() { v, err := within(ctx, b, m.Doctor); b.addJSON("doctor.json", v, err) },
 		func() { v, err := within(ctx, b, m.Membership); b.addJSON("membership.json", v, err) },
 		func() { v, err := within(ctx, b, m.Activity); b.addJSON("activity.json", v, err) },
 		func() { v, err := within(ctx, b, b.mounts); b.addJSON("mounts.json", v, err) },
 	}
+
 	for _, address := range m.Addresses() {
 		tasks = append(tasks, func() { b.addServer(ctx, "masters", address, m.Diagnostics) })
 	}
+
 	for _, address := range workersToCollect(report.Workers, maxWorkers) {
 		tasks = append(tasks, func() { b.addServer(ctx, "workers", address, m.WorkerDiagnostics) })
 	}
+
 	var running sync.WaitGroup
 	slots := make(chan struct{}, collectParallel)
 	for _, task := range tasks {
 		slots <- struct{}{}
 		running.Go(func() { task(); <-slots })
 	}
+
 	running.Wait()
-	if slices.Sort(b.problems); len(b.problems) > 0 {
+	slices.Sort(b.problems)
+	if len(b.problems) > 0 {
 		b.add("errors.txt", []byte(strings.Join(b.problems, "\n")+"\n"))
 	}
 	return ctx.Err()
@@ -168,6 +180,7 @@ func workersToCollect(workers []admin.WorkerReport, limit int) []string {
 			others = append(others, w.Address)
 		}
 	}
+
 	all := append(others, healthy...)
 	return all[:min(len(all), limit)]
 }
@@ -214,7 +227,8 @@ func (b *bundle) add(name string, text []byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	header := &tar.Header{Name: b.dir + "/" + name, Mode: 0o600, Size: int64(len(text)), ModTime: b.created}
-	if b.writeErr = cmp.Or(b.writeErr, b.archive.WriteHeader(header)); b.writeErr == nil {
+	b.writeErr = cmp.Or(b.writeErr, b.archive.WriteHeader(header))
+	if b.writeErr == nil {
 		_, b.writeErr = b.archive.Write(text)
 	}
 }

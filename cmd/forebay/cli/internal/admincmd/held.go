@@ -23,12 +23,14 @@ func heldCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command
 		Long:    `List each held order with its kind, its name, and what it would do.`,
 		Example: "  forebay admin held ls\n  forebay admin held ls ttl /logs --json",
 	}
+
 	release := &cobra.Command{
 		Use: "release [KIND [NAME]]", Short: "Let held orders take effect",
 		Long: `Let held orders take effect. Jobs and policies act on the files that exist now, including
 those that were written after the backup.`,
 		Example: "  forebay admin held release job 7\n  forebay admin held release --all",
 	}
+
 	discard := &cobra.Command{
 		Use: "discard [KIND [NAME]]", Short: "Drop held orders without changing an under store",
 		Long: `Cancel held jobs, remove held policies, and clear held TTLs. A file that was waiting to be
@@ -66,6 +68,7 @@ func withHeldAction(
 
 		out := con.NewListing()
 		defer out.End()
+
 		var found, failed int
 		for o, err := range m.HeldOrders(ctx, action, args[0], args[1]) {
 			if err != nil {

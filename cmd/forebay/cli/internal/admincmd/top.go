@@ -45,6 +45,7 @@ If the output is not a terminal, each update is appended. With --json, each is o
 			return runTop(ctx, con, h, m, interval, count)
 		}),
 	}
+
 	cmd.Flags().DurationVarP(&interval, "interval", "d", time.Second, "`time` between updates")
 	cmd.Flags().IntVarP(&count, "count", "n", 0, "exit after this `number` of updates; 0 runs until Ctrl-C")
 	return cmd
@@ -61,6 +62,7 @@ func runTop(
 		if err != nil && exitcode.Of(err) == exitcode.Unavailable {
 			err = dfs.Errorf(dfs.Unavailable, "get activity", "", "no leader responds: run 'forebay admin doctor'")
 		}
+
 		switch {
 		case shown > 0 && ctx.Err() != nil:
 			return nil
@@ -71,6 +73,7 @@ func runTop(
 		case shown > 0 && !con.AsJSON():
 			con.Printf("\n")
 		}
+
 		if err != nil {
 			_ = con.Buffered.Flush() // The Flush below reports the error.
 			con.PrintError(err)
@@ -81,9 +84,12 @@ func runTop(
 		} else {
 			err = printActivity(con, activity, topRows(con))
 		}
-		if shown++; cmp.Or(err, con.Buffered.Flush()) != nil || shown == count {
+
+		shown++
+		if cmp.Or(err, con.Buffered.Flush()) != nil || shown == count {
 			return cmp.Or(err, con.Buffered.Flush())
 		}
+
 		if h.Sleep(ctx, interval) != nil {
 			return nil
 		}
@@ -111,10 +117,12 @@ func printActivity(con *console.Console, activity *admin.Activity, rows int) err
 	if len(activity.History) > 1 {
 		con.Printf("%s\n", readHistory(activity.History))
 	}
+
 	con.Printf("\n")
 	slices.SortStableFunc(activity.Workers, func(x, y admin.WorkerActivity) int {
 		return cmp.Compare(ReadRate(y.Rates)+y.Rates.WriteBytesPerSecond, ReadRate(x.Rates)+x.Rates.WriteBytesPerSecond)
 	})
+
 	err := con.Table("WORKER\tCACHE\tSTORE\tHIT RATIO\tWRITE", func(row func(...any)) {
 		for _, w := range activity.Workers[:min(len(activity.Workers), rows)] {
 			row(w.Address, rateText(w.Rates.CacheBytesPerSecond), rateText(w.Rates.StoreBytesPerSecond),
@@ -124,6 +132,7 @@ func printActivity(con *console.Console, activity *admin.Activity, rows int) err
 	if err != nil || len(activity.HotFiles) == 0 {
 		return err
 	}
+
 	con.Printf("\n")
 	return con.Table("READ\tFILE", func(row func(...any)) {
 		for _, f := range activity.HotFiles[:min(len(activity.HotFiles), rows)] {
@@ -153,10 +162,12 @@ func readHistory(history []admin.Rates) string {
 	for _, r := range history {
 		peak = max(peak, ReadRate(r))
 	}
+
 	var line []rune
 	for _, r := range history {
 		line = append(line, bars[int(ReadRate(r)/max(peak, 1)*float64(len(bars)-1))])
 	}
+
 	return fmt.Sprintf("%s  reads since %s, peak %s", string(line), history[0].Time.Local().Format(time.TimeOnly),
 		rateText(peak))
 }

@@ -85,20 +85,25 @@ an account on any machine.`, kind),
 		Example: fmt.Sprintf("  forebay auth %[1]s create alice\n"+
 			"  forebay auth %[1]s create etl --groups data,reports --expires 720h --description 'nightly job'", kind),
 	}
+
 	f := cmd.Flags()
 	f.StringSliceVar(&credential.Groups, "groups", nil,
 		"the user's `groups` (default: those of this machine's account, if any)")
 	f.DurationVar(&lifetime, "expires", 0, "`duration` after which it stops working (default never)")
 	f.StringVar(&credential.Description, "description", "", "`text` that 'ls' shows")
+
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
-		if credential.User = args[0]; !f.Changed("groups") {
+		credential.User = args[0]
+		if !f.Changed("groups") {
 			credential.Groups = localGroups(credential.User)
 		}
+
 		if f.Changed("expires") && lifetime <= 0 {
 			return dfs.Errorf(dfs.InvalidArgument, "read --expires", lifetime.String(), "want a positive duration")
 		} else if lifetime > 0 {
 			credential.Expires = h.Now().Add(lifetime).UTC()
 		}
+
 		created, err := auth.NewStore(c).Create(ctx, credential)
 		switch {
 		case err != nil:
@@ -121,6 +126,7 @@ func localGroups(name string) (groups []string) {
 	if err != nil {
 		return nil
 	}
+
 	ids, _ := account.GroupIds() // 'ls' shows the groups that were found.
 	for _, id := range ids {
 		if g, err := user.LookupGroupId(id); err == nil {
@@ -134,9 +140,11 @@ func listCredentials(ctx context.Context, con *console.Console, c *client.Client
 	const columns = "%-20s  %-12s  %-20s  %-10s  %-20s  %s\n"
 	out := con.NewListing()
 	defer out.End()
+
 	if !con.AsJSON() {
 		con.Printf(columns, "ID", "USER", "GROUPS", "CREATED", "EXPIRES", "DESCRIPTION")
 	}
+
 	for credential, err := range auth.NewStore(c).List(ctx, kind) {
 		if err == nil {
 			err = out.Add(credential, func(w io.Writer) {
@@ -149,6 +157,7 @@ func listCredentials(ctx context.Context, con *console.Console, c *client.Client
 					credential.Created.Format(time.DateOnly), expires, console.Escape(credential.Description))
 			})
 		}
+
 		if err != nil {
 			return err
 		}

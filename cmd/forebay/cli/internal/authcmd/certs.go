@@ -44,6 +44,7 @@ secrets in a backup of the cluster cannot be read without it.`,
 			return nil
 		},
 	}
+
 	cmd.Flags().StringVar(&cluster, "cluster", "", "the cluster `ID` that all certificates carry (default random)")
 	return cmd
 }
@@ -66,12 +67,14 @@ func printPrincipals(con *console.Console, all ...principalJSON) error {
 	if all[0].Dir != "" {
 		header += "\tDIRECTORY"
 	}
+
 	return con.Table(header, func(row func(...any)) {
 		for _, p := range all {
 			expires := "never"
 			if !p.Expires.IsZero() {
 				expires = p.Expires.Format(time.RFC3339)
 			}
+
 			cells := []any{
 				console.Escape(p.Principal), cmp.Or(console.Escape(strings.Join(p.Groups, ",")), "-"), expires,
 				cmp.Or(p.Serial, "-"),
@@ -103,23 +106,28 @@ files; running processes use the new ones within a second. The roles are:
 			"  forebay auth cert --ca ca user/alice --groups research --expires 720h\n" +
 			"  forebay auth cert --ca ca gateway/g1 --hosts s3.example.com",
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&caDir, "ca", "ca", "the `directory` from 'forebay auth init'")
 	f.StringVar(&out, "out", "certs", "the `directory` in which to create ROLE/NAME")
 	f.DurationVar(&lifetime, "expires", 365*24*time.Hour, "the `duration` for which the certificates are valid")
 	f.StringSliceVar(&request.Groups, "groups", nil, "the users' `groups`")
 	f.StringSliceVar(&request.Hosts, "hosts", nil, "host `names` or addresses, which only HTTPS clients check")
+
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if lifetime <= 0 {
 			return dfs.Errorf(dfs.InvalidArgument, "read --expires", lifetime.String(), "want a positive duration")
 		}
+
 		ca, err := pki.Open(caDir)
 		for _, request.Principal = range args {
 			err = cmp.Or(err, request.Check())
 		}
+
 		if err != nil {
 			return err
 		}
+
 		request.Expires = h.Now().Add(lifetime)
 		var issued []principalJSON
 		for _, request.Principal = range args {
@@ -130,6 +138,7 @@ files; running processes use the new ones within a second. The roles are:
 			}
 			issued = append(issued, describePrincipal(p, dir))
 		}
+
 		if con.AsJSON() {
 			return con.PrintJSON(issued)
 		}
@@ -165,12 +174,14 @@ takes effect within 15 seconds, on open connections too. Without arguments, list
 		Example: "  forebay auth revoke certs/user/alice/tls.crt\n  forebay auth revoke user/mallory\n" +
 			"  forebay auth revoke --undo user/mallory",
 	}
+
 	cmd.Flags().BoolVar(&undo, "undo", false, "accept the certificates or principals again")
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
 		store := auth.NewStore(c)
 		if len(args) == 0 {
 			return listRevocations(ctx, con, store)
 		}
+
 		names := security.Revocations{}
 		for _, arg := range args {
 			name, err := revocationName(arg)
@@ -179,6 +190,7 @@ takes effect within 15 seconds, on open connections too. Without arguments, list
 			}
 			names[name] = true
 		}
+
 		change, verb := store.RemoveRevocation, "Reinstated"
 		if !undo {
 			change, verb = store.AddRevocation, "Revoked"
@@ -186,10 +198,12 @@ takes effect within 15 seconds, on open connections too. Without arguments, list
 				return err
 			}
 		}
+
 		var problems console.Failures
 		for _, name := range slices.Sorted(maps.Keys(names)) {
 			err := change(ctx, name)
-			if problems.Add(con, err); err == nil && !con.AsJSON() {
+			problems.Add(con, err)
+			if err == nil && !con.AsJSON() {
 				con.Printf("%s %s\n", verb, console.Escape(name))
 			}
 		}
@@ -207,9 +221,11 @@ func checkLockout(
 		return dfs.Errorf(dfs.InvalidArgument, "revoke", own.String(),
 			"this command is using that certificate: run it with another admin's")
 	}
+
 	c := conf.Loaded.Config.Client
 	masters := admin.NewMasters(dialer.Transport.Host(h), c.Masters, min(c.Timeout, 3*time.Second))
 	defer masters.Close()
+
 	certificates := masters.Certificates(ctx)
 	var hit []string
 	for _, address := range slices.Sorted(maps.Keys(certificates)) {
@@ -217,6 +233,7 @@ func checkLockout(
 			hit = append(hit, address)
 		}
 	}
+
 	if len(hit) > 0 && 2*(len(certificates)-len(hit)) <= len(c.Masters) {
 		return dfs.Errorf(dfs.InvalidArgument, "revoke", strings.Join(hit, ","),
 			"the cluster would lose its majority: first give these masters other certificates")
@@ -234,11 +251,13 @@ func revocationName(arg string) (string, error) {
 		}
 		return security.SerialPrefix + certs[0].SerialNumber.Text(16), nil
 	}
+
 	if hex, ok := strings.CutPrefix(arg, security.SerialPrefix); ok {
 		if serial, ok := new(big.Int).SetString(strings.ReplaceAll(hex, ":", ""), 16); ok {
 			return security.SerialPrefix + serial.Text(16), nil
 		}
 	}
+
 	role, name, _ := strings.Cut(arg, "/")
 	if security.ParseRole(role) == 0 || name == "" || strings.HasSuffix(name, "/") || strings.HasSuffix(name, ".crt") {
 		return "", invalid
@@ -253,6 +272,7 @@ func listRevocations(ctx context.Context, con *console.Console, store auth.Store
 	} else if con.AsJSON() {
 		return con.PrintJSON(all)
 	}
+
 	return con.Table("REVOKED\tSINCE", func(row func(...any)) {
 		for _, r := range all {
 			row(console.Escape(r.Name), r.Time.Format(time.RFC3339))
@@ -281,6 +301,7 @@ renamed or replaced since they opened it, or they may no longer read it.`,
 			return nil
 		}),
 	}
+
 	cmd.Flags().BoolVar(&dropOld, "drop-old", false, "stop accepting the earlier keys")
 	return cmd
 }

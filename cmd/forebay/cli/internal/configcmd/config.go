@@ -32,6 +32,7 @@ func Command(con *console.Console, conf *settings.Loader) *cobra.Command {
 			return printSettings(con, loaded.Settings(), origin)
 		},
 	}
+
 	show.Flags().BoolVar(&origin, "origin", false, "show where each value was set")
 	keys := &cobra.Command{
 		Use: "keys", Short: "List all configuration keys with their defaults and descriptions", Args: cobra.NoArgs,
@@ -56,10 +57,12 @@ func printSettings(con *console.Console, all []config.Setting, origin bool) erro
 	if con.AsJSON() {
 		return con.PrintJSON(all)
 	}
+
 	header := "KEY\tVALUE"
 	if origin {
 		header += "\tORIGIN"
 	}
+
 	return con.Table(header, func(row func(...any)) {
 		for _, s := range all {
 			cells := []any{s.Key, s.Value}
@@ -96,14 +99,17 @@ func commit() string {
 	if !ok {
 		return "unknown"
 	}
+
 	settings := make(map[string]string)
 	for _, s := range build.Settings {
 		settings[s.Key] = s.Value
 	}
+
 	revision, known := settings["vcs.revision"]
 	if !known {
 		return "unknown"
 	}
+
 	if settings["vcs.modified"] == "true" {
 		return fmt.Sprintf("%.12s, modified", revision)
 	}

@@ -85,24 +85,30 @@ func (d *Dialer) Connect() (*client.Client, error) {
 	if d.client != nil {
 		return d.client, nil
 	}
+
 	h, err := d.SecureHost()
 	if err != nil {
 		return nil, err
 	}
+
 	c := d.conf.Loaded.Config.Client
 	who, err := d.Identity(h, c)
 	if err != nil {
 		return nil, err
 	}
+
 	hostname, _ := os.Hostname() // The name only labels sessions and locks, so it may be empty.
 	other, relaxed := wiring.Consistency(&c)
+
 	// A FUSE mount with the general profile ignores client.consistency. It caches metadata under
 	// leases, which only the leader grants.
 	relaxed = relaxed && (!d.servesFUSE || d.dataset)
-	what, linger := "cli", time.Duration(0)
+	what := "cli"
+	linger := time.Duration(0)
 	if d.servesFUSE {
 		what, linger = "mount", rpc.DefaultLinger
 	}
+
 	cfg := wiring.ConfigureClient(&c, client.Config{
 		Masters: c.Masters, Identity: who, Name: "forebay " + what + " on " + hostname,
 		MetadataCache: d.servesFUSE && !relaxed,
@@ -125,7 +131,8 @@ func (d *Dialer) Identity(h host.Host, c config.Client) (id dfs.Identity, err er
 	case d.Transport.UsesToken() && d.servesFUSE: // Only the masters know the owner of a token.
 		masters := admin.NewMasters(h, c.Masters, c.Timeout)
 		defer masters.Close()
-		if own, err = masters.WhoAmI(context.Background(), ""); err != nil {
+		own, err = masters.WhoAmI(context.Background(), "")
+		if err != nil {
 			return id, err
 		}
 		id = own.Identity()
@@ -135,6 +142,7 @@ func (d *Dialer) Identity(h host.Host, c config.Client) (id dfs.Identity, err er
 	default:
 		id = client.CurrentUser()
 	}
+
 	if len(c.Groups) > 0 {
 		id.Groups = c.Groups
 	}

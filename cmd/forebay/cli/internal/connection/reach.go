@@ -34,35 +34,42 @@ const (
 func (d *Dialer) withCluster(cmd *cobra.Command, body func(context.Context) error) (err error) {
 	ctx, cancel := context.WithCancel(cmd.Context())
 	defer cancel()
+
 	if cfg := d.conf.Loaded.Config; cfg.Tracing.Endpoint != "" {
 		log, logErr := d.con.Logger(cfg)
 		if logErr != nil {
 			return logErr
 		}
+
 		monitor, monitorErr := node.NewMonitor(cfg, "cli", log)
 		if monitorErr != nil {
 			return monitorErr
 		}
 		defer monitor.Close()
+
 		var span tracing.Span
 		ctx, span = tracing.Begin(ctx, monitor.Tracer, cmd.CommandPath(), "")
 		defer func() { span.End(err) }()
 	}
+
 	if d.conf.Flags.Timeout > 0 {
 		return body(ctx)
 	}
+
 	var unreached atomic.Bool // the body was canceled because no master is running
 	verdict := make(chan error, 1)
 	go func() {
 		err := ReachMasters(ctx, d.conf.Loaded.Config.Client.Masters)
-		if verdict <- err; err != nil {
+		verdict <- err
+		if err != nil {
 			unreached.Store(true)
 			d.con.MuteFailures()
 			cancel()
 		}
 	}()
+
 	err = body(ctx)
-	if err != nil && (unreached.Load() || dfs.IsKind(err, dfs.Unavailable) && !console.WasPrinted(err)) {
+	if err != nil && (unreached.Load() || (dfs.IsKind(err, dfs.Unavailable) && !console.WasPrinted(err))) {
 		if unreachable := <-verdict; unreachable != nil {
 			return unreachable
 		}
@@ -75,16 +82,20 @@ func (d *Dialer) withCluster(cmd *cobra.Command, body func(context.Context) erro
 func ReachMasters(ctx context.Context, masters []string) error {
 	bounded, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
+
 	results := make(chan error, len(masters))
 	for _, address := range masters {
 		go func() { results <- reach(bounded, address) }()
 	}
+
 	var last error
 	for range masters {
-		if last = <-results; last == nil || ctx.Err() != nil {
+		last = <-results
+		if last == nil || ctx.Err() != nil {
 			return nil
 		}
 	}
+
 	reason := "no response"
 	var errno syscall.Errno
 	if dns := (*net.DNSError)(nil); errors.As(last, &dns) {
@@ -92,6 +103,7 @@ func ReachMasters(ctx context.Context, masters []string) error {
 	} else if errors.As(last, &errno) {
 		reason = errno.Error()
 	}
+
 	return dfs.Errorf(dfs.Unavailable, "connect to", strings.Join(masters, ","), "no master is running there (%s): "+
 		"start a cluster with 'forebay up', name its masters with -m, or wait with --timeout", reason)
 }
@@ -104,6 +116,7 @@ func reach(ctx context.Context, address string) error {
 	if proxy, _ := http.ProxyFromEnvironment(request); proxy != nil {
 		return nil
 	}
+
 	failure := context.DeadlineExceeded
 	for {
 		select {
@@ -111,6 +124,7 @@ func reach(ctx context.Context, address string) error {
 			return failure
 		case <-time.After(connectInterval):
 		}
+
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 		if err == nil {
 			_ = conn.Close() // Nothing was sent.

@@ -27,6 +27,7 @@ func (f *Failures) Add(con *Console, err error) {
 	if WasPrinted(err) || con.muted.Load() {
 		return
 	}
+
 	_ = con.Buffered.Flush() // Keep standard output and standard error in order.
 	con.PrintError(err)
 }

@@ -21,6 +21,7 @@ func Escape(text string) string {
 	if strings.IndexFunc(text, func(r rune) bool { return !clean(r) }) < 0 {
 		return text
 	}
+
 	var out strings.Builder
 	for _, r := range text {
 		if clean(r) {
@@ -79,15 +80,18 @@ func (l *listing) Add(asJSON any, line func(w io.Writer)) error {
 		line(l.con.Buffered)
 		return nil
 	}
+
 	before := "[\n  "
 	if l.items > 0 {
 		before = ",\n  "
 	}
+
 	l.items++
 	text, err := json.Marshal(asJSON)
 	if err != nil {
 		return err
 	}
+
 	l.con.Printf("%s%s", before, text)
 	return nil
 }
@@ -108,12 +112,14 @@ func BytesText(n int64, human bool) string {
 	if !human {
 		return strconv.FormatInt(n, 10)
 	}
+
 	names := "BKMGTPE"
 	f, i := float64(n), 0
 	for f >= 1024 && i < len(names)-1 {
 		f /= 1024
 		i++
 	}
+
 	if i == 0 {
 		return fmt.Sprintf("%dB", n)
 	}
@@ -132,11 +138,13 @@ func ModeText(s *dfs.FileStatus) string {
 	} else if special != "" {
 		text[0] = special[0] // socket, char or block
 	}
+
 	for i := range 9 {
 		if s.Mode&(1<<(8-i)) == 0 {
 			text[i+1] = '-'
 		}
 	}
+
 	for _, special := range []struct {
 		bit    uint32
 		at     int

@@ -38,7 +38,8 @@ func (con *Console) NewStepProgress(what string, steps int) *Progress {
 
 // ShowWait shows a bar that fills during the time d, until stop is called.
 func ShowWait(ctx context.Context, con *Console, h host.Host, what string, d time.Duration) (stop func()) {
-	bar, ended := con.NewStepProgress(what, int(d/time.Second)+1), make(chan struct{})
+	bar := con.NewStepProgress(what, int(d/time.Second)+1)
+	ended := make(chan struct{})
 	ctx, cancel := h.WithCancel(ctx)
 	h.Go("progress", func() {
 		defer close(ended)

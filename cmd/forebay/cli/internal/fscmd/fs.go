@@ -29,6 +29,7 @@ func Command(con *console.Console, dialer *connection.Dialer, h host.Host) *cobr
 serves. Paths are absolute, such as /a/b. Control characters in names are escaped in text output
 and preserved in JSON.`,
 	}
+
 	cmdline.Group(fs, lsCommand(con, dialer), statCommand(con, dialer), duCommand(con, dialer),
 		countCommand(con, dialer), quotaCommand(con, dialer), testCommand(dialer),
 		locationCommand(con, dialer))
@@ -64,19 +65,23 @@ reported as an error.`,
 		Example: "  forebay fs ls /dataset\n  forebay fs ls -R --json / | jq -r '.[].path'\n  forebay fs ls --sync " +
 			"0s /bucket   # compare with the under store first",
 	}
+
 	f := cmd.Flags()
 	f.BoolVarP(&recursive, "recursive", "R", false, "list subdirectories recursively")
 	f.BoolVarP(&human, "human", "H", false, "print lengths with units")
 	f.BoolVarP(&directory, "directory", "d", false, "list the directory itself, not its entries")
 	f.Var((*syncFlag)(&sync), "sync", syncUsage+" (default: the under-store mount's interval)")
 	f.Lookup("sync").DefValue = ""
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		opts := []client.StatOption{client.WithLocations()}
 		if cmd.Flags().Changed("sync") {
 			opts = append(opts, client.WithSyncInterval(sync))
 		}
+
 		out := con.NewListing()
 		defer out.End()
+
 		show := func(s *dfs.FileStatus) error {
 			return out.Add(admin.DescribeFile(s), func(w io.Writer) { printLong(w, s, human) })
 		}
@@ -126,6 +131,7 @@ func list(
 			return show(s)
 		}, opts...)
 	}
+
 	for s, err := range c.List(ctx, string(path), opts...) {
 		if err != nil {
 			return err
@@ -146,10 +152,12 @@ func printLong(w io.Writer, s *dfs.FileStatus, human bool) {
 			where = "INCOMPLETE"
 		}
 	}
+
 	name := console.Escape(string(s.Path))
 	if link := s.Symlink(); link != "" {
 		name += " -> " + console.Escape(link)
 	}
+
 	fmt.Fprintf(w, "%s %-10s %-10s %12s %-22s %s  %s\n", console.ModeText(s), console.Escape(s.Owner),
 		console.Escape(s.Group),
 		console.BytesText(s.Length, human), where, s.ModTime.Local().Format("2006-01-02 15:04:05"), name)
@@ -199,6 +207,7 @@ func StatRows(i admin.FileInfo, row func(...any)) {
 	} {
 		row(pair[0], pair[1])
 	}
+
 	if i.AccessTime != nil {
 		row("accessTime", "not read since "+i.AccessTime.Local().Format("2006-01-02")+" (tracked to within a day)")
 	}
@@ -214,6 +223,7 @@ func testCommand(dialer *connection.Dialer) *cobra.Command {
 		Example: "  forebay fs test -f /dataset/_SUCCESS && train\n  forebay fs test -d /dataset || forebay fs " +
 			"mkdir /dataset",
 	}
+
 	for name, what := range map[string]string{
 		"e": "true if the path exists (default)", "d": "true if the path is a directory",
 		"f": "true if the path is a file", "s": "true if the path is a non-empty file or directory",
@@ -223,11 +233,13 @@ func testCommand(dialer *connection.Dialer) *cobra.Command {
 			"e": "exists", "d": "dir", "f": "file", "s": "non-empty", "z": "zero",
 		}[name], name, false, what)
 	}
+
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
 		path, err := dfs.ParsePath(args[0])
 		if err != nil {
 			return err
 		}
+
 		s, err := c.Stat(ctx, string(path))
 		switch {
 		case dfs.IsKind(err, dfs.NotFound), dfs.IsKind(err, dfs.NotDirectory):
@@ -235,6 +247,7 @@ func testCommand(dialer *connection.Dialer) *cobra.Command {
 		case err != nil:
 			return err
 		}
+
 		some := !s.IsDir() && s.Length > 0
 		if s.IsDir() && *tests["s"] {
 			// The first entry proves that the directory is not empty.
@@ -246,6 +259,7 @@ func testCommand(dialer *connection.Dialer) *cobra.Command {
 				break
 			}
 		}
+
 		holds := map[string]bool{
 			"e": true, "d": s.IsDir(), "f": !s.IsDir(), "s": some, "z": !s.IsDir() && s.Length == 0,
 		}
@@ -272,6 +286,7 @@ func locationCommand(con *console.Console, dialer *connection.Dialer) *cobra.Com
 			if err != nil {
 				return err
 			}
+
 			if con.AsJSON() {
 				all := make([]location, len(blocks))
 				for i, b := range blocks {
@@ -279,6 +294,7 @@ func locationCommand(con *console.Console, dialer *connection.Dialer) *cobra.Com
 				}
 				return con.PrintJSON(all)
 			}
+
 			return con.Table("BLOCK\tWORKERS", func(row func(...any)) {
 				for _, b := range blocks {
 					row(b.Index, b.Workers)

@@ -40,6 +40,7 @@ func attributeCommand(
 	var recursive bool
 	cmd := &cobra.Command{Use: use, Short: short, Example: example, Args: cobra.MinimumNArgs(2)}
 	cmd.Flags().BoolVarP(&recursive, "recursive", "R", false, "apply to everything below directories")
+
 	trees := newTreeJob(con, h, cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		attributes, err := change(args[0])
@@ -96,10 +97,14 @@ func pinCommand(con *console.Console, dialer *connection.Dialer, h host.Host, pi
 			"does not load anything: use `fs load` for that.",
 		Example: "  forebay fs pin /models/current && forebay fs load /models/current",
 	}
+
 	if !pin {
-		cmd.Use, cmd.Short, cmd.Long, cmd.Example = "unpin PATH...", "Allow files' cached data to be evicted again",
-			"", "  forebay fs unpin /models/old"
+		cmd.Use = "unpin PATH..."
+		cmd.Short = "Allow files' cached data to be evicted again"
+		cmd.Long = ""
+		cmd.Example = "  forebay fs unpin /models/old"
 	}
+
 	trees := newTreeJob(con, h, cmd)
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		return trees.setAttributes(ctx, c, path, client.Attributes{Recursive: true, Pinned: &pin})
@@ -122,6 +127,7 @@ func ttlCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *c
 			at, err := dfs.ParseTTLAction(action)
 			return client.Attributes{TTL: &ttl, TTLAction: &at}, err
 		})
+
 	cmd.Aliases = []string{"setTtl"}
 	cmd.Flags().StringVar(&action, "action", "delete",
 		"what to do on expiry: delete (remove the path) or free (drop only its cached data)")
@@ -137,14 +143,17 @@ func getXattrCommand(con *console.Console, dialer *connection.Dialer) *cobra.Com
 		Example: "  forebay fs getfattr /dataset\n  forebay fs getfattr -n user.origin /dataset",
 	}
 	cmd.Flags().StringVarP(&name, "name", "n", "", "print only the attribute with this `name`; fail if it is missing")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		out := con.NewListing()
 		defer out.End()
+
 		return dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			all, err := c.Xattrs(ctx, string(path))
 			if err != nil {
 				return err
 			}
+
 			if name != "" {
 				value, err := c.Xattr(ctx, string(path), name)
 				if err != nil {
@@ -152,6 +161,7 @@ func getXattrCommand(con *console.Console, dialer *connection.Dialer) *cobra.Com
 				}
 				all = map[string][]byte{name: value}
 			}
+
 			info := map[string]any{"path": string(path), "xattr": all}
 			return out.Add(info, func(w io.Writer) {
 				for _, key := range slices.Sorted(maps.Keys(all)) {
@@ -189,14 +199,17 @@ While only one client locks a file, the master lets that client manage the file'
 The output then shows only that the file is "delegated" to that client, not the individual locks.`,
 		Example: "  forebay fs locks /db/app.sqlite",
 	}
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		out := con.NewListing()
 		defer out.End()
+
 		return dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			all, err := filelock.For(c).Locks(ctx, path)
 			if err != nil {
 				return err
 			}
+
 			for _, h := range all {
 				if err := out.Add(DescribeLock(path, h), func(w io.Writer) {
 					fmt.Fprintln(w, LockLine(path, h))
@@ -233,10 +246,12 @@ func LockLine(path dfs.Path, h dfs.HeldLock) string {
 	if h.Delegated {
 		return fmt.Sprintf("%s  any  delegated to %s", console.Escape(string(path)), client)
 	}
+
 	mode, bytes := "shared", ""
 	if h.Exclusive {
 		mode = "exclusive"
 	}
+
 	switch {
 	case h.Flock:
 		return fmt.Sprintf("%s  flock  %s  process %d of %s", console.Escape(string(path)), mode, h.PID, client)
@@ -256,16 +271,19 @@ func setXattrCommand(dialer *connection.Dialer) *cobra.Command {
 		Example: "  forebay fs setfattr -n user.origin -v sensor-7 /dataset\n  forebay fs setfattr -x " +
 			"user.origin /dataset",
 	}
+
 	f := cmd.Flags()
 	f.StringVarP(&name, "name", "n", "", "`name` of the attribute to set")
 	f.StringVarP(&value, "value", "v", "", "`value` to set")
 	f.StringVarP(&remove, "remove", "x", "", "`name` of the attribute to remove")
+
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if (name == "") == (remove == "") {
 			return dfs.Errorf(dfs.InvalidArgument, "setfattr", "", "give either -n NAME and -v VALUE, or -x NAME")
 		}
 		return nil
 	}
+
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		if remove != "" {
 			return c.RemoveXattr(ctx, string(path), remove)

@@ -50,8 +50,10 @@ func freeCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command
 			"under\nstore and are fetched again when read. Files that are not yet in the under store stay cached.",
 		Example: "  forebay fs free -r /dataset",
 	}
+
 	cmd.Flags().BoolVarP(&recursive, "recursive", "r", false, "free everything below directories")
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "also free pinned files")
+
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		n, err := c.Free(ctx, string(path), recursive, force)
 		if err != nil {
@@ -79,26 +81,31 @@ With --metadata-only, the master imports the listing in bulk. Repeating that bri
 to date with the under store.`,
 		Example: "  forebay fs load -j 16 /dataset\n  forebay fs load --metadata-only /bucket",
 	}
+
 	cmd.Flags().BoolVar(&metadataOnly, "metadata-only", false, "load metadata but not file contents")
 	cmd.Flags().StringVar(&inventory, "inventory", "", cmdline.InventoryUsage)
 	cmd.Flags().IntVarP(&parallel, "jobs", "j", 4, "read this many `files` at a time")
+
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		var omitted console.Failures
 		found, err := loadMetadata(ctx, con, c, &pb.Load{Path: string(path), Inventory: inventory}, &omitted)
 		if err != nil {
 			return err
 		}
+
 		if metadataOnly {
 			return cmp.Or(PrintAffected(con, Affected{Path: string(path), Files: found}, "listed"), omitted.Result())
 		}
+
 		var files, bytes atomic.Int64
 		t := NewTransfer(ctx, con, h, "load", parallel)
 		t.fail(c.WalkDir(ctx, string(path), func(_ string, s *dfs.FileStatus, err error) error {
 			// Skip directories, symbolic links and files that are still being created.
-			if err != nil || s.IsDir() || !s.Completed || s.Symlink() != "" && !s.Moved() {
+			if err != nil || s.IsDir() || !s.Completed || (s.Symlink() != "" && !s.Moved()) {
 				t.fail(err)
 				return nil
 			}
+
 			t.progress.Expect(s.Length)
 			return t.Start(func() error {
 				n, err := loadOne(t, c, s)
@@ -109,9 +116,11 @@ to date with the under store.`,
 				return err
 			})
 		}))
+
 		if err := t.Wait(); err != nil {
 			return err
 		}
+
 		return cmp.Or(
 			PrintAffected(con, Affected{Path: string(path), Files: files.Load(), Bytes: bytes.Load()}, "loaded"),
 			omitted.Result())
@@ -141,11 +150,13 @@ store. Files that are created later do not inherit the setting.`,
 		Example: "  forebay fs set-replication -R --min 2 --max 3 /models\n  forebay fs set-replication --max 0 " +
 			"/models/current   # no limit",
 	}
+
 	f := cmd.Flags()
 	minReplicas := f.Int32("min", 0, "minimum `number` of replicas; 0 allows the file to be uncached")
 	maxReplicas := f.Int32("max", 0, "maximum `number` of replicas; 0 means no limit")
 	f.BoolVarP(&set.Recursive, "recursive", "R", false, "apply to everything below directories")
 	trees := newTreeJob(con, h, cmd)
+
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if f.Changed("min") {
 			set.ReplicationMin = minReplicas
@@ -158,6 +169,7 @@ store. Files that are created later do not inherit the setting.`,
 		}
 		return nil
 	}
+
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		if s, err := c.Stat(ctx, string(path)); err == nil && s.IsDir() && !set.Recursive {
 			return dfs.Errorf(dfs.IsDirectory, "set replication", string(path),
@@ -180,14 +192,17 @@ waiting to be written and that you are allowed to see. The exit code is then 0 i
 1 if some are waiting, 10 if some are failing and being retried, and 7 if some are lost.`,
 		Example: "  forebay fs persist -r /results\n  forebay fs persist --status /results",
 	}
+
 	cmd.Flags().BoolVarP(&recursive, "recursive", "r", false, "persist everything below directories")
 	cmd.Flags().BoolVar(&status, "status", false, "list files that are waiting, failing or lost, with the reason")
+
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if status {
 			return cobra.MaximumNArgs(1)(cmd, args)
 		}
 		return cobra.MinimumNArgs(1)(cmd, args)
 	}
+
 	begin := dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		n, err := c.Persist(ctx, string(path), recursive)
 		if err != nil {
@@ -195,6 +210,7 @@ waiting to be written and that you are allowed to see. The exit code is then 0 i
 		}
 		return PrintAffected(con, Affected{Path: string(path), Files: n}, "to be persisted")
 	})
+
 	look := dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		return PrintPending(con, path, admin.For(c).PersistStatus(ctx, path))
 	})
@@ -225,6 +241,7 @@ type pendingInfo struct {
 func PrintPending(con *console.Console, path dfs.Path, files iter.Seq2[*pb.PendingFile, error]) error {
 	out := con.NewListing()
 	defer out.End()
+
 	count := map[pb.PendingFile_State]int{}
 	for f, err := range files {
 		if err != nil {
@@ -236,11 +253,13 @@ func PrintPending(con *console.Console, path dfs.Path, files iter.Seq2[*pb.Pendi
 			return err
 		}
 	}
+
 	failing, lost := count[pb.PendingFile_FAILING], count[pb.PendingFile_LOST]
 	if !con.AsJSON() {
 		con.Printf("%s: %d waiting, %d failing, %d lost\n",
 			console.Escape(string(path)), count[pb.PendingFile_WAITING], failing, lost)
 	}
+
 	switch {
 	case lost > 0:
 		return dfs.Errorf(dfs.DataLost, "persist", string(path), "%d files are lost unless their workers return", lost)

@@ -42,6 +42,7 @@ To access Forebay as a local file system, use 'forebay mount' instead.`,
   # Limit the requests and bytes per second of each master and worker
   forebay fs mount -O max_requests=500 -O max_rate=100MiB /busy /mnt/busy`,
 	}
+
 	f := cmd.Flags()
 	f.BoolVar(&m.ReadOnly, "read-only", false, "reject all changes below the mount point")
 	f.BoolVar(&m.Shared, "shared", false, "let all users, not only the superuser, see it in 'fs mounts'")
@@ -49,15 +50,21 @@ To access Forebay as a local file system, use 'forebay mount' instead.`,
 	m.SyncInterval = dfs.DefaultSyncInterval
 	f.Var((*syncFlag)(&m.SyncInterval), "sync", syncUsage)
 	cmd.AddCommand(mountUpdateCommand(dialer))
+
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) (err error) {
-		if m.Path, err = dfs.ParsePath(args[0]); err != nil {
+		m.Path, err = dfs.ParsePath(args[0])
+		if err != nil {
 			return err
 		}
+
 		m.URI = args[1]
 		if err := cmdline.CheckStoreURI(args[1]); err != nil {
 			return err
-		} else if m.Options, err = cmdline.StoreOptions(m.Path, options); err != nil {
-			return err
+		} else {
+			m.Options, err = cmdline.StoreOptions(m.Path, options)
+			if err != nil {
+				return err
+			}
 		}
 		return admin.For(c).Mount(ctx, m)
 	})
@@ -97,6 +104,7 @@ tested against the under store; if they do not work, nothing changes.`,
 			"  forebay fs mount update --sync never /imagenet\n" +
 			"  forebay fs mount update --accept-store /nfs   # the share was replaced on purpose",
 	}
+
 	f := cmd.Flags()
 	f.StringArrayVarP(&options, "option", "O", nil, "set the under store's option `key=value`; may be repeated")
 	f.StringArrayVar(&u.UnsetOptions, "unset", nil, "remove the option `key`; may be repeated")
@@ -107,6 +115,7 @@ tested against the under store; if they do not work, nothing changes.`,
 	shared := f.Bool("shared", false, "let all users see it in 'fs mounts'; --shared=false hides it")
 	f.BoolVar(&u.AcceptStore, "accept-store", false,
 		"confirm that the store's directory or endpoint was replaced; files missing from the new one disappear")
+
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if f.Changed("sync") {
 			u.SyncInterval = &sync
@@ -117,6 +126,7 @@ tested against the under store; if they do not work, nothing changes.`,
 		if f.Changed("shared") {
 			u.Shared = shared
 		}
+
 		if len(options)+len(u.UnsetOptions) == 0 && u.SyncInterval == nil && u.ReadOnly == nil &&
 			u.Shared == nil && !u.AcceptStore {
 			return dfs.Errorf(dfs.InvalidArgument, "update mount", "",
@@ -124,8 +134,10 @@ tested against the under store; if they do not work, nothing changes.`,
 		}
 		return nil
 	}
+
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) (err error) {
-		if u.SetOptions, err = cmdline.StoreOptions(path, options); err != nil {
+		u.SetOptions, err = cmdline.StoreOptions(path, options)
+		if err != nil {
 			return err
 		}
 		return admin.For(c).UpdateMount(ctx, path, u)
@@ -149,6 +161,7 @@ under store yet, because that file would be lost.`,
 			return admin.For(c).Unmount(ctx, path)
 		}),
 	}
+
 	cmd.Flags().BoolVarP(&force, "force", "f", false,
 		"discard files that were written only to the cache (write type MUST_CACHE)")
 	return cmd
@@ -164,13 +177,16 @@ func mountsCommand(con *console.Console, dialer *connection.Dialer) *cobra.Comma
 			if err != nil {
 				return err
 			}
+
 			infos := make([]admin.MountInfo, len(mounts))
 			for i, m := range mounts {
 				infos[i] = admin.DescribeMount(m)
 			}
+
 			if con.AsJSON() {
 				return con.PrintJSON(infos)
 			}
+
 			return con.Table("PATH\tUNDER STORE\tID\tREAD-ONLY\tSHARED\tSYNC", func(row func(...any)) {
 				for _, m := range infos {
 					row(m.Path, m.URI, m.ID, m.ReadOnly, m.Shared, m.SyncInterval)
@@ -184,6 +200,7 @@ func migrateCommand(con *console.Console, dialer *connection.Dialer, h host.Host
 	var options []string
 	var readOnly bool
 	m := admin.Migration{Warnf: func(format string, args ...any) { fmt.Fprintf(con.Err, format+"\n", args...) }}
+
 	cmd := &cobra.Command{
 		Use: "migrate PATH URI", Short: "Move a mount to another under store while it is in use",
 		Args: cobra.ExactArgs(2),
@@ -199,29 +216,39 @@ of its files are open. If the command is interrupted, run it again to resume.`,
 		Example: `  forebay fs migrate /data s3://bucket/data -O access_key=K -O secret_key=S
   forebay fs unmount /data.migration`,
 	}
+
 	cmd.Flags().StringArrayVarP(&options, "option", "O", nil,
 		"option for the new under store, as `key=value`; may be repeated")
 	cmd.Flags().BoolVar(&m.Verify, "verify", false, "compare checksums in both stores before switching")
 	cmd.Flags().BoolVar(&m.SkipUnmappable, "skip-unmappable", false, cmdline.SkipUnmappableUsage)
 	cmd.Flags().BoolVar(&readOnly, "read-only", false,
 		"make the mount read-only afterwards (default: keep the current setting)")
+
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) (err error) {
-		if m.Path, err = dfs.ParsePath(args[0]); err != nil {
+		m.Path, err = dfs.ParsePath(args[0])
+		if err != nil {
 			return err
 		}
+
 		if err := cmdline.CheckStoreURI(args[1]); err != nil {
 			return err
-		} else if m.Options, err = cmdline.StoreOptions(m.Path, options); err != nil {
-			return err
+		} else {
+			m.Options, err = cmdline.StoreOptions(m.Path, options)
+			if err != nil {
+				return err
+			}
 		}
+
 		if cmd.Flags().Changed("read-only") {
 			m.ReadOnly = &readOnly
 		}
+
 		m.URI = args[1]
 		m.WaitForJob = func(ctx context.Context, id uint64) error { return jobcmd.Watch(ctx, con, h, c, id) }
 		if err := m.Run(ctx, h, c); err != nil {
 			return err
 		}
+
 		con.Printf("%s is now stored in %s. The old store is at %s until you unmount it.\n",
 			m.Path, m.URI, m.Path+admin.MigrationSuffix)
 		return nil

@@ -41,21 +41,26 @@ reads of any client, and forget it at its end or after 15 minutes without progre
   python shuffle.py | forebay fs prefetch --order -
   forebay fs prefetch --cancel 5f3a9c0e12b47d68`,
 	}
+
 	cmd.Flags().StringVar(&order, "order", "", "read the paths from this local `file`, or - for standard input")
 	cmd.Flags().StringVar(&cancel, "cancel", "", "make the workers forget the plan with this `ID`")
 	cmd.MarkFlagsOneRequired("order", "cancel")
 	cmd.MarkFlagsMutuallyExclusive("order", "cancel")
+
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
 		if cmd.Flags().Changed("cancel") {
 			return cancelPlan(ctx, con, c, cancel)
 		}
+
 		dir := dfs.Root
 		if len(args) > 0 {
 			var err error
-			if dir, err = dfs.ParsePath(args[0]); err != nil {
+			dir, err = dfs.ParsePath(args[0])
+			if err != nil {
 				return err
 			}
 		}
+
 		names, err := readOrder(con.In, order, dir)
 		if err != nil {
 			return err
@@ -76,6 +81,7 @@ func readOrder(stdin io.Reader, file string, dir dfs.Path) (names []string, err 
 		defer func() { _ = f.Close() }()
 		stdin = f
 	}
+
 	lines := bufio.NewScanner(stdin)
 	for lines.Scan() {
 		if name := lines.Text(); strings.HasPrefix(name, "/") {
@@ -84,6 +90,7 @@ func readOrder(stdin io.Reader, file string, dir dfs.Path) (names []string, err 
 			names = append(names, path.Join(string(dir), name))
 		}
 	}
+
 	if lines.Err() != nil {
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, file, "%v: give one path on each line", lines.Err())
 	} else if len(names) == 0 {
@@ -99,13 +106,17 @@ func announcePlan(ctx context.Context, con *console.Console, c *client.Client, n
 			bar.Advance(1)
 		}
 	})
-	if bar.End(); err != nil {
+
+	bar.End()
+	if err != nil {
 		return err
 	}
+
 	plan := planJSON{fmt.Sprintf("%016x", uint64(id)), len(names)}
 	if con.AsJSON() {
 		return con.PrintJSON(plan)
 	}
+
 	con.Printf("plan %s: %d files\n", plan.Plan, plan.Files)
 	return nil
 }
@@ -116,6 +127,7 @@ func cancelPlan(ctx context.Context, con *console.Console, c *client.Client, tex
 	if err != nil {
 		return dfs.Errorf(dfs.InvalidArgument, op, text, "want the ID that 'forebay fs prefetch --order' printed")
 	}
+
 	switch existed, err := c.CancelPrefetch(ctx, client.PlanID(id)); {
 	case err != nil:
 		return err
@@ -124,6 +136,7 @@ func cancelPlan(ctx context.Context, con *console.Console, c *client.Client, tex
 	case con.AsJSON():
 		return con.PrintJSON(planJSON{Plan: text})
 	}
+
 	con.Printf("plan %s: canceled\n", text)
 	return nil
 }

@@ -37,18 +37,22 @@ func copyOut(ctx context.Context, con *console.Console, c *client.Client, path d
 		return err
 	}
 	defer func() { _ = f.Close() }()
+
 	if offset < 0 {
 		offset = max(f.Size()+offset, 0)
 	}
+
 	if offset > 0 {
 		if _, err := f.Seek(offset, io.SeekStart); err != nil {
 			return err
 		}
 	}
+
 	if length < 0 {
 		_, err = f.WriteTo(con.Buffered)
 		return err
 	}
+
 	_, err = io.Copy(con.Buffered, io.LimitReader(f, length))
 	return err
 }
@@ -80,6 +84,7 @@ func partCommand(
 	var size string
 	cmd.Args = cobra.MinimumNArgs(1)
 	cmd.Flags().StringVarP(&size, "bytes", "c", "1KiB", "number of bytes to print, as a `size`")
+
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		n, err := cmdline.SizeFlag(size)
 		if err != nil {
@@ -110,22 +115,27 @@ func checksumCommand(con *console.Console, dialer *connection.Dialer) *cobra.Com
 		Example: "  forebay fs checksum /dataset/train.tar\n  forebay fs checksum -a crc32c /dataset/train.tar",
 	}
 	cmd.Flags().StringVarP(&algorithm, "algorithm", "a", "sha256", "sha256 or crc32c")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		out := con.NewListing()
 		defer out.End()
+
 		return dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			h, err := newHash(algorithm)
 			if err != nil {
 				return err
 			}
+
 			f, err := c.Open(ctx, string(path))
 			if err != nil {
 				return err
 			}
 			defer func() { _ = f.Close() }()
+
 			if _, err := f.WriteTo(h); err != nil {
 				return err
 			}
+
 			sum := fmt.Sprintf("%x", h.Sum(nil))
 			info := map[string]string{"path": string(path), "algorithm": strings.ToLower(algorithm), "checksum": sum}
 			return out.Add(info, func(w io.Writer) { fmt.Fprintf(w, "%s  %s\n", sum, console.Escape(string(path))) })

@@ -49,17 +49,21 @@ func (j *treeJob) run(
 			return direct()
 		}
 	}
+
 	if _, err := c.Stat(ctx, string(path)); err != nil { // A job would take a missing path for a pattern.
 		return err
 	}
+
 	spec.Paths = []string{string(path)}
 	submitted, err := admin.For(c).SubmitJob(ctx, spec)
 	if err != nil {
 		return err
 	}
+
 	if j.background {
 		return jobcmd.PrintSubmitted(j.con, submitted)
 	}
+
 	fmt.Fprintf(j.con.Err, "forebay: %s is large, so this runs as job %d, once an executor is free\n",
 		console.Escape(string(path)), submitted.Id)
 	return jobcmd.Watch(ctx, j.con, j.h, c, submitted.Id)
@@ -87,6 +91,7 @@ func (j *treeJob) remove(ctx context.Context, c *client.Client, path dfs.Path, o
 		}
 		return direct()
 	}
+
 	if s, err := c.Stat(ctx, string(path), client.WithoutSync()); !j.background && (err != nil || s.MountID == 0) {
 		return direct()
 	}

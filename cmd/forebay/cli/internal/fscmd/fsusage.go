@@ -51,8 +51,10 @@ func duCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command {
 		Long:    "Show the total size of the files in directory trees, and how much of it is cached." + usageHelp,
 		Example: "  forebay fs du -H /dataset /models\n  forebay fs du --sync --cached /bucket",
 	}
+
 	cmd.Flags().BoolVarP(&human, "human", "H", false, "print sizes with units")
 	cmd.Flags().BoolVar(&cached, "cached", false, "also find the cached size of a large tree, by listing all of it")
+
 	addUsageRun(con, dialer, cmd, func(entries int64) bool { return cached || entries <= smallTree },
 		func(u usageInfo, w io.Writer) {
 			cachedText := "?"
@@ -87,24 +89,29 @@ func addUsageRun(
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		out := con.NewListing()
 		defer out.End()
+
 		return dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			var problems console.Failures
 			u, err := currentUsage(ctx, con, c, path, *sync, &problems)
 			if err != nil {
 				return err
 			}
+
 			info := usageInfo{
 				Path: string(path), Files: u.Files, Directories: u.Directories, Bytes: u.Bytes, Unlisted: u.Unloaded,
 			}
 			if u.Directory {
 				info.Directories++
 			}
+
 			if wantCached(u.Files + u.Directories) {
 				bytes, err := admin.CachedBytes(ctx, c, path)
-				if info.CachedBytes = &bytes; err != nil {
+				info.CachedBytes = &bytes
+				if err != nil {
 					return err
 				}
 			}
+
 			if u.Unloaded > 0 && !con.Quiet {
 				fmt.Fprintf(con.Err, "forebay: %s: %d directories are not fully listed, so the totals may be too low: "+
 					"use --sync\n", console.Escape(string(path)), u.Unloaded)
@@ -134,6 +141,7 @@ func currentUsage(
 		}
 		return admin.For(c).KnownUsage(ctx, path)
 	}
+
 	if _, err := loadMetadata(ctx, con, c, &pb.Load{Path: string(path)}, problems); err != nil {
 		return nil, err
 	}
@@ -148,20 +156,26 @@ func loadMetadata(
 	var bar *progressbar.ProgressBar
 	for op.Recursive = true; ; {
 		step, err := admin.For(c).LoadStep(ctx, op)
-		if files += step.Files; bar != nil {
+		files += step.Files
+		if bar != nil {
 			_ = bar.Clear() // Drawing errors are harmless.
 		}
+
 		for _, err := range append(step.Unmappable.Errors(), step.Skipped...) {
 			problems.Add(con, err)
 		}
-		if op.Cursor = step.Cursor; err != nil || len(op.Cursor) == 0 {
+
+		op.Cursor = step.Cursor
+		if err != nil || len(op.Cursor) == 0 {
 			return files, err
 		}
+
 		if bar == nil && !con.Quiet && !con.AsJSON() && console.IsTerminal(con.Err) {
 			bar = progressbar.NewOptions64(-1, progressbar.OptionSetWriter(con.Err), progressbar.OptionShowCount(),
 				progressbar.OptionShowIts(), progressbar.OptionSetItsString("files"),
 				progressbar.OptionSetDescription("listing"), progressbar.OptionSetSpinnerChangeInterval(0))
 		}
+
 		if bar != nil {
 			_ = bar.Set64(files)
 		}
@@ -205,6 +219,7 @@ parts of each tree that Forebay has not seen yet, so that the existing files cou
 			"   # no limit on inodes",
 		Args: cobra.MinimumNArgs(1),
 	}
+
 	f := cmd.Flags()
 	count := f.Int64("inodes", 0, "allow this `number` of files and directories; 0 means no limit")
 	size := f.String("bytes", "", "allow files of this total `size`, such as 500GiB; 0 means no limit")
@@ -212,21 +227,26 @@ parts of each tree that Forebay has not seen yet, so that the existing files cou
 		if f.Changed("inodes") {
 			inodes = count
 		}
+
 		if f.Changed("bytes") {
 			n, err := config.ParseSize(*size)
-			if bytes = new(int64(n)); err != nil || n == 0 && strings.ContainsAny(*size, "123456789") {
+			bytes = new(int64(n))
+			if err != nil || (n == 0 && strings.ContainsAny(*size, "123456789")) {
 				return dfs.Errorf(dfs.InvalidArgument, "read --bytes", *size, "want a size such as 500GiB, or 0")
 			}
 		}
+
 		if inodes == nil && bytes == nil {
 			return dfs.Errorf(dfs.InvalidArgument, "set quota", "", "give --inodes, --bytes or both")
 		}
 		return nil
 	}
+
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		if err := admin.For(c).SetQuota(ctx, path, inodes, bytes); err != nil {
 			return err
 		}
+
 		var problems console.Failures
 		u, err := admin.For(c).KnownUsage(ctx, path)
 		if err == nil && u.Unloaded > 0 {
@@ -234,6 +254,7 @@ parts of each tree that Forebay has not seen yet, so that the existing files cou
 				u, err = admin.For(c).KnownUsage(ctx, path)
 			}
 		}
+
 		if err != nil {
 			return dfs.Errorf(dfs.KindOf(err), "set quota", string(path),
 				"the quota is set, but existing files may not count yet: %v", err)
@@ -256,7 +277,7 @@ func describeQuota(u *pb.Usage) quotaInfo {
 
 // exceeded reports whether the usage is above a limit.
 func (q quotaInfo) exceeded() bool {
-	return q.Limit.Inodes > 0 && q.Used.Inodes > q.Limit.Inodes || q.Limit.Bytes > 0 && q.Used.Bytes > q.Limit.Bytes
+	return (q.Limit.Inodes > 0 && q.Used.Inodes > q.Limit.Inodes) || (q.Limit.Bytes > 0 && q.Used.Bytes > q.Limit.Bytes)
 }
 
 // quotaColumns is the format of a row of 'fs quota ls'.
@@ -270,9 +291,11 @@ func quotaListCommand(con *console.Console, dialer *connection.Dialer) *cobra.Co
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		out := con.NewListing()
 		defer out.End()
+
 		if !con.AsJSON() {
 			con.Printf(quotaColumns, "INODES", "LIMIT", "BYTES", "LIMIT", "PATH")
 		}
+
 		show := func(u *pb.Usage, err error) error {
 			if err != nil {
 				return err
@@ -280,6 +303,7 @@ func quotaListCommand(con *console.Console, dialer *connection.Dialer) *cobra.Co
 			q := describeQuota(u)
 			return out.Add(q, func(w io.Writer) { quotaLine(w, q) })
 		}
+
 		if len(args) > 0 {
 			return dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 				if _, err := c.Stat(ctx, string(path)); err != nil { // Load the path.
@@ -288,6 +312,7 @@ func quotaListCommand(con *console.Console, dialer *connection.Dialer) *cobra.Co
 				return show(admin.For(c).KnownUsage(ctx, path))
 			})(cmd, args)
 		}
+
 		return dialer.Run(func(ctx context.Context, c *client.Client, _ []string) error {
 			for u, err := range admin.For(c).Quotas(ctx) {
 				if err := show(u, err); err != nil {
@@ -302,13 +327,16 @@ func quotaListCommand(con *console.Console, dialer *connection.Dialer) *cobra.Co
 
 // quotaLine writes one row of 'fs quota ls'.
 func quotaLine(w io.Writer, q quotaInfo) {
-	inodes, bytes, path := "none", "none", console.Escape(q.Path)
+	inodes := "none"
+	bytes := "none"
+	path := console.Escape(q.Path)
 	if q.Limit.Inodes > 0 {
 		inodes = strconv.FormatInt(q.Limit.Inodes, 10)
 	}
 	if q.Limit.Bytes > 0 {
 		bytes = console.BytesText(q.Limit.Bytes, true)
 	}
+
 	if q.exceeded() {
 		path += "  (over quota)"
 	} else if q.Unlisted > 0 {

@@ -18,12 +18,16 @@ import (
 // sourceAndTarget parses two path arguments. If the target is a directory, it appends the source's
 // name.
 func sourceAndTarget(ctx context.Context, c *client.Client, args []string) (source, target dfs.Path, err error) {
-	if source, err = dfs.ParsePath(args[0]); err != nil {
+	source, err = dfs.ParsePath(args[0])
+	if err != nil {
 		return "", "", err
 	}
-	if target, err = dfs.ParsePath(args[1]); err != nil {
+
+	target, err = dfs.ParsePath(args[1])
+	if err != nil {
 		return "", "", err
 	}
+
 	into, err := isDirectory(ctx, c, target)
 	if into && !source.IsRoot() {
 		target = target.Join(source.Name())
@@ -39,16 +43,19 @@ func cpCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *co
 			"this process.",
 		Example: "  forebay fs cp /dataset/a.tar /archive/a.tar\n  forebay fs cp -r -j 8 /dataset /archive",
 	}
+
 	flags.register(cmd, true)
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
 		opts, err := flags.Options()
 		if err != nil {
 			return err
 		}
+
 		source, target, err := sourceAndTarget(ctx, c, args)
 		if err != nil {
 			return err
 		}
+
 		status, err := c.Stat(ctx, string(source))
 		switch {
 		case err != nil:
@@ -60,6 +67,7 @@ func cpCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *co
 		case source == target && flags.Force: // Without -f, the copy fails later with AlreadyExists.
 			return dfs.Errorf(dfs.InvalidArgument, "cp", string(source), "a file cannot be copied onto itself")
 		}
+
 		t := NewTransfer(ctx, con, h, "cp", flags.parallel)
 		t.fail(copyTree(t, c, source, target, flags.Force, opts))
 		return t.Wait()
@@ -77,16 +85,20 @@ func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool
 			t.fail(err)
 			return nil
 		}
+
 		at := target
 		if path != source {
-			if at, err = dfs.ParsePath(string(target) + "/" + source.Relative(path)); err != nil {
+			at, err = dfs.ParsePath(string(target) + "/" + source.Relative(path))
+			if err != nil {
 				t.fail(err)
 				return nil
 			}
 		}
+
 		if s.IsDir() {
 			return t.Directory(c.Mkdir(t.ctx, string(at), client.WithParents(), client.WithMode(s.PlainMode())))
 		}
+
 		t.progress.Expect(s.Length)
 		return t.Start(func() error {
 			s, err := jobclient.For(c).Content(t.ctx, s)
@@ -111,6 +123,7 @@ func copyLink(ctx context.Context, c *client.Client, link string, at dfs.Path, f
 	if !force || !dfs.IsKind(err, dfs.AlreadyExists) {
 		return err
 	}
+
 	// The temporary name depends only on the destination path. If an interrupted copy left a
 	// temporary link behind, the next copy therefore finds and removes it.
 	name := fnv.New64a()
@@ -123,6 +136,7 @@ func copyLink(ctx context.Context, c *client.Client, link string, at dfs.Path, f
 	if err := c.Symlink(ctx, link, string(part)); err != nil {
 		return err
 	}
+
 	err = c.Rename(ctx, string(part), string(at))
 	if err != nil {
 		// Clean up, but return the error from Rename even if Remove also fails.
@@ -139,11 +153,13 @@ func copyOne(t *transfer, c *client.Client, s *dfs.FileStatus, target dfs.Path, 
 		return err
 	}
 	defer func() { _ = f.Close() }()
+
 	w, err := c.Create(t.ctx, string(target),
 		append([]client.CreateOption{client.WithMode(s.PlainMode() &^ dfs.ModeSetID)}, opts...)...)
 	if err != nil {
 		return err
 	}
+
 	_, err = f.WriteTo(t.progress.Writer(w))
 	return w.CloseWithError(err)
 }
@@ -158,6 +174,7 @@ func mvCommand(dialer *connection.Dialer) *cobra.Command {
 			"to\nanother under store, use 'forebay job submit move'.",
 		Example: "  forebay fs mv /dataset/.tmp /dataset/ready",
 	}
+
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "replace the target if it exists")
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
 		source, target, err := sourceAndTarget(ctx, c, args)
@@ -182,6 +199,7 @@ store keeps one copy of the file, under its original name.
 With -s, make TARGET a symbolic link to SOURCE.`,
 		Example: "  forebay fs ln /models/v7/weights.bin /models/current.bin\n  forebay fs ln -s v7 /models/current",
 	}
+
 	cmd.Flags().BoolVarP(&symbolic, "symbolic", "s", false, "create a symbolic link")
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
 		if symbolic {
@@ -191,6 +209,7 @@ With -s, make TARGET a symbolic link to SOURCE.`,
 			}
 			return c.Symlink(ctx, args[0], string(target))
 		}
+
 		source, target, err := sourceAndTarget(ctx, c, args)
 		if err == nil {
 			_, err = c.Link(ctx, string(source), string(target))
@@ -218,11 +237,13 @@ directory was listed, and then fails.`,
 		Example: "  forebay fs rm /dataset/old.tar\n  forebay fs rm -r /scratch/run-17\n  forebay fs rm " +
 			"--cache-only -r /bucket/prefix   # the under store keeps it",
 	}
+
 	f := cmd.Flags()
 	f.BoolVarP(&o.Recursive, "recursive", "r", false, "remove directories and their contents")
 	f.BoolVarP(&o.Force, "force", "f", false,
 		"ignore missing paths, and skip the safety checks")
 	f.BoolVar(&o.CacheOnly, "cache-only", false, "remove from the namespace and cache, but not from the under store")
+
 	trees := newTreeJob(con, h, cmd)
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		err := trees.remove(ctx, c, path, o)
@@ -244,6 +265,7 @@ func mkdirCommand(dialer *connection.Dialer) *cobra.Command {
 	}
 	cmd.Flags().BoolVarP(&parents, "parents", "p", false, "create missing parents, and succeed if the directory exists")
 	cmd.Flags().StringVar(&mode, "mode", "755", "permission `bits` in octal")
+
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		bits, err := ParseMode(mode)
 		if err != nil {
@@ -271,6 +293,7 @@ func touchCommand(dialer *connection.Dialer, h host.Host) *cobra.Command {
 			if exists {
 				return c.SetAttr(ctx, string(path), client.Attributes{ModTime: new(h.Now())})
 			}
+
 			w, err := c.Create(ctx, string(path))
 			if dfs.IsKind(err, dfs.AlreadyExists) { // Another client created it first.
 				return c.SetAttr(ctx, string(path), client.Attributes{ModTime: new(h.Now())})

@@ -25,6 +25,7 @@ func getCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *c
 appears under its name only when it is complete. If LOCAL is -, write to standard output.`,
 		Example: "  forebay fs get /dataset/train.tar .\n  forebay fs get -r -j 8 /dataset ./copy",
 	}
+
 	flags.register(cmd, false)
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
 		sources, target := args[:len(args)-1], args[len(args)-1]
@@ -34,6 +35,7 @@ appears under its name only when it is complete. If LOCAL is -, write to standar
 			return dfs.Errorf(dfs.NotDirectory, "get", target,
 				"the target of several files must be an existing directory")
 		}
+
 		g := &getter{t: NewTransfer(ctx, con, h, "get", flags.parallel), c: c, flags: flags}
 		for _, text := range sources {
 			source, err := dfs.ParsePath(text)
@@ -76,16 +78,19 @@ func (g *getter) get(source dfs.Path, target string, inside bool) error {
 	case !g.flags.recursive:
 		return dfs.Errorf(dfs.IsDirectory, "get", string(source), "use -r to copy a directory")
 	}
+
 	return g.c.WalkDir(g.t.ctx, string(source), func(visited string, s *dfs.FileStatus, err error) error {
 		path := dfs.Path(visited)
 		if err != nil {
 			g.t.fail(err)
 			return nil
 		}
+
 		at := filepath.Join(target, filepath.FromSlash(source.Relative(path)))
 		if !s.IsDir() {
 			return g.file(s, at)
 		}
+
 		err = os.MkdirAll(at, 0o755)
 		if info, e := os.Lstat(at); (inside || path != source) && e == nil && info.Mode()&os.ModeSymlink != 0 {
 			// This check cannot race with other copies, because no copy can replace a directory
@@ -110,6 +115,7 @@ func (g *getter) copy(s *dfs.FileStatus, target string) error {
 	if _, err := os.Lstat(target); err == nil && !g.flags.Force {
 		return dfs.Errorf(dfs.AlreadyExists, "get", target, "local file: use -f to overwrite it")
 	}
+
 	s, err := jobclient.For(g.c).Content(g.t.ctx, s)
 	if err != nil {
 		return err
@@ -120,20 +126,24 @@ func (g *getter) copy(s *dfs.FileStatus, target string) error {
 	if err := s.CheckCopyable(); err != nil {
 		return err
 	}
+
 	f, err := g.c.OpenStatus(g.t.ctx, s)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }()
+
 	part, err := os.CreateTemp(filepath.Dir(target), ".forebay-*.part")
 	if err != nil {
 		return localfile.Error("get", target, err)
 	}
 	defer func() { _ = os.Remove(part.Name()) }() // This fails harmlessly after a rename.
+
 	_, err = f.WriteTo(g.t.progress.Writer(part))
 	if err == nil {
 		err = part.Chmod(os.FileMode(s.PlainMode() & 0o777))
 	}
+
 	if closed := part.Close(); err == nil {
 		err = closed
 	}

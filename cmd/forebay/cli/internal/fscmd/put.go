@@ -52,6 +52,7 @@ func (f *CopyFlags) Options() ([]client.CreateOption, error) {
 		}
 		opts = append(opts, client.WithWriteType(t))
 	}
+
 	size, err := cmdline.SizeFlag(f.BlockSize)
 	if err != nil {
 		return nil, err
@@ -76,17 +77,20 @@ is read from standard input.`,
 		Example: "  forebay fs put train.tar /dataset/train.tar\n  forebay fs put -r -j 8 ./images /dataset\n  tar " +
 			"c . | forebay fs put - /backup/today.tar",
 	}
+
 	flags.register(cmd, true)
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
 		opts, err := flags.Options()
 		if err != nil {
 			return err
 		}
+
 		sources := args[:len(args)-1]
 		target, err := dfs.ParsePath(args[len(args)-1])
 		if err != nil {
 			return err
 		}
+
 		into, err := isDirectory(ctx, c, target)
 		if err != nil {
 			return err
@@ -95,6 +99,7 @@ is read from standard input.`,
 			return dfs.Errorf(dfs.NotDirectory, "put", string(target),
 				"the target of several files must be an existing directory")
 		}
+
 		p := &putter{t: NewTransfer(ctx, con, h, "put", flags.parallel), c: c, opts: opts, recursive: flags.recursive}
 		for _, source := range sources {
 			at, err := PutTarget(target, into, source)
@@ -128,10 +133,12 @@ func PutTarget(target dfs.Path, into bool, source string) (dfs.Path, error) {
 		return "", dfs.Errorf(dfs.IsDirectory, "put", string(target),
 			"standard input has no name: give the path of the file")
 	}
+
 	absolute, err := filepath.Abs(source)
 	if err != nil {
 		return "", localfile.Error("put", source, err)
 	}
+
 	name := filepath.Base(absolute)
 	if err := dfs.CheckName(name); err != nil {
 		return "", err
@@ -155,10 +162,12 @@ func (p *putter) put(source string, target dfs.Path) error {
 		return p.write(input(p.t.ctx, p.t.con, p.t.h, func() (io.Reader, error) { return p.t.con.In, nil }), target,
 			0o644)
 	}
+
 	info, err := os.Stat(source)
 	if err != nil {
 		return localfile.Error("put", source, err)
 	}
+
 	switch {
 	case info.IsDir() && !p.recursive:
 		return dfs.Errorf(dfs.IsDirectory, "put", source, "use -r to copy a directory")
@@ -183,6 +192,7 @@ func input(ctx context.Context, con *console.Console, h host.Host, open func() (
 		}
 		_ = w.CloseWithError(err) // A nil error becomes io.EOF.
 	})
+
 	context.AfterFunc(ctx, func() { _ = w.CloseWithError(ctx.Err()) })
 	return r
 }
@@ -222,11 +232,13 @@ func (p *putter) tree(source string, target dfs.Path) error {
 	if err != nil {
 		return localfile.Error("put", source, err)
 	}
+
 	return filepath.WalkDir(source, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			p.t.fail(localfile.Error("put", path, err))
 			return nil
 		}
+
 		at, err := Rebase(target, source, path)
 		if err != nil && d.IsDir() {
 			// The directory's name is invalid in Forebay, so skip everything below it.
@@ -239,6 +251,7 @@ func (p *putter) tree(source string, target dfs.Path) error {
 		if d.IsDir() {
 			return p.t.Directory(p.c.Mkdir(p.t.ctx, string(at), client.WithParents()))
 		}
+
 		info, err := os.Stat(path)
 		switch {
 		case err != nil:

@@ -114,6 +114,7 @@ func jobKindCommand(con *console.Console, dialer *connection.Dialer, h host.Host
 	if k == syncKind {
 		spec.Kind, spec.Delete = job.Copy, true
 	}
+
 	watch := false
 	cmd := &cobra.Command{
 		Use: k.Name + " PATH...", Short: strings.ToUpper(k.Short[:1]) + k.Short[1:], Args: cobra.MinimumNArgs(1),
@@ -125,12 +126,14 @@ func jobKindCommand(con *console.Console, dialer *connection.Dialer, h host.Host
 		"1 runs this job before your other jobs, and -1 after them; other users' jobs are not affected")
 	f.Uint64Var(&spec.After, "after", 0,
 		"start only after the job with this `ID` has succeeded; the paths need not exist until then")
+
 	rate := ""
 	if k.Name != job.Free { // A free job transfers no data.
 		f.StringVar(&rate, "max-rate", "", "limit the whole job to this many `bytes` per second, such as 100MiB")
 		f.Int32Var(&spec.MaxRequests, "max-requests", 0,
 			"limit the whole job to this many under-store requests per second")
 	}
+
 	switch k.Name {
 	case job.Load, job.Replicate, job.Balance:
 		f.Int32Var(&spec.Replicas, "replicas", 0,
@@ -140,14 +143,18 @@ func jobKindCommand(con *console.Console, dialer *connection.Dialer, h host.Host
 	case job.Remove:
 		f.BoolVarP(&spec.Force, "force", "f", false,
 			"also remove what other programs have added to the under store since its directories were listed")
-		cmd.Use, cmd.Args = k.Name+" PATH", cobra.ExactArgs(1)
+		cmd.Use = k.Name + " PATH"
+		cmd.Args = cobra.ExactArgs(1)
 	}
+
 	if k.Name == job.Load {
 		f.BoolVar(&spec.MetadataOnly, "metadata-only", false, "load metadata but not file contents")
 		f.StringVar(&spec.Inventory, "inventory", "", "with --metadata-only, "+cmdline.InventoryUsage)
 	}
+
 	if k.HasTarget {
-		cmd.Use, cmd.Args = k.Name+" SOURCE TARGET", cobra.ExactArgs(2)
+		cmd.Use = k.Name + " SOURCE TARGET"
+		cmd.Args = cobra.ExactArgs(2)
 		cmd.Long = cmd.Short +
 			".\n\nSOURCE becomes TARGET; it is not placed inside TARGET. Files in TARGET that differ are replaced.\n" +
 			deleteHelp[k.Name] + "\n" +
@@ -156,6 +163,7 @@ func jobKindCommand(con *console.Console, dialer *connection.Dialer, h host.Host
 		f.BoolVar(&spec.Verify, "verify", false,
 			"compare checksums of both sides, including files that were already copied")
 	}
+
 	if k.Name == job.Consistency {
 		cmd.Long = cmd.Short + ".\n\n" +
 			`The job reports each file that exists only in Forebay's namespace or only in the under store, or
@@ -168,29 +176,36 @@ worker still caches any part of it.`
 		f.BoolVar(&spec.Repair, "repair", false, "repair the differences that can be repaired without losing data")
 		f.BoolVar(&spec.Data, "data", false, "also compare all cached data with the under store")
 	}
+
 	if k.HasTarget || k.Name == job.Load || k.Name == job.Consistency {
 		f.BoolVar(&spec.SkipUnmappable, "skip-unmappable", false, cmdline.SkipUnmappableUsage)
 	}
 	if k.Name == job.Copy {
 		f.BoolVar(&spec.Delete, "delete", false, "after copying, remove files that exist only in TARGET")
 	}
+
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) (err error) {
-		if spec.MaxRate, err = cmdline.SizeFlag(rate); err != nil {
+		spec.MaxRate, err = cmdline.SizeFlag(rate)
+		if err != nil {
 			return dfs.Wrap(err, "read --max-rate", rate)
 		}
+
 		spec.Paths = args
 		if k.HasTarget {
 			spec.Paths, spec.Target = args[:1], args[1]
 		}
+
 		j, err := admin.For(c).SubmitJob(ctx, spec)
 		if err != nil {
 			return err
 		}
+
 		if watch {
 			return Watch(ctx, con, h, c, j.Id)
 		}
 		return PrintSubmitted(con, j)
 	})
+
 	if k.Name == job.Load {
 		addFromFile(con, cmd)
 	}
@@ -214,9 +229,11 @@ func jobListCommand(con *console.Console, dialer *connection.Dialer, use, short 
 		RunE: dialer.Run(func(ctx context.Context, c *client.Client, _ []string) error {
 			out := con.NewListing()
 			defer out.End()
+
 			if !con.AsJSON() {
 				con.Printf(jobColumns, "ID", "KIND", "STATE", "USER", "DONE/FOUND", "FAILED", "BYTES", "PATHS")
 			}
+
 			for j, err := range admin.For(c).Jobs(ctx, ended) {
 				if err != nil {
 					return err
@@ -241,10 +258,12 @@ func jobLine(w io.Writer, j *pb.Job) {
 	if j.Listed {
 		more = ""
 	}
+
 	where := strings.Join(j.Spec.Paths, " ")
 	if j.Spec.Target != "" {
 		where += " -> " + j.Spec.Target
 	}
+
 	fmt.Fprintf(w, jobColumns, j.Id, console.Escape(j.Spec.Kind), admin.JobState(j), console.Escape(j.Owner.GetUser()),
 		fmt.Sprintf("%d/%d%s", n.GetDone(), n.GetFound(), more),
 		n.GetFailed(), console.BytesText(n.GetBytes(), true), console.Escape(where))
@@ -321,20 +340,24 @@ func addFromFile(con *console.Console, cmd *cobra.Command) {
 		}
 		return check(cmd, args)
 	}
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *name == "" {
 			return run(cmd, args)
 		}
+
 		listed, err := readList(con, *name)
 		if err != nil {
 			return dfs.Wrap(err, "read --from-file", *name)
 		}
+
 		var failed console.Failures
 		for paths := append(args, listed...); ; {
 			n := pathsPerJob(paths)
 			err := run(cmd, paths[:n])
 			failed.Add(con, err)
-			if paths = paths[n:]; len(paths) == 0 || cmd.Context().Err() != nil || dfs.IsKind(err, dfs.Unavailable) ||
+			paths = paths[n:]
+			if len(paths) == 0 || cmd.Context().Err() != nil || dfs.IsKind(err, dfs.Unavailable) ||
 				dfs.IsKind(err, dfs.DeadlineExceeded) {
 				return failed.Result()
 			}
@@ -345,7 +368,8 @@ func addFromFile(con *console.Console, cmd *cobra.Command) {
 // pathsPerJob returns how many of the leading paths fit into one job.
 func pathsPerJob(paths []string) (n int) {
 	for bytes := 0; n < min(len(paths), job.MaxPaths); n++ {
-		if bytes += len(paths[n]); bytes > job.MaxPathBytes && n > 0 {
+		bytes += len(paths[n])
+		if bytes > job.MaxPathBytes && n > 0 {
 			break
 		}
 	}
@@ -363,6 +387,7 @@ func readList(con *console.Console, name string) ([]string, error) {
 		defer func() { _ = f.Close() }()
 		in = f
 	}
+
 	text, err := io.ReadAll(io.LimitReader(in, MaxListBytes+1))
 	if err != nil {
 		return nil, err
@@ -371,6 +396,7 @@ func readList(con *console.Console, name string) ([]string, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "read list", name,
 			"it is too long: split it, or name directories or patterns")
 	}
+
 	paths := strings.FieldsFunc(string(text), func(r rune) bool { return r == '\n' || r == '\r' })
 	for _, p := range paths {
 		if _, err := dfs.ParsePath(p); err != nil {
@@ -404,12 +430,14 @@ func Watch(ctx context.Context, con *console.Console, h host.Host, c *client.Cli
 		if err != nil {
 			return err
 		}
+
 		if j.Finished != 0 {
 			if bar != nil {
 				_ = bar.Clear() // Drawing errors are harmless.
 			}
 			return jobEnded(con, h, j)
 		}
+
 		if bar == nil && !con.Quiet && !con.AsJSON() && console.IsTerminal(con.Err) {
 			bar = progressbar.NewOptions64(max(j.Counts.Found, 1), progressbar.OptionSetWriter(con.Err),
 				progressbar.OptionClearOnFinish(),
@@ -417,12 +445,14 @@ func Watch(ctx context.Context, con *console.Console, h host.Host, c *client.Cli
 				progressbar.OptionSetItsString("files"),
 				progressbar.OptionSetPredictTime(true))
 		}
+
 		if bar != nil {
 			bar.Describe(BarText(j))
 			bar.ChangeMax64(max(j.Counts.Found, j.Counts.Done+j.Counts.Failed, 1))
 			// Keep the bar below 100% while the job runs, because a full bar erases itself.
 			_ = bar.Set64(min(j.Counts.Done+j.Counts.Failed, max(j.Counts.Found-1, 0)))
 		}
+
 		if err := h.Sleep(ctx, PollInterval); err != nil {
 			return dfs.Errorf(dfs.Canceled, "watch job", "",
 				"job %d is still running: `forebay job cancel %d` cancels it", id, id)
@@ -459,15 +489,18 @@ func PrintJob(con *console.Console, h host.Host, j *pb.Job) error {
 	if con.AsJSON() {
 		return con.PrintJSON(admin.DescribeJob(j))
 	}
+
 	n := j.Counts
 	con.Printf("job %d: %s %s", j.Id, console.Escape(j.Spec.Kind), console.Escape(strings.Join(j.Spec.Paths, " ")))
 	if j.Spec.Target != "" {
 		con.Printf(" -> %s", console.Escape(j.Spec.Target))
 	}
+
 	con.Printf("\n  %s", admin.JobState(j))
 	if j.Reason != "" {
 		con.Printf(": %s", console.Escape(j.Reason))
 	}
+
 	if j.Started != 0 {
 		end := j.Finished
 		if end == 0 {
@@ -475,10 +508,12 @@ func PrintJob(con *console.Console, h host.Host, j *pb.Job) error {
 		}
 		con.Printf(", %v", time.Duration(end-j.Started).Round(time.Millisecond))
 	}
+
 	done, moved := "done", "transferred"
 	if j.Spec.DryRun {
 		done, moved = "examined", "to transfer"
 	}
+
 	if j.Spec.Kind == job.Consistency {
 		con.Printf("\n  %d of %d files agree, %d paths differ, %d were repaired; %s of cached data compared\n",
 			n.Done, n.Found, n.Failed, n.Repaired, console.BytesText(n.Bytes, true))
@@ -486,12 +521,14 @@ func PrintJob(con *console.Console, h host.Host, j *pb.Job) error {
 		con.Printf("\n  %d of %d files %s, %d unchanged, %d failed; %s %s\n",
 			n.Done, n.Found, done, n.Unchanged, n.Failed, console.BytesText(n.Bytes, true), moved)
 	}
+
 	if j.LastRetry != "" {
 		con.Printf("  task retries: %d; latest error: %s\n", n.Retries, console.Escape(j.LastRetry))
 	}
 	if limits := limitsText(j.Spec); limits != "" {
 		con.Printf("  at most %s\n", limits)
 	}
+
 	if j.Spec.Delete {
 		gone := "removed"
 		if j.Spec.DryRun {
@@ -499,9 +536,11 @@ func PrintJob(con *console.Console, h host.Host, j *pb.Job) error {
 		}
 		con.Printf("  %s from the target: %d\n", gone, n.Removed)
 	}
+
 	for _, p := range j.Planned {
 		con.Printf("  would %s\n", console.Escape(p))
 	}
+
 	for _, p := range j.Problems {
 		if text, repaired := strings.CutPrefix(p, "repaired: "); repaired {
 			con.Printf("  repaired: %s\n", console.Escape(text))
@@ -534,6 +573,7 @@ func jobSubmitCommand(con *console.Console, dialer *connection.Dialer, h host.Ho
 Each PATH is a file, a directory tree, or a quoted glob pattern: * and ? match within one name,
 and [ab] matches one of several characters.`,
 	}
+
 	var kinds []*cobra.Command
 	for _, k := range job.Kinds {
 		if !k.System && k.Name != job.SetAttributes { // Commands such as 'fs chmod' submit that kind.

@@ -44,11 +44,13 @@ func AgeFlag(name, text string) (int64, error) {
 	if text == "" {
 		return 0, nil
 	}
+
 	if days, ok := strings.CutSuffix(text, "d"); ok {
 		if n, err := strconv.Atoi(days); err == nil && n >= 0 && n <= 100_000 {
 			return int64(n) * int64(24*time.Hour), nil
 		}
 	}
+
 	d, err := time.ParseDuration(text)
 	if err != nil || d < 0 {
 		return 0, dfs.Errorf(dfs.InvalidArgument, "read --"+name, text, "want a duration such as 12h or 30d")
@@ -82,6 +84,7 @@ If no policy sets an action, the file keeps its own setting, such as one made wi
 			"  forebay policy add shared /models --hot-replicas 3\n  forebay policy add archive /results " +
 			"--unread-for 90d --move-to /cold",
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&older, "older-than", "", "match files last modified more than this `age` ago, such as 12h or 30d")
 	f.StringVar(&younger, "younger-than", "", "match files modified within this `age`")
@@ -102,6 +105,7 @@ If no policy sets an action, the file keeps its own setting, such as one made wi
 	f.BoolVar(&expire, "expire", false, "delete matching files, including from the under store")
 	f.StringVar(&before, "before", "",
 		"put this policy ahead of the policy with this `name` in the list, so that it takes precedence")
+
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) (err error) {
 		p := &pb.Policy{Name: args[0], Pattern: args[1]}
 		for _, v := range []struct {
@@ -115,10 +119,12 @@ If no policy sets an action, the file keeps its own setting, such as one made wi
 			{&p.LargerBytes, func() (int64, error) { return cmdline.SizeFlag(larger) }},
 			{&p.SmallerBytes, func() (int64, error) { return cmdline.SizeFlag(smaller) }},
 		} {
-			if *v.to, err = v.read(); err != nil {
+			*v.to, err = v.read()
+			if err != nil {
 				return err
 			}
 		}
+
 		// Set only the flags that were given, because --pin=false differs from no --pin.
 		for name, m := range map[string]struct {
 			to    **bool
@@ -129,12 +135,14 @@ If no policy sets an action, the file keeps its own setting, such as one made wi
 				*m.to = m.value
 			}
 		}
+
 		if f.Changed("replicas") {
 			p.Replicas = &replicas
 		}
 		if f.Changed("hot-replicas") {
 			p.HotReplicas = &hotReplicas
 		}
+
 		// HotReads and MoveTo need no such check, because their zero values mean unset.
 		p.HotReads, p.MoveTo = hotReads, moveTo
 		_, err = admin.For(c).PutPolicy(ctx, p, before)
@@ -152,6 +160,7 @@ func policyListCommand(con *console.Console, dialer *connection.Dialer) *cobra.C
 			if err != nil {
 				return err
 			}
+
 			if con.AsJSON() {
 				all := []admin.PolicyInfo{}
 				for _, p := range set.Policies {
@@ -159,6 +168,7 @@ func policyListCommand(con *console.Console, dialer *connection.Dialer) *cobra.C
 				}
 				return con.PrintJSON(all)
 			}
+
 			return con.Table("NAME\tPATTERN\tCONDITIONS\tACTIONS", func(row func(...any)) {
 				for _, p := range set.Policies {
 					row(p.Name, p.Pattern, ConditionsText(p), job.DescribeActions(p))
@@ -187,6 +197,7 @@ func ConditionsText(p *pb.Policy) string {
 			out = append(out, c.text)
 		}
 	}
+
 	if len(out) == 0 {
 		return "-"
 	}
@@ -239,15 +250,18 @@ names one policy, and says whether it matches the file and why.`,
 				return dfs.Errorf(dfs.IsDirectory, "explain policies of", string(path),
 					"policies apply to files: name a file in the directory")
 			}
+
 			chain, err := jobclient.For(c).Archived(ctx, s, client.WithAccess())
 			if err != nil {
 				return err
 			}
+
 			s = job.PolicyStatus(s, chain)
 			set, err := admin.For(c).Policies(ctx)
 			if err != nil {
 				return err
 			}
+
 			now := h.Now()
 			together := job.DescribeActions(job.Decide(set.Policies, s, now))
 			var all []explanation
@@ -255,12 +269,14 @@ names one policy, and says whether it matches the file and why.`,
 				fits, why := job.Matches(p, s, now)
 				all = append(all, explanation{p.Name, fits, why, job.DescribeActions(p)})
 			}
+
 			if con.AsJSON() {
 				return con.PrintJSON(map[string]any{"path": path, "actions": together, "policies": all})
 			}
 			if together == "" {
 				together = "no policy applies"
 			}
+
 			con.Printf("%s: %s\n", console.Escape(string(path)), together)
 			for _, e := range all {
 				verdict := "no "

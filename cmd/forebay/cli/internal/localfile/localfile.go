@@ -26,6 +26,7 @@ func Error(op, path string, err error) error {
 	if err == nil || exitcode.HasKind(err) {
 		return err
 	}
+
 	kind := dfs.Unknown
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -35,6 +36,7 @@ func Error(op, path string, err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		kind = dfs.PermissionDenied
 	}
+
 	var at *fs.PathError
 	if errors.As(err, &at) {
 		err = at.Err

@@ -39,21 +39,27 @@ func pluginCommand(
 	cmd.Flags().StringVar(&endpoint, "endpoint", "/csi/csi.sock", "`path` of the Unix socket on which to serve CSI")
 	cmd.Flags().StringVar(&p.Name, "driver-name", csi.DefaultName, "`name` of the driver in Kubernetes")
 	cmd.Args = cobra.NoArgs
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		loaded, err := conf.Load(nil)
 		if err != nil {
 			return err
 		}
-		if p.Log, err = con.Logger(loaded.Config); err != nil {
+
+		p.Log, err = con.Logger(loaded.Config)
+		if err != nil {
 			return err
 		}
+
 		if err := addService(p); err != nil {
 			return err
 		}
+
 		l, err := mounter.Listen(strings.TrimPrefix(endpoint, "unix://"))
 		if err != nil {
 			return err
 		}
+
 		p.Log.Info("CSI plugin is up", "service", cmd.Name(), "driver", p.Name, "endpoint", endpoint)
 		return p.Serve(cmd.Context(), l)
 	}
@@ -89,6 +95,7 @@ restarted without affecting pods. It needs no privileges and does not contact th
 		p.Node = &csi.Node{ID: id, Mounter: mounter.NewClient(socket)}
 		return dfs.Wrap(err, "find the default of", "--node-id")
 	})
+
 	cmd.Flags().StringVar(&id, "node-id", "", "`name` of this node in Kubernetes (default the host name)")
 	cmd.Flags().StringVar(&socket, "socket", defaultMounterSocket, "`path` of the mounter's Unix socket")
 	return cmd
@@ -113,17 +120,23 @@ The options rw, nosuid, nodev, noatime and relatime have no effect.`,
 			if _, err := dialer.SecureHost(); err != nil { // Report bad certificates now, not at the first mount.
 				return err
 			}
+
 			self, err := os.Executable()
 			if err != nil {
 				return err
 			}
-			if cfg.Log, err = con.Logger(conf.Loaded.Config); err != nil {
+
+			cfg.Log, err = con.Logger(conf.Loaded.Config)
+			if err != nil {
 				return err
 			}
-			cfg.Command, cfg.Environ = append([]string{self, "mount"}, conf.ConnectionFlags()...), conf.Environ
+
+			cfg.Command = append([]string{self, "mount"}, conf.ConnectionFlags()...)
+			cfg.Environ = conf.Environ
 			return mounter.Run(cmd.Context(), cfg)
 		},
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&cfg.Socket, "socket", defaultMounterSocket, "`path` of the Unix socket on which to listen")
 	f.StringVar(&cfg.StateDir, "state-dir", "/var/lib/forebay/csi",
@@ -142,14 +155,17 @@ func csiVolumesCommand(con *console.Console, conf *settings.Loader) *cobra.Comma
 			if err != nil {
 				return err
 			}
+
 			ctx, cancel := context.WithTimeout(cmd.Context(), loaded.Config.Client.Timeout)
 			defer cancel()
+
 			volumes, err := mounter.NewClient(socket).List(ctx)
 			if err != nil {
 				return err
 			} else if con.AsJSON() {
 				return con.PrintJSON(append([]mounter.Status{}, volumes...))
 			}
+
 			return con.Table("VOLUME\tDIRECTORY\tOPTIONS\tPODS\tPROBLEM", func(row func(...any)) {
 				for _, v := range volumes {
 					row(console.Escape(v.ID), console.Escape(string(v.Directory)),
@@ -159,6 +175,7 @@ func csiVolumesCommand(con *console.Console, conf *settings.Loader) *cobra.Comma
 			})
 		},
 	}
+
 	cmd.Flags().StringVar(&socket, "socket", defaultMounterSocket, "`path` of the mounter's Unix socket")
 	return cmd
 }

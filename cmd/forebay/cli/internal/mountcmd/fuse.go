@@ -67,7 +67,11 @@ func Command(
 	var o fuse.Options
 	var stagingSize, passthroughMinSize string
 	var endpoint config.HTTP
-	root, profile, passthrough, restart, background := "/", string(fuse.General), "auto", true, false
+	root := "/"
+	profile := string(fuse.General)
+	passthrough := "auto"
+	restart := true
+	background := false
 	cmd := &cobra.Command{
 		Use: "mount POINT", Short: "Mount the namespace as a local file system (FUSE)", Args: cobra.ExactArgs(1),
 		Long: fuseMountHelp, Example: fuseMountExample,
@@ -75,24 +79,33 @@ func Command(
 			return nil, cobra.ShellCompDirectiveFilterDirs
 		},
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if o.Root, err = dfs.ParsePath(root); err != nil {
+			o.Root, err = dfs.ParsePath(root)
+			if err != nil {
 				return err
 			}
-			if o.StagingBytes, err = cmdline.OptionalSize("--staging-size", stagingSize); err != nil {
+
+			o.StagingBytes, err = cmdline.OptionalSize("--staging-size", stagingSize)
+			if err != nil {
 				return err
 			}
-			if o.PassthroughMinBytes,
-				err = cmdline.OptionalSize("--passthrough-min-size", passthroughMinSize); err != nil {
+
+			o.PassthroughMinBytes,
+				err = cmdline.OptionalSize("--passthrough-min-size", passthroughMinSize)
+			if err != nil {
 				return err
 			}
+
 			if passthrough != "auto" && passthrough != "off" {
 				return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--passthrough", "want auto or off, not %q",
 					passthrough)
 			}
-			o.Profile, o.NoPassthrough = fuse.Profile(profile), passthrough == "off"
+
+			o.Profile = fuse.Profile(profile)
+			o.NoPassthrough = passthrough == "off"
 			if !background && !restart {
 				return serveFUSE(cmd.Context(), con, conf, dialer, h, args[0], endpoint, o)
 			}
+
 			// Check only here: a daemon that is restarted later must wait for the masters.
 			if loaded, err := conf.Load(nil); err != nil {
 				return err
@@ -101,18 +114,23 @@ func Command(
 					return err
 				}
 			}
+
 			child := supervisor.Daemon{MountPoint: args[0], Env: conf.Environ, Stdout: con.Out, Stderr: con.Err}
-			if child.Path, err = os.Executable(); err != nil {
+			child.Path, err = os.Executable()
+			if err != nil {
 				return err
 			}
+
 			if background {
 				child.Args = WithFlag(commandLine, "--background=false")
 				return supervisor.Background(cmd.Context(), child, o.StagingDir)
 			}
+
 			child.Args = WithFlag(commandLine, "--restart=false")
 			return supervisor.Run(cmd.Context(), h, child)
 		},
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&root, "root", root, "`directory` of the namespace to mount")
 	f.StringVar(&o.Source, "fsname", "", "`name` of the source in the mount table (default forebay:ROOT)")
@@ -135,6 +153,7 @@ func Command(
 	f.BoolVar(&endpoint.Profiles, "http-profiles", false, "with --http, also serve Go profiles at /debug/pprof")
 	f.BoolVar(&background, "background", false, "return once mounted, and log to mount.log in the staging directory")
 	f.BoolVar(&restart, "restart", restart, "restart the FUSE daemon if it dies")
+
 	for flag, values := range map[string][]string{
 		"passthrough": {"auto", "off"}, "profile": {string(fuse.General), string(fuse.Dataset)},
 	} {
@@ -176,29 +195,39 @@ func serveFUSE(
 	if endpoint.Profiles && endpoint.Address == "" {
 		return dfs.Errorf(dfs.InvalidArgument, "mount", point, "--http-profiles needs an address: add --http")
 	}
+
 	dialer.ForFUSE(o.Profile == fuse.Dataset)
 	c, err := dialer.Connect()
 	if err != nil {
 		return err
 	}
-	if o.Log, err = con.Logger(conf.Loaded.Config); err != nil {
+
+	o.Log, err = con.Logger(conf.Loaded.Config)
+	if err != nil {
 		return err
 	}
-	if o.Supervisor, err = supervisor.Inherit(conf.Environ); err != nil {
+
+	o.Supervisor, err = supervisor.Inherit(conf.Environ)
+	if err != nil {
 		return err
 	}
+
 	monitor, err := node.NewMonitor(conf.Loaded.Config, "mount", o.Log)
 	if err != nil {
 		return err
 	}
 	defer monitor.Close()
-	if o.Log = monitor.Log; endpoint.Address != "" {
+
+	o.Log = monitor.Log
+	if endpoint.Address != "" {
 		if dialer.Transport.CheckListen("--http", endpoint.Address) != nil {
 			return dfs.Errorf(dfs.InvalidArgument, "serve metrics at", endpoint.Address,
 				"that is not a loopback address: give --certs for HTTPS, or set security.insecure")
 		}
+
 		o.Requests = fuse.RegisterMetrics(monitor.Metrics)
 		monitor.AddClient(c)
+
 		err := monitor.Serve(endpoint, dialer.Transport, nil, nil)
 		if err != nil && !o.Supervisor.Resuming() {
 			return dfs.Wrap(err, "serve --http", endpoint.Address)
@@ -206,6 +235,7 @@ func serveFUSE(
 			o.Log.Warn("cannot serve metrics", "error", err)
 		}
 	}
+
 	if !o.Supervisor.Resuming() {
 		// Skip this check when resuming after a crash. Applications are blocked until the daemon
 		// serves again, and their requests may not need the cluster.
@@ -215,32 +245,40 @@ func serveFUSE(
 			return dfs.Errorf(dfs.NotDirectory, "mount", string(o.Root), "only directories can be mounted")
 		}
 	}
+
 	m, err := fuse.Mount(c, point, o)
 	if err != nil {
 		return err
 	}
+
 	if os.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(runtime.NumCPU() + blockedThreads)
 	}
+
 	fmt.Fprintf(con.Buffered, "%s is mounted at %s\n", o.Root, point) // scripts wait for this line
 	if reason := m.Passthrough(); reason == nil {
 		fmt.Fprintln(con.Buffered, "Passthrough is enabled for files cached on this machine.")
 	} else if o.Profile != fuse.Dataset {
 		fmt.Fprintf(con.Buffered, "Passthrough is disabled: %v.\n", reason)
 	}
+
 	if err := con.Buffered.Flush(); err != nil {
 		return err
 	}
+
 	mounted, unmounted := h.WithCancel(context.WithoutCancel(ctx))
 	h.Go("wait-for-unmount", func() { m.Wait(); unmounted() })
+
 	select {
 	case <-mounted.Done():
 		return nil
 	case <-ctx.Done():
 	}
+
 	if err = m.Unmount(); err != nil {
 		fmt.Fprintf(con.Err, "forebay: the FUSE mount is in use, and will be unmounted when it is free: %v\n", err)
 	}
+
 	for attempt := 1; err != nil && unmountBackoff.Wait(mounted, h, attempt) == nil; attempt++ {
 		err = m.Unmount()
 	}
@@ -265,9 +303,11 @@ func MountHelper(args []string) []string {
 			operands = append(operands, args[i])
 		}
 	}
+
 	if len(operands) == 0 {
 		return out
 	}
+
 	masters, root, _ := strings.Cut(operands[0], "/")
 	if masters != "" {
 		out = append(out, "--master="+masters)

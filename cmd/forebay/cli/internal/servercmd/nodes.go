@@ -26,6 +26,7 @@ func Commands(con *console.Console, conf *settings.Loader, dialer *connection.Di
 		"  forebay worker --config /etc/forebay/forebay.yaml\n"+
 			"  forebay worker --set worker.tiers=MEM:/dev/shm/forebay:8GiB,SSD:/ssd/forebay:200GiB")
 	worker.AddCommand(workerCommands(con, dialer, h)...)
+
 	return []*cobra.Command{
 		upCommand(con, h),
 		roleCommand(con, conf, h, "master", "Run a master, which stores the namespace and coordinates the workers",
@@ -67,13 +68,16 @@ ones. 'forebay config show --origin' lists them all.`,
 			if err != nil {
 				return err
 			}
+
 			if insecure {
 				flags["security.insecure"] = config.Flag{Name: "--insecure", Value: "true"}
 			}
+
 			loaded, err := conf.Load(flags)
 			if err != nil {
 				return err
 			}
+
 			log, err := con.Logger(loaded.Config)
 			if err != nil {
 				return err
@@ -81,6 +85,7 @@ ones. 'forebay config show --origin' lists them all.`,
 			return run(cmd.Context(), h, loaded.Config, log)
 		},
 	}
+
 	cmd.Flags().StringArrayVar(&set, "set", nil, "set a configuration `key=value`; may be repeated")
 	cmd.Flags().BoolVar(&insecure, "insecure", false,
 		"without TLS, listen beyond loopback and trust all callers; only for isolated networks")
@@ -114,6 +119,7 @@ resume it.`,
 			return node.Up(cmd.Context(), h, cfg)
 		},
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&cfg.Dir, "dir", "", "`directory` for all state; created if missing")
 	f.IntVar(&cfg.Masters, "masters", 0, "number of masters: 1, 3 or 5 (default: as in the last run, or 1)")

@@ -57,13 +57,16 @@ func DescribeWorker(w *admin.Worker, decommission *pb.DecommissioningWorker) wor
 		UsedBytes: w.UsedBytes(), CapacityBytes: w.CapacityBytes(), LastHeartbeat: w.LastHeartbeat.UTC(),
 		Version: w.Version,
 	}
+
 	if decommission == nil {
 		return info
 	}
+
 	info.Decommission = &decommissionInfo{
 		Since: time.Unix(0, decommission.Since).UTC(), CanStop: decommission.Ready, Files: decommission.Files,
 		Writing: decommission.Writing, Job: decommission.Job, Problem: decommission.Problem,
 	}
+
 	switch {
 	case !w.Live:
 		info.State = admin.WorkerStopped
@@ -104,16 +107,20 @@ func workerListCommand(con *console.Console, dialer *connection.Dialer, h host.H
 			if err != nil {
 				return err
 			}
+
 			decommission, err := admin.For(c).Decommission(ctx)
 			if err != nil {
 				return err
 			}
+
 			out := con.NewListing()
 			defer out.End()
+
 			if !con.AsJSON() {
 				con.Printf(workerColumns, "ID", "ADDRESS", "STATE", "BLOCKS", "USED", "CAPACITY",
 					"LAST HEARTBEAT", "WAITING FOR")
 			}
+
 			for i := range workers {
 				info := DescribeWorker(&workers[i], findDecommission(decommission, string(workers[i].ID)))
 				if err := out.Add(info, func(w io.Writer) {
@@ -163,8 +170,10 @@ on the next read, or earlier with 'forebay job submit load'.`,
 			"forebay-worker\n" +
 			"  forebay worker decommission --cancel 10.0.0.7:29999",
 	}
+
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "wait until all of the workers can be stopped")
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "return the workers to service")
+
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
 		if cancel && watch {
 			return dfs.Errorf(dfs.InvalidArgument, "decommission", "", "--cancel cannot be combined with --watch")
@@ -173,6 +182,7 @@ on the next read, or earlier with 'forebay job submit load'.`,
 			_, err := admin.For(c).Recommission(ctx, args...)
 			return err
 		}
+
 		all, err := admin.For(c).Decommission(ctx, args...)
 		if err == nil && watch {
 			all, err = awaitDecommission(ctx, con, h, c, args)
@@ -180,14 +190,17 @@ on the next read, or earlier with 'forebay job submit load'.`,
 		if err != nil {
 			return err
 		}
+
 		out := con.NewListing()
 		defer out.End()
+
 		// The response lists all decommissioning workers. Print only the named ones.
 		for _, name := range args {
 			w := findDecommission(all, name)
 			if w == nil {
 				continue // Another user has canceled this worker's decommissioning.
 			}
+
 			info := DescribeWorker(&admin.Worker{Live: true}, w)
 			if err := out.Add(map[string]any{
 				"id": w.Id, "address": w.Address, "state": info.State, "decommission": info.Decommission,
@@ -212,6 +225,7 @@ func awaitDecommission(
 		if err != nil {
 			return nil, err
 		}
+
 		ready, message := 0, ""
 		for _, name := range names {
 			w := findDecommission(all, name)
@@ -225,6 +239,7 @@ func awaitDecommission(
 				message += fmt.Sprintf("%s: %s\n", console.Escape(w.Address), console.Escape(waits))
 			}
 		}
+
 		if ready == len(names) {
 			return all, nil
 		}

@@ -33,6 +33,7 @@ func (conf *Loader) Load(more map[string]config.Flag) (*config.Loaded, error) {
 	if conf.Loaded != nil {
 		return conf.Loaded, nil
 	}
+
 	flags := make(map[string]config.Flag)
 	maps.Copy(flags, more)
 	if len(conf.Flags.Masters) > 0 {
@@ -48,6 +49,7 @@ func (conf *Loader) Load(more map[string]config.Flag) (*config.Loaded, error) {
 	if conf.Flags.Timeout > 0 {
 		flags["client.timeout"] = config.Flag{Name: "--timeout", Value: conf.Flags.Timeout.String()}
 	}
+
 	loaded, err := config.Load(config.Sources{File: conf.Flags.Config, Environ: conf.Environ, Flags: flags})
 	conf.Loaded = loaded
 	return loaded, err

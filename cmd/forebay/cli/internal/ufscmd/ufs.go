@@ -41,31 +41,45 @@ with status 10 if a test case fails.`,
   forebay ufs test s3://bucket/prefix -O profile=research
   forebay ufs test hdfs://namenode:8020/data -O user=etl --size 1GiB --json`,
 	}
+
 	cmd.Flags().StringArrayVarP(&options, "option", "O", nil, "under-store option, as `key=value`; may be repeated")
 	cmd.Flags().StringVar(&size, "size", "64MiB", "`size` of the file that measures throughput")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		p := probe.Probe{Host: h, URI: args[0], Open: node.OpenStore}
 		if err := cmdline.CheckStoreURI(p.URI); err != nil {
 			return err
-		} else if p.Options, err = cmdline.StoreOptions(dfs.Path(p.URI), options); err != nil {
-			return err
-		} else if p.SizeBytes, err = cmdline.OptionalSize("--size", size); err != nil || p.SizeBytes <= 0 {
-			return cmp.Or[error](err, dfs.Errorf(dfs.InvalidArgument, "parse flags", "--size", "it must be positive"))
+		} else {
+			p.Options, err = cmdline.StoreOptions(dfs.Path(p.URI), options)
+			if err != nil {
+				return err
+			}
+			p.SizeBytes, err = cmdline.OptionalSize("--size", size)
+			if err != nil || p.SizeBytes <= 0 {
+				return cmp.Or[error](err,
+					dfs.Errorf(dfs.InvalidArgument, "parse flags", "--size", "it must be positive"))
+			}
 		}
+
 		bar := con.NewStepProgress("testing", probe.Steps())
 		p.Progress = func() { bar.Advance(1) }
 		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGHUP) // Clean up if the terminal is closed.
 		defer stop()
+
 		report, err := p.Run(ctx)
-		if bar.End(); report == nil {
+		bar.End()
+
+		if report == nil {
 			return err
 		} else if failed := report.Failed(); failed > 0 {
 			err = cmp.Or[error](err, dfs.Errorf(dfs.UnderStore, "test", p.URI,
 				"%d cases failed: Forebay may not work correctly with this store", failed))
 		}
+
 		if con.AsJSON() {
 			return errors.Join(err, con.PrintJSON(report))
 		}
+
 		printProbe(con, report)
 		return err
 	}
@@ -77,6 +91,7 @@ func printProbe(con *console.Console, r *probe.Report) {
 	for _, f := range r.Features {
 		con.Printf("  %-27s%s\n", f.Name, map[bool]string{true: "yes", false: "no"}[f.Supported])
 	}
+
 	con.Printf("Cases\n")
 	for _, c := range r.Cases {
 		outcome := "ok"
@@ -90,12 +105,15 @@ func printProbe(con *console.Console, r *probe.Report) {
 			con.Printf("    %s\n", console.Escape(strings.ReplaceAll(failure, "\n", " ")))
 		}
 	}
+
 	if len(r.LatencyMs) > 0 {
 		con.Printf("Median latency for a file of 4 KiB\n")
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(r.LatencyMs)) {
 		con.Printf("  %-27s%.1f ms\n", name, r.LatencyMs[name])
 	}
+
 	if r.ReadMBPerSecond > 0 {
 		con.Printf("Throughput of one stream\n  %-27s%.0f MB/s\n  %-27s%.0f MB/s\n", "read", r.ReadMBPerSecond, "write",
 			r.WriteMBPerSecond)

@@ -34,22 +34,28 @@ func run(h host.Host, body func(*leadership.Epoch)) error {
 		return err
 	}
 	defer store.Close()
+
 	state, err := namespace.NewStateMachine(h, store)
 	if err != nil {
 		return err
 	}
+
 	j := memjournal.Open(h, state)
 	defer j.Close()
+
 	evaluator, err := namespace.NewEvaluator(h, state, j, nil)
 	if err != nil {
 		return err
 	}
 	defer evaluator.Close()
+
 	ctx, cancel := h.WithCancel(context.Background())
 	defer cancel()
+
 	if err := evaluator.Bootstrap(ctx, "root", "root", memjournal.MemberID, "master:1"); err != nil {
 		return err
 	}
+
 	body(&leadership.Epoch{
 		Host: h, Log: slog.New(slog.DiscardHandler), State: state, Evaluator: evaluator,
 		ReadIndex: leadership.NewReadIndex(h, j, state), Superuser: "root", Began: h.Now(), Ctx: ctx,

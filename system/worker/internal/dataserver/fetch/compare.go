@@ -24,19 +24,24 @@ func (f *Fetcher) Compare(ctx context.Context, file *proto.FileRef) (c Compariso
 	if err != nil {
 		return c, err
 	}
+
 	if !file.Persisted {
 		return c, dfs.Errorf(dfs.InvalidArgument, "compare", file.UfsPath, "the file is not persisted yet")
 	}
+
 	for at := int64(0); at < ref.Length; {
 		start, end := at, at
 		for end < ref.Length && end-start < f.c.MaxRunBytes && f.c.Store.Has(ref, end) {
 			_, end = ref.PageSpan(end)
 		}
+
 		// Skip a page that is not cached.
-		if end = min(end, ref.Length); end == start {
+		end = min(end, ref.Length)
+		if end == start {
 			_, at = ref.PageSpan(start)
 			continue
 		}
+
 		if err := f.compareRun(ctx, file, ref, start, end, &c); err != nil {
 			return c, dfs.Wrap(err, "compare", file.UfsPath)
 		}
@@ -55,20 +60,24 @@ func (f *Fetcher) compareRun(
 		return err
 	}
 	defer func() { _ = body.Close() }()
+
 	for start < end {
 		_, next := ref.PageSpan(start)
 		next = min(next, end)
+
 		// Read the under store's page even if the cached one was evicted, to advance the stream.
 		stored, cached := make([]byte, next-start), make([]byte, 0, next-start)
 		if err := f.readFull(body, stored, file, start); err != nil {
 			return err
 		}
+
 		err := f.Read(ctx,
 			Request{File: file, Offset: start, Length: next - start, ReadType: dfs.ReadNoCache, CachedOnly: true},
 			func(p Piece) error {
 				cached = append(cached, p.Data...)
 				return nil
 			})
+
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()

@@ -103,12 +103,14 @@ func New(h host.Host, c Config) *Fetcher {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
+
 	f := &Fetcher{h: h, c: c, group: host.NewGroup(h, 0), fetchSlots: host.NewSemaphore(h, int64(c.MaxFetches)),
 		writeBackBytes: host.NewSemaphore(h, maxWriteBackBytes), writeBackMu: host.NewMutex(h),
 		prefetchSlots:  host.NewSemaphore(h, int64(max(c.MaxFetches*3/4, 1))),
 		memory:         host.NewSemaphore(h, c.MaxBytes),
 		promotionSlots: host.NewSemaphore(h, 2),
 		inFlight:       map[pageKey]*pageFetch{}}
+
 	f.ctx, f.cancel = h.WithCancel(context.Background())
 	return f
 }
@@ -166,14 +168,17 @@ func (f *Fetcher) Read(ctx context.Context, q Request, consume func(Piece) error
 	if err != nil {
 		return err
 	}
+
 	if q.Offset < 0 || q.Length < 0 {
 		return dfs.Errorf(dfs.InvalidArgument, "read", q.File.UfsPath, "range %d+%d: both must be at least 0",
 			q.Offset, q.Length)
 	}
+
 	f.Counters.Reads.Add(1)
 	if q.Offset >= ref.Length {
 		return nil
 	}
+
 	end := q.Offset + min(q.Length, ref.Length-q.Offset) // cannot overflow
 	r := &reader{f: f, ctx: ctx, q: &q, ref: ref, next: q.Offset, end: end, consume: consume}
 	defer r.close()

@@ -73,10 +73,12 @@ func setupOn(t *testing.T, h host.Host, size int64, change func(*fetch.Config, *
 	if change != nil {
 		change(&fc, &bc)
 	}
+
 	store, err := blockstore.Open(t.Context(), h, bc)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	fc.Store, f.store = store, store
 	f.fetcher = fetch.New(h, fc)
 	t.Cleanup(func() { f.fetcher.Close(); store.Close() })
@@ -96,12 +98,14 @@ func (f *fixture) read(q fetch.Request) (cached int64, err error) {
 		if !bytes.Equal(p.Data, f.content[p.Offset:p.Offset+int64(len(p.Data))]) {
 			f.Errorf("wrong bytes at %d", p.Offset)
 		}
+
 		next += int64(len(p.Data))
 		if p.Cached {
 			cached += int64(len(p.Data))
 		}
 		return nil
 	})
+
 	if want := min(q.Offset+q.Length, f.ref.Length); err == nil && next < want {
 		f.Errorf("%d+%d ended at %d", q.Offset, q.Length, next)
 	}
@@ -128,15 +132,18 @@ func TestColdWarm(t *testing.T) {
 	if n := f.ufs.opens.Load(); n < 3 || n > 6 {
 		t.Errorf("%d ranged reads for 21 pages, want about 3", n)
 	}
+
 	f.waitIdle()
 	if cached := f.ok(fetch.Request{Length: size}); cached != size {
 		t.Errorf("%d of %d bytes cached", cached, size)
 	}
+
 	for page, n := range f.ufs.pages {
 		if n != 1 {
 			t.Errorf("page %d was read %d times", page, n)
 		}
 	}
+
 	for _, q := range []fetch.Request{
 		{Offset: 5, Length: 10}, {Offset: mib - 3, Length: 6}, {Offset: size - 1, Length: 50},
 		{Offset: size + 5, Length: 1}, {Length: 0},
@@ -165,13 +172,16 @@ func TestSingleFlight(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	f.waitIdle()
+
 	for page, n := range f.ufs.pages {
 		if n != 1 {
 			t.Errorf("page %d was read %d times", page, n)
 		}
 	}
+
 	if len(f.ufs.pages) != 10 || f.fetcher.Counters.SharedPages.Load() == 0 {
 		t.Errorf("%d pages read, %d shared", len(f.ufs.pages), f.fetcher.Counters.SharedPages.Load())
 	}
@@ -185,9 +195,11 @@ func TestFullStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.Abort()
+
 	if err := w.Append(t.Context(), 0, make([]byte, mib)); err != nil {
 		t.Fatal(err)
 	}
+
 	f.ok(fetch.Request{Length: 18 * mib})
 	for page, n := range f.ufs.pages {
 		if n != 1 {
@@ -205,6 +217,7 @@ func TestNoCache(t *testing.T) {
 	if cached := f.ok(fetch.Request{Length: 6 * mib, ReadType: dfs.ReadNoCache}); cached != mib {
 		t.Errorf("%d bytes from the cache, want one page", cached)
 	}
+
 	f.waitIdle()
 	if f.store.Counters.Filled.Load() != filled {
 		t.Error("a NO_CACHE read filled the cache")
@@ -220,6 +233,7 @@ func TestErrorKinds(t *testing.T) {
 			t.Errorf("%s: %v, want %v", what, err, kind)
 		}
 	}
+
 	want("cached only", dfs.NotFound, fetch.Request{Length: 10, CachedOnly: true})
 	want("negative", dfs.InvalidArgument, fetch.Request{Offset: -1, Length: 10})
 	f.ref.Persisted = false
@@ -277,9 +291,11 @@ func TestCloseIsNotTheUnderStore(t *testing.T) {
 	f.ufs.Store = hangingStore{f.ufs.Store}
 	done := make(chan error, 1)
 	go func() { _, err := f.read(fetch.Request{Length: mib}); done <- err }()
+
 	for f.ufs.opens.Load() == 0 {
 		time.Sleep(time.Millisecond)
 	}
+
 	f.fetcher.Close()
 	if err := <-done; !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("got %v", err)
@@ -313,6 +329,7 @@ func TestFingerprintEachTime(t *testing.T) {
 func TestCanceledReader(t *testing.T) {
 	f := setup(t, 8*mib, func(c *fetch.Config, _ *blockstore.Config) { c.MaxBytes = 8 * mib })
 	f.ufs.delay = 50 * time.Millisecond
+
 	for i := range 5 {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond)
 		err := f.fetcher.Read(ctx, fetch.Request{File: f.ref, Length: 8 * mib}, func(fetch.Piece) error { return nil })
@@ -321,12 +338,14 @@ func TestCanceledReader(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	}
+
 	err := f.fetcher.Read(t.Context(), fetch.Request{File: f.ref, Length: 8 * mib}, func(fetch.Piece) error {
 		return fmt.Errorf("receiver went away")
 	})
 	if err == nil {
 		t.Error("no error from the receiver")
 	}
+
 	f.ok(fetch.Request{Length: 8 * mib})
 	for page, n := range f.ufs.pages {
 		if n != 1 {

@@ -17,7 +17,8 @@ import (
 // of pass reads all of them.
 func onTwoTiers(t *testing.T, rate int64, test func(s *blockstore.Store, pass func(dfs.ReadType))) {
 	const page = dfs.PageSizeBytes
-	v, ctx := hosttest.NewVirtual(1), t.Context()
+	v := hosttest.NewVirtual(1)
+	ctx := t.Context()
 	data := func(at int64) []byte { return bytes.Repeat([]byte{byte(at/page + 1)}, page) }
 	err := v.Run(func() {
 		s, err := blockstore.Open(ctx, v,
@@ -29,6 +30,7 @@ func onTwoTiers(t *testing.T, rate int64, test func(s *blockstore.Store, pass fu
 			return
 		}
 		defer s.Close()
+
 		var file *proto.FileRef
 		for inode := uint64(1); inode <= 2; inode++ {
 			file = &proto.FileRef{
@@ -39,8 +41,10 @@ func onTwoTiers(t *testing.T, rate int64, test func(s *blockstore.Store, pass fu
 				s.Fill(ctx, ref, at, data(at))
 			}
 		}
+
 		f := New(v, Config{Store: s})
 		defer f.Close()
+
 		test(s, func(readType dfs.ReadType) {
 			asked := v.Now()
 			err := f.Read(ctx, Request{File: file, Length: file.Length, ReadType: readType, CachedOnly: true}, func(

@@ -35,15 +35,18 @@ func TestFailedRunKinds(t *testing.T) {
 		err := v.Run(func() {
 			f := New(v, Config{Timeout: 3 * time.Second})
 			run := []*pageFetch{}
+
 			f.mu.Lock()
 			for i := range int64(3) {
 				run = append(run, f.newPageFetch(pageKey{start: i}, i+1))
 				run[i].addWaiter()
 			}
 			f.mu.Unlock()
+
 			if test.closed {
 				f.cancel()
 			}
+
 			f.failRun(run, test.err)
 			for _, pf := range run {
 				buffer, err := f.wait(t.Context(), pf)
@@ -51,6 +54,7 @@ func TestFailedRunKinds(t *testing.T) {
 					t.Errorf("%s: %v, want %v with %q", test.name, err, test.want, test.word)
 				}
 			}
+
 			if n := f.InFlight(); n != 0 {
 				t.Errorf("%s: %d fetches are left", test.name, n)
 			}
@@ -71,6 +75,7 @@ func TestReadFull(t *testing.T) {
 		string(p) != "0123456789" {
 		t.Errorf("read %q, %v", p, err)
 	}
+
 	for i, content := range []string{"", "012345678"} {
 		err := f.readFull(strings.NewReader(content), p, m, 0)
 		if !dfs.IsKind(err, dfs.Stale) || !strings.Contains(err.Error(), "forebay fs load") ||
@@ -78,6 +83,7 @@ func TestReadFull(t *testing.T) {
 			t.Errorf("%d bytes: %v, %d stale reads", len(content), err, f.Counters.StaleReads.Load())
 		}
 	}
+
 	broken := dfs.Errorf(dfs.Unavailable, "read", "dir/o", "broken")
 	err := f.readFull(io.MultiReader(strings.NewReader("01"), iotest.ErrReader(broken)), p, m, 0)
 	if !dfs.IsKind(err, dfs.Unavailable) || !errors.Is(err, broken) || f.Counters.StaleReads.Load() != 2 {
@@ -97,6 +103,7 @@ func TestRef(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	r, err := Ref(&proto.FileRef{
 		Inode: 7, Version: 3, Length: 5, BlockSize: block, Persisted: true, Pinned: true, UfsPath: "d/o",
 	})

@@ -25,19 +25,24 @@ func (f *Fetcher) acquire(r *reader, want int64) error {
 		watch := !f.reclaiming
 		f.reclaiming = true
 		f.mu.Unlock()
+
 		if watch {
 			f.startReclaimer()
 		}
+
 		err := f.memory.Acquire(r.ctx, want)
 		f.mu.Lock()
 		f.waiting--
 		f.mu.Unlock()
+
 		if err != nil {
 			return err
 		}
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	r.held = min(want, f.c.MaxBytes)
 	f.holders = append(f.holders, r)
 	return nil
@@ -113,6 +118,7 @@ func (f *Fetcher) reclaim() {
 			stalled = append(stalled, r)
 		}
 	}
+
 	var bytes int64
 	for _, r := range stalled {
 		bytes += f.removeHolder(r)
@@ -120,12 +126,15 @@ func (f *Fetcher) reclaim() {
 		r.fetches = nil
 	}
 	f.mu.Unlock()
+
 	if len(stalled) == 0 {
 		return
 	}
+
 	for _, pf := range flights {
 		f.removeWaiter(pf)
 	}
+
 	f.memory.Release(bytes)
 	f.Counters.ReclaimedBytes.Add(bytes)
 	f.c.Logger.Warn("reclaimed the buffers of stalled readers because other readers are waiting for memory",

@@ -54,6 +54,7 @@ func inVirtualTime(t *testing.T, capacity int64, main func(s *stallFixture)) {
 				t.Error(err)
 			}
 		}
+
 		var err error
 		s.store, err = blockstore.Open(context.Background(), v,
 			blockstore.Config{ScrubBytesPerSecond: -1, FillWait: time.Millisecond,
@@ -62,6 +63,7 @@ func inVirtualTime(t *testing.T, capacity int64, main func(s *stallFixture)) {
 			t.Error(err)
 			return
 		}
+
 		slow := ufs.Faults(v, under,
 			ufs.FaultOptions{LatencyMin: 20 * time.Millisecond, LatencyMax: 20 * time.Millisecond})
 		s.fetcher = New(v,
@@ -69,15 +71,18 @@ func inVirtualTime(t *testing.T, capacity int64, main func(s *stallFixture)) {
 				Mount: func(context.Context, dfs.MountID) (ufs.Store, error) { return slow, nil }})
 		main(s)
 		_ = s.tasks.Wait(context.Background())
+
 		for s.fetcher.InFlight() > 0 {
 			_ = v.Sleep(context.Background(), time.Millisecond)
 		}
+
 		_ = v.Sleep(context.Background(), s.fetcher.c.StallTimeout)
 		f := s.fetcher
 		if f.memory.Held() != 0 || len(f.holders) != 0 || f.waiting != 0 || f.reclaiming {
 			t.Errorf("at the end: %d bytes held by %d readers, %d waiting, reclaimer running: %v",
 				f.memory.Held(), len(f.holders), f.waiting, f.reclaiming)
 		}
+
 		f.Close()
 		s.store.Close()
 	})
@@ -89,7 +94,8 @@ func inVirtualTime(t *testing.T, capacity int64, main func(s *stallFixture)) {
 // read reads and verifies a whole file in a new goroutine, calling pause before it consumes each
 // piece.
 func (s *stallFixture) read(ctx context.Context, inode uint64, pause func(piece int)) (done host.Event, result *error) {
-	done, result = s.v.NewEvent(), new(error)
+	done = s.v.NewEvent()
+	result = new(error)
 	_ = s.tasks.Go(context.Background(), "reader", func() error {
 		want := content(inode)
 		ref := &proto.FileRef{
@@ -101,7 +107,8 @@ func (s *stallFixture) read(ctx context.Context, inode uint64, pause func(piece 
 			if pause != nil {
 				pause(pieces)
 			}
-			if pieces++; p.Offset != next || !bytes.Equal(p.Data, want[p.Offset:p.Offset+int64(len(p.Data))]) {
+			pieces++
+			if p.Offset != next || !bytes.Equal(p.Data, want[p.Offset:p.Offset+int64(len(p.Data))]) {
 				s.t.Errorf("file %d: a piece at %d, want %d, or other bytes", inode, p.Offset, next)
 			}
 			next += int64(len(p.Data))
@@ -110,6 +117,7 @@ func (s *stallFixture) read(ctx context.Context, inode uint64, pause func(piece 
 		if *result == nil && next != ref.Length {
 			s.t.Errorf("file %d: %d bytes", inode, next)
 		}
+
 		done.Set()
 		return nil
 	})
@@ -128,6 +136,7 @@ func TestStalledReadersLoseMemory(t *testing.T) {
 					_ = proceed.Wait(context.Background())
 				}
 			}
+
 			_, first := s.read(context.Background(), 1, stall)
 			_, second := s.read(context.Background(), 2, stall)
 			_ = s.v.Sleep(context.Background(), time.Second)
@@ -135,6 +144,7 @@ func TestStalledReadersLoseMemory(t *testing.T) {
 				t.Error("the stalled readers do not hold all memory")
 				s.fetcher.memory.Release(unit)
 			}
+
 			began := s.v.Now()
 			third, err := s.read(context.Background(), 3, nil)
 			if waitErr := third.Wait(context.Background()); waitErr != nil || *err != nil {
@@ -146,6 +156,7 @@ func TestStalledReadersLoseMemory(t *testing.T) {
 			if n := s.fetcher.Counters.ReclaimedBytes.Load(); n != 4*unit {
 				t.Errorf("%d bytes reclaimed, want all", n)
 			}
+
 			proceed.Set()
 			_ = s.tasks.Wait(context.Background())
 			if *first != nil || *second != nil {
@@ -163,15 +174,18 @@ func TestSlowReadersKeepMemory(t *testing.T) {
 		for inode := uint64(1); inode <= 5; inode++ {
 			s.read(context.Background(), inode, slow)
 		}
+
 		_ = s.tasks.Wait(context.Background())
 		if n := s.fetcher.Counters.ReclaimedBytes.Load(); n != 0 {
 			t.Errorf("%d bytes were taken from slow readers", n)
 		}
+
 		done, err := s.read(context.Background(), 6, func(piece int) {
 			if piece == 0 {
 				_ = s.v.Sleep(context.Background(), time.Hour)
 			}
 		})
+
 		_ = s.v.Sleep(context.Background(), time.Minute)
 		if s.fetcher.memory.Held() != 2*unit || s.fetcher.reclaiming {
 			t.Errorf("a lone stalled reader holds %d bytes, reclaimer running: %v",
@@ -191,9 +205,11 @@ func TestMemoryWaitTimesOut(t *testing.T) {
 		for inode := uint64(1); inode <= 2; inode++ {
 			s.read(context.Background(), inode, func(int) { _ = proceed.Wait(context.Background()) })
 		}
+
 		_ = s.v.Sleep(context.Background(), time.Second)
 		ctx, cancel := s.v.WithTimeout(context.Background(), time.Second)
 		defer cancel()
+
 		done, err := s.read(ctx, 3, nil)
 		_ = done.Wait(context.Background())
 		if !dfs.IsKind(*err, dfs.DeadlineExceeded) {
@@ -217,6 +233,7 @@ func TestStallsAtRandom(t *testing.T) {
 						_ = s.v.Sleep(context.Background(), time.Duration(r.Int64N(int64(10*time.Second))))
 					}
 				})
+
 				_ = s.tasks.Go(context.Background(), "check", func() error {
 					defer cancel()
 					_ = done.Wait(context.Background())

@@ -86,7 +86,9 @@ func (f *Fetcher) removeWaiter(pf *pageFetch) {
 // immediately, so that the next read retries.
 func (f *Fetcher) complete(pf *pageFetch, buffer *rpc.PageBuffer, err error) {
 	f.mu.Lock()
-	pf.done, pf.buffer, pf.err = true, buffer, err
+	pf.done = true
+	pf.buffer = buffer
+	pf.err = err
 	var unregistered host.Event
 	if err != nil {
 		delete(f.inFlight, pf.key)
@@ -97,6 +99,7 @@ func (f *Fetcher) complete(pf *pageFetch, buffer *rpc.PageBuffer, err error) {
 		}
 	}
 	f.mu.Unlock()
+
 	pf.ready.Set()
 	if unregistered != nil {
 		unregistered.Set()
@@ -123,7 +126,8 @@ func (f *Fetcher) unregister(pf *pageFetch) {
 func (f *Fetcher) start(
 	request context.Context, name string, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, after func(),
 ) {
-	own, traced := *ref, tracing.Continue(f.ctx, request)
+	own := *ref
+	traced := tracing.Continue(f.ctx, request)
 	err := f.group.Go(f.ctx, name, func() error {
 		defer after()
 		if err := f.fetchSlots.Acquire(f.ctx, 1); err != nil {

@@ -17,6 +17,7 @@ func (f *Fetcher) Prefetch(ctx context.Context, file *proto.FileRef, offset, len
 	if err != nil {
 		return 0, err
 	}
+
 	if offset < 0 || length < 0 {
 		return 0, dfs.Errorf(dfs.InvalidArgument, "cache", file.UfsPath, "range %d+%d: both must be at least 0",
 			offset, length)
@@ -24,6 +25,7 @@ func (f *Fetcher) Prefetch(ctx context.Context, file *proto.FileRef, offset, len
 	if offset >= ref.Length {
 		return 0, nil
 	}
+
 	end := offset + min(length, ref.Length-offset) // cannot overflow
 	// Load jobs request hundreds of blocks at once, so prefetching may use only part of MaxFetches.
 	// Wait for that limit before registering any page fetches; otherwise readers of those pages
@@ -39,12 +41,14 @@ func (f *Fetcher) Prefetch(ctx context.Context, file *proto.FileRef, offset, len
 		return 0, dfs.Wrap(err, "cache", file.UfsPath)
 	}
 	defer f.prefetchSlots.Release(weight)
+
 	for range prefetchAttempts {
 		n, err := f.prefetchMissing(ctx, file, ref, offset, end)
 		fetched += n
 		if err != nil {
 			return fetched, dfs.Wrap(err, "cache", file.UfsPath)
 		}
+
 		missing := false
 		for at := offset; at < end && !missing; {
 			page, next := ref.PageSpan(at)
@@ -54,6 +58,7 @@ func (f *Fetcher) Prefetch(ctx context.Context, file *proto.FileRef, offset, len
 			missing = !f.c.Store.Has(ref, page)
 			at = next
 		}
+
 		if !missing && fetched >= prefetchRunBytes {
 			return fetched, f.writeBehind(ctx, ref, offset, end-offset)
 		} else if !missing {
@@ -88,6 +93,7 @@ func (f *Fetcher) writeBehind(ctx context.Context, ref *blockstore.Ref, offset, 
 	if err := f.writeBackBytes.Acquire(ctx, weight); err != nil {
 		return dfs.Wrap(err, "cache", ref.Name)
 	}
+
 	_ = f.group.Go(f.ctx, "write-back", func() error { // If the worker stops, the kernel flushes the data.
 		defer f.writeBackBytes.Release(weight)
 		if f.writeBackMu.Lock(f.ctx) == nil {
@@ -112,26 +118,32 @@ func (f *Fetcher) prefetchMissing(
 ) (fetched int64, err error) {
 	for at := from; at < end; {
 		var run []*pageFetch
-		if run, at = f.registerRun(ref, at, end, max(f.c.MaxRunBytes, prefetchRunBytes)); len(run) == 0 {
+		run, at = f.registerRun(ref, at, end, max(f.c.MaxRunBytes, prefetchRunBytes))
+		if len(run) == 0 {
 			continue
 		}
+
 		if !ref.Persisted {
 			err := dfs.Errorf(dfs.NotFound, "cache", file.UfsPath,
 				"the file is not in the under store yet: persist it first")
 			f.failRun(run, err)
 			return fetched, err
 		}
+
 		f.start(f.ctx, "keep", file, ref, run, func() {})
 		for _, pf := range run {
 			if err := pf.ready.Wait(ctx); err != nil {
 				return fetched, err
 			}
+
 			f.mu.Lock()
 			err := pf.err
 			f.mu.Unlock()
+
 			if err != nil {
 				return fetched, err
 			}
+
 			fetched += pf.end - pf.key.start
 			if err := f.waitUnregistered(ctx, pf.key); err != nil {
 				return fetched, err
@@ -150,6 +162,7 @@ func (f *Fetcher) prefetchMissing(
 func (f *Fetcher) registerRun(ref *blockstore.Ref, from, to, limit int64) (run []*pageFetch, next int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	bytes := int64(0)
 	for at := from; at < to; {
 		start, end := ref.PageSpan(at)
@@ -161,9 +174,12 @@ func (f *Fetcher) registerRun(ref *blockstore.Ref, from, to, limit int64) (run [
 			at = end
 			continue
 		}
-		if bytes += max(end-start, minFetchBytes); bytes > limit && len(run) > 0 {
+
+		bytes += max(end-start, minFetchBytes)
+		if bytes > limit && len(run) > 0 {
 			return run, at
 		}
+
 		run = append(run, f.newPageFetch(key, end))
 		at = end
 	}
@@ -182,6 +198,7 @@ func (f *Fetcher) waitUnregistered(ctx context.Context, key pageKey) error {
 		unregistered = pf.unregistered
 	}
 	f.mu.Unlock()
+
 	if unregistered == nil {
 		return nil
 	}

@@ -21,6 +21,7 @@ func (f *fixture) cachedBytes() (n int64) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	for at := int64(0); at < f.ref.Length; {
 		start, end := ref.PageSpan(at)
 		if f.store.Has(ref, start) {
@@ -38,6 +39,7 @@ func TestPrefetch(t *testing.T) {
 	f := setup(t, size, nil)
 	f.ok(fetch.Request{Offset: 6 * mib, Length: 1})
 	f.waitIdle()
+
 	before := f.cachedBytes()
 	for _, test := range []struct{ offset, length, fetched, held int64 }{
 		{0, 4 * mib, 4 * mib, 4*mib + before},
@@ -52,6 +54,7 @@ func TestPrefetch(t *testing.T) {
 				test.offset, test.length, n, test.fetched, held, test.held, err)
 		}
 	}
+
 	for page, n := range f.ufs.pages {
 		if n != 1 {
 			t.Errorf("page %d was read %d times", page, n)
@@ -82,6 +85,7 @@ func TestConcurrentPrefetch(t *testing.T) {
 			}
 		})
 	}
+
 	all.Wait()
 	for page, n := range f.ufs.pages {
 		if n != 1 {
@@ -106,10 +110,12 @@ func TestPrefetchErrors(t *testing.T) {
 	if _, err := f.fetcher.Prefetch(t.Context(), nil, 0, 5); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("no file: %v", err)
 	}
+
 	f.ref.Version, f.ref.Fingerprint = 2, "another"
 	if _, err := f.fetcher.Prefetch(t.Context(), f.ref, 0, 5); !dfs.IsKind(err, dfs.Stale) {
 		t.Errorf("stale fingerprint: %v", err)
 	}
+
 	f.ref.Version, f.ref.Persisted = 3, false
 	if _, err := f.fetcher.Prefetch(t.Context(), f.ref, 0, 5); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("unpersisted file: %v", err)
@@ -137,10 +143,12 @@ func TestPrefetchLeavesSlotsForReaders(t *testing.T) {
 		f := setup(t, 37*mib, func(c *fetch.Config, _ *blockstore.Config) { c.MaxFetches = 4 })
 		asked := make(chan struct{}, 8)
 		f.ufs.Store = firstPageStore{f.ufs.Store, asked}
+
 		for i := range test.ranges {
 			go func() { _, _ = f.fetcher.Prefetch(t.Context(), f.ref, (4+i)*mib, test.pages*mib) }()
 			<-asked
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		_, err := f.fetcher.Prefetch(ctx, f.ref, 36*mib, mib)
 		cancel()
@@ -160,7 +168,8 @@ func TestPrefetchLong(t *testing.T) {
 		t.Fatalf("prefetched %d bytes: %v", n, err)
 	}
 	opens := f.ufs.opens.Load()
-	if f.ok(fetch.Request{Length: size}); f.ufs.opens.Load() != opens {
+	f.ok(fetch.Request{Length: size})
+	if f.ufs.opens.Load() != opens {
 		t.Error("the under store was read again")
 	}
 }

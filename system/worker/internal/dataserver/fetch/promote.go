@@ -9,7 +9,7 @@ import (
 // requests that or the block has become hot. NO_CACHE reads are ignored.
 func (f *Fetcher) RecordHit(ref *blockstore.Ref, readType dfs.ReadType, offset, bytes int64) {
 	asked := readType == dfs.ReadCachePromote && f.c.Store.TierOf(ref, offset) > 0
-	if asked || readType == dfs.ReadCache && f.c.Store.RecordRead(ref, offset, bytes) {
+	if asked || (readType == dfs.ReadCache && f.c.Store.RecordRead(ref, offset, bytes)) {
 		f.promote(*ref, offset)
 	}
 }
@@ -20,6 +20,7 @@ func (f *Fetcher) promote(ref blockstore.Ref, offset int64) {
 	if !f.promotionSlots.TryAcquire(1) {
 		return
 	}
+
 	err := f.group.Go(f.ctx, "promote", func() error {
 		defer f.promotionSlots.Release(1)
 		f.c.Store.Promote(&ref, offset)

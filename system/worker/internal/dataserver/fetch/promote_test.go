@@ -26,11 +26,13 @@ func TestPromotionConcurrency(t *testing.T) {
 			return
 		}
 		defer store.Close()
+
 		refOf := func(inode dfs.InodeID) *blockstore.Ref {
 			return &blockstore.Ref{
 				File: dfs.FileVersion{Inode: inode, Version: 1}, Length: 4 * page, BlockSize: page, Persisted: true,
 			}
 		}
+
 		for inode := dfs.InodeID(1); inode <= 2; inode++ { // File 1 fills the fast tier.
 			for at := int64(0); at < 4*page; at += page {
 				if !store.Fill(context.Background(), refOf(inode), at, make([]byte, page)) {
@@ -38,9 +40,11 @@ func TestPromotionConcurrency(t *testing.T) {
 				}
 			}
 		}
+
 		store.Free(1, 0)
 		f := New(v, Config{Store: store})
 		defer f.Close()
+
 		fast := func() (n int) {
 			for at := int64(0); at < 4*page; at += page {
 				if store.TierOf(refOf(2), at) == 0 {
@@ -49,6 +53,7 @@ func TestPromotionConcurrency(t *testing.T) {
 			}
 			return n
 		}
+
 		for _, want := range []int{2, 4, 4} {
 			began := v.Now()
 			for at := int64(0); at < 4*page; at += page {
@@ -56,9 +61,11 @@ func TestPromotionConcurrency(t *testing.T) {
 					f.promote(*refOf(2), at)
 				}
 			}
+
 			if !v.Now().Equal(began) {
 				t.Error("the reader waited")
 			}
+
 			_ = v.Sleep(context.Background(), time.Second)
 			if got := fast(); got != want {
 				t.Errorf("%d blocks are on the fast tier, want %d", got, want)

@@ -21,9 +21,12 @@ var errEnough = errors.New("enough")
 func TestReadersAtRandom(t *testing.T) {
 	const size, readers, each = 24*mib + 5, 6, 6
 	f := setup(t, size, func(fc *fetch.Config, bc *blockstore.Config) {
-		fc.MaxBytes, fc.MaxRunBytes, fc.MaxFetches = 6*mib, 3*mib, 3
+		fc.MaxBytes = 6 * mib
+		fc.MaxRunBytes = 3 * mib
+		fc.MaxFetches = 3
 		bc.Tiers[0].CapacityBytes = 10 * mib
 	})
+
 	var all sync.WaitGroup
 	for who := range readers {
 		all.Go(func() {
@@ -34,17 +37,20 @@ func TestReadersAtRandom(t *testing.T) {
 					ReadType:   []dfs.ReadType{dfs.ReadCache, dfs.ReadCachePromote, dfs.ReadNoCache}[rnd.IntN(3)],
 					CachedOnly: rnd.IntN(8) == 0,
 				}
+
 				if rnd.IntN(4) > 0 {
 					if _, err := f.read(q); err != nil && (!q.CachedOnly || !dfs.IsKind(err, dfs.NotFound)) {
 						t.Errorf("%+v: %v", q, err)
 					}
 					continue
 				}
+
 				q.File = f.ref
 				ctx, cancel := context.WithCancel(t.Context())
 				pieces := rnd.IntN(3)
 				err := f.fetcher.Read(ctx, q, func(fetch.Piece) error {
-					if pieces--; pieces >= 0 {
+					pieces--
+					if pieces >= 0 {
 						return nil
 					}
 					if rnd.IntN(2) == 0 {
@@ -53,6 +59,7 @@ func TestReadersAtRandom(t *testing.T) {
 					cancel() // The client disconnected without a send error.
 					return nil
 				})
+
 				cancel()
 				if err != nil && !errors.Is(err, errEnough) && !errors.Is(err, context.Canceled) &&
 					!dfs.IsKind(err, dfs.Canceled) && !dfs.IsKind(err, dfs.NotFound) {
@@ -61,15 +68,18 @@ func TestReadersAtRandom(t *testing.T) {
 			}
 		})
 	}
+
 	all.Wait()
 	f.waitIdle()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
+
 	if err := f.fetcher.Read(ctx, fetch.Request{File: f.ref, Length: size}, func(fetch.Piece) error {
 		return nil
 	}); err != nil {
 		t.Errorf("final read: %v", err)
 	}
+
 	f.waitIdle()
 	if n := f.fetcher.InFlight(); n != 0 {
 		t.Errorf("%d fetches are still in flight", n)

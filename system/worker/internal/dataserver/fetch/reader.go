@@ -46,6 +46,7 @@ func (r *reader) run() error {
 		if err := r.ctx.Err(); err != nil {
 			return dfs.Wrap(err, "read", r.q.File.UfsPath)
 		}
+
 		if len(r.fetches) == 0 {
 			hit, err := r.fromStore()
 			if err != nil {
@@ -59,6 +60,7 @@ func (r *reader) run() error {
 			}
 			continue
 		}
+
 		if err := r.fromFetch(); err != nil {
 			return err
 		}
@@ -73,6 +75,7 @@ func (r *reader) fromStore() (hit bool, err error) {
 	end := min(pageEnd, r.end)
 	buffer := rpc.NewPageBuffer(int(end - r.next))
 	defer buffer.Free()
+
 	crc, hit, err := r.f.c.Store.Read(r.ctx, r.ref, r.next, buffer.Bytes())
 	if err != nil && r.ref.Persisted && !r.q.CachedOnly && r.ctx.Err() == nil {
 		r.f.c.Logger.Warn("cannot read a cached page; fetching it from the under store", "file",
@@ -80,9 +83,11 @@ func (r *reader) fromStore() (hit bool, err error) {
 		r.bypass = true
 		return false, nil
 	}
+
 	if err != nil || !hit {
 		return false, err
 	}
+
 	r.f.RecordHit(r.ref, r.q.ReadType, start, end-r.next)
 	r.f.Counters.BytesCached.Add(end - r.next)
 	return true, r.deliver(Piece{Offset: r.next, Data: buffer.Bytes(), Buffer: buffer, CRC32C: crc, Cached: true})
@@ -114,10 +119,12 @@ func (r *reader) miss() error {
 	case r.q.ReadType == dfs.ReadNoCache || !r.admitted():
 		return r.readUncached()
 	}
+
 	want := min(r.end-r.next+dfs.PageSizeBytes, r.f.c.MaxRunBytes)
 	if err := r.f.acquire(r, want); err != nil {
 		return dfs.Wrap(err, "read", r.q.File.UfsPath)
 	}
+
 	start, _ := r.ref.PageSpan(r.next)
 	r.join(start, want)
 	if len(r.fetches) == 0 { // The page was cached in the meantime.
@@ -145,6 +152,7 @@ func (r *reader) admitted() bool {
 func (r *reader) join(at, limit int64) {
 	var runs [][]*pageFetch // new fetches, in contiguous runs
 	extendRun := false      // whether the last run can be extended
+
 	r.f.mu.Lock()
 	for at < r.end && limit > 0 {
 		start, end := r.ref.PageSpan(at)
@@ -166,12 +174,14 @@ func (r *reader) join(at, limit int64) {
 			runs[len(runs)-1] = append(runs[len(runs)-1], pf)
 			extendRun, r.bypass = true, false
 		}
+
 		pf.addWaiter()
 		r.fetches = append(r.fetches, pf)
 		limit -= max(end-start, minFetchBytes)
 		at, r.joined = end, end
 	}
 	r.f.mu.Unlock()
+
 	for _, run := range runs {
 		r.f.start(r.ctx, "fetch", r.q.File, r.ref, run, func() {})
 	}
@@ -188,6 +198,7 @@ func (r *reader) fromFetch() error {
 		return dfs.Wrap(err, "read", r.q.File.UfsPath)
 	}
 	defer buffer.Free()
+
 	end := min(pf.end, r.end)
 	data := buffer.Bytes()[r.next-pf.key.start : end-pf.key.start]
 	err = r.deliver(Piece{Offset: r.next, Data: data, Buffer: buffer, CRC32C: crc32.Checksum(data, castagnoli)})
@@ -221,11 +232,13 @@ func (r *reader) readUncached() error {
 		}
 		at = pageEnd
 	}
+
 	body, err := r.f.open(r.ctx, r.q.File, r.next, end-r.next)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = body.Close() }()
+
 	for r.next < end {
 		_, pageEnd := r.ref.PageSpan(r.next)
 		buffer := rpc.NewPageBuffer(int(min(pageEnd, end) - r.next))
@@ -235,6 +248,7 @@ func (r *reader) readUncached() error {
 			data := buffer.Bytes()
 			err = r.deliver(Piece{Offset: r.next, Data: data, Buffer: buffer, CRC32C: crc32.Checksum(data, castagnoli)})
 		}
+
 		buffer.Free()
 		if err != nil {
 			return err

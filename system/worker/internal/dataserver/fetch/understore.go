@@ -30,6 +30,7 @@ func (f *Fetcher) fetch(ctx context.Context, m *proto.FileRef, ref *blockstore.R
 		return
 	}
 	defer func() { _ = body.Close() }()
+
 	for i, pf := range run {
 		buffer := rpc.NewPageBuffer(int(pf.end - pf.key.start))
 		if err := f.readFull(body, buffer.Bytes(), m, pf.key.start); err != nil {
@@ -69,14 +70,17 @@ func (f *Fetcher) open(ctx context.Context, m *proto.FileRef, offset, length int
 	if err != nil {
 		return nil, dfs.Wrap(err, "fetch", m.UfsPath)
 	}
+
 	if buggifyFetchFails.Taken(f.h) {
 		return nil, dfs.Errorf(dfs.Unavailable, "fetch", m.UfsPath, "injected fault: the under store did not respond")
 	}
+
 	f.Counters.Fetches.Add(1)
 	body, err := store.Open(ctx, m.UfsPath, offset, length)
 	if err != nil {
 		return nil, dfs.Wrap(err, "fetch", m.UfsPath)
 	}
+
 	if err := f.checkFingerprint(ctx, store, ufs.FingerprintOf(body), m); err != nil {
 		_ = body.Close()
 		return nil, err
@@ -91,6 +95,7 @@ func (f *Fetcher) checkFingerprint(ctx context.Context, store ufs.Store, got str
 	if m.Fingerprint == "" {
 		return nil
 	}
+
 	if got == "" {
 		e, err := store.Stat(ctx, m.UfsPath)
 		if err != nil {
@@ -98,6 +103,7 @@ func (f *Fetcher) checkFingerprint(ctx context.Context, store ufs.Store, got str
 		}
 		got = e.Fingerprint
 	}
+
 	if got != m.Fingerprint {
 		probeStale.Reached(f.h)
 		f.Counters.StaleReads.Add(1)

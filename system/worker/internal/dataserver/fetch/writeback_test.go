@@ -49,6 +49,7 @@ func TestPrefetchDoesNotWaitForWriteBack(t *testing.T) {
 			t.Errorf("prefetched %d of %d bytes, %v", n, r.Length, err)
 		}
 	}
+
 	close(disk.open)
 	workertest.WaitFor(t, "the write-back", func() bool { return disk.taken.Load() == long })
 }

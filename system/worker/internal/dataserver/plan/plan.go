@@ -135,23 +135,26 @@ func (p *Planner) Close() {
 func (p *Planner) Update(q *proto.UpdatePlanRequest) (existed bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	pl, existed := p.plans[q.Plan]
 	if existed && q.Cancel {
 		p.drop(pl)
 	}
-	if q.Cancel || len(q.Blocks) == 0 || existed && q.Start < pl.received {
+	if q.Cancel || len(q.Blocks) == 0 || (existed && q.Start < pl.received) {
 		return existed, nil
 	}
-	if !existed && len(p.plans) >= MaxPlans || p.blocks+len(q.Blocks) > MaxBlocks {
+	if (!existed && len(p.plans) >= MaxPlans) || p.blocks+len(q.Blocks) > MaxBlocks {
 		return existed, dfs.Errorf(dfs.ResourceExhausted, "plan", "",
 			"a worker holds at most %d plans with %d blocks: announce one epoch at a time", MaxPlans, MaxBlocks)
 	}
+
 	if !existed {
 		pl = &plan{id: q.Plan, began: p.now, wake: host.NewQueue[struct{}](p.h, 1)}
 		p.plans[q.Plan] = pl
 		// A group without a limit never blocks. It refuses only after Close.
 		_ = p.runners.Go(p.ctx, "follow-plan", func() error { p.run(pl); return nil })
 	}
+
 	for _, b := range q.Blocks {
 		s := step{file: b.File, index: b.Index}
 		_, length := s.span()
@@ -161,6 +164,7 @@ func (p *Planner) Update(q *proto.UpdatePlanRequest) (existed bool, err error) {
 			p.setUses(s.block(), append(uses, use{pl, len(pl.steps) - 1}))
 		}
 	}
+
 	p.blocks, pl.received = p.blocks+len(q.Blocks), q.Start+int64(len(q.Blocks))
 	pl.wake.TrySend(struct{}{})
 	return existed, nil
@@ -174,7 +178,9 @@ func (p *Planner) setUses(block dfs.BlockID, uses []use) {
 			next = at
 		}
 	}
-	if p.uses[block] = uses; len(uses) == 0 {
+
+	p.uses[block] = uses
+	if len(uses) == 0 {
 		delete(p.uses, block)
 	}
 	p.cache.SetNextUse(block, next)
@@ -189,15 +195,18 @@ func (p *Planner) windowBytes() int64 {
 func (p *Planner) Read(file *proto.FileRef, offset int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if len(p.plans) == 0 || file.BlockSize <= 0 {
 		return
 	}
+
 	var next []use // the earliest use in each plan
 	for _, u := range p.uses[step{file: file, index: uint32(offset / file.BlockSize)}.block()] {
 		if !slices.ContainsFunc(next, func(earlier use) bool { return earlier.plan == u.plan }) {
 			next = append(next, u)
 		}
 	}
+
 	for _, u := range next {
 		if u.plan.follows(u.step, p.windowBytes()) {
 			p.advance(u.plan, u.step+1)
@@ -210,6 +219,7 @@ func (p *plan) follows(i int, window int64) bool {
 	if i < p.cursor {
 		return false
 	}
+
 	if p.before(i)-p.before(p.cursor) > window {
 		distance := p.before(max(i, p.far)) - p.before(min(i, p.far)+1)
 		if distance > window {
@@ -222,6 +232,7 @@ func (p *plan) follows(i int, window int64) bool {
 			return false
 		}
 	}
+
 	p.farReads = 0
 	return true
 }
@@ -242,7 +253,8 @@ func (p *Planner) advance(pl *plan, cursor int) {
 
 // finishStep advances a plan's tail by one step.
 func (p *Planner) finishStep(pl *plan) {
-	block, finished := pl.steps[pl.tail].block(), use{pl, pl.tail}
+	block := pl.steps[pl.tail].block()
+	finished := use{pl, pl.tail}
 	p.setUses(block, slices.DeleteFunc(p.uses[block], func(u use) bool { return u == finished }))
 	pl.tail++
 }
@@ -273,10 +285,12 @@ func (p *Planner) run(pl *plan) {
 				})
 			}
 		}
+
 		ctx, cancel := p.h.WithTimeout(p.ctx, IdleTimeout)
 		_, err = pl.wake.Recv(ctx)
 		cancel()
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.drop(pl)
