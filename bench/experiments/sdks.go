@@ -274,8 +274,7 @@ func runOrderedTraining(ctx context.Context, e *env, s orderScenario) error {
 			err = p.receive(&got)
 			stop(m)
 			digest = cmp.Or(digest, got.Digest)
-			if err == nil &&
-				(got.Digest != digest || got.Samples != int64(s.Files)) {
+			if err == nil && (got.Digest != digest || got.Samples != int64(s.Files)) {
 				err = fmt.Errorf("%s: %w", at, workloads.ErrWrongData)
 			}
 

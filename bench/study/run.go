@@ -216,12 +216,12 @@ func (s *Study) Collect(dirs ...string) ([]*Outcome, error) {
 
 		if found == nil {
 			missing = append(missing, r)
-		} else {
-			all = append(all, found)
-			if found.Program != all[0].Program {
-				return nil, fmt.Errorf("the run with %v comes from another build than the first run: "+
-					"run all shards with one binary", r)
-			}
+			continue
+		}
+		all = append(all, found)
+		if found.Program != all[0].Program {
+			return nil, fmt.Errorf("the run with %v comes from another build than the first run: "+
+				"run all shards with one binary", r)
 		}
 	}
 

@@ -100,9 +100,8 @@ func Parse(spec string) (s System, err error) {
 		s.location, err = parseLocation(where)
 		if err != nil {
 			return s, err
-		} else {
-			s.Kind, s.Name = External, s.location.name
 		}
+		s.Kind, s.Name = External, s.location.name
 	}
 
 	s.Name = cmp.Or(name, s.Name)

@@ -200,10 +200,9 @@ func parseEdits(file, text string) ([]edit, error) {
 		case marker == "end" && last >= 0 && into == &edits[last].replace && strings.HasSuffix(text, "\n"+line):
 			return edits, checkEdits(edits)
 		default:
-			return nil,
-				fmt.Errorf(
-					`line %q is out of place: want "--- find", code, "--- replace", code, and finally "--- end"`,
-					line)
+			return nil, fmt.Errorf(
+				`line %q is out of place: want "--- find", code, "--- replace", code, and finally "--- end"`,
+				line)
 		}
 	}
 	return nil, errors.New(`the last line is not "--- end"`)
@@ -244,10 +243,9 @@ func (m *mutant) apply(read func(file string) (string, error)) (map[string]strin
 
 		source, n := replaceCode(source, e.find, e.replace)
 		if n != 1 {
-			return nil,
-				fmt.Errorf(
-					"edit %d: the code occurs %d times in %s, want once: update sim/mutants/%s%s to match the source",
-					i+1, n, e.file, m.Name, suffix)
+			return nil, fmt.Errorf(
+				"edit %d: the code occurs %d times in %s, want once: update sim/mutants/%s%s to match the source",
+				i+1, n, e.file, m.Name, suffix)
 		}
 		changed[e.file] = source
 	}

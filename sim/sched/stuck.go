@@ -114,12 +114,12 @@ func (s *Scheduler) startWatchdog() *watchdog {
 
 			if now := w.beats.Load(); now != last {
 				last, same = now, 0
-			} else {
-				same++
-				if same > checksPerTimeout {
-					onStuck(s.stuckReport())
-					return
-				}
+				continue
+			}
+			same++
+			if same > checksPerTimeout {
+				onStuck(s.stuckReport())
+				return
 			}
 		}
 	}()

@@ -5,6 +5,7 @@
 // Every master applies the journal to a namespace.StateMachine. When the journal makes a master the
 // leader, the master starts an epoch (package leadership) and creates these components for it:
 //
+//	restore       holds old orders and verifies metadata after a restore
 //	ops           executes metadata operations; its table lists them all
 //	replication   repairs, decommissioning and replicas of hot files
 //	persister     writes ASYNC_THROUGH files to under stores

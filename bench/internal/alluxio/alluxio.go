@@ -1,13 +1,13 @@
 // Package alluxio starts and drives Alluxio 2.9.6, so that benchmarks can compare Forebay with it.
 // It runs one master, one worker, and clients that use Alluxio's native Java API. It never
-// downloads anything: the install script in this directory installs the JDK and the jars.
+// downloads anything: .ci/install/alluxio installs the JDK and the jars.
 //
 // Alluxio's Raft port binds 0.0.0.0 whatever is configured, so the caller must run in a network
 // namespace that has only loopback:
 //
 //	.ci/install/alluxio .bin/alluxio
 //	export FOREBAY_ALLUXIO=$PWD/.bin/alluxio
-//	unshare -n sh -c 'ip link set lo up; go test ./bench/internal/alluxio'
+//	unshare -n sh -c 'ip link set lo up; go test -tags integration ./bench/internal/alluxio'
 package alluxio
 
 import (

@@ -152,8 +152,7 @@ func (r *Registry) Acquire(s *dfs.FileStatus) *File {
 	if file := openUnchanged(path, stamp, s.Length); file != nil {
 		f := &File{checks: checks}
 		f.attach(file)
-		if fuseclient.For(r.cfg.Client).AcquireBackingFile(context.Background(), s, checks) &&
-			r.register(f) {
+		if fuseclient.For(r.cfg.Client).AcquireBackingFile(context.Background(), s, checks) && r.register(f) {
 			return f
 		}
 		_ = file.Close()

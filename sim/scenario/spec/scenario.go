@@ -350,7 +350,7 @@ func (s *Scenario) LockLease() time.Duration {
 // scenario's duration, and faults may occur during it.
 const WarmUp = 3 * time.Second
 
-// LargeSizeLimit returns the exclusive upper bound on the size of files written by writeLarge.
+// LargeSizeLimit returns the exclusive upper bound on the size of files written by write-large.
 func (s *Scenario) LargeSizeLimit() Size { return cmp.Or(s.LargeSize, 4*dfs.PageSizeBytes) }
 
 // MaxSamples covers half an hour at the minimum step of one second.

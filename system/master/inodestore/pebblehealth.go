@@ -69,12 +69,12 @@ func (d *diskHealth) watch(options *pebble.Options) *pebble.Options {
 		d.flush = systemError(info.Err)
 		if d.flush == nil {
 			d.failures = 0
-		} else {
-			d.failures++
-			if d.failures >= maxFlushFailures && d.gaveUp != nil {
-				close(d.gaveUp)
-				d.gaveUp = nil
-			}
+			return
+		}
+		d.failures++
+		if d.failures >= maxFlushFailures && d.gaveUp != nil {
+			close(d.gaveUp)
+			d.gaveUp = nil
 		}
 	}
 

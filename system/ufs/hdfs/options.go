@@ -33,9 +33,8 @@ func (o options) resolve(authority string, s *Store) (c hdfs.ClientOptions, err 
 	} else {
 		conf, err = hadoopconf.Load(o.confDir)
 		if err == nil && conf == nil {
-			return c,
-				ufs.InvalidOption("conf_dir", "%s has no core-site.xml or hdfs-site.xml: put them on every server",
-					o.confDir)
+			return c, ufs.InvalidOption("conf_dir",
+				"%s has no core-site.xml or hdfs-site.xml: put them on every server", o.confDir)
 		}
 	}
 

@@ -59,14 +59,15 @@ func Open(ctx context.Context, h host.Host, name, prefix string, options map[str
 	}))
 	if err != nil {
 		return nil, err
-	} else if u, err := url.Parse(c.AuthUrl); err != nil || u.Host == "" {
+	}
+
+	u, err := url.Parse(c.AuthUrl)
+	if err != nil || u.Host == "" {
 		return nil, ufs.InvalidOption("auth_url", "want one like https://keystone:5000/v3 or http://swift/auth/v1.0")
-	} else {
-		c.AuthVersion = cmp.Or(int(version), c.AuthVersion, guessVersion(u.Path))
-		if c.AuthVersion < 1 ||
-			c.AuthVersion > 3 {
-			return nil, ufs.InvalidOption("auth_version", "want 1 for TempAuth, or 2 or 3 for Keystone")
-		}
+	}
+	c.AuthVersion = cmp.Or(int(version), c.AuthVersion, guessVersion(u.Path))
+	if c.AuthVersion < 1 || c.AuthVersion > 3 {
+		return nil, ufs.InvalidOption("auth_version", "want 1 for TempAuth, or 2 or 3 for Keystone")
 	}
 
 	if c.AuthVersion == 3 && c.ApplicationCredentialId+c.DomainId == "" {

@@ -184,8 +184,7 @@ func (m *StateMachine) Unpersisted(from dfs.InodeID, limit int) (files []File, n
 
 			var n *inodestore.Inode
 			n, fault = inodeByID(r, r.Record, id)
-			if n == nil || n.IsDir() ||
-				n.Persist == dfs.Persisted || n.Length == 0 {
+			if n == nil || n.IsDir() || n.Persist == dfs.Persisted || n.Length == 0 {
 				return fault == nil
 			}
 

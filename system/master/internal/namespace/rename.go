@@ -44,8 +44,7 @@ func (e *Evaluator) Rename(
 				out.Left = t.files[id]
 				if out.Left != nil {
 					out.LeftPath, err = pathOf(e.view, e.view.record, out.Left)
-					if err != nil &&
-						!dfs.IsKind(err, dfs.NotFound) {
+					if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 						return err
 					}
 				}

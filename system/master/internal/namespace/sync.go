@@ -299,8 +299,7 @@ func (u *UnmappableList) Add(e ufs.Entry) bool {
 
 	u.list.Count++
 	u.bytes += len(e.Name) + len(e.Unmappable)
-	if len(u.list.Entries) < maxUnmappableNames &&
-		u.bytes <= maxUnmappableBytes {
+	if len(u.list.Entries) < maxUnmappableNames && u.bytes <= maxUnmappableBytes {
 		u.list.Entries = append(u.list.Entries, &proto.UnmappableEntry{Name: []byte(e.Name), Reason: e.Unmappable})
 	}
 	return true

@@ -256,8 +256,7 @@ func (t *txn) account(firstNew uint64) {
 	}()
 
 	var removed []dfs.InodeID
-	// the change to change.parent that is not yet propagated
-	change := newUsage(0)
+	change := newUsage(0) // the change to change.parent that is not yet propagated
 	now := int64(0)
 	for i := range t.effects {
 		e := &t.effects[i]

@@ -66,8 +66,7 @@ func (c *systemJob) busy(now time.Time) bool {
 	c.failed++
 
 	c.lastErr = last.Reason
-	if last.Counts.Failed > 0 && len(last.Problems) > 0 &&
-		!strings.Contains(last.Problems[0], last.Reason) {
+	if last.Counts.Failed > 0 && len(last.Problems) > 0 && !strings.Contains(last.Problems[0], last.Reason) {
 		// Use the first failure's message, because Reason gives only the number of failures.
 		c.lastErr = last.Problems[0]
 	}

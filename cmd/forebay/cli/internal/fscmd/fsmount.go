@@ -60,11 +60,10 @@ To access Forebay as a local file system, use 'forebay mount' instead.`,
 		m.URI = args[1]
 		if err := cmdline.CheckStoreURI(args[1]); err != nil {
 			return err
-		} else {
-			m.Options, err = cmdline.StoreOptions(m.Path, options)
-			if err != nil {
-				return err
-			}
+		}
+		m.Options, err = cmdline.StoreOptions(m.Path, options)
+		if err != nil {
+			return err
 		}
 		return admin.For(c).Mount(ctx, m)
 	})
@@ -232,11 +231,10 @@ of its files are open. If the command is interrupted, run it again to resume.`,
 
 		if err := cmdline.CheckStoreURI(args[1]); err != nil {
 			return err
-		} else {
-			m.Options, err = cmdline.StoreOptions(m.Path, options)
-			if err != nil {
-				return err
-			}
+		}
+		m.Options, err = cmdline.StoreOptions(m.Path, options)
+		if err != nil {
+			return err
 		}
 
 		if cmd.Flags().Changed("read-only") {

@@ -49,16 +49,19 @@ with status 10 if a test case fails.`,
 		p := probe.Probe{Host: h, URI: args[0], Open: node.OpenStore}
 		if err := cmdline.CheckStoreURI(p.URI); err != nil {
 			return err
-		} else {
-			p.Options, err = cmdline.StoreOptions(dfs.Path(p.URI), options)
-			if err != nil {
-				return err
-			}
-			p.SizeBytes, err = cmdline.OptionalSize("--size", size)
-			if err != nil || p.SizeBytes <= 0 {
-				return cmp.Or[error](err,
-					dfs.Errorf(dfs.InvalidArgument, "parse flags", "--size", "it must be positive"))
-			}
+		}
+
+		p.Options, err = cmdline.StoreOptions(dfs.Path(p.URI), options)
+		if err != nil {
+			return err
+		}
+
+		p.SizeBytes, err = cmdline.OptionalSize("--size", size)
+		if err != nil {
+			return err
+		}
+		if p.SizeBytes <= 0 {
+			return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--size", "it must be positive")
 		}
 
 		bar := con.NewStepProgress("testing", probe.Steps())
