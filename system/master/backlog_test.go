@@ -94,3 +94,36 @@ func TestFreeAndSilentWorker(t *testing.T) {
 		}, func(c *Config) { c.WorkerLostAfter = lostAfter })
 	}
 }
+
+// TestManyStaleUnpersistedFiles checks that a registration can correct more files than the command
+// queue holds.
+func TestManyStaleUnpersistedFiles(t *testing.T) {
+	var held []*proto.CachedFile
+	for i := range uint64(25_000) {
+		held = append(held, cachedFile(1<<40+i, 1, true, 0)...)
+	}
+	if got := newRig(t).corrections(held, proto.WorkerCommand_SET_PERSISTED); len(got) != len(held) {
+		t.Errorf("%d of %d files become evictable", len(got), len(held))
+	}
+}
+
+// TestSinglePinWaitsForWorkers checks that pinning files one by one cannot overflow a queue.
+func TestSinglePinWaitsForWorkers(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		lease, _ := r.fillCommandQueue(1)
+		answered := r.start(opSet("/m/d/0000", &proto.SetAttribute{Pinned: new(true)}))
+		r.sleep(500 * time.Millisecond)
+		if answered.IsSet() {
+			t.Error("the pin did not wait")
+		}
+
+		pins := 0
+		for range 15 {
+			pins += len(r.commands("w1", lease, proto.WorkerCommand_PIN))
+			r.sleep(100 * time.Millisecond)
+		}
+		if pins != 1 || !answered.IsSet() {
+			t.Errorf("%d commands arrived; operation finished: %v", pins, answered.IsSet())
+		}
+	})
+}

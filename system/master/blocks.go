@@ -78,7 +78,7 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 			return err
 		}
 
-		corrections, err := l.blocks.ReconcilePins(msg.Files)
+		corrections, err := l.blocks.Corrections(msg.Files)
 		if err != nil {
 			return err
 		}
@@ -126,7 +126,7 @@ func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*p
 		return nil, rpc.ToStatus(err)
 	}
 
-	corrections, err := l.blocks.ReconcilePins(req.Added)
+	corrections, err := l.blocks.Corrections(req.Added)
 	if err != nil {
 		return nil, rpc.ToStatus(err)
 	}

@@ -235,7 +235,7 @@ func TestAsyncPersist(t *testing.T) {
 	}
 }
 
-// TestReconcile checks that a registering worker may evict the unpersisted data of a removed file,
+// TestReconcile checks that a reporting worker may evict the unpersisted data of a removed file,
 // but not of an existing one.
 func TestReconcile(t *testing.T) {
 	r := newRig(t)
@@ -244,10 +244,10 @@ func TestReconcile(t *testing.T) {
 	kept := r.must(opCreate("/kept", dfs.WriteMustCache)).Status
 	r.must(opComplete(kept, dfs.WriteMustCache, 4, "", ""))
 	files := append(cachedFile(kept.Id, 1, true, 0), cachedFile(4711, 1, true, 0)...)
-	w.register(files)
-	set := w.await(r, proto.WorkerCommand_SET_PERSISTED)
-	if set.Inode != 4711 {
-		t.Errorf("the only copy of a file that exists may be evicted: %v", set)
+	w.register(nil)
+	got := w.heartbeat(&proto.HeartbeatRequest{Added: files}).Commands
+	if len(got) != 1 || got[0].Action != proto.WorkerCommand_SET_PERSISTED || got[0].Inode != 4711 {
+		t.Errorf("got %v, want SET_PERSISTED for the removed file only", got)
 	}
 }
 

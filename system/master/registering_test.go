@@ -182,11 +182,11 @@ func TestReconcileStates(t *testing.T) {
 		r.must(&proto.Operation{
 			Kind: &proto.Operation_AbandonFile{AbandonFile: &proto.AbandonFile{Inode: next.Id, Version: next.Version}},
 		})
+
 		files = append(files, cachedFile(next.Id, 2, true, 0)...)
-		lease := r.registerWorker("w1", files)
 		got := map[uint64]int{}
-		for _, c := range r.commands("w1", lease, proto.WorkerCommand_SET_PERSISTED) {
-			got[c.Inode]++
+		for _, inode := range r.corrections(files, proto.WorkerCommand_SET_PERSISTED) {
+			got[inode]++
 		}
 
 		for _, c := range []struct {

@@ -12,7 +12,7 @@ import (
 //
 //  1. The leader sends each change in the namespace to all live workers (SendPinChange).
 //  2. A worker reports a flag when it registers, when it starts to cache the version, and whenever
-//     the flag changes, even by a command. The leader corrects a wrong flag (ReconcilePins).
+//     the flag changes, even by a command. The leader corrects a wrong flag (reconcilePins).
 //
 // A flag's last report is either checked against the final namespace, or followed by rule 1.
 
@@ -31,10 +31,8 @@ func (m *Manager) SendPinChange(c namespace.PinChange) {
 	m.Workers.Broadcast(pinCommand(dfs.FileVersion{Inode: c.Inode, Version: c.After}, true))
 }
 
-// ReconcilePins returns the commands that correct the pinned flags in a block report. The caller
-// must send them in its response to that report. In the worker's queue, the corrections of a large
-// registration would cause an overflow, and so another registration, without end.
-func (m *Manager) ReconcilePins(files []*proto.CachedFile) ([]*proto.WorkerCommand, error) {
+// reconcilePins returns the commands that correct the pinned flags in a block report.
+func (m *Manager) reconcilePins(files []*proto.CachedFile) ([]*proto.WorkerCommand, error) {
 	ids := make([]dfs.InodeID, len(files))
 	for i, f := range files {
 		ids[i] = dfs.InodeID(f.Inode)

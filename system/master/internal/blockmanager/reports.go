@@ -16,14 +16,25 @@ func (m *Manager) AddRegistered(id dfs.WorkerID, lease uint64, msg *proto.Regist
 	return m.AddReported(id, msg.Files)
 }
 
-// AddReported adds a worker's blocks to the block map. If the worker still holds a file as
-// unpersisted although that is no longer true, AddReported sends the command that makes the file
-// evictable. Outdated copies that are already evictable need no command, because no reader requests
-// their version.
+// AddReported adds a worker's blocks to the block map.
 func (m *Manager) AddReported(id dfs.WorkerID, files []*proto.CachedFile) error {
 	if !m.Map.AddList(id, blockIDs(m.trackable(files))) {
 		return dfs.Errorf(dfs.ResourceExhausted, "register worker", string(id),
 			"this leader has seen more than 65,535 workers: transfer leadership to reset its worker table")
+	}
+	return nil
+}
+
+// Corrections returns the commands that correct the pinned and unpersisted flags in a block report.
+// Outdated copies that are already evictable need none, because no reader requests their version.
+//
+// The caller must send them in its response to that report. In the worker's queue, the corrections
+// of a large registration would cause an overflow, and so another registration, without end.
+func (m *Manager) Corrections(files []*proto.CachedFile) ([]*proto.WorkerCommand, error) {
+	// Pins come first, so that a pinned file is never evictable in between.
+	commands, err := m.reconcilePins(files)
+	if err != nil {
+		return nil, err
 	}
 
 	for _, f := range files {
@@ -31,10 +42,10 @@ func (m *Manager) AddReported(id dfs.WorkerID, files []*proto.CachedFile) error 
 			continue
 		}
 		if action := m.reconcile(fileVersion(f)); action != proto.WorkerCommand_NONE {
-			m.Workers.Enqueue(id, &proto.WorkerCommand{Action: action, Inode: f.Inode, Version: f.Version})
+			commands = append(commands, &proto.WorkerCommand{Action: action, Inode: f.Inode, Version: f.Version})
 		}
 	}
-	return nil
+	return commands, nil
 }
 
 // Full reports whether the block map has reached MaxReplicas.

@@ -19,6 +19,16 @@ import (
 func setAttribute(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.SetAttribute,
 ) (*proto.Result, error) {
+	// A policy pins files one by one, which could overflow the command queues of all workers.
+	if op.Pinned != nil && c.Blocks.Workers.AnyBacklogged() {
+		if err := c.mayBlock(); err != nil {
+			return nil, err
+		}
+		if err := c.Blocks.AwaitBacklog(ctx); err != nil {
+			return nil, dfs.Wrap(err, "wait for workers to pin or unpin", string(p))
+		}
+	}
+
 	if !op.Recursive && c.Stores.OutsideMounts(p) {
 		return c.reply(ctx, op.Path)(c.Evaluator.SetAttribute(ctx, r, p, op, nil))
 	}
