@@ -229,7 +229,7 @@ func TestRestoreDistrustsMetadata(t *testing.T) {
 	restore := b.backUp()
 	b.putObjects(3, "b/old", "b/new", "b/open", "c/old", "c/new")
 
-	repair := b.c.Store.Break("a", dfs.PermissionDenied) // The verification stops here.
+	repair := b.c.Store.Break("a", dfs.Corrupted) // The verification stops here.
 	restore()
 	b.wantLength(3, "/b/old", "/b/new", "/b/open")
 
@@ -239,4 +239,58 @@ func TestRestoreDistrustsMetadata(t *testing.T) {
 	b.c.CrashMaster(0)
 	b.restart(0)
 	b.wantLength(3, "/c/old", "/c/new")
+}
+
+// TestRestoreTTLStaysHeld checks that writing a file does not put its old TTL into force.
+func TestRestoreTTLStaysHeld(t *testing.T) {
+	b := restoredWithOrders(t)
+	b.step("overwrite", func(ctx context.Context) error {
+		return b.client.WriteFile(ctx, "/ttl", []byte("4444"), client.WithWriteType(dfs.WriteThrough))
+	})
+	b.advance(time.Minute)
+	b.wantObjects(4, "ttl")
+
+	b.heldOrders(proto.HeldOrdersRequest_RELEASE, "ttl", "")
+	b.advance(time.Minute)
+	b.wantObjects(0, "ttl")
+}
+
+// TestRestoreMoveOmitsHeldTTL checks that a job does not give a held TTL to the file that it makes.
+func TestRestoreMoveOmitsHeldTTL(t *testing.T) {
+	b := restoredWithOrders(t)
+	b.step("mount", func(ctx context.Context) error {
+		return admin.For(b.client).Mount(ctx, admin.Mount{Path: "/cold", URI: storeURI})
+	})
+	b.waitForJob(b.submitJob(&proto.JobSpec{Kind: job.Move, Paths: []string{"/ttl"}, Target: "/cold/moved"}))
+	b.advance(time.Minute)
+	b.wantObjects(1, "moved")
+}
+
+// TestRestoreHoldsHidingFiles checks that a file that was cache-only in the backup is reported if
+// it hides a newer object, even behind a directory that cannot be verified.
+func TestRestoreHoldsHidingFiles(t *testing.T) {
+	b := newTestCluster(t, 1, Config{Jobs: true})
+	b.putObjects(1, "a/f", "b/f", "newer")
+	b.advance(2 * time.Second) // An object from the same second would count as newer.
+	b.waitForJob(b.submitJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/"}, MetadataOnly: true}))
+	for _, p := range []string{"/hides", "/newer", "/only"} {
+		b.step("write", func(ctx context.Context) error {
+			return b.client.WriteFile(ctx, p, []byte("22"), client.WithWriteType(dfs.WriteMustCache))
+		})
+	}
+
+	restore := b.backUp()
+	b.putObjects(3, "hides")
+	b.c.Store.Break("a", dfs.PermissionDenied)
+	repair := b.c.Store.Break("b", dfs.Corrupted)
+	restore()
+	b.wantHeld()
+
+	repair()
+	b.advance(time.Minute)
+	b.wantHeld("persist /hides")
+
+	b.heldOrders(proto.HeldOrdersRequest_DISCARD, "", "")
+	b.wantLength(3, "/hides")
+	b.wantLength(2, "/newer", "/only")
 }

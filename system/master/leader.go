@@ -156,7 +156,7 @@ func (m *Master) assemble(l *leader) error {
 
 	l.validator = jobmaster.NewValidator(l.Epoch, l.stores, l.executor.Stat)
 	l.review = restore.NewReview(l.Epoch, l.jobs, l.stores)
-	l.verifier = restore.NewVerifier(l.Epoch, l.stores)
+	l.verifier = restore.NewVerifier(l.Epoch, l.stores, l.review)
 	return nil
 }
 

@@ -73,6 +73,16 @@ func (m *StateMachine) CheckPersistHold(id dfs.InodeID) error {
 		"it is held since the cluster was restored or recovered: see 'forebay admin held ls'")
 }
 
+// HoldsTTL reports whether n has a TTL that is held. If that cannot be read, it returns true.
+func (m *StateMachine) HoldsTTL(r inodestore.Reader, n *inodestore.Inode) bool {
+	if n.TTL <= 0 || n.TTLAction != dfs.TTLDelete || m.Identity().BaseVersion == 0 {
+		return false
+	}
+
+	stamp, err := r.Record(inodestore.TableTTL, ttlKey(expiry(n), n.ID))
+	return err != nil || (stamp != nil && m.isHeld(stamp))
+}
+
 // HeldFiles returns the files with a held order among limit records of TablePersist or TableTTL,
 // starting at the key from. next is the key of the following page, or nil at the end.
 func (m *StateMachine) HeldFiles(
@@ -130,6 +140,24 @@ func (e *Evaluator) EndHold(
 			t.reindex(n, &discarded)
 		}
 		return nil
+	})
+}
+
+// HoldCacheOnly gives the cache-only file n a held place in the persist queue, unless its content
+// or state has changed, and waits until that is applied. An operator then decides between n and
+// what the under store has at its path.
+func (e *Evaluator) HoldCacheOnly(ctx context.Context, n *inodestore.Inode) error {
+	return e.logOwn(ctx, nil, func(t *txn) {
+		current, err := inodeByID(e.view, e.view.record, n.ID)
+		t.readErr = cmp.Or(t.readErr, err)
+		if current == nil || current.Version != n.Version || current.Persist != dfs.NotPersisted {
+			return
+		}
+
+		queued := *current
+		queued.Persist = dfs.ToBePersisted
+		t.putInode(&queued)
+		t.putRecord(inodestore.TablePersist, idKey(uint64(n.ID)), orderStamp(0))
 	})
 }
 

@@ -160,7 +160,8 @@ func (t *txn) reindex(before, n *inodestore.Inode) {
 	}
 
 	was, is := expiry(before), expiry(n)
-	renewed := t.setsTTL || before.Version != n.Version
+	// New content does not renew a held TTL: its writer may have cleared that TTL after the backup.
+	renewed := t.setsTTL || !before.Completed()
 	if was.Equal(is) && !renewed {
 		return
 	}

@@ -4,7 +4,6 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/coherence"
-	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
@@ -94,7 +93,7 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 		res.LeaseNs = int64(v.leader.Coherence.Grant(v.reader, op, p, n))
 	}
 
-	s := statusFor(v.reader, v.req, n, primary, v.state.Mounts())
+	s := v.statusFor(n, primary)
 	s.Path = string(p)
 
 	if v.leader != nil {
@@ -163,7 +162,7 @@ func listStatus(v *view, op *proto.ListStatus) (*proto.Result, error) {
 		}
 	}
 
-	s := statusFor(v.reader, v.req, dir, primary, v.state.Mounts())
+	s := v.statusFor(dir, primary)
 	s.Path = string(p)
 	res := &proto.Result{NextToken: listed.next, Status: s, Entries: listed.entries}
 	if dir.IsDir() && s.MountId != 0 && op.StartAfter == "" {
@@ -196,12 +195,15 @@ func (v *view) addAccessTime(n *inodestore.Inode, s *proto.FileStatus) error {
 	return err
 }
 
-// statusFor returns the status of n as req may see it. The block token needs read permission, as do
-// extended attributes (see xattr(7)).
-func statusFor(
-	r inodestore.Reader, req *namespace.Request, n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table,
-) *proto.FileStatus {
-	s := namespace.ToProto(n, p, mounts)
+// statusFor returns the status of n as the user may see it. The block token needs read permission,
+// as do extended attributes (see xattr(7)).
+func (v *view) statusFor(n *inodestore.Inode, p dfs.Path) *proto.FileStatus {
+	r, req := v.reader, v.req
+	s := namespace.ToProto(n, p, v.state.Mounts())
+	if v.state.HoldsTTL(r, n) {
+		s.Ttl = 0 // A client that copies attributes, as a move does, would put it into force.
+	}
+
 	if n.IsDir() {
 		s.Links = uint32(namespace.Links(r, n))
 		if at := namespace.EntriesChanged(r, n); !at.IsZero() {
@@ -229,7 +231,6 @@ func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus)
 		return page{}, err
 	}
 
-	mounts := v.state.Mounts()
 	out := page{make([]*proto.FileStatus, 0, len(entries)), next}
 	for _, n := range entries {
 		name := p
@@ -242,7 +243,7 @@ func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus)
 			continue
 		}
 
-		s := statusFor(r, req, n, at, mounts)
+		s := v.statusFor(n, at)
 		s.Path = string(name)
 		if op.Locations && !n.IsDir() {
 			s.CachedBytes = v.leader.Blocks.CachedBytes(n)

@@ -277,7 +277,10 @@ func (r *Review) Problems(ctx context.Context) []string {
 			return []string{fmt.Sprintf("orders from before a restore or recovery are held, such as %s %s (%s): "+
 				"review them with 'forebay admin held ls', and release or discard them", o.Kind, o.Name, o.Detail)}
 		}
-		r.checked.Store(page)
+		r.checked.CompareAndSwap(last, page)
 	}
 	return nil
 }
+
+// searchAgain makes Problems start from the beginning, because another order is held now.
+func (r *Review) searchAgain() { r.checked.Store(&proto.HeldOrdersResponse{Cursor: []byte{0}}) }

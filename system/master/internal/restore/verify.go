@@ -28,14 +28,15 @@ var errMoved = errors.New("directories were renamed meanwhile")
 type Verifier struct {
 	*leadership.Epoch
 	stores *understore.Manager
+	review *Review
 
 	mu       sync.Mutex
 	failures map[dfs.MountID]error
 }
 
 // NewVerifier returns the Verifier of a leadership epoch.
-func NewVerifier(epoch *leadership.Epoch, stores *understore.Manager) *Verifier {
-	return &Verifier{Epoch: epoch, stores: stores, failures: map[dfs.MountID]error{}}
+func NewVerifier(epoch *leadership.Epoch, stores *understore.Manager, review *Review) *Verifier {
+	return &Verifier{Epoch: epoch, stores: stores, review: review, failures: map[dfs.MountID]error{}}
 }
 
 // Start verifies each mount in its own goroutine, so that a hung store delays no other.
@@ -88,7 +89,8 @@ func (v *Verifier) verifyMount(id dfs.MountID) error {
 	return err
 }
 
-// verifyTree compares n, which is at p, and its descendants in the same mount.
+// verifyTree compares n, which is at p, and its descendants in the same mount. It continues after
+// a descendant to which the store denies access, which may last forever, and then returns that.
 func (v *Verifier) verifyTree(p dfs.Path, n *inodestore.Inode) error {
 	if err := v.sync(p, false); err != nil || !n.IsDir() {
 		return err
@@ -99,6 +101,7 @@ func (v *Verifier) verifyTree(p dfs.Path, n *inodestore.Inode) error {
 		}
 	}
 
+	var denied error
 	for after := ""; v.Ctx.Err() == nil; {
 		var page []*inodestore.Inode
 		err := v.State.Store().List(n.ID, after, func(child *inodestore.Inode) bool {
@@ -106,20 +109,58 @@ func (v *Verifier) verifyTree(p dfs.Path, n *inodestore.Inode) error {
 			return len(page) < pageSize
 		})
 		if err != nil || len(page) == 0 {
-			return err
+			return cmp.Or(err, denied)
 		}
 
 		for _, child := range page {
 			after = child.Name
-			if namespace.Protected(child) || (n.Loaded && !child.IsDir()) {
-				continue
-			}
-			if err := v.verifyTree(p.Join(child.Name), child); err != nil {
+			err := v.verifyChild(p, n, child)
+			if dfs.IsKind(err, dfs.PermissionDenied) {
+				denied = cmp.Or(denied, err)
+			} else if err != nil {
 				return err
 			}
 		}
 	}
 	return v.Ctx.Err()
+}
+
+// verifyChild compares whatever the listing of parent, which is at dir, has not covered.
+func (v *Verifier) verifyChild(dir dfs.Path, parent, child *inodestore.Inode) error {
+	switch {
+	case namespace.Protected(child):
+		return v.verifyCacheOnly(dir.Join(child.Name), child)
+	case parent.Loaded && !child.IsDir():
+		return nil
+	}
+	return v.verifyTree(dir.Join(child.Name), child)
+}
+
+// verifyCacheOnly holds n for review if it was cache-only in the backup, and has been persisted or
+// replaced since. No sync changes such a file, so it would hide the newer object forever.
+func (v *Verifier) verifyCacheOnly(p dfs.Path, n *inodestore.Inode) error {
+	if n.Type != dfs.TypeFile || n.Persist != dfs.NotPersisted || !v.State.FromBackup(n) {
+		return nil
+	}
+
+	ctx, cancel := v.Host.WithTimeout(v.Ctx, understore.OperationTimeout)
+	defer cancel()
+
+	at, err := v.stores.Locate(ctx, p)
+	if err != nil || at.Store == nil {
+		return err
+	}
+
+	entry, err := at.Store.Stat(ctx, at.Rel)
+	if understore.IsAbsent(err) {
+		return nil
+	}
+	if err != nil || !v.State.Outdated(n, p, entry) {
+		return err
+	}
+
+	defer v.review.searchAgain()
+	return v.Evaluator.HoldCacheOnly(ctx, n)
 }
 
 // sync compares p or its children with the under store, unless this leader has done so.
