@@ -3,12 +3,14 @@
 package gateway_test
 
 import (
+	"bufio"
 	"bytes"
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
 	"hash"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -131,4 +133,74 @@ func TestPresignedPayloadTypes(t *testing.T) {
 
 		f.expect(f.send("PUT", url, []byte("data"), "X-Amz-Content-Sha256", payload), status)
 	}
+}
+
+// beginPut sends the headers and the given bytes of a PUT of /data/k on a new connection.
+func (f *fixture) beginPut(body string, headers ...string) (*net.TCPConn, *bufio.Reader) {
+	conn, err := net.Dial("tcp", f.gateway.S3)
+	f.ok(err)
+	f.Cleanup(func() { _ = conn.Close() })
+	f.ok(conn.SetDeadline(time.Now().Add(20 * time.Second)))
+
+	request := fmt.Appendf(nil, "PUT /data/k HTTP/1.1\r\nHost: %s\r\n", f.gateway.S3)
+	for i := 0; i < len(headers); i += 2 {
+		request = fmt.Appendf(request, "%s: %s\r\n", headers[i], headers[i+1])
+	}
+
+	f.ok(errorOf(fmt.Fprintf(conn, "%s\r\n%s", request, body)))
+	return conn.(*net.TCPConn), bufio.NewReader(conn)
+}
+
+// receive reads the next response of a connection.
+func (f *fixture) receive(conn *bufio.Reader) response {
+	f.Helper()
+	r, err := http.ReadResponse(conn, nil)
+	f.ok(err)
+	defer r.Body.Close()
+
+	text, err := io.ReadAll(r.Body)
+	f.ok(err)
+	return response{r, string(text)}
+}
+
+// TestBodyBoundaries checks that the gateway ends each body where its request says.
+func TestBodyBoundaries(t *testing.T) {
+	f := start(t, 1)
+	url := "http://" + f.gateway.S3 + "/data/k"
+	body, headers := f.encodeUpload(url, unsignedTrailerPayload, []byte("data"))
+	headers = append(headers, "Transfer-Encoding", "chunked")
+	chunk := func(data string) string { return fmt.Sprintf("%x\r\n%s\r\n", len(data), data) }
+
+	// The connection serves another request after an upload of unknown length.
+	_, responses := f.beginPut(chunk(string(body))+chunk("")+"GET / HTTP/1.1\r\nHost: a\r\n\r\n", headers...)
+	f.expect(f.receive(responses), 200)
+	f.expect(f.receive(responses), 403)
+
+	_, responses = f.beginPut(chunk("data")+chunk(""), "Transfer-Encoding", "chunked")
+	if !f.expect(f.receive(responses), 403).Close {
+		t.Error("the connection stays open although a body is unread")
+	}
+
+	// Excess bytes are refused without waiting for their end.
+	_, responses = f.beginPut(chunk(chunk("evil")+"0\r\n"+strings.Repeat("a", 64<<10)), headers...)
+	f.expect(f.receive(responses), 400)
+
+	for _, length := range []string{"-1", "20000"} {
+		r, err := http.NewRequestWithContext(f.ctx, "PUT", url, nil)
+		f.ok(err)
+		r.Header.Set("X-Amz-Content-Sha256", "UNSIGNED-PAYLOAD")
+		r.Header.Set("X-Amz-Decoded-Content-Length", length)
+		key := aws.Credentials{AccessKeyID: f.alice.key.ID, SecretAccessKey: f.alice.key.Secret}
+		f.ok(v4.NewSigner().SignHTTP(f.ctx, key, r, "UNSIGNED-PAYLOAD", "s3", "us-east-1", time.Now()))
+
+		headers := []string{"Content-Length", "50000"}
+		for name := range r.Header {
+			headers = append(headers, name, r.Header.Get(name))
+		}
+
+		conn, responses := f.beginPut(strings.Repeat("a", 20000), headers...)
+		f.ok(conn.CloseWrite())
+		f.expect(f.receive(responses), 400)
+	}
+	f.holds("/data/k", []byte("data"))
 }

@@ -68,7 +68,7 @@ func (b *store) UploadPart(ctx context.Context, in *s3.UploadPartInput) (*s3.Upl
 			return nil, s3err.GetChecksumTypeMismatchErr(c.Algorithm, "null")
 		}
 
-		d, err := r.writePart(u, *in.PartNumber, uploadedData(in.Body, *in.ContentLength), want)
+		d, err := r.writePart(u, *in.PartNumber, uploadedData(ctx, in.Body, *in.ContentLength), want)
 		if err != nil {
 			return nil, err
 		}

@@ -90,6 +90,7 @@ func Start(l net.Listener, cfg Config) (*Server, error) {
 	}
 	s.app.Server().DisablePreParseMultipartForm = true
 	s.app.Server().Name = "Forebay"
+	s.app.Server().Handler = closeAfterOpenBody(s.app.Server().Handler)
 	s.app.Server().ErrorHandler = reportTimeouts(s.app.Server().ErrorHandler)
 	s.running.Go(func() { _ = s.app.Listener(l, fiber.ListenConfig{DisableStartupMessage: true}) })
 	s.running.Go(b.expireUploads)

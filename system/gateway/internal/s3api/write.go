@@ -108,7 +108,7 @@ func (b *store) PutObject(ctx context.Context, in s3response.PutObjectInput) (s3
 			return out, err
 		}
 
-		d, err := newDigest(uploadedData(in.Body, *in.ContentLength),
+		d, err := newDigest(uploadedData(ctx, in.Body, *in.ContentLength),
 			requestedChecksum(in, in.ChecksumAlgorithm, in.Body))
 		if err != nil {
 			return out, err
