@@ -118,14 +118,14 @@ func openRemote(ctx context.Context, h host.Host, scheme, rest string, options m
 
 	if UsesServerCredentials(scheme+"://"+rest, options) {
 		r.serverFiles = serverCredentialFiles(scheme)
-		r.serverContents = readServerFiles(r.serverFiles)
+		r.inUse.serverContents = readServerFiles(r.serverFiles)
 	}
 
 	s, err := r.open(ctx, resolved)
 	if err != nil || (!hasFiles && len(r.serverFiles) == 0) {
 		return s, err
 	}
-	r.resolved = resolved
+	r.inUse.options = resolved
 	r.current.Store(&s)
 	return r, nil
 }

@@ -95,8 +95,24 @@ func readReference(path string) (string, error) {
 	return string(content), nil
 }
 
-// reloadInterval is how often a store in use reads the files with its credentials.
-const reloadInterval = time.Second
+const (
+	// reloadInterval is how often a store in use reads the files with its credentials.
+	reloadInterval = time.Second
+	// maxReloadWait limits how long calls wait for a check. They then use the old credentials.
+	maxReloadWait = 3 * time.Second
+	// reopenTimeout limits an attempt to open the store with new credentials.
+	reopenTimeout = time.Minute
+)
+
+// credentialValues holds what was read from the files with a store's credentials.
+type credentialValues struct {
+	options        map[string]string // resolved
+	serverContents []string
+}
+
+func (v credentialValues) equal(other credentialValues) bool {
+	return maps.Equal(v.options, other.options) && slices.Equal(v.serverContents, other.serverContents)
+}
 
 // reloadingStore is a store that is opened again whenever a file that its options refer to, or one
 // with the server's own credentials, has changed, so that credentials can be rotated. While the new
@@ -108,47 +124,87 @@ type reloadingStore struct {
 	open        func(context.Context, map[string]string) (ufs.Store, error)
 	current     atomic.Pointer[ufs.Store]
 
-	mu             sync.Mutex // held during a check
-	resolved       map[string]string
-	serverContents []string // of serverFiles, just before the current store was opened
-	checked        time.Time
-	closed         bool
+	// Only the running check uses these.
+	inUse   credentialValues
+	refused credentialValues // the last values that did not work
+
+	mu       sync.Mutex
+	checking context.Context // nil unless a check runs; ends when calls need no longer wait for it
+	checked  time.Time
+	closed   bool
 }
 
-// get returns the current store. It first rereads the files if that is due and not in progress.
+// get returns the current store. If a check of the files is due or running, get waits for it,
+// because the old credentials may have expired while the store was idle.
 func (r *reloadingStore) get(ctx context.Context) ufs.Store {
-	if !r.mu.TryLock() {
-		return r.Unwrap()
+	if checking := r.checkIfDue(); checking != nil {
+		host.AwaitEither(checking.Done(), ctx.Done())
 	}
-	defer r.mu.Unlock()
-	if r.closed || r.h.Now().Sub(r.checked) < reloadInterval {
-		return r.Unwrap()
-	}
-
-	r.reopenIfChanged(ctx)
-	r.checked = r.h.Now()
 	return r.Unwrap()
 }
 
-// reopenIfChanged replaces the current store if the files have new values that work. The caller
-// must hold mu.
-func (r *reloadingStore) reopenIfChanged(ctx context.Context) {
+// checkIfDue starts a check if one is due, and returns r.checking. The check runs in the
+// background, because a file or a source of credentials can hang.
+func (r *reloadingStore) checkIfDue() context.Context {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if r.checking != nil || r.closed || r.h.Now().Sub(r.checked).Abs() < reloadInterval {
+		return r.checking
+	}
+
+	checking, release := r.h.WithTimeout(context.Background(), maxReloadWait)
+	r.checking = checking
+	r.h.Go("reload credentials", func() {
+		defer release()
+		r.reopenIfChanged(release)
+
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.checking = nil
+		r.checked = r.h.Now()
+	})
+	return checking
+}
+
+// reopenIfChanged replaces the current store if the files have new values that work. It releases
+// the waiting calls before it retries values that have failed.
+func (r *reloadingStore) reopenIfChanged(release func()) {
 	resolved, _, err := resolve(r.options)
 	if err != nil {
 		return
 	}
-	contents := readServerFiles(r.serverFiles)
-	if maps.Equal(resolved, r.resolved) && slices.Equal(contents, r.serverContents) {
+
+	values := credentialValues{options: resolved, serverContents: readServerFiles(r.serverFiles)}
+	if values.equal(r.inUse) {
 		return
 	}
+	if values.equal(r.refused) {
+		release()
+	}
+
+	ctx, cancel := r.h.WithTimeout(context.Background(), reopenTimeout)
+	defer cancel()
 
 	s, err := r.open(ctx, resolved)
 	if err != nil {
+		r.refused = values
 		return
 	}
-	r.resolved = resolved
-	r.serverContents = contents
-	_ = (*r.current.Swap(&s)).Close() // A remote store lets calls in progress finish.
+
+	r.inUse = values
+	_ = r.replace(s).Close() // A remote store lets calls in progress finish.
+}
+
+// replace makes s the current store unless r is closed, and returns the store that is now unused.
+func (r *reloadingStore) replace(s ufs.Store) ufs.Store {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if r.closed {
+		return s
+	}
+	return *r.current.Swap(&s)
 }
 
 // Unwrap returns the current store, for ufs.As.

@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -47,6 +49,59 @@ func TestRotation(t *testing.T) {
 		_, err := s.Stat(t.Context(), "")
 		return err == nil
 	})
+}
+
+// skippingHost is a real host whose clock can be advanced.
+type skippingHost struct {
+	host.Host
+	skippedHours atomic.Int64
+}
+
+func (h *skippingHost) Now() time.Time {
+	return h.Host.Now().Add(time.Duration(h.skippedHours.Load()) * time.Hour)
+}
+
+// TestRotationWhileIdle checks that all of the first calls after a rotation use the new token, and
+// that they use the old one if the attempt with the new one hangs.
+func TestRotationWhileIdle(t *testing.T) {
+	t.Parallel()
+	server := s3fake.Start(t)
+	token := writeFile(t, "expired")
+	options := server.Options()
+	options["session_token_file"] = token
+
+	h := &skippingHost{Host: host.NewReal()}
+	s, err := drivers.Open(t.Context(), h, "s3://bucket", options)
+	must(t, err)
+	defer s.Close()
+
+	server.Fail(func(r *http.Request) *s3fake.Failure {
+		switch r.Header.Get("X-Amz-Security-Token") {
+		case "valid":
+			return nil
+		case "hangs":
+			<-t.Context().Done()
+		}
+		return &s3fake.Failure{Status: http.StatusForbidden, Code: "AccessDenied"}
+	})
+
+	ctx, cancel := h.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+
+	for _, value := range []string{"valid", "hangs"} {
+		must(t, os.WriteFile(token, []byte(value), 0o600))
+		h.skippedHours.Add(1)
+
+		var calls sync.WaitGroup
+		for range 8 {
+			calls.Go(func() {
+				if _, err := s.Stat(ctx, ""); err != nil {
+					t.Errorf("with the token %q: %v", value, err)
+				}
+			})
+		}
+		calls.Wait()
+	}
 }
 
 // TestServerCredentialsRotation checks that a store picks up a new key from each of AWS's files.
