@@ -22,6 +22,7 @@ var ErrUntrusted = errors.New("unsafe path")
 const (
 	maxLinks       = 40 // as in Linux
 	firstUserGroup = 1000
+	allUsersGroup  = 100 // "users", which has a system group's ID
 )
 
 // CheckPath checks path and every directory and symbolic link that leads to it, as far as they
@@ -111,10 +112,7 @@ func CheckDir(dir string) error {
 		return err
 	}
 
-	if err := checkWriters(dir, info); err != nil {
-		return err
-	}
-
+	// Report foreign entries before the mode. Correcting only the mode would hide a subdirectory.
 	shared := info.Mode()&0o022 != 0
 	for _, entry := range entries {
 		if entry.IsDir() && !shared {
@@ -128,7 +126,7 @@ func CheckDir(dir string) error {
 			return err
 		}
 	}
-	return nil
+	return checkWriters(dir, info)
 }
 
 // checkOwner accepts this user, root, and the user who has run this process with sudo.
@@ -162,7 +160,8 @@ func checkWriters(dir string, info fs.FileInfo) error {
 func hasTrustedGroup(info fs.FileInfo) bool {
 	group := int(info.Sys().(*syscall.Stat_t).Gid)
 	groups, _ := os.Getgroups() // After an error, fewer groups are trusted.
-	return group == os.Getegid() || slices.Contains(groups, group) || (ownerOf(info) == 0 && group < firstUserGroup)
+	system := group < firstUserGroup && group != allUsersGroup
+	return group == os.Getegid() || slices.Contains(groups, group) || (ownerOf(info) == 0 && system)
 }
 
 // isVolume reports whether dir is a mount point. Kubernetes creates many kinds of volumes with the

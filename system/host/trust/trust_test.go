@@ -2,7 +2,9 @@ package trust
 
 import (
 	"errors"
+	"os"
 	"os/exec"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -33,6 +35,7 @@ func TestMakeDir(t *testing.T) {
 		{"foreign entry", "mkdir -p a/b; ln -s x a/b/f; chown -h 4000 a/b/f", ErrUntrusted},
 		{"foreign entry in volume", volume + "mkdir a/b; chown 4000 a/b", ErrUntrusted},
 		{"foreign group", "mkdir -m 775 a; chgrp 4000 a", ErrUntrusted},
+		{"group of all users", "mkdir -m 775 a; chgrp 100 a", ErrUntrusted},
 		{"writable parent", "mkdir -m 777 a", ErrUntrusted},
 		{"sticky", "mkdir -m 1777 a a/b", ErrUntrusted},
 	} {
@@ -51,5 +54,19 @@ func TestMakeDir(t *testing.T) {
 				t.Errorf("got %v, want %v", err, c.want)
 			}
 		})
+	}
+}
+
+// TestOpenDirNamesForeignEntry checks that the error asks for more than a change of the mode.
+func TestOpenDirNamesForeignEntry(t *testing.T) {
+	testenv.NeedRoot(t)
+	dir := t.TempDir()
+	planted := dir + "/planted"
+	if err := errors.Join(os.Chmod(dir, 0o777), os.Mkdir(planted, 0o755), os.Chown(planted, 4000, 0)); err != nil {
+		t.Fatal(err)
+	}
+
+	if err := CheckDir(dir); err == nil || !strings.Contains(err.Error(), planted) {
+		t.Errorf("got %v, want an error about %s", err, planted)
 	}
 }

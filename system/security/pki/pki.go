@@ -199,6 +199,10 @@ func (ca *CA) Issue(dir string, r Request) (*security.Principal, error) {
 		return nil, err
 	}
 
+	if err := trust.MakeDir(dir, 0o700); err != nil {
+		return nil, fileError(op, dir, err)
+	}
+
 	roleName, name, _ := strings.Cut(r.Principal, "/")
 	template := &x509.Certificate{
 		Subject:   pkix.Name{CommonName: name, Organization: r.Groups},

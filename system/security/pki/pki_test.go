@@ -66,3 +66,21 @@ func FuzzName(f *testing.F) {
 		}
 	})
 }
+
+// TestIssueRefusesOpenDir checks that keys are not written where other users could redirect them.
+func TestIssueRefusesOpenDir(t *testing.T) {
+	ca, err := Init(t.TempDir(), "test")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	out := t.TempDir()
+	if err := os.Chmod(out, 0o777); err != nil {
+		t.Fatal(err)
+	}
+
+	_, err = ca.Issue(filepath.Join(out, "master/m"), Request{Principal: "master/m", Expires: time.Now()})
+	if written, _ := os.ReadDir(out); err == nil || len(written) > 0 {
+		t.Errorf("error %v, and %v written", err, written)
+	}
+}
