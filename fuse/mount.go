@@ -154,6 +154,9 @@ func (m *Mounted) mount() (err error) {
 		err = m.conn.ReplaceStale(m.fs, point, o.StagingDir, o.kernelOptions())
 	} else if s, statErr := os.Stat(point); statErr == nil && s.IsDir() {
 		err = m.conn.Mount(m.fs, point, o.kernelOptions())
+	} else if os.IsPermission(statErr) {
+		return dfs.Errorf(dfs.PermissionDenied, "mount", point,
+			"cannot access the mount point: check its parents' modes, or unmount another user's FUSE mount there")
 	} else {
 		return dfs.Errorf(dfs.NotFound, "mount", point, "the mount point must be a directory that exists")
 	}
