@@ -227,6 +227,9 @@ func Whole(s *dfs.FileStatus) client.Source { return client.Source{File: s, Leng
 // ErrBody wraps the errors of a reader from RequestBody.
 var ErrBody = errors.New("the request's body ended early or could not be read")
 
+// ErrBodyLength is the ErrBody of a body that is shorter or longer than its request says.
+var ErrBodyLength = fmt.Errorf("%w: it does not have the declared length", ErrBody)
+
 // RequestBody returns a reader whose errors can be told from those of the cluster. Unless length is
 // negative, it fails if r does not have exactly that many bytes.
 func RequestBody(r io.Reader, length int64) io.Reader {
@@ -250,7 +253,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	if err != nil && err != io.EOF {
 		err = fmt.Errorf("%w: %w", ErrBody, err)
 	} else if b.exact && (b.left < 0 || (b.left > 0 && err == io.EOF)) {
-		err = ErrBody
+		err = ErrBodyLength
 	}
 	b.err = err
 	return n, err

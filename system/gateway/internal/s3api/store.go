@@ -203,6 +203,8 @@ func (b *store) convert(err error) error {
 		return known
 	case errors.Is(err, auth.ErrUnauthenticated):
 		return s3err.GetAPIError(s3err.ErrAccessDenied)
+	case errors.Is(err, object.ErrBodyLength):
+		return s3err.GetAPIError(s3err.ErrContentLengthMismatch)
 	case errors.Is(err, object.ErrBody):
 		return s3err.GetAPIError(s3err.ErrIncompleteBody)
 	}
