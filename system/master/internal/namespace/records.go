@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"math"
+	"math/bits"
 	"slices"
 	"strings"
 	"time"
@@ -256,16 +257,18 @@ func (l location) find(t tree, id dfs.InodeID) (*inodestore.Inode, error) {
 	return n, nil
 }
 
-// maxTreeDepth bounds the walk to the root. A longer chain would be a cycle.
-const maxTreeDepth = dfs.MaxPathBytes
-
 // pathOf returns the path of n by following the location records of its ancestors. It returns
-// NotFound if one of them was removed.
+// NotFound if one of them was removed. Renames can nest a tree to any depth, so the path may exceed
+// dfs.MaxPathBytes.
 func pathOf(t tree, record recordReader, n *inodestore.Inode) (dfs.Path, error) {
 	names := []string{}
-	for depth := 0; n.ID != dfs.RootID; depth++ {
-		if depth > maxTreeDepth {
+	visited := dfs.RootID // the ancestor at the last depth that was a power of two, as in Brent's algorithm
+	for depth := uint(1); n.ID != dfs.RootID; depth++ {
+		if n.ID == visited {
 			panic("namespace: the tree has a cycle")
+		}
+		if bits.OnesCount(depth) == 1 {
+			visited = n.ID
 		}
 
 		names = append(names, n.Name)

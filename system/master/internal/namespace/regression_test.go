@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"strings"
 	"testing"
 	"time"
 
@@ -612,4 +613,24 @@ func FuzzDecodeRecords(f *testing.F) {
 		}
 		_, _ = mounttable.Decode(b)
 	})
+}
+
+// TestVeryDeepTree checks that a tree that renames have nested beyond the longest path is not taken
+// for a cycle, which let any user crash the leader.
+func TestVeryDeepTree(t *testing.T) {
+	const depth = dfs.MaxPathBytes + 10
+	l := newLeader(t)
+	top, next := dfs.Path("/a"), dfs.Path("/b")
+	bottom := l.mkdir(t, top)
+
+	for range depth {
+		l.mkdir(t, next)
+		out, err := l.e.Rename(background, asRoot, top, next.Join("d"), &proto.Rename{}, nil)
+		done(t, out, err)
+		top, next = next, top
+	}
+
+	if p, _, err := l.tee.PathOf(bottom.ID); err != nil || p != top+dfs.Path(strings.Repeat("/d", depth)) {
+		t.Errorf("the path has %d bytes: %v", len(p), err)
+	}
 }
