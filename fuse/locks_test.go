@@ -230,7 +230,9 @@ func init() {
 	}
 
 	_, _ = os.Stdout.WriteString("got it\n")
-	select {}
+	time.Sleep(time.Hour) // until it is killed; without cgo, the runtime ends a process that blocks forever
+	_ = f.Close()
+	os.Exit(1)
 }
 
 // TestKilledWhileWaiting checks that a process can be killed while it waits for a lock, and that a

@@ -16,7 +16,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// TestCheckBlocks checks that checkBlocks passes on a healthy cluster. It must report blocks of
+// TestCheckBlocks checks that CheckBlocks passes on a healthy cluster. It must report blocks of
 // deleted files that workers still hold, and blocks that the block map lists for a dead worker.
 func TestCheckBlocks(t *testing.T) {
 	s := &spec.Scenario{
@@ -58,7 +58,7 @@ func TestCheckBlocks(t *testing.T) {
 	judged(nil, fmt.Sprintf("the block map has %d blocks, but workers hold ", n))
 }
 
-// TestSessionProbeExists checks that sessionEnds names a registered probe.
+// TestSessionProbeExists checks that SessionEnds names a registered probe.
 func TestSessionProbeExists(t *testing.T) {
 	if !slices.Contains(host.Probes(), checks.SessionEnds) {
 		t.Errorf("no probe %q", checks.SessionEnds)

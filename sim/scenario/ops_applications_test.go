@@ -62,7 +62,7 @@ func TestReadersDetectWrongContent(t *testing.T) {
 	})
 }
 
-// TestRunStepsStops checks that runSteps stops at the first error, which is a violation only if it
+// TestRunStepsStops checks that RunSteps stops at the first error, which is a violation only if it
 // contradicts an earlier step.
 func TestRunStepsStops(t *testing.T) {
 	for kind, want := range map[dfs.Kind]int{dfs.Unavailable: 0, dfs.NotFound: 1} {

@@ -171,12 +171,12 @@ func TestSwarms(t *testing.T) {
 	}
 }
 
-// TestTablePaths checks that tablePath matches the paths of the dataset.
+// TestTablePaths checks that TablePath matches the paths of the dataset.
 func TestTablePaths(t *testing.T) {
 	d := Tables{Count: 12_345, Size: 1 << 20}.Dataset()
 	for _, i := range []int{0, 1, 99, 100, 101, 9_999, 10_000, 12_344} {
 		if got, want := string(TablePath(i)), "/"+d.Path(i); got != want {
-			t.Errorf("table %d: tablePath = %s, but the dataset has %s", i, got, want)
+			t.Errorf("table %d: TablePath = %s, but the dataset has %s", i, got, want)
 		}
 	}
 }

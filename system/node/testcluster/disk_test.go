@@ -31,9 +31,6 @@ func mountTmpfs(t *testing.T, dir string, megabytes int) {
 	}
 
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, fmt.Sprintf("size=%dm", megabytes)); err != nil {
-		if os.Getuid() == 0 && os.Getenv("CI") != "" {
-			t.Logf("root cannot mount a tmpfs here: %v", err)
-		}
 		testenv.Missing(t, "a full disk needs the right to mount a small file system: %v", err)
 	}
 	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
