@@ -115,14 +115,17 @@ test-tutorial: ## Follow docs/guide/own-policy.md in a new module.
 
 ##@ Tests that need other programs
 
-# The gateways' tests run servers that have the race detector too. Every process writes its reports to RACES.
-RACE  ?= ./fuse/... $(addprefix ./system/,master/... worker/... client/... job/... journal/... gateway/... rpc host/... node)
+# The detector slows code tenfold, so this omits the servers' long tests and FUSE's tests of the e2e tier. The gateways'
+# tests start servers that have the detector too. Every process writes its reports to RACES, which must stay empty.
 RACES := $(BIN)/races
+RACE   = CGO_ENABLED=1 GORACE='log_path=$(RACES)/race atexit_sleep_ms=0' \
+  $(GOTEST) -count=1 -race -gcflags=all=-dwarf=false $(TESTFLAGS)
 test-race: $(BIN)/gotestsum ## Run the servers, the client, the journal, the gateways and kernel mounts under the race detector. Needs a C compiler.
 	rm -rf $(RACES) && mkdir $(RACES)
-	CGO_ENABLED=1 GORACE='log_path=$(RACES)/race atexit_sleep_ms=0' \
-	  $(GOTEST) -count=1 -race -tags e2e,pebblegozstd -gcflags=all=-dwarf=false $(RACE) $(TESTFLAGS); \
-	  code=$$?; ! grep -rh '' $(RACES) && exit $$code
+	code=0; \
+	  $(RACE) -tags pebblegozstd -short $(addprefix ./system/,master/... worker/... client/... job/... host/... rpc ufs ufs/drivers) || code=1; \
+	  $(RACE) -tags pebblegozstd,e2e -skip "$$(.ci/tagged e2e tests fuse)" ./fuse/... ./system/journal/... ./system/gateway/... || code=1; \
+	  ! grep -rh '' $(RACES) && exit $$code
 
 INTEGRATION := $(addprefix test-,python s3 programs minio ufs webhdfs rest web java spark trino security metrics \
   csi chart packages pjdfstest peers)

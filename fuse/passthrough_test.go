@@ -55,7 +55,7 @@ func mountPassthrough(t testing.TB, c *client.Client, o Options) (string, *testF
 	t.Helper()
 	m := mounted(t, c, o)
 	if m.Passthrough() != nil {
-		t.Skip("passthrough is unavailable")
+		testenv.Missing(t, "passthrough is unavailable")
 	}
 	return m.point, testFSOf(m)
 }

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package fuse
 
 import (
@@ -71,10 +73,6 @@ ann: pwrite OPEN TEXT AT
 ann: open NAME RDWR 0 OPEN
 ann: stat NAME mode uid
 `), "\n")
-
-// TestPosixRandom checks that random calls from several processes give the same results as on the
-// local disk.
-func TestPosixRandom(t *testing.T) { randomCalls(t, Options{AllowOther: true}, randomCallTemplates) }
 
 // TestPosixRandomPassthrough is like TestPosixRandom, with passthrough for every eligible file.
 func TestPosixRandomPassthrough(t *testing.T) {

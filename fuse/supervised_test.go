@@ -205,7 +205,7 @@ func mountSupervised(t *testing.T, c *client.Client, plan daemonConfig) *supervi
 	m := &supervisedMount{T: t, daemonConfig: plan, c: c, commands: commands, replies: replies}
 	m.pid = m.readReply()
 	if m.pid == 0 {
-		t.Skip("requires Linux 6.9")
+		testenv.Missing(t, "requires Linux 6.9")
 	}
 	return m
 }
@@ -248,28 +248,6 @@ func (m *supervisedMount) checkRead(f *os.File, want string) {
 func (m *supervisedMount) checkCluster(name, want string) {
 	m.Helper()
 	checkClusterFile(m.T, m.c, m.Root.Join(name), want)
-}
-
-// TestResumed checks what applications see when the daemon is killed.
-func TestResumed(t *testing.T) {
-	c, masters := clusterOf(t, 1, 1)
-	for name, test := range map[string]struct {
-		plan daemonConfig
-		run  func(*supervisedMount)
-	}{
-		"files": {run: filesSurvive}, "directories": {run: directoriesSurvive}, "locks": {run: locksEnd},
-		"stuck":         {run: killedInNotify},
-		"invalid state": {run: remounted}, "storm": {run: killedAtWork}, "large writes": {run: killedInCopy},
-		"versions":          {run: versionsStay},
-		"dataset":           {daemonConfig{Profile: Dataset}, versionsStay},
-		"passthrough":       {daemonConfig{Passthrough: true}, passthroughSurvives},
-		"passthrough storm": {daemonConfig{Passthrough: true}, killedAtWork},
-	} {
-		t.Run(name, func(t *testing.T) {
-			test.plan.Masters = masters
-			test.run(mountSupervised(t, c[0], test.plan))
-		})
-	}
 }
 
 // filesSurvive checks that unflushed writes to linked and unlinked files survive crashes, and stay

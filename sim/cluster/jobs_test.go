@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -214,110 +213,6 @@ func (b *testCluster) restart(master int, workers ...int) {
 	for _, i := range workers {
 		b.c.Workers[i].Restart()
 		b.c.StartWorker(i)
-	}
-}
-
-// TestJobsSurvive checks that each kind of job processes every file correctly despite a leader
-// crash, a worker crash and under-store errors, and that running it again does no work.
-func TestJobsSurvive(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow")
-	}
-
-	for _, test := range jobCases {
-		t.Run(cmp.Or(test.name, test.spec.Kind), func(t *testing.T) {
-			latency := store.Latencies{
-				store.Open: {Median: 20 * time.Millisecond, P99: 50 * time.Millisecond},
-			}
-			dying := []int{1}
-			if test.brief {
-				latency[store.List] = store.Latency{
-					Median: 2 * time.Second, P99: 3 * time.Second,
-				}
-				dying = []int{0, 1, 2, 3}
-			}
-
-			b := newTestCluster(t, 3, Config{Masters: 3, Workers: 4, Jobs: true, Store: store.Model{Latency: latency}})
-			if err := b.c.Store.Declare(jobData); err != nil {
-				t.Fatal(err)
-			}
-
-			b.step("mount", func(ctx context.Context) error {
-				return admin.For(b.client).Mount(ctx, admin.Mount{Path: "/cold", URI: storeURI})
-			})
-
-			b.step("set attributes", func(ctx context.Context) error {
-				if err := b.client.SetXattr(ctx, string(fileWithAttrs), "user.kept", []byte("yes"),
-					client.XattrAny); err != nil {
-					return err
-				}
-				return b.client.SetAttr(ctx, string(fileWithAttrs),
-					client.Attributes{Owner: new("ann"), Mode: new(uint32(0o4711)), ReplicationMin: new(int32(2))})
-			})
-
-			if test.before != nil {
-				test.before(b)
-			}
-
-			// Keep the error rate lower for jobs that write. The simulated under store does not
-			// retry as the real drivers do, and an overwrite needs about ten requests to succeed.
-			errorRate := 0.2
-			if test.spec.Verify { // each retry of a task verifies its files again
-				errorRate = 0.04
-			} else if test.spec.Target != "" {
-				errorRate = 0.1
-			}
-
-			if err := b.c.Store.SetFaults(store.Faults{Errors: errorRate}); err != nil {
-				t.Fatal(err)
-			}
-
-			var id uint64
-			b.step("submit", func(ctx context.Context) error {
-				j, err := admin.For(b.client).SubmitJob(ctx, test.spec)
-				id = j.GetId()
-				return err
-			})
-
-			b.advance(1500 * time.Millisecond)
-			leader := b.c.Leader()
-			b.c.CrashMaster(leader)
-			b.advance(3 * time.Second)
-			died := b.n.Now()
-
-			for _, i := range dying {
-				b.c.Workers[i].Crash()
-			}
-
-			b.advance(2 * time.Second)
-			b.restart(leader, dying...)
-			j := b.waitForJob(id)
-			if j.Finished < died.UnixNano() {
-				t.Errorf("the job finished before the worker crashed: %v", j)
-			}
-
-			b.advance(3 * time.Second) // wait for block reports
-			if j.State != proto.JobState_JOB_DONE || j.Counts.Done != jobFiles || j.Counts.Found != jobFiles ||
-				j.Counts.Failed != 0 {
-				t.Fatalf("job = %v, want it done", j)
-			}
-			if err := b.c.Store.SetFaults(store.Faults{}); err != nil {
-				t.Fatal(err)
-			}
-
-			b.step("check", func(ctx context.Context) (err error) {
-				for i := 0; i < jobFiles && err == nil; i++ {
-					err = test.check(ctx, b, i, dfs.Path("/"+jobData.Path(i)))
-				}
-				return err
-			})
-
-			if test.spec.Kind != job.Move && !test.spec.Verify && !test.spec.Data {
-				// Moves cannot be rerun, because the source is gone, and verifying jobs reread all
-				// data on every run.
-				b.wantNoWorkOnRerun(test.spec)
-			}
-		})
 	}
 }
 

@@ -355,6 +355,7 @@ func (c *cluster) withTimeout(timeout time.Duration, masters ...string) *client.
 // TestNoMasterEndsInTime checks that concurrent callers without deadlines all fail after a single
 // timeout.
 func TestNoMasterEndsInTime(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 0)
 	const timeout = 300 * time.Millisecond
 	fs := c.withTimeout(timeout, "127.0.0.1:1")
@@ -389,6 +390,7 @@ func TestNoMasterEndsInTime(t *testing.T) {
 // TestHungMaster checks that both batched and unary operations time out if the master never
 // responds.
 func TestHungMaster(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 0)
 	hung := make(chan struct{})
 	c.proxy.lose = func(b *pb.OperationBatch) error {
@@ -450,6 +452,7 @@ func TestHungWorker(t *testing.T) {
 // TestReadersGoOnWithoutMaster checks that an open file can be read promptly while no master
 // responds.
 func TestReadersGoOnWithoutMaster(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 2)
 	want := content(9, 4*blockBytes)
 	c.ok(c.client.WriteFile(c.ctx, "/f", want, client.WithWriteType(dfs.WriteThrough)))

@@ -147,6 +147,7 @@ func TestUnseenEntriesSurvive(t *testing.T) {
 // TestPersistConflict checks that persisting a file does not overwrite one that another program has
 // created at the same path.
 func TestPersistConflict(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -263,6 +264,7 @@ func TestStickyDirectoryUsesCurrentOwner(t *testing.T) {
 }
 
 func TestReplacedDirectoryStore(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -356,6 +358,7 @@ func wantNamed(t *testing.T, command, output string, keys []string) {
 // restarts the cluster. The master must then finish the rename, although the client that requested
 // it is gone.
 func TestDirectoryRenameSurvivesRestart(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -392,6 +395,7 @@ func TestDirectoryRenameSurvivesRestart(t *testing.T) {
 }
 
 func TestHungStore(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -473,7 +477,7 @@ func TestUnwritableStoreRoot(t *testing.T) {
 	const immutable = 0x10 // FS_IMMUTABLE_FL, which prevents writes even by root
 	flags, err := unix.IoctlGetUint32(int(root.Fd()), unix.FS_IOC_GETFLAGS)
 	if err != nil || unix.IoctlSetPointerInt(int(root.Fd()), unix.FS_IOC_SETFLAGS, int(flags|immutable)) != nil {
-		t.Skip("cannot make a directory immutable here")
+		testenv.Missing(t, "cannot make a directory immutable here")
 	}
 	defer func() { _ = unix.IoctlSetPointerInt(int(root.Fd()), unix.FS_IOC_SETFLAGS, int(flags)) }()
 

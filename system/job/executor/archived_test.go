@@ -128,6 +128,7 @@ func (s *stores) rot(mount, name string) {
 // to content in another under store. They must operate on the content, never lose it, and remove it
 // together with the link.
 func TestArchivedFiles(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("slow")
 	}

@@ -105,6 +105,7 @@ func TestReadOnlyDirectoriesAreCopied(t *testing.T) {
 
 // TestActions checks each job kind on files in each state, and that a second run changes nothing.
 func TestActions(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("slow")
 	}

@@ -89,6 +89,7 @@ func wantEntries(t *testing.T, sm *journaltest.Recorder, prefix string, count in
 // TestCrash checks that every acknowledged entry survives a machine crash while segments rotate and
 // snapshots trim the log.
 func TestCrash(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -192,6 +193,7 @@ func (f faultyFile) SyncData() error {
 // TestDiskFull checks that proposals fail with NoSpace while the disk is full, that the journal
 // recovers when space is freed, and that exactly the acknowledged entries remain.
 func TestDiskFull(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("slow")
 	}

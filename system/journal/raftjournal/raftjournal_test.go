@@ -93,6 +93,7 @@ func longTimeouts(c *Config) {
 }
 
 func TestConformance(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("slow")
 	}

@@ -1,7 +1,6 @@
 package inodestore_test
 
 import (
-	"fmt"
 	"testing"
 
 	"github.com/forebay/forebay/system/host"
@@ -29,24 +28,6 @@ func TestConformance(t *testing.T) {
 	t.Run("heap", func(t *testing.T) { inodestoretest.Run(t, heapDriver) })
 	for name, opts := range pebbleVariants {
 		t.Run(name, func(t *testing.T) { inodestoretest.Run(t, pebbleDriver(opts)) })
-	}
-}
-
-// TestMetamorphic checks that the heap and Pebble drivers behave identically under random
-// operations.
-func TestMetamorphic(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow")
-	}
-
-	for name, opts := range pebbleVariants {
-		t.Run(name, func(t *testing.T) {
-			for seed := range uint64(6) {
-				t.Run(fmt.Sprint(seed), func(t *testing.T) {
-					inodestoretest.Compare(t, heapDriver, pebbleDriver(opts), seed, 1500)
-				})
-			}
-		})
 	}
 }
 

@@ -247,7 +247,7 @@ func mountImage(t *testing.T, dir string, megabytes int) (fail, repair func()) {
 		err = command("mount", "-o", "loop", file, dir)
 	}
 	if err != nil {
-		t.Skipf("a failing disk needs ext4, loop devices and the right to mount: %v", err)
+		testenv.Missing(t, "a failing disk needs ext4, loop devices and the right to mount: %v", err)
 	}
 	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
 

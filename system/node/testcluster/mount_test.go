@@ -105,7 +105,7 @@ func requireRestartableFUSE(t *testing.T) {
 	var major, minor int
 	release, _ := os.ReadFile("/proc/sys/kernel/osrelease")
 	if _, _ = fmt.Sscanf(string(release), "%d.%d", &major, &minor); major*100+minor < 609 {
-		t.Skipf("requires Linux 6.9, have %s", release)
+		testenv.Missing(t, "requires Linux 6.9, have %s", release)
 	}
 }
 

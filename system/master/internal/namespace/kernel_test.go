@@ -61,7 +61,7 @@ func newKernel(t *testing.T) *kernel {
 	t.Cleanup(func() { close(k.acts) })
 
 	if err := <-ready; err != nil {
-		t.Skipf("cannot give a thread its own umask: %v", err)
+		testenv.Missing(t, "cannot give a thread its own umask: %v", err)
 	}
 	return k
 }
