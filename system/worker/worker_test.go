@@ -126,7 +126,7 @@ func (m *master) applyReport(files []*proto.CachedFile, added bool) {
 
 func (m *master) Heartbeat(ctx context.Context, q *proto.HeartbeatRequest) (*proto.HeartbeatResponse, error) {
 	if err := m.notLeader(); err != nil {
-		m.with(func() { m.refused += len(q.Added) })
+		m.with(func() { m.refused += countBlocks(q.Added) })
 		return nil, err
 	}
 
@@ -137,7 +137,7 @@ func (m *master) Heartbeat(ctx context.Context, q *proto.HeartbeatRequest) (*pro
 		return &proto.HeartbeatResponse{Register: true}, nil
 	}
 
-	if m.failNextChange && len(q.Added) > 0 {
+	if m.failNextChange && countBlocks(q.Added) > 0 {
 		m.failNextChange = false
 		// The worker's master client does not retry this kind of error, so the heartbeat fails.
 		return nil, rpc.ToStatus(dfs.Errorf(dfs.Unknown, "heartbeat", "", "injected failure"))
@@ -579,4 +579,13 @@ func TestMounts(t *testing.T) {
 	if f.closed != 1 {
 		t.Errorf("%d stores closed", f.closed)
 	}
+}
+
+// countBlocks returns the number of blocks in a report. A new file can be reported before its first
+// block is complete, so that the master can check its pin.
+func countBlocks(files []*proto.CachedFile) (n int) {
+	for _, f := range files {
+		n += len(f.Blocks)
+	}
+	return n
 }
