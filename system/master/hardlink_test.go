@@ -207,6 +207,10 @@ func (b sizeLimitedJournal) Propose(ctx context.Context, data []byte) journal.Pe
 // TestPurgeOfManyLinks checks that purging directories whose files are hard-linked into many other
 // directories, as in incremental backups, never exceeds the journal's limit on entry size.
 func TestPurgeOfManyLinks(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow: purges 30,000 links")
+	}
+
 	const files, snapshots = 300, 100
 	refused := &atomic.Int64{}
 	r := newRig(t, func(c *Config) {
