@@ -23,6 +23,7 @@ var scripts = map[string]script{
 	// Builds, changes, commits and verifies a checkout. The second build must be a no-op, which
 	// checks the timestamps.
 	"git and make": {"git make cc", `
+		unset MAKEFLAGS MAKELEVEL # of a make that runs this test
 		export HOME=$TMP GIT_CONFIG_NOSYSTEM=1 GIT_AUTHOR_NAME=a GIT_AUTHOR_EMAIL=a@b
 		export GIT_COMMITTER_NAME=a GIT_COMMITTER_EMAIL=a@b
 		git init -q -b main $TMP/origin && cd $TMP/origin && mkdir lib

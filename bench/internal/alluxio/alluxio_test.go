@@ -147,7 +147,7 @@ func TestCluster(t *testing.T) {
 		{Op{Kind: "stat", Path: small.Path, Size: 1}, "length is 4096, want 1"},
 		{Op{Kind: "list", Path: "/dir", Size: 1}, "number of entries is 0, want 1"},
 		{Op{Kind: "stat", Path: "/missing"}, "does not exist"},
-		{Op{Kind: "rename", Path: "/dir"}, "unknown kind"},
+		{Op{Kind: "no-such-kind", Path: "/dir"}, "unknown kind"},
 	} {
 		if _, _, err := local.Run(ctx, 2, []Op{small, c.op}); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: got error %v, want %q", c.op, err, c.want)
