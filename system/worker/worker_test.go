@@ -45,7 +45,7 @@ type master struct {
 	results         []*proto.PersistResult
 	mounts          []*proto.Mount
 	beats           int
-	refused         int  // number of added files in rejected heartbeats
+	refused         int  // number of added blocks in rejected heartbeats
 	failNextChange  bool // fail the next heartbeat that adds blocks, without applying it
 	decommissioning bool
 	writesStopped   bool // value of WritesStopped in the last heartbeat
