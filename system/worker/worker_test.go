@@ -45,7 +45,7 @@ type master struct {
 	results         []*proto.PersistResult
 	mounts          []*proto.Mount
 	beats           int
-	refused         int  // number of added blocks in rejected heartbeats
+	refused         int  // number of added files in rejected heartbeats, with or without blocks
 	failNextChange  bool // fail the next heartbeat that adds blocks, without applying it
 	decommissioning bool
 	writesStopped   bool // value of WritesStopped in the last heartbeat
@@ -126,7 +126,7 @@ func (m *master) applyReport(files []*proto.CachedFile, added bool) {
 
 func (m *master) Heartbeat(ctx context.Context, q *proto.HeartbeatRequest) (*proto.HeartbeatResponse, error) {
 	if err := m.notLeader(); err != nil {
-		m.with(func() { m.refused += countBlocks(q.Added) })
+		m.with(func() { m.refused += len(q.Added) })
 		return nil, err
 	}
 
@@ -484,8 +484,8 @@ func TestOverflow(t *testing.T) {
 	m.with(func() { m.leader = "127.0.0.1:1" }) // Make all heartbeats fail.
 	f.write(ref(1000, 1000), 0, 1000)
 
-	// Once a heartbeat has failed, the worker stops taking changes from the store, so the following
-	// writes accumulate there and exceed MaxChanges.
+	// Once a heartbeat with any change has failed, the worker stops taking changes from the store,
+	// so the following writes accumulate there and exceed MaxChanges.
 	f.wait("a refused heartbeat", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.refused > 0 })
 	for inode := uint64(1); inode <= 60; inode++ {
 		f.write(ref(inode, 1000), 0, 1000)
