@@ -24,7 +24,7 @@ type Bucket interface {
 	Get(ctx context.Context, key string, offset, length int64) (body io.ReadCloser, version string, err error)
 	// Put writes a whole object atomically.
 	Put(ctx context.Context, key string, data []byte, exclusive bool) (version string, err error)
-	// NewUpload starts an object that is written in parts.
+	// NewUpload starts an object that is written in parts. ctx applies only to this call.
 	NewUpload(ctx context.Context, key string, exclusive bool) (Upload, error)
 	// Copy copies an object and its properties on the server, on the condition that the source
 	// still has the given version. source is a result of Head.
@@ -43,6 +43,17 @@ type Replacer interface {
 	// Replace copies source over target. Both are results of Head, and the copy is refused if
 	// either has changed since. Some servers ignore the condition on the target.
 	Replace(ctx context.Context, source, target Object) error
+}
+
+// MultipartCopier is implemented by buckets that must copy large objects in parts. Such objects are
+// never passed to Bucket.Copy or Replacer.Replace.
+type MultipartCopier interface {
+	// CopyPartBytes returns the size of the parts for an object of the given size, or 0 if one
+	// request can copy it.
+	CopyPartBytes(sizeBytes int64) int64
+	// NewCopy is like Bucket.NewUpload, but the new object gets the properties of source, which is
+	// a result of Head. The upload is a PartCopier.
+	NewCopy(ctx context.Context, source Object, to string, exclusive bool) (Upload, error)
 }
 
 // ErrRange means that the offset of a read is not within the object.

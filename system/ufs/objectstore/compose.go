@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -75,22 +74,45 @@ func (w *writer) copyPart(ctx context.Context, number int, source ufs.Extent) (p
 	return part, err
 }
 
-// CopyInParts fills u, which must be a PartCopier, with a copy of source and completes it. After an
-// error it aborts u.
-func CopyInParts(ctx context.Context, h host.Host, u Upload, source Object, partBytes int64) error {
+// copyPartBytes returns the size of the parts in which source must be copied, or 0 if one request
+// can copy it.
+func (s *Store) copyPartBytes(source Object) int64 {
+	if copier, ok := s.bucket.(MultipartCopier); ok {
+		return copier.CopyPartBytes(source.Size)
+	}
+	return 0
+}
+
+// copyObject is like Bucket.Copy for an object of any size.
+func (s *Store) copyObject(ctx context.Context, source Object, to string, exclusive bool) error {
+	partBytes := s.copyPartBytes(source)
+	if partBytes == 0 {
+		return s.bucket.Copy(ctx, source, to, exclusive)
+	}
+
+	upload, record, err := s.beginUpload(ctx, to, func(ctx context.Context) (Upload, error) {
+		return s.bucket.(MultipartCopier).NewCopy(ctx, source, to, exclusive)
+	})
+	if err != nil {
+		return err
+	}
+
 	var parts []Part
-	var err error
 	for offset := int64(0); offset < source.Size && err == nil; offset += partBytes {
+		s.keepRecord(ctx, &record)
 		var part Part
-		part, err = u.(PartCopier).CopyPart(ctx, len(parts)+1, source, offset, min(partBytes, source.Size-offset))
+		part, err = upload.(PartCopier).CopyPart(ctx, len(parts)+1, source, offset, min(partBytes, source.Size-offset))
 		parts = append(parts, part)
 	}
 
 	if err == nil {
-		_, err = u.Complete(ctx, parts)
+		_, err = upload.Complete(ctx, parts)
 	}
 	if err != nil {
-		inBackground(ctx, h, func(ctx context.Context) { _ = u.Abort(ctx) })
+		inBackground(ctx, s.h, func(ctx context.Context) { s.abortUpload(ctx, upload, record) })
+		return err
 	}
-	return err
+
+	s.dropRecord(ctx, record)
+	return nil
 }

@@ -170,10 +170,10 @@ func (s *Store) replace(ctx context.Context, source ufs.Entry, from, to, old str
 	target, err := s.head(ctx, op, s.key(to))
 	if replacer, ok := s.bucket.(Replacer); err == nil && fingerprint(target.Version) != old {
 		err = dfs.Errorf(dfs.Conflict, op, to, "the target has changed")
-	} else if err == nil && ok {
+	} else if err == nil && ok && s.copyPartBytes(object) == 0 { // A copy in parts has no condition on its target.
 		err = s.convert(replacer.Replace(ctx, object, target), op, object.Key)
 	} else if err == nil {
-		err = s.convert(s.bucket.Copy(ctx, object, target.Key, false), op, object.Key)
+		err = s.convert(s.copyObject(ctx, object, target.Key, false), op, object.Key)
 	}
 
 	if dfs.IsKind(err, dfs.Conflict) {
@@ -199,7 +199,7 @@ func (s *Store) copy(ctx context.Context, from, to, want string, exclusive bool)
 			"another program changed the object during the rename: try again")
 	}
 
-	err = s.convert(s.bucket.Copy(ctx, source, to, exclusive), op, from)
+	err = s.convert(s.copyObject(ctx, source, to, exclusive), op, from)
 	if exclusive && dfs.IsKind(err, dfs.Conflict) {
 		if _, missing := s.head(ctx, op, to); missing == nil {
 			return ufs.ErrExists(op, strings.TrimPrefix(to, s.prefix))

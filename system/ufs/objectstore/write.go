@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http/httptrace"
 	"sync/atomic"
-	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -16,8 +15,6 @@ import (
 
 // Limits on uploads.
 const (
-	// cleanupTimeout bounds the background requests that abort an upload.
-	cleanupTimeout = time.Minute
 	// concurrentParts and concurrentCopies are the numbers of parts that one writer uploads, and
 	// has the server copy, at a time.
 	concurrentParts  = 8
@@ -212,15 +209,16 @@ func (w *writer) startUpload(ctx context.Context) error {
 	}
 
 	key := w.s.key(w.path)
-	upload, err := w.s.bucket.NewUpload(ctx, key, w.exclusive)
+	upload, record, err := w.s.beginUpload(ctx, key, func(ctx context.Context) (Upload, error) {
+		return w.s.bucket.NewUpload(ctx, key, w.exclusive)
+	})
 	if err != nil {
 		return w.s.convertForBucket(err, "write", key)
 	}
 
-	w.upload, w.copies = upload, host.NewSemaphore(w.s.h, concurrentCopies)
+	w.upload, w.record = upload, record
+	w.copies = host.NewSemaphore(w.s.h, concurrentCopies)
 	w.partsCtx, w.cancel = w.s.h.WithCancel(context.WithoutCancel(ctx))
-	w.record = w.s.newRecord(key, upload)
-	w.s.keepRecord(ctx, &w.record)
 	return nil
 }
 
@@ -400,8 +398,7 @@ func countRequests(ctx context.Context, n *atomic.Int32) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { n.Add(1) }})
 }
 
-// Abort implements ufs.Writer. It aborts an upload in the background. If that fails, the upload's
-// record remains, and a later sweep tries again.
+// Abort implements ufs.Writer. It aborts an upload in the background.
 func (w *writer) Abort() {
 	if w.done {
 		return
@@ -423,17 +420,6 @@ func (w *writer) Abort() {
 			w.s.partMemory.Release(p.reserved)
 		}
 		w.pending = nil
-		if w.upload.Abort(ctx) == nil {
-			w.s.dropRecord(ctx, w.record)
-		}
-	})
-}
-
-// inBackground runs a cleanup in its own goroutine, even if ctx has ended.
-func inBackground(ctx context.Context, h host.Host, cleanup func(context.Context)) {
-	h.Go("objectstore-cleanup", func() {
-		ctx, cancel := h.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
-		defer cancel()
-		cleanup(ctx)
+		w.s.abortUpload(ctx, w.upload, w.record)
 	})
 }

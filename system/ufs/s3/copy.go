@@ -31,10 +31,6 @@ var contentHeaders = []string{
 
 // Copy keeps the object's encryption, storage class, content headers, user metadata and tags.
 func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string, exclusive bool) error {
-	info := source.DriverMetadata.(minio.ObjectInfo)
-	if source.Size > b.copyLimitBytes {
-		return b.copyInParts(ctx, info, source, to, exclusive)
-	}
 	return conditionally(exclusive, func(exclusive bool) error {
 		if exclusive {
 			return b.copyObject(ctx, source, to, map[string]string{"If-None-Match": "*"})
@@ -43,9 +39,9 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 	})
 }
 
-// Replace implements objectstore.Replacer. A copy in parts has no condition on its target.
+// Replace implements objectstore.Replacer.
 func (b *bucket) Replace(ctx context.Context, source, target objectstore.Object) error {
-	return conditionally(source.Size <= b.copyLimitBytes, func(conditional bool) error {
+	return conditionally(true, func(conditional bool) error {
 		if conditional {
 			return b.copyObject(ctx, source, target.Key, map[string]string{"If-Match": `"` + target.Version + `"`})
 		}
@@ -85,9 +81,20 @@ var errCopyUnconfirmed = minio.ErrorResponse{
 	StatusCode: http.StatusInternalServerError, Code: "InternalError", Message: "the server did not confirm the copy",
 }
 
-func (b *bucket) copyInParts(
-	ctx context.Context, info minio.ObjectInfo, source objectstore.Object, to string, exclusive bool,
-) error {
+var _ objectstore.MultipartCopier = (*bucket)(nil)
+
+func (b *bucket) CopyPartBytes(sizeBytes int64) int64 {
+	if sizeBytes <= b.copyLimitBytes {
+		return 0
+	}
+	return min(objectstore.CopyPartBytes, b.copyLimitBytes)
+}
+
+// NewCopy keeps the same properties as Copy.
+func (b *bucket) NewCopy(
+	ctx context.Context, source objectstore.Object, to string, exclusive bool,
+) (objectstore.Upload, error) {
+	info := source.DriverMetadata.(minio.ObjectInfo)
 	o := minio.PutObjectOptions{
 		UserMetadata: headersOf(info, append(contentHeaders, placementHeaders...)), Expires: info.Expires,
 	}
@@ -98,16 +105,11 @@ func (b *bucket) copyInParts(
 	if info.UserTagCount > 0 {
 		tags, err := b.core.GetObjectTagging(ctx, b.name, source.Key, minio.GetObjectTaggingOptions{})
 		if err != nil {
-			return err
+			return nil, err
 		}
 		o.UserTags = tags.ToMap()
 	}
 
 	id, err := b.core.NewMultipartUpload(ctx, b.name, to, o)
-	if err != nil {
-		return err
-	}
-
-	partBytes := min(objectstore.CopyPartBytes, b.copyLimitBytes)
-	return objectstore.CopyInParts(ctx, b.h, upload{b, to, id, exclusive}, source, partBytes)
+	return upload{b, to, id, exclusive}, err
 }

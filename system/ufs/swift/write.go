@@ -247,28 +247,40 @@ const maxCopyBytes = 256 << 20
 // Copy keeps the object's content headers and metadata. It copies the data of a large object, so
 // that no two objects share segments.
 func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string, exclusive bool) error {
-	if source.Size <= maxCopyBytes {
-		// Swift would apply If-None-Match to the source, so an exclusive copy can only check
-		// beforehand.
-		if exclusive {
-			if _, err := b.Head(ctx, to); err == nil {
-				return dfs.Errorf(dfs.Conflict, "", "", "%q exists", to)
-			} else if statusOf(err) != http.StatusNotFound {
-				return err
-			}
-		}
-
-		return b.replace(ctx, to, "", func() error {
-			headers := b.copyHeaders(source)
-			headers[uploadHeader] = ""
-			_, err := b.put(ctx, swift.RequestOpts{ObjectName: to, Headers: headers}, nil, false)
+	// Swift would apply If-None-Match to the source, so an exclusive copy can only check
+	// beforehand.
+	if exclusive {
+		if _, err := b.Head(ctx, to); err == nil {
+			return dfs.Errorf(dfs.Conflict, "", "", "%q exists", to)
+		} else if statusOf(err) != http.StatusNotFound {
 			return err
-		})
+		}
 	}
 
+	return b.replace(ctx, to, "", func() error {
+		headers := b.copyHeaders(source)
+		headers[uploadHeader] = ""
+		_, err := b.put(ctx, swift.RequestOpts{ObjectName: to, Headers: headers}, nil, false)
+		return err
+	})
+}
+
+var _ objectstore.MultipartCopier = (*bucket)(nil)
+
+func (b *bucket) CopyPartBytes(sizeBytes int64) int64 {
+	if sizeBytes <= maxCopyBytes {
+		return 0
+	}
+	return max(maxCopyBytes, sizeBytes/maxParts+1)
+}
+
+// NewCopy keeps the same properties as Copy.
+func (b *bucket) NewCopy(
+	ctx context.Context, source objectstore.Object, to string, exclusive bool,
+) (objectstore.Upload, error) {
 	u, err := b.newUpload(ctx, to, exclusive)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	for name, values := range source.DriverMetadata.(http.Header) {
@@ -281,5 +293,5 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 			}
 		}
 	}
-	return objectstore.CopyInParts(ctx, b.h, u, source, max(maxCopyBytes, source.Size/maxParts+1))
+	return u, nil
 }
