@@ -71,9 +71,6 @@ func (p *persister) start(c *proto.WorkerCommand) {
 	default:
 		_ = p.w.group.Go(p.w.ctx, "persist", func() error {
 			p.run(c)
-			p.mu.Lock()
-			delete(p.running, id)
-			p.mu.Unlock()
 			return nil
 		})
 	}
@@ -111,6 +108,9 @@ func (p *persister) report(c *proto.WorkerCommand, err error) {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
+	// The master may send the command again as soon as it has the result.
+	delete(p.running, dfs.FileVersion{Inode: dfs.InodeID(c.Inode), Version: c.Version})
 
 	if len(p.results) >= maxPendingResults {
 		p.results = p.results[1:]
