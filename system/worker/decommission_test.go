@@ -30,7 +30,7 @@ func TestWritesStopped(t *testing.T) {
 	}
 
 	f.stop()
-	m.with(func() { m.writesStopped, m.beats = false, 0 })
+	m.forgetWorker()
 	f.start(nil)
 	f.wait("WritesStopped after the restart", closed)
 	m.with(func() { m.decommissioning = false })

@@ -268,7 +268,9 @@ func TestBatches(t *testing.T) {
 	const blocks = 12_000
 	f := setup(t, 1)
 	m := f.masters[0]
+	f.wait("a heartbeat of the first worker", func() bool { return m.beatCount() > 0 })
 	f.stop()
+	m.forgetWorker()
 	f.start(func(c *worker.Config) {
 		c.Store.MaxChanges = 100_000
 		c.Tiers[0].CapacityBytes = 128 * mib
@@ -278,12 +280,15 @@ func TestBatches(t *testing.T) {
 	r.BlockSize = 1
 	f.write(r, 0, blocks)
 	f.wait("all blocks to be reported by heartbeats", func() bool { return m.blocks() == blocks })
-	m.with(func() { m.lease += 10 }) // Invalidate the worker's lease.
+	m.with(func() {
+		m.lease += 10 // Invalidate the worker's lease.
+		m.batches = 0
+	})
 
 	f.wait("a registration in batches", func() bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		return m.batches == 2 && len(m.held) == blocks
+		return m.batches == 3 && len(m.held) == blocks // The first message has no blocks.
 	})
 
 	start := time.Now()

@@ -177,6 +177,15 @@ func (m *master) with(f func()) {
 	f()
 }
 
+// forgetWorker discards the heartbeats of a stopped worker, including any that is still in flight.
+func (m *master) forgetWorker() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.lease++
+	m.beats = 0
+	m.writesStopped = false
+}
+
 func (m *master) enqueue(c *proto.WorkerCommand) {
 	m.with(func() { m.commands = append(m.commands, c) })
 }
@@ -411,9 +420,7 @@ func TestFileLifecycle(t *testing.T) {
 
 	m.enqueue(&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: 1})
 	f.wait("the blocks to be freed", holds(0, false))
-	if used := f.w.Store().Tiers()[0].UsedBytes; used != 0 {
-		t.Errorf("%d bytes used after FREE", used)
-	}
+	f.wait("their space to be reclaimed", func() bool { return f.w.Store().Tiers()[0].UsedBytes == 0 })
 }
 
 // TestFailover checks that the worker follows leader hints and registers with a new leader.
