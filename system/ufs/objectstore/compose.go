@@ -7,8 +7,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// CopyPartBytes is the largest part that is copied on the server in one request.
-const CopyPartBytes = 1 << 30
+// MaxCopyPartBytes is the largest part that is copied on the server in one request.
+const MaxCopyPartBytes = 1 << 30
 
 // CanSplice implements ufs.Splicer.
 func (s *Store) CanSplice() bool { return s.cfg.CopiesParts }
@@ -21,7 +21,7 @@ func (w *writer) Splice(e ufs.Extent) (bool, error) {
 		return false, err
 	}
 
-	count := (e.Length + CopyPartBytes - 1) / CopyPartBytes
+	count := (e.Length + MaxCopyPartBytes - 1) / MaxCopyPartBytes
 	if !w.s.cfg.CopiesParts || e.Path == "" || e.Length < MinPartBytes ||
 		int64(len(w.parts))+count+1 > int64(w.s.cfg.MaxParts) {
 		return false, nil
@@ -85,34 +85,39 @@ func (s *Store) copyPartBytes(source Object) int64 {
 
 // copyObject is like Bucket.Copy for an object of any size.
 func (s *Store) copyObject(ctx context.Context, source Object, to string, exclusive bool) error {
-	partBytes := s.copyPartBytes(source)
-	if partBytes == 0 {
+	if s.copyPartBytes(source) == 0 {
 		return s.bucket.Copy(ctx, source, to, exclusive)
 	}
 
-	upload, record, err := s.beginUpload(ctx, to, func(ctx context.Context) (Upload, error) {
+	upload, record, err := s.newRecordedUpload(ctx, to, func(ctx context.Context) (Upload, error) {
 		return s.bucket.(MultipartCopier).NewCopy(ctx, source, to, exclusive)
 	})
 	if err != nil {
 		return err
 	}
 
-	var parts []Part
-	for offset := int64(0); offset < source.Size && err == nil; offset += partBytes {
-		s.keepRecord(ctx, &record)
-		var part Part
-		part, err = upload.(PartCopier).CopyPart(ctx, len(parts)+1, source, offset, min(partBytes, source.Size-offset))
-		parts = append(parts, part)
-	}
-
-	if err == nil {
-		_, err = upload.Complete(ctx, parts)
-	}
-	if err != nil {
+	if err := s.copyParts(ctx, source, upload, &record); err != nil {
 		inBackground(ctx, s.h, func(ctx context.Context) { s.abortUpload(ctx, upload, record) })
 		return err
 	}
 
 	s.dropRecord(ctx, record)
 	return nil
+}
+
+// copyParts fills upload with a copy of source, and completes it.
+func (s *Store) copyParts(ctx context.Context, source Object, upload Upload, record *uploadRecord) error {
+	var parts []Part
+	partBytes := s.copyPartBytes(source)
+	for offset := int64(0); offset < source.Size; offset += partBytes {
+		s.keepRecord(ctx, record)
+		part, err := upload.(PartCopier).CopyPart(ctx, len(parts)+1, source, offset, min(partBytes, source.Size-offset))
+		if err != nil {
+			return err
+		}
+		parts = append(parts, part)
+	}
+
+	_, err := upload.Complete(ctx, parts)
+	return err
 }

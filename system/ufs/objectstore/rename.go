@@ -168,12 +168,10 @@ func (s *Store) replace(ctx context.Context, source ufs.Entry, from, to, old str
 	}
 
 	target, err := s.head(ctx, op, s.key(to))
-	if replacer, ok := s.bucket.(Replacer); err == nil && fingerprint(target.Version) != old {
+	if err == nil && fingerprint(target.Version) != old {
 		err = dfs.Errorf(dfs.Conflict, op, to, "the target has changed")
-	} else if err == nil && ok && s.copyPartBytes(object) == 0 { // A copy in parts has no condition on its target.
-		err = s.convert(replacer.Replace(ctx, object, target), op, object.Key)
 	} else if err == nil {
-		err = s.convert(s.copyObject(ctx, object, target.Key, false), op, object.Key)
+		err = s.convert(s.copyOver(ctx, object, target), op, object.Key)
 	}
 
 	if dfs.IsKind(err, dfs.Conflict) {
@@ -183,6 +181,15 @@ func (s *Store) replace(ctx context.Context, source ufs.Entry, from, to, old str
 		return dfs.Errorf(dfs.Stale, op, to, "another program has changed or removed the object")
 	}
 	return err
+}
+
+// copyOver copies source over target. The copy is conditional on the target's version only if the
+// bucket is a Replacer and needs a single request.
+func (s *Store) copyOver(ctx context.Context, source, target Object) error {
+	if replacer, ok := s.bucket.(Replacer); ok && s.copyPartBytes(source) == 0 {
+		return replacer.Replace(ctx, source, target)
+	}
+	return s.copyObject(ctx, source, target.Key, false)
 }
 
 // copy copies the object with the key from to the key to. It returns Conflict if the source no

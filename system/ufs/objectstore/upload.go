@@ -7,15 +7,15 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// cleanupTimeout bounds the background requests that abort an upload.
+// cleanupTimeout bounds each cleanup in the background: an abort or a sweep.
 const cleanupTimeout = time.Minute
 
-// beginUpload calls create to start an upload to key, and writes the upload's record. The caller
-// must end it with abortUpload, or with Complete and dropRecord. Errors are not converted.
+// newRecordedUpload calls create to start an upload to key, and writes the upload's record. The
+// caller must end it with abortUpload, or with Complete and dropRecord. Errors are not converted.
 //
-// If ctx ends, beginUpload returns at once, but lets its requests finish and then aborts the
-// upload. The server may execute a canceled request, and only the reply has the upload's ID.
-func (s *Store) beginUpload(
+// If ctx ends, it returns at once, but gives its requests up to cleanupTimeout to finish and then
+// aborts the upload. The server may execute a canceled request, and only the reply has the ID.
+func (s *Store) newRecordedUpload(
 	ctx context.Context, key string, create func(context.Context) (Upload, error),
 ) (Upload, uploadRecord, error) {
 	if err := ctx.Err(); err != nil {
@@ -27,7 +27,7 @@ func (s *Store) beginUpload(
 	var createErr error
 	done := s.h.NewEvent()
 	detached, cancel := s.h.WithCancel(context.WithoutCancel(ctx))
-	s.h.Go("objectstore-begin-upload", func() {
+	s.h.Go("objectstore-new-upload", func() {
 		defer done.Set()
 		defer cancel()
 
@@ -39,10 +39,10 @@ func (s *Store) beginUpload(
 	})
 
 	if err := done.Wait(ctx); err != nil {
-		inBackground(ctx, s.h, func(ctx context.Context) {
+		inBackground(ctx, s.h, func(cleanupCtx context.Context) {
 			defer cancel()
-			if done.Wait(ctx) == nil && createErr == nil {
-				s.abortUpload(ctx, upload, record)
+			if done.Wait(cleanupCtx) == nil && createErr == nil {
+				s.abortUpload(cleanupCtx, upload, record)
 			}
 		})
 		return nil, uploadRecord{}, err

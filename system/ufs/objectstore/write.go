@@ -209,7 +209,7 @@ func (w *writer) startUpload(ctx context.Context) error {
 	}
 
 	key := w.s.key(w.path)
-	upload, record, err := w.s.beginUpload(ctx, key, func(ctx context.Context) (Upload, error) {
+	upload, record, err := w.s.newRecordedUpload(ctx, key, func(ctx context.Context) (Upload, error) {
 		return w.s.bucket.NewUpload(ctx, key, w.exclusive)
 	})
 	if err != nil {

@@ -87,7 +87,7 @@ func (b *bucket) CopyPartBytes(sizeBytes int64) int64 {
 	if sizeBytes <= b.copyLimitBytes {
 		return 0
 	}
-	return min(objectstore.CopyPartBytes, b.copyLimitBytes)
+	return min(objectstore.MaxCopyPartBytes, b.copyLimitBytes)
 }
 
 // NewCopy keeps the same properties as Copy.
@@ -111,5 +111,8 @@ func (b *bucket) NewCopy(
 	}
 
 	id, err := b.core.NewMultipartUpload(ctx, b.name, to, o)
-	return upload{b, to, id, exclusive}, err
+	if err != nil {
+		return nil, err
+	}
+	return upload{b, to, id, exclusive}, nil
 }

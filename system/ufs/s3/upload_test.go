@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -97,13 +96,12 @@ func TestCanceledUploadLeavesNothing(t *testing.T) {
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
 
-				var returned sync.WaitGroup
 				var aborted atomic.Bool
-				returned.Add(1)
+				returned := make(chan struct{})
 				server.Fail(func(r *http.Request) *s3fake.Failure {
 					if isHeld(r) {
 						cancel()
-						returned.Wait()
+						<-returned
 					} else if isAbort(r) {
 						aborted.Store(true)
 					}
@@ -111,7 +109,7 @@ func TestCanceledUploadLeavesNothing(t *testing.T) {
 				})
 
 				err := call(ctx, s, source)
-				returned.Done()
+				close(returned)
 				if !dfs.IsKind(err, dfs.Canceled) {
 					t.Fatalf("the call returned %v, want Canceled", err)
 				}
@@ -128,7 +126,7 @@ func TestCanceledUploadLeavesNothing(t *testing.T) {
 func TestSweepAfterFailedAbort(t *testing.T) {
 	for name, call := range multipartCalls {
 		t.Run(name, func(t *testing.T) {
-			h := &laterHost{Host: host.NewReal()}
+			h := &laterHost{Host: host.NewReal()} // It runs aborts and sweeps synchronously.
 			server, s, source := openWithSource(t, h)
 			server.Fail(func(r *http.Request) *s3fake.Failure {
 				if r.URL.Query().Has("uploadId") {
@@ -136,6 +134,7 @@ func TestSweepAfterFailedAbort(t *testing.T) {
 				}
 				return nil
 			})
+
 			if err := call(t.Context(), s, source); err == nil || server.Uploads() != 1 {
 				t.Fatalf("the call returned %v and left %d uploads, want an error and 1", err, server.Uploads())
 			}
