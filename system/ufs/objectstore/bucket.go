@@ -98,7 +98,8 @@ type Upload interface {
 	PutPart(ctx context.Context, number int, data []byte) (Part, error)
 	// Complete publishes the object atomically. If an earlier call has done so, it succeeds.
 	Complete(ctx context.Context, parts []Part) (version string, err error)
-	// Abort discards the parts, unless they belong to a published object.
+	// Abort discards the parts, unless they belong to a published object. It returns an error if
+	// unused parts may remain, so that a sweep tries again.
 	Abort(ctx context.Context) error
 }
 

@@ -56,6 +56,7 @@ type Store struct {
 	partMemory *host.Semaphore // see maxPartsInFlightBytes
 	conditions atomic.Int32    // see honorsConditions
 	nextSweep  atomic.Int64    // in Unix nanoseconds
+	unwritten  unwrittenRecords
 }
 
 // Open returns the store at cfg.Prefix in b, and takes ownership of b. It lists the prefix once, to

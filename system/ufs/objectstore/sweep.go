@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -46,6 +47,33 @@ type uploadRecord struct {
 	written time.Time
 }
 
+// maxUnwrittenRecords bounds unwrittenRecords. Further uploads are left to a lifecycle rule.
+const maxUnwrittenRecords = 1000
+
+// unwrittenRecords holds the records of uploads that could be neither recorded nor aborted, as in
+// an outage. The next sweep writes them.
+type unwrittenRecords struct {
+	mu      sync.Mutex
+	records []uploadRecord
+}
+
+// add keeps r if it still has to be written.
+func (u *unwrittenRecords) add(r uploadRecord) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if r.at != "" && r.written.IsZero() && len(u.records) < maxUnwrittenRecords {
+		u.records = append(u.records, r)
+	}
+}
+
+func (u *unwrittenRecords) take() []uploadRecord {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	records := u.records
+	u.records = nil
+	return records
+}
+
 func (s *Store) newRecord(key string, u Upload) uploadRecord {
 	named, ok := u.(Abandonable)
 	if !ok {
@@ -84,6 +112,11 @@ func (s *Store) sweepIfDue(ctx context.Context) {
 
 // sweep removes what crashed writers have left behind. Whatever fails is left for the next sweep.
 func (s *Store) sweep(ctx context.Context) {
+	for _, r := range s.unwritten.take() {
+		s.keepRecord(ctx, &r)
+		s.unwritten.add(r)
+	}
+
 	for o, err := range s.keys(ctx, s.key(ufs.Staged("")), pageKeys) {
 		if err != nil {
 			return

@@ -39,11 +39,16 @@ func (s *Store) newRecordedUpload(
 	})
 
 	if err := done.Wait(ctx); err != nil {
-		inBackground(ctx, s.h, func(cleanupCtx context.Context) {
-			defer cancel()
-			if done.Wait(cleanupCtx) == nil && createErr == nil {
-				s.abortUpload(cleanupCtx, upload, record)
-			}
+		inBackground(ctx, s.h, func(graceCtx context.Context) {
+			_ = done.Wait(graceCtx) // After the timeout, cancel ends the requests.
+			cancel()
+
+			// The abort needs its own timeout, because writing the record may have used up this one.
+			inBackground(ctx, s.h, func(abortCtx context.Context) {
+				if done.Wait(abortCtx) == nil && createErr == nil {
+					s.abortUpload(abortCtx, upload, record)
+				}
+			})
 		})
 		return nil, uploadRecord{}, err
 	}
@@ -54,6 +59,8 @@ func (s *Store) newRecordedUpload(
 func (s *Store) abortUpload(ctx context.Context, upload Upload, record uploadRecord) {
 	if upload.Abort(ctx) == nil {
 		s.dropRecord(ctx, record)
+	} else {
+		s.unwritten.add(record)
 	}
 }
 

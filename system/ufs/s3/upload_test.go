@@ -158,3 +158,65 @@ func TestCompletedUploadLeavesNoRecord(t *testing.T) {
 		}
 	}
 }
+
+// expiringHost is the real host, except that a test can make the next timeout expire at once.
+type expiringHost struct {
+	host.Host
+	expireNext atomic.Bool
+}
+
+func (h *expiringHost) WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	if h.expireNext.Swap(false) {
+		d = 0
+	}
+	return h.Host.WithTimeout(ctx, d)
+}
+
+// TestCanceledUploadWithHungRecord checks that an upload is aborted even if the request that writes
+// its record outlasts the cleanup's timeout.
+func TestCanceledUploadWithHungRecord(t *testing.T) {
+	h := &expiringHost{Host: host.NewReal()}
+	server, s, source := openWithSource(t, h)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+
+	server.Fail(func(r *http.Request) *s3fake.Failure {
+		if r.Method != http.MethodPut {
+			return nil
+		}
+		h.expireNext.Store(true)
+		cancel()
+		<-t.Context().Done()
+		return &s3fake.Failure{HangUp: true}
+	})
+
+	if err := multipartCalls["write"](ctx, s, source); !dfs.IsKind(err, dfs.Canceled) {
+		t.Fatalf("the write returned %v, want Canceled", err)
+	}
+	testenv.Until(t, "the upload is aborted", func() bool { return server.Uploads() == 0 })
+}
+
+// TestSweepAfterOutage checks that a sweep finds an upload whose record and abort both failed.
+func TestSweepAfterOutage(t *testing.T) {
+	for name, call := range multipartCalls {
+		h := &laterHost{Host: host.NewReal()}
+		server, s, source := openWithSource(t, h)
+		server.Fail(func(*http.Request) *s3fake.Failure {
+			if server.Uploads() > 0 {
+				return &s3fake.Failure{Status: http.StatusServiceUnavailable, Code: "SlowDown"}
+			}
+			return nil
+		})
+		if call(t.Context(), s, source) == nil {
+			t.Fatalf("%s succeeded", name)
+		}
+
+		// The server's clock does not advance, so one sweep both writes the record and finds it old.
+		server.Fail(nil)
+		h.ahead.Store(int64(25 * time.Hour))
+		ufstest.Put(t.Context(), t, s, "small", nil)
+		if server.Uploads() != 0 || slices.ContainsFunc(server.Keys(), ufs.IsTemporary) {
+			t.Errorf("%s left %d uploads and the keys %q", name, server.Uploads(), server.Keys())
+		}
+	}
+}
