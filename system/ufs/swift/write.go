@@ -7,12 +7,14 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/ncw/swift/v2"
 
@@ -56,16 +58,18 @@ func (b *bucket) replace(ctx context.Context, key, keep string, change func() er
 	}
 
 	header, _ := old.DriverMetadata.(http.Header)
-	if id := header.Get(uploadHeader); id != "" && id != keep && !b.keepsVersions(ctx) {
-		_ = upload{bucket: b, key: key, id: id}.deleteSegments(ctx) // If this fails, they only waste space.
+	if id := header.Get(uploadHeader); id != "" && id != keep {
+		if versioned, err := b.keepsVersions(ctx); err == nil && !versioned {
+			_ = upload{bucket: b, key: key, id: id}.deleteSegments(ctx) // If this fails, they only waste space.
+		}
 	}
 	return nil
 }
 
-// keepsVersions reports whether the container may keep old manifests, which need their segments.
-func (b *bucket) keepsVersions(ctx context.Context) bool {
+// keepsVersions reports whether the container keeps old manifests, which need their segments.
+func (b *bucket) keepsVersions(ctx context.Context) (bool, error) {
 	h, err := b.containerHeaders(ctx, b.name)
-	return err != nil || h.Get("X-Versions-Location")+h.Get("X-History-Location")+h.Get("X-Versions-Enabled") != ""
+	return h.Get("X-Versions-Location")+h.Get("X-History-Location")+h.Get("X-Versions-Enabled") != "", err
 }
 
 // containerHeaders uses GET, because Swift 2.30 follows its response to HEAD with bytes that break
@@ -107,6 +111,8 @@ type upload struct {
 	key, id   string
 	exclusive bool
 	headers   swift.Headers // of the manifest
+	// partInDoubt is set once a request for a segment has failed but may still take effect.
+	partInDoubt *atomic.Bool
 }
 
 func (b *bucket) NewUpload(ctx context.Context, key string, exclusive bool) (objectstore.Upload, error) {
@@ -116,7 +122,7 @@ func (b *bucket) NewUpload(ctx context.Context, key string, exclusive bool) (obj
 // newUpload creates the container for the segments if necessary, in the storage policy of the
 // bucket.
 func (b *bucket) newUpload(ctx context.Context, key string, exclusive bool) (upload, error) {
-	u := upload{b, key, rand.Text(), exclusive, swift.Headers{}}
+	u := upload{b, key, rand.Text(), exclusive, swift.Headers{}, new(atomic.Bool)}
 	_, err := b.containerHeaders(ctx, b.segments)
 	if statusOf(err) == http.StatusNotFound {
 		var own http.Header
@@ -146,11 +152,18 @@ func (u upload) prefix() string {
 
 func (u upload) segment(number int) string { return fmt.Sprintf("%s%05d", u.prefix(), number) }
 
+// putSegment writes a segment and returns its ETag.
+func (u upload) putSegment(ctx context.Context, number int, headers swift.Headers, data []byte) (string, error) {
+	r := swift.RequestOpts{Container: u.segments, ObjectName: u.segment(number), Headers: headers}
+	etag, err := u.put(ctx, r, data, false)
+	if objectstore.IsTransient(u, err) {
+		u.partInDoubt.Store(true)
+	}
+	return etag, err
+}
+
 func (u upload) PutPart(ctx context.Context, number int, data []byte) (objectstore.Part, error) {
-	etag, err := u.put(ctx, swift.RequestOpts{
-		Container: u.segments, ObjectName: u.segment(number),
-		Headers: swift.Headers{"Etag": fmt.Sprintf("%x", md5.Sum(data))},
-	}, data, false)
+	etag, err := u.putSegment(ctx, number, swift.Headers{"Etag": fmt.Sprintf("%x", md5.Sum(data))}, data)
 	return objectstore.Part{Number: number, ETag: etag, Size: int64(len(data))}, err
 }
 
@@ -165,8 +178,7 @@ func (u upload) CopyPart(
 ) (objectstore.Part, error) {
 	headers := u.copyHeaders(source)
 	headers["Range"], headers["X-Fresh-Metadata"] = objectstore.RangeHeader(offset, length), "true"
-	etag, err := u.put(ctx, swift.RequestOpts{Container: u.segments, ObjectName: u.segment(number), Headers: headers},
-		nil, false)
+	etag, err := u.putSegment(ctx, number, headers, nil)
 	return objectstore.Part{Number: number, ETag: etag, Size: length}, err
 }
 
@@ -213,23 +225,37 @@ func (u upload) ID() string { return u.id }
 // container with versions, an older version may, so it keeps them.
 func (b *bucket) AbortUpload(ctx context.Context, key, id string) error {
 	u := upload{bucket: b, key: key, id: id}
-	if own, err := u.published(ctx); own != "" || err != nil || b.keepsVersions(ctx) {
+	if own, err := u.published(ctx); own != "" || err != nil {
+		return err
+	}
+	if versioned, err := b.keepsVersions(ctx); versioned || err != nil {
 		return err
 	}
 	return u.deleteSegments(ctx)
 }
 
+// errInDoubt makes the caller of Abort keep the upload's record for a sweep.
+var errInDoubt = errors.New("a request of the upload may still take effect")
+
 // Abort keeps the segments if Complete was ever called and may have succeeded, because a request
 // whose reply was lost can still take effect.
 func (u upload) Abort(ctx context.Context) error {
 	if u.headers[uploadHeader] != "" {
-		if _, err := u.Head(ctx, u.key); !u.exclusive || err != nil {
+		if !u.exclusive {
+			return errInDoubt
+		}
+		if _, err := u.Head(ctx, u.key); err != nil {
 			return err
 		} else if own, err := u.published(ctx); own != "" || err != nil {
 			return err
 		}
 	}
-	return u.deleteSegments(ctx)
+
+	err := u.deleteSegments(ctx)
+	if err == nil && u.partInDoubt.Load() {
+		return errInDoubt
+	}
+	return err
 }
 
 func (u upload) deleteSegments(ctx context.Context) error {
