@@ -102,6 +102,7 @@ func (s *Store) copyObject(ctx context.Context, source Object, to string, exclus
 	}
 
 	s.dropRecord(ctx, record)
+	s.sweepIfDue(ctx) // A master copies objects, but may never create one.
 	return nil
 }
 

@@ -79,8 +79,21 @@ func (s *Store) newRecord(key string, u Upload) uploadRecord {
 	if !ok {
 		return uploadRecord{}
 	}
+	return s.recordOf(key, named.ID())
+}
+
+func (s *Store) recordOf(key, id string) uploadRecord {
 	name := fmt.Sprintf("%s%016x", recordPrefix, s.h.Rand().Uint64())
-	return uploadRecord{Key: key, ID: named.ID(), at: s.key(ufs.Staged(name))}
+	return uploadRecord{Key: key, ID: id, at: s.key(ufs.Staged(name))}
+}
+
+// RecordUpload makes a later sweep call AbortUpload with key and id, unless drop is called. It is
+// for a bucket that must itself delete the parts of an object that it replaces or deletes.
+func (s *Store) RecordUpload(ctx context.Context, key, id string) (drop func()) {
+	record := s.recordOf(key, id)
+	s.keepRecord(ctx, &record)
+	s.unwritten.add(record)
+	return func() { s.dropRecord(ctx, record) }
 }
 
 // keepRecord writes the record, unless it has done so recently. A failure does not fail the upload,

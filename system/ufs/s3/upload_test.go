@@ -207,6 +207,7 @@ func TestSweepAfterOutage(t *testing.T) {
 			}
 			return nil
 		})
+
 		if call(t.Context(), s, source) == nil {
 			t.Fatalf("%s succeeded", name)
 		}

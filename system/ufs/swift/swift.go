@@ -33,6 +33,7 @@ type bucket struct {
 	h          host.Host
 	connection *swift.Connection
 	transport  *http.Transport
+	store      *objectstore.Store // the store on this bucket
 	name       string
 	segments   string // the container for the segments of large objects
 }
@@ -80,9 +81,15 @@ func Open(ctx context.Context, h host.Host, name, prefix string, options map[str
 	}
 
 	c.Transport = b.transport
-	return objectstore.Open(ctx, h, b, objectstore.Config{
+	store, err := objectstore.Open(ctx, h, b, objectstore.Config{
 		URI: "swift://" + name, Prefix: prefix, PartBytes: common.PartBytes, MaxParts: maxParts,
 	})
+	if err != nil {
+		return nil, err
+	}
+
+	b.store = store.(*objectstore.Store)
+	return store, nil
 }
 
 // guessVersion returns the version of the authentication protocol that the path of its URL implies.

@@ -67,6 +67,7 @@ func (f *fixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path := r.URL.Path
 	o, found := f.objects[path]
 	w.Header().Set("Etag", "etag")
+
 	switch {
 	case f.refuse != nil && f.refuse(r):
 		w.WriteHeader(http.StatusServiceUnavailable)
@@ -84,6 +85,9 @@ func (f *fixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case path == "/bucket/source":
 		w.Header().Set("Content-Length", fmt.Sprint(300<<20))
 	default:
+		if strings.Contains(o.content, "size_bytes") { // It is a manifest.
+			w.Header().Set("X-Static-Large-Object", "True")
+		}
 		w.Header().Set(uploadHeader, o.upload)
 		http.ServeContent(w, r, "", time.Now(), strings.NewReader(o.content))
 	}
@@ -123,6 +127,19 @@ func (f *fixture) failRename(t *testing.T, match func(*http.Request) bool) {
 	if f.Rename(t.Context(), "source", "target", ufs.RenameOptions{}) == nil {
 		t.Fatal("the rename succeeded")
 	}
+}
+
+// failRemoval removes a large object while the server refuses to delete names with the suffix.
+func (f *fixture) failRemoval(t *testing.T, suffix string) {
+	t.Helper()
+	if err := f.Rename(t.Context(), "source", "target", ufs.RenameOptions{}); err != nil {
+		t.Fatal(err)
+	}
+
+	f.fail(func(r *http.Request) bool {
+		return r.Method == http.MethodDelete && strings.HasSuffix(r.URL.Path, suffix)
+	})
+	_ = f.Remove(t.Context(), "target") // It fails only if the manifest remains.
 }
 
 func (f *fixture) sweep(t *testing.T) {
@@ -186,4 +203,28 @@ func TestSweepAfterLateRequest(t *testing.T) {
 			f.checkAfterSweep(t, segments)
 		})
 	}
+}
+
+// TestSweepAfterFailedRemoval fails each step of the removal of a large object. Its segments must
+// be deleted if, and only if, its manifest is gone.
+func TestSweepAfterFailedRemoval(t *testing.T) {
+	for suffix, segments := range map[string]int{"00001": 0, "target": 2} {
+		t.Run(suffix, func(t *testing.T) {
+			f := newFixture(t)
+			f.failRemoval(t, suffix)
+			f.checkAfterSweep(t, segments)
+		})
+	}
+}
+
+// TestSweepSparesObjectWithNewMetadata checks that an object keeps its segments after another
+// program has replaced its metadata, which names the upload.
+func TestSweepSparesObjectWithNewMetadata(t *testing.T) {
+	f := newFixture(t)
+	f.failRemoval(t, "target")
+
+	f.mu.Lock()
+	f.objects["/bucket/target"] = object{content: f.objects["/bucket/target"].content}
+	f.mu.Unlock()
+	f.checkAfterSweep(t, 2)
 }

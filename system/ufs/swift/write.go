@@ -53,17 +53,33 @@ func (b *bucket) replace(ctx context.Context, key, keep string, change func() er
 	old, err := b.Head(ctx, key)
 	if objectstore.IsTransient(b, err) {
 		return err
-	} else if err := change(); err != nil {
-		return err
 	}
 
 	header, _ := old.DriverMetadata.(http.Header)
-	if id := header.Get(uploadHeader); id != "" && id != keep {
-		if versioned, err := b.keepsVersions(ctx); err == nil && !versioned {
-			_ = upload{bucket: b, key: key, id: id}.deleteSegments(ctx) // If this fails, they only waste space.
-		}
+	id := header.Get(uploadHeader)
+	if id == "" || id == keep {
+		return change()
+	}
+
+	// Once the manifest is gone, only this record leads to the segments.
+	dropRecord := b.store.RecordUpload(ctx, key, id)
+	if err := change(); err != nil {
+		return err
+	}
+
+	if b.releaseSegments(ctx, key, id) == nil {
+		dropRecord()
 	}
 	return nil
+}
+
+// releaseSegments deletes the segments of an upload that the object at key does not consist of. In
+// a container with versions, an older version may, so it keeps them.
+func (b *bucket) releaseSegments(ctx context.Context, key, id string) error {
+	if versioned, err := b.keepsVersions(ctx); versioned || err != nil {
+		return err
+	}
+	return upload{bucket: b, key: key, id: id}.deleteSegments(ctx)
 }
 
 // keepsVersions reports whether the container keeps old manifests, which need their segments.
@@ -221,17 +237,20 @@ func (u upload) published(ctx context.Context) (string, error) {
 // ID implements objectstore.Abandonable.
 func (u upload) ID() string { return u.id }
 
-// AbortUpload deletes the segments of an upload, unless the object at key consists of them. In a
-// container with versions, an older version may, so it keeps them.
+// AbortUpload releases the segments of an upload, unless the object at key may consist of them.
 func (b *bucket) AbortUpload(ctx context.Context, key, id string) error {
-	u := upload{bucket: b, key: key, id: id}
-	if own, err := u.published(ctx); own != "" || err != nil {
+	o, err := b.Head(ctx, key)
+	if err != nil && statusOf(err) != http.StatusNotFound {
 		return err
 	}
-	if versioned, err := b.keepsVersions(ctx); versioned || err != nil {
-		return err
+
+	// A POST by another program replaces all metadata, so a manifest that names no upload may be ours.
+	header, _ := o.DriverMetadata.(http.Header)
+	named := header.Get(uploadHeader)
+	if named == id || (named == "" && header.Get("X-Static-Large-Object") != "") {
+		return nil
 	}
-	return u.deleteSegments(ctx)
+	return b.releaseSegments(ctx, key, id)
 }
 
 // errInDoubt makes the caller of Abort keep the upload's record for a sweep.
