@@ -43,7 +43,7 @@ func (s *Store) newRecordedUpload(
 			_ = done.Wait(graceCtx) // After the timeout, cancel ends the requests.
 			cancel()
 
-			// The abort needs its own timeout, because writing the record may have used up this one.
+			// The abort needs its own timeout, because the wait may have used up this one.
 			inBackground(ctx, s.h, func(abortCtx context.Context) {
 				if done.Wait(abortCtx) == nil && createErr == nil {
 					s.abortUpload(abortCtx, upload, record)

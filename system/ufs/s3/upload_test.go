@@ -212,7 +212,7 @@ func TestSweepAfterOutage(t *testing.T) {
 			t.Fatalf("%s succeeded", name)
 		}
 
-		// The server's clock does not advance, so one sweep both writes the record and finds it old.
+		// The server's clock does not advance, so one sweep writes the record and finds it old.
 		server.Fail(nil)
 		h.ahead.Store(int64(25 * time.Hour))
 		ufstest.Put(t.Context(), t, s, "small", nil)

@@ -127,8 +127,8 @@ type upload struct {
 	key, id   string
 	exclusive bool
 	headers   swift.Headers // of the manifest
-	// partInDoubt is set once a request for a segment has failed but may still take effect.
-	partInDoubt *atomic.Bool
+	// indeterminate is set once a request for a segment has failed but may still take effect.
+	indeterminate *atomic.Bool
 }
 
 func (b *bucket) NewUpload(ctx context.Context, key string, exclusive bool) (objectstore.Upload, error) {
@@ -173,7 +173,7 @@ func (u upload) putSegment(ctx context.Context, number int, headers swift.Header
 	r := swift.RequestOpts{Container: u.segments, ObjectName: u.segment(number), Headers: headers}
 	etag, err := u.put(ctx, r, data, false)
 	if objectstore.IsTransient(u, err) {
-		u.partInDoubt.Store(true)
+		u.indeterminate.Store(true)
 	}
 	return etag, err
 }
@@ -244,7 +244,7 @@ func (b *bucket) AbortUpload(ctx context.Context, key, id string) error {
 		return err
 	}
 
-	// A POST by another program replaces all metadata, so a manifest that names no upload may be ours.
+	// A POST replaces all metadata, so a manifest that names no upload may still be ours.
 	header, _ := o.DriverMetadata.(http.Header)
 	named := header.Get(uploadHeader)
 	if named == id || (named == "" && header.Get("X-Static-Large-Object") != "") {
@@ -253,15 +253,15 @@ func (b *bucket) AbortUpload(ctx context.Context, key, id string) error {
 	return b.releaseSegments(ctx, key, id)
 }
 
-// errInDoubt makes the caller of Abort keep the upload's record for a sweep.
-var errInDoubt = errors.New("a request of the upload may still take effect")
+// errIndeterminate makes the caller of Abort keep the upload's record for a sweep.
+var errIndeterminate = errors.New("a request of the upload may still take effect")
 
 // Abort keeps the segments if Complete was ever called and may have succeeded, because a request
 // whose reply was lost can still take effect.
 func (u upload) Abort(ctx context.Context) error {
 	if u.headers[uploadHeader] != "" {
 		if !u.exclusive {
-			return errInDoubt
+			return errIndeterminate
 		}
 		if _, err := u.Head(ctx, u.key); err != nil {
 			return err
@@ -271,8 +271,8 @@ func (u upload) Abort(ctx context.Context) error {
 	}
 
 	err := u.deleteSegments(ctx)
-	if err == nil && u.partInDoubt.Load() {
-		return errInDoubt
+	if err == nil && u.indeterminate.Load() {
+		return errIndeterminate
 	}
 	return err
 }
