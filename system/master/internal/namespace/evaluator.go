@@ -257,6 +257,9 @@ func (r *Request) super() bool { return r.Identity.Superuser(r.Superuser) }
 // refuses a transaction that is too large for any batch with errTooLarge. If a transaction is too
 // large only for the open batch, do discards it and calls f again for a later batch.
 func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(t *txn) error) (*Proposal, error) {
+	var waiter *lockWaiter
+	defer func() { e.stopWaiting(waiter) }()
+
 	for {
 		e.mu.Lock()
 		wait := e.obstacle(r, paths)
@@ -270,6 +273,9 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 
 		if !e.open.empty() {
 			e.open.due.Set() // Do not hold back the batch while waiting.
+		}
+		if waiter == nil && !r.MetadataOnly && e.pathLocks.isHeld(r.Lock, paths) {
+			waiter = e.pathLocks.enqueue(slices.Clone(paths), e.h.Now())
 		}
 		e.mu.Unlock()
 		if r.MetadataOnly { // Such a request must not block, and a path lock can be held for minutes.
@@ -373,7 +379,10 @@ func (e *Evaluator) obstacle(r Request, paths []dfs.Path) host.Event {
 		e.open.bytes >= maxBatchBytes || (e.open.bytes > 0 && e.open.bytes+r.bytes > maxEntryBytes) {
 		return e.open.done
 	}
-	return e.pathLocks.conflict(e.h, r.Lock, paths)
+	if e.pathLocks.isHeld(r.Lock, paths) {
+		return e.pathLocks.nextChange(e.h)
+	}
+	return nil
 }
 
 // txn collects the effects of one operation, which join the open batch together or not at all.

@@ -3,6 +3,7 @@ package namespace
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -17,14 +18,15 @@ import (
 type PathLock struct {
 	e        *Evaluator
 	paths    []dfs.Path
+	since    time.Time   // when it was acquired
 	last     *batch      // the last batch with a proposal under this lock, or nil
 	readOnly bool        // the holder does not change the under store
 	reserved reservation // guarded by Evaluator.mu
 }
 
 // LockPaths blocks until no other lock conflicts with paths, and then locks them all at once, so
-// locks cannot deadlock. Waiters are not served in order. It fails only if ctx or the leadership
-// epoch ends.
+// locks cannot deadlock. Conflicting callers are served in order, except as pathLockTable describes.
+// It fails only if ctx or the leadership epoch ends.
 func (e *Evaluator) LockPaths(ctx context.Context, paths ...dfs.Path) (*PathLock, error) {
 	return e.lock(ctx, &PathLock{e: e, paths: paths})
 }
@@ -36,6 +38,9 @@ func (e *Evaluator) LockForSync(ctx context.Context, p dfs.Path) (*PathLock, err
 
 // lock acquires c.
 func (e *Evaluator) lock(ctx context.Context, c *PathLock) (*PathLock, error) {
+	var w *lockWaiter
+	defer func() { e.stopWaiting(w) }()
+
 	for {
 		e.mu.Lock()
 		if e.failed != nil {
@@ -43,8 +48,10 @@ func (e *Evaluator) lock(ctx context.Context, c *PathLock) (*PathLock, error) {
 			return nil, e.failed
 		}
 
-		wait := e.pathLocks.conflict(e.h, nil, c.paths)
-		if wait == nil {
+		now := e.h.Now()
+		held := e.pathLocks.isHeld(nil, c.paths)
+		if !held && !e.pathLocks.mustYield(w, c.paths, now) {
+			c.since = now
 			e.pathLocks.add(c)
 			for _, w := range e.watches {
 				w.noteLock(c)
@@ -52,11 +59,46 @@ func (e *Evaluator) lock(ctx context.Context, c *PathLock) (*PathLock, error) {
 			e.mu.Unlock()
 			return c, nil
 		}
+
+		if w == nil {
+			w = e.pathLocks.enqueue(c.paths, now)
+		}
+		wait := e.pathLocks.nextChange(e.h)
 		e.mu.Unlock()
 
-		if err := wait.Wait(ctx); err != nil {
+		if err := e.awaitLocks(ctx, wait, held); err != nil {
 			return nil, err
 		}
+	}
+}
+
+// awaitLocks waits for a change of the lock table. A caller that only yields to another waiter, and
+// not to a held lock, wakes up regularly to see whether that waiter has become stuck.
+func (e *Evaluator) awaitLocks(ctx context.Context, change host.Event, held bool) error {
+	if held {
+		return change.Wait(ctx)
+	}
+
+	limited, cancel := e.h.WithTimeout(ctx, minStuck/4)
+	defer cancel()
+
+	_ = change.Wait(limited)
+	return ctx.Err()
+}
+
+// stopWaiting removes w, which may be nil, from the queue, and wakes those that yielded to it.
+func (e *Evaluator) stopWaiting(w *lockWaiter) {
+	if w == nil {
+		return
+	}
+
+	e.mu.Lock()
+	e.pathLocks.dequeue(w)
+	waiting := e.pathLocks.takeWaiters()
+	e.mu.Unlock()
+
+	if waiting != nil {
+		waiting.Set()
 	}
 }
 
@@ -99,10 +141,37 @@ func (c *PathLock) release() {
 	}
 }
 
-// pathLockTable holds the path locks of a leadership epoch. Evaluator.mu guards it.
+// minStuck is the least time for which a lock must have been held before its waiters count as
+// stuck.
+const minStuck = time.Second
+
+// pathLockTable holds the path locks of a leadership epoch. Evaluator.mu guards it. Its scans are
+// linear, but the master limits the number of locks and waiters.
+//
+// A new lock yields to earlier waiters with conflicting paths. Otherwise overlapping lookups in a
+// directory would starve every operation on the directory itself. It does not yield to a waiter
+// that is stuck behind a slow operation, because one hung rename and one waiting listing of the
+// root would then stop the whole namespace.
 type pathLockTable struct {
-	held     []*PathLock
-	released host.Event // set when any lock is released; nil without waiters
+	held    []*PathLock
+	queue   []*lockWaiter // oldest first
+	changed host.Event    // set when a lock is released or a waiter leaves; nil without waiters
+}
+
+// lockWaiter is a lock or a metadata-only mutation that waits for path locks.
+type lockWaiter struct {
+	paths []dfs.Path
+	since time.Time
+}
+
+func (t *pathLockTable) enqueue(paths []dfs.Path, now time.Time) *lockWaiter {
+	w := &lockWaiter{paths: paths, since: now}
+	t.queue = append(t.queue, w)
+	return w
+}
+
+func (t *pathLockTable) dequeue(w *lockWaiter) {
+	t.queue = slices.DeleteFunc(t.queue, func(other *lockWaiter) bool { return other == w })
 }
 
 func (t *pathLockTable) add(c *PathLock) { t.held = append(t.held, c) }
@@ -116,30 +185,55 @@ func (t *pathLockTable) remove(c *PathLock) {
 // takeWaiters returns the event that wakes all current waiters, or nil if there are none. The
 // caller must set it.
 func (t *pathLockTable) takeWaiters() host.Event {
-	released := t.released
-	t.released = nil
-	return released
+	changed := t.changed
+	t.changed = nil
+	return changed
 }
 
-// conflict returns an event to wait for if a lock other than own conflicts with paths, and nil
-// otherwise. All waiters share one event, so abandoned waiters use no memory. The scan is linear,
-// but the master limits the number of locks.
-func (t *pathLockTable) conflict(h host.Host, own *PathLock, paths []dfs.Path) host.Event {
-	for _, c := range t.held {
-		if c == own {
-			continue
-		}
+// nextChange returns the event that all waiters share, so that abandoned waiters use no memory.
+func (t *pathLockTable) nextChange(h host.Host) host.Event {
+	if t.changed == nil {
+		t.changed = h.NewEvent()
+	}
+	return t.changed
+}
 
-		for _, p := range c.paths {
-			for _, q := range paths {
-				if p.Contains(q) || q.Contains(p) {
-					if t.released == nil {
-						t.released = h.NewEvent()
-					}
-					return t.released
-				}
+// isHeld reports whether a lock other than own conflicts with paths.
+func (t *pathLockTable) isHeld(own *PathLock, paths []dfs.Path) bool {
+	return slices.ContainsFunc(t.held, func(c *PathLock) bool { return c != own && overlap(c.paths, paths) })
+}
+
+// mustYield reports whether a lock on paths must wait for a waiter ahead of own, which is nil if
+// the caller is not in the queue yet.
+func (t *pathLockTable) mustYield(own *lockWaiter, paths []dfs.Path, now time.Time) bool {
+	for _, w := range t.queue {
+		if w == own {
+			break
+		}
+		if overlap(w.paths, paths) && !t.isStuck(w, now) {
+			return true
+		}
+	}
+	return false
+}
+
+// isStuck reports whether w waits for a lock that has been held for long. The limit grows with w's
+// waiting time, so that w also gets its turn in a store where every request is slow.
+func (t *pathLockTable) isStuck(w *lockWaiter, now time.Time) bool {
+	limit := max(minStuck, now.Sub(w.since)/2)
+	return slices.ContainsFunc(t.held, func(c *PathLock) bool {
+		return now.Sub(c.since).Abs() >= limit && overlap(c.paths, w.paths)
+	})
+}
+
+// overlap reports whether one of the paths a is at, above or below one of the paths b.
+func overlap(a, b []dfs.Path) bool {
+	for _, p := range a {
+		for _, q := range b {
+			if p.Contains(q) || q.Contains(p) {
+				return true
 			}
 		}
 	}
-	return nil
+	return false
 }

@@ -486,8 +486,8 @@ func TestClosedEvaluatorProposesNothing(t *testing.T) {
 	}
 }
 
-// TestPathLockWaitersShareAnEvent checks that canceled waiters for a path lock use no memory.
-func TestPathLockWaitersShareAnEvent(t *testing.T) {
+// TestCanceledPathLockWaiters checks that canceled waiters for a path lock use no memory.
+func TestCanceledPathLockWaiters(t *testing.T) {
 	l := newLeader(t)
 	lock, err := l.e.LockPaths(background, "/a")
 	if err != nil {
@@ -501,15 +501,14 @@ func TestPathLockWaitersShareAnEvent(t *testing.T) {
 		t.Fatal("a conflicting path lock was granted")
 	}
 
-	first := l.e.pathLocks.released
 	for range 100 {
 		if _, err := l.e.LockPaths(gone, "/a/b"); err == nil {
 			t.Fatal("a conflicting path lock was granted")
 		}
 	}
 
-	if l.e.pathLocks.released != first {
-		t.Error("each waiter has its own event")
+	if n := len(l.e.pathLocks.queue); n != 0 {
+		t.Errorf("%d canceled waiters are still queued", n)
 	}
 }
 
