@@ -38,6 +38,12 @@ func (f final) Stat(ctx context.Context, path string) (Entry, error) {
 	return e, FinalError(err)
 }
 
+// StatAs implements TypedStatter.
+func (f final) StatAs(ctx context.Context, path string, dir bool) (Entry, error) {
+	e, err := StatAs(ctx, f.Store, path, dir)
+	return e, FinalError(err)
+}
+
 func (f final) List(ctx context.Context, dir, after string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		for e, err := range f.Store.List(ctx, dir, after) {

@@ -150,6 +150,12 @@ func (m *metered) Stat(ctx context.Context, path string) (e Entry, err error) {
 	return e, err
 }
 
+// StatAs implements TypedStatter.
+func (m *metered) StatAs(ctx context.Context, path string, dir bool) (e Entry, err error) {
+	err = m.time(ctx, OpStat, path, func() error { e, err = StatAs(ctx, m.Store, path, dir); return err })
+	return e, err
+}
+
 // List counts a listing as one call. Its latency includes the time that the caller spends between
 // entries.
 func (m *metered) List(ctx context.Context, dir, after string) iter.Seq2[Entry, error] {

@@ -101,6 +101,12 @@ func (r *retry) Stat(ctx context.Context, path string) (e Entry, err error) {
 	return e, err
 }
 
+// StatAs implements TypedStatter.
+func (r *retry) StatAs(ctx context.Context, path string, dir bool) (e Entry, err error) {
+	_, err = r.do(ctx, func() error { e, err = StatAs(ctx, r.Store, path, dir); return err })
+	return e, err
+}
+
 // List resumes after the last yielded name, so no entry is repeated or skipped. o.Attempts bounds
 // only consecutive failures without progress.
 func (r *retry) List(ctx context.Context, dir, after string) iter.Seq2[Entry, error] {

@@ -56,6 +56,14 @@ func (t *throttle) Stat(ctx context.Context, path string) (Entry, error) {
 	return t.Store.Stat(ctx, path)
 }
 
+// StatAs implements TypedStatter.
+func (t *throttle) StatAs(ctx context.Context, path string, dir bool) (Entry, error) {
+	if err := t.requests.take(ctx, "stat", path, 1); err != nil {
+		return Entry{}, err
+	}
+	return StatAs(ctx, t.Store, path, dir)
+}
+
 // List charges one request per listPageEntries entries.
 func (t *throttle) List(ctx context.Context, dir, after string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {

@@ -64,6 +64,7 @@ type TreeListing struct {
 const (
 	treeParallelism = 16                  // concurrent fetches, and fetches ahead per level
 	fetchEntries    = 4 * listPageEntries // a fetch ahead stops after this many entries
+	serialPages     = 8                   // flat requests for a directory before its subdirectories are fetched in parallel
 	maxGroup        = 1024                // subdirectories per fetch
 )
 
@@ -98,12 +99,15 @@ func (l *treeLister) path(key string) string {
 // list visits the entries in the directory with the key prefix whose keys are greater than after,
 // which begins with prefix.
 func (l *treeLister) list(prefix, after string) error {
-	// Most directories fit into one flat request. One with an invalid name can be listed in no
+	groupSize := 1
+
+	// Most trees fit into a few flat requests. A directory with an invalid name can be listed in no
 	// other way.
-	for first := true; l.flat && (first || !mappable(prefix)); first = false {
+	for pages := 0; l.flat && (pages < serialPages || !mappable(prefix)); pages++ {
 		page, more, err := l.keys(prefix, after, prefix)
 		if len(page) > 0 {
 			after = page[len(page)-1].Name
+			groupSize = min(2*countSubdirectories(prefix, page)+1, maxGroup)
 			err = l.Visit(page)
 		}
 		if err != nil || !more {
@@ -121,7 +125,7 @@ func (l *treeLister) list(prefix, after string) error {
 		after = sub
 	}
 
-	q := fetchQueue{l: l, prefix: prefix, groupSize: 1}
+	q := fetchQueue{l: l, prefix: prefix, groupSize: groupSize}
 	for e, err := range l.children(prefix, after[len(prefix):]) {
 		if err != nil {
 			return l.failed(&q, err)
@@ -131,6 +135,23 @@ func (l *treeLister) list(prefix, after string) error {
 		}
 	}
 	return q.drain()
+}
+
+// countSubdirectories returns the number of subdirectories of the directory with the key prefix that
+// end within a page of its keys.
+func countSubdirectories(prefix string, page []Entry) (n int) {
+	current := ""
+	for i := range page {
+		key := page[i].Name
+		if current != "" && !strings.HasPrefix(key, current) {
+			n++
+			current = ""
+		}
+		if slash := strings.IndexByte(key[len(prefix):], '/'); slash >= 0 {
+			current = key[:len(prefix)+slash+1]
+		}
+	}
+	return n
 }
 
 // mappable reports whether all names in a directory's key are valid.

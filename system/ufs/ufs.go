@@ -282,3 +282,19 @@ func Digest(version string) string {
 	hex.Encode(text[:], sum[:dfs.DigestBytes])
 	return string(text[:])
 }
+
+// TypedStatter is implemented by object stores, whose Stat needs one request to look for an object
+// and another to look for a directory. Call it through StatAs.
+type TypedStatter interface {
+	// StatAs is like Stat, but first looks only for a directory if dir is set, and otherwise only for
+	// a file. If that exists, it costs one request, and does not notice an entry of the other type.
+	StatAs(ctx context.Context, path string, dir bool) (Entry, error)
+}
+
+// StatAs is Stat for a caller that expects a directory or a file. It works on every store.
+func StatAs(ctx context.Context, s Store, path string, dir bool) (Entry, error) {
+	if typed, ok := As[TypedStatter](s); ok && Supports[TypedStatter](s) {
+		return typed.StatAs(ctx, path, dir)
+	}
+	return s.Stat(ctx, path)
+}

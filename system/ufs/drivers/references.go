@@ -214,6 +214,11 @@ func (r *reloadingStore) Stat(ctx context.Context, path string) (ufs.Entry, erro
 	return r.get(ctx).Stat(ctx, path)
 }
 
+// StatAs implements ufs.TypedStatter.
+func (r *reloadingStore) StatAs(ctx context.Context, path string, dir bool) (ufs.Entry, error) {
+	return ufs.StatAs(ctx, r.get(ctx), path, dir)
+}
+
 func (r *reloadingStore) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
 	return r.get(ctx).List(ctx, dir, after)
 }

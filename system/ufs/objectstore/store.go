@@ -174,13 +174,13 @@ func (s *Store) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 
 	var below []string
 	var listErr error
-	listed := make(chan struct{})
+	listed := s.h.NewEvent()
 	s.h.Go("objectstore-stat", func() {
-		defer close(listed)
+		defer listed.Set()
 		below, listErr = s.firstKeys(ctx, s.dirKey(path), 1)
 	})
 	info, err := s.head(ctx, op, s.key(path))
-	<-listed
+	_ = listed.Wait(context.WithoutCancel(ctx)) // The listing observes ctx itself.
 
 	_, name := ufs.Split(path)
 	switch {
@@ -189,6 +189,41 @@ func (s *Store) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	case len(below) > 0:
 		return ufs.Entry{Name: name, Dir: true}, nil
 	case err != nil:
+		return ufs.Entry{}, err
+	}
+	return entryOf(name, info), nil
+}
+
+// StatAs implements ufs.TypedStatter.
+func (s *Store) StatAs(ctx context.Context, path string, dir bool) (ufs.Entry, error) {
+	const op = "stat"
+	if err := s.begin(ctx, op, path); err != nil || path == "" {
+		return s.Stat(ctx, path)
+	}
+
+	_, name := ufs.Split(path)
+	var headErr error
+	if !dir {
+		var info Object
+		info, headErr = s.head(ctx, op, s.key(path))
+		if headErr == nil {
+			return entryOf(name, info), nil
+		}
+	}
+
+	// Also list after a HEAD has failed, because some policies deny a HEAD of a missing key.
+	below, err := s.firstKeys(ctx, s.dirKey(path), 1)
+	switch {
+	case err != nil:
+		return ufs.Entry{}, dfs.Wrap(err, op, path)
+	case len(below) > 0:
+		return ufs.Entry{Name: name, Dir: true}, nil
+	case !dir:
+		return ufs.Entry{}, headErr
+	}
+
+	info, err := s.head(ctx, op, s.key(path))
+	if err != nil {
 		return ufs.Entry{}, err
 	}
 	return entryOf(name, info), nil
