@@ -38,7 +38,6 @@ func simulatedModel(m remotestore.Model) store.Model {
 func (b *Testbed) simulate(ctx context.Context, t Trial, run int) error {
 	settings := cluster.DefaultSettings()
 	settings.Worker.Eviction, settings.Client.Prefetch = t.System.Eviction, !t.System.NoPrefetch
-	settings.Master.Root.Sync = syncInterval.String()
 	w := world.New(uint64(run))
 	w.CPU = world.DefaultCPU
 	workers := max(t.System.Workers, 1)

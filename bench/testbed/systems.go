@@ -192,9 +192,6 @@ func (in *Instance) watchServers(ctx context.Context, fail func(error)) {
 // DataPath is the path at which an embedded cluster mounts the bucket.
 const DataPath = "/" + Bucket
 
-// syncInterval is the metadata sync interval of that mount.
-const syncInterval = time.Minute
-
 // startTimeout limits the time that a system may take to start.
 const startTimeout = time.Minute
 
@@ -289,7 +286,7 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 
 	in.stops = append(in.stops, in.Client.Close)
 	err = admin.For(in.Client).Mount(ctx, admin.Mount{
-		Path: DataPath, URI: "s3://" + Bucket, SyncInterval: syncInterval, Options: map[string]string{
+		Path: DataPath, URI: "s3://" + Bucket, SyncInterval: dfs.SyncAuto, Options: map[string]string{
 			"endpoint": b.store.Endpoint, "access_key": remotestore.AccessKey, "secret_key": remotestore.SecretKey,
 			"path_style": "true", "region": remotestore.Region,
 		},

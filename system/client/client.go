@@ -64,6 +64,10 @@ type Config struct {
 	// consistency. When another client changes a cached file, the change waits until this client
 	// has acknowledged the invalidation.
 	MetadataCache bool
+	// TrustListings lets Stat report a name as missing because a listing within the sync interval
+	// lacked it, as a FUSE mount does. Otherwise every miss costs a lookup in the under store, and sees
+	// what another program has just created. MetadataCache implies it.
+	TrustListings bool
 
 	// KeepAlive is the interval at which sessions are renewed. The default is 30 s.
 	KeepAlive time.Duration
@@ -142,7 +146,8 @@ func newClient(cfg Config, env parts.Environment) (*Client, error) {
 		KeepAlive: cfg.KeepAlive, WorkerListAge: cfg.WorkerListAge, ReadType: cfg.ReadType,
 		ReadaheadBytes: cfg.ReadaheadBytes, ReadBufferBytes: cfg.ReadBufferBytes,
 		DisableShortCircuit: cfg.DisableShortCircuit, MetadataCache: cfg.MetadataCache, Pin: env.Pin,
-		Coalescer: env.Coalescer, DisableTreePrefetch: cfg.DisableTreePrefetch,
+		TrustListings: cfg.TrustListings || cfg.MetadataCache, Coalescer: env.Coalescer,
+		DisableTreePrefetch: cfg.DisableTreePrefetch,
 	}, transportConn)
 	if err != nil {
 		return nil, err

@@ -153,7 +153,7 @@ type MetadataCache struct {
 // on a cluster that already has an under-store mount.
 type Root struct {
 	URI  string `yaml:"uri" doc:"under store to mount at / when the cluster is created; empty for none"`
-	Sync string `yaml:"sync" doc:"initial sync interval of the root mount: a duration or never; change it with 'forebay fs mount update'"`
+	Sync string `yaml:"sync" doc:"initial sync interval of the root mount: auto, a duration or never; change it with 'forebay fs mount update'"`
 }
 
 // Block configures the block size of new files, and the block map. Existing files keep their block
@@ -302,7 +302,7 @@ func Default() *Config {
 			Metadata: Metadata{
 				Dir: "forebay/metadata", Cache: MetadataCache{Size: 256 << 20, Blocks: 256 << 20},
 			},
-			Root: Root{Sync: "1m"}, Placement: "rendezvous",
+			Root: Root{Sync: "auto"}, Placement: "rendezvous",
 			Block:   Block{Size: dfs.DefaultBlockSizeBytes, Limit: 100_000_000},
 			Session: MasterSession{Timeout: 2 * time.Minute},
 			Worker:  MasterWorker{Lost: Lost{Timeout: 10 * time.Second}},

@@ -258,26 +258,37 @@ func (s *FileStatus) Blocks() uint32 {
 
 // Sync intervals, which limit how long metadata from an under store is used without revalidation.
 const (
-	// DefaultSyncInterval is the default for new mounts.
-	DefaultSyncInterval time.Duration = time.Minute
-	// SyncNever loads metadata once and never compares it again. Any negative interval does the
-	// same.
+	// SyncNever loads metadata once and never compares it again.
 	SyncNever time.Duration = -1
+	// SyncAuto is the default for new mounts. It is MinAutoSync, but a directory that has been
+	// unchanged for longer is trusted for that long, up to MaxAutoSync.
+	SyncAuto time.Duration = -2
+
+	MinAutoSync = time.Minute
+	MaxAutoSync = 10 * time.Minute
 )
+
+// NeverSyncs reports whether a sync interval means SyncNever, as every negative one but SyncAuto
+// does.
+func NeverSyncs(interval time.Duration) bool { return interval < 0 && interval != SyncAuto }
 
 // ModeSetID is the setuid and setgid bits of a mode. A copy of a file must not have them unless it
 // also has the file's owner and group.
 const ModeSetID = 0o6000
 
-// ParseSyncInterval parses "never" or a duration such as "30s".
+// ParseSyncInterval parses "auto", "never" or a duration such as "30s".
 func ParseSyncInterval(text string) (time.Duration, error) {
 	if strings.EqualFold(text, "never") {
 		return SyncNever, nil
 	}
+	if strings.EqualFold(text, "auto") {
+		return SyncAuto, nil
+	}
+
 	d, err := time.ParseDuration(text)
 	if err != nil || d < 0 {
 		return 0, Errorf(InvalidArgument, "parse sync interval", text,
-			"want a duration such as 30s, 0s for every access, or never")
+			"want auto, a duration such as 30s, 0s for every access, or never")
 	}
 	return d, nil
 }

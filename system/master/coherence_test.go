@@ -1,6 +1,7 @@
 package master
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -103,16 +104,18 @@ func (w *cachingClient) mustLease(paths ...string) {
 	}
 }
 
+// leaseOn returns how long the status of p may be cached without further replies.
 func (w *cachingClient) leaseOn(p string) time.Duration {
 	op := &proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: p, StreamId: w.id}}}
-	return time.Duration(w.r.must(op).LeaseNs)
+	res := w.r.must(op)
+	return time.Duration(cmp.Or(res.FreshNs, res.LeaseNs))
 }
 
 // opFilter returns a lookup of p that, if p is missing, requests a Bloom filter of the names in its
 // directory.
 func (w *cachingClient) opFilter(p string, id uint64) *proto.Operation {
 	return &proto.Operation{
-		Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: p, StreamId: w.id, Filter: id}},
+		Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: p, StreamId: w.id, Filter: id, TrustListing: true}},
 	}
 }
 
@@ -494,8 +497,9 @@ func TestLeaseDuration(t *testing.T) {
 		w.leaseOn("/2/f")
 		r.sleep(20 * time.Second)
 
+		// The last quarter of the interval is left for refreshing the status.
 		for path, want := range map[string]time.Duration{
-			"/0/f": coherence.MaxLease, "/1/f": 0, "/2/f": 40 * time.Second, "/": coherence.MaxLease,
+			"/0/f": coherence.MaxLease, "/1/f": 0, "/2/f": 25 * time.Second, "/": coherence.MaxLease,
 		} {
 			if got := w.leaseOn(path); got.Round(time.Second) != want {
 				t.Errorf("%s has a lease of %v, want %v", path, got, want)

@@ -39,7 +39,7 @@ type Config struct {
 	RootURI     string
 	RootOptions map[string]string
 	// RootSyncInterval is how often the metadata of the under store at RootURI is checked for
-	// outside changes. Nil means dfs.DefaultSyncInterval.
+	// outside changes. Nil means dfs.SyncAuto.
 	RootSyncInterval *time.Duration
 	BlockSizeBytes   int64 // the default for new files; 0 means dfs.DefaultBlockSizeBytes
 
@@ -79,7 +79,7 @@ func withDefaults(cfg Config) Config {
 		cfg.MaxBlocks = DefaultMaxBlocks
 	}
 	if cfg.RootSyncInterval == nil {
-		cfg.RootSyncInterval = new(dfs.DefaultSyncInterval)
+		cfg.RootSyncInterval = new(dfs.SyncAuto)
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)

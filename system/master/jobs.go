@@ -6,7 +6,6 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
-	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/replication"
 	"github.com/forebay/forebay/system/proto"
@@ -348,7 +347,7 @@ func (s *jobsServer) PersistStatus(
 	if err == nil {
 		// Stat confirms leadership and checks permissions. It skips the metadata sync, because the
 		// under store may be down.
-		_, err = l.executor.Stat(ctx, r.Path, r.Identity, metasync.Never)
+		_, err = l.executor.Stat(ctx, r.Path, r.Identity, dfs.SyncNever)
 	}
 
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 // first waits for all pending invalidations of client caches. If a caching client dies, this wait
 // can last until the client's lease expires. Clients that read from a follower give up sooner and
 // read from the leader instead.
-func (m *Master) ReadIndex(ctx context.Context, _ *proto.ReadIndexRequest) (*proto.ReadIndexResponse, error) {
+func (m *Master) ReadIndex(ctx context.Context, req *proto.ReadIndexRequest) (*proto.ReadIndexResponse, error) {
 	l := m.leader.Load()
 	if l == nil {
 		return nil, rpc.ToStatus(m.notLeader("get the read index"))
@@ -30,7 +30,7 @@ func (m *Master) ReadIndex(ctx context.Context, _ *proto.ReadIndexRequest) (*pro
 		return nil, rpc.ToStatus(err)
 	}
 
-	res := &proto.ReadIndexResponse{}
+	res := &proto.ReadIndexResponse{Fresh: l.executor.AnswerQueries(req.GetQueries())}
 	// View holds the state machine's lock, which ensures that the cache invalidations for all
 	// entries up to this index have started.
 	_ = m.state.View(func(inodestore.Reader) error {

@@ -400,6 +400,7 @@ type CheckStoresResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Problems      []string               `protobuf:"bytes,1,rep,name=problems,proto3" json:"problems,omitempty"`
 	HealthyMounts []uint64               `protobuf:"varint,2,rep,packed,name=healthy_mounts,json=healthyMounts,proto3" json:"healthy_mounts,omitempty"` // the mounts whose under stores responded to the leader
+	Advice        []string               `protobuf:"bytes,3,rep,name=advice,proto3" json:"advice,omitempty"`                                            // settings that work, but cost more than necessary
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -444,6 +445,13 @@ func (x *CheckStoresResponse) GetProblems() []string {
 func (x *CheckStoresResponse) GetHealthyMounts() []uint64 {
 	if x != nil {
 		return x.HealthyMounts
+	}
+	return nil
+}
+
+func (x *CheckStoresResponse) GetAdvice() []string {
+	if x != nil {
+		return x.Advice
 	}
 	return nil
 }
@@ -1514,10 +1522,11 @@ const file_admin_proto_rawDesc = "" +
 	"\rpurged_inodes\x18\x18 \x01(\x03R\fpurgedInodes\x127\n" +
 	"\vcertificate\x18\x19 \x01(\v2\x15.forebay.v1.PrincipalR\vcertificate\x12-\n" +
 	"\acluster\x18( \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\x14\n" +
-	"\x12CheckStoresRequest\"X\n" +
+	"\x12CheckStoresRequest\"p\n" +
 	"\x13CheckStoresResponse\x12\x1a\n" +
 	"\bproblems\x18\x01 \x03(\tR\bproblems\x12%\n" +
-	"\x0ehealthy_mounts\x18\x02 \x03(\x04R\rhealthyMounts\"\xac\x01\n" +
+	"\x0ehealthy_mounts\x18\x02 \x03(\x04R\rhealthyMounts\x12\x16\n" +
+	"\x06advice\x18\x03 \x03(\tR\x06advice\"\xac\x01\n" +
 	"\x0eUpgradeRequest\x12W\n" +
 	"\x0flatest_versions\x18\x01 \x03(\v2..forebay.v1.UpgradeRequest.LatestVersionsEntryR\x0elatestVersions\x1aA\n" +
 	"\x13LatestVersionsEntry\x12\x10\n" +

@@ -130,7 +130,10 @@ func (RecordKind) EnumDescriptor() ([]byte, []int) {
 }
 
 type ReadIndexRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The reads that the follower is about to serve from under-store mounts. Only the leader knows
+	// when their paths were last synced.
+	Queries       []*FreshnessQuery `protobuf:"bytes,1,rep,name=queries,proto3" json:"queries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -165,16 +168,84 @@ func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
 	return file_metadata_proto_rawDescGZIP(), []int{0}
 }
 
+func (x *ReadIndexRequest) GetQueries() []*FreshnessQuery {
+	if x != nil {
+		return x.Queries
+	}
+	return nil
+}
+
+type FreshnessQuery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Children      bool                   `protobuf:"varint,2,opt,name=children,proto3" json:"children,omitempty"` // the read is a listing
+	SyncInterval  int64                  `protobuf:"varint,3,opt,name=sync_interval,json=syncInterval,proto3" json:"sync_interval,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FreshnessQuery) Reset() {
+	*x = FreshnessQuery{}
+	mi := &file_metadata_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FreshnessQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FreshnessQuery) ProtoMessage() {}
+
+func (x *FreshnessQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FreshnessQuery.ProtoReflect.Descriptor instead.
+func (*FreshnessQuery) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *FreshnessQuery) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *FreshnessQuery) GetChildren() bool {
+	if x != nil {
+		return x.Children
+	}
+	return false
+}
+
+func (x *FreshnessQuery) GetSyncInterval() int64 {
+	if x != nil {
+		return x.SyncInterval
+	}
+	return 0
+}
+
 type ReadIndexResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	Fresh         []bool                 `protobuf:"varint,2,rep,packed,name=fresh,proto3" json:"fresh,omitempty"` // for each query, whether the state at index is within its sync interval
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadIndexResponse) Reset() {
 	*x = ReadIndexResponse{}
-	mi := &file_metadata_proto_msgTypes[1]
+	mi := &file_metadata_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -186,7 +257,7 @@ func (x *ReadIndexResponse) String() string {
 func (*ReadIndexResponse) ProtoMessage() {}
 
 func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[1]
+	mi := &file_metadata_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -199,7 +270,7 @@ func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexResponse.ProtoReflect.Descriptor instead.
 func (*ReadIndexResponse) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{1}
+	return file_metadata_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ReadIndexResponse) GetIndex() uint64 {
@@ -207,6 +278,13 @@ func (x *ReadIndexResponse) GetIndex() uint64 {
 		return x.Index
 	}
 	return 0
+}
+
+func (x *ReadIndexResponse) GetFresh() []bool {
+	if x != nil {
+		return x.Fresh
+	}
+	return nil
 }
 
 type CallbackRequest struct {
@@ -224,7 +302,7 @@ type CallbackRequest struct {
 
 func (x *CallbackRequest) Reset() {
 	*x = CallbackRequest{}
-	mi := &file_metadata_proto_msgTypes[2]
+	mi := &file_metadata_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -236,7 +314,7 @@ func (x *CallbackRequest) String() string {
 func (*CallbackRequest) ProtoMessage() {}
 
 func (x *CallbackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[2]
+	mi := &file_metadata_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -249,7 +327,7 @@ func (x *CallbackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallbackRequest.ProtoReflect.Descriptor instead.
 func (*CallbackRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{2}
+	return file_metadata_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *CallbackRequest) GetSession() uint64 {
@@ -313,7 +391,7 @@ type CallbackResponse struct {
 
 func (x *CallbackResponse) Reset() {
 	*x = CallbackResponse{}
-	mi := &file_metadata_proto_msgTypes[3]
+	mi := &file_metadata_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -325,7 +403,7 @@ func (x *CallbackResponse) String() string {
 func (*CallbackResponse) ProtoMessage() {}
 
 func (x *CallbackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[3]
+	mi := &file_metadata_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -338,7 +416,7 @@ func (x *CallbackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallbackResponse.ProtoReflect.Descriptor instead.
 func (*CallbackResponse) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{3}
+	return file_metadata_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CallbackResponse) GetStreamId() uint64 {
@@ -430,7 +508,7 @@ type OperationBatch struct {
 
 func (x *OperationBatch) Reset() {
 	*x = OperationBatch{}
-	mi := &file_metadata_proto_msgTypes[4]
+	mi := &file_metadata_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -442,7 +520,7 @@ func (x *OperationBatch) String() string {
 func (*OperationBatch) ProtoMessage() {}
 
 func (x *OperationBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[4]
+	mi := &file_metadata_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -455,7 +533,7 @@ func (x *OperationBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationBatch.ProtoReflect.Descriptor instead.
 func (*OperationBatch) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{4}
+	return file_metadata_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *OperationBatch) GetBatchId() uint64 {
@@ -537,7 +615,7 @@ type ResultBatch struct {
 
 func (x *ResultBatch) Reset() {
 	*x = ResultBatch{}
-	mi := &file_metadata_proto_msgTypes[5]
+	mi := &file_metadata_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -549,7 +627,7 @@ func (x *ResultBatch) String() string {
 func (*ResultBatch) ProtoMessage() {}
 
 func (x *ResultBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[5]
+	mi := &file_metadata_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -562,7 +640,7 @@ func (x *ResultBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResultBatch.ProtoReflect.Descriptor instead.
 func (*ResultBatch) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{5}
+	return file_metadata_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ResultBatch) GetBatchId() uint64 {
@@ -655,7 +733,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_metadata_proto_msgTypes[6]
+	mi := &file_metadata_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -667,7 +745,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[6]
+	mi := &file_metadata_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -680,7 +758,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{6}
+	return file_metadata_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Operation) GetSequence() uint64 {
@@ -1251,13 +1329,18 @@ type Result struct {
 	LockDelegated    bool      `protobuf:"varint,28,opt,name=lock_delegated,json=lockDelegated,proto3" json:"lock_delegated,omitempty"`          // for LockFile
 	MoreRecords      bool      `protobuf:"varint,29,opt,name=more_records,json=moreRecords,proto3" json:"more_records,omitempty"`                // another page of records follows
 	NextQuotaInode   uint64    `protobuf:"varint,30,opt,name=next_quota_inode,json=nextQuotaInode,proto3" json:"next_quota_inode,omitempty"`     // where the next page of quotas starts; 0 after the last
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// If a leased status depends on an under store, it may be used only for fresh_ns of its lease,
+	// measured from the request. After that, it may still be used whenever a later result for a
+	// sibling has said so: siblings_fresh_ns applies to all such statuses in the same directory.
+	FreshNs         int64 `protobuf:"varint,31,opt,name=fresh_ns,json=freshNs,proto3" json:"fresh_ns,omitempty"`
+	SiblingsFreshNs int64 `protobuf:"varint,32,opt,name=siblings_fresh_ns,json=siblingsFreshNs,proto3" json:"siblings_fresh_ns,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_metadata_proto_msgTypes[7]
+	mi := &file_metadata_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1269,7 +1352,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[7]
+	mi := &file_metadata_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1282,7 +1365,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{7}
+	return file_metadata_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Result) GetError() *Error {
@@ -1495,6 +1578,20 @@ func (x *Result) GetNextQuotaInode() uint64 {
 	return 0
 }
 
+func (x *Result) GetFreshNs() int64 {
+	if x != nil {
+		return x.FreshNs
+	}
+	return 0
+}
+
+func (x *Result) GetSiblingsFreshNs() int64 {
+	if x != nil {
+		return x.SiblingsFreshNs
+	}
+	return 0
+}
+
 // Route tells a client which requests to send to which workers. It lets the Java and Python clients
 // leave placement and the rules of writes to the master. The Go client applies them itself, which
 // saves requests.
@@ -1513,7 +1610,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_metadata_proto_msgTypes[8]
+	mi := &file_metadata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1525,7 +1622,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[8]
+	mi := &file_metadata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1538,7 +1635,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{8}
+	return file_metadata_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Route) GetFile() *FileRef {
@@ -1587,7 +1684,7 @@ type BlockRoute struct {
 
 func (x *BlockRoute) Reset() {
 	*x = BlockRoute{}
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1599,7 +1696,7 @@ func (x *BlockRoute) String() string {
 func (*BlockRoute) ProtoMessage() {}
 
 func (x *BlockRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1612,7 +1709,7 @@ func (x *BlockRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockRoute.ProtoReflect.Descriptor instead.
 func (*BlockRoute) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{9}
+	return file_metadata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *BlockRoute) GetIndex() uint32 {
@@ -1649,7 +1746,7 @@ type RouteRead struct {
 
 func (x *RouteRead) Reset() {
 	*x = RouteRead{}
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1661,7 +1758,7 @@ func (x *RouteRead) String() string {
 func (*RouteRead) ProtoMessage() {}
 
 func (x *RouteRead) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1674,7 +1771,7 @@ func (x *RouteRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteRead.ProtoReflect.Descriptor instead.
 func (*RouteRead) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{10}
+	return file_metadata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RouteRead) GetFile() *FileRef {
@@ -1712,7 +1809,7 @@ type RouteWrite struct {
 
 func (x *RouteWrite) Reset() {
 	*x = RouteWrite{}
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1724,7 +1821,7 @@ func (x *RouteWrite) String() string {
 func (*RouteWrite) ProtoMessage() {}
 
 func (x *RouteWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1737,7 +1834,7 @@ func (x *RouteWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteWrite.ProtoReflect.Descriptor instead.
 func (*RouteWrite) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{11}
+	return file_metadata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RouteWrite) GetInode() uint64 {
@@ -1782,7 +1879,7 @@ type RenewTokens struct {
 
 func (x *RenewTokens) Reset() {
 	*x = RenewTokens{}
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1794,7 +1891,7 @@ func (x *RenewTokens) String() string {
 func (*RenewTokens) ProtoMessage() {}
 
 func (x *RenewTokens) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1807,7 +1904,7 @@ func (x *RenewTokens) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewTokens.ProtoReflect.Descriptor instead.
 func (*RenewTokens) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{12}
+	return file_metadata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RenewTokens) GetReads() []*FileRef {
@@ -1834,7 +1931,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1846,7 +1943,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1859,7 +1956,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{13}
+	return file_metadata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Record) GetKey() []byte {
@@ -1888,7 +1985,7 @@ type PutRecord struct {
 
 func (x *PutRecord) Reset() {
 	*x = PutRecord{}
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1900,7 +1997,7 @@ func (x *PutRecord) String() string {
 func (*PutRecord) ProtoMessage() {}
 
 func (x *PutRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1913,7 +2010,7 @@ func (x *PutRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutRecord.ProtoReflect.Descriptor instead.
 func (*PutRecord) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{14}
+	return file_metadata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PutRecord) GetKind() RecordKind {
@@ -1950,7 +2047,7 @@ type ListRecords struct {
 
 func (x *ListRecords) Reset() {
 	*x = ListRecords{}
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1962,7 +2059,7 @@ func (x *ListRecords) String() string {
 func (*ListRecords) ProtoMessage() {}
 
 func (x *ListRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1975,7 +2072,7 @@ func (x *ListRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRecords.ProtoReflect.Descriptor instead.
 func (*ListRecords) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{15}
+	return file_metadata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListRecords) GetKind() RecordKind {
@@ -2023,7 +2120,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2035,7 +2132,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2048,7 +2145,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{16}
+	return file_metadata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Usage) GetPath() string {
@@ -2145,7 +2242,7 @@ type GetUsage struct {
 
 func (x *GetUsage) Reset() {
 	*x = GetUsage{}
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2157,7 +2254,7 @@ func (x *GetUsage) String() string {
 func (*GetUsage) ProtoMessage() {}
 
 func (x *GetUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2170,7 +2267,7 @@ func (x *GetUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsage.ProtoReflect.Descriptor instead.
 func (*GetUsage) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{17}
+	return file_metadata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GetUsage) GetPath() string {
@@ -2191,7 +2288,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2203,7 +2300,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2216,7 +2313,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{18}
+	return file_metadata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListQuotas) GetFrom() uint64 {
@@ -2238,7 +2335,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2250,7 +2347,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2263,7 +2360,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{19}
+	return file_metadata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SetQuota) GetPath() string {
@@ -2298,7 +2395,7 @@ type DirectoryTime struct {
 
 func (x *DirectoryTime) Reset() {
 	*x = DirectoryTime{}
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2310,7 +2407,7 @@ func (x *DirectoryTime) String() string {
 func (*DirectoryTime) ProtoMessage() {}
 
 func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2323,7 +2420,7 @@ func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryTime.ProtoReflect.Descriptor instead.
 func (*DirectoryTime) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{20}
+	return file_metadata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DirectoryTime) GetInode() uint64 {
@@ -2360,14 +2457,17 @@ type GetStatus struct {
 	Inode  uint64 `protobuf:"varint,10,opt,name=inode,proto3" json:"inode,omitempty"` // if not 0, look up this inode instead of path
 	// If the path is a complete file that the caller may read, return the Route of up to this many
 	// blocks from its start. A block that no worker can serve at present has no workers.
-	Route         uint32 `protobuf:"varint,11,opt,name=route,proto3" json:"route,omitempty"`
+	Route uint32 `protobuf:"varint,11,opt,name=route,proto3" json:"route,omitempty"`
+	// A name that a listing within the sync interval lacked does not exist. Without this field or
+	// sync_override, the leader asks the under store about every missing name.
+	TrustListing  bool `protobuf:"varint,12,opt,name=trust_listing,json=trustListing,proto3" json:"trust_listing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetStatus) Reset() {
 	*x = GetStatus{}
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2379,7 +2479,7 @@ func (x *GetStatus) String() string {
 func (*GetStatus) ProtoMessage() {}
 
 func (x *GetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2392,7 +2492,7 @@ func (x *GetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatus.ProtoReflect.Descriptor instead.
 func (*GetStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{21}
+	return file_metadata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GetStatus) GetPath() string {
@@ -2472,6 +2572,13 @@ func (x *GetStatus) GetRoute() uint32 {
 	return 0
 }
 
+func (x *GetStatus) GetTrustListing() bool {
+	if x != nil {
+		return x.TrustListing
+	}
+	return false
+}
+
 // NameHint accompanies a create in a directory for which the client caches a filter of existing
 // names (see Result.names). The client has already added the new name to its copy of the filter.
 // The leader does the same, and so does not need to invalidate the filter.
@@ -2485,7 +2592,7 @@ type NameHint struct {
 
 func (x *NameHint) Reset() {
 	*x = NameHint{}
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2497,7 +2604,7 @@ func (x *NameHint) String() string {
 func (*NameHint) ProtoMessage() {}
 
 func (x *NameHint) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2510,7 +2617,7 @@ func (x *NameHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameHint.ProtoReflect.Descriptor instead.
 func (*NameHint) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{22}
+	return file_metadata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *NameHint) GetFilter() uint64 {
@@ -2542,7 +2649,7 @@ type ListStatus struct {
 
 func (x *ListStatus) Reset() {
 	*x = ListStatus{}
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2554,7 +2661,7 @@ func (x *ListStatus) String() string {
 func (*ListStatus) ProtoMessage() {}
 
 func (x *ListStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2567,7 +2674,7 @@ func (x *ListStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStatus.ProtoReflect.Descriptor instead.
 func (*ListStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{23}
+	return file_metadata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListStatus) GetPath() string {
@@ -2634,7 +2741,7 @@ type NoteAccess struct {
 
 func (x *NoteAccess) Reset() {
 	*x = NoteAccess{}
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2646,7 +2753,7 @@ func (x *NoteAccess) String() string {
 func (*NoteAccess) ProtoMessage() {}
 
 func (x *NoteAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2659,7 +2766,7 @@ func (x *NoteAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAccess.ProtoReflect.Descriptor instead.
 func (*NoteAccess) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{24}
+	return file_metadata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *NoteAccess) GetFiles() []*FileAccess {
@@ -2691,7 +2798,7 @@ type LocateBlocks struct {
 
 func (x *LocateBlocks) Reset() {
 	*x = LocateBlocks{}
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2703,7 +2810,7 @@ func (x *LocateBlocks) String() string {
 func (*LocateBlocks) ProtoMessage() {}
 
 func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2716,7 +2823,7 @@ func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateBlocks.ProtoReflect.Descriptor instead.
 func (*LocateBlocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{25}
+	return file_metadata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *LocateBlocks) GetPath() string {
@@ -2764,7 +2871,7 @@ type BlockLocations struct {
 
 func (x *BlockLocations) Reset() {
 	*x = BlockLocations{}
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2776,7 +2883,7 @@ func (x *BlockLocations) String() string {
 func (*BlockLocations) ProtoMessage() {}
 
 func (x *BlockLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2789,7 +2896,7 @@ func (x *BlockLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockLocations.ProtoReflect.Descriptor instead.
 func (*BlockLocations) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{26}
+	return file_metadata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *BlockLocations) GetIndex() uint32 {
@@ -2814,7 +2921,7 @@ type ListMounts struct {
 
 func (x *ListMounts) Reset() {
 	*x = ListMounts{}
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2826,7 +2933,7 @@ func (x *ListMounts) String() string {
 func (*ListMounts) ProtoMessage() {}
 
 func (x *ListMounts) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2839,7 +2946,7 @@ func (x *ListMounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMounts.ProtoReflect.Descriptor instead.
 func (*ListMounts) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{27}
+	return file_metadata_proto_rawDescGZIP(), []int{28}
 }
 
 type ListWorkers struct {
@@ -2852,7 +2959,7 @@ type ListWorkers struct {
 
 func (x *ListWorkers) Reset() {
 	*x = ListWorkers{}
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2864,7 +2971,7 @@ func (x *ListWorkers) String() string {
 func (*ListWorkers) ProtoMessage() {}
 
 func (x *ListWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2877,7 +2984,7 @@ func (x *ListWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkers.ProtoReflect.Descriptor instead.
 func (*ListWorkers) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{28}
+	return file_metadata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListWorkers) GetKnownVersion() uint64 {
@@ -2906,7 +3013,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2918,7 +3025,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2931,7 +3038,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{29}
+	return file_metadata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Placement) GetWorkers() []*PlacedWorker {
@@ -2960,7 +3067,7 @@ type PlacedWorker struct {
 
 func (x *PlacedWorker) Reset() {
 	*x = PlacedWorker{}
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2972,7 +3079,7 @@ func (x *PlacedWorker) String() string {
 func (*PlacedWorker) ProtoMessage() {}
 
 func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2985,7 +3092,7 @@ func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedWorker.ProtoReflect.Descriptor instead.
 func (*PlacedWorker) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{30}
+	return file_metadata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PlacedWorker) GetId() string {
@@ -3026,7 +3133,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3038,7 +3145,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3051,7 +3158,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{31}
+	return file_metadata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *OpenSession) GetClient() string {
@@ -3077,7 +3184,7 @@ type KeepAlive struct {
 
 func (x *KeepAlive) Reset() {
 	*x = KeepAlive{}
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3089,7 +3196,7 @@ func (x *KeepAlive) String() string {
 func (*KeepAlive) ProtoMessage() {}
 
 func (x *KeepAlive) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3102,7 +3209,7 @@ func (x *KeepAlive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAlive.ProtoReflect.Descriptor instead.
 func (*KeepAlive) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{32}
+	return file_metadata_proto_rawDescGZIP(), []int{33}
 }
 
 // CreateFile creates a file, or starts a new version of one. CompleteFile or AbandonFile ends the
@@ -3133,7 +3240,7 @@ type CreateFile struct {
 
 func (x *CreateFile) Reset() {
 	*x = CreateFile{}
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3145,7 +3252,7 @@ func (x *CreateFile) String() string {
 func (*CreateFile) ProtoMessage() {}
 
 func (x *CreateFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3158,7 +3265,7 @@ func (x *CreateFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateFile.ProtoReflect.Descriptor instead.
 func (*CreateFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{33}
+	return file_metadata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CreateFile) GetPath() string {
@@ -3315,7 +3422,7 @@ type CompleteFile struct {
 
 func (x *CompleteFile) Reset() {
 	*x = CompleteFile{}
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3327,7 +3434,7 @@ func (x *CompleteFile) String() string {
 func (*CompleteFile) ProtoMessage() {}
 
 func (x *CompleteFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3340,7 +3447,7 @@ func (x *CompleteFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteFile.ProtoReflect.Descriptor instead.
 func (*CompleteFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{34}
+	return file_metadata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CompleteFile) GetInode() uint64 {
@@ -3458,7 +3565,7 @@ type AbandonFile struct {
 
 func (x *AbandonFile) Reset() {
 	*x = AbandonFile{}
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3470,7 +3577,7 @@ func (x *AbandonFile) String() string {
 func (*AbandonFile) ProtoMessage() {}
 
 func (x *AbandonFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3483,7 +3590,7 @@ func (x *AbandonFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonFile.ProtoReflect.Descriptor instead.
 func (*AbandonFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{35}
+	return file_metadata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AbandonFile) GetInode() uint64 {
@@ -3512,7 +3619,7 @@ type MakeDirectory struct {
 
 func (x *MakeDirectory) Reset() {
 	*x = MakeDirectory{}
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3524,7 +3631,7 @@ func (x *MakeDirectory) String() string {
 func (*MakeDirectory) ProtoMessage() {}
 
 func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3537,7 +3644,7 @@ func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectory.ProtoReflect.Descriptor instead.
 func (*MakeDirectory) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{36}
+	return file_metadata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *MakeDirectory) GetPath() string {
@@ -3581,7 +3688,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3593,7 +3700,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3606,7 +3713,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{37}
+	return file_metadata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Rename) GetSource() string {
@@ -3655,7 +3762,7 @@ type LinkFile struct {
 
 func (x *LinkFile) Reset() {
 	*x = LinkFile{}
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3667,7 +3774,7 @@ func (x *LinkFile) String() string {
 func (*LinkFile) ProtoMessage() {}
 
 func (x *LinkFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3680,7 +3787,7 @@ func (x *LinkFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkFile.ProtoReflect.Descriptor instead.
 func (*LinkFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{38}
+	return file_metadata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LinkFile) GetSource() string {
@@ -3715,7 +3822,7 @@ type Remove struct {
 
 func (x *Remove) Reset() {
 	*x = Remove{}
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3727,7 +3834,7 @@ func (x *Remove) String() string {
 func (*Remove) ProtoMessage() {}
 
 func (x *Remove) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3740,7 +3847,7 @@ func (x *Remove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remove.ProtoReflect.Descriptor instead.
 func (*Remove) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{39}
+	return file_metadata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Remove) GetPath() string {
@@ -3821,7 +3928,7 @@ type SetAttribute struct {
 
 func (x *SetAttribute) Reset() {
 	*x = SetAttribute{}
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3833,7 +3940,7 @@ func (x *SetAttribute) String() string {
 func (*SetAttribute) ProtoMessage() {}
 
 func (x *SetAttribute) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3846,7 +3953,7 @@ func (x *SetAttribute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttribute.ProtoReflect.Descriptor instead.
 func (*SetAttribute) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{40}
+	return file_metadata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SetAttribute) GetPath() string {
@@ -3954,7 +4061,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3966,7 +4073,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3979,7 +4086,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{41}
+	return file_metadata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SetXattr) GetPath() string {
@@ -4038,7 +4145,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4050,7 +4157,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4063,7 +4170,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{42}
+	return file_metadata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -4118,7 +4225,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4130,7 +4237,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4143,7 +4250,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{43}
+	return file_metadata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -4174,7 +4281,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4186,7 +4293,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4199,7 +4306,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{44}
+	return file_metadata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -4247,7 +4354,7 @@ type MountUpdate struct {
 
 func (x *MountUpdate) Reset() {
 	*x = MountUpdate{}
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4259,7 +4366,7 @@ func (x *MountUpdate) String() string {
 func (*MountUpdate) ProtoMessage() {}
 
 func (x *MountUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4272,7 +4379,7 @@ func (x *MountUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUpdate.ProtoReflect.Descriptor instead.
 func (*MountUpdate) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{45}
+	return file_metadata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *MountUpdate) GetSetOptions() map[string]string {
@@ -4329,7 +4436,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4341,7 +4448,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4354,7 +4461,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{46}
+	return file_metadata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Free) GetPath() string {
@@ -4389,7 +4496,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4401,7 +4508,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4414,7 +4521,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{47}
+	return file_metadata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Persist) GetPath() string {
@@ -4447,7 +4554,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_metadata_proto_msgTypes[48]
+	mi := &file_metadata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4459,7 +4566,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[48]
+	mi := &file_metadata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4472,7 +4579,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{48}
+	return file_metadata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Load) GetPath() string {
@@ -4536,7 +4643,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_metadata_proto_msgTypes[49]
+	mi := &file_metadata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4548,7 +4655,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[49]
+	mi := &file_metadata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4561,7 +4668,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{49}
+	return file_metadata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *LockFile) GetPath() string {
@@ -4614,7 +4721,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_metadata_proto_msgTypes[50]
+	mi := &file_metadata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4626,7 +4733,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[50]
+	mi := &file_metadata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4639,7 +4746,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{50}
+	return file_metadata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -4693,7 +4800,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_metadata_proto_msgTypes[51]
+	mi := &file_metadata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4705,7 +4812,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[51]
+	mi := &file_metadata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4718,7 +4825,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{51}
+	return file_metadata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -4741,7 +4848,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_metadata_proto_msgTypes[52]
+	mi := &file_metadata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4753,7 +4860,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[52]
+	mi := &file_metadata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4766,7 +4873,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{52}
+	return file_metadata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -4796,10 +4903,16 @@ const file_metadata_proto_rawDesc = "" +
 	"\n" +
 	"\x0emetadata.proto\x12\n" +
 	"forebay.v1\x1a\fcommon.proto\x1a\n" +
-	"data.proto\"\x12\n" +
-	"\x10ReadIndexRequest\")\n" +
+	"data.proto\"H\n" +
+	"\x10ReadIndexRequest\x124\n" +
+	"\aqueries\x18\x01 \x03(\v2\x1a.forebay.v1.FreshnessQueryR\aqueries\"e\n" +
+	"\x0eFreshnessQuery\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1a\n" +
+	"\bchildren\x18\x02 \x01(\bR\bchildren\x12#\n" +
+	"\rsync_interval\x18\x03 \x01(\x03R\fsyncInterval\"?\n" +
 	"\x11ReadIndexResponse\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\x04R\x05index\"\x93\x01\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
+	"\x05fresh\x18\x02 \x03(\bR\x05fresh\"\x93\x01\n" +
 	"\x0fCallbackRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04ping\x18\x02 \x01(\x04R\x04ping\x12\"\n" +
@@ -4888,7 +5001,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\tset_quota\x18. \x01(\v2\x14.forebay.v1.SetQuotaH\x00R\bsetQuota\x126\n" +
 	"\n" +
 	"put_record\x18/ \x01(\v2\x15.forebay.v1.PutRecordH\x00R\tputRecordB\x06\n" +
-	"\x04kind\"\xaf\t\n" +
+	"\x04kind\"\xf6\t\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
 	"\x06status\x18\x02 \x01(\v2\x16.forebay.v1.FileStatusR\x06status\x120\n" +
@@ -4923,7 +5036,9 @@ const file_metadata_proto_rawDesc = "" +
 	"\x11accesses_accepted\x18\x1b \x01(\x03R\x10accessesAccepted\x12%\n" +
 	"\x0elock_delegated\x18\x1c \x01(\bR\rlockDelegated\x12!\n" +
 	"\fmore_records\x18\x1d \x01(\bR\vmoreRecords\x12(\n" +
-	"\x10next_quota_inode\x18\x1e \x01(\x04R\x0enextQuotaInode\"\xc5\x01\n" +
+	"\x10next_quota_inode\x18\x1e \x01(\x04R\x0enextQuotaInode\x12\x19\n" +
+	"\bfresh_ns\x18\x1f \x01(\x03R\afreshNs\x12*\n" +
+	"\x11siblings_fresh_ns\x18  \x01(\x03R\x0fsiblingsFreshNs\"\xc5\x01\n" +
 	"\x05Route\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12.\n" +
 	"\x06blocks\x18\x02 \x03(\v2\x16.forebay.v1.BlockRouteR\x06blocks\x12/\n" +
@@ -4988,7 +5103,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x06_bytes\"9\n" +
 	"\rDirectoryTime\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04time\x18\x02 \x01(\x03R\x04time\"\xb6\x02\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\"\xdb\x02\n" +
 	"\tGetStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\tlocations\x18\x02 \x01(\bR\tlocations\x12#\n" +
@@ -5001,7 +5116,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\x06filter\x18\t \x01(\x06R\x06filter\x12\x14\n" +
 	"\x05inode\x18\n" +
 	" \x01(\x04R\x05inode\x12\x14\n" +
-	"\x05route\x18\v \x01(\rR\x05route\"6\n" +
+	"\x05route\x18\v \x01(\rR\x05route\x12#\n" +
+	"\rtrust_listing\x18\f \x01(\bR\ftrustListing\"6\n" +
 	"\bNameHint\x12\x16\n" +
 	"\x06filter\x18\x01 \x01(\x06R\x06filter\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\x06R\x04name\"\xd7\x01\n" +
@@ -5254,174 +5370,176 @@ func file_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_metadata_proto_goTypes = []any{
 	(Consistency)(0),          // 0: forebay.v1.Consistency
 	(RecordKind)(0),           // 1: forebay.v1.RecordKind
 	(*ReadIndexRequest)(nil),  // 2: forebay.v1.ReadIndexRequest
-	(*ReadIndexResponse)(nil), // 3: forebay.v1.ReadIndexResponse
-	(*CallbackRequest)(nil),   // 4: forebay.v1.CallbackRequest
-	(*CallbackResponse)(nil),  // 5: forebay.v1.CallbackResponse
-	(*OperationBatch)(nil),    // 6: forebay.v1.OperationBatch
-	(*ResultBatch)(nil),       // 7: forebay.v1.ResultBatch
-	(*Operation)(nil),         // 8: forebay.v1.Operation
-	(*Result)(nil),            // 9: forebay.v1.Result
-	(*Route)(nil),             // 10: forebay.v1.Route
-	(*BlockRoute)(nil),        // 11: forebay.v1.BlockRoute
-	(*RouteRead)(nil),         // 12: forebay.v1.RouteRead
-	(*RouteWrite)(nil),        // 13: forebay.v1.RouteWrite
-	(*RenewTokens)(nil),       // 14: forebay.v1.RenewTokens
-	(*Record)(nil),            // 15: forebay.v1.Record
-	(*PutRecord)(nil),         // 16: forebay.v1.PutRecord
-	(*ListRecords)(nil),       // 17: forebay.v1.ListRecords
-	(*Usage)(nil),             // 18: forebay.v1.Usage
-	(*GetUsage)(nil),          // 19: forebay.v1.GetUsage
-	(*ListQuotas)(nil),        // 20: forebay.v1.ListQuotas
-	(*SetQuota)(nil),          // 21: forebay.v1.SetQuota
-	(*DirectoryTime)(nil),     // 22: forebay.v1.DirectoryTime
-	(*GetStatus)(nil),         // 23: forebay.v1.GetStatus
-	(*NameHint)(nil),          // 24: forebay.v1.NameHint
-	(*ListStatus)(nil),        // 25: forebay.v1.ListStatus
-	(*NoteAccess)(nil),        // 26: forebay.v1.NoteAccess
-	(*LocateBlocks)(nil),      // 27: forebay.v1.LocateBlocks
-	(*BlockLocations)(nil),    // 28: forebay.v1.BlockLocations
-	(*ListMounts)(nil),        // 29: forebay.v1.ListMounts
-	(*ListWorkers)(nil),       // 30: forebay.v1.ListWorkers
-	(*Placement)(nil),         // 31: forebay.v1.Placement
-	(*PlacedWorker)(nil),      // 32: forebay.v1.PlacedWorker
-	(*OpenSession)(nil),       // 33: forebay.v1.OpenSession
-	(*KeepAlive)(nil),         // 34: forebay.v1.KeepAlive
-	(*CreateFile)(nil),        // 35: forebay.v1.CreateFile
-	(*CompleteFile)(nil),      // 36: forebay.v1.CompleteFile
-	(*AbandonFile)(nil),       // 37: forebay.v1.AbandonFile
-	(*MakeDirectory)(nil),     // 38: forebay.v1.MakeDirectory
-	(*Rename)(nil),            // 39: forebay.v1.Rename
-	(*LinkFile)(nil),          // 40: forebay.v1.LinkFile
-	(*Remove)(nil),            // 41: forebay.v1.Remove
-	(*SetAttribute)(nil),      // 42: forebay.v1.SetAttribute
-	(*SetXattr)(nil),          // 43: forebay.v1.SetXattr
-	(*MountUfs)(nil),          // 44: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),        // 45: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),       // 46: forebay.v1.ChangeMount
-	(*MountUpdate)(nil),       // 47: forebay.v1.MountUpdate
-	(*Free)(nil),              // 48: forebay.v1.Free
-	(*Persist)(nil),           // 49: forebay.v1.Persist
-	(*Load)(nil),              // 50: forebay.v1.Load
-	(*LockFile)(nil),          // 51: forebay.v1.LockFile
-	(*FileLock)(nil),          // 52: forebay.v1.FileLock
-	(*ListLocks)(nil),         // 53: forebay.v1.ListLocks
-	(*HeldLock)(nil),          // 54: forebay.v1.HeldLock
-	nil,                       // 55: forebay.v1.CompleteFile.XattrsEntry
-	nil,                       // 56: forebay.v1.MountUfs.OptionsEntry
-	nil,                       // 57: forebay.v1.MountUpdate.SetOptionsEntry
-	(*Error)(nil),             // 58: forebay.v1.Error
-	(*Identity)(nil),          // 59: forebay.v1.Identity
-	(*Cluster)(nil),           // 60: forebay.v1.Cluster
-	(*FileStatus)(nil),        // 61: forebay.v1.FileStatus
-	(*Mount)(nil),             // 62: forebay.v1.Mount
-	(*WorkerInfo)(nil),        // 63: forebay.v1.WorkerInfo
-	(*Unmappable)(nil),        // 64: forebay.v1.Unmappable
-	(*FileRef)(nil),           // 65: forebay.v1.FileRef
-	(*WriteHeader)(nil),       // 66: forebay.v1.WriteHeader
-	(WriteType)(0),            // 67: forebay.v1.WriteType
-	(*FileAccess)(nil),        // 68: forebay.v1.FileAccess
-	(TTLAction)(0),            // 69: forebay.v1.TTLAction
+	(*FreshnessQuery)(nil),    // 3: forebay.v1.FreshnessQuery
+	(*ReadIndexResponse)(nil), // 4: forebay.v1.ReadIndexResponse
+	(*CallbackRequest)(nil),   // 5: forebay.v1.CallbackRequest
+	(*CallbackResponse)(nil),  // 6: forebay.v1.CallbackResponse
+	(*OperationBatch)(nil),    // 7: forebay.v1.OperationBatch
+	(*ResultBatch)(nil),       // 8: forebay.v1.ResultBatch
+	(*Operation)(nil),         // 9: forebay.v1.Operation
+	(*Result)(nil),            // 10: forebay.v1.Result
+	(*Route)(nil),             // 11: forebay.v1.Route
+	(*BlockRoute)(nil),        // 12: forebay.v1.BlockRoute
+	(*RouteRead)(nil),         // 13: forebay.v1.RouteRead
+	(*RouteWrite)(nil),        // 14: forebay.v1.RouteWrite
+	(*RenewTokens)(nil),       // 15: forebay.v1.RenewTokens
+	(*Record)(nil),            // 16: forebay.v1.Record
+	(*PutRecord)(nil),         // 17: forebay.v1.PutRecord
+	(*ListRecords)(nil),       // 18: forebay.v1.ListRecords
+	(*Usage)(nil),             // 19: forebay.v1.Usage
+	(*GetUsage)(nil),          // 20: forebay.v1.GetUsage
+	(*ListQuotas)(nil),        // 21: forebay.v1.ListQuotas
+	(*SetQuota)(nil),          // 22: forebay.v1.SetQuota
+	(*DirectoryTime)(nil),     // 23: forebay.v1.DirectoryTime
+	(*GetStatus)(nil),         // 24: forebay.v1.GetStatus
+	(*NameHint)(nil),          // 25: forebay.v1.NameHint
+	(*ListStatus)(nil),        // 26: forebay.v1.ListStatus
+	(*NoteAccess)(nil),        // 27: forebay.v1.NoteAccess
+	(*LocateBlocks)(nil),      // 28: forebay.v1.LocateBlocks
+	(*BlockLocations)(nil),    // 29: forebay.v1.BlockLocations
+	(*ListMounts)(nil),        // 30: forebay.v1.ListMounts
+	(*ListWorkers)(nil),       // 31: forebay.v1.ListWorkers
+	(*Placement)(nil),         // 32: forebay.v1.Placement
+	(*PlacedWorker)(nil),      // 33: forebay.v1.PlacedWorker
+	(*OpenSession)(nil),       // 34: forebay.v1.OpenSession
+	(*KeepAlive)(nil),         // 35: forebay.v1.KeepAlive
+	(*CreateFile)(nil),        // 36: forebay.v1.CreateFile
+	(*CompleteFile)(nil),      // 37: forebay.v1.CompleteFile
+	(*AbandonFile)(nil),       // 38: forebay.v1.AbandonFile
+	(*MakeDirectory)(nil),     // 39: forebay.v1.MakeDirectory
+	(*Rename)(nil),            // 40: forebay.v1.Rename
+	(*LinkFile)(nil),          // 41: forebay.v1.LinkFile
+	(*Remove)(nil),            // 42: forebay.v1.Remove
+	(*SetAttribute)(nil),      // 43: forebay.v1.SetAttribute
+	(*SetXattr)(nil),          // 44: forebay.v1.SetXattr
+	(*MountUfs)(nil),          // 45: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),        // 46: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),       // 47: forebay.v1.ChangeMount
+	(*MountUpdate)(nil),       // 48: forebay.v1.MountUpdate
+	(*Free)(nil),              // 49: forebay.v1.Free
+	(*Persist)(nil),           // 50: forebay.v1.Persist
+	(*Load)(nil),              // 51: forebay.v1.Load
+	(*LockFile)(nil),          // 52: forebay.v1.LockFile
+	(*FileLock)(nil),          // 53: forebay.v1.FileLock
+	(*ListLocks)(nil),         // 54: forebay.v1.ListLocks
+	(*HeldLock)(nil),          // 55: forebay.v1.HeldLock
+	nil,                       // 56: forebay.v1.CompleteFile.XattrsEntry
+	nil,                       // 57: forebay.v1.MountUfs.OptionsEntry
+	nil,                       // 58: forebay.v1.MountUpdate.SetOptionsEntry
+	(*Error)(nil),             // 59: forebay.v1.Error
+	(*Identity)(nil),          // 60: forebay.v1.Identity
+	(*Cluster)(nil),           // 61: forebay.v1.Cluster
+	(*FileStatus)(nil),        // 62: forebay.v1.FileStatus
+	(*Mount)(nil),             // 63: forebay.v1.Mount
+	(*WorkerInfo)(nil),        // 64: forebay.v1.WorkerInfo
+	(*Unmappable)(nil),        // 65: forebay.v1.Unmappable
+	(*FileRef)(nil),           // 66: forebay.v1.FileRef
+	(*WriteHeader)(nil),       // 67: forebay.v1.WriteHeader
+	(WriteType)(0),            // 68: forebay.v1.WriteType
+	(*FileAccess)(nil),        // 69: forebay.v1.FileAccess
+	(TTLAction)(0),            // 70: forebay.v1.TTLAction
 }
 var file_metadata_proto_depIdxs = []int32{
-	58, // 0: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
-	59, // 1: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
-	8,  // 2: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
-	0,  // 3: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	60, // 4: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
-	9,  // 5: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	58, // 6: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	60, // 7: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
-	24, // 8: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
-	23, // 9: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	25, // 10: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	27, // 11: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	29, // 12: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	30, // 13: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	53, // 14: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	26, // 15: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
-	19, // 16: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
-	20, // 17: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
-	17, // 18: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
-	33, // 19: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	34, // 20: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
-	14, // 21: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
-	12, // 22: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
-	13, // 23: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
-	35, // 24: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	36, // 25: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	38, // 26: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	39, // 27: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	41, // 28: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	42, // 29: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	43, // 30: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	44, // 31: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	45, // 32: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	48, // 33: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	49, // 34: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	50, // 35: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	37, // 36: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	46, // 37: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	51, // 38: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	40, // 39: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	21, // 40: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
-	16, // 41: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
-	58, // 42: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	61, // 43: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	61, // 44: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	28, // 45: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	62, // 46: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	63, // 47: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	54, // 48: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	22, // 49: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	64, // 50: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	18, // 51: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
-	58, // 52: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
-	15, // 53: forebay.v1.Result.records:type_name -> forebay.v1.Record
-	10, // 54: forebay.v1.Result.route:type_name -> forebay.v1.Route
-	65, // 55: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
-	11, // 56: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
-	66, // 57: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
-	32, // 58: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
-	65, // 59: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
-	67, // 60: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
-	65, // 61: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
-	66, // 62: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
-	1,  // 63: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
-	15, // 64: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
-	1,  // 65: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
-	68, // 66: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	32, // 67: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	67, // 68: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
-	69, // 69: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
-	28, // 70: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	67, // 71: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	55, // 72: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
-	69, // 73: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
-	56, // 74: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	47, // 75: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	57, // 76: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	52, // 77: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	52, // 78: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	6,  // 79: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	6,  // 80: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	2,  // 81: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	4,  // 82: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	4,  // 83: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	7,  // 84: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	7,  // 85: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	3,  // 86: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	5,  // 87: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	5,  // 88: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	84, // [84:89] is the sub-list for method output_type
-	79, // [79:84] is the sub-list for method input_type
-	79, // [79:79] is the sub-list for extension type_name
-	79, // [79:79] is the sub-list for extension extendee
-	0,  // [0:79] is the sub-list for field type_name
+	3,  // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
+	59, // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
+	60, // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	9,  // 3: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
+	0,  // 4: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
+	61, // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	10, // 6: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
+	59, // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	61, // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	25, // 9: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
+	24, // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	26, // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	28, // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	30, // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	31, // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	54, // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	27, // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	20, // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
+	21, // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
+	18, // 19: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
+	34, // 20: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	35, // 21: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
+	15, // 22: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
+	13, // 23: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
+	14, // 24: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
+	36, // 25: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	37, // 26: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	39, // 27: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	40, // 28: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	42, // 29: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	43, // 30: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	44, // 31: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	45, // 32: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	46, // 33: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	49, // 34: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	50, // 35: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	51, // 36: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	38, // 37: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	47, // 38: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	52, // 39: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	41, // 40: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
+	22, // 41: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
+	17, // 42: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
+	59, // 43: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	62, // 44: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	62, // 45: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	29, // 46: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	63, // 47: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	64, // 48: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	55, // 49: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	23, // 50: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	65, // 51: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	19, // 52: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
+	59, // 53: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
+	16, // 54: forebay.v1.Result.records:type_name -> forebay.v1.Record
+	11, // 55: forebay.v1.Result.route:type_name -> forebay.v1.Route
+	66, // 56: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
+	12, // 57: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
+	67, // 58: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
+	33, // 59: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
+	66, // 60: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
+	68, // 61: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
+	66, // 62: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
+	67, // 63: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
+	1,  // 64: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
+	16, // 65: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
+	1,  // 66: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
+	69, // 67: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	33, // 68: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	68, // 69: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
+	70, // 70: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
+	29, // 71: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	68, // 72: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	56, // 73: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	70, // 74: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
+	57, // 75: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	48, // 76: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	58, // 77: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	53, // 78: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	53, // 79: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	7,  // 80: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	7,  // 81: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	2,  // 82: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	5,  // 83: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	5,  // 84: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	8,  // 85: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	8,  // 86: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	4,  // 87: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	6,  // 88: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	6,  // 89: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	85, // [85:90] is the sub-list for method output_type
+	80, // [80:85] is the sub-list for method input_type
+	80, // [80:80] is the sub-list for extension type_name
+	80, // [80:80] is the sub-list for extension extendee
+	0,  // [0:80] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -5431,7 +5549,7 @@ func file_metadata_proto_init() {
 	}
 	file_common_proto_init()
 	file_data_proto_init()
-	file_metadata_proto_msgTypes[6].OneofWrappers = []any{
+	file_metadata_proto_msgTypes[7].OneofWrappers = []any{
 		(*Operation_GetStatus)(nil),
 		(*Operation_ListStatus)(nil),
 		(*Operation_LocateBlocks)(nil),
@@ -5466,17 +5584,17 @@ func file_metadata_proto_init() {
 		(*Operation_SetQuota)(nil),
 		(*Operation_PutRecord)(nil),
 	}
-	file_metadata_proto_msgTypes[19].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[34].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[40].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[45].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[20].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[35].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[41].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[46].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   56,
+			NumMessages:   57,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

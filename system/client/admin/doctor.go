@@ -28,6 +28,8 @@ type Diagnosis struct {
 	Masters int `json:"masters"`
 	// Problems has one message per problem, each with its remedy. It is empty if all is well.
 	Problems []string `json:"problems"`
+	// Advice names settings that work, but are slower or more expensive than necessary.
+	Advice []string `json:"advice,omitempty"`
 }
 
 // Doctor checks every master, worker and under store. A node that does not respond is reported as a
@@ -35,16 +37,18 @@ type Diagnosis struct {
 func (m *Masters) Doctor(ctx context.Context) (*Diagnosis, error) {
 	reports := m.probeMasters(ctx)
 	problems := masterProblems(reports)
+	var advice []string
 	if best, err := bestReport(reports); err == nil {
 		problems = append(problems, clusterMismatches(best, reports)...)
-		mounts, storeProblems := m.checkStores(ctx, reports)
-		problems = slices.Concat(problems, storeProblems, m.probeWorkers(ctx, best, mounts))
+		mounts, stores := m.checkStores(ctx, reports)
+		advice = stores.GetAdvice()
+		problems = slices.Concat(problems, stores.GetProblems(), m.probeWorkers(ctx, best, mounts))
 	}
 
 	if err := ctx.Err(); err != nil {
 		return nil, dfs.Wrap(err, "check the cluster", "")
 	}
-	return &Diagnosis{Masters: len(reports), Problems: append([]string{}, problems...)}, nil
+	return &Diagnosis{Masters: len(reports), Problems: append([]string{}, problems...), Advice: advice}, nil
 }
 
 // probeMasters collects a report from each master, which also checks that it can reach its peers.
@@ -101,8 +105,10 @@ func clusterMismatches(reference *pb.ReportResponse, reports []masterReport) (pr
 }
 
 // checkStores has the leader, if there is one, check the under stores. It returns the mounts whose
-// stores passed, and the problems found.
-func (m *Masters) checkStores(ctx context.Context, reports []masterReport) (healthy []*pb.Mount, problems []string) {
+// stores passed, and the findings, which are nil without a leader.
+func (m *Masters) checkStores(
+	ctx context.Context, reports []masterReport,
+) (healthy []*pb.Mount, _ *pb.CheckStoresResponse) {
 	i := slices.IndexFunc(reports, isServing)
 	if i < 0 {
 		return nil, nil
@@ -115,7 +121,7 @@ func (m *Masters) checkStores(ctx context.Context, reports []masterReport) (heal
 		})
 	if err != nil {
 		err = dfs.Wrap(err, "query the leader", leader.address)
-		return nil, []string{"the under stores were not checked: " + err.Error()}
+		return nil, &pb.CheckStoresResponse{Problems: []string{"the under stores were not checked: " + err.Error()}}
 	}
 
 	for _, mount := range leader.report.Mounts {
@@ -123,7 +129,7 @@ func (m *Masters) checkStores(ctx context.Context, reports []masterReport) (heal
 			healthy = append(healthy, mount)
 		}
 	}
-	return healthy, checked.Problems
+	return healthy, checked
 }
 
 // probeWorkers probes every live worker in the report. It skips lost workers, because the leader's

@@ -107,7 +107,8 @@ type PolicyInfo struct {
 	MoveTo      string `json:"moveTo,omitempty"`
 }
 
-// MountInfo is the JSON form of an under-store mount. SyncInterval is "never" or a Go duration.
+// MountInfo is the JSON form of an under-store mount. SyncInterval is "auto", "never" or a Go
+// duration.
 type MountInfo struct {
 	Path         string            `json:"path"`
 	URI          string            `json:"uri"`
@@ -187,6 +188,9 @@ func DescribeFile(s *dfs.FileStatus) FileInfo {
 
 // SyncText formats an interval in the syntax of --sync. Negative values mean never.
 func SyncText(d time.Duration) string {
+	if d == dfs.SyncAuto {
+		return "auto"
+	}
 	if d < 0 {
 		return "never"
 	}

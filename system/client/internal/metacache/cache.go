@@ -7,6 +7,7 @@
 package metacache
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -54,7 +55,8 @@ type Cache struct {
 	silences     int        // consecutive streams closed because the leader was silent
 	wanted       host.Event // set by the next lookup; non-nil only while pings are paused
 	entries      map[dfs.Path]*entry
-	list         []*entry // the same entries, for random eviction
+	directories  map[dfs.Path]*directory // the parents of the entries
+	list         []*entry                // the same entries, for random eviction
 	requests     []*request
 	stataheads   []*statahead
 	negativeDirs []*negativeDir          // most recently used last
@@ -65,14 +67,37 @@ type Cache struct {
 type entry struct {
 	path     dfs.Path
 	index    int // index in Cache.list
+	parent   *directory
 	statuses []cachedStatus
+}
+
+// directory is what the cached entries of one directory have in common.
+type directory struct {
+	entries int
+	// fresh is the time for which the leader's last listing of the under store confirms the entries.
+	// The leader has invalidated those that the listing did not confirm.
+	fresh Span
 }
 
 // cachedStatus is a status as seen by one identity.
 type cachedStatus struct {
 	who    *rpc.Caller
 	status *dfs.FileStatus
-	span   Span
+	lease  Span
+	fresh  Span // the start of the lease, during which the status needs no sync with an under store
+}
+
+// remaining returns how much longer v may be used. parent is the directory of its entry.
+func (v *cachedStatus) remaining(parent *directory, now time.Time) time.Duration {
+	return min(v.lease.remaining(now), max(v.fresh.remaining(now), parent.fresh.remaining(now)))
+}
+
+// remaining returns the time from now until the end of s, or 0 if s does not hold.
+func (s Span) remaining(now time.Time) time.Duration {
+	if !s.Holds(now) {
+		return 0
+	}
+	return s.Length - now.Sub(s.From)
 }
 
 // request is a GetStatus in flight.
@@ -94,7 +119,7 @@ type request struct {
 // Config.MetadataCache, but every client needs a Cache, because lock callbacks arrive on its
 // callback stream.
 func New(c *session.Conn) *Cache {
-	s := &Cache{c: c, pingInterval: firstRound, entries: map[dfs.Path]*entry{}}
+	s := &Cache{c: c, pingInterval: firstRound, entries: map[dfs.Path]*entry{}, directories: map[dfs.Path]*directory{}}
 	c.Cache = s
 	return s
 }
@@ -120,7 +145,7 @@ func (s *Cache) Stat(ctx context.Context, c *session.View, path dfs.Path) (*dfs.
 		status, err = session.StatusOf(result, "stat", path)
 	}
 
-	s.complete(a, status, time.Duration(result.GetLeaseNs()))
+	s.complete(a, status, result)
 	s.updateNegative(a, !dfs.IsKind(err, dfs.NotFound), result)
 	if status != nil && result.LeaseNs > 0 && !a.wasCached {
 		s.missed(c, path, a.sent)
@@ -171,7 +196,7 @@ func (s *Cache) beginLocked(who *rpc.Caller, path dfs.Path, now time.Time) *requ
 }
 
 func (a *request) message() *pb.GetStatus {
-	get := &pb.GetStatus{Path: string(a.path), StreamId: a.streamID, Leased: a.leased}
+	get := &pb.GetStatus{Path: string(a.path), StreamId: a.streamID, Leased: a.leased, TrustListing: true}
 	if a.filter != nil {
 		get.Filter = a.filter.id
 	}
@@ -188,7 +213,7 @@ func (s *Cache) leasedLocked(now time.Time) bool {
 func (s *Cache) lookupLocked(who *rpc.Caller, path dfs.Path, now time.Time) *cachedStatus {
 	if k := s.entries[path]; k != nil && s.leasedLocked(now) {
 		for i := range k.statuses {
-			if v := &k.statuses[i]; v.who == who && v.span.Holds(now) {
+			if v := &k.statuses[i]; v.who == who && v.remaining(k.parent, now) > 0 {
 				return v
 			}
 		}
@@ -208,7 +233,7 @@ func (s *Cache) LeaseRemaining(c *session.View, path dfs.Path, status *dfs.FileS
 		return 0
 	}
 	s.useLocked(idleRounds)
-	return min(v.span.Length-now.Sub(v.span.From), (idleRounds-1)*s.pingInterval)
+	return min(v.remaining(s.entries[path].parent, now), (idleRounds-1)*s.pingInterval)
 }
 
 func sameAttributes(a, b *dfs.FileStatus) bool {
@@ -267,7 +292,7 @@ func (s *Cache) EnsureStream() {
 // complete ends a request. It caches status if the leader granted a lease on it and the path was
 // not invalidated while the request was in flight. The lease is counted from when the request was
 // sent.
-func (s *Cache) complete(a *request, status *dfs.FileStatus, leased time.Duration) {
+func (s *Cache) complete(a *request, status *dfs.FileStatus, result *pb.Result) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -275,19 +300,23 @@ func (s *Cache) complete(a *request, status *dfs.FileStatus, leased time.Duratio
 	last := len(s.requests) - 1
 	s.requests[i], s.requests[last] = s.requests[last], nil
 	s.requests = s.requests[:last]
-	if status == nil || leased <= 0 || a.invalidated || a.streamID != s.streamID {
+	if status == nil || result.LeaseNs <= 0 || a.invalidated || a.streamID != s.streamID {
 		return
 	}
 
-	v := cachedStatus{who: a.who, status: cloneStatus(status), span: Span{a.sent, leased}}
+	v := cachedStatus{
+		who: a.who, status: cloneStatus(status),
+		lease: Span{a.sent, time.Duration(result.LeaseNs)},
+		fresh: Span{a.sent, time.Duration(cmp.Or(result.FreshNs, result.LeaseNs))},
+	}
+
 	k := s.entries[a.path]
 	if k == nil {
-		if len(s.list) >= maxEntries {
-			s.dropLocked(s.list[s.c.Host.Rand().IntN(len(s.list))])
-		}
-		k = &entry{path: a.path, index: len(s.list)}
-		s.entries[a.path] = k
-		s.list = append(s.list, k)
+		k = s.addLocked(a.path)
+	}
+
+	if siblings := time.Duration(result.SiblingsFreshNs); siblings > k.parent.fresh.remaining(a.sent) {
+		k.parent.fresh = Span{a.sent, siblings}
 	}
 
 	k.statuses = slices.DeleteFunc(k.statuses, func(o cachedStatus) bool { return o.who == a.who })
@@ -334,6 +363,25 @@ func (s *Cache) Mutated(mutation *pb.Operation, result *pb.Result) {
 	}
 }
 
+// addLocked adds an entry without statuses, and evicts another if the cache is full.
+func (s *Cache) addLocked(path dfs.Path) *entry {
+	if len(s.list) >= maxEntries {
+		s.dropLocked(s.list[s.c.Host.Rand().IntN(len(s.list))])
+	}
+
+	parent := s.directories[path.Parent()]
+	if parent == nil {
+		parent = new(directory)
+		s.directories[path.Parent()] = parent
+	}
+	parent.entries++
+
+	k := &entry{path: path, index: len(s.list), parent: parent}
+	s.entries[path] = k
+	s.list = append(s.list, k)
+	return k
+}
+
 // dropLocked removes an entry.
 func (s *Cache) dropLocked(k *entry) {
 	last := s.list[len(s.list)-1]
@@ -341,6 +389,11 @@ func (s *Cache) dropLocked(k *entry) {
 	s.list[len(s.list)-1] = nil
 	s.list = s.list[:len(s.list)-1]
 	delete(s.entries, k.path)
+
+	k.parent.entries--
+	if k.parent.entries == 0 {
+		delete(s.directories, k.path.Parent())
+	}
 }
 
 // apply applies a message from the callback stream. It handles invalidations before the response to

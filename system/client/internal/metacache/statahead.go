@@ -183,10 +183,10 @@ func (s *Cache) sendBatch(ctx context.Context, c *session.View, requests []*requ
 	for i, q := range requests {
 		if results := answer.GetResults(); len(results) == len(requests) && results[i].Error == nil &&
 			results[i].Status != nil {
-			s.complete(q, rpc.StatusFromProto(results[i].Status), time.Duration(results[i].LeaseNs))
+			s.complete(q, rpc.StatusFromProto(results[i].Status), results[i])
 			leased = leased || results[i].LeaseNs > 0
 		} else {
-			s.complete(q, nil, 0)
+			s.complete(q, nil, nil)
 		}
 	}
 	return leased

@@ -48,6 +48,7 @@ type Config struct {
 	ReadBufferBytes     int64
 	DisableShortCircuit bool
 	MetadataCache       bool
+	TrustListings       bool
 	Pin                 *rpc.ClusterPin
 	Coalescer           rpc.CoalescerConfig
 }

@@ -33,7 +33,7 @@ func (c *View) Stat(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.Fi
 		return c.Conn.Cache.Stat(ctx, c, path)
 	}
 
-	get := &pb.GetStatus{Path: string(path)}
+	get := &pb.GetStatus{Path: string(path), TrustListing: c.Conn.Config.TrustListings}
 	if o != nil {
 		get.Locations, get.Access = o.Locations, o.Access
 		get.SyncInterval, get.SyncOverride = o.SyncFields()

@@ -39,7 +39,7 @@ func listMounts(ctx context.Context, c auth.Caller, _ *none) (*body[[]admin.Moun
 type MountSettings struct {
 	ReadOnly     *bool             `json:"readOnly,omitempty"`
 	Shared       *bool             `json:"shared,omitempty" doc:"Let every user access the mount."`
-	SyncInterval string            `json:"syncInterval,omitempty" example:"1m" doc:"A Go duration, or never."`
+	SyncInterval string            `json:"syncInterval,omitempty" example:"1m" doc:"auto (the default), a Go duration, or never."`
 	Options      map[string]string `json:"options,omitempty" doc:"The driver's options."`
 }
 
@@ -58,7 +58,7 @@ func mount(ctx context.Context, c auth.Caller, p dfs.Path, in mountInput) (_ *no
 	b := in.Body
 	m := admin.Mount{
 		Path: p, URI: b.URI, ReadOnly: b.ReadOnly != nil && *b.ReadOnly, Shared: b.Shared != nil && *b.Shared,
-		Options: b.Options, SyncInterval: dfs.DefaultSyncInterval,
+		Options: b.Options, SyncInterval: dfs.SyncAuto,
 	}
 	if b.SyncInterval != "" {
 		m.SyncInterval, err = dfs.ParseSyncInterval(b.SyncInterval)

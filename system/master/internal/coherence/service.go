@@ -44,8 +44,7 @@ func New(
 // same time, the new leader also waits this long before it replies to requests.
 const StreamLease = time.Second
 
-// MaxLease is the longest duration of a cache lease. A lease is shorter if the path's next metadata
-// sync is due sooner.
+// MaxLease is the longest duration of a cache lease.
 const MaxLease = time.Hour
 
 // CallbackStream is the server side of an RPC of the Callbacks service.
@@ -140,34 +139,60 @@ func (s *Service) receive(ctx context.Context, stream CallbackStream, w *cachele
 	}
 }
 
-// Grant grants a cache lease on n, the inode at p, and returns its duration, or 0 if it is refused.
-// The lease ends when the next sync is due. Block locations cannot be leased, because they are not
-// in the inode. Call Grant inside the View that read n.
-func (s *Service) Grant(r inodestore.Reader, op *proto.GetStatus, p dfs.Path, n *inodestore.Inode) time.Duration {
+// Grant grants a cache lease on n, the inode at p, and adds it to res, unless the lease is refused.
+// Block locations cannot be leased, because they are not in the inode. Call Grant inside the View
+// that read n.
+//
+// The lease outlasts the path's next sync, so that one reply after a listing of the directory can
+// renew all of the client's statuses in it. The listing has invalidated those that changed.
+func (s *Service) Grant(r inodestore.Reader, op *proto.GetStatus, p dfs.Path, n *inodestore.Inode, res *proto.Result) {
 	if op.Locations || op.SyncOverride {
-		return 0
+		return
 	}
 
-	rest := MaxLease
-	if mount, _ := s.State.Mounts().Resolve(p); mount != nil {
-		rest = min(rest, s.syncer.TimeUntilDue(p, false, mount.Interval()))
-	}
-	if rest <= 0 {
-		return 0
+	fresh := freshFor(s.validity(p, false))
+	if fresh <= 0 {
+		return
 	}
 
 	dentries, err := namespace.Dentries(r, p)
 	if err != nil || !s.Table.Grant(op.StreamId, p, dentries, n.IsDir()) {
-		return 0
+		return
 	}
 
-	if n.IsDir() {
-		if s.Host.Now().Sub(namespace.EntriesChanged(r, n)).Abs() < busyDirectory {
-			return min(rest, busyDirectoryTTL)
-		}
+	lease := MaxLease
+	if n.IsDir() && s.Host.Now().Sub(namespace.EntriesChanged(r, n)).Abs() < busyDirectory {
+		lease = busyDirectoryTTL
+	} else if n.IsDir() {
 		s.Table.GrantTimes(op.StreamId, dentries[len(dentries)-1])
 	}
-	return rest
+
+	if fresh >= lease || s.State.Mounts().At(p) != nil { // A listing does not cover a mount point.
+		res.LeaseNs = int64(min(lease, fresh))
+		return
+	}
+
+	res.LeaseNs = int64(lease)
+	res.FreshNs = int64(fresh)
+	res.SiblingsFreshNs = int64(s.validity(p.Parent(), true).UntilRefresh)
+}
+
+// validity returns the validity of p, or of its children, under the sync interval of its mount.
+func (s *Service) validity(p dfs.Path, children bool) metasync.Validity {
+	mount, _ := s.State.Mounts().Resolve(p)
+	if mount == nil {
+		return metasync.Forever
+	}
+	return s.syncer.Validity(metasync.Query{Path: p, Children: children, Interval: mount.SyncInterval})
+}
+
+// freshFor returns how long a client may cache metadata. The time ends early, so that the client's
+// next request tells the leader to refresh the metadata before it expires.
+func freshFor(v metasync.Validity) time.Duration {
+	if v.Expiring() {
+		return v.Left
+	}
+	return v.UntilRefresh
 }
 
 // A directory whose entries changed within busyDirectory is likely to change again. A cache lease
@@ -190,16 +215,14 @@ func (s *Service) GrantNames(
 ) {
 	parent := p.Parent()
 	dir, _, err := s.State.Status(r, req, parent)
-	if err != nil || !dir.IsDir() || !namespace.MayRead(req, dir) || op.SyncOverride || op.Path != string(p) {
+	if err != nil || !dir.IsDir() || !namespace.MayRead(req, dir) || !op.TrustListing || op.SyncOverride ||
+		op.Path != string(p) {
 		return
 	}
 
-	rest := MaxLease
-	if mount, _ := s.State.Mounts().Resolve(p); mount != nil {
-		rest = min(rest, s.syncer.TimeUntilDue(parent, true, mount.Interval()))
-		if rest <= 0 || !dir.Loaded {
-			return
-		}
+	rest := min(MaxLease, s.validity(parent, true).Left)
+	if mount, _ := s.State.Mounts().Resolve(p); mount != nil && (rest <= 0 || !dir.Loaded) {
+		return
 	}
 
 	names, count := new(dfs.NameFilter), 0

@@ -9,7 +9,6 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/master/internal/leadership"
-	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
@@ -101,7 +100,7 @@ func (v *Validator) rootOf(
 ) (*proto.JobRoot, error) {
 	interval := time.Duration(0)
 	if spec.Kind == job.Consistency { // A sync would repair the differences that the job looks for.
-		interval = metasync.Never
+		interval = dfs.SyncNever
 	}
 
 	root := &proto.JobRoot{Path: text}
@@ -222,12 +221,12 @@ func (v *Validator) checkTargetType(
 		return dfs.Wrap(err, op+": find the target's directory", string(target.Parent()))
 	}
 
-	to, err := v.status(ctx, string(target), owner, metasync.Never)
+	to, err := v.status(ctx, string(target), owner, dfs.SyncNever)
 	if err != nil {
 		return nil // The job will create it.
 	}
 
-	from, err := v.status(ctx, string(source), owner, metasync.Never)
+	from, err := v.status(ctx, string(source), owner, dfs.SyncNever)
 	switch dir := into || (err == nil && from.IsDir()); {
 	case dir && !to.IsDir():
 		return dfs.Errorf(dfs.NotDirectory, op, string(target),

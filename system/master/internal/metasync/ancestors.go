@@ -29,7 +29,7 @@ func (s *Syncer) Ancestors(ctx context.Context, p dfs.Path, self bool, interval 
 			return nil // The sync of p itself loads the missing ancestors.
 		}
 
-		if n.Persist == dfs.Persisted && s.Due(dir, false, interval) {
+		if n.Persist == dfs.Persisted && s.Validity(Query{Path: dir, Interval: interval}).Expiring() {
 			store, err := s.open(ctx, mount)
 			if err != nil {
 				return err
@@ -39,7 +39,7 @@ func (s *Syncer) Ancestors(ctx context.Context, p dfs.Path, self bool, interval 
 			entry, err := store.Stat(ctx, mount.Path.Relative(dir))
 			switch {
 			case err == nil && entry.Dir && !namespace.AttributesChanged(n, entry):
-				s.MarkSynced(dir, false, began)
+				s.MarkSynced(Target{dir, Entry}, began)
 			case err != nil && !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotDirectory):
 				return dfs.Wrap(err, "look up in the under store", string(dir))
 			default:

@@ -117,13 +117,13 @@ func TestFailedSyncIsNotRecorded(t *testing.T) {
 	if err := r.s.Path(ctx, "/m/f"); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("%v", err)
 	}
-	if !r.s.Due("/m/f", false, time.Hour) || r.s.inFlight.Len() != 0 {
-		t.Errorf("due %v, %d syncs in flight", r.s.Due("/m/f", false, time.Hour), r.s.inFlight.Len())
+	if !r.due("/m/f", false, time.Hour) || r.s.inFlight.Len() != 0 {
+		t.Errorf("due %v, %d syncs in flight", r.due("/m/f", false, time.Hour), r.s.inFlight.Len())
 	}
 
 	b.err = nil
 	r.must(r.s.Path(ctx, "/m/f"))
-	if r.s.Due("/m/f", false, time.Hour) || r.peek("/m/f") == nil {
+	if r.due("/m/f", false, time.Hour) || r.peek("/m/f") == nil {
 		t.Error("the successful sync was not recorded")
 	}
 }

@@ -153,7 +153,7 @@ func (m *merge) count(p dfs.Path, l *namespace.Listing) {
 	}
 	if l.After == "" && l.Complete && !l.Partial && m.synced < maxSyncedDirectories {
 		m.synced++
-		m.s.MarkSynced(p, true, m.began)
+		m.s.MarkSynced(Target{p, Children}, m.began)
 	}
 }
 
@@ -310,6 +310,10 @@ func (j *join) compare(n *inodestore.Inode, e *ufs.Entry) error {
 func (j *join) flush(finished *namespace.Listing) error {
 	if len(j.batch) == 0 && finished == nil {
 		return nil
+	}
+
+	if len(j.batch) > 0 {
+		j.s.markChanged(j.sync.Dir)
 	}
 
 	recheck, err := j.sync.Apply(j.ctx, j.batch, finished)

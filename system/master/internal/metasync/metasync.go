@@ -1,9 +1,9 @@
-// Package metasync synchronizes the namespace with the under stores. It loads metadata on first
-// access, and compares it again once its mount's sync interval has passed. This package decides
-// when to query the under store; namespace.Evaluator decides how to apply the differences.
+// Package metasync synchronizes the namespace with the under stores, and records when it last did
+// (times.go). Package understore decides what to sync and when; namespace.Evaluator decides how to
+// apply the differences.
 //
-// Path syncs one path, Children one directory and Load a tree. Concurrent callers of Path or
-// Children for the same target share one sync.
+// Path syncs one path, Children one directory, and List or Load a tree. Concurrent callers of Path
+// or Children for the same target share one sync.
 //
 // A listing must not undo what Forebay changes while it runs. Path, and Children for all but huge
 // directories, hold a path lock, for which writes through Forebay wait. Longer listings run under a
@@ -18,9 +18,7 @@ package metasync
 import (
 	"context"
 	"errors"
-	"math"
 	"sync"
-	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -32,14 +30,10 @@ import (
 
 // Limits of a Syncer.
 const (
-	batchEntries     = 250     // children per journal entry
-	maxConcurrent    = 16      // concurrent syncs per mount
-	maxLargeListings = 2       // concurrent listings with large chunks, which take about 100 MB each
-	maxSyncTimes     = 500_000 // paths and directory listings whose last sync time is recorded
+	batchEntries     = 250 // children per journal entry
+	maxConcurrent    = 16  // concurrent syncs per mount
+	maxLargeListings = 2   // concurrent listings with large chunks, which take about 100 MB each
 )
-
-// Never is the sync interval that loads metadata once and never compares it again.
-const Never = dfs.SyncNever
 
 // Syncer synchronizes metadata during one leader term. It maintains these invariants:
 //
@@ -52,6 +46,7 @@ const Never = dfs.SyncNever
 //   - Each sync holds at most two chunks of the listing, and one page of batchEntries children per
 //     level of the tree.
 type Syncer struct {
+	*Times
 	h             host.Host
 	m             *namespace.StateMachine
 	e             *namespace.Evaluator
@@ -60,8 +55,7 @@ type Syncer struct {
 	largeListings *host.Semaphore
 
 	mu       sync.Mutex
-	synced   map[target]time.Time
-	inFlight *flow.Singleflight[target, struct{}]
+	inFlight *flow.Singleflight[Target, struct{}]
 	slots    map[dfs.MountID]*host.Semaphore // per mount, so that a hung under store does not delay others
 }
 
@@ -70,81 +64,104 @@ type Syncer struct {
 func New(h host.Host, m *namespace.StateMachine, e *namespace.Evaluator,
 	open func(context.Context, *mounttable.Mount) (ufs.Store, error), onRemoved namespace.Removed) *Syncer {
 	return &Syncer{h: h, m: m, e: e, open: open, onRemoved: onRemoved, slots: map[dfs.MountID]*host.Semaphore{},
-		synced: map[target]time.Time{}, inFlight: flow.NewSingleflight[target, struct{}](h),
+		Times: newTimes(h, m.Mounts), inFlight: flow.NewSingleflight[Target, struct{}](h),
 		largeListings: host.NewSemaphore(h, maxLargeListings)}
-}
-
-// Due reports whether p, or its children, must be synced again before they are served.
-func (s *Syncer) Due(p dfs.Path, children bool, interval time.Duration) bool {
-	if interval < 0 {
-		return false
-	}
-	if interval == 0 {
-		return true
-	}
-	at := s.lastSync(p, children)
-	since := s.h.Now().Sub(at)
-	return at.IsZero() || since >= interval || since < 0 // The clock may have been set back.
-}
-
-// lastSync returns when p or its children were last compared, or the zero time. Listing a directory
-// also compares each of its children, except for mount points.
-func (s *Syncer) lastSync(p dfs.Path, children bool) time.Time {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	at := s.synced[target{p, children}]
-	if !children && s.m.Mounts().At(p) == nil {
-		if listed := s.synced[target{p.Parent(), true}]; listed.After(at) {
-			return listed
-		}
-	}
-	return at
-}
-
-// MarkSynced records that p, or its children, matched the under store at time at.
-func (s *Syncer) MarkSynced(p dfs.Path, children bool, at time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.recordLocked(target{p, children}, at)
-}
-
-// Reset forgets all sync times, so that every path is due for a sync.
-func (s *Syncer) Reset() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	clear(s.synced)
-}
-
-// TimeUntilDue returns the time until p, or its children, must be synced again. It returns 0 if a
-// sync is due.
-func (s *Syncer) TimeUntilDue(p dfs.Path, children bool, interval time.Duration) time.Duration {
-	if interval < 0 {
-		return math.MaxInt64
-	}
-	return min(max(interval-s.h.Now().Sub(s.lastSync(p, children)), 0), interval)
 }
 
 // Path loads or syncs one path, along with any unknown ancestors. It is not an error if the under
 // store does not have the path.
 func (s *Syncer) Path(ctx context.Context, p dfs.Path) error {
-	return s.syncShared(ctx, target{p, false}, false, s.syncPath)
+	return s.syncShared(ctx, Target{p, Entry}, false, s.syncPath)
 }
 
 // Children loads or syncs the direct children of a directory. A directory that is missing from the
 // under store is removed. If the root of the mount is missing, Children returns UnderStore and
 // removes nothing, because the cause may be an unmounted disk.
 func (s *Syncer) Children(ctx context.Context, p dfs.Path) error {
-	return s.syncShared(ctx, target{p, true}, false, s.syncChildren)
+	return s.syncShared(ctx, Target{p, Children}, false, s.syncChildren)
 }
 
 // SyncNow is like Path or Children, but guarantees that the under store is queried after the call
 // begins, as a sync interval of 0 requires.
 func (s *Syncer) SyncNow(ctx context.Context, p dfs.Path, children bool) error {
-	work := s.syncPath
 	if children {
-		work = s.syncChildren
+		return s.syncShared(ctx, Target{p, Children}, true, s.syncChildren)
 	}
-	return s.syncShared(ctx, target{p, children}, true, work)
+	return s.syncShared(ctx, Target{p, Entry}, true, s.syncPath)
+}
+
+// Confirm is like Path, but needs only one request for an entry that is unchanged. In return, it
+// does not notice if keys appear below the name of an object.
+func (s *Syncer) Confirm(ctx context.Context, p dfs.Path) error {
+	return s.syncShared(ctx, Target{p, Entry}, false, s.confirm)
+}
+
+// ConfirmNow is like Confirm, with the guarantee of SyncNow.
+func (s *Syncer) ConfirmNow(ctx context.Context, p dfs.Path) error {
+	return s.syncShared(ctx, Target{p, Entry}, true, s.confirm)
+}
+
+// confirm implements Confirm. It takes no path lock unless the entry has changed.
+func (s *Syncer) confirm(ctx context.Context, p dfs.Path) error {
+	mount, rel := s.m.Mounts().Resolve(p)
+	n, _, _, _ := s.m.Peek(p)
+	if mount == nil || rel == "" || n == nil || n.Persist != dfs.Persisted {
+		return s.syncPath(ctx, p)
+	}
+
+	store, err := s.open(ctx, mount)
+	if err != nil {
+		return err
+	}
+
+	began := s.h.Now()
+	entry, err := ufs.StatAs(ctx, store, rel, n.IsDir())
+	if err != nil && !isAbsent(err) {
+		return dfs.Wrap(err, "look up in the under store", string(p))
+	}
+
+	n, _, _, _ = s.m.Peek(p)
+	if err != nil || n == nil || namespace.Differs(n, &entry) {
+		return s.syncPath(ctx, p)
+	}
+
+	// In an object store, an entry proves all there is to know about the directories above it.
+	for dir := p.Parent(); !mount.POSIX && dir != mount.Path; dir = dir.Parent() {
+		s.MarkSynced(Target{dir, Entry}, began)
+	}
+	return nil
+}
+
+// List syncs the children or the tree of a known directory, and returns the number of entries that
+// it listed. Unlike Children it takes no path lock, so it delays no other operation. If there are
+// more than about maxEntries, it keeps what it has loaded and returns false.
+func (s *Syncer) List(ctx context.Context, target Target, maxEntries int) (entries int, complete bool, err error) {
+	dir := target.Path
+	mount, rel := s.m.Mounts().Resolve(dir)
+	if mount == nil {
+		return 0, true, nil
+	}
+
+	store, err := s.open(ctx, mount)
+	if err != nil {
+		return 0, false, err
+	}
+
+	t := &treeSync{
+		s: s, mountID: mount.ID, store: store, root: dir, rel: rel, shallow: target.Scope == Children,
+		maxEntries: maxEntries, progress: &Progress{path: dir},
+	}
+
+	err = t.run(ctx, false)
+	switch {
+	case errors.Is(err, errPaused):
+		return t.entries, false, nil
+	case isAbsent(err):
+		return 0, true, s.listingIsGone(ctx, dir)
+	case err == nil && t.entries == 0: // The flat listing of a missing directory is empty.
+		return 0, true, s.syncPath(ctx, dir)
+	}
+	return t.entries, err == nil, dfs.Wrap(err, "list the under store", string(dir))
 }
 
 // syncPath syncs one path and, where needed, its ancestors up to the root of the mount. It releases
@@ -243,8 +260,11 @@ func (s *Syncer) syncLocked(
 		return true, err
 	}
 
-	_, err = s.e.SyncChildren(ctx, lock, p.Parent(), []namespace.SyncEntry{{Entry: entry, Gone: gone}},
+	changed, err := s.e.SyncChildren(ctx, lock, p.Parent(), []namespace.SyncEntry{{Entry: entry, Gone: gone}},
 		false, s.onRemoved)
+	if changed > 0 {
+		s.markChanged(p.Parent())
+	}
 	return true, err
 }
 

@@ -66,7 +66,7 @@ func newFixture(t testing.TB, h host.Host, wrap func(ufs.Store) ufs.Store) *fixt
 		r.removed = append(r.removed, n.Name)
 	})
 
-	out, err := r.e.Mount(ctx, root, mounttable.Mount{Path: "/m", URI: "mem://a", SyncInterval: Never})
+	out, err := r.e.Mount(ctx, root, mounttable.Mount{Path: "/m", URI: "mem://a", SyncInterval: dfs.SyncNever})
 	r.must(err)
 	r.must(out.Proposal.Wait(ctx))
 	return r
@@ -85,6 +85,10 @@ func (r *fixture) close(j io.Closer) {
 	if j != nil {
 		r.must(j.Close())
 	}
+}
+
+func (r *fixture) due(p dfs.Path, children bool, interval time.Duration) bool {
+	return r.s.Validity(Query{Path: p, Children: children, Interval: interval}).Due()
 }
 
 func (r *fixture) must(err error) {
@@ -483,23 +487,23 @@ func TestDue(t *testing.T) {
 		}{
 			{"/m/d", true, time.Minute, 0, false},
 			{"/m/d", true, 0, 0, true},
-			{"/m/d", true, Never, 0, false},
+			{"/m/d", true, dfs.SyncNever, 0, false},
 			{"/m/d/f", false, time.Minute, 0, false}, // covered by the parent's listing
 			{"/m/d/f", true, time.Minute, 0, true},
-			{"/m/other", true, Never, 0, false},
+			{"/m/other", true, dfs.SyncNever, 0, false},
 			{"/m/other", true, time.Hour, 0, true},
 			{"/m/d", true, time.Minute, 59 * time.Second, false},
 			{"/m/d", true, time.Minute, time.Second, true},
 			{"/m/d/f", false, time.Minute, 0, true},
 		} {
 			_ = v.Sleep(ctx, c.sleep)
-			if got := r.s.Due(c.p, c.children, c.interval); got != c.want {
+			if got := r.due(c.p, c.children, c.interval); got != c.want {
 				t.Errorf("%+v: due %v", c, got)
 			}
 		}
 
-		r.s.synced[target{"/m/d", true}] = v.Now().Add(time.Hour) // The clock was an hour ahead.
-		if !r.s.Due("/m/d", true, time.Minute) {
+		r.s.MarkSynced(Target{"/m/d", Children}, v.Now().Add(time.Hour)) // The clock was an hour ahead.
+		if !r.due("/m/d", true, time.Minute) {
 			t.Error("setting the clock back delayed the next sync")
 		}
 	})
@@ -509,18 +513,18 @@ func TestDue(t *testing.T) {
 	}
 }
 
-// TestSyncTimesAreBounded checks that the recorded sync times are cleared at the limit.
+// TestSyncTimesAreBounded checks that the oldest sync times are forgotten at the limit.
 func TestSyncTimesAreBounded(t *testing.T) {
 	r := newFixture(t, host.NewReal(), nil)
 	defer r.close(nil)
 
 	for i := range maxSyncTimes {
-		r.s.synced[target{dfs.Path(fmt.Sprint(i)), false}] = r.h.Now()
+		r.s.MarkSynced(Target{Path: dfs.Path(fmt.Sprint("/m/", i))}, r.h.Now())
 	}
 
 	r.must(r.s.Path(ctx, "/m/x"))
-	if n := len(r.s.synced); n != 1 {
-		t.Errorf("%d remembered", n)
+	if n := r.s.entries.Len(); n > maxSyncTimes || !r.due("/m/0", false, time.Hour) || r.due("/m/x", false, time.Hour) {
+		t.Errorf("%d remembered, or the wrong ones", n)
 	}
 	if r.s.inFlight.Len() != 0 {
 		t.Errorf("%d syncs are still in flight", r.s.inFlight.Len())

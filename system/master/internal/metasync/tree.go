@@ -33,7 +33,7 @@ var (
 	buggifySmallChunk = host.NewBuggify("a listing is merged three entries at a time")
 )
 
-// errPaused ends a listing whose time is up.
+// errPaused ends a listing that has reached its limit of time or entries.
 var errPaused = errors.New("the listing is paused")
 
 // treeSync merges the under store's listing of one directory, or of its whole tree, into the
@@ -46,21 +46,27 @@ type treeSync struct {
 	rel     string // the path of root in store
 	shallow bool
 	// inventory, if not nil, replaces the listing. It is sorted by key, and may be incomplete.
-	inventory []ufs.Entry
-	user      *namespace.Request // if not nil, directories that this user may not list are skipped
-	until     time.Time          // if not zero, when to pause
+	inventory  []ufs.Entry
+	user       *namespace.Request // if not nil, directories that this user may not list are skipped
+	until      time.Time          // if not zero, when to pause
+	maxEntries int                // if not zero, pause after more entries than this
 
 	cursor   string // the last key that was merged
+	entries  int    // the number of entries listed so far
 	progress *Progress
 }
 
-// run merges the keys after t.cursor. It returns errPaused if it stopped at t.until, and the under
-// store's error if the root cannot be listed. With lock, it lists the first chunk under a path
-// lock.
+// run merges the keys after t.cursor. It returns errPaused if it stopped at one of its limits, and
+// the under store's error if the root cannot be listed. With lock, it lists the first chunk under a
+// path lock.
 func (t *treeSync) run(ctx context.Context, lock bool) error {
+	began, whole := t.s.h.Now(), t.cursor == "" && t.inventory == nil
 	for outdated := 0; ; {
 		before := t.cursor
 		err := t.attempt(ctx, lock || outdated >= lockAfter)
+		if err == nil && whole && t.progress.SkippedCount == 0 {
+			t.markSynced(began)
+		}
 		if !errors.Is(err, namespace.ErrListingOutdated) {
 			return err
 		}
@@ -75,6 +81,14 @@ func (t *treeSync) run(ctx context.Context, lock bool) error {
 			return dfs.Errorf(dfs.Conflict, "sync", string(t.root),
 				"its directories keep being renamed or removed: try again")
 		}
+	}
+}
+
+// markSynced records a listing that has covered everything. Merges record only small directories.
+func (t *treeSync) markSynced(began time.Time) {
+	t.s.MarkSynced(Target{t.root, Children}, began)
+	if !t.shallow {
+		t.s.MarkSynced(Target{t.root, Tree}, began)
 	}
 }
 
@@ -197,7 +211,10 @@ func (a *attempt) visit(page []ufs.Entry) error {
 		a.large = true
 	}
 
-	if !a.until.IsZero() && a.s.h.Now().After(a.until) && c.last != c.first {
+	a.entries += len(page)
+	late := !a.until.IsZero() && a.s.h.Now().After(a.until)
+	tooMany := a.maxEntries > 0 && a.entries > a.maxEntries
+	if (late || tooMany) && c.last != c.first {
 		return errPaused
 	}
 	return nil

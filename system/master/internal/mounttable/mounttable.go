@@ -22,7 +22,7 @@ type Mount struct {
 	ReadOnly     bool
 	Shared       bool              // visible to other users in listings of mounts
 	Options      map[string]string `json:",omitempty"` // includes secrets, usually encrypted; see Redacted
-	SyncInterval time.Duration     // negative: load once; 0: sync on every access
+	SyncInterval time.Duration     // may be dfs.SyncAuto or dfs.SyncNever; 0: sync on every access
 	// POSIX is set if the store keeps owners and modes, and renames directories atomically.
 	// Symlinks is set if it also has symbolic links. Both are determined when the store is mounted.
 	POSIX    bool `json:",omitempty"`
@@ -36,12 +36,16 @@ type Mount struct {
 // matters, because every path is due once in each leadership epoch.
 const unverifiedInterval = 24 * time.Hour
 
-// Interval returns the sync interval that applies to the mount.
+// Interval returns IntervalFor the mount's own sync interval.
 func (m *Mount) Interval() time.Duration { return m.IntervalFor(m.SyncInterval) }
 
-// IntervalFor returns the sync interval that applies to a request for the given one.
+// IntervalFor returns the sync interval that applies to a request for the given one. It is negative
+// only if the mount is never synced. For dfs.SyncAuto it is the shortest interval.
 func (m *Mount) IntervalFor(requested time.Duration) time.Duration {
-	if requested < 0 && m.Unverified {
+	switch {
+	case requested == dfs.SyncAuto:
+		return dfs.MinAutoSync
+	case requested < 0 && m.Unverified:
 		return unverifiedInterval
 	}
 	return requested

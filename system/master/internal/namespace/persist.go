@@ -350,7 +350,7 @@ func replacement(mounts *mounttable.Table, path, fingerprint string) string {
 	if err != nil {
 		return ""
 	}
-	if mount, _ := mounts.Resolve(p); mount == nil || mount.SyncInterval < 0 {
+	if mount, _ := mounts.Resolve(p); mount == nil || dfs.NeverSyncs(mount.SyncInterval) {
 		return ""
 	}
 	return string(p) + "\x00" + fingerprint

@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/cachelease"
+	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
 )
@@ -107,7 +108,7 @@ func (b *batch) dispatch(i int) {
 	if hint := op.NameHint; hint != nil {
 		b.Coherence.Table.AddName(hint.Filter, dfs.NameHash(hint.Name))
 	}
-	if !s.blocks && b.runInline(i, s) {
+	if !s.blocks && b.entrySync(b.req, s, op) == nil && b.runInline(i, s) {
 		return
 	}
 
@@ -233,11 +234,15 @@ func (b *batch) serveReads() {
 	}
 
 	var rest []unfinished
+	var expiring []metasync.Query
 	for some := range slices.Chunk(b.reads, readsInView) {
 		_ = b.State.View(func(r inodestore.Reader) error {
 			v := b.newView(r, &b.req)
 			for _, i := range some {
 				b.results[i] = v.read(b.ops[i])
+				if v.expiring != nil {
+					expiring = append(expiring, *v.expiring)
+				}
 				if b.Coherence.Table.Invalidating() && b.consistency == proto.Consistency_LINEARIZABLE {
 					rest = append(rest, unfinished{i, v.sync, b.Coherence.Pending(r, v.reveals)})
 				} else if v.sync != nil {
@@ -246,6 +251,10 @@ func (b *batch) serveReads() {
 			}
 			return nil
 		})
+	}
+
+	for _, q := range expiring {
+		b.Stores.RefreshAhead(q)
 	}
 
 	for _, u := range rest {

@@ -152,6 +152,10 @@ func (x *Executor) replayOrRun(
 		return c.statusReply(namespace.Outcome{}, s.path(op))(p), nil
 	}
 
+	if err := x.syncEntry(ctx, r, s, op); err != nil {
+		return nil, err
+	}
+
 	return c.retryOnRelink(ctx, func() (*proto.Result, error) {
 		r := r
 		resolved, file := x.resolvePrimary(&r, s, op)

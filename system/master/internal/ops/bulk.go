@@ -18,10 +18,6 @@ import (
 // It logs nothing, so it can be interrupted and repeated. Workers drop the data asynchronously, and
 // a worker that is offline keeps its copies.
 func free(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.Free) (*proto.Result, error) {
-	if err := c.Stores.LoadIfUnknown(ctx, p); err != nil {
-		return nil, err
-	}
-
 	n, err := c.Evaluator.CheckSetAttribute(r, p, &proto.SetAttribute{})
 	if err != nil {
 		return nil, dfs.Wrap(err, "free", string(p))

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
@@ -114,7 +115,7 @@ func publishDirect(
 	}
 
 	r.Stored = &entry
-	c.Stores.Syncer.MarkSynced(p, false, began)
+	c.Stores.Syncer.MarkSynced(metasync.Target{Path: p}, began)
 	confirmed := withFingerprint(op, entry.Fingerprint)
 	return c.reply(ctx, string(p))(c.Evaluator.Complete(ctx, r, confirmed, c.Blocks.OnComplete(confirmed)))
 }

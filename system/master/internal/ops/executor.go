@@ -140,17 +140,6 @@ func (c *call) mayBlock() error {
 	return nil
 }
 
-// load loads p from the under store, unless the namespace already shows whether p exists.
-func (c *call) load(ctx context.Context, p dfs.Path) error {
-	if c.Stores.Known(p) {
-		return nil
-	}
-	if err := c.mayBlock(); err != nil {
-		return err
-	}
-	return c.Stores.LoadIfUnknown(ctx, p)
-}
-
 // needsStore reports whether the evaluator rejected a mutation because the under store must change
 // first.
 func needsStore(err error) bool {

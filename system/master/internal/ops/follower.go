@@ -1,14 +1,18 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/leadership"
+	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
@@ -21,6 +25,9 @@ import (
 // arrived. The reply also waits until the leader has returned an index at least as high as the
 // state that the read saw. Otherwise the follower could reveal a change that a caching client has
 // not yet invalidated, and a later read from that client's cache would go back in time.
+//
+// Only the leader knows when a path was last synced with its under store, so the first call also
+// asks about the paths of the reads. The follower serves those that are fresh.
 type Follower struct {
 	ctx    context.Context
 	host   host.Host
@@ -30,6 +37,20 @@ type Follower struct {
 	rounds leadership.Rounds
 	leader atomic.Pointer[string] // the leader's address as of the last batch
 	served atomic.Int64
+
+	mu   sync.Mutex
+	next *freshnessRound // the queries for the next ReadIndex call, or nil
+}
+
+// maxQueryBytes limits the paths in one ReadIndex call. Further reads go to the leader.
+const maxQueryBytes = 1 << 20
+
+// freshnessRound holds the queries of one ReadIndex call.
+type freshnessRound struct {
+	queries []metasync.Query
+	bytes   int
+	// Only the call writes fresh, before it returns. It stays nil if the call fails.
+	fresh map[metasync.Query]bool
 }
 
 // NewFollower returns a Follower that works until ctx ends. The caller must close it.
@@ -50,6 +71,7 @@ func (f *Follower) Execute(
 	ctx context.Context, leader string, req namespace.Request, ops []*proto.Operation,
 ) *proto.ResultBatch {
 	f.leader.Store(&leader)
+	round := f.ask(ops)
 	index, err := f.rounds.Join(ctx, f.host, f.fetchReadIndex)
 	if err == nil {
 		err = f.state.WaitApplied(ctx, index)
@@ -62,7 +84,7 @@ func (f *Follower) Execute(
 	for some := range slices.Chunk(ops, readsInView) {
 		err := f.state.View(func(r inodestore.Reader) error {
 			seen = f.state.AppliedIndex()
-			v := &view{state: f.state, reader: r, req: &req, pages: &f.pages}
+			v := &view{state: f.state, reader: r, req: &req, pages: &f.pages, fresh: round.fresh}
 			for _, op := range some {
 				results = append(results, f.read(v, op))
 			}
@@ -84,6 +106,61 @@ func (f *Follower) Execute(
 		}
 	}
 	return &proto.ResultBatch{Results: results}
+}
+
+// ask adds the queries of ops to the next ReadIndex call. That call has finished when the caller's
+// next Join returns, because calls run one after another.
+func (f *Follower) ask(ops []*proto.Operation) *freshnessRound {
+	var queries []metasync.Query
+	for _, op := range ops {
+		if q, ok := f.queryOf(op); ok {
+			queries = append(queries, q)
+		}
+	}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if f.next == nil {
+		f.next = new(freshnessRound)
+	}
+
+	for _, q := range queries {
+		if f.next.bytes < maxQueryBytes {
+			f.next.queries = append(f.next.queries, q)
+			f.next.bytes += len(q.Path) + queryOverheadBytes
+		}
+	}
+	return f.next
+}
+
+// queryOverheadBytes is the most that a query's encoding adds to its path.
+const queryOverheadBytes = 24
+
+// queryOf returns the query whose answer decides whether a follower can serve op.
+func (f *Follower) queryOf(op *proto.Operation) (_ metasync.Query, needed bool) {
+	var path string
+	var how freshness
+	if get := op.GetGetStatus(); get != nil {
+		path = get.Path
+		how = freshness{override: get.SyncOverride, interval: time.Duration(get.SyncInterval)}
+	} else if list := op.GetListStatus(); list != nil && list.StartAfter == "" {
+		path = list.Path
+		how = freshness{children: true, override: list.SyncOverride, interval: time.Duration(list.SyncInterval)}
+	}
+
+	p, err := dfs.ParsePath(path)
+	if err != nil {
+		return metasync.Query{}, false
+	}
+
+	mount, _ := f.state.Mounts().Resolve(p)
+	if mount == nil {
+		return metasync.Query{}, false
+	}
+
+	q := how.query(p, mount)
+	return q, mount.IntervalFor(q.Interval) > 0
 }
 
 // unavailable rejects a batch with Unavailable, so that the client tries the leader.
@@ -110,6 +187,11 @@ func (f *Follower) read(v *view, op *proto.Operation) *proto.Result {
 // fetchReadIndex calls ReadIndex on the leader.
 func (f *Follower) fetchReadIndex() (uint64, error) {
 	const op = "get the read index"
+	f.mu.Lock()
+	round := cmp.Or(f.next, new(freshnessRound))
+	f.next = nil
+	f.mu.Unlock()
+
 	address := *f.leader.Load()
 	if address == "" {
 		return 0, dfs.Errorf(dfs.Unavailable, op, "", "no leader is known")
@@ -123,6 +205,40 @@ func (f *Follower) fetchReadIndex() (uint64, error) {
 	ctx, cancel := f.host.WithTimeout(f.ctx, leadership.CheckTimeout)
 	defer cancel()
 
-	res, err := proto.NewFollowersClient(conn).ReadIndex(ctx, &proto.ReadIndexRequest{})
-	return res.GetIndex(), dfs.Wrap(rpc.FromStatus(err), op, address)
+	request := &proto.ReadIndexRequest{}
+	for _, q := range round.queries {
+		request.Queries = append(request.Queries,
+			&proto.FreshnessQuery{Path: string(q.Path), Children: q.Children, SyncInterval: int64(q.Interval)})
+	}
+
+	res, err := proto.NewFollowersClient(conn).ReadIndex(ctx, request)
+	if err != nil {
+		return 0, dfs.Wrap(rpc.FromStatus(err), op, address)
+	}
+
+	round.fresh = make(map[metasync.Query]bool, len(res.Fresh))
+	for i, fresh := range res.Fresh[:min(len(res.Fresh), len(round.queries))] {
+		round.fresh[round.queries[i]] = fresh
+	}
+	return res.Index, nil
+}
+
+// AnswerQueries reports for each of a follower's queries whether its path is fresh, and refreshes
+// those that are about to expire. The leader must call it before it determines the read index.
+func (x *Executor) AnswerQueries(queries []*proto.FreshnessQuery) []bool {
+	fresh := make([]bool, len(queries))
+	for i, query := range queries {
+		p, err := dfs.ParsePath(query.Path)
+		if err != nil {
+			continue
+		}
+
+		q := metasync.Query{Path: p, Children: query.Children, Interval: time.Duration(query.SyncInterval)}
+		validity := x.Stores.Syncer.Validity(q)
+		fresh[i] = !validity.Due()
+		if fresh[i] && validity.Expiring() {
+			x.Stores.RefreshAhead(q)
+		}
+	}
+	return fresh
 }

@@ -26,11 +26,11 @@ func linkFile(ctx context.Context, c *call, r namespace.Request, op *proto.LinkF
 	c.Stores.Writes.RecordMove()
 	defer c.Stores.Writes.RecordMove()
 
-	if !c.Stores.Known(from) || !c.Stores.Known(to) || c.Stores.MayHideEntry(to) {
+	if !c.Stores.Known(to) || c.Stores.MayHideEntry(to) {
 		if err := c.mayBlock(); err != nil {
 			return nil, err
 		}
-		if err := errors.Join(c.Stores.LoadIfUnknown(ctx, from), c.Stores.Discover(ctx, to)); err != nil {
+		if err := c.Stores.Discover(ctx, to); err != nil {
 			return nil, err
 		}
 	}

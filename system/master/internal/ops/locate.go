@@ -23,7 +23,8 @@ func locateBlocks(v *view, op *proto.LocateBlocks) (*proto.Result, error) {
 			return nil, err
 		}
 
-		n, _, err := v.state.Status(v.reader, v.req, p)
+		n, primary, err := v.state.Status(v.reader, v.req, p)
+		v.checkFreshness(primary, n, err, freshness{})
 		if err != nil {
 			return nil, err
 		}

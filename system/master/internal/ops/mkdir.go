@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
@@ -108,7 +109,7 @@ func makeDirectoryThrough(
 			}
 
 			r.Stored = at.StoredEntry(ctx)
-			c.Stores.Syncer.MarkSynced(p, true, c.Host.Now())
+			c.Stores.Syncer.MarkSynced(metasync.Target{Path: p, Scope: metasync.Children}, c.Host.Now())
 		}
 		return c.reply(ctx, string(p))(c.Evaluator.MakeDirectory(ctx, r, p, op, persist))
 	}, p)

@@ -269,6 +269,7 @@ func changeMount(
 					if err := checkNoPendingPersists(c, p, "change mount"); err != nil {
 						return nil, err
 					}
+					c.Stores.Syncer.MarkMoved(p)
 				}
 			}
 			return c.reply(ctx, string(p))(c.Evaluator.ChangeMount(ctx, r, p, op.ReadOnly, swap))

@@ -1,9 +1,12 @@
 package ops
 
 import (
+	"time"
+
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/coherence"
+	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
@@ -17,9 +20,14 @@ type view struct {
 	req    *namespace.Request
 	pages  *pageCache
 	leader *Executor // nil on a follower, which serves only what rpc.ForAnyMaster allows
+	// On a follower, fresh has the queries that the leader has found to be within their intervals.
+	fresh     map[metasync.Query]bool
+	uncounted bool // the reads are not those of a client, or are repeated after a sync
 
-	// A handler sets sync if its result is valid only after a sync with the under store.
-	sync *syncRequest
+	// checkFreshness sets sync if the result is valid only after a sync with the under store, and
+	// expiring if it soon will be.
+	sync     *syncRequest
+	expiring *metasync.Query
 	// A handler sets reveals if its result includes metadata that clients can cache.
 	reveals coherence.Read
 }
@@ -35,7 +43,8 @@ const maxResponseBytes = 8 << 20
 
 // read runs the handler of the read operation op.
 func (v *view) read(op *proto.Operation) *proto.Result {
-	v.sync, v.reveals = nil, coherence.Read{}
+	v.sync, v.expiring = nil, nil
+	v.reveals = coherence.Read{}
 	client := v.req.Client
 	if client != nil && client.Batched && client.ResponseBytes.Load() > maxResponseBytes {
 		return errorResult(dfs.Errorf(dfs.ResourceExhausted, "execute batch", "",
@@ -65,17 +74,19 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 	}
 
 	v.reveals = coherence.Read{Path: op.Path, Siblings: op.Filter != 0}
-	every := interval(op.SyncOverride, op.SyncInterval)
 	n, primary, err := v.state.Status(v.reader, v.req, p)
-	sync := v.mustSync(primary, n, err, every, false)
-	if op.Statahead && (sync || v.leader == nil || v.leader.Coherence.Table.Crowded()) {
-		return &proto.Result{}, nil
-	}
-	if sync {
-		v.sync = &syncRequest{path: p, interval: every}
+	v.checkFreshness(primary, n, err, freshness{
+		override: op.SyncOverride, interval: time.Duration(op.SyncInterval), trustListing: op.TrustListing,
+	})
+	if op.Statahead {
+		skip := v.sync != nil || v.expiring != nil || v.leader == nil || v.leader.Coherence.Table.Crowded()
+		v.sync, v.expiring = nil, nil
+		if skip {
+			return &proto.Result{}, nil
+		}
 	}
 
-	wantsLease := op.StreamId != 0 && !sync
+	wantsLease := op.StreamId != 0 && v.sync == nil
 	if wantsLease && op.Filter != 0 && dfs.IsKind(err, dfs.NotFound) {
 		res := errorResult(err)
 		v.leader.Coherence.GrantNames(v.reader, v.req, op, p, res)
@@ -90,7 +101,7 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 	if wantsLease && primary == p {
 		// A cache lease covers only the directory entries of p, so it cannot be granted through an
 		// additional hard link, whose inode is elsewhere.
-		res.LeaseNs = int64(v.leader.Coherence.Grant(v.reader, op, p, n))
+		v.leader.Coherence.Grant(v.reader, op, p, n, res)
 	}
 
 	s := v.statusFor(n, primary)
@@ -126,7 +137,7 @@ func statusByID(v *view, id dfs.InodeID) (*proto.Result, error) {
 		return nil, err
 	}
 	res, err := getStatus(v, &proto.GetStatus{Path: string(p)})
-	v.sync = nil
+	v.sync, v.expiring = nil, nil
 	return res, err
 }
 
@@ -139,10 +150,11 @@ func listStatus(v *view, op *proto.ListStatus) (*proto.Result, error) {
 	}
 
 	v.reveals = coherence.Read{Path: op.Path, Children: true}
-	every := interval(op.SyncOverride, op.SyncInterval)
 	dir, primary, err := v.state.Status(v.reader, v.req, p)
-	if v.mustSync(primary, dir, err, every, true) && op.StartAfter == "" {
-		v.sync = &syncRequest{path: p, children: true, interval: every}
+	if op.StartAfter == "" {
+		v.checkFreshness(primary, dir, err, freshness{
+			children: true, override: op.SyncOverride, interval: time.Duration(op.SyncInterval),
+		})
 	}
 	if err != nil || (v.sync != nil && dir.IsDir() && !dir.Loaded) {
 		return &proto.Result{}, err

@@ -27,7 +27,7 @@ const (
 // remove removes a file or directory.
 func remove(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.Remove) (*proto.Result, error) {
 	onlyVersion(&r, op.Inode, op.Version)
-	if r.Lock == nil && !op.Recursive && !op.CacheOnly && c.Stores.Known(p) && !c.Stores.AbsenceIsStale(p) {
+	if r.Lock == nil && !op.Recursive && !op.CacheOnly && c.Stores.Known(p) {
 		try := r
 		try.MetadataOnly = !c.Stores.OutsideMounts(p)
 		if out, err := c.Evaluator.Remove(ctx, try, p, op, c.Blocks.FreeFile); !needsStore(err) {
@@ -48,7 +48,6 @@ func removeThrough(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.Remove,
 ) (*proto.Result, error) {
 	if !op.CacheOnly {
-		c.discoverSource(ctx, r, p)
 		if err := c.Stores.RefreshBeforeUnlink(ctx, &r, p); err != nil {
 			return nil, err
 		}
@@ -67,14 +66,6 @@ func removeThrough(
 		if err := moveLinksOut(ctx, c, p); err != nil {
 			return nil, err
 		}
-	}
-}
-
-// discoverSource syncs p if the namespace lacks it and its sync interval has passed, as a lookup
-// would. A removal or rename then finds an entry that another program has created.
-func (c *call) discoverSource(ctx context.Context, r namespace.Request, p dfs.Path) {
-	if r.Lock == nil && c.Evaluator.FindIntent(&r) == nil && !r.HasIntent && c.Stores.AbsenceIsStale(p) {
-		c.Stores.SyncIfReachable(ctx, p, p)
 	}
 }
 

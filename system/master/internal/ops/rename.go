@@ -31,8 +31,7 @@ func rename(ctx context.Context, c *call, r namespace.Request, op *proto.Rename)
 	defer c.Stores.Writes.RecordMove()
 
 	onlyVersion(&r, op.Inode, op.Version)
-	if r.Lock == nil && c.Stores.Known(from) && c.Stores.Known(to) && !c.Stores.AbsenceIsStale(from) &&
-		!(op.NoReplace && c.Stores.MayHideEntry(to)) {
+	if r.Lock == nil && c.Stores.Known(from) && c.Stores.Known(to) && !(op.NoReplace && c.Stores.MayHideEntry(to)) {
 		try := r
 		try.MetadataOnly = !c.Stores.OutsideMounts(from) || !c.Stores.OutsideMounts(to)
 		if out, err := c.Evaluator.Rename(ctx, try, from, to, op, c.Blocks.FreeFile); !needsStore(err) {
@@ -64,7 +63,6 @@ func renameThrough(
 		return nil, err
 	}
 
-	c.discoverSource(ctx, r, from)
 	for _, p := range []dfs.Path{from, to} {
 		if err := c.Stores.RefreshBeforeUnlink(ctx, &r, p); err != nil {
 			return nil, err
@@ -139,6 +137,10 @@ func renameLocked(
 
 	if err != nil {
 		return nil, err
+	}
+
+	if source != nil && source.IsDir() {
+		c.Stores.Syncer.MarkMoved(to)
 	}
 	return c.reply(ctx, string(to))(c.Evaluator.Rename(ctx, r, from, to, op, c.Blocks.FreeFile))
 }

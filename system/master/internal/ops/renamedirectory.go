@@ -106,6 +106,7 @@ func finishRename(
 		return nil, errors.Join(storeErr, c.Evaluator.CancelRename(c.Ctx, r.Lock, rename))
 	}
 
+	c.Stores.Syncer.MarkMoved(rename.To)
 	op := &proto.Rename{Source: string(rename.From), Target: string(rename.To), NoReplace: rename.NoReplace}
 	out, err := c.Evaluator.Rename(c.Ctx, r, rename.From, rename.To, op, c.Blocks.FreeFile)
 	if err != nil && r.Session != 0 {

@@ -47,10 +47,6 @@ func setAttribute(
 func setAttributeThrough(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.SetAttribute,
 ) (*proto.Result, error) {
-	if err := c.Stores.LoadIfUnknown(ctx, p); err != nil {
-		return nil, err
-	}
-
 	t := &treeChange{c: c, r: r, op: op, until: c.stepEnd(ctx), began: c.Host.Now()}
 	if op.Recursive {
 		t.r.Sequence, t.r.Session = 0, 0
@@ -84,7 +80,7 @@ type treeChange struct {
 }
 
 // run changes the descendants of root after the cursor. It returns errEnough if its time is up. It
-// loads directories from the under store as needed, so that it misses no file.
+// syncs directories with the under store as needed, so that it misses no file.
 func (t *treeChange) run(ctx context.Context, root dfs.Path) error {
 	err := t.c.WalkPart(ctx, root, leadership.Walk{After: dfs.Path(t.op.Cursor)},
 		func(p dfs.Path, n *inodestore.Inode) error {
@@ -92,8 +88,8 @@ func (t *treeChange) run(ctx context.Context, root dfs.Path) error {
 				return errEnough
 			}
 
-			if n.IsDir() && (!n.Loaded || t.c.Stores.Unverified(p, true)) && !t.c.Stores.OutsideMounts(p) {
-				if err := cmp.Or(t.wait(ctx), t.c.Stores.Syncer.Children(ctx, p)); err != nil {
+			if n.IsDir() {
+				if err := t.syncListing(ctx, p); err != nil {
 					return err
 				}
 			}
@@ -117,6 +113,20 @@ func (t *treeChange) run(ctx context.Context, root dfs.Path) error {
 			return err
 		})
 	return cmp.Or(t.wait(ctx), err)
+}
+
+// syncListing syncs the directory p if a listing of it would.
+func (t *treeChange) syncListing(ctx context.Context, p dfs.Path) error {
+	want := t.c.neededSync(t.c.SystemRequest(), p, true)
+	if want == nil {
+		return nil
+	}
+
+	if err := t.wait(ctx); err != nil {
+		return err
+	}
+	_, err := t.c.sync(ctx, want)
+	return err
 }
 
 // change changes one inode. If only the namespace changes, it does not wait for the journal.

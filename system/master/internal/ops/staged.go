@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
@@ -99,7 +100,7 @@ func publishStaged(ctx context.Context, c *call, r namespace.Request, written df
 	}
 
 	r.Stored = &entry
-	c.Stores.Syncer.MarkSynced(p, false, began)
+	c.Stores.Syncer.MarkSynced(metasync.Target{Path: p}, began)
 	confirmed := withFingerprint(op, entry.Fingerprint)
 	return c.reply(ctx, string(p))(c.Evaluator.Complete(ctx, r, confirmed, c.Blocks.OnComplete(confirmed)))
 }

@@ -8,64 +8,203 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/cachelease"
 	"github.com/forebay/forebay/system/master/internal/metasync"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
 )
 
-// syncRequest describes the metadata sync with the under store that a read needs. The read is
-// repeated after the sync.
-type syncRequest struct {
-	path     dfs.Path
-	children bool
-	interval *time.Duration // nil means the mount's sync interval
+// This file has the rule of freshness, which all operations on existing entries follow:
+//
+//   - An entry or a listing is synced before it is used, if its last sync is older than the interval.
+//   - A name that the namespace lacks is looked up in the under store, unless the mount never syncs
+//     or the caller trusts listings within the interval.
+//   - During an outage, what the namespace knows is used as it is.
+
+// freshness is what a request demands of the metadata that it uses. The zero value is the default.
+type freshness struct {
+	children bool // the request is a listing
+	// With override, interval replaces the sync interval of the mount, also for missing names.
+	override     bool
+	interval     time.Duration
+	trustListing bool
 }
 
-// readSynced syncs a read's path with the under store and then repeats the read.
+// query returns the query for the path p in mount.
+func (f freshness) query(p dfs.Path, mount *mounttable.Mount) metasync.Query {
+	q := metasync.Query{Path: p, Children: f.children, Interval: mount.SyncInterval}
+	if f.override {
+		q.Interval = f.interval
+	}
+	return q
+}
+
+// syncRequest describes the sync with the under store that an operation needs.
+type syncRequest struct {
+	understore.Revalidation
+	mount *mounttable.Mount
+	// optional means that the operation can use the namespace as it is if the store fails or hangs.
+	optional bool
+}
+
+// checkFreshness applies the rule of freshness to the result of looking up p, which is n or err. It
+// sets v.sync or v.expiring if necessary.
 //
-// If the under store fails or hangs, it returns the result from before the sync (the argument
-// known), so that a mount stays readable during an outage. A request with a sync interval of 0 gets
-// the store's error instead, because its caller is about to act on what the store has now.
+// Unpersisted files, the root of an object store and paths outside mounts are never synced. A
+// permission error causes a sync only in a POSIX store, where a directory's mode may have changed.
+func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f freshness) {
+	mount, rel := v.state.Mounts().Resolve(p)
+	if mount == nil {
+		return
+	}
+
+	q := f.query(p, mount)
+	interval := mount.IntervalFor(q.Interval)
+	want := understore.Revalidation{Query: q}
+	known := true // the namespace has an answer, although perhaps a stale one
+
+	switch {
+	case understore.IsAbsent(err) && rel != "":
+		want.ExactName = !f.override && !f.trustListing && !dfs.NeverSyncs(q.Interval)
+		known = dfs.IsKind(err, dfs.NotDirectory) || v.absenceKnown(p)
+	case dfs.IsKind(err, dfs.PermissionDenied) && mount.POSIX:
+	case err != nil:
+		return
+	case f.children && n.IsDir():
+		// Even an unpersisted directory is listed, because another program may have created the same
+		// directory in the store.
+		known = n.Loaded
+	case n.Persist != dfs.Persisted || (rel == "" && !mount.POSIX):
+		return
+	}
+
+	validity := v.validity(q, interval)
+	stale := !known || want.ExactName || validity.Due()
+	if v.leader != nil && !v.uncounted && !f.override && interval >= 0 {
+		v.leader.Stores.CountRead(mount.ID, err == nil && known && stale)
+	}
+
+	if !stale {
+		if err == nil && validity.Expiring() {
+			v.expiring = new(q)
+		}
+		return
+	}
+
+	// A request for an interval of 0 fails during an outage, because its caller is about to act on
+	// what the store has now. So does a miss in a mount with that interval.
+	strict := interval == 0 && (f.override || understore.IsAbsent(err))
+	v.sync = &syncRequest{Revalidation: want, mount: mount, optional: known && !strict}
+}
+
+// validity returns the validity of q, whose effective sync interval is given.
+func (v *view) validity(q metasync.Query, interval time.Duration) metasync.Validity {
+	switch {
+	case v.leader != nil:
+		return v.leader.Stores.Syncer.Validity(q)
+	case interval < 0 || v.fresh[q]:
+		return metasync.Forever
+	}
+	return metasync.Validity{}
+}
+
+// absenceKnown reports whether p's deepest existing ancestor has been listed completely.
+func (v *view) absenceKnown(p dfs.Path) bool {
+	_, known, _, err := v.state.PeekLocked(p)
+	return err == nil && known != nil && known.Loaded
+}
+
+// neededSync returns the sync that a read of p, or of its children, by r would need, or nil.
+func (x *Executor) neededSync(r namespace.Request, p dfs.Path, children bool) (want *syncRequest) {
+	if x.Stores.OutsideMounts(p) {
+		return nil
+	}
+
+	_ = x.State.View(func(reader inodestore.Reader) error {
+		v := x.newView(reader, &r)
+		v.uncounted = true
+		n, primary, err := x.State.Status(reader, &r, p)
+		v.checkFreshness(primary, n, err, freshness{children: children})
+		want = v.sync
+		return nil
+	})
+	return want
+}
+
+// entrySync returns the sync that the entry of the mutation op needs, or nil.
+func (x *Executor) entrySync(r namespace.Request, s *spec, op *proto.Operation) *syncRequest {
+	if !s.needsEntry {
+		return nil
+	}
+
+	p, err := dfs.ParsePath(s.entry(op))
+	if err != nil {
+		return nil // The handler reports the error.
+	}
+	return x.neededSync(r, p, false)
+}
+
+// syncEntry syncs the entry of the mutation op if necessary. It does not if an earlier attempt has
+// begun to change the store, because the sync would take that change for another program's.
+func (x *Executor) syncEntry(ctx context.Context, r namespace.Request, s *spec, op *proto.Operation) error {
+	want := x.entrySync(r, s, op)
+	if want == nil || r.Lock != nil {
+		return nil
+	}
+	if err := x.Evaluator.FindIntent(&r); err != nil || r.HasIntent {
+		return err
+	}
+
+	_, err := x.sync(ctx, want)
+	return err
+}
+
+// sync makes a sync. It returns false and no error if the sync is optional and the under store has
+// failed or hangs, so that a mount stays usable during an outage.
+func (x *Executor) sync(ctx context.Context, want *syncRequest) (synced bool, err error) {
+	revalidate := func(ctx context.Context) error { return x.Stores.Revalidate(ctx, want.Revalidation) }
+	if !want.optional {
+		err := revalidate(ctx)
+		return err == nil, err
+	}
+
+	limit := understore.StaleReadLimit
+	if want.Interval == 0 {
+		limit = 0
+	}
+
+	storeErr := x.Stores.Try(ctx, want.mount, limit, revalidate)
+	if storeErr == nil || ctx.Err() != nil {
+		return storeErr == nil, storeErr
+	}
+
+	// The sync also fails if this master is no longer the leader. Check that before treating the
+	// failure as an under-store outage.
+	if err := x.ReadIndex.Wait(ctx); err != nil {
+		return false, err
+	}
+	x.Stores.LogStale(want.mount, storeErr)
+	return false, nil
+}
+
+// readSynced syncs a read's path with the under store and then repeats the read. During an outage
+// it returns known, the result from before the sync.
 func (x *Executor) readSynced(
 	ctx context.Context, req namespace.Request, op *proto.Operation, want *syncRequest, known *proto.Result,
 ) *proto.Result {
-	system := x.SystemRequest()
-	p, _ := x.State.PrimaryPath(&system, want.path)
-	mount, _ := x.State.Mounts().Resolve(p)
-	every := metasync.Never
-	if want.interval != nil {
-		every = *want.interval
-	} else if mount != nil {
-		every = mount.Interval()
+	if !want.optional { // Stores.Try limits the optional syncs.
+		if err := x.slots.Acquire(ctx, 1); err != nil {
+			return errorResult(dfs.Wrap(err, "wait for the under store", string(want.Path)))
+		}
+		defer x.slots.Release(1)
 	}
 
-	sync := func(ctx context.Context) error { return x.Stores.SyncNow(ctx, p, want.children, every) }
-	if mount != nil && (want.interval == nil || every != 0) && x.mayServeStale(p, known, every) {
-		limit := understore.StaleReadLimit
-		if every == 0 {
-			limit = 0
-		}
-
-		if err := x.Stores.Try(ctx, mount, limit, sync); err != nil && ctx.Err() == nil {
-			// The sync also fails if this master is no longer the leader. Check that before
-			// treating the failure as an under-store outage.
-			if err := x.ReadIndex.Wait(ctx); err != nil {
-				return errorResult(err)
-			}
-			x.Stores.LogStale(mount, err)
-			return known
-		} else if err != nil {
-			return errorResult(err)
-		}
-	} else {
-		if err := x.slots.Acquire(ctx, 1); err != nil {
-			return errorResult(dfs.Wrap(err, "wait for the under store", string(want.path)))
-		}
-		err := sync(ctx)
-		x.slots.Release(1)
-		if err != nil {
-			return errorResult(err)
-		}
+	synced, err := x.sync(ctx, want)
+	if err != nil {
+		return errorResult(err)
+	}
+	if !synced {
+		return known
 	}
 
 	// Confirm leadership again, because the batch's leadership check came before the changes that
@@ -78,6 +217,7 @@ func (x *Executor) readSynced(
 	var pending cachelease.Invalidations
 	_ = x.State.View(func(r inodestore.Reader) error {
 		v := x.newView(r, &req)
+		v.uncounted = true
 		res = v.read(op)
 		pending = x.Coherence.Pending(r, v.reveals)
 		return nil
@@ -87,79 +227,4 @@ func (x *Executor) readSynced(
 		return errorResult(err)
 	}
 	return res
-}
-
-// mayServeStale reports whether the namespace's result for a read of p, passed in known, may be
-// returned if the under store cannot confirm it.
-func (x *Executor) mayServeStale(p dfs.Path, known *proto.Result, every time.Duration) bool {
-	switch dfs.Kind(known.GetError().GetKind()) {
-	case dfs.PermissionDenied:
-		return true
-	case dfs.NotFound:
-		_, deepest, _, err := x.State.Peek(p)
-		return every != 0 && err == nil && deepest.Loaded
-	}
-	return known.Error == nil && known.Status != nil
-}
-
-// interval returns the sync interval that a request specifies, or nil if the mount's interval
-// applies.
-func interval(override bool, ns int64) *time.Duration {
-	if !override {
-		return nil
-	}
-	d := time.Duration(ns)
-	return &d
-}
-
-// mustSync reports whether the result of looking up p, which is n or err, needs a sync first: p is
-// unknown and may exist in the under store, or was last synced too long ago.
-//
-// Unpersisted files, the root of an object store and paths outside mounts are never synced. A
-// permission error causes a sync only in a POSIX store, where a directory's mode may have changed.
-func (v *view) mustSync(p dfs.Path, n *inodestore.Inode, err error, override *time.Duration, children bool) bool {
-	mount, rel := v.state.Mounts().Resolve(p)
-	if mount == nil {
-		return false
-	}
-
-	every := mount.Interval()
-	if override != nil {
-		every = mount.IntervalFor(*override)
-	}
-	if err != nil && !understore.IsAbsent(err) {
-		return dfs.IsKind(err, dfs.PermissionDenied) && mount.POSIX && v.due(p, false, every)
-	}
-	if dfs.IsKind(err, dfs.NotDirectory) { // The file in the path may have become a directory.
-		return rel != "" && v.due(p, false, every)
-	}
-	if n == nil {
-		return rel != "" && (v.due(p, false, every) || !v.absenceKnown(p))
-	}
-	if children && n.IsDir() && !n.Loaded {
-		return true
-	}
-
-	if n.Persist != dfs.Persisted && !(children && n.IsDir()) {
-		// The entry is not in the under store, so there is nothing to compare. The exception is the
-		// listing of a directory, because another program may have created the same directory in
-		// the store.
-		return false
-	}
-	return (rel != "" || children || mount.POSIX) && v.due(p, children, every)
-}
-
-// due reports whether p's sync interval has passed. A follower does not know when the leader last
-// synced p, so it treats p as due unless syncing is disabled.
-func (v *view) due(p dfs.Path, children bool, every time.Duration) bool {
-	if v.leader == nil {
-		return every >= 0
-	}
-	return v.leader.Stores.Syncer.Due(p, children, every)
-}
-
-// absenceKnown reports whether p's deepest existing ancestor has been listed completely.
-func (v *view) absenceKnown(p dfs.Path) bool {
-	_, known, _, err := v.state.PeekLocked(p)
-	return err == nil && known != nil && known.Loaded
 }

@@ -51,15 +51,15 @@ func operations() []spec {
 		{handler: pathMutation((*op).GetMakeDirectory, makeDirectory), roles: clients, audit: mutates,
 			detached: always},
 		{handler: mutation((*op).GetRename, rename), roles: clients, audit: mutates,
-			detached: always},
-		{handler: mutation((*op).GetLinkFile, linkFile), roles: clients, audit: mutates},
+			needsEntry: true, detached: always},
+		{handler: mutation((*op).GetLinkFile, linkFile), roles: clients, audit: mutates, needsEntry: true},
 		{handler: pathMutation((*op).GetRemove, remove), roles: clients, audit: mutates,
-			detached: always},
+			needsEntry: true, detached: always},
 		{handler: pathMutation((*op).GetSetAttribute, setAttribute), roles: clients, audit: mutates,
-			followsLinks: always},
+			needsEntry: true, followsLinks: always},
 		{handler: pathMutation((*op).GetSetXattr, setXattr), roles: clients, audit: mutates,
-			followsLinks: always},
-		{handler: pathMutation((*op).GetSetQuota, setQuota), roles: clients, audit: administers},
+			needsEntry: true, followsLinks: always},
+		{handler: pathMutation((*op).GetSetQuota, setQuota), roles: clients, audit: administers, needsEntry: true},
 		{handler: mutation((*op).GetPutRecord, putRecord), roles: managers, audit: administers},
 
 		{handler: pathMutation((*op).GetMount, mountStore), roles: managers, audit: administers,
@@ -70,9 +70,9 @@ func operations() []spec {
 			blocks: true, detached: always},
 
 		{handler: pathMutation((*op).GetFree, free), roles: clients, audit: mutates,
-			blocks: true, followsLinks: always},
+			needsEntry: true, blocks: true, followsLinks: always},
 		{handler: pathMutation((*op).GetPersist, requestPersist), roles: clients, audit: mutates,
-			blocks: true, followsLinks: always},
+			needsEntry: true, blocks: true, followsLinks: always},
 		{handler: pathMutation((*op).GetLoad, load), roles: clients, audit: mutates,
 			blocks: true, followsLinks: always},
 	}
@@ -92,6 +92,9 @@ type spec struct {
 
 	// The remaining fields apply only to mutations.
 
+	// needsEntry marks an operation on an entry that must exist: its source, or else its path. The
+	// entry is synced first whenever a GetStatus would sync it.
+	needsEntry bool
 	// followsLinks reports whether the operation acts on a file rather than on one of its names. If
 	// so, a path that is an additional hard link is replaced by the path that holds the file's
 	// inode. nil means false.
@@ -214,6 +217,14 @@ func (h *handler) path(op *proto.Operation) string {
 		return m.GetTarget()
 	}
 	return ""
+}
+
+// entry returns op's source or, if it has none, its path.
+func (h *handler) entry(op *proto.Operation) string {
+	if m, ok := h.message(op).(interface{ GetSource() string }); ok {
+		return m.GetSource()
+	}
+	return h.path(op)
 }
 
 // withPath returns a copy of op with its path field set to p.

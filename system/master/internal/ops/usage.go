@@ -19,6 +19,9 @@ func getUsage(v *view, op *proto.GetUsage) (*proto.Result, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	n, primary, err := v.state.Status(v.reader, v.req, p)
+	v.checkFreshness(primary, n, err, freshness{})
 	usage, err := v.usage(p)
 	return &proto.Result{Usage: []*proto.Usage{usage}}, err
 }
@@ -74,9 +77,6 @@ func (v *view) usage(p dfs.Path) (*proto.Usage, error) {
 func setQuota(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.SetQuota,
 ) (*proto.Result, error) {
-	if err := c.load(ctx, p); err != nil {
-		return nil, err
-	}
 	return c.reply(ctx, op.Path)(c.Evaluator.SetQuota(ctx, r, p, op.Inodes, op.Bytes))
 }
 

@@ -12,8 +12,5 @@ import (
 func setXattr(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.SetXattr,
 ) (*proto.Result, error) {
-	if err := c.load(ctx, p); err != nil {
-		return nil, err
-	}
 	return c.reply(ctx, op.Path)(c.Evaluator.SetXattr(ctx, r, p, op))
 }

@@ -172,7 +172,12 @@ func (v *Verifier) sync(p dfs.Path, children bool) error {
 	ctx, cancel := v.Host.WithTimeout(v.Ctx, understore.OperationTimeout)
 	defer cancel()
 	defer v.Pause(v.Host.Now())
-	if err := v.stores.Sync(ctx, p, children); !understore.IsAbsent(err) {
+
+	sync := v.stores.Syncer.Path
+	if children {
+		sync = v.stores.SyncChildren
+	}
+	if err := sync(ctx, p); !understore.IsAbsent(err) {
 		return err
 	}
 	return nil

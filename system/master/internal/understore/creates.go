@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
 )
 
@@ -79,7 +80,8 @@ func (m *Manager) DiscoverNew(ctx context.Context, p dfs.Path) (checked bool, er
 func (m *Manager) listRecently(ctx context.Context, mount *mounttable.Mount, dir dfs.Path) bool {
 	recent := func() bool {
 		n, _, _, _ := m.State.Peek(dir)
-		return n != nil && n.Loaded && !m.Syncer.Due(dir, true, min(mount.Interval(), listingLifetime))
+		q := metasync.Query{Path: dir, Children: true, Interval: min(mount.Interval(), listingLifetime)}
+		return n != nil && n.Loaded && !m.Syncer.Validity(q).Due()
 	}
 	if recent() {
 		return true
@@ -100,7 +102,7 @@ func (m *Manager) listRecently(ctx context.Context, mount *mounttable.Mount, dir
 				return nil
 			}
 		}
-		return m.Sync(ctx, dir, true)
+		return m.SyncChildren(ctx, dir)
 	})
 	if err != nil || !recent() {
 		m.bursts.stopListing(dir, m.Host.Now())

@@ -32,6 +32,8 @@ type Manager struct {
 	Writes DirectWrites
 
 	bursts    bursts
+	demand    *demand
+	loads     mountLoads
 	onRemoved namespace.Removed
 	handles   *Handles
 	slots     *host.Semaphore // limits the goroutines of Try, which can outlive their callers
@@ -46,6 +48,8 @@ type Manager struct {
 func New(epoch *leadership.Epoch, handles *Handles, onRemoved namespace.Removed) *Manager {
 	return &Manager{
 		Epoch:     epoch,
+		demand:    newDemand(epoch.Host, epoch.State),
+		loads:     mountLoads{h: epoch.Host, mounts: epoch.State.Mounts, byID: map[dfs.MountID]*mountLoad{}},
 		Syncer:    metasync.New(epoch.Host, epoch.State, epoch.Evaluator, handles.Get, onRemoved),
 		onRemoved: onRemoved,
 		handles:   handles,

@@ -41,7 +41,7 @@ func (m *Manager) Check(ctx context.Context) *proto.CheckStoresResponse {
 		}
 	}
 
-	out := &proto.CheckStoresResponse{}
+	out := &proto.CheckStoresResponse{Advice: m.revalidationAdvice(mounts)}
 	for i, mount := range mounts {
 		switch err := results[i](); {
 		case err == nil:

@@ -2,9 +2,9 @@ package understore
 
 import (
 	"context"
-	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 )
 
@@ -30,7 +30,8 @@ func (m *Manager) Known(p dfs.Path) bool {
 // since a restore or recovery.
 func (m *Manager) Unverified(p dfs.Path, children bool) bool {
 	mount, _ := m.State.Mounts().Resolve(p)
-	return mount != nil && mount.Unverified && m.Syncer.Due(p, children, mount.IntervalFor(dfs.SyncNever))
+	return mount != nil && mount.Unverified &&
+		m.Syncer.Validity(metasync.Query{Path: p, Children: children, Interval: dfs.SyncNever}).Due()
 }
 
 // MayHideEntry reports whether the namespace has nothing at the path although another program may
@@ -43,13 +44,6 @@ func (m *Manager) MayHideEntry(p dfs.Path) bool {
 	}
 	n, _, _, err := m.State.Peek(p)
 	return err == nil && n == nil
-}
-
-// AbsenceIsStale reports whether the namespace has nothing at p, and the mount's sync interval has
-// passed since that was confirmed.
-func (m *Manager) AbsenceIsStale(p dfs.Path) bool {
-	mount, _ := m.State.Mounts().Resolve(p)
-	return mount != nil && m.MayHideEntry(p) && m.Syncer.Due(p, false, mount.Interval())
 }
 
 // Discover loads p from the under store before p is created, in case another program has created it
@@ -109,29 +103,9 @@ func (m *Manager) SyncIfReachable(ctx context.Context, probe, p dfs.Path) bool {
 	return err == nil
 }
 
-// SyncNow compares p, or its children, with the under store. If the sync interval is 0, it does not
-// share a sync that is already running, because that sync may have missed a change that the reader
-// knows about.
-func (m *Manager) SyncNow(ctx context.Context, p dfs.Path, children bool, every time.Duration) error {
-	// Sync the ancestors at the mount's interval, not the request's. Otherwise a job that walks a
-	// tree would sync them once per entry. Ignore errors: as during an outage, the owners and modes
-	// in the namespace then apply.
-	if mount, _ := m.State.Mounts().Resolve(p); mount != nil {
-		_ = m.Syncer.Ancestors(ctx, p, children, mount.Interval())
-	}
-	if n, _, _, _ := m.State.Peek(p); every == 0 && (n != nil || !children) {
-		return m.Syncer.SyncNow(ctx, p, children)
-	}
-	return m.Sync(ctx, p, children)
-}
-
-// Sync compares a path with the under store. If children is set and the path is a directory, it
-// compares the directory's entries instead. A path that exists nowhere is not an error.
-func (m *Manager) Sync(ctx context.Context, p dfs.Path, children bool) error {
-	if !children {
-		return m.Syncer.Path(ctx, p)
-	}
-
+// SyncChildren compares the entries of the directory p with the under store. A path that exists
+// nowhere is not an error.
+func (m *Manager) SyncChildren(ctx context.Context, p dfs.Path) error {
 	n, _, _, err := m.State.Peek(p)
 	if err != nil {
 		return err

@@ -105,7 +105,7 @@ func doctorCommand(con *console.Console, dialer *connection.Dialer) *cobra.Comma
 	return &cobra.Command{
 		Use: "doctor", Short: "Check the cluster for problems", Args: cobra.NoArgs,
 		Long: `Check every master, worker and under store, and print each problem with its remedy.
-The exit code is 1 if there are any problems.`,
+The exit code is 1 if there are any problems. Advice on costly settings does not affect it.`,
 		Example: "  forebay admin doctor",
 		RunE: dialer.OnMasters(func(ctx context.Context, m *admin.Masters, _ []string) error {
 			d, err := m.Doctor(ctx)
@@ -119,6 +119,12 @@ The exit code is 1 if there are any problems.`,
 			default:
 				for _, p := range d.Problems {
 					con.Printf("%s\n", console.Escape(p))
+				}
+			}
+
+			if !con.AsJSON() {
+				for _, advice := range d.Advice {
+					con.Printf("advice: %s\n", console.Escape(advice))
 				}
 			}
 

@@ -111,7 +111,7 @@ func (d *Dialer) Connect() (*client.Client, error) {
 
 	cfg := wiring.ConfigureClient(&c, client.Config{
 		Masters: c.Masters, Identity: who, Name: "forebay " + what + " on " + hostname,
-		MetadataCache: d.servesFUSE && !relaxed,
+		MetadataCache: d.servesFUSE && !relaxed, TrustListings: d.servesFUSE,
 	})
 	d.client, err = hostclient.New(hostclient.Config{
 		Config: cfg, Host: h, Coalescer: rpc.CoalescerConfig{Linger: linger},

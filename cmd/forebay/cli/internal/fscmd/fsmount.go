@@ -47,7 +47,7 @@ To access Forebay as a local file system, use 'forebay mount' instead.`,
 	f.BoolVar(&m.ReadOnly, "read-only", false, "reject all changes below the mount point")
 	f.BoolVar(&m.Shared, "shared", false, "let all users, not only the superuser, see it in 'fs mounts'")
 	f.StringArrayVarP(&options, "option", "O", nil, "under-store option, as `key=value`; may be repeated")
-	m.SyncInterval = dfs.DefaultSyncInterval
+	m.SyncInterval = dfs.SyncAuto
 	f.Var((*syncFlag)(&m.SyncInterval), "sync", syncUsage)
 	cmd.AddCommand(mountUpdateCommand(dialer))
 
@@ -70,9 +70,8 @@ To access Forebay as a local file system, use 'forebay mount' instead.`,
 	return cmd
 }
 
-const syncUsage = "re-read cached metadata from the under store once it is older than this `interval`: a " +
-	"duration, 0s for " +
-	"every access, or never"
+const syncUsage = "see changes in the under store within this `interval`: a duration, 0s for every access, " +
+	"never, or auto, which is 1m and grows to 10m for a directory that stays unchanged"
 
 // syncFlag is a sync interval as a flag value.
 type syncFlag time.Duration

@@ -1,0 +1,273 @@
+package metasync
+
+import (
+	"math"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
+)
+
+// Scope is what one sync compares with the under store.
+type Scope uint8
+
+// The scopes of a sync.
+const (
+	Entry    Scope = iota // the path itself
+	Children              // the entries of a directory, but not its own attributes
+	Tree                  // all descendants of a directory within its mount
+)
+
+// Target identifies a sync.
+type Target struct {
+	Path  dfs.Path
+	Scope Scope
+}
+
+// Query describes the metadata that a read needs.
+type Query struct {
+	Path     dfs.Path
+	Children bool          // the read is a listing of Path
+	Interval time.Duration // may be dfs.SyncAuto or dfs.SyncNever
+}
+
+// Target returns the smallest sync that answers q.
+func (q Query) Target() Target {
+	if q.Children {
+		return Target{q.Path, Children}
+	}
+	return Target{q.Path, Entry}
+}
+
+// Validity is how much longer metadata may be used without a sync.
+type Validity struct {
+	Left time.Duration // 0 if a sync is due
+	// UntilRefresh is the part of Left after which a read should start a sync in the background, so
+	// that later reads need not wait for one.
+	UntilRefresh time.Duration
+}
+
+// Forever is the validity of metadata that is never synced.
+var Forever = Validity{math.MaxInt64, math.MaxInt64}
+
+// Due reports whether the metadata must be synced before it is used.
+func (v Validity) Due() bool { return v.Left == 0 }
+
+// Expiring reports whether the metadata is due or will be soon.
+func (v Validity) Expiring() bool { return v.UntilRefresh == 0 }
+
+// Limits of Times. A forgotten time costs one extra sync.
+const (
+	maxSyncTimes = 400_000 // of entries, and separately of listings
+	maxMoves     = 65_536  // at this number, all times are forgotten
+)
+
+// Times records when parts of the namespace last matched their under stores. It is not journaled,
+// so everything is due at a new leader. It is safe for concurrent use.
+type Times struct {
+	h      host.Host
+	mounts func() *mounttable.Table
+
+	mu       sync.Mutex
+	entries  RecentMap[dfs.Path, time.Time]
+	listings RecentMap[Target, listingTime]
+	moves    map[dfs.Path]time.Time // earlier times at or below these paths describe other entries
+	reset    time.Time              // syncs that began earlier are not recorded
+}
+
+// listingTime describes the last complete listing of a directory or tree.
+type listingTime struct {
+	began          time.Time
+	took           time.Duration
+	unchangedSince time.Time // no sync has found a difference since then
+}
+
+func newTimes(h host.Host, mounts func() *mounttable.Table) *Times {
+	return &Times{
+		h: h, mounts: mounts, moves: map[dfs.Path]time.Time{},
+		entries:  RecentMap[dfs.Path, time.Time]{Limit: maxSyncTimes},
+		listings: RecentMap[Target, listingTime]{Limit: maxSyncTimes},
+	}
+}
+
+// Validity returns how much longer the metadata of q may be used. It takes the best of all syncs
+// that cover q: of the path itself, of its directory, and of the trees above it.
+func (t *Times) Validity(q Query) Validity {
+	mount, _ := t.mounts().Resolve(q.Path)
+	if mount == nil || mount.IntervalFor(q.Interval) < 0 {
+		return Forever
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	best := bestValidity{
+		now: t.h.Now(), moved: t.movedLocked(q.Path),
+		interval: mount.IntervalFor(q.Interval), grows: q.Interval == dfs.SyncAuto,
+	}
+
+	dir := q.Path
+	if q.Children || !mount.POSIX { // In an object store, a directory has no attributes of its own.
+		best.add(t.listings.Get(Target{dir, Children}))
+	}
+
+	if !q.Children {
+		at := t.entries.Get(q.Path)
+		best.add(listingTime{began: at, unchangedSince: at})
+		if dir == mount.Path {
+			return best.Validity
+		}
+
+		dir = dir.Parent()
+		best.add(t.listings.Get(Target{dir, Children}))
+	}
+
+	for ; ; dir = dir.Parent() {
+		best.add(t.listings.Get(Target{dir, Tree}))
+		if dir == mount.Path {
+			return best.Validity
+		}
+	}
+}
+
+// movedLocked returns when p or one of its ancestors was last the target of a move.
+func (t *Times) movedLocked(p dfs.Path) (last time.Time) {
+	for ; len(t.moves) > 0 && !p.IsRoot(); p = p.Parent() {
+		if at := t.moves[p]; at.After(last) {
+			last = at
+		}
+	}
+	return last
+}
+
+// bestValidity is the longest validity that several syncs give.
+type bestValidity struct {
+	Validity
+	now, moved time.Time
+	interval   time.Duration
+	grows      bool
+}
+
+// add takes one more sync into account.
+func (b *bestValidity) add(l listingTime) {
+	if l.began.IsZero() || l.began.Before(b.moved) || l.began.After(b.now) { // The clock may have been set back.
+		return
+	}
+
+	interval := b.interval
+	if b.grows {
+		interval = min(max(l.began.Sub(l.unchangedSince), interval), dfs.MaxAutoSync)
+	}
+
+	// Leave time for a listing that is twice as slow as the last one.
+	ahead := min(max(interval/4, 2*l.took), interval/4*3)
+	left := interval - b.now.Sub(l.began)
+	b.Left = max(b.Left, left)
+	b.UntilRefresh = max(b.UntilRefresh, left-ahead)
+}
+
+// MarkSynced records that target matched the under store at the time began, at which the request to
+// the store was sent.
+func (t *Times) MarkSynced(target Target, began time.Time) {
+	now := t.h.Now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if began.Before(t.reset) && !t.reset.After(now) {
+		return
+	}
+	if target.Scope == Entry {
+		t.entries.Put(target.Path, began)
+		return
+	}
+
+	l := t.listings.Get(target)
+	if l.began.IsZero() || l.began.Before(t.movedLocked(target.Path)) {
+		l.unchangedSince = began
+	} else if l.began.After(began) && !l.began.After(now) {
+		return // A later listing has finished first.
+	}
+
+	l.began, l.took = began, now.Sub(began)
+	t.listings.Put(target, l)
+}
+
+// markChanged records that a sync has found a difference in dir, which ends the growth of the
+// intervals that cover dir.
+func (t *Times) markChanged(dir dfs.Path) {
+	now := t.h.Now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	restart := func(target Target) {
+		if l := t.listings.Get(target); !l.began.IsZero() {
+			l.unchangedSince = now
+			t.listings.Put(target, l)
+		}
+	}
+
+	restart(Target{dir, Children})
+	for restart(Target{dir, Tree}); !dir.IsRoot(); restart(Target{dir, Tree}) {
+		dir = dir.Parent()
+	}
+}
+
+// MarkMoved records that a directory is about to be moved to p, so that no earlier sync at or above
+// p vouches for its contents.
+func (t *Times) MarkMoved(p dfs.Path) {
+	now := t.h.Now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if len(t.moves) >= maxMoves {
+		t.resetLocked(now)
+	}
+	t.moves[p] = now
+}
+
+// Reset forgets all sync times, so that every path is due for a sync.
+func (t *Times) Reset() {
+	now := t.h.Now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.resetLocked(now)
+}
+
+func (t *Times) resetLocked(now time.Time) {
+	t.entries.Clear()
+	t.listings.Clear()
+	clear(t.moves)
+	t.reset = now
+}
+
+// RecentMap is a map with at most Limit keys. When it is full, it forgets the half that was written
+// longest ago. It is not safe for concurrent use.
+type RecentMap[K comparable, V any] struct {
+	Limit        int
+	newer, older map[K]V
+}
+
+// Get returns the value of k, or the zero value.
+func (m *RecentMap[K, V]) Get(k K) V {
+	if v, ok := m.newer[k]; ok {
+		return v
+	}
+	return m.older[k]
+}
+
+// Put sets the value of k.
+func (m *RecentMap[K, V]) Put(k K, v V) {
+	if m.newer == nil || len(m.newer) >= m.Limit/2 {
+		m.newer, m.older = map[K]V{}, m.newer
+	}
+	m.newer[k] = v
+	delete(m.older, k)
+}
+
+// Len returns the number of keys.
+func (m *RecentMap[K, V]) Len() int { return len(m.newer) + len(m.older) }
+
+// Clear removes all keys.
+func (m *RecentMap[K, V]) Clear() { m.newer, m.older = nil, nil }

@@ -1,0 +1,235 @@
+package understore
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/metasync"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+)
+
+// The leader cannot know whether a read is the only one in its directory or the first of thousands.
+// So, as in the ski rental problem, it syncs entries one by one until those lookups have cost
+// several times as much as a listing, and then lists. Costs are in requests to the store.
+const (
+	pageEntries = 1000 // entries that one request lists
+	// lookupsPerPage is the number of lookups that pay for one page of a listing. Cloud stores charge
+	// about twelve times as much for a page as for a lookup.
+	lookupsPerPage = 4
+	// extraTreePages is added to the cost of a tree, so that two listings do not load their siblings.
+	extraTreePages = 2
+	// maxDemands limits the directories and trees whose lookups are counted.
+	maxDemands = 200_000
+)
+
+// demand decides when one listing should replace many lookups. It is safe for concurrent use.
+type demand struct {
+	h     host.Host
+	state *namespace.StateMachine
+
+	mu      sync.Mutex
+	targets metasync.RecentMap[metasync.Target, *targetDemand]
+}
+
+// targetDemand is the demand for a listing of one directory or tree.
+type targetDemand struct {
+	tally
+	pages   int           // the size of the last listing, or an estimate if that was cut short
+	took    time.Duration // of the last listing
+	listed  time.Time     // when the last listing ended, if it was complete
+	running *listing      // or nil
+}
+
+// tally counts the syncs that a listing would have saved during one sync interval.
+type tally struct {
+	since   time.Time
+	lookups int
+	needed  int      // the lookups at which to estimate the cost again
+	first   dfs.Path // the child below which the first lookup was
+	spread  bool     // there were lookups below several children
+}
+
+// listing is a listing that demand has decided on.
+type listing struct {
+	metasync.Target
+	pages int // the expected size
+	done  host.Event
+}
+
+func newDemand(h host.Host, state *namespace.StateMachine) *demand {
+	d := &demand{h: h, state: state}
+	d.targets.Limit = maxDemands
+	return d
+}
+
+// candidate is a listing that would answer a query.
+type candidate struct {
+	metasync.Target
+	child dfs.Path // the child of Target.Path at or below which the query is, or ""
+}
+
+// candidates returns the listings that would answer q, from the largest to the smallest.
+func candidates(q metasync.Query, mount *mounttable.Mount, flat bool) (all []candidate) {
+	dir, child := q.Path, dfs.Path("")
+	if !q.Children {
+		if dir == mount.Path {
+			return nil
+		}
+		dir, child = dir.Parent(), dir
+	}
+
+	all = append(all, candidate{metasync.Target{Path: dir, Scope: metasync.Children}, child})
+	for ; flat; dir, child = dir.Parent(), dir {
+		all = append(all, candidate{metasync.Target{Path: dir, Scope: metasync.Tree}, child})
+		if dir == mount.Path {
+			break
+		}
+	}
+
+	slices.Reverse(all)
+	return all
+}
+
+// add counts a sync of q, and returns a listing that will answer q, or nil. If started is set, the
+// caller must run the listing and call finish. flat says whether the store has flat listings.
+func (d *demand) add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *listing, started bool) {
+	all := candidates(q, mount, flat)
+	now := d.h.Now()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	for _, c := range slices.Backward(all) {
+		if t := d.targets.Get(c.Target); t != nil && t.running != nil {
+			return t.running, false
+		}
+	}
+
+	for _, c := range all {
+		if c.Target == q.Target() {
+			continue // The caller lists that directory in any case.
+		}
+
+		t := d.count(c, q, mount, now)
+		if t.lookups < t.needed || !t.isUseful(c.Target, q, mount) {
+			continue
+		}
+
+		pages, possible := d.estimate(c.Target, t.pages)
+		t.needed = 2 * t.lookups
+		if possible {
+			t.needed = t.price(c.Target, pages, now)
+		}
+
+		if t.lookups >= t.needed {
+			t.running = &listing{Target: c.Target, pages: pages, done: d.h.NewEvent()}
+			return t.running, true
+		}
+	}
+	return nil, false
+}
+
+// count adds a sync of q to the tally of c.
+func (d *demand) count(c candidate, q metasync.Query, mount *mounttable.Mount, now time.Time) *targetDemand {
+	t := d.targets.Get(c.Target)
+	if t == nil {
+		t = new(targetDemand)
+	}
+	d.targets.Put(c.Target, t)
+
+	period := mount.IntervalFor(q.Interval)
+	if period < 0 {
+		period = dfs.MaxAutoSync
+	}
+	if now.Sub(t.since).Abs() > period {
+		t.tally = tally{since: now, needed: 2}
+	}
+
+	t.lookups++
+	if q.Children {
+		t.lookups += lookupsPerPage - 1
+	}
+
+	t.first = cmp.Or(t.first, c.child)
+	t.spread = t.spread || (c.child != "" && c.child != t.first)
+	return t
+}
+
+// isUseful reports whether a listing of target could save requests at all.
+func (t *targetDemand) isUseful(target metasync.Target, q metasync.Query, mount *mounttable.Mount) bool {
+	longest := mount.IntervalFor(q.Interval)
+	if q.Interval == dfs.SyncAuto {
+		longest = dfs.MaxAutoSync
+	}
+
+	expiresAtOnce := longest >= 0 && t.took > longest/2
+	return !expiresAtOnce && (t.spread || target.Scope == metasync.Children)
+}
+
+// price returns the number of lookups that pay for a listing of the given size. A listing that
+// demand has paid for recently needs only as many lookups as it has pages, plus one.
+func (t *targetDemand) price(target metasync.Target, pages int, now time.Time) int {
+	if target.Scope == metasync.Tree {
+		pages += extraTreePages
+	}
+	if !t.listed.IsZero() && now.Sub(t.listed).Abs() < dfs.MaxAutoSync {
+		return pages + 1
+	}
+	return pages * lookupsPerPage
+}
+
+// estimate returns the size of a listing of target in pages, which is at least known. It returns
+// false if target cannot be listed, or is a tree whose directories are as cheap to list one by one.
+func (d *demand) estimate(target metasync.Target, known int) (pages int, possible bool) {
+	var u namespace.Usage
+	var dir *inodestore.Inode
+	err := d.state.View(func(r inodestore.Reader) (err error) {
+		dir, _, _, err = d.state.PeekLocked(target.Path)
+		if err == nil && dir != nil && dir.IsDir() {
+			u, err = namespace.UsageOf(r, dir)
+		}
+		return err
+	})
+	if err != nil || dir == nil || !dir.IsDir() || dir.Persist != dfs.Persisted {
+		return 0, false
+	}
+
+	entries := u.Files
+	if target.Scope == metasync.Children && u.Directories > 0 {
+		entries = 0 // The totals do not tell how many of the files are children.
+	}
+
+	if loaded := u.Directories - u.Unloaded; target.Scope == metasync.Tree && loaded > 0 {
+		entries += u.Unloaded * (u.Files / loaded) // Assume that the other directories are alike.
+	}
+
+	pages = max(pagesOf(int(entries)), known)
+	return pages, target.Scope == metasync.Children || int64(2*pages) <= u.Directories+1
+}
+
+func pagesOf(entries int) int { return max((entries+pageEntries-1)/pageEntries, 1) }
+
+// maxEntries returns the size at which to give up l, because its estimate was far too low.
+func (l *listing) maxEntries() int { return 2 * l.pages * pageEntries }
+
+// finish records the outcome of l, and wakes its waiters. A listing that has failed has 0 entries.
+func (d *demand) finish(l *listing, entries int, complete bool, took time.Duration) {
+	now := d.h.Now()
+	d.mu.Lock()
+	t := &targetDemand{pages: l.pages}
+	switch {
+	case complete:
+		t.pages, t.took, t.listed = pagesOf(entries), took, now
+	case entries > l.maxEntries():
+		t.pages = 2 * pagesOf(entries)
+	}
+	d.targets.Put(l.Target, t)
+	d.mu.Unlock()
+
+	l.done.Set()
+}

@@ -1,0 +1,172 @@
+package understore
+
+import (
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/internal/metasync"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// A read waits up to listingWait for a listing of up to maxAwaitedPages that will answer it. In
+// other cases its own lookup is faster.
+const (
+	listingWait     = time.Second
+	maxAwaitedPages = 8
+)
+
+// Revalidation is a sync that a read needs.
+type Revalidation struct {
+	metasync.Query
+	// ExactName means that the namespace lacks the path, and that only a request to the store that is
+	// sent from now on proves that the store lacks it too.
+	ExactName bool
+}
+
+// Revalidate syncs the metadata of r. When many reads in one directory or tree need that, it lists
+// the directory or tree instead; see demand.
+func (m *Manager) Revalidate(ctx context.Context, r Revalidation) error {
+	mount, _ := m.State.Mounts().Resolve(r.Path)
+	if mount == nil {
+		return nil
+	}
+
+	m.syncAncestors(ctx, r.Query, mount)
+	if r.Interval != 0 && !m.isAnswered(r.Query) {
+		if l := m.listingFor(ctx, r.Query, mount); l != nil && l.pages <= maxAwaitedPages {
+			limited, cancel := m.Host.WithTimeout(ctx, listingWait)
+			_ = l.done.Wait(limited) // The checks below show whether it has helped.
+			cancel()
+		}
+	}
+
+	n, _, _, _ := m.State.Peek(r.Path)
+	switch {
+	case n == nil && (r.ExactName || r.Interval == 0):
+		if err := m.Syncer.SyncNow(ctx, r.Path, false); err != nil || !r.Children {
+			return err
+		}
+		if n, _, _, _ := m.State.Peek(r.Path); n == nil {
+			return nil
+		}
+		return m.Syncer.SyncNow(ctx, r.Path, true)
+	case r.Interval == 0 && r.Children:
+		return m.Syncer.SyncNow(ctx, r.Path, true)
+	case r.Interval == 0:
+		return m.Syncer.ConfirmNow(ctx, r.Path)
+	case m.isAnswered(r.Query):
+		return nil
+	}
+	return m.syncOne(ctx, r.Query)
+}
+
+// syncAncestors syncs the directories above the path of q in a POSIX store. It uses the mount's
+// interval, not the request's, or a job that walks a tree would sync them once per entry. It ignores
+// errors: as during an outage, the owners and modes in the namespace then apply.
+func (m *Manager) syncAncestors(ctx context.Context, q metasync.Query, mount *mounttable.Mount) {
+	_ = m.Syncer.Ancestors(ctx, q.Path, q.Children, mount.SyncInterval)
+}
+
+// syncOne makes the smallest sync that answers q.
+func (m *Manager) syncOne(ctx context.Context, q metasync.Query) error {
+	if q.Children {
+		return m.SyncChildren(ctx, q.Path)
+	}
+	return m.Syncer.Confirm(ctx, q.Path)
+}
+
+// isAnswered reports whether the namespace has the answer to q, and that answer is fresh.
+func (m *Manager) isAnswered(q metasync.Query) bool {
+	if m.Syncer.Validity(q).Due() {
+		return false
+	}
+
+	n, deepest, _, err := m.State.Peek(q.Path)
+	switch {
+	case err != nil:
+		return dfs.IsKind(err, dfs.NotDirectory)
+	case n == nil:
+		return deepest.Loaded
+	}
+	return !q.Children || !n.IsDir() || n.Loaded
+}
+
+// RefreshAhead syncs the metadata of q in the background, because it is in use and about to expire.
+// Only reads cause such syncs, so an idle mount costs nothing. It does not block.
+func (m *Manager) RefreshAhead(q metasync.Query) {
+	mount, _ := m.State.Mounts().Resolve(q.Path)
+	if mount == nil || m.hung(mount.ID) {
+		return
+	}
+
+	load := m.loads.of(mount.ID)
+	if !load.startRefresh(q.Target()) {
+		return
+	}
+
+	m.Go("refresh-ahead", func() {
+		defer load.endRefresh(q.Target())
+		ctx, cancel := m.Host.WithTimeout(m.Ctx, OperationTimeout)
+		defer cancel()
+
+		m.syncAncestors(ctx, q, mount)
+		if !m.Syncer.Validity(q).Expiring() || m.listingFor(ctx, q, mount) != nil {
+			return
+		}
+
+		// After a failure, a read repeats the sync when it is due, and handles the error.
+		if n, _, _, _ := m.State.Peek(q.Path); n != nil && n.IsDir() && q.Children {
+			_, _, _ = m.Syncer.List(ctx, q.Target(), 0)
+		} else if n != nil {
+			_ = m.Syncer.Confirm(ctx, q.Path)
+		}
+	})
+}
+
+// listingFor counts a sync of q. It returns a running listing that will answer q, which it starts if
+// the demand justifies one, or else nil.
+func (m *Manager) listingFor(ctx context.Context, q metasync.Query, mount *mounttable.Mount) *listing {
+	store, err := m.handles.Get(ctx, mount)
+	if err != nil {
+		return nil // The caller's own sync reports the error.
+	}
+
+	l, started := m.demand.add(q, mount, ufs.Supports[ufs.KeyLister](store))
+	if !started {
+		return l
+	}
+
+	load := m.loads.of(mount.ID)
+	if !load.startListing() {
+		m.demand.finish(l, 0, false, 0)
+		return nil
+	}
+
+	m.Go("bulk-sync", func() {
+		defer load.endListing()
+		m.runListing(l, load)
+	})
+	return l
+}
+
+// runListing runs a listing that demand has started.
+func (m *Manager) runListing(l *listing, load *mountLoad) {
+	ctx, cancel := m.Host.WithTimeout(m.Ctx, OperationTimeout)
+	defer cancel()
+
+	if load.slots.Acquire(ctx, 1) != nil {
+		m.demand.finish(l, 0, false, 0)
+		return
+	}
+	defer load.slots.Release(1)
+
+	probeBulkSync.Reached(m.Host)
+	began := m.Host.Now()
+	entries, complete, err := m.Syncer.List(ctx, l.Target, l.maxEntries())
+	if err != nil {
+		m.Log.Debug("a listing failed, so its entries are synced one by one", "path", l.Path, "error", err)
+	}
+	m.demand.finish(l, entries, complete && err == nil, m.Host.Now().Sub(began))
+}
