@@ -100,11 +100,10 @@ type Hardware struct {
 	NICBytes, DiskBytes float64 // per second
 }
 
-// DefaultSettings returns the production defaults, except that each worker has 1 GiB of cache and
-// the root mount is never synced.
+// DefaultSettings returns the production defaults, except that each worker has 1 GiB of cache.
 func DefaultSettings() *config.Config {
 	c := config.Default()
-	c.Worker.Tiers[0].Capacity, c.Master.Root.Sync = 1<<30, "never"
+	c.Worker.Tiers[0].Capacity = 1 << 30
 	return c
 }
 

@@ -26,6 +26,7 @@
 package store
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -49,6 +50,7 @@ type Store struct {
 	broken map[string]dfs.Kind // see Break
 	rng    *rand.Rand
 	counts Counts
+	below  map[string]*uint64 // see CountBelow
 
 	free int64 // when all queued transfers will have finished
 	// ends holds the end times of active requests. It is used only if Model.Requests sets a limit.
@@ -152,6 +154,15 @@ func (s *Store) HasContent(path string, id content.ID, size int64) bool {
 // Counts returns the store's counters.
 func (s *Store) Counts() Counts { return s.counts }
 
+// CountBelow returns a counter of the later requests for dir and its children.
+func (s *Store) CountBelow(dir string) *uint64 {
+	if s.below == nil {
+		s.below = map[string]*uint64{}
+	}
+	s.below[dir] = new(uint64)
+	return s.below[dir]
+}
+
 // On returns a handle through which n accesses the store. Handles are stateless and need not be
 // closed.
 func (s *Store) On(n *world.Node) ufs.Store { return &handle{s: s, n: n} }
@@ -165,6 +176,11 @@ func (s *Store) clock() time.Time { return time.Unix(sched.Epoch, 0).Add(s.w.Sch
 // that enabling a fault does not change later latencies.
 func (s *Store) admit(kind Request, path string) (there, back time.Duration, lost bool, err error) {
 	s.counts.Requests++
+	parent, _ := ufs.Split(path)
+	if n := cmp.Or(s.below[path], s.below[parent]); n != nil {
+		*n++
+	}
+
 	z := s.rng.NormFloat64()
 	chance := s.rng.Float64()
 	reply := s.rng.Float64()

@@ -99,7 +99,8 @@ type Tuning struct {
 	MetadataCache bool `yaml:"metadataCache,omitempty"` // enable the clients' metadata cache, as FUSE mounts do
 	FollowerReads bool `yaml:"followerReads,omitempty"` // every second client reads from followers
 
-	// Metadata sync interval of the root mount; 0 disables sync.
+	// Metadata sync interval of the root mount; 0 selects the production default. After Resolved, it
+	// is the bound on staleness, or 0 if there is none.
 	SyncInterval time.Duration `yaml:"syncInterval,omitempty"`
 	InodeStore   string        `yaml:"inodeStore,omitempty"` // heap (default) or pebble
 
@@ -227,7 +228,7 @@ func (s *Scenario) Check() error {
 		err = errors.Join(err, fmt.Errorf("workerCache is %d: want at least one page (1 MiB), or 0", s.WorkerCache))
 	}
 	if s.SyncInterval < 0 {
-		err = errors.Join(err, fmt.Errorf("syncInterval is %v: want more than 0, or 0 for never", s.SyncInterval))
+		err = errors.Join(err, fmt.Errorf("syncInterval is %v: want more than 0, or 0 for the default", s.SyncInterval))
 	}
 	if s.InodeStore != "" && s.InodeStore != inodeStoreHeap && s.InodeStore != InodeStorePebble {
 		err = errors.Join(err,

@@ -213,7 +213,12 @@ func (s Scenario) Resolved(c *config.Config) *Scenario {
 	}
 
 	interval, _ := dfs.ParseSyncInterval(c.Master.Root.Sync) // c is valid.
-	s.SyncInterval, s.WorkerLostAfter = max(interval, 0), c.Master.Worker.Lost.Timeout
+	if interval == dfs.SyncAuto {
+		interval = dfs.MaxAutoSync
+	}
+
+	s.SyncInterval = max(interval, 0)
+	s.WorkerLostAfter = c.Master.Worker.Lost.Timeout
 	s.BlockSize = Size(c.Client.Block.Size)
 	s.Replicas = c.Client.Replication.Durable
 	return &s

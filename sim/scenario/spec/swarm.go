@@ -60,10 +60,9 @@ func SwarmOf(seed uint64, kinds []string, p Profile) *Scenario {
 
 	if rng.IntN(3) == 0 { // This includes any policies that the program has registered.
 		pick := func(names []string) string { return names[rng.IntN(len(names))] }
-		s.Config = map[string]any{
-			"worker.eviction": pick(eviction.Names()), "worker.admission": pick(admission.Names()),
-			"master.placement": pick(placement.Names()),
-		}
+		s.setConfig("worker.eviction", pick(eviction.Names()))
+		s.setConfig("worker.admission", pick(admission.Names()))
+		s.setConfig("master.placement", pick(placement.Names()))
 	}
 	return s
 }
@@ -139,7 +138,7 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 var LongOperations = []string{
 	"append", "read-ranges", "external-create", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount",
 	"persist-status",
-	"external-change", "external-symlink", "walk", "import", "quota", "cache-advice", "activity",
+	"external-change", "external-symlink", "walk", "import", "quota", "cache-advice", "activity", "epoch",
 }
 
 // swarmLongOperations enables a random subset of LongOperations and, in half of the cases, the
@@ -201,8 +200,23 @@ func (s *Scenario) swarmTiming(rng *rand.Rand) {
 		s.SessionTimeout = 12 * time.Second
 	}
 	if rng.IntN(2) == 0 {
-		s.SyncInterval = []time.Duration{300 * time.Millisecond, 2 * time.Second, dfs.DefaultSyncInterval}[rng.IntN(3)]
+		s.swarmSync(rng)
 	}
+}
+
+// swarmSync replaces the default sync interval, which outlasts most runs.
+func (s *Scenario) swarmSync(rng *rand.Rand) {
+	s.SyncInterval = []time.Duration{300 * time.Millisecond, 2 * time.Second, 0}[rng.IntN(3)]
+	if s.SyncInterval == 0 {
+		s.setConfig("master.root.sync", "never")
+	}
+}
+
+func (s *Scenario) setConfig(key string, value any) {
+	if s.Config == nil {
+		s.Config = map[string]any{}
+	}
+	s.Config[key] = value
 }
 
 // swarmData chooses write types and sizes. In half of the seeds, the caches are small enough to

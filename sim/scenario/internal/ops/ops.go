@@ -25,6 +25,7 @@ var ByName = map[string]Operation{
 	"denied-access":    deniedAccess,
 	"dirtimes":         directoryTimes,
 	"drain":            drain,
+	"epoch":            epoch,
 	"external-change":  externalChange,
 	"external-create":  externalCreate,
 	"external-symlink": externalSymlink,

@@ -41,12 +41,13 @@ type User struct {
 	Number int // index within the group
 	taken  int // taken counts the shared files picked so far. It is used only with spec.OrderEpochs.
 
-	Client *client.Client
-	Rand   *rand.Rand
-	Tree   oracle.Tree
-	Seq    int // counter for unique names and write numbers
-	Pins   []PinnedFile
-	TTLs   []ExpiringFile
+	Client  *client.Client
+	Rand    *rand.Rand
+	Tree    oracle.Tree
+	Seq     int // counter for unique names and write numbers
+	Pins    []PinnedFile
+	TTLs    []ExpiringFile
+	DataSet *DataSet // nil until the first epoch
 
 	Began   time.Duration // start of the current operation
 	Audited time.Duration // when AuditReplicas last ran
@@ -218,6 +219,20 @@ func (u *User) Scratch() dfs.Path {
 	u.Seq++
 	return dfs.Path(fmt.Sprintf("/scratch/%d-%d", u.ID, u.Seq))
 }
+
+// DataSet is a directory that another program keeps in the under store, and that one user reads.
+type DataSet struct {
+	Dir     dfs.Path
+	Created time.Duration
+	// Replaced has, for each file, the times at which it was replaced. Its length in bytes is the
+	// number of those times.
+	Replaced        [][]time.Duration
+	Epochs, Changes int
+	Requests        *uint64 // to the store, for paths in Dir
+}
+
+// Path returns the path of file i.
+func (d *DataSet) Path(i int) dfs.Path { return d.Dir.Join(fmt.Sprintf("f%02d", i)) }
 
 // PinnedFile is a file that was pinned before any of it was cached, and then read.
 type PinnedFile struct {
