@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/client/internal/option"
@@ -48,6 +49,7 @@ type WalkFunc func(path string, status *dfs.FileStatus, err error) error
 //
 // The walk is not a snapshot. A directory that disappears before it is listed is treated as empty.
 func (c *Client) WalkDir(ctx context.Context, root string, visit WalkFunc, opts ...ListOption) error {
+	opts = append(slices.Clip(opts), WithinWalk(c.p.View.Conn.Host.Now()))
 	status, err := c.p.View.Stat(ctx, clean(root), statOptions(opts))
 	if err != nil {
 		err = visit(root, nil, err)
@@ -104,7 +106,8 @@ func (c *Client) Exists(ctx context.Context, name string) (bool, error) {
 // directory. It fetches pages lazily, so concurrent changes may or may not be seen. An error ends
 // the sequence.
 //
-// Options: WithSyncInterval, WithLocations, WithAccess, WithStartAfter, WithUnmappable.
+// Options: WithSyncInterval, WithLocations, WithAccess, WithStartAfter, WithResumeAfter, WithinWalk,
+// WithUnmappable.
 func (c *Client) List(ctx context.Context, dir string, opts ...ListOption) iter.Seq2[*dfs.FileStatus, error] {
 	return c.p.Data.List(ctx, clean(dir), option.Apply(*c.defaults, opts))
 }

@@ -178,7 +178,19 @@ func WithAccess() StatOption {
 
 // WithStartAfter makes List start after the given name, which need not exist.
 func WithStartAfter(name string) ListOption {
-	return option.Func(func(o *options) { o.StartAfter = name })
+	return option.Func(func(o *options) { o.StartAfter, o.Resumed = name, false })
+}
+
+// WithResumeAfter is like WithStartAfter for a listing that continues an earlier one, and so does
+// not sync the directory again. An empty name begins a listing.
+func WithResumeAfter(name string) ListOption {
+	return option.Func(func(o *options) { o.StartAfter, o.Resumed = name, true })
+}
+
+// WithinWalk marks List as a step of a recursive listing that began at the given time. With a sync
+// interval of 0, the whole tree can then be listed at once in the under store. WalkDir sets it.
+func WithinWalk(began time.Time) ListOption {
+	return option.Func(func(o *options) { o.WalkBegan = began })
 }
 
 // WithNoReplace makes Rename return AlreadyExists if the target exists.

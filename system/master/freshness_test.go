@@ -251,12 +251,16 @@ func TestDefaultIntervalGrows(t *testing.T) {
 
 // TestWalksAreFlat checks that listing a tree one directory at a time costs few requests.
 func TestWalksAreFlat(t *testing.T) {
-	for _, interval := range []time.Duration{dfs.SyncAuto, dfs.SyncNever} {
+	for _, interval := range []time.Duration{dfs.SyncAuto, dfs.SyncNever, 0} {
 		withDataSet(t, 200, 3, interval, func(d *dataSet) {
 			for _, what := range []string{"unknown", "due"} {
-				files := 0
+				files, began := 0, d.h.Now()
 				for _, dir := range d.must(opList("/b/set")).Entries {
-					files += len(d.must(opList(dir.Path)).Entries)
+					list := opList(dir.Path)
+					if interval == 0 {
+						list.GetListStatus().WalkNs = int64(d.h.Now().Sub(began))
+					}
+					files += len(d.must(list).Entries)
 				}
 				if files != 600 {
 					t.Errorf("%s: %d files", what, files)
@@ -267,6 +271,17 @@ func TestWalksAreFlat(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestListingFromTheMiddle checks that a listing which begins after some name syncs its directory.
+func TestListingFromTheMiddle(t *testing.T) {
+	withDataSet(t, 1, 10, dfs.SyncAuto, func(d *dataSet) {
+		list := opList("/b/set/d00000")
+		list.GetListStatus().StartAfter, list.GetListStatus().FirstPage = "f0000003", true
+		if n := len(d.must(list).Entries); n != 6 {
+			t.Errorf("%d entries", n)
+		}
+	})
 }
 
 // TestOperationsAgreeOnFreshness checks that every operation finds an entry that another program has

@@ -2635,14 +2635,19 @@ func (x *NameHint) GetName() uint64 {
 }
 
 type ListStatus struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	StartAfter    string                 `protobuf:"bytes,2,opt,name=start_after,json=startAfter,proto3" json:"start_after,omitempty"` // the last name of the previous page
-	Limit         int32                  `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`                            // 0 selects the server's default; the server also has a maximum
-	SyncInterval  int64                  `protobuf:"varint,4,opt,name=sync_interval,json=syncInterval,proto3" json:"sync_interval,omitempty"`
-	SyncOverride  bool                   `protobuf:"varint,5,opt,name=sync_override,json=syncOverride,proto3" json:"sync_override,omitempty"`
-	Locations     bool                   `protobuf:"varint,6,opt,name=locations,proto3" json:"locations,omitempty"`
-	Access        bool                   `protobuf:"varint,7,opt,name=access,proto3" json:"access,omitempty"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Path         string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	StartAfter   string                 `protobuf:"bytes,2,opt,name=start_after,json=startAfter,proto3" json:"start_after,omitempty"` // the last name of the previous page
+	Limit        int32                  `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`                            // 0 selects the server's default; the server also has a maximum
+	SyncInterval int64                  `protobuf:"varint,4,opt,name=sync_interval,json=syncInterval,proto3" json:"sync_interval,omitempty"`
+	SyncOverride bool                   `protobuf:"varint,5,opt,name=sync_override,json=syncOverride,proto3" json:"sync_override,omitempty"`
+	Locations    bool                   `protobuf:"varint,6,opt,name=locations,proto3" json:"locations,omitempty"`
+	Access       bool                   `protobuf:"varint,7,opt,name=access,proto3" json:"access,omitempty"`
+	// The request begins a listing, although start_after is set. Only a first page causes a sync.
+	FirstPage bool `protobuf:"varint,8,opt,name=first_page,json=firstPage,proto3" json:"first_page,omitempty"`
+	// If not 0, the listing is a step of a recursive one that began this long ago. Any sync since then
+	// satisfies an interval of 0, so the leader can list the whole tree at once.
+	WalkNs        int64 `protobuf:"varint,9,opt,name=walk_ns,json=walkNs,proto3" json:"walk_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2724,6 +2729,20 @@ func (x *ListStatus) GetAccess() bool {
 		return x.Access
 	}
 	return false
+}
+
+func (x *ListStatus) GetFirstPage() bool {
+	if x != nil {
+		return x.FirstPage
+	}
+	return false
+}
+
+func (x *ListStatus) GetWalkNs() int64 {
+	if x != nil {
+		return x.WalkNs
+	}
+	return 0
 }
 
 // NoteAccess reports reads that no worker saw, such as FUSE passthrough reads.
@@ -5120,7 +5139,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\rtrust_listing\x18\f \x01(\bR\ftrustListing\"6\n" +
 	"\bNameHint\x12\x16\n" +
 	"\x06filter\x18\x01 \x01(\x06R\x06filter\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\x06R\x04name\"\xd7\x01\n" +
+	"\x04name\x18\x02 \x01(\x06R\x04name\"\x8f\x02\n" +
 	"\n" +
 	"ListStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -5130,7 +5149,10 @@ const file_metadata_proto_rawDesc = "" +
 	"\rsync_interval\x18\x04 \x01(\x03R\fsyncInterval\x12#\n" +
 	"\rsync_override\x18\x05 \x01(\bR\fsyncOverride\x12\x1c\n" +
 	"\tlocations\x18\x06 \x01(\bR\tlocations\x12\x16\n" +
-	"\x06access\x18\a \x01(\bR\x06access\"N\n" +
+	"\x06access\x18\a \x01(\bR\x06access\x12\x1d\n" +
+	"\n" +
+	"first_page\x18\b \x01(\bR\tfirstPage\x12\x17\n" +
+	"\awalk_ns\x18\t \x01(\x03R\x06walkNs\"N\n" +
 	"\n" +
 	"NoteAccess\x12,\n" +
 	"\x05files\x18\x01 \x03(\v2\x16.forebay.v1.FileAccessR\x05files\x12\x12\n" +

@@ -2721,6 +2721,21 @@ func (m *ListStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.WalkNs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.WalkNs))
+		i--
+		dAtA[i] = 0x48
+	}
+	if m.FirstPage {
+		i--
+		if m.FirstPage {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x40
+	}
 	if m.Access {
 		i--
 		if m.Access {
@@ -5976,6 +5991,12 @@ func (m *ListStatus) SizeVT() (n int) {
 	}
 	if m.Access {
 		n += 2
+	}
+	if m.FirstPage {
+		n += 2
+	}
+	if m.WalkNs != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.WalkNs))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -12817,6 +12838,45 @@ func (m *ListStatus) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Access = bool(v != 0)
+		case 8:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field FirstPage", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.FirstPage = bool(v != 0)
+		case 9:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field WalkNs", wireType)
+			}
+			m.WalkNs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.WalkNs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -171,7 +171,7 @@ func (fs *FS) seekDir(d *dirHandle, n uint64) error {
 		d.replyEnd = d.closestPosition(n)
 		d.consumed = d.replyEnd.count
 		d.next, d.stop = iter.Pull2(
-			d.client.List(context.Background(), string(path), client.WithStartAfter(d.replyEnd.name)))
+			d.client.List(context.Background(), string(path), client.WithResumeAfter(d.replyEnd.name)))
 	}
 
 	for d.consumed < n {

@@ -186,7 +186,7 @@ func DescribeFile(s *dfs.FileStatus) FileInfo {
 	return i
 }
 
-// SyncText formats an interval in the syntax of --sync. Negative values mean never.
+// SyncText formats an interval in the syntax of --sync.
 func SyncText(d time.Duration) string {
 	if d == dfs.SyncAuto {
 		return "auto"

@@ -119,7 +119,7 @@ func (p *pruning) list(dir dfs.Path) iter.Seq2[*dfs.FileStatus, error] {
 	return func(yield func(*dfs.FileStatus, error) bool) {
 		last := ""
 		err := p.t.withRetries(p.ctx, func() error {
-			for e, err := range p.t.c.List(p.ctx, string(dir), fresh, client.WithStartAfter(last)) {
+			for e, err := range p.t.c.List(p.ctx, string(dir), fresh, client.WithResumeAfter(last)) {
 				if err != nil || !yield(e, nil) {
 					return err
 				}

@@ -102,7 +102,7 @@ func (w *walk) below(dir, after dfs.Path) error {
 
 	for s, err := range w.prefetcher.through(w,
 		w.c.List(w.ctx, string(dir),
-			append(listOptions(opts), client.WithStartAfter(start), client.WithUnmappable(w.unmappable))...)) {
+			append(listOptions(opts), client.WithResumeAfter(start), client.WithUnmappable(w.unmappable))...)) {
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 			return nil
 		}

@@ -96,6 +96,8 @@ func (c *Client) Buffers() Buffers {
 type Options struct {
 	session.StatOptions
 	StartAfter string
+	Resumed    bool // StartAfter is the end of an earlier page
+	WalkBegan  time.Time
 	Unmappable func(dfs.Unmappable)
 
 	ReadType    dfs.ReadType

@@ -46,6 +46,11 @@ func (c *Client) ListPage(
 		Path: string(dir), StartAfter: token, Limit: ListPageEntries, Locations: o.Locations, Access: o.Access,
 	}
 	list.SyncInterval, list.SyncOverride = o.SyncFields()
+	list.FirstPage = token != "" && token == o.StartAfter && !o.Resumed
+	if !o.WalkBegan.IsZero() {
+		list.WalkNs = int64(max(c.Conn.Host.Now().Sub(o.WalkBegan), 0))
+	}
+
 	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_ListStatus{ListStatus: list}}, session.Unary)
 	if err != nil {
 		return nil, "", dfs.Wrap(err, "list", string(dir))

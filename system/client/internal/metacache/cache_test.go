@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/hosttest"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -295,13 +296,54 @@ func TestSlowLeader(t *testing.T) {
 	}
 }
 
+// TestSiblingsAreRenewed checks that one reply renews the statuses of its directory, and no others.
+func TestSiblingsAreRenewed(t *testing.T) {
+	h := hosttest.NewVirtual(1)
+	err := h.Run(func() {
+		s := New(&session.Conn{Host: h})
+		s.started = true
+		s.lease = lease{Span: Span{h.Now(), time.Hour}}
+		reply := func(path dfs.Path) {
+			_, a := s.find(nil, path)
+			s.complete(a, &dfs.FileStatus{}, &pb.Result{
+				LeaseNs: int64(time.Hour), FreshNs: int64(time.Minute), SiblingsFreshNs: int64(time.Minute),
+			})
+		}
+		want := func(path dfs.Path, cached bool) {
+			if got := s.lookupLocked(nil, path, h.Now()) != nil; got != cached {
+				t.Errorf("%s: cached is %v", path, got)
+			}
+		}
+
+		for _, path := range []dfs.Path{"/d/a", "/d/b", "/d/changed", "/e/a"} {
+			reply(path)
+		}
+		_ = h.Sleep(context.Background(), time.Minute)
+		want("/d/b", false)
+
+		s.apply(nil, &pb.CallbackResponse{Paths: []string{"/d/changed"}})
+		reply("/d/a")
+		want("/d/b", true)
+		want("/d/changed", false)
+		want("/e/a", false)
+
+		s.forgetLocked(dfs.Root)
+		if len(s.directories) != 0 {
+			t.Errorf("%d directories remain in an empty cache", len(s.directories))
+		}
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}
+
 // TestCacheIsBounded checks the limit on entries and the consistency of the eviction list.
 func TestCacheIsBounded(t *testing.T) {
 	s := New(&session.Conn{Host: host.NewReal()})
 	s.started = true
 	keep := func(path string) {
 		_, a := s.find(nil, dfs.Path(path))
-		s.complete(a, &dfs.FileStatus{}, time.Hour)
+		s.complete(a, &dfs.FileStatus{}, &pb.Result{LeaseNs: int64(time.Hour)})
 	}
 	for i := range maxEntries + 1000 {
 		keep(fmt.Sprintf("/%d/%d", i%10, i))

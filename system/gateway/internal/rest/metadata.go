@@ -101,7 +101,7 @@ func list(ctx context.Context, c auth.Caller, p dfs.Path, in listInput) (*body[P
 		return nil, err
 	}
 	page := Page[Entry]{Items: []Entry{}}
-	opts := []client.ListOption{client.WithStartAfter(in.After)}
+	opts := []client.ListOption{client.WithResumeAfter(in.After)}
 	for _, o := range in.options() {
 		opts = append(opts, o)
 	}

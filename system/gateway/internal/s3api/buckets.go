@@ -27,7 +27,7 @@ func (b *store) ListBuckets(
 	return serve(ctx, b, nil, func(r *request) (out s3response.ListAllMyBucketsResult, err error) {
 		user := r.c.Identity().User
 		out.Owner, out.Prefix = s3response.CanonicalUser{ID: user, DisplayName: user}, in.Prefix
-		for s, err := range r.c.List(r.ctx, "/", client.WithStartAfter(validPrefix(in.ContinuationToken))) {
+		for s, err := range r.c.List(r.ctx, "/", client.WithResumeAfter(validPrefix(in.ContinuationToken))) {
 			if err != nil {
 				return out, err
 			} else if !s.IsDir() || !strings.HasPrefix(s.Name, in.Prefix) {
@@ -145,7 +145,7 @@ func (b *store) CreateBucket(ctx context.Context, in *s3.CreateBucketInput, _ []
 func (b *store) DeleteBucket(ctx context.Context, bucket string) error {
 	return serveVoid(ctx, b, bucket, func(r *request) error {
 		notEmpty := s3err.GetBucketErr(s3err.ErrBucketNotEmpty, bucket)
-		if page, err := r.list("", "", "", 1); err != nil {
+		if page, err := r.list("", "", "", false, 1); err != nil {
 			return err
 		} else if len(page.objects) > 0 {
 			return notEmpty

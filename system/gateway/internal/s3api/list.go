@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
+	"time"
 	"unicode/utf8"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -43,6 +45,8 @@ type lister struct {
 	limit             int
 	from              string // the smallest key that is still wanted
 	last              string // the last key or prefix in the page
+	began             time.Time
+	resumed           bool // the page continues an earlier one, which has synced the directories above from
 }
 
 // Results of the walk other than failures.
@@ -56,8 +60,11 @@ var (
 const maxSkipped = 1000
 
 // list returns up to limit objects and common prefixes that are greater than after.
-func (r *request) list(prefix, delimiter, after string, limit int) (page, error) {
-	l := &lister{request: r, prefix: prefix, delimiter: delimiter, limit: limit, from: prefix}
+// resumed means that after is the end of an earlier page.
+func (r *request) list(prefix, delimiter, after string, resumed bool, limit int) (page, error) {
+	l := &lister{
+		request: r, prefix: prefix, delimiter: delimiter, limit: limit, from: prefix, began: time.Now(), resumed: resumed,
+	}
 	if after != "" {
 		l.from = max(prefix, after+"\x00")
 		if common, ok := l.commonPrefix(after); ok {
@@ -201,16 +208,43 @@ func (l *lister) directory(s *dfs.FileStatus, key string) error {
 
 var errEndOfPrefix = errors.New("no later entry has the prefix")
 
-// entries calls visit for the entries of dir in name order, starting at the name from. It first
-// visits the entries whose names sort before from but whose keys may not: if from is "a-b", the
-// directory "a" is still needed, because "a/" sorts after "a-b".
+// entries calls visit for the entries of dir in name order, starting at the name from, but first
+// for those of earlierEntries.
 func (l *lister) entries(dir dfs.Path, from string, visit func(*dfs.FileStatus) error) error {
+	start := client.WithStartAfter(from)
+	if l.resumed {
+		start = client.WithResumeAfter(from)
+	}
+
+	// The listing comes first, because it syncs the directory.
+	earlier := sync.OnceValue(func() error { return l.earlierEntries(dir, from, visit) })
+	for s, err := range l.c.List(l.ctx, string(dir), start, client.WithinWalk(l.began)) {
+		if object.IsAbsent(err) || (err == nil && s.Path == dir) { // The directory was removed or replaced.
+			return nil
+		}
+		if err == nil {
+			err = earlier()
+		}
+		if err == nil {
+			err = visit(s)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return earlier()
+}
+
+// earlierEntries calls visit for the entry of dir called from, and for those whose names sort before
+// from but whose keys may not: if from is "a-b", the directory "a" is still needed, because "a/"
+// sorts after "a-b".
+func (l *lister) earlierEntries(dir dfs.Path, from string, visit func(*dfs.FileStatus) error) error {
 	for i := 1; i <= min(len(from), dfs.MaxNameBytes); i++ {
 		if (i < len(from) && from[i] >= '/') || dfs.CheckName(from[:i]) != nil {
 			continue
 		}
 
-		s, err := l.c.Stat(l.ctx, string(dir.Join(from[:i])))
+		s, err := l.c.Stat(l.ctx, string(dir.Join(from[:i])), client.WithoutSync())
 		if err == nil {
 			named := *s
 			named.Name, named.Path = from[:i], dir.Join(from[:i]) // A hard link may be reported under another name.
@@ -219,17 +253,6 @@ func (l *lister) entries(dir dfs.Path, from string, visit func(*dfs.FileStatus) 
 			err = nil
 		}
 
-		if err != nil {
-			return err
-		}
-	}
-
-	for s, err := range l.c.List(l.ctx, string(dir), client.WithStartAfter(from)) {
-		if object.IsAbsent(err) || (err == nil && s.Path == dir) { // The directory was removed or replaced.
-			return nil
-		} else if err == nil {
-			err = visit(s)
-		}
 		if err != nil {
 			return err
 		}
@@ -296,7 +319,7 @@ func (p page) contents(e keyEncoder, withOwner bool) (objects []s3response.Objec
 // ListObjects returns one page of keys.
 func (b *store) ListObjects(ctx context.Context, in *s3.ListObjectsInput) (s3response.ListObjectsResult, error) {
 	return serve(ctx, b, in.Bucket, func(r *request) (s3response.ListObjectsResult, error) {
-		p, err := r.list(text(in.Prefix), text(in.Delimiter), text(in.Marker), int(*in.MaxKeys))
+		p, err := r.list(text(in.Prefix), text(in.Delimiter), text(in.Marker), false, int(*in.MaxKeys))
 		e := encoderOf(ctx)
 		out := s3response.ListObjectsResult{
 			Name: in.Bucket, Prefix: e.encode(text(in.Prefix)), Delimiter: e.encode(text(in.Delimiter)),
@@ -319,7 +342,8 @@ func (b *store) ListObjectsV2(ctx context.Context, in *s3.ListObjectsV2Input) (s
 				"The continuation token provided is incorrect")
 		}
 
-		p, err := r.list(text(in.Prefix), text(in.Delimiter), max(string(last), text(in.StartAfter)), int(*in.MaxKeys))
+		after := max(string(last), text(in.StartAfter))
+		p, err := r.list(text(in.Prefix), text(in.Delimiter), after, len(last) > 0, int(*in.MaxKeys))
 		e := encoderOf(ctx)
 		out = s3response.ListObjectsV2Result{
 			Name: in.Bucket, Prefix: e.encode(text(in.Prefix)), Delimiter: e.encode(text(in.Delimiter)),
@@ -340,7 +364,7 @@ func (b *store) ListObjectVersions(
 	ctx context.Context, in *s3.ListObjectVersionsInput,
 ) (s3response.ListVersionsResult, error) {
 	return serve(ctx, b, in.Bucket, func(r *request) (s3response.ListVersionsResult, error) {
-		p, err := r.list(text(in.Prefix), text(in.Delimiter), text(in.KeyMarker), int(*in.MaxKeys))
+		p, err := r.list(text(in.Prefix), text(in.Delimiter), text(in.KeyMarker), false, int(*in.MaxKeys))
 		e := encoderOf(ctx)
 		objects, prefixes := p.contents(e, true)
 		out := s3response.ListVersionsResult{

@@ -133,7 +133,7 @@ type part struct {
 // parts yields the parts of u whose numbers are greater than after.
 func (r *request) parts(u upload, after int) iter.Seq2[part, error] {
 	return func(yield func(part, error) bool) {
-		for s, err := range r.c.List(r.ctx, string(u.Dir), client.WithStartAfter(partName(min(after, maxParts)))) {
+		for s, err := range r.c.List(r.ctx, string(u.Dir), client.WithResumeAfter(partName(min(after, maxParts)))) {
 			if object.IsAbsent(err) {
 				err = s3err.GetNoSuchUploadErr(u.ID)
 			}

@@ -143,10 +143,10 @@ func (f *Follower) queryOf(op *proto.Operation) (_ metasync.Query, needed bool) 
 	var how freshness
 	if get := op.GetGetStatus(); get != nil {
 		path = get.Path
-		how = freshness{override: get.SyncOverride, interval: time.Duration(get.SyncInterval)}
-	} else if list := op.GetListStatus(); list != nil && list.StartAfter == "" {
+		how = statusFreshness(get)
+	} else if list := op.GetListStatus(); list != nil && isFirstPage(list) {
 		path = list.Path
-		how = freshness{children: true, override: list.SyncOverride, interval: time.Duration(list.SyncInterval)}
+		how = listFreshness(list)
 	}
 
 	p, err := dfs.ParsePath(path)
@@ -160,7 +160,7 @@ func (f *Follower) queryOf(op *proto.Operation) (_ metasync.Query, needed bool) 
 	}
 
 	q := how.query(p, mount)
-	return q, mount.IntervalFor(q.Interval) > 0
+	return q, mount.IntervalFor(how.requested(mount)) > 0
 }
 
 // unavailable rejects a batch with Unavailable, so that the client tries the leader.

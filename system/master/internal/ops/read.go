@@ -1,8 +1,6 @@
 package ops
 
 import (
-	"time"
-
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/coherence"
@@ -75,9 +73,7 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 
 	v.reveals = coherence.Read{Path: op.Path, Siblings: op.Filter != 0}
 	n, primary, err := v.state.Status(v.reader, v.req, p)
-	v.checkFreshness(primary, n, err, freshness{
-		override: op.SyncOverride, interval: time.Duration(op.SyncInterval), trustListing: op.TrustListing,
-	})
+	v.checkFreshness(primary, n, err, statusFreshness(op))
 	if op.Statahead {
 		skip := v.sync != nil || v.expiring != nil || v.leader == nil || v.leader.Coherence.Table.Crowded()
 		v.sync, v.expiring = nil, nil
@@ -151,10 +147,8 @@ func listStatus(v *view, op *proto.ListStatus) (*proto.Result, error) {
 
 	v.reveals = coherence.Read{Path: op.Path, Children: true}
 	dir, primary, err := v.state.Status(v.reader, v.req, p)
-	if op.StartAfter == "" {
-		v.checkFreshness(primary, dir, err, freshness{
-			children: true, override: op.SyncOverride, interval: time.Duration(op.SyncInterval),
-		})
+	if isFirstPage(op) {
+		v.checkFreshness(primary, dir, err, listFreshness(op))
 	}
 	if err != nil || (v.sync != nil && dir.IsDir() && !dir.Loaded) {
 		return &proto.Result{}, err

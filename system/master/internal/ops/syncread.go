@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -28,15 +29,33 @@ type freshness struct {
 	override     bool
 	interval     time.Duration
 	trustListing bool
+	walk         time.Duration // see ListStatus.walk_ns
+}
+
+func statusFreshness(op *proto.GetStatus) freshness {
+	return freshness{override: op.SyncOverride, interval: time.Duration(op.SyncInterval), trustListing: op.TrustListing}
+}
+
+func listFreshness(op *proto.ListStatus) freshness {
+	return freshness{
+		children: true, override: op.SyncOverride, interval: time.Duration(op.SyncInterval),
+		walk: max(time.Duration(op.WalkNs), 0),
+	}
+}
+
+func isFirstPage(op *proto.ListStatus) bool { return op.StartAfter == "" || op.FirstPage }
+
+// requested returns the sync interval that the request or else its mount specifies.
+func (f freshness) requested(mount *mounttable.Mount) time.Duration {
+	if f.override {
+		return f.interval
+	}
+	return mount.SyncInterval
 }
 
 // query returns the query for the path p in mount.
 func (f freshness) query(p dfs.Path, mount *mounttable.Mount) metasync.Query {
-	q := metasync.Query{Path: p, Children: f.children, Interval: mount.SyncInterval}
-	if f.override {
-		q.Interval = f.interval
-	}
-	return q
+	return metasync.Query{Path: p, Children: f.children, Interval: cmp.Or(f.requested(mount), f.walk)}
 }
 
 // syncRequest describes the sync with the under store that an operation needs.
@@ -45,6 +64,7 @@ type syncRequest struct {
 	mount *mounttable.Mount
 	// optional means that the operation can use the namespace as it is if the store fails or hangs.
 	optional bool
+	limit    time.Duration // if positive, how long the operation waits for an optional sync
 }
 
 // checkFreshness applies the rule of freshness to the result of looking up p, which is n or err. It
@@ -59,7 +79,7 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 	}
 
 	q := f.query(p, mount)
-	interval := mount.IntervalFor(q.Interval)
+	interval := mount.IntervalFor(f.requested(mount))
 	want := understore.Revalidation{Query: q}
 	known := true // the namespace has an answer, although perhaps a stale one
 
@@ -85,7 +105,7 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 	}
 
 	if !stale {
-		if err == nil && validity.Expiring() {
+		if err == nil && interval > 0 && validity.Expiring() {
 			v.expiring = new(q)
 		}
 		return
@@ -95,6 +115,9 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 	// what the store has now. So does a miss in a mount with that interval.
 	strict := interval == 0 && (f.override || understore.IsAbsent(err))
 	v.sync = &syncRequest{Revalidation: want, mount: mount, optional: known && !strict}
+	if interval != 0 {
+		v.sync.limit = understore.StaleReadLimit
+	}
 }
 
 // validity returns the validity of q, whose effective sync interval is given.
@@ -168,12 +191,7 @@ func (x *Executor) sync(ctx context.Context, want *syncRequest) (synced bool, er
 		return err == nil, err
 	}
 
-	limit := understore.StaleReadLimit
-	if want.Interval == 0 {
-		limit = 0
-	}
-
-	storeErr := x.Stores.Try(ctx, want.mount, limit, revalidate)
+	storeErr := x.Stores.Try(ctx, want.mount, want.limit, revalidate)
 	if storeErr == nil || ctx.Err() != nil {
 		return storeErr == nil, storeErr
 	}

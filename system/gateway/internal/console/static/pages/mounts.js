@@ -12,7 +12,7 @@ export default {
   render(mounts, view) {
     const shown = mounts.filter((m) => matches(view, m.path, m.uri));
     const sync = ({ syncInterval: interval }) =>
-      ({ never: "Never", "0s": "On every access" })[interval] ?? `After ${goDuration(interval)}`;
+      ({ auto: "Automatic", never: "Never", "0s": "On every access" })[interval] ?? `After ${goDuration(interval)}`;
     const options = (m) => Object.entries(m.options ?? {}).map(([key, value]) => h("code", name(`${key}=${value}`)));
     return card("Under-store mounts", mounts.length > 0 && filter(view, "Filter by path or store"),
       mounts.length === 0
