@@ -7,8 +7,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
-// TestEpochs checks staleness and the cost of revalidation in runs that outlast the sync interval.
-func TestEpochs(t *testing.T) {
+// TestRevalidation checks staleness and the cost of revalidation in runs that outlast the sync interval.
+func TestRevalidation(t *testing.T) {
 	for name, tuning := range map[string]spec.Tuning{
 		"default":        {},
 		"cached":         {MetadataCache: true},
