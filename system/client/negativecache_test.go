@@ -114,14 +114,14 @@ func TestNegativeCache(t *testing.T) {
 }
 
 // TestNoFilterIsGiven checks that a client gets no negative-cache filter for a directory that it
-// may not read, or that was never listed from the under store. It also checks that a lookup returns
+// may not read, and none that hides entries which were never listed from the under store. It also checks that a lookup returns
 // PermissionDenied after search permission is revoked.
 func TestNoFilterIsGiven(t *testing.T) {
 	c := newCluster(t, 0)
 	cl := c.asMount("ann")
 	c.ok(c.client.Mkdir(c.ctx, "/blind", client.WithMode(0o711)))
 	c.ok(c.client.Mkdir(c.ctx, "/open"))
-	c.ok(c.store.Mkdir(c.ctx, "unlisted", ufs.Attributes{Mode: 0o755}))
+	c.ok(c.store.Mkdir(c.ctx, "unlisted/inner", ufs.Attributes{Mode: 0o755}))
 
 	// List them, so that the under store has been consulted.
 	for _, dir := range []dfs.Path{"/blind", "/open"} {
@@ -130,8 +130,13 @@ func TestNoFilterIsGiven(t *testing.T) {
 		}
 	}
 
-	if c.knowsAbsent(cl, "/blind") || c.knowsAbsent(cl, "/unlisted") || !c.knowsAbsent(cl, "/open") {
+	if c.knowsAbsent(cl, "/blind") || !c.knowsAbsent(cl, "/open") {
 		t.Error("want a filter only for /open")
+	}
+
+	c.knowsAbsent(cl, "/unlisted") // So many misses make the leader list the directory.
+	if _, err := cl.Stat(c.ctx, "/unlisted/inner"); err != nil {
+		t.Errorf("a filter hides an entry of the store: %v", err)
 	}
 	if _, err := cl.Stat(c.ctx, "/open/."); dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("Stat of a non-canonical path = %v, want anything but NotFound", err)

@@ -59,6 +59,7 @@ type tally struct {
 type listing struct {
 	metasync.Target
 	pages int // the expected size
+	began time.Time
 	done  host.Event
 }
 
@@ -127,7 +128,7 @@ func (d *demand) add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *l
 		}
 
 		if t.lookups >= t.needed {
-			t.running = &listing{Target: c.Target, pages: pages, done: d.h.NewEvent()}
+			t.running = &listing{Target: c.Target, pages: pages, began: now, done: d.h.NewEvent()}
 			return t.running, true
 		}
 	}

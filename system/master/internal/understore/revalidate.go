@@ -10,8 +10,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// A read waits up to listingWait for a listing of up to maxAwaitedPages that will answer it. In
-// other cases its own lookup is faster.
+// A read waits for a listing that will answer it, unless that has more than maxAwaitedPages or is
+// older than listingWait. Its own lookup is then faster.
 const (
 	listingWait     = time.Second
 	maxAwaitedPages = 8
@@ -36,7 +36,7 @@ func (m *Manager) Revalidate(ctx context.Context, r Revalidation) error {
 	m.syncAncestors(ctx, r.Query, mount)
 	if r.Interval != 0 && !m.isAnswered(r.Query) {
 		if l := m.listingFor(ctx, r.Query, mount); l != nil && l.pages <= maxAwaitedPages {
-			limited, cancel := m.Host.WithTimeout(ctx, listingWait)
+			limited, cancel := m.Host.WithTimeout(ctx, listingWait-m.Host.Now().Sub(l.began).Abs())
 			_ = l.done.Wait(limited) // The checks below show whether it has helped.
 			cancel()
 		}
