@@ -21,6 +21,7 @@ func TestRevalidation(t *testing.T) {
 			Data:    spec.Data{Files: 1, FileSize: 100},
 			Tuning:  tuning,
 		}
+
 		if tuning.SyncInterval > 0 {
 			s.Duration = 10 * tuning.SyncInterval
 			s.Rate = 4 / tuning.SyncInterval.Seconds()

@@ -56,6 +56,7 @@ func (c *Client) WalkDir(ctx context.Context, root string, visit WalkFunc, opts 
 	} else {
 		err = c.walk(ctx, status, visit, opts)
 	}
+
 	if errors.Is(err, fs.SkipDir) || errors.Is(err, fs.SkipAll) {
 		return nil
 	}

@@ -254,7 +254,8 @@ func TestWalksAreFlat(t *testing.T) {
 	for _, interval := range []time.Duration{dfs.SyncAuto, dfs.SyncNever, 0} {
 		withDataSet(t, 200, 3, interval, func(d *dataSet) {
 			for _, what := range []string{"unknown", "due"} {
-				files, began := 0, d.h.Now()
+				files := 0
+				began := d.h.Now()
 				for _, dir := range d.must(opList("/b/set")).Entries {
 					list := opList(dir.Path)
 					if interval == 0 {
@@ -262,6 +263,7 @@ func TestWalksAreFlat(t *testing.T) {
 					}
 					files += len(d.must(list).Entries)
 				}
+
 				if files != 600 {
 					t.Errorf("%s: %d files", what, files)
 				}
@@ -277,7 +279,8 @@ func TestWalksAreFlat(t *testing.T) {
 func TestListingFromTheMiddle(t *testing.T) {
 	withDataSet(t, 1, 10, dfs.SyncAuto, func(d *dataSet) {
 		list := opList("/b/set/d00000")
-		list.GetListStatus().StartAfter, list.GetListStatus().FirstPage = "f0000003", true
+		list.GetListStatus().StartAfter = "f0000003"
+		list.GetListStatus().FirstPage = true
 		if n := len(d.must(list).Entries); n != 6 {
 			t.Errorf("%d entries", n)
 		}

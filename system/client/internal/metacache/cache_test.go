@@ -303,12 +303,14 @@ func TestSiblingsAreRenewed(t *testing.T) {
 		s := New(&session.Conn{Host: h})
 		s.started = true
 		s.lease = lease{Span: Span{h.Now(), time.Hour}}
+
 		reply := func(path dfs.Path) {
 			_, a := s.find(nil, path)
 			s.complete(a, &dfs.FileStatus{}, &pb.Result{
 				LeaseNs: int64(time.Hour), FreshNs: int64(time.Minute), SiblingsFreshNs: int64(time.Minute),
 			})
 		}
+
 		want := func(path dfs.Path, cached bool) {
 			if got := s.lookupLocked(nil, path, h.Now()) != nil; got != cached {
 				t.Errorf("%s: cached is %v", path, got)

@@ -60,7 +60,8 @@ type treeSync struct {
 // the under store's error if the root cannot be listed. With lock, it lists the first chunk under a
 // path lock.
 func (t *treeSync) run(ctx context.Context, lock bool) error {
-	began, whole := t.s.h.Now(), t.cursor == "" && t.inventory == nil
+	began := t.s.h.Now()
+	whole := t.cursor == "" && t.inventory == nil
 	for outdated := 0; ; {
 		before := t.cursor
 		err := t.attempt(ctx, lock || outdated >= lockAfter)

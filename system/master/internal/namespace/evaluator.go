@@ -278,6 +278,7 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 			waiter = e.pathLocks.enqueue(slices.Clone(paths), e.h.Now())
 		}
 		e.mu.Unlock()
+
 		if r.MetadataOnly { // Such a request must not block, and a path lock can be held for minutes.
 			return nil, ErrNeedsStore
 		}

@@ -225,10 +225,13 @@ func (d *demand) finish(l *listing, entries int, complete bool, took time.Durati
 	t := &targetDemand{pages: l.pages}
 	switch {
 	case complete:
-		t.pages, t.took, t.listed = pagesOf(entries), took, now
+		t.pages = pagesOf(entries)
+		t.took = took
+		t.listed = now
 	case entries > l.maxEntries():
 		t.pages = 2 * pagesOf(entries)
 	}
+
 	d.targets.Put(l.Target, t)
 	d.mu.Unlock()
 
