@@ -65,6 +65,7 @@ type Security struct {
 	Token     string   `yaml:"token" secret:"true" doc:"bearer token or JWT that a client uses instead of a certificate"`
 	TokenFile string   `yaml:"tokenfile" doc:"file with that token, which is read again when it changes"`
 	Insecure  bool     `yaml:"insecure" doc:"let a server without certificates listen on any address and trust all callers"`
+	Private   bool     `yaml:"private" doc:"make a server without certificates close the connections of all users but its own and root"`
 	Secrets   string   `yaml:"secrets" doc:"file with the key that encrypts a master's secrets; defaults to secrets.key in security.certs"`
 	Mounts    []string `yaml:"mounts" doc:"directories, URI prefixes and endpoints that may be mounted; by default any on loopback, and with TLS only remote stores at their standard endpoints"`
 	Rate      int      `yaml:"rate" doc:"metadata operations per second that a master accepts from each user; 0 means no limit"`

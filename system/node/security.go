@@ -27,6 +27,7 @@ import (
 func Credentials(c config.Security) transport.Config {
 	return transport.Config{
 		Dir: c.Certs, Cluster: c.Cluster, Token: c.Token, TokenFile: c.TokenFile, Insecure: c.Insecure,
+		Private: c.Private,
 	}
 }
 
@@ -56,9 +57,14 @@ type serverSecurity struct {
 func openSecurity(
 	h host.Host, c config.Security, role security.Role, name string, log *slog.Logger, addresses ...[2]string,
 ) (_ *serverSecurity, err error) {
+	handshake := "TLS handshake"
+	if c.Certs == "" {
+		handshake = "connect"
+	}
+
 	s := &serverSecurity{}
 	s.Transport, err = transport.OpenServer(Credentials(c), role, func(peer string, err error) {
-		s.deny(nil, peer, "TLS handshake", err)
+		s.deny(nil, peer, handshake, err)
 	})
 	for _, address := range addresses {
 		if err == nil {
@@ -179,7 +185,7 @@ func (a *raftAuthenticator) Accept(raw net.Conn) (net.Conn, error) {
 
 	// Masters detect each other's death with connections that send nothing. Those are not attempts
 	// to authenticate.
-	if security.IsDenial(err) {
+	if conn != nil && security.IsDenial(err) {
 		if n, _ := conn.Read(make([]byte, 1)); n > 0 {
 			a.deny(p.Principal, raw.RemoteAddr().String(), "Raft", err)
 		}

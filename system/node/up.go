@@ -60,7 +60,7 @@ type layout struct {
 type Cluster struct {
 	Dir     string
 	h       host.Host
-	layout  layout
+	layout  layout // zero for a private cluster
 	masters []*Master
 	workers []*Worker
 	gateway *Gateway // nil unless Up has started it
@@ -84,16 +84,13 @@ func Up(ctx context.Context, h host.Host, cfg UpConfig) error {
 	if err == nil {
 		c.printUsage(cfg.Out, gateway)
 		<-ctx.Done()
-		fmt.Fprintln(cfg.Out, "stopping; restart with the same --dir to keep using the data")
+		fmt.Fprintln(cfg.Out, "stopping; run the same command to keep using the data")
 	}
-
-	stop, cancel := h.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
-	defer cancel()
 
 	if errors.Is(err, context.Canceled) {
 		err = nil
 	}
-	return errors.Join(err, c.Stop(stop))
+	return errors.Join(err, c.Close())
 }
 
 // StartCluster starts masters and workers in this process, with their state in cfg.Dir. It returns
@@ -121,9 +118,7 @@ func StartCluster(h host.Host, cfg UpConfig) (*Cluster, error) {
 
 	c := &Cluster{Dir: dir, h: h, layout: l}
 	if err := c.start(cfg.Log); err != nil {
-		ctx, cancel := h.WithTimeout(context.Background(), stopTimeout)
-		defer cancel()
-		return nil, errors.Join(err, c.Stop(ctx))
+		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil
 }
@@ -320,7 +315,23 @@ func (c *Cluster) workerConfig(i int) (*config.Config, error) {
 }
 
 // Masters returns the masters' addresses, for clients.
-func (c *Cluster) Masters() []string { return c.layout.masterAddresses() }
+func (c *Cluster) Masters() []string {
+	var addresses []string
+	for _, m := range c.masters {
+		addresses = append(addresses, m.Address())
+	}
+	return addresses
+}
+
+// CachedBytes returns the bytes in use on the tiers of all workers.
+func (c *Cluster) CachedBytes() (bytes int64) {
+	for _, w := range c.workers {
+		for _, tier := range w.worker.Store().Tiers() {
+			bytes += tier.UsedBytes
+		}
+	}
+	return bytes
+}
 
 // Monitors returns the monitors of the first master and the first worker.
 func (c *Cluster) Monitors() (master, worker *Monitor) {
@@ -366,6 +377,13 @@ func (c *Cluster) Stop(ctx context.Context) error {
 		errs = append(errs, m.Stop(ctx))
 	}
 	return errors.Join(errs...)
+}
+
+// Close is like Stop with the usual time limit of a clean shutdown.
+func (c *Cluster) Close() error {
+	ctx, cancel := c.h.WithTimeout(context.Background(), stopTimeout)
+	defer cancel()
+	return c.Stop(ctx)
 }
 
 // printUsage prints the cluster's addresses and some commands to try.

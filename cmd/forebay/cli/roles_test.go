@@ -113,7 +113,7 @@ func TestUpStopsAndComesBack(t *testing.T) {
 		s.play("", "", []step{{line: "fs put -w " + w + " - /" + w, in: w}})
 	}
 
-	if code := up.end(); code != exitOK || !strings.Contains(up.out.String(), "same --dir") {
+	if code := up.end(); code != exitOK || !strings.Contains(up.out.String(), "same command") {
 		t.Fatalf("code %d\n%s%s", code, up.out.String(), up.errs.String())
 	}
 	if code, _, _ := forebay(t, environ, "--timeout", "200ms", "fs", "ls", "/"); code != exitUnavailable {

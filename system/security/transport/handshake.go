@@ -74,6 +74,8 @@ func (t *Transport) accept(raw net.Conn) (net.Conn, *connInfo, error) {
 			t.refused(raw.RemoteAddr().String(), err)
 		}
 		return conn, info, err
+	case t.cfg.Private:
+		return t.acceptOwner(raw)
 	case !t.Authenticates():
 		return raw, &connInfo{principal: security.Unrestricted}, nil
 	}
@@ -89,6 +91,23 @@ func (t *Transport) accept(raw net.Conn) (net.Conn, *connInfo, error) {
 		return raw, &connInfo{principal: security.NewPrincipal(security.Owner, name, groups...)}, nil
 	}
 	return raw, &connInfo{principal: security.NewPrincipal(security.User, name, groups...)}, nil
+}
+
+// acceptOwner fails the handshake of any user but this process's own and root, so that the server
+// reads nothing from the connection.
+func (t *Transport) acceptOwner(raw net.Conn) (net.Conn, *connInfo, error) {
+	uid, err := connectionOwner(raw.RemoteAddr(), raw.LocalAddr())
+	if err != nil {
+		return nil, nil, security.Refuse("the kernel does not say which user is calling: %v", err)
+	}
+	if !trustsUID(uid) {
+		err := security.Refuse("the server is private, and the caller has the user ID %d", uid)
+		t.refused(raw.RemoteAddr().String(), err)
+		return nil, nil, err
+	}
+
+	name, groups := Account(uid)
+	return raw, &connInfo{principal: security.NewPrincipal(security.Owner, name, groups...)}, nil
 }
 
 // Account returns the name and groups of a local user. For an unknown user, the name is the decimal

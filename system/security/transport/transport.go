@@ -38,6 +38,9 @@ type Config struct {
 	Token, TokenFile string
 	// Insecure lets a server without certificates listen on any address and trust all callers.
 	Insecure bool
+	// Private makes a server without certificates close the connections of all users but its own
+	// and root. It takes precedence over Insecure.
+	Private bool
 }
 
 // Transport secures the connections of one process. It is safe for concurrent use.
