@@ -15,6 +15,7 @@ package drivers
 
 import (
 	"context"
+	"maps"
 	"net/url"
 	"strings"
 
@@ -43,6 +44,9 @@ var remoteDrivers = map[string]func(context.Context, host.Host, string, string, 
 type Drivers struct {
 	// Mem holds the stores of mem:// URIs. If it is nil, those URIs are rejected.
 	Mem *mem.Space
+	// Options holds, by URI, options that are added whenever that store is opened. They belong to
+	// this process, so unlike the options of an under-store mount they never reach the journal.
+	Options map[string]map[string]string
 }
 
 // Open opens the under store at uri with the production drivers.
@@ -53,6 +57,12 @@ func Open(ctx context.Context, h host.Host, uri string, options map[string]strin
 // Open opens the under store at uri. It returns InvalidArgument for an unknown scheme or option,
 // and otherwise the driver's error.
 func (d Drivers) Open(ctx context.Context, h host.Host, uri string, options map[string]string) (ufs.Store, error) {
+	if added := d.Options[uri]; added != nil {
+		merged := maps.Clone(added)
+		maps.Copy(merged, options)
+		options = merged
+	}
+
 	scheme, rest, isURI := ufs.SplitURI(uri)
 	if remoteDrivers[scheme] != nil {
 		return openRemote(ctx, h, scheme, rest, options)

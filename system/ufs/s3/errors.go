@@ -30,12 +30,12 @@ var codes = map[string]struct {
 	},
 	"AllAccessDisabled": {dfs.PermissionDenied, "access to the bucket is disabled"},
 	"InvalidAccessKeyId": {
-		dfs.PermissionDenied, "the server does not know access_key: correct the mount's option",
+		dfs.PermissionDenied, "correct access_key, or AWS_ACCESS_KEY_ID",
 	},
 	"XAdminUserNotFound": {
-		dfs.PermissionDenied, "the server does not know access_key: correct the mount's option",
+		dfs.PermissionDenied, "correct access_key, or AWS_ACCESS_KEY_ID",
 	},
-	"SignatureDoesNotMatch":      {dfs.PermissionDenied, "correct the mount's option secret_key"},
+	"SignatureDoesNotMatch":      {dfs.PermissionDenied, "correct secret_key, or AWS_SECRET_ACCESS_KEY"},
 	"ExpiredToken":               {dfs.PermissionDenied, "renew session_token"},
 	"InvalidToken":               {dfs.PermissionDenied, "correct session_token"},
 	"RequestTimeTooSkewed":       {dfs.PermissionDenied, "correct this machine's clock"},
@@ -61,7 +61,7 @@ var codes = map[string]struct {
 	"TooManyRequests": {
 		dfs.Unavailable, "the server is throttling requests: lower the mount's max_requests",
 	},
-	"AuthorizationHeaderMalformed": {dfs.PermissionDenied, "correct the mount's option region"},
+	"AuthorizationHeaderMalformed": {dfs.PermissionDenied, "correct the option region, or AWS_REGION"},
 	"PermanentRedirect":            {dfs.InvalidArgument, "correct the mount's options endpoint and region"},
 }
 

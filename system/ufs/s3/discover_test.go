@@ -1,0 +1,134 @@
+package s3
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+const userConfig = `
+[profile lab]
+region = eu-west-1
+endpoint_url = http://profile
+aws_access_key_id = LAB
+aws_secret_access_key = secret
+
+[profile split]
+endpoint_url = http://profile
+services = own
+
+[services own]
+s3 =
+  endpoint_url = http://service
+
+[profile broken]
+credential_process = false
+`
+
+// setUser replaces the AWS variables with the given ones, and the configuration with userConfig.
+func setUser(t *testing.T, variables string) {
+	t.Helper()
+	for _, entry := range os.Environ() {
+		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, "AWS_") {
+			t.Setenv(name, "")
+			_ = os.Unsetenv(name)
+		}
+	}
+
+	path := filepath.Join(t.TempDir(), "config")
+	if err := os.WriteFile(path, []byte(userConfig), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("AWS_CONFIG_FILE", path)
+	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", path+".none")
+
+	for entry := range strings.FieldsSeq(variables) {
+		name, value, _ := strings.Cut(entry, "=")
+		t.Setenv(name, value)
+	}
+}
+
+// TestUserSettings checks that endpoints and regions have the same precedence as in the AWS CLI.
+func TestUserSettings(t *testing.T) {
+	for variables, want := range map[string]string{
+		"AWS_ENDPOINT_URL=http://all":                               "http://all us-east-1",
+		"AWS_ENDPOINT_URL=http://all AWS_ENDPOINT_URL_S3=http://s3": "http://s3 us-east-1",
+		"AWS_ENDPOINT_URL=http://all AWS_DEFAULT_REGION=us-west-2":  "http://all us-west-2",
+		"AWS_PROFILE=lab":                             "http://profile eu-west-1",
+		"AWS_PROFILE=lab AWS_REGION=us-west-2":        "http://profile us-west-2",
+		"AWS_PROFILE=lab AWS_ENDPOINT_URL=http://all": "http://all eu-west-1",
+		"AWS_PROFILE=split":                           "http://service us-east-1",
+	} {
+		setUser(t, variables)
+		options := map[string]string{}
+		err := AddUserSettings(t.Context(), "bucket", options)
+		if got := options["endpoint"] + " " + options["region"]; err != nil || got != want {
+			t.Errorf("%s: got %q, want %q: %v", variables, got, want, err)
+		}
+	}
+
+	options := map[string]string{"profile": "lab", "endpoint": "http://given"}
+	err := AddUserSettings(t.Context(), "bucket", options)
+	if err != nil || options["endpoint"] != "http://given" || options["region"] != "eu-west-1" {
+		t.Errorf("options do not take precedence: %v, %v", options, err)
+	}
+}
+
+// TestPrincipal checks which credentials count as the same, and that the search ends although the
+// instance metadata service never answers.
+func TestPrincipal(t *testing.T) {
+	silent := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		select {
+		case <-r.Context().Done():
+		case <-t.Context().Done():
+		}
+	}))
+	t.Cleanup(silent.Close)
+
+	const session = "AWS_ACCESS_KEY_ID=K AWS_SECRET_ACCESS_KEY=S AWS_SESSION_TOKEN=T"
+	for _, tt := range []struct{ variables, endpoint, want string }{
+		{"AWS_EC2_METADATA_SERVICE_ENDPOINT=" + silent.URL, "", ""},
+		{"AWS_EC2_METADATA_DISABLED=true", "", ""},
+		{"AWS_PROFILE=lab", "", "the access key LAB"},
+		{"AWS_PROFILE=lab AWS_ACCESS_KEY_ID=K AWS_SECRET_ACCESS_KEY=S", "", "the access key K"},
+		{session, "", "a session of the profile default"},
+		{session, "http://tenants", "the access key K"},
+	} {
+		setUser(t, tt.variables)
+		got, err := Principal(t.Context(), map[string]string{"endpoint": tt.endpoint})
+		if err != nil || got != tt.want {
+			t.Errorf("%s: got %q, want %q: %v", tt.variables, got, tt.want, err)
+		}
+	}
+
+	setUser(t, "AWS_PROFILE=broken")
+	if _, err := Principal(t.Context(), nil); !dfs.IsKind(err, dfs.PermissionDenied) {
+		t.Errorf("credentials that fail must not count as none: %v", err)
+	}
+}
+
+// redirectingClient answers as Amazon does for a bucket in another region.
+type redirectingClient struct{ request string }
+
+func (c *redirectingClient) Do(r *http.Request) (*http.Response, error) {
+	c.request = fmt.Sprint(r.Method, " ", r.URL)
+	return &http.Response{
+		StatusCode: http.StatusMovedPermanently, Header: http.Header{"X-Amz-Bucket-Region": {"eu-north-1"}},
+		Body: http.NoBody,
+	}, nil
+}
+
+// TestBucketRegion checks that a bucket's own region overrides the configured one.
+func TestBucketRegion(t *testing.T) {
+	var c redirectingClient
+	got := bucketRegion(t.Context(), &c, "b", "us-west-2")
+	if got != "eu-north-1" || c.request != "HEAD https://s3.us-west-2.amazonaws.com/b" {
+		t.Errorf("got %q with %s", got, c.request)
+	}
+}
