@@ -79,6 +79,10 @@ func (l *Link) HoldDevice(device *os.File) error { return l.HoldBackingFile(devi
 // DropDevice makes the supervisor close the kernel connection, so the next daemon mounts afresh.
 func (l *Link) DropDevice() { l.DropBackingFile(deviceKey) }
 
+// Unmounted reports that the mount has ended. However the daemon then exits, the supervisor does
+// not restart it, and exits with the same code.
+func (l *Link) Unmounted() { _ = l.send(unmountedKey, nil) }
+
 // HoldBackingFile passes a backing file to the supervisor. The descriptor survives a crash as soon
 // as this returns.
 func (l *Link) HoldBackingFile(id int32, file *os.File) error {

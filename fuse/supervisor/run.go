@@ -63,7 +63,7 @@ func Run(ctx context.Context, h host.Host, d Daemon) error {
 		start := time.Now()
 		err := s.runOnce(ctx, d)
 		stuck := errors.Is(err, ErrStuck)
-		if err == nil || (deaths == 0 && !s.CanResume() && !stuck && !mountpoint.IsStale(d.MountPoint)) {
+		if err == nil || s.unmounted || (deaths == 0 && !s.CanResume() && !stuck && !mountpoint.IsStale(d.MountPoint)) {
 			return err
 		}
 
@@ -119,15 +119,27 @@ func (s *Supervisor) runOnce(ctx context.Context, d Daemon) error {
 	return err
 }
 
+// CheckMountPoint returns AlreadyExists if a FUSE daemon serves point, and NotFound if point does
+// not exist. A stale mount is not an error, because a new mount replaces it.
+func CheckMountPoint(point string) error {
+	if mountpoint.IsServed(point) {
+		return dfs.Errorf(dfs.AlreadyExists, "mount", point,
+			"a file system is already mounted there: run `umount %s` first", point)
+	}
+	if _, err := os.Stat(point); errors.Is(err, os.ErrNotExist) {
+		return dfs.Errorf(dfs.NotFound, "mount", point, "the mount point must be a directory that exists")
+	}
+	return nil
+}
+
 // Background starts the daemon in its own session and returns once the mount is served. The
 // daemon's output goes to mount.log in the staging directory; "" selects the default directory.
 //
 // If the daemon exits first, Background copies its output to d.Stderr and returns its exit code. If
 // ctx ends first, the daemon is terminated.
 func Background(ctx context.Context, d Daemon, stagingDir string) error {
-	if mountpoint.IsServed(d.MountPoint) {
-		return dfs.Errorf(dfs.AlreadyExists, "mount", d.MountPoint,
-			"a file system is already mounted there: run `umount %s` first", d.MountPoint)
+	if err := CheckMountPoint(d.MountPoint); err != nil {
+		return err
 	}
 
 	stagingDir, err := staging.Prepare(stagingDir)
