@@ -85,7 +85,7 @@ proto-check: $(PROTOGEN) ## Check that the generated protocol code is up to date
 
 ##@ Tests that need only Go
 
-test-e2e: $(BIN)/gotestsum ## Run the tests with real processes, and the slowest others. Some need root and /dev/fuse.
+test-e2e: $(BIN)/gotestsum ## Run the tests with real processes, and the slowest others. Some need root, /dev/fuse and fuse3.
 	$(GOTEST) $(WAITING) -count=1 -tags e2e $(call tagged,e2e)
 
 CRASHES ?= 200

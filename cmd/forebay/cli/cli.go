@@ -95,7 +95,8 @@ the under stores are mounted. Workers cache file data in memory or on local disk
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Version:       version.Version,
-		Example: "  forebay up --dir /tmp/forebay                 # start a local cluster\n" +
+		Example: "  forebay mount s3://bucket/prefix ~/data       # mount a bucket with a local cache\n" +
+			"  forebay up                                    # start a local cluster\n" +
 			"  forebay fs put -r ./dataset /dataset          # copy files in\n" +
 			"  forebay fs ls /dataset\n" +
 			"  forebay admin report",

@@ -113,6 +113,11 @@ func TestMountRefuses(t *testing.T) {
 		{line: "mount LOCAL --restart=false --metadata-ttl 1h", code: exitUsage, errs: "the dataset profile"},
 		{line: "mount LOCAL --restart=false --profile dataset --metadata-ttl 7h", code: exitUsage, errs: "1s to 6h"},
 		{line: "mount LOCAL --staging-size lots", code: exitUsage, errs: "--staging-size"},
+		{line: "mount s3://bucket", code: exitUsage, errs: "add the directory"},
+		{line: "mount LOCAL --sync never", code: exitUsage, errs: "only to a STORE"},
+		{line: "mount s3://bucket LOCAL --root /d", code: exitUsage, errs: "only to a cluster"},
+		{line: "mount s3://bucket LOCAL --cache-size 1MiB", code: exitUsage, errs: "at least 64MiB"},
+		{line: "mount s3://key:secret@bucket LOCAL", code: exitUsage, errs: "not in the URI"},
 		{line: "mount LOCAL/none --restart=false", code: exitNotFound, errs: "must be a directory"},
 	})
 }
@@ -136,5 +141,11 @@ func TestMountHelper(t *testing.T) {
 		if got := MountHelper(strings.Fields(line)); !slices.Equal(got, strings.Fields(want)) {
 			t.Errorf("%q: %q", line, got)
 		}
+	}
+
+	got := MountHelper(strings.Fields("s3://b/p /mnt -o sync=never,option=profile=my_lab"))
+	want := "mount --background --sync=never --option=profile=my_lab --fsname=s3://b/p -- s3://b/p /mnt"
+	if !slices.Equal(got, strings.Fields(want)) {
+		t.Errorf("a store: %q", got)
 	}
 }

@@ -78,7 +78,6 @@ func TestRolesRefuse(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"up"}, "--dir"},
 		{[]string{"up", "--dir", t.TempDir(), "--masters", "2"}, "1, 3 or 5"},
 		{[]string{"up", "--dir", t.TempDir(), "--workers", "99"}, "workers"},
 		{[]string{"up", "--dir", t.TempDir(), "--capacity", "lots"}, "size"},

@@ -367,8 +367,7 @@ func TestStartErrors(t *testing.T) {
 		"directory is a file": {
 			append([]string{"master", "--set", "master.metadata.dir=" + file + "/x"}, base...), []string{file},
 		},
-		"up without a dir": {[]string{"up"}, []string{"--dir"}},
-		"two masters":      {[]string{"up", "--dir", dir, "--masters", "2"}, []string{"1, 3 or 5"}},
+		"two masters": {[]string{"up", "--dir", dir, "--masters", "2"}, []string{"1, 3 or 5"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)

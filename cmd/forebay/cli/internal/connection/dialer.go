@@ -64,6 +64,7 @@ func (d *Dialer) ForFUSE(dataset bool) {
 func (d *Dialer) Close() {
 	if d.client != nil {
 		_ = d.client.Close() // The command has already waited for its writes, so an error here loses nothing.
+		d.client = nil
 	}
 }
 

@@ -70,7 +70,7 @@ reported as an error.`,
 	f.BoolVarP(&recursive, "recursive", "R", false, "list subdirectories recursively")
 	f.BoolVarP(&human, "human", "H", false, "print lengths with units")
 	f.BoolVarP(&directory, "directory", "d", false, "list the directory itself, not its entries")
-	f.Var((*syncFlag)(&sync), "sync", syncUsage+" (default: the under-store mount's interval)")
+	f.Var((*cmdline.SyncFlag)(&sync), "sync", cmdline.SyncUsage+" (default: the under-store mount's interval)")
 	f.Lookup("sync").DefValue = ""
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

@@ -2,7 +2,6 @@ package fscmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -48,7 +47,7 @@ To access Forebay as a local file system, use 'forebay mount' instead.`,
 	f.BoolVar(&m.Shared, "shared", false, "let all users, not only the superuser, see it in 'fs mounts'")
 	f.StringArrayVarP(&options, "option", "O", nil, "under-store option, as `key=value`; may be repeated")
 	m.SyncInterval = dfs.SyncAuto
-	f.Var((*syncFlag)(&m.SyncInterval), "sync", syncUsage)
+	f.Var((*cmdline.SyncFlag)(&m.SyncInterval), "sync", cmdline.SyncUsage)
 	cmd.AddCommand(mountUpdateCommand(dialer))
 
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) (err error) {
@@ -70,24 +69,6 @@ To access Forebay as a local file system, use 'forebay mount' instead.`,
 	return cmd
 }
 
-const syncUsage = "see changes in the under store within this `interval`: a duration, 0s for every access, " +
-	"never, or auto, which is 1m and grows to 10m for a directory that stays unchanged"
-
-// syncFlag is a sync interval as a flag value.
-type syncFlag time.Duration
-
-func (f *syncFlag) String() string { return admin.SyncText(time.Duration(*f)) }
-func (f *syncFlag) Type() string   { return "interval" }
-
-func (f *syncFlag) Set(text string) error {
-	d, err := dfs.ParseSyncInterval(text)
-	if err != nil {
-		return errors.New(dfs.DetailOf(err))
-	}
-	*f = syncFlag(d)
-	return nil
-}
-
 func mountUpdateCommand(dialer *connection.Dialer) *cobra.Command {
 	var u admin.MountUpdate
 	var options []string
@@ -106,7 +87,7 @@ tested against the under store; if they do not work, nothing changes.`,
 	f := cmd.Flags()
 	f.StringArrayVarP(&options, "option", "O", nil, "set the under store's option `key=value`; may be repeated")
 	f.StringArrayVar(&u.UnsetOptions, "unset", nil, "remove the option `key`; may be repeated")
-	f.Var((*syncFlag)(&sync), "sync", syncUsage)
+	f.Var((*cmdline.SyncFlag)(&sync), "sync", cmdline.SyncUsage)
 	f.Lookup("sync").DefValue = ""
 	readOnly := f.Bool("read-only", false,
 		"reject all changes below the mount point; --read-only=false makes it writable")

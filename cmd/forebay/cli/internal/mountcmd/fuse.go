@@ -27,12 +27,20 @@ import (
 	"github.com/forebay/forebay/system/node"
 )
 
-const fuseMountHelp = `Make Forebay's files available to ordinary programs, by mounting a directory of the
-namespace at POINT, an empty local directory. Mounting requires root or fusermount3
+const fuseMountHelp = `Make a bucket, another store or a cluster's files available to ordinary programs, by
+mounting them at POINT, an empty local directory. Mounting requires root or fusermount3
 (package fuse3). The command runs until SIGINT, SIGTERM or "fusermount3 -u POINT". After a
 signal, it keeps serving until applications have closed their files.
 
-Writes go to a local staging directory. They are in the cluster when close() or fsync()
+STORE begins with s3://, gs://, az://, swift:// or hdfs://, or is a directory. It needs no
+cluster: the command runs a master and a worker that only you can use. They keep a cache in
+your cache directory, which is still warm the next time. Credentials, region and endpoint
+are found as the store's own tools find them, such as the AWS CLI. Without credentials, a
+public bucket is mounted read-only. docs/guide/stores lists the options for -O.
+
+Without STORE, the command mounts the namespace of a running cluster.
+
+Writes go to a local staging directory. They are uploaded when close() or fsync()
 returns, and usually within 25 seconds even if the file stays open. Other mounts see them
 when they next open the file.
 
@@ -49,7 +57,12 @@ files and lose unflushed writes.
             without contacting the cluster. Changes become visible within --metadata-ttl,
             which should be longer than a training epoch.`
 
-const fuseMountExample = `  forebay mount /mnt/forebay
+const fuseMountExample = `  forebay mount s3://bucket/prefix ~/data
+  forebay mount s3://bucket ~/data --background --read-only --sync never -O profile=research
+  forebay mount /nfs/datasets ~/data --cache-dir /ssd/cache --cache-size 500GiB
+
+  # The namespace of a cluster
+  forebay mount /mnt/forebay
   forebay mount /mnt/imagenet --root /datasets/imagenet --profile dataset --metadata-ttl 6h
   forebay mount /mnt/forebay --allow-other --staging-dir /ssd/staging --staging-size 200GiB
 
@@ -60,21 +73,22 @@ const fuseMountExample = `  forebay mount /mnt/forebay
 // Command returns the mount command. The command can run as a chain of up to three
 // processes. With --background, the first re-executes itself detached, adding --background=false.
 // With --restart, that process becomes the supervisor and re-executes itself, adding
-// --restart=false. The last process is the FUSE daemon.
+// --restart=false. The last process is the FUSE daemon, which also runs the servers for a STORE.
 func Command(
 	con *console.Console, conf *settings.Loader, dialer *connection.Dialer, h host.Host, commandLine []string,
 ) *cobra.Command {
 	var o fuse.Options
 	var stagingSize, passthroughMinSize string
 	var endpoint config.HTTP
+	var store storeFlags
 	root := "/"
 	profile := string(fuse.General)
 	passthrough := "auto"
 	restart := true
 	background := false
 	cmd := &cobra.Command{
-		Use: "mount POINT", Short: "Mount the namespace as a local file system (FUSE)", Args: cobra.ExactArgs(1),
-		Long: fuseMountHelp, Example: fuseMountExample,
+		Use: "mount [STORE] POINT", Short: "Mount a store or the namespace as a local file system (FUSE)",
+		Args: cobra.RangeArgs(1, 2), Long: fuseMountHelp, Example: fuseMountExample,
 		ValidArgsFunction: func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 			return nil, cobra.ShellCompDirectiveFilterDirs
 		},
@@ -102,20 +116,34 @@ func Command(
 
 			o.Profile = fuse.Profile(profile)
 			o.NoPassthrough = passthrough == "off"
+			if err := store.parse(cmd, args); err != nil {
+				return err
+			}
+
+			point := args[len(args)-1]
 			if !background && !restart {
-				return serveFUSE(cmd.Context(), con, conf, dialer, h, args[0], endpoint, o)
+				o.Supervisor, err = supervisor.Inherit(conf.Environ)
+				if err != nil {
+					return err
+				}
+
+				d := &daemon{con: con, conf: conf, dialer: dialer, h: h, point: point, endpoint: endpoint, options: o}
+				if store.uri != "" {
+					return d.serveStore(cmd.Context(), store)
+				}
+				return d.serve(cmd.Context(), string(o.Root))
 			}
 
 			// Check only here: a daemon that is restarted later must wait for the masters.
 			if loaded, err := conf.Load(nil); err != nil {
 				return err
-			} else if conf.Flags.Timeout == 0 {
+			} else if conf.Flags.Timeout == 0 && store.uri == "" {
 				if err := connection.ReachMasters(cmd.Context(), loaded.Config.Client.Masters); err != nil {
 					return err
 				}
 			}
 
-			child := supervisor.Daemon{MountPoint: args[0], Env: conf.Environ, Stdout: con.Out, Stderr: con.Err}
+			child := supervisor.Daemon{MountPoint: point, Env: conf.Environ, Stdout: con.Out, Stderr: con.Err}
 			child.Path, err = os.Executable()
 			if err != nil {
 				return err
@@ -123,6 +151,9 @@ func Command(
 
 			if background {
 				child.Args = WithFlag(commandLine, "--background=false")
+				if store.uri != "" {
+					return mountStoreInBackground(cmd.Context(), con, child, store)
+				}
 				return supervisor.Background(cmd.Context(), child, o.StagingDir)
 			}
 
@@ -131,9 +162,10 @@ func Command(
 		},
 	}
 
+	store.register(cmd)
 	f := cmd.Flags()
 	f.StringVar(&root, "root", root, "`directory` of the namespace to mount")
-	f.StringVar(&o.Source, "fsname", "", "`name` of the source in the mount table (default forebay:ROOT)")
+	f.StringVar(&o.Source, "fsname", "", "`name` of the source in the mount table (default STORE, or forebay:ROOT)")
 	f.StringVar(&profile, "profile", profile,
 		"mount behavior: general (read-write) or dataset (read-only, cached for longer)")
 	f.DurationVar(&o.MetadataTTL, "metadata-ttl", 0,
@@ -143,7 +175,8 @@ func Command(
 	f.BoolVar(&o.NoExec, "noexec", false, "forbid executing files from the mount")
 	f.BoolVar(&o.AllowOther, "allow-other", false, "let other users access the mount with their own permissions")
 	f.BoolVar(&o.LocalLocks, "local-locks", false, "keep file locks local to this mount, which is faster")
-	f.StringVar(&o.StagingDir, "staging-dir", "", "`directory` for files being written (default under $TMPDIR)")
+	f.StringVar(&o.StagingDir, "staging-dir", "",
+		"`directory` for files being written (default under $TMPDIR, or with STORE under --cache-dir)")
 	f.StringVar(&stagingSize, "staging-size", "", "maximum `size` of the staging directory (default 64GiB)")
 	f.StringVar(&passthrough, "passthrough", passthrough,
 		"let the kernel read a local worker's cache files directly: auto or off")
@@ -151,7 +184,8 @@ func Command(
 		"minimum `size` of files that the kernel reads directly, at least 1 (default 4MiB)")
 	f.StringVar(&endpoint.Address, "http", "", "serve /metrics, /healthz and /readyz at this `address`")
 	f.BoolVar(&endpoint.Profiles, "http-profiles", false, "with --http, also serve Go profiles at /debug/pprof")
-	f.BoolVar(&background, "background", false, "return once mounted, and log to mount.log in the staging directory")
+	f.BoolVar(&background, "background", false,
+		"return once mounted, and log to mount.log in the staging directory, or with STORE in --cache-dir")
 	f.BoolVar(&restart, "restart", restart, "restart the FUSE daemon if it dies")
 
 	for flag, values := range map[string][]string{
@@ -186,12 +220,29 @@ const blockedThreads = 6
 // unmountBackoff spaces the attempts to unmount a busy mount, which can stay busy for days.
 var unmountBackoff = flow.Backoff{Base: 200 * time.Millisecond, Max: 5 * time.Second}
 
-// serveFUSE runs the daemon until the file system is unmounted. When ctx ends, it unmounts as soon
-// as the mount is no longer in use, because exiting earlier would lose unflushed writes.
-func serveFUSE(
-	ctx context.Context, con *console.Console, conf *settings.Loader, dialer *connection.Dialer, h host.Host,
-	point string, endpoint config.HTTP, o fuse.Options,
-) error {
+// daemon is the process that serves a FUSE mount.
+type daemon struct {
+	con    *console.Console
+	conf   *settings.Loader
+	dialer *connection.Dialer
+	h      host.Host
+
+	point    string
+	endpoint config.HTTP // for metrics
+	options  fuse.Options
+}
+
+// serve mounts the configured cluster, and returns nil once the file system is unmounted. When ctx
+// ends, it unmounts as soon as the mount is no longer in use, because exiting earlier would lose
+// unflushed writes. source names what is mounted, for the user.
+func (d *daemon) serve(ctx context.Context, source string) error {
+	con := d.con
+	conf := d.conf
+	dialer := d.dialer
+	h := d.h
+	point := d.point
+	endpoint := d.endpoint
+	o := d.options
 	if endpoint.Profiles && endpoint.Address == "" {
 		return dfs.Errorf(dfs.InvalidArgument, "mount", point, "--http-profiles needs an address: add --http")
 	}
@@ -203,11 +254,6 @@ func serveFUSE(
 	}
 
 	o.Log, err = con.Logger(conf.Loaded.Config)
-	if err != nil {
-		return err
-	}
-
-	o.Supervisor, err = supervisor.Inherit(conf.Environ)
 	if err != nil {
 		return err
 	}
@@ -255,7 +301,7 @@ func serveFUSE(
 		runtime.GOMAXPROCS(runtime.NumCPU() + blockedThreads)
 	}
 
-	fmt.Fprintf(con.Buffered, "%s is mounted at %s\n", o.Root, point) // scripts wait for this line
+	fmt.Fprintf(con.Buffered, "%s is mounted at %s\n", source, point) // scripts wait for this line
 	if reason := m.Passthrough(); reason == nil {
 		fmt.Fprintln(con.Buffered, "Passthrough is enabled for files cached on this machine.")
 	} else if o.Profile != fuse.Dataset {
@@ -287,7 +333,8 @@ func serveFUSE(
 
 // MountHelper translates the arguments that mount(8) passes to mount.fuse.forebay into a command
 // line for `forebay mount`, which does all validation. The arguments are SOURCE POINT [-o OPTIONS],
-// where SOURCE is a directory of the namespace, optionally preceded by the masters' addresses.
+// where SOURCE is the URI of a store, or a directory of the namespace that may be preceded by the
+// masters' addresses.
 func MountHelper(args []string) []string {
 	out := []string{"mount", "--background"}
 	var operands []string
@@ -306,6 +353,10 @@ func MountHelper(args []string) []string {
 
 	if len(operands) == 0 {
 		return out
+	}
+
+	if strings.Contains(operands[0], "://") {
+		return append(append(out, "--fsname="+operands[0], "--"), operands...)
 	}
 
 	masters, root, _ := strings.Cut(operands[0], "/")

@@ -27,7 +27,8 @@ func linuxOnly(name, short, remedy string) *cobra.Command {
 
 // Command returns a mount command that fails on this system.
 func Command(*console.Console, *settings.Loader, *connection.Dialer, host.Host, []string) *cobra.Command {
-	return linuxOnly("mount", "Mount the namespace as a local file system", "use `forebay fs` or a gateway instead")
+	return linuxOnly("mount", "Mount a store or the namespace as a local file system",
+		"use `forebay fs` or a gateway instead")
 }
 
 // ChildExitCode reports false, because no command starts a child process on this system.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 
@@ -28,7 +29,7 @@ func Commands(con *console.Console, conf *settings.Loader, dialer *connection.Di
 	worker.AddCommand(workerCommands(con, dialer, h)...)
 
 	return []*cobra.Command{
-		upCommand(con, h),
+		upCommand(con, conf, h),
 		roleCommand(con, conf, h, "master", "Run a master, which stores the namespace and coordinates the workers",
 			node.RunMaster,
 			"  forebay master --config /etc/forebay/forebay.yaml\n"+
@@ -94,7 +95,7 @@ ones. 'forebay config show --origin' lists them all.`,
 
 // upCommand returns the up command. It ignores the configuration file, so the same --dir always
 // gives the same cluster.
-func upCommand(con *console.Console, h host.Host) *cobra.Command {
+func upCommand(con *console.Console, conf *settings.Loader, h host.Host) *cobra.Command {
 	cfg := node.UpConfig{}
 	level := ""
 	cmd := &cobra.Command{
@@ -102,15 +103,19 @@ func upCommand(con *console.Console, h host.Host) *cobra.Command {
 		Long: `Start a complete cluster on this machine, to try Forebay or to develop against it. The masters and
 workers run in this process and listen on loopback.
 
-All state is kept in the directory given by --dir. Its subdirectory "under" is the cluster's backing
-storage (the under store). Ctrl-C stops the cluster; run the command again with the same --dir to
+All state is kept in one directory, which the command prints. Its subdirectory "under" is the
+cluster's backing storage (the under store). Ctrl-C stops the cluster; run the same command again to
 resume it.`,
-		Example: "  forebay up --dir /tmp/forebay\n  forebay up --dir /tmp/forebay --masters 3 --workers 2",
+		Example: "  forebay up\n  forebay up --dir /tmp/forebay --masters 3 --workers 2",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Dir == "" {
-				return dfs.Errorf(dfs.InvalidArgument, "start cluster", "",
-					"choose a directory for its state with --dir")
+				dir, err := settings.DataDir(conf.Environ)
+				if err != nil {
+					return dfs.Errorf(dfs.InvalidArgument, "start cluster", "", "%v: give --dir", err)
+				}
+				cfg.Dir = filepath.Join(dir, "cluster")
 			}
+
 			log, err := metrics.NewLogger(con.Err, level, "text")
 			if err != nil {
 				return err
@@ -121,7 +126,8 @@ resume it.`,
 	}
 
 	f := cmd.Flags()
-	f.StringVar(&cfg.Dir, "dir", "", "`directory` for all state; created if missing")
+	f.StringVar(&cfg.Dir, "dir", "",
+		"`directory` for all state; created if missing (default forebay/cluster in $XDG_DATA_HOME or ~/.local/share)")
 	f.IntVar(&cfg.Masters, "masters", 0, "number of masters: 1, 3 or 5 (default: as in the last run, or 1)")
 	f.IntVar(&cfg.Workers, "workers", 0, "number of workers (default: as in the last run, or 1)")
 	f.IntVar(&cfg.Port, "port", 0,

@@ -1,0 +1,403 @@
+// Package cachedir manages the directories in which `forebay mount STORE` keeps its caches. It
+// chooses a directory for each FUSE mount, locks it, sizes it, and removes those that are no longer
+// used. It never looks into a cache or contacts a server.
+//
+// A store's location determines the names of its directories: ROOT/NAME-HASH-1, and one with the
+// next number for each further FUSE mount of that store at the same time. A directory belongs to
+// the process that holds the flock on its lock file. ROOT has a lock file too, which is held
+// briefly to choose or remove a directory.
+package cachedir
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/moby/sys/mountinfo"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/host/trust"
+)
+
+const (
+	lockFile   = "lock"
+	recordFile = "mount.json"
+	stagingDir = "staging"
+	stateDir   = "state"
+	removedDir = "removed" // holds the state while it is being removed
+
+	// maxIdle is how long a cache is kept after its last use.
+	maxIdle = 30 * 24 * time.Hour
+	// claimWait is how long Claim waits for a process that is starting or stopping. It then takes
+	// another directory.
+	claimWait     = 30 * time.Second
+	claimInterval = 20 * time.Millisecond
+	maxNameBytes  = 40
+)
+
+// Record describes the current or last use of a directory.
+type Record struct {
+	Store         string `json:"store"`
+	MountPoint    string `json:"mountPoint"` // absolute, without symbolic links
+	Master        string `json:"master"`     // the address of the master
+	CapacityBytes int64  `json:"capacityBytes"`
+	UsedBytes     int64  `json:"usedBytes"`
+	// View identifies the credentials and options with which the cached files were read.
+	View   string `json:"view"`
+	Public bool   `json:"public"` // the store is read without credentials
+	// Persisted means that the last FUSE mount ended with all of its files in the store.
+	Persisted bool `json:"persisted"`
+}
+
+// Dir is the directory of one cache. It is not safe for concurrent use.
+type Dir struct {
+	Path   string
+	Record Record
+
+	lock     *os.File // nil unless this process has claimed the directory
+	inUse    bool     // another process held the lock when the directory was listed
+	lastUsed time.Time
+}
+
+// Request says for which FUSE mount Claim must find a directory.
+type Request struct {
+	Root       string // the absolute path of the directory that holds all caches
+	Store      string // the URI
+	Location   string // distinguishes stores that have the same URI
+	MountPoint string // absolute, without symbolic links
+	// Resuming asks for the directory that a crashed process had for this FUSE mount. Claim returns
+	// NotFound if there is none.
+	Resuming bool
+}
+
+// Claim locks a directory for a FUSE mount, and creates it if necessary. Only this user can enter
+// it. The caller must call Release.
+//
+// Claim prefers the directory that was last used for the same mount point, and then one with files
+// that are not in the store yet. If a directory's process is starting or stopping, Claim waits for
+// it, so that a mount right after an unmount gets the same cache.
+func Claim(ctx context.Context, h host.Host, r Request) (*Dir, error) {
+	if err := MakeRoot(r.Root); err != nil {
+		return nil, err
+	}
+
+	for start := h.Now(); ; {
+		d, err := tryClaim(r, h.Now(), h.Now().Sub(start) < claimWait)
+		switch {
+		case dfs.IsKind(err, dfs.NotFound):
+			return nil, err
+		case err != nil:
+			return nil, dirError(err, r.Root)
+		case d != nil:
+			return d, nil
+		}
+
+		if err := h.Sleep(ctx, claimInterval); err != nil {
+			return nil, dfs.Wrap(err, "wait for the cache", r.Root)
+		}
+	}
+}
+
+// MakeRoot creates the directory that holds all caches. It refuses one that another user controls.
+func MakeRoot(root string) error {
+	err := trust.CheckDir(root) // Do not take a shared directory away from its other users.
+	if err == nil {
+		err = disk.MakePrivateDir(disk.Real, root)
+	}
+	if err != nil {
+		return dirError(err, root)
+	}
+	return nil
+}
+
+func dirError(err error, dir string) error {
+	const op = "use the cache directory"
+	switch {
+	case errors.Is(err, trust.ErrUntrusted):
+		return dfs.Errorf(dfs.PermissionDenied, op, dir, "%v with --cache-dir", err)
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+		return dfs.Errorf(dfs.NoSpace, op, dir, "its disk is full: free some space, or choose another --cache-dir")
+	}
+	return dfs.Errorf(dfs.Unavailable, op, dir, "%v: choose another --cache-dir", err)
+}
+
+// tryClaim returns nil if the caller should wait and try again.
+func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
+	rootLock, err := tryLock(r.Root)
+	if rootLock == nil && err == nil && !mayWait {
+		return nil, errors.New("another process keeps it locked")
+	} else if rootLock == nil {
+		return nil, err
+	}
+	defer rootLock.Close()
+
+	prefix := filepath.Join(r.Root, namePrefix(r))
+	var candidates []*Dir
+	for _, d := range list(r.Root) {
+		if strings.HasPrefix(d.Path, prefix) {
+			candidates = append(candidates, d)
+		} else if d.isObsolete(now) {
+			d.remove()
+		}
+	}
+
+	d, wait := choose(candidates, r.MountPoint)
+	if wait && mayWait {
+		return nil, nil
+	}
+
+	if r.Resuming && (d == nil || !d.isUnfinishedAt(r.MountPoint)) {
+		return nil, dfs.Errorf(dfs.NotFound, "resume", r.MountPoint,
+			"its cache is gone, or the settings now lead to another store: the FUSE mount must be recreated")
+	}
+	if d == nil {
+		d = &Dir{Path: unusedPath(prefix, candidates)}
+	}
+
+	if err := disk.MakePrivateDir(disk.Real, d.Path); err != nil {
+		return nil, err
+	}
+	d.lock, err = tryLock(d.Path)
+	if d.lock == nil {
+		return nil, err
+	}
+
+	d.Record.Store = r.Store
+	d.Record.MountPoint = r.MountPoint
+	if err := d.save(); err != nil {
+		d.Release()
+		return nil, err
+	}
+	return d, nil
+}
+
+// unusedPath returns prefix with the lowest number that none of dirs has.
+func unusedPath(prefix string, dirs []*Dir) string {
+	for n := 1; ; n++ {
+		path := fmt.Sprint(prefix, n)
+		if !slices.ContainsFunc(dirs, func(d *Dir) bool { return d.Path == path }) {
+			return path
+		}
+	}
+}
+
+// isUnfinishedAt reports whether d's last FUSE mount is at point, and has not ended cleanly.
+func (d *Dir) isUnfinishedAt(point string) bool {
+	return d.Record.MountPoint == point && !d.Record.Persisted
+}
+
+// choose returns the best directory that is not in use, or nil. It also reports whether a better
+// one may soon be free.
+func choose(candidates []*Dir, point string) (best *Dir, wait bool) {
+	rank := func(d *Dir) int {
+		switch {
+		case d.isUnfinishedAt(point):
+			return 0
+		case !d.Record.Persisted && !d.inUse:
+			return 1
+		case d.Record.MountPoint == point:
+			return 2
+		}
+		return 3
+	}
+
+	slices.SortStableFunc(candidates, func(a, b *Dir) int {
+		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(b.Record.UsedBytes, a.Record.UsedBytes))
+	})
+
+	for _, d := range candidates {
+		if !d.inUse {
+			return d, wait
+		}
+		wait = wait || d.Record.MountPoint == point || !isMounted(d.Record.MountPoint)
+	}
+	return nil, wait
+}
+
+// isMounted reads the mount table. Accessing point itself would block if its daemon hangs.
+func isMounted(point string) bool {
+	mounts, err := mountinfo.GetMounts(mountinfo.FSTypeFilter("fuse.forebay"))
+	return err != nil || slices.ContainsFunc(mounts, func(m *mountinfo.Info) bool { return m.Mountpoint == point })
+}
+
+var (
+	unsafeInName = regexp.MustCompile(`[^A-Za-z0-9]+`)
+	cacheName    = regexp.MustCompile(`-[0-9a-f]{16}-[0-9]+$`)
+)
+
+// namePrefix returns the names of a store's directories without their number.
+func namePrefix(r Request) string {
+	name := strings.Trim(unsafeInName.ReplaceAllString(r.Store, "-"), "-")
+	hash := sha256.Sum256([]byte(r.Store + "\n" + r.Location))
+	return fmt.Sprintf("%s-%x-", name[:min(len(name), maxNameBytes)], hash[:8])
+}
+
+// tryLock locks a directory until the returned file is closed. It returns nil if another process
+// holds the lock.
+func tryLock(dir string) (*os.File, error) {
+	file, err := os.OpenFile(filepath.Join(dir, lockFile), os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600)
+	if err != nil {
+		return nil, err
+	}
+
+	err = syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+	if err == nil {
+		return file, nil
+	}
+
+	_ = file.Close()
+	if errors.Is(err, syscall.EWOULDBLOCK) {
+		return nil, nil
+	}
+	return nil, err
+}
+
+// list returns the caches in root. One whose record is missing or damaged gets the zero Record,
+// which makes the next FUSE mount upload its pending files and discard the rest.
+func list(root string) (dirs []*Dir) {
+	entries, _ := os.ReadDir(root)
+	for _, entry := range entries {
+		if !entry.IsDir() || !cacheName.MatchString(entry.Name()) {
+			continue
+		}
+
+		d := &Dir{Path: filepath.Join(root, entry.Name())}
+		path := filepath.Join(d.Path, recordFile)
+		text, _ := os.ReadFile(path)
+		if json.Unmarshal(text, &d.Record) != nil {
+			d.Record = Record{}
+		}
+		if info, err := os.Stat(path); err == nil {
+			d.lastUsed = info.ModTime()
+		}
+
+		lock, _ := tryLock(d.Path)
+		d.inUse = lock == nil
+		_ = lock.Close()
+		dirs = append(dirs, d)
+	}
+	return dirs
+}
+
+// Find returns the directory in root that a process is using for the mount point, or nil.
+func Find(root, point string) *Dir {
+	for _, d := range list(root) {
+		if d.inUse && d.isUnfinishedAt(point) {
+			return d
+		}
+	}
+	return nil
+}
+
+// isObsolete reports whether d has been idle for maxIdle, and holds the only copy of no file.
+func (d *Dir) isObsolete(now time.Time) bool {
+	nonePending := d.Record.Persisted || !d.HasState()
+	return !d.inUse && nonePending && now.Sub(d.lastUsed) > maxIdle && d.UnsentFiles() == 0
+}
+
+// remove deletes d. The record goes last, so that an interrupted removal is repeated later.
+func (d *Dir) remove() {
+	if d.RemoveState() != nil {
+		return
+	}
+
+	entries, _ := os.ReadDir(d.Path)
+	for _, entry := range entries {
+		if entry.Name() != recordFile && os.RemoveAll(filepath.Join(d.Path, entry.Name())) != nil {
+			return
+		}
+	}
+	_ = os.RemoveAll(d.Path)
+}
+
+// StateDir returns the directory for the servers' state, which includes the cached data.
+func (d *Dir) StateDir() string { return filepath.Join(d.Path, stateDir) }
+
+// HasState reports whether StateDir may exist.
+func (d *Dir) HasState() bool {
+	_, err := os.Stat(d.StateDir())
+	return !errors.Is(err, os.ErrNotExist)
+}
+
+// RemoveState removes StateDir. If it is interrupted, StateDir is either whole or gone.
+func (d *Dir) RemoveState() error {
+	removed := filepath.Join(d.Path, removedDir)
+	if err := os.RemoveAll(removed); err != nil {
+		return dirError(err, d.Path)
+	}
+
+	if err := os.Rename(d.StateDir(), removed); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return dirError(err, d.Path)
+	}
+	if err := os.RemoveAll(removed); err != nil {
+		return dirError(err, d.Path)
+	}
+
+	d.Record.UsedBytes = 0
+	return nil
+}
+
+// StagingDir returns the directory for the files that are being written.
+func (d *Dir) StagingDir() string { return filepath.Join(d.Path, stagingDir) }
+
+// UnsentFiles counts the files with data in StagingDir. While nothing is mounted, those are left
+// from failed uploads and crashes.
+func (d *Dir) UnsentFiles() (n int) {
+	entries, _ := os.ReadDir(d.StagingDir())
+	for _, entry := range entries {
+		if info, err := entry.Info(); err == nil && info.Mode().IsRegular() && info.Size() > 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// Save replaces the directory's record with d.Record, atomically and durably.
+func (d *Dir) Save() error {
+	if err := d.save(); err != nil {
+		return dirError(err, d.Path)
+	}
+	return nil
+}
+
+func (d *Dir) save() error {
+	text, err := json.MarshalIndent(d.Record, "", "  ")
+	if err != nil {
+		return err
+	}
+
+	path := filepath.Join(d.Path, recordFile)
+	file, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+
+	_, err = file.Write(append(text, '\n'))
+	if err = errors.Join(err, file.Sync(), file.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(file.Name(), path); err != nil {
+		return err
+	}
+
+	dir, err := os.Open(d.Path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}
+
+// Release unlocks a directory that Claim returned.
+func (d *Dir) Release() { _ = d.lock.Close() }

@@ -1,0 +1,108 @@
+package cachedir
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// claim claims a directory at the given time, without waiting for other holders.
+func claim(t *testing.T, root, store, point string, now time.Time) *Dir {
+	t.Helper()
+	d, err := tryClaim(Request{Root: root, Store: store, MountPoint: point}, now, false)
+	if err != nil || d == nil {
+		t.Fatalf("claim %s: %v, %v", store, d, err)
+	}
+	t.Cleanup(d.Release)
+
+	if err := os.MkdirAll(d.StateDir(), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	return d
+}
+
+// end releases d as an unmount does.
+func end(t *testing.T, d *Dir, persisted bool) {
+	t.Helper()
+	d.Record.Persisted = persisted
+	if err := d.Save(); err != nil {
+		t.Fatal(err)
+	}
+	d.Release()
+}
+
+// TestClaimFindsPendingFiles checks that a directory with pending files is chosen before the one
+// that the mount point had, and that a resumed FUSE mount accepts only its own.
+func TestClaimFindsPendingFiles(t *testing.T) {
+	root := t.TempDir()
+	now := time.Now()
+	first, second := claim(t, root, "s3://b", "/a", now), claim(t, root, "s3://b", "/b", now)
+	if first.Path == second.Path {
+		t.Fatal("two FUSE mounts share a directory")
+	}
+	end(t, first, true)
+	end(t, second, false)
+
+	_, err := tryClaim(Request{Root: root, Store: "s3://b", MountPoint: "/a", Resuming: true}, now, false)
+	if !dfs.IsKind(err, dfs.NotFound) {
+		t.Errorf("resuming a FUSE mount that has ended: %v", err)
+	}
+	if d := claim(t, root, "s3://b", "/a", now); d.Path != second.Path {
+		t.Errorf("got %s, want %s", d.Path, second.Path)
+	}
+}
+
+// TestIdleCachesAreRemoved checks that an idle cache is removed only if no data is lost with it.
+func TestIdleCachesAreRemoved(t *testing.T) {
+	root := t.TempDir()
+	now := time.Now()
+	dirs := map[string]*Dir{}
+	for _, name := range []string{"idle", "running", "pending", "unsent"} {
+		dirs[name] = claim(t, root, "s3://"+name, "/"+name, now)
+	}
+
+	staging := dirs["unsent"].StagingDir()
+	if err := os.Mkdir(staging, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(staging, "unsent-1-file"), []byte("data"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	end(t, dirs["idle"], true)
+	end(t, dirs["pending"], false)
+	end(t, dirs["unsent"], true)
+
+	for _, idle := range []time.Duration{maxIdle - time.Hour, maxIdle + time.Hour} {
+		claim(t, root, "s3://new", "/new", now.Add(idle)).Release()
+		for name, d := range dirs {
+			_, err := os.Stat(d.Path)
+			if want := name == "idle" && idle > maxIdle; (err != nil) != want {
+				t.Errorf("after %v, the %s cache: %v", idle, name, err)
+			}
+		}
+	}
+}
+
+// TestResizeLeavesRoomForOthers checks that caches in use together fit their disk.
+func TestResizeLeavesRoomForOthers(t *testing.T) {
+	root := t.TempDir()
+	var capacities []int64
+	for _, store := range []string{"s3://a", "s3://b"} {
+		d := claim(t, root, store, "/"+store, time.Now())
+		if err := d.Resize(0); err != nil {
+			t.Fatal(err)
+		}
+		if err := d.Save(); err != nil {
+			t.Fatal(err)
+		}
+		capacities = append(capacities, d.Record.CapacityBytes)
+	}
+
+	// The second gets about half as much. Other programs change the free space meanwhile.
+	if capacities[1] > capacities[0]/10*9 {
+		t.Errorf("the capacities are %v", capacities)
+	}
+}

@@ -1,0 +1,253 @@
+//go:build linux
+
+package mountcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/cachedir"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/cmdline"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/settings"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/standalone"
+	"github.com/forebay/forebay/fuse"
+	"github.com/forebay/forebay/fuse/supervisor"
+	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/metrics"
+)
+
+// storeFlags are the operand STORE and the flags that apply only with it.
+type storeFlags struct {
+	optionArgs   []string
+	cacheSize    string
+	cacheDir     string
+	syncInterval time.Duration
+
+	// These fields are set by parse.
+	uri        string // "" for a FUSE mount of a cluster
+	options    map[string]string
+	cacheBytes int64
+}
+
+func (s *storeFlags) register(cmd *cobra.Command) {
+	s.syncInterval = dfs.SyncAuto
+	f := cmd.Flags()
+	f.StringArrayVarP(&s.optionArgs, "option", "O", nil, "option of STORE, as `key=value`; may be repeated")
+	f.Var((*cmdline.SyncFlag)(&s.syncInterval), "sync", "with STORE, "+cmdline.SyncUsage)
+	f.StringVar(&s.cacheDir, "cache-dir", "",
+		"`directory` for the caches of stores (default forebay in $XDG_CACHE_HOME or ~/.cache)")
+	f.StringVar(&s.cacheSize, "cache-size", "", "`size` of the cache of STORE (default half of the free disk space)")
+}
+
+// parse checks that the flags suit the operands, and completes s.
+func (s *storeFlags) parse(cmd *cobra.Command, args []string) (err error) {
+	refuse := func(reason string, flags ...string) error {
+		for _, name := range flags {
+			if cmd.Flags().Changed(name) {
+				return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--"+name, "%s", reason)
+			}
+		}
+		return nil
+	}
+
+	if err := cmdline.CheckStoreURI(args[0]); err != nil {
+		return err
+	}
+	if len(args) == 1 && strings.Contains(args[0], "://") {
+		return dfs.Errorf(dfs.InvalidArgument, "mount", args[0], "add the directory at which to mount it")
+	} else if len(args) == 1 {
+		return refuse("it applies only to a STORE: for the stores of a cluster, see 'forebay fs mount'",
+			"option", "sync", "cache-dir", "cache-size")
+	}
+
+	s.uri = args[0]
+	if s.uri == "" {
+		return dfs.Errorf(dfs.InvalidArgument, "mount", "", "STORE is empty: give a URI such as s3://bucket")
+	}
+
+	s.options, err = cmdline.StoreOptions(dfs.Path(s.uri), s.optionArgs)
+	if err != nil {
+		return err
+	}
+
+	s.cacheBytes, err = cmdline.OptionalSize("--cache-size", s.cacheSize)
+	if err != nil {
+		return err
+	}
+	if s.cacheSize != "" && s.cacheBytes < cachedir.MinCapacityBytes {
+		return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--cache-size", "want at least %v",
+			config.Size(cachedir.MinCapacityBytes))
+	}
+	return refuse("it applies only to a cluster, so remove either it or STORE", "root", "master", "certs", "user")
+}
+
+// cacheRoot returns the absolute path of the directory that holds all caches.
+func (s *storeFlags) cacheRoot(environ []string) (string, error) {
+	if s.cacheDir != "" {
+		return filepath.Abs(s.cacheDir)
+	}
+
+	dir, err := settings.CacheDir(environ)
+	if err != nil {
+		return "", dfs.Errorf(dfs.InvalidArgument, "mount", s.uri, "%v: give --cache-dir", err)
+	}
+	return dir, nil
+}
+
+// mountStoreInBackground returns once child has mounted the store, and prints what a FUSE mount in
+// the foreground would.
+func mountStoreInBackground(ctx context.Context, con *console.Console, child supervisor.Daemon, s storeFlags) error {
+	root, err := s.cacheRoot(child.Env)
+	if err != nil {
+		return err
+	}
+
+	if err := cachedir.MakeRoot(root); err != nil {
+		return err
+	}
+	if err := supervisor.Background(ctx, child, root); err != nil {
+		return err
+	}
+
+	if dir := cachedir.Find(root, realPath(child.MountPoint)); dir != nil {
+		describe(con, dir)
+		con.Printf("%s is mounted at %s\n", dir.Record.Store, child.MountPoint)
+	}
+	return nil
+}
+
+// serveStore is like serve, but mounts a store through a master and a worker in this process. After
+// the unmount, it uploads the pending files and stops those servers.
+func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
+	loaded, err := d.conf.Load(nil)
+	if err != nil {
+		return err
+	}
+
+	cfg, err := d.standaloneConfig(loaded.Config, s)
+	if err != nil {
+		return err
+	}
+
+	store, err := standalone.Start(ctx, d.h, cfg)
+	if err != nil {
+		if cfg.Resuming && dfs.IsKind(err, dfs.NotFound) {
+			d.options.Supervisor.DropDevice() // No later daemon could resume either.
+		}
+		return err
+	}
+
+	// The configuration may describe a cluster. Keep only the settings that tune the client.
+	loaded.Config.Security = config.Default().Security
+	loaded.Config.Client.Masters = []string{store.Dir.Record.Master}
+	loaded.Config.Client.User = ""
+	loaded.Config.Client.Groups = nil
+	loaded.Config.Client.Replication.Durable = 1
+
+	o := &d.options
+	o.ReadOnly = o.ReadOnly || store.Dir.Record.Public
+	o.Source = cmp.Or(o.Source, store.Dir.Record.Store)
+	o.StagingDir = cmp.Or(o.StagingDir, store.Dir.StagingDir())
+	if !cfg.Resuming {
+		describe(d.con, store.Dir)
+	}
+
+	err = d.serve(ctx, store.Dir.Record.Store)
+	d.dialer.Close()
+	if err != nil {
+		return errors.Join(err, store.Close())
+	}
+
+	o.Supervisor.Unmounted()
+	err = store.Persist(context.WithoutCancel(ctx), func(files int) {
+		fmt.Fprintf(d.con.Err, "forebay: uploading %d pending file(s) to %s\n", files, cfg.URI)
+	})
+	err = errors.Join(err, store.Close())
+	warnOfUnsent(d.con, store.Dir)
+	return err
+}
+
+// standaloneConfig checks the mount point and the client's settings, and returns the configuration
+// of the servers.
+func (d *daemon) standaloneConfig(loaded *config.Config, s storeFlags) (cfg standalone.Config, err error) {
+	cfg = standalone.Config{
+		URI: s.uri, Options: s.options, SyncInterval: s.syncInterval, CapacityBytes: s.cacheBytes,
+		MountPoint: realPath(d.point), Resuming: d.options.Supervisor.Resuming(),
+		ReadOnly: d.options.ReadOnly || d.options.Profile == fuse.Dataset,
+	}
+
+	if writeType, _ := dfs.ParseWriteType(loaded.Client.WriteType); writeType == dfs.WriteMustCache {
+		return cfg, dfs.Errorf(dfs.InvalidArgument, "mount", s.uri,
+			"with the write type MUST_CACHE, files would never reach the store: change client.writetype")
+	}
+	if !cfg.Resuming {
+		if err := supervisor.CheckMountPoint(d.point); err != nil {
+			return cfg, err
+		}
+	}
+
+	cfg.CacheRoot, err = s.cacheRoot(d.conf.Environ)
+	if err != nil {
+		return cfg, err
+	}
+
+	// The routine messages of servers mean nothing to a user who did not start any.
+	level := loaded.Log.Level
+	if level == "info" {
+		level = "warn"
+	}
+	cfg.Log, err = metrics.NewLogger(d.con.Err, level, loaded.Log.Format)
+	return cfg, err
+}
+
+// describe reports the cache of a store.
+func describe(con *console.Console, dir *cachedir.Dir) {
+	r := dir.Record
+	if r.Public {
+		con.Printf("No credentials were found, so the mount is read-only and its requests are unsigned.\n")
+	}
+	con.Printf("Cache: %s of %s used, in %s\n",
+		console.BytesText(r.UsedBytes, true), console.BytesText(r.CapacityBytes, true), dir.Path)
+	_ = con.Buffered.Flush() // The next flush reports the error.
+	warnOfUnsent(con, dir)
+}
+
+func warnOfUnsent(con *console.Console, dir *cachedir.Dir) {
+	if n := dir.UnsentFiles(); n > 0 {
+		fmt.Fprintf(con.Err, "forebay: %s has %d file(s) with writes that did not reach the store: copy what you "+
+			"need, and remove them\n", dir.StagingDir(), n)
+	}
+}
+
+// realPath returns the absolute path of a mount point without symbolic links, as the mount table
+// has it. Unlike filepath.EvalSymlinks, it sends no request to a FUSE mount there, which may have
+// no daemon.
+func realPath(point string) string {
+	const maxLinks = 40
+	path, _ := filepath.Abs(point) // After an error, mounting fails too.
+	for range maxLinks {
+		if dir, err := filepath.EvalSymlinks(filepath.Dir(path)); err == nil {
+			path = filepath.Join(dir, filepath.Base(path))
+		}
+
+		target, err := os.Readlink(path)
+		if err != nil {
+			break
+		}
+		if !filepath.IsAbs(target) {
+			target = filepath.Join(filepath.Dir(path), target)
+		}
+		path = filepath.Clean(target)
+	}
+	return path
+}

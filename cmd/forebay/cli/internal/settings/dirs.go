@@ -1,0 +1,43 @@
+package settings
+
+import (
+	"errors"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// CacheDir returns Forebay's directory in the user's cache directory. It need not exist.
+func CacheDir(environ []string) (string, error) { return userDir(environ, "XDG_CACHE_HOME", ".cache") }
+
+// DataDir returns Forebay's directory in the user's data directory. It need not exist.
+func DataDir(environ []string) (string, error) {
+	return userDir(environ, "XDG_DATA_HOME", ".local/share")
+}
+
+// userDir follows the XDG Base Directory Specification, which says to ignore a relative path.
+func userDir(environ []string, variable, belowHome string) (string, error) {
+	if dir := lookup(environ, variable); filepath.IsAbs(dir) {
+		return filepath.Join(dir, "forebay"), nil
+	}
+
+	home := lookup(environ, "HOME")
+	if account, err := user.Current(); home == "" && err == nil { // mount(8) and services may set no $HOME.
+		home = account.HomeDir
+	}
+	if !filepath.IsAbs(home) {
+		return "", errors.New("you have no home directory")
+	}
+	return filepath.Join(home, belowHome, "forebay"), nil
+}
+
+// lookup returns the last value of a variable, or "".
+func lookup(environ []string, name string) string {
+	for _, entry := range slices.Backward(environ) {
+		if value, ok := strings.CutPrefix(entry, name+"="); ok {
+			return value
+		}
+	}
+	return ""
+}

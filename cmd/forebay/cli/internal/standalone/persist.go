@@ -1,0 +1,83 @@
+package standalone
+
+import (
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+)
+
+const (
+	pendingInterval = 200 * time.Millisecond
+	// retryGrace is how long uploads may all fail before the wait for them ends.
+	retryGrace = 3 * time.Second
+	// stallLimit ends the wait if some uploads fail and none completes. It exceeds the longest
+	// pause between two attempts.
+	stallLimit = 2 * time.Minute
+)
+
+// Persist waits until no file is queued for the store, such as those written with ASYNC_THROUGH. If
+// there are any, it first calls report with their number. It returns UnderStore if their uploads
+// keep failing.
+func (s *Store) Persist(ctx context.Context, report func(files int)) error {
+	err := s.awaitUploads(ctx, report)
+	s.Dir.Record.Persisted = err == nil
+	return err
+}
+
+func (s *Store) awaitUploads(ctx context.Context, report func(files int)) error {
+	previous, err := s.pending(ctx) // as of the last completed upload
+	if err != nil || previous.files == 0 {
+		return err
+	}
+	report(previous.files)
+
+	for progressed := s.h.Now(); ; {
+		if err := s.h.Sleep(ctx, pendingInterval); err != nil {
+			return dfs.Wrap(err, "upload pending files to", s.cfg.URI)
+		}
+
+		now, err := s.pending(ctx)
+		if err != nil || now.files == 0 {
+			return err
+		}
+		if now.files < previous.files {
+			previous = now
+			progressed = s.h.Now()
+		}
+
+		stalled := s.h.Now().Sub(progressed)
+		allFailedAgain := now.failing == now.files && now.failures > previous.failures
+		if (allFailedAgain && stalled > retryGrace) || (now.failing > 0 && stalled > stallLimit) {
+			return dfs.Errorf(dfs.UnderStore, "upload pending files to", s.cfg.URI, "%d file(s) are only in %s: keep "+
+				"that directory, and mount the store again to upload them; %s failed with: %s",
+				now.files, s.Dir.Path, now.example.Path, now.example.Reason)
+		}
+	}
+}
+
+// pendingFiles summarizes the files that are not in the store yet.
+type pendingFiles struct {
+	files    int
+	failing  int                // files whose last attempt failed
+	failures int                // failed attempts of all files
+	example  *proto.PendingFile // one of the failing files
+}
+
+func (s *Store) pending(ctx context.Context) (p pendingFiles, err error) {
+	for f, err := range admin.For(s.client).PersistStatus(ctx, dfs.Root) {
+		if err != nil {
+			return p, err
+		}
+
+		p.files++
+		p.failures += int(f.Failures)
+		if f.State != proto.PendingFile_WAITING {
+			p.failing++
+			p.example = f
+		}
+	}
+	return p, nil
+}

@@ -1,0 +1,323 @@
+// Package standalone serves one store to one FUSE mount, without a cluster. It finds the store and
+// the user's credentials, claims a cache directory, and runs a private master and worker with the
+// store at the root of their namespace. It does not mount anything in the kernel; `forebay mount`
+// does that, as for any cluster.
+//
+// The options of the store's driver, which include all credentials, stay in this process. They are
+// never written to disk, and each run uses its own.
+package standalone
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/cachedir"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node"
+	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/drivers"
+)
+
+const (
+	// checkTimeout limits the first contact with the store, including the search for credentials.
+	checkTimeout = 30 * time.Second
+	// usageInterval is how often the cache's usage is recorded. Other FUSE mounts and the next run
+	// use it to choose their capacity.
+	usageInterval = 10 * time.Second
+)
+
+// The options that the servers interpret, and that therefore belong to the under-store mount.
+var (
+	limitOptions = []string{ufs.OptionMaxRequests, ufs.OptionMaxRate}
+	// viewOptions affect the metadata that is loaded from the store.
+	viewOptions = []string{
+		ufs.OptionOwner, ufs.OptionGroup, ufs.OptionFileMode, ufs.OptionDirMode, ufs.OptionFollowSymlinks,
+	}
+)
+
+// Config describes a store and its cache.
+type Config struct {
+	URI          string
+	Options      map[string]string // as for an under-store mount
+	ReadOnly     bool
+	SyncInterval time.Duration
+
+	MountPoint    string // absolute, without symbolic links
+	CacheRoot     string // the absolute path of the directory that holds all caches
+	CapacityBytes int64  // 0 chooses it from the free disk space
+	// Resuming means that the previous process of the same FUSE mount has crashed. Applications are
+	// blocked, so Start continues with that process's decisions, and works while the store is down.
+	Resuming bool
+	Log      *slog.Logger
+}
+
+// Store is a store whose master and worker are running. It is not safe for concurrent use.
+type Store struct {
+	Dir *cachedir.Dir // the cache directory, which the caller must not change
+
+	h       host.Host
+	cfg     Config
+	store   *drivers.UserStore
+	cluster *node.Cluster
+	client  *client.Client
+	// stopRecording stops the task that record has started, and waits for it. It is nil until then.
+	stopRecording func()
+}
+
+// Start checks that the store can be listed, and starts its servers. If the check fails, Start
+// creates nothing. The caller must call Close.
+func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
+	mountOptions, driverOptions := splitOptions(cfg.Options)
+	found, err := drivers.FindUserStore(ctx, cfg.URI, driverOptions)
+	if err != nil {
+		return nil, err
+	}
+
+	var access drivers.Access
+	if !cfg.Resuming {
+		access, err = check(ctx, h, cfg, found)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	dir, err := cachedir.Claim(ctx, h, cachedir.Request{
+		Root: cfg.CacheRoot, Store: found.URI, Location: found.Location, MountPoint: cfg.MountPoint,
+		Resuming: cfg.Resuming,
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	s := &Store{Dir: dir, h: h, cfg: cfg, store: found}
+	if cfg.Resuming {
+		err = s.resume(ctx)
+	} else {
+		err = s.start(ctx, access, admin.Mount{
+			Path: dfs.Root, URI: found.URI, Options: mountOptions, ReadOnly: cfg.ReadOnly || access.Public,
+			SyncInterval: cfg.SyncInterval,
+		})
+	}
+
+	if err == nil {
+		err = s.record()
+	}
+	if err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+// resume starts the servers as the crashed process had them. After an error, the caller must call
+// Close.
+func (s *Store) resume(ctx context.Context) error {
+	if s.Dir.Record.Public {
+		s.store.SetPublic()
+	}
+	return s.startServers(ctx)
+}
+
+// splitOptions separates the options of the under-store mount from those of the driver.
+func splitOptions(options map[string]string) (mount, driver map[string]string) {
+	mount = map[string]string{ufs.OptionServerAuth: "true"} // The servers' credentials are the user's.
+	driver = map[string]string{}
+	for name, value := range options {
+		if slices.Contains(limitOptions, name) || slices.Contains(viewOptions, name) {
+			mount[name] = value
+		} else if name != ufs.OptionServerAuth {
+			driver[name] = value
+		}
+	}
+	return mount, driver
+}
+
+// check refuses paths with which the servers would access their own FUSE mount, and tries the
+// store.
+func check(ctx context.Context, h host.Host, cfg Config, store *drivers.UserStore) (drivers.Access, error) {
+	point := dfs.Path(cfg.MountPoint)
+	if dir := dfs.Path(store.URI); filepath.IsAbs(store.URI) && (dir.Contains(point) || point.Contains(dir)) {
+		return drivers.Access{}, dfs.Errorf(dfs.InvalidArgument, "mount", store.URI,
+			"it overlaps the mount point %s: choose a mount point outside it", point)
+	}
+	if point.Contains(dfs.Path(cfg.CacheRoot)) {
+		return drivers.Access{}, dfs.Errorf(dfs.InvalidArgument, "mount", store.URI,
+			"the mount point %s would hide the cache: choose another, or another --cache-dir", point)
+	}
+
+	ctx, cancel := h.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	return store.Check(ctx, h)
+}
+
+// start starts the servers for a new FUSE mount, with m at the root of their namespace. It keeps
+// the cached files only if they were read with the same view, because other credentials may see
+// other files, or may not read them. After an error, the caller must call Close.
+func (s *Store) start(ctx context.Context, access drivers.Access, m admin.Mount) error {
+	record := &s.Dir.Record
+	if err := s.Dir.Resize(s.cfg.CapacityBytes); err != nil {
+		return err
+	}
+
+	if view := viewOf(access, m.Options); view != record.View {
+		if err := s.discard(ctx); err != nil {
+			return err
+		}
+		record.View = view
+	}
+
+	// Save these before anything is cached or written.
+	record.Public = access.Public
+	record.Persisted = false
+	if err := s.Dir.Save(); err != nil {
+		return err
+	}
+
+	if err := s.startServers(ctx); err != nil {
+		return err
+	}
+	return s.attach(ctx, m)
+}
+
+// discard removes the state of earlier runs, after it has uploaded the files that they left
+// pending.
+func (s *Store) discard(ctx context.Context) error {
+	if s.Dir.HasState() && !s.Dir.Record.Persisted {
+		if err := s.startServers(ctx); err != nil {
+			return err
+		}
+		if err := s.Persist(ctx, func(int) {}); err != nil {
+			return err
+		}
+		if err := s.stopServers(); err != nil {
+			return err
+		}
+	}
+	return s.Dir.RemoveState()
+}
+
+func (s *Store) startServers(ctx context.Context) (err error) {
+	s.cluster, err = node.StartPrivateCluster(ctx, s.h, node.PrivateConfig{
+		Dir: s.Dir.StateDir(), CapacityBytes: s.Dir.Record.CapacityBytes, Log: s.cfg.Log,
+		Drivers: drivers.Drivers{Options: map[string]map[string]string{s.store.URI: s.store.Options}},
+	})
+	if err != nil {
+		return err
+	}
+
+	s.client, err = client.New(client.Config{
+		Masters: s.cluster.Masters(), Identity: client.CurrentUser(), Name: "forebay mount",
+	})
+	return err
+}
+
+// stopServers stops whatever startServers has started.
+func (s *Store) stopServers() (err error) {
+	if s.client != nil {
+		_ = s.client.Close() // This client writes no files.
+	}
+	if s.cluster != nil {
+		err = s.cluster.Close()
+	}
+
+	s.client = nil
+	s.cluster = nil
+	return err
+}
+
+// viewOf returns the value of cachedir.Record.View.
+func viewOf(access drivers.Access, mountOptions map[string]string) string {
+	view := access.Principal
+	if access.Public {
+		view = "no credentials"
+	}
+
+	for _, name := range viewOptions {
+		if value, set := mountOptions[name]; set {
+			view += fmt.Sprintf(", %s=%s", name, value)
+		}
+	}
+	return view
+}
+
+// attach makes m the under-store mount at the root, or gives its settings to the one that is there.
+func (s *Store) attach(ctx context.Context, m admin.Mount) error {
+	a := admin.For(s.client)
+	mounts, err := a.Mounts(ctx)
+	if err != nil {
+		return err
+	}
+
+	i := slices.IndexFunc(mounts, func(m admin.Mount) bool { return m.Path == dfs.Root })
+	if i < 0 {
+		return a.Mount(ctx, m)
+	}
+
+	if m.ReadOnly {
+		// Files that an earlier run left pending could not be uploaded afterwards.
+		if err := s.awaitUploads(ctx, func(int) {}); err != nil {
+			return err
+		}
+	}
+	return a.UpdateMount(ctx, dfs.Root, updateTo(m, mounts[i]))
+}
+
+// updateTo returns the update that gives the under-store mount old the settings of m.
+func updateTo(m, old admin.Mount) admin.MountUpdate {
+	u := admin.MountUpdate{SetOptions: maps.Clone(m.Options), SyncInterval: &m.SyncInterval, ReadOnly: &m.ReadOnly}
+	for _, name := range limitOptions {
+		if old.Options[name] != "" && m.Options[name] == "" {
+			u.UnsetOptions = append(u.UnsetOptions, name)
+		}
+	}
+	return u
+}
+
+// record saves the master's address and the cache's usage, and keeps the usage up to date until
+// s.stopRecording is called.
+func (s *Store) record() error {
+	s.Dir.Record.Master = s.cluster.Masters()[0]
+	s.Dir.Record.UsedBytes = s.cluster.CachedBytes()
+	if err := s.Dir.Save(); err != nil {
+		return err
+	}
+
+	ctx, cancel := s.h.WithCancel(context.Background())
+	done := s.h.NewEvent()
+	s.stopRecording = func() {
+		cancel()
+		_ = done.Wait(context.Background())
+	}
+
+	dir := *s.Dir // The caller keeps reading the original.
+	s.h.Go("record-cache-usage", func() {
+		defer done.Set()
+		for s.h.Sleep(ctx, usageInterval) == nil {
+			if used := s.cluster.CachedBytes(); used != dir.Record.UsedBytes {
+				dir.Record.UsedBytes = used
+				_ = dir.Save() // An old value only makes the choice of a capacity less exact.
+			}
+		}
+	})
+	return nil
+}
+
+// Close stops the servers and releases the cache directory. Files that are still pending stay
+// there, and the next Start uploads them.
+func (s *Store) Close() error {
+	defer s.Dir.Release()
+	if s.stopRecording != nil {
+		s.stopRecording()
+		s.Dir.Record.UsedBytes = s.cluster.CachedBytes()
+		_ = s.Dir.Save() // With the old record, the next run assumes a crash, which is harmless.
+	}
+	return s.stopServers()
+}

@@ -1,0 +1,410 @@
+//go:build e2e && linux
+
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/testenv"
+	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
+)
+
+// Users that Debian and Ubuntu have.
+const (
+	root         = 0
+	ordinaryUser = 65534
+	otherUser    = 1
+)
+
+// bucket is the bucket "data" of a real S3 server, behind a proxy.
+type bucket struct {
+	t        *testing.T
+	client   *minio.Client // bypasses the proxy
+	endpoint string
+
+	gets         atomic.Int64 // requests for the contents of objects
+	refuseWrites atomic.Bool
+	down         atomic.Bool
+}
+
+// newBucket returns a bucket that has the given objects, as pairs of key and content.
+func newBucket(t *testing.T, objects ...string) *bucket {
+	t.Helper()
+	server := s3server.Start(t)
+	client, err := minio.New(server.Address, &minio.Options{
+		Creds: credentials.NewStaticV4(s3server.AccessKey, s3server.SecretKey, ""), Region: "us-east-1",
+	})
+	must(t, err)
+	must(t, client.MakeBucket(t.Context(), "data", minio.MakeBucketOptions{}))
+
+	b := &bucket{t: t, client: client}
+	forward := &httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.Out.URL.Scheme = "http"
+			r.Out.URL.Host = server.Address
+			r.Out.Close = true
+		},
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
+	}
+
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case b.down.Load():
+			panic(http.ErrAbortHandler)
+		case b.refuseWrites.Load() && r.Method != http.MethodGet && r.Method != http.MethodHead:
+			w.WriteHeader(http.StatusForbidden)
+			return
+		case r.Method == http.MethodGet && strings.Trim(r.URL.Path, "/") != "data":
+			b.gets.Add(1)
+		}
+		forward.ServeHTTP(w, r)
+	}))
+	t.Cleanup(proxy.Close)
+	b.endpoint = proxy.URL
+
+	for i := 0; i < len(objects); i += 2 {
+		b.put(objects[i], objects[i+1])
+	}
+	return b
+}
+
+func (b *bucket) put(key, content string) {
+	b.t.Helper()
+	_, err := b.client.PutObject(b.t.Context(), "data", key, strings.NewReader(content), int64(len(content)),
+		minio.PutObjectOptions{DisableContentSha256: true})
+	must(b.t, err)
+}
+
+// has checks the content of an object.
+func (b *bucket) has(key, want string) {
+	b.t.Helper()
+	object, err := b.client.GetObject(b.t.Context(), "data", key, minio.GetObjectOptions{})
+	must(b.t, err)
+	defer object.Close()
+
+	if got, err := io.ReadAll(object); err != nil || string(got) != want {
+		b.t.Fatalf("the object %s is %q, want %q: %v", key, got, want, err)
+	}
+}
+
+// makePublic lets everyone list and read the bucket.
+func (b *bucket) makePublic() {
+	b.t.Helper()
+	must(b.t, b.client.SetBucketPolicy(b.t.Context(), "data", `{"Statement": [{"Effect": "Allow", "Principal": "*",
+		"Action": ["s3:GetObject", "s3:ListBucket"], "Resource": ["arn:aws:s3:::data", "arn:aws:s3:::data/*"]}]}`))
+}
+
+// variables returns the AWS variables for the bucket.
+func (b *bucket) variables() []string {
+	return []string{
+		"AWS_ENDPOINT_URL=" + b.endpoint, "AWS_ACCESS_KEY_ID=" + s3server.AccessKey,
+		"AWS_SECRET_ACCESS_KEY=" + s3server.SecretKey,
+	}
+}
+
+// TestMountStore mounts a bucket several times as an ordinary user, with only AWS variables. Each
+// way to unmount must leave nothing behind, and no later run may fetch an unchanged file again.
+func TestMountStore(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "big", strings.Repeat("0123456789", 1<<20))
+	for i := range 40 {
+		b.put(fmt.Sprintf("tree/%d/%d", i%4, i), fmt.Sprint("file ", i))
+	}
+
+	m := newMachine(t, ordinaryUser).with(b.variables()...)
+	const readAll = "find mnt -type f | sort | xargs cat | sha256sum"
+	m.ok("mkdir mnt")
+
+	p := m.start("forebay mount s3://data mnt", "s3://data is mounted at mnt")
+	m.ok("echo written > mnt/new")
+	b.has("new", "written\n")
+	sum := m.ok(readAll)
+	m.signal(syscall.SIGINT, p.Process.Pid)
+	if code := p.wait(); code != 0 || !strings.HasPrefix(p.output(), "Cache: ") || b.gets.Load() == 0 {
+		t.Fatalf("exit code %d after %d GETs:\n%s", code, b.gets.Load(), p.output())
+	}
+	m.awaitNothingLeft()
+
+	// With --sync 0s, everything is due for revalidation, as it is after a long pause.
+	b.gets.Store(0)
+	p = m.start("forebay mount s3://data/ mnt --sync 0s", "is mounted")
+	m.ok(readAll, sum)
+	m.signal(syscall.SIGTERM, p.Process.Pid)
+	if code := p.wait(); code != 0 {
+		t.Fatalf("exit code %d:\n%s", code, p.output())
+	}
+	m.awaitNothingLeft()
+
+	// The second mount starts while the first one's servers are still stopping.
+	const background = "forebay mount s3://data mnt --background"
+	m.ok(background+" --read-only", "Cache: 10", m.dir+"/.cache/forebay/s3-data-", "is mounted")
+	m.fails("touch mnt/other", "Read-only")
+	m.ok("fusermount3 -u mnt; "+background+"; "+readAll, sum)
+	m.fails(background, "already mounted")
+	m.ok("echo again > mnt/other; fusermount3 -u mnt")
+	m.awaitNothingLeft()
+	b.has("other", "again\n")
+	if n := b.gets.Load(); n != 0 {
+		t.Errorf("the later runs sent %d GETs", n)
+	}
+
+	b.put("tree/0/0", "file X")
+	m.ok(background+"; cat mnt/tree/0/0; fusermount3 -u mnt", "file X")
+}
+
+// TestMountStoreIsPrivate checks that another user gets nothing from the servers, the cache or the
+// mount, and that no secret is written to disk.
+func TestMountStoreIsPrivate(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "file", "confidential")
+	m := newMachine(t, ordinaryUser)
+	m.ok(fmt.Sprintf("umask 0; mkdir -m 755 mnt; forebay mount s3://data mnt --background -O endpoint=%s "+
+		"-O access_key=%s -O secret_key=%s; cat mnt/file", b.endpoint, s3server.AccessKey, s3server.SecretKey))
+	m.fails("grep -r " + s3server.SecretKey + " .cache")
+
+	var record struct{ Master string }
+	must(t, json.Unmarshal([]byte(m.ok("cat .cache/forebay/*/mount.json")), &record))
+	list := "forebay --timeout 1s -m " + record.Master + " fs ls /"
+	m.ok(strings.Replace(list, "1s", "30s", 1), "/file")
+
+	other := m.as(otherUser)
+	other.fails(list)
+	other.fails("cat mnt/file", "Permission denied")
+	other.fails("ls .cache/forebay", "Permission denied")
+
+	// A gRPC server that accepts a connection sends its settings at once.
+	testenv.NeedPrograms(t, "ss")
+	ports := strings.Fields(m.as(root).ok(fmt.Sprintf("ss -Hltnp | grep pid=%d, | awk '{print $4}'", m.daemon())))
+	if len(ports) != 3 {
+		t.Fatalf("want the ports of the master, its journal and the worker: %v", ports)
+	}
+
+	for _, address := range ports {
+		out, _ := other.run("exec 3<>/dev/tcp/" + strings.Replace(address, ":", "/", 1) + "; head -c 1 <&3 | wc -c")
+		if !strings.HasSuffix(out, "0\n") {
+			t.Errorf("%s answers another user: %s", address, out)
+		}
+	}
+}
+
+// daemon returns the ID of the machine's only FUSE daemon.
+func (m *machine) daemon() int {
+	m.t.Helper()
+	for _, pid := range m.processes() {
+		line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+		if strings.Contains(string(line), "--restart=false") {
+			return pid
+		}
+	}
+	m.t.Fatal("no FUSE daemon is running")
+	return 0
+}
+
+// TestMountStoresSideBySide checks that FUSE mounts of one store, of its namesake at another
+// endpoint, and of a directory each serve their own files, at the same time and in turn.
+func TestMountStoresSideBySide(t *testing.T) {
+	t.Parallel()
+	first, second := newBucket(t, "file", "first"), newBucket(t, "file", "other")
+	m := newMachine(t, root).with(first.variables()...)
+	const mount = "forebay mount --background --sync never "
+	m.ok("mkdir a b c d dir; echo local > dir/file")
+	m.ok(mount + "s3://data a & " + mount + "s3://data b; wait $!")
+	m.with("AWS_ENDPOINT_URL_S3=" + second.endpoint).ok(mount + "s3://data c")
+	m.ok(mount + "dir d")
+	m.ok("cat a/file b/file c/file d/file; umount a b c d", "firstfirstotherlocal")
+	m.awaitNothingLeft()
+
+	m.with(second.variables()...).ok(mount+"s3://data a; cat a/file; umount a", "other")
+	m.ok("rm -r dir; mkdir dir; echo newer > dir/file; "+mount+"dir d; cat d/file; umount d", "newer")
+	m.ok("ls -d .cache/forebay/*/ | wc -l", "4")
+}
+
+// TestMountStoreCredentials checks profiles, public buckets, and that files which were read with
+// one set of credentials are not served with another.
+func TestMountStoreCredentials(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "prefix/file", "first")
+	m := newMachine(t, root)
+	m.ok(fmt.Sprintf(`mkdir mnt .aws
+		printf '[profile lab]\nregion = us-east-1\nendpoint_url = %s\n' > .aws/config
+		printf '[lab]\naws_access_key_id = %s\naws_secret_access_key = %s\n' > .aws/credentials`,
+		b.endpoint, s3server.AccessKey, s3server.SecretKey))
+
+	const mount = "forebay mount s3://data/prefix mnt --background --sync never"
+	m.with("AWS_PROFILE=lab").ok(mount+"; cat mnt/file; umount mnt", "first")
+	b.put("prefix/file", "later")
+	m.ok(mount+" -O profile=lab; cat mnt/file; umount mnt", "first")
+
+	b.makePublic()
+	m.with("AWS_ENDPOINT_URL="+b.endpoint).ok(mount+"; cat mnt/file", "read-only", "later")
+	m.fails("touch mnt/new", "Read-only")
+	m.with(b.variables()...).ok("umount mnt; " + mount + "; echo signed > mnt/new; umount mnt")
+	b.has("prefix/new", "signed\n")
+}
+
+// TestMountStoreRefuses checks that a mistake gives one line, and leaves no mount and no cache.
+func TestMountStoreRefuses(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t)
+	m := newMachine(t, root).with(b.variables()...)
+	m.ok("mkdir mnt")
+
+	for line, want := range map[string]string{
+		"forebay mount s3://none mnt":                                     "bucket does not exist",
+		"forebay mount s3://none mnt --background":                        b.endpoint,
+		"AWS_ACCESS_KEY_ID=wrong forebay mount s3://data mnt":             "access key wrong",
+		"AWS_SECRET_ACCESS_KEY=wrong forebay mount s3://data mnt":         "AWS_SECRET_ACCESS_KEY",
+		"AWS_ACCESS_KEY_ID= forebay mount s3://data mnt":                  "no credentials were found",
+		"AWS_ENDPOINT_URL=http://127.0.0.1:1 forebay mount s3://data mnt": "127.0.0.1:1",
+		"AWS_REGION=eu-west-1 forebay mount s3://data mnt":                "region",
+		"AWS_PROFILE=none forebay mount s3://data mnt":                    "profile",
+		"FOREBAY_CLIENT_WRITETYPE=MUST_CACHE forebay mount s3://data mnt": "never reach",
+		"forebay mount s3://data mnt -O colour=red":                       "no such option",
+		"forebay mount s3://data none":                                    "must be a directory",
+		"forebay mount s3://data .":                                       "would hide the cache",
+		"forebay mount ftp://data mnt":                                    "no driver",
+		"forebay mount . mnt":                                             "overlaps",
+	} {
+		if out := m.fails(line, want); strings.Count(out, "\n") != 1 {
+			t.Errorf("%s prints more than one line:\n%s", line, out)
+		}
+	}
+
+	m.awaitNothingLeft()
+	if left, _ := filepath.Glob(m.dir + "/.cache/forebay/*/*"); len(left) > 0 {
+		t.Errorf("a cache was created: %v", left)
+	}
+}
+
+// TestMountStorePendingWrites checks that files which are not in the store yet survive the death of
+// all processes and an unmount during an outage, and that the next unmount uploads them.
+func TestMountStorePendingWrites(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t)
+	m := newMachine(t, root).with(b.variables()...).with("FOREBAY_CLIENT_WRITETYPE=ASYNC_THROUGH")
+	const mount = "forebay mount s3://data mnt"
+	m.ok("mkdir mnt")
+
+	b.refuseWrites.Store(true)
+	p := m.start(mount, "is mounted")
+	m.ok("echo one > mnt/one")
+	m.signal(syscall.SIGKILL, p.Process.Pid, m.daemon())
+	p.wait()
+	m.awaitNoProcess()
+
+	p = m.start(mount, "is mounted")
+	m.ok("echo two > mnt/two; cat mnt/one", "one")
+	b.down.Store(true)
+	m.ok("umount mnt")
+	if code := p.wait(); code == 0 || !strings.Contains(p.output(), "2 file(s) are only in") {
+		t.Fatalf("exit code %d:\n%s", code, p.output())
+	}
+	m.awaitNothingLeft()
+
+	b.down.Store(false)
+	b.refuseWrites.Store(false)
+	m.ok("mkdir new; forebay mount s3://data new --background; echo three > new/three; umount new")
+	m.awaitNothingLeft()
+	b.has("three", "three\n")
+
+	// Other options empty the cache, as other credentials do, but only after the uploads.
+	b.refuseWrites.Store(true)
+	p = m.start(mount, "is mounted")
+	m.ok("echo four > mnt/four")
+	m.signal(syscall.SIGKILL, p.Process.Pid, m.daemon())
+	p.wait()
+	m.awaitNoProcess()
+
+	b.refuseWrites.Store(false)
+	m.ok(mount+" --background --read-only -O file_mode=600; umount mnt", "Cache: 0B")
+	m.awaitNothingLeft()
+	for _, name := range []string{"one", "two", "four"} {
+		b.has(name, name+"\n")
+	}
+}
+
+// TestMountStoreRefusedWrite checks that a write which the store refuses fails, and that its data
+// is kept and reported.
+func TestMountStoreRefusedWrite(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "old", "readable")
+	b.refuseWrites.Store(true)
+	m := newMachine(t, root).with(b.variables()...)
+	m.ok("mkdir mnt")
+
+	p := m.start("forebay mount s3://data mnt", "is mounted")
+	m.fails("echo precious | dd of=mnt/new", "Permission denied")
+	m.ok("cat mnt/old; umount mnt", "readable")
+	p.wait()
+	if !strings.Contains(p.output(), "1 file(s) with writes that did not reach the store") {
+		t.Errorf("the unsent file is not reported:\n%s", p.output())
+	}
+	m.ok("cat .cache/forebay/*/staging/unsent-*", "precious")
+}
+
+// TestMountStoreDaemonDies checks that an open file keeps its unflushed writes when either of the
+// two processes is killed.
+func TestMountStoreDaemonDies(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "old", "cached")
+	m := newMachine(t, root).with(b.variables()...)
+	m.ok("mkdir mnt; forebay mount s3://data mnt --background; cat mnt/old")
+
+	m.ok(fmt.Sprintf("exec 3> mnt/new; printf before >&3; kill -9 %d; printf after >&3; exec 3>&-; cat mnt/old",
+		m.daemon()), "cached")
+	b.has("new", "beforeafter")
+	m.ok("umount mnt")
+	m.awaitNothingLeft()
+
+	// Without its supervisor, the daemon serves the open file to the end, and then unmounts.
+	p := m.start("forebay mount s3://data mnt", "is mounted")
+	m.ok(fmt.Sprintf("exec 3> mnt/new; printf one >&3; kill -9 %d; printf two >&3", p.Process.Pid))
+	p.wait()
+	m.awaitNothingLeft()
+	b.has("new", "onetwo")
+}
+
+// TestMountStoreOnSmallDisk checks that the cache fits its disk, that reads succeed when another
+// program fills that disk, and that a disk without room is refused.
+func TestMountStoreOnSmallDisk(t *testing.T) {
+	t.Parallel()
+	content := strings.Repeat("x", 3<<20)
+	b := newBucket(t, "file", content)
+	m := newMachine(t, root).with(b.variables()...)
+	const mount = "forebay mount s3://data mnt --background --cache-dir disk/cache"
+	m.ok("mkdir mnt disk; mount -t tmpfs -o size=100m,mode=755 tmpfs disk")
+	m.fails(mount, "MiB free", "--cache-dir")
+
+	m.ok("mount -o remount,size=456m disk")
+	m.fails(mount+" --cache-size 1GiB", "MiB free")
+	m.ok(mount, " of 99")
+
+	m.ok("mount -o remount,size=$(df --output=used disk | tail -1 | tr -d ' ')k disk")
+	m.ok("wc -c < <(cat mnt/file); umount mnt", fmt.Sprint(len(content)))
+	m.awaitNothingLeft()
+}
+
+// TestUpNeedsNoDir checks where `forebay up` keeps its state by default.
+func TestUpNeedsNoDir(t *testing.T) {
+	t.Parallel()
+	port, err := hosttest.FreePorts(64)
+	must(t, err)
+
+	m := newMachine(t, ordinaryUser)
+	m.start(fmt.Sprint("forebay up --port ", port), m.dir+"/.local/share/forebay/cluster")
+}
