@@ -1,365 +1,194 @@
-//go:build e2e
+//go:build e2e && linux
 
 package main
 
 import (
-	"bytes"
-	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
-// asForebay is an environment variable that makes the test binary act as the forebay command.
-const asForebay = "README_TEST_IS_FOREBAY"
-
-func TestMain(m *testing.M) {
-	if os.Getenv(asForebay) != "" {
-		main()
-	}
-	os.Exit(m.Run())
-}
-
-// readme is one run of the README's quick start, in a temporary directory.
-type readme struct {
-	t        *testing.T
-	dir      string // used in place of /tmp/forebay in the README's commands
-	environ  []string
-	results  map[string]string // the latest output of each command line
-	up       *exec.Cmd
-	upOutput *bytes.Buffer // the output of forebay up
-}
-
-const readmeDir = "/tmp/forebay"
-
-func newReadme(t *testing.T) *readme {
+// codeBlocks returns the contents of a document's code blocks in the given language.
+func codeBlocks(t *testing.T, path, language string) (blocks []string) {
 	t.Helper()
-	port, err := hosttest.FreePorts(64)
-	if err != nil {
-		t.Fatal(err)
+	text, err := os.ReadFile(path)
+	must(t, err)
+
+	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(string(text), -1) {
+		blocks = append(blocks, match[1])
 	}
-
-	r := &readme{t: t, dir: filepath.Join(t.TempDir(), "forebay"), results: make(map[string]string)}
-	bin := t.TempDir()
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
+	if len(blocks) == 0 {
+		t.Fatalf("%s has no %s blocks", path, language)
 	}
+	return blocks
+}
 
-	r.file(filepath.Join(bin, "forebay"), 0o755, fmt.Sprintf("#!/bin/sh\nexec '%s' \"$@\"\n", self))
-	// "forebay up" reuses the ports in an existing cluster.json. Write that file with free ports.
-	layout, _ := json.Marshal(map[string]any{"masters": 1, "workers": 3, "port": port, "capacity": "4GiB"})
-	r.file(filepath.Join(r.dir, "cluster.json"), 0o644, string(layout))
+// shell is one bash process, which keeps its variables and jobs from command to command.
+type shell struct {
+	t     *testing.T
+	in    io.Writer
+	log   *process
+	steps int
+}
 
-	for _, entry := range os.Environ() {
-		if !strings.HasPrefix(entry, "FOREBAY_") && !strings.HasPrefix(entry, "PATH=") {
-			r.environ = append(r.environ, entry)
+// shell starts a shell in dir, which it creates. The shell exits at the first command that fails.
+func (m *machine) shell(dir string) *shell {
+	m.t.Helper()
+	log, err := os.CreateTemp(m.t.TempDir(), "output")
+	must(m.t, err)
+	defer log.Close()
+
+	cmd := m.command(m.t.Context(), fmt.Sprintf("mkdir -p %[1]s; cd %[1]s; exec bash -e -o pipefail", dir))
+	cmd.Stdout = log
+	cmd.Stderr = log
+	in, err := cmd.StdinPipe()
+	must(m.t, err)
+	must(m.t, cmd.Start())
+	m.t.Cleanup(func() { _ = cmd.Wait() }) // The end of the test's context kills it.
+
+	s := &shell{t: m.t, in: in, log: &process{Cmd: cmd, t: m.t, log: log.Name()}}
+	s.run("trap 'echo THE SHELL HAS EXITED' EXIT")
+	return s
+}
+
+// run runs commands that must succeed, and returns their output.
+func (s *shell) run(commands string) (out string) {
+	s.t.Helper()
+	before := len(s.log.output())
+	s.steps++
+	marker := fmt.Sprintf("step %d is done\n", s.steps)
+	_, err := fmt.Fprintf(s.in, "%s\necho %s", commands, marker)
+	must(s.t, err)
+
+	testenv.UntilWithin(s.t, commandTimeout, commands, func() bool {
+		out = s.log.output()[before:]
+		if strings.Contains(out, "THE SHELL HAS EXITED") {
+			s.t.Fatalf("%s failed:\n%s", commands, out)
 		}
-	}
-
-	r.environ = append(r.environ, "PATH="+bin+":"+os.Getenv("PATH"), asForebay+"=1",
-		fmt.Sprintf("FOREBAY_MASTERS=127.0.0.1:%d", port))
-	return r
+		return strings.Contains(out, marker)
+	})
+	return strings.Replace(out, marker, "", 1)
 }
 
-func (r *readme) file(path string, mode os.FileMode, text string) {
-	r.t.Helper()
-	err := os.MkdirAll(filepath.Dir(path), 0o755)
-	if err == nil {
-		err = os.WriteFile(path, []byte(text), mode)
-	}
-	if err != nil {
-		r.t.Fatal(err)
-	}
-}
+// variable matches the parts of the quick start's output that differ between machines.
+var variable = regexp.MustCompile(`-[0-9a-f]{16}-|[0-9.]+([KMGT]i)?B|[0-9.]+`)
 
-// quickStart returns the command lines in the README's "Quick start" section.
-func quickStart(t *testing.T) (lines []string) {
-	t.Helper()
-	text, err := os.ReadFile("../../README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	_, section, ok := strings.Cut(string(text), "\n## Quick start\n")
-	if !ok {
-		t.Fatal("README.md has no section \"Quick start\"")
-	}
-
-	section, _, _ = strings.Cut(section, "\n## ")
-	for line := range strings.SplitSeq(section, "\n") {
-		if command, indented := strings.CutPrefix(line, "    "); indented {
-			lines = append(lines, command)
-		}
-	}
-	return lines
-}
-
-func (r *readme) command(ctx context.Context, line string) *exec.Cmd {
-	c := exec.CommandContext(ctx, "sh", "-c", strings.ReplaceAll(line, readmeDir, r.dir))
-	c.Dir, c.Env = "../..", r.environ
-	return c
-}
-
-// run runs a line and returns its output and exit code.
-func (r *readme) run(line string) (out string, code int) {
-	r.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
-	defer cancel()
-
-	text, err := r.command(ctx, line).CombinedOutput()
-	var exit *exec.ExitError
-	switch {
-	case errors.As(err, &exit):
-		code = exit.ExitCode()
-	case err != nil:
-		r.t.Fatal(err)
-	}
-
-	r.results[line] = string(text)
-	return string(text), code
-}
-
-// ok runs a line that must succeed.
-func (r *readme) ok(line string) string {
-	r.t.Helper()
-	out, code := r.run(line)
-	if code != 0 {
-		r.t.Fatalf("%s: exit code %d\n%s", line, code, out)
-	}
-	return out
-}
-
-// until runs a command line repeatedly until the function right accepts its output.
-func (r *readme) until(line string, right func(out string) bool) {
-	r.t.Helper()
-	for range 150 {
-		if right(r.ok(line)) {
-			return
-		}
-		time.Sleep(200 * time.Millisecond)
-	}
-	r.t.Fatalf("%s never printed the expected output:\n%s", line, r.results[line])
-}
-
-// start runs forebay up in the background and waits until it is ready.
-func (r *readme) start(line string) {
-	r.t.Helper()
-	r.upOutput = &bytes.Buffer{}
-	r.up = r.command(context.Background(), "exec "+line)
-	out, err := r.up.StdoutPipe()
-	if err != nil {
-		r.t.Fatal(err)
-	}
-
-	r.up.Stderr = os.Stderr
-	if err := r.up.Start(); err != nil {
-		r.t.Fatal(err)
-	}
-
-	stuck := time.AfterFunc(time.Minute, func() { _ = r.up.Process.Kill() })
-	defer stuck.Stop()
-
-	part := make([]byte, 4096)
-	for !strings.Contains(r.upOutput.String(), "Ctrl-C stops it") {
-		n, err := out.Read(part)
-		r.upOutput.Write(part[:n])
-		if err != nil {
-			r.t.Fatalf("%s ended early: %v\n%s", line, err, r.upOutput)
-		}
-	}
-
-	go func() { // Drain the output so that the process never blocks on it.
-		for err == nil {
-			_, err = out.Read(part)
-		}
-	}()
-}
-
-// interrupt sends Ctrl-C to forebay up and waits for it to exit.
-func (r *readme) interrupt() {
-	r.t.Helper()
-	if r.up == nil {
-		return
-	}
-
-	stuck := time.AfterFunc(time.Minute, func() { _ = r.up.Process.Kill() })
-	defer stuck.Stop()
-
-	_ = r.up.Process.Signal(syscall.SIGINT)
-	if err := r.up.Wait(); err != nil {
-		r.t.Errorf("after Ctrl-C: %v", err)
-	}
-	r.up = nil
-}
-
-// cached parses a line of du output into the total and cached bytes.
-func cached(out string) (all, in string) {
-	f := strings.Fields(out)
-	if len(f) != 4 || f[2] != "cached" {
-		return "", "not du's form: " + out
-	}
-	return f[0], f[1]
-}
-
-func allCached(out string) bool { all, in := cached(out); return all == in && all != "0" }
-
-// contains returns a check that a line's output contains all of parts.
-func contains(parts ...string) func(r *readme, line string) {
-	return func(r *readme, line string) {
-		out := r.ok(line)
-		for _, part := range parts {
-			if !strings.Contains(out, part) {
-				r.t.Errorf("%s does not print %q:\n%s", line, part, out)
-			}
-		}
-	}
-}
-
-// TestQuickStart runs every command in the README's quick start and checks its effect. A command
-// for which the test has no check is a failure, so the README cannot change unnoticed.
+// TestQuickStart types the README's quick start into a shell, and compares the output with the
+// README's, apart from numbers. It also checks that only the first read fetches the files.
 func TestQuickStart(t *testing.T) {
-	r := newReadme(t)
-	defer r.interrupt()
+	t.Parallel()
+	port, err := hosttest.FreePorts(1)
+	must(t, err)
+	goEnv, err := exec.Command("go", "env", "GOROOT").Output()
+	must(t, err)
 
-	const read = "for i in $(seq 25); do FOREBAY_CLIENT_LOCAL=false forebay fs cat $(yes /go/src/net/net.go | head) " +
-		"> /dev/null; sleep 0.4; done"
-	const upLine, du = "forebay up --dir " + readmeDir + " --workers 3", "forebay fs du /go/src/net"
-	seen := map[string]int{}
-	checks := map[string]func(r *readme, line string){
-		"make build":                       func(*readme, string) {}, // The test binary stands in for the command.
-		"export PATH=$PWD/.bin:$PATH":      func(*readme, string) {},
-		upLine:                             (*readme).checkUp,
-		"forebay fs put README.md /readme": contains(),
-		"forebay fs ls /":                  (*readme).checkList,
-		"forebay fs mount /go $(go env GOROOT) --read-only": func(r *readme, line string) {
-			r.ok(line)
-			if out := r.ok("forebay --json fs mounts"); !strings.Contains(out, `"readOnly": true`) {
-				t.Fatalf("the mount is not read-only: stop before anything is removed\n%s", out)
-			}
-		},
-		du: func(r *readme, line string) {
-			if seen[line] > 1 {
-				r.until(line, allCached)
-			} else if all, in := cached(r.ok(line)); all == "0" || in != "0" {
-				t.Errorf("before load: %s of %s bytes are cached, want none", in, all)
-			}
-		},
-		"forebay fs load /go/src/net": func(r *readme, line string) {
-			contains("/go/src/net: ", "files loaded")(r, line)
-		},
-		"forebay fs checksum /go/src/net/net.go":      contains("/go/src/net/net.go"),
-		"sha256sum $(go env GOROOT)/src/net/net.go":   (*readme).checkSum,
-		"forebay fs rm /go/VERSION":                   (*readme).checkRefused,
-		"forebay job submit load /go/src/fmt --watch": contains("load /go/src/fmt", "done", " 0 failed"),
-		"forebay job submit copy /go/src/fmt /fmt --watch": func(r *readme, line string) {
-			contains("-> /fmt", "done", " 0 failed")(r, line)
-			r.ok("diff -r $(go env GOROOT)/src/fmt " + readmeDir + "/under/fmt")
-		},
-		"forebay policy add shared /go --hot-replicas 3 --hot-reads 1": contains(),
-		read: contains(),
-		"forebay fs location /go/src/net/net.go": func(r *readme, line string) {
-			// A new replica is filled only when a read picks its worker, and reads pick at random.
-			// Repeat the reads until all three workers have the file.
-			for tries := 0; strings.Count(r.ok(line), "worker-") != 3; tries++ {
-				if tries == 4 {
-					r.t.Fatalf("a hot file is not on three workers:\n%s", r.results[line])
-				}
-				r.ok(read)
-			}
-		},
-		"while forebay fs location /go/src/net/net.go | grep 'worker-.*worker-'; do sleep 5; done": func(
-			r *readme, line string,
-		) {
-			r.ok(line)
-			if out := r.ok("forebay fs location /go/src/net/net.go"); strings.Count(out, "worker-") != 1 {
-				t.Errorf("a file that has cooled is not on one worker:\n%s", out)
-			}
-		},
-		"mkdir /tmp/forebay/cold && forebay fs mount /cold /tmp/forebay/cold": contains(),
-		"forebay policy add archive /fmt --move-to /cold":                     contains(),
-		"forebay policy run":                   contains("done", " 0 failed"),
-		"forebay fs ls /fmt":                   contains("/fmt/print.go -> /cold/fmt/print.go"),
-		"forebay fs cat /fmt/print.go":         contains("package fmt"),
-		"forebay policy explain /fmt/print.go": contains("yes  archive (move to /cold)"),
-		"forebay job history":                  contains("/go/src/fmt -> /fmt", "load"),
-		"forebay admin report":                 contains("leader, serving", "live"),
-		"forebay admin doctor":                 contains("no problems"),
-		"forebay top -n 1":                     contains("3 workers", "hit ratio"),
-		"forebay config show --origin":         contains("ORIGIN", "master.address", "environment FOREBAY_MASTERS"),
-	}
+	m := newMachine(t, root).with("GOROOT=" + strings.TrimSpace(string(goEnv)))
+	address := fmt.Sprint("127.0.0.1:", port)
+	local := strings.NewReplacer("/tmp/", m.dir+"/", "/home/ana", m.dir, "127.0.0.1:19900", address,
+		"forebay-lab store", testenv.Lab(t)+" store --listen "+address)
+	transcript := local.Replace(strings.Join(codeBlocks(t, "../../README.md", "console"), ""))
 
-	for _, line := range quickStart(t) {
-		check, known := checks[line]
-		if !known {
-			t.Fatalf("the README has a line that this test does not know: %s", line)
+	sh := m.shell(".")
+	var fetched []int64 // the bytes that each timed read got from the store
+	for _, step := range strings.Split("\n"+transcript, "\n$ ")[1:] {
+		line, want, _ := strings.Cut(strings.TrimSpace(step), "\n")
+		switch {
+		case strings.HasSuffix(line, "&"):
+			sh.run(line)
+			testenv.Until(t, "the store prints "+want, func() bool { return strings.Contains(sh.log.output(), want) })
+			continue
+		case strings.HasPrefix(line, "time "):
+			fetched = append(fetched, -bytesSent(t, address))
 		}
-		seen[line]++
-		check(r, line)
-	}
 
-	for line := range checks {
-		if seen[line] == 0 {
-			t.Errorf("the README lacks the line: %s", line)
+		got := strings.TrimSpace(sh.run(line))
+		if variable.ReplaceAllString(got, "N") != variable.ReplaceAllString(want, "N") &&
+			!strings.HasPrefix(line, "kill") {
+			t.Fatalf("%s prints:\n%s\nThe README has:\n%s", line, got, want)
+		}
+
+		if strings.HasPrefix(line, "time ") {
+			fetched[len(fetched)-1] += bytesSent(t, address)
+			m.ok("diff -r data store/buckets/data")
 		}
 	}
 
-	if t.Failed() {
-		return
+	// Listings may be repeated, but they are small.
+	if len(fetched) != 2 || fetched[0] < 1<<20 || fetched[1] > fetched[0]/10 {
+		t.Errorf("the reads got %v bytes from the store, want the files only in the first of two", fetched)
 	}
 
-	// After a restart, ls and du must show the same files and cached bytes.
-	r.until("forebay fs ls /", func(out string) bool { return strings.Contains(out, "PERSISTED 100%") })
-	files, bytes := r.results["forebay fs ls /"], r.results[du]
-	r.interrupt()
-	r.start(upLine)
-	r.until("forebay fs ls /", func(out string) bool { return out == files })
-	r.until(du, func(out string) bool { return out == bytes })
+	sh.run("wait; trap - EXIT")
+	m.fails("grep fuse.forebay /proc/self/mounts")
 }
 
-// checkUp checks that forebay up prints its state directory and under store.
-func (r *readme) checkUp(line string) {
-	r.start(line)
-	for _, part := range []string{r.dir, filepath.Join(r.dir, "under")} {
-		if !strings.Contains(r.upOutput.String(), part) {
-			r.t.Errorf("up does not say %q:\n%s", part, r.upOutput)
+// bytesSent returns the bytes that `forebay-lab store` has sent.
+func bytesSent(t *testing.T, address string) int64 {
+	t.Helper()
+	response, err := http.Get("http://" + address + "/_proxy/counts")
+	must(t, err)
+	defer response.Body.Close()
+
+	var counts struct{ ReadBytes int64 }
+	must(t, json.NewDecoder(response.Body).Decode(&counts))
+	return counts.ReadBytes
+}
+
+// TestThreeMachines follows the tutorial. Its machines are three directories and three loopback
+// addresses.
+func TestThreeMachines(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t)
+	for i := range 20 {
+		b.put(fmt.Sprint("files/", i), "a line\n")
+	}
+
+	m := newMachine(t, ordinaryUser).with(b.variables()...)
+	m = m.with("USER=" + strings.TrimSpace(m.ok("id -un")))
+	shells := map[string]*shell{}
+	var hosts string
+	for i, name := range []string{"m1", "m2", "m3"} {
+		hosts += fmt.Sprintf("127.%d.%d.%d %s\n", 1+m.namespace>>8%250, m.namespace%256, i+1, name)
+		shells[name] = m.with("TMPDIR="+filepath.Join(m.dir, name), "FOREBAY_MASTER_HTTP_ADDRESS="+name+":19999",
+			"FOREBAY_WORKER_HTTP_ADDRESS="+name+":30000").shell(name)
+		shells[name].run(fmt.Sprintf(`hostname() { echo %s; }; scp() { cp -r $2 ../${3/://}; }`, name))
+	}
+	m.as(root).ok(fmt.Sprintf("echo '%s' > hosts; mount --bind hosts /etc/hosts", hosts))
+
+	var out string
+	for _, block := range codeBlocks(t, "../../docs/guide/three-machines.md", "sh") {
+		heading, commands, _ := strings.Cut(block, "\n")
+		gets := b.gets.Load()
+		for _, name := range regexp.MustCompile(`m\d`).FindAllString(heading, -1) {
+			out = shells[name].run(strings.ReplaceAll(commands, "address=:", "address="+name+":"))
+		}
+
+		if strings.Contains(commands, "grep") && !strings.HasPrefix(out, "20\n") {
+			t.Fatalf("%s does not count 20 lines:\n%s", block, out)
+		}
+		if heading == "# On m2 and m3" && b.gets.Load() != gets {
+			t.Errorf("the other machines sent %d GETs", b.gets.Load()-gets)
+		}
+
+		if strings.Contains(commands, "admin report") {
+			testenv.Until(t, "three workers are live", func() bool {
+				return strings.Count(shells["m1"].run("forebay --certs certs/admin/ops admin report"), " live") == 3
+			})
 		}
 	}
-}
 
-// checkList checks that /readme is listed as persisted and is in the under store.
-func (r *readme) checkList(line string) {
-	contains("PERSISTED", "/readme")(r, line)
-	contains("readme")(r, "ls "+readmeDir+"/under")
-	if out, code := r.run("cmp README.md " + readmeDir + "/under/readme"); code != 0 {
-		r.t.Errorf("the under store's file is another one: %s", out)
+	if out != "hello\n" {
+		t.Errorf("the last step prints %q", out)
 	}
-}
-
-// checkSum compares Forebay's checksum with that of the original file.
-func (r *readme) checkSum(line string) {
-	want, _, _ := strings.Cut(r.ok(line), " ")
-	got, _, _ := strings.Cut(r.results["forebay fs checksum /go/src/net/net.go"], " ")
-	if len(want) != 64 || got != want {
-		r.t.Errorf("the checksum is %q, the original's %q", got, want)
-	}
-}
-
-// checkRefused checks that a write to a read-only mount fails with the documented exit code 5.
-func (r *readme) checkRefused(line string) {
-	out, code := r.run(line)
-	if code != 5 || !strings.Contains(out, "read-only") {
-		r.t.Errorf("%s: exit code %d, %s", line, code, out)
-	}
-	r.ok("test -e $(go env GOROOT)/VERSION")
-	contains("5", "read-only")(r, "forebay help exit-codes")
+	b.has("greeting", "hello\n")
 }
