@@ -7,9 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/signal"
 	"runtime"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -127,6 +129,10 @@ func Command(
 					return err
 				}
 
+				if o.Supervisor != nil {
+					mergeTerminations(cmd.Context())
+				}
+
 				d := &daemon{con: con, conf: conf, dialer: dialer, h: h, point: point, endpoint: endpoint, options: o}
 				if store.uri != "" {
 					return d.serveStore(cmd.Context(), store)
@@ -194,6 +200,20 @@ func Command(
 		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
 	}
 	return cmd
+}
+
+// repeatWindow is how long after the first signal a supervised daemon ignores SIGTERM.
+const repeatWindow = 2 * time.Second
+
+// mergeTerminations makes SIGTERM count only once until repeatWindow after ctx ends. When the
+// supervisor is killed, the kernel can send the daemon one SIGTERM for each of the supervisor's
+// threads. The second would kill the daemon, which would lose unflushed writes.
+func mergeTerminations(ctx context.Context) {
+	ignored := make(chan os.Signal, 1)
+	signal.Notify(ignored, syscall.SIGTERM)
+	context.AfterFunc(ctx, func() {
+		time.AfterFunc(repeatWindow, func() { signal.Stop(ignored) })
+	})
 }
 
 // ChildExitCode returns the exit code of a child process, if err reports its exit.
