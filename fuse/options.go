@@ -54,6 +54,9 @@ type Options struct {
 	Log        *slog.Logger
 	Requests   *metrics.Requests // optional; see RegisterMetrics
 
+	// NoSymlinks and NoHardLinks refuse to create such links, with EPERM.
+	NoSymlinks, NoHardLinks bool
+
 	// StagingDir holds the files that are being written. The default is a per-user directory under
 	// os.TempDir. StagingBytes limits their total size, including files whose upload failed.
 	StagingDir   string

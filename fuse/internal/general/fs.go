@@ -39,6 +39,8 @@ type Config struct {
 	Staging       *staging.Dir
 	Passthrough   *passthrough.Registry
 	NoPassthrough bool
+	NoSymlinks    bool
+	NoHardLinks   bool
 }
 
 // FS is the file system of the general profile.
@@ -48,6 +50,8 @@ type FS struct {
 
 	nodes         *nodes
 	noPassthrough bool
+	noSymlinks    bool
+	noHardLinks   bool
 }
 
 // New returns a general-purpose file system.
@@ -61,7 +65,10 @@ func New(cfg Config) *FS {
 	files.Inodes = base.Inodes
 	files.Handles = base.Handles
 	nodes.callers = base.Callers
-	return &FS{FS: base, Files: files, nodes: nodes, noPassthrough: cfg.NoPassthrough}
+	return &FS{
+		FS: base, Files: files, nodes: nodes,
+		noPassthrough: cfg.NoPassthrough, noSymlinks: cfg.NoSymlinks, noHardLinks: cfg.NoHardLinks,
+	}
 }
 
 // Restore rebuilds the state of a crashed daemon. See content.Env.Restore.

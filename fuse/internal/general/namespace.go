@@ -91,6 +91,10 @@ func (fs *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.
 
 // Symlink implements fuse.RawFileSystem.
 func (fs *FS) Symlink(_ <-chan struct{}, header *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
+	if fs.noSymlinks {
+		return fuse.EPERM
+	}
+
 	path, err := fs.Inodes.ChildPath(header.NodeId, name)
 	target = inode.Escape(target)
 	if err == nil {
@@ -106,6 +110,9 @@ func (fs *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.En
 	n := fs.Inodes.Get(in.Oldnodeid)
 	if n == nil {
 		return fuse.ENOENT
+	}
+	if fs.noHardLinks && !fs.Inodes.IsTemporary(n) {
+		return fuse.EPERM
 	}
 
 	path, err := fs.Inodes.ChildPath(in.NodeId, name)

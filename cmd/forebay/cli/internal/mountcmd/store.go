@@ -158,6 +158,11 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 	o.ReadOnly = o.ReadOnly || store.Dir.Record.Public
 	o.Source = cmp.Or(o.Source, store.Dir.Record.Store)
 	o.StagingDir = cmp.Or(o.StagingDir, store.Dir.StagingDir())
+
+	// Refuse the names that only the cache would hold, because a cache may be discarded.
+	o.NoHardLinks = true
+	o.NoSymlinks = !filepath.IsAbs(store.Dir.Record.Store)
+
 	if !cfg.Resuming {
 		describe(d.con, store.Dir)
 	}
