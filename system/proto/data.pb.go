@@ -87,7 +87,8 @@ const (
 	PrefetchReason_PREFETCH_LOAD PrefetchReason = 0 // a user has asked for the data to be cached
 	// A reader is about to need the data, so the worker does not evict it during the next seconds.
 	PrefetchReason_PREFETCH_READAHEAD PrefetchReason = 1
-	// The data may never be read. It fails with RESOURCE_EXHAUSTED instead of causing an eviction.
+	// The data may never be read. It displaces only idle data, and otherwise fails with
+	// RESOURCE_EXHAUSTED. A range may have up to 64 MiB.
 	PrefetchReason_PREFETCH_SPECULATIVE PrefetchReason = 2
 )
 

@@ -25,6 +25,12 @@ func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
 	reg.Count("written_bytes_total", "Bytes that clients wrote.", served.WriteBytes.Load)
 	reg.Count("fetched_bytes_total", "Bytes fetched from under stores, including prefetches and loads.",
 		w.fetcher.Counters.BytesFetched.Load)
+	reg.Count("prefetched_bytes_total", "Bytes cached for plans and by the prefetching of directories.",
+		store.PrefetchedBytes.Load)
+	reg.Count("prefetch_wasted_bytes_total", "Prefetched bytes that left the cache without having been read.",
+		store.WastedBytes.Load)
+	reg.Values("prefetch_unread_bytes", "Prefetched bytes that are cached and have not been read yet.", nil,
+		func(emit metrics.Emit) { emit(float64(store.UnreadBytes.Load())) })
 	reg.Count("stale_reads_total", "Reads that failed because the file had changed in its under store.",
 		w.fetcher.Counters.StaleReads.Load)
 	reg.Count("evicted_blocks_total", "Blocks evicted from the cache.", store.EvictedBlocks.Load)

@@ -33,6 +33,7 @@ type busyMarker struct {
 // block tracks the cached pages of one block. It is guarded by the index's mu.
 type block struct {
 	index     uint32
+	unread    bool   // prefetched, and not read yet (unread.go)
 	dead      bool   // removed from the index but possibly not yet reclaimed
 	minute    uint8  // when hotness was last updated
 	hotness   uint16 // measure of recent reads; not tracked on the fastest tier
@@ -45,6 +46,9 @@ type block struct {
 	writtenEnd int64
 	used       int64 // bytes reserved on the tier
 	refs       int
+
+	unreadBytes int64 // the length of the cached pages, while the block is unread
+	usage       blockUsage
 }
 
 // filePair is the data file and meta file of a file version on one tier. Its fields are guarded by

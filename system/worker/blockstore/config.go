@@ -17,7 +17,8 @@ type Config struct {
 	// its data file and its meta file. The default is 1024.
 	MaxOpenFiles int
 	// WriteWait and FillWait are how long a write and a cache fill wait for the evictor to free
-	// space. After that, a write fails and a fill is skipped. The defaults are 5 s and 100 ms.
+	// space. After that, a write fails and a fill is skipped. The defaults are 5 s and 100 ms. A
+	// fill with Ref.Prefetched waits as long as a write.
 	WriteWait, FillWait time.Duration
 	// DemoteBytesPerSecond limits the rate at which evicted blocks are moved to a slower tier.
 	// Blocks that would exceed the limit are dropped instead. The default is 256 MiB. A negative
@@ -66,7 +67,10 @@ type Ref struct {
 	BlockSize int64
 	Persisted bool // the under store has this version
 	Pinned    bool
-	Name      string // path, for error messages
+	Mount     dfs.MountID
+	Name      string // path in the under store, for error messages and for finding idle directories
+	// Prefetched makes a block that Fill creates count as unread.
+	Prefetched bool
 }
 
 func (r *Ref) geometry() geometry { return geometry{r.BlockSize, r.Length} }
@@ -108,4 +112,8 @@ type Counters struct {
 	LostPages       atomic.Int64 // bad pages that were unpersisted
 	ScrubbedPages   atomic.Int64
 	RecoveredBlocks atomic.Int64
+
+	PrefetchedBytes atomic.Int64 // filled into unread blocks
+	UnreadBytes     atomic.Int64 // the part of those that is cached and still unread
+	WastedBytes     atomic.Int64 // the part that left the cache unread
 }

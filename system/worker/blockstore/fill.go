@@ -35,7 +35,7 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 		x.block.used -= diskUsage(int64(len(data)))
 		s.tiers[x.block.tier].Release(diskUsage(int64(len(data))))
 	} else {
-		s.index.installPage(x.file, x.block, page, &checksums, int64(len(data)))
+		s.index.installPage(ref, x.file, x.block, page, &checksums, int64(len(data)))
 		s.Counters.Filled.Add(1)
 	}
 
@@ -51,14 +51,20 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 
 // prepareFill reserves space for a page and takes a reference to the page's block, creating the
 // block if needed. It returns a nil block and true if the page is already cached. It waits at most
-// FillWait for space, and fails immediately if the block is busy.
+// Config.FillWait for space, and fails immediately if the block is busy.
 //
 // The caller must release the block. If the caller does not install the page, it must also release
 // the reserved space and subtract it from block.used.
 func (s *Store) prepareFill(
 	ctx context.Context, ref *Ref, index uint32, page int, bytes int64,
 ) (x blockHandle, ok bool) {
-	for attempt := range 2 {
+	wait := s.config.FillWait
+	if ref.Prefetched {
+		wait = s.config.WriteWait // The fetch would be in vain, and the reader would repeat it.
+	}
+
+	// Other fills may take the space that the evictor has freed, so one wait is not enough.
+	for deadline := s.h.Now().Add(wait); ; {
 		s.index.mu.Lock()
 		f := s.index.acquireFile(ref, true)
 		if f == nil {
@@ -82,6 +88,7 @@ func (s *Store) prepareFill(
 		if reserved {
 			if b == nil {
 				b = s.index.newBlock(f, index, tierIndex)
+				b.unread = ref.Prefetched
 				f.blocks.put(b)
 			}
 			b.refs++
@@ -94,11 +101,12 @@ func (s *Store) prepareFill(
 		if reserved {
 			return blockHandle{f, b}, true
 		}
-		if attempt > 0 || !s.space.waitForSpace(ctx, tierIndex, bytes, s.config.FillWait) {
-			break
+
+		left := min(deadline.Sub(s.h.Now()), wait)
+		if left <= 0 || !s.space.waitForSpace(ctx, tierIndex, bytes, left) {
+			return x, false
 		}
 	}
-	return x, false
 }
 
 // WriteBack flushes a range within one block to disk and drops the range from the kernel's page

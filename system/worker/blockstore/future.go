@@ -2,6 +2,7 @@ package blockstore
 
 import (
 	"maps"
+	"math"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -13,13 +14,18 @@ const (
 	readaheadProtection = 10 * time.Second
 	maxProtectedBytes   = 256 << 20 // for each file
 	maxProtectedFiles   = 1024
+
+	// Times of next use from finishedFrom on mark the blocks that their plans have finished with.
+	finishedFrom = math.MaxInt64 / 2
 )
 
 // futureReads is what the store knows about reads that have not happened yet. It is guarded by the
 // index's mu.
 type futureReads struct {
-	planned   map[dfs.BlockID]int64 // the caller of SetNextUse bounds its size
-	readahead map[dfs.FileVersion]protectedBlocks
+	planned       map[dfs.BlockID]int64 // the caller of SetNextUse bounds its size
+	readahead     map[dfs.FileVersion]protectedBlocks
+	finished      int64 // counts the calls of SetFinished
+	admittedBytes int64 // of the speculative fetches in flight
 }
 
 // protectedBlocks is an inclusive range of block indexes.
@@ -33,13 +39,30 @@ func (r *futureReads) nextUse(key dfs.BlockID) (int64, bool) {
 	return at, known
 }
 
+func (r *futureReads) isPlanned(key dfs.BlockID) bool {
+	_, known := r.planned[key]
+	return known
+}
+
+// SetFinished records that the plans with a block will not read it again. Until the next call of
+// SetNextUse, the block is evicted before any that is in use. The blocks that were finished first
+// are evicted first, because a reader may still be at the latest ones.
+func (s *Store) SetFinished(key dfs.BlockID) {
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
+	s.index.future.finished++
+	s.index.setNextUse(key, math.MaxInt64-s.index.future.finished)
+}
+
 // SetNextUse records when a block, which need not be cached, will be read next. The time has any
 // unit, and is negative if it is unknown. Eviction prefers the blocks that are needed last.
 func (s *Store) SetNextUse(key dfs.BlockID, at int64) {
-	ix := s.index
-	ix.mu.Lock()
-	defer ix.mu.Unlock()
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
+	s.index.setNextUse(key, at)
+}
 
+func (ix *memIndex) setNextUse(key dfs.BlockID, at int64) {
 	if ix.future.planned == nil {
 		ix.future.planned = map[dfs.BlockID]int64{}
 	}
@@ -50,10 +73,17 @@ func (s *Store) SetNextUse(key dfs.BlockID, at int64) {
 	}
 
 	// A busy block is not in a policy. It gets its next use when it is added again.
-	if f, ok := ix.files.get(key.File); ok && f.busy[key.Index] == nil {
-		if b := f.blocks.get(key.Index); b != nil && b.pages > 0 {
-			ix.policies[b.tier].Reschedule(key, b.used)
-		}
+	f, ok := ix.files.get(key.File)
+	if !ok || f.busy[key.Index] != nil {
+		return
+	}
+
+	switch b := f.blocks.get(key.Index); {
+	case b == nil || b.pages == 0:
+	case b.unread && at < 0:
+		ix.policies[b.tier].Remove(key)
+	default:
+		ix.policies[b.tier].Reschedule(key, b.used)
 	}
 }
 
@@ -91,9 +121,57 @@ func (s *Store) HasFreeSpace(bytes int64) bool {
 	return false
 }
 
-// victim removes the next block to evict from a tier's policy, and returns it. The caller must hold
-// mu.
-func (ix *memIndex) victim(tierIndex int) (dfs.BlockID, bool) {
+// victim removes the next block to evict from a tier's policy, and returns it. It prefers, in this
+// order:
+//
+//  1. idle blocks
+//  2. blocks that a plan has finished with
+//  3. the choice of the policy
+//  4. unread blocks
+//
+// Unless the need is urgent, it spares unread blocks and, while there is a plan, all blocks of the
+// third kind: the plan will soon have finished with more blocks. The caller must hold mu.
+func (ix *memIndex) victim(tierIndex int, urgent bool) (dfs.BlockID, bool) {
+	planning := len(ix.future.planned) > 0
+	if b := ix.idleVictim(tierIndex, ix.idleFirst || planning); b != nil {
+		return b.id(b.usage.file), true
+	}
+
+	key, ok := ix.policies[tierIndex].EvictNeededFrom(finishedFrom, ix.evictable)
+	if ok || (planning && !urgent) {
+		return key, ok
+	}
+
+	key, ok = ix.policyVictim(tierIndex)
+	if ok || !urgent {
+		return key, ok
+	}
+
+	if b := ix.usage.anyUnread(tierIndex, ix.evictable); b != nil {
+		return b.id(b.usage.file), true
+	}
+	return dfs.BlockID{}, false
+}
+
+// idleVictim removes an idle block from a tier's policy and returns it, or returns nil. It prefers
+// unread blocks, and takes others only if includeRead is set. The caller must hold mu.
+func (ix *memIndex) idleVictim(tierIndex int, includeRead bool) *block {
+	now := ix.h.Now()
+	mayEvict := func(key dfs.BlockID) bool { return ix.evictable(key) && !ix.future.isPlanned(key) }
+	b := ix.usage.idle(tierIndex, true, now, mayEvict)
+	if b == nil && includeRead {
+		b = ix.usage.idle(tierIndex, false, now, mayEvict)
+	}
+
+	if b != nil {
+		ix.policies[tierIndex].Remove(b.id(b.usage.file))
+	}
+	return b
+}
+
+// policyVictim asks a tier's policy for a victim, if possible one that is not being read ahead. The
+// caller must hold mu.
+func (ix *memIndex) policyVictim(tierIndex int) (dfs.BlockID, bool) {
 	protected, now := ix.future.readahead, ix.h.Now()
 	maps.DeleteFunc(protected, func(_ dfs.FileVersion, p protectedBlocks) bool { return now.After(p.until) })
 

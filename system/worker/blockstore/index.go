@@ -15,9 +15,10 @@ import (
 
 // memIndex is the in-memory state of a store. It does no I/O.
 type memIndex struct {
-	h      host.Host
-	config *Config
-	tiers  []*tier.Tier
+	h        host.Host
+	config   *Config
+	tiers    []*tier.Tier
+	counters *Counters
 
 	// mu guards the fields below, everything reachable from them, and the mutable fields of diskIO
 	// and spaceManager.
@@ -25,7 +26,11 @@ type memIndex struct {
 	files    fileTree
 	policies []*eviction.Planned[dfs.BlockID] // by tier
 	future   futureReads
-	changes  changeSet // since the last call of TakeChanges
+	usage    usage
+	// idleFirst makes eviction take idle blocks before it asks the policy. The epoch policy needs
+	// that: it has no clock, so it would keep a finished job's data as a part of the current epoch.
+	idleFirst bool
+	changes   changeSet // since the last call of TakeChanges
 	// passthrough has the size of each data file that a FUSE mount may be using for passthrough.
 	passthrough map[*filePair]int64
 	// spaceFreed wakes writers that wait for space. It is set and replaced whenever a busy marker
@@ -267,8 +272,12 @@ func (ix *memIndex) unlinkBlock(f *file, b *block) {
 	if ix.isComplete(f, b) {
 		ix.recordChange(f, b.index, false)
 	}
+
 	f.blocks.remove(b.index)
 	ix.policies[b.tier].Remove(b.id(f))
+	ix.usage.remove(b)
+	ix.counters.UnreadBytes.Add(-b.unreadBytes)
+	ix.counters.WastedBytes.Add(b.unreadBytes)
 	b.dead = true
 }
 
@@ -387,9 +396,16 @@ func (ix *memIndex) retainPair(f *file, b *filePair) {
 
 // installPage makes a page visible to readers and adds its size to the block's size in the eviction
 // policy. The caller must hold mu and have reserved the page's space.
-func (ix *memIndex) installPage(f *file, b *block, page int, checksums *pageChecksums, pageBytes int64) {
+func (ix *memIndex) installPage(ref *Ref, f *file, b *block, page int, checksums *pageChecksums, pageBytes int64) {
 	b.set(f.geometry, page, checksums, pageBytes)
-	ix.policies[b.tier].Add(b.id(f), diskUsage(pageBytes))
+	ix.charge(b.id(f), b, diskUsage(pageBytes))
+	ix.usage.access(ref, f, b, true, ix.h.Now())
+	if b.unread {
+		b.unreadBytes += pageBytes
+		ix.counters.PrefetchedBytes.Add(pageBytes)
+		ix.counters.UnreadBytes.Add(pageBytes)
+	}
+
 	if ix.isComplete(f, b) {
 		ix.recordChange(f, b.index, true)
 	}
@@ -445,7 +461,7 @@ func (ix *memIndex) clearPage(f *file, b *block, page int) {
 	b.clear(f.geometry, page)
 	b.used -= diskUsage(end - start)
 	ix.tiers[b.tier].Release(diskUsage(end - start))
-	ix.policies[b.tier].Add(b.id(f), -diskUsage(end-start))
+	ix.charge(b.id(f), b, -diskUsage(end-start))
 }
 
 // changeSet holds the blocks that became complete (true) or incomplete (false) since the last

@@ -48,7 +48,7 @@ func (s *Store) AcquirePassthrough(ref *Ref) (path string, ok bool) {
 	s.index.passthrough[b] = ref.Length
 
 	for _, index := range f.indexes() {
-		s.index.policies[tierIndex].Touch(dfs.BlockID{File: f.id, Index: index})
+		s.index.touch(ref, f, f.blocks.get(index))
 	}
 	return s.disk.pairPath(tierIndex, f.id) + dataSuffix, true
 }

@@ -135,7 +135,7 @@ func (s *Store) acquirePage(
 
 		b.refs++
 		stored = b.pageInfo(f.geometry, page)
-		s.index.policies[b.tier].Touch(b.id(f))
+		s.index.touch(ref, f, b)
 		s.index.releaseFile(f) // f stays in the index because it still has the referenced block.
 		s.index.mu.Unlock()
 		return blockHandle{f, b}, page, stored, nil

@@ -216,6 +216,7 @@ func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (ke
 		b.used += diskUsage(p.bytes)
 		s.tiers[tierIndex].ForceReserve(diskUsage(p.bytes))
 		s.index.policies[tierIndex].Add(b.id(f), diskUsage(p.bytes))
+		s.index.usage.recovered(f, b)
 		kept = true
 	}
 	return kept, duplicates

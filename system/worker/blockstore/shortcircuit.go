@@ -20,7 +20,8 @@ const ChunkBytes = chunkBytes
 
 // Locate returns the extent that starts with the page at offset, for a short-circuit read. ok is
 // false if the page is not cached. The call counts as an access, but does not protect the pages
-// from eviction; the reader detects eviction as a checksum mismatch.
+// from eviction; the reader detects eviction as a checksum mismatch. Clients also locate files that
+// they may never read, so an unread block stays unread until MarkRead.
 func (s *Store) Locate(ref *Ref, offset int64) (extent Extent, ok bool) {
 	if ref.BlockSize%dfs.PageSizeBytes != 0 || offset < 0 || offset >= ref.Length {
 		// Short-circuit reads need checksum chunks that are aligned in the file. The chunks are not
@@ -49,8 +50,8 @@ func (s *Store) Locate(ref *Ref, offset int64) (extent Extent, ok bool) {
 			on, extent.Offset, extent.Path = b.tier, at, s.disk.pairPath(b.tier, f.id)+dataSuffix
 			f.pairs[on].exposed = true
 		}
-		if b != last {
-			s.index.policies[b.tier].Touch(b.id(f))
+		if b != last && !b.unread {
+			s.index.touch(ref, f, b)
 			last = b
 		}
 

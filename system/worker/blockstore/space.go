@@ -22,9 +22,10 @@ type spaceManager struct {
 	wakeEvictor *host.Queue[struct{}]
 
 	// The following fields are guarded by index.mu.
-	bytesWanted    []int64 // bytes that writers are waiting for, by tier
-	demoteLimiter  moveLimiter
-	promoteLimiter moveLimiter
+	bytesWanted          []int64 // bytes that writers are waiting for, by tier
+	demoteLimiter        moveLimiter
+	promoteLimiter       moveLimiter
+	passthroughRefreshed time.Time // by evictIdle
 }
 
 // reserve reserves bytes on b's tier or, if b is nil, on the fastest tier with space. If that
@@ -128,7 +129,7 @@ func (m *spaceManager) evictTier(tierIndex int) {
 	refreshed := false
 	for m.ctx.Err() == nil {
 		m.index.mu.Lock()
-		wanted := t.Used()+m.bytesWanted[tierIndex] > t.Capacity()
+		wanted := m.isSpaceWanted(tierIndex)
 		m.index.mu.Unlock()
 
 		if !wanted && !(begun && t.OverLow()) {
@@ -144,12 +145,18 @@ func (m *spaceManager) evictTier(tierIndex int) {
 	}
 }
 
-// evictOne evicts the block that the tier's eviction policy selects. The block is moved to a slower
-// tier if that tier has space and the rate limit allows it, and is dropped otherwise. evictOne
-// returns false if no block is evictable.
+// isSpaceWanted reports whether writers are waiting for more space than a tier has. The caller must
+// hold mu.
+func (m *spaceManager) isSpaceWanted(tierIndex int) bool {
+	t := m.tiers[tierIndex]
+	return t.Used()+m.bytesWanted[tierIndex] > t.Capacity()
+}
+
+// evictOne evicts the next victim of a tier. It returns false if there is none.
 func (m *spaceManager) evictOne(tierIndex int) bool {
 	m.index.mu.Lock()
-	key, ok := m.index.victim(tierIndex)
+	urgent := m.tiers[tierIndex].OverHigh() || m.isSpaceWanted(tierIndex)
+	key, ok := m.index.victim(tierIndex, urgent)
 	if !ok {
 		m.index.mu.Unlock()
 		return false
@@ -162,20 +169,28 @@ func (m *spaceManager) evictOne(tierIndex int) bool {
 	}
 
 	f, _ := m.index.files.get(key.File)
-	b := f.blocks.get(key.Index)
-	if below := m.demotionTarget(tierIndex, b.used); below >= 0 {
+	m.evictAndUnlock(f, f.blocks.get(key.Index))
+	return true
+}
+
+// evictAndUnlock evicts an evictable block that is no longer in its policy. The block is moved to a
+// slower tier if that tier has space and the rate limit allows it, and is dropped otherwise. The
+// caller must hold mu, which evictAndUnlock releases.
+func (m *spaceManager) evictAndUnlock(f *file, b *block) {
+	key := b.id(f)
+	if below := m.demotionTarget(b.tier, b.used); below >= 0 {
 		f.markBusy(b.index, &busyMarker{done: m.h.NewEvent()})
 		m.index.mu.Unlock()
 		if m.move(blockHandle{f, b}, below) {
 			m.counters.DemotedBlocks.Add(1)
-			return true
+			return
 		}
 		m.index.mu.Lock()
 	}
 
 	if f.blocks.get(key.Index) != b || !m.index.evictable(key) {
 		m.index.mu.Unlock()
-		return true // The block was freed, referenced or pinned during the failed move.
+		return // The block was freed, referenced or pinned during the failed move.
 	}
 
 	probeEvicted.Reached(m.h)
@@ -185,7 +200,6 @@ func (m *spaceManager) evictOne(tierIndex int) bool {
 	m.index.mu.Unlock()
 
 	m.disk.reclaimBlock(f, b)
-	return true
 }
 
 // demotionTarget returns the next slower tier that can take bytes without evicting, and charges
@@ -228,9 +242,10 @@ func (m *spaceManager) move(x blockHandle, target int) bool {
 	dead := b.dead // The block was freed, or its tier failed.
 	if moved && !dead {
 		b.tier = target
+		m.index.usage.moved(b)
 	}
 	if !dead {
-		m.index.policies[b.tier].Add(b.id(f), b.used)
+		m.index.charge(b.id(f), b, b.used)
 		m.index.policies[b.tier].Touch(b.id(f))
 	}
 	m.index.mu.Unlock()

@@ -50,7 +50,7 @@
 // # Limits
 //
 // When a tier is full, a fill waits FillWait and is then skipped. A write spills to a slower tier,
-// or fails with ResourceExhausted after WriteWait. The index needs about 64 bytes per page and 300
+// or fails with ResourceExhausted after WriteWait. The index needs about 64 bytes per page and 350
 // per block. See Config for the other limits.
 //
 // # Locking
@@ -114,9 +114,9 @@ func newStore(h host.Host, c Config) *Store {
 	s.ctx, s.cancel = h.WithCancel(context.Background())
 
 	s.index = &memIndex{
-		h: h, config: &s.config, tiers: s.tiers, files: newFileTree(),
+		h: h, config: &s.config, tiers: s.tiers, counters: &s.Counters, files: newFileTree(),
 		policies: make([]*eviction.Planned[dfs.BlockID], n), passthrough: map[*filePair]int64{},
-		spaceFreed: h.NewEvent(),
+		usage: newUsage(h.Now(), n), spaceFreed: h.NewEvent(),
 	}
 
 	s.index.changes.reset()
@@ -156,6 +156,8 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 		}
 
 		s.tiers[i], s.index.policies[i] = t, eviction.NewPlanned(policy, s.index.future.nextUse)
+		_, s.index.idleFirst = policy.(*eviction.Epoch[dfs.BlockID])
+
 		switch err := s.attachTier(t); {
 		case dfs.IsKind(err, dfs.Conflict), dfs.IsKind(err, dfs.Corrupted):
 			s.cancel()

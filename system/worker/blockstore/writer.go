@@ -474,6 +474,7 @@ func (w *Writer) publish(persisted bool) (complete []uint32, err error) {
 	for _, b := range blocks {
 		w.file.blocks.put(b)
 		s.index.policies[b.tier].Add(b.id(w.file), b.used)
+		s.index.usage.access(&w.ref, w.file, b, true, s.h.Now())
 		if s.index.isComplete(w.file, b) {
 			s.index.recordChange(w.file, b.index, true)
 			complete = append(complete, b.index)

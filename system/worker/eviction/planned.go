@@ -1,6 +1,10 @@
 package eviction
 
-import "github.com/tidwall/btree"
+import (
+	"math"
+
+	"github.com/tidwall/btree"
+)
 
 // Planned extends a policy with knowledge of future accesses. Among the keys whose next use is
 // known, it evicts the one that is needed last, which is optimal (Belady, "A study of replacement
@@ -109,8 +113,18 @@ func (p *Planned[K]) Evict(evictable func(K) bool) (K, bool) {
 	return second(evictable)
 }
 
-func (p *Planned[K]) evictPlanned(evictable func(K) bool) (key K, found bool) {
+func (p *Planned[K]) evictPlanned(evictable func(K) bool) (K, bool) {
+	return p.EvictNeededFrom(math.MinInt64, evictable)
+}
+
+// EvictNeededFrom is like Evict, but considers only the keys whose next use is known and not before
+// the given time.
+func (p *Planned[K]) EvictNeededFrom(from int64, evictable func(K) bool) (key K, found bool) {
 	p.byUse.Reverse(func(k *plannedKey[K]) bool {
+		if k.at < from {
+			return false
+		}
+
 		found = evictable(k.key)
 		if found {
 			key = k.key

@@ -152,6 +152,10 @@ func (t *Tier) OverHigh() bool { return t.Used() > t.high }
 // watermark.
 func (t *Tier) BelowHigh(bytes int64) bool { return t.Writable() == nil && t.Used()+bytes <= t.high }
 
+// BelowLow reports whether the tier is writable and can take bytes more without exceeding its low
+// watermark.
+func (t *Tier) BelowLow(bytes int64) bool { return t.Writable() == nil && t.Used()+bytes <= t.low }
+
 // OverLow reports whether usage exceeds the low watermark.
 func (t *Tier) OverLow() bool { return t.Used() > t.low }
 

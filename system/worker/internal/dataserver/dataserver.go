@@ -89,7 +89,7 @@ func New(h host.Host, c Config) *Server {
 
 	return &Server{
 		h: h, c: c, reads: host.NewSemaphore(h, c.MaxReads), writes: host.NewSemaphore(h, c.MaxWrites),
-		planner: plan.New(h, c.Store, c.Fetcher.Prefetch), traffic: traffic{taken: h.Now()},
+		planner: plan.New(h, c.Store, c.Fetcher.PrefetchUnread), traffic: traffic{taken: h.Now()},
 	}
 }
 

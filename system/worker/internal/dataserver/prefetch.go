@@ -7,12 +7,16 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 )
 
 // maxPrefetchRanges bounds the ranges of one Prefetch request. It is much lower than maxRanges
 // because each range is fetched by its own goroutine.
 const maxPrefetchRanges = 256
+
+// maxSpeculativeBytes bounds a speculative range, for which idle blocks are evicted in advance.
+const maxSpeculativeBytes = 64 << 20
 
 // Prefetch implements proto.DataServer. The whole request counts as one read toward
 // Config.MaxReads; the fetcher bounds the concurrent requests to the under store. Each range
@@ -51,10 +55,36 @@ func (s *Server) prefetch(ctx context.Context, r *proto.PrefetchRange, reason pr
 		return 0, err
 	case reason == proto.PrefetchReason_PREFETCH_READAHEAD && r.Offset >= 0 && r.Offset < ref.Length:
 		s.c.Store.ProtectReadahead(ref, r.Offset+min(max(r.Length, 0), ref.Length-r.Offset))
-	case reason == proto.PrefetchReason_PREFETCH_SPECULATIVE && !s.c.Store.HasFreeSpace(r.Length):
-		return 0, dfs.Errorf(dfs.ResourceExhausted, "prefetch", ref.Name, "the cache has no free space")
+	case reason == proto.PrefetchReason_PREFETCH_SPECULATIVE:
+		return s.prefetchSpeculatively(ctx, r, ref)
 	}
 	return s.c.Fetcher.Prefetch(ctx, r.File, r.Offset, r.Length)
+}
+
+// prefetchSpeculatively fetches a range if the store has free or idle space for its missing pages.
+func (s *Server) prefetchSpeculatively(ctx context.Context, r *proto.PrefetchRange, ref *blockstore.Ref) (int64, error) {
+	if r.Length > maxSpeculativeBytes {
+		return 0, dfs.Errorf(dfs.InvalidArgument, "prefetch", ref.Name,
+			"a speculative range has %d bytes: send at most %d", r.Length, maxSpeculativeBytes)
+	}
+
+	missing := int64(0)
+	for at := r.Offset; at >= 0 && at < ref.Length && at-r.Offset < r.Length; {
+		start, end := ref.PageSpan(at)
+		if !s.c.Store.Has(ref, start) {
+			missing += end - start
+		}
+		at = end
+	}
+
+	if missing > 0 {
+		done, ok := s.c.Store.AdmitSpeculative(missing)
+		if !ok {
+			return 0, dfs.Errorf(dfs.ResourceExhausted, "prefetch", ref.Name, "the cache has no free or idle space")
+		}
+		defer done()
+	}
+	return s.c.Fetcher.PrefetchUnread(ctx, r.File, r.Offset, r.Length)
 }
 
 // maxPlannedBlocks bounds the blocks of one UpdatePlan request.

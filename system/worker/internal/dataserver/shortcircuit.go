@@ -58,10 +58,11 @@ func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, specu
 	// a large file. Those blocks therefore stay together on one tier, which passthrough requires.
 	s.c.Fetcher.RecordHit(ref, readType, read.Offset, min(cached.Length, dfs.PageSizeBytes))
 	if !speculative {
-		// ReportLocalReads updates only statistics, so clients repeat OpenLocal periodically to
-		// keep the file's access time current.
+		// ReportLocalReads does not update access times, so clients repeat OpenLocal periodically
+		// to keep them current.
 		s.accesses.Add(s.h.Now(), read.File)
 		s.planner.Read(read.File, read.Offset)
+		s.c.Store.MarkRead(ref, read.Offset)
 	}
 
 	extent := &proto.LocalExtent{
@@ -94,7 +95,9 @@ func (s *Server) ReportLocalReads(
 	s.Counters.LocalBytes.Add(q.Bytes)
 	for _, f := range q.Files {
 		s.traffic.files.AddN(f.File, f.Bytes)
+		ref, _ := fetch.Ref(f.File) // validReport has checked it.
 		for _, r := range f.Ranges {
+			s.c.Store.MarkRead(ref, r.Offset)
 			read := fetch.Request{File: f.File, Offset: r.Offset, Length: r.Length, ReadType: dfs.ReadType(f.ReadType)}
 			s.recordRead(read, r.Length)
 		}
@@ -146,7 +149,7 @@ func (s *Server) UpdateBackingFile(
 		path, ok := s.c.Store.AcquirePassthrough(ref)
 		if ok {
 			s.accesses.Add(s.h.Now(), q.File)
-			s.planner.Read(q.File, 0)
+			s.planner.Done(q.File, 0, q.File.Length, true)
 			s.countRead(&s.Counters.PassthroughBytes, q.File, q.File.Length)
 		}
 		return &proto.UpdateBackingFileResponse{Accepted: ok, Path: path}, nil

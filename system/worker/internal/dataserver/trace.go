@@ -53,8 +53,9 @@ func (s *Server) serve(ctx context.Context, r fetch.Request, consume func(fetch.
 	return err
 }
 
-// recordRead adds a read to the miss-ratio curve and to the running traces.
+// recordRead adds a completed read to the plans, the miss-ratio curve and the running traces.
 func (s *Server) recordRead(r fetch.Request, cachedBytes int64) {
+	s.planner.Done(r.File, r.Offset, r.Length, cachedBytes == r.Length)
 	if r.Length == 0 || r.ReadType == dfs.ReadNoCache {
 		return
 	}

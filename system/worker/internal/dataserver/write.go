@@ -117,7 +117,7 @@ func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*upload,
 	u := &upload{s: s, header: header, name: file.UfsPath}
 	ref := blockstore.Ref{
 		File: dfs.FileVersion{Inode: dfs.InodeID(file.Inode), Version: file.Version}, BlockSize: file.BlockSize,
-		Pinned: file.Pinned, Name: file.UfsPath,
+		Pinned: file.Pinned, Mount: dfs.MountID(file.MountId), Name: file.UfsPath,
 	}
 	var err error
 	u.cache, err = s.c.Store.NewWriter(ref)

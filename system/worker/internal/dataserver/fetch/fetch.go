@@ -136,7 +136,8 @@ func Ref(m *proto.FileRef) (*blockstore.Ref, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "read", "", "the request names no file")
 	}
 	r := &blockstore.Ref{File: dfs.FileVersion{Inode: dfs.InodeID(m.Inode), Version: m.Version}, Length: m.Length,
-		BlockSize: m.BlockSize, Persisted: m.Persisted, Pinned: m.Pinned, Name: m.UfsPath}
+		BlockSize: m.BlockSize, Persisted: m.Persisted, Pinned: m.Pinned, Mount: dfs.MountID(m.MountId),
+		Name: m.UfsPath}
 	return r, r.Check("read")
 }
 

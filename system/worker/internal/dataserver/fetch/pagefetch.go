@@ -29,6 +29,7 @@ type pageFetch struct {
 	ready        host.Event
 	done         bool
 	waiters      int
+	wanted       bool // a reader has asked for the page
 	buffer       *rpc.PageBuffer
 	err          error
 	unregistered host.Event // set on removal from inFlight; allocated on demand
@@ -50,6 +51,7 @@ func (f *Fetcher) newPageFetch(key pageKey, end int64) *pageFetch {
 
 // addWaiter registers a reader of the page. The caller must hold mu.
 func (pf *pageFetch) addWaiter() {
+	pf.wanted = true
 	if pf.done {
 		pf.buffer.Ref()
 		return
@@ -108,9 +110,13 @@ func (f *Fetcher) complete(pf *pageFetch, buffer *rpc.PageBuffer, err error) {
 
 // unregister removes a successful fetch from inFlight after the attempt to cache its page. Waiters
 // keep their references to the buffer.
-func (f *Fetcher) unregister(pf *pageFetch) {
+func (f *Fetcher) unregister(ref *blockstore.Ref, pf *pageFetch) {
 	f.mu.Lock()
 	delete(f.inFlight, pf.key)
+	if pf.wanted {
+		f.c.Store.MarkRead(ref, pf.key.start)
+	}
+
 	unregistered := pf.unregistered
 	f.mu.Unlock()
 	pf.buffer.Free()

@@ -17,7 +17,24 @@ func (f *Fetcher) Prefetch(ctx context.Context, file *proto.FileRef, offset, len
 	if err != nil {
 		return 0, err
 	}
+	return f.prefetch(ctx, file, ref, offset, length)
+}
 
+// PrefetchUnread is like Prefetch, but the store keeps the blocks that it adds for their first
+// read, and counts them as wasted if that read never comes.
+func (f *Fetcher) PrefetchUnread(ctx context.Context, file *proto.FileRef, offset, length int64) (int64, error) {
+	ref, err := Ref(file)
+	if err != nil {
+		return 0, err
+	}
+
+	ref.Prefetched = true
+	return f.prefetch(ctx, file, ref, offset, length)
+}
+
+func (f *Fetcher) prefetch(
+	ctx context.Context, file *proto.FileRef, ref *blockstore.Ref, offset, length int64,
+) (fetched int64, err error) {
 	if offset < 0 || length < 0 {
 		return 0, dfs.Errorf(dfs.InvalidArgument, "cache", file.UfsPath, "range %d+%d: both must be at least 0",
 			offset, length)

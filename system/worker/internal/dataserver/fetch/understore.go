@@ -41,7 +41,7 @@ func (f *Fetcher) fetch(ctx context.Context, m *proto.FileRef, ref *blockstore.R
 		f.Counters.BytesFetched.Add(pf.end - pf.key.start)
 		f.complete(pf, buffer, nil)
 		f.c.Store.Fill(ctx, ref, pf.key.start, buffer.Bytes())
-		f.unregister(pf)
+		f.unregister(ref, pf)
 	}
 }
 

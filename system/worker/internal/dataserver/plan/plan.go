@@ -3,20 +3,26 @@
 // next. Package dataserver calls it. A plan is only a hint: no read depends on it.
 //
 // The reader may be another process than the one that sent the plan, so a plan advances by the
-// reads that the worker sees. Those are somewhat out of order if there are several readers, and
-// incomplete if clients have caches of their own. A plan therefore has three positions:
+// reads that the worker sees. Those are out of order if there are several readers, each with its
+// own batch, and incomplete if clients have caches of their own. A step of a plan is therefore
+// finished when its block has been read, or else when the readers have left it far behind:
 //
-//	tail     earlier blocks are finished, and no longer protected from eviction
-//	cursor   follows the furthest block that has been read
-//	fetched  earlier blocks have been fetched; at most one window beyond the cursor
+//	tail    all earlier steps are finished
+//	cursor  follows the furthest step whose read has begun
+//	spread  the furthest that the cursor has been beyond a step at the end of that step's read
+//	window  the steps beyond the cursor that are fetched; it covers twice the spread, and grows
+//	        when a read has to wait for its fetch
 //
-// Time is measured in bytes read, which lets the blocks of concurrent plans be compared.
+// Time and distances are measured in bytes read, which lets the blocks of concurrent plans be
+// compared.
 package plan
 
 import (
 	"context"
+	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -32,12 +38,21 @@ const (
 	// IdleTimeout is how long a plan lasts without progress.
 	IdleTimeout = 15 * time.Minute
 
-	// The windows of all plans together take 1/windowShare of the cache, and at most
-	// maxWindowBytes.
-	windowShare    = 16
+	// endTimeout replaces IdleTimeout once the cursor has reached the end of the plan.
+	endTimeout = 10 * time.Second
+
+	// The windows of all plans together take between 1/minWindowShare and 1/maxWindowShare of the
+	// cache, and at most maxWindowBytes.
+	minWindowShare = 16
+	maxWindowShare = 4
 	maxWindowBytes = 4 << 30
-	fetchesAtOnce  = 128
-	fetchBytes     = 8 << 20 // a larger block is fetched in pieces
+	// lagWindows is the number of the largest windows by which a tail may be behind its cursor.
+	lagWindows = 2
+
+	// cleanUpSteps is the number of steps of an ended plan that are removed without unlocking.
+	cleanUpSteps  = 1024
+	fetchesAtOnce = 128
+	fetchBytes    = 8 << 20 // a larger block is fetched in pieces
 	// minBlockBytes is what a block counts for at least, because it occupies that much of a disk.
 	minBlockBytes = 4 << 10
 	// jumpReads is the number of consecutive reads beyond the window, and near each other, that
@@ -50,6 +65,8 @@ type Cache interface {
 	CapacityBytes() int64
 	// SetNextUse records when a block will be read next. The time is negative if it is unknown.
 	SetNextUse(block dfs.BlockID, at int64)
+	// SetFinished records that the plans with a block will not read it again.
+	SetFinished(block dfs.BlockID)
 }
 
 // FetchFunc caches a range of a file.
@@ -57,17 +74,18 @@ type FetchFunc func(ctx context.Context, file *proto.FileRef, offset, length int
 
 // Planner holds the plans of one worker. It is safe for concurrent use.
 type Planner struct {
-	h       host.Host
-	cache   Cache
-	fetch   FetchFunc
-	ctx     context.Context
-	cancel  context.CancelFunc
-	runners *host.Group
-	fetches *host.Group
+	h        host.Host
+	cache    Cache
+	fetch    FetchFunc
+	ctx      context.Context
+	cancel   context.CancelFunc
+	runners  *host.Group
+	fetches  *host.Group
+	fetching atomic.Int64 // goroutines in fetches
 
 	mu     sync.Mutex // acquired before the cache's lock
 	plans  map[uint64]*plan
-	uses   map[dfs.BlockID][]use // the steps from each plan's tail on; those of one plan are in order
+	uses   map[dfs.BlockID][]use // the unfinished steps; those of one plan are in order
 	blocks int                   // steps in all plans
 	now    int64                 // the latest time that any plan has reached
 }
@@ -79,15 +97,27 @@ type plan struct {
 	began    int64 // the time of the first step
 	wake     *host.Queue[struct{}]
 
-	tail, cursor, fetched int // indexes of steps
-	far, farReads         int // the last read beyond the window, and the number of reads near it
+	ended bool
+
+	tail, cursor  int   // indexes of steps
+	ahead         int   // the first step beyond the cursor that the window has not covered yet
+	skipped       []int // steps before the cursor that are waiting to be fetched
+	far, farReads int   // the last read beyond the window, and the number of reads near it
+	spreadBytes   int64
+	waitedBytes   int64 // read from requested steps before they were cached
+	finishedBytes int64
 }
 
 // step is one read of a block.
 type step struct {
-	file  *proto.FileRef
-	index uint32
-	end   int64 // the bytes of this and all earlier steps
+	file      *proto.FileRef
+	end       int64 // the bytes of this and all earlier steps
+	readBytes int64
+	index     uint32
+
+	requested bool // its fetch has been started, or is in plan.skipped
+	begun     bool // a read of it has been seen
+	finished  bool
 }
 
 type use struct {
@@ -138,7 +168,7 @@ func (p *Planner) Update(q *proto.UpdatePlanRequest) (existed bool, err error) {
 
 	pl, existed := p.plans[q.Plan]
 	if existed && q.Cancel {
-		p.drop(pl)
+		p.end(pl)
 	}
 	if q.Cancel || len(q.Blocks) == 0 || (existed && q.Start < pl.received) {
 		return existed, nil
@@ -172,26 +202,36 @@ func (p *Planner) Update(q *proto.UpdatePlanRequest) (existed bool, err error) {
 
 // setUses replaces the planned uses of a block, and passes the earliest on to the cache.
 func (p *Planner) setUses(block dfs.BlockID, uses []use) {
-	next := int64(-1)
+	if len(uses) == 0 {
+		delete(p.uses, block)
+		p.cache.SetFinished(block)
+		return
+	}
+
+	next := int64(math.MaxInt64)
 	for _, u := range uses {
-		if at := u.plan.began + u.plan.before(u.step); next < 0 || at < next {
-			next = at
-		}
+		next = min(next, u.plan.began+u.plan.before(u.step))
 	}
 
 	p.uses[block] = uses
-	if len(uses) == 0 {
-		delete(p.uses, block)
-	}
 	p.cache.SetNextUse(block, next)
 }
 
-// windowBytes returns how far each plan fetches ahead of its cursor.
-func (p *Planner) windowBytes() int64 {
-	return min(p.cache.CapacityBytes()/windowShare, maxWindowBytes) / int64(max(len(p.plans), 1))
+// shareBytes returns one plan's part of 1/share of the cache.
+func (p *Planner) shareBytes(share int64) int64 {
+	return min(p.cache.CapacityBytes()/share, maxWindowBytes) / int64(max(len(p.plans), 1))
 }
 
-// Read records a read at an offset of a valid file.
+// windowBytes returns how far a plan fetches ahead of its cursor. The window grows no faster than
+// steps are finished. It can then take their space, instead of evicting blocks that are needed
+// later.
+func (p *Planner) windowBytes(pl *plan) int64 {
+	smallest := p.shareBytes(minWindowShare)
+	wanted := max(smallest, 2*pl.spreadBytes) + pl.waitedBytes
+	return min(wanted, smallest+pl.finishedBytes, p.shareBytes(maxWindowShare))
+}
+
+// Read records that a read begins at an offset of a file.
 func (p *Planner) Read(file *proto.FileRef, offset int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -199,28 +239,103 @@ func (p *Planner) Read(file *proto.FileRef, offset int64) {
 	if len(p.plans) == 0 || file.BlockSize <= 0 {
 		return
 	}
-
-	var next []use // the earliest use in each plan
-	for _, u := range p.uses[step{file: file, index: uint32(offset / file.BlockSize)}.block()] {
-		if !slices.ContainsFunc(next, func(earlier use) bool { return earlier.plan == u.plan }) {
-			next = append(next, u)
-		}
-	}
-
-	for _, u := range next {
-		if u.plan.follows(u.step, p.windowBytes()) {
-			p.advance(u.plan, u.step+1)
-		}
+	for _, u := range p.nearestUses(step{file: file, index: uint32(offset / file.BlockSize)}.block()) {
+		p.begin(u.plan, u.step)
 	}
 }
 
-// follows records a read of step i, and reports whether the cursor should move beyond it.
-func (p *plan) follows(i int, window int64) bool {
-	if i < p.cursor {
-		return false
+// Done records that a range of a file has been read, whether or not Read has been called for it.
+// The range must lie within the file. cached is false if the reader waited for the under store.
+func (p *Planner) Done(file *proto.FileRef, offset, length int64, cached bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	for len(p.plans) > 0 && length > 0 && file.BlockSize > 0 {
+		bytes := min(length, file.BlockSize-offset%file.BlockSize)
+		for _, u := range p.nearestUses(step{file: file, index: uint32(offset / file.BlockSize)}.block()) {
+			p.complete(u.plan, u.step, bytes, cached)
+		}
+		offset += bytes
+		length -= bytes
+	}
+}
+
+// nearestUses returns the steps that a read of a block most likely belongs to: those nearest to
+// their cursors, at most one in each plan. Two jobs that read the same files in different orders
+// would otherwise advance each other's plans.
+func (p *Planner) nearestUses(block dfs.BlockID) (nearest []use) {
+	least := int64(math.MaxInt64)
+	for _, u := range p.uses[block] {
+		distance := u.plan.before(u.step) - u.plan.before(u.plan.cursor)
+		if u.step < u.plan.cursor {
+			distance = u.plan.behind(u.step)
+		}
+
+		switch {
+		case u.plan.ended:
+		case distance < least:
+			least = distance
+			nearest = append(nearest[:0], u)
+		case distance == least && !slices.ContainsFunc(nearest, func(other use) bool { return other.plan == u.plan }):
+			nearest = append(nearest, u)
+		}
+	}
+	return nearest
+}
+
+// behind returns the bytes between step i and the cursor, which must be beyond it.
+func (p *plan) behind(i int) int64 { return p.before(p.cursor) - p.steps[i].end }
+
+// begin records that a read of step i has begun.
+func (p *Planner) begin(pl *plan, i int) {
+	s := &pl.steps[i]
+	if s.begun && i < pl.cursor {
+		return
 	}
 
-	if p.before(i)-p.before(p.cursor) > window {
+	s.begun = true
+	switch {
+	case i >= pl.cursor && pl.follows(i, p.windowBytes(pl)):
+		p.advance(pl, i+1)
+	case i < pl.cursor && !s.requested:
+		p.requestSkipped(pl, i+1)
+	}
+}
+
+// complete records that some bytes of step i have been read.
+func (p *Planner) complete(pl *plan, i int, bytes int64, cached bool) {
+	if !pl.steps[i].begun {
+		p.begin(pl, i)
+	}
+
+	pl.steps[i].readBytes += bytes
+	if i >= pl.cursor {
+		return // The read may come from an unrelated program.
+	}
+
+	pl.spreadBytes = max(pl.spreadBytes, pl.behind(i))
+	// While the fetches are at their limit, a larger window would take space and gain nothing.
+	if !cached && pl.steps[i].requested && p.fetching.Load() < fetchesAtOnce {
+		pl.waitedBytes += bytes
+	}
+
+	if pl.steps[i].isRead() {
+		p.finish(pl, i)
+		p.advanceTail(pl)
+	}
+}
+
+func (s step) isRead() bool {
+	_, length := s.span()
+	return s.readBytes >= length
+}
+
+// follows records a read of step i, which is not before the cursor, and reports whether the cursor
+// should move beyond it.
+func (p *plan) follows(i int, window int64) bool {
+	// A run of consecutive steps is one reader's batch, even if other batches interrupt it.
+	run := i >= jumpReads-1 && !slices.ContainsFunc(p.steps[i-(jumpReads-1):i], func(s step) bool { return !s.begun })
+	if !run && p.before(i)-p.before(p.cursor) > window {
 		distance := p.before(max(i, p.far)) - p.before(min(i, p.far)+1)
 		if distance > window {
 			p.farReads = 0
@@ -237,42 +352,70 @@ func (p *plan) follows(i int, window int64) bool {
 	return true
 }
 
-// advance moves a plan's cursor. Its tail follows half a window behind, which gives slower readers
-// time to read their blocks.
+// advance moves a plan's cursor, and finishes the steps on the way that have been read already.
 func (p *Planner) advance(pl *plan, cursor int) {
-	pl.cursor, p.now = cursor, max(p.now, pl.began+pl.before(cursor))
-	if cursor == len(pl.steps) {
-		p.drop(pl)
-		return
+	for ; pl.cursor < cursor; pl.cursor++ {
+		if pl.steps[pl.cursor].isRead() {
+			p.finish(pl, pl.cursor)
+		}
 	}
-	for lag := p.windowBytes() / 2; pl.before(cursor-1)-pl.before(pl.tail) > lag; {
-		p.finishStep(pl)
+
+	p.now = max(p.now, pl.began+pl.before(cursor))
+	p.advanceTail(pl)
+}
+
+// advanceTail moves a plan's tail past the steps that are finished or too far behind. It ends the
+// plan after its last step.
+func (p *Planner) advanceTail(pl *plan) {
+	lag := lagWindows * p.shareBytes(maxWindowShare)
+	for pl.tail < pl.cursor && (pl.steps[pl.tail].finished || pl.behind(pl.tail) > lag) {
+		p.finish(pl, pl.tail)
+		pl.tail++
+	}
+
+	if pl.tail == len(pl.steps) {
+		p.end(pl)
 	}
 	pl.wake.TrySend(struct{}{})
 }
 
-// finishStep advances a plan's tail by one step.
-func (p *Planner) finishStep(pl *plan) {
-	block := pl.steps[pl.tail].block()
-	finished := use{pl, pl.tail}
-	p.setUses(block, slices.DeleteFunc(p.uses[block], func(u use) bool { return u == finished }))
-	pl.tail++
+// requestSkipped fetches the steps from i on that the cursor has jumped over, up to the size of the
+// smallest window. It is called when a slower reader arrives there. Fetching them at the jump would
+// be wasted on a job that resumes in the middle of its plan.
+func (p *Planner) requestSkipped(pl *plan, i int) {
+	limit := pl.before(i) + p.shareBytes(minWindowShare)
+	for ; i < pl.cursor && pl.before(i) <= limit && !pl.steps[i].requested; i++ {
+		pl.steps[i].requested = true
+		pl.skipped = append(pl.skipped, i)
+	}
+	pl.wake.TrySend(struct{}{})
 }
 
-// drop forgets a plan, unless that has been done.
-func (p *Planner) drop(pl *plan) {
-	if p.plans[pl.id] != pl {
+// finish releases the block of step i, unless that has been done.
+func (p *Planner) finish(pl *plan, i int) {
+	s := &pl.steps[i]
+	if s.finished {
 		return
 	}
-	for pl.tail < len(pl.steps) {
-		p.finishStep(pl)
+
+	s.finished = true
+	pl.finishedBytes += s.end - pl.before(i)
+	p.setUses(s.block(), slices.DeleteFunc(p.uses[s.block()], func(u use) bool { return u == use{pl, i} }))
+}
+
+// end forgets a plan, unless that has been done. The plan's goroutine then cleans up.
+func (p *Planner) end(pl *plan) {
+	if pl.ended {
+		return
 	}
+
+	pl.ended = true
 	delete(p.plans, pl.id)
 	p.blocks -= len(pl.steps)
 	pl.wake.Close()
 }
 
-// run fetches the blocks in a plan's window until the plan is dropped or has been idle too long.
+// run fetches the blocks in a plan's window until the plan has ended or has been idle too long.
 // Errors are ignored, because the read that needs the block reports them.
 func (p *Planner) run(pl *plan) {
 	for err := error(nil); err == nil; {
@@ -280,30 +423,76 @@ func (p *Planner) run(pl *plan) {
 			start, length := s.span()
 			for offset := start; offset < start+length && p.ctx.Err() == nil; offset += fetchBytes {
 				_ = p.fetches.Go(p.ctx, "fetch-planned", func() error {
+					p.fetching.Add(1)
+					defer p.fetching.Add(-1)
 					_, _ = p.fetch(p.ctx, s.file, offset, min(fetchBytes, start+length-offset))
 					return nil
 				})
 			}
 		}
 
-		ctx, cancel := p.h.WithTimeout(p.ctx, IdleTimeout)
+		ctx, cancel := p.h.WithTimeout(p.ctx, p.timeout(pl))
 		_, err = pl.wake.Recv(ctx)
 		cancel()
 	}
 
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.drop(pl)
+	p.end(pl)
+	p.mu.Unlock()
+
+	for from := 0; from < len(pl.steps); from += cleanUpSteps {
+		p.cleanUp(pl, from, min(from+cleanUpSteps, len(pl.steps)))
+	}
 }
 
-// nextFetch returns the first step in a plan's window that it has not returned before.
+// timeout returns how long a plan may now go without progress.
+func (p *Planner) timeout(pl *plan) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if pl.cursor == len(pl.steps) {
+		return endTimeout
+	}
+	return IdleTimeout
+}
+
+// cleanUp returns the blocks of some steps of an ended plan to the eviction policy, unless another
+// plan needs them.
+func (p *Planner) cleanUp(pl *plan, from, to int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	for i := from; i < to; i++ {
+		p.finish(pl, i)
+		if block := pl.steps[i].block(); len(p.uses[block]) == 0 {
+			p.cache.SetNextUse(block, -1)
+		}
+	}
+}
+
+// nextFetch returns the next step of a plan to fetch: a skipped one, or the first in the window
+// that it has not returned before.
 func (p *Planner) nextFetch(pl *plan) (step, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	i := max(pl.fetched, pl.cursor)
-	if p.plans[pl.id] != pl || i == len(pl.steps) || pl.before(i)-pl.before(pl.cursor) > p.windowBytes() {
+
+	if pl.ended {
 		return step{}, false
 	}
-	pl.fetched = i + 1
+
+	for len(pl.skipped) > 0 {
+		s := pl.steps[pl.skipped[0]]
+		pl.skipped = pl.skipped[1:]
+		if !s.begun && !s.finished {
+			return s, true
+		}
+	}
+
+	i := max(pl.ahead, pl.cursor)
+	if i == len(pl.steps) || pl.before(i)-pl.before(pl.cursor) > p.windowBytes(pl) {
+		return step{}, false
+	}
+
+	pl.ahead = i + 1
+	pl.steps[i].requested = true
 	return pl.steps[i], true
 }

@@ -1,0 +1,133 @@
+package blockstore
+
+import (
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// A block is unread from a fill with Ref.Prefetched until its first read. Evicting it would waste
+// that fetch, and a policy would mistake its first read for a second access. So a policy gets an
+// unread block only if a plan says when the block is needed.
+const (
+	// Speculative fetches stop while unread blocks take 1/maxUnreadShare of the cache.
+	maxUnreadShare = 2
+	// passthroughRefreshInterval limits how often speculative fetches check which files have left
+	// passthrough, because that takes system calls for each file.
+	passthroughRefreshInterval = 10 * time.Second
+)
+
+// AdmitSpeculative finds space for a fetch of data that may never be read. It takes space below a
+// tier's low watermark, or evicts idle blocks. ok is false if that is not enough, or if too much of
+// the cache is unread. Otherwise the caller must call done after the fetch.
+func (s *Store) AdmitSpeculative(length int64) (done func(), ok bool) {
+	bytes := diskUsage(length)
+	ix := s.index
+
+	ix.mu.Lock()
+	ix.future.admittedBytes += bytes
+	admitted := ix.future.admittedBytes
+	ix.mu.Unlock()
+
+	done = func() {
+		ix.mu.Lock()
+		defer ix.mu.Unlock()
+		ix.future.admittedBytes -= bytes
+	}
+
+	ok = s.Counters.UnreadBytes.Load()+admitted <= s.CapacityBytes()/maxUnreadShare &&
+		(s.fitsBelowLow(admitted) || s.space.evictIdle(bytes))
+	if !ok {
+		done()
+		return nil, false
+	}
+	return done, true
+}
+
+func (s *Store) fitsBelowLow(bytes int64) bool {
+	for _, t := range s.tiers {
+		if t.BelowLow(bytes) {
+			return true
+		}
+	}
+	return false
+}
+
+// evictIdle evicts idle blocks, from the slowest tier first, and reports whether they had the given
+// number of bytes.
+func (m *spaceManager) evictIdle(bytes int64) bool {
+	m.index.mu.Lock()
+	now := m.h.Now()
+	refresh := now.Sub(m.passthroughRefreshed).Abs() >= passthroughRefreshInterval
+	if refresh {
+		m.passthroughRefreshed = now
+	}
+	m.index.mu.Unlock()
+
+	for tierIndex := len(m.tiers) - 1; tierIndex >= 0; tierIndex-- {
+		if refresh {
+			m.disk.refreshPassthrough(tierIndex)
+		}
+
+		for bytes > 0 && m.tiers[tierIndex].Writable() == nil {
+			m.index.mu.Lock()
+			b := m.index.idleVictim(tierIndex, true)
+			if b == nil {
+				m.index.mu.Unlock()
+				break
+			}
+
+			bytes -= b.used
+			m.evictAndUnlock(b.usage.file, b)
+		}
+	}
+	return bytes <= 0
+}
+
+// MarkRead records a read of the block at offset that the store has not served itself. It does
+// nothing unless the block is unread.
+func (s *Store) MarkRead(ref *Ref, offset int64) {
+	if s.Counters.UnreadBytes.Load() == 0 {
+		return
+	}
+
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
+
+	index, _ := ref.geometry().locate(offset)
+	if f, ok := s.index.files.get(ref.File); ok {
+		if b := f.blocks.get(index); b != nil && b.unread {
+			s.index.touch(ref, f, b)
+		}
+	}
+}
+
+// touch records a read of a block. The caller must hold mu.
+func (ix *memIndex) touch(ref *Ref, f *file, b *block) {
+	key := b.id(f)
+	first := b.unread
+	if first {
+		ix.counters.UnreadBytes.Add(-b.unreadBytes)
+		b.unread = false
+		b.unreadBytes = 0
+	}
+	if b.pages == 0 {
+		return
+	}
+
+	ix.usage.access(ref, f, b, first, ix.h.Now())
+	switch {
+	case !first || ix.future.isPlanned(key):
+		ix.policies[b.tier].Touch(key)
+	case f.busy[b.index] == nil: // A busy block is added when its move ends.
+		ix.policies[b.tier].Add(key, b.used)
+	}
+}
+
+// charge adds bytes, which may be negative, to a block's size in its tier's policy. The caller must
+// hold mu.
+func (ix *memIndex) charge(key dfs.BlockID, b *block, bytes int64) {
+	if !b.unread || ix.future.isPlanned(key) {
+		ix.policies[b.tier].Add(key, bytes)
+	}
+}
