@@ -57,7 +57,7 @@ type Config struct {
 	// DisableShortCircuit streams all data from workers, instead of reading the cache files of a
 	// worker on this machine directly.
 	DisableShortCircuit bool
-	// DisableTreePrefetch stops workers from fetching the other small files of a directory tree
+	// DisableTreePrefetch stops workers from fetching the other small files of a directory
 	// after this client has read several that were not cached.
 	DisableTreePrefetch bool
 	// MetadataCache caches the results of Stat under leases from the leader, without weakening

@@ -20,8 +20,8 @@ type PlanID uint64
 // training job.
 //
 // Prefetch returns when the workers have the plan. They follow it by watching the reads, which may
-// be slightly out of order. They forget it at its end, after 15 minutes without progress, or when
-// they restart. Reads never depend on a plan.
+// be out of order by half of the cache. They forget it at its end, after 15 minutes without
+// progress, or when they restart. Reads never depend on a plan.
 //
 // It returns the error of Open for the first name that is not a readable file, and
 // ResourceExhausted if a worker would have more than two million planned blocks. After an error,

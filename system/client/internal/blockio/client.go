@@ -95,10 +95,11 @@ func (c *Client) Buffers() Buffers {
 // Options holds the settings of one call, as set by the options of package client.
 type Options struct {
 	session.StatOptions
-	StartAfter string
-	Resumed    bool // StartAfter is the end of an earlier page
-	WalkBegan  time.Time
-	Unmappable func(dfs.Unmappable)
+	StartAfter  string
+	Resumed     bool  // StartAfter is the end of an earlier page
+	PageEntries int32 // the default is ListPageEntries
+	WalkBegan   time.Time
+	Unmappable  func(dfs.Unmappable)
 
 	ReadType    dfs.ReadType
 	ThisVersion bool

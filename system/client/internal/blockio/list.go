@@ -1,6 +1,7 @@
 package blockio
 
 import (
+	"cmp"
 	"context"
 	"iter"
 
@@ -43,7 +44,8 @@ func (c *Client) ListPage(
 	ctx context.Context, dir dfs.Path, token string, o *Options,
 ) ([]*dfs.FileStatus, string, error) {
 	list := &pb.ListStatus{
-		Path: string(dir), StartAfter: token, Limit: ListPageEntries, Locations: o.Locations, Access: o.Access,
+		Path: string(dir), StartAfter: token, Limit: cmp.Or(o.PageEntries, ListPageEntries),
+		Locations: o.Locations, Access: o.Access,
 	}
 	list.SyncInterval, list.SyncOverride = o.SyncFields()
 	list.FirstPage = token != "" && token == o.StartAfter && !o.Resumed

@@ -20,8 +20,8 @@ const (
 )
 
 // localReporter reports short-circuit reads to the workers, which cannot observe them. Workers use
-// the reports only for statistics, so a report that fails is dropped. A localReporter is safe for
-// concurrent use.
+// the reports only for statistics and prefetching, so a report that fails is dropped. A
+// localReporter is safe for concurrent use.
 type localReporter struct {
 	conn    *session.Conn
 	sending *host.Mutex // held during flush

@@ -45,8 +45,12 @@ func (p prefetchCluster) Prefetch(
 	return results[0].FetchedBytes, rpc.ErrorFromProto(results[0].Error)
 }
 
-func (p prefetchCluster) Children(ctx context.Context, dir dfs.Path) iter.Seq2[*dfs.FileStatus, error] {
-	return p.c.List(ctx, dir, Options{StatOptions: session.StatOptions{Locations: true}})
+func (p prefetchCluster) Children(
+	ctx context.Context, dir dfs.Path, startAfter string, pageEntries int32,
+) iter.Seq2[*dfs.FileStatus, error] {
+	return p.c.List(ctx, dir, Options{
+		StatOptions: session.StatOptions{Locations: true}, StartAfter: startAfter, PageEntries: pageEntries,
+	})
 }
 
 func (p prefetchCluster) CacheBytes() int64 { return p.c.core.workers.smallest.Load() }

@@ -1,6 +1,6 @@
 // Package prefetch decides what workers should fetch before a client reads it. It watches the reads
 // of all interfaces that a client serves, and recognizes two patterns: a file that is read
-// sequentially, and a directory tree whose small files are read in any order. It acts only after
+// sequentially, and a directory whose small files are read in any order. It acts only after
 // cache misses, buffers no data, and ignores errors, which the read itself then reports. Package
 // blockio calls it.
 package prefetch
@@ -20,8 +20,9 @@ type Cluster interface {
 	// Prefetch makes a worker cache a range within one block, and returns the number of bytes that
 	// were not cached yet.
 	Prefetch(ctx context.Context, file *dfs.FileStatus, offset, length int64, why pb.PrefetchReason) (int64, error)
-	// Children lists a directory, with the number of cached bytes of each file.
-	Children(ctx context.Context, dir dfs.Path) iter.Seq2[*dfs.FileStatus, error]
+	// Children lists the entries of a directory after a name, with the number of cached bytes of
+	// each file. It requests pageEntries entries at a time.
+	Children(ctx context.Context, dir dfs.Path, startAfter string, pageEntries int32) iter.Seq2[*dfs.FileStatus, error]
 	// CacheBytes returns the capacity of the smallest worker, or 0 if that is unknown. It does not
 	// block.
 	CacheBytes() int64
@@ -34,12 +35,12 @@ type Prefetcher struct {
 	maxWindowBytes int64
 	trees          bool
 
-	mu         sync.Mutex
-	runs       map[dfs.FileVersion][]*run
-	readaheads int // ranges in flight
-	misses     []dfs.Path
-	walks      []*walk
-	prefetched map[dfs.FileVersion]*walk // the files that a walk has fetched, and nothing has read yet
+	mu          sync.Mutex
+	runs        map[dfs.FileVersion][]*run
+	readaheads  int // ranges in flight
+	stores      map[dfs.MountID]*store
+	directories map[dfs.Path]*directory
+	readFiles   int // in all directories
 }
 
 // New returns a Prefetcher that works until ctx ends. maxWindowBytes limits the readahead of one
@@ -56,7 +57,7 @@ func (p *Prefetcher) Read(c Cluster, file *dfs.FileStatus, offset, length int64,
 	if file.Length > dfs.PageSizeBytes {
 		p.readSequential(c, file, offset, length, cached)
 	}
-	if p.trees && offset == 0 && file.Length <= smallFileBytes {
-		p.readSmall(c, file, cached)
+	if p.trees && file.Length > 0 && file.Length <= smallFileBytes {
+		p.readSmall(c, file, length, cached)
 	}
 }

@@ -1,0 +1,268 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/sim/store"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/workloads"
+)
+
+// These tests check prefetching on caches that are full, shared, or smaller than the data set, and
+// over times that are longer than the one after which data is idle.
+
+const sampleBytes = 4 << 10
+
+// cacheFor returns the capacity of a cache that holds a number of samples below its low watermark.
+func cacheFor(samples int64) int64 { return samples * sampleBytes * 100 / 85 }
+
+// onCacheFor runs a test on a cache of the size that cacheFor returns.
+func onCacheFor(t *testing.T, samples int64, test func(context.Context, *slowStore)) {
+	if testing.Short() {
+		t.Skip("simulates thousands of reads")
+	}
+	onSlowStore(t, cacheFor(samples), test)
+}
+
+// declare adds a data set to the store, and returns its paths.
+func (s *slowStore) declare(ctx context.Context, name string, dirs, filesPerDir int) (paths []string) {
+	set := store.Dataset{
+		Dir: name + "/%04d", File: "%06d", Files: dirs * filesPerDir, PerDir: filesPerDir, Size: sampleBytes,
+	}
+	s.check(s.Store.Declare(set))
+	for i := range set.Files {
+		paths = append(paths, "/"+set.Path(i))
+	}
+
+	s.check(s.node.Sleep(ctx, 2*time.Minute)) // The master may then notice the new directory.
+	_, err := s.client.LoadMetadata(ctx, "/", true)
+	s.check(err)
+	return paths
+}
+
+func (s *slowStore) shuffled(paths []string) []string {
+	paths = slices.Clone(paths)
+	s.rng.Shuffle(len(paths), func(i, j int) { paths[i], paths[j] = paths[j], paths[i] })
+	return paths
+}
+
+// epochJob reads files with its own client.
+type epochJob struct {
+	readers int
+	batch   int           // consecutive files that one reader takes; 0 means 1
+	batched bool          // whether a batch is read with ReadFiles
+	think   time.Duration // after each file
+}
+
+// run reads the files, and returns the percentage that was cached.
+func (j epochJob) run(ctx context.Context, s *slowStore, paths []string) (hitPercent int) {
+	c, err := s.Client(s.node)
+	s.check(err)
+	defer func() { s.check(c.Close()) }()
+
+	batches := slices.Collect(slices.Chunk(paths, max(j.batch, 1)))
+	s.check(workloads.Parallel(ctx, s.node, j.readers, len(batches), func(ctx context.Context, i int) error {
+		var statuses []*dfs.FileStatus
+		for _, path := range batches[i] {
+			if j.batched {
+				status, err := c.Stat(ctx, path)
+				s.check(err)
+				statuses = append(statuses, status)
+				continue
+			}
+
+			_, err := c.ReadFile(ctx, path)
+			s.check(err)
+			s.check(s.node.Sleep(ctx, j.think))
+		}
+
+		for _, file := range c.ReadFiles(ctx, statuses) {
+			s.check(file.Err)
+			s.check(s.node.Sleep(ctx, j.think))
+		}
+		return nil
+	}))
+
+	stats := c.Stats()
+	return int(100 * stats.BytesFromCache / stats.BytesRead)
+}
+
+// expect runs a job, and checks its hit ratio and the number of samples fetched meanwhile.
+func (s *slowStore) expect(ctx context.Context, what string, j epochJob, paths []string, minHitPercent, maxFetched int) {
+	s.Helper()
+	hits := 0
+	_, bytes := s.measure(ctx, func() { hits = j.run(ctx, s, paths) })
+	fetched := int(bytes / sampleBytes)
+
+	s.Logf("%s: %d%% of %d reads hit, and %d files were fetched", what, hits, len(paths), fetched)
+	if hits < minHitPercent || fetched > maxFetched {
+		s.Errorf("%s: want at least %d%% and at most %d files", what, minHitPercent, maxFetched)
+	}
+}
+
+func (s *slowStore) announce(ctx context.Context, paths []string) []string {
+	_, err := s.client.Prefetch(ctx, slices.Values(paths))
+	s.check(err)
+	return paths
+}
+
+// together runs two functions concurrently.
+func (s *slowStore) together(ctx context.Context, a, b func()) {
+	g := host.NewGroup(s.node, 0)
+	s.check(g.Go(ctx, "other-job", func() error { a(); return nil }))
+	b()
+	s.check(g.Wait(ctx))
+}
+
+var (
+	fastJob = epochJob{readers: trainingReaders}
+	slowJob = epochJob{readers: 1, think: 200 * time.Millisecond} // takes minutes for an epoch
+)
+
+// TestPrefetchDisplacesIdleData reads a data set of many small directories on a cache that is full
+// of idle data, except for a few hot files in the same directories.
+func TestPrefetchDisplacesIdleData(t *testing.T) {
+	onCacheFor(t, 1400, func(ctx context.Context, s *slowStore) {
+		old, train := s.declare(ctx, "old", 1, 1600), s.declare(ctx, "new", 40, 30)
+		epochJob{readers: 64}.run(ctx, s, old)
+
+		hot := old[:20]
+		slowJob.run(ctx, s, slices.Repeat(hot, 25))
+		s.together(ctx,
+			func() { s.expect(ctx, "hot files", slowJob, slices.Repeat(hot, 3), 100, len(train)) },
+			func() { s.expect(ctx, "first epoch", fastJob, s.shuffled(train), 70, len(train)) })
+		s.expect(ctx, "second epoch", fastJob, s.shuffled(train), 100, 0)
+	})
+}
+
+// TestPrefetchSparesDataInUse checks that prefetching does not displace the files of a job that
+// reads each of them only once in several minutes, whatever its order and its directories.
+func TestPrefetchSparesDataInUse(t *testing.T) {
+	for name, test := range map[string]struct {
+		dirs     int
+		shuffled bool
+	}{"one directory": {1, false}, "classes in order": {50, false}, "a directory for each file": {600, true}} {
+		t.Run(name, func(t *testing.T) {
+			onCacheFor(t, 600, func(ctx context.Context, s *slowStore) {
+				used, other := s.declare(ctx, "used", test.dirs, 600/test.dirs), s.declare(ctx, "other", 1, 600)
+				if test.shuffled {
+					used = s.shuffled(used)
+				}
+				fastJob.run(ctx, s, used)
+
+				const fetched = 40 + 1 // The file /ready is idle, so one prefetch can replace it.
+				s.together(ctx, func() {
+					s.expect(ctx, "the job", epochJob{readers: 1, think: time.Second}, used[:300], 100, fetched)
+				}, func() {
+					s.check(s.node.Sleep(ctx, 3*time.Minute))
+					s.expect(ctx, "the other job", fastJob, s.shuffled(other)[:40], 0, fetched)
+				})
+			})
+		})
+	}
+}
+
+// TestPrefetchOfLargeDataSet reads long epochs of a data set of twice the size of the cache.
+// Without prefetching, the first epoch fetches each file once, and the others fetch a little more
+// than half.
+func TestPrefetchOfLargeDataSet(t *testing.T) {
+	for _, shuffle := range []bool{true, false} {
+		onCacheFor(t, 500, func(ctx context.Context, s *slowStore) {
+			paths := s.declare(ctx, "large", 10, 100)
+			for _, limit := range []int{1000, 600, 600} {
+				if shuffle {
+					paths = s.shuffled(paths)
+				}
+				s.expect(ctx, "epoch", slowJob, paths, 0, limit)
+			}
+
+			if wasted := s.Worker(0).Store().Counters.WastedBytes.Load(); wasted > 0 {
+				t.Errorf("%d prefetched bytes were evicted before they were read", wasted)
+			}
+		})
+	}
+}
+
+// TestPrefetchFollowsReads checks that only directories that are being read are prefetched, in
+// proportion to the bytes read, and that what is never read is counted and evicted first.
+func TestPrefetchFollowsReads(t *testing.T) {
+	onCacheFor(t, 600, func(ctx context.Context, s *slowStore) {
+		paths := s.declare(ctx, "set", 20, 100)
+		s.expect(ctx, "two of the directories", fastJob, append(paths[:1:1], s.shuffled(paths[500:700])...), 50, 201)
+
+		_, fetched := s.measure(ctx, func() {
+			for _, path := range paths[1000:1030] {
+				f, err := s.client.Open(ctx, path)
+				s.check(err)
+				_, err = f.ReadAt(make([]byte, 8), 0)
+				s.check(err)
+				s.check(f.Close())
+			}
+		})
+		if fetched != 30*sampleBytes {
+			t.Errorf("reading the headers of 30 files fetched %d bytes", fetched)
+		}
+
+		s.expect(ctx, "a sample", fastJob, paths[1980:], 0, 100)
+		counters := &s.Worker(0).Store().Counters
+		unread := counters.UnreadBytes.Load()
+		if unread == 0 || counters.WastedBytes.Load() != 0 {
+			t.Errorf("the sample left %d bytes unread, and %d were wasted", unread, counters.WastedBytes.Load())
+		}
+
+		s.check(s.node.Sleep(ctx, 2*time.Minute))
+		fastJob.run(ctx, s, s.shuffled(paths[:500]))
+		if left, wasted := counters.UnreadBytes.Load(), counters.WastedBytes.Load(); left != 0 || wasted != unread {
+			t.Errorf("%d bytes are still unread and %d were wasted, want 0 and %d", left, wasted, unread)
+		}
+	})
+}
+
+// TestPlanWithLoaders reads a data set of twice the size of the cache in an announced order, with
+// loaders that are spread over more than the smallest window.
+func TestPlanWithLoaders(t *testing.T) {
+	for name, loaders := range map[string]epochJob{
+		"batched reads":   {readers: 4, batch: 32, batched: true, think: 4 * time.Millisecond},
+		"one fast reader": {readers: 1, think: time.Millisecond},
+		"single reads":    {readers: 4, batch: 32, think: 10 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onCacheFor(t, 1000, func(ctx context.Context, s *slowStore) {
+				paths := s.declare(ctx, "planned", 2000, 1) // Only the plan can prefetch these.
+				s.expect(ctx, "first epoch", loaders, s.announce(ctx, s.shuffled(paths)), 85, 2000)
+				s.expect(ctx, "second epoch", loaders, s.announce(ctx, s.shuffled(paths)), 90, 1100)
+			})
+		})
+	}
+}
+
+// TestPlanSparesDataInUse checks that a plan reuses the space of the files that it has read,
+// instead of displacing another job's files, and that a job may start in the middle of its plan.
+func TestPlanSparesDataInUse(t *testing.T) {
+	onCacheFor(t, 1000, func(ctx context.Context, s *slowStore) {
+		used, paths := s.declare(ctx, "used", 1, 700), s.declare(ctx, "planned", 2000, 1)
+		fastJob.run(ctx, s, used)
+
+		loaders := epochJob{readers: 2, batch: 16, batched: true, think: 5 * time.Millisecond}
+		firstWindow := int(cacheFor(1000)/16/sampleBytes) + 1 // is fetched before the job's first read
+		s.expect(ctx, "the plan", loaders, s.announce(ctx, s.shuffled(paths))[800:], 90, 1200+firstWindow)
+		s.expect(ctx, "the other job", fastJob, used, 100, 0)
+	})
+}
+
+// TestTwoPlans checks that two jobs that read the same files in different orders do not advance
+// each other's plans.
+func TestTwoPlans(t *testing.T) {
+	onCacheFor(t, 1000, func(ctx context.Context, s *slowStore) {
+		paths := s.declare(ctx, "planned", 2000, 1)
+		first, second := s.announce(ctx, s.shuffled(paths)), s.announce(ctx, s.shuffled(paths))
+		loader := epochJob{readers: 1, think: 20 * time.Millisecond}
+		s.together(ctx,
+			func() { s.expect(ctx, "one job", loader, first, 90, 2400) },
+			func() { s.expect(ctx, "the other", loader, second, 90, 2400) })
+	})
+}
