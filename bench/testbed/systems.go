@@ -62,6 +62,7 @@ type System struct {
 	WriteType        dfs.WriteType
 	NoShortCircuit   bool // read over gRPC, as a client on another machine does
 	NoPrefetch       bool // see client.Config.DisableTreePrefetch
+	Metrics          bool // see testcluster.Config.Metrics
 	// Machine, if not nil, makes all nodes of a Simulated system share one machine with these
 	// costs, as the processes of an embedded cluster do.
 	Machine *model.Model
@@ -248,6 +249,7 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 	cfg := testcluster.Config{
 		Binary: b.cfg.Binary, Dir: dir, Masters: max(s.Masters, 1), Workers: workers,
 		Capacity: fmt.Sprintf("%dB", s.cacheBytes(w)/int64(workers)), RootURI: filepath.Join(dir, "root"),
+		Metrics: s.Metrics,
 		Env: []string{"FOREBAY_CLIENT_WRITETYPE=" + s.WriteType.String(),
 			fmt.Sprint("FOREBAY_CLIENT_LOCAL=", !s.NoShortCircuit),
 			fmt.Sprint("FOREBAY_CLIENT_PREFETCH=", !s.NoPrefetch)},
