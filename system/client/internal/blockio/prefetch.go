@@ -49,7 +49,8 @@ func (p prefetchCluster) Children(
 	ctx context.Context, dir dfs.Path, startAfter string, pageEntries int32,
 ) iter.Seq2[*dfs.FileStatus, error] {
 	return p.c.List(ctx, dir, Options{
-		StatOptions: session.StatOptions{Locations: true}, StartAfter: startAfter, PageEntries: pageEntries,
+		StatOptions: session.StatOptions{Locations: true}, StartAfter: startAfter, Resumed: true,
+		PageEntries: pageEntries,
 	})
 }
 
