@@ -16,9 +16,6 @@ import (
 	"github.com/forebay/forebay/bench/plot"
 	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/bench/testbed"
-	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/workloads"
 	"github.com/forebay/forebay/workloads/ml"
 )
@@ -55,7 +52,7 @@ func orderedTraining() Experiment {
 		Name: "training", Suite: SuiteLong, Question: "What does PyTorch gain by announcing each epoch's order?",
 	}, orderScenario{
 		Files: 4000, Loaders: 4, Latency: 100 * time.Millisecond, Threads: []int{8, 16, 32},
-		Idle: 62 * time.Second, Duration: 65 * time.Second, Runs: 2,
+		Idle: steadyPause, Duration: 65 * time.Second, Runs: 2,
 	}, orderScenario{
 		Files: 640, Loaders: 2, Latency: 10 * time.Millisecond, Threads: []int{32}, Runs: 1,
 	}, runOrderedTraining, func(r *harness.Result) []plot.Figure {
@@ -112,23 +109,18 @@ func (t *orderTrainer) compare(ctx context.Context, run int) (err error) {
 	var clusters [2]*testbed.Instance
 	for i := range clusters {
 		cacheBytes := int64(t.Files/2) * orderFileBytes
-		clusters[i], err = t.bed.Start(ctx, testbed.System{Kind: testbed.Forebay, CacheBytes: cacheBytes, Metrics: true},
-			nil)
+		clusters[i], err = t.startFull(ctx, testbed.System{Kind: testbed.Forebay, Metrics: true}, cacheBytes)
 		if err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, clusters[i].Close()) }()
-
-		if err := fillCache(ctx, clusters[i].Client, cacheBytes); err != nil {
-			return err
-		}
 	}
 
 	idle := time.Now().Add(t.Idle)
 	if err := t.readDirectly(ctx, run); err != nil {
 		return err
 	}
-	if err := host.NewReal().Sleep(ctx, max(time.Until(idle), 0)); err != nil {
+	if err := sleepUntil(ctx, idle); err != nil {
 		return err
 	}
 
@@ -136,18 +128,6 @@ func (t *orderTrainer) compare(ctx context.Context, run int) (err error) {
 		announce := (i+run)%2 == 0 // Each system goes first in every other run.
 		if err := errors.Join(t.readCached(ctx, run, in, announce), in.Close()); err != nil {
 			return err
-		}
-	}
-	return nil
-}
-
-// fillCache writes as many bytes through the cache as it holds, outside of the bucket.
-func fillCache(ctx context.Context, c *client.Client, cacheBytes int64) error {
-	data := make([]byte, 1<<20)
-	for i := range cacheBytes / int64(len(data)) {
-		err := c.WriteFile(ctx, fmt.Sprint("/earlier-", i), data, client.WithWriteType(dfs.WriteCacheThrough))
-		if err != nil {
-			return fmt.Errorf("fill the cache: %w", err)
 		}
 	}
 	return nil
