@@ -695,13 +695,16 @@ func (x *FileRef) GetToken() []byte {
 }
 
 type ReadRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
-	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
-	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
-	ReadType      ReadType               `protobuf:"varint,4,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
-	CachedOnly    bool                   `protobuf:"varint,5,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"`   // fail with NotFound instead of reading the under store
-	ExtraRanges   []*Range               `protobuf:"bytes,6,rep,name=extra_ranges,json=extraRanges,proto3" json:"extra_ranges,omitempty"` // sent in order after the first range
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	File        *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
+	Offset      int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length      int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
+	ReadType    ReadType               `protobuf:"varint,4,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
+	CachedOnly  bool                   `protobuf:"varint,5,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"`   // fail with NotFound instead of reading the under store
+	ExtraRanges []*Range               `protobuf:"bytes,6,rep,name=extra_ranges,json=extraRanges,proto3" json:"extra_ranges,omitempty"` // sent in order after the first range
+	// The client does not expect to read the data around the ranges. On a miss, the worker may then
+	// fetch only the ranges, instead of the pages that contain them.
+	Sparse        bool `protobuf:"varint,7,opt,name=sparse,proto3" json:"sparse,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -776,6 +779,13 @@ func (x *ReadRequest) GetExtraRanges() []*Range {
 		return x.ExtraRanges
 	}
 	return nil
+}
+
+func (x *ReadRequest) GetSparse() bool {
+	if x != nil {
+		return x.Sparse
+	}
+	return false
 }
 
 type Range struct {
@@ -2676,7 +2686,7 @@ const file_data_proto_rawDesc = "" +
 	"\tpersisted\x18\b \x01(\bR\tpersisted\x12\x16\n" +
 	"\x06pinned\x18\t \x01(\bR\x06pinned\x12\x14\n" +
 	"\x05token\x18\n" +
-	" \x01(\fR\x05token\"\xf0\x01\n" +
+	" \x01(\fR\x05token\"\x88\x02\n" +
 	"\vReadRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
@@ -2684,7 +2694,8 @@ const file_data_proto_rawDesc = "" +
 	"\tread_type\x18\x04 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\x12\x1f\n" +
 	"\vcached_only\x18\x05 \x01(\bR\n" +
 	"cachedOnly\x124\n" +
-	"\fextra_ranges\x18\x06 \x03(\v2\x11.forebay.v1.RangeR\vextraRanges\"7\n" +
+	"\fextra_ranges\x18\x06 \x03(\v2\x11.forebay.v1.RangeR\vextraRanges\x12\x16\n" +
+	"\x06sparse\x18\a \x01(\bR\x06sparse\"7\n" +
 	"\x05Range\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\x03R\x06length\"j\n" +

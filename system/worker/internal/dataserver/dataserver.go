@@ -157,7 +157,7 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 	for i := -1; i < len(q.ExtraRanges); i++ {
 		r := fetch.Request{
 			File: q.File, Offset: q.Offset, Length: q.Length, ReadType: dfs.ReadType(q.ReadType),
-			CachedOnly: q.CachedOnly,
+			CachedOnly: q.CachedOnly, Sparse: q.Sparse,
 		}
 		if i >= 0 {
 			r.Offset, r.Length = q.ExtraRanges[i].Offset, q.ExtraRanges[i].Length

@@ -3,7 +3,8 @@
 // share one fetch. Eviction is the job of package blockstore, and RPCs that of package dataserver.
 //
 // A miss fetches a run of contiguous missing pages with one ranged read. Clients implement
-// readahead with Prefetch.
+// readahead with Prefetch. A sparse read fetches only its own bytes, which stay in memory as
+// fragments until their page is cached (fragments.go).
 //
 // # Invariants
 //
@@ -11,7 +12,7 @@
 //   - Every read from the under store is checked against the reference's fingerprint, so data of
 //     another version is never returned.
 //   - Config.MaxBytes bounds the buffers held for readers. Each fetch goroutine holds one more
-//     page.
+//     page. Fragments take up to half as much again.
 //   - While readers wait for that memory, a reader that has been stalled for Config.StallTimeout
 //     loses all its buffers except the page being sent (memory.go).
 package fetch
@@ -81,6 +82,7 @@ type Fetcher struct {
 
 	mu         sync.Mutex
 	inFlight   map[pageKey]*pageFetch
+	fragments  fragmentCache
 	holders    []*reader // readers that hold memory
 	waiting    int       // readers that are waiting for memory
 	reclaiming bool      // whether the reclaim goroutine is running
@@ -111,6 +113,7 @@ func New(h host.Host, c Config) *Fetcher {
 		promotionSlots: host.NewSemaphore(h, 2),
 		inFlight:       map[pageKey]*pageFetch{}}
 
+	f.fragments.limit = c.MaxBytes / 2
 	f.ctx, f.cancel = h.WithCancel(context.Background())
 	return f
 }
@@ -156,6 +159,7 @@ type Request struct {
 	Offset, Length int64
 	ReadType       dfs.ReadType
 	CachedOnly     bool
+	Sparse         bool // see proto.ReadRequest
 }
 
 // Read passes the bytes of a range to consume, in order and in pieces of at most one page. A range

@@ -117,6 +117,7 @@ func (f *Fetcher) unregister(ref *blockstore.Ref, pf *pageFetch) {
 		f.c.Store.MarkRead(ref, pf.key.start)
 	}
 
+	f.fragments.pages.delete(pf.key)
 	unregistered := pf.unregistered
 	f.mu.Unlock()
 	pf.buffer.Free()
@@ -158,18 +159,24 @@ func stoppingError() error {
 	return dfs.Errorf(dfs.Unavailable, "fetch", "", "the worker is stopping: use another worker")
 }
 
-// failRun completes every page fetch in run with an error. A timeout is reported as an UnderStore
-// error, because it is unrelated to the readers' deadlines and retrying on another worker would not
-// help.
+// failRun completes every page fetch in run with an error.
 func (f *Fetcher) failRun(run []*pageFetch, err error) {
-	switch k := dfs.KindOf(err); {
-	case f.ctx.Err() != nil: // The fetcher was closed.
-		err = stoppingError()
-	case k == dfs.DeadlineExceeded || k == dfs.Canceled:
-		err = dfs.Errorf(dfs.UnderStore, "fetch", "", "the under store did not respond within %v: try again",
-			f.c.Timeout)
-	}
+	err = f.fetchError(err)
 	for _, pf := range run {
 		f.complete(pf, nil, err)
 	}
+}
+
+// fetchError returns what readers are told about a failed fetch. A timeout is reported as an
+// UnderStore error, because it is unrelated to the readers' deadlines and retrying on another
+// worker would not help.
+func (f *Fetcher) fetchError(err error) error {
+	switch k := dfs.KindOf(err); {
+	case f.ctx.Err() != nil: // The fetcher was closed.
+		return stoppingError()
+	case k == dfs.DeadlineExceeded || k == dfs.Canceled:
+		return dfs.Errorf(dfs.UnderStore, "fetch", "", "the under store did not respond within %v: try again",
+			f.c.Timeout)
+	}
+	return err
 }

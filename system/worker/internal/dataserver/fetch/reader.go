@@ -116,8 +116,16 @@ func (r *reader) miss() error {
 		return dfs.Errorf(dfs.NotFound, "read", r.q.File.UfsPath,
 			"bytes at %d are not on this worker and the under store does not have "+
 				"them yet: read from a worker that has the block", r.next)
-	case r.q.ReadType == dfs.ReadNoCache || !r.admitted():
+	}
+
+	if hit, err := r.fromFragment(); hit || err != nil {
+		return err
+	}
+	if r.q.ReadType == dfs.ReadNoCache || !r.admitted() {
 		return r.readUncached()
+	}
+	if fetched, err := r.fetchFragments(); fetched || err != nil {
+		return err
 	}
 
 	want := min(r.end-r.next+dfs.PageSizeBytes, r.f.c.MaxRunBytes)

@@ -1,0 +1,378 @@
+package fetch
+
+import (
+	"cmp"
+	"context"
+	"hash/crc32"
+	"slices"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/tracing"
+)
+
+// The block store caches whole pages, but a page is far more than a random read needs: a column of
+// a Parquet file may have a few kilobytes in each. So a sparse read fetches only its own bytes, and
+// they stay in memory as fragments, where later reads find them. Fragments that cover a page are
+// cached as that page, without another request.
+//
+// Small requests must not go on forever, because each costs money and a round trip. A sparse read
+// therefore fetches whole pages if fragmentsPayOff finds that the page or its file is in demand.
+
+const (
+	// minSparseFileBytes is the size up to which a file is always fetched in pages.
+	minSparseFileBytes = 4 << 20
+	// maxSparseReadBytes is the length above which a read is always fetched in pages. They are then
+	// at most twice as long.
+	maxSparseReadBytes = 2 * dfs.PageSizeBytes
+	// maxPageFragments is the number of fragments that are fetched of one page.
+	maxPageFragments = 16
+	// A visit is the fetches of a page within visitTime of the first. A scan of some columns visits
+	// each page once, while a reader of shuffled records keeps returning. Fragments are fetched
+	// during the first maxPageVisits visits.
+	visitTime     = time.Second
+	maxPageVisits = 2
+	// Once the fragments of a file add up to its length divided by maxFileShare, pages are fetched.
+	// This covers files that have more pages than the history holds.
+	maxFileShare = 3
+
+	// minFragmentBytes is the least that a fragment counts toward the memory limit.
+	minFragmentBytes = 4 << 10
+	// generationEntries is the number of pages, and of files, in one generation of a history.
+	generationEntries = 1 << 14
+)
+
+var (
+	buggifySparseSmallFile = host.NewBuggify("a small file is fetched in fragments")
+	probeFragmentHit       = host.NewProbe("a read is served from a fragment")
+)
+
+// fragment is a part of one page. Its fields are guarded by the fetcher's mu.
+type fragment struct {
+	start, end int64
+	ready      host.Event // set when the fetch has ended
+	data       []byte     // never modified; nil before the fetch has succeeded, and after eviction
+	crc32c     uint32
+	err        error // why the fetch failed
+}
+
+// sparsePage is the history of a page of which fragments were fetched.
+type sparsePage struct {
+	fingerprint string      // of the object that the fragments came from
+	fragments   []*fragment // in order of start, including evicted ones
+	visits      int
+	visitStart  time.Time
+}
+
+// fragmentCache holds a fetcher's fragments and their history. It is guarded by the fetcher's mu.
+type fragmentCache struct {
+	limit, bytes int64
+	queue        []*fragment // the oldest is first, and is evicted when bytes exceeds limit
+
+	pages history[pageKey, *sparsePage]
+	files history[dfs.FileVersion, int64] // the bytes that were fetched as fragments
+}
+
+// history is a map that forgets an entry once between one and two generations of others were put.
+type history[K comparable, V any] struct{ recent, older map[K]V }
+
+func (h *history[K, V]) get(key K) V {
+	if value, ok := h.recent[key]; ok {
+		return value
+	}
+	return h.older[key]
+}
+
+func (h *history[K, V]) put(key K, value V) {
+	if h.recent == nil || len(h.recent) == generationEntries {
+		h.older = h.recent
+		h.recent = map[K]V{}
+	}
+	h.recent[key] = value
+}
+
+func (h *history[K, V]) delete(key K) {
+	delete(h.recent, key)
+	delete(h.older, key)
+}
+
+// keep stores a fragment's data, and evicts the oldest fragments that exceed the limit.
+func (c *fragmentCache) keep(g *fragment, data []byte, crc32c uint32) {
+	g.data, g.crc32c = data, crc32c
+	c.queue = append(c.queue, g)
+	c.bytes += max(g.end-g.start, minFragmentBytes)
+
+	for c.bytes > c.limit {
+		oldest := c.queue[0]
+		c.queue = c.queue[1:]
+		c.bytes -= max(oldest.end-oldest.start, minFragmentBytes)
+		oldest.data = nil
+	}
+}
+
+// sparsePageAt returns the history of the page at offset, or nil. The caller must hold mu.
+func (r *reader) sparsePageAt(offset int64) *sparsePage {
+	start, _ := r.ref.PageSpan(offset)
+	p := r.f.fragments.pages.get(pageKey{r.ref.File, start})
+	if p == nil || p.fingerprint != r.q.File.Fingerprint {
+		return nil
+	}
+	return p
+}
+
+// fromFragment serves the next piece from a fragment, and reports whether it did. It waits for a
+// fragment that is being fetched.
+func (r *reader) fromFragment() (hit bool, err error) {
+	var found *fragment
+	r.f.mu.Lock()
+	if p := r.sparsePageAt(r.next); p != nil {
+		for _, g := range p.fragments {
+			available := g.data != nil || !g.ready.IsSet()
+			if available && g.start <= r.next && r.next < g.end && (found == nil || g.end > found.end) {
+				found = g
+			}
+		}
+	}
+	r.f.mu.Unlock()
+
+	if found == nil {
+		return false, nil
+	}
+
+	probeFragmentHit.Reached(r.f.h)
+	return r.deliverFragment(found, found.ready.IsSet())
+}
+
+// deliverFragment waits for a fragment that contains r.next, and delivers a piece of it. It returns
+// false if the fragment has been evicted or fails its checksum.
+func (r *reader) deliverFragment(g *fragment, cached bool) (delivered bool, err error) {
+	if err := g.ready.Wait(r.ctx); err != nil {
+		return false, dfs.Wrap(err, "read", r.q.File.UfsPath)
+	}
+
+	data, err := r.f.verified(g)
+	if data == nil {
+		return false, dfs.Wrap(err, "read", r.q.File.UfsPath)
+	}
+
+	data = data[r.next-g.start : min(g.end, r.end)-g.start]
+	buffer := rpc.NewPageBuffer(len(data))
+	defer buffer.Free()
+	copy(buffer.Bytes(), data)
+
+	if cached {
+		r.f.Counters.BytesCached.Add(int64(len(data)))
+	}
+	return true, r.deliver(Piece{
+		Offset: r.next, Data: buffer.Bytes(), Buffer: buffer, CRC32C: crc32.Checksum(data, castagnoli), Cached: cached,
+	})
+}
+
+// verified returns a fragment's data, or nil and the error of its fetch, if any. It evicts data
+// that fails its checksum.
+func (f *Fetcher) verified(g *fragment) ([]byte, error) {
+	f.mu.Lock()
+	data := g.data
+	sum := g.crc32c
+	err := g.err
+	f.mu.Unlock()
+
+	if data == nil || crc32.Checksum(data, castagnoli) == sum {
+		return data, err
+	}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	g.data = nil
+	return nil, nil
+}
+
+// fetchFragments fetches the next bytes of a sparse read with one request, and delivers them. It
+// returns false if the caller should fetch whole pages instead.
+func (r *reader) fetchFragments() (fetched bool, err error) {
+	if !r.wantsFragments() {
+		return false, nil
+	}
+
+	run, raced := r.registerFragments()
+	if len(run) == 0 {
+		return raced, nil
+	}
+
+	// As with pages, the fetch outlives a canceled reader, because others may wait for it.
+	f := r.f
+	own := &reader{f: f, q: r.q, ref: r.ref}
+	traced := tracing.Continue(f.ctx, r.ctx)
+	err = f.group.Go(f.ctx, "fetch-fragments", func() error {
+		own.fetchRun(traced, run)
+		return nil
+	})
+	if err != nil {
+		own.failFragments(run, err)
+	}
+
+	for _, g := range run {
+		if delivered, err := r.deliverFragment(g, false); !delivered || err != nil {
+			return true, err
+		}
+	}
+	return true, nil
+}
+
+// wantsFragments reports whether the read is sparse and short, and its pages would be much longer.
+func (r *reader) wantsFragments() bool {
+	if !r.q.Sparse || r.ref.Pinned || r.bypass {
+		return false
+	}
+
+	first, _ := r.ref.PageSpan(r.q.Offset)
+	_, last := r.ref.PageSpan(r.end - 1)
+	if length := r.end - r.q.Offset; length > maxSparseReadBytes || last-first <= length+length/4 {
+		return false
+	}
+	return r.ref.Length > minSparseFileBytes || buggifySparseSmallFile.Taken(r.f.h)
+}
+
+// registerFragments registers a contiguous run of fragments from r.next, one for each page. It
+// stops at a page that is cached, in flight, or better fetched whole. The result raced reports that
+// another reader has just registered the first bytes.
+func (r *reader) registerFragments() (run []*fragment, raced bool) {
+	f, c := r.f, &r.f.fragments
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	for at := r.next; at < r.end; {
+		start, end := r.ref.PageSpan(at)
+		key := pageKey{r.ref.File, start}
+		p := cmp.Or(r.sparsePageAt(at), &sparsePage{fingerprint: r.q.File.Fingerprint})
+		if slices.ContainsFunc(p.fragments, func(g *fragment) bool {
+			return g.start <= at && at < g.end && (g.data != nil || !g.ready.IsSet())
+		}) {
+			return run, true
+		}
+
+		now := f.h.Now()
+		if p.visits == 0 || now.Sub(p.visitStart) >= visitTime {
+			p.visits++
+			p.visitStart = now
+		}
+
+		g := &fragment{start: at, end: min(end, r.end), ready: f.h.NewEvent()}
+		fileBytes := c.files.get(r.ref.File)
+		if f.inFlight[key] != nil || f.c.Store.Has(r.ref, start) || !r.fragmentsPayOff(p, g, fileBytes) {
+			break
+		}
+
+		p.fragments = append(p.fragments, g)
+		slices.SortStableFunc(p.fragments, func(a, b *fragment) int { return cmp.Compare(a.start, b.start) })
+		c.pages.put(key, p)
+		c.files.put(r.ref.File, fileBytes+g.end-g.start)
+		run = append(run, g)
+		at = g.end
+	}
+	return run, false
+}
+
+// fragmentsPayOff reports whether to fetch g rather than its page p. fileBytes of the file have
+// been fetched as fragments. The caller must hold mu.
+func (r *reader) fragmentsPayOff(p *sparsePage, g *fragment, fileBytes int64) bool {
+	fetchedBefore := slices.ContainsFunc(p.fragments, func(old *fragment) bool {
+		return old.start < g.end && g.start < old.end && old.data == nil && old.ready.IsSet()
+	})
+	return !fetchedBefore && len(p.fragments) < maxPageFragments && p.visits <= maxPageVisits &&
+		fileBytes < r.ref.Length/maxFileShare
+}
+
+// fetchRun reads a run of fragments from the under store, and caches the pages that they complete.
+func (r *reader) fetchRun(ctx context.Context, run []*fragment) {
+	f := r.f
+	if err := f.fetchSlots.Acquire(f.ctx, 1); err != nil {
+		r.failFragments(run, err)
+		return
+	}
+	defer f.fetchSlots.Release(1)
+
+	ctx, cancel := f.h.WithTimeout(ctx, f.c.Timeout)
+	defer cancel()
+
+	body, err := f.open(ctx, r.q.File, run[0].start, run[len(run)-1].end-run[0].start)
+	if err != nil {
+		r.failFragments(run, err)
+		return
+	}
+	defer func() { _ = body.Close() }()
+
+	for i, g := range run {
+		data := make([]byte, g.end-g.start)
+		if err := f.readFull(body, data, r.q.File, g.start); err != nil {
+			r.failFragments(run[i:], err)
+			return
+		}
+		f.Counters.BytesFetched.Add(int64(len(data)))
+		sum := crc32.Checksum(data, castagnoli)
+
+		f.mu.Lock()
+		f.fragments.keep(g, data, sum)
+		f.mu.Unlock()
+
+		g.ready.Set()
+		r.assemblePage(ctx, g.start)
+	}
+}
+
+// failFragments ends the fetches of a run with an error, and removes them from the history.
+func (r *reader) failFragments(run []*fragment, err error) {
+	err = r.f.fetchError(err)
+	for _, g := range run {
+		r.f.mu.Lock()
+		g.err = err
+		if p := r.sparsePageAt(g.start); p != nil {
+			p.fragments = slices.DeleteFunc(p.fragments, func(other *fragment) bool { return other == g })
+		}
+		r.f.mu.Unlock()
+		g.ready.Set()
+	}
+}
+
+// assemblePage caches the page at offset if its fragments cover it.
+func (r *reader) assemblePage(ctx context.Context, offset int64) {
+	f := r.f
+	start, end := r.ref.PageSpan(offset)
+
+	var parts []*fragment
+	covered := start
+
+	f.mu.Lock()
+	if p := r.sparsePageAt(offset); p != nil {
+		for _, g := range p.fragments {
+			if g.data != nil && g.start <= covered && covered < g.end {
+				parts = append(parts, g)
+				covered = g.end
+			}
+		}
+	}
+	f.mu.Unlock()
+
+	if covered != end {
+		return
+	}
+
+	page := rpc.NewPageBuffer(int(end - start))
+	defer page.Free()
+
+	for _, g := range parts {
+		data, _ := f.verified(g) // The fetch has succeeded, so there is no error.
+		if data == nil {
+			return
+		}
+		copy(page.Bytes()[g.start-start:], data)
+	}
+
+	if f.c.Store.Fill(ctx, r.ref, start, page.Bytes()) {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.fragments.pages.delete(pageKey{r.ref.File, start})
+	}
+}
