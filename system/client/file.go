@@ -210,9 +210,10 @@ func (c *Client) WriteFile(ctx context.Context, name string, data []byte, opts .
 	return w.CloseWithError(err)
 }
 
-// Copy copies the content and mode of source to a new file, through this process. Other attributes
-// are not copied. It accepts the options of Create, and fails if target exists unless WithOverwrite
-// is given.
+// Copy copies the content and mode of source to a new file. Other attributes are not copied. It
+// accepts the options of Create, and fails if target exists unless WithOverwrite is given.
+//
+// By default the data does not pass through this process; see Writer.WriteSource.
 func (c *Client) Copy(ctx context.Context, source, target string, opts ...CreateOption) error {
 	f, err := c.Open(ctx, source)
 	if err != nil {
@@ -220,11 +221,24 @@ func (c *Client) Copy(ctx context.Context, source, target string, opts ...Create
 	}
 	defer func() { _ = f.Close() }()
 
-	w, err := c.Create(ctx, target, append([]CreateOption{WithMode(f.Status().PlainMode())}, opts...)...)
+	s := f.Status()
+	opts = append([]CreateOption{WithMode(s.PlainMode())}, opts...)
+	w, err := c.Create(ctx, target, opts...)
 	if err != nil {
 		return err
 	}
 
+	err = w.CloseWithError(w.WriteSource(Source{File: s, Length: s.Length}))
+	if !dfs.IsKind(err, dfs.Stale) && !dfs.IsKind(err, dfs.NotFound) {
+		return err
+	}
+
+	// The under store no longer has this version. Reading gets it from the cache, where its only
+	// copy may be, or else switches to the current version.
+	w, err = c.Create(ctx, target, opts...)
+	if err != nil {
+		return err
+	}
 	_, err = f.WriteTo(w)
 	return w.CloseWithError(err)
 }

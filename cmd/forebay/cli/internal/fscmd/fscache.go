@@ -17,6 +17,7 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/exitcode"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
@@ -64,8 +65,8 @@ func freeCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command
 	return cmd
 }
 
-// loadCommand returns the load command. It fills the cache by reading each file like any other
-// client, so each block ends up on the worker that later readers will contact.
+// loadCommand returns the load command. Each block ends up on the worker that later readers will
+// contact.
 func loadCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
 	var metadataOnly bool
 	var parallel int
@@ -73,9 +74,9 @@ func loadCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *
 	cmd := &cobra.Command{
 		Use: "load PATH...", Short: "Load files into the cache", Args: cobra.MinimumNArgs(1),
 		Long: `Cache files ahead of time, so that their first read is fast. The command lists everything below
-the paths in the under store, and then reads each file once so that the workers cache it.
+the paths in the under store, and then has the workers fetch each file.
 
-The data passes through this process. For large trees, use 'forebay job submit load'.
+The data does not pass through this process. To load in the background, use 'forebay job submit load'.
 
 With --metadata-only, the master imports the listing in bulk. Repeating that brings the namespace up
 to date with the under store.`,
@@ -84,7 +85,7 @@ to date with the under store.`,
 
 	cmd.Flags().BoolVar(&metadataOnly, "metadata-only", false, "load metadata but not file contents")
 	cmd.Flags().StringVar(&inventory, "inventory", "", cmdline.InventoryUsage)
-	cmd.Flags().IntVarP(&parallel, "jobs", "j", 4, "read this many `files` at a time")
+	cmd.Flags().IntVarP(&parallel, "jobs", "j", 4, "load this many `files` at a time")
 
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		var omitted console.Failures
@@ -128,14 +129,29 @@ to date with the under store.`,
 	return cmd
 }
 
-// loadOne reads a file to the end so that workers cache it.
+// loadAttempts is how often a file is tried while workers are unavailable. The client avoids a
+// worker that has failed, so each attempt uses another.
+const loadAttempts = 4
+
+// loadOne has the workers cache a file, and returns its length.
 func loadOne(t *transfer, c *client.Client, s *dfs.FileStatus) (int64, error) {
-	f, err := c.OpenStatus(t.ctx, s, client.WithReadType(dfs.ReadCache))
+	content, err := jobclient.For(c).Content(t.ctx, s)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = f.Close() }()
-	return f.WriteTo(t.progress.Writer(io.Discard))
+
+	for range loadAttempts {
+		_, err = c.Cache(t.ctx, content, 1)
+		if !dfs.IsKind(err, dfs.Unavailable) {
+			break
+		}
+	}
+	if err != nil {
+		return 0, err
+	}
+
+	t.progress.Advance(int(s.Length))
+	return content.Length, nil
 }
 
 func replicationCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {

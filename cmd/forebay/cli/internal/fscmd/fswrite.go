@@ -39,8 +39,9 @@ func cpCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *co
 	var flags CopyFlags
 	cmd := &cobra.Command{
 		Use: "cp SOURCE TARGET", Short: "Copy files within the namespace", Args: cobra.ExactArgs(2),
-		Long: "Copy files within the namespace, including between under-store mounts. The data passes\nthrough " +
-			"this process.",
+		Long: `Copy files within the namespace, including between under-store mounts. The under store or a
+worker copies the data, and the copy is cached when it is first read. The data passes through this
+process only if the source is not persisted, or the write type is MUST_CACHE or ASYNC_THROUGH.`,
 		Example: "  forebay fs cp /dataset/a.tar /archive/a.tar\n  forebay fs cp -r -j 8 /dataset /archive",
 	}
 
@@ -145,23 +146,15 @@ func copyLink(ctx context.Context, c *client.Client, link string, at dfs.Path, f
 	return err
 }
 
-// copyOne copies the version described by s. If the file is replaced meanwhile, it copies the old
-// version or fails with Stale.
+// copyOne copies the file that s describes.
 func copyOne(t *transfer, c *client.Client, s *dfs.FileStatus, target dfs.Path, opts []client.CreateOption) error {
-	f, err := c.OpenStatus(t.ctx, s)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = f.Close() }()
-
-	w, err := c.Create(t.ctx, string(target),
-		append([]client.CreateOption{client.WithMode(s.PlainMode() &^ dfs.ModeSetID)}, opts...)...)
-	if err != nil {
+	opts = append([]client.CreateOption{client.WithMode(s.PlainMode() &^ dfs.ModeSetID)}, opts...)
+	if err := c.Copy(t.ctx, string(s.Path), string(target), opts...); err != nil {
 		return err
 	}
 
-	_, err = f.WriteTo(t.progress.Writer(w))
-	return w.CloseWithError(err)
+	t.progress.Advance(int(s.Length))
+	return nil
 }
 
 // mvCommand returns the mv command. Without -f, the master checks that the target does not exist,
