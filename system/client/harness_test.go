@@ -40,6 +40,3 @@ var InVirtualTime = inVirtualTime
 
 // OpenParts returns the number of cache files that c has open for short-circuit reads.
 func OpenParts(c *Client) int64 { return c.p.Data.Buffers().OpenExtents }
-
-// Prefetching reports whether f has a stream open to prefetch strided reads.
-func Prefetching(f *File) bool { return f.f.Prefetching() }

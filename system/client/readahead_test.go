@@ -39,19 +39,18 @@ func TestBuffersAreShared(t *testing.T) {
 	}
 }
 
-// TestBuffersOfPatterns checks that prefetching for strided reads counts toward
-// Config.ReadBufferBytes.
+// TestBuffersOfPatterns checks that the readahead of ReadAt counts toward Config.ReadBufferBytes.
 func TestBuffersOfPatterns(t *testing.T) {
 	c, _, _ := remoteFile(t, 1, 1<<20)
-	for limit, want := range map[int64]int64{399: 0, 400: 400} {
+	for limit, want := range map[int64]int64{199: 0, 200: 200} {
 		cl := c.withBuffers(limit)
 		f := c.opens(cl)
-		for i := range int64(4) {
-			_, err := f.ReadAt(make([]byte, 100), i*1000)
+		for i := range int64(3) {
+			_, err := f.ReadAt(make([]byte, 100), 1000+i*100)
 			c.ok(err)
 		}
 
-		if held := cl.Stats().ReadBufferBytes; held != want || client.Prefetching(f) != (want > 0) {
+		if held := cl.Stats().ReadBufferBytes; held != want {
 			t.Errorf("ReadBufferBytes = %d with limit %d, want %d", held, limit, want)
 		}
 

@@ -4,17 +4,17 @@
 // A File prefers a short-circuit read from a worker on this machine. Otherwise a rangeReader
 // streams the data from the workers that may have the block, trying them in the order in which
 // package placement ranks them. It verifies each chunk, and after a failure continues at the same
-// offset on the next worker. Sequential and strided reads request their next ranges early, and long
-// reads are striped across replicas. Package prefetch sees all reads, and has workers fetch ahead
-// from the under store.
+// offset on the next worker. Package readahead decides how far ahead of a read to stream, and the
+// File's streamCache keeps those streams for the following reads. Package prefetch sees all reads,
+// and has workers fetch other files of a directory tree.
 //
 // A Writer cuts data into pages and passes them to a sink, which implements the write type. The
 // sink uses one upload per destination worker. An upload buffers the data that it has sent, so that
 // it can resend the data to another worker after a failure. Close commits the sink and then
 // completes the file at the master.
 //
-// Locks that are held while blocking are taken in this order: File.readMu, File.reopenMu,
-// workerList.loading.
+// Locks that are held while blocking are taken in this order: File.readMu, cachedStream.mu,
+// File.reopenMu, workerList.loading.
 package blockio
 
 import (
@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client/internal/prefetch"
+	"github.com/forebay/forebay/system/client/internal/readahead"
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -42,6 +43,7 @@ type engine struct {
 	prefetcher     *prefetch.Prefetcher
 	following      func(path dfs.Path, limit int) []*dfs.FileStatus
 	replay         *host.Semaphore // limits the bytes that uploads keep for resending
+	detector       *readahead.Detector
 	readahead      readaheadBudget
 	accessed       accessReporter
 	localReads     localReporter
@@ -58,8 +60,8 @@ func New(view *session.View, following func(dfs.Path, int) []*dfs.FileStatus, tr
 		prefetches: newPrefetchBatcher(conn.Context, conn.Host), replay: host.NewSemaphore(conn.Host, maxReplayBytes),
 		abandonRetries: host.NewSemaphore(conn.Host, maxAbandonRetries),
 		localReads:     localReporter{conn: conn, sending: host.NewMutex(conn.Host)},
-		prefetcher: prefetch.New(conn.Context, conn.Host, conn.Config.ReadaheadBytes,
-			!conn.Config.DisableTreePrefetch),
+		prefetcher:     prefetch.New(conn.Context, conn.Host, !conn.Config.DisableTreePrefetch),
+		detector:       readahead.New(conn.Context, conn.Host, conn.Config.ReadaheadBytes),
 	}
 
 	e.readahead.limit = conn.Config.ReadBufferBytes

@@ -2,8 +2,6 @@ package blockio
 
 import (
 	"context"
-	"errors"
-	"io"
 	"sync"
 	"time"
 
@@ -11,9 +9,6 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
-
-// firstWindowBytes is the initial readahead window. It doubles up to Config.ReadaheadBytes.
-const firstWindowBytes = dfs.PageSizeBytes
 
 // File implements client.File. All bytes that it returns belong to one version.
 type File struct {
@@ -31,17 +26,12 @@ type File struct {
 	reopened  bool // the File may no longer switch to a version with other data
 	closed    bool
 
-	strided *stridedReader // prefetches for strided ReadAt and ReadRange calls
+	streams *streamCache
 
 	reopenMu *host.Mutex // held while looking for a newer version
 
-	readMu *host.Mutex // guards the fields below; held while waiting for data
+	readMu *host.Mutex // guards pos; held while waiting for data
 	pos    int64
-	window int64
-	ahead  *rangeReader // the reader at pos, or nil
-	// stripes holds readers for the ranges that come after the range of f.ahead. Each reads from
-	// one replica. They are closed when f.ahead is dropped.
-	stripes []*rangeReader
 }
 
 // Open opens the version that status describes. The File's reads end with ctx.
@@ -57,12 +47,12 @@ func (c *Client) Open(ctx context.Context, status *dfs.FileStatus, o Options) (*
 	}
 
 	f := &File{
-		c: c, o: o, content: newContent(c, status), readMu: host.NewMutex(c.core.Host), window: firstWindowBytes,
+		c: c, o: o, content: newContent(c, status), readMu: host.NewMutex(c.core.Host),
 		reopenMu: host.NewMutex(c.core.Host),
 	}
 	f.reopened, f.content.verified = f.o.ThisVersion, f.o.Verified
 	f.ctx, f.stop = c.core.Host.WithCancel(ctx)
-	f.strided = newStridedReader(c.core.Host, f.ctx)
+	f.streams = &streamCache{core: c.core, ctx: f.ctx}
 	return f, nil
 }
 
@@ -94,69 +84,6 @@ func (f *File) begin(op string, offset int64) (*content, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, string(f.content.status.Path), "offset %d is negative", offset)
 	}
 	return f.content, nil
-}
-
-// ReadAt implements io.ReaderAt.
-func (f *File) ReadAt(p []byte, offset int64) (int, error) { return f.ReadRange(f.ctx, p, offset) }
-
-// ReadRange is like ReadAt, with its own context.
-func (f *File) ReadRange(ctx context.Context, p []byte, offset int64) (int, error) {
-	for done := 0; ; {
-		t, err := f.begin("read", offset)
-		if err != nil {
-			return 0, err
-		}
-
-		n, err := f.readFrom(ctx, t, p[done:], offset+int64(done))
-		if n > 0 && !f.deliver(t) {
-			continue
-		}
-
-		done += n
-		if f.reopen(ctx, t, err) {
-			continue
-		}
-		if err != nil && !errors.Is(err, io.EOF) {
-			err = dfs.Wrap(err, "read", string(t.status.Path))
-		}
-		return done, err
-	}
-}
-
-// readFrom fills p from t. It tries a short-circuit read, the strided prefetcher, a striped read,
-// and finally a single stream.
-func (f *File) readFrom(ctx context.Context, t *content, p []byte, offset int64) (n int, err error) {
-	for n < len(p) {
-		at := offset + int64(n)
-		if at >= t.status.Length {
-			return n, io.EOF
-		}
-
-		if got := t.readLocal(ctx, f.o.ReadType, p[n:], at); got > 0 {
-			n += got
-			continue
-		}
-
-		if n == 0 {
-			n = f.strided.read(ctx, t, f.o.ReadType, p, at)
-			if n > 0 {
-				continue
-			}
-			n = t.readStriped(ctx, f.o.ReadType, p, at)
-			if n > 0 {
-				continue
-			}
-		}
-
-		r := t.newRangeReader(ctx, at, at+int64(len(p)-n), f.o.ReadType)
-		got, err := r.readFull(p[n:min(len(p), n+int(r.end-at))])
-		r.close()
-		n += got
-		if err != nil {
-			return n, err
-		}
-	}
-	return n, nil
 }
 
 // deliver records that bytes of the version t are about to be returned to the caller. It returns
@@ -222,20 +149,7 @@ func (f *File) Close() error {
 	}
 	defer f.readMu.Unlock()
 
-	f.dropAhead()
+	f.streams.close()
 	f.current().close()
-	if err := f.strided.readMu.Lock(context.WithoutCancel(f.ctx)); err != nil {
-		return err
-	}
-	defer f.strided.readMu.Unlock()
-
-	f.strided.drop()
 	return nil
-}
-
-// Prefetching reports whether the strided prefetcher has a stream open. It is for tests.
-func (f *File) Prefetching() bool {
-	_ = f.strided.readMu.Lock(context.Background())
-	defer f.strided.readMu.Unlock()
-	return f.strided.stream != nil
 }

@@ -4,12 +4,13 @@ import (
 	"context"
 	"slices"
 
+	"github.com/forebay/forebay/system/client/internal/readahead"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// This file reads many ranges, or one long one, from several workers in parallel.
+// This file reads many ranges from several workers in parallel.
 
 const (
 	// stripeBytes is the amount of a long read that goes to one replica before the next replica is
@@ -67,6 +68,7 @@ func (t *content) within(r Range) []byte {
 type piece struct {
 	offset int64
 	buf    []byte
+	read   readahead.Read // the read that the piece is part of
 }
 
 func (p *piece) advance(n int) { p.offset, p.buf = p.offset+int64(n), p.buf[n:] }
@@ -81,9 +83,14 @@ func (t *content) stripeEnd(offset int64) int64 {
 // split splits ranges into pieces, in order.
 func (t *content) split(ranges []Range) (pieces []*piece) {
 	for _, r := range ranges {
-		for rest := (piece{r.Offset, t.within(r)}); !rest.done(); {
+		rest := piece{offset: r.Offset, buf: t.within(r)}
+		if len(rest.buf) > stripeBytes { // Shorter ranges would gain nothing from prefetching.
+			rest.read = t.c.core.detector.Begin(t.status, rest.offset, int64(len(rest.buf)))
+		}
+
+		for !rest.done() {
 			n := min(len(rest.buf), int(t.stripeEnd(rest.offset)-rest.offset))
-			pieces = append(pieces, &piece{rest.offset, rest.buf[:n]})
+			pieces = append(pieces, &piece{rest.offset, rest.buf[:n], rest.read})
 			rest.advance(n)
 		}
 	}
@@ -99,6 +106,7 @@ func (t *content) readPieces(ctx context.Context, readType dfs.ReadType, pieces 
 
 	for _, p := range pieces {
 		r := t.newRangeReader(ctx, p.offset, p.offset+int64(len(p.buf)), readType)
+		r.sparse = true
 		_, err := r.readFull(p.buf)
 		r.close()
 		if err != nil {
@@ -106,19 +114,6 @@ func (t *content) readPieces(ctx context.Context, readType dfs.ReadType, pieces 
 		}
 	}
 	return nil
-}
-
-// readStriped reads a long range in parallel, and returns the length of the prefix of p that it
-// filled.
-func (t *content) readStriped(ctx context.Context, readType dfs.ReadType, p []byte, offset int64) int {
-	p = t.within(Range{Offset: offset, Data: p})
-	if len(p) < workersAtOnce*stripeBytes {
-		return 0
-	}
-	if left := t.readParallel(ctx, readType, t.split([]Range{{Offset: offset, Data: p}})); len(left) > 0 {
-		return int(left[0].offset - offset)
-	}
-	return len(p)
 }
 
 // rangeBatch holds the pieces that are read from one worker in one request.
@@ -189,7 +184,7 @@ func (t *content) fetch(ctx context.Context, readType dfs.ReadType, e *rangeBatc
 
 	s, err := t.openRange(ctx, e.worker,
 		&pb.ReadRequest{File: t.fileRef(), Offset: ranges[0].Offset, Length: ranges[0].Length,
-			ReadType: pb.ReadType(readType), ExtraRanges: ranges[1:]})
+			ReadType: pb.ReadType(readType), ExtraRanges: ranges[1:], Sparse: true})
 	if err != nil {
 		return err
 	}
@@ -200,6 +195,7 @@ func (t *content) fetch(ctx context.Context, readType dfs.ReadType, e *rangeBatc
 			if _, err := s.peek(); err != nil {
 				return err
 			}
+			p.read.Delivered(t.prefetchTarget(readType), s.next, s.page.Cached)
 		}
 	}
 	return nil

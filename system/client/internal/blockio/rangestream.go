@@ -27,10 +27,9 @@ type rangeStream struct {
 	stream   pb.Data_ReadClient
 	cancel   context.CancelFunc
 	page     *rpc.ReadPage
-	pieces   [][]byte        // the data of page, as the slices in which it arrived
-	rest     [][]byte        // the unconsumed pieces; none is empty
-	joined   *rpc.PageBuffer // the buffer returned by whole
-	next     int64           // the file offset of the first byte not yet received
+	pieces   [][]byte // the data of page, as the slices in which it arrived
+	rest     [][]byte // the unconsumed pieces; none is empty
+	next     int64    // the file offset of the first byte not yet received
 	end      int64
 	served   bool // a chunk has been received
 	stall    *stallDetector
@@ -77,20 +76,12 @@ func (s *rangeStream) peek() ([]byte, error) {
 	return s.rest[0], nil
 }
 
-// skip consumes n bytes of what peek or whole returned.
+// skip consumes n bytes of what peek returned.
 func (s *rangeStream) skip(n int) {
 	s.rest[0] = s.rest[0][n:]
 	if len(s.rest[0]) == 0 {
 		s.rest = s.rest[1:]
 	}
-}
-
-// ready returns the number of received, unconsumed bytes.
-func (s *rangeStream) ready() (bytes int64) {
-	for _, piece := range s.rest {
-		bytes += int64(len(piece))
-	}
-	return bytes
 }
 
 // copyTo consumes received bytes into p.
@@ -101,25 +92,6 @@ func (s *rangeStream) copyTo(p []byte) (n int) {
 		n += copied
 	}
 	return n
-}
-
-// whole returns the rest of the current chunk as one slice, copying if necessary. It is valid until
-// the next call.
-func (s *rangeStream) whole() []byte {
-	if len(s.rest) < 2 {
-		return s.rest[0]
-	}
-
-	length := 0
-	for _, piece := range s.rest {
-		length += len(piece)
-	}
-
-	s.joined.Free()
-	s.joined = rpc.NewPageBuffer(length)
-	s.copyTo(s.joined.Bytes())
-	s.rest = append(s.pieces[:0], s.joined.Bytes())
-	return s.rest[0]
 }
 
 // receive receives the next chunk and verifies its offset, length and checksum. It returns
@@ -177,8 +149,6 @@ func (s *rangeStream) receive() error {
 func (s *rangeStream) close() {
 	s.cancel()
 	s.page.Free()
-	s.joined.Free()
-	s.joined = nil
 	s.rest = nil
 	s.pieces = nil
 }
@@ -196,7 +166,7 @@ type rangeReader struct {
 	index    uint32 // the index of the block
 	next     int64  // file offset of the next byte to deliver
 	end      int64
-	reserved int64 // bytes reserved in the client's readahead budget
+	sparse   bool // see ReadRequest.sparse
 
 	stream     *rangeStream
 	candidates []*Worker // workers not yet tried in this round
@@ -214,6 +184,18 @@ func (t *content) newRangeReader(ctx context.Context, offset, end int64, readTyp
 		end:   min(end, blockEnd),
 		retry: t.c.core.NewRetrier(ctx),
 	}
+}
+
+// preferWorker makes a reader that has not started try w first. If w fails, the reader tries all
+// workers without backing off.
+func (r *rangeReader) preferWorker(w *Worker) {
+	r.candidates = []*Worker{w}
+	r.progress = true
+}
+
+// hasReceived reports whether the byte at offset can be read without waiting.
+func (r *rangeReader) hasReceived(offset int64) bool {
+	return r.stream != nil && offset < r.stream.next
 }
 
 // peek returns at least one byte, or io.EOF at the end of the range. The bytes are valid until the
@@ -241,27 +223,21 @@ func (r *rangeReader) peek() ([]byte, error) {
 	}
 }
 
-// skip consumes n bytes of what peek returned.
-func (r *rangeReader) skip(n int) {
-	if n > 0 {
-		r.stream.skip(n)
-		r.consumed(n)
-	}
-}
-
 // copyTo consumes received bytes into p. It must follow a successful peek.
 func (r *rangeReader) copyTo(p []byte) int {
 	n := r.stream.copyTo(p)
-	r.consumed(n)
+	r.next += int64(n)
+	r.progress = r.progress || n > 0
 	return n
 }
 
-func (r *rangeReader) consumed(n int) {
-	r.next += int64(n)
-	r.progress = r.progress || n > 0
-	if r.next >= r.end {
-		r.content.c.core.readahead.release(&r.reserved)
+// read copies at least one byte into p, which must not be empty, and reports whether the worker had
+// the bytes cached.
+func (r *rangeReader) read(p []byte) (n int, cached bool, err error) {
+	if _, err := r.peek(); err != nil {
+		return 0, false, err
 	}
+	return r.copyTo(p), r.stream.page.Cached, nil
 }
 
 // readFull fills p, which must not exceed the rest of the range. Bytes returned with an error are
@@ -311,6 +287,7 @@ func (r *rangeReader) open() error {
 func (r *rangeReader) request() *pb.ReadRequest {
 	return &pb.ReadRequest{
 		File: r.content.fileRef(), Offset: r.next, Length: r.end - r.next, ReadType: pb.ReadType(r.readType),
+		Sparse: r.sparse,
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"hash/crc32"
-	"io"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -27,7 +26,6 @@ const (
 	maxLocalExtents = 1024            // open cache files per client
 	maxSkipExponent = 10              // at most 2^10-1 lookups in a row are skipped at a worker
 	localTimeout    = 2 * time.Second // the timeout of OpenLocal and UpdateBackingFile calls
-	localBufferSize = 1 << 20         // the size of WriteTo's buffer
 	maxLocalChunk   = 1 << 20         // the largest accepted checksum chunk
 )
 
@@ -348,56 +346,4 @@ func (l *localExtent) readVerified(p []byte, offset int64) error {
 		p = p[n:]
 	}
 	return nil
-}
-
-// readLocalAtPos is a short-circuit read at the current position. It returns 0 if that is not
-// possible or a stream is open. f.readMu must be held.
-func (f *File) readLocalAtPos(p []byte) int {
-	if f.ahead != nil && f.ahead.next < f.ahead.end {
-		return 0
-	}
-
-	t, err := f.begin("read", f.pos)
-	if err != nil {
-		return 0
-	}
-
-	n := t.readLocal(f.ctx, f.o.ReadType, p, f.pos)
-	if n == 0 || !f.deliver(t) {
-		return 0
-	}
-
-	f.dropAhead()
-	f.pos += int64(n)
-	return n
-}
-
-// buffers holds WriteTo's buffers for short-circuit reads.
-var buffers = sync.Pool{New: func() any { b := make([]byte, localBufferSize); return &b }}
-
-// writeLocal copies to w for as long as short-circuit reads succeed. f.readMu must be held.
-func (f *File) writeLocal(w io.Writer) (written int64, err error) {
-	if f.c.core.shortCircuit.disk == nil {
-		return 0, nil
-	}
-
-	buf := buffers.Get().(*[]byte)
-	defer buffers.Put(buf)
-
-	for {
-		got := f.readLocalAtPos(*buf)
-		if got == 0 {
-			return written, nil
-		}
-
-		n, err := w.Write((*buf)[:got])
-		written += int64(n)
-		f.pos -= int64(got - n)
-		if err != nil {
-			return written, err
-		}
-		if n < got {
-			return written, io.ErrShortWrite
-		}
-	}
 }

@@ -1,8 +1,7 @@
 // Package prefetch decides what workers should fetch before a client reads it. It watches the reads
-// of all interfaces that a client serves, and recognizes two patterns: a file that is read
-// sequentially, and a directory whose small files are read in any order. It acts only after
-// cache misses, buffers no data, and ignores errors, which the read itself then reports. Package
-// blockio calls it.
+// of all interfaces that a client serves, and recognizes a directory whose small files are read in
+// any order. It acts only after cache misses, buffers no data, and ignores errors, which the read
+// itself then reports. Package blockio calls it.
 package prefetch
 
 import (
@@ -30,33 +29,27 @@ type Cluster interface {
 
 // Prefetcher holds the patterns that one client has seen. It is safe for concurrent use.
 type Prefetcher struct {
-	h              host.Host
-	ctx            context.Context
-	maxWindowBytes int64
-	trees          bool
+	h     host.Host
+	ctx   context.Context
+	trees bool
 
 	mu          sync.Mutex
-	runs        map[dfs.FileVersion][]*run
-	readaheads  int // ranges in flight
 	stores      map[dfs.MountID]*store
 	directories map[dfs.Path]*directory
 	readFiles   int // in all directories
 }
 
-// New returns a Prefetcher that works until ctx ends. maxWindowBytes limits the readahead of one
-// sequential reader. Directory trees are prefetched only if trees is set.
-func New(ctx context.Context, h host.Host, maxWindowBytes int64, trees bool) *Prefetcher {
-	return &Prefetcher{h: h, ctx: ctx, maxWindowBytes: maxWindowBytes, trees: trees}
+// New returns a Prefetcher that works until ctx ends. Directory trees are prefetched only if trees
+// is set.
+func New(ctx context.Context, h host.Host, trees bool) *Prefetcher {
+	return &Prefetcher{h: h, ctx: ctx, trees: trees}
 }
 
-// Read records that a range of a persisted file has been read, and whether it was cached. It does
+// Read records that length bytes of a persisted file have been read, and whether they were cached. It does
 // not block.
-func (p *Prefetcher) Read(c Cluster, file *dfs.FileStatus, offset, length int64, cached bool) {
+func (p *Prefetcher) Read(c Cluster, file *dfs.FileStatus, length int64, cached bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if file.Length > dfs.PageSizeBytes {
-		p.readSequential(c, file, offset, length, cached)
-	}
 	if p.trees && file.Length > 0 && file.Length <= smallFileBytes {
 		p.readSmall(c, file, length, cached)
 	}

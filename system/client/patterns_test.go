@@ -32,8 +32,8 @@ func remoteFile(t *testing.T, workers, size int) (*cluster, *client.File, []byte
 	return c, f, data
 }
 
-// TestPatterns checks that strided reads need few requests, and that random reads fetch little
-// extra.
+// TestPatterns checks that nearly sequential reads need few requests, and that random reads fetch
+// little extra.
 func TestPatterns(t *testing.T) {
 	const size, length = 4 << 20, 4096
 	random := rand.New(rand.NewPCG(1, 1))
@@ -43,12 +43,12 @@ func TestPatterns(t *testing.T) {
 	}{
 		"in order":             {func(i int) int { return i * length }, 15},
 		"stride of 5000 bytes": {func(i int) int { return 100 + i*5000 }, 15},
-		"backwards":            {func(i int) int { return size - (i+1)*length }, 15},
-		"overlapping":          {func(i int) int { return i * 1000 }, 15},
+		"out of order":         {func(i int) int { return (i/4*4 + []int{0, 2, 1, 3}[i%4]) * length }, 25},
+		"backwards":            {func(i int) int { return size - (i+1)*length }, 400},
 		"in order, with gaps":  {func(i int) int { return i*length + i/100*50_000 }, 40},
 		"same offset":          {func(int) int { return 77 }, 400},
 		"at random":            {func(int) int { return random.IntN(size - length) }, 400},
-		// Each run of reads ends just when the prefetcher has detected its stride.
+		// Each run of reads ends just when it has earned some readahead.
 		"threes": {func(i int) int { return i/4*40_000%(size-length*4) + i%4*length }, 410},
 	} {
 		c, f, data := remoteFile(t, 1, size)
@@ -71,7 +71,7 @@ func TestPatterns(t *testing.T) {
 	}
 }
 
-// TestPatternEnds checks strided reads across block boundaries and the end of the file.
+// TestPatternEnds checks sequential ReadAt calls across block boundaries and the end of the file.
 func TestPatternEnds(t *testing.T) {
 	c := newCluster(t, 2)
 	data := content(6, 3<<20+1000)
@@ -98,27 +98,26 @@ func TestPatternEnds(t *testing.T) {
 	}
 }
 
-// TestPatternReleasesStream checks that no stream stays open after the last predicted read.
+// TestPatternReleasesStream checks that no stream stays open after the last read.
 func TestPatternReleasesStream(t *testing.T) {
-	_, f, _ := remoteFile(t, 1, 100_000)
+	c, f, _ := remoteFile(t, 1, 100_000)
 	p := make([]byte, 1000)
 	held := 0
 	for i := range 100 {
 		if n, err := f.ReadAt(p, int64(i*1000)); n != len(p) || err != nil {
 			t.Fatalf("read %d: %d bytes, %v", i, n, err)
 		}
-		if client.Prefetching(f) {
+		if c.client.Stats().ReadBufferBytes > 0 {
 			held++
 		}
 	}
 
-	if client.Prefetching(f) || held < 50 {
-		t.Errorf("Prefetching = %v at EOF and true during %d reads; want false and at least 50",
-			client.Prefetching(f), held)
+	if bytes := c.client.Stats().ReadBufferBytes; bytes != 0 || held < 50 {
+		t.Errorf("%d bytes are held at EOF, and some during %d reads; want 0 and at least 50", bytes, held)
 	}
 }
 
-// TestPatternUnderFaults checks that strided reads return correct data despite corrupt chunks and
+// TestPatternUnderFaults checks that ReadAt calls return correct data despite corrupt chunks and
 // broken streams.
 func TestPatternUnderFaults(t *testing.T) {
 	c, f, data := remoteFile(t, 2, 2<<20)
@@ -147,7 +146,7 @@ func TestPatternUnderFaults(t *testing.T) {
 	}
 }
 
-// TestPatternsOfMany checks concurrent readers with interleaved and separate strides.
+// TestPatternsOfMany checks concurrent readers with interleaved and separate ranges.
 func TestPatternsOfMany(t *testing.T) {
 	_, f, data := remoteFile(t, 1, 4<<20)
 	var wg sync.WaitGroup

@@ -1,0 +1,192 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/workloads"
+)
+
+// openNew puts a file into the store, and opens it.
+func (s *slowStore) openNew(ctx context.Context, name string, size int64) *client.File {
+	s.check(s.Store.Put(name, 1, size))
+	f, err := s.client.Open(ctx, "/"+name, client.WithSyncInterval(0))
+	s.check(err)
+	return f
+}
+
+// cost returns the requests and bytes that work causes at the store.
+func (s *slowStore) cost(ctx context.Context, work func()) (requests, fetched int64) {
+	before := s.Store.Counts().Requests
+	_, fetched = s.measure(ctx, work)
+	return int64(s.Store.Counts().Requests - before), fetched
+}
+
+// readInPieces reads a range as a kernel does: four requests at a time, which may overtake each
+// other.
+func (s *slowStore) readInPieces(ctx context.Context, f *client.File, offset, length int64) {
+	const pieceBytes, atOnce = 256 << 10, 4
+	for end := offset + length; offset < end; offset += atOnce * pieceBytes {
+		order := s.rng.Perm(atOnce)
+		if offset == 0 {
+			order = []int{0, 1, 2, 3} // The kernel waits for the first request.
+		}
+
+		s.check(workloads.Parallel(ctx, s.node, atOnce, atOnce, func(_ context.Context, i int) error {
+			at := offset + int64(order[i])*pieceBytes
+			_, err := f.ReadAt(make([]byte, max(min(pieceBytes, end-at), 0)), at)
+			return err
+		}))
+	}
+}
+
+// TestSequentialRequests checks that a cold sequential read costs one request for its first page
+// and one for each 4 MiB, however it is made, and that it leaves the file cached.
+func TestSequentialRequests(t *testing.T) {
+	onSlowStore(t, 512<<20, func(ctx context.Context, s *slowStore) {
+		drain := func(r io.Reader, bufferBytes int) {
+			_, err := io.CopyBuffer(struct{ io.Writer }{io.Discard}, struct{ io.Reader }{r}, make([]byte, bufferBytes))
+			s.check(err)
+		}
+		methods := []struct {
+			name string
+			read func(*client.File)
+		}{
+			{"Read", func(f *client.File) { drain(f, 32<<10) }},
+			{"ReadAt", func(f *client.File) { drain(io.NewSectionReader(f, 0, f.Size()), 100_000) }},
+			{"WriteTo", func(f *client.File) { _, err := f.WriteTo(io.Discard); s.check(err) }},
+			{"one ReadAt", func(f *client.File) { _, err := f.ReadAt(make([]byte, f.Size()), 0); s.check(err) }},
+			{"out of order", func(f *client.File) { s.readInPieces(ctx, f, 0, f.Size()) }},
+		}
+
+		for _, size := range []int64{3 << 20, 40 << 20} {
+			for _, m := range methods {
+				f := s.openNew(ctx, fmt.Sprint(m.name, size), size)
+				requests, fetched := s.cost(ctx, func() { m.read(f) })
+				t.Logf("%s of %d MiB: %d requests", m.name, size>>20, requests)
+				if most := 1 + (size+4<<20-1)/(4<<20); requests > most || fetched != size {
+					t.Errorf("%s: %d requests for %d bytes, want at most %d for %d", m.name, requests, fetched, most, size)
+				}
+				s.check(f.Close())
+			}
+		}
+	})
+}
+
+// TestReadersOfOneFile checks that readers of different parts of one open file each get readahead,
+// and together leave the file cached.
+func TestReadersOfOneFile(t *testing.T) {
+	const readers, part = 4, 32 << 20
+	onSlowStore(t, 512<<20, func(ctx context.Context, s *slowStore) {
+		f := s.openNew(ctx, "shared", readers*part)
+		requests, fetched := s.cost(ctx, func() {
+			s.check(workloads.Parallel(ctx, s.node, readers, readers, func(ctx context.Context, i int) error {
+				s.readInPieces(ctx, f, int64(i)*part, part)
+				return nil
+			}))
+		})
+
+		t.Logf("%d requests, %d bytes", requests, fetched)
+		if most := int64(readers * (8 + part/(4<<20))); requests > most || fetched > f.Size()+readers<<20 {
+			t.Errorf("%d requests for %d bytes, want at most %d for %d", requests, fetched, most, f.Size())
+		}
+
+		status, err := s.client.Stat(ctx, "/shared", client.WithLocations())
+		s.check(err)
+		if status.CachedBytes != f.Size() {
+			t.Errorf("%d bytes of %d are cached", status.CachedBytes, f.Size())
+		}
+	})
+}
+
+// TestColumnReads checks that reading one column of a wide file, after its footer, fetches at most
+// three times the bytes that are read, and that reading it again uses the cache.
+func TestColumnReads(t *testing.T) {
+	const columns, footerBytes = 20, 64 << 10
+	onSlowStore(t, 512<<20, func(ctx context.Context, s *slowStore) {
+		for _, shape := range []struct{ groups, chunkBytes int64 }{
+			{200, 5000}, {30, 110_000}, {8, 400_000}, {4, 1_100_000}, {1, 3_200_000}, {2, 9_000_000},
+		} {
+			for _, column := range []int64{0, 7} {
+				for _, inPieces := range []bool{false, true} {
+					name := fmt.Sprintf("%+v,column=%d,pieces=%v", shape, column, inPieces)
+					f := s.openNew(ctx, name, shape.groups*columns*shape.chunkBytes+footerBytes)
+					read := func() {
+						_, err := f.ReadAt(make([]byte, footerBytes), f.Size()-footerBytes)
+						s.check(err)
+
+						for group := range shape.groups {
+							offset := (group*columns + column) * shape.chunkBytes
+							if inPieces {
+								s.readInPieces(ctx, f, offset, shape.chunkBytes)
+								continue
+							}
+							_, err := f.ReadAt(make([]byte, shape.chunkBytes), offset)
+							s.check(err)
+						}
+					}
+
+					requests, fetched := s.cost(ctx, read)
+					ratio := float64(fetched) / float64(shape.groups*shape.chunkBytes)
+					t.Logf("%s: %.2f times, %d requests", name, ratio, requests)
+					if ratio > 3 {
+						t.Errorf("%s: %.2f times the column was fetched, want at most 3", name, ratio)
+					}
+
+					// Pieces in another order may cause readahead that the first read did not.
+					if _, again := s.cost(ctx, read); again > 0 && (!inPieces || again > fetched/2) {
+						t.Errorf("%s: the second read fetched %d bytes", name, again)
+					}
+					s.check(f.Close())
+				}
+			}
+		}
+	})
+}
+
+// TestIdleFileHoldsNoBuffers checks that a file that stays open gives up its streams, and that
+// reading can continue afterwards.
+func TestIdleFileHoldsNoBuffers(t *testing.T) {
+	onSlowStore(t, 64<<20, func(ctx context.Context, s *slowStore) {
+		f := s.openNew(ctx, "idle", 8<<20)
+		for range 2 {
+			_, err := io.CopyN(io.Discard, f, 1500_000)
+			s.check(err)
+			active := s.client.Stats().ReadBufferBytes
+
+			s.check(s.node.Sleep(ctx, time.Minute))
+			if idle := s.client.Stats().ReadBufferBytes; active == 0 || idle != 0 {
+				t.Errorf("%d bytes are held while reading and %d when idle, want some and none", active, idle)
+			}
+		}
+	})
+}
+
+// TestCopyBypassesClient checks that Copy reads no data, unless only the cache has the source.
+func TestCopyBypassesClient(t *testing.T) {
+	onSlowStore(t, 64<<20, func(ctx context.Context, s *slowStore) {
+		data := bytes.Repeat([]byte("forebay"), 500_000)
+		s.check(s.client.WriteFile(ctx, "/source", data, client.WithWriteType(dfs.WriteCacheThrough)))
+
+		copyTo := func(target string, wantRead int) {
+			before := s.client.Stats().BytesRead
+			s.check(s.client.Copy(ctx, "/source", target, client.WithWriteType(dfs.WriteCacheThrough)))
+			if read := s.client.Stats().BytesRead - before; read != int64(wantRead) {
+				t.Errorf("copying to %s read %d bytes, want %d", target, read, wantRead)
+			}
+			if got, err := s.client.ReadFile(ctx, target); err != nil || !bytes.Equal(got, data) {
+				t.Errorf("%s has %d bytes that differ from the source: %v", target, len(got), err)
+			}
+		}
+
+		copyTo("/copy", 0)
+		s.check(s.Store.On(s.node).Remove(ctx, "source"))
+		copyTo("/rescued", len(data))
+	})
+}

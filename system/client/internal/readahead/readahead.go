@@ -1,0 +1,308 @@
+// Package readahead detects sequential reads. One Detector sees all reads of a client, whichever
+// method, open file or interface they come from, and groups them into runs. For each read it
+// decides how far to stream ahead from the worker, and whether the worker should fetch whole pages
+// from the under store. While a run misses the cache, it also has workers fetch the following
+// ranges in parallel.
+//
+// Readahead is proportional to what a run has read, so a random reader causes little more to be
+// fetched than it reads. The exception is a run from the start of a file, which usually goes on to
+// the end.
+//
+// The package buffers no data, and ignores errors, which the read itself then reports. Package
+// blockio calls it.
+package readahead
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+const (
+	// sequentialBytes is the length from which a run is prefetched, unless it is at the start of
+	// the file.
+	sequentialBytes = 4 << 20
+	// The stream of a shorter run doubles up to smallWindowBytes, and then grows slowly to a page.
+	// From that length the run is not sparse either, unless it follows a footer.
+	smallWindowBytes = 256 << 10
+	// kernelAheadBytes is how much of a run a kernel may have read ahead of its program. It does
+	// not count toward the window of a run that follows a footer.
+	kernelAheadBytes = 2 << 20
+	// rangeBytes is the size of one prefetch request to the under store. Block sizes need not be
+	// multiples of it.
+	rangeBytes = 4 << 20
+	// firstWindowBytes is how much is prefetched once the first page of a file has been read.
+	firstWindowBytes = 2 * rangeBytes
+
+	// SlackBytes is the furthest that a read may be from the end of a run to belong to it. The
+	// kernel's readahead requests arrive out of order, and page faults skip a little.
+	SlackBytes = 2 << 20
+
+	maxRunsPerFile  = 64  // beyond this number, the least recently used run is forgotten
+	generationFiles = 512 // a file is forgotten after one to two times as many others were read
+	maxPrefetches   = 128 // at this number, runs wait to extend their windows
+)
+
+// Cluster accesses the cluster on behalf of the reader.
+type Cluster interface {
+	// Prefetch makes a worker cache a range within one block, and returns the number of bytes that
+	// were not cached yet.
+	Prefetch(ctx context.Context, file *dfs.FileStatus, offset, length int64, why pb.PrefetchReason) (int64, error)
+	// CacheBytes returns the capacity of the smallest worker, or 0 if that is unknown. It does not
+	// block.
+	CacheBytes() int64
+}
+
+// Detector holds the runs of one client. It is safe for concurrent use, and never blocks.
+type Detector struct {
+	h              host.Host
+	ctx            context.Context
+	maxWindowBytes int64
+
+	mu            sync.Mutex // also guards all histories and runs
+	recent, older map[dfs.FileVersion]*history
+	prefetches    int // ranges in flight
+}
+
+// New returns a Detector that prefetches until ctx ends. maxWindowBytes limits the readahead of one
+// run.
+func New(ctx context.Context, h host.Host, maxWindowBytes int64) *Detector {
+	return &Detector{h: h, ctx: ctx, maxWindowBytes: maxWindowBytes, recent: map[dfs.FileVersion]*history{}}
+}
+
+// history holds the recent reads of one file.
+type history struct {
+	runs []*run // the most recently used is last
+	// footerRead is set when a run begins with the file's last bytes. Readers of formats such as
+	// Parquet and ZIP do that, and then read only parts of the file, which may include its start.
+	footerRead bool
+}
+
+// run is a sequence of nearly contiguous reads. A file has several runs if several programs, or
+// threads, read it.
+type run struct {
+	start, end int64 // the range that spans the reads
+	bytes      int64 // how much of that range they requested
+	delivered  int64 // the end of the furthest data that they have received
+	fromStart  bool
+	// afterFooter is set if the file's footer was read first. The run is then likely to be short.
+	afterFooter bool
+
+	prefetched int64 // the offset up to which prefetching has been requested
+	// cold is set by a cache miss, and cleared when a prefetch finds its range cached or fails.
+	cold bool
+}
+
+// length returns the bytes that the run has read, less those that it has skipped.
+func (r *run) length() int64 {
+	skipped := r.end - r.start - r.bytes
+	return max(r.bytes-skipped, 0)
+}
+
+// sequential reports whether the run is likely to need the rest of the pages that it touches.
+func (r *run) sequential() bool {
+	if r.afterFooter {
+		return r.length() >= sequentialBytes
+	}
+	return r.fromStart || r.length() >= smallWindowBytes
+}
+
+// Read is the Detector's advice for one read.
+type Read struct {
+	// StreamEnd is the offset up to which a new stream should request data. It is at least the end
+	// of the read, and at most the end of the file.
+	StreamEnd int64
+	// Sparse reports that the data around the read is unlikely to be needed.
+	Sparse bool
+
+	d      *Detector
+	file   *dfs.FileStatus
+	run    *run  // nil if there is nothing to prefetch
+	earned int64 // the length of the run before this read
+}
+
+// Begin records a read of a nonempty range within a file. The caller then reports the data that
+// arrives to Read.Delivered.
+func (d *Detector) Begin(file *dfs.FileStatus, offset, length int64) Read {
+	end := offset + length
+	if length == file.Length && length <= dfs.PageSizeBytes {
+		return Read{StreamEnd: end} // Small files would push all others out of the history.
+	}
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	h := d.historyOf(file.File())
+	r, sequential := h.find(offset, length)
+	if r == nil {
+		if offset > 0 && end == file.Length && !sequential {
+			h.noteFooter()
+		}
+		r = &run{
+			start: offset, end: offset, delivered: offset, fromStart: offset == 0 && !h.footerRead,
+			afterFooter: h.footerRead,
+		}
+	}
+	h.touch(r)
+
+	earned := r.length()
+	sparse := !sequential && !r.sequential()
+	r.bytes += max(end-max(offset, r.end), 0)
+	r.end = max(r.end, end)
+
+	streamEnd := min(r.streamEnd(offset, end, earned), offset+d.maxWindowBytes, file.Length)
+	return Read{StreamEnd: max(streamEnd, end), Sparse: sparse, d: d, file: file, run: r, earned: earned}
+}
+
+// historyOf returns a file's history, which it creates if necessary. d.mu must be held.
+func (d *Detector) historyOf(file dfs.FileVersion) *history {
+	if h := d.recent[file]; h != nil {
+		return h
+	}
+
+	h := d.older[file]
+	if h == nil {
+		h = &history{}
+	}
+	if len(d.recent) == generationFiles {
+		d.older = d.recent
+		d.recent = map[dfs.FileVersion]*history{}
+	}
+	d.recent[file] = h
+	return h
+}
+
+// find returns the longest run that a read continues, or nil, and reports whether the read is near
+// any sequential run.
+//
+// A read shortly before the end of a run has either arrived late, or is the first of another
+// reader. So it fills a gap in that run, but does not continue it.
+func (h *history) find(offset, length int64) (continued *run, sequential bool) {
+	for _, r := range h.runs {
+		slack := min(max(r.length(), length), SlackBytes)
+		switch {
+		case offset == r.delivered || (r.end <= offset && offset <= r.end+slack):
+			if continued == nil || r.length() >= continued.length() {
+				continued = r
+			}
+		case max(r.start, r.end-SlackBytes) <= offset && offset < r.end:
+			r.bytes = min(r.bytes+length, r.end-r.start)
+			sequential = sequential || r.sequential()
+		}
+	}
+	return continued, sequential
+}
+
+// noteFooter records that the file's footer was read. A short run from the start of the file was
+// then only a look at its header.
+func (h *history) noteFooter() {
+	h.footerRead = true
+	for _, r := range h.runs {
+		if r.length() < dfs.PageSizeBytes {
+			r.fromStart = false
+			r.afterFooter = true
+		}
+	}
+}
+
+// touch makes r the most recently used run.
+func (h *history) touch(r *run) {
+	if i := slices.Index(h.runs, r); i >= 0 {
+		h.runs = slices.Delete(h.runs, i, i+1)
+	} else if len(h.runs) == maxRunsPerFile {
+		h.runs = slices.Delete(h.runs, 0, 1)
+	}
+	h.runs = append(h.runs, r)
+}
+
+// streamEnd returns how far to stream for the read [offset, end), before which the run's length was
+// earned.
+func (r *run) streamEnd(offset, end, earned int64) int64 {
+	switch {
+	case earned == 0:
+		return end
+	case r.fromStart && end <= dfs.PageSizeBytes:
+		return dfs.PageSizeBytes
+	case !r.fromStart && earned < sequentialBytes:
+		return offset + min(max(earned/2, min(earned, smallWindowBytes)), dfs.PageSizeBytes)
+	case r.afterFooter:
+		return offset + earned - kernelAheadBytes
+	case r.cold:
+		// End where a prefetched range ends. The under store then gets the same requests, whether
+		// the stream or the prefetch reaches the worker first.
+		return rangeEnd(max(offset+earned, end))
+	}
+	return offset + earned
+}
+
+// rangeEnd rounds an offset up to a multiple of rangeBytes.
+func rangeEnd(offset int64) int64 { return (offset + rangeBytes - 1) / rangeBytes * rangeBytes }
+
+// Delivered records that the read has received its data up to offset, and whether the last of it
+// was cached. It extends the run's prefetching, unless c is nil.
+func (a Read) Delivered(c Cluster, offset int64, cached bool) {
+	d, r := a.d, a.run
+	if r == nil {
+		return
+	}
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	r.delivered = max(r.delivered, offset)
+	r.cold = r.cold || !cached
+	if !r.cold || c == nil {
+		return
+	}
+
+	window := d.maxWindowBytes
+	if capacity := c.CacheBytes(); capacity > 0 {
+		window = min(window, capacity/4) // A larger window would evict itself.
+	}
+	wanted := r.prefetchEnd(a.earned)
+
+	r.prefetched = max(r.prefetched, r.delivered)
+	for r.prefetched < min(wanted, r.delivered+window, a.file.Length) && d.prefetches < maxPrefetches {
+		from := r.prefetched
+		blockBytes := max(a.file.BlockSize, 1)
+		r.prefetched = min(from-from%rangeBytes+rangeBytes, from-from%blockBytes+blockBytes, wanted, a.file.Length)
+		d.prefetch(c, a.file, r, from, r.prefetched-from)
+	}
+}
+
+// prefetchEnd returns the offset up to which the run should be prefetched. The window grows with
+// each round trip, until the reader no longer waits.
+func (r *run) prefetchEnd(earned int64) int64 {
+	switch {
+	case r.fromStart && r.length() >= dfs.PageSizeBytes && r.delivered >= dfs.PageSizeBytes:
+		return rangeEnd(max(r.delivered+max(2*min(r.delivered, r.length()), firstWindowBytes), r.end))
+	case earned >= sequentialBytes && r.afterFooter:
+		return max((r.end+earned-kernelAheadBytes)/rangeBytes*rangeBytes, r.end)
+	case earned >= sequentialBytes:
+		return rangeEnd(r.end + 2*earned)
+	case r.end-r.delivered > rangeBytes:
+		return r.end // One long read is fetched in parallel too.
+	}
+	return 0
+}
+
+// prefetch has a range cached in the background. d.mu must be held.
+func (d *Detector) prefetch(c Cluster, file *dfs.FileStatus, r *run, offset, length int64) {
+	d.prefetches++
+	d.h.Go("readahead", func() {
+		fetched, err := c.Prefetch(d.ctx, file, offset, length, pb.PrefetchReason_PREFETCH_READAHEAD)
+
+		d.mu.Lock()
+		defer d.mu.Unlock()
+
+		d.prefetches--
+		// A range next to the reader proves nothing, because the reader itself may have fetched it.
+		if err != nil || fetched > 0 || offset > r.delivered+firstWindowBytes {
+			r.cold = err == nil && fetched > 0
+		}
+	})
+}
