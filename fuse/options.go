@@ -119,7 +119,7 @@ func (o Options) kernelOptions() fuse.MountOptions {
 		FsName: cmp.Or(o.Source, "forebay:"+string(o.Root)), Name: "forebay",
 		AllowOther: o.AllowOther, DirectMount: os.Geteuid() == 0,
 		Options:  []string{"default_permissions"}, // the kernel checks permissions without a request
-		MaxWrite: server.MaxTransferBytes, MaxReadAhead: server.MaxTransferBytes,
+		MaxWrite: server.MaxTransferBytes, MaxReadAhead: server.ReadaheadBytes,
 		MaxBackground: 64, // concurrent asynchronous requests, mostly readahead
 		// Splicing does not help: replies are already in memory, and the largest do not fit into a
 		// pipe.

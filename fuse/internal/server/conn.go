@@ -20,8 +20,13 @@ import (
 	"github.com/forebay/forebay/system/metrics"
 )
 
-// MaxTransferBytes is the size of the largest READ or WRITE, and of the kernel's readahead window.
+// MaxTransferBytes is the size of the largest READ or WRITE.
 const MaxTransferBytes = 1 << 20
+
+// ReadaheadBytes is the size of the kernel's readahead window. The kernel reads that much around
+// each fault in a mapped file, so a larger window makes random reads expensive. The client's own
+// readahead serves sequential readers.
+const ReadaheadBytes = 256 << 10
 
 // Conn is a FUSE connection. Until Mount or Resume attaches it to the kernel, invalidations do
 // nothing.
@@ -243,13 +248,13 @@ func (c *Conn) notify(code int32, body []byte) error {
 	return send(raw, message)
 }
 
-// RaiseReadahead sets the kernel's readahead window for the mount at point to MaxTransferBytes. The
-// default of 128 KiB needs eight times as many requests. Without root it has no effect.
+// RaiseReadahead sets the kernel's readahead window for the mount at point to ReadaheadBytes. The
+// default of 128 KiB needs twice as many requests. Without root it has no effect.
 func RaiseReadahead(point string) {
 	var s syscall.Stat_t
 	if syscall.Stat(point, &s) == nil {
 		path := fmt.Sprintf("/sys/class/bdi/%d:%d/read_ahead_kb", unix.Major(s.Dev), unix.Minor(s.Dev))
-		_ = os.WriteFile(path, fmt.Append(nil, MaxTransferBytes>>10), 0)
+		_ = os.WriteFile(path, fmt.Append(nil, ReadaheadBytes>>10), 0)
 	}
 }
 
