@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -34,6 +36,7 @@ type fixture struct {
 	cluster *testcluster.Cluster
 	root    *client.Client
 	env     []string
+	fuse    *testcluster.Node // the FUSE mount, or nil
 }
 
 func start(t *testing.T, target string) *fixture {
@@ -48,7 +51,7 @@ func start(t *testing.T, target string) *fixture {
 	var err error
 	f.cluster, err = testcluster.Start(testcluster.Config{
 		Binary: testenv.Forebay(t), Dir: f.dir, Masters: 3, Workers: 3, Capacity: "1GiB", RootURI: under, TLS: true,
-		WorkerHosts: true, Env: []string{"FOREBAY_SECURITY_MOUNTS=" + f.dir},
+		WorkerHosts: true, Metrics: true, Env: []string{"FOREBAY_SECURITY_MOUNTS=" + f.dir},
 	})
 	f.ok(err)
 	t.Cleanup(func() { f.ok(f.cluster.Close()) })
@@ -107,6 +110,14 @@ func (f *fixture) control(w http.ResponseWriter, r *http.Request) error {
 		})
 	case "/holders": // List the addresses of the workers that hold each block of a file.
 		return f.holders(ctx, w, path)
+	case "/sync": // Discover a file that was put into the under store.
+		_, err := f.root.Stat(ctx, path, client.WithSyncInterval(0))
+		return err
+	case "/fuse": // Return the path of the FUSE mount.
+		_, err := fmt.Fprint(w, f.fuse.Point())
+		return err
+	case "/fetched": // Return the number of the workers' store requests, and the bytes fetched.
+		return f.fetched(ctx, w)
 	case "/rotate": // Invalidate all block tokens.
 		return f.rotate(ctx)
 	case "/kill":
@@ -114,6 +125,39 @@ func (f *fixture) control(w http.ResponseWriter, r *http.Request) error {
 	}
 	return errors.New("unknown command")
 }
+
+func (f *fixture) fetched(ctx context.Context, w io.Writer) error {
+	totals := map[string]float64{}
+	for _, worker := range f.cluster.Nodes("worker") {
+		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+worker.HTTP+"/metrics", nil)
+		if err != nil {
+			return err
+		}
+
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			return err
+		}
+
+		text, err := io.ReadAll(response.Body)
+		if err := errors.Join(err, response.Body.Close()); err != nil {
+			return err
+		}
+
+		for _, sample := range workerSample.FindAllStringSubmatch(string(text), -1) {
+			value, err := strconv.ParseFloat(sample[2], 64)
+			if err != nil {
+				return err
+			}
+			totals[sample[1]] += value
+		}
+	}
+
+	_, err := fmt.Fprintf(w, "%.0f %.0f", totals["store_requests"], totals["worker_fetched_bytes"])
+	return err
+}
+
+var workerSample = regexp.MustCompile(`(?m)^forebay_(store_requests|worker_fetched_bytes)_total\S* (\S+)$`)
 
 func (f *fixture) holders(ctx context.Context, w http.ResponseWriter, path string) error {
 	workers, err := admin.For(f.root).Workers(ctx)
@@ -242,4 +286,18 @@ func TestPython(t *testing.T) {
 	for _, guide := range []string{"python", "pytorch", "tensorflow"} {
 		f.example(guide, "python")
 	}
+}
+
+// TestPythonReadahead measures what Parquet columns and sequential reads fetch. Run it with -v to
+// see the figures.
+func TestPythonReadahead(t *testing.T) {
+	testenv.NeedFUSE(t)
+	f := start(t, "test-python")
+
+	var err error
+	f.fuse, err = f.cluster.Mount(t.Context(), "mount")
+	f.ok(err)
+	t.Cleanup(f.fuse.Unmount)
+
+	f.pytest("readahead", "python", "python/tests/test_readahead.py")
 }

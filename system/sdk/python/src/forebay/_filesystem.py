@@ -24,11 +24,13 @@ from fsspec.utils import stringify_path
 from forebay._errors import ForebayError, make_error
 from forebay._masters import Masters
 from forebay._proto import Message, pb
+from forebay._readahead import Readahead, join
 from forebay._reader import OpenFile, Plan, Reader
 from forebay._transport import Credentials, Transport
 from forebay._writer import WriteOptions, Writer
 
 _COPY_BYTES = 32 << 20
+_LINE_BYTES = 4 << 10  # how much readline examines at a time
 _APPEND_ATTEMPTS = 3
 _TYPES = {pb.FILE_TYPE_FILE: "file", pb.FILE_TYPE_DIRECTORY: "directory", pb.FILE_TYPE_SYMLINK: "link"}
 
@@ -425,9 +427,6 @@ class ForebayFileSystem(AsyncFileSystem):
             return await self._client.reader.open(self._strip_protocol(path))
         return await self._create(path, mode[0])
 
-    async def _read(self, file: OpenFile, start: int, end: int) -> bytes:
-        return await self._client.reader.read(file, start, end)
-
     # fsspec derives the other blocking methods from their coroutines by itself.
     chmod = sync_wrapper(_chmod)
     mv = sync_wrapper(_mv)
@@ -458,13 +457,48 @@ def _discard_writers() -> None:
             file.discard()
 
 
+class _Reads:
+    """The reads of one open file, on whichever event loop is current, as after fork()."""
+
+    def __init__(self, fs: ForebayFileSystem, file: OpenFile) -> None:
+        self._fs, self._file = fs, file
+        self._readahead: Readahead | None = None
+        self._last = (0, b"")  # the offset and the data of the piece that was read last
+
+    def buffered(self, start: int, end: int) -> bytes | None:
+        """Returns a range if that needs no event loop, which would be slow for small reads."""
+        offset, data = self._last
+        end = min(end, self._file.ref.length)
+        if start >= end:
+            return b""
+        return data[start - offset : end - offset] if offset <= start and end <= offset + len(data) else None
+
+    async def read(self, start: int, end: int) -> bytes:
+        if (data := self.buffered(start, end)) is not None:
+            return data
+        if not self._readahead or self._readahead.loop is not asyncio.get_running_loop():
+            self._readahead = Readahead(self._fs._client.reader, self._file)
+
+        pieces = await self._readahead.read(start, min(end, self._file.ref.length))
+        self._last = pieces[-1]
+        return join(pieces, start, end)
+
+    def close(self) -> None:
+        """Ends the readahead. It does not block, because the garbage collector may call it."""
+        readahead, self._readahead, self._last = self._readahead, None, (0, b"")
+        if readahead and not readahead.loop.is_closed():
+            readahead.loop.call_soon_threadsafe(readahead.drop)
+
+
 class ForebayFile(AbstractBufferedFile):
     """An open file. A reader sees one version. A writer changes the file when it is closed."""
 
     def __init__(self, fs: ForebayFileSystem, path: str, mode: str, handle: Any, **kwargs: Any) -> None:
         self._handle, self._pid = handle, os.getpid()
+        self._reads = _Reads(fs, handle)
         kwargs["size"] = handle.ref.length if mode == "rb" else None
         kwargs["block_size"] = kwargs.get("block_size") or "default"
+        kwargs["cache_type"] = kwargs.get("cache_type") or "none"
         super().__init__(fs, path, mode, **kwargs)
         if mode == "ab":
             self.loc = handle.length
@@ -472,7 +506,16 @@ class ForebayFile(AbstractBufferedFile):
             _writers[id(self)] = self
 
     def _fetch_range(self, start: int, end: int) -> bytes:
-        return cast(bytes, sync(self.fs.loop, self.fs._read, self._handle, start, end))
+        if (data := self._reads.buffered(start, end)) is not None:
+            return data
+        return cast(bytes, sync(self.fs.loop, self._reads.read, start, end))
+
+    def readuntil(self, char: bytes = b"\n", blocks: int | None = None) -> bytes:
+        return cast(bytes, super().readuntil(char, blocks or _LINE_BYTES))
+
+    def close(self) -> None:
+        self._reads.close()
+        super().close()
 
     def _upload_chunk(self, final: bool = False) -> bool:
         if self._pid != os.getpid():  # The parent process owns the write.
@@ -506,11 +549,16 @@ class ForebayAsyncFile(AbstractAsyncStreamedFile):
 
     def __init__(self, fs: ForebayFileSystem, path: str, mode: str, handle: Any, **kwargs: Any) -> None:
         self._handle = handle
+        self._reads = _Reads(fs, handle)
         kwargs["size"] = handle.ref.length if mode == "rb" else None
         super().__init__(fs, path, mode, **kwargs)
 
     async def _fetch_range(self, start: int, end: int) -> bytes:
-        return cast(bytes, await self.fs._read(self._handle, start, end))
+        return await self._reads.read(start, end)
+
+    async def close(self) -> None:
+        self._reads.close()
+        await super().close()
 
     async def _initiate_upload(self) -> None:
         pass

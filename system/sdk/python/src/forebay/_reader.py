@@ -19,7 +19,7 @@ from forebay._proto import Message, pb
 FAILS_OVER = TRANSIENT | {"UNAUTHENTICATED", "CORRUPTED", "UNKNOWN", "INTERNAL"}
 
 _ROUTE_BLOCKS = 16  # blocks whose workers one request returns
-_PIECE_BYTES, _PIECES_AT_ONCE = 4 << 20, 8  # A long read is divided, so that workers fetch it in parallel.
+PIECE_BYTES, _PIECES_AT_ONCE = 4 << 20, 8  # A long read is divided, so that workers fetch it in parallel.
 _BATCH_FILES, _BATCH_BYTES, _SMALL_BYTES = 256, 8 << 20, 1 << 20
 _LOOKUPS_AT_ONCE = 1024
 _AVOID_SECONDS = 10  # how long a worker that has failed is tried last
@@ -103,18 +103,18 @@ class Reader:
                     opened.append(e)
         return opened
 
-    async def read(self, file: OpenFile, start: int, end: int) -> bytes:
-        """Returns a range of a file, clipped to its length."""
+    async def read(self, file: OpenFile, start: int, end: int, sparse: bool = True) -> bytes:
+        """Returns a range of a file, clipped to its length. sparse means that the data around it is not needed."""
         end, size, pieces = min(end, file.ref.length), file.ref.block_size, []
         while start < end:
-            stop = min(end, (start // size + 1) * size, (start // _PIECE_BYTES + 1) * _PIECE_BYTES)
+            stop = min(end, (start // size + 1) * size, (start // PIECE_BYTES + 1) * PIECE_BYTES)
             pieces.append((start, stop))
             start = stop
         limit = asyncio.Semaphore(_PIECES_AT_ONCE)
 
         async def piece(start: int, stop: int) -> list[bytes]:
             async with limit:
-                return await self._read_piece(file, start, stop)
+                return await self._read_piece(file, start, stop, sparse)
 
         try:
             return b"".join(chunk for chunks in await gather(piece(*p) for p in pieces) for chunk in chunks)
@@ -124,7 +124,7 @@ class Reader:
             e.filename = file.status.path
             raise
 
-    async def _read_piece(self, file: OpenFile, offset: int, end: int) -> list[bytes]:
+    async def _read_piece(self, file: OpenFile, offset: int, end: int, sparse: bool) -> list[bytes]:
         """Reads a range within one block. After a failure, it continues at another worker."""
         index, chunks, retry = offset // file.ref.block_size, [], Retry(self._masters.timeout)
         while True:
@@ -134,7 +134,7 @@ class Reader:
             for address in self.order(file.workers[index]):
                 try:
                     async with self._transport.call(address, "Data/Read", pb.ReadRequest, pb.ReadResponse) as stream:
-                        request = pb.ReadRequest(file=file.ref, offset=offset, length=end - offset)
+                        request = pb.ReadRequest(file=file.ref, offset=offset, length=end - offset, sparse=sparse)
                         await stream.send_message(request, end=True)
                         async for chunk in stream:
                             data = chunk.data
