@@ -106,7 +106,7 @@ func (r *localReporter) flush() {
 
 // noteLocalRead accounts for a successful short-circuit read from the worker at address.
 func (c *Client) noteLocalRead(address string, s *dfs.FileStatus, readType dfs.ReadType, offset, length int64) {
-	c.noteRead(s, readType, offset, length, true)
+	c.noteRead(s, readType, length, true)
 	c.core.localReads.add(address, s, readType, offset, length)
 	c.core.Counters.BytesRead.Add(length)
 	c.core.Counters.BytesFromCache.Add(length)

@@ -11,9 +11,9 @@ import (
 )
 
 // noteRead shows a read to the client's prefetcher.
-func (c *Client) noteRead(s *dfs.FileStatus, readType dfs.ReadType, offset, length int64, cached bool) {
+func (c *Client) noteRead(s *dfs.FileStatus, readType dfs.ReadType, length int64, cached bool) {
 	if readType != dfs.ReadNoCache && s.Persist == dfs.Persisted {
-		c.core.prefetcher.Read(prefetchCluster{c}, s, offset, length, cached)
+		c.core.prefetcher.Read(prefetchCluster{c}, s, length, cached)
 	}
 }
 

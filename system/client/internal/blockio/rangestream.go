@@ -139,7 +139,7 @@ func (s *rangeStream) receive() error {
 		s.c.Counters.BytesFromCache.Add(length)
 	}
 
-	s.content.c.noteRead(s.content.status, s.readType, s.next, length, s.page.Cached)
+	s.content.c.noteRead(s.content.status, s.readType, length, s.page.Cached)
 	s.rest = s.pieces
 	s.next += length
 	return nil

@@ -120,7 +120,7 @@ func (c *Client) readBatch(
 		if got.Cached {
 			c.core.Counters.BytesFromCache.Add(s.Length)
 		}
-		c.noteRead(s, readType, 0, s.Length, got.Cached)
+		c.noteRead(s, readType, s.Length, got.Cached)
 	}
 }
 
