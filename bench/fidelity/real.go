@@ -50,7 +50,7 @@ func startRig(ctx context.Context, binary, dir string, workers int) (*rig, error
 	if err == nil {
 		r.c, err = r.cluster.Client(func(c *hostclient.Config) {
 			// A workload measures the cost of one kind of operation, which prefetching would hide.
-			c.Host, c.DisableTreePrefetch = counting{c.Host, r.counts}, true
+			c.Host, c.DisablePrefetch = counting{c.Host, r.counts}, true
 		})
 	}
 

@@ -121,7 +121,7 @@ func (s *simulation) work(w Workload) error {
 	var err error
 	s.c, err = s.cluster.ClientOn(s.node, func(c *hostclient.Config) {
 		c.Host = counting{host.Host(s.node), s.counts}
-		c.DisableTreePrefetch = true
+		c.DisablePrefetch = true
 	})
 	if err != nil {
 		return err

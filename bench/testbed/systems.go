@@ -61,7 +61,7 @@ type System struct {
 	Eviction         string
 	WriteType        dfs.WriteType
 	NoShortCircuit   bool // read over gRPC, as a client on another machine does
-	NoPrefetch       bool // see client.Config.DisableTreePrefetch
+	NoPrefetch       bool // see client.Config.DisablePrefetch
 	Metrics          bool // see testcluster.Config.Metrics
 	// Machine, if not nil, makes all nodes of a Simulated system share one machine with these
 	// costs, as the processes of an embedded cluster do.
@@ -280,7 +280,7 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 		c.Identity = client.CurrentUser()
 		c.DisableShortCircuit = s.NoShortCircuit
 		c.Timeout = 5 * time.Minute
-		c.DisableTreePrefetch = s.NoPrefetch
+		c.DisablePrefetch = s.NoPrefetch
 	})
 	if err != nil {
 		return err

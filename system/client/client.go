@@ -57,9 +57,9 @@ type Config struct {
 	// DisableShortCircuit streams all data from workers, instead of reading the cache files of a
 	// worker on this machine directly.
 	DisableShortCircuit bool
-	// DisableTreePrefetch stops workers from fetching the other small files of a directory
+	// DisablePrefetch stops workers from fetching the other small files of a directory
 	// after this client has read several that were not cached.
-	DisableTreePrefetch bool
+	DisablePrefetch bool
 	// MetadataCache caches the results of Stat under leases from the leader, without weakening
 	// consistency. When another client changes a cached file, the change waits until this client
 	// has acknowledged the invalidation.
@@ -147,7 +147,7 @@ func newClient(cfg Config, env parts.Environment) (*Client, error) {
 		ReadaheadBytes: cfg.ReadaheadBytes, ReadBufferBytes: cfg.ReadBufferBytes,
 		DisableShortCircuit: cfg.DisableShortCircuit, MetadataCache: cfg.MetadataCache, Pin: env.Pin,
 		TrustListings: cfg.TrustListings || cfg.MetadataCache, Coalescer: env.Coalescer,
-		DisableTreePrefetch: cfg.DisableTreePrefetch,
+		DisablePrefetch: cfg.DisablePrefetch,
 	}, transportConn)
 	if err != nil {
 		return nil, err

@@ -59,7 +59,7 @@ type VersionOption interface {
 
 // WithoutSync prevents comparing metadata with the under store. A directory that was never listed
 // is still loaded.
-func WithoutSync() SyncOption { return WithSyncInterval(-1) }
+func WithoutSync() SyncOption { return WithSyncInterval(dfs.SyncNever) }
 
 // WithUnmappable makes List and WalkDir call f for each directory that has under-store entries
 // whose names are not valid in a Forebay path. f is called before the directory's first entry is
@@ -155,7 +155,8 @@ func WithTTL(ttl time.Duration, action dfs.TTLAction) CreateOption {
 }
 
 // WithSyncInterval overrides the sync interval of the under-store mount: metadata older than d is
-// first compared with the under store. Zero always compares, and a negative d never does.
+// first compared with the under store. Zero always compares. d may also be dfs.SyncAuto or
+// dfs.SyncNever.
 func WithSyncInterval(d time.Duration) SyncOption {
 	return option.Func(func(o *options) { o.SyncInterval = &d })
 }

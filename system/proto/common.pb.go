@@ -1005,7 +1005,8 @@ type Mount struct {
 	// Secret values are replaced by "***", except in responses to workers.
 	Options map[string]string `protobuf:"bytes,6,rep,name=options,proto3" json:"options,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// How long cached metadata is used before it is synced with the under store again. If 0, every
-	// access syncs. If negative, only the first access does.
+	// access syncs. -2 is the default, which grows from 1 to 10 minutes while a directory is
+	// unchanged. With any other negative value, only the first access syncs.
 	SyncInterval  int64 `protobuf:"varint,7,opt,name=sync_interval,json=syncInterval,proto3" json:"sync_interval,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

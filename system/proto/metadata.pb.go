@@ -1329,9 +1329,9 @@ type Result struct {
 	LockDelegated    bool      `protobuf:"varint,28,opt,name=lock_delegated,json=lockDelegated,proto3" json:"lock_delegated,omitempty"`          // for LockFile
 	MoreRecords      bool      `protobuf:"varint,29,opt,name=more_records,json=moreRecords,proto3" json:"more_records,omitempty"`                // another page of records follows
 	NextQuotaInode   uint64    `protobuf:"varint,30,opt,name=next_quota_inode,json=nextQuotaInode,proto3" json:"next_quota_inode,omitempty"`     // where the next page of quotas starts; 0 after the last
-	// If a leased status depends on an under store, it may be used only for fresh_ns of its lease,
-	// measured from the request. After that, it may still be used whenever a later result for a
-	// sibling has said so: siblings_fresh_ns applies to all such statuses in the same directory.
+	// If fresh_ns is not 0, the status may be used only for that part of its lease, measured from the
+	// request. siblings_fresh_ns extends that time for all of the client's leased statuses in the
+	// same directory.
 	FreshNs         int64 `protobuf:"varint,31,opt,name=fresh_ns,json=freshNs,proto3" json:"fresh_ns,omitempty"`
 	SiblingsFreshNs int64 `protobuf:"varint,32,opt,name=siblings_fresh_ns,json=siblingsFreshNs,proto3" json:"siblings_fresh_ns,omitempty"`
 	unknownFields   protoimpl.UnknownFields

@@ -65,7 +65,7 @@ type Mount struct {
 	Shared   bool              // accessible to every user
 	Options  map[string]string // secrets are masked in listings
 	// SyncInterval is how old metadata may get before it is compared with the under store. Zero
-	// means on every access, and a negative value never.
+	// means on every access. It may also be dfs.SyncAuto, the CLI's default, or dfs.SyncNever.
 	SyncInterval time.Duration
 }
 

@@ -51,7 +51,7 @@ func ConfigureClient(c *config.Client, cfg client.Config) client.Config {
 	cfg.Timeout, cfg.KeepAlive = c.Timeout, c.KeepAlive
 	cfg.BlockSizeBytes, cfg.Replication = int64(c.Block.Size), int32(c.Replication.Durable)
 	cfg.ReadaheadBytes, cfg.ReadBufferBytes = int64(c.ReadAhead), int64(c.ReadBuffers)
-	cfg.DisableShortCircuit, cfg.DisableTreePrefetch = !c.Local, !c.Prefetch
+	cfg.DisableShortCircuit, cfg.DisablePrefetch = !c.Local, !c.Prefetch
 	return cfg
 }
 

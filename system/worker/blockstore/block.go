@@ -48,7 +48,7 @@ type block struct {
 	refs       int
 
 	unreadBytes int64 // the length of the cached pages, while the block is unread
-	usage       blockUsage
+	usage       recency
 }
 
 // filePair is the data file and meta file of a file version on one tier. Its fields are guarded by

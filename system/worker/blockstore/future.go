@@ -124,7 +124,7 @@ func (s *Store) HasFreeSpace(bytes int64) bool {
 // victim removes the next block to evict from a tier's policy, and returns it. It prefers, in this
 // order:
 //
-//  1. idle blocks
+//  1. idle unread blocks and, with the epoch policy or while there is a plan, other idle blocks
 //  2. blocks that a plan has finished with
 //  3. the choice of the policy
 //  4. unread blocks

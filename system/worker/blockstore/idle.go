@@ -20,9 +20,10 @@ import (
 //
 //   - it has not been accessed,
 //   - its directory has had no cold access, and
-//   - no sibling of its directory has had one while their parent was being traversed. That is the
-//     case if the last traversedDirectories of its subdirectories to have a cold access all had it
-//     within traversalPeriod, as the class directories of a data set do.
+//   - no sibling of its directory has had one that traversed their parent.
+//
+// A cold access traverses the parent if traversedDirectories of the parent's subdirectories have
+// had one within traversalPeriod, as the class directories of a data set do.
 //
 // Only cold accesses count for a directory, so that a few hot files do not protect all others.
 //
@@ -87,8 +88,8 @@ type blockList struct {
 	sequence uint64
 }
 
-// blockUsage is the part of a block that usage maintains.
-type blockUsage struct {
+// recency is the part of a block that usage maintains.
+type recency struct {
 	list         *blockList // nil until the block has a page, and after it is unlinked
 	file         *file
 	older, newer *block
@@ -204,7 +205,7 @@ func (u *usage) remove(b *block) {
 	}
 
 	list.unlink(b)
-	b.usage = blockUsage{}
+	b.usage = recency{}
 	d := list.directory
 	for tierIndex := range d.lists {
 		if list == &d.lists[tierIndex] && list.oldest == nil {
@@ -290,7 +291,7 @@ func (d *directory) lastUse() time.Duration {
 }
 
 func (l *blockList) push(b *block, usedAt time.Duration) {
-	b.usage = blockUsage{list: l, file: b.usage.file, older: l.newest, usedAt: usedAt}
+	b.usage = recency{list: l, file: b.usage.file, older: l.newest, usedAt: usedAt}
 	if l.newest == nil {
 		l.oldest = b
 	} else {

@@ -6,7 +6,7 @@
 // package placement ranks them. It verifies each chunk, and after a failure continues at the same
 // offset on the next worker. Package readahead decides how far ahead of a read to stream, and the
 // File's streamCache keeps those streams for the following reads. Package prefetch sees all reads,
-// and has workers fetch other files of a directory tree.
+// and has workers fetch the other small files of the directories being read.
 //
 // A Writer cuts data into pages and passes them to a sink, which implements the write type. The
 // sink uses one upload per destination worker. An upload buffers the data that it has sent, so that
@@ -60,7 +60,7 @@ func New(view *session.View, following func(dfs.Path, int) []*dfs.FileStatus, tr
 		prefetches: newPrefetchBatcher(conn.Context, conn.Host), replay: host.NewSemaphore(conn.Host, maxReplayBytes),
 		abandonRetries: host.NewSemaphore(conn.Host, maxAbandonRetries),
 		localReads:     localReporter{conn: conn, sending: host.NewMutex(conn.Host)},
-		prefetcher:     prefetch.New(conn.Context, conn.Host, !conn.Config.DisableTreePrefetch),
+		prefetcher:     prefetch.New(conn.Context, conn.Host, !conn.Config.DisablePrefetch),
 		detector:       readahead.New(conn.Context, conn.Host, conn.Config.ReadaheadBytes),
 	}
 

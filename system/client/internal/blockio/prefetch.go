@@ -17,7 +17,7 @@ func (c *Client) noteRead(s *dfs.FileStatus, readType dfs.ReadType, length int64
 	}
 }
 
-// prefetchCluster implements prefetch.Cluster.
+// prefetchCluster implements prefetch.Cluster and readahead.Cluster.
 type prefetchCluster struct{ c *Client }
 
 func (p prefetchCluster) Prefetch(

@@ -68,7 +68,7 @@ func (t *content) within(r Range) []byte {
 type piece struct {
 	offset int64
 	buf    []byte
-	read   readahead.Read // the read that the piece is part of
+	read   readahead.Advice // the read that the piece is part of
 }
 
 func (p *piece) advance(n int) { p.offset, p.buf = p.offset+int64(n), p.buf[n:] }

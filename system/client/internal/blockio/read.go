@@ -17,7 +17,7 @@ type fileRead struct {
 	ctx         context.Context
 	content     *content
 	offset, end int64 // the part that is still to be read
-	advice      readahead.Read
+	advice      readahead.Advice
 	// partial is set if the call may return, or wait for its caller, before it reaches end.
 	partial bool
 	// own is a stream that belongs to this read alone, because it does not read ahead.

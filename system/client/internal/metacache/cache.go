@@ -84,7 +84,7 @@ type cachedStatus struct {
 	who    *rpc.Caller
 	status *dfs.FileStatus
 	lease  Span
-	fresh  Span // the start of the lease, during which the status needs no sync with an under store
+	fresh  Span // the first part of the lease, during which the status needs no sync with an under store
 }
 
 // remaining returns how much longer v may be used. parent is the directory of its entry.

@@ -22,16 +22,13 @@ type Cluster interface {
 	// Children lists the entries of a directory after a name, with the number of cached bytes of
 	// each file. It requests pageEntries entries at a time.
 	Children(ctx context.Context, dir dfs.Path, startAfter string, pageEntries int32) iter.Seq2[*dfs.FileStatus, error]
-	// CacheBytes returns the capacity of the smallest worker, or 0 if that is unknown. It does not
-	// block.
-	CacheBytes() int64
 }
 
 // Prefetcher holds the patterns that one client has seen. It is safe for concurrent use.
 type Prefetcher struct {
-	h     host.Host
-	ctx   context.Context
-	trees bool
+	h       host.Host
+	ctx     context.Context
+	enabled bool
 
 	mu          sync.Mutex
 	stores      map[dfs.MountID]*store
@@ -39,18 +36,19 @@ type Prefetcher struct {
 	readFiles   int // in all directories
 }
 
-// New returns a Prefetcher that works until ctx ends. Directory trees are prefetched only if trees
-// is set.
-func New(ctx context.Context, h host.Host, trees bool) *Prefetcher {
-	return &Prefetcher{h: h, ctx: ctx, trees: trees}
+// New returns a Prefetcher that works until ctx ends. It does nothing unless enabled is set.
+func New(ctx context.Context, h host.Host, enabled bool) *Prefetcher {
+	return &Prefetcher{h: h, ctx: ctx, enabled: enabled}
 }
 
 // Read records that length bytes of a persisted file have been read, and whether they were cached. It does
 // not block.
 func (p *Prefetcher) Read(c Cluster, file *dfs.FileStatus, length int64, cached bool) {
+	if !p.enabled || file.Length == 0 || file.Length > smallFileBytes {
+		return
+	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.trees && file.Length > 0 && file.Length <= smallFileBytes {
-		p.readSmall(c, file, length, cached)
-	}
+	p.readSmall(c, file, length, cached)
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
@@ -63,15 +64,17 @@ type Detector struct {
 	ctx            context.Context
 	maxWindowBytes int64
 
-	mu            sync.Mutex // also guards all histories and runs
-	recent, older map[dfs.FileVersion]*history
-	prefetches    int // ranges in flight
+	mu         sync.Mutex // also guards all histories and runs
+	files      flow.RecentMap[dfs.FileVersion, *history]
+	prefetches int // ranges in flight
 }
 
 // New returns a Detector that prefetches until ctx ends. maxWindowBytes limits the readahead of one
 // run.
 func New(ctx context.Context, h host.Host, maxWindowBytes int64) *Detector {
-	return &Detector{h: h, ctx: ctx, maxWindowBytes: maxWindowBytes, recent: map[dfs.FileVersion]*history{}}
+	d := &Detector{h: h, ctx: ctx, maxWindowBytes: maxWindowBytes}
+	d.files.Limit = 2 * generationFiles
+	return d
 }
 
 // history holds the recent reads of one file.
@@ -111,33 +114,33 @@ func (r *run) sequential() bool {
 	return r.fromStart || r.length() >= smallWindowBytes
 }
 
-// Read is the Detector's advice for one read.
-type Read struct {
+// Advice is the Detector's advice for one read.
+type Advice struct {
 	// StreamEnd is the offset up to which a new stream should request data. It is at least the end
 	// of the read, and at most the end of the file.
 	StreamEnd int64
 	// Sparse reports that the data around the read is unlikely to be needed.
 	Sparse bool
 
-	d      *Detector
-	file   *dfs.FileStatus
-	run    *run  // nil if there is nothing to prefetch
-	earned int64 // the length of the run before this read
+	d          *Detector
+	file       *dfs.FileStatus
+	run        *run  // nil if there is nothing to prefetch
+	priorBytes int64 // the length of the run before this read
 }
 
 // Begin records a read of a nonempty range within a file. The caller then reports the data that
-// arrives to Read.Delivered.
-func (d *Detector) Begin(file *dfs.FileStatus, offset, length int64) Read {
+// arrives to Advice.Delivered.
+func (d *Detector) Begin(file *dfs.FileStatus, offset, length int64) Advice {
 	end := offset + length
 	if length == file.Length && length <= dfs.PageSizeBytes {
-		return Read{StreamEnd: end} // Small files would push all others out of the history.
+		return Advice{StreamEnd: end} // Small files would push all others out of the history.
 	}
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
 	h := d.historyOf(file.File())
-	r, sequential := h.find(offset, length)
+	r, sequential := h.match(offset, length)
 	if r == nil {
 		if offset > 0 && end == file.Length && !sequential {
 			h.noteFooter()
@@ -149,39 +152,31 @@ func (d *Detector) Begin(file *dfs.FileStatus, offset, length int64) Read {
 	}
 	h.touch(r)
 
-	earned := r.length()
+	priorBytes := r.length()
 	sparse := !sequential && !r.sequential()
 	r.bytes += max(end-max(offset, r.end), 0)
 	r.end = max(r.end, end)
 
-	streamEnd := min(r.streamEnd(offset, end, earned), offset+d.maxWindowBytes, file.Length)
-	return Read{StreamEnd: max(streamEnd, end), Sparse: sparse, d: d, file: file, run: r, earned: earned}
+	streamEnd := min(r.streamEnd(offset, end, priorBytes), offset+d.maxWindowBytes, file.Length)
+	return Advice{StreamEnd: max(streamEnd, end), Sparse: sparse, d: d, file: file, run: r, priorBytes: priorBytes}
 }
 
 // historyOf returns a file's history, which it creates if necessary. d.mu must be held.
 func (d *Detector) historyOf(file dfs.FileVersion) *history {
-	if h := d.recent[file]; h != nil {
-		return h
-	}
-
-	h := d.older[file]
+	h := d.files.Get(file)
 	if h == nil {
 		h = &history{}
 	}
-	if len(d.recent) == generationFiles {
-		d.older = d.recent
-		d.recent = map[dfs.FileVersion]*history{}
-	}
-	d.recent[file] = h
+	d.files.Put(file, h)
 	return h
 }
 
-// find returns the longest run that a read continues, or nil, and reports whether the read is near
-// any sequential run.
+// match credits a read to the runs whose gaps it fills. It returns the longest run that the read
+// continues, or nil, and reports whether it fills a gap in a sequential run.
 //
 // A read shortly before the end of a run has either arrived late, or is the first of another
 // reader. So it fills a gap in that run, but does not continue it.
-func (h *history) find(offset, length int64) (continued *run, sequential bool) {
+func (h *history) match(offset, length int64) (continued *run, sequential bool) {
 	for _, r := range h.runs {
 		slack := min(max(r.length(), length), SlackBytes)
 		switch {
@@ -220,23 +215,23 @@ func (h *history) touch(r *run) {
 }
 
 // streamEnd returns how far to stream for the read [offset, end), before which the run's length was
-// earned.
-func (r *run) streamEnd(offset, end, earned int64) int64 {
+// priorBytes.
+func (r *run) streamEnd(offset, end, priorBytes int64) int64 {
 	switch {
-	case earned == 0:
+	case priorBytes == 0:
 		return end
 	case r.fromStart && end <= dfs.PageSizeBytes:
 		return dfs.PageSizeBytes
-	case !r.fromStart && earned < sequentialBytes:
-		return offset + min(max(earned/2, min(earned, smallWindowBytes)), dfs.PageSizeBytes)
+	case !r.fromStart && priorBytes < sequentialBytes:
+		return offset + min(max(priorBytes/2, min(priorBytes, smallWindowBytes)), dfs.PageSizeBytes)
 	case r.afterFooter:
-		return offset + earned - kernelAheadBytes
+		return offset + priorBytes - kernelAheadBytes
 	case r.cold:
 		// End where a prefetched range ends. The under store then gets the same requests, whether
 		// the stream or the prefetch reaches the worker first.
-		return rangeEnd(max(offset+earned, end))
+		return rangeEnd(max(offset+priorBytes, end))
 	}
-	return offset + earned
+	return offset + priorBytes
 }
 
 // rangeEnd rounds an offset up to a multiple of rangeBytes.
@@ -244,7 +239,7 @@ func rangeEnd(offset int64) int64 { return (offset + rangeBytes - 1) / rangeByte
 
 // Delivered records that the read has received its data up to offset, and whether the last of it
 // was cached. It extends the run's prefetching, unless c is nil.
-func (a Read) Delivered(c Cluster, offset int64, cached bool) {
+func (a Advice) Delivered(c Cluster, offset int64, cached bool) {
 	d, r := a.d, a.run
 	if r == nil {
 		return
@@ -263,7 +258,7 @@ func (a Read) Delivered(c Cluster, offset int64, cached bool) {
 	if capacity := c.CacheBytes(); capacity > 0 {
 		window = min(window, capacity/4) // A larger window would evict itself.
 	}
-	wanted := r.prefetchEnd(a.earned)
+	wanted := r.prefetchEnd(a.priorBytes)
 
 	r.prefetched = max(r.prefetched, r.delivered)
 	for r.prefetched < min(wanted, r.delivered+window, a.file.Length) && d.prefetches < maxPrefetches {
@@ -276,14 +271,14 @@ func (a Read) Delivered(c Cluster, offset int64, cached bool) {
 
 // prefetchEnd returns the offset up to which the run should be prefetched. The window grows with
 // each round trip, until the reader no longer waits.
-func (r *run) prefetchEnd(earned int64) int64 {
+func (r *run) prefetchEnd(priorBytes int64) int64 {
 	switch {
 	case r.fromStart && r.length() >= dfs.PageSizeBytes && r.delivered >= dfs.PageSizeBytes:
 		return rangeEnd(max(r.delivered+max(2*min(r.delivered, r.length()), firstWindowBytes), r.end))
-	case earned >= sequentialBytes && r.afterFooter:
-		return max((r.end+earned-kernelAheadBytes)/rangeBytes*rangeBytes, r.end)
-	case earned >= sequentialBytes:
-		return rangeEnd(r.end + 2*earned)
+	case priorBytes >= sequentialBytes && r.afterFooter:
+		return max((r.end+priorBytes-kernelAheadBytes)/rangeBytes*rangeBytes, r.end)
+	case priorBytes >= sequentialBytes:
+		return rangeEnd(r.end + 2*priorBytes)
 	case r.end-r.delivered > rangeBytes:
 		return r.end // One long read is fetched in parallel too.
 	}

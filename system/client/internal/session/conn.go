@@ -44,7 +44,7 @@ type Config struct {
 	WorkerListAge       time.Duration
 	ReadType            dfs.ReadType
 	ReadaheadBytes      int64
-	DisableTreePrefetch bool
+	DisablePrefetch     bool
 	ReadBufferBytes     int64
 	DisableShortCircuit bool
 	MetadataCache       bool

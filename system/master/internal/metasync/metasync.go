@@ -2,8 +2,8 @@
 // (times.go). Package understore decides what to sync and when; namespace.Evaluator decides how to
 // apply the differences.
 //
-// Path syncs one path, Children one directory, and List or Load a tree. Concurrent callers of Path
-// or Children for the same target share one sync.
+// Path and Confirm sync one path, Children one directory, and List or Load a tree. Concurrent calls
+// of Path, Confirm or Children for the same target share one sync.
 //
 // A listing must not undo what Forebay changes while it runs. Path, and Children for all but huge
 // directories, hold a path lock, for which writes through Forebay wait. Longer listings run under a
@@ -55,7 +55,7 @@ type Syncer struct {
 	largeListings *host.Semaphore
 
 	mu       sync.Mutex
-	inFlight *flow.Singleflight[Target, struct{}]
+	inFlight *flow.Singleflight[syncKey, struct{}]
 	slots    map[dfs.MountID]*host.Semaphore // per mount, so that a hung under store does not delay others
 }
 
@@ -64,41 +64,41 @@ type Syncer struct {
 func New(h host.Host, m *namespace.StateMachine, e *namespace.Evaluator,
 	open func(context.Context, *mounttable.Mount) (ufs.Store, error), onRemoved namespace.Removed) *Syncer {
 	return &Syncer{h: h, m: m, e: e, open: open, onRemoved: onRemoved, slots: map[dfs.MountID]*host.Semaphore{},
-		Times: newTimes(h, m.Mounts), inFlight: flow.NewSingleflight[Target, struct{}](h),
+		Times: newTimes(h, m.Mounts), inFlight: flow.NewSingleflight[syncKey, struct{}](h),
 		largeListings: host.NewSemaphore(h, maxLargeListings)}
 }
 
 // Path loads or syncs one path, along with any unknown ancestors. It is not an error if the under
 // store does not have the path.
 func (s *Syncer) Path(ctx context.Context, p dfs.Path) error {
-	return s.syncShared(ctx, Target{p, Entry}, false, s.syncPath)
+	return s.syncShared(ctx, syncKey{Target: Target{p, Entry}}, false, s.syncPath)
 }
 
 // Children loads or syncs the direct children of a directory. A directory that is missing from the
 // under store is removed. If the root of the mount is missing, Children returns UnderStore and
 // removes nothing, because the cause may be an unmounted disk.
 func (s *Syncer) Children(ctx context.Context, p dfs.Path) error {
-	return s.syncShared(ctx, Target{p, Children}, false, s.syncChildren)
+	return s.syncShared(ctx, syncKey{Target: Target{p, Children}}, false, s.syncChildren)
 }
 
 // SyncNow is like Path or Children, but guarantees that the under store is queried after the call
 // begins, as a sync interval of 0 requires.
 func (s *Syncer) SyncNow(ctx context.Context, p dfs.Path, children bool) error {
 	if children {
-		return s.syncShared(ctx, Target{p, Children}, true, s.syncChildren)
+		return s.syncShared(ctx, syncKey{Target: Target{p, Children}}, true, s.syncChildren)
 	}
-	return s.syncShared(ctx, Target{p, Entry}, true, s.syncPath)
+	return s.syncShared(ctx, syncKey{Target: Target{p, Entry}}, true, s.syncPath)
 }
 
 // Confirm is like Path, but needs only one request for an entry that is unchanged. In return, it
 // does not notice if keys appear below the name of an object.
 func (s *Syncer) Confirm(ctx context.Context, p dfs.Path) error {
-	return s.syncShared(ctx, Target{p, Entry}, false, s.confirm)
+	return s.syncShared(ctx, syncKey{Target{p, Entry}, true}, false, s.confirm)
 }
 
 // ConfirmNow is like Confirm, with the guarantee of SyncNow.
 func (s *Syncer) ConfirmNow(ctx context.Context, p dfs.Path) error {
-	return s.syncShared(ctx, Target{p, Entry}, true, s.confirm)
+	return s.syncShared(ctx, syncKey{Target{p, Entry}, true}, true, s.confirm)
 }
 
 // confirm implements Confirm. It takes no path lock unless the entry has changed.

@@ -8,17 +8,23 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
+// syncKey identifies the calls that can share a sync.
+type syncKey struct {
+	Target
+	confirmOnly bool // see Confirm, which checks less than Path
+}
+
 // syncShared runs work once for all concurrent callers that sync the same path or listing, and
-// gives them the same result. If the caller that runs work is canceled, the others retry. If fresh
+// gives them the same result. If the caller that runs work is canceled, the others retry. If mustBeginNow
 // is true, the caller does not accept a sync that was already in progress, because that sync may
 // have missed an earlier change.
 func (s *Syncer) syncShared(
-	ctx context.Context, t Target, fresh bool, work func(context.Context, dfs.Path) error,
+	ctx context.Context, t syncKey, mustBeginNow bool, work func(context.Context, dfs.Path) error,
 ) error {
 	for first := true; ; first = false {
-		_, shared, err := s.inFlight.Do(ctx, t, func() (struct{}, error) { return struct{}{}, s.runSync(ctx, t, work) })
+		_, shared, err := s.inFlight.Do(ctx, t, func() (struct{}, error) { return struct{}{}, s.runSync(ctx, t.Target, work) })
 		abandoned := dfs.IsKind(err, dfs.Canceled) || dfs.IsKind(err, dfs.DeadlineExceeded)
-		if !shared || (!abandoned && !(fresh && first)) {
+		if !shared || (!abandoned && !(mustBeginNow && first)) {
 			return err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
 )
 
@@ -71,8 +72,8 @@ type Times struct {
 	mounts func() *mounttable.Table
 
 	mu       sync.Mutex
-	entries  RecentMap[dfs.Path, time.Time]
-	listings RecentMap[Target, listingTime]
+	entries  flow.RecentMap[dfs.Path, time.Time]
+	listings flow.RecentMap[Target, listingTime]
 	moves    map[dfs.Path]time.Time // earlier times at or below these paths describe other entries
 	reset    time.Time              // syncs that began earlier are not recorded
 }
@@ -87,8 +88,8 @@ type listingTime struct {
 func newTimes(h host.Host, mounts func() *mounttable.Table) *Times {
 	return &Times{
 		h: h, mounts: mounts, moves: map[dfs.Path]time.Time{},
-		entries:  RecentMap[dfs.Path, time.Time]{Limit: maxSyncTimes},
-		listings: RecentMap[Target, listingTime]{Limit: maxSyncTimes},
+		entries:  flow.RecentMap[dfs.Path, time.Time]{Limit: maxSyncTimes},
+		listings: flow.RecentMap[Target, listingTime]{Limit: maxSyncTimes},
 	}
 }
 
@@ -209,8 +210,11 @@ func (t *Times) markChanged(dir dfs.Path) {
 	}
 
 	restart(Target{dir, Children})
-	for restart(Target{dir, Tree}); !dir.IsRoot(); restart(Target{dir, Tree}) {
-		dir = dir.Parent()
+	for ; ; dir = dir.Parent() {
+		restart(Target{dir, Tree})
+		if dir.IsRoot() {
+			return
+		}
 	}
 }
 
@@ -241,33 +245,3 @@ func (t *Times) resetLocked(now time.Time) {
 	clear(t.moves)
 	t.reset = now
 }
-
-// RecentMap is a map with at most Limit keys. When it is full, it forgets the half that was written
-// longest ago. It is not safe for concurrent use.
-type RecentMap[K comparable, V any] struct {
-	Limit        int
-	newer, older map[K]V
-}
-
-// Get returns the value of k, or the zero value.
-func (m *RecentMap[K, V]) Get(k K) V {
-	if v, ok := m.newer[k]; ok {
-		return v
-	}
-	return m.older[k]
-}
-
-// Put sets the value of k.
-func (m *RecentMap[K, V]) Put(k K, v V) {
-	if m.newer == nil || len(m.newer) >= m.Limit/2 {
-		m.newer, m.older = map[K]V{}, m.newer
-	}
-	m.newer[k] = v
-	delete(m.older, k)
-}
-
-// Len returns the number of keys.
-func (m *RecentMap[K, V]) Len() int { return len(m.newer) + len(m.older) }
-
-// Clear removes all keys.
-func (m *RecentMap[K, V]) Clear() { m.newer, m.older = nil, nil }

@@ -85,9 +85,10 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 
 	switch {
 	case understore.IsAbsent(err) && rel != "":
-		want.ExactName = !f.override && !f.trustListing && !dfs.NeverSyncs(q.Interval)
+		want.RecheckAbsence = !f.override && !f.trustListing && !dfs.NeverSyncs(q.Interval)
 		known = dfs.IsKind(err, dfs.NotDirectory) || v.absenceKnown(p)
 	case dfs.IsKind(err, dfs.PermissionDenied) && mount.POSIX:
+		// The mode of a directory may have changed in the store.
 	case err != nil:
 		return
 	case f.children && n.IsDir():
@@ -99,7 +100,7 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 	}
 
 	validity := v.validity(q, interval)
-	stale := !known || want.ExactName || validity.Due()
+	stale := !known || want.RecheckAbsence || validity.Due()
 	if v.leader != nil && !v.uncounted && !f.override && interval >= 0 {
 		v.leader.Stores.CountRead(mount.ID, err == nil && known && stale)
 	}
@@ -182,7 +183,7 @@ func (x *Executor) syncEntry(ctx context.Context, r namespace.Request, s *spec, 
 	return err
 }
 
-// sync makes a sync. It returns false and no error if the sync is optional and the under store has
+// sync runs the sync that want describes. It returns false and no error if the sync is optional and the under store has
 // failed or hangs, so that a mount stays usable during an outage.
 func (x *Executor) sync(ctx context.Context, want *syncRequest) (synced bool, err error) {
 	revalidate := func(ctx context.Context) error { return x.Stores.Revalidate(ctx, want.Revalidation) }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
@@ -34,25 +35,25 @@ type demand struct {
 	state *namespace.StateMachine
 
 	mu      sync.Mutex
-	targets metasync.RecentMap[metasync.Target, *targetDemand]
+	targets flow.RecentMap[metasync.Target, *targetDemand]
 }
 
 // targetDemand is the demand for a listing of one directory or tree.
 type targetDemand struct {
-	tally
+	lookupCount
 	pages   int           // the size of the last listing, or an estimate if that was cut short
 	took    time.Duration // of the last listing
 	listed  time.Time     // when the last listing ended, if it was complete
 	running *listing      // or nil
 }
 
-// tally counts the syncs that a listing would have saved during one sync interval.
-type tally struct {
-	since   time.Time
-	lookups int
-	needed  int      // the lookups at which to estimate the cost again
-	first   dfs.Path // the child below which the first lookup was
-	spread  bool     // there were lookups below several children
+// lookupCount counts the syncs that a listing would have saved during one sync interval.
+type lookupCount struct {
+	since           time.Time
+	lookups         int
+	needed          int      // the lookups at which to estimate the cost again
+	first           dfs.Path // the child below which the first lookup was
+	severalChildren bool     // there were lookups below several children
 }
 
 // listing is a listing that demand has decided on.
@@ -124,7 +125,7 @@ func (d *demand) add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *l
 		pages, possible := d.estimate(c.Target, t.pages)
 		t.needed = 2 * t.lookups
 		if possible {
-			t.needed = t.price(c.Target, pages, now)
+			t.needed = t.lookupsNeeded(c.Target, pages, now)
 		}
 
 		if t.lookups >= t.needed {
@@ -135,7 +136,7 @@ func (d *demand) add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *l
 	return nil, false
 }
 
-// count adds a sync of q to the tally of c.
+// count adds a sync of q to the count of c.
 func (d *demand) count(c candidate, q metasync.Query, mount *mounttable.Mount, now time.Time) *targetDemand {
 	t := d.targets.Get(c.Target)
 	if t == nil {
@@ -148,16 +149,16 @@ func (d *demand) count(c candidate, q metasync.Query, mount *mounttable.Mount, n
 		period = dfs.MaxAutoSync
 	}
 	if now.Sub(t.since).Abs() > period {
-		t.tally = tally{since: now, needed: 2}
+		t.lookupCount = lookupCount{since: now, needed: 2}
 	}
 
 	t.lookups++
-	if q.Children {
+	if q.Children { // Listing a directory costs as much as lookupsPerPage lookups.
 		t.lookups += lookupsPerPage - 1
 	}
 
 	t.first = cmp.Or(t.first, c.child)
-	t.spread = t.spread || (c.child != "" && c.child != t.first)
+	t.severalChildren = t.severalChildren || (c.child != "" && c.child != t.first)
 	return t
 }
 
@@ -169,12 +170,12 @@ func (t *targetDemand) isUseful(target metasync.Target, q metasync.Query, mount 
 	}
 
 	expiresAtOnce := longest >= 0 && t.took > longest/2
-	return !expiresAtOnce && (t.spread || target.Scope == metasync.Children)
+	return !expiresAtOnce && (t.severalChildren || target.Scope == metasync.Children)
 }
 
-// price returns the number of lookups that pay for a listing of the given size. A listing that
+// lookupsNeeded returns the number of lookups that pay for a listing of the given size. A listing that
 // demand has paid for recently needs only as many lookups as it has pages, plus one.
-func (t *targetDemand) price(target metasync.Target, pages int, now time.Time) int {
+func (t *targetDemand) lookupsNeeded(target metasync.Target, pages int, now time.Time) int {
 	if target.Scope == metasync.Tree {
 		pages += extraTreePages
 	}

@@ -33,7 +33,7 @@ type Manager struct {
 
 	bursts    bursts
 	demand    *demand
-	loads     mountLoads
+	activity  mountActivities
 	onRemoved namespace.Removed
 	handles   *Handles
 	slots     *host.Semaphore // limits the goroutines of Try, which can outlive their callers
@@ -49,7 +49,7 @@ func New(epoch *leadership.Epoch, handles *Handles, onRemoved namespace.Removed)
 	return &Manager{
 		Epoch:     epoch,
 		demand:    newDemand(epoch.Host, epoch.State),
-		loads:     mountLoads{h: epoch.Host, mounts: epoch.State.Mounts, byID: map[dfs.MountID]*mountLoad{}},
+		activity:  mountActivities{h: epoch.Host, mounts: epoch.State.Mounts, byID: map[dfs.MountID]*mountActivity{}},
 		Syncer:    metasync.New(epoch.Host, epoch.State, epoch.Evaluator, handles.Get, onRemoved),
 		onRemoved: onRemoved,
 		handles:   handles,

@@ -20,9 +20,9 @@ const (
 // Revalidation is a sync that a read needs.
 type Revalidation struct {
 	metasync.Query
-	// ExactName means that the namespace lacks the path, and that only a request to the store that is
-	// sent from now on proves that the store lacks it too.
-	ExactName bool
+	// RecheckAbsence means that the namespace lacks the path, and that earlier syncs do not count:
+	// the store must be asked again.
+	RecheckAbsence bool
 }
 
 // Revalidate syncs the metadata of r. When many reads in one directory or tree need that, it lists
@@ -44,7 +44,7 @@ func (m *Manager) Revalidate(ctx context.Context, r Revalidation) error {
 
 	n, _, _, _ := m.State.Peek(r.Path)
 	switch {
-	case n == nil && (r.ExactName || r.Interval == 0):
+	case n == nil && (r.RecheckAbsence || r.Interval == 0):
 		if err := m.Syncer.SyncNow(ctx, r.Path, false); err != nil || !r.Children {
 			return err
 		}
@@ -101,13 +101,13 @@ func (m *Manager) RefreshAhead(q metasync.Query) {
 		return
 	}
 
-	load := m.loads.of(mount.ID)
-	if !load.startRefresh(q.Target()) {
+	activity := m.activity.of(mount.ID)
+	if !activity.startRefresh(q.Target()) {
 		return
 	}
 
 	m.Go("refresh-ahead", func() {
-		defer load.endRefresh(q.Target())
+		defer activity.endRefresh(q.Target())
 		ctx, cancel := m.Host.WithTimeout(m.Ctx, OperationTimeout)
 		defer cancel()
 
@@ -138,29 +138,29 @@ func (m *Manager) listingFor(ctx context.Context, q metasync.Query, mount *mount
 		return l
 	}
 
-	load := m.loads.of(mount.ID)
-	if !load.startListing() {
+	activity := m.activity.of(mount.ID)
+	if !activity.startListing() {
 		m.demand.finish(l, 0, false, 0)
 		return nil
 	}
 
 	m.Go("bulk-sync", func() {
-		defer load.endListing()
-		m.runListing(l, load)
+		defer activity.endListing()
+		m.runListing(l, activity)
 	})
 	return l
 }
 
 // runListing runs a listing that demand has started.
-func (m *Manager) runListing(l *listing, load *mountLoad) {
+func (m *Manager) runListing(l *listing, activity *mountActivity) {
 	ctx, cancel := m.Host.WithTimeout(m.Ctx, OperationTimeout)
 	defer cancel()
 
-	if load.slots.Acquire(ctx, 1) != nil {
+	if activity.slots.Acquire(ctx, 1) != nil {
 		m.demand.finish(l, 0, false, 0)
 		return
 	}
-	defer load.slots.Release(1)
+	defer activity.slots.Release(1)
 
 	probeBulkSync.Reached(m.Host)
 	began := m.Host.Now()

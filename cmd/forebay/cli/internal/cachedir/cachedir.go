@@ -54,9 +54,9 @@ type Record struct {
 	Master        string `json:"master"`     // the address of the master
 	CapacityBytes int64  `json:"capacityBytes"`
 	UsedBytes     int64  `json:"usedBytes"`
-	// View identifies the credentials and options with which the cached files were read.
-	View   string `json:"view"`
-	Public bool   `json:"public"` // the store is read without credentials
+	// AccessID identifies the credentials and options with which the cached files were read.
+	AccessID string `json:"accessId"`
+	Public   bool   `json:"public"` // the store is read without credentials
 	// Persisted means that the last FUSE mount ended with all of its files in the store.
 	Persisted bool `json:"persisted"`
 }

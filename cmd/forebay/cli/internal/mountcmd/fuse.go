@@ -130,7 +130,7 @@ func Command(
 				}
 
 				if o.Supervisor != nil {
-					mergeTerminations(cmd.Context())
+					ignoreRepeatedSIGTERM(cmd.Context())
 				}
 
 				d := &daemon{con: con, conf: conf, dialer: dialer, h: h, point: point, endpoint: endpoint, options: o}
@@ -205,10 +205,10 @@ func Command(
 // repeatWindow is how long after the first signal a supervised daemon ignores SIGTERM.
 const repeatWindow = 2 * time.Second
 
-// mergeTerminations makes SIGTERM count only once until repeatWindow after ctx ends. When the
+// ignoreRepeatedSIGTERM makes SIGTERM count only once until repeatWindow after ctx ends. When the
 // supervisor is killed, the kernel can send the daemon one SIGTERM for each of the supervisor's
 // threads. The second would kill the daemon, which would lose unflushed writes.
-func mergeTerminations(ctx context.Context) {
+func ignoreRepeatedSIGTERM(ctx context.Context) {
 	ignored := make(chan os.Signal, 1)
 	signal.Notify(ignored, syscall.SIGTERM)
 	context.AfterFunc(ctx, func() {

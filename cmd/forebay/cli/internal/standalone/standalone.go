@@ -38,8 +38,8 @@ const (
 // The options that the servers interpret, and that therefore belong to the under-store mount.
 var (
 	limitOptions = []string{ufs.OptionMaxRequests, ufs.OptionMaxRate}
-	// viewOptions affect the metadata that is loaded from the store.
-	viewOptions = []string{
+	// metadataOptions affect the metadata that is loaded from the store.
+	metadataOptions = []string{
 		ufs.OptionOwner, ufs.OptionGroup, ufs.OptionFileMode, ufs.OptionDirMode, ufs.OptionFollowSymlinks,
 	}
 )
@@ -69,7 +69,7 @@ type Store struct {
 	store   *drivers.UserStore
 	cluster *node.Cluster
 	client  *client.Client
-	// stopRecording stops the task that record has started, and waits for it. It is nil until then.
+	// stopRecording stops the task that startRecordingUsage has started, and waits for it. It is nil until then.
 	stopRecording func()
 }
 
@@ -109,7 +109,7 @@ func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 	}
 
 	if err == nil {
-		err = s.record()
+		err = s.startRecordingUsage()
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -131,7 +131,7 @@ func splitOptions(options map[string]string) (mount, driver map[string]string) {
 	mount = map[string]string{ufs.OptionServerAuth: "true"} // The servers' credentials are the user's.
 	driver = map[string]string{}
 	for name, value := range options {
-		if slices.Contains(limitOptions, name) || slices.Contains(viewOptions, name) {
+		if slices.Contains(limitOptions, name) || slices.Contains(metadataOptions, name) {
 			mount[name] = value
 		} else if name != ufs.OptionServerAuth {
 			driver[name] = value
@@ -159,7 +159,7 @@ func check(ctx context.Context, h host.Host, cfg Config, store *drivers.UserStor
 }
 
 // start starts the servers for a new FUSE mount, with m at the root of their namespace. It keeps
-// the cached files only if they were read with the same view, because other credentials may see
+// the cached files only if they were read with the same access ID, because other credentials may see
 // other files, or may not read them. After an error, the caller must call Close.
 func (s *Store) start(ctx context.Context, access drivers.Access, m admin.Mount) error {
 	record := &s.Dir.Record
@@ -167,11 +167,11 @@ func (s *Store) start(ctx context.Context, access drivers.Access, m admin.Mount)
 		return err
 	}
 
-	if view := viewOf(access, m.Options); view != record.View {
+	if id := accessID(access, m.Options); id != record.AccessID {
 		if err := s.discard(ctx); err != nil {
 			return err
 		}
-		record.View = view
+		record.AccessID = id
 	}
 
 	// Save these before anything is cached or written.
@@ -233,19 +233,19 @@ func (s *Store) stopServers() (err error) {
 	return err
 }
 
-// viewOf returns the value of cachedir.Record.View.
-func viewOf(access drivers.Access, mountOptions map[string]string) string {
-	view := access.Principal
+// accessID returns the value of cachedir.Record.AccessID.
+func accessID(access drivers.Access, mountOptions map[string]string) string {
+	id := access.Principal
 	if access.Public {
-		view = "no credentials"
+		id = "no credentials"
 	}
 
-	for _, name := range viewOptions {
+	for _, name := range metadataOptions {
 		if value, set := mountOptions[name]; set {
-			view += fmt.Sprintf(", %s=%s", name, value)
+			id += fmt.Sprintf(", %s=%s", name, value)
 		}
 	}
-	return view
+	return id
 }
 
 // attach makes m the under-store mount at the root, or gives its settings to the one that is there.
@@ -281,9 +281,9 @@ func updateTo(m, old admin.Mount) admin.MountUpdate {
 	return u
 }
 
-// record saves the master's address and the cache's usage, and keeps the usage up to date until
+// startRecordingUsage saves the master's address and the cache's usage, and keeps the usage up to date until
 // s.stopRecording is called.
-func (s *Store) record() error {
+func (s *Store) startRecordingUsage() error {
 	s.Dir.Record.Master = s.cluster.Masters()[0]
 	s.Dir.Record.UsedBytes = s.cluster.CachedBytes()
 	if err := s.Dir.Save(); err != nil {

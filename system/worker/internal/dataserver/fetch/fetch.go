@@ -114,6 +114,8 @@ func New(h host.Host, c Config) *Fetcher {
 		inFlight:       map[pageKey]*pageFetch{}}
 
 	f.fragments.limit = c.MaxBytes / 2
+	f.fragments.pages.Limit = maxHistoryEntries
+	f.fragments.files.Limit = maxHistoryEntries
 	f.ctx, f.cancel = h.WithCancel(context.Background())
 	return f
 }

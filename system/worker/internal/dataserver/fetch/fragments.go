@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/tracing"
 )
@@ -40,8 +41,8 @@ const (
 
 	// minFragmentBytes is the least that a fragment counts toward the memory limit.
 	minFragmentBytes = 4 << 10
-	// generationEntries is the number of pages, and of files, in one generation of a history.
-	generationEntries = 1 << 14
+	// maxHistoryEntries is the number of pages, and of files, whose history is kept.
+	maxHistoryEntries = 1 << 15
 )
 
 var (
@@ -71,31 +72,8 @@ type fragmentCache struct {
 	limit, bytes int64
 	queue        []*fragment // the oldest is first, and is evicted when bytes exceeds limit
 
-	pages history[pageKey, *sparsePage]
-	files history[dfs.FileVersion, int64] // the bytes that were fetched as fragments
-}
-
-// history is a map that forgets an entry once between one and two generations of others were put.
-type history[K comparable, V any] struct{ recent, older map[K]V }
-
-func (h *history[K, V]) get(key K) V {
-	if value, ok := h.recent[key]; ok {
-		return value
-	}
-	return h.older[key]
-}
-
-func (h *history[K, V]) put(key K, value V) {
-	if h.recent == nil || len(h.recent) == generationEntries {
-		h.older = h.recent
-		h.recent = map[K]V{}
-	}
-	h.recent[key] = value
-}
-
-func (h *history[K, V]) delete(key K) {
-	delete(h.recent, key)
-	delete(h.older, key)
+	pages flow.RecentMap[pageKey, *sparsePage]
+	files flow.RecentMap[dfs.FileVersion, int64] // the bytes that were fetched as fragments
 }
 
 // keep stores a fragment's data, and evicts the oldest fragments that exceed the limit.
@@ -115,7 +93,7 @@ func (c *fragmentCache) keep(g *fragment, data []byte, crc32c uint32) {
 // sparsePageAt returns the history of the page at offset, or nil. The caller must hold mu.
 func (r *reader) sparsePageAt(offset int64) *sparsePage {
 	start, _ := r.ref.PageSpan(offset)
-	p := r.f.fragments.pages.get(pageKey{r.ref.File, start})
+	p := r.f.fragments.pages.Get(pageKey{r.ref.File, start})
 	if p == nil || p.fingerprint != r.q.File.Fingerprint {
 		return nil
 	}
@@ -260,15 +238,15 @@ func (r *reader) registerFragments() (run []*fragment, raced bool) {
 		}
 
 		g := &fragment{start: at, end: min(end, r.end), ready: f.h.NewEvent()}
-		fileBytes := c.files.get(r.ref.File)
+		fileBytes := c.files.Get(r.ref.File)
 		if f.inFlight[key] != nil || f.c.Store.Has(r.ref, start) || !r.fragmentsPayOff(p, g, fileBytes) {
 			break
 		}
 
 		p.fragments = append(p.fragments, g)
 		slices.SortStableFunc(p.fragments, func(a, b *fragment) int { return cmp.Compare(a.start, b.start) })
-		c.pages.put(key, p)
-		c.files.put(r.ref.File, fileBytes+g.end-g.start)
+		c.pages.Put(key, p)
+		c.files.Put(r.ref.File, fileBytes+g.end-g.start)
 		run = append(run, g)
 		at = g.end
 	}
@@ -373,6 +351,6 @@ func (r *reader) assemblePage(ctx context.Context, offset int64) {
 	if f.c.Store.Fill(ctx, r.ref, start, page.Bytes()) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.fragments.pages.delete(pageKey{r.ref.File, start})
+		f.fragments.pages.Delete(pageKey{r.ref.File, start})
 	}
 }

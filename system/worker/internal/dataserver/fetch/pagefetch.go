@@ -117,7 +117,7 @@ func (f *Fetcher) unregister(ref *blockstore.Ref, pf *pageFetch) {
 		f.c.Store.MarkRead(ref, pf.key.start)
 	}
 
-	f.fragments.pages.delete(pf.key)
+	f.fragments.pages.Delete(pf.key)
 	unregistered := pf.unregistered
 	f.mu.Unlock()
 	pf.buffer.Free()

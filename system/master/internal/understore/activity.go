@@ -15,9 +15,9 @@ import (
 // Limits on the background syncs of one under-store mount. Beyond them, reads sync what they need
 // when it is due.
 const (
-	maxRefreshes      = 256  // waiting or running calls of RefreshAhead
-	maxQueuedListings = 4096 // waiting or running listings
-	maxListings       = 16   // running listings
+	maxRefreshes       = 256  // waiting or running calls of RefreshAhead
+	maxQueuedListings  = 4096 // waiting or running listings
+	maxRunningListings = 16   // running listings
 )
 
 // Doctor gives advice if more than half of a mount's reads, and at least minAdvisedReads, have waited
@@ -29,32 +29,32 @@ const (
 
 var probeBulkSync = host.NewProbe("a listing replaces the lookups of many reads")
 
-// mountLoads holds a mountLoad for each mount, so that a hung store delays no other.
-type mountLoads struct {
+// mountActivities holds a mountActivity for each mount, so that a hung store delays no other.
+type mountActivities struct {
 	h      host.Host
 	mounts func() *mounttable.Table
 
 	mu   sync.Mutex
-	byID map[dfs.MountID]*mountLoad
+	byID map[dfs.MountID]*mountActivity
 }
 
-func (all *mountLoads) of(id dfs.MountID) *mountLoad {
+func (all *mountActivities) of(id dfs.MountID) *mountActivity {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 
 	if all.byID[id] == nil {
 		mounts := all.mounts()
-		maps.DeleteFunc(all.byID, func(id dfs.MountID, _ *mountLoad) bool { return mounts.ByID(id) == nil })
-		all.byID[id] = &mountLoad{
-			slots: host.NewSemaphore(all.h, maxListings), refreshing: map[metasync.Target]bool{},
+		maps.DeleteFunc(all.byID, func(id dfs.MountID, _ *mountActivity) bool { return mounts.ByID(id) == nil })
+		all.byID[id] = &mountActivity{
+			slots: host.NewSemaphore(all.h, maxRunningListings), refreshing: map[metasync.Target]bool{},
 		}
 	}
 	return all.byID[id]
 }
 
-// mountLoad limits the background syncs of one mount, and counts its reads.
-type mountLoad struct {
-	slots *host.Semaphore // enforces maxListings
+// mountActivity limits the background syncs of one mount, and counts its reads.
+type mountActivity struct {
+	slots *host.Semaphore // enforces maxRunningListings
 
 	mu                sync.Mutex
 	refreshing        map[metasync.Target]bool
@@ -67,7 +67,7 @@ type mountLoad struct {
 type readCounts struct{ reads, revalidated int }
 
 // startRefresh reports whether a refresh of t may start. If so, the caller must call endRefresh.
-func (l *mountLoad) startRefresh(t metasync.Target) bool {
+func (l *mountActivity) startRefresh(t metasync.Target) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -78,14 +78,14 @@ func (l *mountLoad) startRefresh(t metasync.Target) bool {
 	return true
 }
 
-func (l *mountLoad) endRefresh(t metasync.Target) {
+func (l *mountActivity) endRefresh(t metasync.Target) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.refreshing, t)
 }
 
 // startListing reports whether a listing may be queued. If so, the caller must call endListing.
-func (l *mountLoad) startListing() bool {
+func (l *mountActivity) startListing() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -96,14 +96,14 @@ func (l *mountLoad) startListing() bool {
 	return true
 }
 
-func (l *mountLoad) endListing() {
+func (l *mountActivity) endListing() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.listings--
 }
 
 // count adds to the counts of the current period, and returns the totals of the last two.
-func (l *mountLoad) count(now time.Time, add readCounts) readCounts {
+func (l *mountActivity) count(now time.Time, add readCounts) readCounts {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -127,13 +127,13 @@ func (m *Manager) CountRead(mount dfs.MountID, revalidated bool) {
 	if revalidated {
 		add.revalidated = 1
 	}
-	m.loads.of(mount).count(m.Host.Now(), add)
+	m.activity.of(mount).count(m.Host.Now(), add)
 }
 
 // revalidationAdvice names the mounts whose reads mostly wait for revalidation.
 func (m *Manager) revalidationAdvice(mounts []*mounttable.Mount) (advice []string) {
 	for _, mount := range mounts {
-		n := m.loads.of(mount.ID).count(m.Host.Now(), readCounts{})
+		n := m.activity.of(mount.ID).count(m.Host.Now(), readCounts{})
 		if n.revalidated >= minAdvisedReads && 2*n.revalidated > n.reads && mount.Interval() >= 0 {
 			advice = append(advice, fmt.Sprintf(
 				"revalidation dominates the requests to the under store of %s: %d of its %d recent reads waited "+

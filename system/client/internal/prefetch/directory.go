@@ -45,8 +45,9 @@ const (
 	// time after which workers consider data idle, so a job that has ended does not displace its
 	// own files.
 	pauseAfter = 30 * time.Second
-	// The state of an under-store mount is reset after restartAfter without a read that counts, and
-	// that of a directory restartAfter its listing has ended, or after forgetAfter without a read.
+	// An under-store mount's state is reset after restartAfter without a read. A directory is
+	// forgotten restartAfter after its listing has ended or, if it has not ended, after forgetAfter
+	// without a read.
 	restartAfter = time.Minute
 	forgetAfter  = 10 * time.Minute
 
@@ -121,7 +122,7 @@ func (p *Prefetcher) readSmall(c Cluster, file *dfs.FileStatus, length int64, ca
 
 	length = min(length, file.Length-earlier)
 	d.readBytes[file.File()] = earlier + length
-	d.credit += creditFactor * (length + requestBytes*length/max(file.Length, 1))
+	d.credit += creditFactor * (length + requestBytes*length/file.Length)
 	if d.misses >= directoryMisses && s.misses >= storeMisses {
 		p.schedule(d)
 	}
@@ -198,23 +199,28 @@ func (p *Prefetcher) schedule(d *directory) {
 
 // listReady continues the listings of the directories that are ready, until there are none.
 func (p *Prefetcher) listReady(s *store) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	for len(s.ready) > 0 {
-		d := s.ready[0]
-		s.ready = s.ready[1:]
-		if p.isActive(d) {
-			cluster, position := d.cluster, d.position
+	for {
+		p.mu.Lock()
+		if len(s.ready) == 0 {
+			s.listings--
 			p.mu.Unlock()
-			p.list(cluster, d, position)
-			p.mu.Lock()
+			return
 		}
 
+		d := s.ready[0]
+		s.ready = s.ready[1:]
+		active, cluster, position := p.isActive(d), d.cluster, d.position
+		p.mu.Unlock()
+
+		if active {
+			p.list(cluster, d, position)
+		}
+
+		p.mu.Lock()
 		d.scheduled = false
 		p.schedule(d)
+		p.mu.Unlock()
 	}
-	s.listings--
 }
 
 // list prefetches the files of a directory after a name, as far as its credit goes.
@@ -236,16 +242,15 @@ func (p *Prefetcher) list(c Cluster, d *directory, startAfter string) {
 // visit pays for an entry of a directory, and starts to fetch it if it is wanted. It waits until
 // another fetch is allowed. It returns false if the listing must stop before this entry.
 func (p *Prefetcher) visit(c Cluster, d *directory, file *dfs.FileStatus) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
 	s := d.store
+	p.mu.Lock()
 	for s.fetches >= s.limit && p.isActive(d) {
 		fetchEnded := s.fetchEnded
 		p.mu.Unlock()
 		_ = fetchEnded.Wait(p.ctx) // Fetches have deadlines, and isActive checks the context.
 		p.mu.Lock()
 	}
+	defer p.mu.Unlock() // Not earlier, because the simulator can end a goroutine while it waits.
 
 	wanted := d.wants(file)
 	d.nextCost = entryBytes
