@@ -20,7 +20,8 @@ import (
 // distantBucket is a read-only bucket whose requests take virtual time and are counted.
 type distantBucket struct {
 	objectstore.Bucket
-	h host.Host
+	h       host.Host
+	latency time.Duration
 
 	mu           sync.Mutex
 	objects      []objectstore.Object // sorted by key
@@ -58,7 +59,7 @@ func (b *distantBucket) requests() (heads, lists int) {
 }
 
 func (b *distantBucket) Head(ctx context.Context, key string) (objectstore.Object, error) {
-	_ = b.h.Sleep(ctx, bucketLatency)
+	_ = b.h.Sleep(ctx, b.latency)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
@@ -70,7 +71,7 @@ func (b *distantBucket) Head(ctx context.Context, key string) (objectstore.Objec
 }
 
 func (b *distantBucket) List(ctx context.Context, q objectstore.Query) (page objectstore.Page, _ error) {
-	_ = b.h.Sleep(ctx, bucketLatency)
+	_ = b.h.Sleep(ctx, b.latency)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
@@ -109,7 +110,7 @@ type dataSet struct {
 
 func withDataSet(t *testing.T, dirs, files int, interval time.Duration, body func(*dataSet)) {
 	t.Helper()
-	d := &dataSet{bucket: &distantBucket{}, rng: rand.New(rand.NewPCG(1, 2))}
+	d := &dataSet{bucket: &distantBucket{latency: bucketLatency}, rng: rand.New(rand.NewPCG(1, 2))}
 	for i := range dirs * files {
 		key := fmt.Sprintf("set/d%05d/f%07d", i/files, i)
 		d.bucket.put(key, 1)
@@ -319,6 +320,61 @@ func TestOperationsAgreeOnFreshness(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestBusyStoreIsNoOutage checks that a read which has to queue for the store still gets a current
+// answer, and that a miss costs no requests for its missing ancestors.
+func TestBusyStoreIsNoOutage(t *testing.T) {
+	withDataSet(t, 1, 1, dfs.SyncAuto, func(d *dataSet) {
+		d.load()
+		d.bucket.latency = 900 * time.Millisecond
+		d.bucket.put("set/d00000/commit", 1)
+
+		const misses = 250
+		var ops []*proto.Operation
+		for i := range misses {
+			ops = append(ops, opStat(fmt.Sprintf("/b/set/d00000/z/%d/0/0", i)))
+		}
+
+		if err := d.batch(append(ops, opStat("/b/set/d00000/commit"))...)[misses].Error; err != nil {
+			t.Errorf("a new object is missing: %v", err)
+		}
+		d.wantRequests("the misses", 2*misses+10)
+	})
+}
+
+// TestSlowListingKeepsTheBound checks that an explicit interval holds for a directory that takes long
+// to list.
+func TestSlowListingKeepsTheBound(t *testing.T) {
+	withDataSet(t, 1, 6000, 10*time.Second, func(d *dataSet) {
+		d.load()
+		d.bucket.latency = 900 * time.Millisecond
+		d.bucket.put("set/d00000/a", 1)
+		d.sleep(10 * time.Second)
+
+		if first := d.must(opList("/b/set/d00000")).Entries[0]; !strings.HasSuffix(first.Path, "a") {
+			t.Errorf("the listing begins with %s", first.Path)
+		}
+	})
+}
+
+// TestNeverKeepsKnownFiles checks that a walk of a mount that never syncs changes no known entry.
+func TestNeverKeepsKnownFiles(t *testing.T) {
+	withDataSet(t, 20, 3, dfs.SyncNever, func(d *dataSet) {
+		d.must(opList("/b/set/d00000"))
+		d.must(opStat("/b/set/d00019/f0000057"))
+		for _, key := range []string{"set/d00000/f0000000", "set/d00000/new", "set/d00019/f0000057"} {
+			d.bucket.put(key, 2)
+		}
+
+		for _, dir := range d.must(opList("/b/set")).Entries {
+			for _, file := range d.must(opList(dir.Path)).Entries {
+				if file.Length != 1 {
+					t.Errorf("%s was synced again", file.Path)
+				}
+			}
+		}
+	})
 }
 
 // TestRevalidationAdvice checks that doctor names a mount only if its reads mostly wait for the store.

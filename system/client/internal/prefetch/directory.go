@@ -209,7 +209,8 @@ func (p *Prefetcher) listReady(s *store) {
 
 		d := s.ready[0]
 		s.ready = s.ready[1:]
-		active, cluster, position := p.isActive(d), d.cluster, d.position
+		active := p.isActive(d)
+		cluster, position := d.cluster, d.position
 		p.mu.Unlock()
 
 		if active {

@@ -80,7 +80,7 @@ func (m *merge) findNewTrees(dir *inodestore.Inode, l *namespace.Listing) error 
 		})
 		switch {
 		case err != nil:
-		case n == nil && listed && !(l.Partial && dir.Loaded):
+		case n == nil && listed && !(dir.Loaded && (l.Partial || m.onlyUnknown)):
 			m.trees = append(m.trees, namespace.NewTree{Parent: dir, Entry: l.Entries[i], Listing: sub})
 			m.inodes += 1 + countEntries(sub)
 		case n != nil && n.IsDir() && n.MountID == 0:
@@ -151,7 +151,7 @@ func (m *merge) count(p dfs.Path, l *namespace.Listing) {
 	if l.Unmappable != nil {
 		m.done.addUnmappable(p, l.Unmappable.Message())
 	}
-	if l.After == "" && l.Complete && !l.Partial && m.synced < maxSyncedDirectories {
+	if l.After == "" && l.Complete && !l.Partial && !m.onlyUnknown && m.synced < maxSyncedDirectories {
 		m.synced++
 		m.s.MarkSynced(Target{p, Children}, m.began)
 	}
@@ -178,6 +178,9 @@ type join struct {
 // run applies the differences, and then records that the listing was merged.
 func (j *join) run() error {
 	l, entries := j.listing, j.listing.Entries
+	if j.onlyUnknown && j.dir.Loaded {
+		return nil
+	}
 	if l.Partial && (j.dir.Loaded || len(entries) == 0) {
 		return nil // A partial listing must not add entries to a loaded directory.
 	}
@@ -268,7 +271,7 @@ func (j *join) compare(n *inodestore.Inode, e *ufs.Entry) error {
 		if e.Dir && j.listing.Subdirs[e.Name] != nil {
 			d.Staged = j.listing.Subdirs[e.Name].Staged
 		}
-	case j.listing.Partial || namespace.Protected(n) || (e != nil && !namespace.Differs(n, e)):
+	case j.listing.Partial || j.onlyUnknown || namespace.Protected(n) || (e != nil && !namespace.Differs(n, e)):
 		return nil
 	case e != nil:
 		d.Entry = *e

@@ -31,7 +31,7 @@ import (
 // Limits of a Syncer.
 const (
 	batchEntries     = 250 // children per journal entry
-	maxConcurrent    = 16  // concurrent syncs per mount
+	maxConcurrent    = 64  // concurrent syncs per mount
 	maxLargeListings = 2   // concurrent listings with large chunks, which take about 100 MB each
 )
 
@@ -91,7 +91,8 @@ func (s *Syncer) SyncNow(ctx context.Context, p dfs.Path, children bool) error {
 }
 
 // Confirm is like Path, but needs only one request for an entry that is unchanged. In return, it
-// does not notice if keys appear below the name of an object.
+// does not notice if keys appear below the name of an object, and does not load the ancestors of a
+// missing path.
 func (s *Syncer) Confirm(ctx context.Context, p dfs.Path) error {
 	return s.syncShared(ctx, syncKey{Target{p, Entry}, true}, false, s.confirm)
 }
@@ -105,7 +106,10 @@ func (s *Syncer) ConfirmNow(ctx context.Context, p dfs.Path) error {
 func (s *Syncer) confirm(ctx context.Context, p dfs.Path) error {
 	mount, rel := s.m.Mounts().Resolve(p)
 	n, _, _, _ := s.m.Peek(p)
-	if mount == nil || rel == "" || n == nil || n.Persist != dfs.Persisted {
+	if n == nil {
+		return s.lookUp(ctx, p, false)
+	}
+	if mount == nil || rel == "" || n.Persist != dfs.Persisted {
 		return s.syncPath(ctx, p)
 	}
 
@@ -132,10 +136,18 @@ func (s *Syncer) confirm(ctx context.Context, p dfs.Path) error {
 	return nil
 }
 
-// List syncs the children or the tree of a known directory, and returns the number of entries that
-// it listed. Unlike Children it takes no path lock, so it delays no other operation. If there are
-// more than about maxEntries, it keeps what it has loaded and returns false.
-func (s *Syncer) List(ctx context.Context, target Target, maxEntries int) (entries int, complete bool, err error) {
+// ListOptions are the options of List.
+type ListOptions struct {
+	// MaxEntries, if not 0, ends the listing after about this many entries. What it has loaded stays.
+	MaxEntries int
+	// OnlyUnknown leaves known entries and loaded directories as they are, as dfs.SyncNever requires.
+	OnlyUnknown bool
+}
+
+// List syncs the children or the tree of a known directory. It returns the number of entries that it
+// has listed, and whether those were all. Unlike Children it takes no path lock, so it delays no
+// other operation.
+func (s *Syncer) List(ctx context.Context, target Target, o ListOptions) (entries int, complete bool, err error) {
 	dir := target.Path
 	mount, rel := s.m.Mounts().Resolve(dir)
 	if mount == nil {
@@ -149,13 +161,14 @@ func (s *Syncer) List(ctx context.Context, target Target, maxEntries int) (entri
 
 	t := &treeSync{
 		s: s, mountID: mount.ID, store: store, root: dir, rel: rel, shallow: target.Scope == Children,
-		maxEntries: maxEntries, progress: &Progress{path: dir},
+		maxEntries: o.MaxEntries, onlyUnknown: o.OnlyUnknown, progress: &Progress{path: dir},
 	}
 
 	err = t.run(ctx, false)
 	switch {
 	case errors.Is(err, errPaused):
 		return t.entries, false, nil
+	case o.OnlyUnknown:
 	case isAbsent(err):
 		return 0, true, s.listingIsGone(ctx, dir)
 	case err == nil && t.entries == 0: // The flat listing of a missing directory is empty.
@@ -164,9 +177,13 @@ func (s *Syncer) List(ctx context.Context, target Target, maxEntries int) (entri
 	return t.entries, err == nil, dfs.Wrap(err, "list the under store", string(dir))
 }
 
-// syncPath syncs one path and, where needed, its ancestors up to the root of the mount. It releases
-// each path lock before taking the next, because locks on a path and its parent conflict.
-func (s *Syncer) syncPath(ctx context.Context, p dfs.Path) error {
+// syncPath syncs one path and, where needed, its ancestors up to the root of the mount.
+func (s *Syncer) syncPath(ctx context.Context, p dfs.Path) error { return s.lookUp(ctx, p, true) }
+
+// lookUp implements syncPath. If an object store lacks p, lookUp syncs the unknown ancestors only if
+// parents is set. It releases each path lock before taking the next, because locks on a path and its
+// parent conflict.
+func (s *Syncer) lookUp(ctx context.Context, p dfs.Path, parents bool) error {
 	mount, rel := s.m.Mounts().Resolve(p)
 	if mount == nil || (rel == "" && !mount.POSIX) || ufs.IsStaged(rel) {
 		return nil
@@ -204,6 +221,10 @@ func (s *Syncer) syncPath(ctx context.Context, p dfs.Path) error {
 	}
 
 	blocked := s.belowFile(p)
+	if !blocked && !parents && !mount.POSIX {
+		return nil
+	}
+
 	if err := s.syncPath(ctx, p.Parent()); err != nil { // The parent may be new too.
 		return err
 	}

@@ -46,10 +46,11 @@ type treeSync struct {
 	rel     string // the path of root in store
 	shallow bool
 	// inventory, if not nil, replaces the listing. It is sorted by key, and may be incomplete.
-	inventory  []ufs.Entry
-	user       *namespace.Request // if not nil, directories that this user may not list are skipped
-	until      time.Time          // if not zero, when to pause
-	maxEntries int                // if not zero, pause after more entries than this
+	inventory   []ufs.Entry
+	user        *namespace.Request // if not nil, directories that this user may not list are skipped
+	until       time.Time          // if not zero, when to pause
+	onlyUnknown bool               // see ListOptions
+	maxEntries  int                // if not zero, pause after more entries than this
 
 	cursor   string // the last key that was merged
 	entries  int    // the number of entries listed so far
@@ -61,7 +62,7 @@ type treeSync struct {
 // path lock.
 func (t *treeSync) run(ctx context.Context, lock bool) error {
 	began := t.s.h.Now()
-	whole := t.cursor == "" && t.inventory == nil
+	whole := t.cursor == "" && t.inventory == nil && !t.onlyUnknown
 	for outdated := 0; ; {
 		before := t.cursor
 		err := t.attempt(ctx, lock || outdated >= lockAfter)

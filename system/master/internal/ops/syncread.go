@@ -116,7 +116,10 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 	// what the store has now. So does a miss in a mount with that interval.
 	strict := interval == 0 && (f.override || understore.IsAbsent(err))
 	v.sync = &syncRequest{Revalidation: want, mount: mount, optional: known && !strict}
-	if interval != 0 {
+
+	// A store that is only slow or busy is no reason to serve stale metadata. The exception is a
+	// directory with the default interval that is too large to list while its reader waits.
+	if f.children && err == nil && q.Interval == dfs.SyncAuto {
 		v.sync.limit = understore.StaleReadLimit
 	}
 }

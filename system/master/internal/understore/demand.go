@@ -27,6 +27,11 @@ const (
 	extraTreePages = 2
 	// maxDemands limits the directories and trees whose lookups are counted.
 	maxDemands = 200_000
+
+	// A read waits for a listing that will answer it, unless that has more than maxAwaitedPages or is
+	// older than listingWait. Its own lookup is then faster.
+	listingWait     = time.Second
+	maxAwaitedPages = 8
 )
 
 // demand decides when one listing should replace many lookups. It is safe for concurrent use.
@@ -59,9 +64,18 @@ type lookupCount struct {
 // listing is a listing that demand has decided on.
 type listing struct {
 	metasync.Target
-	pages int // the expected size
-	began time.Time
-	done  host.Event
+	pages       int  // the expected size
+	onlyUnknown bool // see metasync.ListOptions
+	began       time.Time
+	done        host.Event
+}
+
+// patience returns how much longer a read should wait for l. It need not be positive.
+func (l *listing) patience(now time.Time) time.Duration {
+	if l.pages > maxAwaitedPages {
+		return 0
+	}
+	return listingWait - now.Sub(l.began).Abs()
 }
 
 func newDemand(h host.Host, state *namespace.StateMachine) *demand {
@@ -106,10 +120,16 @@ func (d *demand) add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *l
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	for _, c := range slices.Backward(all) {
+	// A listing that takes long must not keep smaller ones from answering sooner.
+	var running *listing
+	for i, c := range slices.Backward(all) {
 		if t := d.targets.Get(c.Target); t != nil && t.running != nil {
-			return t.running, false
+			running, all = t.running, all[i+1:]
+			break
 		}
+	}
+	if running != nil && running.patience(now) > 0 {
+		return running, false
 	}
 
 	for _, c := range all {
@@ -129,11 +149,14 @@ func (d *demand) add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *l
 		}
 
 		if t.lookups >= t.needed {
-			t.running = &listing{Target: c.Target, pages: pages, began: now, done: d.h.NewEvent()}
+			t.running = &listing{
+				Target: c.Target, pages: pages, onlyUnknown: mount.IntervalFor(q.Interval) < 0,
+				began: now, done: d.h.NewEvent(),
+			}
 			return t.running, true
 		}
 	}
-	return nil, false
+	return running, false
 }
 
 // count adds a sync of q to the count of c.

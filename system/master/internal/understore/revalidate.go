@@ -2,19 +2,11 @@ package understore
 
 import (
 	"context"
-	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/ufs"
-)
-
-// A read waits for a listing that will answer it, unless that has more than maxAwaitedPages or is
-// older than listingWait. Its own lookup is then faster.
-const (
-	listingWait     = time.Second
-	maxAwaitedPages = 8
 )
 
 // Revalidation is a sync that a read needs.
@@ -35,8 +27,8 @@ func (m *Manager) Revalidate(ctx context.Context, r Revalidation) error {
 
 	m.syncAncestors(ctx, r.Query, mount)
 	if r.Interval != 0 && !m.isAnswered(r.Query) {
-		if l := m.listingFor(ctx, r.Query, mount); l != nil && l.pages <= maxAwaitedPages {
-			limited, cancel := m.Host.WithTimeout(ctx, listingWait-m.Host.Now().Sub(l.began).Abs())
+		if l := m.listingFor(ctx, r.Query, mount); l != nil && l.patience(m.Host.Now()) > 0 {
+			limited, cancel := m.Host.WithTimeout(ctx, l.patience(m.Host.Now()))
 			_ = l.done.Wait(limited) // The checks below show whether it has helped.
 			cancel()
 		}
@@ -45,7 +37,7 @@ func (m *Manager) Revalidate(ctx context.Context, r Revalidation) error {
 	n, _, _, _ := m.State.Peek(r.Path)
 	switch {
 	case n == nil && (r.RecheckAbsence || r.Interval == 0):
-		if err := m.Syncer.SyncNow(ctx, r.Path, false); err != nil || !r.Children {
+		if err := m.Syncer.ConfirmNow(ctx, r.Path); err != nil || !r.Children {
 			return err
 		}
 		if n, _, _, _ := m.State.Peek(r.Path); n == nil {
@@ -118,7 +110,7 @@ func (m *Manager) RefreshAhead(q metasync.Query) {
 
 		// After a failure, a read repeats the sync when it is due, and handles the error.
 		if n, _, _, _ := m.State.Peek(q.Path); n != nil && n.IsDir() && q.Children {
-			_, _, _ = m.Syncer.List(ctx, q.Target(), 0)
+			_, _, _ = m.Syncer.List(ctx, q.Target(), metasync.ListOptions{})
 		} else if n != nil {
 			_ = m.Syncer.Confirm(ctx, q.Path)
 		}
@@ -164,7 +156,8 @@ func (m *Manager) runListing(l *listing, activity *mountActivity) {
 
 	probeBulkSync.Reached(m.Host)
 	began := m.Host.Now()
-	entries, complete, err := m.Syncer.List(ctx, l.Target, l.maxEntries())
+	entries, complete, err := m.Syncer.List(ctx, l.Target,
+		metasync.ListOptions{MaxEntries: l.maxEntries(), OnlyUnknown: l.onlyUnknown})
 	if err != nil {
 		m.Log.Debug("a listing failed, so its entries are synced one by one", "path", l.Path, "error", err)
 	}
