@@ -31,8 +31,6 @@ type frameworksScenario struct {
 	OtherLatencies []time.Duration `yaml:"otherLatencies"`
 	// ManyLoaders is a second number of loaders for direct reads of JPEG files.
 	ManyLoaders int `yaml:"manyLoaders"`
-	// Pause is the least time before each of Forebay's epochs.
-	Pause time.Duration `yaml:"pause"`
 }
 
 // trainingLoop is one of the scripts in workloads/ml.
@@ -70,8 +68,8 @@ func frameworks() Experiment {
 	return define(Experiment{
 		Name: "frameworks", Suite: SuiteMain,
 		Question: "Do real PyTorch and TensorFlow jobs get the same data through Forebay, and how fast?",
-	}, frameworksScenario{480, 2, 8, 2, []time.Duration{100 * time.Millisecond}, 32, steadyPause},
-		frameworksScenario{64, 2, 2, 1, []time.Duration{time.Millisecond}, 4, 0},
+	}, frameworksScenario{480, 2, 8, 2, []time.Duration{100 * time.Millisecond}, 32},
+		frameworksScenario{64, 2, 2, 1, []time.Duration{time.Millisecond}, 4},
 		runFrameworks, func(r *harness.Result) []plot.Figure {
 			var charts []*plot.Bars
 			for _, c := range []struct {
@@ -281,7 +279,7 @@ func (t *trainer) start(ctx context.Context, trial *frameworkTrial) (err error) 
 	switch trial.system.Kind {
 	case testbed.FUSE:
 		trial.source, parent = trial.in.Path, filepath.Dir(trial.in.Path)
-		trial.ready = time.Now().Add(t.Pause)
+		trial.ready = time.Now().Add(t.pause())
 	case testbed.Direct:
 		store, err := t.bed.Store(ctx)
 		if err != nil {
@@ -316,7 +314,7 @@ func (t *trainer) measure(ctx context.Context, trial *frameworkTrial, epoch, run
 
 	t.result.Add(at, run, m)
 	if trial.system.Kind == testbed.FUSE {
-		trial.ready = time.Now().Add(t.Pause)
+		trial.ready = time.Now().Add(t.pause())
 	}
 	return nil
 }

@@ -26,8 +26,6 @@ type orderScenario struct {
 	Latency time.Duration `yaml:"latency"` // of the store
 	// Threads are the numbers of concurrent requests of each loader to try for direct reads.
 	Threads []int `yaml:"threads"`
-	// Idle is the least time between filling a cache with other data and training on it.
-	Idle time.Duration `yaml:"idle"`
 	// Duration is the least time for which Forebay is read, in at least two epochs.
 	Duration time.Duration `yaml:"duration"`
 	Runs     int           `yaml:"runs"`
@@ -52,9 +50,9 @@ func orderedTraining() Experiment {
 		Name: "training", Suite: SuiteLong, Question: "What does PyTorch gain by announcing each epoch's order?",
 	}, orderScenario{
 		Files: 4000, Loaders: 4, Latency: 100 * time.Millisecond, Threads: []int{8, 16, 32},
-		Idle: steadyPause, Duration: 65 * time.Second, Runs: 2,
+		Duration: 65 * time.Second, Runs: 2,
 	}, orderScenario{
-		Files: 640, Loaders: 2, Latency: 10 * time.Millisecond, Threads: []int{32}, Runs: 1,
+		Files: 640, Loaders: 2, Latency: 10 * time.Millisecond, Threads: []int{32}, Duration: time.Second, Runs: 1,
 	}, runOrderedTraining, func(r *harness.Result) []plot.Figure {
 		return withData(bars("epochs", "PyTorch's DataLoader, with a cache for half of the files",
 			r.Panel("samples per second, first epoch", halfFits, firstEpoch, "samples_per_s"),
@@ -116,7 +114,7 @@ func (t *orderTrainer) compare(ctx context.Context, run int) (err error) {
 		defer func() { err = errors.Join(err, clusters[i].Close()) }()
 	}
 
-	idle := time.Now().Add(t.Idle)
+	idle := time.Now().Add(t.pause())
 	if err := t.readDirectly(ctx, run); err != nil {
 		return err
 	}

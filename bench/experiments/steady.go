@@ -16,9 +16,14 @@ import (
 // therefore fill each cache with other data first, and pause before the first and the second epoch.
 // To save time, several clusters share each pause.
 
-// steadyPause is longer than the sync interval of new metadata, and than the time after which cached
-// data is idle.
-const steadyPause = dfs.MinAutoSync + 2*time.Second
+// pause returns a time that is longer than the sync interval of new metadata, and than the time after
+// which cached data is idle. A quick run does not pause.
+func (e *env) pause() time.Duration {
+	if e.Quick {
+		return 0
+	}
+	return dfs.MinAutoSync + 2*time.Second
+}
 
 // startFull starts a cluster whose cache is full of data from outside the bucket.
 func (e *env) startFull(ctx context.Context, s testbed.System, cacheBytes int64) (*testbed.Instance, error) {

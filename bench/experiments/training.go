@@ -24,9 +24,9 @@ type trainingScenario struct {
 	Latencies    []time.Duration `yaml:"latencies"`
 	CachePercent []int           `yaml:"cachePercent"` // of the data set's size
 	Readers      []int           `yaml:"readers"`
-	// If Pause is not 0, Forebay starts with a full cache, and pauses this long before its first two
-	// epochs. Direct reads are then also measured with each number of Readers.
-	Pause time.Duration `yaml:"pause"`
+	// With Steady, Forebay starts with a full cache and pauses before its first two epochs, and direct
+	// reads are also measured with each number of Readers.
+	Steady bool `yaml:"steady"`
 }
 
 func smallFiles() Experiment {
@@ -35,9 +35,9 @@ func smallFiles() Experiment {
 		Name: "small-files", Suite: SuiteMain, Question: "How much faster is training on small files with Forebay?",
 	}, trainingScenario{
 		"tf-small-files", 1, 0.4, 3, []time.Duration{1 * ms, 10 * ms, 30 * ms, 100 * ms}, []int{25, 50, 75, 125},
-		[]int{8, 32, 128}, steadyPause,
+		[]int{8, 32, 128}, true,
 	}, trainingScenario{
-		"tf-small-files", 0.1, 0.1, 1, []time.Duration{1 * ms, 30 * ms}, []int{50, 125}, []int{8, 32}, ms,
+		"tf-small-files", 0.1, 0.1, 1, []time.Duration{1 * ms, 30 * ms}, []int{50, 125}, []int{8, 32}, true,
 	}, runTraining, trainingFigures("Small-file training", "images"))
 }
 
@@ -48,9 +48,9 @@ func recommendation() Experiment {
 		Question: "How much faster are a recommendation model's embedding lookups with Forebay?",
 	}, trainingScenario{
 		"recommendation", 1, 0.375, 3, []time.Duration{1 * ms, 10 * ms, 30 * ms, 100 * ms}, []int{25, 50, 75, 125},
-		[]int{32, 128}, 0,
+		[]int{32, 128}, false,
 	}, trainingScenario{
-		"recommendation", 0.1, 0.1, 1, []time.Duration{1 * ms, 30 * ms}, []int{50, 125}, []int{32, 128}, 0,
+		"recommendation", 0.1, 0.1, 1, []time.Duration{1 * ms, 30 * ms}, []int{50, 125}, []int{32, 128}, false,
 	}, runTraining, trainingFigures("Recommendation training", "samples"))
 }
 
@@ -126,7 +126,7 @@ func runTraining(ctx context.Context, e *env, s trainingScenario) error {
 		sweeps = append(sweeps, trialsOf(parallel, sweep("readers", float64(readers)), pair)...)
 	}
 
-	if s.Pause > 0 {
+	if s.Steady {
 		err = s.runSteady(ctx, e, w)
 	} else {
 		all := systems(testbed.Direct, testbed.Forebay, testbed.FUSE, testbed.Local)
@@ -170,7 +170,7 @@ func (s trainingScenario) runSteady(ctx context.Context, e *env, w *workloads.Wo
 		}
 	}
 
-	idle := time.Now().Add(s.Pause)
+	idle := time.Now().Add(e.pause())
 	if err := s.runUncached(ctx, e, w); err != nil {
 		return err
 	}
@@ -200,7 +200,7 @@ func (s trainingScenario) runUncached(ctx context.Context, e *env, w *workloads.
 // trials never overlap, and only the last one has to pause.
 func (s trainingScenario) runNested(ctx context.Context, e *env, trials []cachedTrial) error {
 	if len(trials) == 0 {
-		return sleepUntil(ctx, time.Now().Add(s.Pause))
+		return sleepUntil(ctx, time.Now().Add(e.pause()))
 	}
 
 	t := trials[0]
