@@ -23,7 +23,7 @@ const (
 
 var trainingSet = store.Dataset{Dir: "train/%02d", File: "%06d", Files: 2000, PerDir: 200, Size: 16 << 10}
 
-// slowStore is a cluster with one worker, over a store with 100 ms a read and 20 MB/s a stream.
+// slowStore is a cluster over a store with 100 ms a read and 20 MB/s a stream.
 type slowStore struct {
 	*testing.T
 	*Cluster
@@ -33,13 +33,17 @@ type slowStore struct {
 }
 
 func onSlowStore(t *testing.T, cacheBytes int64, test func(context.Context, *slowStore)) {
+	onSlowCluster(t, 1, cacheBytes, test)
+}
+
+func onSlowCluster(t *testing.T, workers int, cacheBytes int64, test func(context.Context, *slowStore)) {
 	w := world.New(1)
 	defer w.Close()
 
 	model := store.Model{StreamBytes: 20e6}
 	model.Latency[store.Open] = store.Latency{Median: 100 * time.Millisecond, P99: 100 * time.Millisecond}
 	s := &slowStore{
-		T: t, Cluster: New(w, Config{Workers: 1, WorkerBytes: cacheBytes, Store: model}),
+		T: t, Cluster: New(w, Config{Workers: workers, WorkerBytes: cacheBytes, Store: model}),
 		node: w.NewNode("client", world.NodeConfig{Rack: "r0", Zone: "z0"}), rng: rand.New(rand.NewPCG(1, 2)),
 	}
 	s.check(s.Store.Declare(trainingSet))

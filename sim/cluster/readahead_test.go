@@ -150,6 +150,54 @@ func TestColumnReads(t *testing.T) {
 	})
 }
 
+// TestShortJumps checks that small reads that lie close together soon fetch whole pages, which are
+// then cached.
+func TestShortJumps(t *testing.T) {
+	const pages, readBytes = 16, 8192
+	const size = pages * dfs.PageSizeBytes
+	onSlowStore(t, 512<<20, func(ctx context.Context, s *slowStore) {
+		for _, c := range []struct {
+			name        string
+			first, step int64
+		}{
+			{"tar", 0, 115_000}, {"from the middle", 3 << 20, 300_000}, {"tac", size - readBytes, -readBytes},
+		} {
+			f := s.openNew(ctx, c.name, size)
+			requests, _ := s.cost(ctx, func() {
+				for at := c.first; 0 <= at && at+readBytes <= size; at += c.step {
+					_, err := f.ReadAt(make([]byte, readBytes), at)
+					s.check(err)
+				}
+			})
+
+			_, missing := s.cost(ctx, func() { _, err := f.WriteTo(io.Discard); s.check(err) })
+			if requests > pages+10 || missing > size/2 {
+				t.Errorf("%s: %d requests for %d pages left %d bytes uncached", c.name, requests, pages, missing)
+			}
+			s.check(f.Close())
+		}
+	})
+}
+
+// TestHeadersEarnNoPrefetch checks that reading the first parts of files fetches no other files.
+func TestHeadersEarnNoPrefetch(t *testing.T) {
+	onSlowStore(t, 64<<20, func(ctx context.Context, s *slowStore) {
+		names := s.shuffle()[:100]
+		_, fetched := s.cost(ctx, func() {
+			for _, name := range names {
+				f, err := s.client.Open(ctx, name)
+				s.check(err)
+				_, err = f.ReadAt(make([]byte, trainingSet.Size/2), 0)
+				s.check(err)
+				s.check(f.Close())
+			}
+		})
+		if want := int64(len(names)) * trainingSet.Size; fetched != want {
+			t.Errorf("%d bytes were fetched, want %d", fetched, want)
+		}
+	})
+}
+
 // TestIdleFileHoldsNoBuffers checks that a file that stays open gives up its streams, and that
 // reading can continue afterwards.
 func TestIdleFileHoldsNoBuffers(t *testing.T) {
@@ -168,25 +216,55 @@ func TestIdleFileHoldsNoBuffers(t *testing.T) {
 	})
 }
 
-// TestCopyBypassesClient checks that Copy reads no data, unless only the cache has the source.
+// TestCopyOfCachedFile checks that Copy fetches only what is not cached, and needs no access to the
+// object of a cached file.
+func TestCopyOfCachedFile(t *testing.T) {
+	const size = 4 << 20
+	for _, workers := range []int{1, 3} {
+		onSlowCluster(t, workers, 64<<20, func(ctx context.Context, s *slowStore) {
+			copyTo := func(target string, wantFetched int64) {
+				_, fetched := s.cost(ctx, func() {
+					s.check(s.client.Copy(ctx, "/source", "/"+target, client.WithWriteType(dfs.WriteThrough)))
+				})
+				if fetched > wantFetched || !s.Store.HasContent(target, 1, size) {
+					t.Errorf("%d workers: %s has the wrong content, or fetched %d bytes", workers, target, fetched)
+				}
+			}
+
+			f := s.openNew(ctx, "source", size)
+			s.cost(ctx, func() { _, err := f.ReadAt(make([]byte, 100), 0); s.check(err) })
+			if workers == 1 {
+				copyTo("partly", size-dfs.PageSizeBytes)
+			}
+
+			s.cost(ctx, func() { _, err := f.WriteTo(io.Discard); s.check(err) })
+			defer s.Store.Break("source", dfs.Unavailable)()
+			for i := range 4 {
+				copyTo(fmt.Sprint("copy", i), 0)
+			}
+		})
+	}
+}
+
+// TestCopyBypassesClient checks that Copy reads no data, even if only the cache has the source.
 func TestCopyBypassesClient(t *testing.T) {
 	onSlowStore(t, 64<<20, func(ctx context.Context, s *slowStore) {
 		data := bytes.Repeat([]byte("forebay"), 500_000)
 		s.check(s.client.WriteFile(ctx, "/source", data, client.WithWriteType(dfs.WriteCacheThrough)))
 
-		copyTo := func(target string, wantRead int) {
+		copyTo := func(target string) {
 			before := s.client.Stats().BytesRead
 			s.check(s.client.Copy(ctx, "/source", target, client.WithWriteType(dfs.WriteCacheThrough)))
-			if read := s.client.Stats().BytesRead - before; read != int64(wantRead) {
-				t.Errorf("copying to %s read %d bytes, want %d", target, read, wantRead)
+			if read := s.client.Stats().BytesRead - before; read != 0 {
+				t.Errorf("copying to %s read %d bytes, want 0", target, read)
 			}
 			if got, err := s.client.ReadFile(ctx, target); err != nil || !bytes.Equal(got, data) {
 				t.Errorf("%s has %d bytes that differ from the source: %v", target, len(got), err)
 			}
 		}
 
-		copyTo("/copy", 0)
+		copyTo("/copy")
 		s.check(s.Store.On(s.node).Remove(ctx, "source"))
-		copyTo("/rescued", len(data))
+		copyTo("/rescued")
 	})
 }

@@ -132,7 +132,8 @@ func (w *Writer) Write(p []byte) (int, error) { return w.w.Write(p) }
 func (w *Writer) ReadFrom(r io.Reader) (int64, error) { return w.w.ReadFrom(r) }
 
 // WriteSource appends a range of a file, which may be the previous version of the file being
-// written. It, or a later call, returns Stale if that version has been replaced.
+// written. It, or a later call, returns Stale if that version has been replaced and is not
+// read from a cache.
 //
 // If the source is persisted and the write type is THROUGH or CACHE_THROUGH, the data does not pass
 // through the client, and the under store copies it by itself if it can. The new version is then
@@ -213,19 +214,29 @@ func (c *Client) WriteFile(ctx context.Context, name string, data []byte, opts .
 // Copy copies the content and mode of source to a new file. Other attributes are not copied. It
 // accepts the options of Create, and fails if target exists unless WithOverwrite is given.
 //
-// By default the data does not pass through this process; see Writer.WriteSource.
+// By default the data does not pass through this process; see Writer.WriteSource. The exception is
+// a cached source in a cluster of several workers, unless the under store can copy it by itself.
 func (c *Client) Copy(ctx context.Context, source, target string, opts ...CreateOption) error {
-	f, err := c.Open(ctx, source)
+	s, err := c.Resolve(ctx, source, WithLocations())
+	if err != nil {
+		return dfs.Wrap(err, "open", source)
+	}
+
+	f, err := c.OpenStatus(ctx, s)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }()
 
-	s := f.Status()
 	opts = append([]CreateOption{WithMode(s.PlainMode())}, opts...)
 	w, err := c.Create(ctx, target, opts...)
 	if err != nil {
 		return err
+	}
+
+	if w.w.MayRefetch(s) {
+		_, err = f.WriteTo(w)
+		return w.CloseWithError(err)
 	}
 
 	err = w.CloseWithError(w.WriteSource(Source{File: s, Length: s.Length}))

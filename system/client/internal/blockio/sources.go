@@ -5,6 +5,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // Source implements client.Source.
@@ -58,6 +59,19 @@ func (w *Writer) WriteSource(s Source) error {
 
 	_, err = w.ReadFrom(io.NewSectionReader(f, s.Offset, s.Length))
 	return err
+}
+
+// MayRefetch reports whether WriteSource might download a cached file from its under store. A worker
+// copies only from its own cache, and a store copies only large objects of its own. The status must
+// include locations.
+func (w *Writer) MayRefetch(source *dfs.FileStatus) bool {
+	storeCopies := source.MountID == w.status.MountID && source.Length >= ufs.SpliceAlignmentBytes
+	if storeCopies || source.CachedBytes < source.Length {
+		return false
+	}
+
+	live, err := w.c.core.workers.get(w.ctx)
+	return err != nil || len(live.Workers()) > 1
 }
 
 // minHoleBytes is the length from which zeros are not sent to the worker. Sending fewer is cheap,

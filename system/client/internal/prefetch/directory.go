@@ -9,14 +9,16 @@ import (
 )
 
 // A tree of small files is prefetched one directory at a time, each in the order of its listing. A
-// directory earns credit by the bytes that the program reads in it for the first time, and spends
+// directory earns credit by the files that the program reads in it for the first time, and spends
 // that credit only on its own files. So a program that reads all files soon finds them cached, one
 // that reads 1% of them causes at most 9% to be fetched, and a directory that the program does not
 // read is not even listed.
 const (
 	smallFileBytes = 4 << 20
-	// Reading a whole file earns creditFactor times the cost of fetching it. That cost is its
-	// length plus requestBytes, so that credit limits the requests as well as the bytes.
+	// Reading a file earns creditFactor times the cost of fetching it. That cost is its length plus
+	// requestBytes, so that credit limits the requests as well as the bytes. A file earns nothing
+	// until creditPercent of it has been read, because a kernel reads far beyond a header.
+	creditPercent = 90
 	creditFactor = 8
 	requestBytes = 64 << 10
 	// entryBytes is the cost of a listed entry that is not fetched. It limits the listing of a
@@ -78,7 +80,7 @@ type directory struct {
 
 	misses    int
 	lastRead  time.Time
-	readBytes map[dfs.FileVersion]int64 // the bytes of each file that have earned credit
+	readBytes map[dfs.FileVersion]int64 // of each file, up to its length
 
 	credit    int64  // in bytes
 	nextCost  int64  // of the entry at which the listing has stopped
@@ -120,9 +122,11 @@ func (p *Prefetcher) readSmall(c Cluster, file *dfs.FileStatus, length int64, ca
 		s.misses++
 	}
 
-	length = min(length, file.Length-earlier)
-	d.readBytes[file.File()] = earlier + length
-	d.credit += creditFactor * (length + requestBytes*length/file.Length)
+	total := min(earlier+length, file.Length)
+	d.readBytes[file.File()] = total
+	if enough := (file.Length*creditPercent + 99) / 100; earlier < enough && enough <= total {
+		d.credit += creditFactor * (file.Length + requestBytes)
+	}
 	if d.misses >= directoryMisses && s.misses >= storeMisses {
 		p.schedule(d)
 	}

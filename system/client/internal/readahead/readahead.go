@@ -43,6 +43,12 @@ const (
 	// kernel's readahead requests arrive out of order, and page faults skip a little.
 	SlackBytes = 2 << 20
 
+	// A jump is short if it lands within shortJumpBytes of one of the last recentRuns runs. After
+	// denseJumps short jumps, whole pages cost far fewer requests than the reads themselves.
+	shortJumpBytes = dfs.PageSizeBytes / 2
+	recentRuns     = 4
+	denseJumps     = 8
+
 	maxRunsPerFile  = 64  // beyond this number, the least recently used run is forgotten
 	generationFiles = 512 // a file is forgotten after one to two times as many others were read
 	maxPrefetches   = 128 // at this number, runs wait to extend their windows
@@ -83,6 +89,7 @@ type history struct {
 	// footerRead is set when a run begins with the file's last bytes. Readers of formats such as
 	// Parquet and ZIP do that, and then read only parts of the file, which may include its start.
 	footerRead bool
+	shortJumps int // at most 2*denseJumps; halved by each long jump
 }
 
 // run is a sequence of nearly contiguous reads. A file has several runs if several programs, or
@@ -94,6 +101,7 @@ type run struct {
 	fromStart  bool
 	// afterFooter is set if the file's footer was read first. The run is then likely to be short.
 	afterFooter bool
+	dense       bool // whether the last jump was one of many short ones
 
 	prefetched int64 // the offset up to which prefetching has been requested
 	// cold is set by a cache miss, and cleared when a prefetch finds its range cached or fails.
@@ -141,8 +149,15 @@ func (d *Detector) Begin(file *dfs.FileStatus, offset, length int64) Advice {
 
 	h := d.historyOf(file.File())
 	r, sequential := h.match(offset, length)
+	var dense bool
+	if r != nil && offset <= r.end {
+		dense = r.dense
+	} else {
+		dense = h.noteJump(offset, end)
+	}
+
 	if r == nil {
-		if offset > 0 && end == file.Length && !sequential {
+		if offset > 0 && end == file.Length && !sequential && !dense {
 			h.noteFooter()
 		}
 		r = &run{
@@ -153,7 +168,8 @@ func (d *Detector) Begin(file *dfs.FileStatus, offset, length int64) Advice {
 	h.touch(r)
 
 	priorBytes := r.length()
-	sparse := !sequential && !r.sequential()
+	sparse := !sequential && !dense && !r.sequential()
+	r.dense = dense
 	r.bytes += max(end-max(offset, r.end), 0)
 	r.end = max(r.end, end)
 
@@ -190,6 +206,27 @@ func (h *history) match(offset, length int64) (continued *run, sequential bool) 
 		}
 	}
 	return continued, sequential
+}
+
+// noteJump records a read that does not begin where a run ends, and reports whether it is one of
+// many short jumps, as when tar skips from header to header, or tac reads backward.
+//
+// After a footer, only backward reads without a gap count. Others look like those of a narrow
+// column, which must not fetch the whole file.
+func (h *history) noteJump(offset, end int64) (dense bool) {
+	short := slices.ContainsFunc(h.runs[max(len(h.runs)-recentRuns, 0):], func(r *run) bool {
+		if h.footerRead {
+			return offset < r.start && r.start <= end
+		}
+		return r.start-shortJumpBytes <= end && offset <= r.end+shortJumpBytes
+	})
+	if !short {
+		h.shortJumps /= 2
+		return false
+	}
+
+	h.shortJumps = min(h.shortJumps+1, 2*denseJumps)
+	return h.shortJumps >= denseJumps
 }
 
 // noteFooter records that the file's footer was read. A short run from the start of the file was

@@ -114,6 +114,29 @@ def test_reads_ahead(fs, cost, cold, large):
     assert 16 * MIB <= fetched <= 32 * MIB
 
 
+@pytest.mark.parametrize(
+    "offsets, read_bytes, max_requests, max_mib",
+    [
+        (range(0, 64 * MIB, MIB), 64 << 10, 64, 8),
+        (range(0, 16 * MIB, 115_000), 512, 16 + 12, 18),
+        (range(64 * MIB - 8192, 60 * MIB, -8192), 8192, 4 + 12, 5),
+    ],
+    ids=["strided", "skipping", "backward"],
+)
+def test_jumps(fs, cost, cold, large, offsets, read_bytes, max_requests, max_mib):
+    data = large.read_bytes()
+    with fs.open(cold(large)) as f:
+
+        def read():
+            for at in offsets:
+                f.seek(at)
+                assert f.read(read_bytes) == data[at : at + read_bytes]
+
+        requests, fetched = cost(read)
+    print(f"{len(offsets)} reads: {fetched} bytes, {requests} requests")
+    assert requests <= max_requests and fetched <= max_mib * MIB
+
+
 def test_mapped_reads(control, cost, cold, large):
     path, data = control("fuse") + cold(large), large.read_bytes()
     offsets = random.Random(2).sample(range(len(data) - 2000), 20)

@@ -2,14 +2,16 @@ package dataserver
 
 import (
 	"context"
+	"io"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 )
 
 // writeSource appends a range of another object, or zeros, to the write's object. It returns Stale
-// if the source has changed.
+// if the source has changed, unless it is another file whose data is cached here.
 func (u *upload) writeSource(ctx context.Context, m *proto.WriteRequest) error {
 	source := m.Source
 	if u.ufs == nil || len(m.Data) > 0 || m.Offset != u.next || source.Offset < 0 || source.Length < 0 ||
@@ -36,6 +38,12 @@ func (u *upload) writeSource(ctx context.Context, m *proto.WriteRequest) error {
 		return dfs.Wrap(err, "copy from", e.Path)
 	}
 
+	// A file's own previous version is read from the store, to notice if another program has changed
+	// the object that is about to be replaced.
+	if f := source.File; f != nil && f.Inode != u.header.File.Inode {
+		store = cachedStore{Store: store, fetcher: u.s.c.Fetcher, file: f}
+	}
+
 	if mount == u.header.File.MountId {
 		err = ufs.Append(ctx, u.ufs, store, e)
 	} else {
@@ -44,6 +52,71 @@ func (u *upload) writeSource(ctx context.Context, m *proto.WriteRequest) error {
 
 	u.next, u.received = u.next+e.Length, u.received+e.Length
 	return dfs.Wrap(err, "write", u.name)
+}
+
+// cachedStore is an under store that reads one file from this worker's cache where it can.
+type cachedStore struct {
+	ufs.Store
+	fetcher *fetch.Fetcher
+	file    *proto.FileRef
+}
+
+// Open returns a reader of a range of s.file.
+func (s cachedStore) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
+	left := ufs.Extent{Path: path, Fingerprint: s.file.Fingerprint, Offset: offset, Length: length}
+	return &cachedReader{ctx: ctx, s: s, left: left}, nil
+}
+
+// cachedReader reads from the cache up to the first miss, and the rest with one request to the
+// under store.
+type cachedReader struct {
+	ctx  context.Context
+	s    cachedStore
+	left ufs.Extent    // what the cache has not served
+	rest io.ReadCloser // nil before the first miss
+}
+
+func (r *cachedReader) Read(p []byte) (n int, err error) {
+	if r.rest != nil {
+		return r.rest.Read(p)
+	}
+	if r.left.Length == 0 {
+		return 0, io.EOF
+	}
+
+	q := fetch.Request{
+		File: r.s.file, Offset: r.left.Offset, Length: min(r.left.Length, int64(len(p))), CachedOnly: true,
+	}
+	_ = r.s.fetcher.Read(r.ctx, q, func(piece fetch.Piece) error { // Any error counts as a miss.
+		n += copy(p[n:], piece.Data)
+		return nil
+	})
+	if n > 0 {
+		r.left.Offset += int64(n)
+		r.left.Length -= int64(n)
+		return n, nil
+	}
+
+	rest, err := r.s.Store.Open(r.ctx, r.left.Path, r.left.Offset, r.left.Length)
+	if dfs.IsKind(err, dfs.NotFound) {
+		return 0, ufs.ErrChanged(r.left)
+	} else if err != nil {
+		return 0, err
+	}
+	if got := ufs.FingerprintOf(rest); got != "" && got != r.left.Fingerprint {
+		_ = rest.Close()
+		return 0, ufs.ErrChanged(r.left)
+	}
+
+	r.rest = rest
+	return rest.Read(p)
+}
+
+func (r *cachedReader) Close() error {
+	if r.rest == nil {
+		return nil
+	}
+	return r.rest.Close()
 }
 
 // maxObjectBytes keeps the offsets of a write from overflowing.

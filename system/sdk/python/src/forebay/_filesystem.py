@@ -464,6 +464,7 @@ class _Reads:
         self._fs, self._file = fs, file
         self._readahead: Readahead | None = None
         self._last = (0, b"")  # the offset and the data of the piece that was read last
+        self._buffered_bytes = 0  # returned from that piece since it was read
 
     def buffered(self, start: int, end: int) -> bytes | None:
         """Returns a range if that needs no event loop, which would be slow for small reads."""
@@ -471,7 +472,10 @@ class _Reads:
         end = min(end, self._file.ref.length)
         if start >= end:
             return b""
-        return data[start - offset : end - offset] if offset <= start and end <= offset + len(data) else None
+        if start < offset or end > offset + len(data):
+            return None
+        self._buffered_bytes += end - start
+        return data[start - offset : end - offset]
 
     async def read(self, start: int, end: int) -> bytes:
         if (data := self.buffered(start, end)) is not None:
@@ -479,7 +483,8 @@ class _Reads:
         if not self._readahead or self._readahead.loop is not asyncio.get_running_loop():
             self._readahead = Readahead(self._fs._client.reader, self._file)
 
-        pieces = await self._readahead.read(start, min(end, self._file.ref.length))
+        buffered_bytes, self._buffered_bytes = self._buffered_bytes, 0
+        pieces = await self._readahead.read(start, min(end, self._file.ref.length), buffered_bytes)
         self._last = pieces[-1]
         return join(pieces, start, end)
 

@@ -3,7 +3,7 @@
 import asyncio
 import weakref
 from collections import deque
-from typing import NamedTuple
+from typing import ClassVar, NamedTuple
 
 from forebay._reader import PIECE_BYTES, OpenFile, Reader
 
@@ -11,6 +11,7 @@ _SPARSE_BYTES = 1 << 20  # A shorter run counts as random.
 _SMALL_WINDOW_BYTES = 256 << 10  # Up to this length, the window doubles.
 _SLACK_BYTES = 2 << 20  # the longest gap in a run
 _FILE_BYTES, _PROCESS_BYTES = 64 << 20, 256 << 20  # At these limits, reads request only what they need.
+_SHORT_JUMP_BYTES, _DENSE_JUMPS = 512 << 10, 8  # After that many short jumps, whole pages are fetched.
 
 
 class Piece(NamedTuple):
@@ -28,6 +29,8 @@ class Readahead:
     """
 
     _all: "weakref.WeakSet[Readahead]" = weakref.WeakSet()  # those that hold pieces
+    # The inodes whose footers were read, oldest first. Parquet readers open a file again for its columns.
+    _footers: ClassVar[deque[int]] = deque(maxlen=1024)
 
     def __init__(self, reader: Reader, file: OpenFile) -> None:
         self.loop = asyncio.get_running_loop()
@@ -36,16 +39,21 @@ class Readahead:
         self._pieces: deque[Piece] = deque()  # contiguous
         self._held = 0  # the length of the pieces
         self._end: int | None = None  # where the run ends; None before the first read
-        self._given = 0  # the end of the last piece that was returned
+        self._start = 0  # where the run starts
+        self._short_jumps = 0  # at most 2 * _DENSE_JUMPS; halved by each long jump
+        self._dense = False  # whether the last jump was one of many short ones
         self._length = 0  # the bytes that the run has read, less those that it has skipped
         self._from_start = False
 
-    async def read(self, start: int, end: int) -> list[tuple[int, bytes]]:
-        """Returns contiguous pieces, with their offsets, that cover a nonempty range of the file."""
+    async def read(self, start: int, end: int, buffered_bytes: int) -> list[tuple[int, bytes]]:
+        """Returns contiguous pieces, with their offsets, that cover a nonempty range of the file.
+
+        buffered_bytes is how much more the caller has read of the last piece that it was given.
+        """
         async with self._lock:
-            earned = self._record(start, end)
+            earned = self._record(start, end, buffered_bytes)
             wanted = min(self._window_end(start, end, earned), self._file.ref.length)
-            sparse = not self._from_start and earned < _SPARSE_BYTES
+            sparse = not self._from_start and not self._dense and earned < _SPARSE_BYTES
 
             result = []
             try:
@@ -57,7 +65,6 @@ class Readahead:
             except BaseException:
                 self.drop()
                 raise
-            self._given = start
             return result
 
     def drop(self) -> None:
@@ -71,23 +78,42 @@ class Readahead:
         piece.data.cancel()
         self._held -= piece.end - piece.start
 
-    def _record(self, start: int, end: int) -> int:
+    def _record(self, start: int, end: int, buffered_bytes: int) -> int:
         """Adds a read to the run, or starts another run. Returns the run's length before the read."""
         if self._end is not None and self._pieces and start >= self._pieces[0].start:
-            # The caller may have read the rest of the last piece that it was given.
-            consumed = max(min(start, self._given) - self._end, 0)
+            consumed = max(min(start - self._end, buffered_bytes), 0)
             gap = max(start - self._end - consumed, 0)
-            if gap <= min(max(self._length, end - start), _SLACK_BYTES):
+            if gap <= min(max(self._length + consumed, end - start), _SLACK_BYTES):
+                if gap:
+                    self._record_jump(start, end)
                 earned = max(self._length + consumed - gap, 0)
                 self._length = earned + max(end - max(start, self._end), 0)
                 self._end = max(self._end, end)
                 return earned
 
         self.drop()
+        self._record_jump(start, end)
+        if start > 0 and end == self._file.ref.length and not self._dense:
+            self._footers.append(self._file.ref.inode)
+
         # A reader that looks elsewhere first, as for a Parquet footer, needs only parts of the file.
         self._from_start = start == 0 and (self._end is None or self._from_start)
-        self._end, self._length = end, end - start
+        self._start, self._end, self._length = start, end, end - start
         return 0
+
+    def _record_jump(self, start: int, end: int) -> None:
+        """Counts a read that does not begin where the run ends.
+
+        After a footer, only backward reads without a gap are short jumps. Others look like those of a narrow column.
+        """
+        if self._end is None:
+            return
+        if self._file.ref.inode in self._footers.copy():  # Other event loops may append.
+            short = start < self._start <= end
+        else:
+            short = self._start - _SHORT_JUMP_BYTES <= end and start <= self._end + _SHORT_JUMP_BYTES
+        self._short_jumps = min(self._short_jumps + 1, 2 * _DENSE_JUMPS) if short else self._short_jumps // 2
+        self._dense = short and self._short_jumps >= _DENSE_JUMPS
 
     def _window_end(self, start: int, end: int, earned: int) -> int:
         """Returns the offset up to which data should be requested."""
