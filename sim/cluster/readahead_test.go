@@ -192,6 +192,7 @@ func TestHeadersEarnNoPrefetch(t *testing.T) {
 				s.check(f.Close())
 			}
 		})
+
 		if want := int64(len(names)) * trainingSet.Size; fetched != want {
 			t.Errorf("%d bytes were fetched, want %d", fetched, want)
 		}

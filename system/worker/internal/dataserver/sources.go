@@ -38,8 +38,8 @@ func (u *upload) writeSource(ctx context.Context, m *proto.WriteRequest) error {
 		return dfs.Wrap(err, "copy from", e.Path)
 	}
 
-	// A file's own previous version is read from the store, to notice if another program has changed
-	// the object that is about to be replaced.
+	// A file's own previous version is read from the store, to notice if another program has
+	// changed the object that is about to be replaced.
 	if f := source.File; f != nil && f.Inode != u.header.File.Inode {
 		store = cachedStore{Store: store, fetcher: u.s.c.Fetcher, file: f}
 	}
@@ -91,6 +91,7 @@ func (r *cachedReader) Read(p []byte) (n int, err error) {
 		n += copy(p[n:], piece.Data)
 		return nil
 	})
+
 	if n > 0 {
 		r.left.Offset += int64(n)
 		r.left.Length -= int64(n)
