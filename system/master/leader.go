@@ -171,8 +171,8 @@ func (m *Master) startBackgroundWork(l *leader) {
 	l.Go("expire-provisional-locations", func() {
 		// Do not use Every. After a jump of the clock it can tick twice in a row, which would
 		// expire a location before its worker's next heartbeat.
-		for l.Host.Sleep(l.Ctx, m.cfg.WorkerLostAfter) == nil {
-			m.blockMap.ExpireProvisional()
+		for since := l.Host.Now(); l.Host.Sleep(l.Ctx, m.cfg.WorkerLostAfter) == nil; since = l.Host.Now() {
+			m.blockMap.ExpireProvisional(m.workers.SilentSince(since)...)
 		}
 	})
 

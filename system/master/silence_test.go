@@ -35,6 +35,24 @@ func TestProvisionalLocationsExpire(t *testing.T) {
 	})
 }
 
+// TestSilentWorkerKeepsProvisionalLocations checks that a worker which stops before it has reported
+// a block remains its holder until the worker is declared lost.
+func TestSilentWorkerKeepsProvisionalLocations(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/m", "mem://a", false))
+		r.sleep(DefaultWorkerLostAfter - 200*time.Millisecond)
+		r.registerWorker("w1", nil)
+		r.writeAsync("/m/f", "w1", 4)
+
+		for ; r.m.workers.Live("w1"); r.sleep(50 * time.Millisecond) {
+			if r.m.blockMap.Blocks("w1") != 1 {
+				t.Error("the location was dropped while its worker was live")
+				return
+			}
+		}
+	})
+}
+
 // pausedHost is a host whose clock jumps forward, as if the process had been paused.
 type pausedHost struct {
 	host.Host

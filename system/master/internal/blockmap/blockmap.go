@@ -141,13 +141,20 @@ func (m *Map) AddProvisional(w dfs.WorkerID, b dfs.BlockID) {
 // ExpireProvisional removes the provisional locations that already existed at its previous call and
 // that their workers have still not confirmed. Otherwise re-replication would count them as
 // replicas forever. A later block report from the worker restores such a location.
-func (m *Map) ExpireProvisional() {
+//
+// silent lists the workers that have sent no report since the previous call, and so could confirm
+// nothing. For their locations, this call does not count.
+func (m *Map) ExpireProvisional(silent ...dfs.WorkerID) {
+	spared := m.setOf(silent)
 	for i := range m.shards {
 		var from []uint16
 		s := &m.shards[i]
 
 		s.mu.Lock()
 		for c, seen := range s.provisional {
+			if spared.has(c.worker) {
+				continue
+			}
 			if !seen {
 				s.provisional[c] = true
 				continue

@@ -4,6 +4,7 @@
 package workerregistry
 
 import (
+	"slices"
 	"sort"
 	"sync"
 	"time"
@@ -201,6 +202,19 @@ func (r *Registry) Live(id dfs.WorkerID) bool {
 	defer r.mu.Unlock()
 	w := r.workers[id]
 	return w != nil && w.live
+}
+
+// SilentSince returns the live workers that have not been heard from after t, sorted.
+func (r *Registry) SilentSince(t time.Time) (silent []dfs.WorkerID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for id, w := range r.workers {
+		if w.live && !w.lastSeen.After(t) {
+			silent = append(silent, id)
+		}
+	}
+	slices.Sort(silent)
+	return silent
 }
 
 // AllReported reports whether at least one worker is known and every live worker has completed its
