@@ -248,6 +248,7 @@ func (f *File) release(writer bool) {
 
 	switch {
 	case f.state.unflushed():
+		f.removePlaceholder()
 		f.preserveUnflushed(f.env.nameOf(f.node))
 	case f.state == Clean && !f.backingState.isCopy(): // a backing file may still be mapped
 		f.env.discard(merge.Image{File: f.copy, Length: f.status.Length})

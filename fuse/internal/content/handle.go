@@ -47,6 +47,9 @@ type Handle struct {
 // Node returns the handle's node.
 func (h *Handle) Node() *inode.Node { return h.file.node }
 
+// Writable reports whether the handle was opened for writing.
+func (h *Handle) Writable() bool { return h.writable }
+
 // use returns the handle's file. On the first call it also records that the kernel has dropped the
 // file's old pages, if the open asked for that. The kernel does not report when it has dropped
 // them, but it always does so before sending the handle's first request.

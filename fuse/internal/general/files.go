@@ -240,16 +240,23 @@ func (fs *FS) Flush(interrupted <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 		return fuse.EBADF
 	}
 	defer h.UnlockOwner(in.LockOwner)
-	return fs.Errno(flushInterruptibly(h, in.Pid, interrupted))
+	return fs.Errno(flushInterruptibly(h, h.Flush, in.Pid, interrupted))
 }
 
-// Fsync implements fuse.RawFileSystem.
+// Fsync is like Flush, but also uploads a new file that is still empty. Flush does not, because a
+// shell closes a descriptor of each file that it redirects to before anything is written.
 func (fs *FS) Fsync(interrupted <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	h := fs.Handle(in.Fh)
 	if h == nil {
 		return fuse.EBADF
 	}
-	return fs.Errno(flushInterruptibly(h, in.Pid, interrupted))
+
+	flush := h.Flush
+	s := content.Of(h.Node()).LastStatus()
+	if !fs.readOnly && s.Length == 0 && (h.Writable() || fs.Callers.MayOpen(in.Caller, s, syscall.O_WRONLY)) {
+		flush = h.FlushEmpty
+	}
+	return fs.Errno(flushInterruptibly(h, flush, in.Pid, interrupted))
 }
 
 // Release closes a handle, and retries a failed flush. close(2) has already returned.

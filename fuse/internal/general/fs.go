@@ -41,6 +41,7 @@ type Config struct {
 	NoPassthrough bool
 	NoSymlinks    bool
 	NoHardLinks   bool
+	ReadOnly      bool
 }
 
 // FS is the file system of the general profile.
@@ -52,6 +53,7 @@ type FS struct {
 	noPassthrough bool
 	noSymlinks    bool
 	noHardLinks   bool
+	readOnly      bool
 }
 
 // New returns a general-purpose file system.
@@ -68,6 +70,7 @@ func New(cfg Config) *FS {
 	return &FS{
 		FS: base, Files: files, nodes: nodes,
 		noPassthrough: cfg.NoPassthrough, noSymlinks: cfg.NoSymlinks, noHardLinks: cfg.NoHardLinks,
+		readOnly: cfg.ReadOnly,
 	}
 }
 

@@ -16,16 +16,16 @@ import (
 // reports only the first signal.
 const signalPollInterval = 100 * time.Millisecond
 
-// flushInterruptibly flushes h. It returns EINTR if the calling thread is told to terminate
-// meanwhile, and the flush then continues in the background. Other signals are ignored, because few
-// applications handle EINTR from close(2) or fsync(2).
-func flushInterruptibly(h *content.Handle, thread uint32, interrupted <-chan struct{}) error {
+// flushInterruptibly calls flush, a method of h. It returns EINTR if the calling thread is told to
+// terminate meanwhile, and the flush then continues in the background. Other signals are ignored,
+// because few applications handle EINTR from close(2) or fsync(2).
+func flushInterruptibly(h *content.Handle, flush func() error, thread uint32, interrupted <-chan struct{}) error {
 	if h.StillInterrupted() && isExiting(thread) {
 		return syscall.EINTR
 	}
 
 	done := make(chan error, 1)
-	go func() { done <- h.Flush() }()
+	go func() { done <- flush() }()
 
 	select {
 	case err := <-done:
