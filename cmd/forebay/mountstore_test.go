@@ -352,11 +352,67 @@ func TestMountStoreRefusedWrite(t *testing.T) {
 	p := m.start("forebay mount s3://data mnt", "is mounted")
 	m.fails("echo precious | dd of=mnt/new", "Permission denied")
 	m.ok("cat mnt/old; umount mnt", "readable")
-	p.wait()
-	if !strings.Contains(p.output(), "1 file(s) with writes that did not reach the store") {
-		t.Errorf("the unsent file is not reported:\n%s", p.output())
+	if p.wait() == 0 || !strings.Contains(p.output(), "1 file(s) with writes that did not reach the store") {
+		t.Errorf("the unsent file is not reported as an error:\n%s", p.output())
 	}
 	m.ok("cat .cache/forebay/*/staging/unsent-*", "precious")
+
+	// The failed write leaves no empty file to be uploaded later.
+	b.refuseWrites.Store(false)
+	m.ok("forebay mount s3://data mnt --background", "1 file(s) with writes")
+	m.fails("ls mnt/new", "No such file")
+	m.ok("umount mnt")
+}
+
+// TestMountStoreEmptyFiles checks that an empty file is in the store after fsync, or else once the
+// command has exited.
+func TestMountStoreEmptyFiles(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t)
+	m := newMachine(t, root).with(b.variables()...)
+	m.ok("mkdir mnt")
+	p := m.start("forebay mount s3://data mnt", "is mounted")
+
+	m.ok("dd if=/dev/null of=mnt/written conv=fsync")
+	b.has("written", "")
+	m.ok("touch -d 2020-02-02 mnt/touched; sync mnt/touched; date -I -r mnt/touched", "2020-02-02")
+	b.has("touched", "")
+
+	b.refuseWrites.Store(true)
+	m.fails("dd if=/dev/null of=mnt/refused conv=fsync", "Permission denied")
+	b.refuseWrites.Store(false)
+
+	m.ok("touch mnt/last; umount mnt")
+	if code := p.wait(); code != 0 {
+		t.Fatalf("exit code %d:\n%s", code, p.output())
+	}
+	b.has("last", "")
+}
+
+// TestMountStoreReadOnlyWithConflict checks that a pending file which cannot be uploaded does not
+// prevent a read-only mount, and that the mount's advice works.
+func TestMountStoreReadOnlyWithConflict(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t)
+	m := newMachine(t, root).with(b.variables()...).with("FOREBAY_CLIENT_WRITETYPE=ASYNC_THROUGH")
+	m.ok("mkdir mnt")
+
+	b.refuseWrites.Store(true)
+	p := m.start("forebay mount s3://data mnt", "is mounted")
+	m.ok("echo mine > mnt/file")
+	m.signal(syscall.SIGKILL, p.Process.Pid, m.daemon())
+	p.wait()
+	m.awaitNoProcess()
+	b.put("file", "theirs")
+	b.refuseWrites.Store(false)
+
+	out := m.ok("forebay mount s3://data mnt --background --read-only", "/file failed with", "forebay fs mv", "is mounted")
+	m.fails("touch mnt/other", "Read-only")
+	_, advice, _ := strings.Cut(out, "add -m ")
+	m.ok("forebay fs mv /file /kept -m " + strings.Fields(advice)[0] + "; umount mnt")
+	m.awaitNothingLeft()
+	b.has("file", "theirs")
+	b.has("kept", "mine\n")
 }
 
 // TestMountStoreDaemonDies checks that an open file keeps its unflushed writes when either of the

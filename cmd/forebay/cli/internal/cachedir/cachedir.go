@@ -59,6 +59,8 @@ type Record struct {
 	Public   bool   `json:"public"` // the store is read without credentials
 	// Persisted means that the last FUSE mount ended with all of its files in the store.
 	Persisted bool `json:"persisted"`
+	// Stuck tells the user about pending files that this FUSE mount failed to upload at its start.
+	Stuck string `json:"stuck,omitempty"`
 }
 
 // Dir is the directory of one cache. It is not safe for concurrent use.

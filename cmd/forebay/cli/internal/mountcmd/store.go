@@ -177,9 +177,7 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 	err = store.Persist(context.WithoutCancel(ctx), func(files int) {
 		fmt.Fprintf(d.con.Err, "forebay: uploading %d pending file(s) to %s\n", files, cfg.URI)
 	})
-	err = errors.Join(err, store.Close())
-	warnOfUnsent(d.con, store.Dir)
-	return err
+	return errors.Join(err, store.Close(), checkUnsent(store.Dir))
 }
 
 // standaloneConfig checks the mount point and the client's settings, and returns the configuration
@@ -224,14 +222,22 @@ func describe(con *console.Console, dir *cachedir.Dir) {
 	con.Printf("Cache: %s of %s used, in %s\n",
 		console.BytesText(r.UsedBytes, true), console.BytesText(r.CapacityBytes, true), dir.Path)
 	_ = con.Buffered.Flush() // The next flush reports the error.
-	warnOfUnsent(con, dir)
+
+	if r.Stuck != "" {
+		fmt.Fprintf(con.Err, "forebay: %s\n", r.Stuck)
+	}
+	if err := checkUnsent(dir); err != nil {
+		fmt.Fprintf(con.Err, "forebay: %v\n", err)
+	}
 }
 
-func warnOfUnsent(con *console.Console, dir *cachedir.Dir) {
+// checkUnsent returns UnderStore if the staging directory has data of failed uploads.
+func checkUnsent(dir *cachedir.Dir) error {
 	if n := dir.UnsentFiles(); n > 0 {
-		fmt.Fprintf(con.Err, "forebay: %s has %d file(s) with writes that did not reach the store: copy what you "+
-			"need, and remove them\n", dir.StagingDir(), n)
+		return dfs.Errorf(dfs.UnderStore, "write to", dir.Record.Store, "%s has %d file(s) with writes that did not "+
+			"reach the store: copy what you need, and remove them", dir.StagingDir(), n)
 	}
+	return nil
 }
 
 // realPath returns the absolute path of a mount point without symbolic links, as the mount table

@@ -22,26 +22,33 @@ const (
 // there are any, it first calls report with their number. It returns UnderStore if their uploads
 // keep failing.
 func (s *Store) Persist(ctx context.Context, report func(files int)) error {
-	err := s.awaitUploads(ctx, report)
+	stuck, err := s.awaitUploads(ctx, report)
+	if err == nil && stuck.files > 0 {
+		err = dfs.Errorf(dfs.UnderStore, "upload pending files to", s.cfg.URI, "%d file(s) are only in %s: keep "+
+			"that directory, and mount the store again to upload them; %s failed with: %s",
+			stuck.files, s.Dir.Path, stuck.example.Path, stuck.example.Reason)
+	}
 	s.Dir.Record.Persisted = err == nil
 	return err
 }
 
-func (s *Store) awaitUploads(ctx context.Context, report func(files int)) error {
+// awaitUploads waits until no file is pending, or until the uploads keep failing. It returns the
+// files that are left.
+func (s *Store) awaitUploads(ctx context.Context, report func(files int)) (pendingFiles, error) {
 	previous, err := s.pending(ctx) // as of the last completed upload
 	if err != nil || previous.files == 0 {
-		return err
+		return previous, err
 	}
 	report(previous.files)
 
 	for progressed := s.h.Now(); ; {
 		if err := s.h.Sleep(ctx, pendingInterval); err != nil {
-			return dfs.Wrap(err, "upload pending files to", s.cfg.URI)
+			return previous, dfs.Wrap(err, "upload pending files to", s.cfg.URI)
 		}
 
 		now, err := s.pending(ctx)
 		if err != nil || now.files == 0 {
-			return err
+			return now, err
 		}
 		if now.files < previous.files {
 			previous = now
@@ -51,9 +58,7 @@ func (s *Store) awaitUploads(ctx context.Context, report func(files int)) error 
 		stalled := s.h.Now().Sub(progressed)
 		allFailedAgain := now.failing == now.files && now.failures > previous.failures
 		if (allFailedAgain && stalled > retryGrace) || (now.failing > 0 && stalled > stallLimit) {
-			return dfs.Errorf(dfs.UnderStore, "upload pending files to", s.cfg.URI, "%d file(s) are only in %s: keep "+
-				"that directory, and mount the store again to upload them; %s failed with: %s",
-				now.files, s.Dir.Path, now.example.Path, now.example.Reason)
+			return now, nil
 		}
 	}
 }

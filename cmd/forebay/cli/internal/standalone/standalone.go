@@ -177,6 +177,7 @@ func (s *Store) start(ctx context.Context, access drivers.Access, m admin.Mount)
 	// Save these before anything is cached or written.
 	record.Public = access.Public
 	record.Persisted = false
+	record.Stuck = ""
 	if err := s.Dir.Save(); err != nil {
 		return err
 	}
@@ -263,8 +264,16 @@ func (s *Store) attach(ctx context.Context, m admin.Mount) error {
 
 	if m.ReadOnly {
 		// Files that an earlier run left pending could not be uploaded afterwards.
-		if err := s.awaitUploads(ctx, func(int) {}); err != nil {
+		stuck, err := s.awaitUploads(ctx, func(int) {})
+		if err != nil {
 			return err
+		}
+
+		if stuck.files > 0 {
+			m.ReadOnly = false // The uploads go on. The kernel still refuses all changes.
+			s.Dir.Record.Stuck = fmt.Sprintf("%d file(s) of an earlier run are only in %s, and this mount shows them "+
+				"instead of the store's; %s failed with: %s; to reach this mount with 'forebay fs', add -m %s",
+				stuck.files, s.Dir.Path, stuck.example.Path, stuck.example.Reason, s.cluster.Masters()[0])
 		}
 	}
 	return a.UpdateMount(ctx, dfs.Root, updateTo(m, mounts[i]))
