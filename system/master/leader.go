@@ -171,8 +171,10 @@ func (m *Master) startBackgroundWork(l *leader) {
 	l.Go("expire-provisional-locations", func() {
 		// Do not use Every. After a jump of the clock it can tick twice in a row, which would
 		// expire a location before its worker's next heartbeat.
-		for since := l.Host.Now(); l.Host.Sleep(l.Ctx, m.cfg.WorkerLostAfter) == nil; since = l.Host.Now() {
-			m.blockMap.ExpireProvisional(m.workers.SilentSince(since)...)
+		for l.Host.Sleep(l.Ctx, m.cfg.WorkerLostAfter) == nil {
+			// A report from early in the period may have been too early to include a block.
+			silent := m.workers.SilentSince(l.Host.Now().Add(-m.cfg.WorkerLostAfter / 2))
+			m.blockMap.ExpireProvisional(silent...)
 		}
 	})
 

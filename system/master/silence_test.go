@@ -41,8 +41,10 @@ func TestSilentWorkerKeepsProvisionalLocations(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
 		r.sleep(DefaultWorkerLostAfter - 200*time.Millisecond)
-		r.registerWorker("w1", nil)
+		lease := r.registerWorker("w1", nil)
 		r.writeAsync("/m/f", "w1", 4)
+		r.sleep(time.Second)
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease}) // It was delayed, and lacks the block.
 
 		for ; r.m.workers.Live("w1"); r.sleep(50 * time.Millisecond) {
 			if r.m.blockMap.Blocks("w1") != 1 {
