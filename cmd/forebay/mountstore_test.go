@@ -406,7 +406,8 @@ func TestMountStoreReadOnlyWithConflict(t *testing.T) {
 	b.put("file", "theirs")
 	b.refuseWrites.Store(false)
 
-	out := m.ok("forebay mount s3://data mnt --background --read-only", "/file failed with", "forebay fs mv", "is mounted")
+	out := m.ok("forebay mount s3://data mnt --background --read-only",
+		"/file failed with", "forebay fs mv", "is mounted")
 	m.fails("touch mnt/other", "Read-only")
 	_, advice, _ := strings.Cut(out, "add -m ")
 	m.ok("forebay fs mv /file /kept -m " + strings.Fields(advice)[0] + "; umount mnt")
