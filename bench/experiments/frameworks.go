@@ -149,8 +149,8 @@ type frameworkTrial struct {
 	ready               time.Time // when the next epoch may start
 }
 
-// trials returns the trials that this machine can run. Those on Forebay come last, so that the others
-// fill their pauses.
+// trials returns the trials that this machine can run. Those on Forebay come last, so that the
+// others fill their pauses.
 func (t *trainer) trials() (trials []*frameworkTrial) {
 	for _, system := range systems(testbed.Direct, testbed.Local, testbed.FUSE) {
 		if err := t.bed.Available(system); err != nil {
@@ -292,8 +292,8 @@ func (t *trainer) start(ctx context.Context, trial *frameworkTrial) (err error) 
 	return err
 }
 
-// measure records one epoch of a trial. Each epoch is a new process, which resumes from the previous
-// epoch's checkpoint.
+// measure records one epoch of a trial. Each epoch is a new process, which resumes from the
+// previous epoch's checkpoint.
 func (t *trainer) measure(ctx context.Context, trial *frameworkTrial, epoch, run int) error {
 	at := harness.Point{Case: trial.name(), System: trial.system.Name, X: float64(epoch)}
 	model := remotestore.Default

@@ -16,8 +16,8 @@ import (
 // therefore fill each cache with other data first, and pause before the first and the second epoch.
 // To save time, several clusters share each pause.
 
-// pause returns a time that is longer than the sync interval of new metadata, and than the time after
-// which cached data is idle. A quick run does not pause.
+// pause returns a time that is longer than the sync interval of new metadata, and than the time
+// after which cached data is idle. A quick run does not pause.
 func (e *env) pause() time.Duration {
 	if e.Quick {
 		return 0

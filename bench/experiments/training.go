@@ -24,8 +24,8 @@ type trainingScenario struct {
 	Latencies    []time.Duration `yaml:"latencies"`
 	CachePercent []int           `yaml:"cachePercent"` // of the data set's size
 	Readers      []int           `yaml:"readers"`
-	// With Steady, Forebay starts with a full cache and pauses before its first two epochs, and direct
-	// reads are also measured with each number of Readers.
+	// With Steady, Forebay starts with a full cache and pauses before its first two epochs, and
+	// direct reads are also measured with each number of Readers.
 	Steady bool `yaml:"steady"`
 }
 
@@ -180,8 +180,8 @@ func (s trainingScenario) runSteady(ctx context.Context, e *env, w *workloads.Wo
 	return s.runNested(ctx, e, cached)
 }
 
-// runUncached measures the local disk, and direct reads with the workload's own number of readers and
-// with every larger one.
+// runUncached measures the local disk, and direct reads with the workload's own number of readers
+// and with every larger one.
 func (s trainingScenario) runUncached(ctx context.Context, e *env, w *workloads.Workload) error {
 	trials := trialsOf(w, nil, systems(testbed.Direct, testbed.Local))
 	for _, readers := range s.Readers[min(1, len(s.Readers)):] {

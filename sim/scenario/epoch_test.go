@@ -7,7 +7,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
-// TestRevalidation checks staleness and the cost of revalidation in runs that outlast the sync interval.
+// TestRevalidation checks staleness and the cost of revalidation in runs that outlast the sync
+// interval.
 func TestRevalidation(t *testing.T) {
 	for name, tuning := range map[string]spec.Tuning{
 		"default":        {},

@@ -65,8 +65,8 @@ type Config struct {
 	// has acknowledged the invalidation.
 	MetadataCache bool
 	// TrustListings lets Stat report a name as missing because a listing within the sync interval
-	// lacked it, as a FUSE mount does. Otherwise every miss costs a lookup in the under store, and sees
-	// what another program has just created. MetadataCache implies it.
+	// lacked it, as a FUSE mount does. Otherwise every miss costs a lookup in the under store, and
+	// sees what another program has just created. MetadataCache implies it.
 	TrustListings bool
 
 	// KeepAlive is the interval at which sessions are renewed. The default is 30 s.

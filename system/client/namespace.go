@@ -107,8 +107,8 @@ func (c *Client) Exists(ctx context.Context, name string) (bool, error) {
 // directory. It fetches pages lazily, so concurrent changes may or may not be seen. An error ends
 // the sequence.
 //
-// Options: WithSyncInterval, WithLocations, WithAccess, WithStartAfter, WithResumeAfter, WithinWalk,
-// WithUnmappable.
+// Options: WithSyncInterval, WithLocations, WithAccess, WithStartAfter, WithResumeAfter,
+// WithinWalk, WithUnmappable.
 func (c *Client) List(ctx context.Context, dir string, opts ...ListOption) iter.Seq2[*dfs.FileStatus, error] {
 	return c.p.Data.List(ctx, clean(dir), option.Apply(*c.defaults, opts))
 }

@@ -114,8 +114,8 @@ func TestNegativeCache(t *testing.T) {
 }
 
 // TestNoFilterIsGiven checks that a client gets no negative-cache filter for a directory that it
-// may not read, and none that hides entries which were never listed from the under store. It also checks that a lookup returns
-// PermissionDenied after search permission is revoked.
+// may not read, and none that hides entries which were never listed from the under store. It also
+// checks that a lookup returns PermissionDenied after search permission is revoked.
 func TestNoFilterIsGiven(t *testing.T) {
 	c := newCluster(t, 0)
 	cl := c.asMount("ann")

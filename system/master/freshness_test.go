@@ -159,8 +159,8 @@ func (d *dataSet) wantRequests(what string, most int) {
 	}
 }
 
-// TestEpochsAreRevalidatedInBulk checks the cost of a first epoch without a listing, and of one after
-// the interval, for several shapes of a data set.
+// TestEpochsAreRevalidatedInBulk checks the cost of a first epoch without a listing, and of one
+// after the interval, for several shapes of a data set.
 func TestEpochsAreRevalidatedInBulk(t *testing.T) {
 	for _, c := range []struct{ dirs, files, first, later int }{
 		{10, 300, 80, 40}, {100, 30, 80, 40}, {3000, 1, 80, 40}, {1, 6000, 100, 40}, {3, 1500, 60, 40},
@@ -221,8 +221,8 @@ func TestReadersDoNotWait(t *testing.T) {
 	})
 }
 
-// TestDefaultIntervalGrows checks that the default interval grows up to its limit while a directory is
-// unchanged, and falls back after a change.
+// TestDefaultIntervalGrows checks that the default interval grows up to its limit while a directory
+// is unchanged, and falls back after a change.
 func TestDefaultIntervalGrows(t *testing.T) {
 	withDataSet(t, 1, 10, dfs.SyncAuto, func(d *dataSet) {
 		dir := "/b/set/d00000"
@@ -288,8 +288,8 @@ func TestListingFromTheMiddle(t *testing.T) {
 	})
 }
 
-// TestOperationsAgreeOnFreshness checks that every operation finds an entry that another program has
-// just created, unless the mount never syncs or the caller trusts listings.
+// TestOperationsAgreeOnFreshness checks that every operation finds an entry that another program
+// has just created, unless the mount never syncs or the caller trusts listings.
 func TestOperationsAgreeOnFreshness(t *testing.T) {
 	type op = proto.Operation
 	const p = "/b/set/d00000/new"
@@ -343,8 +343,8 @@ func TestBusyStoreIsNoOutage(t *testing.T) {
 	})
 }
 
-// TestSlowListingKeepsTheBound checks that an explicit interval holds for a directory that takes long
-// to list.
+// TestSlowListingKeepsTheBound checks that an explicit interval holds for a directory that takes
+// long to list.
 func TestSlowListingKeepsTheBound(t *testing.T) {
 	withDataSet(t, 1, 6000, 10*time.Second, func(d *dataSet) {
 		d.load()
@@ -377,7 +377,8 @@ func TestNeverKeepsKnownFiles(t *testing.T) {
 	})
 }
 
-// TestRevalidationAdvice checks that doctor names a mount only if its reads mostly wait for the store.
+// TestRevalidationAdvice checks that doctor names a mount only if its reads mostly wait for the
+// store.
 func TestRevalidationAdvice(t *testing.T) {
 	for interval, want := range map[time.Duration]int{0: 1, dfs.SyncAuto: 0} {
 		withDataSet(t, 1, 200, interval, func(d *dataSet) {

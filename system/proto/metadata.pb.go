@@ -2645,8 +2645,8 @@ type ListStatus struct {
 	Access       bool                   `protobuf:"varint,7,opt,name=access,proto3" json:"access,omitempty"`
 	// The request begins a listing, although start_after is set. Only a first page causes a sync.
 	FirstPage bool `protobuf:"varint,8,opt,name=first_page,json=firstPage,proto3" json:"first_page,omitempty"`
-	// If not 0, the listing is a step of a recursive one that began this long ago. Any sync since then
-	// satisfies an interval of 0, so the leader can list the whole tree at once.
+	// If not 0, the listing is a step of a recursive one that began this long ago. Any sync since
+	// then satisfies an interval of 0, so the leader can list the whole tree at once.
 	WalkNs        int64 `protobuf:"varint,9,opt,name=walk_ns,json=walkNs,proto3" json:"walk_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

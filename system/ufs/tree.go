@@ -137,8 +137,8 @@ func (l *treeLister) list(prefix, after string) error {
 	return q.drain()
 }
 
-// countSubdirectories returns the number of subdirectories of the directory with the key prefix that
-// end within a page of its keys.
+// countSubdirectories returns the number of subdirectories of the directory with the key prefix
+// that end within a page of its keys.
 func countSubdirectories(prefix string, page []Entry) (n int) {
 	current := ""
 	for i := range page {

@@ -286,8 +286,9 @@ func Digest(version string) string {
 // TypedStatter is implemented by object stores, whose Stat needs one request to look for an object
 // and another to look for a directory. Call it through StatAs.
 type TypedStatter interface {
-	// StatAs is like Stat, but first looks only for a directory if dir is set, and otherwise only for
-	// a file. If that exists, it costs one request, and does not notice an entry of the other type.
+	// StatAs is like Stat, but first looks only for a directory if dir is set, and otherwise only
+	// for a file. If that exists, it costs one request, and does not notice an entry of the other
+	// type.
 	StatAs(ctx context.Context, path string, dir bool) (Entry, error)
 }
 

@@ -67,6 +67,7 @@ func New(cfg Config) *FS {
 	files.Inodes = base.Inodes
 	files.Handles = base.Handles
 	nodes.callers = base.Callers
+
 	return &FS{
 		FS: base, Files: files, nodes: nodes,
 		noPassthrough: cfg.NoPassthrough, noSymlinks: cfg.NoSymlinks, noHardLinks: cfg.NoHardLinks,

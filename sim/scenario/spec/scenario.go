@@ -99,8 +99,8 @@ type Tuning struct {
 	MetadataCache bool `yaml:"metadataCache,omitempty"` // enable the clients' metadata cache, as FUSE mounts do
 	FollowerReads bool `yaml:"followerReads,omitempty"` // every second client reads from followers
 
-	// Metadata sync interval of the root mount; 0 selects the production default. After Resolved, it
-	// is the bound on staleness, or 0 if there is none.
+	// Metadata sync interval of the root mount; 0 selects the production default. After Resolved,
+	// it is the bound on staleness, or 0 if there is none.
 	SyncInterval time.Duration `yaml:"syncInterval,omitempty"`
 	InodeStore   string        `yaml:"inodeStore,omitempty"` // heap (default) or pebble
 

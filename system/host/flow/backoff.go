@@ -1,6 +1,6 @@
 // Package flow provides backoff, rate limiting and duplicate suppression on top of host.Host, so
-// that they also work in virtual time. It also has a bounded map for the histories that such decisions
-// need.
+// that they also work in virtual time. It also has a bounded map for the histories that such
+// decisions need.
 package flow
 
 import (

@@ -12,9 +12,9 @@ import (
 
 const (
 	epochFiles = 40
-	// revalidationRequests is the most that keeping one small directory fresh may cost per interval:
-	// the directory's own attributes, the lookups that pay for a listing, and the listing. Each outside
-	// change may cost as much again.
+	// revalidationRequests is the most that keeping one small directory fresh may cost per
+	// interval: the directory's own attributes, the lookups that pay for a listing, and the
+	// listing. Each outside change may cost as much again.
 	revalidationRequests = 8
 )
 

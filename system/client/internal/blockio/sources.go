@@ -61,9 +61,9 @@ func (w *Writer) WriteSource(s Source) error {
 	return err
 }
 
-// MayRefetch reports whether WriteSource might download a cached file from its under store. A worker
-// copies only from its own cache, and a store copies only large objects of its own. The status must
-// include locations.
+// MayRefetch reports whether WriteSource might download a cached file from its under store. A
+// worker copies only from its own cache, and a store copies only large objects of its own. The
+// status must include locations.
 func (w *Writer) MayRefetch(source *dfs.FileStatus) bool {
 	storeCopies := source.MountID == w.status.MountID && source.Length >= ufs.SpliceAlignmentBytes
 	if storeCopies || source.CachedBytes < source.Length {

@@ -74,8 +74,8 @@ type entry struct {
 // directory is what the cached entries of one directory have in common.
 type directory struct {
 	entries int
-	// fresh is the time for which the leader's last listing of the under store confirms the entries.
-	// The leader has invalidated those that the listing did not confirm.
+	// fresh is the time for which the leader's last listing of the under store confirms the
+	// entries. The leader has invalidated those that the listing did not confirm.
 	fresh Span
 }
 

@@ -41,8 +41,8 @@ func New(ctx context.Context, h host.Host, enabled bool) *Prefetcher {
 	return &Prefetcher{h: h, ctx: ctx, enabled: enabled}
 }
 
-// Read records that length bytes of a persisted file have been read, and whether they were cached. It does
-// not block.
+// Read records that length bytes of a persisted file have been read, and whether they were cached.
+// It does not block.
 func (p *Prefetcher) Read(c Cluster, file *dfs.FileStatus, length int64, cached bool) {
 	if !p.enabled || file.Length == 0 || file.Length > smallFileBytes {
 		return

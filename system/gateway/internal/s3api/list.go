@@ -235,9 +235,9 @@ func (l *lister) entries(dir dfs.Path, from string, visit func(*dfs.FileStatus) 
 	return earlier()
 }
 
-// earlierEntries calls visit for the entry of dir called from, and for those whose names sort before
-// from but whose keys may not: if from is "a-b", the directory "a" is still needed, because "a/"
-// sorts after "a-b".
+// earlierEntries calls visit for the entry of dir called from, and for those whose names sort
+// before from but whose keys may not: if from is "a-b", the directory "a" is still needed, because
+// "a/" sorts after "a-b".
 func (l *lister) earlierEntries(dir dfs.Path, from string, visit func(*dfs.FileStatus) error) error {
 	for i := 1; i <= min(len(from), dfs.MaxNameBytes); i++ {
 		if (i < len(from) && from[i] >= '/') || dfs.CheckName(from[:i]) != nil {

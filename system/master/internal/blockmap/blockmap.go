@@ -159,6 +159,7 @@ func (m *Map) ExpireProvisional(silent ...dfs.WorkerID) {
 				s.provisional[c] = true
 				continue
 			}
+
 			delete(s.provisional, c)
 			if s.remove(c.block, c.worker) {
 				from = append(from, c.worker)

@@ -138,14 +138,16 @@ func (s *Syncer) confirm(ctx context.Context, p dfs.Path) error {
 
 // ListOptions are the options of List.
 type ListOptions struct {
-	// MaxEntries, if not 0, ends the listing after about this many entries. What it has loaded stays.
+	// MaxEntries, if not 0, ends the listing after about this many entries. What it has loaded
+	// stays.
 	MaxEntries int
-	// OnlyUnknown leaves known entries and loaded directories as they are, as dfs.SyncNever requires.
+	// OnlyUnknown leaves known entries and loaded directories as they are, as dfs.SyncNever
+	// requires.
 	OnlyUnknown bool
 }
 
-// List syncs the children or the tree of a known directory. It returns the number of entries that it
-// has listed, and whether those were all. Unlike Children it takes no path lock, so it delays no
+// List syncs the children or the tree of a known directory. It returns the number of entries that
+// it has listed, and whether those were all. Unlike Children it takes no path lock, so it delays no
 // other operation.
 func (s *Syncer) List(ctx context.Context, target Target, o ListOptions) (entries int, complete bool, err error) {
 	dir := target.Path
@@ -180,9 +182,9 @@ func (s *Syncer) List(ctx context.Context, target Target, o ListOptions) (entrie
 // syncPath syncs one path and, where needed, its ancestors up to the root of the mount.
 func (s *Syncer) syncPath(ctx context.Context, p dfs.Path) error { return s.lookUp(ctx, p, true) }
 
-// lookUp implements syncPath. If an object store lacks p, lookUp syncs the unknown ancestors only if
-// parents is set. It releases each path lock before taking the next, because locks on a path and its
-// parent conflict.
+// lookUp implements syncPath. If an object store lacks p, lookUp syncs the unknown ancestors only
+// if parents is set. It releases each path lock before taking the next, because locks on a path and
+// its parent conflict.
 func (s *Syncer) lookUp(ctx context.Context, p dfs.Path, parents bool) error {
 	mount, rel := s.m.Mounts().Resolve(p)
 	if mount == nil || (rel == "" && !mount.POSIX) || ufs.IsStaged(rel) {

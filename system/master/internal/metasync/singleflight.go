@@ -15,9 +15,9 @@ type syncKey struct {
 }
 
 // syncShared runs work once for all concurrent callers that sync the same path or listing, and
-// gives them the same result. If the caller that runs work is canceled, the others retry. If mustBeginNow
-// is true, the caller does not accept a sync that was already in progress, because that sync may
-// have missed an earlier change.
+// gives them the same result. If the caller that runs work is canceled, the others retry. If
+// mustBeginNow is true, the caller does not accept a sync that was already in progress, because
+// that sync may have missed an earlier change.
 func (s *Syncer) syncShared(
 	ctx context.Context, t syncKey, mustBeginNow bool, work func(context.Context, dfs.Path) error,
 ) error {

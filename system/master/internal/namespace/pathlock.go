@@ -25,8 +25,8 @@ type PathLock struct {
 }
 
 // LockPaths blocks until no other lock conflicts with paths, and then locks them all at once, so
-// locks cannot deadlock. Conflicting callers are served in order, except as pathLockTable describes.
-// It fails only if ctx or the leadership epoch ends.
+// locks cannot deadlock. Conflicting callers are served in order, except as pathLockTable
+// describes. It fails only if ctx or the leadership epoch ends.
 func (e *Evaluator) LockPaths(ctx context.Context, paths ...dfs.Path) (*PathLock, error) {
 	return e.lock(ctx, &PathLock{e: e, paths: paths})
 }

@@ -50,8 +50,8 @@ func TestPathLocksAreFair(t *testing.T) {
 	}
 }
 
-// TestStuckWaiterBlocksNoOthers checks that a waiter for the root, which is behind a hung operation,
-// does not stop the rest of the namespace.
+// TestStuckWaiterBlocksNoOthers checks that a waiter for the root, which is behind a hung
+// operation, does not stop the rest of the namespace.
 func TestStuckWaiterBlocksNoOthers(t *testing.T) {
 	leadershiptest.Run(t, func(e *leadership.Epoch) {
 		hung, _ := e.Evaluator.LockPaths(e.Ctx, "/hung")

@@ -17,7 +17,8 @@ import (
 
 // This file has the rule of freshness, which all operations on existing entries follow:
 //
-//   - An entry or a listing is synced before it is used, if its last sync is older than the interval.
+//   - An entry or a listing is synced before it is used, if its last sync is older than the
+//     interval.
 //   - A name that the namespace lacks is looked up in the under store, unless the mount never syncs
 //     or the caller trusts listings within the interval.
 //   - During an outage, what the namespace knows is used as it is.
@@ -92,8 +93,8 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 	case err != nil:
 		return
 	case f.children && n.IsDir():
-		// Even an unpersisted directory is listed, because another program may have created the same
-		// directory in the store.
+		// Even an unpersisted directory is listed, because another program may have created the
+		// same directory in the store.
 		known = n.Loaded
 	case n.Persist != dfs.Persisted || (rel == "" && !mount.POSIX):
 		return
@@ -186,8 +187,8 @@ func (x *Executor) syncEntry(ctx context.Context, r namespace.Request, s *spec, 
 	return err
 }
 
-// sync runs the sync that want describes. It returns false and no error if the sync is optional and the under store has
-// failed or hangs, so that a mount stays usable during an outage.
+// sync runs the sync that want describes. It returns false and no error if the sync is optional and
+// the under store has failed or hangs, so that a mount stays usable during an outage.
 func (x *Executor) sync(ctx context.Context, want *syncRequest) (synced bool, err error) {
 	revalidate := func(ctx context.Context) error { return x.Stores.Revalidate(ctx, want.Revalidation) }
 	if !want.optional {

@@ -20,8 +20,8 @@ const (
 	maxRunningListings = 16   // running listings
 )
 
-// Doctor gives advice if more than half of a mount's reads, and at least minAdvisedReads, have waited
-// for a revalidation in the last one or two periods.
+// Doctor gives advice if more than half of a mount's reads, and at least minAdvisedReads, have
+// waited for a revalidation in the last one or two periods.
 const (
 	advicePeriod    = 5 * time.Minute
 	minAdvisedReads = 100

@@ -20,16 +20,17 @@ import (
 // several times as much as a listing, and then lists. Costs are in requests to the store.
 const (
 	pageEntries = 1000 // entries that one request lists
-	// lookupsPerPage is the number of lookups that pay for one page of a listing. Cloud stores charge
-	// about twelve times as much for a page as for a lookup.
+	// lookupsPerPage is the number of lookups that pay for one page of a listing. Cloud stores
+	// charge about twelve times as much for a page as for a lookup.
 	lookupsPerPage = 4
-	// extraTreePages is added to the cost of a tree, so that two listings do not load their siblings.
+	// extraTreePages is added to the cost of a tree, so that two listings do not load their
+	// siblings.
 	extraTreePages = 2
 	// maxDemands limits the directories and trees whose lookups are counted.
 	maxDemands = 200_000
 
-	// A read waits for a listing that will answer it, unless that has more than maxAwaitedPages or is
-	// older than listingWait. Its own lookup is then faster.
+	// A read waits for a listing that will answer it, unless that has more than maxAwaitedPages or
+	// is older than listingWait. Its own lookup is then faster.
 	listingWait     = time.Second
 	maxAwaitedPages = 8
 )
@@ -70,8 +71,8 @@ type listing struct {
 	done        host.Event
 }
 
-// patience returns how much longer a read should wait for l. It need not be positive.
-func (l *listing) patience(now time.Time) time.Duration {
+// timeout returns how much longer a read should wait for l. It need not be positive.
+func (l *listing) timeout(now time.Time) time.Duration {
 	if l.pages > maxAwaitedPages {
 		return 0
 	}
@@ -128,7 +129,7 @@ func (d *demand) add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *l
 			break
 		}
 	}
-	if running != nil && running.patience(now) > 0 {
+	if running != nil && running.timeout(now) > 0 {
 		return running, false
 	}
 
@@ -196,8 +197,8 @@ func (t *targetDemand) isUseful(target metasync.Target, q metasync.Query, mount 
 	return !expiresAtOnce && (t.severalChildren || target.Scope == metasync.Children)
 }
 
-// lookupsNeeded returns the number of lookups that pay for a listing of the given size. A listing that
-// demand has paid for recently needs only as many lookups as it has pages, plus one.
+// lookupsNeeded returns the number of lookups that pay for a listing of the given size. A listing
+// that demand has paid for recently needs only as many lookups as it has pages, plus one.
 func (t *targetDemand) lookupsNeeded(target metasync.Target, pages int, now time.Time) int {
 	if target.Scope == metasync.Tree {
 		pages += extraTreePages

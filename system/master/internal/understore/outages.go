@@ -65,9 +65,8 @@ const (
 	// rootProbeTimeout is how long the leader waits for a Stat of a store's root before it sends
 	// another.
 	rootProbeTimeout = 5 * time.Second
-	// StaleReadLimit is how long an operation that may continue without a slow metadata sync, such as
-	// the listing of a huge directory, waits for it. The sync continues in the
-	// background.
+	// StaleReadLimit is how long an operation that may continue without a slow metadata sync, such
+	// as the listing of a huge directory, waits for it. The sync continues in the background.
 	StaleReadLimit = 3 * time.Second
 	// staleLogInterval is the minimum time between warnings about reads that were served without a
 	// sync.

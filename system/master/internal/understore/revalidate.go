@@ -27,8 +27,8 @@ func (m *Manager) Revalidate(ctx context.Context, r Revalidation) error {
 
 	m.syncAncestors(ctx, r.Query, mount)
 	if r.Interval != 0 && !m.isAnswered(r.Query) {
-		if l := m.listingFor(ctx, r.Query, mount); l != nil && l.patience(m.Host.Now()) > 0 {
-			limited, cancel := m.Host.WithTimeout(ctx, l.patience(m.Host.Now()))
+		if l := m.listingFor(ctx, r.Query, mount); l != nil && l.timeout(m.Host.Now()) > 0 {
+			limited, cancel := m.Host.WithTimeout(ctx, l.timeout(m.Host.Now()))
 			_ = l.done.Wait(limited) // The checks below show whether it has helped.
 			cancel()
 		}
@@ -55,8 +55,8 @@ func (m *Manager) Revalidate(ctx context.Context, r Revalidation) error {
 }
 
 // syncAncestors syncs the directories above the path of q in a POSIX store. It uses the mount's
-// interval, not the request's, or a job that walks a tree would sync them once per entry. It ignores
-// errors: as during an outage, the owners and modes in the namespace then apply.
+// interval, not the request's, or a job that walks a tree would sync them once per entry. It
+// ignores errors: as during an outage, the owners and modes in the namespace then apply.
 func (m *Manager) syncAncestors(ctx context.Context, q metasync.Query, mount *mounttable.Mount) {
 	_ = m.Syncer.Ancestors(ctx, q.Path, q.Children, mount.SyncInterval)
 }
@@ -117,8 +117,8 @@ func (m *Manager) RefreshAhead(q metasync.Query) {
 	})
 }
 
-// listingFor counts a sync of q. It returns a running listing that will answer q, which it starts if
-// the demand justifies one, or else nil.
+// listingFor counts a sync of q. It returns a running listing that will answer q, which it starts
+// if the demand justifies one, or else nil.
 func (m *Manager) listingFor(ctx context.Context, q metasync.Query, mount *mounttable.Mount) *listing {
 	store, err := m.handles.Get(ctx, mount)
 	if err != nil {

@@ -69,7 +69,8 @@ type Store struct {
 	store   *drivers.UserStore
 	cluster *node.Cluster
 	client  *client.Client
-	// stopRecording stops the task that startRecordingUsage has started, and waits for it. It is nil until then.
+	// stopRecording stops the task that startRecordingUsage has started, and waits for it. It is
+	// nil until then.
 	stopRecording func()
 }
 
@@ -159,8 +160,8 @@ func check(ctx context.Context, h host.Host, cfg Config, store *drivers.UserStor
 }
 
 // start starts the servers for a new FUSE mount, with m at the root of their namespace. It keeps
-// the cached files only if they were read with the same access ID, because other credentials may see
-// other files, or may not read them. After an error, the caller must call Close.
+// the cached files only if they were read with the same access ID, because other credentials may
+// see other files, or may not read them. After an error, the caller must call Close.
 func (s *Store) start(ctx context.Context, access drivers.Access, m admin.Mount) error {
 	record := &s.Dir.Record
 	if err := s.Dir.Resize(s.cfg.CapacityBytes); err != nil {
@@ -290,8 +291,8 @@ func updateTo(m, old admin.Mount) admin.MountUpdate {
 	return u
 }
 
-// startRecordingUsage saves the master's address and the cache's usage, and keeps the usage up to date until
-// s.stopRecording is called.
+// startRecordingUsage saves the master's address and the cache's usage, and keeps the usage up to
+// date until s.stopRecording is called.
 func (s *Store) startRecordingUsage() error {
 	s.Dir.Record.Master = s.cluster.Masters()[0]
 	s.Dir.Record.UsedBytes = s.cluster.CachedBytes()
