@@ -34,7 +34,7 @@ func smallFiles() Experiment {
 	return define(Experiment{
 		Name: "small-files", Suite: SuiteMain, Question: "How much faster is training on small files with Forebay?",
 	}, trainingScenario{
-		"tf-small-files", 1, 0.4, 3, []time.Duration{1 * ms, 10 * ms, 30 * ms, 100 * ms}, []int{25, 50, 75, 125},
+		"tf-small-files", 1, 0.4, 2, []time.Duration{1 * ms, 10 * ms, 30 * ms, 100 * ms}, []int{25, 50, 75, 125},
 		[]int{8, 32, 128}, true,
 	}, trainingScenario{
 		"tf-small-files", 0.1, 0.1, 1, []time.Duration{1 * ms, 30 * ms}, []int{50, 125}, []int{8, 32}, true,

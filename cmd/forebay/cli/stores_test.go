@@ -438,7 +438,7 @@ func TestMountUpdate(t *testing.T) {
 
 	s := ownCluster(t)
 	s.mountBucket("/b", "s3://bucket", server.Options())
-	s.play("/b", "", []step{{line: "fs mounts", has: "1m0s"}, {line: "fs cat AT/f", out: "f"}})
+	s.play("/b", "", []step{{line: "fs mounts", has: "auto"}, {line: "fs cat AT/f", out: "f"}})
 	id := s.object("fs", "stat", "/b/f")["id"]
 	accepted.Store("rotated")
 
@@ -448,7 +448,7 @@ func TestMountUpdate(t *testing.T) {
 		{line: "fs mount update -O access_key=typo AT", code: 5, errs: "the mount is unchanged"},
 		{line: "fs mount update -O acess_key=rotated AT", code: exitUsage, errs: "no such option"},
 		{line: "fs mount update -O endpoint=http://localhost:1 AT", code: exitUsage, errs: "--accept-store"},
-		{line: "fs mount update --sync -5s AT", code: exitUsage, errs: "want a duration"},
+		{line: "fs mount update --sync -5s AT", code: exitUsage, errs: "want auto, a duration"},
 		{line: "--user ann fs mount update --sync 1s AT", code: 5, errs: "superuser"},
 		{line: "fs mount update -O access_key=rotated --sync never AT"},
 		{line: "fs mounts", has: "never"},
