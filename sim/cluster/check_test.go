@@ -62,7 +62,7 @@ func (b *testCluster) submitJob(spec *proto.JobSpec) (id uint64) {
 // exactly once, despite a leader crash and a 20% under-store error rate. Repair must fix every
 // difference except for a file whose only remaining copy is on a worker.
 func TestCheckJob(t *testing.T) {
-	b := newTestCluster(t, 11, Config{Masters: 3, Workers: 3, Jobs: true})
+	b := newTestCluster(t, 11, Config{Masters: 3, Workers: 3, Jobs: true, Settings: neverSyncing()})
 	if err := b.c.Store.Declare(jobData); err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -34,6 +35,13 @@ func newTestCluster(t *testing.T, seed uint64, cfg Config) *testCluster {
 		return err
 	})
 	return b
+}
+
+// neverSyncing returns the default settings, but with a root mount that never syncs.
+func neverSyncing() *config.Config {
+	c := DefaultSettings()
+	c.Master.Root.Sync = "never"
+	return c
 }
 
 // advance runs the simulation for d.

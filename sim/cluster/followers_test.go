@@ -84,7 +84,7 @@ func TestFollowerReads(t *testing.T) {
 // TestLeaderOnlyReads checks that the leader serves the reads that need the block map or the under
 // store, even for a client that prefers followers.
 func TestLeaderOnlyReads(t *testing.T) {
-	b := newTestCluster(t, 1, Config{Masters: 3, Workers: 1})
+	b := newTestCluster(t, 1, Config{Masters: 3, Workers: 1, Settings: neverSyncing()})
 	b.write(0, 1)
 
 	reader := b.client.WithConsistency(client.Followers)
@@ -117,7 +117,7 @@ func TestLeaderOnlyReads(t *testing.T) {
 // TestFollowersMatchLeader checks that followers and the leader return the same statuses, listings
 // and errors, for both the owner and an unprivileged user.
 func TestFollowersMatchLeader(t *testing.T) {
-	b := newTestCluster(t, 1, Config{Masters: 3, Workers: 1})
+	b := newTestCluster(t, 1, Config{Masters: 3, Workers: 1, Settings: neverSyncing()})
 	b.step("make a tree", func(ctx context.Context) error {
 		err := errors.Join(
 			b.client.Mkdir(ctx, "/open"), b.client.Mkdir(ctx, "/open/below"),

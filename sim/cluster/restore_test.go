@@ -219,7 +219,7 @@ func TestRestoreStopsInterruptedChanges(t *testing.T) {
 // TestRestoreDistrustsMetadata checks that a mount that never syncs shows what was written after
 // the backup, both before and after the leader has verified it, and then stops syncing again.
 func TestRestoreDistrustsMetadata(t *testing.T) {
-	b := newTestCluster(t, 1, Config{Jobs: true})
+	b := newTestCluster(t, 1, Config{Jobs: true, Settings: neverSyncing()})
 	b.putObjects(1, "a/old", "b/old", "c/old")
 	b.waitForJob(b.submitJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/"}, MetadataOnly: true}))
 	b.step("begin a write", func(ctx context.Context) error {

@@ -101,6 +101,7 @@ fileSize: 1KiB
 tables: {count: 3, size: 3MiB}
 store: {model: object, requestRate: 5000}
 mix: {read: 20, scan: 1}
+config: {client.prefetch: false}
 `
 
 	calm := mustRun(t, parsed(t, base), 1)

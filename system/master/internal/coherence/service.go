@@ -151,6 +151,9 @@ func (s *Service) Grant(r inodestore.Reader, op *proto.GetStatus, p dfs.Path, n 
 	}
 
 	fresh := freshFor(s.validity(p, false))
+	if mount, _ := s.State.Mounts().Resolve(p); mount != nil && n.Persist != dfs.Persisted {
+		fresh = max(fresh, mount.Interval()) // Such an entry is not synced, so it would never get a lease.
+	}
 	if fresh <= 0 {
 		return
 	}
