@@ -316,6 +316,10 @@ func (c *Cluster) workerConfig(i int) (*config.Config, error) {
 
 // Masters returns the masters' addresses, for clients.
 func (c *Cluster) Masters() []string {
+	if addresses := c.layout.masterAddresses(); len(addresses) > 0 {
+		return addresses // These are known even while a master is stopped.
+	}
+
 	var addresses []string
 	for _, m := range c.masters {
 		addresses = append(addresses, m.Address())

@@ -73,6 +73,7 @@ func TestUserSettings(t *testing.T) {
 		}
 	}
 
+	setUser(t, "")
 	options := map[string]string{"profile": "lab", "endpoint": "http://given"}
 	err := AddUserSettings(t.Context(), "bucket", options)
 	if err != nil || options["endpoint"] != "http://given" || options["region"] != "eu-west-1" {
