@@ -2,7 +2,6 @@ package experiments
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -24,9 +23,6 @@ type trainingScenario struct {
 	Latencies    []time.Duration `yaml:"latencies"`
 	CachePercent []int           `yaml:"cachePercent"` // of the data set's size
 	Readers      []int           `yaml:"readers"`
-	// With Steady, Forebay starts with a full cache and pauses before its first two epochs, and
-	// direct reads are also measured with each number of Readers.
-	Steady bool `yaml:"steady"`
 }
 
 func smallFiles() Experiment {
@@ -34,10 +30,10 @@ func smallFiles() Experiment {
 	return define(Experiment{
 		Name: "small-files", Suite: SuiteMain, Question: "How much faster is training on small files with Forebay?",
 	}, trainingScenario{
-		"tf-small-files", 1, 0.4, 2, []time.Duration{1 * ms, 10 * ms, 30 * ms, 100 * ms}, []int{25, 50, 75, 125},
-		[]int{8, 32, 128}, true,
+		"tf-small-files", 1, 0.4, 3, []time.Duration{1 * ms, 10 * ms, 30 * ms, 100 * ms}, []int{25, 50, 75, 125},
+		[]int{8, 32, 128},
 	}, trainingScenario{
-		"tf-small-files", 0.1, 0.1, 1, []time.Duration{1 * ms, 30 * ms}, []int{50, 125}, []int{8, 32}, true,
+		"tf-small-files", 0.1, 0.1, 1, []time.Duration{1 * ms, 30 * ms}, []int{50, 125}, []int{8, 32},
 	}, runTraining, trainingFigures("Small-file training", "images"))
 }
 
@@ -48,9 +44,9 @@ func recommendation() Experiment {
 		Question: "How much faster are a recommendation model's embedding lookups with Forebay?",
 	}, trainingScenario{
 		"recommendation", 1, 0.375, 3, []time.Duration{1 * ms, 10 * ms, 30 * ms, 100 * ms}, []int{25, 50, 75, 125},
-		[]int{32, 128}, false,
+		[]int{32, 128},
 	}, trainingScenario{
-		"recommendation", 0.1, 0.1, 1, []time.Duration{1 * ms, 30 * ms}, []int{50, 125}, []int{32, 128}, false,
+		"recommendation", 0.1, 0.1, 1, []time.Duration{1 * ms, 30 * ms}, []int{50, 125}, []int{32, 128},
 	}, runTraining, trainingFigures("Recommendation training", "samples"))
 }
 
@@ -126,91 +122,11 @@ func runTraining(ctx context.Context, e *env, s trainingScenario) error {
 		sweeps = append(sweeps, trialsOf(parallel, sweep("readers", float64(readers)), pair)...)
 	}
 
-	if s.Steady {
-		err = s.runSteady(ctx, e, w)
-	} else {
-		all := systems(testbed.Direct, testbed.Forebay, testbed.FUSE, testbed.Local)
-		err = e.bed.Run(ctx, s.Runs, false, trialsOf(w, nil, all)...)
-	}
-	if err != nil {
+	all := systems(testbed.Direct, testbed.Forebay, testbed.FUSE, testbed.Local)
+	if err := e.bed.Run(ctx, s.Runs, false, trialsOf(w, nil, all)...); err != nil {
 		return err
 	}
 	return e.bed.Run(ctx, s.Runs, false, sweeps...)
-}
-
-// cachedTrial is one run of a workload on a cluster that has been started.
-type cachedTrial struct {
-	testbed.Trial
-	in  *testbed.Instance
-	run int
-}
-
-// runSteady measures w by epoch, with pauses and full caches.
-func (s trainingScenario) runSteady(ctx context.Context, e *env, w *workloads.Workload) (err error) {
-	if err := e.bed.FillBucket(ctx, w); err != nil {
-		return err
-	}
-
-	_, bytes, _ := w.Size()
-	var cached []cachedTrial
-	for _, t := range trialsOf(w, nil, systems(testbed.Forebay, testbed.FUSE)) {
-		if err := e.bed.Available(t.System); err != nil {
-			e.result.Missing(t.System.Name, err)
-			continue
-		}
-
-		for run := 1; run <= s.Runs; run++ {
-			var in *testbed.Instance
-			in, err = e.startFull(ctx, t.System, bytes*3/2)
-			if err != nil {
-				return err
-			}
-			defer func() { err = errors.Join(err, in.Close()) }()
-			cached = append(cached, cachedTrial{t, in, run})
-		}
-	}
-
-	idle := time.Now().Add(e.pause())
-	if err := s.runUncached(ctx, e, w); err != nil {
-		return err
-	}
-	if err := sleepUntil(ctx, idle); err != nil {
-		return err
-	}
-	return s.runNested(ctx, e, cached)
-}
-
-// runUncached measures the local disk, and direct reads with the workload's own number of readers
-// and with every larger one.
-func (s trainingScenario) runUncached(ctx context.Context, e *env, w *workloads.Workload) error {
-	trials := trialsOf(w, nil, systems(testbed.Direct, testbed.Local))
-	for _, readers := range s.Readers[min(1, len(s.Readers)):] {
-		parallel, err := workloads.Load(s.Workload, fmt.Sprint("scale=", s.Scale), fmt.Sprint("readers=", readers))
-		if err != nil {
-			return err
-		}
-
-		direct := testbed.System{Kind: testbed.Direct, Name: fmt.Sprintf("S3 direct, %d readers", readers)}
-		trials = append(trials, testbed.Trial{Workload: parallel, System: direct})
-	}
-	return e.bed.Run(ctx, s.Runs, false, trials...)
-}
-
-// runNested runs the first trial, and all the others between its first and second epoch. So the
-// trials never overlap, and only the last one has to pause.
-func (s trainingScenario) runNested(ctx context.Context, e *env, trials []cachedTrial) error {
-	if len(trials) == 0 {
-		return sleepUntil(ctx, time.Now().Add(e.pause()))
-	}
-
-	t := trials[0]
-	t.Before = func(p *workloads.Phase) error {
-		if p.Name != "epoch" || p.Number != 2 {
-			return nil
-		}
-		return s.runNested(ctx, e, trials[1:])
-	}
-	return e.bed.Measure(ctx, t.in, t.Trial, t.run)
 }
 
 // only returns the series of one system under a new label.
