@@ -71,7 +71,8 @@ func TestSequentialRequests(t *testing.T) {
 				requests, fetched := s.cost(ctx, func() { m.read(f) })
 				t.Logf("%s of %d MiB: %d requests", m.name, size>>20, requests)
 				if most := 1 + (size+4<<20-1)/(4<<20); requests > most || fetched != size {
-					t.Errorf("%s: %d requests for %d bytes, want at most %d for %d", m.name, requests, fetched, most, size)
+					t.Errorf("%s: %d requests for %d bytes, want at most %d for %d",
+						m.name, requests, fetched, most, size)
 				}
 				s.check(f.Close())
 			}

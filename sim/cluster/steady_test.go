@@ -92,7 +92,9 @@ func (j epochJob) run(ctx context.Context, s *slowStore, paths []string) (hitPer
 }
 
 // expect runs a job, and checks its hit ratio and the number of samples fetched meanwhile.
-func (s *slowStore) expect(ctx context.Context, what string, j epochJob, paths []string, minHitPercent, maxFetched int) {
+func (s *slowStore) expect(
+	ctx context.Context, what string, j epochJob, paths []string, minHitPercent, maxFetched int,
+) {
 	s.Helper()
 	hits := 0
 	_, bytes := s.measure(ctx, func() { hits = j.run(ctx, s, paths) })

@@ -115,7 +115,9 @@ func (w *cachingClient) leaseOn(p string) time.Duration {
 // directory.
 func (w *cachingClient) opFilter(p string, id uint64) *proto.Operation {
 	return &proto.Operation{
-		Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: p, StreamId: w.id, Filter: id, TrustListing: true}},
+		Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{
+			Path: p, StreamId: w.id, Filter: id, TrustListing: true,
+		}},
 	}
 }
 

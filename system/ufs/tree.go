@@ -64,7 +64,7 @@ type TreeListing struct {
 const (
 	treeParallelism = 16                  // concurrent fetches, and fetches ahead per level
 	fetchEntries    = 4 * listPageEntries // a fetch ahead stops after this many entries
-	serialPages     = 8                   // flat requests for a directory before its subdirectories are fetched in parallel
+	serialPages     = 8                   // flat requests before subdirectories are fetched in parallel
 	maxGroup        = 1024                // subdirectories per fetch
 )
 

@@ -52,7 +52,8 @@ func TestUsageAgainstAccesses(t *testing.T) {
 		if b == nil {
 			return false
 		}
-		if at, tracked := accessed[b]; !tracked || now.Sub(at) < idleAfter || b.tier != tierIndex || b.unread != unread {
+		at, tracked := accessed[b]
+		if !tracked || now.Sub(at) < idleAfter || b.tier != tierIndex || b.unread != unread {
 			t.Fatalf("at %v, got the block %+v, which was accessed at %v", now, b, at)
 		}
 

@@ -19,8 +19,8 @@ const (
 	// requestBytes, so that credit limits the requests as well as the bytes. A file earns nothing
 	// until creditPercent of it has been read, because a kernel reads far beyond a header.
 	creditPercent = 90
-	creditFactor = 8
-	requestBytes = 64 << 10
+	creditFactor  = 8
+	requestBytes  = 64 << 10
 	// entryBytes is the cost of a listed entry that is not fetched. It limits the listing of a
 	// large directory that is already cached.
 	entryBytes = requestBytes / 32

@@ -39,7 +39,7 @@ func listMounts(ctx context.Context, c auth.Caller, _ *none) (*body[[]admin.Moun
 type MountSettings struct {
 	ReadOnly     *bool             `json:"readOnly,omitempty"`
 	Shared       *bool             `json:"shared,omitempty" doc:"Let every user access the mount."`
-	SyncInterval string            `json:"syncInterval,omitempty" example:"1m" doc:"auto (the default), a Go duration, or never."`
+	SyncInterval string            `json:"syncInterval,omitempty" example:"1m" doc:"A Go duration, auto or never."`
 	Options      map[string]string `json:"options,omitempty" doc:"The driver's options."`
 }
 

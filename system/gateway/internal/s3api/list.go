@@ -63,7 +63,8 @@ const maxSkipped = 1000
 // resumed means that after is the end of an earlier page.
 func (r *request) list(prefix, delimiter, after string, resumed bool, limit int) (page, error) {
 	l := &lister{
-		request: r, prefix: prefix, delimiter: delimiter, limit: limit, from: prefix, began: time.Now(), resumed: resumed,
+		request: r, prefix: prefix, delimiter: delimiter, limit: limit, from: prefix,
+		began: time.Now(), resumed: resumed,
 	}
 	if after != "" {
 		l.from = max(prefix, after+"\x00")

@@ -22,7 +22,9 @@ func (s *Syncer) syncShared(
 	ctx context.Context, t syncKey, mustBeginNow bool, work func(context.Context, dfs.Path) error,
 ) error {
 	for first := true; ; first = false {
-		_, shared, err := s.inFlight.Do(ctx, t, func() (struct{}, error) { return struct{}{}, s.runSync(ctx, t.Target, work) })
+		_, shared, err := s.inFlight.Do(ctx, t, func() (struct{}, error) {
+			return struct{}{}, s.runSync(ctx, t.Target, work)
+		})
 		abandoned := dfs.IsKind(err, dfs.Canceled) || dfs.IsKind(err, dfs.DeadlineExceeded)
 		if !shared || (!abandoned && !(mustBeginNow && first)) {
 			return err

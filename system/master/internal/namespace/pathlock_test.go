@@ -35,7 +35,8 @@ func TestPathLocksAreFair(t *testing.T) {
 			ctx, cancel := e.Host.WithTimeout(e.Ctx, 10*hold)
 			defer cancel()
 
-			if _, err := e.Evaluator.MakeDirectory(ctx, e.SystemRequest(), "/d", &proto.MakeDirectory{}, false); err != nil {
+			_, err := e.Evaluator.MakeDirectory(ctx, e.SystemRequest(), "/d", &proto.MakeDirectory{}, false)
+			if err != nil {
 				t.Errorf("mkdir behind locks of %v: %v", hold, err)
 			}
 			if lock, err := e.Evaluator.LockPaths(ctx, "/d"); err != nil {

@@ -62,7 +62,9 @@ func (s *Server) prefetch(ctx context.Context, r *proto.PrefetchRange, reason pr
 }
 
 // prefetchSpeculatively fetches a range if the store has free or idle space for its missing pages.
-func (s *Server) prefetchSpeculatively(ctx context.Context, r *proto.PrefetchRange, ref *blockstore.Ref) (int64, error) {
+func (s *Server) prefetchSpeculatively(
+	ctx context.Context, r *proto.PrefetchRange, ref *blockstore.Ref,
+) (int64, error) {
 	if r.Length > maxSpeculativeBytes {
 		return 0, dfs.Errorf(dfs.InvalidArgument, "prefetch", ref.Name,
 			"a speculative range has %d bytes: send at most %d", r.Length, maxSpeculativeBytes)
