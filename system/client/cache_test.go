@@ -16,15 +16,9 @@ import (
 
 // Prefetch caches the blocks that contain the ranges. Paths that end in "bad" fail with Stale.
 func (w *memWorker) Prefetch(ctx context.Context, r *pb.PrefetchRequest) (*pb.PrefetchResponse, error) {
-	w.mu.Lock()
-	fault := w.fault
-	w.prefetches++
-	w.mu.Unlock()
-
-	if fault != nil {
-		if err := fault(w, "keep"); err != nil {
-			return nil, rpc.ToStatus(err)
-		}
+	w.with(func() { w.prefetches++ })
+	if err := w.fails("keep"); err != nil {
+		return nil, rpc.ToStatus(err)
 	}
 
 	response := &pb.PrefetchResponse{}
@@ -173,8 +167,6 @@ func TestCacheBatchesSmallFiles(t *testing.T) {
 
 			w.with(func() {
 				w.fault = func(w *memWorker, _ string) error {
-					w.mu.Lock()
-					defer w.mu.Unlock()
 					if w.prefetches > 1 && w.prefetches <= 1+tt.fails {
 						return dfs.Errorf(dfs.Unknown, "keep", "", "simulated loss of the response")
 					}

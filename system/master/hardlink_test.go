@@ -67,6 +67,15 @@ func TestSwapOfAnEarlierLeader(t *testing.T) {
 			}
 
 			r.newEpoch()
+			r.must(opStatNow("/m/f")) // A sync during the swap must not take the file for removed.
+
+			// The swap holds its paths until it ends. Before that, the object can move at any time.
+			lock, err := r.m.leader.Load().Evaluator.LockPaths(ctx, s.From, s.To)
+			if err != nil {
+				t.Fatal(err)
+			}
+			lock.Unlock()
+
 			r.wantLinks("/m/f", "/m/g", "/m/h")
 			r.must(opRemove("/m/g", false))
 			r.must(opRemove("/m/f", false))
