@@ -78,7 +78,7 @@ func TestDifferentLossFails(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, trainingLoops[0].script[0]), []byte(tt.script), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		err := tr.epoch(t.Context(), trainingLoops[0], 1, "data", "checkpoints", harness.Metrics{})
+		err := tr.epoch(t.Context(), &frameworkTrial{trainingLoop: trainingLoops[0]}, 1, harness.Metrics{})
 		if (err == nil) != (tt.want == "") || (err != nil && !strings.Contains(err.Error(), tt.want)) {
 			t.Errorf("%s: %v, want %q", tt.script, err, tt.want)
 		}

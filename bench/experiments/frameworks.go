@@ -27,8 +27,10 @@ type frameworksScenario struct {
 	Epochs  int `yaml:"epochs"`
 	Loaders int `yaml:"loaders"`
 	Runs    int `yaml:"runs"`
-	// OtherLatencies lists store latencies at which the first training loop also runs.
+	// OtherLatencies lists store latencies at which the loops on JPEG files also run.
 	OtherLatencies []time.Duration `yaml:"otherLatencies"`
+	// ManyLoaders is a second number of loaders for direct reads of JPEG files.
+	ManyLoaders int `yaml:"manyLoaders"`
 }
 
 // trainingLoop is one of the scripts in workloads/ml.
@@ -47,9 +49,14 @@ const (
 	clickStep = 7 * time.Millisecond / 8192
 )
 
+const jpegFiles = "JPEG files"
+
+// frameworksCacheBytes is the capacity of each cache, which holds the data of any one loop.
+const frameworksCacheBytes = 256 << 20
+
 var trainingLoops = []trainingLoop{
-	{"JPEG files", "PyTorch", imageStep, []string{"images_torch.py"}},
-	{"JPEG files", "TensorFlow", imageStep, []string{"images_tensorflow.py"}},
+	{jpegFiles, "PyTorch", imageStep, []string{"images_torch.py"}},
+	{jpegFiles, "TensorFlow", imageStep, []string{"images_tensorflow.py"}},
 	{"TFRecords", "TensorFlow", imageStep, []string{"images_tensorflow.py", "--records"}},
 	{"clicks", "PyTorch", clickStep, []string{"clicks_torch.py"}},
 }
@@ -61,8 +68,8 @@ func frameworks() Experiment {
 	return define(Experiment{
 		Name: "frameworks", Suite: SuiteMain,
 		Question: "Do real PyTorch and TensorFlow jobs get the same data through Forebay, and how fast?",
-	}, frameworksScenario{480, 2, 8, 3, []time.Duration{100 * time.Millisecond}},
-		frameworksScenario{64, 2, 2, 1, []time.Duration{time.Millisecond}},
+	}, frameworksScenario{480, 2, 8, 2, []time.Duration{100 * time.Millisecond}, 32},
+		frameworksScenario{64, 2, 2, 1, []time.Duration{time.Millisecond}, 4},
 		runFrameworks, func(r *harness.Result) []plot.Figure {
 			var charts []*plot.Bars
 			for _, c := range []struct {
@@ -122,20 +129,83 @@ func runFrameworks(ctx context.Context, e *env, s frameworksScenario) error {
 		return err
 	}
 
-	var trials []func(int) error
-	for i, l := range trainingLoops {
-		for _, system := range systems(testbed.Direct, testbed.FUSE, testbed.Local) {
-			if err := e.bed.Available(system); err != nil {
-				e.result.Missing(system.Name, err)
-			} else if os.Getenv(interpreters[l.framework]) != "" {
-				trials = append(trials, t.trial(ctx, l, system, remotestore.Default.Latency))
-				for k := 0; k < len(s.OtherLatencies) && i == 0 && system.Kind != testbed.Local; k++ {
-					trials = append(trials, t.trial(ctx, l, system, s.OtherLatencies[k]))
-				}
+	for run := 1; run <= s.Runs; run++ {
+		if err := t.runOnce(ctx, t.trials(), run); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// frameworkTrial is one training loop on one system.
+type frameworkTrial struct {
+	trainingLoop
+	system  testbed.System
+	latency time.Duration
+	loaders int
+
+	in                  *testbed.Instance
+	source, checkpoints string    // the data set, and the directory of the checkpoints
+	ready               time.Time // when the next epoch may start
+}
+
+// trials returns the trials that this machine can run. Those on Forebay come last, so that the
+// others fill their pauses.
+func (t *trainer) trials() (trials []*frameworkTrial) {
+	for _, system := range systems(testbed.Direct, testbed.Local, testbed.FUSE) {
+		if err := t.bed.Available(system); err != nil {
+			t.result.Missing(system.Name, err)
+			continue
+		}
+
+		for _, l := range trainingLoops {
+			if os.Getenv(interpreters[l.framework]) != "" {
+				trials = append(trials, t.variants(l, system)...)
 			}
 		}
 	}
-	return harness.Repeat(ctx, s.Runs, false, trials...)
+	return trials
+}
+
+// variants returns the trials of one loop on one system.
+func (t *trainer) variants(l trainingLoop, system testbed.System) (trials []*frameworkTrial) {
+	latencies := []time.Duration{remotestore.Default.Latency}
+	if l.data == jpegFiles && system.Kind != testbed.Local {
+		latencies = append(latencies, t.OtherLatencies...)
+	}
+
+	for _, latency := range latencies {
+		trial := frameworkTrial{trainingLoop: l, system: system, latency: latency, loaders: t.Loaders}
+		trials = append(trials, new(trial))
+		if l.data == jpegFiles && system.Kind == testbed.Direct {
+			trial.loaders = t.ManyLoaders
+			trial.system.Name = fmt.Sprintf("%s, %d loaders", system.Name, t.ManyLoaders)
+			trials = append(trials, new(trial))
+		}
+	}
+	return trials
+}
+
+// runOnce starts all systems, and then trains one epoch on each in turn.
+func (t *trainer) runOnce(ctx context.Context, trials []*frameworkTrial, run int) (err error) {
+	for _, trial := range trials {
+		err = t.start(ctx, trial)
+		if trial.in != nil {
+			defer func() { err = errors.Join(err, trial.in.Close()) }()
+		}
+		if err != nil {
+			return err
+		}
+	}
+
+	for epoch := 1; epoch <= t.Epochs; epoch++ {
+		for _, trial := range trials {
+			if err := t.measure(ctx, trial, epoch, run); err != nil {
+				return fmt.Errorf("%s on %s, epoch %d: %w", trial.name(), trial.system.Name, epoch, err)
+			}
+		}
+	}
+	return nil
 }
 
 // prepare generates the data set and uploads it to the store.
@@ -192,60 +262,68 @@ func (t *trainer) script(ctx context.Context, python, script string, args ...str
 	return out, nil
 }
 
-// trial returns a function that starts a system with empty caches and trains on it. Each epoch is a
-// new process, which resumes from the previous epoch's checkpoint. The checkpoints are on the
-// system under test too, unless that is the bucket itself.
-func (t *trainer) trial(ctx context.Context, l trainingLoop, s testbed.System, latency time.Duration) func(int) error {
-	at := harness.Point{Case: l.name(), System: s.Name}
-	model := remotestore.Default
-	if latency != model.Latency {
-		at.Case = fmt.Sprintf("%v latency, %s", latency, at.Case)
-		model.Latency = latency
+// start starts the system of a trial. The checkpoints are on that system too, unless it is the
+// bucket itself.
+func (t *trainer) start(ctx context.Context, trial *frameworkTrial) (err error) {
+	if trial.system.Kind == testbed.FUSE {
+		trial.in, err = t.startFull(ctx, trial.system, frameworksCacheBytes)
+	} else {
+		trial.in, err = t.bed.Start(ctx, trial.system, nil)
+	}
+	if err != nil {
+		return err
 	}
 
-	return func(run int) (err error) {
-		if err := t.bed.SetStore(model); err != nil {
-			return err
-		}
-
-		in, err := t.bed.Start(ctx, s, nil)
+	trial.source = filepath.Join(t.dir, "data")
+	parent := t.dir
+	switch trial.system.Kind {
+	case testbed.FUSE:
+		trial.source, parent = trial.in.Path, filepath.Dir(trial.in.Path)
+		trial.ready = time.Now().Add(t.pause())
+	case testbed.Direct:
+		store, err := t.bed.Store(ctx)
 		if err != nil {
 			return err
 		}
-		defer func() { err = errors.Join(err, in.Close()) }()
+		trial.source = store.Endpoint + "/" + testbed.Bucket
+	}
 
-		data := filepath.Join(t.dir, "data")
-		parent := t.dir
-		switch s.Kind {
-		case testbed.FUSE:
-			data, parent = in.Path, filepath.Dir(in.Path)
-		case testbed.Direct:
-			store, err := t.bed.Store(ctx)
-			if err != nil {
-				return err
-			}
-			data = store.Endpoint + "/" + testbed.Bucket
-		}
+	trial.checkpoints, err = os.MkdirTemp(parent, "checkpoints")
+	return err
+}
 
-		checkpoints, err := os.MkdirTemp(parent, "checkpoints")
-		for epoch := 1; epoch <= t.Epochs && err == nil; epoch++ {
-			m := harness.Metrics{}
-			stop := t.bed.Watch(in)
-			if err = t.epoch(ctx, l, epoch, data, checkpoints, m); err != nil {
-				return fmt.Errorf("%s, epoch %d: %w", at, epoch, err)
-			}
-			stop(m)
-			t.result.Add(harness.Point{Case: at.Case, System: at.System, X: float64(epoch)}, run, m)
-		}
+// measure records one epoch of a trial. Each epoch is a new process, which resumes from the
+// previous epoch's checkpoint.
+func (t *trainer) measure(ctx context.Context, trial *frameworkTrial, epoch, run int) error {
+	at := harness.Point{Case: trial.name(), System: trial.system.Name, X: float64(epoch)}
+	model := remotestore.Default
+	if trial.latency != model.Latency {
+		at.Case = fmt.Sprintf("%v latency, %s", trial.latency, at.Case)
+		model.Latency = trial.latency
+	}
+	if err := errors.Join(t.bed.SetStore(model), sleepUntil(ctx, trial.ready)); err != nil {
 		return err
 	}
+
+	m := harness.Metrics{}
+	stop := t.bed.Watch(trial.in)
+	if err := t.epoch(ctx, trial, epoch, m); err != nil {
+		return err
+	}
+	stop(m)
+
+	t.result.Add(at, run, m)
+	if trial.system.Kind == testbed.FUSE {
+		trial.ready = time.Now().Add(t.pause())
+	}
+	return nil
 }
 
 // epoch trains one epoch and adds its measurements to m. It fails if the samples or the loss differ
 // from those of the same epoch in an earlier trial.
-func (t *trainer) epoch(ctx context.Context, l trainingLoop, n int, data, checkpoints string, m harness.Metrics) error {
-	args := append([]string{data, checkpoints, "--epoch", fmt.Sprint(n - 1), "--step", fmt.Sprint(l.step.Seconds()),
-		"--loaders", fmt.Sprint(t.Loaders)}, l.script[1:]...)
+func (t *trainer) epoch(ctx context.Context, l *frameworkTrial, n int, m harness.Metrics) error {
+	args := append([]string{l.source, l.checkpoints, "--epoch", fmt.Sprint(n - 1), "--step", fmt.Sprint(l.step.Seconds()),
+		"--loaders", fmt.Sprint(l.loaders)}, l.script[1:]...)
 	out, err := t.script(ctx, os.Getenv(interpreters[l.framework]), l.script[0], args...)
 	if err != nil {
 		return err

@@ -3,7 +3,6 @@ package experiments
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,14 +11,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/plot"
 	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/bench/testbed"
-	"github.com/forebay/forebay/workloads"
-	"github.com/forebay/forebay/workloads/ml"
 	"github.com/forebay/forebay/workloads/olap"
 )
 
@@ -206,101 +202,4 @@ func (s *sparkSession) measure(system, url string, run int) error {
 	}
 	s.result.Add(harness.Point{Case: "all", System: system}, run, total)
 	return err
-}
-
-type orderScenario struct {
-	Files   int `yaml:"files"` // of 100 KiB
-	Epochs  int `yaml:"epochs"`
-	Loaders int `yaml:"loaders"`
-	Runs    int `yaml:"runs"`
-}
-
-// The cases of the training experiment.
-const (
-	allFits  = "the cache holds all files"
-	halfFits = "the cache holds half"
-)
-
-func orderedTraining() Experiment {
-	return define(Experiment{
-		Name: "training", Suite: SuiteLong, Question: "What does PyTorch gain by announcing each epoch's order?",
-	}, orderScenario{4000, 2, 8, 3}, orderScenario{640, 2, 2, 1}, runOrderedTraining,
-		func(r *harness.Result) []plot.Figure {
-			var panels []plot.Panel
-			for _, name := range []string{halfFits, allFits} {
-				panels = append(panels, r.Panel(name+", first epoch", name, 1, "samples_per_s"),
-					r.Panel(name+", second epoch", name, 2, "samples_per_s"))
-			}
-			return withData(bars("epochs", "Samples per second in PyTorch's DataLoader", panels...))
-		})
-}
-
-func runOrderedTraining(ctx context.Context, e *env, s orderScenario) error {
-	const fileBytes = 100 << 10
-	python, err1 := sdkFile("python/bin/python")
-	dir, err2 := e.bed.TempDir("training")
-	store, err3 := e.bed.Store(ctx)
-	w, err4 := workloads.Parse("training",
-		fmt.Appendf(nil, "{base: large-reads, files: %d, fileSize: %d}", s.Files, fileBytes))
-	if err := errors.Join(err1, err2, err3, err4); err != nil {
-		return err
-	}
-	if err := errors.Join(os.CopyFS(dir, ml.Scripts), e.bed.FillBucket(ctx, w)); err != nil {
-		return err
-	}
-
-	e.result.RecordVersion(ctx, "PyTorch", python, "-c", "import torch; print(torch.__version__)")
-	var names strings.Builder
-	for f := range w.DataSet() {
-		fmt.Fprintln(&names, f.Name)
-	}
-
-	digest := "" // of the first epoch of the first trial
-	train := func(at harness.Point, run int, args ...string) (err error) {
-		p, err := startProgram(ctx, dir, nil,
-			append([]string{python, "order_torch.py", "--epochs", fmt.Sprint(s.Epochs),
-				"--loaders", fmt.Sprint(s.Loaders), "--step", fmt.Sprint(imageStep.Seconds())}, args...)...)
-		if err != nil {
-			return err
-		}
-		defer func() { err = errors.Join(err, p.close()) }()
-
-		_, err = io.WriteString(p.stdin, names.String())
-		err = errors.Join(err, p.stdin.Close())
-		for at.X = 1; err == nil && at.X <= float64(s.Epochs); at.X++ {
-			var got epochReport
-			m := harness.Metrics{}
-			stop := e.bed.WatchStore(nil)
-			err = p.receive(&got)
-			stop(m)
-			digest = cmp.Or(digest, got.Digest)
-			if err == nil && (got.Digest != digest || got.Samples != int64(s.Files)) {
-				err = fmt.Errorf("%s: %w", at, workloads.ErrWrongData)
-			}
-
-			m["samples_per_s"], m["utilization_pct"] = float64(got.Samples)/got.Seconds, 100*got.Busy/got.Seconds
-			e.result.Add(at, run, m)
-		}
-		return err
-	}
-
-	trials := []func(int) error{func(run int) error {
-		return train(harness.Point{Case: halfFits, System: "S3 direct"}, run, store.Endpoint+"/"+testbed.Bucket)
-	}}
-	for name, files := range sorted(map[string]int{halfFits: s.Files / 2, allFits: 2 * s.Files}) {
-		for system, flags := range sorted(map[string][]string{
-			"order unknown": nil, "order announced": {"--announce"},
-		}) {
-			trials = append(trials, func(run int) error {
-				in, err := e.bed.Start(ctx, testbed.System{Kind: testbed.Forebay, CacheBytes: int64(files) * fileBytes},
-					nil)
-				if err != nil {
-					return err
-				}
-				at := harness.Point{Case: name, System: "Forebay, " + system}
-				return errors.Join(train(at, run, append([]string{urlOf(in)}, flags...)...), in.Close())
-			})
-		}
-	}
-	return harness.Repeat(ctx, s.Runs, false, trials...)
 }

@@ -2,6 +2,7 @@ package experiments
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -30,11 +31,11 @@ func smallFiles() Experiment {
 	return define(Experiment{
 		Name: "small-files", Suite: SuiteMain, Question: "How much faster is training on small files with Forebay?",
 	}, trainingScenario{
-		"tf-small-files", 1, 0.4, 3, []time.Duration{1 * ms, 10 * ms, 30 * ms, 100 * ms}, []int{25, 50, 75, 125},
+		"tf-small-files", 1, 0.4, 2, []time.Duration{1 * ms, 10 * ms, 30 * ms, 100 * ms}, []int{25, 50, 75, 125},
 		[]int{8, 32, 128},
 	}, trainingScenario{
 		"tf-small-files", 0.1, 0.1, 1, []time.Duration{1 * ms, 30 * ms}, []int{50, 125}, []int{8, 32},
-	}, runTraining, trainingFigures("Small-file training", "images"))
+	}, runTraining(trainingScenario.runSteady), trainingFigures("Small-file training", "images"))
 }
 
 func recommendation() Experiment {
@@ -47,7 +48,7 @@ func recommendation() Experiment {
 		[]int{32, 128},
 	}, trainingScenario{
 		"recommendation", 0.1, 0.1, 1, []time.Duration{1 * ms, 30 * ms}, []int{50, 125}, []int{32, 128},
-	}, runTraining, trainingFigures("Recommendation training", "samples"))
+	}, runTraining(trainingScenario.runFromEmpty), trainingFigures("Recommendation training", "samples"))
 }
 
 // systems returns the embedded systems of the given kinds.
@@ -77,18 +78,35 @@ func sweep(parameter string, value float64) func(*workloads.Phase) (string, floa
 	}
 }
 
-func runTraining(ctx context.Context, e *env, s trainingScenario) error {
-	w, err := workloads.Load(s.Workload, fmt.Sprint("scale=", s.Scale))
-	if err != nil {
-		return err
-	}
+// runTraining returns an experiment that measures its workload with byEpoch, and then the sweeps.
+func runTraining(
+	byEpoch func(trainingScenario, context.Context, *env, *workloads.Workload) error,
+) func(context.Context, *env, trainingScenario) error {
+	return func(ctx context.Context, e *env, s trainingScenario) error {
+		w, err := workloads.Load(s.Workload, fmt.Sprint("scale=", s.Scale))
+		if err != nil {
+			return err
+		}
 
+		sweeps, err := s.sweeps()
+		if err != nil {
+			return err
+		}
+		if err := byEpoch(s, ctx, e, w); err != nil {
+			return err
+		}
+		return e.bed.Run(ctx, s.Runs, false, sweeps...)
+	}
+}
+
+// sweeps returns the trials that vary one parameter at a time.
+func (s trainingScenario) sweeps() ([]testbed.Trial, error) {
 	swept := func(more ...string) (*workloads.Workload, error) {
 		return workloads.Load(s.Workload, append(more, fmt.Sprint("scale=", s.SweepScale), "epochs=2")...)
 	}
 	small, err := swept()
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	pair := systems(testbed.Direct, testbed.Forebay)
@@ -117,16 +135,93 @@ func runTraining(ctx context.Context, e *env, s trainingScenario) error {
 	for _, readers := range s.Readers {
 		parallel, err := swept(fmt.Sprint("readers=", readers))
 		if err != nil {
-			return err
+			return nil, err
 		}
 		sweeps = append(sweeps, trialsOf(parallel, sweep("readers", float64(readers)), pair)...)
 	}
+	return sweeps, nil
+}
 
+// runFromEmpty measures w by epoch, without pauses and starting with empty caches.
+func (s trainingScenario) runFromEmpty(ctx context.Context, e *env, w *workloads.Workload) error {
 	all := systems(testbed.Direct, testbed.Forebay, testbed.FUSE, testbed.Local)
-	if err := e.bed.Run(ctx, s.Runs, false, trialsOf(w, nil, all)...); err != nil {
+	return e.bed.Run(ctx, s.Runs, false, trialsOf(w, nil, all)...)
+}
+
+// cachedTrial is one run of a workload on a cluster that has been started.
+type cachedTrial struct {
+	testbed.Trial
+	in  *testbed.Instance
+	run int
+}
+
+// runSteady measures w by epoch. Forebay starts with a full cache, and pauses before its first two
+// epochs. Direct reads are also measured with each number of s.Readers.
+func (s trainingScenario) runSteady(ctx context.Context, e *env, w *workloads.Workload) (err error) {
+	if err := e.bed.FillBucket(ctx, w); err != nil {
 		return err
 	}
-	return e.bed.Run(ctx, s.Runs, false, sweeps...)
+
+	_, bytes, _ := w.Size()
+	var cached []cachedTrial
+	for _, t := range trialsOf(w, nil, systems(testbed.Forebay, testbed.FUSE)) {
+		if err := e.bed.Available(t.System); err != nil {
+			e.result.Missing(t.System.Name, err)
+			continue
+		}
+
+		for run := 1; run <= s.Runs; run++ {
+			var in *testbed.Instance
+			in, err = e.startFull(ctx, t.System, bytes*3/2)
+			if err != nil {
+				return err
+			}
+			defer func() { err = errors.Join(err, in.Close()) }()
+			cached = append(cached, cachedTrial{t, in, run})
+		}
+	}
+
+	idle := time.Now().Add(e.pause())
+	if err := s.runUncached(ctx, e, w); err != nil {
+		return err
+	}
+	if err := sleepUntil(ctx, idle); err != nil {
+		return err
+	}
+	return s.runNested(ctx, e, cached)
+}
+
+// runUncached measures the local disk, and direct reads with the workload's own number of readers
+// and with every larger one.
+func (s trainingScenario) runUncached(ctx context.Context, e *env, w *workloads.Workload) error {
+	trials := trialsOf(w, nil, systems(testbed.Direct, testbed.Local))
+	for _, readers := range s.Readers[min(1, len(s.Readers)):] {
+		parallel, err := workloads.Load(s.Workload, fmt.Sprint("scale=", s.Scale), fmt.Sprint("readers=", readers))
+		if err != nil {
+			return err
+		}
+
+		direct := testbed.System{Kind: testbed.Direct, Name: fmt.Sprintf("S3 direct, %d readers", readers)}
+		trials = append(trials, testbed.Trial{Workload: parallel, System: direct})
+	}
+	return e.bed.Run(ctx, s.Runs, false, trials...)
+}
+
+// runNested runs the first trial, and all the others between its first and second epoch. So the
+// trials never overlap, and only the last one has to pause.
+func (s trainingScenario) runNested(ctx context.Context, e *env, trials []cachedTrial) error {
+	if len(trials) == 0 {
+		return sleepUntil(ctx, time.Now().Add(e.pause()))
+	}
+
+	t := trials[0]
+	t.Before = func(p *workloads.Phase) error {
+		if p.Name != "epoch" || p.Number != 2 {
+			return nil
+		}
+		return s.runNested(ctx, e, trials[1:])
+	}
+	return e.bed.Measure(ctx, t.in, t.Trial, t.run)
 }
 
 // only returns the series of one system under a new label.

@@ -235,6 +235,8 @@ type Trial struct {
 	// At returns the case and the x value under which a phase is recorded. An empty case discards
 	// the phase. The default is the phase's name and number.
 	At func(*workloads.Phase) (name string, x float64)
+	// Before, if not nil, is called before each phase is timed. An error ends the trial.
+	Before func(*workloads.Phase) error
 }
 
 // Run checks that all trials can run, and then repeats them as harness.Repeat does. A system that
@@ -344,6 +346,12 @@ func (b *Testbed) Measure(ctx context.Context, in *Instance, t Trial, run int) e
 	go in.watchServers(ctx, cancel)
 	show := b.showProgress(t.System.Name)
 	_, err := t.Workload.Run(ctx, host.NewReal(), in.Target, func(p *workloads.Phase) func(bool) {
+		if t.Before != nil {
+			if err := t.Before(p); err != nil {
+				cancel(err)
+			}
+		}
+
 		hide := show(p)
 		stop := b.Watch(in)
 		return func(ok bool) {
