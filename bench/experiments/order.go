@@ -50,7 +50,7 @@ func orderedTraining() Experiment {
 		Name: "training", Suite: SuiteLong, Question: "What does PyTorch gain by announcing each epoch's order?",
 	}, orderScenario{
 		Files: 4000, Loaders: 4, Latency: 100 * time.Millisecond, Threads: []int{8, 16, 32},
-		Duration: 65 * time.Second, Runs: 2,
+		Duration: 65 * time.Second, Runs: 4,
 	}, orderScenario{
 		Files: 640, Loaders: 2, Latency: 10 * time.Millisecond, Threads: []int{32}, Duration: time.Second, Runs: 1,
 	}, runOrderedTraining, func(r *harness.Result) []plot.Figure {
