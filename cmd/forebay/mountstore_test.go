@@ -237,7 +237,7 @@ func TestMountStoresSideBySide(t *testing.T) {
 }
 
 // TestMountStoreCredentials checks profiles, public buckets, and that files which were read with
-// one set of credentials are not served with another.
+// one set of credentials are not served with another. Their modes must stay.
 func TestMountStoreCredentials(t *testing.T) {
 	t.Parallel()
 	b := newBucket(t, "prefix/file", "first")
@@ -248,15 +248,17 @@ func TestMountStoreCredentials(t *testing.T) {
 		b.endpoint, s3server.AccessKey, s3server.SecretKey))
 
 	const mount = "forebay mount s3://data/prefix mnt --background --sync never"
-	m.with("AWS_PROFILE=lab").ok(mount+"; cat mnt/file; umount mnt", "first")
+	m.with("AWS_PROFILE=lab").ok(mount+"; cat mnt/file; chmod 710 mnt/file; umount mnt", "first")
 	b.put("prefix/file", "later")
 	m.ok(mount+" -O profile=lab; cat mnt/file; umount mnt", "first")
 
 	b.makePublic()
-	m.with("AWS_ENDPOINT_URL="+b.endpoint).ok(mount+"; cat mnt/file", "read-only", "later")
+	m.with("AWS_ENDPOINT_URL="+b.endpoint).ok(mount+"; cat mnt/file; stat -c %A mnt/file",
+		"read-only", "later", "-rwx--x---")
 	m.fails("touch mnt/new", "Read-only")
 	m.with(b.variables()...).ok("umount mnt; " + mount + "; echo signed > mnt/new; umount mnt")
 	b.has("prefix/new", "signed\n")
+	m.with(b.variables()...).ok(mount+" -O file_mode=0400; stat -c %A mnt/file; umount mnt", "-r--------")
 }
 
 // TestMountStoreRefuses checks that a mistake gives one line, and leaves no mount and no cache.

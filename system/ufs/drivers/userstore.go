@@ -35,6 +35,9 @@ type Access struct {
 	Principal string
 	// Public means that no credentials were found, and that the store can be read without any.
 	Public bool
+	// StoreID changes if a directory is replaced by another at the same path. It is empty for a store
+	// that has no such identity.
+	StoreID string
 }
 
 // userSettings lists the options and variables that decide which store a URI leads to, besides
@@ -165,7 +168,7 @@ func (s *UserStore) Check(ctx context.Context, h host.Host) (Access, error) {
 		return Access{}, s.explain(err, access)
 	}
 
-	access.Principal += id
+	access.StoreID = id
 	return access, nil
 }
 

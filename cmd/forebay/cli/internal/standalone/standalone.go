@@ -159,23 +159,20 @@ func check(ctx context.Context, h host.Host, cfg Config, store *drivers.UserStor
 	return store.Check(ctx, h)
 }
 
-// start starts the servers for a new FUSE mount, with m at the root of their namespace. It keeps
-// the cached files only if they were read with the same access ID, because other credentials may
-// see other files, or may not read them. After an error, the caller must call Close.
+// start starts the servers for a new FUSE mount, with m at the root of their namespace. After an
+// error, the caller must call Close.
 func (s *Store) start(ctx context.Context, access drivers.Access, m admin.Mount) error {
 	record := &s.Dir.Record
 	if err := s.Dir.Resize(s.cfg.CapacityBytes); err != nil {
 		return err
 	}
 
-	if id := accessID(access, m.Options); id != record.AccessID {
-		if err := s.discard(ctx); err != nil {
-			return err
-		}
-		record.AccessID = id
+	if err := s.discardOutdated(ctx, access, m.Options); err != nil {
+		return err
 	}
 
 	// Save these before anything is cached or written.
+	record.AlwaysReadOnly = m.ReadOnly && (record.AlwaysReadOnly || !s.Dir.HasState())
 	record.Public = access.Public
 	record.Persisted = false
 	record.Stuck = ""
@@ -189,26 +186,58 @@ func (s *Store) start(ctx context.Context, access drivers.Access, m admin.Mount)
 	return s.attach(ctx, m)
 }
 
-// discard removes the state of earlier runs, after it has uploaded the files that they left
-// pending.
-func (s *Store) discard(ctx context.Context) error {
-	if s.Dir.HasState() && !s.Dir.Record.Persisted {
-		if err := s.startServers(ctx); err != nil {
-			return err
-		}
-		if err := s.Persist(ctx, func(int) {}); err != nil {
-			return err
-		}
-		if err := s.stopServers(); err != nil {
-			return err
-		}
+// discardOutdated removes what earlier runs have cached under other settings, and updates the
+// record. Other credentials may not be allowed to read the cached data. They keep the namespace,
+// which has the only copy of a bucket's modes and extended attributes. That is discarded only if the
+// store has been replaced, or if the options ask for other owners, modes or links.
+func (s *Store) discardOutdated(ctx context.Context, access drivers.Access, mountOptions map[string]string) error {
+	principal := access.Principal
+	if access.Public {
+		principal = "no credentials"
 	}
-	return s.Dir.RemoveState()
+
+	options := maps.Clone(mountOptions)
+	maps.DeleteFunc(options, func(name, _ string) bool { return !slices.Contains(metadataOptions, name) })
+
+	record := &s.Dir.Record
+	remove := s.Dir.RemoveData
+	if access.StoreID != record.StoreID || !maps.Equal(options, record.MetadataOptions) {
+		remove = s.Dir.RemoveState
+	} else if principal == record.Principal {
+		return nil
+	}
+
+	if err := s.persistEarlierRuns(ctx); err != nil {
+		return err
+	}
+	if err := remove(); err != nil {
+		return err
+	}
+
+	record.Principal = principal
+	record.StoreID = access.StoreID
+	record.MetadataOptions = options
+	return nil
+}
+
+// persistEarlierRuns uploads the files that earlier runs left pending.
+func (s *Store) persistEarlierRuns(ctx context.Context) error {
+	if !s.Dir.HasState() || s.Dir.Record.Persisted {
+		return nil
+	}
+
+	if err := s.startServers(ctx); err != nil {
+		return err
+	}
+	if err := s.Persist(ctx, func(int) {}); err != nil {
+		return err
+	}
+	return s.stopServers()
 }
 
 func (s *Store) startServers(ctx context.Context) (err error) {
 	s.cluster, err = node.StartPrivateCluster(ctx, s.h, node.PrivateConfig{
-		Dir: s.Dir.StateDir(), CapacityBytes: s.Dir.Record.CapacityBytes, Log: s.cfg.Log,
+		Dir: s.Dir.StateDir(), WorkerDir: s.Dir.DataDir(), CapacityBytes: s.Dir.Record.CapacityBytes, Log: s.cfg.Log,
 		Drivers: drivers.Drivers{Options: map[string]map[string]string{s.store.URI: s.store.Options}},
 	})
 	if err != nil {
@@ -233,21 +262,6 @@ func (s *Store) stopServers() (err error) {
 	s.client = nil
 	s.cluster = nil
 	return err
-}
-
-// accessID returns the value of cachedir.Record.AccessID.
-func accessID(access drivers.Access, mountOptions map[string]string) string {
-	id := access.Principal
-	if access.Public {
-		id = "no credentials"
-	}
-
-	for _, name := range metadataOptions {
-		if value, set := mountOptions[name]; set {
-			id += fmt.Sprintf(", %s=%s", name, value)
-		}
-	}
-	return id
 }
 
 // attach makes m the under-store mount at the root, or gives its settings to the one that is there.
