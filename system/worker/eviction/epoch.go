@@ -26,17 +26,16 @@ type Epoch[K comparable] struct {
 	// current and last are the number of accesses since the current and the previous epoch began.
 	current, last uint32
 	evictions     int
-	// votes is the number of second accesses in the current epoch, less the other hits, since the
-	// clock had the value votingSince. It is never negative.
+	// votes is the number of second accesses in the current epoch, less the other hits and a share
+	// of the misses, since the clock had the value votingSince. It is never negative.
 	votes       int
 	votingSince uint32
+	misses      uint32 // wraps
 }
 
 const (
-	// maxCorrelationWindow is the largest number of other accesses that may lie between two
-	// accesses to a key for the two to count as one. Without it, concurrent readers that interleave
-	// their reads of one block would appear to start a new epoch.
-	maxCorrelationWindow = 64
+	// maxInUse is the largest number of latest accesses whose keys may still be in use.
+	maxInUse = 64
 	// While the current epoch is longer than the previous one, every renewEvery-th eviction takes
 	// the least recently used key. Otherwise a cache filled with one data set would never admit the
 	// next data set or detect its epochs.
@@ -44,6 +43,9 @@ const (
 	// maxVotes is the lead of second accesses that starts a new epoch. A single one proves little:
 	// the epochs of concurrent readers overlap, and a few samples may be read twice.
 	maxVotes = 16
+	// missesPerVote misses cancel one vote. Otherwise rare second accesses would add up in a first
+	// epoch, which has no other hits.
+	missesPerVote = 128
 )
 
 // NewEpoch returns an empty Epoch policy.
@@ -62,8 +64,9 @@ func (e *Epoch[K]) tick() uint32 {
 }
 
 // correlationWindow returns how many other accesses may lie between two accesses to a key for the
-// two to count as one. It is smaller for a small cache, whose data set may also be small.
-func (e *Epoch[K]) correlationWindow() uint32 { return uint32(min(maxCorrelationWindow, e.q.length/8)) }
+// two to count as one. Without it, concurrent readers that interleave their reads of one block
+// would appear to start a new epoch.
+func (e *Epoch[K]) correlationWindow() uint32 { return uint32(e.q.length / 8) }
 
 // age returns the number of accesses since an entry was last accessed.
 func (e *Epoch[K]) age(i int32) uint32 { return e.clock - e.a.entries[i].stamp }
@@ -74,6 +77,12 @@ func (e *Epoch[K]) Add(key K, bytes int64) {
 		e.q.grow(i, bytes)
 		return
 	}
+
+	e.misses++
+	if e.misses%missesPerVote == 0 {
+		e.votes = max(e.votes-1, 0)
+	}
+
 	i := e.a.alloc(key, bytes)
 	e.a.entries[i].stamp = e.tick()
 	e.q.push(i)
@@ -146,10 +155,9 @@ func (e *Epoch[K]) Evict(evictable func(K) bool) (K, bool) {
 }
 
 // evictNewest evicts the newest key accessed in the current epoch, or returns false if there is
-// none. It first passes over the very latest keys (see correlationWindow), which may still be in
-// use.
+// none. It first passes over the very latest keys, which may still be in use.
 func (e *Epoch[K]) evictNewest(evictable func(K) bool) (K, bool) {
-	for _, minimum := range []uint32{e.correlationWindow(), 0} {
+	for _, minimum := range []uint32{min(maxInUse, e.correlationWindow()), 0} {
 		for i := e.q.head; i != none && e.age(i) < e.current; i = e.a.entries[i].next {
 			if key := e.a.entries[i].key; e.age(i) >= minimum && evictable(key) {
 				e.Remove(key)

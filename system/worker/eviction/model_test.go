@@ -215,6 +215,7 @@ type epochModel struct {
 	queue            []item // uses holds the time of the last access
 	now, evictions   int
 	votes, firstVote int
+	misses           int
 	began, lastBegan int // start times of the last two epochs
 }
 
@@ -228,6 +229,10 @@ func (m *epochModel) use(it item) {
 
 func (m *epochModel) Add(key int, bytes int64) {
 	if find(m.queue, key) < 0 {
+		m.misses++
+		if m.misses%128 == 0 && m.votes > 0 {
+			m.votes--
+		}
 		m.use(item{key: key, bytes: bytes})
 	}
 }
@@ -240,7 +245,7 @@ func (m *epochModel) Touch(key int) {
 
 	if m.queue[i].uses <= m.began {
 		m.votes = max(m.votes-1, 0)
-	} else if m.now-m.queue[i].uses > min(64, len(m.queue)/8) {
+	} else if m.now-m.queue[i].uses > len(m.queue)/8 {
 		m.votes++
 		if m.votes == 1 {
 			m.firstVote = m.now

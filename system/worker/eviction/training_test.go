@@ -2,10 +2,59 @@ package eviction
 
 import (
 	"math/rand/v2"
+	"slices"
 	"testing"
 )
 
 func anyKey(int) bool { return true }
+
+// replay returns the hits of a trace in a cache for the given number of keys.
+func replay(p Policy[int], trace []int, capacity int) (hits int) {
+	cached := map[int]bool{}
+	for _, key := range trace {
+		if cached[key] {
+			p.Touch(key)
+			hits++
+			continue
+		}
+
+		if len(cached) == capacity {
+			victim, _ := p.Evict(anyKey)
+			delete(cached, victim)
+		}
+
+		p.Add(key, 1)
+		cached[key] = true
+	}
+	return hits
+}
+
+// TestSecondReadsWithinAnEpoch checks that keys which are read twice do not end the first epoch
+// early, after which the second would hit as rarely as with LRU.
+func TestSecondReadsWithinAnEpoch(t *testing.T) {
+	const keys = 20_000
+	for name, tt := range map[string]struct{ every, distance int }{
+		"many concurrent loaders": {10, 200},
+		"rare duplicates":         {200, 3000},
+	} {
+		rng := rand.New(rand.NewPCG(1, 2))
+		order := rng.Perm(keys)
+		var first []int
+		for i, key := range order {
+			first = append(first, key)
+			if i >= tt.distance && i%tt.every == 0 {
+				first = append(first, order[i-tt.distance])
+			}
+		}
+
+		both := append(slices.Clone(first), rng.Perm(keys)...)
+		ratio := float64(replay(NewEpoch[int](), both, keys/2)-replay(NewEpoch[int](), first, keys/2)) / keys
+		t.Logf("%s: %.3f", name, ratio)
+		if ratio < 0.48 {
+			t.Errorf("%s: want a hit ratio near 0.5 in the second epoch", name)
+		}
+	}
+}
 
 // TestOverlappingEpochs replays shuffled epochs whose ends overlap, on a cache for half of the
 // keys. The best possible hit ratio after the first epoch is 50%.
@@ -23,26 +72,7 @@ func TestOverlappingEpochs(t *testing.T) {
 				}
 			}
 
-			p := NewOf[int](name)
-			cached := map[int]bool{}
-			hits := 0
-			for _, key := range trace {
-				if cached[key] {
-					p.Touch(key)
-					hits++
-					continue
-				}
-
-				if len(cached) == keys/2 {
-					victim, _ := p.Evict(anyKey)
-					delete(cached, victim)
-				}
-
-				p.Add(key, 1)
-				cached[key] = true
-			}
-
-			ratio := float64(hits) / (keys * (epochs - 1))
+			ratio := float64(replay(NewOf[int](name), trace, keys/2)) / (keys * (epochs - 1))
 			t.Logf("%s with an overlap of %d: %.3f", name, overlap, ratio)
 			if ratio < want {
 				t.Errorf("want a hit ratio of %.2f", want)
