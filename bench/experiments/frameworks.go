@@ -186,7 +186,7 @@ func (t *trainer) variants(l trainingLoop, system testbed.System) (trials []*fra
 	return trials
 }
 
-// runOnce starts all systems, and then trains one epoch on each in turn.
+// runOnce starts all systems, and then runs each epoch on every trial in turn.
 func (t *trainer) runOnce(ctx context.Context, trials []*frameworkTrial, run int) (err error) {
 	for _, trial := range trials {
 		err = t.start(ctx, trial)
@@ -278,7 +278,8 @@ func (t *trainer) start(ctx context.Context, trial *frameworkTrial) (err error) 
 	parent := t.dir
 	switch trial.system.Kind {
 	case testbed.FUSE:
-		trial.source, parent = trial.in.Path, filepath.Dir(trial.in.Path)
+		trial.source = trial.in.Path
+		parent = filepath.Dir(trial.in.Path)
 		trial.ready = time.Now().Add(t.pause())
 	case testbed.Direct:
 		store, err := t.bed.Store(ctx)
@@ -340,7 +341,8 @@ func (t *trainer) epoch(ctx context.Context, l *frameworkTrial, n int, m harness
 	}
 
 	t.expected[key] = got.epochOutcome
-	m["samples_per_s"], m["utilization_pct"] = float64(got.Samples)/got.Seconds, 100*got.Busy/got.Seconds
+	m["samples_per_s"] = float64(got.Samples) / got.Seconds
+	m["utilization_pct"] = 100 * got.Busy / got.Seconds
 	m["cpu_s.python"] = got.CPU
 	return nil
 }

@@ -107,7 +107,8 @@ func (t *orderTrainer) compare(ctx context.Context, run int) (err error) {
 	var clusters [2]*testbed.Instance
 	for i := range clusters {
 		cacheBytes := int64(t.Files/2) * orderFileBytes
-		clusters[i], err = t.startFull(ctx, testbed.System{Kind: testbed.Forebay, Metrics: true}, cacheBytes)
+		system := testbed.System{Name: "Forebay", Kind: testbed.Forebay, Metrics: true}
+		clusters[i], err = t.startFull(ctx, system, cacheBytes)
 		if err != nil {
 			return err
 		}

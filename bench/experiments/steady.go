@@ -12,9 +12,9 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// Real jobs find their cache full, and outlast the sync interval. The training experiments
-// therefore fill each cache with other data first, and pause before the first and the second epoch.
-// To save time, several clusters share each pause.
+// Real jobs find their cache full, and outlast the sync interval. The experiments small-files,
+// frameworks and training therefore fill each cache with other data, and pause until that is idle.
+// The first two also pause before the second epoch. To save time, clusters share each pause.
 
 // pause returns a time that is longer than the sync interval of new metadata, and than the time
 // after which cached data is idle. A quick run does not pause.

@@ -156,7 +156,7 @@ type cachedTrial struct {
 }
 
 // runSteady measures w by epoch. Forebay starts with a full cache, and pauses before its first two
-// epochs. Direct reads are also measured with each number of s.Readers.
+// epochs.
 func (s trainingScenario) runSteady(ctx context.Context, e *env, w *workloads.Workload) (err error) {
 	if err := e.bed.FillBucket(ctx, w); err != nil {
 		return err
@@ -191,8 +191,8 @@ func (s trainingScenario) runSteady(ctx context.Context, e *env, w *workloads.Wo
 	return s.runNested(ctx, e, cached)
 }
 
-// runUncached measures the local disk, and direct reads with the workload's own number of readers
-// and with every larger one.
+// runUncached measures the local disk and direct reads. It repeats the direct reads with each of
+// s.Readers except the first, which must be the workload's own number of readers.
 func (s trainingScenario) runUncached(ctx context.Context, e *env, w *workloads.Workload) error {
 	trials := trialsOf(w, nil, systems(testbed.Direct, testbed.Local))
 	for _, readers := range s.Readers[min(1, len(s.Readers)):] {
@@ -215,13 +215,20 @@ func (s trainingScenario) runNested(ctx context.Context, e *env, trials []cached
 	}
 
 	t := trials[0]
+	nested := false
 	t.Before = func(p *workloads.Phase) error {
 		if p.Name != "epoch" || p.Number != 2 {
 			return nil
 		}
+		nested = true
 		return s.runNested(ctx, e, trials[1:])
 	}
-	return e.bed.Measure(ctx, t.in, t.Trial, t.run)
+
+	err := e.bed.Measure(ctx, t.in, t.Trial, t.run)
+	if err == nil && !nested {
+		return fmt.Errorf("%s has no second epoch: choose a workload with at least two", s.Workload)
+	}
+	return err
 }
 
 // only returns the series of one system under a new label.

@@ -364,6 +364,14 @@ func TestMountStoreRefusedWrite(t *testing.T) {
 	m.ok("forebay mount s3://data mnt --background", "1 file(s) with writes")
 	m.fails("ls mnt/new", "No such file")
 	m.ok("umount mnt")
+
+	b.refuseWrites.Store(true)
+	p = m.start("forebay mount s3://data mnt --staging-dir elsewhere", "is mounted")
+	m.fails("echo precious | dd of=mnt/new", "Permission denied")
+	m.ok("umount mnt")
+	if p.wait() == 0 || !strings.Contains(p.output(), "elsewhere has 1 file(s)") {
+		t.Errorf("the unsent file in another directory is not reported as an error:\n%s", p.output())
+	}
 }
 
 // TestMountStoreEmptyFiles checks that an empty file is in the store after fsync, or else once the

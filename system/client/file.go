@@ -132,8 +132,8 @@ func (w *Writer) Write(p []byte) (int, error) { return w.w.Write(p) }
 func (w *Writer) ReadFrom(r io.Reader) (int64, error) { return w.w.ReadFrom(r) }
 
 // WriteSource appends a range of a file, which may be the previous version of the file being
-// written. It, or a later call, returns Stale if that version has been replaced and is not
-// read from a cache.
+// written. If that version has been replaced, WriteSource or a later call returns Stale, unless
+// the range is copied from a cache.
 //
 // If the source is persisted and the write type is THROUGH or CACHE_THROUGH, the data does not pass
 // through the client, and the under store copies it by itself if it can. The new version is then

@@ -174,7 +174,7 @@ func (m *Master) startBackgroundWork(l *leader) {
 		for l.Host.Sleep(l.Ctx, m.cfg.WorkerLostAfter) == nil {
 			// A report from early in the period may have been too early to include a block.
 			silent := m.workers.SilentSince(l.Host.Now().Add(-m.cfg.WorkerLostAfter / 2))
-			m.blockMap.ExpireProvisional(silent...)
+			m.blockMap.ExpireProvisional(silent)
 		}
 	})
 

@@ -252,9 +252,11 @@ func (fs *FS) Fsync(interrupted <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	}
 
 	flush := h.Flush
-	s := content.Of(h.Node()).LastStatus()
-	if !fs.readOnly && s.Length == 0 && (h.Writable() || fs.Callers.MayOpen(in.Caller, s, syscall.O_WRONLY)) {
-		flush = h.FlushEmpty
+	if s := content.Of(h.Node()).LastStatus(); s.Length == 0 && !fs.readOnly {
+		// sync(1) opens files read-only, so the caller's permission counts too.
+		if h.Writable() || fs.Callers.MayOpen(in.Caller, s, syscall.O_WRONLY) {
+			flush = h.FlushEmpty
+		}
 	}
 	return fs.Errno(flushInterruptibly(h, flush, in.Pid, interrupted))
 }

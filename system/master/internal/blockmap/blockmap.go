@@ -142,9 +142,8 @@ func (m *Map) AddProvisional(w dfs.WorkerID, b dfs.BlockID) {
 // that their workers have still not confirmed. Otherwise re-replication would count them as
 // replicas forever. A later block report from the worker restores such a location.
 //
-// silent lists the workers that have sent no report lately, and so could confirm nothing.
-// For their locations, this call does not count.
-func (m *Map) ExpireProvisional(silent ...dfs.WorkerID) {
+// It skips the locations of the silent workers, which have sent no report that could confirm them.
+func (m *Map) ExpireProvisional(silent []dfs.WorkerID) {
 	spared := m.setOf(silent)
 	for i := range m.shards {
 		var from []uint16

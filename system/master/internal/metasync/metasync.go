@@ -170,7 +170,7 @@ func (s *Syncer) List(ctx context.Context, target Target, o ListOptions) (entrie
 	switch {
 	case errors.Is(err, errPaused):
 		return t.entries, false, nil
-	case o.OnlyUnknown:
+	case o.OnlyUnknown: // A known directory stays, even if the under store no longer has it.
 	case isAbsent(err):
 		return 0, true, s.listingIsGone(ctx, dir)
 	case err == nil && t.entries == 0: // The flat listing of a missing directory is empty.
@@ -183,9 +183,9 @@ func (s *Syncer) List(ctx context.Context, target Target, o ListOptions) (entrie
 func (s *Syncer) syncPath(ctx context.Context, p dfs.Path) error { return s.lookUp(ctx, p, true) }
 
 // lookUp implements syncPath. If an object store lacks p, lookUp syncs the unknown ancestors only
-// if parents is set. It releases each path lock before taking the next, because locks on a path and
-// its parent conflict.
-func (s *Syncer) lookUp(ctx context.Context, p dfs.Path, parents bool) error {
+// if loadAncestors is set. It releases each path lock before taking the next, because locks on a
+// path and its parent conflict.
+func (s *Syncer) lookUp(ctx context.Context, p dfs.Path, loadAncestors bool) error {
 	mount, rel := s.m.Mounts().Resolve(p)
 	if mount == nil || (rel == "" && !mount.POSIX) || ufs.IsStaged(rel) {
 		return nil
@@ -223,7 +223,7 @@ func (s *Syncer) lookUp(ctx context.Context, p dfs.Path, parents bool) error {
 	}
 
 	blocked := s.belowFile(p)
-	if !blocked && !parents && !mount.POSIX {
+	if !blocked && !loadAncestors && !mount.POSIX {
 		return nil
 	}
 

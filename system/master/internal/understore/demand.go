@@ -125,7 +125,8 @@ func (d *demand) add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *l
 	var running *listing
 	for i, c := range slices.Backward(all) {
 		if t := d.targets.Get(c.Target); t != nil && t.running != nil {
-			running, all = t.running, all[i+1:]
+			running = t.running
+			all = all[i+1:] // Only smaller listings may start.
 			break
 		}
 	}

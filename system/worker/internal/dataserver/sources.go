@@ -11,7 +11,7 @@ import (
 )
 
 // writeSource appends a range of another object, or zeros, to the write's object. It returns Stale
-// if the source has changed, unless it is another file whose data is cached here.
+// if the source has changed, unless the range is served from this worker's cache.
 func (u *upload) writeSource(ctx context.Context, m *proto.WriteRequest) error {
 	source := m.Source
 	if u.ufs == nil || len(m.Data) > 0 || m.Offset != u.next || source.Offset < 0 || source.Length < 0 ||

@@ -276,7 +276,7 @@ func tryLock(dir string) (*os.File, error) {
 }
 
 // list returns the caches in root. One whose record is missing or damaged gets the zero Record,
-// which makes the next FUSE mount upload its pending files and discard the cached data.
+// which makes the next FUSE mount upload its pending files, as if its settings had changed.
 func list(root string) (dirs []*Dir) {
 	entries, _ := os.ReadDir(root)
 	for _, entry := range entries {
@@ -328,7 +328,7 @@ func (d *Dir) expire() {
 		}
 		return
 	}
-	if d.RemoveState() != nil {
+	if d.RemoveDataAndState() != nil {
 		return
 	}
 
@@ -362,8 +362,8 @@ func (d *Dir) RemoveData() error {
 	return nil
 }
 
-// RemoveState removes DataDir, and then StateDir.
-func (d *Dir) RemoveState() error {
+// RemoveDataAndState removes DataDir, and then StateDir.
+func (d *Dir) RemoveDataAndState() error {
 	if err := d.RemoveData(); err != nil {
 		return err
 	}

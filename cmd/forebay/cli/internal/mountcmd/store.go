@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -177,7 +178,8 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 	err = store.Persist(context.WithoutCancel(ctx), func(files int) {
 		fmt.Fprintf(d.con.Err, "forebay: uploading %d pending file(s) to %s\n", files, cfg.URI)
 	})
-	return errors.Join(err, store.Close(), checkUnsent(store.Dir))
+	unsent := checkUnsent(store.Dir, o.StagingDir) // Close lets another FUSE mount claim the directory.
+	return errors.Join(err, unsent, store.Close())
 }
 
 // standaloneConfig checks the mount point and the client's settings, and returns the configuration
@@ -226,16 +228,25 @@ func describe(con *console.Console, dir *cachedir.Dir) {
 	if r.Stuck != "" {
 		fmt.Fprintf(con.Err, "forebay: %s\n", r.Stuck)
 	}
-	if err := checkUnsent(dir); err != nil {
+	if err := checkUnsent(dir, dir.StagingDir()); err != nil {
 		fmt.Fprintf(con.Err, "forebay: %v\n", err)
 	}
 }
 
-// checkUnsent returns UnderStore if the staging directory has data of failed uploads.
-func checkUnsent(dir *cachedir.Dir) error {
-	if n := dir.UnsentFiles(); n > 0 {
+// checkUnsent returns UnderStore if a staging directory has data of failed uploads.
+func checkUnsent(dir *cachedir.Dir, stagingDir string) error {
+	var files int
+	if stagingDir == dir.StagingDir() {
+		files = dir.UnsentFiles()
+	} else {
+		// Other FUSE mounts may have open files there.
+		names, _ := fs.Glob(os.DirFS(stagingDir), "unsent-*") // The pattern is valid.
+		files = len(names)
+	}
+
+	if files > 0 {
 		return dfs.Errorf(dfs.UnderStore, "write to", dir.Record.Store, "%s has %d file(s) with writes that did not "+
-			"reach the store: copy what you need, and remove them", dir.StagingDir(), n)
+			"reach the store: copy what you need, and remove them", stagingDir, files)
 	}
 	return nil
 }

@@ -186,10 +186,10 @@ func (s *Store) start(ctx context.Context, access drivers.Access, m admin.Mount)
 	return s.attach(ctx, m)
 }
 
-// discardOutdated removes what earlier runs have cached under other settings, and updates the
-// record. Other credentials may not be allowed to read the cached data. They keep the namespace,
-// which has the only copy of a bucket's modes and extended attributes. That is discarded only if the
-// store has been replaced, or if the options ask for other owners, modes or links.
+// discardOutdated removes what earlier runs cached under other settings, and updates the record.
+// If the credentials differ, it removes the cached data, which they may not be allowed to read. It
+// also removes the namespace if the store was replaced or the metadata options differ. Otherwise
+// the namespace stays, because it has the only copy of a bucket's modes and extended attributes.
 func (s *Store) discardOutdated(ctx context.Context, access drivers.Access, mountOptions map[string]string) error {
 	principal := access.Principal
 	if access.Public {
@@ -202,7 +202,7 @@ func (s *Store) discardOutdated(ctx context.Context, access drivers.Access, moun
 	record := &s.Dir.Record
 	remove := s.Dir.RemoveData
 	if access.StoreID != record.StoreID || !maps.Equal(options, record.MetadataOptions) {
-		remove = s.Dir.RemoveState
+		remove = s.Dir.RemoveDataAndState
 	} else if principal == record.Principal {
 		return nil
 	}
@@ -230,7 +230,7 @@ func (s *Store) persistEarlierRuns(ctx context.Context) error {
 		return err
 	}
 	if err := s.Persist(ctx, func(int) {}); err != nil {
-		return err
+		return fmt.Errorf("%w; if this repeats, mount with the earlier credentials and options", err)
 	}
 	return s.stopServers()
 }
