@@ -22,6 +22,7 @@ type distantBucket struct {
 	objectstore.Bucket
 	h       host.Host
 	latency time.Duration
+	hung    string // requests below this prefix get no answer, unless it is empty
 
 	mu           sync.Mutex
 	objects      []objectstore.Object // sorted by key
@@ -58,8 +59,19 @@ func (b *distantBucket) requests() (heads, lists int) {
 	return heads, lists
 }
 
-func (b *distantBucket) Head(ctx context.Context, key string) (objectstore.Object, error) {
+func (b *distantBucket) delay(ctx context.Context, key string) error {
+	if b.hung != "" && strings.HasPrefix(key, b.hung) {
+		return b.h.Sleep(ctx, time.Hour)
+	}
 	_ = b.h.Sleep(ctx, b.latency)
+	return nil
+}
+
+func (b *distantBucket) Head(ctx context.Context, key string) (objectstore.Object, error) {
+	if err := b.delay(ctx, key); err != nil {
+		return objectstore.Object{}, err
+	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
@@ -71,7 +83,10 @@ func (b *distantBucket) Head(ctx context.Context, key string) (objectstore.Objec
 }
 
 func (b *distantBucket) List(ctx context.Context, q objectstore.Query) (page objectstore.Page, _ error) {
-	_ = b.h.Sleep(ctx, b.latency)
+	if err := b.delay(ctx, q.Prefix); err != nil {
+		return page, err
+	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
@@ -340,6 +355,40 @@ func TestBusyStoreIsNoOutage(t *testing.T) {
 			t.Errorf("a new object is missing: %v", err)
 		}
 		d.wantRequests("the misses", 2*misses+10)
+	})
+}
+
+// TestHungDirectory checks that known files are served if only their part of the store hangs, that
+// doctor reports it, and that the rest stays fresh.
+func TestHungDirectory(t *testing.T) {
+	withDataSet(t, 2, 3, time.Minute, func(d *dataSet) {
+		d.load()
+		d.sleep(2 * time.Minute)
+		d.bucket.hung = "set/d00000"
+		d.bucket.put("set/d00000/f0000000", 2)
+		d.bucket.put("set/d00001/f0000003", 2)
+
+		start := d.h.Now()
+		for _, p := range d.paths[:3] {
+			d.must(opStat(p))
+		}
+		if waited := d.h.Now().Sub(start); waited > 15*time.Second {
+			t.Errorf("three reads have waited for %v", waited)
+		}
+
+		if s := d.must(opStat(d.paths[3])).Status; s.Length != 2 {
+			t.Errorf("a file in another directory is stale: %v", s)
+		}
+		checked, err := d.m.CheckStores(context.Background(), nil)
+		if err != nil || len(checked.Problems) != 1 || !strings.Contains(checked.Problems[0], "/b/set/d00000") {
+			t.Errorf("the check returns %v, %v", checked, err)
+		}
+
+		d.bucket.hung = ""
+		d.sleep(time.Minute)
+		if s := d.must(opStat(d.paths[0])).Status; s.Length != 2 {
+			t.Errorf("a file is stale after the hang: %v", s)
+		}
 	})
 }
 

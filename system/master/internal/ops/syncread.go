@@ -66,6 +66,8 @@ type syncRequest struct {
 	// optional means that the operation can use the namespace as it is if the store fails or hangs.
 	optional bool
 	limit    time.Duration // if positive, how long the operation waits for an optional sync
+	// directory is set for the sync of one known entry. It is that entry, or else its parent.
+	directory dfs.Path
 }
 
 // checkFreshness applies the rule of freshness to the result of looking up p, which is n or err. It
@@ -122,6 +124,14 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 	// directory with the default interval that is too large to list while its reader waits.
 	if f.children && err == nil && q.Interval == dfs.SyncAuto {
 		v.sync.limit = understore.StaleReadLimit
+	}
+
+	switch {
+	case err != nil || f.children: // An error is better than a false absence, or a long-stale listing.
+	case n.IsDir():
+		v.sync.directory = p
+	default:
+		v.sync.directory = p.Parent()
 	}
 }
 
@@ -196,7 +206,12 @@ func (x *Executor) sync(ctx context.Context, want *syncRequest) (synced bool, er
 		return err == nil, err
 	}
 
-	storeErr := x.Stores.Try(ctx, want.mount, want.limit, revalidate)
+	var storeErr error
+	if want.directory != "" {
+		storeErr = x.Stores.TryIn(ctx, want.mount, want.directory, revalidate)
+	} else {
+		storeErr = x.Stores.Try(ctx, want.mount, want.limit, revalidate)
+	}
 	if storeErr == nil || ctx.Err() != nil {
 		return storeErr == nil, storeErr
 	}

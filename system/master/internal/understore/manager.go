@@ -40,6 +40,7 @@ type Manager struct {
 
 	mu      sync.Mutex
 	probes  map[dfs.MountID]*probe // the running checks for hung stores, by mount
+	stalls  map[dfs.Path]time.Time // the stalled directories, and when each is tried again
 	lastLog time.Time
 }
 
@@ -55,6 +56,7 @@ func New(epoch *leadership.Epoch, handles *Handles, onRemoved namespace.Removed)
 		handles:   handles,
 		slots:     host.NewSemaphore(epoch.Host, maxTries),
 		probes:    map[dfs.MountID]*probe{},
+		stalls:    map[dfs.Path]time.Time{},
 	}
 }
 

@@ -3,6 +3,8 @@ package understore
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -55,6 +57,13 @@ func (m *Manager) Check(ctx context.Context) *proto.CheckStoresResponse {
 				fmt.Sprintf("the under store of %s (%s) fails on the leader: %v", mount.Path, mount.URI, err))
 		}
 	}
+
+	if dirs := m.stalledDirectories(); len(dirs) > 0 {
+		out.Problems = append(out.Problems,
+			fmt.Sprintf("the under store has left requests below %d path(s), such as %s, unanswered for %v: "+
+				"check its server and the mount's limits; known files there are served without a sync",
+				len(dirs), dirs[0], stallThreshold))
+	}
 	return out
 }
 
@@ -68,6 +77,10 @@ const (
 	// StaleReadLimit is how long an operation that may continue without a slow metadata sync, such
 	// as the listing of a huge directory, waits for it. The sync continues in the background.
 	StaleReadLimit = 3 * time.Second
+	// A directory is stalled for stallPeriod if the sync of one entry has taken stallThreshold, which
+	// is well below a client's timeout. A part of a store can hang while its root answers.
+	stallThreshold = 10 * time.Second
+	stallPeriod    = time.Minute
 	// staleLogInterval is the minimum time between warnings about reads that were served without a
 	// sync.
 	staleLogInterval = 10 * time.Second
@@ -125,6 +138,49 @@ func (m *Manager) Try(
 		}
 	}
 	return result
+}
+
+// TryIn is like Try without a limit, for an f that needs only a few requests in the directory dir.
+// It also fails if f stalls, and then fails at once for that directory until stallPeriod has passed.
+func (m *Manager) TryIn(
+	ctx context.Context, mount *mounttable.Mount, dir dfs.Path, f func(context.Context) error,
+) error {
+	m.mu.Lock()
+	stalled := m.Host.Now().Before(m.stalls[dir])
+	m.mu.Unlock()
+
+	if stalled {
+		return dfs.Errorf(dfs.UnderStore, "sync", string(dir), "the store does not respond: see 'forebay admin doctor'")
+	}
+
+	return m.Try(ctx, mount, 0, func(ctx context.Context) error {
+		limited, cancel := m.Host.WithTimeout(ctx, stallThreshold)
+		defer cancel()
+
+		err := f(limited)
+		if err != nil && limited.Err() != nil && ctx.Err() == nil {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			m.dropOldStalls()
+			m.stalls[dir] = m.Host.Now().Add(stallPeriod)
+		}
+		return err
+	})
+}
+
+// dropOldStalls bounds m.stalls, since at most maxTries stalls begin in each stallThreshold. The
+// caller must hold mu.
+func (m *Manager) dropOldStalls() {
+	now := m.Host.Now()
+	maps.DeleteFunc(m.stalls, func(_ dfs.Path, until time.Time) bool { return !now.Before(until) })
+}
+
+// stalledDirectories returns the directories for which TryIn fails at once, in sorted order.
+func (m *Manager) stalledDirectories() []dfs.Path {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.dropOldStalls()
+	return slices.Sorted(maps.Keys(m.stalls))
 }
 
 // wait reports whether e is set within hangThreshold.
