@@ -11,7 +11,7 @@ import (
 // queued for the under store. The leader uploads such a version in the background, unless a flush
 // replaces it first.
 func isPlaceholder(s *dfs.FileStatus) bool {
-	return s.Version == 1 && s.Length == 0 && s.Unpublished && s.Persist == dfs.ToBePersisted
+	return s.Version == 1 && s.Length == 0 && s.Persist == dfs.ToBePersisted
 }
 
 // FlushEmpty is like Flush, but also uploads a file that was created and never written.
