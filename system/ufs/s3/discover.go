@@ -3,6 +3,7 @@ package s3
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"net/http"
 	"os"
@@ -162,5 +163,16 @@ func Principal(ctx context.Context, options map[string]string) (string, error) {
 		return "the role " + role, nil
 	}
 	profile := cmp.Or(o.profile, os.Getenv("AWS_PROFILE"), os.Getenv("AWS_DEFAULT_PROFILE"), "default")
-	return "a session of the profile " + profile, nil
+	return fmt.Sprintf("a session of the profile %s (%x)", profile, sessionSourceHash(cfg)), nil
+}
+
+// sessionSourceHash distinguishes profiles of the same name that obtain different sessions.
+func sessionSourceHash(cfg aws.Config) []byte {
+	hash := sha256.New()
+	for _, source := range cfg.ConfigSources {
+		if p, ok := source.(awsconfig.SharedConfig); ok {
+			_, _ = fmt.Fprintf(hash, "%q", []string{p.CredentialProcess, p.RoleARN, p.SSOAccountID, p.SSORoleName})
+		}
+	}
+	return hash.Sum(nil)[:8]
 }

@@ -103,9 +103,27 @@ func TestPrincipal(t *testing.T) {
 	} {
 		setUser(t, tt.variables)
 		got, err := Principal(t.Context(), map[string]string{"endpoint": tt.endpoint})
+		got, _, _ = strings.Cut(got, " (")
 		if err != nil || got != tt.want {
 			t.Errorf("%s: got %q, want %q: %v", tt.variables, got, tt.want, err)
 		}
+	}
+
+	principals := map[string]bool{}
+	for _, key := range []string{"ADMIN", "GUEST"} {
+		config := filepath.Join(t.TempDir(), "config")
+		text := fmt.Sprintf("[profile job]\ncredential_process = echo '%s'\n", `{"Version": 1, "AccessKeyId": "`+key+
+			`", "SecretAccessKey": "S", "Expiration": "2999-01-01T00:00:00Z"}`)
+		if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		setUser(t, "AWS_PROFILE=job AWS_CONFIG_FILE="+config)
+		got, err := Principal(t.Context(), nil)
+		if err != nil || principals[got] {
+			t.Errorf("two profiles of one name count as the same: %q, %v", got, err)
+		}
+		principals[got] = true
 	}
 
 	setUser(t, "AWS_PROFILE=broken")
