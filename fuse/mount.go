@@ -111,7 +111,8 @@ func newMounted(c *client.Client, o Options) *Mounted {
 
 	m.fs = general.New(general.Config{
 		Config: cfg, Staging: staging.New(o.StagingDir, o.StagingBytes, m.state), NoPassthrough: o.NoPassthrough,
-		NoSymlinks: o.NoSymlinks, NoHardLinks: o.NoHardLinks, ReadOnly: o.ReadOnly,
+		NoSymlinks: o.NoSymlinks, NoHardLinks: o.NoHardLinks, NoXattrs: o.NoXattrs, MinModes: o.MinModes,
+		ReadOnly: o.ReadOnly,
 		Passthrough: passthrough.NewRegistry(passthrough.Config{
 			Client: cfg.Client, Kernel: m.conn, Supervisor: o.Supervisor, Log: o.Log,
 			MinBytes: o.PassthroughMinBytes, BeforeAcquire: o.beforePassthrough,

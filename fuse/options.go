@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/metrics"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // Profile selects the semantics of a mount.
@@ -56,6 +57,11 @@ type Options struct {
 
 	// NoSymlinks and NoHardLinks refuse to create such links, with EPERM.
 	NoSymlinks, NoHardLinks bool
+	// NoXattrs refuses to set extended attributes and ACLs, with ENOTSUP.
+	NoXattrs bool
+	// MinModes, if not nil, are the modes that files and directories would get if their metadata were
+	// lost. A request for less access than that, or for another owner or group, fails with EPERM.
+	MinModes *ufs.Modes
 
 	// StagingDir holds the files that are being written. The default is a per-user directory under
 	// os.TempDir. StagingBytes limits their total size, including files whose upload failed.

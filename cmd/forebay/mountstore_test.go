@@ -4,6 +4,7 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/testenv"
@@ -204,6 +206,62 @@ func TestMountStoreIsPrivate(t *testing.T) {
 	}
 }
 
+// TestMountStoreForOtherUsers checks that no access to a bucket depends on metadata that only the
+// cache holds.
+func TestMountStoreForOtherUsers(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "file", "shared")
+	m := newMachine(t, root).with(b.variables()...)
+	const mount = "forebay mount s3://data mnt --background"
+	m.ok("chmod 755 .; mkdir mnt; " + mount + "; chmod 600 mnt/file; umount mnt")
+
+	m.ok(mount+" --allow-other; stat -c %A mnt/file", "-rw-r--r--")
+	m.as(otherUser).ok("cat mnt/file", "shared")
+	for _, line := range []string{
+		"chmod 600 mnt/file", "chown 1234 mnt/file", "chgrp 1234 mnt/file", "mkdir -m 700 mnt/private",
+		"umask 077; echo secret > mnt/private",
+	} {
+		m.fails(line, "not permitted")
+	}
+	m.ok("echo x > mnt/new; mkdir mnt/dir; chmod 755 mnt/new mnt/dir; chown root:root mnt/new")
+
+	err := unix.Setxattr(m.outside("mnt/file"), "user.note", []byte("x"), 0)
+	if !errors.Is(err, unix.ENOTSUP) {
+		t.Errorf("setting an extended attribute: %v", err)
+	}
+
+	m.ok("umount mnt; " + mount + " --allow-other -O file_mode=600 -O dir_mode=700")
+	m.ok("umask 077; echo secret > mnt/private; chmod 400 mnt/private")
+	m.as(otherUser).fails("cat mnt/private", "Permission denied")
+
+	// A directory keeps modes itself.
+	m.ok("umount mnt; mkdir dir; touch dir/f; forebay mount dir mnt --background --allow-other")
+	m.ok("chmod 600 mnt/f; stat -c %A dir/f; umount mnt", "-rw-------")
+}
+
+// TestMountStoreUploadsCacheOnlyFiles checks that an unmount uploads files that another client has
+// written only to the cache.
+func TestMountStoreUploadsCacheOnlyFiles(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t)
+	m := newMachine(t, root).with(b.variables()...)
+	m.ok("mkdir mnt")
+	p := m.start("forebay mount s3://data mnt", "is mounted")
+
+	var record struct{ Master string }
+	must(t, json.Unmarshal([]byte(m.ok("cat .cache/forebay/*/mount.json")), &record))
+	m.ok("echo precious | forebay -m " + record.Master + " fs put -w MUST_CACHE - /new; umount mnt")
+	if code := p.wait(); code != 0 {
+		t.Fatalf("exit code %d:\n%s", code, p.output())
+	}
+	b.has("new", "precious\n")
+}
+
+// outside returns the path by which this process reaches a file in the machine's FUSE mount.
+func (m *machine) outside(name string) string {
+	return fmt.Sprintf("/proc/%d/root%s/%s", m.daemon(), m.dir, name)
+}
+
 // daemon returns the ID of the machine's only FUSE daemon.
 func (m *machine) daemon() int {
 	m.t.Helper()
@@ -237,7 +295,7 @@ func TestMountStoresSideBySide(t *testing.T) {
 }
 
 // TestMountStoreCredentials checks profiles, public buckets, and that files which were read with
-// one set of credentials are not served with another. Their modes must stay.
+// one set of credentials are not served with another.
 func TestMountStoreCredentials(t *testing.T) {
 	t.Parallel()
 	b := newBucket(t, "prefix/file", "first")
@@ -248,17 +306,15 @@ func TestMountStoreCredentials(t *testing.T) {
 		b.endpoint, s3server.AccessKey, s3server.SecretKey))
 
 	const mount = "forebay mount s3://data/prefix mnt --background --sync never"
-	m.with("AWS_PROFILE=lab").ok(mount+"; cat mnt/file; chmod 710 mnt/file; umount mnt", "first")
+	m.with("AWS_PROFILE=lab").ok(mount+"; cat mnt/file; umount mnt", "first")
 	b.put("prefix/file", "later")
 	m.ok(mount+" -O profile=lab; cat mnt/file; umount mnt", "first")
 
 	b.makePublic()
-	m.with("AWS_ENDPOINT_URL="+b.endpoint).ok(mount+"; cat mnt/file; stat -c %A mnt/file",
-		"read-only", "later", "-rwx--x---")
+	m.with("AWS_ENDPOINT_URL="+b.endpoint).ok(mount+"; cat mnt/file", "read-only", "later")
 	m.fails("touch mnt/new", "Read-only")
 	m.with(b.variables()...).ok("umount mnt; " + mount + "; echo signed > mnt/new; umount mnt")
 	b.has("prefix/new", "signed\n")
-	m.with(b.variables()...).ok(mount+" -O file_mode=0400; stat -c %A mnt/file; umount mnt", "-r--------")
 }
 
 // TestMountStoreRefuses checks that a mistake gives one line, and leaves no mount and no cache.
@@ -387,6 +443,11 @@ func TestMountStoreEmptyFiles(t *testing.T) {
 	b.has("written", "")
 	m.ok("touch -d 2020-02-02 mnt/touched; sync mnt/touched; date -I -r mnt/touched", "2020-02-02")
 	b.has("touched", "")
+
+	renamed, err := os.Create(m.outside("mnt/temporary"))
+	must(t, err)
+	must(t, errors.Join(os.Rename(renamed.Name(), m.outside("mnt/renamed")), renamed.Sync(), renamed.Close()))
+	b.has("renamed", "")
 
 	b.refuseWrites.Store(true)
 	m.fails("dd if=/dev/null of=mnt/refused conv=fsync", "Permission denied")

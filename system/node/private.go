@@ -13,8 +13,7 @@ import (
 
 // PrivateConfig configures a private cluster.
 type PrivateConfig struct {
-	Dir           string // for the namespace; must be absolute
-	WorkerDir     string // for the cached data; must be absolute
+	Dir           string // for all state and the cached data; must be absolute
 	CapacityBytes int64
 	Drivers       drivers.Drivers
 	Log           *slog.Logger
@@ -60,7 +59,7 @@ func (c *Cluster) startPrivate(private PrivateConfig) error {
 	w.Address = anyPort
 	w.HTTP.Address = ""
 	w.Masters = c.Masters()
-	w.Dir = private.WorkerDir
+	w.Dir = filepath.Join(c.Dir, "worker")
 	w.Tiers = []config.Tier{
 		{Name: "SSD", Dir: filepath.Join(w.Dir, "ssd"), Capacity: config.Size(private.CapacityBytes)},
 	}

@@ -337,6 +337,16 @@ func (c *Cluster) CachedBytes() (bytes int64) {
 	return bytes
 }
 
+// UnevictableBytes returns the space that pinned and unpersisted files use on all workers.
+func (c *Cluster) UnevictableBytes() (bytes int64) {
+	for _, w := range c.workers {
+		for _, tierBytes := range w.worker.Store().UnevictableBytes() {
+			bytes += tierBytes
+		}
+	}
+	return bytes
+}
+
 // Monitors returns the monitors of the first master and the first worker.
 func (c *Cluster) Monitors() (master, worker *Monitor) {
 	return c.masters[0].monitor, c.workers[0].monitor

@@ -27,6 +27,10 @@ func (fs *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.Attr
 		return fuse.ENOENT
 	}
 
+	if err := fs.checkAccessChange(in, n); err != nil {
+		return fs.Errno(err)
+	}
+
 	if size, ok := in.GetSize(); ok {
 		var err error
 		if h := fs.Handle(in.Fh); in.Valid&fuse.FATTR_FH != 0 && h != nil {
@@ -171,6 +175,9 @@ func (fs *FS) killPriv(caller fuse.Caller, n *inode.Node) error {
 
 // SetXAttr implements fuse.RawFileSystem.
 func (fs *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, value []byte) fuse.Status {
+	if fs.noXattrs {
+		return fuse.Status(syscall.ENOTSUP)
+	}
 	if aclName := fs.ACLXattr(name); aclName != "" {
 		return fs.Errno(fs.setACL(&in.InHeader, aclName, value))
 	}

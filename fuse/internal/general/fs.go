@@ -31,6 +31,7 @@ import (
 	"github.com/forebay/forebay/system/access"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // Config configures the general profile.
@@ -41,6 +42,8 @@ type Config struct {
 	NoPassthrough bool
 	NoSymlinks    bool
 	NoHardLinks   bool
+	NoXattrs      bool
+	MinModes      *ufs.Modes // see fuse.Options
 	ReadOnly      bool
 }
 
@@ -53,6 +56,8 @@ type FS struct {
 	noPassthrough bool
 	noSymlinks    bool
 	noHardLinks   bool
+	noXattrs      bool
+	minModes      *ufs.Modes
 	readOnly      bool
 }
 
@@ -71,7 +76,7 @@ func New(cfg Config) *FS {
 	return &FS{
 		FS: base, Files: files, nodes: nodes,
 		noPassthrough: cfg.NoPassthrough, noSymlinks: cfg.NoSymlinks, noHardLinks: cfg.NoHardLinks,
-		readOnly: cfg.ReadOnly,
+		noXattrs: cfg.NoXattrs, minModes: cfg.MinModes, readOnly: cfg.ReadOnly,
 	}
 }
 

@@ -16,13 +16,16 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// prepareCreate returns the path of a new entry and applies the umask to its mode.
+// prepareCreate returns the path of a new entry, and applies the umask and MinModes to its mode.
 func (fs *FS) prepareCreate(header *fuse.InHeader, name string, mode *uint32, umask uint32) (dfs.Path, error) {
 	path, err := fs.Inodes.ChildPath(header.NodeId, name)
 	if err != nil {
 		return "", err
 	}
-	return path, fs.applyUmask(header, mode, umask)
+	if err := fs.applyUmask(header, mode, umask); err != nil {
+		return "", err
+	}
+	return path, fs.applyMinMode(mode, *mode&syscall.S_IFMT == syscall.S_IFDIR)
 }
 
 func (fs *FS) createEmpty(header *fuse.InHeader, path dfs.Path, mode uint32) (*dfs.FileStatus, error) {
@@ -56,6 +59,7 @@ func (fs *FS) replyCreated(
 
 // Mkdir implements fuse.RawFileSystem.
 func (fs *FS) Mkdir(_ <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
+	in.Mode |= syscall.S_IFDIR
 	path, err := fs.prepareCreate(&in.InHeader, name, &in.Mode, in.Umask)
 	if err == nil {
 		c := fs.Callers.Client(in.Caller)

@@ -35,9 +35,8 @@ type Access struct {
 	Principal string
 	// Public means that no credentials were found, and that the store can be read without any.
 	Public bool
-	// StoreID changes if a directory is replaced by another at the same path. It is empty for a store
-	// that has no such identity.
-	StoreID string
+	// POSIX means that the store has owners and modes.
+	POSIX bool
 }
 
 // userSettings lists the options and variables that decide which store a URI leads to, besides
@@ -154,11 +153,11 @@ func (s *UserStore) Check(ctx context.Context, h host.Host) (Access, error) {
 		s.SetPublic()
 	}
 
-	id, err := s.probe(ctx, h)
+	id, posix, err := s.probe(ctx, h)
 	if err != nil && s.mayLackCredentials(err) {
 		public := &UserStore{URI: s.URI, Options: maps.Clone(s.Options)}
 		public.SetPublic()
-		if _, publicErr := public.probe(ctx, h); publicErr == nil {
+		if _, _, publicErr := public.probe(ctx, h); publicErr == nil {
 			s.SetPublic()
 			return Access{Public: true}, nil
 		}
@@ -168,7 +167,8 @@ func (s *UserStore) Check(ctx context.Context, h host.Host) (Access, error) {
 		return Access{}, s.explain(err, access)
 	}
 
-	access.StoreID = id
+	access.Principal += id
+	access.POSIX = posix
 	return access, nil
 }
 
@@ -211,18 +211,19 @@ func (s *UserStore) mayLackCredentials(err error) bool {
 	return len(given) == 0 && strings.Join(readServerFiles(serverCredentialFiles(scheme)), "") == ""
 }
 
-// probe opens the store, which for a bucket costs one listing. It returns the store's ID, if any.
-func (s *UserStore) probe(ctx context.Context, h host.Host) (id string, err error) {
+// probe opens the store, which for a bucket costs one listing. It returns the store's ID, if any,
+// and whether the store has owners and modes.
+func (s *UserStore) probe(ctx context.Context, h host.Host) (id string, posix bool, err error) {
 	store, err := Open(ctx, h, s.URI, s.Options)
 	if err != nil {
-		return "", err
+		return "", false, err
 	}
 	defer store.Close()
 
 	if identifier, ok := ufs.As[ufs.Identifier](store); ok {
-		return identifier.ID(ctx)
+		id, err = identifier.ID(ctx)
 	}
-	return "", nil
+	return id, ufs.IsPOSIX(store), err
 }
 
 // explain adds to an error of probe what the user did not type, and so may not know.

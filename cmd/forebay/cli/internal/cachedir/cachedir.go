@@ -36,10 +36,9 @@ const (
 	recordFile = "mount.json"
 	stagingDir = "staging"
 	stateDir   = "state"
-	dataDir    = "data"
-	removedDir = "removed" // holds a subdirectory while it is being removed
+	removedDir = "removed" // holds the state while it is being removed
 
-	// maxIdle is how long cached data is kept after its last use.
+	// maxIdle is how long a cache is kept after its last use.
 	maxIdle = 30 * 24 * time.Hour
 	// claimWait is how long Claim waits for a process that is starting or stopping. It then takes
 	// another directory.
@@ -55,17 +54,10 @@ type Record struct {
 	Master        string `json:"master"`     // the address of the master
 	CapacityBytes int64  `json:"capacityBytes"`
 	UsedBytes     int64  `json:"usedBytes"`
-	// Principal identifies the credentials with which the cached data was read.
-	Principal string `json:"principal"`
-	Public    bool   `json:"public"` // the store is read without credentials
-	// StoreID is the identity of the store from which the namespace was loaded, if it has one.
-	StoreID string `json:"storeId,omitempty"`
-	// MetadataOptions are the options for owners, modes and links with which the namespace was
-	// loaded.
-	MetadataOptions map[string]string `json:"metadataOptions,omitempty"`
-	// AlwaysReadOnly means that no FUSE mount could set modes or extended attributes, so the
-	// namespace holds nothing that the store lacks.
-	AlwaysReadOnly bool `json:"alwaysReadOnly"`
+	// AccessID identifies the credentials and options with which the cached files were read.
+	AccessID string `json:"accessId"`
+	Public   bool   `json:"public"` // the store is read without credentials
+	POSIX    bool   `json:"posix"`  // the store has owners and modes
 	// Persisted means that the last FUSE mount ended with all of its files in the store.
 	Persisted bool `json:"persisted"`
 	// Stuck tells the user about pending files that this FUSE mount failed to upload at its start.
@@ -160,7 +152,7 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 		if strings.HasPrefix(d.Path, prefix) {
 			candidates = append(candidates, d)
 		} else if d.isObsolete(now) {
-			d.expire()
+			d.remove()
 		}
 	}
 
@@ -276,7 +268,7 @@ func tryLock(dir string) (*os.File, error) {
 }
 
 // list returns the caches in root. One whose record is missing or damaged gets the zero Record,
-// which makes the next FUSE mount upload its pending files, as if its settings had changed.
+// which makes the next FUSE mount upload its pending files and discard the rest.
 func list(root string) (dirs []*Dir) {
 	entries, _ := os.ReadDir(root)
 	for _, entry := range entries {
@@ -318,17 +310,9 @@ func (d *Dir) isObsolete(now time.Time) bool {
 	return !d.inUse && nonePending && now.Sub(d.lastUsed) > maxIdle && d.UnsentFiles() == 0
 }
 
-// expire frees the space of an obsolete directory. It keeps a namespace that may have the only copy
-// of modes or extended attributes. The record goes last, so that an interrupted removal is repeated
-// later.
-func (d *Dir) expire() {
-	if d.HasState() && !d.Record.AlwaysReadOnly {
-		if d.RemoveData() == nil {
-			_ = d.save() // The old usage would only make the next capacity less exact.
-		}
-		return
-	}
-	if d.RemoveDataAndState() != nil {
+// remove deletes d. The record goes last, so that an interrupted removal is repeated later.
+func (d *Dir) remove() {
+	if d.RemoveState() != nil {
 		return
 	}
 
@@ -341,11 +325,8 @@ func (d *Dir) expire() {
 	_ = os.RemoveAll(d.Path)
 }
 
-// StateDir returns the directory for the namespace.
+// StateDir returns the directory for the servers' state, which includes the cached data.
 func (d *Dir) StateDir() string { return filepath.Join(d.Path, stateDir) }
-
-// DataDir returns the directory for the cached data.
-func (d *Dir) DataDir() string { return filepath.Join(d.Path, dataDir) }
 
 // HasState reports whether StateDir may exist.
 func (d *Dir) HasState() bool {
@@ -353,36 +334,21 @@ func (d *Dir) HasState() bool {
 	return !errors.Is(err, os.ErrNotExist)
 }
 
-// RemoveData removes DataDir.
-func (d *Dir) RemoveData() error {
-	if err := d.removeAtomically(d.DataDir()); err != nil {
-		return err
-	}
-	d.Record.UsedBytes = 0
-	return nil
-}
-
-// RemoveDataAndState removes DataDir, and then StateDir.
-func (d *Dir) RemoveDataAndState() error {
-	if err := d.RemoveData(); err != nil {
-		return err
-	}
-	return d.removeAtomically(d.StateDir())
-}
-
-// removeAtomically removes a subdirectory. If it is interrupted, that is either whole or gone.
-func (d *Dir) removeAtomically(dir string) error {
+// RemoveState removes StateDir. If it is interrupted, StateDir is either whole or gone.
+func (d *Dir) RemoveState() error {
 	removed := filepath.Join(d.Path, removedDir)
 	if err := os.RemoveAll(removed); err != nil {
 		return dirError(err, d.Path)
 	}
 
-	if err := os.Rename(dir, removed); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := os.Rename(d.StateDir(), removed); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return dirError(err, d.Path)
 	}
 	if err := os.RemoveAll(removed); err != nil {
 		return dirError(err, d.Path)
 	}
+
+	d.Record.UsedBytes = 0
 	return nil
 }
 

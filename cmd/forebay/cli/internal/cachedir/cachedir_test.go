@@ -18,10 +18,8 @@ func claim(t *testing.T, root, store, point string, now time.Time) *Dir {
 	}
 	t.Cleanup(d.Release)
 
-	for _, dir := range []string{d.StateDir(), d.DataDir()} {
-		if err := os.MkdirAll(dir, 0o700); err != nil {
-			t.Fatal(err)
-		}
+	if err := os.MkdirAll(d.StateDir(), 0o700); err != nil {
+		t.Fatal(err)
 	}
 	return d
 }
@@ -57,12 +55,12 @@ func TestClaimFindsPendingFiles(t *testing.T) {
 	}
 }
 
-// TestIdleCachesAreRemoved checks that an idle cache is removed only if nothing is lost with it.
+// TestIdleCachesAreRemoved checks that an idle cache is removed only if no data is lost with it.
 func TestIdleCachesAreRemoved(t *testing.T) {
 	root := t.TempDir()
 	now := time.Now()
 	dirs := map[string]*Dir{}
-	for _, name := range []string{"idle", "written", "running", "pending", "unsent"} {
+	for _, name := range []string{"idle", "running", "pending", "unsent"} {
 		dirs[name] = claim(t, root, "s3://"+name, "/"+name, now)
 	}
 
@@ -73,9 +71,7 @@ func TestIdleCachesAreRemoved(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(staging, "unsent-1-file"), []byte("data"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	dirs["idle"].Record.AlwaysReadOnly = true
 	end(t, dirs["idle"], true)
-	end(t, dirs["written"], true)
 	end(t, dirs["pending"], false)
 	end(t, dirs["unsent"], true)
 
@@ -85,14 +81,6 @@ func TestIdleCachesAreRemoved(t *testing.T) {
 			_, err := os.Stat(d.Path)
 			if want := name == "idle" && idle > maxIdle; (err != nil) != want {
 				t.Errorf("after %v, the %s cache: %v", idle, name, err)
-			}
-
-			_, err = os.Stat(d.DataDir())
-			if want := (name == "idle" || name == "written") && idle > maxIdle; (err != nil) != want {
-				t.Errorf("after %v, the data of the %s cache: %v", idle, name, err)
-			}
-			if name != "idle" && !d.HasState() {
-				t.Errorf("after %v, the %s cache has lost its namespace", idle, name)
 			}
 		}
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/metrics"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // storeFlags are the operand STORE and the flags that apply only with it.
@@ -37,6 +38,7 @@ type storeFlags struct {
 	// These fields are set by parse.
 	uri        string // "" for a FUSE mount of a cluster
 	options    map[string]string
+	modes      ufs.Modes // from options
 	cacheBytes int64
 }
 
@@ -77,6 +79,11 @@ func (s *storeFlags) parse(cmd *cobra.Command, args []string) (err error) {
 	}
 
 	s.options, err = cmdline.StoreOptions(dfs.Path(s.uri), s.optionArgs)
+	if err != nil {
+		return err
+	}
+
+	s.modes, err = ufs.ParseModes(s.options)
 	if err != nil {
 		return err
 	}
@@ -160,9 +167,13 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 	o.Source = cmp.Or(o.Source, store.Dir.Record.Store)
 	o.StagingDir = cmp.Or(o.StagingDir, store.Dir.StagingDir())
 
-	// Refuse the names that only the cache would hold, because a cache may be discarded.
+	// Refuse what only the cache would hold, because a cache may be discarded.
 	o.NoHardLinks = true
+	o.NoXattrs = true
 	o.NoSymlinks = !filepath.IsAbs(store.Dir.Record.Store)
+	if o.AllowOther && !store.Dir.Record.POSIX {
+		o.MinModes = &s.modes
+	}
 
 	if !cfg.Resuming {
 		describe(d.con, store.Dir)
@@ -187,7 +198,7 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 func (d *daemon) standaloneConfig(loaded *config.Config, s storeFlags) (cfg standalone.Config, err error) {
 	cfg = standalone.Config{
 		URI: s.uri, Options: s.options, SyncInterval: s.syncInterval, CapacityBytes: s.cacheBytes,
-		MountPoint: realPath(d.point), Resuming: d.options.Supervisor.Resuming(),
+		MountPoint: realPath(d.point), Resuming: d.options.Supervisor.Resuming(), AllowOther: d.options.AllowOther,
 		ReadOnly: d.options.ReadOnly || d.options.Profile == fuse.Dataset,
 	}
 

@@ -18,10 +18,17 @@ const (
 	stallLimit = 2 * time.Minute
 )
 
-// Persist waits until no file is queued for the store, such as those written with ASYNC_THROUGH. If
-// there are any, it first calls report with their number. It returns UnderStore if their uploads
+// Persist waits until the store has the files that were written with ASYNC_THROUGH or MUST_CACHE.
+// If there are any, it first calls report with their number. It returns UnderStore if their uploads
 // keep failing.
 func (s *Store) Persist(ctx context.Context, report func(files int)) error {
+	// Another client, such as `forebay fs`, may have written files that are not queued.
+	if s.cluster.UnevictableBytes() > 0 {
+		if _, err := s.client.Persist(ctx, string(dfs.Root), true); err != nil && !dfs.IsKind(err, dfs.ReadOnly) {
+			return err
+		}
+	}
+
 	stuck, err := s.awaitUploads(ctx, report)
 	if err == nil && stuck.files > 0 {
 		err = dfs.Errorf(dfs.UnderStore, "upload pending files to", s.cfg.URI, "%d file(s) are only in %s: keep "+

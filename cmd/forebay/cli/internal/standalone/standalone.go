@@ -49,6 +49,7 @@ type Config struct {
 	URI          string
 	Options      map[string]string // as for an under-store mount
 	ReadOnly     bool
+	AllowOther   bool // other users may access the FUSE mount
 	SyncInterval time.Duration
 
 	MountPoint    string // absolute, without symbolic links
@@ -159,21 +160,25 @@ func check(ctx context.Context, h host.Host, cfg Config, store *drivers.UserStor
 	return store.Check(ctx, h)
 }
 
-// start starts the servers for a new FUSE mount, with m at the root of their namespace. After an
-// error, the caller must call Close.
+// start starts the servers for a new FUSE mount, with m at the root of their namespace. It keeps
+// the cached files only if they were read with the same access ID, because other credentials may
+// see other files, or may not read them. After an error, the caller must call Close.
 func (s *Store) start(ctx context.Context, access drivers.Access, m admin.Mount) error {
 	record := &s.Dir.Record
 	if err := s.Dir.Resize(s.cfg.CapacityBytes); err != nil {
 		return err
 	}
 
-	if err := s.discardOutdated(ctx, access, m.Options); err != nil {
-		return err
+	if id := accessID(access, m.Options, s.cfg.AllowOther); id != record.AccessID {
+		if err := s.discard(ctx); err != nil {
+			return err
+		}
+		record.AccessID = id
 	}
 
 	// Save these before anything is cached or written.
-	record.AlwaysReadOnly = m.ReadOnly && (record.AlwaysReadOnly || !s.Dir.HasState())
 	record.Public = access.Public
+	record.POSIX = access.POSIX
 	record.Persisted = false
 	record.Stuck = ""
 	if err := s.Dir.Save(); err != nil {
@@ -186,58 +191,26 @@ func (s *Store) start(ctx context.Context, access drivers.Access, m admin.Mount)
 	return s.attach(ctx, m)
 }
 
-// discardOutdated removes what earlier runs cached under other settings, and updates the record.
-// If the credentials differ, it removes the cached data, which they may not be allowed to read. It
-// also removes the namespace if the store was replaced or the metadata options differ. Otherwise
-// the namespace stays, because it has the only copy of a bucket's modes and extended attributes.
-func (s *Store) discardOutdated(ctx context.Context, access drivers.Access, mountOptions map[string]string) error {
-	principal := access.Principal
-	if access.Public {
-		principal = "no credentials"
+// discard removes the state of earlier runs, after it has uploaded the files that they left
+// pending.
+func (s *Store) discard(ctx context.Context) error {
+	if s.Dir.HasState() && !s.Dir.Record.Persisted {
+		if err := s.startServers(ctx); err != nil {
+			return err
+		}
+		if err := s.Persist(ctx, func(int) {}); err != nil {
+			return fmt.Errorf("%w; if this repeats, mount with the earlier credentials and options", err)
+		}
+		if err := s.stopServers(); err != nil {
+			return err
+		}
 	}
-
-	options := maps.Clone(mountOptions)
-	maps.DeleteFunc(options, func(name, _ string) bool { return !slices.Contains(metadataOptions, name) })
-
-	record := &s.Dir.Record
-	remove := s.Dir.RemoveData
-	if access.StoreID != record.StoreID || !maps.Equal(options, record.MetadataOptions) {
-		remove = s.Dir.RemoveDataAndState
-	} else if principal == record.Principal {
-		return nil
-	}
-
-	if err := s.persistEarlierRuns(ctx); err != nil {
-		return err
-	}
-	if err := remove(); err != nil {
-		return err
-	}
-
-	record.Principal = principal
-	record.StoreID = access.StoreID
-	record.MetadataOptions = options
-	return nil
-}
-
-// persistEarlierRuns uploads the files that earlier runs left pending.
-func (s *Store) persistEarlierRuns(ctx context.Context) error {
-	if !s.Dir.HasState() || s.Dir.Record.Persisted {
-		return nil
-	}
-
-	if err := s.startServers(ctx); err != nil {
-		return err
-	}
-	if err := s.Persist(ctx, func(int) {}); err != nil {
-		return fmt.Errorf("%w; if this repeats, mount with the earlier credentials and options", err)
-	}
-	return s.stopServers()
+	return s.Dir.RemoveState()
 }
 
 func (s *Store) startServers(ctx context.Context) (err error) {
 	s.cluster, err = node.StartPrivateCluster(ctx, s.h, node.PrivateConfig{
-		Dir: s.Dir.StateDir(), WorkerDir: s.Dir.DataDir(), CapacityBytes: s.Dir.Record.CapacityBytes, Log: s.cfg.Log,
+		Dir: s.Dir.StateDir(), CapacityBytes: s.Dir.Record.CapacityBytes, Log: s.cfg.Log,
 		Drivers: drivers.Drivers{Options: map[string]map[string]string{s.store.URI: s.store.Options}},
 	})
 	if err != nil {
@@ -262,6 +235,24 @@ func (s *Store) stopServers() (err error) {
 	s.client = nil
 	s.cluster = nil
 	return err
+}
+
+// accessID returns the value of cachedir.Record.AccessID.
+func accessID(access drivers.Access, mountOptions map[string]string, allowOther bool) string {
+	id := access.Principal
+	if access.Public {
+		id = "no credentials"
+	}
+	if allowOther && !access.POSIX {
+		id += ", shared" // Modes that only the cache holds must never decide about access.
+	}
+
+	for _, name := range metadataOptions {
+		if value, set := mountOptions[name]; set {
+			id += fmt.Sprintf(", %s=%s", name, value)
+		}
+	}
+	return id
 }
 
 // attach makes m the under-store mount at the root, or gives its settings to the one that is there.
