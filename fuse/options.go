@@ -59,8 +59,8 @@ type Options struct {
 	NoSymlinks, NoHardLinks bool
 	// NoXattrs refuses to set extended attributes and ACLs, with ENOTSUP.
 	NoXattrs bool
-	// MinModes, if not nil, are the modes that files and directories would get if their metadata were
-	// lost. A request for less access than that, or for another owner or group, fails with EPERM.
+	// MinModes, if not nil, are the modes that files and directories would get if their metadata
+	// were lost. A request for less access, or for another owner or group, fails with EPERM.
 	MinModes *ufs.Modes
 
 	// StagingDir holds the files that are being written. The default is a per-user directory under

@@ -323,8 +323,10 @@ func (t *trainer) measure(ctx context.Context, trial *frameworkTrial, epoch, run
 // epoch trains one epoch and adds its measurements to m. It fails if the samples or the loss differ
 // from those of the same epoch in an earlier trial.
 func (t *trainer) epoch(ctx context.Context, l *frameworkTrial, n int, m harness.Metrics) error {
-	args := append([]string{l.source, l.checkpoints, "--epoch", fmt.Sprint(n - 1), "--step", fmt.Sprint(l.step.Seconds()),
-		"--loaders", fmt.Sprint(l.loaders)}, l.script[1:]...)
+	args := append([]string{
+		l.source, l.checkpoints, "--epoch", fmt.Sprint(n - 1), "--step", fmt.Sprint(l.step.Seconds()),
+		"--loaders", fmt.Sprint(l.loaders),
+	}, l.script[1:]...)
 	out, err := t.script(ctx, os.Getenv(interpreters[l.framework]), l.script[0], args...)
 	if err != nil {
 		return err

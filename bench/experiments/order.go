@@ -217,8 +217,9 @@ func (t *orderTrainer) train(ctx context.Context, in *testbed.Instance, args ...
 			return nil, err
 		}
 
-		epochs = append(epochs,
-			orderEpoch{got, after.store.Since(before.store), after.cached - before.cached, after.missed - before.missed})
+		epochs = append(epochs, orderEpoch{
+			got, after.store.Since(before.store), after.cached - before.cached, after.missed - before.missed,
+		})
 		before = after
 	}
 }

@@ -130,6 +130,7 @@ func (d *demand) add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *l
 			break
 		}
 	}
+
 	if running != nil && running.timeout(now) > 0 {
 		return running, false
 	}

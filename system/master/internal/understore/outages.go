@@ -77,8 +77,8 @@ const (
 	// StaleReadLimit is how long an operation that may continue without a slow metadata sync, such
 	// as the listing of a huge directory, waits for it. The sync continues in the background.
 	StaleReadLimit = 3 * time.Second
-	// A directory is stalled for stallPeriod if the sync of one entry has taken stallThreshold, which
-	// is well below a client's timeout. A part of a store can hang while its root answers.
+	// A directory is stalled for stallPeriod if the sync of one entry has taken stallThreshold,
+	// which is well below a client's timeout. A part of a store can hang while its root answers.
 	stallThreshold = 10 * time.Second
 	stallPeriod    = time.Minute
 	// staleLogInterval is the minimum time between warnings about reads that were served without a
@@ -141,7 +141,7 @@ func (m *Manager) Try(
 }
 
 // TryIn is like Try without a limit, for an f that needs only a few requests in the directory dir.
-// It also fails if f stalls, and then fails at once for that directory until stallPeriod has passed.
+// It also fails if f stalls, and then fails at once for that directory for stallPeriod.
 func (m *Manager) TryIn(
 	ctx context.Context, mount *mounttable.Mount, dir dfs.Path, f func(context.Context) error,
 ) error {
