@@ -15,8 +15,8 @@ class Images(torch.utils.data.Dataset):
 
     transform = transforms.Compose([transforms.RandomResizedCrop(224), transforms.RandomHorizontalFlip(), transforms.ToTensor()])
 
-    def __init__(self, files):
-        self.files, self.names = files, files.index()["images"]
+    def __init__(self, files, epoch):
+        self.files, self.names, self.epoch = files, files.index()["images"], epoch
 
     def __len__(self):
         return len(self.names)
@@ -24,6 +24,8 @@ class Images(torch.utils.data.Dataset):
     def __getitem__(self, i):
         name, label = self.names[i]
         data = self.files.read(name)
+        # Each loader has its own generator, so the crops would otherwise depend on the number of loaders.
+        torch.default_generator.manual_seed(self.epoch * len(self) + i)
         return self.transform(Image.open(io.BytesIO(data)).convert("RGB")), label, common.digest(data)
 
 
@@ -38,7 +40,8 @@ def main():
         saved = torch.load(path)
         model.load_state_dict(saved["model"])
         optimizer.load_state_dict(saved["optimizer"])
-    loader = torch.utils.data.DataLoader(Images(common.Files(args.data)), batch_size=32, shuffle=True, num_workers=args.loaders)
+    dataset = Images(common.Files(args.data), args.epoch)
+    loader = torch.utils.data.DataLoader(dataset, batch_size=32, shuffle=True, num_workers=args.loaders)
     epoch = common.Epoch(args.step)
     for images, labels, digests in loader:
 
