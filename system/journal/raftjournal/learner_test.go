@@ -71,6 +71,10 @@ func TestWipedMemberGivesNoVote(t *testing.T) {
 		})
 	}
 
+	// A member is promoted before it stores the first leader's entry. Without any entry, it and the
+	// wiped member would look like a new cluster.
+	testenv.Until(t, "the lagging member has an entry", func() bool { return c.running[behind].raft.LastIndex() > 1 })
+
 	c.Kill(behind)
 	for range 20 {
 		if err := propose(t, c.running[leader], "acknowledged"); err != nil {
