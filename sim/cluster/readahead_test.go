@@ -177,6 +177,19 @@ func TestShortJumps(t *testing.T) {
 			}
 			s.check(f.Close())
 		}
+
+		// At two reads for each page, whole pages would save too few requests.
+		f := s.openNew(ctx, "wide", size)
+		_, fetched := s.cost(ctx, func() {
+			for at := int64(3 << 20); at+readBytes <= size; at += 500_000 {
+				_, err := f.ReadAt(make([]byte, readBytes), at)
+				s.check(err)
+			}
+		})
+		if fetched > size/8 {
+			t.Errorf("wide jumps fetched %d bytes", fetched)
+		}
+		s.check(f.Close())
 	})
 }
 

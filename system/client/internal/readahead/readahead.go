@@ -45,7 +45,7 @@ const (
 
 	// A jump is short if it lands within shortJumpBytes of one of the last recentRuns runs. After
 	// denseJumps short jumps, whole pages cost far fewer requests than the reads themselves.
-	shortJumpBytes = dfs.PageSizeBytes / 4
+	shortJumpBytes = dfs.PageSizeBytes / 3
 	recentRuns     = 4
 	denseJumps     = 8
 
