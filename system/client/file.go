@@ -107,8 +107,8 @@ type Writer struct{ w *blockio.Writer }
 // Create starts writing the named file, which must not exist unless WithOverwrite or WithIfVersion
 // is given. If ctx ends before Close, the new content is discarded.
 //
-// Options: WithBlockSize, WithDurableReplicas, WithIfVersion, WithMode, WithModTime, WithOverwrite,
-// WithParents, WithReplication, WithTTL, WithWriteType, WithoutTakeover.
+// Options: WithAtomic, WithBlockSize, WithDurableReplicas, WithIfVersion, WithMode, WithModTime,
+// WithOverwrite, WithParents, WithReplication, WithTTL, WithWriteType, WithoutTakeover.
 func (c *Client) Create(ctx context.Context, name string, opts ...CreateOption) (*Writer, error) {
 	w, err := c.p.Data.Create(ctx, clean(name), option.Apply(c.withMode(0o644), opts))
 	if err != nil {

@@ -114,6 +114,15 @@ func WithOverwrite() CreateOption {
 	return option.Func(func(o *options) { o.Overwrite = true })
 }
 
+// WithAtomic makes Create behave like the upload of an object. Nothing is visible before Close, not
+// even missing parents, and the write neither waits for other writers nor disturbs them. Close
+// checks the path again and puts a new file there, with a new ID and the attributes of the file
+// that it replaces, so the last writer to close wins. A file with hard links is overwritten in
+// place, as without this option.
+func WithAtomic() CreateOption {
+	return option.Func(func(o *options) { o.Atomic = true })
+}
+
 // WithIfVersion makes Create or Rename replace only this version of this file, and return Stale
 // otherwise. For Create, version 0 matches any version of the file.
 //

@@ -157,7 +157,6 @@ type FileStatus struct {
 	// very frequently, and 0 otherwise.
 	HotReplicas int32
 	Links       int  // number of hard links; 0 if the status did not come from a master
-	Unpublished bool // no version has reached the under store yet
 	Unreadable  bool // the caller may not read the content or extended attributes
 	// Token is the block token that the client shows to workers. It is opaque, may be empty, and
 	// works only for the principal that obtained the status.

@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/blockmanager"
 	"github.com/forebay/forebay/system/master/internal/cachelease"
 	"github.com/forebay/forebay/system/master/internal/coherence"
+	"github.com/forebay/forebay/system/master/internal/commit"
 	"github.com/forebay/forebay/system/master/internal/jobmaster"
 	"github.com/forebay/forebay/system/master/internal/leadership"
 	"github.com/forebay/forebay/system/master/internal/namespace"
@@ -57,6 +58,7 @@ type leader struct {
 	repairer       *replication.Repairer
 	decommissioner *replication.Decommissioner
 	executor       *ops.Executor
+	commits        *commit.Committer
 	validator      *jobmaster.Validator
 	review         *restore.Review
 	verifier       *restore.Verifier
@@ -101,6 +103,9 @@ func (m *Master) newLeader(term uint64, onFatal func(error)) (*leader, error) {
 	if err = m.assemble(l); err == nil {
 		err = l.executor.Recover(ctx)
 	}
+	if err == nil {
+		err = l.persister.Recover(ctx)
+	}
 	if err != nil {
 		l.end()
 		return nil, err
@@ -134,6 +139,7 @@ func (m *Master) assemble(l *leader) error {
 	l.blocks.SetDecommissioning(decommissioning)
 	l.Evaluator.OnPinChange(l.blocks.SendPinChange)
 	l.Evaluator.OnUnfinished(l.blocks.FreeUnfinished)
+	l.commits = commit.New(l.Epoch, l.blocks)
 	l.stores = understore.New(l.Epoch, m.handles, l.blocks.FreeFile)
 	l.sessions = sessions.New(l.Epoch, m.cfg.SessionTimeout, l.leases)
 	l.coherence, err = coherence.New(l.Epoch, l.leases, l.sessions, l.stores.Syncer)
@@ -142,7 +148,7 @@ func (m *Master) assemble(l *leader) error {
 	}
 
 	l.accesses = accesstime.New(l.Epoch)
-	l.persister = persister.New(l.Epoch, l.blocks, l.stores)
+	l.persister = persister.New(l.Epoch, l.blocks, l.stores, l.commits)
 	l.hotFiles = replication.NewHotFiles(l.Epoch, l.blocks, l.jobs, l.leases)
 	l.repairer = replication.NewRepairer(l.Epoch, l.blocks, l.jobs)
 	l.Evaluator.OnReplicated(l.repairer.Check)
@@ -151,7 +157,7 @@ func (m *Master) assemble(l *leader) error {
 	l.executor = ops.New(l.Epoch, ops.Config{
 		Stores: l.stores, Blocks: l.blocks, Sessions: l.sessions, Coherence: l.coherence, HotFiles: l.hotFiles,
 		Accesses: l.accesses, BlockSizeBytes: m.cfg.BlockSizeBytes,
-		Secrets: m.cfg.Security.Secrets, HasReceipt: m.authority.HasReceipt,
+		Secrets: m.cfg.Security.Secrets, Commits: l.commits,
 	})
 
 	l.validator = jobmaster.NewValidator(l.Epoch, l.stores, l.executor.Stat)
@@ -222,6 +228,9 @@ func (l *leader) end() {
 	l.leases.End()
 	l.Evaluator.Close()
 	l.jobs.Close()
+	if l.commits != nil {
+		l.commits.Close()
+	}
 }
 
 // followLeadership starts and ends epochs as the journal's leadership changes, until the master

@@ -26,7 +26,7 @@ type WorkerCommand_Action int32
 const (
 	WorkerCommand_NONE           WorkerCommand_Action = 0
 	WorkerCommand_FREE           WorkerCommand_Action = 1 // drop the file version, or all versions if version is 0
-	WorkerCommand_PERSIST        WorkerCommand_Action = 2 // write the file to the under store and report the result
+	WorkerCommand_PERSIST        WorkerCommand_Action = 2 // prepare the file for the under store and report the result
 	WorkerCommand_PIN            WorkerCommand_Action = 3
 	WorkerCommand_UNPIN          WorkerCommand_Action = 4
 	WorkerCommand_SET_PERSISTED  WorkerCommand_Action = 5 // the file version may be evicted from now on
@@ -910,12 +910,6 @@ type WorkerCommand struct {
 	UfsPath   string `protobuf:"bytes,5,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
 	Length    int64  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`
 	BlockSize int64  `protobuf:"varint,7,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`
-	Mode      uint32 `protobuf:"varint,8,opt,name=mode,proto3" json:"mode,omitempty"`
-	Owner     string `protobuf:"bytes,9,opt,name=owner,proto3" json:"owner,omitempty"`
-	Group     string `protobuf:"bytes,10,opt,name=group,proto3" json:"group,omitempty"`
-	// The temporary path to which the worker writes the file. The leader then renames it to ufs_path
-	// or removes it.
-	Staged string `protobuf:"bytes,11,opt,name=staged,proto3" json:"staged,omitempty"`
 	// For DROP.
 	Blocks        []uint32 `protobuf:"varint,12,rep,packed,name=blocks,proto3" json:"blocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1001,34 +995,6 @@ func (x *WorkerCommand) GetBlockSize() int64 {
 	return 0
 }
 
-func (x *WorkerCommand) GetMode() uint32 {
-	if x != nil {
-		return x.Mode
-	}
-	return 0
-}
-
-func (x *WorkerCommand) GetOwner() string {
-	if x != nil {
-		return x.Owner
-	}
-	return ""
-}
-
-func (x *WorkerCommand) GetGroup() string {
-	if x != nil {
-		return x.Group
-	}
-	return ""
-}
-
-func (x *WorkerCommand) GetStaged() string {
-	if x != nil {
-		return x.Staged
-	}
-	return ""
-}
-
 func (x *WorkerCommand) GetBlocks() []uint32 {
 	if x != nil {
 		return x.Blocks
@@ -1043,7 +1009,8 @@ type PersistResult struct {
 	MountId       uint64                 `protobuf:"varint,3,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
 	UfsPath       string                 `protobuf:"bytes,4,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
 	Error         *Error                 `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
-	Staged        string                 `protobuf:"bytes,6,opt,name=staged,proto3" json:"staged,omitempty"` // the temporary path from WorkerCommand.staged
+	Prepared      *PreparedWrite         `protobuf:"bytes,6,opt,name=prepared,proto3" json:"prepared,omitempty"` // absent after an error
+	Length        int64                  `protobuf:"varint,7,opt,name=length,proto3" json:"length,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1113,11 +1080,18 @@ func (x *PersistResult) GetError() *Error {
 	return nil
 }
 
-func (x *PersistResult) GetStaged() string {
+func (x *PersistResult) GetPrepared() *PreparedWrite {
 	if x != nil {
-		return x.Staged
+		return x.Prepared
 	}
-	return ""
+	return nil
+}
+
+func (x *PersistResult) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
 }
 
 type MountsRequest struct {
@@ -1357,7 +1331,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\x0eaccesses_taken\x18\x06 \x01(\x05R\raccessesTaken\x127\n" +
 	"\bposition\x18\a \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\x12!\n" +
 	"\fkeys_version\x18\b \x01(\x06R\vkeysVersion\x12\x10\n" +
-	"\x03now\x18\t \x01(\x03R\x03now\"\xc6\x03\n" +
+	"\x03now\x18\t \x01(\x03R\x03now\"\xee\x02\n" +
 	"\rWorkerCommand\x128\n" +
 	"\x06action\x18\x01 \x01(\x0e2 .forebay.v1.WorkerCommand.ActionR\x06action\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
@@ -1366,12 +1340,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\bufs_path\x18\x05 \x01(\tR\aufsPath\x12\x16\n" +
 	"\x06length\x18\x06 \x01(\x03R\x06length\x12\x1d\n" +
 	"\n" +
-	"block_size\x18\a \x01(\x03R\tblockSize\x12\x12\n" +
-	"\x04mode\x18\b \x01(\rR\x04mode\x12\x14\n" +
-	"\x05owner\x18\t \x01(\tR\x05owner\x12\x14\n" +
-	"\x05group\x18\n" +
-	" \x01(\tR\x05group\x12\x16\n" +
-	"\x06staged\x18\v \x01(\tR\x06staged\x12\x16\n" +
+	"block_size\x18\a \x01(\x03R\tblockSize\x12\x16\n" +
 	"\x06blocks\x18\f \x03(\rR\x06blocks\"n\n" +
 	"\x06Action\x12\b\n" +
 	"\x04NONE\x10\x00\x12\b\n" +
@@ -1381,14 +1350,15 @@ const file_blocks_proto_rawDesc = "" +
 	"\x05UNPIN\x10\x04\x12\x11\n" +
 	"\rSET_PERSISTED\x10\x05\x12\b\n" +
 	"\x04DROP\x10\x06\x12\x12\n" +
-	"\x0eREFRESH_MOUNTS\x10\a\"\xb6\x01\n" +
+	"\x0eREFRESH_MOUNTS\x10\a\"\xed\x01\n" +
 	"\rPersistResult\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x19\n" +
 	"\bmount_id\x18\x03 \x01(\x04R\amountId\x12\x19\n" +
 	"\bufs_path\x18\x04 \x01(\tR\aufsPath\x12'\n" +
-	"\x05error\x18\x05 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12\x16\n" +
-	"\x06staged\x18\x06 \x01(\tR\x06staged\"\x1f\n" +
+	"\x05error\x18\x05 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x125\n" +
+	"\bprepared\x18\x06 \x01(\v2\x19.forebay.v1.PreparedWriteR\bprepared\x12\x16\n" +
+	"\x06length\x18\a \x01(\x03R\x06length\"\x1f\n" +
 	"\rMountsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\";\n" +
 	"\x0eMountsResponse\x12)\n" +
@@ -1436,7 +1406,8 @@ var file_blocks_proto_goTypes = []any{
 	(*Error)(nil),             // 18: forebay.v1.Error
 	(*TierInfo)(nil),          // 19: forebay.v1.TierInfo
 	(*FileAccess)(nil),        // 20: forebay.v1.FileAccess
-	(*Mount)(nil),             // 21: forebay.v1.Mount
+	(*PreparedWrite)(nil),     // 21: forebay.v1.PreparedWrite
+	(*Mount)(nil),             // 22: forebay.v1.Mount
 }
 var file_blocks_proto_depIdxs = []int32{
 	16, // 0: forebay.v1.IdentifyRequest.worker:type_name -> forebay.v1.WorkerInfo
@@ -1460,20 +1431,21 @@ var file_blocks_proto_depIdxs = []int32{
 	1,  // 18: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition
 	0,  // 19: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
 	18, // 20: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
-	21, // 21: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
-	2,  // 22: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
-	5,  // 23: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
-	7,  // 24: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
-	13, // 25: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
-	3,  // 26: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
-	6,  // 27: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
-	10, // 28: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
-	14, // 29: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
-	26, // [26:30] is the sub-list for method output_type
-	22, // [22:26] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	21, // 21: forebay.v1.PersistResult.prepared:type_name -> forebay.v1.PreparedWrite
+	22, // 22: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
+	2,  // 23: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
+	5,  // 24: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
+	7,  // 25: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
+	13, // 26: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
+	3,  // 27: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
+	6,  // 28: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
+	10, // 29: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
+	14, // 30: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
+	27, // [27:31] is the sub-list for method output_type
+	23, // [23:27] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_blocks_proto_init() }

@@ -562,10 +562,7 @@ type FileStatus struct {
 	AccessTime         int64                  `protobuf:"varint,27,opt,name=access_time,json=accessTime,proto3" json:"access_time,omitempty"`    // 0 unless requested
 	Links              uint32                 `protobuf:"varint,28,opt,name=links,proto3" json:"links,omitempty"`                                // the link count; 0 for a file that never had a hard link
 	ChangeTime         int64                  `protobuf:"varint,29,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`    // 0 if the attributes never changed
-	// No version of the file has reached the under store yet, so a write must not overwrite an object
-	// that exists at its path.
-	Unpublished bool   `protobuf:"varint,30,opt,name=unpublished,proto3" json:"unpublished,omitempty"`
-	Target      []byte `protobuf:"bytes,31,opt,name=target,proto3" json:"target,omitempty"` // the target of a symbolic link, or the description of a special file
+	Target             []byte                 `protobuf:"bytes,31,opt,name=target,proto3" json:"target,omitempty"`                               // the target of a symbolic link, or the description of a special file
 	// The block token for FileRef.token. In the result of CreateFile it permits writing, and
 	// otherwise reading. It may be absent; see RenewTokens.
 	Token         []byte `protobuf:"bytes,32,opt,name=token,proto3" json:"token,omitempty"`
@@ -804,13 +801,6 @@ func (x *FileStatus) GetChangeTime() int64 {
 		return x.ChangeTime
 	}
 	return 0
-}
-
-func (x *FileStatus) GetUnpublished() bool {
-	if x != nil {
-		return x.Unpublished
-	}
-	return false
 }
 
 func (x *FileStatus) GetTarget() []byte {
@@ -1442,6 +1432,68 @@ func (x *Diagnostics) GetGoroutines() []byte {
 	return nil
 }
 
+// PreparedWrite names a file version that a worker is ready to commit to an under store.
+type PreparedWrite struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Worker string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
+	Id     uint64                 `protobuf:"fixed64,2,opt,name=id,proto3" json:"id,omitempty"`
+	// CommitResponse.fingerprint. The leader sets it for its redo record, and ignores a client's.
+	Fingerprint   string `protobuf:"bytes,3,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PreparedWrite) Reset() {
+	*x = PreparedWrite{}
+	mi := &file_common_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PreparedWrite) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PreparedWrite) ProtoMessage() {}
+
+func (x *PreparedWrite) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PreparedWrite.ProtoReflect.Descriptor instead.
+func (*PreparedWrite) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *PreparedWrite) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
+func (x *PreparedWrite) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *PreparedWrite) GetFingerprint() string {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return ""
+}
+
 type Diagnostics_Setting struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -1454,7 +1506,7 @@ type Diagnostics_Setting struct {
 
 func (x *Diagnostics_Setting) Reset() {
 	*x = Diagnostics_Setting{}
-	mi := &file_common_proto_msgTypes[14]
+	mi := &file_common_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1466,7 +1518,7 @@ func (x *Diagnostics_Setting) String() string {
 func (*Diagnostics_Setting) ProtoMessage() {}
 
 func (x *Diagnostics_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[14]
+	mi := &file_common_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1525,7 +1577,7 @@ const file_common_proto_rawDesc = "" +
 	"\bIdentity\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
 	"\x06groups\x18\x02 \x03(\tR\x06groups\x12\x18\n" +
-	"\agateway\x18\x03 \x01(\tR\agateway\"\xb5\b\n" +
+	"\agateway\x18\x03 \x01(\tR\agateway\"\x93\b\n" +
 	"\n" +
 	"FileStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -1564,8 +1616,7 @@ const file_common_proto_rawDesc = "" +
 	"accessTime\x12\x14\n" +
 	"\x05links\x18\x1c \x01(\rR\x05links\x12\x1f\n" +
 	"\vchange_time\x18\x1d \x01(\x03R\n" +
-	"changeTime\x12 \n" +
-	"\vunpublished\x18\x1e \x01(\bR\vunpublished\x12\x16\n" +
+	"changeTime\x12\x16\n" +
 	"\x06target\x18\x1f \x01(\fR\x06target\x12\x14\n" +
 	"\x05token\x18  \x01(\fR\x05token\x1a8\n" +
 	"\n" +
@@ -1634,7 +1685,11 @@ const file_common_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12#\n" +
 	"\rdefault_value\x18\x03 \x01(\tR\fdefaultValue\x12\x10\n" +
-	"\x03doc\x18\x04 \x01(\tR\x03doc*e\n" +
+	"\x03doc\x18\x04 \x01(\tR\x03doc\"Y\n" +
+	"\rPreparedWrite\x12\x16\n" +
+	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\x06R\x02id\x12 \n" +
+	"\vfingerprint\x18\x03 \x01(\tR\vfingerprint*e\n" +
 	"\bFileType\x12\x12\n" +
 	"\x0eFILE_TYPE_FILE\x10\x00\x12\x17\n" +
 	"\x13FILE_TYPE_DIRECTORY\x10\x01\x12\x15\n" +
@@ -1700,7 +1755,7 @@ func file_common_proto_rawDescGZIP() []byte {
 }
 
 var file_common_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_common_proto_goTypes = []any{
 	(FileType)(0),                 // 0: forebay.v1.FileType
 	(ReadType)(0),                 // 1: forebay.v1.ReadType
@@ -1720,20 +1775,21 @@ var file_common_proto_goTypes = []any{
 	(*Cluster)(nil),               // 15: forebay.v1.Cluster
 	(*GetDiagnosticsRequest)(nil), // 16: forebay.v1.GetDiagnosticsRequest
 	(*Diagnostics)(nil),           // 17: forebay.v1.Diagnostics
-	nil,                           // 18: forebay.v1.FileStatus.XattrEntry
-	nil,                           // 19: forebay.v1.Mount.OptionsEntry
-	(*Diagnostics_Setting)(nil),   // 20: forebay.v1.Diagnostics.Setting
+	(*PreparedWrite)(nil),         // 18: forebay.v1.PreparedWrite
+	nil,                           // 19: forebay.v1.FileStatus.XattrEntry
+	nil,                           // 20: forebay.v1.Mount.OptionsEntry
+	(*Diagnostics_Setting)(nil),   // 21: forebay.v1.Diagnostics.Setting
 }
 var file_common_proto_depIdxs = []int32{
 	5,  // 0: forebay.v1.Error.kind:type_name -> forebay.v1.ErrorKind
 	0,  // 1: forebay.v1.FileStatus.type:type_name -> forebay.v1.FileType
 	3,  // 2: forebay.v1.FileStatus.persist:type_name -> forebay.v1.PersistState
 	4,  // 3: forebay.v1.FileStatus.ttl_action:type_name -> forebay.v1.TTLAction
-	18, // 4: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
+	19, // 4: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
 	10, // 5: forebay.v1.Unmappable.entries:type_name -> forebay.v1.UnmappableEntry
-	19, // 6: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
+	20, // 6: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
 	14, // 7: forebay.v1.WorkerInfo.tiers:type_name -> forebay.v1.TierInfo
-	20, // 8: forebay.v1.Diagnostics.settings:type_name -> forebay.v1.Diagnostics.Setting
+	21, // 8: forebay.v1.Diagnostics.settings:type_name -> forebay.v1.Diagnostics.Setting
 	9,  // [9:9] is the sub-list for method output_type
 	9,  // [9:9] is the sub-list for method input_type
 	9,  // [9:9] is the sub-list for extension type_name
@@ -1752,7 +1808,7 @@ func file_common_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_common_proto_rawDesc), len(file_common_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   15,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1082,7 +1082,7 @@ type WriteRequest struct {
 	Offset int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
 	Cache  bool                   `protobuf:"varint,3,opt,name=cache,proto3" json:"cache,omitempty"`   // store this chunk in the worker's cache
 	Crc32C uint32                 `protobuf:"varint,4,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // checksum of data
-	Last   bool                   `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"`     // commit the write; a stream that ends without this flag is discarded
+	Last   bool                   `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"`     // end the write; a stream that ends without this flag is discarded
 	// Instead of data, a chunk of a write to the under store can name bytes that the worker obtains
 	// by itself. A write with such a chunk is not cached.
 	Source        *SourceRange `protobuf:"bytes,6,opt,name=source,proto3" json:"source,omitempty"`
@@ -1171,21 +1171,10 @@ func (x *WriteRequest) GetData() []byte {
 }
 
 type WriteHeader struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	File      *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`                 // length is ignored, because the writer may not know it yet
-	ToUfs     bool                   `protobuf:"varint,2,opt,name=to_ufs,json=toUfs,proto3" json:"to_ufs,omitempty"` // stream all data to the under store, where it becomes visible on commit
-	WriteType WriteType              `protobuf:"varint,3,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType" json:"write_type,omitempty"`
-	Mode      uint32                 `protobuf:"varint,4,opt,name=mode,proto3" json:"mode,omitempty"`
-	Owner     string                 `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
-	Group     string                 `protobuf:"bytes,6,opt,name=group,proto3" json:"group,omitempty"`
-	// The remaining fields apply only with to_ufs.
-	// If nonzero, write to the temporary path that ufs.StagedWrite derives from this nonce, instead
-	// of the file's own path.
-	Staged    uint64 `protobuf:"fixed64,7,opt,name=staged,proto3" json:"staged,omitempty"`
-	Exclusive bool   `protobuf:"varint,8,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // fail if the path exists in the under store
-	// With exclusive, marks a retry. An existing object may then be the result of an earlier attempt
-	// with the same content.
-	Resent        bool `protobuf:"varint,9,opt,name=resent,proto3" json:"resent,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`                 // length is ignored, because the writer may not know it yet
+	ToUfs         bool                   `protobuf:"varint,2,opt,name=to_ufs,json=toUfs,proto3" json:"to_ufs,omitempty"` // prepare all data for the under store
+	WriteType     WriteType              `protobuf:"varint,3,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType" json:"write_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1239,48 +1228,6 @@ func (x *WriteHeader) GetWriteType() WriteType {
 		return x.WriteType
 	}
 	return WriteType_WRITE_TYPE_CACHE_THROUGH
-}
-
-func (x *WriteHeader) GetMode() uint32 {
-	if x != nil {
-		return x.Mode
-	}
-	return 0
-}
-
-func (x *WriteHeader) GetOwner() string {
-	if x != nil {
-		return x.Owner
-	}
-	return ""
-}
-
-func (x *WriteHeader) GetGroup() string {
-	if x != nil {
-		return x.Group
-	}
-	return ""
-}
-
-func (x *WriteHeader) GetStaged() uint64 {
-	if x != nil {
-		return x.Staged
-	}
-	return 0
-}
-
-func (x *WriteHeader) GetExclusive() bool {
-	if x != nil {
-		return x.Exclusive
-	}
-	return false
-}
-
-func (x *WriteHeader) GetResent() bool {
-	if x != nil {
-		return x.Resent
-	}
-	return false
 }
 
 // SourceRange is a range of a persisted file, or zeros if file is absent.
@@ -1346,10 +1293,9 @@ func (x *SourceRange) GetLength() int64 {
 
 type WriteResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Length        int64                  `protobuf:"varint,1,opt,name=length,proto3" json:"length,omitempty"`          // bytes received
-	Fingerprint   string                 `protobuf:"bytes,2,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"` // set with to_ufs
-	Blocks        []uint32               `protobuf:"varint,3,rep,packed,name=blocks,proto3" json:"blocks,omitempty"`   // indexes of the blocks that were cached
-	Receipt       []byte                 `protobuf:"bytes,4,opt,name=receipt,proto3" json:"receipt,omitempty"`         // with to_ufs, for CompleteFile.receipt
+	Length        int64                  `protobuf:"varint,1,opt,name=length,proto3" json:"length,omitempty"`        // bytes received
+	Blocks        []uint32               `protobuf:"varint,3,rep,packed,name=blocks,proto3" json:"blocks,omitempty"` // indexes of the blocks that were cached
+	Prepared      uint64                 `protobuf:"fixed64,5,opt,name=prepared,proto3" json:"prepared,omitempty"`   // with to_ufs, for PreparedWrite.id
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1391,13 +1337,6 @@ func (x *WriteResponse) GetLength() int64 {
 	return 0
 }
 
-func (x *WriteResponse) GetFingerprint() string {
-	if x != nil {
-		return x.Fingerprint
-	}
-	return ""
-}
-
 func (x *WriteResponse) GetBlocks() []uint32 {
 	if x != nil {
 		return x.Blocks
@@ -1405,11 +1344,280 @@ func (x *WriteResponse) GetBlocks() []uint32 {
 	return nil
 }
 
-func (x *WriteResponse) GetReceipt() []byte {
+func (x *WriteResponse) GetPrepared() uint64 {
 	if x != nil {
-		return x.Receipt
+		return x.Prepared
+	}
+	return 0
+}
+
+// CommitRequest is one step in committing a prepared write. It has an effect only with a valid
+// ticket. A ticket comes from the previous response, can be used once, and expires after
+// dfs.CommitTicketLifetime. The leader therefore knows when a delayed request has become harmless.
+//
+// The call fails with NOT_FOUND if the worker has no such write.
+type CommitRequest struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Prepared  uint64                 `protobuf:"fixed64,1,opt,name=prepared,proto3" json:"prepared,omitempty"`
+	File      *FileRef               `protobuf:"bytes,2,opt,name=file,proto3" json:"file,omitempty"` // inode, version, mount_id and length must be those of the write
+	Ticket    uint64                 `protobuf:"fixed64,3,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	Discard   bool                   `protobuf:"varint,4,opt,name=discard,proto3" json:"discard,omitempty"`                      // discard the write instead, unless it is committed; needs no ticket
+	TimeoutNs int64                  `protobuf:"varint,5,opt,name=timeout_ns,json=timeoutNs,proto3" json:"timeout_ns,omitempty"` // the worker sends no request to the under store after this long
+	// The attributes of a new file in a store that keeps them.
+	Mode  uint32 `protobuf:"varint,6,opt,name=mode,proto3" json:"mode,omitempty"`
+	Owner string `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
+	Group string `protobuf:"bytes,8,opt,name=group,proto3" json:"group,omitempty"`
+	// The condition: the store has nothing at file.ufs_path, or an object with this fingerprint.
+	IfAbsent      bool   `protobuf:"varint,9,opt,name=if_absent,json=ifAbsent,proto3" json:"if_absent,omitempty"`
+	IfFingerprint string `protobuf:"bytes,10,opt,name=if_fingerprint,json=ifFingerprint,proto3" json:"if_fingerprint,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CommitRequest) Reset() {
+	*x = CommitRequest{}
+	mi := &file_data_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CommitRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CommitRequest) ProtoMessage() {}
+
+func (x *CommitRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
+func (*CommitRequest) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *CommitRequest) GetPrepared() uint64 {
+	if x != nil {
+		return x.Prepared
+	}
+	return 0
+}
+
+func (x *CommitRequest) GetFile() *FileRef {
+	if x != nil {
+		return x.File
 	}
 	return nil
+}
+
+func (x *CommitRequest) GetTicket() uint64 {
+	if x != nil {
+		return x.Ticket
+	}
+	return 0
+}
+
+func (x *CommitRequest) GetDiscard() bool {
+	if x != nil {
+		return x.Discard
+	}
+	return false
+}
+
+func (x *CommitRequest) GetTimeoutNs() int64 {
+	if x != nil {
+		return x.TimeoutNs
+	}
+	return 0
+}
+
+func (x *CommitRequest) GetMode() uint32 {
+	if x != nil {
+		return x.Mode
+	}
+	return 0
+}
+
+func (x *CommitRequest) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *CommitRequest) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *CommitRequest) GetIfAbsent() bool {
+	if x != nil {
+		return x.IfAbsent
+	}
+	return false
+}
+
+func (x *CommitRequest) GetIfFingerprint() string {
+	if x != nil {
+		return x.IfFingerprint
+	}
+	return ""
+}
+
+type CommitResponse struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Committed      *StoredObject          `protobuf:"bytes,1,opt,name=committed,proto3" json:"committed,omitempty"`                                  // if set, the other fields are not
+	Ticket         uint64                 `protobuf:"fixed64,2,opt,name=ticket,proto3" json:"ticket,omitempty"`                                      // for the next request
+	Fingerprint    string                 `protobuf:"bytes,3,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`                              // what the object will have; empty if the store cannot say
+	Error          *Error                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`                                          // why this request's attempt has failed; absent if it made none
+	MaybeCommitted bool                   `protobuf:"varint,5,opt,name=maybe_committed,json=maybeCommitted,proto3" json:"maybe_committed,omitempty"` // an attempt has ended without a reply from the store
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *CommitResponse) Reset() {
+	*x = CommitResponse{}
+	mi := &file_data_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CommitResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CommitResponse) ProtoMessage() {}
+
+func (x *CommitResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CommitResponse.ProtoReflect.Descriptor instead.
+func (*CommitResponse) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *CommitResponse) GetCommitted() *StoredObject {
+	if x != nil {
+		return x.Committed
+	}
+	return nil
+}
+
+func (x *CommitResponse) GetTicket() uint64 {
+	if x != nil {
+		return x.Ticket
+	}
+	return 0
+}
+
+func (x *CommitResponse) GetFingerprint() string {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return ""
+}
+
+func (x *CommitResponse) GetError() *Error {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
+func (x *CommitResponse) GetMaybeCommitted() bool {
+	if x != nil {
+		return x.MaybeCommitted
+	}
+	return false
+}
+
+// StoredObject is an under store's reply to a commit.
+type StoredObject struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Fingerprint string                 `protobuf:"bytes,1,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	// Only in a store that keeps them.
+	Mode          uint32 `protobuf:"varint,2,opt,name=mode,proto3" json:"mode,omitempty"`
+	Owner         string `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
+	Group         string `protobuf:"bytes,4,opt,name=group,proto3" json:"group,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoredObject) Reset() {
+	*x = StoredObject{}
+	mi := &file_data_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoredObject) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoredObject) ProtoMessage() {}
+
+func (x *StoredObject) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoredObject.ProtoReflect.Descriptor instead.
+func (*StoredObject) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *StoredObject) GetFingerprint() string {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return ""
+}
+
+func (x *StoredObject) GetMode() uint32 {
+	if x != nil {
+		return x.Mode
+	}
+	return 0
+}
+
+func (x *StoredObject) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *StoredObject) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
 }
 
 type CheckRequest struct {
@@ -1423,7 +1631,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_data_proto_msgTypes[19]
+	mi := &file_data_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1435,7 +1643,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[19]
+	mi := &file_data_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1448,7 +1656,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{19}
+	return file_data_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CheckRequest) GetFile() *FileRef {
@@ -1486,7 +1694,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_data_proto_msgTypes[20]
+	mi := &file_data_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1498,7 +1706,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[20]
+	mi := &file_data_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1511,7 +1719,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{20}
+	return file_data_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CheckResponse) GetPages() int64 {
@@ -1570,7 +1778,7 @@ type OpenLocalRequest struct {
 
 func (x *OpenLocalRequest) Reset() {
 	*x = OpenLocalRequest{}
-	mi := &file_data_proto_msgTypes[21]
+	mi := &file_data_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1582,7 +1790,7 @@ func (x *OpenLocalRequest) String() string {
 func (*OpenLocalRequest) ProtoMessage() {}
 
 func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[21]
+	mi := &file_data_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1595,7 +1803,7 @@ func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalRequest.ProtoReflect.Descriptor instead.
 func (*OpenLocalRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{21}
+	return file_data_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *OpenLocalRequest) GetReads() []*LocalRead {
@@ -1630,7 +1838,7 @@ type LocalRead struct {
 
 func (x *LocalRead) Reset() {
 	*x = LocalRead{}
-	mi := &file_data_proto_msgTypes[22]
+	mi := &file_data_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1642,7 +1850,7 @@ func (x *LocalRead) String() string {
 func (*LocalRead) ProtoMessage() {}
 
 func (x *LocalRead) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[22]
+	mi := &file_data_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1655,7 +1863,7 @@ func (x *LocalRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalRead.ProtoReflect.Descriptor instead.
 func (*LocalRead) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{22}
+	return file_data_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *LocalRead) GetFile() *FileRef {
@@ -1682,7 +1890,7 @@ type OpenLocalResponse struct {
 
 func (x *OpenLocalResponse) Reset() {
 	*x = OpenLocalResponse{}
-	mi := &file_data_proto_msgTypes[23]
+	mi := &file_data_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1694,7 +1902,7 @@ func (x *OpenLocalResponse) String() string {
 func (*OpenLocalResponse) ProtoMessage() {}
 
 func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[23]
+	mi := &file_data_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1707,7 +1915,7 @@ func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalResponse.ProtoReflect.Descriptor instead.
 func (*OpenLocalResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{23}
+	return file_data_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *OpenLocalResponse) GetExtents() []*LocalExtent {
@@ -1737,7 +1945,7 @@ type LocalExtent struct {
 
 func (x *LocalExtent) Reset() {
 	*x = LocalExtent{}
-	mi := &file_data_proto_msgTypes[24]
+	mi := &file_data_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1749,7 +1957,7 @@ func (x *LocalExtent) String() string {
 func (*LocalExtent) ProtoMessage() {}
 
 func (x *LocalExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[24]
+	mi := &file_data_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1762,7 +1970,7 @@ func (x *LocalExtent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalExtent.ProtoReflect.Descriptor instead.
 func (*LocalExtent) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{24}
+	return file_data_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *LocalExtent) GetPath() string {
@@ -1817,7 +2025,7 @@ type ReportLocalReadsRequest struct {
 
 func (x *ReportLocalReadsRequest) Reset() {
 	*x = ReportLocalReadsRequest{}
-	mi := &file_data_proto_msgTypes[25]
+	mi := &file_data_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1829,7 +2037,7 @@ func (x *ReportLocalReadsRequest) String() string {
 func (*ReportLocalReadsRequest) ProtoMessage() {}
 
 func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[25]
+	mi := &file_data_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1842,7 +2050,7 @@ func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLocalReadsRequest.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{25}
+	return file_data_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReportLocalReadsRequest) GetBytes() int64 {
@@ -1871,7 +2079,7 @@ type LocalFileReads struct {
 
 func (x *LocalFileReads) Reset() {
 	*x = LocalFileReads{}
-	mi := &file_data_proto_msgTypes[26]
+	mi := &file_data_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1883,7 +2091,7 @@ func (x *LocalFileReads) String() string {
 func (*LocalFileReads) ProtoMessage() {}
 
 func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[26]
+	mi := &file_data_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1896,7 +2104,7 @@ func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalFileReads.ProtoReflect.Descriptor instead.
 func (*LocalFileReads) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{26}
+	return file_data_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LocalFileReads) GetFile() *FileRef {
@@ -1935,7 +2143,7 @@ type ReportLocalReadsResponse struct {
 
 func (x *ReportLocalReadsResponse) Reset() {
 	*x = ReportLocalReadsResponse{}
-	mi := &file_data_proto_msgTypes[27]
+	mi := &file_data_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1947,7 +2155,7 @@ func (x *ReportLocalReadsResponse) String() string {
 func (*ReportLocalReadsResponse) ProtoMessage() {}
 
 func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[27]
+	mi := &file_data_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1960,7 +2168,7 @@ func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLocalReadsResponse.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{27}
+	return file_data_proto_rawDescGZIP(), []int{30}
 }
 
 type UpdateBackingFileRequest struct {
@@ -1973,7 +2181,7 @@ type UpdateBackingFileRequest struct {
 
 func (x *UpdateBackingFileRequest) Reset() {
 	*x = UpdateBackingFileRequest{}
-	mi := &file_data_proto_msgTypes[28]
+	mi := &file_data_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1985,7 +2193,7 @@ func (x *UpdateBackingFileRequest) String() string {
 func (*UpdateBackingFileRequest) ProtoMessage() {}
 
 func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[28]
+	mi := &file_data_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1998,7 +2206,7 @@ func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileRequest.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{28}
+	return file_data_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *UpdateBackingFileRequest) GetFile() *FileRef {
@@ -2025,7 +2233,7 @@ type UpdateBackingFileResponse struct {
 
 func (x *UpdateBackingFileResponse) Reset() {
 	*x = UpdateBackingFileResponse{}
-	mi := &file_data_proto_msgTypes[29]
+	mi := &file_data_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2037,7 +2245,7 @@ func (x *UpdateBackingFileResponse) String() string {
 func (*UpdateBackingFileResponse) ProtoMessage() {}
 
 func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[29]
+	mi := &file_data_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2050,7 +2258,7 @@ func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileResponse.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{29}
+	return file_data_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *UpdateBackingFileResponse) GetAccepted() bool {
@@ -2077,7 +2285,7 @@ type PrefetchRequest struct {
 
 func (x *PrefetchRequest) Reset() {
 	*x = PrefetchRequest{}
-	mi := &file_data_proto_msgTypes[30]
+	mi := &file_data_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2089,7 +2297,7 @@ func (x *PrefetchRequest) String() string {
 func (*PrefetchRequest) ProtoMessage() {}
 
 func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[30]
+	mi := &file_data_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2102,7 +2310,7 @@ func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRequest.ProtoReflect.Descriptor instead.
 func (*PrefetchRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{30}
+	return file_data_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PrefetchRequest) GetRanges() []*PrefetchRange {
@@ -2130,7 +2338,7 @@ type PrefetchRange struct {
 
 func (x *PrefetchRange) Reset() {
 	*x = PrefetchRange{}
-	mi := &file_data_proto_msgTypes[31]
+	mi := &file_data_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2142,7 +2350,7 @@ func (x *PrefetchRange) String() string {
 func (*PrefetchRange) ProtoMessage() {}
 
 func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[31]
+	mi := &file_data_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2155,7 +2363,7 @@ func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRange.ProtoReflect.Descriptor instead.
 func (*PrefetchRange) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{31}
+	return file_data_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PrefetchRange) GetFile() *FileRef {
@@ -2188,7 +2396,7 @@ type PrefetchResponse struct {
 
 func (x *PrefetchResponse) Reset() {
 	*x = PrefetchResponse{}
-	mi := &file_data_proto_msgTypes[32]
+	mi := &file_data_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2200,7 +2408,7 @@ func (x *PrefetchResponse) String() string {
 func (*PrefetchResponse) ProtoMessage() {}
 
 func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[32]
+	mi := &file_data_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2213,7 +2421,7 @@ func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResponse.ProtoReflect.Descriptor instead.
 func (*PrefetchResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{32}
+	return file_data_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PrefetchResponse) GetResults() []*PrefetchResult {
@@ -2233,7 +2441,7 @@ type PrefetchResult struct {
 
 func (x *PrefetchResult) Reset() {
 	*x = PrefetchResult{}
-	mi := &file_data_proto_msgTypes[33]
+	mi := &file_data_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2245,7 +2453,7 @@ func (x *PrefetchResult) String() string {
 func (*PrefetchResult) ProtoMessage() {}
 
 func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[33]
+	mi := &file_data_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2258,7 +2466,7 @@ func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResult.ProtoReflect.Descriptor instead.
 func (*PrefetchResult) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{33}
+	return file_data_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PrefetchResult) GetFetchedBytes() int64 {
@@ -2289,7 +2497,7 @@ type UpdatePlanRequest struct {
 
 func (x *UpdatePlanRequest) Reset() {
 	*x = UpdatePlanRequest{}
-	mi := &file_data_proto_msgTypes[34]
+	mi := &file_data_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2301,7 +2509,7 @@ func (x *UpdatePlanRequest) String() string {
 func (*UpdatePlanRequest) ProtoMessage() {}
 
 func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[34]
+	mi := &file_data_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2314,7 +2522,7 @@ func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanRequest.ProtoReflect.Descriptor instead.
 func (*UpdatePlanRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{34}
+	return file_data_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *UpdatePlanRequest) GetPlan() uint64 {
@@ -2355,7 +2563,7 @@ type PlannedBlock struct {
 
 func (x *PlannedBlock) Reset() {
 	*x = PlannedBlock{}
-	mi := &file_data_proto_msgTypes[35]
+	mi := &file_data_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2367,7 +2575,7 @@ func (x *PlannedBlock) String() string {
 func (*PlannedBlock) ProtoMessage() {}
 
 func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[35]
+	mi := &file_data_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2380,7 +2588,7 @@ func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedBlock.ProtoReflect.Descriptor instead.
 func (*PlannedBlock) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{35}
+	return file_data_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PlannedBlock) GetFile() *FileRef {
@@ -2406,7 +2614,7 @@ type UpdatePlanResponse struct {
 
 func (x *UpdatePlanResponse) Reset() {
 	*x = UpdatePlanResponse{}
-	mi := &file_data_proto_msgTypes[36]
+	mi := &file_data_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2418,7 +2626,7 @@ func (x *UpdatePlanResponse) String() string {
 func (*UpdatePlanResponse) ProtoMessage() {}
 
 func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[36]
+	mi := &file_data_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2431,7 +2639,7 @@ func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanResponse.ProtoReflect.Descriptor instead.
 func (*UpdatePlanResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{36}
+	return file_data_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *UpdatePlanResponse) GetExisted() bool {
@@ -2453,7 +2661,7 @@ type ListUnderStoreRequest struct {
 
 func (x *ListUnderStoreRequest) Reset() {
 	*x = ListUnderStoreRequest{}
-	mi := &file_data_proto_msgTypes[37]
+	mi := &file_data_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2465,7 +2673,7 @@ func (x *ListUnderStoreRequest) String() string {
 func (*ListUnderStoreRequest) ProtoMessage() {}
 
 func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[37]
+	mi := &file_data_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2478,7 +2686,7 @@ func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreRequest.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{37}
+	return file_data_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListUnderStoreRequest) GetMountId() uint64 {
@@ -2519,7 +2727,7 @@ type ListUnderStoreResponse struct {
 
 func (x *ListUnderStoreResponse) Reset() {
 	*x = ListUnderStoreResponse{}
-	mi := &file_data_proto_msgTypes[38]
+	mi := &file_data_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2531,7 +2739,7 @@ func (x *ListUnderStoreResponse) String() string {
 func (*ListUnderStoreResponse) ProtoMessage() {}
 
 func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[38]
+	mi := &file_data_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2544,7 +2752,7 @@ func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreResponse.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{38}
+	return file_data_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ListUnderStoreResponse) GetEntries() []*UnderStoreEntry {
@@ -2574,7 +2782,7 @@ type UnderStoreEntry struct {
 
 func (x *UnderStoreEntry) Reset() {
 	*x = UnderStoreEntry{}
-	mi := &file_data_proto_msgTypes[39]
+	mi := &file_data_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2586,7 +2794,7 @@ func (x *UnderStoreEntry) String() string {
 func (*UnderStoreEntry) ProtoMessage() {}
 
 func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[39]
+	mi := &file_data_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2599,7 +2807,7 @@ func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnderStoreEntry.ProtoReflect.Descriptor instead.
 func (*UnderStoreEntry) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{39}
+	return file_data_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *UnderStoreEntry) GetName() string {
@@ -2721,27 +2929,44 @@ const file_data_proto_rawDesc = "" +
 	"\x06crc32c\x18\x04 \x01(\rR\x06crc32c\x12\x12\n" +
 	"\x04last\x18\x05 \x01(\bR\x04last\x12/\n" +
 	"\x06source\x18\x06 \x01(\v2\x17.forebay.v1.SourceRangeR\x06source\x12\x12\n" +
-	"\x04data\x18\x0f \x01(\fR\x04data\"\x91\x02\n" +
+	"\x04data\x18\x0f \x01(\fR\x04data\"\x83\x01\n" +
 	"\vWriteHeader\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x15\n" +
 	"\x06to_ufs\x18\x02 \x01(\bR\x05toUfs\x124\n" +
 	"\n" +
-	"write_type\x18\x03 \x01(\x0e2\x15.forebay.v1.WriteTypeR\twriteType\x12\x12\n" +
-	"\x04mode\x18\x04 \x01(\rR\x04mode\x12\x14\n" +
-	"\x05owner\x18\x05 \x01(\tR\x05owner\x12\x14\n" +
-	"\x05group\x18\x06 \x01(\tR\x05group\x12\x16\n" +
-	"\x06staged\x18\a \x01(\x06R\x06staged\x12\x1c\n" +
-	"\texclusive\x18\b \x01(\bR\texclusive\x12\x16\n" +
-	"\x06resent\x18\t \x01(\bR\x06resent\"f\n" +
+	"write_type\x18\x03 \x01(\x0e2\x15.forebay.v1.WriteTypeR\twriteType\"f\n" +
 	"\vSourceRange\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x04 \x01(\x03R\x06offset\x12\x16\n" +
-	"\x06length\x18\x05 \x01(\x03R\x06length\"{\n" +
+	"\x06length\x18\x05 \x01(\x03R\x06length\"[\n" +
 	"\rWriteResponse\x12\x16\n" +
-	"\x06length\x18\x01 \x01(\x03R\x06length\x12 \n" +
-	"\vfingerprint\x18\x02 \x01(\tR\vfingerprint\x12\x16\n" +
-	"\x06blocks\x18\x03 \x03(\rR\x06blocks\x12\x18\n" +
-	"\areceipt\x18\x04 \x01(\fR\areceipt\"e\n" +
+	"\x06length\x18\x01 \x01(\x03R\x06length\x12\x16\n" +
+	"\x06blocks\x18\x03 \x03(\rR\x06blocks\x12\x1a\n" +
+	"\bprepared\x18\x05 \x01(\x06R\bprepared\"\xa9\x02\n" +
+	"\rCommitRequest\x12\x1a\n" +
+	"\bprepared\x18\x01 \x01(\x06R\bprepared\x12'\n" +
+	"\x04file\x18\x02 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
+	"\x06ticket\x18\x03 \x01(\x06R\x06ticket\x12\x18\n" +
+	"\adiscard\x18\x04 \x01(\bR\adiscard\x12\x1d\n" +
+	"\n" +
+	"timeout_ns\x18\x05 \x01(\x03R\ttimeoutNs\x12\x12\n" +
+	"\x04mode\x18\x06 \x01(\rR\x04mode\x12\x14\n" +
+	"\x05owner\x18\a \x01(\tR\x05owner\x12\x14\n" +
+	"\x05group\x18\b \x01(\tR\x05group\x12\x1b\n" +
+	"\tif_absent\x18\t \x01(\bR\bifAbsent\x12%\n" +
+	"\x0eif_fingerprint\x18\n" +
+	" \x01(\tR\rifFingerprint\"\xd4\x01\n" +
+	"\x0eCommitResponse\x126\n" +
+	"\tcommitted\x18\x01 \x01(\v2\x18.forebay.v1.StoredObjectR\tcommitted\x12\x16\n" +
+	"\x06ticket\x18\x02 \x01(\x06R\x06ticket\x12 \n" +
+	"\vfingerprint\x18\x03 \x01(\tR\vfingerprint\x12'\n" +
+	"\x05error\x18\x04 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12'\n" +
+	"\x0fmaybe_committed\x18\x05 \x01(\bR\x0emaybeCommitted\"p\n" +
+	"\fStoredObject\x12 \n" +
+	"\vfingerprint\x18\x01 \x01(\tR\vfingerprint\x12\x12\n" +
+	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
+	"\x05owner\x18\x03 \x01(\tR\x05owner\x12\x14\n" +
+	"\x05group\x18\x04 \x01(\tR\x05group\"e\n" +
 	"\fCheckRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x18\n" +
 	"\acompare\x18\x02 \x01(\bR\acompare\x12\x12\n" +
@@ -2830,11 +3055,12 @@ const file_data_proto_rawDesc = "" +
 	"\x0ePrefetchReason\x12\x11\n" +
 	"\rPREFETCH_LOAD\x10\x00\x12\x16\n" +
 	"\x12PREFETCH_READAHEAD\x10\x01\x12\x18\n" +
-	"\x14PREFETCH_SPECULATIVE\x10\x022\xb5\b\n" +
+	"\x14PREFETCH_SPECULATIVE\x10\x022\xf6\b\n" +
 	"\x04Data\x12;\n" +
 	"\x04Read\x12\x17.forebay.v1.ReadRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12H\n" +
 	"\tReadFiles\x12\x1c.forebay.v1.ReadFilesRequest\x1a\x1d.forebay.v1.ReadFilesResponse\x12>\n" +
-	"\x05Write\x12\x18.forebay.v1.WriteRequest\x1a\x19.forebay.v1.WriteResponse(\x01\x12<\n" +
+	"\x05Write\x12\x18.forebay.v1.WriteRequest\x1a\x19.forebay.v1.WriteResponse(\x01\x12?\n" +
+	"\x06Commit\x12\x19.forebay.v1.CommitRequest\x1a\x1a.forebay.v1.CommitResponse\x12<\n" +
 	"\x05Check\x12\x18.forebay.v1.CheckRequest\x1a\x19.forebay.v1.CheckResponse\x12W\n" +
 	"\x0eListUnderStore\x12!.forebay.v1.ListUnderStoreRequest\x1a\".forebay.v1.ListUnderStoreResponse\x12H\n" +
 	"\tOpenLocal\x12\x1c.forebay.v1.OpenLocalRequest\x1a\x1d.forebay.v1.OpenLocalResponse\x12]\n" +
@@ -2863,7 +3089,7 @@ func file_data_proto_rawDescGZIP() []byte {
 }
 
 var file_data_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_data_proto_goTypes = []any{
 	(BackingFileAction)(0),            // 0: forebay.v1.BackingFileAction
 	(PrefetchReason)(0),               // 1: forebay.v1.PrefetchReason
@@ -2886,104 +3112,112 @@ var file_data_proto_goTypes = []any{
 	(*WriteHeader)(nil),               // 18: forebay.v1.WriteHeader
 	(*SourceRange)(nil),               // 19: forebay.v1.SourceRange
 	(*WriteResponse)(nil),             // 20: forebay.v1.WriteResponse
-	(*CheckRequest)(nil),              // 21: forebay.v1.CheckRequest
-	(*CheckResponse)(nil),             // 22: forebay.v1.CheckResponse
-	(*OpenLocalRequest)(nil),          // 23: forebay.v1.OpenLocalRequest
-	(*LocalRead)(nil),                 // 24: forebay.v1.LocalRead
-	(*OpenLocalResponse)(nil),         // 25: forebay.v1.OpenLocalResponse
-	(*LocalExtent)(nil),               // 26: forebay.v1.LocalExtent
-	(*ReportLocalReadsRequest)(nil),   // 27: forebay.v1.ReportLocalReadsRequest
-	(*LocalFileReads)(nil),            // 28: forebay.v1.LocalFileReads
-	(*ReportLocalReadsResponse)(nil),  // 29: forebay.v1.ReportLocalReadsResponse
-	(*UpdateBackingFileRequest)(nil),  // 30: forebay.v1.UpdateBackingFileRequest
-	(*UpdateBackingFileResponse)(nil), // 31: forebay.v1.UpdateBackingFileResponse
-	(*PrefetchRequest)(nil),           // 32: forebay.v1.PrefetchRequest
-	(*PrefetchRange)(nil),             // 33: forebay.v1.PrefetchRange
-	(*PrefetchResponse)(nil),          // 34: forebay.v1.PrefetchResponse
-	(*PrefetchResult)(nil),            // 35: forebay.v1.PrefetchResult
-	(*UpdatePlanRequest)(nil),         // 36: forebay.v1.UpdatePlanRequest
-	(*PlannedBlock)(nil),              // 37: forebay.v1.PlannedBlock
-	(*UpdatePlanResponse)(nil),        // 38: forebay.v1.UpdatePlanResponse
-	(*ListUnderStoreRequest)(nil),     // 39: forebay.v1.ListUnderStoreRequest
-	(*ListUnderStoreResponse)(nil),    // 40: forebay.v1.ListUnderStoreResponse
-	(*UnderStoreEntry)(nil),           // 41: forebay.v1.UnderStoreEntry
-	(*Cluster)(nil),                   // 42: forebay.v1.Cluster
-	(ReadType)(0),                     // 43: forebay.v1.ReadType
-	(*Error)(nil),                     // 44: forebay.v1.Error
-	(WriteType)(0),                    // 45: forebay.v1.WriteType
-	(*TierInfo)(nil),                  // 46: forebay.v1.TierInfo
-	(*GetDiagnosticsRequest)(nil),     // 47: forebay.v1.GetDiagnosticsRequest
-	(*Diagnostics)(nil),               // 48: forebay.v1.Diagnostics
+	(*CommitRequest)(nil),             // 21: forebay.v1.CommitRequest
+	(*CommitResponse)(nil),            // 22: forebay.v1.CommitResponse
+	(*StoredObject)(nil),              // 23: forebay.v1.StoredObject
+	(*CheckRequest)(nil),              // 24: forebay.v1.CheckRequest
+	(*CheckResponse)(nil),             // 25: forebay.v1.CheckResponse
+	(*OpenLocalRequest)(nil),          // 26: forebay.v1.OpenLocalRequest
+	(*LocalRead)(nil),                 // 27: forebay.v1.LocalRead
+	(*OpenLocalResponse)(nil),         // 28: forebay.v1.OpenLocalResponse
+	(*LocalExtent)(nil),               // 29: forebay.v1.LocalExtent
+	(*ReportLocalReadsRequest)(nil),   // 30: forebay.v1.ReportLocalReadsRequest
+	(*LocalFileReads)(nil),            // 31: forebay.v1.LocalFileReads
+	(*ReportLocalReadsResponse)(nil),  // 32: forebay.v1.ReportLocalReadsResponse
+	(*UpdateBackingFileRequest)(nil),  // 33: forebay.v1.UpdateBackingFileRequest
+	(*UpdateBackingFileResponse)(nil), // 34: forebay.v1.UpdateBackingFileResponse
+	(*PrefetchRequest)(nil),           // 35: forebay.v1.PrefetchRequest
+	(*PrefetchRange)(nil),             // 36: forebay.v1.PrefetchRange
+	(*PrefetchResponse)(nil),          // 37: forebay.v1.PrefetchResponse
+	(*PrefetchResult)(nil),            // 38: forebay.v1.PrefetchResult
+	(*UpdatePlanRequest)(nil),         // 39: forebay.v1.UpdatePlanRequest
+	(*PlannedBlock)(nil),              // 40: forebay.v1.PlannedBlock
+	(*UpdatePlanResponse)(nil),        // 41: forebay.v1.UpdatePlanResponse
+	(*ListUnderStoreRequest)(nil),     // 42: forebay.v1.ListUnderStoreRequest
+	(*ListUnderStoreResponse)(nil),    // 43: forebay.v1.ListUnderStoreResponse
+	(*UnderStoreEntry)(nil),           // 44: forebay.v1.UnderStoreEntry
+	(*Cluster)(nil),                   // 45: forebay.v1.Cluster
+	(ReadType)(0),                     // 46: forebay.v1.ReadType
+	(*Error)(nil),                     // 47: forebay.v1.Error
+	(WriteType)(0),                    // 48: forebay.v1.WriteType
+	(*TierInfo)(nil),                  // 49: forebay.v1.TierInfo
+	(*GetDiagnosticsRequest)(nil),     // 50: forebay.v1.GetDiagnosticsRequest
+	(*Diagnostics)(nil),               // 51: forebay.v1.Diagnostics
 }
 var file_data_proto_depIdxs = []int32{
 	4,  // 0: forebay.v1.MissRatioCurve.points:type_name -> forebay.v1.MissRatioPoint
 	7,  // 1: forebay.v1.TraceReadsResponse.reads:type_name -> forebay.v1.TracedRead
-	42, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
+	45, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
 	10, // 3: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
-	43, // 4: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
+	46, // 4: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
 	12, // 5: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
 	10, // 6: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
-	43, // 7: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
+	46, // 7: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
 	16, // 8: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
-	44, // 9: forebay.v1.FileData.error:type_name -> forebay.v1.Error
+	47, // 9: forebay.v1.FileData.error:type_name -> forebay.v1.Error
 	18, // 10: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
 	19, // 11: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
 	10, // 12: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
-	45, // 13: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
+	48, // 13: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
 	10, // 14: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
-	10, // 15: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	46, // 16: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
-	24, // 17: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
-	43, // 18: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
-	10, // 19: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
-	26, // 20: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
-	28, // 21: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
-	10, // 22: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
-	43, // 23: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
-	12, // 24: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
-	10, // 25: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
-	0,  // 26: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
-	33, // 27: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
-	1,  // 28: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
-	10, // 29: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
-	35, // 30: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
-	44, // 31: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
-	37, // 32: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
-	10, // 33: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
-	41, // 34: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
-	11, // 35: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
-	14, // 36: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
-	17, // 37: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	21, // 38: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	39, // 39: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
-	23, // 40: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
-	27, // 41: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
-	30, // 42: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
-	32, // 43: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
-	36, // 44: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
-	8,  // 45: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
-	2,  // 46: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
-	5,  // 47: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
-	47, // 48: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
-	13, // 49: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	15, // 50: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
-	20, // 51: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	22, // 52: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	40, // 53: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
-	25, // 54: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
-	29, // 55: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
-	31, // 56: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
-	34, // 57: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
-	38, // 58: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
-	9,  // 59: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	3,  // 60: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
-	6,  // 61: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
-	48, // 62: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
-	49, // [49:63] is the sub-list for method output_type
-	35, // [35:49] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	10, // 15: forebay.v1.CommitRequest.file:type_name -> forebay.v1.FileRef
+	23, // 16: forebay.v1.CommitResponse.committed:type_name -> forebay.v1.StoredObject
+	47, // 17: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
+	10, // 18: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
+	49, // 19: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	27, // 20: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
+	46, // 21: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
+	10, // 22: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
+	29, // 23: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
+	31, // 24: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
+	10, // 25: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
+	46, // 26: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
+	12, // 27: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
+	10, // 28: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
+	0,  // 29: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
+	36, // 30: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
+	1,  // 31: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
+	10, // 32: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
+	38, // 33: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
+	47, // 34: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
+	40, // 35: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
+	10, // 36: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
+	44, // 37: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
+	11, // 38: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
+	14, // 39: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
+	17, // 40: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
+	21, // 41: forebay.v1.Data.Commit:input_type -> forebay.v1.CommitRequest
+	24, // 42: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	42, // 43: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
+	26, // 44: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
+	30, // 45: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
+	33, // 46: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
+	35, // 47: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
+	39, // 48: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
+	8,  // 49: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	2,  // 50: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
+	5,  // 51: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
+	50, // 52: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
+	13, // 53: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	15, // 54: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
+	20, // 55: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	22, // 56: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
+	25, // 57: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	43, // 58: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
+	28, // 59: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
+	32, // 60: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
+	34, // 61: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
+	37, // 62: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
+	41, // 63: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
+	9,  // 64: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	3,  // 65: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
+	6,  // 66: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
+	51, // 67: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
+	53, // [53:68] is the sub-list for method output_type
+	38, // [38:53] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_data_proto_init() }
@@ -2998,7 +3232,7 @@ func file_data_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_data_proto_rawDesc), len(file_data_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   40,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

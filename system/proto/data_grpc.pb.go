@@ -22,6 +22,7 @@ const (
 	Data_Read_FullMethodName              = "/forebay.v1.Data/Read"
 	Data_ReadFiles_FullMethodName         = "/forebay.v1.Data/ReadFiles"
 	Data_Write_FullMethodName             = "/forebay.v1.Data/Write"
+	Data_Commit_FullMethodName            = "/forebay.v1.Data/Commit"
 	Data_Check_FullMethodName             = "/forebay.v1.Data/Check"
 	Data_ListUnderStore_FullMethodName    = "/forebay.v1.Data/ListUnderStore"
 	Data_OpenLocal_FullMethodName         = "/forebay.v1.Data/OpenLocal"
@@ -48,8 +49,11 @@ type DataClient interface {
 	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadResponse], error)
 	// ReadFiles returns the whole contents of many small files.
 	ReadFiles(ctx context.Context, in *ReadFilesRequest, opts ...grpc.CallOption) (*ReadFilesResponse, error)
-	// Write stores a file version, or some of its blocks, in the cache, the under store or both.
+	// Write stores a file version, or some of its blocks, in the cache. It can also prepare the
+	// version for the under store, where nothing is visible until Commit.
 	Write(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteRequest, WriteResponse], error)
+	// Commit publishes or discards a prepared write. Only the leader calls it.
+	Commit(ctx context.Context, in *CommitRequest, opts ...grpc.CallOption) (*CommitResponse, error)
 	// Check verifies the cached pages of a file version.
 	Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (*CheckResponse, error)
 	// ListUnderStore lists or stats a path directly in an under store, bypassing the namespace.
@@ -125,6 +129,16 @@ func (c *dataClient) Write(ctx context.Context, opts ...grpc.CallOption) (grpc.C
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Data_WriteClient = grpc.ClientStreamingClient[WriteRequest, WriteResponse]
+
+func (c *dataClient) Commit(ctx context.Context, in *CommitRequest, opts ...grpc.CallOption) (*CommitResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CommitResponse)
+	err := c.cc.Invoke(ctx, Data_Commit_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
 
 func (c *dataClient) Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (*CheckResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -258,8 +272,11 @@ type DataServer interface {
 	Read(*ReadRequest, grpc.ServerStreamingServer[ReadResponse]) error
 	// ReadFiles returns the whole contents of many small files.
 	ReadFiles(context.Context, *ReadFilesRequest) (*ReadFilesResponse, error)
-	// Write stores a file version, or some of its blocks, in the cache, the under store or both.
+	// Write stores a file version, or some of its blocks, in the cache. It can also prepare the
+	// version for the under store, where nothing is visible until Commit.
 	Write(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error
+	// Commit publishes or discards a prepared write. Only the leader calls it.
+	Commit(context.Context, *CommitRequest) (*CommitResponse, error)
 	// Check verifies the cached pages of a file version.
 	Check(context.Context, *CheckRequest) (*CheckResponse, error)
 	// ListUnderStore lists or stats a path directly in an under store, bypassing the namespace.
@@ -302,6 +319,9 @@ func (UnimplementedDataServer) ReadFiles(context.Context, *ReadFilesRequest) (*R
 }
 func (UnimplementedDataServer) Write(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error {
 	return status.Error(codes.Unimplemented, "method Write not implemented")
+}
+func (UnimplementedDataServer) Commit(context.Context, *CommitRequest) (*CommitResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Commit not implemented")
 }
 func (UnimplementedDataServer) Check(context.Context, *CheckRequest) (*CheckResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Check not implemented")
@@ -392,6 +412,24 @@ func _Data_Write_Handler(srv interface{}, stream grpc.ServerStream) error {
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Data_WriteServer = grpc.ClientStreamingServer[WriteRequest, WriteResponse]
+
+func _Data_Commit_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CommitRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DataServer).Commit(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Data_Commit_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DataServer).Commit(ctx, req.(*CommitRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
 
 func _Data_Check_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CheckRequest)
@@ -594,6 +632,10 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReadFiles",
 			Handler:    _Data_ReadFiles_Handler,
+		},
+		{
+			MethodName: "Commit",
+			Handler:    _Data_Commit_Handler,
 		},
 		{
 			MethodName: "Check",

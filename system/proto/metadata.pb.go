@@ -1603,7 +1603,6 @@ type Route struct {
 	// worker in one stream. Otherwise each block goes to several workers in streams of its own.
 	Header        *WriteHeader `protobuf:"bytes,3,opt,name=header,proto3" json:"header,omitempty"`
 	Replicas      int32        `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"` // the number of those workers, unless the client wants more
-	Staged        bool         `protobuf:"varint,5,opt,name=staged,proto3" json:"staged,omitempty"`     // set header.staged to a new random number for each attempt
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1664,13 +1663,6 @@ func (x *Route) GetReplicas() int32 {
 		return x.Replicas
 	}
 	return 0
-}
-
-func (x *Route) GetStaged() bool {
-	if x != nil {
-		return x.Staged
-	}
-	return false
 }
 
 type BlockRoute struct {
@@ -3249,10 +3241,14 @@ type CreateFile struct {
 	Symlink            string                 `protobuf:"bytes,12,opt,name=symlink,proto3" json:"symlink,omitempty"` // if not empty, create a symbolic link with this target
 	Special            string                 `protobuf:"bytes,13,opt,name=special,proto3" json:"special,omitempty"` // if not empty, create a FIFO, socket or device with this description
 	// Create a complete, empty file. It is persisted asynchronously unless write_type is MUST_CACHE.
-	Empty         bool   `protobuf:"varint,14,opt,name=empty,proto3" json:"empty,omitempty"`
-	IfInode       uint64 `protobuf:"varint,15,opt,name=if_inode,json=ifInode,proto3" json:"if_inode,omitempty"`          // if not 0, fail with STALE unless path is this file
-	IfVersion     uint32 `protobuf:"varint,16,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`    // if not 0, fail with STALE unless this is the file's current version
-	NoTakeover    bool   `protobuf:"varint,17,opt,name=no_takeover,json=noTakeover,proto3" json:"no_takeover,omitempty"` // fail with INCOMPLETE if another write is open, instead of revoking it
+	Empty      bool   `protobuf:"varint,14,opt,name=empty,proto3" json:"empty,omitempty"`
+	IfInode    uint64 `protobuf:"varint,15,opt,name=if_inode,json=ifInode,proto3" json:"if_inode,omitempty"`          // if not 0, fail with STALE unless path is this file
+	IfVersion  uint32 `protobuf:"varint,16,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`    // if not 0, fail with STALE unless this is the file's current version
+	NoTakeover bool   `protobuf:"varint,17,opt,name=no_takeover,json=noTakeover,proto3" json:"no_takeover,omitempty"` // fail with INCOMPLETE if another write is open, instead of revoking it
+	// Change nothing until CompleteFile, which checks path and the conditions again and then puts a
+	// new inode there. Any number of such writes can be open for a path. A file with hard links is
+	// still overwritten in place.
+	Atomic        bool `protobuf:"varint,18,opt,name=atomic,proto3" json:"atomic,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3406,21 +3402,25 @@ func (x *CreateFile) GetNoTakeover() bool {
 	return false
 }
 
-// CompleteFile publishes a version. length, fingerprint and blocks are as the writer saw them.
+func (x *CreateFile) GetAtomic() bool {
+	if x != nil {
+		return x.Atomic
+	}
+	return false
+}
+
+// CompleteFile publishes a version. length and blocks are as the writer saw them.
 type CompleteFile struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Inode       uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
 	Version     uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Length      int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
-	Fingerprint string                 `protobuf:"bytes,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"` // of the under store's object, for the write-through types
+	Prepared    *PreparedWrite         `protobuf:"bytes,4,opt,name=prepared,proto3" json:"prepared,omitempty"` // for the write-through types
 	Blocks      []*BlockLocations      `protobuf:"bytes,5,rep,name=blocks,proto3" json:"blocks,omitempty"`
 	WriteType   WriteType              `protobuf:"varint,6,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType" json:"write_type,omitempty"`
 	Path        string                 `protobuf:"bytes,7,opt,name=path,proto3" json:"path,omitempty"`                             // where the writer created the file
 	ModTime     *int64                 `protobuf:"varint,8,opt,name=mod_time,json=modTime,proto3,oneof" json:"mod_time,omitempty"` // if absent, the leader's current time
-	// If not 0, the writer uploaded to the temporary path that ufs.StagedWrite derives from this
-	// nonce. The leader renames that object to the file's path.
-	Staged      uint64 `protobuf:"fixed64,9,opt,name=staged,proto3" json:"staged,omitempty"`
-	Conditional bool   `protobuf:"varint,10,opt,name=conditional,proto3" json:"conditional,omitempty"` // with staged, fail with STALE if another program has changed the object
+	Conditional bool                   `protobuf:"varint,10,opt,name=conditional,proto3" json:"conditional,omitempty"`             // fail with STALE if another program has changed the stored object
 	// These two fields are for a writer that buffered its changes, such as a FUSE mount.
 	// base_mod_time is the file's modification time when buffering began, and written_time is the
 	// time of the last buffered write. If another client has set a different modification time after
@@ -3428,13 +3428,10 @@ type CompleteFile struct {
 	BaseModTime int64 `protobuf:"varint,11,opt,name=base_mod_time,json=baseModTime,proto3" json:"base_mod_time,omitempty"`
 	WrittenTime int64 `protobuf:"varint,12,opt,name=written_time,json=writtenTime,proto3" json:"written_time,omitempty"` // 0 if the writer did not buffer
 	// The session that sent CreateFile, if it differs from this batch's. Clients use a separate
-	// session for slow operations, such as a completion that must copy a large object.
+	// session for slow operations, such as the commit of a large object.
 	CreateSession uint64 `protobuf:"varint,13,opt,name=create_session,json=createSession,proto3" json:"create_session,omitempty"`
 	// The attributes that describe this version. Their names begin with dfs.ContentXattrPrefix.
-	Xattrs map[string][]byte `protobuf:"bytes,14,rep,name=xattrs,proto3" json:"xattrs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The worker's signature of the object that it has written to the under store. Without it, a user
-	// could claim an object that belongs to someone else.
-	Receipt       []byte `protobuf:"bytes,15,opt,name=receipt,proto3" json:"receipt,omitempty"`
+	Xattrs        map[string][]byte `protobuf:"bytes,14,rep,name=xattrs,proto3" json:"xattrs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3490,11 +3487,11 @@ func (x *CompleteFile) GetLength() int64 {
 	return 0
 }
 
-func (x *CompleteFile) GetFingerprint() string {
+func (x *CompleteFile) GetPrepared() *PreparedWrite {
 	if x != nil {
-		return x.Fingerprint
+		return x.Prepared
 	}
-	return ""
+	return nil
 }
 
 func (x *CompleteFile) GetBlocks() []*BlockLocations {
@@ -3521,13 +3518,6 @@ func (x *CompleteFile) GetPath() string {
 func (x *CompleteFile) GetModTime() int64 {
 	if x != nil && x.ModTime != nil {
 		return *x.ModTime
-	}
-	return 0
-}
-
-func (x *CompleteFile) GetStaged() uint64 {
-	if x != nil {
-		return x.Staged
 	}
 	return 0
 }
@@ -3563,13 +3553,6 @@ func (x *CompleteFile) GetCreateSession() uint64 {
 func (x *CompleteFile) GetXattrs() map[string][]byte {
 	if x != nil {
 		return x.Xattrs
-	}
-	return nil
-}
-
-func (x *CompleteFile) GetReceipt() []byte {
-	if x != nil {
-		return x.Receipt
 	}
 	return nil
 }
@@ -5057,13 +5040,12 @@ const file_metadata_proto_rawDesc = "" +
 	"\fmore_records\x18\x1d \x01(\bR\vmoreRecords\x12(\n" +
 	"\x10next_quota_inode\x18\x1e \x01(\x04R\x0enextQuotaInode\x12\x19\n" +
 	"\bfresh_ns\x18\x1f \x01(\x03R\afreshNs\x12*\n" +
-	"\x11siblings_fresh_ns\x18  \x01(\x03R\x0fsiblingsFreshNs\"\xc5\x01\n" +
+	"\x11siblings_fresh_ns\x18  \x01(\x03R\x0fsiblingsFreshNs\"\xad\x01\n" +
 	"\x05Route\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12.\n" +
 	"\x06blocks\x18\x02 \x03(\v2\x16.forebay.v1.BlockRouteR\x06blocks\x12/\n" +
 	"\x06header\x18\x03 \x01(\v2\x17.forebay.v1.WriteHeaderR\x06header\x12\x1a\n" +
-	"\breplicas\x18\x04 \x01(\x05R\breplicas\x12\x16\n" +
-	"\x06staged\x18\x05 \x01(\bR\x06staged\"p\n" +
+	"\breplicas\x18\x04 \x01(\x05R\breplicas\"p\n" +
 	"\n" +
 	"BlockRoute\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x122\n" +
@@ -5182,7 +5164,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\vOpenSession\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\"\v\n" +
-	"\tKeepAlive\"\xb5\x04\n" +
+	"\tKeepAlive\"\xcd\x04\n" +
 	"\n" +
 	"CreateFile\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1d\n" +
@@ -5207,25 +5189,24 @@ const file_metadata_proto_rawDesc = "" +
 	"\n" +
 	"if_version\x18\x10 \x01(\rR\tifVersion\x12\x1f\n" +
 	"\vno_takeover\x18\x11 \x01(\bR\n" +
-	"noTakeover\"\xde\x04\n" +
+	"noTakeover\x12\x16\n" +
+	"\x06atomic\x18\x12 \x01(\bR\x06atomic\"\xc1\x04\n" +
 	"\fCompleteFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
-	"\x06length\x18\x03 \x01(\x03R\x06length\x12 \n" +
-	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint\x122\n" +
+	"\x06length\x18\x03 \x01(\x03R\x06length\x125\n" +
+	"\bprepared\x18\x04 \x01(\v2\x19.forebay.v1.PreparedWriteR\bprepared\x122\n" +
 	"\x06blocks\x18\x05 \x03(\v2\x1a.forebay.v1.BlockLocationsR\x06blocks\x124\n" +
 	"\n" +
 	"write_type\x18\x06 \x01(\x0e2\x15.forebay.v1.WriteTypeR\twriteType\x12\x12\n" +
 	"\x04path\x18\a \x01(\tR\x04path\x12\x1e\n" +
-	"\bmod_time\x18\b \x01(\x03H\x00R\amodTime\x88\x01\x01\x12\x16\n" +
-	"\x06staged\x18\t \x01(\x06R\x06staged\x12 \n" +
+	"\bmod_time\x18\b \x01(\x03H\x00R\amodTime\x88\x01\x01\x12 \n" +
 	"\vconditional\x18\n" +
 	" \x01(\bR\vconditional\x12\"\n" +
 	"\rbase_mod_time\x18\v \x01(\x03R\vbaseModTime\x12!\n" +
 	"\fwritten_time\x18\f \x01(\x03R\vwrittenTime\x12%\n" +
 	"\x0ecreate_session\x18\r \x01(\x04R\rcreateSession\x12<\n" +
-	"\x06xattrs\x18\x0e \x03(\v2$.forebay.v1.CompleteFile.XattrsEntryR\x06xattrs\x12\x18\n" +
-	"\areceipt\x18\x0f \x01(\fR\areceipt\x1a9\n" +
+	"\x06xattrs\x18\x0e \x03(\v2$.forebay.v1.CompleteFile.XattrsEntryR\x06xattrs\x1a9\n" +
 	"\vXattrsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\v\n" +
@@ -5465,6 +5446,7 @@ var file_metadata_proto_goTypes = []any{
 	(WriteType)(0),            // 68: forebay.v1.WriteType
 	(*FileAccess)(nil),        // 69: forebay.v1.FileAccess
 	(TTLAction)(0),            // 70: forebay.v1.TTLAction
+	(*PreparedWrite)(nil),     // 71: forebay.v1.PreparedWrite
 }
 var file_metadata_proto_depIdxs = []int32{
 	3,  // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
@@ -5538,30 +5520,31 @@ var file_metadata_proto_depIdxs = []int32{
 	33, // 68: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
 	68, // 69: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
 	70, // 70: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
-	29, // 71: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	68, // 72: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	56, // 73: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
-	70, // 74: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
-	57, // 75: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	48, // 76: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	58, // 77: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	53, // 78: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	53, // 79: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	7,  // 80: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	7,  // 81: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	2,  // 82: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	5,  // 83: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	5,  // 84: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	8,  // 85: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	8,  // 86: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	4,  // 87: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	6,  // 88: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	6,  // 89: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	85, // [85:90] is the sub-list for method output_type
-	80, // [80:85] is the sub-list for method input_type
-	80, // [80:80] is the sub-list for extension type_name
-	80, // [80:80] is the sub-list for extension extendee
-	0,  // [0:80] is the sub-list for field type_name
+	71, // 71: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
+	29, // 72: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	68, // 73: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	56, // 74: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	70, // 75: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
+	57, // 76: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	48, // 77: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	58, // 78: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	53, // 79: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	53, // 80: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	7,  // 81: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	7,  // 82: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	2,  // 83: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	5,  // 84: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	5,  // 85: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	8,  // 86: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	8,  // 87: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	4,  // 88: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	6,  // 89: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	6,  // 90: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	86, // [86:91] is the sub-list for method output_type
+	81, // [81:86] is the sub-list for method input_type
+	81, // [81:81] is the sub-list for extension type_name
+	81, // [81:81] is the sub-list for extension extendee
+	0,  // [0:81] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }

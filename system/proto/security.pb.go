@@ -251,7 +251,6 @@ type BlockKey struct {
 	Id            uint32                 `protobuf:"fixed32,1,opt,name=id,proto3" json:"id,omitempty"`
 	Secret        []byte                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
 	Created       int64                  `protobuf:"varint,3,opt,name=created,proto3" json:"created,omitempty"`
-	Dropped       int64                  `protobuf:"varint,4,opt,name=dropped,proto3" json:"dropped,omitempty"` // if not 0, when the key stopped being valid for tokens
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -303,13 +302,6 @@ func (x *BlockKey) GetSecret() []byte {
 func (x *BlockKey) GetCreated() int64 {
 	if x != nil {
 		return x.Created
-	}
-	return 0
-}
-
-func (x *BlockKey) GetDropped() int64 {
-	if x != nil {
-		return x.Dropped
 	}
 	return 0
 }
@@ -429,12 +421,11 @@ const file_security_proto_rawDesc = "" +
 	"\x04keys\x18\x01 \x03(\v2\x14.forebay.v1.BlockKeyR\x04keys\x12\x18\n" +
 	"\arevoked\x18\x02 \x03(\tR\arevoked\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x06R\aversion\x12\x10\n" +
-	"\x03now\x18\x04 \x01(\x03R\x03now\"f\n" +
+	"\x03now\x18\x04 \x01(\x03R\x03now\"L\n" +
 	"\bBlockKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\aR\x02id\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\fR\x06secret\x12\x18\n" +
-	"\acreated\x18\x03 \x01(\x03R\acreated\x12\x18\n" +
-	"\adropped\x18\x04 \x01(\x03R\adropped\".\n" +
+	"\acreated\x18\x03 \x01(\x03R\acreated\".\n" +
 	"\x11RotateKeysRequest\x12\x19\n" +
 	"\bdrop_old\x18\x01 \x01(\bR\adropOld\"8\n" +
 	"\x12RotateKeysResponse\x12\x0e\n" +

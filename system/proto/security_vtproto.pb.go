@@ -255,11 +255,6 @@ func (m *BlockKey) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Dropped != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Dropped))
-		i--
-		dAtA[i] = 0x20
-	}
 	if m.Created != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Created))
 		i--
@@ -465,9 +460,6 @@ func (m *BlockKey) SizeVT() (n int) {
 	}
 	if m.Created != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Created))
-	}
-	if m.Dropped != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Dropped))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -1070,25 +1062,6 @@ func (m *BlockKey) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.Created |= int64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-		case 4:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Dropped", wireType)
-			}
-			m.Dropped = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.Dropped |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

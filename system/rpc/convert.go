@@ -20,7 +20,7 @@ func StatusToProto(s *dfs.FileStatus) *pb.FileStatus {
 		MountPoint: s.MountPoint, UfsPath: s.UfsPath, Pinned: s.Pinned, ReplicationMin: s.ReplicationMin,
 		ReplicationMax: s.ReplicationMax, ReplicationDurable: s.ReplicationDurable, Ttl: int64(s.TTL),
 		TtlAction: pb.TTLAction(s.TTLAction), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
-		Unpublished: s.Unpublished, Unreadable: s.Unreadable, HotReplicas: s.HotReplicas,
+		Unreadable: s.Unreadable, HotReplicas: s.HotReplicas,
 		AccessTime: timeToNanos(s.AccessTime),
 		ChangeTime: timeToNanos(s.ChangeTime), Target: []byte(s.Target), Token: []byte(s.Token),
 	}
@@ -42,7 +42,7 @@ func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 		MountPoint: m.MountPoint, UfsPath: m.UfsPath, Pinned: m.Pinned, ReplicationMin: m.ReplicationMin,
 		ReplicationMax: m.ReplicationMax, ReplicationDurable: m.ReplicationDurable, TTL: time.Duration(m.Ttl),
 		TTLAction: dfs.TTLAction(m.TtlAction), Xattr: m.Xattr, Fingerprint: m.Fingerprint, CachedBytes: m.CachedBytes,
-		Unpublished: m.Unpublished, Unreadable: m.Unreadable, HotReplicas: m.HotReplicas, Links: max(int(m.Links), 1),
+		Unreadable: m.Unreadable, HotReplicas: m.HotReplicas, Links: max(int(m.Links), 1),
 		Target: string(m.Target), Token: string(m.Token),
 	}
 

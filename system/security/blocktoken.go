@@ -19,7 +19,7 @@ import (
 //	key ID (4 bytes) | expiry in Unix seconds (4) | operation (1) | HMAC-SHA256 (16)
 //
 // The HMAC covers the preceding bytes, the principal, and every field of the request that selects
-// data or decides who owns it. The request carries those fields anyway, so the token omits them.
+// data. The request carries those fields anyway, so the token omits them.
 const (
 	headBytes  = 9
 	tokenBytes = headBytes + 16
@@ -29,11 +29,8 @@ const (
 type operation byte
 
 const (
-	opRead    operation = iota + 1
-	opCreate            // write a version, but never replace an object in the under store
-	opReplace           // write a version, replacing any object at its path
-	opStage             // write a version, but only to the cache or to a staged object
-	opReceipt           // not a permission, but a worker's statement that it has written an object
+	opRead  operation = iota + 1
+	opWrite           // cache a version and prepare it for the under store; only the leader can commit it
 )
 
 // Lifetimes of block tokens. A token must be valid only when a call begins.
@@ -94,11 +91,7 @@ func (k *blockKey) sign(head []byte, p *Principal, f *proto.FileRef, write *prot
 	number(uint64(f.GetVersion()))
 	number(uint64(f.GetBlockSize()))
 
-	if write != nil {
-		number(uint64(write.Mode))
-		text(write.Owner)
-		text(write.Group)
-	} else {
+	if write == nil {
 		number(uint64(f.GetLength()))
 	}
 
@@ -125,7 +118,7 @@ func (r *Keyring) verify(p *Principal, f *proto.FileRef, write *proto.WriteHeade
 	}
 
 	op := operation(token[headBytes-1])
-	if (op == opRead || op == opReceipt) != (write == nil) ||
+	if (op == opRead) != (write == nil) ||
 		!hmac.Equal(token, k.sign(token[:headBytes], p, f, write)) {
 		return 0, time.Time{}
 	}
@@ -147,7 +140,7 @@ func (r *Keyring) Knows(request any) bool {
 func (r *Keyring) Check(p *Principal, now time.Time, request any) error {
 	switch m := request.(type) {
 	case *proto.ProbeRequest, *proto.ListUnderStoreRequest, *proto.GetMissRatioCurveRequest,
-		*proto.TraceReadsRequest, *proto.GetDiagnosticsRequest: // These name no file, and need a trusted role.
+		*proto.TraceReadsRequest, *proto.GetDiagnosticsRequest, *proto.CommitRequest: // These need a trusted role.
 		return nil
 	case *rpc.WritePage:
 		return r.checkWrite(p, now, m.WriteRequest)
@@ -171,7 +164,7 @@ func (r *Keyring) Check(p *Principal, now time.Time, request any) error {
 func (r *Keyring) check(p *Principal, now time.Time, f *proto.FileRef, write *proto.WriteHeader) (operation, error) {
 	op, expiry := r.verify(p, f, write)
 	problem := "has expired"
-	if op == 0 || op == opReceipt {
+	if op == 0 {
 		problem = "is missing, has an unknown key, or was issued for another file, operation or caller"
 	} else if now.Before(expiry) {
 		return op, nil
@@ -199,14 +192,7 @@ func (r *Keyring) checkWrite(p *Principal, now time.Time, m *proto.WriteRequest)
 		return nil // A job executor is adding a replica.
 	}
 
-	op, err := r.check(p, now, h.File, h)
-	switch direct := h.ToUfs && h.Staged == 0; {
-	case direct && op == opCreate && !h.Exclusive:
-		return dfs.Errorf(dfs.PermissionDenied, what, h.File.UfsPath, "the token does not permit replacing an object")
-	case direct && op == opStage:
-		return dfs.Errorf(dfs.PermissionDenied, what, h.File.UfsPath,
-			"the file was renamed before its data reached the under store: write it again")
-	}
+	_, err := r.check(p, now, h.File, h)
 	return err
 }
 
@@ -291,14 +277,9 @@ func (s Signer) issue(op operation, expiry int64, f *proto.FileRef, write *proto
 // Read returns a token for reading f.
 func (s Signer) Read(f *proto.FileRef) []byte { return s.issue(opRead, s.readExpiry(), f, nil) }
 
-// Write returns a token for a write with the given header. With replace, the write may replace an
-// object at the file's path in the under store.
-func (s Signer) Write(h *proto.WriteHeader, replace bool) []byte {
-	op := opCreate
-	if replace {
-		op = opReplace
-	}
-	return s.issue(op, s.now+int64(WriteTokenLifetime.Seconds()), h.File, h)
+// Write returns a token for a write with the given header.
+func (s Signer) Write(h *proto.WriteHeader) []byte {
+	return s.issue(opWrite, s.now+int64(WriteTokenLifetime.Seconds()), h.File, h)
 }
 
 // RenewRead returns a new token for f, or nil if f's token was not issued to this principal for f
@@ -312,42 +293,12 @@ func (s Signer) RenewRead(f *proto.FileRef) []byte {
 	return s.Read(f)
 }
 
-// RenewWrite is like RenewRead for the token of a write. If the file has moved, its old path may
-// belong to another user by now, so the new token does not permit writing there.
-func (s Signer) RenewWrite(h *proto.WriteHeader, moved bool) []byte {
+// RenewWrite is like RenewRead for the token of a write.
+func (s Signer) RenewWrite(h *proto.WriteHeader) []byte {
 	if s.keys == nil {
 		return nil
-	}
-	op, _ := s.keys.verify(s.holder, h.File, h)
-	if op == 0 {
+	} else if op, _ := s.keys.verify(s.holder, h.File, h); op != opWrite {
 		return nil
-	} else if moved {
-		op = opStage
 	}
-	return s.issue(op, s.now+int64(WriteTokenLifetime.Seconds()), h.File, h)
-}
-
-// Object describes what a worker has written to an under store.
-type Object struct {
-	File        dfs.FileVersion
-	Mount       dfs.MountID
-	Path        string // in the under store
-	Length      int64
-	Fingerprint string
-}
-
-func (o Object) ref(receipt []byte) *proto.FileRef {
-	return &proto.FileRef{
-		Inode: uint64(o.File.Inode), Version: o.File.Version, MountId: uint64(o.Mount), UfsPath: o.Path,
-		Length: o.Length, Fingerprint: o.Fingerprint, Persisted: true, Token: receipt,
-	}
-}
-
-// Receipt returns a worker's proof that it has written o for the principal of s.
-func (s Signer) Receipt(o Object) []byte { return s.issue(opReceipt, 0, o.ref(nil), nil) }
-
-// HasReceipt reports whether receipt proves that a worker has written o for p.
-func (r *Keyring) HasReceipt(p *Principal, o Object, receipt []byte) bool {
-	op, _ := r.verify(p, o.ref(receipt), nil)
-	return op == opReceipt
+	return s.Write(h)
 }

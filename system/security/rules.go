@@ -63,6 +63,7 @@ var rules = map[string]rule{
 	proto.Data_Prefetch_FullMethodName:          {roles: Clients},
 	proto.Data_UpdatePlan_FullMethodName:        {roles: Clients},
 
+	proto.Data_Commit_FullMethodName:            {roles: Master},
 	proto.Data_ListUnderStore_FullMethodName:    {roles: Worker | Admin | Gateway},
 	proto.Data_GetMissRatioCurve_FullMethodName: {roles: Admin | Gateway},
 	proto.Data_GetDiagnostics_FullMethodName:    {roles: Admin | Gateway},

@@ -126,11 +126,6 @@ func (a *authority) CheckRequest(ctx context.Context, p *security.Principal, beg
 	return k.Check(p, began.Add(time.Duration(a.offset.Load())), request)
 }
 
-// receipt implements dataserver.Config.Receipt.
-func (a *authority) receipt(ctx context.Context, o security.Object) []byte {
-	return a.keys.Load().Signer(security.PrincipalOf(ctx), a.h.Now()).Receipt(o)
-}
-
 // callSecurity calls a method of the leader's Security service.
 func callSecurity[Q, R any](
 	ctx context.Context, m *masterClient,

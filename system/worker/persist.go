@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
+	"github.com/forebay/forebay/system/worker/internal/prepared"
 )
 
 var buggifyRejectPersist = host.NewBuggify("a worker refuses to persist a file")
@@ -30,7 +31,7 @@ const (
 	persistBytesPerSecond = 1 << 20
 )
 
-// persister uploads unpersisted files to their under stores.
+// persister prepares unpersisted files for their under stores. The leader commits them.
 //
 // The running map holds each file version from the call of start until the upload's result is
 // queued. Further commands for that version are ignored meanwhile, so a worker never uploads one
@@ -65,7 +66,7 @@ func (p *persister) start(c *proto.WorkerCommand) {
 	switch {
 	case again:
 	case full:
-		p.report(c,
+		p.report(c, 0,
 			dfs.Errorf(dfs.ResourceExhausted, "persist", c.UfsPath,
 				"%d files are already queued on this worker: use another worker or retry later", maxPersistQueue))
 	default:
@@ -92,16 +93,16 @@ func (p *persister) run(c *proto.WorkerCommand) {
 	ctx, cancel := p.w.h.WithTimeout(p.w.ctx, persistBase+time.Duration(c.Length/persistBytesPerSecond)*time.Second)
 	defer cancel()
 
-	err := p.w.persistFile(ctx, c)
+	id, err := p.w.persistFile(ctx, c)
 	if p.w.ctx.Err() == nil {
-		p.report(c, err)
+		p.report(c, id, err)
 	}
 }
 
 // report queues an upload's result for the next heartbeat. If maxPendingResults are already queued,
 // the oldest result is dropped. Its file then remains unpersisted in block reports, so the master
 // resends the PERSIST command.
-func (p *persister) report(c *proto.WorkerCommand, err error) {
+func (p *persister) report(c *proto.WorkerCommand, prepared uint64, err error) {
 	if err != nil {
 		p.w.log.Warn("cannot persist a file; the master will retry", "path", c.UfsPath, "inode", c.Inode, "error", err)
 	}
@@ -116,9 +117,14 @@ func (p *persister) report(c *proto.WorkerCommand, err error) {
 		p.results = p.results[1:]
 	}
 
-	p.results = append(p.results,
-		&proto.PersistResult{Inode: c.Inode, Version: c.Version, MountId: c.MountId, UfsPath: c.UfsPath,
-			Staged: c.Staged, Error: rpc.ErrorToProto(err)})
+	result := &proto.PersistResult{
+		Inode: c.Inode, Version: c.Version, MountId: c.MountId, UfsPath: c.UfsPath, Length: c.Length,
+		Error: rpc.ErrorToProto(err),
+	}
+	if err == nil {
+		result.Prepared = &proto.PreparedWrite{Worker: string(p.w.id), Id: prepared}
+	}
+	p.results = append(p.results, result)
 }
 
 // takeResults removes and returns up to limit of the oldest results, in order. The report loop
@@ -132,46 +138,37 @@ func (p *persister) takeResults(limit int) []*proto.PersistResult {
 	return taken
 }
 
-// persistFile uploads a whole file to the staging path given in the command, reading each block
-// locally or from another worker. The leader then renames the object to its final path. The worker
-// must not write to the final path itself: the file may have been replaced in the meantime, and a
-// partitioned worker would overwrite the newer content.
-//
-// The staged object appears atomically at Commit; an earlier error leaves the under store
-// unchanged.
-func (w *Worker) persistFile(ctx context.Context, c *proto.WorkerCommand) error {
-	if !ufs.IsStaged(c.Staged) {
-		return dfs.Errorf(dfs.InvalidArgument, "persist", c.UfsPath,
-			"the master sent %q, which is not a staging path: check that master and worker run compatible versions",
-			c.Staged)
-	}
-
+// persistFile prepares a whole file for its under store, reading each block locally or from another
+// worker, and returns the ID of the prepared write.
+func (w *Worker) persistFile(ctx context.Context, c *proto.WorkerCommand) (id uint64, err error) {
 	store, err := w.mounts.get(ctx, dfs.MountID(c.MountId))
 	if err != nil {
-		return err
+		return 0, err
 	}
 
-	o := ufs.CreateOptions{Mode: c.Mode, Owner: c.Owner, Group: c.Group}
-	out, _, err := ufs.CreateStaged(ctx, ufs.Writable(store), c.Staged, c.UfsPath, o)
+	out, err := ufs.Writable(store).Create(ctx, c.UfsPath, ufs.CreateOptions{})
 	if err != nil {
-		return dfs.Wrap(err, "persist", c.UfsPath)
+		return 0, dfs.Wrap(err, "persist", c.UfsPath)
 	}
-	defer out.Abort()
 
 	ref := &proto.FileRef{
 		Inode: c.Inode, Version: c.Version, Length: c.Length, BlockSize: c.BlockSize, MountId: c.MountId,
 		UfsPath: c.UfsPath,
 	}
-	for offset := int64(0); offset < c.Length; {
-		n, err := w.copyBlock(ctx, out, ref, offset)
-		if err != nil {
-			return dfs.Wrap(err, "persist", c.UfsPath)
-		}
-		offset += n
+	for offset, n := int64(0), int64(0); offset < c.Length && err == nil; offset += n {
+		n, err = w.copyBlock(ctx, out, ref, offset)
 	}
 
-	_, err = out.Commit(ctx)
-	return dfs.Wrap(err, "persist", c.UfsPath)
+	if err == nil {
+		id, err = w.data.Prepared.Add(ctx, prepared.Write{
+			Writer: out, File: dfs.FileVersion{Inode: dfs.InodeID(c.Inode), Version: c.Version},
+			Mount: dfs.MountID(c.MountId), Length: c.Length,
+		})
+	}
+	if err != nil {
+		out.Abort()
+	}
+	return id, dfs.Wrap(err, "persist", c.UfsPath)
 }
 
 // copyBlock copies from offset to the end of its block and returns the number of bytes written. It

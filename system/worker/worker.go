@@ -201,10 +201,6 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	}
 
 	c.Data.FDServer = w.fdServer
-	if c.Security.Peer != nil {
-		c.Data.Receipt = w.authority.receipt
-	}
-
 	w.missRatio = newEstimator(c.Store)
 	c.Data.MissRatio = w.missRatio
 	w.data = dataserver.New(h, c.Data)

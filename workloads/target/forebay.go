@@ -24,7 +24,8 @@ func (f Forebay) Open(ctx context.Context, name string) (workloads.Reader, error
 
 // Write implements workloads.Target.
 func (f Forebay) Write(ctx context.Context, name string, data *io.SectionReader) error {
-	w, err := f.Client.Create(ctx, path.Join(f.Root, name), client.WithOverwrite(), client.WithWriteType(f.WriteType))
+	w, err := f.Client.Create(ctx, path.Join(f.Root, name), client.WithOverwrite(), client.WithAtomic(),
+		client.WithWriteType(f.WriteType))
 	if err != nil {
 		return err
 	}

@@ -132,7 +132,7 @@ func (fl *flush) run(ctx context.Context) error {
 			f.changes.Rewritten = true
 		case u.copied && (kind == dfs.UnderStore || kind == dfs.PermissionDenied || kind == dfs.UnsupportedFeature):
 			fl.transferAll = true // The under store could not copy the unchanged ranges.
-		case kind == dfs.Conflict && round == 1: // The file was renamed during the upload.
+		case (kind == dfs.Conflict || kind == dfs.DataLost) && round <= 2: // A rename or a worker's failure got in the way.
 		case kind != dfs.Stale && kind != dfs.NotFound:
 			return err
 		}
@@ -241,9 +241,7 @@ func (fl *flush) finish(ctx context.Context, w *upload) (err error) {
 	f.whileUploading(func() { err = w.CloseWithError(err) })
 
 	if err != nil {
-		// A direct write leaves its object in the under store even if the leader refuses it.
-		direct := w.Status().Unpublished && f.changes.BaseLength == 0
-		if aborted || (dfs.IsKind(err, dfs.Stale) && !direct) || dfs.IsKind(err, dfs.AlreadyExists) {
+		if aborted || dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.DataLost) {
 			f.changes.Attempt = earlier
 		}
 		return err

@@ -107,15 +107,15 @@ type Options struct {
 	ThisVersion bool
 	Verified    *VerifiedSet
 
-	WriteType                                 dfs.WriteType
-	BlockSize                                 int64
-	DurableReplicas, MinReplicas, MaxReplicas int32
-	Mode                                      uint32
-	ModTime                                   time.Time
-	TTL                                       time.Duration
-	TTLAction                                 dfs.TTLAction
-	Symlink, Special                          string
-	Overwrite, Parents, NoTakeover, NoReplace bool
-	IfVersion                                 dfs.FileVersion
-	Sources                                   []Source
+	WriteType                                         dfs.WriteType
+	BlockSize                                         int64
+	DurableReplicas, MinReplicas, MaxReplicas         int32
+	Mode                                              uint32
+	ModTime                                           time.Time
+	TTL                                               time.Duration
+	TTLAction                                         dfs.TTLAction
+	Symlink, Special                                  string
+	Overwrite, Atomic, Parents, NoTakeover, NoReplace bool
+	IfVersion                                         dfs.FileVersion
+	Sources                                           []Source
 }

@@ -1,6 +1,8 @@
 package blockio
 
 import (
+	"slices"
+
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 )
@@ -35,11 +37,7 @@ func (w *Writer) newSink() sink {
 func (w *Writer) newUpload(p *replicaPicker, toUfs bool) *upload {
 	return &upload{
 		c: w.c.core, ctx: w.ctx, path: w.status.Path, picker: p, replayable: true, issued: w.created,
-		header: &pb.WriteHeader{
-			File: w.ref, ToUfs: toUfs, WriteType: pb.WriteType(w.o.WriteType), Mode: w.status.PlainMode(),
-			Owner: w.status.Owner, Group: w.status.Group,
-			Exclusive: toUfs && w.status.Unpublished && w.direct(),
-		},
+		header: &pb.WriteHeader{File: w.ref, ToUfs: toUfs, WriteType: pb.WriteType(w.o.WriteType)},
 	}
 }
 
@@ -117,7 +115,7 @@ func (s *blockSink) abort() {
 }
 
 // throughSink implements THROUGH and CACHE_THROUGH. The main upload sends the whole file to one
-// worker, which writes it to the under store. With CACHE_THROUGH, side uploads also send each block
+// worker, which prepares it for the under store. With CACHE_THROUGH, side uploads also send each block
 // to the worker that should cache it, on a best-effort basis.
 //
 // The main upload can fail over only within the first MaxReplayBytesPerUpload bytes of the file.
@@ -161,10 +159,6 @@ func (s *throughSink) start() error {
 
 	s.main = s.w.newUpload(p, true)
 	s.main.cache = s.cachedByMain
-
-	// An overwrite is written to a temporary object. The leader moves that into place only if no
-	// later write has superseded this one.
-	s.main.staged = !s.w.direct()
 	return nil
 }
 
@@ -238,7 +232,7 @@ func (s *throughSink) endSide() {
 	s.side = nil
 }
 
-// commit implements sink. It first waits for the under store to commit the file, and then finishes
+// commit implements sink. It first waits for the worker to prepare the file, and then finishes
 // caching the last block.
 func (s *throughSink) commit() error {
 	if err := s.start(); err != nil { // An empty file is also created in the under store.
@@ -248,6 +242,15 @@ func (s *throughSink) commit() error {
 		return err
 	}
 
+	err := s.awaitPrepared()
+	if err == nil {
+		s.endSide()
+	}
+	return err
+}
+
+// awaitPrepared waits for the result of the main upload, and records it.
+func (s *throughSink) awaitPrepared() error {
 	response, err := s.main.result()
 	if err != nil {
 		return err
@@ -256,12 +259,24 @@ func (s *throughSink) commit() error {
 	for _, index := range response.Blocks {
 		s.w.located(index, s.main.worker.ID)
 	}
-
-	s.w.fingerprint = response.Fingerprint
-	s.w.receipt = response.Receipt
-	s.w.staged = s.main.nonce
-	s.endSide()
+	s.w.prepared = &pb.PreparedWrite{Worker: string(s.main.worker.ID), Id: response.Prepared}
 	return nil
+}
+
+// prepareAgain sends the file to a worker once more, after the leader has reported the loss of the
+// prepared write.
+func (s *throughSink) prepareAgain(loss error) error {
+	if !s.main.replayable {
+		return loss
+	}
+
+	for index, workers := range s.w.blocks {
+		s.w.blocks[index] = slices.DeleteFunc(workers, func(id string) bool { return id == s.w.prepared.Worker })
+	}
+	if err := s.main.restart(dfs.Errorf(dfs.Unavailable, "write", "", "%s", dfs.DetailOf(loss))); err != nil {
+		return err
+	}
+	return s.awaitPrepared()
 }
 
 // abort implements sink. A worker discards a stream that ends without its last message.

@@ -29,7 +29,7 @@ const (
 	// maxRefusals limits how often an upload starts again with a new block token.
 	maxRefusals = 3
 
-	// commitStallLimit is the number of stallDetector intervals that a commit in the under store
+	// commitStallLimit is the number of stallDetector intervals that preparing an object
 	// may take, since it can be slow for large objects. That is two minutes with the default
 	// timeout.
 	commitStallLimit = 8
@@ -66,14 +66,12 @@ type upload struct {
 	header *pb.WriteHeader
 	picker *replicaPicker
 	cache  func(chunk) bool // whether the worker should cache a chunk; nil means always
-	staged bool             // the worker writes to a temporary object instead of the file's path
 	copied int64            // the length of the sources that were sent
 	// issued is when the write token in header was issued. It is zero for a copy of an existing
 	// block, which has a read token.
 	issued   time.Time
 	refused  bool // a worker has refused a token, and the upload has not renewed it yet
 	refusals int
-	nonce    uint64 // the random part of the temporary object's name in this attempt
 
 	worker        *Worker
 	stream        pb.Data_WriteClient
@@ -83,7 +81,6 @@ type upload struct {
 	bufferedBytes int64
 	replayable    bool
 	finished      bool // finish was called
-	sentLast      bool // some worker may have received the last message and committed
 	length        int64
 
 	search   *session.Retrier // times the search for another worker; nil before the first failure
@@ -130,7 +127,10 @@ func (u *upload) result() (*pb.WriteResponse, error) {
 				response.Length, u.copied+u.length)
 		}
 		if err == nil {
-			u.close()
+			u.disconnect()
+			if !u.header.ToUfs { // A prepared write can still be lost.
+				u.drop()
+			}
 			return response, nil
 		}
 		if err := u.restart(err); err != nil {
@@ -357,19 +357,7 @@ func (u *upload) replay(w *Worker) error {
 	}
 
 	u.stream, u.cancel, u.stall = stream, cancel, u.c.newStallDetector(inner, cancel)
-	header := u.header
-	if u.staged {
-		// Use a new temporary object, because an earlier worker may still be writing or removing
-		// the previous one.
-		u.nonce = u.c.Host.Rand().Uint64() | 1
-		header = protobuf.CloneOf(header)
-		header.Staged = u.nonce
-	} else if header.Exclusive && u.sentLast {
-		header = protobuf.CloneOf(header)
-		header.Resent = true
-	}
-
-	if err := u.message(&pb.WriteRequest{Header: header}); err != nil {
+	if err := u.message(&pb.WriteRequest{Header: u.header}); err != nil {
 		return err
 	}
 
@@ -445,11 +433,8 @@ func (u *upload) transmit(piece chunk) error {
 	return u.message(&rpc.WritePage{WriteRequest: request, Buffer: piece.page})
 }
 
-// transmitLast sends the message that makes the worker commit.
-func (u *upload) transmitLast() error {
-	u.sentLast = true
-	return u.message(&pb.WriteRequest{Last: true})
-}
+// transmitLast sends the message that ends the write.
+func (u *upload) transmitLast() error { return u.message(&pb.WriteRequest{Last: true}) }
 
 // message sends one message. If the send fails, it receives the worker's response, because gRPC
 // reports the cause only there.

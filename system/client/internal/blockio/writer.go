@@ -18,6 +18,9 @@ import (
 // abandonTimeout limits how long an aborting Writer waits for AbandonFile.
 const abandonTimeout = 5 * time.Second
 
+// maxPrepares limits how often the data of a write-through is sent after workers have lost it.
+const maxPrepares = 3
+
 // Writer implements client.Writer.
 type Writer struct {
 	c       *Client
@@ -36,11 +39,9 @@ type Writer struct {
 	filled                   int             // bytes in page
 	length                   int64           // bytes written, including those in page
 	blocks                   map[uint32][]string
-	fingerprint              string
-	receipt                  []byte
-	staged                   uint64 // identifies the temporary object of an overwrite in the under store, or 0
-	baseModTime, writtenTime int64  // see SetBuffered
-	err                      error  // the first error, which all later calls return
+	prepared                 *pb.PreparedWrite // of a write-through, after sink.commit
+	baseModTime, writtenTime int64             // see SetBuffered
+	err                      error             // the first error, which all later calls return
 	done                     bool
 }
 
@@ -82,7 +83,7 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, o Options) (*Writer,
 func (o *Options) CreateOperation(path dfs.Path, empty bool) *pb.Operation {
 	return &pb.Operation{Kind: &pb.Operation_CreateFile{CreateFile: &pb.CreateFile{
 		Path: string(path), BlockSize: o.BlockSize, Mode: o.Mode, Overwrite: o.Overwrite,
-		Recursive: o.Parents, Empty: empty,
+		Recursive: o.Parents, Empty: empty, Atomic: o.Atomic,
 		WriteType: pb.WriteType(o.WriteType), ReplicationMin: o.MinReplicas, ReplicationMax: o.MaxReplicas,
 		ReplicationDurable: o.DurableReplicas, Ttl: int64(o.TTL), TtlAction: pb.TTLAction(o.TTLAction),
 		Symlink: o.Symlink, Special: o.Special,
@@ -90,16 +91,8 @@ func (o *Options) CreateOperation(path dfs.Path, empty bool) *pb.Operation {
 	}}}
 }
 
-// Status returns the file's status at creation.
+// Status returns the file's status at creation. After Close it also has the new fingerprint.
 func (w *Writer) Status() *dfs.FileStatus { return w.status }
-
-// direct reports whether a write-through goes to the file's own path in the under store. That is
-// the case for the first version, and for the first conditional overwrite of a file that was
-// created empty and has not reached the store. A FUSE mount writes all new files in that way.
-func (w *Writer) direct() bool {
-	s := w.status
-	return s.Version <= 1 || (s.Version == 2 && w.o.IfVersion.Version == 1 && s.Unpublished && s.Length == 0)
-}
 
 // SetBuffered implements client.Writer.SetBuffered.
 func (w *Writer) SetBuffered(modTime, baseModTime, written time.Time) {
@@ -243,21 +236,31 @@ func (w *Writer) Abort() {
 	w.end(true)
 }
 
-// commit waits until the data is stored, and then sends CompleteFile, which makes the file visible.
+// commit waits until the data is stored, and then completes the file. If the worker that prepared a
+// write-through loses it meanwhile, commit sends the data again while it still has it.
 func (w *Writer) commit() error {
 	err := w.flush()
 	if err == nil {
 		err = w.sink.commit()
 	}
-	if err != nil {
-		return dfs.Wrap(err, "write", string(w.status.Path))
-	}
 
+	for attempt := 1; err == nil; attempt++ {
+		err = w.complete()
+		through, ok := w.sink.(*throughSink)
+		if !ok || !dfs.IsKind(err, dfs.DataLost) || attempt == maxPrepares {
+			return err
+		}
+		err = through.prepareAgain(err)
+	}
+	return dfs.Wrap(err, "write", string(w.status.Path))
+}
+
+// complete sends CompleteFile, which makes the file visible.
+func (w *Writer) complete() error {
 	complete := &pb.CompleteFile{
-		Inode: uint64(w.status.ID), Version: w.status.Version, Length: w.length, Fingerprint: w.fingerprint,
-		WriteType: pb.WriteType(w.o.WriteType), Path: string(w.status.Path),
-		Staged: w.staged, Conditional: w.o.IfVersion.Inode != 0, BaseModTime: w.baseModTime, WrittenTime: w.writtenTime,
-		Xattrs: w.xattrs, Receipt: w.receipt,
+		Inode: uint64(w.status.ID), Version: w.status.Version, Length: w.length, Prepared: w.prepared,
+		WriteType: pb.WriteType(w.o.WriteType), Path: string(w.status.Path), Conditional: w.o.IfVersion.Inode != 0,
+		BaseModTime: w.baseModTime, WrittenTime: w.writtenTime, Xattrs: w.xattrs,
 	}
 
 	if !w.o.ModTime.IsZero() {
@@ -269,9 +272,9 @@ func (w *Writer) commit() error {
 	}
 
 	ctx, route := w.ctx, session.Batched
-	if copying := ufs.RenameTime(w.length); w.staged != 0 && copying > 0 {
-		// The leader renames the temporary object into place, and an object store does that by
-		// copying it. So send the request unbatched, and allow more time.
+	if copying := ufs.RenameTime(w.length); w.prepared != nil && copying > 0 {
+		// Some object stores copy the parts to commit an object. So send the request unbatched, and
+		// allow more time.
 		route = session.Unary
 		if created := w.c.core.Sessions[session.Batched].Current(); created != nil {
 			complete.CreateSession = created.ID
@@ -283,8 +286,11 @@ func (w *Writer) commit() error {
 		}
 	}
 
-	_, err = w.c.Mutate(ctx, "complete", complete.Path,
+	result, err := w.c.Mutate(ctx, "complete", complete.Path,
 		&pb.Operation{Kind: &pb.Operation_CompleteFile{CompleteFile: complete}}, route)
+	if err == nil {
+		w.status.Fingerprint = result.GetStatus().GetFingerprint()
+	}
 	return err
 }
 
@@ -306,10 +312,6 @@ func (w *Writer) end(abandon bool) {
 	abandoned := abandonRequest{w.c, w.status.Path, w.status.File()}
 	if !abandoned.send(ctx) {
 		abandoned.retryInBackground()
-	} else if dfs.IsKind(w.err, dfs.AlreadyExists) {
-		// The under store has an entry at this path that the master did not know. Sync it into the
-		// namespace.
-		_, _ = w.c.Stat(ctx, w.status.Path, &session.StatOptions{SyncInterval: new(time.Duration)})
 	}
 }
 

@@ -4,6 +4,7 @@ package object
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -80,20 +81,21 @@ type Put struct {
 	// Mode, if not nil, is the mode of a new file. An existing file loses the permissions that Mode
 	// lacks before it gets the new content.
 	Mode *uint32
-	// NoTakeover makes the write wait for another one for up to maxWait, instead of superseding it.
-	NoTakeover bool
+	// InPlace makes the write a new version of the existing file, as an append should be. It then
+	// waits for another such write. Otherwise it is atomic; see client.WithAtomic.
+	InPlace bool
 }
 
-// bufferedBytes is how much of a body is read before the file is touched. A small request that
-// turns out to be invalid then changes nothing, and a slow client does not hold up other writers.
+// bufferedBytes is how much of a body is read before the write begins. A small request that
+// turns out to be invalid then costs the cluster nothing.
 const bufferedBytes = 256 << 10
 
-// TakeoverAfter is how long a write waits for another write of the same file before it supersedes
+// TakeoverAfter is how long a write in place waits for another one before it supersedes
 // it. The other writer may have died.
 const TakeoverAfter = 10 * time.Second
 
-// maxWait limits the wait of a write that has NoTakeover.
-const maxWait = 15 * time.Minute
+// maxRaces is how often a conditional write starts again because the file has changed.
+const maxRaces = 16
 
 var (
 	retryBackoff = flow.Backoff{Base: 2 * time.Millisecond, Max: 200 * time.Millisecond}
@@ -101,8 +103,7 @@ var (
 )
 
 // Do writes the file, and returns its ID, version and length. A failed write keeps the previous
-// version. It returns Stale if another write has superseded this one, and Incomplete if a
-// conditional write finds that the file is still being created.
+// version. It returns Stale if the write has lost a race and its body cannot be read again.
 func (p Put) Do(ctx context.Context, c *client.Client) (*dfs.FileStatus, error) {
 	var head []byte
 	var err error
@@ -120,6 +121,25 @@ func (p Put) Do(ctx context.Context, c *client.Client) (*dfs.FileStatus, error) 
 		p.Options = append(p.Options, client.WithMode(*p.Mode))
 	}
 
+	for attempt := 1; ; attempt++ {
+		written, err := p.write(ctx, c, head)
+		if p.Prepare == nil || attempt == maxRaces ||
+			(!dfs.IsKind(err, dfs.AlreadyExists) && !dfs.IsKind(err, dfs.Stale)) {
+			return written, err
+		}
+
+		if len(head) == bufferedBytes { // The body is gone. Prefer Prepare's reason to refuse.
+			_, refusal := p.conditions(ctx, c)
+			return nil, cmp.Or(refusal, err)
+		}
+		if retryBackoff.Wait(ctx, realHost, attempt) != nil {
+			return nil, err
+		}
+	}
+}
+
+// write makes one attempt to write head and the rest of the body.
+func (p Put) write(ctx context.Context, c *client.Client, head []byte) (*dfs.FileStatus, error) {
 	w, err := p.create(ctx, c)
 	if err != nil {
 		return nil, err
@@ -129,29 +149,19 @@ func (p Put) Do(ctx context.Context, c *client.Client) (*dfs.FileStatus, error) 
 		_, err = w.ReadFrom(p.Body)
 	}
 
-	written := *w.Status()
-	written.Length = w.Length()
-	written.Xattr = nil
+	var xattrs map[string][]byte
 	if err == nil && p.Xattrs != nil {
-		written.Xattr = p.Xattrs()
-		w.SetContentXattrs(written.Xattr)
+		xattrs = p.Xattrs()
+		w.SetContentXattrs(xattrs)
 	}
-	if err != nil {
-		w.Abort()
+
+	if err = w.CloseWithError(err); err != nil {
 		return nil, err
 	}
 
-	switch err = w.Close(); {
-	case dfs.IsKind(err, dfs.AlreadyExists) && p.Prepare != nil: // Another program has created it in the under store.
-		if current, statErr := c.Stat(ctx, string(p.Path)); statErr == nil {
-			if _, refusal := p.Prepare(current); refusal != nil {
-				return nil, refusal
-			}
-		}
-	case dfs.IsKind(err, dfs.NotFound):
-		return nil, dfs.Errorf(dfs.Stale, "write", string(p.Path), "the file was removed meanwhile: try again")
-	}
-	return &written, err
+	written := *w.Status()
+	written.Length, written.Xattr = w.Length(), xattrs
+	return &written, nil
 }
 
 // restrict applies p.Mode to an existing file that the write may replace, if the file has readers
@@ -171,15 +181,18 @@ func (p Put) restrict(ctx context.Context, c *client.Client) error {
 	return c.SetAttr(ctx, string(p.Path), client.Attributes{Mode: new(s.Mode & *p.Mode)})
 }
 
-// create starts the write, once no other one is in progress.
+// create starts the write. A write in place first waits for another one.
 func (p Put) create(ctx context.Context, c *client.Client) (*client.Writer, error) {
 	for attempt, began := 1, time.Now(); ; attempt++ {
-		late := !p.NoTakeover && time.Since(began) > TakeoverAfter
+		late := time.Since(began) > TakeoverAfter
 		opts, err := p.conditions(ctx, c)
 		if err != nil {
 			return nil, err
 		}
 
+		if !p.InPlace {
+			opts = append(opts, client.WithAtomic())
+		}
 		if !late {
 			opts = append(opts, client.WithoutTakeover())
 		}
@@ -190,7 +203,7 @@ func (p Put) create(ctx context.Context, c *client.Client) (*client.Writer, erro
 			return w, err
 		}
 
-		if late || time.Since(began) > maxWait || retryBackoff.Wait(ctx, realHost, attempt) != nil {
+		if late || retryBackoff.Wait(ctx, realHost, attempt) != nil {
 			return nil, dfs.Errorf(dfs.Incomplete, "write", string(p.Path),
 				"another client is writing the file: try again")
 		}

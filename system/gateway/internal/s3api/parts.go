@@ -257,7 +257,7 @@ func (r *request) complete(p dfs.Path, in *s3.CompleteMultipartUploadInput) (*df
 	}
 
 	s, err := r.put(object.Put{
-		Path: p, NoTakeover: true, Xattrs: func() map[string][]byte { return xattrsOf(etag, m, u.Tags) },
+		Path: p, Xattrs: func() map[string][]byte { return xattrsOf(etag, m, u.Tags) },
 		Prepare: func(current *dfs.FileStatus) ([]client.Source, error) {
 			if current != nil && metadataOf(current).Upload == u.ID {
 				return nil, errCompleted

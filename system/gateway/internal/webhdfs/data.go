@@ -196,12 +196,13 @@ func (r *request) create() (fields, error) {
 func (r *request) rewrite(
 	s *dfs.FileStatus, body io.Reader, keep func(*dfs.FileStatus) ([]client.Source, error),
 ) error {
-	_, err := object.Put{Path: s.Path, Body: body, Prepare: func(current *dfs.FileStatus) ([]client.Source, error) {
+	prepare := func(current *dfs.FileStatus) ([]client.Source, error) {
 		if current == nil {
 			return nil, dfs.Errorf(dfs.NotFound, "change", string(s.Path), "the file was removed")
 		}
 		return keep(current)
-	}}.Do(r.ctx, r.c.Client)
+	}
+	_, err := object.Put{Path: s.Path, Body: body, Prepare: prepare, InPlace: true}.Do(r.ctx, r.c.Client)
 	return err
 }
 

@@ -32,9 +32,6 @@ const (
 	KeyLifetime = 24 * time.Hour
 	maxKeys     = 8
 	keyBytes    = 32
-	// receiptGrace is how long a dropped key stays valid for receipts, which workers keep signing
-	// with it until their next heartbeat.
-	receiptGrace = time.Minute
 )
 
 // Config configures an Authority. All fields are required.
@@ -61,7 +58,6 @@ type Authority struct {
 type decoded struct {
 	from    *namespace.SecurityRecords
 	keys    []*proto.BlockKey
-	dropped []*proto.BlockKey
 	keyring *security.Keyring // of keys
 	revoked []string          // sorted
 	version uint64
@@ -91,14 +87,7 @@ func (a *Authority) current() *decoded {
 		d.err = keys.UnmarshalVT([]byte(plain))
 	}
 
-	for _, k := range keys.Keys {
-		if k.Dropped == 0 {
-			d.keys = append(d.keys, k)
-		} else {
-			d.dropped = append(d.dropped, k)
-		}
-	}
-
+	d.keys = keys.Keys
 	d.keyring = security.NewKeyring(d.keys)
 	sum := fnv.New64a()
 	for _, k := range d.keys {
@@ -117,18 +106,6 @@ func (a *Authority) Signer(p *security.Principal) security.Signer {
 		return security.Signer{}
 	}
 	return a.current().keyring.Signer(p, a.Host.Now())
-}
-
-// HasReceipt reports whether receipt proves that a worker has written o for p.
-func (a *Authority) HasReceipt(p *security.Principal, o security.Object, receipt []byte) bool {
-	d := a.current()
-	return d.keyring.HasReceipt(p, o, receipt) || security.NewKeyring(a.recentlyDropped(d)).HasReceipt(p, o, receipt)
-}
-
-func (a *Authority) recentlyDropped(d *decoded) []*proto.BlockKey {
-	return slices.DeleteFunc(slices.Clone(d.dropped), func(k *proto.BlockKey) bool {
-		return a.Host.Now().Sub(time.Unix(0, k.Dropped)).Abs() > receiptGrace
-	})
 }
 
 // Keys returns what workers need to check their callers. The caller must not modify its lists.
@@ -176,17 +153,11 @@ func (a *Authority) Rotate(
 	keys := []*proto.BlockKey{
 		{Id: binary.BigEndian.Uint32(random), Secret: random[4:], Created: a.Host.Now().UnixNano()},
 	}
-	old := a.current()
-	dropped := a.recentlyDropped(old)
-	for _, k := range old.keys[:min(len(old.keys), maxKeys-1)] {
-		if dropOld {
-			dropped = append(dropped, &proto.BlockKey{Id: k.Id, Secret: k.Secret, Dropped: keys[0].Created})
-		} else {
-			keys = append(keys, k)
-		}
+	if old := a.current().keys; !dropOld {
+		keys = append(keys, old[:min(len(old), maxKeys-1)]...)
 	}
 
-	encoded, err := (&proto.Keys{Keys: slices.Concat(keys, dropped[max(len(dropped)-maxKeys, 0):])}).MarshalVT()
+	encoded, err := (&proto.Keys{Keys: keys}).MarshalVT()
 	if err == nil {
 		err = e.SetBlockKeys(ctx, []byte(a.Secrets.Seal(string(encoded))))
 	}

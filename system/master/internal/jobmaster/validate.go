@@ -147,21 +147,7 @@ func (v *Validator) probe(ctx context.Context, target dfs.Path) error {
 		return err
 	}
 
-	name := ufs.Staged(fmt.Sprintf("probe-%x", v.Host.Rand().Uint64()))
-	w, name, err := ufs.CreateStaged(ctx, at.Store, name, ufs.Join(at.Rel, name), ufs.CreateOptions{Mode: 0o600})
-	if err != nil {
-		return err
-	}
-	defer w.Abort()
-
-	if _, err := w.Write(make([]byte, probeBytes)); err != nil {
-		return err
-	}
-
-	_, err = w.Commit(ctx)
-	tidying, done := v.Host.WithTimeout(v.Ctx, probeTimeout) // Clean up even if ctx has ended.
-	defer done()
-	return cmp.Or(err, understore.RemoveIfExists(tidying, at.Store, name))
+	return ufs.CheckWritable(ctx, at.Store, at.Rel)
 }
 
 // checkTarget rejects an unwritable target, a move out of a read-only under store, and a source and

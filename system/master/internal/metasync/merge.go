@@ -271,7 +271,8 @@ func (j *join) compare(n *inodestore.Inode, e *ufs.Entry) error {
 		if e.Dir && j.listing.Subdirs[e.Name] != nil {
 			d.Staged = j.listing.Subdirs[e.Name].Staged
 		}
-	case j.listing.Partial || j.onlyUnknown || namespace.Protected(n) || (e != nil && !namespace.Differs(n, e)):
+	case j.listing.Partial || j.onlyUnknown || (e == nil && namespace.Protected(n)) ||
+		(e != nil && !namespace.Differs(n, e)):
 		return nil
 	case e != nil:
 		d.Entry = *e

@@ -11,26 +11,57 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
-// Complete publishes the version that the session was writing. If NeedsStore is true, the caller
-// must have verified op's fingerprint with the under store. onApplied, if not nil, is called on the
+// Completion is a checked CompleteFile operation.
+type Completion struct {
+	// File has the attributes of the new version.
+	File *inodestore.Inode
+	// Replaced is the inode at the file's path, or nil. It is File unless the write is atomic.
+	Replaced *inodestore.Inode
+	// A write is Conditional if it may replace only the version that its writer has seen, and
+	// Exclusive if it may replace nothing.
+	Conditional, Exclusive bool
+
+	open   openWrite
+	target found // of an atomic write
+}
+
+// Condition returns what the namespace expects the under store to have at the file's path p.
+// mayReplace reports whether the write may replace something else instead.
+func (c Completion) Condition(p dfs.Path) (condition ufs.Condition, mayReplace bool) {
+	n, mayReplace := c.Replaced, !c.Conditional && !c.Exclusive
+	if n == nil || n.Unpublished {
+		return ufs.Condition{Absent: true}, mayReplace
+	}
+	if n.Persist == dfs.Persisted && n.Fingerprint != "" {
+		return ufs.Condition{Fingerprint: n.Fingerprint}, mayReplace
+	}
+	if fingerprint, ok := replacedFingerprint(n, p); ok {
+		return ufs.Condition{Fingerprint: fingerprint}, mayReplace
+	}
+	return ufs.Condition{Absent: true}, true // The store may have any older version of the file.
+}
+
+// Complete publishes the version that the session was writing. For a write-through, the caller must
+// have committed it to the under store, and set r.Stored. onApplied, if not nil, is called on the
 // leader with the inode before and after.
 //
 // It returns Stale if the version is no longer being written, PermissionDenied for another session
-// or user, and NotFound if the file was removed.
+// or user, and NotFound if the file was removed. An atomic write also has the errors of Create.
 func (e *Evaluator) Complete(
 	ctx context.Context, r Request, op *proto.CompleteFile, onApplied func(before, after *inodestore.Inode),
 ) (Outcome, error) {
 	var out Outcome
 	var err error
-	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
-		before, open, err := e.planComplete(&r, op)
+	out.Proposal, err = e.do(ctx, r, e.atomicTarget(dfs.InodeID(op.Inode)), func(t *txn) error {
+		c, err := e.planComplete(&r, op, r.Stored != nil)
 		if err != nil {
 			return err
 		}
 
-		n := *before
+		before, n := cmp.Or(c.Replaced, c.File), *c.File
 		n.Version = op.Version
 		n.Length = op.Length
 		n.ModTime = e.now()
@@ -45,17 +76,22 @@ func (e *Evaluator) Complete(
 			n.ModTime = before.ModTime
 		}
 
-		n.Fingerprint, n.Writing = op.Fingerprint, false
+		n.Fingerprint, n.Writing = "", false
 		n.Xattr = withContentXattrs(n.Xattr, op.Xattrs)
-		n.Persist = persistAfter(open.writeType)
+		n.Persist = persistAfter(c.open.writeType)
 		if n.Persist == dfs.Persisted {
-			n.Unpublished, n.Replaces = false, ""
+			n.Fingerprint, n.Unpublished, n.Replaces = r.Stored.Fingerprint, false, ""
 			recordOverwritten(before, &n, r.Stored)
 		} else if before.Persist == dfs.Persisted && before.Fingerprint != "" {
-			n.Replaces = replacement(e.m.Mounts(), op.Path, before.Fingerprint)
+			n.Replaces = replacement(e.m.Mounts(), cmp.Or(c.open.atomic.GetPath(), op.Path), before.Fingerprint)
 		}
 
-		t.publish(before, &n)
+		if c.open.atomic == nil {
+			t.publish(before, &n)
+		} else if err := t.install(&r, c, &n); err != nil {
+			return err
+		}
+
 		if err := t.keepAccessTime(&n, e.now()); err != nil {
 			return err
 		}
@@ -77,32 +113,49 @@ func (e *Evaluator) Complete(
 	return out, err
 }
 
-// CheckComplete returns the file that Complete would change, or the error that it would return.
-func (e *Evaluator) CheckComplete(r Request, op *proto.CompleteFile) (*inodestore.Inode, error) {
+// atomicTarget returns the path that the write of the inode id will take if it is atomic, and
+// otherwise nil.
+func (e *Evaluator) atomicTarget(id dfs.InodeID) []dfs.Path {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	n, _, err := e.planComplete(&r, op)
-	return n, err
+	if open, _, _ := openWriteOf(e.view.record, id); open.atomic != nil {
+		return []dfs.Path{dfs.Path(open.atomic.Path)}
+	}
+	return nil
 }
 
-// planComplete checks a completion without effects. The caller holds e.mu.
-func (e *Evaluator) planComplete(r *Request, op *proto.CompleteFile) (*inodestore.Inode, openWrite, error) {
+// CheckComplete returns what Complete would do once a write-through is committed, or the error that
+// it would return. If r has a lock, it reserves the room that the write needs in quotas.
+func (e *Evaluator) CheckComplete(r Request, op *proto.CompleteFile) (Completion, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.planComplete(&r, op, true)
+}
+
+// planComplete checks a completion without effects. committed says whether the caller commits the
+// version to the under store. That must agree with the write type from the create request, so that
+// a client cannot skip the store by naming another type later. The caller holds e.mu.
+func (e *Evaluator) planComplete(r *Request, op *proto.CompleteFile, committed bool) (Completion, error) {
 	const what = "complete"
-	n, open, err := e.writing(r, cmp.Or(dfs.SessionID(op.CreateSession), r.Session), dfs.InodeID(op.Inode),
-		op.Version, what, op.Path)
-	if err == nil {
-		err = checkStillWritable(e.m.Mounts(), what, op.Path)
+	id := dfs.InodeID(op.Inode)
+	n, open, err := e.writing(r, cmp.Or(dfs.SessionID(op.CreateSession), r.Session), id, op.Version, what, op.Path)
+	if err == nil && committed != (persistAfter(open.writeType) == dfs.Persisted) {
+		err = dfs.Errorf(dfs.InvalidArgument, what, op.Path,
+			"the file was created with %s, and only a write-through names a prepared write", open.writeType)
 	}
 	if err == nil {
-		err = checkLength(op.Length, n.BlockSize, what, op.Path)
+		err = cmp.Or(checkStillWritable(e.m.Mounts(), what, op.Path), checkLength(op.Length, n.BlockSize, what, op.Path),
+			checkContentXattrs(op.Xattrs, what, op.Path))
 	}
-	if err == nil {
-		err = checkContentXattrs(op.Xattrs, what, op.Path)
+
+	if err != nil {
+		return Completion{}, err
+	} else if open.atomic != nil {
+		return e.planAtomic(r, id, open, op.Length)
 	}
-	if err == nil {
-		err = e.checkQuota(r, n.Parent, 0, dfs.Quota{Bytes: op.Length - n.Length}, "write", dfs.Path(op.Path))
-	}
-	return n, open, err
+
+	c := Completion{File: n, Replaced: n, Conditional: op.Conditional, Exclusive: n.Version == 0 && n.Unpublished, open: open}
+	return c, e.checkQuota(r, n.Parent, 0, dfs.Quota{Bytes: op.Length - n.Length}, "write", dfs.Path(op.Path))
 }
 
 // checkStillWritable rejects a write if its under-store mount has become read-only since the write
@@ -131,21 +184,9 @@ func persistAfter(w dfs.WriteType) dfs.PersistState {
 	return dfs.Persisted
 }
 
-// NeedsStore reports whether a version is being written through to an under store, so that its
-// completion must be verified there. It uses the write type from the create request, so that a
-// client cannot skip the verification by naming another type later.
-func (e *Evaluator) NeedsStore(id dfs.InodeID, version uint32) bool {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	open, found, err := openWriteOf(e.view.record, id)
-	if err != nil || !found || open.version != version {
-		return false // Complete reports the error.
-	}
-	return persistAfter(open.writeType) == dfs.Persisted
-}
-
 // writing returns the inode and open write of a version that session is writing. Session IDs are
-// not secret, so r's user must also own the file or have write permission.
+// not secret, so r's user must also own the file or have write permission. For an atomic write,
+// planAtomic checks the permission.
 func (e *Evaluator) writing(
 	r *Request, session dfs.SessionID, id dfs.InodeID, version uint32, op, path string,
 ) (*inodestore.Inode, openWrite, error) {
@@ -157,31 +198,10 @@ func (e *Evaluator) writing(
 		return nil, open, dfs.Errorf(dfs.PermissionDenied, op, path,
 			"version %d of inode %d is being written by another session", version, id)
 	}
-	if r.Identity.User != n.Owner {
+	if open.atomic == nil && r.Identity.User != n.Owner {
 		err = checkAccess(r, n, permWrite, op, dfs.Path(path))
 	}
 	return n, open, err
-}
-
-// CheckOldPath is for a file that was renamed while it was being written. The writer r claims to
-// have written the under-store object at p, the file's old path, and CheckOldPath checks that r may
-// have that object moved. It returns Conflict if another file now has the path p, and
-// PermissionDenied if r could not have written there.
-func (e *Evaluator) CheckOldPath(r Request, p dfs.Path, op string) error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-
-	f, err := lookup(e.view, &r, p)
-	switch {
-	case err != nil:
-		return dfs.Wrap(err, op, string(p))
-	case f.inode != nil:
-		return dfs.Errorf(dfs.Conflict, op, string(p),
-			"another file now has the path at which this one was written: write again")
-	case f.missing > 1 && f.deepest.Loaded:
-		return nil // The directory of p is gone, so only this writer can have put anything at p.
-	}
-	return checkAccess(&r, f.deepest, permWrite|permExecute, op, p)
 }
 
 // openVersion returns the inode and open write of a version, regardless of its session.
@@ -197,7 +217,7 @@ func (o *overlay) openVersion(id dfs.InodeID, version uint32, op, path string) (
 				"or its session expired", version, id)
 	}
 
-	n, err := open.find(o, id)
+	n, err := open.inode(o, id)
 	if err == nil && n == nil {
 		err = dfs.Errorf(dfs.NotFound, op, path, "the file was removed while it was being written")
 	}
@@ -218,19 +238,24 @@ func (e *Evaluator) Abandon(ctx context.Context, r Request, op *proto.AbandonFil
 	var out Outcome
 	var err error
 	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
-		n, _, err := e.writing(&r, r.Session, dfs.InodeID(op.Inode), op.Version, "abandon", "")
+		n, open, err := e.writing(&r, r.Session, dfs.InodeID(op.Inode), op.Version, "abandon", "")
 		if err != nil {
 			return err
 		}
-		t.abandon(n)
+		t.abandon(n, open)
 		return nil
 	})
 	return out, err
 }
 
 // abandon ends the open write of n.
-func (t *txn) abandon(n *inodestore.Inode) {
+func (t *txn) abandon(n *inodestore.Inode, open openWrite) {
 	t.deleteRecord(inodestore.TableOpenWrite, idKey(uint64(n.ID)))
+	if open.atomic != nil {
+		t.unfinished(n)
+		return
+	}
+
 	if n.Version == 0 {
 		t.drop(n)
 		// Update the parent's modification time only if the parent still exists. A removed

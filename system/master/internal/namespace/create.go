@@ -33,7 +33,8 @@ func (t *Proposal) LockDelegated() bool { return t.result.count == 1 }
 
 // Create creates a file with an open write or, with op.Overwrite, opens a new version of an
 // existing file. The file is visible at once, and keeps its previous length and version until
-// Complete. With op.Empty it is complete immediately.
+// Complete. With op.Empty it is complete immediately. With op.Atomic nothing is visible before
+// Complete; see atomic.go.
 //
 // It returns AlreadyExists, IsDirectory, or InvalidArgument for invalid values and for a write type
 // that needs a missing under store.
@@ -59,15 +60,13 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 			return err
 		}
 
-		f, err := lookup(e.view, &r, p)
-		if op.IfInode != 0 &&
-			(dfs.IsKind(err, dfs.NotDirectory) ||
-				(err == nil && (f.inode == nil || uint64(fileID(f.inode)) != op.IfInode))) {
-			return dfs.Errorf(dfs.Stale, what, string(p), "the file was removed, renamed or replaced")
-		}
-
+		f, err := e.findTarget(&r, p, op)
 		if err != nil {
-			return dfs.Wrap(err, what, string(p))
+			return err
+		}
+		if op.Atomic && !op.Empty && !hasLinks(f.inode) {
+			out.Inode, err = t.beginAtomic(&r, f, p, op)
+			return err
 		}
 		if f.inode != nil {
 			out.Inode, err = t.overwrite(&r, f, p, op)
@@ -82,15 +81,7 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 			return err
 		}
 
-		// The first version of a file goes straight to its path in the under store, where an
-		// overwrite may replace an unknown object. A quota could then no longer refuse it. Later
-		// versions are staged.
-		version := uint32(1)
-		if op.Overwrite && !op.Empty && e.limitedBy(f.deepest.ID) != 0 {
-			version++
-		}
-
-		out.Inode = t.newFile(&r, parent, p.Name(), version, op)
+		out.Inode = t.newFile(&r, parent, p.Name(), op)
 		return nil
 	})
 	return out, err
@@ -108,20 +99,69 @@ func (e *Evaluator) CheckCreate(r Request, p dfs.Path, op *proto.CreateFile) err
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	f, err := lookup(e.view, &r, p)
-	switch {
-	case err != nil:
-		return dfs.Wrap(err, what, string(p))
-	case f.inode != nil && f.inode.IsDir():
-		return dfs.Errorf(dfs.IsDirectory, what, string(p), "a directory has this name")
-	case f.inode != nil && !op.Overwrite:
-		return dfs.Errorf(dfs.AlreadyExists, what, string(p), "the file exists, and overwriting was not requested")
-	case f.inode != nil:
-		return checkAccess(&r, f.inode, permWrite, what, p)
-	case f.missing > 1 && !op.Recursive:
-		return f.mustExist(what, p)
+	f, err := e.findTarget(&r, p, op)
+	if err != nil {
+		return err
 	}
-	return cmp.Or(checkAccess(&r, f.deepest, permWrite|permExecute, what, p), e.checkCreateQuota(&r, f, p, op))
+	return e.checkTarget(&r, f, p, op)
+}
+
+// findTarget looks up the path of a create. It returns Stale unless the path has the file that op
+// requires.
+func (e *Evaluator) findTarget(r *Request, p dfs.Path, op *proto.CreateFile) (found, error) {
+	f, err := lookup(e.view, r, p)
+	if op.IfInode != 0 &&
+		(dfs.IsKind(err, dfs.NotDirectory) || (err == nil && (f.inode == nil || uint64(fileID(f.inode)) != op.IfInode))) {
+		return f, dfs.Errorf(dfs.Stale, "create", string(p), "the file was removed, renamed or replaced")
+	}
+	return f, dfs.Wrap(err, "create", string(p))
+}
+
+// checkTarget is checkTargetAccess, and also checks the quota for a new file.
+func (e *Evaluator) checkTarget(r *Request, f found, p dfs.Path, op *proto.CreateFile) error {
+	if err := e.checkTargetAccess(r, f, p, op); err != nil || f.inode != nil {
+		return err
+	}
+	return e.checkCreateQuota(r, f, p, op)
+}
+
+// checkTargetAccess checks that op may create a file at p, or overwrite what the lookup f has found
+// there.
+func (e *Evaluator) checkTargetAccess(r *Request, f found, p dfs.Path, op *proto.CreateFile) error {
+	const what = "create"
+	switch {
+	case f.inode == nil && f.missing > 1 && !op.Recursive:
+		return f.mustExist(what, p)
+	case f.inode == nil:
+		return checkAccess(r, f.deepest, permWrite|permExecute, what, p)
+	case f.inode.IsDir():
+		return dfs.Errorf(dfs.IsDirectory, what, string(p), "a directory has this name")
+	case !op.Overwrite:
+		return dfs.Errorf(dfs.AlreadyExists, what, string(p), "the file exists, and overwriting was not requested")
+	case linkedFile(f.inode) != 0:
+		return ErrPrimaryMoved
+	case f.inode.Type == dfs.TypeSpecial:
+		return dfs.Errorf(dfs.AlreadyExists, what, string(p), "a special file (%s) has this name: remove it first",
+			f.inode.Target)
+	case isContentless(f.inode):
+		return dfs.Errorf(dfs.AlreadyExists, what, string(p),
+			"a symbolic link has this name: write to its target %q, or remove it first", f.inode.Target)
+	}
+
+	if err := checkAccess(r, f.inode, permWrite, what, p); err != nil && !isFlush(r, f.inode, op) {
+		return err
+	}
+	if op.IfVersion != 0 && op.IfVersion != f.inode.Version {
+		return dfs.Errorf(dfs.Stale, what, string(p), "the file has version %d, not %d: read it again",
+			f.inode.Version, op.IfVersion)
+	}
+	return nil
+}
+
+// isFlush reports whether op is a FUSE mount's flush of writes to n through descriptors that were
+// opened earlier. As in POSIX, a chmod after the open must not make those writes fail.
+func isFlush(r *Request, n *inodestore.Inode, op *proto.CreateFile) bool {
+	return op.IfInode != 0 && r.opened(n)
 }
 
 // checkCreateQuota checks that there is room for a new file and its missing ancestors. A file that
@@ -169,20 +209,13 @@ func (e *Evaluator) now() time.Time {
 	return time.Unix(0, e.lastTime)
 }
 
-// newFile creates a file. Unless op.Empty is set, the file has a write in progress, and its state
-// is NotPersisted until the write completes.
-func (t *txn) newFile(
-	r *Request, parent *inodestore.Inode, name string, version uint32, op *proto.CreateFile,
-) *inodestore.Inode {
+// newInode returns a file whose first write has begun, and which has no place and no owner yet.
+func newInode(id dfs.InodeID, version uint32, op *proto.CreateFile) *inodestore.Inode {
 	n := &inodestore.Inode{
-		ID: dfs.InodeID(t.newID()), Parent: parent.ID, Name: name, Type: dfs.TypeFile, Mode: op.Mode & 0o7777,
-		Owner: r.Identity.User, Group: groupOf(r, parent), ModTime: t.e.now(), BlockSize: op.BlockSize,
-		LastVersion: version, Writing: true, Persist: dfs.NotPersisted,
+		ID: id, Type: dfs.TypeFile, Mode: op.Mode & 0o7777, BlockSize: cmp.Or(op.BlockSize, dfs.DefaultBlockSizeBytes),
+		LastVersion: version, Writing: true, Persist: dfs.NotPersisted, Unpublished: !op.Overwrite,
 		ReplicationMin: op.ReplicationMin, ReplicationMax: op.ReplicationMax, ReplicationDurable: op.ReplicationDurable,
 		TTL: time.Duration(op.Ttl), TTLAction: dfs.TTLAction(op.TtlAction),
-	}
-	if n.BlockSize == 0 {
-		n.BlockSize = dfs.DefaultBlockSizeBytes
 	}
 
 	switch {
@@ -191,9 +224,22 @@ func (t *txn) newFile(
 	case op.Special != "":
 		n.Type, n.Target = dfs.TypeSpecial, op.Special
 	}
+	return n
+}
 
+// placeInode gives the new inode n the parent, ownership and ACL that it gets when r creates it in
+// that directory.
+func placeInode(r *Request, n, parent *inodestore.Inode) {
+	n.Parent, n.Owner, n.Group = parent.ID, r.Identity.User, groupOf(r, parent)
 	inherit(n, parent)
-	n.Unpublished = !op.Overwrite
+}
+
+// newFile creates a file. Unless op.Empty is set, the file has a write in progress, and its state
+// is NotPersisted until the write completes.
+func (t *txn) newFile(r *Request, parent *inodestore.Inode, name string, op *proto.CreateFile) *inodestore.Inode {
+	n := newInode(dfs.InodeID(t.newID()), 1, op)
+	n.Name, n.ModTime = name, t.e.now()
+	placeInode(r, n, parent)
 
 	if !op.Empty {
 		t.putInode(n)
@@ -229,55 +275,31 @@ func (t *txn) putOpenWrite(id dfs.InodeID, w openWrite) {
 
 // beginWrite records r as the writer of n.LastVersion, and returns that version as the result.
 func (t *txn) beginWrite(r *Request, n *inodestore.Inode, w dfs.WriteType) {
-	t.putOpenWrite(n.ID, openWrite{location{n.Parent, n.Name}, n.LastVersion, r.Session, w})
+	t.putOpenWrite(n.ID, openWrite{location{n.Parent, n.Name}, n.LastVersion, r.Session, w, nil})
 	t.result.inode, t.result.version = n.ID, n.LastVersion
 }
 
 // overwrite opens a new version of an existing file. The current version stays readable until
 // Complete. Another client's open write is revoked, and its Complete will return Stale.
 func (t *txn) overwrite(r *Request, f found, p dfs.Path, op *proto.CreateFile) (*inodestore.Inode, error) {
-	const what = "create"
-	switch {
-	case f.inode.IsDir():
-		return nil, dfs.Errorf(dfs.IsDirectory, what, string(p), "a directory has this name")
-	case linkedFile(f.inode) != 0 && t.fileRemoved(linkedFile(f.inode)):
+	if linkedFile(f.inode) != 0 && t.fileRemoved(linkedFile(f.inode)) {
 		return nil, ErrPrimaryMoved // The link is dangling and will be purged shortly.
-	case !op.Overwrite:
-		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p), "the file exists, and overwriting was not requested")
-	case linkedFile(f.inode) != 0:
-		return nil, ErrPrimaryMoved
-	case f.inode.Type == dfs.TypeSpecial:
-		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p),
-			"a special file (%s) has this name: remove it first", f.inode.Target)
-	case isContentless(f.inode):
-		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p),
-			"a symbolic link has this name: write to its target %q, or remove it first", f.inode.Target)
 	}
-
-	// A FUSE mount flushes writes made through descriptors that were opened earlier. As in POSIX, a
-	// chmod after the open must not make those writes fail.
-	flush := op.IfInode != 0 && r.opened(f.inode)
-	if err := checkAccess(r, f.inode, permWrite, what, p); err != nil && !flush {
+	if err := t.e.checkTargetAccess(r, f, p, op); err != nil {
 		return nil, err
 	}
-	if op.IfVersion != 0 && op.IfVersion != f.inode.Version {
-		return nil, dfs.Errorf(dfs.Stale, what, string(p), "the file has version %d, not %d: read it again",
-			f.inode.Version, op.IfVersion)
-	}
 	if f.inode.Writing && op.NoTakeover {
-		return nil, dfs.Errorf(dfs.Incomplete, what, string(p), "another client is writing the file: try again")
+		return nil, dfs.Errorf(dfs.Incomplete, "create", string(p), "another client is writing the file: try again")
 	}
 	if f.inode.Writing {
 		t.unfinished(f.inode)
 	}
 
 	n := *f.inode
-	// Clear Unpublished if the file has no completed version, because its earlier writer may
-	// already have created an object at the file's path in the under store.
-	n.Unpublished = n.Unpublished && n.Version > 0
+	n.Unpublished = n.Unpublished && n.Version > 0 // An exclusive create becomes an overwrite.
 	n.LastVersion = t.e.nextVersion(n.LastVersion)
 	n.Writing = true
-	if !r.super() && !flush { // A FUSE mount has already cleared the set-ID bits at the time of the write.
+	if !r.super() && !isFlush(r, f.inode, op) { // A FUSE mount has already cleared the set-ID bits at the time of the write.
 		n.Mode = withoutSetID(r, &n) // Writing clears the set-ID bits, as in write(2).
 	}
 	if op.BlockSize != 0 && n.Version == 0 {

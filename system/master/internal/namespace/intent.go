@@ -191,3 +191,51 @@ func (e *Evaluator) AdoptDirectory(
 	})
 	return out, err
 }
+
+// metaPersisting, followed by an inode ID, is the key of the intent to commit a version that is
+// persisted in the background. The value is the worker's proto.PersistResult. It exists only while
+// its leader holds a lock on the file's path.
+const metaPersisting = "persisting/"
+
+func persistIntentKey(id dfs.InodeID) []byte {
+	return append([]byte(metaPersisting), idKey(uint64(id))...)
+}
+
+// LogPersistIntent logs that the write in res is about to be committed, and waits until that is
+// applied. From then on, renames and removals of the file involve the under store.
+func (e *Evaluator) LogPersistIntent(ctx context.Context, lock *PathLock, res *proto.PersistResult) error {
+	value, err := res.MarshalVT()
+	if err != nil {
+		return err
+	}
+	return e.logOwn(ctx, lock, func(t *txn) {
+		e.newFiles.beginPublish(dfs.InodeID(res.Inode))
+		t.putRecord(inodestore.TableMeta, persistIntentKey(dfs.InodeID(res.Inode)), value)
+	})
+}
+
+// DropPersistIntent deletes the intent to persist a file, if it has one. Call it before releasing
+// the lock. Like SuspendIntent, it need not wait.
+func (e *Evaluator) DropPersistIntent(ctx context.Context, lock *PathLock, id dfs.InodeID) {
+	// An error means that there is nothing to log, or that the leadership epoch has ended.
+	_, _ = e.do(ctx, Request{Lock: lock}, nil, func(t *txn) error {
+		if value, err := e.view.record(inodestore.TableMeta, persistIntentKey(id)); err == nil && value == nil {
+			return errNoRedoRecord
+		}
+		t.deleteRecord(inodestore.TableMeta, persistIntentKey(id))
+		return nil
+	})
+}
+
+// PersistIntents returns the applied intents to persist files.
+func (m *StateMachine) PersistIntents() (all []*proto.PersistResult, err error) {
+	err = m.View(func(r inodestore.Reader) error {
+		return r.Records(inodestore.TableMeta, []byte(metaPersisting), nil, func(_, value []byte) bool {
+			if res := new(proto.PersistResult); res.UnmarshalVT(value) == nil && res.Prepared != nil {
+				all = append(all, res)
+			}
+			return true
+		})
+	})
+	return all, err
+}

@@ -1,6 +1,7 @@
 package namespace
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
@@ -163,18 +164,24 @@ func (m *StateMachine) Peek(p dfs.Path) (n, known *inodestore.Inode, missing int
 
 // PathOf returns the path and inode for an inode ID. Only directories, files being written and
 // files that are indexed in TableLocation can be found. It returns NotFound for other inodes, and
-// for inodes in removed directories.
+// for inodes in removed directories. For an atomic write it returns the path that it will take.
 func (m *StateMachine) PathOf(id dfs.InodeID) (p dfs.Path, n *inodestore.Inode, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		n, err = inodeByID(r, r.Record, id)
 		if err != nil {
 			return err
 		}
-		if n == nil {
-			return dfs.Errorf(dfs.NotFound, "find path", "", "inode %d has no location", id)
+		if n != nil {
+			p, err = pathOf(r, r.Record, n)
+			return err
 		}
-		p, err = pathOf(r, r.Record, n)
-		return err
+
+		open, _, err := openWriteOf(r.Record, id)
+		if open.atomic == nil {
+			return cmp.Or[error](err, dfs.Errorf(dfs.NotFound, "find path", "", "inode %d has no location", id))
+		}
+		p, n = dfs.Path(open.atomic.Path), open.pendingInode(id)
+		return nil
 	})
 	return p, n, err
 }
@@ -226,8 +233,7 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 		MountPoint: n.MountID != 0, Pinned: n.Pinned,
 		ReplicationMin: n.ReplicationMin, ReplicationMax: n.ReplicationMax, ReplicationDurable: n.ReplicationDurable,
 		Ttl: int64(n.TTL), TtlAction: proto.TTLAction(n.TTLAction), Fingerprint: n.Fingerprint, Xattr: n.Xattr,
-		ChangeTime:  unixNanos(n.ChangeTime),
-		Unpublished: n.Unpublished,
+		ChangeTime: unixNanos(n.ChangeTime),
 	}
 
 	if n.Target != "" {

@@ -13,23 +13,15 @@ import (
 // only a journal entry.
 //
 // The under store cannot have a file if the file's only version was created in this leadership
-// epoch, the file is still queued for persistence, and Publishing has not been called for it.
+// epoch, the file is still queued for persistence, and no commit of it has begun.
 
 // ErrNeedsStore means that a request with MetadataOnly involves a file that an under store may
 // have. Nothing was evaluated; the caller must change the store first.
 var ErrNeedsStore = errors.New("the under store has to be changed first")
 
-// maxPublishing limits the size of newFileSet.publishing, the set of files that are being renamed
-// into place in an under store and are not marked as persisted yet.
+// maxPublishing limits the size of newFileSet.publishing, the set of files that are being
+// committed to an under store and are not marked as persisted yet.
 const maxPublishing = 10_000
-
-// Publishing records that a file is about to be renamed into place in its under store, so that
-// later renames and removals involve the store. The caller holds a lock on its path.
-func (e *Evaluator) Publishing(id dfs.InodeID) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.newFiles.beginPublish(id)
-}
 
 // newFileSet tracks which files of a leadership epoch cannot be in an under store yet. Evaluator.mu
 // guards it.

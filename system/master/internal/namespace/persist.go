@@ -157,6 +157,7 @@ func (e *Evaluator) SetPersisted(
 		recordStored(&after, &stored)
 		t.putInode(&after)
 		t.reindex(n, &after)
+		t.deleteRecord(inodestore.TableMeta, persistIntentKey(id))
 		if err = t.persistParents(&after); err == nil {
 			e.newFiles.endPublish(id)
 		}
@@ -360,8 +361,14 @@ func replacement(mounts *mounttable.Table, path, fingerprint string) string {
 // n was overwritten. n is the inode after the overwrite, which is not persisted yet. e is the
 // store's current entry at p.
 func Superseded(n *inodestore.Inode, p dfs.Path, e ufs.Entry) bool {
-	fingerprint, ok := strings.CutPrefix(n.Replaces, string(p)+"\x00")
+	fingerprint, ok := replacedFingerprint(n, p)
 	return ok && e.Size >= 0 && e.Fingerprint != fingerprint
+}
+
+// replacedFingerprint returns the fingerprint of the object at p that the unpersisted file n is to
+// replace, if that is known.
+func replacedFingerprint(n *inodestore.Inode, p dfs.Path) (fingerprint string, known bool) {
+	return strings.CutPrefix(n.Replaces, string(p)+"\x00")
 }
 
 // replacedInStore reports whether the under-store entry e is a different file from n, rather than a

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/proto"
 )
 
 // Keys of TableMeta.
@@ -81,12 +82,15 @@ func decodeLocation(b []byte) (location, error) {
 }
 
 // openWrite is the value of TableOpenWrite: which session is writing which version of a file, and
-// where the file is. An inode has one exactly while its Writing flag is set.
+// where the file is. An inode in the tree has one exactly while its Writing flag is set.
 type openWrite struct {
 	location
 	version   uint32
 	session   dfs.SessionID
 	writeType dfs.WriteType
+	// atomic is the operation that began an atomic write. Such a write has no location, and is
+	// encoded with the parent 0 and the operation in place of the name.
+	atomic *proto.CreateFile
 }
 
 func (w openWrite) encode() []byte {
@@ -95,6 +99,10 @@ func (w openWrite) encode() []byte {
 	dst = binary.AppendUvarint(dst, uint64(w.session))
 	dst = append(dst, byte(w.writeType))
 	dst = binary.AppendUvarint(dst, uint64(w.parent))
+	if w.atomic != nil {
+		op, _ := w.atomic.MarshalVT() // It cannot fail.
+		return append(dst, op...)
+	}
 	return append(dst, w.name...)
 }
 
@@ -105,7 +113,12 @@ func decodeOpenWrite(b []byte) (openWrite, error) {
 		version: uint32(d.uvarint()), session: dfs.SessionID(d.uvarint()), writeType: dfs.WriteType(d.byte()),
 	}
 	w.parent = dfs.InodeID(d.uvarint())
-	w.name = string(d.b)
+	if w.parent != 0 {
+		w.name = string(d.b)
+	} else if w.atomic = new(proto.CreateFile); d.err == nil {
+		d.err = w.atomic.UnmarshalVT(d.b)
+	}
+
 	if d.err != nil {
 		return openWrite{}, dfs.Errorf(dfs.Corrupted, "decode open write", "", "impossible value %x", b)
 	}
@@ -245,6 +258,14 @@ func openWriteOf(record recordReader, id dfs.InodeID) (open openWrite, found boo
 	}
 	open, err = decodeOpenWrite(value)
 	return open, err == nil, err
+}
+
+// inode returns the inode of the write w of the file id. For an atomic write, it is not in the tree.
+func (w openWrite) inode(t tree, id dfs.InodeID) (*inodestore.Inode, error) {
+	if w.atomic != nil {
+		return w.pendingInode(id), nil
+	}
+	return w.find(t, id)
 }
 
 // find returns the inode at l if it has the given ID, and nil otherwise. A location can be stale

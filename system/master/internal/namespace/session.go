@@ -270,10 +270,12 @@ func (m *StateMachine) OpenWriteOf(
 	open, found, err := openWriteOf(r.Record, f.Inode)
 	s := m.sessions.byID[open.session]
 	if found && s != nil && open.version == f.Version {
-		n, err = open.find(r, f.Inode)
+		n, err = open.inode(r, f.Inode)
 	}
 
-	if n != nil {
+	if n != nil && open.atomic != nil {
+		p = dfs.Path(open.atomic.Path)
+	} else if n != nil {
 		p, err = pathOf(r, r.Record, n)
 	}
 	if (n == nil && err == nil) || dfs.IsKind(err, dfs.NotFound) {
@@ -362,10 +364,10 @@ func (t *txn) abandonOf(session dfs.SessionID, id dfs.InodeID) error {
 	if err != nil || !found || open.session != session {
 		return err
 	}
-	n, err := open.find(t.e.view, id)
+	n, err := open.inode(t.e.view, id)
 	if err == nil && n != nil {
 		probeAbandoned.Reached(t.e.h)
-		t.abandon(n)
+		t.abandon(n, open)
 	}
 	return err
 }

@@ -26,7 +26,8 @@ type SyncEntry struct {
 // waits until that is applied, and returns the number of changed inodes. loaded marks dir as
 // completely listed. The caller holds lock. onRemoved may be nil.
 //
-// Open writes and unpersisted files are never changed. dir is created if it is missing, and
+// Unpersisted files are never changed. New content in the store revokes an open write of its file,
+// which would otherwise hide that content. dir is created if it is missing, and
 // NotDirectory is returned if it is a file. No permissions are checked.
 func (e *Evaluator) SyncChildren(
 	ctx context.Context, lock *PathLock, dir dfs.Path, entries []SyncEntry, loaded bool, onRemoved Removed,
@@ -125,7 +126,9 @@ func (t *txn) syncChild(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Pa
 	case n == nil:
 		t.addFromStore(parent, dir, &entry.Entry)
 		return true, nil
-	case n.MountID != 0 || n.Writing || (n.Persist != dfs.Persisted && !n.IsDir()):
+	case n.Writing && n.Version == 0:
+		return t.syncIncomplete(parent, n, entry, dir)
+	case n.MountID != 0 || (n.Persist != dfs.Persisted && !n.IsDir()):
 		return false, nil // It is a mount point, or has newer content than the store.
 	case n.IsDir() && !entry.Dir:
 		return t.syncGoneDirectory(parent, n, entry, dir)
@@ -142,6 +145,19 @@ func (t *txn) syncChild(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Pa
 		return true, nil
 	}
 	return t.refresh(n, entry.Entry), nil
+}
+
+// syncIncomplete handles a file whose first write is open. If that is a write-through and another
+// program has been faster, the store's entry replaces the file.
+func (t *txn) syncIncomplete(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Path) (bool, error) {
+	open, _, err := openWriteOf(t.e.view.record, n.ID)
+	if err != nil || entry.Gone || persistAfter(open.writeType) != dfs.Persisted {
+		return false, err
+	}
+
+	t.drop(n)
+	t.addFromStore(parent, dir, &entry.Entry)
+	return true, nil
 }
 
 // syncGoneDirectory handles a directory that the under store no longer has. The caller has already
@@ -190,6 +206,12 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) bool {
 			t.putInode(&after)
 		}
 		return changed
+	}
+
+	if n.Writing {
+		t.unfinished(n)
+		t.deleteRecord(inodestore.TableOpenWrite, idKey(uint64(n.ID)))
+		after.Writing = false
 	}
 
 	after.LastVersion = t.e.nextVersion(after.LastVersion)

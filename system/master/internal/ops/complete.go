@@ -3,31 +3,56 @@ package ops
 import (
 	"cmp"
 	"context"
+	"time"
+
+	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/commit"
 	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
-	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 )
+
+// maxCommitRaces is how often an unconditional write may lose the race against other programs.
+const maxCommitRaces = 64
 
 // completeFile publishes the version that the caller was writing.
 func completeFile(ctx context.Context, c *call, r namespace.Request, op *proto.CompleteFile) (*proto.Result, error) {
 	r.File = 0 // The operation identifies its file by ID.
-	if op.Staged == 0 && !c.Evaluator.NeedsStore(dfs.InodeID(op.Inode), op.Version) {
-		out, err := c.Evaluator.Complete(ctx, r, op, c.Blocks.OnComplete(op))
-		if !dfs.IsKind(err, dfs.Stale) || op.Fingerprint == "" {
-			return c.reply(ctx, op.Path)(out, err)
-		}
-		// The write was revoked, but its object is in the under store.
+	if op.Prepared == nil {
+		return c.reply(ctx, op.Path)(c.Evaluator.Complete(ctx, r, op, c.Blocks.OnComplete(op)))
 	}
-
 	if err := c.mayBlock(); err != nil {
 		return nil, err
 	}
-	return completeThrough(ctx, c, r, op)
+	if r.Lock != nil { // A new leader is resuming the intent.
+		return completeLocked(ctx, c, r, r.Lock.Paths()[0], op)
+	}
+
+	op = protobuf.CloneOf(op)
+	op.Prepared.Fingerprint = ""
+	if err := makeParentsOfWrite(ctx, c, r, op); err != nil {
+		return nil, err
+	}
+
+	p, lock, err := lockOpenFile(ctx, c, op)
+	if err != nil {
+		return nil, err
+	}
+
+	r.Lock = lock
+	res, err := completeLocked(ctx, c, r, p, op)
+	c.unlock(r)
+
+	switch dfs.KindOf(err) {
+	case dfs.Stale, dfs.AlreadyExists, dfs.DeadlineExceeded: // Let the next read find what the store has.
+		c.Stores.SyncIfReachable(ctx, p, p)
+	}
+	return res, err
 }
 
 // abandonFile ends a write without publishing it.
@@ -36,119 +61,33 @@ func abandonFile(ctx context.Context, c *call, r namespace.Request, op *proto.Ab
 	if err != nil {
 		return nil, err
 	}
-	c.Stores.Writes.End(dfs.FileVersion{Inode: dfs.InodeID(op.Inode), Version: op.Version})
 	return c.await(ctx, out.Proposal, emptyReply)
 }
 
-// completeThrough publishes a version that a worker has written to the under store, after checking
-// that the store still has that content (see understore.DirectWrites).
-//
-// It returns Stale if the write was revoked by a removal, an overwrite or session expiry, and
-// Conflict if the store has other content.
-func completeThrough(ctx context.Context, c *call, r namespace.Request, op *proto.CompleteFile) (*proto.Result, error) {
-	if op.Staged != 0 {
-		return completeStaged(ctx, c, r, op)
-	}
-
-	written, err := dfs.ParsePath(op.Path)
-	if err != nil {
-		return nil, err
-	}
-
-	version := dfs.FileVersion{Inode: dfs.InodeID(op.Inode), Version: op.Version}
-	if mount, rel := c.State.Mounts().Resolve(written); !r.Principal().MayImpersonate() {
-		claimed := security.Object{File: version, Path: rel, Length: op.Length, Fingerprint: op.Fingerprint}
-		if mount != nil {
-			claimed.Mount = mount.ID
-		}
-		if !c.HasReceipt(r.Principal(), claimed, op.Receipt) {
-			return nil, dfs.Errorf(dfs.PermissionDenied, "complete", op.Path,
-				"no worker has confirmed that it wrote this object: write the file again")
-		}
-	}
-
-	write := c.Stores.Writes.End(version)
-	res, err := publishDirect(ctx, c, r, written, write, op)
-	if (dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.Conflict)) &&
-		op.Conditional && write.Path() == written {
-		// A conditional write must not create a file. If this fails, the object appears as a new
-		// file.
-		_ = c.Stores.RemoveRefused(ctx, written, op.Fingerprint)
-	}
-	return res, err
+func versionWritten(op *proto.CompleteFile) dfs.FileVersion {
+	return dfs.FileVersion{Inode: dfs.InodeID(op.Inode), Version: op.Version}
 }
 
-// publishDirect completes a write that went directly to the path written in the under store.
-func publishDirect(
-	ctx context.Context, c *call, r namespace.Request, written dfs.Path, write understore.DirectWrite,
-	op *proto.CompleteFile,
-) (*proto.Result, error) {
-	p, lock, err := lockOpenFile(ctx, c, dfs.InodeID(op.Inode), written)
-	if err != nil {
-		return nil, err
-	}
-	defer lock.Unlock()
-
-	r.Lock = lock
-	// Check before followRename can replace an object. removeIfOverQuota handles quotas.
-	if _, err := c.Evaluator.CheckComplete(r, op); err != nil && !dfs.IsKind(err, dfs.QuotaExceeded) {
-		return nil, err
-	}
-
-	began := c.Host.Now()
-	entry := ufs.Entry{Size: op.Length, Fingerprint: op.Fingerprint}
-	mounts := c.State.Mounts()
-
-	// Skip the request if no rename, link or mount change has happened since the write began. A
-	// POSIX store is always asked, because the inode must get the attributes that the file has
-	// there.
-	if mount, _ := mounts.Resolve(p); mount == nil || mount.POSIX || op.Fingerprint == "" || p != written ||
-		write != c.Stores.Writes.Snapshot(p, mounts) {
-		entry, err = confirmWritten(ctx, c, r, written, p, op)
-		if err != nil {
-			return nil, err
-		}
-	}
-
-	if err := removeIfOverQuota(ctx, c, r, p, op); err != nil {
-		return nil, err
-	}
-
-	r.Stored = &entry
-	c.Stores.Syncer.MarkSynced(metasync.Target{Path: p}, began)
-	confirmed := withFingerprint(op, entry.Fingerprint)
-	return c.reply(ctx, string(p))(c.Evaluator.Complete(ctx, r, confirmed, c.Blocks.OnComplete(confirmed)))
-}
-
-// removeIfOverQuota returns QuotaExceeded if the new file at p has no room, and removes the object
-// that its writer has created. It returns nil if the write may have replaced an object, which
-// happens only if the quota was set during the write.
-func removeIfOverQuota(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.CompleteFile) error {
-	n, refusal := c.Evaluator.CheckComplete(r, op)
-	if !dfs.IsKind(refusal, dfs.QuotaExceeded) || !n.Unpublished {
+// makeParentsOfWrite creates the missing ancestors of an atomic write in a POSIX store, so that
+// they get the writer's ownership. It does nothing for a write that is going to be refused.
+func makeParentsOfWrite(ctx context.Context, c *call, r namespace.Request, op *proto.CompleteFile) error {
+	p, _, err := c.State.PathOf(dfs.InodeID(op.Inode))
+	if mount, _ := c.State.Mounts().Resolve(p); err != nil || mount == nil || !mount.POSIX {
 		return nil
 	}
-
-	at, err := c.Stores.Locate(ctx, p)
-	if err == nil {
-		err = c.Barrier(ctx) // A deposed leader could refuse a write that its successor accepts.
+	if _, err := c.Evaluator.CheckComplete(r, op); err != nil {
+		return nil
 	}
-	if err == nil {
-		err = understore.RemoveIfExists(ctx, at.Store, at.Rel)
-	}
-	return cmp.Or(err, refusal)
+	return makeMissingParents(ctx, c, r, p)
 }
 
-// lockOpenFile locks the current path of the file id and the path at which it was written, and
-// returns the current path. It follows renames that happen while it waits. It returns Stale if the
-// file no longer exists. On success the caller must unlock.
-func lockOpenFile(
-	ctx context.Context, c *call, id dfs.InodeID, written dfs.Path,
-) (dfs.Path, *namespace.PathLock, error) {
+// lockOpenFile locks and returns the current path of the file that op completes, following renames
+// that happen while it waits. If the file is gone, it locks the path at which it was written.
+func lockOpenFile(ctx context.Context, c *call, op *proto.CompleteFile) (dfs.Path, *namespace.PathLock, error) {
 	find := func() (dfs.Path, error) {
-		p, _, err := c.State.PathOf(id)
+		p, _, err := c.State.PathOf(dfs.InodeID(op.Inode))
 		if dfs.IsKind(err, dfs.NotFound) {
-			err = dfs.Errorf(dfs.Stale, "complete", string(written), "the file was removed while it was being written")
+			return dfs.ParsePath(op.Path)
 		}
 		return p, err
 	}
@@ -159,7 +98,7 @@ func lockOpenFile(
 			return "", nil, err
 		}
 
-		lock, err := c.Evaluator.LockPaths(ctx, p, written)
+		lock, err := c.Evaluator.LockPaths(ctx, p)
 		if err != nil {
 			return "", nil, err
 		}
@@ -176,78 +115,116 @@ func lockOpenFile(
 	}
 }
 
-// confirmWritten checks that the under store has the writer's object at p, and moves it there if
-// the file was renamed during the write. After a move it compares only the size, because a rename
-// changes the fingerprint in some stores.
-func confirmWritten(
-	ctx context.Context, c *call, r namespace.Request, written, p dfs.Path, op *proto.CompleteFile,
-) (ufs.Entry, error) {
-	at, err := c.Stores.Locate(ctx, p)
-	if err != nil {
-		return ufs.Entry{}, err
-	}
-	if at.Store == nil {
-		return ufs.Entry{}, dfs.Errorf(dfs.Conflict, "complete", string(p),
-			"the mount was removed while the file was being written")
+// completeLocked commits a prepared write to the under store, and then publishes it at p. Package
+// commit describes the protocol.
+func completeLocked(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.CompleteFile,
+) (*proto.Result, error) {
+	if err := c.Evaluator.FindIntent(&r); err != nil {
+		return nil, err
 	}
 
-	// An object that this call did not move could belong to another user. Its fingerprint must
-	// therefore match, unless the caller may impersonate users.
-	moved := written != p && r.Principal().MayImpersonate()
-	if from, rel := c.State.Mounts().Resolve(written); written != p && from == at.Mount {
-		movedNow, err := followRename(ctx, c, r, at, written, rel, op.Fingerprint)
-		moved = moved || movedNow
-		if err != nil {
-			return ufs.Entry{}, err
+	plan, refusal := c.Evaluator.CheckComplete(r, op)
+	if refusal != nil && r.HasIntent {
+		refusal = commit.ErrOutcomeUnknown(string(p), refusal)
+	}
+
+	at, err := c.Stores.Locate(ctx, p)
+	if err == nil && at.Store == nil {
+		err = dfs.Errorf(dfs.Conflict, "complete", string(p), "the under store was unmounted during the write")
+	}
+	if err != nil {
+		return nil, cmp.Or(refusal, err)
+	}
+
+	write := commit.Write{Prepared: op.Prepared, File: versionWritten(op), Length: op.Length, At: at, Resumed: r.HasIntent}
+	if refusal != nil {
+		c.Commits.Discard(write)
+		return nil, refusal
+	}
+
+	k, err := c.Commits.Begin(ctx, write)
+	if err != nil {
+		return nil, dfs.Wrap(err, "complete", string(p))
+	}
+	defer k.Close()
+
+	op.Prepared.Fingerprint = k.Fingerprint
+	r.Operation = &proto.Operation{Kind: &proto.Operation_CompleteFile{CompleteFile: op}}
+	began := c.Host.Now()
+	var entry ufs.Entry
+	err = c.changeStore(ctx, &r, func() (err error) {
+		if err := c.Stores.PersistAncestors(ctx, r.Lock, at, p); err != nil {
+			return err
+		}
+		entry, err = commitVersion(ctx, &r, k, at, plan)
+		return err
+	})
+	if err != nil {
+		return nil, dfs.Wrap(err, "complete", string(p))
+	}
+
+	if plan.File.Persist != dfs.Persisted {
+		// A chmod or chown has not reached the store, where the file may have replaced an older
+		// one. After an error, the inode records the attributes that the store has.
+		if applied, err := at.ApplyAttributes(ctx, plan.File, entry); err == nil {
+			entry = applied
 		}
 	}
 
-	entry, err := at.Store.Stat(ctx, at.Rel)
-	if err != nil {
-		return entry, dfs.Wrap(err, "complete: confirm in the under store", string(p))
+	r.Stored = &entry
+	c.Stores.Syncer.MarkSynced(metasync.Target{Path: p}, began)
+	out, err := c.Evaluator.Complete(ctx, r, op, c.Blocks.OnComplete(op))
+	if err != nil && !dfs.KindOf(err).Retryable() { // The write was abandoned meanwhile, for example.
+		err = commit.ErrOutcomeUnknown(string(p), err)
 	}
-	if entry.Dir || (!moved && entry.Fingerprint != op.Fingerprint) || entry.Size != op.Length {
-		return entry, dfs.Errorf(dfs.Conflict, "complete", string(p),
-			"another writer replaced the object in the under store meanwhile: write again")
-	}
-
-	// If the file was not persisted yet, a chmod or chown during the write changed only the
-	// namespace. Apply it to the store now.
-	if n, err := c.Evaluator.CheckComplete(r, op); err == nil && n.Persist != dfs.Persisted {
-		return at.ApplyAttributes(ctx, n, entry)
-	}
-	return entry, nil
+	return c.reply(ctx, string(p))(out, err)
 }
 
-// followRename moves the writer's object in the under store from the file's old path to its new
-// one. If the store has nothing at the old path, an earlier attempt or a directory rename has
-// already moved the object. followRename reports whether this call moved it.
-//
-// The old path comes from the client. Checking the fingerprint and calling CheckOldPath prevent a
-// client from having an arbitrary object moved.
-func followRename(
-	ctx context.Context, c *call, r namespace.Request, at understore.Location, written dfs.Path,
-	rel, fingerprint string,
-) (moved bool, err error) {
-	left, err := at.Store.Stat(ctx, rel)
-	if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
-		return false, nil
+// commitVersion commits a write on the condition of the object that the namespace expects at its
+// path. If another program has changed that, a write that may replace anything checks its
+// permission for the new object, and tries again.
+func commitVersion(
+	ctx context.Context, r *namespace.Request, k *commit.Commit, at understore.Location, plan namespace.Completion,
+) (ufs.Entry, error) {
+	condition, mayReplace := plan.Condition(at.Path())
+	for range maxCommitRaces {
+		entry, err := k.Run(ctx, namespace.PlainAttributes(plan.File), condition)
+		if !mayReplace || (!dfs.IsKind(err, dfs.AlreadyExists) && !dfs.IsKind(err, dfs.Stale)) {
+			return entry, err
+		}
+
+		there, err := ufs.StatAs(ctx, at.Store, at.Rel, false)
+		if understore.IsAbsent(err) {
+			condition = ufs.Condition{Absent: true}
+			continue
+		} else if err == nil {
+			err = checkReplace(r, plan.File, at, there)
+		}
+		if err != nil {
+			return ufs.Entry{}, err
+		}
+		condition = ufs.Condition{Fingerprint: there.Fingerprint}
 	}
-	if err != nil {
-		return false, dfs.Wrap(err, "complete: find the written object", string(written))
+	return ufs.Entry{}, dfs.Errorf(dfs.Conflict, "commit", at.Rel, "other programs keep changing it: write again")
+}
+
+// checkReplace returns an error unless r may overwrite the entry that another program has put at
+// the location of the file n.
+func checkReplace(r *namespace.Request, n *inodestore.Inode, at understore.Location, there ufs.Entry) error {
+	switch {
+	case there.Dir:
+		return dfs.Errorf(dfs.IsDirectory, "overwrite", at.Rel, "the under store has a directory with this name")
+	case there.Symlink != "":
+		return ufs.ErrIsSymlink("overwrite", at.Rel)
+	case namespace.AttributesChanged(n, there):
+		return namespace.CheckAccess(r, namespace.AsStored(n, there), namespace.PermWrite, "overwrite", at.Path())
 	}
-	if left.Dir || left.Fingerprint != fingerprint {
-		return false, dfs.Errorf(dfs.Conflict, "complete", string(written),
-			"another writer replaced the object in the under store meanwhile: write again")
-	}
-	if err := c.Evaluator.CheckOldPath(r, written, "complete"); err != nil {
-		return false, err
-	}
-	if err := c.Stores.PersistAncestors(ctx, r.Lock, at, at.Path()); err != nil {
-		return false, err
-	}
-	if err = at.Store.Rename(ctx, rel, at.Rel, ufs.RenameOptions{}); dfs.IsKind(err, dfs.NotFound) {
-		return false, nil
-	}
-	return err == nil, dfs.Wrap(err, "complete: follow the rename in the under store", string(written))
+	return nil
+}
+
+// timeoutOf returns the timeout for an operation that continues after its caller gives up. For a
+// CompleteFile, it includes the time that an object store may need to assemble the parts.
+func timeoutOf(op *proto.Operation) time.Duration {
+	return understore.OperationTimeout + ufs.RenameTime(op.GetCompleteFile().GetLength())
 }

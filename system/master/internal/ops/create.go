@@ -32,12 +32,7 @@ func createFile(
 func evaluateCreate(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.CreateFile,
 ) (*proto.Result, error) {
-	write := c.Stores.Writes.Snapshot(p, c.State.Mounts())
 	out, err := c.Evaluator.Create(ctx, r, p, op)
-	if n := out.Inode; err == nil && n != nil && writesThrough(op) &&
-		(n.LastVersion == 1 || (n.LastVersion == 2 && understore.AwaitsContent(n))) {
-		c.Stores.Writes.Add(dfs.FileVersion{Inode: n.ID, Version: n.LastVersion}, write)
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -54,8 +49,8 @@ func evaluateCreate(
 	})
 }
 
-// writesThrough reports whether a worker will write the content of op to the under store before the
-// file is completed.
+// writesThrough reports whether the content of op reaches the under store when the file is
+// completed.
 func writesThrough(op *proto.CreateFile) bool {
 	t := dfs.WriteType(op.WriteType)
 	return !op.Empty && t != dfs.WriteMustCache && t != dfs.WriteAsyncThrough
@@ -65,7 +60,7 @@ func writesThrough(op *proto.CreateFile) bool {
 type createPlan struct {
 	discover   bool // look for an entry that another program has created at the path
 	refresh    bool // sync the existing file that is about to be overwritten
-	loadStored bool // look for an object that an earlier direct write has left, or failed to replace
+	loadStored bool // look for the object that made an earlier write of a new, empty file fail
 	parents    bool // create the ancestors in the store, with their owners and modes
 	symlink    bool // create a symbolic link in the store
 }
@@ -95,24 +90,25 @@ func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
 	syncs := mount.Interval() >= 0
 	through := writesThrough(op)
 
-	// Sync an existing file first, because an overwrite that is persisted later must know which
-	// under-store object it will replace.
-	plan.refresh = n != nil && syncs && (mount.POSIX || !through) && op.Overwrite && n.Persist == dfs.Persisted
+	// An atomic write-through to an object store finds out what it replaces when it commits. Any
+	// other write must know that now, or a sync would take the store's object for a competing write.
+	looksFirst := syncs && (mount.POSIX || !through || !op.Atomic || !op.Overwrite)
+	conditional := through && op.IfInode != 0 && !mount.POSIX
+	plan.refresh = n != nil && looksFirst && !conditional && op.Overwrite && n.Persist == dfs.Persisted
 	if cacheOnly {
 		return plan
 	}
 
-	// A write-through that may replace an object does not depend on whether there is one.
-	plan.discover = n == nil && syncs && (!through || !op.Overwrite || mount.POSIX || missing > 1)
+	plan.discover = n == nil && (looksFirst || (syncs && missing > 1))
 	plan.loadStored = n != nil && op.Overwrite && mayHaveStoredContent(n)
-	plan.parents = mount.POSIX && (through || op.Symlink != "") && (missing > 1 || deepest.Persist != dfs.Persisted)
+	plan.parents = mount.POSIX && ((through && !op.Atomic) || op.Symlink != "") &&
+		(missing > 1 || deepest.Persist != dfs.Persisted)
 	plan.symlink = op.Symlink != ""
 	return plan
 }
 
-// createThrough creates a file after consulting the under store. A worker writes the content later.
-// For a new file, the worker's write fails if the path exists, so it cannot replace an entry that
-// another program creates after this point.
+// createThrough creates a file after consulting the under store. The content is committed later,
+// on a condition, so it cannot replace by accident what another program creates after this point.
 func createThrough(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.CreateFile,
 ) (*proto.Result, error) {

@@ -19,7 +19,7 @@
 // A write-through mutation locks its paths, checks that it is allowed, logs an intent, changes the
 // under store, and finally changes the namespace. This order gives the following guarantees:
 //
-//   - A file is marked persisted only with a fingerprint that the leader has read from the store.
+//   - A file is marked persisted only with the fingerprint from the store's reply to its commit.
 //   - A crash can leave the store ahead of the namespace, but never behind. The next leader
 //     finishes the mutation before it serves requests (intent.go).
 //   - Whatever a removal or rename takes away is gone from the store too, including older versions,
@@ -37,6 +37,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/accesstime"
 	"github.com/forebay/forebay/system/master/internal/blockmanager"
 	"github.com/forebay/forebay/system/master/internal/coherence"
+	"github.com/forebay/forebay/system/master/internal/commit"
 	"github.com/forebay/forebay/system/master/internal/leadership"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/replication"
@@ -50,8 +51,8 @@ import (
 // maxBlocking limits the operations that wait for under stores at a time.
 const maxBlocking = 256
 
-// Config holds the components that operations use. Secrets and HasReceipt are needed only if the
-// cluster authenticates its callers.
+// Config holds the components that operations use. Secrets is needed only if the cluster
+// authenticates its callers.
 type Config struct {
 	Stores    *understore.Manager
 	Blocks    *blockmanager.Manager
@@ -60,8 +61,7 @@ type Config struct {
 	HotFiles  *replication.HotFiles
 	Accesses  *accesstime.Recorder
 	Secrets   *security.Sealer
-	// HasReceipt reports whether a worker has written an object for a user.
-	HasReceipt func(*security.Principal, security.Object, []byte) bool
+	Commits   *commit.Committer
 	// BlockSizeBytes is the default block size of new files.
 	BlockSizeBytes int64
 }

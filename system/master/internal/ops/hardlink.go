@@ -22,10 +22,6 @@ func linkFile(ctx context.Context, c *call, r namespace.Request, op *proto.LinkF
 		return nil, err
 	}
 
-	// Once the file has another link, removing the first one moves the file to the other path.
-	c.Stores.Writes.RecordMove()
-	defer c.Stores.Writes.RecordMove()
-
 	if !c.Stores.Known(to) || c.Stores.MayHideEntry(to) {
 		if err := c.mayBlock(); err != nil {
 			return nil, err

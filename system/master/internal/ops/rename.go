@@ -27,9 +27,6 @@ func rename(ctx context.Context, c *call, r namespace.Request, op *proto.Rename)
 			"%q overlaps the source in the under store, through another mount: choose another target", to)
 	}
 
-	c.Stores.Writes.RecordMove()
-	defer c.Stores.Writes.RecordMove()
-
 	onlyVersion(&r, op.Inode, op.Version)
 	if r.Lock == nil && c.Stores.Known(from) && c.Stores.Known(to) && !(op.NoReplace && c.Stores.MayHideEntry(to)) {
 		try := r

@@ -117,13 +117,14 @@ func routeWrite(v *view, op *proto.RouteWrite) (*proto.Result, error) {
 		return nil, err
 	}
 
-	route := &proto.Route{Header: headerOf(s), Replicas: 1, Blocks: []*proto.BlockRoute{{Index: op.Block}}}
+	route := &proto.Route{
+		Header: &proto.WriteHeader{File: refOf(s)}, Replicas: 1, Blocks: []*proto.BlockRoute{{Index: op.Block}},
+	}
 	h := route.Header
 	h.WriteType = op.WriteType
 	switch dfs.WriteType(op.WriteType) {
 	case dfs.WriteThrough, dfs.WriteCacheThrough:
-		route.Staged = s.Version > 1
-		h.ToUfs, h.Exclusive = true, s.Unpublished && !route.Staged
+		h.ToUfs = true
 	case dfs.WriteAsyncThrough:
 		route.Replicas = max(s.ReplicationDurable, 1)
 	}

@@ -23,17 +23,9 @@ func refOf(s *proto.FileStatus) *proto.FileRef {
 	}
 }
 
-// writeToken returns the token for writing the version that s describes. Only the first version of
-// a file that was created to overwrite any object may replace one. Later versions are staged, and
-// the leader moves them into place.
+// writeToken returns the token for writing the version that s describes.
 func writeToken(signer security.Signer, s *proto.FileStatus) []byte {
-	return signer.Write(headerOf(s), s.Version <= 1 && !s.Unpublished)
-}
-
-// headerOf returns the fields of a WriteHeader that a client derives from s.
-func headerOf(s *proto.FileStatus) *proto.WriteHeader {
-	mode := dfs.ACLIn(s.Xattr, dfs.ACLXattr).Plain(s.Mode)
-	return &proto.WriteHeader{File: refOf(s), Mode: mode, Owner: s.Owner, Group: s.Group}
+	return signer.Write(&proto.WriteHeader{File: refOf(s)})
 }
 
 // renewTokens implements proto.RenewTokens.
@@ -119,18 +111,13 @@ func (v *view) renewWrite(h *proto.WriteHeader) ([]byte, error) {
 	s, err := v.openWrite(h.File.GetInode(), h.File.GetVersion())
 	if err != nil {
 		return nil, err
-	} else if token := v.req.Signer().RenewWrite(h, hasMoved(h.File, s)); token != nil {
+	} else if token := v.req.Signer().RenewWrite(h); token != nil {
 		return token, nil
 	}
 	// The token was lost, or its key was dropped. Issue a token for the file's current status. If
-	// the file has been renamed or its attributes have changed, that token does not match the
-	// writer's header, and the write fails.
+	// the file has been renamed, that token does not match the writer's header, and the write
+	// fails.
 	return writeToken(v.req.Signer(), s), nil
-}
-
-// hasMoved reports whether s and f differ in their under-store mount or path.
-func hasMoved(f *proto.FileRef, s *proto.FileStatus) bool {
-	return f.GetMountId() != s.MountId || f.GetUfsPath() != s.UfsPath
 }
 
 // openWrite returns the status of a version that the caller is writing.

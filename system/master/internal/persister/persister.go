@@ -2,7 +2,6 @@
 package persister
 
 import (
-	"fmt"
 	"sync"
 	"time"
 
@@ -10,11 +9,11 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/blockmanager"
+	"github.com/forebay/forebay/system/master/internal/commit"
 	"github.com/forebay/forebay/system/master/internal/leadership"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
-	"github.com/forebay/forebay/system/ufs"
 )
 
 var buggifySmallPage = host.NewBuggify("the persist queue is read one file at a time")
@@ -36,20 +35,18 @@ const (
 // starts empty in each epoch.
 //
 // A file leaves the queue only in the entry that marks it persisted or removes it, so a failover
-// can repeat a write but cannot lose one. Workers write staged objects. Only the leader renames one
-// to its file's path, and only if that version is still current, so a late write never replaces
-// newer content.
+// can repeat a write but cannot lose one. A worker only prepares a version. The leader commits it
+// if it is still current, as package commit describes.
 type Persister struct {
 	*leadership.Epoch
 	blocks  *blockmanager.Manager
 	stores  *understore.Manager
 	results *host.Semaphore
-	nonce   uint64 // makes the names of temporary objects unique among leaders and clusters
+	commits *commit.Committer
 
-	mu       sync.Mutex
-	commands uint64 // counts commands, so that each gets its own temporary object name
-	cursor   dfs.InodeID
-	round    uint64
+	mu     sync.Mutex
+	cursor dfs.InodeID
+	round  uint64
 	// The files in the persist queue; startPage removes those that have left it.
 	attempts map[dfs.InodeID]*attempt
 }
@@ -67,10 +64,12 @@ type attempt struct {
 }
 
 // New returns a Persister with no outstanding commands.
-func New(epoch *leadership.Epoch, blocks *blockmanager.Manager, stores *understore.Manager) *Persister {
+func New(
+	epoch *leadership.Epoch, blocks *blockmanager.Manager, stores *understore.Manager, commits *commit.Committer,
+) *Persister {
 	return &Persister{
 		Epoch: epoch, blocks: blocks, stores: stores, results: host.NewSemaphore(epoch.Host, maxPersistResults),
-		nonce: epoch.Host.Rand().Uint64(), attempts: map[dfs.InodeID]*attempt{},
+		commits: commits, attempts: map[dfs.InodeID]*attempt{},
 	}
 }
 
@@ -197,14 +196,10 @@ func (p *Persister) assign(file namespace.File) bool {
 
 	state.worker = worker
 	state.until = now.Add(Lease)
-	p.commands++
 	p.blocks.Workers.Enqueue(worker, &proto.WorkerCommand{
 		Action: proto.WorkerCommand_PERSIST, Inode: uint64(file.Inode.ID), Version: file.Inode.Version,
 		MountId: uint64(mount.ID),
 		UfsPath: rel, Length: file.Inode.Length, BlockSize: file.Inode.BlockSize,
-		Mode:  dfs.ACLIn(file.Inode.Xattr, dfs.ACLXattr).Plain(file.Inode.Mode),
-		Owner: file.Inode.Owner, Group: file.Inode.Group,
-		Staged: ufs.Staged(fmt.Sprintf("%x-%x-%x-%x", p.nonce, uint64(file.Inode.ID), file.Inode.Version, p.commands)),
 	})
 	return true
 }

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/commit"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
@@ -17,8 +17,6 @@ import (
 )
 
 var probeLatePersist = host.NewProbe("a stale persist result is discarded")
-
-var errBeingWritten = errors.New("the file is being written")
 
 // Report processes a worker's persist results in the background. It blocks while maxPersistResults
 // are being processed, and fails only if ctx ends. If a result is not processed, its file is
@@ -36,13 +34,15 @@ func (p *Persister) Report(ctx context.Context, results []*proto.PersistResult) 
 	return nil
 }
 
-// finish handles one persist result. On success it moves the written object into place. On failure
+// finish handles one persist result. On success it commits the prepared write. On failure
 // it schedules a retry with exponential backoff. Retries never stop, because a full store may get
 // space again.
 func (p *Persister) finish(res *proto.PersistResult) {
 	id := dfs.InodeID(res.Inode)
 	err := rpc.ErrorFromProto(res.Error)
-	if err == nil {
+	if err == nil && res.Prepared == nil {
+		err = dfs.Errorf(dfs.InvalidArgument, "persist", res.UfsPath, "the worker's result names no prepared write")
+	} else if err == nil {
 		err = p.publish(res)
 	}
 
@@ -58,10 +58,6 @@ func (p *Persister) finish(res *proto.PersistResult) {
 		delete(p.attempts, id)
 		return
 	}
-	if errors.Is(err, errBeingWritten) {
-		state.worker, state.until = "", time.Time{}
-		return
-	}
 
 	state.failures++
 	state.worker = ""
@@ -72,27 +68,12 @@ func (p *Persister) finish(res *proto.PersistResult) {
 		state.failures, "error", err)
 }
 
-// publish renames the temporary (staged) object that a worker has written to its file's path, and
-// marks the file persisted. If the file has changed since the PERSIST command, it removes the
-// object instead.
-//
-// It confirms leadership under the path lock, because a deposed leader could be unaware of a newer
-// version. A crash between the rename and the journal entry leaves the file queued, so the file is
-// written again.
+// publish commits the write that a worker has prepared, and marks the file persisted. If the file
+// has changed since the PERSIST command, it discards the write instead.
 func (p *Persister) publish(res *proto.PersistResult) error {
-	mount := p.State.Mounts().ByID(dfs.MountID(res.MountId))
-	if mount == nil {
-		return nil // The store was unmounted and must not be changed.
-	}
-
-	if !ufs.IsStaged(res.Staged) {
-		return dfs.Errorf(dfs.InvalidArgument, "publish", res.UfsPath,
-			"the worker reported %q, which is not a staged object", res.Staged)
-	}
-
-	path, err := dfs.ParsePath(string(mount.Path) + "/" + res.UfsPath)
-	if err != nil {
-		return err
+	path, err := p.pathOf(res)
+	if path == "" {
+		return err // Without an error, the store was unmounted and must not be changed.
 	}
 
 	lock, err := p.Evaluator.LockPaths(p.Ctx, path)
@@ -100,45 +81,89 @@ func (p *Persister) publish(res *proto.PersistResult) error {
 		return err
 	}
 	defer lock.Unlock()
+	return p.publishLocked(lock, res, false)
+}
 
-	at, err := p.stores.Locate(p.Ctx, path)
-	if err != nil {
-		return err
+func (p *Persister) pathOf(res *proto.PersistResult) (dfs.Path, error) {
+	mount := p.State.Mounts().ByID(dfs.MountID(res.MountId))
+	if mount == nil {
+		return "", nil
 	}
+	return dfs.ParsePath(string(mount.Path) + "/" + res.UfsPath)
+}
 
-	if err := p.ReadIndex.Wait(p.Ctx); err != nil {
-		return err
-	}
+// Recover locks the paths of the files that an earlier leader was committing, and continues those
+// commits in the background. Call it before serving requests, and after the executor's Recover.
+func (p *Persister) Recover(ctx context.Context) error {
+	intents, err := p.State.PersistIntents()
+	for _, res := range intents {
+		atOnce, cancel := p.Host.WithCancel(ctx)
+		cancel() // The old leader held all these locks together, so they cannot conflict.
 
-	staged := at.FindStaged(p.Ctx, res.Staged, at.Rel)
-	n, err := p.Evaluator.CheckPersisted(path, dfs.InodeID(res.Inode), res.Version)
-	if dfs.IsKind(err, dfs.Stale) || (err == nil && n.Persist == dfs.Persisted) {
-		probeLatePersist.Reached(p.Host)
-		if err == nil { // A duplicate result; the worker may evict the file.
-			p.blocks.Send(n, res.Version, persistedCommand(res))
+		var lock *namespace.PathLock
+		if path, _ := p.pathOf(res); path != "" {
+			lock, _ = p.Evaluator.LockPaths(atOnce, path)
 		}
-		return understore.RemoveIfExists(p.Ctx, at.Store, staged)
+		if lock == nil {
+			p.Evaluator.DropPersistIntent(ctx, nil, dfs.InodeID(res.Inode))
+			continue
+		}
+
+		p.Go("resume-persist", func() {
+			defer lock.Unlock()
+			_ = p.publishLocked(lock, res, true) // After an error the file stays in the queue.
+		})
+	}
+	return err
+}
+
+// publishLocked is publish under the path lock. resumed is set if an intent exists.
+func (p *Persister) publishLocked(lock *namespace.PathLock, res *proto.PersistResult, resumed bool) error {
+	path, id := lock.Paths()[0], dfs.InodeID(res.Inode)
+	ctx, cancel := p.Host.WithTimeout(p.Ctx, understore.OperationTimeout+ufs.RenameTime(res.Length))
+	defer cancel()
+	defer func() {
+		if p.Ctx.Err() == nil { // Otherwise the next leader continues.
+			p.Evaluator.DropPersistIntent(p.Ctx, lock, id)
+		}
+	}()
+
+	at, err := p.stores.Locate(ctx, path)
+	if err != nil || at.Store == nil {
+		return err
 	}
 
+	write := commit.Write{
+		Prepared: res.Prepared, File: dfs.FileVersion{Inode: id, Version: res.Version}, Length: res.Length, At: at,
+		Resumed: resumed,
+	}
+	n, err := p.stillQueued(ctx, path, res)
+	if n == nil {
+		p.commits.Discard(write)
+		return err
+	}
+
+	k, err := p.commits.Begin(ctx, write)
 	if err != nil {
 		return err
 	}
-	if err := p.State.CheckPersistHold(n.ID); err != nil { // The command is from before the restore.
-		return cmp.Or(understore.RemoveIfExists(p.Ctx, at.Store, staged), err)
-	}
-	if n.Writing && understore.AwaitsContent(n) {
-		// The open write may be a direct one, which would fail if the empty object took the path.
-		return cmp.Or(understore.RemoveIfExists(p.Ctx, at.Store, staged), errBeingWritten)
+	defer k.Close()
+
+	res.Prepared.Fingerprint = k.Fingerprint
+	entry, err := p.install(ctx, lock, at, k, res, n)
+	switch {
+	case k.MayBeStored: // Whatever the store has at this path may be this file from now on.
+		return errors.Join(err, p.Evaluator.SetUnpublished(p.Ctx, lock, path, id, false))
+	case dfs.IsKind(err, dfs.AlreadyExists):
+		return p.conflict(lock, at, n)
+	case err != nil:
+		return dfs.Wrap(err, "persist", string(path))
 	}
 
-	entry, err := p.install(lock, at, staged, n)
-	if dfs.IsKind(err, dfs.AlreadyExists) {
-		return errors.Join(p.conflict(lock, at, n), understore.RemoveIfExists(p.Ctx, at.Store, staged))
+	if err := p.Evaluator.SetPersisted(p.Ctx, lock, path, id, res.Version, entry); dfs.IsKind(err, dfs.Stale) {
+		// A newer version was completed meanwhile. It replaces this one.
+		return p.Evaluator.SetUnpublished(p.Ctx, lock, path, id, false)
 	} else if err != nil {
-		return err
-	}
-
-	if err := p.Evaluator.SetPersisted(p.Ctx, lock, path, dfs.InodeID(res.Inode), res.Version, entry); err != nil {
 		return err
 	}
 
@@ -146,38 +171,70 @@ func (p *Persister) publish(res *proto.PersistResult) error {
 	return nil
 }
 
-// install renames a temporary object to the under-store path of the file n, and returns the store's
-// entry at that path. If another program has written to the path since n was created or
-// overwritten, install returns AlreadyExists and replaces nothing.
-func (p *Persister) install(
-	lock *namespace.PathLock, at understore.Location, staged string, n *inodestore.Inode,
-) (ufs.Entry, error) {
-	const op = "publish"
-	ctx := p.Ctx
-	before, err := at.Store.Stat(ctx, at.Rel)
-	switch {
-	case err == nil && n.Unpublished:
-		return before, ufs.ErrExists(op, at.Rel)
-	case err == nil && p.State.Outdated(n, at.Path(), before):
-		return before, cmp.Or(p.Evaluator.SetUnpublished(ctx, lock, at.Path(), n.ID, true), ufs.ErrExists(op, at.Rel))
-	case err != nil && !understore.IsAbsent(err):
-		return before, dfs.Wrap(err, op, at.Rel)
+// stillQueued returns the file at path if it still waits for the version in res, and otherwise nil.
+func (p *Persister) stillQueued(
+	ctx context.Context, path dfs.Path, res *proto.PersistResult,
+) (*inodestore.Inode, error) {
+	if err := p.ReadIndex.Wait(ctx); err != nil { // A deposed leader could be unaware of a newer version.
+		return nil, err
 	}
 
-	o := ufs.RenameOptions{Replaces: before.Fingerprint}
-	if err := p.stores.RenameStaged(ctx, lock, at, staged, n, o); err != nil {
-		return before, dfs.Wrap(err, op, at.Rel)
+	n, err := p.Evaluator.CheckPersisted(path, dfs.InodeID(res.Inode), res.Version)
+	if dfs.IsKind(err, dfs.Stale) || (err == nil && n.Persist == dfs.Persisted) {
+		probeLatePersist.Reached(p.Host)
+		if err == nil { // A duplicate result; the worker may evict the file.
+			p.blocks.Send(n, res.Version, persistedCommand(res))
+		}
+		return nil, nil
 	}
 
-	e, err := at.Store.Stat(ctx, at.Rel)
+	if err == nil {
+		err = p.State.CheckPersistHold(n.ID) // The command may be from before a restore.
+	}
 	if err != nil {
-		return e, dfs.Wrap(err, op, at.Rel)
+		return nil, err
 	}
-	if e.Size >= 0 && e.Size != n.Length {
-		return e, dfs.Errorf(dfs.Unavailable, op, at.Rel, "the store has %d bytes of %d: it will be written again",
-			e.Size, n.Length)
+	return n, nil
+}
+
+// install commits the file n, and returns its entry in the store. If another program has written to
+// the path since n was created or overwritten, install returns AlreadyExists and replaces nothing.
+func (p *Persister) install(
+	ctx context.Context, lock *namespace.PathLock, at understore.Location, k *commit.Commit,
+	res *proto.PersistResult, n *inodestore.Inode,
+) (ufs.Entry, error) {
+	before, err := at.Store.Stat(ctx, at.Rel)
+	if err != nil && !understore.IsAbsent(err) {
+		return before, err
 	}
-	return at.ApplyAttributes(ctx, n, e)
+
+	condition := ufs.Condition{Absent: err != nil, Fingerprint: before.Fingerprint}
+	foreign := err == nil && (k.Fingerprint == "" || k.Fingerprint != before.Fingerprint) &&
+		(n.Unpublished || before.Dir || before.Symlink != "" || p.State.Outdated(n, at.Path(), before))
+	if foreign && !k.Resumed() {
+		return before, cmp.Or(p.Evaluator.SetUnpublished(ctx, lock, at.Path(), n.ID, true), ufs.ErrExists("persist", at.Rel))
+	} else if foreign { // The object may be the earlier leader's commit, which the worker can tell.
+		condition = ufs.Condition{Absent: true}
+	}
+
+	if err := p.stores.PersistAncestors(ctx, lock, at, at.Path()); err != nil {
+		return before, err
+	}
+	if err := p.Evaluator.LogPersistIntent(ctx, lock, res); err != nil {
+		return before, err
+	}
+
+	e, err := k.Run(ctx, namespace.PlainAttributes(n), condition)
+	if dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.Stale) {
+		return e, dfs.Errorf(dfs.Conflict, "persist", at.Rel, "another program has just changed it")
+	} else if err != nil {
+		return e, err
+	}
+
+	if applied, err := at.ApplyAttributes(ctx, n, e); err == nil {
+		e = applied // Otherwise the inode records the attributes that the store has.
+	}
+	return e, nil
 }
 
 // conflict handles an unpersisted file whose under-store path another program has written to. An

@@ -29,7 +29,6 @@ const maxTries = 256
 type Manager struct {
 	*leadership.Epoch
 	Syncer *metasync.Syncer
-	Writes DirectWrites
 
 	bursts    bursts
 	demand    *demand

@@ -230,6 +230,16 @@ func (r *Registry) AllReported() bool {
 	return len(r.workers) > 0
 }
 
+// Address returns the address of a live worker, and otherwise "".
+func (r *Registry) Address(id dfs.WorkerID) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if w := r.workers[id]; w != nil && w.live {
+		return w.info.Address
+	}
+	return ""
+}
+
 // List returns all known workers, ordered by ID.
 func (r *Registry) List() []*proto.WorkerInfo {
 	r.mu.Lock()

@@ -15,13 +15,13 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
-	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/plan"
 	"github.com/forebay/forebay/system/worker/internal/hotness"
 	"github.com/forebay/forebay/system/worker/internal/missratio"
+	"github.com/forebay/forebay/system/worker/internal/prepared"
 )
 
 // buggifyReadFails lets the simulator check that clients fail over to another worker.
@@ -37,8 +37,6 @@ type Config struct {
 	// FDServer passes file descriptors to local clients that lack permission to open the store's
 	// files. If it is nil, those clients use Read.
 	FDServer host.FDServer
-	// Receipt, if not nil, returns the WriteResponse.receipt for the caller of an RPC.
-	Receipt func(context.Context, security.Object) []byte
 	// MissRatio, if not nil, receives every read except NO_CACHE reads.
 	MissRatio *missratio.Estimator
 	// MaxReads and MaxWrites limit concurrent streams; further streams wait. The defaults are 4096
@@ -61,6 +59,8 @@ type Server struct {
 	traces   traces
 	traffic  traffic
 
+	// Prepared holds the writes that wait for the leader's commit.
+	Prepared *prepared.Table
 	// Counters may be read at any time.
 	Counters Counters
 
@@ -90,11 +90,16 @@ func New(h host.Host, c Config) *Server {
 	return &Server{
 		h: h, c: c, reads: host.NewSemaphore(h, c.MaxReads), writes: host.NewSemaphore(h, c.MaxWrites),
 		planner: plan.New(h, c.Store, c.Fetcher.PrefetchUnread), traffic: traffic{taken: h.Now()},
+		Prepared: prepared.NewTable(h),
 	}
 }
 
-// Close stops prefetching for plans. Call it before closing the fetcher.
-func (s *Server) Close() { s.planner.Close() }
+// Close stops prefetching for plans, and discards the prepared writes. Call it before closing the
+// fetcher.
+func (s *Server) Close() {
+	s.planner.Close()
+	s.Prepared.Close()
+}
 
 // noteRead records that a client reads a file at an offset.
 func (s *Server) noteRead(file *proto.FileRef, offset int64) {

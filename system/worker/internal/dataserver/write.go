@@ -9,14 +9,20 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
-	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
+	"github.com/forebay/forebay/system/worker/internal/prepared"
 )
 
-// Write implements proto.DataServer. A successful response acknowledges that the data is stored as
-// its write type requires. After an error the client must not rely on any of the data, and may
-// retry with a new stream.
+// Commit implements proto.DataServer.
+func (s *Server) Commit(ctx context.Context, q *proto.CommitRequest) (*proto.CommitResponse, error) {
+	response, err := s.Prepared.Commit(ctx, q)
+	return response, rpc.ToStatus(err)
+}
+
+// Write implements proto.DataServer. A successful response acknowledges that the data is cached or
+// prepared, as its write type requires. After an error the client must not rely on any of the data,
+// and may retry with a new stream.
 func (s *Server) Write(stream grpc.ClientStreamingServer[proto.WriteRequest, proto.WriteResponse]) error {
 	response, err := s.write(stream)
 	if err != nil {
@@ -54,7 +60,7 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 	if err != nil {
 		return nil, err
 	}
-	// abort does nothing after a successful commit.
+	// abort does nothing after a successful finish.
 	defer u.abort()
 
 	for !page.Last {
@@ -76,7 +82,7 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 		}
 		s.Counters.WriteBytes.Add(u.received - received)
 	}
-	return u.commit(ctx)
+	return u.finish(ctx)
 }
 
 // recvError converts an error from RecvMsg. EOF before the last message means that the client
@@ -106,7 +112,7 @@ type upload struct {
 }
 
 // begin validates the header and opens the writers. It opens the cache writer first, so that a
-// conflicting block size is rejected before anything is created in the under store.
+// conflicting block size is rejected before the under store is used.
 func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*upload, error) {
 	if header == nil || header.File == nil {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "write", "",
@@ -143,24 +149,7 @@ func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (w ufs.W
 		return nil, dfs.Wrap(err, "write", path)
 	}
 
-	o := ufs.CreateOptions{
-		Mode: header.Mode, Owner: header.Owner, Group: header.Group, Exclusive: header.Exclusive,
-		// The leader looked for the path when it created the file. If that lookup failed, a
-		// directory of this name goes undetected, but an object is still not replaced.
-		Checked: !header.Resent,
-	}
-
-	if header.Staged != 0 {
-		w, _, err = ufs.CreateStaged(ctx, store,
-			ufs.StagedWrite(header.File.Inode, header.File.Version, header.Staged), path, o)
-	} else {
-		w, err = store.Create(ctx, path, o)
-		if header.Resent && dfs.IsKind(err, dfs.AlreadyExists) {
-			// An earlier attempt of this write may have created the object, so succeed if it has
-			// the same content.
-			w, err = ufs.Compare(ctx, store, path)
-		}
-	}
+	w, err = store.Create(ctx, path, ufs.CreateOptions{})
 	return w, dfs.Wrap(err, "write", path)
 }
 
@@ -225,44 +214,35 @@ func (u *upload) persisted() bool {
 	return u.ufs != nil || t == dfs.WriteCacheThrough || t == dfs.WriteThrough
 }
 
-// commit commits to the under store first, so that the cache never holds data marked as persisted
-// that the under store lacks. A crash between the two commits leaves an uncached object, and the
-// client may retry.
-func (u *upload) commit(ctx context.Context) (*proto.WriteResponse, error) {
+// finish commits the cached data and prepares the data for the under store. The cache may mark the
+// data as persisted already, because nobody reads this version before the leader has committed it.
+func (u *upload) finish(ctx context.Context) (*proto.WriteResponse, error) {
 	response := &proto.WriteResponse{Length: u.received}
-	if u.ufs != nil {
-		e, err := u.ufs.Commit(ctx)
-		if err != nil {
-			return nil, dfs.Wrap(err, "write", u.name)
-		}
-
-		response.Fingerprint = e.Fingerprint
-		if f := u.header.File; u.s.c.Receipt != nil && u.header.Staged == 0 {
-			response.Receipt = u.s.c.Receipt(ctx, security.Object{
-				File: dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version}, Mount: dfs.MountID(f.MountId),
-				Path: f.UfsPath, Length: u.received, Fingerprint: e.Fingerprint,
-			})
-		}
+	var err error
+	if u.cache != nil {
+		response.Blocks, err = u.cache.Commit(ctx, u.persisted())
 	}
-
-	if u.cache == nil {
-		return response, nil
-	}
-
-	blocks, err := u.cache.Commit(ctx, u.persisted())
-	if err != nil && !u.cacheIsOptional() {
-		return nil, err
+	if u.ufs == nil {
+		return response, err
 	}
 	if err != nil {
 		u.dropCache(err)
 	}
 
-	// If the optional cache commit failed, blocks is nil and the write still succeeds.
-	response.Blocks = blocks
+	f := u.header.File
+	response.Prepared, err = u.s.Prepared.Add(ctx, prepared.Write{
+		Writer: u.ufs, File: dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version},
+		Mount: dfs.MountID(f.MountId), Length: u.received,
+	})
+	if err != nil {
+		return nil, dfs.Wrap(err, "write", u.name)
+	}
+
+	u.ufs = nil
 	return response, nil
 }
 
-// abort discards uncommitted data. It is safe to call after commit.
+// abort discards what finish has not committed or handed over.
 func (u *upload) abort() {
 	if u.cache != nil {
 		u.cache.Abort()

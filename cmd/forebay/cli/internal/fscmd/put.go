@@ -44,7 +44,7 @@ func (f *CopyFlags) register(cmd *cobra.Command, writes bool) {
 
 // Options converts the flags to client options. Unset flags use the client's configuration.
 func (f *CopyFlags) Options() ([]client.CreateOption, error) {
-	var opts []client.CreateOption
+	opts := []client.CreateOption{client.WithAtomic()}
 	if f.WriteType != "" {
 		t, err := dfs.ParseWriteType(f.WriteType)
 		if err != nil {

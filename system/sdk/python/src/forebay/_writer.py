@@ -1,7 +1,6 @@
 """Writes one version of a file to the workers that the leader names."""
 
 import asyncio
-import secrets
 import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -15,6 +14,7 @@ from forebay._reader import FAILS_OVER, OpenFile, Reader
 
 _PAGE_BYTES = 1 << 20
 _MEMORY_BYTES = 16 << 20
+_PREPARE_ATTEMPTS = 3
 
 
 @dataclass(frozen=True)
@@ -40,7 +40,6 @@ class Writer:
         self._segment = tempfile.SpooledTemporaryFile(_MEMORY_BYTES)
         self._start = self.length = 0  # the offsets at which the segment begins and ends
         self._source: Message = None  # the persisted file that precedes the segment
-        self._sent_last = False  # the last attempt may have reached the under store
         self._complete = pb.CompleteFile()
         self._keep_alive: asyncio.Task[None] | None = None
 
@@ -54,7 +53,7 @@ class Writer:
                 mode = "x"
         request = pb.CreateFile(
             path=path, mode=0o644, recursive=True, overwrite=mode != "x", block_size=self._options.block_size,
-            replication_durable=self._options.replicas,
+            replication_durable=self._options.replicas, atomic=base is None,
         )  # fmt: skip
         if base:
             request.path, request.if_inode, request.if_version = base.status.path, base.ref.inode, base.ref.version
@@ -93,16 +92,26 @@ class Writer:
     async def close(self) -> None:
         """Stores the rest of the data and publishes the file. After an error, the file is unchanged."""
         try:
-            if self._through or self.length > self._start:
-                await self._send_segment()
-            done, s = self._complete, self._status
-            done.inode, done.version, done.path = s.id, s.version, done.path or s.path
-            done.length, done.write_type = self.length, self._write_type
-            await self._masters.mutate(complete_file=done, slow=done.staged != 0)
+            for attempts_left in reversed(range(_PREPARE_ATTEMPTS)):
+                try:
+                    await self._finish()
+                    break
+                except ForebayError as e:  # A worker can lose a write-through before it is committed.
+                    if e.kind != "DATA_LOST" or not self._through or attempts_left == 0:
+                        raise
+                    del self._complete.blocks[:]
         except BaseException:
             await self.abort()
             raise
         self._release()
+
+    async def _finish(self) -> None:
+        if self._through or self.length > self._start:
+            await self._send_segment()
+        done, s = self._complete, self._status
+        done.inode, done.version, done.path = s.id, s.version, done.path or s.path
+        done.length, done.write_type = self.length, self._write_type
+        await self._masters.mutate(complete_file=done, slow=self._through)
 
     async def abort(self) -> None:
         """Discards the write. It does nothing if the write has ended."""
@@ -123,7 +132,6 @@ class Writer:
     async def _send_segment(self) -> None:
         s, retry = self._status, Retry(self._masters.timeout)
         done: set[str] = set()
-        resent = False
         while True:
             block = 0 if self._through else self._start // s.block_size
             request = pb.RouteWrite(inode=s.id, version=s.version, write_type=self._write_type, block=block)
@@ -133,21 +141,19 @@ class Writer:
             replicas = max(route.replicas, self._options.replicas if self._write_type == pb.WRITE_TYPE_ASYNC_THROUGH else 1)
             failure = make_error("UNAVAILABLE", f"the write needs {replicas} live workers", s.path)
             for address in self._reader.order([address for address in ids if address not in done]):
-                header = pb.WriteHeader(staged=secrets.randbits(64) | 1 if route.staged else 0, resent=resent)
-                header.MergeFrom(route.header)
                 try:
-                    response = await self._upload(address, header)
+                    response = await self._upload(address, route.header)
                 except ForebayError as e:
                     if e.kind not in FAILS_OVER and e.kind != "NO_SPACE":
                         raise
                     self._reader.avoid(address, failure := e)
-                    resent = resent or self._sent_last
                     continue
                 done.add(address)
-                self._complete.fingerprint, self._complete.staged = response.fingerprint, header.staged
-                self._complete.receipt = response.receipt
                 for index in response.blocks:
                     self._complete.blocks.add(index=index, workers=[ids[address]])
+                if self._through:  # The segment is kept until the leader has committed it.
+                    self._complete.prepared.worker, self._complete.prepared.id = ids[address], response.prepared
+                    return
                 if len(done) >= replicas:
                     self._start = self.length
                     self._segment.seek(0)
@@ -166,11 +172,9 @@ class Writer:
         while data := self._segment.read(min(_PAGE_BYTES - offset % _PAGE_BYTES, size - offset % size)):
             yield pb.WriteRequest(offset=offset, cache=cache, crc32c=google_crc32c.value(data), data=data)
             offset += len(data)
-        self._sent_last = True
         yield pb.WriteRequest(last=True)
 
     async def _upload(self, address: str, header: Message) -> Message:
-        self._sent_last = False
         if self._source:
             self._source = (await self._masters.read(route_read=pb.RouteRead(file=self._source))).route.file
         async with self._masters.transport.call(address, "Data/Write", pb.WriteRequest, pb.WriteResponse) as stream:

@@ -10,6 +10,7 @@ import io.forebay.proto.FileRef;
 import io.forebay.proto.FileStatus;
 import io.forebay.proto.Operation;
 import io.forebay.proto.PlacedWorker;
+import io.forebay.proto.PreparedWrite;
 import io.forebay.proto.Result;
 import io.forebay.proto.Route;
 import io.forebay.proto.RouteWrite;
@@ -38,6 +39,7 @@ import java.util.zip.CRC32C;
  */
 public final class FileOutput extends OutputStream {
   private static final int PAGE_BYTES = 1 << 20;
+  private static final int PREPARE_ATTEMPTS = 3;
 
   private final ForebayClient client;
   private final Masters masters;
@@ -54,7 +56,6 @@ public final class FileOutput extends OutputStream {
   private Upload upload; // has all of the segment; null if there is none
   private final Set<String> holders = new HashSet<>(); // the workers that have committed the segment
   private int replicas = 1;
-  private boolean resent; // an attempt may have reached the under store
   private boolean closed;
   private IOException failure;
 
@@ -177,6 +178,24 @@ public final class FileOutput extends OutputStream {
     segmentStart = sent;
   }
 
+  /** Has a worker prepare the file, and the leader commit it. The worker can lose it in between. */
+  private void completeThrough() throws IOException {
+    for (int attempt = 1; ; attempt++) {
+      withFailover(fresh -> upload.commit());
+      upload = null;
+      try {
+        masters.mutate(Operation.newBuilder().setCompleteFile(complete));
+        segment.close();
+        return;
+      } catch (IOException e) {
+        if (!ForebayException.is(e, "DATA_LOST") || attempt == PREPARE_ATTEMPTS) {
+          throw e;
+        }
+        complete.clearBlocks();
+      }
+    }
+  }
+
   private interface Attempt {
     /** The upload is fresh if it has just been sent the whole segment. */
     void run(boolean fresh) throws IOException;
@@ -229,8 +248,7 @@ public final class FileOutput extends OutputStream {
     }
     for (PlacedWorker worker : masters.transport.order(route.getBlocks(0).getWorkersList())) {
       if (!tried.contains(worker.getId())) {
-        long staged = route.getStaged() ? Masters.RANDOM.nextLong() | 1 : 0;
-        return new Upload(worker, route.getHeader().toBuilder().setStaged(staged).setResent(resent).build());
+        return new Upload(worker, route.getHeader());
       }
     }
     return null;
@@ -246,10 +264,15 @@ public final class FileOutput extends OutputStream {
       if (filled > 0) {
         sendPage();
       }
-      if (writesThrough() || sent > segmentStart) {
-        commitSegment();
+      complete.setLength(sent);
+      if (writesThrough()) {
+        completeThrough();
+      } else {
+        if (sent > segmentStart) {
+          commitSegment();
+        }
+        masters.mutate(Operation.newBuilder().setCompleteFile(complete));
       }
-      masters.mutate(Operation.newBuilder().setCompleteFile(complete.setLength(sent)));
       closed = true;
       client.writes.remove(this);
     });
@@ -318,7 +341,6 @@ public final class FileOutput extends OutputStream {
     }
 
     void commit() throws IOException {
-      resent |= header.getToUfs();
       send(WriteRequest.newBuilder().setLast(true));
       WriteResponse response;
       try {
@@ -331,7 +353,9 @@ public final class FileOutput extends OutputStream {
       } catch (StatusException | InterruptedException e) {
         throw masters.transport.failed(e, worker.getAddress());
       }
-      complete.setFingerprint(response.getFingerprint()).setReceipt(response.getReceipt()).setStaged(header.getStaged());
+      if (header.getToUfs()) {
+        complete.setPrepared(PreparedWrite.newBuilder().setWorker(worker.getId()).setId(response.getPrepared()));
+      }
       for (int index : response.getBlocksList()) {
         complete.addBlocks(BlockLocations.newBuilder().setIndex(index).addWorkers(worker.getId()));
       }

@@ -161,7 +161,7 @@ final class Masters implements Closeable {
   /** Executes a mutation exactly once, or throws an error that says that its outcome is unknown. */
   Result mutate(Operation.Builder operation) throws IOException {
     // These may make an object store copy or delete a whole tree.
-    boolean slow = operation.hasRename() || operation.getRemove().getRecursive() || operation.getCompleteFile().getStaged() != 0;
+    boolean slow = operation.hasRename() || operation.getRemove().getRecursive() || operation.getCompleteFile().hasPrepared();
     Retry retry = new Retry(timeout);
     for (boolean attempted = false; ; ) {
       Session in = session();

@@ -1,0 +1,344 @@
+// Package commit is the leader's side of the protocol by which file contents reach an under store.
+//
+//  1. A worker prepares a version, invisibly, and holds it.
+//  2. The leader locks the file's path, and gets a ticket from the worker (Begin).
+//  3. It checks permission, quota and version, and logs an intent.
+//  4. It sends the ticket back. The worker commits on the final key, on the condition of the object
+//     that the version replaces, and returns the store's reply (Commit.Run).
+//  5. The leader logs the new version with the fingerprint from that reply, and unlocks.
+//
+// A ticket expires, and so does the attempt that it starts. If the worker does not respond, the
+// leader keeps the lock until both have, so a delayed worker cannot undo a later change. For the
+// same reason the leader uses only tickets that are older than a proof of its leadership, and a new
+// leader locks the paths of all intents before it serves requests.
+package commit
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/internal/blockmanager"
+	"github.com/forebay/forebay/system/master/internal/leadership"
+	"github.com/forebay/forebay/system/master/internal/understore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+var (
+	probeFenced  = host.NewProbe("the leader waits out a worker's commit")
+	probeRefused = host.NewProbe("the under store refuses the condition of a commit")
+)
+
+// Timing of a commit.
+const (
+	// callTimeout limits a call that cannot change the under store.
+	callTimeout = 5 * time.Second
+	// The first attempt may take firstTimeout, plus the time to send a buffered object at
+	// putBytesPerSecond. After a timeout the next one gets twice as long.
+	firstTimeout      = 6 * time.Second
+	putBytesPerSecond = 1 << 20
+	maxBufferedBytes  = 16 << 20
+	maxTimeouts       = 3
+	// fenceMargin allows for clocks that run at different rates, and for a request in transit.
+	fenceMargin = time.Second
+	retryDelay  = 100 * time.Millisecond
+	// maxCalls bounds Commit.Run if the worker's tickets keep expiring before they return.
+	maxCalls = 16
+)
+
+const op = "commit"
+
+// Committer commits prepared writes during one leadership epoch. It is safe for concurrent use.
+type Committer struct {
+	*leadership.Epoch
+	blocks *blockmanager.Manager
+	conns  *rpc.Pool
+
+	mu        sync.Mutex
+	addresses []string // those in conns
+}
+
+// New returns a Committer. The caller must close it.
+func New(epoch *leadership.Epoch, blocks *blockmanager.Manager) *Committer {
+	return &Committer{Epoch: epoch, blocks: blocks, conns: rpc.NewPool(epoch.Host, 0)}
+}
+
+// Close closes the connections to workers.
+func (c *Committer) Close() { _ = c.conns.Close() }
+
+// Write describes a prepared write and where it goes.
+type Write struct {
+	Prepared *proto.PreparedWrite
+	File     dfs.FileVersion
+	Length   int64 // bytes
+	At       understore.Location
+	// Resumed is set if an intent shows that a ticket may have been sent before.
+	Resumed bool
+}
+
+// Commit is the state of committing one write. Its user holds a lock on the write's path from Begin
+// until Close has returned.
+type Commit struct {
+	c *Committer
+	w Write
+	// Fingerprint is what the object will have, or empty if that is unknown.
+	Fingerprint string
+	// MayBeStored is set if Run has failed although the store may have the write now.
+	MayBeStored bool
+
+	ticket    uint64
+	confirmed bool // leadership was confirmed after the ticket arrived
+	committed bool
+	// fence is set while a ticket may be on its way to the worker, or in use. It ends when that can
+	// no longer be so.
+	fence       context.Context
+	cancelFence context.CancelFunc
+}
+
+// Begin starts to commit w. It returns DataLost if the worker does not have the write or does not
+// respond; nothing has changed then. The caller must log an intent between Begin and Commit.Run,
+// and call Commit.Close at the end.
+func (c *Committer) Begin(ctx context.Context, w Write) (*Commit, error) {
+	k := c.newCommit(w)
+	if w.Resumed {
+		return k, nil
+	}
+
+	if c.blocks.Workers.Address(dfs.WorkerID(w.Prepared.GetWorker())) == "" && c.blocks.Starting() {
+		return nil, dfs.Errorf(dfs.Unavailable, op, w.At.Rel, "worker %s has not registered yet: retry",
+			w.Prepared.GetWorker())
+	}
+
+	response, err := k.call(ctx, k.request())
+	if err != nil {
+		return nil, k.errLost(err)
+	}
+
+	k.ticket, k.confirmed, k.Fingerprint = response.Ticket, true, response.Fingerprint
+	return k, nil
+}
+
+// Discard is Begin and Commit.Close, for a write that the leader refuses.
+func (c *Committer) Discard(w Write) { c.newCommit(w).Close() }
+
+func (c *Committer) newCommit(w Write) *Commit {
+	k := &Commit{c: c, w: w}
+	if w.Resumed {
+		k.Fingerprint = w.Prepared.GetFingerprint()
+		k.raiseFence(k.timeout() << (maxTimeouts - 1))
+	}
+	return k
+}
+
+// Resumed returns Write.Resumed.
+func (k *Commit) Resumed() bool { return k.w.Resumed }
+
+// timeout returns how long the first attempt may take.
+func (k *Commit) timeout() time.Duration {
+	buffered := min(max(k.w.Length, 0), maxBufferedBytes)
+	return firstTimeout + time.Duration(buffered/putBytesPerSecond)*time.Second + ufs.RenameTime(k.w.Length)
+}
+
+func (k *Commit) raiseFence(attempt time.Duration) {
+	k.fence, k.cancelFence = k.c.Host.WithTimeout(k.c.Ctx, dfs.CommitTicketLifetime+attempt+fenceMargin)
+}
+
+func (k *Commit) lowerFence() {
+	if k.fence != nil {
+		k.cancelFence()
+		k.fence = nil
+	}
+}
+
+func (k *Commit) request() *proto.CommitRequest {
+	return &proto.CommitRequest{Prepared: k.w.Prepared.GetId(), File: &proto.FileRef{
+		Inode: uint64(k.w.File.Inode), Version: k.w.File.Version, Length: k.w.Length,
+		MountId: uint64(k.w.At.Mount.ID), UfsPath: k.w.At.Rel,
+	}}
+}
+
+// Run commits the write on the given condition, and returns the store's entry for it. a applies if
+// the store keeps attributes and has no file to take them from.
+//
+// It returns AlreadyExists or Stale if the condition does not hold, and may then be called again.
+// It returns DataLost if the worker has lost the write. After DeadlineExceeded, Canceled and
+// NotLeader the outcome is unknown. After any other error the write is not committed.
+func (k *Commit) Run(ctx context.Context, a ufs.Attributes, condition ufs.Condition) (ufs.Entry, error) {
+	timeouts := 0
+	for range maxCalls {
+		q := k.request()
+		q.Mode, q.Owner, q.Group = a.Mode, a.Owner, a.Group
+		q.IfAbsent, q.IfFingerprint = condition.Absent, condition.Fingerprint
+		q.TimeoutNs = int64(k.timeout() << timeouts)
+		if err := k.useTicket(ctx, q); err != nil {
+			return ufs.Entry{}, err
+		}
+
+		unanswered := k.fence != nil
+		response, err := k.call(ctx, q)
+		switch {
+		case err != nil && (unanswered || k.MayBeStored):
+			return k.settle(ctx, condition, err)
+		case err != nil:
+			return ufs.Entry{}, k.errLost(err)
+		case response.Committed != nil:
+			s := response.Committed
+			return k.succeed(ufs.Entry{Fingerprint: s.Fingerprint, Mode: s.Mode, Owner: s.Owner, Group: s.Group})
+		}
+
+		k.ticket, k.confirmed = response.Ticket, false
+		k.Fingerprint, k.MayBeStored = response.Fingerprint, response.MaybeCommitted
+		err = rpc.ErrorFromProto(response.Error)
+		if dfs.IsKind(err, dfs.DeadlineExceeded) {
+			timeouts++
+		}
+
+		switch {
+		case err == nil || (dfs.IsKind(err, dfs.DeadlineExceeded) && timeouts < maxTimeouts):
+		case k.MayBeStored:
+			return k.settle(ctx, condition, err)
+		case dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.Stale):
+			probeRefused.Reached(k.c.Host)
+			return ufs.Entry{}, err
+		default:
+			return ufs.Entry{}, err
+		}
+	}
+	return k.settle(ctx, condition, dfs.Errorf(dfs.Unavailable, op, k.w.At.Rel, "the worker responds too slowly"))
+}
+
+// useTicket moves the ticket, if there is one, into q.
+func (k *Commit) useTicket(ctx context.Context, q *proto.CommitRequest) error {
+	if k.ticket == 0 {
+		return nil
+	}
+	if !k.confirmed {
+		if err := k.c.Barrier(ctx); err != nil {
+			return err
+		}
+	}
+
+	q.Ticket, k.ticket = k.ticket, 0
+	k.raiseFence(time.Duration(q.TimeoutNs))
+	return nil
+}
+
+func (k *Commit) succeed(e ufs.Entry) (ufs.Entry, error) {
+	k.committed, k.MayBeStored = true, false
+	_, e.Name = ufs.Split(k.w.At.Rel)
+	e.Size = k.w.Length
+	return e, nil
+}
+
+// settle asks the under store about an attempt whose result the worker cannot tell.
+func (k *Commit) settle(ctx context.Context, condition ufs.Condition, cause error) (ufs.Entry, error) {
+	at := k.w.At
+	storeIsSilent := k.MayBeStored // A request may still be on its way to the store.
+	e, err := ufs.StatAs(ctx, at.Store, at.Rel, false)
+	unchanged := (condition.Absent && understore.IsAbsent(err)) ||
+		(!condition.Absent && err == nil && e.Fingerprint == condition.Fingerprint)
+
+	if !unchanged && err == nil && k.Fingerprint != "" && e.Fingerprint == k.Fingerprint && e.Size == k.w.Length {
+		return k.succeed(e)
+	}
+
+	k.MayBeStored = !unchanged && !understore.IsAbsent(err) && (err != nil || k.Fingerprint == "")
+	// Another program may have undone the write already. Writing it again would then show it twice,
+	// which matters only on a mount that promises to follow every outside change.
+	if unchanged && !storeIsSilent && at.Mount.Interval() != 0 {
+		return ufs.Entry{}, k.errLost(cause)
+	}
+	return ufs.Entry{}, ErrOutcomeUnknown(at.Rel, cause)
+}
+
+// ErrOutcomeUnknown returns the error for a write to path that may have been committed.
+func ErrOutcomeUnknown(path string, cause error) error {
+	return dfs.Errorf(dfs.DeadlineExceeded, op, path,
+		"the write may or may not have reached the under store (%s): read the file, or write it again",
+		dfs.DetailOf(cause))
+}
+
+func (k *Commit) errLost(cause error) error {
+	return dfs.Errorf(dfs.DataLost, op, k.w.At.Rel, "the leader cannot get the data from worker %s (%s): write it again",
+		k.w.Prepared.GetWorker(), dfs.DetailOf(cause))
+}
+
+// Close discards the write unless it is committed. When it returns, the worker will not commit it.
+func (k *Commit) Close() {
+	if k.committed || k.c.Ctx.Err() != nil { // After the epoch, the write is the next leader's.
+		return
+	}
+
+	q := k.request()
+	q.Discard = true
+	if k.fence != nil {
+		_, _ = k.call(k.c.Ctx, q)
+	} else {
+		k.c.Go("discard-write", func() { _, _ = k.call(k.c.Ctx, q) }) // Otherwise the write expires.
+	}
+}
+
+// call sends q to the worker. While there is a fence, it repeats q until the worker responds or the
+// fence ends. A response shows that no earlier ticket is valid or in use.
+func (k *Commit) call(ctx context.Context, q *proto.CommitRequest) (*proto.CommitResponse, error) {
+	worker := dfs.WorkerID(k.w.Prepared.GetWorker())
+	if k.fence == nil {
+		ctx, cancel := k.c.Host.WithTimeout(ctx, callTimeout)
+		defer cancel()
+		return k.c.send(ctx, worker, q)
+	}
+
+	defer k.lowerFence()
+	for {
+		response, err := k.c.send(k.fence, worker, q)
+		if err == nil || dfs.IsKind(err, dfs.NotFound) {
+			return response, err
+		}
+		if k.c.Host.Sleep(k.fence, retryDelay) != nil {
+			probeFenced.Reached(k.c.Host)
+			return nil, err
+		}
+	}
+}
+
+func (c *Committer) send(ctx context.Context, id dfs.WorkerID, q *proto.CommitRequest) (*proto.CommitResponse, error) {
+	address := c.blocks.Workers.Address(id)
+	if address == "" {
+		return nil, dfs.Errorf(dfs.Unavailable, op, q.File.UfsPath, "it is not registered")
+	}
+
+	conn, err := c.connect(address)
+	if err != nil {
+		return nil, err
+	}
+
+	response, err := proto.NewDataClient(conn).Commit(ctx, q)
+	return response, rpc.FromStatus(err)
+}
+
+// connect returns the connection to a worker. Before it opens a new one, it closes those to
+// addresses that no live worker has.
+func (c *Committer) connect(address string) (host.Conn, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if i, known := slices.BinarySearch(c.addresses, address); !known {
+		live := map[string]bool{address: true}
+		for _, w := range c.blocks.Workers.List() {
+			live[w.Address] = live[w.Address] || w.Live
+		}
+
+		c.addresses = slices.DeleteFunc(slices.Insert(c.addresses, i, address), func(old string) bool {
+			if !live[old] {
+				c.conns.Drop(old)
+			}
+			return !live[old]
+		})
+	}
+	return c.conns.Get(address)
+}
