@@ -37,6 +37,11 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
+// Recorder receives each finished operation, from many goroutines. *history.Writer implements it.
+type Recorder interface {
+	Op(*history.Op)
+}
+
 // Config configures the clients.
 type Config struct {
 	Host host.Host // runs all clients
@@ -49,7 +54,7 @@ type Config struct {
 	// index of the master that the client contacts first. The client tries another master if one is
 	// unresponsive for masterTimeout.
 	Connect func(first int, masterTimeout time.Duration) (*client.Client, error)
-	Record  *history.Writer
+	Record  Recorder
 	Now     func() int64 // nanoseconds since the start of the run
 	// ThinkTime is the delay between two operations of one client.
 	ThinkTime time.Duration

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -19,6 +20,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/node/nodetest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // clientsOf returns a Config.Connect function that counts the clients it creates.
@@ -51,9 +53,37 @@ func read(t *testing.T, w *history.Writer, text *bytes.Buffer) *history.History 
 	return h
 }
 
-// TestLoad checks that the clients perform every kind of operation and produce a linearizable
-// history. It also checks that after the cluster stops they record unknown outcomes and exit
-// promptly.
+// tally is a Recorder that a test can query while the clients run.
+type tally struct {
+	*history.Writer
+	mu  sync.Mutex
+	ops []*history.Op
+}
+
+func (r *tally) Op(o *history.Op) {
+	r.Writer.Op(o)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.ops = append(r.ops, o)
+}
+
+// distinct returns how many values key has for the operations that match.
+func (r *tally) distinct(match func(*history.Op) bool, key func(*history.Op) any) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	seen := map[any]bool{}
+	for _, o := range r.ops {
+		if match(o) {
+			seen[key(o)] = true
+		}
+	}
+	return len(seen)
+}
+
+// TestLoad checks that all clients work, perform every kind of operation and produce a linearizable
+// history. It also checks that after the cluster stops they record unknown outcomes, reconnect and
+// exit.
 func TestLoad(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -62,7 +92,7 @@ func TestLoad(t *testing.T) {
 	cluster, _ := nodetest.Cluster(t)
 	var text bytes.Buffer
 	var made atomic.Int64
-	record := history.NewWriter(&text, history.Header{Masters: 1, Clients: 8})
+	record := &tally{Writer: history.NewWriter(&text, history.Header{Masters: 1, Clients: 8})}
 	ctx, end := context.WithCancel(t.Context())
 	defer end()
 
@@ -76,56 +106,43 @@ func TestLoad(t *testing.T) {
 			})
 	}()
 
-	time.Sleep(600 * time.Millisecond) // let the clients run
-	first := made.Load()
-	stoppedAt := now()
-	stop, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	kinds := []string{
+		history.Create, history.Complete, history.Mkdir, history.Rename, history.Remove, history.Chmod, history.Stat,
+		history.List, history.Set, history.Unset, history.Get,
+	}
+	answered := func(o *history.Op) bool { return o.Result != history.Unknown && slices.Contains(kinds, o.Kind) }
+	kindOf := func(o *history.Op) any { return o.Kind }
+	clientOf := func(o *history.Op) any { return o.Client }
+	testenv.Until(t, "all clients and all kinds of operation have results", func() bool {
+		return record.distinct(answered, clientOf) == 8 && record.distinct(answered, kindOf) == len(kinds)
+	})
+
+	stop, cancel := context.WithTimeout(t.Context(), testenv.Timeout)
 	defer cancel()
 
 	if err := cluster.Stop(stop); err != nil {
 		t.Fatal(err)
 	}
 
-	for deadline := time.Now().Add(20 * time.Second); made.Load() == first; time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("no reconnecting client tried another master")
-		}
-	}
+	stoppedAt := now()
+	madeBefore := made.Load()
+	unanswered := func(o *history.Op) bool { return o.Result == history.Unknown && o.Return > stoppedAt }
+	testenv.Until(t, "an outcome is unknown, and a client reconnects", func() bool {
+		return record.distinct(unanswered, clientOf) > 0 && made.Load() > madeBefore
+	})
 
 	end()
-	select {
-	case err := <-done:
-		if err != nil {
-			t.Error(err)
-		}
-	case <-time.After(20 * time.Second):
-		t.Fatal("clients did not stop after cancellation")
+	if err := <-done; err != nil {
+		t.Error(err)
 	}
 
-	h := read(t, record, &text)
-	did, after := map[string]int{}, map[string]int{}
+	h := read(t, record.Writer, &text)
 	for _, o := range h.Ops {
-		did[o.Kind]++
-		if o.Call > stoppedAt+int64(5*time.Second) && o.Result == history.OK {
+		if o.Call > stoppedAt && o.Result == history.OK {
 			t.Errorf("operation succeeded after the cluster stopped: %s", o)
 		}
-		if o.Return > stoppedAt {
-			after[o.Result]++
-		}
 	}
 
-	for _, do := range []string{
-		history.Create, history.Complete, history.Mkdir, history.Rename, history.Remove, history.Chmod, history.Stat,
-		history.List, history.Set, history.Unset, history.Get,
-	} {
-		if did[do] == 0 {
-			t.Errorf("no client performed %s: %v", do, did)
-		}
-	}
-
-	if first != 8 || after[history.Unknown] == 0 {
-		t.Errorf("%d initial clients, want 8; results after the cluster stopped: %v", first, after)
-	}
 	if r := checker.Check(h, checker.Config{}); r.Verdict != checker.Linearizable {
 		t.Errorf("%s of %d operations: %v %v", r.Verdict, len(h.Ops), r.Illegal, r.Undecided)
 	}
