@@ -32,7 +32,6 @@ type memWorker struct {
 
 	mu     sync.Mutex
 	blocks map[dfs.BlockID][]byte
-	reads  int
 	asked  int // number of Read calls
 	sent   int // bytes sent to readers
 	writes int // chunks received
@@ -42,6 +41,7 @@ type memWorker struct {
 	prefetches int                // number of Prefetch calls
 	miscount   int64              // added to the length in write responses
 	damage     int                // number of read chunks to corrupt
+	unreadable int64              // if positive, the offset of a byte whose chunk fails with Corrupted
 	stall      func()             // called before each read chunk; may block
 	hold       func(event string) // called without mu before each "write" and "commit"; may block
 	// here, if set, returns the extents for OpenLocal. It is called without mu.
@@ -336,11 +336,13 @@ func (w *memWorker) send(
 	}
 
 	w.mu.Lock()
-	w.reads++
 	w.sent += len(data)
 	var err error
 	if w.fault != nil {
 		err = w.fault(w, "read")
+	}
+	if w.unreadable > 0 && offset <= w.unreadable && w.unreadable < offset+int64(len(data)) {
+		err = dfs.Errorf(dfs.Corrupted, "read", "", "injected")
 	}
 	if w.damage > 0 {
 		w.damage--

@@ -295,22 +295,16 @@ func TestStripedReadAt(t *testing.T) {
 		t.Fatalf("%d bytes, %v", n, err)
 	}
 
+	// The stripes behind the unreadable byte succeed, whichever of them the workers serve first.
+	const unreadable = 5 << 20
 	for _, w := range c.workers {
-		w.with(func() {
-			w.reads = 0
-			w.fault = func(w *memWorker, _ string) error {
-				if w.reads > 2 {
-					return dfs.Errorf(dfs.Corrupted, "read", "", "injected")
-				}
-				return nil
-			}
-		})
+		w.with(func() { w.unreadable = unreadable })
 	}
 
 	clear(got)
 	n, err := f.ReadAt(got, offset)
 	c.wants(dfs.Corrupted, err)
-	if n == 0 || !bytes.HasPrefix(data[offset:], got[:n]) {
-		t.Errorf("ReadAt returned %d bytes, want a nonempty correct prefix", n)
+	if n == 0 || offset+n > unreadable || !bytes.HasPrefix(data[offset:], got[:n]) {
+		t.Errorf("ReadAt returned %d bytes, want a nonempty correct prefix that ends before the error", n)
 	}
 }
