@@ -15,6 +15,10 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestTwoMounts checks that an open sees another mount's changes to a cached name, and that late
@@ -45,7 +49,8 @@ func TestTwoMounts(t *testing.T) {
 		checkContent(t, a, "new")
 	})
 
-	t.Run("reader keeps what another replaced", func(t *testing.T) {
+	// The rename deletes the old file from the under store, and workers drop it soon afterwards.
+	t.Run("reader gets the old file or ESTALE after another replaced it", func(t *testing.T) {
 		a, b := filepath.Join(one, "k"), filepath.Join(two, "k")
 		writeFile(t, a, "old")
 		f, err := os.Open(b)
@@ -60,10 +65,16 @@ func TestTwoMounts(t *testing.T) {
 		}
 
 		checkContent(t, b, "fresh")
-		got := make([]byte, 9)
-		if n, _ := f.ReadAt(got, 0); string(got[:n]) != "old" {
-			t.Errorf("the old handle reads %q", got[:n])
-		}
+		testenv.Until(t, "the old file is gone", func() bool {
+			ok(t, unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
+			got := make([]byte, 9)
+			n, err := f.ReadAt(got, 0)
+			gone := n == 0 && errors.Is(err, syscall.ESTALE)
+			if !gone && string(got[:n]) != "old" {
+				t.Fatalf("the old handle reads %q: %v", got[:n], err)
+			}
+			return gone
+		})
 		if s, err := f.Stat(); err != nil || s.Size() != 3 {
 			t.Errorf("the old handle has size %d: %v", s.Size(), err)
 		}
