@@ -155,7 +155,7 @@ func (w *localWriter) Write(p []byte) (int, error) {
 
 // Commit implements ufs.Writer. It waits for the simulated disk to write the bytes, and then for a
 // sync, which concurrent commits can share (see world.DiskConfig.GroupCommit).
-func (w *localWriter) Commit(ctx context.Context) (ufs.Entry, error) {
+func (w *localWriter) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, error) {
 	if err := w.s.n.Flush(ctx, perKiB(w.s.m.FlushKiBNs, w.written)); err != nil {
 		return ufs.Entry{}, err
 	}
@@ -164,5 +164,5 @@ func (w *localWriter) Commit(ctx context.Context) (ufs.Entry, error) {
 		world.LogNormal(w.s.n.Rand(), time.Duration(w.s.m.CommitNs), w.s.disk.SyncSpread)); err != nil {
 		return ufs.Entry{}, err
 	}
-	return w.Writer.Commit(ctx)
+	return w.Writer.Commit(ctx, o)
 }

@@ -24,7 +24,7 @@ func readRange(ctx context.Context, s ufs.Store, path string, offset, length int
 }
 
 func writeFile(ctx context.Context, s ufs.Store, path string, data []byte) error {
-	w, err := s.Create(ctx, path, ufs.CreateOptions{Mode: 0o640})
+	w, err := s.Create(ctx, path, ufs.CreateOptions{})
 	if err != nil {
 		return err
 	}
@@ -32,7 +32,7 @@ func writeFile(ctx context.Context, s ufs.Store, path string, data []byte) error
 	if _, err := w.Write(data); err != nil {
 		return err
 	}
-	_, err = w.Commit(ctx)
+	_, err = w.Commit(ctx, ufs.CommitOptions{Mode: 0o640})
 	return err
 }
 

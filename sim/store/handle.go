@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"io"
 	"iter"
@@ -143,14 +142,12 @@ func (h *handle) Open(ctx context.Context, path string, offset, length int64) (i
 	return r, nil
 }
 
-// Create implements ufs.Store. It checks that path can be created, and Commit checks again. The
-// file does not exist before Commit.
-func (h *handle) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
-	check := func() error { return cmp.Or(h.s.files.checkReplace("create", path, o), h.s.files.canCreate(path)) }
-	if err := h.request(ctx, Create, path, check); err != nil {
+// Create implements ufs.Store. It sends no request.
+func (h *handle) Create(ctx context.Context, path string, _ ufs.CreateOptions) (ufs.Writer, error) {
+	if err := ufs.CheckFilePath("create", path); err != nil {
 		return nil, err
 	}
-	return &writer{h: h, ctx: ctx, path: path, o: o}, nil
+	return &writer{h: h, ctx: ctx, path: path}, nil
 }
 
 // Remove implements ufs.Store.
@@ -161,13 +158,8 @@ func (h *handle) Remove(ctx context.Context, path string) error {
 // Rename implements ufs.Store.
 func (h *handle) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	return h.request(ctx, Rename, from, func() error {
-		if target := h.s.files.get(to); target != nil && from != to && h.s.files.get(from) != nil {
-			if o.NoReplace {
-				return ufs.ErrExists("rename", to)
-			}
-			if target.symlink != "" && ufs.IsStaged(from) {
-				return ufs.ErrIsSymlink("rename", to)
-			}
+		if o.NoReplace && from != to && h.s.files.get(to) != nil && h.s.files.get(from) != nil {
+			return ufs.ErrExists("rename", to)
 		}
 		return h.s.files.rename(from, to, h.s.clock())
 	})

@@ -143,7 +143,7 @@ func TestOutage(t *testing.T) {
 			return
 		}
 
-		writing, err := h.Create(ctx, "g", ufs.CreateOptions{Mode: 0o644})
+		writing, err := h.Create(ctx, "g", ufs.CreateOptions{})
 		if err != nil {
 			t.Error(err)
 			return
@@ -321,7 +321,7 @@ func TestLostReplies(t *testing.T) {
 	onNode(t, w, s, func(_ *world.Node, h ufs.Store) {
 		ctx := context.Background()
 		// Create is not a mutation, so its response is not lost.
-		writing, err := h.Create(ctx, "f", ufs.CreateOptions{Mode: 0o600})
+		writing, err := h.Create(ctx, "f", ufs.CreateOptions{})
 		if err != nil {
 			t.Error(err)
 			return
@@ -330,7 +330,7 @@ func TestLostReplies(t *testing.T) {
 		if _, err := writing.Write([]byte("data")); err != nil {
 			t.Error(err)
 		}
-		if _, err := writing.Commit(ctx); !dfs.IsKind(err, dfs.Unavailable) {
+		if _, err := writing.Commit(ctx, ufs.CommitOptions{Mode: 0o600}); !dfs.IsKind(err, dfs.Unavailable) {
 			t.Errorf("first commit: %v", err)
 		}
 
@@ -340,7 +340,7 @@ func TestLostReplies(t *testing.T) {
 		}
 
 		s.model.LostReplies = 0
-		if e, err := writing.Commit(ctx); err != nil || e.Fingerprint != made.Fingerprint {
+		if e, err := writing.Commit(ctx, ufs.CommitOptions{Mode: 0o600}); err != nil || e.Fingerprint != made.Fingerprint {
 			t.Errorf("second commit: %+v, %v; the first made %+v", e, err, made)
 		}
 		if _, err := writing.Write([]byte("more")); !dfs.IsKind(err, dfs.InvalidArgument) {
@@ -348,7 +348,7 @@ func TestLostReplies(t *testing.T) {
 		}
 
 		writing.Abort()
-		if _, err := writing.Commit(ctx); !dfs.IsKind(err, dfs.InvalidArgument) {
+		if _, err := writing.Commit(ctx, ufs.CommitOptions{Mode: 0o600}); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("commit after abort: %v", err)
 		}
 		if _, err := s.Peek("f"); err != nil {

@@ -10,8 +10,8 @@ import (
 // Request is a kind of request with its own latency.
 type Request int
 
-// Request kinds. A listing takes one List per 1000 entries, and a write takes a Create and a
-// Commit.
+// Request kinds. A listing takes one List per 1000 entries, and a write takes a Create,
+// when it is prepared, and a Commit.
 const (
 	Stat Request = iota
 	List
@@ -70,7 +70,24 @@ type Model struct {
 	ErrorRate   float64 // fraction of requests that fail without effect
 	LostReplies float64 // fraction of mutations that are applied but return an error
 	Breaks      float64 // Breaks is the probability that a stream fails, per MiB transferred.
+
+	Conditions Conditions
+	// LateFingerprints keeps writers from knowing a file's fingerprint before its commit.
+	LateFingerprints bool
+	// FixedPaths keeps writers from committing at another path than they were created for.
+	FixedPaths bool
 }
+
+// Conditions says which conditions of a commit the store enforces. A writer checks the others with
+// a Stat first, as the real drivers do, so a change between the two requests goes unnoticed.
+type Conditions int
+
+// The behaviors of real servers.
+const (
+	Enforced           Conditions = iota // as versitygw
+	MatchPassesMissing                   // as MinIO, where a missing file matches any fingerprint
+	Ignored
+)
 
 // ObjectStore models a public cloud's object store, accessed from the same region. The values are
 // plausible estimates, not measurements.

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"io"
 
@@ -74,20 +75,22 @@ func (r *reader) Close() error { return nil }
 // writer buffers one file until Commit. It is not safe for concurrent use.
 type writer struct {
 	ufs.NoSplice
-	h       *handle
-	ctx     context.Context
-	path    string
-	o       ufs.CreateOptions
-	sink    sink
-	done    *node // set by Commit
-	aborted bool  // set by Abort
+	h    *handle
+	ctx  context.Context
+	path string
+	sink sink
+
+	prepared  *node // set by Prepare
+	applied   bool  // a commit has taken effect, although the writer may not know that
+	uncertain bool  // a commit has failed without a response from the store
+	done      bool  // committed or aborted
 }
 
 // Write implements io.Writer. After an error it returns the number of bytes accepted, and writing
 // may resume from there.
 func (w *writer) Write(p []byte) (int, error) {
-	if w.done != nil || w.aborted {
-		return 0, dfs.Errorf(dfs.InvalidArgument, "write", w.path, "the writer is already committed or aborted")
+	if w.prepared != nil || w.done {
+		return 0, ufs.ErrWriterState("write", w.path)
 	}
 
 	taken := 0
@@ -102,47 +105,112 @@ func (w *writer) Write(p []byte) (int, error) {
 	return taken, nil
 }
 
-// Commit implements ufs.Writer. If the response is lost, a second call returns the entry that the
-// first one created.
-func (w *writer) Commit(ctx context.Context) (e ufs.Entry, err error) {
-	lost := w.done != nil
-	if w.aborted {
-		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, "commit", w.path,
-			"the writer is already committed or aborted")
+// Prepare implements ufs.Writer.
+func (w *writer) Prepare(ctx context.Context) (string, error) {
+	if w.done {
+		return "", ufs.ErrWriterState("commit", w.path)
 	}
 
-	err = w.h.request(ctx, Commit, w.path, func() error {
-		if !lost {
-			if err := w.h.s.files.checkReplace("commit", w.path, w.o); err != nil {
-				return err
-			}
-
-			n := w.sink.node()
-			n.mode, n.owner, n.group, n.modTime = w.o.Mode&0o7777, w.o.Owner, w.o.Group, w.h.s.clock()
-			if old := w.h.s.files.get(w.path); old != nil {
-				n.mode = old.mode & (0o1777 | n.mode)
-				n.owner = old.owner
-				n.group = old.group
-			}
-
-			if err := w.h.s.files.put("commit", w.path, n); err != nil {
-				return err
-			}
-			w.done = n
+	if w.prepared == nil {
+		if err := w.h.request(ctx, Create, w.path, func() error { return nil }); err != nil {
+			return "", err
 		}
+		w.prepared = w.sink.node()
+		w.prepared.fingerprintID = w.h.s.files.nextVersion()
+		w.sink = sink{}
+	}
 
-		_, name := ufs.Split(w.path)
-		e = w.done.entry(name)
-		return nil
-	})
-	if err != nil {
+	if w.h.s.model.LateFingerprints {
+		return "", nil
+	}
+	return w.prepared.fingerprint(), nil
+}
+
+// Commit implements ufs.Writer. After a lost response, a further call succeeds if the file is still
+// there. Otherwise the outcome stays unknown.
+func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, error) {
+	o.Path = cmp.Or(o.Path, w.path)
+	err := w.commit(ctx, o)
+	if err != nil && w.uncertain {
+		return ufs.Entry{}, ufs.OutcomeUnknown(err)
+	} else if err != nil {
 		return ufs.Entry{}, err
 	}
-	return e, nil
+
+	w.done = true
+	w.uncertain = false
+	_, name := ufs.Split(o.Path)
+	return w.prepared.entry(name), nil
+}
+
+func (w *writer) commit(ctx context.Context, o ufs.CommitOptions) error {
+	s := w.h.s
+	if _, err := w.Prepare(ctx); err != nil {
+		return err
+	}
+	if o.Path != w.path && s.model.FixedPaths {
+		return ufs.CannotMove(w.path, o.Path)
+	}
+
+	unenforced := (s.model.Conditions == Ignored && o.If != ufs.Condition{}) ||
+		(s.model.Conditions == MatchPassesMissing && o.If.Fingerprint != "")
+	if unenforced && !w.applied {
+		if err := w.h.request(ctx, Stat, o.Path, func() error { return s.files.check(o.Path, o.If) }); err != nil {
+			return err
+		}
+	}
+	if err := ctx.Err(); err != nil {
+		return dfs.Wrap(err, "commit", o.Path)
+	}
+
+	err := w.h.request(ctx, Commit, o.Path, func() error { return w.apply(o) })
+	if kind := dfs.KindOf(err); kind == dfs.Unavailable || kind == dfs.Canceled || kind == dfs.DeadlineExceeded {
+		w.uncertain = true
+	}
+	return err
+}
+
+// apply is the store's side of a commit.
+func (w *writer) apply(o ufs.CommitOptions) error {
+	s := w.h.s
+	old := s.files.get(o.Path)
+	if w.applied {
+		if old == nil || old.fingerprintID != w.prepared.fingerprintID {
+			return o.If.Refusal(o.Path)
+		}
+		return nil
+	}
+
+	if s.model.Conditions == Enforced || (s.model.Conditions == MatchPassesMissing && old != nil) {
+		if err := s.files.check(o.Path, o.If); err != nil {
+			return err
+		}
+	}
+	if err := s.files.canCreate(o.Path); err != nil {
+		return err
+	}
+	if old != nil && old.symlink != "" {
+		return ufs.ErrIsSymlink("commit", o.Path)
+	}
+
+	n := w.prepared
+	n.mode, n.owner, n.group, n.modTime = o.Mode&0o7777, o.Owner, o.Group, s.clock()
+	if old != nil {
+		n.mode = old.mode & (0o1777 | n.mode)
+		n.owner = old.owner
+		n.group = old.group
+	}
+
+	err := s.files.put("commit", o.Path, n)
+	w.applied = err == nil
+	return err
 }
 
 // Abort implements ufs.Writer. It does not undo a Commit.
-func (w *writer) Abort() { w.aborted, w.sink = true, sink{} }
+func (w *writer) Abort() {
+	w.done = true
+	w.sink = sink{}
+}
 
 // sink accumulates the data written to a file. As long as the bytes equal the output of a
 // content.ID, it stores only that ID, to save memory.

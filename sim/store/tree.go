@@ -259,7 +259,8 @@ func (t *tree) mkdir(op, path string, mode uint32, now time.Time) error {
 	return nil
 }
 
-// put creates or replaces a file. Each call yields a new fingerprint, even for identical content.
+// put creates or replaces a file. Unless n has a fingerprint, it gets a new one, even for
+// identical content.
 func (t *tree) put(op, path string, n *node) error {
 	if old := t.get(path); old != nil && old.dir {
 		return dfs.Errorf(dfs.IsDirectory, op, path, "a directory has that name")
@@ -270,10 +271,16 @@ func (t *tree) put(op, path string, n *node) error {
 		return err
 	}
 
-	t.version++
-	n.fingerprintID = t.version
+	if n.fingerprintID == 0 {
+		n.fingerprintID = t.nextVersion()
+	}
 	t.set(path, n)
 	return nil
+}
+
+func (t *tree) nextVersion() uint64 {
+	t.version++
+	return t.version
 }
 
 // canCreate returns an error if a file cannot be created at path. Missing parents are allowed, as
@@ -296,17 +303,13 @@ func (t *tree) canCreate(path string) error {
 	return nil
 }
 
-// checkReplace returns an error if a file created with o may not replace what is at path.
-func (t *tree) checkReplace(op, path string, o ufs.CreateOptions) error {
-	switch old := t.get(path); {
-	case old == nil:
-		return nil
-	case o.Exclusive:
-		return ufs.ErrExists(op, path)
-	case old.symlink != "":
-		return ufs.ErrIsSymlink(op, path)
+// check returns an error unless c holds at path.
+func (t *tree) check(path string, c ufs.Condition) error {
+	old := t.get(path)
+	if old == nil {
+		return c.Check(path, false, "")
 	}
-	return nil
+	return c.Check(path, true, old.entry("").Fingerprint)
 }
 
 // remove removes a file or an empty directory.
@@ -358,12 +361,6 @@ func (t *tree) rename(from, to string, now time.Time) error {
 	parent, _ := ufs.Split(to)
 	if err := t.mkdir("rename", parent, 0o755, now); err != nil {
 		return err
-	}
-
-	if target != nil && ufs.IsStaged(from) {
-		n.mode = target.mode & (0o1777 | n.mode)
-		n.owner = target.owner
-		n.group = target.group
 	}
 
 	t.detach(from)

@@ -36,7 +36,7 @@ func TestLimitsOfMounts(t *testing.T) {
 
 			begun := v.Now()
 			for range 40 {
-				w, err := s.Create(ctx, "f", ufs.CreateOptions{Mode: 0o644})
+				w, err := s.Create(ctx, "f", ufs.CreateOptions{})
 				if err == nil {
 					_, err = w.Write(make([]byte, 128<<10))
 					w.Abort()

@@ -2,6 +2,7 @@ package ufs
 
 import (
 	"context"
+	"errors"
 	"io"
 	"iter"
 	"math/rand/v2"
@@ -159,6 +160,7 @@ type faultyWriter struct {
 	f         *faults
 	path      string
 	committed *Entry
+	uncertain bool // the last underlying Commit had an unknown outcome
 }
 
 // Write may write half of p and then fail.
@@ -174,18 +176,22 @@ func (w *faultyWriter) Write(p []byte) (int, error) {
 }
 
 // Commit returns the earlier result if it is repeated after a lost reply.
-func (w *faultyWriter) Commit(ctx context.Context) (e Entry, err error) {
+func (w *faultyWriter) Commit(ctx context.Context, o CommitOptions) (e Entry, err error) {
 	if w.committed != nil {
 		return *w.committed, nil
 	}
 
 	err = w.f.around(ctx, "commit", w.path, func() error {
-		e, err = w.Writer.Commit(ctx)
+		e, err = w.Writer.Commit(ctx, o)
 		if err == nil {
 			w.committed = &e
 		}
+		w.uncertain = errors.Is(err, ErrOutcomeUnknown)
 		return err
 	})
+	if w.committed != nil || w.uncertain {
+		err = OutcomeUnknown(err)
+	}
 	return e, err
 }
 

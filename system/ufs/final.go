@@ -116,8 +116,13 @@ func (w finalWriter) Splice(e Extent) (bool, error) {
 	return spliced, FinalError(err)
 }
 
-func (w finalWriter) Commit(ctx context.Context) (Entry, error) {
-	e, err := w.Writer.Commit(ctx)
+func (w finalWriter) Prepare(ctx context.Context) (string, error) {
+	fingerprint, err := w.Writer.Prepare(ctx)
+	return fingerprint, FinalError(err)
+}
+
+func (w finalWriter) Commit(ctx context.Context, o CommitOptions) (Entry, error) {
+	e, err := w.Writer.Commit(ctx, o)
 	return e, FinalError(err)
 }
 

@@ -26,7 +26,7 @@ func TestFinalKinds(t *testing.T) {
 		"rename": func() error { return broken.Rename(ctx, "x", "y", ufs.RenameOptions{}) },
 		"mkdir":  func() error { return broken.Mkdir(ctx, "x", ufs.Attributes{Mode: 0o755}) },
 		"open":   func() error { _, err := broken.Open(ctx, "x", 0, 1); return err },
-		"create": func() error { _, err := broken.Create(ctx, "x", ufs.CreateOptions{Mode: 0o644}); return err },
+		"create": func() error { _, err := broken.Create(ctx, "x", ufs.CreateOptions{}); return err },
 		"list": func() error {
 			for _, err := range broken.List(ctx, "", "") {
 				if err != nil {
@@ -46,7 +46,7 @@ func TestFinalKinds(t *testing.T) {
 		t.Errorf("another kind: %v", err)
 	}
 
-	w, err := healthy.Create(ctx, "f", ufs.CreateOptions{Mode: 0o644})
+	w, err := healthy.Create(ctx, "f", ufs.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +54,7 @@ func TestFinalKinds(t *testing.T) {
 	if _, err := io.WriteString(w, "data"); err != nil {
 		t.Fatal(err)
 	}
-	if e, err := w.Commit(ctx); err != nil || e.Size != 4 {
+	if e, err := w.Commit(ctx, ufs.CommitOptions{Mode: 0o644}); err != nil || e.Size != 4 {
 		t.Errorf("commit: %+v, %v", e, err)
 	}
 

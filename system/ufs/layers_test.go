@@ -41,13 +41,13 @@ var operations = []struct {
 		return errors.Join(err, r.Close())
 	}},
 	{"write", true, func(ctx context.Context, s ufs.Store) error {
-		w, err := s.Create(ctx, "new/o", ufs.CreateOptions{Mode: 0o644})
+		w, err := s.Create(ctx, "new/o", ufs.CreateOptions{})
 		if err != nil {
 			return err
 		}
 		defer w.Abort()
 		if _, err = w.Write([]byte("0123456789")); err == nil {
-			_, err = w.Commit(ctx)
+			_, err = w.Commit(ctx, ufs.CommitOptions{Mode: 0o644})
 		}
 		return err
 	}},
@@ -304,7 +304,7 @@ func (w flakyWriter) Commit(ctx context.Context) (ufs.Entry, error) {
 	if err := w.f.next("commit"); err != nil {
 		return ufs.Entry{}, err
 	}
-	return w.Writer.Commit(ctx)
+	return w.Writer.Commit(ctx, ufs.CommitOptions{})
 }
 
 func (f flaky) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
@@ -340,7 +340,7 @@ func TestRetryWriter(t *testing.T) {
 				inner := mem.New(v)
 				kinds := test.kinds
 				s := ufs.Retry(v, flaky{inner, &kinds}, ufs.RetryOptions{Attempts: 3})
-				w, err := s.Create(context.Background(), "o", ufs.CreateOptions{Mode: 0o644})
+				w, err := s.Create(context.Background(), "o", ufs.CreateOptions{})
 				if err != nil {
 					t.Error(err)
 					return
@@ -361,7 +361,7 @@ func TestRetryWriter(t *testing.T) {
 				}
 
 				if err == nil {
-					_, err = w.Commit(context.Background())
+					_, err = w.Commit(context.Background(), ufs.CommitOptions{Mode: 0o644})
 				}
 
 				w.Abort()
@@ -430,14 +430,14 @@ func TestMetricsStreams(t *testing.T) {
 			errors map[dfs.Kind]int64
 		}{
 			{"committed", nil, func(w ufs.Writer) {
-				_, _ = w.Commit(context.Background())
+				_, _ = w.Commit(context.Background(), ufs.CommitOptions{})
 				w.Abort()
 				w.Abort()
 			}, 9, nil},
 			{"given up", nil, func(w ufs.Writer) { w.Abort(); w.Abort() }, 9, nil},
 			{"full", []dfs.Kind{dfs.NoSpace}, func(w ufs.Writer) { w.Abort() }, 3, map[dfs.Kind]int64{dfs.NoSpace: 1}},
 			{"refused at the end", []dfs.Kind{0, dfs.UnderStore}, func(w ufs.Writer) {
-				_, _ = w.Commit(context.Background())
+				_, _ = w.Commit(context.Background(), ufs.CommitOptions{})
 				w.Abort()
 			}, 9,
 				map[dfs.Kind]int64{dfs.UnderStore: 1}},
@@ -445,7 +445,7 @@ func TestMetricsStreams(t *testing.T) {
 			var c ufs.Counters
 			kinds := test.kinds
 			s := ufs.Metrics(v, flaky{mem.New(v), &kinds}, &c)
-			w, err := s.Create(context.Background(), "o", ufs.CreateOptions{Mode: 0})
+			w, err := s.Create(context.Background(), "o", ufs.CreateOptions{})
 			if err != nil {
 				t.Error(err)
 				return

@@ -237,8 +237,16 @@ func (w *meteredWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-func (w *meteredWriter) Commit(ctx context.Context) (Entry, error) {
-	e, err := w.Writer.Commit(ctx)
+func (w *meteredWriter) Prepare(ctx context.Context) (string, error) {
+	fingerprint, err := w.Writer.Prepare(ctx)
+	if err != nil {
+		w.err = err
+	}
+	return fingerprint, err
+}
+
+func (w *meteredWriter) Commit(ctx context.Context, o CommitOptions) (Entry, error) {
+	e, err := w.Writer.Commit(ctx, o)
 	if err != nil {
 		w.err = err
 	} else {

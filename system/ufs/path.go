@@ -1,7 +1,6 @@
 package ufs
 
 import (
-	"context"
 	"fmt"
 	"regexp"
 	"strings"
@@ -14,53 +13,11 @@ import (
 // cannot create them, and the local driver removes them after a day.
 const TempPrefix = ".forebay-tmp-"
 
-// stagedPrefix begins the names of staged objects. They are in the root of a store if possible; see
-// StagingPaths.
-const stagedPrefix = TempPrefix + "staged-"
-
-// Staged returns the path of a staged object: a complete object that waits to be renamed to its
-// final path or removed. Staged paths are the only temporary paths that a Store accepts, and
-// listings hide them. name must not contain a slash.
-func Staged(name string) string { return stagedPrefix + name }
-
-// IsStaged reports whether path is a name from Staged, in the root or in another valid directory.
-func IsStaged(path string) bool {
-	dir, name := Split(path)
-	return strings.HasPrefix(name, stagedPrefix) && dfs.CheckName(name) == nil &&
-		(path == name || (dir != "" && !strings.Contains(dir, stagedPrefix) && CheckPath("", dir) == nil))
-}
-
-// StagingPaths returns the possible paths of a staged object that will be renamed to target, in
-// order of preference: the store's root first, and then target's ancestor directories from the
-// closest upward. The alternatives are for stores whose root the server may not write to.
-func StagingPaths(name, target string) []string {
-	paths := []string{name}
-	for dir, _ := Split(target); dir != ""; dir, _ = Split(dir) {
-		paths = append(paths, Join(dir, name))
-	}
-	return paths
-}
-
-// CreateStaged creates the staged object name at the first of its StagingPaths where that is
-// permitted, and returns that path.
-func CreateStaged(ctx context.Context, s Store, name, target string, o CreateOptions) (Writer, string, error) {
-	w, rootErr := s.Create(ctx, name, o)
-	if !IsPOSIX(s) || !dfs.IsKind(rootErr, dfs.PermissionDenied) {
-		return w, name, rootErr
-	}
-	for _, path := range StagingPaths(name, target)[1:] {
-		if w, err := s.Create(ctx, path, o); !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.PermissionDenied) {
-			return w, path, err
-		}
-	}
-	return nil, name, rootErr
-}
-
 // CheckPath returns an error unless path is valid for a Store: "", or valid names joined by single
-// slashes. A temporary name other than a staged one is NotFound. Drivers must call it first in
-// every method, so that no path escapes their root.
+// slashes. A temporary name is NotFound. Drivers must call it first in every method, so that no
+// path escapes their root.
 func CheckPath(op, path string) error {
-	if path == "" || IsStaged(path) {
+	if path == "" {
 		return nil
 	}
 
@@ -77,7 +34,8 @@ func CheckPath(op, path string) error {
 }
 
 // temporaryName matches the names that Forebay gives to its own temporary objects.
-var temporaryName = regexp.MustCompile(`^` + regexp.QuoteMeta(TempPrefix) + `(staged-.+|rename|\d+-\d+-[0-9a-f]{8})$`)
+var temporaryName = regexp.MustCompile(
+	`^` + regexp.QuoteMeta(TempPrefix) + `((upload|probe|data)-[0-9a-z]+|rename|\d+-\d+-[0-9a-f]{8})$`)
 
 // IsTemporary reports whether name belongs to one of Forebay's temporary objects, which listings
 // omit. Another program's name that merely starts with TempPrefix is not temporary.
@@ -169,13 +127,6 @@ func CheckReplace(fromDir, toDir, toHasChildren bool, to string) error {
 		return dfs.Errorf(dfs.NotEmpty, "rename", to, "the target directory has entries: remove them first")
 	}
 	return nil
-}
-
-// StagedWrite returns the path of the staged object that holds a new version of a file until the
-// leader renames it to its final path. The nonce keeps the path unique across attempts of one
-// write, and across clusters that share an under store.
-func StagedWrite(inode uint64, version uint32, nonce uint64) string {
-	return Staged(fmt.Sprintf("write-%d-%d-%016x", inode, version, nonce))
 }
 
 // RenameTime returns how long to allow for renaming an object of the given size in a store that

@@ -146,7 +146,7 @@ func (r *retry) List(ctx context.Context, dir, after string) iter.Seq2[Entry, er
 }
 
 // Create may abandon a writer when a reply is lost. That leaves at most a temporary file, which a
-// later listing removes, and empty parent directories.
+// later listing removes.
 func (r *retry) Create(ctx context.Context, path string, o CreateOptions) (w Writer, err error) {
 	_, err = r.do(ctx, func() error { w, err = r.Store.Create(ctx, path, o); return err })
 	if err != nil {
@@ -248,7 +248,7 @@ func (r *retry) Open(ctx context.Context, path string, offset, length int64) (io
 	return rr, nil
 }
 
-// retryWriter retries Write, under Create's context, and Commit.
+// retryWriter retries Write and Splice under Create's context, and Prepare and Commit.
 type retryWriter struct {
 	Writer
 	r   *retry
@@ -271,9 +271,14 @@ func (w *retryWriter) Splice(e Extent) (spliced bool, err error) {
 	return spliced, err
 }
 
-// Commit can be retried because drivers publish an object only once (see Writer).
-func (w *retryWriter) Commit(ctx context.Context) (e Entry, err error) {
-	_, err = w.r.do(ctx, func() error { e, err = w.Writer.Commit(ctx); return err })
+func (w *retryWriter) Prepare(ctx context.Context) (fingerprint string, err error) {
+	_, err = w.r.do(ctx, func() error { fingerprint, err = w.Writer.Prepare(ctx); return err })
+	return fingerprint, err
+}
+
+// Commit returns the error of the last attempt, in which a driver accounts for the earlier ones.
+func (w *retryWriter) Commit(ctx context.Context, o CommitOptions) (e Entry, err error) {
+	_, err = w.r.do(ctx, func() error { e, err = w.Writer.Commit(ctx, o); return err })
 	return e, err
 }
 

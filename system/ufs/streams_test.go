@@ -239,14 +239,14 @@ func TestFinalStreams(t *testing.T) {
 
 		for _, kinds := range [][]dfs.Kind{{dfs.Unavailable}, {0, dfs.Unavailable}, {dfs.NoSpace}, {0, dfs.NoSpace}} {
 			left := kinds
-			w, err := ufs.Final(flaky{mem.New(v), &left}).Create(ctx, "o", ufs.CreateOptions{Mode: 0})
+			w, err := ufs.Final(flaky{mem.New(v), &left}).Create(ctx, "o", ufs.CreateOptions{})
 			if err != nil {
 				t.Error(err)
 				return
 			}
 
 			if _, err = w.Write([]byte("123")); err == nil {
-				_, err = w.Commit(ctx)
+				_, err = w.Commit(ctx, ufs.CommitOptions{})
 			}
 
 			w.Abort()
@@ -384,7 +384,7 @@ func TestLostStreamsAreClosed(t *testing.T) {
 		a := &aborts{Store: newPopulatedStore(v, t)}
 		b := &breaking{Store: a, broken: func() error { return nil }}
 		s := ufs.Faults(v, b, ufs.FaultOptions{LostReplyRate: 1})
-		if w, err := s.Create(context.Background(), "n", ufs.CreateOptions{Mode: 0}); w != nil ||
+		if w, err := s.Create(context.Background(), "n", ufs.CreateOptions{}); w != nil ||
 			!dfs.IsKind(err, dfs.Unavailable) || a.n != 1 {
 			t.Errorf("create: %v, %v, %d aborted", w, err, a.n)
 		}

@@ -40,8 +40,8 @@ func Throttle(h host.Host, s Store, o ThrottleOptions) Store {
 	}
 }
 
-// throttle implements Throttle. Commit and Abort are not limited, so that a finished write does not
-// wait behind new ones.
+// throttle implements Throttle. Prepare, Commit and Abort are not limited, so that a finished write
+// does not wait behind new ones.
 type throttle struct {
 	Store
 	requests, bytes *rateLimit

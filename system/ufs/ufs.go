@@ -21,10 +21,10 @@
 //
 // # Writes
 //
-// A write is Create, calls of Write or Splice, and Commit. Nothing is visible before Commit, and
-// the object is durable when Commit returns. The caller must always call Abort at the end, which
-// releases the temporary file or upload. A driver keeps its state after a failed call, so that
-// Retry can repeat just that call.
+// A write is Create, calls of Write or Splice, Prepare and Commit. Nothing is visible before
+// Commit, which is one short step that can depend on what it replaces. The object is durable when
+// Commit returns. The caller must always call Abort at the end, which releases the temporary file
+// or upload. A driver keeps its state after a failed call, so that Retry can repeat just that call.
 //
 // # Errors
 //
@@ -61,8 +61,9 @@ type Entry struct {
 	Mode    uint32 // permission bits; 0 when the store has none
 	Owner   string // "" when the store has none
 	Group   string
-	// Fingerprint changes whenever the content may have changed. It is the Digest of an ETag, or of
-	// a combination of size, mtime and inode number. Directories have none.
+	// Fingerprint changes whenever the content may have changed. In an object store it is the
+	// object's ETag without quotes (in GCS, its generation). In a file system it is the Digest of
+	// size, mtime and inode number. Directories have none.
 	Fingerprint string
 	// Symlink is the target of a symbolic link, and empty for every other entry. A link has no size
 	// and no fingerprint.
@@ -85,20 +86,7 @@ type Attributes struct {
 }
 
 // CreateOptions configure Store.Create.
-type CreateOptions struct {
-	// Mode, Owner and Group apply to a new file as Attributes do. A file that replaces another
-	// keeps that file's owner, mode and extended attributes. In both cases the setuid and setgid
-	// bits are stored only if Mode has them and the file really belongs to Owner and Group.
-	Mode         uint32
-	Owner, Group string
-	// Exclusive makes Create or Commit fail with AlreadyExists if the store has anything at the
-	// path.
-	Exclusive bool
-	// Checked reports that the caller has recently found nothing at the path. An exclusive write
-	// may then rely on the store's conditional write alone, which detects objects but not
-	// directories.
-	Checked bool
-}
+type CreateOptions struct{}
 
 // RenameOptions configure Store.Rename.
 type RenameOptions struct {
@@ -111,10 +99,6 @@ type RenameOptions struct {
 	// a retry, a target that still has this fingerprint is the old object, not the result of an
 	// earlier attempt.
 	Replaces string
-	// IfUnchanged makes an object store fail with Stale if the target no longer has the fingerprint
-	// Replaces. Such a store takes several requests to rename, and another program may write
-	// meanwhile.
-	IfUnchanged bool
 	// Source has the fingerprint and the size of the file being renamed, if the caller knows them.
 	// With them, a retry does not move a file that another program has created in its place.
 	Source Entry
@@ -150,16 +134,15 @@ type Store interface {
 	// Open returns a reader of length bytes from offset. A range that extends past the end is
 	// truncated. ctx applies until the reader is closed.
 	Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error)
-	// Create starts writing an object, creating parents as needed. Nothing is visible until Commit,
-	// which replaces any existing object. ctx applies to the writer's Write calls.
+	// Create starts writing an object. It neither looks at nor changes anything that other programs
+	// see, and in an object store it sends no request. ctx applies only to the writer's Write and
+	// Splice calls.
 	Create(ctx context.Context, path string, o CreateOptions) (Writer, error)
 	// Remove removes an object, a symbolic link or an empty directory.
 	Remove(ctx context.Context, path string) error
 	// Rename moves an object or a directory tree, creating the target's parents as needed. It
 	// replaces a target object or an empty target directory. An object store copies and then
-	// deletes, and an interrupted rename continues when it is called again with the same paths. A
-	// staged object that replaces a file keeps that file's attributes as in CreateOptions, and
-	// never replaces a symbolic link.
+	// deletes, and an interrupted rename continues when it is called again with the same paths.
 	Rename(ctx context.Context, from, to string, o RenameOptions) error
 	// Mkdir creates a directory and any missing parents. An existing directory is not an error, and
 	// keeps its attributes.
@@ -170,16 +153,26 @@ type Store interface {
 
 // Writer writes one object sequentially. It is not safe for concurrent use.
 //
-// After an Unavailable error, Write may be repeated with the unwritten bytes (p[n:]), and Commit
-// may be repeated as is. A repeated Commit publishes the object only once.
+// After an Unavailable error, Write may be repeated with the unwritten bytes (p[n:]), and Prepare
+// and Commit may be repeated as they are.
 type Writer interface {
 	io.Writer
 	// Splice appends an extent without transferring its data, and reports whether it did. If it
 	// returns false or an error, it has appended nothing. Most callers use Append.
 	Splice(e Extent) (bool, error)
-	// Commit makes the object visible and durable, and returns its entry.
-	Commit(ctx context.Context) (Entry, error)
-	// Abort discards the written data. After a successful Commit it does nothing.
+	// Prepare ends the data and does all slow work, but makes nothing visible. It returns the
+	// fingerprint that the object will have, or "" if that cannot be known yet. It is idempotent.
+	// An object that an object store receives in one request stays in memory.
+	Prepare(ctx context.Context) (fingerprint string, err error)
+	// Commit calls Prepare if needed, creates missing parents, and makes the object visible and
+	// durable if o.If holds. It returns the entry of that object, even if another has already
+	// replaced it. It sends no request after ctx has ended.
+	//
+	// An error that wraps ErrOutcomeUnknown means that this call or an earlier one may have
+	// committed the object; a further call may be able to find out. Any other error proves that the
+	// object is not committed, and the writer can then be committed with other options.
+	Commit(ctx context.Context, o CommitOptions) (Entry, error)
+	// Abort discards the written data. It never undoes a commit.
 	Abort()
 }
 
@@ -272,7 +265,7 @@ func Supports[T any](s Store) bool {
 	}
 }
 
-// Digest returns the fingerprint for a store's own identifier of a version, such as an ETag. It is
+// Digest returns the fingerprint for the attributes that identify a version of a file. It is
 // a 40-bit hash in hexadecimal, because the master keeps one for every file. A change goes
 // unnoticed only if it also preserves the size, and then with a probability of one in a trillion.
 func Digest(version string) string {

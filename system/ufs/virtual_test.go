@@ -305,10 +305,10 @@ func TestFaultsAreSeeded(t *testing.T) {
 				_, statErr := s.Stat(ctx, path)
 				fmt.Fprintln(&out, err, statErr, s.Remove(ctx, path), v.Now().UnixNano())
 
-				if w, err := s.Create(ctx, "o", ufs.CreateOptions{Mode: 0}); err == nil {
+				if w, err := s.Create(ctx, "o", ufs.CreateOptions{}); err == nil {
 					n, writeErr := w.Write([]byte("content"))
-					e, commitErr := w.Commit(ctx)
-					again, againErr := w.Commit(ctx)
+					e, commitErr := w.Commit(ctx, ufs.CommitOptions{})
+					again, againErr := w.Commit(ctx, ufs.CommitOptions{})
 					fmt.Fprintln(&out, n, writeErr, e.Size, commitErr, again.Size, againErr)
 					if commitErr == nil && (againErr != nil || again != e) {
 						t.Errorf("a repeated commit: %+v, %v", again, againErr)

@@ -134,7 +134,7 @@ func TestThrottle(t *testing.T) {
 	}
 
 	s = ufs.Throttle(h, mem.New(h), ufs.ThrottleOptions{BytesPerSecond: 1000, MaxWait: time.Millisecond})
-	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{Mode: 0o644})
+	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,7 +172,7 @@ func TestReadOnly(t *testing.T) {
 	inner := mem.New(h)
 	ufstest.Put(t.Context(), t, inner, "o", []byte("x"))
 	s := ufs.ReadOnly(ufs.Metrics(h, inner, &ufs.Counters{}))
-	_, createErr := s.Create(t.Context(), "n", ufs.CreateOptions{Mode: 0o644})
+	_, createErr := s.Create(t.Context(), "n", ufs.CreateOptions{})
 	setter, ok := ufs.As[ufs.AttrSetter](s)
 	if !ok {
 		t.Fatal("no AttrSetter")

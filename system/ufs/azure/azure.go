@@ -283,7 +283,8 @@ var codes = map[string]struct {
 	"SnapshotsPresent":     {dfs.PermissionDenied, "the blob has snapshots: delete them first"},
 	"LeaseIdMissing":       {dfs.PermissionDenied, "another program has a lease on the blob"},
 	"InvalidBlobType":      {dfs.UnsupportedFeature, "an append or page blob has this name: remove it first"},
-	"InvalidBlockList":     {dfs.Conflict, "another program wrote the blob during the upload: write it again"},
+	"InvalidBlockList":     {dfs.UnderStore, "another program wrote the blob during the upload: write it again"},
+	"Md5Mismatch":          {dfs.Unavailable, "the data was damaged on its way to the server"},
 	"PendingCopyOperation": {dfs.Unavailable, "a copy to the blob is in progress"},
 	"ServerBusy":           {dfs.Unavailable, "the server is throttling requests: lower the mount's max_requests"},
 }

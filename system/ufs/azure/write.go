@@ -3,36 +3,48 @@ package azure
 import (
 	"bytes"
 	"context"
+	"crypto/md5"
 	"crypto/rand"
 	"encoding/base64"
 	"fmt"
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/streaming"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/blob"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/blockblob"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/flow"
+	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/objectstore"
 )
 
-func conditions(exclusive bool) *blob.AccessConditions {
-	if !exclusive {
-		return nil
+func conditions(c ufs.Condition) *blob.AccessConditions {
+	var modified blob.ModifiedAccessConditions
+	if c.Absent {
+		modified.IfNoneMatch = new(azcore.ETagAny)
+	} else if c.Fingerprint != "" {
+		modified.IfMatch = new(azcore.ETag(`"` + c.Fingerprint + `"`))
 	}
-	return &blob.AccessConditions{
-		ModifiedAccessConditions: &blob.ModifiedAccessConditions{IfNoneMatch: new(azcore.ETagAny)},
-	}
+	return &blob.AccessConditions{ModifiedAccessConditions: &modified}
 }
 
-func (b *bucket) Put(ctx context.Context, key string, data []byte, exclusive bool) (string, error) {
+// withoutRetries keeps the SDK from repeating a request that may have taken effect.
+func withoutRetries(ctx context.Context) context.Context {
+	return policy.WithRetryOptions(ctx, policy.RetryOptions{MaxRetries: -1})
+}
+
+func (b *bucket) Put(ctx context.Context, key string, body *objectstore.Body, c ufs.Condition) (string, error) {
 	if b.readOnly != nil {
 		return "", b.readOnly
 	}
-	r, err := b.client.NewBlockBlobClient(key).Upload(ctx, streaming.NopCloser(bytes.NewReader(data)),
-		&blockblob.UploadOptions{Tier: b.tier, CPKScopeInfo: b.scope, AccessConditions: conditions(exclusive)})
+	r, err := b.client.NewBlockBlobClient(key).Upload(withoutRetries(ctx), streaming.NopCloser(bytes.NewReader(body.Data)),
+		&blockblob.UploadOptions{
+			Tier: b.tier, CPKScopeInfo: b.scope, AccessConditions: conditions(c),
+			TransactionalValidation: blob.TransferValidationTypeMD5(body.MD5()),
+		})
 	return versionOf(r.ETag), err
 }
 
@@ -40,44 +52,42 @@ func (b *bucket) Put(ctx context.Context, key string, data []byte, exclusive boo
 // one completes, Azure discards the blocks of the others, which then fail.
 type upload struct {
 	*bucket
-	blob      *blockblob.Client
-	id        string
-	exclusive bool
+	blob *blockblob.Client
+	id   string
 }
 
-func (b *bucket) NewUpload(_ context.Context, key string, exclusive bool) (objectstore.Upload, error) {
-	return upload{b, b.client.NewBlockBlobClient(key), rand.Text(), exclusive}, b.readOnly
+func (b *bucket) NewUpload(_ context.Context, key string) (objectstore.Upload, error) {
+	return upload{b, b.client.NewBlockBlobClient(key), rand.Text()}, b.readOnly
 }
 
 func (u upload) PutPart(ctx context.Context, number int, data []byte) (objectstore.Part, error) {
 	id := base64.StdEncoding.EncodeToString(fmt.Appendf(nil, "%s-%09d", u.id, number))
+	sum := md5.Sum(data)
 	_, err := u.blob.StageBlock(ctx, id, streaming.NopCloser(bytes.NewReader(data)),
-		&blockblob.StageBlockOptions{CPKScopeInfo: u.scope})
+		&blockblob.StageBlockOptions{CPKScopeInfo: u.scope, TransactionalValidation: blob.TransferValidationTypeMD5(sum[:])})
 	return objectstore.Part{Number: number, ETag: id}, err
 }
 
-// Complete may be refused because an earlier request has completed the upload and its reply was
-// lost. It then succeeds if the blob consists of this upload's blocks.
-func (u upload) Complete(ctx context.Context, parts []objectstore.Part) (string, error) {
+func (upload) Prepare(context.Context, []objectstore.Part) (string, error) { return "", nil }
+
+func (u upload) Complete(ctx context.Context, parts []objectstore.Part, c ufs.Condition) (string, error) {
 	ids := make([]string, len(parts))
 	for i, part := range parts {
 		ids[i] = part.ETag
 	}
 
-	r, err := u.blob.CommitBlockList(ctx, ids, &blockblob.CommitBlockListOptions{
-		Tier: u.tier, CPKScopeInfo: u.scope, AccessConditions: conditions(u.exclusive),
+	r, err := u.blob.CommitBlockList(withoutRetries(ctx), ids, &blockblob.CommitBlockListOptions{
+		Tier: u.tier, CPKScopeInfo: u.scope, AccessConditions: conditions(c),
 	})
-	if err == nil || objectstore.IsTransient(u, err) {
-		return versionOf(r.ETag), err
-	}
+	return versionOf(r.ETag), err
+}
 
-	list, listErr := u.blob.GetBlockList(ctx, blockblob.BlockListTypeCommitted, nil)
-	if blocks := list.CommittedBlocks; len(blocks) == len(ids) && valueOf(blocks[0].Name) == ids[0] {
-		return versionOf(list.ETag), nil
-	} else if objectstore.IsTransient(u, listErr) {
-		return "", listErr
-	}
-	return "", err
+// IsPublishedAs reports whether the blob consists of this upload's blocks.
+func (u upload) IsPublishedAs(ctx context.Context, parts []objectstore.Part, o objectstore.Object) (bool, error) {
+	list, err := u.blob.GetBlockList(ctx, blockblob.BlockListTypeCommitted, nil)
+	blocks := list.CommittedBlocks
+	own := len(blocks) == len(parts) && valueOf(blocks[0].Name) == parts[0].ETag
+	return own && versionOf(list.ETag) == o.Version, err
 }
 
 // Abort does nothing. Azure has no request for it, and discards the blocks after a week.
@@ -94,7 +104,7 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 
 	from, target := b.client.NewBlobClient(source.Key), b.client.NewBlobClient(to)
 	o := &blob.StartCopyFromURLOptions{
-		AccessConditions: conditions(exclusive),
+		AccessConditions: conditions(ufs.Condition{Absent: exclusive}),
 		SourceModifiedAccessConditions: &blob.SourceModifiedAccessConditions{
 			SourceIfMatch: new(azcore.ETag(`"` + source.Version + `"`)),
 		},

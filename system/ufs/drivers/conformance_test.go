@@ -204,10 +204,10 @@ func testOutage(t *testing.T, s *server) {
 		writers.Go(func() {
 			for n := i; !stop.Load(); n += 3 {
 				name := fmt.Sprint("file-", n)
-				w, err := store.Create(ctx, name+".new", ufs.CreateOptions{Mode: 0o644, Exclusive: true})
+				w, err := store.Create(ctx, name+".new", ufs.CreateOptions{})
 				if err == nil {
 					if _, err = w.Write(content(name, n)); err == nil {
-						_, err = w.Commit(ctx)
+						_, err = w.Commit(ctx, ufs.CommitOptions{Mode: 0o644, If: ufs.Condition{Absent: true}})
 					}
 					w.Abort()
 				}

@@ -363,9 +363,9 @@ func testHDFS(t *testing.T, b *table, s *server) {
 			s.open(t, s.Root, nil).Mkdir(t.Context(), "owners",
 				ufs.Attributes{Mode: 0o750, Owner: "ann", Group: "lab"}))
 		store := s.open(t, uri, nil)
-		w, err := store.Create(t.Context(), "f", ufs.CreateOptions{Mode: 0o640, Owner: "ann", Group: "lab"})
+		w, err := store.Create(t.Context(), "f", ufs.CreateOptions{})
 		must(t, err)
-		_, err = w.Commit(t.Context())
+		_, err = w.Commit(t.Context(), ufs.CommitOptions{Mode: 0o640, Owner: "ann", Group: "lab"})
 		must(t, err)
 		s.hadoop(t, "-setfacl", "-m", "user:bob:rw-", "/owners/f")
 		ufstest.Put(t.Context(), t, store, "f", []byte("overwritten"))

@@ -34,6 +34,7 @@ const maxParts = 1 << 20
 type bucket struct {
 	options
 	name      string
+	prefix    string
 	objects   *storage.ObjectsService
 	payer     []googleapi.CallOption // for every request
 	transport *http.Transport
@@ -48,7 +49,7 @@ type options struct {
 
 // Open opens the store at gs://name/prefix, with the options that docs/guide/stores/gcs.md lists.
 func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions map[string]string) (ufs.Store, error) {
-	b := &bucket{name: name}
+	b := &bucket{name: name, prefix: prefix}
 	err := ufs.ParseOptions("gs", mountOptions, b.Fields(map[string]any{
 		"endpoint": &b.endpoint, "credentials": &b.credentials, "impersonate": &b.impersonate,
 		"anonymous": &b.anonymous, "billing_project": &b.billingProject, "storage_class": &b.storageClass,

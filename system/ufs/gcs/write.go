@@ -4,31 +4,46 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/base64"
 	"hash/crc32"
 	"io"
+	"net/http"
+	"strconv"
 	"strings"
 
 	"google.golang.org/api/googleapi"
 	"google.golang.org/api/storage/v1"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/objectstore"
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// insert writes an object. With a chunkBytes other than 0, it uses a resumable upload.
+// generationFor returns the value of ifGenerationMatch that expresses c, or false if c is no
+// condition.
+func generationFor(c ufs.Condition) (int64, bool) {
+	if c.Fingerprint == "" {
+		return 0, c.Absent
+	}
+	if generation, err := strconv.ParseInt(c.Fingerprint, 10, 64); err == nil && generation > 0 {
+		return generation, true
+	}
+	return 1, true // Generations are timestamps, so no object has this one.
+}
+
+// insert writes the object o. With a chunkBytes other than 0, it uses a resumable upload.
 func (b *bucket) insert(
-	ctx context.Context, key string, data io.Reader, chunkBytes int, exclusive bool,
-) (version string, err error) {
-	o := &storage.Object{Name: key, StorageClass: b.storageClass}
+	ctx context.Context, o *storage.Object, data io.Reader, chunkBytes int, c ufs.Condition,
+) (*storage.Object, error) {
 	sum := crc32.New(castagnoli)
 	call := b.objects.Insert(b.name, o).Context(ctx).
 		Media(io.TeeReader(data, sum), googleapi.ChunkSize(chunkBytes), googleapi.EnableAutoChecksum(),
 			googleapi.ContentType("application/octet-stream"))
-	if exclusive {
-		call.IfGenerationMatch(0)
+	if generation, ok := generationFor(c); ok {
+		call.IfGenerationMatch(generation)
 	}
 	if b.kmsKey != "" {
 		call.KmsKeyName(b.kmsKey)
@@ -37,43 +52,56 @@ func (b *bucket) insert(
 		call.WithRetry(nil, func(err error) bool { return objectstore.IsTransient(b, err) })
 	}
 
-	o, err = call.Do(b.payer...)
+	o, err := call.Do(b.payer...)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 
 	if o.Crc32c != "" && o.Crc32c != base64.StdEncoding.EncodeToString(sum.Sum(nil)) { // GCS itself rejects a mismatch.
 		_ = b.objects.Delete(b.name, o.Name).Context(ctx).IfGenerationMatch(o.Generation).Do(b.payer...)
-		return "", dfs.Errorf(dfs.UnderStore, "", "",
+		return nil, dfs.Errorf(dfs.UnderStore, "", "",
 			"the stored object's checksum does not match the data sent: write the file again")
+	}
+	return o, nil
+}
+
+func (b *bucket) Put(ctx context.Context, key string, body *objectstore.Body, c ufs.Condition) (string, error) {
+	o, err := b.insert(ctx, &storage.Object{Name: key, StorageClass: b.storageClass}, bytes.NewReader(body.Data), 0, c)
+	if err != nil {
+		return "", err
 	}
 	return versionOf(o.Generation), nil
 }
 
-func (b *bucket) Put(ctx context.Context, key string, data []byte, exclusive bool) (string, error) {
-	return b.insert(ctx, key, bytes.NewReader(data), 0, exclusive)
-}
-
 // upload is a resumable upload, which reads from a pipe. The library repeats its requests, and
-// cannot continue after it has given up. So no error of an upload is Unavailable.
+// cannot continue after it has given up. So no error of the transfer is Unavailable.
+//
+// GCS takes the condition of a resumable upload at its start, before the condition is known. So the
+// data goes to a hidden object, from which Complete composes the final one. That copies no data.
 type upload struct {
-	pipe   *io.PipeWriter
-	cancel context.CancelFunc
+	*bucket
+	key, hiddenKey string
+	pipe           *io.PipeWriter
+	cancel         context.CancelFunc
 
-	done    chan struct{} // closed when version and err are set
-	version string
-	err     error
+	done   chan struct{} // closed when hidden and err are set
+	hidden *storage.Object
+	err    error
 }
 
-func (b *bucket) NewUpload(ctx context.Context, key string, exclusive bool) (objectstore.Upload, error) {
+func (b *bucket) NewUpload(ctx context.Context, key string) (objectstore.Upload, error) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	r, w := io.Pipe()
-	u := &upload{pipe: w, cancel: cancel, done: make(chan struct{})}
+	u := &upload{
+		bucket: b, key: key, hiddenKey: ufs.Join(b.prefix, objectstore.DataPrefix+strings.ToLower(rand.Text())),
+		pipe: w, cancel: cancel, done: make(chan struct{}),
+	}
 	context.AfterFunc(ctx, func() { w.CloseWithError(dfs.Errorf(dfs.Canceled, "", "", "the upload was aborted")) })
 
 	go func() {
 		defer cancel()
-		u.version, u.err = b.insert(ctx, key, r, int(b.PartBytes), exclusive)
+		o := &storage.Object{Name: u.hiddenKey, StorageClass: b.storageClass}
+		u.hidden, u.err = b.insert(ctx, o, r, int(b.PartBytes), ufs.Condition{})
 		if objectstore.IsTransient(b, u.err) {
 			_, detail := objectstore.Classify(b, u.err)
 			u.err = dfs.Errorf(dfs.UnderStore, "", "", "the upload cannot continue, so write the file again: %s",
@@ -94,15 +122,59 @@ func (u *upload) PutPart(ctx context.Context, number int, data []byte) (objectst
 	return objectstore.Part{Number: number}, err
 }
 
-func (u *upload) Complete(ctx context.Context, _ []objectstore.Part) (string, error) {
+func (u *upload) Prepare(ctx context.Context, _ []objectstore.Part) (string, error) {
 	defer context.AfterFunc(ctx, u.cancel)()
 	_ = u.pipe.Close() // It always succeeds, and does not undo an abort.
 	<-u.done
-	return u.version, u.err
+	return "", u.err
 }
 
-func (u *upload) Abort(context.Context) error {
+func (u *upload) Complete(ctx context.Context, _ []objectstore.Part, c ufs.Condition) (string, error) {
+	call := u.objects.Compose(u.name, u.key, &storage.ComposeRequest{
+		Destination:   &storage.Object{ContentType: u.hidden.ContentType, StorageClass: u.storageClass},
+		SourceObjects: []*storage.ComposeRequestSourceObjects{{Name: u.hiddenKey}},
+	}).Context(ctx)
+	if generation, ok := generationFor(c); ok {
+		call.IfGenerationMatch(generation)
+	}
+	if u.kmsKey != "" {
+		call.KmsKeyName(u.kmsKey)
+	}
+
+	o, err := call.Do(u.payer...)
+	if err != nil {
+		return "", err
+	}
+
+	_ = u.deleteHidden(ctx) // If this fails, a sweep deletes the object.
+	return versionOf(o.Generation), nil
+}
+
+// IsPublishedAs reports whether o has the size and the checksum of the uploaded data.
+func (u *upload) IsPublishedAs(ctx context.Context, _ []objectstore.Part, o objectstore.Object) (bool, error) {
+	found := o.DriverMetadata.(*storage.Object)
+	own := found.Size == u.hidden.Size && found.Crc32c == u.hidden.Crc32c
+	if own {
+		_ = u.deleteHidden(ctx) // If this fails, a sweep deletes the object.
+	}
+	return own, nil
+}
+
+func (u *upload) Abort(ctx context.Context) error {
 	u.cancel()
+	<-u.done
+	return u.deleteHidden(ctx)
+}
+
+// deleteHidden names the generation, so that a bucket with versions does not keep it.
+func (u *upload) deleteHidden(ctx context.Context) error {
+	call := u.objects.Delete(u.name, u.hiddenKey).Context(ctx)
+	if u.hidden != nil {
+		call.Generation(u.hidden.Generation)
+	}
+	if err := call.Do(u.payer...); statusOf(err) != http.StatusNotFound {
+		return err
+	}
 	return nil
 }
 

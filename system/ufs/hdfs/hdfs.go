@@ -233,9 +233,7 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 			err = ufs.ErrExists("rename", to)
 		default:
 			full := isDir(source) && isDir(target) && target.GetChildrenNum() > 0 && !c.removeTemporaries(s.name(to))
-			if err = ufs.CheckReplace(isDir(source), isDir(target), full, to); err == nil && ufs.IsStaged(from) {
-				err = c.keepAttributes(s.name(to), target, s.name(from))
-			}
+			err = ufs.CheckReplace(isDir(source), isDir(target), full, to)
 		}
 
 		if err != nil {

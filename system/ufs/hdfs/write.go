@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/colinmarc/hdfs/v2"
@@ -28,13 +29,15 @@ type writer struct {
 	s    *Store
 	ctx  context.Context
 	path string
-	o    ufs.CreateOptions
 
 	mu       sync.Mutex
 	buffer   []byte
 	streamed bool  // data has been sent that is no longer in buffer
 	failure  error // why the write cannot continue
 	done     bool
+	// uncertain is set once the rename of the temporary file has been sent, unless it has clearly
+	// failed. It is not guarded by mu.
+	uncertain atomic.Bool
 
 	temp        string           // the absolute name of the temporary file, or "" if there is none
 	leaseHolder *client          // holds the temporary file's HDFS lease; nil once the file is closed
@@ -42,44 +45,32 @@ type writer struct {
 	finished    *hdfs.FileStatus // of the closed temporary file
 }
 
-// Create implements ufs.Store. The temporary file has mode 0600 until Commit.
-func (s *Store) Create(ctx context.Context, p string, o ufs.CreateOptions) (ufs.Writer, error) {
-	w := &writer{s: s, ctx: ctx, path: p, o: o}
-	err := s.do(ctx, "create", p, func(c *client) error {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		old, err := w.replaced(c)
-		if err == nil && old == nil && !ufs.IsStaged(p) { // The master creates the parents of a staged file.
-			err = s.makeParents(c, p)
-		}
-		if err != nil || w.done {
-			return err
-		}
-		return w.createTemp()
-	})
-	if err != nil {
-		w.Abort()
+// Create implements ufs.Store. It sends no request.
+func (s *Store) Create(ctx context.Context, p string, _ ufs.CreateOptions) (ufs.Writer, error) {
+	if err := ufs.CheckFilePath("create", p); err != nil {
 		return nil, err
 	}
-	return w, nil
+	return &writer{s: s, ctx: ctx, path: p}, nil
 }
 
-// replaced returns the file that the write would replace, or nil if the name is free.
-func (w *writer) replaced(c *client) (*hdfs.FileStatus, error) {
-	old, err := c.stat(w.s.name(w.path))
-	switch {
-	case isAbsent(err):
-		return nil, nil
-	case err != nil:
-		return nil, err
-	case w.o.Exclusive:
-		return nil, os.ErrExist
-	case isDir(old):
-		return nil, dfs.Errorf(dfs.IsDirectory, "", "", "a directory has that name")
+// closestAncestor returns the absolute name of the deepest existing directory above p.
+func (s *Store) closestAncestor(c *client, p string) (string, error) {
+	for {
+		p, _ = ufs.Split(p)
+		st, err := c.stat(s.name(p))
+		switch {
+		case err == nil && isDir(st):
+			return s.name(p), nil
+		case p == "" && (err == nil || isAbsent(err)):
+			return "", dfs.Errorf(dfs.UnderStore, "", "", "the mounted directory %s no longer exists", s.root)
+		case p == "" || kindOf(err) == dfs.Unavailable:
+			return "", err
+		}
 	}
-	return old, nil
 }
 
+// createTemp creates the temporary file, with mode 0600, in the closest existing ancestor of the
+// target. It thus inherits the target's group, default ACL and encryption zone.
 func (w *writer) createTemp() (err error) {
 	s := w.s
 	w.leaseHolder, err = s.pool.acquire()
@@ -87,7 +78,12 @@ func (w *writer) createTemp() (err error) {
 		return err
 	}
 
-	w.temp = path.Join(path.Dir(s.name(w.path)),
+	dir, err := s.closestAncestor(w.leaseHolder, w.path)
+	if err != nil {
+		return err
+	}
+
+	w.temp = path.Join(dir,
 		fmt.Sprintf("%s%d-%d-%08x", ufs.TempPrefix, os.Getpid(), s.h.Now().UnixNano(), s.h.Rand().Uint32()))
 	w.file, err = w.leaseHolder.CreateFile(w.temp,
 		int(cmp.Or(s.replication, int64(w.leaseHolder.defaults.Replication))),
@@ -97,10 +93,16 @@ func (w *writer) createTemp() (err error) {
 	}
 
 	st, err := w.leaseHolder.stat(w.temp)
-	if err == nil && st.GetEcPolicy() != nil {
+	if err != nil {
+		return err
+	}
+
+	// This name stays valid if a directory above the file is renamed.
+	w.temp = fmt.Sprintf("/.reserved/.inodes/%d", st.GetFileId())
+	if st.GetEcPolicy() != nil {
 		return errErasureCoded
 	}
-	return err
+	return nil
 }
 
 // discardTemp removes the temporary file. If that fails, the file stays hidden.
@@ -145,8 +147,12 @@ func (w *writer) Write(p []byte) (int, error) {
 	}
 
 	full := w.done || w.failure != nil || (len(w.buffer) > 0 && len(w.buffer)+len(p) > maxBufferedBytes)
+	prepared := w.finished != nil
 	w.mu.Unlock()
 
+	if prepared {
+		return 0, ufs.ErrWriterState("write", w.path)
+	}
 	if full {
 		if err := w.exchange(w.ctx, "write", func() error { return w.send(w.ctx, false) }); err != nil {
 			return 0, err
@@ -217,52 +223,89 @@ func (w *writer) send(ctx context.Context, last bool) (err error) {
 	return nil
 }
 
-// Commit implements ufs.Writer.
-func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
-	var st *hdfs.FileStatus
+// Prepare implements ufs.Writer.
+func (w *writer) Prepare(ctx context.Context) (string, error) {
+	var fingerprint string
 	err := w.exchange(ctx, "commit", func() error {
 		if w.finished == nil {
 			if err := w.send(ctx, true); err != nil {
 				return err
 			}
 		}
-
-		c, err := w.s.pool.acquire()
-		if err != nil {
-			return err
-		}
-		defer c.release()
-
-		st, err = w.publish(c)
-		w.done = err == nil
-		return c.retireIfUnavailable(err)
+		fingerprint = entryOf("", w.finished).Fingerprint
+		return nil
 	})
 	if err != nil {
+		return "", err
+	}
+	return fingerprint, nil
+}
+
+// Commit implements ufs.Writer. HDFS enforces Condition.Absent. A fingerprint is compared just
+// before the rename.
+func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, error) {
+	o.Path = cmp.Or(o.Path, w.path)
+	err := ufs.CheckPath("commit", o.Path)
+	if err == nil {
+		_, err = w.Prepare(ctx)
+	}
+
+	var st *hdfs.FileStatus
+	if err == nil {
+		err = w.exchange(ctx, "commit", func() error {
+			c, err := w.s.pool.acquire()
+			if err != nil {
+				return err
+			}
+			defer c.release()
+
+			st, err = w.publish(ctx, c, o)
+			return c.retireIfUnavailable(err)
+		})
+	}
+
+	if err != nil && w.uncertain.Load() {
+		return ufs.Entry{}, ufs.OutcomeUnknown(err)
+	} else if err != nil {
 		return ufs.Entry{}, err
 	}
 
-	_, name := ufs.Split(w.path)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.done = true
+
+	_, name := ufs.Split(o.Path)
 	return entryOf(name, st), nil
 }
 
 // publish sets the attributes of the closed temporary file, and renames it. It can be repeated
 // after an error, because it recognizes the file by its ID.
-func (w *writer) publish(c *client) (*hdfs.FileStatus, error) {
-	name := w.s.name(w.path)
+func (w *writer) publish(ctx context.Context, c *client, o ufs.CommitOptions) (*hdfs.FileStatus, error) {
+	name := w.s.name(o.Path)
 	old, err := c.stat(name)
-	switch {
-	case err == nil && old.GetFileId() == w.finished.GetFileId():
+	exists := err == nil
+	if !exists && !isAbsent(err) {
+		return nil, err
+	}
+	if exists && old.GetFileId() == w.finished.GetFileId() {
 		return old, nil
-	case err == nil && w.o.Exclusive:
-		err = os.ErrExist
-	case err == nil && isDir(old):
+	}
+
+	if err := o.If.Check(o.Path, exists, entryOf("", old).Fingerprint); err != nil {
+		return nil, err
+	}
+
+	switch {
+	case !exists:
+		err = w.s.makeParents(c, o.Path)
+	case isDir(old):
 		err = dfs.Errorf(dfs.IsDirectory, "", "", "a directory has that name")
-	case err == nil:
+	default:
 		err = c.keepAttributes(name, old, w.temp)
 	}
 
-	if isAbsent(err) { // Another program may just have replaced or removed the old file.
-		a := ufs.Attributes{Mode: w.o.Mode, Owner: w.o.Owner, Group: w.o.Group}
+	if (!exists && err == nil) || isAbsent(err) { // Another program may just have removed the old file.
+		a := ufs.Attributes{Mode: o.Mode, Owner: o.Owner, Group: o.Group}
 		if err = c.Chmod(w.temp, os.FileMode(modeOr(a, 0o644))); err == nil {
 			err = c.chownIfPermitted(w.temp, a.Owner, a.Group)
 		}
@@ -272,10 +315,28 @@ func (w *writer) publish(c *client) (*hdfs.FileStatus, error) {
 	if err == nil {
 		st, err = c.stat(w.temp)
 	}
-	if err != nil {
+	if isAbsent(err) { // The temporary file was removed with its directory.
+		return nil, ufs.CannotMove(w.path, o.Path)
+	} else if err != nil {
 		return nil, err
 	}
-	return st, c.rename(w.temp, name, !w.o.Exclusive)
+	return st, w.rename(ctx, c, name, !o.If.Absent)
+}
+
+// rename renames the temporary file, unless ctx has ended.
+func (w *writer) rename(ctx context.Context, c *client, to string, replace bool) error {
+	// Commit returns as soon as ctx ends, so it must see the flag before ctx is checked here.
+	wasUncertain := w.uncertain.Swap(true)
+	if err := ctx.Err(); err != nil {
+		w.uncertain.Store(wasUncertain)
+		return err
+	}
+
+	err := c.rename(w.temp, to, replace)
+	if err != nil && kindOf(err) != dfs.Unavailable {
+		w.uncertain.Store(wasUncertain)
+	}
+	return err
 }
 
 // Abort implements ufs.Writer. It removes the temporary file in the background.

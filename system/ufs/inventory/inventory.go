@@ -184,7 +184,7 @@ func (r *Report) parse(fields []string) (e ufs.Entry, current bool, err error) {
 		case column == "LastModifiedDate":
 			date = value
 		case column == "ETag":
-			e.Fingerprint = ufs.Digest(strings.Trim(value, `"`))
+			e.Fingerprint = strings.Trim(value, `"`)
 		}
 	}
 

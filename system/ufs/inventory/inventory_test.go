@@ -64,7 +64,7 @@ func TestRows(t *testing.T) {
 		t.Fatalf("%+v, %v", rows, err)
 	}
 
-	if e := rows[0].Entry; e.Name != "a b+c" || e.Size != 5 || e.Fingerprint != ufs.Digest("etag") ||
+	if e := rows[0].Entry; e.Name != "a b+c" || e.Size != 5 || e.Fingerprint != "etag" ||
 		e.ModTime.Day() != 2 {
 		t.Errorf("the first row is %+v", e)
 	}

@@ -1,10 +1,12 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -12,88 +14,87 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// Create implements ufs.Store. It creates missing parents immediately, because the temporary file
-// must be on the target's file system. The temporary file has mode 0600 until Commit.
-func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
+// Create implements ufs.Store. It creates a temporary file in the closest existing ancestor of
+// path, so that the file is on the target's file system and inherits the target's group and default
+// ACL. The file has mode 0600 until Commit, and has no name if the file system allows that.
+func (s *Store) Create(ctx context.Context, path string, _ ufs.CreateOptions) (ufs.Writer, error) {
 	const op = "create"
-	why := forCreating
-	if ufs.IsStaged(path) {
-		// Do not create parents here; the master creates them with the right owners and modes.
-		why = forWriting
-	}
-
-	dir, name, err := s.openParent(ctx, op, path, why)
-	if err != nil {
+	if err := ufs.CheckFilePath(op, path); err != nil {
 		return nil, err
 	}
-	defer dir.close()
 
-	w := &writer{s: s, ctx: ctx, path: path, o: o}
-	old, err := w.replaced(op, dir, name)
+	dir, err := s.openClosestAncestor(ctx, op, path)
 	if err != nil {
 		return nil, err
 	}
 
-	w.temp = fmt.Sprintf("%s%d-%d-%08x", ufs.TempPrefix, os.Getpid(), s.temps.Add(1), s.h.Rand().Uint32())
-	if ufs.IsStaged(path) && old == nil { // A staged object already has a hidden name, so write it in place.
-		w.temp = name
+	w := &writer{s: s, ctx: ctx, path: path, dir: dir}
+	w.fd, err = s.createUnnamed(dir)
+	if err != nil { // NFS, among others, has no unnamed files.
+		w.temp = s.temporaryName()
+		w.fd, err = dir.open(w.temp, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, 0o600)
 	}
-
-	w.fd, err = dir.open(w.temp, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, 0o600)
 	if err != nil {
+		dir.close()
 		return nil, convert(err, op, path)
 	}
 
 	w.f = os.NewFile(uintptr(w.fd), path)
-	w.dir, err = dir.child(".", false)
-	if err != nil {
-		_ = w.f.Close()
-		_ = unix.Unlinkat(dir.fd, w.temp, 0)
-		return nil, convert(err, op, path)
-	}
 	return w, nil
 }
 
-// writer writes to a temporary file and then renames that file over the target. The target itself
-// is never opened for writing.
+// openClosestAncestor opens the deepest directory above path that can be opened.
+func (s *Store) openClosestAncestor(ctx context.Context, op, path string) (directory, error) {
+	dir, _, err := s.openParent(ctx, op, "", forWriting)
+	if err != nil {
+		return directory{}, err
+	}
+
+	names := strings.Split(path, "/")
+	for _, name := range names[:len(names)-1] {
+		next, err := dir.child(name, false)
+		if err != nil {
+			break // Commit reports the problem, if it remains.
+		}
+		dir.close()
+		dir = next
+	}
+	return dir, nil
+}
+
+func (s *Store) temporaryName() string {
+	return fmt.Sprintf("%s%d-%d-%08x", ufs.TempPrefix, os.Getpid(), s.temps.Add(1), s.h.Rand().Uint32())
+}
+
+// writer writes to a temporary file, and then gives that file the target's name. It never writes to
+// the target itself.
 type writer struct {
 	s    *Store
 	ctx  context.Context
 	path string
-	o    ufs.CreateOptions
 
 	dir  directory // directory of the temporary file; open until Commit or Abort
-	temp string
+	temp string    // name of the temporary file; empty while it has none
 	f    *os.File
 	fd   int // descriptor of f
-	// syncErr is the first fsync failure. It fails all later commits too, because the kernel may
-	// drop the unwritten pages and let the next fsync succeed.
-	syncErr error
-	done    bool
-}
 
-// replaced returns the regular file that the write would replace, or nil if the name is free.
-func (w *writer) replaced(op string, dir directory, name string) (*unix.Stat_t, error) {
-	old, err := dir.lstat(name)
-	switch {
-	case notExist(err):
-		return nil, nil
-	case err != nil:
-		return nil, convert(err, op, w.path)
-	case w.o.Exclusive:
-		return nil, ufs.ErrExists(op, w.path)
-	case isDir(old):
-		return nil, dfs.Errorf(dfs.IsDirectory, op, w.path, "a directory has that name")
-	case isSymlink(old):
-		return nil, ufs.ErrIsSymlink(op, w.path)
-	case !isRegular(old):
-		return nil, errSpecialFile(op, w.path)
-	}
-	return old, nil
+	sealed      bool   // no more data is accepted
+	fingerprint string // set by Prepare
+	// syncErr is the first fsync failure. It fails all later calls too, because the kernel may drop
+	// the unwritten pages and let the next fsync succeed.
+	syncErr error
+	// uncertain is set once the call that publishes the file has failed in a way that leaves open
+	// whether a file server has executed it.
+	uncertain bool
+	published bool // the file has its name, which may not be durable yet
+	done      bool
 }
 
 // Write implements io.Writer. A full disk is NoSpace.
 func (w *writer) Write(p []byte) (int, error) {
+	if w.sealed {
+		return 0, ufs.ErrWriterState("write", w.path)
+	}
 	if err := w.ctx.Err(); err != nil {
 		return 0, dfs.Wrap(err, "write", w.path)
 	}
@@ -101,103 +102,192 @@ func (w *writer) Write(p []byte) (int, error) {
 	return n, convert(err, "write", w.path)
 }
 
-// Commit implements ufs.Writer. It resolves the path again, so it fails if the store or a parent
-// directory was replaced during the write.
-func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
+// Prepare implements ufs.Writer.
+func (w *writer) Prepare(ctx context.Context) (string, error) {
 	const op = "commit"
-	if w.done {
-		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, op, w.path, "the writer is already committed or aborted")
+	switch {
+	case w.done:
+		return "", ufs.ErrWriterState(op, w.path)
+	case w.fingerprint != "" || w.syncErr != nil:
+		return w.fingerprint, w.syncErr
+	case ctx.Err() != nil:
+		return "", dfs.Wrap(ctx.Err(), op, w.path)
 	}
 
-	dir, name, err := w.s.openParent(ctx, op, w.path, forWriting)
-	if err != nil {
-		return ufs.Entry{}, err
-	}
-	defer dir.close()
+	// The kernel's clock ticks only every few milliseconds, and inode numbers are reused at once.
+	// Without a finer time, two quick writes of the same size could get the same fingerprint.
+	w.sealed = true
+	now := unix.NsecToTimeval(w.s.h.Now().UnixNano())
+	_ = unix.Futimes(w.fd, []unix.Timeval{now, now}) // Some file systems do not allow it.
 
-	if err := w.publish(dir, name); errors.Is(err, unix.EEXIST) {
-		return ufs.Entry{}, ufs.ErrExists(op, w.path)
-	} else if err != nil {
-		return ufs.Entry{}, convert(err, op, w.path)
+	if err := w.f.Sync(); err != nil {
+		w.syncErr = ufs.FinalError(convert(err, op, w.path))
+		return "", w.syncErr
 	}
 
 	st, err := fstat(w.fd)
 	if err != nil {
-		return ufs.Entry{}, convert(err, op, w.path)
+		return "", convert(err, op, w.path)
+	}
+	w.fingerprint = fingerprint(st)
+	return w.fingerprint, nil
+}
+
+// Commit implements ufs.Writer.
+func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, error) {
+	o.Path = cmp.Or(o.Path, w.path)
+	e, err := w.commit(ctx, o)
+	err = convert(err, "commit", o.Path)
+	if !w.done && (w.published || w.uncertain) {
+		err = ufs.OutcomeUnknown(err)
+	}
+	return e, err
+}
+
+func (w *writer) commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, error) {
+	if _, err := w.Prepare(ctx); err != nil {
+		return ufs.Entry{}, err
+	}
+
+	why := forCreating
+	if o.If.Fingerprint != "" {
+		why = forWriting // A commit that is refused must not leave directories behind.
+	}
+
+	dir, name, err := w.s.openParent(ctx, "commit", o.Path, why)
+	if why == forWriting && (notExist(err) || dfs.IsKind(err, dfs.NotDirectory)) {
+		return ufs.Entry{}, o.If.Refusal(o.Path)
+	} else if err != nil {
+		return ufs.Entry{}, err
+	}
+	defer dir.close()
+
+	if !w.published {
+		target := &entryLock{dir: dir, name: name}
+		publish := func() error { return w.publish(ctx, target, o) }
+		if err := w.s.withLocks(ctx, o.If.Fingerprint != "", publish, target); err != nil {
+			return ufs.Entry{}, err
+		}
+		w.published = true
+	}
+
+	if err := dir.sync(); err != nil {
+		return ufs.Entry{}, err
+	}
+	st, err := fstat(w.fd)
+	if err != nil {
+		return ufs.Entry{}, err
 	}
 
 	w.release()
-	return w.s.entry(name, st), nil
+	e := w.s.entry(name, st)
+	e.Fingerprint = w.fingerprint // Another program may already have modified the file.
+	return e, nil
 }
 
-// publish sets the file's attributes, syncs it, renames it and syncs the directory, in that order.
-// It can be repeated after an error.
-func (w *writer) publish(dir directory, name string) error {
-	if w.temp == name {
-		// The name of a staged object need not be durable: if a crash loses it, the master's rename
-		// fails and the file is written again.
-		return w.finishFile(dir, name, nil)
-	}
-
+// publish sets the file's attributes and gives it the name of target, which is locked. It returns
+// EEXIST if that name was free and has been taken. It can be repeated after an error.
+func (w *writer) publish(ctx context.Context, target *entryLock, o ufs.CommitOptions) error {
 	own, err := fstat(w.fd)
 	if err != nil {
 		return err
 	}
 
-	if there, err := dir.lstat(name); err == nil && idOf(there) == idOf(own) {
-		// An earlier attempt already published the file. If it used link(2), the temporary name
-		// still exists.
-		_ = unix.Unlinkat(dir.fd, w.temp, 0)
-		return dir.sync()
+	if target.st != nil && idOf(target.st) == idOf(own) {
+		// An earlier attempt has published the file. If it used link(2), the temporary name still
+		// exists.
+		w.removeTemp()
+		return nil
 	}
 
-	old, err := w.replaced("commit", dir, name)
-	if err != nil {
+	if err := checkReplace(o.Path, target.st, o.If); err != nil {
 		return err
 	}
-
-	if err := w.finishFile(dir, name, old); err != nil {
+	if err := w.setAttributes(target, o); err != nil {
 		return err
 	}
-
-	if w.o.Exclusive {
-		err = dir.renameNoReplace(w.temp, dir, name)
-	} else {
-		err = unix.Renameat(dir.fd, w.temp, dir.fd, name)
+	if err := ctx.Err(); err != nil {
+		return dfs.Wrap(err, "commit", o.Path)
 	}
 
-	if err != nil {
-		return err
+	err = w.giveName(target)
+	if errors.Is(err, unix.EXDEV) || notExist(err) {
+		// The target is on another file system, or the temporary file's directory was removed.
+		return ufs.CannotMove(w.path, o.Path)
 	}
-	return dir.sync()
+	if kind, _ := classify(err); err != nil && (kind == dfs.Unavailable || kind == dfs.UnderStore) {
+		w.uncertain = true
+	}
+	return err
 }
 
-// finishFile sets the new file's owner and mode and syncs it. If the new file replaces an existing
-// one, it gets that file's attributes. The arguments dir and name then locate the existing file,
-// and old is its stat result.
-func (w *writer) finishFile(dir directory, name string, old *unix.Stat_t) error {
-	uid, gid := knownIDs(w.o.Owner, w.o.Group)
-	var err error
-	if old != nil {
-		err = keepAttributes(w.fd, dir, name, old, w.o.Mode, uid, gid)
-	} else if err = chownIfPermitted(w.f.Chown, uid, gid); err == nil && (w.o.Mode != 0 || w.o.Owner != "") {
-		err = fchmodSafely(w.fd, w.o.Mode, uid, gid)
+// checkReplace returns an error if a commit on the condition c may not replace old, which is nil if
+// the path is free.
+func checkReplace(path string, old *unix.Stat_t, c ufs.Condition) error {
+	const op = "commit"
+	if old == nil {
+		return c.Check(path, false, "")
 	}
 
-	if err != nil {
+	switch err := c.Check(path, true, fingerprint(old)); {
+	case err != nil:
+		return err
+	case isDir(old):
+		return dfs.Errorf(dfs.IsDirectory, op, path, "a directory has that name")
+	case isSymlink(old):
+		return ufs.ErrIsSymlink(op, path)
+	case !isRegular(old):
+		return errSpecialFile(op, path)
+	}
+	return nil
+}
+
+// setAttributes gives the new file the attributes of the file that it replaces, or else those in o.
+func (w *writer) setAttributes(target *entryLock, o ufs.CommitOptions) error {
+	uid, gid := knownIDs(o.Owner, o.Group)
+	if target.st != nil {
+		return keepAttributes(w.fd, target.dir, target.name, target.st, o.Mode, uid, gid)
+	}
+	if err := chownIfPermitted(w.f.Chown, uid, gid); err != nil || (o.Mode == 0 && o.Owner == "") {
 		return err
 	}
+	return fchmodSafely(w.fd, o.Mode, uid, gid)
+}
 
-	if w.syncErr == nil {
-		if err := w.f.Sync(); err != nil {
-			w.syncErr = convert(err, "commit", w.path)
-		}
+// giveName moves the temporary file to target. It replaces only what target.st describes.
+func (w *writer) giveName(target *entryLock) error {
+	if target.st == nil && w.temp == "" {
+		return target.dir.link(w.fd, target.name)
+	} else if target.st == nil {
+		return w.dir.renameNoReplace(w.temp, target.dir, target.name)
 	}
-	return ufs.FinalError(w.syncErr)
+
+	if w.temp == "" { // Only rename(2) can replace a file, and it needs a name.
+		dir, err := target.dir.child(".", false)
+		if err != nil {
+			return err
+		}
+		w.dir.close()
+		w.dir = dir
+
+		temp := w.s.temporaryName()
+		if err := dir.link(w.fd, temp); err != nil {
+			return err
+		}
+		w.temp = temp
+	}
+	return unix.Renameat(w.dir.fd, w.temp, target.dir.fd, target.name)
+}
+
+func (w *writer) removeTemp() {
+	if w.temp != "" {
+		_ = unix.Unlinkat(w.dir.fd, w.temp, 0) // If this fails, a later listing removes the file.
+	}
 }
 
 func (w *writer) release() {
 	w.done = true
+	w.sealed = true
 	_ = w.f.Close()
 	w.dir.close()
 }
@@ -205,7 +295,7 @@ func (w *writer) release() {
 // Abort implements ufs.Writer.
 func (w *writer) Abort() {
 	if !w.done {
-		_ = unix.Unlinkat(w.dir.fd, w.temp, 0) // If this fails, a later listing removes the temporary file.
+		w.removeTemp()
 		w.release()
 	}
 }

@@ -16,10 +16,10 @@
 //
 // # Durability
 //
-// A write goes to a temporary file beside its target, which is synced and then renamed.
+// A write goes to a temporary file, which is synced and then linked or renamed to its target.
 //
 //	Create   nothing is durable
-//	Commit   the content, its name, and every parent directory that Create made
+//	Commit   the content, its name, and every parent directory that Commit made
 //	Mkdir    the directory and its parents
 //	Symlink  the link and its parents
 //	Rename   the entries of both directories
@@ -86,6 +86,8 @@ type Store struct {
 	follow bool
 	names  idNames
 	temps  atomic.Uint64 // numbers the temporary files
+	// createUnnamed is directory.createUnnamed. Tests replace it to imitate NFS.
+	createUnnamed func(directory) (fd int, err error)
 }
 
 // Open opens the store rooted at dir, which must be the absolute path of an existing directory.
@@ -99,7 +101,7 @@ func Open(h host.Host, dir string, o Options) (*Store, error) {
 		return nil, err
 	}
 
-	s := &Store{h: h, dir: dir, id: id, follow: o.FollowSymlinks}
+	s := &Store{h: h, dir: dir, id: id, follow: o.FollowSymlinks, createUnnamed: directory.createUnnamed}
 	root, err := s.openRoot(opOpenStore)
 	switch {
 	case dfs.IsKind(err, dfs.NotFound):
@@ -209,7 +211,8 @@ func (s *Store) Remove(ctx context.Context, path string) error {
 		return convert(err, op, path)
 	}
 	if !isDir(st) {
-		return convert(unix.Unlinkat(dir.fd, name, 0), op, path)
+		unlink := func() error { return unix.Unlinkat(dir.fd, name, 0) }
+		return convert(s.withLocks(ctx, false, unlink, &entryLock{dir: dir, name: name}), op, path)
 	}
 
 	err = unix.Unlinkat(dir.fd, name, unix.AT_REMOVEDIR)

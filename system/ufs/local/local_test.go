@@ -99,7 +99,7 @@ func TestSpecialFiles(t *testing.T) {
 func TestTemporaryFiles(t *testing.T) {
 	root := t.TempDir()
 	s := open(t, root)
-	w, err := s.Create(t.Context(), "dir/o", ufs.CreateOptions{Mode: 0o644})
+	w, err := s.Create(t.Context(), "dir/o", ufs.CreateOptions{})
 	must(t, err)
 	defer w.Abort()
 
@@ -122,9 +122,9 @@ func TestTemporaryFiles(t *testing.T) {
 func TestModes(t *testing.T) {
 	root := t.TempDir()
 	s := open(t, root)
-	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{Mode: 0o666})
+	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{})
 	must(t, err)
-	e, err := w.Commit(t.Context())
+	e, err := w.Commit(t.Context(), ufs.CommitOptions{Mode: 0o666})
 	must(t, err)
 	must(t, s.Mkdir(t.Context(), "d", ufs.Attributes{Mode: 0o1777}))
 	d, err := s.Stat(t.Context(), "d")
@@ -145,7 +145,7 @@ func TestDiskFull(t *testing.T) {
 	defer func() { _ = syscall.Unmount(root, syscall.MNT_DETACH) }()
 
 	s := open(t, root)
-	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{Mode: 0o644})
+	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{})
 	must(t, err)
 	_, err = w.Write(make([]byte, 1<<20))
 	if !dfs.IsKind(err, dfs.NoSpace) {
@@ -159,7 +159,7 @@ func TestDiskFull(t *testing.T) {
 	if err := syscall.Mount("", root, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Create(context.Background(), "o", ufs.CreateOptions{Mode: 0o644}); !dfs.IsKind(err, dfs.ReadOnly) {
+	if _, err := s.Create(context.Background(), "o", ufs.CreateOptions{}); !dfs.IsKind(err, dfs.ReadOnly) {
 		t.Errorf("create on a read-only disk: %v", err)
 	}
 	if err := s.Mkdir(context.Background(), "d", ufs.Attributes{Mode: 0o755}); !dfs.IsKind(err, dfs.ReadOnly) {
@@ -179,7 +179,7 @@ func TestRemoveDirectoryWithWriters(t *testing.T) {
 
 	ctx := context.Background()
 	for _, entry := range []bool{false, true} {
-		w, err := s.Create(ctx, "d/f", ufs.CreateOptions{Mode: 0o644})
+		w, err := s.Create(ctx, "d/f", ufs.CreateOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -189,7 +189,7 @@ func TestRemoveDirectoryWithWriters(t *testing.T) {
 		}
 
 		removed := s.Remove(ctx, "d")
-		_, committed := w.Commit(ctx)
+		_, committed := w.Commit(ctx, ufs.CommitOptions{Mode: 0o644})
 		w.Abort()
 		if entry && (!dfs.IsKind(removed, dfs.NotEmpty) || committed != nil) {
 			t.Errorf("with an entry: removed %v, committed %v", removed, committed)
@@ -210,7 +210,7 @@ func TestSpecialFilesAreNotReplaced(t *testing.T) {
 	}
 
 	ufstest.Put(ctx, t, s, "f", []byte("x"))
-	if w, err := s.Create(ctx, "pipe", ufs.CreateOptions{Mode: 0o644}); !dfs.IsKind(err, dfs.UnsupportedFeature) {
+	if w, err := s.Create(ctx, "pipe", ufs.CreateOptions{}); !dfs.IsKind(err, dfs.UnsupportedFeature) {
 		t.Errorf("written to: %v", err)
 		w.Abort()
 	}
@@ -229,7 +229,7 @@ func TestRenameOverWriters(t *testing.T) {
 		s := open(t, t.TempDir())
 		ctx := t.Context()
 		ufstest.Put(ctx, t, s, "from/new", []byte("x"))
-		w, err := s.Create(ctx, "to/late", ufs.CreateOptions{Mode: 0o644})
+		w, err := s.Create(ctx, "to/late", ufs.CreateOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -239,7 +239,7 @@ func TestRenameOverWriters(t *testing.T) {
 		}
 
 		err = s.Rename(ctx, "from", "to", ufs.RenameOptions{})
-		_, committed := w.Commit(ctx)
+		_, committed := w.Commit(ctx, ufs.CommitOptions{Mode: 0o644})
 		w.Abort()
 		if entry != dfs.IsKind(err, dfs.NotEmpty) || entry != (committed == nil) {
 			t.Errorf("with an entry %t: renamed %v, committed %v", entry, err, committed)

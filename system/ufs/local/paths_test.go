@@ -32,11 +32,11 @@ func everyOperation(ctx context.Context, s ufs.Store, path string) map[string]er
 		_ = r.Close()
 	}
 
-	w, err := s.Create(ctx, path, ufs.CreateOptions{Mode: 0o644})
+	w, err := s.Create(ctx, path, ufs.CreateOptions{})
 	errs["create"] = err
 	if err == nil {
 		_, errs["write"] = w.Write([]byte("x"))
-		_, errs["commit"] = w.Commit(ctx)
+		_, errs["commit"] = w.Commit(ctx, ufs.CommitOptions{Mode: 0o644})
 		w.Abort()
 	}
 
@@ -112,9 +112,9 @@ func TestSwappedLinks(t *testing.T) {
 	})
 
 	for i := range 300 {
-		if w, err := s.Create(t.Context(), fmt.Sprintf("d/sub%d/o", i%7), ufs.CreateOptions{Mode: 0o644}); err == nil {
+		if w, err := s.Create(t.Context(), fmt.Sprintf("d/sub%d/o", i%7), ufs.CreateOptions{}); err == nil {
 			_, _ = w.Write([]byte("x"))
-			_, _ = w.Commit(t.Context())
+			_, _ = w.Commit(t.Context(), ufs.CommitOptions{Mode: 0o644})
 			w.Abort()
 		}
 	}
@@ -136,7 +136,7 @@ func TestCanceledCallers(t *testing.T) {
 	must(t, err)
 	defer func() { _ = r.Close() }()
 
-	w, err := s.Create(ctx, "y", ufs.CreateOptions{Mode: 0o644})
+	w, err := s.Create(ctx, "y", ufs.CreateOptions{})
 	must(t, err)
 	defer w.Abort()
 
@@ -144,7 +144,7 @@ func TestCanceledCallers(t *testing.T) {
 	errs := everyOperation(ctx, s, "x")
 	_, errs["read"] = r.Read(make([]byte, 5))
 	_, errs["write"] = w.Write([]byte("y"))
-	_, errs["commit"] = w.Commit(ctx)
+	_, errs["commit"] = w.Commit(ctx, ufs.CommitOptions{Mode: 0o644})
 	for name, err := range errs {
 		if !dfs.IsKind(err, dfs.Canceled) {
 			t.Errorf("%s: %v", name, err)
@@ -223,7 +223,7 @@ func TestAttributes(t *testing.T) {
 // that a later Abort leaves another writer's object intact.
 func TestRepeatedCommit(t *testing.T) {
 	s := open(t, t.TempDir())
-	w, err := s.Create(t.Context(), "d/o", ufs.CreateOptions{Mode: 0o640})
+	w, err := s.Create(t.Context(), "d/o", ufs.CreateOptions{})
 	must(t, err)
 	_, err = w.Write([]byte("content"))
 	must(t, err)
@@ -233,12 +233,12 @@ func TestRepeatedCommit(t *testing.T) {
 		t.Errorf("canceled commit: %v", err)
 	}
 
-	e, err := w.Commit(t.Context())
+	e, err := w.Commit(t.Context(), ufs.CommitOptions{Mode: 0o640})
 	if err != nil || e.Size != 7 || e.Name != "o" {
 		t.Fatalf("%+v, %v", e, err)
 	}
 
-	if _, err := w.Commit(t.Context()); !dfs.IsKind(err, dfs.InvalidArgument) {
+	if _, err := w.Commit(t.Context(), ufs.CommitOptions{Mode: 0o640}); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("a second commit: %v", err)
 	}
 

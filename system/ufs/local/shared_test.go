@@ -25,7 +25,7 @@ func write(t *testing.T, s ufs.Store, path string, o ufs.CreateOptions) {
 	w, err := s.Create(t.Context(), path, o)
 	must(t, err)
 	defer w.Abort()
-	_, err = w.Commit(t.Context())
+	_, err = w.Commit(t.Context(), ufs.CommitOptions{})
 	must(t, err)
 }
 
@@ -41,7 +41,7 @@ func ownerAndMode(t *testing.T, path string) (uid, mode uint32) {
 func TestSetIDNeedsTheRealOwner(t *testing.T) {
 	root := t.TempDir()
 	s := open(t, root)
-	stranger := ufs.CreateOptions{Mode: 0o6755, Owner: "no-such-user", Group: "no-such-group"}
+	stranger := ufs.CommitOptions{Mode: 0o6755, Owner: "no-such-user", Group: "no-such-group"}
 	write(t, s, "new", stranger)
 	write(t, s, "chmod", stranger)
 	must(t, s.SetAttr(t.Context(), "chmod", new(uint32(0o6755)), nil, nil, nil))
@@ -70,13 +70,13 @@ func TestOwnership(t *testing.T) {
 	root := t.TempDir()
 	s := open(t, root)
 	file := filepath.Join(root, "file")
-	write(t, s, "file", ufs.CreateOptions{Mode: 0o640, Owner: "1234", Group: "1234"})
+	write(t, s, "file", ufs.CommitOptions{Mode: 0o640, Owner: "1234", Group: "1234"})
 	must(t, s.Mkdir(t.Context(), "dir", ufs.Attributes{Mode: 0o700, Owner: "1234"}))
 	must(t, s.Symlink(t.Context(), "link", "file", ufs.Attributes{Owner: "1234"}))
 	hasXattrs := unix.Setxattr(file, "user.origin", []byte("camera"), 0) == nil
 
-	write(t, s, "file", ufs.CreateOptions{Mode: 0o666, Owner: "99", Group: "99"})
-	write(t, s, ufs.Staged("1"), ufs.CreateOptions{Mode: 0o666, Owner: "99"})
+	write(t, s, "file", ufs.CommitOptions{Mode: 0o666, Owner: "99", Group: "99"})
+	write(t, s, ufs.Staged("1"), ufs.CommitOptions{Mode: 0o666, Owner: "99"})
 	must(t, s.Rename(t.Context(), ufs.Staged("1"), "file", ufs.RenameOptions{}))
 	must(t, s.SetAttr(t.Context(), "link", new(uint32(0o777)), nil, nil, new(time.Unix(1, 0))))
 
@@ -102,15 +102,15 @@ func TestIdentity(t *testing.T) {
 	s, err := local.Open(host.NewReal(), root, local.Options{ID: id})
 	must(t, err)
 	ufstest.Put(t.Context(), t, s, "f", []byte("x"))
-	begun, err := s.Create(t.Context(), "begun", ufs.CreateOptions{Mode: 0o644})
+	begun, err := s.Create(t.Context(), "begun", ufs.CreateOptions{})
 	must(t, err)
 	defer begun.Abort()
 
 	wantOutage := func(when string) {
 		t.Helper()
 		_, statErr := s.Stat(t.Context(), "f")
-		_, createErr := s.Create(t.Context(), "g", ufs.CreateOptions{Mode: 0o644})
-		_, commitErr := begun.Commit(t.Context())
+		_, createErr := s.Create(t.Context(), "g", ufs.CreateOptions{})
+		_, commitErr := begun.Commit(t.Context(), ufs.CommitOptions{Mode: 0o644})
 		errs := []error{statErr, createErr, commitErr, s.Mkdir(t.Context(), "d", ufs.Attributes{Mode: 0o755})}
 		for _, err := range s.List(t.Context(), "", "") {
 			errs = append(errs, err)
@@ -129,7 +129,7 @@ func TestIdentity(t *testing.T) {
 	wantOutage("replaced")
 	must(t, os.Remove(root)) // fails if anything was written into the replacement
 	must(t, os.Rename(root+".away", root))
-	_, err = begun.Commit(t.Context())
+	_, err = begun.Commit(t.Context(), ufs.CommitOptions{Mode: 0o644})
 	must(t, err)
 	if got := list(t, s, ""); len(got) != 2 {
 		t.Errorf("after the outage: %v", got)

@@ -21,6 +21,10 @@ func (s *Store) CanSplice() bool { return true }
 // copy_file_range(2), which shares blocks on XFS and Btrfs, and runs on the server with NFS 4.2.
 func (w *writer) Splice(e ufs.Extent) (bool, error) {
 	const op = "write"
+	if w.sealed {
+		return false, ufs.ErrWriterState(op, w.path)
+	}
+
 	start, err := w.f.Seek(0, io.SeekCurrent)
 	if err != nil {
 		return false, convert(err, op, w.path)

@@ -2,6 +2,7 @@ package local
 
 import (
 	"strconv"
+	"sync"
 
 	"golang.org/x/sys/unix"
 )
@@ -38,4 +39,19 @@ func (d directory) chmod(name string, mode uint32, uid, gid int) error {
 	}
 	// fchmod rejects O_PATH descriptors.
 	return unix.Chmod("/proc/self/fd/"+strconv.Itoa(fd), safeMode(mode, st, uid, gid))
+}
+
+var hasProc = sync.OnceValue(func() bool { return unix.Access("/proc/self/fd", unix.F_OK) == nil })
+
+// createUnnamed creates a file that inherits from d, but has no name until it is passed to link.
+func (d directory) createUnnamed() (fd int, err error) {
+	if !hasProc() {
+		return -1, unix.ENOTSUP
+	}
+	return d.open(".", unix.O_WRONLY|unix.O_TMPFILE, 0o600)
+}
+
+// link gives a name in d to a file from createUnnamed.
+func (d directory) link(fd int, name string) error {
+	return unix.Linkat(unix.AT_FDCWD, "/proc/self/fd/"+strconv.Itoa(fd), d.fd, name, unix.AT_SYMLINK_FOLLOW)
 }

@@ -23,3 +23,7 @@ func (d directory) chmod(name string, mode uint32, uid, gid int) error {
 	defer func() { _ = unix.Close(fd) }()
 	return fchmodSafely(fd, mode, uid, gid)
 }
+
+func (directory) createUnnamed() (fd int, err error) { return -1, unix.ENOTSUP }
+
+func (directory) link(int, string) error { return unix.ENOTSUP }

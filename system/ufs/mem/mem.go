@@ -8,6 +8,7 @@ package mem
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -168,9 +169,7 @@ func (s *Store) children(dir, after string) ([]ufs.Entry, error) {
 
 	var entries []ufs.Entry
 	s.ascend(dir, after, func(path string, n *node) bool {
-		if !ufs.IsStaged(path) {
-			entries = append(entries, n.entry(path))
-		}
+		entries = append(entries, n.entry(path))
 		return len(entries) < listPage
 	})
 	return entries, nil
@@ -339,9 +338,6 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 	if target != nil && o.NoReplace {
 		return ufs.ErrExists("rename", to)
 	}
-	if target != nil && target.symlink != "" && ufs.IsStaged(from) {
-		return ufs.ErrIsSymlink("rename", to)
-	}
 
 	if target != nil {
 		if err := ufs.CheckReplace(n.dir, target.dir, target.dir && s.hasChildren(to), to); err != nil {
@@ -352,12 +348,6 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 	parent, _ := ufs.Split(to)
 	if err := s.mkdir("rename", parent, 0o755); err != nil {
 		return err
-	}
-
-	if target != nil && ufs.IsStaged(from) {
-		n.mode = target.mode & (0o1777 | n.mode)
-		n.owner = target.owner
-		n.group = target.group
 	}
 
 	s.move(from, to)
@@ -409,93 +399,104 @@ func (s *Store) SetAttr(
 	return nil
 }
 
-// Create implements ufs.Store. It checks path now and again in Commit. Among concurrent writers,
-// the last to commit wins.
-func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	if path == "" {
-		return nil, dfs.Errorf(dfs.IsDirectory, "create", path, "the root is a directory: give a path below it")
-	}
-
-	n, err := s.lookup("create", path)
-	if err != nil && (!dfs.IsKind(err, dfs.NotFound) || ufs.CheckPath("create", path) != nil) {
+// Create implements ufs.Store.
+func (s *Store) Create(_ context.Context, path string, _ ufs.CreateOptions) (ufs.Writer, error) {
+	if err := ufs.CheckFilePath("create", path); err != nil {
 		return nil, err
 	}
-
-	if err := checkReplace("create", path, n, o); err != nil {
-		return nil, err
-	}
-	return &writer{s: s, path: path, o: o}, nil
+	return &writer{s: s, path: path}, nil
 }
 
-// checkReplace returns an error if a file created with o may not replace old, which is nil if the
-// path is free.
-func checkReplace(op, path string, old *node, o ufs.CreateOptions) error {
-	switch {
-	case old == nil:
-		return nil
-	case o.Exclusive:
-		return ufs.ErrExists(op, path)
+// checkReplace returns an error if a commit on the condition c may not replace old, which is nil if
+// the path is free.
+func checkReplace(path string, old *node, c ufs.Condition) error {
+	if old == nil {
+		return c.Check(path, false, "")
+	}
+
+	switch err := c.Check(path, true, old.fingerprint); {
+	case err != nil:
+		return err
 	case old.dir:
-		return dfs.Errorf(dfs.IsDirectory, op, path, "a directory has that name")
+		return dfs.Errorf(dfs.IsDirectory, "commit", path, "a directory has that name")
 	case old.symlink != "":
-		return ufs.ErrIsSymlink(op, path)
+		return ufs.ErrIsSymlink("commit", path)
 	}
 	return nil
 }
 
-// writer buffers an object's content. Commit hands the buffer to the object without copying, so
-// nothing may be written afterwards.
+// writer buffers an object's content. Commit hands the buffer to the object without copying.
 type writer struct {
 	ufs.NoSplice
-	s    *Store
-	path string
-	o    ufs.CreateOptions
-	data bytes.Buffer
-	done bool
+	s           *Store
+	path        string
+	data        bytes.Buffer
+	fingerprint string // set by Prepare
+	done        bool
 }
 
 // Write implements io.Writer.
-func (w *writer) Write(p []byte) (int, error) { return w.data.Write(p) }
+func (w *writer) Write(p []byte) (int, error) {
+	if w.done || w.fingerprint != "" {
+		return 0, ufs.ErrWriterState("write", w.path)
+	}
+	return w.data.Write(p)
+}
 
-// Commit implements ufs.Writer. It may be repeated after an error, but not after success.
-func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
+// Prepare implements ufs.Writer.
+func (w *writer) Prepare(ctx context.Context) (string, error) {
+	if err := ctx.Err(); err != nil {
+		return "", dfs.Wrap(err, "commit", w.path)
+	}
+	if w.done {
+		return "", ufs.ErrWriterState("commit", w.path)
+	}
+
 	w.s.mu.Lock()
 	defer w.s.mu.Unlock()
 
-	if err := ctx.Err(); err != nil {
-		return ufs.Entry{}, dfs.Wrap(err, "commit", w.path)
+	if w.fingerprint == "" {
+		w.s.version++
+		w.fingerprint = fmt.Sprintf("%d-%d", w.s.version, w.data.Len())
 	}
-	if w.done {
-		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, "commit", w.path,
-			"the writer is already committed or aborted")
-	}
+	return w.fingerprint, nil
+}
 
-	old := w.s.get(w.path)
-	if err := checkReplace("commit", w.path, old, w.o); err != nil {
+// Commit implements ufs.Writer. It may be repeated after an error, but not after success.
+func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, error) {
+	if _, err := w.Prepare(ctx); err != nil {
 		return ufs.Entry{}, err
 	}
 
-	parent, _ := ufs.Split(w.path)
+	path := cmp.Or(o.Path, w.path)
+	if err := ufs.CheckPath("commit", path); err != nil {
+		return ufs.Entry{}, err
+	}
+
+	w.s.mu.Lock()
+	defer w.s.mu.Unlock()
+
+	old := w.s.get(path)
+	if err := checkReplace(path, old, o.If); err != nil {
+		return ufs.Entry{}, err
+	}
+
+	parent, _ := ufs.Split(path)
 	if err := w.s.mkdir("commit", parent, 0o755); err != nil {
 		return ufs.Entry{}, err
 	}
 
-	w.done = true
-	w.s.version++
-
-	n := &node{data: w.data.Bytes(), mode: w.o.Mode & 0o7777, owner: w.o.Owner, group: w.o.Group, modTime: w.s.h.Now(),
-		fingerprint: fmt.Sprintf("%d-%d", w.s.version, w.data.Len())}
+	n := &node{data: w.data.Bytes(), mode: o.Mode & 0o7777, owner: o.Owner, group: o.Group, modTime: w.s.h.Now(),
+		fingerprint: w.fingerprint}
 	if old != nil {
 		n.mode = old.mode & (0o1777 | n.mode)
 		n.owner = old.owner
 		n.group = old.group
 	}
 
-	w.s.nodes.Set(key(w.path), n)
-	return n.entry(w.path), nil
+	w.done = true
+	w.s.nodes.Set(key(path), n)
+	return n.entry(path), nil
 }
 
 // Abort implements ufs.Writer.

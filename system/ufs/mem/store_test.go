@@ -92,7 +92,7 @@ func TestRefusedMoves(t *testing.T) {
 func TestCommitConflicts(t *testing.T) {
 	s := mem.New(host.NewReal())
 	begin := func(path string) ufs.Writer {
-		w, err := s.Create(t.Context(), path, ufs.CreateOptions{Mode: 0o7_0644})
+		w, err := s.Create(t.Context(), path, ufs.CreateOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -108,10 +108,10 @@ func TestCommitConflicts(t *testing.T) {
 	}
 
 	ufstest.Put(t.Context(), t, s, "b", nil)
-	if _, err := taken.Commit(t.Context()); !dfs.IsKind(err, dfs.IsDirectory) {
+	if _, err := taken.Commit(t.Context(), ufs.CommitOptions{Mode: 0o7_0644}); !dfs.IsKind(err, dfs.IsDirectory) {
 		t.Errorf("over a directory: %v", err)
 	}
-	if _, err := through.Commit(t.Context()); !dfs.IsKind(err, dfs.NotDirectory) {
+	if _, err := through.Commit(t.Context(), ufs.CommitOptions{Mode: 0o7_0644}); !dfs.IsKind(err, dfs.NotDirectory) {
 		t.Errorf("through a file: %v", err)
 	}
 
@@ -128,12 +128,12 @@ func TestCommitConflicts(t *testing.T) {
 		if _, err := w.Commit(canceled); !dfs.IsKind(err, dfs.Canceled) {
 			t.Errorf("%s with a canceled context: %v", path, err)
 		}
-		if e, err := w.Commit(t.Context()); err != nil || e.Size != int64(len(path)) || e.Mode != 0o644 {
+		if e, err := w.Commit(t.Context(), ufs.CommitOptions{Mode: 0o7_0644}); err != nil || e.Size != int64(len(path)) || e.Mode != 0o644 {
 			t.Errorf("%s: %+v, %v", path, e, err)
 		}
 
 		w.Abort()
-		if _, err := w.Commit(t.Context()); !dfs.IsKind(err, dfs.InvalidArgument) {
+		if _, err := w.Commit(t.Context(), ufs.CommitOptions{Mode: 0o7_0644}); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%s again: %v", path, err)
 		}
 		if got := ufstest.Get(t.Context(), t, s, path, 0, 100); string(got) != path {

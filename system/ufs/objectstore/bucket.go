@@ -2,18 +2,21 @@ package objectstore
 
 import (
 	"context"
+	"crypto/md5"
 	"errors"
 	"io"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // Bucket is the protocol of one object store. Its methods take whole keys, are safe for concurrent
 // use, and return the errors of the underlying library, which Classify then interprets.
 //
-// A conditional request that is refused must fail with an error of the kind Conflict. If exclusive
-// is set, the condition includes that the target does not exist.
+// A conditional request that is refused must fail with an error of the kind Conflict, or
+// NotFound if the object is missing. A bucket omits a condition that its protocol lacks. It must not
+// repeat a conditional request to which the server has responded.
 type Bucket interface {
 	// List returns one page of keys. It fails with NotFound only if the bucket does not exist.
 	List(ctx context.Context, q Query) (Page, error)
@@ -23,9 +26,9 @@ type Bucket interface {
 	// version. If offset is not within the object, it may return ErrRange.
 	Get(ctx context.Context, key string, offset, length int64) (body io.ReadCloser, version string, err error)
 	// Put writes a whole object atomically.
-	Put(ctx context.Context, key string, data []byte, exclusive bool) (version string, err error)
+	Put(ctx context.Context, key string, body *Body, c ufs.Condition) (version string, err error)
 	// NewUpload starts an object that is written in parts. ctx applies only to this call.
-	NewUpload(ctx context.Context, key string, exclusive bool) (Upload, error)
+	NewUpload(ctx context.Context, key string) (Upload, error)
 	// Copy copies an object and its properties on the server, on the condition that the source
 	// still has the given version. source is a result of Head.
 	Copy(ctx context.Context, source Object, to string, exclusive bool) error
@@ -38,26 +41,38 @@ type Bucket interface {
 	Close()
 }
 
-// Replacer is implemented by buckets that can make a copy depend on the version of its target.
-type Replacer interface {
-	// Replace copies source over target. Both are results of Head, and the copy is refused if
-	// either has changed since. Some servers ignore the condition on the target.
-	Replace(ctx context.Context, source, target Object) error
-}
-
 // MultipartCopier is implemented by buckets that must copy large objects in parts. Such objects are
-// never passed to Bucket.Copy or Replacer.Replace.
+// never passed to Bucket.Copy.
 type MultipartCopier interface {
 	// CopyPartBytes returns the size of the parts for an object of the given size, or 0 if one
 	// request can copy it.
 	CopyPartBytes(sizeBytes int64) int64
 	// NewCopy is like Bucket.NewUpload, but the new object gets the properties of source, which is
 	// a result of Head. The upload is a PartCopier.
-	NewCopy(ctx context.Context, source Object, to string, exclusive bool) (Upload, error)
+	NewCopy(ctx context.Context, source Object, to string) (Upload, error)
 }
 
 // ErrRange means that the offset of a read is not within the object.
 var ErrRange = errors.New("the range begins after the end of the object")
+
+// ErrNotApplied is wrapped by the transient errors with which a server states that it has not
+// executed a request.
+var ErrNotApplied = errors.New("the request had no effect")
+
+// Body is the content of an object that is written in one request.
+type Body struct {
+	Data []byte
+	sum  []byte
+}
+
+// MD5 returns the MD5 hash of the data, which it computes only once.
+func (b *Body) MD5() []byte {
+	if b.sum == nil {
+		sum := md5.Sum(b.Data)
+		b.sum = sum[:]
+	}
+	return b.sum
+}
 
 // Object describes an object.
 type Object struct {
@@ -96,8 +111,14 @@ type Upload interface {
 	// PutPart writes a part. Parts are numbered from 1. It may be called concurrently, unless the
 	// bucket has Config.SequentialParts.
 	PutPart(ctx context.Context, number int, data []byte) (Part, error)
-	// Complete publishes the object atomically. If an earlier call has done so, it succeeds.
-	Complete(ctx context.Context, parts []Part) (version string, err error)
+	// Prepare is called once all parts are written. It returns the version that the object will
+	// have, or "" if that is not known yet.
+	Prepare(ctx context.Context, parts []Part) (version string, err error)
+	// Complete publishes the object atomically.
+	Complete(ctx context.Context, parts []Part, c ufs.Condition) (version string, err error)
+	// IsPublishedAs reports whether o, a result of Bucket.Head, is the object that Complete
+	// publishes.
+	IsPublishedAs(ctx context.Context, parts []Part, o Object) (bool, error)
 	// Abort discards the parts, unless they belong to a published object. It returns an error if
 	// unused parts may remain, so that a sweep tries again.
 	Abort(ctx context.Context) error
@@ -124,6 +145,8 @@ type Config struct {
 	PartBytes   int64
 	MaxParts    int
 	CopiesParts bool
+	// MD5Versions is set if the version that Put returns is normally the MD5 hash of the content.
+	MD5Versions bool
 	// SequentialParts is set if the parts of an upload must be written one at a time, in order.
 	SequentialParts bool
 	Forbidden       string // the characters that a key cannot have

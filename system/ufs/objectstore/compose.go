@@ -17,8 +17,8 @@ func (s *Store) CanSplice() bool { return s.cfg.CopiesParts }
 // MinPartBytes, so it refuses a shorter extent, and any extent that follows less data than that.
 // The copies continue in the background, and a later call reports their errors.
 func (w *writer) Splice(e ufs.Extent) (bool, error) {
-	if err := w.checkOpen("write"); err != nil {
-		return false, err
+	if w.sealed {
+		return false, ufs.ErrWriterState("write", w.path)
 	}
 
 	count := (e.Length + MaxCopyPartBytes - 1) / MaxCopyPartBytes
@@ -61,7 +61,7 @@ func (w *writer) copyPart(ctx context.Context, number int, source ufs.Extent) (p
 	defer w.copies.Release(1)
 
 	object, err := w.s.head(ctx, op, w.s.key(source.Path))
-	if dfs.IsKind(err, dfs.NotFound) || (err == nil && fingerprint(object.Version) != source.Fingerprint) {
+	if dfs.IsKind(err, dfs.NotFound) || (err == nil && object.Version != source.Fingerprint) {
 		return part, ufs.ErrChanged(source)
 	} else if err != nil {
 		return part, err
@@ -90,13 +90,13 @@ func (s *Store) copyObject(ctx context.Context, source Object, to string, exclus
 	}
 
 	upload, record, err := s.newRecordedUpload(ctx, to, func(ctx context.Context) (Upload, error) {
-		return s.bucket.(MultipartCopier).NewCopy(ctx, source, to, exclusive)
+		return s.bucket.(MultipartCopier).NewCopy(ctx, source, to)
 	})
 	if err != nil {
 		return err
 	}
 
-	if err := s.copyParts(ctx, source, upload, &record); err != nil {
+	if err := s.copyParts(ctx, source, upload, &record, exclusive); err != nil {
 		inBackground(ctx, s.h, func(ctx context.Context) { s.abortUpload(ctx, upload, record) })
 		return err
 	}
@@ -107,7 +107,7 @@ func (s *Store) copyObject(ctx context.Context, source Object, to string, exclus
 }
 
 // copyParts fills upload with a copy of source, and completes it.
-func (s *Store) copyParts(ctx context.Context, source Object, upload Upload, record *uploadRecord) error {
+func (s *Store) copyParts(ctx context.Context, source Object, upload Upload, record *uploadRecord, exclusive bool) error {
 	var parts []Part
 	partBytes := s.copyPartBytes(source)
 	for offset := int64(0); offset < source.Size; offset += partBytes {
@@ -119,6 +119,6 @@ func (s *Store) copyParts(ctx context.Context, source Object, upload Upload, rec
 		parts = append(parts, part)
 	}
 
-	_, err := upload.Complete(ctx, parts)
+	_, err := upload.Complete(ctx, parts, ufs.Condition{Absent: exclusive})
 	return err
 }

@@ -29,7 +29,7 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 
 	body, version, err := s.bucket.Get(ctx, s.key(path), offset, min(length, maxOffset-offset))
 	if err == nil {
-		return &reader{s: s, path: path, body: body, left: length, fingerprint: fingerprint(version)}, nil
+		return &reader{s: s, path: path, body: body, left: length, fingerprint: version}, nil
 	}
 
 	// Both errors are ambiguous, so openEmpty calls Stat. NotFound may mean that the path is a

@@ -3,6 +3,7 @@ package objectstore
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"io"
 	"iter"
@@ -125,9 +126,7 @@ func (s *Store) checkTarget(ctx context.Context, sourceIsDir bool, to string, o 
 // renameObject copies one object and deletes the source, unless the source changed during the copy.
 func (s *Store) renameObject(ctx context.Context, source ufs.Entry, from, to string, o ufs.RenameOptions) error {
 	err := s.checkTarget(ctx, false, to, o)
-	if err == nil && o.IfUnchanged {
-		err = s.replace(ctx, source, from, to, o.Replaces)
-	} else if err == nil {
+	if err == nil {
 		err = s.copy(ctx, s.key(from), s.key(to), source.Fingerprint, o.NoReplace)
 		// The library may have retried a copy that had succeeded, so an existing target may be that
 		// copy.
@@ -141,14 +140,9 @@ func (s *Store) renameObject(ctx context.Context, source ufs.Entry, from, to str
 		return err
 	}
 
-	if !ufs.IsStaged(from) {
-		now, err := s.head(ctx, opRename, s.key(from))
-		if err != nil && !dfs.IsKind(err, dfs.NotFound) {
-			return err
-		}
-		if err != nil || fingerprint(now.Version) != source.Fingerprint {
-			return nil
-		}
+	now, exists, err := s.find(ctx, opRename, s.key(from))
+	if !exists || now.Version != source.Fingerprint {
+		return err
 	}
 
 	if err = s.delete(ctx, opRename, s.key(from)); err != nil && !transient(err) {
@@ -156,40 +150,6 @@ func (s *Store) renameObject(ctx context.Context, source ufs.Entry, from, to str
 			to, err)
 	}
 	return err
-}
-
-// replace copies the object at from over the one at to, if that still has the fingerprint old.
-// Otherwise it returns Stale, unless an earlier attempt has made the copy.
-func (s *Store) replace(ctx context.Context, source ufs.Entry, from, to, old string) error {
-	const op = "copy"
-	object, err := s.head(ctx, op, s.key(from))
-	if err != nil {
-		return err
-	}
-
-	target, err := s.head(ctx, op, s.key(to))
-	if err == nil && fingerprint(target.Version) != old {
-		err = dfs.Errorf(dfs.Conflict, op, to, "the target has changed")
-	} else if err == nil {
-		err = s.convert(s.copyOver(ctx, object, target), op, object.Key)
-	}
-
-	if dfs.IsKind(err, dfs.Conflict) {
-		err = s.verifyCopy(ctx, source, from, to)
-	}
-	if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.AlreadyExists) {
-		return dfs.Errorf(dfs.Stale, op, to, "another program has changed or removed the object")
-	}
-	return err
-}
-
-// copyOver copies source over target. The copy is conditional on the target's version only if the
-// bucket is a Replacer and needs a single request.
-func (s *Store) copyOver(ctx context.Context, source, target Object) error {
-	if replacer, ok := s.bucket.(Replacer); ok && s.copyPartBytes(source) == 0 {
-		return replacer.Replace(ctx, source, target)
-	}
-	return s.copyObject(ctx, source, target.Key, false)
 }
 
 // copy copies the object with the key from to the key to. It returns Conflict if the source no
@@ -201,7 +161,7 @@ func (s *Store) copy(ctx context.Context, from, to, want string, exclusive bool)
 	if err != nil {
 		return err
 	}
-	if fingerprint(source.Version) != want {
+	if source.Version != want {
 		return dfs.Errorf(dfs.Conflict, op, strings.TrimPrefix(from, s.prefix),
 			"another program changed the object during the rename: try again")
 	}
@@ -229,22 +189,20 @@ func (s *Store) verifyCopy(ctx context.Context, source ufs.Entry, from, to strin
 	}
 
 	// A copy may have another version than its source, so compare the contents.
-	w, err := ufs.Compare(ctx, s, to)
-	if err != nil {
-		return err
+	var sums [2][]byte
+	for i, path := range []string{from, to} {
+		sum := sha256.New()
+		extent := ufs.Extent{Path: path, Fingerprint: []ufs.Entry{source, target}[i].Fingerprint, Length: source.Size}
+		if err := ufs.Transfer(ctx, sum, s, extent); err != nil {
+			return err
+		}
+		sums[i] = sum.Sum(nil)
 	}
-	defer w.Abort()
 
-	r, err := s.Open(ctx, from, 0, source.Size)
-	if err != nil {
-		return err
+	if !slices.Equal(sums[0], sums[1]) {
+		return ufs.ErrExists(opRename, to)
 	}
-	defer func() { _ = r.Close() }()
-
-	if _, err = io.Copy(w, r); err == nil {
-		_, err = w.Commit(ctx)
-	}
-	return err
+	return nil
 }
 
 // directoryRename is one attempt to rename a directory.
@@ -302,7 +260,7 @@ func (r *directoryRename) writeMark(ctx context.Context, p phase) error {
 	if p == deleting {
 		content = deletingPrefix + content
 	}
-	_, err := r.s.bucket.Put(ctx, r.markKey(), []byte(content), false)
+	_, err := r.s.bucket.Put(ctx, r.markKey(), &Body{Data: []byte(content)}, ufs.Condition{})
 	if err == nil {
 		r.phase = p
 	}
@@ -448,7 +406,7 @@ func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 		case isMarker(o):
 			err = r.s.putMarker(ctx, "copy", strings.TrimSuffix(strings.TrimPrefix(target+rest, r.s.prefix), "/"))
 		default:
-			err = r.s.copy(ctx, o.Key, target+rest, fingerprint(o.Version), false)
+			err = r.s.copy(ctx, o.Key, target+rest, o.Version, false)
 		}
 
 		if dfs.IsKind(err, dfs.NotFound) {

@@ -3,7 +3,7 @@
 //
 // Directories are implied by keys: "a/b" implies the directory "a". An empty directory is a marker
 // object, "a/". If both an object "a" and keys under "a/" exist, the directory gets the name and
-// listings report the object as unmappable. A hash of an object's version is its fingerprint.
+// listings report the object as unmappable. An object's version is its fingerprint.
 //
 // Retries are left to ufs.Retry. A rename is a server-side copy followed by a delete; see
 // Store.Rename.
@@ -54,9 +54,11 @@ type Store struct {
 	prefix string // "" or "a/b/"
 
 	partMemory *host.Semaphore // see maxPartsInFlightBytes
-	conditions atomic.Int32    // see honorsConditions
-	nextSweep  atomic.Int64    // in Unix nanoseconds
-	unwritten  unwrittenRecords
+	// opaqueVersions is set once a Put has contradicted Config.MD5Versions, as in a bucket that
+	// encrypts by default.
+	opaqueVersions atomic.Bool
+	nextSweep      atomic.Int64 // in Unix nanoseconds
+	unwritten      unwrittenRecords
 }
 
 // Open returns the store at cfg.Prefix in b, and takes ownership of b. It lists the prefix once, to
@@ -151,6 +153,9 @@ func (s *Store) begin(ctx context.Context, op, path string) error {
 // key returns the object key for path.
 func (s *Store) key(path string) string { return s.prefix + path }
 
+// path is the inverse of key.
+func (s *Store) path(key string) string { return strings.TrimPrefix(key, s.prefix) }
+
 // dirKey returns the key prefix of a directory's contents. It is also the key of the directory's
 // marker, the empty object that represents the directory.
 func (s *Store) dirKey(path string) string {
@@ -233,19 +238,11 @@ func entryOf(name string, o Object) ufs.Entry {
 	if o.Dir {
 		return ufs.Entry{Name: name, Dir: true}
 	}
-	return ufs.Entry{Name: name, Size: o.Size, ModTime: o.ModTime, Fingerprint: fingerprint(o.Version)}
+	return ufs.Entry{Name: name, Size: o.Size, ModTime: o.ModTime, Fingerprint: o.Version}
 }
 
 // Unquote returns etag without quotes, which only some responses include.
 func Unquote(etag string) string { return strings.Trim(etag, `"`) }
-
-// fingerprint returns the fingerprint of an object with the given version, or "" if it has none.
-func fingerprint(version string) string {
-	if version == "" {
-		return ""
-	}
-	return ufs.Digest(version)
-}
 
 // Mkdir implements ufs.Store. It writes an empty marker object with the key "path/", and keeps
 // no mode or owner. Parent directories need no markers, because the key implies them.
@@ -275,7 +272,7 @@ func (s *Store) Mkdir(ctx context.Context, path string, a ufs.Attributes) error 
 
 // putMarker writes the empty object that represents a directory. It is idempotent.
 func (s *Store) putMarker(ctx context.Context, op, path string) error {
-	_, err := s.bucket.Put(ctx, s.dirKey(path), nil, false)
+	_, err := s.bucket.Put(ctx, s.dirKey(path), &Body{}, ufs.Condition{})
 	return s.convertForBucket(err, op, s.dirKey(path))
 }
 

@@ -13,16 +13,23 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// A worker that crashes leaves behind the parts of its uploads, and its staged objects. The store
+// A worker that crashes leaves behind the parts of its uploads, and hidden objects. The store
 // bills for both. A bucket's list of uploads does not show which program started one, so a writer
 // keeps a hidden record of its upload in the store. A sweep aborts only the uploads whose records
-// have not been rewritten for abandonedAge, and removes staged objects of that age.
+// have not been rewritten for abandonedAge, and removes hidden objects of that age.
 const (
 	abandonedAge  = 24 * time.Hour
 	sweepInterval = time.Hour // also the interval at which a running upload rewrites its record
 	// firstSweepDelay keeps short-lived commands from sweeping.
 	firstSweepDelay = time.Minute
-	recordPrefix    = "upload-"
+)
+
+// Prefixes of the names of hidden objects.
+const (
+	recordPrefix = ufs.TempPrefix + "upload-"
+	probePrefix  = ufs.TempPrefix + "probe-"
+	// DataPrefix is for a bucket that can prepare a large object in no other way.
+	DataPrefix = ufs.TempPrefix + "data-"
 )
 
 // Abandonable is implemented by uploads whose parts the store keeps until the upload is aborted.
@@ -84,7 +91,7 @@ func (s *Store) newRecord(key string, u Upload) uploadRecord {
 
 func (s *Store) recordOf(key, id string) uploadRecord {
 	name := fmt.Sprintf("%s%016x", recordPrefix, s.h.Rand().Uint64())
-	return uploadRecord{Key: key, ID: id, at: s.key(ufs.Staged(name))}
+	return uploadRecord{Key: key, ID: id, at: s.key(name)}
 }
 
 // RecordUpload makes a later sweep call AbortUpload with key and id, unless drop is called. It is
@@ -101,7 +108,7 @@ func (s *Store) RecordUpload(ctx context.Context, key, id string) (drop func()) 
 func (s *Store) keepRecord(ctx context.Context, r *uploadRecord) {
 	if now := s.h.Now(); r.at != "" && now.Sub(r.written) >= sweepInterval {
 		content, _ := json.Marshal(r) // Strings can always be encoded.
-		if _, err := s.bucket.Put(ctx, r.at, content, false); !IsTransient(s.bucket, err) {
+		if _, err := s.bucket.Put(ctx, r.at, &Body{Data: content}, ufs.Condition{}); !IsTransient(s.bucket, err) {
 			r.written = now
 		}
 	}
@@ -130,14 +137,15 @@ func (s *Store) sweep(ctx context.Context) {
 		s.unwritten.add(r)
 	}
 
-	for o, err := range s.keys(ctx, s.key(ufs.Staged("")), pageKeys) {
+	for o, err := range s.keys(ctx, s.key(ufs.TempPrefix), pageKeys) {
 		if err != nil {
 			return
 		}
-		if !ufs.IsStaged(strings.TrimPrefix(o.Key, s.prefix)) || s.h.Now().Sub(o.ModTime) < abandonedAge {
+		name := s.path(o.Key)
+		if !ufs.IsTemporary(name) || name == renameMark || s.h.Now().Sub(o.ModTime) < abandonedAge {
 			continue
 		}
-		if !strings.HasPrefix(o.Key, s.key(ufs.Staged(recordPrefix))) || s.abortRecorded(ctx, o.Key) {
+		if !strings.HasPrefix(o.Key, s.key(recordPrefix)) || s.abortRecorded(ctx, o.Key) {
 			_ = s.delete(ctx, "remove", o.Key)
 		}
 	}

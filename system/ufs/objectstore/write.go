@@ -1,12 +1,9 @@
 package objectstore
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"fmt"
-	"io"
-	"net/http/httptrace"
-	"sync/atomic"
+	"encoding/hex"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -25,77 +22,33 @@ const (
 )
 
 // Create implements ufs.Store. The store keeps no modes or owners.
-//
-// An exclusive write checks that the path is free and then commits with a condition. The check is
-// needed because the condition does not detect a directory of that name, and some servers ignore
-// it. With o.Checked, a write of a single part skips the check if the server honors conditions.
-func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
-	const op = "create"
-	if err := s.begin(ctx, op, path); err != nil {
+func (s *Store) Create(ctx context.Context, path string, _ ufs.CreateOptions) (ufs.Writer, error) {
+	if err := cmp.Or(ufs.CheckFilePath("create", path), s.begin(ctx, "create", path)); err != nil {
 		return nil, err
 	}
-	if path == "" {
-		return nil, dfs.Errorf(dfs.IsDirectory, op, path, "the root is a directory: give a path below it")
-	}
-
-	s.sweepIfDue(ctx)
-	w := &writer{s: s, ctx: ctx, path: path, exclusive: o.Exclusive}
-	w.unchecked = o.Exclusive
-	if !o.Exclusive || (o.Checked && s.honorsConditions(ctx)) {
-		return w, nil
-	}
-	if err := w.checkFree(ctx); err != nil {
-		return nil, err
-	}
-	return w, nil
-}
-
-// The values of Store.conditions.
-const (
-	conditionsUnknown = iota
-	conditionsHonored
-	conditionsUnconfirmed // the server ignores conditions, or the test is running or was refused
-)
-
-// honorsConditions reports whether the server is known to refuse an exclusive Put of an existing
-// key. The first call tests that with a temporary object.
-func (s *Store) honorsConditions(ctx context.Context) bool {
-	if s.conditions.CompareAndSwap(conditionsUnknown, conditionsUnconfirmed) {
-		const op = "test conditional writes"
-		key := s.key(ufs.Staged(fmt.Sprintf("condition-%016x", s.h.Rand().Uint64())))
-		_, err := s.bucket.Put(ctx, key, nil, false)
-		if err == nil {
-			_, err = s.bucket.Put(ctx, key, nil, true)
-			_ = s.delete(ctx, op, key) // If this fails, sweep removes the object.
-		}
-
-		if err = s.convert(err, op, key); dfs.IsKind(err, dfs.Conflict) {
-			s.conditions.Store(conditionsHonored)
-		} else if transient(err) {
-			s.conditions.Store(conditionsUnknown)
-		}
-	}
-	return s.conditions.Load() == conditionsHonored
+	return &writer{s: s, ctx: ctx, path: path}, nil
 }
 
 // writer uploads an object. It fills one part while earlier parts are uploaded in the background.
 // If a part fails, the first call that waits for it returns the error, and the next one sends the
-// part again. ctx applies to Write and Splice; Commit has its own.
+// part again. ctx applies to Write and Splice; Prepare and Commit have their own.
 type writer struct {
 	s      *Store
 	ctx    context.Context
 	path   string
 	buffer []byte
 	size   int64
-	done   bool
+	sealed bool // no more data is accepted
+	done   bool // committed or aborted
 	// aligning is set if Splice has found too little data in the buffer. The part may then grow
 	// beyond its usual size, so that the data that the caller adds does not start another short
 	// part.
 	aligning bool
 
-	exclusive bool
-	unchecked bool         // the write is exclusive, and the path has not been checked yet
-	puts      atomic.Int32 // number of requests that Bucket.Put has sent, including retries
+	// These fields are set by Prepare.
+	commit      *commit
+	body        *Body // nil if the object is uploaded in parts
+	fingerprint string
 
 	// The remaining fields are set by startUpload.
 	upload   Upload
@@ -120,30 +73,6 @@ type pendingPart struct {
 	err    error
 }
 
-func (w *writer) checkOpen(op string) error {
-	if w.done {
-		return dfs.Errorf(dfs.InvalidArgument, op, w.path, "the writer is already committed or aborted")
-	}
-	return nil
-}
-
-// checkFree returns AlreadyExists if the write is exclusive and the store has anything at its path.
-func (w *writer) checkFree(ctx context.Context) error {
-	const op = "create"
-	if !w.unchecked {
-		return nil
-	}
-
-	if _, err := w.s.Stat(ctx, w.path); err == nil {
-		return ufs.ErrExists(op, w.path)
-	} else if !dfs.IsKind(err, dfs.NotFound) {
-		return dfs.Wrap(err, op, w.path)
-	}
-
-	w.unchecked = false
-	return nil
-}
-
 // partBytes returns the size of the part that is being filled. It grows tenfold once half of the
 // allowed parts are used, so that 10,000 parts allow about 880 GB at the default size.
 func (w *writer) partBytes() int64 {
@@ -158,8 +87,8 @@ func (w *writer) partBytes() int64 {
 // Write implements io.Writer. It uploads a full part only when more data follows, so an object of
 // exactly one part takes a single PUT.
 func (w *writer) Write(p []byte) (int, error) {
-	if err := w.checkOpen("write"); err != nil {
-		return 0, err
+	if w.sealed {
+		return 0, ufs.ErrWriterState("write", w.path)
 	}
 
 	taken := 0
@@ -204,13 +133,10 @@ func (w *writer) startUpload(ctx context.Context) error {
 	if w.upload != nil {
 		return nil
 	}
-	if err := w.checkFree(ctx); err != nil { // Some servers ignore the condition of an upload in parts.
-		return err
-	}
 
 	key := w.s.key(w.path)
 	upload, record, err := w.s.newRecordedUpload(ctx, key, func(ctx context.Context) (Upload, error) {
-		return w.s.bucket.NewUpload(ctx, key, w.exclusive)
+		return w.s.bucket.NewUpload(ctx, key)
 	})
 	if err != nil {
 		return w.s.convertForBucket(err, "write", key)
@@ -254,10 +180,7 @@ func (w *writer) flush(ctx context.Context) error {
 
 	w.addPart(reserved, func(ctx context.Context, number int) (Part, error) {
 		part, err := w.upload.PutPart(ctx, number, data)
-		if err = w.s.convertForBucket(err, "write", w.s.key(w.path)); w.exclusive && dfs.IsKind(err, dfs.Conflict) {
-			err = ufs.ErrExists("write", w.path)
-		}
-		return part, err
+		return part, w.s.convertForBucket(err, "write", w.s.key(w.path))
 	}).data = data
 
 	w.buffer = w.spare
@@ -314,88 +237,108 @@ func (w *writer) await(ctx context.Context, limit int) error {
 	return nil
 }
 
-// Commit implements ufs.Writer. If the server rejects a request that may be a retry, Commit
-// succeeds only if the object has this writer's content. The entry's ModTime comes from
-// the local clock, to save a request.
-func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
-	if err := w.checkOpen("commit"); err != nil {
+// Prepare implements ufs.Writer.
+func (w *writer) Prepare(ctx context.Context) (string, error) {
+	if w.done {
+		return "", ufs.ErrWriterState("commit", w.path)
+	}
+	if w.commit != nil {
+		return w.fingerprint, nil
+	}
+
+	w.sealed = true
+	w.s.sweepIfDue(ctx)
+	if w.upload == nil {
+		w.body = &Body{Data: w.buffer}
+		w.commit = w.s.putCommit(w.body)
+		if w.s.cfg.MD5Versions && !w.s.opaqueVersions.Load() {
+			w.fingerprint = hex.EncodeToString(w.body.MD5())
+		}
+	} else if err := w.prepareUpload(ctx); err != nil {
+		return "", err
+	}
+
+	w.commit.key = w.s.key(w.path)
+	w.buffer = nil
+	w.spare = nil
+	return w.fingerprint, nil
+}
+
+// prepareUpload waits until the server has all parts. It can be repeated after an error.
+func (w *writer) prepareUpload(ctx context.Context) error {
+	if err := w.flush(ctx); err != nil {
+		return err
+	}
+	if err := w.await(ctx, 0); err != nil {
+		return err
+	}
+
+	version, err := w.upload.Prepare(ctx, w.parts)
+	if err != nil {
+		return w.s.convertForBucket(err, "write", w.s.key(w.path))
+	}
+
+	w.fingerprint = version
+	w.commit = w.s.uploadCommit(w.upload, w.parts)
+	return nil
+}
+
+// Commit implements ufs.Writer. Only an object of a single part can be committed at another path.
+// The entry's ModTime comes from the local clock, to save a request.
+func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, error) {
+	path := cmp.Or(o.Path, w.path)
+	if err := w.aim(ctx, path); err != nil {
+		if w.commit != nil && w.commit.uncertain {
+			err = ufs.OutcomeUnknown(err)
+		}
 		return ufs.Entry{}, err
 	}
 
-	version, err := w.publish(ctx)
+	if w.body != nil {
+		w.commit.checkFirst = !w.s.enforces(ctx, o.If)
+	}
+	version, err := w.commit.run(ctx, o.If)
 	if err != nil {
 		return ufs.Entry{}, err
 	}
 
-	w.done = true
-	w.buffer = nil
-	w.spare = nil
 	if w.upload != nil {
 		w.cancel()
 		w.s.dropRecord(ctx, w.record)
+	} else if w.fingerprint != "" && version != w.fingerprint {
+		w.s.opaqueVersions.Store(true)
 	}
+	w.release()
 
-	_, name := ufs.Split(w.path)
-	return ufs.Entry{Name: name, Size: w.size, ModTime: w.s.h.Now(), Fingerprint: fingerprint(version)}, nil
+	_, name := ufs.Split(path)
+	return ufs.Entry{Name: name, Size: w.size, ModTime: w.s.h.Now(), Fingerprint: version}, nil
 }
 
-// publish sends the final request and returns the object's version. After an error the uploaded
-// parts remain for a repetition.
-func (w *writer) publish(ctx context.Context) (version string, err error) {
-	const op = "commit"
-	key := w.s.key(w.path)
-	if w.upload == nil {
-		version, err = w.s.bucket.Put(countRequests(ctx, &w.puts), key, w.buffer, w.exclusive)
-	} else {
-		if err := w.flush(ctx); err != nil {
-			return "", err
-		}
-		if err := w.await(ctx, 0); err != nil {
-			return "", err
-		}
-		version, err = w.upload.Complete(ctx, w.parts)
+// aim prepares the object, and makes path the target of its commit.
+func (w *writer) aim(ctx context.Context, path string) error {
+	if err := w.s.begin(ctx, "commit", path); err != nil {
+		return err
+	}
+	if _, err := w.Prepare(ctx); err != nil {
+		return err
 	}
 
-	if err = w.s.convertForBucket(err, op, key); !w.exclusive || !dfs.IsKind(err, dfs.Conflict) {
-		return version, err
+	key := w.s.key(path)
+	if key != w.commit.key && (w.upload != nil || w.commit.uncertain) {
+		return ufs.CannotMove(w.path, path)
 	}
-
-	if w.upload == nil && w.puts.Load() > 1 {
-		version, err = w.findOwn(ctx, key)
-		if version != "" || transient(err) {
-			return version, err
-		}
-	}
-	return "", ufs.ErrExists(op, w.path)
+	w.commit.key = key
+	return nil
 }
 
-// findOwn returns the version of the object at key if it has the content of the buffer, and
-// otherwise "".
-func (w *writer) findOwn(ctx context.Context, key string) (string, error) {
-	r, err := w.s.bucket.Head(ctx, key)
-	if err != nil || r.Size != w.size {
-		return "", w.s.convert(err, "commit", key)
-	} else if w.size == 0 {
-		return r.Version, nil
-	}
-
-	body, version, err := w.s.bucket.Get(ctx, key, 0, w.size+1)
-	if err != nil {
-		return "", w.s.convert(err, "commit", key)
-	}
-	defer func() { _ = body.Close() }()
-
-	content, err := io.ReadAll(io.LimitReader(body, w.size+1))
-	if err != nil || !bytes.Equal(content, w.buffer) {
-		return "", w.s.convert(err, "commit", key)
-	}
-	return version, nil
-}
-
-// countRequests returns a context that adds each HTTP request sent with it to n, including the
-// repetitions that a library makes.
-func countRequests(ctx context.Context, n *atomic.Int32) context.Context {
-	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { n.Add(1) }})
+// release ends the writer and frees its buffers.
+func (w *writer) release() {
+	w.done = true
+	w.sealed = true
+	w.buffer = nil
+	w.spare = nil
+	w.body = nil
+	w.commit = nil
 }
 
 // Abort implements ufs.Writer. It aborts an upload in the background.
@@ -404,9 +347,7 @@ func (w *writer) Abort() {
 		return
 	}
 
-	w.done = true
-	w.buffer = nil
-	w.spare = nil
+	w.release()
 	if w.upload == nil {
 		return
 	}

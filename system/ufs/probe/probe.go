@@ -175,13 +175,13 @@ func (p Probe) measureThroughput(ctx context.Context, s ufs.Store, path string, 
 func content(size int64) io.Reader { return io.LimitReader(rand.NewChaCha8([32]byte{}), size) }
 
 func write(ctx context.Context, s ufs.Store, path string, size int64) error {
-	w, err := s.Create(ctx, path, ufs.CreateOptions{Mode: 0o644})
+	w, err := s.Create(ctx, path, ufs.CreateOptions{})
 	if err != nil {
 		return err
 	}
 	defer w.Abort()
 	if _, err = io.CopyBuffer(w, content(size), make([]byte, min(size, dfs.PageSizeBytes))); err == nil {
-		_, err = w.Commit(ctx)
+		_, err = w.Commit(ctx, ufs.CommitOptions{Mode: 0o644})
 	}
 	return err
 }

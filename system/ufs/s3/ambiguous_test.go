@@ -49,12 +49,12 @@ func TestExclusiveWriteWithLostReply(t *testing.T) {
 			return nil
 		})
 
-		w, err := openFake(t, server, "s3://bucket").Create(t.Context(), "o", ufs.CreateOptions{Exclusive: true})
+		w, err := openFake(t, server, "s3://bucket").Create(t.Context(), "o", ufs.CreateOptions{})
 		if err == nil {
 			_, err = w.Write(make([]byte, size))
 		}
 		if err == nil {
-			_, err = w.Commit(t.Context())
+			_, err = w.Commit(t.Context(), ufs.CommitOptions{If: ufs.Condition{Absent: true}})
 		}
 		if err != nil || !lost.Load() {
 			t.Errorf("%d bytes: %v; a reply was lost: %v", size, err, lost.Load())

@@ -59,7 +59,7 @@ func TestWriterLifecycle(t *testing.T) {
 	s := openFake(t, server, "s3://bucket")
 	for name, size := range map[string]int{"small": 10, "in parts": 6 << 20} {
 		for _, commit := range []bool{false, true} {
-			w, err := s.Create(t.Context(), name, ufs.CreateOptions{Mode: 0})
+			w, err := s.Create(t.Context(), name, ufs.CreateOptions{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -72,7 +72,7 @@ func TestWriterLifecycle(t *testing.T) {
 			}
 
 			if commit {
-				e, err := w.Commit(t.Context())
+				e, err := w.Commit(t.Context(), ufs.CommitOptions{})
 				now, statErr := s.Stat(t.Context(), name)
 				if err != nil || statErr != nil || e.Size != int64(size) || e.Name != name ||
 					now.Fingerprint != e.Fingerprint || now.Size != e.Size {
@@ -85,7 +85,7 @@ func TestWriterLifecycle(t *testing.T) {
 			if _, err := w.Write([]byte("y")); !dfs.IsKind(err, dfs.InvalidArgument) {
 				t.Errorf("%s, committed %v: write after the end: %v", name, commit, err)
 			}
-			if _, err := w.Commit(t.Context()); !dfs.IsKind(err, dfs.InvalidArgument) {
+			if _, err := w.Commit(t.Context(), ufs.CommitOptions{}); !dfs.IsKind(err, dfs.InvalidArgument) {
 				t.Errorf("%s, committed %v: a second commit: %v", name, commit, err)
 			}
 			if _, err := s.Stat(t.Context(), name); (err == nil) != commit {

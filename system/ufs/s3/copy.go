@@ -31,22 +31,13 @@ var contentHeaders = []string{
 
 // Copy keeps the object's encryption, storage class, content headers, user metadata and tags.
 func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string, exclusive bool) error {
-	return conditionally(exclusive, func(exclusive bool) error {
-		if exclusive {
-			return b.copyObject(ctx, source, to, map[string]string{"If-None-Match": "*"})
+	if exclusive {
+		err := b.copyObject(ctx, source, to, map[string]string{"If-None-Match": "*"})
+		if minio.ToErrorResponse(err).Code != "NotImplemented" {
+			return err
 		}
-		return b.copyObject(ctx, source, to, nil)
-	})
-}
-
-// Replace implements objectstore.Replacer.
-func (b *bucket) Replace(ctx context.Context, source, target objectstore.Object) error {
-	return conditionally(true, func(conditional bool) error {
-		if conditional {
-			return b.copyObject(ctx, source, target.Key, map[string]string{"If-Match": `"` + target.Version + `"`})
-		}
-		return b.Copy(ctx, source, target.Key, false)
-	})
+	}
+	return b.copyObject(ctx, source, to, nil)
 }
 
 // copyObject copies an object with one request, which has the given conditions on its target.
@@ -92,7 +83,7 @@ func (b *bucket) CopyPartBytes(sizeBytes int64) int64 {
 
 // NewCopy keeps the same properties as Copy.
 func (b *bucket) NewCopy(
-	ctx context.Context, source objectstore.Object, to string, exclusive bool,
+	ctx context.Context, source objectstore.Object, to string,
 ) (objectstore.Upload, error) {
 	info := source.DriverMetadata.(minio.ObjectInfo)
 	o := minio.PutObjectOptions{
@@ -114,5 +105,5 @@ func (b *bucket) NewCopy(
 	if err != nil {
 		return nil, err
 	}
-	return upload{b, to, id, exclusive}, nil
+	return upload{b, to, id}, nil
 }

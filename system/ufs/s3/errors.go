@@ -51,6 +51,7 @@ var codes = map[string]struct {
 	"InsufficientStorage":        {dfs.NoSpace, "the server's disks are full"},
 	"PreconditionFailed":         {dfs.Conflict, "the object was changed concurrently"},
 	"ConditionalRequestConflict": {dfs.Unavailable, ""},
+	"BadDigest":                  {dfs.Unavailable, "the data was damaged on its way to the server"},
 	"OperationAborted":           {dfs.Unavailable, ""},
 	"SlowDown": {
 		dfs.Unavailable, "the server is throttling requests: lower the mount's max_requests",

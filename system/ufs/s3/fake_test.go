@@ -73,7 +73,7 @@ func TestKinds(t *testing.T) {
 			return nil
 		},
 		"write": func() error {
-			w, err := s.Create(t.Context(), "n", ufs.CreateOptions{Mode: 0})
+			w, err := s.Create(t.Context(), "n", ufs.CreateOptions{})
 			if err != nil {
 				return err
 			}
@@ -81,7 +81,7 @@ func TestKinds(t *testing.T) {
 			if _, err = w.Write([]byte("x")); err != nil {
 				return err
 			}
-			_, err = w.Commit(t.Context())
+			_, err = w.Commit(t.Context(), ufs.CommitOptions{})
 			return err
 		},
 	}
@@ -207,7 +207,7 @@ func TestLostReplies(t *testing.T) {
 }
 
 func put(s ufs.Store, path, content string) error {
-	w, err := s.Create(context.Background(), path, ufs.CreateOptions{Mode: 0})
+	w, err := s.Create(context.Background(), path, ufs.CreateOptions{})
 	if err != nil {
 		return err
 	}
@@ -217,7 +217,7 @@ func put(s ufs.Store, path, content string) error {
 		return err
 	}
 
-	e, err := w.Commit(context.Background())
+	e, err := w.Commit(context.Background(), ufs.CommitOptions{})
 	if err == nil && e.Size != int64(len(content)) {
 		return fmt.Errorf("committed %d bytes of %d", e.Size, len(content))
 	}
@@ -230,7 +230,7 @@ func TestForgottenUpload(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	server.Put("o", "an old content")
-	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{Mode: 0})
+	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -246,7 +246,7 @@ func TestForgottenUpload(t *testing.T) {
 		return nil
 	})
 
-	if _, err := w.Commit(t.Context()); !dfs.IsKind(err, dfs.UnderStore) {
+	if _, err := w.Commit(t.Context(), ufs.CommitOptions{}); !dfs.IsKind(err, dfs.UnderStore) {
 		t.Errorf("commit of an upload that is gone: %v", err)
 	}
 
@@ -262,7 +262,7 @@ func TestAbortEndsTheUpload(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	ctx, cancel := context.WithCancel(t.Context())
-	w, err := s.Create(ctx, "o", ufs.CreateOptions{Mode: 0})
+	w, err := s.Create(ctx, "o", ufs.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -284,7 +284,7 @@ func TestAbortEndsTheUpload(t *testing.T) {
 	if _, err := w.Write([]byte("x")); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("a write after the abort: %v", err)
 	}
-	if _, err := w.Commit(t.Context()); !dfs.IsKind(err, dfs.InvalidArgument) || len(server.Keys()) != 0 {
+	if _, err := w.Commit(t.Context(), ufs.CommitOptions{}); !dfs.IsKind(err, dfs.InvalidArgument) || len(server.Keys()) != 0 {
 		t.Errorf("a commit after the abort: %v, keys %v", err, server.Keys())
 	}
 }
@@ -293,7 +293,7 @@ func TestAbortEndsTheUpload(t *testing.T) {
 func TestFailedPartIsKept(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
-	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{Mode: 0})
+	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -312,7 +312,7 @@ func TestFailedPartIsKept(t *testing.T) {
 	})
 
 	if _, err = w.Write(content); err == nil {
-		_, err = w.Commit(t.Context())
+		_, err = w.Commit(t.Context(), ufs.CommitOptions{})
 	}
 	if !dfs.IsKind(err, dfs.Unavailable) {
 		t.Fatalf("during the outage: %v", err)
@@ -321,7 +321,7 @@ func TestFailedPartIsKept(t *testing.T) {
 	server.Fail(nil)
 	// A part that was still in flight when the outage ended may fail once more.
 	for range 3 {
-		if _, err = w.Commit(t.Context()); err == nil {
+		if _, err = w.Commit(t.Context(), ufs.CommitOptions{}); err == nil {
 			break
 		}
 	}

@@ -105,9 +105,9 @@ func TestMinIO(t *testing.T) {
 			t.Errorf("the empty bucket lists %+v, %v", e, err)
 		}
 
-		w, err := s.Create(t.Context(), "gone/deep/x", ufs.CreateOptions{Exclusive: true})
+		w, err := s.Create(t.Context(), "gone/deep/x", ufs.CreateOptions{})
 		if err == nil {
-			_, err = w.Commit(t.Context())
+			_, err = w.Commit(t.Context(), ufs.CommitOptions{If: ufs.Condition{Absent: true}})
 		}
 		if err != nil {
 			t.Errorf("exclusive write over a delete marker: %v", err)

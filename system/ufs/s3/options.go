@@ -56,7 +56,7 @@ func parseOptions(given map[string]string) (o options, err error) {
 // putOptions returns the properties of new objects.
 func (o options) putOptions() (put minio.PutObjectOptions, err error) {
 	put.StorageClass = o.storageClass
-	put.DisableContentSha256 = true // See hashOf.
+	put.DisableContentSha256 = true // Every body has a checksum in a signed header instead.
 
 	switch {
 	case o.encryption == "aws:kms" || (o.encryption == "" && o.kmsKey != ""):

@@ -35,10 +35,12 @@ type bucket struct {
 	options   minio.Options
 	transport *http.Transport
 	core      *minio.Core
+	once      *minio.Core            // sends each request only once
 	put       minio.PutObjectOptions // for new objects
 	// copyLimitBytes is the size above which an object is copied in parts. Tests lower it.
 	copyLimitBytes int64
 	versioned      atomic.Pointer[bool] // caches the result of isVersioned
+	needsMD5       atomic.Bool          // the server has rejected a part with a CRC, and accepted it with Content-MD5
 }
 
 // Open opens the store at s3://name/prefix, with the options that docs/guide/stores/s3.md lists.
@@ -55,7 +57,7 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 
 	return objectstore.Open(ctx, h, b, objectstore.Config{
 		URI: "s3://" + name, Prefix: prefix, PartBytes: o.PartBytes, MaxParts: maxParts, CopiesParts: true,
-		FlatListing: true,
+		FlatListing: true, MD5Versions: o.encryption != "aws:kms" && o.kmsKey == "",
 	})
 }
 
@@ -99,7 +101,10 @@ func (b *bucket) connect(ctx context.Context, o options) (err error) {
 		if err != nil {
 			return dfs.Errorf(dfs.InvalidArgument, op, b.endpoint, "%v: correct the endpoint", err)
 		} else if b.options.Region != "" {
-			return nil
+			once := b.options
+			once.MaxRetries = 1
+			b.once, err = minio.NewCore(b.endpoint, &once)
+			return err
 		}
 
 		b.options.Region, err = b.core.GetBucketLocation(ctx, b.name)

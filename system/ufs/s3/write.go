@@ -4,73 +4,104 @@ import (
 	"bytes"
 	"context"
 	"crypto/md5"
-	"crypto/sha256"
+	"encoding/base64"
 	"encoding/hex"
+	"errors"
 	"fmt"
+	"hash/crc32"
 	"net/http"
 
 	"github.com/minio/minio-go/v7"
 
+	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/objectstore"
 )
 
-// hashOf returns the hash with which a body is signed. Without one, minio-go signs a body over
-// plain HTTP in chunks, which costs both sides more CPU. Some servers also close the connection
-// without reading an empty body in chunks, which made about one request in 750 fail with a broken
-// pipe. Over HTTPS, TLS already protects the body.
-func (b *bucket) hashOf(data []byte) string {
-	if b.options.Secure && len(data) > 0 {
-		return ""
-	}
-	sum := sha256.Sum256(data)
-	return hex.EncodeToString(sum[:])
+// Every byte is hashed once. A single PUT has Content-MD5, which all servers know, and which also
+// gives the ETag in advance. A part has a CRC-32, as in Amazon's SDKs, which costs far less CPU.
+
+func (b *bucket) Put(ctx context.Context, key string, body *objectstore.Body, c ufs.Condition) (string, error) {
+	return b.putObject(ctx, key, body, b.put, c)
 }
 
-func (b *bucket) Put(ctx context.Context, key string, data []byte, exclusive bool) (etag string, err error) {
-	err = conditionally(exclusive, func(exclusive bool) error {
-		o := withCondition(b.put, exclusive)
-		sum := b.hashOf(data)
-		info, err := b.core.PutObject(ctx, b.name, key, bytes.NewReader(data), int64(len(data)), "", sum, o)
-		etag = objectstore.Unquote(info.ETag)
-		return err
+// putObject writes an object with the properties in o.
+func (b *bucket) putObject(
+	ctx context.Context, key string, body *objectstore.Body, o minio.PutObjectOptions, c ufs.Condition,
+) (string, error) {
+	sum := base64.StdEncoding.EncodeToString(body.MD5())
+	return conditionally(o, c, func(o minio.PutObjectOptions) (minio.UploadInfo, error) {
+		return b.once.PutObject(ctx, b.name, key, bytes.NewReader(body.Data), int64(len(body.Data)), sum, "", o)
 	})
-	return etag, err
 }
 
-func withCondition(o minio.PutObjectOptions, exclusive bool) minio.PutObjectOptions {
-	if exclusive {
-		o.SetMatchETagExcept("*")
+// conditionally calls send with the headers of c added to o, and returns the new ETag. If the
+// server does not implement the condition, it sends the request without it. Package objectstore
+// checks the key first on such a server.
+func conditionally(
+	o minio.PutObjectOptions, c ufs.Condition, send func(minio.PutObjectOptions) (minio.UploadInfo, error),
+) (etag string, err error) {
+	conditional := o
+	if c.Absent {
+		conditional.SetMatchETagExcept("*")
+	} else if c.Fingerprint != "" {
+		conditional.SetMatchETag(c.Fingerprint)
 	}
-	return o
-}
 
-// conditionally calls send(exclusive). If the server does not implement conditional writes
-// (If-None-Match), it falls back to send(false). Callers have already checked that the target does
-// not exist.
-func conditionally(exclusive bool, send func(exclusive bool) error) error {
-	err := send(exclusive)
-	if exclusive && minio.ToErrorResponse(err).Code == "NotImplemented" {
-		return send(false)
+	info, err := send(conditional)
+	if c != (ufs.Condition{}) && minio.ToErrorResponse(err).Code == "NotImplemented" {
+		info, err = send(o)
 	}
-	return err
+
+	switch minio.ToErrorResponse(err).Code {
+	case "SlowDown", "TooManyRequests", "ConditionalRequestConflict", "OperationAborted", "RequestTimeout", "BadDigest":
+		err = errors.Join(err, objectstore.ErrNotApplied)
+	}
+	return objectstore.Unquote(info.ETag), err
 }
 
 // upload is a multipart upload.
 type upload struct {
 	*bucket
-	key, id   string
-	exclusive bool
+	key, id string
 }
 
-func (b *bucket) NewUpload(ctx context.Context, key string, exclusive bool) (objectstore.Upload, error) {
+func (b *bucket) NewUpload(ctx context.Context, key string) (objectstore.Upload, error) {
 	id, err := b.core.NewMultipartUpload(ctx, b.name, key, b.put)
-	return upload{b, key, id, exclusive}, err
+	return upload{b, key, id}, err
 }
 
 func (u upload) PutPart(ctx context.Context, number int, data []byte) (objectstore.Part, error) {
-	part, err := u.core.PutObjectPart(ctx, u.name, u.key, u.id, number, bytes.NewReader(data), int64(len(data)),
-		minio.PutObjectPartOptions{DisableContentSha256: true, Sha256Hex: u.hashOf(data)})
-	return objectstore.Part{Number: number, ETag: part.ETag}, err
+	send := func(o minio.PutObjectPartOptions) (objectstore.Part, error) {
+		o.DisableContentSha256 = true
+		part, err := u.core.PutObjectPart(ctx, u.name, u.key, u.id, number, bytes.NewReader(data), int64(len(data)), o)
+		return objectstore.Part{Number: number, ETag: part.ETag}, err
+	}
+
+	if !u.needsMD5.Load() {
+		crc := crc32.NewIEEE()
+		_, _ = crc.Write(data) // It never fails.
+		header := http.Header{"X-Amz-Checksum-Crc32": {base64.StdEncoding.EncodeToString(crc.Sum(nil))}}
+		part, err := send(minio.PutObjectPartOptions{CustomHeader: header})
+		if !mayRejectCRC(err) {
+			return part, err
+		}
+	}
+
+	sum := md5.Sum(data)
+	part, err := send(minio.PutObjectPartOptions{Md5Base64: base64.StdEncoding.EncodeToString(sum[:])})
+	if err == nil {
+		u.needsMD5.Store(true)
+	}
+	return part, err
+}
+
+// mayRejectCRC reports whether err may mean that the server does not accept a part's CRC header.
+func mayRejectCRC(err error) bool {
+	switch minio.ToErrorResponse(err).Code {
+	case "InvalidRequest", "InvalidArgument", "NotImplemented", "MissingContentMD5":
+		return true
+	}
+	return false
 }
 
 func (u upload) CopyPart(
@@ -84,36 +115,37 @@ func (u upload) CopyPart(
 	return objectstore.Part{Number: number, ETag: part.ETag}, err
 }
 
-// Complete may be refused because an earlier request has completed the upload and its reply was
-// lost. It then succeeds if the object has the ETag that follows from the parts.
-func (u upload) Complete(ctx context.Context, parts []objectstore.Part) (etag string, err error) {
-	listed := make([]minio.CompletePart, len(parts))
+// etagOf returns the ETag of an object that consists of the parts, or "" if their ETags are not MD5
+// hashes.
+func etagOf(parts []objectstore.Part) string {
 	sum := md5.New()
-	for i, part := range parts {
-		listed[i] = minio.CompletePart{PartNumber: part.Number, ETag: part.ETag}
-		// If a part's ETag is not hexadecimal, the result simply matches no object.
-		digest, _ := hex.DecodeString(objectstore.Unquote(part.ETag))
+	for _, part := range parts {
+		digest, err := hex.DecodeString(objectstore.Unquote(part.ETag))
+		if err != nil || len(digest) != md5.Size {
+			return ""
+		}
 		sum.Write(digest)
 	}
+	return fmt.Sprintf("%x-%d", sum.Sum(nil), len(parts))
+}
 
-	err = conditionally(u.exclusive, func(exclusive bool) error {
-		info, err := u.core.CompleteMultipartUpload(ctx, u.name, u.key, u.id, listed,
-			withCondition(minio.PutObjectOptions{}, exclusive))
-		etag = objectstore.Unquote(info.ETag)
-		return err
+func (u upload) Prepare(_ context.Context, parts []objectstore.Part) (string, error) {
+	return etagOf(parts), nil
+}
+
+func (u upload) Complete(ctx context.Context, parts []objectstore.Part, c ufs.Condition) (string, error) {
+	listed := make([]minio.CompletePart, len(parts))
+	for i, part := range parts {
+		listed[i] = minio.CompletePart{PartNumber: part.Number, ETag: part.ETag}
+	}
+
+	return conditionally(minio.PutObjectOptions{}, c, func(o minio.PutObjectOptions) (minio.UploadInfo, error) {
+		return u.once.CompleteMultipartUpload(ctx, u.name, u.key, u.id, listed, o)
 	})
+}
 
-	if r := minio.ToErrorResponse(err); r.Code != "NoSuchUpload" && r.StatusCode != http.StatusPreconditionFailed {
-		return etag, err
-	}
-
-	o, headErr := u.Head(ctx, u.key)
-	if headErr == nil && o.Version == fmt.Sprintf("%x-%d", sum.Sum(nil), len(parts)) {
-		return o.Version, nil
-	} else if objectstore.IsTransient(u, headErr) {
-		return "", headErr
-	}
-	return "", err
+func (u upload) IsPublishedAs(_ context.Context, parts []objectstore.Part, o objectstore.Object) (bool, error) {
+	return o.Version == etagOf(parts), nil
 }
 
 func (u upload) ID() string { return u.id }

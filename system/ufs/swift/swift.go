@@ -82,7 +82,7 @@ func Open(ctx context.Context, h host.Host, name, prefix string, options map[str
 
 	c.Transport = b.transport
 	store, err := objectstore.Open(ctx, h, b, objectstore.Config{
-		URI: "swift://" + name, Prefix: prefix, PartBytes: common.PartBytes, MaxParts: maxParts,
+		URI: "swift://" + name, Prefix: prefix, PartBytes: common.PartBytes, MaxParts: maxParts, MD5Versions: true,
 	})
 	if err != nil {
 		return nil, err

@@ -19,6 +19,7 @@ import (
 	"github.com/ncw/swift/v2"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/objectstore"
 )
 
@@ -101,17 +102,20 @@ func (b *bucket) containerHeaders(ctx context.Context, name string) (http.Header
 	return r.Header, nil
 }
 
-func (b *bucket) Put(ctx context.Context, key string, data []byte, exclusive bool) (version string, err error) {
-	r := swift.RequestOpts{ObjectName: key, Headers: swift.Headers{"Etag": fmt.Sprintf("%x", md5.Sum(data))}}
+// Put omits a condition on the version, which Swift does not have for writes.
+func (b *bucket) Put(
+	ctx context.Context, key string, body *objectstore.Body, c ufs.Condition,
+) (version string, err error) {
+	r := swift.RequestOpts{ObjectName: key, Headers: swift.Headers{"Etag": fmt.Sprintf("%x", body.MD5())}}
 	if strings.HasSuffix(key, "/") {
 		r.Headers["Content-Type"] = directoryType
 	}
-	if exclusive || strings.HasSuffix(key, "/") {
-		return b.put(ctx, r, data, exclusive)
+	if c.Absent || strings.HasSuffix(key, "/") {
+		return b.put(ctx, r, body.Data, c.Absent)
 	}
 
 	err = b.replace(ctx, key, "", func() error {
-		version, err = b.put(ctx, r, data, false)
+		version, err = b.put(ctx, r, body.Data, false)
 		return err
 	})
 	return version, err
@@ -124,21 +128,22 @@ func (b *bucket) Delete(ctx context.Context, key string) error {
 // upload writes a static large object.
 type upload struct {
 	*bucket
-	key, id   string
-	exclusive bool
-	headers   swift.Headers // of the manifest
+	key, id string
+	headers swift.Headers // of the manifest
 	// indeterminate is set once a request for a segment has failed but may still take effect.
 	indeterminate *atomic.Bool
+	// mayPublish is set once a request for the manifest has not been clearly refused.
+	mayPublish *atomic.Bool
 }
 
-func (b *bucket) NewUpload(ctx context.Context, key string, exclusive bool) (objectstore.Upload, error) {
-	return b.newUpload(ctx, key, exclusive)
+func (b *bucket) NewUpload(ctx context.Context, key string) (objectstore.Upload, error) {
+	return b.newUpload(ctx, key)
 }
 
 // newUpload creates the container for the segments if necessary, in the storage policy of the
 // bucket.
-func (b *bucket) newUpload(ctx context.Context, key string, exclusive bool) (upload, error) {
-	u := upload{b, key, rand.Text(), exclusive, swift.Headers{}, new(atomic.Bool)}
+func (b *bucket) newUpload(ctx context.Context, key string) (upload, error) {
+	u := upload{b, key, rand.Text(), swift.Headers{}, new(atomic.Bool), new(atomic.Bool)}
 	_, err := b.containerHeaders(ctx, b.segments)
 	if statusOf(err) == http.StatusNotFound {
 		var own http.Header
@@ -198,9 +203,16 @@ func (u upload) CopyPart(
 	return objectstore.Part{Number: number, ETag: etag, Size: length}, err
 }
 
-// Complete may be refused because an earlier request has completed the upload and its reply was
-// lost. It then succeeds if the object names this upload.
-func (u upload) Complete(ctx context.Context, parts []objectstore.Part) (version string, err error) {
+// Prepare returns the ETag of a static large object, which is the hash of its segments' ETags.
+func (upload) Prepare(_ context.Context, parts []objectstore.Part) (string, error) {
+	sum := md5.New()
+	for _, p := range parts {
+		sum.Write([]byte(p.ETag))
+	}
+	return fmt.Sprintf("%x", sum.Sum(nil)), nil
+}
+
+func (u upload) Complete(ctx context.Context, parts []objectstore.Part, c ufs.Condition) (version string, err error) {
 	var manifest []map[string]any
 	for _, p := range parts {
 		manifest = append(manifest,
@@ -212,26 +224,18 @@ func (u upload) Complete(ctx context.Context, parts []objectstore.Part) (version
 	err = u.replace(ctx, u.key, u.id, func() error {
 		version, err = u.put(ctx, swift.RequestOpts{
 			ObjectName: u.key, Headers: u.headers, Parameters: url.Values{"multipart-manifest": {"put"}},
-		}, body, u.exclusive)
+		}, body, c.Absent)
+		if statusOf(err) != http.StatusPreconditionFailed {
+			u.mayPublish.Store(true)
+		}
 		return err
 	})
-	if statusOf(err) == http.StatusPreconditionFailed {
-		if own, headErr := u.published(ctx); own != "" || headErr != nil {
-			return own, headErr
-		}
-	}
 	return version, err
 }
 
-// published returns the version of the upload's object, or "" if the key does not have that object.
-func (u upload) published(ctx context.Context) (string, error) {
-	o, err := u.Head(ctx, u.key)
-	if err == nil && o.DriverMetadata.(http.Header).Get(uploadHeader) == u.id {
-		return o.Version, nil
-	} else if statusOf(err) == http.StatusNotFound {
-		err = nil
-	}
-	return "", err
+// IsPublishedAs reports whether the object names this upload.
+func (u upload) IsPublishedAs(_ context.Context, _ []objectstore.Part, o objectstore.Object) (bool, error) {
+	return o.DriverMetadata.(http.Header).Get(uploadHeader) == u.id, nil
 }
 
 // ID implements objectstore.Abandonable.
@@ -259,15 +263,8 @@ var errIndeterminate = errors.New("a request of the upload may still take effect
 // Abort keeps the segments if Complete was ever called and may have succeeded, because a request
 // whose reply was lost can still take effect.
 func (u upload) Abort(ctx context.Context) error {
-	if u.headers[uploadHeader] != "" {
-		if !u.exclusive {
-			return errIndeterminate
-		}
-		if _, err := u.Head(ctx, u.key); err != nil {
-			return err
-		} else if own, err := u.published(ctx); own != "" || err != nil {
-			return err
-		}
+	if u.mayPublish.Load() {
+		return errIndeterminate
 	}
 
 	err := u.deleteSegments(ctx)
@@ -321,9 +318,9 @@ func (b *bucket) CopyPartBytes(sizeBytes int64) int64 {
 
 // NewCopy keeps the same properties as Copy.
 func (b *bucket) NewCopy(
-	ctx context.Context, source objectstore.Object, to string, exclusive bool,
+	ctx context.Context, source objectstore.Object, to string,
 ) (objectstore.Upload, error) {
-	u, err := b.newUpload(ctx, to, exclusive)
+	u, err := b.newUpload(ctx, to)
 	if err != nil {
 		return nil, err
 	}

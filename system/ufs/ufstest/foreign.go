@@ -88,7 +88,7 @@ func testLostReplies(t TB, f *fixture) {
 	big := strings.Repeat("x", int(max(f.o.BigObjectBytes, 1<<20)))
 	direct := *f
 	write := func(path, content string) error {
-		return f.write(path, ufs.CreateOptions{Mode: 0o644, Exclusive: true}, []byte(content), nil)
+		return f.write(path, ifAbsent, []byte(content), nil)
 	}
 	rename := func(from, to string) error { return f.s.Rename(f.ctx, from, to, ufs.RenameOptions{NoReplace: true}) }
 	for i, test := range []struct {

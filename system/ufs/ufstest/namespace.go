@@ -235,7 +235,7 @@ func testConfinement(t TB, f *fixture) {
 		f.want(dfs.InvalidArgument, fmt.Sprintf("stat %q", path), err)
 		_, err = f.s.Open(f.ctx, path, 0, 1)
 		f.want(dfs.InvalidArgument, fmt.Sprintf("open %q", path), err)
-		_, err = f.s.Create(f.ctx, path, ufs.CreateOptions{Mode: 0o644})
+		_, err = f.s.Create(f.ctx, path, ufs.CreateOptions{})
 		f.want(dfs.InvalidArgument, fmt.Sprintf("create %q", path), err)
 		f.want(dfs.InvalidArgument, fmt.Sprintf("mkdir %q", path), f.s.Mkdir(f.ctx, path, ufs.Attributes{Mode: 0o755}))
 		f.want(dfs.InvalidArgument, fmt.Sprintf("remove %q", path), f.s.Remove(f.ctx, path))
@@ -249,41 +249,8 @@ func testConfinement(t TB, f *fixture) {
 		t.Errorf("stat of a temporary name: %v", k)
 	}
 
-	_, err := f.s.Create(f.ctx, "d/"+ufs.TempPrefix+"x", ufs.CreateOptions{Mode: 0o644})
+	_, err := f.s.Create(f.ctx, "d/"+ufs.TempPrefix+"x", ufs.CreateOptions{})
 	f.want(dfs.NotFound, "create of a temporary name", err)
-}
-
-// testStaged checks that a staged object is hidden from listings and can be renamed or removed, and
-// that malformed staged paths are rejected.
-func testStaged(t TB, f *fixture) {
-	f.put("d/kept", "old")
-	f.put(ufs.Staged("1"), "new")
-	f.put(ufs.Staged("2"), "late")
-	f.wantList("", "", "d/")
-	f.ok("publish", f.s.Rename(f.ctx, ufs.Staged("1"), "d/kept", ufs.RenameOptions{}))
-	f.ok("publish in a directory that is not there", f.s.Rename(f.ctx, ufs.Staged("2"), "e/new", ufs.RenameOptions{}))
-	if a, b := f.get("d/kept"), f.get("e/new"); a != "new" || b != "late" {
-		t.Errorf("published %q and %q", a, b)
-	}
-
-	f.put(ufs.Staged("3"), "never")
-	f.ok("remove", f.s.Remove(f.ctx, ufs.Staged("3")))
-
-	for _, n := range []string{"1", "2", "3"} {
-		if k := f.statKind(ufs.Staged(n)); k != dfs.NotFound {
-			t.Errorf("staged object %s afterwards: %v", n, k)
-		}
-	}
-
-	f.want(dfs.NotFound, "publish of a missing object",
-		f.s.Rename(f.ctx, ufs.Staged("1"), "d/kept", ufs.RenameOptions{}))
-
-	for _, path := range []string{ufs.Staged("1/2"), ufs.Staged("../d")} {
-		_, err := f.s.Create(f.ctx, path, ufs.CreateOptions{Mode: 0o644})
-		if err == nil || ufs.IsStaged(path) {
-			t.Errorf("create of %q: %v", path, err)
-		}
-	}
 }
 
 // testNames checks names that need escaping in URLs, XML or headers. Each object is also renamed,

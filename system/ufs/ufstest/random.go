@@ -83,13 +83,13 @@ func randomStep(f *fixture, operation int, from, to, content string) (what strin
 	switch operation {
 	case 0, 1, 2, 3:
 		return "write " + from, func(s ufs.Store) error {
-			w, err := s.Create(f.ctx, from, ufs.CreateOptions{Mode: 0o644})
+			w, err := s.Create(f.ctx, from, ufs.CreateOptions{})
 			if err != nil {
 				return err
 			}
 			defer w.Abort()
 			if _, err = w.Write([]byte(content)); err == nil {
-				_, err = w.Commit(f.ctx)
+				_, err = w.Commit(f.ctx, ufs.CommitOptions{Mode: 0o644})
 			}
 			return err
 		}

@@ -14,7 +14,7 @@ func testAppend(t TB, f *fixture) {
 	size := max(f.o.BigObjectBytes, 1<<20)
 	old := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(old) // It never fails.
-	f.ok("write the source", f.write("old", ufs.CreateOptions{Mode: 0o644}, old, nil))
+	f.ok("write the source", f.write("old", ufs.CommitOptions{Mode: 0o644}, old, nil))
 	source, err := f.s.Stat(f.ctx, "old")
 	f.ok("stat the source", err)
 	extent := func(offset, length int64) ufs.Extent {
@@ -22,7 +22,7 @@ func testAppend(t TB, f *fixture) {
 	}
 
 	build := func(extents ...ufs.Extent) (want []byte, err error) {
-		w, err := f.s.Create(f.ctx, "new", ufs.CreateOptions{Mode: 0o644})
+		w, err := f.s.Create(f.ctx, "new", ufs.CreateOptions{})
 		f.ok("create", err)
 		defer w.Abort()
 
@@ -45,7 +45,7 @@ func testAppend(t TB, f *fixture) {
 			}
 		}
 
-		_, err = w.Commit(f.ctx)
+		_, err = w.Commit(f.ctx, ufs.CommitOptions{Mode: 0o644})
 		return want, err
 	}
 
@@ -56,7 +56,7 @@ func testAppend(t TB, f *fixture) {
 	}
 
 	old = append(old, 1)
-	f.ok("replace the source", f.write("old", ufs.CreateOptions{Mode: 0o644}, old, nil))
+	f.ok("replace the source", f.write("old", ufs.CommitOptions{Mode: 0o644}, old, nil))
 	_, err = build(extent(0, size))
 	f.want(dfs.Stale, "copy from a changed object", err)
 }

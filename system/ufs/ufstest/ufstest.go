@@ -63,11 +63,12 @@ var cases = []testCase{
 	{"Big", testBig}, {"Stat", testStat}, {"List", testList}, {"ListOrder", testListOrder},
 	{"ListAfter", testListAfter}, {"Remove", testRemove}, {"RenameObject", testRenameObject},
 	{"RenameDirectory", testRenameDirectory}, {"RenameErrors", testRenameErrors}, {"Mkdir", testMkdir},
-	{"Confinement", testConfinement}, {"Staged", testStaged}, {"Names", testNames}, {"SetAttr", testSetAttr},
+	{"Confinement", testConfinement}, {"Prepare", testPrepare}, {"Names", testNames}, {"SetAttr", testSetAttr},
 	{"Canceled", testCanceled}, {"Fingerprint", testFingerprint}, {"Concurrent", testConcurrent},
 	{"Random", testRandom}, {"Exclusive", testExclusive}, {"NoReplace", testNoReplace}, {"Symlinks", testSymlinks},
-	{"Compare", testCompare}, {"TreeListing", testTreeListing}, {"ChangeDuringRead", testChangeDuringRead},
+	{"IfFingerprint", testIfFingerprint}, {"TreeListing", testTreeListing}, {"ChangeDuringRead", testChangeDuringRead},
 	{"ForeignKeys", testForeignKeys}, {"LostReplies", testLostReplies}, {"Append", testAppend},
+	{"CommitElsewhere", testCommitElsewhere},
 }
 
 // Cases returns the names of the suite's cases, in the order in which they run.
@@ -121,7 +122,7 @@ type fixture struct {
 // after Commit.
 func Put(ctx context.Context, t TB, s ufs.Store, path string, content []byte) ufs.Entry {
 	t.Helper()
-	w, err := s.Create(ctx, path, ufs.CreateOptions{Mode: 0o644})
+	w, err := s.Create(ctx, path, ufs.CreateOptions{})
 	if err != nil {
 		t.Fatalf("create %q: %v", path, err)
 	}
@@ -131,7 +132,7 @@ func Put(ctx context.Context, t TB, s ufs.Store, path string, content []byte) uf
 		t.Fatalf("write %q: %d, %v", path, n, err)
 	}
 
-	e, err := w.Commit(ctx)
+	e, err := w.Commit(ctx, ufs.CommitOptions{Mode: 0o644})
 	if err != nil {
 		t.Fatalf("commit %q: %v", path, err)
 	}
@@ -212,7 +213,7 @@ func (f *fixture) statKind(path string) dfs.Kind {
 	return dfs.KindOf(err)
 }
 
-// testCreateOpen checks that Create makes parents, that Commit returns a complete entry, even for
+// testCreateOpen checks that Commit makes parents, that Commit returns a complete entry, even for
 // an empty object, and that a directory can be neither opened nor overwritten.
 func testCreateOpen(t TB, f *fixture) {
 	for _, content := range []string{"", "x", string(make([]byte, 100_000))} {
@@ -229,12 +230,11 @@ func testCreateOpen(t TB, f *fixture) {
 	f.want(dfs.NotFound, "open of a missing object", err)
 	_, err = f.s.Open(f.ctx, "d1", 0, 1)
 	f.want(dfs.IsDirectory, "open of a directory", err)
-	_, err = f.s.Create(f.ctx, "", ufs.CreateOptions{Mode: 0o644})
+	_, err = f.s.Create(f.ctx, "", ufs.CreateOptions{})
 	f.want(dfs.IsDirectory, "create of the root", err)
 
 	if !f.o.NoFileAsDirectory {
-		_, err = f.s.Create(f.ctx, "d1", ufs.CreateOptions{Mode: 0o644})
-		f.want(dfs.IsDirectory, "create over a directory", err)
+		f.want(dfs.IsDirectory, "write over a directory", f.write("d1", ufs.CommitOptions{Mode: 0o644}, nil, nil))
 		if _, err = f.s.Stat(f.ctx, "d1/d2/object/below"); !f.o.NotFoundBelowFile || !dfs.IsKind(err, dfs.NotFound) {
 			f.want(dfs.NotDirectory, "stat through an object", err)
 		}
@@ -273,7 +273,7 @@ func testRanges(t TB, f *fixture) {
 // testReplace checks that readers see the old content until Commit, and the new content afterwards.
 func testReplace(t TB, f *fixture) {
 	f.put("o", "first content")
-	w, err := f.s.Create(f.ctx, "o", ufs.CreateOptions{Mode: 0o644})
+	w, err := f.s.Create(f.ctx, "o", ufs.CreateOptions{})
 	f.ok("create", err)
 	_, err = w.Write([]byte("second"))
 	f.ok("write", err)
@@ -281,7 +281,7 @@ func testReplace(t TB, f *fixture) {
 		t.Errorf("before the commit: %q", got)
 	}
 
-	_, err = w.Commit(f.ctx)
+	_, err = w.Commit(f.ctx, ufs.CommitOptions{Mode: 0o644})
 	f.ok("commit", err)
 	w.Abort() // safe after Commit
 	if got := f.get("o"); got != "second" {
@@ -291,7 +291,7 @@ func testReplace(t TB, f *fixture) {
 
 // testAbort checks that an uncommitted object is never listed, and that Abort is idempotent.
 func testAbort(t TB, f *fixture) {
-	w, err := f.s.Create(f.ctx, "o", ufs.CreateOptions{Mode: 0o644})
+	w, err := f.s.Create(f.ctx, "o", ufs.CreateOptions{})
 	f.ok("create", err)
 	_, err = w.Write([]byte("never seen"))
 	f.ok("write", err)
@@ -318,7 +318,7 @@ func testBig(t TB, f *fixture) {
 		content[i] = byte(r.Uint32())
 	}
 
-	w, err := f.s.Create(f.ctx, "big", ufs.CreateOptions{Mode: 0o600})
+	w, err := f.s.Create(f.ctx, "big", ufs.CreateOptions{})
 	f.ok("create", err)
 	defer w.Abort()
 
@@ -329,7 +329,7 @@ func testBig(t TB, f *fixture) {
 		rest = rest[n:]
 	}
 
-	e, err := w.Commit(f.ctx)
+	e, err := w.Commit(f.ctx, ufs.CommitOptions{Mode: 0o600})
 	f.ok("commit", err)
 	if e.Size != size {
 		t.Errorf("size %d, want %d", e.Size, size)
@@ -425,7 +425,7 @@ func testConcurrent(t TB, f *fixture) {
 		wg.Go(func() {
 			for j := range 5 {
 				content := bytes.Repeat([]byte{byte(i)}, 10_000)
-				w, err := f.s.Create(f.ctx, "shared", ufs.CreateOptions{Mode: 0o644})
+				w, err := f.s.Create(f.ctx, "shared", ufs.CreateOptions{})
 				if err != nil {
 					t.Errorf("create: %v", err)
 					return
@@ -433,7 +433,7 @@ func testConcurrent(t TB, f *fixture) {
 
 				_, err = w.Write(content)
 				if err == nil {
-					_, err = w.Commit(f.ctx)
+					_, err = w.Commit(f.ctx, ufs.CommitOptions{Mode: 0o644})
 				}
 				if err != nil {
 					t.Errorf("write: %v", err)

@@ -232,7 +232,7 @@ func withObject(
 }
 
 // backupToStore streams a backup into a new object, which appears only once it is complete. If two
-// backups to the same name run concurrently, the later one wins.
+// backups to the same name run concurrently, the later one fails.
 func backupToStore(ctx context.Context, h host.Host, uri string, options []string, write func(io.Writer) error) error {
 	return withObject(ctx, h, "back up", uri, options, func(s ufs.Store, name string) error {
 		if _, err := s.Stat(ctx, name); err == nil {
@@ -241,15 +241,15 @@ func backupToStore(ctx context.Context, h host.Host, uri string, options []strin
 			return err
 		}
 
-		// Use mode 0600, because a backup contains under-store credentials.
-		w, err := s.Create(ctx, name, ufs.CreateOptions{Mode: 0o600})
+		w, err := s.Create(ctx, name, ufs.CreateOptions{})
 		if err != nil {
 			return err
 		}
 		defer w.Abort()
 
 		if err = write(w); err == nil {
-			_, err = w.Commit(ctx)
+			// Use mode 0600, because a backup contains under-store credentials.
+			_, err = w.Commit(ctx, ufs.CommitOptions{Mode: 0o600, If: ufs.Condition{Absent: true}})
 		}
 		return err
 	})
