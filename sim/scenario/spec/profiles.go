@@ -136,7 +136,7 @@ var profiles = []Profile{
 	{
 		name:           "external-writer",
 		operations:     []string{"external-create"},
-		moreOperations: []string{"external-change", "external-symlink", "epoch"},
+		moreOperations: []string{"external-change", "external-symlink", "epoch", "external-overwrite", "atomic-write"},
 		moreFaults:     []string{KindLostReplies, KindBrownout, KindKillLeader, "restart-worker", "cut-client"},
 		configure: func(s *Scenario, _ *rand.Rand) {
 			s.Mix["external-change"]++

@@ -73,7 +73,7 @@ func compose(ctx context.Context, u *user.User) error {
 // writeLabeled replaces the file at p with the sources and tail.
 func writeLabeled(ctx context.Context, u *user.User, p, label string, sources []client.Source, tail []byte) error {
 	w, err := u.Client.Create(ctx, p, client.WithParents(), client.WithOverwrite(), client.WithSources(sources...),
-		client.WithWriteType(u.WriteType()))
+		client.WithWriteType(u.WriteType()), client.WithAtomic())
 	if err != nil {
 		return err
 	}

@@ -31,13 +31,17 @@ func (u *User) WriteType() dfs.WriteType {
 }
 
 // Put writes f to p. Unless the options in more include WithOverwrite, the create is exclusive, so
-// that it fails if the cluster executes it twice.
+// that it fails if the cluster executes it twice. A third of the writes are atomic.
 func (u *User) Put(ctx context.Context, p dfs.Path, f *oracle.File, more ...client.CreateOption) error {
 	opts := append([]client.CreateOption{client.WithWriteType(f.WriteType),
 		client.WithBlockSize(int64(u.Run.Spec.BlockSize))},
 		more...)
 	if f.WriteType == dfs.WriteAsyncThrough {
 		opts = append(opts, client.WithDurableReplicas(int32(f.Replicas)))
+	}
+
+	if f.Write%3 == 1 {
+		opts = append(opts, client.WithAtomic())
 	}
 
 	w, err := u.create(ctx, p, f.Bytes(), opts...)

@@ -133,9 +133,7 @@ func (t *content) copyBlock(ctx context.Context, index uint32, p *replicaPicker)
 	defer r.close()
 
 	u := &upload{c: t.c.core, ctx: ctx, path: t.status.Path, picker: p, replayable: true,
-		header: &pb.WriteHeader{
-			File: t.fileRef(), WriteType: pb.WriteType(dfs.WriteAsyncThrough), Mode: t.status.PlainMode(),
-		}}
+		header: &pb.WriteHeader{File: t.fileRef(), WriteType: pb.WriteType(dfs.WriteAsyncThrough)}}
 	defer u.close()
 
 	for at := offset; at < end; {

@@ -3,7 +3,6 @@ package jobmaster
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -132,7 +131,6 @@ func (v *Validator) mayWrite(who *proto.Identity, p dfs.Path) bool {
 // The size and timeout of the trial write that tests an under store. The size exceeds what file
 // systems can store inside an inode, so the write needs free blocks.
 const (
-	probeBytes   = 64 << 10
 	probeTimeout = 2 * time.Second
 )
 

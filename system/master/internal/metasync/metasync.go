@@ -187,7 +187,7 @@ func (s *Syncer) syncPath(ctx context.Context, p dfs.Path) error { return s.look
 // path and its parent conflict.
 func (s *Syncer) lookUp(ctx context.Context, p dfs.Path, loadAncestors bool) error {
 	mount, rel := s.m.Mounts().Resolve(p)
-	if mount == nil || (rel == "" && !mount.POSIX) || ufs.IsStaged(rel) {
+	if mount == nil || (rel == "" && !mount.POSIX) {
 		return nil
 	}
 

@@ -1,6 +1,8 @@
 package namespace
 
 import (
+	protobuf "google.golang.org/protobuf/proto"
+
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
@@ -25,7 +27,7 @@ func (t *txn) beginAtomic(r *Request, f found, p dfs.Path, op *proto.CreateFile)
 		return nil, err
 	}
 
-	kept := op.CloneVT()
+	kept := protobuf.CloneOf(op)
 	kept.Path = string(p)
 	if f.inode != nil {
 		kept.BlockSize, kept.ReplicationDurable = f.inode.BlockSize, f.inode.ReplicationDurable

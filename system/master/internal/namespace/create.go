@@ -195,7 +195,7 @@ func checkWritable(mounts *mounttable.Table, op string, p dfs.Path, w dfs.WriteT
 
 // checkName rejects names that are reserved for temporary objects in under stores.
 func checkName(op string, p dfs.Path, rel string) error {
-	if ufs.IsStaged(rel) {
+	if _, name := ufs.Split(rel); ufs.IsTemporary(name) {
 		return dfs.Errorf(dfs.InvalidArgument, op, string(p), "names that begin with %q are reserved: choose another",
 			ufs.TempPrefix)
 	}
