@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
-	"github.com/forebay/forebay/system/worker/internal/prepared"
+	"github.com/forebay/forebay/system/worker/prepared"
 )
 
 var buggifyRejectPersist = host.NewBuggify("a worker refuses to persist a file")

@@ -21,7 +21,7 @@ import (
 	"github.com/forebay/forebay/system/worker/internal/dataserver/plan"
 	"github.com/forebay/forebay/system/worker/internal/hotness"
 	"github.com/forebay/forebay/system/worker/internal/missratio"
-	"github.com/forebay/forebay/system/worker/internal/prepared"
+	"github.com/forebay/forebay/system/worker/prepared"
 )
 
 // buggifyReadFails lets the simulator check that clients fail over to another worker.

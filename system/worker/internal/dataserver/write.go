@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
-	"github.com/forebay/forebay/system/worker/internal/prepared"
+	"github.com/forebay/forebay/system/worker/prepared"
 )
 
 // Commit implements proto.DataServer.
