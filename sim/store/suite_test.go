@@ -105,8 +105,13 @@ func (w *bridgeWriter) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-func (w *bridgeWriter) Commit(ctx context.Context) (e ufs.Entry, err error) {
-	w.b.do(ctx, func(ctx context.Context) { e, err = w.Writer.Commit(ctx) })
+func (w *bridgeWriter) Prepare(ctx context.Context) (fingerprint string, err error) {
+	w.b.do(ctx, func(ctx context.Context) { fingerprint, err = w.Writer.Prepare(ctx) })
+	return fingerprint, err
+}
+
+func (w *bridgeWriter) Commit(ctx context.Context, o ufs.CommitOptions) (e ufs.Entry, err error) {
+	w.b.do(ctx, func(ctx context.Context) { e, err = w.Writer.Commit(ctx, o) })
 	return e, err
 }
 

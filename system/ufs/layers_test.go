@@ -300,11 +300,11 @@ func (w flakyWriter) Write(p []byte) (int, error) {
 	return w.Writer.Write(p)
 }
 
-func (w flakyWriter) Commit(ctx context.Context) (ufs.Entry, error) {
+func (w flakyWriter) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, error) {
 	if err := w.f.next("commit"); err != nil {
 		return ufs.Entry{}, err
 	}
-	return w.Writer.Commit(ctx, ufs.CommitOptions{})
+	return w.Writer.Commit(ctx, o)
 }
 
 func (f flaky) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {

@@ -37,7 +37,7 @@ func FuzzStorePath(f *testing.F) {
 			if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "\x00/") {
 				t.Fatalf("%q is accepted with the component %q", path, name)
 			}
-			if ufs.WhyUnmappable(name) != "" && !ufs.IsStaged(path) {
+			if ufs.WhyUnmappable(name) != "" {
 				t.Fatalf("%q is accepted, but %q is unmappable", path, name)
 			}
 			again = ufs.Join(again, name)
@@ -78,7 +78,7 @@ func TestPathParts(t *testing.T) {
 // TestMappableNames checks which names can be path components, and which paths are staged.
 func TestMappableNames(t *testing.T) {
 	for name, shown := range map[string]bool{
-		"a": true, ".hidden": true, ".forebay": true, ".forebay-tmp-": false, ".forebay-tmp-staged-1": false,
+		"a": true, ".hidden": true, ".forebay": true, ".forebay-tmp-": false, ".forebay-tmp-upload-1": false,
 		"x.forebay-tmp-": true,
 		"":               false, ".": false, "..": false, "a/b": false, "\xff": false, "a\nb": true,
 		strings.Repeat("x", 256): false,
@@ -86,11 +86,6 @@ func TestMappableNames(t *testing.T) {
 		if (ufs.WhyUnmappable(name) == "") != shown {
 			t.Errorf("%.20q: mappable %v, want %v", name, !shown, shown)
 		}
-	}
-
-	if !ufs.IsStaged(ufs.Staged("1-2")) || ufs.IsStaged(ufs.Staged("a/b")) || ufs.IsStaged("../"+ufs.Staged("1")) ||
-		ufs.CheckPath("t", ufs.Staged("1-2")) != nil {
-		t.Error("IsStaged or CheckPath misclassifies a staged path")
 	}
 }
 
@@ -100,7 +95,7 @@ func TestRenameRules(t *testing.T) {
 		from, to string
 		kind     dfs.Kind // 0 if allowed
 	}{
-		{"a", "b", 0}, {"a", "a", 0}, {"a", "ab", 0}, {"a/b", "a", 0}, {"a/b", "a/c", 0}, {ufs.Staged("1"), "a", 0},
+		{"a", "b", 0}, {"a", "a", 0}, {"a", "ab", 0}, {"a/b", "a", 0}, {"a/b", "a/c", 0},
 		{"", "a", dfs.InvalidArgument}, {"a", "", dfs.InvalidArgument}, {"a", "a/b", dfs.InvalidArgument},
 		{"a", "a/b/c", dfs.InvalidArgument},
 		{"a", "../b", dfs.InvalidArgument}, {"a", ufs.TempPrefix + "1", dfs.NotFound},

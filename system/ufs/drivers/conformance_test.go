@@ -121,7 +121,7 @@ func testConformance(t *testing.T, b *table, s *server) {
 		// MinIO refuses such keys; see TestForeignKeys in package s3.
 		o.PutKey = func(ctx context.Context, store ufs.Store, key, content string) error {
 			bucket, prefix := objectstore.BucketOf(store)
-			_, err := bucket.Put(ctx, prefix+key, []byte(content), false)
+			_, err := bucket.Put(ctx, prefix+key, &objectstore.Body{Data: []byte(content)}, ufs.Condition{})
 			return err
 		}
 	}

@@ -369,11 +369,9 @@ func testHDFS(t *testing.T, b *table, s *server) {
 		must(t, err)
 		s.hadoop(t, "-setfacl", "-m", "user:bob:rw-", "/owners/f")
 		ufstest.Put(t.Context(), t, store, "f", []byte("overwritten"))
-		ufstest.Put(t.Context(), t, store, ufs.Staged("1"), []byte("staged"))
-		must(t, store.Rename(t.Context(), ufs.Staged("1"), "f", ufs.RenameOptions{}))
 		want := "# file: /owners/f # owner: ann # group: lab user::rw- user:bob:rw- group::r-- mask::rw- other::---"
 		if got := strings.Join(strings.Fields(s.hadoop(t, "-getfacl", "/owners/f")), " "); got != want {
-			t.Errorf("after two overwrites: %s", got)
+			t.Errorf("after an overwrite: %s", got)
 		}
 
 		roundTrip(t, s.open(t, s.newURI(t), map[string]string{"user": "ann"}))

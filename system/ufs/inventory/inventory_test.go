@@ -9,7 +9,6 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/ufs/ufstest"
 )

@@ -2,6 +2,7 @@ package local_test
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -99,6 +100,8 @@ func TestSpecialFiles(t *testing.T) {
 func TestTemporaryFiles(t *testing.T) {
 	root := t.TempDir()
 	s := open(t, root)
+	local.DisableUnnamedFiles(s)
+	must(t, os.Mkdir(filepath.Join(root, "dir"), 0o755))
 	w, err := s.Create(t.Context(), "dir/o", ufs.CreateOptions{})
 	must(t, err)
 	defer w.Abort()
@@ -177,8 +180,10 @@ func TestRemoveDirectoryWithWriters(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	local.DisableUnnamedFiles(s)
 	ctx := context.Background()
 	for _, entry := range []bool{false, true} {
+		must(t, s.Mkdir(ctx, "d", ufs.Attributes{Mode: 0o755}))
 		w, err := s.Create(ctx, "d/f", ufs.CreateOptions{})
 		if err != nil {
 			t.Fatal(err)
@@ -194,7 +199,7 @@ func TestRemoveDirectoryWithWriters(t *testing.T) {
 		if entry && (!dfs.IsKind(removed, dfs.NotEmpty) || committed != nil) {
 			t.Errorf("with an entry: removed %v, committed %v", removed, committed)
 		}
-		if !entry && (removed != nil || committed == nil) {
+		if !entry && (removed != nil || !errors.Is(committed, ufs.ErrCannotMove)) {
 			t.Errorf("with a temporary file alone: removed %v, committed %v", removed, committed)
 		}
 	}
@@ -210,9 +215,12 @@ func TestSpecialFilesAreNotReplaced(t *testing.T) {
 	}
 
 	ufstest.Put(ctx, t, s, "f", []byte("x"))
-	if w, err := s.Create(ctx, "pipe", ufs.CreateOptions{}); !dfs.IsKind(err, dfs.UnsupportedFeature) {
+	w, err := s.Create(ctx, "pipe", ufs.CreateOptions{})
+	must(t, err)
+	defer w.Abort()
+
+	if _, err := w.Commit(ctx, ufs.CommitOptions{}); !dfs.IsKind(err, dfs.UnsupportedFeature) {
 		t.Errorf("written to: %v", err)
-		w.Abort()
 	}
 	if err := s.Rename(ctx, "f", "pipe", ufs.RenameOptions{}); !dfs.IsKind(err, dfs.UnsupportedFeature) {
 		t.Errorf("renamed over: %v", err)
@@ -229,6 +237,8 @@ func TestRenameOverWriters(t *testing.T) {
 		s := open(t, t.TempDir())
 		ctx := t.Context()
 		ufstest.Put(ctx, t, s, "from/new", []byte("x"))
+		local.DisableUnnamedFiles(s)
+		must(t, s.Mkdir(ctx, "to", ufs.Attributes{Mode: 0o755}))
 		w, err := s.Create(ctx, "to/late", ufs.CreateOptions{})
 		if err != nil {
 			t.Fatal(err)

@@ -229,7 +229,7 @@ func TestRepeatedCommit(t *testing.T) {
 	must(t, err)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := w.Commit(ended); !dfs.IsKind(err, dfs.Canceled) {
+	if _, err := w.Commit(ended, ufs.CommitOptions{}); !dfs.IsKind(err, dfs.Canceled) {
 		t.Errorf("canceled commit: %v", err)
 	}
 

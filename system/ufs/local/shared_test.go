@@ -1,6 +1,7 @@
 package local_test
 
 import (
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -19,13 +20,12 @@ import (
 )
 
 // write creates an empty file with the given options.
-
-func write(t *testing.T, s ufs.Store, path string, o ufs.CreateOptions) {
+func write(t *testing.T, s ufs.Store, path string, o ufs.CommitOptions) {
 	t.Helper()
-	w, err := s.Create(t.Context(), path, o)
+	w, err := s.Create(t.Context(), path, ufs.CreateOptions{})
 	must(t, err)
 	defer w.Abort()
-	_, err = w.Commit(t.Context(), ufs.CommitOptions{})
+	_, err = w.Commit(t.Context(), o)
 	must(t, err)
 }
 
@@ -76,8 +76,6 @@ func TestOwnership(t *testing.T) {
 	hasXattrs := unix.Setxattr(file, "user.origin", []byte("camera"), 0) == nil
 
 	write(t, s, "file", ufs.CommitOptions{Mode: 0o666, Owner: "99", Group: "99"})
-	write(t, s, ufs.Staged("1"), ufs.CommitOptions{Mode: 0o666, Owner: "99"})
-	must(t, s.Rename(t.Context(), ufs.Staged("1"), "file", ufs.RenameOptions{}))
 	must(t, s.SetAttr(t.Context(), "link", new(uint32(0o777)), nil, nil, new(time.Unix(1, 0))))
 
 	for name, want := range map[string]uint32{"file": 0o640, "dir": 0o700, "link": 0o777} {
@@ -88,7 +86,7 @@ func TestOwnership(t *testing.T) {
 
 	value := make([]byte, 16)
 	if n, err := unix.Getxattr(file, "user.origin", value); hasXattrs && (err != nil || string(value[:n]) != "camera") {
-		t.Errorf("the extended attribute after two overwrites: %q, %v", value, err)
+		t.Errorf("the extended attribute after an overwrite: %q, %v", value, err)
 	}
 }
 
@@ -186,8 +184,9 @@ func TestFollowSymlinks(t *testing.T) {
 	}
 }
 
-// TestStagedAcrossFileSystems checks that a staged object reaches a target on a nested file system.
-func TestStagedAcrossFileSystems(t *testing.T) {
+// TestCommitAcrossFileSystems checks that a file can be written on a nested file system, but that
+// data prepared outside cannot be committed there.
+func TestCommitAcrossFileSystems(t *testing.T) {
 	root := t.TempDir()
 	nested := filepath.Join(root, "nested")
 	must(t, os.Mkdir(nested, 0o755))
@@ -197,17 +196,16 @@ func TestStagedAcrossFileSystems(t *testing.T) {
 	defer func() { _ = syscall.Unmount(nested, syscall.MNT_DETACH) }()
 
 	s := open(t, root)
-	ufstest.Put(t.Context(), t, s, "nested/f", []byte("old"))
-	ufstest.Put(t.Context(), t, s, ufs.Staged("1"), []byte("new"))
-	if err := s.Rename(t.Context(), ufs.Staged("1"), "nested/f", ufs.RenameOptions{NoReplace: true}); !dfs.IsKind(err,
-		dfs.AlreadyExists) {
-		t.Errorf("no-replace rename: %v", err)
-	}
+	ufstest.Put(t.Context(), t, s, "nested/new/f", []byte("old"))
+	w, err := s.Create(t.Context(), "f", ufs.CreateOptions{})
+	must(t, err)
+	defer w.Abort()
 
-	must(t, s.Rename(t.Context(), ufs.Staged("1"), "nested/f", ufs.RenameOptions{}))
-	left, _ := os.ReadDir(root)
-	if got := string(ufstest.Get(t.Context(), t, s, "nested/f", 0, 10)); got != "new" || len(left) != 1 {
-		t.Errorf("the target holds %q, and the root %v", got, left)
+	if _, err := w.Commit(t.Context(), ufs.CommitOptions{Path: "nested/new/f"}); !errors.Is(err, ufs.ErrCannotMove) {
+		t.Errorf("commit on another file system: %v", err)
+	}
+	if got := string(ufstest.Get(t.Context(), t, s, "nested/new/f", 0, 10)); got != "old" {
+		t.Errorf("the target holds %q", got)
 	}
 }
 

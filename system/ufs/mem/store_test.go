@@ -125,7 +125,7 @@ func TestCommitConflicts(t *testing.T) {
 	cancel()
 
 	for path, w := range map[string]ufs.Writer{"a": taken, "b/c": through} {
-		if _, err := w.Commit(canceled); !dfs.IsKind(err, dfs.Canceled) {
+		if _, err := w.Commit(canceled, ufs.CommitOptions{}); !dfs.IsKind(err, dfs.Canceled) {
 			t.Errorf("%s with a canceled context: %v", path, err)
 		}
 		if e, err := w.Commit(t.Context(), ufs.CommitOptions{Mode: 0o7_0644}); err != nil || e.Size != int64(len(path)) || e.Mode != 0o644 {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
@@ -49,7 +50,8 @@ func TestExclusiveWriteWithLostReply(t *testing.T) {
 			return nil
 		})
 
-		w, err := openFake(t, server, "s3://bucket").Create(t.Context(), "o", ufs.CreateOptions{})
+		s := ufs.Retry(host.NewReal(), openFake(t, server, "s3://bucket"), ufs.RetryOptions{})
+		w, err := s.Create(t.Context(), "o", ufs.CreateOptions{})
 		if err == nil {
 			_, err = w.Write(make([]byte, size))
 		}

@@ -129,7 +129,6 @@ func TestKeyLimit(t *testing.T) {
 // TestMarkersHaveNoBody checks that directory markers are sent without a chunked body; see
 // putMarker.
 func TestMarkersHaveNoBody(t *testing.T) {
-	const nothing = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	server.Put("d/o", "content")
@@ -138,7 +137,7 @@ func TestMarkersHaveNoBody(t *testing.T) {
 	server.Fail(func(r *http.Request) *s3fake.Failure {
 		if r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, "/") {
 			markers.Add(1)
-			if sum := r.Header.Get("X-Amz-Content-Sha256"); r.ContentLength != 0 || sum != nothing {
+			if sum := r.Header.Get("X-Amz-Content-Sha256"); r.ContentLength != 0 || strings.HasPrefix(sum, "STREAMING") {
 				t.Errorf("%s: %d bytes, signed as %q", r.URL.Path, r.ContentLength, sum)
 			}
 		}

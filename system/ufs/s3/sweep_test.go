@@ -25,7 +25,7 @@ func (h *laterHost) Now() time.Time { return h.Host.Now().Add(time.Duration(h.ah
 // Go runs fn at once, so that a sweep has ended when the call that started it returns.
 func (h *laterHost) Go(_ string, fn func()) { fn() }
 
-// TestSweep checks that the upload and the staged object of a crashed writer are removed after a
+// TestSweep checks that the upload and the hidden object of a crashed writer are removed after a
 // day, and that another program's upload is not.
 func TestSweep(t *testing.T) {
 	ctx := t.Context()
@@ -42,13 +42,13 @@ func TestSweep(t *testing.T) {
 	}
 
 	if bucket, _ := objectstore.BucketOf(s); err == nil {
-		_, err = bucket.NewUpload(ctx, "foreign", false)
+		_, err = bucket.NewUpload(ctx, "foreign")
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	ufstest.Put(ctx, t, s, ufs.Staged("left"), nil)
+	server.Put(ufs.TempPrefix+"probe-left", "")
 	for _, step := range []struct {
 		hours, uploads, hidden int
 	}{{23, 2, 2}, {25, 1, 0}} {

@@ -51,7 +51,7 @@ func commitAfter(ctx context.Context, s ufs.Store, fill func(ufs.Writer) error) 
 	if err := fill(w); err != nil {
 		return err
 	}
-	_, err = w.Commit(ctx)
+	_, err = w.Commit(ctx, ufs.CommitOptions{})
 	return err
 }
 
@@ -83,7 +83,7 @@ func TestCanceledUploadLeavesNothing(t *testing.T) {
 	steps := map[string]func(*http.Request) bool{
 		"start": func(r *http.Request) bool { return r.URL.Query().Has("uploads") },
 		"record": func(r *http.Request) bool {
-			return r.Method == http.MethodPut && strings.Contains(r.URL.Path, ufs.Staged("upload-"))
+			return r.Method == http.MethodPut && strings.Contains(r.URL.Path, ufs.TempPrefix+"upload-")
 		},
 		"part": func(r *http.Request) bool { return r.URL.Query().Has("partNumber") },
 	}
