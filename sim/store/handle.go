@@ -150,6 +150,14 @@ func (h *handle) Create(ctx context.Context, path string, _ ufs.CreateOptions) (
 	return &writer{h: h, ctx: ctx, path: path}, nil
 }
 
+// MeasureEnforcement implements ufs.Enforcer. It returns what the model says.
+func (h *handle) MeasureEnforcement(context.Context) (ufs.Enforcement, error) {
+	c := h.s.model.Conditions
+	return ufs.Enforcement{
+		Absent: c != Ignored, Fingerprint: c != Ignored, Missing: c == Enforced, Large: c != Ignored, Source: true,
+	}, nil
+}
+
 // Remove implements ufs.Store.
 func (h *handle) Remove(ctx context.Context, path string) error {
 	return h.request(ctx, Remove, path, func() error { return h.s.files.remove(path) })
@@ -160,6 +168,11 @@ func (h *handle) Rename(ctx context.Context, from, to string, o ufs.RenameOption
 	return h.request(ctx, Rename, from, func() error {
 		if o.NoReplace && from != to && h.s.files.get(to) != nil && h.s.files.get(from) != nil {
 			return ufs.ErrExists("rename", to)
+		}
+		if o.IfReplaces && h.s.files.get(from) != nil {
+			if err := h.s.files.check(to, o.Condition()); err != nil {
+				return err
+			}
 		}
 		return h.s.files.rename(from, to, h.s.clock())
 	})

@@ -30,7 +30,7 @@ type Condition struct {
 	Fingerprint string
 }
 
-// Check returns the error for a commit to path if c does not hold there, and otherwise nil. exists
+// Check returns the error for a change of path if c does not hold there, and otherwise nil. exists
 // and fingerprint describe what the store has at path.
 func (c Condition) Check(path string, exists bool, fingerprint string) error {
 	if (c.Absent && exists) || (c.Fingerprint != "" && (!exists || fingerprint != c.Fingerprint)) {
@@ -39,12 +39,12 @@ func (c Condition) Check(path string, exists bool, fingerprint string) error {
 	return nil
 }
 
-// Refusal returns the error for a commit to path at which c does not hold.
+// Refusal returns the error for a change of path, at which c does not hold.
 func (c Condition) Refusal(path string) error {
 	if c.Absent {
-		return ErrExists("commit", path)
+		return ErrExists("write", path)
 	}
-	return dfs.Errorf(dfs.Stale, "commit", path, "another program has changed or removed the file in the under store")
+	return dfs.Errorf(dfs.Stale, "replace", path, "another program has changed or removed the file in the under store")
 }
 
 // Errors that Writer.Commit wraps.

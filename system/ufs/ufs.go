@@ -102,6 +102,24 @@ type RenameOptions struct {
 	// Source has the fingerprint and the size of the file being renamed, if the caller knows them.
 	// With them, a retry does not move a file that another program has created in its place.
 	Source Entry
+	// IfReplaces makes the rename of a file fail with Stale unless the target has the fingerprint
+	// Replaces.
+	IfReplaces bool
+	// Checked reports that the caller has just found no directory at the target, so that an object
+	// store need not look again.
+	Checked bool
+	// Copied, if not nil, is called for each file that has another fingerprint at its new path, as
+	// it may in a store that renames by copying. It gets the file's old path and both fingerprints.
+	// Calls may be concurrent, and may be made for a rename that then fails.
+	Copied func(path, before, after string)
+}
+
+// Condition returns what o requires of the target.
+func (o RenameOptions) Condition() Condition {
+	if o.IfReplaces && !o.NoReplace {
+		return Condition{Fingerprint: o.Replaces}
+	}
+	return Condition{Absent: o.NoReplace}
 }
 
 // Errors that a store without atomic renames wraps when a directory rename fails. Any other error

@@ -255,11 +255,12 @@ func (b *bucket) Get(ctx context.Context, key string, offset, length int64) (io.
 }
 
 // Delete refuses a blob that has snapshots, which Azure could only delete with it.
-func (b *bucket) Delete(ctx context.Context, key string) error {
+func (b *bucket) Delete(ctx context.Context, key, version string) error {
 	if b.readOnly != nil {
 		return b.readOnly
 	}
-	_, err := b.client.NewBlobClient(key).Delete(ctx, nil)
+	_, err := b.client.NewBlobClient(key).Delete(ctx,
+		&blob.DeleteOptions{AccessConditions: conditions(ufs.Condition{Fingerprint: version})})
 	return err
 }
 

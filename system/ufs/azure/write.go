@@ -97,14 +97,14 @@ var copyBackoff = flow.Backoff{Base: 20 * time.Millisecond, Max: time.Second}
 
 // Copy keeps the blob's tier, content headers, metadata and tags. Within an account, Azure
 // normally finishes a copy before it responds.
-func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string, exclusive bool) error {
+func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string, c ufs.Condition) (string, error) {
 	if b.readOnly != nil {
-		return b.readOnly
+		return "", b.readOnly
 	}
 
 	from, target := b.client.NewBlobClient(source.Key), b.client.NewBlobClient(to)
 	o := &blob.StartCopyFromURLOptions{
-		AccessConditions: conditions(ufs.Condition{Absent: exclusive}),
+		AccessConditions: conditions(c),
 		SourceModifiedAccessConditions: &blob.SourceModifiedAccessConditions{
 			SourceIfMatch: new(azcore.ETag(`"` + source.Version + `"`)),
 		},
@@ -112,7 +112,7 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 
 	properties := source.DriverMetadata.(blob.GetPropertiesResponse)
 	if valueOf(properties.AccessTier) == string(blob.AccessTierArchive) {
-		return dfs.Errorf(dfs.UnsupportedFeature, "", "", "the blob is archived: rehydrate it first")
+		return "", dfs.Errorf(dfs.UnsupportedFeature, "", "", "the blob is archived: rehydrate it first")
 	} else if properties.AccessTier != nil && !valueOf(properties.AccessTierInferred) {
 		o.Tier = new(blob.AccessTier(*properties.AccessTier))
 	}
@@ -120,7 +120,7 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 	if valueOf(properties.TagCount) > 0 {
 		tags, err := from.GetTags(ctx, nil)
 		if err != nil {
-			return err
+			return "", err
 		}
 		o.BlobTags = map[string]string{}
 		for _, tag := range tags.BlobTagSet {
@@ -128,21 +128,21 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 		}
 	}
 
-	started, err := target.StartCopyFromURL(ctx, from.URL(), o)
-	status := valueOf(started.CopyStatus)
+	started, err := target.StartCopyFromURL(withoutRetries(ctx), from.URL(), o)
+	status, etag := valueOf(started.CopyStatus), started.ETag
 	for attempt := 1; err == nil && status == blob.CopyStatusTypePending; attempt++ {
 		var now blob.GetPropertiesResponse
 		if err = copyBackoff.Wait(ctx, b.h, attempt); err == nil {
 			now, err = target.GetProperties(ctx, nil)
 		}
-		status = valueOf(now.CopyStatus)
+		status, etag = valueOf(now.CopyStatus), now.ETag
 		if valueOf(now.CopyID) != valueOf(started.CopyID) {
 			status = "overwritten"
 		}
 	}
 
 	if err == nil && status != blob.CopyStatusTypeSuccess {
-		return dfs.Errorf(dfs.UnderStore, "", "", "the copy to %q has the status %q: try again", to, status)
+		return "", dfs.Errorf(dfs.UnderStore, "", "", "the copy to %q has the status %q: try again", to, status)
 	}
-	return err
+	return versionOf(etag), err
 }

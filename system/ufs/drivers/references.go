@@ -235,6 +235,11 @@ func (r *reloadingStore) Remove(ctx context.Context, path string) error {
 	return r.get(ctx).Remove(ctx, path)
 }
 
+// RemoveFiles implements ufs.BatchRemover.
+func (r *reloadingStore) RemoveFiles(ctx context.Context, paths []string) error {
+	return ufs.RemoveFiles(ctx, r.get(ctx), paths)
+}
+
 func (r *reloadingStore) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	return r.get(ctx).Rename(ctx, from, to, o)
 }

@@ -200,8 +200,12 @@ func (b *bucket) Get(ctx context.Context, key string, offset, length int64) (io.
 	return r.Body, r.Header.Get("X-Goog-Generation"), nil
 }
 
-func (b *bucket) Delete(ctx context.Context, key string) error {
-	return b.objects.Delete(b.name, key).Context(ctx).Do(b.payer...)
+func (b *bucket) Delete(ctx context.Context, key, version string) error {
+	call := b.objects.Delete(b.name, key).Context(ctx)
+	if generation, ok := generationFor(ufs.Condition{Fingerprint: version}); ok {
+		call.IfGenerationMatch(generation)
+	}
+	return call.Do(b.payer...)
 }
 
 // statusOf returns the HTTP status of an error, or 0.

@@ -179,7 +179,7 @@ func (u *upload) deleteHidden(ctx context.Context) error {
 }
 
 // Copy keeps the object's storage class, encryption key, content headers and metadata.
-func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string, exclusive bool) error {
+func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string, c ufs.Condition) (string, error) {
 	o := source.DriverMetadata.(*storage.Object)
 	call := b.objects.Rewrite(b.name, source.Key, b.name, to, &storage.Object{
 		ContentType: o.ContentType, ContentEncoding: o.ContentEncoding, ContentLanguage: o.ContentLanguage,
@@ -187,8 +187,8 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 		Metadata: o.Metadata, StorageClass: o.StorageClass,
 	}).Context(ctx).IfSourceGenerationMatch(o.Generation)
 
-	if exclusive {
-		call.IfGenerationMatch(0)
+	if generation, ok := generationFor(c); ok {
+		call.IfGenerationMatch(generation)
 	}
 	if key, _, _ := strings.Cut(o.KmsKeyName, "/cryptoKeyVersions/"); key != "" {
 		call.DestinationKmsKeyName(key)
@@ -196,10 +196,12 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 
 	for { // A large object takes several requests.
 		r, err := call.Do(b.payer...)
-		if err != nil || r.Done {
-			return err
+		if err != nil {
+			return "", err
+		} else if r.Done && r.Resource != nil {
+			return versionOf(r.Resource.Generation), nil
 		} else if r.RewriteToken == "" {
-			return dfs.Errorf(dfs.UnderStore, "", "",
+			return "", dfs.Errorf(dfs.UnderStore, "", "",
 				"the server has neither finished the copy nor said how to continue it")
 		}
 		call.RewriteToken(r.RewriteToken)

@@ -74,6 +74,12 @@ func (s *Store) Close() error {
 // POSIX implements ufs.Hierarchical.
 func (*Store) POSIX() {}
 
+// MeasureEnforcement implements ufs.Enforcer. There is nothing to measure: every NameNode can refuse
+// to replace a file, and none can compare it first.
+func (*Store) MeasureEnforcement(context.Context) (ufs.Enforcement, error) {
+	return ufs.Enforcement{Absent: true, Large: true, Source: true}, nil
+}
+
 // name returns the absolute name in HDFS of a valid path.
 func (s *Store) name(p string) string { return path.Join(s.root, p) }
 
@@ -226,6 +232,8 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 
 		target, err := c.stat(s.name(to))
 		switch {
+		case o.IfReplaces && (isAbsent(err) || (err == nil && entryOf("", target).Fingerprint != o.Replaces)):
+			err = o.Condition().Refusal(to)
 		case isAbsent(err):
 			err = s.makeParents(c, to)
 		case err != nil:

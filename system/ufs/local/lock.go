@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/flow"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // A file system cannot rename on the condition of what the target is. Forebay's processes therefore
@@ -140,4 +141,38 @@ func (e *entryLock) unlock() {
 		_ = unix.Close(e.fd)
 		e.locked = false
 	}
+}
+
+// MeasureEnforcement implements ufs.Enforcer. It tests whether the file system has locks.
+func (s *Store) MeasureEnforcement(ctx context.Context) (ufs.Enforcement, error) {
+	const op = "test conditions"
+	root, _, err := s.openParent(ctx, op, "", forWriting)
+	if err != nil {
+		return ufs.Enforcement{}, err
+	}
+	defer root.close()
+
+	name := s.temporaryName()
+	fd, err := root.open(name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, 0o600)
+	if err != nil {
+		return ufs.Enforcement{}, convert(err, op, s.dir)
+	}
+	_ = unix.Close(fd)
+	defer func() { _ = unix.Unlinkat(root.fd, name, 0) }() // If this fails, a later listing removes the file.
+
+	first := &entryLock{dir: root, name: name}
+	second := &entryLock{dir: root, name: name}
+	defer first.unlock()
+	defer second.unlock()
+	if err := first.tryLock(); err != nil {
+		return ufs.Enforcement{}, convert(err, op, s.dir)
+	}
+
+	e := ufs.Enforcement{Absent: true, Large: true, Source: true, Note: "the file system has no locks"}
+	if errors.Is(second.tryLock(), errLocked) {
+		e.Fingerprint = true
+		e.Missing = true
+		e.Note = "a replacement is atomic only against programs that lock the file with flock, as Forebay does"
+	}
+	return e, nil
 }

@@ -35,7 +35,7 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 
 	source := &entryLock{dir: fromDir, name: fromName}
 	target := &entryLock{dir: toDir, name: toName}
-	err = s.withLocks(ctx, false, func() error { return rename(source, target, from, to, o) }, source, target)
+	err = s.withLocks(ctx, o.IfReplaces, func() error { return rename(source, target, from, to, o) }, source, target)
 	if err == nil {
 		err = toDir.sync()
 	}
@@ -54,6 +54,8 @@ func rename(source, target *entryLock, from, to string, o ufs.RenameOptions) err
 	switch {
 	case source.st == nil:
 		return unix.ENOENT
+	case o.IfReplaces && (target.st == nil || fingerprint(target.st) != o.Replaces):
+		return o.Condition().Refusal(to)
 	case target.st == nil:
 		return source.dir.renameNoReplace(source.name, target.dir, target.name)
 	}

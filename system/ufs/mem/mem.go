@@ -338,6 +338,9 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 	if target != nil && o.NoReplace {
 		return ufs.ErrExists("rename", to)
 	}
+	if o.IfReplaces && (target == nil || target.fingerprint != o.Replaces) {
+		return o.Condition().Refusal(to)
+	}
 
 	if target != nil {
 		if err := ufs.CheckReplace(n.dir, target.dir, target.dir && s.hasChildren(to), to); err != nil {
@@ -397,6 +400,11 @@ func (s *Store) SetAttr(
 		n.modTime = *modTime
 	}
 	return nil
+}
+
+// MeasureEnforcement implements ufs.Enforcer.
+func (s *Store) MeasureEnforcement(context.Context) (ufs.Enforcement, error) {
+	return ufs.Enforcement{Absent: true, Fingerprint: true, Missing: true, Large: true, Source: true}, nil
 }
 
 // Create implements ufs.Store.

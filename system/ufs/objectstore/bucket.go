@@ -30,15 +30,41 @@ type Bucket interface {
 	// NewUpload starts an object that is written in parts. ctx applies only to this call.
 	NewUpload(ctx context.Context, key string) (Upload, error)
 	// Copy copies an object and its properties on the server, on the condition that the source
-	// still has the given version. source is a result of Head.
-	Copy(ctx context.Context, source Object, to string, exclusive bool) error
-	// Delete deletes an object. It may return NotFound.
-	Delete(ctx context.Context, key string) error
+	// still has the given version. source is a result of Head. c applies to the target, and is
+	// always zero for a Rewriter.
+	Copy(ctx context.Context, source Object, to string, c ufs.Condition) (version string, err error)
+	// Delete deletes an object, on the condition that it has the given version unless that is empty.
+	// It may return NotFound.
+	Delete(ctx context.Context, key, version string) error
 	// Classify returns the kind of an error and a message with a remedy, or false if the error is
 	// not a response of the server.
 	Classify(err error) (kind dfs.Kind, detail string, ok bool)
 	// Close closes idle connections. Requests in progress continue.
 	Close()
+}
+
+// Rewriter is implemented by buckets whose Copy cannot depend on its target. Such a bucket must
+// also be a MultipartCopier.
+type Rewriter interface {
+	// Read returns the result of Head and the whole content, in one request.
+	Read(ctx context.Context, key string) (Object, io.ReadCloser, error)
+	// PutCopy is like Bucket.Put, but the new object gets the properties of source, which is a result
+	// of Read.
+	PutCopy(ctx context.Context, source Object, to string, body *Body, c ufs.Condition) (version string, err error)
+}
+
+// BatchDeleter is implemented by buckets that can delete many objects in one request.
+type BatchDeleter interface {
+	// DeleteBatch deletes up to ufs.RemoveBatchFiles objects, and returns the errors by key. It
+	// returns false if the server has no such request.
+	DeleteBatch(ctx context.Context, keys []string) (failures map[string]error, supported bool)
+}
+
+// VersionPurger is implemented by buckets that may keep old versions of a deleted object.
+type VersionPurger interface {
+	// PurgeVersions deletes an object with all its versions, and reports whether it did. It returns
+	// false without a request if the bucket has shown no sign of versions.
+	PurgeVersions(ctx context.Context, key string) bool
 }
 
 // MultipartCopier is implemented by buckets that must copy large objects in parts. Such objects are

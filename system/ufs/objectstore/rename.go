@@ -3,7 +3,6 @@ package objectstore
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"io"
 	"iter"
@@ -25,7 +24,7 @@ const (
 	// prefixed with deletingPrefix once all objects have been copied.
 	renameMark     = ufs.TempPrefix + "rename"
 	deletingPrefix = "\x00"
-	// renameParallelism is the number of objects that one rename copies or deletes at a time.
+	// renameParallelism is the number of objects that one rename copies at a time.
 	renameParallelism = 32
 	// maxRenameObjects bounds a directory rename, which keeps about 20 bytes per object in memory.
 	maxRenameObjects = 10_000_000
@@ -40,7 +39,9 @@ const (
 	deleting         // the target is complete
 )
 
-// Rename implements ufs.Store with server-side copies followed by deletes.
+// Rename implements ufs.Store with copies followed by deletes.
+//
+// An object is copied on the rename's condition, and is then deleted unless it has changed.
 //
 // A directory rename copies every object before it deletes any. If an object cannot be copied, it
 // removes the copies and leaves the source as it was. If it is interrupted, the error wraps
@@ -57,24 +58,35 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 		}
 	}
 
+	if o.Source.Fingerprint != "" && from != to {
+		// A known object is renamed without a Stat, unless it turns out to be gone.
+		if err := s.renameObject(ctx, o.Source.Size, from, to, o); !dfs.IsKind(err, dfs.NotFound) {
+			return dfs.Wrap(err, opRename, from)
+		}
+	}
+
 	source, err := s.Stat(ctx, from)
 	switch {
 	case from == to:
 		return dfs.Wrap(err, opRename, from)
 	case err == nil && !source.Dir:
-		return dfs.Wrap(s.renameObject(ctx, source, from, to, o), opRename, from)
+		return dfs.Wrap(s.renameObject(ctx, source.Size, from, to, o), opRename, from)
 	case err != nil && !dfs.IsKind(err, dfs.NotFound):
 		return unfinishedIf(o.Resume, dfs.Wrap(err, opRename, from))
 	}
 
-	r := &directoryRename{s: s, from: from, to: to, copied: map[uint64]struct{}{}}
+	r := &directoryRename{s: s, from: from, to: to, o: o, copied: map[uint64]struct{}{}}
 	if err := r.readMark(ctx); err != nil {
 		return unfinishedIf(o.Resume, err)
 	}
 
+	if r.phase != notStarted && o.NoReplace && !o.Resume {
+		return ufs.ErrExists(opRename, to) // Another cluster is making the same rename.
+	}
+
 	if r.phase == notStarted {
 		if err == nil {
-			err = s.checkTarget(ctx, true, to, o)
+			err = r.checkTarget(ctx)
 		}
 		if err != nil {
 			return dfs.Wrap(err, opRename, from)
@@ -100,115 +112,49 @@ func withCause(err, cause error) error {
 	return &dfs.Error{Kind: e.Kind, Op: e.Op, Path: e.Path, Detail: e.Detail, Err: errors.Join(err, cause)}
 }
 
-// checkTarget applies the rules of rename(2) and o.NoReplace to whatever is at to.
-func (s *Store) checkTarget(ctx context.Context, sourceIsDir bool, to string, o ufs.RenameOptions) error {
-	target, err := s.Stat(ctx, to)
-	switch {
-	case dfs.IsKind(err, dfs.NotFound):
-		return nil
-	case err != nil:
-		return err
-	case o.NoReplace:
-		return ufs.ErrExists(opRename, to)
-	}
-
-	full := false
-	if target.Dir && sourceIsDir {
-		keys, err := s.firstKeys(ctx, s.dirKey(to), 2)
-		if err != nil {
+// renameObject copies one object, which is expected to have the given size, and deletes the source
+// unless that has changed since.
+func (s *Store) renameObject(ctx context.Context, sizeBytes int64, from, to string, o ufs.RenameOptions) error {
+	if !o.Checked {
+		below, err := s.firstKeys(ctx, s.dirKey(to), 1)
+		switch {
+		case err != nil:
 			return err
+		case len(below) > 0 && o.NoReplace:
+			return ufs.ErrExists(opRename, to)
+		case len(below) > 0:
+			return ufs.CheckReplace(false, true, false, to)
 		}
-		full = slices.ContainsFunc(keys, func(key string) bool { return key != s.dirKey(to) })
-	}
-	return ufs.CheckReplace(sourceIsDir, target.Dir, full, to)
-}
-
-// renameObject copies one object and deletes the source, unless the source changed during the copy.
-func (s *Store) renameObject(ctx context.Context, source ufs.Entry, from, to string, o ufs.RenameOptions) error {
-	err := s.checkTarget(ctx, false, to, o)
-	if err == nil {
-		err = s.copy(ctx, s.key(from), s.key(to), source.Fingerprint, o.NoReplace)
-		// The library may have retried a copy that had succeeded, so an existing target may be that
-		// copy.
-		o.Resume = true
 	}
 
-	if dfs.IsKind(err, dfs.AlreadyExists) && o.Resume {
-		err = s.verifyCopy(ctx, source, from, to)
-	}
+	source, version, err := s.copy(ctx, s.key(from), s.key(to),
+		copyOptions{condition: o.Condition(), resume: o.Resume, small: sizeBytes <= maxRewriteBytes})
 	if err != nil {
 		return err
 	}
-
-	now, exists, err := s.find(ctx, opRename, s.key(from))
-	if !exists || now.Version != source.Fingerprint {
-		return err
+	if o.Copied != nil && version != source.Version {
+		o.Copied(from, source.Version, version)
 	}
 
-	if err = s.delete(ctx, opRename, s.key(from)); err != nil && !transient(err) {
+	if !s.enforced(ctx).Source {
+		now, exists, err := s.find(ctx, opRename, source.Key)
+		if !exists || now.Version != source.Version {
+			return err
+		}
+	}
+
+	if err = s.deleteVersion(ctx, opRename, source.Key, source.Version); err != nil && !transient(err) {
 		return dfs.Errorf(dfs.KindOf(err), opRename, from, "it was copied to %q, but remains at its old name too: %v",
 			to, err)
 	}
 	return err
 }
 
-// copy copies the object with the key from to the key to. It returns Conflict if the source no
-// longer has the fingerprint want. If exclusive is set, it returns AlreadyExists if the target
-// exists.
-func (s *Store) copy(ctx context.Context, from, to, want string, exclusive bool) error {
-	const op = "copy"
-	source, err := s.head(ctx, op, from)
-	if err != nil {
-		return err
-	}
-	if source.Version != want {
-		return dfs.Errorf(dfs.Conflict, op, strings.TrimPrefix(from, s.prefix),
-			"another program changed the object during the rename: try again")
-	}
-
-	err = s.convert(s.copyObject(ctx, source, to, exclusive), op, from)
-	if exclusive && dfs.IsKind(err, dfs.Conflict) {
-		if _, missing := s.head(ctx, op, to); missing == nil {
-			return ufs.ErrExists(op, strings.TrimPrefix(to, s.prefix))
-		}
-	}
-	return err
-}
-
-// verifyCopy returns nil if the source and the target object have the same content, and
-// AlreadyExists if they differ.
-func (s *Store) verifyCopy(ctx context.Context, source ufs.Entry, from, to string) error {
-	target, err := s.Stat(ctx, to)
-	switch {
-	case err != nil:
-		return err
-	case target.Dir || target.Size != source.Size:
-		return ufs.ErrExists(opRename, to)
-	case target.Fingerprint == source.Fingerprint:
-		return nil
-	}
-
-	// A copy may have another version than its source, so compare the contents.
-	var sums [2][]byte
-	for i, path := range []string{from, to} {
-		sum := sha256.New()
-		extent := ufs.Extent{Path: path, Fingerprint: []ufs.Entry{source, target}[i].Fingerprint, Length: source.Size}
-		if err := ufs.Transfer(ctx, sum, s, extent); err != nil {
-			return err
-		}
-		sums[i] = sum.Sum(nil)
-	}
-
-	if !slices.Equal(sums[0], sums[1]) {
-		return ufs.ErrExists(opRename, to)
-	}
-	return nil
-}
-
 // directoryRename is one attempt to rename a directory.
 type directoryRename struct {
 	s        *Store
 	from, to string
+	o        ufs.RenameOptions
 	phase    phase
 
 	mu           sync.Mutex
@@ -228,6 +174,61 @@ func transient(err error) bool {
 }
 
 func (r *directoryRename) markKey() string { return r.s.dirKey(r.to) + renameMark }
+
+// checkTarget applies the rules of rename(2) and NoReplace to whatever is at the target.
+func (r *directoryRename) checkTarget(ctx context.Context) error {
+	target, err := r.s.Stat(ctx, r.to)
+	switch {
+	case dfs.IsKind(err, dfs.NotFound):
+		return nil
+	case err != nil:
+		return err
+	case r.o.NoReplace || !target.Dir:
+		return r.errTaken(target.Dir)
+	}
+	return r.checkEmpty(ctx, "")
+}
+
+// checkEmpty returns an error if the target directory has a key other than own. Its marker counts
+// only for NoReplace.
+func (r *directoryRename) checkEmpty(ctx context.Context, own string) error {
+	marker := r.s.dirKey(r.to)
+	keys, err := r.s.firstKeys(ctx, marker, 3)
+	if slices.ContainsFunc(keys, func(key string) bool { return key != own && (key != marker || r.o.NoReplace) }) {
+		return r.errTaken(true)
+	}
+	return err
+}
+
+// errTaken returns the error for a target that is a file or a directory with entries.
+func (r *directoryRename) errTaken(isDir bool) error {
+	if r.o.NoReplace {
+		return ufs.ErrExists(opRename, r.to)
+	}
+	return ufs.CheckReplace(true, isDir, isDir, r.to)
+}
+
+// claim creates the progress object if there is none, so that only one of several renames to the
+// same target proceeds. It then checks the target again, because another rename may have finished
+// and deleted its progress object since the first check.
+func (r *directoryRename) claim(ctx context.Context) error {
+	c := r.s.putCommit(&Body{Data: []byte(r.from)})
+	c.key = r.markKey()
+	if _, err := c.attempt(ctx, ufs.Condition{Absent: true}); dfs.IsKind(err, dfs.AlreadyExists) {
+		return r.errTaken(true)
+	} else if err != nil {
+		return err
+	}
+
+	err := r.checkEmpty(ctx, r.markKey())
+	if err != nil && !transient(err) {
+		if failed := r.s.deleteHidden(ctx, r.markKey()); transient(failed) {
+			return failed
+		}
+	}
+	r.phase = copying
+	return err
+}
 
 // readMark sets r.phase from the progress object (renameMark) that an earlier attempt left in the
 // target directory. It ignores an object that names a different source directory.
@@ -255,14 +256,11 @@ func (r *directoryRename) readMark(ctx context.Context) error {
 	return r.s.convert(err, opRename, r.markKey())
 }
 
-func (r *directoryRename) writeMark(ctx context.Context, p phase) error {
-	content := r.from
-	if p == deleting {
-		content = deletingPrefix + content
-	}
-	_, err := r.s.bucket.Put(ctx, r.markKey(), &Body{Data: []byte(content)}, ufs.Condition{})
+// beginDeleting records that the target is complete.
+func (r *directoryRename) beginDeleting(ctx context.Context) error {
+	_, err := r.s.bucket.Put(ctx, r.markKey(), &Body{Data: []byte(deletingPrefix + r.from)}, ufs.Condition{})
 	if err == nil {
-		r.phase = p
+		r.phase = deleting
 	}
 	return r.s.convertForBucket(err, opRename, r.markKey())
 }
@@ -275,7 +273,7 @@ func (r *directoryRename) run(ctx context.Context) error {
 			return dfs.Errorf(dfs.NameTooLong, opRename, r.to, "keys have at most %d bytes: shorten the path",
 				maxKeyBytes)
 		}
-		if err := r.writeMark(ctx, copying); err != nil {
+		if err := r.claim(ctx); err != nil {
 			return unfinishedIf(transient(err), err)
 		}
 	}
@@ -297,11 +295,11 @@ func (r *directoryRename) run(ctx context.Context) error {
 		err = r.s.putMarker(ctx, opRename, r.to)
 	}
 	if err == nil && r.phase == copying {
-		err = r.writeMark(ctx, deleting)
+		err = r.beginDeleting(ctx)
 	}
 
 	if err == nil {
-		err = r.deleteAll(ctx, r.from, func(o Object) bool {
+		err = r.deleteAll(ctx, r.from, true, func(o Object) bool {
 			_, copied := r.copied[versionOf(o)]
 			return copied
 		})
@@ -312,7 +310,7 @@ func (r *directoryRename) run(ctx context.Context) error {
 	}
 
 	if err == nil {
-		if err = r.s.delete(ctx, opRename, r.markKey()); !transient(err) && r.remaining > 0 {
+		if err = r.s.deleteHidden(ctx, r.markKey()); !transient(err) && r.remaining > 0 {
 			err = nil // The store refuses deletes. The progress object can stay, because listings hide it.
 		}
 	}
@@ -373,7 +371,11 @@ func (r *directoryRename) each(
 // copyAll copies every source object to the target, skipping those that an earlier attempt copied.
 func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 	source, target := r.s.dirKey(r.from), r.s.dirKey(r.to)
-	remember := func(o Object) error {
+	remember := func(o Object, copyVersion string) error {
+		if r.o.Copied != nil && copyVersion != "" && copyVersion != o.Version {
+			r.o.Copied(r.s.path(o.Key), o.Version, copyVersion)
+		}
+
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.copied[versionOf(o)] = struct{}{}
@@ -391,7 +393,8 @@ func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 
 	return r.each(ctx, objects, func(o Object) (err error) {
 		rest := strings.TrimPrefix(o.Key, source)
-		path := strings.TrimPrefix(o.Key, r.s.prefix)
+		path := r.s.path(o.Key)
+		copied, version := o, ""
 		switch {
 		case (rest == "" && o.Size == 0) || rest == renameMark:
 			// Do not copy the directory's own marker, or the progress object of an earlier rename.
@@ -406,7 +409,7 @@ func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 		case isMarker(o):
 			err = r.s.putMarker(ctx, "copy", strings.TrimSuffix(strings.TrimPrefix(target+rest, r.s.prefix), "/"))
 		default:
-			err = r.s.copy(ctx, o.Key, target+rest, o.Version, false)
+			copied, version, err = r.s.copy(ctx, o.Key, target+rest, copyOptions{})
 		}
 
 		if dfs.IsKind(err, dfs.NotFound) {
@@ -420,7 +423,7 @@ func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 
 		switch {
 		case err == nil:
-			return remember(o)
+			return remember(copied, version)
 		case dfs.IsKind(err, dfs.NotFound): // another program removed it
 			return nil
 		case r.phase == deleting && !transient(err):
@@ -435,7 +438,7 @@ func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 // by merging the sorted listings of the source and the target. For each object that is already
 // copied, it calls the function remember instead.
 func (r *directoryRename) notYetCopied(
-	ctx context.Context, sources iter.Seq2[Object, error], remember func(Object) error,
+	ctx context.Context, sources iter.Seq2[Object, error], remember func(Object, string) error,
 ) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		next, stop := iter.Pull2(r.s.keys(ctx, r.s.dirKey(r.to), pageKeys))
@@ -453,7 +456,7 @@ func (r *directoryRename) notYetCopied(
 			}
 
 			if err == nil && have.Key == want && isCopyOf(have, o) {
-				if err = remember(o); err == nil {
+				if err = remember(o, have.Version); err == nil {
 					continue
 				}
 			}
@@ -473,41 +476,59 @@ func isCopyOf(target, source Object) bool {
 		(target.Version == source.Version || (!source.Backdated && target.ModTime.After(source.ModTime)))
 }
 
-// deleteAll deletes the objects below dir that match. Objects that the store refuses to delete are
-// passed to recordRemaining.
-func (r *directoryRename) deleteAll(ctx context.Context, dir string, match func(Object) bool) error {
-	remove := func(o Object) error {
-		err := r.s.delete(ctx, "delete", o.Key)
-		if err == nil || transient(err) {
-			return err
+// deleteAll deletes the objects below dir that match, right after listing them. Objects that the
+// store refuses to delete are passed to recordRemaining.
+//
+// A batch has no conditions. So if spareChanged is set, deleteAll uses batches only on a server
+// that would ignore the condition of a single delete too.
+func (r *directoryRename) deleteAll(ctx context.Context, dir string, spareChanged bool, match func(Object) bool) error {
+	remove := func(objects []Object) error {
+		batch := !spareChanged
+		if _, ok := r.s.bucket.(BatchDeleter); ok && spareChanged && len(objects) > deleteParallelism {
+			e, err := r.s.measure(ctx, false)
+			batch = err == nil && !e.Source
 		}
-		if !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotEmpty) {
-			r.recordRemaining(err)
+
+		for _, err := range r.s.deleteObjects(ctx, "delete", objects, batch) {
+			if transient(err) {
+				return err
+			} else if err != nil && !dfs.IsKind(err, dfs.NotEmpty) {
+				r.recordRemaining(err)
+			}
 		}
 		return nil
 	}
 
-	// Delete directory markers last: servers that store keys as files can remove a marker only once
-	// its directory is empty.
-	var markers []Object
-	objects := func(yield func(Object, error) bool) {
-		for o, err := range r.s.keys(ctx, r.s.dirKey(dir), pageKeys) {
-			switch {
-			case err == nil && !match(o):
-			case err == nil && isMarker(o):
-				markers = append(markers, Object{Key: o.Key})
-			case !yield(o, err):
-				return
+	var objects, markers []Object
+	listed := 0
+	for o, err := range r.s.keys(ctx, r.s.dirKey(dir), pageKeys) {
+		switch {
+		case err != nil:
+			return err
+		case !match(o):
+		case isMarker(o):
+			markers = append(markers, Object{Key: o.Key})
+		default:
+			objects = append(objects, Object{Key: o.Key, Version: o.Version})
+		}
+
+		listed++
+		if listed%pageKeys == 0 {
+			if err := remove(objects); err != nil {
+				return err
 			}
+			objects = objects[:0]
 		}
 	}
 
-	if err := r.each(ctx, objects, remove); err != nil {
+	if err := remove(objects); err != nil {
 		return err
 	}
 
+	// Delete directory markers last: servers that store keys as files can remove a marker only once
+	// its directory is empty.
 	for _, marker := range slices.Backward(markers) {
-		if err := remove(marker); err != nil {
+		if err := remove([]Object{marker}); err != nil {
 			return err
 		}
 	}
@@ -531,7 +552,7 @@ func (r *directoryRename) rollBack(ctx context.Context) error {
 		}
 	}
 
-	err := r.deleteAll(ctx, r.to, func(o Object) bool {
+	err := r.deleteAll(ctx, r.to, false, func(o Object) bool {
 		_, found := originals[xxhash.Sum64String(strings.TrimPrefix(o.Key, r.s.dirKey(r.to)))]
 		return found
 	})
@@ -541,7 +562,7 @@ func (r *directoryRename) rollBack(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.s.delete(ctx, opRename, r.markKey())
+	return r.s.deleteHidden(ctx, r.markKey())
 }
 
 // DeleteTree deletes every key below dir in the object store s, including those that listings hide.
@@ -551,5 +572,5 @@ func DeleteTree(ctx context.Context, s ufs.Store, dir string) error {
 		return dfs.Errorf(dfs.InvalidArgument, "remove", dir, "it is not in an object store")
 	}
 	r := &directoryRename{s: inner.self(), from: dir}
-	return cmp.Or(r.deleteAll(ctx, dir, func(Object) bool { return true }), r.remainingErr)
+	return cmp.Or(r.deleteAll(ctx, dir, false, func(Object) bool { return true }), r.remainingErr)
 }

@@ -5,8 +5,7 @@
 // object, "a/". If both an object "a" and keys under "a/" exist, the directory gets the name and
 // listings report the object as unmappable. An object's version is its fingerprint.
 //
-// Retries are left to ufs.Retry. A rename is a server-side copy followed by a delete; see
-// Store.Rename.
+// Retries are left to ufs.Retry. A rename is a copy followed by a delete; see Store.Rename.
 //
 // # Requests per operation
 //
@@ -15,20 +14,23 @@
 //	Stat              2, sent concurrently
 //	Open              1, plus a Stat for a range past the end
 //	List              1 per 1,000 keys, plus occasional lookups (see lister)
-//	Create to Commit  1 for up to one part, else 4 plus 1 per part; see Create if exclusive
+//	Create to Commit  1 for up to one part, else 4 plus 1 per part; plus a HEAD for a condition
 //	Remove            3 for an object, 5 for a directory
-//	Rename            8 for an object; about 12 plus 3 per key for a directory
+//	RemoveFiles       1 per 1,000 objects
+//	Rename            at most 6 for a small known object; about 14 plus 3 per key for a directory
+//
+// The HEAD for a condition is saved once the server is known to enforce it; see Store.enforced.
 //
 // # Atomicity
 //
-// An object is created or replaced atomically, and the last writer wins. Directory operations are
-// not atomic: a listing during a rename may see keys under both names.
+// An object is created or replaced atomically. Renames and directory operations are not atomic: a
+// listing during a rename may see keys under both names.
 //
 // # Lost replies
 //
-// A request may take effect although its reply is lost. Writes, copies and deletes are idempotent,
-// unless they are exclusive. If the repetition of an exclusive one is refused, it counts as
-// successful only if the object has the expected content.
+// A request may take effect although its reply is lost. The next attempt of a commit then first
+// looks at the key, and succeeds if the object there has its content. If the condition still holds,
+// it sends the request again. Otherwise the outcome is unknown.
 package objectstore
 
 import (
@@ -53,7 +55,9 @@ type Store struct {
 	cfg    Config
 	prefix string // "" or "a/b/"
 
-	partMemory *host.Semaphore // see maxPartsInFlightBytes
+	partMemory    *host.Semaphore // see maxPartsInFlightBytes
+	rewriteMemory *host.Semaphore // see maxRewritingBytes
+	measured      measurement
 	// opaqueVersions is set once a Put has contradicted Config.MD5Versions, as in a bucket that
 	// encrypts by default.
 	opaqueVersions atomic.Bool
@@ -66,6 +70,8 @@ type Store struct {
 func Open(ctx context.Context, h host.Host, b Bucket, cfg Config) (ufs.Store, error) {
 	const op = "open under store"
 	s := &Store{h: h, bucket: b, cfg: cfg, partMemory: host.NewSemaphore(h, maxPartsInFlightBytes)}
+	s.rewriteMemory = host.NewSemaphore(h, maxRewritingBytes)
+	s.measured.running = host.NewSemaphore(h, 1)
 	s.nextSweep.Store(h.Now().Add(firstSweepDelay).UnixNano())
 	if cfg.Prefix != "" {
 		s.prefix = cfg.Prefix + "/"
@@ -333,12 +339,4 @@ func (s *Store) deleteForeignMarker(ctx context.Context, op, path string) error 
 		return nil
 	}
 	return err
-}
-
-// delete deletes a key. A missing key is not an error.
-func (s *Store) delete(ctx context.Context, op, key string) error {
-	if err := s.convert(s.bucket.Delete(ctx, key), op, key); !dfs.IsKind(err, dfs.NotFound) {
-		return err
-	}
-	return nil
 }

@@ -117,7 +117,7 @@ func (s *Store) keepRecord(ctx context.Context, r *uploadRecord) {
 // dropRecord deletes the record of an upload that has ended. If that fails, sweep deletes it.
 func (s *Store) dropRecord(ctx context.Context, r uploadRecord) {
 	if r.at != "" {
-		_ = s.delete(ctx, "remove", r.at)
+		_ = s.deleteHidden(ctx, r.at)
 	}
 }
 
@@ -146,7 +146,7 @@ func (s *Store) sweep(ctx context.Context) {
 			continue
 		}
 		if !strings.HasPrefix(o.Key, s.key(recordPrefix)) || s.abortRecorded(ctx, o.Key) {
-			_ = s.delete(ctx, "remove", o.Key)
+			_ = s.deleteHidden(ctx, o.Key)
 		}
 	}
 }

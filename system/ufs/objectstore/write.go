@@ -19,6 +19,8 @@ const (
 	// maxPartsInFlightBytes bounds the memory of the parts that all writers of a store are
 	// uploading, beyond one part for each writer.
 	maxPartsInFlightBytes = 512 << 20
+	// maxRewritingBytes bounds the memory of the objects that renames are writing again.
+	maxRewritingBytes = 128 << 20
 )
 
 // Create implements ufs.Store. The store keeps no modes or owners.

@@ -39,9 +39,11 @@ func Steps() int { return len(ufstest.Cases()) + 2 }
 
 // Report is the outcome of a Probe.
 type Report struct {
-	Scratch  string           `json:"scratch"` // the URI of the scratch directory
-	Features []Feature        `json:"features"`
-	Cases    []ufstest.Result `json:"cases"`
+	Scratch  string    `json:"scratch"` // the URI of the scratch directory
+	Features []Feature `json:"features"`
+	// Enforcement says which conditions the store enforces.
+	Enforcement ufs.Enforcement  `json:"enforcement"`
+	Cases       []ufstest.Result `json:"cases"`
 	// LatencyMs has the median latency of each operation on a small file.
 	LatencyMs        map[string]float64 `json:"latencyMs"`
 	WriteMBPerSecond float64            `json:"writeMBPerSecond"` // of one stream, as is the next
@@ -88,6 +90,11 @@ func (p Probe) Run(ctx context.Context) (r *Report, err error) {
 			err = errors.Join(err, dfs.Errorf(dfs.UnderStore, "clean up", r.Scratch, "remove it yourself: %v", failed))
 		}
 	}()
+
+	r.Enforcement, err = ufs.MeasureEnforcement(ctx, s)
+	if err != nil {
+		return r, err
+	}
 
 	options := maps.Clone(p.Options)
 	o := ufstest.OptionsFor(s)

@@ -2,11 +2,13 @@ package s3
 
 import (
 	"context"
-	"maps"
+	"errors"
+	"io"
 	"net/http"
 
 	"github.com/minio/minio-go/v7"
 
+	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/objectstore"
 )
 
@@ -30,29 +32,40 @@ var contentHeaders = []string{
 }
 
 // Copy keeps the object's encryption, storage class, content headers, user metadata and tags.
-func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string, exclusive bool) error {
-	if exclusive {
-		err := b.copyObject(ctx, source, to, map[string]string{"If-None-Match": "*"})
-		if minio.ToErrorResponse(err).Code != "NotImplemented" {
-			return err
-		}
-	}
-	return b.copyObject(ctx, source, to, nil)
-}
-
-// copyObject copies an object with one request, which has the given conditions on its target.
-func (b *bucket) copyObject(
-	ctx context.Context, source objectstore.Object, to string, conditions map[string]string,
-) error {
+func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string, _ ufs.Condition) (string, error) {
 	headers := headersOf(source.DriverMetadata.(minio.ObjectInfo), placementHeaders)
 	headers[sourceCondition] = `"` + source.Version + `"`
-	maps.Copy(headers, conditions)
 	made, err := b.core.CopyObject(ctx, b.name, source.Key, b.name, to, headers, minio.CopySrcOptions{},
 		minio.PutObjectOptions{})
 	if err == nil && made.ETag == "" {
-		return errCopyUnconfirmed
+		return "", errCopyUnconfirmed
 	}
-	return err
+	return objectstore.Unquote(made.ETag), err
+}
+
+var _ objectstore.Rewriter = (*bucket)(nil)
+
+func (b *bucket) Read(ctx context.Context, key string) (objectstore.Object, io.ReadCloser, error) {
+	body, info, _, err := b.core.GetObject(ctx, b.name, key, minio.GetObjectOptions{})
+	if err == nil && info.Size < 0 { // A proxy has hidden the length.
+		_ = body.Close()
+		return objectstore.Object{}, nil, errors.New("the server does not report the object's length")
+	}
+
+	o := objectOf(key, info)
+	o.DriverMetadata = info
+	return o, body, err
+}
+
+// PutCopy keeps the same properties as Copy.
+func (b *bucket) PutCopy(
+	ctx context.Context, source objectstore.Object, to string, body *objectstore.Body, c ufs.Condition,
+) (string, error) {
+	o, err := b.optionsOfCopy(ctx, source)
+	if err != nil {
+		return "", errors.Join(err, objectstore.ErrNotApplied)
+	}
+	return b.putObject(ctx, to, body, o, c)
 }
 
 // headersOf returns those of the named headers that the object has.
@@ -81,13 +94,12 @@ func (b *bucket) CopyPartBytes(sizeBytes int64) int64 {
 	return min(objectstore.MaxCopyPartBytes, b.copyLimitBytes)
 }
 
-// NewCopy keeps the same properties as Copy.
-func (b *bucket) NewCopy(
-	ctx context.Context, source objectstore.Object, to string,
-) (objectstore.Upload, error) {
+// optionsOfCopy returns the options that give a new object the properties of source.
+func (b *bucket) optionsOfCopy(ctx context.Context, source objectstore.Object) (minio.PutObjectOptions, error) {
 	info := source.DriverMetadata.(minio.ObjectInfo)
 	o := minio.PutObjectOptions{
 		UserMetadata: headersOf(info, append(contentHeaders, placementHeaders...)), Expires: info.Expires,
+		DisableContentSha256: true,
 	}
 	for name, value := range info.UserMetadata {
 		o.UserMetadata["X-Amz-Meta-"+name] = value
@@ -96,9 +108,18 @@ func (b *bucket) NewCopy(
 	if info.UserTagCount > 0 {
 		tags, err := b.core.GetObjectTagging(ctx, b.name, source.Key, minio.GetObjectTaggingOptions{})
 		if err != nil {
-			return nil, err
+			return o, err
 		}
 		o.UserTags = tags.ToMap()
+	}
+	return o, nil
+}
+
+// NewCopy keeps the same properties as Copy.
+func (b *bucket) NewCopy(ctx context.Context, source objectstore.Object, to string) (objectstore.Upload, error) {
+	o, err := b.optionsOfCopy(ctx, source)
+	if err != nil {
+		return nil, err
 	}
 
 	id, err := b.core.NewMultipartUpload(ctx, b.name, to, o)

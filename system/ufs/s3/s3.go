@@ -40,6 +40,7 @@ type bucket struct {
 	// copyLimitBytes is the size above which an object is copied in parts. Tests lower it.
 	copyLimitBytes int64
 	versioned      atomic.Pointer[bool] // caches the result of isVersioned
+	sawVersionID   atomic.Bool          // a response has shown that the bucket keeps versions
 	needsMD5       atomic.Bool          // the server has rejected a part with a CRC, and accepted it with Content-MD5
 }
 
@@ -89,6 +90,7 @@ func (b *bucket) connect(ctx context.Context, o options) (err error) {
 	if o.requesterPays {
 		b.options.Transport = requesterPays{b.transport, b.options.Creds}
 	}
+	b.options.Transport = headerTransport{b.options.Transport, b}
 	if o.pathStyle {
 		b.options.BucketLookup = minio.BucketLookupPath
 	}
@@ -146,8 +148,4 @@ func (b *bucket) Get(ctx context.Context, key string, offset, length int64) (io.
 		return nil, "", errors.Join(err, body.Close())
 	}
 	return body, objectstore.Unquote(info.ETag), nil
-}
-
-func (b *bucket) Delete(ctx context.Context, key string) error {
-	return b.core.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{})
 }

@@ -190,8 +190,28 @@ func (b *bucket) Head(ctx context.Context, key string) (objectstore.Object, erro
 	if err != nil {
 		return objectstore.Object{}, err
 	}
+	return objectOf(key, r)
+}
 
-	o := objectstore.Object{Key: key, Version: versionOf(r), Backdated: true, DriverMetadata: r.Header}
+// Read implements objectstore.Rewriter.
+func (b *bucket) Read(ctx context.Context, key string) (objectstore.Object, io.ReadCloser, error) {
+	r, err := b.call(ctx, swift.RequestOpts{
+		Operation: http.MethodGet, ObjectName: key, Headers: swift.Headers{"X-Newest": "true"},
+	})
+	if err != nil {
+		return objectstore.Object{}, nil, err
+	}
+
+	o, err := objectOf(key, r)
+	if err != nil {
+		return o, nil, errors.Join(err, r.Body.Close())
+	}
+	return o, r.Body, nil
+}
+
+// objectOf describes an object by the response to a HEAD or GET of all of it.
+func objectOf(key string, r *http.Response) (o objectstore.Object, err error) {
+	o = objectstore.Object{Key: key, Version: versionOf(r), Backdated: true, DriverMetadata: r.Header}
 	o.Size, err = strconv.ParseInt(r.Header.Get("Content-Length"), 10, 64)
 	if err != nil {
 		return o, errors.New("the server does not report the object's length")

@@ -103,10 +103,23 @@ func (b *bucket) containerHeaders(ctx context.Context, name string) (http.Header
 }
 
 // Put omits a condition on the version, which Swift does not have for writes.
-func (b *bucket) Put(
-	ctx context.Context, key string, body *objectstore.Body, c ufs.Condition,
+func (b *bucket) Put(ctx context.Context, key string, body *objectstore.Body, c ufs.Condition) (string, error) {
+	return b.putObject(ctx, key, body, swift.Headers{}, c)
+}
+
+// PutCopy implements objectstore.Rewriter. It keeps the same properties as Copy.
+func (b *bucket) PutCopy(
+	ctx context.Context, source objectstore.Object, to string, body *objectstore.Body, c ufs.Condition,
+) (string, error) {
+	return b.putObject(ctx, to, body, headersOfCopy(source), c)
+}
+
+// putObject writes an object with the given headers, to which it adds.
+func (b *bucket) putObject(
+	ctx context.Context, key string, body *objectstore.Body, headers swift.Headers, c ufs.Condition,
 ) (version string, err error) {
-	r := swift.RequestOpts{ObjectName: key, Headers: swift.Headers{"Etag": fmt.Sprintf("%x", body.MD5())}}
+	r := swift.RequestOpts{ObjectName: key, Headers: headers}
+	r.Headers["Etag"] = fmt.Sprintf("%x", body.MD5())
 	if strings.HasSuffix(key, "/") {
 		r.Headers["Content-Type"] = directoryType
 	}
@@ -121,7 +134,8 @@ func (b *bucket) Put(
 	return version, err
 }
 
-func (b *bucket) Delete(ctx context.Context, key string) error {
+// Delete omits the condition, which Swift does not have.
+func (b *bucket) Delete(ctx context.Context, key, _ string) error {
 	return b.replace(ctx, key, "", func() error { return b.connection.ObjectDelete(ctx, b.name, key) })
 }
 
@@ -288,23 +302,16 @@ const maxCopyBytes = 256 << 20
 
 // Copy keeps the object's content headers and metadata. It copies the data of a large object, so
 // that no two objects share segments.
-func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string, exclusive bool) error {
-	// Swift would apply If-None-Match to the source, so an exclusive copy can only check
-	// beforehand.
-	if exclusive {
-		if _, err := b.Head(ctx, to); err == nil {
-			return dfs.Errorf(dfs.Conflict, "", "", "%q exists", to)
-		} else if statusOf(err) != http.StatusNotFound {
-			return err
-		}
-	}
-
-	return b.replace(ctx, to, "", func() error {
+func (b *bucket) Copy(
+	ctx context.Context, source objectstore.Object, to string, _ ufs.Condition,
+) (version string, err error) {
+	err = b.replace(ctx, to, "", func() error {
 		headers := b.copyHeaders(source)
 		headers[uploadHeader] = ""
-		_, err := b.put(ctx, swift.RequestOpts{ObjectName: to, Headers: headers}, nil, false)
+		version, err = b.put(ctx, swift.RequestOpts{ObjectName: to, Headers: headers}, nil, false)
 		return err
 	})
+	return version, err
 }
 
 var _ objectstore.MultipartCopier = (*bucket)(nil)
@@ -325,15 +332,22 @@ func (b *bucket) NewCopy(
 		return nil, err
 	}
 
+	u.headers = headersOfCopy(source)
+	return u, nil
+}
+
+// headersOfCopy returns the headers that give a new object the properties of source.
+func headersOfCopy(source objectstore.Object) swift.Headers {
+	headers := swift.Headers{}
 	for name, values := range source.DriverMetadata.(http.Header) {
 		switch name {
 		case "Content-Type", "Content-Encoding", "Content-Disposition", "Content-Language", "Cache-Control":
-			u.headers[name] = values[0]
+			headers[name] = values[0]
 		default:
 			if strings.HasPrefix(name, "X-Object-Meta-") && name != uploadHeader {
-				u.headers[name] = values[0]
+				headers[name] = values[0]
 			}
 		}
 	}
-	return u, nil
+	return headers
 }

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"sync"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs"
@@ -259,4 +261,148 @@ func testSymlinks(t TB, f *fixture) {
 	if f.get("dir/file") != "precious" {
 		t.Error("the links' target changed")
 	}
+}
+
+// racers is the number of concurrent calls in a race.
+const racers = 4
+
+// race makes concurrent calls, and checks that exactly one succeeds and that the others fail with
+// the given kind. It returns the winner.
+func (f *fixture) race(what string, refusal dfs.Kind, call func(i int) error) (winner int) {
+	f.Helper()
+	var errs [racers]error
+	var calls sync.WaitGroup
+	for i := range racers {
+		calls.Go(func() { errs[i] = call(i) })
+	}
+	calls.Wait()
+
+	winners := 0
+	for i, err := range errs {
+		switch {
+		case err == nil:
+			winner = i
+			winners++
+		case dfs.IsKind(err, dfs.Unavailable): // S3 may ask the loser of a race to try again.
+		case !f.o.Retried || !errors.Is(err, ufs.ErrOutcomeUnknown):
+			f.want(refusal, what, err)
+		}
+	}
+
+	if winners != 1 {
+		f.Fatalf("%s has %d winners: %v", what, winners, errs)
+	}
+	return winner
+}
+
+// testRaces checks that each condition that the store claims to enforce lets exactly one of several
+// concurrent commits or renames succeed.
+func testRaces(t TB, f *fixture) {
+	enforced, err := ufs.MeasureEnforcement(f.ctx, f.s)
+	f.ok("measure", err)
+	f.wantList("", "")
+	if !enforced.Absent {
+		f.notApplicable = "the store enforces no conditions"
+		return
+	}
+
+	commits := func(path string, refusal dfs.Kind, o ufs.CommitOptions) {
+		var writers [racers]ufs.Writer
+		for i := range writers {
+			writers[i], _ = f.prepare(path, fmt.Append(nil, refusal, i))
+			defer writers[i].Abort()
+		}
+
+		winner := f.race("a commit of "+path, refusal, func(i int) error {
+			_, err := writers[i].Commit(f.ctx, o)
+			return err
+		})
+		if got := f.get(path); got != fmt.Sprint(refusal, winner) {
+			t.Errorf("%s has %q, but writer %d won", path, got, winner)
+		}
+	}
+
+	// renames races files, or directories that each hold the file with the path suffix.
+	renames := func(target, suffix string) {
+		source := func(i int) string { return fmt.Sprint(target, "-", i) }
+		for i := range racers {
+			f.put(source(i)+suffix, source(i))
+		}
+
+		winner := f.race("a rename to "+target, dfs.AlreadyExists, func(i int) error {
+			return f.s.Rename(f.ctx, source(i), target, ufs.RenameOptions{NoReplace: true})
+		})
+		for i := range racers {
+			path := source(i)
+			if i == winner {
+				path = target
+			}
+			if got := f.get(path + suffix); got != source(i) {
+				t.Errorf("%s has %q after rename %d won", path, got, winner)
+			}
+		}
+	}
+
+	for round := range 3 {
+		path := fmt.Sprint("o", round)
+		commits(path, dfs.AlreadyExists, ifAbsent)
+		if enforced.Fingerprint {
+			e, err := f.s.Stat(f.ctx, path)
+			f.ok("stat", err)
+			commits(path, dfs.Stale, ifFingerprint(e))
+		}
+
+		renames(fmt.Sprint("file", round), "")
+		renames(fmt.Sprint("dir", round), "/f")
+	}
+}
+
+// testRenameFingerprints checks that the caller of a rename can know the new fingerprint of every
+// file, and can make the rename depend on the fingerprint of its target.
+func testRenameFingerprints(t TB, f *fixture) {
+	rename := func(from, to, suffix string, o ufs.RenameOptions) {
+		source, err := f.s.Stat(f.ctx, from+suffix)
+		f.ok("stat", err)
+		want := source.Fingerprint
+		o.Copied = func(path, before, after string) {
+			if path == from+suffix && before == source.Fingerprint {
+				want = after
+			}
+		}
+		if suffix == "" {
+			o.Source = source
+		}
+
+		f.ok("rename "+from, f.s.Rename(f.ctx, from, to, o))
+		if e, err := f.s.Stat(f.ctx, to+suffix); err != nil || e.Fingerprint != want {
+			t.Errorf("%s has the fingerprint %q, want %q: %v", to+suffix, e.Fingerprint, want, err)
+		}
+	}
+
+	for name, content := range f.contents() {
+		Put(f.ctx, t, f.s, name+"/a", content)
+		rename(name+"/a", name+"/b", "", ufs.RenameOptions{NoReplace: true})
+
+		older := f.put(name+"/c", "older")
+		newer := f.put(name+"/c", "newer")
+		f.want(dfs.Stale, "rename over an older version",
+			f.s.Rename(f.ctx, name+"/b", name+"/c", ufs.RenameOptions{IfReplaces: true, Replaces: older.Fingerprint}))
+		rename(name+"/b", name+"/c", "", ufs.RenameOptions{IfReplaces: true, Replaces: newer.Fingerprint})
+
+		rename(name, name+"-moved", "/c", ufs.RenameOptions{})
+		if f.get(name+"-moved/c") != string(content) {
+			t.Errorf("%s has another content after three renames", name)
+		}
+	}
+}
+
+// testRemoveFiles checks that a batch removes exactly its files, and may name missing ones.
+func testRemoveFiles(_ TB, f *fixture) {
+	paths := []string{"d/a", "d/<b> &amp;", "d/missing"}
+	for _, path := range append(paths[:2:2], "d/kept") {
+		f.put(path, "x")
+	}
+
+	f.ok("remove files", ufs.RemoveFiles(f.ctx, f.s, paths))
+	f.wantList("d", "", "kept")
 }

@@ -90,6 +90,13 @@ func testLostReplies(t TB, f *fixture) {
 	write := func(path, content string) error {
 		return f.write(path, ifAbsent, []byte(content), nil)
 	}
+	overwrite := func(path, content string) error {
+		e, err := f.s.Stat(f.ctx, path)
+		if err != nil {
+			return err
+		}
+		return f.write(path, ifFingerprint(e), []byte(content), nil)
+	}
 	rename := func(from, to string) error { return f.s.Rename(f.ctx, from, to, ufs.RenameOptions{NoReplace: true}) }
 	for i, test := range []struct {
 		name string
@@ -99,6 +106,7 @@ func testLostReplies(t TB, f *fixture) {
 		{"write", func(dir string) error { return write(dir+"/n", "new") }, []string{"d/", "d/f=1", "n=3", "o=2"}},
 		{"large write", func(dir string) error { return write(dir+"/n", big) },
 			[]string{"d/", "d/f=1", fmt.Sprint("n=", len(big)), "o=2"}},
+		{"overwrite", func(dir string) error { return overwrite(dir+"/o", "new") }, []string{"d/", "d/f=1", "o=3"}},
 		{"remove", func(dir string) error { return f.s.Remove(f.ctx, dir+"/o") }, []string{"d/", "d/f=1"}},
 		{"rename", func(dir string) error { return rename(dir+"/o", dir+"/p") }, []string{"d/", "d/f=1", "p=2"}},
 		{"rename a directory", func(dir string) error { return rename(dir+"/d", dir+"/e") },

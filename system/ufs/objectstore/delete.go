@@ -1,0 +1,93 @@
+package objectstore
+
+import (
+	"context"
+	"slices"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// deleteParallelism is the number of objects that one call deletes at a time without a batch.
+const deleteParallelism = 32
+
+// delete deletes a key. A missing key is not an error.
+func (s *Store) delete(ctx context.Context, op, key string) error {
+	return s.deleteVersion(ctx, op, key, "")
+}
+
+// deleteVersion is like delete, but asks the server to keep an object that does not have the given
+// version, unless that is empty. That the server keeps it is not an error.
+func (s *Store) deleteVersion(ctx context.Context, op, key, version string) error {
+	err := s.convert(s.bucket.Delete(ctx, key, version), op, key)
+	if dfs.IsKind(err, dfs.NotFound) || (version != "" && dfs.IsKind(err, dfs.Conflict)) {
+		return nil
+	}
+	return err
+}
+
+// deleteHidden deletes one of Forebay's own objects, and tries to leave no old version of it.
+func (s *Store) deleteHidden(ctx context.Context, key string) error {
+	if purger, ok := s.bucket.(VersionPurger); ok && purger.PurgeVersions(ctx, key) {
+		return nil
+	}
+	return s.delete(ctx, "remove", key)
+}
+
+// RemoveFiles implements ufs.BatchRemover.
+func (s *Store) RemoveFiles(ctx context.Context, paths []string) error {
+	const op = "remove"
+	for batch := range slices.Chunk(paths, ufs.RemoveBatchFiles) {
+		objects := make([]Object, len(batch))
+		for i, path := range batch {
+			if err := ufs.CheckFilePath(op, path); err != nil {
+				return err
+			}
+			objects[i].Key = s.key(path)
+		}
+
+		for _, err := range s.deleteObjects(ctx, op, objects, true) {
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// deleteObjects deletes up to ufs.RemoveBatchFiles objects, and returns the error for each. If
+// batch is set and the bucket allows, that takes one request, which has no conditions. Otherwise
+// each object is passed to deleteVersion.
+func (s *Store) deleteObjects(ctx context.Context, op string, objects []Object, batch bool) []error {
+	errs := make([]error, len(objects))
+	if deleter, ok := s.bucket.(BatchDeleter); ok && batch && len(objects) > 1 {
+		keys := make([]string, len(objects))
+		for i, o := range objects {
+			keys[i] = o.Key
+		}
+
+		if failures, supported := deleter.DeleteBatch(ctx, keys); supported {
+			for i, key := range keys {
+				if err := s.convert(failures[key], op, key); !dfs.IsKind(err, dfs.NotFound) {
+					errs[i] = err
+				}
+			}
+			return errs
+		}
+	}
+
+	group := host.NewGroup(s.h, deleteParallelism)
+	for i, o := range objects {
+		err := group.Go(ctx, "objectstore-delete", func() error {
+			errs[i] = s.deleteVersion(ctx, op, o.Key, o.Version)
+			return nil
+		})
+		if err != nil {
+			errs[i] = dfs.Wrap(err, op, s.path(o.Key))
+		}
+	}
+
+	_ = group.Wait(context.WithoutCancel(ctx)) // The errors are in errs.
+	return errs
+}

@@ -1,0 +1,92 @@
+package s3
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+
+	"github.com/minio/minio-go/v7"
+)
+
+// ifMatchKey is the context key of the ETag on which a DELETE depends.
+type ifMatchKey struct{}
+
+// headerTransport adds the condition of a DELETE, for which minio-go has no option. The signature
+// need not cover that header. It also notes whether the server returns version IDs.
+type headerTransport struct {
+	base http.RoundTripper
+	b    *bucket
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t headerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if etag, ok := r.Context().Value(ifMatchKey{}).(string); ok && r.Method == http.MethodDelete {
+		r = r.Clone(r.Context())
+		r.Header.Set("If-Match", `"`+etag+`"`)
+	}
+
+	response, err := t.base.RoundTrip(r)
+	if err == nil && cmp.Or(response.Header.Get("X-Amz-Version-Id"), "null") != "null" {
+		t.b.sawVersionID.Store(true)
+	}
+	return response, err
+}
+
+func (b *bucket) Delete(ctx context.Context, key, version string) error {
+	if version != "" {
+		err := b.core.RemoveObject(context.WithValue(ctx, ifMatchKey{}, version), b.name, key, minio.RemoveObjectOptions{})
+		if minio.ToErrorResponse(err).Code != "NotImplemented" {
+			return err
+		}
+	}
+	return b.core.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{})
+}
+
+// DeleteBatch implements objectstore.BatchDeleter.
+func (b *bucket) DeleteBatch(ctx context.Context, keys []string) (failures map[string]error, supported bool) {
+	objects := func(yield func(minio.ObjectInfo) bool) {
+		for _, key := range keys {
+			if !yield(minio.ObjectInfo{Key: key}) {
+				return
+			}
+		}
+	}
+
+	results, err := b.core.RemoveObjectsWithIter(ctx, b.name, objects, minio.RemoveObjectsOptions{})
+	if err != nil {
+		return nil, false
+	}
+
+	failures = map[string]error{}
+	for result := range results {
+		failures[result.ObjectName] = result.Err
+		if r := minio.ToErrorResponse(result.Err); r.Code == "NotImplemented" || r.Code == "MethodNotAllowed" {
+			return nil, false
+		}
+	}
+
+	// The library omits some failures, and XML can change a key. Send those keys again singly.
+	for _, key := range keys {
+		if _, reported := failures[key]; !reported {
+			failures[key] = b.Delete(ctx, key, "")
+		}
+	}
+	return failures, true
+}
+
+// PurgeVersions implements objectstore.VersionPurger.
+func (b *bucket) PurgeVersions(ctx context.Context, key string) bool {
+	if !b.sawVersionID.Load() {
+		return false
+	}
+
+	for o := range b.core.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: key, WithVersions: true}) {
+		if o.Err != nil {
+			return false
+		}
+		if o.Key == key && b.core.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{VersionID: o.VersionID}) != nil {
+			return false
+		}
+	}
+	return ctx.Err() == nil
+}
