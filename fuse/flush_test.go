@@ -284,7 +284,7 @@ func TestTwoWriters(t *testing.T) {
 		})
 	}
 
-	if left, _ := filepath.Glob(filepath.Join(store, ".forebay-tmp-staged-write-*")); len(left) > 0 {
+	if left, _ := filepath.Glob(filepath.Join(store, ".forebay-tmp-*")); len(left) > 0 {
 		t.Errorf("left in the under store: %v", left)
 	}
 }

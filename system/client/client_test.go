@@ -292,11 +292,11 @@ func TestStaleUnderStore(t *testing.T) {
 	defer f.Close()
 
 	want := content(2, 2000)
-	w, err := c.store.Create(c.ctx, "f", ufs.CreateOptions{Mode: 0o644})
+	w, err := c.store.Create(c.ctx, "f", ufs.CreateOptions{})
 	c.ok(err)
 	_, err = w.Write(want)
 	c.ok(err)
-	_, err = w.Commit(c.ctx)
+	_, err = w.Commit(c.ctx, ufs.CommitOptions{Mode: 0o644})
 	c.ok(err)
 	got, err := io.ReadAll(f)
 	if err != nil || !bytes.Equal(got, want) {

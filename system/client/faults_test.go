@@ -318,11 +318,11 @@ func TestStaleForManyReaders(t *testing.T) {
 		f, err := c.client.Open(c.ctx, string(path))
 		c.ok(err)
 		want := content(uint64(round), 2000)
-		w, err := c.store.Create(c.ctx, string(path[1:]), ufs.CreateOptions{Mode: 0o644})
+		w, err := c.store.Create(c.ctx, string(path[1:]), ufs.CreateOptions{})
 		c.ok(err)
 		_, err = w.Write(want)
 		c.ok(err)
-		_, err = w.Commit(c.ctx)
+		_, err = w.Commit(c.ctx, ufs.CommitOptions{Mode: 0o644})
 		c.ok(err)
 
 		var wg sync.WaitGroup

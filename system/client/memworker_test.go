@@ -18,17 +18,19 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/worker/prepared"
 )
 
 // memWorker is a small in-memory worker with fault injection. It registers with the master and
 // fills blocks from the under store.
 type memWorker struct {
 	pb.UnimplementedDataServer
-	id     string
-	h      host.Host
-	store  ufs.Store
-	server host.Server
-	stop   context.CancelFunc
+	id       string
+	h        host.Host
+	store    ufs.Store
+	prepared *prepared.Table
+	server   host.Server
+	stop     context.CancelFunc
 
 	mu     sync.Mutex
 	blocks map[dfs.BlockID][]byte
@@ -95,6 +97,8 @@ func startWorker(t testing.TB, h host.Host, id string, master pb.BlocksClient, s
 
 	ctx, stop := context.WithCancel(context.Background())
 	w := &memWorker{id: id, h: h, store: store, server: server, stop: stop, blocks: make(map[dfs.BlockID][]byte)}
+	w.prepared = prepared.NewTable(h)
+	t.Cleanup(w.prepared.Close)
 	pb.RegisterDataServer(server, w)
 	server.Serve()
 	t.Cleanup(w.kill)
@@ -186,15 +190,15 @@ func (w *memWorker) write(stream grpc.ClientStreamingServer[pb.WriteRequest, pb.
 	kept := make(map[dfs.BlockID][]byte)
 	var out ufs.Writer
 	if first.Header.ToUfs {
-		path := first.Header.File.UfsPath
-		if nonce := first.Header.Staged; nonce != 0 {
-			path = ufs.StagedWrite(first.Header.File.Inode, first.Header.File.Version, nonce)
-		}
-		out, err = w.store.Create(stream.Context(), path, ufs.CreateOptions{Mode: first.Header.Mode})
+		out, err = w.store.Create(stream.Context(), first.Header.File.UfsPath, ufs.CreateOptions{})
 		if err != nil {
 			return err
 		}
-		defer out.Abort()
+		defer func() {
+			if answer.Prepared == 0 {
+				out.Abort()
+			}
+		}()
 	}
 
 	for {
@@ -205,7 +209,7 @@ func (w *memWorker) write(stream grpc.ClientStreamingServer[pb.WriteRequest, pb.
 		case err != nil:
 			return err
 		case m.Last:
-			return w.commit(stream, answer, kept, out)
+			return w.commit(stream, first.Header.File, answer, kept, out)
 		}
 
 		if err := w.chunk(first.Header, m, kept, out); err != nil {
@@ -213,6 +217,19 @@ func (w *memWorker) write(stream grpc.ClientStreamingServer[pb.WriteRequest, pb.
 		}
 		answer.Length += int64(len(m.Data))
 	}
+}
+
+// Commit fails with the result of w.fault for the event "leader".
+func (w *memWorker) Commit(ctx context.Context, q *pb.CommitRequest) (response *pb.CommitResponse, err error) {
+	w.with(func() {
+		if w.fault != nil {
+			err = w.fault(w, "leader")
+		}
+	})
+	if err == nil {
+		response, err = w.prepared.Commit(ctx, q)
+	}
+	return response, rpc.ToStatus(err)
 }
 
 // await calls the w.hold hook, if it is set, which may block.
@@ -259,7 +276,7 @@ func (w *memWorker) chunk(
 }
 
 func (w *memWorker) commit(
-	stream grpc.ClientStreamingServer[pb.WriteRequest, pb.WriteResponse], answer *pb.WriteResponse,
+	stream grpc.ClientStreamingServer[pb.WriteRequest, pb.WriteResponse], f *pb.FileRef, answer *pb.WriteResponse,
 	kept map[dfs.BlockID][]byte, out ufs.Writer,
 ) error {
 	w.await("commit")
@@ -276,11 +293,12 @@ func (w *memWorker) commit(
 	}
 
 	if out != nil {
-		entry, err := out.Commit(stream.Context())
+		answer.Prepared, err = w.prepared.Add(stream.Context(), prepared.Write{
+			Writer: out, File: blockOf(f, 0).File, Mount: dfs.MountID(f.MountId), Length: answer.Length,
+		})
 		if err != nil {
 			return err
 		}
-		answer.Fingerprint = entry.Fingerprint
 	}
 
 	w.mu.Lock()

@@ -31,7 +31,7 @@ func TestAccesses(t *testing.T) {
 	var notes []*proto.FileAccess
 	for _, name := range []string{"a", "b", "c"} {
 		s := r.must(opCreate("/m/"+name, dfs.WriteMustCache)).Status
-		r.must(opComplete(s, dfs.WriteMustCache, 0, "", "w1"))
+		r.must(opComplete(s, dfs.WriteMustCache, 0, "w1"))
 		notes = append(notes, &proto.FileAccess{Inode: s.Id, MountId: s.MountId, UfsPath: s.UfsPath})
 	}
 

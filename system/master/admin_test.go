@@ -470,7 +470,7 @@ func TestLocate(t *testing.T) {
 		op := opCreate("/f", dfs.WriteMustCache)
 		op.GetCreateFile().BlockSize = 1 << 20
 		s := r.must(op).Status
-		s = r.must(opComplete(s, dfs.WriteMustCache, 3<<20+5, "", "")).Status
+		s = r.must(opComplete(s, dfs.WriteMustCache, 3<<20+5, "")).Status
 		locate := func(path string, first, count uint32) (string, error) {
 			res, err := r.do(&proto.Operation{
 				Kind: &proto.Operation_LocateBlocks{

@@ -98,16 +98,15 @@ func (r *rig) commands(id string, lease uint64, action proto.WorkerCommand_Actio
 func (r *rig) writeAsync(p, holder string, length int64) *proto.FileStatus {
 	r.t.Helper()
 	s := r.must(opCreate(p, dfs.WriteAsyncThrough)).Status
-	return r.must(opComplete(s, dfs.WriteAsyncThrough, length, "", holder)).Status
+	return r.must(opComplete(s, dfs.WriteAsyncThrough, length, holder)).Status
 }
 
 // runPersist executes the PERSIST command c as a worker would, and returns its result.
 func (r *rig) runPersist(c *proto.WorkerCommand, content string) []*proto.PersistResult {
 	r.t.Helper()
-	if _, err := r.store(c.Staged, content); err != nil {
-		r.t.Error(err)
-	}
-	return persistResult(c, nil)
+	results := persistResult(c, nil)
+	results[0].Prepared = r.prepare(c.Inode, c.Version, c.MountId, c.UfsPath, content)
+	return results
 }
 
 // stored returns the content at a path of the store mem://a, and whether it exists.
@@ -123,7 +122,7 @@ func (r *rig) stored(path string) (content string, there bool) {
 // persistResult returns a worker's result for the PERSIST command c.
 func persistResult(c *proto.WorkerCommand, err error) []*proto.PersistResult {
 	res := &proto.PersistResult{
-		Inode: c.Inode, Version: c.Version, MountId: c.MountId, UfsPath: c.UfsPath, Staged: c.Staged,
+		Inode: c.Inode, Version: c.Version, MountId: c.MountId, UfsPath: c.UfsPath, Length: c.Length,
 	}
 	if err != nil {
 		res.Error = rpc.ErrorToProto(err)
@@ -138,8 +137,7 @@ func TestFreeIncludesVersion(t *testing.T) {
 		r.must(opMount("/m", "mem://a", false))
 		lease := r.registerWorker("w1", nil)
 		s := r.must(opCreate("/m/f", dfs.WriteCacheThrough)).Status
-		fingerprint, _ := r.store("f", "data")
-		r.must(opComplete(s, dfs.WriteCacheThrough, 4, fingerprint, "w1"))
+		r.must(r.opCommit(s, "data", "w1"))
 		r.must(&proto.Operation{Kind: &proto.Operation_Free{Free: &proto.Free{Path: "/m/f"}}})
 		if sent := r.commands("w1", lease, proto.WorkerCommand_FREE); len(sent) != 1 || sent[0].Version != 1 {
 			t.Errorf("received %v", sent)
@@ -158,7 +156,7 @@ func TestReportOfOlderVersion(t *testing.T) {
 		c := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
 		again := opCreate("/m/f", dfs.WriteAsyncThrough)
 		again.GetCreateFile().Overwrite = true
-		r.must(opComplete(r.must(again).Status, dfs.WriteAsyncThrough, 4, "", "w1"))
+		r.must(opComplete(r.must(again).Status, dfs.WriteAsyncThrough, 4, "w1"))
 		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.runPersist(c[0], "old!")})
 		r.sleep(time.Second)
 		s := rpc.StatusFromProto(r.must(opStat("/m/f")).Status)
@@ -186,7 +184,7 @@ func TestReportAfterUnmount(t *testing.T) {
 		r.must(unmount)
 		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.runPersist(c[0], "data")})
 		r.sleep(time.Second)
-		if _, there := r.stored(c[0].Staged); !there {
+		if _, there := r.stored("f"); there {
 			t.Error("an unmounted store was changed")
 		}
 	})

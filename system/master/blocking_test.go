@@ -156,53 +156,6 @@ func TestOldVersionIsRemovedFromStore(t *testing.T) {
 	}
 }
 
-// TestCompleteIsVerified checks that a writer cannot publish unverified content by sending a
-// different write type, length or path in CompleteFile.
-func TestCompleteIsVerified(t *testing.T) {
-	r := newRig(t)
-	r.session = r.must(opSession(3)).Session
-	r.must(opMount("/m", "mem://a", false))
-	s := r.must(opCreate("/m/f", dfs.WriteThrough)).Status
-	if _, err := r.do(opComplete(s, dfs.WriteMustCache, 4, "made-up", "")); err == nil {
-		t.Error("published without its object")
-	}
-
-	fingerprint, err := r.store("f", "data")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	if _, err := r.do(opComplete(s, dfs.WriteThrough, 400, fingerprint, "")); !dfs.IsKind(err, dfs.Conflict) {
-		t.Errorf("a length that the store does not confirm: %v", err)
-	}
-
-	victim, err := r.store("victim", "gold")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	r.must(opStat("/m/victim"))
-	stolen := opComplete(s, dfs.WriteThrough, 4, victim, "")
-	stolen.GetCompleteFile().Path = "/m/victim"
-	if _, err := r.do(stolen); !dfs.IsKind(err, dfs.Conflict) {
-		t.Errorf("CompleteFile with another file's object: %v", err)
-	}
-
-	r.must(opRename("/m/f", "/m/g"))
-	left, err := r.store("f", "late") // The worker commits at the old path.
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	r.must(opComplete(s, dfs.WriteThrough, 4, left, "not-a-worker"))
-	if got := r.must(opStatNow("/m/g")).Status; got.Length != 4 || got.Version != 1 {
-		t.Errorf("after the rename: %v", got)
-	}
-	if r.m.blockMap.Len() != 0 {
-		t.Error("a worker that does not exist is in the block map")
-	}
-}
-
 // TestTTLSparesOnlyCopies checks that the FREE action of a TTL does not drop unpersisted data.
 func TestTTLSparesOnlyCopies(t *testing.T) {
 	r := newRig(t)
@@ -210,7 +163,7 @@ func TestTTLSparesOnlyCopies(t *testing.T) {
 	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
 	w.register(nil)
 	s := r.must(opCreate("/only", dfs.WriteMustCache)).Status
-	r.must(opComplete(s, dfs.WriteMustCache, 4, "", "w1"))
+	r.must(opComplete(s, dfs.WriteMustCache, 4, "w1"))
 
 	ttl := int64(time.Millisecond)
 	free := proto.TTLAction(dfs.TTLFree)
@@ -243,7 +196,7 @@ func TestStuckFilesDoNotBlockOthers(t *testing.T) {
 		if i == persister.MaxInFlight+9 {
 			holder = "w1"
 		}
-		r.must(opComplete(last, dfs.WriteAsyncThrough, 4, "", holder))
+		r.must(opComplete(last, dfs.WriteAsyncThrough, 4, holder))
 	}
 
 	if c := w.await(r, proto.WorkerCommand_PERSIST); c.Inode != last.Id {
@@ -261,7 +214,7 @@ func TestPermissionsOfWalks(t *testing.T) {
 	}
 
 	s := r.must(opCreate("/open/shut/f", dfs.WriteMustCache)).Status
-	r.must(opComplete(s, dfs.WriteMustCache, 0, "", ""))
+	r.must(opComplete(s, dfs.WriteMustCache, 0, ""))
 
 	mode := uint32(0o777)
 	for _, p := range []string{"/", "/open"} {
@@ -318,7 +271,7 @@ func TestIncompleteOperations(t *testing.T) {
 func TestLocateBounds(t *testing.T) {
 	r := newRig(t)
 	s := r.must(opCreate("/f", dfs.WriteMustCache)).Status
-	r.must(opComplete(s, dfs.WriteMustCache, 10, "", ""))
+	r.must(opComplete(s, dfs.WriteMustCache, 10, ""))
 
 	locate := func(path string, first, count uint32) (*proto.Result, error) {
 		return r.do(&proto.Operation{

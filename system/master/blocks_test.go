@@ -207,7 +207,7 @@ func TestAsyncPersist(t *testing.T) {
 	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
 	w.register(nil)
 	s := r.must(opCreate("/m/f", dfs.WriteAsyncThrough)).Status
-	r.must(opComplete(s, dfs.WriteAsyncThrough, 4, "", "w1"))
+	r.must(opComplete(s, dfs.WriteAsyncThrough, 4, "w1"))
 	c := w.await(r, proto.WorkerCommand_PERSIST)
 	if c.Inode != s.Id || c.UfsPath != "f" || c.Length != 4 {
 		t.Fatalf("command %v", c)
@@ -242,7 +242,7 @@ func TestReconcile(t *testing.T) {
 	r.must(opMount("/m", "mem://a", false))
 	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
 	kept := r.must(opCreate("/kept", dfs.WriteMustCache)).Status
-	r.must(opComplete(kept, dfs.WriteMustCache, 4, "", ""))
+	r.must(opComplete(kept, dfs.WriteMustCache, 4, ""))
 	files := append(cachedFile(kept.Id, 1, true, 0), cachedFile(4711, 1, true, 0)...)
 	w.register(nil)
 	got := w.heartbeat(&proto.HeartbeatRequest{Added: files}).Commands

@@ -485,9 +485,9 @@ func TestLeaseDuration(t *testing.T) {
 		for i, interval := range []time.Duration{-1, 0, time.Minute} {
 			uri := fmt.Sprint("mem://", i)
 			if w, err := r.space.Open(r.h, fmt.Sprint(i)).Create(context.Background(), "f",
-				ufs.CreateOptions{Mode: 0o644}); err != nil {
+				ufs.CreateOptions{}); err != nil {
 				t.Fatal(err)
-			} else if _, err := w.Commit(context.Background()); err != nil {
+			} else if _, err := w.Commit(context.Background(), ufs.CommitOptions{Mode: 0o644}); err != nil {
 				t.Fatal(err)
 			}
 			op := opMount(fmt.Sprint("/", i), uri, false)

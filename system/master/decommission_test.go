@@ -80,7 +80,7 @@ func TestReadyToStop(t *testing.T) {
 			t.Errorf("while a file is written: %v", w)
 		}
 
-		r.must(opComplete(create, dfs.WriteMustCache, 4, "", "a"))
+		r.must(opComplete(create, dfs.WriteMustCache, 4, "a"))
 		if w := r.runHeartbeats(a, b); w.Ready || w.Files != 1 || w.Job == 0 {
 			t.Errorf("with the only copy: %v", w)
 		}
@@ -151,7 +151,7 @@ func TestDecommissionTogether(t *testing.T) {
 		for _, p := range []string{"/m/removed", "/m/both"} {
 			both = r.must(opCreate(p, dfs.WriteMustCache)).Status
 			holds(both, all[0], all[1])
-			r.must(opComplete(both, dfs.WriteMustCache, 4, "", "a"))
+			r.must(opComplete(both, dfs.WriteMustCache, 4, "a"))
 		}
 
 		r.mustPut("/m/stored", "THROUGH")

@@ -70,7 +70,7 @@ func TestConditionalRemovalSeesForeignChange(t *testing.T) {
 }
 
 // TestPersistLosesRaceForPath lets another program create an object at a file's under-store path
-// just before the leader renames the persisted copy into place. It checks that neither that attempt
+// just before the leader commits the file. It checks that neither that attempt
 // nor a later one replaces the object.
 func TestPersistLosesRaceForPath(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
@@ -79,7 +79,7 @@ func TestPersistLosesRaceForPath(t *testing.T) {
 		r.heartbeat(&proto.HeartbeatRequest{
 			Worker: "w1", Lease: lease, Added: cachedFile(r.writeAsync("/m/f", "w1", 4).Id, 1, true, 0),
 		})
-		r.renaming.Store(new(func() { r.mustStore("f", "theirs") }))
+		r.beforeCommit(func() { r.mustStore("f", "theirs") })
 
 		for range 3 {
 			r.persist("w1", lease)

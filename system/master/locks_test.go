@@ -31,7 +31,7 @@ func TestDelegationIsReturned(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		a, b := r.openStream(0), r.openStream(0)
 		f := r.useSession(a).must(opCreate("/f", dfs.WriteMustCache)).Status
-		r.must(opComplete(f, dfs.WriteMustCache, 0, "", ""))
+		r.must(opComplete(f, dfs.WriteMustCache, 0, ""))
 		if got := r.must(opLock(f, true, 1)); !got.LockDelegated ||
 			time.Duration(got.LeaseNs) != sessions.MaxLockLease {
 			t.Errorf("the first lock: %v", got)
@@ -79,7 +79,7 @@ func TestSilentClientsLoseTheirLocks(t *testing.T) {
 		a, b := r.must(opSession(1)).Session, r.must(opSession(2)).Session // Neither has a callback stream.
 		r.session = a
 		f := r.must(opCreate("/f", dfs.WriteMustCache)).Status
-		r.must(opComplete(f, dfs.WriteMustCache, 0, "", ""))
+		r.must(opComplete(f, dfs.WriteMustCache, 0, ""))
 		r.must(opLock(f, true, 1))
 		locked := r.h.Now()
 		r.session = b
@@ -114,7 +114,7 @@ func TestRetriedLock(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.session = r.must(opSession(1)).Session
 		f := r.must(opCreate("/f", dfs.WriteMustCache)).Status
-		r.must(opComplete(f, dfs.WriteMustCache, 0, "", ""))
+		r.must(opComplete(f, dfs.WriteMustCache, 0, ""))
 		lock := opLock(f, true, 1)
 		first := r.must(lock)
 		r.must(opLock(f, false, 0))
@@ -139,7 +139,7 @@ func TestWaitersOfEndedLocks(t *testing.T) {
 			b := r.openStream(0)
 			r.session = a
 			f := r.must(opCreate("/f", dfs.WriteMustCache)).Status
-			r.must(opComplete(f, dfs.WriteMustCache, 0, "", ""))
+			r.must(opComplete(f, dfs.WriteMustCache, 0, ""))
 			r.must(opLock(f, true, 1))
 			if _, err := r.useSession(b).do(opLock(f, true, 1)); !dfs.IsKind(err, dfs.Incomplete) {
 				t.Errorf("conflicting request: %v", err)

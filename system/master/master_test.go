@@ -22,6 +22,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
+	"github.com/forebay/forebay/system/worker/prepared"
 )
 
 // rig is a master with an in-memory journal, and in-memory under stores that tests can change
@@ -31,8 +32,9 @@ type rig struct {
 	h            host.Host
 	m            *Master
 	space        *mem.Space
-	down         atomic.Bool            // makes the under stores unreachable
-	renaming     atomic.Pointer[func()] // runs once, before the next rename in an under store
+	down         atomic.Bool     // makes the under stores unreachable
+	prepared     *prepared.Table // of all workers
+	commitFault  atomic.Pointer[commitFault]
 	session      uint64
 	seq          uint64
 	user         string
@@ -49,15 +51,15 @@ func newRig(t testing.TB, change ...func(*Config)) *rig {
 // startRig starts a master on h and waits until it leads. The caller must call stop.
 func startRig(t testing.TB, h host.Host, change ...func(*Config)) *rig {
 	t.Helper()
-	r := &rig{t: t, h: h, space: &mem.Space{}, user: "root"}
+	r := &rig{t: t, h: h, space: &mem.Space{}, user: "root", prepared: prepared.NewTable(h)}
 	store, err := inodestore.OpenHeap(r.h, "")
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	cfg := Config{
-		Host: r.h, ID: memjournal.MemberID, Address: "127.0.0.1:1", Store: store, Superuser: "root", Group: "root",
-		SafeStart:   time.Millisecond,
+		Host: workerNetwork{h, r}, ID: memjournal.MemberID, Address: "127.0.0.1:1", Store: store,
+		Superuser: "root", Group: "root", SafeStart: time.Millisecond,
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) { return memjournal.Open(r.h, sm), nil },
 		OpenStore:   r.open,
 	}
@@ -80,6 +82,7 @@ func startRig(t testing.TB, h host.Host, change ...func(*Config)) *rig {
 }
 
 func (r *rig) stop() {
+	r.prepared.Close()
 	ctx, cancel := r.h.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	if err := r.m.Stop(ctx); err != nil {
@@ -115,15 +118,14 @@ func (r *rig) open(_ context.Context, _ dfs.Path, uri string, _ map[string]strin
 		return nil, dfs.Errorf(dfs.Unavailable, "open under store", uri, "connection refused: is it running?")
 	}
 	return &switchableStore{
-		Store: r.space.Open(r.h, strings.TrimPrefix(uri, "mem://")), down: &r.down, renaming: &r.renaming,
+		Store: r.space.Open(r.h, strings.TrimPrefix(uri, "mem://")), down: &r.down,
 	}, nil
 }
 
 // switchableStore is a store that can be made unreachable.
 type switchableStore struct {
 	ufs.Store
-	down     *atomic.Bool
-	renaming *atomic.Pointer[func()]
+	down *atomic.Bool
 }
 
 func (s *switchableStore) Unwrap() ufs.Store { return s.Store }
@@ -138,9 +140,6 @@ func (s *switchableStore) Stat(ctx context.Context, path string) (ufs.Entry, err
 func (s *switchableStore) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	if s.down.Load() {
 		return dfs.Errorf(dfs.Unavailable, "rename", from, "connection refused")
-	}
-	if f := s.renaming.Swap(nil); f != nil {
-		(*f)()
 	}
 	return s.Store.Rename(ctx, from, to, o)
 }
@@ -228,10 +227,9 @@ func opCreate(p string, w dfs.WriteType) *proto.Operation {
 		},
 	}
 }
-func opComplete(s *proto.FileStatus, w dfs.WriteType, length int64, fingerprint, worker string) *proto.Operation {
+func opComplete(s *proto.FileStatus, w dfs.WriteType, length int64, worker string) *proto.Operation {
 	c := &proto.CompleteFile{
 		Inode: s.Id, Version: s.Version, Length: length, WriteType: proto.WriteType(w), Path: s.Path,
-		Fingerprint: fingerprint,
 	}
 	if worker != "" {
 		c.Blocks = []*proto.BlockLocations{{Index: 0, Workers: []string{worker}}}
@@ -407,28 +405,25 @@ func (r *rig) put(p, kind string) (string, error) {
 		return "", err
 	}
 
-	fingerprint := ""
+	complete := opComplete(res.Status, w, int64(len(p)), "")
 	if w == dfs.WriteThrough {
-		fingerprint, err = r.store(res.Status.UfsPath, p)
-		if err != nil {
-			return "", err
-		}
+		complete = r.opCommit(res.Status, p, "")
 	}
 
-	_, err = r.do(opComplete(res.Status, w, int64(len(p)), fingerprint, ""))
+	_, err = r.do(complete)
 	return "", err
 }
 
 func (r *rig) store(path, content string) (string, error) {
 	ctx := context.Background()
-	w, err := r.space.Open(r.h, "a").Create(ctx, path, ufs.CreateOptions{Mode: 0o644})
+	w, err := r.space.Open(r.h, "a").Create(ctx, path, ufs.CreateOptions{})
 	if err != nil {
 		return "", err
 	}
 	if _, err := io.WriteString(w, content); err != nil {
 		return "", err
 	}
-	e, err := w.Commit(ctx)
+	e, err := w.Commit(ctx, ufs.CommitOptions{Mode: 0o644})
 	return e.Fingerprint, err
 }
 

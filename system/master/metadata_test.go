@@ -60,7 +60,7 @@ func TestOddNamesWork(t *testing.T) {
 	} {
 		p := "/" + name
 		s := r.must(opCreate(p, dfs.WriteMustCache)).Status
-		r.must(opComplete(s, dfs.WriteMustCache, 0, "", ""))
+		r.must(opComplete(s, dfs.WriteMustCache, 0, ""))
 		if got := r.must(opStat(p)).Status.Path; got != p {
 			t.Errorf("%q came back as %q", p, got)
 		}
@@ -198,7 +198,7 @@ func TestTTL(t *testing.T) {
 		return dfs.IsKind(err, dfs.NotFound)
 	})
 	s := r.must(opCreate("/keep", dfs.WriteMustCache)).Status
-	r.must(opComplete(s, dfs.WriteMustCache, 0, "", ""))
+	r.must(opComplete(s, dfs.WriteMustCache, 0, ""))
 
 	free := proto.TTLAction(dfs.TTLFree)
 	r.must(&proto.Operation{
@@ -217,7 +217,7 @@ func TestRecursiveRemovalIsPurged(t *testing.T) {
 
 	for i := range 50 {
 		s := r.must(opCreate(fmt.Sprintf("/t0/%d", i), dfs.WriteMustCache)).Status
-		r.must(opComplete(s, dfs.WriteMustCache, 0, "", ""))
+		r.must(opComplete(s, dfs.WriteMustCache, 0, ""))
 	}
 
 	r.must(opRemove("/t0", true))

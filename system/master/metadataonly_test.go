@@ -140,7 +140,7 @@ func TestEmptyFilesWait(t *testing.T) {
 			t.Errorf("after a while: %v", p)
 		}
 
-		r.must(opComplete(writing, dfs.WriteAsyncThrough, 4, "", "w1"))
+		r.must(opComplete(writing, dfs.WriteAsyncThrough, 4, "w1"))
 		r.sleep(persister.EmptyFileDelay / 2)
 		if p := persistPaths(); len(p) != 1 || p[0] != "written" {
 			t.Errorf("once it is written: %v", p)

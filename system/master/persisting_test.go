@@ -146,7 +146,7 @@ func TestPersistNewerVersion(t *testing.T) {
 		old := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
 		over := opCreate("/m/f", dfs.WriteAsyncThrough)
 		over.GetCreateFile().Overwrite = true
-		r.must(opComplete(r.must(over).Status, dfs.WriteAsyncThrough, 5, "", "w1"))
+		r.must(opComplete(r.must(over).Status, dfs.WriteAsyncThrough, 5, "w1"))
 		r.sleep(time.Second)
 		c := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
 		if len(old) != 1 || len(c) != 1 || c[0].Version != 2 {
@@ -199,15 +199,11 @@ func TestPersistInRootMount(t *testing.T) {
 }
 
 // TestLatePersist checks what happens if a file is moved, removed or overwritten while a worker
-// writes it to a temporary (staged) object. The staged object must be discarded, and must not
-// replace whatever is now at the file's old path.
+// prepares it. The prepared write must be discarded, and must not replace
+// whatever is now at the file's old path.
 func TestLatePersist(t *testing.T) {
 	through := func(r *rig) {
-		over := opCreate("/m/f", dfs.WriteThrough)
-		over.GetCreateFile().Overwrite = true
-		s := r.must(over).Status
-		fingerprint, _ := r.store("f", "newer")
-		r.must(opComplete(s, dfs.WriteThrough, 5, fingerprint, ""))
+		r.must(r.opCommit(r.begin("/m/f", dfs.WriteThrough), "newer", ""))
 	}
 
 	for name, c := range map[string]struct {
@@ -238,8 +234,8 @@ func TestLatePersist(t *testing.T) {
 				if got, _ := r.stored("f"); got != c.want {
 					t.Errorf("the store has %q at the path, want %q", got, c.want)
 				}
-				if _, there := r.stored(sent[0].Staged); there {
-					t.Errorf("%s is left", sent[0].Staged)
+				if r.prepared.Len() != 0 {
+					t.Error("the prepared write is left")
 				}
 			})
 		})
@@ -247,7 +243,7 @@ func TestLatePersist(t *testing.T) {
 }
 
 // TestPublishOnce checks that a duplicate persist result has no effect, and that the file is
-// written again if the temporary object that a result names does not exist.
+// written again if a result names no prepared write.
 func TestPublishOnce(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
@@ -259,7 +255,7 @@ func TestPublishOnce(t *testing.T) {
 		r.sleep(3 * time.Second)
 		again := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
 		if s := r.must(opStat("/m/f")).Status; len(again) != 1 || dfs.PersistState(s.Persist) != dfs.ToBePersisted {
-			t.Fatalf("after a result without a staged object: commands %v, status %v", again, s)
+			t.Fatalf("after a result without a prepared write: commands %v, status %v", again, s)
 		}
 
 		for range 2 {
@@ -270,33 +266,11 @@ func TestPublishOnce(t *testing.T) {
 		if set := r.commands("w1", lease, proto.WorkerCommand_SET_PERSISTED); len(set) != 1 {
 			t.Errorf("commands after a duplicate result: %v", set)
 		}
-		if _, there := r.stored(c.Staged); there {
-			t.Error("the duplicate's staged object remains")
+		if r.prepared.Len() != 0 {
+			t.Error("the duplicate's prepared write remains")
 		}
 		if got, _ := r.stored("f"); got != "data" {
 			t.Errorf("the store has %q", got)
-		}
-	})
-}
-
-// TestPersistResultIsChecked checks that a worker's persist result cannot make the leader rename an
-// arbitrary under-store object in place of the temporary one.
-func TestPersistResultIsChecked(t *testing.T) {
-	onVirtualTime(t, func(r *rig) {
-		r.must(opMount("/m", "mem://a", false))
-		lease := r.registerWorker("w1", nil)
-		r.writeAsync("/m/f", "w1", 4)
-		r.sleep(time.Second)
-		c := r.commands("w1", lease, proto.WorkerCommand_PERSIST)[0]
-		_, _ = r.store("precious", "another's")
-		c.Staged = "precious"
-		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: persistResult(c, nil)})
-		r.sleep(500 * time.Millisecond)
-		if got, _ := r.stored("precious"); got != "another's" {
-			t.Errorf("the unrelated object now holds %q", got)
-		}
-		if s := r.must(opStat("/m/f")).Status; dfs.PersistState(s.Persist) == dfs.Persisted {
-			t.Error("the file counts as persisted")
 		}
 	})
 }

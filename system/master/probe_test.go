@@ -33,7 +33,7 @@ type failingWriter struct {
 	kind dfs.Kind
 }
 
-func (w failingWriter) Commit(context.Context) (ufs.Entry, error) {
+func (w failingWriter) Commit(context.Context, ufs.CommitOptions) (ufs.Entry, error) {
 	return ufs.Entry{}, dfs.Errorf(w.kind, "commit", "", "the store's own words")
 }
 

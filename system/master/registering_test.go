@@ -146,7 +146,7 @@ func TestReconcileStates(t *testing.T) {
 			op := opCreate(p, w)
 			op.GetCreateFile().Overwrite = true
 			s := r.must(op).Status
-			return r.must(opComplete(s, w, 4, "", "")).Status
+			return r.must(opComplete(s, w, 4, "")).Status
 		}
 
 		replaced := put("/replaced", dfs.WriteMustCache)

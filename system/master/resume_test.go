@@ -84,7 +84,7 @@ func TestUnregisteredWorkerIsAwaited(t *testing.T) {
 		for step, want := range []bool{true, false, true, false} {
 			if step == 2 {
 				r.must(
-					opComplete(r.must(opCreate("/f", dfs.WriteMustCache)).Status, dfs.WriteMustCache, 1, "", "unheard"))
+					opComplete(r.must(opCreate("/f", dfs.WriteMustCache)).Status, dfs.WriteMustCache, 1, "unheard"))
 			}
 
 			r.sleep(DefaultWorkerLostAfter * 2 / 3)

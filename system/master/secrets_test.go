@@ -13,7 +13,7 @@ func TestRepliesHideXattrs(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMkdir("/d"))
 		r.must(opMode("/d", 0o777, false))
-		r.must(opComplete(r.must(opCreate("/d/f", dfs.WriteMustCache)).Status, dfs.WriteMustCache, 0, "", ""))
+		r.must(opComplete(r.must(opCreate("/d/f", dfs.WriteMustCache)).Status, dfs.WriteMustCache, 0, ""))
 
 		r.must(&proto.Operation{
 			Kind: &proto.Operation_SetXattr{

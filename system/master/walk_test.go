@@ -175,7 +175,7 @@ func TestWalkAgainstModel(t *testing.T) {
 				modes[p] = 0o755
 			} else {
 				s := r.must(opCreate(p, dfs.WriteMustCache)).Status
-				r.must(opComplete(s, dfs.WriteMustCache, 0, "", ""))
+				r.must(opComplete(s, dfs.WriteMustCache, 0, ""))
 				modes[p] = 0o646
 			}
 

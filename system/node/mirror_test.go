@@ -198,7 +198,7 @@ func (m *mirror) diffUnderStore() (difference string) {
 
 	err := filepath.WalkDir(m.under, func(path string, d fs.DirEntry, err error) error {
 		rel, _ := filepath.Rel(m.under, path)
-		if ufs.IsStaged(filepath.ToSlash(rel)) {
+		if ufs.IsTemporary(filepath.Base(rel)) {
 			// Ignore the temporary file of an upload that the restart interrupted.
 			return err
 		}

@@ -33,7 +33,7 @@ func framed(wire []byte, size int) mem.BufferSlice {
 func TestCodecIsProtobuf(t *testing.T) {
 	for _, n := range []int{0, 1, copyBelowBytes - 1, copyBelowBytes, 64 << 10, 64<<10 + 1, 1 << 20, 1<<20 + 1} {
 		want := &pb.WriteRequest{
-			Header: &pb.WriteHeader{File: &pb.FileRef{Inode: 9, UfsPath: "a/b"}, Mode: 0o600},
+			Header: &pb.WriteHeader{File: &pb.FileRef{Inode: 9, UfsPath: "a/b"}, ToUfs: true},
 			Offset: 1 << 40, Cache: true, Crc32C: 0xffffffff, Last: true, Data: pattern(n),
 		}
 		out, err := pageCodec{}.Marshal(want)

@@ -56,9 +56,9 @@ func TestTokenCoversEveryField(t *testing.T) {
 // TestTokenLifetime checks that tokens expire, and that only their holder can renew them.
 func TestTokenLifetime(t *testing.T) {
 	read := exampleRef()
-	write := &proto.WriteHeader{File: exampleRef(), Owner: "alice", ToUfs: true, Exclusive: true}
+	write := &proto.WriteHeader{File: exampleRef(), ToUfs: true}
 	signer := keyring.Signer(alice, now)
-	read.Token, write.File.Token = signer.Read(read), signer.Write(write, false)
+	read.Token, write.File.Token = signer.Read(read), signer.Write(write)
 	for _, c := range []struct {
 		request  any
 		header   *proto.WriteHeader
@@ -78,7 +78,7 @@ func TestTokenLifetime(t *testing.T) {
 
 		renew := func(p *Principal) []byte {
 			if c.header != nil {
-				return keyring.Signer(p, later).RenewWrite(c.header, false)
+				return keyring.Signer(p, later).RenewWrite(c.header)
 			}
 			return keyring.Signer(p, later).RenewRead(c.ref)
 		}
@@ -119,6 +119,10 @@ func TestEveryDataRequestNeedsTokens(t *testing.T) {
 			t.Fatal(err)
 		}
 		m := kind.New()
+		if _, ok := m.Interface().(*proto.CommitRequest); ok {
+			continue // Only masters may send it.
+		}
+
 		want := fill(m)
 		if got, err := len(FileRefs(m.Interface())), keyring.Check(alice, now, m.Interface()); got != want ||
 			(err == nil) != (want == 0) {

@@ -351,12 +351,11 @@ func TestPersisterBounds(t *testing.T) {
 		return nil, dfs.Errorf(dfs.Unavailable, "mounts", "", "no master")
 	}, w.log)
 	p := newPersister(w)
-	staged := ufs.Staged("1")
 	for i := range maxPersistQueue + 5 {
-		p.start(&proto.WorkerCommand{Inode: uint64(i + 1), Version: 1, Staged: staged})
+		p.start(&proto.WorkerCommand{Inode: uint64(i + 1), Version: 1})
 		// A duplicate command is ignored if the first was queued, and rejected if the first was
 		// rejected.
-		p.start(&proto.WorkerCommand{Inode: uint64(i + 1), Version: 1, Staged: staged})
+		p.start(&proto.WorkerCommand{Inode: uint64(i + 1), Version: 1})
 	}
 
 	refused := p.takeResults(100)
@@ -387,7 +386,7 @@ func TestPersisterBounds(t *testing.T) {
 	}
 
 	for i := range maxPendingResults + 7 {
-		p.report(&proto.WorkerCommand{Inode: uint64(i + 1)}, nil)
+		p.report(&proto.WorkerCommand{Inode: uint64(i + 1)}, 1, nil)
 	}
 
 	all := p.takeResults(2 * maxPendingResults)

@@ -17,13 +17,20 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// staged is the staging path used in PERSIST commands.
-var staged = ufs.Staged("1")
+// commitResult commits the write that the i-th persist result names, and returns the object.
+func (f *fixture) commitResult(i int) []byte {
+	f.Helper()
+	res := f.masters[0].result(i)
+	f.client.Commit(&proto.FileRef{
+		Inode: res.Inode, Version: res.Version, MountId: res.MountId, UfsPath: res.UfsPath, Length: res.Length,
+	}, res.Prepared.GetId())
+	return ufstest.Get(f.Context(), f.T, f.under, res.UfsPath, 0, 1<<40)
+}
 
 func persistCommand(r *proto.FileRef) *proto.WorkerCommand {
 	return &proto.WorkerCommand{
 		Action: proto.WorkerCommand_PERSIST, Inode: r.Inode, Version: r.Version, MountId: r.MountId,
-		UfsPath: r.UfsPath, Length: r.Length, BlockSize: r.BlockSize, Staged: staged,
+		UfsPath: r.UfsPath, Length: r.Length, BlockSize: r.BlockSize,
 	}
 }
 
@@ -53,11 +60,11 @@ func (w failingWriter) Write(p []byte) (int, error) {
 	return w.Writer.Write(p)
 }
 
-func (w failingWriter) Commit(ctx context.Context) (ufs.Entry, error) {
-	if w.step == "commit" {
-		return ufs.Entry{}, dfs.Errorf(dfs.UnderStore, "commit", "", "down")
+func (w failingWriter) Prepare(ctx context.Context) (string, error) {
+	if w.step == "prepare" {
+		return "", dfs.Errorf(dfs.UnderStore, "prepare", "", "down")
 	}
-	return w.Writer.Commit(ctx)
+	return w.Writer.Prepare(ctx)
 }
 
 // TestPersistFailures checks that each failure is reported to the master with its kind, leaves
@@ -72,11 +79,11 @@ func TestPersistFailures(t *testing.T) {
 	}{
 		{"create", "create", nil, nil, dfs.PermissionDenied},
 		{"write", "write", nil, nil, dfs.NoSpace},
-		{"commit", "commit", nil, nil, dfs.UnderStore},
+		{"prepare", "prepare", nil, nil, dfs.UnderStore},
 		{"no such mount", "", func(c *proto.WorkerCommand) { c.MountId = 9 }, nil, dfs.NotFound},
 		{"no block size", "", func(c *proto.WorkerCommand) { c.BlockSize = 0 }, nil, dfs.InvalidArgument},
 		{"path outside the under store", "", func(c *proto.WorkerCommand) {
-			c.Staged = "../x"
+			c.UfsPath = "../x"
 		}, nil, dfs.InvalidArgument},
 		{"missing blocks", "", func(c *proto.WorkerCommand) { c.Length += 2 * mib }, nil, dfs.DataLost},
 		{"remote worker is down", "", func(c *proto.WorkerCommand) { c.Length += 2 * mib },
@@ -119,7 +126,7 @@ func TestPersistFailures(t *testing.T) {
 
 			m.enqueue(c)
 			f.wait("the result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 1 })
-			if e := m.result(0).Error; e == nil || dfs.Kind(e.Kind) != test.kind || m.result(0).Staged != c.Staged {
+			if e := m.result(0).Error; e == nil || dfs.Kind(e.Kind) != test.kind || m.result(0).Prepared != nil {
 				t.Errorf("got %v, want %v", m.result(0), test.kind)
 			}
 
@@ -136,7 +143,7 @@ func TestPersistFailures(t *testing.T) {
 
 			m.enqueue(persistCommand(r))
 			f.wait("the second result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 2 })
-			if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); m.result(1).Error != nil ||
+			if got := f.commitResult(1); m.result(1).Error != nil ||
 				!bytes.Equal(got, content(1, r.Length)) {
 				t.Errorf("second command: %v, %d bytes", m.result(1), len(got))
 			}
@@ -169,7 +176,7 @@ func TestPersistContinuesBlockRemotely(t *testing.T) {
 	m := f.masters[0]
 	m.enqueue(persistCommand(r))
 	f.wait("the result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 1 })
-	if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); m.result(0).Error != nil ||
+	if got := f.commitResult(0); m.result(0).Error != nil ||
 		!bytes.Equal(got, want) {
 		t.Errorf("%v: the object has %d bytes, which differ from the file's", m.result(0), len(got))
 	}

@@ -391,15 +391,10 @@ func TestFileLifecycle(t *testing.T) {
 	f.wait("the blocks' report", holds(3, true))
 	m.enqueue(&proto.WorkerCommand{
 		Action: proto.WorkerCommand_PERSIST, Inode: 1, Version: 1, MountId: 1, UfsPath: r.UfsPath, Length: r.Length,
-		BlockSize: r.BlockSize, Mode: 0o640, Staged: staged,
+		BlockSize: r.BlockSize,
 	})
 	f.wait("the persist result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 1 })
-	e, err := f.under.Stat(t.Context(), staged)
-	if err != nil || m.result(0).Error != nil || m.result(0).Staged != staged || e.Mode != 0o640 {
-		t.Errorf("result %v; under store %+v, %v", m.result(0), e, err)
-	}
-
-	if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); !bytes.Equal(got, content(1, r.Length)) {
+	if got := f.commitResult(0); !bytes.Equal(got, content(1, r.Length)) {
 		t.Error("the persisted content differs")
 	}
 
@@ -513,7 +508,7 @@ func TestPersistRemoteBlocks(t *testing.T) {
 	r := ref(4, 6*mib)
 	command := &proto.WorkerCommand{
 		Action: proto.WorkerCommand_PERSIST, Inode: 4, Version: 1, MountId: 1, UfsPath: r.UfsPath, Length: r.Length,
-		BlockSize: r.BlockSize, Staged: staged,
+		BlockSize: r.BlockSize,
 	}
 	f.write(r, 2*mib, 4*mib)
 	m.enqueue(command)
@@ -521,7 +516,7 @@ func TestPersistRemoteBlocks(t *testing.T) {
 	if e := m.result(0).Error; e == nil || dfs.Kind(e.Kind) != dfs.DataLost {
 		t.Errorf("without other workers: %v", m.result(0))
 	}
-	if _, err := f.under.Stat(t.Context(), staged); !dfs.IsKind(err, dfs.NotFound) {
+	if _, err := f.under.Stat(t.Context(), r.UfsPath); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a failed persist left something: %v", err)
 	}
 
@@ -539,7 +534,7 @@ func TestPersistRemoteBlocks(t *testing.T) {
 	f.wait("the second registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.lease == 2 })
 	m.enqueue(command)
 	f.wait("the result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 2 })
-	if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); m.result(1).Error != nil ||
+	if got := f.commitResult(1); m.result(1).Error != nil ||
 		!bytes.Equal(got, content(4, r.Length)) {
 		t.Errorf("%v, %d bytes", m.result(1), len(got))
 	}

@@ -229,19 +229,18 @@ func TestUserAgainstWorkers(t *testing.T) {
 		w, err := mallory.Create(ctx, "/tmp/own")
 		f.ok(err)
 		s := w.Status()
-		own := &pb.WriteHeader{
-			File: refOf(s), ToUfs: true, Exclusive: true, Mode: s.Mode, Owner: s.Owner, Group: s.Group,
-		}
+		own := &pb.WriteHeader{File: refOf(s), ToUfs: true}
 		for what, header := range map[string]*pb.WriteHeader{
-			"an object with a read token":   {File: public, ToUfs: true},
-			"the cache with a read token":   {File: public},
-			"another path":                  changed(own, func(h *pb.WriteHeader) { h.File.UfsPath = "public" }),
-			"a setuid file of root":         changed(own, func(h *pb.WriteHeader) { h.Mode, h.Owner = 0o4755, "root" }),
-			"over another program's object": changed(own, func(h *pb.WriteHeader) { h.Exclusive = false }),
+			"an object with a read token": {File: public, ToUfs: true},
+			"the cache with a read token": {File: public},
+			"another path":                changed(own, func(h *pb.WriteHeader) { h.File.UfsPath = "public" }),
 		} {
 			f.refused("write "+what, "Data/Write", func() error { return f.write(worker, header, nil) })
 		}
 
+		f.refused("commit a write", "Data/Commit", func() error {
+			return failure(worker.Commit(ctx, &pb.CommitRequest{File: own.File}))
+		})
 		f.refused("copy from a secret file", "Data/Write", func() error {
 			return f.write(worker, own, &pb.SourceRange{File: secret, Length: secret.Length})
 		})

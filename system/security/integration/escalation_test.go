@@ -44,11 +44,13 @@ func TestClaimedObjects(t *testing.T) {
 	f.ok(os.WriteFile(filepath.Join(f.dir, "under/tmp/theirs"), []byte("secret"), 0o600))
 
 	for _, path := range []string{"/tmp/theirs", "/elsewhere"} {
-		f.refused("complete with the path "+path, "complete_file", func() error {
-			return failure(mutate(&pb.Operation{Kind: &pb.Operation_CompleteFile{CompleteFile: &pb.CompleteFile{
-				Inode: created.Status.Id, Version: created.Status.Version, Length: 6, Path: path,
-			}}}))
-		})
+		for _, claim := range []*pb.PreparedWrite{nil, {Worker: "any", Id: 1, Fingerprint: "guessed"}} {
+			if _, err := mutate(&pb.Operation{Kind: &pb.Operation_CompleteFile{CompleteFile: &pb.CompleteFile{
+				Inode: created.Status.Id, Version: created.Status.Version, Length: 6, Path: path, Prepared: claim,
+			}}}); err == nil {
+				t.Errorf("completed with the path %s and the claim %v", path, claim)
+			}
+		}
 	}
 
 	f.ok(f.root.WriteFile(f.ctx, "/tmp/private", []byte("secret"), client.WithMode(0o600)))
@@ -64,15 +66,14 @@ func TestClaimedObjects(t *testing.T) {
 	f.ok(err)
 	f.ok(mallory.Rename(f.ctx, "/tmp/old", "/tmp/new"))
 	s := w.Status()
-	header := &pb.WriteHeader{
-		File: refOf(s), ToUfs: true, Exclusive: true, Mode: s.Mode, Owner: s.Owner, Group: s.Group,
+	header := &pb.WriteHeader{File: refOf(s), ToUfs: true}
+	f.ok(f.root.WriteFile(f.ctx, "/tmp/old", []byte("root's"), client.WithMode(0o600)))
+	f.ok(f.write(worker, header, nil)) // The token names the old path, but gives no power over it.
+	if got, err := os.ReadFile(filepath.Join(f.dir, "under/tmp/old")); string(got) != "root's" {
+		t.Errorf("the old path has %q (%v)", got, err)
 	}
-	renewed, err := f.execute(master, &pb.OperationBatch{},
-		&pb.Operation{Kind: &pb.Operation_RenewTokens{RenewTokens: &pb.RenewTokens{Write: header}}})
-	f.ok(err)
-	header.File.Token = renewed.Tokens[0]
-	f.refused("write to the old path", "Data/Write", func() error { return f.write(worker, header, nil) })
-	f.ok(failure(w.Write([]byte("data")))) // The original token is still valid, so an honest write works.
+
+	f.ok(failure(w.Write([]byte("data"))))
 	f.ok(w.Close())
 }
 

@@ -126,6 +126,25 @@ func (c Client) Upload(
 	return response, rpc.FromStatus(err)
 }
 
+// Commit commits a prepared write of f without a condition and with the mode 0640, as a leader
+// would, and returns its fingerprint.
+func (c Client) Commit(f *proto.FileRef, prepared uint64) string {
+	c.Helper()
+	ctx, cancel := context.WithTimeout(c.Context(), 10*time.Second)
+	defer cancel()
+
+	q := &proto.CommitRequest{Prepared: prepared, File: f, Mode: 0o640, TimeoutNs: int64(10 * time.Second)}
+	for {
+		response, err := c.Stub.Commit(ctx, q)
+		if err != nil || response.Error != nil {
+			c.Fatalf("commit %s: %v, %v", f.UfsPath, response, err)
+		} else if response.Committed != nil {
+			return response.Committed.Fingerprint
+		}
+		q.Ticket = response.Ticket
+	}
+}
+
 // Chunk returns a write message that caches data at offset.
 func Chunk(offset int64, data []byte) *proto.WriteRequest {
 	return &proto.WriteRequest{Offset: offset, Cache: true, Crc32C: crc32.Checksum(data, Table), Data: data}

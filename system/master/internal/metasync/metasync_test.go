@@ -100,11 +100,11 @@ func (r *fixture) must(err error) {
 
 func (r *fixture) put(path, content string) {
 	r.t.Helper()
-	w, err := r.store.Create(ctx, path, ufs.CreateOptions{Mode: 0o644})
+	w, err := r.store.Create(ctx, path, ufs.CreateOptions{})
 	r.must(err)
 	_, err = io.WriteString(w, content)
 	r.must(err)
-	_, err = w.Commit(ctx)
+	_, err = w.Commit(ctx, ufs.CommitOptions{Mode: 0o644})
 	r.must(err)
 }
 
@@ -136,7 +136,12 @@ func (r *fixture) create(p dfs.Path, w dfs.WriteType) {
 	out, err := r.e.Create(ctx, root, p, &proto.CreateFile{WriteType: proto.WriteType(w), Recursive: true})
 	r.must(err)
 	id, version, _ := out.Proposal.Result()
-	out, err = r.e.Complete(ctx, root, &proto.CompleteFile{Inode: uint64(id), Version: version}, nil)
+	completing := root
+	if w != dfs.WriteMustCache && w != dfs.WriteAsyncThrough {
+		completing.Stored = &ufs.Entry{}
+	}
+
+	out, err = r.e.Complete(ctx, completing, &proto.CompleteFile{Inode: uint64(id), Version: version}, nil)
 	r.must(err)
 	r.must(out.Proposal.Wait(ctx))
 }
@@ -225,9 +230,9 @@ func (r *fixture) mutateStore(rng *rand.Rand) { r.mutateStoreAt(rng, randomName(
 func (r *fixture) mutateStoreAt(rng *rand.Rand, path string) {
 	switch rng.IntN(5) {
 	case 0, 1:
-		if w, err := r.store.Create(ctx, path, ufs.CreateOptions{Mode: 0o644}); err == nil {
+		if w, err := r.store.Create(ctx, path, ufs.CreateOptions{}); err == nil {
 			_, _ = io.WriteString(w, strings.Repeat("x", rng.IntN(9)))
-			_, _ = w.Commit(ctx) // fails if the path is a directory
+			_, _ = w.Commit(ctx, ufs.CommitOptions{Mode: 0o644}) // fails if the path is a directory
 			w.Abort()
 		}
 	case 2:
@@ -238,8 +243,8 @@ func (r *fixture) mutateStoreAt(rng *rand.Rand, path string) {
 		r.removeTree(path)
 		if rng.IntN(2) == 0 {
 			_ = r.store.Mkdir(ctx, ufs.Join(path, "t"), ufs.Attributes{Mode: 0o755})
-		} else if w, err := r.store.Create(ctx, path, ufs.CreateOptions{Mode: 0o644}); err == nil {
-			_, _ = w.Commit(ctx)
+		} else if w, err := r.store.Create(ctx, path, ufs.CreateOptions{}); err == nil {
+			_, _ = w.Commit(ctx, ufs.CommitOptions{Mode: 0o644})
 			w.Abort()
 		}
 	}

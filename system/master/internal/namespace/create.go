@@ -3,6 +3,7 @@ package namespace
 import (
 	"cmp"
 	"context"
+	"strings"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -195,7 +196,7 @@ func checkWritable(mounts *mounttable.Table, op string, p dfs.Path, w dfs.WriteT
 
 // checkName rejects names that are reserved for temporary objects in under stores.
 func checkName(op string, p dfs.Path, rel string) error {
-	if _, name := ufs.Split(rel); ufs.IsTemporary(name) {
+	if _, name := ufs.Split(rel); strings.HasPrefix(name, ufs.TempPrefix) {
 		return dfs.Errorf(dfs.InvalidArgument, op, string(p), "names that begin with %q are reserved: choose another",
 			ufs.TempPrefix)
 	}

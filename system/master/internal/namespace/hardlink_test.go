@@ -105,7 +105,7 @@ func TestLinkPermissions(t *testing.T) {
 		{"ann", "/m/f", "/open/x", dfs.CrossMount},
 		{"ann", "/m/f", "/stored/x", dfs.CrossMount},
 		{"ann", "/stored/f", "/stored/x", dfs.ReadOnly},
-		{"ann", "/m/f", dfs.Path("/m/" + ufs.Staged("x")), dfs.InvalidArgument},
+		{"ann", "/m/f", dfs.Path("/m/" + ufs.TempPrefix + "x"), dfs.InvalidArgument},
 	} {
 		before := dump(t, l.tee.StateMachine)
 		out, err := l.e.Link(background, as(c.user), c.from, c.to)

@@ -241,7 +241,7 @@ var nameOps = []nameOp{
 		if err != nil {
 			return out, err
 		}
-		return b.e.Complete(background, r, &proto.CompleteFile{
+		return b.e.Complete(background, committed(b.e, r, out.Inode.ID, ""), &proto.CompleteFile{
 			Inode: uint64(out.Inode.ID), Version: out.Inode.LastVersion, Length: 7, Path: string(p),
 		}, nil)
 	}), ownerOnly},

@@ -522,7 +522,7 @@ func (tr *trial) endWrite(user string, session int) {
 	tr.mutate(fmt.Sprintf("complete node %d v%d", b.node.id, b.version), user, session, want, func(
 		r Request,
 	) (Outcome, error) {
-		return tr.e.Complete(background, r,
+		return tr.e.Complete(background, committed(tr.e, r, tr.inodes[b.node.id], ""),
 			&proto.CompleteFile{Inode: uint64(tr.inodes[b.node.id]), Version: b.version, Length: length}, nil)
 	}, nil)
 }

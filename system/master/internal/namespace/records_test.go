@@ -24,7 +24,7 @@ func TestRecordsRoundTrip(t *testing.T) {
 			name[i] = byte(r.Uint32())
 		}
 
-		l := location{dfs.InodeID(number()), string(name)}
+		l := location{dfs.InodeID(max(number(), 1)), string(name)}
 		if got, err := decodeLocation(l.encode()); err != nil || got != l {
 			t.Fatalf("%+v decoded as %+v, %v", l, got, err)
 		}

@@ -1,6 +1,7 @@
 package namespace
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"math"
@@ -39,9 +40,19 @@ func (l *leader) create(t *testing.T, r Request, p dfs.Path, w dfs.WriteType) *i
 
 func (l *leader) complete(t *testing.T, r Request, n *inodestore.Inode) *inodestore.Inode {
 	t.Helper()
-	out, err := l.e.Complete(background, r,
-		&proto.CompleteFile{Inode: uint64(n.ID), Version: n.LastVersion, Fingerprint: "f"}, nil)
+	out, err := l.e.Complete(background, committed(l.e, r, n.ID, "f"),
+		&proto.CompleteFile{Inode: uint64(n.ID), Version: n.LastVersion}, nil)
 	return done(t, out, err)
+}
+
+// committed returns r as it is after the commit of the file id, if that file is written through.
+func committed(e *Evaluator, r Request, id dfs.InodeID, fingerprint string) Request {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if open, _, _ := openWriteOf(e.view.record, id); persistAfter(open.writeType) == dfs.Persisted {
+		r.Stored = &ufs.Entry{Fingerprint: fingerprint}
+	}
+	return r
 }
 
 func (l *leader) mkdir(t *testing.T, p dfs.Path) *inodestore.Inode {
@@ -588,7 +599,8 @@ func TestApplyEmptyGroup(t *testing.T) {
 // round-trip.
 func FuzzDecodeRecords(f *testing.F) {
 	f.Add(location{7, "name"}.encode())
-	f.Add(openWrite{location{7, "name"}, 2, 9, dfs.WriteThrough}.encode())
+	f.Add(openWrite{location{7, "name"}, 2, 9, dfs.WriteThrough, nil}.encode())
+	f.Add(openWrite{version: 1, atomic: &proto.CreateFile{Path: "/a/b", Atomic: true}}.encode())
 	f.Add(appendResults(nil, &sessionResults{session: 1, ackedBelow: 3, results: []result{{1, 2, 3, -4}}}))
 
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -599,7 +611,7 @@ func FuzzDecodeRecords(f *testing.F) {
 		}
 
 		if w, err := decodeOpenWrite(b); err == nil {
-			if again, err := decodeOpenWrite(w.encode()); err != nil || again != w {
+			if again, err := decodeOpenWrite(w.encode()); err != nil || !bytes.Equal(again.encode(), w.encode()) {
 				t.Errorf("open write %+v became %+v, %v", w, again, err)
 			}
 		}

@@ -149,7 +149,7 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 			_, _ = l.e.Link(ctx, own, p, path())
 			_, err = l.e.Abandon(ctx, own, &proto.AbandonFile{Inode: uint64(id), Version: v})
 		default:
-			_, err = l.e.Complete(ctx, own,
+			_, err = l.e.Complete(ctx, committed(l.e, own, id, ""),
 				&proto.CompleteFile{Inode: uint64(id), Version: v, Length: int64(rng.IntN(100))}, nil)
 		}
 	case 4:

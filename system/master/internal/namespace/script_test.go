@@ -186,7 +186,6 @@ func (s *script) run(verb string, args []string, opts map[string]string) (string
 		"change-mount": s.changeMount, "sync": s.sync,
 		"persisted": s.persisted, "persist": s.persist, "tables": s.tables, "find": s.find,
 		"writes": s.writes, "queue": s.queue,
-		"needs-store": s.needsStore, "check-old-path": s.checkOldPath,
 	}[verb]; ok {
 		return f(p, args, opts)
 	}
@@ -274,9 +273,10 @@ func (s *script) create(p dfs.Path, args []string, opts map[string]string) (stri
 func (s *script) complete(_ dfs.Path, _ []string, opts map[string]string) (string, error) {
 	op := &proto.CompleteFile{
 		Inode: uint64(number(opts, "inode")), Version: uint32(number(opts, "version")), Length: number(opts, "length"),
-		Fingerprint: opts["fingerprint"], Path: opts["path"],
+		Path: opts["path"],
 	}
-	_, err := s.wait(s.e.Complete(s.ctx(), s.request(), op, nil))
+	r := committed(s.e, s.request(), dfs.InodeID(op.Inode), opts["fingerprint"])
+	_, err := s.wait(s.e.Complete(s.ctx(), r, op, nil))
 	return "", err
 }
 
@@ -293,9 +293,8 @@ func (s *script) put(p dfs.Path, args []string, opts map[string]string) (string,
 		return "", err
 	}
 	id, version, _ := out.Proposal.Result()
-	_, err = s.wait(s.e.Complete(s.ctx(), s.request(),
-		&proto.CompleteFile{Inode: uint64(id), Version: version, Length: number(opts, "length"),
-			Fingerprint: opts["fingerprint"]}, nil))
+	_, err = s.wait(s.e.Complete(s.ctx(), committed(s.e, s.request(), id, opts["fingerprint"]),
+		&proto.CompleteFile{Inode: uint64(id), Version: version, Length: number(opts, "length")}, nil))
 	return "", err
 }
 
@@ -584,18 +583,6 @@ func (s *script) queue(_ dfs.Path, _ []string, opts map[string]string) (string, 
 		out = []string{"none"}
 	}
 	return strings.Join(out, ", "), err
-}
-
-func (s *script) needsStore(_ dfs.Path, _ []string, opts map[string]string) (string, error) {
-	return fmt.Sprint(s.e.NeedsStore(dfs.InodeID(number(opts, "inode")), uint32(number(opts, "version")))), nil
-}
-
-// checkOldPath checks whether a writer may claim the object that it wrote at its file's former
-// path.
-func (s *script) checkOldPath(p dfs.Path, _ []string, _ map[string]string) (string, error) {
-	return "", s.e.CheckOldPath(Request{
-		Identity: dfs.Identity{User: s.user, Groups: []string{s.user}}, Superuser: "root",
-	}, p, "complete")
 }
 
 func (s *script) due() (string, error) {

@@ -186,7 +186,6 @@ func TestBrokenDisk(t *testing.T) {
 			_, err := l.e.CheckSetAttribute(asRoot, "/d", &proto.SetAttribute{})
 			return err
 		},
-		"check old path":    func() error { return l.e.CheckOldPath(asRoot, "/m/x", "complete") },
 		"path":              func() error { _, _, err := l.tee.PathOf(n.ID); return err },
 		"queue":             func() error { _, err := l.tee.PersistQueue(0, 5); return err },
 		"due":               func() error { _, _, err := l.tee.DueTTLs(time.Now(), nil, 5); return err },

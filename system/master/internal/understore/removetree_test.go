@@ -27,9 +27,9 @@ type growingStore struct {
 func (l *growingStore) Remove(ctx context.Context, path string) error {
 	if path == "d" && l.late > 0 {
 		l.late--
-		w, err := l.Create(ctx, fmt.Sprintf("d/late%d", l.late), ufs.CreateOptions{Mode: 0o644})
+		w, err := l.Create(ctx, fmt.Sprintf("d/late%d", l.late), ufs.CreateOptions{})
 		if err == nil {
-			_, err = w.Commit(ctx)
+			_, err = w.Commit(ctx, ufs.CommitOptions{Mode: 0o644})
 		}
 		if err != nil {
 			return err
@@ -109,9 +109,9 @@ func someTree(t *testing.T, h host.Host) *mem.Store {
 	}
 
 	for _, p := range []string{"t/1", "t/a/2", "t/a/deep/er/3", "tt/4", "z"} {
-		w, err := s.Create(context.Background(), p, ufs.CreateOptions{Mode: 0o644})
+		w, err := s.Create(context.Background(), p, ufs.CreateOptions{})
 		if err == nil {
-			_, err = w.Commit(context.Background())
+			_, err = w.Commit(context.Background(), ufs.CommitOptions{Mode: 0o644})
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -222,10 +222,10 @@ func TestRemoveTreeGivesUp(t *testing.T) {
 	h := host.NewReal()
 	ctx := context.Background()
 	s := &refusing{Store: mem.New(h), op: "remove", path: "d", kind: dfs.NotEmpty}
-	w, err := s.Create(ctx, "d/f", ufs.CreateOptions{Mode: 0o644})
+	w, err := s.Create(ctx, "d/f", ufs.CreateOptions{})
 	if err == nil {
 		_, _ = io.WriteString(w, "x")
-		_, err = w.Commit(ctx)
+		_, err = w.Commit(ctx, ufs.CommitOptions{Mode: 0o644})
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -55,9 +55,9 @@ func benchmarkRead(b *testing.B, size int64) {
 	ref := file(7, size)
 	ref.Persisted = true
 	ref.BlockSize = 64 * mib
-	w, _ := under.Create(b.Context(), ref.UfsPath, ufs.CreateOptions{Mode: 0o644})
+	w, _ := under.Create(b.Context(), ref.UfsPath, ufs.CreateOptions{})
 	_, _ = w.Write(make([]byte, size))
-	_, _ = w.Commit(b.Context())
+	_, _ = w.Commit(b.Context(), ufs.CommitOptions{Mode: 0o644})
 	stub := proto.NewDataClient(conn)
 	b.SetBytes(size)
 

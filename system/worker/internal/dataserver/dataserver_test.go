@@ -97,22 +97,27 @@ func TestWriteRead(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			ref := file(uint64(i+1), int64(len(content)))
 			header := &proto.WriteHeader{
-				File: ref, ToUfs: test.toUfs, WriteType: proto.WriteType(test.writeType), Mode: 0o640,
+				File: ref, ToUfs: test.toUfs, WriteType: proto.WriteType(test.writeType),
 			}
 			response, err := c.upload(header, content, 700_000, true, func(m *proto.WriteRequest) {
 				m.Cache = test.cache
 			})
 			if err != nil || response.Length != int64(len(content)) || (len(response.Blocks) == 3) != test.cache ||
-				(response.Fingerprint != "") != header.ToUfs {
+				(response.Prepared != 0) != header.ToUfs {
 				t.Fatalf("response %v, %v", response, err)
 			}
 
 			if header.ToUfs {
+				if _, err := c.ufs.Stat(t.Context(), ref.UfsPath); !dfs.IsKind(err, dfs.NotFound) {
+					t.Errorf("before the commit: %v", err)
+				}
+
+				fingerprint := c.client.Commit(ref, response.Prepared)
 				e, err := c.ufs.Stat(t.Context(), ref.UfsPath)
-				if err != nil || e.Mode != 0o640 || e.Fingerprint != response.Fingerprint {
+				if err != nil || e.Mode != 0o640 || e.Fingerprint != fingerprint {
 					t.Errorf("in the under store: %+v, %v", e, err)
 				}
-				ref.Persisted, ref.Fingerprint = true, response.Fingerprint
+				ref.Persisted, ref.Fingerprint = true, fingerprint
 			}
 
 			// Only the first read shows whether the write was cached, because that read fills the

@@ -20,8 +20,10 @@ func TestDecommissioning(t *testing.T) {
 	content := random(2 * mib)
 	under := make(chan error)
 	begun := make(chan struct{})
+	var response *proto.WriteResponse
 	go func() {
-		_, err := c.upload(&proto.WriteHeader{File: file(1, 2*mib), ToUfs: true}, content, mib, true, func(
+		var err error
+		response, err = c.upload(&proto.WriteHeader{File: file(1, 2*mib), ToUfs: true}, content, mib, true, func(
 			m *proto.WriteRequest,
 		) {
 			if m.Offset == mib {
@@ -44,6 +46,11 @@ func TestDecommissioning(t *testing.T) {
 		t.Errorf("the write in progress: %v", rpc.FromStatus(err))
 	}
 
+	if c.server.WritesStopped() {
+		t.Error("WritesStopped before the commit")
+	}
+
+	c.client.Commit(file(1, 2*mib), response.GetPrepared())
 	workertest.WaitFor(t, "the write to release its slot", c.server.WritesStopped)
 	if _, err := c.upload(&proto.WriteHeader{File: file(2, mib), ToUfs: true}, random(mib), mib, true,
 		nil); !dfs.IsKind(err, dfs.ResourceExhausted) {

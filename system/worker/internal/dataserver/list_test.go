@@ -15,12 +15,12 @@ import (
 // put writes a file directly to the under store.
 func (c *cluster) put(path string, content []byte) {
 	c.Helper()
-	w, err := c.ufs.Create(c.Context(), path, ufs.CreateOptions{Mode: 0o644})
+	w, err := c.ufs.Create(c.Context(), path, ufs.CreateOptions{})
 	if err == nil {
 		_, err = w.Write(content)
 	}
 	if err == nil {
-		_, err = w.Commit(c.Context())
+		_, err = w.Commit(c.Context(), ufs.CommitOptions{Mode: 0o644})
 	}
 	if err != nil {
 		c.Fatal(err)

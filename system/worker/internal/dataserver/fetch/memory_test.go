@@ -43,12 +43,12 @@ func inVirtualTime(t *testing.T, capacity int64, main func(s *stallFixture)) {
 		s := &stallFixture{t: t, v: v, tasks: host.NewGroup(v, 0)}
 		under := mem.New(v)
 		for inode := uint64(1); inode <= 8; inode++ {
-			w, err := under.Create(context.Background(), fmt.Sprint("f", inode), ufs.CreateOptions{Mode: 0o644})
+			w, err := under.Create(context.Background(), fmt.Sprint("f", inode), ufs.CreateOptions{})
 			if err == nil {
 				_, err = w.Write(content(inode))
 			}
 			if err == nil {
-				_, err = w.Commit(context.Background())
+				_, err = w.Commit(context.Background(), ufs.CommitOptions{Mode: 0o644})
 			}
 			if err != nil {
 				t.Error(err)
