@@ -218,6 +218,16 @@ func TestFingerprintComesFromCommit(t *testing.T) {
 	})
 }
 
+// removeEventually removes p, which may be locked for longer than one request waits.
+func (r *rig) removeEventually(p string) {
+	r.t.Helper()
+	if _, err := r.do(opRemove(p, false)); dfs.IsKind(err, dfs.DeadlineExceeded) {
+		r.removeEventually(p)
+	} else if err != nil && !dfs.IsKind(err, dfs.NotFound) {
+		r.t.Error(err)
+	}
+}
+
 // TestDelayedCommitIsHarmless delivers a commit just after the leader has released the path. The
 // store's condition holds again by then, so only the expiry of the ticket can stop it.
 func TestDelayedCommitIsHarmless(t *testing.T) {
@@ -237,7 +247,7 @@ func TestDelayedCommitIsHarmless(t *testing.T) {
 			}
 
 			r.until("a leader serves", r.m.Serving)
-			r.must(opRemove("/m/g", false))
+			r.removeEventually("/m/g")
 			_, _ = delayed()
 			r.wantContent("g", "")
 		})
@@ -262,7 +272,7 @@ func TestDelayedPersistIsHarmless(t *testing.T) {
 		r.until("the commit is sent", func() bool { return delayed != nil })
 		r.newEpoch()
 
-		r.must(opRemove("/m/g", false))
+		r.removeEventually("/m/g")
 		_, _ = delayed()
 		r.wantContent("g", "")
 	})
@@ -411,7 +421,9 @@ func TestAtomicWrites(t *testing.T) {
 func TestAtomicWriteIsCheckedAgain(t *testing.T) {
 	withFile(t, func(r *rig) {
 		r.must(opMkdir("/m/d"))
-		r.line([]string{"chmod", "/m/d", "777"})
+		r.must(&proto.Operation{Kind: &proto.Operation_SetAttribute{
+			SetAttribute: &proto.SetAttribute{Path: "/m/d", Mode: new(uint32(0o777))},
+		}})
 		r.user = "ann"
 		op := r.opCommit(r.begin("/m/d/f", dfs.WriteThrough, atomically), "forged", "")
 		r.user = "root"

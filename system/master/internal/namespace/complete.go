@@ -124,12 +124,26 @@ func (e *Evaluator) atomicTarget(id dfs.InodeID) []dfs.Path {
 	return nil
 }
 
-// CheckComplete returns what Complete would do once a write-through is committed, or the error that
-// it would return. If r has a lock, it reserves the room that the write needs in quotas.
-func (e *Evaluator) CheckComplete(r Request, op *proto.CompleteFile) (Completion, error) {
+// CheckComplete returns what Complete would do once a write-through is committed at p, or the error
+// that it would return. It returns Stale if the file does not have that path. If r has a lock, it
+// reserves the room that the write needs in quotas.
+func (e *Evaluator) CheckComplete(r Request, p dfs.Path, op *proto.CompleteFile) (Completion, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.planComplete(&r, op, true)
+
+	c, err := e.planComplete(&r, op, true)
+	if err != nil {
+		return c, err
+	}
+
+	now := dfs.Path(c.open.atomic.GetPath())
+	if c.open.atomic == nil {
+		now, err = pathOf(e.view, e.view.record, c.File)
+	}
+	if dfs.IsKind(err, dfs.NotFound) || (err == nil && now != p) {
+		err = dfs.Errorf(dfs.Stale, "complete", string(p), "the file was removed or moved while it was being written")
+	}
+	return c, err
 }
 
 // planComplete checks a completion without effects. committed says whether the caller commits the

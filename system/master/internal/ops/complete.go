@@ -75,7 +75,7 @@ func makeParentsOfWrite(ctx context.Context, c *call, r namespace.Request, op *p
 	if mount, _ := c.State.Mounts().Resolve(p); err != nil || mount == nil || !mount.POSIX {
 		return nil
 	}
-	if _, err := c.Evaluator.CheckComplete(r, op); err != nil {
+	if _, err := c.Evaluator.CheckComplete(r, p, op); err != nil {
 		return nil
 	}
 	return makeMissingParents(ctx, c, r, p)
@@ -124,7 +124,7 @@ func completeLocked(
 		return nil, err
 	}
 
-	plan, refusal := c.Evaluator.CheckComplete(r, op)
+	plan, refusal := c.Evaluator.CheckComplete(r, p, op)
 	if refusal != nil && r.HasIntent {
 		refusal = commit.ErrOutcomeUnknown(string(p), refusal)
 	}
