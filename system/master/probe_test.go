@@ -33,8 +33,8 @@ type failingWriter struct {
 	kind dfs.Kind
 }
 
-func (w failingWriter) Commit(context.Context, ufs.CommitOptions) (ufs.Entry, error) {
-	return ufs.Entry{}, dfs.Errorf(w.kind, "commit", "", "the store's own words")
+func (w failingWriter) Prepare(context.Context) (string, error) {
+	return "", dfs.Errorf(w.kind, "prepare", "", "the store's own words")
 }
 
 // TestFullTarget checks that a job is rejected if its target under store is full or read-only, and

@@ -29,12 +29,13 @@ func (t *txn) beginAtomic(r *Request, f found, p dfs.Path, op *proto.CreateFile)
 
 	kept := protobuf.CloneOf(op)
 	kept.Path = string(p)
+	w := openWrite{version: 1, session: r.Session, writeType: dfs.WriteType(op.WriteType), atomic: kept}
 	if f.inode != nil {
+		w.version = t.e.nextVersion(f.inode.LastVersion)
 		kept.BlockSize, kept.ReplicationDurable = f.inode.BlockSize, f.inode.ReplicationDurable
 	}
 
 	id := dfs.InodeID(t.newID())
-	w := openWrite{version: 1, session: r.Session, writeType: dfs.WriteType(op.WriteType), atomic: kept}
 	t.putOpenWrite(id, w)
 	t.result.inode, t.result.version = id, w.version
 	return w.pendingInode(id), nil
@@ -87,7 +88,7 @@ func successor(r *Request, old, pending *inodestore.Inode) *inodestore.Inode {
 	n.ID, n.BlockSize, n.DiscoveredHour = pending.ID, pending.BlockSize, 0
 	n.Unpublished = old.Unpublished && old.Version > 0
 	// A file that has had only one version is taken to have no older object in the under store.
-	n.LastVersion = pending.LastVersion + 1
+	n.LastVersion = max(pending.LastVersion, 2)
 	if !r.super() {
 		n.Mode = withoutSetID(r, &n)
 	}
