@@ -115,6 +115,10 @@ func (w *bridgeWriter) Commit(ctx context.Context, o ufs.CommitOptions) (e ufs.E
 	return e, err
 }
 
+func (b *bridge) MeasureEnforcement(ctx context.Context) (ufs.Enforcement, error) {
+	return ufs.MeasureEnforcement(ctx, b.Store)
+}
+
 func (b *bridge) Remove(ctx context.Context, path string) (err error) {
 	b.do(ctx, func(ctx context.Context) { err = b.Store.Remove(ctx, path) })
 	return err
@@ -154,7 +158,11 @@ func TestConformance(t *testing.T) {
 		name    string
 		model   Model
 		retried bool
-	}{{"without time", Model{}, false}, {"with latency", slow, false}, {"retried", broken, true}} {
+	}{
+		{"without time", Model{}, false}, {"with latency", slow, false}, {"retried", broken, true},
+		{"as MinIO", Model{Conditions: MatchPassesMissing, LateFingerprints: true}, false},
+		{"without conditions", Model{Conditions: Ignored}, false},
+	} {
 		t.Run(test.name, func(t *testing.T) {
 			ufstest.Run(t, func(t *testing.T) ufs.Store {
 				// The seed matters. With some seeds, the removal of a missing path is retried after

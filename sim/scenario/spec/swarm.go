@@ -87,6 +87,7 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 		s.Masters = 5
 	}
 
+	s.Store.swarm(seed)
 	s.swarmTiming(rng)
 	s.swarmData(rng)
 

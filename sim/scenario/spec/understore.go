@@ -3,6 +3,7 @@ package spec
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"time"
 
 	"github.com/forebay/forebay/sim/store"
@@ -22,6 +23,32 @@ type UnderStore struct {
 	Requests        int           `yaml:"requests,omitempty"`        // concurrent requests; more are throttled
 	RequestRate     float64       `yaml:"requestRate,omitempty"`     // requests per second; more are throttled
 	ErrorRate       float64       `yaml:"errorRate,omitempty"`       // fraction of requests that fail
+	// Conditions says which conditions of a commit the store enforces: "all" (the default), "present"
+	// (a missing file matches any fingerprint, as in MinIO) or "none".
+	Conditions string `yaml:"conditions,omitempty"`
+	// LateFingerprints and FixedPaths are described at store.Model.
+	LateFingerprints bool `yaml:"lateFingerprints,omitempty"`
+	FixedPaths bool `yaml:"fixedPaths,omitempty"`
+}
+
+var storeConditions = map[string]store.Conditions{
+	"": store.Enforced, "all": store.Enforced, "present": store.MatchPassesMissing, "none": store.Ignored,
+}
+
+// swarm chooses how the store commits. It has its own random source, so that it does not change the
+// rest of a seed's scenario.
+func (u *UnderStore) swarm(seed uint64) {
+	rng := rand.New(rand.NewPCG(seed, 0xc0d17))
+	u.Conditions = []string{"", "", "present", "none"}[rng.IntN(4)]
+	u.LateFingerprints = rng.IntN(4) == 0
+	u.FixedPaths = rng.IntN(4) == 0
+}
+
+// Unlimited reports whether u sets no limits or errors beyond those of its preset.
+func (u UnderStore) Unlimited() bool {
+	return u == UnderStore{
+Model: u.Model, Conditions: u.Conditions, LateFingerprints: u.LateFingerprints, FixedPaths: u.FixedPaths,
+}
 }
 
 const (
@@ -38,6 +65,14 @@ func (u UnderStore) Resolve() (m store.Model, err error) {
 	default:
 		return m, fmt.Errorf("store.model is %q: want %s or %s", u.Model, storeInstant, storeObject)
 	}
+
+	var known bool
+	m.Conditions, known = storeConditions[u.Conditions]
+	if !known {
+		return m, fmt.Errorf("store.conditions is %q: want all, present or none", u.Conditions)
+	}
+	m.LateFingerprints = u.LateFingerprints
+	m.FixedPaths = u.FixedPaths
 
 	for _, replace := range []struct {
 		by float64

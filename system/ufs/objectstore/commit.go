@@ -18,6 +18,8 @@ import (
 type commit struct {
 	s   *Store
 	key string
+	// source is the key of the object that send copies, if any. Errors name it.
+	source string
 	// send sends the request.
 	send func(ctx context.Context, c ufs.Condition) (version string, err error)
 	// isOwn reports whether o, a result of Head, is the object that send creates.
@@ -91,6 +93,8 @@ func (c *commit) attempt(ctx context.Context, condition ufs.Condition) (string, 
 
 	if refused {
 		return "", condition.Refusal(c.s.path(c.key))
+	} else if c.source != "" {
+		return "", c.s.convert(err, opCopy, c.source)
 	}
 	return "", c.s.convertForBucket(err, op, c.key)
 }

@@ -86,6 +86,7 @@ func errSourceChanged(path string) error {
 // with the content of source counts as that copy.
 func (s *Store) commitCopy(ctx context.Context, c *commit, source Object, to string, o copyOptions) (string, error) {
 	c.key = to
+	c.source = source.Key
 	c.uncertain = o.resume && o.condition != ufs.Condition{}
 	c.isOwn = func(ctx context.Context, target Object) (bool, error) { return s.sameContent(ctx, source, target) }
 	return c.attempt(ctx, o.condition)

@@ -64,7 +64,13 @@ func TestRequestCounts(t *testing.T) {
 		}, 5, 0},
 		"rename": {func(ctx context.Context, s ufs.Store) error {
 			return s.Rename(ctx, "o", "p", ufs.RenameOptions{})
-		}, 8, 0},
+		}, 7, 0},
+		"rename a known object": {func(ctx context.Context, s ufs.Store) error {
+			return s.Rename(ctx, "o", "p", ufs.RenameOptions{NoReplace: true, Source: ufs.Entry{Fingerprint: "x"}})
+		}, 6, 0},
+		"remove files": {func(ctx context.Context, s ufs.Store) error {
+			return ufs.RemoveFiles(ctx, s, []string{"o", "d/o"})
+		}, 1, 0},
 		"outside of the root": {func(ctx context.Context, s ufs.Store) error {
 			return s.Remove(ctx, "../o")
 		}, 0, dfs.InvalidArgument},

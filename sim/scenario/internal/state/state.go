@@ -123,8 +123,7 @@ func New(s *spec.Scenario, w *world.World, log *slog.Logger) *State {
 // MustSucceed reports whether no operation has a reason to fail: there were no faults, no buggify
 // points are enabled, the caches cannot fill up, and the under store has no limits or errors.
 func (r *State) MustSucceed() bool {
-	return r.Spec.Settle > 0 && r.FaultFree() && r.Spec.WorkerCache == 0 &&
-		r.Spec.Store == spec.UnderStore{Model: r.Spec.Store.Model}
+	return r.Spec.Settle > 0 && r.FaultFree() && r.Spec.WorkerCache == 0 && r.Spec.Store.Unlimited()
 }
 
 // FaultFree reports whether the run has had no faults and has no buggify points enabled.

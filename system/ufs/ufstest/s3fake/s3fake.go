@@ -37,6 +37,8 @@ type Server struct {
 	*httptest.Server
 	// MaxKeys, if not 0, limits the page size of listings. Set it before the first request.
 	MaxKeys int
+	// Conditions selects the conditions that the server enforces. Set it before the first request.
+	Conditions Conditions
 
 	mu           sync.Mutex
 	objects      map[string]object
@@ -44,6 +46,48 @@ type Server struct {
 	lastUploadID int
 	fail         func(r *http.Request) *Failure
 	requests     []string
+}
+
+// Conditions imitates one kind of real server. No kind enforces a condition on a copy's target.
+type Conditions int
+
+// The kinds of servers.
+const (
+	AsVersitygw Conditions = iota // enforces all other conditions
+	AsMinIO                       // ignores If-Match on a DELETE, and on a missing key
+	Ignored
+)
+
+// refuses reports whether a condition of a request fails. s.mu must be held.
+func (s *Server) refuses(r *http.Request, key string) bool {
+	o, exists := s.objects[key]
+	match := r.Header.Get("If-Match")
+	switch {
+	case s.Conditions == Ignored || r.Header.Get("X-Amz-Copy-Source") != "":
+		return false
+	case r.Header.Get("If-None-Match") == "*":
+		return exists
+	case s.Conditions == AsMinIO && (!exists || r.Method == http.MethodDelete):
+		return false
+	}
+	return match != "" && match != `"`+o.etag+`"`
+}
+
+// deleteObjects handles DeleteObjects. s.mu must be held.
+func (s *Server) deleteObjects(w http.ResponseWriter, body []byte) {
+	type key struct{ Key string }
+	var request struct{ Object []key }
+	if xml.Unmarshal(body, &request) != nil {
+		writeError(w, http.StatusBadRequest, "MalformedXML")
+		return
+	}
+
+	for _, o := range request.Object {
+		delete(s.objects, o.Key)
+	}
+
+	type DeleteResult struct{ Deleted []key }
+	_ = xml.NewEncoder(w).Encode(DeleteResult{request.Object})
 }
 
 // object is a stored object. Its data is immutable, because copies share it.
@@ -224,9 +268,9 @@ func (s *Server) execute(w http.ResponseWriter, r *http.Request, key string, bod
 		writeError(w, http.StatusNotFound, "NoSuchBucket")
 	case key == "" && r.Method == http.MethodGet:
 		s.list(w, q)
-	case r.Header.Get("If-None-Match") == "*" && s.objects[key].etag != "",
-		r.Method == http.MethodPut &&
-			!slices.Contains([]string{"", `"` + s.objects[key].etag + `"`}, r.Header.Get("If-Match")):
+	case q.Has("delete"):
+		s.deleteObjects(w, body)
+	case s.refuses(r, key):
 		writeError(w, http.StatusPreconditionFailed, "PreconditionFailed")
 	case q.Has("uploads") || q.Has("uploadId"):
 		s.multipart(w, r, key, q, body)

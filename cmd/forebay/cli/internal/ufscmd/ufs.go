@@ -95,6 +95,14 @@ func printProbe(con *console.Console, r *probe.Report) {
 		con.Printf("  %-27s%s\n", f.Name, map[bool]string{true: "yes", false: "no"}[f.Supported])
 	}
 
+	con.Printf("Conditions that the store enforces (Forebay checks the others just before)\n")
+	for _, g := range r.Enforcement.Guarantees() {
+		con.Printf("  %-33s%s\n", g.Name, map[bool]string{true: "yes", false: "no"}[g.Enforced])
+	}
+	if r.Enforcement.Note != "" {
+		con.Printf("  note: %s\n", r.Enforcement.Note)
+	}
+
 	con.Printf("Cases\n")
 	for _, c := range r.Cases {
 		outcome := "ok"
