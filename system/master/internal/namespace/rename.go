@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -13,7 +14,8 @@ import (
 )
 
 // Rename moves a file or directory in one journal entry, with the semantics of rename(2). An open
-// write continues at the new path. onReplaced, if not nil, is called for a replaced file.
+// write continues at the new path. onReplaced, if not nil, is called for a replaced file. r.Stored,
+// if not nil, has the fingerprint that the file's content has at its new path.
 //
 // It returns NotFound, AlreadyExists, NotEmpty, IsDirectory, NotDirectory or CrossMount.
 func (e *Evaluator) Rename(
@@ -56,6 +58,9 @@ func (e *Evaluator) Rename(
 		moved := *plan.source
 		moved.Parent = plan.parent.ID
 		moved.Name = to.Name()
+		if r.Stored != nil {
+			moved.Fingerprint = r.Stored.Fingerprint
+		}
 
 		if moved.IsDir() {
 			t.attributesChanged(&moved, false)
@@ -97,6 +102,49 @@ func (e *Evaluator) Rename(
 		return nil
 	})
 	return out, err
+}
+
+// FingerprintChange says that the under store has given a new fingerprint to unchanged content.
+type FingerprintChange struct {
+	Path          dfs.Path
+	Before, After string
+}
+
+// fingerprintsPerEntry bounds the journal entries of ReplaceFingerprints.
+const fingerprintsPerEntry = 500
+
+// ReplaceFingerprints applies the changes to the files that still have the old fingerprints, and
+// waits until that is applied. The files keep their versions, and so their cached data. The caller
+// holds lock on a directory above them.
+func (e *Evaluator) ReplaceFingerprints(ctx context.Context, lock *PathLock, changes []FingerprintChange) error {
+	root := &Request{Superuser: "root", Identity: dfs.Identity{User: "root"}}
+	for batch := range slices.Chunk(changes, fingerprintsPerEntry) {
+		paths := make([]dfs.Path, len(batch))
+		for i, change := range batch {
+			paths[i] = change.Path
+		}
+
+		t, err := e.do(ctx, Request{Lock: lock, Identity: root.Identity}, paths, func(t *txn) error {
+			for _, change := range batch {
+				f, err := lookup(e.view, root, change.Path)
+				if err != nil || f.inode == nil || f.inode.Fingerprint != change.Before {
+					continue // The next sync compares this path.
+				}
+
+				after := *f.inode
+				after.Fingerprint = change.After
+				t.putInode(&after)
+			}
+			return nil
+		})
+		if err == nil {
+			err = t.Wait(ctx)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // relocate updates the location and open-write records of a moved inode.

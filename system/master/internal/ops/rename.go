@@ -66,7 +66,7 @@ func renameThrough(
 		}
 	}
 
-	if !r.HasIntent {
+	if !r.HasIntent && !storeChecksTarget(c, from, to, op) {
 		// Look for a target that another program has created in the store. A retry skips this,
 		// because the store's entry at the target may come from the first attempt.
 		if err := c.Stores.Discover(ctx, to); err != nil {
@@ -74,11 +74,33 @@ func renameThrough(
 		}
 	}
 
-	return withoutPrimaryLinks(ctx, c, "", func() (*proto.Result, error) {
+	res, err := withoutPrimaryLinks(ctx, c, "", func() (*proto.Result, error) {
 		return c.loadAndLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 			return renameLocked(ctx, c, r, from, to, op)
 		}, from, to)
 	}, from, to)
+
+	if errors.Is(err, errStoreDiffers) && r.Lock == nil {
+		// Let the client's next request see what made this one fail.
+		c.Stores.SyncIfReachable(ctx, from, from)
+		c.Stores.SyncIfReachable(ctx, to, to)
+	}
+	return res, err
+}
+
+// errStoreDiffers is wrapped by the error of a rename that the under store has refused because
+// another program has changed the source or the target.
+var errStoreDiffers = errors.New("the under store differs from the namespace")
+
+// storeChecksTarget reports whether a rename need not look for its target beforehand, because it
+// will ask an object store to rename a file only if nothing is there. That saves two requests.
+func storeChecksTarget(c *call, from, to dfs.Path, op *proto.Rename) bool {
+	mount, _ := c.State.Mounts().Resolve(from)
+	source, _, _, _ := c.State.Peek(from)
+	if !op.NoReplace || mount == nil || mount.POSIX || source == nil {
+		return false
+	}
+	return source.Persist == dfs.Persisted && source.Fingerprint != "" && c.exists(to.Parent())
 }
 
 // overlapInStore reports whether two paths in different mounts overlap in the under store.
@@ -189,6 +211,19 @@ func renameInStore(
 	}
 
 	o := ufs.RenameOptions{NoReplace: noReplace, Resume: r.HasIntent}
+	o.Copied = func(_, before, after string) {
+		if before == source.Fingerprint {
+			r.Stored = &ufs.Entry{Fingerprint: after}
+		}
+	}
+
+	target, _, _, _ := c.State.Peek(to)
+	o.Checked = target == nil && !noReplace // See renameThrough.
+	if r.OnlyIf != nil && target != nil && target.Persist == dfs.Persisted && target.Fingerprint != "" {
+		o.IfReplaces = true
+		o.Replaces = target.Fingerprint
+	}
+
 	return c.changeStore(ctx, r, func() error {
 		if source.Persist == dfs.Persisted {
 			if err := c.Stores.PersistAncestors(ctx, r.Lock, at, to); err != nil {
@@ -219,26 +254,43 @@ func moveInStore(ctx context.Context, c *call, source *inodestore.Inode, from, t
 	if err != nil && !errors.Is(err, ufs.ErrRenameUnfinished) && renamedDespite(ctx, err, src, rel, source, o) {
 		return nil
 	}
+
+	if kind := dfs.KindOf(err); err != nil && refusedForContent(kind) {
+		return &dfs.Error{
+			Kind: kind, Op: "rename in the under store", Path: string(from), Detail: dfs.DetailOf(err),
+			Err: errors.Join(err, errStoreDiffers),
+		}
+	}
 	return dfs.Wrap(err, "rename in the under store", string(from))
 }
 
+// refusedForContent reports whether a rename that fails with the given kind was refused because of
+// what the store has at its source or target.
+func refusedForContent(kind dfs.Kind) bool {
+	switch kind {
+	case dfs.NotFound, dfs.AlreadyExists, dfs.NotEmpty, dfs.IsDirectory, dfs.Stale, dfs.Conflict:
+		return true
+	}
+	return false
+}
+
 // renamedDespite reports whether an under-store rename that returned err was nevertheless applied,
-// by this attempt or an earlier one. That is the case if the source is gone and the target has the
-// source's fingerprint. Fingerprints cannot be compared for directories, or in object stores that
-// rename by copying. There, a changed target of the right type and size is accepted instead, but
-// only if some attempt had an unknown outcome.
+// by this attempt or an earlier one. That is the case if some attempt had an unknown outcome, the
+// source is gone, and the target has the source's fingerprint. Fingerprints cannot be compared for
+// directories, or in object stores that rename by copying. There, a changed target of the right
+// type and size is accepted instead.
 func renamedDespite(
 	ctx context.Context, err error, src understore.Location, target string, source *inodestore.Inode,
 	o ufs.RenameOptions,
 ) bool {
-	if !dfs.IsKind(err, dfs.NotFound) {
-		if dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.NotEmpty) {
-			return false
-		}
+	switch kind := dfs.KindOf(err); {
+	case kind == dfs.NotFound && o.Resume:
+	case refusedForContent(kind):
+		return false // Another cluster may have made the same rename, and only one must succeed.
+	default:
 		if _, err := src.Store.Stat(ctx, src.Rel); !understore.IsAbsent(err) {
 			return false
 		}
-		o.Resume = true
 	}
 
 	there, err := src.Store.Stat(ctx, target)
@@ -247,7 +299,7 @@ func renamedDespite(
 	}
 
 	return (there.Fingerprint != "" && there.Fingerprint == source.Fingerprint) ||
-		(o.Resume && (o.Replaces == "" || there.Fingerprint != o.Replaces))
+		o.Replaces == "" || there.Fingerprint != o.Replaces
 }
 
 // exists reports whether the namespace has an entry at p.

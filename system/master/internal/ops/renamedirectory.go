@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -74,18 +75,49 @@ func renameDirectory(
 	return finishRename(c, r, source, rename, resume)
 }
 
+// maxCopiedFiles bounds copiedFiles. Further files lose their cached data at the next sync.
+const maxCopiedFiles = 1 << 20
+
+// copiedFiles collects the fingerprints that a directory rename changes, for the files that the
+// namespace has.
+type copiedFiles struct {
+	c      *call
+	rename namespace.Rename
+
+	mu      sync.Mutex
+	changes []namespace.FingerprintChange
+}
+
+// add is ufs.RenameOptions.Copied.
+func (f *copiedFiles) add(rel, before, after string) {
+	_, dir := f.c.State.Mounts().Resolve(f.rename.From)
+	below := strings.TrimPrefix(rel, dir)
+	from, err := dfs.ParsePath(string(f.rename.From) + below)
+	if err != nil || !f.c.exists(from) {
+		return
+	}
+
+	to, err := dfs.ParsePath(string(f.rename.To) + below)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err == nil && len(f.changes) < maxCopiedFiles {
+		f.changes = append(f.changes, namespace.FingerprintChange{Path: to, Before: before, After: after})
+	}
+}
+
 // finishRename drives a logged rename to completion. Only the end of the leadership epoch
 // interrupts it.
 func finishRename(
 	c *call, r namespace.Request, source *inodestore.Inode, rename namespace.Rename, resume bool,
 ) (*proto.Result, error) {
 	defer c.renames.setError(rename.Directory, nil)
+	copies := &copiedFiles{c: c, rename: rename}
 	var storeErr error
 	for pause := renameBackoffMin; ; pause = min(2*pause, renameBackoffMax) {
 		_, storeErr = c.Stores.Locate(c.Ctx, rename.From)
 		if storeErr == nil {
 			storeErr = moveInStore(c.Ctx, c, source, rename.From, rename.To,
-				ufs.RenameOptions{NoReplace: rename.NoReplace, Resume: resume})
+				ufs.RenameOptions{NoReplace: rename.NoReplace, Resume: resume, Copied: copies.add})
 			if !errors.Is(storeErr, ufs.ErrRenameUnfinished) && c.Ctx.Err() == nil {
 				break
 			}
@@ -123,6 +155,11 @@ func finishRename(
 	}
 
 	res, err := c.reply(c.Ctx, op.Target)(out, nil)
+	if err == nil {
+		if err := c.Evaluator.ReplaceFingerprints(c.Ctx, r.Lock, copies.changes); err != nil {
+			c.Log.Warn("files in a renamed directory will be cached again", "path", rename.To, "error", err)
+		}
+	}
 	if storeErr == nil || err != nil {
 		return res, err
 	}

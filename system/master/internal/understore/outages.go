@@ -43,11 +43,13 @@ func (m *Manager) Check(ctx context.Context) *proto.CheckStoresResponse {
 		}
 	}
 
+	var healthy []*mounttable.Mount
 	out := &proto.CheckStoresResponse{Advice: m.revalidationAdvice(mounts)}
 	for i, mount := range mounts {
 		switch err := results[i](); {
 		case err == nil:
 			out.HealthyMounts = append(out.HealthyMounts, uint64(mount.ID))
+			healthy = append(healthy, mount)
 		case ctx.Err() != nil || m.hung(mount.ID):
 			out.Problems = append(out.Problems,
 				fmt.Sprintf("the under store of %s (%s) does not respond to the leader: "+
@@ -58,6 +60,7 @@ func (m *Manager) Check(ctx context.Context) *proto.CheckStoresResponse {
 		}
 	}
 
+	out.Advice = append(out.Advice, m.conditionAdvice(ctx, healthy)...)
 	if dirs := m.stalledDirectories(); len(dirs) > 0 {
 		out.Problems = append(out.Problems,
 			fmt.Sprintf("the under store has left requests below %d path(s), such as %s, unanswered for %v: "+

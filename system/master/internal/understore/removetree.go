@@ -50,12 +50,7 @@ func (t *TreeRemoval) Check(ctx context.Context, dir string, n *inodestore.Inode
 // Remove deletes the tree depth first. It can be repeated after a failure.
 func (t *TreeRemoval) Remove(ctx context.Context, dir string, n *inodestore.Inode) error {
 	for try := 1; ; try++ {
-		err := t.each(ctx, dir, n, func(path string, entry ufs.Entry, child *inodestore.Inode) error {
-			if entry.Dir {
-				return t.Remove(ctx, path, child)
-			}
-			return t.Store.Remove(ctx, path)
-		})
+		err := t.removeChildren(ctx, dir, n)
 		if err != nil {
 			return err
 		}
@@ -67,6 +62,32 @@ func (t *TreeRemoval) Remove(ctx context.Context, dir string, n *inodestore.Inod
 			return err
 		}
 	}
+}
+
+// removeChildren deletes the entries of dir, and its files in batches.
+func (t *TreeRemoval) removeChildren(ctx context.Context, dir string, n *inodestore.Inode) error {
+	var files []string
+	flush := func() error {
+		err := ufs.RemoveFiles(ctx, t.Store, files)
+		files = files[:0]
+		return err
+	}
+
+	err := t.each(ctx, dir, n, func(path string, entry ufs.Entry, child *inodestore.Inode) error {
+		if entry.Dir {
+			return t.Remove(ctx, path, child)
+		}
+
+		files = append(files, path)
+		if len(files) < ufs.RemoveBatchFiles && ufs.Supports[ufs.BatchRemover](t.Store) {
+			return nil
+		}
+		return flush()
+	})
+	if err != nil {
+		return err
+	}
+	return flush()
 }
 
 // each calls visit for every under-store entry in dir, passing the entry's inode or nil. It ignores
