@@ -62,7 +62,10 @@ type Store struct {
 	// encrypts by default.
 	opaqueVersions atomic.Bool
 	nextSweep      atomic.Int64 // in Unix nanoseconds
-	unwritten      unwrittenRecords
+	// recordsStay is set once the deletion of an upload's record has been denied. Later uploads have
+	// no record, because each would leave one behind.
+	recordsStay atomic.Bool
+	unwritten   unwrittenRecords
 }
 
 // Open returns the store at cfg.Prefix in b, and takes ownership of b. It lists the prefix once, to

@@ -83,7 +83,7 @@ func (u *unwrittenRecords) take() []uploadRecord {
 
 func (s *Store) newRecord(key string, u Upload) uploadRecord {
 	named, ok := u.(Abandonable)
-	if !ok {
+	if !ok || s.recordsStay.Load() {
 		return uploadRecord{}
 	}
 	return s.recordOf(key, named.ID())
@@ -116,8 +116,8 @@ func (s *Store) keepRecord(ctx context.Context, r *uploadRecord) {
 
 // dropRecord deletes the record of an upload that has ended. If that fails, sweep deletes it.
 func (s *Store) dropRecord(ctx context.Context, r uploadRecord) {
-	if r.at != "" {
-		_ = s.deleteHidden(ctx, r.at)
+	if r.at != "" && dfs.IsKind(s.deleteHidden(ctx, r.at), dfs.PermissionDenied) {
+		s.recordsStay.Store(true)
 	}
 }
 

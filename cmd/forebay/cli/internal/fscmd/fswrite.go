@@ -1,6 +1,7 @@
 package fscmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"hash/fnv"
@@ -170,16 +171,42 @@ func mvCommand(dialer *connection.Dialer) *cobra.Command {
 
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "replace the target if it exists")
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
-		source, target, err := sourceAndTarget(ctx, c, args)
-		switch {
-		case err != nil:
-			return err
-		case force:
-			return c.Rename(ctx, string(source), string(target))
+		if !force {
+			return moveWithoutReplacing(ctx, c, args)
 		}
-		return c.Rename(ctx, string(source), string(target), client.WithNoReplace())
+
+		source, target, err := sourceAndTarget(ctx, c, args)
+		if err != nil {
+			return err
+		}
+		return c.Rename(ctx, string(source), string(target))
 	})
 	return cmd
+}
+
+// moveWithoutReplacing renames args[0] to args[1], or into it if that is a directory. It tries the
+// former first, because the lookup of a free name costs requests to the under store.
+func moveWithoutReplacing(ctx context.Context, c *client.Client, args []string) error {
+	source, err := dfs.ParsePath(args[0])
+	if err != nil {
+		return err
+	}
+	target, err := dfs.ParsePath(args[1])
+	if err != nil {
+		return err
+	}
+
+	renameErr := c.Rename(ctx, string(source), string(target), client.WithNoReplace())
+	kind := dfs.KindOf(renameErr)
+	if (renameErr == nil && source != target) || kind.Retryable() || kind == dfs.DeadlineExceeded {
+		return renameErr
+	}
+
+	into, err := isDirectory(ctx, c, target)
+	if !into || source.IsRoot() {
+		return cmp.Or(renameErr, err)
+	}
+	return c.Rename(ctx, string(source), string(target.Join(source.Name())), client.WithNoReplace())
 }
 
 func lnCommand(dialer *connection.Dialer) *cobra.Command {

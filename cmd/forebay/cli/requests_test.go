@@ -1,0 +1,77 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
+)
+
+// TestRequestsPerChange counts the requests that a bucket gets for changes of a small, known file.
+// The server enforces few conditions, which is the expensive case.
+func TestRequestsPerChange(t *testing.T) {
+	t.Parallel()
+	server := s3fake.Start(t)
+	server.Conditions = s3fake.AsMinIO
+	s := ownCluster(t)
+	s.mountBucket("/b", "s3://bucket", server.Options(), "--sync", "1h")
+	s.play("/b", "", []step{{line: "fs ls AT"}, {line: "fs put - AT/f", in: "0"}, {line: "fs put - AT/other", in: "x"}})
+
+	for _, change := range []struct {
+		line, in string
+		key      string // has the last input afterwards
+		limit    int
+	}{
+		{"fs put -f - AT/f", "1", "f", 4},
+		{"fs put -f -w ASYNC_THROUGH - AT/f", "2", "f", 5},
+		{"fs mv AT/f AT/g", "2", "g", 6},
+		{"fs mv -f AT/g AT/other", "2", "other", 6},
+	} {
+		server.Requests()
+		s.play("/b", "", []step{{line: change.line, in: change.in}})
+		poll(t, "the file is persisted", func() bool {
+			code, _, _ := forebay(t, s.environ, "fs", "persist", "--status", "/b")
+			content, _ := server.Get(change.key)
+			return code == exitOK && content == change.in
+		})
+
+		requests := server.Requests()
+		writes := strings.Count(strings.Join(requests, "\n"), "PUT ")
+		t.Logf("%s: %d requests", change.line, len(requests))
+		if len(requests) > change.limit || writes != 1 {
+			t.Errorf("%s sends %q, want at most %d requests and one PUT", change.line, requests, change.limit)
+		}
+	}
+}
+
+// TestRenameKeepsCachedData renames a file whose ETag changes, because it was uploaded in parts,
+// and then the directory of another such file.
+func TestRenameKeepsCachedData(t *testing.T) {
+	t.Parallel()
+	server := s3fake.Start(t)
+	s := ownCluster(t)
+	s.mountBucket("/b", "s3://bucket", server.Options())
+
+	content := strings.Repeat("x", 6<<20)
+	s.play("/b", "", []step{
+		{line: "fs mkdir AT/d"},
+		{line: "fs put -w CACHE_THROUGH - AT/f", in: content},
+		{line: "fs put -w CACHE_THROUGH - AT/d/f", in: content},
+		{line: "fs mv AT/f AT/g"},
+		{line: "fs mv AT/d AT/e"},
+		{line: "fs ls -R --sync 0s AT"},
+		{line: "fs stat --json AT/g", has: "\"cachedBytes\": 6291456"},
+		{line: "fs stat --json AT/e/f", has: "\"cachedBytes\": 6291456"},
+	})
+}
+
+// TestDoctorReportsConditions checks that a store's missing conditions are advice, not a problem.
+func TestDoctorReportsConditions(t *testing.T) {
+	t.Parallel()
+	server := s3fake.Start(t)
+	server.Conditions = s3fake.AsMinIO
+	s := ownCluster(t)
+	s.mountBucket("/b", "s3://bucket", server.Options())
+	poll(t, "doctor has advice", func() bool { return strings.Contains(s.doctor(), "replace only if not removed") })
+	s.ok("admin", "doctor")
+}
