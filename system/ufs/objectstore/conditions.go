@@ -47,17 +47,23 @@ func (s *Store) enforced(ctx context.Context) ufs.Enforcement {
 	return ufs.Enforcement{}
 }
 
-// enforces reports whether the server is known to enforce c in a Put.
-func (s *Store) enforces(ctx context.Context, c ufs.Condition) bool {
+// needsCheck reports whether a Put of body must check c first. That is so unless the server is known
+// to enforce c.
+func (s *Store) needsCheck(ctx context.Context, body *Body, c ufs.Condition) bool {
+	// A server may refuse a longer body by closing the connection, which leaves the outcome unknown.
+	const maxUncheckedBytes = 256 << 10
 	if c == (ufs.Condition{}) {
+		return false
+	}
+	if len(body.Data) > maxUncheckedBytes {
 		return true
 	}
 
 	e := s.enforced(ctx)
 	if c.Absent {
-		return e.Absent
+		return !e.Absent
 	}
-	return e.Fingerprint && e.Missing
+	return !e.Fingerprint || !e.Missing
 }
 
 // MeasureEnforcement implements ufs.Enforcer.

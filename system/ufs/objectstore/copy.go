@@ -114,7 +114,7 @@ func (s *Store) rewrite(ctx context.Context, b Rewriter, from, to string, o copy
 		return Object{}, "", s.convert(err, opCopy, from)
 	}
 
-	c := &commit{s: s, checkFirst: !s.enforces(ctx, o.condition)}
+	c := &commit{s: s, checkFirst: s.needsCheck(ctx, body, o.condition)}
 	c.send = func(ctx context.Context, condition ufs.Condition) (string, error) {
 		return b.PutCopy(ctx, source, to, body, condition)
 	}

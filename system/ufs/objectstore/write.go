@@ -297,7 +297,7 @@ func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 	}
 
 	if w.body != nil {
-		w.commit.checkFirst = !w.s.enforces(ctx, o.If)
+		w.commit.checkFirst = w.s.needsCheck(ctx, w.body, o.If)
 	}
 	version, err := w.commit.run(ctx, o.If)
 	if err != nil {

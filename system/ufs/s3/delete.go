@@ -1,36 +1,10 @@
 package s3
 
 import (
-	"cmp"
 	"context"
-	"net/http"
 
 	"github.com/minio/minio-go/v7"
 )
-
-// ifMatchKey is the context key of the ETag on which a DELETE depends.
-type ifMatchKey struct{}
-
-// headerTransport adds the condition of a DELETE, for which minio-go has no option. The signature
-// need not cover that header. It also notes whether the server returns version IDs.
-type headerTransport struct {
-	base http.RoundTripper
-	b    *bucket
-}
-
-// RoundTrip implements http.RoundTripper.
-func (t headerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if etag, ok := r.Context().Value(ifMatchKey{}).(string); ok && r.Method == http.MethodDelete {
-		r = r.Clone(r.Context())
-		r.Header.Set("If-Match", `"`+etag+`"`)
-	}
-
-	response, err := t.base.RoundTrip(r)
-	if err == nil && cmp.Or(response.Header.Get("X-Amz-Version-Id"), "null") != "null" {
-		t.b.sawVersionID.Store(true)
-	}
-	return response, err
-}
 
 func (b *bucket) Delete(ctx context.Context, key, version string) error {
 	if version != "" {

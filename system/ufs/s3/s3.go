@@ -90,7 +90,7 @@ func (b *bucket) connect(ctx context.Context, o options) (err error) {
 	if o.requesterPays {
 		b.options.Transport = requesterPays{b.transport, b.options.Creds}
 	}
-	b.options.Transport = headerTransport{b.options.Transport, b}
+	b.options.Transport = conditionTransport{b.options.Transport, b}
 	if o.pathStyle {
 		b.options.BucketLookup = minio.BucketLookupPath
 	}

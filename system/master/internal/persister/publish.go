@@ -203,7 +203,7 @@ func (p *Persister) install(
 	ctx context.Context, lock *namespace.PathLock, at understore.Location, k *commit.Commit,
 	res *proto.PersistResult, n *inodestore.Inode,
 ) (ufs.Entry, error) {
-	before, err := at.Store.Stat(ctx, at.Rel)
+	before, err := ufs.StatAs(ctx, at.Store, at.Rel, false)
 	if err != nil && !understore.IsAbsent(err) {
 		return before, err
 	}
