@@ -72,7 +72,10 @@ func versionWritten(op *proto.CompleteFile) dfs.FileVersion {
 // they get the writer's ownership. It does nothing for a write that is going to be refused.
 func makeParentsOfWrite(ctx context.Context, c *call, r namespace.Request, op *proto.CompleteFile) error {
 	p, _, err := c.State.PathOf(dfs.InodeID(op.Inode))
-	if mount, _ := c.State.Mounts().Resolve(p); err != nil || mount == nil || !mount.POSIX {
+	if err != nil {
+		return nil
+	}
+	if mount, _ := c.State.Mounts().Resolve(p); mount == nil || !mount.POSIX {
 		return nil
 	}
 	if _, err := c.Evaluator.CheckComplete(r, p, op); err != nil {
