@@ -86,6 +86,7 @@ func errSourceChanged(path string) error {
 // with the content of source counts as that copy.
 func (s *Store) commitCopy(ctx context.Context, c *commit, source Object, to string, o copyOptions) (string, error) {
 	c.key = to
+	c.source = source.Key
 	c.uncertain = o.resume && o.condition != ufs.Condition{}
 	c.isOwn = func(ctx context.Context, target Object) (bool, error) { return s.sameContent(ctx, source, target) }
 	return c.attempt(ctx, o.condition)
@@ -113,7 +114,7 @@ func (s *Store) rewrite(ctx context.Context, b Rewriter, from, to string, o copy
 		return Object{}, "", s.convert(err, opCopy, from)
 	}
 
-	c := &commit{s: s, checkFirst: !s.enforces(ctx, o.condition)}
+	c := &commit{s: s, checkFirst: s.needsCheck(ctx, body, o.condition)}
 	c.send = func(ctx context.Context, condition ufs.Condition) (string, error) {
 		return b.PutCopy(ctx, source, to, body, condition)
 	}
