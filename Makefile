@@ -104,6 +104,14 @@ LINCHECK ?= --seed 1
 lincheck: build ## Check three real masters for linearizability under faults. Reports go to check-results.
 	$(LAB) check run --duration 65s --min-operations 20000 --witness=false $(LINCHECK)
 
+CONTENTS ?= 1m
+lincheck-contents: ## Check file contents with two clusters on each of three stores, for CONTENTS each. Needs /dev/fuse and micromamba.
+	$(WITH_MINIO) $(SUITE) -run '^TestContents$$/$(STORE)' ./cmd/forebay-lab/lab \
+	  -args -out $(CURDIR)/check-results -check '--duration $(CONTENTS) $(LINCHECK)'
+
+lincheck-contents-short: ## Run lincheck-contents for 12 s on each store.
+	$(MAKE) lincheck-contents CONTENTS=12s
+
 test-posix: ## Compare a FUSE mount with the local disk, and list the skipped cases. Needs root and /dev/fuse.
 	@mkdir -p $(BIN)
 	@$(GO) test -tags e2e -count=1 -v -run '^TestPosix' ./fuse >$(BIN)/posix.txt 2>&1; code=$$?; \
@@ -170,9 +178,11 @@ test-programs: ## Run git, SQLite, LMDB, fio and others on FUSE mounts. Needs ro
 test-pjdfstest: build ## Run pjdfstest on a FUSE mount. Needs cargo and root. Select with PJDFSTEST="rename link".
 	.ci/pjdfstest $(PJDFSTEST)
 
+WITH_MINIO = $(if $(FOREBAY_MINIO),,$(INSTALL)/conda $(BIN)/stores/minio minio-server &&) \
+  FOREBAY_MINIO=$(or $(FOREBAY_MINIO),$(BIN)/stores/minio/bin/minio)
+
 test-minio: ## Test the S3 driver against MinIO. Needs micromamba, or a server binary in FOREBAY_MINIO.
-	$(if $(FOREBAY_MINIO),,$(INSTALL)/conda $(BIN)/stores/minio minio-server)
-	FOREBAY_MINIO=$(or $(FOREBAY_MINIO),$(BIN)/stores/minio/bin/minio) $(SUITE) -run MinIO ./system/ufs/s3 ./cmd/forebay/cli
+	$(WITH_MINIO) $(SUITE) -run MinIO ./system/ufs/s3 ./cmd/forebay/cli
 
 test-ufs: ## Test each driver against a server: HDFS, Swift, MinIO, Azurite and fake-gcs-server. Needs root to install Swift.
 	$(INSTALL)/stores $(BIN)/stores
@@ -218,7 +228,7 @@ test-peers: ## Check that the benchmarks drive Alluxio, rclone and s3fs correctl
 	PATH="$(BIN)/clients/rclone/bin:$$PATH" FOREBAY_ALLUXIO=$(BIN)/alluxio $(ISOLATED_SUITE) $(call tagged,integration,./bench)
 
 suites: ## List the targets that the GitHub workflow runs.
-	@echo lint test test-e2e demo sim lincheck test-race test-crash test-namespace test-tutorial $(INTEGRATION)
+	@echo lint test test-e2e demo sim lincheck lincheck-contents test-race test-crash test-namespace test-tutorial $(INTEGRATION)
 
 ##@ Long tests, which CI does not run
 

@@ -3,13 +3,17 @@
 // records a history from a cluster of masters, Go and CLI clients, and a nemesis that injects
 // faults. Simulate does the same in the simulator.
 //
+// RunTargets records a history of the contents of files, through any interfaces that lead to one
+// directory. RunStore does so with two clusters that share a store with another program.
+//
 // The subpackages are:
 //
 //	history    the record of operations and faults, and its file format
 //	load       the clients and their workload
+//	target     the interfaces through which clients access files
 //	nemesis    fault injection
 //	powerloss  a disk that loses unsynced writes
-//	model      the sequential specification of the namespace
+//	model      the sequential specification
 //	checker    the linearizability check, and minimization of violations
 //
 // See docs/guide/linearizability.md for usage and results.
@@ -49,11 +53,23 @@ type Config struct {
 	Seed         uint64
 	NoFaults     bool     // disables fault injection
 	Faults       []string // fault kinds to inject; empty means all
+
+	// The remaining fields apply only to RunTargets and RunStore.
+	Workloads    []string // see load.Workloads; empty means all
+	Delete       string   // how the under store deletes; see history.Op.Delete
+	FaultCommand string   // a shell command that injects one fault and heals it; see nemesis.Command
+	LogDir       string   // if not empty, where RunStore leaves the logs of its clusters
 }
 
 // settleTime is how long clients keep running after the last fault, so that they observe its
 // effects.
 const settleTime = time.Second
+
+// Schedule returns the fault schedule that Run uses for cfg. It fails if cfg names an unsupported
+// fault kind.
+func Schedule(cfg Config) (*nemesis.Schedule, error) {
+	return limitedSchedule(cfg.Seed, cfg, nemesis.Names())
+}
 
 // Run records a history and writes it to out. The seed determines the faults and their order; the
 // clients' interleaving depends on timing.
@@ -62,7 +78,7 @@ const settleTime = time.Second
 // names the directory with the logs, which is kept only on failure. The history file is complete in
 // either case.
 func Run(ctx context.Context, cfg Config, out io.Writer) error {
-	schedule, err := nemesis.NewSchedule(cfg.Seed, cfg.Masters, cfg.Faults...)
+	schedule, err := Schedule(cfg)
 	if err != nil {
 		return err
 	}
@@ -141,11 +157,7 @@ func run(
 		err = n.Run(faultCtx)
 	}
 
-	select {
-	case <-ctx.Done():
-	case <-time.After(settleTime):
-	}
-
+	wait(ctx, settleTime)
 	stop()
 	return errors.Join(err, <-loadErr, ctx.Err())
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/forebay/forebay/linearizability/history"
@@ -33,16 +32,7 @@ const (
 // SimulatedSchedule returns the fault schedule that Simulate uses for cfg. It fails if cfg names an
 // unsupported fault kind.
 func SimulatedSchedule(cfg Config) (*nemesis.Schedule, error) {
-	if len(cfg.Faults) == 0 {
-		cfg.Faults = simulatedFaults
-	}
-	for _, name := range cfg.Faults {
-		if !slices.Contains(simulatedFaults, name) {
-			return nil, fmt.Errorf("unsupported simulated fault %q: want any of %s",
-				name, strings.Join(simulatedFaults, ","))
-		}
-	}
-	return nemesis.NewSchedule(cfg.Seed, cfg.Masters, cfg.Faults...)
+	return limitedSchedule(cfg.Seed, cfg, simulatedFaults)
 }
 
 // Simulate is like Run, but runs production masters with a simulated journal in virtual time, and

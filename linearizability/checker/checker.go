@@ -1,6 +1,6 @@
 // Package checker decides whether a history is linearizable. A history consists of independent
-// subjects, each of which is one directory tree or one set of extended attributes. For each
-// subject, the checker first tests whether the order of the masters' journal is a valid
+// subjects, each of which is one directory tree, one set of extended attributes or a few files.
+// For each subject, the checker first tests whether the order of the masters' journal is a valid
 // linearization, which is fast. If it is not, the checker runs a full search with Porcupine. It
 // reduces each violation to a time window that is small enough to read.
 //
@@ -20,6 +20,7 @@ import (
 	"maps"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -56,6 +57,7 @@ type Report struct {
 	Operations Count          `json:"operations"`
 	Trees      Count          `json:"trees"` // operations on trees
 	Keys       Count          `json:"keys"`
+	Files      Count          `json:"files,omitzero"`
 	CLI        Count          `json:"cli"` // operations issued through the CLI
 	Faults     map[string]int `json:"faults"`
 	// Witnessed counts the subjects that were verified by replaying the journal's order, without
@@ -67,8 +69,12 @@ type Report struct {
 	CheckMemoryMiB uint64   `json:"checkMemoryMiB"`
 	Illegal        []string `json:"illegal,omitempty"`   // subjects that are not linearizable
 	Undecided      []string `json:"undecided,omitempty"` // subjects that timed out
-	// Violations holds minimized histories for the first few subjects in Illegal.
+	// Violations holds minimized histories for the first few subjects of each workload in Illegal.
 	Violations []*Window `json:"violations,omitempty"`
+	// Workloads has the verdict on the subjects of each workload (see history.Workload).
+	Workloads []Workload `json:"workloads"`
+	// Targets counts the operations on files by target and kind.
+	Targets []TargetCount `json:"targets,omitempty"`
 }
 
 // Count counts operations by outcome.
@@ -93,9 +99,9 @@ func (c *Count) add(o *history.Op) {
 	}
 }
 
-// maxWindows is the number of violations that are minimized. Further ones usually have the same
-// cause.
-const maxWindows = 5
+// maxWindows is the number of violations that are minimized for each workload. Further ones usually
+// have the same cause.
+const maxWindows = 3
 
 // Check checks a history for linearizability.
 func Check(h *history.History, cfg Config) *Report {
@@ -114,14 +120,18 @@ func Check(h *history.History, cfg Config) *Report {
 	}
 
 	r.checkSubjects(bySubject, cfg)
-	for _, subject := range r.Illegal[:min(len(r.Illegal), maxWindows)] {
-		r.Violations = append(r.Violations, shrink(subject, bySubject[subject], cfg.Timeout))
+	r.Workloads = r.workloads(bySubject)
+	r.Targets = targetCounts(h.Ops)
+	for _, w := range r.Workloads {
+		for _, subject := range w.Illegal[:min(len(w.Illegal), maxWindows)] {
+			r.Violations = append(r.Violations, shrink(subject, bySubject[subject], cfg.Timeout))
+		}
 	}
 
 	switch {
 	case len(r.Illegal) > 0:
 		r.Verdict = Violation
-	case len(r.Undecided) > 0 || len(h.Ops) == 0: // an empty history proves nothing
+	case len(r.Undecided) > 0 || len(r.Untested()) > 0:
 		r.Verdict = Undecided
 	default:
 		r.Verdict = Linearizable
@@ -192,8 +202,11 @@ func summary(h *history.History) *Report {
 	subjects, byCLI := map[string]bool{}, map[string]bool{}
 	for _, o := range h.Ops {
 		kind := &r.Trees
-		if o.Subject[:len(history.KeyPrefix)] == history.KeyPrefix {
+		switch {
+		case strings.HasPrefix(o.Subject, history.KeyPrefix):
 			kind = &r.Keys
+		case strings.HasPrefix(o.Subject, history.FilesPrefix):
+			kind = &r.Files
 		}
 
 		if !subjects[o.Subject] {

@@ -83,7 +83,11 @@ func (w *Window) Timeline(to io.Writer, faults []*history.Fault, before time.Dur
 	from := w.Begin - int64(before)
 	for _, o := range w.ops {
 		if o.Return >= from {
-			lines = append(lines, line{o.Call, o.Return, fmt.Sprintf("client %-3d %s", o.Client, o)})
+			text := fmt.Sprintf("client %-3d %s", o.Client, o)
+			if o.Error != "" {
+				text += " (" + o.Error + ")"
+			}
+			lines = append(lines, line{o.Call, o.Return, text})
 		}
 	}
 
@@ -118,7 +122,7 @@ func seconds(ns int64) string { return fmt.Sprintf("%.6f", time.Duration(ns).Sec
 // extra row for the faults.
 func (w *Window) Visualize(to io.Writer, faults []*history.Fault, timeout time.Duration) error {
 	m := model.Of(w.Subject)
-	_, info := porcupine.CheckOperationsVerbose(m, model.Operations(w.ops, w.End), timeout)
+	_, info := porcupine.CheckOperationsVerbose(m, numberRows(model.Operations(w.ops, w.End)), timeout)
 	var notes []porcupine.Annotation
 	for _, f := range faults {
 		if f.Begin <= w.End {
@@ -132,4 +136,20 @@ func (w *Window) Visualize(to io.Writer, faults []*history.Fault, timeout time.D
 
 	info.AddAnnotations(notes)
 	return porcupine.Visualize(m, info, to)
+}
+
+// numberRows gives the clients of ops consecutive IDs, in place. The visualization has a row for
+// every number up to the greatest ID.
+func numberRows(ops []porcupine.Operation) []porcupine.Operation {
+	var ids []int
+	for _, o := range ops {
+		ids = append(ids, o.ClientId)
+	}
+	slices.Sort(ids)
+	ids = slices.Compact(ids)
+
+	for i := range ops {
+		ops[i].ClientId = slices.Index(ids, ops[i].ClientId)
+	}
+	return ops
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/anishathalye/porcupine"
 
@@ -35,6 +36,10 @@ type witness struct {
 // witnessed reports whether replaying the operations on a subject (a tree or a key) in journal
 // order yields a valid linearization. It ignores reads without a response, and does not modify ops.
 func witnessed(subject string, ops []*history.Op) bool {
+	if strings.HasPrefix(subject, history.FilesPrefix) {
+		return false // No single journal orders the writers of a store.
+	}
+
 	ops = slices.DeleteFunc(slices.Clone(ops), func(o *history.Op) bool { return o.IsRead() && !hasResult(o) })
 	slices.SortStableFunc(ops, func(a, b *history.Op) int { return cmp.Compare(a.Call, b.Call) })
 	w := &witness{model: model.Of(subject), steps: stepsPerOperation * len(ops)}

@@ -123,7 +123,9 @@ func (h *History) parseLine(text []byte, seen map[string]string) error {
 		return err
 	}
 
-	for _, field := range []*string{&o.Kind, &o.Subject, &o.Path, &o.To, &o.Only, &o.Value, &o.Result, &o.Found} {
+	for _, field := range []*string{
+		&o.Kind, &o.Target, &o.Subject, &o.Path, &o.To, &o.Only, &o.Value, &o.Result, &o.Found,
+	} {
 		if _, known := seen[*field]; !known {
 			seen[*field] = *field
 		}

@@ -70,6 +70,21 @@ const (
 	// Get returns all attributes, which are recorded in Op.Found as name=value pairs, sorted and
 	// separated by spaces.
 	Get = "get"
+
+	// Operations on files, which are a few regular files with contents. Rename and Remove apply to
+	// them too. A content is a sequence of records, and is written as their names joined by "+".
+	Put      = "put"    // Put replaces the content with the record Op.Value. With OnlyNew the file must be absent.
+	Append   = "append" // Append adds the record Op.Value to an existing file.
+	Swap     = "swap"   // Swap is a Put on the condition that the content is still Op.Expect.
+	ReadFile = "read"   // ReadFile returns the content, which is recorded in Op.Found.
+)
+
+// Values of Op.Delete, which says how a Rename or Remove of files deletes its path. Unless it is
+// atomic, a Rename is a copy followed by a delete, and a Remove can succeed for an absent file.
+const (
+	DeleteAtomic        = ""
+	DeleteConditional   = "conditional"   // a Rename deletes only the content that it has copied
+	DeleteUnconditional = "unconditional" // a Rename can also delete a content that was written since
 )
 
 // Values of Op.Only.
@@ -82,47 +97,65 @@ const (
 var (
 	treeOps = []string{Create, Complete, Abandon, Mkdir, Rename, Remove, Chmod, Stat, List}
 	keyOps  = []string{Set, Unset, Get}
+	fileOps = []string{Put, Append, Swap, ReadFile, Rename, Remove}
 )
 
 // Op.Subject starts with one of these prefixes, which selects the model that checks the operation.
 const (
 	TreePrefix = "tree-"
 	KeyPrefix  = "key-"
+	// FilesPrefix is followed by the name of a workload, a hyphen and a number.
+	FilesPrefix = "files-"
 )
 
-// Op is one operation by one client. Its subject is the tree or key that it acts on. Subjects are
-// independent of each other, so each is checked separately.
+// Workload returns "tree", "key", or the name of the workload of a subject that consists of files.
+func Workload(subject string) string {
+	name, _, _ := strings.Cut(strings.TrimPrefix(subject, FilesPrefix), "-")
+	return name
+}
+
+// Op is one operation by one client. Its subject is the tree, key or files that it acts on.
+// Subjects are independent of each other, so each is checked separately.
 type Op struct {
 	Kind    string `json:"kind"`
 	Client  int    `json:"client"`
-	CLI     bool   `json:"cli,omitempty"` // issued by a CLI process
+	CLI     bool   `json:"cli,omitempty"`    // issued by a CLI process
+	Target  string `json:"target,omitempty"` // the name of the interface through which files were accessed
 	Subject string `json:"subject"`
 	Path    string `json:"path,omitempty"`
 	To      string `json:"to,omitempty"`
 	Only    string `json:"only,omitempty"`
 	Value   string `json:"value,omitempty"`
+	Expect  string `json:"expect,omitempty"`
+	Delete  string `json:"delete,omitempty"`
 	Mode    uint32 `json:"mode,omitempty"`
 	Token   int    `json:"token,omitempty"` // links a Create to its Complete or Abandon
 	Call    int64  `json:"call"`
 	Return  int64  `json:"return"` // when the client got a response or timed out
 	Result  string `json:"result"`
 	Found   string `json:"found,omitempty"`
+	Error   string `json:"error,omitempty"` // why an operation on files was refused or is Unknown
 	// Position is a mutation's journal position as reported by the master, or 0 if unknown. It only
 	// speeds up the check and cannot affect the verdict.
 	Position uint64 `json:"position,omitempty"`
 }
 
 // IsRead reports whether the operation is read-only.
-func (o *Op) IsRead() bool { return o.Kind == Stat || o.Kind == List || o.Kind == Get }
+func (o *Op) IsRead() bool {
+	return o.Kind == Stat || o.Kind == List || o.Kind == Get || o.Kind == ReadFile
+}
 
 // String formats the operation and its result for reports.
 func (o *Op) String() string {
 	var b strings.Builder
+	if o.Target != "" {
+		b.WriteString(o.Target + " ")
+	}
 	fmt.Fprintf(&b, "%s /%s", o.Kind, o.Path)
 
 	for _, part := range []struct {
 		name, value string
-	}{{" to /", o.To}, {" = ", o.Value}, {" only ", o.Only}} {
+	}{{" to /", o.To}, {" = ", o.Value}, {" if ", o.Expect}, {" only ", o.Only}} {
 		if part.value != "" {
 			b.WriteString(part.name + part.value)
 		}
@@ -174,11 +207,16 @@ func (o *Op) check() error {
 	switch {
 	case strings.HasPrefix(o.Subject, TreePrefix) && slices.Contains(treeOps, o.Kind):
 	case strings.HasPrefix(o.Subject, KeyPrefix) && slices.Contains(keyOps, o.Kind):
+	case strings.HasPrefix(o.Subject, FilesPrefix) && slices.Contains(fileOps, o.Kind):
 	default:
 		return fmt.Errorf("subject %q has no operation %q", o.Subject, o.Kind)
 	}
 
 	switch {
+	case strings.ContainsAny(o.Subject, `/\`): // Reports are named after subjects.
+		return fmt.Errorf("subject %q contains a slash", o.Subject)
+	case o.Delete != DeleteAtomic && o.Delete != DeleteConditional && o.Delete != DeleteUnconditional:
+		return fmt.Errorf("delete is %q, want conditional, unconditional or nothing", o.Delete)
 	case o.Client < 0:
 		return fmt.Errorf("client %d is negative", o.Client)
 	case o.Token < 1 && slices.Contains([]string{Create, Complete, Abandon}, o.Kind):

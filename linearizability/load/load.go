@@ -1,6 +1,9 @@
 // Package load runs concurrent clients against a real or simulated cluster and records their
 // operations in a history. The clients do not check results, and keep running after errors.
 //
+// Run works on the namespace of one cluster, as described below. RunFiles works on the contents of
+// files, through any mix of interfaces.
+//
 // # Subjects
 //
 // A subject is a tree or a key in its own directory. A group of clients works on one subject for up

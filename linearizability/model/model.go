@@ -1,7 +1,7 @@
-// Package model defines the sequential specification of the namespace as two Porcupine models. The
-// tree model describes files and directories, and the key model describes the extended attributes
-// of one directory. The models are pure: a step returns a new state and does not modify the old
-// one.
+// Package model defines the sequential specification of Forebay as three Porcupine models. The tree
+// model describes files and directories, the key model describes the extended attributes of one
+// directory, and the files model describes the contents of files. The models are pure: a step
+// returns a new state and does not modify the old one.
 //
 // # Unknown outcomes
 //
@@ -12,6 +12,7 @@
 package model
 
 import (
+	"fmt"
 	"hash/maphash"
 	"math"
 	"strings"
@@ -24,10 +25,13 @@ import (
 // seed is shared by all hashes, so that equal states hash equally.
 var seed = maphash.MakeSeed()
 
-// Of returns the tree model or the key model, depending on the prefix of subject (see history.Op).
+// Of returns the model that the prefix of subject selects (see history.Op).
 func Of(subject string) porcupine.Model {
-	if strings.HasPrefix(subject, history.KeyPrefix) {
+	switch {
+	case strings.HasPrefix(subject, history.KeyPrefix):
 		return keyModel
+	case strings.HasPrefix(subject, history.FilesPrefix):
+		return filesModel
 	}
 	return treeModel
 }
@@ -59,7 +63,18 @@ func Operations(ops []*history.Op, until int64) []porcupine.Operation {
 			// client's later operations in the visualization.
 			client, end = unknownClientBase+lost, math.MaxInt64
 		}
-		out = append(out, porcupine.Operation{ClientId: client, Input: o, Call: o.Call, Return: end})
+
+		// Each client has one row in the visualization for each step of a rename.
+		row := client * int(numStages)
+		if !hasSteps(o) {
+			out = append(out, porcupine.Operation{ClientId: row, Input: o, Call: o.Call, Return: end})
+			continue
+		}
+
+		for stage := range numStages {
+			input := renameStep{o, stage}
+			out = append(out, porcupine.Operation{ClientId: row + int(stage), Input: input, Call: o.Call, Return: end})
+		}
 	}
 	return out
 }
@@ -94,4 +109,4 @@ func accepts(o *history.Op, result string) bool {
 const anyResult = "gone"
 
 // describe formats an operation for Porcupine's visualization.
-func describe(input, _ any) string { return input.(*history.Op).String() }
+func describe(input, _ any) string { return input.(fmt.Stringer).String() }

@@ -32,6 +32,10 @@ func script(t *testing.T, text string) (ops []*history.Op) {
 				o.Kind = word
 			case option && name == "only":
 				o.Only = value
+			case option && name == "if":
+				o.Expect = value
+			case option && name == "delete":
+				o.Delete = value
 			case option && name == "token":
 				fmt.Sscan(value, &o.Token)
 			case option && name == "mode":

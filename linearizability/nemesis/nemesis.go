@@ -25,6 +25,7 @@ const (
 // Nemesis injects faults into one cluster. It is not safe for concurrent use.
 type Nemesis struct {
 	Cluster  *testcluster.Cluster
+	Prefix   string // precedes the names of nodes in the history, to tell clusters apart
 	Network  *Network
 	Schedule *Schedule
 	Record   *history.Writer
@@ -74,6 +75,9 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
+// roles has the role of the target of each fault that does not strike a master.
+var roles = map[string]string{KillWorker: "worker", PauseWorker: "worker", KillGateway: "gateway"}
+
 // runStep injects a fault, heals it, records it and waits for recovery. It records the fault even
 // on error, so that the history shows what broke the cluster.
 func (n *Nemesis) runStep(ctx context.Context, s Step) error {
@@ -85,8 +89,17 @@ func (n *Nemesis) runStep(ctx context.Context, s Step) error {
 		}
 	}
 
+	if role, ok := roles[s.Fault]; ok {
+		nodes := n.Cluster.Nodes(role)
+		if len(nodes) == 0 {
+			return fmt.Errorf("inject %s: the cluster has no %s", s.Fault, role)
+		}
+		target = nodes[s.Seed%uint64(len(nodes))]
+	}
+
 	f := &history.Fault{Fault: s.Fault, Node: target.Name, Begin: n.Now()}
 	err := n.inject(ctx, s, target, f)
+	f.Node = n.Prefix + f.Node
 	f.End = n.Now()
 	n.Record.Fault(f)
 	if err != nil {
@@ -111,7 +124,7 @@ func (n *Nemesis) waitRecovered(after string) error {
 func (n *Nemesis) inject(ctx context.Context, s Step, target *testcluster.Node, f *history.Fault) error {
 	defer n.Network.Heal()
 	switch s.Fault {
-	case Kill:
+	case Kill, KillWorker, KillGateway:
 		return restart(ctx, s.Duration, target)
 	case Outage:
 		f.Node = "all"
@@ -135,7 +148,7 @@ func (n *Nemesis) inject(ctx context.Context, s Step, target *testcluster.Node, 
 		sleep(ctx, s.Duration)
 		target.Resume()
 		sleep(ctx, s.Delay/50)
-	case Pause:
+	case Pause, PauseWorker:
 		target.Pause()
 		sleep(ctx, s.Duration)
 		target.Resume()

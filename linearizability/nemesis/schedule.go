@@ -48,6 +48,15 @@ const (
 	Clock    = "clock"     // a master's clock jumps forward or backward, and later back
 )
 
+// Fault kinds for clusters that serve data. A schedule has them only if they are named.
+const (
+	KillWorker  = "kill-worker"
+	PauseWorker = "pause-worker" // delays the worker's requests to the under store, too
+	KillGateway = "kill-gateway"
+)
+
+var dataFaults = []weightedFault{{KillWorker, 4}, {PauseWorker, 3}, {KillGateway, 1}}
+
 // maxJumpMs limits clock jumps, so that they never expire a client's session. A jump in one
 // direction followed by one in the other, plus the minute for which clients work on one directory,
 // must stay below the session timeout. The master removes the open files of an expired session, and
@@ -100,19 +109,20 @@ func NewSchedule(seed uint64, masters int, only ...string) (*Schedule, error) {
 		s.faults = nil
 	}
 
+	known := slices.Concat(faults, dataFaults)
 	for _, name := range only {
-		i := slices.IndexFunc(faults, func(f weightedFault) bool { return f.name == name })
+		i := slices.IndexFunc(known, func(f weightedFault) bool { return f.name == name })
 		if i < 0 {
 			return nil, fmt.Errorf("unknown fault %q: want any of %s", name, strings.Join(Names(), ","))
 		}
-		s.faults = append(s.faults, faults[i])
+		s.faults = append(s.faults, known[i])
 	}
 
 	s.first = s.rng.Perm(len(s.faults))
 	return s, nil
 }
 
-// Names returns all fault kinds.
+// Names returns the kinds of all faults of masters.
 func Names() (all []string) {
 	for _, f := range faults {
 		all = append(all, f.name)

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,7 +18,7 @@ import (
 	"github.com/forebay/forebay/linearizability"
 	"github.com/forebay/forebay/linearizability/checker"
 	"github.com/forebay/forebay/linearizability/history"
-	"github.com/forebay/forebay/linearizability/nemesis"
+	"github.com/forebay/forebay/linearizability/load"
 )
 
 // Exit codes of the check commands. Any other failure exits with 1.
@@ -25,10 +26,6 @@ const (
 	codeViolation = 2
 	codeUndecided = 3
 )
-
-// simulatedThinkTime is the default delay between a simulated client's operations. Without it,
-// simulating a minute would take far too long.
-const simulatedThinkTime = 5 * time.Millisecond
 
 // verdictError reports a history that is not linearizable or could not be decided, or a benchmark
 // that got worse. It carries the exit code so that ExitCode can find it among joined errors.
@@ -66,11 +63,12 @@ type checkFlags struct {
 }
 
 // historyPartsHelp ends the help text of each check subcommand.
-const historyPartsHelp = `A history consists of independent parts, which are checked separately. The report calls a
-part a "tree" if it holds the operations on one directory tree. It calls a part a "key" if it holds
-the reads and writes of one directory's extended attributes, which the test uses as registers.
+const historyPartsHelp = `A history consists of independent parts, called subjects, which are checked separately. A
+"tree" holds the operations on one directory tree. A "key" holds the reads and writes of one
+directory's extended attributes, which the test uses as registers. "Files" hold the operations on
+the contents of a few files.
 
-Exit codes: 0 linearizable, 2 violation, 3 undecided within --timeout, 1 any other failure.`
+Exit codes: 0 linearizable, 2 violation, 3 undecided, 1 any other failure.`
 
 // checkCommand returns the check command group. Recording and checking are separate so that a
 // history can be checked again with a longer timeout or a changed checker.
@@ -78,10 +76,11 @@ func checkCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "check",
 		Short: "Check that a cluster is linearizable under faults",
-		Long: `Test whether the masters stay linearizable under faults: every operation must appear to take
+		Long: `Test whether Forebay stays linearizable under faults: every operation must appear to take
 effect at a single instant between its start and its end.
 
-Clients run against real masters while the masters are killed, paused, partitioned and replaced.
+Clients run against real servers while those are killed, paused, partitioned and replaced, or
+against your own cluster, mounted file system or S3 server.
 Every operation is recorded with its start time, end time and result. This record is called the
 history. The Porcupine checker then searches for a sequential order that explains all results.
 
@@ -104,106 +103,6 @@ func (c *checkFlags) flags(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&c.asJSON, "json", false, "print the report as JSON")
 }
 
-// checkRunCommand returns the check run command. It checks the history even if the run failed,
-// because a cluster that did not recover may have returned wrong results earlier. It skips the
-// check if the run was interrupted.
-func checkRunCommand() *cobra.Command {
-	var c checkFlags
-	var cfg linearizability.Config
-	minOperations, simulated := 0, false
-	cmd := &cobra.Command{
-		Use:   "run",
-		Short: "Run clients under faults and check that the results are linearizable",
-		Long: `Test whether the masters stay linearizable under faults: every operation must appear to take
-effect at a single instant between its start and its end.
-
-The command starts masters and clients, injects faults, and records every operation with its start
-time, end time and result. It saves this record, called the history, and then checks it.
-
-The less obvious faults are: pause (SIGSTOP, then SIGCONT), stall (a pause while responses from
-other masters are in flight), deaf (a master cannot receive), mute (it cannot send) and slow
-(traffic between masters is delayed).
-
-` + historyPartsHelp,
-		Example: `  forebay-lab check run
-  forebay-lab check run --masters 5 --duration 10m --seed 7 --out /tmp/check
-  forebay-lab check run --faults pause,stall --duration 5m
-  forebay-lab check run --simulated --seed 7    # deterministic, in virtual time
-  forebay-lab check run --no-faults --duration 10s`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if cfg.Duration < 2*time.Second || cfg.Groups < 1 || cfg.Clients < 1 || cfg.Masters < 1 {
-				return errors.New(
-					"check run: want a duration of at least 2s, and at least one master, one group and one client")
-			}
-			if _, err := nemesis.NewSchedule(cfg.Seed, cfg.Masters, cfg.Faults...); err != nil {
-				return err // reject bad flags before overwriting an earlier history file
-			}
-
-			makeHistory := linearizability.Run
-			if simulated {
-				if _, err := linearizability.SimulatedSchedule(cfg); err != nil {
-					return err
-				}
-				makeHistory = linearizability.Simulate
-				cfg.ThinkTime = cmp.Or(cfg.ThinkTime, simulatedThinkTime)
-			}
-
-			if cfg.Seed == 0 {
-				cfg.Seed = uint64(time.Now().UnixNano())
-			}
-
-			var err error
-			// Run the masters from this binary (see masterCommand), which can simulate power loss.
-			// Killing a plain master would lose nothing that reached the page cache.
-			cfg.MasterBinary, err = os.Executable()
-			if err != nil {
-				return err
-			}
-
-			path := filepath.Join(c.out, "history.jsonl")
-			fmt.Fprintf(cmd.ErrOrStderr(), "check: seed %d, history in %s\n", cfg.Seed, path)
-			if err := os.MkdirAll(c.out, 0o755); err != nil {
-				return err
-			}
-
-			f, err := os.Create(path)
-			if err != nil {
-				return err
-			}
-
-			run := errors.Join(makeHistory(cmd.Context(), cfg, f), f.Close())
-			if cmd.Context().Err() != nil {
-				return run
-			}
-
-			checkErr := c.checkHistory(cmd, path, minOperations)
-			return errors.Join(checkErr, run)
-		},
-	}
-
-	binaryFlag(cmd, &cfg.Binary)
-	c.flags(cmd)
-	cmd.Flags().StringVar(&c.out, "out", "check-results",
-		"directory for the history and for visualizations and timelines of violations")
-	cmd.Flags().IntVar(&cfg.Masters, "masters", 3, "number of masters")
-	cmd.Flags().IntVar(&cfg.Groups, "groups", 4,
-		"number of client groups; the clients of a group all work on the same part")
-	cmd.Flags().IntVar(&cfg.Clients, "clients", 4, "number of clients per group")
-	cmd.Flags().DurationVar(&cfg.Duration, "duration", time.Minute, "length of the run")
-	cmd.Flags().DurationVar(&cfg.ThinkTime, "think-time", 0,
-		"delay between two operations of one client (default: 0; with --simulated: "+simulatedThinkTime.String()+")")
-	cmd.Flags().Uint64Var(&cfg.Seed, "seed", 0, "random seed for faults and operations (default: the current time)")
-	cmd.Flags().BoolVar(&simulated, "simulated", false,
-		"run the masters and clients in the simulator, with the faults that it supports")
-	cmd.Flags().BoolVar(&cfg.NoFaults, "no-faults", false, "inject no faults")
-	cmd.Flags().StringSliceVar(&cfg.Faults, "faults", nil,
-		"faults to inject, as described in docs/guide/linearizability.md: "+strings.Join(nemesis.Names(), ",")+
-			" (default: all)")
-	cmd.Flags().IntVar(&minOperations, "min-operations", 0, "fail if the history has fewer operations than this")
-	return cmd
-}
-
 // checkVerifyCommand returns the check verify command, which writes no files.
 func checkVerifyCommand() *cobra.Command {
 	var c checkFlags
@@ -215,7 +114,7 @@ longer --timeout. HISTORY is the file of recorded operations that 'check run' wr
 ` + historyPartsHelp,
 		Args:    cobra.ExactArgs(1),
 		Example: `  forebay-lab check verify check-results/history.jsonl --timeout 5m --json`,
-		RunE:    func(cmd *cobra.Command, args []string) error { return c.checkHistory(cmd, args[0], 0) },
+		RunE:    func(cmd *cobra.Command, args []string) error { return c.checkHistory(cmd, args[0], 0, nil) },
 	}
 
 	c.flags(cmd)
@@ -235,7 +134,7 @@ an HTML visualization of the operations and faults involved.
 ` + historyPartsHelp,
 		Args:    cobra.ExactArgs(1),
 		Example: `  forebay-lab check report check-results/history.jsonl --out /tmp/why`,
-		RunE:    func(cmd *cobra.Command, args []string) error { return c.checkHistory(cmd, args[0], 0) },
+		RunE:    func(cmd *cobra.Command, args []string) error { return c.checkHistory(cmd, args[0], 0, nil) },
 	}
 
 	c.flags(cmd)
@@ -244,12 +143,13 @@ an HTML visualization of the operations and faults involved.
 }
 
 // checkHistory checks the history at path and prints the report. If c.out is set, it also writes
-// files that explain each violation.
+// junit.xml and files that explain each violation. runErr is the error of the run that recorded the
+// history, for junit.xml.
 //
 // It returns the first of these errors: the output could not be written, the history is not
 // linearizable, the check was undecided, or the history has fewer than minOperations operations.
 // The minimum exists because a cluster that never responds is trivially linearizable.
-func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, minOperations int) error {
+func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, minOperations int, runErr error) error {
 	h, err := linearizability.Read(path)
 	if err != nil {
 		return err
@@ -262,8 +162,13 @@ func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, minOperations
 		printReport(cmd.OutOrStdout(), r)
 	}
 
+	var tooFew error
+	if r.Operations.All < minOperations {
+		tooFew = fmt.Errorf("check: the history has only %d operations, want at least %d", r.Operations.All, minOperations)
+	}
+
 	if err == nil && c.out != "" {
-		err = c.explain(cmd, h, r)
+		err = c.explain(cmd, h, r, errors.Join(runErr, tooFew))
 	}
 
 	switch {
@@ -271,26 +176,30 @@ func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, minOperations
 		return err
 	case r.Verdict == checker.Violation:
 		return &verdictError{
-			codeViolation, fmt.Sprintf("check: %d of %d trees and keys are not linearizable; the history is in %s",
+			codeViolation, fmt.Sprintf("check: %d of %d subjects are not linearizable; the history is in %s",
 				len(r.Illegal), r.Operations.Subjects, path),
 		}
+	case len(r.Untested()) > 0:
+		return &verdictError{codeUndecided, "check: undecided, because " + strings.Join(r.Untested(), ", and ")}
 	case r.Verdict == checker.Undecided:
 		return &verdictError{
 			codeUndecided,
-			fmt.Sprintf("check: %d of %d trees and keys are undecided; check %s again with a longer --timeout",
+			fmt.Sprintf("check: %d of %d subjects are undecided; check %s again with a longer --timeout",
 				len(r.Undecided), r.Operations.Subjects, path),
 		}
-	case r.Operations.All < minOperations:
-		return fmt.Errorf("check: the history has only %d operations, want at least %d",
-			r.Operations.All, minOperations)
 	}
-	return nil
+	return tooFew
 }
 
-// explain writes violation-SUBJECT.html and .txt for each violation, and prints the first
-// violation's timeline to standard error.
-func (c *checkFlags) explain(cmd *cobra.Command, h *history.History, r *checker.Report) error {
+// explain writes junit.xml, and violation-SUBJECT.html and .txt for each violation. It prints the
+// first violation's timeline to standard error.
+func (c *checkFlags) explain(cmd *cobra.Command, h *history.History, r *checker.Report, runErr error) error {
 	if err := os.MkdirAll(c.out, 0o755); err != nil {
+		return err
+	}
+
+	err := createFile(filepath.Join(c.out, "junit.xml"), func(to io.Writer) error { return r.JUnit(to, h.Faults, runErr) })
+	if err != nil {
 		return err
 	}
 
@@ -330,15 +239,15 @@ func printReport(to io.Writer, r *checker.Report) {
 		fmt.Fprint(to, "simulated: ")
 	}
 
-	fmt.Fprintf(to, "%d masters, %d clients, %.1f s, seed %d\n\n", r.Masters, r.Clients, r.Seconds, r.Seed)
-	fmt.Fprintf(to, "%-12s %9s %9s %9s %9s %9s\n", "operations", "subjects", "all", "ok", "failed", "unknown")
+	if r.Masters > 0 {
+		fmt.Fprintf(to, "%d masters, ", r.Masters)
+	}
+	fmt.Fprintf(to, "%d clients, %.1f s, seed %d\n\n", r.Clients, r.Seconds, r.Seed)
 
-	for _, row := range []struct {
-		name string
-		checker.Count
-	}{{"on trees", r.Trees}, {"on keys", r.Keys}, {"all", r.Operations}, {"by the CLI", r.CLI}} {
-		fmt.Fprintf(to, "%-12s %9d %9d %9d %9d %9d\n",
-			row.name, row.Subjects, row.All, row.OK, row.Failed, row.Unknown)
+	if r.Files.All > 0 {
+		printFileCounts(to, r)
+	} else {
+		printNamespaceCounts(to, r)
 	}
 
 	fmt.Fprintln(to)
@@ -346,8 +255,13 @@ func printReport(to io.Writer, r *checker.Report) {
 		fmt.Fprintf(to, "%-12s %9d\n", name, r.Faults[name])
 	}
 
-	fmt.Fprintf(to, "\n%d subjects verified by journal order, %d by Porcupine\n",
-		r.Witnessed, r.Operations.Subjects-r.Witnessed)
+	if len(r.Faults) > 0 {
+		fmt.Fprintln(to)
+	}
+	if r.Files.All == 0 {
+		fmt.Fprintf(to, "%d subjects verified by journal order, %d by Porcupine\n",
+			r.Witnessed, r.Operations.Subjects-r.Witnessed)
+	}
 	fmt.Fprintf(to, "verdict: %s (in %.1f s and %d MiB)\n", r.Verdict, r.CheckSeconds, r.CheckMemoryMiB)
 
 	for _, w := range r.Violations {
@@ -357,4 +271,46 @@ func printReport(to io.Writer, r *checker.Report) {
 	for _, subject := range r.Undecided {
 		fmt.Fprintf(to, "  %s: undecided\n", subject)
 	}
+}
+
+func printNamespaceCounts(to io.Writer, r *checker.Report) {
+	fmt.Fprintf(to, "%-12s %9s %9s %9s %9s %9s\n", "operations", "subjects", "all", "ok", "failed", "unknown")
+	for _, row := range []struct {
+		name string
+		checker.Count
+	}{{"on trees", r.Trees}, {"on keys", r.Keys}, {"all", r.Operations}, {"by the CLI", r.CLI}} {
+		fmt.Fprintf(to, "%-12s %9d %9d %9d %9d %9d\n",
+			row.name, row.Subjects, row.All, row.OK, row.Failed, row.Unknown)
+	}
+}
+
+// printFileCounts prints how often each kind of operation succeeded through each target, and the
+// verdict on each workload.
+func printFileCounts(to io.Writer, r *checker.Report) {
+	cells := map[[2]string]string{}
+	var targets, kinds []string
+	for _, c := range r.Targets {
+		cells[[2]string{c.Target, c.Kind}] = fmt.Sprintf("%d/%d", c.OK, c.All)
+		targets = append(targets, c.Target)
+		kinds = append(kinds, c.Kind)
+	}
+	slices.Sort(kinds)
+	kinds = slices.Compact(kinds)
+
+	table := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(table, "ok/all\t%s\n", strings.Join(kinds, "\t"))
+	for _, name := range slices.Compact(targets) {
+		row := []string{name}
+		for _, kind := range kinds {
+			row = append(row, cmp.Or(cells[[2]string{name, kind}], "-"))
+		}
+		fmt.Fprintln(table, strings.Join(row, "\t"))
+	}
+
+	fmt.Fprint(table, "\nworkload\toperations\tunknown\tsubjects\tviolations\tverdict\ttests that\n")
+	for _, w := range r.Workloads {
+		fmt.Fprintf(table, "%s\t%d\t%d\t%d\t%d\t%s\t%s\n",
+			w.Name, w.All, w.Unknown, w.Subjects, len(w.Illegal), w.Verdict, load.Purpose(w.Name))
+	}
+	_ = table.Flush() // As elsewhere in the report, errors of the terminal are ignored.
 }

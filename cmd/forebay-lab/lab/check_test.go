@@ -94,6 +94,34 @@ func TestCheckInvalidFlags(t *testing.T) {
 	}
 }
 
+// TestCheckInvalidTargets checks that bad targets and their flags are explained before anything is
+// written.
+func TestCheckInvalidTargets(t *testing.T) {
+	dir := t.TempDir()
+	for want, args := range map[string][]string{
+		"want forebay://":        {"--target", "ftp://host/dir"},
+		"no such file":           {"--target", dir + "/none"},
+		`no option "multipart"`:  {"--target", dir + "?multipart"},
+		"takes no value":         {"--target", dir + "?write-only=false"},
+		"needs a value":          {"--target", "s3://bucket?endpoint="},
+		"all targets are write-": {"--target", dir + "?write-only"},
+		`unknown workload "x"`:   {"--target", dir + "?read-only=x"},
+		`unknown workload "y"`:   {"--target", dir, "--workloads", "y"},
+		"want atomic":            {"--target", dir, "--deletes", "never"},
+		"unsupported fault":      {"--store", dir, "--faults", "wipe"},
+		"needs --target":         {"--fault-command", "true"},
+	} {
+		_, err := check(t, append([]string{"run", "--out", dir}, args...)...)
+		if ExitCode(err) != 1 || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v: %v, want %q", args, err, want)
+		}
+	}
+
+	if left, _ := os.ReadDir(dir); len(left) > 0 {
+		t.Errorf("left behind %v", left)
+	}
+}
+
 // TestCheckSimulated checks that a simulated run needs no forebay binary and that its history is
 // marked as simulated.
 func TestCheckSimulated(t *testing.T) {

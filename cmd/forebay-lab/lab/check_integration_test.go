@@ -1,0 +1,98 @@
+//go:build integration
+
+package lab
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/minio/minio-go/v7"
+
+	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
+	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
+)
+
+var (
+	checkOut  = flag.String("out", "", "directory for the histories and reports of TestContents")
+	checkArgs = flag.String("check", "--duration 12s", "further flags of check run for TestContents")
+)
+
+// TestContents is make lincheck-contents. Each store is spared only what it cannot do itself, as
+// listed in docs/guide/consistency.md.
+func TestContents(t *testing.T) {
+	testenv.NeedFUSE(t)
+	t.Setenv("AWS_ACCESS_KEY_ID", s3server.AccessKey)
+	t.Setenv("AWS_SECRET_ACCESS_KEY", s3server.SecretKey)
+	binary := testenv.Forebay(t)
+
+	t.Run("minio", func(t *testing.T) {
+		server := s3server.StartMinIO(t)
+		if err := server.Client.MakeBucket(t.Context(), "bucket", minio.MakeBucketOptions{}); err != nil {
+			t.Fatal(err)
+		}
+
+		// MinIO ignores If-Match on DELETE, and lets If-Match pass if the object is absent.
+		checkContents(t, "--forebay", binary, "--store", "s3://bucket?name=store&endpoint="+server.Options()["endpoint"],
+			"--deletes", "unconditional", "--workloads", "overwrite,create,swap,append,rename")
+	})
+
+	t.Run("versitygw", func(t *testing.T) {
+		server := s3server.Start(t)
+		store := fmt.Sprintf("s3://%s?name=store&endpoint=http://%s", server.Bucket(t), server.Address)
+		checkContents(t, "--forebay", binary, "--store", store, "--deletes", "conditional")
+	})
+
+	t.Run("directory", func(t *testing.T) {
+		// A directory has no compare-and-swap against a program that takes no lock.
+		checkContents(t, "--forebay", binary, "--store", t.TempDir()+"?name=store&read-only=swap,append,mixed")
+	})
+
+	// A cluster that has its store to itself is linearizable with every write type.
+	t.Run("write-types", func(t *testing.T) {
+		dir := t.TempDir()
+		c, err := testcluster.Start(testcluster.Config{
+			Binary: binary, Dir: dir, Masters: 1, Workers: 2, Capacity: "1GiB", RootURI: t.TempDir(),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+
+		if err := c.Ready(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+
+		pause := fmt.Sprintf("kill -STOP %d; sleep 0.5; kill -CONT %[1]d", c.Nodes("worker")[0].PID())
+		args := []string{"--fault-command", pause}
+		for _, name := range []string{"CACHE_THROUGH", "THROUGH", "ASYNC_THROUGH", "MUST_CACHE"} {
+			args = append(args, "--target",
+				fmt.Sprintf("forebay://%s/?metadata-cache&name=%s&write-type=%[2]s", c.Masters()[0], name))
+		}
+		checkContents(t, args...)
+	})
+}
+
+// checkContents runs check run, and fails the test unless the history is linearizable.
+func checkContents(t *testing.T, args ...string) {
+	t.Helper()
+	out := filepath.Join(cmp.Or(*checkOut, t.TempDir()), filepath.Base(t.Name()))
+	if err := os.RemoveAll(out); err != nil {
+		t.Fatal(err)
+	}
+
+	common := []string{"check", "run", "--groups", "2", "--min-operations", "100", "--out", out}
+	cmd := exec.Command(testenv.Lab(t), slices.Concat(common, args, strings.Fields(*checkArgs))...)
+	cmd.Stdout = t.Output()
+	cmd.Stderr = t.Output()
+	if err := cmd.Run(); err != nil {
+		t.Errorf("forebay-lab check run: %v", err)
+	}
+}

@@ -1,0 +1,148 @@
+package linearizability
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/linearizability/history"
+	"github.com/forebay/forebay/linearizability/load"
+	"github.com/forebay/forebay/linearizability/nemesis"
+	"github.com/forebay/forebay/linearizability/target"
+	"github.com/forebay/forebay/system/host"
+)
+
+// scratchTimeout limits the creation of the scratch directory, and its removal through one target.
+const scratchTimeout = 2 * time.Minute
+
+// RunTargets records a history of file contents and writes it to out. All targets must lead to the
+// same directory. RunTargets works only in a new subdirectory, which it removes even if ctx ends.
+// The only faults are those of cfg.FaultCommand.
+func RunTargets(ctx context.Context, cfg Config, targets []*target.Target, out io.Writer) error {
+	cfg.Masters = 0 // unknown
+	r := newContentsRun(cfg, len(targets), out)
+	err := withScratch(ctx, targets, func(dir string) error { return r.run(ctx, targets, dir) })
+	return errors.Join(err, r.record.Close())
+}
+
+// contentsRun is a run of clients that read and write files.
+type contentsRun struct {
+	cfg    Config
+	start  time.Time
+	record *history.Writer
+	// injectors inject faults concurrently. Each heals its last fault when its context ends.
+	injectors []func(context.Context) error
+}
+
+func newContentsRun(cfg Config, targets int, out io.Writer) *contentsRun {
+	cfg.Clients = max(cfg.Clients, targets)
+	header := history.Header{Seed: cfg.Seed, Masters: cfg.Masters, Clients: cfg.Groups * cfg.Clients}
+	r := &contentsRun{cfg: cfg, start: time.Now(), record: history.NewWriter(out, header)}
+	if cfg.FaultCommand != "" {
+		command := &nemesis.Command{Script: cfg.FaultCommand, Record: r.record, Now: r.now}
+		r.injectors = append(r.injectors, command.Run)
+	}
+	return r
+}
+
+func (r *contentsRun) now() int64 { return int64(time.Since(r.start)) }
+
+// run runs the clients in dir. The first third of the run has no faults, because races between
+// writers are most frequent while all of them are up.
+func (r *contentsRun) run(ctx context.Context, targets []*target.Target, dir string) error {
+	cfg := r.cfg
+	loadCtx, stop := context.WithCancel(ctx)
+	defer stop()
+
+	loadErr := make(chan error, 1)
+	go func() {
+		defer stop()
+		loadErr <- load.RunFiles(loadCtx, load.FilesConfig{
+			Host: host.NewReal(), Seed: cfg.Seed, Targets: targets, Dir: dir, Groups: cfg.Groups, Clients: cfg.Clients,
+			Workloads: cfg.Workloads, Delete: cfg.Delete, Record: r.record, Now: r.now, ThinkTime: cfg.ThinkTime,
+		})
+	}()
+
+	faultCtx, end := context.WithTimeout(loadCtx, cfg.Duration-settleTime)
+	defer end()
+
+	wait(faultCtx, cfg.Duration/3)
+	errs := make([]error, len(r.injectors))
+	var injecting sync.WaitGroup
+	for i, inject := range r.injectors {
+		injecting.Go(func() {
+			errs[i] = inject(faultCtx)
+			end()
+		})
+	}
+
+	<-faultCtx.Done()
+	injecting.Wait()
+	wait(loadCtx, settleTime)
+	stop()
+	return errors.Join(errors.Join(errs...), <-loadErr, ctx.Err())
+}
+
+// wait returns after d, or when ctx is done.
+func wait(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}
+
+// withScratch creates a directory with a random name, calls use, and removes the directory.
+func withScratch(ctx context.Context, targets []*target.Target, use func(dir string) error) error {
+	dir := "forebay-check-" + strings.ToLower(rand.Text()[:12])
+	setup, cancel := context.WithTimeout(ctx, scratchTimeout)
+	defer cancel()
+
+	first := targets[0]
+	if err := first.Mkdir(setup, dir); err != nil {
+		return fmt.Errorf("create the scratch directory through %s: %w", first.Name, err)
+	}
+
+	err := checkShared(setup, targets, dir)
+	if err == nil {
+		err = use(dir)
+	}
+
+	// Use every target, because a cluster can have files that the others do not see yet.
+	for _, t := range targets {
+		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), scratchTimeout)
+		if failure := t.RemoveAll(cleanup, dir); failure != nil {
+			err = errors.Join(err, fmt.Errorf("remove the scratch directory %s through %s: %w", dir, t.Name, failure))
+		}
+		cancel()
+	}
+	return err
+}
+
+// checkShared verifies that all targets see a file that the first one writes in dir. The file
+// stays, so that the directory is never empty: a bucket has no empty directories.
+func checkShared(ctx context.Context, targets []*target.Target, dir string) error {
+	name := dir + "/README"
+	text := []byte("This is a scratch directory of forebay-lab check. Remove it if no check is running.\n")
+	first := targets[0]
+	if err := first.Put(ctx, name, text, false); err != nil {
+		return fmt.Errorf("write %s through %s: %w", name, first.Name, err)
+	}
+
+	for _, t := range targets {
+		found, _, err := t.Read(ctx, name)
+		if err == nil && !bytes.Equal(found, text) {
+			err = errors.New("it has another content")
+		}
+		if err != nil {
+			return fmt.Errorf("read %s through %s after writing it through %s: %w; all targets must lead to the "+
+				"same directory, and a cluster that shares its store needs --sync 0s", name, t.Name, first.Name, err)
+		}
+	}
+	return nil
+}

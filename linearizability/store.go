@@ -1,0 +1,249 @@
+package linearizability
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+
+	"github.com/forebay/forebay/linearizability/nemesis"
+	"github.com/forebay/forebay/linearizability/target"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/hostclient"
+	"github.com/forebay/forebay/system/node/testcluster"
+)
+
+// StoreFaults lists the fault kinds that RunStore supports.
+var StoreFaults = []string{
+	nemesis.Kill, nemesis.Pause, nemesis.Transfer, nemesis.Outage, nemesis.KillWorker, nemesis.PauseWorker,
+	nemesis.KillGateway,
+}
+
+// StoreSchedule returns the fault schedule of RunStore's first cluster. It fails if cfg names an
+// unsupported fault kind.
+func StoreSchedule(cfg Config) (*nemesis.Schedule, error) {
+	return limitedSchedule(cfg.Seed, cfg, StoreFaults)
+}
+
+const (
+	sharedName        = "shared" // the under-store mount in each cluster, and so the gateway's bucket
+	targetsPerCluster = 3
+)
+
+// RunStore is like RunTargets for two new clusters that mount store with a sync interval of zero.
+// The targets are the store itself, and each cluster's Go client, S3 gateway and FUSE mount. The
+// mounts only write. Faults strike both clusters independently.
+//
+// The error of a failed run names the directory with the clusters' logs.
+func RunStore(ctx context.Context, cfg Config, store *target.Target, out io.Writer) error {
+	logs, err := os.MkdirTemp("", "forebay-check-")
+	if err != nil {
+		return err
+	}
+
+	r := newContentsRun(cfg, 1+2*targetsPerCluster, out)
+	err = withScratch(ctx, []*target.Target{store}, func(dir string) error {
+		mount, err := mountOf(ctx, store)
+		if err != nil {
+			return err
+		}
+
+		targets := []*target.Target{store}
+		for i, name := range []string{"a", "b"} {
+			c := &storeCluster{name: name}
+			defer c.close()
+			if err := c.start(ctx, cfg, filepath.Join(logs, name), mount); err != nil {
+				return fmt.Errorf("start cluster %s: %w", name, err)
+			}
+			if err := r.addNemesis(c, cfg.Seed+uint64(i)); err != nil {
+				return err
+			}
+			targets = append(targets, c.targets...)
+		}
+		return r.run(ctx, targets, dir)
+	})
+
+	if cfg.LogDir != "" {
+		err = errors.Join(err, copyLogs(logs, cfg.LogDir))
+	}
+	if err := errors.Join(err, r.record.Close()); err != nil {
+		return fmt.Errorf("%w\nseed %d; logs and data are kept in %s", err, cfg.Seed, logs)
+	}
+	return os.RemoveAll(logs)
+}
+
+// copyLogs copies each file CLUSTER/NODE.log below from to CLUSTER-NODE.log in to.
+func copyLogs(from, to string) error {
+	names, err := fs.Glob(os.DirFS(from), "*/*.log")
+	if err != nil {
+		return err
+	}
+
+	for _, name := range names {
+		text, err := os.ReadFile(filepath.Join(from, name))
+		if err != nil {
+			return err
+		}
+		if err := os.WriteFile(filepath.Join(to, strings.ReplaceAll(name, "/", "-")), text, 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// mountOf returns the under-store mount through which a cluster sees the same files as store.
+func mountOf(ctx context.Context, store *target.Target) (m admin.Mount, err error) {
+	m.Path = "/" + sharedName
+	switch files := store.Files.(type) {
+	case *target.Path:
+		m.URI, err = filepath.Abs(files.Dir)
+	case *target.Bucket:
+		m.URI, m.Options, err = files.Mount(ctx)
+	default:
+		err = errors.New("the store must be a directory or an S3 bucket")
+	}
+	return m, err
+}
+
+func (r *contentsRun) addNemesis(c *storeCluster, seed uint64) error {
+	if r.cfg.NoFaults {
+		return nil
+	}
+
+	schedule, err := limitedSchedule(seed, r.cfg, StoreFaults)
+	if err != nil {
+		return err
+	}
+
+	n := &nemesis.Nemesis{
+		Cluster: c.cluster, Prefix: c.name + "/", Network: nemesis.NewNetwork(nil), Schedule: schedule,
+		Record: r.record, Now: r.now,
+	}
+	r.injectors = append(r.injectors, n.Run)
+	return nil
+}
+
+// limitedSchedule returns a schedule of the faults in cfg, which must be among supported. The
+// default is all of those.
+func limitedSchedule(seed uint64, cfg Config, supported []string) (*nemesis.Schedule, error) {
+	if len(cfg.Faults) == 0 {
+		cfg.Faults = supported
+	}
+	for _, name := range cfg.Faults {
+		if !slices.Contains(supported, name) {
+			return nil, fmt.Errorf("unsupported fault %q: want any of %s", name, strings.Join(supported, ","))
+		}
+	}
+	return nemesis.NewSchedule(seed, cfg.Masters, cfg.Faults...)
+}
+
+// storeCluster is one of the clusters of RunStore.
+type storeCluster struct {
+	name    string
+	cluster *testcluster.Cluster
+	targets []*target.Target
+}
+
+// start starts the cluster in dir. The caller must call close even if it fails.
+func (c *storeCluster) start(ctx context.Context, cfg Config, dir string, mount admin.Mount) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+
+	err := os.Mkdir(dir, 0o700)
+	if err != nil {
+		return err
+	}
+
+	c.cluster, err = testcluster.Start(testcluster.Config{
+		Binary: cfg.Binary, Dir: dir, Masters: cfg.Masters, Workers: 2, Capacity: "256MiB",
+	})
+	if err != nil {
+		return err
+	}
+	if err := c.cluster.Ready(ctx); err != nil {
+		return err
+	}
+
+	// The clusters differ in their optional paths, so that one run covers both settings.
+	alternative := c.name == "b"
+	client, err := c.cluster.Client(func(cfg *hostclient.Config) {
+		cfg.MetadataCache = !alternative
+		cfg.DisableShortCircuit = alternative
+	})
+	if err != nil {
+		return err
+	}
+
+	c.add("go", &target.Cluster{Client: client, Dir: string(mount.Path)})
+	if err := admin.For(client).Mount(ctx, mount); err != nil {
+		return err
+	}
+
+	bucket, err := c.startGateway(ctx)
+	if err != nil {
+		return err
+	}
+	bucket.Multipart = alternative
+	c.add("s3", target.NewBucket(bucket))
+
+	fuse, err := c.cluster.Mount(ctx, "fuse")
+	if err != nil {
+		return err
+	}
+	c.add("fuse", &target.Path{Dir: path.Join(fuse.Point(), sharedName)}).WriteOnly = true
+	return nil
+}
+
+func (c *storeCluster) add(kind string, files target.Files) *target.Target {
+	t := &target.Target{Name: kind + "-" + c.name, Files: files}
+	c.targets = append(c.targets, t)
+	return t
+}
+
+// startGateway starts a gateway, and returns how to reach the store through it.
+func (c *storeCluster) startGateway(ctx context.Context) (target.BucketConfig, error) {
+	gateway, err := c.cluster.Gateway(ctx, "gateway")
+	if err != nil {
+		return target.BucketConfig{}, err
+	}
+
+	command := append(c.cluster.CLI(), "auth", "key", "create", "root")
+	text, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput()
+	if err != nil {
+		return target.BucketConfig{}, fmt.Errorf("create an access key: %w: %s", err, text)
+	}
+
+	var id, secret string
+	if _, err := fmt.Sscanf(string(text), "AWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s", &id, &secret); err != nil {
+		return target.BucketConfig{}, fmt.Errorf("parse the new access key: %w", err)
+	}
+
+	return target.BucketConfig{Name: sharedName, AWS: aws.Config{
+		BaseEndpoint: new("http://" + gateway.S3), Credentials: credentials.NewStaticCredentialsProvider(id, secret, ""),
+	}}, nil
+}
+
+func (c *storeCluster) close() {
+	for _, t := range c.targets {
+		_ = t.Close() // No operation is in flight.
+	}
+	if c.cluster == nil {
+		return
+	}
+
+	for _, n := range c.cluster.Nodes("mount") {
+		n.Unmount()
+	}
+	c.cluster.Close()
+}
