@@ -73,12 +73,13 @@ func (c *Cluster) Read(ctx context.Context, name string) ([]byte, Version, error
 	return data, f.Status().File(), refusal(err)
 }
 
-// Put implements Files.
+// Put implements Files. Without WithAtomic, a new file would take its name at Create, before it has
+// a content.
 func (c *Cluster) Put(ctx context.Context, name string, data []byte, exclusive bool) error {
 	if exclusive {
-		return c.write(ctx, name, data)
+		return c.write(ctx, name, data, client.WithAtomic())
 	}
-	return c.write(ctx, name, data, client.WithOverwrite())
+	return c.write(ctx, name, data, client.WithAtomic(), client.WithOverwrite())
 }
 
 // Swap implements Swapper.
