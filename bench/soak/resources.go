@@ -101,7 +101,7 @@ func trends(all []Sample, duration time.Duration) (result []Trend) {
 	return result
 }
 
-// recentStagedMB returns the size of the staged objects that killed writers have left in the under
+// recentStagedMB returns the size of the temporary files that killed workers have left in the under
 // store, and that are not yet due for removal. The store's driver removes them after a day, so they
 // accumulate in any shorter run.
 func (r *run) recentStagedMB() (total float64) {

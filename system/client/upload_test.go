@@ -400,3 +400,26 @@ func TestWriterSeesItsContextEnd(t *testing.T) {
 	c.wants(dfs.Canceled, w.Close())
 	c.released(c.client)
 }
+
+// TestPreparedWriteIsLost checks that a write-through goes to another worker if the leader cannot
+// reach the one that has prepared it.
+func TestPreparedWriteIsLost(t *testing.T) {
+	c := newCluster(t, 2)
+	var cut atomic.Pointer[memWorker]
+	for _, w := range c.workers {
+		w.with(func() {
+			w.fault = func(w *memWorker, event string) error {
+				if event == "leader" && (cut.CompareAndSwap(nil, w) || cut.Load() == w) {
+					return dfs.Errorf(dfs.Unavailable, "commit", "", "injected")
+				}
+				return nil
+			}
+		})
+	}
+
+	c.ok(c.client.WriteFile(c.ctx, "/f", []byte("data"), client.WithWriteType(dfs.WriteCacheThrough)))
+	c.hasBytes("/f", []byte("data"))
+	if cut.Load() == nil {
+		t.Error("the leader called no worker")
+	}
+}

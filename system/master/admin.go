@@ -203,6 +203,7 @@ func (m *Master) CheckStores(ctx context.Context, _ *proto.CheckStoresRequest) (
 	out := l.stores.Check(ctx)
 	out.Problems = append(out.Problems, m.rootProblems()...)
 	out.Problems = append(out.Problems, l.review.Problems(ctx)...)
+	out.Problems = append(out.Problems, l.commits.Problems(ctx)...)
 	out.Problems = append(out.Problems, l.verifier.Problems()...)
 	out.Problems = append(out.Problems, l.executor.RenameProblems()...)
 	out.Problems = append(out.Problems, l.blocks.LostFiles(ctx)...)

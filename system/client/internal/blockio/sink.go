@@ -3,6 +3,7 @@ package blockio
 import (
 	"slices"
 
+	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 )
@@ -270,6 +271,16 @@ func (s *throughSink) prepareAgain(loss error) error {
 		return loss
 	}
 
+	// The file may have been renamed, and an upload in parts belongs to one path.
+	core := s.w.c.core
+	route := &pb.RouteWrite{Inode: s.w.ref.Inode, Version: s.w.ref.Version, WriteType: s.main.header.WriteType}
+	result, _, err := core.Execute(s.w.ctx, core.OwnCaller,
+		&pb.Operation{Kind: &pb.Operation_RouteWrite{RouteWrite: route}}, session.Unary)
+	if err != nil {
+		return err
+	}
+
+	s.main.header.File = result.GetRoute().GetHeader().GetFile()
 	for index, workers := range s.w.blocks {
 		s.w.blocks[index] = slices.DeleteFunc(workers, func(id string) bool { return id == s.w.prepared.Worker })
 	}

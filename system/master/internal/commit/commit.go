@@ -15,6 +15,8 @@ package commit
 
 import (
 	"context"
+	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -59,13 +61,16 @@ type Committer struct {
 	blocks *blockmanager.Manager
 	conns  *rpc.Pool
 
-	mu        sync.Mutex
-	addresses []string // those in conns
+	mu          sync.Mutex
+	addresses   []string              // those in conns
+	unreachable map[dfs.WorkerID]bool // the workers that did not respond to the last call
 }
 
 // New returns a Committer. The caller must close it.
 func New(epoch *leadership.Epoch, blocks *blockmanager.Manager) *Committer {
-	return &Committer{Epoch: epoch, blocks: blocks, conns: rpc.NewPool(epoch.Host, 0)}
+	return &Committer{
+		Epoch: epoch, blocks: blocks, conns: rpc.NewPool(epoch.Host, 0), unreachable: map[dfs.WorkerID]bool{},
+	}
 }
 
 // Close closes the connections to workers.
@@ -318,7 +323,36 @@ func (c *Committer) send(ctx context.Context, id dfs.WorkerID, q *proto.CommitRe
 	}
 
 	response, err := proto.NewDataClient(conn).Commit(ctx, q)
-	return response, rpc.FromStatus(err)
+	err = rpc.FromStatus(err)
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err == nil || dfs.IsKind(err, dfs.NotFound) {
+		delete(c.unreachable, id)
+	} else {
+		c.unreachable[id] = true
+	}
+	return response, err
+}
+
+// Problems describes the live workers that did not respond to the leader's last call, and do not
+// now. It waits for at most a second.
+func (c *Committer) Problems(ctx context.Context) (problems []string) {
+	ctx, cancel := c.Host.WithTimeout(ctx, time.Second)
+	defer cancel()
+
+	c.mu.Lock()
+	maps.DeleteFunc(c.unreachable, func(id dfs.WorkerID, _ bool) bool { return !c.blocks.Workers.Live(id) })
+	suspects := slices.Sorted(maps.Keys(c.unreachable))
+	c.mu.Unlock()
+
+	for _, id := range suspects {
+		if _, err := c.send(ctx, id, &proto.CommitRequest{File: &proto.FileRef{}}); !dfs.IsKind(err, dfs.NotFound) {
+			problems = append(problems, fmt.Sprintf("the leader cannot commit writes on worker %s (%s): let masters "+
+				"connect to %s", id, dfs.DetailOf(err), c.blocks.Workers.Address(id)))
+		}
+	}
+	return problems
 }
 
 // connect returns the connection to a worker. Before it opens a new one, it closes those to
