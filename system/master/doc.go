@@ -11,6 +11,7 @@
 //	persister     writes ASYNC_THROUGH files to under stores
 //	jobmaster     the job scheduler and job validation
 //	coherence     callback streams and cache leases
+//	commit        has workers commit prepared writes
 //	sessions      client liveness and lock waiters
 //	accesstime    logs when files were read
 //	understore    access to under stores
