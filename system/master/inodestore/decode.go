@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"math"
+	"strconv"
 	"sync"
 	"time"
 
@@ -91,20 +92,27 @@ func (d *decoder) bytes() []byte {
 	return b
 }
 
-// digest reads an optional digest, and returns it in hexadecimal.
-func (d *decoder) digest() string {
-	if d.mask&hasDigest == 0 {
-		return ""
-	}
-	if len(d.buf) < dfs.DigestBytes {
-		d.fail("truncated digest")
+// packed reads an optional packed fingerprint; see encoder.packed.
+func (d *decoder) packed() string {
+	if d.mask&hasPacked == 0 {
 		return ""
 	}
 
-	var text [2 * dfs.DigestBytes]byte
-	hex.Encode(text[:], d.buf[:dfs.DigestBytes])
-	d.buf = d.buf[dfs.DigestBytes:]
-	return string(text[:])
+	header := d.uint(hasPacked, 0, (math.MaxUint32+1)*maxHashBytes-1)
+	parts := header / maxHashBytes
+	size := int(header%maxHashBytes) + 1
+	if len(d.buf) < size {
+		d.fail("truncated fingerprint")
+		return ""
+	}
+
+	var space [2*maxHashBytes + len("-4294967295")]byte
+	text := hex.AppendEncode(space[:0], d.buf[:size])
+	d.buf = d.buf[size:]
+	if parts > 0 {
+		text = strconv.AppendUint(append(text, '-'), parts, 10)
+	}
+	return string(text)
 }
 
 // principal reads an optional string that few distinct values share, such as a user or group name,
@@ -215,7 +223,7 @@ func (d *decoder) fields(n *Inode) {
 		n.Length = ^n.Length
 	}
 
-	n.Fingerprint = d.digest()
+	n.Fingerprint = d.packed()
 	n.ModTime = d.time(hasModTime, hasModNanos)
 	n.Version = uint32(d.uint(hasVersion, uint64(n.Version), math.MaxUint32))
 	n.LastVersion = uint32(d.uint(hasLastVersion, uint64(n.Version), math.MaxUint32))

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -22,7 +24,7 @@ const (
 	hasLength                       // uvarint
 	hasModTime                      // varint, seconds since epochSeconds
 	hasModNanos                     // uvarint; see encoder.time
-	hasDigest                       // dfs.DigestBytes bytes; the fingerprint, if it is a digest
+	hasPacked                       // the fingerprint, if it can be packed; see encoder.packed
 	hasOwner                        // string
 	hasGroup                        // string; this is the last bit that fits in a one-byte mask
 	hasDiscovered                   // uvarint
@@ -31,7 +33,7 @@ const (
 	hasLastVersion                  // uvarint
 	hasPersist                      // uvarint
 	hasBlockSize                    // varint
-	hasFingerprint                  // string; the fingerprint, if it is not a digest
+	hasFingerprint                  // string; the fingerprint, if it cannot be packed
 	hasMountID                      // uvarint
 	hasPinned                       // flag only
 	hasLoaded                       // flag only
@@ -110,9 +112,9 @@ func maskOf(n *Inode) uint64 {
 	set(hasLastVersion, n.LastVersion != n.Version)
 	set(hasPersist, n.Persist != d.Persist)
 	set(hasBlockSize, n.BlockSize != d.BlockSize)
-	digest := isDigest(n.Fingerprint)
-	set(hasDigest, digest)
-	set(hasFingerprint, n.Fingerprint != "" && !digest)
+	_, _, packable := splitFingerprint(n.Fingerprint)
+	set(hasPacked, packable)
+	set(hasFingerprint, n.Fingerprint != "" && !packable)
 	set(hasDiscovered, n.DiscoveredHour != 0)
 	set(hasMountID, n.MountID != 0)
 	set(hasPinned, n.Pinned)
@@ -132,14 +134,29 @@ func maskOf(n *Inode) uint64 {
 	return mask
 }
 
-// isDigest reports whether a fingerprint is dfs.DigestBytes in lower-case hexadecimal.
-func isDigest(fingerprint string) bool {
-	for _, c := range []byte(fingerprint) {
+// maxHashBytes is the size of the longest hash in a packed fingerprint, which is that of MD5.
+const maxHashBytes = 16
+
+// splitFingerprint reports whether a fingerprint can be packed. It must have the form of an S3
+// ETag: a hash in lower-case hexadecimal, optionally followed by a dash and a number of parts.
+// parts is 0 if there is no such number.
+func splitFingerprint(fingerprint string) (digits string, parts uint64, ok bool) {
+	digits, suffix, multipart := strings.Cut(fingerprint, "-")
+	if digits == "" || len(digits)%2 != 0 || len(digits) > 2*maxHashBytes {
+		return "", 0, false
+	}
+
+	for _, c := range []byte(digits) {
 		if (c < '0' || c > '9') && (c < 'a' || c > 'f') {
-			return false
+			return "", 0, false
 		}
 	}
-	return len(fingerprint) == 2*dfs.DigestBytes
+
+	if !multipart {
+		return digits, 0, true
+	}
+	parts, err := strconv.ParseUint(suffix, 10, 32)
+	return digits, parts, err == nil && suffix[0] != '0'
 }
 
 // encoder appends the fields whose bits are set.
@@ -166,6 +183,18 @@ func (e *encoder) string(bit uint64, s string) {
 		e.buf = binary.AppendUvarint(e.buf, uint64(len(s)))
 		e.buf = append(e.buf, s...)
 	}
+}
+
+// packed appends a fingerprint that splitFingerprint accepts. A uvarint has the number of parts
+// above the size of the hash, less one, and the bytes of the hash follow.
+func (e *encoder) packed(fingerprint string) {
+	if e.mask&hasPacked == 0 {
+		return
+	}
+
+	digits, parts, _ := splitFingerprint(fingerprint)
+	e.buf = binary.AppendUvarint(e.buf, parts*maxHashBytes+uint64(len(digits)/2-1))
+	e.buf, _ = hex.AppendDecode(e.buf, []byte(digits)) // splitFingerprint has checked the digits.
 }
 
 // time appends a timestamp as seconds and an optional fraction. The fraction's lowest bit is set if
@@ -196,10 +225,7 @@ func AppendInode(dst []byte, n *Inode) []byte {
 	}
 
 	e.uint(hasLength, uint64(length))
-	if e.mask&hasDigest != 0 {
-		e.buf, _ = hex.AppendDecode(e.buf, []byte(n.Fingerprint)) // isDigest has checked the digits.
-	}
-
+	e.packed(n.Fingerprint)
 	e.time(hasModTime, hasModNanos, n.ModTime)
 	e.uint(hasVersion, uint64(n.Version))
 	e.uint(hasLastVersion, uint64(n.LastVersion))

@@ -118,6 +118,30 @@ func TestStoredForm(t *testing.T) {
 	}
 }
 
+// TestPackedFingerprints checks that every fingerprint is kept exactly, and that those of S3 take
+// half their length.
+func TestPackedFingerprints(t *testing.T) {
+	const md5 = "d41d8cd98f00b204e9800998ecf8427e"
+	plain := typicalFile()
+	plain.Fingerprint = ""
+
+	for fingerprint, wantBytes := range map[string]int{
+		md5: 17, md5 + "-1": 17, md5 + "-10000": 19, md5 + "-4294967295": 22, "00ff00ff00": 6,
+		md5 + "-0": 0, md5 + "-01": 0, md5 + "-": 0, md5 + "-+1": 0, md5 + "-4294967296": 0, md5 + "00": 0,
+		"-1": 0, "abc": 0, "AB": 0, "0x8DC": 0,
+	} {
+		n := typicalFile()
+		n.Fingerprint = fingerprint
+		record := AppendInode(nil, n)
+		if got, err := DecodeInode(n.Parent, n.Name, record); err != nil || got.Fingerprint != fingerprint {
+			t.Errorf("%q: got %+v, %v", fingerprint, got, err)
+		}
+		if got := len(record) - len(AppendInode(nil, plain)); wantBytes > 0 && got != wantBytes {
+			t.Errorf("%q takes %d bytes, want %d", fingerprint, got, wantBytes)
+		}
+	}
+}
+
 func FuzzDecodeInode(f *testing.F) {
 	f.Add([]byte{}, uint64(1))
 	f.Add(AppendInode(nil, typicalFile()), uint64(7))
