@@ -40,18 +40,20 @@ type Migration struct {
 	Warnf func(format string, args ...any)
 }
 
-// Run performs the migration in six idempotent steps:
+// Run performs the migration in seven idempotent steps:
 //
 //  1. Mount the new store read-only at Path + MigrationSuffix.
 //  2. Check that it is empty, and make it writable.
 //  3. Copy all files while applications keep writing.
 //  4. Make the old mount read-only, and wait for pending writes to be persisted.
 //  5. Copy what has changed, and remove what has been deleted.
-//  6. Swap the two mounts atomically.
+//  6. Give the copies everything else that is attached to their paths; see mirror.
+//  7. Swap the two mounts atomically.
 //
 // Progress is recorded only in the mount table, so an interrupted migration can be resumed from any
-// machine by calling Run again. If step 5 or 6 fails, Run restores the mount's read-only setting. A
-// process that is killed during those steps cannot do so, and the next Run then requires ReadOnly.
+// machine by calling Run again. If one of the last three steps fails, Run restores the mount's
+// read-only setting. A process that is killed during those steps cannot do so, and the next Run
+// then requires ReadOnly.
 func (m *Migration) Run(ctx context.Context, h host.Host, c *client.Client) error {
 	staging := m.Path + MigrationSuffix
 	readOnly, err := m.prepare(ctx, c, staging)
@@ -68,7 +70,12 @@ func (m *Migration) Run(ctx context.Context, h host.Host, c *client.Client) erro
 	if err := changeMountWhenDrained(ctx, h, c, m.Path, true, ""); err != nil {
 		return err
 	}
-	if err = m.copy(ctx, c, staging, m.Verify); err == nil {
+
+	err = m.copy(ctx, c, staging, m.Verify)
+	if err == nil {
+		err = mirrorTree(ctx, h, c, m.Path, staging)
+	}
+	if err == nil {
 		err = changeMountWhenDrained(ctx, h, c, staging, readOnly, m.Path)
 	}
 
@@ -91,13 +98,17 @@ func (m *Migration) prepare(ctx context.Context, c *client.Client, staging dfs.P
 		return false, err
 	}
 
-	var old, next *Mount
+	var old, next, nested *Mount
 	for i := range mounts {
 		switch mounts[i].Path {
 		case m.Path:
 			old = &mounts[i]
 		case staging:
 			next = &mounts[i]
+		default:
+			if m.Path.Contains(mounts[i].Path) {
+				nested = &mounts[i]
+			}
 		}
 	}
 
@@ -109,7 +120,14 @@ func (m *Migration) prepare(ctx context.Context, c *client.Client, staging dfs.P
 		err = dfs.Errorf(dfs.NotFound, op, string(m.Path), "it is not a mount point: see 'forebay fs mounts'")
 	case old.URI == m.URI:
 		err = dfs.Errorf(dfs.AlreadyExists, op, string(m.Path), "its under store is already %s", m.URI)
+	case nested != nil:
+		err = dfs.Errorf(dfs.NotEmpty, op, string(m.Path), "the mount at %s is below it: unmount that first",
+			nested.Path)
 	case next == nil:
+		if err := checkCopyable(ctx, c, m.Path); err != nil {
+			return false, err
+		}
+
 		next = &Mount{
 			Path: staging, URI: m.URI, Options: m.Options, ReadOnly: true,
 			Shared: old.Shared, SyncInterval: old.SyncInterval,
@@ -128,11 +146,24 @@ func (m *Migration) prepare(ctx context.Context, c *client.Client, staging dfs.P
 	}
 	if next.ReadOnly { // The new store becomes writable only after it was found to be empty.
 		err = m.requireEmpty(ctx, c, staging)
+	} else {
+		err = undoMirror(ctx, c, staging)
 	}
+
 	if m.ReadOnly != nil {
 		return *m.ReadOnly, err
 	}
 	return old.ReadOnly, err
+}
+
+// checkCopyable returns an error if the tree at root has a file that a copy job would refuse.
+func checkCopyable(ctx context.Context, c *client.Client, root dfs.Path) error {
+	return c.WalkDir(ctx, string(root), func(_ string, s *dfs.FileStatus, err error) error {
+		if err != nil {
+			return err
+		}
+		return s.CheckCopyable()
+	}, client.WithoutSync())
 }
 
 // requireEmpty makes the new store writable if it is empty. Otherwise it unmounts the store and

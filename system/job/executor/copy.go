@@ -361,7 +361,8 @@ func (t *attempt) createCopy(
 	}
 	return t.c.Create(ctx, string(target),
 		append(how, client.WithParents(), client.WithMode(s.PlainMode()&^dfs.ModeSetID),
-			client.WithModTime(s.ModTime), client.WithWriteType(dfs.WriteThrough))...)
+			client.WithModTime(s.ModTime), client.WithWriteType(dfs.WriteThrough), client.WithBlockSize(s.BlockSize),
+			client.WithDurableReplicas(s.ReplicationDurable))...)
 }
 
 // fillCopy writes the content and attributes of s to w, and closes w.

@@ -1,0 +1,281 @@
+package admin
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+)
+
+const (
+	// maxMirrorPasses bounds how often mirrorTree compares the trees.
+	maxMirrorPasses = 5
+	// mirrorConcurrency is the number of files whose attributes are changed at a time.
+	mirrorConcurrency = 64
+)
+
+// mirror is one pass that gives a copy of a tree everything that is attached to the paths of the
+// original: owners, modes, ACLs, extended attributes, times, pins, TTLs, replication, hard links
+// and quotas. It also removes what the original lacks, which a copy job does not.
+type mirror struct {
+	h        host.Host
+	c        *client.Client
+	from, to dfs.Path
+	// linked has the first copy of each file that has several hard links.
+	linked  map[dfs.InodeID]*dfs.FileStatus
+	changed dfs.Path // a path of the original whose copy this pass has changed, or ""
+}
+
+// mirrorTree makes the tree to, which a copy job has filled, equal to the tree from in everything
+// but inode IDs. Users can change attributes even in a read-only mount, so it makes passes until
+// one finds no difference.
+func mirrorTree(ctx context.Context, h host.Host, c *client.Client, from, to dfs.Path) error {
+	for pass := 1; ; pass++ {
+		m := &mirror{h: h, c: c, from: from, to: to, linked: map[dfs.InodeID]*dfs.FileStatus{}}
+		if err := m.directory(ctx, from); err != nil {
+			return err
+		}
+
+		if m.changed == "" {
+			return m.quotas(ctx)
+		}
+		if pass == maxMirrorPasses {
+			return dfs.Errorf(dfs.Conflict, "migrate", string(m.changed),
+				"its attributes keep changing, or the new store does not keep them: run the migration again")
+		}
+	}
+}
+
+// undoMirror removes the hard links and quotas that an interrupted mirrorTree has left in the tree
+// root. A copy job would otherwise write to all links of a file at once, or exceed an old quota.
+func undoMirror(ctx context.Context, c *client.Client, root dfs.Path) error {
+	quotas, err := quotasIn(ctx, c, root)
+	if err != nil {
+		return err
+	}
+
+	for _, relative := range slices.Sorted(maps.Keys(quotas)) {
+		if err := For(c).SetQuota(ctx, root+relative, new(int64(0)), new(int64(0))); err != nil {
+			return err
+		}
+	}
+
+	return c.WalkDir(ctx, string(root), func(path string, s *dfs.FileStatus, err error) error {
+		if err != nil || s.IsDir() || s.Links <= 1 {
+			return err
+		}
+		return c.Remove(ctx, path, client.RemoveOptions{FileOnly: true})
+	}, client.WithoutSync())
+}
+
+// directory mirrors the entries of dir, and then dir itself, whose time and mode the entries'
+// changes depend on.
+func (m *mirror) directory(ctx context.Context, dir dfs.Path) error {
+	files := host.NewGroup(m.h, mirrorConcurrency)
+	err := m.entries(ctx, dir, files)
+	if err = cmp.Or(files.Wait(context.WithoutCancel(ctx)), err); err != nil {
+		return err
+	}
+
+	original, err := m.c.Stat(ctx, string(dir), client.WithoutSync())
+	if err != nil {
+		return err
+	}
+
+	copied, err := m.c.Stat(ctx, string(m.to+dir[len(m.from):]), client.WithoutSync())
+	if err != nil {
+		return err
+	}
+
+	change := changeBetween(original, copied)
+	if change.isEmpty() {
+		return nil
+	}
+	m.changed = dir
+	return change.apply(ctx, m.c)
+}
+
+// entries mirrors the entries of dir. The changes of files run in the group files.
+func (m *mirror) entries(ctx context.Context, dir dfs.Path, files *host.Group) error {
+	nextCopy, stop := iter.Pull2(m.c.List(ctx, string(m.to+dir[len(m.from):]), client.WithoutSync()))
+	defer stop()
+
+	for original, err := range m.c.List(ctx, string(dir), client.WithoutSync()) {
+		if err != nil {
+			return err
+		}
+
+		copied, err, more := nextCopy()
+		for more && err == nil && copied.Name < original.Name {
+			copied, err, more = nextCopy()
+		}
+
+		switch {
+		case err != nil:
+		case !more || copied.Name != original.Name || copied.IsDir() != original.IsDir():
+			err = dfs.Errorf(dfs.Stale, "migrate", string(original.Path),
+				"it was added after the last copy: stop the programs that write to the old store, and try again")
+		case original.IsDir():
+			err = m.directory(ctx, original.Path)
+		default:
+			err = m.file(ctx, original, copied, files)
+		}
+
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// file mirrors an entry that is not a directory.
+func (m *mirror) file(ctx context.Context, original, copied *dfs.FileStatus, files *host.Group) error {
+	if original.Moved() {
+		return nil // The copy job has restored the archived file, with the attributes of its content.
+	}
+
+	if first := m.linked[original.ID]; first != nil {
+		if first.ID == copied.ID {
+			return nil
+		}
+
+		m.changed = original.Path
+		if err := m.c.Remove(ctx, string(copied.Path), client.RemoveOptions{FileOnly: true}); err != nil {
+			return err
+		}
+		_, err := m.c.Link(ctx, string(first.Path), string(copied.Path))
+		return err
+	}
+
+	if original.Links > 1 {
+		m.linked[original.ID] = copied
+	}
+
+	change := changeBetween(original, copied)
+	if change.isEmpty() {
+		return nil
+	}
+	m.changed = original.Path
+	return files.Go(ctx, "mirror-file", func() error { return change.apply(ctx, m.c) })
+}
+
+// quotas copies the quotas. The copy has none before.
+func (m *mirror) quotas(ctx context.Context) error {
+	quotas, err := quotasIn(ctx, m.c, m.from)
+	if err != nil {
+		return err
+	}
+
+	for _, relative := range slices.Sorted(maps.Keys(quotas)) {
+		quota := quotas[relative]
+		if err := For(m.c).SetQuota(ctx, m.to+relative, &quota.Inodes, &quota.Bytes); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// quotasIn returns the quotas in the tree at root, by what follows root in their paths.
+func quotasIn(ctx context.Context, c *client.Client, root dfs.Path) (map[dfs.Path]dfs.Quota, error) {
+	quotas := map[dfs.Path]dfs.Quota{}
+	for u, err := range For(c).Quotas(ctx) {
+		if err != nil {
+			return nil, err
+		}
+		if p := dfs.Path(u.Path); root.Contains(p) {
+			quotas[p[len(root):]] = dfs.Quota{Inodes: u.QuotaInodes, Bytes: u.QuotaBytes}
+		}
+	}
+	return quotas, nil
+}
+
+// attributeChange is what makes the attributes of a copy equal to those of its original.
+type attributeChange struct {
+	original *dfs.FileStatus
+	path     string   // of the copy
+	xattrs   []string // the names of the extended attributes that differ
+	set      client.Attributes
+}
+
+// changeBetween returns the change that the copy needs.
+func changeBetween(original, copied *dfs.FileStatus) attributeChange {
+	change := attributeChange{original: original, path: string(copied.Path)}
+	for name, value := range original.Xattr {
+		if have, ok := copied.Xattr[name]; !ok || !bytes.Equal(have, value) {
+			change.xattrs = append(change.xattrs, name)
+		}
+	}
+
+	for name := range copied.Xattr {
+		if _, ok := original.Xattr[name]; !ok {
+			change.xattrs = append(change.xattrs, name)
+		}
+	}
+
+	change.xattrs = slices.DeleteFunc(change.xattrs, belongsToCopy)
+	slices.Sort(change.xattrs)
+
+	set := &change.set
+	if original.Owner != copied.Owner || original.Group != copied.Group {
+		set.Owner = &original.Owner
+		set.Group = &original.Group
+	}
+
+	// A new owner clears the set-ID bits, and a new ACL changes the group's bits.
+	mayChangeMode := set.Owner != nil || slices.Contains(change.xattrs, dfs.ACLXattr)
+	if original.Type != dfs.TypeSymlink && (original.Mode != copied.Mode || mayChangeMode) {
+		set.Mode = &original.Mode
+	}
+
+	if original.Type != dfs.TypeSymlink && !original.ModTime.Equal(copied.ModTime) {
+		set.ModTime = &original.ModTime
+	}
+	if original.Pinned != copied.Pinned {
+		set.Pinned = &original.Pinned
+	}
+
+	if original.TTL != copied.TTL || original.TTLAction != copied.TTLAction {
+		set.TTL = &original.TTL
+		set.TTLAction = &original.TTLAction
+	}
+
+	if original.ReplicationMin != copied.ReplicationMin || original.ReplicationMax != copied.ReplicationMax {
+		set.ReplicationMin = &original.ReplicationMin
+		set.ReplicationMax = &original.ReplicationMax
+	}
+	return change
+}
+
+// belongsToCopy reports whether an extended attribute is the copy job's to set.
+func belongsToCopy(name string) bool {
+	return name == dfs.CopiedXattr
+}
+
+func (a attributeChange) isEmpty() bool { return len(a.xattrs) == 0 && a.set == client.Attributes{} }
+
+// apply makes the change. The ACLs come first, because setting one also sets the mode.
+func (a attributeChange) apply(ctx context.Context, c *client.Client) error {
+	for _, name := range a.xattrs {
+		var err error
+		if value, ok := a.original.Xattr[name]; ok {
+			err = c.SetXattr(ctx, a.path, name, value, client.XattrAny)
+		} else {
+			err = c.RemoveXattr(ctx, a.path, name)
+		}
+
+		if err != nil {
+			return err
+		}
+	}
+
+	if a.set == (client.Attributes{}) {
+		return nil
+	}
+	return c.SetAttr(ctx, a.path, a.set)
+}
