@@ -154,13 +154,13 @@ func TestCountsOverAttempts(t *testing.T) {
 		tries                            []try
 		done, unchanged, failed, retries int64
 	}{
-		"at once":                        {[]try{{counts: n(5, 2, 0)}}, 5, 2, 0, 0},
-		"more files than listed":         {[]try{{counts: n(7, 0, 0)}}, 7, 0, 0, 0},
-		"retry finds files unchanged":    {[]try{{counts: n(3, 1, 2), retry: true}, {counts: n(5, 3, 0)}}, 5, 1, 0, 1},
-		"first attempt moved some files": {[]try{{counts: n(3, 0, 2), retry: true}, {counts: n(2, 0, 0)}}, 5, 0, 0, 1},
-		"executor dies mid-task":         {[]try{{counts: n(2, 0, 0), lost: true}, {counts: n(5, 2, 0)}}, 5, 0, 0, 1},
-		"one file fails permanently":     {[]try{{counts: n(4, 0, 1)}}, 4, 0, 1, 0},
-		"walk fails permanently":         {[]try{{counts: n(2, 0, 0), err: away}}, 2, 0, 3, 0},
+		"at once":                      {[]try{{counts: n(5, 2, 0)}}, 5, 2, 0, 0},
+		"more files than listed":       {[]try{{counts: n(7, 0, 0)}}, 7, 0, 0, 0},
+		"retry finds files unchanged":  {[]try{{counts: n(3, 1, 2), retry: true}, {counts: n(5, 3, 0)}}, 5, 1, 0, 1},
+		"files vanish before the task": {[]try{{counts: n(3, 1, 0)}}, 3, 1, 0, 0},
+		"executor dies mid-task":       {[]try{{counts: n(2, 0, 0), lost: true}, {counts: n(5, 2, 0)}}, 5, 0, 0, 1},
+		"one file fails permanently":   {[]try{{counts: n(4, 0, 1)}}, 4, 0, 1, 0},
+		"walk fails permanently":       {[]try{{counts: n(2, 0, 0), err: away}}, 2, 0, 3, 0},
 		"transient failures": {
 			[]try{
 				{counts: n(4, 0, 1), retry: true}, {counts: n(0, 0, 0), err: away, retry: true}, {counts: n(5, 4, 0)},
@@ -203,6 +203,37 @@ func TestCountsOverAttempts(t *testing.T) {
 			c.Failed != test.failed || c.Retries != test.retries ||
 			c.Bytes != int64(10*len(test.tries)) {
 			t.Errorf("%s: %v", name, j)
+		}
+	}
+}
+
+// TestMissingFiles checks that files which an attempt does not find count as vanished, unless an
+// earlier attempt may have moved them.
+func TestMissingFiles(t *testing.T) {
+	for _, test := range []struct {
+		kind           string
+		retried        bool
+		done, vanished int64
+	}{{Copy, false, 2, 3}, {Copy, true, 2, 3}, {Move, false, 2, 3}, {Move, true, 4, 1}} {
+		b := newHarness(t)
+		id := b.StartSystemJob(b.now, &proto.JobSpec{Kind: test.kind}, nil,
+			[]*proto.JobTask{{Files: 5, Range: &proto.JobRange{}}})
+		b.commit()
+
+		attempt := func(counts *proto.JobCounts) {
+			b.now = b.now.Add(backoffMax)
+			b.report(&proto.ReportTaskRequest{
+				Executor: "x", Job: id, Task: b.lease("x").Id, Done: true, Counts: counts, Retry: counts.Failed > 0,
+			})
+		}
+
+		if test.retried {
+			attempt(&proto.JobCounts{Done: 2, Failed: 3})
+		}
+		attempt(&proto.JobCounts{Done: 2, Vanished: 1})
+
+		if c := b.Get(id).Counts; c.Done != test.done || c.Vanished != test.vanished || c.Unchanged != 0 {
+			t.Errorf("%+v: %v", test, c)
 		}
 	}
 }

@@ -216,20 +216,25 @@ func (s *Scheduler) finish(now time.Time, t *task, r *proto.ReportTaskRequest) {
 		s.addListed(t, r)
 	} else {
 		t.countChanged(counts)
-		// This attempt did not see the files that earlier attempts had already moved away. So count
-		// as done all of the task's files that did not fail.
-		done := max(t.Files-counts.Failed, counts.Done)
-		if r.Error != nil {
-			done = counts.Done
+		done := counts.Done
+		vanished := counts.Vanished
+		if unseen := t.Files - done - vanished - counts.Failed; unseen > 0 && r.Error == nil {
+			if t.mayHaveConsumed() {
+				done += unseen
+			} else {
+				vanished += unseen
+			}
 		}
 
+		total.Found += max(done+vanished-t.Files, 0) // Those files were added after the listing.
+		total.Vanished += vanished
 		total.Done += done
 		// Files that an earlier attempt changed look unchanged to this attempt, so use t.Changed,
 		// which covers all attempts.
 		total.Unchanged += max(done-t.Changed, 0)
 		total.Failed += counts.Failed
 		if r.Error != nil { // The attempt stopped early, so count the files that it did not reach as failed.
-			total.Failed += max(t.Files-counts.Done-counts.Failed, 1)
+			total.Failed += max(t.Files-done-vanished-counts.Failed, 1)
 			if t.Action == proto.JobAction_JOB_WORK {
 				reason = fmt.Sprintf("from %q to %q: %s", t.Range.GetAfter(), t.Range.GetLast(), reason)
 			}
@@ -248,6 +253,17 @@ func (s *Scheduler) finish(now time.Time, t *task, r *proto.ReportTaskRequest) {
 		e.addProblem(p)
 	}
 	s.advance(now, e)
+}
+
+// mayHaveConsumed reports whether the job itself may be the reason why the last attempt did not see
+// some of the task's files. An earlier attempt of a move or a removal takes files away, and its
+// report may be lost. A policy run also skips the directories that need no work.
+func (t *task) mayHaveConsumed() bool {
+	kind := t.owner.job.Spec.Kind
+	if kind == Move || kind == Remove {
+		return t.Attempts > 0 || t.restored
+	}
+	return kind == Enforce
 }
 
 // fullReason returns the failure reason of a job that ran out of space.

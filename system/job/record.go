@@ -163,7 +163,9 @@ func (s *Scheduler) restore(r Change, now time.Time) error {
 			t.Id != binary.BigEndian.Uint64(r.Key[8:]) {
 			return corrupted("task")
 		}
-		s.awaitReclaim(s.addTask(e, t), now)
+		added := s.addTask(e, t)
+		added.restored = true
+		s.awaitReclaim(added, now)
 	}
 	return nil
 }

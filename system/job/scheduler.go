@@ -98,6 +98,7 @@ type task struct {
 	timer    time.Time        // when its pending timer in Scheduler.timers fires, or zero
 	progress *proto.JobCounts // progress of the running attempt
 	reserved bool             // reserved for its executor after a failover
+	restored bool             // an earlier leader may have had it worked on
 	quota    int              // fraction of the job's rate limits, while leased
 }
 

@@ -1450,10 +1450,11 @@ type JobCounts struct {
 	Done          int64                  `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`           // files processed successfully, including unchanged ones
 	Unchanged     int64                  `protobuf:"varint,4,opt,name=unchanged,proto3" json:"unchanged,omitempty"` // files that needed no work
 	Failed        int64                  `protobuf:"varint,5,opt,name=failed,proto3" json:"failed,omitempty"`
-	Bytes         int64                  `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`       // bytes transferred, including by failed attempts
-	Retries       int64                  `protobuf:"varint,7,opt,name=retries,proto3" json:"retries,omitempty"`   // the number of task retries
-	Repaired      int64                  `protobuf:"varint,9,opt,name=repaired,proto3" json:"repaired,omitempty"` // differences that a check repaired
-	Removed       int64                  `protobuf:"varint,8,opt,name=removed,proto3" json:"removed,omitempty"`   // entries pruned from the target
+	Bytes         int64                  `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`        // bytes transferred, including by failed attempts
+	Retries       int64                  `protobuf:"varint,7,opt,name=retries,proto3" json:"retries,omitempty"`    // the number of task retries
+	Repaired      int64                  `protobuf:"varint,9,opt,name=repaired,proto3" json:"repaired,omitempty"`  // differences that a check repaired
+	Vanished      int64                  `protobuf:"varint,10,opt,name=vanished,proto3" json:"vanished,omitempty"` // files that were found, but removed by others before they were processed
+	Removed       int64                  `protobuf:"varint,8,opt,name=removed,proto3" json:"removed,omitempty"`    // entries pruned from the target
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1540,6 +1541,13 @@ func (x *JobCounts) GetRetries() int64 {
 func (x *JobCounts) GetRepaired() int64 {
 	if x != nil {
 		return x.Repaired
+	}
+	return 0
+}
+
+func (x *JobCounts) GetVanished() int64 {
+	if x != nil {
+		return x.Vanished
 	}
 	return 0
 }
@@ -2688,7 +2696,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\aJobRoot\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12\x1b\n" +
-	"\tsync_only\x18\x03 \x01(\bR\bsyncOnly\"\xf2\x01\n" +
+	"\tsync_only\x18\x03 \x01(\bR\bsyncOnly\"\x8e\x02\n" +
 	"\tJobCounts\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\x03R\x05found\x12\x1f\n" +
 	"\vfound_bytes\x18\x02 \x01(\x03R\n" +
@@ -2698,7 +2706,9 @@ const file_jobs_proto_rawDesc = "" +
 	"\x06failed\x18\x05 \x01(\x03R\x06failed\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x03R\x05bytes\x12\x18\n" +
 	"\aretries\x18\a \x01(\x03R\aretries\x12\x1a\n" +
-	"\brepaired\x18\t \x01(\x03R\brepaired\x12\x18\n" +
+	"\brepaired\x18\t \x01(\x03R\brepaired\x12\x1a\n" +
+	"\bvanished\x18\n" +
+	" \x01(\x03R\bvanished\x12\x18\n" +
 	"\aremoved\x18\b \x01(\x03R\aremoved\"`\n" +
 	"\bJobRange\x12\x12\n" +
 	"\x04root\x18\x01 \x01(\rR\x04root\x12\x14\n" +

@@ -1190,6 +1190,11 @@ func (m *JobCounts) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Vanished != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Vanished))
+		i--
+		dAtA[i] = 0x50
+	}
 	if m.Repaired != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Repaired))
 		i--
@@ -2669,6 +2674,9 @@ func (m *JobCounts) SizeVT() (n int) {
 	}
 	if m.Repaired != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Repaired))
+	}
+	if m.Vanished != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Vanished))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -6144,6 +6152,25 @@ func (m *JobCounts) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.Repaired |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 10:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Vanished", wireType)
+			}
+			m.Vanished = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Vanished |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -50,9 +50,10 @@ type FileInfo struct {
 // JobInfo is the JSON form of a job. Started and Finished are null until the job starts or
 // finishes.
 //
-// Found, Done, Unchanged and Failed count files, and Done includes Unchanged. Bytes includes data
-// that was transferred again by a retry. Removed counts the entries deleted from the target of a
-// copy. Tasks counts the unfinished tasks.
+// Found, Done, Unchanged, Failed and Vanished count files, and Done includes Unchanged. A vanished
+// file was removed before the job reached it. Bytes includes data that was transferred again by a
+// retry. Removed counts the entries deleted from the target of a copy. Tasks counts the unfinished
+// tasks.
 type JobInfo struct {
 	ID         uint64     `json:"id"`
 	Kind       string     `json:"kind"`
@@ -70,6 +71,7 @@ type JobInfo struct {
 	Done       int64      `json:"done"`
 	Unchanged  int64      `json:"unchanged"`
 	Failed     int64      `json:"failed"`
+	Vanished   int64      `json:"vanished"`
 	Bytes      int64      `json:"bytes"`
 	Retries    int64      `json:"retries"`
 	Tasks      int32      `json:"tasks"`
@@ -135,7 +137,7 @@ func DescribeJob(j *pb.Job) JobInfo {
 		User:   j.GetOwner().GetUser(), Created: at(j.Created), Started: at(j.Started),
 		Finished: at(j.Finished), Listed: j.Listed,
 		Found: n.GetFound(), FoundBytes: n.GetFoundBytes(), Done: n.GetDone(), Unchanged: n.GetUnchanged(),
-		Failed: n.GetFailed(), Bytes: n.GetBytes(),
+		Failed: n.GetFailed(), Vanished: n.GetVanished(), Bytes: n.GetBytes(),
 		Retries: n.GetRetries(), Tasks: j.Tasks, Running: j.Running, Problems: j.Problems, Removed: n.GetRemoved(),
 		Repaired: n.GetRepaired(), Planned: j.Planned,
 		Priority: j.GetSpec().GetPriority(), After: j.GetSpec().GetAfter(), MaxRate: j.GetSpec().GetMaxRate(),

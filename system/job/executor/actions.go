@@ -16,6 +16,7 @@ import (
 type outcome struct {
 	bytes     int64 // bytes transferred
 	unchanged bool  // there was nothing to do
+	vanished  bool  // the file was removed before the work was done
 	later     bool  // the work is asynchronous, and the task waits for it at the end
 }
 
@@ -185,8 +186,8 @@ func (t *attempt) stillWaiting(ctx context.Context, files []*dfs.FileStatus, lat
 
 	for i, s := range files {
 		switch {
-		case dfs.IsKind(errs[i], dfs.NotFound): // removed concurrently
-			t.record(s, outcome{unchanged: true}, nil)
+		case dfs.IsKind(errs[i], dfs.NotFound):
+			t.record(s, outcome{vanished: true}, nil)
 		case errs[i] == nil && now[i].Persist == dfs.Persisted:
 			t.addBytes(now[i].Length)
 			t.record(s, outcome{}, nil)

@@ -246,8 +246,7 @@ func (t *attempt) processFile(ctx context.Context, do action, s *dfs.FileStatus)
 
 	if dfs.IsKind(err, dfs.NotFound) {
 		if _, gone := t.c.Stat(ctx, string(s.Path), look...); dfs.IsKind(gone, dfs.NotFound) {
-			// It was removed concurrently, so there is nothing to do.
-			done, err = outcome{unchanged: true}, nil
+			done, err = outcome{vanished: true}, nil
 		}
 	}
 	t.record(s, done, err)
@@ -302,7 +301,10 @@ func (t *attempt) record(s *dfs.FileStatus, done outcome, err error) {
 		}
 	case done.later:
 		t.pending = append(t.pending, s)
-	case !s.IsDir():
+	case s.IsDir():
+	case done.vanished:
+		t.counts.Vanished++
+	default:
 		t.counts.Done++
 		if done.unchanged {
 			t.counts.Unchanged++

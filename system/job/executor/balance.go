@@ -46,8 +46,8 @@ func (t *attempt) awaitBalanced(ctx context.Context) error {
 			switch {
 			case ctx.Err() != nil:
 				return ctx.Err()
-			case dfs.IsKind(err, dfs.NotFound): // removed concurrently
-				t.record(s, outcome{unchanged: true}, nil)
+			case dfs.IsKind(err, dfs.NotFound):
+				t.record(s, outcome{vanished: true}, nil)
 			case err == nil && done.later:
 				still = append(still, s)
 			default:

@@ -522,6 +522,9 @@ func PrintJob(con *console.Console, h host.Host, j *pb.Job) error {
 			n.Done, n.Found, done, n.Unchanged, n.Failed, console.BytesText(n.Bytes, true), moved)
 	}
 
+	if n.Vanished > 0 {
+		con.Printf("  removed before the job reached them: %d\n", n.Vanished)
+	}
 	if j.LastRetry != "" {
 		con.Printf("  task retries: %d; latest error: %s\n", n.Retries, console.Escape(j.LastRetry))
 	}
