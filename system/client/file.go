@@ -108,7 +108,7 @@ type Writer struct{ w *blockio.Writer }
 // is given. If ctx ends before Close, the new content is discarded.
 //
 // Options: WithAtomic, WithBlockSize, WithDurableReplicas, WithIfVersion, WithMode, WithModTime,
-// WithOverwrite, WithParents, WithReplication, WithTTL, WithWriteType, WithoutTakeover.
+// WithOverwrite, WithParents, WithProperties, WithReplication, WithTTL, WithWriteType, WithoutTakeover.
 func (c *Client) Create(ctx context.Context, name string, opts ...CreateOption) (*Writer, error) {
 	w, err := c.p.Data.Create(ctx, clean(name), option.Apply(c.withMode(0o644), opts))
 	if err != nil {
@@ -211,8 +211,9 @@ func (c *Client) WriteFile(ctx context.Context, name string, data []byte, opts .
 	return w.CloseWithError(err)
 }
 
-// Copy copies the content and mode of source to a new file. Other attributes are not copied. It
-// accepts the options of Create, and fails if target exists unless WithOverwrite is given.
+// Copy copies the content, mode and properties of source to a new file. Other attributes are not
+// copied. It accepts the options of Create, and fails if target exists unless WithOverwrite is
+// given.
 //
 // By default the data does not pass through this process; see Writer.WriteSource. The exception is
 // a cached source in a cluster of several workers, unless the under store can copy it by itself.
@@ -228,7 +229,19 @@ func (c *Client) Copy(ctx context.Context, source, target string, opts ...Create
 	}
 	defer func() { _ = f.Close() }()
 
+	properties, err := c.CurrentProperties(ctx, s)
+	if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) { // The cache may still have this version.
+		properties, _ = dfs.PropertiesIn(s.Xattr)
+		properties.InStore = false
+	} else if err != nil {
+		return err
+	}
+
 	opts = append([]CreateOption{WithMode(s.PlainMode())}, opts...)
+	if !properties.IsZero() {
+		opts = append([]CreateOption{WithProperties(properties)}, opts...)
+	}
+
 	w, err := c.Create(ctx, target, opts...)
 	if err != nil {
 		return err

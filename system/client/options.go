@@ -153,6 +153,13 @@ func WithSources(sources ...Source) CreateOption {
 	return option.Func(func(o *options) { o.Sources = sources })
 }
 
+// WithProperties sets the content headers, user metadata, tags, storage class and encryption of the
+// new version. Without it, a write WithIfVersion that is not atomic keeps those of the previous
+// version, and any other write has none. In either case an encrypted object stays encrypted.
+func WithProperties(p dfs.Properties) CreateOption {
+	return option.Func(func(o *options) { o.Properties = p.Encode() })
+}
+
 // WithParents creates missing parent directories, and lets Mkdir succeed if the directory exists.
 func WithParents() SymlinkOption {
 	return option.Func(func(o *options) { o.Parents = true })

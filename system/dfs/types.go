@@ -151,6 +151,8 @@ type FileStatus struct {
 	TTLAction          TTLAction
 	Xattr              map[string][]byte
 	Fingerprint        string // identifies this version's content in the under store
+	ObjectStore        string // the URI scheme of the under store, if that keeps properties
+	StorageClass       string // in S3, as of the last sync; empty for the standard class
 	CachedBytes        int64  // bytes cached on workers; valid only if Located is set
 	Located            bool   // block locations were requested
 	// HotReplicas is the number of workers across which reads are spread while the file is read

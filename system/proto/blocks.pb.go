@@ -906,10 +906,11 @@ type WorkerCommand struct {
 	Inode   uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
 	Version uint32                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	// For PERSIST.
-	MountId   uint64 `protobuf:"varint,4,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
-	UfsPath   string `protobuf:"bytes,5,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
-	Length    int64  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`
-	BlockSize int64  `protobuf:"varint,7,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`
+	MountId    uint64 `protobuf:"varint,4,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
+	UfsPath    string `protobuf:"bytes,5,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
+	Length     int64  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`
+	BlockSize  int64  `protobuf:"varint,7,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`
+	Properties []byte `protobuf:"bytes,20,opt,name=properties,proto3" json:"properties,omitempty"` // an encoded dfs.Properties
 	// For DROP.
 	Blocks        []uint32 `protobuf:"varint,12,rep,packed,name=blocks,proto3" json:"blocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -995,6 +996,13 @@ func (x *WorkerCommand) GetBlockSize() int64 {
 	return 0
 }
 
+func (x *WorkerCommand) GetProperties() []byte {
+	if x != nil {
+		return x.Properties
+	}
+	return nil
+}
+
 func (x *WorkerCommand) GetBlocks() []uint32 {
 	if x != nil {
 		return x.Blocks
@@ -1011,6 +1019,7 @@ type PersistResult struct {
 	Error         *Error                 `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
 	Prepared      *PreparedWrite         `protobuf:"bytes,6,opt,name=prepared,proto3" json:"prepared,omitempty"` // absent after an error
 	Length        int64                  `protobuf:"varint,7,opt,name=length,proto3" json:"length,omitempty"`
+	Properties    []byte                 `protobuf:"bytes,20,opt,name=properties,proto3" json:"properties,omitempty"` // as in the command
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1092,6 +1101,13 @@ func (x *PersistResult) GetLength() int64 {
 		return x.Length
 	}
 	return 0
+}
+
+func (x *PersistResult) GetProperties() []byte {
+	if x != nil {
+		return x.Properties
+	}
+	return nil
 }
 
 type MountsRequest struct {
@@ -1331,7 +1347,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\x0eaccesses_taken\x18\x06 \x01(\x05R\raccessesTaken\x127\n" +
 	"\bposition\x18\a \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\x12!\n" +
 	"\fkeys_version\x18\b \x01(\x06R\vkeysVersion\x12\x10\n" +
-	"\x03now\x18\t \x01(\x03R\x03now\"\xee\x02\n" +
+	"\x03now\x18\t \x01(\x03R\x03now\"\x8e\x03\n" +
 	"\rWorkerCommand\x128\n" +
 	"\x06action\x18\x01 \x01(\x0e2 .forebay.v1.WorkerCommand.ActionR\x06action\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
@@ -1340,7 +1356,10 @@ const file_blocks_proto_rawDesc = "" +
 	"\bufs_path\x18\x05 \x01(\tR\aufsPath\x12\x16\n" +
 	"\x06length\x18\x06 \x01(\x03R\x06length\x12\x1d\n" +
 	"\n" +
-	"block_size\x18\a \x01(\x03R\tblockSize\x12\x16\n" +
+	"block_size\x18\a \x01(\x03R\tblockSize\x12\x1e\n" +
+	"\n" +
+	"properties\x18\x14 \x01(\fR\n" +
+	"properties\x12\x16\n" +
 	"\x06blocks\x18\f \x03(\rR\x06blocks\"n\n" +
 	"\x06Action\x12\b\n" +
 	"\x04NONE\x10\x00\x12\b\n" +
@@ -1350,7 +1369,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\x05UNPIN\x10\x04\x12\x11\n" +
 	"\rSET_PERSISTED\x10\x05\x12\b\n" +
 	"\x04DROP\x10\x06\x12\x12\n" +
-	"\x0eREFRESH_MOUNTS\x10\a\"\xed\x01\n" +
+	"\x0eREFRESH_MOUNTS\x10\a\"\x8d\x02\n" +
 	"\rPersistResult\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x19\n" +
@@ -1358,7 +1377,10 @@ const file_blocks_proto_rawDesc = "" +
 	"\bufs_path\x18\x04 \x01(\tR\aufsPath\x12'\n" +
 	"\x05error\x18\x05 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x125\n" +
 	"\bprepared\x18\x06 \x01(\v2\x19.forebay.v1.PreparedWriteR\bprepared\x12\x16\n" +
-	"\x06length\x18\a \x01(\x03R\x06length\"\x1f\n" +
+	"\x06length\x18\a \x01(\x03R\x06length\x12\x1e\n" +
+	"\n" +
+	"properties\x18\x14 \x01(\fR\n" +
+	"properties\"\x1f\n" +
 	"\rMountsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\";\n" +
 	"\x0eMountsResponse\x12)\n" +

@@ -556,6 +556,8 @@ type FileStatus struct {
 	TtlAction          TTLAction              `protobuf:"varint,21,opt,name=ttl_action,json=ttlAction,proto3,enum=forebay.v1.TTLAction" json:"ttl_action,omitempty"`
 	Xattr              map[string][]byte      `protobuf:"bytes,22,rep,name=xattr,proto3" json:"xattr,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Fingerprint        string                 `protobuf:"bytes,23,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	ObjectStore        string                 `protobuf:"bytes,40,opt,name=object_store,json=objectStore,proto3" json:"object_store,omitempty"`    // the URI scheme of the under store, if that keeps properties
+	StorageClass       string                 `protobuf:"bytes,41,opt,name=storage_class,json=storageClass,proto3" json:"storage_class,omitempty"` // in S3, as of the last sync; empty for the standard class
 	CachedBytes        int64                  `protobuf:"varint,24,opt,name=cached_bytes,json=cachedBytes,proto3" json:"cached_bytes,omitempty"`
 	Unreadable         bool                   `protobuf:"varint,25,opt,name=unreadable,proto3" json:"unreadable,omitempty"`                      // the caller may not read the content or the user's extended attributes
 	HotReplicas        int32                  `protobuf:"varint,26,opt,name=hot_replicas,json=hotReplicas,proto3" json:"hot_replicas,omitempty"` // the number of workers that serve a hot file; not set in listings
@@ -757,6 +759,20 @@ func (x *FileStatus) GetXattr() map[string][]byte {
 func (x *FileStatus) GetFingerprint() string {
 	if x != nil {
 		return x.Fingerprint
+	}
+	return ""
+}
+
+func (x *FileStatus) GetObjectStore() string {
+	if x != nil {
+		return x.ObjectStore
+	}
+	return ""
+}
+
+func (x *FileStatus) GetStorageClass() string {
+	if x != nil {
+		return x.StorageClass
 	}
 	return ""
 }
@@ -1577,7 +1593,7 @@ const file_common_proto_rawDesc = "" +
 	"\bIdentity\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
 	"\x06groups\x18\x02 \x03(\tR\x06groups\x12\x18\n" +
-	"\agateway\x18\x03 \x01(\tR\agateway\"\x93\b\n" +
+	"\agateway\x18\x03 \x01(\tR\agateway\"\xdb\b\n" +
 	"\n" +
 	"FileStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -1607,6 +1623,8 @@ const file_common_proto_rawDesc = "" +
 	"ttl_action\x18\x15 \x01(\x0e2\x15.forebay.v1.TTLActionR\tttlAction\x127\n" +
 	"\x05xattr\x18\x16 \x03(\v2!.forebay.v1.FileStatus.XattrEntryR\x05xattr\x12 \n" +
 	"\vfingerprint\x18\x17 \x01(\tR\vfingerprint\x12!\n" +
+	"\fobject_store\x18( \x01(\tR\vobjectStore\x12#\n" +
+	"\rstorage_class\x18) \x01(\tR\fstorageClass\x12!\n" +
 	"\fcached_bytes\x18\x18 \x01(\x03R\vcachedBytes\x12\x1e\n" +
 	"\n" +
 	"unreadable\x18\x19 \x01(\bR\n" +

@@ -1084,7 +1084,8 @@ type WriteRequest struct {
 	Crc32C uint32                 `protobuf:"varint,4,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // checksum of data
 	Last   bool                   `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"`     // end the write; a stream that ends without this flag is discarded
 	// Instead of data, a chunk of a write to the under store can name bytes that the worker obtains
-	// by itself. A write with such a chunk is not cached.
+	// by itself. With cache, the worker caches them if it has them or transfers them anyway. If it
+	// does not cache them, it caches nothing of the write.
 	Source        *SourceRange `protobuf:"bytes,6,opt,name=source,proto3" json:"source,omitempty"`
 	Data          []byte       `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1175,6 +1176,7 @@ type WriteHeader struct {
 	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`                 // length is ignored, because the writer may not know it yet
 	ToUfs         bool                   `protobuf:"varint,2,opt,name=to_ufs,json=toUfs,proto3" json:"to_ufs,omitempty"` // prepare all data for the under store
 	WriteType     WriteType              `protobuf:"varint,3,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType" json:"write_type,omitempty"`
+	Properties    []byte                 `protobuf:"bytes,20,opt,name=properties,proto3" json:"properties,omitempty"` // with to_ufs, the encoded dfs.Properties of the object
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1228,6 +1230,13 @@ func (x *WriteHeader) GetWriteType() WriteType {
 		return x.WriteType
 	}
 	return WriteType_WRITE_TYPE_CACHE_THROUGH
+}
+
+func (x *WriteHeader) GetProperties() []byte {
+	if x != nil {
+		return x.Properties
+	}
+	return nil
 }
 
 // SourceRange is a range of a persisted file, or zeros if file is absent.
@@ -2929,12 +2938,15 @@ const file_data_proto_rawDesc = "" +
 	"\x06crc32c\x18\x04 \x01(\rR\x06crc32c\x12\x12\n" +
 	"\x04last\x18\x05 \x01(\bR\x04last\x12/\n" +
 	"\x06source\x18\x06 \x01(\v2\x17.forebay.v1.SourceRangeR\x06source\x12\x12\n" +
-	"\x04data\x18\x0f \x01(\fR\x04data\"\x83\x01\n" +
+	"\x04data\x18\x0f \x01(\fR\x04data\"\xa3\x01\n" +
 	"\vWriteHeader\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x15\n" +
 	"\x06to_ufs\x18\x02 \x01(\bR\x05toUfs\x124\n" +
 	"\n" +
-	"write_type\x18\x03 \x01(\x0e2\x15.forebay.v1.WriteTypeR\twriteType\"f\n" +
+	"write_type\x18\x03 \x01(\x0e2\x15.forebay.v1.WriteTypeR\twriteType\x12\x1e\n" +
+	"\n" +
+	"properties\x18\x14 \x01(\fR\n" +
+	"properties\"f\n" +
 	"\vSourceRange\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x04 \x01(\x03R\x06offset\x12\x16\n" +

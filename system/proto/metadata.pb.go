@@ -726,6 +726,8 @@ type Operation struct {
 	//	*Operation_LinkFile
 	//	*Operation_SetQuota
 	//	*Operation_PutRecord
+	//	*Operation_LoadProperties
+	//	*Operation_SetTags
 	Kind          isOperation_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1079,6 +1081,24 @@ func (x *Operation) GetPutRecord() *PutRecord {
 	return nil
 }
 
+func (x *Operation) GetLoadProperties() *LoadProperties {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_LoadProperties); ok {
+			return x.LoadProperties
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetSetTags() *SetTags {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_SetTags); ok {
+			return x.SetTags
+		}
+	}
+	return nil
+}
+
 type isOperation_Kind interface {
 	isOperation_Kind()
 }
@@ -1215,6 +1235,14 @@ type Operation_PutRecord struct {
 	PutRecord *PutRecord `protobuf:"bytes,47,opt,name=put_record,json=putRecord,proto3,oneof"`
 }
 
+type Operation_LoadProperties struct {
+	LoadProperties *LoadProperties `protobuf:"bytes,60,opt,name=load_properties,json=loadProperties,proto3,oneof"`
+}
+
+type Operation_SetTags struct {
+	SetTags *SetTags `protobuf:"bytes,61,opt,name=set_tags,json=setTags,proto3,oneof"`
+}
+
 func (*Operation_GetStatus) isOperation_Kind() {}
 
 func (*Operation_ListStatus) isOperation_Kind() {}
@@ -1281,6 +1309,10 @@ func (*Operation_SetQuota) isOperation_Kind() {}
 
 func (*Operation_PutRecord) isOperation_Kind() {}
 
+func (*Operation_LoadProperties) isOperation_Kind() {}
+
+func (*Operation_SetTags) isOperation_Kind() {}
+
 // Result is the result of one Operation. The operation's kind determines which fields are set.
 type Result struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -1317,18 +1349,21 @@ type Result struct {
 	Unmappable *Unmappable `protobuf:"bytes,18,opt,name=unmappable,proto3" json:"unmappable,omitempty"`
 	// Load and a recursive SetAttribute work for a few seconds per request. Unless the cursor is
 	// empty, the client repeats the request with it.
-	Cursor           []byte    `protobuf:"bytes,19,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	Usage            []*Usage  `protobuf:"bytes,20,rep,name=usage,proto3" json:"usage,omitempty"`
-	Skipped          []*Error  `protobuf:"bytes,21,rep,name=skipped,proto3" json:"skipped,omitempty"` // why Load skipped directories; only the first few, if there are many
-	SkippedCount     int64     `protobuf:"varint,22,opt,name=skipped_count,json=skippedCount,proto3" json:"skipped_count,omitempty"`
-	Records          []*Record `protobuf:"bytes,23,rep,name=records,proto3" json:"records,omitempty"`
-	Tokens           [][]byte  `protobuf:"bytes,24,rep,name=tokens,proto3" json:"tokens,omitempty"` // for RenewTokens, in request order
-	Route            *Route    `protobuf:"bytes,25,opt,name=route,proto3" json:"route,omitempty"`
-	FilesListed      int64     `protobuf:"varint,26,opt,name=files_listed,json=filesListed,proto3" json:"files_listed,omitempty"`                // for Load
-	AccessesAccepted int64     `protobuf:"varint,27,opt,name=accesses_accepted,json=accessesAccepted,proto3" json:"accesses_accepted,omitempty"` // for NoteAccess
-	LockDelegated    bool      `protobuf:"varint,28,opt,name=lock_delegated,json=lockDelegated,proto3" json:"lock_delegated,omitempty"`          // for LockFile
-	MoreRecords      bool      `protobuf:"varint,29,opt,name=more_records,json=moreRecords,proto3" json:"more_records,omitempty"`                // another page of records follows
-	NextQuotaInode   uint64    `protobuf:"varint,30,opt,name=next_quota_inode,json=nextQuotaInode,proto3" json:"next_quota_inode,omitempty"`     // where the next page of quotas starts; 0 after the last
+	Cursor       []byte    `protobuf:"bytes,19,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	Usage        []*Usage  `protobuf:"bytes,20,rep,name=usage,proto3" json:"usage,omitempty"`
+	Skipped      []*Error  `protobuf:"bytes,21,rep,name=skipped,proto3" json:"skipped,omitempty"` // why Load skipped directories; only the first few, if there are many
+	SkippedCount int64     `protobuf:"varint,22,opt,name=skipped_count,json=skippedCount,proto3" json:"skipped_count,omitempty"`
+	Records      []*Record `protobuf:"bytes,23,rep,name=records,proto3" json:"records,omitempty"`
+	Tokens       [][]byte  `protobuf:"bytes,24,rep,name=tokens,proto3" json:"tokens,omitempty"` // for RenewTokens, in request order
+	Route        *Route    `protobuf:"bytes,25,opt,name=route,proto3" json:"route,omitempty"`
+	FilesListed  int64     `protobuf:"varint,26,opt,name=files_listed,json=filesListed,proto3" json:"files_listed,omitempty"` // for Load
+	// An encoded dfs.Properties. For CreateFile, it is for WriteHeader.properties, unless the writer
+	// has its own.
+	Properties       []byte `protobuf:"bytes,40,opt,name=properties,proto3" json:"properties,omitempty"`
+	AccessesAccepted int64  `protobuf:"varint,27,opt,name=accesses_accepted,json=accessesAccepted,proto3" json:"accesses_accepted,omitempty"` // for NoteAccess
+	LockDelegated    bool   `protobuf:"varint,28,opt,name=lock_delegated,json=lockDelegated,proto3" json:"lock_delegated,omitempty"`          // for LockFile
+	MoreRecords      bool   `protobuf:"varint,29,opt,name=more_records,json=moreRecords,proto3" json:"more_records,omitempty"`                // another page of records follows
+	NextQuotaInode   uint64 `protobuf:"varint,30,opt,name=next_quota_inode,json=nextQuotaInode,proto3" json:"next_quota_inode,omitempty"`     // where the next page of quotas starts; 0 after the last
 	// If fresh_ns is not 0, the status may be used only for that part of its lease, measured from the
 	// request. siblings_fresh_ns extends that time for all of the client's leased statuses in the
 	// same directory.
@@ -1548,6 +1583,13 @@ func (x *Result) GetFilesListed() int64 {
 		return x.FilesListed
 	}
 	return 0
+}
+
+func (x *Result) GetProperties() []byte {
+	if x != nil {
+		return x.Properties
+	}
+	return nil
 }
 
 func (x *Result) GetAccessesAccepted() int64 {
@@ -4133,6 +4175,131 @@ func (x *SetXattr) GetReplace() bool {
 	return false
 }
 
+// LoadProperties returns the properties of one version of a file, or fails with STALE. If the
+// namespace lacks them, the leader reads them from the under store and records them.
+type LoadProperties struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Path    string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Inode   uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
+	Version uint32                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	// Ask the under store in any case, and fail if it does not answer. Only update properties that
+	// the namespace has already.
+	Current       bool `protobuf:"varint,4,opt,name=current,proto3" json:"current,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoadProperties) Reset() {
+	*x = LoadProperties{}
+	mi := &file_metadata_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoadProperties) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoadProperties) ProtoMessage() {}
+
+func (x *LoadProperties) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoadProperties.ProtoReflect.Descriptor instead.
+func (*LoadProperties) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *LoadProperties) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *LoadProperties) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *LoadProperties) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *LoadProperties) GetCurrent() bool {
+	if x != nil {
+		return x.Current
+	}
+	return false
+}
+
+// SetTags replaces the tags of a file, first in its under store if that has tags.
+type SetTags struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Tags          map[string]string      `protobuf:"bytes,2,rep,name=tags,proto3" json:"tags,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetTags) Reset() {
+	*x = SetTags{}
+	mi := &file_metadata_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetTags) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetTags) ProtoMessage() {}
+
+func (x *SetTags) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetTags.ProtoReflect.Descriptor instead.
+func (*SetTags) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *SetTags) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *SetTags) GetTags() map[string]string {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
+}
+
 type MountUfs struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -4147,7 +4314,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4159,7 +4326,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4172,7 +4339,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{43}
+	return file_metadata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -4227,7 +4394,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4239,7 +4406,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4252,7 +4419,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{44}
+	return file_metadata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -4283,7 +4450,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4295,7 +4462,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4308,7 +4475,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{45}
+	return file_metadata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -4356,7 +4523,7 @@ type MountUpdate struct {
 
 func (x *MountUpdate) Reset() {
 	*x = MountUpdate{}
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4368,7 +4535,7 @@ func (x *MountUpdate) String() string {
 func (*MountUpdate) ProtoMessage() {}
 
 func (x *MountUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4381,7 +4548,7 @@ func (x *MountUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUpdate.ProtoReflect.Descriptor instead.
 func (*MountUpdate) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{46}
+	return file_metadata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *MountUpdate) GetSetOptions() map[string]string {
@@ -4438,7 +4605,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4450,7 +4617,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4463,7 +4630,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{47}
+	return file_metadata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Free) GetPath() string {
@@ -4498,7 +4665,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_metadata_proto_msgTypes[48]
+	mi := &file_metadata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4510,7 +4677,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[48]
+	mi := &file_metadata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4523,7 +4690,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{48}
+	return file_metadata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Persist) GetPath() string {
@@ -4556,7 +4723,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_metadata_proto_msgTypes[49]
+	mi := &file_metadata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4568,7 +4735,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[49]
+	mi := &file_metadata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4581,7 +4748,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{49}
+	return file_metadata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Load) GetPath() string {
@@ -4645,7 +4812,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_metadata_proto_msgTypes[50]
+	mi := &file_metadata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4657,7 +4824,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[50]
+	mi := &file_metadata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4670,7 +4837,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{50}
+	return file_metadata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *LockFile) GetPath() string {
@@ -4723,7 +4890,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_metadata_proto_msgTypes[51]
+	mi := &file_metadata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4735,7 +4902,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[51]
+	mi := &file_metadata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4748,7 +4915,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{51}
+	return file_metadata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -4802,7 +4969,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_metadata_proto_msgTypes[52]
+	mi := &file_metadata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4814,7 +4981,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[52]
+	mi := &file_metadata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4827,7 +4994,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{52}
+	return file_metadata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -4850,7 +5017,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_metadata_proto_msgTypes[53]
+	mi := &file_metadata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4862,7 +5029,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[53]
+	mi := &file_metadata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4875,7 +5042,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{53}
+	return file_metadata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -4954,7 +5121,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x05error\x18\x03 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12'\n" +
 	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\x12-\n" +
 	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12!\n" +
-	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\"\x9f\x0f\n" +
+	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\"\x98\x10\n" +
 	"\tOperation\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
 	"\tname_hint\x18\x02 \x01(\v2\x14.forebay.v1.NameHintR\bnameHint\x126\n" +
@@ -5002,8 +5169,11 @@ const file_metadata_proto_rawDesc = "" +
 	"\tlink_file\x18- \x01(\v2\x14.forebay.v1.LinkFileH\x00R\blinkFile\x123\n" +
 	"\tset_quota\x18. \x01(\v2\x14.forebay.v1.SetQuotaH\x00R\bsetQuota\x126\n" +
 	"\n" +
-	"put_record\x18/ \x01(\v2\x15.forebay.v1.PutRecordH\x00R\tputRecordB\x06\n" +
-	"\x04kind\"\xf6\t\n" +
+	"put_record\x18/ \x01(\v2\x15.forebay.v1.PutRecordH\x00R\tputRecord\x12E\n" +
+	"\x0fload_properties\x18< \x01(\v2\x1a.forebay.v1.LoadPropertiesH\x00R\x0eloadProperties\x120\n" +
+	"\bset_tags\x18= \x01(\v2\x13.forebay.v1.SetTagsH\x00R\asetTagsB\x06\n" +
+	"\x04kind\"\x96\n" +
+	"\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
 	"\x06status\x18\x02 \x01(\v2\x16.forebay.v1.FileStatusR\x06status\x120\n" +
@@ -5034,7 +5204,10 @@ const file_metadata_proto_rawDesc = "" +
 	"\arecords\x18\x17 \x03(\v2\x12.forebay.v1.RecordR\arecords\x12\x16\n" +
 	"\x06tokens\x18\x18 \x03(\fR\x06tokens\x12'\n" +
 	"\x05route\x18\x19 \x01(\v2\x11.forebay.v1.RouteR\x05route\x12!\n" +
-	"\ffiles_listed\x18\x1a \x01(\x03R\vfilesListed\x12+\n" +
+	"\ffiles_listed\x18\x1a \x01(\x03R\vfilesListed\x12\x1e\n" +
+	"\n" +
+	"properties\x18( \x01(\fR\n" +
+	"properties\x12+\n" +
 	"\x11accesses_accepted\x18\x1b \x01(\x03R\x10accessesAccepted\x12%\n" +
 	"\x0elock_delegated\x18\x1c \x01(\bR\rlockDelegated\x12!\n" +
 	"\fmore_records\x18\x1d \x01(\bR\vmoreRecords\x12(\n" +
@@ -5271,7 +5444,18 @@ const file_metadata_proto_rawDesc = "" +
 	"\x05value\x18\x03 \x01(\fR\x05value\x12\x16\n" +
 	"\x06remove\x18\x04 \x01(\bR\x06remove\x12\x16\n" +
 	"\x06create\x18\x05 \x01(\bR\x06create\x12\x18\n" +
-	"\areplace\x18\x06 \x01(\bR\areplace\"\x83\x02\n" +
+	"\areplace\x18\x06 \x01(\bR\areplace\"n\n" +
+	"\x0eLoadProperties\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
+	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\rR\aversion\x12\x18\n" +
+	"\acurrent\x18\x04 \x01(\bR\acurrent\"\x89\x01\n" +
+	"\aSetTags\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x121\n" +
+	"\x04tags\x18\x02 \x03(\v2\x1d.forebay.v1.SetTags.TagsEntryR\x04tags\x1a7\n" +
+	"\tTagsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x83\x02\n" +
 	"\bMountUfs\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x10\n" +
 	"\x03uri\x18\x02 \x01(\tR\x03uri\x12\x1b\n" +
@@ -5373,7 +5557,7 @@ func file_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_metadata_proto_goTypes = []any{
 	(Consistency)(0),          // 0: forebay.v1.Consistency
 	(RecordKind)(0),           // 1: forebay.v1.RecordKind
@@ -5420,51 +5604,54 @@ var file_metadata_proto_goTypes = []any{
 	(*Remove)(nil),            // 42: forebay.v1.Remove
 	(*SetAttribute)(nil),      // 43: forebay.v1.SetAttribute
 	(*SetXattr)(nil),          // 44: forebay.v1.SetXattr
-	(*MountUfs)(nil),          // 45: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),        // 46: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),       // 47: forebay.v1.ChangeMount
-	(*MountUpdate)(nil),       // 48: forebay.v1.MountUpdate
-	(*Free)(nil),              // 49: forebay.v1.Free
-	(*Persist)(nil),           // 50: forebay.v1.Persist
-	(*Load)(nil),              // 51: forebay.v1.Load
-	(*LockFile)(nil),          // 52: forebay.v1.LockFile
-	(*FileLock)(nil),          // 53: forebay.v1.FileLock
-	(*ListLocks)(nil),         // 54: forebay.v1.ListLocks
-	(*HeldLock)(nil),          // 55: forebay.v1.HeldLock
-	nil,                       // 56: forebay.v1.CompleteFile.XattrsEntry
-	nil,                       // 57: forebay.v1.MountUfs.OptionsEntry
-	nil,                       // 58: forebay.v1.MountUpdate.SetOptionsEntry
-	(*Error)(nil),             // 59: forebay.v1.Error
-	(*Identity)(nil),          // 60: forebay.v1.Identity
-	(*Cluster)(nil),           // 61: forebay.v1.Cluster
-	(*FileStatus)(nil),        // 62: forebay.v1.FileStatus
-	(*Mount)(nil),             // 63: forebay.v1.Mount
-	(*WorkerInfo)(nil),        // 64: forebay.v1.WorkerInfo
-	(*Unmappable)(nil),        // 65: forebay.v1.Unmappable
-	(*FileRef)(nil),           // 66: forebay.v1.FileRef
-	(*WriteHeader)(nil),       // 67: forebay.v1.WriteHeader
-	(WriteType)(0),            // 68: forebay.v1.WriteType
-	(*FileAccess)(nil),        // 69: forebay.v1.FileAccess
-	(TTLAction)(0),            // 70: forebay.v1.TTLAction
-	(*PreparedWrite)(nil),     // 71: forebay.v1.PreparedWrite
+	(*LoadProperties)(nil),    // 45: forebay.v1.LoadProperties
+	(*SetTags)(nil),           // 46: forebay.v1.SetTags
+	(*MountUfs)(nil),          // 47: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),        // 48: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),       // 49: forebay.v1.ChangeMount
+	(*MountUpdate)(nil),       // 50: forebay.v1.MountUpdate
+	(*Free)(nil),              // 51: forebay.v1.Free
+	(*Persist)(nil),           // 52: forebay.v1.Persist
+	(*Load)(nil),              // 53: forebay.v1.Load
+	(*LockFile)(nil),          // 54: forebay.v1.LockFile
+	(*FileLock)(nil),          // 55: forebay.v1.FileLock
+	(*ListLocks)(nil),         // 56: forebay.v1.ListLocks
+	(*HeldLock)(nil),          // 57: forebay.v1.HeldLock
+	nil,                       // 58: forebay.v1.CompleteFile.XattrsEntry
+	nil,                       // 59: forebay.v1.SetTags.TagsEntry
+	nil,                       // 60: forebay.v1.MountUfs.OptionsEntry
+	nil,                       // 61: forebay.v1.MountUpdate.SetOptionsEntry
+	(*Error)(nil),             // 62: forebay.v1.Error
+	(*Identity)(nil),          // 63: forebay.v1.Identity
+	(*Cluster)(nil),           // 64: forebay.v1.Cluster
+	(*FileStatus)(nil),        // 65: forebay.v1.FileStatus
+	(*Mount)(nil),             // 66: forebay.v1.Mount
+	(*WorkerInfo)(nil),        // 67: forebay.v1.WorkerInfo
+	(*Unmappable)(nil),        // 68: forebay.v1.Unmappable
+	(*FileRef)(nil),           // 69: forebay.v1.FileRef
+	(*WriteHeader)(nil),       // 70: forebay.v1.WriteHeader
+	(WriteType)(0),            // 71: forebay.v1.WriteType
+	(*FileAccess)(nil),        // 72: forebay.v1.FileAccess
+	(TTLAction)(0),            // 73: forebay.v1.TTLAction
+	(*PreparedWrite)(nil),     // 74: forebay.v1.PreparedWrite
 }
 var file_metadata_proto_depIdxs = []int32{
 	3,  // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
-	59, // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
-	60, // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	62, // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
+	63, // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
 	9,  // 3: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,  // 4: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	61, // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	64, // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
 	10, // 6: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	59, // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	61, // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	62, // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	64, // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
 	25, // 9: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
 	24, // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
 	26, // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
 	28, // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
 	30, // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
 	31, // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	54, // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	56, // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
 	27, // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
 	20, // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
 	21, // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
@@ -5481,70 +5668,73 @@ var file_metadata_proto_depIdxs = []int32{
 	42, // 29: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
 	43, // 30: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
 	44, // 31: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	45, // 32: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	46, // 33: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	49, // 34: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	50, // 35: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	51, // 36: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	47, // 32: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	48, // 33: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	51, // 34: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	52, // 35: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	53, // 36: forebay.v1.Operation.load:type_name -> forebay.v1.Load
 	38, // 37: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	47, // 38: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	52, // 39: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	49, // 38: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	54, // 39: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
 	41, // 40: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
 	22, // 41: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
 	17, // 42: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
-	59, // 43: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	62, // 44: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	62, // 45: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	29, // 46: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	63, // 47: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	64, // 48: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	55, // 49: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	23, // 50: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	65, // 51: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	19, // 52: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
-	59, // 53: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
-	16, // 54: forebay.v1.Result.records:type_name -> forebay.v1.Record
-	11, // 55: forebay.v1.Result.route:type_name -> forebay.v1.Route
-	66, // 56: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
-	12, // 57: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
-	67, // 58: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
-	33, // 59: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
-	66, // 60: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
-	68, // 61: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
-	66, // 62: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
-	67, // 63: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
-	1,  // 64: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
-	16, // 65: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
-	1,  // 66: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
-	69, // 67: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	33, // 68: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	68, // 69: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
-	70, // 70: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
-	71, // 71: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
-	29, // 72: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	68, // 73: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	56, // 74: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
-	70, // 75: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
-	57, // 76: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	48, // 77: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	58, // 78: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	53, // 79: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	53, // 80: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	7,  // 81: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	7,  // 82: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	2,  // 83: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	5,  // 84: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	5,  // 85: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	8,  // 86: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	8,  // 87: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	4,  // 88: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	6,  // 89: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	6,  // 90: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	86, // [86:91] is the sub-list for method output_type
-	81, // [81:86] is the sub-list for method input_type
-	81, // [81:81] is the sub-list for extension type_name
-	81, // [81:81] is the sub-list for extension extendee
-	0,  // [0:81] is the sub-list for field type_name
+	45, // 43: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
+	46, // 44: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
+	62, // 45: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	65, // 46: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	65, // 47: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	29, // 48: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	66, // 49: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	67, // 50: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	57, // 51: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	23, // 52: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	68, // 53: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	19, // 54: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
+	62, // 55: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
+	16, // 56: forebay.v1.Result.records:type_name -> forebay.v1.Record
+	11, // 57: forebay.v1.Result.route:type_name -> forebay.v1.Route
+	69, // 58: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
+	12, // 59: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
+	70, // 60: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
+	33, // 61: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
+	69, // 62: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
+	71, // 63: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
+	69, // 64: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
+	70, // 65: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
+	1,  // 66: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
+	16, // 67: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
+	1,  // 68: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
+	72, // 69: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	33, // 70: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	71, // 71: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
+	73, // 72: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
+	74, // 73: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
+	29, // 74: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	71, // 75: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	58, // 76: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	73, // 77: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
+	59, // 78: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
+	60, // 79: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	50, // 80: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	61, // 81: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	55, // 82: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	55, // 83: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	7,  // 84: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	7,  // 85: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	2,  // 86: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	5,  // 87: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	5,  // 88: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	8,  // 89: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	8,  // 90: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	4,  // 91: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	6,  // 92: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	6,  // 93: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	89, // [89:94] is the sub-list for method output_type
+	84, // [84:89] is the sub-list for method input_type
+	84, // [84:84] is the sub-list for extension type_name
+	84, // [84:84] is the sub-list for extension extendee
+	0,  // [0:84] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -5588,18 +5778,20 @@ func file_metadata_proto_init() {
 		(*Operation_LinkFile)(nil),
 		(*Operation_SetQuota)(nil),
 		(*Operation_PutRecord)(nil),
+		(*Operation_LoadProperties)(nil),
+		(*Operation_SetTags)(nil),
 	}
 	file_metadata_proto_msgTypes[20].OneofWrappers = []any{}
 	file_metadata_proto_msgTypes[35].OneofWrappers = []any{}
 	file_metadata_proto_msgTypes[41].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[46].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[48].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   57,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

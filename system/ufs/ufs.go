@@ -65,6 +65,13 @@ type Entry struct {
 	// object's ETag without quotes (in GCS, its generation). In a file system it is the Digest of
 	// size, mtime and inode number. Directories have none.
 	Fingerprint string
+	// StorageClass is the class of an object in S3. It is empty for the standard class, and in other
+	// stores.
+	StorageClass string
+	// Properties is set, by Stat only, if the store keeps properties. Instead of the tags there is
+	// only their number, TagCount; see ReadProperties.
+	Properties *dfs.Properties
+	TagCount   int
 	// Symlink is the target of a symbolic link, and empty for every other entry. A link has no size
 	// and no fingerprint.
 	Symlink string
@@ -86,7 +93,13 @@ type Attributes struct {
 }
 
 // CreateOptions configure Store.Create.
-type CreateOptions struct{}
+type CreateOptions struct {
+	// Properties are those of the new object, as far as the store can hold them. With InStore, the
+	// object keeps those of the object that it replaces, if there is one. Otherwise it keeps only
+	// that object's encryption, unless Properties asks for another. An object without a content
+	// type gets the one that its name suggests.
+	Properties dfs.Properties
+}
 
 // RenameOptions configure Store.Rename.
 type RenameOptions struct {

@@ -119,7 +119,7 @@ func (p *persister) report(c *proto.WorkerCommand, prepared uint64, err error) {
 
 	result := &proto.PersistResult{
 		Inode: c.Inode, Version: c.Version, MountId: c.MountId, UfsPath: c.UfsPath, Length: c.Length,
-		Error: rpc.ErrorToProto(err),
+		Properties: c.Properties, Error: rpc.ErrorToProto(err),
 	}
 	if err == nil {
 		result.Prepared = &proto.PreparedWrite{Worker: string(p.w.id), Id: prepared}
@@ -146,7 +146,8 @@ func (w *Worker) persistFile(ctx context.Context, c *proto.WorkerCommand) (id ui
 		return 0, err
 	}
 
-	out, err := ufs.Writable(store).Create(ctx, c.UfsPath, ufs.CreateOptions{})
+	properties, _ := dfs.DecodeProperties(c.Properties) // As in dfs.PropertiesIn.
+	out, err := ufs.Writable(store).Create(ctx, c.UfsPath, ufs.CreateOptions{Properties: properties})
 	if err != nil {
 		return 0, dfs.Wrap(err, "persist", c.UfsPath)
 	}

@@ -200,6 +200,7 @@ type attributeChange struct {
 	original *dfs.FileStatus
 	path     string   // of the copy
 	xattrs   []string // the names of the extended attributes that differ
+	retag    bool     // the tags have changed since the file was copied
 	set      client.Attributes
 }
 
@@ -218,8 +219,14 @@ func changeBetween(original, copied *dfs.FileStatus) attributeChange {
 		}
 	}
 
-	change.xattrs = slices.DeleteFunc(change.xattrs, belongsToCopy)
+	change.xattrs = slices.DeleteFunc(change.xattrs, func(name string) bool { // The copy job sets these.
+		return name == dfs.CopiedXattr || (name == dfs.PropertiesXattr && !original.IsDir())
+	})
 	slices.Sort(change.xattrs)
+
+	if p, known := dfs.PropertiesIn(original.Xattr); known && !original.IsDir() {
+		change.retag = !maps.Equal(p.Tags, copied.KnownProperties().Tags)
+	}
 
 	set := &change.set
 	if original.Owner != copied.Owner || original.Group != copied.Group {
@@ -252,12 +259,9 @@ func changeBetween(original, copied *dfs.FileStatus) attributeChange {
 	return change
 }
 
-// belongsToCopy reports whether an extended attribute is the copy job's to set.
-func belongsToCopy(name string) bool {
-	return name == dfs.CopiedXattr
+func (a attributeChange) isEmpty() bool {
+	return len(a.xattrs) == 0 && !a.retag && a.set == client.Attributes{}
 }
-
-func (a attributeChange) isEmpty() bool { return len(a.xattrs) == 0 && a.set == client.Attributes{} }
 
 // apply makes the change. The ACLs come first, because setting one also sets the mode.
 func (a attributeChange) apply(ctx context.Context, c *client.Client) error {
@@ -270,6 +274,12 @@ func (a attributeChange) apply(ctx context.Context, c *client.Client) error {
 		}
 
 		if err != nil {
+			return err
+		}
+	}
+
+	if a.retag {
+		if err := c.SetTags(ctx, a.path, a.original.KnownProperties().Tags); err != nil {
 			return err
 		}
 	}

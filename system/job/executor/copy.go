@@ -246,7 +246,8 @@ func (t *attempt) copyAttributes(ctx context.Context, s, made *dfs.FileStatus) e
 
 	for _, name := range slices.Sorted(maps.Keys(s.Xattr)) {
 		if name == dfs.CopiedXattr || name == dfs.ArchivedXattr || name == dfs.MovedXattr || name == dfs.ACLXattr ||
-			name == dfs.DefaultACLXattr || bytes.Equal(made.Xattr[name], s.Xattr[name]) {
+			name == dfs.DefaultACLXattr || (name == dfs.PropertiesXattr && !s.IsDir()) ||
+			bytes.Equal(made.Xattr[name], s.Xattr[name]) {
 			continue
 		}
 		if err := t.c.SetXattr(ctx, string(made.Path), name, s.Xattr[name], client.XattrAny); err != nil {
@@ -356,8 +357,20 @@ func (t *attempt) createCopy(
 	ctx context.Context, s *dfs.FileStatus, target dfs.Path, how ...client.CreateOption,
 ) (*client.Writer, error) {
 	if err := t.limiter.take(ctx, 0, 2*requestsFor(s.Length)+1); err != nil {
-		// Charge for reading the source, writing the copy and one rename.
+		// Charge for reading the source and its properties, and writing the copy.
 		return nil, err
+	}
+
+	properties, err := t.c.CurrentProperties(ctx, s)
+	if dfs.IsKind(err, dfs.Stale) {
+		_, _ = t.c.Stat(ctx, string(s.Path), fresh) // Let the next try see what the store has now.
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if !properties.IsZero() {
+		how = append(how, client.WithProperties(properties))
 	}
 	return t.c.Create(ctx, string(target),
 		append(how, client.WithParents(), client.WithMode(s.PlainMode()&^dfs.ModeSetID),

@@ -250,6 +250,7 @@ func (d *decoder) fields(n *Inode) {
 	if d.mask&hasTarget != 0 {
 		n.Target = string(d.bytes())
 	}
+	n.StorageClass = d.principal(hasStorageClass, "")
 }
 
 // internLimit is the maximum number of interned strings.

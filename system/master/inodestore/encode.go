@@ -53,6 +53,7 @@ const (
 	hasSymlink                      // flag only
 	hasSpecial                      // flag only
 	hasTarget                       // string
+	hasStorageClass                 // string
 	knownBits           = 1<<iota - 1
 )
 
@@ -128,6 +129,7 @@ func maskOf(n *Inode) uint64 {
 	set(hasUnpublished, n.Unpublished)
 	set(hasStoredAttributes, n.StoredAttributes != "")
 	set(hasReplaces, n.Replaces != "")
+	set(hasStorageClass, n.StorageClass != "")
 	set(hasXattr, len(n.Xattr) > 0)
 	set(hasChangeTime, !n.ChangeTime.IsZero())
 	set(hasChangeNanos, n.ChangeTime.Nanosecond() != 0)
@@ -243,6 +245,7 @@ func AppendInode(dst []byte, n *Inode) []byte {
 	e.string(hasStoredAttributes, n.StoredAttributes)
 	e.string(hasReplaces, n.Replaces)
 	e.string(hasTarget, n.Target)
+	e.string(hasStorageClass, n.StorageClass)
 	return e.buf
 }
 

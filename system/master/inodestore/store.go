@@ -84,6 +84,8 @@ type Inode struct {
 	// Replaces identifies the under-store object that this unpersisted version is to replace. It is
 	// empty if that is unknown. Package namespace defines the encoding.
 	Replaces string
+	// StorageClass is ufs.Entry.StorageClass as of the last sync.
+	StorageClass string
 
 	ReplicationMin     int32
 	ReplicationMax     int32

@@ -32,8 +32,7 @@ type bucket struct {
 	h         host.Host
 	client    *container.Client
 	transport *http.Transport
-	tier      *blob.AccessTier   // of new blobs, or nil
-	scope     *blob.CPKScopeInfo // of new blobs, or nil
+	storage   dfs.Storage // the defaults for new blobs
 	// readOnly is the error for all writes, or nil.
 	readOnly error
 }
@@ -69,16 +68,16 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 		return nil, err
 	}
 
-	switch tier := blob.AccessTier(o.storageClass); tier {
-	case blob.AccessTierHot, blob.AccessTierCool, blob.AccessTierCold:
-		b.tier = &tier
-	case "":
+	switch blob.AccessTier(o.storageClass) {
+	case blob.AccessTierHot, blob.AccessTierCool, blob.AccessTierCold, "":
 	default:
 		return nil, ufs.InvalidOption("storage_class", "want Hot, Cool or Cold")
 	}
 
-	if o.encryptionScope != "" {
-		b.scope = &blob.CPKScopeInfo{EncryptionScope: &o.encryptionScope}
+	account, _, _ := strings.Cut(b.client.URL(), "?")
+	b.storage = dfs.Storage{
+		Class: o.storageClass, Key: o.encryptionScope, Bucket: name,
+		Service: objectstore.ServiceName("az", strings.TrimSuffix(account, name)),
 	}
 
 	// If the request fails, for example for lack of permission, assume a flat namespace.
@@ -88,7 +87,7 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 	}
 
 	return objectstore.Open(ctx, h, b, objectstore.Config{
-		URI: "az://" + name, Prefix: prefix, PartBytes: o.PartBytes, MaxParts: maxParts,
+		URI: "az://" + name, Prefix: prefix, PartBytes: o.PartBytes, MaxParts: maxParts, Storage: b.storage,
 		Forbidden: `\`, // The server turns it into a slash.
 	})
 }
@@ -233,7 +232,8 @@ func (b *bucket) Head(ctx context.Context, key string) (objectstore.Object, erro
 	p, err := b.client.NewBlobClient(key).GetProperties(ctx, nil)
 	o := objectstore.Object{
 		Key: key, Size: valueOf(p.ContentLength), ModTime: valueOf(p.LastModified),
-		Version: versionOf(p.ETag), DriverMetadata: p,
+		Version: versionOf(p.ETag), DriverMetadata: p, Properties: b.propertiesOf(p),
+		TagCount: int(valueOf(p.TagCount)),
 	}
 	o.Dir = isFolder(o, p.Metadata)
 	return o, err

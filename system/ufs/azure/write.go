@@ -40,9 +40,12 @@ func (b *bucket) Put(ctx context.Context, key string, body *objectstore.Body, c 
 	if b.readOnly != nil {
 		return "", b.readOnly
 	}
+
+	p := b.blobPropertiesFor(body.Properties)
 	r, err := b.client.NewBlockBlobClient(key).Upload(withoutRetries(ctx), streaming.NopCloser(bytes.NewReader(body.Data)),
 		&blockblob.UploadOptions{
-			Tier: b.tier, CPKScopeInfo: b.scope, AccessConditions: conditions(c),
+			HTTPHeaders: p.headers, Metadata: p.metadata, Tags: p.tags, Tier: p.tier, CPKScopeInfo: p.scope,
+			AccessConditions:        conditions(c),
 			TransactionalValidation: blob.TransferValidationTypeMD5(body.MD5()),
 		})
 	return versionOf(r.ETag), err
@@ -52,12 +55,13 @@ func (b *bucket) Put(ctx context.Context, key string, body *objectstore.Body, c 
 // one completes, Azure discards the blocks of the others, which then fail.
 type upload struct {
 	*bucket
+	blobProperties
 	blob *blockblob.Client
 	id   string
 }
 
-func (b *bucket) NewUpload(_ context.Context, key string) (objectstore.Upload, error) {
-	return upload{b, b.client.NewBlockBlobClient(key), rand.Text()}, b.readOnly
+func (b *bucket) NewUpload(_ context.Context, key string, p dfs.Properties) (objectstore.Upload, error) {
+	return upload{b, b.blobPropertiesFor(p), b.client.NewBlockBlobClient(key), rand.Text()}, b.readOnly
 }
 
 func (u upload) PutPart(ctx context.Context, number int, data []byte) (objectstore.Part, error) {
@@ -77,7 +81,8 @@ func (u upload) Complete(ctx context.Context, parts []objectstore.Part, c ufs.Co
 	}
 
 	r, err := u.blob.CommitBlockList(withoutRetries(ctx), ids, &blockblob.CommitBlockListOptions{
-		Tier: u.tier, CPKScopeInfo: u.scope, AccessConditions: conditions(c),
+		HTTPHeaders: u.headers, Metadata: u.metadata, Tags: u.tags, Tier: u.tier, CPKScopeInfo: u.scope,
+		AccessConditions: conditions(c),
 	})
 	return versionOf(r.ETag), err
 }

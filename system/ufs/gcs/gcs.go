@@ -87,7 +87,7 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 
 	return objectstore.Open(ctx, h, b, objectstore.Config{
 		URI: "gs://" + name, Prefix: prefix, PartBytes: b.PartBytes, MaxParts: maxParts, FlatListing: true,
-		SequentialParts: true,
+		SequentialParts: true, Storage: b.defaultStorage(),
 	})
 }
 
@@ -180,7 +180,10 @@ func (b *bucket) Head(ctx context.Context, key string) (objectstore.Object, erro
 	if err != nil {
 		return objectstore.Object{}, err
 	}
-	return objectOf(o), nil
+
+	found := objectOf(o)
+	found.Properties = b.propertiesOf(o)
+	return found, nil
 }
 
 func (b *bucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, string, error) {

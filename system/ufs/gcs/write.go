@@ -34,19 +34,20 @@ func generationFor(c ufs.Condition) (int64, bool) {
 	return 1, true // Generations are timestamps, so no object has this one.
 }
 
-// insert writes the object o. With a chunkBytes other than 0, it uses a resumable upload.
+// insert writes an object. With a chunkBytes other than 0, it uses a resumable upload.
 func (b *bucket) insert(
-	ctx context.Context, o *storage.Object, data io.Reader, chunkBytes int, c ufs.Condition,
+	ctx context.Context, name string, p dfs.Properties, data io.Reader, chunkBytes int, c ufs.Condition,
 ) (*storage.Object, error) {
+	o, kmsKey := b.newObject(name, p)
 	sum := crc32.New(castagnoli)
 	call := b.objects.Insert(b.name, o).Context(ctx).
 		Media(io.TeeReader(data, sum), googleapi.ChunkSize(chunkBytes), googleapi.EnableAutoChecksum(),
-			googleapi.ContentType("application/octet-stream"))
+			googleapi.ContentType(cmp.Or(o.ContentType, "application/octet-stream")))
 	if generation, ok := generationFor(c); ok {
 		call.IfGenerationMatch(generation)
 	}
-	if b.kmsKey != "" {
-		call.KmsKeyName(b.kmsKey)
+	if kmsKey != "" {
+		call.KmsKeyName(kmsKey)
 	}
 	if chunkBytes > 0 {
 		call.WithRetry(nil, func(err error) bool { return objectstore.IsTransient(b, err) })
@@ -66,7 +67,7 @@ func (b *bucket) insert(
 }
 
 func (b *bucket) Put(ctx context.Context, key string, body *objectstore.Body, c ufs.Condition) (string, error) {
-	o, err := b.insert(ctx, &storage.Object{Name: key, StorageClass: b.storageClass}, bytes.NewReader(body.Data), 0, c)
+	o, err := b.insert(ctx, key, body.Properties, bytes.NewReader(body.Data), 0, c)
 	if err != nil {
 		return "", err
 	}
@@ -81,6 +82,7 @@ func (b *bucket) Put(ctx context.Context, key string, body *objectstore.Body, c 
 type upload struct {
 	*bucket
 	key, hiddenKey string
+	properties     dfs.Properties
 	pipe           *io.PipeWriter
 	cancel         context.CancelFunc
 
@@ -89,19 +91,18 @@ type upload struct {
 	err    error
 }
 
-func (b *bucket) NewUpload(ctx context.Context, key string) (objectstore.Upload, error) {
+func (b *bucket) NewUpload(ctx context.Context, key string, p dfs.Properties) (objectstore.Upload, error) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	r, w := io.Pipe()
 	u := &upload{
 		bucket: b, key: key, hiddenKey: ufs.Join(b.prefix, objectstore.DataPrefix+strings.ToLower(rand.Text())),
-		pipe: w, cancel: cancel, done: make(chan struct{}),
+		properties: p, pipe: w, cancel: cancel, done: make(chan struct{}),
 	}
 	context.AfterFunc(ctx, func() { w.CloseWithError(dfs.Errorf(dfs.Canceled, "", "", "the upload was aborted")) })
 
 	go func() {
 		defer cancel()
-		o := &storage.Object{Name: u.hiddenKey, StorageClass: b.storageClass}
-		u.hidden, u.err = b.insert(ctx, o, r, int(b.PartBytes), ufs.Condition{})
+		u.hidden, u.err = b.insert(ctx, u.hiddenKey, dfs.Properties{Storage: p.Storage}, r, int(b.PartBytes), ufs.Condition{})
 		if objectstore.IsTransient(b, u.err) {
 			_, detail := objectstore.Classify(b, u.err)
 			u.err = dfs.Errorf(dfs.UnderStore, "", "", "the upload cannot continue, so write the file again: %s",
@@ -130,15 +131,16 @@ func (u *upload) Prepare(ctx context.Context, _ []objectstore.Part) (string, err
 }
 
 func (u *upload) Complete(ctx context.Context, _ []objectstore.Part, c ufs.Condition) (string, error) {
+	destination, kmsKey := u.newObject(u.key, u.properties)
 	call := u.objects.Compose(u.name, u.key, &storage.ComposeRequest{
-		Destination:   &storage.Object{ContentType: u.hidden.ContentType, StorageClass: u.storageClass},
+		Destination:   destination,
 		SourceObjects: []*storage.ComposeRequestSourceObjects{{Name: u.hiddenKey}},
 	}).Context(ctx)
 	if generation, ok := generationFor(c); ok {
 		call.IfGenerationMatch(generation)
 	}
-	if u.kmsKey != "" {
-		call.KmsKeyName(u.kmsKey)
+	if kmsKey != "" {
+		call.KmsKeyName(kmsKey)
 	}
 
 	o, err := call.Do(u.payer...)

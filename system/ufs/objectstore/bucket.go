@@ -28,7 +28,7 @@ type Bucket interface {
 	// Put writes a whole object atomically.
 	Put(ctx context.Context, key string, body *Body, c ufs.Condition) (version string, err error)
 	// NewUpload starts an object that is written in parts. ctx applies only to this call.
-	NewUpload(ctx context.Context, key string) (Upload, error)
+	NewUpload(ctx context.Context, key string, p dfs.Properties) (Upload, error)
 	// Copy copies an object and its properties on the server, on the condition that the source
 	// still has the given version. source is a result of Head. c applies to the target, and is
 	// always zero for a Rewriter.
@@ -85,10 +85,11 @@ var ErrRange = errors.New("the range begins after the end of the object")
 // executed a request.
 var ErrNotApplied = errors.New("the request had no effect")
 
-// Body is the content of an object that is written in one request.
+// Body is an object that is written in one request.
 type Body struct {
-	Data []byte
-	sum  []byte
+	Data       []byte
+	Properties dfs.Properties
+	sum        []byte
 }
 
 // MD5 returns the MD5 hash of the data, which it computes only once.
@@ -112,6 +113,10 @@ type Object struct {
 	// Dir is set for an empty object whose key has no trailing slash, but whose metadata says that
 	// it stands for a directory. Other programs create those in Swift and Azure.
 	Dir bool
+	// StorageClass, Properties and TagCount are as in ufs.Entry. Only Head sets the last two.
+	StorageClass string
+	Properties   *dfs.Properties
+	TagCount     int
 	// DriverMetadata holds driver-specific metadata from Bucket.Head, for use by Bucket.Copy.
 	DriverMetadata any
 }
@@ -171,6 +176,7 @@ type Config struct {
 	PartBytes   int64
 	MaxParts    int
 	CopiesParts bool
+	Storage     dfs.Storage // the defaults that the bucket passes to ChooseStorage
 	// MD5Versions is set if the version that Put returns is normally the MD5 hash of the content.
 	MD5Versions bool
 	// SequentialParts is set if the parts of an upload must be written one at a time, in order.

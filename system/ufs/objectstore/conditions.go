@@ -165,7 +165,7 @@ func (p *conditionProbe) refusesPut(ctx context.Context, c ufs.Condition) bool {
 
 func (p *conditionProbe) refusesUpload(ctx context.Context, c ufs.Condition) bool {
 	return p.refuses(dfs.Conflict, func() error {
-		upload, err := p.s.bucket.NewUpload(ctx, p.key)
+		upload, err := p.s.bucket.NewUpload(ctx, p.key, dfs.Properties{})
 		if err != nil {
 			return err
 		}

@@ -247,7 +247,14 @@ func entryOf(name string, o Object) ufs.Entry {
 	if o.Dir {
 		return ufs.Entry{Name: name, Dir: true}
 	}
-	return ufs.Entry{Name: name, Size: o.Size, ModTime: o.ModTime, Fingerprint: o.Version}
+
+	if o.Properties != nil {
+		o.Properties.ObjectTime = o.ModTime.Unix()
+	}
+	return ufs.Entry{
+		Name: name, Size: o.Size, ModTime: o.ModTime, Fingerprint: o.Version, StorageClass: o.StorageClass,
+		Properties: o.Properties, TagCount: o.TagCount,
+	}
 }
 
 // Unquote returns etag without quotes, which only some responses include.

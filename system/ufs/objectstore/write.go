@@ -24,24 +24,25 @@ const (
 )
 
 // Create implements ufs.Store. The store keeps no modes or owners.
-func (s *Store) Create(ctx context.Context, path string, _ ufs.CreateOptions) (ufs.Writer, error) {
+func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
 	if err := cmp.Or(ufs.CheckFilePath("create", path), s.begin(ctx, "create", path)); err != nil {
 		return nil, err
 	}
-	return &writer{s: s, ctx: ctx, path: path}, nil
+	return &writer{s: s, ctx: ctx, path: path, properties: o.Properties}, nil
 }
 
 // writer uploads an object. It fills one part while earlier parts are uploaded in the background.
 // If a part fails, the first call that waits for it returns the error, and the next one sends the
 // part again. ctx applies to Write and Splice; Prepare and Commit have their own.
 type writer struct {
-	s      *Store
-	ctx    context.Context
-	path   string
-	buffer []byte
-	size   int64
-	sealed bool // no more data is accepted
-	done   bool // committed or aborted
+	s          *Store
+	ctx        context.Context
+	path       string
+	buffer     []byte
+	size       int64
+	properties dfs.Properties // as given to Create
+	sealed     bool           // no more data is accepted
+	done       bool           // committed or aborted
 	// aligning is set if Splice has found too little data in the buffer. The part may then grow
 	// beyond its usual size, so that the data that the caller adds does not start another short
 	// part.
@@ -136,9 +137,19 @@ func (w *writer) startUpload(ctx context.Context) error {
 		return nil
 	}
 
+	old, _, err := w.findReplaced(ctx, w.path)
+	if err != nil {
+		return err
+	}
+
+	properties, err := w.s.propertiesFor(ctx, w.path, w.properties, old)
+	if err != nil {
+		return err
+	}
+
 	key := w.s.key(w.path)
 	upload, record, err := w.s.newRecordedUpload(ctx, key, func(ctx context.Context) (Upload, error) {
-		return w.s.bucket.NewUpload(ctx, key)
+		return w.s.bucket.NewUpload(ctx, key, properties)
 	})
 	if err != nil {
 		return w.s.convertForBucket(err, "write", key)
@@ -253,7 +264,7 @@ func (w *writer) Prepare(ctx context.Context) (string, error) {
 	if w.upload == nil {
 		w.body = &Body{Data: w.buffer}
 		w.commit = w.s.putCommit(w.body)
-		if w.s.cfg.MD5Versions && !w.s.opaqueVersions.Load() {
+		if w.s.cfg.MD5Versions && !usesKMS(w.properties.Storage) && !w.s.opaqueVersions.Load() {
 			w.fingerprint = hex.EncodeToString(w.body.MD5())
 		}
 	} else if err := w.prepareUpload(ctx); err != nil {
@@ -297,8 +308,13 @@ func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 	}
 
 	if w.body != nil {
-		w.commit.checkFirst = w.s.needsCheck(ctx, w.body, o.If)
+		checked, err := w.completeBody(ctx, path, o.If)
+		if err != nil {
+			return ufs.Entry{}, err
+		}
+		w.commit.checkFirst = !checked && w.s.needsCheck(ctx, w.body, o.If)
 	}
+
 	version, err := w.commit.run(ctx, o.If)
 	if err != nil {
 		return ufs.Entry{}, err
@@ -307,7 +323,7 @@ func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 	if w.upload != nil {
 		w.cancel()
 		w.s.dropRecord(ctx, w.record)
-	} else if w.fingerprint != "" && version != w.fingerprint {
+	} else if w.fingerprint != "" && version != w.fingerprint && !usesKMS(w.body.Properties.Storage) {
 		w.s.opaqueVersions.Store(true)
 	}
 	w.release()

@@ -25,12 +25,6 @@ var placementHeaders = []string{
 	"X-Amz-Website-Redirect-Location",
 }
 
-// contentHeaders are the properties that a single-request copy inherits and a multipart copy does
-// not.
-var contentHeaders = []string{
-	"Content-Type", "Content-Encoding", "Content-Language", "Content-Disposition", "Cache-Control",
-}
-
 // Copy keeps the object's encryption, storage class, content headers, user metadata and tags.
 func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string, _ ufs.Condition) (string, error) {
 	headers := headersOf(source.DriverMetadata.(minio.ObjectInfo), placementHeaders)
@@ -97,22 +91,15 @@ func (b *bucket) CopyPartBytes(sizeBytes int64) int64 {
 // optionsOfCopy returns the options that give a new object the properties of source.
 func (b *bucket) optionsOfCopy(ctx context.Context, source objectstore.Object) (minio.PutObjectOptions, error) {
 	info := source.DriverMetadata.(minio.ObjectInfo)
-	o := minio.PutObjectOptions{
-		UserMetadata: headersOf(info, append(contentHeaders, placementHeaders...)), Expires: info.Expires,
-		DisableContentSha256: true,
-	}
-	for name, value := range info.UserMetadata {
-		o.UserMetadata["X-Amz-Meta-"+name] = value
-	}
-
+	p := *b.propertiesOf(info)
 	if info.UserTagCount > 0 {
-		tags, err := b.core.GetObjectTagging(ctx, b.name, source.Key, minio.GetObjectTaggingOptions{})
+		var err error
+		p.Tags, err = b.Tags(ctx, source.Key)
 		if err != nil {
-			return o, err
+			return minio.PutObjectOptions{}, err
 		}
-		o.UserTags = tags.ToMap()
 	}
-	return o, nil
+	return optionsFor(p)
 }
 
 // NewCopy keeps the same properties as Copy.

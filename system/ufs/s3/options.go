@@ -4,9 +4,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/encrypt"
-
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/objectstore"
 )
@@ -53,20 +51,17 @@ func parseOptions(given map[string]string) (o options, err error) {
 	return o, err
 }
 
-// putOptions returns the properties of new objects.
-func (o options) putOptions() (put minio.PutObjectOptions, err error) {
-	put.StorageClass = o.storageClass
-	put.DisableContentSha256 = true // Every body has a checksum in a signed header instead.
-
-	switch {
-	case o.encryption == "aws:kms" || (o.encryption == "" && o.kmsKey != ""):
-		put.ServerSideEncryption, err = encrypt.NewSSEKMS(o.kmsKey, nil)
-	case o.encryption == "AES256" && o.kmsKey == "":
-		put.ServerSideEncryption = encrypt.NewSSE()
-	case o.encryption != "":
-		err = ufs.InvalidOption("encryption", "want AES256, or aws:kms with an optional kms_key")
+// storage returns how new objects are stored by default.
+func (o options) storage() (dfs.Storage, error) {
+	s := dfs.Storage{Class: o.storageClass, Encryption: o.encryption, Key: o.kmsKey}
+	if o.encryption == "" && o.kmsKey != "" {
+		s.Encryption = "aws:kms"
 	}
-	return put, err
+
+	if s.Encryption == "" || s.Encryption == "aws:kms" || (s.Encryption == "AES256" && s.Key == "") {
+		return s, nil
+	}
+	return s, ufs.InvalidOption("encryption", "want AES256, or aws:kms with an optional kms_key")
 }
 
 // parseEndpoint returns the endpoint's host:port and whether to use TLS. Without a scheme, TLS is

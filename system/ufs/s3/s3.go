@@ -35,8 +35,8 @@ type bucket struct {
 	options   minio.Options
 	transport *http.Transport
 	core      *minio.Core
-	once      *minio.Core            // sends each request only once
-	put       minio.PutObjectOptions // for new objects
+	once      *minio.Core // sends each request only once
+	storage   dfs.Storage // the defaults for new objects
 	// copyLimitBytes is the size above which an object is copied in parts. Tests lower it.
 	copyLimitBytes int64
 	versioned      atomic.Pointer[bool] // caches the result of isVersioned
@@ -58,7 +58,7 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 
 	return objectstore.Open(ctx, h, b, objectstore.Config{
 		URI: "s3://" + name, Prefix: prefix, PartBytes: o.PartBytes, MaxParts: maxParts, CopiesParts: true,
-		FlatListing: true, MD5Versions: o.encryption != "aws:kms" && o.kmsKey == "",
+		Storage: b.storage, FlatListing: true, MD5Versions: o.encryption != "aws:kms" && o.kmsKey == "",
 	})
 }
 
@@ -71,7 +71,7 @@ func (b *bucket) connect(ctx context.Context, o options) (err error) {
 		return err
 	}
 
-	b.put, err = o.putOptions()
+	b.storage, err = o.storage()
 	if err != nil {
 		return err
 	}
@@ -81,6 +81,9 @@ func (b *bucket) connect(ctx context.Context, o options) (err error) {
 	if err != nil {
 		return err
 	}
+
+	b.storage.Service = objectstore.ServiceName(objectstore.ServiceS3, b.endpoint)
+	b.storage.Bucket = b.name
 
 	b.options.Creds, err = o.credentials(ctx, b.transport)
 	if err != nil {
@@ -122,7 +125,8 @@ func (b *bucket) Close() { b.transport.CloseIdleConnections() }
 func objectOf(key string, info minio.ObjectInfo) objectstore.Object {
 	return objectstore.Object{
 		Key: key, Size: info.Size, ModTime: info.LastModified, Version: objectstore.Unquote(info.ETag),
-		Backdated: strings.Contains(info.ETag, "-"), // A multipart object has the time at which its upload began.
+		StorageClass: classOf(info),
+		Backdated:    strings.Contains(info.ETag, "-"), // A multipart object has the time at which its upload began.
 	}
 }
 
@@ -130,6 +134,8 @@ func (b *bucket) Head(ctx context.Context, key string) (objectstore.Object, erro
 	info, err := b.core.StatObject(ctx, b.name, key, minio.StatObjectOptions{})
 	o := objectOf(key, info)
 	o.DriverMetadata = info
+	o.Properties = b.propertiesOf(info)
+	o.TagCount = info.UserTagCount
 	return o, err
 }
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/drivers"
@@ -42,7 +43,7 @@ func TestSweep(t *testing.T) {
 	}
 
 	if bucket, _ := objectstore.BucketOf(s); err == nil {
-		_, err = bucket.NewUpload(ctx, "foreign")
+		_, err = bucket.NewUpload(ctx, "foreign", dfs.Properties{})
 	}
 	if err != nil {
 		t.Fatal(err)

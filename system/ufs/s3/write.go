@@ -13,6 +13,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/objectstore"
 )
@@ -21,7 +22,11 @@ import (
 // gives the ETag in advance. A part has a CRC-32, as in Amazon's SDKs, which costs far less CPU.
 
 func (b *bucket) Put(ctx context.Context, key string, body *objectstore.Body, c ufs.Condition) (string, error) {
-	return b.putObject(ctx, key, body, b.put, c)
+	o, err := b.putOptions(body.Properties)
+	if err != nil {
+		return "", err
+	}
+	return b.putObject(ctx, key, body, o, c)
 }
 
 // putObject writes an object with the properties in o.
@@ -65,8 +70,13 @@ type upload struct {
 	key, id string
 }
 
-func (b *bucket) NewUpload(ctx context.Context, key string) (objectstore.Upload, error) {
-	id, err := b.core.NewMultipartUpload(ctx, b.name, key, b.put)
+func (b *bucket) NewUpload(ctx context.Context, key string, p dfs.Properties) (objectstore.Upload, error) {
+	o, err := b.putOptions(p)
+	if err != nil {
+		return nil, err
+	}
+
+	id, err := b.core.NewMultipartUpload(ctx, b.name, key, o)
 	return upload{b, key, id}, err
 }
 

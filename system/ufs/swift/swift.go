@@ -212,6 +212,7 @@ func (b *bucket) Read(ctx context.Context, key string) (objectstore.Object, io.R
 // objectOf describes an object by the response to a HEAD or GET of all of it.
 func objectOf(key string, r *http.Response) (o objectstore.Object, err error) {
 	o = objectstore.Object{Key: key, Version: versionOf(r), Backdated: true, DriverMetadata: r.Header}
+	o.Properties = propertiesOf(r.Header)
 	o.Size, err = strconv.ParseInt(r.Header.Get("Content-Length"), 10, 64)
 	if err != nil {
 		return o, errors.New("the server does not report the object's length")

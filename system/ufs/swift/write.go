@@ -104,14 +104,14 @@ func (b *bucket) containerHeaders(ctx context.Context, name string) (http.Header
 
 // Put omits a condition on the version, which Swift does not have for writes.
 func (b *bucket) Put(ctx context.Context, key string, body *objectstore.Body, c ufs.Condition) (string, error) {
-	return b.putObject(ctx, key, body, swift.Headers{}, c)
+	return b.putObject(ctx, key, body, headersFor(body.Properties), c)
 }
 
 // PutCopy implements objectstore.Rewriter. It keeps the same properties as Copy.
 func (b *bucket) PutCopy(
 	ctx context.Context, source objectstore.Object, to string, body *objectstore.Body, c ufs.Condition,
 ) (string, error) {
-	return b.putObject(ctx, to, body, headersOfCopy(source), c)
+	return b.putObject(ctx, to, body, headersFor(*source.Properties), c)
 }
 
 // putObject writes an object with the given headers, to which it adds.
@@ -150,8 +150,10 @@ type upload struct {
 	mayPublish *atomic.Bool
 }
 
-func (b *bucket) NewUpload(ctx context.Context, key string) (objectstore.Upload, error) {
-	return b.newUpload(ctx, key)
+func (b *bucket) NewUpload(ctx context.Context, key string, p dfs.Properties) (objectstore.Upload, error) {
+	u, err := b.newUpload(ctx, key)
+	u.headers = headersFor(p)
+	return u, err
 }
 
 // newUpload creates the container for the segments if necessary, in the storage policy of the
@@ -327,27 +329,5 @@ func (b *bucket) CopyPartBytes(sizeBytes int64) int64 {
 func (b *bucket) NewCopy(
 	ctx context.Context, source objectstore.Object, to string,
 ) (objectstore.Upload, error) {
-	u, err := b.newUpload(ctx, to)
-	if err != nil {
-		return nil, err
-	}
-
-	u.headers = headersOfCopy(source)
-	return u, nil
-}
-
-// headersOfCopy returns the headers that give a new object the properties of source.
-func headersOfCopy(source objectstore.Object) swift.Headers {
-	headers := swift.Headers{}
-	for name, values := range source.DriverMetadata.(http.Header) {
-		switch name {
-		case "Content-Type", "Content-Encoding", "Content-Disposition", "Content-Language", "Cache-Control":
-			headers[name] = values[0]
-		default:
-			if strings.HasPrefix(name, "X-Object-Meta-") && name != uploadHeader {
-				headers[name] = values[0]
-			}
-		}
-	}
-	return headers
+	return b.NewUpload(ctx, to, *source.Properties)
 }

@@ -115,6 +115,7 @@ type Options struct {
 	TTL                                               time.Duration
 	TTLAction                                         dfs.TTLAction
 	Symlink, Special                                  string
+	Properties                                        []byte // an encoded dfs.Properties, or nil
 	Overwrite, Atomic, Parents, NoTakeover, NoReplace bool
 	IfVersion                                         dfs.FileVersion
 	Sources                                           []Source

@@ -35,9 +35,15 @@ func (w *Writer) newSink() sink {
 // newUpload returns an upload to a worker chosen by p. The upload connects when its first chunk is
 // sent.
 func (w *Writer) newUpload(p *replicaPicker, toUfs bool) *upload {
+	header := &pb.WriteHeader{File: w.ref, ToUfs: toUfs, WriteType: pb.WriteType(w.o.WriteType)}
+	if toUfs && w.o.Properties != nil {
+		header.Properties = w.o.Properties
+	} else if toUfs {
+		header.Properties = w.kept
+	}
+
 	return &upload{
-		c: w.c.core, ctx: w.ctx, path: w.status.Path, picker: p, replayable: true, issued: w.created,
-		header: &pb.WriteHeader{File: w.ref, ToUfs: toUfs, WriteType: pb.WriteType(w.o.WriteType)},
+		c: w.c.core, ctx: w.ctx, path: w.status.Path, picker: p, replayable: true, issued: w.created, header: header,
 	}
 }
 

@@ -34,6 +34,7 @@ type Writer struct {
 
 	spliced bool // the workers do not see all of the data, so they cannot cache it
 	xattrs  map[string][]byte
+	kept    []byte // the encoded properties that the file keeps, unless o has others
 
 	page                     *rpc.PageBuffer // the page being filled, or nil
 	filled                   int             // bytes in page
@@ -47,6 +48,10 @@ type Writer struct {
 
 // Create starts a new version of the file at path.
 func (c *Client) Create(ctx context.Context, path dfs.Path, o Options) (*Writer, error) {
+	if _, err := dfs.DecodeProperties(o.Properties); err != nil {
+		return nil, dfs.Wrap(err, "create", string(path))
+	}
+
 	stored, err := o.storedSources()
 	if err != nil {
 		return nil, err
@@ -66,6 +71,7 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, o Options) (*Writer,
 	}
 
 	w := &Writer{c: c, o: o, status: status, ref: refOf(status), blocks: make(map[uint32][]string)}
+	w.kept = result.Properties
 	w.created = c.core.Host.Now()
 	w.ctx, w.cancel = c.core.Host.WithCancel(ctx)
 	w.sink = w.newSink()
@@ -261,6 +267,11 @@ func (w *Writer) complete() error {
 		Inode: uint64(w.status.ID), Version: w.status.Version, Length: w.length, Prepared: w.prepared,
 		WriteType: pb.WriteType(w.o.WriteType), Path: string(w.status.Path), Conditional: w.o.IfVersion.Inode != 0,
 		BaseModTime: w.baseModTime, WrittenTime: w.writtenTime, Xattrs: w.xattrs,
+	}
+
+	if w.o.Properties != nil {
+		complete.Xattrs = map[string][]byte{dfs.PropertiesXattr: w.o.Properties}
+		maps.Copy(complete.Xattrs, w.xattrs)
 	}
 
 	if !w.o.ModTime.IsZero() {

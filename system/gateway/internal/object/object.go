@@ -10,6 +10,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/forebay/forebay/system/client"
@@ -24,15 +26,29 @@ import (
 // ETagXattr holds the ETag of a version that was written through the S3 API, without quotes.
 const ETagXattr = dfs.ContentXattrPrefix + "etag"
 
-// ETag returns the quoted ETag of a file's version. If the writer has not set one, it is derived
-// from the inode ID, version and length. It then ends with "-1", like the ETag of a multipart
-// upload, so that clients do not mistake it for an MD5 hash.
-func ETag(s *dfs.FileStatus) string {
+// ETag returns the quoted ETag of a file's version. That is the one that the S3 API has promised to
+// the writer, or else that of the object in an S3 under store, or else a derived one.
+func ETag(s *dfs.FileStatus) string { return etags(s)[0] }
+
+// HasETag reports whether a client can have got etag, with or without quotes, for this version of
+// the file. A version can have several, for example from before and after it was persisted.
+func HasETag(s *dfs.FileStatus, etag string) bool {
+	return slices.Contains(etags(s), `"`+strings.Trim(etag, `"`)+`"`)
+}
+
+// etags returns the quoted ETags of a version, in the order of preference. The last is derived from
+// the inode ID, version and length. It ends with "-1", like the ETag of a multipart upload, so that
+// clients do not mistake it for an MD5 hash.
+func etags(s *dfs.FileStatus) (all []string) {
 	if etag := s.Xattr[ETagXattr]; len(etag) > 0 && len(etag) < 64 && len(bytes.Trim(etag, "0123456789abcdef-")) == 0 {
-		return `"` + string(etag) + `"`
+		all = append(all, `"`+string(etag)+`"`)
 	}
+	if s.ObjectStore == "s3" && s.Fingerprint != "" {
+		all = append(all, `"`+s.Fingerprint+`"`)
+	}
+
 	sum := sha256.Sum256(fmt.Appendln(nil, uint64(s.ID), s.Version, s.Length))
-	return fmt.Sprintf(`"%x-1"`, sum[:16])
+	return append(all, fmt.Sprintf(`"%x-1"`, sum[:16]))
 }
 
 // IsAbsent reports whether err means that a path does not exist.

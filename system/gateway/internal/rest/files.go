@@ -49,7 +49,7 @@ func (c Conditions) check(current *dfs.FileStatus) error {
 	matches := func(list string) bool {
 		for etag := range strings.SplitSeq(list, ",") {
 			etag = strings.TrimSpace(etag)
-			if current != nil && (etag == "*" || etag == object.ETag(current)) {
+			if current != nil && (etag == "*" || object.HasETag(current, etag)) {
 				return true
 			}
 		}

@@ -129,7 +129,7 @@ func (b *store) CreateBucket(ctx context.Context, in *s3.CreateBucketInput, _ []
 		}
 
 		if err = r.c.Mkdir(r.ctx, string(r.bucket)); err == nil {
-			return r.setTags(r.bucket, tags)
+			return r.setBucketTags(r.bucket, tags)
 		} else if !dfs.IsKind(err, dfs.AlreadyExists) {
 			return err
 		}
@@ -187,16 +187,24 @@ func (b *store) GetBucketCors(_ context.Context, bucket string) ([]byte, error) 
 func (b *store) GetBucketTagging(ctx context.Context, bucket string) (map[string]string, error) {
 	return serve(ctx, b, &bucket, func(r *request) (map[string]string, error) {
 		xattrs, err := r.c.Xattrs(r.ctx, string(r.bucket))
-		if err == nil && xattrs[tagsXattr] == nil {
+		var tags map[string]string
+		if err == nil && json.Unmarshal(xattrs[bucketTagsXattr], &tags) != nil {
 			err = s3err.GetBucketErr(s3err.ErrBucketTaggingNotFound, bucket)
 		}
-		return tagsIn(xattrs), err
+		return tags, err
 	})
 }
 
 // PutBucketTagging replaces the tags of the bucket's directory.
 func (b *store) PutBucketTagging(ctx context.Context, bucket string, tags map[string]string) error {
-	return serveVoid(ctx, b, bucket, func(r *request) error { return r.setTags(r.bucket, tags) })
+	return serveVoid(ctx, b, bucket, func(r *request) error { return r.setBucketTags(r.bucket, tags) })
+}
+
+func (r *request) setBucketTags(bucket dfs.Path, tags map[string]string) error {
+	if len(tags) > 0 {
+		return r.c.SetXattr(r.ctx, string(bucket), bucketTagsXattr, encode(tags), client.XattrAny)
+	}
+	return r.removeXattr(bucket, bucketTagsXattr)
 }
 
 // DeleteBucketTagging removes the tags of the bucket's directory.

@@ -1,6 +1,7 @@
 package s3api
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -300,7 +301,7 @@ func (p page) contents(e keyEncoder, withOwner bool) (objects []s3response.Objec
 	for _, s := range p.objects {
 		o := s3response.Object{
 			Key: e.encode(s.key), ETag: new(etagOf(s.FileStatus)), Size: &s.Length, LastModified: new(s.ModTime.UTC()),
-			StorageClass: types.ObjectStorageClassStandard,
+			StorageClass: types.ObjectStorageClass(cmp.Or(s.StorageClass, standardClass)),
 		}
 		if c := metadataOf(s.FileStatus).Checksum; c.Value != "" {
 			o.ChecksumAlgorithm, o.ChecksumType = []types.ChecksumAlgorithm{c.Algorithm}, c.Type
@@ -383,7 +384,7 @@ func (b *store) ListObjectVersions(
 			out.Versions = append(out.Versions, s3response.ObjectVersion{
 				Key: o.Key, ETag: o.ETag, Size: o.Size, LastModified: o.LastModified, Owner: o.Owner,
 				IsLatest:  new(true),
-				VersionId: new("null"), StorageClass: types.ObjectVersionStorageClassStandard,
+				VersionId: new("null"), StorageClass: types.ObjectVersionStorageClass(o.StorageClass),
 				ChecksumAlgorithm: o.ChecksumAlgorithm, ChecksumType: o.ChecksumType,
 			})
 		}

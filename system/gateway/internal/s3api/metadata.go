@@ -2,41 +2,34 @@ package s3api
 
 import (
 	"cmp"
-	"context"
 	"crypto/md5"
 	"encoding/hex"
 	"encoding/json"
 	"hash"
 	"io"
-	"mime"
-	"path"
 	"reflect"
 	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
-	"github.com/versity/versitygw/backend"
 	"github.com/versity/versitygw/s3api/utils"
 
-	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/internal/object"
 )
 
-// The names of an object's extended attributes, whose values are JSON. A directory that has
-// metadataXattr was created by a PUT of a key that ends with a slash, and is listed as that key
-// even if it is not empty.
+// The names of extended attributes, whose values are JSON. A directory that has metadataXattr was
+// created by a PUT of a key that ends with a slash, and is listed as that key even if it is not
+// empty.
 const (
-	metadataXattr = dfs.ContentXattrPrefix + "s3"
-	tagsXattr     = dfs.ContentXattrPrefix + "tags"
+	metadataXattr   = dfs.ContentXattrPrefix + "s3"
+	bucketTagsXattr = dfs.ContentXattrPrefix + "tags"
 )
 
-// metadata is what S3 keeps with an object besides its ETag and its tags.
+// metadata is what S3 keeps with an object besides its ETag and its dfs.Properties.
 type metadata struct {
-	Headers  map[string]string `json:"headers,omitempty"` // by the names in headerFields
-	User     map[string]string `json:"user,omitempty"`
-	Checksum checksum          `json:"checksum,omitzero"`
-	Upload   string            `json:"upload,omitempty"` // the ID of the multipart upload that made the object
-	Parts    []partRun         `json:"parts,omitempty"`  // nil if there are too many
+	Checksum checksum  `json:"checksum,omitzero"`
+	Upload   string    `json:"upload,omitempty"` // the ID of the multipart upload that made the object
+	Parts    []partRun `json:"parts,omitempty"`  // nil if there are too many
 }
 
 // partRun describes consecutive parts of one size.
@@ -54,19 +47,9 @@ func metadataOf(s *dfs.FileStatus) (m metadata) {
 	return m
 }
 
-func tagsIn(xattrs map[string][]byte) map[string]string {
-	tags := map[string]string{}
-	_ = json.Unmarshal(xattrs[tagsXattr], &tags) // As in metadataOf.
-	return tags
-}
-
 // xattrsOf returns the attributes of a new version. etag may have quotes.
-func xattrsOf(etag string, m metadata, tags map[string]string) map[string][]byte {
-	xattrs := map[string][]byte{object.ETagXattr: []byte(strings.Trim(etag, `"`)), metadataXattr: encode(m)}
-	if len(tags) > 0 {
-		xattrs[tagsXattr] = encode(tags)
-	}
-	return xattrs
+func xattrsOf(etag string, m metadata) map[string][]byte {
+	return map[string][]byte{object.ETagXattr: []byte(strings.Trim(etag, `"`)), metadataXattr: encode(m)}
 }
 
 func encode(v any) []byte {
@@ -88,40 +71,6 @@ func getField(input any, name string) string {
 func setField(output any, name, value string) {
 	if f := reflect.ValueOf(output).Elem().FieldByName(name); f.IsValid() && f.Type() == reflect.TypeFor[*string]() {
 		f.Set(reflect.ValueOf(optional(value)))
-	}
-}
-
-// headerFields names the headers that are stored with an object.
-var headerFields = []string{
-	"ContentType", "ContentEncoding", "ContentDisposition", "ContentLanguage", "CacheControl", "Expires",
-	"WebsiteRedirectLocation",
-}
-
-// newMetadata returns the metadata that an input sets.
-func newMetadata(input any, user map[string]string) metadata {
-	m := metadata{Headers: map[string]string{}, User: user}
-	for _, name := range headerFields {
-		value := getField(input, name)
-		if name == "ContentEncoding" { // aws-chunked describes the request, not the object.
-			value = strings.Trim(strings.Replace(value, "aws-chunked", "", 1), ", ")
-		}
-		if value != "" {
-			m.Headers[name] = value
-		}
-	}
-	return m
-}
-
-// setHeaders sets the stored headers of the file s in the output of a GET or HEAD.
-func (m metadata) setHeaders(output any, s *dfs.FileStatus) {
-	for _, name := range headerFields {
-		setField(output, name, m.Headers[name])
-	}
-	setField(output, "ExpiresString", m.Headers["Expires"])
-	guess := cmp.Or(mime.TypeByExtension(path.Ext(s.Name)), "application/octet-stream")
-	setField(output, "ContentType", cmp.Or(m.Headers["ContentType"], guess))
-	if s.IsDir() {
-		setField(output, "ContentType", backend.DirContentType)
 	}
 }
 
@@ -183,42 +132,4 @@ func (d *digest) etag() string { return `"` + hex.EncodeToString(d.md5.Sum(nil))
 
 func (d *digest) checksum() checksum {
 	return checksum{d.algorithm, types.ChecksumTypeFullObject, d.Sum()}
-}
-
-// setTags replaces the tags of the file or directory at p.
-func (r *request) setTags(p dfs.Path, tags map[string]string) error {
-	if len(tags) > 0 {
-		return r.c.SetXattr(r.ctx, string(p), tagsXattr, encode(tags), client.XattrAny)
-	}
-	if err := r.c.RemoveXattr(r.ctx, string(p), tagsXattr); !dfs.IsKind(err, dfs.NotFound) {
-		return err
-	}
-	return nil
-}
-
-// GetObjectTagging returns the tags of an object.
-func (b *store) GetObjectTagging(ctx context.Context, bucket, key, version string) (map[string]string, error) {
-	return serve(ctx, b, &bucket, func(r *request) (map[string]string, error) {
-		s, err := r.find(r.bucket, key, version)
-		if err != nil {
-			return nil, err
-		}
-		return tagsIn(s.Xattr), nil
-	})
-}
-
-// PutObjectTagging replaces the tags of an object.
-func (b *store) PutObjectTagging(ctx context.Context, bucket, key, version string, tags map[string]string) error {
-	return serveVoid(ctx, b, bucket, func(r *request) error {
-		s, err := r.find(r.bucket, key, version)
-		if err != nil {
-			return err
-		}
-		return r.setTags(s.Path, tags)
-	})
-}
-
-// DeleteObjectTagging removes the tags of an object.
-func (b *store) DeleteObjectTagging(ctx context.Context, bucket, key, version string) error {
-	return b.PutObjectTagging(ctx, bucket, key, version, nil)
 }

@@ -44,11 +44,18 @@ func (r *request) writePart(u upload, number int32, body io.Reader, want checksu
 	}
 
 	put := object.Put{Path: u.Dir.Join(partName(int(number))), Body: d, Xattrs: func() map[string][]byte {
-		return xattrsOf(d.etag(), metadata{Checksum: d.checksum()}, nil)
+		return xattrsOf(d.etag(), metadata{Checksum: d.checksum()})
 	}}
 	if r.WriteType != dfs.WriteMustCache {
 		put.Options = []client.CreateOption{client.WithWriteType(dfs.WriteThrough)}
 	}
+
+	// A part is encrypted like its object. It does not get the class, which may forbid reading it.
+	if storage := u.Properties.Storage; storage.Encryption != "" {
+		storage.Class = ""
+		put.Options = append(put.Options, client.WithProperties(dfs.Properties{Storage: storage}))
+	}
+
 	if _, err = put.Do(r.ctx, r.c.Client); object.IsAbsent(err) {
 		err = s3err.GetNoSuchUploadErr(u.ID)
 	}
@@ -163,7 +170,7 @@ func (b *store) ListParts(ctx context.Context, in *s3.ListPartsInput) (s3respons
 		out = s3response.ListPartsResult{
 			Bucket: text(in.Bucket), Key: u.Key, UploadID: u.ID, Owner: u.owner(),
 			Initiator:    s3response.Initiator(u.owner()),
-			StorageClass: types.StorageClassStandard, PartNumberMarker: after, MaxParts: int(*in.MaxParts),
+			StorageClass: u.class(), PartNumberMarker: after, MaxParts: int(*in.MaxParts),
 			ChecksumAlgorithm: u.Metadata.Checksum.Algorithm, ChecksumType: u.Metadata.Checksum.Type,
 		}
 
@@ -257,7 +264,8 @@ func (r *request) complete(p dfs.Path, in *s3.CompleteMultipartUploadInput) (*df
 	}
 
 	s, err := r.put(object.Put{
-		Path: p, Xattrs: func() map[string][]byte { return xattrsOf(etag, m, u.Tags) },
+		Path: p, Xattrs: func() map[string][]byte { return xattrsOf(etag, m) },
+		Options: []client.CreateOption{client.WithProperties(u.Properties)},
 		Prepare: func(current *dfs.FileStatus) ([]client.Source, error) {
 			if current != nil && metadataOf(current).Upload == u.ID {
 				return nil, errCompleted

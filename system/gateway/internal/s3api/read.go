@@ -3,6 +3,7 @@ package s3api
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"strings"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/versity/versitygw/backend"
 	"github.com/versity/versitygw/s3err"
 	"github.com/versity/versitygw/s3response"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/internal/object"
@@ -69,12 +71,24 @@ func etagOf(s *dfs.FileStatus) string {
 	return object.ETag(s)
 }
 
+// etagFor returns the ETag of s with which to evaluate the conditions that name the given ones.
+func etagFor(s *dfs.FileStatus, named ...*string) string {
+	for _, etag := range named {
+		if etag != nil && !s.IsDir() && object.HasETag(s, *etag) {
+			return `"` + strings.Trim(*etag, `"`) + `"`
+		}
+	}
+	return etagOf(s)
+}
+
 // checkRead evaluates the conditions of a read. HTTP dates have whole seconds.
 func checkRead(s *dfs.FileStatus, ifMatch, ifNoneMatch *string, ifModified, ifUnmodified *time.Time) error {
 	if ifUnmodified != nil { // versitygw would fail an object that was modified at exactly that time.
 		ifUnmodified = new(ifUnmodified.Add(time.Nanosecond))
 	}
-	return backend.EvaluatePreconditions(etagOf(s), s.ModTime.Truncate(time.Second), backend.PreConditions{
+
+	etag := etagFor(s, ifMatch, ifNoneMatch)
+	return backend.EvaluatePreconditions(etag, s.ModTime.Truncate(time.Second), backend.PreConditions{
 		IfMatch: ifMatch, IfNoneMatch: ifNoneMatch, IfModSince: ifModified, IfUnmodeSince: ifUnmodified,
 	})
 }
@@ -83,6 +97,7 @@ func checkRead(s *dfs.FileStatus, ifMatch, ifNoneMatch *string, ifModified, ifUn
 type selection struct {
 	*dfs.FileStatus
 	metadata
+	properties     dfs.Properties
 	offset, length int64
 	partial        bool
 	parts          *int32 // the number of parts, if a part of a multipart object was requested
@@ -138,7 +153,7 @@ func (sel *selection) selectPart(number int32) error {
 // describe sets the fields that the outputs of GET and HEAD share, except for those that are not
 // strings. It returns the type of the checksum, if there is one.
 func (sel selection) describe(output any, mode types.ChecksumMode) types.ChecksumType {
-	sel.setHeaders(output, sel.FileStatus)
+	setProperties(output, sel.FileStatus, sel.properties)
 	setField(output, "ETag", etagOf(sel.FileStatus))
 	setField(output, "AcceptRanges", "bytes")
 	if sel.partial {
@@ -154,27 +169,35 @@ func (sel selection) describe(output any, mode types.ChecksumMode) types.Checksu
 
 // tagCount returns the number of an object's tags, or nil if it has none.
 func (sel selection) tagCount() *int32 {
-	if sel.Xattr[tagsXattr] == nil {
+	if len(sel.properties.Tags) == 0 {
 		return nil
 	}
-	return new(int32(len(tagsIn(sel.Xattr))))
+	return new(int32(len(sel.properties.Tags)))
 }
 
 // HeadObject returns the attributes of an object.
 func (b *store) HeadObject(ctx context.Context, in *s3.HeadObjectInput) (*s3.HeadObjectOutput, error) {
 	return serve(ctx, b, in.Bucket, func(r *request) (*s3.HeadObjectOutput, error) {
-		sel, err := r.selectRange(&s3.GetObjectInput{
-			Key: in.Key, VersionId: in.VersionId, Range: in.Range, PartNumber: in.PartNumber, IfMatch: in.IfMatch,
-			IfNoneMatch: in.IfNoneMatch, IfModifiedSince: in.IfModifiedSince, IfUnmodifiedSince: in.IfUnmodifiedSince,
+		sel, err := untilCurrent(func() (selection, error) {
+			sel, err := r.selectRange(&s3.GetObjectInput{
+				Key: in.Key, VersionId: in.VersionId, Range: in.Range, PartNumber: in.PartNumber, IfMatch: in.IfMatch,
+				IfNoneMatch: in.IfNoneMatch, IfModifiedSince: in.IfModifiedSince,
+				IfUnmodifiedSince: in.IfUnmodifiedSince,
+			})
+			if err == nil {
+				sel.properties, err = r.properties(sel.FileStatus, r.c.Properties)
+			}
+			return sel, err
 		})
 		if err != nil {
 			return nil, err
 		}
 
 		out := &s3.HeadObjectOutput{
-			ContentLength: &sel.length, LastModified: new(sel.ModTime.UTC()), Metadata: sel.User, PartsCount: sel.parts,
-			StorageClass: types.StorageClassStandard, TagCount: sel.tagCount(),
+			ContentLength: &sel.length, LastModified: new(sel.ModTime.UTC()), Metadata: sel.properties.Metadata,
+			PartsCount: sel.parts, StorageClass: classOf(sel.FileStatus, sel.properties), TagCount: sel.tagCount(),
 		}
+		reportEncryption(ctx, sel.FileStatus, sel.properties)
 		out.ChecksumType = sel.describe(out, in.ChecksumMode)
 		return out, nil
 	})
@@ -182,16 +205,46 @@ func (b *store) HeadObject(ctx context.Context, in *s3.HeadObjectInput) (*s3.Hea
 
 // isVersion reports whether s has the given unquoted ETag or HTTP date.
 func isVersion(s *dfs.FileStatus, validator string) bool {
-	return etagOf(s) == `"`+validator+`"` || s.ModTime.UTC().Format(http.TimeFormat) == validator
+	return etagFor(s, &validator) == `"`+validator+`"` || s.ModTime.UTC().Format(http.TimeFormat) == validator
 }
 
-// maxReadAttempts limits how often a GET starts over because the object was replaced.
+// maxReadAttempts limits how often a request starts over because the object was replaced.
 const maxReadAttempts = 5
+
+// untilCurrent calls read, which looks an object up, again if that version has disappeared.
+func untilCurrent[T any](read func() (T, error)) (T, error) {
+	for attempt := 1; ; attempt++ {
+		result, err := read()
+		if gone := dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound); !gone || attempt == maxReadAttempts {
+			return result, err
+		}
+	}
+}
+
+// open returns a reader of the selected bytes, and sets sel.properties. If both come from the under
+// store, the requests overlap.
+func (r *request) open(sel *selection) (io.ReadCloser, error) {
+	var load errgroup.Group
+	sel.properties = sel.KnownProperties()
+	if sel.properties.InStore {
+		load.Go(func() (err error) {
+			sel.properties, err = r.properties(sel.FileStatus, r.c.Properties)
+			return err
+		})
+	}
+
+	body, err := object.ReadRange(r.ctx, r.c.Client, sel.FileStatus, sel.offset, sel.length)
+	if loadErr := load.Wait(); err == nil && loadErr != nil {
+		_ = body.Close() // Report the first error.
+		return nil, loadErr
+	}
+	return body, err
+}
 
 // GetObject returns an object or a range of it.
 func (b *store) GetObject(ctx context.Context, in *s3.GetObjectInput) (*s3.GetObjectOutput, error) {
 	return serve(ctx, b, in.Bucket, func(r *request) (*s3.GetObjectOutput, error) {
-		for attempt := 1; ; attempt++ {
+		return untilCurrent(func() (*s3.GetObjectOutput, error) {
 			sel, err := r.selectRange(in)
 			if err != nil {
 				return nil, err
@@ -205,20 +258,20 @@ func (b *store) GetObject(ctx context.Context, in *s3.GetObjectInput) (*s3.GetOb
 				sel.partial = false
 			}
 
-			body, err := object.ReadRange(r.ctx, r.c.Client, sel.FileStatus, sel.offset, sel.length)
-			if (dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound)) && attempt < maxReadAttempts {
-				continue
-			} else if err != nil {
+			body, err := r.open(&sel)
+			if err != nil {
 				return nil, err
 			}
 
 			out := &s3.GetObjectOutput{
-				Body: body, ContentLength: &sel.length, LastModified: new(sel.ModTime.UTC()), Metadata: sel.User,
-				PartsCount: sel.parts, StorageClass: types.StorageClassStandard, TagCount: sel.tagCount(),
+				Body: body, ContentLength: &sel.length, LastModified: new(sel.ModTime.UTC()),
+				Metadata: sel.properties.Metadata, PartsCount: sel.parts,
+				StorageClass: classOf(sel.FileStatus, sel.properties), TagCount: sel.tagCount(),
 			}
+			reportEncryption(ctx, sel.FileStatus, sel.properties)
 			out.ChecksumType = sel.describe(out, in.ChecksumMode)
 			return out, nil
-		}
+		})
 	})
 }
 
@@ -233,7 +286,7 @@ func (b *store) GetObjectAttributes(
 		}
 
 		out.ETag, out.ObjectSize, out.LastModified = new(strings.Trim(etagOf(s), `"`)), &s.Length, new(s.ModTime.UTC())
-		out.StorageClass = types.StorageClassStandard
+		out.StorageClass = classOf(s, s.KnownProperties())
 		if c := metadataOf(s).Checksum; c.Value != "" {
 			out.Checksum = &types.Checksum{ChecksumType: c.Type}
 			c.setIn(out.Checksum)

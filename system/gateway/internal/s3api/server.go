@@ -147,7 +147,8 @@ func (a accounts) ResolveAccounts(ids []string) ([]string, error) {
 // versitygw would silently ignore them. Each prefix maps to the values that are still accepted,
 // because they select the default behavior.
 var unsupportedHeaders = map[string][]string{
-	"x-amz-server-side-encryption":             nil,
+	"x-amz-server-side-encryption-customer-":   nil,
+	"x-amz-server-side-encryption-context":     nil,
 	"x-amz-copy-source-server-side-encryption": nil,
 	"x-amz-object-lock-":                       nil,
 	"x-amz-grant-":                             nil,
@@ -156,7 +157,6 @@ var unsupportedHeaders = map[string][]string{
 	"x-amz-rename-source":                      nil,
 	"x-amz-bucket-object-lock-enabled":         {"false"},
 	"x-amz-acl":                                {"", "private", "bucket-owner-full-control"},
-	"x-amz-storage-class":                      {"", "STANDARD"},
 }
 
 // queryParameters lists the parameters that versitygw knows for the requests that change something.
@@ -186,7 +186,8 @@ func isUnsupportedParameter(method, target, name string, query *fasthttp.Args) b
 	known, changes := queryParameters[method+" "+target]
 	switch lower := strings.ToLower(name); {
 	case strings.HasPrefix(lower, "x-"): // A presigned URL has its signature and headers here.
-		return isUnsupportedHeader(lower, string(query.Peek(name)))
+		value := string(query.Peek(name))
+		return isUnsupportedHeader(lower, value) || (slices.Contains(storageHeaders, lower) && value != standardClass)
 	case name == "versionId" && query.Has("tagging"):
 		return false
 	}

@@ -1,6 +1,7 @@
 package s3api
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -11,7 +12,6 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
-	"github.com/versity/versitygw/backend"
 	"github.com/versity/versitygw/s3err"
 	"github.com/versity/versitygw/s3response"
 
@@ -37,14 +37,14 @@ func isReserved(name string) bool {
 
 // upload is the record of a multipart upload.
 type upload struct {
-	Bucket   dfs.Path          `json:"bucket"`
-	Key      string            `json:"key"`
-	ID       string            `json:"id"` // sorts by time
-	Dir      dfs.Path          `json:"dir"`
-	User     string            `json:"user"`
-	Created  time.Time         `json:"created"`
-	Metadata metadata          `json:"metadata"` // its checksum has no value
-	Tags     map[string]string `json:"tags,omitempty"`
+	Bucket     dfs.Path       `json:"bucket"`
+	Key        string         `json:"key"`
+	ID         string         `json:"id"` // sorts by time
+	Dir        dfs.Path       `json:"dir"`
+	User       string         `json:"user"`
+	Created    time.Time      `json:"created"`
+	Metadata   metadata       `json:"metadata"` // its checksum has no value
+	Properties dfs.Properties `json:"properties,omitzero"`
 }
 
 // uploadKey returns the key of a record. Records sort as ListMultipartUploads lists them.
@@ -55,6 +55,10 @@ func uploadKey(bucket dfs.Path, key, id string) string {
 func (u upload) recordKey() string { return uploadKey(u.Bucket, u.Key, u.ID) }
 
 func (u upload) owner() s3response.Owner { return s3response.Owner{ID: u.User, DisplayName: u.User} }
+
+func (u upload) class() types.StorageClass {
+	return types.StorageClass(cmp.Or(u.Properties.Storage.Class, standardClass))
+}
 
 // mayUse reports whether the caller has started u, or is the superuser.
 func (r *request) mayUse(u upload) bool {
@@ -117,10 +121,10 @@ func (b *store) CreateMultipartUpload(
 		now := time.Now().UTC()
 		u := upload{
 			Bucket: r.bucket, Key: text(in.Key), ID: fmt.Sprintf("%016x%s", now.UnixNano(), rand.Text()[:16]),
-			User: r.c.Identity().User, Created: now, Metadata: newMetadata(in, in.Metadata),
+			User: r.c.Identity().User, Created: now,
 		}
 		u.Metadata.Checksum = checksum{Algorithm: in.ChecksumAlgorithm, Type: in.ChecksumType}
-		u.Tags, err = backend.ParseObjectTags(text(in.Tagging))
+		u.Properties, err = r.newProperties(ctx, p, in, in.Metadata)
 		if err == nil {
 			err = r.createUpload(u, p)
 		}
@@ -261,7 +265,7 @@ func (b *store) ListMultipartUploads(
 			out.Uploads = append(out.Uploads, s3response.Upload{
 				Key: u.Key, UploadID: u.ID, Owner: u.owner(), Initiator: s3response.Initiator(u.owner()),
 				Initiated:    u.Created,
-				StorageClass: types.StorageClassStandard, ChecksumAlgorithm: u.Metadata.Checksum.Algorithm,
+				StorageClass: u.class(), ChecksumAlgorithm: u.Metadata.Checksum.Algorithm,
 				ChecksumType: u.Metadata.Checksum.Type,
 			})
 		}

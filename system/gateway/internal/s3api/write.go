@@ -27,7 +27,7 @@ func (c conditions) check(current *dfs.FileStatus) error {
 	if current == nil {
 		return backend.EvaluateObjectPutPreconditions("", c.ifMatch, c.ifNoneMatch, false)
 	}
-	etag := etagOf(current)
+	etag := etagFor(current, c.ifMatch)
 	if text(c.ifMatch) == "*" {
 		etag = "*"
 	}
@@ -59,7 +59,7 @@ func (r *request) put(p object.Put, c conditions) (*dfs.FileStatus, error) {
 }
 
 // putDirectory creates a directory, and marks it as a key.
-func (r *request) putDirectory(p dfs.Path, key string, xattrs map[string][]byte, c conditions) error {
+func (r *request) putDirectory(p dfs.Path, key string, m metadata, properties dfs.Properties, c conditions) error {
 	if c != (conditions{}) {
 		current, err := r.find(r.bucket, key, "")
 		if err != nil && !errors.Is(err, s3err.GetAPIError(s3err.ErrNoSuchKey)) {
@@ -80,7 +80,7 @@ func (r *request) putDirectory(p dfs.Path, key string, xattrs map[string][]byte,
 		if err = r.c.Mkdir(r.ctx, string(p), client.WithParents()); dfs.IsKind(err, dfs.AlreadyExists) {
 			return s3err.GetAPIError(s3err.ErrObjectParentIsFile)
 		} else if err == nil {
-			err = r.c.SetXattr(r.ctx, string(p), metadataXattr, xattrs[metadataXattr], mode)
+			err = r.c.SetXattr(r.ctx, string(p), metadataXattr, encode(m), mode)
 		}
 		if !dfs.IsKind(err, dfs.NotFound) {
 			break
@@ -92,7 +92,7 @@ func (r *request) putDirectory(p dfs.Path, key string, xattrs map[string][]byte,
 	} else if err != nil {
 		return err
 	}
-	return r.setTags(p, tagsIn(xattrs))
+	return r.c.SetXattr(r.ctx, string(p), dfs.PropertiesXattr, properties.Encode(), client.XattrAny)
 }
 
 // PutObject writes an object.
@@ -103,7 +103,7 @@ func (b *store) PutObject(ctx context.Context, in s3response.PutObjectInput) (s3
 			return out, err
 		}
 
-		tags, err := backend.ParseObjectTags(text(in.Tagging))
+		properties, err := r.newProperties(ctx, p, in, in.Metadata)
 		if err != nil {
 			return out, err
 		}
@@ -114,18 +114,20 @@ func (b *store) PutObject(ctx context.Context, in s3response.PutObjectInput) (s3
 			return out, err
 		}
 
-		m := newMetadata(in, in.Metadata)
+		var m metadata
 		c := conditions{in.IfMatch, in.IfNoneMatch}
 		xattrs := func() map[string][]byte {
 			m.Checksum = d.checksum()
-			return xattrsOf(d.etag(), m, tags)
+			return xattrsOf(d.etag(), m)
 		}
 		if isDir && *in.ContentLength > 0 {
 			return out, s3err.GetAPIError(s3err.ErrDirectoryObjectContainsData)
 		} else if !isDir {
-			_, err = r.put(object.Put{Path: p, Body: d, Xattrs: xattrs}, c)
+			options := []client.CreateOption{client.WithProperties(properties)}
+			_, err = r.put(object.Put{Path: p, Body: d, Xattrs: xattrs, Options: options}, c)
 		} else if _, err = io.Copy(io.Discard, d); err == nil {
-			err = r.putDirectory(p, text(in.Key), xattrs(), c)
+			m.Checksum = d.checksum()
+			err = r.putDirectory(p, text(in.Key), m, properties, c)
 		}
 
 		out = s3response.PutObjectOutput{ETag: d.etag(), Size: in.ContentLength, ChecksumType: m.Checksum.Type}
@@ -164,40 +166,27 @@ func (b *store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (
 			return out, err
 		}
 
-		source, err := r.copySource(in.CopySource, in.ExpectedSourceBucketOwner)
-		if err == nil {
-			err = checkRead(source, in.CopySourceIfMatch, in.CopySourceIfNoneMatch, in.CopySourceIfModifiedSince,
-				in.CopySourceIfUnmodifiedSince)
-		}
+		var properties dfs.Properties
+		source, err := untilCurrent(func() (*dfs.FileStatus, error) {
+			source, err := r.copySource(in.CopySource, in.ExpectedSourceBucketOwner)
+			if err == nil {
+				err = checkRead(source, in.CopySourceIfMatch, in.CopySourceIfNoneMatch, in.CopySourceIfModifiedSince,
+					in.CopySourceIfUnmodifiedSince)
+			}
+			if err == nil {
+				properties, err = r.propertiesOfCopy(ctx, source, p, in)
+			}
+			return source, err
+		})
 		if err != nil {
 			return out, err
 		}
 
 		m := metadataOf(source)
-		tags := tagsIn(source.Xattr)
 		etag := etagOf(source)
-
-		if in.MetadataDirective == types.MetadataDirectiveReplace {
-			given := newMetadata(in, in.Metadata)
-			m.Headers, m.User = given.Headers, given.User
-		} else if source.Path == p {
-			return out, s3err.GetAPIError(s3err.ErrInvalidCopyDest)
-		}
-
-		if m.Headers == nil {
-			m.Headers = map[string]string{}
-		}
-
-		m.Headers["WebsiteRedirectLocation"] = text(in.WebsiteRedirectLocation) // S3 never copies this one.
-		if in.TaggingDirective == types.TaggingDirectiveReplace {
-			tags, err = backend.ParseObjectTags(text(in.Tagging))
-			if err != nil {
-				return out, err
-			}
-		}
-
 		c := conditions{header(ctx, "If-Match"), header(ctx, "If-None-Match")}
-		put := object.Put{Path: p, Xattrs: func() map[string][]byte { return xattrsOf(etag, m, tags) }}
+		put := object.Put{Path: p, Xattrs: func() map[string][]byte { return xattrsOf(etag, m) }}
+		put.Options = []client.CreateOption{client.WithProperties(properties)}
 
 		if in.ChecksumAlgorithm != "" && in.ChecksumAlgorithm != m.Checksum.Algorithm {
 			m.Checksum, err = r.checksumOf(source, in.ChecksumAlgorithm)
@@ -213,7 +202,7 @@ func (b *store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (
 		if isDir && source.Length > 0 {
 			return out, s3err.GetAPIError(s3err.ErrDirectoryObjectContainsData)
 		} else if isDir {
-			err = r.putDirectory(p, text(in.Key), put.Xattrs(), c)
+			err = r.putDirectory(p, text(in.Key), m, properties, c)
 		} else {
 			_, err = r.put(put, c)
 		}
@@ -289,7 +278,7 @@ func (r *request) remove(key, version string, c backend.ObjectDeletePrecondition
 	}
 
 	if c != (backend.ObjectDeletePreconditions{}) {
-		if err := backend.EvaluateObjectDeletePreconditions(etagOf(s), s.ModTime, s.Length, c); err != nil {
+		if err := backend.EvaluateObjectDeletePreconditions(etagFor(s, c.IfMatch), s.ModTime, s.Length, c); err != nil {
 			return err
 		}
 		o.Only = s.File()
@@ -300,7 +289,7 @@ func (r *request) remove(key, version string, c backend.ObjectDeletePrecondition
 		if s.Xattr[metadataXattr] == nil {
 			return nil
 		}
-		return cmp.Or(r.setTags(p, nil), r.c.RemoveXattr(r.ctx, string(p), metadataXattr))
+		return cmp.Or(r.removeXattr(p, dfs.PropertiesXattr), r.removeXattr(p, metadataXattr))
 	case err != nil && !object.IsAbsent(err):
 		return err
 	}

@@ -269,6 +269,7 @@ func RandomInode(r *rand.Rand, parent dfs.InodeID, name string) *inodestore.Inod
 	sometimes(func() { n.Fingerprint = fmt.Sprintf("etag-%x", r.Uint64()) })
 	sometimes(func() { n.MountID = dfs.MountID(r.Uint64() >> r.IntN(64)) })
 	sometimes(func() { n.Pinned = true })
+	sometimes(func() { n.StorageClass = "GLACIER" })
 	sometimes(func() { n.Loaded = true })
 	sometimes(func() { n.ReplicationMin, n.ReplicationMax = int32(r.Uint32()), int32(r.Uint32()) })
 	sometimes(func() { n.ReplicationDurable = 2 })

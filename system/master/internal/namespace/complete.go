@@ -79,6 +79,7 @@ func (e *Evaluator) Complete(
 		n.Fingerprint, n.Writing = "", false
 		n.Xattr = withContentXattrs(n.Xattr, op.Xattrs)
 		n.Persist = persistAfter(c.open.writeType)
+		completeProperties(e.m.Mounts(), c, op, &n)
 		if n.Persist == dfs.Persisted {
 			n.Fingerprint, n.Unpublished, n.Replaces = r.Stored.Fingerprint, false, ""
 			recordOverwritten(before, &n, r.Stored)
@@ -309,7 +310,9 @@ func checkContentXattrs(xattrs map[string][]byte, op, path string) error {
 			"the attributes of a version must begin with %q, and have at most %d bytes in all",
 			dfs.ContentXattrPrefix, maxXattrBytes)
 	}
-	return nil
+
+	_, err := dfs.DecodeProperties(xattrs[dfs.PropertiesXattr])
+	return dfs.Wrap(err, op, path)
 }
 
 // withContentXattrs returns the attributes of a new version: those of old that do not describe the

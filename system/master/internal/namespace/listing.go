@@ -53,7 +53,8 @@ func Differs(n *inodestore.Inode, e *ufs.Entry) bool {
 	case n.IsDir():
 		return n.Persist != dfs.Persisted
 	}
-	return n.Target != e.Symlink || n.Fingerprint != e.Fingerprint || n.Length != e.Size
+	return n.Target != e.Symlink || n.Fingerprint != e.Fingerprint || n.Length != e.Size ||
+		n.StorageClass != e.StorageClass || syncedProperties(n, e) != nil
 }
 
 // Protected reports whether a sync leaves n alone, because it is a mount point or has newer content

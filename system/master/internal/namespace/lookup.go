@@ -233,7 +233,8 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 		MountPoint: n.MountID != 0, Pinned: n.Pinned,
 		ReplicationMin: n.ReplicationMin, ReplicationMax: n.ReplicationMax, ReplicationDurable: n.ReplicationDurable,
 		Ttl: int64(n.TTL), TtlAction: proto.TTLAction(n.TTLAction), Fingerprint: n.Fingerprint, Xattr: n.Xattr,
-		ChangeTime: unixNanos(n.ChangeTime),
+		ChangeTime:   unixNanos(n.ChangeTime),
+		StorageClass: n.StorageClass,
 	}
 
 	if n.Target != "" {
@@ -245,6 +246,7 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 	}
 	if mount, rel := mounts.Resolve(p); mount != nil {
 		s.MountId, s.UfsPath = uint64(mount.ID), rel
+		s.ObjectStore = mount.ObjectStore()
 	}
 	return s
 }

@@ -201,7 +201,12 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) bool {
 		changed = true
 	}
 
-	if n.IsDir() || (n.Fingerprint == entry.Fingerprint && n.Length == entry.Size) || entry.Size < 0 {
+	sameContent := !n.IsDir() && n.Fingerprint == entry.Fingerprint && n.Length == entry.Size
+	if sameContent && adoptProperties(&after, &entry) {
+		changed = true
+	}
+
+	if n.IsDir() || sameContent || entry.Size < 0 {
 		if changed {
 			t.putInode(&after)
 		}
@@ -219,6 +224,7 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) bool {
 	after.Length = entry.Size
 	after.ModTime = entry.ModTime
 	after.Fingerprint = entry.Fingerprint
+	after.StorageClass = entry.StorageClass
 	after.DiscoveredHour = discoveredHour(entry.ModTime, t.e.now())
 	after.Xattr = withContentXattrs(after.Xattr, nil)
 	if after.TTLAction == dfs.TTLDelete { // The TTL was meant for the old content, not for another program's.
@@ -277,6 +283,7 @@ func fromStore(
 
 	n.Length = max(entry.Size, 0)
 	n.Fingerprint = entry.Fingerprint
+	n.StorageClass = entry.StorageClass
 	n.BlockSize = dfs.DefaultBlockSizeBytes
 	for n.BlockSize < maxBlockSizeBytes && n.Length >= n.BlockSize*MaxFileBlocks {
 		n.BlockSize *= 2

@@ -45,6 +45,9 @@ func evaluateCreate(
 		if !t.Replayed && out.Inode != nil && out.Inode.Writing {
 			res.Status.Token = writeToken(signer, res.Status)
 		}
+		if op.IfInode != 0 && !op.Atomic {
+			res.Properties = editHeader(c, r, out.Inode, res.Status)
+		}
 		return res
 	})
 }

@@ -107,7 +107,7 @@ func routeRead(v *view, op *proto.RouteRead) (res *proto.Result, err error) {
 
 // routeWrite implements proto.RouteWrite.
 func routeWrite(v *view, op *proto.RouteWrite) (*proto.Result, error) {
-	s, err := v.openWrite(op.Inode, op.Version)
+	n, s, err := v.openWrite(op.Inode, op.Version)
 	if err != nil {
 		return nil, err
 	}
@@ -125,6 +125,7 @@ func routeWrite(v *view, op *proto.RouteWrite) (*proto.Result, error) {
 	switch dfs.WriteType(op.WriteType) {
 	case dfs.WriteThrough, dfs.WriteCacheThrough:
 		h.ToUfs = true
+		h.Properties = namespace.EditHeader(v.req, n, s.ObjectStore) // An atomic write has a new inode.
 	case dfs.WriteAsyncThrough:
 		route.Replicas = max(s.ReplicationDurable, 1)
 	}

@@ -59,6 +59,10 @@ func operations() []spec {
 			needsEntry: true, followsLinks: always},
 		{handler: pathMutation((*op).GetSetXattr, setXattr), roles: clients, audit: mutates,
 			needsEntry: true, followsLinks: always},
+		{handler: pathMutation((*op).GetSetTags, setTags), roles: clients, audit: mutates,
+			needsEntry: true, blocks: true, followsLinks: always, detached: always},
+		{handler: pathMutation((*op).GetLoadProperties, loadProperties), roles: clients,
+			blocks: true, followsLinks: always},
 		{handler: pathMutation((*op).GetSetQuota, setQuota), roles: clients, audit: administers, needsEntry: true},
 		{handler: mutation((*op).GetPutRecord, putRecord), roles: managers, audit: administers},
 

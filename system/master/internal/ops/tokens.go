@@ -108,7 +108,7 @@ func (v *view) find(f *proto.FileRef) (*inodestore.Inode, dfs.Path, error) {
 
 // renewWrite returns a new token for a write that the caller still has open.
 func (v *view) renewWrite(h *proto.WriteHeader) ([]byte, error) {
-	s, err := v.openWrite(h.File.GetInode(), h.File.GetVersion())
+	_, s, err := v.openWrite(h.File.GetInode(), h.File.GetVersion())
 	if err != nil {
 		return nil, err
 	} else if token := v.req.Signer().RenewWrite(h); token != nil {
@@ -120,24 +120,25 @@ func (v *view) renewWrite(h *proto.WriteHeader) ([]byte, error) {
 	return writeToken(v.req.Signer(), s), nil
 }
 
-// openWrite returns the status of a version that the caller is writing.
-func (v *view) openWrite(inode uint64, version uint32) (*proto.FileStatus, error) {
+// openWrite returns the inode and the status of a version that the caller is writing.
+func (v *view) openWrite(inode uint64, version uint32) (*inodestore.Inode, *proto.FileStatus, error) {
 	n, p, writer, err := v.state.OpenWriteOf(v.reader, dfs.FileVersion{Inode: dfs.InodeID(inode), Version: version})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	} else if caller := v.req.Principal(); writer != caller.String() {
-		return nil, dfs.Errorf(dfs.PermissionDenied, opRenew, "", "%v is not writing this file", caller)
+		return nil, nil, dfs.Errorf(dfs.PermissionDenied, opRenew, "", "%v is not writing this file", caller)
 	}
 	s := namespace.ToProto(n, p, v.state.Mounts())
 	s.Version = version
-	return s, nil
+	return n, s, nil
 }
 
-// hideFingerprint removes the fingerprint from s unless the caller owns or may read the file. A
-// fingerprint can confirm a guess of the content.
+// hideFingerprint removes the fingerprint and the storage class from s unless the caller owns or
+// may read the file. A fingerprint can confirm a guess of the content.
 func hideFingerprint(req *namespace.Request, s *proto.FileStatus) {
 	if s.GetFingerprint() != "" && s.Owner != req.Identity.User &&
 		!namespace.MayRead(req, &inodestore.Inode{Mode: s.Mode, Owner: s.Owner, Group: s.Group, Xattr: s.Xattr}) {
 		s.Fingerprint = ""
+		s.StorageClass = ""
 	}
 }

@@ -200,6 +200,7 @@ func (p *Persister) assign(file namespace.File) bool {
 		Action: proto.WorkerCommand_PERSIST, Inode: uint64(file.Inode.ID), Version: file.Inode.Version,
 		MountId: uint64(mount.ID),
 		UfsPath: rel, Length: file.Inode.Length, BlockSize: file.Inode.BlockSize,
+		Properties: file.Inode.Xattr[dfs.PropertiesXattr],
 	})
 	return true
 }

@@ -1,6 +1,7 @@
 package persister
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -141,6 +142,11 @@ func (p *Persister) publishLocked(lock *namespace.PathLock, res *proto.PersistRe
 	if n == nil {
 		p.commits.Discard(write)
 		return err
+	}
+
+	if !bytes.Equal(res.Properties, n.Xattr[dfs.PropertiesXattr]) {
+		p.commits.Discard(write)
+		return dfs.Errorf(dfs.Conflict, "persist", string(path), "its tags have changed during the upload")
 	}
 
 	k, err := p.commits.Begin(ctx, write)

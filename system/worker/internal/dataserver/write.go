@@ -149,7 +149,12 @@ func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (w ufs.W
 		return nil, dfs.Wrap(err, "write", path)
 	}
 
-	w, err = store.Create(ctx, path, ufs.CreateOptions{})
+	properties, err := dfs.DecodeProperties(header.Properties)
+	if err != nil {
+		return nil, dfs.Wrap(err, "write", path)
+	}
+
+	w, err = store.Create(ctx, path, ufs.CreateOptions{Properties: properties})
 	return w, dfs.Wrap(err, "write", path)
 }
 

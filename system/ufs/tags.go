@@ -1,0 +1,117 @@
+package ufs
+
+import (
+	"context"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// Tagger is implemented by stores whose objects can have tags. Call it through Tags and SetTags.
+type Tagger interface {
+	// Tags returns the tags of the object at path.
+	Tags(ctx context.Context, path string) (map[string]string, error)
+	// SetTags replaces the tags of the object at path, and does not change its fingerprint.
+	SetTags(ctx context.Context, path string, tags map[string]string) error
+}
+
+// ErrNoTags returns the error of a store that has no tags.
+func ErrNoTags(path string) error {
+	return dfs.Errorf(dfs.UnsupportedFeature, "use the tags of", path, "this under store has none")
+}
+
+// Tags calls Tagger.Tags. It returns UnsupportedFeature if s has no tags.
+func Tags(ctx context.Context, s Store, path string) (map[string]string, error) {
+	if tagger, ok := As[Tagger](s); ok && Supports[Tagger](s) {
+		return tagger.Tags(ctx, path)
+	}
+	return nil, ErrNoTags(path)
+}
+
+// SetTags calls Tagger.SetTags. It returns UnsupportedFeature if s has no tags.
+func SetTags(ctx context.Context, s Store, path string, tags map[string]string) error {
+	if tagger, ok := As[Tagger](s); ok && Supports[Tagger](s) {
+		return tagger.SetTags(ctx, path, tags)
+	}
+	return ErrNoTags(path)
+}
+
+// ReadProperties returns the entry at path, with tags in its properties. It takes a second request
+// only if the object has tags, or if it may have because known has some. If the store has no tags,
+// or does not show them to the mount, the properties get those of known.
+func ReadProperties(ctx context.Context, s Store, path string, known dfs.Properties) (Entry, error) {
+	e, err := StatAs(ctx, s, path, false)
+	if err != nil || e.Properties == nil || e.TagCount+len(known.Tags) == 0 {
+		return e, err
+	}
+
+	p := *e.Properties
+	p.Tags, err = Tags(ctx, s, path)
+	if dfs.IsKind(err, dfs.UnsupportedFeature) || dfs.IsKind(err, dfs.PermissionDenied) {
+		p.Tags = known.Tags
+	} else if err != nil {
+		return Entry{}, err
+	}
+
+	e.Properties = &p
+	return e, nil
+}
+
+// Tags implements Tagger.
+func (m *metered) Tags(ctx context.Context, path string) (tags map[string]string, err error) {
+	err = m.time(ctx, OpStat, path, func() error { tags, err = Tags(ctx, m.Store, path); return err })
+	return tags, err
+}
+
+// SetTags implements Tagger.
+func (m *metered) SetTags(ctx context.Context, path string, tags map[string]string) error {
+	return m.time(ctx, OpWrite, path, func() error { return SetTags(ctx, m.Store, path, tags) })
+}
+
+// Tags implements Tagger.
+func (t *throttle) Tags(ctx context.Context, path string) (map[string]string, error) {
+	if err := t.requests.take(ctx, "read tags", path, 1); err != nil {
+		return nil, err
+	}
+	return Tags(ctx, t.Store, path)
+}
+
+// SetTags implements Tagger.
+func (t *throttle) SetTags(ctx context.Context, path string, tags map[string]string) error {
+	if err := t.requests.take(ctx, "set tags", path, 1); err != nil {
+		return err
+	}
+	return SetTags(ctx, t.Store, path, tags)
+}
+
+// Tags implements Tagger.
+func (r *retry) Tags(ctx context.Context, path string) (tags map[string]string, err error) {
+	_, err = r.do(ctx, func() error { tags, err = Tags(ctx, r.Store, path); return err })
+	return tags, err
+}
+
+// SetTags implements Tagger.
+func (r *retry) SetTags(ctx context.Context, path string, tags map[string]string) error {
+	_, err := r.do(ctx, func() error { return SetTags(ctx, r.Store, path, tags) })
+	return err
+}
+
+// Tags implements Tagger.
+func (f final) Tags(ctx context.Context, path string) (map[string]string, error) {
+	tags, err := Tags(ctx, f.Store, path)
+	return tags, FinalError(err)
+}
+
+// SetTags implements Tagger.
+func (f final) SetTags(ctx context.Context, path string, tags map[string]string) error {
+	return FinalError(SetTags(ctx, f.Store, path, tags))
+}
+
+// Tags implements Tagger.
+func (r readOnly) Tags(ctx context.Context, path string) (map[string]string, error) {
+	return Tags(ctx, r.s, path)
+}
+
+// SetTags implements Tagger.
+func (r readOnly) SetTags(_ context.Context, path string, _ map[string]string) error {
+	return errReadOnly("set tags", path)
+}
