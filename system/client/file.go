@@ -136,13 +136,15 @@ func (w *Writer) ReadFrom(r io.Reader) (int64, error) { return w.w.ReadFrom(r) }
 // the range is copied from a cache.
 //
 // If the source is persisted and the write type is THROUGH or CACHE_THROUGH, the data does not pass
-// through the client, and the under store copies it by itself if it can. The new version is then
-// not cached until it is read.
+// through the client, and the under store copies it by itself if it can. With CACHE_THROUGH,
+// Close then has the workers fetch what they could not copy within their caches, and waits up to 10
+// seconds for that. A version that keeps more than 64 MiB of the previous one is not cached until
+// it is read.
 func (w *Writer) WriteSource(s Source) error { return w.w.WriteSource(s) }
 
 // WriteZeros appends length zero bytes. With the write types THROUGH and CACHE_THROUGH, 1 MiB or
-// more becomes a hole if the under store is a directory, and has the effect on caching that
-// WriteSource describes.
+// more becomes a hole if the under store is a directory. For caching, a hole counts like a part of
+// the previous version; see WriteSource.
 func (w *Writer) WriteZeros(length int64) error { return w.w.WriteZeros(length) }
 
 // SetContentXattrs sets extended attributes that Close publishes atomically with the content, and

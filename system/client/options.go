@@ -147,8 +147,8 @@ type Source = blockio.Source
 // returns Stale if a source has been replaced.
 //
 // If all sources are persisted and the write type is not MUST_CACHE, their data does not pass
-// through the client. A worker or the under store itself copies it, and the file is written as with
-// THROUGH.
+// through the client. A worker or the under store itself copies it, and ASYNC_THROUGH is treated as
+// CACHE_THROUGH. See Writer.WriteSource.
 func WithSources(sources ...Source) CreateOption {
 	return option.Func(func(o *options) { o.Sources = sources })
 }

@@ -48,6 +48,7 @@ type engine struct {
 	accessed       accessReporter
 	localReads     localReporter
 	abandonRetries *host.Semaphore
+	cacheFills     *host.Semaphore
 }
 
 // New returns the first Client of view's connection; use As for further ones. The argument
@@ -59,6 +60,7 @@ func New(view *session.View, following func(dfs.Path, int) []*dfs.FileStatus, tr
 		Conn: conn, following: following, shortCircuit: newShortCircuit(conn.Host, conn.Config.DisableShortCircuit),
 		prefetches: newPrefetchBatcher(conn.Context, conn.Host), replay: host.NewSemaphore(conn.Host, maxReplayBytes),
 		abandonRetries: host.NewSemaphore(conn.Host, maxAbandonRetries),
+		cacheFills:     host.NewSemaphore(conn.Host, maxCacheFills),
 		localReads:     localReporter{conn: conn, sending: host.NewMutex(conn.Host)},
 		prefetcher:     prefetch.New(conn.Context, conn.Host, !conn.Config.DisablePrefetch),
 		detector:       readahead.New(conn.Context, conn.Host, conn.Config.ReadaheadBytes),

@@ -142,7 +142,7 @@ func (s *throughSink) write(index uint32, piece chunk) error {
 		return err
 	}
 
-	if s.caches() {
+	if s.w.o.WriteType == dfs.WriteCacheThrough && s.w.spliced == 0 { // Only the main worker gets sources.
 		s.cacheElsewhere(index, piece)
 	} else if s.side != nil {
 		s.side.close()
@@ -168,16 +168,20 @@ func (s *throughSink) start() error {
 	return nil
 }
 
-func (s *throughSink) caches() bool { return s.w.o.WriteType == dfs.WriteCacheThrough && !s.w.spliced }
-
 // cachedByMain reports whether the worker that writes to the under store should also cache piece.
 // The result can change after a failover to another worker.
 func (s *throughSink) cachedByMain(piece chunk) bool {
-	if !s.caches() {
+	if s.w.o.WriteType != dfs.WriteCacheThrough || s.w.spliced > maxCarriedBytes {
 		return false
 	}
-	owner := s.owner(s.w.blockIndex(piece.offset))
-	return owner == nil || owner.ID == s.main.worker.ID
+
+	last := s.w.blockIndex(piece.offset + max(piece.source.GetLength()-1, 0))
+	for index := s.w.blockIndex(piece.offset); index <= last; index++ {
+		if owner := s.owner(index); owner != nil && owner.ID != s.main.worker.ID {
+			return false
+		}
+	}
+	return true
 }
 
 // owner returns the first-ranked worker for a block, or nil if it is unknown.

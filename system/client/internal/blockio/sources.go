@@ -2,6 +2,7 @@ package blockio
 
 import (
 	"io"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
@@ -74,8 +75,7 @@ func (w *Writer) MayRefetch(source *dfs.FileStatus) bool {
 	return err != nil || len(live.Workers()) > 1
 }
 
-// minHoleBytes is the length from which zeros are not sent to the worker. Sending fewer is cheap,
-// and lets the worker cache the file.
+// minHoleBytes is the length from which zeros are not sent to the worker. Sending fewer is cheap.
 const minHoleBytes = dfs.PageSizeBytes
 
 // WriteZeros implements client.Writer.WriteZeros.
@@ -109,9 +109,13 @@ func (w *Writer) splice(source *pb.SourceRange) error {
 		return err
 	}
 
-	w.spliced = true
 	if err := w.flush(); err != nil {
 		return err
+	}
+
+	w.spliced += source.Length
+	if source.File == nil || source.File.Inode == uint64(w.status.ID) {
+		w.unwritten += source.Length
 	}
 
 	w.page.Free() // If the page is empty, flush has kept it, but its size depends on its offset.
@@ -120,4 +124,39 @@ func (w *Writer) splice(source *pb.SourceRange) error {
 	w.length += source.Length
 	w.err = dfs.Wrap(err, "write", string(w.status.Path))
 	return w.err
+}
+
+// Limits on caching a CACHE_THROUGH write that has sources.
+const (
+	// maxCarriedBytes limits the sources that the worker copies within its cache. It also limits
+	// the zeros and the parts of the previous version in a file that is cached at all, so that a
+	// short append to a huge file does not transfer that file.
+	maxCarriedBytes = 64 << 20
+	// cacheFillWait is how long Close waits for the workers to fetch what they lack.
+	cacheFillWait = 10 * time.Second
+	// maxCacheFills limits the files that are fetched at a time. A file beyond the limit is left to
+	// its first reader.
+	maxCacheFills = 64
+)
+
+// fillCache makes the workers fetch the blocks of the completed version s that they could not cache
+// during the write. The fetch continues in the background after cacheFillWait, and a failure only
+// leaves blocks uncached.
+func (w *Writer) fillCache(s *dfs.FileStatus) {
+	wanted := w.o.WriteType == dfs.WriteCacheThrough && w.spliced > 0 && w.unwritten <= maxCarriedBytes
+	core := w.c.core
+	if !wanted || len(w.blocks) == int(s.Blocks()) || !core.cacheFills.TryAcquire(1) {
+		return
+	}
+
+	done := core.Host.NewEvent()
+	core.Host.Go("fill-cache", func() {
+		defer done.Set()
+		defer core.cacheFills.Release(1)
+		_, _ = w.c.Cache(core.Context, s, 1, nil)
+	})
+
+	ctx, cancel := core.Host.WithTimeout(w.ctx, cacheFillWait)
+	defer cancel()
+	_ = done.Wait(ctx)
 }

@@ -424,7 +424,8 @@ func (u *upload) transmit(piece chunk) error {
 			return err
 		}
 		u.stall.limit.Store(u.storeStallLimit()) // The worker takes no data while it copies.
-		return u.message(&rpc.WritePage{WriteRequest: &pb.WriteRequest{Offset: piece.offset, Source: source}})
+		request := &pb.WriteRequest{Offset: piece.offset, Cache: u.cache != nil && u.cache(piece), Source: source}
+		return u.message(&rpc.WritePage{WriteRequest: request})
 	}
 
 	request := &pb.WriteRequest{

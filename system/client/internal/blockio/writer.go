@@ -32,9 +32,10 @@ type Writer struct {
 	created time.Time // when the token in ref was issued
 	sink    sink
 
-	spliced bool // the workers do not see all of the data, so they cannot cache it
-	xattrs  map[string][]byte
-	kept    []byte // the encoded properties that the file keeps, unless o has others
+	spliced   int64 // bytes that were sent as sources
+	unwritten int64 // those of them that are zeros or come from the previous version
+	xattrs    map[string][]byte
+	kept      []byte // the encoded properties that the file keeps, unless o has others
 
 	page                     *rpc.PageBuffer // the page being filled, or nil
 	filled                   int             // bytes in page
@@ -56,8 +57,8 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, o Options) (*Writer,
 	if err != nil {
 		return nil, err
 	}
-	if stored {
-		o.WriteType = dfs.WriteThrough // The workers never see all of the data.
+	if stored && o.WriteType == dfs.WriteAsyncThrough {
+		o.WriteType = dfs.WriteCacheThrough // The under store copies the sources faster than the workers could.
 	}
 
 	result, err := c.Mutate(ctx, "create", string(path), o.CreateOperation(path, false), session.Batched)
@@ -299,10 +300,15 @@ func (w *Writer) complete() error {
 
 	result, err := w.c.Mutate(ctx, "complete", complete.Path,
 		&pb.Operation{Kind: &pb.Operation_CompleteFile{CompleteFile: complete}}, route)
-	if err == nil {
-		w.status.Fingerprint = result.GetStatus().GetFingerprint()
+	if err != nil {
+		return err
 	}
-	return err
+
+	w.status.Fingerprint = result.GetStatus().GetFingerprint()
+	if completed := rpc.StatusFromProto(result.Status); completed != nil {
+		w.fillCache(completed)
+	}
+	return nil
 }
 
 // end releases all resources and then, if abandon is set, sends AbandonFile. The request has its

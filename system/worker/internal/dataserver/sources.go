@@ -20,9 +20,8 @@ func (u *upload) writeSource(ctx context.Context, m *proto.WriteRequest) error {
 			"the source at %d must be a valid range that continues a write to the under store, without data", m.Offset)
 	}
 
-	if u.cache != nil {
-		u.cache.Abort()
-		u.cache = nil
+	if !m.Cache || source.Length > maxCachedSourceBytes {
+		u.stopCaching()
 	}
 
 	mount := u.header.File.MountId
@@ -44,14 +43,70 @@ func (u *upload) writeSource(ctx context.Context, m *proto.WriteRequest) error {
 		store = cachedStore{Store: store, fetcher: u.s.c.Fetcher, file: f}
 	}
 
-	if mount == u.header.File.MountId {
-		err = ufs.Append(ctx, u.ufs, store, e)
-	} else {
-		err = ufs.Transfer(ctx, u.ufs, store, e)
+	// Data that must pass through this worker is cached on its way. The rest can be cached only if
+	// the source is.
+	cache := &cacheAppender{ctx: ctx, u: u, offset: u.next}
+	smallCopy := u.cache != nil && e.Path != "" && e.Length < ufs.SpliceAlignmentBytes
+	if mount != u.header.File.MountId || smallCopy {
+		err = ufs.Transfer(ctx, io.MultiWriter(u.ufs, cache), store, e)
+	} else if err = ufs.Append(ctx, u.ufs, store, e); err == nil {
+		cache.copyCached(source)
 	}
 
 	u.next, u.received = u.next+e.Length, u.received+e.Length
 	return dfs.Wrap(err, "write", u.name)
+}
+
+// stopCaching discards what the write has cached. The client has the file fetched afterwards.
+func (u *upload) stopCaching() {
+	if u.cache != nil {
+		u.cache.Abort()
+		u.cache = nil
+	}
+}
+
+// cacheAppender writes consecutive data of a write-through to the cache.
+type cacheAppender struct {
+	ctx    context.Context
+	u      *upload
+	offset int64
+}
+
+// Write implements io.Writer. It never fails, because the cache is optional.
+func (a *cacheAppender) Write(p []byte) (int, error) {
+	if a.u.cache != nil {
+		if err := a.u.cache.Append(a.ctx, a.offset, p); err != nil {
+			a.u.dropCache(err)
+		}
+	}
+	a.offset += int64(len(p))
+	return len(p), nil
+}
+
+// copyCached writes a source that this worker caches, or zeros. On a miss the write stops caching.
+func (a *cacheAppender) copyCached(source *proto.SourceRange) {
+	if a.u.cache == nil {
+		return
+	}
+
+	var err error
+	if source.File == nil {
+		err = ufs.Transfer(a.ctx, a, nil, ufs.Extent{Length: source.Length})
+	} else {
+		q := fetch.Request{File: source.File, Offset: source.Offset, Length: source.Length, CachedOnly: true}
+		end := a.offset + source.Length
+		err = a.u.s.c.Fetcher.Read(a.ctx, q, func(piece fetch.Piece) error {
+			_, err := a.Write(piece.Data)
+			return err
+		})
+		if a.offset != end {
+			a.u.stopCaching()
+		}
+	}
+
+	if err != nil {
+		a.u.stopCaching()
+	}
 }
 
 // cachedStore is an under store that reads one file from this worker's cache where it can.
@@ -122,3 +177,6 @@ func (r *cachedReader) Close() error {
 
 // maxObjectBytes keeps the offsets of a write from overflowing.
 const maxObjectBytes = 1 << 60
+
+// maxCachedSourceBytes bounds the cache space that a client can fill with one short message.
+const maxCachedSourceBytes = 64 << 20
