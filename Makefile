@@ -157,7 +157,7 @@ test-spark: ## Run queries with PySpark on forebay://. Needs Java 17, Maven and 
 WITH_CLIENTS = $(INSTALL)/clients $(BIN)/clients $(@:test-%=%) && FOREBAY_CLIENTS=$(BIN)/clients $(SUITE) ./system/gateway -run
 
 test-s3: ## Test the S3 gateway with five clients and versitygw's suite. Needs Python and micromamba.
-	$(WITH_CLIENTS) 'TestS3Tools|TestS3Suite'
+	$(WITH_CLIENTS) 'TestS3Tools|TestS3Suite|TestS3SyncAfterBucket'
 
 test-webhdfs: ## Test WebHDFS with Hadoop and fsspec. Needs Python, Java 11 or later, and Maven.
 	$(WITH_CLIENTS) TestHadoop
@@ -182,7 +182,7 @@ WITH_MINIO = $(if $(FOREBAY_MINIO),,$(INSTALL)/conda $(BIN)/stores/minio minio-s
   FOREBAY_MINIO=$(or $(FOREBAY_MINIO),$(BIN)/stores/minio/bin/minio)
 
 test-minio: ## Test the S3 driver against MinIO. Needs micromamba, or a server binary in FOREBAY_MINIO.
-	$(WITH_MINIO) $(SUITE) -run MinIO ./system/ufs/s3 ./cmd/forebay/cli
+	$(WITH_MINIO) $(SUITE) -run MinIO ./system/ufs/s3 ./system/gateway ./cmd/forebay/cli
 
 test-ufs: ## Test each driver against a server: HDFS, Swift, MinIO, Azurite and fake-gcs-server. Needs root to install Swift.
 	$(INSTALL)/stores $(BIN)/stores

@@ -11,7 +11,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/system/testenv"
 )
 
@@ -64,6 +66,49 @@ func pytest(t *testing.T, target, file, as string) {
 
 // TestS3Tools runs aws-cli, boto3, rclone, DuckDB and pyarrow.
 func TestS3Tools(t *testing.T) { pytest(t, "test-s3", "test_s3.py", "alice") }
+
+// TestS3SyncAfterBucket checks that rclone uploads nothing to the gateway that it has uploaded to
+// the bucket behind it, and the reverse, whether it compares times or checksums.
+func TestS3SyncAfterBucket(t *testing.T) {
+	program := tools(t, "test-s3") + "/rclone/bin/rclone"
+	f := start(t, 1)
+	store := f.mountS3()
+	root := f.newUser("root")
+
+	tree := t.TempDir()
+	for name, size := range map[string]int{"empty": 0, "small.txt": 100, "large": 11 << 20} {
+		path := filepath.Join(tree, name)
+		f.ok(os.WriteFile(path, random(1, size), 0o644))
+		f.ok(os.Chtimes(path, time.Time{}, time.Unix(1e9, 0)))
+	}
+
+	toGateway := []string{"--s3-env-auth", "--s3-endpoint=http://" + f.gateway.S3}
+	toBucket := []string{
+		"--s3-access-key-id=" + remotestore.AccessKey, "--s3-secret-access-key=" + remotestore.SecretKey,
+		"--s3-region=" + remotestore.Region, "--s3-endpoint=" + store.Endpoint,
+	}
+
+	sync := func(prefix string, flags ...string) string {
+		out, err := f.command(root, program, append([]string{
+			"sync", "-v", "--config=", "--retries=1", "--s3-provider=Other", "--s3-upload-cutoff=5M", tree,
+			":s3:remote/" + prefix,
+		}, flags...)...).CombinedOutput()
+		if err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		return string(out)
+	}
+
+	for prefix, order := range map[string][2][]string{"in": {toBucket, toGateway}, "out": {toGateway, toBucket}} {
+		sync(prefix, order[0]...)
+		for _, compare := range []string{"--checksum=false", "--checksum"} {
+			out := sync(prefix, append(order[1], compare)...)
+			if !strings.Contains(out, "nothing to transfer") || strings.Contains(out, "Updated modification time") {
+				t.Errorf("%s with %s: %s", prefix, compare, out)
+			}
+		}
+	}
+}
 
 // TestHadoop runs Hadoop's FsShell and fsspec.
 func TestHadoop(t *testing.T) { pytest(t, "test-webhdfs", "test_webhdfs.py", "alice") }

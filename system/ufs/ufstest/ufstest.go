@@ -68,7 +68,7 @@ var cases = []testCase{
 	{"Random", testRandom}, {"Exclusive", testExclusive}, {"NoReplace", testNoReplace}, {"Symlinks", testSymlinks},
 	{"IfFingerprint", testIfFingerprint}, {"TreeListing", testTreeListing}, {"ChangeDuringRead", testChangeDuringRead},
 	{"ForeignKeys", testForeignKeys}, {"LostReplies", testLostReplies}, {"Append", testAppend},
-	{"CommitElsewhere", testCommitElsewhere}, {"Races", testRaces}, {"RenameFingerprints", testRenameFingerprints},
+	{"CommitElsewhere", testCommitElsewhere}, {"Properties", testProperties}, {"Races", testRaces}, {"RenameFingerprints", testRenameFingerprints},
 	{"RemoveFiles", testRemoveFiles},
 }
 

@@ -1,0 +1,70 @@
+//go:build integration
+
+package gateway_test
+
+import (
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/minio/minio-go/v7"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
+)
+
+// TestEncryptionOnMinIO checks that an object keeps its encryption and its storage class.
+func TestEncryptionOnMinIO(t *testing.T) {
+	const kms, class = types.ServerSideEncryptionAwsKms, types.StorageClassReducedRedundancy
+	server := s3server.StartMinIO(t)
+	f := start(t, 1)
+	name := server.Bucket(t)
+	f.ok(admin.For(f.root).Mount(f.ctx, admin.Mount{Path: "/remote", URI: "s3://" + name, Options: server.Options()}))
+	gateway := f.newUser("root").s3(f.gateway)
+
+	stored := func(key string, wantClass types.StorageClass) {
+		t.Helper()
+		info, err := server.Client.StatObject(f.ctx, name, key, minio.StatObjectOptions{})
+		f.ok(err)
+		if h := info.Metadata; h.Get("X-Amz-Server-Side-Encryption") != string(kms) ||
+			h.Get("X-Amz-Storage-Class") != string(wantClass) {
+			t.Errorf("%s has %v", key, h)
+		}
+	}
+
+	etag := f.putLabeled(gateway, "f", []byte("data"), func(in *s3.PutObjectInput) {
+		in.ServerSideEncryption, in.SSEKMSKeyId, in.StorageClass = kms, new("test-key"), class
+	})
+	stored("f", class)
+	if h := f.head(gateway, "f"); *h.ETag != etag {
+		t.Errorf("the ETag is %s, want %s", *h.ETag, etag)
+	}
+
+	f.appendTo("/remote/f", dfs.WriteCacheThrough)
+	f.appendTo("/remote/f", dfs.WriteAsyncThrough)
+	f.ok(f.root.Copy(f.ctx, "/remote/f", "/remote/cp"))
+	f.copyByJob("/remote/f", "/remote/job")
+	f.ok(f.root.Rename(f.ctx, "/remote/job", "/remote/moved"))
+
+	listed, err := gateway.ListObjectsV2(f.ctx, &s3.ListObjectsV2Input{Bucket: new(remote)})
+	f.ok(err)
+	for i, key := range []string{"cp", "f", "moved"} {
+		stored(key, class)
+		f.hasLabels(gateway, key, labels)
+		h := f.head(gateway, key)
+		if h.ServerSideEncryption != kms || h.StorageClass != class ||
+			listed.Contents[i].StorageClass != types.ObjectStorageClass(class) {
+			t.Errorf("%s: the gateway shows %q and %q, and lists %q", key, h.ServerSideEncryption, h.StorageClass,
+				listed.Contents[i].StorageClass)
+		}
+	}
+
+	f.ok(f.root.WriteFile(f.ctx, "/remote/f", []byte("other"), client.WithAtomic()))
+	stored("f", "")
+
+	f.uploadInParts(gateway, "parts", kms)
+	f.appendTo("/remote/parts", dfs.WriteCacheThrough)
+	stored("parts", "")
+}
