@@ -81,6 +81,7 @@ func DecodeProperties(value []byte) (Properties, error) {
 	if len(value) == 0 {
 		return p, nil
 	}
+
 	if err := CheckSize("the object's metadata", len(value), MaxPropertiesBytes); err != nil {
 		return p, err
 	}

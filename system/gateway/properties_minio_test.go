@@ -35,7 +35,9 @@ func TestEncryptionOnMinIO(t *testing.T) {
 	}
 
 	etag := f.putLabeled(gateway, "f", []byte("data"), func(in *s3.PutObjectInput) {
-		in.ServerSideEncryption, in.SSEKMSKeyId, in.StorageClass = kms, new("test-key"), class
+		in.ServerSideEncryption = kms
+		in.SSEKMSKeyId = new("test-key")
+		in.StorageClass = class
 	})
 	stored("f", class)
 	if h := f.head(gateway, "f"); *h.ETag != etag {
@@ -50,6 +52,7 @@ func TestEncryptionOnMinIO(t *testing.T) {
 
 	listed, err := gateway.ListObjectsV2(f.ctx, &s3.ListObjectsV2Input{Bucket: new(remote)})
 	f.ok(err)
+
 	for i, key := range []string{"cp", "f", "moved"} {
 		stored(key, class)
 		f.hasLabels(gateway, key, labels)

@@ -149,6 +149,7 @@ func TestProperties(t *testing.T) {
 		f.ok(err)
 		return after.Since(before)
 	}
+
 	isCached := func(key string) {
 		t.Helper()
 		if cost := requestsOf(func() { f.ok(errorOf(f.root.ReadFile(f.ctx, "/remote/"+key))) }); cost.ReadBytes > 0 {
@@ -219,6 +220,12 @@ func TestProperties(t *testing.T) {
 		f.hasLabels(direct, key, labels)
 		f.hasLabels(gateway, key, labels)
 	}
+
+	f.putLabeled(gateway, "twice", []byte("data"), func(in *s3.PutObjectInput) { in.Metadata = nil })
+	f.copyByJob("/remote/twice", "/remote/twice-job")
+	f.putLabeled(gateway, "twice", []byte("data"))
+	f.copyByJob("/remote/twice", "/remote/twice-job")
+	f.hasLabels(direct, "twice-job", labels)
 
 	retag := func(key string) {
 		f.ok(errorOf(gateway.PutObjectTagging(f.ctx, &s3.PutObjectTaggingInput{

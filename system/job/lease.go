@@ -229,6 +229,7 @@ func (s *Scheduler) finish(now time.Time, t *task, r *proto.ReportTaskRequest) {
 		total.Found += max(done+vanished-t.Files, 0) // Those files were added after the listing.
 		total.Vanished += vanished
 		total.Done += done
+
 		// Files that an earlier attempt changed look unchanged to this attempt, so use t.Changed,
 		// which covers all attempts.
 		total.Unchanged += max(done-t.Changed, 0)

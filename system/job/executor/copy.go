@@ -115,8 +115,10 @@ func (t *attempt) isCopy(
 	ctx context.Context, name dfs.Path, s, have *dfs.FileStatus, look []client.StatOption,
 ) (bool, error) {
 	if !have.Moved() {
+		// An object that was written again with other properties can have the same fingerprint.
+		current := have.CopyOf(s) && (s.ObjectStore == "" || !s.ModTime.After(have.ModTime))
 		return (have.ID == s.ID && name != s.Path) ||
-			(have.Completed && have.Symlink() == s.Symlink() && (s.Symlink() != "" || have.CopyOf(s))), nil
+			(have.Completed && have.Symlink() == s.Symlink() && (s.Symlink() != "" || current)), nil
 	}
 
 	content, err := jobclient.For(t.c).Content(ctx, have, look...)

@@ -49,7 +49,8 @@ func attached(t *testing.T, c *client.Client, root dfs.Path) string {
 // TestMigrationKeepsAttachments checks that a migration keeps all that is attached to a path, also
 // if that changes after the file was copied, and that it refuses at once what it cannot keep.
 func TestMigrationKeepsAttachments(t *testing.T) {
-	c, ctx := connect(t), t.Context()
+	c := connect(t)
+	ctx := t.Context()
 	must := func(errs ...error) {
 		t.Helper()
 		if err := errors.Join(errs...); err != nil {
@@ -59,6 +60,7 @@ func TestMigrationKeepsAttachments(t *testing.T) {
 
 	mount(t, c, "/m")
 	write(t, c, "/m/team/pinned", "/m/team/linked", "/m/late", "/m/sealed/f")
+
 	_, err := c.Link(ctx, "/m/team/linked", "/m/link")
 	must(err,
 		c.Pin(ctx, "/m/team"),

@@ -80,9 +80,11 @@ func (b *bucket) blobPropertiesFor(p dfs.Properties) blobProperties {
 		BlobContentDisposition: header(dfs.HeaderContentDisposition),
 		BlobCacheControl:       header(dfs.HeaderCacheControl),
 	}}
+
 	for name, value := range p.Metadata {
 		out.metadata[escapeName(name)] = &value
 	}
+
 	if len(p.Tags) > 0 { // An empty header would need the permission to write tags.
 		out.tags = p.Tags
 	}

@@ -261,6 +261,7 @@ func (w *writer) Prepare(ctx context.Context) (string, error) {
 
 	w.sealed = true
 	w.s.sweepIfDue(ctx)
+
 	if w.upload == nil {
 		w.body = &Body{Data: w.buffer}
 		w.commit = w.s.putCommit(w.body)

@@ -126,6 +126,7 @@ func (u *upload) result() (*pb.WriteResponse, error) {
 			err = dfs.Errorf(dfs.Unknown, "write to worker", u.worker.Address, "it counted %d bytes of %d: see its log",
 				response.Length, u.copied+u.length)
 		}
+
 		if err == nil {
 			u.disconnect()
 			if !u.header.ToUfs { // A prepared write can still be lost.
@@ -133,6 +134,7 @@ func (u *upload) result() (*pb.WriteResponse, error) {
 			}
 			return response, nil
 		}
+
 		if err := u.restart(err); err != nil {
 			return nil, err
 		}

@@ -26,7 +26,7 @@ import (
 // ETagXattr holds the ETag of a version that was written through the S3 API, without quotes.
 const ETagXattr = dfs.ContentXattrPrefix + "etag"
 
-// ETag returns the quoted ETag of a file's version. That is the one that the S3 API has promised to
+// ETag returns the quoted ETag of a file's version. That is the one that the S3 API has returned to
 // the writer, or else that of the object in an S3 under store, or else a derived one.
 func ETag(s *dfs.FileStatus) string { return etags(s)[0] }
 
@@ -176,7 +176,8 @@ func (p Put) write(ctx context.Context, c *client.Client, head []byte) (*dfs.Fil
 	}
 
 	written := *w.Status()
-	written.Length, written.Xattr = w.Length(), xattrs
+	written.Length = w.Length()
+	written.Xattr = xattrs
 	return &written, nil
 }
 

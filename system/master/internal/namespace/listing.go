@@ -53,6 +53,7 @@ func Differs(n *inodestore.Inode, e *ufs.Entry) bool {
 	case n.IsDir():
 		return n.Persist != dfs.Persisted
 	}
+
 	return n.Target != e.Symlink || n.Fingerprint != e.Fingerprint || n.Length != e.Size ||
 		n.StorageClass != e.StorageClass || syncedProperties(n, e) != nil
 }

@@ -180,7 +180,8 @@ func (m *StateMachine) PathOf(id dfs.InodeID) (p dfs.Path, n *inodestore.Inode, 
 		if open.atomic == nil {
 			return cmp.Or[error](err, dfs.Errorf(dfs.NotFound, "find path", "", "inode %d has no location", id))
 		}
-		p, n = dfs.Path(open.atomic.Path), open.pendingInode(id)
+		p = dfs.Path(open.atomic.Path)
+		n = open.pendingInode(id)
 		return nil
 	})
 	return p, n, err

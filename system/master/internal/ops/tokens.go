@@ -136,7 +136,7 @@ func (v *view) openWrite(inode uint64, version uint32) (*inodestore.Inode, *prot
 // hideFingerprint removes the fingerprint and the storage class from s unless the caller owns or
 // may read the file. A fingerprint can confirm a guess of the content.
 func hideFingerprint(req *namespace.Request, s *proto.FileStatus) {
-	if s.GetFingerprint() != "" && s.Owner != req.Identity.User &&
+	if s.GetFingerprint()+s.GetStorageClass() != "" && s.Owner != req.Identity.User &&
 		!namespace.MayRead(req, &inodestore.Inode{Mode: s.Mode, Owner: s.Owner, Group: s.Group, Xattr: s.Xattr}) {
 		s.Fingerprint = ""
 		s.StorageClass = ""
