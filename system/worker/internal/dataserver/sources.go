@@ -43,14 +43,11 @@ func (u *upload) writeSource(ctx context.Context, m *proto.WriteRequest) error {
 		store = cachedStore{Store: store, fetcher: u.s.c.Fetcher, file: f}
 	}
 
-	// Data that must pass through this worker is cached on its way. The rest can be cached only if
-	// the source is.
-	cache := &cacheAppender{ctx: ctx, u: u, offset: u.next}
-	smallCopy := u.cache != nil && e.Path != "" && e.Length < ufs.SpliceAlignmentBytes
-	if mount != u.header.File.MountId || smallCopy {
-		err = ufs.Transfer(ctx, io.MultiWriter(u.ufs, cache), store, e)
-	} else if err = ufs.Append(ctx, u.ufs, store, e); err == nil {
-		cache.copyCached(source)
+	w := &cachingWriter{Writer: u.ufs, ctx: ctx, u: u, source: source.File, offset: u.next}
+	if mount == u.header.File.MountId {
+		err = ufs.Append(ctx, w, store, e)
+	} else {
+		err = ufs.Transfer(ctx, w, store, e)
 	}
 
 	u.next, u.received = u.next+e.Length, u.received+e.Length
@@ -65,48 +62,59 @@ func (u *upload) stopCaching() {
 	}
 }
 
-// cacheAppender writes consecutive data of a write-through to the cache.
-type cacheAppender struct {
+// cachingWriter writes one source to the under store, and also to the cache unless the write has
+// stopped caching. An error of the cache only stops that.
+type cachingWriter struct {
+	ufs.Writer
 	ctx    context.Context
 	u      *upload
-	offset int64
+	source *proto.FileRef // nil for zeros
+	offset int64          // in the new file
 }
 
-// Write implements io.Writer. It never fails, because the cache is optional.
-func (a *cacheAppender) Write(p []byte) (int, error) {
-	if a.u.cache != nil {
-		if err := a.u.cache.Append(a.ctx, a.offset, p); err != nil {
-			a.u.dropCache(err)
-		}
-	}
-	a.offset += int64(len(p))
-	return len(p), nil
+// Write implements io.Writer.
+func (w *cachingWriter) Write(p []byte) (int, error) {
+	n, err := w.Writer.Write(p)
+	w.cache(p[:n])
+	return n, err
 }
 
-// copyCached writes a source that this worker caches, or zeros. On a miss the write stops caching.
-func (a *cacheAppender) copyCached(source *proto.SourceRange) {
-	if a.u.cache == nil {
-		return
+// Splice implements ufs.Writer. What the store copies by itself can be cached only if this worker
+// has it.
+func (w *cachingWriter) Splice(e ufs.Extent) (bool, error) {
+	spliced, err := w.Writer.Splice(e)
+	if !spliced || w.u.cache == nil {
+		return spliced, err
 	}
 
-	var err error
-	if source.File == nil {
-		err = ufs.Transfer(a.ctx, a, nil, ufs.Extent{Length: source.Length})
-	} else {
-		q := fetch.Request{File: source.File, Offset: source.Offset, Length: source.Length, CachedOnly: true}
-		end := a.offset + source.Length
-		err = a.u.s.c.Fetcher.Read(a.ctx, q, func(piece fetch.Piece) error {
-			_, err := a.Write(piece.Data)
-			return err
-		})
-		if a.offset != end {
-			a.u.stopCaching()
+	end := w.offset + e.Length
+	if w.source == nil {
+		zeros := make([]byte, min(e.Length, dfs.PageSizeBytes))
+		for w.offset < end {
+			w.cache(zeros[:min(end-w.offset, dfs.PageSizeBytes)])
+		}
+		return true, err
+	}
+
+	q := fetch.Request{File: w.source, Offset: e.Offset, Length: e.Length, CachedOnly: true}
+	miss := w.u.s.c.Fetcher.Read(w.ctx, q, func(piece fetch.Piece) error {
+		w.cache(piece.Data)
+		return nil
+	})
+	if miss != nil || w.offset != end {
+		w.u.stopCaching()
+	}
+	return true, err
+}
+
+// cache appends p to the cached data.
+func (w *cachingWriter) cache(p []byte) {
+	if w.u.cache != nil && len(p) > 0 {
+		if err := w.u.cache.Append(w.ctx, w.offset, p); err != nil {
+			w.u.dropCache(err)
 		}
 	}
-
-	if err != nil {
-		a.u.stopCaching()
-	}
+	w.offset += int64(len(p))
 }
 
 // cachedStore is an under store that reads one file from this worker's cache where it can.
