@@ -232,7 +232,7 @@ func (c *Client) Copy(ctx context.Context, source, target string, opts ...Create
 	}
 	defer func() { _ = f.Close() }()
 
-	properties, err := c.CurrentProperties(ctx, s)
+	properties, err := c.Properties(ctx, s, WithSyncInterval(0))
 	if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) { // The cache may still have this version.
 		properties, _ = dfs.PropertiesIn(s.Xattr)
 		properties.InStore = false

@@ -279,7 +279,7 @@ func (a attributeChange) apply(ctx context.Context, c *client.Client) error {
 	}
 
 	if a.retag {
-		if err := c.SetTags(ctx, a.path, a.original.KnownProperties().Tags); err != nil {
+		if err := For(c).SetTags(ctx, dfs.Path(a.path), a.original.KnownProperties().Tags); err != nil {
 			return err
 		}
 	}

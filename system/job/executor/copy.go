@@ -363,7 +363,7 @@ func (t *attempt) createCopy(
 		return nil, err
 	}
 
-	properties, err := t.c.CurrentProperties(ctx, s)
+	properties, err := t.c.Properties(ctx, s, fresh)
 	if dfs.IsKind(err, dfs.Stale) {
 		_, _ = t.c.Stat(ctx, string(s.Path), fresh) // Let the next try see what the store has now.
 	}

@@ -49,10 +49,12 @@ func (s *Store) SetTags(ctx context.Context, path string, tags map[string]string
 }
 
 // findReplaced returns the object that w would replace at name. It returns the zero value if there
-// is none. seen is false if the mount may write but not read, and w can do without the object.
+// is none. seen is false if w can do without the object and the store refuses to show it, as it
+// does to a mount that may only write.
 func (w *writer) findReplaced(ctx context.Context, name string) (old Object, seen bool, err error) {
 	old, _, err = w.s.find(ctx, "write", w.s.key(name))
-	if dfs.IsKind(err, dfs.PermissionDenied) && !w.properties.InStore {
+	refused := dfs.IsKind(err, dfs.PermissionDenied) || dfs.IsKind(err, dfs.UnderStore)
+	if refused && !w.properties.InStore {
 		return Object{}, false, nil
 	}
 	return old, err == nil, err

@@ -14,12 +14,13 @@
 //	Stat              2, sent concurrently
 //	Open              1, plus a Stat for a range past the end
 //	List              1 per 1,000 keys, plus occasional lookups (see lister)
-//	Create to Commit  1 for up to one part, else 4 plus 1 per part; plus a HEAD for a condition
+//	Create to Commit  1 for up to one part, else 5 plus 1 per part; plus a HEAD for a condition
 //	Remove            3 for an object, 5 for a directory
 //	RemoveFiles       1 per 1,000 objects
 //	Rename            at most 6 for a small known object; about 14 plus 3 per key for a directory
 //
-// The HEAD for a condition is saved once the server is known to enforce it; see Store.enforced.
+// The HEAD for an exclusive write is saved once the server is known to enforce that condition; see
+// Store.enforced. Any other write sends one, because it needs the properties of what it replaces.
 //
 // # Atomicity
 //

@@ -43,7 +43,7 @@ func TestMeasuredConditions(t *testing.T) {
 		want                      ufs.Enforcement
 		createCost, overwriteCost int
 	}{
-		s3fake.AsVersitygw: {ufs.Enforcement{Absent: true, Fingerprint: true, Missing: true, Large: true, Source: true}, 1, 1},
+		s3fake.AsVersitygw: {ufs.Enforcement{Absent: true, Fingerprint: true, Missing: true, Large: true, Source: true}, 1, 2},
 		s3fake.AsMinIO:     {ufs.Enforcement{Absent: true, Fingerprint: true, Large: true}, 1, 2},
 		s3fake.Ignored:     {ufs.Enforcement{}, 2, 2},
 	} {

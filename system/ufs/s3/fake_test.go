@@ -38,7 +38,7 @@ func openFake(t *testing.T, server *s3fake.Server, uri string) ufs.Store {
 // TestFakeConformance runs the conformance suite against the fake server, with several small page
 // sizes to exercise page boundaries.
 func TestFakeConformance(t *testing.T) {
-	o := ufstest.Options{BigObjectBytes: 13 << 20, NoAttributes: true, NoFileAsDirectory: true,
+	o := ufstest.Options{BigObjectBytes: 13 << 20, NoAttributes: true, NoFileAsDirectory: true, NoProperties: true,
 		Model: func() ufs.Store { return mem.New(host.NewReal()) }}
 	for _, keys := range []int{0, 1, 2, 3} {
 		t.Run(fmt.Sprint("pages of ", keys), func(t *testing.T) {
@@ -104,7 +104,10 @@ func TestKinds(t *testing.T) {
 		{503, "ServiceUnavailable", dfs.Unavailable}, {429, "TooManyRequests", dfs.Unavailable},
 		{502, "SomethingNew", dfs.Unavailable},
 	} {
-		server.Fail(func(*http.Request) *s3fake.Failure {
+		server.Fail(func(r *http.Request) *s3fake.Failure {
+			if r.Method == http.MethodHead && r.URL.Path == "/bucket/n" { // Let the write get to its PUT.
+				return nil
+			}
 			return &s3fake.Failure{Status: test.status, Code: test.code}
 		})
 

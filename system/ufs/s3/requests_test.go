@@ -51,13 +51,13 @@ func TestRequestCounts(t *testing.T) {
 		"open past the end": {read("o", 100), 3, 0},
 		"write": {func(_ context.Context, s ufs.Store) error {
 			return put(s, "new", "content")
-		}, 1, 0},
+		}, 2, 0},
 		"write in parts": {func(_ context.Context, s ufs.Store) error {
 			return put(s, "new", strings.Repeat("x", 11<<20))
-		}, 4 + 3, 0},
+		}, 5 + 3, 0},
 		"exactly a part": {func(_ context.Context, s ufs.Store) error {
 			return put(s, "new", strings.Repeat("x", 5<<20))
-		}, 1, 0},
+		}, 2, 0},
 		"remove": {func(ctx context.Context, s ufs.Store) error { return s.Remove(ctx, "o") }, 3, 0},
 		"remove a directory": {func(ctx context.Context, s ufs.Store) error {
 			return s.Remove(ctx, "empty")

@@ -43,7 +43,7 @@ func testProperties(t TB, f *fixture) {
 	f.put("page.html", "x")
 	e, err := f.s.Stat(f.ctx, "page.html")
 	f.ok("stat", err)
-	if e.Properties == nil {
+	if e.Properties == nil || f.o.NoProperties {
 		f.notApplicable = "the store keeps no properties"
 		return
 	}

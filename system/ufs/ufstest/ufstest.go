@@ -27,6 +27,8 @@ type Options struct {
 	// NoFileAsDirectory is set for stores, like S3, in which an object and a directory can share a
 	// name. A path through an object then does not return NotDirectory.
 	NoFileAsDirectory bool
+	// NoProperties is set for a fake server that discards the properties of objects.
+	NoProperties bool
 	// Retried is set for stores that treat NotFound on a retry as success.
 	Retried bool
 	// NotFoundBelowFile is set for stores in which a path through a file may be NotFound.

@@ -17,6 +17,7 @@ import (
 	"github.com/versity/versitygw/s3response"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/internal/object"
 )
@@ -120,7 +121,7 @@ func (r *request) propertiesOfCopy(
 		return given, s3err.GetAPIError(s3err.ErrInvalidCopyDest)
 	}
 
-	p, err := r.properties(source, r.c.CurrentProperties)
+	p, err := r.properties(source, client.WithSyncInterval(0))
 	if err != nil {
 		return p, err
 	}
@@ -149,12 +150,10 @@ func (r *request) propertiesOfCopy(
 	return p, nil
 }
 
-// properties returns the properties of s, which get reads. If the under store has another version,
-// it syncs the path, so that the next lookup finds that version.
-func (r *request) properties(
-	s *dfs.FileStatus, get func(context.Context, *dfs.FileStatus) (dfs.Properties, error),
-) (dfs.Properties, error) {
-	p, err := get(r.ctx, s)
+// properties calls client.Client.Properties. If the under store has another version, it syncs the
+// path, so that the next lookup finds that version.
+func (r *request) properties(s *dfs.FileStatus, opts ...client.SyncOption) (dfs.Properties, error) {
+	p, err := r.c.Properties(r.ctx, s, opts...)
 	if dfs.IsKind(err, dfs.Stale) {
 		_, _ = r.c.Stat(r.ctx, string(s.Path), client.WithSyncInterval(0)) // The caller reports the first error.
 	}
@@ -217,7 +216,7 @@ func (b *store) GetObjectTagging(ctx context.Context, bucket, key, version strin
 				return nil, err
 			}
 
-			p, err := r.properties(s, r.c.CurrentProperties)
+			p, err := r.properties(s, client.WithSyncInterval(0))
 			return p.Tags, err
 		})
 	})
@@ -230,7 +229,7 @@ func (b *store) PutObjectTagging(ctx context.Context, bucket, key, version strin
 		if err != nil {
 			return err
 		}
-		return r.c.SetTags(r.ctx, string(s.Path), tags)
+		return admin.For(r.c.Client).SetTags(r.ctx, s.Path, tags)
 	})
 }
 

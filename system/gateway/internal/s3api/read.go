@@ -185,7 +185,7 @@ func (b *store) HeadObject(ctx context.Context, in *s3.HeadObjectInput) (*s3.Hea
 				IfUnmodifiedSince: in.IfUnmodifiedSince,
 			})
 			if err == nil {
-				sel.properties, err = r.properties(sel.FileStatus, r.c.Properties)
+				sel.properties, err = r.properties(sel.FileStatus)
 			}
 			return sel, err
 		})
@@ -228,7 +228,7 @@ func (r *request) open(sel *selection) (io.ReadCloser, error) {
 	sel.properties = sel.KnownProperties()
 	if sel.properties.InStore {
 		load.Go(func() (err error) {
-			sel.properties, err = r.properties(sel.FileStatus, r.c.Properties)
+			sel.properties, err = r.properties(sel.FileStatus)
 			return err
 		})
 	}
