@@ -108,7 +108,8 @@ type Writer struct{ w *blockio.Writer }
 // is given. If ctx ends before Close, the new content is discarded.
 //
 // Options: WithAtomic, WithBlockSize, WithDurableReplicas, WithIfVersion, WithMode, WithModTime,
-// WithOverwrite, WithParents, WithReplication, WithTTL, WithWriteType, WithoutTakeover.
+// WithOverwrite, WithParents, WithProperties, WithReplication, WithTTL, WithWriteType,
+// WithoutTakeover.
 func (c *Client) Create(ctx context.Context, name string, opts ...CreateOption) (*Writer, error) {
 	w, err := c.p.Data.Create(ctx, clean(name), option.Apply(c.withMode(0o644), opts))
 	if err != nil {
@@ -136,13 +137,15 @@ func (w *Writer) ReadFrom(r io.Reader) (int64, error) { return w.w.ReadFrom(r) }
 // the range is copied from a cache.
 //
 // If the source is persisted and the write type is THROUGH or CACHE_THROUGH, the data does not pass
-// through the client, and the under store copies it by itself if it can. The new version is then
-// not cached until it is read.
+// through the client, and the under store copies it by itself if it can. With CACHE_THROUGH,
+// Close then has the workers fetch what they could not copy within their caches, and waits up to 10
+// seconds for that. A version that keeps more than 64 MiB of the previous one is not cached until
+// it is read.
 func (w *Writer) WriteSource(s Source) error { return w.w.WriteSource(s) }
 
 // WriteZeros appends length zero bytes. With the write types THROUGH and CACHE_THROUGH, 1 MiB or
-// more becomes a hole if the under store is a directory, and has the effect on caching that
-// WriteSource describes.
+// more becomes a hole if the under store is a directory. For caching, a hole counts like a part of
+// the previous version; see WriteSource.
 func (w *Writer) WriteZeros(length int64) error { return w.w.WriteZeros(length) }
 
 // SetContentXattrs sets extended attributes that Close publishes atomically with the content, and
@@ -211,8 +214,9 @@ func (c *Client) WriteFile(ctx context.Context, name string, data []byte, opts .
 	return w.CloseWithError(err)
 }
 
-// Copy copies the content and mode of source to a new file. Other attributes are not copied. It
-// accepts the options of Create, and fails if target exists unless WithOverwrite is given.
+// Copy copies the content, mode and properties of source to a new file. Other attributes are not
+// copied. It accepts the options of Create, and fails if target exists unless WithOverwrite is
+// given.
 //
 // By default the data does not pass through this process; see Writer.WriteSource. The exception is
 // a cached source in a cluster of several workers, unless the under store can copy it by itself.
@@ -228,7 +232,19 @@ func (c *Client) Copy(ctx context.Context, source, target string, opts ...Create
 	}
 	defer func() { _ = f.Close() }()
 
+	properties, err := c.Properties(ctx, s, WithSyncInterval(0))
+	if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) { // The cache may still have this version.
+		properties, _ = dfs.PropertiesIn(s.Xattr)
+		properties.InStore = false
+	} else if err != nil {
+		return err
+	}
+
 	opts = append([]CreateOption{WithMode(s.PlainMode())}, opts...)
+	if !properties.IsZero() {
+		opts = append([]CreateOption{WithProperties(properties)}, opts...)
+	}
+
 	w, err := c.Create(ctx, target, opts...)
 	if err != nil {
 		return err

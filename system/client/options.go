@@ -147,10 +147,17 @@ type Source = blockio.Source
 // returns Stale if a source has been replaced.
 //
 // If all sources are persisted and the write type is not MUST_CACHE, their data does not pass
-// through the client. A worker or the under store itself copies it, and the file is written as with
-// THROUGH.
+// through the client. A worker or the under store itself copies it, and ASYNC_THROUGH is treated as
+// CACHE_THROUGH. See Writer.WriteSource.
 func WithSources(sources ...Source) CreateOption {
 	return option.Func(func(o *options) { o.Sources = sources })
+}
+
+// WithProperties sets the content headers, user metadata, tags, storage class and encryption of the
+// new version. Without it, a write WithIfVersion that is not atomic keeps those of the previous
+// version, and any other write has none. In either case an encrypted object stays encrypted.
+func WithProperties(p dfs.Properties) CreateOption {
+	return option.Func(func(o *options) { o.Properties = p.Encode() })
 }
 
 // WithParents creates missing parent directories, and lets Mkdir succeed if the directory exists.

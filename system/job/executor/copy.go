@@ -115,8 +115,10 @@ func (t *attempt) isCopy(
 	ctx context.Context, name dfs.Path, s, have *dfs.FileStatus, look []client.StatOption,
 ) (bool, error) {
 	if !have.Moved() {
+		// An object that was written again with other properties can have the same fingerprint.
+		current := have.CopyOf(s) && (s.ObjectStore == "" || !s.ModTime.After(have.ModTime))
 		return (have.ID == s.ID && name != s.Path) ||
-			(have.Completed && have.Symlink() == s.Symlink() && (s.Symlink() != "" || have.CopyOf(s))), nil
+			(have.Completed && have.Symlink() == s.Symlink() && (s.Symlink() != "" || current)), nil
 	}
 
 	content, err := jobclient.For(t.c).Content(ctx, have, look...)
@@ -246,7 +248,8 @@ func (t *attempt) copyAttributes(ctx context.Context, s, made *dfs.FileStatus) e
 
 	for _, name := range slices.Sorted(maps.Keys(s.Xattr)) {
 		if name == dfs.CopiedXattr || name == dfs.ArchivedXattr || name == dfs.MovedXattr || name == dfs.ACLXattr ||
-			name == dfs.DefaultACLXattr || bytes.Equal(made.Xattr[name], s.Xattr[name]) {
+			name == dfs.DefaultACLXattr || (name == dfs.PropertiesXattr && !s.IsDir()) ||
+			bytes.Equal(made.Xattr[name], s.Xattr[name]) {
 			continue
 		}
 		if err := t.c.SetXattr(ctx, string(made.Path), name, s.Xattr[name], client.XattrAny); err != nil {
@@ -356,12 +359,25 @@ func (t *attempt) createCopy(
 	ctx context.Context, s *dfs.FileStatus, target dfs.Path, how ...client.CreateOption,
 ) (*client.Writer, error) {
 	if err := t.limiter.take(ctx, 0, 2*requestsFor(s.Length)+1); err != nil {
-		// Charge for reading the source, writing the copy and one rename.
+		// Charge for reading the source and its properties, and writing the copy.
 		return nil, err
+	}
+
+	properties, err := t.c.Properties(ctx, s, fresh)
+	if dfs.IsKind(err, dfs.Stale) {
+		_, _ = t.c.Stat(ctx, string(s.Path), fresh) // Let the next try see what the store has now.
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if !properties.IsZero() {
+		how = append(how, client.WithProperties(properties))
 	}
 	return t.c.Create(ctx, string(target),
 		append(how, client.WithParents(), client.WithMode(s.PlainMode()&^dfs.ModeSetID),
-			client.WithModTime(s.ModTime), client.WithWriteType(dfs.WriteThrough))...)
+			client.WithModTime(s.ModTime), client.WithWriteType(dfs.WriteThrough), client.WithBlockSize(s.BlockSize),
+			client.WithDurableReplicas(s.ReplicationDurable))...)
 }
 
 // fillCopy writes the content and attributes of s to w, and closes w.

@@ -36,9 +36,15 @@ func (w *Writer) newSink() sink {
 // newUpload returns an upload to a worker chosen by p. The upload connects when its first chunk is
 // sent.
 func (w *Writer) newUpload(p *replicaPicker, toUfs bool) *upload {
+	header := &pb.WriteHeader{File: w.ref, ToUfs: toUfs, WriteType: pb.WriteType(w.o.WriteType)}
+	if toUfs && w.o.Properties != nil {
+		header.Properties = w.o.Properties
+	} else if toUfs {
+		header.Properties = w.kept
+	}
+
 	return &upload{
-		c: w.c.core, ctx: w.ctx, path: w.status.Path, picker: p, replayable: true, issued: w.created,
-		header: &pb.WriteHeader{File: w.ref, ToUfs: toUfs, WriteType: pb.WriteType(w.o.WriteType)},
+		c: w.c.core, ctx: w.ctx, path: w.status.Path, picker: p, replayable: true, issued: w.created, header: header,
 	}
 }
 
@@ -137,7 +143,7 @@ func (s *throughSink) write(index uint32, piece chunk) error {
 		return err
 	}
 
-	if s.caches() {
+	if s.w.o.WriteType == dfs.WriteCacheThrough && s.w.spliced == 0 { // Only the main worker gets sources.
 		s.cacheElsewhere(index, piece)
 	} else if s.side != nil {
 		s.side.close()
@@ -163,16 +169,20 @@ func (s *throughSink) start() error {
 	return nil
 }
 
-func (s *throughSink) caches() bool { return s.w.o.WriteType == dfs.WriteCacheThrough && !s.w.spliced }
-
 // cachedByMain reports whether the worker that writes to the under store should also cache piece.
 // The result can change after a failover to another worker.
 func (s *throughSink) cachedByMain(piece chunk) bool {
-	if !s.caches() {
+	if s.w.o.WriteType != dfs.WriteCacheThrough || s.w.spliced > maxCarriedBytes {
 		return false
 	}
-	owner := s.owner(s.w.blockIndex(piece.offset))
-	return owner == nil || owner.ID == s.main.worker.ID
+
+	last := s.w.blockIndex(piece.offset + max(piece.source.GetLength()-1, 0))
+	for index := s.w.blockIndex(piece.offset); index <= last; index++ {
+		if owner := s.owner(index); owner != nil && owner.ID != s.main.worker.ID {
+			return false
+		}
+	}
+	return true
 }
 
 // owner returns the first-ranked worker for a block, or nil if it is unknown.

@@ -126,6 +126,7 @@ func (u *upload) result() (*pb.WriteResponse, error) {
 			err = dfs.Errorf(dfs.Unknown, "write to worker", u.worker.Address, "it counted %d bytes of %d: see its log",
 				response.Length, u.copied+u.length)
 		}
+
 		if err == nil {
 			u.disconnect()
 			if !u.header.ToUfs { // A prepared write can still be lost.
@@ -133,6 +134,7 @@ func (u *upload) result() (*pb.WriteResponse, error) {
 			}
 			return response, nil
 		}
+
 		if err := u.restart(err); err != nil {
 			return nil, err
 		}
@@ -424,7 +426,8 @@ func (u *upload) transmit(piece chunk) error {
 			return err
 		}
 		u.stall.limit.Store(u.storeStallLimit()) // The worker takes no data while it copies.
-		return u.message(&rpc.WritePage{WriteRequest: &pb.WriteRequest{Offset: piece.offset, Source: source}})
+		request := &pb.WriteRequest{Offset: piece.offset, Cache: u.cache != nil && u.cache(piece), Source: source}
+		return u.message(&rpc.WritePage{WriteRequest: request})
 	}
 
 	request := &pb.WriteRequest{

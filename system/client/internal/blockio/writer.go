@@ -32,8 +32,10 @@ type Writer struct {
 	created time.Time // when the token in ref was issued
 	sink    sink
 
-	spliced bool // the workers do not see all of the data, so they cannot cache it
-	xattrs  map[string][]byte
+	spliced   int64 // bytes that were sent as sources
+	unwritten int64 // those of them that are zeros or come from the previous version
+	xattrs    map[string][]byte
+	kept      []byte // the encoded properties that the file keeps, unless o has others
 
 	page                     *rpc.PageBuffer // the page being filled, or nil
 	filled                   int             // bytes in page
@@ -47,12 +49,16 @@ type Writer struct {
 
 // Create starts a new version of the file at path.
 func (c *Client) Create(ctx context.Context, path dfs.Path, o Options) (*Writer, error) {
+	if _, err := dfs.DecodeProperties(o.Properties); err != nil {
+		return nil, dfs.Wrap(err, "create", string(path))
+	}
+
 	stored, err := o.storedSources()
 	if err != nil {
 		return nil, err
 	}
-	if stored {
-		o.WriteType = dfs.WriteThrough // The workers never see all of the data.
+	if stored && o.WriteType == dfs.WriteAsyncThrough {
+		o.WriteType = dfs.WriteCacheThrough // The under store copies the sources faster than the workers could.
 	}
 
 	result, err := c.Mutate(ctx, "create", string(path), o.CreateOperation(path, false), session.Batched)
@@ -66,6 +72,7 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, o Options) (*Writer,
 	}
 
 	w := &Writer{c: c, o: o, status: status, ref: refOf(status), blocks: make(map[uint32][]string)}
+	w.kept = result.Properties
 	w.created = c.core.Host.Now()
 	w.ctx, w.cancel = c.core.Host.WithCancel(ctx)
 	w.sink = w.newSink()
@@ -263,6 +270,11 @@ func (w *Writer) complete() error {
 		BaseModTime: w.baseModTime, WrittenTime: w.writtenTime, Xattrs: w.xattrs,
 	}
 
+	if w.o.Properties != nil {
+		complete.Xattrs = map[string][]byte{dfs.PropertiesXattr: w.o.Properties}
+		maps.Copy(complete.Xattrs, w.xattrs)
+	}
+
 	if !w.o.ModTime.IsZero() {
 		complete.ModTime = new(dfs.UnixNanos(w.o.ModTime))
 	}
@@ -288,10 +300,15 @@ func (w *Writer) complete() error {
 
 	result, err := w.c.Mutate(ctx, "complete", complete.Path,
 		&pb.Operation{Kind: &pb.Operation_CompleteFile{CompleteFile: complete}}, route)
-	if err == nil {
-		w.status.Fingerprint = result.GetStatus().GetFingerprint()
+	if err != nil {
+		return err
 	}
-	return err
+
+	w.status.Fingerprint = result.GetStatus().GetFingerprint()
+	if completed := rpc.StatusFromProto(result.Status); completed != nil {
+		w.fillCache(completed)
+	}
+	return nil
 }
 
 // end releases all resources and then, if abandon is set, sends AbandonFile. The request has its

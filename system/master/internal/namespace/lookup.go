@@ -180,7 +180,8 @@ func (m *StateMachine) PathOf(id dfs.InodeID) (p dfs.Path, n *inodestore.Inode, 
 		if open.atomic == nil {
 			return cmp.Or[error](err, dfs.Errorf(dfs.NotFound, "find path", "", "inode %d has no location", id))
 		}
-		p, n = dfs.Path(open.atomic.Path), open.pendingInode(id)
+		p = dfs.Path(open.atomic.Path)
+		n = open.pendingInode(id)
 		return nil
 	})
 	return p, n, err
@@ -233,7 +234,8 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 		MountPoint: n.MountID != 0, Pinned: n.Pinned,
 		ReplicationMin: n.ReplicationMin, ReplicationMax: n.ReplicationMax, ReplicationDurable: n.ReplicationDurable,
 		Ttl: int64(n.TTL), TtlAction: proto.TTLAction(n.TTLAction), Fingerprint: n.Fingerprint, Xattr: n.Xattr,
-		ChangeTime: unixNanos(n.ChangeTime),
+		ChangeTime:   unixNanos(n.ChangeTime),
+		StorageClass: n.StorageClass,
 	}
 
 	if n.Target != "" {
@@ -245,6 +247,7 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 	}
 	if mount, rel := mounts.Resolve(p); mount != nil {
 		s.MountId, s.UfsPath = uint64(mount.ID), rel
+		s.ObjectStore = mount.ObjectStore()
 	}
 	return s
 }

@@ -20,9 +20,8 @@ func (u *upload) writeSource(ctx context.Context, m *proto.WriteRequest) error {
 			"the source at %d must be a valid range that continues a write to the under store, without data", m.Offset)
 	}
 
-	if u.cache != nil {
-		u.cache.Abort()
-		u.cache = nil
+	if !m.Cache || source.Length > maxCachedSourceBytes {
+		u.stopCaching()
 	}
 
 	mount := u.header.File.MountId
@@ -44,14 +43,78 @@ func (u *upload) writeSource(ctx context.Context, m *proto.WriteRequest) error {
 		store = cachedStore{Store: store, fetcher: u.s.c.Fetcher, file: f}
 	}
 
+	w := &cachingWriter{Writer: u.ufs, ctx: ctx, u: u, source: source.File, offset: u.next}
 	if mount == u.header.File.MountId {
-		err = ufs.Append(ctx, u.ufs, store, e)
+		err = ufs.Append(ctx, w, store, e)
 	} else {
-		err = ufs.Transfer(ctx, u.ufs, store, e)
+		err = ufs.Transfer(ctx, w, store, e)
 	}
 
 	u.next, u.received = u.next+e.Length, u.received+e.Length
 	return dfs.Wrap(err, "write", u.name)
+}
+
+// stopCaching discards what the write has cached. The client has the file fetched afterwards.
+func (u *upload) stopCaching() {
+	if u.cache != nil {
+		u.cache.Abort()
+		u.cache = nil
+	}
+}
+
+// cachingWriter writes one source to the under store, and also to the cache unless the write has
+// stopped caching. An error of the cache only stops that.
+type cachingWriter struct {
+	ufs.Writer
+	ctx    context.Context
+	u      *upload
+	source *proto.FileRef // nil for zeros
+	offset int64          // in the new file
+}
+
+// Write implements io.Writer.
+func (w *cachingWriter) Write(p []byte) (int, error) {
+	n, err := w.Writer.Write(p)
+	w.cache(p[:n])
+	return n, err
+}
+
+// Splice implements ufs.Writer. What the store copies by itself can be cached only if this worker
+// has it.
+func (w *cachingWriter) Splice(e ufs.Extent) (bool, error) {
+	spliced, err := w.Writer.Splice(e)
+	if !spliced || w.u.cache == nil {
+		return spliced, err
+	}
+
+	end := w.offset + e.Length
+	if w.source == nil {
+		zeros := make([]byte, min(e.Length, dfs.PageSizeBytes))
+		for w.offset < end {
+			w.cache(zeros[:min(end-w.offset, dfs.PageSizeBytes)])
+		}
+		return true, err
+	}
+
+	q := fetch.Request{File: w.source, Offset: e.Offset, Length: e.Length, CachedOnly: true}
+	miss := w.u.s.c.Fetcher.Read(w.ctx, q, func(piece fetch.Piece) error {
+		w.cache(piece.Data)
+		return nil
+	})
+	if miss != nil || w.offset != end {
+		w.u.stopCaching()
+	}
+	return true, err
+}
+
+// cache appends p to the cached data.
+func (w *cachingWriter) cache(p []byte) {
+	if w.u.cache != nil && len(p) > 0 {
+		if err := w.u.cache.Append(w.ctx, w.offset, p); err != nil {
+			w.u.dropCache(err)
+		}
+	}
+	w.offset += int64(len(p))
 }
 
 // cachedStore is an under store that reads one file from this worker's cache where it can.
@@ -122,3 +185,6 @@ func (r *cachedReader) Close() error {
 
 // maxObjectBytes keeps the offsets of a write from overflowing.
 const maxObjectBytes = 1 << 60
+
+// maxCachedSourceBytes bounds the cache space that a client can fill with one short message.
+const maxCachedSourceBytes = 64 << 20
