@@ -251,8 +251,8 @@ func TestRemovedDuringFirstUpload(t *testing.T) {
 	f := newBucketFixture(t, Options{})
 	arrived, release := f.holdUpload(t, "gone")
 	closed := make(chan error)
-	go func() { closed <- os.WriteFile(f.one.point+"/s3/gone", []byte("content"), 0o644) }()
-	<-arrived
+	go func() { closed <- os.WriteFile(f.one.point+"/s3/gone", randomBytes(1, 17*mib), 0o644) }()
+	<-arrived // The first part is on its way.
 	ok(t, f.c.Remove(t.Context(), "/s3/gone", client.RemoveOptions{}))
 	release()
 	wantErr(t, "close", <-closed, syscall.ESTALE)
@@ -329,7 +329,7 @@ func TestRevokedWriteReplacesNothing(t *testing.T) {
 	ok(t, err)
 	written := make(chan error)
 	go func() {
-		written <- f.c.WriteFile(t.Context(), "/s3/a", []byte("older"), client.WithIfVersion(empty.File()))
+		written <- f.c.WriteFile(t.Context(), "/s3/a", randomBytes(1, 17*mib), client.WithIfVersion(empty.File()))
 	}()
 	<-arrived
 	ok(t, f.c.Rename(t.Context(), "/s3/a", "/s3/b"), f.c.WriteFile(t.Context(), "/s3/b", []byte("newer")))
@@ -341,6 +341,25 @@ func TestRevokedWriteReplacesNothing(t *testing.T) {
 	f.checkObject(t, "b", []byte("newer"))
 	if _, found := f.Get("a"); found {
 		t.Error("the revoked write has left its object")
+	}
+}
+
+// TestRenamedDuringUpload checks that an upload in parts, which belongs to one key, follows its
+// file to a new name.
+func TestRenamedDuringUpload(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	arrived, release := f.holdUpload(t, "a")
+	want := randomBytes(1, 17*mib)
+	written := make(chan error)
+	go func() { written <- f.c.WriteFile(t.Context(), "/s3/a", want) }()
+	<-arrived
+	ok(t, f.c.Rename(t.Context(), "/s3/a", "/s3/b"))
+	release()
+	ok(t, <-written)
+
+	f.checkObject(t, "b", want)
+	if _, found := f.Get("a"); found {
+		t.Error("the old name has an object")
 	}
 }
 

@@ -448,3 +448,17 @@ func TestRemovalAfterAtomicOverwrite(t *testing.T) {
 		})
 	}
 }
+
+// TestListingDuringCommit checks that a slow commit does not hold up the sync of its directory.
+func TestListingDuringCommit(t *testing.T) {
+	withFile(t, func(r *rig) {
+		r.beforeCommit(func() {
+			list := opList("/m")
+			list.GetListStatus().SyncOverride = true
+			if _, err := r.do(list); err != nil {
+				t.Error(err)
+			}
+		})
+		r.mustPut("/m/f", "THROUGH")
+	})
+}

@@ -3470,7 +3470,7 @@ type CompleteFile struct {
 	BaseModTime int64 `protobuf:"varint,11,opt,name=base_mod_time,json=baseModTime,proto3" json:"base_mod_time,omitempty"`
 	WrittenTime int64 `protobuf:"varint,12,opt,name=written_time,json=writtenTime,proto3" json:"written_time,omitempty"` // 0 if the writer did not buffer
 	// The session that sent CreateFile, if it differs from this batch's. Clients use a separate
-	// session for slow operations, such as the commit of a large object.
+	// session for slow operations, such as the commit of a write-through.
 	CreateSession uint64 `protobuf:"varint,13,opt,name=create_session,json=createSession,proto3" json:"create_session,omitempty"`
 	// The attributes that describe this version. Their names begin with dfs.ContentXattrPrefix.
 	Xattrs        map[string][]byte `protobuf:"bytes,14,rep,name=xattrs,proto3" json:"xattrs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`

@@ -284,16 +284,16 @@ func (w *Writer) complete() error {
 	}
 
 	ctx, route := w.ctx, session.Batched
-	if copying := ufs.RenameTime(w.length); w.prepared != nil && copying > 0 {
-		// Some object stores copy the parts to commit an object. So send the request unbatched, and
-		// allow more time.
+	if w.prepared != nil {
+		// The commit waits for the under store, and must not hold up a batch. Some stores copy the
+		// parts of a large object then, so allow more time.
 		route = session.Unary
 		if created := w.c.core.Sessions[session.Batched].Current(); created != nil {
 			complete.CreateSession = created.ID
 		}
 		if _, bounded := ctx.Deadline(); !bounded {
 			var cancel context.CancelFunc
-			ctx, cancel = w.c.core.Host.WithTimeout(ctx, w.c.core.Config.Timeout+copying)
+			ctx, cancel = w.c.core.Host.WithTimeout(ctx, w.c.core.Config.Timeout+ufs.RenameTime(w.length))
 			defer cancel()
 		}
 	}

@@ -98,7 +98,7 @@ func (t *treeSync) markSynced(began time.Time) {
 func (t *treeSync) attempt(ctx context.Context, lock bool) (err error) {
 	a := &attempt{treeSync: t, chunker: newChunker(t.root, t.cursor, t.shallow, t.inventory != nil)}
 	if lock {
-		a.lock, err = t.s.e.LockForSync(ctx, t.root)
+		a.lock, err = t.s.e.LockForListing(ctx, t.root)
 		if err != nil {
 			return err
 		}

@@ -21,6 +21,8 @@ type PathLock struct {
 	since    time.Time   // when it was acquired
 	last     *batch      // the last batch with a proposal under this lock, or nil
 	readOnly bool        // the holder does not change the under store
+	commit   bool        // the holder commits one file, which takes as long as sending its last bytes
+	listing  bool        // the holder can do without the lock
 	reserved reservation // guarded by Evaluator.mu
 }
 
@@ -34,6 +36,17 @@ func (e *Evaluator) LockPaths(ctx context.Context, paths ...dfs.Path) (*PathLock
 // LockForSync is LockPaths for a caller that does not change the under store.
 func (e *Evaluator) LockForSync(ctx context.Context, p dfs.Path) (*PathLock, error) {
 	return e.lock(ctx, &PathLock{e: e, paths: []dfs.Path{p}, readOnly: true})
+}
+
+// LockForCommit is LockPaths for a caller that commits the content of the file p.
+func (e *Evaluator) LockForCommit(ctx context.Context, p dfs.Path) (*PathLock, error) {
+	return e.lock(ctx, &PathLock{e: e, paths: []dfs.Path{p}, commit: true})
+}
+
+// LockForListing is like LockForSync, but returns nil instead of waiting for the commit of a file
+// below dir. The caller must then rely on a Watch.
+func (e *Evaluator) LockForListing(ctx context.Context, dir dfs.Path) (*PathLock, error) {
+	return e.lock(ctx, &PathLock{e: e, paths: []dfs.Path{dir}, readOnly: true, listing: true})
 }
 
 // lock acquires c.
@@ -58,6 +71,11 @@ func (e *Evaluator) lock(ctx context.Context, c *PathLock) (*PathLock, error) {
 			}
 			e.mu.Unlock()
 			return c, nil
+		}
+
+		if c.listing && e.pathLocks.commitsBelow(c.paths[0]) {
+			e.mu.Unlock()
+			return nil, nil
 		}
 
 		if w == nil {
@@ -201,6 +219,13 @@ func (t *pathLockTable) nextChange(h host.Host) host.Event {
 // isHeld reports whether a lock other than own conflicts with paths.
 func (t *pathLockTable) isHeld(own *PathLock, paths []dfs.Path) bool {
 	return slices.ContainsFunc(t.held, func(c *PathLock) bool { return c != own && overlap(c.paths, paths) })
+}
+
+// commitsBelow reports whether a file below dir is being committed.
+func (t *pathLockTable) commitsBelow(dir dfs.Path) bool {
+	return slices.ContainsFunc(t.held, func(c *PathLock) bool {
+		return c.commit && c.paths[0] != dir && dir.Contains(c.paths[0])
+	})
 }
 
 // mustYield reports whether a lock on paths must wait for a waiter ahead of own, which is nil if

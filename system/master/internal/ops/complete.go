@@ -101,7 +101,7 @@ func lockOpenFile(ctx context.Context, c *call, op *proto.CompleteFile) (dfs.Pat
 			return "", nil, err
 		}
 
-		lock, err := c.Evaluator.LockPaths(ctx, p)
+		lock, err := c.Evaluator.LockForCommit(ctx, p)
 		if err != nil {
 			return "", nil, err
 		}

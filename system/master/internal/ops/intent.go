@@ -84,7 +84,7 @@ func (x *Executor) current(p redoRecord) bool {
 // records at the same time, so they cannot conflict.
 func (x *Executor) resume(r namespace.Request, logged []byte) bool {
 	p, op := redoRecord{}, &proto.Operation{}
-	if json.Unmarshal(logged, &p) != nil || op.UnmarshalVT(p.Operation) != nil || !x.current(p) {
+	if json.Unmarshal(logged, &p) != nil || op.UnmarshalVT(p.Operation) != nil || len(p.Paths) == 0 || !x.current(p) {
 		return false
 	}
 
@@ -95,7 +95,13 @@ func (x *Executor) resume(r namespace.Request, logged []byte) bool {
 
 	atOnce, cancel := x.Host.WithCancel(x.Ctx)
 	cancel()
-	lock, err := x.Evaluator.LockPaths(atOnce, p.Paths...)
+	var lock *namespace.PathLock
+	var err error
+	if op.GetCompleteFile() != nil {
+		lock, err = x.Evaluator.LockForCommit(atOnce, p.Paths[0])
+	} else {
+		lock, err = x.Evaluator.LockPaths(atOnce, p.Paths...)
+	}
 	if err != nil {
 		return false
 	}

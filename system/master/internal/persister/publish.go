@@ -77,7 +77,7 @@ func (p *Persister) publish(res *proto.PersistResult) error {
 		return err // Without an error, the store was unmounted and must not be changed.
 	}
 
-	lock, err := p.Evaluator.LockPaths(p.Ctx, path)
+	lock, err := p.Evaluator.LockForCommit(p.Ctx, path)
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (p *Persister) Recover(ctx context.Context) error {
 
 		var lock *namespace.PathLock
 		if path, _ := p.pathOf(res); path != "" {
-			lock, _ = p.Evaluator.LockPaths(atOnce, path)
+			lock, _ = p.Evaluator.LockForCommit(atOnce, path)
 		}
 		if lock == nil {
 			p.Evaluator.DropPersistIntent(ctx, nil, dfs.InodeID(res.Inode))
