@@ -84,6 +84,9 @@ type Write struct {
 	At       understore.Location
 	// Resumed is set if an intent shows that a ticket may have been sent before.
 	Resumed bool
+	// Contended is set if the writer must learn whether it has won against other writers. An object
+	// with the same content then proves nothing: two of them may have raised one counter.
+	Contended bool
 }
 
 // Commit is the state of committing one write. Its user holds a lock on the write's path from Begin
@@ -248,7 +251,8 @@ func (k *Commit) settle(ctx context.Context, condition ufs.Condition, cause erro
 	unchanged := (condition.Absent && understore.IsAbsent(err)) ||
 		(!condition.Absent && err == nil && e.Fingerprint == condition.Fingerprint)
 
-	if !unchanged && err == nil && k.Fingerprint != "" && e.Fingerprint == k.Fingerprint && e.Size == k.w.Length {
+	same := err == nil && k.Fingerprint != "" && e.Fingerprint == k.Fingerprint && e.Size == k.w.Length
+	if same && !unchanged && (!k.w.Contended || at.Mount.POSIX) { // A file's fingerprint has its inode number.
 		return k.succeed(e)
 	}
 

@@ -140,7 +140,10 @@ func completeLocked(
 		return nil, cmp.Or(refusal, err)
 	}
 
-	write := commit.Write{Prepared: op.Prepared, File: versionWritten(op), Length: op.Length, At: at, Resumed: r.HasIntent}
+	write := commit.Write{
+		Prepared: op.Prepared, File: versionWritten(op), Length: op.Length, At: at, Resumed: r.HasIntent,
+		Contended: plan.Conditional || plan.Exclusive,
+	}
 	if refusal != nil {
 		c.Commits.Discard(write)
 		return nil, refusal
