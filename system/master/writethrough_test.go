@@ -175,14 +175,21 @@ func (r *rig) tree(p dfs.Path) string {
 }
 
 // TestRenameAlreadyInStore checks that a rename succeeds if the under store has already applied it,
-// as after a leader's crash.
+// as after a leader's crash, but not if another cluster has made the same rename.
 func TestRenameAlreadyInStore(t *testing.T) {
 	r := newMountedRig(t)
 	r.mustPut("/m/f", "THROUGH")
-	if err := r.space.Open(r.h, "a").Rename(context.Background(), "f", "g", ufs.RenameOptions{}); err != nil {
+	r.mustPut("/m/raced", "THROUGH")
+	if err := r.space.Open(r.h, "a").Rename(context.Background(), "raced", "won", ufs.RenameOptions{}); err != nil {
 		t.Fatal(err)
 	}
+	if _, err := r.do(opRename("/m/raced", "/m/won")); !dfs.IsKind(err, dfs.NotFound) {
+		t.Errorf("a rename that another cluster has made: %v", err)
+	}
 
+	r.simulateLeaderCrash(func(ctx context.Context) error {
+		return r.space.Open(r.h, "a").Rename(ctx, "f", "g", ufs.RenameOptions{})
+	})
 	r.must(opRename("/m/f", "/m/g"))
 	if s := r.must(opStat("/m/g")).Status; s.Version != 1 {
 		t.Errorf("status %v", s)

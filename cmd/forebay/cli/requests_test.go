@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -35,7 +36,10 @@ func TestRequestsPerChange(t *testing.T) {
 			return code == exitOK && content == change.in
 		})
 
-		requests := server.Requests()
+		// On a busy machine the leader also lists the root, to find out whether the store hangs.
+		requests := slices.DeleteFunc(server.Requests(), func(r string) bool {
+			return strings.HasSuffix(r, "max-keys=1&prefix=")
+		})
 		writes := strings.Count(strings.Join(requests, "\n"), "PUT ")
 		t.Logf("%s: %d requests", change.line, len(requests))
 		if len(requests) > change.limit || writes != 1 {

@@ -81,8 +81,7 @@ func renameThrough(
 	}, from, to)
 
 	if errors.Is(err, errStoreDiffers) && r.Lock == nil {
-		// Let the client's next request see what made this one fail.
-		c.Stores.SyncIfReachable(ctx, from, from)
+		// Let the client's next request see the target that made this one fail.
 		c.Stores.SyncIfReachable(ctx, to, to)
 	}
 	return res, err
