@@ -179,6 +179,9 @@ type Config struct {
 	Storage     dfs.Storage // the defaults that the bucket passes to ChooseStorage
 	// MD5Versions is set if the version that Put returns is normally the MD5 hash of the content.
 	MD5Versions bool
+	// EarlyConditions is set if the server checks a condition when a request begins, so that several
+	// concurrent requests can pass it. A measurement cannot detect that.
+	EarlyConditions bool
 	// SequentialParts is set if the parts of an upload must be written one at a time, in order.
 	SequentialParts bool
 	Forbidden       string // the characters that a key cannot have

@@ -73,6 +73,10 @@ func (s *Store) MeasureEnforcement(ctx context.Context) (ufs.Enforcement, error)
 
 // measure tests the server, unless it has done so. It tests uploads in parts only on request.
 func (s *Store) measure(ctx context.Context, uploads bool) (ufs.Enforcement, error) {
+	if s.cfg.EarlyConditions {
+		return ufs.Enforcement{Note: "the server checks a condition only when a request begins"}, nil
+	}
+
 	m := &s.measured
 	if err := m.running.Acquire(ctx, 1); err != nil {
 		return ufs.Enforcement{}, dfs.Wrap(err, opMeasure, s.cfg.URI)
