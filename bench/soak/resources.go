@@ -101,10 +101,10 @@ func trends(all []Sample, duration time.Duration) (result []Trend) {
 	return result
 }
 
-// recentStagedMB returns the size of the temporary files that killed workers have left in the under
-// store, and that are not yet due for removal. The store's driver removes them after a day, so they
-// accumulate in any shorter run.
-func (r *run) recentStagedMB() (total float64) {
+// recentTemporaryMB returns the size of the temporary files that killed workers have left in the
+// under store, and that are not yet due for removal. The store's driver removes them after a day,
+// so they accumulate in any shorter run.
+func (r *run) recentTemporaryMB() (total float64) {
 	const removedAfter = 26 * time.Hour // a day, and time for the next listing
 	entries, _ := os.ReadDir(r.underStore())
 	for _, e := range entries {

@@ -344,7 +344,7 @@ func (r *run) judgeResources() (err error) {
 	for i := range r.report.Trends {
 		t := &r.report.Trends[i]
 		if t.Owner == storeOverhead {
-			t.Tolerance += r.recentStagedMB()
+			t.Tolerance += r.recentTemporaryMB()
 		}
 		err = errors.Join(err, t.check())
 	}

@@ -340,7 +340,8 @@ func TestLostReplies(t *testing.T) {
 		}
 
 		s.model.LostReplies = 0
-		if e, err := writing.Commit(ctx, ufs.CommitOptions{Mode: 0o600}); err != nil || e.Fingerprint != made.Fingerprint {
+		if e, err := writing.Commit(ctx, ufs.CommitOptions{Mode: 0o600}); err != nil ||
+			e.Fingerprint != made.Fingerprint {
 			t.Errorf("second commit: %+v, %v; the first made %+v", e, err, made)
 		}
 		if _, err := writing.Write([]byte("more")); !dfs.IsKind(err, dfs.InvalidArgument) {

@@ -186,6 +186,7 @@ func (w *writer) apply(o ufs.CommitOptions) error {
 			return err
 		}
 	}
+
 	if err := s.files.canCreate(o.Path); err != nil {
 		return err
 	}
@@ -194,7 +195,10 @@ func (w *writer) apply(o ufs.CommitOptions) error {
 	}
 
 	n := w.prepared
-	n.mode, n.owner, n.group, n.modTime = o.Mode&0o7777, o.Owner, o.Group, s.clock()
+	n.mode = o.Mode & 0o7777
+	n.owner = o.Owner
+	n.group = o.Group
+	n.modTime = s.clock()
 	if old != nil {
 		n.mode = old.mode & (0o1777 | n.mode)
 		n.owner = old.owner

@@ -73,7 +73,9 @@ func OutcomeUnknown(err error) error {
 
 	e := &dfs.Error{Kind: dfs.KindOf(err), Op: "commit", Detail: err.Error()}
 	errors.As(err, &e)
-	unknown := &dfs.Error{Kind: e.Kind, Op: e.Op, Path: e.Path, Detail: e.Detail, Err: errors.Join(err, ErrOutcomeUnknown)}
+	unknown := &dfs.Error{
+		Kind: e.Kind, Op: e.Op, Path: e.Path, Detail: e.Detail, Err: errors.Join(err, ErrOutcomeUnknown),
+	}
 	if e.Kind == dfs.AlreadyExists || e.Kind == dfs.Stale || errors.Is(err, ErrCannotMove) {
 		unknown.Kind = dfs.UnderStore
 		unknown.Err = ErrOutcomeUnknown

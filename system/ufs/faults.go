@@ -189,6 +189,7 @@ func (w *faultyWriter) Commit(ctx context.Context, o CommitOptions) (e Entry, er
 		w.uncertain = errors.Is(err, ErrOutcomeUnknown)
 		return err
 	})
+
 	if w.committed != nil || w.uncertain {
 		err = OutcomeUnknown(err)
 	}

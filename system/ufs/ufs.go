@@ -65,8 +65,8 @@ type Entry struct {
 	// object's ETag without quotes (in GCS, its generation). In a file system it is the Digest of
 	// size, mtime and inode number. Directories have none.
 	Fingerprint string
-	// StorageClass is the class of an object in S3. It is empty for the standard class, and in other
-	// stores.
+	// StorageClass is the class of an object in S3. It is empty for the standard class, and in
+	// other stores.
 	StorageClass string
 	// Properties is set, by Stat only, if the store keeps properties. Instead of the tags there is
 	// only their number, TagCount; see ReadProperties.

@@ -23,8 +23,8 @@ type UnderStore struct {
 	Requests        int           `yaml:"requests,omitempty"`        // concurrent requests; more are throttled
 	RequestRate     float64       `yaml:"requestRate,omitempty"`     // requests per second; more are throttled
 	ErrorRate       float64       `yaml:"errorRate,omitempty"`       // fraction of requests that fail
-	// Conditions says which conditions of a commit the store enforces: "all" (the default), "present"
-	// (a missing file matches any fingerprint, as in MinIO) or "none".
+	// Conditions says which conditions of a commit the store enforces: "all" (the default),
+	// "present" (a missing file matches any fingerprint, as in MinIO) or "none".
 	Conditions string `yaml:"conditions,omitempty"`
 	// LateFingerprints and FixedPaths are described at store.Model.
 	LateFingerprints bool `yaml:"lateFingerprints,omitempty"`

@@ -42,7 +42,8 @@ func (b *bucket) Put(ctx context.Context, key string, body *objectstore.Body, c 
 	}
 
 	p := b.blobPropertiesFor(body.Properties)
-	r, err := b.client.NewBlockBlobClient(key).Upload(withoutRetries(ctx), streaming.NopCloser(bytes.NewReader(body.Data)),
+	content := streaming.NopCloser(bytes.NewReader(body.Data))
+	r, err := b.client.NewBlockBlobClient(key).Upload(withoutRetries(ctx), content,
 		&blockblob.UploadOptions{
 			HTTPHeaders: p.headers, Metadata: p.metadata, Tags: p.tags, Tier: p.tier, CPKScopeInfo: p.scope,
 			AccessConditions:        conditions(c),
@@ -68,7 +69,9 @@ func (u upload) PutPart(ctx context.Context, number int, data []byte) (objectsto
 	id := base64.StdEncoding.EncodeToString(fmt.Appendf(nil, "%s-%09d", u.id, number))
 	sum := md5.Sum(data)
 	_, err := u.blob.StageBlock(ctx, id, streaming.NopCloser(bytes.NewReader(data)),
-		&blockblob.StageBlockOptions{CPKScopeInfo: u.scope, TransactionalValidation: blob.TransferValidationTypeMD5(sum[:])})
+		&blockblob.StageBlockOptions{
+			CPKScopeInfo: u.scope, TransactionalValidation: blob.TransferValidationTypeMD5(sum[:]),
+		})
 	return objectstore.Part{Number: number, ETag: id}, err
 }
 
@@ -134,13 +137,15 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 	}
 
 	started, err := target.StartCopyFromURL(withoutRetries(ctx), from.URL(), o)
-	status, etag := valueOf(started.CopyStatus), started.ETag
+	status := valueOf(started.CopyStatus)
+	etag := started.ETag
 	for attempt := 1; err == nil && status == blob.CopyStatusTypePending; attempt++ {
 		var now blob.GetPropertiesResponse
 		if err = copyBackoff.Wait(ctx, b.h, attempt); err == nil {
 			now, err = target.GetProperties(ctx, nil)
 		}
-		status, etag = valueOf(now.CopyStatus), now.ETag
+		status = valueOf(now.CopyStatus)
+		etag = now.ETag
 		if valueOf(now.CopyID) != valueOf(started.CopyID) {
 			status = "overwritten"
 		}

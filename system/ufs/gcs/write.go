@@ -102,7 +102,8 @@ func (b *bucket) NewUpload(ctx context.Context, key string, p dfs.Properties) (o
 
 	go func() {
 		defer cancel()
-		u.hidden, u.err = b.insert(ctx, u.hiddenKey, dfs.Properties{Storage: p.Storage}, r, int(b.PartBytes), ufs.Condition{})
+		u.hidden, u.err = b.insert(ctx, u.hiddenKey, dfs.Properties{Storage: p.Storage}, r, int(b.PartBytes),
+			ufs.Condition{})
 		if objectstore.IsTransient(b, u.err) {
 			_, detail := objectstore.Classify(b, u.err)
 			u.err = dfs.Errorf(dfs.UnderStore, "", "", "the upload cannot continue, so write the file again: %s",

@@ -74,8 +74,8 @@ func (s *Store) Close() error {
 // POSIX implements ufs.Hierarchical.
 func (*Store) POSIX() {}
 
-// MeasureEnforcement implements ufs.Enforcer. There is nothing to measure: every NameNode can refuse
-// to replace a file, and none can compare it first.
+// MeasureEnforcement implements ufs.Enforcer. There is nothing to measure: every NameNode can
+// refuse to replace a file, and none can compare it first.
 func (*Store) MeasureEnforcement(context.Context) (ufs.Enforcement, error) {
 	return ufs.Enforcement{Absent: true, Large: true, Source: true}, nil
 }

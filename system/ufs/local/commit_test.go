@@ -52,6 +52,7 @@ func TestCompareAndSwap(t *testing.T) {
 		if i%2 == 0 {
 			local.DisableUnnamedFiles(s)
 		}
+
 		writers.Go(func() {
 			for done := 0; done < 40; {
 				if increment(t, s) {

@@ -205,11 +205,17 @@ func (d directory) mkdir(name string, a ufs.Attributes) error {
 	return d.sync()
 }
 
+// lacksExclusiveRename reports whether an error of renameExclusive means that the file system does
+// not implement it.
+func lacksExclusiveRename(err error) bool {
+	return errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.ENOTSUP)
+}
+
 // renameNoReplace renames an entry of d and moves it to the directory target. The arguments from
 // and to are the old and the new name. It fails with EEXIST if the new name exists.
 func (d directory) renameNoReplace(from string, target directory, to string) error {
 	err := renameExclusive(d.fd, from, target.fd, to)
-	if !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOSYS) && !errors.Is(err, unix.ENOTSUP) {
+	if !lacksExclusiveRename(err) {
 		return err
 	}
 

@@ -14,8 +14,8 @@ import (
 
 // A file system cannot rename on the condition of what the target is. Forebay's processes therefore
 // hold an exclusive flock(2) on a regular file while they replace, rename or remove it, and check
-// under that lock that the name still refers to the file. A name that was free is only ever filled
-// by a call that fails if it has been taken. Programs that take no lock are not held back.
+// under that lock that the name still refers to the file. A commit fills a free name by a call that
+// fails if the name has been taken. Programs that take no lock are not held back.
 
 // lockTimeout bounds the wait for a lock. Forebay holds one for a few system calls, so a longer
 // wait means that another program uses the lock for its own purposes.
@@ -111,6 +111,7 @@ func (e *entryLock) tryLock() error {
 	if err != nil {
 		return err
 	}
+
 	if err := e.examine(); err != nil {
 		return err
 	}

@@ -56,8 +56,14 @@ func rename(source, target *entryLock, from, to string, o ufs.RenameOptions) err
 		return unix.ENOENT
 	case o.IfReplaces && (target.st == nil || fingerprint(target.st) != o.Replaces):
 		return o.Condition().Refusal(to)
-	case target.st == nil:
+	case target.st == nil && o.NoReplace:
 		return source.dir.renameNoReplace(source.name, target.dir, target.name)
+	case target.st == nil:
+		err := renameExclusive(source.dir.fd, source.name, target.dir.fd, target.name)
+		if lacksExclusiveRename(err) { // A link and an unlink would make the rename take two steps.
+			return unix.Renameat(source.dir.fd, source.name, target.dir.fd, target.name)
+		}
+		return err
 	}
 
 	// On a case-insensitive file system, names that differ only in case are the same entry.

@@ -128,7 +128,8 @@ func TestCommitConflicts(t *testing.T) {
 		if _, err := w.Commit(canceled, ufs.CommitOptions{}); !dfs.IsKind(err, dfs.Canceled) {
 			t.Errorf("%s with a canceled context: %v", path, err)
 		}
-		if e, err := w.Commit(t.Context(), ufs.CommitOptions{Mode: 0o7_0644}); err != nil || e.Size != int64(len(path)) || e.Mode != 0o644 {
+		if e, err := w.Commit(t.Context(), ufs.CommitOptions{Mode: 0o7_0644}); err != nil ||
+			e.Size != int64(len(path)) || e.Mode != 0o644 {
 			t.Errorf("%s: %+v, %v", path, e, err)
 		}
 

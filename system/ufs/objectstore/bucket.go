@@ -15,8 +15,8 @@ import (
 // use, and return the errors of the underlying library, which Classify then interprets.
 //
 // A conditional request that is refused must fail with an error of the kind Conflict, or
-// NotFound if the object is missing. A bucket omits a condition that its protocol lacks. It must not
-// repeat a conditional request to which the server has responded.
+// NotFound if the object is missing. A bucket omits a condition that its protocol lacks. It must
+// not repeat a conditional request to which the server has responded.
 type Bucket interface {
 	// List returns one page of keys. It fails with NotFound only if the bucket does not exist.
 	List(ctx context.Context, q Query) (Page, error)
@@ -33,8 +33,8 @@ type Bucket interface {
 	// still has the given version. source is a result of Head. c applies to the target, and is
 	// always zero for a Rewriter.
 	Copy(ctx context.Context, source Object, to string, c ufs.Condition) (version string, err error)
-	// Delete deletes an object, on the condition that it has the given version unless that is empty.
-	// It may return NotFound.
+	// Delete deletes an object, on the condition that it has the given version unless that is
+	// empty. It may return NotFound.
 	Delete(ctx context.Context, key, version string) error
 	// Classify returns the kind of an error and a message with a remedy, or false if the error is
 	// not a response of the server.
@@ -48,8 +48,8 @@ type Bucket interface {
 type Rewriter interface {
 	// Read returns the result of Head and the whole content, in one request.
 	Read(ctx context.Context, key string) (Object, io.ReadCloser, error)
-	// PutCopy is like Bucket.Put, but the new object gets the properties of source, which is a result
-	// of Read.
+	// PutCopy is like Bucket.Put, but the new object gets the properties of source, which is a
+	// result of Read.
 	PutCopy(ctx context.Context, source Object, to string, body *Body, c ufs.Condition) (version string, err error)
 }
 
@@ -179,8 +179,8 @@ type Config struct {
 	Storage     dfs.Storage // the defaults that the bucket passes to ChooseStorage
 	// MD5Versions is set if the version that Put returns is normally the MD5 hash of the content.
 	MD5Versions bool
-	// EarlyConditions is set if the server checks a condition when a request begins, so that several
-	// concurrent requests can pass it. A measurement cannot detect that.
+	// EarlyConditions is set if the server checks a condition when a request begins, so that
+	// several concurrent requests can pass it. A measurement cannot detect that.
 	EarlyConditions bool
 	// SequentialParts is set if the parts of an upload must be written one at a time, in order.
 	SequentialParts bool

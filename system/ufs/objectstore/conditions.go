@@ -47,10 +47,11 @@ func (s *Store) enforced(ctx context.Context) ufs.Enforcement {
 	return ufs.Enforcement{}
 }
 
-// needsCheck reports whether a Put of body must check c first. That is so unless the server is known
-// to enforce c.
+// needsCheck reports whether a Put of body must check c first. That is so unless the server is
+// known to enforce c.
 func (s *Store) needsCheck(ctx context.Context, body *Body, c ufs.Condition) bool {
-	// A server may refuse a longer body by closing the connection, which leaves the outcome unknown.
+	// A server may refuse a longer body by closing the connection, which leaves the outcome
+	// unknown.
 	const maxUncheckedBytes = 256 << 10
 	if c == (ufs.Condition{}) {
 		return false
@@ -127,8 +128,11 @@ func (p *conditionProbe) run(ctx context.Context, uploads bool) (e ufs.Enforceme
 	wrong := ufs.Condition{Fingerprint: wrongVersion}
 	if !p.mayDelete {
 		e.Note = "deletes are denied, so conditions that involve one were not tested"
-	} else if e.Missing = p.refusesPut(ctx, wrong); e.Missing {
-		_, p.err = p.s.bucket.Put(ctx, p.key, &Body{}, ufs.Condition{})
+	} else {
+		e.Missing = p.refusesPut(ctx, wrong)
+		if e.Missing {
+			_, p.err = p.s.bucket.Put(ctx, p.key, &Body{}, ufs.Condition{})
+		}
 	}
 
 	e.Absent = p.refusesPut(ctx, absent)

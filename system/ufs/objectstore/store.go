@@ -63,8 +63,8 @@ type Store struct {
 	// encrypts by default.
 	opaqueVersions atomic.Bool
 	nextSweep      atomic.Int64 // in Unix nanoseconds
-	// recordsStay is set once the deletion of an upload's record has been denied. Later uploads have
-	// no record, because each would leave one behind.
+	// recordsStay is set once the deletion of an upload's record has been denied. Later uploads
+	// have no record, because each would leave one behind.
 	recordsStay atomic.Bool
 	unwritten   unwrittenRecords
 }

@@ -43,9 +43,11 @@ func TestMeasuredConditions(t *testing.T) {
 		want                      ufs.Enforcement
 		createCost, overwriteCost int
 	}{
-		s3fake.AsVersitygw: {ufs.Enforcement{Absent: true, Fingerprint: true, Missing: true, Large: true, Source: true}, 1, 2},
-		s3fake.AsMinIO:     {ufs.Enforcement{Absent: true, Fingerprint: true, Large: true}, 1, 2},
-		s3fake.Ignored:     {ufs.Enforcement{}, 2, 2},
+		s3fake.AsVersitygw: {
+			ufs.Enforcement{Absent: true, Fingerprint: true, Missing: true, Large: true, Source: true}, 1, 2,
+		},
+		s3fake.AsMinIO: {ufs.Enforcement{Absent: true, Fingerprint: true, Large: true}, 1, 2},
+		s3fake.Ignored: {ufs.Enforcement{}, 2, 2},
 	} {
 		server := s3fake.Start(t)
 		server.Conditions = kind
@@ -94,7 +96,9 @@ func TestCommitAfterFailure(t *testing.T) {
 		"lost request":                {failure: s3fake.Failure{HangUp: true}},
 		"lost reply, then overwrite":  {failure: lost, overwritten: true, kind: dfs.UnderStore, unknown: true},
 		"throttled, then overwritten": {s3fake.Failure{Status: 503, Code: "SlowDown"}, true, dfs.AlreadyExists, false},
-		"denied":                      {failure: s3fake.Failure{Status: 403, Code: "AccessDenied"}, kind: dfs.PermissionDenied},
+		"denied": {
+			failure: s3fake.Failure{Status: 403, Code: "AccessDenied"}, kind: dfs.PermissionDenied,
+		},
 	} {
 		for _, size := range []int{10, twoPartsBytes} {
 			server := s3fake.Start(t)
@@ -148,7 +152,8 @@ func TestRenameLosesRace(t *testing.T) {
 		server.Put("a", strings.Repeat("x", size))
 		server.Fail(func(r *http.Request) *s3fake.Failure {
 			key := strings.TrimPrefix(r.URL.Path, "/bucket/")
-			if (key == "taken" && r.Header.Get("If-None-Match") != "") || (key == "a" && r.Method == http.MethodDelete) {
+			if (key == "taken" && r.Header.Get("If-None-Match") != "") ||
+				(key == "a" && r.Method == http.MethodDelete) {
 				server.Put(key, "theirs")
 			}
 			return nil
@@ -181,9 +186,7 @@ func TestDirectoryRenameDeletes(t *testing.T) {
 			server.Put(fmt.Sprint("from/", i), "x")
 		}
 
-		if err := openFake(t, server, "s3://bucket").Rename(t.Context(), "from", "to", ufs.RenameOptions{}); err != nil {
-			t.Fatal(err)
-		}
+		must(t, openFake(t, server, "s3://bucket").Rename(t.Context(), "from", "to", ufs.RenameOptions{}))
 		single := slices.Contains(server.Requests(), "DELETE from/7")
 		if single == wantBatch || len(server.Keys()) != 41 {
 			t.Errorf("kind %d: single deletes %t, keys %q", kind, single, server.Keys())

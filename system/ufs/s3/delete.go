@@ -8,7 +8,8 @@ import (
 
 func (b *bucket) Delete(ctx context.Context, key, version string) error {
 	if version != "" {
-		err := b.core.RemoveObject(context.WithValue(ctx, ifMatchKey{}, version), b.name, key, minio.RemoveObjectOptions{})
+		conditional := context.WithValue(ctx, ifMatchKey{}, version)
+		err := b.core.RemoveObject(conditional, b.name, key, minio.RemoveObjectOptions{})
 		if minio.ToErrorResponse(err).Code != "NotImplemented" {
 			return err
 		}
@@ -58,7 +59,8 @@ func (b *bucket) PurgeVersions(ctx context.Context, key string) bool {
 		if o.Err != nil {
 			return false
 		}
-		if o.Key == key && b.core.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{VersionID: o.VersionID}) != nil {
+		version := minio.RemoveObjectOptions{VersionID: o.VersionID}
+		if o.Key == key && b.core.RemoveObject(ctx, b.name, key, version) != nil {
 			return false
 		}
 	}

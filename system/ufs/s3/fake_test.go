@@ -287,7 +287,8 @@ func TestAbortEndsTheUpload(t *testing.T) {
 	if _, err := w.Write([]byte("x")); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("a write after the abort: %v", err)
 	}
-	if _, err := w.Commit(t.Context(), ufs.CommitOptions{}); !dfs.IsKind(err, dfs.InvalidArgument) || len(server.Keys()) != 0 {
+	if _, err := w.Commit(t.Context(), ufs.CommitOptions{}); !dfs.IsKind(err, dfs.InvalidArgument) ||
+		len(server.Keys()) != 0 {
 		t.Errorf("a commit after the abort: %v, keys %v", err, server.Keys())
 	}
 }

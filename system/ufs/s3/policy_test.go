@@ -27,7 +27,8 @@ import (
 func openWithPolicy(t *testing.T, server *s3server.MinIO, name string) (s ufs.Store, bucket string) {
 	t.Helper()
 	bucket = server.Bucket(t)
-	_, err := server.Client.PutObject(t.Context(), bucket, "team/old", strings.NewReader("old"), 3, minio.PutObjectOptions{})
+	_, err := server.Client.PutObject(t.Context(), bucket, "team/old", strings.NewReader("old"), 3,
+		minio.PutObjectOptions{})
 	must(t, err)
 
 	options := server.Options()

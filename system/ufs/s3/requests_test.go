@@ -143,7 +143,8 @@ func TestMarkersHaveNoBody(t *testing.T) {
 	server.Fail(func(r *http.Request) *s3fake.Failure {
 		if r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, "/") {
 			markers.Add(1)
-			if sum := r.Header.Get("X-Amz-Content-Sha256"); r.ContentLength != 0 || strings.HasPrefix(sum, "STREAMING") {
+			if sum := r.Header.Get("X-Amz-Content-Sha256"); r.ContentLength != 0 ||
+				strings.HasPrefix(sum, "STREAMING") {
 				t.Errorf("%s: %d bytes, signed as %q", r.URL.Path, r.ContentLength, sum)
 			}
 		}

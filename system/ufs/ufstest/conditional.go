@@ -39,7 +39,8 @@ func ifFingerprint(e ufs.Entry) ufs.CommitOptions {
 
 // contents returns a small content, and one that takes the driver's path for large objects.
 func (f *fixture) contents() map[string][]byte {
-	return map[string][]byte{"small": []byte("ours"), "big": bytes.Repeat([]byte{'o'}, int(max(f.o.BigObjectBytes, 1<<20)))}
+	big := bytes.Repeat([]byte{'o'}, int(max(f.o.BigObjectBytes, 1<<20)))
+	return map[string][]byte{"small": []byte("ours"), "big": big}
 }
 
 // prepare returns a prepared writer, which the caller must abort, and the result of Prepare. The
@@ -363,12 +364,14 @@ func testRenameFingerprints(t TB, f *fixture) {
 	rename := func(from, to, suffix string, o ufs.RenameOptions) {
 		source, err := f.s.Stat(f.ctx, from+suffix)
 		f.ok("stat", err)
+
 		want := source.Fingerprint
 		o.Copied = func(path, before, after string) {
 			if path == from+suffix && before == source.Fingerprint {
 				want = after
 			}
 		}
+
 		if suffix == "" {
 			o.Source = source
 		}

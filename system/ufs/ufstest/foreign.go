@@ -97,6 +97,7 @@ func testLostReplies(t TB, f *fixture) {
 		}
 		return f.write(path, ifFingerprint(e), []byte(content), nil)
 	}
+
 	rename := func(from, to string) error { return f.s.Rename(f.ctx, from, to, ufs.RenameOptions{NoReplace: true}) }
 	for i, test := range []struct {
 		name string

@@ -70,8 +70,8 @@ var cases = []testCase{
 	{"Random", testRandom}, {"Exclusive", testExclusive}, {"NoReplace", testNoReplace}, {"Symlinks", testSymlinks},
 	{"IfFingerprint", testIfFingerprint}, {"TreeListing", testTreeListing}, {"ChangeDuringRead", testChangeDuringRead},
 	{"ForeignKeys", testForeignKeys}, {"LostReplies", testLostReplies}, {"Append", testAppend},
-	{"CommitElsewhere", testCommitElsewhere}, {"Properties", testProperties}, {"Races", testRaces}, {"RenameFingerprints", testRenameFingerprints},
-	{"RemoveFiles", testRemoveFiles},
+	{"CommitElsewhere", testCommitElsewhere}, {"Properties", testProperties}, {"Races", testRaces},
+	{"RenameFingerprints", testRenameFingerprints}, {"RemoveFiles", testRemoveFiles},
 }
 
 // Cases returns the names of the suite's cases, in the order in which they run.

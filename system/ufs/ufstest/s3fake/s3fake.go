@@ -62,6 +62,7 @@ const (
 func (s *Server) refuses(r *http.Request, key string) bool {
 	o, exists := s.objects[key]
 	match := r.Header.Get("If-Match")
+
 	switch {
 	case s.Conditions == Ignored || r.Header.Get("X-Amz-Copy-Source") != "":
 		return false
