@@ -47,10 +47,11 @@ func (s *Store) enforced(ctx context.Context) ufs.Enforcement {
 	return ufs.Enforcement{}
 }
 
-// needsCheck reports whether a Put of body must check c first. That is so unless the server is known
-// to enforce c.
+// needsCheck reports whether a Put of body must check c first. That is so unless the server is
+// known to enforce c.
 func (s *Store) needsCheck(ctx context.Context, body *Body, c ufs.Condition) bool {
-	// A server may refuse a longer body by closing the connection, which leaves the outcome unknown.
+	// A server may refuse a longer body by closing the connection, which leaves the outcome
+	// unknown.
 	const maxUncheckedBytes = 256 << 10
 	if c == (ufs.Condition{}) {
 		return false
@@ -73,6 +74,10 @@ func (s *Store) MeasureEnforcement(ctx context.Context) (ufs.Enforcement, error)
 
 // measure tests the server, unless it has done so. It tests uploads in parts only on request.
 func (s *Store) measure(ctx context.Context, uploads bool) (ufs.Enforcement, error) {
+	if s.cfg.EarlyConditions {
+		return ufs.Enforcement{Note: "the server checks a condition only when a request begins"}, nil
+	}
+
 	m := &s.measured
 	if err := m.running.Acquire(ctx, 1); err != nil {
 		return ufs.Enforcement{}, dfs.Wrap(err, opMeasure, s.cfg.URI)
@@ -123,8 +128,11 @@ func (p *conditionProbe) run(ctx context.Context, uploads bool) (e ufs.Enforceme
 	wrong := ufs.Condition{Fingerprint: wrongVersion}
 	if !p.mayDelete {
 		e.Note = "deletes are denied, so conditions that involve one were not tested"
-	} else if e.Missing = p.refusesPut(ctx, wrong); e.Missing {
-		_, p.err = p.s.bucket.Put(ctx, p.key, &Body{}, ufs.Condition{})
+	} else {
+		e.Missing = p.refusesPut(ctx, wrong)
+		if e.Missing {
+			_, p.err = p.s.bucket.Put(ctx, p.key, &Body{}, ufs.Condition{})
+		}
 	}
 
 	e.Absent = p.refusesPut(ctx, absent)
