@@ -337,6 +337,30 @@ func TestOperationsAgreeOnFreshness(t *testing.T) {
 	}
 }
 
+// TestTakenNamesAreSynced checks that an operation that needs a free name is not refused for an
+// entry that another program removed more than an interval ago.
+func TestTakenNamesAreSynced(t *testing.T) {
+	const source, taken = "/b/set/d00000/f0000000", "/b/set/d00000/f0000001"
+	rename := opRename(source, taken)
+	rename.GetRename().NoReplace = true
+	mkdir := opMkdir(taken)
+	mkdir.GetMakeDirectory().Recursive = false
+
+	for name, request := range map[string]*proto.Operation{
+		"create": opCreate(taken, dfs.WriteThrough), "mkdir": mkdir, "rename": rename, "link": opLink(source, taken),
+	} {
+		withDataSet(t, 1, 2, 0, func(d *dataSet) {
+			d.load()
+			d.bucket.objects = d.bucket.objects[:1]
+
+			_, err := d.do(request) // The mount is read-only.
+			if n, _, _, _ := d.m.state.Peek(taken); n != nil || dfs.IsKind(err, dfs.AlreadyExists) {
+				t.Errorf("%s used the removed entry: %v", name, err)
+			}
+		})
+	}
+}
+
 // TestBusyStoreIsNoOutage checks that a read which has to queue for the store still gets a current
 // answer, and that a miss costs no requests for its missing ancestors.
 func TestBusyStoreIsNoOutage(t *testing.T) {

@@ -108,7 +108,7 @@ func (b *batch) dispatch(i int) {
 	if hint := op.NameHint; hint != nil {
 		b.Coherence.Table.AddName(hint.Filter, dfs.NameHash(hint.Name))
 	}
-	if !s.blocks && b.entrySync(b.req, s, op) == nil && b.runInline(i, s) {
+	if !s.blocks && len(b.entrySyncs(b.req, s, op)) == 0 && b.runInline(i, s) {
 		return
 	}
 

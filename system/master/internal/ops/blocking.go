@@ -152,7 +152,7 @@ func (x *Executor) replayOrRun(
 		return c.statusReply(namespace.Outcome{}, s.path(op))(p), nil
 	}
 
-	if err := x.syncEntry(ctx, r, s, op); err != nil {
+	if err := x.syncEntries(ctx, r, s, op); err != nil {
 		return nil, err
 	}
 

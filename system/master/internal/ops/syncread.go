@@ -170,32 +170,50 @@ func (x *Executor) neededSync(r namespace.Request, p dfs.Path, children bool) (w
 	return want
 }
 
-// entrySync returns the sync that the entry of the mutation op needs, or nil.
-func (x *Executor) entrySync(r namespace.Request, s *spec, op *proto.Operation) *syncRequest {
-	if !s.needsEntry {
-		return nil
+// entrySyncs returns the syncs that the entries of the mutation op need.
+func (x *Executor) entrySyncs(r namespace.Request, s *spec, op *proto.Operation) (wants []*syncRequest) {
+	add := func(path string, onlyIfPresent bool) {
+		p, err := dfs.ParsePath(path)
+		if err != nil || x.Stores.OutsideMounts(p) {
+			return // The handler reports an invalid path.
+		}
+
+		if onlyIfPresent {
+			if n, _, _, _ := x.State.Peek(p); n == nil {
+				return
+			}
+		}
+		if want := x.neededSync(r, p, false); want != nil {
+			wants = append(wants, want)
+		}
 	}
 
-	p, err := dfs.ParsePath(s.entry(op))
-	if err != nil {
-		return nil // The handler reports the error.
+	if s.needsEntry {
+		add(s.entry(op), false)
 	}
-	return x.neededSync(r, p, false)
+	if s.exclusive != nil && s.exclusive(op) {
+		add(s.path(op), true) // The handler looks for a name that the namespace lacks.
+	}
+	return wants
 }
 
-// syncEntry syncs the entry of the mutation op if necessary. It does not if an earlier attempt has
-// begun to change the store, because the sync would take that change for another program's.
-func (x *Executor) syncEntry(ctx context.Context, r namespace.Request, s *spec, op *proto.Operation) error {
-	want := x.entrySync(r, s, op)
-	if want == nil || r.Lock != nil {
+// syncEntries syncs the entries of the mutation op if necessary. It does not if an earlier attempt
+// has begun to change the store, because a sync would take that change for another program's.
+func (x *Executor) syncEntries(ctx context.Context, r namespace.Request, s *spec, op *proto.Operation) error {
+	wants := x.entrySyncs(r, s, op)
+	if len(wants) == 0 || r.Lock != nil {
 		return nil
 	}
 	if err := x.Evaluator.FindIntent(&r); err != nil || r.HasIntent {
 		return err
 	}
 
-	_, err := x.sync(ctx, want)
-	return err
+	for _, want := range wants {
+		if _, err := x.sync(ctx, want); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // sync runs the sync that want describes. It returns false and no error if the sync is optional and

@@ -44,15 +44,16 @@ func operations() []spec {
 		{handler: mutation((*op).GetLockFile, lockFile), roles: clients},
 
 		{handler: pathMutation((*op).GetCreateFile, createFile), roles: clients, audit: mutates,
-			followsLinks: overwrites, detached: createsSymlink, earlyReply: true},
+			exclusive: createsNew, followsLinks: overwrites, detached: createsSymlink, earlyReply: true},
 		{handler: mutation((*op).GetCompleteFile, completeFile), roles: clients, audit: mutates,
 			followsLinks: always, detached: always},
 		{handler: mutation((*op).GetAbandonFile, abandonFile), roles: clients, audit: mutates},
 		{handler: pathMutation((*op).GetMakeDirectory, makeDirectory), roles: clients, audit: mutates,
-			detached: always},
+			exclusive: makesNewDirectory, detached: always},
 		{handler: mutation((*op).GetRename, rename), roles: clients, audit: mutates,
-			needsEntry: true, detached: always},
-		{handler: mutation((*op).GetLinkFile, linkFile), roles: clients, audit: mutates, needsEntry: true},
+			needsEntry: true, exclusive: renamesNew, detached: always},
+		{handler: mutation((*op).GetLinkFile, linkFile), roles: clients, audit: mutates,
+			needsEntry: true, exclusive: always},
 		{handler: pathMutation((*op).GetRemove, remove), roles: clients, audit: mutates,
 			needsEntry: true, detached: always},
 		{handler: pathMutation((*op).GetSetAttribute, setAttribute), roles: clients, audit: mutates,
@@ -82,9 +83,12 @@ func operations() []spec {
 	}
 }
 
-func always(*proto.Operation) bool            { return true }
-func overwrites(op *proto.Operation) bool     { return op.GetCreateFile().Overwrite }
-func createsSymlink(op *proto.Operation) bool { return op.GetCreateFile().Symlink != "" }
+func always(*proto.Operation) bool               { return true }
+func overwrites(op *proto.Operation) bool        { return op.GetCreateFile().Overwrite }
+func createsNew(op *proto.Operation) bool        { return !overwrites(op) }
+func renamesNew(op *proto.Operation) bool        { return op.GetRename().NoReplace }
+func makesNewDirectory(op *proto.Operation) bool { return !op.GetMakeDirectory().Recursive }
+func createsSymlink(op *proto.Operation) bool    { return op.GetCreateFile().Symlink != "" }
 
 // spec describes one kind of operation.
 type spec struct {
@@ -99,6 +103,9 @@ type spec struct {
 	// needsEntry marks an operation on an entry that must exist: its source, or else its path. The
 	// entry is synced first whenever a GetStatus would sync it.
 	needsEntry bool
+	// exclusive reports whether the operation depends on its path or target being free. An entry
+	// there is synced in the same way, because another program may have removed it. nil means false.
+	exclusive func(*proto.Operation) bool
 	// followsLinks reports whether the operation acts on a file rather than on one of its names. If
 	// so, a path that is an additional hard link is replaced by the path that holds the file's
 	// inode. nil means false.
