@@ -18,8 +18,12 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// scratchTimeout limits the creation of the scratch directory, and its removal through one target.
-const scratchTimeout = 2 * time.Minute
+const (
+	// scratchTimeout limits the removal of the scratch directory through one target.
+	scratchTimeout = 10 * time.Minute
+	probeTimeout   = 30 * time.Second // limits its creation, and the first request of its removal
+	marker         = "README"         // the name of the first file in the scratch directory
+)
 
 // RunTargets records a history of file contents and writes it to out. All targets must lead to the
 // same directory. RunTargets works only in a new subdirectory, which it removes even if ctx ends.
@@ -100,7 +104,7 @@ func wait(ctx context.Context, d time.Duration) {
 // withScratch creates a directory with a random name, calls use, and removes the directory.
 func withScratch(ctx context.Context, targets []*target.Target, use func(dir string) error) error {
 	dir := "forebay-check-" + strings.ToLower(rand.Text()[:12])
-	setup, cancel := context.WithTimeout(ctx, scratchTimeout)
+	setup, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
 	first := targets[0]
@@ -115,19 +119,30 @@ func withScratch(ctx context.Context, targets []*target.Target, use func(dir str
 
 	// Use every target, because a cluster can have files that the others do not see yet.
 	for _, t := range targets {
-		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), scratchTimeout)
-		if failure := t.RemoveAll(cleanup, dir); failure != nil {
+		if failure := removeScratch(context.WithoutCancel(ctx), t, dir); failure != nil {
 			err = errors.Join(err, fmt.Errorf("remove the scratch directory %s through %s: %w", dir, t.Name, failure))
 		}
-		cancel()
 	}
 	return err
+}
+
+// removeScratch removes dir through a target. It gives up early if the target does not respond.
+func removeScratch(ctx context.Context, t *target.Target, dir string) error {
+	probe, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	if _, _, err := t.Read(probe, dir+"/"+marker); err != nil && probe.Err() != nil {
+		return err
+	}
+
+	ctx, cancel = context.WithTimeout(ctx, scratchTimeout)
+	defer cancel()
+	return t.RemoveAll(ctx, dir)
 }
 
 // checkShared verifies that all targets see a file that the first one writes in dir. The file
 // stays, so that the directory is never empty: a bucket has no empty directories.
 func checkShared(ctx context.Context, targets []*target.Target, dir string) error {
-	name := dir + "/README"
+	name := dir + "/" + marker
 	text := []byte("This is a scratch directory of forebay-lab check. Remove it if no check is running.\n")
 	first := targets[0]
 	if err := first.Put(ctx, name, text, false); err != nil {

@@ -60,18 +60,26 @@ func RunStore(ctx context.Context, cfg Config, store *target.Target, out io.Writ
 		}
 
 		targets := []*target.Target{store}
-		for i, name := range []string{"a", "b"} {
-			c := &storeCluster{name: name}
+		clusters := []*storeCluster{{name: "a"}, {name: "b"}}
+		for i, c := range clusters {
 			defer c.close()
-			if err := c.start(ctx, cfg, filepath.Join(logs, name), mount); err != nil {
-				return fmt.Errorf("start cluster %s: %w", name, err)
+			if err := c.start(ctx, cfg, filepath.Join(logs, c.name), mount); err != nil {
+				return fmt.Errorf("start cluster %s: %w", c.name, err)
 			}
 			if err := r.addNemesis(c, cfg.Seed+uint64(i)); err != nil {
 				return err
 			}
 			targets = append(targets, c.targets...)
 		}
-		return r.run(ctx, targets, dir)
+
+		if err := r.run(ctx, targets, dir); err != nil {
+			return err
+		}
+
+		// A crash shows in the history only as unknown outcomes.
+		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+		defer cancel()
+		return errors.Join(clusters[0].cluster.Ready(ctx), clusters[1].cluster.Ready(ctx))
 	})
 
 	if cfg.LogDir != "" {

@@ -88,7 +88,7 @@ var workloads = []workload{
 func (w workload) includes(t *target.Target, a action) bool {
 	_, swaps := t.Files.(target.Swapper)
 	_, renames := t.Files.(target.Renamer)
-	_, isPath := t.Files.(*target.Path)
+	_, isBucket := t.Files.(*target.Bucket)
 
 	switch {
 	case a == doRead:
@@ -98,8 +98,8 @@ func (w workload) includes(t *target.Target, a action) bool {
 	case a == doSwap:
 		return swaps && !t.WriteOnly
 	case a == doAppend:
-		// A descriptor follows its file through a rename, but the model's append is to a name.
-		return !isPath || w.weights[doRename] == 0
+		// An append in place follows its file through a rename, but the model's append is to a name.
+		return isBucket || w.weights[doRename] == 0
 	case a == doPublish, a == doPublishNew, a == doRename, a == doRenameNew:
 		return renames
 	}

@@ -12,7 +12,9 @@ import (
 	"github.com/forebay/forebay/system/node"
 )
 
-// Cluster is a directory of a Forebay cluster, accessed through the Go client.
+// Cluster is a directory of a Forebay cluster, accessed through the Go client. All writes but
+// appends are atomic, because others take their name at Create and follow their file through a
+// rename.
 type Cluster struct {
 	Client *client.Client // closed by Close
 	Dir    string
@@ -73,8 +75,7 @@ func (c *Cluster) Read(ctx context.Context, name string) ([]byte, Version, error
 	return data, f.Status().File(), refusal(err)
 }
 
-// Put implements Files. Without WithAtomic, a new file would take its name at Create, before it has
-// a content.
+// Put implements Files.
 func (c *Cluster) Put(ctx context.Context, name string, data []byte, exclusive bool) error {
 	if exclusive {
 		return c.write(ctx, name, data, client.WithAtomic())
@@ -84,7 +85,7 @@ func (c *Cluster) Put(ctx context.Context, name string, data []byte, exclusive b
 
 // Swap implements Swapper.
 func (c *Cluster) Swap(ctx context.Context, name string, old Version, data []byte) error {
-	return c.write(ctx, name, data, client.WithIfVersion(old.(dfs.FileVersion)))
+	return c.write(ctx, name, data, client.WithAtomic(), client.WithIfVersion(old.(dfs.FileVersion)))
 }
 
 // Append implements Files, in the way that the WebHDFS gateway appends.
