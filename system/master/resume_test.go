@@ -2,12 +2,15 @@ package master
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"sync/atomic"
 	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/local"
 )
 
 // TestNextLeaderFinishes checks that a new leader finishes an interrupted under-store change before
@@ -97,4 +100,57 @@ func TestUnregisteredWorkerIsAwaited(t *testing.T) {
 			}
 		}
 	}, func(c *Config) { c.SafeStart, c.WorkerLostAfter = 0, 0 })
+}
+
+// TestRefusalAfterAttempt checks that a retried rename does not claim to have had no effect, if
+// another program has removed what its first attempt wrote.
+func TestRefusalAfterAttempt(t *testing.T) {
+	r := newMountedRig(t)
+	r.mustPut("/m/f", "THROUGH")
+	r.simulateLeaderCrash(func(ctx context.Context) error {
+		return r.space.Open(r.h, "a").Rename(ctx, "f", "g", ufs.RenameOptions{})
+	})
+	r.remove("g")
+
+	if _, err := r.do(opRename("/m/f", "/m/g")); !dfs.IsKind(err, dfs.DeadlineExceeded) {
+		t.Errorf("the retry: %v, want an unknown outcome", err)
+	}
+}
+
+// overtakenRemover is a store in which another program removes each file just before Forebay does.
+type overtakenRemover struct{ ufs.Store }
+
+func (s overtakenRemover) Unwrap() ufs.Store { return s.Store }
+
+func (s overtakenRemover) Remove(ctx context.Context, path string) error {
+	if err := s.Store.Remove(ctx, path); err != nil {
+		return err
+	}
+	return s.Store.Remove(ctx, path)
+}
+
+// TestRemovalHasOneWinner checks that a removal that loses a race in a directory store says so.
+func TestRemovalHasOneWinner(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "f"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	r := newRig(t, func(c *Config) {
+		c.OpenStore = func(context.Context, dfs.Path, string, map[string]string) (ufs.Store, error) {
+			inner, err := local.Open(c.Host, dir, local.Options{})
+			return overtakenRemover{inner}, err
+		}
+	})
+	r.session = r.must(opSession(3)).Session
+	mount := opMount("/m", "mem://a", false)
+	mount.GetMount().SyncInterval = int64(dfs.SyncAuto)
+	r.must(mount)
+
+	if _, err := r.do(opRemove("/m/f", false)); !dfs.IsKind(err, dfs.NotFound) {
+		t.Errorf("remove: %v", err)
+	}
+	if n, _, _, _ := r.m.state.Peek("/m/f"); n != nil {
+		t.Errorf("the namespace still has %v", n)
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 const (
@@ -129,7 +130,13 @@ func removeLocked(
 	}
 
 	if !op.CacheOnly && mayBeInStore(n) {
-		if err := removeInStore(ctx, c, &r, p, n, op); err != nil {
+		err := removeInStore(ctx, c, &r, p, n, op)
+		if dfs.IsKind(err, dfs.NotFound) && !n.IsDir() {
+			// If this fails, the next sync removes the entry.
+			gone := []namespace.SyncEntry{{Entry: ufs.Entry{Name: p.Name()}, Gone: true}}
+			_, _ = c.Evaluator.SyncChildren(ctx, r.Lock, p.Parent(), gone, false, c.Blocks.FreeFile)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -149,8 +156,8 @@ func checkPersisted(ctx context.Context, c *call, op string, p dfs.Path) error {
 }
 
 // removeInStore removes the under store's counterpart of n, which is at p. It succeeds if the store
-// has nothing there, because an earlier attempt may have removed it. After any other error the
-// namespace keeps the entry, so the client can try again.
+// has nothing there, unless a POSIX store shows that another program has just removed the file.
+// After an error the namespace keeps the entry, so the client can try again.
 func removeInStore(
 	ctx context.Context, c *call, r *namespace.Request, p dfs.Path, n *inodestore.Inode, op *proto.Remove,
 ) error {
@@ -181,8 +188,10 @@ func removeInStore(
 		}
 	}
 
+	// The file was synced just before, so another program has won a race to remove it.
+	mustExist := !r.HasIntent && at.Mount.POSIX && at.Mount.Interval() >= 0 && !n.IsDir() && n.Persist == dfs.Persisted
 	err = c.changeStore(ctx, r, func() error {
-		if err := remove(); !understore.IsAbsent(err) {
+		if err := remove(); mustExist || !understore.IsAbsent(err) {
 			return err
 		}
 		return nil

@@ -152,6 +152,8 @@ func renameLocked(
 			return c.reply(ctx, string(to))(c.Evaluator.Remove(ctx, r, from, &proto.Remove{}, c.Blocks.FreeFile))
 		}
 		err = renameInStore(ctx, c, &r, source, from, to, op.NoReplace)
+	} else if r.HasIntent {
+		err = refusedAfterAttempt(c, from, to, err)
 	}
 
 	if err != nil {
@@ -230,8 +232,31 @@ func renameInStore(
 				return err
 			}
 		}
-		return moveInStore(ctx, c, source, from, to, o)
+
+		err := moveInStore(ctx, c, source, from, to, o)
+		if o.Resume {
+			return refusedAfterAttempt(c, from, to, err)
+		}
+		return err
 	})
+}
+
+// refusedAfterAttempt returns the error for a file's rename that fails with err after an earlier
+// attempt had an unknown outcome. That attempt may have written the target, which another program
+// has since replaced or removed, so a refusal must not claim that the rename had no effect.
+func refusedAfterAttempt(c *call, from, to dfs.Path, err error) error {
+	mount, _ := c.State.Mounts().Resolve(from)
+	source, _, _, _ := c.State.Peek(from)
+	if err == nil || mount == nil || !refusedForContent(dfs.KindOf(err)) || (source != nil && source.IsDir()) {
+		return err
+	}
+	if mount.POSIX && source != nil && !dfs.IsKind(err, dfs.NotFound) {
+		return err // An atomic rename would have taken the source away.
+	}
+
+	return dfs.Errorf(dfs.DeadlineExceeded, "rename", string(from),
+		"an earlier attempt may or may not have reached %q in the under store (%s): check both paths",
+		to, dfs.DetailOf(err))
 }
 
 // moveInStore renames the under store's counterpart of source.
