@@ -156,6 +156,10 @@ func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, minOperations
 	}
 
 	r := checker.Check(h, checker.Config{Timeout: c.timeout, Jobs: c.jobs, NoWitness: !c.witness})
+	if len(h.Ops) == 0 && runErr != nil { // The run did not start, and the caller says why.
+		return c.explain(cmd, h, r, runErr)
+	}
+
 	if c.asJSON {
 		err = writeJSON(cmd.OutOrStdout(), r)
 	} else {
