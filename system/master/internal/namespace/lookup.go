@@ -247,7 +247,7 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 	}
 	if mount, rel := mounts.Resolve(p); mount != nil {
 		s.MountId, s.UfsPath = uint64(mount.ID), rel
-		s.ObjectStore = mount.ObjectStore()
+		s.ObjectStore = objectStoreOf(mount)
 	}
 	return s
 }

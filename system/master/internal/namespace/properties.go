@@ -13,6 +13,16 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
+// objectStoreOf returns the scheme of a mount's URI if its store keeps dfs.Properties, and
+// otherwise "".
+func objectStoreOf(m *mounttable.Mount) string {
+	switch scheme, _, _ := ufs.SplitURI(m.URI); scheme {
+	case "s3", "gs", "az", "swift":
+		return scheme
+	}
+	return ""
+}
+
 // CheckRead returns the inode at p, if r may read it.
 func (e *Evaluator) CheckRead(r Request, p dfs.Path, op string) (*inodestore.Inode, error) {
 	e.mu.Lock()
@@ -132,7 +142,7 @@ func completeProperties(mounts *mounttable.Table, c Completion, op *proto.Comple
 	objectStore := ""
 	if p, err := dfs.ParsePath(cmp.Or(c.open.atomic.GetPath(), op.Path)); err == nil {
 		if mount, _ := mounts.Resolve(p); mount != nil {
-			objectStore = mount.ObjectStore()
+			objectStore = objectStoreOf(mount)
 		}
 	}
 
