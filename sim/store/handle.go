@@ -154,7 +154,8 @@ func (h *handle) Create(ctx context.Context, path string, _ ufs.CreateOptions) (
 func (h *handle) MeasureEnforcement(context.Context) (ufs.Enforcement, error) {
 	c := h.s.model.Conditions
 	return ufs.Enforcement{
-		Absent: c != Ignored, Fingerprint: c != Ignored, Missing: c == Enforced, Large: c != Ignored, Source: true,
+		Absent: c != Ignored, Fingerprint: c != Ignored, Missing: c == Enforced, Large: c != Ignored,
+		Target: true, Source: true,
 	}, nil
 }
 

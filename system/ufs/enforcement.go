@@ -15,6 +15,8 @@ type Enforcement struct {
 	Missing     bool `json:"missing"`     // Condition.Fingerprint, if the file has been removed
 	// Large is set if the above also hold for a file that is uploaded in parts.
 	Large bool `json:"large"`
+	// Target is set if the conditions also hold for the target of a file's rename.
+	Target bool `json:"target"`
 	// Source is set if a rename cannot remove a version of its source that it has not moved.
 	Source bool `json:"source"`
 	// Note has a limit that the other fields cannot express, or is empty.
@@ -34,6 +36,7 @@ func (e Enforcement) Guarantees() []Guarantee {
 		{"replace only if unchanged", e.Fingerprint},
 		{"replace only if not removed", e.Missing},
 		{"conditions on large files", e.Large},
+		{"conditions on renames", e.Target},
 		{"rename only an unchanged source", e.Source},
 	}
 }

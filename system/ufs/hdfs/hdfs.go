@@ -77,7 +77,7 @@ func (*Store) POSIX() {}
 // MeasureEnforcement implements ufs.Enforcer. There is nothing to measure: every NameNode can
 // refuse to replace a file, and none can compare it first.
 func (*Store) MeasureEnforcement(context.Context) (ufs.Enforcement, error) {
-	return ufs.Enforcement{Absent: true, Large: true, Source: true}, nil
+	return ufs.Enforcement{Absent: true, Large: true, Target: true, Source: true}, nil
 }
 
 // name returns the absolute name in HDFS of a valid path.

@@ -169,7 +169,7 @@ func (s *Store) MeasureEnforcement(ctx context.Context) (ufs.Enforcement, error)
 		return ufs.Enforcement{}, convert(err, op, s.dir)
 	}
 
-	e := ufs.Enforcement{Absent: true, Large: true, Source: true, Note: "the file system has no locks"}
+	e := ufs.Enforcement{Absent: true, Large: true, Target: true, Source: true, Note: "the file system has no locks"}
 	if errors.Is(second.tryLock(), errLocked) {
 		e.Fingerprint = true
 		e.Missing = true

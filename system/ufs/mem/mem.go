@@ -404,7 +404,9 @@ func (s *Store) SetAttr(
 
 // MeasureEnforcement implements ufs.Enforcer.
 func (s *Store) MeasureEnforcement(context.Context) (ufs.Enforcement, error) {
-	return ufs.Enforcement{Absent: true, Fingerprint: true, Missing: true, Large: true, Source: true}, nil
+	return ufs.Enforcement{
+		Absent: true, Fingerprint: true, Missing: true, Large: true, Target: true, Source: true,
+	}, nil
 }
 
 // Create implements ufs.Store.

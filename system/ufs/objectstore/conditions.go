@@ -26,8 +26,8 @@ const opMeasure = "test conditions"
 // measurement holds what a store knows of its server's conditions.
 type measurement struct {
 	running *host.Semaphore // admits one measurement at a time
-	// result is nil until a measurement has succeeded. Its field Large is valid only if complete is
-	// set.
+	// result is nil until a measurement has succeeded. Its fields Large and Target are valid only
+	// if complete is set.
 	result   atomic.Pointer[ufs.Enforcement]
 	complete bool // guarded by running
 	checks   atomic.Int64
@@ -72,7 +72,8 @@ func (s *Store) MeasureEnforcement(ctx context.Context) (ufs.Enforcement, error)
 	return s.measure(ctx, true)
 }
 
-// measure tests the server, unless it has done so. It tests uploads in parts only on request.
+// measure tests the server, unless it has done so. It tests uploads in parts and copies only if
+// uploads is set.
 func (s *Store) measure(ctx context.Context, uploads bool) (ufs.Enforcement, error) {
 	if s.cfg.EarlyConditions {
 		return ufs.Enforcement{Note: "the server checks a condition only when a request begins"}, nil
@@ -139,6 +140,8 @@ func (p *conditionProbe) run(ctx context.Context, uploads bool) (e ufs.Enforceme
 	e.Fingerprint = p.refusesPut(ctx, wrong)
 	if uploads && (e.Absent || e.Fingerprint) {
 		e.Large = (!e.Absent || p.refusesUpload(ctx, absent)) && (!e.Fingerprint || p.refusesUpload(ctx, wrong))
+		_, rewrites := p.s.bucket.(Rewriter)
+		e.Target = rewrites || p.refusesCopy(ctx, absent)
 	}
 
 	if p.mayDelete {
@@ -167,6 +170,16 @@ func (p *conditionProbe) refuses(also dfs.Kind, send func() error) bool {
 func (p *conditionProbe) refusesPut(ctx context.Context, c ufs.Condition) bool {
 	return p.refuses(dfs.NotFound, func() error {
 		_, err := p.s.bucket.Put(ctx, p.key, &Body{}, c)
+		return err
+	})
+}
+
+func (p *conditionProbe) refusesCopy(ctx context.Context, c ufs.Condition) bool {
+	return p.refuses(dfs.Conflict, func() error {
+		source, err := p.s.bucket.Head(ctx, p.key)
+		if err == nil {
+			_, err = p.s.bucket.Copy(ctx, source, p.key, c)
+		}
 		return err
 	})
 }

@@ -353,7 +353,9 @@ func testRaces(t TB, f *fixture) {
 			commits(path, dfs.Stale, ifFingerprint(e))
 		}
 
-		renames(fmt.Sprint("file", round), "")
+		if enforced.Target {
+			renames(fmt.Sprint("file", round), "")
+		}
 		renames(fmt.Sprint("dir", round), "/f")
 	}
 }
