@@ -75,6 +75,7 @@ func TestTwoMounts(t *testing.T) {
 			}
 			return gone
 		})
+
 		if s, err := f.Stat(); err != nil || s.Size() != 3 {
 			t.Errorf("the old handle has size %d: %v", s.Size(), err)
 		}

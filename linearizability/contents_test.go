@@ -65,6 +65,7 @@ func TestRunTargets(t *testing.T) {
 		for _, w := range checker.Check(h, checker.Config{}).Workloads {
 			verdicts[w.Name] = w.Verdict
 		}
+
 		if verdicts["create"] != want || verdicts["overwrite"] != checker.Linearizable ||
 			verdicts["rename"] != checker.Linearizable {
 			t.Errorf("with the bug %v: %v", broken, verdicts)

@@ -1,10 +1,12 @@
 package checker
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
 	"sort"
+	"strings"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -119,16 +121,23 @@ func (w *Window) Timeline(to io.Writer, faults []*history.Fault, before time.Dur
 func seconds(ns int64) string { return fmt.Sprintf("%.6f", time.Duration(ns).Seconds()) }
 
 // Visualize writes Porcupine's HTML visualization of the longest partial linearizations, with an
-// extra row for the faults.
+// extra row for the faults of each cluster.
 func (w *Window) Visualize(to io.Writer, faults []*history.Fault, timeout time.Duration) error {
 	m := model.Of(w.Subject)
 	_, info := porcupine.CheckOperationsVerbose(m, numberRows(model.Operations(w.ops, w.End)), timeout)
+	first := slices.MinFunc(w.ops, func(a, b *history.Op) int { return cmp.Compare(a.Call, b.Call) })
+
 	var notes []porcupine.Annotation
 	for _, f := range faults {
-		if f.Begin <= w.End {
+		if f.End >= first.Call && f.Begin <= w.End {
+			tag := "nemesis"
+			if cluster, _, ok := strings.Cut(f.Node, "/"); ok {
+				tag += " " + cluster
+			}
+
 			notes = append(notes,
 				porcupine.Annotation{
-					Tag: "nemesis", Start: f.Begin, End: min(f.End, w.End), Description: f.String(),
+					Tag: tag, Start: f.Begin, End: min(f.End, w.End), Description: f.String(),
 					BackgroundColor: "#fdd",
 				})
 		}

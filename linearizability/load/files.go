@@ -217,6 +217,7 @@ func RunFiles(ctx context.Context, cfg FilesConfig) error {
 			subjects.workloads = append(subjects.workloads, w)
 		}
 	}
+
 	if len(subjects.workloads) == 0 {
 		return errors.New("no target writes in any workload")
 	}

@@ -105,6 +105,7 @@ func open(ctx context.Context, spec string, number int) (*Target, error) {
 	default:
 		err = errSyntax
 	}
+
 	if err != nil {
 		return nil, err
 	}

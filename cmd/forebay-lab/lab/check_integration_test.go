@@ -26,7 +26,7 @@ var (
 )
 
 // TestContents is make lincheck-contents. Each store is spared only what it cannot do itself, as
-// listed in docs/guide/consistency.md.
+// listed in docs/guide/guarantees.md.
 func TestContents(t *testing.T) {
 	testenv.NeedFUSE(t)
 	t.Setenv("AWS_ACCESS_KEY_ID", s3server.AccessKey)

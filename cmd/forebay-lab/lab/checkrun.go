@@ -85,7 +85,8 @@ func checkRunCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.run(cmd) },
 	}
 
-	cfg, flags := &c.cfg, cmd.Flags()
+	cfg := &c.cfg
+	flags := cmd.Flags()
 	binaryFlag(cmd, &cfg.Binary)
 	c.flags(cmd)
 	flags.StringVar(&c.out, "out", "check-results",
