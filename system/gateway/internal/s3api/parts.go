@@ -27,9 +27,23 @@ const (
 	// maxPartRuns limits the runs of equally sized parts that an object's metadata records. If
 	// there are more, a GET by part number treats the object as one part.
 	maxPartRuns = 500
+	// maxCachedParts is the most parts that an object of 64 MiB can have. A worker can cache such an
+	// object by copying its cached parts, but must fetch a larger one; see client.Writer.WriteSource.
+	maxCachedParts = 13
 )
 
 func partName(number int) string { return fmt.Sprintf("%05d", number) }
+
+// partWriteType returns the write type of the part with the given number.
+func (r *request) partWriteType(number int32) dfs.WriteType {
+	switch {
+	case r.WriteType == dfs.WriteMustCache:
+		return dfs.WriteMustCache
+	case r.WriteType == dfs.WriteThrough || number > maxCachedParts:
+		return dfs.WriteThrough
+	}
+	return dfs.WriteCacheThrough
+}
 
 // writePart writes a part of u, and returns its ETag and its checksum.
 func (r *request) writePart(u upload, number int32, body io.Reader, want checksum) (*digest, error) {
@@ -46,9 +60,7 @@ func (r *request) writePart(u upload, number int32, body io.Reader, want checksu
 	put := object.Put{Path: u.Dir.Join(partName(int(number))), Body: d, Xattrs: func() map[string][]byte {
 		return xattrsOf(d.etag(), metadata{Checksum: d.checksum()})
 	}}
-	if r.WriteType != dfs.WriteMustCache {
-		put.Options = []client.CreateOption{client.WithWriteType(dfs.WriteThrough)}
-	}
+	put.Options = []client.CreateOption{client.WithWriteType(r.partWriteType(number))}
 
 	// A part is encrypted like its object. It does not get the class, which may forbid reading it.
 	if storage := u.Properties.Storage; storage.Encryption != "" {
