@@ -27,8 +27,8 @@ const (
 	// maxPartRuns limits the runs of equally sized parts that an object's metadata records. If
 	// there are more, a GET by part number treats the object as one part.
 	maxPartRuns = 500
-	// maxCachedParts is the most parts that an object of 64 MiB can have. A worker can cache such an
-	// object by copying its cached parts, but must fetch a larger one; see client.Writer.WriteSource.
+	// maxCachedParts is the most parts that an object of 64 MiB can have. A worker can cache such
+	// an object by copying its cached parts, but must fetch a larger one.
 	maxCachedParts = 13
 )
 

@@ -11,7 +11,6 @@ import (
 
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/ufs"
 )
 
 // Mount is an under-store mount. It is immutable. Its JSON encoding is stored in the journal, so
@@ -31,16 +30,6 @@ type Mount struct {
 	// Unverified is set from a restore or recovery until all that the namespace knew about the
 	// store has been compared with it.
 	Unverified bool `json:",omitempty"`
-}
-
-// ObjectStore returns the scheme of the mount's URI if its store keeps dfs.Properties, and
-// otherwise "".
-func (m *Mount) ObjectStore() string {
-	switch scheme, _, _ := ufs.SplitURI(m.URI); scheme {
-	case "s3", "gs", "az", "swift":
-		return scheme
-	}
-	return ""
 }
 
 // unverifiedInterval replaces the sync interval "never" in an unverified mount. Its length hardly
