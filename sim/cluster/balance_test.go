@@ -209,7 +209,8 @@ func TestBalanceConcurrentChange(t *testing.T) {
 			b := newUnbalancedCluster(t)
 			id := b.startBalance()
 			b.step("change", func(ctx context.Context) error { return test.change(ctx, b.client) })
-			if j := b.waitForJob(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != 1 {
+			if j := b.waitForJob(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done+j.Counts.Vanished != 1 ||
+				(j.Counts.Vanished == 1) != (what == "removed") {
 				t.Fatalf("job = %v, want it done", j)
 			}
 
