@@ -2,6 +2,6 @@ package dfs
 
 import "time"
 
-// CommitTicketLifetime is how long after issuing a ticket a worker accepts it for starting the
+// CommitPermitLifetime is how long after issuing a permit a worker accepts it for starting the
 // commit of a prepared write. See proto.CommitRequest.
-const CommitTicketLifetime = 2 * time.Second
+const CommitPermitLifetime = 2 * time.Second

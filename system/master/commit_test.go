@@ -62,7 +62,7 @@ func (c workerConn) Invoke(ctx context.Context, _ string, request, reply any, _ 
 // onCommit makes f handle the first request that can commit a write.
 func (r *rig) onCommit(f func(deliver commitCall) (*proto.CommitResponse, error)) {
 	r.commitFault.Store(new(commitFault(func(q *proto.CommitRequest, deliver commitCall) (*proto.CommitResponse, error) {
-		if q.Ticket == 0 {
+		if q.Permit == 0 {
 			return deliver()
 		}
 		r.commitFault.Store(nil)
@@ -110,6 +110,7 @@ func (r *rig) prepare(inode uint64, version uint32, mount uint64, path, content 
 			Length: int64(len(content)),
 		})
 	}
+
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -229,7 +230,7 @@ func (r *rig) removeEventually(p string) {
 }
 
 // TestDelayedCommitIsHarmless delivers a commit just after the leader has released the path. The
-// store's condition holds again by then, so only the expiry of the ticket can stop it.
+// store's condition holds again by then, so only the expiry of the permit can stop it.
 func TestDelayedCommitIsHarmless(t *testing.T) {
 	for _, newLeader := range []bool{false, true} {
 		withFile(t, func(r *rig) {
@@ -320,6 +321,7 @@ func TestCompleteIsVerified(t *testing.T) {
 		longer, borrowed := r.opCommit(s, "data", ""), r.opCommit(s, "data", "")
 		longer.GetCompleteFile().Length = 400
 		borrowed.GetCompleteFile().Prepared = r.opCommit(other, "gold", "").GetCompleteFile().Prepared
+
 		for what, op := range map[string]*proto.Operation{
 			"another write type": opComplete(s, dfs.WriteMustCache, 4, ""), "another length": longer,
 			"another file's data": borrowed,

@@ -1361,16 +1361,16 @@ func (x *WriteResponse) GetPrepared() uint64 {
 }
 
 // CommitRequest is one step in committing a prepared write. It has an effect only with a valid
-// ticket. A ticket comes from the previous response, can be used once, and expires after
-// dfs.CommitTicketLifetime. The leader therefore knows when a delayed request has become harmless.
+// permit. A permit comes from the previous response, can be used once, and expires after
+// dfs.CommitPermitLifetime. The leader therefore knows when a delayed request has become harmless.
 //
 // The call fails with NOT_FOUND if the worker has no such write.
 type CommitRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Prepared  uint64                 `protobuf:"fixed64,1,opt,name=prepared,proto3" json:"prepared,omitempty"`
 	File      *FileRef               `protobuf:"bytes,2,opt,name=file,proto3" json:"file,omitempty"` // inode, version, mount_id and length must be those of the write
-	Ticket    uint64                 `protobuf:"fixed64,3,opt,name=ticket,proto3" json:"ticket,omitempty"`
-	Discard   bool                   `protobuf:"varint,4,opt,name=discard,proto3" json:"discard,omitempty"`                      // discard the write instead, unless it is committed; needs no ticket
+	Permit    uint64                 `protobuf:"fixed64,3,opt,name=permit,proto3" json:"permit,omitempty"`
+	Discard   bool                   `protobuf:"varint,4,opt,name=discard,proto3" json:"discard,omitempty"`                      // discard the write instead, unless it is committed; needs no permit
 	TimeoutNs int64                  `protobuf:"varint,5,opt,name=timeout_ns,json=timeoutNs,proto3" json:"timeout_ns,omitempty"` // the worker sends no request to the under store after this long
 	// The attributes of a new file in a store that keeps them.
 	Mode  uint32 `protobuf:"varint,6,opt,name=mode,proto3" json:"mode,omitempty"`
@@ -1427,9 +1427,9 @@ func (x *CommitRequest) GetFile() *FileRef {
 	return nil
 }
 
-func (x *CommitRequest) GetTicket() uint64 {
+func (x *CommitRequest) GetPermit() uint64 {
 	if x != nil {
-		return x.Ticket
+		return x.Permit
 	}
 	return 0
 }
@@ -1486,7 +1486,7 @@ func (x *CommitRequest) GetIfFingerprint() string {
 type CommitResponse struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Committed      *StoredObject          `protobuf:"bytes,1,opt,name=committed,proto3" json:"committed,omitempty"`                                  // if set, the other fields are not
-	Ticket         uint64                 `protobuf:"fixed64,2,opt,name=ticket,proto3" json:"ticket,omitempty"`                                      // for the next request
+	Permit         uint64                 `protobuf:"fixed64,2,opt,name=permit,proto3" json:"permit,omitempty"`                                      // for the next request
 	Fingerprint    string                 `protobuf:"bytes,3,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`                              // what the object will have; empty if the store cannot say
 	Error          *Error                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`                                          // why this request's attempt has failed; absent if it made none
 	MaybeCommitted bool                   `protobuf:"varint,5,opt,name=maybe_committed,json=maybeCommitted,proto3" json:"maybe_committed,omitempty"` // an attempt has ended without a reply from the store
@@ -1531,9 +1531,9 @@ func (x *CommitResponse) GetCommitted() *StoredObject {
 	return nil
 }
 
-func (x *CommitResponse) GetTicket() uint64 {
+func (x *CommitResponse) GetPermit() uint64 {
 	if x != nil {
-		return x.Ticket
+		return x.Permit
 	}
 	return 0
 }
@@ -2958,7 +2958,7 @@ const file_data_proto_rawDesc = "" +
 	"\rCommitRequest\x12\x1a\n" +
 	"\bprepared\x18\x01 \x01(\x06R\bprepared\x12'\n" +
 	"\x04file\x18\x02 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
-	"\x06ticket\x18\x03 \x01(\x06R\x06ticket\x12\x18\n" +
+	"\x06permit\x18\x03 \x01(\x06R\x06permit\x12\x18\n" +
 	"\adiscard\x18\x04 \x01(\bR\adiscard\x12\x1d\n" +
 	"\n" +
 	"timeout_ns\x18\x05 \x01(\x03R\ttimeoutNs\x12\x12\n" +
@@ -2970,7 +2970,7 @@ const file_data_proto_rawDesc = "" +
 	" \x01(\tR\rifFingerprint\"\xd4\x01\n" +
 	"\x0eCommitResponse\x126\n" +
 	"\tcommitted\x18\x01 \x01(\v2\x18.forebay.v1.StoredObjectR\tcommitted\x12\x16\n" +
-	"\x06ticket\x18\x02 \x01(\x06R\x06ticket\x12 \n" +
+	"\x06permit\x18\x02 \x01(\x06R\x06permit\x12 \n" +
 	"\vfingerprint\x18\x03 \x01(\tR\vfingerprint\x12'\n" +
 	"\x05error\x18\x04 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12'\n" +
 	"\x0fmaybe_committed\x18\x05 \x01(\bR\x0emaybeCommitted\"p\n" +

@@ -1215,9 +1215,9 @@ func (m *CommitRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x20
 	}
-	if m.Ticket != 0 {
+	if m.Permit != 0 {
 		i -= 8
-		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Ticket))
+		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Permit))
 		i--
 		dAtA[i] = 0x19
 	}
@@ -1297,9 +1297,9 @@ func (m *CommitResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x1a
 	}
-	if m.Ticket != 0 {
+	if m.Permit != 0 {
 		i -= 8
-		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Ticket))
+		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Permit))
 		i--
 		dAtA[i] = 0x11
 	}
@@ -2955,7 +2955,7 @@ func (m *CommitRequest) SizeVT() (n int) {
 		l = m.File.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
-	if m.Ticket != 0 {
+	if m.Permit != 0 {
 		n += 9
 	}
 	if m.Discard {
@@ -2996,7 +2996,7 @@ func (m *CommitResponse) SizeVT() (n int) {
 		l = m.Committed.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
-	if m.Ticket != 0 {
+	if m.Permit != 0 {
 		n += 9
 	}
 	l = len(m.Fingerprint)
@@ -6136,13 +6136,13 @@ func (m *CommitRequest) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 3:
 			if wireType != 1 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Ticket", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Permit", wireType)
 			}
-			m.Ticket = 0
+			m.Permit = 0
 			if (iNdEx + 8) > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.Ticket = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
+			m.Permit = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
 			iNdEx += 8
 		case 4:
 			if wireType != 0 {
@@ -6416,13 +6416,13 @@ func (m *CommitResponse) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 2:
 			if wireType != 1 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Ticket", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Permit", wireType)
 			}
-			m.Ticket = 0
+			m.Permit = 0
 			if (iNdEx + 8) > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.Ticket = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
+			m.Permit = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
 			iNdEx += 8
 		case 3:
 			if wireType != 2 {

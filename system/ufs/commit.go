@@ -73,6 +73,7 @@ func OutcomeUnknown(err error) error {
 
 	e := &dfs.Error{Kind: dfs.KindOf(err), Op: "commit", Detail: err.Error()}
 	errors.As(err, &e)
+
 	unknown := &dfs.Error{
 		Kind: e.Kind, Op: e.Op, Path: e.Path, Detail: e.Detail, Err: errors.Join(err, ErrOutcomeUnknown),
 	}

@@ -28,7 +28,7 @@ type UnderStore struct {
 	Conditions string `yaml:"conditions,omitempty"`
 	// LateFingerprints and FixedPaths are described at store.Model.
 	LateFingerprints bool `yaml:"lateFingerprints,omitempty"`
-	FixedPaths bool `yaml:"fixedPaths,omitempty"`
+	FixedPaths       bool `yaml:"fixedPaths,omitempty"`
 }
 
 var storeConditions = map[string]store.Conditions{
@@ -47,8 +47,8 @@ func (u *UnderStore) swarm(seed uint64) {
 // Unlimited reports whether u sets no limits or errors beyond those of its preset.
 func (u UnderStore) Unlimited() bool {
 	return u == UnderStore{
-Model: u.Model, Conditions: u.Conditions, LateFingerprints: u.LateFingerprints, FixedPaths: u.FixedPaths,
-}
+		Model: u.Model, Conditions: u.Conditions, LateFingerprints: u.LateFingerprints, FixedPaths: u.FixedPaths,
+	}
 }
 
 const (

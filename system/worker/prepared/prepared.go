@@ -71,19 +71,19 @@ type entry struct {
 	busy           *host.Mutex
 	ended          host.Event // set when Writer is gone
 	asked          bool       // the leader has asked since the write was last checked for expiry
-	ticket         ticket
+	permit         permit
 	maybeCommitted bool
 	committed      *proto.StoredObject
 }
 
-// ticket permits one attempt to commit, until its context ends.
-type ticket struct {
+// permit allows one attempt to commit, until its context ends.
+type permit struct {
 	number uint64
 	ctx    context.Context
 	cancel context.CancelFunc
 }
 
-func (k ticket) revoke() {
+func (k permit) revoke() {
 	if k.cancel != nil {
 		k.cancel()
 	}
@@ -193,7 +193,7 @@ func (t *Table) end(e *entry) {
 
 	e.Writer.Abort()
 	e.Writer = nil
-	e.ticket.revoke()
+	e.permit.revoke()
 	t.claim(e)
 
 	t.mu.Lock()
@@ -234,7 +234,7 @@ func (t *Table) Commit(ctx context.Context, q *proto.CommitRequest) (*proto.Comm
 	var err error
 	if q.Discard {
 		t.end(e)
-	} else if t.accepts(e.ticket, q.Ticket) {
+	} else if t.accepts(e.permit, q.Permit) {
 		err = t.attempt(e, q)
 	}
 
@@ -244,18 +244,18 @@ func (t *Table) Commit(ctx context.Context, q *proto.CommitRequest) (*proto.Comm
 		return nil, lost()
 	}
 
-	e.ticket.revoke()
-	e.ticket.number = t.h.Rand().Uint64() | 1
-	e.ticket.ctx, e.ticket.cancel = t.h.WithTimeout(t.ctx, dfs.CommitTicketLifetime)
+	e.permit.revoke()
+	e.permit.number = t.h.Rand().Uint64() | 1
+	e.permit.ctx, e.permit.cancel = t.h.WithTimeout(t.ctx, dfs.CommitPermitLifetime)
 	return &proto.CommitResponse{
-		Ticket: e.ticket.number, Fingerprint: e.fingerprint, Error: rpc.ErrorToProto(err),
+		Permit: e.permit.number, Fingerprint: e.fingerprint, Error: rpc.ErrorToProto(err),
 		MaybeCommitted: e.maybeCommitted,
 	}, nil
 }
 
 // accepts reports whether k has the given number and is still valid. It also reads the clock,
 // because the timers of a process that was suspended fire a moment after it resumes.
-func (t *Table) accepts(k ticket, number uint64) bool {
+func (t *Table) accepts(k permit, number uint64) bool {
 	if number == 0 || number != k.number || k.ctx.Err() != nil {
 		return false
 	}

@@ -141,7 +141,7 @@ func (c Client) Commit(f *proto.FileRef, prepared uint64) string {
 		} else if response.Committed != nil {
 			return response.Committed.Fingerprint
 		}
-		q.Ticket = response.Ticket
+		q.Permit = response.Permit
 	}
 }
 

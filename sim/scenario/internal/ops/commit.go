@@ -73,7 +73,9 @@ func isStored(u *user.User, p dfs.Path, f *oracle.File) bool {
 // that the store has, and not those of the loser.
 func externalOverwrite(ctx context.Context, u *user.User) error {
 	p := u.Scratch().Join("f")
-	old, ours, theirs := u.NewFile(p, 100), u.NewFile(p, 100), u.NewFile(p, 100)
+	old := u.NewFile(p, 100)
+	ours := u.NewFile(p, 100)
+	theirs := u.NewFile(p, 100)
 	old.WriteType = dfs.WriteCacheThrough
 	if err := u.Put(ctx, p, old); err != nil {
 		return err
@@ -99,15 +101,16 @@ func externalOverwrite(ctx context.Context, u *user.User) error {
 	}
 
 	over := false
-	intrude := func() {
+	otherProgram := func() {
 		if !over {
 			over = u.Run.Cluster.Store.Put(state.StorePath(p), theirs.ID(), theirs.Size) == nil
 		}
 	}
+
 	if early {
-		intrude()
+		otherProgram()
 	} else {
-		u.Run.World.Sched.After(time.Duration(u.Rand.Int64N(int64(time.Millisecond)<<u.Rand.IntN(8))), intrude)
+		u.Run.World.Sched.After(time.Duration(u.Rand.Int64N(int64(time.Millisecond)<<u.Rand.IntN(8))), otherProgram)
 	}
 
 	_, err = w.Write(ours.Bytes())

@@ -1,15 +1,15 @@
 // Package commit is the leader's side of the protocol by which file contents reach an under store.
 //
 //  1. A worker prepares a version, invisibly, and holds it.
-//  2. The leader locks the file's path, and gets a ticket from the worker (Begin).
+//  2. The leader locks the file's path, and gets a permit from the worker (Begin).
 //  3. It checks permission, quota and version, and logs an intent.
-//  4. It sends the ticket back. The worker commits on the final key, on the condition of the object
+//  4. It sends the permit back. The worker commits on the final key, on the condition of the object
 //     that the version replaces, and returns the store's reply (Commit.Run).
 //  5. The leader logs the new version with the fingerprint from that reply, and unlocks.
 //
-// A ticket expires, and so does the attempt that it starts. If the worker does not respond, the
+// A permit expires, and so does the attempt that it starts. If the worker does not respond, the
 // leader keeps the lock until both have, so a delayed worker cannot undo a later change. For the
-// same reason the leader uses only tickets that are older than a proof of its leadership, and a new
+// same reason the leader uses only permits that are older than a proof of its leadership, and a new
 // leader locks the paths of all intents before it serves requests.
 package commit
 
@@ -49,7 +49,7 @@ const (
 	// fenceMargin allows for clocks that run at different rates, and for a request in transit.
 	fenceMargin = time.Second
 	retryDelay  = 100 * time.Millisecond
-	// maxCalls bounds Commit.Run if the worker's tickets keep expiring before they return.
+	// maxCalls bounds Commit.Run if the worker's permits keep expiring before they return.
 	maxCalls = 16
 )
 
@@ -82,7 +82,7 @@ type Write struct {
 	File     dfs.FileVersion
 	Length   int64 // bytes
 	At       understore.Location
-	// Resumed is set if an intent shows that a ticket may have been sent before.
+	// Resumed is set if an intent shows that a permit may have been sent before.
 	Resumed bool
 	// Contended is set if the writer must learn whether it has won against other writers. An object
 	// with the same content then proves nothing: two of them may have raised one counter.
@@ -99,10 +99,10 @@ type Commit struct {
 	// MayBeStored is set if Run has failed although the store may have the write now.
 	MayBeStored bool
 
-	ticket    uint64
-	confirmed bool // leadership was confirmed after the ticket arrived
+	permit    uint64
+	confirmed bool // leadership was confirmed after the permit arrived
 	committed bool
-	// fence is set while a ticket may be on its way to the worker, or in use. It ends when that can
+	// fence is set while a permit may be on its way to the worker, or in use. It ends when that can
 	// no longer be so.
 	fence       context.Context
 	cancelFence context.CancelFunc
@@ -127,7 +127,9 @@ func (c *Committer) Begin(ctx context.Context, w Write) (*Commit, error) {
 		return nil, k.errLost(err)
 	}
 
-	k.ticket, k.confirmed, k.Fingerprint = response.Ticket, true, response.Fingerprint
+	k.permit = response.Permit
+	k.confirmed = true
+	k.Fingerprint = response.Fingerprint
 	return k, nil
 }
 
@@ -153,7 +155,7 @@ func (k *Commit) timeout() time.Duration {
 }
 
 func (k *Commit) raiseFence(attempt time.Duration) {
-	k.fence, k.cancelFence = k.c.Host.WithTimeout(k.c.Ctx, dfs.CommitTicketLifetime+attempt+fenceMargin)
+	k.fence, k.cancelFence = k.c.Host.WithTimeout(k.c.Ctx, dfs.CommitPermitLifetime+attempt+fenceMargin)
 }
 
 func (k *Commit) lowerFence() {
@@ -180,10 +182,12 @@ func (k *Commit) Run(ctx context.Context, a ufs.Attributes, condition ufs.Condit
 	timeouts := 0
 	for range maxCalls {
 		q := k.request()
-		q.Mode, q.Owner, q.Group = a.Mode, a.Owner, a.Group
+		q.Mode = a.Mode
+		q.Owner = a.Owner
+		q.Group = a.Group
 		q.IfAbsent, q.IfFingerprint = condition.Absent, condition.Fingerprint
 		q.TimeoutNs = int64(k.timeout() << timeouts)
-		if err := k.useTicket(ctx, q); err != nil {
+		if err := k.usePermit(ctx, q); err != nil {
 			return ufs.Entry{}, err
 		}
 
@@ -199,7 +203,7 @@ func (k *Commit) Run(ctx context.Context, a ufs.Attributes, condition ufs.Condit
 			return k.succeed(ufs.Entry{Fingerprint: s.Fingerprint, Mode: s.Mode, Owner: s.Owner, Group: s.Group})
 		}
 
-		k.ticket, k.confirmed = response.Ticket, false
+		k.permit, k.confirmed = response.Permit, false
 		k.Fingerprint, k.MayBeStored = response.Fingerprint, response.MaybeCommitted
 		err = rpc.ErrorFromProto(response.Error)
 		if dfs.IsKind(err, dfs.DeadlineExceeded) {
@@ -220,9 +224,9 @@ func (k *Commit) Run(ctx context.Context, a ufs.Attributes, condition ufs.Condit
 	return k.settle(ctx, condition, dfs.Errorf(dfs.Unavailable, op, k.w.At.Rel, "the worker responds too slowly"))
 }
 
-// useTicket moves the ticket, if there is one, into q.
-func (k *Commit) useTicket(ctx context.Context, q *proto.CommitRequest) error {
-	if k.ticket == 0 {
+// usePermit moves the permit, if there is one, into q.
+func (k *Commit) usePermit(ctx context.Context, q *proto.CommitRequest) error {
+	if k.permit == 0 {
 		return nil
 	}
 	if !k.confirmed {
@@ -231,7 +235,7 @@ func (k *Commit) useTicket(ctx context.Context, q *proto.CommitRequest) error {
 		}
 	}
 
-	q.Ticket, k.ticket = k.ticket, 0
+	q.Permit, k.permit = k.permit, 0
 	k.raiseFence(time.Duration(q.TimeoutNs))
 	return nil
 }
@@ -293,7 +297,7 @@ func (k *Commit) Close() {
 }
 
 // call sends q to the worker. While there is a fence, it repeats q until the worker responds or the
-// fence ends. A response shows that no earlier ticket is valid or in use.
+// fence ends. A response shows that no earlier permit is valid or in use.
 func (k *Commit) call(ctx context.Context, q *proto.CommitRequest) (*proto.CommitResponse, error) {
 	worker := dfs.WorkerID(k.w.Prepared.GetWorker())
 	if k.fence == nil {

@@ -85,8 +85,11 @@ func (e *Evaluator) planAtomic(r *Request, id dfs.InodeID, open openWrite, lengt
 // successor returns the inode that replaces old when the atomic write pending completes.
 func successor(r *Request, old, pending *inodestore.Inode) *inodestore.Inode {
 	n := *old
-	n.ID, n.BlockSize, n.DiscoveredHour = pending.ID, pending.BlockSize, 0
+	n.ID = pending.ID
+	n.BlockSize = pending.BlockSize
+	n.DiscoveredHour = 0
 	n.Unpublished = old.Unpublished && old.Version > 0
+
 	// A file that has had only one version is taken to have no older object in the under store.
 	n.LastVersion = max(pending.LastVersion, 2)
 	if !r.super() {

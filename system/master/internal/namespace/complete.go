@@ -61,7 +61,8 @@ func (e *Evaluator) Complete(
 			return err
 		}
 
-		before, n := cmp.Or(c.Replaced, c.File), *c.File
+		before := cmp.Or(c.Replaced, c.File)
+		n := *c.File
 		n.Version = op.Version
 		n.Length = op.Length
 		n.ModTime = e.now()
@@ -80,8 +81,11 @@ func (e *Evaluator) Complete(
 		n.Xattr = withContentXattrs(n.Xattr, op.Xattrs)
 		n.Persist = persistAfter(c.open.writeType)
 		completeProperties(e.m.Mounts(), c, op, &n)
+
 		if n.Persist == dfs.Persisted {
-			n.Fingerprint, n.Unpublished, n.Replaces = r.Stored.Fingerprint, false, ""
+			n.Fingerprint = r.Stored.Fingerprint
+			n.Unpublished = false
+			n.Replaces = ""
 			recordOverwritten(before, &n, r.Stored)
 		} else if before.Persist == dfs.Persisted && before.Fingerprint != "" {
 			n.Replaces = replacement(e.m.Mounts(), cmp.Or(c.open.atomic.GetPath(), op.Path), before.Fingerprint)

@@ -239,7 +239,8 @@ func placeInode(r *Request, n, parent *inodestore.Inode) {
 // is NotPersisted until the write completes.
 func (t *txn) newFile(r *Request, parent *inodestore.Inode, name string, op *proto.CreateFile) *inodestore.Inode {
 	n := newInode(dfs.InodeID(t.newID()), 1, op)
-	n.Name, n.ModTime = name, t.e.now()
+	n.Name = name
+	n.ModTime = t.e.now()
 	placeInode(r, n, parent)
 
 	if !op.Empty {

@@ -115,8 +115,11 @@ func decodeOpenWrite(b []byte) (openWrite, error) {
 	w.parent = dfs.InodeID(d.uvarint())
 	if w.parent != 0 {
 		w.name = string(d.b)
-	} else if w.atomic = new(proto.CreateFile); d.err == nil {
-		d.err = w.atomic.UnmarshalVT(d.b)
+	} else {
+		w.atomic = new(proto.CreateFile)
+		if d.err == nil {
+			d.err = w.atomic.UnmarshalVT(d.b)
+		}
 	}
 
 	if d.err != nil {

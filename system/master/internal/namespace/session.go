@@ -278,6 +278,7 @@ func (m *StateMachine) OpenWriteOf(
 	} else if n != nil {
 		p, err = pathOf(r, r.Record, n)
 	}
+
 	if (n == nil && err == nil) || dfs.IsKind(err, dfs.NotFound) {
 		err = dfs.Errorf(dfs.Stale, "write", "", "the file was removed or replaced while it was being written")
 	}

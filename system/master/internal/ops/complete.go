@@ -75,6 +75,7 @@ func makeParentsOfWrite(ctx context.Context, c *call, r namespace.Request, op *p
 	if err != nil {
 		return nil
 	}
+
 	if mount, _ := c.State.Mounts().Resolve(p); mount == nil || !mount.POSIX {
 		return nil
 	}
@@ -207,6 +208,7 @@ func commitVersion(
 		} else if err == nil {
 			err = checkReplace(r, plan.File, at, there)
 		}
+
 		if err != nil {
 			return ufs.Entry{}, err
 		}

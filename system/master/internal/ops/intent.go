@@ -95,6 +95,7 @@ func (x *Executor) resume(r namespace.Request, logged []byte) bool {
 
 	atOnce, cancel := x.Host.WithCancel(x.Ctx)
 	cancel()
+
 	var lock *namespace.PathLock
 	var err error
 	if op.GetCompleteFile() != nil {
@@ -102,6 +103,7 @@ func (x *Executor) resume(r namespace.Request, logged []byte) bool {
 	} else {
 		lock, err = x.Evaluator.LockPaths(atOnce, p.Paths...)
 	}
+
 	if err != nil {
 		return false
 	}

@@ -120,7 +120,8 @@ func (p *Persister) Recover(ctx context.Context) error {
 
 // publishLocked is publish under the path lock. resumed is set if an intent exists.
 func (p *Persister) publishLocked(lock *namespace.PathLock, res *proto.PersistResult, resumed bool) error {
-	path, id := lock.Paths()[0], dfs.InodeID(res.Inode)
+	path := lock.Paths()[0]
+	id := dfs.InodeID(res.Inode)
 	ctx, cancel := p.Host.WithTimeout(p.Ctx, understore.OperationTimeout+ufs.RenameTime(res.Length))
 	defer cancel()
 	defer func() {
