@@ -122,8 +122,8 @@ func (s *blockSink) abort() {
 }
 
 // throughSink implements THROUGH and CACHE_THROUGH. The main upload sends the whole file to one
-// worker, which prepares it for the under store. With CACHE_THROUGH, side uploads also send each block
-// to the worker that should cache it, on a best-effort basis.
+// worker, which prepares it for the under store. With CACHE_THROUGH, side uploads also send each
+// block to the worker that should cache it, on a best-effort basis.
 //
 // The main upload can fail over only within the first MaxReplayBytesPerUpload bytes of the file.
 type throughSink struct {

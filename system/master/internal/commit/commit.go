@@ -262,7 +262,7 @@ func (k *Commit) settle(ctx context.Context, condition ufs.Condition, cause erro
 
 	k.MayBeStored = !unchanged && !understore.IsAbsent(err) && (err != nil || k.Fingerprint == "")
 	// Another program may have undone the write already. Writing it again would then show it twice,
-	// which matters only on a mount that promises to follow every outside change.
+	// which matters only on a mount that is to follow every outside change.
 	if unchanged && !storeIsSilent && at.Mount.Interval() != 0 {
 		return ufs.Entry{}, k.errLost(cause)
 	}

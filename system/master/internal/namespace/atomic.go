@@ -10,7 +10,7 @@ import (
 )
 
 // Atomic writes. The writer of a whole object expects what a bucket gives: its unfinished write is
-// invisible and blocks nobody, and the last write to complete wins. Blocks are named by inode and
+// invisible and blocks no one, and the last write to complete wins. Blocks are named by inode and
 // version, and a file has only one open version, so such a write gets an inode ID of its own. Until
 // it completes, it exists only as a record in TableOpenWrite, which holds its CreateFile operation.
 // Complete evaluates that operation again, and the new inode takes the place and the attributes of

@@ -263,7 +263,8 @@ func openWriteOf(record recordReader, id dfs.InodeID) (open openWrite, found boo
 	return open, err == nil, err
 }
 
-// inode returns the inode of the write w of the file id. For an atomic write, it is not in the tree.
+// inode returns the inode of the write w of the file id. For an atomic write, it is not in the
+// tree.
 func (w openWrite) inode(t tree, id dfs.InodeID) (*inodestore.Inode, error) {
 	if w.atomic != nil {
 		return w.pendingInode(id), nil

@@ -94,7 +94,8 @@ func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
 	through := writesThrough(op)
 
 	// An atomic write-through to an object store finds out what it replaces when it commits. Any
-	// other write must know that now, or a sync would take the store's object for a competing write.
+	// other write must know that now, or a sync would take the store's object for a competing
+	// write.
 	looksFirst := syncs && (mount.POSIX || !through || !op.Atomic || !op.Overwrite)
 	conditional := through && op.IfInode != 0 && !mount.POSIX
 	plan.refresh = n != nil && looksFirst && !conditional && op.Overwrite && n.Persist == dfs.Persisted

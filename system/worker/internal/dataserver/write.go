@@ -220,7 +220,8 @@ func (u *upload) persisted() bool {
 }
 
 // finish commits the cached data and prepares the data for the under store. The cache may mark the
-// data as persisted already, because nobody reads this version before the leader has committed it.
+// data as persisted already, because no client reads this version before the leader has committed
+// it.
 func (u *upload) finish(ctx context.Context) (*proto.WriteResponse, error) {
 	response := &proto.WriteResponse{Length: u.received}
 	var err error
