@@ -1837,6 +1837,7 @@ type RouteWrite struct {
 	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	WriteType     WriteType              `protobuf:"varint,3,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType" json:"write_type,omitempty"`
 	Block         uint32                 `protobuf:"varint,4,opt,name=block,proto3" json:"block,omitempty"`
+	Edit          bool                   `protobuf:"varint,5,opt,name=edit,proto3" json:"edit,omitempty"` // the write is conditional, and keeps the properties of the file's object
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1897,6 +1898,13 @@ func (x *RouteWrite) GetBlock() uint32 {
 		return x.Block
 	}
 	return 0
+}
+
+func (x *RouteWrite) GetEdit() bool {
+	if x != nil {
+		return x.Edit
+	}
+	return false
 }
 
 // RenewTokens returns new block tokens, either for reads or for one write. A valid token is renewed
@@ -5227,14 +5235,15 @@ const file_metadata_proto_rawDesc = "" +
 	"\tRouteRead\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\rR\x05first\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\rR\x05count\"\x88\x01\n" +
+	"\x05count\x18\x03 \x01(\rR\x05count\"\x9c\x01\n" +
 	"\n" +
 	"RouteWrite\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x124\n" +
 	"\n" +
 	"write_type\x18\x03 \x01(\x0e2\x15.forebay.v1.WriteTypeR\twriteType\x12\x14\n" +
-	"\x05block\x18\x04 \x01(\rR\x05block\"g\n" +
+	"\x05block\x18\x04 \x01(\rR\x05block\x12\x12\n" +
+	"\x04edit\x18\x05 \x01(\bR\x04edit\"g\n" +
 	"\vRenewTokens\x12)\n" +
 	"\x05reads\x18\x01 \x03(\v2\x13.forebay.v1.FileRefR\x05reads\x12-\n" +
 	"\x05write\x18\x02 \x01(\v2\x17.forebay.v1.WriteHeaderR\x05write\"0\n" +

@@ -2067,6 +2067,16 @@ func (m *RouteWrite) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Edit {
+		i--
+		if m.Edit {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x28
+	}
 	if m.Block != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Block))
 		i--
@@ -5909,6 +5919,9 @@ func (m *RouteWrite) SizeVT() (n int) {
 	}
 	if m.Block != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Block))
+	}
+	if m.Edit {
+		n += 2
 	}
 	n += len(m.unknownFields)
 	return n
@@ -11425,6 +11438,26 @@ func (m *RouteWrite) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Edit", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Edit = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

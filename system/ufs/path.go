@@ -129,9 +129,9 @@ func CheckReplace(fromDir, toDir, toHasChildren bool, to string) error {
 	return nil
 }
 
-// RenameTime returns how long to allow for renaming an object of the given size in a store that
-// renames by copying.
-func RenameTime(sizeBytes int64) time.Duration {
+// CommitTime returns how long to allow a store for assembling the parts of an object of the given
+// size.
+func CommitTime(sizeBytes int64) time.Duration {
 	const bytesPerSecond = 16 << 20
 	return time.Duration(min(max(sizeBytes, 0)/bytesPerSecond, 24*3600)) * time.Second
 }

@@ -10,11 +10,11 @@ import (
 )
 
 // FuzzStorePath checks that a path accepted by CheckPath is canonical, cannot escape the root, and
-// has no temporary name unless it is staged.
+// has no temporary name.
 func FuzzStorePath(f *testing.F) {
 	for _, s := range []string{
 		"", "a", "a/b", "/a", "a/", "a//b", "..", "a/../b", "./a", "a\x00b", ".forebay-tmp-1",
-		"d/.forebay-tmp-staged-x", ".forebay-tmp-staged-x", ".forebay-tmp-staged-a/b", "\xff", "a/.../b",
+		"d/.forebay-tmp-x", ".forebay-tmp-x", ".forebay-tmp-a/b", "\xff", "a/.../b",
 	} {
 		f.Add(s)
 	}
@@ -75,7 +75,7 @@ func TestPathParts(t *testing.T) {
 	}
 }
 
-// TestMappableNames checks which names can be path components, and which paths are staged.
+// TestMappableNames checks which names can be path components.
 func TestMappableNames(t *testing.T) {
 	for name, shown := range map[string]bool{
 		"a": true, ".hidden": true, ".forebay": true, ".forebay-tmp-": false, ".forebay-tmp-upload-1": false,

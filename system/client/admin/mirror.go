@@ -22,7 +22,7 @@ const (
 
 // mirror is one pass that gives a copy of a tree everything that is attached to the paths of the
 // original: owners, modes, ACLs, extended attributes, times, pins, TTLs, replication, hard links
-// and quotas. It also removes what the original lacks, which a copy job does not.
+// and quotas. It also removes the attributes that the original lacks, which a copy job does not.
 type mirror struct {
 	h        host.Host
 	c        *client.Client

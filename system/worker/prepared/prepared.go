@@ -19,7 +19,8 @@ import (
 )
 
 // Limits on prepared writes. A small object waits in memory, so a write counts its length toward
-// maxHeldBytes, but no less than minCostBytes and no more than maxCostBytes.
+// maxHeldBytes, but no less than minCostBytes and no more than maxCostBytes, which is the default
+// size of a part. A mount with larger parts can hold as many times more.
 const (
 	maxHeldBytes = 512 << 20
 	minCostBytes = 128 << 10
@@ -150,7 +151,7 @@ func (t *Table) reserve(ctx context.Context, cost int64) error {
 		}
 
 		for _, e := range idle {
-			if t.claim(e) && e.busy.Lock(ctx) == nil {
+			if t.removeUnclaimed(e) && e.busy.Lock(ctx) == nil {
 				t.end(e)
 				e.busy.Unlock()
 			}
@@ -158,8 +159,8 @@ func (t *Table) reserve(ctx context.Context, cost int64) error {
 	}
 }
 
-// claim protects e from eviction, and reports whether it was unclaimed.
-func (t *Table) claim(e *entry) bool {
+// removeUnclaimed removes e from t.unclaimed, and reports whether it was there.
+func (t *Table) removeUnclaimed(e *entry) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	i := slices.Index(t.unclaimed, e)
@@ -194,7 +195,7 @@ func (t *Table) end(e *entry) {
 	e.Writer.Abort()
 	e.Writer = nil
 	e.permit.revoke()
-	t.claim(e)
+	t.removeUnclaimed(e)
 
 	t.mu.Lock()
 	delete(t.held, e.id)
@@ -224,7 +225,7 @@ func (t *Table) Commit(ctx context.Context, q *proto.CommitRequest) (*proto.Comm
 		return nil, lost()
 	}
 
-	t.claim(e)
+	t.removeUnclaimed(e)
 	if err := e.busy.Lock(ctx); err != nil {
 		return nil, dfs.Wrap(err, "commit", q.File.UfsPath)
 	}

@@ -1,6 +1,7 @@
 package blockio
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/forebay/forebay/system/client/internal/session"
@@ -294,6 +295,8 @@ func (s *throughSink) prepareAgain(loss error) error {
 	for index, workers := range s.w.blocks {
 		s.w.blocks[index] = slices.DeleteFunc(workers, func(id string) bool { return id == s.w.prepared.Worker })
 	}
+	maps.DeleteFunc(s.w.blocks, func(_ uint32, workers []string) bool { return len(workers) == 0 })
+
 	if err := s.main.restart(dfs.Errorf(dfs.Unavailable, "write", "", "%s", dfs.DetailOf(loss))); err != nil {
 		return err
 	}

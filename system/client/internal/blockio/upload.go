@@ -29,10 +29,10 @@ const (
 	// maxRefusals limits how often an upload starts again with a new block token.
 	maxRefusals = 3
 
-	// commitStallLimit is the number of stallDetector intervals that preparing an object
+	// prepareStallLimit is the number of stallDetector intervals that preparing an object
 	// may take, since it can be slow for large objects. That is two minutes with the default
 	// timeout.
-	commitStallLimit = 8
+	prepareStallLimit = 8
 )
 
 // chunk is an immutable piece of a file. It has either data, at most a page of it, or a source.
@@ -159,7 +159,7 @@ func (u *upload) response() (response *pb.WriteResponse, err error) {
 
 // storeStallLimit returns the number of stallDetector intervals for which the worker may be busy
 // with the under store. It allows one more for each 128 MiB of sources.
-func (u *upload) storeStallLimit() int64 { return commitStallLimit + u.copied>>27 }
+func (u *upload) storeStallLimit() int64 { return prepareStallLimit + u.copied>>27 }
 
 // close cancels the stream and frees the replay buffer. It is idempotent.
 func (u *upload) close() {

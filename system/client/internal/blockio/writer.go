@@ -293,7 +293,7 @@ func (w *Writer) complete() error {
 		}
 		if _, bounded := ctx.Deadline(); !bounded {
 			var cancel context.CancelFunc
-			ctx, cancel = w.c.core.Host.WithTimeout(ctx, w.c.core.Config.Timeout+ufs.RenameTime(w.length))
+			ctx, cancel = w.c.core.Host.WithTimeout(ctx, w.c.core.Config.Timeout+ufs.CommitTime(w.length))
 			defer cancel()
 		}
 	}

@@ -133,7 +133,8 @@ func (c *Committer) Begin(ctx context.Context, w Write) (*Commit, error) {
 	return k, nil
 }
 
-// Discard is Begin and Commit.Close, for a write that the leader refuses.
+// Discard tells the worker to drop a write that the leader refuses. If w.Resumed is set, it blocks
+// until no earlier permit can be used.
 func (c *Committer) Discard(w Write) { c.newCommit(w).Close() }
 
 func (c *Committer) newCommit(w Write) *Commit {
@@ -151,7 +152,7 @@ func (k *Commit) Resumed() bool { return k.w.Resumed }
 // timeout returns how long the first attempt may take.
 func (k *Commit) timeout() time.Duration {
 	buffered := min(max(k.w.Length, 0), maxBufferedBytes)
-	return firstTimeout + time.Duration(buffered/putBytesPerSecond)*time.Second + ufs.RenameTime(k.w.Length)
+	return firstTimeout + time.Duration(buffered/putBytesPerSecond)*time.Second + ufs.CommitTime(k.w.Length)
 }
 
 func (k *Commit) raiseFence(attempt time.Duration) {
@@ -250,7 +251,7 @@ func (k *Commit) succeed(e ufs.Entry) (ufs.Entry, error) {
 // settle asks the under store about an attempt whose result the worker cannot tell.
 func (k *Commit) settle(ctx context.Context, condition ufs.Condition, cause error) (ufs.Entry, error) {
 	at := k.w.At
-	storeIsSilent := k.MayBeStored // A request may still be on its way to the store.
+	requestMayArrive := k.MayBeStored
 	e, err := ufs.StatAs(ctx, at.Store, at.Rel, false)
 	unchanged := (condition.Absent && understore.IsAbsent(err)) ||
 		(!condition.Absent && err == nil && e.Fingerprint == condition.Fingerprint)
@@ -263,7 +264,7 @@ func (k *Commit) settle(ctx context.Context, condition ufs.Condition, cause erro
 	k.MayBeStored = !unchanged && !understore.IsAbsent(err) && (err != nil || k.Fingerprint == "")
 	// Another program may have undone the write already. Writing it again would then show it twice,
 	// which matters only on a mount that is to follow every outside change.
-	if unchanged && !storeIsSilent && at.Mount.Interval() != 0 {
+	if unchanged && !requestMayArrive && at.Mount.Interval() != 0 {
 		return ufs.Entry{}, k.errLost(cause)
 	}
 	return ufs.Entry{}, ErrOutcomeUnknown(at.Rel, cause)

@@ -196,7 +196,7 @@ func checkWritable(mounts *mounttable.Table, op string, p dfs.Path, w dfs.WriteT
 
 // checkName rejects names that are reserved for temporary objects in under stores.
 func checkName(op string, p dfs.Path, rel string) error {
-	if _, name := ufs.Split(rel); strings.HasPrefix(name, ufs.TempPrefix) {
+	if strings.Contains("/"+rel, "/"+ufs.TempPrefix) {
 		return dfs.Errorf(dfs.InvalidArgument, op, string(p), "names that begin with %q are reserved: choose another",
 			ufs.TempPrefix)
 	}

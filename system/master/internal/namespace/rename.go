@@ -343,10 +343,8 @@ func (e *Evaluator) checkReplace(source, target *inodestore.Inode, to dfs.Path) 
 // unpublishedAfterMove returns the Unpublished flag for an inode that is renamed to an unused path.
 // The flag means that the under store has no version of the file at the file's path. The rename of
 // an unpersisted file sets the flag, because the file's older versions are not moved in the store.
-// The exception is a file that is being written, because the writer's object may still be moved to
-// the new path.
 func unpublishedAfterMove(n *inodestore.Inode) bool {
-	return n.Unpublished || (!n.IsDir() && !n.Writing && n.Persist != dfs.Persisted)
+	return n.Unpublished || (!n.IsDir() && n.Persist != dfs.Persisted)
 }
 
 // Rename describes a directory rename that has begun in an object store and is not yet in the

@@ -135,7 +135,8 @@ func completeLocked(
 
 	at, err := c.Stores.Locate(ctx, p)
 	if err == nil && at.Store == nil {
-		err = dfs.Errorf(dfs.Conflict, "complete", string(p), "the under store was unmounted during the write")
+		err = dfs.Errorf(dfs.Conflict, "complete", string(p),
+			"the under store was unmounted during the write: mount it and write the file again")
 	}
 	if err != nil {
 		return nil, cmp.Or(refusal, err)
@@ -234,5 +235,5 @@ func checkReplace(r *namespace.Request, n *inodestore.Inode, at understore.Locat
 // timeoutOf returns the timeout for an operation that continues after its caller gives up. For a
 // CompleteFile, it includes the time that an object store may need to assemble the parts.
 func timeoutOf(op *proto.Operation) time.Duration {
-	return understore.OperationTimeout + ufs.RenameTime(op.GetCompleteFile().GetLength())
+	return understore.OperationTimeout + ufs.CommitTime(op.GetCompleteFile().GetLength())
 }

@@ -20,6 +20,7 @@
 // under store, and finally changes the namespace. This order gives the following guarantees:
 //
 //   - A file is marked persisted only with the fingerprint from the store's reply to its commit.
+//     If that reply is lost, the object must have the fingerprint that the worker has predicted.
 //   - A crash can leave the store ahead of the namespace, but never behind. The next leader
 //     finishes the mutation before it serves requests (intent.go).
 //   - Whatever a removal or rename takes away is gone from the store too, including older versions,

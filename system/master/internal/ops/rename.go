@@ -396,8 +396,7 @@ func removeReplaced(ctx context.Context, c *call, store ufs.Store, rel string) e
 }
 
 // mayBeInStore reports whether the under store may have something at n's path: its content, an
-// older version, a write that a worker has not reported yet, or a directory created for one of
-// these.
+// older version, or a directory created for one of these.
 func mayBeInStore(n *inodestore.Inode) bool {
 	return n.IsDir() || (!n.Unpublished && (n.Persist != dfs.NotPersisted || n.LastVersion > 1))
 }

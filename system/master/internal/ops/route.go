@@ -125,7 +125,9 @@ func routeWrite(v *view, op *proto.RouteWrite) (*proto.Result, error) {
 	switch dfs.WriteType(op.WriteType) {
 	case dfs.WriteThrough, dfs.WriteCacheThrough:
 		h.ToUfs = true
-		h.Properties = namespace.EditHeader(v.req, n, s.ObjectStore) // An atomic write has a new inode.
+		if op.Edit {
+			h.Properties = namespace.EditHeader(v.req, n, s.ObjectStore)
+		}
 	case dfs.WriteAsyncThrough:
 		route.Replicas = max(s.ReplicationDurable, 1)
 	}

@@ -122,7 +122,7 @@ func (p *Persister) Recover(ctx context.Context) error {
 func (p *Persister) publishLocked(lock *namespace.PathLock, res *proto.PersistResult, resumed bool) error {
 	path := lock.Paths()[0]
 	id := dfs.InodeID(res.Inode)
-	ctx, cancel := p.Host.WithTimeout(p.Ctx, understore.OperationTimeout+ufs.RenameTime(res.Length))
+	ctx, cancel := p.Host.WithTimeout(p.Ctx, understore.OperationTimeout+ufs.CommitTime(res.Length))
 	defer cancel()
 	defer func() {
 		if p.Ctx.Err() == nil { // Otherwise the next leader continues.
@@ -147,7 +147,7 @@ func (p *Persister) publishLocked(lock *namespace.PathLock, res *proto.PersistRe
 
 	if !bytes.Equal(res.Properties, n.Xattr[dfs.PropertiesXattr]) {
 		p.commits.Discard(write)
-		return dfs.Errorf(dfs.Conflict, "persist", string(path), "its tags have changed during the upload")
+		return dfs.Errorf(dfs.Conflict, "persist", string(path), "its properties have changed: it will be uploaded again")
 	}
 
 	k, err := p.commits.Begin(ctx, write)
@@ -233,7 +233,7 @@ func (p *Persister) install(
 
 	e, err := k.Run(ctx, namespace.PlainAttributes(n), condition)
 	if dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.Stale) {
-		return e, dfs.Errorf(dfs.Conflict, "persist", at.Rel, "another program has just changed it")
+		return e, dfs.Errorf(dfs.Conflict, "persist", at.Rel, "another program has just changed it: it will be retried")
 	} else if err != nil {
 		return e, err
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// A directory can gain entries while it is being emptied, because a write that began earlier
-// commits without a path lock. The removal lists it again up to removeAttempts times.
+// Another program can add entries to a directory while it is being emptied. The removal lists it
+// again up to removeAttempts times.
 const (
 	removeAttempts = 100
 	removePause    = 50 * time.Millisecond
@@ -141,7 +141,7 @@ func (t *TreeRemoval) counterpart(dir *inodestore.Inode, entry ufs.Entry) (child
 		child, err = r.Child(dir.ID, entry.Name)
 		return err
 	})
-	if child == nil || child.IsDir() != entry.Dir || (child.Unpublished && !child.Writing) {
+	if child == nil || child.IsDir() != entry.Dir || child.Unpublished {
 		return nil, err
 	}
 	return child, err

@@ -135,6 +135,7 @@ class Writer:
         while True:
             block = 0 if self._through else self._start // s.block_size
             request = pb.RouteWrite(inode=s.id, version=s.version, write_type=self._write_type, block=block)
+            request.edit = self._complete.conditional
             result = await self._masters.read(route_write=request)
             route, self._complete.path = result.route, result.status.path
             ids = {worker.address: worker.id for worker in route.blocks[0].workers}

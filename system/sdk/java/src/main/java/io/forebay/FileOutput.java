@@ -236,7 +236,7 @@ public final class FileOutput extends OutputStream {
   /** Returns an upload to the best worker that has not been tried, or null. */
   private Upload nextUpload(Set<String> tried) throws IOException {
     Result result = masters.read(Operation.newBuilder().setRouteWrite(RouteWrite.newBuilder()
-        .setInode(status.getId()).setVersion(status.getVersion()).setWriteType(type)
+        .setInode(status.getId()).setVersion(status.getVersion()).setWriteType(type).setEdit(complete.getConditional())
         .setBlock(writesThrough() ? 0 : (int) (segmentStart / status.getBlockSize()))));
     Route route = result.getRoute();
     complete.setPath(result.getStatus().getPath());
