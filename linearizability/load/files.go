@@ -98,7 +98,7 @@ func (w workload) includes(t *target.Target, a action) bool {
 	case a == doSwap:
 		return swaps && !t.WriteOnly
 	case a == doAppend:
-		// An append in place follows its file through a rename, but the model's append is to a name.
+		// An append in place follows its file through a rename, which the model's does not.
 		return isBucket || w.weights[doRename] == 0
 	case a == doPublish, a == doPublishNew, a == doRename, a == doRenameNew:
 		return renames

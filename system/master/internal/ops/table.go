@@ -104,7 +104,8 @@ type spec struct {
 	// entry is synced first whenever a GetStatus would sync it.
 	needsEntry bool
 	// exclusive reports whether the operation depends on its path or target being free. An entry
-	// there is synced in the same way, because another program may have removed it. nil means false.
+	// there is synced in the same way, because another program may have removed it. nil means
+	// false.
 	exclusive func(*proto.Operation) bool
 	// followsLinks reports whether the operation acts on a file rather than on one of its names. If
 	// so, a path that is an additional hard link is replaced by the path that holds the file's
