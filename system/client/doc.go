@@ -24,8 +24,8 @@
 //
 // The client retries through failures of masters and workers until the context ends, or for
 // Config.Timeout if the context has no deadline. A retried mutation takes effect at most once. If a
-// mutation fails with DeadlineExceeded, Canceled or SessionExpired, its outcome may be unknown, and
-// the error message then says so.
+// mutation fails with DeadlineExceeded, Canceled, SessionExpired or Unknown, its outcome may be
+// unknown, and the error message then says so.
 //
 // # Related packages
 //

@@ -116,9 +116,10 @@ func WithOverwrite() CreateOption {
 
 // WithAtomic makes Create behave like the upload of an object. Nothing is visible before Close, not
 // even missing parents, and the write neither waits for other writers nor disturbs them. Close
-// checks the path again and puts a new file there, with a new ID and the attributes of the file
-// that it replaces, so the last writer to close wins. A file with hard links is overwritten in
-// place, as without this option.
+// checks the path again and overwrites whatever file has it then, so the last writer to close wins.
+//
+// With ASYNC_THROUGH and MUST_CACHE the file keeps its attributes but gets a new ID, and a file
+// with hard links is overwritten as without this option.
 func WithAtomic() CreateOption {
 	return option.Func(func(o *options) { o.Atomic = true })
 }

@@ -103,6 +103,10 @@ func (r *rig) prepare(inode uint64, version uint32, mount uint64, path, content 
 		_, err = io.WriteString(w, content)
 	}
 
+	if r.slowCommits {
+		w = slowWriter{w, r.h}
+	}
+
 	var id uint64
 	if err == nil {
 		id, err = r.prepared.Add(ctx, prepared.Write{
@@ -416,6 +420,96 @@ func TestAtomicWrites(t *testing.T) {
 			t.Errorf("the exclusive write: %v", err)
 		}
 		r.wantContent("d/f", "slow")
+	})
+}
+
+// TestAtomicWriteKeepsInode checks that a write-through stays a version of its file, whatever the
+// order of completion, and that versions only grow.
+func TestAtomicWriteKeepsInode(t *testing.T) {
+	withFile(t, func(r *rig) {
+		last := r.must(opStat("/m/f")).Status
+		first, second := r.begin("/m/f", dfs.WriteThrough, atomically), r.begin("/m/f", dfs.WriteThrough, atomically)
+		inPlace := r.begin("/m/f", dfs.WriteThrough)
+		third := r.begin("/m/f", dfs.WriteThrough, atomically)
+		for _, s := range []*proto.FileStatus{second, third} {
+			now := r.must(r.opCommit(s, "data", "")).Status
+			if now.Id != last.Id || now.Version <= last.Version {
+				t.Errorf("%v follows %v", now, last)
+			}
+			last = now
+		}
+
+		if _, err := r.do(r.opCommit(inPlace, "late", "")); !dfs.IsKind(err, dfs.Stale) {
+			t.Errorf("the write in place: %v", err)
+		}
+
+		r.must(opRename("/m/f", "/m/g"))
+		if s := r.must(r.opCommit(first, "new", "")).Status; s.Id == last.Id {
+			t.Errorf("two files have the inode %d", s.Id)
+		}
+		r.wantContent("f", "new")
+		r.wantContent("g", "data")
+	})
+}
+
+// slowWriter takes a minute to commit.
+type slowWriter struct {
+	ufs.Writer
+	h host.Host
+}
+
+func (w slowWriter) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, error) {
+	if err := w.h.Sleep(ctx, time.Minute); err != nil {
+		return ufs.Entry{}, err
+	}
+	return w.Writer.Commit(ctx, o)
+}
+
+// TestSlowCommit checks that a commit goes on for as long as the leader is in touch with the
+// worker, and no longer.
+func TestSlowCommit(t *testing.T) {
+	for want, cut := range map[string]bool{"slow": false, "/m/f": true} {
+		withFile(t, func(r *rig) {
+			r.slowCommits = true
+			done := r.start(r.opCommit(r.begin("/m/f", dfs.WriteThrough), "slow", ""))
+			if r.sleep(10 * time.Second); cut {
+				_ = r.cutWorker()
+			}
+
+			_ = done.Wait(context.Background())
+			for range 12 {
+				r.sleep(5 * time.Second)
+				r.registerWorker("writer", nil)
+			}
+			r.wantContent("f", want)
+		})
+	}
+}
+
+// TestLateObjectIsProtected lets another program create an object after a write of its name began.
+func TestLateObjectIsProtected(t *testing.T) {
+	withFile(t, func(r *rig) {
+		for _, w := range []dfs.WriteType{dfs.WriteAsyncThrough, dfs.WriteMustCache} {
+			for range 2 {
+				r.must(opComplete(r.begin("/m/"+w.String(), w, atomically), w, 4, ""))
+			}
+			r.mustStore(w.String(), "theirs")
+			r.must(opRemove("/m/"+w.String(), false))
+			if got, _ := r.stored(w.String()); got != "theirs" {
+				t.Errorf("after the removal of a %v file, the store has %q", w, got)
+			}
+		}
+
+		r.must(opMkdir("/m/d"))
+		r.must(&proto.Operation{Kind: &proto.Operation_SetAttribute{
+			SetAttribute: &proto.SetAttribute{Path: "/m/d", Mode: new(uint32(0o777))},
+		}})
+		r.user = "ann"
+		op := r.opCommit(r.begin("/m/d/f", dfs.WriteThrough, atomically), "ann's", "")
+		r.mustStore("d/f", "theirs")
+		if _, err := r.do(op); !dfs.IsKind(err, dfs.PermissionDenied) {
+			t.Errorf("got %v, want PermissionDenied", err)
+		}
 	})
 }
 

@@ -34,6 +34,7 @@ type rig struct {
 	space        *mem.Space
 	down         atomic.Bool     // makes the under stores unreachable
 	prepared     *prepared.Table // of all workers
+	slowCommits  bool
 	commitFault  atomic.Pointer[commitFault]
 	session      uint64
 	seq          uint64

@@ -1362,16 +1362,17 @@ func (x *WriteResponse) GetPrepared() uint64 {
 
 // CommitRequest is one step in committing a prepared write. It has an effect only with a valid
 // permit. A permit comes from the previous response, can be used once, and expires after
-// dfs.CommitPermitLifetime. The leader therefore knows when a delayed request has become harmless.
+// dfs.CommitPermitLifetime. It starts an attempt, or extends the one that is running, which the worker
+// cancels dfs.CommitLease later. The leader therefore knows when a delayed request has become
+// harmless.
 //
 // The call fails with NOT_FOUND if the worker has no such write.
 type CommitRequest struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Prepared  uint64                 `protobuf:"fixed64,1,opt,name=prepared,proto3" json:"prepared,omitempty"`
-	File      *FileRef               `protobuf:"bytes,2,opt,name=file,proto3" json:"file,omitempty"` // inode, version, mount_id and length must be those of the write
-	Permit    uint64                 `protobuf:"fixed64,3,opt,name=permit,proto3" json:"permit,omitempty"`
-	Discard   bool                   `protobuf:"varint,4,opt,name=discard,proto3" json:"discard,omitempty"`                      // discard the write instead, unless it is committed; needs no permit
-	TimeoutNs int64                  `protobuf:"varint,5,opt,name=timeout_ns,json=timeoutNs,proto3" json:"timeout_ns,omitempty"` // the worker sends no request to the under store after this long
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Prepared uint64                 `protobuf:"fixed64,1,opt,name=prepared,proto3" json:"prepared,omitempty"`
+	File     *FileRef               `protobuf:"bytes,2,opt,name=file,proto3" json:"file,omitempty"` // inode, version, mount_id and length must be those of the write
+	Permit   uint64                 `protobuf:"fixed64,3,opt,name=permit,proto3" json:"permit,omitempty"`
+	Discard  bool                   `protobuf:"varint,4,opt,name=discard,proto3" json:"discard,omitempty"` // discard the write instead, unless it is committed; needs no permit
 	// The attributes of a new file in a store that keeps them.
 	Mode  uint32 `protobuf:"varint,6,opt,name=mode,proto3" json:"mode,omitempty"`
 	Owner string `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
@@ -1441,13 +1442,6 @@ func (x *CommitRequest) GetDiscard() bool {
 	return false
 }
 
-func (x *CommitRequest) GetTimeoutNs() int64 {
-	if x != nil {
-		return x.TimeoutNs
-	}
-	return 0
-}
-
 func (x *CommitRequest) GetMode() uint32 {
 	if x != nil {
 		return x.Mode
@@ -1488,8 +1482,9 @@ type CommitResponse struct {
 	Committed      *StoredObject          `protobuf:"bytes,1,opt,name=committed,proto3" json:"committed,omitempty"`                                  // if set, the other fields are not
 	Permit         uint64                 `protobuf:"fixed64,2,opt,name=permit,proto3" json:"permit,omitempty"`                                      // for the next request
 	Fingerprint    string                 `protobuf:"bytes,3,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`                              // what the object will have; empty if the store cannot say
-	Error          *Error                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`                                          // why this request's attempt has failed; absent if it made none
+	Error          *Error                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`                                          // why an attempt has failed; it is returned once
 	MaybeCommitted bool                   `protobuf:"varint,5,opt,name=maybe_committed,json=maybeCommitted,proto3" json:"maybe_committed,omitempty"` // an attempt has ended without a reply from the store
+	Running        bool                   `protobuf:"varint,6,opt,name=running,proto3" json:"running,omitempty"`                                     // an attempt goes on, and needs another permit to continue
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1555,6 +1550,13 @@ func (x *CommitResponse) GetError() *Error {
 func (x *CommitResponse) GetMaybeCommitted() bool {
 	if x != nil {
 		return x.MaybeCommitted
+	}
+	return false
+}
+
+func (x *CommitResponse) GetRunning() bool {
+	if x != nil {
+		return x.Running
 	}
 	return false
 }
@@ -2954,26 +2956,25 @@ const file_data_proto_rawDesc = "" +
 	"\rWriteResponse\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\x12\x16\n" +
 	"\x06blocks\x18\x03 \x03(\rR\x06blocks\x12\x1a\n" +
-	"\bprepared\x18\x05 \x01(\x06R\bprepared\"\xa9\x02\n" +
+	"\bprepared\x18\x05 \x01(\x06R\bprepared\"\x8a\x02\n" +
 	"\rCommitRequest\x12\x1a\n" +
 	"\bprepared\x18\x01 \x01(\x06R\bprepared\x12'\n" +
 	"\x04file\x18\x02 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06permit\x18\x03 \x01(\x06R\x06permit\x12\x18\n" +
-	"\adiscard\x18\x04 \x01(\bR\adiscard\x12\x1d\n" +
-	"\n" +
-	"timeout_ns\x18\x05 \x01(\x03R\ttimeoutNs\x12\x12\n" +
+	"\adiscard\x18\x04 \x01(\bR\adiscard\x12\x12\n" +
 	"\x04mode\x18\x06 \x01(\rR\x04mode\x12\x14\n" +
 	"\x05owner\x18\a \x01(\tR\x05owner\x12\x14\n" +
 	"\x05group\x18\b \x01(\tR\x05group\x12\x1b\n" +
 	"\tif_absent\x18\t \x01(\bR\bifAbsent\x12%\n" +
 	"\x0eif_fingerprint\x18\n" +
-	" \x01(\tR\rifFingerprint\"\xd4\x01\n" +
+	" \x01(\tR\rifFingerprint\"\xee\x01\n" +
 	"\x0eCommitResponse\x126\n" +
 	"\tcommitted\x18\x01 \x01(\v2\x18.forebay.v1.StoredObjectR\tcommitted\x12\x16\n" +
 	"\x06permit\x18\x02 \x01(\x06R\x06permit\x12 \n" +
 	"\vfingerprint\x18\x03 \x01(\tR\vfingerprint\x12'\n" +
 	"\x05error\x18\x04 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12'\n" +
-	"\x0fmaybe_committed\x18\x05 \x01(\bR\x0emaybeCommitted\"p\n" +
+	"\x0fmaybe_committed\x18\x05 \x01(\bR\x0emaybeCommitted\x12\x18\n" +
+	"\arunning\x18\x06 \x01(\bR\arunning\"p\n" +
 	"\fStoredObject\x12 \n" +
 	"\vfingerprint\x18\x01 \x01(\tR\vfingerprint\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +

@@ -1200,11 +1200,6 @@ func (m *CommitRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x30
 	}
-	if m.TimeoutNs != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.TimeoutNs))
-		i--
-		dAtA[i] = 0x28
-	}
 	if m.Discard {
 		i--
 		if m.Discard {
@@ -1269,6 +1264,16 @@ func (m *CommitResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.Running {
+		i--
+		if m.Running {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x30
 	}
 	if m.MaybeCommitted {
 		i--
@@ -2961,9 +2966,6 @@ func (m *CommitRequest) SizeVT() (n int) {
 	if m.Discard {
 		n += 2
 	}
-	if m.TimeoutNs != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.TimeoutNs))
-	}
 	if m.Mode != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Mode))
 	}
@@ -3008,6 +3010,9 @@ func (m *CommitResponse) SizeVT() (n int) {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	if m.MaybeCommitted {
+		n += 2
+	}
+	if m.Running {
 		n += 2
 	}
 	n += len(m.unknownFields)
@@ -6164,25 +6169,6 @@ func (m *CommitRequest) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Discard = bool(v != 0)
-		case 5:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field TimeoutNs", wireType)
-			}
-			m.TimeoutNs = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.TimeoutNs |= int64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
 		case 6:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Mode", wireType)
@@ -6515,6 +6501,26 @@ func (m *CommitResponse) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.MaybeCommitted = bool(v != 0)
+		case 6:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Running", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Running = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

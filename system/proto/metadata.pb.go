@@ -3295,9 +3295,9 @@ type CreateFile struct {
 	IfInode    uint64 `protobuf:"varint,15,opt,name=if_inode,json=ifInode,proto3" json:"if_inode,omitempty"`          // if not 0, fail with STALE unless path is this file
 	IfVersion  uint32 `protobuf:"varint,16,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`    // if not 0, fail with STALE unless this is the file's current version
 	NoTakeover bool   `protobuf:"varint,17,opt,name=no_takeover,json=noTakeover,proto3" json:"no_takeover,omitempty"` // fail with INCOMPLETE if another write is open, instead of revoking it
-	// Change nothing until CompleteFile, which checks path and the conditions again and then puts a
-	// new inode there. Any number of such writes can be open for a path. A file with hard links is
-	// still overwritten in place.
+	// Show nothing until CompleteFile, which checks path and the conditions again, and may return
+	// another inode and version. Any number of such writes can be open for a path. It is ignored for
+	// a file with hard links, unless the write is a write-through.
 	Atomic        bool `protobuf:"varint,18,opt,name=atomic,proto3" json:"atomic,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -55,7 +55,7 @@ func (s *Store) withLocks(ctx context.Context, required bool, change func() erro
 			return err
 		}
 		if late {
-			return dfs.Errorf(dfs.Unavailable, "lock", entries[0].name, "%v", errLocked)
+			return dfs.Errorf(dfs.Conflict, "lock", entries[0].name, "%v", errLocked)
 		}
 		if err := lockBackoff.Wait(ctx, s.h, attempt); err != nil {
 			return dfs.Wrap(err, "lock", entries[0].name)

@@ -83,6 +83,26 @@ func (w *writer) completeBody(ctx context.Context, name string, c ufs.Condition)
 	return checked, err
 }
 
+// checkEncryption refuses to complete an upload over an object that has appeared since its start,
+// and whose encryption it would drop.
+func (w *writer) checkEncryption(ctx context.Context, c ufs.Condition) error {
+	if c.Fingerprint == "" || c.Fingerprint == w.replaces || w.commit.uncertain {
+		return nil
+	}
+
+	old, _, err := w.findReplaced(ctx, w.path)
+	if err != nil {
+		return err
+	}
+
+	wanted, err := w.s.propertiesFor(ctx, w.path, w.properties, old)
+	if err == nil && encryptionRank(wanted.Storage) > encryptionRank(w.encryption) {
+		return withCause(dfs.Errorf(dfs.Conflict, "commit", w.path,
+			"another program has put an encrypted object there during the upload: write it again"), ufs.ErrCannotMove)
+	}
+	return err
+}
+
 // propertiesFor returns the properties of a new object at name, for which the writer has given p.
 // old is a result of Head for the object that it replaces, or the zero value.
 func (s *Store) propertiesFor(ctx context.Context, name string, p dfs.Properties, old Object) (dfs.Properties, error) {

@@ -54,14 +54,16 @@ type writer struct {
 	fingerprint string
 
 	// The remaining fields are set by startUpload.
-	upload   Upload
-	record   uploadRecord
-	parts    []Part         // has a zero element for each pending part
-	pending  []*pendingPart // in the order of their numbers
-	spare    []byte         // the buffer of a part that has been uploaded
-	copies   *host.Semaphore
-	partsCtx context.Context
-	cancel   context.CancelFunc // cancels partsCtx
+	upload     Upload
+	replaces   string // the version of the object at path then, if any
+	encryption dfs.Storage
+	record     uploadRecord
+	parts      []Part         // has a zero element for each pending part
+	pending    []*pendingPart // in the order of their numbers
+	spare      []byte         // the buffer of a part that has been uploaded
+	copies     *host.Semaphore
+	partsCtx   context.Context
+	cancel     context.CancelFunc // cancels partsCtx
 }
 
 // pendingPart is a part that is being sent, or has failed.
@@ -156,6 +158,7 @@ func (w *writer) startUpload(ctx context.Context) error {
 	}
 
 	w.upload, w.record = upload, record
+	w.replaces, w.encryption = old.Version, properties.Storage
 	w.copies = host.NewSemaphore(w.s.h, concurrentCopies)
 	w.partsCtx, w.cancel = w.s.h.WithCancel(context.WithoutCancel(ctx))
 	return nil
@@ -314,6 +317,8 @@ func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 			return ufs.Entry{}, err
 		}
 		w.commit.checkFirst = !checked && w.s.needsCheck(ctx, w.body, o.If)
+	} else if err := w.checkEncryption(ctx, o.If); err != nil {
+		return ufs.Entry{}, err
 	}
 
 	version, err := w.commit.run(ctx, o.If)

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -31,6 +32,8 @@ const (
 	// evictAfter is how long a write waits for space before it displaces those that the leader has
 	// never asked about. Their clients may have died.
 	evictAfter = 5 * time.Second
+	// replyAfter is how long a call waits for an attempt before it says that it is still running.
+	replyAfter = dfs.CommitLease / 4
 	// maxResults is how many committed writes are remembered, for leaders that missed the reply.
 	maxResults = 1 << 14
 )
@@ -63,7 +66,8 @@ type Table struct {
 	results   flow.RecentMap[uint64, *entry]
 }
 
-// entry is a prepared write. busy guards the fields below it, and Writer.
+// entry is a prepared write. busy guards the fields below it, and Writer unless an attempt is
+// running.
 type entry struct {
 	Write
 	id          uint64
@@ -73,8 +77,20 @@ type entry struct {
 	ended          host.Event // set when Writer is gone
 	asked          bool       // the leader has asked since the write was last checked for expiry
 	permit         permit
+	running        *attempt // nil once its result has been taken
 	maybeCommitted bool
 	committed      *proto.StoredObject
+}
+
+// attempt is one call of Writer.Commit. stored and err are valid once done is set.
+type attempt struct {
+	ctx      context.Context
+	cancel   context.CancelFunc
+	endLease context.CancelFunc        // stops the timer that would cancel ctx
+	until    atomic.Pointer[time.Time] // when that timer is due
+	done     host.Event
+	stored   ufs.Entry
+	err      error
 }
 
 // permit allows one attempt to commit, until its context ends.
@@ -177,8 +193,9 @@ func (t *Table) expire(e *entry) {
 		_ = e.ended.Wait(wait)
 		cancel()
 
-		_ = e.busy.Lock(context.Background()) // An attempt ends with its timeout, or with t.ctx.
+		_ = e.busy.Lock(context.Background())
 		if !e.asked || t.ctx.Err() != nil {
+			_ = t.await(context.Background(), e) // The attempt's lease has ended, or t.ctx has.
 			t.end(e)
 		}
 		e.asked = false
@@ -208,8 +225,8 @@ func (t *Table) end(e *entry) {
 	e.ended.Set()
 }
 
-// Commit implements proto.DataServer. An attempt continues if ctx ends, and a later call returns
-// its result.
+// Commit implements proto.DataServer. An attempt can outlast the call that starts it, and a later
+// call returns its result.
 func (t *Table) Commit(ctx context.Context, q *proto.CommitRequest) (*proto.CommitResponse, error) {
 	lost := func() error {
 		return dfs.Errorf(dfs.NotFound, "commit", q.File.GetUfsPath(), "this worker has no such prepared write")
@@ -232,11 +249,22 @@ func (t *Table) Commit(ctx context.Context, q *proto.CommitRequest) (*proto.Comm
 	defer e.busy.Unlock()
 
 	e.asked = true
-	var err error
-	if q.Discard {
+	switch {
+	case q.Discard && e.running != nil:
+		e.running.cancel()
+	case q.Discard || !t.accepts(e.permit, q.Permit):
+	case e.running == nil:
+		t.start(e, q)
+	case !e.running.done.IsSet():
+		t.renew(e.running)
+	}
+
+	e.permit.revoke()
+	wait, cancel := t.h.WithTimeout(ctx, replyAfter)
+	err := t.await(wait, e)
+	cancel()
+	if q.Discard && e.running == nil {
 		t.end(e)
-	} else if t.accepts(e.permit, q.Permit) {
-		err = t.attempt(e, q)
 	}
 
 	if e.committed != nil {
@@ -245,12 +273,11 @@ func (t *Table) Commit(ctx context.Context, q *proto.CommitRequest) (*proto.Comm
 		return nil, lost()
 	}
 
-	e.permit.revoke()
 	e.permit.number = t.h.Rand().Uint64() | 1
 	e.permit.ctx, e.permit.cancel = t.h.WithTimeout(t.ctx, dfs.CommitPermitLifetime)
 	return &proto.CommitResponse{
 		Permit: e.permit.number, Fingerprint: e.fingerprint, Error: rpc.ErrorToProto(err),
-		MaybeCommitted: e.maybeCommitted,
+		MaybeCommitted: e.maybeCommitted, Running: e.running != nil,
 	}, nil
 }
 
@@ -264,34 +291,77 @@ func (t *Table) accepts(k permit, number uint64) bool {
 	return !known || t.h.Now().Before(deadline)
 }
 
-// attempt commits e to the under store. The caller holds e.busy.
-func (t *Table) attempt(e *entry, q *proto.CommitRequest) error {
-	ctx, cancel := t.h.WithTimeout(t.ctx, time.Duration(q.TimeoutNs))
-	defer cancel()
+// start begins to commit e to the under store. The caller holds e.busy.
+func (t *Table) start(e *entry, q *proto.CommitRequest) {
+	a := &attempt{done: t.h.NewEvent(), endLease: func() {}}
+	a.ctx, a.cancel = t.h.WithCancel(t.ctx)
+	e.running = a
+	t.renew(a)
 
-	stored, err := e.Writer.Commit(ctx, ufs.CommitOptions{
+	w, o := e.Writer, ufs.CommitOptions{
 		Path: q.File.UfsPath, Mode: q.Mode, Owner: q.Owner, Group: q.Group,
 		If: ufs.Condition{Absent: q.IfAbsent, Fingerprint: q.IfFingerprint},
+	}
+	t.h.Go("commit-write", func() {
+		a.stored, a.err = w.Commit(leaseContext{a.ctx, t.h, a}, o)
+		a.done.Set()
 	})
-	switch {
-	case err == nil:
-		e.committed = &proto.StoredObject{
-			Fingerprint: stored.Fingerprint, Mode: stored.Mode, Owner: stored.Owner, Group: stored.Group,
+}
+
+// renew lets a run for dfs.CommitLease from now.
+func (t *Table) renew(a *attempt) {
+	a.endLease()
+	a.until.Store(new(t.h.Now().Add(dfs.CommitLease)))
+	lease, end := t.h.WithCancel(a.ctx)
+	a.endLease = end
+	t.h.Go("commit-lease", func() {
+		if t.h.Sleep(lease, dfs.CommitLease) == nil {
+			a.cancel()
 		}
-		t.end(e)
-	case errors.Is(err, ufs.ErrCannotMove):
-		return dfs.Errorf(dfs.DataLost, "commit", q.File.UfsPath,
-			"the file was renamed during its upload, which the under store cannot follow: write it again")
-	case errors.Is(err, ufs.ErrOutcomeUnknown):
-		e.maybeCommitted = true
-	case dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.Stale):
-		e.maybeCommitted = false // The writer has ruled out its earlier attempts too.
-		return err
+	})
+}
+
+// leaseContext is the context of an attempt. Err also reads the clock, for the reason that accepts
+// does.
+type leaseContext struct {
+	context.Context
+	h host.Host
+	a *attempt
+}
+
+func (c leaseContext) Err() error {
+	if c.h.Now().After(*c.a.until.Load()) {
+		c.a.cancel()
+	}
+	return c.Context.Err()
+}
+
+// await takes the result of e's attempt, if it has one that ends before ctx does. It returns the
+// error to report, which is nil if the attempt was only canceled. The caller holds e.busy.
+func (t *Table) await(ctx context.Context, e *entry) error {
+	a := e.running
+	if a == nil || a.done.Wait(ctx) != nil {
+		return nil
 	}
 
-	if err != nil && ctx.Err() != nil {
-		return dfs.Errorf(dfs.DeadlineExceeded, "commit", q.File.UfsPath, "the under store did not respond within %v",
-			time.Duration(q.TimeoutNs))
+	canceled := a.ctx.Err() != nil
+	a.cancel()
+	e.running = nil
+
+	switch s := a.stored; {
+	case a.err == nil:
+		e.committed = &proto.StoredObject{Fingerprint: s.Fingerprint, Mode: s.Mode, Owner: s.Owner, Group: s.Group}
+		t.end(e)
+	case errors.Is(a.err, ufs.ErrOutcomeUnknown):
+		e.maybeCommitted = true
+	case errors.Is(a.err, ufs.ErrCannotMove):
+		return dfs.Errorf(dfs.DataLost, "commit", "", "%s", dfs.DetailOf(a.err))
+	case dfs.IsKind(a.err, dfs.AlreadyExists) || dfs.IsKind(a.err, dfs.Stale):
+		e.maybeCommitted = false // The writer has ruled out its earlier attempts too.
 	}
-	return err
+
+	if canceled {
+		return nil
+	}
+	return a.err
 }

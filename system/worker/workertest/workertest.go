@@ -133,7 +133,7 @@ func (c Client) Commit(f *proto.FileRef, prepared uint64) string {
 	ctx, cancel := context.WithTimeout(c.Context(), 10*time.Second)
 	defer cancel()
 
-	q := &proto.CommitRequest{Prepared: prepared, File: f, Mode: 0o640, TimeoutNs: int64(10 * time.Second)}
+	q := &proto.CommitRequest{Prepared: prepared, File: f, Mode: 0o640}
 	for {
 		response, err := c.Stub.Commit(ctx, q)
 		if err != nil || response.Error != nil {

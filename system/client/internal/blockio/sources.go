@@ -143,9 +143,8 @@ const (
 // during the write. The fetch continues in the background after cacheFillWait, and a failure only
 // leaves blocks uncached.
 func (w *Writer) fillCache(s *dfs.FileStatus) {
-	wanted := w.o.WriteType == dfs.WriteCacheThrough && w.spliced > 0 && w.unwritten <= maxCarriedBytes
 	core := w.c.core
-	if !wanted || len(w.blocks) == int(s.Blocks()) || !core.cacheFills.TryAcquire(1) {
+	if w.o.WriteType != dfs.WriteCacheThrough || len(w.blocks) == int(s.Blocks()) || !core.cacheFills.TryAcquire(1) {
 		return
 	}
 

@@ -18,6 +18,10 @@ import (
 // abandonTimeout limits how long an aborting Writer waits for AbandonFile.
 const abandonTimeout = 5 * time.Second
 
+// commitTimeouts is how many times Config.Timeout the commit of a write-through may take. It
+// includes sending the whole of a small object to the under store.
+const commitTimeouts = 4
+
 // maxPrepares limits how often the data of a write-through is sent after workers have lost it.
 const maxPrepares = 3
 
@@ -98,7 +102,8 @@ func (o *Options) CreateOperation(path dfs.Path, empty bool) *pb.Operation {
 	}}}
 }
 
-// Status returns the file's status at creation. After Close it also has the new fingerprint.
+// Status returns the file's status at creation. After Close it has the final ID, version and
+// fingerprint.
 func (w *Writer) Status() *dfs.FileStatus { return w.status }
 
 // SetBuffered implements client.Writer.SetBuffered.
@@ -293,7 +298,7 @@ func (w *Writer) complete() error {
 		}
 		if _, bounded := ctx.Deadline(); !bounded {
 			var cancel context.CancelFunc
-			ctx, cancel = w.c.core.Host.WithTimeout(ctx, w.c.core.Config.Timeout+ufs.CommitTime(w.length))
+			ctx, cancel = w.c.core.Host.WithTimeout(ctx, commitTimeouts*w.c.core.Config.Timeout+ufs.CommitTime(w.length))
 			defer cancel()
 		}
 	}
@@ -304,9 +309,15 @@ func (w *Writer) complete() error {
 		return err
 	}
 
-	w.status.Fingerprint = result.GetStatus().GetFingerprint()
 	if completed := rpc.StatusFromProto(result.Status); completed != nil {
-		w.fillCache(completed)
+		renamed := completed.File() != w.status.File() // An atomic write has lost a race for its version.
+		if renamed {
+			clear(w.blocks)
+		}
+		w.status.ID, w.status.Version, w.status.Fingerprint = completed.ID, completed.Version, completed.Fingerprint
+		if renamed || (w.spliced > 0 && w.unwritten <= maxCarriedBytes) {
+			w.fillCache(completed)
+		}
 	}
 	return nil
 }

@@ -19,7 +19,7 @@ func (m *Manager) OnComplete(op *proto.CompleteFile) func(before, after *inodest
 	return func(before, after *inodestore.Inode) {
 		for _, b := range op.Blocks {
 			for _, w := range b.Workers {
-				if b.Index >= BlockCount(after) {
+				if b.Index >= BlockCount(after) || FileVersion(after, after.Version) != namespace.VersionWritten(op) {
 					continue
 				}
 				if !m.Workers.Live(dfs.WorkerID(w)) { // The worker will report the block when it registers.

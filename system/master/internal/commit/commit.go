@@ -7,13 +7,15 @@
 //     that the version replaces, and returns the store's reply (Commit.Run).
 //  5. The leader logs the new version with the fingerprint from that reply, and unlocks.
 //
-// A permit expires, and so does the attempt that it starts. If the worker does not respond, the
-// leader keeps the lock until both have, so a delayed worker cannot undo a later change. For the
-// same reason the leader uses only permits that are older than a proof of its leadership, and a new
-// leader locks the paths of all intents before it serves requests.
+// A permit expires, and so does the attempt that it starts, unless further permits extend it. If
+// the worker does not respond, the leader keeps the lock until both have, so a delayed worker
+// cannot undo a later change. For the same reason the leader uses only permits that are older than
+// a proof of its leadership, and a new leader locks the paths of all intents before it serves
+// requests.
 package commit
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -40,12 +42,6 @@ var (
 const (
 	// callTimeout limits a call that cannot change the under store.
 	callTimeout = 5 * time.Second
-	// The first attempt may take firstTimeout, plus the time to send a buffered object at
-	// putBytesPerSecond. After a timeout the next one gets twice as long.
-	firstTimeout      = 6 * time.Second
-	putBytesPerSecond = 1 << 20
-	maxBufferedBytes  = 16 << 20
-	maxTimeouts       = 3
 	// fenceMargin allows for clocks that run at different rates, and for a request in transit.
 	fenceMargin = time.Second
 	retryDelay  = 100 * time.Millisecond
@@ -141,7 +137,7 @@ func (c *Committer) newCommit(w Write) *Commit {
 	k := &Commit{c: c, w: w}
 	if w.Resumed {
 		k.Fingerprint = w.Prepared.GetFingerprint()
-		k.raiseFence(k.timeout() << (maxTimeouts - 1))
+		k.raiseFence()
 	}
 	return k
 }
@@ -149,14 +145,9 @@ func (c *Committer) newCommit(w Write) *Commit {
 // Resumed returns Write.Resumed.
 func (k *Commit) Resumed() bool { return k.w.Resumed }
 
-// timeout returns how long the first attempt may take.
-func (k *Commit) timeout() time.Duration {
-	buffered := min(max(k.w.Length, 0), maxBufferedBytes)
-	return firstTimeout + time.Duration(buffered/putBytesPerSecond)*time.Second + ufs.CommitTime(k.w.Length)
-}
-
-func (k *Commit) raiseFence(attempt time.Duration) {
-	k.fence, k.cancelFence = k.c.Host.WithTimeout(k.c.Ctx, dfs.CommitPermitLifetime+attempt+fenceMargin)
+func (k *Commit) raiseFence() {
+	k.lowerFence()
+	k.fence, k.cancelFence = k.c.Host.WithTimeout(k.c.Ctx, dfs.CommitPermitLifetime+dfs.CommitLease+fenceMargin)
 }
 
 func (k *Commit) lowerFence() {
@@ -177,17 +168,15 @@ func (k *Commit) request() *proto.CommitRequest {
 // the store keeps attributes and has no file to take them from.
 //
 // It returns AlreadyExists or Stale if the condition does not hold, and may then be called again.
-// It returns DataLost if the worker has lost the write. After DeadlineExceeded, Canceled and
-// NotLeader the outcome is unknown. After any other error the write is not committed.
+// It returns DataLost if the worker has lost the write. After Unknown, DeadlineExceeded, Canceled
+// and NotLeader the outcome is unknown. After any other error the write is not committed.
 func (k *Commit) Run(ctx context.Context, a ufs.Attributes, condition ufs.Condition) (ufs.Entry, error) {
-	timeouts := 0
-	for range maxCalls {
+	for idle := 0; idle < maxCalls; idle++ {
 		q := k.request()
 		q.Mode = a.Mode
 		q.Owner = a.Owner
 		q.Group = a.Group
 		q.IfAbsent, q.IfFingerprint = condition.Absent, condition.Fingerprint
-		q.TimeoutNs = int64(k.timeout() << timeouts)
 		if err := k.usePermit(ctx, q); err != nil {
 			return ufs.Entry{}, err
 		}
@@ -207,12 +196,13 @@ func (k *Commit) Run(ctx context.Context, a ufs.Attributes, condition ufs.Condit
 		k.permit, k.confirmed = response.Permit, false
 		k.Fingerprint, k.MayBeStored = response.Fingerprint, response.MaybeCommitted
 		err = rpc.ErrorFromProto(response.Error)
-		if dfs.IsKind(err, dfs.DeadlineExceeded) {
-			timeouts++
-		}
 
 		switch {
-		case err == nil || (dfs.IsKind(err, dfs.DeadlineExceeded) && timeouts < maxTimeouts):
+		case response.Running && ctx.Err() != nil:
+			return ufs.Entry{}, ErrOutcomeUnknown(k.w.At.Rel, ctx.Err())
+		case response.Running:
+			idle = 0
+		case err == nil:
 		case k.MayBeStored:
 			return k.settle(ctx, condition, err)
 		case dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.Stale):
@@ -237,7 +227,7 @@ func (k *Commit) usePermit(ctx context.Context, q *proto.CommitRequest) error {
 	}
 
 	q.Permit, k.permit = k.permit, 0
-	k.raiseFence(time.Duration(q.TimeoutNs))
+	k.raiseFence()
 	return nil
 }
 
@@ -270,9 +260,10 @@ func (k *Commit) settle(ctx context.Context, condition ufs.Condition, cause erro
 	return ufs.Entry{}, ErrOutcomeUnknown(at.Rel, cause)
 }
 
-// ErrOutcomeUnknown returns the error for a write to path that may have been committed.
+// ErrOutcomeUnknown returns the error for a write to path that may have been committed. A
+// retry would find out no more, so its kind is Unknown.
 func ErrOutcomeUnknown(path string, cause error) error {
-	return dfs.Errorf(dfs.DeadlineExceeded, op, path,
+	return dfs.Errorf(dfs.Unknown, op, path,
 		"the write may or may not have reached the under store (%s): read the file, or write it again",
 		dfs.DetailOf(cause))
 }
@@ -298,7 +289,7 @@ func (k *Commit) Close() {
 }
 
 // call sends q to the worker. While there is a fence, it repeats q until the worker responds or the
-// fence ends. A response shows that no earlier permit is valid or in use.
+// fence ends. A response shows that no earlier permit is valid, and whether one is in use.
 func (k *Commit) call(ctx context.Context, q *proto.CommitRequest) (*proto.CommitResponse, error) {
 	worker := dfs.WorkerID(k.w.Prepared.GetWorker())
 	if k.fence == nil {
@@ -307,15 +298,19 @@ func (k *Commit) call(ctx context.Context, q *proto.CommitRequest) (*proto.Commi
 		return k.c.send(ctx, worker, q)
 	}
 
-	defer k.lowerFence()
 	for {
 		response, err := k.c.send(k.fence, worker, q)
-		if err == nil || dfs.IsKind(err, dfs.NotFound) {
+		if response.GetRunning() && !q.Discard {
+			return response, nil
+		} else if !response.GetRunning() && (err == nil || dfs.IsKind(err, dfs.NotFound)) {
+			k.lowerFence()
 			return response, err
 		}
+
 		if k.c.Host.Sleep(k.fence, retryDelay) != nil {
 			probeFenced.Reached(k.c.Host)
-			return nil, err
+			k.lowerFence()
+			return nil, cmp.Or(err, context.DeadlineExceeded)
 		}
 	}
 }

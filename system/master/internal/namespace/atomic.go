@@ -10,16 +10,27 @@ import (
 )
 
 // Atomic writes. The writer of a whole object expects what a bucket gives: its unfinished write is
-// invisible and blocks no one, and the last write to complete wins. Blocks are named by inode and
-// version, and a file has only one open version, so such a write gets an inode ID of its own. Until
-// it completes, it exists only as a record in TableOpenWrite, which holds its CreateFile operation.
-// Complete evaluates that operation again, and the new inode takes the place and the attributes of
-// whatever file then has the path.
+// invisible and blocks no one, and the last write to complete wins. Until it completes, such a
+// write exists only as a record in TableOpenWrite, which holds its CreateFile operation. Complete
+// evaluates that operation again, for whatever file then has the path.
+//
+// Blocks are named by inode and version, which are therefore chosen when the write begins:
+//
+//   - A write-through becomes a new version of the file at its path. It reserves that file's next
+//     version if it can. If it loses a race for that name, it gets another one at completion, and
+//     the data is cached again from the under store.
+//   - Any other write has its only copy in those blocks. It gets an inode ID of its own, and that
+//     inode takes the place and the attributes of the file.
 
 var probeAtomicReplaces = host.NewProbe("an atomic write replaces a file")
 
 // hasLinks reports whether replacing the inode n would separate it from other names of its file.
 func hasLinks(n *inodestore.Inode) bool { return n != nil && (everLinked(n) || linkedFile(n) != 0) }
+
+// mayBeAtomic reports whether the create op can be atomic, given the file n at its path or nil.
+func mayBeAtomic(op *proto.CreateFile, n *inodestore.Inode) bool {
+	return op.Atomic && !op.Empty && (persistAfter(dfs.WriteType(op.WriteType)) == dfs.Persisted || !hasLinks(n))
+}
 
 // beginAtomic opens an atomic write to p, at which the lookup f has found a file or nothing.
 func (t *txn) beginAtomic(r *Request, f found, p dfs.Path, op *proto.CreateFile) (*inodestore.Inode, error) {
@@ -35,7 +46,16 @@ func (t *txn) beginAtomic(r *Request, f found, p dfs.Path, op *proto.CreateFile)
 		kept.BlockSize, kept.ReplicationDurable = f.inode.BlockSize, f.inode.ReplicationDurable
 	}
 
-	id := dfs.InodeID(t.newID())
+	var id dfs.InodeID
+	if f.inode != nil && !f.inode.Writing && w.through() {
+		reserved := *f.inode
+		reserved.LastVersion = w.version
+		t.putInode(&reserved)
+		id, w.reserved = reserved.ID, true
+	} else {
+		id = dfs.InodeID(t.newID())
+	}
+
 	t.putOpenWrite(id, w)
 	t.result.inode, t.result.version = id, w.version
 	return w.pendingInode(id), nil
@@ -64,7 +84,7 @@ func (e *Evaluator) planAtomic(r *Request, id dfs.InodeID, open openWrite, lengt
 	}
 
 	c.Replaced = c.target.inode
-	if hasLinks(c.Replaced) && op.Overwrite {
+	if op.Overwrite && hasLinks(c.Replaced) && (!open.through() || linkedFile(c.Replaced) != 0) {
 		return c, dfs.Errorf(dfs.Conflict, what, string(p), "the file got a hard link during the write: write again")
 	}
 	if err := e.checkTargetAccess(r, c.target, p, op); err != nil {
@@ -78,22 +98,28 @@ func (e *Evaluator) planAtomic(r *Request, id dfs.InodeID, open openWrite, lengt
 		return c, e.checkQuota(r, c.target.deepest.ID, 0, growth, "write", p)
 	}
 
-	c.File = successor(r, c.Replaced, open.pendingInode(id))
+	c.File = e.successor(r, c.Replaced, id, open)
 	return c, e.checkQuota(r, c.File.Parent, 0, dfs.Quota{Bytes: length - c.Replaced.Length}, "write", p)
 }
 
-// successor returns the inode that replaces old when the atomic write pending completes.
-func successor(r *Request, old, pending *inodestore.Inode) *inodestore.Inode {
+// successor returns the inode that has the path of old after the atomic write w of the inode id.
+func (e *Evaluator) successor(r *Request, old *inodestore.Inode, id dfs.InodeID, w openWrite) *inodestore.Inode {
 	n := *old
-	n.ID = pending.ID
-	n.BlockSize = pending.BlockSize
-	n.DiscoveredHour = 0
+	n.BlockSize = w.pendingInode(id).BlockSize
+	n.Version = w.version
 	n.Unpublished = old.Unpublished && old.Version > 0
-
-	// A file that has had only one version is taken to have no older object in the under store.
-	n.LastVersion = max(pending.LastVersion, 2)
 	if !r.super() {
 		n.Mode = withoutSetID(r, &n)
+	}
+
+	switch {
+	case !w.through():
+		n.ID, n.DiscoveredHour = id, 0
+		// A file that has had only one version is taken to have no older object in the under store.
+		n.LastVersion = max(w.version, 2)
+	case old.ID != id || old.Version > w.version:
+		n.LastVersion = e.nextVersion(old.LastVersion)
+		n.Version = n.LastVersion
 	}
 	return &n
 }
@@ -102,6 +128,11 @@ func successor(r *Request, old, pending *inodestore.Inode) *inodestore.Inode {
 func (t *txn) install(r *Request, c Completion, n *inodestore.Inode) error {
 	old := c.Replaced
 	if old == nil {
+		n.Version = c.open.version
+		if c.open.reserved { // The ID belongs to a file that was removed or renamed.
+			n.ID = dfs.InodeID(t.newID())
+		}
+
 		op := c.open.atomic
 		parent, err := t.parents(r, c.target, dfs.Path(op.Path), op.Recursive, dfs.NotPersisted, "complete")
 		if err != nil {
@@ -110,6 +141,14 @@ func (t *txn) install(r *Request, c Completion, n *inodestore.Inode) error {
 
 		n.Parent = parent.ID
 		t.publish(&inodestore.Inode{ID: n.ID}, n)
+		return nil
+	}
+
+	if old.ID == n.ID {
+		if old.Writing { // publish revokes that write.
+			t.unfinished(old)
+		}
+		t.publish(old, n)
 		return nil
 	}
 

@@ -44,6 +44,24 @@ func (c Completion) Condition(p dfs.Path) (condition ufs.Condition, mayReplace b
 	return ufs.Condition{Absent: true}, true // The store may have any older version of the file.
 }
 
+// CheckReplace returns an error unless r may overwrite the entry that another program has put at
+// the path p of the completion c.
+func (e *Evaluator) CheckReplace(r *Request, c Completion, p dfs.Path, there ufs.Entry) error {
+	if c.Replaced != nil && c.Replaced.Version > 0 {
+		if !AttributesChanged(c.File, there) {
+			return nil
+		}
+		return checkAccess(r, AsStored(c.File, there), permWrite, "overwrite", p)
+	}
+
+	_, dir, _, err := e.m.Peek(p.Parent().Join("\x00")) // No entry has this name.
+	if err != nil {
+		return err
+	}
+	mount, _ := e.m.Mounts().Resolve(p)
+	return checkAccess(r, new(fromStore(0, dir, &there, ModesOf(mount), there.ModTime)), permWrite, "overwrite", p)
+}
+
 // Complete publishes the version that the session was writing. For a write-through, the caller must
 // have committed it to the under store, and set r.Stored. onApplied, if not nil, is called on the
 // leader with the inode before and after.
@@ -55,7 +73,7 @@ func (e *Evaluator) Complete(
 ) (Outcome, error) {
 	var out Outcome
 	var err error
-	out.Proposal, err = e.do(ctx, r, e.atomicTarget(dfs.InodeID(op.Inode)), func(t *txn) error {
+	out.Proposal, err = e.do(ctx, r, e.atomicTarget(VersionWritten(op)), func(t *txn) error {
 		c, err := e.planComplete(&r, op, r.Stored != nil)
 		if err != nil {
 			return err
@@ -63,7 +81,9 @@ func (e *Evaluator) Complete(
 
 		before := cmp.Or(c.Replaced, c.File)
 		n := *c.File
-		n.Version = op.Version
+		if c.open.atomic == nil {
+			n.Version = op.Version
+		}
 		n.Length = op.Length
 		n.ModTime = e.now()
 		if op.ModTime != nil {
@@ -87,14 +107,20 @@ func (e *Evaluator) Complete(
 			n.Unpublished = false
 			n.Replaces = ""
 			recordOverwritten(before, &n, r.Stored)
+		} else if path := cmp.Or(c.open.atomic.GetPath(), op.Path); before.Version == 0 {
+			// The store had nothing here, so what it gets from now on is another program's.
+			n.Unpublished = n.Unpublished || syncsAt(e.m.Mounts(), path)
 		} else if before.Persist == dfs.Persisted && before.Fingerprint != "" {
-			n.Replaces = replacement(e.m.Mounts(), cmp.Or(c.open.atomic.GetPath(), op.Path), before.Fingerprint)
+			n.Replaces = replacement(e.m.Mounts(), path, before.Fingerprint)
 		}
 
 		if c.open.atomic == nil {
 			t.publish(before, &n)
-		} else if err := t.install(&r, c, &n); err != nil {
-			return err
+		} else {
+			t.deleteRecord(inodestore.TableOpenWrite, c.open.key(dfs.InodeID(op.Inode)))
+			if err := t.install(&r, c, &n); err != nil {
+				return err
+			}
 		}
 
 		if err := t.keepAccessTime(&n, e.now()); err != nil {
@@ -118,12 +144,16 @@ func (e *Evaluator) Complete(
 	return out, err
 }
 
-// atomicTarget returns the path that the write of the inode id will take if it is atomic, and
-// otherwise nil.
-func (e *Evaluator) atomicTarget(id dfs.InodeID) []dfs.Path {
+// VersionWritten returns the version that op completes.
+func VersionWritten(op *proto.CompleteFile) dfs.FileVersion {
+	return dfs.FileVersion{Inode: dfs.InodeID(op.Inode), Version: op.Version}
+}
+
+// atomicTarget returns the path that the write of f will take if it is atomic, and otherwise nil.
+func (e *Evaluator) atomicTarget(f dfs.FileVersion) []dfs.Path {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if open, _, _ := openWriteOf(e.view.record, id); open.atomic != nil {
+	if open, _, _ := writeOf(e.view.record, f); open.atomic != nil {
 		return []dfs.Path{dfs.Path(open.atomic.Path)}
 	}
 	return nil
@@ -225,12 +255,12 @@ func (e *Evaluator) writing(
 
 // openVersion returns the inode and open write of a version, regardless of its session.
 func (o *overlay) openVersion(id dfs.InodeID, version uint32, op, path string) (*inodestore.Inode, openWrite, error) {
-	open, found, err := openWriteOf(o.record, id)
+	open, found, err := writeOf(o.record, dfs.FileVersion{Inode: id, Version: version})
 	if err != nil {
 		return nil, openWrite{}, dfs.Wrap(err, op, path)
 	}
 
-	if !found || open.version != version {
+	if !found {
 		return nil, openWrite{}, dfs.Errorf(dfs.Stale, op, path,
 			"version %d of inode %d is not being written: it was completed, removed, taken over by another writer, "+
 				"or its session expired", version, id)
@@ -269,7 +299,7 @@ func (e *Evaluator) Abandon(ctx context.Context, r Request, op *proto.AbandonFil
 
 // abandon ends the open write of n.
 func (t *txn) abandon(n *inodestore.Inode, open openWrite) {
-	t.deleteRecord(inodestore.TableOpenWrite, idKey(uint64(n.ID)))
+	t.deleteRecord(inodestore.TableOpenWrite, open.key(n.ID))
 	if open.atomic != nil {
 		t.unfinished(n)
 		return

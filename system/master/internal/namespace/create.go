@@ -65,7 +65,7 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 		if err != nil {
 			return err
 		}
-		if op.Atomic && !op.Empty && !hasLinks(f.inode) {
+		if mayBeAtomic(op, f.inode) {
 			out.Inode, err = t.beginAtomic(&r, f, p, op)
 			return err
 		}
@@ -272,12 +272,14 @@ func isContentless(n *inodestore.Inode) bool {
 // putOpenWrite records which session is writing a file. Any earlier writer of the file loses the
 // right to complete its write.
 func (t *txn) putOpenWrite(id dfs.InodeID, w openWrite) {
-	t.putRecord(inodestore.TableOpenWrite, idKey(uint64(id)), w.encode())
+	t.putRecord(inodestore.TableOpenWrite, w.key(id), w.encode())
 }
 
 // beginWrite records r as the writer of n.LastVersion, and returns that version as the result.
 func (t *txn) beginWrite(r *Request, n *inodestore.Inode, w dfs.WriteType) {
-	t.putOpenWrite(n.ID, openWrite{location{n.Parent, n.Name}, n.LastVersion, r.Session, w, nil})
+	t.putOpenWrite(n.ID, openWrite{
+		location: location{n.Parent, n.Name}, version: n.LastVersion, session: r.Session, writeType: w,
+	})
 	t.result.inode, t.result.version = n.ID, n.LastVersion
 }
 

@@ -169,7 +169,7 @@ func (e *Evaluator) MarkBackup(ctx context.Context) error {
 		err := e.m.store.Records(inodestore.TableOpenWrite, nil, nil, func(key, value []byte) bool {
 			w, err := decodeOpenWrite(value)
 			if err == nil {
-				err = t.abandonOf(w.session, dfs.InodeID(keyID(key)))
+				err = t.abandonOf(w.session, dfs.FileVersion{Inode: dfs.InodeID(keyID(key)), Version: w.version})
 			}
 			t.readErr = cmp.Or(t.readErr, err)
 			return t.readErr == nil && !t.endStep()

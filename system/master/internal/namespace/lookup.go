@@ -187,6 +187,17 @@ func (m *StateMachine) PathOf(id dfs.InodeID) (p dfs.Path, n *inodestore.Inode, 
 	return p, n, err
 }
 
+// PathOfVersion is like PathOf, but also finds an atomic write that has reserved the version f.
+func (m *StateMachine) PathOfVersion(f dfs.FileVersion) (dfs.Path, *inodestore.Inode, error) {
+	open, _, err := writeOf(m.store.Record, f)
+	if err != nil {
+		return "", nil, err
+	} else if open.atomic != nil {
+		return dfs.Path(open.atomic.Path), open.pendingInode(f.Inode), nil
+	}
+	return m.PathOf(f.Inode)
+}
+
 // List returns one page of the directory at p, with the names greater than the argument after. next
 // is the value of after for the following page, or "" at the end. If p is a file, the page holds
 // only that file. Call it inside View.

@@ -1,6 +1,7 @@
 package namespace
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -76,16 +77,18 @@ func (o *overlay) record(t inodestore.Table, key []byte) ([]byte, error) {
 	return o.base.Record(t, key)
 }
 
-// openWrites returns the inodes with a proposed open write of the session, in ascending order.
-func (o *overlay) openWrites(id dfs.SessionID) []dfs.InodeID {
-	var out []dfs.InodeID
+// openWrites returns the versions with a proposed open write of the session, in ascending order.
+func (o *overlay) openWrites(id dfs.SessionID) []dfs.FileVersion {
+	var out []dfs.FileVersion
 	for k, p := range o.records {
 		if w, err := decodeOpenWrite(p.value); k.table == inodestore.TableOpenWrite && p.value != nil &&
 			err == nil && w.session == id {
-			out = append(out, dfs.InodeID(keyID([]byte(k.key))))
+			out = append(out, dfs.FileVersion{Inode: dfs.InodeID(keyID([]byte(k.key))), Version: w.version})
 		}
 	}
-	slices.Sort(out)
+	slices.SortFunc(out, func(a, b dfs.FileVersion) int {
+		return cmp.Or(cmp.Compare(a.Inode, b.Inode), cmp.Compare(a.Version, b.Version))
+	})
 	return out
 }
 

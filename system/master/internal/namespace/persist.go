@@ -347,14 +347,20 @@ func (e *Evaluator) SyncAttributes(ctx context.Context, lock *PathLock, p dfs.Pa
 // fingerprint. The value is empty in a mount that never syncs, because there the fingerprint may
 // have been out of date when the overwrite began.
 func replacement(mounts *mounttable.Table, path, fingerprint string) string {
+	if !syncsAt(mounts, path) {
+		return ""
+	}
+	return string(dfs.MustPath(path)) + "\x00" + fingerprint
+}
+
+// syncsAt reports whether path is valid, and is in a mount that follows other programs' changes.
+func syncsAt(mounts *mounttable.Table, path string) bool {
 	p, err := dfs.ParsePath(path)
 	if err != nil {
-		return ""
+		return false
 	}
-	if mount, _ := mounts.Resolve(p); mount == nil || dfs.NeverSyncs(mount.SyncInterval) {
-		return ""
-	}
-	return string(p) + "\x00" + fingerprint
+	mount, _ := mounts.Resolve(p)
+	return mount != nil && !dfs.NeverSyncs(mount.SyncInterval)
 }
 
 // Superseded reports whether another program has changed the under-store object at p since the file

@@ -91,7 +91,20 @@ type openWrite struct {
 	// atomic is the operation that began an atomic write. Such a write has no location, and is
 	// encoded with the parent 0 and the operation in place of the name.
 	atomic *proto.CreateFile
+	// reserved is set if an atomic write has a version of an existing file. A file can have many of
+	// those, so the key has the version too. It is not encoded in the value.
+	reserved bool
 }
+
+// key returns the key of w, which is a write of the inode id.
+func (w openWrite) key(id dfs.InodeID) []byte {
+	if w.reserved {
+		return binary.BigEndian.AppendUint32(idKey(uint64(id)), w.version)
+	}
+	return idKey(uint64(id))
+}
+
+func (w openWrite) through() bool { return persistAfter(w.writeType) == dfs.Persisted }
 
 func (w openWrite) encode() []byte {
 	dst := make([]byte, 0, 12+len(w.name)) // enough for IDs of four bytes
@@ -253,13 +266,29 @@ func inodeByID(t tree, record recordReader, id dfs.InodeID) (*inodestore.Inode, 
 	return l.find(t, id)
 }
 
-// openWriteOf returns the open write of an inode, if it has one.
+// openWriteOf returns the open write of an inode, other than of a reserved version, if it has one.
 func openWriteOf(record recordReader, id dfs.InodeID) (open openWrite, found bool, err error) {
 	value, err := record(inodestore.TableOpenWrite, idKey(uint64(id)))
 	if err != nil || value == nil {
 		return openWrite{}, false, err
 	}
 	open, err = decodeOpenWrite(value)
+	return open, err == nil, err
+}
+
+// writeOf returns the open write of a version, if it has one.
+func writeOf(record recordReader, f dfs.FileVersion) (open openWrite, found bool, err error) {
+	open, found, err = openWriteOf(record, f.Inode)
+	if err != nil || (found && open.version == f.Version) {
+		return open, found, err
+	}
+
+	value, err := record(inodestore.TableOpenWrite, openWrite{version: f.Version, reserved: true}.key(f.Inode))
+	if err != nil || value == nil {
+		return openWrite{}, false, err
+	}
+	open, err = decodeOpenWrite(value)
+	open.reserved = true
 	return open, err == nil, err
 }
 

@@ -599,7 +599,7 @@ func TestApplyEmptyGroup(t *testing.T) {
 // round-trip.
 func FuzzDecodeRecords(f *testing.F) {
 	f.Add(location{7, "name"}.encode())
-	f.Add(openWrite{location{7, "name"}, 2, 9, dfs.WriteThrough, nil}.encode())
+	f.Add(openWrite{location: location{7, "name"}, version: 2, session: 9}.encode())
 	f.Add(openWrite{version: 1, atomic: &proto.CreateFile{Path: "/a/b", Atomic: true}}.encode())
 	f.Add(appendResults(nil, &sessionResults{session: 1, ackedBelow: 3, results: []result{{1, 2, 3, -4}}}))
 

@@ -75,10 +75,11 @@ func (e *Evaluator) Rename(
 		t.touch(plan.source.Parent)
 		t.touch(moved.Parent)
 
-		// A rename without NoReplace may replace whatever is at the target. So clear Unpublished,
-		// which would keep the file from overwriting an under-store object there when the file is
-		// persisted.
-		moved.Unpublished = op.NoReplace && unpublishedAfterMove(&moved)
+		// A rename without NoReplace may replace whatever is at the target. Unless the caller has
+		// removed that from the under store, clear Unpublished, so that persisting the file does
+		// so.
+		cleared := r.HasIntent && syncsAt(e.m.Mounts(), string(to))
+		moved.Unpublished = (op.NoReplace || cleared) && unpublishedAfterMove(&moved)
 		t.deleteInode(plan.source)
 		t.putInode(&moved)
 

@@ -267,9 +267,9 @@ func (m *StateMachine) SessionOwner(id dfs.SessionID) (owner string, exists bool
 func (m *StateMachine) OpenWriteOf(
 	r inodestore.Reader, f dfs.FileVersion,
 ) (n *inodestore.Inode, p dfs.Path, writer string, err error) {
-	open, found, err := openWriteOf(r.Record, f.Inode)
+	open, found, err := writeOf(r.Record, f)
 	s := m.sessions.byID[open.session]
-	if found && s != nil && open.version == f.Version {
+	if found && s != nil {
 		n, err = open.inode(r, f.Inode)
 	}
 
@@ -322,8 +322,8 @@ func (e *Evaluator) CloseSession(ctx context.Context, id dfs.SessionID) error {
 
 // abandonWrites abandons a session's open writes, as far as they fit into this step.
 func (t *txn) abandonWrites(session dfs.SessionID) error {
-	for _, inode := range t.e.view.openWrites(session) {
-		if err := t.abandonOf(session, inode); err != nil || t.endStep() {
+	for _, f := range t.e.view.openWrites(session) {
+		if err := t.abandonOf(session, f); err != nil || t.endStep() {
 			return err
 		}
 	}
@@ -332,7 +332,7 @@ func (t *txn) abandonWrites(session dfs.SessionID) error {
 	err := t.e.m.store.Records(inodestore.TableOpenWrite, nil, nil, func(key, value []byte) bool {
 		_, proposed := t.e.view.records[recordKey{inodestore.TableOpenWrite, string(key)}]
 		if w, err := decodeOpenWrite(value); err == nil && w.session == session && !proposed {
-			fault = t.abandonOf(session, dfs.InodeID(keyID(key)))
+			fault = t.abandonOf(session, dfs.FileVersion{Inode: dfs.InodeID(keyID(key)), Version: w.version})
 		}
 		return fault == nil && !t.endStep()
 	})
@@ -359,13 +359,13 @@ func (t *txn) dropIntents(session dfs.SessionID) error {
 	return nil
 }
 
-// abandonOf abandons the open write of an inode if it still belongs to session.
-func (t *txn) abandonOf(session dfs.SessionID, id dfs.InodeID) error {
-	open, found, err := openWriteOf(t.e.view.record, id)
+// abandonOf abandons the open write of a version if it still belongs to session.
+func (t *txn) abandonOf(session dfs.SessionID, f dfs.FileVersion) error {
+	open, found, err := writeOf(t.e.view.record, f)
 	if err != nil || !found || open.session != session {
 		return err
 	}
-	n, err := open.inode(t.e.view, id)
+	n, err := open.inode(t.e.view, f.Inode)
 	if err == nil && n != nil {
 		probeAbandoned.Reached(t.e.h)
 		t.abandon(n, open)

@@ -8,7 +8,6 @@ import (
 	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/commit"
 	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/namespace"
@@ -17,8 +16,12 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// maxCommitRaces is how often an unconditional write may lose the race against other programs.
-const maxCommitRaces = 64
+// How often an unconditional write may lose the race against other programs, and may wait two
+// seconds for a file's lock.
+const (
+	maxCommitRaces = 64
+	maxLockWaits   = 4
+)
 
 // completeFile publishes the version that the caller was writing.
 func completeFile(ctx context.Context, c *call, r namespace.Request, op *proto.CompleteFile) (*proto.Result, error) {
@@ -49,7 +52,7 @@ func completeFile(ctx context.Context, c *call, r namespace.Request, op *proto.C
 	c.unlock(r)
 
 	switch dfs.KindOf(err) {
-	case dfs.Stale, dfs.AlreadyExists, dfs.DeadlineExceeded: // Let the next read find what the store has.
+	case dfs.Stale, dfs.AlreadyExists, dfs.Unknown: // Let the next read find what the store has.
 		c.Stores.SyncIfReachable(ctx, p, p)
 	}
 	return res, err
@@ -64,14 +67,10 @@ func abandonFile(ctx context.Context, c *call, r namespace.Request, op *proto.Ab
 	return c.await(ctx, out.Proposal, emptyReply)
 }
 
-func versionWritten(op *proto.CompleteFile) dfs.FileVersion {
-	return dfs.FileVersion{Inode: dfs.InodeID(op.Inode), Version: op.Version}
-}
-
 // makeParentsOfWrite creates the missing ancestors of an atomic write in a POSIX store, so that
 // they get the writer's ownership. It does nothing for a write that is going to be refused.
 func makeParentsOfWrite(ctx context.Context, c *call, r namespace.Request, op *proto.CompleteFile) error {
-	p, _, err := c.State.PathOf(dfs.InodeID(op.Inode))
+	p, _, err := c.State.PathOfVersion(namespace.VersionWritten(op))
 	if err != nil {
 		return nil
 	}
@@ -89,7 +88,7 @@ func makeParentsOfWrite(ctx context.Context, c *call, r namespace.Request, op *p
 // that happen while it waits. If the file is gone, it locks the path at which it was written.
 func lockOpenFile(ctx context.Context, c *call, op *proto.CompleteFile) (dfs.Path, *namespace.PathLock, error) {
 	find := func() (dfs.Path, error) {
-		p, _, err := c.State.PathOf(dfs.InodeID(op.Inode))
+		p, _, err := c.State.PathOfVersion(namespace.VersionWritten(op))
 		if dfs.IsKind(err, dfs.NotFound) {
 			return dfs.ParsePath(op.Path)
 		}
@@ -143,7 +142,7 @@ func completeLocked(
 	}
 
 	write := commit.Write{
-		Prepared: op.Prepared, File: versionWritten(op), Length: op.Length, At: at, Resumed: r.HasIntent,
+		Prepared: op.Prepared, File: namespace.VersionWritten(op), Length: op.Length, At: at, Resumed: r.HasIntent,
 		Contended: plan.Conditional || plan.Exclusive,
 	}
 	if refusal != nil {
@@ -165,7 +164,7 @@ func completeLocked(
 		if err := c.Stores.PersistAncestors(ctx, r.Lock, at, p); err != nil {
 			return err
 		}
-		entry, err = commitVersion(ctx, &r, k, at, plan)
+		entry, err = commitVersion(ctx, c, &r, k, at, plan)
 		return err
 	})
 	if err != nil {
@@ -193,11 +192,21 @@ func completeLocked(
 // path. If another program has changed that, a write that may replace anything checks its
 // permission for the new object, and tries again.
 func commitVersion(
-	ctx context.Context, r *namespace.Request, k *commit.Commit, at understore.Location, plan namespace.Completion,
+	ctx context.Context, c *call, r *namespace.Request, k *commit.Commit, at understore.Location,
+	plan namespace.Completion,
 ) (ufs.Entry, error) {
 	condition, mayReplace := plan.Condition(at.Path())
+	lockWaits := 0
 	for range maxCommitRaces {
 		entry, err := k.Run(ctx, namespace.PlainAttributes(plan.File), condition)
+		if mayReplace && dfs.IsKind(err, dfs.Conflict) && at.Mount.POSIX && condition.Fingerprint != "" {
+			// A file system needs a lock for that condition, which any reader can hold. Do without
+			// it once a worker's lease would have ended.
+			if lockWaits++; lockWaits == maxLockWaits {
+				condition = ufs.Condition{}
+			}
+			continue
+		}
 		if !mayReplace || (!dfs.IsKind(err, dfs.AlreadyExists) && !dfs.IsKind(err, dfs.Stale)) {
 			return entry, err
 		}
@@ -207,7 +216,7 @@ func commitVersion(
 			condition = ufs.Condition{Absent: true}
 			continue
 		} else if err == nil {
-			err = checkReplace(r, plan.File, at, there)
+			err = checkReplace(c, r, plan, at, there)
 		}
 
 		if err != nil {
@@ -219,17 +228,17 @@ func commitVersion(
 }
 
 // checkReplace returns an error unless r may overwrite the entry that another program has put at
-// the location of the file n.
-func checkReplace(r *namespace.Request, n *inodestore.Inode, at understore.Location, there ufs.Entry) error {
+// the location of a write.
+func checkReplace(
+	c *call, r *namespace.Request, plan namespace.Completion, at understore.Location, there ufs.Entry,
+) error {
 	switch {
 	case there.Dir:
 		return dfs.Errorf(dfs.IsDirectory, "overwrite", at.Rel, "the under store has a directory with this name")
 	case there.Symlink != "":
 		return ufs.ErrIsSymlink("overwrite", at.Rel)
-	case namespace.AttributesChanged(n, there):
-		return namespace.CheckAccess(r, namespace.AsStored(n, there), namespace.PermWrite, "overwrite", at.Path())
 	}
-	return nil
+	return c.Evaluator.CheckReplace(r, plan, at.Path(), there)
 }
 
 // timeoutOf returns the timeout for an operation that continues after its caller gives up. For a

@@ -99,11 +99,11 @@ func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
 	looksFirst := syncs && (mount.POSIX || !through || !op.Atomic || !op.Overwrite)
 	conditional := through && op.IfInode != 0 && !mount.POSIX
 	plan.refresh = n != nil && looksFirst && !conditional && op.Overwrite && n.Persist == dfs.Persisted
+	plan.discover = n == nil && (looksFirst || (syncs && missing > 1))
 	if cacheOnly {
 		return plan
 	}
 
-	plan.discover = n == nil && (looksFirst || (syncs && missing > 1))
 	plan.loadStored = n != nil && op.Overwrite && mayHaveStoredContent(n)
 	plan.parents = mount.POSIX && ((through && !op.Atomic) || op.Symlink != "") &&
 		(missing > 1 || deepest.Persist != dfs.Persisted)

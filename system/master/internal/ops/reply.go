@@ -30,7 +30,7 @@ func (c *call) statusReply(out namespace.Outcome, text string) replyBuilder {
 			res.Status = namespace.ToProto(out.Inode, out.Path, c.State.Mounts())
 		} else if out.Inode != nil {
 			res.Status = namespace.ToProto(out.Inode, dfs.Path(cleaned(text)), c.State.Mounts())
-		} else if p, n, err := c.State.PathOf(id); err == nil {
+		} else if p, n, err := c.State.PathOfVersion(dfs.FileVersion{Inode: id, Version: version}); err == nil {
 			res.Status = namespace.ToProto(n, p, c.State.Mounts())
 		} else {
 			res.Status = &proto.FileStatus{Id: uint64(id), Path: cleaned(text), Completed: true}
