@@ -37,15 +37,15 @@ func TestConfigIsStable(t *testing.T) {
 // TestOptionsAreTypedByCall checks which calls the compiler allows for an option of each type.
 func TestOptionsAreTypedByCall(t *testing.T) {
 	for want, constructor := range map[string]any{
-		"Copy Create CreateEmpty WriteFile":               client.WithTTL,
-		"Copy Create CreateEmpty Mkdir WriteFile":         client.WithMode,
-		"Copy Create CreateEmpty Mkdir Symlink WriteFile": client.WithParents,
-		"Copy Create CreateEmpty Rename WriteFile":        client.WithIfVersion,
-		"List Open ReadFile Resolve Stat WalkDir":         client.WithSyncInterval,
-		"List Resolve Stat WalkDir":                       client.WithLocations,
-		"List WalkDir":                                    client.WithStartAfter,
-		"Open OpenStatus ReadFile ReadFiles":              client.WithReadType,
-		"Rename":                                          client.WithNoReplace,
+		"Copy Create CreateEmpty WriteFile":                  client.WithTTL,
+		"Copy Create CreateEmpty Mkdir WriteFile":            client.WithMode,
+		"Copy Create CreateEmpty Mkdir Symlink WriteFile":    client.WithParents,
+		"Copy Create CreateEmpty Rename WriteFile":           client.WithIfVersion,
+		"List Open Properties ReadFile Resolve Stat WalkDir": client.WithSyncInterval,
+		"List Resolve Stat WalkDir":                          client.WithLocations,
+		"List WalkDir":                                       client.WithStartAfter,
+		"Open OpenStatus ReadFile ReadFiles":                 client.WithReadType,
+		"Rename":                                             client.WithNoReplace,
 	} {
 		result := reflect.TypeOf(constructor).Out(0)
 		var calls []string

@@ -452,14 +452,14 @@ func TestAtomicWriteKeepsInode(t *testing.T) {
 	})
 }
 
-// slowWriter takes a minute to commit.
+// slowWriter takes 20 seconds to commit.
 type slowWriter struct {
 	ufs.Writer
 	h host.Host
 }
 
 func (w slowWriter) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, error) {
-	if err := w.h.Sleep(ctx, time.Minute); err != nil {
+	if err := w.h.Sleep(ctx, 20*time.Second); err != nil {
 		return ufs.Entry{}, err
 	}
 	return w.Writer.Commit(ctx, o)
@@ -471,16 +471,14 @@ func TestSlowCommit(t *testing.T) {
 	for want, cut := range map[string]bool{"slow": false, "/m/f": true} {
 		withFile(t, func(r *rig) {
 			r.slowCommits = true
-			done := r.start(r.opCommit(r.begin("/m/f", dfs.WriteThrough), "slow", ""))
-			if r.sleep(10 * time.Second); cut {
-				_ = r.cutWorker()
-			}
+			r.h.Go("cut", func() {
+				if r.sleep(10 * time.Second); cut {
+					_ = r.cutWorker()
+				}
+			})
 
-			_ = done.Wait(context.Background())
-			for range 12 {
-				r.sleep(5 * time.Second)
-				r.registerWorker("writer", nil)
-			}
+			_, _ = r.do(r.opCommit(r.begin("/m/f", dfs.WriteThrough), "slow", "")) // It goes on after a timeout.
+			r.sleep(time.Minute)
 			r.wantContent("f", want)
 		})
 	}

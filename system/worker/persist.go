@@ -163,7 +163,7 @@ func (w *Worker) persistFile(ctx context.Context, c *proto.WorkerCommand) (id ui
 	if err == nil {
 		id, err = w.data.Prepared.Add(ctx, prepared.Write{
 			Writer: out, File: dfs.FileVersion{Inode: dfs.InodeID(c.Inode), Version: c.Version},
-			Mount: dfs.MountID(c.MountId), Length: c.Length,
+			Mount: dfs.MountID(c.MountId), Length: c.Length, Background: true,
 		})
 	}
 	if err != nil {

@@ -67,9 +67,9 @@ func TestCopyOptions(t *testing.T) {
 		flags   fscmd.CopyFlags
 		options int // -1 for an error
 	}{
-		{fscmd.CopyFlags{}, 0}, {fscmd.CopyFlags{Force: true}, 1},
-		{fscmd.CopyFlags{WriteType: "must_cache", BlockSize: "4MiB", Force: true}, 3},
-		{fscmd.CopyFlags{BlockSize: "0"}, 0},
+		{fscmd.CopyFlags{}, 1}, {fscmd.CopyFlags{Force: true}, 2},
+		{fscmd.CopyFlags{WriteType: "must_cache", BlockSize: "4MiB", Force: true}, 4},
+		{fscmd.CopyFlags{BlockSize: "0"}, 1},
 		{fscmd.CopyFlags{WriteType: "SOMEHOW"}, -1}, {fscmd.CopyFlags{BlockSize: "-1"}, -1},
 		{fscmd.CopyFlags{BlockSize: "many"}, -1},
 	} {

@@ -44,6 +44,8 @@ type Write struct {
 	File   dfs.FileVersion
 	Mount  dfs.MountID
 	Length int64 // bytes
+	// Background is set if no client waits for the write, because its data is cached.
+	Background bool
 }
 
 func (w Write) cost() int64 { return min(max(w.Length, minCostBytes), maxCostBytes) }
@@ -122,6 +124,18 @@ func (t *Table) Len() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.held)
+}
+
+// Awaited reports whether a client waits for one of the writes that Len counts.
+func (t *Table) Awaited() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, e := range t.held {
+		if !e.Background {
+			return true
+		}
+	}
+	return false
 }
 
 // Add prepares w, waits for space, and returns the ID by which the leader refers to the write. On

@@ -139,10 +139,11 @@ func TestPendingWritesOfASession(t *testing.T) {
 	note(2, inodestore.TableLocation, 9, write(4)) // The same bytes in another table are not an open write.
 	o.note(&effect{kind: effectDeleteRecord, table: inodestore.TableOpenWrite, key: idKey(20)}, 3)
 	note(4, inodestore.TableOpenWrite, 300, write(5)) // Session 5 takes over the write of inode 300.
-	if got := o.openWrites(4); !slices.Equal(got, []dfs.InodeID{7, 1 << 40}) {
+	hasInode := func(f dfs.FileVersion, id dfs.InodeID) bool { return f.Inode == id }
+	if got := o.openWrites(4); !slices.EqualFunc(got, []dfs.InodeID{7, 1 << 40}, hasInode) {
 		t.Errorf("session 4 writes %v", got)
 	}
-	if got := o.openWrites(5); !slices.Equal(got, []dfs.InodeID{8, 300}) {
+	if got := o.openWrites(5); !slices.EqualFunc(got, []dfs.InodeID{8, 300}, hasInode) {
 		t.Errorf("session 5 writes %v", got)
 	}
 	if got := o.openWrites(6); len(got) != 0 {

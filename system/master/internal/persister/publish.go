@@ -77,12 +77,54 @@ func (p *Persister) publish(res *proto.PersistResult) error {
 		return err // Without an error, the store was unmounted and must not be changed.
 	}
 
+	// Ask the store before locking, so that its outage does not keep clients from the file.
+	var seen *ufs.Entry
+	if _, err := p.Evaluator.CheckPersisted(path, dfs.InodeID(res.Inode), res.Version); err == nil {
+		seen, err = p.lookUp(path, res)
+		if err != nil {
+			return err
+		}
+	}
+
 	lock, err := p.Evaluator.LockForCommit(p.Ctx, path)
 	if err != nil {
 		return err
 	}
 	defer lock.Unlock()
-	return p.publishLocked(lock, res, false)
+	return p.publishLocked(lock, res, seen, false)
+}
+
+// lookUp is find for the path of res. After an error it discards the prepared write.
+func (p *Persister) lookUp(path dfs.Path, res *proto.PersistResult) (*ufs.Entry, error) {
+	ctx, cancel := p.Host.WithTimeout(p.Ctx, understore.OperationTimeout)
+	defer cancel()
+
+	at, err := p.stores.Locate(ctx, path)
+	if err != nil || at.Store == nil {
+		return nil, err
+	}
+
+	e, err := find(ctx, at)
+	if err != nil {
+		p.commits.Discard(writeOf(res, at))
+	}
+	return e, dfs.Wrap(err, "persist", string(path))
+}
+
+// find returns the store's entry at a location. It has no name if there is none.
+func find(ctx context.Context, at understore.Location) (*ufs.Entry, error) {
+	e, err := ufs.StatAs(ctx, at.Store, at.Rel, false)
+	if understore.IsAbsent(err) {
+		return &ufs.Entry{}, nil
+	}
+	return &e, err
+}
+
+func writeOf(res *proto.PersistResult, at understore.Location) commit.Write {
+	return commit.Write{
+		Prepared: res.Prepared, File: dfs.FileVersion{Inode: dfs.InodeID(res.Inode), Version: res.Version},
+		Length: res.Length, At: at,
+	}
 }
 
 func (p *Persister) pathOf(res *proto.PersistResult) (dfs.Path, error) {
@@ -112,14 +154,17 @@ func (p *Persister) Recover(ctx context.Context) error {
 
 		p.Go("resume-persist", func() {
 			defer lock.Unlock()
-			_ = p.publishLocked(lock, res, true) // After an error the file stays in the queue.
+			_ = p.publishLocked(lock, res, nil, true) // After an error the file stays in the queue.
 		})
 	}
 	return err
 }
 
-// publishLocked is publish under the path lock. resumed is set if an intent exists.
-func (p *Persister) publishLocked(lock *namespace.PathLock, res *proto.PersistResult, resumed bool) error {
+// publishLocked is publish under the path lock. seen is a recent result of find, or nil. resumed is
+// set if an intent exists.
+func (p *Persister) publishLocked(
+	lock *namespace.PathLock, res *proto.PersistResult, seen *ufs.Entry, resumed bool,
+) error {
 	path := lock.Paths()[0]
 	id := dfs.InodeID(res.Inode)
 	ctx, cancel := p.Host.WithTimeout(p.Ctx, understore.OperationTimeout+ufs.CommitTime(res.Length))
@@ -135,10 +180,8 @@ func (p *Persister) publishLocked(lock *namespace.PathLock, res *proto.PersistRe
 		return err
 	}
 
-	write := commit.Write{
-		Prepared: res.Prepared, File: dfs.FileVersion{Inode: id, Version: res.Version}, Length: res.Length, At: at,
-		Resumed: resumed,
-	}
+	write := writeOf(res, at)
+	write.Resumed = resumed
 	n, err := p.stillQueued(ctx, path, res)
 	if n == nil {
 		p.commits.Discard(write)
@@ -157,7 +200,7 @@ func (p *Persister) publishLocked(lock *namespace.PathLock, res *proto.PersistRe
 	defer k.Close()
 
 	res.Prepared.Fingerprint = k.Fingerprint
-	entry, err := p.install(ctx, lock, at, k, res, n)
+	entry, err := p.install(ctx, lock, at, k, res, n, seen)
 	switch {
 	case k.MayBeStored: // Whatever the store has at this path may be this file from now on.
 		return errors.Join(err, p.Evaluator.SetUnpublished(p.Ctx, lock, path, id, false))
@@ -208,18 +251,24 @@ func (p *Persister) stillQueued(
 // the path since n was created or overwritten, install returns AlreadyExists and replaces nothing.
 func (p *Persister) install(
 	ctx context.Context, lock *namespace.PathLock, at understore.Location, k *commit.Commit,
-	res *proto.PersistResult, n *inodestore.Inode,
-) (ufs.Entry, error) {
-	before, err := ufs.StatAs(ctx, at.Store, at.Rel, false)
-	if err != nil && !understore.IsAbsent(err) {
-		return before, err
+	res *proto.PersistResult, n *inodestore.Inode, seen *ufs.Entry,
+) (_ ufs.Entry, err error) {
+	isForeign := func(e *ufs.Entry) bool {
+		return e.Name != "" && (k.Fingerprint == "" || k.Fingerprint != e.Fingerprint) &&
+			(n.Unpublished || e.Dir || e.Symlink != "" || p.State.Outdated(n, at.Path(), *e))
+	}
+	if seen == nil || isForeign(seen) { // The condition covers any other change since.
+		seen, err = find(ctx, at)
+		if err != nil {
+			return ufs.Entry{}, err
+		}
 	}
 
-	condition := ufs.Condition{Absent: err != nil, Fingerprint: before.Fingerprint}
-	foreign := err == nil && (k.Fingerprint == "" || k.Fingerprint != before.Fingerprint) &&
-		(n.Unpublished || before.Dir || before.Symlink != "" || p.State.Outdated(n, at.Path(), before))
-	if foreign && !k.Resumed() {
-		return before, cmp.Or(p.Evaluator.SetUnpublished(ctx, lock, at.Path(), n.ID, true), ufs.ErrExists("persist", at.Rel))
+	before := *seen
+	condition := ufs.Condition{Absent: before.Name == "", Fingerprint: before.Fingerprint}
+	if foreign := isForeign(seen); foreign && !k.Resumed() {
+		err := p.Evaluator.SetUnpublished(ctx, lock, at.Path(), n.ID, true)
+		return before, cmp.Or(err, ufs.ErrExists("persist", at.Rel))
 	} else if foreign { // The object may be the earlier leader's commit, which the worker can tell.
 		condition = ufs.Condition{Absent: true}
 	}

@@ -10,5 +10,5 @@ func (s *Server) SetDecommissioning(decommissioning bool) { s.decommissioning.St
 // A write acquires the s.writes semaphore before it checks s.decommissioning. A write that was
 // admitted just before decommissioning began is therefore seen here as in progress.
 func (s *Server) WritesStopped() bool {
-	return s.decommissioning.Load() && s.writes.Held() == 0 && s.Prepared.Len() == 0
+	return s.decommissioning.Load() && s.writes.Held() == 0 && !s.Prepared.Awaited()
 }
