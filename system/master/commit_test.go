@@ -486,7 +486,10 @@ func TestSlowCommit(t *testing.T) {
 
 // TestLateObjectIsProtected lets another program create an object after a write of its name began.
 func TestLateObjectIsProtected(t *testing.T) {
-	withFile(t, func(r *rig) {
+	onVirtualTime(t, func(r *rig) {
+		mount := opMount("/m", "mem://a", false)
+		mount.GetMount().SyncInterval = int64(time.Hour)
+		r.must(mount)
 		for _, w := range []dfs.WriteType{dfs.WriteAsyncThrough, dfs.WriteMustCache} {
 			for range 2 {
 				r.must(opComplete(r.begin("/m/"+w.String(), w, atomically), w, 4, ""))

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -88,8 +87,7 @@ type entry struct {
 type attempt struct {
 	ctx      context.Context
 	cancel   context.CancelFunc
-	endLease context.CancelFunc        // stops the timer that would cancel ctx
-	until    atomic.Pointer[time.Time] // when that timer is due
+	endLease context.CancelFunc // stops the timer that would cancel ctx
 	done     host.Event
 	stored   ufs.Entry
 	err      error
@@ -317,7 +315,7 @@ func (t *Table) start(e *entry, q *proto.CommitRequest) {
 		If: ufs.Condition{Absent: q.IfAbsent, Fingerprint: q.IfFingerprint},
 	}
 	t.h.Go("commit-write", func() {
-		a.stored, a.err = w.Commit(leaseContext{a.ctx, t.h, a}, o)
+		a.stored, a.err = w.Commit(a.ctx, o)
 		a.done.Set()
 	})
 }
@@ -325,7 +323,6 @@ func (t *Table) start(e *entry, q *proto.CommitRequest) {
 // renew lets a run for dfs.CommitLease from now.
 func (t *Table) renew(a *attempt) {
 	a.endLease()
-	a.until.Store(new(t.h.Now().Add(dfs.CommitLease)))
 	lease, end := t.h.WithCancel(a.ctx)
 	a.endLease = end
 	t.h.Go("commit-lease", func() {
@@ -333,21 +330,6 @@ func (t *Table) renew(a *attempt) {
 			a.cancel()
 		}
 	})
-}
-
-// leaseContext is the context of an attempt. Err also reads the clock, for the reason that accepts
-// does.
-type leaseContext struct {
-	context.Context
-	h host.Host
-	a *attempt
-}
-
-func (c leaseContext) Err() error {
-	if c.h.Now().After(*c.a.until.Load()) {
-		c.a.cancel()
-	}
-	return c.Context.Err()
 }
 
 // await takes the result of e's attempt, if it has one that ends before ctx does. It returns the

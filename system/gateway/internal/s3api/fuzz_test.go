@@ -40,7 +40,7 @@ func FuzzMetadata(f *testing.F) {
 	f.Add([]byte(`{"checksum":{"algorithm":"Type","value":"x"}}`), int32(1))
 
 	f.Fuzz(func(t *testing.T, value []byte, part int32) {
-		s := &dfs.FileStatus{Length: 100, Xattr: map[string][]byte{metadataXattr: value, tagsXattr: value}}
+		s := &dfs.FileStatus{Length: 100, Xattr: map[string][]byte{metadataXattr: value, dfs.PropertiesXattr: value}}
 		sel := selection{FileStatus: s, metadata: metadataOf(s)}
 		if sel.selectPart(part) != nil {
 			return
