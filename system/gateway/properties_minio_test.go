@@ -67,6 +67,10 @@ func TestEncryptionOnMinIO(t *testing.T) {
 	f.ok(f.root.WriteFile(f.ctx, "/remote/f", []byte("other"), client.WithAtomic()))
 	stored("f", "")
 
+	f.ok(f.root.WriteFile(f.ctx, "/remote/saved", []byte("as an editor saves")))
+	f.ok(f.root.Rename(f.ctx, "/remote/saved", "/remote/f"))
+	stored("f", "")
+
 	f.uploadInParts(gateway, "parts", kms)
 	f.appendTo("/remote/parts", dfs.WriteCacheThrough)
 	stored("parts", "")

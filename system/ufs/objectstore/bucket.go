@@ -119,6 +119,8 @@ type Object struct {
 	TagCount     int
 	// DriverMetadata holds driver-specific metadata from Bucket.Head, for use by Bucket.Copy.
 	DriverMetadata any
+	// Replaces is set in the source of a copy, to how the object at the target is stored.
+	Replaces dfs.Storage
 }
 
 // Query selects the keys of a Page.

@@ -35,6 +35,8 @@ type copyOptions struct {
 	resume bool
 	// small is set if the source is expected to have at most maxRewriteBytes.
 	small bool
+	// replaces is how the object at the target is stored, if there is one.
+	replaces dfs.Storage
 }
 
 // copy copies the object with the key from, and its properties, to the key to. It returns the
@@ -58,6 +60,7 @@ func (s *Store) copy(ctx context.Context, from, to string, o copyOptions) (sourc
 		}
 	}
 
+	source.Replaces = o.replaces
 	if partBytes := s.copyPartBytes(source, rewrites); partBytes > 0 {
 		version, err = s.copyInParts(ctx, source, to, partBytes, o)
 		return source, version, err
@@ -114,6 +117,7 @@ func (s *Store) rewrite(ctx context.Context, b Rewriter, from, to string, o copy
 		return Object{}, "", s.convert(err, opCopy, from)
 	}
 
+	source.Replaces = o.replaces
 	c := &commit{s: s, checkFirst: s.needsCheck(ctx, body, o.condition)}
 	c.send = func(ctx context.Context, condition ufs.Condition) (string, error) {
 		return b.PutCopy(ctx, source, to, body, condition)

@@ -162,6 +162,16 @@ func ChooseStorage(defaults, wanted dfs.Storage) dfs.Storage {
 	return chosen
 }
 
+// KeepEncryption returns how to store an object that replaces another: as own says, but with the
+// other's encryption if that restricts access further.
+func KeepEncryption(own, replaced dfs.Storage) dfs.Storage {
+	if encryptionRank(replaced) <= encryptionRank(own) {
+		return own
+	}
+	replaced.Class = own.Class
+	return replaced
+}
+
 // encryptionRank orders kinds of encryption by how far they restrict access to an object.
 func encryptionRank(s dfs.Storage) int {
 	switch {

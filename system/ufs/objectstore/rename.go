@@ -127,8 +127,17 @@ func (s *Store) renameObject(ctx context.Context, sizeBytes int64, from, to stri
 		}
 	}
 
-	source, version, err := s.copy(ctx, s.key(from), s.key(to),
-		copyOptions{condition: o.Condition(), resume: o.Resume, small: sizeBytes <= maxRewriteBytes})
+	how := copyOptions{condition: o.Condition(), resume: o.Resume, small: sizeBytes <= maxRewriteBytes}
+	if o.Replaces != "" && !o.NoReplace { // Editors save a file like this, and must not decrypt it.
+		target, _, err := s.find(ctx, opRename, s.key(to))
+		if err != nil {
+			return err
+		} else if target.Properties != nil {
+			how.replaces = target.Properties.Storage
+		}
+	}
+
+	source, version, err := s.copy(ctx, s.key(from), s.key(to), how)
 	if err != nil {
 		return err
 	}

@@ -27,7 +27,16 @@ var placementHeaders = []string{
 
 // Copy keeps the object's encryption, storage class, content headers, user metadata and tags.
 func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string, _ ufs.Condition) (string, error) {
-	headers := headersOf(source.DriverMetadata.(minio.ObjectInfo), placementHeaders)
+	info := source.DriverMetadata.(minio.ObjectInfo)
+	headers := headersOf(info, placementHeaders)
+	own := b.propertiesOf(info).Storage
+	if kept := objectstore.KeepEncryption(own, source.Replaces); kept != own {
+		headers["X-Amz-Server-Side-Encryption"] = kept.Encryption
+		if kept.Key != "" {
+			headers["X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id"] = kept.Key
+		}
+	}
+
 	headers[sourceCondition] = `"` + source.Version + `"`
 	made, err := b.core.CopyObject(ctx, b.name, source.Key, b.name, to, headers, minio.CopySrcOptions{},
 		minio.PutObjectOptions{})
@@ -92,6 +101,7 @@ func (b *bucket) CopyPartBytes(sizeBytes int64) int64 {
 func (b *bucket) optionsOfCopy(ctx context.Context, source objectstore.Object) (minio.PutObjectOptions, error) {
 	info := source.DriverMetadata.(minio.ObjectInfo)
 	p := *b.propertiesOf(info)
+	p.Storage = objectstore.KeepEncryption(p.Storage, source.Replaces)
 	if info.UserTagCount > 0 {
 		var err error
 		p.Tags, err = b.Tags(ctx, source.Key)
