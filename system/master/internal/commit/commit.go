@@ -251,7 +251,8 @@ func (k *Commit) settle(ctx context.Context, condition ufs.Condition, cause erro
 		return k.succeed(e)
 	}
 
-	k.MayBeStored = !unchanged && !understore.IsAbsent(err) && (err != nil || k.Fingerprint == "")
+	k.MayBeStored = (unchanged && requestMayArrive) ||
+		(!unchanged && !understore.IsAbsent(err) && (err != nil || k.Fingerprint == "" || same))
 	// Another program may have undone the write already. Writing it again would then show it twice,
 	// which matters only on a mount that is to follow every outside change.
 	if unchanged && !requestMayArrive && at.Mount.Interval() != 0 {

@@ -8,6 +8,7 @@ import (
 	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/commit"
 	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/namespace"
@@ -147,6 +148,10 @@ func completeLocked(
 	}
 	if refusal != nil {
 		c.Commits.Discard(write)
+		if r.HasIntent {
+			n, _, _, _ := c.State.Peek(p)
+			keepPersistable(c, r.Lock, p, n)
+		}
 		return nil, refusal
 	}
 
@@ -167,6 +172,9 @@ func completeLocked(
 		entry, err = commitVersion(ctx, c, &r, k, at, plan)
 		return err
 	})
+	if k.MayBeStored {
+		keepPersistable(c, r.Lock, p, plan.Replaced)
+	}
 	if err != nil {
 		return nil, dfs.Wrap(err, "complete", string(p))
 	}
@@ -183,9 +191,19 @@ func completeLocked(
 	c.Stores.Syncer.MarkSynced(metasync.Target{Path: p}, began)
 	out, err := c.Evaluator.Complete(ctx, r, op, c.Blocks.OnComplete(op))
 	if err != nil && !dfs.KindOf(err).Retryable() { // The write was abandoned meanwhile, for example.
+		keepPersistable(c, r.Lock, p, plan.Replaced)
 		err = commit.ErrOutcomeUnknown(string(p), err)
 	}
 	return c.reply(ctx, string(p))(out, err)
+}
+
+// keepPersistable is called when a write over the file n, which may be nil, has failed but may be
+// in the under store. If n is not persisted yet, it must not take that object for another
+// program's. An empty file needs nothing, because it yields to any object.
+func keepPersistable(c *call, lock *namespace.PathLock, p dfs.Path, n *inodestore.Inode) {
+	if n != nil && n.Length > 0 && n.Persist != dfs.Persisted {
+		_ = c.Evaluator.SetUnpublished(c.Ctx, lock, p, n.ID, false) // It fails only if the epoch has ended.
+	}
 }
 
 // commitVersion commits a write on the condition of the object that the namespace expects at its

@@ -185,12 +185,13 @@ func (p *Persister) publishLocked(
 	n, err := p.stillQueued(ctx, path, res)
 	if n == nil {
 		p.commits.Discard(write)
-		return err
+		return p.giveUp(lock, write, err)
 	}
 
 	if !bytes.Equal(res.Properties, n.Xattr[dfs.PropertiesXattr]) {
 		p.commits.Discard(write)
-		return dfs.Errorf(dfs.Conflict, "persist", string(path), "its properties have changed: it will be uploaded again")
+		return p.giveUp(lock, write,
+			dfs.Errorf(dfs.Conflict, "persist", string(path), "its properties have changed: it will be uploaded again"))
 	}
 
 	k, err := p.commits.Begin(ctx, write)
@@ -219,6 +220,15 @@ func (p *Persister) publishLocked(
 
 	p.blocks.Send(n, res.Version, persistedCommand(res))
 	return nil
+}
+
+// giveUp returns err, the reason why w is not committed. If an earlier leader may have committed
+// it, it first records that the store may have the file.
+func (p *Persister) giveUp(lock *namespace.PathLock, w commit.Write, err error) error {
+	if !w.Resumed {
+		return err
+	}
+	return errors.Join(err, p.Evaluator.SetUnpublished(p.Ctx, lock, lock.Paths()[0], w.File.Inode, false))
 }
 
 // stillQueued returns the file at path if it still waits for the version in res, and otherwise nil.
@@ -260,6 +270,7 @@ func (p *Persister) install(
 	if seen == nil || isForeign(seen) { // The condition covers any other change since.
 		seen, err = find(ctx, at)
 		if err != nil {
+			k.MayBeStored = k.Resumed()
 			return ufs.Entry{}, err
 		}
 	}
@@ -271,6 +282,12 @@ func (p *Persister) install(
 		return before, cmp.Or(err, ufs.ErrExists("persist", at.Rel))
 	} else if foreign { // The object may be the earlier leader's commit, which the worker can tell.
 		condition = ufs.Condition{Absent: true}
+	}
+
+	if before.Name != "" && before.Fingerprint == k.Fingerprint { // An earlier commit has taken effect.
+		if err := p.Evaluator.SetUnpublished(ctx, lock, at.Path(), n.ID, false); err != nil {
+			return before, err
+		}
 	}
 
 	if err := p.stores.PersistAncestors(ctx, lock, at, at.Path()); err != nil {
