@@ -44,12 +44,11 @@ func fitModel(samples []Sample, cores int, spread float64, quick bool, out io.Wr
 	turns := []float64{500, 1500}
 	starts := []float64{1e3, 3e3, 8e3}
 	shares := []float64{0, 0.3, 1}
-	passes := 2
+	const passes = 2
 	if quick {
 		turns = turns[1:]
 		starts = starts[1:2]
 		shares = shares[:1]
-		passes = 1
 	}
 
 	f.slack()
