@@ -472,7 +472,8 @@ func TestSlowCommit(t *testing.T) {
 		withFile(t, func(r *rig) {
 			r.slowCommits = true
 			r.h.Go("cut", func() {
-				if r.sleep(10 * time.Second); cut {
+				r.sleep(10 * time.Second)
+				if cut {
 					_ = r.cutWorker()
 				}
 			})
@@ -490,6 +491,7 @@ func TestLateObjectIsProtected(t *testing.T) {
 		mount := opMount("/m", "mem://a", false)
 		mount.GetMount().SyncInterval = int64(time.Hour)
 		r.must(mount)
+
 		for _, w := range []dfs.WriteType{dfs.WriteAsyncThrough, dfs.WriteMustCache} {
 			for range 2 {
 				r.must(opComplete(r.begin("/m/"+w.String(), w, atomically), w, 4, ""))

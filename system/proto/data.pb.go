@@ -1362,9 +1362,9 @@ func (x *WriteResponse) GetPrepared() uint64 {
 
 // CommitRequest is one step in committing a prepared write. It has an effect only with a valid
 // permit. A permit comes from the previous response, can be used once, and expires after
-// dfs.CommitPermitLifetime. It starts an attempt, or extends the one that is running, which the worker
-// cancels dfs.CommitLease later. The leader therefore knows when a delayed request has become
-// harmless.
+// dfs.CommitPermitLifetime. It starts an attempt, or extends the one that is running, which the
+// worker cancels dfs.CommitLease later. The leader therefore knows when a delayed request has
+// become harmless.
 //
 // The call fails with NOT_FOUND if the worker has no such write.
 type CommitRequest struct {

@@ -102,6 +102,7 @@ func (b *bucket) optionsOfCopy(ctx context.Context, source objectstore.Object) (
 	info := source.DriverMetadata.(minio.ObjectInfo)
 	p := *b.propertiesOf(info)
 	p.Storage = objectstore.KeepEncryption(p.Storage, source.Replaces)
+
 	if info.UserTagCount > 0 {
 		var err error
 		p.Tags, err = b.Tags(ctx, source.Key)

@@ -310,7 +310,8 @@ func (t *Table) start(e *entry, q *proto.CommitRequest) {
 	e.running = a
 	t.renew(a)
 
-	w, o := e.Writer, ufs.CommitOptions{
+	w := e.Writer
+	o := ufs.CommitOptions{
 		Path: q.File.UfsPath, Mode: q.Mode, Owner: q.Owner, Group: q.Group,
 		If: ufs.Condition{Absent: q.IfAbsent, Fingerprint: q.IfFingerprint},
 	}

@@ -314,7 +314,9 @@ func (w *Writer) complete() error {
 		if renamed {
 			clear(w.blocks)
 		}
-		w.status.ID, w.status.Version, w.status.Fingerprint = completed.ID, completed.Version, completed.Fingerprint
+		w.status.ID = completed.ID
+		w.status.Version = completed.Version
+		w.status.Fingerprint = completed.Fingerprint
 		if renamed || (w.spliced > 0 && w.unwritten <= maxCarriedBytes) {
 			w.fillCache(completed)
 		}

@@ -86,6 +86,7 @@ func (o *overlay) openWrites(id dfs.SessionID) []dfs.FileVersion {
 			out = append(out, dfs.FileVersion{Inode: dfs.InodeID(keyID([]byte(k.key))), Version: w.version})
 		}
 	}
+
 	slices.SortFunc(out, func(a, b dfs.FileVersion) int {
 		return cmp.Or(cmp.Compare(a.Inode, b.Inode), cmp.Compare(a.Version, b.Version))
 	})

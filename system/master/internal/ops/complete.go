@@ -172,6 +172,7 @@ func completeLocked(
 		entry, err = commitVersion(ctx, c, &r, k, at, plan)
 		return err
 	})
+
 	if k.MayBeStored {
 		keepPersistable(c, r.Lock, p, plan.Replaced)
 	}
@@ -220,11 +221,13 @@ func commitVersion(
 		if mayReplace && dfs.IsKind(err, dfs.Conflict) && at.Mount.POSIX && condition.Fingerprint != "" {
 			// A file system needs a lock for that condition, which any reader can hold. Do without
 			// it once a worker's lease would have ended.
-			if lockWaits++; lockWaits == maxLockWaits {
+			lockWaits++
+			if lockWaits == maxLockWaits {
 				condition = ufs.Condition{}
 			}
 			continue
 		}
+
 		if !mayReplace || (!dfs.IsKind(err, dfs.AlreadyExists) && !dfs.IsKind(err, dfs.Stale)) {
 			return entry, err
 		}
