@@ -52,7 +52,8 @@ func TestRunTargets(t *testing.T) {
 		files := &limited{Path: &target.Path{Dir: dir}, stop: stop, ignoreExclusive: broken}
 		cfg := Config{Groups: 1, Clients: 3, Duration: time.Hour, Workloads: []string{"overwrite", "create", "rename"}}
 		var text bytes.Buffer
-		if err := RunTargets(ctx, cfg, []*target.Target{{Name: "t", Files: files}}, &text); !errors.Is(err, context.Canceled) {
+		if err := RunTargets(ctx, cfg, []*target.Target{{Name: "t", Files: files}}, &text); !errors.Is(err,
+			context.Canceled) {
 			t.Fatal(err)
 		}
 

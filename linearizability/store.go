@@ -238,7 +238,8 @@ func (c *storeCluster) startGateway(ctx context.Context) (target.BucketConfig, e
 	}
 
 	return target.BucketConfig{Name: sharedName, AWS: aws.Config{
-		BaseEndpoint: new("http://" + gateway.S3), Credentials: credentials.NewStaticCredentialsProvider(id, secret, ""),
+		BaseEndpoint: new("http://" + gateway.S3),
+		Credentials:  credentials.NewStaticCredentialsProvider(id, secret, ""),
 	}}, nil
 }
 

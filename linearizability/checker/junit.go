@@ -63,7 +63,8 @@ func (r *Report) JUnit(to io.Writer, faults []*history.Fault, runErr error) erro
 				Text:    text.String(),
 			}
 		case Undecided:
-			c.Error = &junitProblem{Message: fmt.Sprintf("%d of %d subjects are undecided", len(w.Undecided), w.Subjects)}
+			c.Error = &junitProblem{Message: fmt.Sprintf("%d of %d subjects are undecided", len(w.Undecided),
+				w.Subjects)}
 		}
 		suite.add(c)
 	}

@@ -205,7 +205,8 @@ func RunFiles(ctx context.Context, cfg FilesConfig) error {
 	}
 
 	subjects := &fileSubjects{
-		targets: cfg.Targets, current: make([]*fileSubject, cfg.Groups), rng: rand.New(rand.NewPCG(cfg.Seed, math.MaxUint64)),
+		targets: cfg.Targets, current: make([]*fileSubject, cfg.Groups),
+		rng: rand.New(rand.NewPCG(cfg.Seed, math.MaxUint64)),
 	}
 	for _, w := range workloads {
 		named := slices.Contains(cfg.Workloads, w.name)

@@ -34,7 +34,8 @@ func describeContent(data []byte) string {
 		var size int
 		head := rest[:min(len(rest), recordUnitBytes)]
 		_, err := fmt.Sscanln(string(head), &name, &size)
-		if err != nil || size < recordUnitBytes || size > len(rest) || !bytes.HasPrefix(rest, encodeRecord(name, size)) {
+		if err != nil || size < recordUnitBytes || size > len(rest) ||
+			!bytes.HasPrefix(rest, encodeRecord(name, size)) {
 			line, _, _ := bytes.Cut(head, []byte("\n"))
 			names = append(names, fmt.Sprintf("%d damaged bytes that begin with %.20q", len(rest), line))
 			break

@@ -121,7 +121,8 @@ func (f *fixture) uploadInParts(c *s3.Client, key string, encryption types.Serve
 	for i, size := range []int{5 << 20, 10} {
 		number := new(int32(i + 1))
 		part, err := c.UploadPart(f.ctx, &s3.UploadPartInput{
-			Bucket: u.Bucket, Key: &key, UploadId: u.UploadId, PartNumber: number, Body: bytes.NewReader(random(1, size)),
+			Bucket: u.Bucket, Key: &key, UploadId: u.UploadId, PartNumber: number,
+			Body: bytes.NewReader(random(1, size)),
 		})
 		f.ok(err)
 		parts.Parts = append(parts.Parts, types.CompletedPart{PartNumber: number, ETag: part.ETag})
@@ -167,7 +168,8 @@ func TestProperties(t *testing.T) {
 
 	f.ok(errorOf(get(f.ctx, gateway, remote, "theirs")))
 	if cost := requestsOf(func() {
-		out, err := gateway.GetObject(f.ctx, &s3.GetObjectInput{Bucket: new(remote), Key: new("theirs"), IfMatch: &etag})
+		out, err := gateway.GetObject(f.ctx,
+			&s3.GetObjectInput{Bucket: new(remote), Key: new("theirs"), IfMatch: &etag})
 		f.ok(err)
 		f.ok(out.Body.Close())
 		if out.Metadata["origin"] != "lab" || aws.ToInt32(out.TagCount) != 1 {
@@ -229,7 +231,8 @@ func TestProperties(t *testing.T) {
 
 	retag := func(key string) {
 		f.ok(errorOf(gateway.PutObjectTagging(f.ctx, &s3.PutObjectTaggingInput{
-			Bucket: new(remote), Key: &key, Tagging: &types.Tagging{TagSet: []types.Tag{{Key: new("team"), Value: new("b")}}},
+			Bucket: new(remote), Key: &key,
+			Tagging: &types.Tagging{TagSet: []types.Tag{{Key: new("team"), Value: new("b")}}},
 		})))
 	}
 	retag("back")

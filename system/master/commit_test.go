@@ -61,7 +61,8 @@ func (c workerConn) Invoke(ctx context.Context, _ string, request, reply any, _ 
 
 // onCommit makes f handle the first request that can commit a write.
 func (r *rig) onCommit(f func(deliver commitCall) (*proto.CommitResponse, error)) {
-	r.commitFault.Store(new(commitFault(func(q *proto.CommitRequest, deliver commitCall) (*proto.CommitResponse, error) {
+	r.commitFault.Store(new(commitFault(func(q *proto.CommitRequest, deliver commitCall) (*proto.CommitResponse,
+		error) {
 		if q.Permit == 0 {
 			return deliver()
 		}
@@ -195,7 +196,8 @@ func TestCommitRacesWithOtherProgram(t *testing.T) {
 					op.GetCompleteFile().Conditional = c.conditional
 
 					r.beforeCommit(func() { c.other(r) })
-					if _, err := r.do(op); dfs.IsKind(err, dfs.Stale) != c.conditional || (err != nil && !c.conditional) {
+					if _, err := r.do(op); dfs.IsKind(err, dfs.Stale) != c.conditional ||
+						(err != nil && !c.conditional) {
 						t.Errorf("atomic %t: %v", atomic, err)
 					}
 					r.wantContent("f", c.want)
@@ -401,7 +403,8 @@ func TestOpenWriteHidesNothing(t *testing.T) {
 func TestAtomicWrites(t *testing.T) {
 	withFile(t, func(r *rig) {
 		slow, fast := r.begin("/m/d/f", dfs.WriteThrough, atomically), r.begin("/m/d/f", dfs.WriteThrough, atomically)
-		exclusive := r.begin("/m/d/f", dfs.WriteThrough, atomically, func(op *proto.CreateFile) { op.Overwrite = false })
+		exclusive := r.begin("/m/d/f", dfs.WriteThrough, atomically,
+			func(op *proto.CreateFile) { op.Overwrite = false })
 		slowOp := r.opCommit(slow, "slow", "")
 		if _, err := r.do(opStatNow("/m/d")); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("before the first completion: %v", err)

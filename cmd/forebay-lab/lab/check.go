@@ -168,7 +168,8 @@ func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, minOperations
 
 	var tooFew error
 	if r.Operations.All < minOperations {
-		tooFew = fmt.Errorf("check: the history has only %d operations, want at least %d", r.Operations.All, minOperations)
+		tooFew = fmt.Errorf("check: the history has only %d operations, want at least %d", r.Operations.All,
+			minOperations)
 	}
 
 	if err == nil && c.out != "" {
@@ -202,7 +203,8 @@ func (c *checkFlags) explain(cmd *cobra.Command, h *history.History, r *checker.
 		return err
 	}
 
-	err := createFile(filepath.Join(c.out, "junit.xml"), func(to io.Writer) error { return r.JUnit(to, h.Faults, runErr) })
+	err := createFile(filepath.Join(c.out, "junit.xml"),
+		func(to io.Writer) error { return r.JUnit(to, h.Faults, runErr) })
 	if err != nil {
 		return err
 	}

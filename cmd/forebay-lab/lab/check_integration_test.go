@@ -40,7 +40,8 @@ func TestContents(t *testing.T) {
 		}
 
 		// MinIO ignores If-Match on DELETE, and lets If-Match pass if the object is absent.
-		checkContents(t, "--forebay", binary, "--store", "s3://bucket?name=store&endpoint="+server.Options()["endpoint"],
+		checkContents(t, "--forebay", binary, "--store",
+			"s3://bucket?name=store&endpoint="+server.Options()["endpoint"],
 			"--deletes", "unconditional", "--workloads", "overwrite,create,swap,append,rename")
 	})
 

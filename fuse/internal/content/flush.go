@@ -132,7 +132,8 @@ func (fl *flush) run(ctx context.Context) error {
 			f.changes.Rewritten = true
 		case u.copied && (kind == dfs.UnderStore || kind == dfs.PermissionDenied || kind == dfs.UnsupportedFeature):
 			fl.transferAll = true // The under store could not copy the unchanged ranges.
-		case (kind == dfs.Conflict || kind == dfs.DataLost) && round <= 2: // A rename or a worker's failure got in the way.
+		case (kind == dfs.Conflict || kind == dfs.DataLost) && round <= 2:
+			// A rename or a worker's failure got in the way.
 		case kind != dfs.Stale && kind != dfs.NotFound:
 			return err
 		}
@@ -241,7 +242,8 @@ func (fl *flush) finish(ctx context.Context, w *upload) (err error) {
 	f.whileUploading(func() { err = w.CloseWithError(err) })
 
 	if err != nil {
-		if aborted || dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.DataLost) {
+		if aborted || dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.AlreadyExists) ||
+			dfs.IsKind(err, dfs.DataLost) {
 			f.changes.Attempt = earlier
 		}
 		return err

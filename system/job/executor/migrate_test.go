@@ -88,7 +88,8 @@ func TestMigrationKeepsAttachments(t *testing.T) {
 		jobs++
 		if jobs == 1 {
 			must(c.RemoveXattr(ctx, "/m/late", "user.dropped"),
-				c.SetXattr(ctx, "/m/late", dfs.ACLXattr, []byte("user::rw-,user:ann:r--,group::---,mask::r--,other::---"),
+				c.SetXattr(ctx, "/m/late", dfs.ACLXattr,
+					[]byte("user::rw-,user:ann:r--,group::---,mask::r--,other::---"),
 					client.XattrAny))
 			want = attached(t, c, "/m")
 		}

@@ -154,7 +154,8 @@ func (s *Store) renameObject(ctx context.Context, sizeBytes int64, from, to stri
 
 	if err = s.deleteVersion(ctx, opRename, source.Key, source.Version); err != nil && !transient(err) {
 		return dfs.Errorf(dfs.KindOf(err), opRename, from,
-			"it was copied to %q, but remains at its old name too (%v): allow deletes, or remove it in the store", to, err)
+			"it was copied to %q, but remains at its old name too (%v): allow deletes, or remove it in the store",
+			to, err)
 	}
 	return err
 }

@@ -44,7 +44,8 @@ func TestMeasuredConditions(t *testing.T) {
 		createCost, overwriteCost int
 	}{
 		s3fake.AsVersitygw: {
-			ufs.Enforcement{Absent: true, Fingerprint: true, Missing: true, Large: true, Target: true, Source: true}, 1, 2,
+			ufs.Enforcement{Absent: true, Fingerprint: true, Missing: true, Large: true, Target: true,
+				Source: true}, 1, 2,
 		},
 		s3fake.AsMinIO: {ufs.Enforcement{Absent: true, Fingerprint: true, Large: true, Target: true}, 1, 2},
 		s3fake.Ignored: {ufs.Enforcement{}, 2, 2},

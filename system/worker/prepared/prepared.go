@@ -47,9 +47,9 @@ type Write struct {
 	Background bool
 }
 
-func (w Write) cost() int64 { return min(max(w.Length, minCostBytes), maxCostBytes) }
+func (w *Write) cost() int64 { return min(max(w.Length, minCostBytes), maxCostBytes) }
 
-func (w Write) is(f *proto.FileRef) bool {
+func (w *Write) is(f *proto.FileRef) bool {
 	return w.File == dfs.FileVersion{Inode: dfs.InodeID(f.GetInode()), Version: f.GetVersion()} &&
 		w.Mount == dfs.MountID(f.GetMountId()) && w.Length == f.GetLength()
 }
@@ -148,7 +148,8 @@ func (t *Table) Add(ctx context.Context, w Write) (uint64, error) {
 	}
 
 	e := &entry{
-		Write: w, id: t.h.Rand().Uint64() | 1, fingerprint: fingerprint, busy: host.NewMutex(t.h), ended: t.h.NewEvent(),
+		Write: w, id: t.h.Rand().Uint64() | 1, fingerprint: fingerprint, busy: host.NewMutex(t.h),
+		ended: t.h.NewEvent(),
 	}
 	t.mu.Lock()
 	t.held[e.id] = e

@@ -116,10 +116,13 @@ func externalOverwrite(ctx context.Context, u *user.User) error {
 	_, err = w.Write(ours.Bytes())
 	failure := w.CloseWithError(err)
 	over = true
+
 	if early && ((conditional && !isStored(u, p, theirs)) || (failure == nil && !isStored(u, p, ours))) {
-		u.Run.Violations.Report("foreign", "client %d: the wrong one of two writes of %s won; conditional: %t, error: %v",
+		u.Run.Violations.Report("foreign",
+			"client %d: the wrong one of two writes of %s won; conditional: %t, error: %v",
 			u.ID, p, conditional, failure)
 	}
+
 	if failure != nil && !dfs.IsKind(failure, dfs.Stale) {
 		return failure // The write may still be committed.
 	}

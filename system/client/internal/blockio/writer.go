@@ -298,7 +298,8 @@ func (w *Writer) complete() error {
 		}
 		if _, bounded := ctx.Deadline(); !bounded {
 			var cancel context.CancelFunc
-			ctx, cancel = w.c.core.Host.WithTimeout(ctx, commitTimeouts*w.c.core.Config.Timeout+ufs.CommitTime(w.length))
+			ctx, cancel = w.c.core.Host.WithTimeout(ctx,
+				commitTimeouts*w.c.core.Config.Timeout+ufs.CommitTime(w.length))
 			defer cancel()
 		}
 	}

@@ -270,7 +270,8 @@ func ErrOutcomeUnknown(path string, cause error) error {
 }
 
 func (k *Commit) errLost(cause error) error {
-	return dfs.Errorf(dfs.DataLost, op, k.w.At.Rel, "the leader cannot get the data from worker %s (%s): write it again",
+	return dfs.Errorf(dfs.DataLost, op, k.w.At.Rel,
+		"the leader cannot get the data from worker %s (%s): write it again",
 		k.w.Prepared.GetWorker(), dfs.DetailOf(cause))
 }
 

@@ -192,8 +192,10 @@ func (e *Evaluator) planComplete(r *Request, op *proto.CompleteFile, committed b
 		err = dfs.Errorf(dfs.InvalidArgument, what, op.Path,
 			"the file was created with %s, and only a write-through names a prepared write", open.writeType)
 	}
+
 	if err == nil {
-		err = cmp.Or(checkStillWritable(e.m.Mounts(), what, op.Path), checkLength(op.Length, n.BlockSize, what, op.Path),
+		err = cmp.Or(checkStillWritable(e.m.Mounts(), what, op.Path),
+			checkLength(op.Length, n.BlockSize, what, op.Path),
 			checkContentXattrs(op.Xattrs, what, op.Path))
 	}
 
@@ -203,7 +205,9 @@ func (e *Evaluator) planComplete(r *Request, op *proto.CompleteFile, committed b
 		return e.planAtomic(r, id, open, op.Length)
 	}
 
-	c := Completion{File: n, Replaced: n, Conditional: op.Conditional, Exclusive: n.Version == 0 && n.Unpublished, open: open}
+	c := Completion{
+		File: n, Replaced: n, Conditional: op.Conditional, Exclusive: n.Version == 0 && n.Unpublished, open: open,
+	}
 	return c, e.checkQuota(r, n.Parent, 0, dfs.Quota{Bytes: op.Length - n.Length}, "write", dfs.Path(op.Path))
 }
 

@@ -112,7 +112,8 @@ func (e *Evaluator) CheckCreate(r Request, p dfs.Path, op *proto.CreateFile) err
 func (e *Evaluator) findTarget(r *Request, p dfs.Path, op *proto.CreateFile) (found, error) {
 	f, err := lookup(e.view, r, p)
 	if op.IfInode != 0 &&
-		(dfs.IsKind(err, dfs.NotDirectory) || (err == nil && (f.inode == nil || uint64(fileID(f.inode)) != op.IfInode))) {
+		(dfs.IsKind(err, dfs.NotDirectory) ||
+			(err == nil && (f.inode == nil || uint64(fileID(f.inode)) != op.IfInode))) {
 		return f, dfs.Errorf(dfs.Stale, "create", string(p), "the file was removed, renamed or replaced")
 	}
 	return f, dfs.Wrap(err, "create", string(p))
@@ -303,7 +304,8 @@ func (t *txn) overwrite(r *Request, f found, p dfs.Path, op *proto.CreateFile) (
 	n.Unpublished = n.Unpublished && n.Version > 0 // An exclusive create becomes an overwrite.
 	n.LastVersion = t.e.nextVersion(n.LastVersion)
 	n.Writing = true
-	if !r.super() && !isFlush(r, f.inode, op) { // A FUSE mount has already cleared the set-ID bits at the time of the write.
+	if !r.super() && !isFlush(r, f.inode, op) {
+		// A FUSE mount has already cleared the set-ID bits at the time of the write.
 		n.Mode = withoutSetID(r, &n) // Writing clears the set-ID bits, as in write(2).
 	}
 	if op.BlockSize != 0 && n.Version == 0 {
