@@ -112,7 +112,7 @@ func TestRefusalAfterAttempt(t *testing.T) {
 	})
 	r.remove("g")
 
-	if _, err := r.do(opRename("/m/f", "/m/g")); !dfs.IsKind(err, dfs.DeadlineExceeded) {
+	if _, err := r.do(opRename("/m/f", "/m/g")); !dfs.IsKind(err, dfs.Unknown) {
 		t.Errorf("the retry: %v, want an unknown outcome", err)
 	}
 }

@@ -137,7 +137,12 @@ func (s *Store) renameObject(ctx context.Context, sizeBytes int64, from, to stri
 		}
 	}
 
+	const maxSourceChanges = 8
 	source, version, err := s.copy(ctx, s.key(from), s.key(to), how)
+	for i := 0; i < maxSourceChanges && dfs.IsKind(err, dfs.Conflict); i++ { // Nothing was copied.
+		source, version, err = s.copy(ctx, s.key(from), s.key(to), how)
+	}
+
 	if err != nil {
 		return err
 	}

@@ -83,6 +83,8 @@ type Write struct {
 	// Contended is set if the writer must learn whether it has won against other writers. An object
 	// with the same content then proves nothing: two of them may have raised one counter.
 	Contended bool
+	// Yield, if not nil, is called while the store is slow. If it returns true, Run gives up.
+	Yield func() bool
 }
 
 // Commit is the state of committing one write. Its user holds a lock on the write's path from Begin
@@ -198,8 +200,9 @@ func (k *Commit) Run(ctx context.Context, a ufs.Attributes, condition ufs.Condit
 		err = rpc.ErrorFromProto(response.Error)
 
 		switch {
-		case response.Running && ctx.Err() != nil:
-			return ufs.Entry{}, ErrOutcomeUnknown(k.w.At.Rel, ctx.Err())
+		case response.Running && (ctx.Err() != nil || (k.w.Yield != nil && k.w.Yield())):
+			k.MayBeStored = true
+			return ufs.Entry{}, ErrOutcomeUnknown(k.w.At.Rel, cmp.Or(ctx.Err(), context.Canceled))
 		case response.Running:
 			idle = 0
 		case err == nil:

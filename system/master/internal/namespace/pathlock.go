@@ -123,6 +123,15 @@ func (e *Evaluator) stopWaiting(w *lockWaiter) {
 // Paths returns the locked paths.
 func (c *PathLock) Paths() []dfs.Path { return c.paths }
 
+// Wanted reports whether another operation waits for one of the locked paths itself.
+func (c *PathLock) Wanted() bool {
+	c.e.mu.Lock()
+	defer c.e.mu.Unlock()
+	return slices.ContainsFunc(c.e.pathLocks.queue, func(w *lockWaiter) bool {
+		return slices.ContainsFunc(w.paths, func(p dfs.Path) bool { return slices.Contains(c.paths, p) })
+	})
+}
+
 // track records a proposal made under c, which may be nil. The caller holds e.mu.
 func (c *PathLock) track(t *Proposal) {
 	if c != nil && t != nil && t.batch != nil {

@@ -52,9 +52,8 @@ func completeFile(ctx context.Context, c *call, r namespace.Request, op *proto.C
 	res, err := completeLocked(ctx, c, r, p, op)
 	c.unlock(r)
 
-	switch dfs.KindOf(err) {
-	case dfs.Stale, dfs.AlreadyExists, dfs.Unknown: // Let the next read find what the store has.
-		c.Stores.SyncIfReachable(ctx, p, p)
+	if k := dfs.KindOf(err); err != nil && (k == dfs.Stale || k == dfs.AlreadyExists || k == dfs.Unknown) {
+		c.Stores.SyncIfReachable(ctx, p, p) // Let the next read find what the store has.
 	}
 	return res, err
 }

@@ -253,7 +253,7 @@ func refusedAfterAttempt(c *call, from, to dfs.Path, err error) error {
 		return err // An atomic rename would have taken the source away.
 	}
 
-	return dfs.Errorf(dfs.DeadlineExceeded, "rename", string(from),
+	return dfs.Errorf(dfs.Unknown, "rename", string(from),
 		"an earlier attempt may or may not have reached %q in the under store (%s): check both paths",
 		to, dfs.DetailOf(err))
 }
@@ -271,6 +271,16 @@ func moveInStore(ctx context.Context, c *call, source *inodestore.Inode, from, t
 	}
 	if target, _, _, _ := c.State.Peek(to); target != nil && target.Fingerprint != source.Fingerprint {
 		o.Replaces = target.Fingerprint
+	}
+
+	if o.Resume && !src.Mount.POSIX && !source.IsDir() {
+		// The earlier attempt may have made its copy, and another program may have replaced that.
+		target, _, _, _ := c.State.Peek(to)
+		if target == nil {
+			o.NoReplace = true
+		} else if target.Persist == dfs.Persisted && target.Fingerprint != "" {
+			o.IfReplaces, o.Replaces = true, target.Fingerprint
+		}
 	}
 
 	o.Source = ufs.Entry{Fingerprint: source.Fingerprint, Size: source.Length}

@@ -182,6 +182,7 @@ func (p *Persister) publishLocked(
 
 	write := writeOf(res, at)
 	write.Resumed = resumed
+	write.Yield = lock.Wanted // A client must be able to change the file while its store hangs.
 	n, err := p.stillQueued(ctx, path, res)
 	if n == nil {
 		p.commits.Discard(write)
