@@ -33,15 +33,20 @@ func (s *slowStore) cost(ctx context.Context, work func()) (requests, fetched in
 func (s *slowStore) readInPieces(ctx context.Context, f *client.File, offset, length int64) {
 	const pieceBytes, atOnce = 256 << 10, 4
 	for end := offset + length; offset < end; offset += atOnce * pieceBytes {
-		order := s.rng.Perm(atOnce)
-		if offset == 0 {
-			order = []int{0, 1, 2, 3} // The kernel waits for the first request.
-		}
-
-		s.check(workloads.Parallel(ctx, s.node, atOnce, atOnce, func(_ context.Context, i int) error {
-			at := offset + int64(order[i])*pieceBytes
+		read := func(piece int) error {
+			at := offset + int64(piece)*pieceBytes
 			_, err := f.ReadAt(make([]byte, max(min(pieceBytes, end-at), 0)), at)
 			return err
+		}
+
+		order := s.rng.Perm(atOnce)
+		if offset == 0 { // The kernel waits for the first request.
+			s.check(read(0))
+			order = []int{1, 2, 3}
+		}
+
+		s.check(workloads.Parallel(ctx, s.node, len(order), len(order), func(_ context.Context, i int) error {
+			return read(order[i])
 		}))
 	}
 }
