@@ -110,6 +110,43 @@ func TestRemovedByOthers(t *testing.T) {
 	}
 }
 
+// TestWriteAfterOutsideChange checks a shell's redirections to a file that another program has just
+// removed from the under store, or changed there.
+func TestWriteAfterOutsideChange(t *testing.T) {
+	c := cluster(t)
+	store := t.TempDir()
+	ok(t, admin.For(c).Mount(t.Context(), admin.Mount{Path: "/s", URI: "file://" + store, SyncInterval: time.Hour}))
+	point := mount(t, c, Options{})
+
+	for name, c := range map[string]struct{ outside, redirection, want string }{
+		"a": {"rm", ">", "new\n"},
+		"b": {"rm", ">>", "new\n"},
+		"c": {"echo theirs >", ">", "new\n"},
+		"d": {"echo theirs >", ">>", "theirs\nnew\n"},
+	} {
+		stored, mounted := store+"/"+name, point+"/s/"+name
+		writeFile(t, mounted, "old")
+		checkContent(t, mounted, "old")
+		script := c.outside + " " + stored + " && echo new " + c.redirection + " " + mounted
+		ok(t, exec.CommandContext(t.Context(), "sh", "-c", script).Run())
+		checkContent(t, stored, c.want)
+	}
+}
+
+// TestLinkToReplacedFile checks link(2) while the kernel still knows the file that had the name
+// before.
+func TestLinkToReplacedFile(t *testing.T) {
+	c := cluster(t)
+	point := mount(t, c, Options{})
+	writeFile(t, point+"/f", "old")
+	writeFile(t, point+"/g", "newer")
+	checkContent(t, point+"/f", "old")
+	ok(t, c.Rename(t.Context(), "/g", "/f"))
+
+	ok(t, os.Link(point+"/f", point+"/link"))
+	checkContent(t, point+"/link", "newer")
+}
+
 // TestMovedFiles checks that a file stays readable after a tiering policy has moved it to another
 // under store and left a symlink behind. It reads through a handle that was already open, at the
 // original path, and after a rename.

@@ -154,3 +154,70 @@ func TestRemovalHasOneWinner(t *testing.T) {
 		t.Errorf("the namespace still has %v", n)
 	}
 }
+
+// replyLoser is a store that loses the reply to its first removal or rename.
+type replyLoser struct {
+	ufs.Store
+	lost *atomic.Bool
+}
+
+func (s replyLoser) lose(err error) error {
+	if err == nil && !s.lost.Swap(true) {
+		return dfs.Errorf(dfs.Unavailable, "", "", "no answer")
+	}
+	return err
+}
+
+func (s replyLoser) Remove(ctx context.Context, path string) error {
+	return s.lose(s.Store.Remove(ctx, path))
+}
+
+// Rename leaves the source in place at first, as an object store may.
+func (s replyLoser) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
+	if s.lost.Load() {
+		return s.Store.Rename(ctx, from, to, o)
+	}
+	return s.lose(nil)
+}
+
+// TestRetrySparesLaterWrite checks that the retry of a removal or a rename does not destroy what
+// another program wrote after the first attempt, whether or not a sync has seen that write.
+func TestRetrySparesLaterWrite(t *testing.T) {
+	for name, c := range map[string]struct {
+		op      *proto.Operation
+		written string
+	}{
+		"remove":        {opRemove("/m/f", false), "f"},
+		"rename source": {opRename("/m/f", "/m/g"), "f"},
+		"rename target": {opRename("/m/f", "/m/g"), "g"},
+		"new target":    {opRename("/m/f", "/m/new"), "new"},
+	} {
+		for _, synced := range []bool{false, true} {
+			lost := new(atomic.Bool)
+			r := newMountedRig(t, func(c *Config) {
+				open := c.OpenStore
+				c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
+					inner, err := open(ctx, at, uri, o)
+					return ufs.Retry(c.Host, replyLoser{inner, lost}, ufs.RetryOptions{Attempts: 1}), err
+				}
+			})
+			r.mustPut("/m/f", "THROUGH")
+			r.mustPut("/m/g", "THROUGH")
+
+			op := &proto.Operation{Kind: c.op.Kind, Sequence: 50}
+			if err := r.send(testContext(t), op); !dfs.IsKind(err, dfs.Unavailable) {
+				t.Fatalf("%s: the first attempt: %v", name, err)
+			}
+
+			r.mustStore(c.written, "later")
+			if synced {
+				r.must(opStatNow("/m/" + c.written))
+			}
+
+			err := r.send(testContext(t), op)
+			if content, _ := r.stored(c.written); content != "later" || !dfs.IsKind(err, dfs.Unknown) {
+				t.Errorf("%s, synced %v: the store has %q after a retry that returned %v", name, synced, content, err)
+			}
+		}
+	}
+}

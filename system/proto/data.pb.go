@@ -1380,6 +1380,7 @@ type CommitRequest struct {
 	// The condition: the store has nothing at file.ufs_path, or an object with this fingerprint.
 	IfAbsent      bool   `protobuf:"varint,9,opt,name=if_absent,json=ifAbsent,proto3" json:"if_absent,omitempty"`
 	IfFingerprint string `protobuf:"bytes,10,opt,name=if_fingerprint,json=ifFingerprint,proto3" json:"if_fingerprint,omitempty"`
+	Contended     bool   `protobuf:"varint,11,opt,name=contended,proto3" json:"contended,omitempty"` // see ufs.CommitOptions
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1475,6 +1476,13 @@ func (x *CommitRequest) GetIfFingerprint() string {
 		return x.IfFingerprint
 	}
 	return ""
+}
+
+func (x *CommitRequest) GetContended() bool {
+	if x != nil {
+		return x.Contended
+	}
+	return false
 }
 
 type CommitResponse struct {
@@ -2956,7 +2964,7 @@ const file_data_proto_rawDesc = "" +
 	"\rWriteResponse\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\x12\x16\n" +
 	"\x06blocks\x18\x03 \x03(\rR\x06blocks\x12\x1a\n" +
-	"\bprepared\x18\x05 \x01(\x06R\bprepared\"\x8a\x02\n" +
+	"\bprepared\x18\x05 \x01(\x06R\bprepared\"\xa8\x02\n" +
 	"\rCommitRequest\x12\x1a\n" +
 	"\bprepared\x18\x01 \x01(\x06R\bprepared\x12'\n" +
 	"\x04file\x18\x02 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
@@ -2967,7 +2975,8 @@ const file_data_proto_rawDesc = "" +
 	"\x05group\x18\b \x01(\tR\x05group\x12\x1b\n" +
 	"\tif_absent\x18\t \x01(\bR\bifAbsent\x12%\n" +
 	"\x0eif_fingerprint\x18\n" +
-	" \x01(\tR\rifFingerprint\"\xee\x01\n" +
+	" \x01(\tR\rifFingerprint\x12\x1c\n" +
+	"\tcontended\x18\v \x01(\bR\tcontended\"\xee\x01\n" +
 	"\x0eCommitResponse\x126\n" +
 	"\tcommitted\x18\x01 \x01(\v2\x18.forebay.v1.StoredObjectR\tcommitted\x12\x16\n" +
 	"\x06permit\x18\x02 \x01(\x06R\x06permit\x12 \n" +

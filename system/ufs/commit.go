@@ -17,6 +17,9 @@ type CommitOptions struct {
 	Mode         uint32
 	Owner, Group string
 	If           Condition
+	// Contended is set if the writer must learn whether it has won against other writers. After a
+	// lost reply, an object with the same bytes is then no proof of success.
+	Contended bool
 }
 
 // Condition restricts what a commit may replace. The zero value allows any file, or none. At most

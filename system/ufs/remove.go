@@ -9,6 +9,12 @@ import (
 // RemoveBatchFiles is the number of files that a store can remove in one request at best.
 const RemoveBatchFiles = 1000
 
+// RemovalError is wrapped by the error of a store that has tried to remove a file whose fingerprint
+// it knows.
+type RemovalError struct{ Fingerprint string }
+
+func (e *RemovalError) Error() string { return "the removal of version " + e.Fingerprint + " has failed" }
+
 // BatchRemover is implemented by stores that remove many files faster than one at a time. Call it
 // through RemoveFiles.
 type BatchRemover interface {

@@ -2,6 +2,7 @@ package ufs
 
 import (
 	"context"
+	"errors"
 	"io"
 	"iter"
 	"sync"
@@ -156,27 +157,28 @@ func (r *retry) Create(ctx context.Context, path string, o CreateOptions) (w Wri
 }
 
 // Remove treats NotFound on a retry as success, because the failed attempt may have been applied.
-// Another program may also have recreated the path since then. If the file is newer than the start
-// of the call, Remove therefore returns Conflict instead of retrying. That check depends on the
-// store's clock.
+// Another program may also have recreated the path since then, and Remove then returns Unknown
+// instead of retrying. It knows a new file by its fingerprint if the store's error wraps a
+// RemovalError, and otherwise by the store's clock.
 func (r *retry) Remove(ctx context.Context, path string) error {
 	began := r.h.Now()
 	first := true
+	var tried *RemovalError
 	attempts, err := r.do(ctx, func() error {
 		if !first {
 			e, err := r.Store.Stat(ctx, path)
 			if err != nil {
 				return err
 			}
-			if !e.Dir && e.ModTime.After(began) {
-				return dfs.Errorf(dfs.Conflict, "remove", path,
-					"the store did not confirm the removal, and the path has "+
-						"been written since: check what is there, and remove it again if it should go")
+			if (tried != nil && e.Fingerprint != tried.Fingerprint) || (tried == nil && !e.Dir && e.ModTime.After(began)) {
+				return errUnconfirmed("remove", path)
 			}
 		}
 
 		first = false
-		return r.Store.Remove(ctx, path)
+		err := r.Store.Remove(ctx, path)
+		errors.As(err, &tried)
+		return err
 	})
 	if attempts > 1 && dfs.IsKind(err, dfs.NotFound) {
 		return nil // An earlier attempt removed it, but its reply was lost.
@@ -184,13 +186,21 @@ func (r *retry) Remove(ctx context.Context, path string) error {
 	return err
 }
 
+func errUnconfirmed(op, path string) error {
+	return dfs.Errorf(dfs.Unknown, op, path,
+		"the store did not confirm the change, and another program may have written since: check what is there")
+}
+
 // Rename retries the rename. A retry returns NotFound if an earlier attempt has already moved the
 // source. Rename treats that error as success only if the target exists and is not the object that
 // was there before.
+//
+// If o.Source is known, a retry neither moves another file nor replaces another target than the
+// first attempt would have. If it finds one, Rename returns Unknown.
 func (r *retry) Rename(ctx context.Context, from, to string, o RenameOptions) error {
 	attempts, err := r.do(ctx, func() error {
-		if done, err := r.renamedBefore(ctx, from, to, o); done || err != nil {
-			return err
+		if o.Resume && o.Source.Fingerprint != "" {
+			return r.resumeFileRename(ctx, from, to, o)
 		}
 		err := r.Store.Rename(ctx, from, to, o)
 		o.Resume = true
@@ -206,30 +216,36 @@ func (r *retry) Rename(ctx context.Context, from, to string, o RenameOptions) er
 			// effect.
 			return statErr
 		}
+		if statErr != nil && o.Source.Fingerprint != "" {
+			return errUnconfirmed("rename", from)
+		}
 	}
 	return err
 }
 
-// renamedBefore reports whether an earlier attempt has moved o.Source, although something is at
-// from again.
-func (r *retry) renamedBefore(ctx context.Context, from, to string, o RenameOptions) (bool, error) {
-	if !o.Resume || o.Source.Fingerprint == "" {
-		return false, nil
-	}
-
+// resumeFileRename repeats the rename of o.Source after an attempt whose outcome is unknown.
+func (r *retry) resumeFileRename(ctx context.Context, from, to string, o RenameOptions) error {
 	e, err := r.Store.Stat(ctx, from)
-	if err == nil && e.Fingerprint != o.Source.Fingerprint {
-		// A store that renames by copying may give the target another fingerprint.
-		e, err = r.Store.Stat(ctx, to)
-		if err == nil {
-			return !e.Dir && e.Size == o.Source.Size && e.Fingerprint != o.Replaces, nil
-		}
+	if err != nil {
+		return err
 	}
 
-	if !dfs.KindOf(err).Retryable() {
-		err = nil // The rename reports any such problem itself.
+	if e.Fingerprint != o.Source.Fingerprint {
+		e, err = r.Store.Stat(ctx, to)
+		if dfs.KindOf(err).Retryable() || (err == nil && e.Fingerprint == o.Source.Fingerprint) {
+			return err
+		}
+		return errUnconfirmed("rename", from)
 	}
-	return false, err
+
+	// A store that renames by copying may have made the copy, which another program may have replaced.
+	o.NoReplace = o.NoReplace || o.Replaces == ""
+	o.IfReplaces = !o.NoReplace
+	err = r.Store.Rename(ctx, from, to, o)
+	if kind := dfs.KindOf(err); kind == dfs.AlreadyExists || kind == dfs.Stale || kind == dfs.Conflict {
+		return errUnconfirmed("rename", from)
+	}
+	return err
 }
 
 // Mkdir is idempotent, so it is simply repeated.

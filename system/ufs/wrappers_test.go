@@ -215,7 +215,7 @@ func (s *recreated) Stat(_ context.Context, path string) (ufs.Entry, error) {
 func TestRetrySparesRecreatedFile(t *testing.T) {
 	inner := &recreated{}
 	err := ufs.Retry(h, inner, ufs.RetryOptions{Base: time.Millisecond}).Remove(t.Context(), "x")
-	if !dfs.IsKind(err, dfs.Conflict) || inner.removals != 1 {
+	if !dfs.IsKind(err, dfs.Unknown) || inner.removals != 1 {
 		t.Errorf("%v after %d removals", err, inner.removals)
 	}
 }

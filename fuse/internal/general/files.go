@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/identity"
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/metadata"
+	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -113,6 +114,10 @@ func (fs *FS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 	}
 	defer fs.releaseLeaked(&in.InHeader)
 
+	if in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY {
+		fs.syncBeforeWrite(in.Caller, n)
+	}
+
 	s, err := fs.statusForOpen(in.Caller, n, in.Flags)
 	if err != nil {
 		return fs.Errno(err)
@@ -130,6 +135,20 @@ func (fs *FS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 		out.OpenFlags |= fuse.FOPEN_NOFLUSH
 	}
 	return fuse.OK
+}
+
+// syncBeforeWrite compares n's file with the under store. If another program has removed or changed
+// it there, a write would otherwise fail only at close, whose error a shell ignores.
+func (fs *FS) syncBeforeWrite(caller fuse.Caller, n *inode.Node) {
+	path, err := fs.Inodes.Path(n)
+	if err != nil || content.Of(n).HasWriters() {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), content.StatTimeout)
+	defer cancel()
+	// During an outage, the flush finds any change.
+	_, _ = fs.Callers.Client(caller).Stat(ctx, string(path), client.WithSyncInterval(0))
 }
 
 // statusForOpen returns the status of the file version that an OPEN request should use. It returns

@@ -138,6 +138,7 @@ func (fs *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.En
 			return fs.Errno(err)
 		}
 
+		generation := fs.Inodes.Generation()
 		s, err := c.Link(context.Background(), string(from), string(path))
 		if err != nil {
 			s, err = alreadyCreated(c, &in.InHeader, path, err, func(s *dfs.FileStatus) bool {
@@ -150,6 +151,9 @@ func (fs *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.En
 		}
 		if err != nil {
 			return fs.Errno(err)
+		}
+		if s.ID != fs.Inodes.InodeOf(n) { // Another client has replaced the source, and the link is to its file.
+			return fs.replyCreated(&in.InHeader, name, s, generation, nil, out)
 		}
 
 		fs.Inodes.Link(n, at)

@@ -103,8 +103,8 @@ func (upload) Abort(context.Context) error { return nil }
 
 var copyBackoff = flow.Backoff{Base: 20 * time.Millisecond, Max: time.Second}
 
-// Copy keeps the blob's tier, content headers, metadata and tags. Within an account, Azure
-// normally finishes a copy before it responds.
+// Copy keeps the blob's tier, encryption scope, content headers, metadata and tags. Within an
+// account, Azure normally finishes a copy before it responds.
 func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string, c ufs.Condition) (string, error) {
 	if b.readOnly != nil {
 		return "", b.readOnly
@@ -136,6 +136,12 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 		}
 	}
 
+	kept := *b.propertiesOf(properties)
+	kept.Storage, kept.Tags = objectstore.KeepEncryption(kept.Storage, source.Replaces), o.BlobTags
+	if kept.Storage.Key != "" {
+		return b.rewrite(ctx, source, to, kept, c)
+	}
+
 	started, err := target.StartCopyFromURL(withoutRetries(ctx), from.URL(), o)
 	status := valueOf(started.CopyStatus)
 	etag := started.ETag
@@ -155,4 +161,25 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 		return "", dfs.Errorf(dfs.UnderStore, "", "", "the copy to %q has the status %q: try again", to, status)
 	}
 	return versionOf(etag), err
+}
+
+// rewrite downloads source and uploads it with the properties p. Unlike a copy in the server, that
+// can choose the encryption scope.
+func (b *bucket) rewrite(
+	ctx context.Context, source objectstore.Object, to string, p dfs.Properties, c ufs.Condition,
+) (string, error) {
+	content, err := b.client.NewBlobClient(source.Key).DownloadStream(ctx,
+		&blob.DownloadStreamOptions{AccessConditions: conditions(ufs.Condition{Fingerprint: source.Version})})
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = content.Body.Close() }()
+
+	o := b.blobPropertiesFor(p)
+	r, err := b.client.NewBlockBlobClient(to).UploadStream(withoutRetries(ctx), content.Body,
+		&blockblob.UploadStreamOptions{
+			BlockSize: objectstore.DefaultPartBytes, AccessConditions: conditions(c),
+			HTTPHeaders: o.headers, Metadata: o.metadata, Tags: o.tags, AccessTier: o.tier, CPKScopeInfo: o.scope,
+		})
+	return versionOf(r.ETag), err
 }

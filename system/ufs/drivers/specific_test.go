@@ -158,6 +158,33 @@ func testForeignMarkers(t *testing.T, b *table, s *server, mark func(key string)
 	})
 }
 
+// testKeyAfterRename checks that a copy over an encrypted object asks for that object's key, which
+// keyOf finds in a request. The emulators do not keep keys.
+func testKeyAfterRename(t *testing.T, b *table, s *server, keyOf func(*http.Request) string) {
+	b.run(t, "ObjectProperties", s, "", func(t *testing.T) {
+		var asked atomic.Bool
+		front := s.intercept(t, "endpoint", func(_ http.ResponseWriter, r *http.Request) bool {
+			asked.CompareAndSwap(false, keyOf(r) == "secret")
+			return false
+		})
+		front.Start()
+
+		store := s.open(t, s.newURI(t), s.through("endpoint", front))
+		ufstest.Put(t.Context(), t, store, "from", []byte("content"))
+		bucket, prefix := objectstore.BucketOf(store)
+		source, err := bucket.Head(t.Context(), prefix+"from")
+		must(t, err)
+
+		source.Replaces = source.Properties.Storage
+		source.Replaces.Key = "secret"
+		_, err = bucket.Copy(t.Context(), source, prefix+"to", ufs.Condition{})
+		must(t, err)
+		if got := ufstest.Get(t.Context(), t, store, "to", 0, 100); string(got) != "content" || !asked.Load() {
+			t.Errorf("the copy has %q; a request named the key: %v", got, asked.Load())
+		}
+	})
+}
+
 func testS3(t *testing.T, b *table, s *server) {
 	testHTTP(t, b, s, "endpoint", http.StatusServiceUnavailable)
 	b.run(t, "ObjectProperties", s, "", func(t *testing.T) {
@@ -222,6 +249,8 @@ func testAzure(t *testing.T, b *table, s *server) {
 		}
 	})
 
+	testKeyAfterRename(t, b, s, func(r *http.Request) string { return r.Header.Get("X-Ms-Encryption-Scope") })
+
 	b.run(t, "Credentials", s, "Azure: sas_token, valid and expired, and connection_string", func(t *testing.T) {
 		token := func(lifetime time.Duration) map[string]string {
 			all := sas.ContainerPermissions{Read: true, Add: true, Create: true, Write: true, Delete: true, List: true}
@@ -243,6 +272,7 @@ func testAzure(t *testing.T, b *table, s *server) {
 
 func testGCS(t *testing.T, b *table, s *server) {
 	testHTTP(t, b, s, "endpoint", http.StatusTooManyRequests)
+	testKeyAfterRename(t, b, s, func(r *http.Request) string { return r.URL.Query().Get("destinationKmsKeyName") })
 	b.run(t, "Credentials", s, "GCS: a service account's key, with a token server of the test", func(t *testing.T) {
 		var revoked atomic.Bool
 		front := s.intercept(t, "endpoint", func(w http.ResponseWriter, r *http.Request) bool {

@@ -193,7 +193,7 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 	if generation, ok := generationFor(c); ok {
 		call.IfGenerationMatch(generation)
 	}
-	if key, _, _ := strings.Cut(o.KmsKeyName, "/cryptoKeyVersions/"); key != "" {
+	if key := objectstore.KeepEncryption(b.propertiesOf(o).Storage, source.Replaces).Key; key != "" {
 		call.DestinationKmsKeyName(key)
 	}
 

@@ -24,6 +24,8 @@ type commit struct {
 	send func(ctx context.Context, c ufs.Condition) (version string, err error)
 	// isOwn reports whether o, a result of Head, is the object that send creates.
 	isOwn func(ctx context.Context, o Object) (bool, error)
+	// contended is set if isOwn is no proof, because another writer may have sent the same bytes.
+	contended bool
 	// checkFirst is set if the server is not known to enforce the condition of send.
 	checkFirst bool
 	// uncertain is set once a request has failed in a way that leaves open whether it took effect.
@@ -109,7 +111,7 @@ func (c *commit) check(ctx context.Context, condition ufs.Condition) (ownVersion
 
 	// An object that still has the version to be replaced is the old one, even if its content is
 	// equal.
-	if c.uncertain && exists && o.Version != condition.Fingerprint {
+	if c.uncertain && !c.contended && exists && o.Version != condition.Fingerprint {
 		own, err := c.isOwn(ctx, o)
 		if err != nil {
 			return "", c.s.convert(err, "commit", c.key)

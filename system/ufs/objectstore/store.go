@@ -310,7 +310,10 @@ func (s *Store) Remove(ctx context.Context, path string) error {
 		return dfs.Wrap(err, "remove", path)
 	}
 	if !e.Dir {
-		return s.delete(ctx, "remove", s.key(path))
+		if err := s.delete(ctx, "remove", s.key(path)); err != nil {
+			return withCause(err, &ufs.RemovalError{Fingerprint: e.Fingerprint})
+		}
+		return nil
 	}
 
 	marker := s.dirKey(path)

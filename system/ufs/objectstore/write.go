@@ -321,6 +321,7 @@ func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 		return ufs.Entry{}, err
 	}
 
+	w.commit.contended = o.Contended && o.If != ufs.Condition{}
 	version, err := w.commit.run(ctx, o.If)
 	if err != nil {
 		return ufs.Entry{}, err

@@ -64,6 +64,69 @@ func TestExclusiveWriteWithLostReply(t *testing.T) {
 	}
 }
 
+// TestEqualBytesProveNoWin checks that a contended write whose request was lost does not take
+// another writer's object for its own.
+func TestEqualBytesProveNoWin(t *testing.T) {
+	server := s3fake.Start(t)
+	server.Fail(func(r *http.Request) *s3fake.Failure {
+		if r.Method != http.MethodPut {
+			return nil
+		}
+		server.Put("o", "same")
+		return &s3fake.Failure{HangUp: true}
+	})
+
+	s := ufs.Retry(host.NewReal(), openFake(t, server, "s3://bucket"), ufs.RetryOptions{})
+	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{})
+	if err == nil {
+		_, err = w.Write([]byte("same"))
+	}
+	if err == nil {
+		_, err = w.Commit(t.Context(), ufs.CommitOptions{If: ufs.Condition{Absent: true}, Contended: true})
+	}
+	if !errors.Is(err, ufs.ErrOutcomeUnknown) {
+		t.Errorf("%v, want an unknown outcome", err)
+	}
+}
+
+// TestChangeAppliedDespiteError checks a removal and a rename whose request takes effect and then
+// fails, as a copy in versitygw does if its source is removed meanwhile. Another program then writes
+// one of the keys. Its object must stay, and the error must not claim that nothing happened.
+func TestChangeAppliedDespiteError(t *testing.T) {
+	for name, c := range map[string]struct {
+		rename  bool
+		written string
+	}{"remove": {false, "f"}, "rename source": {true, "f"}, "rename target": {true, "g"}} {
+		server := s3fake.Start(t)
+		server.Put("f", "ours")
+		s := ufs.Retry(host.NewReal(), openFake(t, server, "s3://bucket"), ufs.RetryOptions{})
+		source, err := s.Stat(t.Context(), "f")
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		var failed, written atomic.Bool
+		server.Fail(func(r *http.Request) *s3fake.Failure {
+			if (isCopy(r) || r.Method == http.MethodDelete) && !failed.Swap(true) {
+				return &s3fake.Failure{Status: http.StatusInternalServerError, After: true}
+			}
+			if failed.Load() && !written.Swap(true) {
+				server.Put(c.written, "later")
+			}
+			return nil
+		})
+
+		if c.rename {
+			err = s.Rename(t.Context(), "f", "g", ufs.RenameOptions{Source: source})
+		} else {
+			err = s.Remove(t.Context(), "f")
+		}
+		if content, _ := server.Get(c.written); content != "later" || (err != nil && !dfs.IsKind(err, dfs.Unknown)) {
+			t.Errorf("%s: the bucket has %q, and the error is %v", name, content, err)
+		}
+	}
+}
+
 // TestRenameFailures checks what a directory rename leaves when one object cannot be copied or
 // deleted.
 func TestRenameFailures(t *testing.T) {

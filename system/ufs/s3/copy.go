@@ -38,7 +38,7 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 	}
 
 	headers[sourceCondition] = `"` + source.Version + `"`
-	made, err := b.core.CopyObject(ctx, b.name, source.Key, b.name, to, headers, minio.CopySrcOptions{},
+	made, err := b.once.CopyObject(ctx, b.name, source.Key, b.name, to, headers, minio.CopySrcOptions{},
 		minio.PutObjectOptions{})
 	if err == nil && made.ETag == "" {
 		return "", errCopyUnconfirmed

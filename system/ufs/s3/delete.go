@@ -14,7 +14,7 @@ func (b *bucket) Delete(ctx context.Context, key, version string) error {
 			return err
 		}
 	}
-	return b.core.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{})
+	return b.once.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{})
 }
 
 // DeleteBatch implements objectstore.BatchDeleter.

@@ -314,7 +314,7 @@ func (t *Table) start(e *entry, q *proto.CommitRequest) {
 	w := e.Writer
 	o := ufs.CommitOptions{
 		Path: q.File.UfsPath, Mode: q.Mode, Owner: q.Owner, Group: q.Group,
-		If: ufs.Condition{Absent: q.IfAbsent, Fingerprint: q.IfFingerprint},
+		If: ufs.Condition{Absent: q.IfAbsent, Fingerprint: q.IfFingerprint}, Contended: q.Contended,
 	}
 	t.h.Go("commit-write", func() {
 		a.stored, a.err = w.Commit(a.ctx, o)

@@ -163,7 +163,7 @@ func (k *Commit) request() *proto.CommitRequest {
 	return &proto.CommitRequest{Prepared: k.w.Prepared.GetId(), File: &proto.FileRef{
 		Inode: uint64(k.w.File.Inode), Version: k.w.File.Version, Length: k.w.Length,
 		MountId: uint64(k.w.At.Mount.ID), UfsPath: k.w.At.Rel,
-	}}
+	}, Contended: k.w.Contended}
 }
 
 // Run commits the write on the given condition, and returns the store's entry for it. a applies if

@@ -35,13 +35,25 @@ func (c Completion) Condition(p dfs.Path) (condition ufs.Condition, mayReplace b
 	if n == nil || n.Unpublished {
 		return ufs.Condition{Absent: true}, mayReplace
 	}
-	if n.Persist == dfs.Persisted && n.Fingerprint != "" {
-		return ufs.Condition{Fingerprint: n.Fingerprint}, mayReplace
-	}
-	if fingerprint, ok := replacedFingerprint(n, p); ok {
+	if fingerprint := StoredFingerprint(n, p); fingerprint != "" {
 		return ufs.Condition{Fingerprint: fingerprint}, mayReplace
 	}
 	return ufs.Condition{Absent: true}, true // The store may have any older version of the file.
+}
+
+// StoredFingerprint returns the fingerprint of the under store's object for the file n at p, which
+// may be an older version. It returns "" if n is nil or no such object is known.
+func StoredFingerprint(n *inodestore.Inode, p dfs.Path) string {
+	if n == nil || n.IsDir() {
+		return ""
+	}
+	if n.Persist == dfs.Persisted && n.Fingerprint != "" {
+		return n.Fingerprint
+	}
+	if fingerprint, ok := replacedFingerprint(n, p); ok {
+		return fingerprint
+	}
+	return ""
 }
 
 // CheckReplace returns an error unless r may overwrite the entry that another program has put at

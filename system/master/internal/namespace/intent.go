@@ -29,7 +29,48 @@ func intentKey(session dfs.SessionID, sequence uint64) []byte {
 	return binary.BigEndian.AppendUint64(idKey(uint64(session)), sequence)
 }
 
-// LogIntent logs that the mutation r is about to change an under store, waits until that is
+// Subject is what the first attempt of a removal or a rename found in the namespace. It is logged
+// with the intent, so that a retry leaves alone what others have written since. The zero value
+// means that nothing is recorded.
+type Subject struct {
+	File dfs.FileVersion // the entry to be removed or renamed
+	// Target is the fingerprint of the under store's object that a rename replaces, if any.
+	Target string
+}
+
+// Superseded reports whether n is not the entry that the first attempt found.
+func (s Subject) Superseded(n *inodestore.Inode) bool {
+	return s.File.Inode != 0 && (n.ID != s.File.Inode || (!n.IsDir() && n.Version != s.File.Version))
+}
+
+// subjectBytes is the length of the fixed part of an intent's value: an inode ID, a version and the
+// length of Subject.Target. The target and the redo record follow.
+const subjectBytes = 8 + 4 + 4
+
+func encodeIntent(s Subject, plan []byte) []byte {
+	value := binary.BigEndian.AppendUint64(nil, uint64(s.File.Inode))
+	value = binary.BigEndian.AppendUint32(value, s.File.Version)
+	value = binary.BigEndian.AppendUint32(value, uint32(len(s.Target)))
+	return append(append(value, s.Target...), plan...)
+}
+
+// decodeIntent returns zero values for a value that is too short.
+func decodeIntent(value []byte) (s Subject, plan []byte) {
+	if len(value) < subjectBytes {
+		return Subject{}, nil
+	}
+
+	targetBytes, rest := binary.BigEndian.Uint32(value[12:]), value[subjectBytes:]
+	if uint64(targetBytes) > uint64(len(rest)) {
+		return Subject{}, nil
+	}
+
+	s.File = dfs.FileVersion{Inode: dfs.InodeID(keyID(value[:8])), Version: binary.BigEndian.Uint32(value[8:])}
+	s.Target = string(rest[:targetBytes])
+	return s, rest[targetBytes:]
+}
+
+// LogIntent logs r.Subject and that r is about to change an under store, waits until that is
 // applied, and sets r.HasIntent. plan is the redo record from which a new leader can finish the
 // mutation, and may be empty. Requests without a sequence number are never retried and get no
 // intent.
@@ -42,7 +83,7 @@ func (e *Evaluator) LogIntent(ctx context.Context, r *Request, plan []byte) erro
 		if _, err := e.replay(*r); err != nil { // If the session has ended, nothing would delete the intent.
 			return err
 		}
-		t.putRecord(inodestore.TableIntent, intentKey(r.Session, r.Sequence), append([]byte{}, plan...))
+		t.putRecord(inodestore.TableIntent, intentKey(r.Session, r.Sequence), encodeIntent(r.Subject, plan))
 		return nil
 	})
 	if err == nil {
@@ -61,10 +102,12 @@ func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) {
 	key := intentKey(r.Session, r.Sequence)
 	// An error means that the leadership epoch has ended.
 	_, _ = e.do(ctx, Request{Lock: r.Lock}, nil, func(t *txn) error {
-		if plan, err := e.view.record(inodestore.TableIntent, key); err == nil && len(plan) == 0 {
+		value, err := e.view.record(inodestore.TableIntent, key)
+		subject, plan := decodeIntent(value)
+		if err == nil && len(plan) == 0 {
 			return errNoRedoRecord
 		}
-		t.putRecord(inodestore.TableIntent, key, []byte{})
+		t.putRecord(inodestore.TableIntent, key, encodeIntent(subject, nil))
 		return nil
 	})
 }
@@ -82,8 +125,8 @@ type Intent struct {
 // ResumableIntents returns the applied intents that have a redo record.
 func (m *StateMachine) ResumableIntents() (all []Intent, err error) {
 	err = m.View(func(r inodestore.Reader) error {
-		return r.Records(inodestore.TableIntent, nil, nil, func(key, plan []byte) bool {
-			if len(plan) > 0 {
+		return r.Records(inodestore.TableIntent, nil, nil, func(key, value []byte) bool {
+			if _, plan := decodeIntent(value); len(plan) > 0 {
 				all = append(all, Intent{dfs.SessionID(keyID(key[:8])), keyID(key[8:]), slices.Clone(plan)})
 			}
 			return true
@@ -93,7 +136,7 @@ func (m *StateMachine) ResumableIntents() (all []Intent, err error) {
 }
 
 // FindIntent sets r.HasIntent according to whether an earlier attempt may have changed the under
-// store.
+// store, and r.Subject to what that attempt logged.
 func (e *Evaluator) FindIntent(r *Request) error {
 	if r.Session == 0 || r.Sequence == 0 {
 		return nil
@@ -104,6 +147,7 @@ func (e *Evaluator) FindIntent(r *Request) error {
 
 	value, err := e.view.record(inodestore.TableIntent, intentKey(r.Session, r.Sequence))
 	r.HasIntent = value != nil
+	r.Subject, _ = decodeIntent(value)
 	if r.HasIntent {
 		probeIntentFound.Reached(e.h)
 	}

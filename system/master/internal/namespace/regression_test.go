@@ -599,6 +599,7 @@ func TestApplyEmptyGroup(t *testing.T) {
 // round-trip.
 func FuzzDecodeRecords(f *testing.F) {
 	f.Add(location{7, "name"}.encode())
+	f.Add(encodeIntent(Subject{File: dfs.FileVersion{Inode: 7, Version: 2}, Target: "etag"}, []byte("plan")))
 	f.Add(openWrite{location: location{7, "name"}, version: 2, session: 9}.encode())
 	f.Add(openWrite{version: 1, atomic: &proto.CreateFile{Path: "/a/b", Atomic: true}}.encode())
 	f.Add(appendResults(nil, &sessionResults{session: 1, ackedBelow: 3, results: []result{{1, 2, 3, -4}}}))
@@ -608,6 +609,12 @@ func FuzzDecodeRecords(f *testing.F) {
 			if again, err := decodeLocation(l.encode()); err != nil || again != l {
 				t.Errorf("location %+v became %+v, %v", l, again, err)
 			}
+		}
+
+		subject, plan := decodeIntent(b)
+		if again, planAgain := decodeIntent(encodeIntent(subject, plan)); again != subject ||
+			!bytes.Equal(plan, planAgain) {
+			t.Errorf("intent %+v became %+v", subject, again)
 		}
 
 		if w, err := decodeOpenWrite(b); err == nil {

@@ -122,7 +122,7 @@ func demotePrimary(ctx context.Context, c *call, p, removing dfs.Path) error {
 			defer done.Set()
 			defer lock.Unlock()
 			if err = c.Evaluator.BeginSwap(c.Ctx, lock, swap); err == nil {
-				err = finishSwap(c, lock, swap)
+				err = finishSwap(c, lock, swap, false)
 			}
 		})
 
@@ -147,21 +147,19 @@ const swapPause = time.Second
 // file's names.
 //
 // finishSwap renames first in the under store and then in the namespace. It retries, holding the
-// lock, for as long as the store's outcome is unknown. Giving up could leave the file at different
+// lock, for as long as the store does not respond. Giving up could leave the file at different
 // paths in the store and the namespace, and the next sync would then treat the file as deleted.
-func finishSwap(c *call, lock *namespace.PathLock, s namespace.Swap) error {
-	for {
-		err := swapInStore(c, s)
+// resumed is set if an earlier leader began the swap.
+func finishSwap(c *call, lock *namespace.PathLock, s namespace.Swap, resumed bool) error {
+	for ; ; resumed = true {
+		err := swapInStore(c, s, resumed)
 		switch dfs.KindOf(err) {
-		case dfs.DeadlineExceeded, dfs.Canceled, dfs.Unavailable, dfs.Unknown:
-			if err != nil {
-				c.Log.Warn("cannot move a file to another hard link; retrying", "from", s.From, "to",
-					s.To, "error", err)
-				if err := c.Host.Sleep(c.Ctx, swapPause); err != nil {
-					return err
-				}
-				continue
+		case dfs.DeadlineExceeded, dfs.Canceled, dfs.Unavailable:
+			c.Log.Warn("cannot move a file to another hard link; retrying", "from", s.From, "to", s.To, "error", err)
+			if err := c.Host.Sleep(c.Ctx, swapPause); err != nil {
+				return err
 			}
+			continue
 		}
 
 		if err != nil {
@@ -171,8 +169,8 @@ func finishSwap(c *call, lock *namespace.PathLock, s namespace.Swap) error {
 	}
 }
 
-// swapInStore renames the file in the under store. It is idempotent.
-func swapInStore(c *call, s namespace.Swap) error {
+// swapInStore renames the file in the under store. resumed is set if an earlier attempt may have.
+func swapInStore(c *call, s namespace.Swap, resumed bool) error {
 	n, _, _, err := c.State.Peek(s.From)
 	if err != nil || n == nil {
 		return err
@@ -183,7 +181,7 @@ func swapInStore(c *call, s namespace.Swap) error {
 
 	// Use NoReplace. This file has no object at s.To, so any object there belongs to another
 	// program.
-	err = moveInStore(ctx, c, n, s.From, s.To, ufs.RenameOptions{NoReplace: true, Resume: true})
+	err = moveInStore(ctx, c, n, s.From, s.To, ufs.RenameOptions{NoReplace: true, Resume: resumed})
 	if dfs.IsKind(err, dfs.AlreadyExists) {
 		return dfs.Errorf(dfs.AlreadyExists, "move a file to another hard link", string(s.From),
 			"another program created "+
@@ -211,7 +209,7 @@ func (x *Executor) resumeSwaps(ctx context.Context) error {
 
 		x.Go("resume-swap", func() {
 			defer lock.Unlock()
-			if err := finishSwap(x.background(), lock, s); err != nil && x.Ctx.Err() == nil {
+			if err := finishSwap(x.background(), lock, s, true); err != nil && x.Ctx.Err() == nil {
 				x.Log.Warn("cannot move a file to another hard link", "from", s.From, "to", s.To, "error", err)
 			}
 		})

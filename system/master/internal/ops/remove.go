@@ -104,6 +104,11 @@ func removeLocked(
 		return nil, err
 	}
 
+	if r.Subject.Superseded(n) {
+		return nil, errWrittenSince("remove", p)
+	}
+	r.Subject.File = dfs.FileVersion{Inode: n.ID, Version: n.Version}
+
 	if op.Recursive && n.IsDir() && !r.Identity.Superuser(c.Superuser) {
 		if err := checkRemoveBelow(ctx, c, &r, p); err != nil {
 			return nil, err
@@ -166,8 +171,10 @@ func removeInStore(
 		return err
 	}
 
-	remove := func() error { return at.Store.Remove(ctx, at.Rel) }
+	attempted := r.HasIntent
+	remove := func() error { return removeFile(ctx, at, p, n, attempted) }
 	if n.IsDir() {
+		remove = func() error { return at.Store.Remove(ctx, at.Rel) }
 		entry, err := at.Store.Stat(ctx, at.Rel)
 		if understore.IsAbsent(err) || (err == nil && !entry.Dir) {
 			// The directory is gone from the store. If a file or link has taken its path, that
@@ -201,6 +208,27 @@ func removeInStore(
 			"the removal is incomplete: run the same command again to continue")
 	}
 	return dfs.Wrap(err, "remove from the under store", string(p))
+}
+
+// removeFile removes the under store's object for the file n, which is at p. If an earlier attempt
+// may have done so, it removes only the object that the namespace knows.
+func removeFile(ctx context.Context, at understore.Location, p dfs.Path, n *inodestore.Inode, attempted bool) error {
+	if known := namespace.StoredFingerprint(n, p); attempted && known != "" {
+		e, err := ufs.StatAs(ctx, at.Store, at.Rel, false)
+		if err != nil {
+			return err
+		} else if e.Fingerprint != known {
+			return errWrittenSince("remove", p)
+		}
+	}
+	return at.Store.Remove(ctx, at.Rel)
+}
+
+// errWrittenSince returns the error for a retry that finds something else at p than its first
+// attempt did. The store cannot show whether that attempt took effect before the other write.
+func errWrittenSince(op string, p dfs.Path) error {
+	return dfs.Errorf(dfs.Unknown, op, string(p),
+		"an earlier attempt may have taken effect, and the path has been written since: check what is there")
 }
 
 // checkRemoveBelow checks that r may remove entries from every non-empty directory in the tree at

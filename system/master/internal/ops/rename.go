@@ -141,6 +141,10 @@ func renameLocked(
 		return c.reply(ctx, string(to))(c.Evaluator.Remove(ctx, r, from, &proto.Remove{}, c.Blocks.FreeFile))
 	}
 
+	if err == nil && source != nil && r.Subject.Superseded(source) {
+		return nil, errWrittenSince("rename", from)
+	}
+
 	if mount, _ := c.State.Mounts().Resolve(from); err == nil && source != nil && source.IsDir() &&
 		mount != nil && !mount.POSIX {
 		return renameDirectory(ctx, c, r, source, namespace.Rename{From: from, To: to, NoReplace: op.NoReplace})
@@ -220,9 +224,14 @@ func renameInStore(
 
 	target, _, _, _ := c.State.Peek(to)
 	o.Checked = target == nil && !noReplace // See renameThrough.
-	if r.OnlyIf != nil && target != nil && target.Persist == dfs.Persisted && target.Fingerprint != "" {
-		o.IfReplaces = true
-		o.Replaces = target.Fingerprint
+	if r.Subject == (namespace.Subject{}) {
+		r.Subject.File = dfs.FileVersion{Inode: source.ID, Version: source.Version}
+		r.Subject.Target = namespace.StoredFingerprint(target, to)
+	}
+
+	o.IfReplaces = r.OnlyIf != nil && target != nil && target.Persist == dfs.Persisted && r.Subject.Target != ""
+	if o.IfReplaces || r.Subject.Target != source.Fingerprint {
+		o.Replaces = r.Subject.Target
 	}
 
 	return c.changeStore(ctx, r, func() error {
@@ -268,19 +277,6 @@ func moveInStore(ctx context.Context, c *call, source *inodestore.Inode, from, t
 	_, rel := c.State.Mounts().Resolve(to)
 	if source.Persist != dfs.Persisted {
 		return renameUnpersisted(ctx, c, src, source, from, to, rel, o)
-	}
-	if target, _, _, _ := c.State.Peek(to); target != nil && target.Fingerprint != source.Fingerprint {
-		o.Replaces = target.Fingerprint
-	}
-
-	if o.Resume && !src.Mount.POSIX && !source.IsDir() {
-		// The earlier attempt may have made its copy, and another program may have replaced that.
-		target, _, _, _ := c.State.Peek(to)
-		if target == nil {
-			o.NoReplace = true
-		} else if target.Persist == dfs.Persisted && target.Fingerprint != "" {
-			o.IfReplaces, o.Replaces = true, target.Fingerprint
-		}
 	}
 
 	o.Source = ufs.Entry{Fingerprint: source.Fingerprint, Size: source.Length}
