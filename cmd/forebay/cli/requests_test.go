@@ -27,6 +27,7 @@ func TestRequestsPerChange(t *testing.T) {
 		{"fs put -f -w ASYNC_THROUGH - AT/f", "2", "f", 5},
 		{"fs mv AT/f AT/g", "2", "g", 6},
 		{"fs mv -f AT/g AT/other", "2", "other", 6},
+		{"fs mv -f AT/other AT/free", "2", "free", 6},
 	} {
 		server.Requests()
 		s.play("/b", "", []step{{line: change.line, in: change.in}})

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"hash/fnv"
+	"path"
 
 	"github.com/spf13/cobra"
 
@@ -171,42 +172,33 @@ func mvCommand(dialer *connection.Dialer) *cobra.Command {
 
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "replace the target if it exists")
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
-		if !force {
-			return moveWithoutReplacing(ctx, c, args)
-		}
-
-		source, target, err := sourceAndTarget(ctx, c, args)
-		if err != nil {
-			return err
-		}
-		return c.Rename(ctx, string(source), string(target))
+		return move(ctx, c, args, force)
 	})
 	return cmd
 }
 
-// moveWithoutReplacing renames args[0] to args[1], or into it if that is a directory. It tries the
-// former first, because the lookup of a free name costs requests to the under store.
-func moveWithoutReplacing(ctx context.Context, c *client.Client, args []string) error {
-	source, err := dfs.ParsePath(args[0])
-	if err != nil {
-		return err
+// move renames args[0] to args[1], or into it if that is a directory. It first assumes that args[1]
+// is a free name, because looking that up costs requests to the under store.
+func move(ctx context.Context, c *client.Client, args []string, replace bool) error {
+	firstErr := c.Rename(ctx, args[0], args[1], client.WithNoReplace())
+	kind := dfs.KindOf(firstErr)
+	if firstErr == nil && path.Clean(args[0]) != path.Clean(args[1]) {
+		return nil
 	}
-	target, err := dfs.ParsePath(args[1])
-	if err != nil {
-		return err
-	}
-
-	renameErr := c.Rename(ctx, string(source), string(target), client.WithNoReplace())
-	kind := dfs.KindOf(renameErr)
-	if (renameErr == nil && source != target) || kind.Retryable() || kind == dfs.DeadlineExceeded {
-		return renameErr
+	if firstErr != nil && (kind.Retryable() || kind == dfs.DeadlineExceeded || kind == dfs.Unknown) {
+		return firstErr
 	}
 
-	into, err := isDirectory(ctx, c, target)
-	if !into || source.IsRoot() {
-		return cmp.Or(renameErr, err)
+	source, target, err := sourceAndTarget(ctx, c, args)
+	switch {
+	case err != nil:
+		return cmp.Or(firstErr, err)
+	case replace:
+		return c.Rename(ctx, string(source), string(target))
+	case string(target) == path.Clean(args[1]):
+		return firstErr
 	}
-	return c.Rename(ctx, string(source), string(target.Join(source.Name())), client.WithNoReplace())
+	return c.Rename(ctx, string(source), string(target), client.WithNoReplace())
 }
 
 func lnCommand(dialer *connection.Dialer) *cobra.Command {
