@@ -4,13 +4,19 @@ import (
 	"cmp"
 )
 
+// MaxCarriedBytes limits the existing data that a worker copies within its cache for one write. It
+// bounds the cache space that a client can fill with a short message. A CACHE_THROUGH write that
+// keeps more of the previous version, or has more zeros, is not cached at all, so that a short
+// append to a huge file does not transfer that file.
+const MaxCarriedBytes = 64 << 20
+
 // Limits on the fields of requests that the masters store. Larger values are refused.
 const (
-	MaxUserBytes        = 256       // the name of a user or group
-	MaxGroupsBytes      = 128 << 10 // all groups of a user, with a separator after each
-	MaxFingerprintBytes = 4 << 10
-	MaxWorkerNameBytes  = 512       // a worker's ID or address
-	MaxMountBytes       = 256 << 10 // an under-store mount with its URI and options
+	MaxUserBytes          = 256       // the name of a user or group
+	MaxGroupsBytes        = 128 << 10 // all groups of a user, with a separator after each
+	MaxPreparedWriteBytes = 4 << 10   // the description of a prepared write
+	MaxWorkerNameBytes    = 512       // a worker's ID or address
+	MaxMountBytes         = 256 << 10 // an under-store mount with its URI and options
 )
 
 // CheckSize returns InvalidArgument if the named field of a request has more than limit bytes.

@@ -1,8 +1,11 @@
 package dfs
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
+	"mime"
+	"path"
 	"slices"
 	"strings"
 )
@@ -135,4 +138,9 @@ func (p Properties) Edited() Properties {
 	}
 	p.ObjectTime = 0
 	return p
+}
+
+// GuessContentType returns the content type that the extension of a file's name suggests.
+func GuessContentType(name string) string {
+	return cmp.Or(mime.TypeByExtension(path.Ext(name)), "application/octet-stream")
 }

@@ -8,7 +8,6 @@ import (
 	"io"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -20,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 const remote = "remote"
@@ -68,15 +68,6 @@ func (f *fixture) hasLabels(c *s3.Client, key, want string) {
 	}
 }
 
-// await polls until done returns true.
-func (f *fixture) await(done func() bool) {
-	f.Helper()
-	for !done() {
-		f.ok(f.ctx.Err())
-		time.Sleep(20 * time.Millisecond)
-	}
-}
-
 func (f *fixture) status(path string, opts ...client.StatOption) *dfs.FileStatus {
 	f.Helper()
 	s, err := f.root.Stat(f.ctx, path, opts...)
@@ -93,7 +84,7 @@ func (f *fixture) appendTo(path string, t dfs.WriteType) {
 	f.ok(w.WriteSource(client.Source{File: s, Length: s.Length}))
 	_, err = io.WriteString(w, "more")
 	f.ok(w.CloseWithError(err))
-	f.await(func() bool { return f.status(path).Persist == dfs.Persisted })
+	testenv.Until(f, "the file is persisted", func() bool { return f.status(path).Persist == dfs.Persisted })
 }
 
 // copyByJob runs a copy job.
@@ -101,7 +92,7 @@ func (f *fixture) copyByJob(from, to string) {
 	f.Helper()
 	j, err := admin.For(f.root).SubmitJob(f.ctx, &proto.JobSpec{Kind: job.Copy, Paths: []string{from}, Target: to})
 	f.ok(err)
-	f.await(func() bool {
+	testenv.Until(f, "the job has finished", func() bool {
 		j, err = admin.For(f.root).Job(f.ctx, j.Id)
 		f.ok(err)
 		return j.Finished != 0
@@ -242,7 +233,7 @@ func TestProperties(t *testing.T) {
 		client.WithProperties(dfs.Properties{Metadata: map[string]string{"origin": "lab"}})))
 	before := f.head(gateway, "late.json").ETag
 	retag("late.json")
-	f.await(func() bool { return f.status("/remote/late.json").Persist == dfs.Persisted })
+	testenv.Until(f, "the file is persisted", func() bool { return f.status("/remote/late.json").Persist == dfs.Persisted })
 	f.hasLabels(direct, "late.json", "application/json  map[origin:lab] [team=b]")
 	f.putLabeled(gateway, "late.json", nil, func(in *s3.PutObjectInput) { in.IfMatch = before })
 

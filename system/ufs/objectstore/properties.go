@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"mime"
-	"path"
 	"strings"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -129,7 +127,7 @@ func (s *Store) propertiesFor(ctx context.Context, name string, p dfs.Properties
 	if p.Headers[dfs.HeaderContentType] == "" {
 		headers := map[string]string{}
 		maps.Copy(headers, p.Headers)
-		headers[dfs.HeaderContentType] = cmp.Or(mime.TypeByExtension(path.Ext(name)), "application/octet-stream")
+		headers[dfs.HeaderContentType] = dfs.GuessContentType(name)
 		p.Headers = headers
 	}
 	return p, nil

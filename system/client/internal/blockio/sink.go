@@ -173,7 +173,7 @@ func (s *throughSink) start() error {
 // cachedByMain reports whether the worker that writes to the under store should also cache piece.
 // The result can change after a failover to another worker.
 func (s *throughSink) cachedByMain(piece chunk) bool {
-	if s.w.o.WriteType != dfs.WriteCacheThrough || s.w.spliced > maxCarriedBytes {
+	if s.w.o.WriteType != dfs.WriteCacheThrough || s.w.spliced > dfs.MaxCarriedBytes {
 		return false
 	}
 

@@ -128,10 +128,6 @@ func (w *Writer) splice(source *pb.SourceRange) error {
 
 // Limits on caching a CACHE_THROUGH write that has sources.
 const (
-	// maxCarriedBytes limits the sources that the worker copies within its cache. It also limits
-	// the zeros and the parts of the previous version in a file that is cached at all, so that a
-	// short append to a huge file does not transfer that file.
-	maxCarriedBytes = 64 << 20
 	// cacheFillWait is how long Close waits for the workers to fetch what they lack.
 	cacheFillWait = 10 * time.Second
 	// maxCacheFills limits the files that are fetched at a time. A file beyond the limit is left to

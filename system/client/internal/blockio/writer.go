@@ -318,7 +318,7 @@ func (w *Writer) complete() error {
 		w.status.ID = completed.ID
 		w.status.Version = completed.Version
 		w.status.Fingerprint = completed.Fingerprint
-		if renamed || (w.spliced > 0 && w.unwritten <= maxCarriedBytes) {
+		if renamed || (w.spliced > 0 && w.unwritten <= dfs.MaxCarriedBytes) {
 			w.fillCache(completed)
 		}
 	}

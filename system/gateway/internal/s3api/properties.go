@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"mime"
 	"net/http"
-	"path"
 	"slices"
 	"strings"
 
@@ -167,8 +165,7 @@ func setProperties(output any, s *dfs.FileStatus, p dfs.Properties) {
 	}
 	setField(output, "ExpiresString", p.Headers[dfs.HeaderExpires])
 
-	guess := cmp.Or(mime.TypeByExtension(path.Ext(s.Name)), "application/octet-stream")
-	setField(output, "ContentType", cmp.Or(p.Headers[dfs.HeaderContentType], guess))
+	setField(output, "ContentType", cmp.Or(p.Headers[dfs.HeaderContentType], dfs.GuessContentType(s.Name)))
 	if s.IsDir() {
 		setField(output, "ContentType", backend.DirContentType)
 	}

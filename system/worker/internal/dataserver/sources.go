@@ -20,7 +20,7 @@ func (u *upload) writeSource(ctx context.Context, m *proto.WriteRequest) error {
 			"the source at %d must be a valid range that continues a write to the under store, without data", m.Offset)
 	}
 
-	if !m.Cache || source.Length > maxCachedSourceBytes {
+	if !m.Cache || source.Length > dfs.MaxCarriedBytes {
 		u.stopCaching()
 	}
 
@@ -185,6 +185,3 @@ func (r *cachedReader) Close() error {
 
 // maxObjectBytes keeps the offsets of a write from overflowing.
 const maxObjectBytes = 1 << 60
-
-// maxCachedSourceBytes bounds the cache space that a client can fill with one short message.
-const maxCachedSourceBytes = 64 << 20
