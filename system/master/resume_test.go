@@ -155,29 +155,26 @@ func TestRemovalHasOneWinner(t *testing.T) {
 	}
 }
 
-// replyLoser is a store that loses the reply to its first removal or rename.
-type replyLoser struct {
+// firstFails is a store whose first removal or rename has an unknown outcome.
+type firstFails struct {
 	ufs.Store
-	lost *atomic.Bool
+	failed *atomic.Bool
 }
 
-func (s replyLoser) lose(err error) error {
-	if err == nil && !s.lost.Swap(true) {
-		return dfs.Errorf(dfs.Unavailable, "", "", "no answer")
+var errNoAnswer = dfs.Errorf(dfs.Unavailable, "", "", "no answer")
+
+func (s firstFails) Remove(ctx context.Context, path string) error {
+	if !s.failed.Swap(true) {
+		return errNoAnswer
 	}
-	return err
+	return s.Store.Remove(ctx, path)
 }
 
-func (s replyLoser) Remove(ctx context.Context, path string) error {
-	return s.lose(s.Store.Remove(ctx, path))
-}
-
-// Rename leaves the source in place at first, as an object store may.
-func (s replyLoser) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
-	if s.lost.Load() {
-		return s.Store.Rename(ctx, from, to, o)
+func (s firstFails) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
+	if !s.failed.Swap(true) {
+		return errNoAnswer
 	}
-	return s.lose(nil)
+	return s.Store.Rename(ctx, from, to, o)
 }
 
 // TestRetrySparesLaterWrite checks that the retry of a removal or a rename does not destroy what
@@ -191,18 +188,21 @@ func TestRetrySparesLaterWrite(t *testing.T) {
 		"rename source": {opRename("/m/f", "/m/g"), "f"},
 		"rename target": {opRename("/m/f", "/m/g"), "g"},
 		"new target":    {opRename("/m/f", "/m/new"), "new"},
+		"unpersisted":   {opRename("/m/cached", "/m/g"), "g"},
 	} {
 		for _, synced := range []bool{false, true} {
-			lost := new(atomic.Bool)
+			failed := new(atomic.Bool)
 			r := newMountedRig(t, func(c *Config) {
 				open := c.OpenStore
 				c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
 					inner, err := open(ctx, at, uri, o)
-					return ufs.Retry(c.Host, replyLoser{inner, lost}, ufs.RetryOptions{Attempts: 1}), err
+					// Without ufs.Final, the intent stays for a retry, as it does after a timeout.
+					return ufs.Retry(c.Host, firstFails{inner, failed}, ufs.RetryOptions{Attempts: 1}), err
 				}
 			})
 			r.mustPut("/m/f", "THROUGH")
 			r.mustPut("/m/g", "THROUGH")
+			r.mustPut("/m/cached", "MUST_CACHE")
 
 			op := &proto.Operation{Kind: c.op.Kind, Sequence: 50}
 			if err := r.send(testContext(t), op); !dfs.IsKind(err, dfs.Unavailable) {

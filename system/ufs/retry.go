@@ -158,8 +158,8 @@ func (r *retry) Create(ctx context.Context, path string, o CreateOptions) (w Wri
 
 // Remove treats NotFound on a retry as success, because the failed attempt may have been applied.
 // Another program may also have recreated the path since then, and Remove then returns Unknown
-// instead of retrying. It knows a new file by its fingerprint if the store's error wraps a
-// RemovalError, and otherwise by the store's clock.
+// instead of retrying. It knows a new file by the store's clock, or by its fingerprint if
+// the store's error wraps a RemovalError.
 func (r *retry) Remove(ctx context.Context, path string) error {
 	began := r.h.Now()
 	first := true
@@ -170,7 +170,7 @@ func (r *retry) Remove(ctx context.Context, path string) error {
 			if err != nil {
 				return err
 			}
-			if (tried != nil && e.Fingerprint != tried.Fingerprint) || (tried == nil && !e.Dir && e.ModTime.After(began)) {
+			if !e.Dir && (e.ModTime.After(began) || (tried != nil && e.Fingerprint != tried.Fingerprint)) {
 				return errUnconfirmed("remove", path)
 			}
 		}
@@ -208,7 +208,9 @@ func (r *retry) Rename(ctx context.Context, from, to string, o RenameOptions) er
 	})
 	if attempts > 1 && dfs.IsKind(err, dfs.NotFound) {
 		e, statErr := r.Stat(ctx, to)
-		if statErr == nil && (o.Replaces == "" || e.Fingerprint != o.Replaces) {
+		known := o.Source.Fingerprint != ""
+		untouched := statErr == nil && o.Replaces != "" && e.Fingerprint == o.Replaces
+		if statErr == nil && !untouched && (!known || e.Size == o.Source.Size) {
 			return nil
 		}
 		if dfs.KindOf(statErr).Retryable() {
@@ -216,7 +218,7 @@ func (r *retry) Rename(ctx context.Context, from, to string, o RenameOptions) er
 			// effect.
 			return statErr
 		}
-		if statErr != nil && o.Source.Fingerprint != "" {
+		if known && !untouched {
 			return errUnconfirmed("rename", from)
 		}
 	}

@@ -110,7 +110,7 @@ type RenameOptions struct {
 	Resume bool
 	// Replaces is the fingerprint that the target had before the rename, if the caller knows it. On
 	// a retry, a target that still has this fingerprint is the old object, not the result of an
-	// earlier attempt.
+	// earlier attempt, and Retry replaces no other. An object store keeps that object's encryption.
 	Replaces string
 	// Source has the fingerprint and the size of the file being renamed, if the caller knows them.
 	// With them, a retry does not move a file that another program has created in its place.

@@ -182,12 +182,25 @@ func swapInStore(c *call, s namespace.Swap, resumed bool) error {
 	// Use NoReplace. This file has no object at s.To, so any object there belongs to another
 	// program.
 	err = moveInStore(ctx, c, n, s.From, s.To, ufs.RenameOptions{NoReplace: true, Resume: resumed})
+	if dfs.IsKind(err, dfs.Unknown) && hasCopy(ctx, c, n, s.To) {
+		return nil // Another program has reused the old name, whose content the links must not get.
+	}
 	if dfs.IsKind(err, dfs.AlreadyExists) {
 		return dfs.Errorf(dfs.AlreadyExists, "move a file to another hard link", string(s.From),
 			"another program created "+
 				"%s in the under store: rename or remove the hard link of that name first", s.To)
 	}
 	return err
+}
+
+// hasCopy reports whether the under store has a file of n's length at p.
+func hasCopy(ctx context.Context, c *call, n *inodestore.Inode, p dfs.Path) bool {
+	at, err := c.Stores.Locate(ctx, p)
+	if err != nil || at.Store == nil {
+		return false
+	}
+	e, err := at.Store.Stat(ctx, at.Rel)
+	return err == nil && !e.Dir && e.Size == n.Length
 }
 
 // resumeSwaps continues the moves of files to other hard links that an earlier leader left

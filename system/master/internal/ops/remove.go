@@ -214,14 +214,21 @@ func removeInStore(
 // may have done so, it removes only the object that the namespace knows.
 func removeFile(ctx context.Context, at understore.Location, p dfs.Path, n *inodestore.Inode, attempted bool) error {
 	if known := namespace.StoredFingerprint(n, p); attempted && known != "" {
-		e, err := ufs.StatAs(ctx, at.Store, at.Rel, false)
-		if err != nil {
+		if err := checkUnchanged(ctx, at.Store, at.Rel, known, "remove", p); err != nil {
 			return err
-		} else if e.Fingerprint != known {
-			return errWrittenSince("remove", p)
 		}
 	}
 	return at.Store.Remove(ctx, at.Rel)
+}
+
+// checkUnchanged returns nil if store has a file with the given fingerprint at rel, NotFound if it
+// has nothing there, and otherwise errWrittenSince.
+func checkUnchanged(ctx context.Context, store ufs.Store, rel, fingerprint, op string, p dfs.Path) error {
+	e, err := ufs.StatAs(ctx, store, rel, false)
+	if err == nil && e.Fingerprint != fingerprint {
+		return errWrittenSince(op, p)
+	}
+	return err
 }
 
 // errWrittenSince returns the error for a retry that finds something else at p than its first

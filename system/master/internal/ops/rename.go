@@ -129,7 +129,7 @@ func renameLocked(
 	}
 
 	source, err := c.Evaluator.CheckRename(r, from, to, op.NoReplace)
-	if r.HasIntent && dfs.IsKind(err, dfs.NotFound) && c.exists(to) {
+	if r.HasIntent && dfs.IsKind(err, dfs.NotFound) && replacedSince(c, r.Subject, to) {
 		// An earlier attempt renamed the entry in the store, and a sync has already applied that to
 		// the namespace.
 		return c.reply(ctx, string(to))(c.Evaluator.Acknowledge(ctx, r, to))
@@ -151,7 +151,7 @@ func renameLocked(
 	}
 
 	if err == nil && source != nil {
-		if r.HasIntent && targetOverwritten(ctx, c, source, from, to) {
+		if r.HasIntent && targetOverwritten(ctx, c, r.Subject, source, from, to) {
 			return c.reply(ctx, string(to))(c.Evaluator.Remove(ctx, r, from, &proto.Remove{}, c.Blocks.FreeFile))
 		}
 		err = renameInStore(ctx, c, &r, source, from, to, op.NoReplace)
@@ -167,6 +167,13 @@ func renameLocked(
 		c.Stores.Syncer.MarkMoved(to)
 	}
 	return c.reply(ctx, string(to))(c.Evaluator.Rename(ctx, r, from, to, op, c.Blocks.FreeFile))
+}
+
+// replacedSince reports whether the namespace has an entry at to other than the target that the
+// first attempt of a rename found there.
+func replacedSince(c *call, first namespace.Subject, to dfs.Path) bool {
+	n, _, _, _ := c.State.Peek(to)
+	return n != nil && (first.Target == "" || namespace.StoredFingerprint(n, to) != first.Target)
 }
 
 // goneFromStore reports whether p is persisted according to the namespace but absent from its
@@ -189,7 +196,9 @@ func goneFromStore(ctx context.Context, c *call, p dfs.Path) bool {
 //
 // It returns false on errors. It also returns false for a file with hard links, because removing
 // the source would remove those links too.
-func targetOverwritten(ctx context.Context, c *call, source *inodestore.Inode, from, to dfs.Path) bool {
+func targetOverwritten(
+	ctx context.Context, c *call, first namespace.Subject, source *inodestore.Inode, from, to dfs.Path,
+) bool {
 	src, err := c.Stores.Locate(ctx, from)
 	if err != nil || src.Store == nil || source.IsDir() || source.Persist != dfs.Persisted ||
 		namespace.SecondaryLinks(source) > 0 {
@@ -202,7 +211,8 @@ func targetOverwritten(ctx context.Context, c *call, source *inodestore.Inode, f
 
 	_, rel := c.State.Mounts().Resolve(to)
 	there, err := src.Store.Stat(ctx, rel)
-	return err == nil && !there.Dir && there.Size != source.Length
+	return err == nil && !there.Dir && there.Size != source.Length &&
+		(first.Target == "" || there.Fingerprint != first.Target)
 }
 
 // renameInStore logs an intent and renames source in the under store. It can be repeated after any
@@ -230,7 +240,7 @@ func renameInStore(
 	}
 
 	o.IfReplaces = r.OnlyIf != nil && target != nil && target.Persist == dfs.Persisted && r.Subject.Target != ""
-	if o.IfReplaces || r.Subject.Target != source.Fingerprint {
+	if o.IfReplaces || r.Subject.Target != source.Fingerprint { // An equal target is as good as the copy.
 		o.Replaces = r.Subject.Target
 	}
 
@@ -315,6 +325,8 @@ func renamedDespite(
 ) bool {
 	switch kind := dfs.KindOf(err); {
 	case kind == dfs.NotFound && o.Resume:
+	case kind == dfs.Unknown:
+		return false // The store has already looked.
 	case refusedForContent(kind):
 		return false // Another cluster may have made the same rename, and only one must succeed.
 	default:
@@ -348,8 +360,15 @@ func renameUnpersisted(
 	ctx context.Context, c *call, src understore.Location, source *inodestore.Inode, from, to dfs.Path, rel string,
 	o ufs.RenameOptions,
 ) error {
+	if o.Resume && !o.NoReplace && !source.IsDir() {
+		err := checkUnchanged(ctx, src.Store, rel, o.Replaces, "rename", to)
+		if err != nil && !understore.IsAbsent(err) {
+			return err
+		}
+	}
+
 	if !source.IsDir() && mayBeInStore(source) {
-		if err := understore.RemoveIfExists(ctx, src.Store, src.Rel); err != nil {
+		if err := removeFile(ctx, src, from, source, o.Resume); err != nil && !understore.IsAbsent(err) {
 			return dfs.Wrap(err, "rename: clear the source in the under store", string(from))
 		}
 	}

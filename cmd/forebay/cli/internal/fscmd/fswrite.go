@@ -185,8 +185,9 @@ func move(ctx context.Context, c *client.Client, args []string, replace bool) er
 	if firstErr == nil && path.Clean(args[0]) != path.Clean(args[1]) {
 		return nil
 	}
-	if firstErr != nil && (kind.Retryable() || kind == dfs.DeadlineExceeded || kind == dfs.Unknown) {
-		return firstErr
+	if firstErr != nil &&
+		(kind.Retryable() || kind == dfs.DeadlineExceeded || kind == dfs.UnderStore || kind == dfs.Unknown) {
+		return firstErr // The rename may have had an effect.
 	}
 
 	source, target, err := sourceAndTarget(ctx, c, args)
