@@ -25,6 +25,10 @@ type cachedPages struct {
 	worker  string
 	process any // process identifies the worker's process, and changes when the worker restarts.
 	pages   []int64
+	// inherited are the pages of the first check of this process. A crash may have torn them, which
+	// the worker finds only when it reads them.
+	inherited []int64
+	badPages  int64 // the number of pages that had failed their checksum
 }
 
 // NewPins returns an oracle that tracks no files.
@@ -40,7 +44,8 @@ func (o *Pins) Untrack(f dfs.FileVersion) {
 }
 
 // Check reports pinned pages that a worker held at the previous check but no longer holds. It
-// ignores a missing page if damaged reports that a disk fault affected the page.
+// ignores a missing page if damaged reports that a disk fault affected the page, or if a crash may
+// have torn the page and the worker has just dropped a bad one.
 func (o *Pins) Check(
 	worker string, process any, store *blockstore.Store, damaged func(f dfs.FileVersion, offset int64) bool,
 ) {
@@ -58,17 +63,23 @@ func (o *Pins) Check(
 
 		i := slices.IndexFunc(w.held, func(h cachedPages) bool { return h.worker == worker })
 		if i < 0 {
-			w.held = append(w.held, cachedPages{worker, process, pages})
-			continue
+			i = len(w.held)
+			w.held = append(w.held, cachedPages{})
 		}
 
 		h := &w.held[i]
+		if h.process != process {
+			*h = cachedPages{worker: worker, process: process, inherited: pages}
+		}
+
+		badPages := store.Counters.BadPages.Load()
 		for _, at := range h.pages {
-			if h.process == process && !slices.Contains(pages, at) && !damaged(ref.File, at) {
+			torn := badPages > h.badPages && slices.Contains(h.inherited, at)
+			if !slices.Contains(pages, at) && !torn && !damaged(ref.File, at) {
 				o.log.Report("pins", "worker %s: the page at %d of %s was evicted although it is pinned",
 					worker, at, w.status.Path)
 			}
 		}
-		h.process, h.pages = process, pages
+		h.pages, h.badPages = pages, badPages
 	}
 }

@@ -65,13 +65,20 @@ func TestPins(t *testing.T) {
 		process any
 		damaged bool
 		forget  bool
-	}{"restarted": {2, false, false}, "a damaged disk": {1, true, false}, "untracked": {1, false, true}} {
+		torn    bool
+	}{
+		"restarted": {process: 2}, "a damaged disk": {process: 1, damaged: true},
+		"untracked": {process: 1, forget: true}, "torn by a crash (seed 709)": {process: 1, torn: true},
+	} {
 		o := NewPins(b)
 		s := open()
 		o.Track(status)
 		fill(s, 0)
 		o.Check("w1", 1, s, intact)
 		s.Free(status.ID, 0)
+		if tt.torn {
+			s.Counters.BadPages.Add(1)
+		}
 		if tt.forget {
 			o.Untrack(status.File())
 		}
