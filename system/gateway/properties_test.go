@@ -233,7 +233,9 @@ func TestProperties(t *testing.T) {
 		client.WithProperties(dfs.Properties{Metadata: map[string]string{"origin": "lab"}})))
 	before := f.head(gateway, "late.json").ETag
 	retag("late.json")
-	testenv.Until(f, "the file is persisted", func() bool { return f.status("/remote/late.json").Persist == dfs.Persisted })
+	testenv.Until(f, "the file is persisted", func() bool {
+		return f.status("/remote/late.json").Persist == dfs.Persisted
+	})
 	f.hasLabels(direct, "late.json", "application/json  map[origin:lab] [team=b]")
 	f.putLabeled(gateway, "late.json", nil, func(in *s3.PutObjectInput) { in.IfMatch = before })
 

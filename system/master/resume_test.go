@@ -194,12 +194,15 @@ func TestRetrySparesLaterWrite(t *testing.T) {
 			failed := new(atomic.Bool)
 			r := newMountedRig(t, func(c *Config) {
 				open := c.OpenStore
-				c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
+				c.OpenStore = func(
+					ctx context.Context, at dfs.Path, uri string, o map[string]string,
+				) (ufs.Store, error) {
 					inner, err := open(ctx, at, uri, o)
 					// Without ufs.Final, the intent stays for a retry, as it does after a timeout.
 					return ufs.Retry(c.Host, firstFails{inner, failed}, ufs.RetryOptions{Attempts: 1}), err
 				}
 			})
+
 			r.mustPut("/m/f", "THROUGH")
 			r.mustPut("/m/g", "THROUGH")
 			r.mustPut("/m/cached", "MUST_CACHE")

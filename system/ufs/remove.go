@@ -13,7 +13,9 @@ const RemoveBatchFiles = 1000
 // it knows.
 type RemovalError struct{ Fingerprint string }
 
-func (e *RemovalError) Error() string { return "the removal of version " + e.Fingerprint + " has failed" }
+func (e *RemovalError) Error() string {
+	return "the removal of version " + e.Fingerprint + " has failed"
+}
 
 // BatchRemover is implemented by stores that remove many files faster than one at a time. Call it
 // through RemoveFiles.

@@ -213,11 +213,13 @@ func (r *retry) Rename(ctx context.Context, from, to string, o RenameOptions) er
 		if statErr == nil && !untouched && (!known || e.Size == o.Source.Size) {
 			return nil
 		}
+
 		if dfs.KindOf(statErr).Retryable() {
 			// The outcome is unknown. Returning NotFound would wrongly imply that no attempt took
 			// effect.
 			return statErr
 		}
+
 		if known && !untouched {
 			return errUnconfirmed("rename", from)
 		}
@@ -240,7 +242,8 @@ func (r *retry) resumeFileRename(ctx context.Context, from, to string, o RenameO
 		return errUnconfirmed("rename", from)
 	}
 
-	// A store that renames by copying may have made the copy, which another program may have replaced.
+	// A store that renames by copying may have made the copy, which another program may have
+	// replaced.
 	o.NoReplace = o.NoReplace || o.Replaces == ""
 	o.IfReplaces = !o.NoReplace
 	err = r.Store.Rename(ctx, from, to, o)

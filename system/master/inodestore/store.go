@@ -123,8 +123,8 @@ const (
 	TablePersist Table = 'p'
 	// TableOpenWrite maps inode ID -> version, session, write type, parent ID, name.
 	TableOpenWrite Table = 'w'
-	// TableIntent maps session ID ‖ sequence -> subject ‖ optional redo record. It lists the unfinished
-	// mutations that may already have changed an under store.
+	// TableIntent maps session ID ‖ sequence -> subject ‖ optional redo record. It lists the
+	// unfinished mutations that may already have changed an under store.
 	TableIntent Table = 'I'
 	// TablePurgeQueue is the set of IDs of removed directories whose contents remain. The value is
 	// empty, except while an import is about to attach the directory to the tree.

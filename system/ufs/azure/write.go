@@ -137,7 +137,8 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 	}
 
 	kept := *b.propertiesOf(properties)
-	kept.Storage, kept.Tags = objectstore.KeepEncryption(kept.Storage, source.Replaces), o.BlobTags
+	kept.Storage = objectstore.KeepEncryption(kept.Storage, source.Replaces)
+	kept.Tags = o.BlobTags
 	if kept.Storage.Key != "" {
 		return b.rewrite(ctx, source, to, kept, c)
 	}

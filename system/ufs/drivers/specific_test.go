@@ -273,6 +273,7 @@ func testAzure(t *testing.T, b *table, s *server) {
 func testGCS(t *testing.T, b *table, s *server) {
 	testHTTP(t, b, s, "endpoint", http.StatusTooManyRequests)
 	testKeyAfterRename(t, b, s, func(r *http.Request) string { return r.URL.Query().Get("destinationKmsKeyName") })
+
 	b.run(t, "Credentials", s, "GCS: a service account's key, with a token server of the test", func(t *testing.T) {
 		var revoked atomic.Bool
 		front := s.intercept(t, "endpoint", func(w http.ResponseWriter, r *http.Request) bool {

@@ -90,8 +90,8 @@ func TestEqualBytesProveNoWin(t *testing.T) {
 }
 
 // TestChangeAppliedDespiteError checks a removal and a rename whose request takes effect and then
-// fails, as a copy in versitygw does if its source is removed meanwhile. Another program then writes
-// one of the keys. Its object must stay, and the error must not claim that nothing happened.
+// fails, as a copy in versitygw does if its source is removed meanwhile. Another program then
+// writes one of the keys. Its object must stay, and the error must not claim that nothing happened.
 func TestChangeAppliedDespiteError(t *testing.T) {
 	for name, c := range map[string]struct {
 		rename  bool

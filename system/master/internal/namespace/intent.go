@@ -60,7 +60,8 @@ func decodeIntent(value []byte) (s Subject, plan []byte) {
 		return Subject{}, nil
 	}
 
-	targetBytes, rest := binary.BigEndian.Uint32(value[12:]), value[subjectBytes:]
+	targetBytes := binary.BigEndian.Uint32(value[12:])
+	rest := value[subjectBytes:]
 	if uint64(targetBytes) > uint64(len(rest)) {
 		return Subject{}, nil
 	}
