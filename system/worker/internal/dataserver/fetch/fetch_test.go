@@ -33,12 +33,13 @@ type countingStore struct {
 	opens atomic.Int64
 	mu    sync.Mutex
 	pages map[int64]int
+	size  int64 // of the file, beyond which a range has no pages
 }
 
 func (c *countingStore) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
 	c.opens.Add(1)
 	c.mu.Lock()
-	for at := offset; at < offset+length; at += mib {
+	for at := offset; at < min(offset+length, c.size); at += mib {
 		c.pages[at/mib]++
 	}
 	c.mu.Unlock()
@@ -60,7 +61,8 @@ func setup(t *testing.T, size int64, change func(*fetch.Config, *blockstore.Conf
 }
 
 func setupOn(t *testing.T, h host.Host, size int64, change func(*fetch.Config, *blockstore.Config)) *fixture {
-	f := &fixture{T: t, ufs: &countingStore{Store: mem.New(h), pages: map[int64]int{}}, content: make([]byte, size)}
+	counting := &countingStore{Store: mem.New(h), pages: map[int64]int{}, size: size}
+	f := &fixture{T: t, ufs: counting, content: make([]byte, size)}
 	_, _ = rand.NewChaCha8([32]byte{}).Read(f.content)
 	e := ufstest.Put(t.Context(), t, f.ufs.Store, "dir/file", f.content)
 	f.ref = &proto.FileRef{Inode: 5, Version: 1, Length: size, BlockSize: 4 * mib, MountId: 1, UfsPath: "dir/file",
@@ -270,6 +272,16 @@ func TestFingerprintByStat(t *testing.T) {
 	f.ok(fetch.Request{Length: 10})
 	f.ref.Version, f.ref.Fingerprint = 2, "other"
 	if _, err := f.read(fetch.Request{Length: 10}); !dfs.IsKind(err, dfs.Stale) {
+		t.Errorf("got %v", err)
+	}
+}
+
+// TestLongerObject checks that an object is not served truncated, if its store has reported its
+// fingerprint with the size of an earlier version.
+func TestLongerObject(t *testing.T) {
+	f := setup(t, 576, nil)
+	f.ref.Length = 448
+	if _, err := f.read(fetch.Request{Length: 448}); !dfs.IsKind(err, dfs.Stale) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -76,7 +76,13 @@ func (f *Fetcher) open(ctx context.Context, m *proto.FileRef, offset, length int
 	}
 
 	f.Counters.Fetches.Add(1)
-	body, err := store.Open(ctx, m.UfsPath, offset, length)
+	atEnd := m.Fingerprint != "" && offset+length == m.Length
+	asked := length
+	if atEnd {
+		asked++
+	}
+
+	body, err := store.Open(ctx, m.UfsPath, offset, asked)
 	if err != nil {
 		return nil, dfs.Wrap(err, "fetch", m.UfsPath)
 	}
@@ -85,7 +91,38 @@ func (f *Fetcher) open(ctx context.Context, m *proto.FileRef, offset, length int
 		_ = body.Close()
 		return nil, err
 	}
+	if atEnd {
+		return &endChecker{ReadCloser: body, file: m, left: length}, nil
+	}
 	return body, nil
+}
+
+// endChecker reads a file's last range, from a body that was opened with one more byte. It returns
+// Stale instead of the final bytes if that byte exists. An equal fingerprint does not rule that
+// out: during an overwrite, versitygw can report the old object's size with the new one's ETag.
+type endChecker struct {
+	io.ReadCloser
+	file *proto.FileRef
+	left int64
+}
+
+func (r *endChecker) Read(p []byte) (int, error) {
+	if r.left == 0 {
+		return 0, io.EOF
+	}
+
+	n, err := r.ReadCloser.Read(p[:min(int64(len(p)), r.left)])
+	r.left -= int64(n)
+	if r.left > 0 || err != nil {
+		return n, err
+	}
+
+	if _, err := io.ReadFull(r.ReadCloser, make([]byte, 1)); err == nil {
+		return 0, staleError(r.file, "it is longer than %d bytes", r.file.Length)
+	} else if !errors.Is(err, io.EOF) {
+		return 0, err
+	}
+	return n, nil
 }
 
 // checkFingerprint returns Stale if got, the fingerprint of the opened object, differs from the one
