@@ -420,6 +420,20 @@ func awaitLeader(t *testing.T, js []*Journal) int {
 	return 0
 }
 
+// commitOnLeader commits data on whichever member leads, as a client does, and returns its index.
+func commitOnLeader(t *testing.T, js []*Journal, data string) uint64 {
+	t.Helper()
+	for ctx := testContext(t); ; {
+		leader := js[awaitLeader(t, js)]
+		err := propose(t, leader, data)
+		if err == nil {
+			return leader.CommitIndex()
+		} else if !dfs.IsKind(err, dfs.NotLeader) || ctx.Err() != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // TestFullDiskHeals checks that all calls return while every member's disk is full, and that the
 // cluster resumes with all acknowledged entries once space is freed.
 func TestFullDiskHeals(t *testing.T) {
@@ -497,12 +511,8 @@ func testFullDiskHeals(t *testing.T, members int, s step) {
 		d.step.Store(nil)
 	}
 
-	leader = js[awaitLeader(t, js)]
-	if err := propose(t, leader, "after"); err != nil {
-		t.Fatal(err)
-	}
-
-	index := leader.CommitIndex()
+	// A member that could not save its term rejoins with a higher one, which deposes the leader.
+	index := commitOnLeader(t, js, "after")
 	for i, sm := range sms {
 		for ctx := testContext(t); sm.AppliedIndex() < index; time.Sleep(time.Millisecond) {
 			if ctx.Err() != nil {
