@@ -1380,7 +1380,8 @@ type CommitRequest struct {
 	// The condition: the store has nothing at file.ufs_path, or an object with this fingerprint.
 	IfAbsent      bool   `protobuf:"varint,9,opt,name=if_absent,json=ifAbsent,proto3" json:"if_absent,omitempty"`
 	IfFingerprint string `protobuf:"bytes,10,opt,name=if_fingerprint,json=ifFingerprint,proto3" json:"if_fingerprint,omitempty"`
-	Contended     bool   `protobuf:"varint,11,opt,name=contended,proto3" json:"contended,omitempty"` // see ufs.CommitOptions
+	Contended     bool   `protobuf:"varint,11,opt,name=contended,proto3" json:"contended,omitempty"`                     // see ufs.CommitOptions
+	IfLength      *int64 `protobuf:"varint,12,opt,name=if_length,json=ifLength,proto3,oneof" json:"if_length,omitempty"` // see ufs.Condition.Size
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1483,6 +1484,13 @@ func (x *CommitRequest) GetContended() bool {
 		return x.Contended
 	}
 	return false
+}
+
+func (x *CommitRequest) GetIfLength() int64 {
+	if x != nil && x.IfLength != nil {
+		return *x.IfLength
+	}
+	return 0
 }
 
 type CommitResponse struct {
@@ -2964,7 +2972,7 @@ const file_data_proto_rawDesc = "" +
 	"\rWriteResponse\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\x12\x16\n" +
 	"\x06blocks\x18\x03 \x03(\rR\x06blocks\x12\x1a\n" +
-	"\bprepared\x18\x05 \x01(\x06R\bprepared\"\xa8\x02\n" +
+	"\bprepared\x18\x05 \x01(\x06R\bprepared\"\xd8\x02\n" +
 	"\rCommitRequest\x12\x1a\n" +
 	"\bprepared\x18\x01 \x01(\x06R\bprepared\x12'\n" +
 	"\x04file\x18\x02 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
@@ -2976,7 +2984,10 @@ const file_data_proto_rawDesc = "" +
 	"\tif_absent\x18\t \x01(\bR\bifAbsent\x12%\n" +
 	"\x0eif_fingerprint\x18\n" +
 	" \x01(\tR\rifFingerprint\x12\x1c\n" +
-	"\tcontended\x18\v \x01(\bR\tcontended\"\xee\x01\n" +
+	"\tcontended\x18\v \x01(\bR\tcontended\x12 \n" +
+	"\tif_length\x18\f \x01(\x03H\x00R\bifLength\x88\x01\x01B\f\n" +
+	"\n" +
+	"_if_length\"\xee\x01\n" +
 	"\x0eCommitResponse\x126\n" +
 	"\tcommitted\x18\x01 \x01(\v2\x18.forebay.v1.StoredObjectR\tcommitted\x12\x16\n" +
 	"\x06permit\x18\x02 \x01(\x06R\x06permit\x12 \n" +
@@ -3248,6 +3259,7 @@ func file_data_proto_init() {
 		return
 	}
 	file_common_proto_init()
+	file_data_proto_msgTypes[19].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1164,6 +1164,11 @@ func (m *CommitRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.IfLength != nil {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.IfLength))
+		i--
+		dAtA[i] = 0x60
+	}
 	if m.Contended {
 		i--
 		if m.Contended {
@@ -2996,6 +3001,9 @@ func (m *CommitRequest) SizeVT() (n int) {
 	}
 	if m.Contended {
 		n += 2
+	}
+	if m.IfLength != nil {
+		n += 1 + protohelpers.SizeOfVarint(uint64(*m.IfLength))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -6346,6 +6354,26 @@ func (m *CommitRequest) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Contended = bool(v != 0)
+		case 12:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field IfLength", wireType)
+			}
+			var v int64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.IfLength = &v
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -22,8 +22,8 @@ type CommitOptions struct {
 	Contended bool
 }
 
-// Condition restricts what a commit may replace. The zero value allows any file, or none. At most
-// one field may be set.
+// Condition restricts what a commit may replace. The zero value allows any file, or none. Absent
+// excludes the other fields.
 type Condition struct {
 	// Absent makes the commit fail with AlreadyExists if the store has anything at the path. An
 	// object store looks only for an object, not for a directory of the same name.
@@ -31,6 +31,10 @@ type Condition struct {
 	// Fingerprint makes the commit fail with Stale unless a file with this fingerprint is at the
 	// path.
 	Fingerprint string
+	// Size, if not nil, is the size in bytes that this file must have too. Only object stores check
+	// it, because only their fingerprints may not imply a size: during an overwrite, versitygw can
+	// report the old object's size with the new one's ETag.
+	Size *int64
 }
 
 // Check returns the error for a change of path if c does not hold there, and otherwise nil. exists

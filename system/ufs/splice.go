@@ -12,6 +12,9 @@ type Extent struct {
 	Path           string // empty for zeros
 	Fingerprint    string // using the extent fails with Stale if the object has another one
 	Offset, Length int64
+	// Last is set if the object is expected to end with the extent. If it is longer, using the extent
+	// fails with Stale; see Condition.Size.
+	Last bool
 }
 
 // SpliceAlignmentBytes is the most that a Writer needs to receive through Write before it can
@@ -43,6 +46,7 @@ func Append(ctx context.Context, w Writer, s Store, e Extent) error {
 
 		head := e
 		head.Length = min(transfer, e.Length)
+		head.Last = e.Last && head.Length == e.Length
 		if err := Transfer(ctx, w, s, head); err != nil {
 			return err
 		}
@@ -55,7 +59,12 @@ func Append(ctx context.Context, w Writer, s Store, e Extent) error {
 func Transfer(ctx context.Context, w io.Writer, s Store, e Extent) error {
 	source := io.LimitReader(zeros{}, e.Length)
 	if e.Path != "" {
-		r, err := s.Open(ctx, e.Path, e.Offset, e.Length)
+		asked := e.Length
+		if e.Last {
+			asked++ // That byte must not exist.
+		}
+
+		r, err := s.Open(ctx, e.Path, e.Offset, asked)
 		if dfs.IsKind(err, dfs.NotFound) {
 			return ErrChanged(e)
 		} else if err != nil {

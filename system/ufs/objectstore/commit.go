@@ -119,7 +119,15 @@ func (c *commit) check(ctx context.Context, condition ufs.Condition) (ownVersion
 			return o.Version, nil
 		}
 	}
-	return "", condition.Check(c.s.path(c.key), exists, o.Version)
+	return "", checkCondition(condition, c.s.path(c.key), o)
+}
+
+// checkCondition returns an error unless c holds for o, which is a result of find for path.
+func checkCondition(c ufs.Condition, path string, o Object) error {
+	if c.Size != nil && o.Size != *c.Size {
+		return c.Refusal(path)
+	}
+	return c.Check(path, o.Key != "", o.Version)
 }
 
 // find is like head, but reports a missing object in its second result.

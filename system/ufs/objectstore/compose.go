@@ -45,6 +45,7 @@ func (w *writer) Splice(e ufs.Extent) (bool, error) {
 	for i := range count { // Equal parts, so that none is too small.
 		part := e
 		part.Offset, part.Length = e.Offset+e.Length*i/count, e.Length*(i+1)/count-e.Length*i/count
+		part.Last = e.Last && i == count-1
 		w.addPart(0, func(ctx context.Context, number int) (Part, error) { return w.copyPart(ctx, number, part) })
 	}
 
@@ -61,7 +62,8 @@ func (w *writer) copyPart(ctx context.Context, number int, source ufs.Extent) (p
 	defer w.copies.Release(1)
 
 	object, err := w.s.head(ctx, op, w.s.key(source.Path))
-	if dfs.IsKind(err, dfs.NotFound) || (err == nil && object.Version != source.Fingerprint) {
+	longer := source.Last && object.Size > source.Offset+source.Length
+	if dfs.IsKind(err, dfs.NotFound) || (err == nil && (object.Version != source.Fingerprint || longer)) {
 		return part, ufs.ErrChanged(source)
 	} else if err != nil {
 		return part, err

@@ -161,6 +161,9 @@ func (s *Store) copyInParts(
 	completed := false
 	parts, err := s.copyParts(ctx, source, upload, partBytes, &record)
 	if err == nil {
+		err = s.confirmSize(ctx, source)
+	}
+	if err == nil {
 		c := &commit{s: s, checkFirst: true}
 		c.send = func(ctx context.Context, condition ufs.Condition) (string, error) {
 			version, err := upload.Complete(ctx, parts, condition)
@@ -178,6 +181,16 @@ func (s *Store) copyInParts(
 	s.dropRecord(ctx, record)
 	s.sweepIfDue(ctx) // A master copies objects, but may never create one.
 	return version, nil
+}
+
+// confirmSize returns Conflict unless source, a result of Head, had the object's true size; see
+// ufs.Condition.Size.
+func (s *Store) confirmSize(ctx context.Context, source Object) error {
+	now, err := s.head(ctx, opCopy, source.Key)
+	if err == nil && now.Size != source.Size {
+		return errSourceChanged(s.path(source.Key))
+	}
+	return err
 }
 
 // copyParts fills upload with a copy of source.

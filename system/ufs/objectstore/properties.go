@@ -71,7 +71,7 @@ func (w *writer) completeBody(ctx context.Context, name string, c ufs.Condition)
 		old, checked, err = w.findReplaced(ctx, name)
 	}
 	if checked {
-		err = c.Check(name, old.Key != "", old.Version)
+		err = checkCondition(c, name, old)
 	}
 	if err != nil {
 		return false, err

@@ -18,7 +18,9 @@ func testAppend(t TB, f *fixture) {
 	source, err := f.s.Stat(f.ctx, "old")
 	f.ok("stat the source", err)
 	extent := func(offset, length int64) ufs.Extent {
-		return ufs.Extent{Path: "old", Fingerprint: source.Fingerprint, Offset: offset, Length: length}
+		return ufs.Extent{
+			Path: "old", Fingerprint: source.Fingerprint, Offset: offset, Length: length, Last: offset+length == size,
+		}
 	}
 
 	build := func(extents ...ufs.Extent) (want []byte, err error) {

@@ -314,7 +314,8 @@ func (t *Table) start(e *entry, q *proto.CommitRequest) {
 	w := e.Writer
 	o := ufs.CommitOptions{
 		Path: q.File.UfsPath, Mode: q.Mode, Owner: q.Owner, Group: q.Group,
-		If: ufs.Condition{Absent: q.IfAbsent, Fingerprint: q.IfFingerprint}, Contended: q.Contended,
+		If:        ufs.Condition{Absent: q.IfAbsent, Fingerprint: q.IfFingerprint, Size: q.IfLength},
+		Contended: q.Contended,
 	}
 	t.h.Go("commit-write", func() {
 		a.stored, a.err = w.Commit(a.ctx, o)

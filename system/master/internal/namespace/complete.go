@@ -36,7 +36,11 @@ func (c Completion) Condition(p dfs.Path) (condition ufs.Condition, mayReplace b
 		return ufs.Condition{Absent: true}, mayReplace
 	}
 	if fingerprint := StoredFingerprint(n, p); fingerprint != "" {
-		return ufs.Condition{Fingerprint: fingerprint}, mayReplace
+		condition.Fingerprint = fingerprint
+		if c.Conditional && n.Persist == dfs.Persisted { // An edit keeps only the bytes that it knows of.
+			condition.Size = new(n.Length)
+		}
+		return condition, mayReplace
 	}
 	return ufs.Condition{Absent: true}, true // The store may have any older version of the file.
 }

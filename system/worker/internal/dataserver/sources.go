@@ -30,6 +30,7 @@ func (u *upload) writeSource(ctx context.Context, m *proto.WriteRequest) error {
 		mount = f.MountId
 		e.Path = f.UfsPath
 		e.Fingerprint = f.Fingerprint
+		e.Last = e.Offset+e.Length == f.Length
 	}
 
 	store, err := u.s.c.Mount(ctx, dfs.MountID(mount))
@@ -143,13 +144,13 @@ func (r *cachedReader) Read(p []byte) (n int, err error) {
 	if r.rest != nil {
 		return r.rest.Read(p)
 	}
-	if r.left.Length == 0 {
+
+	inFile := min(r.left.Length, r.s.file.Length-r.left.Offset)
+	if inFile <= 0 { // The fetch of the last page has checked where the object ends.
 		return 0, io.EOF
 	}
 
-	q := fetch.Request{
-		File: r.s.file, Offset: r.left.Offset, Length: min(r.left.Length, int64(len(p))), CachedOnly: true,
-	}
+	q := fetch.Request{File: r.s.file, Offset: r.left.Offset, Length: min(inFile, int64(len(p))), CachedOnly: true}
 	_ = r.s.fetcher.Read(r.ctx, q, func(piece fetch.Piece) error { // Any error counts as a miss.
 		n += copy(p[n:], piece.Data)
 		return nil
