@@ -208,6 +208,72 @@ func TestCommitRacesWithOtherProgram(t *testing.T) {
 	}
 }
 
+// TestCreateAfterUnloggedWrite lets another program remove a file that is committed to the store
+// but not logged yet, with and without a failover. A later exclusive create must succeed.
+func TestCreateAfterUnloggedWrite(t *testing.T) {
+	for _, failover := range []bool{false, true} {
+		onVirtualTime(t, func(r *rig) {
+			r.session = r.must(opSession(3)).Session
+			mount := opMount("/m", "mem://a", false)
+			mount.GetMount().SyncInterval = 0
+			r.must(mount)
+			r.must(opList("/m"))
+
+			other := &rig{t: r.t, h: r.h, m: r.m, user: "root"}
+			other.session = other.must(opSession(4)).Session
+			first := r.opCommit(r.begin("/m/f", dfs.WriteThrough, atomically), "first", "")
+
+			removed := r.h.NewEvent()
+			r.commitFault.Store(new(commitFault(func(_ *proto.CommitRequest, deliver commitCall) (
+				*proto.CommitResponse, error,
+			) {
+				response, err := deliver()
+				if response.GetCommitted() != nil {
+					if !removed.IsSet() {
+						r.remove("f")
+					}
+					removed.Set()
+					r.sleep(time.Second)
+				}
+				return response, err
+			})))
+
+			r.h.Go("the first writer", func() { _, _ = r.do(first) })
+			_ = removed.Wait(context.Background())
+			if failover {
+				r.newEpoch()
+				r.registerWorker("writer", nil)
+			}
+
+			if _, err := other.do(opCreate("/m/f", dfs.WriteThrough)); err != nil {
+				t.Errorf("failover %t: %v", failover, err)
+			}
+		})
+	}
+}
+
+// TestResumedCommitIsSynced checks that a commit that a new leader resumes does not hide what
+// another program has written since.
+func TestResumedCommitIsSynced(t *testing.T) {
+	withFile(t, func(r *rig) {
+		op := r.opCommit(r.begin("/m/f", dfs.WriteThrough), "ours", "")
+		committed := r.h.NewEvent()
+		r.onCommit(func(deliver commitCall) (*proto.CommitResponse, error) {
+			defer r.sleep(time.Second)
+			defer committed.Set()
+			return deliver()
+		})
+
+		r.h.Go("the writer", func() { _, _ = r.do(op) })
+		_ = committed.Wait(context.Background())
+		r.mustStore("f", "theirs")
+		r.newEpoch()
+		r.registerWorker("writer", nil)
+		r.must(op)
+		r.wantContent("f", "theirs")
+	})
+}
+
 // TestFingerprintComesFromCommit checks that a write never gets the fingerprint of an object that
 // replaces it at once. The cache would then serve the loser's bytes indefinitely.
 func TestFingerprintComesFromCommit(t *testing.T) {

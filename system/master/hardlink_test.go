@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/memjournal"
 	"github.com/forebay/forebay/system/proto"
@@ -334,4 +335,43 @@ func TestSwapDuringStoreOutage(t *testing.T) {
 			r.wantLinks("/m/g")
 		})
 	}
+}
+
+// lostRenameReply is a store that applies its first rename and then fails its next Stat.
+type lostRenameReply struct {
+	ufs.Store
+	renames, failures *atomic.Int32
+}
+
+func (s lostRenameReply) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
+	err := s.Store.Rename(ctx, from, to, o)
+	if s.renames.Add(1) == 1 {
+		s.failures.Store(1)
+		return errNoAnswer
+	}
+	return err
+}
+
+func (s lostRenameReply) Stat(ctx context.Context, path string) (ufs.Entry, error) {
+	if s.failures.Add(-1) >= 0 {
+		return ufs.Entry{}, errNoAnswer
+	}
+	return s.Store.Stat(ctx, path)
+}
+
+// TestSwapOutlastsRetries checks that a file keeps its links if the store applies the rename to its
+// other name, and then stays down for longer than its retries last.
+func TestSwapOutlastsRetries(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.session = r.must(opSession(3)).Session
+		r.must(opMount("/m", "mem://a", false))
+		r.mustPut("/m/f", "THROUGH")
+		r.must(opLink("/m/f", "/m/g"))
+
+		r.must(opRemove("/m/f", false))
+		r.wantContent("g", "/m/f")
+	}, wrapStores(func(h host.Host, s ufs.Store) ufs.Store {
+		s = lostRenameReply{s, new(atomic.Int32), new(atomic.Int32)}
+		return ufs.Final(ufs.Retry(h, s, ufs.RetryOptions{Attempts: 1}))
+	}))
 }

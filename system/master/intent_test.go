@@ -124,15 +124,15 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 }
 
 // TestRenameTargetOverwritten checks a retried rename whose target was overwritten after the first
-// attempt. If that attempt logged an intent record, the retry succeeds and the newer content stays.
-// Otherwise the rename fails, because its source is missing from the under store.
+// attempt, with as many bytes. Nothing proves that the rename was applied, so its outcome is
+// unknown. Without an intent it fails, because its source is missing from the under store.
 func TestRenameTargetOverwritten(t *testing.T) {
-	for _, intended := range []bool{true, false} {
+	for intended, want := range map[bool]dfs.Kind{true: dfs.Unknown, false: dfs.NotFound} {
 		r := newMountedRig(t)
 		r.mustPut("/m/new", "THROUGH")
 		r.mustPut("/m/f", "THROUGH")
 
-		const later = "what another client wrote after the rename"
+		const later = "theirs"
 		change := func(ctx context.Context) error {
 			return r.space.Open(r.h, "a").Rename(ctx, "new", "f", ufs.RenameOptions{})
 		}
@@ -145,7 +145,7 @@ func TestRenameTargetOverwritten(t *testing.T) {
 		r.mustStore("f", later)
 		op := opRename("/m/new", "/m/f")
 		for try := range 2 {
-			if _, err := r.do(op); (err == nil) != intended {
+			if _, err := r.do(op); !dfs.IsKind(err, want) {
 				t.Errorf("intent %v, attempt %d: %v", intended, try, err)
 			}
 		}
@@ -153,8 +153,7 @@ func TestRenameTargetOverwritten(t *testing.T) {
 		if _, err := r.do(opStat("/m/new")); dfs.IsKind(err, dfs.NotFound) != intended {
 			t.Errorf("intent %v: the source: %v", intended, err)
 		}
-		if s := r.must(opStatNow("/m/f")).Status; s.Length != int64(len(later)) || r.intents() != 0 {
-			t.Errorf("intent %v: the target is %v, with %d intents left", intended, s, r.intents())
-		}
+		r.must(opStatNow("/m/f"))
+		r.wantContent("f", later)
 	}
 }

@@ -6,8 +6,10 @@ import (
 	"path/filepath"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/local"
@@ -59,16 +61,7 @@ func (unreachableRemover) Remove(context.Context, string) error {
 // TestFailedMutationLosesItsRedoRecord checks that a failed removal cannot be resumed. A later
 // leader would otherwise delete what other clients have written since.
 func TestFailedMutationLosesItsRedoRecord(t *testing.T) {
-	r := newRig(t, func(c *Config) {
-		open := c.OpenStore
-		c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
-			inner, err := open(ctx, at, uri, o)
-			return unreachableRemover{inner}, err
-		}
-	})
-
-	r.session = r.must(opSession(3)).Session
-	r.must(opMount("/m", "mem://a", false))
+	r := newMountedRig(t, wrapStores(func(_ host.Host, s ufs.Store) ufs.Store { return unreachableRemover{s} }))
 	r.mustPut("/m/f", "THROUGH")
 	if _, err := r.do(opRemove("/m/f", false)); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Fatal(err)
@@ -76,6 +69,24 @@ func TestFailedMutationLosesItsRedoRecord(t *testing.T) {
 	if planned, err := r.m.state.ResumableIntents(); err != nil || len(planned) != 0 || r.intents() != 1 {
 		t.Errorf("%d of %d intents have redo records: %v", len(planned), r.intents(), err)
 	}
+}
+
+// TestAbandonedIntentsAreDropped checks that the intents of failed mutations do not accumulate.
+func TestAbandonedIntentsAreDropped(t *testing.T) {
+	r := newMountedRig(t, wrapStores(func(_ host.Host, s ufs.Store) ufs.Store { return unreachableRemover{s} }))
+	r.mustPut("/m/f", "THROUGH")
+	for sequence := uint64(50); sequence < 60; sequence++ {
+		op := opRemove("/m/f", false)
+		op.Sequence = sequence
+		_, err := r.m.Execute(testContext(t), &proto.OperationBatch{
+			Session: r.session, AckedBelow: sequence, Operations: []*proto.Operation{op},
+			Identity: &proto.Identity{User: "root"},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	r.until("only the last intent is left", func() bool { return r.intents() == 1 })
 }
 
 // TestUnregisteredWorkerIsAwaited checks that the leader gives an unregistered worker
@@ -177,6 +188,61 @@ func (s firstFails) Rename(ctx context.Context, from, to string, o ufs.RenameOpt
 	return s.Store.Rename(ctx, from, to, o)
 }
 
+// contentAddressed is a store in which, as in S3, equal bytes have equal fingerprints. All of its
+// files are assumed to have the same bytes, and their times are whole seconds.
+type contentAddressed struct{ ufs.Store }
+
+func (s contentAddressed) Stat(ctx context.Context, path string) (ufs.Entry, error) {
+	e, err := s.Store.Stat(ctx, path)
+	if err == nil && !e.Dir {
+		e.Fingerprint, e.ModTime = "etag", e.ModTime.Truncate(time.Second)
+	}
+	return e, err
+}
+
+// TestRetrySparesEqualBytes checks that a retried removal deletes the old object, but not one with
+// the same bytes that another program has written since, such as a lock file.
+func TestRetrySparesEqualBytes(t *testing.T) {
+	for _, rewritten := range []bool{false, true} {
+		onVirtualTime(t, func(r *rig) {
+			r.session = r.must(opSession(3)).Session
+			r.must(opMount("/m", "mem://a", false))
+			r.mustStore("lock", "")
+			r.must(opStatNow("/m/lock"))
+			r.sleep(2500 * time.Millisecond)
+
+			op := opRemove("/m/lock", false)
+			if _, err := r.do(op); !dfs.IsKind(err, dfs.Unavailable) {
+				r.t.Fatalf("the first attempt: %v", err)
+			}
+			if rewritten {
+				r.mustStore("lock", "")
+			}
+
+			_, err := r.do(op)
+			if _, kept := r.stored("lock"); kept != rewritten || dfs.IsKind(err, dfs.Unknown) != rewritten {
+				t.Errorf("rewritten %t: kept %t, error %v", rewritten, kept, err)
+			}
+		}, wrapStores(func(_ host.Host, s ufs.Store) ufs.Store {
+			return firstFails{contentAddressed{s}, new(atomic.Bool)}
+		}))
+	}
+}
+
+// wrapStores returns a change of a rig's configuration that wraps every under store.
+func wrapStores(wrap func(host.Host, ufs.Store) ufs.Store) func(*Config) {
+	return func(c *Config) {
+		open := c.OpenStore
+		c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
+			inner, err := open(ctx, at, uri, o)
+			if err != nil {
+				return nil, err
+			}
+			return wrap(c.Host, inner), nil
+		}
+	}
+}
+
 // TestRetrySparesLaterWrite checks that the retry of a removal or a rename does not destroy what
 // another program wrote after the first attempt, whether or not a sync has seen that write.
 func TestRetrySparesLaterWrite(t *testing.T) {
@@ -192,16 +258,10 @@ func TestRetrySparesLaterWrite(t *testing.T) {
 	} {
 		for _, synced := range []bool{false, true} {
 			failed := new(atomic.Bool)
-			r := newMountedRig(t, func(c *Config) {
-				open := c.OpenStore
-				c.OpenStore = func(
-					ctx context.Context, at dfs.Path, uri string, o map[string]string,
-				) (ufs.Store, error) {
-					inner, err := open(ctx, at, uri, o)
-					// Without ufs.Final, the intent stays for a retry, as it does after a timeout.
-					return ufs.Retry(c.Host, firstFails{inner, failed}, ufs.RetryOptions{Attempts: 1}), err
-				}
-			})
+			r := newMountedRig(t, wrapStores(func(h host.Host, s ufs.Store) ufs.Store {
+				// Without ufs.Final, the intent stays for a retry, as it does after a timeout.
+				return ufs.Retry(h, firstFails{s, failed}, ufs.RetryOptions{Attempts: 1})
+			}))
 
 			r.mustPut("/m/f", "THROUGH")
 			r.mustPut("/m/g", "THROUGH")

@@ -33,6 +33,17 @@ func FinalError(err error) error {
 	return &dfs.Error{Kind: dfs.UnderStore, Op: e.Op, Path: e.Path, Detail: e.Detail, Err: err}
 }
 
+// IsOutage reports whether err is Unavailable, or was before FinalError converted it. The call that
+// returned it may have taken effect.
+func IsOutage(err error) bool {
+	for ; err != nil; err = errors.Unwrap(err) {
+		if dfs.IsKind(err, dfs.Unavailable) {
+			return true
+		}
+	}
+	return false
+}
+
 func (f final) Stat(ctx context.Context, path string) (Entry, error) {
 	e, err := f.Store.Stat(ctx, path)
 	return e, FinalError(err)

@@ -9,12 +9,11 @@ import (
 // RemoveBatchFiles is the number of files that a store can remove in one request at best.
 const RemoveBatchFiles = 1000
 
-// RemovalError is wrapped by the error of a store that has tried to remove a file whose fingerprint
-// it knows.
-type RemovalError struct{ Fingerprint string }
+// RemovalError is wrapped by the error of a store that may have removed Entry.
+type RemovalError struct{ Entry Entry }
 
 func (e *RemovalError) Error() string {
-	return "the removal of version " + e.Fingerprint + " has failed"
+	return "version " + e.Entry.Fingerprint + " may or may not have been removed"
 }
 
 // BatchRemover is implemented by stores that remove many files faster than one at a time. Call it

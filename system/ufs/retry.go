@@ -158,8 +158,8 @@ func (r *retry) Create(ctx context.Context, path string, o CreateOptions) (w Wri
 
 // Remove treats NotFound on a retry as success, because the failed attempt may have been applied.
 // Another program may also have recreated the path since then, and Remove then returns Unknown
-// instead of retrying. It knows a new file by the store's clock, or by its fingerprint if
-// the store's error wraps a RemovalError.
+// instead of retrying. It knows a new file by the store's clock, or by comparing it with the old
+// one if the store's error wraps a RemovalError.
 func (r *retry) Remove(ctx context.Context, path string) error {
 	began := r.h.Now()
 	first := true
@@ -170,8 +170,11 @@ func (r *retry) Remove(ctx context.Context, path string) error {
 			if err != nil {
 				return err
 			}
-			if !e.Dir && (e.ModTime.After(began) || (tried != nil && e.Fingerprint != tried.Fingerprint)) {
-				return errUnconfirmed("remove", path)
+
+			replaced := tried != nil && (e.Fingerprint != tried.Entry.Fingerprint ||
+				!e.ModTime.Equal(tried.Entry.ModTime) || e.MayPostdate(began))
+			if !e.Dir && (replaced || e.ModTime.After(began)) {
+				return ErrUnconfirmed("remove", path)
 			}
 		}
 
@@ -186,43 +189,59 @@ func (r *retry) Remove(ctx context.Context, path string) error {
 	return err
 }
 
-func errUnconfirmed(op, path string) error {
+// ErrUnconfirmed returns the error for a retry that finds something else at path than its first
+// attempt did. The store cannot show whether that attempt took effect before the other write.
+func ErrUnconfirmed(op, path string) error {
 	return dfs.Errorf(dfs.Unknown, op, path,
-		"the store did not confirm the change, and another program may have written since: check what is there")
+		"an earlier attempt may have taken effect, and the path may have been written since: check what is there")
 }
 
-// Rename retries the rename. A retry returns NotFound if an earlier attempt has already moved the
-// source. Rename treats that error as success only if the target exists and is not the object that
-// was there before.
+// Rename retries the rename. A retry finds no source if an earlier attempt has moved it. Rename
+// treats that as success only on proof: the store has reported the copy, or o.IsResult holds.
 //
 // If o.Source is known, a retry neither moves another file nor replaces another target than the
 // first attempt would have. If it finds one, Rename returns Unknown.
 func (r *retry) Rename(ctx context.Context, from, to string, o RenameOptions) error {
-	attempts, err := r.do(ctx, func() error {
-		if o.Resume && o.Source.Fingerprint != "" {
+	if !o.Resume {
+		o.Began = r.h.Now()
+	}
+
+	known := o.Source.Fingerprint != ""
+	copied := false
+	if report := o.Copied; known {
+		o.Copied = func(path, before, after string) {
+			copied = copied || before == o.Source.Fingerprint
+			if report != nil {
+				report(path, before, after)
+			}
+		}
+	}
+
+	retried := false
+	_, err := r.do(ctx, func() error {
+		retried = o.Resume
+		if o.Resume && known {
 			return r.resumeFileRename(ctx, from, to, o)
 		}
 		err := r.Store.Rename(ctx, from, to, o)
 		o.Resume = true
 		return err
 	})
-	if attempts > 1 && dfs.IsKind(err, dfs.NotFound) {
-		e, statErr := r.Stat(ctx, to)
-		known := o.Source.Fingerprint != ""
-		untouched := statErr == nil && o.Replaces != "" && e.Fingerprint == o.Replaces
-		if statErr == nil && !untouched && (!known || e.Size == o.Source.Size) {
-			return nil
-		}
+	if !retried || !dfs.IsKind(err, dfs.NotFound) {
+		return err
+	}
+	if copied {
+		return nil
+	}
 
-		if dfs.KindOf(statErr).Retryable() {
-			// The outcome is unknown. Returning NotFound would wrongly imply that no attempt took
-			// effect.
-			return statErr
-		}
-
-		if known && !untouched {
-			return errUnconfirmed("rename", from)
-		}
+	e, statErr := r.Stat(ctx, to)
+	switch {
+	case statErr == nil && o.IsResult(e):
+		return nil
+	case dfs.KindOf(statErr).Retryable():
+		return statErr // NotFound would wrongly imply that no attempt took effect.
+	case known && (statErr != nil || e.Fingerprint != o.Replaces):
+		return ErrUnconfirmed("rename", from)
 	}
 	return err
 }
@@ -236,10 +255,13 @@ func (r *retry) resumeFileRename(ctx context.Context, from, to string, o RenameO
 
 	if e.Fingerprint != o.Source.Fingerprint {
 		e, err = r.Store.Stat(ctx, to)
-		if dfs.KindOf(err).Retryable() || (err == nil && e.Fingerprint == o.Source.Fingerprint) {
+		if dfs.KindOf(err).Retryable() || (err == nil && o.IsResult(e)) {
 			return err
 		}
-		return errUnconfirmed("rename", from)
+		return ErrUnconfirmed("rename", from)
+	}
+	if !IsPOSIX(r.Store) && !o.Began.IsZero() && e.ModTime.After(o.Began) { // The same bytes were written again.
+		return ErrUnconfirmed("rename", from)
 	}
 
 	// A store that renames by copying may have made the copy, which another program may have
@@ -248,7 +270,7 @@ func (r *retry) resumeFileRename(ctx context.Context, from, to string, o RenameO
 	o.IfReplaces = !o.NoReplace
 	err = r.Store.Rename(ctx, from, to, o)
 	if kind := dfs.KindOf(err); kind == dfs.AlreadyExists || kind == dfs.Stale || kind == dfs.Conflict {
-		return errUnconfirmed("rename", from)
+		return ErrUnconfirmed("rename", from)
 	}
 	return err
 }

@@ -81,6 +81,13 @@ type Entry struct {
 	Unmappable string
 }
 
+// MayPostdate reports whether, by the store's clock, e may have been written after t. In S3 and
+// Swift, only that tells a new object from an earlier one with the same bytes, and their times are
+// whole seconds.
+func (e Entry) MayPostdate(t time.Time) bool {
+	return e.ModTime.After(t) || e.ModTime.Equal(t.Truncate(time.Second))
+}
+
 // Attributes are the permission bits and ownership of a new directory or symbolic link. Stores
 // without ownership ignore them. If the process may not assign Owner or Group, or the host does not
 // know them, the entry keeps the ones that the store gives it.
@@ -115,6 +122,8 @@ type RenameOptions struct {
 	// Source has the fingerprint and the size of the file being renamed, if the caller knows them.
 	// With them, a retry does not move a file that another program has created in its place.
 	Source Entry
+	// Began is when the first attempt began, if Resume is set. A retry spares a newer source.
+	Began time.Time
 	// IfReplaces makes the rename of a file fail with Stale unless the target has the fingerprint
 	// Replaces.
 	IfReplaces bool
@@ -133,6 +142,17 @@ func (o RenameOptions) Condition() Condition {
 		return Condition{Fingerprint: o.Replaces}
 	}
 	return Condition{Absent: o.NoReplace}
+}
+
+// IsResult reports whether target, the entry at the target of a rename whose source is gone, proves
+// that the rename was applied. A known file must have kept its fingerprint, so there is no proof in
+// a store whose copies get new ones. Any other source has no fingerprint to compare, and any
+// target other than the replaced one counts.
+func (o RenameOptions) IsResult(target Entry) bool {
+	if o.Source.Fingerprint != "" {
+		return target.Fingerprint == o.Source.Fingerprint
+	}
+	return o.Replaces == "" || target.Fingerprint != o.Replaces
 }
 
 // Errors that a store without atomic renames wraps when a directory rename fails. Any other error

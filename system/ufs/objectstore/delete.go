@@ -27,6 +27,21 @@ func (s *Store) deleteVersion(ctx context.Context, op, key, version string) erro
 	return err
 }
 
+// removeObject deletes the object e at path. If the outcome is unknown, its error wraps a
+// ufs.RemovalError.
+func (s *Store) removeObject(ctx context.Context, path string, e ufs.Entry) error {
+	var requests requestTrace
+	cause := s.bucket.Delete(requests.attach(ctx), s.key(path), "")
+	err := s.convert(cause, "remove", s.key(path))
+	switch {
+	case err == nil || dfs.IsKind(err, dfs.NotFound):
+		return nil
+	case requests.mayHaveApplied(s.bucket, cause):
+		return withCause(err, &ufs.RemovalError{Entry: e})
+	}
+	return err
+}
+
 // deleteHidden deletes one of Forebay's own objects, and tries to leave no old version of it.
 func (s *Store) deleteHidden(ctx context.Context, key string) error {
 	if purger, ok := s.bucket.(VersionPurger); ok && purger.PurgeVersions(ctx, key) {

@@ -310,10 +310,7 @@ func (s *Store) Remove(ctx context.Context, path string) error {
 		return dfs.Wrap(err, "remove", path)
 	}
 	if !e.Dir {
-		if err := s.delete(ctx, "remove", s.key(path)); err != nil {
-			return withCause(err, &ufs.RemovalError{Fingerprint: e.Fingerprint})
-		}
-		return nil
+		return s.removeObject(ctx, path, e)
 	}
 
 	marker := s.dirKey(path)

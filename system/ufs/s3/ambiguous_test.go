@@ -94,9 +94,12 @@ func TestEqualBytesProveNoWin(t *testing.T) {
 // writes one of the keys. Its object must stay, and the error must not claim that nothing happened.
 func TestChangeAppliedDespiteError(t *testing.T) {
 	for name, c := range map[string]struct {
-		rename  bool
-		written string
-	}{"remove": {false, "f"}, "rename source": {true, "f"}, "rename target": {true, "g"}} {
+		rename           bool
+		written, content string
+	}{
+		"remove": {false, "f", "later"}, "remove, equal bytes": {false, "f", "ours"},
+		"rename source": {true, "f", "later"}, "rename target": {true, "g", "later"},
+	} {
 		server := s3fake.Start(t)
 		server.Put("f", "ours")
 		s := ufs.Retry(host.NewReal(), openFake(t, server, "s3://bucket"), ufs.RetryOptions{})
@@ -111,7 +114,7 @@ func TestChangeAppliedDespiteError(t *testing.T) {
 				return &s3fake.Failure{Status: http.StatusInternalServerError, After: true}
 			}
 			if failed.Load() && !written.Swap(true) {
-				server.Put(c.written, "later")
+				server.Put(c.written, c.content)
 			}
 			return nil
 		})
@@ -121,8 +124,46 @@ func TestChangeAppliedDespiteError(t *testing.T) {
 		} else {
 			err = s.Remove(t.Context(), "f")
 		}
-		if content, _ := server.Get(c.written); content != "later" || (err != nil && !dfs.IsKind(err, dfs.Unknown)) {
+		if content, _ := server.Get(c.written); content != c.content || (err != nil && !dfs.IsKind(err, dfs.Unknown)) {
 			t.Errorf("%s: the bucket has %q, and the error is %v", name, content, err)
+		}
+	}
+}
+
+// TestWrongSize checks that neither an edit nor a copy drops the end of an object whose ETag was
+// reported with the size of an earlier version, as versitygw can do.
+func TestWrongSize(t *testing.T) {
+	for _, size := range []int64{1, 10, 6 << 20} {
+		server := s3fake.Start(t)
+		server.Put("o", strings.Repeat("a", int(size)))
+		s := openFake(t, server, "s3://bucket")
+		e, err := s.Stat(t.Context(), "o")
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		write := func(extent ufs.Extent, c ufs.Condition) error {
+			w, err := s.Create(t.Context(), "o", ufs.CreateOptions{})
+			if err != nil {
+				return err
+			}
+			defer w.Abort()
+
+			if err := ufs.Append(t.Context(), w, s, extent); err != nil {
+				return err
+			}
+			_, err = w.Commit(t.Context(), ufs.CommitOptions{If: c})
+			return err
+		}
+
+		known := ufs.Extent{Path: "o", Fingerprint: e.Fingerprint, Length: size - 1}
+		if err := write(known, ufs.Condition{Fingerprint: e.Fingerprint, Size: &known.Length}); !dfs.IsKind(err, dfs.Stale) {
+			t.Errorf("an edit of %d bytes: %v", size, err)
+		}
+
+		known.Last = true
+		if err := write(known, ufs.Condition{}); size > 1 && !dfs.IsKind(err, dfs.Stale) {
+			t.Errorf("a copy of %d bytes: %v", size, err)
 		}
 	}
 }

@@ -90,6 +90,20 @@ func (s *Syncer) SyncNow(ctx context.Context, p dfs.Path, children bool) error {
 	return s.syncShared(ctx, syncKey{Target: Target{p, Entry}}, true, s.syncPath)
 }
 
+// PathLocked syncs p, whose parent is known, for a caller that holds a lock on p.
+func (s *Syncer) PathLocked(ctx context.Context, lock *namespace.PathLock, p dfs.Path) error {
+	mount, rel := s.m.Mounts().Resolve(p)
+	if mount == nil || rel == "" {
+		return nil
+	}
+
+	store, err := s.open(ctx, mount)
+	if err == nil {
+		_, err = s.syncLocked(ctx, lock, store, p, rel)
+	}
+	return err
+}
+
 // Confirm is like Path, but needs only one request for an entry that is unchanged. In return, it
 // does not notice if keys appear below the name of an object, and does not load the ancestors of a
 // missing path.

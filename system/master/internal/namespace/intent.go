@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -20,7 +21,8 @@ var probeIntentFound = host.NewProbe("a retry finds the intent of an under-store
 // finds the intent knows that the change may be its own.
 //
 //   - An intent is applied before its mutation changes the store.
-//   - It is deleted with the mutation's entry, with a definite failure, or with its session.
+//   - It is deleted with the mutation's entry, with a definite failure, with its session, or some
+//     time after its client has given up.
 //   - It has a redo record only while nothing else has been logged about its paths, so a new leader
 //     may safely execute that record.
 
@@ -34,8 +36,10 @@ func intentKey(session dfs.SessionID, sequence uint64) []byte {
 // means that nothing is recorded.
 type Subject struct {
 	File dfs.FileVersion // the entry to be removed or renamed
-	// Target is the fingerprint of the under store's object that a rename replaces, if any.
-	Target string
+	// Source and Target are the fingerprints of the under store's objects that a rename moves and
+	// replaces, if they are known.
+	Source, Target string
+	Began          time.Time // when the first attempt found all that
 }
 
 // Superseded reports whether n is not the entry that the first attempt found.
@@ -43,15 +47,22 @@ func (s Subject) Superseded(n *inodestore.Inode) bool {
 	return s.File.Inode != 0 && (n.ID != s.File.Inode || (!n.IsDir() && n.Version != s.File.Version))
 }
 
-// subjectBytes is the length of the fixed part of an intent's value: an inode ID, a version and the
-// length of Subject.Target. The target and the redo record follow.
-const subjectBytes = 8 + 4 + 4
+// subjectBytes is the length of the fixed part of an intent's value: an inode ID, a version, a time,
+// and the lengths of the two fingerprints. Those and the redo record follow.
+const subjectBytes = 8 + 4 + 8 + 4 + 4
 
 func encodeIntent(s Subject, plan []byte) []byte {
+	var began int64
+	if !s.Began.IsZero() {
+		began = s.Began.UnixNano()
+	}
+
 	value := binary.BigEndian.AppendUint64(nil, uint64(s.File.Inode))
 	value = binary.BigEndian.AppendUint32(value, s.File.Version)
+	value = binary.BigEndian.AppendUint64(value, uint64(began))
+	value = binary.BigEndian.AppendUint32(value, uint32(len(s.Source)))
 	value = binary.BigEndian.AppendUint32(value, uint32(len(s.Target)))
-	return append(append(value, s.Target...), plan...)
+	return append(append(value, s.Source+s.Target...), plan...)
 }
 
 // decodeIntent returns zero values for a value that is too short.
@@ -60,15 +71,19 @@ func decodeIntent(value []byte) (s Subject, plan []byte) {
 		return Subject{}, nil
 	}
 
-	targetBytes := binary.BigEndian.Uint32(value[12:])
+	sourceEnd := uint64(binary.BigEndian.Uint32(value[20:]))
+	targetEnd := sourceEnd + uint64(binary.BigEndian.Uint32(value[24:]))
 	rest := value[subjectBytes:]
-	if uint64(targetBytes) > uint64(len(rest)) {
+	if targetEnd > uint64(len(rest)) {
 		return Subject{}, nil
 	}
 
 	s.File = dfs.FileVersion{Inode: dfs.InodeID(keyID(value[:8])), Version: binary.BigEndian.Uint32(value[8:])}
-	s.Target = string(rest[:targetBytes])
-	return s, rest[targetBytes:]
+	if nanos := int64(binary.BigEndian.Uint64(value[12:])); nanos != 0 {
+		s.Began = time.Unix(0, nanos)
+	}
+	s.Source, s.Target = string(rest[:sourceEnd]), string(rest[sourceEnd:targetEnd])
+	return s, rest[targetEnd:]
 }
 
 // LogIntent logs r.Subject and that r is about to change an under store, waits until that is
@@ -109,8 +124,26 @@ func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) {
 			return errNoRedoRecord
 		}
 		t.putRecord(inodestore.TableIntent, key, encodeIntent(subject, nil))
-		return nil
+		return t.dropAbandonedIntents(r)
 	})
+}
+
+// dropAbandonedIntents deletes some of the suspended intents that r's client will not retry. Every
+// suspension does so, which keeps them from accumulating in a long session.
+func (t *txn) dropAbandonedIntents(r Request) error {
+	const limit = 64
+	sequences, err := t.e.intents(r.Session)
+	for _, sequence := range sequences[:min(len(sequences), limit)] {
+		key := intentKey(r.Session, sequence)
+		value, err := t.e.view.record(inodestore.TableIntent, key)
+		if err != nil || sequence >= min(r.AckedBelow, r.Sequence) {
+			return err
+		}
+		if _, plan := decodeIntent(value); value != nil && len(plan) == 0 {
+			t.deleteRecord(inodestore.TableIntent, key)
+		}
+	}
+	return err
 }
 
 // errNoRedoRecord ends an evaluation that has nothing to log.

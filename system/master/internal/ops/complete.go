@@ -194,7 +194,12 @@ func completeLocked(
 		keepPersistable(c, r.Lock, p, plan.Replaced)
 		err = commit.ErrOutcomeUnknown(string(p), err)
 	}
-	return c.reply(ctx, string(p))(out, err)
+
+	res, err := c.reply(ctx, string(p))(out, err)
+	if err == nil && k.Resumed() {
+		c.Stores.Resync(ctx, r.Lock, p)
+	}
+	return res, err
 }
 
 // keepPersistable is called when a write over the file n, which may be nil, has failed but may be

@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -153,8 +154,7 @@ const swapPause = time.Second
 func finishSwap(c *call, lock *namespace.PathLock, s namespace.Swap, resumed bool) error {
 	for ; ; resumed = true {
 		err := swapInStore(c, s, resumed)
-		switch dfs.KindOf(err) {
-		case dfs.DeadlineExceeded, dfs.Canceled, dfs.Unavailable:
+		if ufs.IsOutage(err) || dfs.IsKind(err, dfs.DeadlineExceeded) || dfs.IsKind(err, dfs.Canceled) {
 			c.Log.Warn("cannot move a file to another hard link; retrying", "from", s.From, "to", s.To, "error", err)
 			if err := c.Host.Sleep(c.Ctx, swapPause); err != nil {
 				return err
@@ -182,8 +182,8 @@ func swapInStore(c *call, s namespace.Swap, resumed bool) error {
 	// Use NoReplace. This file has no object at s.To, so any object there belongs to another
 	// program.
 	err = moveInStore(ctx, c, n, s.From, s.To, ufs.RenameOptions{NoReplace: true, Resume: resumed})
-	if dfs.IsKind(err, dfs.Unknown) && hasCopy(ctx, c, n, s.To) {
-		return nil // Another program has reused the old name, whose content the links must not get.
+	if err != nil && dfs.IsKind(err, dfs.Unknown) {
+		err = settleSwap(ctx, c, n, s, err)
 	}
 	if dfs.IsKind(err, dfs.AlreadyExists) {
 		return dfs.Errorf(dfs.AlreadyExists, "move a file to another hard link", string(s.From),
@@ -193,14 +193,28 @@ func swapInStore(c *call, s namespace.Swap, resumed bool) error {
 	return err
 }
 
-// hasCopy reports whether the under store has a file of n's length at p.
-func hasCopy(ctx context.Context, c *call, n *inodestore.Inode, p dfs.Path) bool {
-	at, err := c.Stores.Locate(ctx, p)
+// settleSwap decides a swap of n whose rename has failed with the unknown outcome cause. It returns
+// nil if n's object has left its old name, and the new name has a file. Whatever that file holds
+// was written to one of n's names, and a sync loads it as n's next version.
+func settleSwap(ctx context.Context, c *call, n *inodestore.Inode, s namespace.Swap, cause error) error {
+	at, err := c.Stores.Locate(ctx, s.From)
 	if err != nil || at.Store == nil {
-		return false
+		return cmp.Or(err, cause)
 	}
-	e, err := at.Store.Stat(ctx, at.Rel)
-	return err == nil && !e.Dir && e.Size == n.Length
+
+	old, err := at.Store.Stat(ctx, at.Rel)
+	if err == nil && old.Fingerprint == n.Fingerprint {
+		return cause
+	} else if err != nil && !understore.IsAbsent(err) {
+		return err
+	}
+
+	_, rel := c.State.Mounts().Resolve(s.To)
+	there, err := at.Store.Stat(ctx, rel)
+	if err == nil && there.Dir {
+		return cause
+	}
+	return err
 }
 
 // resumeSwaps continues the moves of files to other hard links that an earlier leader left

@@ -105,9 +105,11 @@ func removeLocked(
 	}
 
 	if r.Subject.Superseded(n) {
-		return nil, errWrittenSince("remove", p)
+		return nil, ufs.ErrUnconfirmed("remove", string(p))
 	}
-	r.Subject.File = dfs.FileVersion{Inode: n.ID, Version: n.Version}
+	if r.Subject == (namespace.Subject{}) {
+		r.Subject = namespace.Subject{File: dfs.FileVersion{Inode: n.ID, Version: n.Version}, Began: c.Host.Now()}
+	}
 
 	if op.Recursive && n.IsDir() && !r.Identity.Superuser(c.Superuser) {
 		if err := checkRemoveBelow(ctx, c, &r, p); err != nil {
@@ -171,7 +173,11 @@ func removeInStore(
 		return err
 	}
 
-	attempted := r.HasIntent
+	var attempted time.Time
+	if r.HasIntent {
+		attempted = r.Subject.Began
+	}
+
 	remove := func() error { return removeFile(ctx, at, p, n, attempted) }
 	if n.IsDir() {
 		remove = func() error { return at.Store.Remove(ctx, at.Rel) }
@@ -211,31 +217,18 @@ func removeInStore(
 }
 
 // removeFile removes the under store's object for the file n, which is at p. If an earlier attempt
-// may have done so, it removes only the object that the namespace knows.
-func removeFile(ctx context.Context, at understore.Location, p dfs.Path, n *inodestore.Inode, attempted bool) error {
-	if known := namespace.StoredFingerprint(n, p); attempted && known != "" {
-		if err := checkUnchanged(ctx, at.Store, at.Rel, known, "remove", p); err != nil {
+// may have done so, attempted is its time, and only the object that the namespace knows is removed.
+func removeFile(ctx context.Context, at understore.Location, p dfs.Path, n *inodestore.Inode, attempted time.Time) error {
+	if known := namespace.StoredFingerprint(n, p); !attempted.IsZero() && known != "" {
+		e, err := ufs.StatAs(ctx, at.Store, at.Rel, false)
+		if err != nil {
 			return err
+		}
+		if e.Fingerprint != known || (!at.Mount.POSIX && e.MayPostdate(attempted)) {
+			return ufs.ErrUnconfirmed("remove", string(p))
 		}
 	}
 	return at.Store.Remove(ctx, at.Rel)
-}
-
-// checkUnchanged returns nil if store has a file with the given fingerprint at rel, NotFound if it
-// has nothing there, and otherwise errWrittenSince.
-func checkUnchanged(ctx context.Context, store ufs.Store, rel, fingerprint, op string, p dfs.Path) error {
-	e, err := ufs.StatAs(ctx, store, rel, false)
-	if err == nil && e.Fingerprint != fingerprint {
-		return errWrittenSince(op, p)
-	}
-	return err
-}
-
-// errWrittenSince returns the error for a retry that finds something else at p than its first
-// attempt did. The store cannot show whether that attempt took effect before the other write.
-func errWrittenSince(op string, p dfs.Path) error {
-	return dfs.Errorf(dfs.Unknown, op, string(p),
-		"an earlier attempt may have taken effect, and the path has been written since: check what is there")
 }
 
 // checkRemoveBelow checks that r may remove entries from every non-empty directory in the tree at

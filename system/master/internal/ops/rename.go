@@ -76,7 +76,7 @@ func renameThrough(
 
 	res, err := withoutPrimaryLinks(ctx, c, "", func() (*proto.Result, error) {
 		return c.loadAndLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
-			return renameLocked(ctx, c, r, from, to, op)
+			return renameAndResync(ctx, c, r, from, to, op)
 		}, from, to)
 	}, from, to)
 
@@ -113,14 +113,25 @@ func overlapInStore(c *call, from, to dfs.Path) bool {
 	return overlap != ""
 }
 
-// renameLocked is renameThrough under the path lock.
-func renameLocked(
+// renameAndResync is renameThrough under the path lock.
+func renameAndResync(
 	ctx context.Context, c *call, r namespace.Request, from, to dfs.Path, op *proto.Rename,
 ) (*proto.Result, error) {
 	if err := c.Evaluator.FindIntent(&r); err != nil {
 		return nil, err
 	}
 
+	res, err := renameLocked(ctx, c, r, from, to, op)
+	if (err == nil && r.HasIntent) || (err != nil && dfs.IsKind(err, dfs.Unknown)) {
+		c.Stores.Resync(ctx, r.Lock, from, to)
+	}
+	return res, err
+}
+
+// renameLocked makes or resumes a rename. The caller holds the lock and has looked for r's intent.
+func renameLocked(
+	ctx context.Context, c *call, r namespace.Request, from, to dfs.Path, op *proto.Rename,
+) (*proto.Result, error) {
 	try := r
 	try.MetadataOnly = true // Now that both paths are loaded, the store may not be needed.
 	if out, err := c.Evaluator.Rename(ctx, try, from, to, op, c.Blocks.FreeFile); !errors.Is(err,
@@ -129,20 +140,21 @@ func renameLocked(
 	}
 
 	source, err := c.Evaluator.CheckRename(r, from, to, op.NoReplace)
-	if r.HasIntent && dfs.IsKind(err, dfs.NotFound) && replacedSince(c, r.Subject, to) {
+	if r.HasIntent && dfs.IsKind(err, dfs.NotFound) && hasResult(c, r.Subject, to) {
 		// An earlier attempt renamed the entry in the store, and a sync has already applied that to
 		// the namespace.
 		return c.reply(ctx, string(to))(c.Evaluator.Acknowledge(ctx, r, to))
 	}
 
-	if r.HasIntent && dfs.IsKind(err, dfs.AlreadyExists) && goneFromStore(ctx, c, from) {
+	if r.HasIntent && dfs.IsKind(err, dfs.AlreadyExists) && hasResult(c, r.Subject, to) &&
+		goneFromStore(ctx, c, from) {
 		// An earlier attempt renamed the entry in the store, and a sync has loaded the target. Only
 		// the source remains to be removed from the namespace.
 		return c.reply(ctx, string(to))(c.Evaluator.Remove(ctx, r, from, &proto.Remove{}, c.Blocks.FreeFile))
 	}
 
 	if err == nil && source != nil && r.Subject.Superseded(source) {
-		return nil, errWrittenSince("rename", from)
+		return nil, ufs.ErrUnconfirmed("rename", string(from))
 	}
 
 	if mount, _ := c.State.Mounts().Resolve(from); err == nil && source != nil && source.IsDir() &&
@@ -151,9 +163,6 @@ func renameLocked(
 	}
 
 	if err == nil && source != nil {
-		if r.HasIntent && targetOverwritten(ctx, c, r.Subject, source, from, to) {
-			return c.reply(ctx, string(to))(c.Evaluator.Remove(ctx, r, from, &proto.Remove{}, c.Blocks.FreeFile))
-		}
 		err = renameInStore(ctx, c, &r, source, from, to, op.NoReplace)
 	} else if r.HasIntent {
 		err = refusedAfterAttempt(c, from, to, err)
@@ -169,11 +178,15 @@ func renameLocked(
 	return c.reply(ctx, string(to))(c.Evaluator.Rename(ctx, r, from, to, op, c.Blocks.FreeFile))
 }
 
-// replacedSince reports whether the namespace has an entry at to other than the target that the
-// first attempt of a rename found there.
-func replacedSince(c *call, first namespace.Subject, to dfs.Path) bool {
+// renameOptions returns what the first attempt of a rename found, for the under store.
+func renameOptions(first namespace.Subject) ufs.RenameOptions {
+	return ufs.RenameOptions{Source: ufs.Entry{Fingerprint: first.Source}, Replaces: first.Target, Began: first.Began}
+}
+
+// hasResult reports whether the namespace has the result of a rename at its target to.
+func hasResult(c *call, first namespace.Subject, to dfs.Path) bool {
 	n, _, _, _ := c.State.Peek(to)
-	return n != nil && (first.Target == "" || namespace.StoredFingerprint(n, to) != first.Target)
+	return n != nil && renameOptions(first).IsResult(ufs.Entry{Fingerprint: namespace.StoredFingerprint(n, to)})
 }
 
 // goneFromStore reports whether p is persisted according to the namespace but absent from its
@@ -188,33 +201,6 @@ func goneFromStore(ctx context.Context, c *call, p dfs.Path) bool {
 	return understore.IsAbsent(err)
 }
 
-// targetOverwritten reports whether the source of a rename is gone from the under store and the
-// target has a different size from the source. That happens if an attempt with an unknown outcome
-// was applied, and the target was then overwritten before the retry. The caller must then only
-// remove the source from the namespace. Moving the source's inode to the target would describe the
-// new content with the old length.
-//
-// It returns false on errors. It also returns false for a file with hard links, because removing
-// the source would remove those links too.
-func targetOverwritten(
-	ctx context.Context, c *call, first namespace.Subject, source *inodestore.Inode, from, to dfs.Path,
-) bool {
-	src, err := c.Stores.Locate(ctx, from)
-	if err != nil || src.Store == nil || source.IsDir() || source.Persist != dfs.Persisted ||
-		namespace.SecondaryLinks(source) > 0 {
-		return false
-	}
-
-	if _, err := src.Store.Stat(ctx, src.Rel); !dfs.IsKind(err, dfs.NotFound) {
-		return false
-	}
-
-	_, rel := c.State.Mounts().Resolve(to)
-	there, err := src.Store.Stat(ctx, rel)
-	return err == nil && !there.Dir && there.Size != source.Length &&
-		(first.Target == "" || there.Fingerprint != first.Target)
-}
-
 // renameInStore logs an intent and renames source in the under store. It can be repeated after any
 // failure. CheckRename has ensured that both paths are in one mount.
 func renameInStore(
@@ -225,23 +211,26 @@ func renameInStore(
 		return err
 	}
 
-	o := ufs.RenameOptions{NoReplace: noReplace, Resume: r.HasIntent}
+	target, _, _, _ := c.State.Peek(to)
+	if r.Subject == (namespace.Subject{}) {
+		r.Subject = namespace.Subject{
+			File: dfs.FileVersion{Inode: source.ID, Version: source.Version}, Source: source.Fingerprint,
+			Target: namespace.StoredFingerprint(target, to), Began: c.Host.Now(),
+		}
+	}
+
+	o := renameOptions(r.Subject)
+	o.NoReplace, o.Resume = noReplace, r.HasIntent
+	o.Checked = target == nil && !noReplace // See renameThrough.
+	o.IfReplaces = r.OnlyIf != nil && target != nil && target.Persist == dfs.Persisted && o.Replaces != ""
+	if !o.IfReplaces && o.Replaces == source.Fingerprint { // An equal target is as good as the copy.
+		o.Replaces = ""
+	}
+
 	o.Copied = func(_, before, after string) {
 		if before == source.Fingerprint {
 			r.Stored = &ufs.Entry{Fingerprint: after}
 		}
-	}
-
-	target, _, _, _ := c.State.Peek(to)
-	o.Checked = target == nil && !noReplace // See renameThrough.
-	if r.Subject == (namespace.Subject{}) {
-		r.Subject.File = dfs.FileVersion{Inode: source.ID, Version: source.Version}
-		r.Subject.Target = namespace.StoredFingerprint(target, to)
-	}
-
-	o.IfReplaces = r.OnlyIf != nil && target != nil && target.Persist == dfs.Persisted && r.Subject.Target != ""
-	if o.IfReplaces || r.Subject.Target != source.Fingerprint { // An equal target is as good as the copy.
-		o.Replaces = r.Subject.Target
 	}
 
 	return c.changeStore(ctx, r, func() error {
@@ -316,9 +305,7 @@ func refusedForContent(kind dfs.Kind) bool {
 
 // renamedDespite reports whether an under-store rename that returned err was nevertheless applied,
 // by this attempt or an earlier one. That is the case if some attempt had an unknown outcome, the
-// source is gone, and the target has the source's fingerprint. Fingerprints cannot be compared for
-// directories, or in object stores that rename by copying. There, a changed target of the right
-// type and size is accepted instead.
+// source is gone, and the target is its result.
 func renamedDespite(
 	ctx context.Context, err error, src understore.Location, target string, source *inodestore.Inode,
 	o ufs.RenameOptions,
@@ -336,12 +323,7 @@ func renamedDespite(
 	}
 
 	there, err := src.Store.Stat(ctx, target)
-	if err != nil || there.Dir != source.IsDir() || there.Size != source.Length {
-		return false
-	}
-
-	return (there.Fingerprint != "" && there.Fingerprint == source.Fingerprint) ||
-		o.Replaces == "" || there.Fingerprint != o.Replaces
+	return err == nil && there.Dir == source.IsDir() && o.IsResult(there)
 }
 
 // exists reports whether the namespace has an entry at p.
@@ -361,14 +343,20 @@ func renameUnpersisted(
 	o ufs.RenameOptions,
 ) error {
 	if o.Resume && !o.NoReplace && !source.IsDir() {
-		err := checkUnchanged(ctx, src.Store, rel, o.Replaces, "rename", to)
-		if err != nil && !understore.IsAbsent(err) {
+		there, err := ufs.StatAs(ctx, src.Store, rel, false)
+		if err == nil && there.Fingerprint != o.Replaces {
+			return ufs.ErrUnconfirmed("rename", string(to))
+		} else if err != nil && !understore.IsAbsent(err) {
 			return err
 		}
 	}
 
 	if !source.IsDir() && mayBeInStore(source) {
-		if err := removeFile(ctx, src, from, source, o.Resume); err != nil && !understore.IsAbsent(err) {
+		var attempted time.Time
+		if o.Resume {
+			attempted = o.Began
+		}
+		if err := removeFile(ctx, src, from, source, attempted); err != nil && !understore.IsAbsent(err) {
 			return dfs.Wrap(err, "rename: clear the source in the under store", string(from))
 		}
 	}

@@ -200,8 +200,15 @@ func (x *Executor) entrySyncs(r namespace.Request, s *spec, op *proto.Operation)
 // syncEntries syncs the entries of the mutation op if necessary. It does not if an earlier attempt
 // has begun to change the store, because a sync would take that change for another program's.
 func (x *Executor) syncEntries(ctx context.Context, r namespace.Request, s *spec, op *proto.Operation) error {
+	if r.Lock != nil {
+		return nil
+	}
+	if err := x.awaitChanges(ctx, s, op); err != nil {
+		return err
+	}
+
 	wants := x.entrySyncs(r, s, op)
-	if len(wants) == 0 || r.Lock != nil {
+	if len(wants) == 0 {
 		return nil
 	}
 	if err := x.Evaluator.FindIntent(&r); err != nil || r.HasIntent {
@@ -214,6 +221,27 @@ func (x *Executor) syncEntries(ctx context.Context, r namespace.Request, s *spec
 		}
 	}
 	return nil
+}
+
+// awaitChanges waits for the under-store changes in progress at the name that op needs to be free,
+// if its mount has an interval of 0. Such a change may be in the store already, and another program
+// may have removed its file since. If it were logged after op's sync, op would be refused for that
+// file.
+func (x *Executor) awaitChanges(ctx context.Context, s *spec, op *proto.Operation) error {
+	if s.exclusive == nil || !s.exclusive(op) {
+		return nil
+	}
+
+	p, err := dfs.ParsePath(s.path(op))
+	if mount, _ := x.State.Mounts().Resolve(p); err != nil || mount == nil || mount.Interval() != 0 {
+		return nil // The handler reports an invalid path.
+	}
+
+	lock, err := x.Evaluator.LockForSync(ctx, p)
+	if err == nil {
+		lock.Unlock()
+	}
+	return err
 }
 
 // sync runs the sync that want describes. It returns false and no error if the sync is optional and

@@ -94,13 +94,25 @@ func (m *Manager) SyncIfReachable(ctx context.Context, probe, p dfs.Path) bool {
 		}
 
 		n, _, _, _ := m.State.Peek(probe)
-		if (n == nil && err != nil) ||
-			(n != nil && err == nil && entry.Fingerprint == n.Fingerprint && !namespace.AttributesChanged(n, entry)) {
+		same := n != nil && err == nil && entry.Fingerprint == n.Fingerprint && !namespace.AttributesChanged(n, entry) &&
+			(n.Fingerprint == "" || entry.Size == n.Length)
+		if same || (n == nil && err != nil) {
 			return nil
 		}
 		return m.Syncer.SyncNow(ctx, p, false)
 	})
 	return err == nil
+}
+
+// Resync syncs paths, on which the caller holds lock, after a mutation has logged what an earlier
+// attempt did to the under store. Other programs may have changed the store since, and the
+// mutations that wait for the lock have already synced. It gives up silently during an outage.
+func (m *Manager) Resync(ctx context.Context, lock *namespace.PathLock, paths ...dfs.Path) {
+	ctx, cancel := m.Host.WithTimeout(ctx, StaleReadLimit)
+	defer cancel()
+	for _, p := range paths {
+		_ = m.Syncer.PathLocked(ctx, lock, p)
+	}
 }
 
 // SyncChildren compares the entries of the directory p with the under store. A path that exists
