@@ -197,7 +197,7 @@ func ErrUnconfirmed(op, path string) error {
 }
 
 // Rename retries the rename. A retry finds no source if an earlier attempt has moved it. Rename
-// treats that as success only on proof: the store has reported the copy, or o.IsResult holds.
+// treats that as success if the store has reported the copy, or if o.IsResult holds.
 //
 // If o.Source is known, a retry neither moves another file nor replaces another target than the
 // first attempt would have. If it finds one, Rename returns Unknown.

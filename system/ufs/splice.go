@@ -12,8 +12,8 @@ type Extent struct {
 	Path           string // empty for zeros
 	Fingerprint    string // using the extent fails with Stale if the object has another one
 	Offset, Length int64
-	// Last is set if the object is expected to end with the extent. If it is longer, using the extent
-	// fails with Stale; see Condition.Size.
+	// Last is set if the object is expected to end with the extent. If it is longer, using the
+	// extent fails with Stale; see Condition.Size.
 	Last bool
 }
 

@@ -144,8 +144,8 @@ func (o RenameOptions) Condition() Condition {
 	return Condition{Absent: o.NoReplace}
 }
 
-// IsResult reports whether target, the entry at the target of a rename whose source is gone, proves
-// that the rename was applied. A known file must have kept its fingerprint, so there is no proof in
+// IsResult reports whether target, the entry at the target of a rename whose source is gone, counts
+// as the result of that rename. A known file must have kept its fingerprint, so there is no proof in
 // a store whose copies get new ones. Any other source has no fingerprint to compare, and any
 // target other than the replaced one counts.
 func (o RenameOptions) IsResult(target Entry) bool {

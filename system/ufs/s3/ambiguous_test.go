@@ -157,12 +157,16 @@ func TestWrongSize(t *testing.T) {
 		}
 
 		known := ufs.Extent{Path: "o", Fingerprint: e.Fingerprint, Length: size - 1}
-		if err := write(known, ufs.Condition{Fingerprint: e.Fingerprint, Size: &known.Length}); !dfs.IsKind(err, dfs.Stale) {
+		err = write(known, ufs.Condition{Fingerprint: e.Fingerprint, Size: &known.Length})
+		if !dfs.IsKind(err, dfs.Stale) {
 			t.Errorf("an edit of %d bytes: %v", size, err)
+		}
+		if known.Length == 0 {
+			continue // An empty copy is a true copy of the earlier version.
 		}
 
 		known.Last = true
-		if err := write(known, ufs.Condition{}); size > 1 && !dfs.IsKind(err, dfs.Stale) {
+		if err := write(known, ufs.Condition{}); !dfs.IsKind(err, dfs.Stale) {
 			t.Errorf("a copy of %d bytes: %v", size, err)
 		}
 	}

@@ -36,10 +36,10 @@ func intentKey(session dfs.SessionID, sequence uint64) []byte {
 // means that nothing is recorded.
 type Subject struct {
 	File dfs.FileVersion // the entry to be removed or renamed
-	// Source and Target are the fingerprints of the under store's objects that a rename moves and
+	// These are the fingerprints of the under store's objects that a rename moves and
 	// replaces, if they are known.
-	Source, Target string
-	Began          time.Time // when the first attempt found all that
+	SourceFingerprint, TargetFingerprint string
+	Began                                time.Time // when the first attempt found all that
 }
 
 // Superseded reports whether n is not the entry that the first attempt found.
@@ -47,8 +47,8 @@ func (s Subject) Superseded(n *inodestore.Inode) bool {
 	return s.File.Inode != 0 && (n.ID != s.File.Inode || (!n.IsDir() && n.Version != s.File.Version))
 }
 
-// subjectBytes is the length of the fixed part of an intent's value: an inode ID, a version, a time,
-// and the lengths of the two fingerprints. Those and the redo record follow.
+// subjectBytes is the length of the fixed part of an intent's value: an inode ID, a version, a
+// time, and the lengths of the two fingerprints. Those and the redo record follow.
 const subjectBytes = 8 + 4 + 8 + 4 + 4
 
 func encodeIntent(s Subject, plan []byte) []byte {
@@ -60,9 +60,9 @@ func encodeIntent(s Subject, plan []byte) []byte {
 	value := binary.BigEndian.AppendUint64(nil, uint64(s.File.Inode))
 	value = binary.BigEndian.AppendUint32(value, s.File.Version)
 	value = binary.BigEndian.AppendUint64(value, uint64(began))
-	value = binary.BigEndian.AppendUint32(value, uint32(len(s.Source)))
-	value = binary.BigEndian.AppendUint32(value, uint32(len(s.Target)))
-	return append(append(value, s.Source+s.Target...), plan...)
+	value = binary.BigEndian.AppendUint32(value, uint32(len(s.SourceFingerprint)))
+	value = binary.BigEndian.AppendUint32(value, uint32(len(s.TargetFingerprint)))
+	return append(append(value, s.SourceFingerprint+s.TargetFingerprint...), plan...)
 }
 
 // decodeIntent returns zero values for a value that is too short.
@@ -82,7 +82,7 @@ func decodeIntent(value []byte) (s Subject, plan []byte) {
 	if nanos := int64(binary.BigEndian.Uint64(value[12:])); nanos != 0 {
 		s.Began = time.Unix(0, nanos)
 	}
-	s.Source, s.Target = string(rest[:sourceEnd]), string(rest[sourceEnd:targetEnd])
+	s.SourceFingerprint, s.TargetFingerprint = string(rest[:sourceEnd]), string(rest[sourceEnd:targetEnd])
 	return s, rest[targetEnd:]
 }
 
@@ -124,26 +124,27 @@ func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) {
 			return errNoRedoRecord
 		}
 		t.putRecord(inodestore.TableIntent, key, encodeIntent(subject, nil))
-		return t.dropAbandonedIntents(r)
+		t.dropAbandonedIntents(r)
+		return nil
 	})
 }
 
-// dropAbandonedIntents deletes some of the suspended intents that r's client will not retry. Every
-// suspension does so, which keeps them from accumulating in a long session.
-func (t *txn) dropAbandonedIntents(r Request) error {
+// dropAbandonedIntents deletes some of the suspended intents that r's client will not retry, so
+// that they do not accumulate in a long session. After a read error, a later call deletes them.
+func (t *txn) dropAbandonedIntents(r Request) {
 	const limit = 64
-	sequences, err := t.e.intents(r.Session)
+	sequences, _ := t.e.intents(r.Session)
 	for _, sequence := range sequences[:min(len(sequences), limit)] {
-		key := intentKey(r.Session, sequence)
-		value, err := t.e.view.record(inodestore.TableIntent, key)
-		if err != nil || sequence >= min(r.AckedBelow, r.Sequence) {
-			return err
+		if sequence >= min(r.AckedBelow, r.Sequence) {
+			return
 		}
+
+		key := intentKey(r.Session, sequence)
+		value, _ := t.e.view.record(inodestore.TableIntent, key)
 		if _, plan := decodeIntent(value); value != nil && len(plan) == 0 {
 			t.deleteRecord(inodestore.TableIntent, key)
 		}
 	}
-	return err
 }
 
 // errNoRedoRecord ends an evaluation that has nothing to log.

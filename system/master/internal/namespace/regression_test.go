@@ -600,7 +600,8 @@ func TestApplyEmptyGroup(t *testing.T) {
 func FuzzDecodeRecords(f *testing.F) {
 	f.Add(location{7, "name"}.encode())
 	f.Add(encodeIntent(Subject{
-		File: dfs.FileVersion{Inode: 7, Version: 2}, Source: "new", Target: "old", Began: time.Unix(9, 1),
+		File: dfs.FileVersion{Inode: 7, Version: 2}, Began: time.Unix(9, 1),
+		SourceFingerprint: "new", TargetFingerprint: "old",
 	}, []byte("plan")))
 	f.Add(openWrite{location: location{7, "name"}, version: 2, session: 9}.encode())
 	f.Add(openWrite{version: 1, atomic: &proto.CreateFile{Path: "/a/b", Atomic: true}}.encode())

@@ -182,7 +182,7 @@ func swapInStore(c *call, s namespace.Swap, resumed bool) error {
 	// Use NoReplace. This file has no object at s.To, so any object there belongs to another
 	// program.
 	err = moveInStore(ctx, c, n, s.From, s.To, ufs.RenameOptions{NoReplace: true, Resume: resumed})
-	if err != nil && dfs.IsKind(err, dfs.Unknown) {
+	if dfs.IsKind(err, dfs.Unknown) {
 		err = settleSwap(ctx, c, n, s, err)
 	}
 	if dfs.IsKind(err, dfs.AlreadyExists) {

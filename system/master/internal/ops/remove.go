@@ -218,7 +218,9 @@ func removeInStore(
 
 // removeFile removes the under store's object for the file n, which is at p. If an earlier attempt
 // may have done so, attempted is its time, and only the object that the namespace knows is removed.
-func removeFile(ctx context.Context, at understore.Location, p dfs.Path, n *inodestore.Inode, attempted time.Time) error {
+func removeFile(
+	ctx context.Context, at understore.Location, p dfs.Path, n *inodestore.Inode, attempted time.Time,
+) error {
 	if known := namespace.StoredFingerprint(n, p); !attempted.IsZero() && known != "" {
 		e, err := ufs.StatAs(ctx, at.Store, at.Rel, false)
 		if err != nil {

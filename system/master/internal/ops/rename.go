@@ -113,7 +113,8 @@ func overlapInStore(c *call, from, to dfs.Path) bool {
 	return overlap != ""
 }
 
-// renameAndResync is renameThrough under the path lock.
+// renameAndResync calls renameLocked, and then syncs both paths after a resumed rename or an
+// unknown outcome.
 func renameAndResync(
 	ctx context.Context, c *call, r namespace.Request, from, to dfs.Path, op *proto.Rename,
 ) (*proto.Result, error) {
@@ -122,7 +123,7 @@ func renameAndResync(
 	}
 
 	res, err := renameLocked(ctx, c, r, from, to, op)
-	if (err == nil && r.HasIntent) || (err != nil && dfs.IsKind(err, dfs.Unknown)) {
+	if (err == nil && r.HasIntent) || dfs.IsKind(err, dfs.Unknown) {
 		c.Stores.Resync(ctx, r.Lock, from, to)
 	}
 	return res, err
@@ -180,7 +181,9 @@ func renameLocked(
 
 // renameOptions returns what the first attempt of a rename found, for the under store.
 func renameOptions(first namespace.Subject) ufs.RenameOptions {
-	return ufs.RenameOptions{Source: ufs.Entry{Fingerprint: first.Source}, Replaces: first.Target, Began: first.Began}
+	return ufs.RenameOptions{
+		Source: ufs.Entry{Fingerprint: first.SourceFingerprint}, Replaces: first.TargetFingerprint, Began: first.Began,
+	}
 }
 
 // hasResult reports whether the namespace has the result of a rename at its target to.
@@ -214,8 +217,8 @@ func renameInStore(
 	target, _, _, _ := c.State.Peek(to)
 	if r.Subject == (namespace.Subject{}) {
 		r.Subject = namespace.Subject{
-			File: dfs.FileVersion{Inode: source.ID, Version: source.Version}, Source: source.Fingerprint,
-			Target: namespace.StoredFingerprint(target, to), Began: c.Host.Now(),
+			File: dfs.FileVersion{Inode: source.ID, Version: source.Version}, Began: c.Host.Now(),
+			SourceFingerprint: source.Fingerprint, TargetFingerprint: namespace.StoredFingerprint(target, to),
 		}
 	}
 
@@ -223,10 +226,6 @@ func renameInStore(
 	o.NoReplace, o.Resume = noReplace, r.HasIntent
 	o.Checked = target == nil && !noReplace // See renameThrough.
 	o.IfReplaces = r.OnlyIf != nil && target != nil && target.Persist == dfs.Persisted && o.Replaces != ""
-	if !o.IfReplaces && o.Replaces == source.Fingerprint { // An equal target is as good as the copy.
-		o.Replaces = ""
-	}
-
 	o.Copied = func(_, before, after string) {
 		if before == source.Fingerprint {
 			r.Stored = &ufs.Entry{Fingerprint: after}
@@ -313,7 +312,7 @@ func renamedDespite(
 	switch kind := dfs.KindOf(err); {
 	case kind == dfs.NotFound && o.Resume:
 	case kind == dfs.Unknown:
-		return false // The store has already looked.
+		return false // ufs.Retry has already examined both paths.
 	case refusedForContent(kind):
 		return false // Another cluster may have made the same rename, and only one must succeed.
 	default:

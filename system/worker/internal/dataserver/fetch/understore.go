@@ -113,8 +113,10 @@ func (r *endChecker) Read(p []byte) (int, error) {
 
 	n, err := r.ReadCloser.Read(p[:min(int64(len(p)), r.left)])
 	r.left -= int64(n)
-	if r.left > 0 || err != nil {
+	if r.left > 0 || errors.Is(err, io.EOF) {
 		return n, err
+	} else if err != nil {
+		return 0, err
 	}
 
 	if _, err := io.ReadFull(r.ReadCloser, make([]byte, 1)); err == nil {
