@@ -375,3 +375,44 @@ func TestSwapOutlastsRetries(t *testing.T) {
 		return ufs.Final(ufs.Retry(h, s, ufs.RetryOptions{Attempts: 1}))
 	}))
 }
+
+// TestResumedSwapSparesLaterWrite checks that the repeated move of an unpersisted file to another
+// link does not delete what another program has written at the old name.
+func TestResumedSwapSparesLaterWrite(t *testing.T) {
+	var current *rig
+	onVirtualTime(t, func(r *rig) {
+		current = r
+		r.session = r.must(opSession(3)).Session
+		mount := opMount("/m", "mem://a", false)
+		mount.GetMount().SyncInterval = int64(dfs.SyncAuto)
+		r.must(mount)
+		r.mustPut("/m/f", "THROUGH")
+		r.mustPut("/m/f", "MUST_CACHE")
+		r.must(opLink("/m/f", "/m/g"))
+
+		_, err := r.do(opRemove("/m/f", false))
+		if content, _ := r.stored("f"); content != "later" {
+			t.Errorf("the store has %q after a removal that returned %v", content, err)
+		}
+	}, interceptFirst(func() { current.mustStore("f", "later") }))
+}
+
+// unreachableRenamer is a store whose renames fail without effect.
+type unreachableRenamer struct{ ufs.Store }
+
+func (unreachableRenamer) Rename(context.Context, string, string, ufs.RenameOptions) error {
+	return errNoAnswer
+}
+
+// TestFailedSwapReleasesLock checks that a move to another link gives up if it has had no effect.
+func TestFailedSwapReleasesLock(t *testing.T) {
+	r := newMountedRig(t, wrapStores(func(_ host.Host, s ufs.Store) ufs.Store {
+		return ufs.Final(unreachableRenamer{s})
+	}))
+	r.mustPut("/m/f", "THROUGH")
+	r.must(opLink("/m/f", "/m/g"))
+	if _, err := r.do(opRemove("/m/f", false)); !dfs.IsKind(err, dfs.UnderStore) {
+		t.Errorf("remove: %v", err)
+	}
+	r.wantLinks("/m/f", "/m/g")
+}

@@ -2,6 +2,7 @@ package master
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"sync/atomic"
@@ -71,21 +72,32 @@ func TestFailedMutationLosesItsRedoRecord(t *testing.T) {
 	}
 }
 
-// TestAbandonedIntentsAreDropped checks that the intents of failed mutations do not accumulate.
+// TestAbandonedIntentsAreDropped checks that the intents of failed mutations do not accumulate, but
+// stay for as long as a delayed retry would be accepted.
 func TestAbandonedIntentsAreDropped(t *testing.T) {
 	r := newMountedRig(t, wrapStores(func(_ host.Host, s ufs.Store) ufs.Store { return unreachableRemover{s} }))
 	r.mustPut("/m/f", "THROUGH")
-	for sequence := uint64(50); sequence < 60; sequence++ {
-		op := opRemove("/m/f", false)
+	sequence := uint64(50)
+	send := func(op *proto.Operation) {
+		sequence++
 		op.Sequence = sequence
-		_, err := r.m.Execute(testContext(t), &proto.OperationBatch{
+		if _, err := r.m.Execute(testContext(t), &proto.OperationBatch{
 			Session: r.session, AckedBelow: sequence, Operations: []*proto.Operation{op},
 			Identity: &proto.Identity{User: "root"},
-		})
-		if err != nil {
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
+	for range 5 {
+		send(opRemove("/m/f", false))
+	}
+	if r.intents() != 5 {
+		t.Errorf("%d intents are left before the session has recorded an acknowledgment", r.intents())
+	}
+
+	send(opMkdir("/d"))
+	send(opRemove("/m/f", false))
 	r.until("only the last intent is left", func() bool { return r.intents() == 1 })
 }
 
@@ -228,6 +240,102 @@ func TestRetrySparesEqualBytes(t *testing.T) {
 		}))
 	}
 }
+
+// interceptor is a store whose first removal or rename calls a function instead, and then fails.
+type interceptor struct {
+	ufs.Store
+	first  func()
+	called *atomic.Bool
+}
+
+// interceptFirst makes every under store of a rig an interceptor, below a single attempt of Retry.
+func interceptFirst(first func()) func(*Config) {
+	return wrapStores(func(h host.Host, s ufs.Store) ufs.Store {
+		return ufs.Retry(h, interceptor{s, first, new(atomic.Bool)}, ufs.RetryOptions{Attempts: 1})
+	})
+}
+
+func (s interceptor) Remove(ctx context.Context, path string) error {
+	if s.called.Swap(true) {
+		return s.Store.Remove(ctx, path)
+	}
+	s.first()
+	return dfs.Errorf(dfs.DeadlineExceeded, "", "", "no answer")
+}
+
+func (s interceptor) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
+	if s.called.Swap(true) {
+		return s.Store.Rename(ctx, from, to, o)
+	}
+	s.first()
+	return dfs.Errorf(dfs.DeadlineExceeded, "", "", "no answer")
+}
+
+// TestUnprovenRenameKeepsInode checks that a file keeps its attributes if its rename is interrupted
+// in a store whose copies get new fingerprints.
+func TestUnprovenRenameKeepsInode(t *testing.T) {
+	var r *rig
+	r = newMountedRig(t, interceptFirst(func() {
+		r.mustStore("g", "/m/f")
+		r.remove("f")
+	}))
+	r.mustPut("/m/f", "THROUGH")
+	before := r.must(opStat("/m/f")).Status
+
+	op := opRename("/m/f", "/m/g")
+	for _, want := range []dfs.Kind{dfs.DeadlineExceeded, dfs.Unknown, dfs.Unknown} {
+		if _, err := r.do(op); !dfs.IsKind(err, want) {
+			t.Fatalf("%v, want %v", err, want)
+		}
+	}
+
+	r.wantContent("g", "/m/f")
+	if after := r.must(opStat("/m/g")).Status; after.Id != before.Id {
+		t.Errorf("the target is %v, and the source was %v", after, before)
+	}
+}
+
+// TestRetriedDirectoryRenameNeedsResult checks that the retry of a directory's rename takes neither
+// the old target nor a file for its result.
+func TestRetriedDirectoryRenameNeedsResult(t *testing.T) {
+	for _, oldTarget := range []bool{true, false} {
+		dir := t.TempDir()
+		r := newMountedRig(t, func(c *Config) {
+			c.OpenStore = func(context.Context, dfs.Path, string, map[string]string) (ufs.Store, error) {
+				inner, err := local.Open(c.Host, dir, local.Options{})
+				failing := unwrapper{firstFails{inner, new(atomic.Bool)}, inner}
+				return ufs.Retry(c.Host, failing, ufs.RetryOptions{Attempts: 1}), err
+			}
+		})
+
+		r.must(opMkdir("/m/d"))
+		if oldTarget {
+			r.must(opMkdir("/m/e"))
+		}
+
+		op := opRename("/m/d", "/m/e")
+		if _, err := r.do(op); !dfs.IsKind(err, dfs.Unavailable) {
+			t.Fatalf("the first attempt: %v", err)
+		}
+
+		if oldTarget {
+			r.must(opRename("/m/d", "/m/other"))
+		} else if err := errors.Join(os.Remove(dir+"/d"), os.WriteFile(dir+"/e", nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := r.do(op); err == nil {
+			t.Errorf("old target %t: the retry has succeeded", oldTarget)
+		}
+	}
+}
+
+// unwrapper lets ufs.As find the driver inside a store.
+type unwrapper struct {
+	ufs.Store
+	driver ufs.Store
+}
+
+func (s unwrapper) Unwrap() ufs.Store { return s.driver }
 
 // wrapStores returns a change of a rig's configuration that wraps every under store.
 func wrapStores(wrap func(host.Host, ufs.Store) ufs.Store) func(*Config) {

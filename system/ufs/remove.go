@@ -2,6 +2,7 @@ package ufs
 
 import (
 	"context"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -10,7 +11,17 @@ import (
 const RemoveBatchFiles = 1000
 
 // RemovalError is wrapped by the error of a store that may have removed Entry.
-type RemovalError struct{ Entry Entry }
+type RemovalError struct {
+	Entry Entry
+	// Hashed is set if equal bytes have equal fingerprints in this store.
+	Hashed bool
+}
+
+// remains reports whether now is certainly the file whose removal began at the given time.
+func (e *RemovalError) remains(now Entry, began time.Time) bool {
+	return now.Fingerprint == e.Entry.Fingerprint &&
+		(!e.Hashed || (now.ModTime.Equal(e.Entry.ModTime) && !now.MayPostdate(began)))
+}
 
 func (e *RemovalError) Error() string {
 	return "version " + e.Entry.Fingerprint + " may or may not have been removed"

@@ -171,9 +171,7 @@ func (r *retry) Remove(ctx context.Context, path string) error {
 				return err
 			}
 
-			replaced := tried != nil && (e.Fingerprint != tried.Entry.Fingerprint ||
-				!e.ModTime.Equal(tried.Entry.ModTime) || e.MayPostdate(began))
-			if !e.Dir && (replaced || e.ModTime.After(began)) {
+			if !e.Dir && (e.ModTime.After(began) || (tried != nil && !tried.remains(e, began))) {
 				return ErrUnconfirmed("remove", path)
 			}
 		}
@@ -253,15 +251,18 @@ func (r *retry) resumeFileRename(ctx context.Context, from, to string, o RenameO
 		return err
 	}
 
-	if e.Fingerprint != o.Source.Fingerprint {
-		e, err = r.Store.Stat(ctx, to)
-		if dfs.KindOf(err).Retryable() || (err == nil && o.IsResult(e)) {
+	changed := e.Fingerprint != o.Source.Fingerprint
+	// In S3 and Swift, a newer object with the same bytes has the same fingerprint.
+	newer := !IsPOSIX(r.Store) && !o.Began.IsZero() && e.ModTime.After(o.Began)
+	if changed || newer {
+		target, err := r.Store.Stat(ctx, to)
+		copied := err == nil && o.IsResult(target)
+		switch {
+		case dfs.KindOf(err).Retryable() || (changed && copied):
 			return err
+		case changed || copied:
+			return ErrUnconfirmed("rename", from)
 		}
-		return ErrUnconfirmed("rename", from)
-	}
-	if !IsPOSIX(r.Store) && !o.Began.IsZero() && e.ModTime.After(o.Began) { // The same bytes were written again.
-		return ErrUnconfirmed("rename", from)
 	}
 
 	// A store that renames by copying may have made the copy, which another program may have

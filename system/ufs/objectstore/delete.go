@@ -37,7 +37,7 @@ func (s *Store) removeObject(ctx context.Context, path string, e ufs.Entry) erro
 	case err == nil || dfs.IsKind(err, dfs.NotFound):
 		return nil
 	case requests.mayHaveApplied(s.bucket, cause):
-		return withCause(err, &ufs.RemovalError{Entry: e})
+		return withCause(err, &ufs.RemovalError{Entry: e, Hashed: s.cfg.MD5Versions})
 	}
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -126,6 +127,37 @@ func TestChangeAppliedDespiteError(t *testing.T) {
 		}
 		if content, _ := server.Get(c.written); content != c.content || (err != nil && !dfs.IsKind(err, dfs.Unknown)) {
 			t.Errorf("%s: the bucket has %q, and the error is %v", name, content, err)
+		}
+	}
+}
+
+// TestThrottledChangeIsRepeated checks that a throttled removal or rename of a new object succeeds.
+func TestThrottledChangeIsRepeated(t *testing.T) {
+	for _, rename := range []bool{false, true} {
+		server := s3fake.Start(t)
+		server.Put("f", "ours")
+		s := ufs.Retry(host.NewReal(), openFake(t, server, "s3://bucket"), ufs.RetryOptions{})
+		source, err := s.Stat(t.Context(), "f")
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		var failed atomic.Bool
+		server.Fail(func(r *http.Request) *s3fake.Failure {
+			if (r.Method == http.MethodPut || r.Method == http.MethodDelete) && !failed.Swap(true) {
+				return &s3fake.Failure{Status: http.StatusServiceUnavailable, Code: "SlowDown"}
+			}
+			return nil
+		})
+
+		if rename { // As if the store's clock were ahead.
+			o := ufs.RenameOptions{Source: source, Resume: true, Began: source.ModTime.Add(-time.Minute)}
+			err = s.Rename(t.Context(), "f", "g", o)
+		} else {
+			err = s.Remove(t.Context(), "f")
+		}
+		if _, remains := server.Get("f"); err != nil || remains || !failed.Load() {
+			t.Errorf("rename %t: %v, and the bucket has %v", rename, err, server.Keys())
 		}
 	}
 }

@@ -14,7 +14,7 @@ func (b *bucket) Delete(ctx context.Context, key, version string) error {
 			return err
 		}
 	}
-	return b.once.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{})
+	return markNotApplied(b.once.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{}))
 }
 
 // DeleteBatch implements objectstore.BatchDeleter.

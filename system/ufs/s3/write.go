@@ -57,11 +57,16 @@ func conditionally(
 		info, err = send(o)
 	}
 
+	return objectstore.Unquote(info.ETag), markNotApplied(err)
+}
+
+// markNotApplied adds objectstore.ErrNotApplied to err if the server has not executed the request.
+func markNotApplied(err error) error {
 	switch minio.ToErrorResponse(err).Code {
 	case "SlowDown", "TooManyRequests", "ConditionalRequestConflict", "OperationAborted", "RequestTimeout", "BadDigest":
-		err = errors.Join(err, objectstore.ErrNotApplied)
+		return errors.Join(err, objectstore.ErrNotApplied)
 	}
-	return objectstore.Unquote(info.ETag), err
+	return err
 }
 
 // upload is a multipart upload.

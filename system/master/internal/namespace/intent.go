@@ -36,6 +36,9 @@ func intentKey(session dfs.SessionID, sequence uint64) []byte {
 // means that nothing is recorded.
 type Subject struct {
 	File dfs.FileVersion // the entry to be removed or renamed
+	Dir  bool            // a rename moves a directory
+	// TargetInode is the entry that a rename replaces, or 0.
+	TargetInode dfs.InodeID
 	// These are the fingerprints of the under store's objects that a rename moves and
 	// replaces, if they are known.
 	SourceFingerprint, TargetFingerprint string
@@ -48,8 +51,9 @@ func (s Subject) Superseded(n *inodestore.Inode) bool {
 }
 
 // subjectBytes is the length of the fixed part of an intent's value: an inode ID, a version, a
-// time, and the lengths of the two fingerprints. Those and the redo record follow.
-const subjectBytes = 8 + 4 + 8 + 4 + 4
+// time, the lengths of the two fingerprints, the target's inode ID and a flag. The fingerprints and
+// the redo record follow.
+const subjectBytes = 8 + 4 + 8 + 4 + 4 + 8 + 1
 
 func encodeIntent(s Subject, plan []byte) []byte {
 	var began int64
@@ -62,6 +66,8 @@ func encodeIntent(s Subject, plan []byte) []byte {
 	value = binary.BigEndian.AppendUint64(value, uint64(began))
 	value = binary.BigEndian.AppendUint32(value, uint32(len(s.SourceFingerprint)))
 	value = binary.BigEndian.AppendUint32(value, uint32(len(s.TargetFingerprint)))
+	value = binary.BigEndian.AppendUint64(value, uint64(s.TargetInode))
+	value = append(value, flags(s.Dir, false))
 	return append(append(value, s.SourceFingerprint+s.TargetFingerprint...), plan...)
 }
 
@@ -79,6 +85,7 @@ func decodeIntent(value []byte) (s Subject, plan []byte) {
 	}
 
 	s.File = dfs.FileVersion{Inode: dfs.InodeID(keyID(value[:8])), Version: binary.BigEndian.Uint32(value[8:])}
+	s.TargetInode, s.Dir = dfs.InodeID(keyID(value[28:36])), value[36] != 0
 	if nanos := int64(binary.BigEndian.Uint64(value[12:])); nanos != 0 {
 		s.Began = time.Unix(0, nanos)
 	}
@@ -124,22 +131,29 @@ func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) {
 			return errNoRedoRecord
 		}
 		t.putRecord(inodestore.TableIntent, key, encodeIntent(subject, nil))
-		t.dropAbandonedIntents(r)
+		t.dropAbandonedIntents(r.Session)
 		return nil
 	})
 }
 
-// dropAbandonedIntents deletes some of the suspended intents that r's client will not retry, so
-// that they do not accumulate in a long session. After a read error, a later call deletes them.
-func (t *txn) dropAbandonedIntents(r Request) {
+// dropAbandonedIntents deletes some of a session's suspended intents for which a retry would be
+// refused, so that they do not accumulate. After a read error, a later call deletes them.
+func (t *txn) dropAbandonedIntents(id dfs.SessionID) {
+	var ackedBelow uint64
+	t.e.m.mu.RLock()
+	if s := t.e.m.sessions.byID[id]; s != nil {
+		ackedBelow = s.ackedBelow
+	}
+	t.e.m.mu.RUnlock()
+
 	const limit = 64
-	sequences, _ := t.e.intents(r.Session)
+	sequences, _ := t.e.intents(id)
 	for _, sequence := range sequences[:min(len(sequences), limit)] {
-		if sequence >= min(r.AckedBelow, r.Sequence) {
+		if sequence >= ackedBelow {
 			return
 		}
 
-		key := intentKey(r.Session, sequence)
+		key := intentKey(id, sequence)
 		value, _ := t.e.view.record(inodestore.TableIntent, key)
 		if _, plan := decodeIntent(value); value != nil && len(plan) == 0 {
 			t.deleteRecord(inodestore.TableIntent, key)

@@ -1,7 +1,6 @@
 package ops
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -152,9 +151,13 @@ const swapPause = time.Second
 // paths in the store and the namespace, and the next sync would then treat the file as deleted.
 // resumed is set if an earlier leader began the swap.
 func finishSwap(c *call, lock *namespace.PathLock, s namespace.Swap, resumed bool) error {
-	for ; ; resumed = true {
-		err := swapInStore(c, s, resumed)
-		if ufs.IsOutage(err) || dfs.IsKind(err, dfs.DeadlineExceeded) || dfs.IsKind(err, dfs.Canceled) {
+	// Use NoReplace. This file has no object at s.To, so any object there belongs to another
+	// program.
+	o := ufs.RenameOptions{NoReplace: true, Resume: resumed, Began: c.Host.Now()}
+	for ; ; o.Resume = true {
+		err := swapInStore(c, s, o)
+		switch dfs.KindOf(err) {
+		case dfs.DeadlineExceeded, dfs.Canceled, dfs.Unavailable:
 			c.Log.Warn("cannot move a file to another hard link; retrying", "from", s.From, "to", s.To, "error", err)
 			if err := c.Host.Sleep(c.Ctx, swapPause); err != nil {
 				return err
@@ -169,8 +172,8 @@ func finishSwap(c *call, lock *namespace.PathLock, s namespace.Swap, resumed boo
 	}
 }
 
-// swapInStore renames the file in the under store. resumed is set if an earlier attempt may have.
-func swapInStore(c *call, s namespace.Swap, resumed bool) error {
+// swapInStore renames the file in the under store.
+func swapInStore(c *call, s namespace.Swap, o ufs.RenameOptions) error {
 	n, _, _, err := c.State.Peek(s.From)
 	if err != nil || n == nil {
 		return err
@@ -179,40 +182,26 @@ func swapInStore(c *call, s namespace.Swap, resumed bool) error {
 	ctx, cancel := c.Host.WithTimeout(c.Ctx, understore.OperationTimeout)
 	defer cancel()
 
-	// Use NoReplace. This file has no object at s.To, so any object there belongs to another
-	// program.
-	err = moveInStore(ctx, c, n, s.From, s.To, ufs.RenameOptions{NoReplace: true, Resume: resumed})
-	if dfs.IsKind(err, dfs.Unknown) {
-		err = settleSwap(ctx, c, n, s, err)
+	persisted := n.Persist == dfs.Persisted
+	if persisted && !o.Resume { // A store that is down already must not hold the lock.
+		if _, err := seemsMoved(ctx, c, n, s.From, s.To, ""); err != nil {
+			return err
+		}
+	}
+
+	err = moveInStore(ctx, c, n, s.From, s.To, o)
+	if persisted && (dfs.IsKind(err, dfs.Unknown) || ufs.IsOutage(err)) {
+		// Whatever is at s.To was written to one of the file's names, so it may be the next version.
+		if moved, err := seemsMoved(ctx, c, n, s.From, s.To, ""); err != nil {
+			return dfs.Errorf(dfs.Unavailable, "look up in the under store", string(s.From), "%s", dfs.DetailOf(err))
+		} else if moved {
+			return nil
+		}
 	}
 	if dfs.IsKind(err, dfs.AlreadyExists) {
 		return dfs.Errorf(dfs.AlreadyExists, "move a file to another hard link", string(s.From),
 			"another program created "+
 				"%s in the under store: rename or remove the hard link of that name first", s.To)
-	}
-	return err
-}
-
-// settleSwap decides a swap of n whose rename has failed with the unknown outcome cause. It returns
-// nil if n's object has left its old name, and the new name has a file. Whatever that file holds
-// was written to one of n's names, and a sync loads it as n's next version.
-func settleSwap(ctx context.Context, c *call, n *inodestore.Inode, s namespace.Swap, cause error) error {
-	at, err := c.Stores.Locate(ctx, s.From)
-	if err != nil || at.Store == nil {
-		return cmp.Or(err, cause)
-	}
-
-	old, err := at.Store.Stat(ctx, at.Rel)
-	if err == nil && old.Fingerprint == n.Fingerprint {
-		return cause
-	} else if err != nil && !understore.IsAbsent(err) {
-		return err
-	}
-
-	_, rel := c.State.Mounts().Resolve(s.To)
-	there, err := at.Store.Stat(ctx, rel)
-	if err == nil && there.Dir {
-		return cause
 	}
 	return err
 }

@@ -165,6 +165,9 @@ func renameLocked(
 
 	if err == nil && source != nil {
 		err = renameInStore(ctx, c, &r, source, from, to, op.NoReplace)
+		if dfs.IsKind(err, dfs.Unknown) {
+			followUnproven(ctx, c, r, source, from, to, op)
+		}
 	} else if r.HasIntent {
 		err = refusedAfterAttempt(c, from, to, err)
 	}
@@ -179,17 +182,58 @@ func renameLocked(
 	return c.reply(ctx, string(to))(c.Evaluator.Rename(ctx, r, from, to, op, c.Blocks.FreeFile))
 }
 
+// followUnproven renames a file in the namespace if its rename in the under store has an unknown
+// outcome, but seems to have been applied. A sync would otherwise load the target as another
+// program's file, without the source's owner, mode and links. The caller must then sync the target,
+// whose content may not be the source's.
+func followUnproven(
+	ctx context.Context, c *call, r namespace.Request, source *inodestore.Inode, from, to dfs.Path, op *proto.Rename,
+) {
+	if source.IsDir() || source.Persist != dfs.Persisted {
+		return
+	}
+	if moved, _ := seemsMoved(ctx, c, source, from, to, r.Subject.TargetFingerprint); moved {
+		r.Sequence, r.HasIntent = 0, false // A retry must not find a success recorded.
+		_, _ = c.reply(ctx, string(to))(c.Evaluator.Rename(ctx, r, from, to, op, c.Blocks.FreeFile))
+	}
+}
+
+// seemsMoved reports whether the object of the persisted file n has left the path from, and the
+// under store has a file at to whose fingerprint is not replaced. That is no proof of a rename.
+func seemsMoved(ctx context.Context, c *call, n *inodestore.Inode, from, to dfs.Path, replaced string) (bool, error) {
+	at, err := c.Stores.Locate(ctx, from)
+	if err != nil || at.Store == nil {
+		return false, err
+	}
+
+	old, err := at.Store.Stat(ctx, at.Rel)
+	if (err == nil && old.Fingerprint == n.Fingerprint) || (err != nil && !understore.IsAbsent(err)) {
+		return false, err
+	}
+
+	_, rel := c.State.Mounts().Resolve(to)
+	there, err := at.Store.Stat(ctx, rel)
+	if understore.IsAbsent(err) {
+		return false, nil
+	}
+	return err == nil && !there.Dir && there.Fingerprint != replaced, err
+}
+
 // renameOptions returns what the first attempt of a rename found, for the under store.
 func renameOptions(first namespace.Subject) ufs.RenameOptions {
 	return ufs.RenameOptions{
-		Source: ufs.Entry{Fingerprint: first.SourceFingerprint}, Replaces: first.TargetFingerprint, Began: first.Began,
+		Source:   ufs.Entry{Dir: first.Dir, Fingerprint: first.SourceFingerprint},
+		Replaces: first.TargetFingerprint, Began: first.Began,
 	}
 }
 
 // hasResult reports whether the namespace has the result of a rename at its target to.
 func hasResult(c *call, first namespace.Subject, to dfs.Path) bool {
 	n, _, _, _ := c.State.Peek(to)
-	return n != nil && renameOptions(first).IsResult(ufs.Entry{Fingerprint: namespace.StoredFingerprint(n, to)})
+	if n == nil || (first.SourceFingerprint == "" && n.ID == first.TargetInode) {
+		return false
+	}
+	return renameOptions(first).IsResult(ufs.Entry{Dir: n.IsDir(), Fingerprint: namespace.StoredFingerprint(n, to)})
 }
 
 // goneFromStore reports whether p is persisted according to the namespace but absent from its
@@ -217,8 +261,11 @@ func renameInStore(
 	target, _, _, _ := c.State.Peek(to)
 	if r.Subject == (namespace.Subject{}) {
 		r.Subject = namespace.Subject{
-			File: dfs.FileVersion{Inode: source.ID, Version: source.Version}, Began: c.Host.Now(),
+			File: dfs.FileVersion{Inode: source.ID, Version: source.Version}, Dir: source.IsDir(), Began: c.Host.Now(),
 			SourceFingerprint: source.Fingerprint, TargetFingerprint: namespace.StoredFingerprint(target, to),
+		}
+		if target != nil {
+			r.Subject.TargetInode = target.ID
 		}
 	}
 
@@ -277,7 +324,7 @@ func moveInStore(ctx context.Context, c *call, source *inodestore.Inode, from, t
 		return renameUnpersisted(ctx, c, src, source, from, to, rel, o)
 	}
 
-	o.Source = ufs.Entry{Fingerprint: source.Fingerprint, Size: source.Length}
+	o.Source = ufs.Entry{Dir: source.IsDir(), Fingerprint: source.Fingerprint, Size: source.Length}
 	err = src.Store.Rename(ctx, src.Rel, rel, o)
 	if err != nil && !errors.Is(err, ufs.ErrRenameUnfinished) && renamedDespite(ctx, err, src, rel, source, o) {
 		return nil
