@@ -77,6 +77,7 @@ func TestFailedMutationLosesItsRedoRecord(t *testing.T) {
 func TestAbandonedIntentsAreDropped(t *testing.T) {
 	r := newMountedRig(t, wrapStores(func(_ host.Host, s ufs.Store) ufs.Store { return unreachableRemover{s} }))
 	r.mustPut("/m/f", "THROUGH")
+
 	sequence := uint64(50)
 	send := func(op *proto.Operation) {
 		sequence++

@@ -228,6 +228,7 @@ func (r *retry) Rename(ctx context.Context, from, to string, o RenameOptions) er
 	if !retried || !dfs.IsKind(err, dfs.NotFound) {
 		return err
 	}
+
 	if copied {
 		return nil
 	}

@@ -145,8 +145,8 @@ func (o RenameOptions) Condition() Condition {
 }
 
 // IsResult reports whether target, the entry at the target of a rename whose source is gone, counts
-// as the result of that rename. A known file must have kept its fingerprint, so there is no proof in
-// a store whose copies get new ones. Any other source has no fingerprint to compare, and any
+// as the result of that rename. A known file must have kept its fingerprint, so there is no proof
+// in a store whose copies get new ones. Any other source has no fingerprint to compare, and any
 // target other than the replaced one counts, if o.Source.Dir does not rule it out.
 func (o RenameOptions) IsResult(target Entry) bool {
 	if o.Source.Fingerprint != "" {

@@ -163,6 +163,7 @@ func (s *Store) copyInParts(
 	if err == nil {
 		err = s.confirmSize(ctx, source)
 	}
+
 	if err == nil {
 		c := &commit{s: s, checkFirst: true}
 		c.send = func(ctx context.Context, condition ufs.Condition) (string, error) {

@@ -17,6 +17,7 @@ func testAppend(t TB, f *fixture) {
 	f.ok("write the source", f.write("old", ufs.CommitOptions{Mode: 0o644}, old, nil))
 	source, err := f.s.Stat(f.ctx, "old")
 	f.ok("stat the source", err)
+
 	extent := func(offset, length int64) ufs.Extent {
 		return ufs.Extent{
 			Path: "old", Fingerprint: source.Fingerprint, Offset: offset, Length: length, Last: offset+length == size,

@@ -178,7 +178,9 @@ func (k *Commit) Run(ctx context.Context, a ufs.Attributes, condition ufs.Condit
 		q.Mode = a.Mode
 		q.Owner = a.Owner
 		q.Group = a.Group
-		q.IfAbsent, q.IfFingerprint, q.IfLength = condition.Absent, condition.Fingerprint, condition.Size
+		q.IfAbsent = condition.Absent
+		q.IfFingerprint = condition.Fingerprint
+		q.IfLength = condition.Size
 		if err := k.usePermit(ctx, q); err != nil {
 			return ufs.Entry{}, err
 		}

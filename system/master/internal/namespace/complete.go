@@ -35,6 +35,7 @@ func (c Completion) Condition(p dfs.Path) (condition ufs.Condition, mayReplace b
 	if n == nil || n.Unpublished {
 		return ufs.Condition{Absent: true}, mayReplace
 	}
+
 	if fingerprint := StoredFingerprint(n, p); fingerprint != "" {
 		condition.Fingerprint = fingerprint
 		if c.Conditional && n.Persist == dfs.Persisted { // An edit keeps only the bytes that it knows of.

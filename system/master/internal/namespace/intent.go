@@ -85,7 +85,8 @@ func decodeIntent(value []byte) (s Subject, plan []byte) {
 	}
 
 	s.File = dfs.FileVersion{Inode: dfs.InodeID(keyID(value[:8])), Version: binary.BigEndian.Uint32(value[8:])}
-	s.TargetInode, s.Dir = dfs.InodeID(keyID(value[28:36])), value[36] != 0
+	s.TargetInode = dfs.InodeID(keyID(value[28:36]))
+	s.Dir = value[36] != 0
 	if nanos := int64(binary.BigEndian.Uint64(value[12:])); nanos != 0 {
 		s.Began = time.Unix(0, nanos)
 	}

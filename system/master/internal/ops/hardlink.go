@@ -191,13 +191,15 @@ func swapInStore(c *call, s namespace.Swap, o ufs.RenameOptions) error {
 
 	err = moveInStore(ctx, c, n, s.From, s.To, o)
 	if persisted && (dfs.IsKind(err, dfs.Unknown) || ufs.IsOutage(err)) {
-		// Whatever is at s.To was written to one of the file's names, so it may be the next version.
+		// Whatever is at s.To was written to one of the file's names, so it may be the next
+		// version.
 		if moved, err := seemsMoved(ctx, c, n, s.From, s.To, ""); err != nil {
 			return dfs.Errorf(dfs.Unavailable, "look up in the under store", string(s.From), "%s", dfs.DetailOf(err))
 		} else if moved {
 			return nil
 		}
 	}
+
 	if dfs.IsKind(err, dfs.AlreadyExists) {
 		return dfs.Errorf(dfs.AlreadyExists, "move a file to another hard link", string(s.From),
 			"another program created "+
