@@ -511,7 +511,7 @@ func testFullDiskHeals(t *testing.T, members int, s step) {
 		d.step.Store(nil)
 	}
 
-	// A member that could not save its term rejoins with a higher one, which deposes the leader.
+	// Raft allows another election while the members recover, at different times.
 	index := commitOnLeader(t, js, "after")
 	for i, sm := range sms {
 		for ctx := testContext(t); sm.AppliedIndex() < index; time.Sleep(time.Millisecond) {
