@@ -288,6 +288,7 @@ func TestUnprovenRenameKeepsInode(t *testing.T) {
 		if _, err := r.do(op); !dfs.IsKind(err, want) {
 			t.Fatalf("%v, want %v", err, want)
 		}
+		r.must(opListNow("/m")) // A sync may come before the retry.
 	}
 
 	r.wantContent("g", "/m/f")

@@ -165,8 +165,8 @@ func renameLocked(
 
 	if err == nil && source != nil {
 		err = renameInStore(ctx, c, &r, source, from, to, op.NoReplace)
-		if dfs.IsKind(err, dfs.Unknown) {
-			followUnproven(ctx, c, r, source, from, to, op)
+		if dfs.IsKind(err, dfs.Unknown) || dfs.IsKind(err, dfs.DeadlineExceeded) || ufs.IsOutage(err) {
+			followUnproven(c, r, source, from, to, op)
 		}
 	} else if r.HasIntent {
 		err = refusedAfterAttempt(c, from, to, err)
@@ -184,17 +184,20 @@ func renameLocked(
 
 // followUnproven renames a file in the namespace if its rename in the under store has an unknown
 // outcome, but seems to have been applied. A sync would otherwise load the target as another
-// program's file, without the source's owner, mode and links. The caller must then sync the target,
-// whose content may not be the source's.
-func followUnproven(
-	ctx context.Context, c *call, r namespace.Request, source *inodestore.Inode, from, to dfs.Path, op *proto.Rename,
-) {
+// program's file, without the source's owner, mode and links. It has its own deadline, because the
+// rename's may have passed.
+func followUnproven(c *call, r namespace.Request, source *inodestore.Inode, from, to dfs.Path, op *proto.Rename) {
 	if source.IsDir() || source.Persist != dfs.Persisted {
 		return
 	}
+
+	ctx, cancel := c.Host.WithTimeout(c.Ctx, understore.StaleReadLimit)
+	defer cancel()
+
 	if moved, _ := seemsMoved(ctx, c, source, from, to, r.Subject.TargetFingerprint); moved {
 		r.Sequence, r.HasIntent = 0, false // A retry must not find a success recorded.
 		_, _ = c.reply(ctx, string(to))(c.Evaluator.Rename(ctx, r, from, to, op, c.Blocks.FreeFile))
+		c.Stores.Resync(c.Ctx, r.Lock, to) // The content may not be the source's.
 	}
 }
 
