@@ -69,6 +69,15 @@ func (f *file) WriteAt(p []byte, offset int64) (int, error) {
 	return len(p), nil
 }
 
+// Truncate sets the file's length, like os.File.Truncate.
+func (f *file) Truncate(length int64) error {
+	if f.n.isDir() || !f.writable {
+		return syscall.EBADF
+	}
+	f.n.truncate(int(length))
+	return nil
+}
+
 // Stat implements vfs.File. The name is empty, to save memory with millions of open files.
 func (f *file) Stat() (vfs.FileInfo, error) { return info{"", f.n.size(), f.n.isDir()}, nil }
 

@@ -42,6 +42,9 @@ func New() *FS { return &FS{root: newDirectory()} }
 // Synced returns a copy that contains only the synced state. Hard links become separate files.
 func (fs *FS) Synced() *FS { return &FS{root: fs.root.syncedCopy()} }
 
+// Clone returns a copy with the same synced and unsynced state, and without locks.
+func (fs *FS) Clone() *FS { return &FS{root: fs.root.clone(map[*node]*node{})} }
+
 func pathError(name string, err error) error { return &os.PathError{Op: "open", Path: name, Err: err} }
 
 // parent returns the directory that contains the last component of name, and that component. The

@@ -73,6 +73,38 @@ func (n *node) write(p []byte, offset int) {
 	n.data = append(n.data, p[over:]...)
 }
 
+// truncate cuts the file to length, or extends it with zeros.
+func (n *node) truncate(length int) {
+	if n.body == nil {
+		n.unpack()
+	}
+	n.data = append(n.data[:min(length, len(n.data))], make([]byte, max(0, length-len(n.data)))...)
+}
+
+// clone returns a deep copy of n. copies maps the nodes that were already copied to their copies.
+func (n *node) clone(copies map[*node]*node) *node {
+	if n == nil || copies[n] != nil {
+		return copies[n]
+	}
+
+	c := &node{packed: n.packed}
+	copies[n] = c
+	if n.body == nil {
+		return c
+	}
+
+	c.body = &body{
+		data: slices.Clone(n.data), synced: slices.Clone(n.synced),
+		entries: maps.Clone(n.entries), undo: maps.Clone(n.undo),
+	}
+	for _, children := range []map[string]*node{c.entries, c.undo} {
+		for name, child := range children {
+			children[name] = child.clone(copies)
+		}
+	}
+	return c
+}
+
 // unpack permanently converts a packed file to the unpacked form. The contents are unsynced.
 func (n *node) unpack() {
 	data := make([]byte, n.size())

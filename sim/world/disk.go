@@ -252,6 +252,11 @@ func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) {
 	return n, err
 }
 
+// Truncate sets the file's length, like os.File.Truncate. No fault affects it.
+func (f *diskFile) Truncate(length int64) error {
+	return f.File.(interface{ Truncate(length int64) error }).Truncate(length)
+}
+
 // Sync implements vfs.File. It syncs the whole file, but charges time only for the writes made
 // through this handle. The data becomes durable at the start of that time, so a crash in the middle
 // of a sync never loses the data.

@@ -259,7 +259,24 @@ func (n *Node) Crash() {
 	if !n.Alive() {
 		return
 	}
+	n.endProcess()
+	n.disk.crash()
+}
 
+// Kill is like Crash, but the machine keeps running, as after SIGKILL. The disk keeps all writes,
+// and the deferred calls of the killed goroutines do not change it.
+func (n *Node) Kill() {
+	if !n.Alive() {
+		return
+	}
+
+	contents := n.disk.mem.Clone()
+	n.endProcess()
+	n.disk.mem = contents
+	n.disk.FS = contents
+}
+
+func (n *Node) endProcess() {
 	n.w.Note(n.name, "process", "crashes")
 	n.group.Kill()
 	n.group.Retire()
@@ -271,7 +288,6 @@ func (n *Node) Crash() {
 
 	n.w.Net.reset(n)
 	n.servers = map[string]*server{}
-	n.disk.crash()
 }
 
 // Wipe gives a crashed node an empty disk. Injected disk faults remain.
