@@ -18,6 +18,9 @@
 //	Versions          immutable versions  each write creates exactly one version
 //	Labels            immutable versions  content attributes change together with the bytes
 //	Contents          cache integrity     every byte read belongs to the right write
+//	WholeValues       immutable versions  a descriptor reads one version that was current at open
+//	AppendLog         exactly-once        appended records appear once, whole and in order
+//	LockedCounter     linearizability     no increment under flock is lost
 //	Durability        durability          a block is lost only if faults hit all its replicas
 //	Replicas          durability          an acknowledged write has all its replicas
 //	Pins              durability          pinned pages are not evicted
