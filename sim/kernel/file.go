@@ -43,6 +43,7 @@ func (k *Kernel) Open(name string, flags int) (f *File, err error) {
 func (f *File) create(w walk, name string) error {
 	k := w.k
 	defer k.lockDirectory(exclusive)()
+
 	w.locked = true
 	existing, err := w.resolve(name)
 	if err == nil {
@@ -109,6 +110,7 @@ func (f *File) sendOpen(out *fuse.OpenOut) error {
 		f.n.k.noOpen = true
 		return nil
 	}
+
 	*out = reply
 	return err
 }
@@ -311,6 +313,7 @@ func (f *File) release() {
 		fs.Release(nil, &in)
 		return fuse.OK
 	})
+
 	k.machine.Go("release", func() {
 		wait(r.answered)
 		f.n.put()

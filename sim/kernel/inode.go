@@ -94,6 +94,7 @@ func (n *inode) stat(pid uint32, f *File) (size int64, err error) {
 
 	var out fuse.AttrOut
 	version := n.k.attrVersion
+
 	err = n.k.call("GETATTR", n.id, pid, func(fs fuse.RawFileSystem, h fuse.InHeader) fuse.Status {
 		in := fuse.GetAttrIn{InHeader: h}
 		if f != nil {

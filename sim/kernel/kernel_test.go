@@ -258,7 +258,7 @@ func TestResend(t *testing.T) {
 	})
 }
 
-// TestPassthrough checks that reads go to the backing file, and that the kernel's rules are enforced.
+// TestPassthrough checks that reads go to the backing file, and that illegal opens fail.
 func TestPassthrough(t *testing.T) {
 	run(t, func(x *fixture) {
 		b := x.Register([]byte("backing"))

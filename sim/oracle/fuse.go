@@ -204,6 +204,7 @@ func (o *AppendLog) parse(data []byte) (present []bool, problem string) {
 		case number < last[o.records[number].writer]:
 			return present, fmt.Sprintf("the record at offset %d is out of its writer's order", at)
 		}
+
 		present[number] = true
 		last[o.records[number].writer] = number
 	}

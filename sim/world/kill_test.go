@@ -26,6 +26,7 @@ func TestKillKeepsUnsyncedWrites(t *testing.T) {
 		}
 		_ = n.Sleep(context.Background(), time.Hour)
 	})
+
 	if err := w.Sched.Run(time.Second); err != nil {
 		t.Fatal(err)
 	}
