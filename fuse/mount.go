@@ -31,12 +31,9 @@ type fileSystem interface {
 	fuse.RawFileSystem
 	// Restore rebuilds the state of a crashed daemon from its recovery records. The caller must
 	// call finish after it has started to serve requests.
-	Restore(records *recovery.Records, backingFiles map[int32]*os.File) (finish func(), err error)
-	// Start starts background work, which runs until done is closed. It returns nil if passthrough
-	// is available, or else the reason why it is not.
-	Start(done <-chan struct{}) error
-	// StartLeases lets the kernel cache metadata under cache leases. It requires a supervisor.
-	StartLeases(done <-chan struct{}, resumed bool)
+	Restore(records *recovery.Records) (finish func(), err error)
+	// Start starts background work, which runs until ctx ends.
+	Start(ctx context.Context)
 	// Close releases resources after the last request.
 	Close()
 }
@@ -50,6 +47,7 @@ type Mounted struct {
 	state          *recovery.State // nil without a supervisor
 	fs             fileSystem
 	done           chan struct{}
+	backingFiles   *passthrough.Registry // nil with the dataset profile
 	passthroughErr error
 }
 
@@ -91,8 +89,37 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 		return nil, err
 	}
 
-	m.passthroughErr = m.fs.Start(m.done)
+	ctx, cancel := context.WithCancel(context.Background())
+	go func() {
+		<-m.done
+		cancel()
+	}()
+
+	m.fs.Start(ctx)
+	m.passthroughErr = m.enablePassthrough()
 	return m, nil
+}
+
+// enablePassthrough returns the reason why passthrough is unavailable, or nil.
+func (m *Mounted) enablePassthrough() error {
+	switch o := m.options; {
+	case o.Profile == Dataset:
+		return errors.New("the dataset profile does not handle OPEN requests")
+	case o.NoPassthrough:
+		return errors.New("it is turned off")
+	case o.LocalLocks && !o.ReadOnly:
+		// A writer would get another node than the readers, and the kernel keeps locks by node.
+		return errors.New("it cannot be combined with local locks")
+	}
+	return m.backingFiles.Enable(m.options.StagingDir)
+}
+
+// startLeases lets the kernel cache the general profile's metadata under cache leases, if the kernel
+// supports FUSE_EXPIRE_ONLY. It must only be called under a supervisor; see package kernelcache.
+func (m *Mounted) startLeases(resumed bool) {
+	if fs, ok := m.fs.(*general.FS); ok && m.conn.Supports(fuse.CAP_HAS_EXPIRE_ONLY) {
+		fs.Leases.Start(m.done, fs.Client, m.conn, resumed)
+	}
 }
 
 // newMounted assembles a file system that is not attached to the kernel yet.
@@ -101,22 +128,23 @@ func newMounted(c *client.Client, o Options) *Mounted {
 		options: o, client: c, conn: server.NewConn(), state: newRecoveryState(c, o), done: make(chan struct{}),
 	}
 	cfg := metadata.Config{
-		Client: fuseclient.For(c).AsGateway(), Kernel: m.conn, Recovery: m.state, Log: o.Log, Root: o.Root,
-		AllowOther: o.AllowOther, ACL: o.ACL, TTL: o.ttl, MaxListedNodes: o.maxListedNodes,
+		Host: host.NewReal(), Client: fuseclient.For(c).AsGateway(), Kernel: m.conn, Recovery: m.state, Log: o.Log,
+		Root: o.Root, AllowOther: o.AllowOther, ACL: o.ACL, TTL: o.ttl, MaxListedNodes: o.maxListedNodes,
 	}
 	if o.Profile == Dataset {
 		m.fs = dataset.New(cfg)
 		return m
 	}
 
+	m.backingFiles = passthrough.NewRegistry(passthrough.Config{
+		Client: cfg.Client, Kernel: m.conn, Supervisor: o.Supervisor, Log: o.Log,
+		MinBytes: o.PassthroughMinBytes, BeforeAcquire: o.beforePassthrough,
+	})
 	m.fs = general.New(general.Config{
-		Config: cfg, Staging: staging.New(o.StagingDir, o.StagingBytes, m.state), NoPassthrough: o.NoPassthrough,
+		Config: cfg, Staging: staging.New(cfg.Host, o.StagingDir, o.StagingBytes, m.state),
+		BackingFiles: m.backingFiles, Disconnected: m.conn.Disconnected(),
 		NoSymlinks: o.NoSymlinks, NoHardLinks: o.NoHardLinks, NoXattrs: o.NoXattrs, MinModes: o.MinModes,
 		ReadOnly: o.ReadOnly,
-		Passthrough: passthrough.NewRegistry(passthrough.Config{
-			Client: cfg.Client, Kernel: m.conn, Supervisor: o.Supervisor, Log: o.Log,
-			MinBytes: o.PassthroughMinBytes, BeforeAcquire: o.beforePassthrough,
-		}),
 	})
 	return m
 }
@@ -188,7 +216,7 @@ func (m *Mounted) mount() (err error) {
 		return nil
 	}
 
-	m.fs.StartLeases(m.done, false)
+	m.startLeases(false)
 	return nil
 }
 
@@ -214,7 +242,11 @@ func (m *Mounted) resume() error {
 		return fmt.Errorf("attach to the kernel connection: %w", err)
 	}
 
-	finish, err := m.fs.Restore(records, link.BackingFiles)
+	if m.backingFiles != nil {
+		m.backingFiles.Inherit(link.BackingFiles)
+	}
+
+	finish, err := m.fs.Restore(records)
 	if err != nil {
 		return err
 	}
@@ -223,7 +255,7 @@ func (m *Mounted) resume() error {
 		return fmt.Errorf("ask the kernel to resend its requests: %w", err)
 	}
 
-	m.fs.StartLeases(m.done, true)
+	m.startLeases(true)
 	if err := m.serve(); err != nil {
 		return err
 	}

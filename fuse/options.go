@@ -132,10 +132,9 @@ func (o Options) kernelOptions() fuse.MountOptions {
 		DisableSplice: true,
 		EnableLocks:   !o.LocalLocks,
 		EnableAcl:     o.ACL,
-		// DIRECT_IO_ALLOW_MMAP lets writers of passthrough files map them. HANDLE_KILLPRIV_V2 saves
-		// a GETXATTR before each write. ATOMIC_O_TRUNC is left out, because it would truncate a
-		// running executable before the kernel could refuse the open.
-		ExtraCapabilities: fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_HANDLE_KILLPRIV_V2,
+		// HANDLE_KILLPRIV_V2 saves a GETXATTR before each write. ATOMIC_O_TRUNC is left out, because
+		// it would truncate a running executable before the kernel could refuse the open.
+		ExtraCapabilities: fuse.CAP_HANDLE_KILLPRIV_V2,
 	}
 
 	if o.ACL {

@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/mountpoint"
 	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // maxStackedMounts limits the mounts on one target. At the limit, ensureBound detaches them all,
@@ -156,8 +157,8 @@ func statfs(point string) (Usage, error) {
 func (s *store) checkUnsent() error {
 	var total int64
 	for _, dir := range s.list("staging") {
-		_, bytes := staging.CountUnsent(dir)
+		_, bytes := staging.CountUnsent(disk.Real, dir)
 		total += bytes
 	}
-	return staging.CheckDisk(filepath.Join(s.dir, "staging"), total)
+	return staging.CheckDisk(disk.Real, filepath.Join(s.dir, "staging"), total)
 }

@@ -1,8 +1,6 @@
 package content
 
 import (
-	"context"
-
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -14,9 +12,17 @@ func isPlaceholder(s *dfs.FileStatus) bool {
 	return s.Version == 1 && s.Length == 0 && s.Persist == dfs.ToBePersisted
 }
 
+// CreatedEmpty records that an open with O_TRUNC or O_EXCL has created the file, as version s. Its
+// writes are then not merged into bytes that another client has written.
+func (h *Handle) CreatedEmpty(s *dfs.FileStatus) {
+	h.file.lock()
+	defer h.file.unlock()
+	h.file.open.emptied = s.File()
+}
+
 // FlushEmpty is like Flush, but also uploads a file that was created and never written.
 func (h *Handle) FlushEmpty() error {
-	if err := h.file.markPlaceholderDirty(); err != nil {
+	if err := h.markPlaceholderDirty(); err != nil {
 		return err
 	}
 	return h.Flush()
@@ -24,46 +30,52 @@ func (h *Handle) FlushEmpty() error {
 
 // markPlaceholderDirty makes the next flush upload the file, if it is a placeholder. It records no
 // change, so that flush cannot undo another client's write.
-func (f *File) markPlaceholderDirty() error {
+func (h *Handle) markPlaceholderDirty() error {
+	f := h.file
 	f.lock()
 	defer f.unlock()
 
-	if f.state.unflushed() || !isPlaceholder(f.status) {
+	own := f.BaseStatus()
+	if f.open == nil || f.isDirty() || !isPlaceholder(own) {
 		return nil
 	}
-	if s := f.env.statQuickly(f.node); s != nil && s.File() == f.status.File() && !isPlaceholder(s) {
+
+	ctx, cancel := f.env.quickly()
+	defer cancel()
+	if s, err := f.open.base.Current(ctx); err == nil && !isPlaceholder(s) {
 		return nil // The leader has uploaded it since it was opened.
 	}
 
-	f.trackChanges()
-	f.changes.Rewritten = false
-	if err := f.stage(0); err != nil {
+	d, err := f.stage(0)
+	if err != nil {
 		return err
 	}
 
-	modTime := f.status.ModTime
-	f.markModified(0)
-	f.status.ModTime = modTime
+	d.changes.Rewritten = false
+	h.markModified(d)
+	f.update(func() { d.modTime = own.ModTime })
 	return nil
 }
 
 // removePlaceholder removes a file that this mount has created, and whose content it has failed to
 // upload. The leader would otherwise upload an empty object, which looks like a result. It never
 // changes the under store, and spares a file that has been locked, which others may be waiting for.
-// mu is held.
+// The file is dirty, and changing is held.
 func (f *File) removePlaceholder() {
-	if f.state != Dirty || f.status.Length == 0 || f.status.File() != f.emptied || f.locked.any() {
+	o := f.open
+	if o.draft.copy.Length() == 0 || f.BaseStatus().File() != o.emptied || f.locks.used.Load() {
 		return
 	}
 
-	s := f.env.statQuickly(f.node)
-	if s == nil || !isPlaceholder(s) || s.Links > 1 {
-		return
-	}
-
-	ctx, cancel := context.WithTimeout(context.Background(), StatTimeout)
+	ctx, cancel := f.env.quickly()
 	defer cancel()
-	err := f.env.Client.Remove(ctx, string(s.Path), client.RemoveOptions{CacheOnly: true, Only: f.emptied})
+
+	s, err := o.base.Current(ctx)
+	if err != nil || !isPlaceholder(s) || s.Links > 1 {
+		return
+	}
+
+	err = f.env.Client.Remove(ctx, string(s.Path), client.RemoveOptions{CacheOnly: true, Only: o.emptied})
 	if err != nil {
 		f.env.Log.Warn("cannot remove the empty file that a failed write has left", "file", s.Path, "error", err)
 	}

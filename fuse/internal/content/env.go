@@ -1,120 +1,176 @@
 package content
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
-	"os"
+	"maps"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/fuse/internal/handle"
 	"github.com/forebay/forebay/fuse/internal/inode"
-	"github.com/forebay/forebay/fuse/internal/merge"
-	"github.com/forebay/forebay/fuse/internal/passthrough"
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/fuse/internal/staging"
+	"github.com/forebay/forebay/fuse/internal/version"
+	"github.com/forebay/forebay/system/access"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
 )
 
-// StatTimeout limits optional status lookups for an open file, so that the file stays usable while
-// the masters are unreachable.
+// StatTimeout limits optional status lookups, so that a file stays usable while the masters or the
+// under store are unreachable.
 const StatTimeout = 2 * time.Second
 
 // Kernel invalidates the kernel's caches.
 type Kernel interface {
-	Attached() bool
 	InvalidateAttributes(node uint64)
-	InvalidatePages(node uint64)
+	InvalidatePages(node uint64, offset int64)
 }
 
-// Env holds the services that all files of a mount use.
+// Config holds the services that all files of a mount use.
+type Config struct {
+	Host         host.Host
+	Client       *client.Client
+	Kernel       Kernel
+	Staging      *staging.Dir
+	BackingFiles BackingFiles    // nil without passthrough
+	Recovery     *recovery.State // nil without a supervisor
+	Log          *slog.Logger
+}
+
+// Env is the state that all files of a mount share. Its owner sets Inodes and Handles before the
+// first request.
 type Env struct {
-	Host        host.Host
-	Client      *client.Client
-	Kernel      Kernel
-	Inodes      *inode.Table
-	Handles     *handle.Table
-	Staging     *staging.Dir
-	Passthrough *passthrough.Registry
-	Recovery    *recovery.State // nil without a supervisor
-	Log         *slog.Logger
+	Config
+	Inodes  *inode.Table
+	Handles *handle.Table
 
 	// OnSave, if set, lets tests intercept each update of a file's recovery record. The file is
 	// locked, and save performs the update.
 	OnSave func(info Info, save func())
 
-	// Backed is the set of files that have a backing file.
-	Backed BackedFiles
-
+	versions         version.Source
+	rechecks         *flow.Limiter // see Handle.Confirm
+	pagesEvicted     atomic.Bool   // the last small file that was reopened was not in the page cache
 	loggedLockLosses atomic.Int64
+
+	mu     sync.Mutex       // the last in the lock order
+	active map[*File]uint64 // the files that are open or have a backing file, with their node IDs
+}
+
+// NewEnv returns an Env without files.
+func NewEnv(cfg Config) *Env {
+	e := &Env{
+		Config: cfg, active: make(map[*File]uint64), rechecks: flow.NewLimiter(cfg.Host, recheckRate, recheckBurst),
+	}
+	e.versions.Client = cfg.Client
+	e.versions.Options = func(s *dfs.FileStatus) []client.ReadOption {
+		if cfg.BackingFiles == nil {
+			return nil
+		}
+		return cfg.BackingFiles.ReadOptions(s)
+	}
+	return e
 }
 
 // NewFile returns the File of a new node, for inode.Node.Private.
-func (e *Env) NewFile(n *inode.Node) any { return &File{env: e, node: n} }
+func (e *Env) NewFile(n *inode.Node) any {
+	return &File{env: e, node: n, changing: host.NewMutex(e.Host)}
+}
 
 // Of returns a node's File.
 func Of(n *inode.Node) *File { return n.Private.(*File) }
 
-// ReportAccesses reports every open file to the master as recently accessed. Otherwise a file that
-// an application reads only from the kernel's page cache would appear unused.
-func (e *Env) ReportAccesses() {
-	for _, h := range handle.Select(e.Handles, func(*Handle) bool { return true }) {
-		if s := h.file.LastStatus(); s != nil {
-			fuseclient.For(e.Client).NoteAccess(s)
+// Start starts background work, which runs until ctx ends.
+func (e *Env) Start(ctx context.Context) {
+	e.every(ctx, access.Interval, "fuse accesses", (*File).reportAccess)
+	e.every(ctx, 5*time.Second, "fuse flushes", func(f *File) { f.FlushIfDue(e.Host.Now()) })
+	e.every(ctx, time.Second, "fuse followers", (*File).poll)
+	e.every(ctx, time.Second, "fuse backing files", func(f *File) { f.ReleaseBackingIfDue(e.Host.Now()) })
+}
+
+// every calls fn for each active file once per interval.
+func (e *Env) every(ctx context.Context, interval time.Duration, name string, fn func(*File)) {
+	e.Host.Go(name, func() {
+		for ticker := host.NewTicker(e.Host, interval); ticker.Wait(ctx) == nil; {
+			for _, f := range e.ActiveFiles() {
+				fn(f)
+			}
 		}
+	})
+}
+
+// Close releases the backing files and the staging directory after the connection has ended.
+func (e *Env) Close() {
+	for _, f := range e.ActiveFiles() {
+		f.lock()
+		f.releaseBacking()
+		f.unlock()
+	}
+	e.Staging.Close()
+}
+
+// ActiveFiles returns the files that are open or have a backing file, in the order of their nodes.
+func (e *Env) ActiveFiles() []*File {
+	e.mu.Lock()
+	active := maps.Clone(e.active)
+	e.mu.Unlock()
+
+	return slices.SortedFunc(maps.Keys(active), func(a, b *File) int { return cmp.Compare(active[a], active[b]) })
+}
+
+func (e *Env) setActive(f *File, node uint64, active bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if active {
+		e.active[f] = node
+	} else {
+		delete(e.active, f)
 	}
 }
 
-func (e *Env) handlesOf(f *File) []*Handle {
-	return handle.Select(e.Handles, func(h *Handle) bool { return h.file == f })
+// quickly returns a context that ends after StatTimeout.
+func (e *Env) quickly() (context.Context, context.CancelFunc) {
+	return e.Host.WithTimeout(context.Background(), StatTimeout)
 }
 
-// nameOf returns the most recent file name of a node, for use in log and error messages.
-func (e *Env) nameOf(n *inode.Node) string {
-	_, name := e.Inodes.LastName(n)
-	return name
-}
-
-// statQuickly returns the status at n's path, or nil if it is not available within StatTimeout.
-func (e *Env) statQuickly(n *inode.Node, o ...client.StatOption) *dfs.FileStatus {
-	path, err := e.Inodes.Path(n)
-	if err != nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), StatTimeout)
-	defer cancel()
-	s, _ := e.Client.Stat(ctx, string(path), o...)
-	return s
-}
-
-// discard discards a staging file, if there is one, and releases its space.
-func (e *Env) discard(image merge.Image) {
-	if image.File != nil {
-		e.Staging.Discard(image.File)
-		e.Staging.Adjust(-image.Length)
+// reportAccess reports an open file to the master as recently accessed. Otherwise a file that an
+// application reads only from the kernel's page cache would appear unused.
+func (f *File) reportAccess() {
+	if s := f.OpenStatus(); s != nil {
+		fuseclient.For(f.env.Client).NoteAccess(s)
 	}
 }
 
 // Info is a view of a File for tests and diagnostics.
 type Info struct {
-	Node     *inode.Node
-	State    State
-	Backing  BackingState
-	Handles  int
-	Copy     *os.File
-	Flushing bool // the outcome of a flush is not known yet
+	Node          *inode.Node
+	Handles       int
+	Flushing      bool        // the outcome of a flush is not known yet
+	Backing       BackingFile // nil without passthrough
+	BackingBehind bool        // the backing file is being updated
 }
 
 // Inspect calls fn with the file locked.
 func (f *File) Inspect(fn func(Info)) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	fn(infoOf(f))
+	f.lock()
+	defer f.changing.Unlock()
+	fn(f.info())
 }
 
-func infoOf(f *File) Info {
-	return Info{f.node, f.state, f.backingState, f.handles, f.copy, f.changes.Attempt.Version != 0}
+func (f *File) info() Info {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	i := Info{Node: f.node, Handles: len(f.handles), Flushing: f.isDirty() && f.open.draft.uploading != 0}
+	if b := f.backing; b != nil {
+		i.Backing, i.BackingBehind = b.file, b.behind != upToDate
+	}
+	return i
 }

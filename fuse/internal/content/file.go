@@ -1,131 +1,98 @@
 package content
 
 import (
-	"os"
+	"context"
+	"slices"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
-	"github.com/hanwen/go-fuse/v2/fuse"
-
 	"github.com/forebay/forebay/fuse/internal/inode"
-	"github.com/forebay/forebay/fuse/internal/merge"
-	"github.com/forebay/forebay/fuse/internal/passthrough"
+	"github.com/forebay/forebay/fuse/internal/locate"
 	"github.com/forebay/forebay/fuse/internal/recovery"
-	"github.com/forebay/forebay/fuse/internal/sparse"
-	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/fuse/internal/staging"
+	"github.com/forebay/forebay/fuse/internal/version"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
-// File is the content of one node. A file without handles has no local copy, unless that is a
-// backing file that may still be mapped.
+// File is the content of one node.
 type File struct {
-	env  *Env
-	node *inode.Node
+	env      *Env
+	changing *host.Mutex
+	mu       sync.Mutex
 
-	// changing is held by every operation that changes the file's content or version. A flush keeps
-	// it while it releases mu to upload, so that the file can be read and opened meanwhile.
-	changing sync.Mutex
-	// mu guards the fields below, except atomic ones. File.lock acquires both mutexes.
-	mu    sync.RWMutex
-	state State
-	// status describes the open version, except that its length and mtime are those of the local
-	// copy. It is nil if the file was never opened.
+	// mu alone guards these fields.
+	node    *inode.Node // has the kernel's pages; see also backing.node
 	status  *dfs.FileStatus
-	checked time.Time // when the attributes in status were last refreshed from the cluster
-	handles int       // open handles, plus temporary references held by this package
-	writers int
+	handles []*Handle
+	pages   pageCache
 
-	reader *client.File // reads what the local copy lacks from the workers; opened on first use
-	served atomic.Bool  // the kernel has received bytes of the open version
+	// Both mutexes guard these fields, and the version in status while the file is open.
+	open    *openFile // nil without handles
+	backing *backing  // nil without passthrough
 
-	copy    *os.File      // the local copy; nil if and only if state is Remote
-	gaps    sparse.Gaps   // the ranges that the copy does not store; none if it is a backing file
-	changes merge.Changes // the unflushed changes; valid only in states Dirty, Suspect and Fenced
-	// epoch is incremented whenever the unflushed changes are flushed or set aside by quarantine.
-	epoch      atomic.Uint64
-	lastAppend appendResult    // lets a restarted daemon recognize an append that the kernel resends
+	locks lockState
+	slot  recovery.Slot // guarded by mu
+}
+
+// openFile is the state of a file that has handles.
+type openFile struct {
+	locator *locate.File
+	base    *version.Reader // reads the version in File.status
+	draft   *draft          // nil until the first write
+	checked time.Time       // when the attributes were last refreshed from the cluster; guarded by mu
+
+	// File.changing guards these fields.
 	emptied    dfs.FileVersion // the empty version created by O_CREAT with O_TRUNC or O_EXCL
-	movedTo    dfs.Path        // where the last flush found the file after another client's rename
-
-	uploading bool      // a flush is waiting for the cluster, without mu
-	stream    *stream   // the upload that runs while the file is being written, or nil
-	run       writeRun  // the latest sequential writes
-	flushAt   time.Time // when unflushed changes are due for a background flush
-
-	backingState BackingState
-	backing      *backing      // nil if and only if backingState is NoBacking
-	retryPID     atomic.Uint32 // the last thread to which CheckSuperseded returned Stale
-
-	pages pageCache
-
-	locked     lockedInodes
-	lockLosses int // the client's count of lost locks when the copy became dirty
-
-	slot    recovery.Slot
-	evicted bool // the kernel has forgotten the node, so no more recovery records are saved
-}
-
-// backing is a backing file and its schedule for release.
-type backing struct {
-	*passthrough.File
-	releaseAt time.Time // when to try releasing it, if the file has no handles
-	attempts  int
-}
-
-// appendResult records the request ID and size of a file's most recent append. One is enough,
-// because the kernel sends appends to a file one at a time.
-type appendResult struct {
-	request uint64
-	bytes   int
+	lastAppend appendResult
 }
 
 // lock acquires the file for a change.
-func (f *File) lock() {
-	f.changing.Lock()
-	f.mu.Lock()
-}
+func (f *File) lock() { _ = f.changing.Lock(context.Background()) }
 
 // unlock saves the recovery record and undoes lock. A restarted daemon therefore sees the file as
-// it was between two critical sections. The local copy may also contain the effect of one
-// unfinished request, but the kernel resends that request.
+// it was between two changes. The copy may also contain the effect of one unfinished request, but
+// the kernel resends that request.
 func (f *File) unlock() {
 	f.save()
-	f.mu.Unlock()
 	f.changing.Unlock()
 }
 
-// whileUploading calls wait without mu. The caller has called lock, so the file's content and
-// version stay as they are.
-func (f *File) whileUploading(wait func()) {
-	f.uploading = true
-	f.save()
-	f.mu.Unlock()
-	defer func() {
-		f.mu.Lock()
-		f.uploading = false
-	}()
-	wait()
-}
-
-// openDuringUpload adds a handle to a file that is being uploaded, without waiting for the upload.
-// It reports whether it could.
-func (f *File) openDuringUpload(h *Handle, s *dfs.FileStatus) bool {
+// update calls change with mu held.
+func (f *File) update(change func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	change()
+}
 
-	if !f.uploading || f.backingState != NoBacking || f.isNewer(s) {
-		return false
-	}
+// BaseStatus returns the status of the version that the node shows, without local changes.
+func (f *File) BaseStatus() *dfs.FileStatus {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.status
+}
 
-	f.handles++
-	h.droppedPagesFor = f.status.File()
-	if h.writable {
-		f.writers++
+// kernelNode returns the node that has the file's pages.
+func (f *File) kernelNode() *inode.Node {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.node
+}
+
+// name returns the file's most recent name, for log and error messages.
+func (f *File) name() string {
+	_, name := f.env.Inodes.LastName(f.kernelNode())
+	return name
+}
+
+// content returns the bytes of the open file. Either mutex is held.
+func (o *openFile) content() staging.Content {
+	if o.draft == nil {
+		return staging.Content{Base: o.base}
 	}
-	return true
+	return staging.Content{Copy: o.draft.copy, Base: o.base}
 }
 
 // OpensForWriting reports whether open flags allow or cause a change of the file.
@@ -133,307 +100,200 @@ func OpensForWriting(flags uint32) bool {
 	return flags&(syscall.O_ACCMODE|syscall.O_TRUNC) != syscall.O_RDONLY
 }
 
-// Open opens the file, whose status in the cluster is s, and sets the caching flags in out. It does
-// not apply O_TRUNC. The caller adds the handle to the handle table or releases it.
-func (f *File) Open(s *dfs.FileStatus, flags uint32, out *fuse.OpenOut) (*Handle, error) {
-	h := &Handle{file: f, writable: OpensForWriting(flags), writeOnly: flags&syscall.O_ACCMODE == syscall.O_WRONLY}
-	if f.openDuringUpload(h, s) {
-		return h, nil
+// OpenRequest describes an open(2).
+type OpenRequest struct {
+	Node *inode.Node
+	// Status is the file's status in the cluster. If the node cannot show that version, the handle
+	// gets the node's own.
+	Status *dfs.FileStatus
+	Flags  uint32 // O_TRUNC is not applied
+	// Pinned means that the kernel cannot look the name up again, as for a bind mount of the file.
+	// If the node has no other handles, it then changes to the version in Status.
+	Pinned bool
+	// NoPassthrough keeps the open from acquiring a backing file.
+	NoPassthrough bool
+}
+
+// Open opens the file. It returns Stale if the kernel must open another node. The caller adds the
+// handle to the handle table or releases it.
+func (f *File) Open(r OpenRequest) (*Handle, error) {
+	h := &Handle{
+		file: f, writable: OpensForWriting(r.Flags), readable: r.Flags&syscall.O_ACCMODE != syscall.O_WRONLY,
 	}
 
-	f.collectMappedPages(s)
-	f.lock()
-	defer f.unlock()
-
-	direct, err := openPassthrough(f, s, flags, out)
-	if err != nil {
-		return nil, err
-	}
-
-	if !direct {
-		f.acquire(s)
-		f.mergeEarly(s)
-		// Keep the kernel's page cache only if it holds this version. A local copy can change
-		// without getting a new version number, so a file that has one never keeps its pages.
-		if version := f.status.File(); f.state == Remote && f.pages.version == version {
-			out.OpenFlags |= fuse.FOPEN_KEEP_CACHE
-		} else {
-			h.droppedPagesFor = version
+	if !f.addToOpenFile(h, r) {
+		if err := f.openExclusively(h, r); err != nil {
+			return nil, err
 		}
 	}
 
-	if direct || out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0 {
-		// Report the access here, because the kernel will serve the reads without contacting a
-		// worker.
-		fuseclient.For(f.env.Client).NoteAccess(s)
-	}
-
-	if h.writable {
-		f.writers++
-	}
+	// Report the access here, because the kernel may serve the reads without contacting a worker.
+	fuseclient.For(f.env.Client).NoteAccess(r.Status)
+	f.dropStalePages()
 	return h, nil
 }
 
-// acquire adds a reference and moves the file to the version in s, if it can. mu is held.
-//
-// A clean copy of the current version is kept, which saves the next writer a fetch. A clean copy of
-// an older version is discarded. A dirty copy is kept and merged later.
-func (f *File) acquire(s *dfs.FileStatus) {
-	f.handles++
-	f.checked = time.Now()
-	if f.state.hasCopy() && f.status.ID == s.ID {
-		f.status = withAttributes(f.status, s)
-	}
+// addToOpenFile adds a handle if that changes nothing else, and reports whether it did. It does not
+// wait for an upload.
+func (f *File) addToOpenFile(h *Handle, r OpenRequest) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 
-	if f.backingState != NoBacking {
-		// A file with a backing file cannot switch versions here. See updateBacking.
-		if f.state == Remote && f.status.File() == s.File() {
-			f.status = s
-		}
-		return
-	}
-
-	if f.status != nil && s.Version < f.status.Version { // s was fetched before this mount's last flush
-		s = f.status
-	}
-	if f.state == Fenced && s != f.status {
-		f.quarantine()
-		f.status = s
-	}
-	if f.state == Clean && f.status.File() != s.File() {
-		f.env.discard(merge.Image{File: f.copy, Length: f.status.Length})
-		f.clearCopy()
-	}
-
-	if f.state == Remote {
-		if f.status != nil && f.status.File() != s.File() {
-			f.closeReader()
-			f.served.Store(false)
-		}
-		f.status = s
-	}
-}
-
-// release drops a reference to the file. Dropping the last reference discards the local copy, or
-// leaves it in the staging directory if it cannot be flushed.
-//
-// release flushes only if no writers remain. The kernel sends RELEASE after close(2) has returned,
-// so another process may have opened and truncated the file by then, and flushing would publish
-// that unfinished state. Errors can only be logged.
-func (f *File) release(writer bool) {
-	f.lock()
-	defer f.unlock()
-
-	if writer {
-		f.writers--
-	}
-
-	if f.writers == 0 {
-		if err := f.flushLocked(); err != nil {
-			f.env.Log.Warn("cannot flush a closed file", "file", f.env.nameOf(f.node), "error", err)
-		}
-	}
-
-	f.handles--
-	if f.handles > 0 {
-		return
-	}
-
-	f.closeReader()
-	f.env.discard(f.pages.superseded)
-	f.pages.superseded, f.movedTo = merge.Image{}, ""
-	if f.backing != nil {
-		f.backing.markIdle()
-	}
-
-	switch {
-	case f.state.unflushed():
-		f.removePlaceholder()
-		f.preserveUnflushed(f.env.nameOf(f.node))
-	case f.state == Clean && !f.backingState.isCopy(): // a backing file may still be mapped
-		f.env.discard(merge.Image{File: f.copy, Length: f.status.Length})
-		f.clearCopy()
-	}
-}
-
-// clearCopy forgets the local copy and enters state Remote. The caller closes or discards the
-// copy's file. mu is held.
-func (f *File) clearCopy() {
-	f.cancelStream()
-	f.clearGaps()
-	f.copy = nil
-	f.state.set(Remote)
-}
-
-func (f *File) closeReader() {
-	if f.reader != nil {
-		_ = f.reader.Close() // read-only, so no data can be lost
-		f.reader = nil
-	}
-}
-
-// isOutdated reports whether s is a newer version and there are no unflushed changes. mu is held.
-func (f *File) isOutdated(s *dfs.FileStatus) bool {
-	return !f.state.unflushed() && f.isNewer(s)
-}
-
-// isNewer reports whether s is a newer version of the open file. mu is held.
-func (f *File) isNewer(s *dfs.FileStatus) bool {
-	return s.ID == f.status.ID && s.Version > f.status.Version
-}
-
-// withAttributes returns a copy of own with the mode, ownership, extended attributes, link count
-// and ctime of s.
-func withAttributes(own, s *dfs.FileStatus) *dfs.FileStatus {
-	both := *own
-	both.Mode = s.Mode
-	both.Owner = s.Owner
-	both.Group = s.Group
-	both.Xattr = s.Xattr
-	both.Links = s.Links
-	both.ChangeTime = s.ChangeTime
-	return &both
-}
-
-// DirtyStatus returns the file's local status if it has changes that are waiting to be flushed, and
-// nil otherwise. It also returns the time since the attributes were last refreshed from the
-// cluster.
-func (f *File) DirtyStatus() (*dfs.FileStatus, time.Duration) {
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	if f.state != Dirty && f.state != Suspect {
-		return nil, 0
-	}
-	return new(*f.status), time.Since(f.checked)
-}
-
-// Overlay returns the cluster's status s, updated with unflushed changes and with any version that
-// this mount has flushed since s was fetched. An old length would make the kernel cut off reads.
-// If s extends the open version, the open file moves on to s.
-func (f *File) Overlay(s *dfs.FileStatus) *dfs.FileStatus {
-	f.followAppends(s)
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-
-	switch {
-	case f.state == Fenced:
-		return s
-	case !f.state.unflushed() && (f.status == nil || f.status.ID != s.ID || f.status.Version <= s.Version):
-		return s
-	case f.state.unflushed() && f.status.ID == s.ID:
-		return withAttributes(f.status, s)
-	}
-	return new(*f.status)
-}
-
-// LastStatus returns the last known status, or nil if the file was never opened. The status is kept
-// after the last close, because the kernel can request the attributes of a removed file.
-func (f *File) LastStatus() *dfs.FileStatus {
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	if f.status == nil {
-		return nil
-	}
-	return new(*f.status)
-}
-
-// OpenStatus is like LastStatus, but returns nil if the file is not open.
-func (f *File) OpenStatus() *dfs.FileStatus {
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	if f.handles == 0 || f.status == nil {
-		return nil
-	}
-	return new(*f.status)
-}
-
-// HasWriters reports whether the file is open for writing.
-func (f *File) HasWriters() bool {
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	return f.writers > 0
-}
-
-// CreatedEmpty records that an open with O_TRUNC or O_EXCL has created the file. Its writes are
-// then not merged into bytes that another client has written.
-func (f *File) CreatedEmpty(s *dfs.FileStatus) {
-	f.lock()
-	defer f.unlock()
-	f.emptied = s.File()
-}
-
-// DeferModTime sets the mtime of a copy with unflushed changes, to be sent with the flush. It
-// reports whether there is such a copy.
-func (f *File) DeferModTime(t time.Time) bool {
-	f.lock()
-	defer f.unlock()
-	if !f.state.unflushed() {
+	usesBacking := f.backing != nil && f.backing.node == r.Node
+	if f.open == nil || r.Node != f.node || usesBacking || f.isNewerLocked(r.Status) {
 		return false
 	}
-	f.status = new(*f.status)
-	f.status.ModTime = t
-	f.changes.Written = time.Now()
-	f.changes.ModTimeSet = true
+
+	f.handles = append(f.handles, h)
+	f.refreshAttributesLocked(r.Status)
 	return true
 }
 
-// SetAttributes records attributes that this mount has changed in the cluster.
-func (f *File) SetAttributes(a client.Attributes) {
+func (f *File) openExclusively(h *Handle, r OpenRequest) error {
+	f.collectMappedPages(r.Status)
 	f.lock()
 	defer f.unlock()
 
-	if f.status == nil {
+	if err := f.checkNode(r.Node, h.writable); err != nil {
+		return err
+	}
+
+	if f.open == nil {
+		f.startOpen(h, r)
+	} else {
+		// Catch up first, so that the new handle does not count as a reader of the old version.
+		err := f.catchUp(r.Status)
+		if err != nil && !f.isDirty() { // The flush reports why changes cannot be merged.
+			return err
+		}
+		f.update(func() { f.handles = append(f.handles, h) })
+	}
+
+	if b := f.backing; b != nil && b.node == r.Node {
+		f.update(func() { h.backingID = b.file.ID() })
+	}
+	return nil
+}
+
+// startOpen opens a closed file, with h as its first handle. changing is held.
+func (f *File) startOpen(h *Handle, r OpenRequest) {
+	env, s := f.env, r.Status
+	if r.Pinned && f.backing == nil && !f.CanShow(r.Node, s) {
+		f.update(func() { f.status, f.pages = s, pageCache{marks: f.pages.marks + 1, drops: f.pages.drops} })
+	}
+
+	f.mu.Lock()
+	if f.status == nil || f.status.File() == s.File() {
+		f.status = s
+	}
+
+	o := &openFile{locator: locate.New(env.Client, env.Inodes, f.node), checked: env.Host.Now()}
+	if f.status == s {
+		o.base = env.versions.Open(s, o.locator)
+	} else {
+		o.base = env.versions.OpenUnlocated(f.status, version.LineageOf(f.status), o.locator)
+	}
+
+	f.open, f.handles = o, append(f.handles, h)
+	eligible := f.status == s && !f.pages.stale && !h.writable && !r.NoPassthrough
+	env.setActive(f, f.node.ID, true)
+	f.mu.Unlock()
+
+	if eligible && f.backing == nil {
+		f.acquireBacking(h, s)
+	}
+}
+
+// release removes a handle. If that was the last, the copy is discarded, or left in the staging
+// directory if it cannot be flushed.
+//
+// release flushes only if no other writers remain. The kernel sends RELEASE after close(2) has
+// returned, so another process may have opened and truncated the file by then, and flushing would
+// publish that unfinished state. Errors can only be logged.
+func (f *File) release(h *Handle) {
+	if !h.writable && f.removeHandle(h) {
 		return
 	}
 
-	f.status = new(*f.status)
-	assign(&f.status.Mode, a.Mode)
-	assign(&f.status.Owner, a.Owner)
-	assign(&f.status.Group, a.Group)
-
-	if f.state.unflushed() {
-		// A flush keeps the cluster's mtime if that has changed and the cluster's ctime is later
-		// than f.changes.Written. It assumes then that another client has called utimes. This
-		// mount's own attribute change has also advanced the ctime, so advance Written too.
-		f.changes.Written = time.Now()
-	} else {
-		assign(&f.status.ModTime, a.ModTime)
-	}
-}
-
-func assign[T any](to, from *T) {
-	if from != nil {
-		*to = *from
-	}
-}
-
-// SetLinkCount records the link count in s, if s describes this file.
-func (f *File) SetLinkCount(s *dfs.FileStatus) {
 	f.lock()
 	defer f.unlock()
-	if f.status != nil && f.status.ID == s.ID {
-		f.status = new(*f.status)
-		f.status.Links = s.Links
+
+	if !f.hasHandle(func(other *Handle) bool { return other != h && other.writable }) {
+		if err := f.flush(); err != nil {
+			f.env.Log.Warn("cannot flush a closed file", "file", f.name(), "error", err)
+		}
+	}
+
+	if f.removeHandle(h) {
+		return
+	}
+	if f.isDirty() {
+		f.removePlaceholder()
+		f.setAside()
+	}
+
+	o := f.open
+	f.mu.Lock()
+	f.handles = slices.DeleteFunc(f.handles, func(other *Handle) bool { return other == h })
+	closed := len(f.handles) == 0 // Another handle may have been added meanwhile.
+	if closed {
+		f.status = f.viewLocked()
+		f.open, f.handles = nil, nil
+		f.env.setActive(f, f.node.ID, f.backing != nil)
+	}
+	f.mu.Unlock()
+
+	if closed {
+		f.save() // The record must not refer to a discarded copy.
+		o.base.Close()
+		o.draft.discard()
 	}
 }
 
-// RememberDirectory keeps the status of a directory that is about to be removed. It may still be a
-// process's working directory.
-func (f *File) RememberDirectory(s *dfs.FileStatus) {
-	f.lock()
-	defer f.unlock()
-	f.acquire(s)
-	f.handles--
+// removeHandle removes h and returns true, unless h is the last handle.
+func (f *File) removeHandle(h *Handle) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if h.backingID != 0 && f.backing != nil {
+		f.backing.markUsed(f.env.Host.Now())
+	}
+	if len(f.handles) == 1 {
+		return false
+	}
+
+	f.handles = slices.DeleteFunc(f.handles, func(other *Handle) bool { return other == h })
+	return true
 }
 
-// Evict releases the file's resources after the kernel has forgotten its node. It never waits for a
-// regular file's mutex, because FORGET is handled by a goroutine that reads requests from the
-// kernel, and blocking those would stall the mount.
-func (f *File) Evict() {
-	if f.node.IsDir() && f.env.Recovery != nil {
-		dropRecord(f)
+// hasHandle reports whether a handle matches. match is called with mu held.
+func (f *File) hasHandle(match func(*Handle) bool) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.ContainsFunc(f.handles, match)
+}
+
+// allHandles returns the open handles.
+func (f *File) allHandles() []*Handle {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Clone(f.handles)
+}
+
+// HasWriters reports whether the file is open for writing.
+func (f *File) HasWriters() bool { return f.hasHandle((*Handle).Writable) }
+
+// Evict releases the resources of n, a node of this file that the kernel has forgotten. It does not
+// block, because FORGET is handled by a goroutine that reads requests from the kernel.
+func (f *File) Evict(n *inode.Node) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if f.backing != nil && f.backing.node == n {
+		f.backing.releaseAt = time.Time{}
 	}
-	if f.env.Backed.Contains(f) {
-		go f.env.Backed.release(f) // flushes mapped writes first; Shutdown waits for it
+	if n.IsDir() {
+		f.status = nil
+		f.env.Recovery.Drop(&f.slot)
 	}
 }

@@ -2,41 +2,43 @@ package content
 
 import (
 	"context"
+	"errors"
 	"math"
 	"slices"
 	"sync/atomic"
 	"syscall"
 
+	"github.com/forebay/forebay/fuse/internal/merge"
 	"github.com/forebay/forebay/system/client/filelock"
 	"github.com/forebay/forebay/system/dfs"
 )
 
 // This file ties flock(2) and fcntl(2) locks to the file's data. The client grants the locks.
-// Changes are flushed before a lock passes to another client, and the file is refreshed when a lock
-// arrives from one. Changes made under a lost lock are fenced, because flushing them could undo the
-// next holder's writes.
+// Changes are flushed before a lock passes to another client or another node of the file, and the
+// file is refreshed when a lock arrives from one. Changes made under a lost lock are fenced, because
+// flushing them could undo the next holder's writes.
 
-// lockedInodes is the set of inodes on which a node has ever had locks. There can be several after
-// Handle.SwitchVersion.
-type lockedInodes struct{ ids atomic.Pointer[[]dfs.InodeID] }
+// safety says whether unflushed changes may be flushed.
+type safety int
 
-func (l *lockedInodes) get() []dfs.InodeID {
-	if ids := l.ids.Load(); ids != nil {
-		return *ids
-	}
-	return nil
-}
+const (
+	safe safety = iota
+	// suspect means that another client may have held a lock since the changes were made. They are
+	// flushed only if no other client has written or locked the file.
+	suspect
+	// fenced means that the changes were made under a lock that is lost. They are never flushed.
+	fenced
+)
 
-func (l *lockedInodes) any() bool { return l.ids.Load() != nil }
-
-func (l *lockedInodes) add(id dfs.InodeID) {
-	for {
-		old := l.ids.Load()
-		ids := l.get()
-		if slices.Contains(ids, id) || l.ids.CompareAndSwap(old, new(append(slices.Clone(ids), id))) {
-			return
-		}
-	}
+// lockState is what a File knows about its locks.
+type lockState struct {
+	used atomic.Bool // an application has asked for a lock on the file
+	// shared is set once locks have been taken while the file had another node. The client cannot
+	// tell when a lock passes between nodes, so each lock then refreshes the file.
+	shared atomic.Bool
+	// arrivals counts the locks that came from the master, and refreshed is its value when the last
+	// successful refresh began.
+	arrivals, refreshed atomic.Uint64
 }
 
 // lockOwner identifies the holder of one kind of lock.
@@ -47,16 +49,32 @@ type lockOwner struct {
 
 // NeedsFlush reports whether closing the handle can have changes to flush or locks to release.
 // Otherwise the kernel can skip FLUSH, and the handle's locks end with RELEASE.
-func (h *Handle) NeedsFlush() bool { return h.writable || h.file.locked.any() }
+func (h *Handle) NeedsFlush() bool {
+	isLocked := func(f *File) bool { return f.locks.used.Load() }
+	return h.writable || isLocked(h.file) || slices.ContainsFunc(h.file.siblings(), isLocked)
+}
+
+func (f *File) lockedInode() dfs.InodeID { return f.env.Inodes.InodeOf(f.kernelNode()) }
+
+// siblings returns the Files of the other nodes that the kernel has for the same inode.
+func (f *File) siblings() (files []*File) {
+	for _, n := range f.env.Inodes.Siblings(f.kernelNode()) {
+		if other := Of(n); other != f && !slices.Contains(files, other) {
+			files = append(files, other)
+		}
+	}
+	return files
+}
 
 // lockRequest builds the request to lock this handle's file. If this mount has removed the file,
 // the request has no path, and the lock applies only within this mount.
 func (h *Handle) lockRequest(l dfs.Lock) (filelock.Request, error) {
 	f := h.file
-	path, err := f.env.Inodes.Path(f.node)
-	return filelock.Request{
-		Lock: l, File: f.env.Inodes.InodeOf(f.node), Path: path, Sync: h.FlushForHandoff,
-	}, ignoreNotFound(err)
+	path, err := f.env.Inodes.Path(f.kernelNode())
+	if dfs.IsKind(err, dfs.NotFound) {
+		err = nil
+	}
+	return filelock.Request{Lock: l, File: f.lockedInode(), Path: path, Sync: h.FlushForHandoff}, err
 }
 
 // ConflictingLock returns a lock that would block l, or nil.
@@ -68,10 +86,11 @@ func (h *Handle) ConflictingLock(l dfs.Lock) (*dfs.HeldLock, error) {
 	return filelock.For(h.file.env.Client).Holder(context.Background(), r)
 }
 
-// Lock acquires a lock. With wait set, it blocks until the lock is free or ctx ends, without
-// holding any mutex. It returns EIO, and no lock, if the handle's earlier writes were discarded.
+// Lock acquires a lock, after which the handle sees what earlier holders have written. With wait
+// set, it blocks until the lock is free or ctx ends, without holding any mutex. It returns EIO, and
+// no lock, if the handle's earlier writes were discarded.
 func (h *Handle) Lock(ctx context.Context, l dfs.Lock, wait bool) error {
-	f, c := h.file, h.file.env.Client
+	f, locks := h.file, filelock.For(h.file.env.Client)
 	r, err := h.lockRequest(l)
 	if err != nil {
 		return err
@@ -80,14 +99,20 @@ func (h *Handle) Lock(ctx context.Context, l dfs.Lock, wait bool) error {
 	h.locker.CompareAndSwap(nil, &filelock.Handle{})
 	r.By = h.locker.Load()
 	r.Wait = wait
-	r.Refresh, r.Lost = func() { refreshAfterLock(f) }, func() { handleLostLocks(f) }
-	f.locked.add(r.File)
-	if _, err := filelock.For(c).Lock(ctx, r); err != nil {
+	r.Refresh = func() { f.locks.arrivals.Add(1) }
+	r.Lost = f.handleLostLocks
+	f.locks.used.Store(true)
+	if _, err := locks.Lock(ctx, r); err != nil {
 		return err
 	}
-	if h.failed.Load() {
-		filelock.For(c).Unlock(context.WithoutCancel(ctx), r.File, l)
-		return syscall.EIO
+
+	err = f.refreshAfterLock()
+	if err == nil && h.failed.Load() {
+		err = syscall.EIO
+	}
+	if err != nil {
+		locks.Unlock(context.WithoutCancel(ctx), r.File, l)
+		return err
 	}
 
 	h.recordLockOwner(lockOwner{l.Owner, l.Flock}, true)
@@ -99,17 +124,13 @@ func (h *Handle) Unlock(l dfs.Lock) {
 	if l.Flock || (l.Start == 0 && l.End >= math.MaxInt64) {
 		h.recordLockOwner(lockOwner{l.Owner, l.Flock}, false)
 	}
-	for _, id := range h.file.locked.get() {
-		filelock.For(h.file.env.Client).Unlock(context.Background(), id, l)
-	}
+	filelock.For(h.file.env.Client).Unlock(context.Background(), h.file.lockedInode(), l)
 }
 
 // UnlockOwner releases a process's fcntl locks on the file, as closing any descriptor must.
 func (h *Handle) UnlockOwner(owner uint64) {
 	h.recordLockOwner(lockOwner{id: owner}, false)
-	for _, id := range h.file.locked.get() {
-		filelock.For(h.file.env.Client).UnlockOwner(context.Background(), id, false, owner)
-	}
+	filelock.For(h.file.env.Client).UnlockOwner(context.Background(), h.file.lockedInode(), false, owner)
 }
 
 // recordLockOwner records whether an owner may hold a lock through this handle. Locks do not
@@ -130,230 +151,185 @@ func (h *Handle) recordLockOwner(owner lockOwner, holds bool) {
 	})
 }
 
-// FlushForHandoff flushes the file before a lock passes to another client. The lock passes even if
-// the flush fails. The file then enters state Suspect, in which its changes are flushed only if no
-// other client has written or locked it.
+// FlushForHandoff flushes the file's nodes before a lock passes to another client.
 func (h *Handle) FlushForHandoff() {
-	f := h.file
+	h.file.flushForHandoff()
+	for _, other := range h.file.siblings() {
+		other.flushForHandoff()
+	}
+}
+
+// flushForHandoff flushes changes that may have been made under a lock. The lock passes even if the
+// flush fails, and the changes then become suspect.
+func (f *File) flushForHandoff() {
+	if !f.locks.used.Load() {
+		return
+	}
+
 	f.lock()
 	defer f.unlock()
-	if err := f.flushLocked(); err != nil {
-		if f.state == Dirty {
-			f.state.set(Suspect)
-		}
-		f.env.Log.Warn("cannot flush a file before its lock passes to another client",
-			"file", f.env.nameOf(f.node), "error", err)
+
+	if err := f.flush(); err != nil {
+		f.setSafety(suspect)
+		f.env.Log.Warn("cannot flush a file before its lock passes on", "file", f.name(), "error", err)
 	}
 }
 
-// checkLocks returns EIO if the handle has lost a lock or its writes were discarded.
-func (h *Handle) checkLocks() error {
-	if h.failed.Load() {
-		return syscall.EIO
+// setSafety makes unflushed changes less safe. changing is held.
+func (f *File) setSafety(s safety) {
+	if f.isDirty() {
+		f.update(func() { f.open.draft.safety = max(f.open.draft.safety, s) })
 	}
-
-	f, env := h.file, h.file.env
-	if locker := h.locker.Load(); locker == nil || !filelock.For(env.Client).Lost(locker) {
-		return nil
-	}
-	if lost := env.Client.Stats().LocksLost; env.loggedLockLosses.Swap(lost) != lost {
-		env.Log.Error("the masters were unreachable for too long and this mount lost its locks; "+
-			"locked files return EIO until they are reopened", "file", env.nameOf(f.node))
-	}
-
-	if h.Fence(filelock.For(env.Client).Losses()) {
-		env.Log.Error("not flushing changes that were made under a lost lock", "file", env.nameOf(f.node))
-		// Set the local copy aside, so that other handles see the cluster's data. This runs in the
-		// background because it may wait for a master.
-		go f.quarantineIfUnsafe()
-	}
-	return syscall.EIO
 }
 
-// Fence forbids flushing the file's changes if the client has lost a lock since they were made.
-// losses is the client's current count of lost locks. Fence reports whether the state changed.
+// isSafe reports whether the changes of a dirty file can be flushed without further checks. changing
+// is held.
+func (f *File) isSafe() bool {
+	d := f.open.draft
+	return d.safety == safe && (!f.locks.used.Load() || d.lockLosses == filelock.For(f.env.Client).Losses())
+}
+
+// Fence sets the file's changes aside if the client has lost a lock since they were made. losses is
+// the client's current count of lost locks. Fence reports whether it did.
 func (h *Handle) Fence(losses int) bool {
 	f := h.file
 	f.lock()
 	defer f.unlock()
-	if (f.state != Dirty && f.state != Suspect) || f.lockLosses == losses {
+
+	if !f.isDirty() || f.open.draft.lockLosses == losses {
 		return false
 	}
-	f.state.set(Fenced)
+	f.setAside()
 	return true
 }
 
 // handleLostLocks drops the kernel's pages, so that reads reach checkLocks and fail.
-func handleLostLocks(f *File) {
-	f.env.Kernel.InvalidatePages(f.node.ID)
-	f.quarantineIfUnsafe()
+func (f *File) handleLostLocks() {
+	f.env.Kernel.InvalidatePages(f.kernelNode().ID, 0)
+	f.lock()
+	defer f.unlock()
+	_ = f.checkFlushable()
 }
 
-// refreshAfterLock makes open handles see what other clients have written, as if the file had been
-// reopened. Unflushed changes are kept unless another client has held a lock since they were made.
-func refreshAfterLock(f *File) {
-	path, err := f.env.Inodes.Path(f.node)
-	if err != nil {
-		return
+// refreshAfterLock makes open handles see what other clients and nodes have written. Unflushed
+// changes are kept unless another client has held a lock since they were made.
+func (f *File) refreshAfterLock() error {
+	for _, other := range f.siblings() {
+		f.locks.shared.Store(true)
+		other.locks.shared.Store(true)
+		other.flushForHandoff()
 	}
 
-	quarantined := f.quarantineIfUnsafe()
-	s, err := f.env.Client.Stat(context.Background(), string(path))
-	if err != nil || f.env.Inodes.InodeOf(f.node) != s.ID || !s.Completed {
-		return
+	arrivals := f.locks.arrivals.Load()
+	if arrivals == f.locks.refreshed.Load() && !f.locks.shared.Load() && !f.IsStale() {
+		return nil
+	}
+
+	// The refresh fails with Stale if the version is replaced while a backing file is updated.
+	const maxAttempts = 3
+	err := f.refresh()
+	for attempt := 1; dfs.IsKind(err, dfs.Stale) && attempt < maxAttempts; attempt++ {
+		err = f.refresh()
+	}
+
+	if err == nil {
+		f.locks.refreshed.Store(arrivals)
+	}
+	return err
+}
+
+// refresh moves the file to its current version, whatever the relation of that to the node's.
+func (f *File) refresh() error {
+	f.mu.Lock()
+	locator := f.open.locator
+	f.mu.Unlock()
+
+	s, err := locator.Stat(context.Background())
+	if dfs.IsKind(err, dfs.Stale) {
+		return nil // A removed file has no newer version.
+	} else if err != nil {
+		return err
 	}
 
 	f.collectMappedPages(s)
-	if moveToVersion(f, s) || quarantined {
-		f.env.Kernel.InvalidatePages(f.node.ID)
-		f.pagesDropped(s.File())
-	}
-}
-
-// moveToVersion switches an open file to version s and reports whether it did. It returns false if
-// s is not newer, or if unflushed changes cannot be merged into s.
-func moveToVersion(f *File, s *dfs.FileStatus) bool {
+	defer f.dropStalePages()
 	f.lock()
 	defer f.unlock()
 
-	if f.mergeEarly(s) {
-		return true
-	}
-	if f.handles == 0 || !f.isOutdated(s) {
-		return false
-	}
-
-	if f.backingState == NoBacking {
-		f.acquire(s)
-		f.handles--
-		return true
-	}
-
-	updated, err := f.updateBacking(s)
-	if err != nil { // the lock's holder must not read the old version
-		f.env.Log.Warn("cannot read the current version of a locked file", "file", s.Path, "error", err)
-		for _, h := range f.env.handlesOf(f) {
-			h.fail()
+	_ = f.checkFlushable() // It sets unsafe changes aside.
+	switch own := f.BaseStatus(); {
+	case f.isNewer(s):
+		if err := f.advance(s, true); !errors.Is(err, merge.ErrConflict) { // The flush reports a conflict.
+			return err
 		}
+	case f.IsStale() && s.Version >= own.Version:
+		return f.revive(s)
 	}
-	return updated && err == nil
+	return f.repairBacking()
+}
+
+// revive lets a stale node show its content again, whose version is s. changing is held.
+func (f *File) revive(s *dfs.FileStatus) error {
+	f.mu.Lock()
+	f.refreshAttributesLocked(s)
+	before, content, length := f.reportedLocked(), f.open.content(), f.viewLocked().Length
+	f.mu.Unlock()
+
+	if err := f.rewriteBacking(content, 0, length); err != nil {
+		return err
+	}
+
+	f.update(func() {
+		f.pages.stale = false
+		f.markPagesStaleLocked(0, before, content)
+	})
+	return nil
 }
 
 // checkFlushable returns nil if it is safe to flush the file's changes. If another client may have
 // held a lock since the changes were made, flushing is safe only if no other client has written the
-// file or holds a lock on it now. Otherwise checkFlushable ensures that the changes are never
-// flushed, and returns SessionExpired. mu is held.
+// file or holds a lock on it now. Otherwise checkFlushable sets the changes aside, and returns
+// SessionExpired. changing is held.
 func (f *File) checkFlushable() error {
-	if !f.state.unflushed() || !f.locked.any() {
+	if !f.isDirty() || f.isSafe() {
 		return nil
 	}
 
-	ctx := context.Background()
-	env := f.env
-	losses := filelock.For(env.Client).Losses()
-	if f.state == Dirty && f.lockLosses == losses {
-		return nil
+	d, locks := f.open.draft, filelock.For(f.env.Client)
+	losses := locks.Losses()
+	if d.lockLosses != losses && slices.ContainsFunc(f.allHandles(), (*Handle).hasLostLock) {
+		f.setSafety(fenced)
 	}
 
-	for _, h := range env.handlesOf(f) {
-		if locker := h.locker.Load(); locker != nil && f.lockLosses != losses && filelock.For(env.Client).Lost(locker) {
-			f.state.set(Fenced)
-		}
-	}
-
-	errLockLost := dfs.Errorf(dfs.SessionExpired, "write", env.nameOf(f.node),
-		"the changes were made under a lost lock, and are preserved in the staging directory")
-	path, err := env.Inodes.Path(f.node)
-	var s *dfs.FileStatus
-	if err == nil {
-		s, err = env.Client.Stat(ctx, string(path))
-	}
-
-	switch {
-	case f.state == Fenced && (err != nil || s.ID != f.status.ID):
-		return errLockLost
-	case dfs.IsKind(err, dfs.NotFound), err == nil && s.ID != f.status.ID:
-		// Another client has renamed or removed the file, so its locks cannot be checked by path.
-		// Let the flush search for the file.
-		return nil
-	case err != nil:
-		return err
-	}
-
-	if f.state != Fenced && s.Version <= f.status.Version {
-		lockedByOthers, err := filelock.For(env.Client).LockedByOthers(ctx, path)
+	if d.safety != fenced {
+		undisturbed, err := f.isUndisturbed()
 		if err != nil {
 			return err
 		}
-		if !lockedByOthers {
-			f.state.set(Dirty)
-			f.lockLosses = losses
+		if undisturbed {
+			d.lockLosses = losses
+			f.update(func() { d.safety = safe })
 			return nil
 		}
 	}
 
-	if s.Version < f.status.Version { // s is out of date, so it cannot replace the copy
-		f.state.set(Fenced)
-		return errLockLost
-	}
-
-	f.quarantine()
-	f.status = s
-
-	// Use a goroutine, because invalidation waits for requests that need mu.
-	go env.Kernel.InvalidatePages(f.node.ID)
-	return errLockLost
+	f.setAside()
+	return dfs.Errorf(dfs.SessionExpired, "write", f.name(),
+		"the changes were made under a lost lock, and are preserved in the staging directory")
 }
 
-// quarantineIfUnsafe runs checkFlushable and reports whether it quarantined the copy.
-func (f *File) quarantineIfUnsafe() bool {
-	f.lock()
-	defer f.unlock()
-	return f.checkFlushable() != nil && f.state == Remote
-}
-
-// quarantine sets aside a local copy that must not be flushed, leaving it in the staging directory
-// for an operator. Handles that have written since the last flush return EIO from then on. The
-// caller sets the new status. mu is held.
-func (f *File) quarantine() {
-	for _, h := range f.env.handlesOf(f) {
-		if h.wroteEpoch.Load() == f.epoch.Load()+1 {
-			h.fail()
-		}
-	}
-	f.preserveUnflushed(f.status.Name)
-	f.epoch.Add(1)
-	f.served.Store(false)
-}
-
-// preserveUnflushed gives up the copy and leaves it in the staging directory for an operator. mu is
-// held.
-func (f *File) preserveUnflushed(name string) {
-	var path string
-	var err error
-	if f.backingState.isCopy() {
-		path, err = f.env.Staging.PreserveCopy(f.copy, f.status.ID, name)
-		f.backingState.set(Revoked)
-	} else {
-		f.cancelStream()
-		saved := name
-		if f.gaps.HasRemote() {
-			saved = "partial-" + name
-			f.env.Log.Error("the preserved copy of a file has zeros in the ranges that were not changed", "file", name,
-				"ranges", f.gaps)
-		}
-		path, err = f.env.Staging.Preserve(f.copy, f.status.ID, saved)
-		_ = f.copy.Close()
+// isUndisturbed reports whether no other client has written the dirty file or holds a lock on it.
+// changing is held.
+func (f *File) isUndisturbed() (bool, error) {
+	ctx := context.Background()
+	s, err := f.open.locator.Stat(ctx)
+	switch {
+	case dfs.IsKind(err, dfs.Stale):
+		return true, nil // Let the flush search for the file.
+	case err != nil || f.isNewer(s):
+		return false, err
 	}
 
-	f.env.Log.Error("changes to a file did not reach the cluster and were preserved locally",
-		"file", name, "at", path)
-	if err != nil {
-		f.env.Log.Error("cannot give the preserved changes their own name", "file", name, "error", err)
-	}
-
-	f.env.Staging.Adjust(-f.status.Length)
-	f.clearCopy()
-	// The kernel's cached pages came from the abandoned copy, so they match no version.
-	f.pages.version = dfs.FileVersion{}
+	lockedByOthers, err := filelock.For(f.env.Client).LockedByOthers(ctx, s.Path)
+	return !lockedByOthers, err
 }

@@ -1,69 +1,104 @@
 package content
 
 import (
-	"sync"
-	"sync/atomic"
+	"slices"
+	"time"
 
-	"github.com/forebay/forebay/fuse/internal/merge"
-	"github.com/forebay/forebay/fuse/internal/sparse"
+	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// pageCache tracks what the kernel's page cache holds of a file.
+// pageCache tracks what the kernel has cached of a file. File.mu guards it.
 type pageCache struct {
-	version dfs.FileVersion // all cached pages belong to this version; zero if unknown
-	stale   atomic.Uint64   // calls of markPagesStale since the pages were last dropped
-	// superseded is the local copy as it was before a merge. It is kept until the kernel has
-	// dropped the pages that it cached from that copy. Its Length is the staging space that it
-	// uses.
-	superseded     merge.Image
-	supersededGaps sparse.Gaps // the gaps of superseded
-	dropping       sync.Mutex  // serializes dropStalePages; acquired before File.changing
+	// stale is set if the content is no longer the version that the node's readers have opened.
+	// Reads then fail. The node reports at least staleLength, its length until then, so that no
+	// reader takes a shorter content for the end of its file.
+	stale       bool
+	staleLength int64
+
+	// marks counts the changes that have outdated the kernel's pages, and drops is its value when
+	// the last finished invalidation began. While they differ, the next three fields are valid.
+	marks, drops uint64
+	dropFrom     int64
+	// heldStatus is reported in place of the file's new status, unless it is nil. The kernel has
+	// padded the last page with zeros, which a new length would expose.
+	heldStatus *dfs.FileStatus
+	// superseded is the content from which the kernel has read its pages. It is zero if no process
+	// can have changed them through a mapping.
+	superseded staging.Content
+
+	unreported bool      // the kernel may not know the length of the last new version; see File.Follow
+	unleased   bool      // the client has no cache lease on the file's status; see File.poll
+	confirmed  time.Time // when an open last checked that the version is readable; see Handle.Confirm
+	delivered  int64     // about how many bytes of the version the kernel has read or written
 }
 
-// pagesDropped records that the kernel has no pages older than version.
-func (f *File) pagesDropped(version dfs.FileVersion) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.status.File() == version { // otherwise a newer version has been opened since
-		f.pages.version = version
+// markPagesStaleLocked records that the content has changed from offset on, and that the kernel has
+// seen it as before and old. It invalidates the pages in the background, because invalidation waits
+// for requests that need the file. mu is held.
+func (f *File) markPagesStaleLocked(offset int64, before *dfs.FileStatus, old staging.Content) {
+	p := &f.pages
+	if p.marks == p.drops {
+		p.dropFrom = offset
+		if slices.ContainsFunc(f.handles, (*Handle).Writable) {
+			// The kernel takes the length from each write, so an old one cannot be held.
+			p.superseded = old
+			old.Copy.Retain()
+		} else {
+			p.heldStatus = before
+		}
 	}
-}
 
-// markPagesStale records that the kernel's pages and length are stale. It invalidates them in the
-// background, because invalidation waits for requests that need mu. mu is held.
-func (f *File) markPagesStale() {
-	f.pages.version = dfs.FileVersion{}
-	if f.pages.stale.Add(1) == 1 && f.env.Kernel.Attached() {
-		go f.dropStalePages()
-	}
+	p.dropFrom = min(p.dropFrom, offset)
+	p.marks++
+	f.env.Host.Go("fuse invalidation", f.dropStalePages)
 }
 
 // dropStalePages blocks until the kernel has dropped the pages that were marked stale.
 func (f *File) dropStalePages() {
-	for p := &f.pages; p.stale.Load() != 0; {
-		p.dropping.Lock()
-		if seen := p.stale.Load(); seen != 0 {
-			f.env.Kernel.InvalidatePages(f.node.ID)
-			f.lock()
-			if p.stale.CompareAndSwap(seen, 0) {
-				f.env.discard(p.superseded)
-				p.superseded = merge.Image{}
-			}
-			f.unlock()
+	p := &f.pages
+	for {
+		f.mu.Lock()
+		node, marks, drops, offset := f.node.ID, p.marks, p.drops, p.dropFrom
+		f.mu.Unlock()
+
+		if marks == drops {
+			return
 		}
-		p.dropping.Unlock()
+
+		f.env.Kernel.InvalidatePages(node, offset)
+
+		var superseded staging.Content
+		f.mu.Lock()
+		held := p.heldStatus != nil
+		if p.marks == marks {
+			superseded, p.superseded = p.superseded, staging.Content{}
+			p.drops = marks
+			p.heldStatus = nil
+			p.unreported = true
+		}
+		f.mu.Unlock()
+
+		superseded.Copy.Release()
+		if held { // The kernel may have fetched the held status since the invalidation began.
+			f.env.Kernel.InvalidateAttributes(node)
+			f.invalidateBackingAttributes()
+		}
 	}
 }
 
-// collectMappedPages makes the kernel write back dirty mmapped pages before the file switches to
-// the newer version s. The kernel writes back whole pages, so after the switch their old,
-// unmodified bytes would look like local changes and overwrite the other client's data.
+// collectMappedPages makes the kernel write back dirty mapped pages before the file changes to the
+// newer version s. The kernel writes back whole pages, so after the change their old, unmodified
+// bytes would look like local writes and overwrite the other client's data.
 func (f *File) collectMappedPages(s *dfs.FileStatus) {
-	f.mu.RLock()
-	needed := f.writers > 0 && f.backingState == NoBacking && f.isOutdated(s)
-	f.mu.RUnlock()
+	f.mu.Lock()
+	needed := f.isNewerLocked(s) && slices.ContainsFunc(f.handles, func(h *Handle) bool {
+		return h.writable && h.readable
+	})
+	node := f.node.ID
+	f.mu.Unlock()
+
 	if needed {
-		f.env.Kernel.InvalidatePages(f.node.ID)
+		f.env.Kernel.InvalidatePages(node, 0)
 	}
 }

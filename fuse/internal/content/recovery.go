@@ -1,40 +1,63 @@
 package content
 
 import (
-	"os"
+	"time"
 
 	"github.com/forebay/forebay/fuse/internal/handle"
-	"github.com/forebay/forebay/fuse/internal/passthrough"
+	"github.com/forebay/forebay/fuse/internal/inode"
+	"github.com/forebay/forebay/fuse/internal/locate"
+	"github.com/forebay/forebay/fuse/internal/merge"
 	"github.com/forebay/forebay/fuse/internal/recovery"
+	"github.com/forebay/forebay/fuse/internal/staging"
+	"github.com/forebay/forebay/fuse/internal/version"
 	"github.com/forebay/forebay/system/client/filelock"
+	"github.com/forebay/forebay/system/dfs"
 )
 
-// record is the recovery record of a File. It is preceded by the node ID.
+// record is the recovery record of a File. It holds what cannot be refetched from the cluster: the
+// state of a file that is open or has a backing file, and the status of a removed directory.
 type record struct {
-	file   *File
-	copyID uint64 // identifies the staging file that holds the local copy; see staging.Dir.ID
-	locked bool
+	node        uint64
+	status      *dfs.FileStatus
+	lineage     version.Lineage
+	lastAppend  appendResult
+	staleLength int64
+
+	located, locked, stale bool
+	pagesOutdated          bool
+
+	draft   *draftRecord
+	backing *backingRecord
+}
+
+type draftRecord struct {
+	copy    staging.Record
+	modTime time.Time
+	safety  safety
+	changes *merge.Changes // nil unless the draft is dirty
 }
 
 func (r *record) code(c *recovery.Codec) {
-	f := r.file
-	recovery.Int(c, &r.copyID)
-	recovery.Int(c, &f.lastAppend.request)
-	recovery.Int(c, &f.lastAppend.bytes)
-	recovery.Enum(c, &f.state, Fenced)
-	recovery.Enum(c, &f.backingState, Revoked)
-	c.Flags(&r.locked)
-	c.Status(&f.status)
-	f.gaps.Code(c)
-	if f.state.unflushed() {
-		f.changes.Code(c)
+	recovery.Int(c, &r.node)
+	c.Status(&r.status)
+	r.lineage.Code(c)
+	recovery.Int(c, &r.lastAppend.request)
+	recovery.Int(c, &r.lastAppend.bytes)
+	recovery.Int(c, &r.staleLength)
+	c.Flags(&r.located, &r.locked, &r.stale, &r.pagesOutdated)
+
+	if recovery.Optional(c, &r.draft) {
+		d := r.draft
+		d.copy.Code(c)
+		c.Time(&d.modTime)
+		recovery.Enum(c, &d.safety, fenced)
+		if recovery.Optional(c, &d.changes) {
+			d.changes.Code(c)
+		}
 	}
 
-	if f.backingState != NoBacking {
-		if c.Decoding() {
-			f.backing = &backing{File: new(passthrough.File)}
-		}
-		f.backing.Code(c)
+	if recovery.Optional(c, &r.backing) {
+		r.backing.code(c)
 	}
 }
 
@@ -43,59 +66,70 @@ func (h *Handle) Kind() recovery.Kind { return recovery.KindFileHandle }
 
 // Code implements handle.Handle.
 func (h *Handle) Code(c *recovery.Codec) {
-	c.Flags(&h.writable, &h.holdsLocks, &h.writeOnly)
+	c.Flags(&h.readable, &h.writable, &h.holdsLocks)
 	c.AtomicFlag(&h.failed)
+	recovery.Int(c, &h.backingID)
 }
 
 // save updates the file's recovery record. It is called by unlock, and also before any step that a
-// restarted daemon must not repeat. mu is held.
+// restarted daemon must not repeat. changing is held.
 func (f *File) save() {
 	switch {
-	case f.env.Recovery == nil || f.evicted:
+	case f.env.Recovery == nil:
 	case f.env.OnSave != nil:
-		f.env.OnSave(infoOf(f), func() { saveRecord(f) })
+		f.env.OnSave(f.info(), f.saveRecord)
 	default:
-		saveRecord(f)
+		f.saveRecord()
 	}
 }
 
-// saveRecord saves what cannot be refetched from the cluster: the state of an open file, and the
-// status of a removed directory.
-func saveRecord(f *File) {
-	if f.status == nil || (f.handles == 0 && f.backingState == NoBacking && !f.status.IsDir()) {
+func (f *File) saveRecord() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if f.status == nil || (f.open == nil && f.backing == nil && !f.status.IsDir()) {
 		f.env.Recovery.Drop(&f.slot)
 		return
 	}
-	r := record{f, f.env.Staging.ID(f.copy), f.locked.any()}
-	f.env.Recovery.Save(&f.slot, recovery.KindContent, func(c *recovery.Codec) {
-		recovery.Int(c, &f.node.ID)
-		r.code(c)
-	})
-}
 
-// dropRecord deletes the file's recovery record and prevents it from being saved again.
-func dropRecord(f *File) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.evicted = true
-	f.env.Recovery.Drop(&f.slot)
+	r := record{
+		node: f.node.ID, status: f.status, lineage: version.LineageOf(f.status), locked: f.locks.used.Load(),
+		stale: f.pages.stale, staleLength: f.pages.staleLength, pagesOutdated: f.pages.marks != f.pages.drops,
+	}
+	if f.backing != nil {
+		r.backing = f.backing.record()
+	}
+
+	if o := f.open; o != nil {
+		r.lineage, r.located = o.base.Lineage, o.base.LocatedBy(f.status)
+		r.lastAppend = o.lastAppend
+		if d := o.draft; d != nil {
+			r.draft = &draftRecord{copy: d.copy.Record(), modTime: d.modTime, safety: d.safety}
+			if d.dirty {
+				r.draft.changes = &d.changes
+			}
+		}
+	}
+	f.env.Recovery.Save(&f.slot, recovery.KindContent, r.code)
 }
 
 // restorer rebuilds files and their handles after a crash.
 type restorer struct {
 	env *Env
-	// Backing files that the supervisor kept open and that no restored file uses yet.
-	backingFiles map[int32]*os.File
-	files        []*File // each has one extra reference until finish
-	dataLost     map[*File]bool
-	failed       map[*File]bool // files with a handle that must return EIO, even for cached pages
+	// references has a handle for each restored file, which keeps it open until finish.
+	references []*Handle
+	dataLost   map[*File]bool
+	failed     map[*File]bool // files with a handle that must return EIO, even for cached pages
 }
 
 // Restore rebuilds the files and file handles of a crashed daemon, after the inode table. No
-// request may be served meanwhile. It contacts the cluster only to repair an interrupted overwrite
-// of a backing file. The caller must call finish once requests are being served.
-func (e *Env) Restore(records *recovery.Records, backingFiles map[int32]*os.File) (finish func(), err error) {
-	r := &restorer{env: e, backingFiles: backingFiles, dataLost: make(map[*File]bool), failed: make(map[*File]bool)}
+// request may be served meanwhile. It does not contact the cluster. The caller must call finish
+// once requests are being served.
+func (e *Env) Restore(records *recovery.Records) (finish func(), err error) {
+	// The version of a closed file is not recorded, so its next open needs a new node.
+	e.Inodes.Each(func(n *inode.Node) { Of(n).pages.stale = !n.IsDir() })
+
+	r := &restorer{env: e, dataLost: make(map[*File]bool), failed: make(map[*File]bool)}
 	e.Staging.Restore(records)
 	records.Each(recovery.KindContent, r.restoreFile)
 	e.Handles.Restore(records, recovery.KindFileHandle, r.restoreHandle)
@@ -104,155 +138,144 @@ func (e *Env) Restore(records *recovery.Records, backingFiles map[int32]*os.File
 	}
 
 	e.Staging.RemoveUnclaimed()
-	for id, file := range backingFiles {
-		e.Passthrough.ReleaseUnclaimed(id, file)
+	if e.BackingFiles != nil {
+		e.BackingFiles.ReleaseUnclaimed()
 	}
 
-	for _, h := range handle.Select(e.Handles, func(h *Handle) bool { return h.failed.Load() }) {
-		e.Handles.Update(h, nil) // Save the handle's failed flag, so that it survives another crash.
-	}
-
-	for _, f := range r.files {
-		r.repair(f)
+	for _, reference := range r.references {
+		for _, h := range reference.file.handles {
+			if h.failed.Load() {
+				h.fail() // Save the flag, so that it survives another crash.
+			}
+		}
 	}
 	return r.finish, nil
 }
 
-// restoreFile restores one File from its recovery record. It assigns the states directly, bypassing
-// the transition checks, because a crash can interrupt a sequence of transitions.
 func (r *restorer) restoreFile(slot recovery.Slot, c *recovery.Codec) {
-	env, id := r.env, uint64(0)
-	recovery.Int(c, &id)
-
-	n := env.Inodes.Get(id)
-	if n == nil {
-		// The crash interrupted a FORGET of this node. Restore the file anyway, so that finish can
-		// save any unflushed data.
-		n = env.Inodes.Orphan(id)
-	}
-
-	f := Of(n)
-	rec := record{file: f}
+	env := r.env
+	var rec record
 	rec.code(c)
-	f.slot = slot
 	if c.Failed() {
 		return
 	}
 
-	f.handles = 1
-	f.lockLosses = filelock.For(env.Client).Losses()
-	f.served.Store(true) // The record does not show whether the file was read, so assume that it was.
-	r.files = append(r.files, f)
-	r.restoreBacking(f)
-	unflushed := f.state.unflushed()
+	n := env.Inodes.Get(rec.node)
+	if n == nil && rec.backing != nil {
+		n = env.Inodes.Get(rec.backing.node)
+	}
+	if n == nil && rec.status.IsDir() { // The crash interrupted a FORGET of this node.
+		env.Recovery.Drop(&slot)
+		return
+	} else if n == nil { // Restore the file anyway, so that finish can save any unflushed data.
+		n = env.Inodes.Orphan(rec.node)
+	}
 
-	if err := r.restoreCopy(f, rec.copyID); err != nil {
+	f := Of(n)
+	f.slot, f.status = slot, rec.status
+	if rec.status.IsDir() {
+		return
+	}
+
+	f.pages = pageCache{stale: rec.stale, staleLength: rec.staleLength}
+	if rec.pagesOutdated {
+		f.pages.marks++
+	}
+
+	f.locks.used.Store(rec.locked)
+	f.locks.shared.Store(rec.locked) // The record does not show whether a refresh was due.
+	r.restoreOpenFile(f, &rec)
+	r.restoreBacking(f, rec.backing)
+}
+
+func (r *restorer) restoreOpenFile(f *File, rec *record) {
+	env := r.env
+	o := &openFile{locator: locate.New(env.Client, env.Inodes, f.node), lastAppend: rec.lastAppend}
+	if rec.located {
+		o.base = env.versions.Open(rec.status, o.locator)
+		o.base.Lineage = rec.lineage
+	} else {
+		o.base = env.versions.OpenUnlocated(rec.status, rec.lineage, o.locator)
+	}
+
+	reference := &Handle{file: f}
+	f.open, f.handles = o, []*Handle{reference}
+	r.references = append(r.references, reference)
+	env.setActive(f, f.node.ID, true)
+	if rec.draft == nil {
+		return
+	}
+
+	dirty := rec.draft.changes != nil
+	copy, err := env.Staging.Reopen(rec.draft.copy)
+	if err != nil {
 		env.Log.Error("the staging copy of an open file is gone; it returns EIO until it is reopened",
-			"file", env.nameOf(n), "error", err)
-		f.copy, r.dataLost[f] = nil, true
-		if f.backingState.isCopy() {
-			f.backingState = Revoked
-		}
+			"file", f.name(), "error", err)
+	}
+	if copy == nil { // It is missing, or was set aside just before the crash.
+		r.dataLost[f] = err != nil || dirty
+		f.pages.stale = f.pages.stale || r.dataLost[f]
+		return
 	}
 
-	switch {
-	case f.copy == nil:
-		// There is no local copy. If the record has unflushed changes, the copy is missing, or was
-		// set aside or flushed just before the crash.
-		f.gaps = nil
-		f.state, r.dataLost[f] = Remote, r.dataLost[f] || unflushed
-	case unflushed && f.backingState == Overwriting:
-		// The crash interrupted a merge into the backing file, so the local changes are lost.
-		f.state, r.dataLost[f] = Clean, true
+	d := f.newDraft(copy, rec.draft.modTime)
+	o.draft = d
+	d.lockLosses = filelock.For(env.Client).Losses()
+	d.changes = merge.New(f.status)
+	if dirty {
+		d.dirty, d.changes = true, *rec.draft.changes
+		d.safety, d.uploading = rec.draft.safety, d.changes.Attempt.Version
 	}
 
+	if length := copy.Length(); length < rec.draft.copy.Length() { // The crash interrupted a truncation.
+		d.changes.Truncated(length)
+		reference.markModified(d)
+	}
 	if rec.locked {
-		f.locked.add(f.status.ID)
-		if f.state == Dirty {
-			f.state = Suspect
-		}
+		f.setSafety(suspect)
 	}
 }
 
-func (r *restorer) restoreBacking(f *File) {
-	if f.backingState == NoBacking {
+func (r *restorer) restoreBacking(f *File, rec *backingRecord) {
+	if rec == nil || r.env.BackingFiles == nil {
 		return
 	}
 
-	id := f.backing.ID
-	file := r.backingFiles[id]
-	if file == nil { // The crash interrupted the release of this backing file. Restore completes the release.
-		r.backingFiles[id] = nil
-		f.backing = nil
-		f.backingState = NoBacking
+	n := r.env.Inodes.Get(rec.node)
+	if n == nil {
 		return
 	}
 
-	delete(r.backingFiles, id)
-	r.env.Passthrough.Reattach(f.backing.File, file)
-	r.env.Backed.add(f)
-	if f.backingState.isCopy() {
-		f.copy = file
-	}
-}
-
-// restoreCopy reopens the local copy, if there is one. If the copy's length differs from the
-// recorded one, the crash interrupted a request, which the kernel will resend. A longer copy is
-// truncated to the recorded length, so that a resent append is not applied twice.
-func (r *restorer) restoreCopy(f *File, id uint64) error {
-	file, err := r.env.Staging.Claim(id)
-	if file != nil {
-		f.copy = file
-	}
-	if err != nil || f.copy == nil {
-		return err
+	file := r.env.BackingFiles.Reattach(rec.id, rec.holder)
+	if file == nil { // The crash interrupted its release.
+		return
 	}
 
-	f.state = max(f.state, Clean)
-	info, err := f.copy.Stat()
-	switch {
-	case err != nil, f.backingState == Overwriting:
-	case info.Size() > f.status.Length:
-		err = f.copy.Truncate(f.status.Length)
-	case info.Size() < f.status.Length:
-		f.trackChanges()
-		f.changes.Truncated(info.Size())
-		f.gaps = f.gapsAtLength(info.Size())
-		f.markModified(info.Size())
+	n.Private = f
+	f.backing = &backing{
+		file: file, node: n, behind: rec.behind, length: rec.length, originalLength: rec.originalLength,
 	}
-
-	if err == nil {
-		r.env.Staging.Adjust(f.stagedBytes())
-	}
-	return err
+	r.env.Staging.Adjust(rec.length - rec.originalLength)
 }
 
 func (r *restorer) restoreHandle(nodeID uint64, c *recovery.Codec) handle.Handle {
 	h := &Handle{}
 	h.Code(c)
 	n := r.env.Inodes.Get(nodeID)
-	if n == nil {
+	if n == nil || Of(n).open == nil {
 		return nil
 	}
 
 	f := Of(n)
 	h.file = f
-	f.handles++
-
-	if h.writable {
-		f.writers++
-		if f.state.unflushed() {
-			h.markWritten() // The record does not show which handles wrote, so assume that this one did.
-		}
-	}
+	h.wrote = h.writable && f.isDirty() // The record does not show which handles wrote.
+	f.handles = append(f.handles, h)
 
 	if h.holdsLocks {
 		r.env.Log.Error("a lock was lost when the FUSE daemon died; the file returns EIO until it is reopened",
-			"file", r.env.nameOf(n))
-		f.locked.add(r.env.Inodes.InodeOf(n))
-		if f.state.unflushed() {
-			f.state = Fenced
-		}
+			"file", f.name())
+		f.locks.used.Store(true)
+		f.setSafety(fenced)
 	}
 
 	if h.holdsLocks || r.dataLost[f] {
@@ -262,37 +285,26 @@ func (r *restorer) restoreHandle(nodeID uint64, c *recovery.Codec) handle.Handle
 	return h
 }
 
-// repair redoes an overwrite of a backing file that the crash interrupted. The repair cannot be
-// deferred until the next read, because passthrough reads bypass the daemon.
-func (r *restorer) repair(f *File) {
-	f.lock()
-	defer f.unlock()
-
-	if f.backingState != Overwriting {
-		return
-	}
-
-	if err := overwriteBacking(f, f.status); err != nil {
-		r.env.Log.Error("cannot finish updating a passthrough file; it mixes two versions until it is reopened",
-			"file", r.env.nameOf(f.node), "error", err)
-		if f.backingState != Revoked {
-			revokeBacking(f)
-		}
-	}
-}
-
-// finish drops the extra reference that restoreFile took on each file. That closes any file whose
-// last handle was being released during the crash. finish invalidates kernel pages, which blocks
-// unless the daemon is already serving requests.
+// finish completes what the crash has interrupted, and drops the extra reference to each file. That
+// closes any file whose last handle was being released. finish invalidates kernel pages, which
+// blocks unless the daemon is already serving requests.
 func (r *restorer) finish() {
-	for _, f := range r.files {
+	for _, reference := range r.references {
+		f := reference.file
 		if r.failed[f] {
-			handleLostLocks(f)
+			f.handleLostLocks()
 		}
-		f.release(false)
-		if r.env.Inodes.Get(f.node.ID) != f.node && f.status.IsDir() {
-			// The kernel has already forgotten this directory, so no FORGET will delete its record.
-			dropRecord(f)
+		f.dropStalePages()
+
+		f.lock()
+		if err := f.repairBacking(); err != nil {
+			r.env.Log.Error("cannot finish updating a backing file; will retry", "file", f.name(), "error", err)
 		}
+		if !f.HasWriters() {
+			_ = f.flush() // The last release tries again, and logs an error.
+		}
+		f.unlock()
+
+		f.release(reference)
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"os"
 	"sync"
 	"sync/atomic"
 
@@ -19,7 +18,6 @@ import (
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/metadata"
 	"github.com/forebay/forebay/fuse/internal/recovery"
-	"github.com/forebay/forebay/fuse/internal/server"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
@@ -125,11 +123,13 @@ func (fs *FS) Status(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unli
 func (fs *FS) Evict(n *inode.Node) {
 	v := versionOf(n)
 	v.mu.Lock()
-	defer v.mu.Unlock()
 	fs.Recovery.Drop(&v.slot)
-	if v.reader != nil {
-		_ = v.reader.Close()
-		v.reader = nil
+	reader := v.reader
+	v.reader = nil
+	v.mu.Unlock()
+
+	if reader != nil {
+		_ = reader.Close()
 	}
 }
 
@@ -184,7 +184,7 @@ func (fs *FS) read(n *inode.Node, p []byte, offset int64) (int, error) {
 			return 0, err
 		}
 
-		if s.Length <= server.MaxTransferBytes {
+		if s.Length <= dfs.PageSizeBytes {
 			// Do not keep a reader per small file. One request reads such a file, and a dataset can
 			// have millions of them.
 			defer reader.Close()
@@ -234,7 +234,7 @@ func (fs *FS) upcoming(n *inode.Node) (files []*dfs.FileStatus) {
 
 // Restore rebuilds the state of a crashed daemon. It restores the version of every node, because
 // this profile does not see opens and so cannot determine which files are in use.
-func (fs *FS) Restore(records *recovery.Records, _ map[int32]*os.File) (finish func(), err error) {
+func (fs *FS) Restore(records *recovery.Records) (finish func(), err error) {
 	fs.RestoreNamespace(records)
 	records.Each(recovery.KindContent, func(slot recovery.Slot, c *recovery.Codec) {
 		var id uint64
@@ -251,13 +251,8 @@ func (fs *FS) Restore(records *recovery.Records, _ map[int32]*os.File) (finish f
 	return func() {}, records.Err()
 }
 
-// Start has no background work to start. It returns the reason why passthrough is unavailable.
-func (fs *FS) Start(<-chan struct{}) error {
-	return errors.New("the dataset profile does not handle OPEN requests")
-}
-
-// StartLeases does nothing. The kernel caches metadata for a fixed TTL.
-func (fs *FS) StartLeases(<-chan struct{}, bool) {}
+// Start does nothing, because the profile has no background work.
+func (fs *FS) Start(context.Context) {}
 
 // Close does nothing.
 func (fs *FS) Close() {}

@@ -11,17 +11,34 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/fuse/internal/content"
+	"github.com/forebay/forebay/fuse/internal/handle"
 	"github.com/forebay/forebay/fuse/internal/identity"
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/metadata"
-	"github.com/forebay/forebay/fuse/internal/server"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 )
 
+// GetAttr implements fuse.RawFileSystem. It also lets an open file catch up with appends.
+func (fs *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
+	n := fs.Inodes.Get(in.NodeId)
+	if n == nil {
+		return fuse.ENOENT
+	}
+
+	s, unlinked, err := fs.nodes.status(in.Caller, n, content.Of(n).Follow)
+	if own := content.Of(n).LastStatus(); dfs.IsKind(err, dfs.Stale) && own != nil && fs.JustLookedUp(n) {
+		s, err = own, nil // The kernel has used its retry.
+	}
+	if err != nil {
+		return fs.refuse(fuse.Caller{}, n, err)
+	}
+	return fs.ReplyAttr(in.Caller, n, s, unlinked, out)
+}
+
 // SetAttr changes the length first and then the other attributes. After an error, the new length
 // may have taken effect.
-func (fs *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
+func (fs *FS) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
 	n := fs.Inodes.Get(in.NodeId)
 	if n == nil {
 		return fuse.ENOENT
@@ -36,14 +53,14 @@ func (fs *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.Attr
 		if h := fs.Handle(in.Fh); in.Valid&fuse.FATTR_FH != 0 && h != nil {
 			err = h.Truncate(int64(size))
 		} else {
-			err = fs.nodes.truncate(in.Caller, n, int64(size))
+			err = fs.truncate(in.Caller, n, int64(size))
 		}
 
 		if err == nil && in.Valid&fuse.FATTR_KILL_SUIDGID != 0 {
 			err = fs.killPriv(in.Caller, n)
 		}
 		if err != nil {
-			return fs.Errno(err)
+			return fs.refuse(in.Caller, n, err)
 		}
 	}
 
@@ -72,25 +89,37 @@ func (fs *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.Attr
 	if err := fs.setAttributes(in.Caller, n, a, atime); err != nil {
 		return fs.Errno(err)
 	}
-	return fs.GetAttr(cancel, &fuse.GetAttrIn{InHeader: in.InHeader}, out)
+
+	s, unlinked, err := fs.nodes.Status(in.Caller, n)
+	if err != nil {
+		return fs.Errno(err)
+	}
+	return fs.ReplyAttr(in.Caller, n, s, unlinked, out)
 }
 
 // truncate implements truncate(2).
-func (p *nodes) truncate(caller fuse.Caller, n *inode.Node, size int64) error {
-	f := content.Of(n)
-	s, unlinked, err := p.clusterStatus(caller, n)
-	// Skip CheckSuperseded if the file has a writer. This truncation may then be part of an open
-	// with O_TRUNC, and the open has already called CheckSuperseded.
-	if err == nil && !unlinked && !f.HasWriters() {
-		err = f.CheckSuperseded(caller.Pid)
+func (fs *FS) truncate(caller fuse.Caller, n *inode.Node, size int64) error {
+	if n.IsDir() || n.ID == inode.RootID {
+		return syscall.EISDIR
 	}
+
+	f := content.Of(n)
+	r := content.OpenRequest{Node: n}
+	var err error
+	if f.HasWriters() { // The truncation may be part of an open with O_TRUNC, which has chosen the node.
+		var unlinked bool
+		r.Status, unlinked, err = fs.nodes.clusterStatus(caller, n)
+		if unlinked {
+			r.Status = f.BaseStatus()
+		}
+	} else {
+		r, err = fs.openRequest(caller, n, syscall.O_WRONLY)
+	}
+
 	if err != nil {
 		return err
 	}
-	if s.IsDir() {
-		return syscall.EISDIR
-	}
-	return f.TruncatePath(size, s)
+	return f.TruncatePath(r, size)
 }
 
 // setAttributes applies a, and atime if it is not nil, and updates the ctime.
@@ -202,7 +231,7 @@ func (fs *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, valu
 		err = c.SetXattr(ctx, string(path), inode.Escape(name), slices.Clone(value), mode)
 	}
 
-	if server.IsResent(&in.InHeader) && dfs.IsKind(err, dfs.AlreadyExists) {
+	if handle.IsResent(&in.InHeader) && dfs.IsKind(err, dfs.AlreadyExists) {
 		if stored, getErr := c.Xattr(ctx, string(path), inode.Escape(name)); getErr == nil &&
 			slices.Equal(stored, value) {
 			err = nil
@@ -219,7 +248,7 @@ func (fs *FS) RemoveXAttr(_ <-chan struct{}, header *fuse.InHeader, name string)
 	if err == nil {
 		name = cmp.Or(fs.ACLXattr(name), inode.Escape(name))
 		err = fs.Callers.Client(header.Caller).RemoveXattr(context.Background(), string(path), name)
-		if server.IsResent(header) && dfs.IsKind(err, dfs.NotFound) {
+		if handle.IsResent(header) && dfs.IsKind(err, dfs.NotFound) {
 			err = nil
 		}
 	}

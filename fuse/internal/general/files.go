@@ -3,16 +3,11 @@ package general
 import (
 	"context"
 	"syscall"
-	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
-	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/fuse/internal/content"
-	"github.com/forebay/forebay/fuse/internal/identity"
-	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/metadata"
-	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -55,16 +50,17 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 	}
 
 	n := fs.Inodes.Get(out.NodeId)
+	var h *content.Handle
 	err = syscall.ESTALE
 	if fs.Inodes.InodeOf(n) == s.ID {
-		_, err = fs.open(&in.InHeader, n, s, flags, &out.OpenOut)
+		h, err = fs.open(&in.InHeader, content.OpenRequest{Node: n, Status: s, Flags: flags}, &out.OpenOut)
 	}
 	if err != nil {
 		fs.Forget(n.ID, 1) // the kernel does not count a lookup for an error reply
 		return fs.Errno(err)
 	}
 	if created && in.Flags&(syscall.O_TRUNC|syscall.O_EXCL) != 0 {
-		content.Of(n).CreatedEmpty(s)
+		h.CreatedEmpty(s)
 	}
 
 	fs.FillAttr(n, content.Of(n).LastStatus(), &out.Attr)
@@ -83,12 +79,13 @@ func (fs *FS) Tmpfile(_ <-chan struct{}, in *fuse.CreateIn, out *fuse.CreateOut)
 
 	n := fs.Inodes.AddTemporary()
 	f := content.Of(n)
-	h, err := f.Open(&dfs.FileStatus{
+	h, err := f.Open(content.OpenRequest{Node: n, Flags: syscall.O_RDWR, Status: &dfs.FileStatus{
 		ID: fs.Inodes.InodeOf(n), Type: dfs.TypeFile, BlockSize: dfs.DefaultBlockSizeBytes, Completed: true,
-		Mode: in.Mode & 0o7777, Owner: fs.Callers.User(in.Uid), Group: fs.Callers.Group(in.Gid), ModTime: time.Now(),
-	}, syscall.O_RDWR, &out.OpenOut)
+		Mode: in.Mode & 0o7777, Owner: fs.Callers.User(in.Uid), Group: fs.Callers.Group(in.Gid),
+		ModTime: fs.Host.Now(),
+	}})
 	if err == nil {
-		if err = f.Truncate(0, nil); err != nil {
+		if err = h.TruncateAfter(0, nil); err != nil {
 			h.Release()
 		}
 	}
@@ -104,118 +101,6 @@ func (fs *FS) Tmpfile(_ <-chan struct{}, in *fuse.CreateIn, out *fuse.CreateOut)
 	fs.FillAttr(n, f.LastStatus(), &out.Attr)
 	out.Nlink = 0
 	return fuse.OK
-}
-
-// Open opens the current version of a file.
-func (fs *FS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
-	n := fs.Inodes.Get(in.NodeId)
-	if n == nil {
-		return fuse.ENOENT
-	}
-	defer fs.releaseLeaked(&in.InHeader)
-
-	if in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY {
-		fs.syncBeforeWrite(in.Caller, n)
-	}
-
-	s, err := fs.statusForOpen(in.Caller, n, in.Flags)
-	if err != nil {
-		return fs.Errno(err)
-	}
-
-	h, err := fs.open(&in.InHeader, n, s, in.Flags, out)
-	if err != nil {
-		return fs.Errno(err)
-	}
-
-	if out.OpenFlags&fuse.FOPEN_KEEP_CACHE == 0 {
-		fs.Kernel.InvalidateAttributes(n.ID) // the kernel reads only up to its cached length
-	}
-	if !h.NeedsFlush() {
-		out.OpenFlags |= fuse.FOPEN_NOFLUSH
-	}
-	return fuse.OK
-}
-
-// syncBeforeWrite compares n's file with the under store. If another program has removed or changed
-// it there, a write would otherwise fail only at close, whose error a shell ignores.
-func (fs *FS) syncBeforeWrite(caller fuse.Caller, n *inode.Node) {
-	path, err := fs.Inodes.Path(n)
-	if err != nil || content.Of(n).HasWriters() {
-		return
-	}
-
-	ctx, cancel := context.WithTimeout(context.Background(), content.StatTimeout)
-	defer cancel()
-	// During an outage, the flush finds any change.
-	_, _ = fs.Callers.Client(caller).Stat(ctx, string(path), client.WithSyncInterval(0))
-}
-
-// statusForOpen returns the status of the file version that an OPEN request should use. It returns
-// Stale if the kernel must repeat its lookup or its permission check.
-func (fs *FS) statusForOpen(caller fuse.Caller, n *inode.Node, flags uint32) (*dfs.FileStatus, error) {
-	f := content.Of(n)
-	hadName := fs.Inodes.HasName(n)
-	s, unlinked, err := fs.nodes.clusterStatus(caller, n)
-	if err != nil {
-		return nil, err
-	}
-
-	if own := f.Overlay(s); own.Version >= s.Version {
-		// Prefer the local status, unless the cluster has a newer version into which local changes
-		// must be merged.
-		s = own
-	}
-
-	if unlinked && (hadName || f.OpenStatus() == nil) {
-		// Detach the node from its name. If the open came through /proc/self/fd, the kernel retries
-		// with this node, and the retry succeeds.
-		fs.Inodes.MarkStale(n)
-		return nil, metadata.ErrReplaced(s.Path)
-	}
-
-	if !unlinked {
-		if err := f.CheckSuperseded(caller.Pid); err != nil {
-			return nil, err
-		}
-	}
-
-	// The kernel may have allowed the open by permissions that another client has since revoked.
-	cached := n.Permissions.Load()
-	if cached != 0 && cached != identity.HashPermissions(s) && !fs.Callers.MayOpen(caller, s, flags) {
-		fs.Kernel.InvalidateAttributes(n.ID)
-		return nil, dfs.Errorf(dfs.Stale, "open", string(s.Path), "its permissions have changed")
-	}
-	return s, nil
-}
-
-// open opens a node with status s and registers the handle.
-func (fs *FS) open(
-	header *fuse.InHeader, n *inode.Node, s *dfs.FileStatus, flags uint32, out *fuse.OpenOut,
-) (*content.Handle, error) {
-	if !s.Completed && s.Version == 0 {
-		return nil, syscall.EBUSY // another client is writing the first version
-	}
-
-	f := content.Of(n)
-	h, err := f.Open(s, flags, out)
-	if err != nil {
-		return nil, err
-	}
-
-	if flags&syscall.O_TRUNC != 0 {
-		err := f.Truncate(0, s)
-		if err == nil && header.Uid != 0 {
-			err = fs.killPriv(header.Caller, n)
-		}
-		if err != nil {
-			h.Release()
-			return nil, err
-		}
-	}
-
-	out.Fh = fs.Handles.Add(h, header, n.ID)
-	return h, nil
 }
 
 // Read implements fuse.RawFileSystem.
@@ -238,21 +123,15 @@ func (fs *FS) Write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, f
 		return 0, fuse.EBADF
 	}
 
-	n, err := h.Write(in, data)
-	if n == 0 {
+	if err := h.Write(in, data); err != nil {
 		return 0, fs.Errno(err)
 	}
 
-	err = nil // a short write succeeds, and the next one reports the error
+	var err error
 	if in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0 {
 		err = fs.killPriv(in.Caller, h.Node())
 	}
-
-	// The kernel sends no FSYNC after an O_DSYNC write to a passthrough file, so flush here.
-	if f := content.Of(h.Node()); err == nil && in.Flags&syscall.O_DSYNC != 0 && fs.Files.Backed.Contains(f) {
-		err = f.Flush()
-	}
-	return uint32(n), fs.Errno(err)
+	return uint32(len(data)), fs.Errno(err)
 }
 
 // Flush handles close(2). When it succeeds, the file's changes are in the cluster.
@@ -298,11 +177,13 @@ func (fs *FS) Fallocate(_ <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
 		return fuse.EBADF
 	}
 
-	if in.Mode&^(unix.FALLOC_FL_KEEP_SIZE|unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_ZERO_RANGE) != 0 {
+	const keepSize, punchHole, zeroRange = 0x01, 0x02, 0x10 // Linux's FALLOC_FL_*
+	if in.Mode&^(keepSize|punchHole|zeroRange) != 0 || in.Mode&(keepSize|punchHole) == punchHole {
 		return fuse.Status(syscall.ENOTSUP)
 	}
 
-	err := h.Allocate(in.Mode, int64(in.Offset), int64(in.Length))
+	start, end := int64(in.Offset), int64(in.Offset+in.Length)
+	err := h.Allocate(start, end, in.Mode&(punchHole|zeroRange) != 0, in.Mode&keepSize != 0)
 	if err == nil && in.Uid != 0 {
 		err = fs.killPriv(in.Caller, h.Node())
 	}

@@ -4,8 +4,8 @@
 // # Close-to-open consistency
 //
 // Every open checks the file's status with the client. If the path now holds another inode, the
-// reply is ESTALE, and the kernel repeats the lookup without the application noticing. If the file
-// has a new version, the kernel's cached length and pages are invalidated.
+// reply is ESTALE, and the kernel repeats the lookup without the application noticing. The same
+// happens if the file has a version that the node cannot show; see package content.
 //
 // # Resent requests
 //
@@ -15,8 +15,6 @@ package general
 
 import (
 	"context"
-	"errors"
-	"os"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -25,26 +23,23 @@ import (
 	"github.com/forebay/forebay/fuse/internal/identity"
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/metadata"
-	"github.com/forebay/forebay/fuse/internal/passthrough"
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/fuse/internal/staging"
-	"github.com/forebay/forebay/system/access"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
 )
 
 // Config configures the general profile.
 type Config struct {
 	metadata.Config
-	Staging       *staging.Dir
-	Passthrough   *passthrough.Registry
-	NoPassthrough bool
-	NoSymlinks    bool
-	NoHardLinks   bool
-	NoXattrs      bool
-	MinModes      *ufs.Modes // see fuse.Options
-	ReadOnly      bool
+	Staging      *staging.Dir
+	BackingFiles content.BackingFiles // nil without passthrough
+	Disconnected <-chan struct{}      // closed when the kernel ends the connection
+	NoSymlinks   bool
+	NoHardLinks  bool
+	NoXattrs     bool
+	MinModes     *ufs.Modes // see fuse.Options
+	ReadOnly     bool
 }
 
 // FS is the file system of the general profile.
@@ -52,21 +47,22 @@ type FS struct {
 	*metadata.FS
 	Files *content.Env
 
-	nodes         *nodes
-	noPassthrough bool
-	noSymlinks    bool
-	noHardLinks   bool
-	noXattrs      bool
-	minModes      *ufs.Modes
-	readOnly      bool
+	nodes        *nodes
+	refused      refusals
+	disconnected <-chan struct{}
+	noSymlinks   bool
+	noHardLinks  bool
+	noXattrs     bool
+	minModes     *ufs.Modes
+	readOnly     bool
 }
 
 // New returns a general-purpose file system.
 func New(cfg Config) *FS {
-	files := &content.Env{
-		Host: host.NewReal(), Client: cfg.Client, Kernel: cfg.Kernel, Recovery: cfg.Recovery, Log: cfg.Log,
-		Staging: cfg.Staging, Passthrough: cfg.Passthrough,
-	}
+	files := content.NewEnv(content.Config{
+		Host: cfg.Host, Client: cfg.Client, Kernel: cfg.Kernel, Recovery: cfg.Recovery, Log: cfg.Log,
+		Staging: cfg.Staging, BackingFiles: cfg.BackingFiles,
+	})
 	nodes := &nodes{files: files, ttl: cfg.TTL}
 	base := metadata.New(cfg.Config, nodes, metadata.Caching{Revalidate: true, ShareHardLinks: true})
 	files.Inodes = base.Inodes
@@ -74,71 +70,23 @@ func New(cfg Config) *FS {
 	nodes.callers = base.Callers
 
 	return &FS{
-		FS: base, Files: files, nodes: nodes,
-		noPassthrough: cfg.NoPassthrough, noSymlinks: cfg.NoSymlinks, noHardLinks: cfg.NoHardLinks,
+		FS: base, Files: files, nodes: nodes, disconnected: cfg.Disconnected,
+		noSymlinks: cfg.NoSymlinks, noHardLinks: cfg.NoHardLinks,
 		noXattrs: cfg.NoXattrs, minModes: cfg.MinModes, readOnly: cfg.ReadOnly,
 	}
 }
 
 // Restore rebuilds the state of a crashed daemon. See content.Env.Restore.
-func (fs *FS) Restore(records *recovery.Records, backingFiles map[int32]*os.File) (finish func(), err error) {
+func (fs *FS) Restore(records *recovery.Records) (finish func(), err error) {
 	fs.RestoreNamespace(records)
-	return fs.Files.Restore(records, backingFiles)
+	return fs.Files.Restore(records)
 }
 
-// Start starts background work, which runs until done is closed, and enables passthrough. If
-// passthrough is unavailable it returns the reason, and the file system works without it.
-func (fs *FS) Start(done <-chan struct{}) error {
-	go every(access.Interval, done, func(time.Time) { fs.Files.ReportAccesses() })
-	go every(5*time.Second, done, fs.Files.FlushOverdue)
+// Start starts background work, which runs until ctx ends.
+func (fs *FS) Start(ctx context.Context) { fs.Files.Start(ctx) }
 
-	// Release idle backing files even if passthrough is off, because some may have been inherited
-	// from a crashed daemon.
-	go every(time.Second, done, func(now time.Time) {
-		for _, f := range fs.Files.Backed.All() {
-			fs.Files.Backed.ReleaseIfIdle(f, now)
-		}
-	})
-
-	if fs.noPassthrough {
-		return errors.New("it is turned off")
-	}
-
-	probe, err := fs.Files.Staging.Create()
-	if err != nil {
-		return err
-	}
-	defer fs.Files.Staging.Discard(probe)
-	return fs.Files.Passthrough.Enable(probe)
-}
-
-// StartLeases lets the kernel cache metadata under cache leases, if the kernel supports
-// FUSE_EXPIRE_ONLY. It must only be called under a supervisor; see package kernelcache.
-func (fs *FS) StartLeases(done <-chan struct{}, resumed bool) {
-	if fs.Kernel.Supports(fuse.CAP_HAS_EXPIRE_ONLY) {
-		fs.Leases.Start(done, fs.Client, fs.Kernel, resumed)
-	}
-}
-
-// Close flushes and releases what remains after the connection has ended.
-func (fs *FS) Close() {
-	fs.Files.Passthrough.Disable()
-	fs.Files.Backed.Shutdown()
-	fs.Files.Staging.Close()
-}
-
-func every(interval time.Duration, done <-chan struct{}, fn func(time.Time)) {
-	ticker := time.NewTicker(interval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-done:
-			return
-		case now := <-ticker.C:
-			fn(now)
-		}
-	}
-}
+// Close releases what remains after the connection has ended.
+func (fs *FS) Close() { fs.Files.Close() }
 
 // nodes implements metadata.Profile. It combines the cluster's status of a file with this mount's
 // unflushed changes.
@@ -150,28 +98,33 @@ type nodes struct {
 
 func (p *nodes) NewPrivate(n *inode.Node) any { return p.files.NewFile(n) }
 func (p *nodes) Visible(*dfs.FileStatus) bool { return true }
-func (p *nodes) Evict(n *inode.Node)          { content.Of(n).Evict() }
+func (p *nodes) Evict(n *inode.Node)          { content.Of(n).Evict(n) }
 
-// Bind implements metadata.Profile. If n must keep serving an old version of a passthrough file,
-// Bind returns a new node for s. It also checks the Superseded flag, because an earlier fstat(2)
-// may have set it on a node whose backing file has since been released.
+// Bind implements metadata.Profile. It returns a new node if n cannot show the version s.
 func (p *nodes) Bind(n *inode.Node, s *dfs.FileStatus, _ bool) (*inode.Node, *dfs.FileStatus) {
-	if old := n; content.Of(old).IsSuperseded(s) || old.Superseded.Load() {
-		n = p.files.Inodes.Supersede(old)
-		for _, removed := range p.files.Inodes.Forget(old.ID, 1) {
-			p.Evict(removed)
-		}
-	}
+	n = p.files.Bind(n, s)
 	return n, content.Of(n).Overlay(s)
 }
 
 // Status is like freshStatus, but a recently opened file with unflushed changes needs no RPC.
 func (p *nodes) Status(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unlinked bool, err error) {
+	return p.status(caller, n, content.Of(n).Overlay)
+}
+
+// status is like Status, and passes the cluster's status through overlay.
+func (p *nodes) status(
+	caller fuse.Caller, n *inode.Node, overlay func(*dfs.FileStatus) *dfs.FileStatus,
+) (s *dfs.FileStatus, unlinked bool, err error) {
 	if s, age := content.Of(n).DirtyStatus(); s != nil && age < p.ttl {
 		_, err := p.files.Inodes.Path(n)
 		return s, err != nil, nil
 	}
-	return p.freshStatus(caller, n)
+
+	s, unlinked, err = p.clusterStatus(caller, n)
+	if err == nil && !unlinked {
+		s = overlay(s)
+	}
+	return s, unlinked, err
 }
 
 // freshStatus is like clusterStatus, but includes unflushed changes.
@@ -191,7 +144,7 @@ func (p *nodes) clusterStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileSta
 	inodes := p.files.Inodes
 	path, err := inodes.Path(n)
 	if err != nil {
-		if s := f.LastStatus(); s != nil {
+		if s := f.LastStatus(); s != nil && (dfs.IsKind(err, dfs.NotFound) || f.OpenStatus() != nil) {
 			return s, true, nil
 		}
 		return nil, true, err
@@ -203,7 +156,7 @@ func (p *nodes) clusterStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileSta
 		// Use a short timeout and fall back to the local status, so that a writer can continue
 		// while the masters are unreachable.
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, content.StatTimeout)
+		ctx, cancel = p.files.Host.WithTimeout(ctx, content.StatTimeout)
 		defer cancel()
 	}
 
@@ -217,9 +170,7 @@ func (p *nodes) clusterStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileSta
 	notFound := dfs.IsKind(err, dfs.NotFound)
 	switch {
 	case dirty != nil && err != nil && !notFound:
-		return dirty, false, nil
-	case err == nil && f.IsSuperseded(s):
-		return f.LastStatus(), false, nil // s describes a newer version, which gets its own node.
+		return f.BaseStatus(), false, nil
 	case n.ID == inode.RootID, !notFound && (err != nil || inodes.InodeOf(n) == s.ID):
 		return s, false, err
 	case dirty != nil && inodes.SettledPath(n) != path, inodes.TryNextLink(n):

@@ -2,6 +2,7 @@ package general
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"os"
 	"strconv"
@@ -20,6 +21,9 @@ const signalPollInterval = 100 * time.Millisecond
 // terminate meanwhile, and the flush then continues in the background. Other signals are ignored,
 // because few applications handle EINTR from close(2) or fsync(2).
 func flushInterruptibly(h *content.Handle, flush func() error, thread uint32, interrupted <-chan struct{}) error {
+	if interrupted == nil { // There is no kernel.
+		return flush()
+	}
 	if h.StillInterrupted() && isExiting(thread) {
 		return syscall.EINTR
 	}
@@ -44,6 +48,24 @@ func flushInterruptibly(h *content.Handle, flush func() error, thread uint32, in
 			return syscall.EINTR
 		}
 	}
+}
+
+// untilInterrupted returns a context that ends when either channel is closed.
+func untilInterrupted(interrupted, disconnected <-chan struct{}) (context.Context, context.CancelFunc) {
+	if interrupted == nil { // There is no kernel.
+		return context.Background(), func() {}
+	}
+
+	ctx, cancel := context.WithCancel(context.Background())
+	go func() {
+		defer cancel()
+		select {
+		case <-disconnected:
+		case <-interrupted:
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, cancel
 }
 
 // isExiting reports whether a thread is closing its files because its process has ended.

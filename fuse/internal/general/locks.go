@@ -42,17 +42,8 @@ func (fs *FS) SetLk(_ <-chan struct{}, in *fuse.LkIn) fuse.Status {
 
 // SetLkw waits for a lock until the application gets a signal or the connection ends.
 func (fs *FS) SetLkw(interrupted <-chan struct{}, in *fuse.LkIn) fuse.Status {
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := untilInterrupted(interrupted, fs.disconnected)
 	defer cancel()
-
-	go func() {
-		defer cancel()
-		select {
-		case <-fs.Kernel.Disconnected():
-		case <-interrupted:
-		case <-ctx.Done():
-		}
-	}()
 	return fs.Errno(setLock(ctx, fs.Handle(in.Fh), in, true))
 }
 

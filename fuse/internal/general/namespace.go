@@ -5,16 +5,18 @@ import (
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
-	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/fuse/internal/content"
+	"github.com/forebay/forebay/fuse/internal/handle"
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/metadata"
-	"github.com/forebay/forebay/fuse/internal/server"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
+
+// renameNoReplace is RENAME_NOREPLACE in the FUSE protocol.
+const renameNoReplace = 1
 
 // prepareCreate returns the path of a new entry, and applies the umask and MinModes to its mode.
 func (fs *FS) prepareCreate(header *fuse.InHeader, name string, mode *uint32, umask uint32) (dfs.Path, error) {
@@ -201,14 +203,13 @@ func (fs *FS) remove(header *fuse.InHeader, name string, o client.RemoveOptions)
 		return err
 	}
 
-	// Hold Renames, so that a concurrent flush that finds the file missing waits for the table
-	// update and does not report another client's removal.
-	fs.Inodes.Renames.RLock()
-	defer fs.Inodes.Renames.RUnlock()
+	// A concurrent flush that finds the file missing must wait for the table update, and not
+	// report another client's removal.
+	defer fs.Inodes.BeginRename()()
 
 	remaining, err := fuseclient.For(c).Unlink(context.Background(), path, o)
 	switch {
-	case server.IsResent(header) && dfs.IsKind(err, dfs.NotFound):
+	case handle.IsResent(header) && dfs.IsKind(err, dfs.NotFound):
 		// The crashed daemon's RPC removed the entry after alreadyRemoved checked.
 		fs.Inodes.UnlinkUnconfirmed(at)
 		return nil
@@ -221,7 +222,7 @@ func (fs *FS) remove(header *fuse.InHeader, name string, o client.RemoveOptions)
 // Rename implements fuse.RawFileSystem, without RENAME_EXCHANGE. The kernel holds the locks of both
 // directories, so no other request changes their entries meanwhile.
 func (fs *FS) Rename(_ <-chan struct{}, in *fuse.RenameIn, oldName, newName string) fuse.Status {
-	if in.Flags&^unix.RENAME_NOREPLACE != 0 {
+	if in.Flags&^renameNoReplace != 0 {
 		return fuse.EINVAL
 	}
 
@@ -246,14 +247,14 @@ func (fs *FS) Rename(_ <-chan struct{}, in *fuse.RenameIn, oldName, newName stri
 		return fs.Errno(err)
 	}
 
-	fs.Inodes.Renames.RLock()
-	remaining, err := fuseclient.For(c).Move(context.Background(), from, to, in.Flags&unix.RENAME_NOREPLACE != 0)
+	endRename := fs.Inodes.BeginRename()
+	remaining, err := fuseclient.For(c).Move(context.Background(), from, to, in.Flags&renameNoReplace != 0)
 	if err == nil {
 		fs.Inodes.Touch(fs.Inodes.At(source), nil)
 		fs.nodes.unlinked(target, remaining)
 		fs.Inodes.Rename(source, target)
 	}
-	fs.Inodes.Renames.RUnlock()
+	endRename()
 
 	// If this request was resent, the crashed daemon's RPC may have renamed the file after the
 	// check above, so check again.

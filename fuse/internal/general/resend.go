@@ -6,8 +6,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/forebay/forebay/fuse/internal/content"
+	"github.com/forebay/forebay/fuse/internal/handle"
 	"github.com/forebay/forebay/fuse/internal/inode"
-	"github.com/forebay/forebay/fuse/internal/server"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -33,7 +33,7 @@ func (fs *FS) releaseLeaked(request *fuse.InHeader) {
 func alreadyCreated(
 	c *client.Client, request *fuse.InHeader, path dfs.Path, createErr error, matches func(*dfs.FileStatus) bool,
 ) (*dfs.FileStatus, error) {
-	if !server.IsResent(request) || !dfs.IsKind(createErr, dfs.AlreadyExists) {
+	if !handle.IsResent(request) || !dfs.IsKind(createErr, dfs.AlreadyExists) {
 		return nil, createErr
 	}
 	s, err := c.Stat(context.Background(), string(path))
@@ -49,12 +49,11 @@ func alreadyCreated(
 func alreadyRemoved(
 	c *client.Client, inodes *inode.Table, request *fuse.InHeader, at inode.Dentry, path dfs.Path,
 ) bool {
-	if !server.IsResent(request) {
+	if !handle.IsResent(request) {
 		return false
 	}
 
-	inodes.Renames.RLock()
-	defer inodes.Renames.RUnlock()
+	defer inodes.BeginRename()()
 
 	n := inodes.At(at)
 	s, err := c.Stat(context.Background(), string(path))
@@ -70,14 +69,13 @@ func alreadyRemoved(
 func alreadyRenamed(
 	c *client.Client, inodes *inode.Table, request *fuse.InHeader, source, target inode.Dentry, to dfs.Path,
 ) bool {
-	if !server.IsResent(request) {
+	if !handle.IsResent(request) {
 		return false
 	}
 
 	// Lock before the RPC, so that a concurrent flush waits for the table update and does not
 	// mistake this rename for another client's.
-	inodes.Renames.RLock()
-	defer inodes.Renames.RUnlock()
+	defer inodes.BeginRename()()
 
 	n := inodes.At(source)
 	if n == nil {

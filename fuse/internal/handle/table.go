@@ -7,7 +7,6 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/forebay/forebay/fuse/internal/recovery"
-	"github.com/forebay/forebay/fuse/internal/server"
 )
 
 // Handle is an open file or directory. Implementations embed Header.
@@ -64,7 +63,7 @@ func (t *Table) Add(h Handle, request *fuse.InHeader, nodeID uint64) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.lastID++
-	*h.header() = Header{id: t.lastID, nodeID: nodeID, request: server.RequestID(request)}
+	*h.header() = Header{id: t.lastID, nodeID: nodeID, request: RequestID(request)}
 	t.open[t.lastID] = h
 	t.saveLocked(h)
 	return t.lastID
@@ -87,19 +86,6 @@ func (t *Table) Remove(id uint64) Handle {
 		t.state.Drop(&h.header().slot)
 	}
 	return h
-}
-
-// Select returns the handles of type H for which match returns true. match runs with the table
-// locked.
-func Select[H Handle](t *Table, match func(H) bool) (found []H) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, h := range t.open {
-		if h, ok := h.(H); ok && match(h) {
-			found = append(found, h)
-		}
-	}
-	return found
 }
 
 // Len returns the number of open handles.
@@ -152,8 +138,18 @@ func (t *Table) Restore(
 // Leaked returns the handles that a crashed daemon opened for a request that the kernel has now
 // resent. The kernel never received those handle numbers, so the caller must release them.
 func (t *Table) Leaked(request *fuse.InHeader) []uint64 {
-	if !server.IsResent(request) {
+	if !IsResent(request) {
 		return nil
 	}
-	return t.restored[server.RequestID(request)]
+	return t.restored[RequestID(request)]
 }
+
+// resendBit is FUSE_UNIQUE_RESEND.
+const resendBit = 1 << 63
+
+// IsResent reports whether a request was first delivered to a daemon that crashed. It may have been
+// executed fully, partly or not at all.
+func IsResent(h *fuse.InHeader) bool { return h.Unique&resendBit != 0 }
+
+// RequestID returns an ID that is the same for every delivery of a request.
+func RequestID(h *fuse.InHeader) uint64 { return h.Unique &^ resendBit }

@@ -12,17 +12,17 @@ type record struct {
 	*Node
 	dentries   []Dentry
 	hardLinked bool
+	replacedBy uint64 // the ID of Node.replacement, or 0
 }
 
 func (r *record) code(c *recovery.Codec) {
 	recovery.Int(c, &r.ID)
 	recovery.Int(c, &r.inode)
 	recovery.Int(c, &r.lookups)
-	recovery.Int(c, &r.pinnedID)
+	recovery.Int(c, &r.replacedBy)
 	c.Text((*string)(&r.remainingPath))
 	c.Flags(&r.unlinked, &r.stale, &r.hardLinked)
 	c.AtomicFlag(&r.dir)
-	c.AtomicFlag(&r.Superseded)
 	if n := c.Len(len(r.dentries)); c.Decoding() {
 		r.dentries = make([]Dentry, n)
 	}
@@ -48,7 +48,12 @@ func (t *Table) recordLocked(n *Node) record {
 	for _, l := range n.otherLinks {
 		t.scratch = append(t.scratch, l.dentry())
 	}
-	return record{n, t.scratch, t.hardLinked[n.inode] == n}
+
+	r := record{Node: n, dentries: t.scratch, hardLinked: t.hardLinked[n.inode] == n}
+	if n.replacement != nil {
+		r.replacedBy = n.replacement.ID
+	}
+	return r
 }
 
 // markLocked schedules n to be saved by unlock.
@@ -116,7 +121,10 @@ func (t *Table) restoreLinks(r record) {
 
 	n.link = links[0]
 	n.otherLinks = links[1:]
-	n.replacement = t.nodes[n.pinnedID]
+	if next := t.nodes[r.replacedBy]; next != nil {
+		n.replacement = next
+		next.replaced = append(next.replaced, n)
+	}
 	if r.hardLinked {
 		t.hardLinked[n.inode] = n
 	}
@@ -174,9 +182,7 @@ func (t *Table) CheckRecords() error {
 	defer t.mu.Unlock()
 
 	for _, n := range t.nodes {
-		// An unmodified root has no record. Superseded is set without saving the record, because a
-		// restarted daemon can recompute it.
-		if (n.ID == RootID && n.times == nil) || n.Superseded.Load() {
+		if n.ID == RootID && n.times == nil { // An unmodified root has no record.
 			continue
 		}
 		if r := t.recordLocked(n); !t.state.Matches(n.slot, r.code) {

@@ -19,12 +19,15 @@
 package inode
 
 import (
+	"context"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
 // RootID is the node ID of the root directory.
@@ -39,9 +42,10 @@ type Node struct {
 	ID      uint64 // never reused
 	Private any    // per-node state owned by the mount's profile (general or dataset); set once
 
-	// Superseded is set when the node must keep serving an old version of its file, so that the
-	// next lookup must return a new node. See Table.Supersede.
-	Superseded atomic.Bool
+	// NameCached is set once the kernel has been allowed to cache a name of the node. Until then,
+	// LookedUp is the time of its last lookup, in Unix nanoseconds.
+	NameCached atomic.Bool
+	LookedUp   atomic.Int64
 	// Leased is set once the kernel may have been allowed to cache the node's metadata for the
 	// duration of a cache lease.
 	Leased atomic.Bool
@@ -64,10 +68,10 @@ type Node struct {
 	linkedAt        uint64 // the table's generation when the node got its name
 	childUnlinkedAt uint64 // the table's generation when an entry was last removed from this directory
 
-	replacement *Node // the node that now represents the file, if any
-	// pinnedID is the ID of the node that directly replaced this one. This node holds one lookup
-	// count on that node, which keeps that node in the table.
-	pinnedID uint64
+	// replacement is the node that now represents the file, if this one does not. While this node is
+	// in the table, it holds one lookup count on its replacement, and is in that node's replaced.
+	replacement *Node
+	replaced    []*Node
 
 	times *localTimes
 	slot  recovery.Slot
@@ -106,10 +110,8 @@ type Dentry struct {
 // Table holds the nodes that the kernel references. The kernel bounds its size by sending FORGET
 // under memory pressure. It is safe for concurrent use.
 type Table struct {
-	// Renames is held for reading by each rename and unlink, from before its RPC until the table
-	// is updated. See SettledPath. It comes before mu in the lock order.
-	Renames sync.RWMutex
-
+	host       host.Host
+	renames    *host.Semaphore // see BeginRename; it comes before mu in the lock order
 	root       dfs.Path
 	newPrivate func(*Node) any
 	state      *recovery.State
@@ -127,8 +129,9 @@ type Table struct {
 
 // NewTable returns a table whose root node is the given directory. newPrivate supplies each node's
 // Private field. Both state and newPrivate may be nil.
-func NewTable(root dfs.Path, state *recovery.State, newPrivate func(*Node) any) *Table {
+func NewTable(h host.Host, root dfs.Path, state *recovery.State, newPrivate func(*Node) any) *Table {
 	t := &Table{
+		host: h, renames: host.NewSemaphore(h, math.MaxInt32),
 		root: root, state: state, newPrivate: newPrivate, lastID: RootID + state.Sequence(),
 		nodes: make(map[uint64]*Node), dentries: make(map[Dentry]*Node), hardLinked: make(map[dfs.InodeID]*Node),
 	}
@@ -217,11 +220,18 @@ func (t *Table) Path(n *Node) (dfs.Path, error) {
 	return p, nil
 }
 
+// BeginRename must be called before the RPC of a rename or unlink, and end after the table has been
+// updated. See SettledPath.
+func (t *Table) BeginRename() (end func()) {
+	_ = t.renames.Acquire(context.Background(), 1)
+	return func() { t.renames.Release(1) }
+}
+
 // SettledPath waits until this mount's renames and unlinks in flight have updated the table. It
 // then returns n's path, or "" if n has none.
 func (t *Table) SettledPath(n *Node) dfs.Path {
-	t.Renames.Lock()
-	defer t.Renames.Unlock()
+	_ = t.renames.Acquire(context.Background(), math.MaxInt32)
+	defer t.renames.Release(math.MaxInt32)
 	path, _ := t.Path(n)
 	return path
 }
@@ -360,13 +370,16 @@ func (t *Table) Enter(e Entry) *Node {
 }
 
 // Forget decrements a node's lookup count by lookups, and removes the node when the count reaches
-// zero. It returns the removed nodes. There can be several, because an old node holds a reference
+// zero. It returns the removed nodes. There can be two, because an old node holds a reference
 // to the node that replaced it.
 func (t *Table) Forget(id, lookups uint64) (removed []*Node) {
 	t.mu.Lock()
 	defer t.unlock()
+	return t.forgetLocked(t.nodes[id], lookups)
+}
 
-	for n := t.nodes[id]; n != nil && n.parent != nil; n, lookups = t.nodes[n.pinnedID], 1 {
+func (t *Table) forgetLocked(n *Node, lookups uint64) (removed []*Node) {
+	for ; n != nil && n.parent != nil; n, lookups = n.replacement, 1 {
 		n.lookups -= min(lookups, n.lookups)
 		t.markLocked(n)
 		if n.lookups > 0 {
@@ -381,6 +394,10 @@ func (t *Table) Forget(id, lookups uint64) (removed []*Node) {
 
 		if t.hardLinked[n.inode] == n {
 			delete(t.hardLinked, n.inode)
+		}
+
+		if next := n.replacement; next != nil {
+			next.replaced = slices.DeleteFunc(next.replaced, func(other *Node) bool { return other == n })
 		}
 
 		delete(t.nodes, n.ID)
@@ -448,10 +465,7 @@ func (t *Table) Unlink(at Dentry, remaining dfs.Path) {
 	if other := t.hardLinked[n.inode]; other != nil && other.current() != n && !other.current().unlinked {
 		// The kernel has two nodes for this file. Make this node, which has lost its name, resolve
 		// to the other node's path, so that its open handles can still flush.
-		n.replacement = other.current()
-		n.pinnedID = other.current().ID
-		n.replacement.lookups++
-		t.markLocked(n.replacement)
+		t.replaceLocked(n, other.current())
 	} else {
 		t.setHardLinkedLocked(n)
 	}
@@ -517,49 +531,67 @@ func (t *Table) TryNextLink(n *Node) bool {
 	return hadPath
 }
 
-// Supersede creates the node for the newer version of a file whose node n is marked Superseded, and
-// increments the new node's lookup count. The old node keeps its version for open handles, and
-// resolves to the same path as the new one.
-func (t *Table) Supersede(n *Node) *Node {
+// Supersede gives the name of n to a new node, and transfers one lookup count from n to that. If a
+// concurrent lookup has already done so, it uses that node. With share set, the new node gets the
+// Private of n. Supersede also returns the nodes that were removed, like Forget.
+//
+// The old node lives on for its open handles, and resolves to the same path as the new one.
+func (t *Table) Supersede(n *Node, share bool) (next *Node, removed []*Node) {
 	t.mu.Lock()
 	defer t.unlock()
 
-	n = n.current()
-	t.markLocked(n)
-	if !n.Superseded.Load() { // A concurrent lookup has already created the new node.
-		n.lookups++
-		return n
-	}
-
-	next := t.addLocked(&Node{
-		link: n.link, otherLinks: n.otherLinks, inode: n.inode, unlinked: n.unlinked,
-		remainingPath: n.remainingPath, stale: n.stale, times: n.times, lookups: 2,
-	})
-	if !n.unlinked {
-		for _, l := range next.links() {
-			t.indexLocked(next, l)
+	if n.replacement == nil {
+		next = t.addLocked(&Node{
+			link: n.link, otherLinks: slices.Clone(n.otherLinks), inode: n.inode, unlinked: n.unlinked,
+			remainingPath: n.remainingPath, stale: n.stale, times: n.times,
+		})
+		if share {
+			next.Private = n.Private
 		}
+
+		for _, l := range next.links() {
+			if !n.unlinked {
+				t.indexLocked(next, l)
+			}
+		}
+		if t.hardLinked[n.inode] == n {
+			t.hardLinked[n.inode] = next
+		}
+		t.replaceLocked(n, next)
 	}
 
-	if t.hardLinked[n.inode] == n {
-		t.hardLinked[n.inode] = next
-	}
-
-	n.replacement, n.pinnedID = next, next.ID
-	return next
+	next = n.current()
+	next.lookups++
+	t.markLocked(next)
+	return next, t.forgetLocked(n, 1)
 }
 
-// Rebind points n at a different inode. It is used when another file has replaced n's file before
-// any data was read. The kernel learns the new inode number when it next fetches attributes.
-func (t *Table) Rebind(n *Node, inode dfs.InodeID) {
-	t.mu.Lock()
-	defer t.unlock()
-	n = n.current()
-	if t.hardLinked[n.inode] == n {
-		delete(t.hardLinked, n.inode)
+// replaceLocked makes next the replacement of n and of the nodes that n has replaced. So an old
+// node keeps only the newest one in the table, however many came in between.
+func (t *Table) replaceLocked(n, next *Node) {
+	n.lookups -= uint64(len(n.replaced))
+	for _, old := range append(n.replaced, n) {
+		old.replacement = next
+		next.replaced = append(next.replaced, old)
+		next.lookups++
+		t.markLocked(old)
 	}
-	n.inode = inode
-	t.markLocked(n)
+	n.replaced = nil
+	t.markLocked(next)
+}
+
+// Siblings returns the other nodes that the kernel has for n's file.
+func (t *Table) Siblings(n *Node) []*Node {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	newest := n.current()
+	if len(newest.replaced) == 0 && newest == n {
+		return nil
+	}
+
+	all := append(slices.Clone(newest.replaced), newest)
+	return slices.DeleteFunc(all, func(other *Node) bool { return other == n })
 }
 
 // indexLocked makes n reachable through one of its links.

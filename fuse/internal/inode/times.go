@@ -27,7 +27,7 @@ func (t *Table) Touch(n *Node, atime *time.Time) {
 		n.times = new(localTimes)
 	}
 
-	n.times.change = time.Now()
+	n.times.change = t.host.Now()
 	if atime != nil {
 		n.times.access = dfs.ClampTime(*atime)
 	}

@@ -7,12 +7,12 @@ import (
 	"cmp"
 	"errors"
 	"io"
-	"os"
 	"slices"
 	"time"
 
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/fuse/internal/sparse"
+	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -57,12 +57,6 @@ type span struct{ start, end int64 }
 type Attempt struct {
 	Version uint32
 	Length  int64
-}
-
-// Image is the content of a file.
-type Image struct {
-	File   *os.File
-	Length int64
 }
 
 // New returns an empty set of changes to base.
@@ -144,9 +138,6 @@ func (ch *Changes) AttemptSucceeded() {
 	ch.BaseLength, ch.Attempt = ch.Attempt.Length, Attempt{}
 }
 
-// Spans returns an upper bound on the number of ranges that were written at explicit offsets.
-func (ch *Changes) Spans() int { return len(ch.spans) }
-
 // Truncates reports whether the changes include a truncation that can conflict.
 func (ch *Changes) Truncates() bool { return ch.truncatedTo >= 0 || ch.Rewritten }
 
@@ -181,39 +172,24 @@ func (ch *Changes) OnlyExtends() bool {
 		!slices.ContainsFunc(ch.spans, func(s span) bool { return s.start < ch.BaseLength })
 }
 
-// ComparesContent reports whether Apply needs the bytes of the newer version, and not just its
-// length.
-func (ch *Changes) ComparesContent() bool {
-	return ch.Truncates() || ch.Untracked || ch.Attempt.Version != 0
-}
-
-// Gaps returns the ranges that the changes leave alone in a copy of the given length.
-func (ch *Changes) Gaps(length int64) sparse.Gaps {
-	gaps := sparse.Gaps{}.With(sparse.Gap{End: ch.BaseLength, Remote: true})
-	gaps = gaps.With(sparse.Gap{Start: ch.BaseLength, End: ch.FixedLength(length)})
-	for _, s := range ch.spans {
-		gaps = gaps.Without(s.start, s.end)
-	}
-	return gaps
-}
-
-// FixedLength returns the length of the local copy without the bytes written with O_APPEND. length
+// fixedLength returns the length of the local copy without the bytes written with O_APPEND. length
 // is the copy's full length.
-func (ch *Changes) FixedLength(length int64) int64 {
+func (ch *Changes) fixedLength(length int64) int64 {
 	if ch.tail >= 0 {
 		return ch.tail
 	}
 	return length
 }
 
-// Apply replays the changes on theirs, a scratch copy of a newer version, taking the changed bytes
-// from ours. It returns the resulting length, and the changes relative to that version.
+// Apply replays the changes on theirs, a new copy of a newer version, taking the changed bytes from
+// ours. It returns the changes relative to that version. It never reads the base of ours.
 //
 // Writes are applied at their offsets, and appended bytes at the new end. A truncation would
 // discard what the other client wrote, so Apply returns ErrConflict for it unless concurrent is
 // set. concurrent means that the other client's write overlapped this flush in time, so it is valid
 // to treat that write as having happened first.
-func (ch Changes) Apply(ours, theirs Image, concurrent bool) (int64, Changes, error) {
+func (ch Changes) Apply(ours *staging.Copy, theirs staging.Content, concurrent bool) (Changes, error) {
+	ourLength, theirLength := ours.Length(), theirs.Copy.Length()
 	ch.spans = slices.Clone(ch.spans)
 	ch.compact()
 
@@ -223,14 +199,14 @@ func (ch Changes) Apply(ours, theirs Image, concurrent bool) (int64, Changes, er
 		cmpErr = cmp.Or(cmpErr, err)
 		return d
 	}
-	if ch.tail >= 0 && ch.Attempt.Length > ch.tail && theirs.Length >= ch.Attempt.Length &&
+	if ch.tail >= 0 && ch.Attempt.Length > ch.tail && theirLength >= ch.Attempt.Length &&
 		!differ(span{ch.tail, ch.Attempt.Length}, false) {
 		ch.AttemptSucceeded()
 	}
 
-	fixed := ch.FixedLength(ours.Length)
-	length, grown := theirs.Length, fixed > ch.BaseLength
-	ch.BaseLength, ch.Attempt = theirs.Length, Attempt{}
+	fixed := ch.fixedLength(ourLength)
+	length, grown := theirLength, fixed > ch.BaseLength
+	ch.BaseLength, ch.Attempt = theirLength, Attempt{}
 
 	// Several applications may each create the same file with O_TRUNC and then write separate
 	// parts. So the O_TRUNC of an empty file counts as a real truncation only if this mount and the
@@ -241,14 +217,14 @@ func (ch Changes) Apply(ours, theirs Image, concurrent bool) (int64, Changes, er
 	}
 
 	if ch.truncatedTo >= 0 {
-		identical := fixed == ours.Length && ours.Length == theirs.Length && !differ(span{0, fixed}, false)
+		identical := fixed == ourLength && ourLength == theirLength && !differ(span{0, fixed}, false)
 		if !concurrent && !identical {
-			return 0, ch, cmp.Or(cmpErr, ErrConflict)
+			return ch, cmp.Or(cmpErr, ErrConflict)
 		}
 
 		length, grown = min(length, ch.truncatedTo), true
-		if err := theirs.File.Truncate(length); err != nil {
-			return 0, ch, err
+		if err := theirs.Truncate(length); err != nil {
+			return ch, err
 		}
 		if ch.truncatedTo == 0 {
 			ch.spans, ch.Untracked = []span{{0, fixed}}, false
@@ -260,12 +236,12 @@ func (ch Changes) Apply(ours, theirs Image, concurrent bool) (int64, Changes, er
 		if ch.Untracked && differ(span{from, s.start}, false) {
 			// Outside the recorded ranges, a difference could be either side's change, so it cannot
 			// be merged.
-			return 0, ch, cmp.Or(cmpErr, ErrConflict)
+			return ch, cmp.Or(cmpErr, ErrConflict)
 		}
 
 		if s.start < s.end {
-			if err := CopyRange(theirs.File, s.start, ours.File, s.start, s.end); err != nil {
-				return 0, ch, err
+			if err := staging.CopyRange(theirs, s.start, ours, s.start, s.end); err != nil {
+				return ch, err
 			}
 			length = max(length, s.end)
 		}
@@ -278,24 +254,24 @@ func (ch Changes) Apply(ours, theirs Image, concurrent bool) (int64, Changes, er
 
 	if ch.tail >= 0 {
 		if ch.tailPinned && length != ch.tail {
-			return 0, ch, ErrConflict
+			return ch, ErrConflict
 		}
-		if err := CopyRange(theirs.File, length, ours.File, ch.tail, ours.Length); err != nil {
-			return 0, ch, err
+		if err := staging.CopyRange(theirs, length, ours, ch.tail, ourLength); err != nil {
+			return ch, err
 		}
-		ch.tail, length = length, length+ours.Length-ch.tail
+		ch.tail, length = length, length+ourLength-ch.tail
 	}
-	return length, ch, cmp.Or(cmpErr, theirs.File.Truncate(length))
+	return ch, cmp.Or(cmpErr, theirs.Truncate(length))
 }
 
 // differs reports whether two files differ within s. Bytes beyond the end of a file count as zeros.
 // With holesMatch, a zero byte in theirs matches any byte.
-func differs(ours, theirs Image, s span, holesMatch bool) (bool, error) {
+func differs(ours, theirs io.ReaderAt, s span, holesMatch bool) (bool, error) {
 	size := max(min(s.end-s.start, compareBytes), 0)
 	a, b := make([]byte, size), make([]byte, size)
 	for at := s.start; at < s.end; at += size {
 		a, b := a[:min(size, s.end-at)], b[:min(size, s.end-at)]
-		if err := cmp.Or(ReadPadded(ours.File, a, at), ReadPadded(theirs.File, b, at)); err != nil {
+		if err := cmp.Or(ReadPadded(ours, a, at), ReadPadded(theirs, b, at)); err != nil {
 			return true, err
 		}
 		if bytes.Equal(a, b) {
@@ -312,18 +288,12 @@ func differs(ours, theirs Image, s span, holesMatch bool) (bool, error) {
 }
 
 // ReadPadded fills p from the given offset, with zeros beyond the end of the file.
-func ReadPadded(file *os.File, p []byte, offset int64) error {
+func ReadPadded(file io.ReaderAt, p []byte, offset int64) error {
 	n, err := file.ReadAt(p, offset)
 	if errors.Is(err, io.EOF) {
 		clear(p[n:])
 		return nil
 	}
-	return err
-}
-
-// CopyRange copies the bytes [start, end) of src to dst at offset.
-func CopyRange(dst *os.File, offset int64, src *os.File, start, end int64) error {
-	_, err := io.Copy(io.NewOffsetWriter(dst, offset), io.NewSectionReader(src, start, end-start))
 	return err
 }
 

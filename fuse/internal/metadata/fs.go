@@ -18,15 +18,23 @@ import (
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/kernelcache"
 	"github.com/forebay/forebay/fuse/internal/recovery"
-	"github.com/forebay/forebay/fuse/internal/server"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
+
+// Kernel receives invalidations. See server.Conn.
+type Kernel interface {
+	InvalidateAttributes(node uint64)
+	InvalidatePages(node uint64, offset int64)
+	DropEntry(parent uint64, name string)
+}
 
 // Config holds the settings that are common to both profiles.
 type Config struct {
 	Client     *client.Client
-	Kernel     *server.Conn
+	Host       host.Host
+	Kernel     Kernel
 	Recovery   *recovery.State // nil without a supervisor
 	Log        *slog.Logger
 	Root       dfs.Path
@@ -77,14 +85,15 @@ type FS struct {
 	Callers *identity.Callers
 	Leases  *kernelcache.Tracker // disabled unless the profile starts it
 
-	profile Profile
-	caching Caching
-	space   spaceCache
+	profile   Profile
+	caching   Caching
+	space     spaceCache
+	contended contendedNames
 }
 
 // New returns the shared part of a profile's file system.
 func New(cfg Config, profile Profile, caching Caching) *FS {
-	inodes := inode.NewTable(cfg.Root, cfg.Recovery, profile.NewPrivate)
+	inodes := inode.NewTable(cfg.Host, cfg.Root, cfg.Recovery, profile.NewPrivate)
 	return &FS{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(), Config: cfg, profile: profile, caching: caching,
 		Inodes: inodes, Handles: handle.NewTable(cfg.Recovery), Leases: kernelcache.NewTracker(inodes),
@@ -224,8 +233,11 @@ func (fs *FS) Enter(e inode.Entry, s *dfs.FileStatus, out *fuse.EntryOut) (*inod
 	out.NodeId = n.ID
 	// Do not let the kernel cache the names of a hard-linked file. OPEN does not identify the link
 	// that was used, so the daemon relies on seeing a lookup just before it.
-	if !e.HardLinked || e.Dir {
+	if e.Dir || (!e.HardLinked && !fs.IsContended(e.Dentry)) {
+		n.NameCached.Store(true)
 		out.SetEntryTimeout(fs.TTL)
+	} else {
+		n.LookedUp.Store(fs.Host.Now().UnixNano())
 	}
 
 	out.SetAttrTimeout(fs.TTL)
@@ -267,14 +279,20 @@ func (fs *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) 
 	if err != nil {
 		return fs.Errno(err)
 	}
+	return fs.ReplyAttr(in.Caller, n, s, unlinked, out)
+}
 
+// ReplyAttr fills out with s, the status of n.
+func (fs *FS) ReplyAttr(
+	caller fuse.Caller, n *inode.Node, s *dfs.FileStatus, unlinked bool, out *fuse.AttrOut,
+) fuse.Status {
 	fs.FillAttr(n, s, &out.Attr)
 	out.SetTimeout(fs.TTL)
 
 	if unlinked {
 		out.Nlink = 0
 	} else if fs.Leases.Enabled() {
-		out.SetTimeout(max(fs.TTL, fs.Leases.Timeout(fs.Callers.Client(in.Caller), n, s.Path, s)))
+		out.SetTimeout(max(fs.TTL, fs.Leases.Timeout(fs.Callers.Client(caller), n, s.Path, s)))
 	}
 	return fuse.OK
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
@@ -30,14 +31,14 @@ type spaceCache struct {
 }
 
 // refresh updates the figures if they are old. After an error it keeps them. mu is held.
-func (s *spaceCache) refresh(c *client.Client) {
-	if time.Since(s.fetched) < spaceLifetime {
+func (s *spaceCache) refresh(h host.Host, c *client.Client) {
+	if h.Now().Sub(s.fetched) < spaceLifetime {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(context.Background(), spaceLifetime)
+	ctx, cancel := h.WithTimeout(context.Background(), spaceLifetime)
 	defer cancel()
-	defer func() { s.fetched = time.Now() }()
+	defer func() { s.fetched = h.Now() }()
 
 	workers, err := admin.For(c).Workers(ctx)
 	if err != nil {
@@ -89,7 +90,7 @@ func (fs *FS) StatFs(_ <-chan struct{}, in *fuse.InHeader, out *fuse.StatfsOut) 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.refresh(fs.Client)
+	s.refresh(fs.Host, fs.Client)
 	bytes := space{total: s.capacity, used: s.cached, available: s.capacity}
 	if s.capacity == 0 {
 		bytes = space{total: unknownBytes, available: unknownBytes}

@@ -1,93 +1,105 @@
 package passthrough
 
 import (
-	"io"
+	"context"
 	"os"
-	"time"
 
-	"github.com/cespare/xxhash/v2"
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/dfs"
 )
 
-// kernelTick is the coarsest resolution of file timestamps.
-const kernelTick = 10 * time.Millisecond
-
-// File is a registered backing file. It is not safe for concurrent use.
-type File struct {
+// file implements content.BackingFile.
+type file struct {
 	// File holds an exclusive flock, which lasts while the daemon, the supervisor or the kernel has
 	// the file open.
-	File *os.File
-	ID   int32 // the kernel's backing ID
-
-	// Mappable is set once the file has been opened with O_RDWR. It may then be written through a
-	// shared mapping, which the daemon does not see.
-	Mappable bool
-	// Baseline is the file's fingerprint when it was last checked for writes through a mapping. A
-	// different fingerprint means that there are new writes to flush.
-	Baseline Fingerprint
-
-	checks   *fuseclient.VerifiedSet // used to find the worker that caches the file
-	inMemory bool
+	*os.File
+	registry *Registry
+	id       int32
+	// status is the version that the worker caches in the file. It is nil once the worker has given
+	// the file up.
+	status *dfs.FileStatus
+	checks *fuseclient.VerifiedSet // used to find that worker
+	holder string                  // both, encoded
 }
 
-// Fingerprint is a value that changes when a file is written through a shared mapping.
-//
-// On a disk file system it is the mtime, which changes on the first write to a page after each
-// writeback. In-memory file systems never write back, so for them it is a hash of the content.
-type Fingerprint struct {
-	modTimeNanos int64
-	hash         uint64
+func (f *file) ID() int32 { return f.id }
+
+// Holder implements content.BackingFile.
+func (f *file) Holder() string {
+	if f.status == nil {
+		return ""
+	}
+	return f.holder
 }
 
-func (f *File) attach(file *os.File) {
-	var fs unix.Statfs_t
-	err := unix.Fstatfs(int(file.Fd()), &fs)
-	// If the file system type is unknown, fingerprint by hashing, which is slower but always
-	// correct.
-	f.File, f.inMemory = file, err != nil || fs.Type == unix.TMPFS_MAGIC || fs.Type == unix.RAMFS_MAGIC
+// encodeHolder encodes what is needed to call the worker about the file after a crash.
+func (f *file) encodeHolder() {
+	var c recovery.Codec
+	address := f.checks.Holder()
+	c.Text(&address)
+	c.Status(&f.status)
+	f.holder = string(c.Bytes())
 }
 
-// Fingerprint returns the fingerprint of a file of the given length. It waits for the next tick of
-// the timestamp clock if necessary, so that any later write changes the result.
-func (f *File) Fingerprint(length int64) (Fingerprint, error) {
-	if f.inMemory {
-		hash := xxhash.New()
-		_, err := io.Copy(hash, io.NewSectionReader(f.File, 0, length))
-		return Fingerprint{hash: hash.Sum64()}, err
+// setHolder reverses encodeHolder.
+func (f *file) setHolder(holder string) {
+	c := recovery.NewDecoder([]byte(holder))
+	var address string
+	var s *dfs.FileStatus
+	c.Text(&address)
+	c.Status(&s)
+
+	if !c.Failed() {
+		f.status, f.checks, f.holder = s, fuseclient.HeldBy(address), holder
+	}
+}
+
+// Adopt makes the worker drop the file from its cache. If the RPC fails, the worker still never
+// serves the modified bytes, because they fail its checksum verification.
+func (f *file) Adopt() {
+	if f.status != nil {
+		fuseclient.For(f.registry.cfg.Client).AdoptBackingFile(context.Background(), f.status, f.checks)
+		f.status = nil
+	}
+}
+
+// InUse implements content.BackingFile.
+func (f *file) InUse() bool {
+	if !f.isShared() {
+		return false
 	}
 
-	info, err := f.File.Stat()
-	if err != nil {
-		return Fingerprint{}, err
+	// The process that has the file open may be the worker, so ask the worker to close it.
+	if f.status != nil {
+		fuseclient.For(f.registry.cfg.Client).CloseBackingFile(context.Background(), f.status, f.checks)
 	}
-
-	time.Sleep(min(time.Until(info.ModTime().Add(kernelTick)), kernelTick))
-	return Fingerprint{modTimeNanos: info.ModTime().UnixNano()}, nil
+	return f.isShared()
 }
 
-// InUse reports whether the file has any other open description, such as a mapping or the worker's
-// descriptor. FUSE does not report mappings, so InUse tries to take a write lease (F_SETLEASE). The
-// kernel grants such a lease only to a file's sole user.
-func (f *File) InUse() bool {
-	if _, err := unix.FcntlInt(f.File.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
+// isShared reports whether the file has any other open description, such as a mapping or the
+// worker's descriptor. FUSE does not report mappings, so isShared tries to take a write lease
+// (F_SETLEASE). The kernel grants such a lease only to a file's sole user.
+func (f *file) isShared() bool {
+	if _, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
 		return true
 	}
-	_, err := unix.FcntlInt(f.File.Fd(), unix.F_SETLEASE, unix.F_UNLCK)
+	_, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_UNLCK)
 	return err != nil
 }
 
-// Code encodes or decodes the file for recovery. A decoded File needs Registry.Reattach.
-func (f *File) Code(c *recovery.Codec) {
-	recovery.Int(c, &f.ID)
-	recovery.Int(c, &f.Baseline.modTimeNanos)
-	recovery.Int(c, &f.Baseline.hash)
-	c.Flags(&f.Mappable)
-	worker := f.checks.Holder()
-	c.Text(&worker)
-	if c.Decoding() {
-		f.checks = fuseclient.HeldBy(worker)
-	}
+// Release unregisters and closes the file.
+func (f *file) Release() {
+	r := f.registry
+	// Make the supervisor drop the file before unregistering it, because a restarted daemon assumes
+	// that every file that the supervisor holds is still registered.
+	r.cfg.Supervisor.DropBackingFile(f.id)
+	r.cfg.Kernel.UnregisterBacking(f.id)
+	_ = f.Close()
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.active--
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"github.com/forebay/forebay/fuse/internal/content"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
@@ -63,10 +64,11 @@ type Config struct {
 	BeforeAcquire func(*client.Client, *dfs.FileStatus, *fuseclient.VerifiedSet)
 }
 
-// Registry acquires and releases backing files. It is safe for concurrent use.
+// Registry implements content.BackingFiles.
 type Registry struct {
-	cfg     Config
-	enabled atomic.Bool
+	cfg       Config
+	enabled   atomic.Bool
+	inherited map[int32]*os.File
 
 	mu       sync.Mutex
 	verified map[dfs.FileVersion]*fuseclient.VerifiedSet
@@ -83,11 +85,18 @@ func NewRegistry(cfg Config) *Registry {
 }
 
 // Enable turns passthrough on, or returns the reason why it is unavailable. It tests for permission
-// by registering probe, which can be any regular file.
-func (r *Registry) Enable(probe *os.File) error {
+// by registering a temporary file in dir.
+func (r *Registry) Enable(dir string) error {
 	if !r.cfg.Kernel.Supports(fuse.CAP_PASSTHROUGH) {
 		return errors.New("it requires Linux 6.9")
 	}
+
+	probe, err := os.CreateTemp(dir, "probe-")
+	if err != nil {
+		return err
+	}
+	defer probe.Close()
+	_ = os.Remove(probe.Name())
 
 	switch id, err := r.cfg.Kernel.RegisterBacking(probe); {
 	case err == nil:
@@ -104,9 +113,6 @@ func (r *Registry) Enable(probe *os.File) error {
 	r.enabled.Store(true)
 	return nil
 }
-
-// Disable makes further calls of Acquire fail.
-func (r *Registry) Disable() { r.enabled.Store(false) }
 
 // Verification returns the set of chunks of version s whose checksums have been verified. Reads add
 // to the set, and the version can use passthrough once the set is complete. Verification returns
@@ -132,9 +138,17 @@ func (r *Registry) Verification(s *dfs.FileStatus) *fuseclient.VerifiedSet {
 	return checks
 }
 
+// ReadOptions implements content.BackingFiles.
+func (r *Registry) ReadOptions(s *dfs.FileStatus) []client.ReadOption {
+	if checks := r.Verification(s); checks != nil {
+		return []client.ReadOption{fuseclient.WithVerifiedSet(checks)}
+	}
+	return nil
+}
+
 // Acquire registers the worker's cache file of a version with the kernel. It returns nil if the
 // version does not qualify, if another mount uses the file, or if a limit is reached.
-func (r *Registry) Acquire(s *dfs.FileStatus) *File {
+func (r *Registry) Acquire(s *dfs.FileStatus) content.BackingFile {
 	checks := r.Verification(s)
 	if checks == nil {
 		return nil
@@ -149,13 +163,13 @@ func (r *Registry) Acquire(s *dfs.FileStatus) *File {
 		return nil
 	}
 
-	if file := openUnchanged(path, stamp, s.Length); file != nil {
-		f := &File{checks: checks}
-		f.attach(file)
+	if opened := openUnchanged(path, stamp, s.Length); opened != nil {
+		f := &file{File: opened, registry: r, status: s, checks: checks}
 		if fuseclient.For(r.cfg.Client).AcquireBackingFile(context.Background(), s, checks) && r.register(f) {
+			f.encodeHolder()
 			return f
 		}
-		_ = file.Close()
+		_ = opened.Close()
 	}
 
 	r.mu.Lock()
@@ -202,56 +216,47 @@ func openUnchanged(path string, stamp host.FileStamp, length int64) *os.File {
 	return nil
 }
 
-func (r *Registry) register(f *File) bool {
+func (r *Registry) register(f *file) bool {
 	var err error
-	f.ID, err = r.cfg.Kernel.RegisterBacking(f.File)
+	f.id, err = r.cfg.Kernel.RegisterBacking(f.File)
 	if err != nil {
 		r.cfg.Log.Debug("the kernel rejected a passthrough backing file", "error", err)
 		return false
 	}
 	// Ignore the error: a failure here disables crash recovery and is logged by the link's
 	// OnFailure.
-	_ = r.cfg.Supervisor.HoldBackingFile(f.ID, f.File)
+	_ = r.cfg.Supervisor.HoldBackingFile(f.id, f.File)
 	return true
 }
 
-// Reattach gives a File that was decoded after a crash the descriptor that the supervisor kept
-// open. The file is still registered with the kernel under the same ID.
-func (r *Registry) Reattach(f *File, file *os.File) {
-	f.attach(file)
+// Inherit gives the registry the files that the supervisor has kept open across a crash, by ID. They
+// are still registered with the kernel. It must not run concurrently with other methods.
+func (r *Registry) Inherit(files map[int32]*os.File) { r.inherited = files }
+
+// Reattach implements content.BackingFiles.
+func (r *Registry) Reattach(id int32, holder string) content.BackingFile {
+	kept := r.inherited[id]
+	if kept == nil {
+		r.cfg.Kernel.UnregisterBacking(id) // The crash interrupted its release.
+		return nil
+	}
+	delete(r.inherited, id)
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.active++
+
+	f := &file{File: kept, registry: r, id: id}
+	f.setHolder(holder)
+	return f
 }
 
-// Release unregisters and closes a backing file.
-func (r *Registry) Release(f *File) {
-	// Make the supervisor drop the file before unregistering it, because a restarted daemon assumes
-	// that every file that the supervisor holds is still registered.
-	r.cfg.Supervisor.DropBackingFile(f.ID)
-	r.cfg.Kernel.UnregisterBacking(f.ID)
-	_ = f.File.Close()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.active--
-}
-
-// ReleaseUnclaimed releases a backing file that was being acquired or released during a crash. file
-// may be nil.
-func (r *Registry) ReleaseUnclaimed(id int32, file *os.File) {
-	r.cfg.Kernel.UnregisterBacking(id)
-	r.cfg.Supervisor.DropBackingFile(id)
-	_ = file.Close()
-}
-
-// Adopt makes the worker drop a backing file from its cache, so that the caller can modify the
-// file. If the RPC fails, the worker still never serves the modified bytes, because they fail its
-// checksum verification.
-func (r *Registry) Adopt(f *File, s *dfs.FileStatus) {
-	fuseclient.For(r.cfg.Client).AdoptBackingFile(context.Background(), s, f.checks)
-}
-
-// CloseOnWorker makes the worker close its own descriptor of a backing file. See File.InUse.
-func (r *Registry) CloseOnWorker(f *File, s *dfs.FileStatus) {
-	fuseclient.For(r.cfg.Client).CloseBackingFile(context.Background(), s, f.checks)
+// ReleaseUnclaimed implements content.BackingFiles.
+func (r *Registry) ReleaseUnclaimed() {
+	for id, kept := range r.inherited {
+		r.cfg.Kernel.UnregisterBacking(id)
+		r.cfg.Supervisor.DropBackingFile(id)
+		_ = kept.Close()
+	}
+	r.inherited = nil
 }

@@ -23,6 +23,9 @@ type Codec struct {
 // NewDecoder returns a Codec that decodes record.
 func NewDecoder(record []byte) *Codec { return &Codec{decoding: true, bytes: record} }
 
+// Bytes returns what an encoder has encoded.
+func (c *Codec) Bytes() []byte { return c.bytes }
+
 // Decoding reports whether c is a decoder.
 func (c *Codec) Decoding() bool { return c.decoding }
 

@@ -196,21 +196,21 @@ func (c *Conn) InvalidateAttributes(node uint64) {
 	}
 }
 
-// InvalidatePages makes the kernel write back and drop a node's pages and attributes. It waits for
-// reads and writes of the node, so the caller must not hold a lock that those need.
-func (c *Conn) InvalidatePages(node uint64) {
+// InvalidatePages makes the kernel write back and drop a node's pages from offset on, and its
+// attributes. It waits for reads and writes of the node, so the caller must not hold a lock that
+// those need.
+func (c *Conn) InvalidatePages(node uint64, offset int64) {
 	if c.Attached() {
-		_ = c.server.InodeNotify(node, 0, 0)
+		_ = c.server.InodeNotify(node, offset, 0)
 	}
 }
 
 // DropEntry removes a name from the kernel's dentry cache. It waits for the directory's lock, so it
 // must not be called while handling a request that holds it, such as LOOKUP.
-func (c *Conn) DropEntry(parent uint64, name string) fuse.Status {
-	if !c.Attached() {
-		return fuse.OK
+func (c *Conn) DropEntry(parent uint64, name string) {
+	if c.Attached() {
+		_ = c.server.EntryNotify(parent, name)
 	}
-	return c.server.EntryNotify(parent, name)
 }
 
 // ExpireEntry makes the kernel revalidate a name before its next use. Unlike DropEntry it leaves
@@ -257,16 +257,6 @@ func RaiseReadahead(point string) {
 		_ = os.WriteFile(path, fmt.Append(nil, ReadaheadBytes>>10), 0)
 	}
 }
-
-// resendBit is FUSE_UNIQUE_RESEND.
-const resendBit = 1 << 63
-
-// IsResent reports whether a request was first delivered to a daemon that crashed. It may have been
-// executed fully, partly or not at all.
-func IsResent(h *fuse.InHeader) bool { return h.Unique&resendBit != 0 }
-
-// RequestID returns an ID that is the same for every delivery of a request.
-func RequestID(h *fuse.InHeader) uint64 { return h.Unique &^ resendBit }
 
 // initRequest is the kernel's INIT request.
 type initRequest fuse.InitIn

@@ -1,14 +1,14 @@
 package staging
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"sync/atomic"
-	"syscall"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 const (
@@ -20,80 +20,71 @@ const (
 // CountUnsent returns the number of this user's unsent files in dir, and the disk space that they
 // use. Unsent files are the preserved copies, and the staging files of daemons that have died.
 // Files that cannot be examined are skipped.
-func CountUnsent(dir string) (files, bytes int64) {
-	entries, _ := os.ReadDir(dir)
-	for _, e := range entries {
-		info, err := e.Info()
-		if err != nil || !info.Mode().IsRegular() || int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid() {
+func CountUnsent(files vfs.FS, dir string) (count, bytes int64) {
+	names, _ := files.List(dir)
+	for _, name := range names {
+		path := filepath.Join(dir, name)
+		info, exists := disk.StatScratch(files, path)
+		if !exists {
 			continue
 		}
-		staged, _ := filepath.Match(filePattern, e.Name())
-		if strings.HasPrefix(e.Name(), unsentPrefix) ||
-			(staged && info.Size() > 0 && isAbandoned(filepath.Join(dir, e.Name()))) {
-			files, bytes = files+1, bytes+diskBytes(info)
+
+		staged, _ := filepath.Match(filePattern, name)
+		if strings.HasPrefix(name, unsentPrefix) || (staged && info.Length > 0 && disk.IsAbandoned(files, path)) {
+			count++
+			bytes += info.DiskBytes
 		}
 	}
-	return files, bytes
+	return count, bytes
 }
 
 // CheckDisk returns NoSpace if unsentBytes exceed the free space of the disk that holds dir. This
 // limits unsent files to half of the space that would be free without them.
-func CheckDisk(dir string, unsentBytes int64) error {
-	var s syscall.Statfs_t
-	if unsentBytes > 0 && syscall.Statfs(dir, &s) == nil && uint64(unsentBytes) > s.Bavail*uint64(s.Bsize) {
+func CheckDisk(files vfs.FS, dir string, unsentBytes int64) error {
+	if unsentBytes == 0 {
+		return nil
+	}
+
+	if usage, err := files.GetDiskUsage(dir); err == nil && uint64(unsentBytes) > usage.AvailBytes {
 		return dfs.Errorf(dfs.NoSpace, "stage", dir,
 			"unsent files use %d bytes, which is more than the disk has free: move or remove them", unsentBytes)
 	}
 	return nil
 }
 
-func diskBytes(info os.FileInfo) int64 { return info.Sys().(*syscall.Stat_t).Blocks * 512 }
+// unsentFiles caches the result of CountUnsent. It is approximate, because an operator may remove
+// the files at any time. So the directory is counted again before a request is refused.
+type unsentFiles struct{ count, bytes atomic.Int64 }
 
-// markInUse makes isAbandoned report false until the file is closed. On a file system without
-// locks, isAbandoned always reports false.
-func markInUse(file *os.File) { _ = syscall.Flock(int(file.Fd()), syscall.LOCK_SH) }
-
-// isAbandoned reports whether no daemon has the staging file at path open.
-func isAbandoned(path string) bool {
-	file, err := os.OpenFile(path, os.O_RDWR|syscall.O_NOFOLLOW, 0)
-	if err != nil {
-		return false
+// Admit returns NoSpace if the directory has no room for another unsent file. Call it before a file
+// gets its first unflushed change.
+func (d *Dir) Admit() error {
+	if d.checkUnsent() == nil {
+		return nil
 	}
-	defer file.Close()
-	return syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil
+	d.recountUnsent()
+	return d.checkUnsent()
 }
 
-// unsentFiles caches the result of CountUnsent. An operator may remove the files at any time, so
-// the directory must be counted again before a request is refused because of them.
-type unsentFiles struct {
-	mu           sync.Mutex // held to change the counts
-	files, bytes atomic.Int64
+func (d *Dir) recountUnsent() {
+	count, bytes := CountUnsent(d.disk, d.Path)
+	d.unsent.count.Store(count)
+	d.unsent.bytes.Store(bytes)
 }
 
-func (u *unsentFiles) recount(dir string) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	files, bytes := CountUnsent(dir)
-	u.files.Store(files)
-	u.bytes.Store(bytes)
-}
-
-// add counts a new unsent file. A concurrent recount may count it too, until the next recount.
-func (u *unsentFiles) add(path string) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if info, err := os.Lstat(path); err == nil {
-		u.files.Add(1)
-		u.bytes.Add(diskBytes(info))
+func (d *Dir) addUnsent(path string) {
+	if info, exists := disk.StatScratch(d.disk, path); exists {
+		d.unsent.count.Add(1)
+		d.unsent.bytes.Add(info.DiskBytes)
 	}
 }
 
-// check returns NoSpace if the files have reached one of their bounds.
-func (u *unsentFiles) check(dir string, limitBytes int64) error {
-	files, bytes := u.files.Load(), u.bytes.Load()
-	if files >= maxUnsentFiles || bytes >= limitBytes {
-		return dfs.Errorf(dfs.NoSpace, "stage", dir,
-			"%d unsent files use %d of %d staging bytes: move or remove them", files, bytes, limitBytes)
+// checkUnsent returns NoSpace if the unsent files have reached one of their bounds.
+func (d *Dir) checkUnsent() error {
+	count, bytes := d.unsent.count.Load(), d.unsent.bytes.Load()
+	if count >= maxUnsentFiles || bytes >= d.Limit {
+		return dfs.Errorf(dfs.NoSpace, "stage", d.Path,
+			"%d unsent files use %d of %d staging bytes: move or remove them", count, bytes, d.Limit)
 	}
-	return CheckDisk(dir, bytes)
+	return CheckDisk(d.disk, d.Path, bytes)
 }

@@ -18,3 +18,11 @@ func lockedElsewhere(fd uintptr) bool {
 }
 
 func unlock(fd uintptr) { _ = unix.Flock(int(fd), unix.LOCK_UN) }
+
+// preallocate reserves space for a range. It does nothing if the file system cannot.
+func preallocate(fd uintptr, offset, length int64) error {
+	if err := unix.Fallocate(int(fd), unix.FALLOC_FL_KEEP_SIZE, offset, length); !errors.Is(err, unix.EOPNOTSUPP) {
+		return err
+	}
+	return nil
+}

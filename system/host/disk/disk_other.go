@@ -9,3 +9,5 @@ func punchHole(uintptr, int64, int64) error { return nil }
 func lockedElsewhere(uintptr) bool { return false }
 
 func unlock(uintptr) {}
+
+func preallocate(uintptr, int64, int64) error { return nil }

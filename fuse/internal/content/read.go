@@ -1,0 +1,213 @@
+package content
+
+import (
+	"context"
+	"errors"
+	"io"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/fuse/internal/flush"
+	"github.com/forebay/forebay/fuse/internal/sparse"
+	"github.com/forebay/forebay/fuse/internal/version"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+)
+
+const (
+	// maxPreloadBytes is the length up to which an open reads the whole file. A worker fetches this
+	// much for the first read in any case.
+	maxPreloadBytes = dfs.PageSizeBytes
+	preloadTimeout  = 10 * time.Second
+	// A mount confirms at most this many reopened files, per second and in a burst, because each
+	// can cost a request to the under store.
+	recheckRate  = 1
+	recheckBurst = 10
+	// reportDelay is the time within which workers report newly cached data to the leader.
+	reportDelay = 3 * time.Second
+)
+
+var buggifyNoPreload = host.NewBuggify("a mount opens a small file like a large one")
+
+// Read fills p from offset. The result is short only at the end of the file, because the kernel
+// takes any short read for the end and fills the page with zeros.
+func (h *Handle) Read(p []byte, offset int64) (int, error) {
+	if err := h.checkLocks(); err != nil {
+		return 0, err
+	}
+
+	f := h.file
+	f.notePagesMissed(h)
+	for round := 1; ; round++ {
+		n, base, err := f.readOnce(p, offset)
+		if !dfs.IsKind(err, dfs.Stale) || base == nil || round == flush.MaxRounds || !f.replaceBase(base) {
+			return n, err
+		}
+	}
+}
+
+// readOnce reads the file's current content, and returns the base that it has used.
+func (f *File) readOnce(p []byte, offset int64) (int, *version.Reader, error) {
+	f.mu.Lock()
+	if f.open == nil || f.pages.stale {
+		f.mu.Unlock()
+		return 0, nil, dfs.Errorf(dfs.Stale, "read", f.name(), "the file was replaced: open it again")
+	}
+
+	content, base := f.open.content(), f.open.base
+	content.Copy.Retain()
+	f.pages.delivered += int64(len(p))
+	f.mu.Unlock()
+
+	defer content.Copy.Release()
+	n, err := content.ReadAt(p, offset)
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return n, base, err
+}
+
+// replaceBase is called when the version that base reads is gone. It reports whether the file has
+// another base now, because of a flush or because it could catch up.
+func (f *File) replaceBase(base *version.Reader) bool {
+	f.lock()
+	defer f.unlock()
+
+	if f.open == nil {
+		return false
+	}
+
+	if f.open.base == base {
+		if s, err := f.open.locator.Stat(context.Background()); err == nil {
+			_ = f.catchUp(s)
+		}
+	}
+	return f.open.base != base
+}
+
+// Confirm checks, at the end of an open, that the handle's version can be read. It reports whether
+// the open may proceed. If not, it has found a newer version that needs another node.
+//
+// Metadata from an under store can be minutes old, and an object that was replaced meanwhile cannot
+// be fetched. At the first READ it would be too late to change to the new one, because the
+// application may already have the old length.
+//
+// A small file is read at once, which its first READ would have done. For a large one, the under
+// store is asked unless the file is cached whole. A file that was read before is usually in the
+// kernel's page cache, and is checked only now and then.
+func (h *Handle) Confirm() bool {
+	f, env := h.file, h.file.env
+	f.mu.Lock()
+	o, s, pages := f.open, f.status, f.pages
+	base, edited := o.base, o.draft != nil
+	f.mu.Unlock()
+
+	if h.writable || h.backingID != 0 || edited || s.Length == 0 {
+		return true
+	}
+
+	small := s.Length <= maxPreloadBytes && !buggifyNoPreload.Taken(env.Host)
+	partlyRead := pages.delivered < s.Length
+	switch {
+	case small && (partlyRead || env.pagesEvicted.Load()):
+		h.preloaded.Store(!partlyRead)
+		ctx, cancel := env.Host.WithTimeout(context.Background(), preloadTimeout)
+		defer cancel()
+
+		// A READ reports any other error, if the application needs the data.
+		if err := base.Preload(ctx); !dfs.IsKind(err, dfs.Stale) {
+			f.update(func() { f.pages.confirmed = env.Host.Now() })
+			return true
+		}
+	case !pages.confirmed.IsZero() && !env.mayRecheck(pages.confirmed, partlyRead):
+		h.expectsPages.Store(small)
+		return true
+	default:
+		h.expectsPages.Store(small)
+		env.SyncUnlessCached(s.Path)
+	}
+
+	ctx, cancel := env.quickly()
+	defer cancel()
+
+	current, err := o.locator.Stat(ctx)
+	if dfs.IsKind(err, dfs.Stale) {
+		_, removed := o.locator.Place()
+		return removed
+	} else if err != nil {
+		return true
+	}
+
+	f.catchUpIfIdle(current)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	f.pages.confirmed = env.Host.Now()
+	return f.canShowLocked(current)
+}
+
+// mayRecheck reports whether a version that was confirmed at the given time may be confirmed again.
+func (e *Env) mayRecheck(confirmed time.Time, partlyRead bool) bool {
+	// The leader would not know yet that a file that was just read is cached.
+	return (partlyRead || e.Host.Now().Sub(confirmed) > reportDelay) && e.rechecks.Allow(1)
+}
+
+// notePagesMissed is called for each READ. It keeps track of whether small files are still in the
+// kernel's page cache when they are reopened.
+func (f *File) notePagesMissed(h *Handle) {
+	h.preloaded.Store(false)
+	if h.expectsPages.Swap(false) {
+		f.env.pagesEvicted.Store(true)
+	}
+}
+
+// SyncUnlessCached compares the file at path with the under store, unless the workers have all of
+// its bytes. It ignores errors.
+func (e *Env) SyncUnlessCached(path dfs.Path) {
+	ctx, cancel := e.quickly()
+	defer cancel()
+
+	s, err := e.Client.Stat(ctx, string(path), client.WithLocations(), client.WithSyncInterval(dfs.SyncNever))
+	if err == nil && s.Persist == dfs.Persisted && s.CachedBytes < s.Length {
+		_, _ = e.Client.Stat(ctx, string(path), client.WithSyncInterval(0))
+	}
+}
+
+// SeekExtent implements SEEK_DATA and SEEK_HOLE. Only a local copy has holes.
+func (h *Handle) SeekExtent(offset int64, whence int) (int64, error) {
+	f := h.file
+	f.mu.Lock()
+	length, gaps := f.reportedLocked().Length, sparse.Gaps(nil)
+	if d := f.open.draft; d != nil && !f.pages.stale {
+		length, gaps = d.copy.Layout()
+	}
+	f.mu.Unlock()
+
+	if whence != unix.SEEK_DATA && whence != unix.SEEK_HOLE {
+		return 0, syscall.EINVAL
+	}
+	if offset < 0 || offset >= length {
+		return 0, syscall.ENXIO
+	}
+
+	hole := sparse.Gap{Start: length, End: length}
+	for _, g := range gaps.Within(offset, length) {
+		if !g.Remote {
+			hole = g
+			break
+		}
+	}
+
+	switch {
+	case whence == unix.SEEK_HOLE:
+		return hole.Start, nil
+	case hole.Start > offset:
+		return offset, nil
+	case hole.End == length:
+		return 0, syscall.ENXIO
+	}
+	return hole.End, nil
+}

@@ -1,0 +1,87 @@
+package flush
+
+import (
+	"context"
+	"io"
+
+	"github.com/forebay/forebay/fuse/internal/sparse"
+	"github.com/forebay/forebay/fuse/internal/staging"
+	"github.com/forebay/forebay/fuse/internal/version"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// MinUnchangedBytes is the length from which a flush has the under store copy an unchanged range of
+// the base, although the staging copy has it too.
+const MinUnchangedBytes = 8 << 20
+
+// upload is an open write of a file's next version.
+type upload struct {
+	*client.Writer
+	path dfs.Path
+	// transferAll makes all data pass through the mount, for an under store that has failed to copy
+	// some by itself.
+	transferAll bool
+	copied      bool // the under store was asked to copy data
+}
+
+// layout says where the bytes of a file's next version come from.
+type layout struct {
+	copy      *staging.Copy
+	base      *version.Reader
+	gaps      sparse.Gaps // the ranges that are not read from the copy
+	unchanged sparse.Gaps // the ranges in which the base has the right bytes, even if the copy has them too
+}
+
+func layoutOf(p Pending) layout {
+	_, gaps := p.Copy.Layout()
+	return layout{copy: p.Copy, base: p.Base, gaps: gaps, unchanged: p.Changes.Unchanged(MinUnchangedBytes)}
+}
+
+// send continues the upload up to the offset end.
+func (u *upload) send(ctx context.Context, l layout, end int64) (err error) {
+	gaps, unchanged := l.gaps.Within(u.Length(), end), l.unchanged.Within(u.Length(), end)
+
+	var base *dfs.FileStatus
+	if !u.transferAll && (gaps.HasRemote() || len(unchanged) > 0) {
+		base, err = l.base.Current(ctx)
+		if err != nil {
+			return err
+		}
+
+		for i := 0; i < len(unchanged) && base.Persist == dfs.Persisted; i++ {
+			gaps = gaps.With(unchanged[i])
+		}
+	}
+
+	for _, g := range gaps {
+		if err := u.transfer(l.copy, g.Start); err != nil {
+			return err
+		}
+
+		switch {
+		case !g.Remote:
+			err = u.WriteZeros(g.Length())
+		case u.transferAll:
+			err = u.transfer(l.base, g.End)
+		default:
+			u.copied = true
+			err = u.WriteSource(client.Source{File: base, Offset: g.Start, Length: g.Length()})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return u.transfer(l.copy, end)
+}
+
+// transfer continues the upload up to the offset end, with the bytes that r has at those offsets.
+func (u *upload) transfer(r io.ReaderAt, end int64) error {
+	if _, err := u.ReadFrom(io.NewSectionReader(r, u.Length(), end-u.Length())); err != nil {
+		return err
+	}
+	if u.Length() != end {
+		return dfs.Errorf(dfs.NoSpace, "write", string(u.path), "the staging copy is shorter than the file")
+	}
+	return nil
+}

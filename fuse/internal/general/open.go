@@ -1,0 +1,188 @@
+package general
+
+import (
+	"context"
+	"sync"
+	"syscall"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/forebay/forebay/fuse/internal/content"
+	"github.com/forebay/forebay/fuse/internal/identity"
+	"github.com/forebay/forebay/fuse/internal/inode"
+	"github.com/forebay/forebay/fuse/internal/metadata"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/flow"
+)
+
+// Open opens the current version of a file. It returns ESTALE if that needs another node.
+func (fs *FS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	n := fs.Inodes.Get(in.NodeId)
+	if n == nil {
+		return fuse.ENOENT
+	}
+	defer fs.releaseLeaked(&in.InHeader)
+
+	if in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY {
+		fs.syncBeforeWrite(in.Caller, n)
+	}
+
+	r, err := fs.openRequest(in.Caller, n, in.Flags)
+	if err != nil {
+		return fs.refuse(in.Caller, n, err)
+	}
+
+	h, err := fs.open(&in.InHeader, r, out)
+	if err != nil {
+		return fs.refuse(in.Caller, n, err)
+	}
+
+	if !r.Pinned && !h.Confirm() {
+		fs.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+		return fs.refuse(in.Caller, n, metadata.ErrReplaced(r.Status.Path))
+	}
+
+	if !h.NeedsFlush() {
+		out.OpenFlags |= fuse.FOPEN_NOFLUSH
+	}
+	return fuse.OK
+}
+
+// refuse converts the error of an open or truncation of n. For ESTALE it prepares the kernel's only
+// retry.
+func (fs *FS) refuse(caller fuse.Caller, n *inode.Node, err error) fuse.Status {
+	if dfs.IsKind(err, dfs.Stale) {
+		fs.ExpectRetry(n)
+		fs.refused.add(caller.Pid, n)
+	}
+	return fs.Errno(err)
+}
+
+// syncBeforeWrite compares n's file with the under store. If another program has removed or changed
+// it there, a write would otherwise fail only at close, whose error a shell ignores.
+func (fs *FS) syncBeforeWrite(caller fuse.Caller, n *inode.Node) {
+	path, err := fs.Inodes.Path(n)
+	if err != nil || content.Of(n).HasWriters() {
+		return
+	}
+
+	ctx, cancel := fs.Host.WithTimeout(context.Background(), content.StatTimeout)
+	defer cancel()
+	// During an outage, the flush finds any change.
+	_, _ = fs.Callers.Client(caller).Stat(ctx, string(path), client.WithSyncInterval(0))
+}
+
+// openRequest decides which version an open of n gets. It returns Stale if the kernel must repeat
+// its lookup or its permission check.
+func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (content.OpenRequest, error) {
+	f := content.Of(n)
+	r := content.OpenRequest{Node: n, Flags: flags, Pinned: fs.refused.isRetry(caller.Pid, n)}
+	at, _ := fs.Inodes.DentryOf(n.ID)
+	// A backing file could cost a writer its only retry.
+	r.NoPassthrough = fs.IsContended(at)
+
+	hadName := fs.Inodes.HasName(n)
+	s, unlinked, err := fs.nodes.clusterStatus(caller, n)
+	gone := dfs.IsKind(err, dfs.Stale) || (err == nil && unlinked && (hadName || f.OpenStatus() == nil))
+	if err != nil && !gone {
+		return r, err
+	}
+
+	// The node's version was current during this call, if the call has looked it up.
+	ownIsCurrent := fs.JustLookedUp(n) && !f.IsStale()
+	switch own := f.LastStatus(); {
+	case gone && ownIsCurrent && own != nil && !content.OpensForWriting(flags):
+		s = own
+	case gone:
+		path, _ := fs.Inodes.Path(n)
+		fs.syncReplacement(n, at)
+		// Detach the node from its name. If the open came through /proc/self/fd, the kernel retries
+		// with this node, and the retry succeeds.
+		fs.Inodes.MarkStale(n)
+		return r, metadata.ErrReplaced(path)
+	case !unlinked && !f.CanShow(n, s) && !ownIsCurrent && !r.Pinned:
+		fs.syncReplacement(n, at)
+		return r, metadata.ErrReplaced(s.Path)
+	}
+
+	// The kernel may have allowed the open by permissions that another client has since revoked.
+	cached := n.Permissions.Load()
+	if cached != 0 && cached != identity.HashPermissions(s) && !fs.Callers.MayOpen(caller, s, flags) {
+		fs.Kernel.InvalidateAttributes(n.ID)
+		return r, dfs.Errorf(dfs.Stale, "open", string(s.Path), "its permissions have changed")
+	}
+
+	r.Status = s
+	if unlinked || gone {
+		r.Status = f.BaseStatus()
+	}
+	return r, nil
+}
+
+// syncReplacement makes sure that the kernel's retry finds a version that can be read. The version
+// that has replaced n's may itself have been replaced in the under store.
+func (fs *FS) syncReplacement(n *inode.Node, at inode.Dentry) {
+	if path, err := fs.Inodes.ChildPath(at.Parent, at.Name); err == nil && n.ID != inode.RootID {
+		fs.Files.SyncUnlessCached(path)
+	}
+}
+
+// open opens a node and registers the handle.
+func (fs *FS) open(header *fuse.InHeader, r content.OpenRequest, out *fuse.OpenOut) (*content.Handle, error) {
+	if s := r.Status; !s.Completed && s.Version == 0 {
+		return nil, syscall.EBUSY // another client is writing the first version
+	}
+
+	h, err := content.Of(r.Node).Open(r)
+	if err != nil {
+		return nil, err
+	}
+
+	if r.Flags&syscall.O_TRUNC != 0 {
+		err := h.TruncateAfter(0, r.Status)
+		if err == nil && header.Uid != 0 {
+			err = fs.killPriv(header.Caller, r.Node)
+		}
+		if err != nil {
+			h.Release()
+			return nil, err
+		}
+	}
+
+	// A node has only one version, so its pages are never outdated by an open.
+	out.OpenFlags = fuse.FOPEN_KEEP_CACHE
+	if id := h.BackingID(); id != 0 {
+		out.OpenFlags, out.BackingID = fuse.FOPEN_PASSTHROUGH, id
+	}
+
+	out.Fh = fs.Handles.Add(h, header, r.Node.ID)
+	return h, nil
+}
+
+// maxRefusedThreads bounds refusals.
+const maxRefusedThreads = 1 << 12
+
+// refusals remembers the node for which each thread last got ESTALE. A thread that retries with the
+// same node cannot look it up: it has reached the node through /proc/self/fd or a bind mount.
+// Threads outside the mount's PID namespace all have the ID 0, so they never count as retrying.
+type refusals struct {
+	mu    sync.Mutex
+	nodes flow.RecentMap[uint32, uint64]
+}
+
+func (r *refusals) add(thread uint32, n *inode.Node) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.nodes.Limit = maxRefusedThreads
+	r.nodes.Put(thread, n.ID)
+}
+
+// isRetry reports whether the thread's last open was of n, and was refused.
+func (r *refusals) isRetry(thread uint32, n *inode.Node) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	retry := thread != 0 && r.nodes.Get(thread) == n.ID
+	r.nodes.Delete(thread)
+	return retry
+}

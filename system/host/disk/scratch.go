@@ -1,0 +1,122 @@
+package disk
+
+import (
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"syscall"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// ScratchFile is a file that is read, written and truncated at any offset, and never synced. Its
+// content survives the process, but not a power loss. It may also implement HolePuncher.
+type ScratchFile interface {
+	io.ReaderAt
+	io.WriterAt
+	io.Closer
+	Truncate(length int64) error
+	// Preallocate reserves disk space for a range, without changing the file's length.
+	Preallocate(offset, length int64) error
+}
+
+// CreateScratch creates a file that only this user can read. It fails if the name exists.
+func CreateScratch(files vfs.FS, name string) (ScratchFile, error) {
+	return openScratch(files, name, true)
+}
+
+// OpenScratch opens an existing file. It does not follow a symbolic link.
+func OpenScratch(files vfs.FS, name string) (ScratchFile, error) {
+	return openScratch(files, name, false)
+}
+
+func openScratch(files vfs.FS, name string, create bool) (ScratchFile, error) {
+	if _, real := files.(diskFS); real {
+		return openRealScratch(name, create)
+	}
+
+	if _, err := files.Stat(name); err == nil && create {
+		return nil, &fs.PathError{Op: "create", Path: name, Err: fs.ErrExist}
+	} else if err != nil && !create {
+		return nil, err
+	}
+
+	file, err := files.OpenReadWrite(name, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return nil, err
+	}
+
+	scratch, ok := file.(ScratchFile)
+	if !ok {
+		_ = file.Close()
+		return nil, fmt.Errorf("open %s: the file system cannot truncate files", name)
+	}
+	return scratch, nil
+}
+
+// realScratch holds a shared flock, by which InspectScratch recognizes that the file is open.
+type realScratch struct{ *os.File }
+
+func openRealScratch(name string, create bool) (ScratchFile, error) {
+	flags := os.O_RDWR | syscall.O_NOFOLLOW
+	if create {
+		flags |= os.O_CREATE | os.O_EXCL
+	}
+
+	file, err := os.OpenFile(name, flags, privateFileMode)
+	if err != nil {
+		return nil, err
+	}
+
+	_ = syscall.Flock(int(file.Fd()), syscall.LOCK_SH) // Some file systems have no locks.
+	return realScratch{file}, nil
+}
+
+// PunchHole implements HolePuncher.
+func (f realScratch) PunchHole(offset, length int64) error { return punchHole(f.Fd(), offset, length) }
+
+// Preallocate implements ScratchFile.
+func (f realScratch) Preallocate(offset, length int64) error {
+	return preallocate(f.Fd(), offset, length)
+}
+
+// ScratchInfo describes a scratch file.
+type ScratchInfo struct {
+	Length    int64
+	DiskBytes int64 // the space that the file occupies
+}
+
+// StatScratch describes the named file. It returns false unless that is a regular file of this
+// user.
+func StatScratch(files vfs.FS, name string) (ScratchInfo, bool) {
+	if _, real := files.(diskFS); !real {
+		info, err := files.Stat(name)
+		if err != nil || info.IsDir() {
+			return ScratchInfo{}, false
+		}
+		return ScratchInfo{Length: info.Size(), DiskBytes: info.Size()}, true
+	}
+
+	var s syscall.Stat_t
+	if syscall.Lstat(name, &s) != nil || s.Mode&syscall.S_IFMT != syscall.S_IFREG || int(s.Uid) != os.Geteuid() {
+		return ScratchInfo{}, false
+	}
+	return ScratchInfo{Length: s.Size, DiskBytes: s.Blocks * 512}, true
+}
+
+// IsAbandoned reports whether no process has the named scratch file open. It reports false if that
+// cannot be determined, as on a file system without locks or on a simulated disk.
+func IsAbandoned(files vfs.FS, name string) bool {
+	if _, real := files.(diskFS); !real {
+		return false
+	}
+
+	file, err := os.OpenFile(name, os.O_RDWR|syscall.O_NOFOLLOW, 0)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+
+	return syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil
+}
