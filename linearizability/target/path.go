@@ -75,6 +75,11 @@ func (p *Path) Put(ctx context.Context, name string, data []byte, exclusive bool
 	})
 }
 
+// Rewrite replaces the content of a file in place, with O_TRUNC.
+func (p *Path) Rewrite(ctx context.Context, name string, data []byte) error {
+	return await(ctx, func() error { return os.WriteFile(p.at(name), data, 0o666) })
+}
+
 // Append implements Files. Once the file is open, any error leaves the outcome unknown, because
 // another process's close can flush the data.
 func (p *Path) Append(ctx context.Context, name string, data []byte) error {
