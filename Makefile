@@ -105,12 +105,14 @@ lincheck: build ## Check three real masters for linearizability under faults. Re
 	$(LAB) check run --duration 65s --min-operations 20000 --witness=false $(LINCHECK)
 
 CONTENTS ?= 1m
-lincheck-contents: ## Check file contents with two clusters on each of three stores, for CONTENTS each. Needs /dev/fuse and micromamba.
+MIN_READS ?= 100000
+lincheck-contents: ## Check file contents on three stores, and reads through FUSE mounts, for CONTENTS each. Needs /dev/fuse and micromamba.
 	$(WITH_MINIO) $(SUITE) -run '^TestContents$$/$(STORE)' ./cmd/forebay-lab/lab \
-	  -args -out $(CURDIR)/check-results -check '--duration $(CONTENTS) $(LINCHECK)'
+	  -args -out $(CURDIR)/check-results -check '--duration $(CONTENTS) $(LINCHECK)' \
+	  -reads '--duration $(CONTENTS) --min-reads $(MIN_READS) $(READS)'
 
 lincheck-contents-short: ## Run lincheck-contents for 12 s on each store.
-	$(MAKE) lincheck-contents CONTENTS=12s
+	$(MAKE) lincheck-contents CONTENTS=12s MIN_READS=5000
 
 test-posix: ## Compare a FUSE mount with the local disk, and list the skipped cases. Needs root and /dev/fuse.
 	@mkdir -p $(BIN)

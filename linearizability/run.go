@@ -5,6 +5,7 @@
 //
 // RunTargets records a history of the contents of files, through any interfaces that lead to one
 // directory. RunStore does so with two clusters that share a store with another program.
+// RunMountReads checks reads through FUSE mounts, and needs no history.
 //
 // The subpackages are:
 //
@@ -15,6 +16,7 @@
 //	powerloss  a disk that loses unsynced writes
 //	model      the sequential specification
 //	checker    the linearizability check, and minimization of violations
+//	mountreads the readers and replacers of RunMountReads
 //
 // See docs/guide/linearizability.md for usage and results.
 package linearizability

@@ -88,7 +88,7 @@ Exit codes: 0 linearizable, 2 violation, 3 undecided within --timeout, 1 any oth
 See docs/guide/linearizability.md for the history format and past results.`,
 	}
 
-	cmd.AddCommand(checkRunCommand(), checkVerifyCommand(), checkReportCommand())
+	cmd.AddCommand(checkRunCommand(), checkVerifyCommand(), checkReportCommand(), checkReadsCommand())
 	return cmd
 }
 

@@ -23,6 +23,7 @@ import (
 var (
 	checkOut  = flag.String("out", "", "directory for the histories and reports of TestContents")
 	checkArgs = flag.String("check", "--duration 12s", "further flags of check run for TestContents")
+	readsArgs = flag.String("reads", "--duration 12s --min-reads 5000", "further flags of check reads for TestContents")
 )
 
 // TestContents is make lincheck-contents. Each store is spared only what it cannot do itself, as
@@ -34,14 +35,8 @@ func TestContents(t *testing.T) {
 	binary := testenv.Forebay(t)
 
 	t.Run("minio", func(t *testing.T) {
-		server := s3server.StartMinIO(t)
-		if err := server.Client.MakeBucket(t.Context(), "bucket", minio.MakeBucketOptions{}); err != nil {
-			t.Fatal(err)
-		}
-
 		// MinIO ignores If-Match on DELETE, and lets If-Match pass if the object is absent.
-		checkContents(t, "--forebay", binary, "--store",
-			"s3://bucket?name=store&endpoint="+server.Options()["endpoint"],
+		checkContents(t, "--forebay", binary, "--store", startMinIO(t),
 			"--deletes", "unconditional", "--workloads", "overwrite,create,swap,append,rename")
 	})
 
@@ -79,21 +74,43 @@ func TestContents(t *testing.T) {
 		}
 		checkContents(t, args...)
 	})
+
+	t.Run("mount-reads", func(t *testing.T) {
+		reads := append([]string{"reads", "--forebay", binary}, strings.Fields(*readsArgs)...)
+		t.Run("bucket", func(t *testing.T) { runCheck(t, append(reads, "--store", startMinIO(t))) })
+		t.Run("directory", func(t *testing.T) { runCheck(t, append(reads, "--store", t.TempDir())) })
+	})
+}
+
+// startMinIO starts a MinIO server, and returns the target of an empty bucket.
+func startMinIO(t *testing.T) string {
+	t.Helper()
+	server := s3server.StartMinIO(t)
+	if err := server.Client.MakeBucket(t.Context(), "bucket", minio.MakeBucketOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	return "s3://bucket?name=store&endpoint=" + server.Options()["endpoint"]
 }
 
 // checkContents runs check run, and fails the test unless the history is linearizable.
 func checkContents(t *testing.T, args ...string) {
 	t.Helper()
-	out := filepath.Join(cmp.Or(*checkOut, t.TempDir()), filepath.Base(t.Name()))
+	common := []string{"run", "--groups", "2", "--min-operations", "100"}
+	runCheck(t, slices.Concat(common, args, strings.Fields(*checkArgs)))
+}
+
+// runCheck runs the subcommand of check that args begin with, and fails the test if it fails.
+func runCheck(t *testing.T, args []string) {
+	t.Helper()
+	out := filepath.Join(cmp.Or(*checkOut, t.TempDir()), strings.TrimPrefix(t.Name(), "TestContents/"))
 	if err := os.RemoveAll(out); err != nil {
 		t.Fatal(err)
 	}
 
-	common := []string{"check", "run", "--groups", "2", "--min-operations", "100", "--out", out}
-	cmd := exec.Command(testenv.Lab(t), slices.Concat(common, args, strings.Fields(*checkArgs))...)
+	cmd := exec.Command(testenv.Lab(t), slices.Concat([]string{"check", args[0], "--out", out}, args[1:])...)
 	cmd.Stdout = t.Output()
 	cmd.Stderr = t.Output()
 	if err := cmd.Run(); err != nil {
-		t.Errorf("forebay-lab check run: %v", err)
+		t.Errorf("forebay-lab check %s: %v", args[0], err)
 	}
 }
