@@ -289,6 +289,12 @@ func TestTwoWriters(t *testing.T) {
 	}
 }
 
+// slowKernel drops no pages until proceed is closed.
+type slowKernel struct{ proceed chan struct{} }
+
+func (slowKernel) InvalidateAttributes(uint64)     {}
+func (k slowKernel) InvalidatePages(uint64, int64) { <-k.proceed }
+
 // TestMappedPagesMerge checks the writeback of mmapped pages. The kernel writes back whole pages,
 // including bytes that the application did not change. Those bytes must not overwrite another
 // client's write. This must hold even if the kernel cached the page before the mount merged the
@@ -301,14 +307,17 @@ func TestMappedPagesMerge(t *testing.T) {
 	f.write(file.Fh, 0, "....")
 	f.fsync(file.Fh)
 	mapped := func(page string) {
-		_, err := h.Write(&fuse.WriteIn{WriteFlags: fuse.WRITE_CACHE}, []byte(page))
-		ok(t, err, content.Of(h.Node()).Flush())
+		ok(t, h.Write(&fuse.WriteIn{WriteFlags: fuse.WRITE_CACHE}, []byte(page)), content.Of(h.Node()).Flush())
 	}
+
+	kernel := slowKernel{make(chan struct{})}
+	f.Files.Kernel = kernel
 	ok(t, f.c.WriteFile(t.Context(), string(path), []byte("..B.")))
 	mapped("A...")
 	f.checkCluster(t, "f", "A.B.")
 	mapped("AA..") // The kernel's page is stale: it lacks the B.
 	f.checkCluster(t, "f", "AAB.")
+	close(kernel.proceed)
 	f.fsync(file.Fh)
 	mapped("AA..") // The stale page was dropped, so this time the application erased the B.
 	f.checkCluster(t, "f", "AA..")

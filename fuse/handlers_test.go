@@ -20,6 +20,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestUnmounted calls the request handlers directly, in orders that a kernel produces rarely or
@@ -34,8 +35,8 @@ func TestUnmounted(t *testing.T) {
 		"removed elsewhere": testRemovedElsewhere, "renamed meanwhile": testRenamedMeanwhile,
 		"released late": testReleasedLate, "truncate by a reader": testTruncateByReader,
 		"rotated": testRotated, "supplanted": testSupplanted,
-		"old pages": testOldPages, "replaced before open": testReplacedBeforeOpen,
-		"renewed": testSwitchVersion, "warm": testWarm,
+		"new nodes": testNewNodes, "replaced before open": testReplacedBeforeOpen,
+		"retried open": testRetriedOpen, "warm": testWarm,
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := unmounted(t, c)
@@ -65,7 +66,7 @@ func testLateStatus(t *testing.T, f *testFS) {
 
 	f.write(file.Fh, 6, "second ")
 	f.fsync(file.Fh)
-	h, err := content.Of(n).Open(old, syscall.O_RDONLY, &fuse.OpenOut{})
+	h, err := content.Of(n).Open(content.OpenRequest{Node: n, Status: old})
 	ok(t, err)
 	late := f.Handles.Add(h, &fuse.InHeader{}, n.ID)
 	if got, _ := f.read(late); got != "first second " {
@@ -143,39 +144,43 @@ func testTruncateByReader(t *testing.T, f *testFS) {
 	f.Release(nil, &fuse.ReleaseIn{Fh: reader.Fh})
 }
 
-// testOldPages checks that no open keeps the page cache until the kernel has dropped the pages of
-// the old version.
-func testOldPages(t *testing.T, f *testFS) {
-	made := f.create(t, "pages", 0)
-	f.Release(nil, &fuse.ReleaseIn{Fh: made.Fh})
+// lookUp looks up a name in the root directory.
+func (f *testFS) lookUp(t *testing.T, name string) *fuse.EntryOut {
+	t.Helper()
+	out := &fuse.EntryOut{}
+	wantStatus(t, fuse.OK, f.Lookup(nil, &fuse.InHeader{NodeId: rootNode}, name, out))
+	return out
+}
 
-	for _, version := range []string{"one", "two"} {
-		if err := f.c.WriteFile(t.Context(), "/pages", []byte(version), client.WithOverwrite()); err != nil {
-			t.Fatal(err)
-		}
+// reopen opens a file for reading after an open of its old node has been refused, as the kernel
+// does.
+func (f *testFS) reopen(t *testing.T, old uint64, name string) *fuse.OpenOut {
+	t.Helper()
+	_, status := f.openNode(old)
+	wantStatus(t, fuse.Status(syscall.ESTALE), status)
 
-		var keeps []bool
-		for range 2 {
-			out, status := f.openNode(made.NodeId)
-			if status != fuse.OK {
-				t.Fatal(status)
-			}
-			defer f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+	out, status := f.openNode(f.lookUp(t, name).NodeId)
+	wantStatus(t, fuse.OK, status)
+	return out
+}
 
-			keeps = append(keeps, out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0)
-			if len(keeps) == 2 {
-				if got, status := f.read(out.Fh); got != version {
-					t.Errorf("read %q, %v; want %q", got, status, version)
-				}
-			}
-		}
+// testNewNodes checks that a replaced file gets a new node, and that the old node keeps its length.
+func testNewNodes(t *testing.T, f *testFS) {
+	ok(t, f.c.WriteFile(t.Context(), "/pages", []byte("one")))
+	old := f.lookUp(t, "pages").NodeId
+	held, status := f.openNode(old)
+	wantStatus(t, fuse.OK, status)
+	defer f.Release(nil, &fuse.ReleaseIn{Fh: held.Fh})
 
-		out, _ := f.openNode(made.NodeId)
-		f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
-		if keeps[0] || keeps[1] || out.OpenFlags&fuse.FOPEN_KEEP_CACHE == 0 {
-			t.Errorf("%s: pages are kept %v before the first read, %v after it",
-				version, keeps, out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0)
-		}
+	ok(t, f.c.WriteFile(t.Context(), "/pages", []byte("a longer one")))
+	fresh := f.reopen(t, old, "pages")
+	defer f.Release(nil, &fuse.ReleaseIn{Fh: fresh.Fh})
+
+	f.checkRead(t, fresh.Fh, "a longer one")
+	f.checkRead(t, held.Fh, "one")
+	attr := &fuse.AttrOut{}
+	if status := f.getAttr(old, attr); status != fuse.OK || attr.Size != 3 {
+		t.Errorf("the old node has %d bytes: %v", attr.Size, status)
 	}
 }
 
@@ -196,43 +201,26 @@ func testReplacedBeforeOpen(t *testing.T, f *testFS) {
 	}
 }
 
-// testSwitchVersion checks that an open handle can switch to a newer version of its file before its
-// first read, but not afterwards.
-func testSwitchVersion(t *testing.T, f *testFS) {
-	write := func(text string) {
-		t.Helper()
-		if err := f.c.WriteFile(t.Context(), "/renewed", []byte(text), client.WithOverwrite()); err != nil {
-			t.Fatal(err)
-		}
+// testRetriedOpen checks that the kernel's only retry of an open succeeds, even if the file is
+// replaced again between its lookup and its OPEN.
+func testRetriedOpen(t *testing.T, f *testFS) {
+	write := func(text string) { ok(t, f.c.WriteFile(t.Context(), "/retried", []byte(text))) }
+	write("first")
+	old := f.lookUp(t, "retried").NodeId
+	write("")
+	_, status := f.openNode(old)
+	wantStatus(t, fuse.Status(syscall.ESTALE), status)
+
+	retry := f.lookUp(t, "retried")
+	if retry.EntryTimeout() != 0 {
+		t.Error("the kernel may cache the name, so a later open could skip its lookup")
 	}
 
-	write("short")
-	found := &fuse.EntryOut{}
-	if status := f.Lookup(nil, &fuse.InHeader{NodeId: rootNode}, "renewed", found); status != fuse.OK {
-		t.Fatal(status)
-	}
-
-	out, status := f.openNode(found.NodeId)
-	if status != fuse.OK {
-		t.Fatal(status)
-	}
-	defer f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
-
-	n := f.Inodes.Get(found.NodeId)
-	before := content.Of(n).LastStatus().File()
-	write("a longer one")
-	if !f.Handle(out.Fh).SwitchVersion(before) {
-		t.Fatal("an unread handle did not switch to the next version")
-	}
-	if got, status := f.read(out.Fh); got != "a longer one" || content.Of(n).LastStatus().Length != 12 {
-		t.Errorf("read %q of %d bytes, %v", got, content.Of(n).LastStatus().Length, status)
-	}
-
-	before = content.Of(n).LastStatus().File()
-	write("another")
-	if f.Handle(out.Fh).SwitchVersion(before) {
-		t.Error("a handle switched versions after a read")
-	}
+	write("third")
+	out, status := f.openNode(retry.NodeId)
+	wantStatus(t, fuse.OK, status)
+	f.checkRead(t, out.Fh, "")
+	f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
 }
 
 // testFailedCreate checks that a CREATE that fails late does not leak a node in the inode table.
@@ -425,11 +413,8 @@ func testUnsent(t *testing.T, f *testFS) {
 			f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
 		})
 
-		out, status := f.openNode(file.NodeId)
-		if status != fuse.OK || out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0 {
-			t.Errorf("the kernel may keep unflushed pages: %v", status)
-		}
-		f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+		// The old node has pages with the unflushed bytes.
+		f.Release(nil, &fuse.ReleaseIn{Fh: f.reopen(t, file.NodeId, name).Fh})
 	}
 
 	kept, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "unsent-*-unsent.*"))
@@ -479,7 +464,7 @@ func testLockHandoff(t *testing.T, f *testFS) {
 			t.Errorf("%s: close returned %v", name, status)
 		}
 
-		again, _ := f.openNode(made.NodeId)
+		again, _ := f.openNode(f.lookUp(t, name).NodeId)
 		if got, status := f.read(again.Fh); got != want {
 			t.Errorf("%s: read %q, want %q: %v", name, got, want, status)
 		}
@@ -511,7 +496,7 @@ func testFenced(t *testing.T, f *testFS) {
 		t.Error("the copy was not fenced")
 	}
 
-	out, _ := f.openNode(made.NodeId)
+	out := f.reopen(t, made.NodeId, "fenced")
 	if got, status := f.read(out.Fh); got != "old" || status != fuse.OK {
 		t.Errorf("it holds %q: %v", got, status)
 	}
@@ -587,7 +572,7 @@ func testRenamedMeanwhile(t *testing.T, f *testFS) {
 			name = "moved-logs"
 		}
 
-		f.Inodes.Renames.RLock()
+		endRename := f.Inodes.BeginRename()
 		if err := f.c.Rename(t.Context(), string(from), string(to)); err != nil {
 			t.Fatal(err)
 		}
@@ -595,14 +580,14 @@ func testRenamedMeanwhile(t *testing.T, f *testFS) {
 		sent := make(chan fuse.Status, 1)
 		go func() { sent <- f.Flush(nil, &fuse.FlushIn{Fh: out.Fh}) }()
 
-		for f.Inodes.Renames.TryRLock() { // Spin until the flush is blocked on the rename lock.
-			f.Inodes.Renames.RUnlock()
-			runtime.Gosched()
-		}
+		testenv.Until(t, "the flush waits for the rename", func() bool {
+			stacks := make([]byte, 1<<22)
+			return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("SettledPath"))
+		})
 
 		source, _ := f.Inodes.DentryOf(moved.ID)
 		f.Inodes.Rename(source, inode.Dentry{Parent: parent, Name: name})
-		f.Inodes.Renames.RUnlock()
+		endRename()
 
 		if status := <-sent; status != fuse.OK {
 			t.Errorf("close: %v", status)
@@ -845,15 +830,12 @@ func testWarm(t *testing.T, f *testFS) {
 		t.Fatal(err)
 	}
 
-	out, status := f.openNode(made.NodeId)
-	if got, _ := f.read(out.Fh); status != fuse.OK || got != "newer" || out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0 {
-		t.Errorf("after a change it holds %q, opened with flags %x: %v", got, out.OpenFlags, status)
-	}
-
+	out := f.reopen(t, made.NodeId, "warm")
+	f.checkRead(t, out.Fh, "newer")
 	f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
 	for _, flags := range []uint32{syscall.O_RDWR, syscall.O_WRONLY, syscall.O_RDONLY | syscall.O_TRUNC} {
 		out := &fuse.OpenOut{}
-		f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: made.NodeId}, Flags: flags}, out)
+		f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: f.nodeAt("warm").ID}, Flags: flags}, out)
 		if out.OpenFlags&fuse.FOPEN_NOFLUSH != 0 {
 			t.Errorf("an open with flags %x may write, but got FOPEN_NOFLUSH", flags)
 		}

@@ -92,7 +92,7 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 	}
 	if os.Getenv("FOREBAY_TEST_LEASES") == "all" {
 		// Cache leases normally require a supervisor, so they are opt-in here.
-		m.fs.StartLeases(m.done, false)
+		m.startLeases(false)
 	}
 	t.Cleanup(func() {
 		if err := m.Unmount(); err != nil {
@@ -155,7 +155,7 @@ func (f *testFS) restarted(t *testing.T, snapshot []byte) *testFS {
 	m := newMounted(f.c, o)
 	records, err := m.state.Recover()
 	ok(t, err)
-	finish, err := m.fs.Restore(records, map[int32]*os.File{})
+	finish, err := m.fs.Restore(records)
 	ok(t, err)
 	finish()
 	return testFSOf(m)

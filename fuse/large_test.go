@@ -276,7 +276,9 @@ func TestFollow(t *testing.T) {
 			writeString(t, log, line)
 			want += line
 			testenv.Until(t, "the line is flushed", func() bool {
-				testFSOf(f.one).Files.FlushOverdue(time.Now().Add(30 * time.Second))
+				for _, file := range testFSOf(f.one).Files.ActiveFiles() {
+					file.FlushIfDue(time.Now().Add(30 * time.Second))
+				}
 				stored, _ := f.Get("log")
 				return stored == want
 			})

@@ -80,7 +80,7 @@ func (l *passthroughTest) write(name, pattern string) (data []byte, reader *os.F
 		if l.usesPassthrough(name) {
 			return true
 		}
-		l.f.Files.Passthrough.ClearRetryDelays()
+		l.f.m.backingFiles.ClearRetryDelays()
 		ok(l.T, reader.Close())
 		return false
 	})
@@ -98,7 +98,7 @@ func (l *passthroughTest) open(name string, flags int) *os.File {
 func (l *passthroughTest) node(name string) *inode.Node { return l.f.nodeAt(name) }
 
 func (l *passthroughTest) usesPassthrough(name string) bool {
-	return infoOf(l.node(name)).Backing != content.NoBacking
+	return infoOf(l.node(name)).Backing != nil
 }
 
 // checkRead fails the test unless the open file holds want.
@@ -137,14 +137,14 @@ func (l *passthroughTest) waitClosed(name string) {
 func (l *passthroughTest) tryRelease(name string) {
 	l.Helper()
 	l.waitClosed(name)
-	l.f.Files.Backed.ReleaseIfIdle(content.Of(l.node(name)), time.Now().Add(time.Hour))
+	content.Of(l.node(name)).ReleaseBackingIfDue(time.Now().Add(time.Hour))
 }
 
 // waitReleased waits until a closed file's backing file is released.
 func (l *passthroughTest) waitReleased(name string) {
 	l.Helper()
 	testenv.Until(l.T, "the backing file of "+name+" is released", func() bool {
-		l.f.Files.Backed.ReleaseIfIdle(content.Of(l.node(name)), time.Now().Add(time.Hour))
+		content.Of(l.node(name)).ReleaseBackingIfDue(time.Now().Add(time.Hour))
 		return !l.usesPassthrough(name)
 	})
 }
@@ -158,6 +158,7 @@ func TestPassthrough(t *testing.T) {
 	there, _ := mountPassthrough(t, c[1], o)
 	for name, test := range map[string]func(l *passthroughTest){
 		"appended to":               appendedTo,
+		"followed":                  followed,
 		"cut":                       truncatedUnder,
 		"written in place":          writtenInPlace,
 		"written through a mapping": writtenByMap,
@@ -194,6 +195,24 @@ func appendedTo(l *passthroughTest) {
 		l.checkFile(l.here+"/log", want)
 		l.checkFile(l.there+"/log", want)
 	}
+}
+
+// followed checks that a reader that only calls read sees another mount's appends.
+func followed(l *passthroughTest) {
+	want, reader := l.write("followed", "line\n")
+	w := openRW(l.T, l.there+"/followed", os.O_APPEND)
+	for range 2 {
+		writeString(l.T, w, "more\n")
+		ok(l.T, w.Sync())
+
+		got := make([]byte, 10)
+		testenv.Until(l.T, "the reader has the line", func() bool {
+			n, _ := reader.ReadAt(got, int64(len(want)))
+			return string(got[:n]) == "more\n"
+		})
+		want = append(want, "more\n"...)
+	}
+	l.checkRead("the reader", reader, want)
 }
 
 func truncatedUnder(l *passthroughTest) {
@@ -424,7 +443,7 @@ func noLeakedDescriptors(l *passthroughTest) {
 	l.waitReleased("two")
 	ok(l.T, os.Remove(l.here+"/one"), os.Remove(l.here+"/two"))
 	testenv.Until(l.T, "the descriptors are closed", func() bool { return open() <= before })
-	if used := l.f.Files.Staging.Used(); used != 0 && len(l.f.Files.Backed.All()) == 0 {
+	if used := l.f.Files.Staging.Used(); used != 0 && len(l.f.Files.ActiveFiles()) == 0 {
 		l.Errorf("%d staging bytes are leaked", used)
 	}
 }
@@ -506,7 +525,7 @@ func TestPassthroughAllSizes(t *testing.T) {
 			t.Errorf("%s: the daemon read a passthrough file", name)
 		}
 
-		cacheFile, _, _ := f.Files.Passthrough.Verification(content.Of(l.node(name)).LastStatus()).Whole()
+		cacheFile, _, _ := f.m.backingFiles.Verification(content.Of(l.node(name)).LastStatus()).Whole()
 		l.waitReleased(name)
 		damage(t, cacheFile)
 		l.checkFile(path, want)
@@ -525,9 +544,9 @@ func damage(t *testing.T, path string) {
 	ok(t, f.Close())
 }
 
-// TestAdopted checks that concurrent changes by two mounts to a passthrough file neither lose
+// TestPassthroughOfTwoWriters checks that concurrent changes by two mounts to a passthrough file neither lose
 // writes nor bring back an old version.
-func TestAdopted(t *testing.T) {
+func TestPassthroughOfTwoWriters(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	here, f := mountPassthrough(t, c[0], alwaysPassthrough(Options{StagingBytes: 8 << 20}))
 	there, _ := mountPassthrough(t, c[1], alwaysPassthrough(Options{}))
@@ -545,31 +564,6 @@ func TestAdopted(t *testing.T) {
 	}
 }
 
-// TestMapsInMemory checks that repeated writes through a mapping are detected on tmpfs, which does
-// not update the mtime.
-func TestMapsInMemory(t *testing.T) {
-	dir, err := os.MkdirTemp("/dev/shm", "forebay-test-")
-	if err != nil {
-		testenv.Missing(t, "tmpfs is unavailable: %v", err)
-	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-
-	t.Setenv("TMPDIR", dir)
-	c, _ := clusterOf(t, 1, 2)
-	here, f := mountPassthrough(t, c[0], alwaysPassthrough(Options{}))
-	there, _ := mountPassthrough(t, c[1], alwaysPassthrough(Options{}))
-	l := &passthroughTest{t, f, c[1], here, there}
-	want, _ := l.write("f", "0123456789abcdef")
-	w := l.open("f", os.O_RDWR)
-	m := l.mapped(w, len(want))
-	for _, text := range []string{"first", "again", "third"} {
-		copy(m, text)
-		copy(want, text)
-		ok(t, w.Sync())
-		l.checkFile(there+"/f", want)
-	}
-}
-
 // mapped maps a file for writing until the test ends.
 func (l *passthroughTest) mapped(f *os.File, length int) []byte {
 	l.Helper()
@@ -579,8 +573,7 @@ func (l *passthroughTest) mapped(f *os.File, length int) []byte {
 	return m
 }
 
-// lockOnce locks and unlocks a file. Once a file has been locked, the mount writes newer versions
-// into its existing backing file instead of creating a new node for them.
+// lockOnce locks and unlocks a file.
 func lockOnce(l *passthroughTest, reader *os.File) {
 	ok(l.T, unix.Flock(int(reader.Fd()), unix.LOCK_SH), unix.Flock(int(reader.Fd()), unix.LOCK_UN))
 }
@@ -596,21 +589,20 @@ func truncateNewer(l *passthroughTest, name string, writer bool) {
 	l.checkFile(l.there+"/"+name, newer[:5000])
 }
 
-// readWhileMapped checks that mapped writes stay readable while another mount writes the file, and
-// that fsync reports the conflict.
+// readWhileMapped checks that mapped writes are merged into another mount's change of other bytes.
 func readWhileMapped(l *passthroughTest) {
-	want, _ := l.write("map", "0123456789abcdef")
+	want, reader := l.write("map", "0123456789abcdef")
 	w := l.open("map", os.O_RDWR)
-	m := l.mapped(w, len(want))
-	copy(m, "mine")
+	copy(l.mapped(w, len(want)), "mine")
 	copy(want, "mine")
-	ok(l.T, os.WriteFile(l.there+"/map", bytes.Repeat([]byte("B"), len(want)), 0))
-	time.Sleep(1100 * time.Millisecond) // until the kernel's cached entry expires
-	l.checkRead("a new descriptor", l.open("map", os.O_RDONLY), want)
-	if err := w.Sync(); !errors.Is(err, unix.ESTALE) {
-		l.Errorf("fsync: %v", err)
-	}
-	l.checkFile(l.there+"/map", bytes.Repeat([]byte("B"), len(want)))
+	ok(l.T, w.Sync())
+	l.checkRead("the reader", reader, want)
+
+	other := openRW(l.T, l.there+"/map", 0)
+	writeAt(l.T, other, []byte("theirs"), 10)
+	copy(want[10:], "theirs")
+	ok(l.T, other.Close())
+	l.checkFile(l.here+"/map", want)
 }
 
 // TestPassthroughAppendsMerge checks that appends are merged into the backing file, where its
@@ -640,16 +632,11 @@ func supersededWithoutLookup(l *passthroughTest) {
 	n := l.node("former")
 	ok(l.T, os.WriteFile(l.there+"/former", []byte("newer"), 0))
 
-	testenv.Until(l.T, "the node is superseded", func() bool {
-		_, err := reader.Stat()
-		ok(l.T, err)
-		return n.Superseded.Load()
-	})
-
-	ok(l.T, reader.Close())
+	_, err := reader.Stat()
+	ok(l.T, err, reader.Close())
 	testenv.Until(l.T, "the backing file is released", func() bool {
-		l.f.Files.Backed.ReleaseIfIdle(content.Of(n), time.Now().Add(time.Hour))
-		return infoOf(n).Backing == content.NoBacking
+		content.Of(n).ReleaseBackingIfDue(time.Now().Add(time.Hour))
+		return infoOf(n).Backing == nil
 	})
 
 	var all sync.WaitGroup
@@ -670,15 +657,15 @@ func truncateThroughProc(l *passthroughTest) {
 	_, reader := l.write("number", "0123456789abcdef")
 	ok(l.T, os.WriteFile(l.there+"/number", []byte("another"), 0))
 	l.checkFile(l.here+"/number", []byte("another"))
-	f, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", reader.Fd()), os.O_WRONLY|os.O_TRUNC, 0)
-	ok(l.T, err, f.Close())
+	ok(l.T, os.Truncate(fmt.Sprintf("/proc/self/fd/%d", reader.Fd()), 0))
+	l.checkFile(l.there+"/number", nil)
 }
 
 // truncateWithoutSpace checks that O_TRUNC needs no staging space for the old content.
 func truncateWithoutSpace(l *passthroughTest) {
 	ok(l.T, os.WriteFile(l.there+"/large", make([]byte, 12<<20), 0o644))
 	testenv.Until(l.T, "it uses passthrough", func() bool {
-		l.f.Files.Passthrough.ClearRetryDelays()
+		l.f.m.backingFiles.ClearRetryDelays()
 		ok(l.T, l.open("large", os.O_RDONLY).Close())
 		return l.usesPassthrough("large")
 	})
@@ -716,9 +703,7 @@ func forgottenDuringFlush(l *passthroughTest) {
 		locked := make(chan struct{})
 		go content.Of(n).Inspect(func(content.Info) { close(locked); <-unlock })
 		<-locked
-		if no := l.f.Kernel.DropEntry(rootNode, fmt.Sprint("busy", i)); !no.Ok() {
-			l.Error(no)
-		}
+		l.f.Kernel.DropEntry(rootNode, fmt.Sprint("busy", i))
 		// Pause so that the kernel sends each FORGET separately. A single batch could block only
 		// one of the goroutines that read requests.
 		time.Sleep(20 * time.Millisecond)

@@ -59,7 +59,8 @@ func diedInRelease(t *testing.T, f *testFS, file *fuse.CreateOut) {
 
 // copyIsGone checks that a writer gets EIO, after every crash, if its staging file was removed.
 func copyIsGone(t *testing.T, f *testFS, file *fuse.CreateOut) {
-	ok(t, os.Remove(infoOf(f.Inodes.Get(file.NodeId)).Copy.Name()))
+	copies, err := filepath.Glob(f.Files.Staging.Path + "/*")
+	ok(t, err, os.Remove(copies[0]))
 	for range 2 {
 		f = f.restarted(t, f.Recovery.Snapshot())
 		_, read := f.read(file.Fh)

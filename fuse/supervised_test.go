@@ -11,6 +11,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -133,24 +135,32 @@ func runCommand(m *Mounted, command string) int {
 	f := testFSOf(m)
 	switch command {
 	case "backing-files":
-		f.Files.Passthrough.ClearRetryDelays()
-		return len(f.Files.Backed.All())
+		f.m.backingFiles.ClearRetryDelays()
+		return len(slices.DeleteFunc(f.Files.ActiveFiles(), func(file *content.File) (none bool) {
+			file.Inspect(func(i content.Info) { none = i.Backing == nil })
+			return none
+		}))
 	case "stat-calls":
 		return int(f.c.Stats().MetadataCacheMisses + f.c.Stats().MetadataCacheHits)
 	case "invalidate":
 		f.Recovery.Invalidate()
 	case "hang": // blocks the next unlink
-		f.Inodes.Renames.Lock()
+		f.Inodes.BeginRename()
+		go f.Inodes.SettledPath(f.Inodes.Get(rootNode)) // Later renames wait behind this call.
+		for stacks := make([]byte, 1<<22); !bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("(*Semaphore).Acquire")); {
+			runtime.Gosched()
+		}
 	case "notify":
 		go func() {
-			for f.Kernel.DropEntry(rootNode, "none") != fuse.EBADF {
+			for {
+				f.Kernel.DropEntry(rootNode, "none")
 			}
 		}()
 	case "die-in-overwrite":
 		f.Files.OnSave = func(info content.Info, save func()) {
 			save()
-			if info.Backing == content.Overwriting {
-				_, _ = info.Copy.WriteAt([]byte("torn"), 0)
+			if info.BackingBehind {
+				_, _ = info.Backing.WriteAt([]byte("torn"), 0)
 				_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 				select {}
 			}
@@ -418,9 +428,10 @@ func passthroughSurvives(m *supervisedMount) {
 	want = strings.Repeat("next", 1<<10)
 	ok(t, m.c.WriteFile(t.Context(), string(m.Root.Join("f")), []byte(want), client.WithOverwrite()))
 	m.command("die-in-overwrite")
-	checkContent(t, m.at("f"), want)
+	ok(t, unix.Flock(int(reader.Fd()), unix.LOCK_SH))
 	m.pid = m.readReply()
 	m.checkRead(reader, want)
+	checkContent(t, m.at("f"), want)
 }
 
 // killedAtWork checks that busy applications see no errors and no repeated operations across

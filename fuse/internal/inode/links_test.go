@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
 // fakeNamespace maps paths to inodes, like the cluster.
@@ -47,7 +48,7 @@ type fakeKernel struct {
 }
 
 func newFakeKernel(c *fakeNamespace, name string) *fakeKernel {
-	k := &fakeKernel{c, name, NewTable("/", nil, nil), map[dfs.Path]uint64{"/": RootID}, map[*Node]dfs.InodeID{}}
+	k := &fakeKernel{c, name, NewTable(host.NewReal(), "/", nil, nil), map[dfs.Path]uint64{"/": RootID}, map[*Node]dfs.InodeID{}}
 	k.dirs["/d"] = enter(k.table, RootID, "d", 2, 0, false, false).ID
 	return k
 }
@@ -115,8 +116,7 @@ func (k *fakeKernel) step() {
 		k.table.Forget(n.ID, 1)
 	case 4:
 		what = "supersedes"
-		n.Superseded.Store(true)
-		k.table.Forget(k.table.Supersede(n).ID, 1)
+		n, _ = k.table.Supersede(n, false)
 	}
 
 	k.trace = append(k.trace, fmt.Sprintf("%s %s %s, inode %d", k.name, what, p, inode))

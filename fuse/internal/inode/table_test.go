@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
 func enter(t *Table, dir uint64, name string, inode dfs.InodeID, generation uint64, listed, hardLinked bool) *Node {
@@ -23,7 +24,7 @@ func enter(t *Table, dir uint64, name string, inode dfs.InodeID, generation uint
 func TestTableMatchesModel(t *testing.T) {
 	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 7))
-		tr := NewTable("/data", nil, nil)
+		tr := NewTable(host.NewReal(), "/data", nil, nil)
 		dirs := []*Node{tr.Get(RootID)}
 		for i := range 3 {
 			dirs = append(dirs, enter(tr, dirs[i].ID, "d", dfs.InodeID(2+i), tr.Generation(), false, false))
@@ -122,7 +123,7 @@ func TestLateResponses(t *testing.T) {
 		}, old, true, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			tr := NewTable(dfs.Root, nil, nil)
+			tr := NewTable(host.NewReal(), dfs.Root, nil, nil)
 			enter(tr, RootID, "f", old, tr.Generation(), false, false)
 			generation := tr.Generation()
 			c.since(tr)
@@ -140,7 +141,7 @@ func TestLateResponses(t *testing.T) {
 
 // TestInvalidOperations checks that operations on unknown nodes and names change nothing.
 func TestInvalidOperations(t *testing.T) {
-	tr := NewTable(dfs.Root, nil, nil)
+	tr := NewTable(host.NewReal(), dfs.Root, nil, nil)
 	dir := enter(tr, RootID, "d", 5, 0, false, false)
 	file := enter(tr, dir.ID, "f", 6, tr.Generation(), false, false)
 	if n := enter(tr, 999, "x", 7, tr.Generation(), false, false); n != nil {
@@ -181,7 +182,7 @@ func TestInvalidOperations(t *testing.T) {
 
 // TestSaveDoesNotAllocate checks that saving a node does not allocate.
 func TestSaveDoesNotAllocate(t *testing.T) {
-	table := NewTable(dfs.Root, recovery.New(make([]byte, 1<<20)), nil)
+	table := NewTable(host.NewReal(), dfs.Root, recovery.New(make([]byte, 1<<20)), nil)
 	lookup := func() { enter(table, RootID, "name", 7, 0, false, false) }
 	lookup()
 	if n := testing.AllocsPerRun(100, lookup); n != 0 {
@@ -191,7 +192,7 @@ func TestSaveDoesNotAllocate(t *testing.T) {
 
 // TestTimes checks how local timestamps combine with the cluster's.
 func TestTimes(t *testing.T) {
-	table := NewTable("/", nil, nil)
+	table := NewTable(host.NewReal(), "/", nil, nil)
 	n := &Node{}
 	content := time.Unix(1_000, 0)
 	shown := func() (a fuse.Attr) {
@@ -229,4 +230,25 @@ func FuzzRecord(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, data []byte) {
 		(&record{Node: &Node{}}).code(recovery.NewDecoder(data))
 	})
+}
+
+// TestSupersededNodesAreFreed checks that an old node, such as that of a descriptor that stays open,
+// keeps only the newest node of its file in the table.
+func TestSupersededNodesAreFreed(t *testing.T) {
+	table := NewTable(host.NewReal(), "/", nil, nil)
+	entry := Entry{Dentry: Dentry{RootID, "f"}, Inode: 7}
+	held := table.Enter(entry)
+
+	var newest *Node
+	for range 100 {
+		newest, _ = table.Supersede(table.Enter(entry), false)
+		table.Forget(newest.ID, 1)
+	}
+
+	if siblings := table.Siblings(held); len(table.nodes) != 3 || len(siblings) != 1 || siblings[0] != newest {
+		t.Errorf("the table has %d nodes, and the old node %d siblings", len(table.nodes), len(siblings))
+	}
+	if removed := table.Forget(held.ID, 1); len(removed) != 2 || table.CheckIndexes() != nil {
+		t.Errorf("%d nodes were removed: %v", len(removed), table.CheckIndexes())
+	}
 }

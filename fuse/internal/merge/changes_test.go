@@ -1,27 +1,29 @@
 package merge
 
 import (
+	"bytes"
 	"errors"
+	"io"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
 // TestChangesReplay checks that merging random changes into a newer version gives the same result
 // as making them on that version.
 func TestChangesReplay(t *testing.T) {
-	dir := t.TempDir()
-	file := func(name string, content []byte) Image {
-		path := filepath.Join(dir, name)
-		ok(t, os.WriteFile(path, content, 0o600))
-		f, err := os.OpenFile(path, os.O_RDWR, 0)
+	dir := staging.New(host.NewReal(), t.TempDir(), 1<<20, nil)
+	defer dir.Close()
+
+	copyOf := func(base []byte) staging.Content {
+		copy, err := dir.NewCopy(int64(len(base)))
 		ok(t, err)
-		return Image{f, int64(len(content))}
+		return staging.Content{Copy: copy, Base: bytes.NewReader(base)}
 	}
 
 	resize := func(b []byte, n int) []byte { return append(b, make([]byte, max(n-len(b), 0))...)[:n] }
@@ -54,14 +56,16 @@ func TestChangesReplay(t *testing.T) {
 			plain = false
 		}
 
-		a, b := file("ours", ours), file("theirs", theirs)
-		length, _, err := ch.Apply(a, b, !plain)
-		got, _ := os.ReadFile(b.File.Name())
+		a, b := copyOf(ours), copyOf(theirs)
+		ok(t, a.Fetch(int64(len(ours))))
+		_, err := ch.Apply(a.Copy, b, !plain)
+		got, _ := io.ReadAll(io.NewSectionReader(b, 0, 1000))
 		want = append(want, tail...)
-		if err != nil || string(got) != string(want) || length != int64(len(want)) {
-			t.Fatalf("seed %d: got %q of length %d, %v; want %q", seed, got, length, err, want)
+		if err != nil || string(got) != string(want) {
+			t.Fatalf("seed %d: got %q, %v; want %q", seed, got, err, want)
 		}
-		ok(t, a.File.Close(), b.File.Close())
+		a.Copy.Release()
+		b.Copy.Release()
 	}
 }
 

@@ -11,28 +11,29 @@ import (
 
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
 // TestStagingBound checks that concurrent reservations never exceed the limit, and that oversized
 // ones do not make others fail.
 func TestStagingBound(t *testing.T) {
 	const limit, each, workers = 1000, 100, 10
-	s := New(t.TempDir(), limit, nil)
+	s := New(host.NewReal(), t.TempDir(), limit, nil)
 	var wg sync.WaitGroup
 	for range workers {
 		wg.Go(func() {
 			for range 2000 {
-				if err := s.Resize(0, limit+1); !dfs.IsKind(err, dfs.NoSpace) {
+				if err := s.Reserve(limit + 1); !dfs.IsKind(err, dfs.NoSpace) {
 					t.Errorf("a reservation above the limit: %v", err)
 				}
-				if err := s.Resize(0, each); err != nil {
+				if err := s.Reserve(each); err != nil {
 					t.Errorf("what fits was refused: %v", err)
 					continue
 				}
 				if used := s.Used(); used > limit {
 					t.Errorf("%d bytes are used of %d", used, limit)
 				}
-				_ = s.Resize(each, 0)
+				_ = s.Reserve(-each)
 			}
 		})
 	}
@@ -45,13 +46,13 @@ func TestStagingBound(t *testing.T) {
 
 // TestStagingEdges checks reservations at the limit, overflow and shrinking.
 func TestStagingEdges(t *testing.T) {
-	s := New("", 100, nil)
+	s := New(host.NewReal(), "", 100, nil)
 	for _, c := range []struct {
 		from, to int64
 		ok       bool
 	}{{0, 100, true}, {0, 1, false}, {100, 40, true}, {40, 101, false}, {0, 1<<63 - 1, false},
 		{40, 40, true}, {40, 0, true}} {
-		if err := s.Resize(c.from, c.to); (err == nil) != c.ok {
+		if err := s.Reserve(c.to - c.from); (err == nil) != c.ok {
 			t.Errorf("from %d to %d: %v", c.from, c.to, err)
 		}
 	}
@@ -63,18 +64,18 @@ func TestStagingEdges(t *testing.T) {
 
 // TestPreserve checks that each preserved copy gets a distinct, recognizable name.
 func TestPreserve(t *testing.T) {
-	s := New(t.TempDir(), 0, nil)
+	s := New(host.NewReal(), t.TempDir(), 0, nil)
 	for _, name := range []string{"report.csv", "report.csv", strings.Repeat("ü", dfs.MaxNameBytes/2), "a*b", "*"} {
-		file, err := s.Create()
+		file, err := s.create()
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		if _, err := file.WriteString(name); err != nil {
+		if _, err := file.WriteAt([]byte(name), 0); err != nil {
 			t.Fatal(err)
 		}
 
-		kept, err := s.Preserve(file, 17, name)
+		kept, err := s.preserve(file, 17, name)
 		_ = file.Close()
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -95,18 +96,18 @@ func TestPreserve(t *testing.T) {
 // TestPreserveFails checks that a copy that cannot be renamed stays in place, and that its path is
 // returned.
 func TestPreserveFails(t *testing.T) {
-	s := New(t.TempDir(), 0, nil)
-	file, err := s.Create()
+	s := New(host.NewReal(), t.TempDir(), 0, nil)
+	file, err := s.create()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer file.Close()
 
 	s.Path = filepath.Join(s.Path, "missing")
-	if kept, err := s.Preserve(file, 1, "f"); err == nil || kept != file.Name() {
-		t.Errorf("Preserve returned %s, %v; the file is at %s", kept, err, file.Name())
+	if kept, err := s.preserve(file, 1, "f"); err == nil || kept != file.path {
+		t.Errorf("Preserve returned %s, %v; the file is at %s", kept, err, file.path)
 	}
-	if _, err := s.Create(); !dfs.IsKind(err, dfs.NoSpace) || !strings.Contains(err.Error(), "--staging") {
+	if _, err := s.create(); !dfs.IsKind(err, dfs.NoSpace) || !strings.Contains(err.Error(), "--staging") {
 		t.Errorf("a missing directory: %v", err)
 	}
 }
@@ -124,20 +125,20 @@ func TestUnsentBytes(t *testing.T) {
 
 	wantFree := func(d *Dir, free int64) {
 		t.Helper()
-		if err := d.Resize(0, free+each/2); !dfs.IsKind(err, dfs.NoSpace) {
+		if err := d.Reserve(free + each/2); !dfs.IsKind(err, dfs.NoSpace) {
 			t.Fatalf("reserving more than %d bytes: %v", free, err)
 		}
-		must(d.Resize(0, free-each/2))
-		must(d.Resize(free-each/2, 0))
+		must(d.Reserve(free - each/2))
+		must(d.Reserve(each/2 - free))
 	}
 
-	first := New(t.TempDir(), limit, nil)
+	first := New(host.NewReal(), t.TempDir(), limit, nil)
 	data := make([]byte, each)
 	rand.Read(data)
 
-	var files []*os.File
+	var files []*file
 	for range 3 {
-		file, err := first.Create()
+		file, err := first.create()
 		must(err)
 		defer file.Close()
 		_, err = file.WriteAt(data, 1<<30)
@@ -145,11 +146,11 @@ func TestUnsentBytes(t *testing.T) {
 		files = append(files, file)
 	}
 
-	kept, err := first.Preserve(files[0], 1, "f")
+	kept, err := first.preserve(files[0], 1, "f")
 	must(err)
 	wantFree(first, limit-each)
 	must(files[1].Close())
-	second := New(first.Path, limit, nil)
+	second := New(host.NewReal(), first.Path, limit, nil)
 	wantFree(second, limit-2*each)
 	must(os.Remove(kept))
 	wantFree(second, limit-each)
@@ -164,7 +165,7 @@ func TestUnsentCount(t *testing.T) {
 		}
 	}
 
-	s := New(dir, 1<<30, nil)
+	s := New(host.NewReal(), dir, 1<<30, nil)
 	if err := s.Admit(); !dfs.IsKind(err, dfs.NoSpace) {
 		t.Errorf("at the bound: %v", err)
 	}
@@ -181,6 +182,7 @@ func FuzzRecord(f *testing.F) {
 	f.Add([]byte("\x02\x05\x01\x00\x00\x00\x00\x00\x01\x01\x01f\x00"))
 	f.Add([]byte("\x01\x01\x01\x01\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"))
 	f.Fuzz(func(_ *testing.T, data []byte) {
-		(&record{}).code(recovery.NewDecoder(data))
+		new(file).code(recovery.NewDecoder(data))
+		new(Record).Code(recovery.NewDecoder(data))
 	})
 }
