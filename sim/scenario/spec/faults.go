@@ -96,7 +96,7 @@ var FaultKinds = []string{
 	KindLostReplies, "isolate-client", "cut-client", KindKillLeader, KindCutLeader, "kill-all", "wipe-worker",
 	"pause-leader", "pause-worker", "cut-worker", "drift", "clock-jump", "slow-connection", "slow-disk",
 	"full-disk", "failing-disk", "wipe-master", "wipe-majority", "lose-majority", "wipe-masters", "swap-workers",
-	"swap-tiers", "clone-worker", "lossy-fsync", KindRetireWorker, "silent-corruption",
+	"swap-tiers", "clone-worker", "lossy-fsync", KindRetireWorker, "silent-corruption", KindCrashDaemon,
 }
 
 // FaultNames returns the sorted fault kinds. Random scenarios are generated from this list, so a

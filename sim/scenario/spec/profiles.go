@@ -26,6 +26,9 @@ type Profile struct {
 	oneOf []string
 	// configure adjusts sizes and settings. It is nil in the general profile.
 	configure func(s *Scenario, rng *rand.Rand)
+	// If calmOdds is not 0, one seed in that many has no faults and no buggify points. Some
+	// guarantees hold only then.
+	calmOdds int
 }
 
 var general = Profile{name: "general"}
@@ -86,6 +89,7 @@ var profiles = []Profile{
 			}
 		},
 	},
+	fuseProfile,
 	{
 		name:           "decommission",
 		operations:     []string{"write", "overwrite", "read"},
@@ -192,6 +196,7 @@ var profiles = []Profile{
 			}
 		},
 	},
+	fuseProfile,
 }
 
 // ProfileNames lists the profiles of a sweep.
@@ -252,6 +257,10 @@ func (s *Scenario) focus(rng *rand.Rand, p Profile, kinds []string) {
 			f.Every = f.For + time.Second + time.Duration(rng.Int64N(int64(3*time.Second)))
 		}
 		s.Faults = append(s.Faults, f)
+	}
+
+	if p.calmOdds > 0 && rng.IntN(p.calmOdds) == 0 {
+		s.Faults, s.Buggify = nil, nil
 	}
 }
 

@@ -59,6 +59,7 @@ type Scenario struct {
 	// the master.
 	Blocks int        `yaml:"blocks,omitempty"`
 	Store  UnderStore `yaml:"store,omitempty"`
+	FUSE   FUSE       `yaml:"fuse,omitempty"`
 	Faults []Fault    `yaml:"faults,omitempty"`
 
 	Tuning `yaml:",inline"`
@@ -242,7 +243,7 @@ func (s *Scenario) Check() error {
 		checkRange("tables.count", s.Tables.Count, 0, maxTables),
 		checkRange("tables.size", int(s.Tables.Size), min(s.Tables.Count, 1), maxTableSize),
 		checkRange("blocks", s.Blocks, 0, maxBlocks), storeErr, s.checkGroups(), s.checkWriteTypes(), s.checkFaults(),
-		s.checkBuggify(), s.validatePolicies(), s.validateJobs())
+		s.FUSE.check(), s.checkBuggify(), s.validatePolicies(), s.validateJobs())
 }
 
 // RoughModel is the value of Scenario.Model that selects uncalibrated costs. They are faster to

@@ -136,12 +136,12 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 
 // LongOperations lists the multi-step operations. Only some seeds enable them, because they take so
 // long that few other operations would run.
-var LongOperations = []string{
+var LongOperations = append([]string{
 	"append", "read-ranges", "external-create", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount",
 	"persist-status",
 	"external-change", "external-symlink", "walk", "import", "quota", "cache-advice", "activity", "epoch",
 	"atomic-write", "external-overwrite",
-}
+}, FUSEOperations...)
 
 // swarmLongOperations enables a random subset of LongOperations and, in half of the cases, the
 // metadata cache.

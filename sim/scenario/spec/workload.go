@@ -160,12 +160,12 @@ func ExpandWeights(names []string, weights map[string]int) (all []string) {
 // OperationNames returns the operations that Scenario.Mix may name. Random choices depend on this
 // order, so reordering the list changes what every seed and every saved regression does.
 func OperationNames() []string {
-	return []string{
+	return append([]string{
 		"append", "read-ranges", "chmod", "external-create", "dirtimes", "drain", "free", "denied-access", "job",
 		"contended-rename", "write-large", "link", "list", "load-metadata", "locate", "lock", "register-read", "mirror",
 		"mkdir", "mount", "movedir", "overwrite", "persist-status", "persist", "pin", "register-write",
 		"contended-create", "read", "remove", "rename", "replace", "external-change", "rmtree", "scan", "stat",
 		"external-symlink", "ttl", "walk", "write", "xattr", "import", "quota", "compose", "record", "read-in-order",
 		"flush", "token", "route", "cache-advice", "activity", "epoch", "atomic-write", "external-overwrite",
-	}
+	}, FUSEOperations...)
 }

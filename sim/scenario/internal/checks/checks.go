@@ -165,10 +165,12 @@ func (c *Checker) checkLeaks() {
 		states, _ := c.World.HookCounts()
 		oracle.Sessions{Log: c.Violations}.CheckExpired(max(states[SessionEnds]-c.Guests, 0))
 	}
+
 	if l := c.Cluster.Leader(); l >= 0 {
 		g := c.Cluster.Master(l).Gauges()
 		o.Check("registrations", int(g["registrations_running"]()), 0)
-		o.Check("sessions", int(g["sessions"]()), 4*(c.Spec.Clients+c.Spec.Workers+1)+c.Faults.Injected+c.Guests)
+		clients := c.Spec.Clients + c.Spec.Workers + c.FUSE.Daemons() + 1
+		o.Check("sessions", int(g["sessions"]()), 4*clients+c.Faults.Injected+c.Guests)
 	}
 }
 
@@ -227,17 +229,18 @@ var leaveCachedBlocks = []string{
 // overwritten, even under faults.
 //
 // Dropping other blocks is best effort. It is required only if the file was removed, was not read
-// just before its removal, and the run had neither faults nor any of the operations in
-// leaveCachedBlocks.
+// just before its removal, and the run had no faults, no FUSE mounts and none of the operations
+// in leaveCachedBlocks.
 func (c *Checker) mustBeDropped(f blockstore.CachedFile, there map[dfs.InodeID]uint32) bool {
 	version, ok := there[f.File.Inode]
 	if f.Unpersisted || f.Pinned {
 		return !ok || (version != beingWritten && version != f.File.Version)
 	}
 	_, justRead := c.LastRead[f.File.Inode]
-	return !ok && !justRead && c.FaultFree() && !slices.ContainsFunc(leaveCachedBlocks, func(name string) bool {
+	mayStay := c.FUSE != nil || slices.ContainsFunc(leaveCachedBlocks, func(name string) bool {
 		return c.Spec.Mix[name] > 0
 	})
+	return !ok && !justRead && c.FaultFree() && !mayStay
 }
 
 // HeldBlocks returns the complete blocks on all running workers. No goroutine runs meanwhile, so

@@ -63,6 +63,7 @@ func (j *Final) checkAll() {
 		j.request(func(ctx context.Context) error { return j.checkRegister(ctx, i) })
 	}
 
+	j.checkFUSEFiles()
 	j.checkLeftovers()
 	j.Run.Foreign.CheckAll(j.Run.ForeignIntact)
 	j.CheckCopies()

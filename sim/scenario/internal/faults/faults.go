@@ -31,6 +31,7 @@ var ByKind = map[string]func(in *Injector, f spec.Fault, n int) (end func()){
 	"cut-client":          cutClient,
 	spec.KindKillLeader:   killLeader,
 	spec.KindCutLeader:    cutLeader,
+	spec.KindCrashDaemon:  crashDaemon,
 
 	"kill-all":            killAll,
 	"wipe-worker":         wipeWorker,
@@ -174,13 +175,43 @@ func cutZone(in *Injector, f spec.Fault, _ int) func() {
 // cutClient drops all messages from the masters to the next client in rotation. Requests still take
 // effect but their responses are lost, which exercises retries.
 func cutClient(in *Injector, _ spec.Fault, n int) func() {
-	client := in.Users.All[len(in.Users.All)-1-n%len(in.Users.All)].Node.Name()
-	for _, m := range in.Cluster.Masters {
-		in.World.Net.Cut(m.Name(), client)
+	clients := in.clientNodes(len(in.Users.All) - 1 - n%len(in.Users.All))
+	each := func(mode func(from, to string)) {
+		for _, m := range in.Cluster.Masters {
+			for _, client := range clients {
+				mode(m.Name(), client)
+			}
+		}
+	}
+	each(in.World.Net.Cut)
+	return func() { each(in.World.Net.Heal) }
+}
+
+// clientNodes returns the names of the n-th client in rotation and, if there are FUSE mounts, of
+// the n-th daemon.
+func (in *Injector) clientNodes(n int) []string {
+	names := []string{in.Users.All[n%len(in.Users.All)].Node.Name()}
+	if in.FUSE != nil {
+		names = append(names, in.FUSE.Mounts[n%len(in.FUSE.Mounts)].Daemon.Name())
+	}
+	return names
+}
+
+// crashDaemon crashes the daemon of the next FUSE mount in rotation, which restarts at once. Until
+// the fault ends, all daemons also crash during some of their requests.
+func crashDaemon(in *Injector, _ spec.Fault, n int) func() {
+	if in.FUSE == nil {
+		return func() {}
+	}
+
+	mounts := in.FUSE.Mounts
+	mounts[n%len(mounts)].Crash()
+	for _, m := range mounts {
+		m.Unstable++
 	}
 	return func() {
-		for _, m := range in.Cluster.Masters {
-			in.World.Net.Heal(m.Name(), client)
+		for _, m := range mounts {
+			m.Unstable--
 		}
 	}
 }
@@ -191,7 +222,7 @@ func isolateClient(in *Injector, _ spec.Fault, n int) func() {
 	if holder, ok := in.Exclusion.Oldest(); ok {
 		n = holder
 	}
-	client := []string{in.Users.All[n%len(in.Users.All)].Node.Name()}
+	client := in.clientNodes(n)
 	var masters []string
 	for _, m := range in.Cluster.Masters {
 		masters = append(masters, m.Name())

@@ -35,6 +35,7 @@ type State struct {
 	Oracles
 	Faults FaultHistory
 	Disks  *Disks
+	FUSE   *FUSE // nil until an operation needs the FUSE mounts
 
 	Working  int             // users that have not finished
 	Guests   int             // clients whose tokens get revoked, so that their sessions remain until they expire
