@@ -780,6 +780,7 @@ func testSupplanted(t *testing.T, f *testFS) {
 // testWarm checks that reopening an unchanged file needs no RPC and keeps the page cache, and that
 // another client's change is seen by the next open.
 func testWarm(t *testing.T, f *testFS) {
+	noted := f.c.Stats().AccessesNoted // earlier tests may have reported accesses
 	made := f.create(t, "warm", 0)
 	f.write(made.Fh, 0, "old")
 	f.fsync(made.Fh)
@@ -808,7 +809,6 @@ func testWarm(t *testing.T, f *testFS) {
 		return out
 	}
 
-	noted := f.c.Stats().AccessesNoted // earlier tests may have reported accesses
 	again()
 	asked := f.c.Stats().MetadataCacheMisses
 

@@ -194,8 +194,9 @@ func infoOf(n *inode.Node) (info content.Info) {
 
 // withDeniedClient runs do while all flushes fail with PermissionDenied.
 func (f *testFS) withDeniedClient(do func()) {
-	f.Files.Client = f.c.As(dfs.Identity{User: "stranger", Groups: []string{"strangers"}})
-	defer func() { f.Files.Client = f.c }()
+	own := *f.c
+	*f.c = *f.c.As(dfs.Identity{User: "stranger", Groups: []string{"strangers"}})
+	defer func() { *f.c = own }()
 	do()
 }
 

@@ -60,12 +60,13 @@ func TestInvalidations(t *testing.T) {
 	for name, test := range map[string]func(m *supervisedMount, dir, file dfs.Path){
 		"written": func(m *supervisedMount, _, file dfs.Path) {
 			f := m.reader("d/f")
+			before, err := f.Stat()
 			m.waitCached("d/f")
-			ok(m.T, c.WriteFile(m.Context(), string(file), []byte("longer"), client.WithOverwrite()))
-			testenv.Until(m.T, "fstat shows the change", func() bool {
-				info, err := f.Stat()
-				return err == nil && info.Size() == 6
-			})
+			ok(m.T, err, c.WriteFile(m.Context(), string(file), []byte("longer"), client.WithOverwrite()))
+			m.waitUntil("d/f", func(info os.FileInfo) bool { return info.Size() == 6 })
+			if info, err := f.Stat(); err != nil || info.Size() != before.Size() {
+				m.Errorf("the open file does not keep its length: %v", err)
+			}
 		},
 		"opened at once": func(m *supervisedMount, dir, file dfs.Path) {
 			ok(m.T, c.WriteFile(m.Context(), string(dir.Join("g")), []byte("another")),

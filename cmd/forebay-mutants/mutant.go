@@ -221,9 +221,10 @@ func checkEdits(edits []edit) error {
 }
 
 func checkFile(file string) error {
-	if !strings.HasPrefix(file, "system/") || path.Clean(file) != file || !strings.HasSuffix(file, ".go") ||
+	production := strings.HasPrefix(file, "system/") || strings.HasPrefix(file, "fuse/")
+	if !production || path.Clean(file) != file || !strings.HasSuffix(file, ".go") ||
 		strings.HasSuffix(file, "_test.go") {
-		return fmt.Errorf("file %q: want production code, system/.../name.go", file)
+		return fmt.Errorf("file %q: want production code, system/.../name.go or fuse/.../name.go", file)
 	}
 	return nil
 }

@@ -543,8 +543,11 @@ func (t *Table) Supersede(n *Node, share bool) (next *Node, removed []*Node) {
 	if n.replacement == nil {
 		next = t.addLocked(&Node{
 			link: n.link, otherLinks: slices.Clone(n.otherLinks), inode: n.inode, unlinked: n.unlinked,
-			remainingPath: n.remainingPath, stale: n.stale, times: n.times,
+			remainingPath: n.remainingPath, stale: n.stale,
 		})
+		if n.times != nil {
+			next.times = new(*n.times)
+		}
 		if share {
 			next.Private = n.Private
 		}
