@@ -207,7 +207,7 @@ func testRetriedOpen(t *testing.T, f *testFS) {
 	write := func(text string) { ok(t, f.c.WriteFile(t.Context(), "/retried", []byte(text))) }
 	write("first")
 	old := f.lookUp(t, "retried").NodeId
-	write("")
+	write("second")
 	_, status := f.openNode(old)
 	wantStatus(t, fuse.Status(syscall.ESTALE), status)
 
@@ -216,10 +216,15 @@ func testRetriedOpen(t *testing.T, f *testFS) {
 		t.Error("the kernel may cache the name, so a later open could skip its lookup")
 	}
 
+	// After this read the kernel has the pages, so the open needs nothing from the worker's cache.
+	held, status := f.openNode(retry.NodeId)
+	wantStatus(t, fuse.OK, status)
+	f.checkRead(t, held.Fh, "second")
+	f.Release(nil, &fuse.ReleaseIn{Fh: held.Fh})
+
 	write("third")
 	out, status := f.openNode(retry.NodeId)
 	wantStatus(t, fuse.OK, status)
-	f.checkRead(t, out.Fh, "")
 	f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
 }
 
@@ -833,6 +838,7 @@ func testWarm(t *testing.T, f *testFS) {
 	out := f.reopen(t, made.NodeId, "warm")
 	f.checkRead(t, out.Fh, "newer")
 	f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+
 	for _, flags := range []uint32{syscall.O_RDWR, syscall.O_WRONLY, syscall.O_RDONLY | syscall.O_TRUNC} {
 		out := &fuse.OpenOut{}
 		f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: f.nodeAt("warm").ID}, Flags: flags}, out)

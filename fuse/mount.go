@@ -114,8 +114,9 @@ func (m *Mounted) enablePassthrough() error {
 	return m.backingFiles.Enable(m.options.StagingDir)
 }
 
-// startLeases lets the kernel cache the general profile's metadata under cache leases, if the kernel
-// supports FUSE_EXPIRE_ONLY. It must only be called under a supervisor; see package kernelcache.
+// startLeases lets the kernel cache the general profile's metadata under cache leases, if the
+// kernel supports FUSE_EXPIRE_ONLY. It must only be called under a supervisor; see package
+// kernelcache.
 func (m *Mounted) startLeases(resumed bool) {
 	if fs, ok := m.fs.(*general.FS); ok && m.conn.Supports(fuse.CAP_HAS_EXPIRE_ONLY) {
 		fs.Leases.Start(m.done, fs.Client, m.conn, resumed)

@@ -132,8 +132,8 @@ func (o Options) kernelOptions() fuse.MountOptions {
 		DisableSplice: true,
 		EnableLocks:   !o.LocalLocks,
 		EnableAcl:     o.ACL,
-		// HANDLE_KILLPRIV_V2 saves a GETXATTR before each write. ATOMIC_O_TRUNC is left out, because
-		// it would truncate a running executable before the kernel could refuse the open.
+		// HANDLE_KILLPRIV_V2 saves a GETXATTR before each write. ATOMIC_O_TRUNC is left out,
+		// because it would truncate a running executable before the kernel could refuse the open.
 		ExtraCapabilities: fuse.CAP_HANDLE_KILLPRIV_V2,
 	}
 

@@ -544,8 +544,8 @@ func damage(t *testing.T, path string) {
 	ok(t, f.Close())
 }
 
-// TestPassthroughOfTwoWriters checks that concurrent changes by two mounts to a passthrough file neither lose
-// writes nor bring back an old version.
+// TestPassthroughOfTwoWriters checks that concurrent changes by two mounts to a passthrough file
+// neither lose writes nor bring back an old version.
 func TestPassthroughOfTwoWriters(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	here, f := mountPassthrough(t, c[0], alwaysPassthrough(Options{StagingBytes: 8 << 20}))

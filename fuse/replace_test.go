@@ -142,6 +142,7 @@ func TestFollowersSeeNoZeros(t *testing.T) {
 	for range 3 {
 		file, err := os.Open(f.one.point + "/dir/log")
 		ok(t, err)
+
 		followers.Go(func() {
 			defer file.Close()
 			for read := 0; read < start+appends && !t.Failed(); {

@@ -47,7 +47,15 @@ var exempt = map[string]string{
 	"system/ufs/swift":          "it wraps ncw/swift",
 	"system/ufs/hdfs":           "it wraps colinmarc/hdfs",
 	"system/ufs/drivers":        "it reads the files that the options of those drivers refer to",
-	"fuse":                      "it serves the kernel, which is not simulated",
+	"fuse":                      "it connects a file system to the real kernel",
+	"fuse/csi":                  "it runs real mounts",
+	"fuse/supervisor":           "it runs real processes",
+	"fuse/internal/server":      "it serves the real kernel",
+	"fuse/internal/mountpoint":  "it examines real mounts",
+	"fuse/internal/passthrough": "it registers real files with the kernel",
+	"fuse/internal/kernelcache": "it runs only under a real supervisor",
+	"fuse/internal/identity":    "it looks up this machine's users and processes",
+	"fuse/internal/interrupt":   "it watches the signals of real processes",
 	"system/gateway":            "it serves HTTP with outside libraries, on top of the public client",
 	"system/security/transport": "it secures real connections, which the simulator replaces",
 	"system/security/pki":       "it creates real keys and certificate files",
@@ -60,7 +68,7 @@ var exempt = map[string]string{
 
 func isExempt(pkg string) bool {
 	for p := range exempt {
-		if pkg == p || ((p == "fuse" || p == "system/gateway") && strings.HasPrefix(pkg, p+"/")) {
+		if pkg == p || ((p == "fuse/csi" || p == "system/gateway") && strings.HasPrefix(pkg, p+"/")) {
 			return true
 		}
 	}

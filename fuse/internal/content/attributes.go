@@ -15,13 +15,15 @@ func (f *File) viewLocked() *dfs.FileStatus {
 	}
 
 	view := *f.status
-	view.Length, view.ModTime = f.open.draft.copy.Length(), f.open.draft.modTime
+	view.Length = f.open.draft.copy.Length()
+	view.ModTime = f.open.draft.modTime
 	return &view
 }
 
 // reportedLocked returns the status that the kernel may know. mu is held.
 func (f *File) reportedLocked() *dfs.FileStatus {
-	view, p := f.viewLocked(), &f.pages
+	view := f.viewLocked()
+	p := &f.pages
 	switch {
 	case p.heldStatus != nil:
 		return withAttributes(p.heldStatus, view)
@@ -47,7 +49,7 @@ func (f *File) refreshAttributesLocked(s *dfs.FileStatus) {
 		return
 	}
 
-	f.status = s
+	f.setStatusLocked(s)
 	if f.open != nil && f.open.draft != nil && !f.open.draft.dirty {
 		f.open.draft.modTime = s.ModTime
 	}

@@ -79,7 +79,10 @@ type backing struct {
 	attempts    int
 }
 
-func (b *backing) markUsed(now time.Time) { b.releaseAt, b.attempts = now.Add(idleReleaseDelay), 0 }
+func (b *backing) markUsed(now time.Time) {
+	b.releaseAt = now.Add(idleReleaseDelay)
+	b.attempts = 0
+}
 
 // acquireBacking tries to get a backing file for version s, which h is opening. changing is held.
 func (f *File) acquireBacking(h *Handle, s *dfs.FileStatus) {

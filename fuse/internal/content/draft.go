@@ -142,8 +142,8 @@ func (h *Handle) markModified(d *draft) {
 	f.update(func() { d.dirty, d.modTime = true, now })
 }
 
-// merge replays the unflushed changes on s, a newer version of the file. See merge.Changes.Apply for
-// concurrent, and advance for locking. After an error the file is as it was. changing is held.
+// merge replays the unflushed changes on s, a newer version of the file. See merge.Changes.Apply
+// for concurrent, and advance for locking. After an error the file is as it was. changing is held.
 func (f *File) merge(s *dfs.FileStatus, concurrent, locking bool) error {
 	d := f.open.draft
 	switch ch := &d.changes; {
@@ -194,7 +194,8 @@ func (f *File) rebase(s *dfs.FileStatus) {
 
 	old := o.base
 	f.update(func() {
-		f.status, o.base = s, f.env.versions.Open(s, o.locator)
+		f.setStatusLocked(s)
+		o.base = f.env.versions.Open(s, o.locator)
 		d.uploading = d.changes.Attempt.Version
 		d.setBase(s, f.env.Host.Now())
 	})
@@ -246,7 +247,8 @@ func (f *File) setAside() {
 	}
 
 	f.update(func() {
-		before, old := f.reportedLocked(), o.content()
+		before := f.reportedLocked()
+		old := o.content()
 		o.draft = nil
 		f.pages.stale, f.pages.staleLength = true, before.Length
 		f.markPagesStaleLocked(0, before, old)

@@ -70,6 +70,7 @@ func NewEnv(cfg Config) *Env {
 		Config: cfg, active: make(map[*File]uint64), rechecks: flow.NewLimiter(cfg.Host, recheckRate, recheckBurst),
 	}
 	e.versions.Client = cfg.Client
+
 	e.versions.Options = func(s *dfs.FileStatus) []client.ReadOption {
 		if cfg.BackingFiles == nil {
 			return nil

@@ -24,10 +24,12 @@ type File struct {
 	mu       sync.Mutex
 
 	// mu alone guards these fields.
-	node    *inode.Node // has the kernel's pages; see also backing.node
-	status  *dfs.FileStatus
-	handles []*Handle
-	pages   pageCache
+	node   *inode.Node     // has the kernel's pages; see also backing.node
+	status *dfs.FileStatus // the version that the node shows, with the latest attributes
+	// unlocated is set if status was made by a flush, and so does not say where the bytes are.
+	unlocated bool
+	handles   []*Handle
+	pages     pageCache
 
 	// Both mutexes guard these fields, and the version in status while the file is open.
 	open    *openFile // nil without handles
@@ -72,6 +74,20 @@ func (f *File) BaseStatus() *dfs.FileStatus {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.status
+}
+
+// setStatusLocked makes s, a status from the cluster, that of the node's version. mu is held.
+func (f *File) setStatusLocked(s *dfs.FileStatus) { f.status, f.unlocated = s, false }
+
+// openBaseLocked returns a reader of the node's version. mu is held.
+func (f *File) openBaseLocked(locator *locate.File, lineage version.Lineage) *version.Reader {
+	if f.unlocated {
+		return f.env.versions.OpenUnlocated(f.status, lineage, locator)
+	}
+
+	base := f.env.versions.Open(f.status, locator)
+	base.Lineage = lineage // The attributes in f.status may be those of a newer version.
+	return base
 }
 
 // kernelNode returns the node that has the file's pages.
@@ -179,21 +195,19 @@ func (f *File) openExclusively(h *Handle, r OpenRequest) error {
 func (f *File) startOpen(h *Handle, r OpenRequest) {
 	env, s := f.env, r.Status
 	if r.Pinned && f.backing == nil && !f.CanShow(r.Node, s) {
-		f.update(func() { f.status, f.pages = s, pageCache{marks: f.pages.marks + 1, drops: f.pages.drops} })
+		f.update(func() {
+			f.setStatusLocked(s)
+			f.pages = pageCache{marks: f.pages.marks + 1, drops: f.pages.drops}
+		})
 	}
 
 	f.mu.Lock()
 	if f.status == nil || f.status.File() == s.File() {
-		f.status = s
+		f.setStatusLocked(s)
 	}
 
 	o := &openFile{locator: locate.New(env.Client, env.Inodes, f.node), checked: env.Host.Now()}
-	if f.status == s {
-		o.base = env.versions.Open(s, o.locator)
-	} else {
-		o.base = env.versions.OpenUnlocated(f.status, version.LineageOf(f.status), o.locator)
-	}
-
+	o.base = f.openBaseLocked(o.locator, version.LineageOf(f.status))
 	f.open, f.handles = o, append(f.handles, h)
 	eligible := f.status == s && !f.pages.stale && !h.writable && !r.NoPassthrough
 	env.setActive(f, f.node.ID, true)

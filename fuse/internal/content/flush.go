@@ -67,15 +67,20 @@ func (f *File) markFlushed(s *dfs.FileStatus, lineage version.Lineage) {
 
 	old := o.base
 	d.changes = merge.Changes{}
+
 	f.update(func() {
-		d.dirty, d.safety, d.uploading = false, safe, 0
+		d.dirty = false
+		d.safety = safe
+		d.uploading = 0
 		if s == nil {
 			return
 		}
 
 		// The kernel has applied the same writes to its pages as to the copy.
-		s.Length, s.ModTime = d.copy.Length(), d.modTime
-		f.status, o.base = s, f.env.versions.OpenUnlocated(s, lineage, o.locator)
+		s.Length = d.copy.Length()
+		s.ModTime = d.modTime
+		f.status, f.unlocated = s, true
+		o.base = f.openBaseLocked(o.locator, lineage)
 		f.pages.delivered, f.pages.confirmed = s.Length, f.env.Host.Now()
 	})
 
@@ -181,7 +186,9 @@ func (f *File) Publish(c *client.Client, path dfs.Path, o ...client.CreateOption
 		return err
 	}
 
-	own.ID, own.Version, own.Path = created.ID, created.Version, path
+	own.ID = created.ID
+	own.Version = created.Version
+	own.Path = path
 	f.markFlushed(new(own), version.LineageOf(&own))
 
 	a := client.Attributes{Mode: new(own.PlainMode())}

@@ -15,8 +15,8 @@ import (
 
 // This file ties flock(2) and fcntl(2) locks to the file's data. The client grants the locks.
 // Changes are flushed before a lock passes to another client or another node of the file, and the
-// file is refreshed when a lock arrives from one. Changes made under a lost lock are fenced, because
-// flushing them could undo the next holder's writes.
+// file is refreshed when a lock arrives from one. Changes made under a lost lock are fenced,
+// because flushing them could undo the next holder's writes.
 
 // safety says whether unflushed changes may be flushed.
 type safety int
@@ -182,8 +182,8 @@ func (f *File) setSafety(s safety) {
 	}
 }
 
-// isSafe reports whether the changes of a dirty file can be flushed without further checks. changing
-// is held.
+// isSafe reports whether the changes of a dirty file can be flushed without further checks.
+// changing is held.
 func (f *File) isSafe() bool {
 	d := f.open.draft
 	return d.safety == safe && (!f.locks.used.Load() || d.lockLosses == filelock.For(f.env.Client).Losses())
@@ -272,7 +272,9 @@ func (f *File) refresh() error {
 func (f *File) revive(s *dfs.FileStatus) error {
 	f.mu.Lock()
 	f.refreshAttributesLocked(s)
-	before, content, length := f.reportedLocked(), f.open.content(), f.viewLocked().Length
+	before := f.reportedLocked()
+	content := f.open.content()
+	length := f.viewLocked().Length
 	f.mu.Unlock()
 
 	if err := f.rewriteBacking(content, 0, length); err != nil {

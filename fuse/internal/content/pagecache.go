@@ -59,7 +59,10 @@ func (f *File) dropStalePages() {
 	p := &f.pages
 	for {
 		f.mu.Lock()
-		node, marks, drops, offset := f.node.ID, p.marks, p.drops, p.dropFrom
+		node := f.node.ID
+		marks := p.marks
+		drops := p.drops
+		offset := p.dropFrom
 		f.mu.Unlock()
 
 		if marks == drops {

@@ -57,7 +57,8 @@ func (f *File) readOnce(p []byte, offset int64) (int, *version.Reader, error) {
 		return 0, nil, dfs.Errorf(dfs.Stale, "read", f.name(), "the file was replaced: open it again")
 	}
 
-	content, base := f.open.content(), f.open.base
+	content := f.open.content()
+	base := f.open.base
 	content.Copy.Retain()
 	f.pages.delivered += int64(len(p))
 	f.mu.Unlock()
@@ -101,7 +102,9 @@ func (f *File) replaceBase(base *version.Reader) bool {
 func (h *Handle) Confirm() bool {
 	f, env := h.file, h.file.env
 	f.mu.Lock()
-	o, s, pages := f.open, f.status, f.pages
+	o := f.open
+	s := f.status
+	pages := f.pages
 	base, edited := o.base, o.draft != nil
 	f.mu.Unlock()
 
@@ -180,7 +183,8 @@ func (e *Env) SyncUnlessCached(path dfs.Path) {
 func (h *Handle) SeekExtent(offset int64, whence int) (int64, error) {
 	f := h.file
 	f.mu.Lock()
-	length, gaps := f.reportedLocked().Length, sparse.Gaps(nil)
+	length := f.reportedLocked().Length
+	gaps := sparse.Gaps(nil)
 	if d := f.open.draft; d != nil && !f.pages.stale {
 		length, gaps = d.copy.Layout()
 	}

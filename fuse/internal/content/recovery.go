@@ -23,8 +23,8 @@ type record struct {
 	lastAppend  appendResult
 	staleLength int64
 
-	located, locked, stale bool
-	pagesOutdated          bool
+	unlocated, locked, stale bool
+	pagesOutdated            bool
 
 	draft   *draftRecord
 	backing *backingRecord
@@ -44,7 +44,7 @@ func (r *record) code(c *recovery.Codec) {
 	recovery.Int(c, &r.lastAppend.request)
 	recovery.Int(c, &r.lastAppend.bytes)
 	recovery.Int(c, &r.staleLength)
-	c.Flags(&r.located, &r.locked, &r.stale, &r.pagesOutdated)
+	c.Flags(&r.unlocated, &r.locked, &r.stale, &r.pagesOutdated)
 
 	if recovery.Optional(c, &r.draft) {
 		d := r.draft
@@ -93,15 +93,16 @@ func (f *File) saveRecord() {
 	}
 
 	r := record{
-		node: f.node.ID, status: f.status, lineage: version.LineageOf(f.status), locked: f.locks.used.Load(),
-		stale: f.pages.stale, staleLength: f.pages.staleLength, pagesOutdated: f.pages.marks != f.pages.drops,
+		node: f.node.ID, status: f.status, unlocated: f.unlocated, lineage: version.LineageOf(f.status),
+		locked: f.locks.used.Load(),
+		stale:  f.pages.stale, staleLength: f.pages.staleLength, pagesOutdated: f.pages.marks != f.pages.drops,
 	}
 	if f.backing != nil {
 		r.backing = f.backing.record()
 	}
 
 	if o := f.open; o != nil {
-		r.lineage, r.located = o.base.Lineage, o.base.LocatedBy(f.status)
+		r.lineage = o.base.Lineage
 		r.lastAppend = o.lastAppend
 		if d := o.draft; d != nil {
 			r.draft = &draftRecord{copy: d.copy.Record(), modTime: d.modTime, safety: d.safety}
@@ -191,12 +192,8 @@ func (r *restorer) restoreFile(slot recovery.Slot, c *recovery.Codec) {
 func (r *restorer) restoreOpenFile(f *File, rec *record) {
 	env := r.env
 	o := &openFile{locator: locate.New(env.Client, env.Inodes, f.node), lastAppend: rec.lastAppend}
-	if rec.located {
-		o.base = env.versions.Open(rec.status, o.locator)
-		o.base.Lineage = rec.lineage
-	} else {
-		o.base = env.versions.OpenUnlocated(rec.status, rec.lineage, o.locator)
-	}
+	f.unlocated = rec.unlocated
+	o.base = f.openBaseLocked(o.locator, rec.lineage)
 
 	reference := &Handle{file: f}
 	f.open, f.handles = o, []*Handle{reference}
@@ -212,6 +209,7 @@ func (r *restorer) restoreOpenFile(f *File, rec *record) {
 		env.Log.Error("the staging copy of an open file is gone; it returns EIO until it is reopened",
 			"file", f.name(), "error", err)
 	}
+
 	if copy == nil { // It is missing, or was set aside just before the crash.
 		r.dataLost[f] = err != nil || dirty
 		f.pages.stale = f.pages.stale || r.dataLost[f]

@@ -106,7 +106,9 @@ func (f *File) Follow(s *dfs.FileStatus) *dfs.FileStatus {
 // a read at the end of a backing file, so a reader such as tail -f would otherwise wait forever.
 func (f *File) poll() {
 	f.mu.Lock()
-	o, known, passthrough := f.open, f.status, f.backing != nil
+	o := f.open
+	known := f.status
+	passthrough := f.backing != nil
 	unleased := f.pages.unleased
 	skip := o == nil || f.pages.stale || slices.ContainsFunc(f.handles, (*Handle).Writable)
 	f.mu.Unlock()
@@ -167,7 +169,9 @@ func (f *File) catchUpIfIdle(s *dfs.FileStatus) {
 func (f *File) catchUp(s *dfs.FileStatus) error {
 	f.mu.Lock()
 	f.refreshAttributesLocked(s)
-	advances := f.isNewerLocked(s) && f.canShowLocked(s)
+	// No upload is running, so this one had an unknown outcome, and has succeeded.
+	landed := f.isDirty() && f.open.draft.uploading == s.Version && s.Version > f.status.Version
+	advances := landed || (f.isNewerLocked(s) && f.canShowLocked(s))
 	f.mu.Unlock()
 
 	if !advances {
@@ -213,9 +217,12 @@ func (f *File) switchTo(s *dfs.FileStatus, base *version.Reader, next *draft, lo
 		}
 	}
 
-	old, oldBase, oldDraft := o.content(), o.base, o.draft
+	old := o.content()
+	oldBase := o.base
+	oldDraft := o.draft
 	f.mu.Lock()
-	f.status, o.base, o.draft = s, base, next
+	f.setStatusLocked(s)
+	o.base, o.draft = base, next
 	f.pages.stale, f.pages.staleLength = stale, before.Length
 	f.pages.delivered = 0
 	f.markPagesStaleLocked(unchanged, before, old)

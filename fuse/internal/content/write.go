@@ -164,7 +164,8 @@ func (h *Handle) writeCopy(d *draft, p []byte, offset int64, record func()) erro
 
 	// A stream keeps other clients from writing, so it must not outlast a lock.
 	if !f.locks.used.Load() && d.flusher.Wrote(f.pending(), offset, end) {
-		// A background flush would publish part of the file, and the stream would have to copy that.
+		// A background flush would publish part of the file, and the stream would have to copy
+		// that.
 		d.flushAt = f.env.Host.Now().Add(backgroundFlushDelay)
 	}
 	return nil
@@ -231,7 +232,8 @@ func (h *Handle) Allocate(start, end int64, zero, keepSize bool) error {
 		return err
 	}
 
-	content, length := f.open.content(), d.copy.Length()
+	content := f.open.content()
+	length := d.copy.Length()
 	if end > length && !keepSize {
 		if err := f.reserveBacking(end); err != nil {
 			return err
@@ -245,7 +247,8 @@ func (h *Handle) Allocate(start, end int64, zero, keepSize bool) error {
 		f.changeBacking(length, func(b BackingFile) error { return b.Truncate(end) })
 	}
 
-	if end = min(end, length); zero && start < end {
+	end = min(end, length)
+	if zero && start < end {
 		d.flusher.AboutToChange(start)
 		if err := content.Zero(start, end); err != nil {
 			return err
@@ -364,7 +367,7 @@ func (f *File) isNewer(s *dfs.FileStatus) bool {
 // missing bytes return ESTALE, as after another client's removal.
 func (f *File) Detach() error {
 	// An open backing file stays readable after the file is removed.
-	if !f.hasHandle(func(h *Handle) bool { return h.readable && h.backingID == 0 }) {
+	if !f.hasHandle(func(h *Handle) bool { return h.backingID == 0 }) {
 		return nil
 	}
 
@@ -375,8 +378,9 @@ func (f *File) Detach() error {
 		return nil
 	}
 
-	d, err := f.stage(0)
-	if err == nil {
+	// A handle that only writes needs no data, but can be reopened through /proc/self/fd.
+	d, err := f.stage(wholeFile)
+	if err == nil && f.hasHandle(func(h *Handle) bool { return h.readable && h.backingID == 0 }) {
 		err = f.open.content().Fetch(d.copy.Length())
 	}
 

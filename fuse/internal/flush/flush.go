@@ -215,7 +215,8 @@ func (f *flush) finish(ctx context.Context, u *upload) (*Published, error) {
 		}
 	}
 
-	p, next := f.file.Pending(), u.Status().File()
+	p := f.file.Pending()
+	next := u.Status().File()
 	lineage := p.Base.Lineage.Next(next.Version, relationOf(p.Changes))
 	u.SetContentXattrs(lineage.Xattrs(next))
 	u.SetBuffered(p.ModTime, p.Changes.BaseModTime, p.Changes.Written)

@@ -72,7 +72,8 @@ func (fl *Flusher) Wrote(p Pending, start, end int64) bool {
 	}
 
 	s.mu.Lock()
-	s.layout, s.end = layoutOf(p), end
+	s.layout = layoutOf(p)
+	s.end = end
 	s.mu.Unlock()
 
 	s.wake.TrySend(struct{}{})
@@ -91,6 +92,7 @@ func (fl *Flusher) startStream(p Pending) {
 
 	c := fl.Client
 	p.Copy.Retain()
+
 	fl.Host.Go("fuse stream", func() {
 		defer s.done.Set()
 		defer p.Copy.Release()

@@ -68,6 +68,7 @@ func (u *upload) send(ctx context.Context, l layout, end int64) (err error) {
 			u.copied = true
 			err = u.WriteSource(client.Source{File: base, Offset: g.Start, Length: g.Length()})
 		}
+
 		if err != nil {
 			return err
 		}

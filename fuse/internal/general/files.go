@@ -7,6 +7,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/forebay/forebay/fuse/internal/content"
+	"github.com/forebay/forebay/fuse/internal/interrupt"
 	"github.com/forebay/forebay/fuse/internal/metadata"
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -141,7 +142,7 @@ func (fs *FS) Flush(interrupted <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 		return fuse.EBADF
 	}
 	defer h.UnlockOwner(in.LockOwner)
-	return fs.Errno(flushInterruptibly(h, h.Flush, in.Pid, interrupted))
+	return fs.Errno(interrupt.Flush(h, h.Flush, in.Pid, interrupted))
 }
 
 // Fsync is like Flush, but also uploads a new file that is still empty. Flush does not, because a
@@ -159,7 +160,7 @@ func (fs *FS) Fsync(interrupted <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 			flush = h.FlushEmpty
 		}
 	}
-	return fs.Errno(flushInterruptibly(h, flush, in.Pid, interrupted))
+	return fs.Errno(interrupt.Flush(h, flush, in.Pid, interrupted))
 }
 
 // Release closes a handle, and retries a failed flush. close(2) has already returned.

@@ -8,6 +8,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/forebay/forebay/fuse/internal/content"
+	"github.com/forebay/forebay/fuse/internal/interrupt"
 	"github.com/forebay/forebay/system/client/filelock"
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -42,7 +43,7 @@ func (fs *FS) SetLk(_ <-chan struct{}, in *fuse.LkIn) fuse.Status {
 
 // SetLkw waits for a lock until the application gets a signal or the connection ends.
 func (fs *FS) SetLkw(interrupted <-chan struct{}, in *fuse.LkIn) fuse.Status {
-	ctx, cancel := untilInterrupted(interrupted, fs.disconnected)
+	ctx, cancel := interrupt.Context(interrupted, fs.disconnected)
 	defer cancel()
 	return fs.Errno(setLock(ctx, fs.Handle(in.Fh), in, true))
 }

@@ -68,8 +68,9 @@ type Node struct {
 	linkedAt        uint64 // the table's generation when the node got its name
 	childUnlinkedAt uint64 // the table's generation when an entry was last removed from this directory
 
-	// replacement is the node that now represents the file, if this one does not. While this node is
-	// in the table, it holds one lookup count on its replacement, and is in that node's replaced.
+	// replacement is the node that now represents the file, if this one does not. While this node
+	// is in the table, it holds one lookup count on its replacement, and is in that node's
+	// replaced.
 	replacement *Node
 	replaced    []*Node
 

@@ -232,8 +232,8 @@ func FuzzRecord(f *testing.F) {
 	})
 }
 
-// TestSupersededNodesAreFreed checks that an old node, such as that of a descriptor that stays open,
-// keeps only the newest node of its file in the table.
+// TestSupersededNodesAreFreed checks that an old node, such as that of a descriptor that stays
+// open, keeps only the newest node of its file in the table.
 func TestSupersededNodesAreFreed(t *testing.T) {
 	table := NewTable(host.NewReal(), "/", nil, nil)
 	entry := Entry{Dentry: Dentry{RootID, "f"}, Inode: 7}

@@ -53,7 +53,9 @@ func (f *file) setHolder(holder string) {
 	c.Status(&s)
 
 	if !c.Failed() {
-		f.status, f.checks, f.holder = s, fuseclient.HeldBy(address), holder
+		f.status = s
+		f.checks = fuseclient.HeldBy(address)
+		f.holder = holder
 	}
 }
 

@@ -229,8 +229,8 @@ func (r *Registry) register(f *file) bool {
 	return true
 }
 
-// Inherit gives the registry the files that the supervisor has kept open across a crash, by ID. They
-// are still registered with the kernel. It must not run concurrently with other methods.
+// Inherit gives the registry the files that the supervisor has kept open across a crash, by ID.
+// They are still registered with the kernel. It must not run concurrently with other methods.
 func (r *Registry) Inherit(files map[int32]*os.File) { r.inherited = files }
 
 // Reattach implements content.BackingFiles.

@@ -24,7 +24,8 @@ func TestCopyLikeASlice(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	content, rng := Content{copy, bytes.NewReader(base)}, rand.New(rand.NewPCG(1, 2))
+	content := Content{copy, bytes.NewReader(base)}
+	rng := rand.New(rand.NewPCG(1, 2))
 	for step := range 2500 {
 		at := rng.IntN(len(want))
 		switch kind := rng.IntN(10); {

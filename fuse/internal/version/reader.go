@@ -76,14 +76,6 @@ func (src *Source) OpenUnlocated(s *dfs.FileStatus, lineage Lineage, l Locator) 
 	return &Reader{Lineage: lineage, source: src, locator: l, version: s.File(), length: s.Length}
 }
 
-// LocatedBy reports whether s says where the bytes of r's version are.
-func (r *Reader) LocatedBy(s *dfs.FileStatus) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	own := r.status
-	return own != nil && own.Persist == s.Persist && own.Fingerprint == s.Fingerprint && own.UfsPath == s.UfsPath
-}
-
 // located reports whether r has a status from the cluster.
 func (r *Reader) located() bool {
 	r.mu.Lock()

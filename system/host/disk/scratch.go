@@ -55,7 +55,7 @@ func openScratch(files vfs.FS, name string, create bool) (ScratchFile, error) {
 	return scratch, nil
 }
 
-// realScratch holds a shared flock, by which InspectScratch recognizes that the file is open.
+// realScratch holds a shared flock, by which IsAbandoned recognizes that the file is open.
 type realScratch struct{ *os.File }
 
 func openRealScratch(name string, create bool) (ScratchFile, error) {

@@ -1,4 +1,6 @@
-package general
+// Package interrupt lets signals end the requests that can wait for a long time. Without a kernel,
+// the channel that reports an interrupt is nil, and the package starts no goroutine.
+package interrupt
 
 import (
 	"bytes"
@@ -17,10 +19,10 @@ import (
 // reports only the first signal.
 const signalPollInterval = 100 * time.Millisecond
 
-// flushInterruptibly calls flush, a method of h. It returns EINTR if the calling thread is told to
+// Flush calls flush, a method of h. It returns EINTR if the calling thread is told to
 // terminate meanwhile, and the flush then continues in the background. Other signals are ignored,
 // because few applications handle EINTR from close(2) or fsync(2).
-func flushInterruptibly(h *content.Handle, flush func() error, thread uint32, interrupted <-chan struct{}) error {
+func Flush(h *content.Handle, flush func() error, thread uint32, interrupted <-chan struct{}) error {
 	if interrupted == nil { // There is no kernel.
 		return flush()
 	}
@@ -50,8 +52,8 @@ func flushInterruptibly(h *content.Handle, flush func() error, thread uint32, in
 	}
 }
 
-// untilInterrupted returns a context that ends when either channel is closed.
-func untilInterrupted(interrupted, disconnected <-chan struct{}) (context.Context, context.CancelFunc) {
+// Context returns a context that ends when either channel is closed.
+func Context(interrupted, disconnected <-chan struct{}) (context.Context, context.CancelFunc) {
 	if interrupted == nil { // There is no kernel.
 		return context.Background(), func() {}
 	}
