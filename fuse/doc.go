@@ -1,5 +1,6 @@
 // Package fuse mounts the Forebay namespace as a POSIX file system on Linux. It is an ordinary
-// client of the cluster. docs/guide/fuse.md describes its semantics for users.
+// client of the cluster. docs/guide/fuse.md describes its semantics for users, and
+// docs/reference/fuse.md has the details.
 //
 // # Profiles
 //
@@ -7,12 +8,15 @@
 // staging copy, which close(2) and fsync(2) upload as the file's next version. The [Dataset]
 // profile is read-only and lets the kernel cache everything for a fixed time.
 //
+// In both profiles, a node shows one version of its file, and a replaced file gets a new node. See
+// package content for the cases in which an open node moves to a newer version.
+//
 // # Read paths
 //
 // A byte reaches an application in one of four ways:
 //
-//  1. The kernel's page cache, which is kept across opens while the file's version is unchanged.
-//  2. Passthrough: the kernel reads the cache file of a worker on this machine directly.
+//  1. The kernel's page cache, which is kept across opens of a node.
+//  2. Passthrough: for a read-only open, the kernel reads a local worker's cache file directly.
 //  3. A READ request served from the local copy of a file that is being written.
 //  4. A READ request served by the client, which uses a short-circuit read or streams from a
 //     worker.
@@ -27,12 +31,17 @@
 //	general      requests of the general profile
 //	dataset      requests of the dataset profile
 //	metadata     lookups, attributes and listings, shared by both profiles
-//	content      the state machine for the data of an open file
-//	passthrough  backing files
+//	interrupt    lets signals end the requests that can wait for a long time
+//	passthrough  registers workers' cache files with the kernel as backing files
+//	content      decides which version a node shows, and connects the next five packages
+//	flush        publishes a staging copy as the file's next version
 //	merge        replays unflushed changes on another client's version
+//	version      reads one immutable version, and relates it to newer ones
+//	locate       finds the current path of an open file
+//	staging      the local copies of files that are being written, and their directory
+//	sparse       the ranges that a staging copy does not store
 //	kernelcache  long kernel timeouts under cache leases, and their invalidation
 //	supervisor   the parent process that keeps a mount alive across crashes
-//	staging      the directory of local copies
 //	handle       the table of open files and directories
 //	inode        the table of nodes and their paths
 //	identity     users, groups and ACL encoding
@@ -40,7 +49,8 @@
 //	mountpoint   detects and unmounts stale mounts
 //	recovery     the records from which a restarted daemon resumes
 //
-// Package csi, the Kubernetes driver, runs such mounts as child processes.
+// Package csi, the Kubernetes driver, runs such mounts as child processes. Package detached runs
+// the same file systems without a kernel, for the simulator.
 //
 // # Permissions
 //
