@@ -124,6 +124,11 @@ func (f *File) checkNode(n *inode.Node, writing bool) error {
 	return nil
 }
 
+// errNeedsOtherNode returns the error that makes the kernel look a name up again.
+func (f *File) errNeedsOtherNode() error {
+	return dfs.Errorf(dfs.Stale, "open", f.name(), "the kernel is reading it from a backing file: open it by its name")
+}
+
 // moveTo makes n, a new node that shares this File, the node that has the kernel's pages.
 func (f *File) moveTo(n *inode.Node) {
 	f.lock()
@@ -186,7 +191,7 @@ func (f *File) rewriteBacking(content io.ReaderAt, offset, length int64) error {
 	f.update(func() { b.behind = min(b.behind, offset) })
 	f.save() // After a crash, the next daemon must repair the file.
 
-	if err := copyToBacking(b.file, content, b.behind, length); err != nil {
+	if err := staging.CopyRange(b.file, b.behind, content, b.behind, length); err != nil {
 		return err
 	}
 	if err := b.file.Truncate(length); err != nil {
@@ -195,10 +200,6 @@ func (f *File) rewriteBacking(content io.ReaderAt, offset, length int64) error {
 
 	f.update(func() { b.behind = upToDate })
 	return nil
-}
-
-func copyToBacking(b BackingFile, content io.ReaderAt, start, end int64) error {
-	return staging.CopyRange(b, start, content, start, end)
 }
 
 // repairBacking finishes an update of the backing file that has failed. The file is open, and
@@ -211,7 +212,7 @@ func (f *File) repairBacking() error {
 	f.mu.Lock()
 	length := f.viewLocked().Length
 	f.mu.Unlock()
-	return f.rewriteBacking(f.open.content(), upToDate, length)
+	return f.rewriteBacking(f.open.content(), f.backing.behind, length)
 }
 
 // adoptBacking must be called before the backing file is changed. changing is held.

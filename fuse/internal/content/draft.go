@@ -143,7 +143,7 @@ func (h *Handle) markModified(d *draft) {
 }
 
 // merge replays the unflushed changes on s, a newer version of the file. See merge.Changes.Apply
-// for concurrent, and advance for locking. After an error the file is as it was. changing is held.
+// for concurrent, and advance for locking. After an error the draft is unchanged. changing is held.
 func (f *File) merge(s *dfs.FileStatus, concurrent, locking bool) error {
 	d := f.open.draft
 	switch ch := &d.changes; {
@@ -251,7 +251,7 @@ func (f *File) setAside() {
 		old := o.content()
 		o.draft = nil
 		f.pages.stale, f.pages.staleLength = true, before.Length
-		f.markPagesStaleLocked(0, before, old)
+		f.markPagesOutdatedLocked(0, before, old)
 	})
 	d.discard()
 }

@@ -92,7 +92,7 @@ func Of(n *inode.Node) *File { return n.Private.(*File) }
 func (e *Env) Start(ctx context.Context) {
 	e.every(ctx, access.Interval, "fuse accesses", (*File).reportAccess)
 	e.every(ctx, 5*time.Second, "fuse flushes", func(f *File) { f.FlushIfDue(e.Host.Now()) })
-	e.every(ctx, time.Second, "fuse followers", (*File).poll)
+	e.every(ctx, time.Second, "fuse followers", (*File).followAppends)
 	e.every(ctx, time.Second, "fuse backing files", func(f *File) { f.ReleaseBackingIfDue(e.Host.Now()) })
 }
 

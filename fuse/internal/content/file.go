@@ -123,9 +123,9 @@ type OpenRequest struct {
 	// gets the node's own.
 	Status *dfs.FileStatus
 	Flags  uint32 // O_TRUNC is not applied
-	// Pinned means that the kernel cannot look the name up again, as for a bind mount of the file.
-	// If the node has no other handles, it then changes to the version in Status.
-	Pinned bool
+	// NoLookup means that the kernel cannot look the name up again, as for a bind mount of the
+	// file. If the node has no other handles, it then changes to the version in Status.
+	NoLookup bool
 	// NoPassthrough keeps the open from acquiring a backing file.
 	NoPassthrough bool
 }
@@ -145,7 +145,7 @@ func (f *File) Open(r OpenRequest) (*Handle, error) {
 
 	// Report the access here, because the kernel may serve the reads without contacting a worker.
 	fuseclient.For(f.env.Client).NoteAccess(r.Status)
-	f.dropStalePages()
+	f.dropOutdatedPages()
 	return h, nil
 }
 
@@ -194,7 +194,7 @@ func (f *File) openExclusively(h *Handle, r OpenRequest) error {
 // startOpen opens a closed file, with h as its first handle. changing is held.
 func (f *File) startOpen(h *Handle, r OpenRequest) {
 	env, s := f.env, r.Status
-	if r.Pinned && f.backing == nil && !f.CanShow(r.Node, s) {
+	if r.NoLookup && f.backing == nil && !f.CanShow(r.Node, s) {
 		f.update(func() {
 			f.setStatusLocked(s)
 			f.pages = pageCache{marks: f.pages.marks + 1, drops: f.pages.drops}

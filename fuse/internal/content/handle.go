@@ -32,7 +32,7 @@ type Handle struct {
 	holdsLocks bool
 }
 
-// Node returns the node of the handle's file.
+// Node returns the node that has the file's pages, which may not be the one that was opened.
 func (h *Handle) Node() *inode.Node { return h.file.kernelNode() }
 
 // Writable reports whether the handle was opened for writing.
@@ -47,8 +47,9 @@ func (h *Handle) fail() {
 	h.file.env.Handles.Update(h, nil)
 }
 
-// checkLocks returns EIO if the handle has lost a lock or its writes were discarded.
-func (h *Handle) checkLocks() error {
+// checkUsable returns EIO if the handle has lost a lock or its writes were discarded. It sets aside
+// the changes that were made under a lost lock.
+func (h *Handle) checkUsable() error {
 	if h.failed.Load() {
 		return syscall.EIO
 	}
@@ -75,11 +76,11 @@ func (h *Handle) hasLostLock() bool {
 
 // Flush implements close(2) and fsync(2). See File.Flush.
 func (h *Handle) Flush() error {
-	if err := h.checkLocks(); err != nil {
+	if err := h.checkUsable(); err != nil {
 		return err
 	}
 	// If the flush merges in another client's writes, later reads must see them.
-	defer h.file.dropStalePages()
+	defer h.file.dropOutdatedPages()
 	return h.file.Flush()
 }
 
@@ -104,7 +105,7 @@ func (h *Handle) Release() {
 		f.env.pagesEvicted.Store(false)
 	}
 
-	_ = h.checkLocks() // If the handle has lost a lock, this prevents its writes from being flushed below.
+	_ = h.checkUsable() // If the handle has lost a lock, this prevents its writes from being flushed below.
 	f.release(h)
 	if locker := h.locker.Load(); locker != nil {
 		filelock.For(f.env.Client).UnlockAll(context.Background(), f.lockedInode(), locker)

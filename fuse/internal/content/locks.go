@@ -203,7 +203,7 @@ func (h *Handle) Fence(losses int) bool {
 	return true
 }
 
-// handleLostLocks drops the kernel's pages, so that reads reach checkLocks and fail.
+// handleLostLocks drops the kernel's pages, so that reads reach checkUsable and fail.
 func (f *File) handleLostLocks() {
 	f.env.Kernel.InvalidatePages(f.kernelNode().ID, 0)
 	f.lock()
@@ -252,7 +252,7 @@ func (f *File) refresh() error {
 	}
 
 	f.collectMappedPages(s)
-	defer f.dropStalePages()
+	defer f.dropOutdatedPages()
 	f.lock()
 	defer f.unlock()
 
@@ -283,7 +283,7 @@ func (f *File) revive(s *dfs.FileStatus) error {
 
 	f.update(func() {
 		f.pages.stale = false
-		f.markPagesStaleLocked(0, before, content)
+		f.markPagesOutdatedLocked(0, before, content)
 	})
 	return nil
 }

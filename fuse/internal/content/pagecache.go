@@ -28,15 +28,15 @@ type pageCache struct {
 	superseded staging.Content
 
 	unreported bool      // the kernel may not know the length of the last new version; see File.Follow
-	unleased   bool      // the client has no cache lease on the file's status; see File.poll
+	unleased   bool      // the client has no cache lease on the file's status; see File.followAppends
 	confirmed  time.Time // when an open last checked that the version is readable; see Handle.Confirm
 	delivered  int64     // about how many bytes of the version the kernel has read or written
 }
 
-// markPagesStaleLocked records that the content has changed from offset on, and that the kernel has
-// seen it as before and old. It invalidates the pages in the background, because invalidation waits
-// for requests that need the file. mu is held.
-func (f *File) markPagesStaleLocked(offset int64, before *dfs.FileStatus, old staging.Content) {
+// markPagesOutdatedLocked records that the content has changed from offset on, and that the kernel
+// has seen it as before and old. It invalidates the pages in the background, because invalidation
+// waits for requests that need the file. mu is held.
+func (f *File) markPagesOutdatedLocked(offset int64, before *dfs.FileStatus, old staging.Content) {
 	p := &f.pages
 	if p.marks == p.drops {
 		p.dropFrom = offset
@@ -51,11 +51,11 @@ func (f *File) markPagesStaleLocked(offset int64, before *dfs.FileStatus, old st
 
 	p.dropFrom = min(p.dropFrom, offset)
 	p.marks++
-	f.env.Host.Go("fuse invalidation", f.dropStalePages)
+	f.env.Host.Go("fuse invalidation", f.dropOutdatedPages)
 }
 
-// dropStalePages blocks until the kernel has dropped the pages that were marked stale.
-func (f *File) dropStalePages() {
+// dropOutdatedPages blocks until the kernel has dropped the pages that were marked outdated.
+func (f *File) dropOutdatedPages() {
 	p := &f.pages
 	for {
 		f.mu.Lock()

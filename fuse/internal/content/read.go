@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/fuse/internal/flush"
+	"github.com/forebay/forebay/fuse/internal/locate"
 	"github.com/forebay/forebay/fuse/internal/sparse"
 	"github.com/forebay/forebay/fuse/internal/version"
 	"github.com/forebay/forebay/system/client"
@@ -22,7 +23,7 @@ const (
 	// much for the first read in any case.
 	maxPreloadBytes = dfs.PageSizeBytes
 	preloadTimeout  = 10 * time.Second
-	// A mount confirms at most this many reopened files, per second and in a burst, because each
+	// A mount rechecks recheckRate reopened files per second, after a burst of recheckBurst. Each
 	// can cost a request to the under store.
 	recheckRate  = 1
 	recheckBurst = 10
@@ -35,7 +36,7 @@ var buggifyNoPreload = host.NewBuggify("a mount opens a small file like a large 
 // Read fills p from offset. The result is short only at the end of the file, because the kernel
 // takes any short read for the end and fills the page with zeros.
 func (h *Handle) Read(p []byte, offset int64) (int, error) {
-	if err := h.checkLocks(); err != nil {
+	if err := h.checkUsable(); err != nil {
 		return 0, err
 	}
 
@@ -113,32 +114,44 @@ func (h *Handle) Confirm() bool {
 	}
 
 	small := s.Length <= maxPreloadBytes && !buggifyNoPreload.Taken(env.Host)
-	partlyRead := pages.delivered < s.Length
-	switch {
-	case small && (partlyRead || env.pagesEvicted.Load()):
-		h.preloaded.Store(!partlyRead)
-		ctx, cancel := env.Host.WithTimeout(context.Background(), preloadTimeout)
-		defer cancel()
-
-		// A READ reports any other error, if the application needs the data.
-		if err := base.Preload(ctx); !dfs.IsKind(err, dfs.Stale) {
-			f.update(func() { f.pages.confirmed = env.Host.Now() })
-			return true
-		}
-	case !pages.confirmed.IsZero() && !env.mayRecheck(pages.confirmed, partlyRead):
-		h.expectsPages.Store(small)
-		return true
-	default:
-		h.expectsPages.Store(small)
-		env.SyncUnlessCached(s.Path)
+	reopened := !pages.confirmed.IsZero()
+	if small && (!reopened || env.pagesEvicted.Load()) {
+		h.preloaded.Store(reopened)
+		return f.preload(base) || f.canShowCurrent(o.locator)
 	}
 
+	partlyRead := pages.delivered < s.Length
+	h.expectsPages.Store(small && !partlyRead)
+	if reopened && !env.mayRecheck(pages.confirmed, partlyRead) {
+		return true
+	}
+
+	env.SyncUnlessCached(s.Path)
+	return f.canShowCurrent(o.locator)
+}
+
+// preload reads a small version, and returns false if that is gone. A READ reports any other error,
+// if the application needs the data.
+func (f *File) preload(base *version.Reader) bool {
+	ctx, cancel := f.env.Host.WithTimeout(context.Background(), preloadTimeout)
+	defer cancel()
+
+	if dfs.IsKind(base.Preload(ctx), dfs.Stale) {
+		return false
+	}
+	f.update(func() { f.pages.confirmed = f.env.Host.Now() })
+	return true
+}
+
+// canShowCurrent returns false if the cluster now has a version that the node cannot show.
+func (f *File) canShowCurrent(locator *locate.File) bool {
+	env := f.env
 	ctx, cancel := env.quickly()
 	defer cancel()
 
-	current, err := o.locator.Stat(ctx)
+	current, err := locator.Stat(ctx)
 	if dfs.IsKind(err, dfs.Stale) {
-		_, removed := o.locator.Place()
+		_, removed := locator.Place()
 		return removed
 	} else if err != nil {
 		return true

@@ -292,7 +292,7 @@ func (r *restorer) finish() {
 		if r.failed[f] {
 			f.handleLostLocks()
 		}
-		f.dropStalePages()
+		f.dropOutdatedPages()
 
 		f.lock()
 		if err := f.repairBacking(); err != nil {

@@ -102,9 +102,10 @@ func (f *File) Follow(s *dfs.FileStatus) *dfs.FileStatus {
 	return reported
 }
 
-// poll lets a file that is open for reading catch up with appends. The kernel sends no request for
-// a read at the end of a backing file, so a reader such as tail -f would otherwise wait forever.
-func (f *File) poll() {
+// followAppends lets a file that is open for reading catch up with appends. The kernel sends no
+// request for a read at the end of a backing file, so a reader such as tail -f would otherwise wait
+// forever. Other readers would get the new length only at their second attempt; see Follow.
+func (f *File) followAppends() {
 	f.mu.Lock()
 	o := f.open
 	known := f.status
@@ -161,7 +162,7 @@ func (f *File) catchUpIfIdle(s *dfs.FileStatus) {
 	}
 	f.unlock()
 
-	f.dropStalePages()
+	f.dropOutdatedPages()
 }
 
 // catchUp moves the open file to s, if that is newer and the node may show it. Unflushed changes
@@ -193,7 +194,8 @@ func (f *File) advance(s *dfs.FileStatus, locking bool) error {
 }
 
 // switchTo makes s the base of the open file. next is the draft that results from a merge, or nil
-// if there are no changes. After an error the file is as it was. changing is held.
+// if there are no changes. After an error the version is unchanged, and repairBacking must restore
+// the backing file. changing is held.
 func (f *File) switchTo(s *dfs.FileStatus, base *version.Reader, next *draft, locking bool) error {
 	o := f.open
 	f.mu.Lock()
@@ -225,7 +227,7 @@ func (f *File) switchTo(s *dfs.FileStatus, base *version.Reader, next *draft, lo
 	o.base, o.draft = base, next
 	f.pages.stale, f.pages.staleLength = stale, before.Length
 	f.pages.delivered = 0
-	f.markPagesStaleLocked(unchanged, before, old)
+	f.markPagesOutdatedLocked(unchanged, before, old)
 	f.mu.Unlock()
 
 	f.save() // The record must not refer to a discarded copy.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forebay/forebay/fuse/internal/handle"
 	"github.com/forebay/forebay/fuse/internal/merge"
+	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -30,7 +31,7 @@ type appendResult struct {
 // pages modified through mmap arrive later, and the kernel may send those through any open handle
 // of the file.
 func (h *Handle) Write(in *fuse.WriteIn, p []byte) error {
-	if err := h.checkLocks(); err != nil {
+	if err := h.checkUsable(); err != nil {
 		return err
 	}
 
@@ -79,7 +80,7 @@ func (h *Handle) appendOnce(request *fuse.InHeader, p []byte, kernelEnd int64) e
 		o.lastAppend = this
 	})
 	if err == nil && kernelEnd != end { // The kernel has cached the bytes at the wrong offset.
-		f.update(func() { f.markPagesStaleLocked(min(kernelEnd, end), f.reportedLocked(), o.content()) })
+		f.update(func() { f.markPagesOutdatedLocked(min(kernelEnd, end), f.reportedLocked(), o.content()) })
 	}
 	return err
 }
@@ -219,7 +220,7 @@ func (f *File) spill() (bool, error) {
 // Allocate implements fallocate(2) for the range [start, end). With zero set, the range becomes a
 // hole. With keepSize set, the file does not grow.
 func (h *Handle) Allocate(start, end int64, zero, keepSize bool) error {
-	if err := h.checkLocks(); err != nil {
+	if err := h.checkUsable(); err != nil {
 		return err
 	}
 
@@ -255,7 +256,7 @@ func (h *Handle) Allocate(start, end int64, zero, keepSize bool) error {
 		}
 
 		d.changes.Wrote(start, end)
-		f.changeBacking(start, func(b BackingFile) error { return copyToBacking(b, content, start, end) })
+		f.changeBacking(start, func(b BackingFile) error { return staging.CopyRange(b, start, content, start, end) })
 	}
 
 	h.markModified(d)
@@ -392,9 +393,4 @@ func (f *File) Detach() error {
 		return err
 	}
 	return nil
-}
-
-// errNeedsOtherNode returns the error that makes the kernel look a name up again.
-func (f *File) errNeedsOtherNode() error {
-	return dfs.Errorf(dfs.Stale, "open", f.name(), "the kernel is reading it from a backing file: open it by its name")
 }

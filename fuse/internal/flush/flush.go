@@ -84,7 +84,7 @@ func (fl *Flusher) Flush(ctx context.Context, file File) (*Published, error) {
 		return nil, err
 	}
 
-	f := &flush{Flusher: fl, file: file, takeoverDelay: takeoverDelay}
+	f := &flush{Flusher: fl, file: file, wait: takeoverDelay}
 	if streamed != nil {
 		if published, err := f.finish(ctx, streamed); err == nil || f.refused {
 			return published, err
@@ -96,9 +96,9 @@ func (fl *Flusher) Flush(ctx context.Context, file File) (*Published, error) {
 // flush holds the state that one call of Flush keeps across its retries.
 type flush struct {
 	*Flusher
-	file          File
-	takeoverDelay time.Duration
-	responded     bool // the master has responded at least once
+	file      File
+	wait      time.Duration // for another client's unfinished write
+	responded bool          // the master has responded at least once
 	// concurrent is set if, at the master's first response, the cluster still had the base. Any
 	// newer version was then written concurrently with this flush.
 	concurrent  bool
@@ -111,7 +111,7 @@ func (f *flush) retry(ctx context.Context) (*Published, error) {
 	if f.file.Pending().Changes.Attempt.Version != 0 {
 		// An earlier upload ended with an unknown outcome. Any unfinished write of the file is
 		// probably that upload, so preempt it without waiting.
-		f.takeoverDelay = 0
+		f.wait = 0
 	}
 
 	for round := 1; ; round++ {
@@ -144,7 +144,7 @@ func (f *flush) retry(ctx context.Context) (*Published, error) {
 
 		// Another client may have preempted the upload. Before preempting in turn, wait longer than
 		// an upload takes, or two mounts could preempt each other forever.
-		f.takeoverDelay = takeoverDelay + 2*f.Host.Now().Sub(start)
+		f.wait = takeoverDelay + 2*f.Host.Now().Sub(start)
 		// Resync with the under store, in case the conflicting change was made there.
 		_, _ = f.Client.Stat(ctx, string(u.path), client.WithSyncInterval(0))
 	}
@@ -153,7 +153,7 @@ func (f *flush) retry(ctx context.Context) (*Published, error) {
 // begin opens a write of the file at its current path. It returns no upload and no error if this
 // mount has removed the file.
 func (f *flush) begin(ctx context.Context) (*upload, error) {
-	deadline := f.Host.Now().Add(f.takeoverDelay)
+	deadline := f.Host.Now().Add(f.wait)
 	for waits, searches := 0, 0; ; {
 		place, removed := f.Locator.Place()
 		if removed {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
@@ -38,7 +39,7 @@ func (fs *FS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 		return fs.refuse(in.Caller, n, err)
 	}
 
-	if !r.Pinned && !h.Confirm() {
+	if !r.NoLookup && !h.Confirm() {
 		fs.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
 		return fs.refuse(in.Caller, n, metadata.ErrReplaced(r.Status.Path))
 	}
@@ -54,7 +55,7 @@ func (fs *FS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 func (fs *FS) refuse(caller fuse.Caller, n *inode.Node, err error) fuse.Status {
 	if dfs.IsKind(err, dfs.Stale) {
 		fs.ExpectRetry(n)
-		fs.refused.add(caller.Pid, n)
+		fs.refused.add(caller.Pid, n, fs.Host.Now())
 	}
 	return fs.Errno(err)
 }
@@ -77,7 +78,7 @@ func (fs *FS) syncBeforeWrite(caller fuse.Caller, n *inode.Node) {
 // its lookup or its permission check.
 func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (content.OpenRequest, error) {
 	f := content.Of(n)
-	r := content.OpenRequest{Node: n, Flags: flags, Pinned: fs.refused.isRetry(caller.Pid, n)}
+	r := content.OpenRequest{Node: n, Flags: flags, NoLookup: fs.refused.isRetry(caller.Pid, n, fs.Host.Now())}
 	at, _ := fs.Inodes.DentryOf(n.ID)
 	// A backing file could cost a writer its only retry.
 	r.NoPassthrough = fs.IsContended(at)
@@ -101,7 +102,7 @@ func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (cont
 		// with this node, and the retry succeeds.
 		fs.Inodes.MarkStale(n)
 		return r, metadata.ErrReplaced(path)
-	case !unlinked && !f.CanShow(n, s) && !ownIsCurrent && !r.Pinned:
+	case !unlinked && !f.CanShow(n, s) && !ownIsCurrent && !r.NoLookup:
 		fs.syncReplacement(n, at)
 		return r, metadata.ErrReplaced(s.Path)
 	}
@@ -110,7 +111,7 @@ func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (cont
 	cached := n.Permissions.Load()
 	if cached != 0 && cached != identity.HashPermissions(s) && !fs.Callers.MayOpen(caller, s, flags) {
 		fs.Kernel.InvalidateAttributes(n.ID)
-		return r, dfs.Errorf(dfs.Stale, "open", string(s.Path), "its permissions have changed")
+		return r, syscall.ESTALE // This is no refusal of the node: the retry may well use it.
 	}
 
 	r.Status = s
@@ -160,29 +161,38 @@ func (fs *FS) open(header *fuse.InHeader, r content.OpenRequest, out *fuse.OpenO
 	return h, nil
 }
 
-// maxRefusedThreads bounds refusals.
-const maxRefusedThreads = 1 << 12
+const (
+	maxRefusedThreads = 1 << 12
+	// maxRetryDelay limits how long after a refusal an open counts as its retry. The retry may have
+	// failed before it reached OPEN.
+	maxRetryDelay = 5 * time.Second
+)
 
 // refusals remembers the node for which each thread last got ESTALE. A thread that retries with the
 // same node cannot look it up: it has reached the node through /proc/self/fd or a bind mount.
 // Threads outside the mount's PID namespace all have the ID 0, so they never count as retrying.
 type refusals struct {
-	mu    sync.Mutex
-	nodes flow.RecentMap[uint32, uint64]
+	mu     sync.Mutex
+	latest flow.RecentMap[uint32, refusal]
 }
 
-func (r *refusals) add(thread uint32, n *inode.Node) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.nodes.Limit = maxRefusedThreads
-	r.nodes.Put(thread, n.ID)
+type refusal struct {
+	node uint64
+	at   time.Time
 }
 
-// isRetry reports whether the thread's last open was of n, and was refused.
-func (r *refusals) isRetry(thread uint32, n *inode.Node) bool {
+func (r *refusals) add(thread uint32, n *inode.Node, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	retry := thread != 0 && r.nodes.Get(thread) == n.ID
-	r.nodes.Delete(thread)
-	return retry
+	r.latest.Limit = maxRefusedThreads
+	r.latest.Put(thread, refusal{n.ID, now})
+}
+
+// isRetry reports whether the thread's last open was of n, and has just been refused.
+func (r *refusals) isRetry(thread uint32, n *inode.Node, now time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	last := r.latest.Get(thread)
+	r.latest.Delete(thread)
+	return thread != 0 && last.node == n.ID && now.Sub(last.at) < maxRetryDelay
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// maxPreloadedBytes bounds the memory of all preloaded versions of a mount.
-const maxPreloadedBytes = 64 << 20
+// maxPreloaded bounds the preloaded versions of a mount, each of which can use a page of memory.
+const maxPreloaded = 128
 
 // Locator finds a file in the cluster.
 type Locator interface {
@@ -30,7 +30,7 @@ type Source struct {
 	// Options returns further options for reading a version.
 	Options func(*dfs.FileStatus) []client.ReadOption
 
-	preloadedBytes atomic.Int64
+	preloaded atomic.Int32
 }
 
 // Reader reads one version. It is safe for concurrent use.
@@ -115,12 +115,12 @@ func (r *Reader) Preload(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if r.closed || r.preloaded != nil || r.source.preloadedBytes.Load() >= maxPreloadedBytes {
+	if r.closed || r.preloaded != nil || r.source.preloaded.Load() >= maxPreloaded {
 		buffer.Free()
 		return nil
 	}
 	r.preloaded = buffer
-	r.source.preloadedBytes.Add(dfs.PageSizeBytes) // A pooled buffer can have this capacity.
+	r.source.preloaded.Add(1)
 	return nil
 }
 
@@ -143,7 +143,7 @@ func (r *Reader) dropPreloadedLocked() {
 	if r.preloaded != nil {
 		r.preloaded.Free()
 		r.preloaded = nil
-		r.source.preloadedBytes.Add(-dfs.PageSizeBytes)
+		r.source.preloaded.Add(-1)
 	}
 }
 

@@ -54,7 +54,7 @@ func (s *Store) AcquirePassthrough(ref *Ref) (path string, ok bool) {
 }
 
 // ReleaseForAdoption frees a file version so that a FUSE mount can adopt its data file, that is,
-// reuse the file to stage new writes. It returns false and frees nothing if the version is
+// modify it for its passthrough readers. It returns false and frees nothing if the version is
 // unpersisted.
 func (s *Store) ReleaseForAdoption(id dfs.FileVersion) (released bool) {
 	s.index.mu.Lock()

@@ -180,7 +180,8 @@ func Command(
 	f.BoolVar(&o.ACL, "acl", false, "support and enforce POSIX access control lists (getfacl, setfacl)")
 	f.BoolVar(&o.NoExec, "noexec", false, "forbid executing files from the mount")
 	f.BoolVar(&o.AllowOther, "allow-other", false, "let other users access the mount with their own permissions")
-	f.BoolVar(&o.LocalLocks, "local-locks", false, "keep file locks local to this mount, which is faster")
+	f.BoolVar(&o.LocalLocks, "local-locks", false,
+		"keep file locks local to this mount, which is faster; disables passthrough unless the mount is read-only")
 	f.StringVar(&o.StagingDir, "staging-dir", "",
 		"`directory` for files being written (default under $TMPDIR, or with STORE under --cache-dir)")
 	f.StringVar(&stagingSize, "staging-size", "", "maximum `size` of the staging directory (default 64GiB)")
