@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -30,7 +32,11 @@ var skippedPosixTests = map[string]string{
 // TestPosix runs go-fuse's POSIX test suite.
 func TestPosix(t *testing.T) {
 	point := mount(t, cluster(t), Options{})
-	for name, test := range posixtest.All {
+
+	// FdLeak counts this process's descriptors. It runs first, because the cluster opens some while
+	// it uploads the empty files of other cases in the background.
+	others := slices.DeleteFunc(slices.Sorted(maps.Keys(posixtest.All)), func(n string) bool { return n == "FdLeak" })
+	for _, name := range append([]string{"FdLeak"}, others...) {
 		t.Run(name, func(t *testing.T) {
 			if why := skippedPosixTests[name]; why != "" {
 				t.Skip(why)
@@ -39,7 +45,7 @@ func TestPosix(t *testing.T) {
 			if err := os.Mkdir(dir, 0o755); err != nil {
 				t.Fatal(err)
 			}
-			test(t, dir)
+			posixtest.All[name](t, dir)
 		})
 	}
 }
