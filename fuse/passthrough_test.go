@@ -171,6 +171,7 @@ func TestPassthrough(t *testing.T) {
 		"two mounts":                readByTwo,
 		"locked":                    lockedUnder,
 		"descriptors":               noLeakedDescriptors,
+		"written through proc":      writtenThroughProc,
 		"reopened through proc":     reopenedThroughProc,
 	} {
 		t.Run(name, func(t *testing.T) { test(&passthroughTest{t, f, c[1], here, there}) })
@@ -468,6 +469,33 @@ func reopenedThroughProc(l *passthroughTest) {
 	ok(l.T, err)
 	l.checkRead("the reopened descriptor", f, want)
 	ok(l.T, f.Close())
+}
+
+// writtenThroughProc checks a node that cannot be looked up again, as that of a bind mount, while
+// it has a backing file and after a writer has got another node.
+func writtenThroughProc(l *passthroughTest) {
+	want, reader := l.write("bound", "0123456789abcdef")
+	bound, err := os.OpenFile(l.here+"/bound", unix.O_PATH, 0)
+	ok(l.T, err)
+	defer bound.Close()
+
+	path := fmt.Sprintf("/proc/self/fd/%d", bound.Fd())
+	appendTo := func(path, text string) {
+		w, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
+		ok(l.T, err)
+		writeString(l.T, w, text)
+		ok(l.T, w.Close())
+		want = append(want, text...)
+		l.checkFile(l.here+"/bound", want)
+	}
+
+	appendTo(path, "first")
+	appendTo(l.here+"/bound", "second")
+	l.checkRead("the reader", reader, want)
+	ok(l.T, reader.Close())
+	l.waitReleased("bound")
+	appendTo(path, "third")
+	l.checkFile(path, want)
 }
 
 // TestPassthroughWithoutCluster checks that passthrough reads continue after the cluster has

@@ -188,3 +188,46 @@ func TestRemoveOpenFileWithoutSpace(t *testing.T) {
 		}
 	}
 }
+
+// TestOldNode checks a node whose file another client has replaced by a shorter, public one.
+func TestOldNode(t *testing.T) {
+	c, _ := clusterOf(t, 1, 2)
+	point := mount(t, c[0], Options{ttl: time.Nanosecond})
+	openReplaced := func(name string) (*os.File, string) {
+		ok(t, c[1].WriteFile(t.Context(), name, []byte("the secret"), client.WithMode(0o600)))
+		old := openRW(t, point+name, 0)
+		ok(t, c[1].WriteFile(t.Context(), name, []byte("new")),
+			c[1].SetAttr(t.Context(), name, client.Attributes{Mode: new(uint32(0o644))}))
+		return old, point + name
+	}
+
+	t.Run("keeps its permissions and inode number", func(t *testing.T) {
+		old, path := openReplaced("/private")
+		fresh, err := os.Stat(path)
+		ok(t, err)
+		if info, err := old.Stat(); err != nil || info.Mode() != 0o600 || os.SameFile(info, fresh) {
+			t.Errorf("the old node has %+v, and the new one %+v: %v", info, fresh, err)
+		}
+	})
+
+	t.Run("writes keep their order", func(t *testing.T) {
+		old, path := openReplaced("/ordered")
+		writeAt(t, old, []byte("11"), 0)
+		checkContent(t, path, "11w")
+
+		fresh := openRW(t, path, 0)
+		writeAt(t, old, []byte("22"), 0)
+		writeAt(t, fresh, []byte("3"), 0)
+		ok(t, fresh.Close(), old.Close())
+		checkContent(t, path, "32w")
+	})
+
+	t.Run("a write at the old end adds no zeros", func(t *testing.T) {
+		old, path := openReplaced("/shorter")
+		end, err := old.Seek(0, io.SeekEnd)
+		ok(t, err)
+		_, err = old.WriteAt([]byte("x"), end)
+		wantErr(t, "write and close", errors.Join(err, old.Close()), syscall.ESTALE)
+		checkContent(t, path, "new")
+	})
+}

@@ -45,7 +45,11 @@ func (f *File) refreshAttributesLocked(s *dfs.FileStatus) {
 		f.open.checked = f.env.Host.Now()
 	}
 	if s.Version > f.status.Version {
-		f.status = withAttributes(f.status, s)
+		// The permissions of a version that the node cannot show must not apply to the node's
+		// bytes.
+		if !f.isNewerLocked(s) || f.mayAdvanceLocked(s) {
+			f.status = withAttributes(f.status, s)
+		}
 		return
 	}
 

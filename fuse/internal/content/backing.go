@@ -64,14 +64,12 @@ type backing struct {
 	file BackingFile
 	node *inode.Node // the node whose opens use the file
 
-	// behind is the offset from which the file may differ from the node's content. Both of the
-	// File's mutexes guard it.
-	behind int64
-
-	// File.changing guards these fields.
-	adopted bool
+	// Both of the File's mutexes guard these fields.
+	behind int64 // the offset from which the file may differ from the node's content
 	// The file may have length bytes. Those beyond its original length count as staging space.
 	length, originalLength int64
+
+	adopted bool // guarded by File.changing
 
 	// File.mu guards these fields.
 	writerWaits bool // the next lookup must return another node
@@ -108,19 +106,20 @@ func (f *File) acquireBacking(h *Handle, s *dfs.FileStatus) {
 	}
 }
 
-// checkNode returns Stale unless the file can be opened through n. changing is held.
-func (f *File) checkNode(n *inode.Node, writing bool) error {
+// checkNode returns Stale unless h can be opened through r.Node. changing is held.
+//
+// A writer cannot use the node of a backing file, unless it has no way to another node and cannot
+// map the file. It then bypasses the kernel's pages, as does each open of a node that has lost its
+// backing file after a writer got another node.
+func (f *File) checkNode(h *Handle, r OpenRequest) error {
 	b := f.backing
-	usesBacking := b != nil && b.node == n
-	switch {
-	case usesBacking && !writing:
-		return nil
-	case usesBacking && !f.releaseBackingIfUnused():
+	usesBacking := b != nil && b.node == r.Node && (!h.writable || !f.releaseBackingIfUnused())
+	if usesBacking && h.writable && (h.readable || !r.NoLookup) {
 		f.update(func() { b.writerWaits = true })
 		return f.errNeedsOtherNode()
-	case n != f.kernelNode():
-		return f.errNeedsOtherNode()
 	}
+
+	h.direct = (usesBacking && h.writable) || (!usesBacking && r.Node != f.kernelNode())
 	return nil
 }
 
@@ -153,7 +152,7 @@ func (f *File) reserveBacking(length int64) error {
 	if err := f.env.Staging.Reserve(length - b.length); err != nil {
 		return err
 	}
-	b.length = length
+	f.update(func() { b.length = length })
 	return nil
 }
 
@@ -186,9 +185,8 @@ func (f *File) rewriteBacking(content io.ReaderAt, offset, length int64) error {
 		return err
 	}
 
-	b.length = max(b.length, length)
 	f.adoptBacking()
-	f.update(func() { b.behind = min(b.behind, offset) })
+	f.update(func() { b.length, b.behind = max(b.length, length), min(b.behind, offset) })
 	f.save() // After a crash, the next daemon must repair the file.
 
 	if err := staging.CopyRange(b.file, b.behind, content, b.behind, length); err != nil {

@@ -16,7 +16,7 @@
 // writes of this mount. Any other version gets a new node, unless the node is open and
 //
 //   - the version only appends to the node's;
-//   - the node is open for writing, and the version has changed the file in place;
+//   - a handle both reads and writes, and the version has changed the file in place;
 //   - the node is open only for writing, so that no descriptor can read it; or
 //   - an application acquires a lock, and so asks for the current version.
 //

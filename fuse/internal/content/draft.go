@@ -139,7 +139,12 @@ func (h *Handle) markModified(d *draft) {
 
 	h.wrote = true
 	d.changes.Written, d.changes.ModTimeSet = now, false
-	f.update(func() { d.dirty, d.modTime = true, now })
+	f.update(func() {
+		d.dirty, d.modTime = true, now
+		if h.direct { // The change has not passed through the kernel's pages.
+			f.markPagesOutdatedLocked(0, f.reportedLocked(), staging.Content{})
+		}
+	})
 }
 
 // merge replays the unflushed changes on s, a newer version of the file. See merge.Changes.Apply
@@ -159,6 +164,10 @@ func (f *File) merge(s *dfs.FileStatus, concurrent, locking bool) error {
 		// This mount's earlier upload, whose outcome was unknown, has a higher version number than
 		// the current version s. So the upload never completed.
 		f.setAttempt(merge.Attempt{})
+	}
+
+	if !locking && !f.CanShow(s) && s.Length < d.changes.BaseLength && d.changes.WritesAtEnd() {
+		return merge.ErrConflict // See isOldEnd.
 	}
 
 	base := f.env.versions.Open(s, f.open.locator)

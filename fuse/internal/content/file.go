@@ -170,7 +170,7 @@ func (f *File) openExclusively(h *Handle, r OpenRequest) error {
 	f.lock()
 	defer f.unlock()
 
-	if err := f.checkNode(r.Node, h.writable); err != nil {
+	if err := f.checkNode(h, r); err != nil {
 		return err
 	}
 
@@ -194,7 +194,7 @@ func (f *File) openExclusively(h *Handle, r OpenRequest) error {
 // startOpen opens a closed file, with h as its first handle. changing is held.
 func (f *File) startOpen(h *Handle, r OpenRequest) {
 	env, s := f.env, r.Status
-	if r.NoLookup && f.backing == nil && !f.CanShow(r.Node, s) {
+	if r.NoLookup && f.backing == nil && !f.CanShow(s) {
 		f.update(func() {
 			f.setStatusLocked(s)
 			f.pages = pageCache{marks: f.pages.marks + 1, drops: f.pages.drops}
@@ -209,7 +209,7 @@ func (f *File) startOpen(h *Handle, r OpenRequest) {
 	o := &openFile{locator: locate.New(env.Client, env.Inodes, f.node), checked: env.Host.Now()}
 	o.base = f.openBaseLocked(o.locator, version.LineageOf(f.status))
 	f.open, f.handles = o, append(f.handles, h)
-	eligible := f.status == s && !f.pages.stale && !h.writable && !r.NoPassthrough
+	eligible := f.status == s && !h.direct && !f.pages.stale && !h.writable && !r.NoPassthrough
 	env.setActive(f, f.node.ID, true)
 	f.mu.Unlock()
 

@@ -140,6 +140,33 @@ func (t flushedFile) Merge(s *dfs.FileStatus, concurrent bool) error {
 	return err
 }
 
+// FlushSiblings flushes the changes that were made through the file's other nodes, so that the
+// writes of one mount take effect in their order. Errors are left for those writers to get.
+func (f *File) FlushSiblings() {
+	for _, other := range f.siblings() {
+		other.FlushIfDirty()
+	}
+}
+
+// FlushIfDirty is like Flush, but does not wait for a file without changes, and ignores errors.
+func (f *File) FlushIfDirty() {
+	if s, _ := f.DirtyStatus(); s != nil {
+		_ = f.Flush()
+	}
+}
+
+// lockForWrite is like lock, for a change by an application.
+func (f *File) lockForWrite() {
+	f.mu.Lock()
+	dirty := f.isDirty()
+	f.mu.Unlock()
+
+	if !dirty { // Otherwise no sibling has been written since this file was.
+		f.FlushSiblings()
+	}
+	f.lock()
+}
+
 // FlushIfDue starts a background flush if the file's changes are due at now. It skips an empty
 // file, which was usually truncated and is about to be rewritten.
 func (f *File) FlushIfDue(now time.Time) {

@@ -16,7 +16,8 @@ type Handle struct {
 	file      *File
 	readable  bool
 	writable  bool
-	backingID int32 // not 0 if the kernel reads the backing file
+	backingID int32 // not 0 if the kernel has opened the backing file
+	direct    bool  // its reads and writes bypass the kernel's pages; see File.checkNode
 
 	wrote       bool // it has made some of the unflushed changes; guarded by File.changing
 	interrupted atomic.Bool
@@ -37,6 +38,11 @@ func (h *Handle) Node() *inode.Node { return h.file.kernelNode() }
 
 // Writable reports whether the handle was opened for writing.
 func (h *Handle) Writable() bool { return h.writable }
+
+func (h *Handle) readsAndWrites() bool { return h.readable && h.writable }
+
+// Direct reports whether the kernel must send each read and write as a request.
+func (h *Handle) Direct() bool { return h.direct }
 
 // BackingID returns the ID of the backing file that the kernel must read, or 0.
 func (h *Handle) BackingID() int32 { return h.backingID }

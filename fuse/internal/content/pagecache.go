@@ -95,9 +95,7 @@ func (f *File) dropOutdatedPages() {
 // bytes would look like local writes and overwrite the other client's data.
 func (f *File) collectMappedPages(s *dfs.FileStatus) {
 	f.mu.Lock()
-	needed := f.isNewerLocked(s) && slices.ContainsFunc(f.handles, func(h *Handle) bool {
-		return h.writable && h.readable
-	})
+	needed := f.isNewerLocked(s) && slices.ContainsFunc(f.handles, (*Handle).readsAndWrites)
 	node := f.node.ID
 	f.mu.Unlock()
 

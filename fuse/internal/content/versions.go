@@ -26,20 +26,23 @@ func (f *File) mayAdvanceLocked(s *dfs.FileStatus) bool {
 		return false
 	}
 
-	switch version.Relate(f.status, s) {
-	case version.Extends:
+	if f.backing != nil && s.Length-f.backing.length > max(f.env.Staging.Free(), 0) {
+		return false // The backing file cannot grow that much.
+	}
+
+	relation := version.Relate(f.status, s)
+	if relation == version.Extends ||
+		(relation == version.Edits && slices.ContainsFunc(f.handles, (*Handle).readsAndWrites)) {
 		return true
-	case version.Edits:
-		return slices.ContainsFunc(f.handles, (*Handle).Writable)
 	}
 	return f.backing == nil && !slices.ContainsFunc(f.handles, func(h *Handle) bool { return h.readable })
 }
 
-// CanShow reports whether an open of n, a node of this file, would see s or a later version.
-func (f *File) CanShow(n *inode.Node, s *dfs.FileStatus) bool {
+// CanShow reports whether an open of the node would see s or a later version.
+func (f *File) CanShow(s *dfs.FileStatus) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return n.IsDir() || f.canShowLocked(s)
+	return f.canShowLocked(s)
 }
 
 func (f *File) canShowLocked(s *dfs.FileStatus) bool {
@@ -65,6 +68,8 @@ func (e *Env) Bind(n *inode.Node, s *dfs.FileStatus) *inode.Node {
 			f.status = s
 		}
 		yields := f.backing != nil && f.backing.node == n && f.backing.writerWaits
+		replaces := !shows && f.status != nil && version.Relate(f.status, s) == version.Replaces
+		inUse := f.open != nil
 		f.mu.Unlock()
 
 		if shows && !yields {
@@ -72,7 +77,14 @@ func (e *Env) Bind(n *inode.Node, s *dfs.FileStatus) *inode.Node {
 			break
 		}
 
-		next, removed := e.Inodes.Supersede(n, shows)
+		// While the old file is open, programs such as tail -F and cmp must see that this is
+		// another.
+		variant := n.Variant
+		if replaces && (inUse || len(e.Inodes.Siblings(n)) > 0) {
+			variant = s.Version
+		}
+
+		next, removed := e.Inodes.Supersede(n, inode.Successor{SharesPrivate: shows, Variant: variant})
 		for _, gone := range removed {
 			Of(gone).Evict(gone)
 		}

@@ -36,7 +36,7 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) error {
 	}
 
 	f, offset := h.file, int64(in.Offset)
-	f.lock()
+	f.lockForWrite()
 	defer f.unlock()
 
 	switch {
@@ -56,8 +56,19 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) error {
 		if err != nil {
 			return err
 		}
+		if f.isOldEnd(offset, d.copy.Length()) {
+			return dfs.Errorf(dfs.Stale, "write", f.name(), "the file was replaced by a shorter one: open it again")
+		}
 		return h.writeCopy(d, p, offset, func() { d.changes.Wrote(offset, offset+int64(len(p))) })
 	})
+}
+
+// isOldEnd reports whether offset is the length that a stale node reports, and is beyond length. A
+// writer that has asked for the end of the file would fill the difference with zeros.
+func (f *File) isOldEnd(offset, length int64) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.pages.stale && offset == f.pages.staleLength && offset > length
 }
 
 // appendOnce writes p at the end of the file. kernelEnd is the length that the kernel has cached,
@@ -225,7 +236,7 @@ func (h *Handle) Allocate(start, end int64, zero, keepSize bool) error {
 	}
 
 	f := h.file
-	f.lock()
+	f.lockForWrite()
 	defer f.unlock()
 
 	d, err := f.prepareChange(wholeFile)
@@ -287,9 +298,7 @@ func (h *Handle) Truncate(length int64) error {
 // once unless the file has other writers, with whose writes the length is then flushed.
 func (f *File) TruncatePath(r OpenRequest, length int64) error {
 	h := &Handle{file: f, writable: true}
-	if err := f.addInternalHandle(h, r); err != nil {
-		return err
-	}
+	f.addInternalHandle(h, r)
 	defer h.Release()
 
 	err := h.TruncateAfter(length, r.Status)
@@ -301,27 +310,23 @@ func (f *File) TruncatePath(r OpenRequest, length int64) error {
 
 // addInternalHandle opens the file for a request that has no handle. Unlike Open it never waits for
 // the kernel to drop pages, which the kernel does not do during a truncation.
-func (f *File) addInternalHandle(h *Handle, r OpenRequest) error {
+func (f *File) addInternalHandle(h *Handle, r OpenRequest) {
 	f.lock()
 	defer f.unlock()
 
-	if r.Node != f.kernelNode() {
-		return f.errNeedsOtherNode()
-	}
-
+	h.direct = r.Node != f.kernelNode()
 	if f.open == nil {
 		f.startOpen(h, r)
 	} else {
 		f.update(func() { f.handles = append(f.handles, h) })
 	}
-	return nil
 }
 
 // TruncateAfter sets the length. current is the file's status in the cluster, or nil. The
 // truncation is considered to happen after that version was written, so the two do not conflict.
 func (h *Handle) TruncateAfter(length int64, current *dfs.FileStatus) error {
 	f := h.file
-	f.lock()
+	f.lockForWrite()
 	defer f.unlock()
 
 	if length > 0 && f.isNewer(current) {

@@ -132,6 +132,9 @@ func (fs *FS) Write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, f
 	if in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0 {
 		err = fs.killPriv(in.Caller, h.Node())
 	}
+	if err == nil && h.Direct() && in.Flags&syscall.O_DSYNC != 0 { // The kernel sends no FSYNC.
+		err = h.Flush()
+	}
 	return uint32(len(data)), fs.Errno(err)
 }
 

@@ -83,6 +83,7 @@ func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (cont
 	// A backing file could cost a writer its only retry.
 	r.NoPassthrough = fs.IsContended(at)
 
+	f.FlushSiblings()
 	hadName := fs.Inodes.HasName(n)
 	s, unlinked, err := fs.nodes.clusterStatus(caller, n)
 	gone := dfs.IsKind(err, dfs.Stale) || (err == nil && unlinked && (hadName || f.OpenStatus() == nil))
@@ -102,7 +103,8 @@ func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (cont
 		// with this node, and the retry succeeds.
 		fs.Inodes.MarkStale(n)
 		return r, metadata.ErrReplaced(path)
-	case !unlinked && !f.CanShow(n, s) && !ownIsCurrent && !r.NoLookup:
+	case !unlinked && !f.CanShow(s) && !ownIsCurrent && !r.NoLookup:
+		f.FlushIfDirty() // The new node must show this mount's writes.
 		fs.syncReplacement(n, at)
 		return r, metadata.ErrReplaced(s.Path)
 	}
@@ -155,6 +157,9 @@ func (fs *FS) open(header *fuse.InHeader, r content.OpenRequest, out *fuse.OpenO
 	out.OpenFlags = fuse.FOPEN_KEEP_CACHE
 	if id := h.BackingID(); id != 0 {
 		out.OpenFlags, out.BackingID = fuse.FOPEN_PASSTHROUGH, id
+	}
+	if h.Direct() {
+		out.OpenFlags = out.OpenFlags&^fuse.FOPEN_KEEP_CACHE | fuse.FOPEN_DIRECT_IO
 	}
 
 	out.Fh = fs.Handles.Add(h, header, r.Node.ID)

@@ -116,7 +116,7 @@ func (k *fakeKernel) step() {
 		k.table.Forget(n.ID, 1)
 	case 4:
 		what = "supersedes"
-		n, _ = k.table.Supersede(n, false)
+		n, _ = k.table.Supersede(n, Successor{})
 	}
 
 	k.trace = append(k.trace, fmt.Sprintf("%s %s %s, inode %d", k.name, what, p, inode))

@@ -18,6 +18,7 @@ type record struct {
 func (r *record) code(c *recovery.Codec) {
 	recovery.Int(c, &r.ID)
 	recovery.Int(c, &r.inode)
+	recovery.Int(c, &r.Variant)
 	recovery.Int(c, &r.lookups)
 	recovery.Int(c, &r.replacedBy)
 	c.Text((*string)(&r.remainingPath))

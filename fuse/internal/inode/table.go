@@ -42,6 +42,10 @@ type Node struct {
 	ID      uint64 // never reused
 	Private any    // per-node state owned by the mount's profile (general or dataset); set once
 
+	// Variant, if not 0, gives the node another inode number than older nodes of its file. It is
+	// set once.
+	Variant uint32
+
 	// NameCached is set once the kernel has been allowed to cache a name of the node. Until then,
 	// LookedUp is the time of its last lookup, in Unix nanoseconds.
 	NameCached atomic.Bool
@@ -532,24 +536,30 @@ func (t *Table) TryNextLink(n *Node) bool {
 	return hadPath
 }
 
+// Successor describes the node that Supersede creates.
+type Successor struct {
+	SharesPrivate bool // it gets the Private of the old node
+	Variant       uint32
+}
+
 // Supersede gives the name of n to a new node, and transfers one lookup count from n to that. If a
-// concurrent lookup has already done so, it uses that node. With share set, the new node gets the
-// Private of n. Supersede also returns the nodes that were removed, like Forget.
+// concurrent lookup has already done so, it uses that node. Supersede also returns the nodes that
+// were removed, like Forget.
 //
 // The old node lives on for its open handles, and resolves to the same path as the new one.
-func (t *Table) Supersede(n *Node, share bool) (next *Node, removed []*Node) {
+func (t *Table) Supersede(n *Node, successor Successor) (next *Node, removed []*Node) {
 	t.mu.Lock()
 	defer t.unlock()
 
 	if n.replacement == nil {
 		next = t.addLocked(&Node{
 			link: n.link, otherLinks: slices.Clone(n.otherLinks), inode: n.inode, unlinked: n.unlinked,
-			remainingPath: n.remainingPath, stale: n.stale,
+			remainingPath: n.remainingPath, stale: n.stale, Variant: successor.Variant,
 		})
 		if n.times != nil {
 			next.times = new(*n.times)
 		}
-		if share {
+		if successor.SharesPrivate {
 			next.Private = n.Private
 		}
 

@@ -241,7 +241,7 @@ func TestSupersededNodesAreFreed(t *testing.T) {
 
 	var newest *Node
 	for range 100 {
-		newest, _ = table.Supersede(table.Enter(entry), false)
+		newest, _ = table.Supersede(table.Enter(entry), Successor{})
 		table.Forget(newest.ID, 1)
 	}
 

@@ -138,6 +138,11 @@ func (ch *Changes) AttemptSucceeded() {
 	ch.BaseLength, ch.Attempt = ch.Attempt.Length, Attempt{}
 }
 
+// WritesAtEnd reports whether a write with an explicit offset began at the end of the base.
+func (ch *Changes) WritesAtEnd() bool {
+	return slices.ContainsFunc(ch.spans, func(s span) bool { return s.start == ch.BaseLength })
+}
+
 // Truncates reports whether the changes include a truncation that can conflict.
 func (ch *Changes) Truncates() bool { return ch.truncatedTo >= 0 || ch.Rewritten }
 

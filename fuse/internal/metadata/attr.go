@@ -17,6 +17,7 @@ import (
 const (
 	ioBlockBytes = 128 << 10 // st_blksize, from which applications choose their buffer size
 	sectorBytes  = 512       // the unit of st_blocks
+	variantShift = 44        // puts inode.Node.Variant above the bits that inode IDs use in practice
 )
 
 // FillAttr converts n's status to the kernel's format.
@@ -25,7 +26,7 @@ const (
 // find(1) treat as unknown. The block count derives from the length, because the cluster stores
 // holes as zeros.
 func (fs *FS) FillAttr(n *inode.Node, s *dfs.FileStatus, out *fuse.Attr) {
-	out.Ino = uint64(s.ID)
+	out.Ino = uint64(s.ID) ^ uint64(n.Variant)<<variantShift
 	out.Size = uint64(s.Length)
 	out.Blocks = uint64(s.Length+sectorBytes-1) / sectorBytes
 	out.Mode = s.Mode&0o7777 | FileType(s)

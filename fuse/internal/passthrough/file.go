@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/forebay/forebay/fuse/internal/content"
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
@@ -63,7 +64,9 @@ func (f *file) setHolder(holder string) {
 // serves the modified bytes, because they fail its checksum verification.
 func (f *file) Adopt() {
 	if f.status != nil {
-		fuseclient.For(f.registry.cfg.Client).AdoptBackingFile(context.Background(), f.status, f.checks)
+		ctx, cancel := context.WithTimeout(context.Background(), content.StatTimeout)
+		defer cancel()
+		fuseclient.For(f.registry.cfg.Client).AdoptBackingFile(ctx, f.status, f.checks)
 		f.status = nil
 	}
 }
@@ -76,7 +79,9 @@ func (f *file) InUse() bool {
 
 	// The process that has the file open may be the worker, so ask the worker to close it.
 	if f.status != nil {
-		fuseclient.For(f.registry.cfg.Client).CloseBackingFile(context.Background(), f.status, f.checks)
+		ctx, cancel := context.WithTimeout(context.Background(), content.StatTimeout)
+		defer cancel()
+		fuseclient.For(f.registry.cfg.Client).CloseBackingFile(ctx, f.status, f.checks)
 	}
 	return f.isShared()
 }
