@@ -28,10 +28,11 @@ type inode struct {
 	// sizeUnstable is set during a request that changes the size. Attributes are ignored meanwhile.
 	sizeUnstable bool
 
-	pages       map[int64]*page // by index
-	mapped      []*File         // the files with writable mappings, which writeback can use
-	truncating  host.Event      // not nil while SETATTR holds back writeback
-	writeErrors int             // the number of failed writebacks
+	pages          map[int64]*page // by index
+	mapped         []*File         // the files with writable mappings, which writeback can use
+	truncating     host.Event      // not nil while SETATTR holds back writeback
+	writeErrors    int             // the number of failed writebacks
+	lastWriteError error           // of the latest failed writeback
 
 	cachedOpens      int
 	passthroughOpens int

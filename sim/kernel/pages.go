@@ -195,6 +195,7 @@ func (n *inode) writeBack(index int64) {
 		data := slices.Clone(p.data[:length])
 		if _, err := n.mapped[0].sendWrite(data, index*PageBytes, fuse.WRITE_CACHE); err != nil {
 			n.writeErrors++
+			n.lastWriteError = err
 		}
 		n.statStale = true
 	}
