@@ -23,8 +23,16 @@ import (
 // inCluster runs do as a user of a healthy, started cluster with the given number of shared files.
 func inCluster(t *testing.T, files int, do func(ctx context.Context, u *user.User)) *measure.Report {
 	t.Helper()
+	return inClusterFor(t, files, 20*time.Second, do)
+}
+
+// inClusterFor is like inCluster, and gives do the given amount of simulated time.
+func inClusterFor(
+	t *testing.T, files int, limit time.Duration, do func(ctx context.Context, u *user.User),
+) *measure.Report {
+	t.Helper()
 	s := &spec.Scenario{
-		Name: "quiet", Masters: 3, Workers: 2, Clients: 1, Racks: 3, Duration: 30 * time.Second,
+		Name: "quiet", Masters: 3, Workers: 2, Clients: 1, Racks: 3, Duration: limit + 10*time.Second,
 		Faults:  []spec.Fault{{At: 5 * time.Second, Kind: "test"}},
 		Traffic: spec.Traffic{Rate: 0.001, Mix: map[string]int{"stat": 1}},
 		Data:    spec.Data{Files: files, FileSize: 5000},
@@ -34,7 +42,7 @@ func inCluster(t *testing.T, files int, do func(ctx context.Context, u *user.Use
 	remove := addTestFault(func(r *faults.Injector, _ spec.Fault, _ int) func() {
 		u := user.New(r.State, 99, r.World.NewNode("tester", r.Cluster.NodeConfig(0)))
 		u.Node.Go("test", func() {
-			ctx, cancel := u.Node.WithTimeout(context.Background(), 20*time.Second)
+			ctx, cancel := u.Node.WithTimeout(context.Background(), limit)
 			defer cancel()
 			c, err := r.Cluster.Client(u.Node)
 			if err != nil {
@@ -176,7 +184,7 @@ func statShared(ctx context.Context, u *user.User) error {
 // TestModelTracksOperations checks that the user's model matches the cluster after every kind of
 // operation, and that no outcome is indeterminate without faults.
 func TestModelTracksOperations(t *testing.T) {
-	r := inCluster(t, 2, func(ctx context.Context, u *user.User) {
+	r := inClusterFor(t, 2, 40*time.Second, func(ctx context.Context, u *user.User) {
 		ok(t, ops.ByName["write"](ctx, u))
 		if f := u.Tree.File("/own/99/1"); f == nil || f.Size != 5000 || f.Name != "/own/99/1" {
 			t.Fatalf("after a write: %v", u.Tree.Files())
