@@ -229,7 +229,7 @@ func (f *File) Size() (int64, error) { return f.n.stat(f.pid, nil) }
 func (f *File) Truncate(size int64) error { return f.n.truncate(f.pid, f, size) }
 
 // writeBack sends the dirty pages, and returns EIO if any writeback has failed since the last call.
-// The error also wraps the daemon's reply, so that a workload can tell whether the cause is allowed.
+// The error also wraps the daemon's reply, so that a workload can check the cause.
 func (f *File) writeBack() error {
 	f.n.writeBackAll()
 	if f.seenErrors == f.n.writeErrors {

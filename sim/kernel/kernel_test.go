@@ -266,7 +266,8 @@ func TestPassthrough(t *testing.T) {
 		f := x.open(syscall.O_RDONLY)
 		x.expectContent(f, []byte("backing"))
 
-		for _, x.fs.open = range []fuse.OpenOut{{}, {OpenFlags: fuse.FOPEN_PASSTHROUGH, BackingID: x.Register(nil).ID()}} {
+		passthrough := fuse.OpenOut{OpenFlags: fuse.FOPEN_PASSTHROUGH, BackingID: x.Register(nil).ID()}
+		for _, x.fs.open = range []fuse.OpenOut{{}, passthrough} {
 			if _, err := x.Open("file", syscall.O_RDONLY); !errors.Is(err, syscall.EIO) {
 				t.Errorf("an open with %+v returned %v, want EIO", x.fs.open, err)
 			}

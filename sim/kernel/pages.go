@@ -199,6 +199,7 @@ func (n *inode) writeBack(index int64) {
 		}
 		n.statStale = true
 	}
+
 	p.writingBack = false
 	p.unlock()
 }
