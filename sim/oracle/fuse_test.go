@@ -67,6 +67,7 @@ func TestAppendLog(t *testing.T) {
 		records := map[rune][]byte{
 			'a': one.Next(1), 'b': one.Next(1), 'c': other.Next(1), '0': make([]byte, RecordBytes),
 		}
+
 		one.Acknowledge()
 		file := func(names string) (data []byte) {
 			for _, name := range names {
