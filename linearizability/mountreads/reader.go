@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"time"
@@ -219,6 +220,8 @@ func (d *descriptor) readUpTo(data []byte, limitBytes, chunkBytes int) ([]byte, 
 // copyMapped maps sizeBytes of the file and appends them to buf. The calling goroutine must have
 // called debug.SetPanicOnFault.
 func (d *descriptor) copyMapped(buf []byte, sizeBytes int) (data []byte, err error) {
+	defer blockPreemption()()
+
 	mapped, err := unix.Mmap(d.fd, 0, sizeBytes, unix.PROT_READ, unix.MAP_SHARED)
 	if err != nil {
 		return nil, err
@@ -247,5 +250,20 @@ func retryInterrupted(call func() (int, error)) (int, error) {
 		if !errors.Is(err, unix.EINTR) {
 			return n, err
 		}
+	}
+}
+
+// blockPreemption keeps the Go runtime's SIGURG from this goroutine until restore is called. Linux
+// restarts a failed page fault, instead of raising SIGBUS, if a signal is pending. A garbage
+// collection that waits for the goroutine sends signals faster than a read fails, and never ends.
+func blockPreemption() (restore func()) {
+	runtime.LockOSThread()
+	var urgent, before unix.Sigset_t
+	urgent.Val[0] = 1 << (unix.SIGURG - 1)
+	_ = unix.PthreadSigmask(unix.SIG_BLOCK, &urgent, &before)
+
+	return func() {
+		_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
+		runtime.UnlockOSThread()
 	}
 }

@@ -44,6 +44,7 @@ func (f *File) refreshAttributesLocked(s *dfs.FileStatus) {
 	if f.open != nil {
 		f.open.checked = f.env.Host.Now()
 	}
+
 	if s.Version > f.status.Version {
 		// The permissions of a version that the node cannot show must not apply to the node's
 		// bytes.

@@ -197,7 +197,8 @@ func (f *File) startOpen(h *Handle, r OpenRequest) {
 	if r.NoLookup && f.backing == nil && !f.CanShow(s) {
 		f.update(func() {
 			f.setStatusLocked(s)
-			f.pages = pageCache{marks: f.pages.marks + 1, drops: f.pages.drops}
+			f.pages.stale, f.pages.confirmed = false, time.Time{}
+			f.pages.marks, f.pages.dropFrom = f.pages.marks+1, 0
 		})
 	}
 

@@ -205,7 +205,7 @@ func (h *Handle) Fence(losses int) bool {
 
 // handleLostLocks drops the kernel's pages, so that reads reach checkUsable and fail.
 func (f *File) handleLostLocks() {
-	f.env.Kernel.InvalidatePages(f.kernelNode().ID, 0)
+	f.invalidatePages(f.kernelNode().ID, 0)
 	f.lock()
 	defer f.unlock()
 	_ = f.checkFlushable()

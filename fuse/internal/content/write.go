@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"math"
+	"slices"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -36,6 +37,7 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) error {
 	}
 
 	f, offset := h.file, int64(in.Offset)
+	pagesDropped := f.watchPages()
 	f.lockForWrite()
 	defer f.unlock()
 
@@ -58,6 +60,12 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) error {
 		}
 		if f.isOldEnd(offset, d.copy.Length()) {
 			return dfs.Errorf(dfs.Stale, "write", f.name(), "the file was replaced by a shorter one: open it again")
+		}
+
+		raced := handle.IsResent(&in.InHeader) || pagesDropped()
+		if raced {
+			f.keepOverwritten(offset, len(p))
+			defer f.update(func() { f.markPagesOutdatedLocked(offset, f.reportedLocked(), staging.Content{}) })
 		}
 		return h.writeCopy(d, p, offset, func() { d.changes.Wrote(offset, offset+int64(len(p))) })
 	})
@@ -141,17 +149,25 @@ func (h *Handle) writeMappedPages(p []byte, offset int64) error {
 // cachedPages returns what the kernel has read into the pages for which the file now has current.
 func (f *File) cachedPages(current []byte, offset int64) ([]byte, error) {
 	f.mu.Lock()
-	superseded := f.pages.superseded
+	superseded, overwritten := f.pages.superseded, f.pages.overwritten
 	superseded.Copy.Retain()
 	f.mu.Unlock()
 	defer superseded.Copy.Release()
 
-	if superseded.Base == nil {
-		return current, nil
+	cached := slices.Clone(current)
+	if superseded.Base != nil {
+		if err := merge.ReadPadded(superseded, cached, offset); err != nil {
+			return nil, err
+		}
 	}
 
-	cached := make([]byte, len(current))
-	return cached, merge.ReadPadded(superseded, cached, offset)
+	for _, r := range slices.Backward(overwritten) {
+		start := max(offset, r.offset)
+		if start < offset+int64(len(cached)) && start < r.offset+int64(len(r.bytes)) {
+			copy(cached[start-offset:], r.bytes[start-r.offset:])
+		}
+	}
+	return cached, nil
 }
 
 // writeCopy writes p to the copy and the backing file. If that succeeds, it calls record to add the

@@ -12,6 +12,7 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
@@ -37,6 +38,7 @@ func New(cfg metadata.Config) *FS {
 type version struct {
 	status atomic.Pointer[dfs.FileStatus] // nil for a directory
 	served atomic.Bool                    // the kernel has read data of this version
+	gone   atomic.Bool                    // a read has found that the version no longer exists
 	listed atomic.Bool                    // the kernel learned of this file from a directory listing
 
 	mu     sync.Mutex   // held to change status
@@ -147,6 +149,11 @@ func (fs *FS) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadRes
 		return nil, fuse.EBADF
 	}
 
+	// The kernel can repeat a failed page fault many times, and each would ask the under store.
+	if versionOf(n).gone.Load() {
+		return nil, fuse.Status(syscall.ESTALE)
+	}
+
 	count, err := fs.read(n, buf, int64(in.Offset))
 	if dfs.IsKind(err, dfs.Stale) && fs.Inodes.HasName(n) {
 		fs.Inodes.MarkStale(n)
@@ -155,6 +162,7 @@ func (fs *FS) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadRes
 	}
 
 	if err != nil {
+		versionOf(n).gone.CompareAndSwap(false, dfs.IsKind(err, dfs.Stale))
 		return nil, fs.Errno(err)
 	}
 	if v := versionOf(n); !v.served.Load() {

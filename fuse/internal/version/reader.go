@@ -18,6 +18,8 @@ import (
 // maxPreloaded bounds the preloaded versions of a mount, each of which can use a page of memory.
 const maxPreloaded = 128
 
+var errOtherVersion = dfs.Errorf(dfs.Stale, "read", "", "the file has changed: open it again")
+
 // Locator finds a file in the cluster.
 type Locator interface {
 	// Stat returns the file's current status, or Stale if the file is gone.
@@ -41,6 +43,9 @@ type Reader struct {
 	locator Locator
 	version dfs.FileVersion
 	length  int64
+	// replaced is set once a read has failed, and the cluster has a newer version. Further reads
+	// fail at once, because the kernel can repeat a failed page fault many times.
+	replaced atomic.Bool
 
 	mu        sync.Mutex
 	status    *dfs.FileStatus // says where the bytes are; nil until the version has been located
@@ -149,6 +154,9 @@ func (r *Reader) dropPreloadedLocked() {
 
 // read fills p, which must end within the version.
 func (r *Reader) read(ctx context.Context, p []byte, offset int64) error {
+	if r.replaced.Load() {
+		return errOtherVersion
+	}
 	if !r.located() {
 		if err := r.locate(ctx); err != nil {
 			return err
@@ -161,7 +169,8 @@ func (r *Reader) read(ctx context.Context, p []byte, offset int64) error {
 	}
 
 	// Either the version was replaced, or a rename has moved its object in the under store.
-	if r.locate(ctx, client.WithSyncInterval(0)) != nil {
+	if failure := r.locate(ctx, client.WithSyncInterval(0)); failure != nil {
+		r.replaced.CompareAndSwap(false, errors.Is(failure, errOtherVersion))
 		return err
 	}
 	return r.readLocated(ctx, p, offset)
@@ -226,7 +235,7 @@ func (r *Reader) Current(ctx context.Context, o ...client.StatOption) (*dfs.File
 		return nil, err
 	}
 	if s.File() != r.version {
-		return nil, dfs.Errorf(dfs.Stale, "read", string(s.Path), "the file has changed: open it again")
+		return nil, errOtherVersion
 	}
 
 	if s.Unreadable && r.located() { // Permissions are checked only at open.
