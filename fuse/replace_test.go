@@ -55,7 +55,7 @@ func checkOldOrStale(t *testing.T, file *os.File, length int) {
 	got, err := io.ReadAll(io.NewSectionReader(file, 0, 1<<30))
 	whole := err == nil && len(got) == length
 	if len(bytes.Trim(got, "A")) > 0 || (!whole && !errors.Is(err, syscall.ESTALE)) {
-		t.Errorf("the descriptor read %d bytes, %d of the old version: %v", len(got), bytes.Count(got, []byte("A")), err)
+		t.Errorf("read %d bytes, %d of the old version: %v", len(got), bytes.Count(got, []byte("A")), err)
 	}
 }
 

@@ -147,7 +147,8 @@ func runCommand(m *Mounted, command string) int {
 	case "hang": // blocks the next unlink
 		f.Inodes.BeginRename()
 		go f.Inodes.SettledPath(f.Inodes.Get(rootNode)) // Later renames wait behind this call.
-		for stacks := make([]byte, 1<<22); !bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("(*Semaphore).Acquire")); {
+		stacks := make([]byte, 1<<22)
+		for !bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("(*Semaphore).Acquire")) {
 			runtime.Gosched()
 		}
 	case "notify":

@@ -48,7 +48,8 @@ type fakeKernel struct {
 }
 
 func newFakeKernel(c *fakeNamespace, name string) *fakeKernel {
-	k := &fakeKernel{c, name, NewTable(host.NewReal(), "/", nil, nil), map[dfs.Path]uint64{"/": RootID}, map[*Node]dfs.InodeID{}}
+	table := NewTable(host.NewReal(), "/", nil, nil)
+	k := &fakeKernel{c, name, table, map[dfs.Path]uint64{"/": RootID}, map[*Node]dfs.InodeID{}}
 	k.dirs["/d"] = enter(k.table, RootID, "d", 2, 0, false, false).ID
 	return k
 }

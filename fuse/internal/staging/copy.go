@@ -276,12 +276,15 @@ func (t Content) Fetch(end int64) error {
 	return nil
 }
 
-// limitGaps makes room for another gap.
+// limitGaps makes room for the two gaps that one change can add.
 func (t Content) limitGaps() error {
-	if len(t.Copy.gaps) < maxGaps {
-		return nil
+	for c := t.Copy; len(c.gaps)+2 > maxGaps; {
+		smallest := slices.MinFunc(c.gaps, func(a, b sparse.Gap) int { return cmp.Compare(a.Length(), b.Length()) })
+		if err := t.fill(smallest); err != nil {
+			return err
+		}
 	}
-	return t.fill(slices.MinFunc(t.Copy.gaps, func(a, b sparse.Gap) int { return cmp.Compare(a.Length(), b.Length()) }))
+	return nil
 }
 
 // fill stores the bytes of a gap.
