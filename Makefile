@@ -18,6 +18,8 @@ PROTOGEN  := $(addprefix $(BIN)/,protogen protoc-gen-go protoc-gen-go-grpc proto
 # Everything is built as a release is: see docs/decisions/2026-12-29-no-cgo.md. make lint runs go vet, so go test need not.
 export CGO_ENABLED := 0
 export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -vet=off
+# The linter's cached results hold absolute paths. In a second checkout they would bypass its exclusions.
+export GOLANGCI_LINT_CACHE := $(BIN)/golangci-cache
 
 # GOTEST runs go test, and records the time of each test for make test-times. Many tests mostly wait,
 # so WAITING runs more of them at once than a small machine has cores.
