@@ -36,7 +36,7 @@ func TestUnmounted(t *testing.T) {
 		"released late": testReleasedLate, "truncate by a reader": testTruncateByReader,
 		"rotated": testRotated, "supplanted": testSupplanted,
 		"new nodes": testNewNodes, "replaced before open": testReplacedBeforeOpen,
-		"retried open": testRetriedOpen, "warm": testWarm,
+		"retried open": testRetriedOpen, "warm": testWarm, "cached name": testCachedName,
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := unmounted(t, c)
@@ -199,6 +199,27 @@ func testReplacedBeforeOpen(t *testing.T, f *testFS) {
 	if _, status := f.openNode(old.ID); status != fuse.Status(syscall.ESTALE) {
 		t.Errorf("opening the replaced file: %v, want ESTALE", status)
 	}
+}
+
+// testCachedName checks that no thread opens a file that is still open, but has been replaced by a
+// rename, unless it retries with the same node, as for /proc/self/fd.
+func testCachedName(t *testing.T, f *testFS) {
+	ok(t, f.c.WriteFile(t.Context(), "/target", []byte("old")), f.c.WriteFile(t.Context(), "/source", []byte("new")))
+	old := f.lookUp(t, "target").NodeId
+	held, status := f.openNode(old)
+	wantStatus(t, fuse.OK, status)
+	defer f.Release(nil, &fuse.ReleaseIn{Fh: held.Fh})
+	ok(t, f.c.Rename(t.Context(), "/source", "/target"))
+
+	out := &fuse.OpenOut{}
+	openAs := func(thread uint32) fuse.Status {
+		return f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: old, Caller: fuse.Caller{Pid: thread}}}, out)
+	}
+
+	wantStatus(t, fuse.Status(syscall.ESTALE), openAs(1), openAs(2), openAs(0), openAs(0))
+	wantStatus(t, fuse.OK, openAs(1))
+	f.checkRead(t, out.Fh, "old")
+	f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
 }
 
 // testRetriedOpen checks that the kernel's only retry of an open succeeds, even if the file is

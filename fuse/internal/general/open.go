@@ -84,9 +84,8 @@ func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (cont
 	r.NoPassthrough = fs.IsContended(at)
 
 	f.FlushSiblings()
-	hadName := fs.Inodes.HasName(n)
 	s, unlinked, err := fs.nodes.clusterStatus(caller, n)
-	gone := dfs.IsKind(err, dfs.Stale) || (err == nil && unlinked && (hadName || f.OpenStatus() == nil))
+	gone := dfs.IsKind(err, dfs.Stale) || (err == nil && unlinked && !fs.reopensRemoved(caller, r))
 	if err != nil && !gone {
 		return r, err
 	}
@@ -97,8 +96,11 @@ func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (cont
 	case gone && ownIsCurrent && own != nil && !content.OpensForWriting(flags):
 		s = own
 	case gone:
-		path, _ := fs.Inodes.Path(n)
-		fs.syncReplacement(n, at)
+		path, err := fs.Inodes.Path(n)
+		if !dfs.IsKind(err, dfs.NotFound) { // This mount has not removed the file itself.
+			fs.syncReplacement(n, at)
+		}
+
 		// Detach the node from its name. If the open came through /proc/self/fd, the kernel retries
 		// with this node, and the retry succeeds.
 		fs.Inodes.MarkStale(n)
@@ -121,6 +123,20 @@ func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (cont
 		r.Status = f.BaseStatus()
 	}
 	return r, nil
+}
+
+// reopensRemoved reports whether an open of a node without a name has come through a descriptor.
+// Otherwise the kernel has used a cached name, which may by now belong to a newer file. Only the
+// retry after a refusal tells the two apart.
+func (fs *FS) reopensRemoved(caller fuse.Caller, r content.OpenRequest) bool {
+	if content.Of(r.Node).OpenStatus() == nil {
+		return false
+	}
+
+	// Without a thread ID no retry is recognized. If this mount has removed the name, the kernel has
+	// dropped it at the same time.
+	_, err := fs.Inodes.Path(r.Node)
+	return r.NoLookup || (caller.Pid == 0 && dfs.IsKind(err, dfs.NotFound))
 }
 
 // syncReplacement makes sure that the kernel's retry finds a version that can be read. The version
