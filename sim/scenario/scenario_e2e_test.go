@@ -15,11 +15,12 @@ import (
 // TestSweep checks that a short sweep passes, covers the basic operations, is independent of
 // concurrency, and finds an injected violation.
 func TestSweep(t *testing.T) {
-
+	// Only seeds of the general profile can have every operation, and each leaves out a third.
+	const seeds = 32
 	var told []uint64
-	o := SweepOptions{First: 1, Count: 16, Jobs: 2}
+	o := SweepOptions{First: 1, Count: seeds, Jobs: 2}
 	w, err := RunSweep(t.Context(), o, func(one Outcome) { told = append(told, one.Seed) })
-	if err != nil || len(told) != 16 || !slices.IsSorted(told) || len(w.Failed) > 0 {
+	if err != nil || len(told) != seeds || !slices.IsSorted(told) || len(w.Failed) > 0 {
 		t.Errorf("%v, outcomes %d, failed %v (%s)", err, told, w.Failed, w.First)
 	}
 
@@ -39,7 +40,7 @@ func TestSweep(t *testing.T) {
 	alone, err := RunSweep(t.Context(), SweepOptions{First: 1, Count: 3}, nil)
 	together, err2 := RunSweep(t.Context(), SweepOptions{First: 1, Count: 3, Jobs: 3}, nil)
 	if alone.History == w.History {
-		t.Errorf("3 seeds and 12 have the history %q", w.History)
+		t.Errorf("3 seeds and %d have the history %q", seeds, w.History)
 	}
 
 	alone.Wall, together.Wall = 0, 0
