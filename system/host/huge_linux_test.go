@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"runtime"
 	"strings"
 	"testing"
 	"unsafe"
@@ -18,8 +19,15 @@ func TestHugeHeap(t *testing.T) {
 
 	HugeHeap(math.MaxInt)
 	HugeHeap(256 << 20)
-	later := make([]byte, 128<<20)
-	address := uintptr(unsafe.Pointer(&later[len(later)-1]))
+
+	// One large slice might fit nowhere in the marked space, which other allocations can divide.
+	later := make([][]byte, 128)
+	for i := range later {
+		later[i] = make([]byte, 1<<20)
+	}
+	defer runtime.KeepAlive(later)
+
+	address := uintptr(unsafe.Pointer(&later[len(later)-1][0]))
 	maps, err := os.ReadFile("/proc/self/smaps")
 	if err != nil {
 		t.Fatal(err)
