@@ -74,7 +74,7 @@ func (f *File) prepareChange(keep int64) (*draft, error) {
 		if s.Version <= f.BaseStatus().Version {
 			// The under store already has the new version, but the master has not recorded it yet.
 			_ = flush.ConflictBackoff.Wait(ctx, f.env.Host, round)
-		} else if err := f.advance(s, false); err != nil {
+		} else if err := f.advance(s, showIfAllowed); err != nil {
 			return nil, err
 		}
 	}
@@ -148,8 +148,8 @@ func (h *Handle) markModified(d *draft) {
 }
 
 // merge replays the unflushed changes on s, a newer version of the file. See merge.Changes.Apply
-// for concurrent, and advance for locking. After an error the draft is unchanged. changing is held.
-func (f *File) merge(s *dfs.FileStatus, concurrent, locking bool) error {
+// for concurrent. After an error the draft is unchanged. changing is held.
+func (f *File) merge(s *dfs.FileStatus, concurrent bool, show visibility) error {
 	d := f.open.draft
 	switch ch := &d.changes; {
 	case s.Version == ch.Attempt.Version:
@@ -166,7 +166,7 @@ func (f *File) merge(s *dfs.FileStatus, concurrent, locking bool) error {
 		f.setAttempt(merge.Attempt{})
 	}
 
-	if !locking && !f.CanShow(s) && s.Length < d.changes.BaseLength && d.changes.WritesAtEnd() {
+	if show == showIfAllowed && !f.CanShow(s) && s.Length < d.changes.BaseLength && d.changes.WritesAtEnd() {
 		return merge.ErrConflict // See isOldEnd.
 	}
 
@@ -186,7 +186,7 @@ func (f *File) merge(s *dfs.FileStatus, concurrent, locking bool) error {
 	theirs.Copy.IgnoreLimit = false
 	if err == nil {
 		next.setBase(s, f.env.Host.Now())
-		err = f.switchTo(s, base, next, locking)
+		err = f.switchTo(s, base, next, show)
 	}
 
 	if err != nil {

@@ -259,7 +259,7 @@ func (f *File) refresh() error {
 	_ = f.checkFlushable() // It sets unsafe changes aside.
 	switch own := f.BaseStatus(); {
 	case f.isNewer(s):
-		if err := f.advance(s, true); !errors.Is(err, merge.ErrConflict) { // The flush reports a conflict.
+		if err := f.advance(s, showAlways); !errors.Is(err, merge.ErrConflict) { // The flush reports a conflict.
 			return err
 		}
 	case f.IsStale() && s.Version >= own.Version:

@@ -190,29 +190,37 @@ func (f *File) catchUp(s *dfs.FileStatus) error {
 	if !advances {
 		return f.repairBacking()
 	}
-	return f.advance(s, false)
+	return f.advance(s, showIfAllowed)
 }
 
-// advance moves the open file to s, a newer version, and merges any unflushed changes into it. If
-// the node may not show s, it becomes stale, unless locking is set. changing is held.
-func (f *File) advance(s *dfs.FileStatus, locking bool) error {
+// visibility says whether a node's readers see the version that its file moves to.
+type visibility int
+
+const (
+	showIfAllowed visibility = iota // the node becomes stale if it may not show the version
+	showAlways                      // an application has asked for the current version, by taking a lock
+)
+
+// advance moves the open file to s, a newer version, and merges any unflushed changes into it.
+// changing is held.
+func (f *File) advance(s *dfs.FileStatus, show visibility) error {
 	if !f.isDirty() {
-		return f.switchTo(s, f.env.versions.Open(s, f.open.locator), nil, locking)
+		return f.switchTo(s, f.env.versions.Open(s, f.open.locator), nil, show)
 	}
 	if !f.isSafe() {
 		return nil // The flush decides what happens to the changes.
 	}
-	return f.merge(s, false, locking)
+	return f.merge(s, false, show)
 }
 
 // switchTo makes s the base of the open file. next is the draft that results from a merge, or nil
 // if there are no changes. After an error the version is unchanged, and repairBacking must restore
 // the backing file. changing is held.
-func (f *File) switchTo(s *dfs.FileStatus, base *version.Reader, next *draft, locking bool) error {
+func (f *File) switchTo(s *dfs.FileStatus, base *version.Reader, next *draft, show visibility) error {
 	o := f.open
 	f.mu.Lock()
 	before := f.reportedLocked()
-	stale := !locking && (f.pages.stale || !f.mayAdvanceLocked(s))
+	stale := show == showIfAllowed && (f.pages.stale || !f.mayAdvanceLocked(s))
 	unchanged := int64(0)
 	if !f.pages.stale && version.Relate(f.status, s) == version.Extends {
 		unchanged = min(f.status.Length, before.Length)

@@ -346,7 +346,7 @@ func (h *Handle) TruncateAfter(length int64, current *dfs.FileStatus) error {
 	defer f.unlock()
 
 	if length > 0 && f.isNewer(current) {
-		if err := f.advance(current, false); err != nil && !f.isDirty() {
+		if err := f.advance(current, showIfAllowed); err != nil && !f.isDirty() {
 			return err
 		}
 	}
