@@ -290,10 +290,19 @@ func TestTwoWriters(t *testing.T) {
 }
 
 // slowKernel drops no pages until proceed is closed.
-type slowKernel struct{ proceed chan struct{} }
+type slowKernel struct{ began, proceed chan struct{} }
 
-func (slowKernel) InvalidateAttributes(uint64)     {}
-func (k slowKernel) InvalidatePages(uint64, int64) { <-k.proceed }
+func newSlowKernel() slowKernel { return slowKernel{make(chan struct{}, 1), make(chan struct{})} }
+
+func (slowKernel) InvalidateAttributes(uint64) {}
+
+func (k slowKernel) InvalidatePages(uint64, int64) {
+	select {
+	case k.began <- struct{}{}:
+	default:
+	}
+	<-k.proceed
+}
 
 // TestMappedPagesMerge checks the writeback of mmapped pages. The kernel writes back whole pages,
 // including bytes that the application did not change. Those bytes must not overwrite another
@@ -310,7 +319,7 @@ func TestMappedPagesMerge(t *testing.T) {
 		ok(t, h.Write(&fuse.WriteIn{WriteFlags: fuse.WRITE_CACHE}, []byte(page)), content.Of(h.Node()).Flush())
 	}
 
-	kernel := slowKernel{make(chan struct{})}
+	kernel := newSlowKernel()
 	f.Files.Kernel = kernel
 	ok(t, f.c.WriteFile(t.Context(), string(path), []byte("..B.")))
 	mapped("A...")

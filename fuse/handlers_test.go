@@ -37,6 +37,7 @@ func TestUnmounted(t *testing.T) {
 		"rotated": testRotated, "supplanted": testSupplanted,
 		"new nodes": testNewNodes, "replaced before open": testReplacedBeforeOpen,
 		"retried open": testRetriedOpen, "warm": testWarm, "cached name": testCachedName,
+		"raced write": testRacedWrite,
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := unmounted(t, c)
@@ -220,6 +221,29 @@ func testCachedName(t *testing.T, f *testFS) {
 	wantStatus(t, fuse.OK, openAs(1))
 	f.checkRead(t, out.Fh, "old")
 	f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+}
+
+// testRacedWrite checks that a mapped page that the kernel has read again just before a write does
+// not undo that write.
+func testRacedWrite(t *testing.T, f *testFS) {
+	file := f.create(t, "raced", syscall.O_RDWR)
+	defer f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+	wantStatus(t, fuse.OK, f.write(file.Fh, 0, "aaa"))
+
+	kernel := newSlowKernel()
+	f.Files.Kernel = kernel
+	defer close(kernel.proceed)
+
+	// An append for which the kernel has the wrong offset starts an invalidation.
+	_, status := f.Write(nil, &fuse.WriteIn{Fh: file.Fh, Flags: syscall.O_APPEND}, []byte("a"))
+	wantStatus(t, fuse.OK, status)
+	<-kernel.began
+
+	wantStatus(t, fuse.OK, f.write(file.Fh, 0, "bb"))
+	_, status = f.Write(nil, &fuse.WriteIn{Fh: file.Fh, WriteFlags: fuse.WRITE_CACHE}, []byte("aaac"))
+	wantStatus(t, fuse.OK, status)
+	ok(t, content.Of(f.Inodes.Get(file.NodeId)).Flush())
+	f.checkCluster(t, "/raced", "bbac")
 }
 
 // testRetriedOpen checks that the kernel's only retry of an open succeeds, even if the file is
