@@ -232,6 +232,7 @@ func testRacedWrite(t *testing.T, f *testFS) {
 
 	kernel := newSlowKernel()
 	f.Files.Kernel = kernel
+	defer f.fsync(file.Fh) // It waits for the invalidation.
 	defer close(kernel.proceed)
 
 	// An append for which the kernel has the wrong offset starts an invalidation.

@@ -145,7 +145,8 @@ func newMounted(c *client.Client, o Options) *Mounted {
 		Config: cfg, Staging: staging.New(cfg.Host, o.StagingDir, o.StagingBytes, m.state),
 		BackingFiles: m.backingFiles, Disconnected: m.conn.Disconnected(),
 		NoSymlinks: o.NoSymlinks, NoHardLinks: o.NoHardLinks, NoXattrs: o.NoXattrs, MinModes: o.MinModes,
-		ReadOnly: o.ReadOnly,
+		ReadOnly:     o.ReadOnly,
+		CanMapDirect: func() bool { return m.conn.Attached() && m.conn.Supports(fuse.CAP_DIRECT_IO_ALLOW_MMAP) },
 	})
 	return m
 }

@@ -134,7 +134,7 @@ func (o Options) kernelOptions() fuse.MountOptions {
 		EnableAcl:     o.ACL,
 		// HANDLE_KILLPRIV_V2 saves a GETXATTR before each write. ATOMIC_O_TRUNC is left out,
 		// because it would truncate a running executable before the kernel could refuse the open.
-		ExtraCapabilities: fuse.CAP_HANDLE_KILLPRIV_V2,
+		ExtraCapabilities: fuse.CAP_HANDLE_KILLPRIV_V2 | fuse.CAP_DIRECT_IO_ALLOW_MMAP,
 	}
 
 	if o.ACL {

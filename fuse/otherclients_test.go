@@ -233,7 +233,7 @@ func TestNestedMounts(t *testing.T) {
 	checkContent(t, point+"/archive/old", "from before")
 	for what, err := range map[string]error{
 		"write": os.WriteFile(point+"/archive/new", []byte("x"), 0o644), "remove": os.Remove(point + "/archive/old"),
-		"append": appendTo(point+"/archive/old", "x"), "mkdir": os.Mkdir(point+"/archive/d", 0o755),
+		"append": appendTo(point+"/archive/old", os.O_WRONLY, "x"), "mkdir": os.Mkdir(point+"/archive/d", 0o755),
 	} {
 		if !errors.Is(err, syscall.EROFS) {
 			t.Errorf("%s in a read-only store: %v", what, err)
@@ -248,16 +248,6 @@ func TestNestedMounts(t *testing.T) {
 	checkContent(t, point+"/other/d/below", "deep")
 	writeFile(t, outside+"/made-there", strings.Repeat("longer ", 1000))
 	checkContent(t, point+"/other/made-there", strings.Repeat("longer ", 1000))
-}
-
-// appendTo appends to an existing file.
-func appendTo(path, text string) error {
-	f, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteString(text)
-	return errors.Join(err, f.Close())
 }
 
 // TestTools checks that common shell tools produce the same tree as on the local disk.

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -633,8 +634,8 @@ func readWhileMapped(l *passthroughTest) {
 	l.checkFile(l.here+"/map", want)
 }
 
-// TestPassthroughAppendsMerge checks that appends are merged into the backing file, where its
-// readers see them.
+// TestPassthroughAppendsMerge checks that the appends of both mounts reach the backing file, but
+// that its readers never see bytes move.
 func TestPassthroughAppendsMerge(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	here, f := mountPassthrough(t, c[0], alwaysPassthrough(Options{}))
@@ -643,11 +644,16 @@ func TestPassthroughAppendsMerge(t *testing.T) {
 		want, reader := l.write(name, "0123456789abcdef")
 		ours := l.open(name, flags|os.O_APPEND)
 		theirs := openRW(l.T, l.there+"/"+name, os.O_APPEND)
+		writeString(l.T, theirs, "first")
+		ok(l.T, theirs.Sync())
 		writeString(l.T, ours, "ours")
+		l.checkRead("the reader", reader, slices.Concat(want, []byte("firstours")))
+
 		writeString(l.T, theirs, "theirs")
 		ok(l.T, theirs.Close(), ours.Close())
-		want = append(want, "theirsours"...)
-		l.checkRead("the reader", reader, want)
+		l.checkRead("the reader", reader, slices.Concat(want, []byte("firstours")))
+		want = append(want, "firsttheirsours"...)
+		l.checkFile(l.here+"/"+name, want)
 		l.checkFile(l.there+"/"+name, want)
 	}
 }

@@ -98,7 +98,7 @@ func newProfile(cfg Config, state *recovery.State) profile {
 	}
 
 	return general.New(general.Config{
-		Config: shared, BackingFiles: cfg.BackingFiles,
+		Config: shared, BackingFiles: cfg.BackingFiles, CanMapDirect: func() bool { return true },
 		Staging: staging.New(cfg.Host, cfg.StagingDir, cfg.StagingBytes, state),
 	})
 }

@@ -1,6 +1,7 @@
 package content
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/forebay/forebay/system/client"
@@ -25,8 +26,8 @@ func (f *File) reportedLocked() *dfs.FileStatus {
 	view := f.viewLocked()
 	p := &f.pages
 	switch {
-	case p.heldStatus != nil:
-		return withAttributes(p.heldStatus, view)
+	case p.heldStatus != nil || p.beforeWrite != nil:
+		return withAttributes(cmp.Or(p.heldStatus, p.beforeWrite), view)
 	case p.stale && view != nil && view.Length < p.staleLength:
 		view = new(*view)
 		view.Length = p.staleLength

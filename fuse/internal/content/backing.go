@@ -119,7 +119,7 @@ func (f *File) checkNode(h *Handle, r OpenRequest) error {
 		return f.errNeedsOtherNode()
 	}
 
-	h.direct = (usesBacking && h.writable) || (!usesBacking && r.Node != f.kernelNode())
+	h.otherNode = (usesBacking && h.writable) || (!usesBacking && r.Node != f.kernelNode())
 	return nil
 }
 

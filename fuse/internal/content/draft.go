@@ -16,11 +16,22 @@ import (
 
 var buggifyLeaveRemote = host.NewBuggify("a mount stages a small file without fetching it")
 
+// tailState describes a draft's unflushed appends. A merge moves them behind another client's,
+// which must not happen under a reader that has seen them.
+type tailState int
+
+const (
+	noTail     tailState = iota
+	tailUnread           // the kernel has not got the bytes
+	tailRead
+)
+
 // draft is the next version of a file: a local copy, and how it differs from the base.
 type draft struct {
-	// Both of the file's mutexes guard these fields, except that mu alone guards modTime.
+	// Both of the file's mutexes guard these fields, except that mu alone guards modTime and tail.
 	copy      *staging.Copy
 	modTime   time.Time
+	tail      tailState
 	dirty     bool   // there are unflushed changes
 	safety    safety // whether they may be flushed
 	uploading uint32 // the version of an upload whose outcome is not known yet, or 0
@@ -141,7 +152,7 @@ func (h *Handle) markModified(d *draft) {
 	d.changes.Written, d.changes.ModTimeSet = now, false
 	f.update(func() {
 		d.dirty, d.modTime = true, now
-		if h.direct { // The change has not passed through the kernel's pages.
+		if h.otherNode { // The change has not passed through the kernel's pages.
 			f.markPagesOutdatedLocked(0, f.reportedLocked(), staging.Content{})
 		}
 	})
@@ -166,7 +177,7 @@ func (f *File) merge(s *dfs.FileStatus, concurrent bool, show visibility) error 
 		f.setAttempt(merge.Attempt{})
 	}
 
-	if show == showIfAllowed && !f.CanShow(s) && s.Length < d.changes.BaseLength && d.changes.WritesAtEnd() {
+	if show == showIfAllowed && !f.canShow(s) && s.Length < d.changes.BaseLength && d.changes.WritesAtEnd() {
 		return merge.ErrConflict // See isOldEnd.
 	}
 

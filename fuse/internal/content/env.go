@@ -27,10 +27,11 @@ import (
 // under store are unreachable.
 const StatTimeout = 2 * time.Second
 
-// Kernel invalidates the kernel's caches.
+// Kernel updates the kernel's caches. See server.Conn.
 type Kernel interface {
 	InvalidateAttributes(node uint64)
 	InvalidatePages(node uint64, offset int64)
+	Store(node uint64, offset int64, data []byte)
 }
 
 // Config holds the services that all files of a mount use.
@@ -42,6 +43,8 @@ type Config struct {
 	BackingFiles BackingFiles    // nil without passthrough
 	Recovery     *recovery.State // nil without a supervisor
 	Log          *slog.Logger
+	// CanMapDirect reports whether the kernel can map a descriptor that bypasses its pages.
+	CanMapDirect func() bool
 }
 
 // Env is the state that all files of a mount share. Its owner sets Inodes and Handles before the
@@ -92,7 +95,7 @@ func Of(n *inode.Node) *File { return n.Private.(*File) }
 func (e *Env) Start(ctx context.Context) {
 	e.every(ctx, access.Interval, "fuse accesses", (*File).reportAccess)
 	e.every(ctx, 5*time.Second, "fuse flushes", func(f *File) { f.FlushIfDue(e.Host.Now()) })
-	e.every(ctx, time.Second, "fuse followers", (*File).followAppends)
+	e.every(ctx, time.Second, "fuse followers", (*File).extendBacking)
 	e.every(ctx, time.Second, "fuse backing files", func(f *File) { f.ReleaseBackingIfDue(e.Host.Now()) })
 }
 

@@ -137,6 +137,11 @@ func (f *File) Open(r OpenRequest) (*Handle, error) {
 		file: f, writable: OpensForWriting(r.Flags), readable: r.Flags&syscall.O_ACCMODE != syscall.O_WRONLY,
 	}
 
+	// Appends bypass the kernel's pages. The kernel would put them at the end that it knows, and
+	// split them at a page that it lacks. Another client's append could then land between the
+	// parts.
+	h.appends = h.writable && r.Flags&syscall.O_APPEND != 0 && (!h.readable || f.env.CanMapDirect())
+
 	if !f.addToOpenFile(h, r) {
 		if err := f.openExclusively(h, r); err != nil {
 			return nil, err
@@ -194,10 +199,12 @@ func (f *File) openExclusively(h *Handle, r OpenRequest) error {
 // startOpen opens a closed file, with h as its first handle. changing is held.
 func (f *File) startOpen(h *Handle, r OpenRequest) {
 	env, s := f.env, r.Status
-	if r.NoLookup && f.backing == nil && !f.CanShow(s) {
+	if r.NoLookup && f.backing == nil && !f.CanOpen(s) {
 		f.update(func() {
 			f.setStatusLocked(s)
-			f.pages.stale, f.pages.confirmed = false, time.Time{}
+			f.pages.stale = false
+			f.pages.grown = true
+			f.pages.confirmed = time.Time{}
 			f.pages.marks, f.pages.dropFrom = f.pages.marks+1, 0
 		})
 	}
@@ -210,7 +217,7 @@ func (f *File) startOpen(h *Handle, r OpenRequest) {
 	o := &openFile{locator: locate.New(env.Client, env.Inodes, f.node), checked: env.Host.Now()}
 	o.base = f.openBaseLocked(o.locator, version.LineageOf(f.status))
 	f.open, f.handles = o, append(f.handles, h)
-	eligible := f.status == s && !h.direct && !f.pages.stale && !h.writable && !r.NoPassthrough
+	eligible := f.status == s && !h.otherNode && !f.pages.stale && !h.writable && !r.NoPassthrough
 	env.setActive(f, f.node.ID, true)
 	f.mu.Unlock()
 

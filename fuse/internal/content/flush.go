@@ -69,7 +69,7 @@ func (f *File) markFlushed(s *dfs.FileStatus, lineage version.Lineage) {
 	d.changes = merge.Changes{}
 
 	f.update(func() {
-		d.dirty = false
+		d.dirty, d.tail = false, noTail
 		d.safety = safe
 		d.uploading = 0
 		if s == nil {

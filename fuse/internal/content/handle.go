@@ -5,6 +5,8 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"github.com/hanwen/go-fuse/v2/fuse"
+
 	"github.com/forebay/forebay/fuse/internal/handle"
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/system/client/filelock"
@@ -17,7 +19,9 @@ type Handle struct {
 	readable  bool
 	writable  bool
 	backingID int32 // not 0 if the kernel has opened the backing file
-	direct    bool  // its reads and writes bypass the kernel's pages; see File.checkNode
+	// Reads and writes bypass the kernel's pages if either of these is set.
+	otherNode bool // it was not opened through the node that has the pages; see File.checkNode
+	appends   bool // see File.Open
 
 	wrote       bool // it has made some of the unflushed changes; guarded by File.changing
 	interrupted atomic.Bool
@@ -41,11 +45,29 @@ func (h *Handle) Writable() bool { return h.writable }
 
 func (h *Handle) readsAndWrites() bool { return h.readable && h.writable }
 
-// Direct reports whether the kernel must send each read and write as a request.
-func (h *Handle) Direct() bool { return h.direct }
+func (h *Handle) readsOnly() bool { return h.readable && !h.writable }
 
-// BackingID returns the ID of the backing file that the kernel must read, or 0.
-func (h *Handle) BackingID() int32 { return h.backingID }
+// mayFollow reports whether the handle can read the appends of other handles, and makes none.
+func (h *Handle) mayFollow() bool { return h.readable && !h.appends }
+
+// Direct reports whether the kernel sends each read and write as a request.
+func (h *Handle) Direct() bool { return h.otherNode || h.appends }
+
+func (h *Handle) writesPages() bool { return h.writable && !h.Direct() }
+
+// FillOpenReply sets the flags and the backing ID of the reply to the handle's OPEN.
+func (h *Handle) FillOpenReply(out *fuse.OpenOut) {
+	out.OpenFlags, out.BackingID = 0, h.backingID
+	if h.backingID != 0 {
+		out.OpenFlags = fuse.FOPEN_PASSTHROUGH
+	} else if !h.otherNode { // A node has only one version, so an open never outdates its pages.
+		out.OpenFlags = fuse.FOPEN_KEEP_CACHE
+	}
+
+	if h.Direct() {
+		out.OpenFlags |= fuse.FOPEN_DIRECT_IO
+	}
+}
 
 // fail makes further requests return EIO.
 func (h *Handle) fail() {

@@ -1,12 +1,14 @@
 package content
 
 import (
+	"context"
 	"slices"
 	"time"
 
 	"github.com/forebay/forebay/fuse/internal/merge"
 	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
 // pageCache tracks what the kernel has cached of a file. File.mu guards it.
@@ -16,17 +18,26 @@ type pageCache struct {
 	// reader takes a shorter content for the end of its file.
 	stale       bool
 	staleLength int64
+	// shrunk is set once another client's change has shortened the node. Nothing can make the
+	// kernel take a shorter length, so it might pad the content with zeros. Opens then get another
+	// node.
+	shrunk bool
 
 	// marks counts the changes that have outdated the kernel's pages, and drops is its value when
-	// the last finished invalidation began. While they differ, the next three fields are valid.
+	// the last finished invalidation began. While they differ, the next four fields are valid.
 	marks, drops uint64
 	dropFrom     int64
+	grown        bool // the file may be longer than the kernel knows
 	// heldStatus is reported in place of the file's new status, unless it is nil. The kernel has
 	// padded the last page with zeros, which a new length would expose.
 	heldStatus *dfs.FileStatus
 	// superseded is the content from which the kernel has read its pages. It is zero if no process
 	// can have changed them through a mapping.
 	superseded staging.Content
+
+	dropping host.Event // not nil while dropOutdatedPages runs
+	// beforeWrite is reported like heldStatus during a write that bypasses the pages.
+	beforeWrite *dfs.FileStatus
 
 	// invalidations counts the invalidations that have begun, and invalidating those that still
 	// run.
@@ -35,33 +46,49 @@ type pageCache struct {
 	// dropped.
 	overwritten []overwrittenRange
 
-	unreported bool      // the kernel may not know the length of the last new version; see File.Follow
-	unleased   bool      // the client has no cache lease on the file's status; see File.followAppends
-	confirmed  time.Time // when an open last checked that the version is readable; see Handle.Confirm
-	delivered  int64     // about how many bytes of the version the kernel has read or written
+	confirmed time.Time // when an open last checked that the version is readable; see Handle.Confirm
+	delivered int64     // about how many bytes of the version the kernel has read or written
 }
 
 // markPagesOutdatedLocked records that the content has changed from offset on, and that the kernel
 // has seen it as before and old. It invalidates the pages in the background, because invalidation
 // waits for requests that need the file. mu is held.
 func (f *File) markPagesOutdatedLocked(offset int64, before *dfs.FileStatus, old staging.Content) {
+	f.markPagesLocked(offset, before, old)
+	f.env.Host.Go("fuse invalidation", f.dropOutdatedPages)
+}
+
+// markPagesLocked is like markPagesOutdatedLocked, but leaves the invalidation to the caller.
+func (f *File) markPagesLocked(offset int64, before *dfs.FileStatus, old staging.Content) {
 	p := &f.pages
-	hasWriters := slices.ContainsFunc(f.handles, (*Handle).Writable)
 	if p.marks == p.drops {
 		p.dropFrom = offset
-		if !hasWriters { // The kernel takes the length from each write, so an old one cannot be held.
+		// The kernel takes the length from each write to its pages, so an old one cannot be held.
+		if !slices.ContainsFunc(f.handles, (*Handle).writesPages) {
 			p.heldStatus = before
 		}
 	}
 
-	if hasWriters && p.superseded.Base == nil {
+	if slices.ContainsFunc(f.handles, (*Handle).Writable) && p.superseded.Base == nil {
 		p.superseded = old
 		old.Copy.Retain()
 	}
 
 	p.dropFrom = min(p.dropFrom, offset)
 	p.marks++
-	f.env.Host.Go("fuse invalidation", f.dropOutdatedPages)
+}
+
+// bypassPages calls write, which changes the content from offset on without the kernel's pages. The
+// old length is reported until the pages have been dropped. That must happen before the reply to
+// the WRITE request, during which the kernel starts no other write. changing is held.
+func (f *File) bypassPages(offset int64, write func() error) error {
+	p := &f.pages
+	f.update(func() { p.beforeWrite = f.reportedLocked() })
+	defer f.update(func() {
+		f.markPagesLocked(offset, p.beforeWrite, staging.Content{})
+		p.heldStatus, p.beforeWrite = p.beforeWrite, nil
+	})
+	return write()
 }
 
 // overwrittenRange is what a file had at an offset before a write.
@@ -106,42 +133,102 @@ func (f *File) keepOverwritten(offset int64, length int) {
 	}
 }
 
-// dropOutdatedPages blocks until the kernel has dropped the pages that were marked outdated.
+// dropOutdatedPages blocks until the kernel has dropped the pages that were marked outdated, and
+// has any greater length.
+//
+// Only one call works at a time. The kernel ignores the length from a READ or GETATTR during which
+// it gets an invalidation, so none may follow once a caller has gone on.
 func (f *File) dropOutdatedPages() {
 	p := &f.pages
 	for {
 		f.mu.Lock()
-		node := f.node.ID
-		marks := p.marks
-		drops := p.drops
-		offset := p.dropFrom
+		running := p.dropping
+		start := running == nil && p.marks != p.drops
+		if start {
+			p.dropping = f.env.Host.NewEvent()
+		}
 		f.mu.Unlock()
 
-		if marks == drops {
+		switch {
+		case start:
+			f.dropPagesOnce()
+			f.update(func() { running, p.dropping = p.dropping, nil })
+			running.Set()
+		case running != nil:
+			_ = running.Wait(context.Background())
+		default:
 			return
 		}
-
-		f.invalidatePages(node, offset)
-
-		var superseded staging.Content
-		f.mu.Lock()
-		held := p.heldStatus != nil
-
-		if p.marks == marks {
-			superseded, p.superseded = p.superseded, staging.Content{}
-			p.drops = marks
-			p.heldStatus = nil
-			p.overwritten = nil
-			p.unreported = true
-		}
-		f.mu.Unlock()
-
-		superseded.Copy.Release()
-		if held { // The kernel may have fetched the held status since the invalidation began.
-			f.env.Kernel.InvalidateAttributes(node)
-			f.invalidateBackingAttributes()
-		}
 	}
+}
+
+// dropPagesOnce drops the outdated pages. They stay marked if the content changes meanwhile.
+func (f *File) dropPagesOnce() {
+	p := &f.pages
+	f.mu.Lock()
+	node := f.node.ID
+	marks := p.marks
+	offset := p.dropFrom
+	f.mu.Unlock()
+
+	f.invalidatePages(node, offset)
+	f.extendKernelLength(node, marks)
+
+	var superseded staging.Content
+	f.mu.Lock()
+	held := p.heldStatus != nil
+
+	if p.marks == marks {
+		superseded, p.superseded = p.superseded, staging.Content{}
+		p.drops, p.grown = marks, false
+		p.heldStatus = nil
+		p.overwritten = nil
+	}
+	f.mu.Unlock()
+
+	superseded.Copy.Release()
+	if held { // The kernel may have fetched the held status since the invalidation began.
+		f.env.Kernel.InvalidateAttributes(node)
+		f.invalidateBackingAttributes()
+	}
+}
+
+// extendKernelLength gives the kernel the length of a file that has grown, by storing its last
+// byte. Invalid attributes are not enough: sendfile and appends use the cached length without a
+// request. The pages have been dropped up to the change that marks counts.
+func (f *File) extendKernelLength(node, marks uint64) {
+	p := &f.pages
+	f.mu.Lock()
+	if f.open == nil || !p.grown || p.stale || p.marks != marks || p.beforeWrite != nil {
+		f.mu.Unlock()
+		return
+	}
+
+	content := f.open.content()
+	view := f.viewLocked()
+	content.Copy.Retain()
+	f.mu.Unlock()
+	defer content.Copy.Release()
+
+	// After an error the kernel learns the length from its next GETATTR.
+	last, offset := make([]byte, 1), view.Length-1
+	if n, _ := content.ReadAt(last, max(offset, 0)); n == 0 || f.isChangedSince(view) {
+		return
+	}
+
+	f.env.Kernel.Store(node, offset, last)
+	if f.isChangedSince(view) { // The stored byte may be outdated.
+		f.invalidatePages(node, offset)
+	}
+}
+
+// isChangedSince reports whether the content may differ from what view, a result of viewLocked,
+// describes.
+func (f *File) isChangedSince(view *dfs.FileStatus) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	now := f.viewLocked()
+	return now.Version != view.Version || now.Length != view.Length || !now.ModTime.Equal(view.ModTime)
 }
 
 // collectMappedPages makes the kernel write back dirty mapped pages before the file changes to the

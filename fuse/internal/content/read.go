@@ -62,6 +62,9 @@ func (f *File) readOnce(p []byte, offset int64) (int, *version.Reader, error) {
 	base := f.open.base
 	content.Copy.Retain()
 	f.pages.delivered += int64(len(p))
+	if d := f.open.draft; d != nil && d.tail == tailUnread && offset+int64(len(p)) > f.status.Length {
+		d.tail = tailRead
+	}
 	f.mu.Unlock()
 
 	defer content.Copy.Release()
@@ -109,6 +112,9 @@ func (h *Handle) Confirm() bool {
 	base, edited := o.base, o.draft != nil
 	f.mu.Unlock()
 
+	if h.readable && pages.shrunk { // That has happened during this open.
+		return false
+	}
 	if h.writable || h.backingID != 0 || edited || s.Length == 0 {
 		return true
 	}

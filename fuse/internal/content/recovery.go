@@ -24,7 +24,7 @@ type record struct {
 	staleLength int64
 
 	unlocated, locked, stale bool
-	pagesOutdated            bool
+	shrunk, pagesOutdated    bool
 
 	draft   *draftRecord
 	backing *backingRecord
@@ -44,7 +44,7 @@ func (r *record) code(c *recovery.Codec) {
 	recovery.Int(c, &r.lastAppend.request)
 	recovery.Int(c, &r.lastAppend.bytes)
 	recovery.Int(c, &r.staleLength)
-	c.Flags(&r.unlocated, &r.locked, &r.stale, &r.pagesOutdated)
+	c.Flags(&r.unlocated, &r.locked, &r.stale, &r.shrunk, &r.pagesOutdated)
 
 	if recovery.Optional(c, &r.draft) {
 		d := r.draft
@@ -66,7 +66,7 @@ func (h *Handle) Kind() recovery.Kind { return recovery.KindFileHandle }
 
 // Code implements handle.Handle.
 func (h *Handle) Code(c *recovery.Codec) {
-	c.Flags(&h.readable, &h.writable, &h.direct, &h.holdsLocks)
+	c.Flags(&h.readable, &h.writable, &h.otherNode, &h.appends, &h.holdsLocks)
 	c.AtomicFlag(&h.failed)
 	recovery.Int(c, &h.backingID)
 }
@@ -94,8 +94,8 @@ func (f *File) saveRecord() {
 
 	r := record{
 		node: f.node.ID, status: f.status, unlocated: f.unlocated, lineage: version.LineageOf(f.status),
-		locked: f.locks.used.Load(),
-		stale:  f.pages.stale, staleLength: f.pages.staleLength, pagesOutdated: f.pages.marks != f.pages.drops,
+		locked: f.locks.used.Load(), shrunk: f.pages.shrunk,
+		stale: f.pages.stale, staleLength: f.pages.staleLength, pagesOutdated: f.pages.marks != f.pages.drops,
 	}
 	if f.backing != nil {
 		r.backing = f.backing.record()
@@ -178,9 +178,9 @@ func (r *restorer) restoreFile(slot recovery.Slot, c *recovery.Codec) {
 		return
 	}
 
-	f.pages = pageCache{stale: rec.stale, staleLength: rec.staleLength}
+	f.pages = pageCache{stale: rec.stale, staleLength: rec.staleLength, shrunk: rec.shrunk}
 	if rec.pagesOutdated {
-		f.pages.marks++
+		f.pages.marks, f.pages.grown = 1, true
 	}
 
 	f.locks.used.Store(rec.locked)
@@ -223,6 +223,9 @@ func (r *restorer) restoreOpenFile(f *File, rec *record) {
 	if dirty {
 		d.dirty, d.changes = true, *rec.draft.changes
 		d.safety, d.uploading = rec.draft.safety, d.changes.Attempt.Version
+		if d.changes.HasTail() {
+			d.tail = tailRead
+		}
 	}
 
 	if length := copy.Length(); length < rec.draft.copy.Length() { // The crash interrupted a truncation.

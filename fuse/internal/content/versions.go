@@ -4,10 +4,10 @@ import (
 	"slices"
 
 	"github.com/forebay/forebay/fuse/internal/inode"
+	"github.com/forebay/forebay/fuse/internal/locate"
 	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/fuse/internal/version"
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -30,6 +30,10 @@ func (f *File) mayAdvanceLocked(s *dfs.FileStatus) bool {
 		return false // The backing file cannot grow that much.
 	}
 
+	if f.disturbsReadersLocked(s) {
+		return false
+	}
+
 	relation := version.Relate(f.status, s)
 	if relation == version.Extends ||
 		(relation == version.Edits && slices.ContainsFunc(f.handles, (*Handle).readsAndWrites)) {
@@ -38,8 +42,32 @@ func (f *File) mayAdvanceLocked(s *dfs.FileStatus) bool {
 	return f.backing == nil && !slices.ContainsFunc(f.handles, func(h *Handle) bool { return h.readable })
 }
 
-// CanShow reports whether an open of the node would see s or a later version.
-func (f *File) CanShow(s *dfs.FileStatus) bool {
+// disturbsReadersLocked reports whether a change to s would make a reader get some bytes twice, or
+// zeros in place of the end. The file is open, and mu is held.
+func (f *File) disturbsReadersLocked(s *dfs.FileStatus) bool {
+	has := func(match func(*Handle) bool) bool { return f.backing != nil || slices.ContainsFunc(f.handles, match) }
+	if s.Length < f.status.Length && has((*Handle).readsOnly) {
+		return true
+	}
+
+	d := f.open.draft
+	return d != nil && d.tail == tailRead && s.Length != f.status.Length && has((*Handle).mayFollow)
+}
+
+// CanOpen reports whether a new open may use the node to see s or a later version.
+func (f *File) CanOpen(s *dfs.FileStatus) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.canOpenLocked(s)
+}
+
+func (f *File) canOpenLocked(s *dfs.FileStatus) bool {
+	shrinks := f.isNewerLocked(s) && s.Length < f.status.Length
+	return f.canShowLocked(s) && !shrinks && !f.pages.shrunk
+}
+
+// canShow reports whether the node's handles see s or a later version, once it has caught up.
+func (f *File) canShow(s *dfs.FileStatus) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.canShowLocked(s)
@@ -63,13 +91,15 @@ func (e *Env) Bind(n *inode.Node, s *dfs.FileStatus) *inode.Node {
 	for s.Type == dfs.TypeFile {
 		f := Of(n)
 		f.mu.Lock()
-		shows := f.canShowLocked(s)
+		shows := f.canOpenLocked(s)
 		if shows && f.status == nil {
 			f.status = s
 		}
+
 		yields := f.backing != nil && f.backing.node == n && f.backing.writerWaits
-		replaces := !shows && f.status != nil && version.Relate(f.status, s) == version.Replaces
 		inUse := f.open != nil
+		replaces := !shows && f.status != nil &&
+			(version.Relate(f.status, s) == version.Replaces || (inUse && f.pages.stale))
 		f.mu.Unlock()
 
 		if shows && !yields {
@@ -96,56 +126,33 @@ func (e *Env) Bind(n *inode.Node, s *dfs.FileStatus) *inode.Node {
 	return n
 }
 
-// Follow is like Overlay, for a GETATTR request. It also lets the file catch up with s.
-//
-// The kernel ignores the reply to a request during which its pages were invalidated. So the new
-// length is reported by the next request, which does not catch up.
+// Follow is like Overlay, for a GETATTR request. It first lets the file catch up with s.
 func (f *File) Follow(s *dfs.FileStatus) *dfs.FileStatus {
-	reported := f.Overlay(s)
-
-	f.mu.Lock()
-	unreported := f.pages.unreported
-	f.pages.unreported = false
-	f.mu.Unlock()
-
-	if !unreported {
-		f.catchUpIfIdle(s)
-	}
-	return reported
+	f.catchUpIfIdle(s)
+	return f.Overlay(s)
 }
 
-// followAppends lets a file that is open for reading catch up with appends. The kernel sends no
+// extendBacking lets a file with passthrough readers catch up with appends. The kernel sends no
 // request for a read at the end of a backing file, so a reader such as tail -f would otherwise wait
-// forever. Other readers would get the new length only at their second attempt; see Follow.
-func (f *File) followAppends() {
+// forever.
+func (f *File) extendBacking() {
 	f.mu.Lock()
 	o := f.open
-	known := f.status
-	passthrough := f.backing != nil
-	unleased := f.pages.unleased
-	skip := o == nil || f.pages.stale || slices.ContainsFunc(f.handles, (*Handle).Writable)
+	needed := o != nil && f.backing != nil && !f.pages.stale && !f.isDirty()
 	f.mu.Unlock()
 
-	if skip || (unleased && !passthrough) {
-		return
+	if needed {
+		f.catchUpWithAppends(o.locator)
 	}
+}
 
-	// Under a cache lease, the status costs no RPC. Without one, it must not cost a request to the
-	// under store, whose own changes are never appends.
-	var options []client.StatOption
-	if unleased {
-		options = append(options, client.WithSyncInterval(dfs.SyncNever))
-	}
-
+// catchUpWithAppends calls catchUpIfIdle with the cluster's status. That costs no RPC under a cache
+// lease. The under store is not asked, because its own changes are never appends.
+func (f *File) catchUpWithAppends(locator *locate.File) {
 	ctx, cancel := f.env.quickly()
 	defer cancel()
 
-	s, err := o.locator.Stat(ctx, options...)
-	gone := dfs.IsKind(err, dfs.Stale)
-	if gone || (err == nil && !unleased && fuseclient.For(f.env.Client).LeaseRemaining(s.Path, s) == 0) {
-		f.update(func() { f.pages.unleased = true })
-	}
-	if err == nil && (s.Version > known.Version || passthrough) {
+	if s, err := locator.Stat(ctx, client.WithSyncInterval(dfs.SyncNever)); err == nil {
 		f.catchUpIfIdle(s)
 	}
 }
@@ -242,12 +249,24 @@ func (f *File) switchTo(s *dfs.FileStatus, base *version.Reader, next *draft, sh
 	old := o.content()
 	oldBase := o.base
 	oldDraft := o.draft
+
 	f.mu.Lock()
+	if show == showIfAllowed {
+		// Readers may have come meanwhile. A backing file has all of its readers already.
+		stale = stale || (f.backing == nil && !f.mayAdvanceLocked(s))
+		f.pages.shrunk = f.pages.shrunk || length < before.Length
+	}
+
+	if next != nil {
+		next.tail = oldDraft.tail
+	}
+
 	f.setStatusLocked(s)
 	o.base, o.draft = base, next
 	f.pages.stale, f.pages.staleLength = stale, before.Length
 	f.pages.delivered = 0
 	f.markPagesOutdatedLocked(unchanged, before, old)
+	f.pages.grown = f.pages.grown || length > before.Length
 	f.mu.Unlock()
 
 	f.save() // The record must not refer to a discarded copy.

@@ -37,6 +37,11 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) error {
 	}
 
 	f, offset := h.file, int64(in.Offset)
+	if h.Direct() && in.WriteFlags&fuse.WRITE_CACHE == 0 {
+		f.catchUpBeforeAppend()
+		defer f.dropOutdatedPages()
+	}
+
 	pagesDropped := f.watchPages()
 	f.lockForWrite()
 	defer f.unlock()
@@ -62,13 +67,34 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) error {
 			return dfs.Errorf(dfs.Stale, "write", f.name(), "the file was replaced by a shorter one: open it again")
 		}
 
+		write := func() error {
+			return h.writeCopy(d, p, offset, func() { d.changes.Wrote(offset, offset+int64(len(p))) })
+		}
+		if h.Direct() {
+			f.keepOverwritten(offset, len(p))
+			return f.bypassPages(min(offset, d.copy.Length()), write)
+		}
+
 		raced := handle.IsResent(&in.InHeader) || pagesDropped()
 		if raced {
 			f.keepOverwritten(offset, len(p))
 			defer f.update(func() { f.markPagesOutdatedLocked(offset, f.reportedLocked(), staging.Content{}) })
 		}
-		return h.writeCopy(d, p, offset, func() { d.changes.Wrote(offset, offset+int64(len(p))) })
+		return write()
 	})
+}
+
+// catchUpBeforeAppend lets a clean file that has readers catch up with other clients' appends, so
+// that the next one need not move after they have read it.
+func (f *File) catchUpBeforeAppend() {
+	f.mu.Lock()
+	o := f.open
+	needed := !f.isDirty() && !f.pages.stale && slices.ContainsFunc(f.handles, (*Handle).mayFollow)
+	f.mu.Unlock()
+
+	if needed {
+		f.catchUpWithAppends(o.locator)
+	}
 }
 
 // isOldEnd reports whether offset is the length that a stale node reports, and is beyond length. A
@@ -94,12 +120,31 @@ func (h *Handle) appendOnce(request *fuse.InHeader, p []byte, kernelEnd int64) e
 	}
 
 	end := d.copy.Length()
-	err = h.writeCopy(d, p, end, func() {
-		d.changes.Appended(end)
-		o.lastAppend = this
+	f.update(func() {
+		d.tail = max(d.tail, tailUnread)
+		if !h.Direct() || f.backing != nil {
+			d.tail = tailRead
+		}
 	})
-	if err == nil && kernelEnd != end { // The kernel has cached the bytes at the wrong offset.
-		f.update(func() { f.markPagesOutdatedLocked(min(kernelEnd, end), f.reportedLocked(), o.content()) })
+
+	write := func() error {
+		return h.writeCopy(d, p, end, func() {
+			d.changes.Appended(end)
+			o.lastAppend = this
+		})
+	}
+
+	if h.Direct() {
+		err = f.bypassPages(min(kernelEnd, end), write)
+	} else {
+		err = write()
+	}
+
+	if err == nil && kernelEnd != end { // The kernel has the wrong length, and may have cached the bytes there.
+		f.update(func() {
+			f.markPagesOutdatedLocked(min(kernelEnd, end), f.reportedLocked(), o.content())
+			f.pages.grown = true
+		})
 	}
 	return err
 }
@@ -330,7 +375,7 @@ func (f *File) addInternalHandle(h *Handle, r OpenRequest) {
 	f.lock()
 	defer f.unlock()
 
-	h.direct = r.Node != f.kernelNode()
+	h.otherNode = r.Node != f.kernelNode()
 	if f.open == nil {
 		f.startOpen(h, r)
 	} else {
@@ -371,7 +416,12 @@ func (h *Handle) TruncateAfter(length int64, current *dfs.FileStatus) error {
 	}
 
 	d.changes.Truncated(length)
-	f.update(func() { f.pages.staleLength = length })
+	// The kernel takes the length from the reply, and drops its pages.
+	f.update(func() {
+		f.pages.staleLength = length
+		f.pages.heldStatus = nil
+		f.pages.grown = false
+	})
 	f.changeBacking(min(before, length), func(b BackingFile) error { return b.Truncate(length) })
 	return nil
 }

@@ -40,6 +40,7 @@ type Config struct {
 	NoXattrs     bool
 	MinModes     *ufs.Modes // see fuse.Options
 	ReadOnly     bool
+	CanMapDirect func() bool // see content.Config
 }
 
 // FS is the file system of the general profile.
@@ -61,7 +62,7 @@ type FS struct {
 func New(cfg Config) *FS {
 	files := content.NewEnv(content.Config{
 		Host: cfg.Host, Client: cfg.Client, Kernel: cfg.Kernel, Recovery: cfg.Recovery, Log: cfg.Log,
-		Staging: cfg.Staging, BackingFiles: cfg.BackingFiles,
+		Staging: cfg.Staging, BackingFiles: cfg.BackingFiles, CanMapDirect: cfg.CanMapDirect,
 	})
 	nodes := &nodes{files: files, ttl: cfg.TTL}
 	base := metadata.New(cfg.Config, nodes, metadata.Caching{Revalidate: true, ShareHardLinks: true})

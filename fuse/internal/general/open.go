@@ -105,7 +105,7 @@ func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (cont
 		// with this node, and the retry succeeds.
 		fs.Inodes.MarkStale(n)
 		return r, metadata.ErrReplaced(path)
-	case !unlinked && !f.CanShow(s) && !ownIsCurrent && !r.NoLookup:
+	case !unlinked && !f.CanOpen(s) && !ownIsCurrent && !r.NoLookup:
 		f.FlushIfDirty() // The new node must show this mount's writes.
 		fs.syncReplacement(n, at)
 		return r, metadata.ErrReplaced(s.Path)
@@ -119,7 +119,7 @@ func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (cont
 	}
 
 	r.Status = s
-	if unlinked || gone {
+	if unlinked || gone || (ownIsCurrent && !r.NoLookup && !f.CanOpen(s)) {
 		r.Status = f.BaseStatus()
 	}
 	return r, nil
@@ -133,8 +133,8 @@ func (fs *FS) reopensRemoved(caller fuse.Caller, r content.OpenRequest) bool {
 		return false
 	}
 
-	// Without a thread ID no retry is recognized. If this mount has removed the name, the kernel has
-	// dropped it at the same time.
+	// Without a thread ID no retry is recognized. If this mount has removed the name, the kernel
+	// has dropped it at the same time.
 	_, err := fs.Inodes.Path(r.Node)
 	return r.NoLookup || (caller.Pid == 0 && dfs.IsKind(err, dfs.NotFound))
 }
@@ -169,15 +169,7 @@ func (fs *FS) open(header *fuse.InHeader, r content.OpenRequest, out *fuse.OpenO
 		}
 	}
 
-	// A node has only one version, so its pages are never outdated by an open.
-	out.OpenFlags = fuse.FOPEN_KEEP_CACHE
-	if id := h.BackingID(); id != 0 {
-		out.OpenFlags, out.BackingID = fuse.FOPEN_PASSTHROUGH, id
-	}
-	if h.Direct() {
-		out.OpenFlags = out.OpenFlags&^fuse.FOPEN_KEEP_CACHE | fuse.FOPEN_DIRECT_IO
-	}
-
+	h.FillOpenReply(out)
 	out.Fh = fs.Handles.Add(h, header, r.Node.ID)
 	return h, nil
 }

@@ -101,6 +101,9 @@ func (ch *Changes) compact() {
 	ch.spans, ch.compacted = joined, len(joined)
 }
 
+// HasTail reports whether the changes include appended bytes.
+func (ch *Changes) HasTail() bool { return ch.tail >= 0 }
+
 // Appended records a write with O_APPEND to a copy that had the given length.
 func (ch *Changes) Appended(length int64) {
 	if ch.tail < 0 {

@@ -27,6 +27,7 @@ import (
 type Kernel interface {
 	InvalidateAttributes(node uint64)
 	InvalidatePages(node uint64, offset int64)
+	Store(node uint64, offset int64, data []byte)
 	DropEntry(parent uint64, name string)
 }
 

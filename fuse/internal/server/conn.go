@@ -205,6 +205,14 @@ func (c *Conn) InvalidatePages(node uint64, offset int64) {
 	}
 }
 
+// Store copies data into a node's cached pages, and extends its cached length to the end of the
+// data. It waits like InvalidatePages.
+func (c *Conn) Store(node uint64, offset int64, data []byte) {
+	if c.Attached() {
+		_ = c.server.InodeNotifyStoreCache(node, offset, data)
+	}
+}
+
 // DropEntry removes a name from the kernel's dentry cache. It waits for the directory's lock, so it
 // must not be called while handling a request that holds it, such as LOOKUP.
 func (c *Conn) DropEntry(parent uint64, name string) {

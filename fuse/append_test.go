@@ -1,0 +1,142 @@
+package fuse
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// appendTo appends text to a file, as a shell does for ">>".
+func appendTo(path string, flags int, text string) error {
+	file, err := os.OpenFile(path, flags|os.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+	if _, err := file.WriteString(text); err != nil {
+		_ = file.Close()
+		return err
+	}
+	return file.Close()
+}
+
+// TestAppendsAreWhole checks lines that cross page boundaries, while other processes flush the file
+// and another mount appends to it.
+func TestAppendsAreWhole(t *testing.T) {
+	c, _ := clusterOf(t, 1, 2)
+	points := []string{mount(t, c[0], Options{}), mount(t, c[1], Options{})}
+	writeFile(t, points[0]+"/log", "")
+
+	const writers, lines, lineBytes = 8, 20, 3000
+	var running sync.WaitGroup
+	for i := range writers {
+		running.Go(func() {
+			flags := []int{os.O_WRONLY, os.O_RDWR}[i/2%2]
+			for range lines {
+				if err := appendTo(points[i%2]+"/log", flags, strings.Repeat(fmt.Sprint(i), lineBytes)+"\n"); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	running.Wait()
+
+	got, err := os.ReadFile(points[0] + "/log")
+	ok(t, err)
+	for i := range writers {
+		if whole := strings.Count(string(got), strings.Repeat(fmt.Sprint(i), lineBytes)+"\n"); whole != lines {
+			t.Errorf("%d of the %d lines of writer %d are whole", whole, lines, i)
+		}
+	}
+}
+
+// TestAppendsDoNotMoveUnderReader checks a follower on a mount whose appends are merged behind
+// another mount's.
+func TestAppendsDoNotMoveUnderReader(t *testing.T) {
+	c, _ := clusterOf(t, 1, 2)
+	here, there := mount(t, c[0], Options{})+"/log", mount(t, c[1], Options{})+"/log"
+	writeFile(t, here, "start,")
+	follower := openFile(t, here)
+	ours := openRW(t, here, os.O_APPEND)
+
+	follow := func(want string) {
+		t.Helper()
+		if got, err := io.ReadAll(follower); err != nil || string(got) != want {
+			t.Fatalf("the follower read %q, want %q: %v", got, want, err)
+		}
+	}
+	follow("start,")
+
+	writeString(t, ours, "unread,")
+	ok(t, appendTo(there, os.O_WRONLY, "first,"), ours.Sync())
+	follow("first,unread,")
+
+	ok(t, appendTo(there, os.O_WRONLY, "second,"))
+	writeString(t, ours, "read,")
+	follow("second,read,")
+
+	ok(t, appendTo(there, os.O_WRONLY, "third,"), ours.Sync())
+	_, err := io.ReadAll(follower)
+	wantErr(t, "read after the merge", err, syscall.ESTALE)
+	checkContent(t, here, "start,first,unread,second,third,read,")
+}
+
+// sendFile reads a file of up to 64 KiB with sendfile(2), which does not refresh the length.
+func sendFile(t *testing.T, file *os.File) string {
+	t.Helper()
+	r, w, err := os.Pipe()
+	ok(t, err)
+	defer r.Close()
+
+	_, err = unix.Sendfile(int(w.Fd()), int(file.Fd()), new(int64(0)), 64<<10)
+	ok(t, err, w.Close())
+	got, err := io.ReadAll(r)
+	ok(t, err)
+	return string(got)
+}
+
+// TestKernelGetsNewLength checks an open or a lock of a file whose length has changed while another
+// descriptor kept its node open.
+func TestKernelGetsNewLength(t *testing.T) {
+	c, _ := clusterOf(t, 1, 2)
+	here, there := mount(t, c[0], Options{}), mount(t, c[1], Options{})
+	old := strings.Repeat("A", 9000)
+	changes := map[string]func(path string){
+		"appended":  func(path string) { ok(t, appendTo(path, os.O_WRONLY, "more")) },
+		"longer":    func(path string) { writeFile(t, path, strings.Repeat("B", 3*4096+1)) },
+		"shorter":   func(path string) { writeFile(t, path, strings.Repeat("B", 5000)) },
+		"truncated": func(path string) { ok(t, os.Truncate(path, 5000)) },
+	}
+
+	for change, apply := range changes {
+		for _, flags := range []int{os.O_RDONLY, os.O_WRONLY, os.O_RDWR} {
+			for _, locks := range []bool{false, flags != os.O_WRONLY} {
+				name := fmt.Sprintf("/%s-%d-%v", change, flags, locks)
+				writeFile(t, there+name, old)
+				checkContent(t, here+name, old)
+				held, err := os.OpenFile(here+name, flags, 0)
+				ok(t, err)
+
+				apply(there + name)
+				want, err := os.ReadFile(there + name)
+				ok(t, err)
+
+				reader := held
+				if locks {
+					ok(t, unix.Flock(int(held.Fd()), unix.LOCK_SH))
+				} else {
+					reader = openFile(t, here+name)
+				}
+				if got := sendFile(t, reader); got != string(want) {
+					t.Errorf("%s: got %d bytes, want %d", name, len(got), len(want))
+				}
+				ok(t, held.Close())
+			}
+		}
+	}
+}
