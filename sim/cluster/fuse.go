@@ -147,6 +147,12 @@ func (n notifier) InvalidatePages(node uint64, offset int64) {
 	}
 }
 
+func (n notifier) Store(node uint64, offset int64, data []byte) {
+	if n.m.Daemon.Alive() {
+		n.m.Kernel.Store(node, offset, data)
+	}
+}
+
 func (n notifier) DropEntry(parent uint64, name string) {
 	if n.m.Daemon.Alive() {
 		n.m.Kernel.DropEntry(parent, name)

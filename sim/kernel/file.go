@@ -194,6 +194,14 @@ func (f *File) Read(offset int64, count int) ([]byte, error) {
 	return f.n.readCached(f, offset, count)
 }
 
+// Splice is like Read for sendfile(2), which does not refresh the attributes.
+func (f *File) Splice(offset int64, count int) ([]byte, error) {
+	if f.has(fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PASSTHROUGH) {
+		return f.Read(offset, count)
+	}
+	return f.n.readCached(f, offset, count)
+}
+
 // Write is pwrite(2), but returns an error after a short write. With O_APPEND it writes at the
 // cached size, whatever offset is.
 func (f *File) Write(offset int64, data []byte) (written int, err error) {
@@ -205,8 +213,8 @@ func (f *File) Write(offset int64, data []byte) (written int, err error) {
 
 	switch {
 	case f.has(fuse.FOPEN_DIRECT_IO):
-		written, err = f.sendWrite(data, offset, 0)
 		n.invalidatePages(offset)
+		written, err = f.sendWrite(data, offset, 0)
 	case f.has(fuse.FOPEN_PASSTHROUGH):
 		written, err = n.backing.WriteAt(data, offset)
 	default:

@@ -174,6 +174,33 @@ func (k *Kernel) InvalidatePages(node uint64, offset int64) {
 	}
 }
 
+// Store handles FUSE_NOTIFY_STORE for data within one page. It extends the size first, and then
+// waits for the page. A page that is missing becomes valid only if data is all that it has of the
+// file.
+func (k *Kernel) Store(node uint64, offset int64, data []byte) {
+	n, end := k.inodes[node], offset+int64(len(data))
+	if n == nil {
+		return
+	}
+	if end > n.size {
+		n.wrote(end)
+	}
+
+	n.refs++
+	whole := offset%PageBytes == 0 && end == n.size
+	k.await("store", func() {
+		defer n.put()
+		p := n.unlockedPage(offset / PageBytes)
+		if p == nil && whole {
+			p = &page{}
+			n.pages[offset/PageBytes] = p
+		}
+		if p != nil {
+			copy(p.data[offset%PageBytes:], data)
+		}
+	})
+}
+
 // DropEntry handles FUSE_NOTIFY_INVAL_ENTRY. It waits for the directory's lock.
 func (k *Kernel) DropEntry(parent uint64, name string) {
 	if parent != fuse.FUSE_ROOT_ID {

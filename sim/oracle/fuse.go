@@ -87,9 +87,9 @@ func (o *WholeValues) overwrittenBefore(w *ValueWrite, t time.Duration) bool {
 	})
 }
 
-// RecordBytes is the size of a record of an AppendLog. It divides the page size, because the kernel
-// may split a write at any page boundary, and only the parts are atomic.
-const RecordBytes = 256
+// RecordBytes is the size of a record of an AppendLog. It does not divide the page size, so that a
+// write that is split at a page boundary tears a record.
+const RecordBytes = 250
 
 // AppendLog checks a file to which several writers append records. Every reader must see a prefix
 // of one sequence of whole records. That sequence has no record twice, keeps each writer's order,
@@ -158,15 +158,19 @@ func (o *AppendLog) CheckPrefix(reader string, got []byte) {
 			reader, len(got), o.Name, len(o.longest))
 		return
 	}
-	if len(got) == common {
-		return
+	if len(got) > common && o.CheckRecords(reader, got) {
+		o.longest = slices.Clone(got)
 	}
+}
 
-	if _, problem := o.parse(got); problem != "" {
+// CheckRecords is like CheckPrefix for a reader that can see unflushed records, which may come
+// later in the final sequence. It reports whether the bytes are valid.
+func (o *AppendLog) CheckRecords(reader string, got []byte) bool {
+	_, problem := o.parse(got)
+	if problem != "" {
 		o.Log.Report("appends", "%s read %d bytes of %s, and %s", reader, len(got), o.Name, problem)
-		return
 	}
-	o.longest = slices.Clone(got)
+	return problem == ""
 }
 
 // CheckComplete checks that a prefix has the first count acknowledged records.

@@ -141,10 +141,21 @@ func (p *process) storeSharedFiles() error {
 // randomBytes returns unique data.
 func (p *process) randomBytes(count int) []byte { return content.ID(p.Rand.Uint64()).Bytes(count) }
 
+// readFunc is File.Read or File.Splice.
+type readFunc func(offset int64, count int) ([]byte, error)
+
+// anyRead returns a way to read a file that has just been opened or locked.
+func (p *process) anyRead(f *kernel.File) readFunc {
+	if p.Rand.IntN(3) == 0 {
+		return f.Splice
+	}
+	return f.Read
+}
+
 // readToEnd appends the rest of a file to got, with reads of random sizes.
-func (p *process) readToEnd(f *kernel.File, got []byte) ([]byte, error) {
+func (p *process) readToEnd(read readFunc, got []byte) ([]byte, error) {
 	for {
-		data, err := f.Read(int64(len(got)), 1+p.Rand.IntN(8*kernel.PageBytes))
+		data, err := read(int64(len(got)), 1+p.Rand.IntN(8*kernel.PageBytes))
 		if err != nil || len(data) == 0 {
 			return got, err
 		}
@@ -190,7 +201,7 @@ func (p *process) readFile(name string) ([]byte, error) {
 	if p.Rand.IntN(3) == 0 {
 		return p.readMapped(f)
 	}
-	return p.readToEnd(f, nil)
+	return p.readToEnd(p.anyRead(f), nil)
 }
 
 // writeAll writes data from the start of a file, in pieces of random sizes.
@@ -221,6 +232,13 @@ func (p *process) readReplaced(ctx context.Context) error {
 	if p.mount == i { // Processes on this FUSE mount see a rewrite in progress, so use the dataset profile.
 		p.moveTo(state.GeneralMounts)
 		opened = 0
+	}
+
+	if p.mount < state.GeneralMounts && p.Rand.IntN(4) == 0 { // An idle writer lets the node change.
+		if idle, err := p.Open(file.Name, syscall.O_WRONLY); err == nil {
+			defer func() { _ = idle.Close() }()
+			p.think()
+		}
 	}
 
 	if p.Rand.IntN(4) == 0 { // This leaves the attributes cached before the open.

@@ -11,13 +11,14 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/sim/kernel"
+	"github.com/forebay/forebay/sim/oracle"
 	"github.com/forebay/forebay/sim/scenario/internal/state"
 	"github.com/forebay/forebay/sim/scenario/internal/user"
 )
 
 // This file has the operations that modify files in place through FUSE mounts.
 
-// appendRecords appends to a log through one of the FUSE mounts that do not follow it.
+// appendRecords appends to a log through one of the FUSE mounts that write it.
 func (p *process) appendRecords(context.Context) error {
 	i := p.Rand.IntN(len(p.fuse.Logs))
 	log := p.fuse.Logs[i]
@@ -50,10 +51,20 @@ const (
 	followInterval = 200 * time.Millisecond
 )
 
-// follow reads a log as tail -f does, but without fstat.
+// follow reads a log as tail -f does, but without fstat. On a FUSE mount that also appends, it can
+// get ESTALE after it has read unflushed records.
 func (p *process) follow(ctx context.Context) error {
-	p.moveTo(p.Rand.IntN(len(p.fuse.Logs)))
-	log := p.fuse.Logs[p.mount]
+	i := p.Rand.IntN(len(p.fuse.Logs))
+	log := p.fuse.Logs[i]
+	if p.mount != i && p.Rand.IntN(2) == 0 {
+		return ignoreReplaced(p.followLog(ctx, log, func(got []byte) { log.CheckRecords(p.String(), got) }))
+	}
+
+	p.moveTo(i)
+	return p.followLog(ctx, log, func(got []byte) { log.CheckPrefix(p.String(), got) })
+}
+
+func (p *process) followLog(ctx context.Context, log *oracle.AppendLog, check func(got []byte)) error {
 	want := log.Acknowledged()
 	f, err := p.Open(log.Name, syscall.O_RDONLY)
 	if err != nil {
@@ -61,8 +72,8 @@ func (p *process) follow(ctx context.Context) error {
 	}
 	defer func() { _ = f.Close() }()
 
-	got, err := p.readToEnd(f, nil)
-	log.CheckPrefix(p.String(), got)
+	got, err := p.readToEnd(p.anyRead(f), nil)
+	check(got)
 	if err != nil {
 		return err
 	}
@@ -78,8 +89,8 @@ func (p *process) follow(ctx context.Context) error {
 			return err
 		}
 
-		got, err = p.readToEnd(f, got)
-		log.CheckPrefix(p.String(), got)
+		got, err = p.readToEnd(f.Read, got)
+		check(got)
 		if err != nil {
 			return err
 		}
@@ -212,7 +223,7 @@ func (p *process) openCounter(idle *[]*kernel.File) (*kernel.File, error) {
 func (p *process) increment(f *kernel.File) error {
 	c := &p.fuse.Counter
 	floor := c.Highest()
-	data, err := f.Read(0, kernel.PageBytes)
+	data, err := p.anyRead(f)(0, kernel.PageBytes)
 	if err != nil {
 		return err
 	}
@@ -335,7 +346,7 @@ func (l *localFile) resize(size int) {
 }
 
 func (l *localFile) verify() error {
-	got, err := l.readToEnd(l.reader, nil)
+	got, err := l.readToEnd(l.reader.Read, nil)
 	if err == nil {
 		l.compare("another descriptor", got)
 	}

@@ -48,7 +48,7 @@ type FUSE struct {
 	// Replaced holds the files that are replaced as a whole. Only FUSE mount i rewrites file i in
 	// place.
 	Replaced []*ReplacedFile
-	// Logs holds the files that are appended to. FUSE mount i follows log i, and never writes it.
+	// Logs holds the files that are appended to. FUSE mount i never writes log i.
 	Logs []*oracle.AppendLog
 	// Slots holds the parts of one file. Slot i is written only through FUSE mount
 	// i % GeneralMounts, because writes through a mapping are recognized by the bytes that differ.
