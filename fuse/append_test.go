@@ -83,7 +83,28 @@ func TestAppendsDoNotMoveUnderReader(t *testing.T) {
 	ok(t, appendTo(there, os.O_WRONLY, "third,"), ours.Sync())
 	_, err := io.ReadAll(follower)
 	wantErr(t, "read after the merge", err, syscall.ESTALE)
-	checkContent(t, here, "start,first,unread,second,third,read,")
+
+	const all = "start,first,unread,second,third,read,"
+	checkContent(t, here, all)
+	ok(t, unix.Flock(int(follower.Fd()), unix.LOCK_SH))
+	if got := sendFile(t, follower); got != all {
+		t.Errorf("after a lock, the follower reads %q", got)
+	}
+}
+
+// TestAppenderFollows checks that a descriptor that bypasses the page cache reads another mount's
+// appends, and can be mapped.
+func TestAppenderFollows(t *testing.T) {
+	c, _ := clusterOf(t, 1, 2)
+	here, there := mount(t, c[0], Options{})+"/log", mount(t, c[1], Options{})+"/log"
+	writeFile(t, here, "start,")
+	file := openRW(t, here, os.O_APPEND)
+
+	mapped, err := unix.Mmap(int(file.Fd()), 0, 6, unix.PROT_READ, unix.MAP_SHARED)
+	ok(t, err, unix.Munmap(mapped), appendTo(there, os.O_WRONLY, "more"))
+	if got, err := io.ReadAll(file); err != nil || string(got) != "start,more" {
+		t.Errorf("read %q: %v", got, err)
+	}
 }
 
 // sendFile reads a file of up to 64 KiB with sendfile(2), which does not refresh the length.

@@ -120,12 +120,15 @@ func (f *File) checkNode(h *Handle, r OpenRequest) error {
 	}
 
 	h.otherNode = (usesBacking && h.writable) || (!usesBacking && r.Node != f.kernelNode())
+	if h.otherNode && h.readsAndWrites() { // Its mappings would write back pages that are never invalidated.
+		return f.errNeedsOtherNode()
+	}
 	return nil
 }
 
 // errNeedsOtherNode returns the error that makes the kernel look a name up again.
 func (f *File) errNeedsOtherNode() error {
-	return dfs.Errorf(dfs.Stale, "open", f.name(), "the kernel is reading it from a backing file: open it by its name")
+	return dfs.Errorf(dfs.Stale, "open", f.name(), "the kernel has used this node for a backing file: open it by its name")
 }
 
 // moveTo makes n, a new node that shares this File, the node that has the kernel's pages.

@@ -20,8 +20,9 @@
 //   - the node is open only for writing, so that no descriptor can read it; or
 //   - an application acquires a lock, and so asks for the current version.
 //
-// The first two do not apply under a reader if the version is shorter, or would move unflushed
-// appends that have been read.
+// The first two do not apply if the version is shorter and a handle is read-only, or if it would
+// move unflushed appends that a reader may have seen. New opens of a node that has shrunk get
+// another node.
 //
 // If a writer has to move on to a version that its node may not show, the node becomes stale. Its
 // reads then fail with ESTALE, while writes continue. See versions.go.

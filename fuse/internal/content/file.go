@@ -202,7 +202,7 @@ func (f *File) startOpen(h *Handle, r OpenRequest) {
 	if r.NoLookup && f.backing == nil && !f.CanOpen(s) {
 		f.update(func() {
 			f.setStatusLocked(s)
-			f.pages.stale = false
+			f.pages.stale, f.pages.shrunk = false, false
 			f.pages.grown = true
 			f.pages.confirmed = time.Time{}
 			f.pages.marks, f.pages.dropFrom = f.pages.marks+1, 0

@@ -76,7 +76,7 @@ func (f *File) markFlushed(s *dfs.FileStatus, lineage version.Lineage) {
 			return
 		}
 
-		// The kernel has applied the same writes to its pages as to the copy.
+		// The kernel's pages have the same writes as the copy, or have been marked outdated.
 		s.Length = d.copy.Length()
 		s.ModTime = d.modTime
 		f.status, f.unlocated = s, true

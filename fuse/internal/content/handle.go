@@ -21,7 +21,7 @@ type Handle struct {
 	backingID int32 // not 0 if the kernel has opened the backing file
 	// Reads and writes bypass the kernel's pages if either of these is set.
 	otherNode bool // it was not opened through the node that has the pages; see File.checkNode
-	appends   bool // see File.Open
+	appends   bool // it was opened with O_APPEND; see File.Open
 
 	wrote       bool // it has made some of the unflushed changes; guarded by File.changing
 	interrupted atomic.Bool

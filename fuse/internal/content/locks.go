@@ -282,7 +282,7 @@ func (f *File) revive(s *dfs.FileStatus) error {
 	}
 
 	f.update(func() {
-		f.pages.stale = false
+		f.pages.stale, f.pages.grown = false, true
 		f.markPagesOutdatedLocked(0, before, content)
 	})
 	return nil

@@ -18,9 +18,9 @@ type pageCache struct {
 	// reader takes a shorter content for the end of its file.
 	stale       bool
 	staleLength int64
-	// shrunk is set once another client's change has shortened the node. Nothing can make the
-	// kernel take a shorter length, so it might pad the content with zeros. Opens then get another
-	// node.
+	// shrunk is set once another client's change has shortened the node, other than for a lock. No
+	// notification shortens the kernel's length, so sendfile might pad the content with zeros.
+	// Opens then get another node.
 	shrunk bool
 
 	// marks counts the changes that have outdated the kernel's pages, and drops is its value when
@@ -79,8 +79,9 @@ func (f *File) markPagesLocked(offset int64, before *dfs.FileStatus, old staging
 }
 
 // bypassPages calls write, which changes the content from offset on without the kernel's pages. The
-// old length is reported until the pages have been dropped. That must happen before the reply to
-// the WRITE request, during which the kernel starts no other write. changing is held.
+// old length is reported until the pages have been dropped. The caller must call dropOutdatedPages
+// before it replies. Until then the kernel starts no other write through the same node. changing is
+// held.
 func (f *File) bypassPages(offset int64, write func() error) error {
 	p := &f.pages
 	f.update(func() { p.beforeWrite = f.reportedLocked() })
@@ -136,8 +137,8 @@ func (f *File) keepOverwritten(offset int64, length int) {
 // dropOutdatedPages blocks until the kernel has dropped the pages that were marked outdated, and
 // has any greater length.
 //
-// Only one call works at a time. The kernel ignores the length from a READ or GETATTR during which
-// it gets an invalidation, so none may follow once a caller has gone on.
+// Calls are serialized. The kernel discards the length in a READ or GETATTR reply that overlaps an
+// invalidation, so a redundant invalidation must not run after a caller has returned.
 func (f *File) dropOutdatedPages() {
 	p := &f.pages
 	for {
@@ -171,14 +172,15 @@ func (f *File) dropPagesOnce() {
 	offset := p.dropFrom
 	f.mu.Unlock()
 
+	view, last := f.lastByteIfGrown()
 	f.invalidatePages(node, offset)
-	f.extendKernelLength(node, marks)
 
 	var superseded staging.Content
 	f.mu.Lock()
 	held := p.heldStatus != nil
+	finished := p.marks == marks
 
-	if p.marks == marks {
+	if finished {
 		superseded, p.superseded = p.superseded, staging.Content{}
 		p.drops, p.grown = marks, false
 		p.heldStatus = nil
@@ -191,34 +193,53 @@ func (f *File) dropPagesOnce() {
 		f.env.Kernel.InvalidateAttributes(node)
 		f.invalidateBackingAttributes()
 	}
+	if finished && last != nil {
+		f.extendKernelLength(node, view, last)
+	}
 }
 
-// extendKernelLength gives the kernel the length of a file that has grown, by storing its last
-// byte. Invalid attributes are not enough: sendfile and appends use the cached length without a
-// request. The pages have been dropped up to the change that marks counts.
-func (f *File) extendKernelLength(node, marks uint64) {
-	p := &f.pages
+// lastByteIfGrown returns the file's view and its last byte, if the kernel may have a shorter
+// length. Otherwise, or if the byte cannot be read quickly, last is nil.
+func (f *File) lastByteIfGrown() (view *dfs.FileStatus, last []byte) {
 	f.mu.Lock()
-	if f.open == nil || !p.grown || p.stale || p.marks != marks || p.beforeWrite != nil {
+	view = f.viewLocked()
+	if f.open == nil || !f.pages.grown || f.pages.stale || view.Length == 0 {
 		f.mu.Unlock()
-		return
+		return nil, nil
 	}
 
 	content := f.open.content()
-	view := f.viewLocked()
 	content.Copy.Retain()
 	f.mu.Unlock()
-	defer content.Copy.Release()
 
-	// After an error the kernel learns the length from its next GETATTR.
-	last, offset := make([]byte, 1), view.Length-1
-	if n, _ := content.ReadAt(last, max(offset, 0)); n == 0 || f.isChangedSince(view) {
+	data := make([]byte, 1)
+	count := 0
+	done := f.env.Host.NewEvent()
+	f.env.Host.Go("fuse last byte", func() {
+		count, _ = content.ReadAt(data, view.Length-1)
+		content.Copy.Release()
+		done.Set()
+	})
+
+	ctx, cancel := f.env.quickly()
+	defer cancel()
+
+	if done.Wait(ctx) != nil || count == 0 {
+		return nil, nil // The kernel learns the length from its next GETATTR.
+	}
+	return view, data
+}
+
+// extendKernelLength gives the kernel the length of view, by storing its last byte. Invalid
+// attributes are not enough: sendfile and appends use the cached length without a request.
+func (f *File) extendKernelLength(node uint64, view *dfs.FileStatus, last []byte) {
+	if f.isChangedSince(view) {
 		return
 	}
 
-	f.env.Kernel.Store(node, offset, last)
+	f.env.Kernel.Store(node, view.Length-1, last)
 	if f.isChangedSince(view) { // The stored byte may be outdated.
-		f.invalidatePages(node, offset)
+		f.invalidatePages(node, view.Length-1)
 	}
 }
 

@@ -50,6 +50,20 @@ func (h *Handle) Read(p []byte, offset int64) (int, error) {
 	}
 }
 
+// BeforeDirectRead must be called before a read up to end that bypasses the kernel's pages. The
+// kernel sends no GETATTR for such a read, so the file would never follow other clients' appends.
+func (h *Handle) BeforeDirectRead(end int64) {
+	f := h.file
+	f.mu.Lock()
+	o := f.open
+	needed := !f.isDirty() && !f.pages.stale && end > f.status.Length
+	f.mu.Unlock()
+
+	if needed {
+		f.catchUpWithAppends(o.locator)
+	}
+}
+
 // readOnce reads the file's current content, and returns the base that it has used.
 func (f *File) readOnce(p []byte, offset int64) (int, *version.Reader, error) {
 	f.mu.Lock()
@@ -112,7 +126,7 @@ func (h *Handle) Confirm() bool {
 	base, edited := o.base, o.draft != nil
 	f.mu.Unlock()
 
-	if h.readable && pages.shrunk { // That has happened during this open.
+	if h.readable && pages.shrunk { // The node has shrunk since this open chose it.
 		return false
 	}
 	if h.writable || h.backingID != 0 || edited || s.Length == 0 {

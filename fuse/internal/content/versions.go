@@ -157,8 +157,8 @@ func (f *File) catchUpWithAppends(locator *locate.File) {
 	}
 }
 
-// catchUpIfIdle is like catchUp, but skips a file that is dirty or being changed. It returns after
-// the kernel has dropped its outdated pages.
+// catchUpIfIdle is like catchUp, but skips a file that is dirty or being changed. If it catches
+// up, it returns after the kernel has dropped its outdated pages.
 func (f *File) catchUpIfIdle(s *dfs.FileStatus) {
 	f.mu.Lock()
 	needed := f.open != nil && !f.isDirty() && f.canShowLocked(s) &&
@@ -263,10 +263,10 @@ func (f *File) switchTo(s *dfs.FileStatus, base *version.Reader, next *draft, sh
 
 	f.setStatusLocked(s)
 	o.base, o.draft = base, next
+	f.pages.grown = f.pages.grown || f.pages.stale || length > before.Length
 	f.pages.stale, f.pages.staleLength = stale, before.Length
 	f.pages.delivered = 0
 	f.markPagesOutdatedLocked(unchanged, before, old)
-	f.pages.grown = f.pages.grown || length > before.Length
 	f.mu.Unlock()
 
 	f.save() // The record must not refer to a discarded copy.

@@ -38,7 +38,7 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) error {
 
 	f, offset := h.file, int64(in.Offset)
 	if h.Direct() && in.WriteFlags&fuse.WRITE_CACHE == 0 {
-		f.catchUpBeforeAppend()
+		f.catchUpBeforeDirectWrite()
 		defer f.dropOutdatedPages()
 	}
 
@@ -84,9 +84,9 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) error {
 	})
 }
 
-// catchUpBeforeAppend lets a clean file that has readers catch up with other clients' appends, so
-// that the next one need not move after they have read it.
-func (f *File) catchUpBeforeAppend() {
+// catchUpBeforeDirectWrite lets a clean file that has readers catch up with other clients' appends,
+// so that a merge need not move this mount's append after a reader has seen it.
+func (f *File) catchUpBeforeDirectWrite() {
 	f.mu.Lock()
 	o := f.open
 	needed := !f.isDirty() && !f.pages.stale && slices.ContainsFunc(f.handles, (*Handle).mayFollow)

@@ -110,6 +110,10 @@ func (fs *FS) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadRes
 	if h == nil {
 		return nil, fuse.EBADF
 	}
+	if h.Direct() && in.ReadFlags&fuse.READ_LOCKOWNER != 0 { // A page fault has no owner.
+		h.BeforeDirectRead(int64(in.Offset) + int64(len(buf)))
+	}
+
 	n, err := h.Read(buf, int64(in.Offset))
 	if err != nil {
 		return nil, fs.Errno(err)
