@@ -33,12 +33,14 @@ func TestAppendsAreWhole(t *testing.T) {
 	writeFile(t, points[0]+"/log", "")
 
 	const writers, lines, lineBytes = 8, 20, 3000
+	lineOf := func(writer int) string { return strings.Repeat(fmt.Sprint(writer), lineBytes) + "\n" }
+
 	var running sync.WaitGroup
 	for i := range writers {
 		running.Go(func() {
 			flags := []int{os.O_WRONLY, os.O_RDWR}[i/2%2]
 			for range lines {
-				if err := appendTo(points[i%2]+"/log", flags, strings.Repeat(fmt.Sprint(i), lineBytes)+"\n"); err != nil {
+				if err := appendTo(points[i%2]+"/log", flags, lineOf(i)); err != nil {
 					t.Error(err)
 				}
 			}
@@ -49,7 +51,7 @@ func TestAppendsAreWhole(t *testing.T) {
 	got, err := os.ReadFile(points[0] + "/log")
 	ok(t, err)
 	for i := range writers {
-		if whole := strings.Count(string(got), strings.Repeat(fmt.Sprint(i), lineBytes)+"\n"); whole != lines {
+		if whole := strings.Count(string(got), lineOf(i)); whole != lines {
 			t.Errorf("%d of the %d lines of writer %d are whole", whole, lines, i)
 		}
 	}

@@ -128,7 +128,7 @@ func (f *File) checkNode(h *Handle, r OpenRequest) error {
 
 // errNeedsOtherNode returns the error that makes the kernel look a name up again.
 func (f *File) errNeedsOtherNode() error {
-	return dfs.Errorf(dfs.Stale, "open", f.name(), "the kernel has used this node for a backing file: open it by its name")
+	return dfs.Errorf(dfs.Stale, "open", f.name(), "its node has had a backing file: open it by its name")
 }
 
 // moveTo makes n, a new node that shares this File, the node that has the kernel's pages.

@@ -22,8 +22,8 @@ type tailState int
 
 const (
 	noTail     tailState = iota
-	tailUnread // no READ has returned the bytes
-	tailRead // a reader may have seen them
+	tailUnread           // no READ has returned the bytes
+	tailRead             // a reader may have seen them
 )
 
 // draft is the next version of a file: a local copy, and how it differs from the base.
