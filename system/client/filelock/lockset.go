@@ -134,6 +134,7 @@ func (m *manager) currentSession(c *Client) (s *session.Session, generation int,
 				m.loseLocked()
 			}
 			m.session, m.orphaned = s, false
+			m.unsettled = nil
 		}
 
 		remaining, generation := m.orphaned, m.generation
@@ -148,7 +149,8 @@ func (m *manager) currentSession(c *Client) (s *session.Session, generation int,
 	}
 }
 
-// clear releases all locks that the master has for s.
+// clear releases all locks that the master has for s. It first waits for the writes that were made
+// under them, which must not take effect after the next holder has read the file.
 func (m *manager) clear(c *Client, s *session.Session) error {
 	if err := m.clearing.Lock(m.c.Context); err != nil {
 		return err
@@ -157,10 +159,17 @@ func (m *manager) clear(c *Client, s *session.Session) error {
 
 	m.mu.Lock()
 	remaining, generation := m.orphaned && m.session == s, m.generation
+	var unsettled []func()
+	if remaining {
+		unsettled, m.unsettled = m.unsettled, nil
+	}
 	m.mu.Unlock()
 
 	if !remaining {
 		return nil
+	}
+	for _, settle := range unsettled {
+		settle()
 	}
 
 	_, err := m.send(c, s, &pb.LockFile{})

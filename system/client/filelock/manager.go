@@ -72,7 +72,8 @@ type Request struct {
 	// called after each lock request that went to the master, and no lock on the file is granted
 	// until it returns.
 	Refresh func()
-	// Lost, if set, is called in a new goroutine when held locks on the file are lost.
+	// Lost, if set, is called in a new goroutine when held locks on the file are lost. The client
+	// does not release them at the master until it returns, so it can wait for a write in flight.
 	Lost func()
 }
 
@@ -106,6 +107,7 @@ type manager struct {
 	lease      time.Duration
 	generation int         // incremented whenever all locks are lost
 	orphaned   bool        // the master may still record locks that this client has lost
+	unsettled  []func()    // each blocks until the writes to one file may no longer need a lost lock
 	clearing   *host.Mutex // held while lost locks are released at the master
 	renewing   bool
 	watching   bool // watchLease is running
@@ -214,7 +216,9 @@ func (m *manager) loseLocked() {
 		}
 
 		if len(f.table) > 0 && f.lost != nil {
-			m.c.Host.Go("report-lost-locks", f.lost)
+			m.unsettled = append(m.unsettled, m.reportLoss(f.lost))
+		} else if len(f.table) == 0 && f.syncData != nil {
+			m.unsettled = append(m.unsettled, f.syncData)
 		}
 
 		f.table = nil
@@ -227,6 +231,16 @@ func (m *manager) loseLocked() {
 	if lost {
 		m.c.Counters.LocksLost.Add(1)
 	}
+}
+
+// reportLoss calls lost in a new goroutine, and returns a function that waits for it.
+func (m *manager) reportLoss(lost func()) (wait func()) {
+	done := m.c.Host.NewEvent()
+	m.c.Host.Go("report-lost-locks", func() {
+		defer done.Set()
+		lost()
+	})
+	return func() { _ = done.Wait(m.c.Context) }
 }
 
 // expireLocked reports whether the lock lease has expired, and if so drops all locks. It then

@@ -488,3 +488,38 @@ func TestLossIsNoticed(t *testing.T) {
 		}
 	})
 }
+
+// TestLostLocksOutlastWrites checks that the master keeps a lost lock or delegation until the
+// writes that were made under it have ended.
+func TestLostLocksOutlastWrites(t *testing.T) {
+	for _, held := range []bool{true, false} {
+		written, cleared := false, false
+		decide := func(_ host.Host, l *pb.LockFile) (*pb.Result, error) {
+			if l.Inode == 0 {
+				cleared = true
+				if !written {
+					t.Errorf("held %v: the lock was released during a write", held)
+				}
+			}
+			return &pb.Result{LockDelegated: true, LeaseNs: int64(30 * time.Second)}, nil
+		}
+
+		withLockMaster(t, decide, func(h host.Host, c *Client) {
+			ctx := context.Background()
+			r := exclusive(1, false)
+			r.Lost = func() { written = h.Sleep(ctx, time.Second) == nil }
+			r.Sync = r.Lost
+			if _, err := c.Lock(ctx, r); err != nil {
+				t.Error(err)
+			}
+			if !held {
+				c.Unlock(ctx, r.File, r.Lock)
+			}
+
+			c.m.renewed = h.Now().Add(-time.Hour)
+			if losses := c.Losses(); h.Sleep(ctx, 2*time.Second) != nil || losses != 1 || !cleared {
+				t.Errorf("held %v: %d losses, released: %v", held, losses, cleared)
+			}
+		})
+	}
+}
