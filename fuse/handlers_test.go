@@ -210,6 +210,7 @@ func testCachedName(t *testing.T, f *testFS) {
 	held, status := f.openNode(old)
 	wantStatus(t, fuse.OK, status)
 	defer f.Release(nil, &fuse.ReleaseIn{Fh: held.Fh})
+	f.checkRead(t, held.Fh, "old") // Further opens expect the kernel to have the pages.
 	ok(t, f.c.Rename(t.Context(), "/source", "/target"))
 
 	out := &fuse.OpenOut{}
@@ -219,7 +220,6 @@ func testCachedName(t *testing.T, f *testFS) {
 
 	wantStatus(t, fuse.Status(syscall.ESTALE), openAs(1), openAs(2), openAs(0), openAs(0))
 	wantStatus(t, fuse.OK, openAs(1))
-	f.checkRead(t, out.Fh, "old")
 	f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
 }
 

@@ -22,7 +22,39 @@ import (
 func (p *process) appendRecords(context.Context) error {
 	i := p.Rand.IntN(len(p.fuse.Logs))
 	log := p.fuse.Logs[i]
-	p.moveTo((i + 1 + p.Rand.IntN(state.GeneralMounts-1)) % state.GeneralMounts)
+	p.moveToAppender(i)
+	if p.Rand.IntN(4) > 0 {
+		return p.appendTo(log)
+	}
+
+	// A follower on this FUSE mount reads unflushed records, which another append may then move.
+	f, err := p.Open(log.Name, syscall.O_RDONLY)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }()
+
+	var got []byte
+	p.meanwhile = func(other *process) {
+		got, _ = other.readToEnd(f.Read, nil)
+		other.moveToAppender(i)
+		_ = other.appendTo(log) // The oracle has recorded the outcome.
+	}
+	if err := p.appendTo(log); err != nil {
+		return err
+	}
+
+	p.meanwhile = nil
+	got, err = p.readToEnd(f.Read, got)
+	log.CheckRecords(p.String(), got)
+	return ignoreReplaced(err)
+}
+
+func (p *process) moveToAppender(log int) {
+	p.moveTo((log + 1 + p.Rand.IntN(state.GeneralMounts-1)) % state.GeneralMounts)
+}
+
+func (p *process) appendTo(log *oracle.AppendLog) error {
 	f, err := p.Open(log.Name, syscall.O_WRONLY|syscall.O_APPEND)
 	if err != nil {
 		return err
@@ -52,7 +84,7 @@ const (
 )
 
 // follow reads a log as tail -f does, but without fstat. On a FUSE mount that also appends, it can
-// get ESTALE after it has read unflushed records.
+// get ESTALE after it has read unflushed records, or no more data with passthrough.
 func (p *process) follow(ctx context.Context) error {
 	i := p.Rand.IntN(len(p.fuse.Logs))
 	log := p.fuse.Logs[i]
@@ -96,7 +128,8 @@ func (p *process) followLog(ctx context.Context, log *oracle.AppendLog, check fu
 		}
 	}
 
-	if p.Run.Faults.Injected == 0 {
+	mayStop := p.Run.Spec.FUSE.Passthrough && p.mount != slices.Index(p.fuse.Logs, log)
+	if p.Run.Faults.Injected == 0 && !mayStop {
 		log.CheckComplete(p.String()+", as a follower,", got, want)
 	}
 	return nil
