@@ -474,7 +474,8 @@ func TestLocalLocks(t *testing.T) {
 }
 
 // TestUnflushedUnderLostLocks checks that changes made under a lost lock never overwrite another
-// mount's writes, and are flushed if there were none.
+// mount's writes, and are flushed if there were none. If the application has unlocked the file,
+// that happens before another mount gets the lock.
 func TestUnflushedUnderLostLocks(t *testing.T) {
 	good, masters := clusterOf(t, 1, 1)
 	h := &jumpingClock{Host: host.NewReal()}
@@ -487,9 +488,17 @@ func TestUnflushedUnderLostLocks(t *testing.T) {
 	staging := t.TempDir()
 	here, there := mount(t, c, Options{StagingDir: staging}), mount(t, good[0], Options{})
 	for _, test := range []struct {
-		name                 string
-		unlocks, overwritten bool
-	}{{"held", false, true}, {"unlocked", true, true}, {"alone", true, false}} {
+		name    string
+		unlocks bool
+		// Another mount writes without a lock before the loss, or with one afterwards.
+		writesBefore, writesAfter bool
+		preserved                 bool
+	}{
+		{name: "held", writesAfter: true, preserved: true},
+		{name: "unlocked", unlocks: true, writesBefore: true, writesAfter: true, preserved: true},
+		{name: "handed-over", unlocks: true, writesAfter: true},
+		{name: "alone", unlocks: true},
+	} {
 		t.Run(test.name, func(t *testing.T) {
 			path := filepath.Join(here, test.name)
 			writeFile(t, path, "old")
@@ -501,21 +510,27 @@ func TestUnflushedUnderLostLocks(t *testing.T) {
 				ok(t, unix.Flock(int(writer.Fd()), unix.LOCK_UN))
 			}
 
+			if test.writesBefore {
+				writeFile(t, filepath.Join(there, test.name), "new")
+			}
+
 			h.ahead.Store(int64(time.Minute))
 			filelock.For(c).Losses()
 			h.ahead.Store(0)
 
 			want := "one"
-			if test.overwritten {
+			if test.writesAfter {
 				want = "two"
 				other := openFile(t, filepath.Join(there, test.name))
 				ok(t, unix.Flock(int(other.Fd()), unix.LOCK_EX))
 				_, err = other.WriteAt([]byte("two"), 0)
 				ok(t, err, other.Close())
+			}
 
-				if err := reader.Sync(); err != nil || test.unlocks {
-					// If the writer still held its lock, the mount may have set the changes aside
-					// already. Then fsync has nothing to flush and succeeds.
+			if test.preserved {
+				if err := reader.Sync(); err != nil {
+					// The mount may have set the changes aside already. Then fsync has nothing to
+					// flush and succeeds.
 					wantErr(t, "fsync through another descriptor", err, unix.EIO)
 				}
 
@@ -535,7 +550,7 @@ func TestUnflushedUnderLostLocks(t *testing.T) {
 			}
 
 			kept, _ := filepath.Glob(filepath.Join(staging, "unsent-*-"+test.name+".*"))
-			if len(kept) > 0 != test.overwritten {
+			if len(kept) > 0 != test.preserved {
 				t.Errorf("preserved files: %v", kept)
 			}
 		})
