@@ -47,18 +47,21 @@ func (g *Group) Go(ctx context.Context, name string, fn func() error) error {
 	return nil
 }
 
-// finish records the end of a goroutine. It releases the semaphore g.limit before it decrements
-// g.running, so that a blocked call of Go can proceed before Wait sees an idle group.
+// finish records the end of a goroutine. The error is recorded before the slot is released, so that
+// a goroutine that gets the slot cannot fail first. The slot is released before g.running drops, so
+// that a blocked call of Go can proceed before Wait sees an idle group.
 func (g *Group) finish(err error) {
+	g.mu.Lock()
+	if g.err == nil {
+		g.err = err
+	}
+	g.mu.Unlock()
+
 	if g.limit != nil {
 		g.limit.Release(1)
 	}
 
 	g.mu.Lock()
-	if g.err == nil {
-		g.err = err
-	}
-
 	g.running--
 	var idle Event
 	if g.running == 0 {
