@@ -9,6 +9,7 @@ linters:
   enable:
     - copyloopvar
     - errcheck
+    - forbidigo
     - govet
     - ineffassign
     - lll
@@ -16,6 +17,10 @@ linters:
     - staticcheck
     - unused
   settings:
+    forbidigo:
+      forbid:
+        - pattern: ^(unix|syscall)\.Mmap$
+          msg: a page fault on its own mount can freeze the test process, so use mapFile
     lll:
       line-length: 120
       tab-width: 4
@@ -27,6 +32,8 @@ linters:
     rules:
       - linters: [errcheck]
         path: _test\.go$
+      - linters: [forbidigo]
+        path-except: ^fuse/[^/]+_test\.go$
       # A struct tag cannot be wrapped.
       - linters: [lll]
         source: '`yaml:".*"`$'

@@ -232,9 +232,7 @@ func truncatedUnder(l *passthroughTest) {
 
 func writtenInPlace(l *passthroughTest) {
 	want, reader := l.write("db", "0123456789abcdef")
-	mapped, err := unix.Mmap(int(reader.Fd()), 0, len(want), unix.PROT_READ, unix.MAP_SHARED)
-	ok(l.T, err)
-	defer unix.Munmap(mapped)
+	mapped := mapFile(l.T, reader, len(want), unix.PROT_READ)
 
 	w := l.open("db", os.O_RDWR)
 	for i, at := range []int64{0, 1 << 20, 2<<20 + 777} {
@@ -244,7 +242,7 @@ func writtenInPlace(l *passthroughTest) {
 		copy(want[at:], text)
 		l.checkRead("the reader", reader, want)
 		l.checkRead("the writer", w, want)
-		if !bytes.Equal(mapped, want) {
+		if !bytes.Equal(mapped.read(), want) {
 			l.Error("the mapping has other content")
 		}
 	}
@@ -258,12 +256,11 @@ func writtenInPlace(l *passthroughTest) {
 func writtenByMap(l *passthroughTest) {
 	want, reader := l.write("map", "0123456789abcdef")
 	w := l.open("map", os.O_RDWR)
-	mapped, err := unix.Mmap(int(w.Fd()), 0, len(want), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
-	ok(l.T, err)
+	mapped := mapFile(l.T, w, len(want), unix.PROT_READ|unix.PROT_WRITE)
 
 	for i, after := range []func() error{w.Sync, w.Close, reader.Close} {
 		text := strings.Repeat(string(rune('A'+i)), 5000)
-		copy(mapped[i<<20:], text)
+		mapped.write(i<<20, text)
 		copy(want[i<<20:], text)
 		l.checkFile(l.here+"/map", want)
 		ok(l.T, after())
@@ -272,9 +269,9 @@ func writtenByMap(l *passthroughTest) {
 		}
 	}
 
-	copy(mapped[100:], "the last word")
+	mapped.write(100, "the last word")
 	copy(want[100:], "the last word")
-	ok(l.T, unix.Munmap(mapped))
+	mapped.unmap()
 	l.checkFile(l.here+"/map", want)
 	testenv.Until(l.T, "other mounts see it", func() bool {
 		got, err := os.ReadFile(l.there + "/map")
@@ -286,19 +283,19 @@ func writtenByMap(l *passthroughTest) {
 // is mmapped after all its descriptors were closed.
 func mappedAndClosed(l *passthroughTest) {
 	want, reader := l.write("library", "0123456789abcdef")
-	mapped, err := unix.Mmap(int(reader.Fd()), 0, len(want), unix.PROT_READ, unix.MAP_SHARED)
-	ok(l.T, err, reader.Close())
+	mapped := mapFile(l.T, reader, len(want), unix.PROT_READ)
+	ok(l.T, reader.Close())
 	l.tryRelease("library")
-	_, err = l.c.Free(l.Context(), "/library", false, false)
+	_, err := l.c.Free(l.Context(), "/library", false, false)
 	ok(l.T, err)
-	if _, err := os.Stat(l.here + "/library"); err != nil || !bytes.Equal(mapped, want) {
+	if _, err := os.Stat(l.here + "/library"); err != nil || !bytes.Equal(mapped.read(), want) {
 		l.Errorf("the map has changed: %v", err)
 	}
 
 	w := l.open("library", os.O_WRONLY)
 	writeString(l.T, w, "written")
 	copy(want, "written")
-	if !bytes.Equal(mapped, want) {
+	if !bytes.Equal(mapped.read(), want) {
 		l.Error("the map does not show what was written")
 	}
 
@@ -308,7 +305,7 @@ func mappedAndClosed(l *passthroughTest) {
 		l.Error("the backing file was released while it was mapped")
 	}
 
-	ok(l.T, unix.Munmap(mapped))
+	mapped.unmap()
 	l.waitReleased("library")
 	l.checkFile(l.here+"/library", want)
 }
@@ -593,15 +590,6 @@ func TestPassthroughOfTwoWriters(t *testing.T) {
 	}
 }
 
-// mapped maps a file for writing until the test ends.
-func (l *passthroughTest) mapped(f *os.File, length int) []byte {
-	l.Helper()
-	m, err := unix.Mmap(int(f.Fd()), 0, length, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
-	ok(l.T, err)
-	l.Cleanup(func() { _ = unix.Munmap(m) })
-	return m
-}
-
 // lockOnce locks and unlocks a file.
 func lockOnce(l *passthroughTest, reader *os.File) {
 	ok(l.T, unix.Flock(int(reader.Fd()), unix.LOCK_SH), unix.Flock(int(reader.Fd()), unix.LOCK_UN))
@@ -622,7 +610,7 @@ func truncateNewer(l *passthroughTest, name string, writer bool) {
 func readWhileMapped(l *passthroughTest) {
 	want, reader := l.write("map", "0123456789abcdef")
 	w := l.open("map", os.O_RDWR)
-	copy(l.mapped(w, len(want)), "mine")
+	mapFile(l.T, w, len(want), unix.PROT_READ|unix.PROT_WRITE).write(0, "mine")
 	copy(want, "mine")
 	ok(l.T, w.Sync())
 	l.checkRead("the reader", reader, want)

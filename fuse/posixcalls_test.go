@@ -57,7 +57,7 @@ func (k *keptMap) make(fd int) any {
 		prot |= unix.PROT_WRITE
 	}
 
-	m, err := unix.Mmap(fd, 0, 64<<10, prot, unix.MAP_SHARED)
+	m, err := unix.Mmap(fd, 0, 64<<10, prot, unix.MAP_SHARED) //nolint:forbidigo // in the helper
 	if err != nil {
 		return err
 	}
@@ -329,7 +329,7 @@ func (c *caller) mapped(w callArgs, n, prot int, use func([]byte) any) any {
 		return syscall.ENXIO
 	}
 
-	m, err := unix.Mmap(c.fd(w, 0), 0, n, prot, unix.MAP_SHARED)
+	m, err := unix.Mmap(c.fd(w, 0), 0, n, prot, unix.MAP_SHARED) //nolint:forbidigo // in the helper
 	if err != nil {
 		return err
 	}

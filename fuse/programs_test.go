@@ -138,33 +138,19 @@ func truncateBeside(t *testing.T, dir, elsewhere string) {
 }
 
 func mapAndWrite(t *testing.T, dir, elsewhere string) {
-	program := exec.Command(os.Args[0], "-test.run=^TestMappingProgram$", "-test.count=1")
-	program.Env = append(os.Environ(), mappingProgram+"="+dir+"/f")
-	if text, err := program.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, text)
-	}
+	f := openRW(t, dir+"/f", os.O_CREATE)
+	ok(t, f.Truncate(8192))
+	mapped := mapFile(t, f, 8192, unix.PROT_READ|unix.PROT_WRITE)
+	mapped.write(4000, strings.Repeat("m", 200))
+	mapped.sync()
+	mapped.unmap()
+	ok(t, f.Close())
+
 	got, err := os.ReadFile(elsewhere + "/f")
 	if err != nil || len(got) != 8192 || !bytes.Equal(got[4000:4200], bytes.Repeat([]byte("m"), 200)) ||
 		got[3999] != 0 || got[4200] != 0 {
 		t.Errorf("%d bytes, %q: %v", len(got), got[3995:min(4005, len(got))], err)
 	}
-}
-
-const mappingProgram = "FOREBAY_TEST_MAPS"
-
-// TestMappingProgram is the helper process of mapAndWrite. The test process cannot map files of its
-// own mount; see Mount.
-func TestMappingProgram(t *testing.T) {
-	path := os.Getenv(mappingProgram)
-	if path == "" {
-		return
-	}
-	f := openRW(t, path, os.O_CREATE)
-	ok(t, f.Truncate(8192))
-	m, err := unix.Mmap(int(f.Fd()), 0, 8192, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
-	ok(t, err)
-	copy(m[4000:], bytes.Repeat([]byte("m"), 200))
-	ok(t, unix.Msync(m, unix.MS_SYNC), unix.Munmap(m), f.Close())
 }
 
 func leaveHole(t *testing.T, dir, elsewhere string) {
