@@ -102,8 +102,8 @@ func TestAppenderFollows(t *testing.T) {
 	writeFile(t, here, "start,")
 	file := openRW(t, here, os.O_APPEND)
 
-	mapped, err := unix.Mmap(int(file.Fd()), 0, 6, unix.PROT_READ, unix.MAP_SHARED)
-	ok(t, err, unix.Munmap(mapped), appendTo(there, os.O_WRONLY, "more"))
+	mapFile(t, file, 6, unix.PROT_READ).unmap()
+	ok(t, appendTo(there, os.O_WRONLY, "more"))
 	if got, err := io.ReadAll(file); err != nil || string(got) != "start,more" {
 		t.Errorf("read %q: %v", got, err)
 	}
@@ -161,5 +161,19 @@ func TestKernelGetsNewLength(t *testing.T) {
 				ok(t, held.Close())
 			}
 		}
+	}
+}
+
+// TestExtendLength checks that the kernel takes a new length without a change of its pages. The
+// last byte may be a write through a mapping, which the daemon has not seen yet.
+func TestExtendLength(t *testing.T) {
+	m := mounted(t, cluster(t), Options{})
+	writeFile(t, m.point+"/f", "0123")
+	file := openFile(t, m.point+"/f")
+	mapFile(t, file, 4096, unix.PROT_READ|unix.PROT_WRITE).write(3, "mine")
+
+	m.conn.ExtendLength(testFSOf(m).nodeAt("f").ID, 7)
+	if got := sendFile(t, file); got != "012mine" {
+		t.Errorf("the kernel has %q", got)
 	}
 }

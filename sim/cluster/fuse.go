@@ -147,9 +147,9 @@ func (n notifier) InvalidatePages(node uint64, offset int64) {
 	}
 }
 
-func (n notifier) Store(node uint64, offset int64, data []byte) {
+func (n notifier) ExtendLength(node uint64, length int64) {
 	if n.m.Daemon.Alive() {
-		n.m.Kernel.Store(node, offset, data)
+		n.m.Kernel.ExtendLength(node, length)
 	}
 }
 

@@ -174,30 +174,21 @@ func (k *Kernel) InvalidatePages(node uint64, offset int64) {
 	}
 }
 
-// Store handles FUSE_NOTIFY_STORE for data within one page. It extends the size first, and then
-// waits for the page. A page that is missing becomes valid only if data is all that it has of the
-// file.
-func (k *Kernel) Store(node uint64, offset int64, data []byte) {
-	n, end := k.inodes[node], offset+int64(len(data))
-	if n == nil {
+// ExtendLength handles a FUSE_NOTIFY_STORE of the last byte whose copy fails. It extends the size
+// first, and then waits for the page, which it leaves unchanged.
+func (k *Kernel) ExtendLength(node uint64, length int64) {
+	n := k.inodes[node]
+	if n == nil || length == 0 {
 		return
 	}
-	if end > n.size {
-		n.wrote(end)
+	if length > n.size {
+		n.wrote(length)
 	}
 
 	n.refs++
-	whole := offset%PageBytes == 0 && end == n.size
-	k.await("store", func() {
-		defer n.put()
-		p := n.unlockedPage(offset / PageBytes)
-		if p == nil && whole {
-			p = &page{}
-			n.pages[offset/PageBytes] = p
-		}
-		if p != nil {
-			copy(p.data[offset%PageBytes:], data)
-		}
+	k.await("extend-length", func() {
+		n.unlockedPage((length - 1) / PageBytes)
+		n.put()
 	})
 }
 

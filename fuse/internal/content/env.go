@@ -31,7 +31,7 @@ const StatTimeout = 2 * time.Second
 type Kernel interface {
 	InvalidateAttributes(node uint64)
 	InvalidatePages(node uint64, offset int64)
-	Store(node uint64, offset int64, data []byte)
+	ExtendLength(node uint64, length int64)
 }
 
 // Config holds the services that all files of a mount use.

@@ -172,13 +172,13 @@ func (f *File) dropPagesOnce() {
 	offset := p.dropFrom
 	f.mu.Unlock()
 
-	view, last := f.lastByteIfGrown()
 	f.invalidatePages(node, offset)
 
 	var superseded staging.Content
 	f.mu.Lock()
 	held := p.heldStatus != nil
 	finished := p.marks == marks
+	extends := finished && p.grown && f.open != nil && !p.stale
 
 	if finished {
 		superseded, p.superseded = p.superseded, staging.Content{}
@@ -193,63 +193,27 @@ func (f *File) dropPagesOnce() {
 		f.env.Kernel.InvalidateAttributes(node)
 		f.invalidateBackingAttributes()
 	}
-	if finished && last != nil {
-		f.extendKernelLength(node, view, last)
+	if extends {
+		f.extendKernelLength(node)
 	}
 }
 
-// lastByteIfGrown returns the file's view and its last byte, if the kernel may have a shorter
-// length. Otherwise, or if the byte cannot be read quickly, last is nil.
-func (f *File) lastByteIfGrown() (view *dfs.FileStatus, last []byte) {
-	f.mu.Lock()
-	view = f.viewLocked()
-	if f.open == nil || !f.pages.grown || f.pages.stale || view.Length == 0 {
-		f.mu.Unlock()
-		return nil, nil
-	}
+// extendKernelLength gives the kernel the file's length. Invalid attributes are not enough:
+// sendfile and appends use the cached length without a request.
+func (f *File) extendKernelLength(node uint64) {
+	length := f.reportedLength()
+	f.env.Kernel.ExtendLength(node, length)
 
-	content := f.open.content()
-	content.Copy.Retain()
-	f.mu.Unlock()
-
-	data := make([]byte, 1)
-	count := 0
-	done := f.env.Host.NewEvent()
-	f.env.Host.Go("fuse last byte", func() {
-		count, _ = content.ReadAt(data, view.Length-1)
-		content.Copy.Release()
-		done.Set()
-	})
-
-	ctx, cancel := f.env.quickly()
-	defer cancel()
-
-	if done.Wait(ctx) != nil || count == 0 {
-		return nil, nil // The kernel learns the length from its next GETATTR.
-	}
-	return view, data
-}
-
-// extendKernelLength gives the kernel the length of view, by storing its last byte. Invalid
-// attributes are not enough: sendfile and appends use the cached length without a request.
-func (f *File) extendKernelLength(node uint64, view *dfs.FileStatus, last []byte) {
-	if f.isChangedSince(view) {
-		return
-	}
-
-	f.env.Kernel.Store(node, view.Length-1, last)
-	if f.isChangedSince(view) { // The stored byte may be outdated.
-		f.invalidatePages(node, view.Length-1)
+	// After a truncation in between, the last page must be read again. That corrects the length.
+	if now := f.reportedLength(); now < length {
+		f.invalidatePages(node, now)
 	}
 }
 
-// isChangedSince reports whether the content may differ from what view, a result of viewLocked,
-// describes.
-func (f *File) isChangedSince(view *dfs.FileStatus) bool {
+func (f *File) reportedLength() int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	now := f.viewLocked()
-	return now.Version != view.Version || now.Length != view.Length || !now.ModTime.Equal(view.ModTime)
+	return f.reportedLocked().Length
 }
 
 // collectMappedPages makes the kernel write back dirty mapped pages before the file changes to the

@@ -53,15 +53,7 @@ func (h *Handle) Read(p []byte, offset int64) (int, error) {
 // BeforeDirectRead must be called before a read up to end that bypasses the kernel's pages. The
 // kernel sends no GETATTR for such a read, so the file would never follow other clients' appends.
 func (h *Handle) BeforeDirectRead(end int64) {
-	f := h.file
-	f.mu.Lock()
-	o := f.open
-	needed := !f.isDirty() && !f.pages.stale && end > f.status.Length
-	f.mu.Unlock()
-
-	if needed {
-		f.catchUpWithAppends(o.locator)
-	}
+	h.file.catchUpWithAppendsIf(func() bool { return end > h.file.status.Length })
 }
 
 // readOnce reads the file's current content, and returns the base that it has used.

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/forebay/forebay/fuse/internal/inode"
-	"github.com/forebay/forebay/fuse/internal/locate"
 	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/fuse/internal/version"
 	"github.com/forebay/forebay/system/client"
@@ -136,23 +135,26 @@ func (f *File) Follow(s *dfs.FileStatus) *dfs.FileStatus {
 // request for a read at the end of a backing file, so a reader such as tail -f would otherwise wait
 // forever.
 func (f *File) extendBacking() {
-	f.mu.Lock()
-	o := f.open
-	needed := o != nil && f.backing != nil && !f.pages.stale && !f.isDirty()
-	f.mu.Unlock()
-
-	if needed {
-		f.catchUpWithAppends(o.locator)
-	}
+	f.catchUpWithAppendsIf(func() bool { return f.backing != nil })
 }
 
-// catchUpWithAppends calls catchUpIfIdle with the cluster's status. That costs no RPC under a cache
+// catchUpWithAppendsIf calls catchUpIfIdle with the cluster's status, if the file is open and clean
+// and needed returns true. needed is called with mu held. The status costs no RPC under a cache
 // lease. The under store is not asked, because its own changes are never appends.
-func (f *File) catchUpWithAppends(locator *locate.File) {
+func (f *File) catchUpWithAppendsIf(needed func() bool) {
+	f.mu.Lock()
+	o := f.open
+	skips := o == nil || f.isDirty() || f.pages.stale || !needed()
+	f.mu.Unlock()
+
+	if skips {
+		return
+	}
+
 	ctx, cancel := f.env.quickly()
 	defer cancel()
 
-	if s, err := locator.Stat(ctx, client.WithSyncInterval(dfs.SyncNever)); err == nil {
+	if s, err := o.locator.Stat(ctx, client.WithSyncInterval(dfs.SyncNever)); err == nil {
 		f.catchUpIfIdle(s)
 	}
 }

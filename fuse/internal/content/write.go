@@ -87,14 +87,7 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) error {
 // catchUpBeforeDirectWrite lets a clean file that has readers catch up with other clients' appends,
 // so that a merge need not move this mount's append after a reader has seen it.
 func (f *File) catchUpBeforeDirectWrite() {
-	f.mu.Lock()
-	o := f.open
-	needed := !f.isDirty() && !f.pages.stale && slices.ContainsFunc(f.handles, (*Handle).mayFollow)
-	f.mu.Unlock()
-
-	if needed {
-		f.catchUpWithAppends(o.locator)
-	}
+	f.catchUpWithAppendsIf(func() bool { return slices.ContainsFunc(f.handles, (*Handle).mayFollow) })
 }
 
 // isOldEnd reports whether offset is the length that a stale node reports, and is beyond length. A

@@ -27,7 +27,7 @@ import (
 type Kernel interface {
 	InvalidateAttributes(node uint64)
 	InvalidatePages(node uint64, offset int64)
-	Store(node uint64, offset int64, data []byte)
+	ExtendLength(node uint64, length int64)
 	DropEntry(parent uint64, name string)
 }
 

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"reflect"
+	"sync"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -205,13 +206,24 @@ func (c *Conn) InvalidatePages(node uint64, offset int64) {
 	}
 }
 
-// Store copies data into a node's cached pages, and extends its cached length to the end of the
-// data. It waits like InvalidatePages.
-func (c *Conn) Store(node uint64, offset int64, data []byte) {
-	if c.Attached() {
-		_ = c.server.InodeNotifyStoreCache(node, offset, data)
+// ExtendLength raises a node's cached length to length bytes, and leaves its pages unchanged. It
+// waits like InvalidatePages.
+//
+// FUSE has no notification for this. FUSE_NOTIFY_STORE extends the length before it copies its data
+// (fuse_notify_store in fs/fuse/dev.c), so ExtendLength stores a last byte that cannot be read. A
+// real byte could overwrite one that an application has just written.
+func (c *Conn) ExtendLength(node uint64, length int64) {
+	if c.Attached() && length > 0 {
+		_ = c.server.InodeNotifyStoreCache(node, length-1, unreadableByte()) // It fails with EFAULT.
 	}
 }
+
+// unreadableByte returns a byte whose access faults. If the process cannot map a page, it returns
+// nil, for which go-fuse sends nothing.
+var unreadableByte = sync.OnceValue(func() []byte {
+	page, _ := unix.Mmap(-1, 0, 1, unix.PROT_NONE, unix.MAP_PRIVATE|unix.MAP_ANON)
+	return page
+})
 
 // DropEntry removes a name from the kernel's dentry cache. It waits for the directory's lock, so it
 // must not be called while handling a request that holds it, such as LOOKUP.
