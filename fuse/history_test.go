@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -45,27 +46,37 @@ var registerModel = porcupine.Model{
 func TestHistoryOfTwoMounts(t *testing.T) {
 	t.Run("one leader", func(t *testing.T) {
 		c, _ := clusterOf(t, 1, 2)
-		checkHistory(t, c, 60)
+		checkHistory(t, c, 60, func() {})
 	})
 
 	t.Run("many leaders", func(t *testing.T) {
 		c, masters := clusterOf(t, 3, 2)
-		done := make(chan struct{})
+		due := make(chan struct{}, 1)
+		transfers := 0
+
 		var changes sync.WaitGroup
 		changes.Go(func() {
-			for n := 0; ; n += transferLeadership(t, masters) {
-				select {
-				case <-done:
-					t.Logf("%d leadership transfers", n)
-					return
-				case <-time.After(300 * time.Millisecond):
-				}
+			for range due {
+				transfers += transferLeadership(t, masters)
 			}
 		})
 
-		checkHistory(t, c, 120)
-		close(done)
+		// Progress sets the pace. At fixed intervals, a slow machine would finish almost nothing
+		// between two transfers.
+		const operationsPerTerm = 12
+		var operations atomic.Int64
+		checkHistory(t, c, 120, func() {
+			if operations.Add(1)%operationsPerTerm == 0 {
+				due <- struct{}{}
+			}
+		})
+
+		close(due)
 		changes.Wait()
+		if transfers < 10 {
+			t.Errorf("only %d leadership transfers succeeded", transfers)
+		}
+		t.Logf("%d transfers", transfers)
 	})
 }
 
@@ -94,8 +105,9 @@ func transferLeadership(t *testing.T, masters []string) (n int) {
 	return n
 }
 
-// checkHistory runs concurrent writers and readers on two mounts and checks their history.
-func checkHistory(t *testing.T, c []*client.Client, steps int) {
+// checkHistory runs concurrent writers and readers on two mounts and checks their history. It
+// calls finished after each operation.
+func checkHistory(t *testing.T, c []*client.Client, steps int, finished func()) {
 	const files = 4 // also the number of goroutines
 	roots := []string{mount(t, c[0], Options{}), mount(t, c[1], Options{})}
 	var mu sync.Mutex
@@ -108,6 +120,7 @@ func checkHistory(t *testing.T, c []*client.Client, steps int) {
 		call := time.Since(begin).Nanoseconds()
 		output, err := f()
 		end := time.Since(begin).Nanoseconds()
+		finished()
 
 		mu.Lock()
 		defer mu.Unlock()
