@@ -56,7 +56,8 @@ type Mounted struct {
 //
 // The calling process must not mmap files of the mount, execute programs from it, or start a child
 // with its working directory there. Such a thread blocks where the Go runtime cannot preempt it,
-// and the next garbage collection deadlocks the mount.
+// and the next garbage collection deadlocks the mount. The same holds for a process that runs the
+// mount's masters or workers.
 func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 	// Validate everything before mounting. If this function failed afterwards, every process that
 	// accessed the unserved mount would block.

@@ -186,6 +186,7 @@ func (f *File) dropPagesOnce() {
 		p.heldStatus = nil
 		p.overwritten = nil
 	}
+	status := f.reportedLocked()
 	f.mu.Unlock()
 
 	superseded.Copy.Release()
@@ -194,14 +195,14 @@ func (f *File) dropPagesOnce() {
 		f.invalidateBackingAttributes()
 	}
 	if extends {
-		f.extendKernelLength(node)
+		f.extendKernelLength(node, status.Length)
 	}
 }
 
-// extendKernelLength gives the kernel the file's length. Invalid attributes are not enough:
-// sendfile and appends use the cached length without a request.
-func (f *File) extendKernelLength(node uint64) {
-	length := f.reportedLength()
+// extendKernelLength gives the kernel the length up to which its pages are current. Invalid
+// attributes are not enough: sendfile and appends use the cached length without a request.
+func (f *File) extendKernelLength(node uint64, length int64) {
+	length = min(length, f.reportedLength())
 	f.env.Kernel.ExtendLength(node, length)
 
 	// After a truncation in between, the last page must be read again. That corrects the length.

@@ -211,7 +211,8 @@ func (c *Conn) InvalidatePages(node uint64, offset int64) {
 //
 // FUSE has no notification for this. FUSE_NOTIFY_STORE extends the length before it copies its data
 // (fuse_notify_store in fs/fuse/dev.c), so ExtendLength stores a last byte that cannot be read. A
-// real byte could overwrite one that an application has just written.
+// real byte could overwrite one that an application has just written. The Debug option of go-fuse
+// must stay off, because it would print that byte.
 func (c *Conn) ExtendLength(node uint64, length int64) {
 	if c.Attached() && length > 0 {
 		_ = c.server.InodeNotifyStoreCache(node, length-1, unreadableByte()) // It fails with EFAULT.
