@@ -45,7 +45,8 @@ func mapFile(t *testing.T, file *os.File, length, prot int) *mapping {
 
 	cmd := exec.Command("/proc/self/exe")
 	cmd.Env = append(os.Environ(), mappingHelper+"=1")
-	cmd.Stdin, cmd.Stderr = theirs, t.Output()
+	cmd.Stdin = theirs
+	cmd.Stderr = t.Output()
 	ok(t, cmd.Start(), theirs.Close())
 
 	m := &mapping{t: t, requests: gob.NewEncoder(ours), replies: gob.NewDecoder(ours)}
@@ -95,7 +96,8 @@ func holdMapping(socket *os.File) error {
 	}
 
 	var mapped []byte
-	requests, replies := gob.NewDecoder(socket), gob.NewEncoder(socket)
+	requests := gob.NewDecoder(socket)
+	replies := gob.NewEncoder(socket)
 	for {
 		var r mappingRequest
 		if err := requests.Decode(&r); err != nil {
