@@ -295,7 +295,7 @@ type slowKernel struct{ began, proceed chan struct{} }
 func newSlowKernel() slowKernel { return slowKernel{make(chan struct{}, 1), make(chan struct{})} }
 
 func (slowKernel) InvalidateAttributes(uint64) {}
-func (slowKernel) ExtendLength(uint64, int64) {}
+func (slowKernel) ExtendLength(uint64, int64)  {}
 
 func (k slowKernel) InvalidatePages(uint64, int64) {
 	select {
