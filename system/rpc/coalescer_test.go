@@ -15,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // echoMaster is a minimal Metadata service that responds to GetStatus with the requested path.
@@ -148,36 +149,82 @@ func TestCoalescerMatchesResponses(t *testing.T) {
 	}
 }
 
-// TestCoalescerKeepsCallersTogether checks that callers that loop without pausing keep sharing
-// batches.
+// steppingHost counts a Coalescer's senders, and lets a test act around a caller's wait.
+type steppingHost struct {
+	host.Host
+	started, finished atomic.Int64
+}
+
+func (h *steppingHost) Go(name string, fn func()) {
+	if name != "metadata-send" {
+		h.Host.Go(name, fn)
+		return
+	}
+
+	h.started.Add(1)
+	h.Host.Go(name, func() {
+		defer h.finished.Add(1)
+		fn()
+	})
+}
+
+func (h *steppingHost) NewEvent() host.Event { return steppedEvent{h.Host.NewEvent()} }
+
+type steppedEvent struct{ host.Event }
+
+// These are the context keys of functions that run before and after a caller's wait.
+type (
+	beforeResponse struct{}
+	afterResponse  struct{}
+)
+
+func (e steppedEvent) Wait(ctx context.Context) error {
+	if step, ok := ctx.Value(beforeResponse{}).(func()); ok {
+		step()
+	}
+	if step, ok := ctx.Value(afterResponse{}).(func()); ok {
+		defer step()
+	}
+	return e.Event.Wait(ctx)
+}
+
+// TestCoalescerKeepsCallersTogether checks that no batch leaves until the answered callers have
+// run, so that their next operations can share it.
 func TestCoalescerKeepsCallersTogether(t *testing.T) {
-	const callers, rounds = 64, 200
-	h := host.NewReal()
-	m := &echoMaster{h: h, inFlight: 8, delay: func(*pb.OperationBatch) time.Duration { return 200 * time.Microsecond }}
-	stub, _ := start(t, m)
-	c := rpc.NewCoalescer(h, stub, rpc.CoalescerConfig{})
+	h := &steppingHost{Host: host.NewReal()}
+	stub, _ := start(t, &echoMaster{h: h.Host, inFlight: 8})
+	c := rpc.NewCoalescer(h, stub, rpc.CoalescerConfig{IdleStream: time.Hour})
 	defer c.Close()
 
 	ctx := testContext(t)
 	ann := caller("ann")
-	var wg sync.WaitGroup
-	for i := range callers {
-		wg.Go(func() {
-			for range rounds {
-				if _, err := c.Do(ctx, ann, statOf(fmt.Sprintf("/%d", i))); err != nil {
-					t.Error(err)
-					return
-				}
+	var callers sync.WaitGroup
+	call := func(key any, step func()) {
+		callers.Go(func() {
+			if _, err := c.Do(context.WithValue(ctx, key, step), ann, statOf("/f")); err != nil {
+				t.Error(err)
 			}
 		})
 	}
 
-	wg.Wait()
-	if n := m.batches.Load(); n > 2*rounds {
-		t.Errorf("%d batches for %d rounds of %d callers: most should leave together", n, rounds, callers)
-	} else {
-		t.Log(n, "batches")
+	answered := make(chan struct{})
+	resume := make(chan struct{})
+	call(afterResponse{}, func() {
+		close(answered)
+		<-resume
+	})
+	<-answered
+	testenv.Until(t, "the sender has exited", func() bool { return h.finished.Load() == 1 })
+
+	queued := make(chan struct{})
+	call(beforeResponse{}, func() { close(queued) })
+	<-queued
+	if h.started.Load() != 1 {
+		t.Error("a batch left before the answered caller had run")
 	}
+
+	close(resume)
+	callers.Wait()
 }
 
 // TestCoalescerResultErrors checks that Do returns the error in an operation's result.
