@@ -139,6 +139,14 @@ test-race: $(BIN)/gotestsum ## Run the servers, the client, the journal, the gat
 	  $(RACE) -tags pebblegozstd,e2e -skip "$$(.ci/tagged e2e tests fuse)" ./fuse/... ./system/journal/... ./system/gateway/... || code=1; \
 	  ! grep -rh '' $(RACES) && exit $$code
 
+CONCURRENT := fuse $(addprefix system/,gateway client job worker/blockstore worker/internal master/internal)
+test-race-short: $(BIN)/gotestsum ## Like test-race, for the master, the worker and the journal, and elsewhere for the tests that start goroutines.
+	rm -rf $(RACES) && mkdir $(RACES)
+	code=0; \
+	  $(RACE) -tags pebblegozstd -short $(addprefix ./system/,journal/raftjournal master worker rpc host/...) || code=1; \
+	  $(RACE) -tags pebblegozstd,e2e -run "$$(.ci/concurrent $(CONCURRENT))" -skip "$$(.ci/tagged e2e tests fuse)" $(CONCURRENT:%=./%/...) || code=1; \
+	  ! grep -rh '' $(RACES) && exit $$code
+
 INTEGRATION := $(addprefix test-,python s3 programs minio ufs webhdfs rest web java spark trino security metrics \
   csi chart packages pjdfstest peers)
 
