@@ -450,3 +450,33 @@ func TestReplacementIsNotReached(t *testing.T) {
 	wantStatus(t, fuse.Status(syscall.ESTALE), get, list, read,
 		f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: of}, "user.k", nil), f.RemoveXAttr(nil, &of, "user.k"))
 }
+
+// TestRetryAfterFailedCreate checks that a program can write a new file again at once after its
+// close has failed. The mount is then still removing the empty file of the first attempt.
+func TestRetryAfterFailedCreate(t *testing.T) {
+	c := cluster(t)
+	point := mount(t, c, Options{})
+	ok(t, os.Mkdir(point+"/team", 0o755), admin.For(c).SetQuota(t.Context(), "/team", nil, new(int64(1000))))
+
+	// This open has got the file's status before the removal.
+	f := testFSOf(assemble(t, c, Options{Root: "/team"}))
+	created := f.create(t, "late", syscall.O_WRONLY|syscall.O_TRUNC)
+	n := f.nodeAt("late")
+	late := content.OpenRequest{Node: n, Status: content.Of(n).BaseStatus(), Flags: syscall.O_WRONLY}
+	wantStatus(t, fuse.OK, f.write(created.Fh, 0, strings.Repeat("x", 2000)))
+	f.Release(nil, &fuse.ReleaseIn{Fh: created.Fh})
+	if _, err := content.Of(n).Open(late); !dfs.IsKind(err, dfs.Stale) {
+		t.Errorf("an open of the removed file returned %v, want Stale", err)
+	}
+
+	for i := range 60 {
+		path := fmt.Sprint("/team/", i)
+		wantErr(t, "a write beyond the quota", os.WriteFile(point+path, make([]byte, 2000), 0o644), syscall.EDQUOT)
+		for range i % 20 { // Vary the delay.
+			_, _ = os.Stat(point + "/missing")
+		}
+
+		writeFile(t, point+path, "x")
+		checkClusterFile(t, c, dfs.Path(path), "x")
+	}
+}

@@ -75,8 +75,15 @@ func (f *File) removePlaceholder() {
 		return
 	}
 
+	// close(2) has returned already, so the program may be opening the file for another attempt.
+	f.update(func() { f.withdrawn = len(f.handles) == 1 })
+	if !f.withdrawn {
+		return
+	}
+
 	err = f.env.Client.Remove(ctx, string(s.Path), client.RemoveOptions{CacheOnly: true, Only: o.emptied})
 	if err != nil {
+		f.update(func() { f.withdrawn = false })
 		f.env.Log.Warn("cannot remove the empty file that a failed write has left", "file", s.Path, "error", err)
 	}
 }

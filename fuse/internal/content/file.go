@@ -34,6 +34,8 @@ type File struct {
 	// Both mutexes guard these fields, and the version in status while the file is open.
 	open    *openFile // nil without handles
 	backing *backing  // nil without passthrough
+	// withdrawn is set while and after removePlaceholder removes the file. Opens then return Stale.
+	withdrawn bool
 
 	locks lockState
 	slot  recovery.Slot // guarded by mu
@@ -161,7 +163,7 @@ func (f *File) addToOpenFile(h *Handle, r OpenRequest) bool {
 	defer f.mu.Unlock()
 
 	usesBacking := f.backing != nil && f.backing.node == r.Node
-	if f.open == nil || r.Node != f.node || usesBacking || f.isNewerLocked(r.Status) {
+	if f.open == nil || f.withdrawn || r.Node != f.node || usesBacking || f.isNewerLocked(r.Status) {
 		return false
 	}
 
@@ -175,6 +177,9 @@ func (f *File) openExclusively(h *Handle, r OpenRequest) error {
 	f.lock()
 	defer f.unlock()
 
+	if f.withdrawn {
+		return dfs.Errorf(dfs.Stale, "open", f.name(), "it was removed after a failed write: create it again")
+	}
 	if err := f.checkNode(h, r); err != nil {
 		return err
 	}
