@@ -21,7 +21,7 @@ import (
 	"gonum.org/v1/plot/vg/vgpdf"
 )
 
-// Figure is a chart: *Lines or *Bars.
+// Figure is a chart: *Lines, *Bars or *Grid.
 type Figure interface {
 	// Describe returns the figure's file name, without an extension, and its title.
 	Describe() (name, title string)

@@ -65,7 +65,7 @@ type roundRobin struct {
 func (t *roundRobin) begin(name string) (_ target.Forebay, end func(error) error) {
 	u := t.r.users.All[t.next%len(t.r.users.All)]
 	t.next++
-	before := t.r.World.Sched.Elapsed()
+	before := t.r.meter.BeginOperation()
 	span := u.TraceOperation(name)
 	writeType, _ := dfs.ParseWriteType(t.r.Settings.Client.WriteType) // The settings are valid.
 	return target.Forebay{Client: u.Client, Root: "/", WriteType: writeType}, func(err error) error {

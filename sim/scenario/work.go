@@ -51,7 +51,7 @@ func (r *run) runOperation(ctx context.Context, u *user.User, name string) {
 	bounded, cancel := u.Node.WithTimeout(ctx, user.OperationTimeout)
 	defer cancel()
 
-	before := r.World.Sched.Elapsed()
+	before := r.meter.BeginOperation()
 	u.Began = before
 	span := u.TraceOperation(name)
 	err := ops.ByName[name](bounded, u)

@@ -252,6 +252,9 @@ func (s *Scheduler) wake(t *Task, generation uint64) {
 	}
 }
 
+// InTask reports whether the caller is a task that has not been killed, and so may block.
+func (s *Scheduler) InTask() bool { return s.current != nil && !s.current.killed }
+
 // Spend advances the running task's local clock by d without blocking, which delays everything that
 // the task does next. It does nothing outside a task.
 //

@@ -142,6 +142,8 @@ func (x *search) sizes() {
 		{"workerLostAfter", func(s *spec.Scenario) { s.WorkerLostAfter = 0 }},
 		{"syncInterval", func(s *spec.Scenario) { s.SyncInterval = 0 }},
 		{"inodeStore", func(s *spec.Scenario) { s.InodeStore = "" }},
+		{"costScale", func(s *spec.Scenario) { s.CostScale = 0 }},
+		{"recoverWithin", func(s *spec.Scenario) { s.RecoverWithin = 0 }},
 		{"snapshotEntries", func(s *spec.Scenario) { s.SnapshotEntries = 0 }},
 	} {
 		if x.try(key.clear) {

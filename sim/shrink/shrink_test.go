@@ -136,6 +136,8 @@ store: {model: object}
 sessionTimeout: 9s
 workerLostAfter: 9s
 snapshotEntries: 900
+costScale: 2
+recoverWithin: 5s
 buggify: [a worker refuses to persist a file, a journal entry is closed early]
 groups:
   - {name: one, weight: 1, rate: 1, mix: {read: 2, scan: 1}}

@@ -275,6 +275,7 @@ func (m *Member) cluster() dfs.ClusterID {
 
 // sync waits for the simulated duration of an fsync.
 func (m *Member) sync() {
+	m.node.AwaitDisk()
 	t := m.q.timing
 	_ = m.node.Sleep(m.ctx, world.LogNormal(m.node.Rand(), t.Sync, t.Spread))
 }

@@ -27,8 +27,14 @@ var (
 const unreachableTimeout = 5 * time.Second
 
 // checkReachable times out if the network between the node and the store is cut in either
-// direction.
+// direction. While the store is stalled, it blocks until ctx ends.
 func (h *handle) checkReachable(ctx context.Context, op, path string) error {
+	for h.s.faults.Stalled {
+		if err := h.s.faultsChanged.Wait(ctx); err != nil {
+			return dfs.Wrap(err, op, path)
+		}
+	}
+
 	net := h.s.w.Net
 	if !net.IsCut(h.n.Name(), h.s.name) && !net.IsCut(h.s.name, h.n.Name()) {
 		return nil

@@ -52,6 +52,8 @@ type Store struct {
 	counts Counts
 	below  map[string]*uint64 // see CountBelow
 
+	faultsChanged *sched.Event // set and replaced by SetFaults
+
 	free int64 // when all queued transfers will have finished
 	// ends holds the end times of active requests. It is used only if Model.Requests sets a limit.
 	ends   []int64
@@ -125,7 +127,12 @@ func (s *Store) SetFaults(t Faults) error {
 	if err := t.Check(); err != nil {
 		return fmt.Errorf("under-store faults: %w", err)
 	}
+
 	s.faults = t
+	if s.faultsChanged != nil {
+		s.faultsChanged.Set()
+	}
+	s.faultsChanged = s.w.Sched.NewEvent()
 	return nil
 }
 

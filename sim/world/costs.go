@@ -68,7 +68,7 @@ func (k *call) charge(server, sends bool, body any, size int) {
 	spin := time.Duration(costs.Spin() * float64(d))
 	n.spend(d - spin)
 	if n.Queue() == 0 {
-		n.used += spin
+		n.used += n.scaled(spin)
 	}
 }
 

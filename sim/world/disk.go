@@ -49,9 +49,9 @@ type DiskCPU struct {
 	Sync   time.Duration
 }
 
-// disk is a node's simulated file system. Its operations do not block, because callers may hold a
-// lock; their time is charged with sched.Spend instead. Reads and writes share one queue, and there
-// is no page cache. See crash.go for crashes and diskfault.go for faults.
+// disk is a node's simulated file system. Its operations block only during a stall. Otherwise their
+// time is charged with sched.Spend. Reads and writes share one queue, and there is no page cache.
+// See crash.go for crashes and diskfault.go for faults.
 type disk struct {
 	vfs.FS
 	w      *World
@@ -208,6 +208,7 @@ type diskFile struct {
 
 // Read implements vfs.File.
 func (f *diskFile) Read(p []byte) (int, error) {
+	f.d.n.AwaitDisk()
 	if err := f.d.faults.reading(f.name); err != nil {
 		return 0, err
 	}
@@ -219,6 +220,7 @@ func (f *diskFile) Read(p []byte) (int, error) {
 
 // ReadAt implements vfs.File.
 func (f *diskFile) ReadAt(p []byte, offset int64) (int, error) {
+	f.d.n.AwaitDisk()
 	if err := f.d.faults.reading(f.name); err != nil {
 		return 0, err
 	}
@@ -230,6 +232,7 @@ func (f *diskFile) ReadAt(p []byte, offset int64) (int, error) {
 
 // Write implements vfs.File. Disk time is charged by the next sync.
 func (f *diskFile) Write(p []byte) (int, error) {
+	f.d.n.AwaitDisk()
 	p, err := f.d.faults.writing(p, f.name, sequential)
 	if err != nil {
 		return 0, err
@@ -242,6 +245,7 @@ func (f *diskFile) Write(p []byte) (int, error) {
 
 // WriteAt implements vfs.File.
 func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) {
+	f.d.n.AwaitDisk()
 	p, err := f.d.faults.writing(p, f.name, offset)
 	if err != nil {
 		return 0, err
@@ -261,6 +265,7 @@ func (f *diskFile) Truncate(length int64) error {
 // through this handle. The data becomes durable at the start of that time, so a crash in the middle
 // of a sync never loses the data.
 func (f *diskFile) Sync() error {
+	f.d.n.AwaitDisk()
 	if err := f.syncError(); err != nil {
 		return err
 	}
@@ -314,6 +319,7 @@ func (d *disk) commit(dir string) {
 
 // SyncData implements vfs.File.
 func (f *diskFile) SyncData() error {
+	f.d.n.AwaitDisk()
 	if err := f.syncError(); err != nil {
 		return err
 	}

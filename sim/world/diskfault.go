@@ -1,12 +1,15 @@
 package world
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"slices"
 	"syscall"
+
+	"github.com/forebay/forebay/sim/sched"
 )
 
 // DiskFaults is the set of faults injected into a disk. The zero value means none. Faults persist
@@ -19,6 +22,7 @@ type DiskFaults struct {
 	SyncErrors  float64 // fraction of syncs that fail with EIO and sync nothing
 	SyncDrops   bool    // a failed sync discards the file's unsynced writes, as Linux may; the next sync succeeds
 	Slow        float64 // factor on operation times; 0 means 1
+	Stalled     bool    // reads, writes and syncs block until the fault ends
 	// RotReads is the number of bits flipped per MiB read. It does not change the stored data.
 	RotReads  float64
 	RotWrites float64 // bits flipped per MiB written
@@ -54,8 +58,23 @@ func (n *Node) SetDiskFaults(f DiskFaults) error {
 		x.rng = n.w.stream("faults of the disk of " + n.name)
 	}
 	x.DiskFaults = f
+	if x.resumed != nil && !f.Stalled {
+		x.resumed.Set()
+		x.resumed = nil
+	} else if x.resumed == nil && f.Stalled {
+		x.resumed = n.w.Sched.NewEvent()
+	}
+
 	n.w.Note(n.name, "disk", "disk "+f.text())
 	return nil
+}
+
+// AwaitDisk blocks while the node's disk is stalled. Outside a goroutine, as in a check that runs
+// between events, it returns at once.
+func (n *Node) AwaitDisk() {
+	for x := &n.disk.faults; x.Stalled && n.w.Sched.InTask(); {
+		_ = x.resumed.Wait(context.Background()) // A system call cannot be canceled either.
+	}
 }
 
 // DiskFaults returns the current faults of the node's disk.
@@ -80,6 +99,7 @@ type diskFaults struct {
 	rng         *rand.Rand // nil until a fault is set
 	flippedBits uint64
 	onHit       func(DiskHit) // may be nil
+	resumed     *sched.Event  // set when a stall ends; nil without a stall
 }
 
 // sequential is the sentinel offset for Read and Write, which have no offset argument.

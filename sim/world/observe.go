@@ -125,6 +125,7 @@ func (f DiskFaults) text() string {
 	say(f.WriteErrors > 0, "fails %v of writes", f.WriteErrors)
 	say(f.SyncErrors > 0, "fails %v of syncs", f.SyncErrors)
 	say(f.SyncDrops, "drops unsynced data when a sync fails")
+	say(f.Stalled, "is stalled")
 	say(f.Slow > 1, "is slow by %v", f.Slow)
 	say(f.RotReads > 0, "flips %v bits per MiB read", f.RotReads)
 	say(f.RotWrites > 0, "flips %v bits per MiB written", f.RotWrites)

@@ -102,6 +102,7 @@ type Node struct {
 	queue       time.Duration // longest wait for a core since the last call of LongestQueue
 	busyUntil   time.Duration // when all charged work is done
 	idle        time.Duration // idle is the longest idle period since the node was last charged Costs.Idle.
+	cpuFactor   float64       // multiplies all CPU time
 	clock       clock
 	incarnation int // incremented on each start
 
@@ -149,7 +150,7 @@ func (w *World) NewNode(name string, cfg NodeConfig) *Node {
 		cfg.NIC = defaultNICBytes
 	}
 
-	n := &Node{w: w, name: name, on: cfg.On}
+	n := &Node{w: w, name: name, on: cfg.On, cpuFactor: 1}
 	n.nic = &nic{node: name, rack: cfg.Rack, zone: cfg.Zone, rate: cfg.NIC}
 	n.disk = newDisk(n, cfg.Disk, shared)
 	w.nodes[name] = n
@@ -227,6 +228,7 @@ func (n *Node) Compute(ctx context.Context, d time.Duration) error {
 // core reserves d of CPU time for work that arrives at time at, and returns how long it takes to
 // finish.
 func (n *Node) core(at, d time.Duration) time.Duration {
+	d = n.scaled(d)
 	took := d + n.w.vary(n.on.core(at, d)-d, n.on.QueueSpread)
 	n.idle = max(n.idle, at-n.busyUntil)
 	n.busyUntil = max(n.busyUntil, at+took)
@@ -234,6 +236,12 @@ func (n *Node) core(at, d time.Duration) time.Duration {
 	n.used += d
 	return took
 }
+
+// ScaleCPU multiplies the CPU time of all the node's later work by factor. Calls accumulate, so
+// ScaleCPU(1/factor) undoes the change.
+func (n *Node) ScaleCPU(factor float64) { n.cpuFactor *= factor }
+
+func (n *Node) scaled(d time.Duration) time.Duration { return time.Duration(float64(d) * n.cpuFactor) }
 
 // Queue returns how long new work would wait for a core.
 func (n *Node) Queue() time.Duration {

@@ -35,7 +35,7 @@ all random choices, so the same scenario and seed always produce the same run.`,
 	}
 
 	sim.AddCommand(simRunCommand(), simSweepCommand(), simReplayCommand(), simShrinkCommand(), simScenariosCommand(),
-		simResultsCommand(), simExperimentCommand(), simMergeCommand())
+		simSearchCommand(), simResultsCommand(), simExperimentCommand(), simMergeCommand())
 	return sim
 }
 

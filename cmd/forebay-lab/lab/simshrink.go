@@ -1,8 +1,10 @@
 package lab
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -96,7 +98,7 @@ smallest failing run found so far.`,
 
 			r, err := shrink.Shrink(cmd.Context(), s, target.seed, o)
 			if r != nil {
-				err = firstError(err, writeShrunk(cmd, r, target.out))
+				err = firstError(err, writeShrunk(cmd.Context(), cmd.OutOrStdout(), r, target.out))
 			}
 			if err != nil {
 				return fmt.Errorf("sim shrink: %w", err)
@@ -119,8 +121,8 @@ smallest failing run found so far.`,
 
 // writeShrunk saves the minimized run and prints a summary. The file includes a hash of the run's
 // events, with which sim replay verifies that it reproduced the run.
-func writeShrunk(cmd *cobra.Command, r *shrink.Result, file string) error {
-	run, err := replay.Save(cmd.Context(), r.Last)
+func writeShrunk(ctx context.Context, out io.Writer, r *shrink.Result, file string) error {
+	run, err := replay.Save(ctx, r.Last)
 	if err != nil {
 		return err
 	}
@@ -135,7 +137,7 @@ func writeShrunk(cmd *cobra.Command, r *shrink.Result, file string) error {
 		return err
 	}
 
-	_, err = fmt.Fprintf(cmd.OutOrStdout(),
+	_, err = fmt.Fprintf(out,
 		"%s\nseed %d fails with %s: %s\nwritten to %s; inspect it with 'sim replay %s'\n",
 		r.Summary(), r.Last.Seed, r.Last.Failure.Kind, r.Last.Failure.Message, file, file)
 	return err

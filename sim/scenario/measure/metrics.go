@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forebay/forebay/sim/oracle"
 	"github.com/forebay/forebay/sim/scenario/internal/state"
 	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/sim/store"
@@ -27,6 +28,7 @@ type Metric struct{ Name, Label string }
 var Metrics = []Metric{
 	{"operations_per_s", "operations per second"},
 	{"failed_operations", "failed operations"},
+	{"unfinished_operations", "operations in progress at the end"},
 	{"p50_ms", "median latency (ms)"},
 	{"p99_ms", "99th percentile latency (ms)"},
 	{"max_ms", "longest latency (ms)"},
@@ -38,6 +40,7 @@ var Metrics = []Metric{
 	{"worker_cores", "busiest worker's CPU (cores)"},
 	{"utilization_pct", "accelerator utilization (%)"},
 	{"failover_ms", "time without a leader (ms)"},
+	{"recovery_s", "time until goodput returned (s)"},
 	{"repair_s", "time to restore replicas (s)"},
 	{"duration_s", "duration (s)"},
 }
@@ -129,11 +132,19 @@ type measurement struct {
 	succeeded, failed int64
 }
 
+// BeginOperation counts an operation as unfinished until RecordOperation is called for it. It
+// returns the time at which the operation starts.
+func (m *Meter) BeginOperation() time.Duration {
+	m.Report.Unfinished++
+	return m.World.Sched.Elapsed()
+}
+
 // RecordOperation adds an operation that started at before, and has just ended, to the statistics.
 // It also adds the outcome to the history, so that runs that differ in one result have different
 // hashes.
 func (m *Meter) RecordOperation(name string, before time.Duration, err error) {
 	took := m.World.Sched.Elapsed() - before
+	m.Report.Unfinished--
 	m.Report.add(name, took, err)
 	m.sampler.add(took, err)
 	m.recordImpact(before, err)
@@ -159,6 +170,10 @@ func (m *Meter) End() {
 	values := m.readCounters().since(m.measuring.before, m.measuring.succeeded, m.measuring.failed,
 		m.measuring.times.quantile)
 	m.measuring = nil
+	values["unfinished_operations"] = float64(m.Report.Unfinished)
+	if took, recovered := m.checkRecovery(); recovered {
+		values["recovery_s"] = took.Seconds()
+	}
 
 	for _, t := range m.Report.Impacts {
 		if t.leader && t.Serving == 0 { // The longest failover is unknown.
@@ -175,6 +190,26 @@ func (m *Meter) End() {
 		}
 	}
 	m.Report.Phases = append(m.Report.Phases, Phase{WholeRun, values})
+}
+
+// checkRecovery applies the recovery oracle, if the scenario asks for it.
+func (m *Meter) checkRecovery() (took time.Duration, recovered bool) {
+	if m.Spec.RecoverWithin == 0 || m.World.Sched.Elapsed() < m.Spec.Duration {
+		return 0, false
+	}
+
+	var steps []oracle.Step
+	from := time.Duration(0)
+	for _, s := range m.sampler.series.Samples {
+		steps = append(steps, oracle.Step{
+			From: from, To: s.At, Offered: m.Spec.OfferedRate(from) * (s.At - from).Seconds(),
+			Succeeded: float64(s.Operations - s.Failed),
+		})
+		from = s.At
+	}
+
+	recovery := oracle.Recovery{Log: m.Violations, Within: m.Spec.RecoverWithin, Window: spec.RecoveryWindow}
+	return recovery.Check(steps, m.Spec.FaultsEnd())
 }
 
 // repairTime returns the time from a fault until the leader's block map has regained 99% of the

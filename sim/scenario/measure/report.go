@@ -33,8 +33,9 @@ type Report struct {
 	PeakMemory     uint64                     `json:"peakMemoryBytes"`
 	Faults         int                        `json:"faults"`
 	Kinds          map[string]*OperationStats `json:"operations"`
-	Probes         map[string]int             `json:"probes,omitempty"`  // hit count of each probe (see host.NewProbe)
-	Buggify        map[string]int             `json:"buggify,omitempty"` // hit count of each buggify point
+	Unfinished     int                        `json:"unfinishedOperations"` // still in progress when the run ended
+	Probes         map[string]int             `json:"probes,omitempty"`     // hit count of each probe (see host.NewProbe)
+	Buggify        map[string]int             `json:"buggify,omitempty"`    // hit count of each buggify point
 	Violations     []string                   `json:"violations"`
 	ViolationCount int                        `json:"violationCount"`
 	// Settled is set if the scenario ends with a final check of all files.
@@ -267,6 +268,9 @@ func countOrDash(n int64) string {
 func (r *Report) printTotals(w io.Writer) {
 	t := r.Totals
 	fmt.Fprintf(w, "\noperations %.1f a second\n", t.PerSecond)
+	if r.Unfinished > 0 {
+		fmt.Fprintf(w, "unfinished operations %d\n", r.Unfinished)
+	}
 
 	for _, j := range r.Jobs {
 		fmt.Fprintf(w, "job %s: %s after %v; %d files and %.1f MB done, %d failed\n",

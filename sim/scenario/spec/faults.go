@@ -16,7 +16,9 @@ const (
 )
 
 // countedFaults lists the kinds that support Fault.Count.
-var countedFaults = []string{"restart-worker", "wipe-worker", "pause-worker", "slow-disk", "slow-connection"}
+var countedFaults = []string{
+	"restart-worker", "wipe-worker", "pause-worker", "slow-worker", "slow-disk", "stall-disk", "slow-connection",
+}
 
 // ParseFaults parses a --faults flag: "all", "none", or a comma-separated list of fault kinds. It
 // returns nil for "all". The result is sorted and deduplicated, because the order determines which
@@ -97,6 +99,7 @@ var FaultKinds = []string{
 	"pause-leader", "pause-worker", "cut-worker", "drift", "clock-jump", "slow-connection", "slow-disk",
 	"full-disk", "failing-disk", "wipe-master", "wipe-majority", "lose-majority", "wipe-masters", "swap-workers",
 	"swap-tiers", "clone-worker", "lossy-fsync", KindRetireWorker, "silent-corruption", KindCrashDaemon,
+	KindStallStore, "stall-disk", "stall-leader-disk", "slow-leader", "slow-worker", "kill-masters",
 }
 
 // FaultNames returns the sorted fault kinds. Random scenarios are generated from this list, so a

@@ -48,6 +48,9 @@ type Scenario struct {
 	// Settle is the fault-free time between the end of the workload and the final check of all
 	// files. Zero skips that check.
 	Settle time.Duration `yaml:"settle,omitempty"`
+	// RecoverWithin, if not 0, is how soon after the last fault goodput must be back near the
+	// offered load, and stay there.
+	RecoverWithin time.Duration `yaml:"recoverWithin,omitempty"`
 
 	Traffic `yaml:",inline"`
 
@@ -110,6 +113,9 @@ type Tuning struct {
 	// Model selects the costs: empty for model.Default, "rough" for world.DefaultCPU, or else the
 	// path or the text of a file that `forebay-lab calibrate` wrote.
 	Model string `yaml:"model,omitempty"`
+	// CostScale multiplies the CPU time of the masters, so that each client and worker loads them
+	// as that many would; 0 means 1.
+	CostScale float64 `yaml:"costScale,omitempty"`
 
 	// Zero values select the cluster's defaults.
 	SessionTimeout  time.Duration `yaml:"sessionTimeout,omitempty"`
@@ -243,7 +249,7 @@ func (s *Scenario) Check() error {
 		checkRange("tables.count", s.Tables.Count, 0, maxTables),
 		checkRange("tables.size", int(s.Tables.Size), min(s.Tables.Count, 1), maxTableSize),
 		checkRange("blocks", s.Blocks, 0, maxBlocks), storeErr, s.checkGroups(), s.checkWriteTypes(), s.checkFaults(),
-		s.FUSE.check(), s.checkBuggify(), s.validatePolicies(), s.validateJobs())
+		s.FUSE.check(), s.checkBuggify(), s.validatePolicies(), s.validateJobs(), s.checkRecovery())
 }
 
 // RoughModel is the value of Scenario.Model that selects uncalibrated costs. They are faster to

@@ -109,12 +109,16 @@ const (
 	KindBrownout    = "brownout"
 	KindOutage      = "outage"
 	KindLostReplies = "lost-replies"
+	KindStallStore  = "stall-store"
 )
 
 // StoreFaults returns the store.Faults that f injects.
 func (f Fault) StoreFaults() store.Faults {
 	if f.Kind == KindOutage {
 		return store.Faults{Down: true}
+	}
+	if f.Kind == KindStallStore {
+		return store.Faults{Stalled: true}
 	}
 	if f.Kind == KindLostReplies {
 		return store.Faults{LostReplies: 0.3, Breaks: 0.1}

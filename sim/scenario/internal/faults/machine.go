@@ -42,6 +42,28 @@ func killAll(in *Injector, _ spec.Fault, _ int) func() {
 	}
 }
 
+// killMasters crashes all masters at once.
+func killMasters(in *Injector, _ spec.Fault, _ int) func() {
+	for i := range in.Cluster.Masters {
+		in.Cluster.CrashMaster(i)
+	}
+	return in.startMasters
+}
+
+// slowCPU multiplies the CPU time of a node. factor must be a power of two, so that the end of the
+// fault restores the speed exactly.
+func slowCPU(n *world.Node, factor float64) func() {
+	n.ScaleCPU(factor)
+	return func() { n.ScaleCPU(1 / factor) }
+}
+
+// stallLeaderDisk blocks the reads, writes and syncs of the leader, whose process keeps running.
+func stallLeaderDisk(in *Injector, _ spec.Fault, n int) func() {
+	node := in.leaderNode(n)
+	_ = node.SetDiskFaults(world.DiskFaults{Stalled: true}) // The values are in range.
+	return func() { _ = node.SetDiskFaults(world.DiskFaults{}) }
+}
+
 // restart restarts a crashed worker, unless an overlapping fault already has.
 func (in *Injector) restart(worker int) {
 	if n := in.Cluster.Workers[worker]; !n.Alive() {
@@ -136,7 +158,7 @@ func diskFault(faults world.DiskFaults) func(in *Injector, f spec.Fault, n int) 
 	return func(in *Injector, f spec.Fault, n int) func() {
 		node := in.workerNode(f, n)
 		_ = node.SetDiskFaults(faults) // the values are in range
-		if faults.Full || faults.Slow > 0 {
+		if faults.Full || faults.Stalled || faults.Slow > 0 {
 			return func() { _ = node.SetDiskFaults(world.DiskFaults{}) }
 		}
 

@@ -110,6 +110,10 @@ func New(s *spec.Scenario, w *world.World, log *slog.Logger) *State {
 		Store: model, Model: costs,
 	})
 
+	for _, n := range r.Cluster.Masters {
+		n.ScaleCPU(max(s.CostScale, 1))
+	}
+
 	r.Store = r.Cluster.Store
 	r.Disks = &Disks{w: w, cluster: r.Cluster, durable: &r.Durable}
 	r.Disks.watchDisks()
