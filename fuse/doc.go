@@ -46,6 +46,7 @@
 //	inode        the table of nodes and their paths
 //	identity     users, groups and ACL encoding
 //	server       the kernel connection and its request loop
+//	signals      the signals that are pending for an interrupted caller
 //	mountpoint   detects and unmounts stale mounts
 //	recovery     the records from which a restarted daemon resumes
 //

@@ -267,7 +267,42 @@ func (m *Mounted) resume() error {
 	return nil
 }
 
+// outageLogInterval is how often a mount checks for an outage of the masters, in order to log it.
+const outageLogInterval = 5 * time.Second
+
+// watchMasters logs outages of the masters until the kernel ends the connection. Requests must then
+// stop waiting for them, or the daemon could not exit.
+func (m *Mounted) watchMasters() {
+	c := fuseclient.For(m.client)
+	defer c.WaitForMasters(false)
+
+	for logged := false; ; {
+		select {
+		case <-m.conn.Disconnected():
+			return
+		case <-time.After(outageLogInterval):
+		}
+
+		switch lasted, err := c.Outage(); {
+		case lasted >= outageLogInterval && !logged:
+			m.options.Log.Warn("no master responds; open files stay readable", "requests_wait", m.options.Hard, "error", err)
+			logged = true
+		case err == nil && logged:
+			m.options.Log.Info("the masters respond again")
+			logged = false
+		}
+	}
+}
+
 func (m *Mounted) serve() error {
+	c := fuseclient.For(m.client)
+	c.WaitForMasters(m.options.Hard)
+	m.conn.MayHang = func() bool {
+		_, err := c.Outage()
+		return m.options.Hard && err != nil
+	}
+	go m.watchMasters()
+
 	return m.conn.Serve(m.options.Log, m.options.Requests, func() {
 		m.fs.Close()
 		close(m.done)

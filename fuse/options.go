@@ -55,6 +55,11 @@ type Options struct {
 	Log        *slog.Logger
 	Requests   *metrics.Requests // optional; see RegisterMetrics
 
+	// Hard makes requests wait while the masters are down or overloaded, until the masters return or
+	// the caller is terminated. Otherwise they fail with ETIMEDOUT after the client's timeout. It
+	// applies to all other uses of the mount's client too.
+	Hard bool
+
 	// NoSymlinks and NoHardLinks refuse to create such links, with EPERM.
 	NoSymlinks, NoHardLinks bool
 	// NoXattrs refuses to set extended attributes and ACLs, with ENOTSUP.

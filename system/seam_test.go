@@ -55,6 +55,7 @@ var exempt = map[string]string{
 	"fuse/internal/passthrough": "it registers real files with the kernel",
 	"fuse/internal/kernelcache": "it runs only under a real supervisor",
 	"fuse/internal/identity":    "it looks up this machine's users and processes",
+	"fuse/internal/signals":     "it reads the signals of real processes",
 	"fuse/internal/interrupt":   "it watches the signals of real processes",
 	"system/gateway":            "it serves HTTP with outside libraries, on top of the public client",
 	"system/security/transport": "it secures real connections, which the simulator replaces",

@@ -324,9 +324,12 @@ func (c *Cluster) StartWorker(i int) {
 // again.
 func (c *Cluster) startWorker(i int, server host.Server) error {
 	n := c.Workers[i]
-	peers, err := hostclient.On(n, client.Config{
-		Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), ReadType: dfs.ReadNoCache,
-		KeepAlive: c.cfg.Settings.Client.KeepAlive,
+	peers, err := hostclient.New(hostclient.Config{
+		Host: n, Coalescer: rpc.CoalescerConfig{Background: true},
+		Config: client.Config{
+			Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), ReadType: dfs.ReadNoCache,
+			KeepAlive: c.cfg.Settings.Client.KeepAlive,
+		},
 	})
 	if err != nil {
 		return err

@@ -50,8 +50,11 @@ func (c *Cluster) withModel(cfg world.NodeConfig) world.NodeConfig {
 
 // timing returns the journal's timing parameters.
 func (c *Cluster) timing() simjournal.Timing {
-	t := simjournal.DefaultTiming
-	t.Snapshot = c.cfg.SnapshotEntries
+	settings := c.cfg.Settings.Master.Journal
+	t := simjournal.Timing{
+		Heartbeat: settings.Election.Timeout, Lease: settings.Election.Timeout, Stall: settings.Stall.Timeout,
+		Sync: simjournal.DefaultSync, Snapshot: c.cfg.SnapshotEntries,
+	}
 	if m := c.cfg.Model; m != nil {
 		t.Sync = time.Duration(m.Journal.SyncNs)
 		t.Entry = time.Duration(m.Journal.EntryNs)

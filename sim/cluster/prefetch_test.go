@@ -42,8 +42,10 @@ func onSlowCluster(t *testing.T, workers int, cacheBytes int64, test func(contex
 
 	model := store.Model{StreamBytes: 20e6}
 	model.Latency[store.Open] = store.Latency{Median: 100 * time.Millisecond, P99: 100 * time.Millisecond}
+	settings := DefaultSettings()
+	settings.Master.Health.Interval = 0 // The tests count the requests of reads.
 	s := &slowStore{
-		T: t, Cluster: New(w, Config{Workers: workers, WorkerBytes: cacheBytes, Store: model}),
+		T: t, Cluster: New(w, Config{Workers: workers, WorkerBytes: cacheBytes, Store: model, Settings: settings}),
 		node: w.NewNode("client", world.NodeConfig{Rack: "r0", Zone: "z0"}), rng: rand.New(rand.NewPCG(1, 2)),
 	}
 	s.check(s.Store.Declare(trainingSet))

@@ -85,7 +85,7 @@ func TestUnfinishedWorkload(t *testing.T) {
 // TestFailureDetection checks that a killed leader is replaced without waiting for a timeout, and a
 // partitioned one only after it.
 func TestFailureDetection(t *testing.T) {
-	for kind, ms := range map[string][2]float64{spec.KindKillLeader: {1, 100}, spec.KindCutLeader: {225, 600}} {
+	for kind, ms := range map[string][2]float64{spec.KindKillLeader: {1, 100}, spec.KindCutLeader: {1350, 1900}} {
 		s, err := spec.Parse([]byte("{workers: 1, clients: 2, duration: 8s, rate: 5, mix: {mkdir: 1}, " +
 			"faults: [{at: 5s, for: 2s, kind: " + kind + "}]}"))
 		if err != nil {

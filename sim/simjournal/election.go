@@ -36,19 +36,22 @@ func (m *Member) tick() {
 // mayCampaign reports whether the member may request votes. A learner, which is a member that
 // started with an empty disk, may do so only while its log is still empty, in order to bootstrap a
 // new cluster.
-func (m *Member) mayCampaign() bool { return m.isMember() && (!m.s.learner || m.s.last() == 0) }
+func (m *Member) mayCampaign() bool {
+	return m.isMember() && !m.stalled() && (!m.s.learner || m.s.last() == 0)
+}
 
 // checkLease makes a leader step down if it has had no contact with a majority for a whole lease
 // (dissertation, section 6.2). Safety does not depend on this, because commits and VerifyLeader
-// both need a majority.
+// both need a majority. A leader whose disk is stalled steps down too, unless it is alone.
 func (m *Member) checkLease() {
 	if m.role != leader {
 		return
 	}
 	since := m.now() - m.q.timing.Lease
-	if !m.majority(func(id string) bool {
+	inContact := m.majority(func(id string) bool {
 		return id == m.id || (m.peers[id] != nil && m.peers[id].lastContact >= since)
-	}) {
+	})
+	if !inContact || (m.stalled() && len(m.others()) > 0) {
 		m.becomeFollower(m.s.term, "")
 		m.lastContact = m.now()
 	}

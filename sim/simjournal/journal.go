@@ -227,6 +227,9 @@ func (m *Member) Status() journal.Status {
 		Term: m.s.term, CommitIndex: m.commit, AppliedIndex: m.sm.AppliedIndex(), FirstLogIndex: m.s.first(),
 		LastLogIndex: m.s.last(), LeaderID: m.leaderID, Cluster: m.s.recovered, Restored: m.s.restored,
 	}
+	if m.stalled() {
+		st.Fault = dfs.Errorf(dfs.Unavailable, "write the journal", m.id, "the disk is stalled")
+	}
 	if m.s.snap != nil {
 		st.SnapshotIndex = m.s.snap.index
 	}

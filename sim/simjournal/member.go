@@ -46,11 +46,12 @@ type Member struct {
 
 	role         role
 	leaderID     string
-	lastContact  time.Duration // when a leader last made contact or a vote was granted
-	timerFired   time.Duration // when the election timer last fired
-	leaderExited time.Duration // when a leader's process was last found to have exited
-	timeout      time.Duration // current election timeout
-	truncations  int           // number of log truncations
+	lastContact  time.Duration   // when a leader last made contact or a vote was granted
+	timerFired   time.Duration   // when the election timer last fired
+	leaderExited time.Duration   // when a leader's process was last found to have exited
+	timeout      time.Duration   // current election timeout
+	syncs        []time.Duration // when the syncs in progress began, oldest first
+	truncations  int             // number of log truncations
 	commit       uint64
 	applied      uint64
 	applying     *host.Mutex // held over calls of the state machine's Apply and Restore
@@ -97,6 +98,10 @@ func (q *Quorum) Open(node *world.Node, id string, sm journal.StateMachine) (*Me
 	}
 
 	m.lastContact, m.timeout = m.now(), m.electionTimeout()
+	if len(m.others()) == 0 {
+		m.timeout = 0 // There is no leader to wait for.
+	}
+
 	q.live[id], q.nodes[id] = m, node
 	node.Go("journal ticker", m.tick)
 	node.Go("journal failure detector", m.detectFailures)
@@ -275,9 +280,19 @@ func (m *Member) cluster() dfs.ClusterID {
 
 // sync waits for the simulated duration of an fsync.
 func (m *Member) sync() {
+	began := m.now()
+	m.syncs = append(m.syncs, began)
 	m.node.AwaitDisk()
 	t := m.q.timing
 	_ = m.node.Sleep(m.ctx, world.LogNormal(m.node.Rand(), t.Sync, t.Spread))
+
+	i := slices.Index(m.syncs, began)
+	m.syncs = slices.Delete(m.syncs, i, i+1)
+}
+
+// stalled reports whether a sync has been in progress for longer than Timing.Stall.
+func (m *Member) stalled() bool {
+	return m.q.timing.Stall > 0 && len(m.syncs) > 0 && m.now()-m.syncs[0] > m.q.timing.Stall
 }
 
 // becomeFollower makes the member a follower in the given term, which must not be less than its

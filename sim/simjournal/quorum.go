@@ -50,7 +50,7 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// Timing holds the journal's timeouts and costs. Lease is shorter than Heartbeat, so that a
+// Timing holds the journal's timeouts and costs. Lease does not exceed Heartbeat, so that a
 // partitioned leader steps down before its followers elect a new one. That order is not required
 // for safety.
 type Timing struct {
@@ -58,6 +58,7 @@ type Timing struct {
 	// Heartbeat and twice that without contact from a leader.
 	Heartbeat time.Duration
 	Lease     time.Duration // a leader steps down after this long without a majority
+	Stall     time.Duration // a leader steps down if a sync takes this long; 0 means never
 	Sync      time.Duration // duration of a log fsync
 	Snapshot  int           // entries between snapshots; 0 means 100,000
 	// Spread is the random variation of sync times around the median Sync; see world.LogNormal.
@@ -75,10 +76,8 @@ func (t Timing) snapshot() int {
 	return snapshotEntries
 }
 
-// DefaultTiming matches the defaults of raftjournal.
-var DefaultTiming = Timing{
-	Heartbeat: 250 * time.Millisecond, Lease: 200 * time.Millisecond, Sync: 300 * time.Microsecond,
-}
+// DefaultSync is the duration of a sync in runs without a calibrated model.
+const DefaultSync = 300 * time.Microsecond
 
 // Quorum holds the stores and the running members of one Raft cluster. Members look each other up
 // by ID and communicate through Net.SendDatagram; their addresses are unused.

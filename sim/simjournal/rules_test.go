@@ -139,7 +139,7 @@ func TestPreVotes(t *testing.T) {
 		granted     bool
 	}{
 		{"quiet", 300 * time.Millisecond, follower, 2, 3, true},
-		{"nearly a heartbeat ago", DefaultTiming.Heartbeat * 9 / 10, follower, 2, 3, true},
+		{"nearly a heartbeat ago", testTiming.Heartbeat * 9 / 10, follower, 2, 3, true},
 		{"recent leader contact", 10 * time.Millisecond, follower, 2, 3, false},
 		{"it leads", time.Hour, leader, 2, 3, false},
 		{"a shorter log", time.Hour, follower, 1, 3, false},
@@ -381,7 +381,7 @@ func TestLease(t *testing.T) {
 
 		f.propose(l, "x", func(err error) { outcome = err })
 		m := f.live[l]
-		f.run(2*time.Second + DefaultTiming.Lease*3/2)
+		f.run(2*time.Second + testTiming.Lease*3/2)
 		if leads := m.role == leader; leads != (cut == 1) {
 			t.Errorf("%d of 2 others cut off: leads %v", cut, leads)
 		}

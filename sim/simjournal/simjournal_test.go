@@ -40,7 +40,7 @@ func newTestCluster(t *testing.T, seed uint64, size int) *testCluster {
 	}
 
 	f.live = make([]*Member, size)
-	f.q = NewQuorum(f.w, initialMembers, DefaultTiming)
+	f.q = NewQuorum(f.w, initialMembers, testTiming)
 
 	for i := range size {
 		f.open(i)
@@ -160,7 +160,7 @@ func TestChaos(t *testing.T) {
 		size := 3 + 2*int(seed%2)
 		f := newTestCluster(t, seed, size)
 		rng := rand.New(rand.NewPCG(seed, 99))
-		f.q.timing.Sync = []time.Duration{DefaultTiming.Sync, 5 * time.Millisecond, 30 * time.Millisecond}[rng.IntN(3)]
+		f.q.timing.Sync = []time.Duration{testTiming.Sync, 5 * time.Millisecond, 30 * time.Millisecond}[rng.IntN(3)]
 		acked := map[string]bool{}
 		leaders := map[uint64]string{}
 		proposed := 0
@@ -299,3 +299,6 @@ func (f *testCluster) randomFault(rng *rand.Rand, size int) {
 		f.w.Net.Loss = []float64{0, 0, 0.1, 0.3}[rng.IntN(4)]
 	}
 }
+
+// testTiming has short timeouts, so that scenarios of a few seconds include many elections.
+var testTiming = Timing{Heartbeat: 250 * time.Millisecond, Lease: 200 * time.Millisecond, Sync: DefaultSync}

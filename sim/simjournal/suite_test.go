@@ -30,7 +30,7 @@ func newSuiteCluster(seed uint64, members int) *suiteCluster {
 		}
 	}
 
-	v.q = NewQuorum(v.w, initialMembers, DefaultTiming)
+	v.q = NewQuorum(v.w, initialMembers, testTiming)
 	return v
 }
 

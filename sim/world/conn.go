@@ -12,8 +12,12 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// connectTimeout is how long a connection attempt waits for an unreachable peer, as in host.Real.
-const connectTimeout = time.Second
+const (
+	// connectTimeout is how long a connection attempt waits for an unreachable peer, as in host.Real.
+	connectTimeout = 10 * time.Second
+	// synInterval is how often the attempt finds out whether the peer has become reachable.
+	synInterval = time.Second
+)
 
 // conn is a client connection. Like a gRPC channel, it connects on the first call and reconnects
 // after a failure. It does not back off between attempts, so that callers' own retry behavior stays
@@ -25,7 +29,10 @@ type conn struct {
 	current     *session
 	// dial is signaled when the current connection attempt ends. It is nil if no attempt is in
 	// progress.
-	dial   host.Event
+	dial host.Event
+	// waited is how long attempts have waited for an unreachable peer since it was last reachable.
+	// As in gRPC, calls fail at once after the first timeout.
+	waited time.Duration
 	closed bool
 }
 
@@ -89,13 +96,20 @@ func (c *conn) connect(ctx context.Context) (*session, error) {
 	roundTrip := net.latency(c.node.nic, to.nic) + net.latency(to.nic, c.node.nic)
 	// Check for a partition only at the start of the handshake. A partition that begins later lets
 	// the handshake succeed, and delays the first message instead.
-	if net.isCut(c.node.nic, to.nic) || net.isCut(to.nic, c.node.nic) {
-		if err := c.node.Sleep(ctx, connectTimeout); err != nil {
+	for net.isCut(c.node.nic, to.nic) || net.isCut(to.nic, c.node.nic) {
+		if c.waited >= connectTimeout {
+			return nil, refused("connection timed out")
+		}
+
+		began := net.w.Sched.Elapsed()
+		err := c.node.Sleep(ctx, synInterval)
+		c.waited += net.w.Sched.Elapsed() - began
+		if err != nil {
 			return nil, status.FromContextError(err).Err()
 		}
-		return nil, refused("connection timed out")
 	}
 
+	c.waited = 0
 	if err := c.node.Sleep(ctx, roundTrip); err != nil {
 		return nil, status.FromContextError(err).Err()
 	}

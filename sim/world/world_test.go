@@ -229,7 +229,7 @@ func TestPartition(t *testing.T) {
 		}
 
 		calls := p.echo.calls
-		if err := p.call(c, 3*time.Second); status.Code(err) != codes.Unavailable || p.echo.calls != calls {
+		if err := p.call(c, 2*connectTimeout); status.Code(err) != codes.Unavailable || p.echo.calls != calls {
 			t.Errorf("dialing over a cut link: %v", err)
 		}
 

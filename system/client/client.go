@@ -71,8 +71,8 @@ type Config struct {
 
 	// KeepAlive is the interval at which sessions are renewed. The default is 30 s.
 	KeepAlive time.Duration
-	// WorkerListAge is how long the list of workers is used without revalidation. The default is 2
-	// s.
+	// WorkerListAge is how long the list of workers is used without revalidation. Every response
+	// of the leader revalidates it. The default is 30 s.
 	WorkerListAge time.Duration
 }
 

@@ -107,6 +107,12 @@ type Master struct {
 	Session   MasterSession `yaml:"session"`
 	Worker    MasterWorker  `yaml:"worker"`
 	Jobs      MasterJobs    `yaml:"jobs"`
+	Health    Health        `yaml:"health"`
+}
+
+// Health configures the leader's periodic health check.
+type Health struct {
+	Interval time.Duration `yaml:"interval" doc:"how often the leader sends one request to each master and under store, for reports, alerts and the console; 0 disables the check"`
 }
 
 // Bootstrap configures how empty masters create a cluster. By default they wait until all of
@@ -135,6 +141,20 @@ type Journal struct {
 	Address   string `yaml:"address" doc:"listen address for other masters"`
 	Advertise string `yaml:"advertise" doc:"host or host:port that other masters dial; defaults to master.journal.address"`
 	Dir       string `yaml:"dir" doc:"directory of the journal; use a disk with low sync latency"`
+
+	Election Election     `yaml:"election"`
+	Stall    JournalStall `yaml:"stall"`
+}
+
+// Election configures how soon a silent leader is replaced. One whose process exits is replaced at
+// once.
+type Election struct {
+	Timeout time.Duration `yaml:"timeout" doc:"longest pause or loss of contact that a leader survives; use the same value on all masters"`
+}
+
+// JournalStall configures the detection of a master's disk that hangs.
+type JournalStall struct {
+	Timeout time.Duration `yaml:"timeout" doc:"time after which an unfinished disk operation makes a master give up the leadership"`
 }
 
 // Metadata configures the inode store. Each master needs its own directory.
@@ -196,6 +216,18 @@ type Worker struct {
 	Scrub     Scrub         `yaml:"scrub"`
 	Promote   Promote       `yaml:"promote"`
 	Demote    Demote        `yaml:"demote"`
+	Stall     TierStall     `yaml:"stall"`
+	Drain     Drain         `yaml:"drain"`
+}
+
+// TierStall configures the detection of a tier whose disk hangs.
+type TierStall struct {
+	Timeout time.Duration `yaml:"timeout" doc:"time after which an unfinished disk operation makes the worker bypass its tier"`
+}
+
+// Drain configures how a worker stops.
+type Drain struct {
+	Timeout time.Duration `yaml:"timeout" doc:"how long a worker waits for the writes in progress after SIGTERM; a second signal ends the wait"`
 }
 
 // Tier is one storage tier of a worker. Capacity is how much the worker may use, so leave headroom
@@ -236,7 +268,7 @@ type Gateway struct {
 	REST     GatewayREST   `yaml:"rest"`
 	TLS      GatewayTLS    `yaml:"tls"`
 	HTTP     HTTP          `yaml:"http"`
-	Requests int           `yaml:"requests" doc:"number of concurrent requests beyond which the gateway asks clients to slow down"`
+	Requests int           `yaml:"requests" doc:"concurrent requests of one user; others wait for up to 5s, and all users together get twice as many"`
 	Timeout  time.Duration `yaml:"timeout" doc:"time after which the gateway disconnects a client that neither sends nor receives"`
 }
 
@@ -299,7 +331,10 @@ func Default() *Config {
 		},
 		Master: Master{
 			ID: "master-1", Address: "127.0.0.1:19998", HTTP: HTTP{Address: "127.0.0.1:19999"},
-			Journal: Journal{Address: "127.0.0.1:19997", Dir: "forebay/journal"},
+			Journal: Journal{
+				Address: "127.0.0.1:19997", Dir: "forebay/journal", Election: Election{Timeout: time.Second},
+				Stall: JournalStall{Timeout: 10 * time.Second},
+			},
 			Metadata: Metadata{
 				Dir: "forebay/metadata", Cache: MetadataCache{Size: 256 << 20, Blocks: 256 << 20},
 			},
@@ -307,6 +342,7 @@ func Default() *Config {
 			Block:   Block{Size: dfs.DefaultBlockSizeBytes, Limit: 100_000_000},
 			Session: MasterSession{Timeout: 2 * time.Minute},
 			Worker:  MasterWorker{Lost: Lost{Timeout: 10 * time.Second}},
+			Health:  Health{Interval: 30 * time.Second},
 			Jobs:    MasterJobs{History: 1000, Retention: 30 * 24 * time.Hour},
 		},
 		Executor: Executor{Tasks: 4, Files: 16},
@@ -316,6 +352,7 @@ func Default() *Config {
 			Watermark: Watermark{High: 0.95, Low: 0.85}, Eviction: "epoch", Heartbeat: time.Second,
 			Admission: "always", Scrub: Scrub{Rate: 16 << 20},
 			Promote: Promote{Rate: 64 << 20}, Demote: Demote{Rate: 256 << 20},
+			Stall: TierStall{Timeout: 10 * time.Second}, Drain: Drain{Timeout: 5 * time.Minute},
 		},
 		Gateway: Gateway{
 			S3: GatewayS3{

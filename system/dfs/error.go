@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"time"
 )
 
 // Kind classifies an error. Kinds are part of the protocol: append new ones and never renumber.
@@ -72,6 +73,9 @@ type Error struct {
 	Detail string // the reason, and what to do next
 	Leader string // for NotLeader, the leader's address if known
 	Err    error  // the cause, if any; it is not sent over RPCs
+
+	// RetryAfter, if positive, is how long an overloaded server wants the caller to wait.
+	RetryAfter time.Duration
 }
 
 // Error returns "op path: kind: detail".
@@ -134,7 +138,7 @@ func Wrap(err error, op, path string) error {
 		case e.Op != "" && e.Op != op:
 			detail = e.Op + ": " + detail
 		}
-		return &Error{Kind: e.Kind, Op: op, Path: path, Detail: detail, Leader: e.Leader, Err: err}
+		return &Error{Kind: e.Kind, Op: op, Path: path, Detail: detail, Leader: e.Leader, Err: err, RetryAfter: e.RetryAfter}
 	}
 	return &Error{Kind: KindOf(err), Op: op, Path: path, Detail: err.Error(), Err: err}
 }
@@ -156,6 +160,14 @@ func KindOf(err error) Kind {
 
 // IsKind reports whether err is not nil and has kind k.
 func IsKind(err error, k Kind) bool { return err != nil && KindOf(err) == k }
+
+// RetryAfter returns Error.RetryAfter of the outermost Error in err's chain, or 0.
+func RetryAfter(err error) time.Duration {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.RetryAfter
+	}
+	return 0
+}
 
 // DetailOf returns the Detail of an Error, or the text of any other error. err must not be nil.
 func DetailOf(err error) string {

@@ -77,7 +77,7 @@ func Start(cfg Config) (*Server, error) {
 		cfg.Metrics = metrics.New()
 	}
 
-	s := &Server{cfg: cfg, auth: auth.NewAuthenticator(auth.NewStore(cfg.Client), cfg.Masters, cfg.Audit)}
+	s := &Server{cfg: cfg, auth: auth.NewAuthenticator(auth.NewStore(cfg.Client), cfg.Masters, cfg.Audit, cfg.Requests)}
 	if err := errors.Join(s.startS3(), s.startREST()); err != nil {
 		return nil, errors.Join(err, s.Stop(context.Background()))
 	}
@@ -98,7 +98,7 @@ func (s *Server) startS3() (err error) {
 	s.s3, err = s3api.Start(l, s3api.Config{
 		Client: s.cfg.Client, Auth: s.auth, WriteType: s.cfg.WriteType, Region: s.cfg.S3.Region,
 		Domain:       s.cfg.S3.Domain,
-		UploadExpiry: s.cfg.S3.Expiry, MaxConnections: maxConnections, MaxRequests: s.cfg.Requests, Log: s.cfg.Log,
+		UploadExpiry: s.cfg.S3.Expiry, MaxConnections: maxConnections, Log: s.cfg.Log,
 		Tracer: s.cfg.Tracer, Requests: s.cfg.Metrics.Part("gateway_s3").Requests(
 			"S3 requests, excluding the time to send a download's body", "the HTTP status code"),
 	})
@@ -120,22 +120,14 @@ func (s *Server) startREST() (err error) {
 	}
 
 	api, hdfs := rest.New(s.auth, s.cfg.Client, s.cfg.Masters, s.cfg.Version), webhdfs.New(s.auth)
-	running := make(chan struct{}, s.cfg.Requests)
 	s.http = &http.Server{
 		ReadHeaderTimeout: s.cfg.Timeout, IdleTimeout: s.cfg.Timeout, MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog: slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelDebug),
 		Handler: s.observe(func(w http.ResponseWriter, r *http.Request) {
-			serve, fail := api.ServeHTTP, rest.Fail
 			if strings.HasPrefix(r.URL.Path, webhdfs.Prefix) {
-				serve, fail = hdfs.ServeHTTP, webhdfs.Fail
-			}
-
-			select {
-			case running <- struct{}{}:
-				defer func() { <-running }()
-				serve(w, r)
-			default:
-				fail(w, dfs.Errorf(dfs.ResourceExhausted, "serve request", "", "the gateway is busy: try again"))
+				hdfs.ServeHTTP(w, r)
+			} else {
+				api.ServeHTTP(w, r)
 			}
 		}),
 	}

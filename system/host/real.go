@@ -31,7 +31,7 @@ const (
 	handshakeTimeout    = 10 * time.Second
 	keepaliveInterval   = 10 * time.Second
 	keepaliveTimeout    = 5 * time.Second
-	dialBackoffCeiling  = 500 * time.Millisecond
+	dialBackoffCeiling  = 2 * time.Second
 	cancelGrace         = time.Second
 )
 
@@ -132,11 +132,11 @@ func ignoringEINTR(call func() (int, error)) (n int, err error) {
 // FileSystem implements Host. It returns nil, which stands for the machine's file system.
 func (*Real) FileSystem() FileSystem { return nil }
 
-// Dial implements Host. The connection reconnects with a backoff of at most half a second, so that
-// a restarted server is found in time for a failover. With calls in progress, it fails 15 seconds
-// after the server stops responding. Messages are limited to 16 MiB.
+// Dial implements Host. Connecting may take ten seconds, and is repeated with a backoff of at most
+// two. With calls in progress, the connection fails 15 seconds after the server stops responding.
+// Messages are limited to 16 MiB.
 func (*Real) Dial(target string, options ...grpc.DialOption) (Conn, error) {
-	params := grpc.ConnectParams{MinConnectTimeout: time.Second}
+	params := grpc.ConnectParams{MinConnectTimeout: handshakeTimeout}
 	params.Backoff.BaseDelay = 20 * time.Millisecond
 	params.Backoff.Multiplier = 1.6
 	params.Backoff.Jitter = 0.2

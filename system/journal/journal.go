@@ -6,6 +6,7 @@
 package journal
 
 import (
+	"cmp"
 	"context"
 	"io"
 
@@ -90,7 +91,7 @@ type Status struct {
 	// Restored reports that the cluster's generation began with a backup, and not with a recovery.
 	// It is reliable only until a leader has served in that generation.
 	Restored bool
-	Fault    error // Fault is the reason why this member's disk rejects writes, such as dfs.NoSpace, or nil.
+	Fault    error // Fault is the reason why this member's disk rejects or stalls writes, or nil.
 
 	// Waiting is the reason why this empty member has neither bootstrapped nor joined a cluster.
 	Waiting error
@@ -100,6 +101,9 @@ type Status struct {
 	// none; the first leader then chooses one.
 	Cluster dfs.Cluster
 }
+
+// Unfit returns why this member cannot lead, or nil.
+func (s Status) Unfit() error { return cmp.Or(s.Failure, s.Fault, s.Waiting) }
 
 // Journal is one member's interface to the replicated log.
 type Journal interface {
@@ -140,6 +144,7 @@ type Journal interface {
 	// Snapshot takes a snapshot, trims the log up to the flushed state, and returns the index of
 	// the newest snapshot.
 	Snapshot(ctx context.Context) (uint64, error)
+	// Status does not wait for the disk.
 	Status() Status
 	io.Closer
 }

@@ -40,7 +40,7 @@ func (m *Master) Report(ctx context.Context, req *proto.ReportRequest) (*proto.R
 		Cluster: rpc.ClusterToProto(m.state.Cluster()),
 	}
 
-	out.Problems = append(m.journalProblems(ctx, j, req.GetProbe()), m.authority.Problems()...)
+	out.Problems = m.problems(ctx, req.GetProbe())
 	if own := m.cfg.Security.Own; own != nil && own() != nil {
 		out.Certificate = own().ToProto()
 	}
@@ -54,10 +54,6 @@ func (m *Master) Report(ctx context.Context, req *proto.ReportRequest) (*proto.R
 			return nil, rpc.ToStatus(err)
 		}
 		out.ToPersist = int64(len(queue))
-		out.Problems = append(out.Problems, l.problems()...)
-	} else if out.Leader == "" {
-		out.Problems = append(out.Problems,
-			"no leader is known: check that a majority of the masters are running and reachable")
 	}
 	return out, nil
 }
@@ -201,10 +197,8 @@ func (m *Master) CheckStores(ctx context.Context, _ *proto.CheckStoresRequest) (
 	}
 
 	out := l.stores.Check(ctx)
-	out.Problems = append(out.Problems, m.rootProblems()...)
+	out.Problems = append(out.Problems, m.backgroundProblems(ctx, l)...)
 	out.Problems = append(out.Problems, l.review.Problems(ctx)...)
-	out.Problems = append(out.Problems, l.commits.Problems(ctx)...)
-	out.Problems = append(out.Problems, l.verifier.Problems()...)
 	out.Problems = append(out.Problems, l.executor.RenameProblems()...)
 	out.Problems = append(out.Problems, l.blocks.LostFiles(ctx)...)
 	out.Problems = append(out.Problems, m.unmappableProblems()...)

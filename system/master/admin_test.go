@@ -258,12 +258,9 @@ func TestReportNamesProblems(t *testing.T) {
 			t.Errorf("a healthy cluster: %s", got)
 		}
 
-		r.heartbeat(&proto.HeartbeatRequest{
-			Worker: "w1", Lease: lease, Tiers: []*proto.TierInfo{{Name: "mem"}, {Name: "ssd", Failed: true}},
-		})
-		if got := report(); !strings.Contains(got, "worker w1: its ssd tier has failed") ||
-			strings.Contains(got, "mem tier") {
-			t.Errorf("a failed tier: %s", got)
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Problems: []string{"its ssd tier hangs"}})
+		if got := report(); !strings.Contains(got, "worker w1 at ") || !strings.Contains(got, ": its ssd tier hangs") {
+			t.Errorf("a worker's problem: %s", got)
 		}
 
 		half := &registration{

@@ -107,7 +107,7 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 // Heartbeat implements proto.BlocksServer. Persist results are processed in the background; the
 // call blocks only while too many are pending.
 func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*proto.HeartbeatResponse, error) {
-	l := m.leader.Load()
+	l := m.awaitLeader(ctx)
 	if l == nil {
 		return nil, rpc.ToStatus(m.notLeader("heartbeat"))
 	}

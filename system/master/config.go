@@ -35,6 +35,9 @@ type Config struct {
 	Version     string
 	Log         *slog.Logger
 	Security    security.Config
+	// HealthInterval is how often the leader checks the other masters and the under stores. If it
+	// is 0, only doctor checks them.
+	HealthInterval time.Duration
 	// RootURI, if not empty, is mounted at / in a new cluster.
 	RootURI     string
 	RootOptions map[string]string

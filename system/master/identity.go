@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/restore"
 	"github.com/forebay/forebay/system/proto"
@@ -75,7 +74,7 @@ func foreignWorker(worker, masters dfs.Cluster) error {
 // belongs to this cluster. If the worker is refused, the reason appears in the leader's report for
 // as long as the worker keeps trying.
 func (m *Master) Identify(ctx context.Context, req *proto.IdentifyRequest) (*proto.IdentifyResponse, error) {
-	l := m.leader.Load()
+	l := m.awaitLeader(ctx)
 	if l == nil {
 		return nil, rpc.ToStatus(m.notLeader(opAdmitWorker))
 	}
@@ -137,25 +136,6 @@ func (l *leader) diverged(ctx context.Context, seen *proto.HistoryPosition) (boo
 func (m *Master) historyPosition() *proto.HistoryPosition {
 	p := m.state.HistoryPosition()
 	return &proto.HistoryPosition{Number: p.Number, Epoch: p.Epoch, Sequence: p.Sequence}
-}
-
-// journalProblems lists what is wrong with this master's disks and journal. With probe it also
-// contacts the other members.
-func (m *Master) journalProblems(ctx context.Context, status journal.Status, probe bool) []string {
-	var out []string
-	if status.Fault != nil {
-		out = append(out, "the journal cannot be written: "+status.Fault.Error())
-	}
-	if status.Failure != nil {
-		out = append(out, "this master has stopped: "+status.Failure.Error())
-	}
-	if status.Waiting != nil {
-		out = append(out, "this master has no data and is waiting: "+dfs.DetailOf(status.Waiting))
-	}
-	if inspector, ok := m.journal.(journal.Inspector); ok && probe {
-		out = append(out, inspector.Problems(ctx)...)
-	}
-	return out
 }
 
 // Healthy returns an error if this master has failed permanently and needs an operator or a

@@ -2,6 +2,7 @@ package master
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -62,6 +63,8 @@ type leader struct {
 	validator      *jobmaster.Validator
 	review         *restore.Review
 	verifier       *restore.Verifier
+
+	checked atomic.Pointer[[]string] // what the last checkHealth found
 }
 
 // newLeader starts an epoch. The journal's Barrier comes first, so that the applied state includes
@@ -195,6 +198,9 @@ func (m *Master) startBackgroundWork(l *leader) {
 	})
 	l.verifier.Start()
 	l.Go("reseal-secrets", l.executor.ResealSecrets)
+	if interval := m.cfg.HealthInterval; interval > 0 {
+		l.Every("check-health", interval, func() { m.checkHealth(l) })
+	}
 	l.Every("close-stores", scanInterval, func() { m.handles.Retain(m.state.Mounts()) })
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/ops"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/master/internal/workerregistry"
+	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security"
@@ -70,6 +71,8 @@ type Master struct {
 	// jobTotals accumulates over all leadership epochs of this process.
 	jobTotals job.Totals
 
+	gate        *overload.Gate
+	held        heldRequests
 	registering *host.Semaphore
 	leader      atomic.Pointer[leader]
 	lastErr     atomic.Pointer[leaderError]
@@ -99,6 +102,7 @@ func New(cfg Config) (*Master, error) {
 		handles: understore.NewHandles(cfg.Host, cfg.openSealedStore), blockMap: blockmap.New(),
 		workers:     workerregistry.New(cfg.WorkerLostAfter),
 		registering: host.NewSemaphore(cfg.Host, maxRegistrations),
+		gate:        overload.NewGate(cfg.Host),
 		goroutines:  host.NewGroup(cfg.Host, 0),
 		leading:     host.NewMutex(cfg.Host),
 	}
@@ -146,7 +150,9 @@ func (m *Master) Stop(ctx context.Context) error {
 	if l := m.leader.Swap(nil); l != nil { // An epoch may have started concurrently.
 		l.end()
 	}
-	if e := m.journal.Close(); err == nil {
+	if e := m.journal.Close(); dfs.IsKind(e, dfs.Unavailable) {
+		return e // The disk hangs, and the journal may still be using the store.
+	} else if err == nil {
 		err = e
 	}
 
@@ -161,8 +167,7 @@ func (m *Master) Stop(ctx context.Context) error {
 // Ready returns nil if this master is healthy and either is the leader or can redirect clients to
 // one.
 func (m *Master) Ready() error {
-	status := m.journal.Status()
-	if err := cmp.Or(status.Failure, status.Fault, status.Waiting); err != nil {
+	if err := m.journal.Status().Unfit(); err != nil {
 		return err
 	}
 	if m.leader.Load() != nil || m.journal.Leader() != "" {

@@ -53,6 +53,13 @@ const (
 // Execute implements proto.MetadataServer. It reports errors in the ResultBatch, never as a gRPC
 // status.
 func (m *Master) Execute(ctx context.Context, b *proto.OperationBatch) (*proto.ResultBatch, error) {
+	timeout := time.Duration(b.TimeoutNs)
+	if deadline, _ := ctx.Deadline(); timeout > 0 && deadline.Sub(m.h.Now()) > timeout+rpc.TimeoutMargin/2 {
+		var cancel context.CancelFunc
+		ctx, cancel = m.h.WithTimeout(ctx, timeout)
+		defer cancel()
+	}
+
 	res := m.execute(ctx, b)
 	res.BatchId = b.BatchId
 	return res, nil
@@ -129,6 +136,10 @@ func (m *Master) countOperations(b *proto.OperationBatch, res *proto.ResultBatch
 func (m *Master) executeChecked(ctx context.Context, b *proto.OperationBatch) *proto.ResultBatch {
 	const op = "execute batch"
 	l := m.leader.Load()
+	if len(b.Operations) > 0 && !b.AnyMaster { // An empty batch is a probe.
+		l = m.awaitLeader(ctx)
+	}
+
 	switch {
 	case l == nil && !b.AnyMaster:
 		return reject(m.notLeader(op))
@@ -142,6 +153,16 @@ func (m *Master) executeChecked(ctx context.Context, b *proto.OperationBatch) *p
 		return &proto.ResultBatch{Error: rpc.ErrorToProto(err)}
 	}
 
+	slot, err := m.enter(ctx, b, req.Identity.User)
+	if err != nil {
+		return &proto.ResultBatch{Error: rpc.ErrorToProto(dfs.Wrap(err, op, ""))}
+	}
+	defer slot.Release()
+
+	if l != nil && l.Ctx.Err() != nil { // The epoch has ended during the wait.
+		return reject(m.notLeader(op))
+	}
+
 	res := &proto.ResultBatch{}
 	if l == nil {
 		res = m.follower.Execute(ctx, m.leaderAddress(), req, b.Operations)
@@ -151,6 +172,7 @@ func (m *Master) executeChecked(ctx context.Context, b *proto.OperationBatch) *p
 	}
 
 	ops.Audit(ctx, m.audit, &req, b.Operations, res.Results)
+	res.QueueDelayNs = int64(slot.Delay)
 	res.BlockTokens = m.authority.Enabled()
 	return res
 }
@@ -182,7 +204,7 @@ func (s *callbacksServer) serve(
 	stream coherence.CallbackStream, serve func(*coherence.Service, coherence.CallbackStream) error,
 ) error {
 	const op = "open callback stream"
-	l := s.m.leader.Load()
+	l := s.m.awaitLeader(stream.Context())
 	if l == nil {
 		return rpc.ToStatus(s.m.notLeader(op))
 	}

@@ -46,6 +46,8 @@ func (m *Master) Metrics() []Metric {
 			status := m.journal.Status()
 			return oneIf(status.Fault != nil || status.Failure != nil)
 		}),
+		metric("problems", "Problems that this master knows of. 'forebay admin report' names them.",
+			func() int { return len(m.problems(m.ctx, false)) }),
 		metric("commit_index", "Index of the last committed journal entry.", m.journal.CommitIndex),
 		metric("applied_index", "Index of the last journal entry applied to the inode store.", store.AppliedIndex),
 		metric("flushed_index", "Index up to which the inode store is durable.", store.FlushedIndex),
@@ -63,6 +65,11 @@ func (m *Master) Metrics() []Metric {
 		metric("follower_reads_total", "Reads served as a follower.", m.follower.Served),
 		metric("sessions", "Open client sessions.", m.state.Sessions),
 
+		metric("admission_waiting", "Requests that wait for admission.", func() int { return m.gate.Stats().Waiting }),
+		{"admission_delay_seconds", "Time for which the oldest of those requests has waited.",
+			func() float64 { return m.gate.Stats().Delay.Seconds() }},
+		metric("admission_refused_total", "Requests refused because of overload.",
+			func() int64 { return m.gate.Stats().Refused }),
 		m.leaderMetric("blocking_operations", "Client mutations that are waiting for an under store or walking a tree.",
 			func(l *leader) int { return l.executor.Running() }),
 		m.leaderMetric("purged_inodes",

@@ -36,7 +36,7 @@ func TestRefusedUnmounts(t *testing.T) {
 	}
 
 	unmount("/m", dfs.Conflict, "/m/d/waits")
-	unmount("/", dfs.Conflict, "/m/d/waits")
+	unmount("/", dfs.NotFound, "not a mount point")
 	unmount("/none", dfs.NotFound, "not a mount point")
 	unmount("/mm/f", dfs.NotFound, "not a mount point")
 	r.user = "bob"
@@ -46,9 +46,14 @@ func TestRefusedUnmounts(t *testing.T) {
 	unmount("/mm", dfs.NotEmpty, "/mm/in")
 	r.must(opUnmount("/mm/in"))
 	unmount("/mm", dfs.Conflict, "/mm/f")
-	forced := opUnmount("/mm")
-	forced.GetUnmount().Force = true
-	r.must(forced)
+	op := opUnmount("/mm")
+	op.GetUnmount().Force = true
+	if _, err := r.do(op); !dfs.IsKind(err, dfs.Conflict) {
+		t.Errorf("a forced unmount with a cache-only file returned %v, want Conflict", err)
+	}
+	op = opUnmount("/mm")
+	op.GetUnmount().Discard = true
+	r.must(op)
 	r.must(opRemove("/m/d", true))
 	r.must(opUnmount("/m"))
 	if all := r.m.state.Mounts().All(); len(all) != 0 {

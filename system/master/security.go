@@ -27,8 +27,20 @@ func (m *Master) Admit(ctx context.Context, p *security.Principal) error {
 	return m.guard.Admit(ctx, p)
 }
 
-// listingCost is the number of operations as which a listing counts toward a user's rate.
+// listingCost is the number of operations as which a listing counts.
 const listingCost = 10
+
+// operationCount returns the number of lookups that would cost as much as the operations of b.
+func operationCount(b *proto.OperationBatch) int {
+	count := len(b.Operations)
+	for _, op := range b.Operations {
+		if op.GetListStatus() != nil {
+			count += listingCost - 1
+		}
+		count += len(op.GetRenewTokens().GetReads())
+	}
+	return count
+}
 
 // admitBatch returns the request that a batch's operations share. It checks that the caller may use
 // the batch's identity and sessions, and enforces the user's rate.
@@ -36,7 +48,7 @@ func (m *Master) admitBatch(ctx context.Context, b *proto.OperationBatch) (names
 	p := security.PrincipalOf(ctx)
 	req := namespace.Request{
 		Superuser: m.cfg.Superuser, Session: dfs.SessionID(b.Session), AckedBelow: b.AckedBelow,
-		Client: &namespace.Client{Principal: p, Batched: len(b.Operations) > 1},
+		Client: &namespace.Client{Principal: p, Batched: len(b.Operations) > 1, ResendsSlow: b.ResendsSlow},
 	}
 	var err error
 	req.Identity, err = m.authority.ActAs(p, rpc.IdentityFromProto(b.Identity))
@@ -47,22 +59,18 @@ func (m *Master) admitBatch(ctx context.Context, b *proto.OperationBatch) (names
 		err = req.Identity.Check()
 	}
 
-	cost := len(b.Operations)
 	for _, op := range b.Operations {
-		if op.GetListStatus() != nil {
-			cost += listingCost - 1
-		} else if other := op.GetCompleteFile().GetCreateSession(); other != 0 && err == nil {
+		if other := op.GetCompleteFile().GetCreateSession(); other != 0 && err == nil {
 			if err = m.authority.CheckSession(ctx, p, dfs.SessionID(other)); dfs.IsKind(err, dfs.SessionExpired) {
 				// The write has ended with its session, which the operation reports by itself.
 				op.GetCompleteFile().CreateSession = 0
 				err = nil
 			}
 		}
-		cost += len(op.GetRenewTokens().GetReads())
 	}
 
 	if err == nil {
-		err = m.authority.Rate.Wait(ctx, p, req.Identity.User, cost)
+		err = m.authority.Rate.Wait(ctx, p, req.Identity.User, operationCount(b))
 	} else if security.IsDenial(err) {
 		m.audit.Record(ctx, security.Event{
 			Kind: security.Denial, Principal: p, User: b.Identity.GetUser(), Op: "execute batch", Err: err,

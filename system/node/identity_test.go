@@ -27,6 +27,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security/pki"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/drivers"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/workertest"
@@ -545,12 +546,12 @@ func TestFullDiskFailsReadiness(t *testing.T) {
 
 	for _, want := range []int{http.StatusServiceUnavailable, http.StatusOK} {
 		full.Store(want != http.StatusOK)
-		response, err := http.Get("http://" + m.monitor.http.Addr() + "/readyz")
-		s.must(err)
-		_ = response.Body.Close()
-		if response.StatusCode != want {
-			t.Errorf("status %d, want %d", response.StatusCode, want)
-		}
+		testenv.Until(t, fmt.Sprint("the status is ", want), func() bool {
+			response, err := http.Get("http://" + m.monitor.http.Addr() + "/readyz")
+			s.must(err)
+			_ = response.Body.Close()
+			return response.StatusCode == want
+		})
 	}
 }
 

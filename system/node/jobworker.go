@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job/executor"
+	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security"
 )
 
@@ -74,11 +75,15 @@ func (w *JobWorker) Stop(ctx context.Context) error {
 	return errors.Join(w.jobs.Stop(ctx), w.client.Close())
 }
 
-// ownClient returns a client that acts as the superuser and reads without filling the cache.
+// ownClient returns a client that acts as the superuser and reads without filling the cache. Its
+// requests are background work to the masters.
 func ownClient(h host.Host, masters []string, name string) (*client.Client, error) {
-	return hostclient.On(h, client.Config{
-		Masters: masters, Name: name, Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
-		ReadType: dfs.ReadNoCache,
+	return hostclient.New(hostclient.Config{
+		Host: h, Coalescer: rpc.CoalescerConfig{Background: true},
+		Config: client.Config{
+			Masters: masters, Name: name, Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
+			ReadType: dfs.ReadNoCache,
+		},
 	})
 }
 

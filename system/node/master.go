@@ -246,6 +246,7 @@ func (m *Master) openMaster(
 			return raftjournal.Open(raftjournal.Config{
 				Host: h, ID: c.ID, Dir: c.Journal.Dir, BindAddr: c.Journal.Address,
 				AdvertiseAddr: advertised, Peers: peers, ForceBootstrap: c.Bootstrap.Force,
+				Timing: raftjournal.Timing{Heartbeat: c.Journal.Election.Timeout, Stall: c.Journal.Stall.Timeout},
 				Health: diskHealth(h, c, store),
 				Logger: log, Authenticator: members,
 			}, sm)
@@ -267,6 +268,11 @@ func openInodeStore(h host.Host, c *config.Master, log *slog.Logger) (inodestore
 	}
 	return inodestore.OpenPebble(h, c.Metadata.Dir, inodestore.Options{
 		InodeCacheBytes: int64(c.Metadata.Cache.Size), BlockCacheBytes: int64(c.Metadata.Cache.Blocks), Logger: log,
+		Fatal: func(err error) {
+			log.Error("stopping, because the inode store cannot be written: free space on its disk or repair the "+
+				"disk, and start the master again", "dir", c.Metadata.Dir, "error", err)
+			os.Exit(1)
+		},
 	})
 }
 

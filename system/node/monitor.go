@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"log/slog"
+	"math"
 	"net/url"
 	"os"
 	"runtime"
@@ -19,6 +20,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/metrics"
@@ -85,9 +87,29 @@ func NewMonitor(cfg *config.Config, role string, log *slog.Logger) (*Monitor, er
 
 // Serve starts the HTTP server for metrics and health probes, unless c has no address.
 func (m *Monitor) Serve(c config.HTTP, t *transport.Transport, healthy, ready metrics.Check) (err error) {
+	m.Metrics.Value("certificate_expiry_timestamp_seconds",
+		"Unix time at which the process's certificate expires, or +Inf if it has none.", func() float64 {
+			if own := t.Own(); own != nil {
+				return float64(own.Expires.Unix())
+			}
+			return math.Inf(1)
+		})
+
 	m.http, err = startHTTP(c, t, m.Metrics, healthy, ready)
 	return err
 }
+
+// ClientReady returns the readiness check of a process that serves through c, such as a mount.
+func ClientReady(c *client.Client) metrics.Check {
+	return func() error {
+		ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
+		defer cancel()
+		return fuseclient.For(c).CheckMasters(ctx)
+	}
+}
+
+// readyTimeout is how long a readiness check waits for the masters.
+const readyTimeout = 2 * time.Second
 
 // flushTimeout limits how long an unreachable collector can delay the exit of a process.
 const flushTimeout = time.Second

@@ -117,7 +117,12 @@ type stoppable interface {
 	Stop(ctx context.Context) error
 }
 
-// run starts a service, waits for ctx to end, and stops the service within stopTimeout.
+// drainer is a service that can finish its work in progress before it is stopped.
+type drainer interface {
+	Drain(ctx context.Context)
+}
+
+// run starts a service, waits for ctx to end, drains the service if it can, and stops the service within stopTimeout.
 func run(ctx context.Context, h host.Host, log *slog.Logger, what string, start func() (stoppable, error)) error {
 	s, err := start()
 	if err != nil {
@@ -125,6 +130,11 @@ func run(ctx context.Context, h host.Host, log *slog.Logger, what string, start 
 	}
 
 	<-ctx.Done()
+	if d, ok := s.(drainer); ok {
+		log.Info("waiting for the writes in progress; a second signal stops the process at once", "process", what)
+		d.Drain(context.WithoutCancel(ctx))
+	}
+
 	log.Info("stopping", "process", what)
 	stop, cancel := h.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()

@@ -35,10 +35,12 @@ type Worker struct {
 	security *serverSecurity
 	client   *client.Client // for jobs and for reading from other workers
 	jobs     *executor.Executor
+	drain    config.Drain
 	stop     once
 }
 
-// RunWorker runs a worker until ctx is canceled, and then stops it within stopTimeout.
+// RunWorker runs a worker until ctx is canceled. It then waits for the writes in progress, for up to
+// worker.drain.timeout, and stops the worker within stopTimeout.
 func RunWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slog.Logger) error {
 	return run(ctx, h, log, "worker", func() (stoppable, error) {
 		w, err := StartWorker(h, cfg, log, drivers.Drivers{})
@@ -75,7 +77,7 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 		return nil, dfs.Errorf(dfs.Unavailable, "start worker", c.Address, "%v", err)
 	}
 
-	w := &Worker{h: h, server: server, security: secure, monitor: monitor}
+	w := &Worker{h: h, server: server, security: secure, monitor: monitor, drain: c.Drain}
 	requests := monitor.Metrics.Part("worker").Requests("RPCs, each of which may be a whole stream", kindResults)
 
 	if err := w.open(c, newStoreOpener(h, d, monitor.Metrics), log); err != nil {
@@ -129,7 +131,7 @@ func (w *Worker) open(c *config.Worker, stores *storeOpener, log *slog.Logger) e
 	}
 
 	w.worker.RegisterMetrics(w.monitor.Metrics.Part("worker"))
-	return w.monitor.Serve(c.HTTP, w.security.Transport, nil, w.worker.Rejection)
+	return w.monitor.Serve(c.HTTP, w.security.Transport, nil, w.worker.Ready)
 }
 
 // makeAbsolute makes the paths of the tiers absolute, as short-circuit reads require.
@@ -143,6 +145,16 @@ func makeAbsolute(tiers []tier.Config) {
 
 // Address returns the worker's advertised address.
 func (w *Worker) Address() string { return w.address }
+
+// Drain rejects new writes, and waits for those in progress until they end, ctx ends or
+// worker.drain.timeout has passed. The worker keeps serving reads.
+func (w *Worker) Drain(ctx context.Context) {
+	ctx, cancel := w.h.WithTimeout(ctx, w.drain.Timeout)
+	defer cancel()
+	if err := w.worker.Drain(ctx); err != nil {
+		w.monitor.Log.Warn("stopping although writes are in progress; raise worker.drain.timeout to wait longer")
+	}
+}
 
 // Stop stops the executor, the RPC server and then the worker. It also works on a partially opened
 // worker. Further calls return the result of the first.

@@ -514,7 +514,8 @@ type HeartbeatRequest struct {
 	AccessesLost []uint64 `protobuf:"varint,11,rep,packed,name=accesses_lost,json=accessesLost,proto3" json:"accesses_lost,omitempty"`
 	// The worker's start time, which distinguishes two processes with the same worker ID.
 	Started       int64    `protobuf:"varint,12,opt,name=started,proto3" json:"started,omitempty"`
-	Traffic       *Traffic `protobuf:"bytes,13,opt,name=traffic,proto3" json:"traffic,omitempty"` // absent if the worker was idle
+	Traffic       *Traffic `protobuf:"bytes,13,opt,name=traffic,proto3" json:"traffic,omitempty"`   // absent if the worker was idle
+	Problems      []string `protobuf:"bytes,14,rep,name=problems,proto3" json:"problems,omitempty"` // what is wrong with the worker, each with its remedy
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -636,6 +637,13 @@ func (x *HeartbeatRequest) GetStarted() int64 {
 func (x *HeartbeatRequest) GetTraffic() *Traffic {
 	if x != nil {
 		return x.Traffic
+	}
+	return nil
+}
+
+func (x *HeartbeatRequest) GetProblems() []string {
+	if x != nil {
+		return x.Problems
 	}
 	return nil
 }
@@ -1302,7 +1310,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\x10RegisterResponse\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\x04R\x05lease\x125\n" +
 	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12(\n" +
-	"\x0fdecommissioning\x18\x03 \x01(\bR\x0fdecommissioning\"\xa9\x04\n" +
+	"\x0fdecommissioning\x18\x03 \x01(\bR\x0fdecommissioning\"\xc5\x04\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x04R\x05lease\x12*\n" +
@@ -1317,7 +1325,8 @@ const file_blocks_proto_rawDesc = "" +
 	" \x03(\v2\x16.forebay.v1.FileAccessR\baccessed\x12#\n" +
 	"\raccesses_lost\x18\v \x03(\x04R\faccessesLost\x12\x18\n" +
 	"\astarted\x18\f \x01(\x03R\astarted\x12-\n" +
-	"\atraffic\x18\r \x01(\v2\x13.forebay.v1.TrafficR\atraffic\"\xa7\x02\n" +
+	"\atraffic\x18\r \x01(\v2\x13.forebay.v1.TrafficR\atraffic\x12\x1a\n" +
+	"\bproblems\x18\x0e \x03(\tR\bproblems\"\xa7\x02\n" +
 	"\aTraffic\x12\x1f\n" +
 	"\vinterval_ns\x18\x01 \x01(\x03R\n" +
 	"intervalNs\x12\x1f\n" +

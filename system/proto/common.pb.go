@@ -393,12 +393,14 @@ func (ErrorKind) EnumDescriptor() ([]byte, []int) {
 
 // Error is a dfs.Error. It is carried in results, and as a detail of a gRPC status.
 type Error struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          ErrorKind              `protobuf:"varint,1,opt,name=kind,proto3,enum=forebay.v1.ErrorKind" json:"kind,omitempty"`
-	Op            string                 `protobuf:"bytes,2,opt,name=op,proto3" json:"op,omitempty"`
-	Path          string                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
-	Detail        string                 `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
-	Leader        string                 `protobuf:"bytes,5,opt,name=leader,proto3" json:"leader,omitempty"` // with NOT_LEADER, the leader's address if known
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Kind   ErrorKind              `protobuf:"varint,1,opt,name=kind,proto3,enum=forebay.v1.ErrorKind" json:"kind,omitempty"`
+	Op     string                 `protobuf:"bytes,2,opt,name=op,proto3" json:"op,omitempty"`
+	Path   string                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
+	Detail string                 `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
+	Leader string                 `protobuf:"bytes,5,opt,name=leader,proto3" json:"leader,omitempty"` // with NOT_LEADER, the leader's address if known
+	// If positive, the server is overloaded, and the client must not retry sooner.
+	RetryAfterNs  int64 `protobuf:"varint,6,opt,name=retry_after_ns,json=retryAfterNs,proto3" json:"retry_after_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -466,6 +468,13 @@ func (x *Error) GetLeader() string {
 		return x.Leader
 	}
 	return ""
+}
+
+func (x *Error) GetRetryAfterNs() int64 {
+	if x != nil {
+		return x.RetryAfterNs
+	}
+	return 0
 }
 
 // Identity is a dfs.Identity. In a request it names the user to act as, which only some roles may
@@ -1583,13 +1592,14 @@ var File_common_proto protoreflect.FileDescriptor
 const file_common_proto_rawDesc = "" +
 	"\n" +
 	"\fcommon.proto\x12\n" +
-	"forebay.v1\"\x86\x01\n" +
+	"forebay.v1\"\xac\x01\n" +
 	"\x05Error\x12)\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x15.forebay.v1.ErrorKindR\x04kind\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x12\n" +
 	"\x04path\x18\x03 \x01(\tR\x04path\x12\x16\n" +
 	"\x06detail\x18\x04 \x01(\tR\x06detail\x12\x16\n" +
-	"\x06leader\x18\x05 \x01(\tR\x06leader\"P\n" +
+	"\x06leader\x18\x05 \x01(\tR\x06leader\x12$\n" +
+	"\x0eretry_after_ns\x18\x06 \x01(\x03R\fretryAfterNs\"P\n" +
 	"\bIdentity\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
 	"\x06groups\x18\x02 \x03(\tR\x06groups\x12\x18\n" +

@@ -500,8 +500,13 @@ type OperationBatch struct {
 	Consistency Consistency            `protobuf:"varint,7,opt,name=consistency,proto3,enum=forebay.v1.Consistency" json:"consistency,omitempty"` // applies to the batch's reads
 	// A follower may serve the batch's GetStatus and ListStatus operations, linearizably. Operations
 	// that need the leader fail individually with NOT_LEADER.
-	AnyMaster     bool     `protobuf:"varint,8,opt,name=any_master,json=anyMaster,proto3" json:"any_master,omitempty"`
-	Cluster       *Cluster `protobuf:"bytes,9,opt,name=cluster,proto3" json:"cluster,omitempty"` // the cluster that the client is bound to; absent before the first reply
+	AnyMaster  bool     `protobuf:"varint,8,opt,name=any_master,json=anyMaster,proto3" json:"any_master,omitempty"`
+	Cluster    *Cluster `protobuf:"bytes,9,opt,name=cluster,proto3" json:"cluster,omitempty"`         // the cluster that the client is bound to; absent before the first reply
+	Background bool     `protobuf:"varint,10,opt,name=background,proto3" json:"background,omitempty"` // an overloaded master may serve its users first
+	// The client resends an operation by itself if it fails with DEADLINE_EXCEEDED. The master
+	// returns that error early for operations that would delay the batch by waiting for a slow under
+	// store.
+	ResendsSlow   bool `protobuf:"varint,11,opt,name=resends_slow,json=resendsSlow,proto3" json:"resends_slow,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -599,6 +604,20 @@ func (x *OperationBatch) GetCluster() *Cluster {
 	return nil
 }
 
+func (x *OperationBatch) GetBackground() bool {
+	if x != nil {
+		return x.Background
+	}
+	return false
+}
+
+func (x *OperationBatch) GetResendsSlow() bool {
+	if x != nil {
+		return x.ResendsSlow
+	}
+	return false
+}
+
 type ResultBatch struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	BatchId uint64                 `protobuf:"varint,1,opt,name=batch_id,json=batchId,proto3" json:"batch_id,omitempty"`
@@ -609,8 +628,10 @@ type ResultBatch struct {
 	WorkersVersion uint64   `protobuf:"varint,4,opt,name=workers_version,json=workersVersion,proto3" json:"workers_version,omitempty"`
 	Cluster        *Cluster `protobuf:"bytes,5,opt,name=cluster,proto3" json:"cluster,omitempty"`                             // absent if the batch was rejected
 	BlockTokens    bool     `protobuf:"varint,6,opt,name=block_tokens,json=blockTokens,proto3" json:"block_tokens,omitempty"` // the workers require block tokens
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// How long the batch waited for admission. Clients send fewer requests while this is long.
+	QueueDelayNs  int64 `protobuf:"varint,7,opt,name=queue_delay_ns,json=queueDelayNs,proto3" json:"queue_delay_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ResultBatch) Reset() {
@@ -683,6 +704,13 @@ func (x *ResultBatch) GetBlockTokens() bool {
 		return x.BlockTokens
 	}
 	return false
+}
+
+func (x *ResultBatch) GetQueueDelayNs() int64 {
+	if x != nil {
+		return x.QueueDelayNs
+	}
+	return 0
 }
 
 // Operation is one request to the namespace. docs/guide/adding-an-operation.md describes how to add
@@ -4395,7 +4423,8 @@ func (x *MountUfs) GetSyncInterval() int64 {
 type UnmountUfs struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // discard files that exist only in the cache
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`     // do not wait for the operations in progress in the store; they fail
+	Discard       bool                   `protobuf:"varint,3,opt,name=discard,proto3" json:"discard,omitempty"` // discard files that the store does not have
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4440,6 +4469,13 @@ func (x *UnmountUfs) GetPath() string {
 func (x *UnmountUfs) GetForce() bool {
 	if x != nil {
 		return x.Force
+	}
+	return false
+}
+
+func (x *UnmountUfs) GetDiscard() bool {
+	if x != nil {
+		return x.Discard
 	}
 	return false
 }
@@ -5107,7 +5143,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\achannel\x18\b \x01(\x04R\achannel\x12#\n" +
 	"\x03end\x18\t \x01(\v2\x11.forebay.v1.ErrorR\x03end\x12\x18\n" +
 	"\afilters\x18\n" +
-	" \x03(\x06R\afilters\"\xf7\x02\n" +
+	" \x03(\x06R\afilters\"\xba\x03\n" +
 	"\x0eOperationBatch\x12\x19\n" +
 	"\bbatch_id\x18\x01 \x01(\x04R\abatchId\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x1f\n" +
@@ -5122,14 +5158,20 @@ const file_metadata_proto_rawDesc = "" +
 	"\vconsistency\x18\a \x01(\x0e2\x17.forebay.v1.ConsistencyR\vconsistency\x12\x1d\n" +
 	"\n" +
 	"any_master\x18\b \x01(\bR\tanyMaster\x12-\n" +
-	"\acluster\x18\t \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\xfa\x01\n" +
+	"\acluster\x18\t \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12\x1e\n" +
+	"\n" +
+	"background\x18\n" +
+	" \x01(\bR\n" +
+	"background\x12!\n" +
+	"\fresends_slow\x18\v \x01(\bR\vresendsSlow\"\xa0\x02\n" +
 	"\vResultBatch\x12\x19\n" +
 	"\bbatch_id\x18\x01 \x01(\x04R\abatchId\x12,\n" +
 	"\aresults\x18\x02 \x03(\v2\x12.forebay.v1.ResultR\aresults\x12'\n" +
 	"\x05error\x18\x03 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12'\n" +
 	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\x12-\n" +
 	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12!\n" +
-	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\"\x98\x10\n" +
+	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\x12$\n" +
+	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\"\x98\x10\n" +
 	"\tOperation\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
 	"\tname_hint\x18\x02 \x01(\v2\x14.forebay.v1.NameHintR\bnameHint\x126\n" +
@@ -5474,11 +5516,12 @@ const file_metadata_proto_rawDesc = "" +
 	"\rsync_interval\x18\x06 \x01(\x03R\fsyncInterval\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"6\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"P\n" +
 	"\n" +
 	"UnmountUfs\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
-	"\x05force\x18\x02 \x01(\bR\x05force\"\x83\x01\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\x12\x18\n" +
+	"\adiscard\x18\x03 \x01(\bR\adiscard\"\x83\x01\n" +
 	"\vChangeMount\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1b\n" +
 	"\tread_only\x18\x02 \x01(\bR\breadOnly\x12\x12\n" +

@@ -380,6 +380,26 @@ func (m *OperationBatch) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.ResendsSlow {
+		i--
+		if m.ResendsSlow {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x58
+	}
+	if m.Background {
+		i--
+		if m.Background {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x50
+	}
 	if m.Cluster != nil {
 		size, err := m.Cluster.MarshalToSizedBufferVT(dAtA[:i])
 		if err != nil {
@@ -479,6 +499,11 @@ func (m *ResultBatch) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.QueueDelayNs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.QueueDelayNs))
+		i--
+		dAtA[i] = 0x38
 	}
 	if m.BlockTokens {
 		i--
@@ -4355,6 +4380,16 @@ func (m *UnmountUfs) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Discard {
+		i--
+		if m.Discard {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x18
+	}
 	if m.Force {
 		i--
 		if m.Force {
@@ -5138,6 +5173,12 @@ func (m *OperationBatch) SizeVT() (n int) {
 		l = m.Cluster.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
+	if m.Background {
+		n += 2
+	}
+	if m.ResendsSlow {
+		n += 2
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -5170,6 +5211,9 @@ func (m *ResultBatch) SizeVT() (n int) {
 	}
 	if m.BlockTokens {
 		n += 2
+	}
+	if m.QueueDelayNs != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.QueueDelayNs))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -6806,6 +6850,9 @@ func (m *UnmountUfs) SizeVT() (n int) {
 	if m.Force {
 		n += 2
 	}
+	if m.Discard {
+		n += 2
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -8158,6 +8205,46 @@ func (m *OperationBatch) UnmarshalVT(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
+		case 10:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Background", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Background = bool(v != 0)
+		case 11:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ResendsSlow", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.ResendsSlow = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -8373,6 +8460,25 @@ func (m *ResultBatch) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.BlockTokens = bool(v != 0)
+		case 7:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field QueueDelayNs", wireType)
+			}
+			m.QueueDelayNs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.QueueDelayNs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -17279,6 +17385,26 @@ func (m *UnmountUfs) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Force = bool(v != 0)
+		case 3:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Discard", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Discard = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

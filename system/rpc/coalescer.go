@@ -19,7 +19,7 @@ const (
 	DefaultBatchesInFlight = 4
 	DefaultQueueOperations = 16384
 	DefaultCallTimeout     = 30 * time.Second
-	DefaultProbeInterval   = time.Second
+	DefaultProbeInterval   = 4 * time.Second
 	DefaultIdleStream      = time.Second
 )
 
@@ -33,12 +33,14 @@ type CoalescerConfig struct {
 	// after twice as long.
 	ProbeInterval time.Duration
 	IdleStream    time.Duration // IdleStream is how long an unused stream stays open.
-	// Replaced, if set, is called a few times per ProbeInterval while the server is silent. If it
+	// Replaced, if set, is called twice per ProbeInterval while the server is silent. If it
 	// reports that another master has become the leader, in-flight operations fail immediately.
 	Replaced func(context.Context) bool
 	// Linger, if set, is the longest that a mutation waits for others to share its batch. It suits
 	// clients that serve many application threads, such as a FUSE mount.
 	Linger time.Duration
+	// Background marks all batches as work for which no user waits.
+	Background bool
 	// Observe, if set, is called with every response before the callers see it. It must not block
 	// or modify the response.
 	Observe func(response *pb.ResultBatch)
@@ -100,13 +102,14 @@ func ForAnyMaster(op *pb.Operation) bool {
 //
 // If the stream breaks, all in-flight operations fail with Unavailable and their outcome is
 // unknown. The next batch opens a new stream. A server that stops responding breaks the stream
-// after about four probe intervals. One slow operation delays its whole batch, so use Call for
-// those.
+// after about three probe intervals. The master fails an operation with DeadlineExceeded if it would
+// delay its batch for long. Use Call to resend it, and for operations that are known to be slow.
 type Coalescer struct {
 	h      host.Host
 	master pb.MetadataClient
 	cfg    CoalescerConfig
 	slots  *host.Semaphore // enforces QueueOperations
+	pacer  *pacer
 
 	mu       sync.Mutex
 	queue    []*callBatch           // not yet sent, oldest first
@@ -161,6 +164,7 @@ func NewCoalescer(h host.Host, master pb.MetadataClient, cfg CoalescerConfig) *C
 	return &Coalescer{
 		h: h, master: master, cfg: cfg,
 		slots:      host.NewSemaphore(h, int64(cfg.QueueOperations)),
+		pacer:      newPacer(h),
 		probeScale: 1,
 		forming:    make(map[*Caller]*callBatch),
 		inFlight:   make(map[uint64]*callBatch),
@@ -334,12 +338,12 @@ func (c *Coalescer) take(stream *callStream) (id uint64, b *callBatch, more bool
 }
 
 // message returns the request for b, to which no more operations may be added. The request's
-// timeout is that of the caller with the latest deadline.
+// timeout is that of the caller with the latest deadline. id is 0 for a unary call.
 func (c *Coalescer) message(id uint64, b *callBatch) *pb.OperationBatch {
 	m := &pb.OperationBatch{
 		BatchId: id, Session: b.caller.Session, Identity: b.caller.Identity,
 		TimeoutNs: int64(c.cfg.CallTimeout), Operations: b.operations, Consistency: b.caller.Consistency,
-		AnyMaster: b.caller.AnyMaster,
+		AnyMaster: b.caller.AnyMaster, Background: c.cfg.Background, ResendsSlow: id != 0,
 	}
 
 	if !b.unbounded {

@@ -30,4 +30,10 @@
 // finishes them as responses arrive. A send failure or an unresponsive server cancels the stream,
 // so the receiver is the only place where in-flight batches fail. linger.go delays mutations
 // briefly so that they share a commit, and unary.go avoids the stream for mostly idle clients.
+//
+// # Overload
+//
+// A stream has few batches in flight, so a slow master slows its sender down. Unary calls get the
+// same effect from a window that follows the master's queueing delay (pacer.go). All retries use
+// Backoff.
 package rpc

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -152,7 +153,7 @@ func ErrorToProto(err error) *pb.Error {
 
 	return &pb.Error{
 		Kind: pb.ErrorKind(e.Kind), Op: validUTF8(e.Op), Path: validUTF8(e.Path), Detail: validUTF8(e.Detail),
-		Leader: validUTF8(e.Leader),
+		Leader: validUTF8(e.Leader), RetryAfterNs: int64(e.RetryAfter),
 	}
 }
 
@@ -172,6 +173,6 @@ func ErrorFromProto(message *pb.Error) error {
 func decodeError(message *pb.Error) *dfs.Error {
 	return &dfs.Error{
 		Kind: dfs.Kind(message.Kind), Op: message.Op, Path: message.Path, Detail: message.Detail,
-		Leader: message.Leader,
+		Leader: message.Leader, RetryAfter: time.Duration(message.RetryAfterNs),
 	}
 }

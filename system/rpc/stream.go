@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
@@ -29,7 +30,9 @@ func (c *Coalescer) ensureStream() (*callStream, error) {
 	}
 
 	ctx, cancel := c.h.WithCancel(context.Background())
+	connecting := c.watch(ctx, new(1.0), cancel) // Stream blocks until there is a connection.
 	opened, err := c.master.Stream(ctx)
+	connecting.stop()
 	if err != nil {
 		cancel()
 		return nil, c.streamError(err)
@@ -96,6 +99,7 @@ func batchError(response *pb.ResultBatch, operations int) error {
 }
 
 func (c *Coalescer) observe(response *pb.ResultBatch) {
+	c.pacer.observe(response)
 	if c.cfg.Observe != nil {
 		c.cfg.Observe(response)
 	}
@@ -152,25 +156,28 @@ func (c *Coalescer) retire(stream *callStream) bool {
 }
 
 // maxProbeScale limits how far the probe interval grows for a slow server.
-const maxProbeScale = 8
+const maxProbeScale = 4
 
-// intervalDivisors splits a probe interval into waits of a quarter, a quarter and a half.
-// CoalescerConfig.Replaced is called after each wait.
-var intervalDivisors = []time.Duration{4, 4, 2}
+// checksPerInterval is how often CoalescerConfig.Replaced is called in a probe interval. By default,
+// the first call comes just after the other masters would have replaced a hung leader.
+const checksPerInterval = 2
 
 // unresponsive waits for one probe interval and then probes the server. It skips the probe if the
 // function silent returns false, which means that a response has arrived. unresponsive returns true
 // if the probe times out, another master has become the leader, or ctx has ended.
 //
 // The interval is ProbeInterval times *scale. Probes add load to a server that is already slow, so
-// each probe doubles *scale, and timely responses shrink it again. c.mu guards *scale.
+// each probe doubles *scale, and timely responses shrink it again. c.mu guards *scale. The interval
+// also exceeds the master's queueing delay, so that a fleet that waits for admission sends no probes.
 func (c *Coalescer) unresponsive(ctx context.Context, scale *float64, silent func() bool) bool {
 	c.mu.Lock()
 	interval := time.Duration(*scale * float64(c.cfg.ProbeInterval))
 	c.mu.Unlock()
 
-	for _, part := range intervalDivisors {
-		if c.h.Sleep(ctx, interval/part) != nil {
+	interval = max(interval, 3*checksPerInterval*c.pacer.queueDelay())
+	for range checksPerInterval {
+		jitter := 0.85 + 0.3*c.h.Rand().Float64()
+		if c.h.Sleep(ctx, time.Duration(jitter*float64(interval/checksPerInterval))) != nil {
 			return true
 		}
 		if !silent() {
@@ -268,38 +275,69 @@ func malformed(batch *pb.OperationBatch) error {
 }
 
 // Call executes a batch as a unary call, for operations that may take long. Like the stream, it
-// fails with Unavailable after about four probe intervals if the master is unresponsive. A slow
+// fails with Unavailable after about three probe intervals if the master is unresponsive. A slow
 // Call does not change the probe interval of other operations.
 //
-// Call does not count toward QueueOperations and is not canceled by Close. Its errors are those of
+// While the master is overloaded, Call waits for the client's earlier calls. It does not count
+// toward QueueOperations and is not canceled by Close. Its errors are those of
 // Do, except that errors of individual operations are left in the response.
 func (c *Coalescer) Call(ctx context.Context, batch *pb.OperationBatch) (*pb.ResultBatch, error) {
+	if !IsUrgent(batch) {
+		credit, err := c.pacer.acquire(ctx)
+		if err != nil {
+			return nil, err
+		}
+		defer c.pacer.release(credit)
+	}
+
 	c.mu.Lock()
 	scale := c.probeScale
 	c.mu.Unlock()
+
+	batch.Background = batch.Background || c.cfg.Background
 	return c.call(ctx, batch, &scale)
+}
+
+// IsUrgent reports whether a batch is exempt from admission control: a probe, or the renewal of a
+// session. Delaying either would turn an overload into lost leaders or lost locks.
+func IsUrgent(batch *pb.OperationBatch) bool {
+	return len(batch.Operations) == 0 || (len(batch.Operations) == 1 && batch.Operations[0].GetKeepAlive() != nil)
+}
+
+// silenceWatch watches the master during one blocking call.
+type silenceWatch struct {
+	stop   context.CancelFunc
+	silent host.Event // set if the watch has aborted the call
+}
+
+// watch calls abort if the master becomes unresponsive before ctx ends or the watch is stopped.
+func (c *Coalescer) watch(ctx context.Context, scale *float64, abort func()) silenceWatch {
+	ctx, stop := c.h.WithCancel(ctx)
+	w := silenceWatch{stop, c.h.NewEvent()}
+	c.h.Go("metadata-watch-call", func() {
+		for ctx.Err() == nil {
+			if c.unresponsive(ctx, scale, func() bool { return true }) && ctx.Err() == nil {
+				w.silent.Set()
+				abort()
+			}
+		}
+	})
+	return w
 }
 
 func (c *Coalescer) call(ctx context.Context, batch *pb.OperationBatch, scale *float64) (*pb.ResultBatch, error) {
 	inner, cancel := c.h.WithCancel(ctx)
 	defer cancel()
 
-	silent := c.h.NewEvent()
-	c.h.Go("metadata-watch-call", func() {
-		for inner.Err() == nil {
-			if c.unresponsive(inner, scale, func() bool { return true }) && inner.Err() == nil {
-				silent.Set()
-				cancel()
-			}
-		}
-	})
+	watch := c.watch(inner, scale, cancel)
+	defer watch.stop()
 
 	response, err := c.master.Execute(inner, batch)
 	switch {
 	case err == nil:
 		c.observe(response)
 		return response, nil
-	case silent.IsSet() && ctx.Err() == nil:
+	case watch.silent.IsSet() && ctx.Err() == nil:
 		return nil, dfs.Errorf(dfs.Unavailable, "call master", "",
 			"it is unresponsive or has been replaced as the leader: it may be paused or cut off")
 	}

@@ -409,7 +409,7 @@ func TestProbes(t *testing.T) {
 					t.Errorf("%s, %s: %v after %v", name, way, err, spent)
 				}
 				if !tt.dies &&
-					(!dfs.IsKind(err, dfs.DeadlineExceeded) || spent != 20*time.Second || probes < 4 || probes > 5) {
+					(!dfs.IsKind(err, dfs.DeadlineExceeded) || spent != 20*time.Second || probes < 5 || probes > 7) {
 					t.Errorf("%s, %s: %v after %v and %d probes", name, way, err, spent, probes)
 				}
 			})
@@ -425,9 +425,9 @@ func TestIdleStreams(t *testing.T) {
 		onStream     int
 	}{
 		"in use":        {0, 900 * time.Millisecond, 5},
-		"idle":          {0, 1500 * time.Millisecond, 1},
+		"idle":          {0, 6 * time.Second, 1},
 		"slow":          {10 * time.Second, 900 * time.Millisecond, 5},
-		"slow and idle": {10 * time.Second, 6 * time.Second, 1},
+		"slow and idle": {10 * time.Second, 12 * time.Second, 1},
 	} {
 		open := 0
 		m := &fakeMetadata{}
@@ -472,7 +472,7 @@ func TestProbeIntervalAdapts(t *testing.T) {
 		return echo(ctx, b)
 	}
 
-	withCoalescer(t, m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
+	withCoalescer(t, m, CoalescerConfig{ProbeInterval: time.Second}, func(h host.Host, c *Coalescer) {
 		during := func(operations int) int {
 			before := probes
 			for range operations {
@@ -484,8 +484,8 @@ func TestProbeIntervalAdapts(t *testing.T) {
 		}
 
 		first, later := during(1), during(10)
-		if first != 3 || later > 12 {
-			// The first operation is probed after 1, 3 and 7 s, and later ones about once each.
+		if first != 3 || later > 22 {
+			// The first operation is probed after about 1, 3 and 7 s, and later ones every 4 s.
 			t.Errorf("%d probes in the first operation, %d in ten more", first, later)
 		}
 
@@ -512,9 +512,9 @@ func TestSlowCallKeepsProbeInterval(t *testing.T) {
 		return nil
 	}
 
-	withCoalescer(t, m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
+	withCoalescer(t, m, CoalescerConfig{ProbeInterval: time.Second}, func(h host.Host, c *Coalescer) {
 		if _, err := c.Call(context.Background(),
-			&pb.OperationBatch{Operations: []*pb.Operation{stat("/a")}}); err != nil || probes < 5 || probes > 15 {
+			&pb.OperationBatch{Operations: []*pb.Operation{stat("/a")}}); err != nil || probes < 5 || probes > 20 {
 			t.Errorf("a call of a minute: %v, %d probes", err, probes)
 		}
 		gone = true

@@ -66,6 +66,10 @@ const (
 
 // Guard authenticates and authorizes the RPCs of one server. It is safe for concurrent use.
 type Guard struct {
+	// TokenGrace is how long after its last verification a bearer token stays valid if the
+	// Authority is unavailable. It must be set before the first RPC.
+	TokenGrace time.Duration
+
 	h         host.Host
 	peer      func(context.Context) (*Principal, error)
 	authority Authority
@@ -78,6 +82,7 @@ type Guard struct {
 type cachedToken struct {
 	owner    *Principal
 	verified time.Time
+	asked    time.Time // when the Authority was last asked, even in vain
 }
 
 // NewGuard returns a Guard that finds the principals of connections with Config.Peer.
@@ -125,24 +130,30 @@ func (g *Guard) tokenOwner(ctx context.Context, token string) (*Principal, error
 	cached := g.tokens[key]
 	g.mu.Unlock()
 
-	if cached.owner != nil && now.Sub(cached.verified).Abs() < tokenCacheTime {
+	if cached.owner != nil && now.Sub(cached.asked).Abs() < tokenCacheTime {
 		return cached.owner, nil
 	}
 
 	p, err := g.authority.VerifyToken(ctx, token)
-	if err != nil {
-		return nil, err
-	}
-
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
+	switch {
+	case err == nil:
+		cached = cachedToken{owner: p, verified: now, asked: now}
+	case dfs.IsKind(err, dfs.Unavailable) && cached.owner != nil && now.Sub(cached.verified).Abs() < g.TokenGrace:
+		cached.asked = g.h.Now()
+	default:
+		delete(g.tokens, key)
+		return nil, err
+	}
 
 	if len(g.tokens) >= maxCachedTokens {
 		clear(g.tokens)
 	}
 
-	g.tokens[key] = cachedToken{p, now}
-	return p, nil
+	g.tokens[key] = cached
+	return cached.owner, nil
 }
 
 // Protect returns a registrar that registers services with s, and guards all of their RPCs.

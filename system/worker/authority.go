@@ -16,6 +16,11 @@ import (
 // minKeysInterval limits how often tokens with unknown keys can make a worker call the leader.
 const minKeysInterval = 100 * time.Millisecond
 
+// tokenGrace is how long a worker that cannot reach a leader keeps accepting a bearer token that it
+// has verified before. It lets readers outlive an outage of the masters, and delays a revocation by
+// at most as long.
+const tokenGrace = 15 * time.Minute
+
 // authority implements security.Authority with a copy of the leader's keys and revocations. It
 // fetches them when a heartbeat reports a change, or when a token has a key that it does not know.
 // The copy is not stored, so a worker serves nothing after a restart until it has reached a leader.

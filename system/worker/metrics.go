@@ -43,6 +43,14 @@ func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
 	reg.Count("corrupt_pages_total", "Cached pages that failed their checksums.", store.BadPages.Load)
 	reg.Count("lost_pages_total", "Corrupt pages that had not been persisted.", store.LostPages.Load)
 
+	gate := w.data.Gate
+	reg.Value("admission_waiting", "Requests that wait for admission.",
+		func() float64 { return float64(gate.Stats().Waiting) })
+	reg.Value("admission_delay_seconds", "Time for which the oldest of those requests has waited.",
+		func() float64 { return gate.Stats().Delay.Seconds() })
+	reg.Count("admission_refused_total", "Requests refused because of overload.",
+		func() int64 { return gate.Stats().Refused })
+
 	perTier := func(name, help string, read func(*proto.TierInfo) int64) {
 		// Two tiers may have the same medium, so the label "tier" is the position.
 		reg.Values(name, help, []string{"tier", "medium"}, func(emit metrics.Emit) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
@@ -38,7 +39,7 @@ const (
 // version twice concurrently. mu is never held during I/O or logging.
 type persister struct {
 	w     *Worker
-	slots *host.Semaphore
+	slots *overload.Bulkhead[uint64] // by mount
 
 	mu      sync.Mutex
 	running map[dfs.FileVersion]bool
@@ -47,7 +48,7 @@ type persister struct {
 
 func newPersister(w *Worker) *persister {
 	return &persister{
-		w: w, slots: host.NewSemaphore(w.h, int64(w.c.PersistConcurrency)*persistBatch),
+		w: w, slots: overload.NewBulkhead[uint64](w.h, int64(w.c.PersistConcurrency)*persistBatch),
 		running: map[dfs.FileVersion]bool{},
 	}
 }
@@ -85,10 +86,10 @@ func (p *persister) run(c *proto.WorkerCommand) {
 	if c.Length <= smallPersistBytes {
 		slots = 1
 	}
-	if p.slots.Acquire(p.w.ctx, slots) != nil {
+	if p.slots.Acquire(p.w.ctx, c.MountId, slots) != nil {
 		return // The worker is stopping.
 	}
-	defer p.slots.Release(slots)
+	defer p.slots.Release(c.MountId, slots)
 
 	ctx, cancel := p.w.h.WithTimeout(p.w.ctx, persistBase+time.Duration(c.Length/persistBytesPerSecond)*time.Second)
 	defer cancel()

@@ -8,7 +8,9 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
@@ -21,12 +23,15 @@ var (
 const (
 	batchBlocks       = 10_000 // blocks per message
 	registerTimeout   = 5 * time.Minute
-	retryDelay        = time.Second
 	maxResults        = 1000 // persist results per heartbeat
 	maxPendingResults = 10_000
 	maxAccessed       = 4096 // file accesses per heartbeat
 	fullCommandBatch  = 2000 // the most commands that a master takes from its queue for one response
 )
+
+// reportBackoff is the pause after a report has reached no master. It starts long, because thousands
+// of workers fail together, and masters hold a report during an election.
+var reportBackoff = flow.Backoff{Base: 1500 * time.Millisecond, Max: rpc.Backoff.Max, Jitter: 2. / 3}
 
 // Inventory lists the blocks that a worker reports to the masters. *blockstore.Store implements it
 // and documents the methods. The simulator wraps it to measure the cost of very large block
@@ -55,8 +60,7 @@ type pendingReport struct {
 const maxHeartbeatInterval = 10 * time.Second
 
 // reportLoop registers with the leader whenever the worker has no lease, and otherwise sends
-// heartbeats. It runs in a single goroutine, so reports are never reordered. After a failure it
-// sleeps for about a second, with jitter so that workers do not all reach a new leader at once.
+// heartbeats. It runs in a single goroutine, so reports are never reordered.
 func (w *Worker) reportLoop() {
 	var lease uint64
 	var unsent pendingReport
@@ -76,7 +80,7 @@ func (w *Worker) reportLoop() {
 		failures = w.logOutcome(err, failures)
 		switch {
 		case err != nil:
-			_ = w.h.Sleep(w.ctx, retryDelay/2+time.Duration(w.h.Rand().Int64N(int64(retryDelay))))
+			_ = reportBackoff.Wait(w.ctx, w.h, failures)
 		case lease != 0: // If there is no lease, skip the sleep and register immediately.
 			_ = w.h.Sleep(w.ctx, w.nextHeartbeatDelay(&unsent))
 		}
@@ -229,6 +233,7 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	} // HotFiles and Traffic are only hints, so they are not resent after a failure.
 
 	request.Started = w.started.UnixNano()
+	request.Problems = w.Problems()
 	request.Accessed, request.AccessesLost = w.data.Accesses().Next(maxAccessed)
 	var restAdded, restRemoved []*proto.CachedFile
 	request.Removed, restRemoved = splitFiles(unsent.removed, buggifySmallReport.Bound(w.h, batchBlocks, 1))

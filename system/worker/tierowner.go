@@ -3,7 +3,6 @@ package worker
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"slices"
@@ -152,23 +151,12 @@ func (s dataService) GetMissRatioCurve(
 // Probe implements proto.DataServer.
 func (s dataService) Probe(ctx context.Context, _ *proto.ProbeRequest) (*proto.ProbeResponse, error) {
 	w := s.w
-	if err := w.probing.Lock(ctx); err != nil {
-		return nil, rpc.ToStatus(dfs.Wrap(err, "probe tiers", ""))
+	if err := w.probeTiers(ctx); err != nil {
+		return nil, rpc.ToStatus(err)
 	}
-	defer w.probing.Unlock()
-
-	out := &proto.ProbeResponse{Worker: string(w.id), Cluster: rpc.ClusterToProto(w.Cluster())}
-	if w.c.Security.Problems != nil {
-		out.Problems = w.c.Security.Problems()
-	}
-
-	for _, t := range w.tiers {
-		if err := t.probe(); err != nil {
-			out.Problems = append(out.Problems,
-				fmt.Sprintf("its %s tier at %s: %s", t.Name(), t.Dir(), dfs.DetailOf(err)))
-		}
-	}
-	return out, nil
+	return &proto.ProbeResponse{
+		Worker: string(w.id), Cluster: rpc.ClusterToProto(w.Cluster()), Problems: w.Problems(),
+	}, nil
 }
 
 // probe checks that the directory is still the one that was attached, and that it accepts writes.

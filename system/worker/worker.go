@@ -127,7 +127,9 @@ type Worker struct {
 
 	cluster      atomic.Pointer[dfs.Cluster] // never nil
 	rejection    atomic.Pointer[rejection]   // nil unless the leader rejected the last registration
-	lastPosition historyPosition             // owned by the report loop
+	draining     atomic.Bool
+	probed       atomic.Pointer[[]string] // what the last probe of the tiers found; see Problems
+	lastPosition historyPosition          // owned by the report loop
 	tiers        []*ownedTier
 	probing      *host.Mutex // held by Probe
 
@@ -230,6 +232,7 @@ func (w *Worker) Fetcher() *fetch.Fetcher { return w.fetcher }
 // Register adds the worker's services to a server. Call it before the server serves.
 func (w *Worker) Register(s grpc.ServiceRegistrar) {
 	guard := security.NewGuard(w.h, w.c.Security, w.authority, security.NewAudit(w.h, w.c.Security, w.log))
+	guard.TokenGrace = tokenGrace
 	proto.RegisterDataServer(rpc.CheckCluster(guard.Protect(s), w.checkCaller), dataService{w.data, w})
 }
 
@@ -239,9 +242,17 @@ func (w *Worker) Start() {
 	for _, loop := range []struct {
 		name string
 		run  func()
-	}{{"heartbeat", w.reportLoop}, {"commands", w.commandLoop}, {"mounts", w.mountLoop}} {
+	}{{"heartbeat", w.reportLoop}, {"commands", w.commandLoop}, {"mounts", w.mountLoop},
+		{"probe-tiers", w.probeLoop}} {
 		_ = w.group.Go(w.ctx, loop.name, func() error { loop.run(); return nil })
 	}
+}
+
+// Drain makes the worker reject new writes, and waits until those in progress have ended or ctx
+// ends. Call it before stopping the RPC server, so that a restart fails no write.
+func (w *Worker) Drain(ctx context.Context) error {
+	w.draining.Store(true)
+	return w.data.Drain(ctx)
 }
 
 // Stop cancels background work and closes the worker's files. The RPC server must be stopped first.
@@ -250,6 +261,10 @@ func (w *Worker) Start() {
 func (w *Worker) Stop(ctx context.Context) error {
 	w.cancel()
 	w.commands.Close()
+	if err := w.store.Stalled(); err != nil { // Closing would wait for the disk.
+		return dfs.Wrap(err, "stop worker", string(w.id))
+	}
+
 	err := w.group.Wait(ctx)
 	if err == nil && w.lastPosition.Number > 0 {
 		w.savePosition()

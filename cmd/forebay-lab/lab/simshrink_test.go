@@ -88,11 +88,9 @@ func TestWriteShrunk(t *testing.T) {
 	}
 
 	file := filepath.Join(t.TempDir(), "small.yaml")
-	cmd := simShrinkCommand()
 	var out strings.Builder
-	cmd.SetOut(&out)
-	cmd.SetContext(t.Context())
-	if err := writeShrunk(cmd, r, file); err != nil || !strings.Contains(out.String(), "2 of 9 clients; 5 runs") ||
+	err = writeShrunk(t.Context(), &out, r, file)
+	if err != nil || !strings.Contains(out.String(), "2 of 9 clients; 5 runs") ||
 		!strings.Contains(out.String(), "seed 4 fails with a-sort: some words") {
 		t.Errorf("%v, %q", err, out.String())
 	}

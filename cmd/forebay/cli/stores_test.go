@@ -64,7 +64,7 @@ func mountDirectory(t *testing.T, files map[string]string, flags ...string) (s *
 	dir = t.TempDir()
 	local(t, dir, files)
 	s.ok(append([]string{"fs", "mount", at, dir}, flags...)...)
-	t.Cleanup(func() { forebay(t, s.environ, "fs", "unmount", "--force", at) })
+	t.Cleanup(func() { forebay(t, s.environ, "fs", "unmount", "--discard", at) })
 	return s, at, dir
 }
 
@@ -503,7 +503,7 @@ func TestDelayedOverwriteSparesLaterWrite(t *testing.T) {
 
 	local(t, dir, map[string]string{"persisted": "theirs", "moved": "theirs", "removed": "theirs"})
 	s.play("/m", dir, []step{
-		{line: "fs unmount AT", code: exitcode.Of(dfs.Errorf(dfs.Conflict, "", "", "any")), errs: "--force"},
+		{line: "fs unmount AT", code: exitcode.Of(dfs.Errorf(dfs.Conflict, "", "", "any")), errs: "--discard"},
 		{line: "fs mv AT/moved AT/away"},
 		{line: "fs rm AT/removed"},
 	})

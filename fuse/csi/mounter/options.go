@@ -24,6 +24,7 @@ var options = map[string]option{
 	"rw": {}, "nosuid": {}, "nodev": {}, "noatime": {}, "relatime": {},
 	"ro":                   {flag: "--read-only"},
 	"noexec":               {flag: "--noexec"},
+	"soft":                 {flag: "--soft"},
 	"acl":                  {flag: "--acl"},
 	"local-locks":          {flag: "--local-locks"},
 	"profile":              {flag: "--profile", valid: oneOf("general", "dataset")},

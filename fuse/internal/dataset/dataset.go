@@ -7,6 +7,7 @@
 package dataset
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -37,9 +38,11 @@ func New(cfg metadata.Config) *FS {
 // version is the file version that a node represents.
 type version struct {
 	status atomic.Pointer[dfs.FileStatus] // nil for a directory
-	served atomic.Bool                    // the kernel has read data of this version
-	gone   atomic.Bool                    // a read has found that the version no longer exists
-	listed atomic.Bool                    // the kernel learned of this file from a directory listing
+	// directory is the last status of a directory, which is used only while the masters are down.
+	directory atomic.Pointer[dfs.FileStatus]
+	served    atomic.Bool // the kernel has read data of this version
+	gone      atomic.Bool // a read has found that the version no longer exists
+	listed    atomic.Bool // the kernel learned of this file from a directory listing
 
 	mu     sync.Mutex   // held to change status
 	reader *client.File // shared by the reads of a large file
@@ -60,6 +63,7 @@ func (fs *FS) Visible(s *dfs.FileStatus) bool { return s.IsDir() || s.Completed 
 // repeated lookup creates a new node.
 func (fs *FS) Bind(n *inode.Node, s *dfs.FileStatus, listed bool) (*inode.Node, *dfs.FileStatus) {
 	if s.IsDir() {
+		versionOf(n).directory.Store(s)
 		return n, s
 	}
 
@@ -114,11 +118,23 @@ func (fs *FS) Status(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unli
 		return nil, true, err
 	}
 
-	s, err = fs.Callers.Client(caller).Stat(context.Background(), string(path))
+	s, err = fuseclient.For(fs.Callers.Client(caller)).StatOrKnown(context.Background(), path, fs.Known(n))
 	if n.ID != inode.RootID && (dfs.IsKind(err, dfs.NotFound) || (err == nil && s.ID != fs.Inodes.InodeOf(n))) {
 		return nil, true, metadata.ErrReplaced(path)
 	}
+	if err == nil {
+		versionOf(n).directory.Store(s)
+	}
 	return s, false, err
+}
+
+// Known implements metadata.Profile.
+func (fs *FS) Known(n *inode.Node) *dfs.FileStatus {
+	v := versionOf(n)
+	if v.gone.Load() {
+		return nil
+	}
+	return cmp.Or(v.status.Load(), v.directory.Load())
 }
 
 // Evict implements metadata.Profile. The kernel never forgets a node that it is reading.

@@ -25,6 +25,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/metadata"
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/fuse/internal/staging"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -101,13 +102,18 @@ func (p *nodes) NewPrivate(n *inode.Node) any { return p.files.NewFile(n) }
 func (p *nodes) Visible(*dfs.FileStatus) bool { return true }
 func (p *nodes) Evict(n *inode.Node)          { content.Of(n).Evict(n) }
 
+// Known implements metadata.Profile. A lookup must be current, for close-to-open consistency.
+func (p *nodes) Known(*inode.Node) *dfs.FileStatus { return nil }
+
 // Bind implements metadata.Profile. It returns a new node if n cannot show the version s.
 func (p *nodes) Bind(n *inode.Node, s *dfs.FileStatus, _ bool) (*inode.Node, *dfs.FileStatus) {
 	n = p.files.Bind(n, s)
 	return n, content.Of(n).Overlay(s)
 }
 
-// Status is like freshStatus, but a recently opened file with unflushed changes needs no RPC.
+// Status is like freshStatus, but a recently opened file with unflushed changes needs no RPC. An open
+// file keeps its last status while the masters are down, because the kernel asks for it before a
+// read.
 func (p *nodes) Status(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unlinked bool, err error) {
 	return p.status(caller, n, content.Of(n).Overlay)
 }
@@ -121,8 +127,9 @@ func (p *nodes) status(
 		return s, err != nil, nil
 	}
 
-	s, unlinked, err = p.clusterStatus(caller, n)
-	if err == nil && !unlinked {
+	known := content.Of(n).OpenStatus()
+	s, unlinked, err = p.clusterStatusOr(caller, n, known)
+	if err == nil && !unlinked && s != known {
 		s = overlay(s)
 	}
 	return s, unlinked, err
@@ -141,6 +148,14 @@ func (p *nodes) freshStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatu
 // replaced the file, clusterStatus returns the last known status for an open file, and Stale for a
 // closed one.
 func (p *nodes) clusterStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unlinked bool, err error) {
+	return p.clusterStatusOr(caller, n, nil)
+}
+
+// clusterStatusOr is like clusterStatus. While the masters are down it returns known, unless that is
+// nil.
+func (p *nodes) clusterStatusOr(
+	caller fuse.Caller, n *inode.Node, known *dfs.FileStatus,
+) (s *dfs.FileStatus, unlinked bool, err error) {
 	f := content.Of(n)
 	inodes := p.files.Inodes
 	path, err := inodes.Path(n)
@@ -159,9 +174,13 @@ func (p *nodes) clusterStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileSta
 		var cancel context.CancelFunc
 		ctx, cancel = p.files.Host.WithTimeout(ctx, content.StatTimeout)
 		defer cancel()
+		known = nil
 	}
 
-	s, err = p.callers.Client(caller).Stat(ctx, string(path))
+	s, err = fuseclient.For(p.callers.Client(caller)).StatOrKnown(ctx, path, known)
+	if known != nil && s == known {
+		return known, false, nil
+	}
 	if dfs.IsKind(err, dfs.PermissionDenied) && inodes.HasHardLinks(n) {
 		// The caller may have reached the file through another hard link and lack access to this
 		// path. Retry as the mount's own user.
@@ -175,7 +194,7 @@ func (p *nodes) clusterStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileSta
 	case n.ID == inode.RootID, !notFound && (err != nil || inodes.InodeOf(n) == s.ID):
 		return s, false, err
 	case dirty != nil && inodes.SettledPath(n) != path, inodes.TryNextLink(n):
-		return p.clusterStatus(caller, n)
+		return p.clusterStatusOr(caller, n, known)
 	}
 
 	if s := f.OpenStatus(); s != nil {

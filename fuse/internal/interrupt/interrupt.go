@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/fuse/internal/content"
+	"github.com/forebay/forebay/fuse/internal/signals"
 )
 
 // signalPollInterval is how often an interrupted flush checks its caller's signals. The kernel
@@ -45,7 +46,7 @@ func Flush(h *content.Handle, flush func() error, thread uint32, interrupted <-c
 			return err
 		case <-time.After(signalPollInterval):
 		}
-		if isTerminating(thread) {
+		if signals.Terminating(thread) {
 			h.Interrupt()
 			return syscall.EINTR
 		}
@@ -80,19 +81,4 @@ func isExiting(thread uint32) bool {
 	}
 	flags, _ := strconv.ParseUint(fields[flagsField], 10, 64)
 	return flags&exiting != 0
-}
-
-// isTerminating reports whether SIGINT, SIGTERM or SIGKILL is pending for a thread. The kernel
-// turns every other fatal signal into SIGKILL.
-func isTerminating(thread uint32) bool {
-	const signals = 1<<(syscall.SIGINT-1) | 1<<(syscall.SIGTERM-1) | 1<<(syscall.SIGKILL-1)
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", thread)) // It fails outside the PID namespace.
-	for line := range strings.Lines(string(status)) {
-		if name, value, _ := strings.Cut(line, ":"); name == "SigPnd" || name == "ShdPnd" {
-			if pending, _ := strconv.ParseUint(strings.TrimSpace(value), 16, 64); pending&signals != 0 {
-				return true
-			}
-		}
-	}
-	return false
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/kernelcache"
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -61,6 +62,9 @@ type Profile interface {
 	Bind(n *inode.Node, s *dfs.FileStatus, listed bool) (*inode.Node, *dfs.FileStatus)
 	// Status returns a node's attributes, and whether its file has been unlinked.
 	Status(fuse.Caller, *inode.Node) (s *dfs.FileStatus, unlinked bool, err error)
+	// Known returns the status with which to answer a lookup of n while the masters are down, or nil
+	// if the lookup must wait for them.
+	Known(n *inode.Node) *dfs.FileStatus
 	// Evict releases the state of a node that the kernel has forgotten.
 	Evict(*inode.Node)
 }
@@ -192,7 +196,13 @@ func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fu
 
 		c := fs.Callers.Client(header.Caller)
 		generation := fs.Inodes.Generation()
-		s, err := c.Stat(context.Background(), string(path))
+		at := inode.Dentry{Parent: header.NodeId, Name: name}
+		var known *dfs.FileStatus
+		if n := fs.Inodes.At(at); n != nil {
+			known = fs.profile.Known(n)
+		}
+
+		s, err := fuseclient.For(c).StatOrKnown(context.Background(), path, known)
 		if err != nil {
 			return fs.Errno(err)
 		}
@@ -200,8 +210,7 @@ func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fu
 			return fuse.ENOENT
 		}
 
-		n, s := fs.Enter(inode.Entry{Dentry: inode.Dentry{Parent: header.NodeId, Name: name}, Generation: generation},
-			s, out)
+		n, s := fs.Enter(inode.Entry{Dentry: at, Generation: generation}, s, out)
 		if n == nil {
 			continue
 		}

@@ -32,6 +32,9 @@ const ReadaheadBytes = 256 << 10
 // Conn is a FUSE connection. Until Mount or Resume attaches it to the kernel, invalidations do
 // nothing.
 type Conn struct {
+	// MayHang, if set before Serve, reports whether requests are now waiting without a time limit.
+	MayHang func() bool
+
 	server       *fuse.Server // sends notifications and manages backing files, but serves no requests
 	device       *os.File
 	fs           fuse.RawFileSystem
@@ -160,6 +163,8 @@ func (c *Conn) Serve(log *slog.Logger, requests *metrics.Requests, done func()) 
 	go func() {
 		l := newLoop(raw, protocol.HandleRequest, log, func() { close(c.disconnected) })
 		l.requests = requests
+		l.fs = c.fs
+		l.mayHang = c.MayHang
 		l.serve()
 		_ = c.device.Close()
 		done()

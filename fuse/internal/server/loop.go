@@ -32,15 +32,32 @@ const (
 
 // Opcodes from the kernel's fuse.h.
 const (
+	opLookup      = 1
 	opForget      = 2
+	opGetattr     = 3
 	opReadlink    = 5
+	opSymlink     = 6
+	opMknod       = 8
+	opMkdir       = 9
+	opLink        = 13
+	opOpen        = 14
 	opRead        = 15
+	opStatfs      = 17
+	opRelease     = 18
+	opFsync       = 20
 	opGetxattr    = 22
 	opListxattr   = 23
+	opFlush       = 25
+	opOpendir     = 27
 	opReaddir     = 28
+	opReleasedir  = 29
+	opSetlkw      = 33
+	opCreate      = 35
+	opInterrupt   = 36
 	opIoctl       = 39
 	opBatchForget = 42
 	opReaddirplus = 44
+	opTmpfile     = 51
 	opcodes       = 64 // the size of the per-opcode counters; higher opcodes share the last one
 )
 
@@ -70,9 +87,11 @@ type loop struct {
 	handle       handler
 	log          *slog.Logger
 	onDisconnect func()
-	requests     *metrics.Requests // may be nil
-	busyReaders  int               // how many goroutines wait for requests during a streak of fast replies
-	maxReaders   int               // the most goroutines that wait for requests at other times
+	requests     *metrics.Requests  // may be nil
+	fs           fuse.RawFileSystem // for undo
+	mayHang      func() bool        // see Conn.MayHang
+	busyReaders  int                // how many goroutines wait for requests during a streak of fast replies
+	maxReaders   int                // the most goroutines that wait for requests at other times
 
 	goroutines sync.WaitGroup
 	wake       chan struct{} // turns a parked goroutine into a reader
@@ -86,6 +105,9 @@ type loop struct {
 	fastRuns [opcodes]uint8 // consecutive fast replies by opcode, up to fastRunLength
 	watching bool           // the watchdog is running
 	stopped  bool
+
+	handlers  map[*running]bool // one for each goroutine
+	abandoned []*running        // see abandon.go
 }
 
 func newLoop(device syscall.RawConn, handle handler, log *slog.Logger, onDisconnect func()) *loop {
@@ -93,7 +115,7 @@ func newLoop(device syscall.RawConn, handle handler, log *slog.Logger, onDisconn
 	return &loop{
 		device: device, handle: handle, log: log, onDisconnect: onDisconnect,
 		busyReaders: max(cores/2, 1), maxReaders: cores + 1,
-		wake: make(chan struct{}, maxParked), stop: make(chan struct{}),
+		wake: make(chan struct{}, maxParked), stop: make(chan struct{}), handlers: map[*running]bool{},
 	}
 }
 
@@ -119,6 +141,16 @@ func (l *loop) addReaderLocked() {
 // then sleeps until it is woken again.
 func (l *loop) work() {
 	r := &reader{}
+	l.mu.Lock()
+	l.handlers[&r.running] = true
+	l.mu.Unlock()
+
+	defer func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		delete(l.handlers, &r.running)
+	}()
+
 	for l.read(r) {
 		select {
 		case <-l.wake:
@@ -128,8 +160,9 @@ func (l *loop) work() {
 	}
 }
 
-// reader is the private state of one goroutine.
+// reader is the state of one goroutine. Except for running, it is private.
 type reader struct {
+	running        running
 	streak         int // back-to-back fast replies
 	request, reply [shortBytes]byte
 	in, out        [1][]byte
@@ -147,13 +180,21 @@ func (l *loop) read(r *reader) bool {
 		}
 
 		start := time.Now()
-		opcode := (*fuse.InHeader)(unsafe.Pointer(&request[0])).Opcode
+		header := *(*fuse.InHeader)(unsafe.Pointer(&request[0]))
+		opcode := header.Opcode
 		if start.Sub(done) > watchdogInterval {
 			r.streak = 0
 		}
 
-		l.begin(opcode)
-		done = l.reply(r, opcode, request, start)
+		l.begin(r, &header)
+		switch {
+		case opcode == opInterrupt && len(request) >= int(unsafe.Sizeof(fuse.InterruptIn{})):
+			go l.watchInterrupted((*fuse.InterruptIn)(unsafe.Pointer(&request[0])).Unique)
+		case opcode == opRelease || opcode == opReleasedir:
+			l.awaitAbandoned(header.NodeId)
+		}
+
+		done = l.reply(r, &header, request, start)
 		if keepReading, park := l.finish(r, opcode, done.Sub(start) < fastReply, buffer); !keepReading {
 			return park
 		}
@@ -226,10 +267,12 @@ func (l *loop) putBufferLocked(buffer []byte) {
 // begin is called before a request is handled. It ensures that the next request will be read,
 // either by another goroutine or by one that the watchdog starts. FORGET never starts a goroutine:
 // the kernel sends FORGETs without waiting for replies, so their number would be unbounded.
-func (l *loop) begin(opcode uint32) {
+func (l *loop) begin(r *reader, header *fuse.InHeader) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
+	opcode := header.Opcode
+	r.running.header = *header
 	l.received++
 	l.readers--
 	switch {
@@ -249,6 +292,7 @@ func (l *loop) finish(r *reader, opcode uint32, fast bool, buffer []byte) (keepR
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
+	l.endLocked(&r.running)
 	if buffer != nil {
 		l.putBufferLocked(buffer)
 	}
@@ -336,7 +380,8 @@ func (l *loop) disconnect(err error) {
 // reply handles a request and sends the reply. It returns the time at which the handler finished.
 // That excludes the send, which may wake an application that preempts this thread and would make a
 // fast handler appear slow.
-func (l *loop) reply(r *reader, opcode uint32, request []byte, start time.Time) (finished time.Time) {
+func (l *loop) reply(r *reader, header *fuse.InHeader, request []byte, start time.Time) (finished time.Time) {
+	opcode := header.Opcode
 	reply := r.reply[:]
 	if size := payloadBytes(opcode, request); size > 0 {
 		buffer, pool := payloadBuffer(size)
@@ -357,6 +402,9 @@ func (l *loop) reply(r *reader, opcode uint32, request []byte, start time.Time) 
 		err := send(l.device, reply[:n])
 		if err != nil && !errors.Is(err, syscall.ENOENT) && !errors.Is(err, syscall.ENODEV) {
 			l.log.Warn("the kernel rejected a FUSE reply", "opcode", opcode, "error", err)
+		}
+		if err != nil && n > headerBytes && l.wasAbandoned(&r.running) {
+			undo(l.fs, header, reply[headerBytes:n])
 		}
 	}
 

@@ -123,10 +123,10 @@ func TestReadersComeAndGo(t *testing.T) {
 	r.readers = 3
 	r.watching = true
 	r.parked = maxParked // Pretend that idle goroutines exist, so that adding a reader only signals r.wake.
-	all := []*reader{{}, {}, {}}
+	all, echo := []*reader{{}, {}, {}}, &fuse.InHeader{Opcode: opEcho}
 	for turn := 0; turn < 1000; turn++ {
 		i := turn % len(all)
-		r.begin(opEcho)
+		r.begin(all[i], echo)
 		if reads, spare := r.finish(all[i], opEcho, true, nil); spare {
 			t.Fatal("more than maxParked goroutines are parked")
 		} else if !reads {
@@ -138,9 +138,9 @@ func TestReadersComeAndGo(t *testing.T) {
 		t.Errorf("%d readers are left, %d are counted, %d were started", len(all), r.readers, len(r.wake))
 	}
 
-	r.begin(opEcho)
+	r.begin(all[0], echo)
 	r.finish(all[0], opEcho, false, nil)
-	r.begin(opEcho)
+	r.begin(all[0], echo)
 	if len(r.wake) != 1 {
 		t.Error("no reader was added after a slow reply")
 	}

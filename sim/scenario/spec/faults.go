@@ -99,7 +99,7 @@ var FaultKinds = []string{
 	"pause-leader", "pause-worker", "cut-worker", "drift", "clock-jump", "slow-connection", "slow-disk",
 	"full-disk", "failing-disk", "wipe-master", "wipe-majority", "lose-majority", "wipe-masters", "swap-workers",
 	"swap-tiers", "clone-worker", "lossy-fsync", KindRetireWorker, "silent-corruption", KindCrashDaemon,
-	KindStallStore, "stall-disk", "stall-leader-disk", "slow-leader", "slow-worker", "kill-masters",
+	KindStallStore, "stall-disk", "stall-leader-disk", "slow-leader", "slow-worker", "kill-masters", "drain-worker",
 }
 
 // FaultNames returns the sorted fault kinds. Random scenarios are generated from this list, so a

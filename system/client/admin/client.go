@@ -83,18 +83,22 @@ func (c *Client) Mount(ctx context.Context, m Mount) error {
 // Unmount removes the under-store mount at path and its metadata, leaving the under store
 // unchanged. It returns Conflict if a file below path is not persisted.
 func (c *Client) Unmount(ctx context.Context, path dfs.Path) error {
-	return c.unmount(ctx, path, false)
+	return c.UnmountWith(ctx, path, UnmountOptions{})
 }
 
-// ForceUnmount is like Unmount, but discards MUST_CACHE files. It does not walk the tree to look
-// for them. It still returns Conflict while files wait to be persisted.
-func (c *Client) ForceUnmount(ctx context.Context, path dfs.Path) error {
-	return c.unmount(ctx, path, true)
+// UnmountOptions relax the conditions of Unmount.
+type UnmountOptions struct {
+	// Force does not wait for the operations in progress in the store, which fail. It is meant for a
+	// store that hangs.
+	Force bool
+	// Discard drops the files that the store does not have, instead of returning Conflict.
+	Discard bool
 }
 
-func (c *Client) unmount(ctx context.Context, path dfs.Path, force bool) error {
+// UnmountWith is Unmount with options.
+func (c *Client) UnmountWith(ctx context.Context, path dfs.Path, o UnmountOptions) error {
 	_, err := c.view.Mutate(ctx, "unmount", string(path), &pb.Operation{Kind: &pb.Operation_Unmount{
-		Unmount: &pb.UnmountUfs{Path: string(path), Force: force},
+		Unmount: &pb.UnmountUfs{Path: string(path), Force: o.Force, Discard: o.Discard},
 	}}, session.Unary)
 	return err
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/security"
 )
 
@@ -35,6 +37,7 @@ type Authenticator struct {
 	store   Store
 	masters *admin.Masters
 	audit   *security.Audit
+	running *overload.Bulkhead[string] // the requests of each user
 
 	mu     sync.Mutex
 	cached map[string]cachedCredential
@@ -49,9 +52,13 @@ type cachedCredential struct {
 }
 
 // NewAuthenticator returns an Authenticator for the credentials in store. It has the masters
-// verify JWTs, and records refusals in audit.
-func NewAuthenticator(store Store, masters *admin.Masters, audit *security.Audit) *Authenticator {
-	return &Authenticator{store: store, masters: masters, audit: audit, cached: map[string]cachedCredential{}}
+// verify JWTs, and records refusals in audit. It admits the given number of concurrent requests
+// of one user.
+func NewAuthenticator(store Store, masters *admin.Masters, audit *security.Audit, requests int) *Authenticator {
+	return &Authenticator{
+		store: store, masters: masters, audit: audit, cached: map[string]cachedCredential{},
+		running: overload.NewBulkhead[string](&host.Real{}, int64(requests)),
+	}
 }
 
 // Lookup returns the stored credential with the given ID, and a Caller that acts as its user. It

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal"
 )
 
@@ -34,8 +35,8 @@ type Config struct {
 	// ForceBootstrap lets an empty member create a cluster although a minority of Peers does not
 	// answer. A peer that answers and has history still prevents it.
 	ForceBootstrap bool
-	// Health, if not nil, returns why this member should not lead, such as a full disk. It must not
-	// block.
+	// Health, if not nil, returns why this member should not lead, such as a full disk. It is called
+	// about twice a second. If it blocks, the disk counts as stalled.
 	Health func() error
 	// Authenticator, if not nil, authenticates the other members before any message is read.
 	Authenticator Authenticator
@@ -65,18 +66,21 @@ type Authenticator interface {
 	Connect(ctx context.Context, raw net.Conn) (net.Conn, error)
 }
 
-// Timing holds Raft's timeouts. With the defaults, on two loaded cores, writes resume within about
-// 500 ms after the leader stops responding, and within 100 ms after its process exits.
+// Timing holds Raft's timeouts. Writes resume about 1.5 times Heartbeat after the leader stops
+// responding. If its process exits, they resume within 100 ms whatever the timeouts are.
 type Timing struct {
 	// Heartbeat is the heartbeat timeout: a follower starts an election after one to two times this
-	// long without contact. The leader sends ten heartbeats per timeout. The default is 250 ms.
+	// long without contact. The leader sends ten heartbeats per timeout. The default is 1 s, as in etcd.
 	Heartbeat time.Duration
 	// Election is the election timeout: a candidate waits one to two times this long for votes. The
-	// default is 250 ms.
+	// default is Heartbeat.
 	Election time.Duration
 	// Lease is how long a leader continues without contact with a majority. It must not exceed
-	// Heartbeat. The default is 200 ms.
+	// Heartbeat. The default is Heartbeat.
 	Lease time.Duration
+	// Stall is how long a disk operation may take before this member leaves the leadership to the
+	// others. The default is disk.DefaultStallTimeout.
+	Stall time.Duration
 	// TrimInterval is how often the size of the log is checked. The default is 1 s.
 	TrimInterval time.Duration
 }
@@ -101,9 +105,10 @@ func (c *Config) setDefaults() error {
 	}
 
 	setDefault(&c.BindAddr, "127.0.0.1:0")
-	setDefault(&c.Timing.Heartbeat, 250*time.Millisecond)
-	setDefault(&c.Timing.Election, max(250*time.Millisecond, c.Timing.Heartbeat))
-	setDefault(&c.Timing.Lease, min(200*time.Millisecond, c.Timing.Heartbeat))
+	setDefault(&c.Timing.Heartbeat, time.Second)
+	setDefault(&c.Timing.Election, c.Timing.Heartbeat)
+	setDefault(&c.Timing.Lease, c.Timing.Heartbeat)
+	setDefault(&c.Timing.Stall, disk.DefaultStallTimeout)
 	setDefault(&c.Timing.TrimInterval, time.Second)
 	setDefault(&c.SnapshotEntries, 100_000)
 	setDefault(&c.SnapshotBytes, 256<<20)

@@ -44,6 +44,9 @@
 // are overwritten in place in a preallocated file, because hashicorp/raft panics if it cannot save
 // them (metafile.go).
 //
+// A member whose disk hangs stops sending heartbeats, so that the others elect a new leader
+// (stall.go).
+//
 // Every entry carries a CRC32C from proposal to application. An unreadable entry stops the member
 // with dfs.Corrupted; the other members continue.
 package raftjournal

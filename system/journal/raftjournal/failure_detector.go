@@ -100,8 +100,13 @@ func (v *failureDetector) forward(received <-chan raft.RPC) {
 	}
 }
 
-// pass sends an RPC to Raft, or fails it if the journal has stopped.
+// pass sends an RPC to Raft, or fails it if the journal has stopped or is fenced.
 func (v *failureDetector) pass(rpc raft.RPC) {
+	if v.fenced.Load() {
+		rpc.Respond(nil, errFenced)
+		return
+	}
+
 	select {
 	case v.rpcs <- rpc:
 	case <-v.ctx.Done():

@@ -49,6 +49,8 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 		return results
 	}
 
+	defer f.journal.watchdog.End(f.journal.watchdog.Begin())
+
 	// A rejection is the proposal's result, identical on every member, and not a journal failure.
 	refusals := f.sm.Apply(entries)
 	if len(refusals) != len(entries) {

@@ -193,26 +193,24 @@ func (a *admission) createCluster() error {
 	return nil
 }
 
-// bootstrapAlone bootstraps a single-member cluster, and reports whether it waited for a leader
-// first. It waits because this may be the first member of a cluster that has since grown,
-// restarting after the loss of its disk.
-func (a *admission) bootstrapAlone() (waited bool, err error) {
+// bootstrapAlone bootstraps a single-member cluster. It first waits for a leader, because this may
+// be the first member of a cluster that has since grown, restarting after the loss of its disk.
+func (a *admission) bootstrapAlone() error {
 	if id := a.identity(); len(a.config.Peers) != 1 || id.Cluster.Known() {
-		return false, nil
+		return nil
 	}
 
-	waited = !strings.HasSuffix(a.config.BindAddr, ":0")
-	if waited {
+	if !strings.HasSuffix(a.config.BindAddr, ":0") {
 		// A leader retries an unreachable member at least twice in this time.
 		if err := a.host.Sleep(a.ctx, a.config.Timing.Heartbeat); err != nil {
-			return false, err
+			return err
 		}
 	}
 
 	if a.identity().Cluster.Known() {
-		return false, nil
+		return nil
 	}
-	return waited, a.createCluster()
+	return a.createCluster()
 }
 
 // bootstrapInterval is how often an empty member probes its peers.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal"
 )
 
@@ -43,6 +44,10 @@ type Journal struct {
 	notify chan bool       // receives leadership changes from Raft
 
 	running atomic.Bool // set once Open has started Raft
+
+	watchdog *disk.Watchdog // watches the writes of the log and the state machine
+	disk     atomic.Pointer[diskState]
+	fenced   atomic.Bool // see stall.go
 
 	membershipMu *host.Mutex   // held while a membership change is checked and committed
 	staleIndex   atomic.Uint64 // see staleEntry
@@ -84,6 +89,9 @@ func (j *Journal) newPending() *pending {
 	// j.closing is set under j.mu. So if the journal is stopping, either p is registered in time
 	// for resolveAll to fail it, or p fails here.
 	err := j.stoppedError("")
+	if err == nil && j.fenced.Load() {
+		err = dfs.Errorf(dfs.NotLeader, "", "", "%v: retry on another master", errFenced)
+	}
 	if err == nil {
 		j.waiting[p] = struct{}{}
 	}
@@ -239,14 +247,24 @@ func (j *Journal) CommitIndex() uint64 {
 // Leader implements journal.Journal. The result may be stale: a partitioned leader returns its own
 // ID until its lease expires.
 func (j *Journal) Leader() string {
+	if j.fenced.Load() {
+		return "" // Raft's main loop may be stuck, and so unaware of a new leader.
+	}
 	_, id := j.raft.LeaderWithID()
 	return string(id)
 }
 
 // Status implements journal.Journal.
 func (j *Journal) Status() journal.Status {
-	st := journal.Status{Term: j.raft.CurrentTerm(), CommitIndex: j.CommitIndex(), AppliedIndex: j.sm.AppliedIndex(),
-		LeaderID: j.Leader(), LogBytes: j.log.sizeBytes(), Fault: j.fault()}
+	st := journal.Status{
+		Term: j.raft.CurrentTerm(), AppliedIndex: j.sm.AppliedIndex(), LeaderID: j.Leader(),
+		LogBytes: j.disk.Load().logBytes, Fault: j.fault(),
+	}
+	if j.watchdog.Stalled() { // The stalled operation may hold a lock that the remaining fields need.
+		return st
+	}
+
+	st.CommitIndex = j.CommitIndex()
 	id := j.admission.identity()
 	st.Cluster = id.Cluster
 	st.Restored = (id.Origin != origin{} || id.Backup != origin{}) && !id.Recovered
@@ -320,8 +338,14 @@ func (j *Journal) Leadership(ctx context.Context) (uint64, error) {
 
 // Close implements journal.Journal. A leader first transfers leadership, to avoid an election
 // timeout. Close waits for Raft to shut down, and fails in-flight proposals with an unknown
-// outcome. It may be called repeatedly and after a failure.
+// outcome. It may be called repeatedly and after a failure. If the disk is stalled, it returns an
+// error without waiting, and the state machine may still be in use.
 func (j *Journal) Close() error {
+	if err := j.stall(); err != nil { // Raft's shutdown would wait for the disk.
+		j.host.Go("journal stop", func() { _ = j.stop(nil) })
+		return err
+	}
+
 	if j.raft.State() == raft.Leader && j.hasOtherVoters() {
 		ctx, cancel := j.host.WithTimeout(background, 2*j.config.Timing.Election)
 		if err := j.Transfer(ctx, ""); err != nil {
@@ -409,6 +433,15 @@ func (j *Journal) resolveAll(cause error) {
 type logReader struct {
 	*logStore
 	journal *Journal
+}
+
+// StoreLog implements raft.LogStore.
+func (l logReader) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
+
+// StoreLogs implements raft.LogStore.
+func (l logReader) StoreLogs(logs []*raft.Log) error {
+	defer l.journal.watchdog.End(l.journal.watchdog.Begin())
+	return l.logStore.StoreLogs(logs)
 }
 
 // GetLog implements raft.LogStore. It returns ErrLogNotFound only for indexes outside the log. It

@@ -1,6 +1,7 @@
 package raftjournal
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -25,10 +26,7 @@ var _ journal.Inspector = (*Journal)(nil)
 
 // fault returns the disk problem that makes this member unfit to lead, or nil.
 func (j *Journal) fault() error {
-	if err := j.log.failed(); err != nil || j.config.Health == nil {
-		return err
-	}
-	return j.config.Health()
+	return cmp.Or(j.stall(), j.log.failed(), j.disk.Load().fault)
 }
 
 // stepDownLoop transfers leadership to a healthy member while this member has a disk fault. If no
@@ -40,7 +38,7 @@ func (j *Journal) stepDownLoop() {
 		if j.Leader() != "" {
 			j.adaptElectionTimeout(0)
 		}
-		if j.raft.State() != raft.Leader {
+		if j.raft.State() != raft.Leader || j.watchdog.Stalled() { // stallLoop handles a stall.
 			continue
 		}
 

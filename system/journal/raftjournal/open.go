@@ -50,6 +50,7 @@ func Open(config Config, sm journal.StateMachine) (*Journal, error) {
 		checks:  newLeaderChecks(config.Host),
 
 		membershipMu: host.NewMutex(config.Host),
+		watchdog:     disk.NewWatchdog(config.Host, config.Timing.Stall),
 	}
 
 	j.fsm = &fsm{journal: j, sm: sm}
@@ -70,6 +71,11 @@ func Open(config Config, sm journal.StateMachine) (*Journal, error) {
 	j.host.Go("journal bootstrap", j.admission.bootstrapLoop)
 	j.host.Go("journal peer check", j.peerCheckLoop)
 	j.host.Go("journal step down", j.stepDownLoop)
+	j.host.Go("journal disk check", j.diskCheckLoop)
+	j.host.Go("journal stall check", j.stallLoop)
+	if voters := j.voters(); len(voters) == 1 && voters[0].ID == config.ID {
+		j.host.Go("journal campaign", j.detector.campaign) // There is no leader to wait for.
+	}
 	return j, nil
 }
 
@@ -85,6 +91,8 @@ func (j *Journal) open() error {
 	if err := j.loadIdentity(); err != nil {
 		return err
 	}
+
+	j.checkDisk()
 	return j.startRaft()
 }
 
@@ -232,8 +240,7 @@ func (j *Journal) startRaft() (err error) {
 		return err
 	}
 
-	waited, err := j.admission.bootstrapAlone()
-	if err != nil {
+	if err := j.admission.bootstrapAlone(); err != nil {
 		return errors.Join(err, j.transport.Close())
 	}
 
@@ -254,9 +261,6 @@ func (j *Journal) startRaft() (err error) {
 	}
 
 	j.detector.start(received)
-	if waited { // bootstrapAlone has already waited for a leader, so start an election without waiting again.
-		j.host.Go("journal campaign", j.detector.campaign)
-	}
 	return nil
 }
 

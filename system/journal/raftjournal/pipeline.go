@@ -35,7 +35,7 @@ func (t memberTransport) AppendEntriesPipeline(
 	}
 	p := newPipeline(inner)
 	t.detector.host.Go("journal pipeline", p.run)
-	return p, nil
+	return fencedPipeline{p, &t.detector.fenced}, nil
 }
 
 func newPipeline(inner raft.AppendPipeline) *pipeline {

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal"
 )
 
@@ -226,7 +227,8 @@ func TestApplyBatchResults(t *testing.T) {
 		return &raft.Log{Index: index, Type: kind, Data: []byte(data), Extensions: checksum([]byte(data))}
 	}
 	sm := &rejectingMachine{applied: 11}
-	answers := (&fsm{sm: sm}).ApplyBatch([]*raft.Log{
+	j := &Journal{watchdog: disk.NewWatchdog(host.NewReal(), disk.DefaultStallTimeout)}
+	answers := (&fsm{journal: j, sm: sm}).ApplyBatch([]*raft.Log{
 		log(10, raft.LogCommand, "no, long ago"), log(11, raft.LogCommand, "had"),
 		log(12, raft.LogConfiguration, "no command"), log(13, raft.LogCommand, "yes"),
 		log(14, raft.LogCommand, "no 14"), log(15, raft.LogNoop, ""), log(16, raft.LogCommand, ""),

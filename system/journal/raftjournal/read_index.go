@@ -107,6 +107,10 @@ func (t memberTransport) Consumer() <-chan raft.RPC { return t.detector.rpcs }
 func (t memberTransport) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
+	if t.detector.fenced.Load() {
+		return errFenced
+	}
+
 	t.limiter.wait(id, args)
 	sent := t.checks.current()
 	err := t.NetworkTransport.AppendEntries(id, target, args, resp)

@@ -61,7 +61,7 @@ func TestErrorRemedies(t *testing.T) {
 func TestPebbleLogger(t *testing.T) {
 	for _, level := range []slog.Level{slog.LevelInfo, slog.LevelDebug} {
 		var out bytes.Buffer
-		l := pebbleLogger{slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: level}))}
+		l := pebbleLogger{to: slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: level}))}
 		l.Infof("compacted %d", 5)
 		if got := strings.Contains(out.String(), "pebble: compacted 5"); got != (level == slog.LevelDebug) {
 			t.Errorf("at level %v, informational message logged: %v", level, got)
@@ -72,7 +72,7 @@ func TestPebbleLogger(t *testing.T) {
 		}
 	}
 
-	for _, l := range []pebble.Logger{pebbleLogger{slog.New(slog.DiscardHandler)}, silentLogger{}} {
+	for _, l := range []pebble.Logger{pebbleLogger{to: slog.New(slog.DiscardHandler)}, silentLogger{}} {
 		func() {
 			defer func() {
 				if r := recover(); !strings.Contains(fmt.Sprint(r), "manifest 7") {

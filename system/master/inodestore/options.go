@@ -26,6 +26,10 @@ type Options struct {
 	CompactionTasks int
 	// Logger receives Pebble's errors. The default is slog.Default().
 	Logger *slog.Logger
+	// Fatal is called if Pebble cannot continue, for example because a full disk refuses the write
+	// of its manifest. It must end the process; a restart recovers from the journal. If it is nil or
+	// returns, the store panics.
+	Fatal func(error)
 }
 
 // withDefaults returns o with its zero fields set to their defaults.
@@ -79,7 +83,7 @@ func (o Options) pebble(fs vfs.FS, cache *pebble.Cache) *pebble.Options {
 		L0StopWritesThreshold:       64,
 		MaxOpenFiles:                4096,
 		CompactionConcurrencyRange:  func() (int, int) { return 1, o.CompactionTasks },
-		Logger:                      pebbleLogger{o.Logger},
+		Logger:                      pebbleLogger{to: o.Logger, fatal: o.Fatal},
 	}
 
 	po.TargetFileSizes[0] = tableBytes / 2
@@ -131,7 +135,10 @@ func (o Options) level(l *pebble.LevelOptions, i, last int) {
 }
 
 // pebbleLogger forwards Pebble's log to slog, with informational messages at debug level.
-type pebbleLogger struct{ to *slog.Logger }
+type pebbleLogger struct {
+	to    *slog.Logger
+	fatal func(error) // may be nil
+}
 
 func (l pebbleLogger) enabled() bool { return l.to.Enabled(context.Background(), slog.LevelDebug) }
 
@@ -148,8 +155,11 @@ func (l pebbleLogger) Errorf(format string, args ...any) {
 }
 
 // Fatalf implements pebble.Logger. Pebble calls it for unrecoverable errors, such as a failed
-// manifest write, and requires that it not return. It panics; a restart recovers from the journal.
+// manifest write, and requires that it not return.
 func (l pebbleLogger) Fatalf(format string, args ...any) {
+	if l.fatal != nil {
+		l.fatal(fmt.Errorf(format, args...))
+	}
 	panic("inode store: fatal Pebble error: " + fmt.Sprintf(format, args...))
 }
 

@@ -29,6 +29,7 @@ func ConfigureMaster(c *config.Master, m master.Config) master.Config {
 	m.BlockSizeBytes, m.MaxBlocks = int64(c.Block.Size), int64(c.Block.Limit)
 	m.RootSyncInterval = rootSyncInterval(c)
 	m.Placement = c.Placement
+	m.HealthInterval = c.Health.Interval
 	m.JobHistory = job.History{Jobs: c.Jobs.History, Retention: c.Jobs.Retention}
 	return m
 }
@@ -39,6 +40,7 @@ func ConfigureWorker(c *config.Worker, w worker.Config) worker.Config {
 	for _, t := range c.Tiers {
 		w.Tiers = append(w.Tiers, tier.Config{
 			Name: t.Name, Dir: t.Dir, CapacityBytes: int64(t.Capacity), High: c.Watermark.High, Low: c.Watermark.Low,
+			StallTimeout: c.Stall.Timeout,
 		})
 	}
 	return w

@@ -45,6 +45,20 @@ func (d *diskIO) reclaimBlock(f *file, b *block) {
 	d.index.clearBusy(f, b.index)
 }
 
+// watched is a disk operation in progress.
+type watched struct {
+	watchdog  *disk.Watchdog
+	operation disk.Operation
+}
+
+// watch reports an operation to a tier's watchdog. Use it as in: defer d.watch(i).end().
+func (d *diskIO) watch(tierIndex int) watched {
+	w := d.tiers[tierIndex].Watchdog()
+	return watched{w, w.Begin()}
+}
+
+func (w watched) end() { w.watchdog.End(w.operation) }
+
 // diskFile is an open data file or meta file on a tier.
 type diskFile = vfs.File
 
@@ -194,6 +208,7 @@ func closeAll(files []diskFile) {
 
 // openPair opens or creates the two files of a pair. The caller must hold file.lock.
 func (d *diskIO) openPair(f *file, tierIndex int) (data, meta diskFile, sequence uint64, err error) {
+	defer d.watch(tierIndex).end()
 	fs := d.tiers[tierIndex].FS()
 	if err := d.makeDir(tierIndex, subdir(f.id)); err != nil {
 		return nil, nil, 0, err
@@ -265,6 +280,7 @@ func (d *diskIO) writeHeader(ctx context.Context, b *filePair, persisted bool) e
 	meta := b.meta
 	d.index.mu.Unlock()
 
+	defer d.watch(b.tier).end()
 	_, err := meta.WriteAt(h.encode(), slotOffset(h.sequence))
 	return err
 }
@@ -382,6 +398,7 @@ func syncDir(fs vfs.FS, dir string) error {
 // allocated after an unlink. If clients may have the file open, the block is therefore erased even
 // when the file is about to be removed.
 func (d *diskIO) freeBlockSpace(f *file, b *block, tierIndex int) {
+	defer d.watch(tierIndex).end()
 	erased := d.tiers[tierIndex].Writable() != nil
 	erase := func() {
 		if !erased {
@@ -540,6 +557,7 @@ func (d *diskIO) syncErasure(ctx context.Context, f *file, tierIndex int, pair, 
 // syncPair syncs the data file, the meta file and their directory, in that order. The caller must
 // have called acquirePair.
 func (d *diskIO) syncPair(b *filePair) error {
+	defer d.watch(b.tier).end()
 	name := d.pairPath(b.tier, b.file.id)
 	if err := b.data.Sync(); err != nil {
 		return d.diskError(b.tier, err, "sync", name+dataSuffix)
@@ -655,6 +673,8 @@ func (d *diskIO) writeData(b *filePair, start int64, data []byte) error {
 			"a FUSE mount on this machine is using the file for passthrough: use another worker")
 	}
 	defer end()
+
+	defer d.watch(b.tier).end()
 	if _, err := b.data.WriteAt(data, start); err != nil {
 		return d.diskError(b.tier, err, "write page", d.pairPath(b.tier, b.file.id)+dataSuffix)
 	}
@@ -663,6 +683,7 @@ func (d *diskIO) writeData(b *filePair, start int64, data []byte) error {
 
 // writeRecord writes the record of the page [start, start+length) at offset at of the meta file.
 func (d *diskIO) writeRecord(b *filePair, at, start, length int64, checksums *pageChecksums) error {
+	defer d.watch(b.tier).end()
 	r := encodeRecord(b.file.id, start, length, checksums)
 	if _, err := b.meta.WriteAt(r[:], at); err != nil {
 		return d.diskError(b.tier, err, "write page", d.pairPath(b.tier, b.file.id)+metaSuffix)
@@ -762,7 +783,9 @@ func (d *diskIO) readVerified(
 		return 0, err
 	}
 
+	reading := d.watch(b.tier)
 	crc, err := readChunks(b.data, whole, from, checksums[min(int((from-start)/chunkBytes), len(checksums)):])
+	reading.end()
 	d.releasePair(b)
 	if err != nil && !errors.Is(err, errBadPage) {
 		err = d.diskError(x.block.tier, err, "read page", d.pairPath(x.block.tier, x.file.id)+dataSuffix)

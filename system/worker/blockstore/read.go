@@ -63,7 +63,7 @@ var (
 //
 // hit is false if the page is not cached, or if it was bad and has been dropped. For unpersisted
 // data, a bad page returns Corrupted and an I/O error returns Unavailable. A failed tier also
-// returns Unavailable.
+// returns Unavailable, and so does a stalled one if the page is persisted.
 func (s *Store) Read(ctx context.Context, ref *Ref, offset int64, p []byte) (crc uint32, hit bool, err error) {
 	if start, end := ref.PageSpan(offset); offset < start || offset > end || int64(len(p)) > end-offset {
 		return 0, false, dfs.Errorf(dfs.InvalidArgument, "read page", ref.describe(),
@@ -119,6 +119,9 @@ func (s *Store) acquirePage(
 		if w := f.busy[index]; w != nil && !w.writing {
 			s.index.releaseFile(f)
 			s.index.mu.Unlock()
+			if err := s.Stalled(); err != nil && ref.Persisted { // The marker's owner may be stuck.
+				return blockHandle{}, page, stored, err
+			}
 			if err := w.done.Wait(ctx); err != nil {
 				return blockHandle{}, page, stored, dfs.Wrap(err, "read page", ref.describe())
 			}
@@ -131,6 +134,12 @@ func (s *Store) acquirePage(
 			s.index.mu.Unlock()
 			s.Counters.Misses.Add(1)
 			return blockHandle{}, page, stored, nil
+		}
+
+		if err := s.tiers[b.tier].Stalled(); err != nil && ref.Persisted {
+			s.index.releaseFile(f)
+			s.index.mu.Unlock()
+			return blockHandle{}, page, stored, err
 		}
 
 		b.refs++

@@ -46,6 +46,9 @@ func (s *Store) Locate(ref *Ref, offset int64) (extent Extent, ok bool) {
 		if w := f.busy[index]; (w != nil && !w.writing) || !b.covers(ref, page) || (on >= 0 && b.tier != on) {
 			break
 		}
+		if on < 0 && s.tiers[b.tier].Stalled() != nil {
+			break // The client would hang in its own system call.
+		}
 		if on < 0 {
 			on, extent.Offset, extent.Path = b.tier, at, s.disk.pairPath(b.tier, f.id)+dataSuffix
 			f.pairs[on].exposed = true

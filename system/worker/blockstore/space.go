@@ -46,7 +46,7 @@ func (m *spaceManager) reserve(b *block, bytes int64) (tierIndex int, ok bool) {
 			}
 			return i, true
 		}
-		if m.tiers[i].Writable() == nil && m.tiers[waitFor].Writable() != nil {
+		if m.tiers[i].Accepting() == nil && m.tiers[waitFor].Accepting() != nil {
 			waitFor = i
 		}
 	}
@@ -64,7 +64,7 @@ func (m *spaceManager) reserve(b *block, bytes int64) (tierIndex int, ok bool) {
 // event that is about to be set.
 func (m *spaceManager) waitForSpace(ctx context.Context, tierIndex int, bytes int64, limit time.Duration) bool {
 	t := m.tiers[tierIndex]
-	if t.Writable() != nil || bytes > t.Capacity() {
+	if t.Accepting() != nil || bytes > t.Capacity() {
 		return false
 	}
 
@@ -121,7 +121,7 @@ func (m *spaceManager) evictLoop() {
 // much as waiting writers need.
 func (m *spaceManager) evictTier(tierIndex int) {
 	t := m.tiers[tierIndex]
-	if t.Writable() != nil {
+	if t.Accepting() != nil {
 		return
 	}
 

@@ -250,6 +250,17 @@ func (s *Store) Close() {
 	closeAll(idle)
 }
 
+// Stalled returns an error while the disk of any tier hangs. Goroutines that were using that disk
+// are stuck, along with whatever they hold.
+func (s *Store) Stalled() error {
+	for _, t := range s.tiers {
+		if err := t.Stalled(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Tiers returns the status of the tiers, fastest first.
 func (s *Store) Tiers() []*proto.TierInfo {
 	var infos []*proto.TierInfo

@@ -69,7 +69,7 @@ func (m *spaceManager) evictIdle(bytes int64) bool {
 			m.disk.refreshPassthrough(tierIndex)
 		}
 
-		for bytes > 0 && m.tiers[tierIndex].Writable() == nil {
+		for bytes > 0 && m.tiers[tierIndex].Accepting() == nil {
 			m.index.mu.Lock()
 			b := m.index.idleVictim(tierIndex, true)
 			if b == nil {

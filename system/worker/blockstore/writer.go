@@ -173,7 +173,7 @@ func (w *Writer) stagePage(ctx context.Context, index uint32, bytes int64) (*blo
 			return b, nil
 		}
 
-		if left := deadline.Sub(w.s.h.Now()); left <= 0 || ctx.Err() != nil || w.s.tiers[tierIndex].Writable() != nil {
+		if left := deadline.Sub(w.s.h.Now()); left <= 0 || ctx.Err() != nil || w.s.tiers[tierIndex].Accepting() != nil {
 			if b == nil {
 				w.s.index.clearBusy(w.file, index)
 			}
@@ -242,7 +242,7 @@ func (w *Writer) noSpaceError(ctx context.Context, tierIndex int) error {
 	if err := ctx.Err(); err != nil {
 		return dfs.Wrap(err, "write", w.ref.describe())
 	}
-	if err := w.s.tiers[tierIndex].Writable(); err != nil {
+	if err := w.s.tiers[tierIndex].Accepting(); err != nil {
 		return dfs.Errorf(dfs.Unavailable, "write", w.ref.describe(), "no tier of this worker is writable: %v", err)
 	}
 	return dfs.Errorf(dfs.ResourceExhausted, "write", w.ref.describe(),

@@ -13,12 +13,13 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/flow"
+	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// Limits on prepared writes. A small object waits in memory, so a write counts its length toward
+// Limits on the prepared writes of one mount. A small object waits in memory, so a write counts its length toward
 // maxHeldBytes, but no less than minCostBytes and no more than maxCostBytes, which is the default
 // size of a part. A mount with larger parts can hold as many times more.
 const (
@@ -59,7 +60,7 @@ type Table struct {
 	h      host.Host
 	ctx    context.Context
 	cancel context.CancelFunc
-	space  *host.Semaphore
+	space  *overload.Bulkhead[dfs.MountID]
 
 	mu        sync.Mutex
 	held      map[uint64]*entry
@@ -108,7 +109,7 @@ func (k permit) revoke() {
 
 // NewTable returns an empty table. The caller must close it.
 func NewTable(h host.Host) *Table {
-	t := &Table{h: h, space: host.NewSemaphore(h, maxHeldBytes), held: map[uint64]*entry{}}
+	t := &Table{h: h, space: overload.NewBulkhead[dfs.MountID](h, maxHeldBytes), held: map[uint64]*entry{}}
 	t.ctx, t.cancel = h.WithCancel(context.Background())
 	t.results.Limit = maxResults
 	return t
@@ -141,7 +142,7 @@ func (t *Table) Awaited() bool {
 func (t *Table) Add(ctx context.Context, w Write) (uint64, error) {
 	fingerprint, err := w.Writer.Prepare(ctx)
 	if err == nil {
-		err = t.reserve(ctx, w.cost())
+		err = t.reserve(ctx, &w)
 	}
 	if err != nil {
 		return 0, err
@@ -162,8 +163,8 @@ func (t *Table) Add(ctx context.Context, w Write) (uint64, error) {
 
 // reserve acquires space. Whenever it has waited for evictAfter, it discards the writes that were
 // unclaimed for all of that time.
-func (t *Table) reserve(ctx context.Context, cost int64) error {
-	if t.space.TryAcquire(cost) {
+func (t *Table) reserve(ctx context.Context, w *Write) error {
+	if t.space.TryAcquire(w.Mount, w.cost()) {
 		return nil
 	}
 
@@ -173,7 +174,7 @@ func (t *Table) reserve(ctx context.Context, cost int64) error {
 		t.mu.Unlock()
 
 		wait, cancel := t.h.WithTimeout(ctx, evictAfter)
-		err := t.space.Acquire(wait, cost)
+		err := t.space.Acquire(wait, w.Mount, w.cost())
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return err
@@ -234,7 +235,7 @@ func (t *Table) end(e *entry) {
 	}
 	t.mu.Unlock()
 
-	t.space.Release(e.cost())
+	t.space.Release(e.Mount, e.cost())
 	e.ended.Set()
 }
 

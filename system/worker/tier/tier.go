@@ -4,6 +4,7 @@
 package tier
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -33,6 +34,9 @@ type Config struct {
 	Dir           string
 	CapacityBytes int64
 	High, Low     float64 // watermarks as fractions of the capacity; 0 for the defaults
+	// StallTimeout is how long a disk operation may take before the tier counts as stalled. Zero
+	// means disk.DefaultStallTimeout.
+	StallTimeout time.Duration
 }
 
 // Tier tracks the space and health of one storage directory. It is safe for concurrent use.
@@ -40,6 +44,7 @@ type Tier struct {
 	config    Config
 	fs        vfs.FS
 	high, low int64 // watermarks in bytes
+	watchdog  *disk.Watchdog
 
 	mu       sync.Mutex
 	used     int64
@@ -91,7 +96,8 @@ func Open(h host.Host, c Config) (*Tier, error) {
 
 	return &Tier{
 		config: c, fs: disk.Of(h), high: int64(c.High * float64(c.CapacityBytes)),
-		low: int64(c.Low * float64(c.CapacityBytes)),
+		low:      int64(c.Low * float64(c.CapacityBytes)),
+		watchdog: disk.NewWatchdog(h, cmp.Or(c.StallTimeout, disk.DefaultStallTimeout)),
 	}, nil
 }
 
@@ -107,12 +113,28 @@ func (t *Tier) Capacity() int64 { return t.config.CapacityBytes }
 // FS returns the file system of the directory.
 func (t *Tier) FS() vfs.FS { return t.fs }
 
+// Watchdog returns the watchdog to which all operations on the tier's disk must be reported.
+func (t *Tier) Watchdog() *disk.Watchdog { return t.watchdog }
+
+// Stalled returns an error while an operation on the tier's disk hangs. Unlike a failure, a stall
+// can end, and the tier keeps its data.
+func (t *Tier) Stalled() error {
+	if !t.watchdog.Stalled() {
+		return nil
+	}
+	return dfs.Errorf(dfs.Unavailable, "use tier", t.Dir(), "an operation on its disk has not finished in %v: "+
+		"check the disk; the worker bypasses the tier until the disk responds", t.watchdog.Timeout())
+}
+
+// Accepting returns nil if new data may be put on the tier, and otherwise the reason.
+func (t *Tier) Accepting() error { return cmp.Or(t.Writable(), t.Stalled()) }
+
 // Reserve reserves bytes and reports whether it succeeded. It fails without blocking if the tier is
-// full or not writable.
+// full or not accepting data.
 func (t *Tier) Reserve(bytes int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.writableLocked() != nil || t.used+bytes > t.config.CapacityBytes {
+	if t.writableLocked() != nil || t.watchdog.Stalled() || t.used+bytes > t.config.CapacityBytes {
 		return false
 	}
 	t.used += bytes
@@ -148,13 +170,13 @@ func (t *Tier) Used() int64 {
 // OverHigh reports whether usage exceeds the high watermark.
 func (t *Tier) OverHigh() bool { return t.Used() > t.high }
 
-// BelowHigh reports whether the tier is writable and can take bytes more without exceeding its high
+// BelowHigh reports whether the tier accepts data and can take bytes more without exceeding its high
 // watermark.
-func (t *Tier) BelowHigh(bytes int64) bool { return t.Writable() == nil && t.Used()+bytes <= t.high }
+func (t *Tier) BelowHigh(bytes int64) bool { return t.Accepting() == nil && t.Used()+bytes <= t.high }
 
-// BelowLow reports whether the tier is writable and can take bytes more without exceeding its low
+// BelowLow reports whether the tier accepts data and can take bytes more without exceeding its low
 // watermark.
-func (t *Tier) BelowLow(bytes int64) bool { return t.Writable() == nil && t.Used()+bytes <= t.low }
+func (t *Tier) BelowLow(bytes int64) bool { return t.Accepting() == nil && t.Used()+bytes <= t.low }
 
 // OverLow reports whether usage exceeds the low watermark.
 func (t *Tier) OverLow() bool { return t.Used() > t.low }
@@ -236,7 +258,7 @@ func (t *Tier) Info() *proto.TierInfo {
 	defer t.mu.Unlock()
 	return &proto.TierInfo{
 		Name: t.config.Name, CapacityBytes: t.config.CapacityBytes, UsedBytes: t.used,
-		Failed: t.writableLocked() != nil,
+		Failed: t.writableLocked() != nil || t.watchdog.Stalled(),
 	}
 }
 

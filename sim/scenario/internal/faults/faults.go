@@ -35,6 +35,7 @@ var ByKind = map[string]func(in *Injector, f spec.Fault, n int) (end func()){
 	spec.KindCrashDaemon:  crashDaemon,
 
 	"kill-all":            killAll,
+	"drain-worker":        drainWorker,
 	"kill-masters":        killMasters,
 	"slow-leader":         func(in *Injector, _ spec.Fault, n int) func() { return slowCPU(in.leaderNode(n), 8) },
 	"slow-worker":         func(in *Injector, f spec.Fault, n int) func() { return slowCPU(in.workerNode(f, n), 1024) },

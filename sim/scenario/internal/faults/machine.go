@@ -1,6 +1,7 @@
 package faults
 
 import (
+	"context"
 	"slices"
 	"time"
 
@@ -48,6 +49,25 @@ func killMasters(in *Injector, _ spec.Fault, _ int) func() {
 		in.Cluster.CrashMaster(i)
 	}
 	return in.startMasters
+}
+
+// drainWorker makes a worker drain, as on SIGTERM. The end of the fault stands for
+// worker.drain.timeout: the worker then stops, and starts again.
+func drainWorker(in *Injector, f spec.Fault, n int) func() {
+	node := in.workerNode(f, n)
+	i := slices.Index(in.Cluster.Workers, node)
+	w := in.Cluster.Worker(i)
+	if w == nil {
+		return func() {}
+	}
+
+	node.Go("drain", func() { _ = w.Drain(context.Background()) }) // The context never ends.
+	return func() {
+		if in.Cluster.Worker(i) == w { // Otherwise another fault has stopped it.
+			node.Crash()
+			in.restart(i)
+		}
+	}
 }
 
 // slowCPU multiplies the CPU time of a node. factor must be a power of two, so that the end of the

@@ -98,6 +98,8 @@ func (s *rangeStream) copyTo(p []byte) (n int) {
 // Unavailable if the worker stalled or ended early, Unknown for unrequested bytes, and Corrupted
 // for a checksum mismatch. After an error the stream can only be closed.
 func (s *rangeStream) receive() error {
+	began := s.c.Host.Now()
+
 	// RecvMsg frees the data that s.page held before.
 	err := s.stall.during(func() error { return s.stream.RecvMsg(s.page) })
 	switch {
@@ -137,6 +139,7 @@ func (s *rangeStream) receive() error {
 	s.c.Counters.BytesRead.Add(length)
 	if s.page.Cached {
 		s.c.Counters.BytesFromCache.Add(length)
+		s.c.workers.observeWait(s.worker.Address, s.c.Host.Now().Sub(began))
 	}
 
 	s.content.c.noteRead(s.content.status, s.readType, length, s.page.Cached)
@@ -298,7 +301,7 @@ func (r *rangeReader) nextRound() error {
 		if !session.Retryable(r.last) {
 			return r.last
 		}
-		if ended := r.retry.Wait(r.ctx); ended != nil {
+		if ended := r.retry.Wait(r.ctx, r.last); ended != nil {
 			return session.GaveUp(ended, r.last)
 		}
 	}

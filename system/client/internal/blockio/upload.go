@@ -304,7 +304,7 @@ func (u *upload) awaitWorkers(failure error) error {
 		return failure
 	}
 
-	if ended := u.search.Wait(u.ctx); ended != nil {
+	if ended := u.search.Wait(u.ctx, failure); ended != nil {
 		if u.ctx.Err() == nil && u.c.Context.Err() == nil {
 			return u.searchFailed(failure)
 		}

@@ -9,8 +9,10 @@ import (
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/placement"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 )
 
 // Worker describes a worker of the cluster.
@@ -20,12 +22,14 @@ type Worker = placement.Worker
 // the time that the master takes to declare a worker lost.
 const suspicionPeriod = 10 * time.Second
 
-// minListAge is the shortest interval between refreshes of the worker list, however many requests
-// fail.
+// staleListBackoff is the shortest interval between refreshes of the worker list, however many
+// requests fail. It grows while refreshes bring nothing new.
+var staleListBackoff = flow.Backoff{Base: minListAge, Max: rpc.Backoff.Max}
+
 const minListAge = 200 * time.Millisecond
 
-// refreshTimeout limits a refresh of the worker list if an old list can be used instead. It is also
-// the pause after a failed refresh.
+// refreshTimeout is how long a caller waits for a refresh of the worker list if it can use an old
+// list instead. It is also the pause after a failed refresh.
 const refreshTimeout = time.Second
 
 // workerList caches the live workers and tracks which have failed recently. The last list stays in
@@ -40,11 +44,14 @@ type workerList struct {
 	live       *placement.Ring // nil until the first load
 	version    uint64          // the version of live, or 0 if live is partial or missing
 	loaded     time.Time
+	unchanged  int       // consecutive refreshes that returned the known version
 	retryAfter time.Time // no refresh before this time
 	stale      bool      // a worker has failed, or the leader has reported another version
 	// suspects maps the addresses of recently failed workers to the time until which they are tried
 	// last.
 	suspects map[string]time.Time
+	// slowChunks counts the consecutive slow chunks of each worker whose last one was slow.
+	slowChunks map[string]int
 }
 
 func newWorkerList(c *session.Conn) *workerList {
@@ -65,14 +72,15 @@ func (w *workerList) observe(version uint64) {
 	case w.live == nil:
 	case version != w.version:
 		w.stale = true
+		w.unchanged = 0
 	case !w.stale:
 		w.loaded = w.c.Host.Now()
 	}
 }
 
 // cached returns the current list and reports whether it may be used without a refresh. A list that
-// is empty or marked as stale may still be used until it is minListAge old, which limits the load
-// on the master.
+// is empty or marked as stale may still be used for a time that staleListBackoff sets, which
+// limits the load on the master.
 func (w *workerList) cached() (live *placement.Ring, recent bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -85,7 +93,7 @@ func (w *workerList) cached() (live *placement.Ring, recent bool) {
 	age := now.Sub(w.loaded)
 	limit := w.c.Config.WorkerListAge
 	if w.stale || w.live == nil || len(w.live.Workers()) == 0 {
-		limit = min(limit, minListAge)
+		limit = min(limit, staleListBackoff.Delay(w.c.Host, 1+w.unchanged))
 	}
 	return w.live, w.live != nil && age >= 0 && age < limit
 }
@@ -97,49 +105,49 @@ func (w *workerList) get(ctx context.Context) (*placement.Ring, error) {
 	if recent {
 		return live, nil
 	}
-	if live != nil && !w.loading.TryLock() {
-		return live, nil // Another caller is refreshing.
+	if live != nil {
+		return w.refresh(ctx)
 	}
 
-	if live == nil {
-		bounded, cancel := w.c.WithDefaultTimeout(ctx)
-		defer cancel()
-		if err := w.loading.Lock(bounded); err != nil {
-			return nil, dfs.Wrap(err, "list workers", "")
-		}
-		ctx = bounded
+	ctx, cancel := w.c.WithDefaultTimeout(ctx)
+	defer cancel()
+	if err := w.loading.Lock(ctx); err != nil {
+		return nil, dfs.Wrap(err, "list workers", "")
 	}
 	defer w.loading.Unlock()
 
-	live, recent = w.cached()
-	if recent {
+	if live, _ := w.cached(); live != nil {
 		return live, nil
 	}
-	return w.refresh(ctx, live)
+	return w.load(ctx)
 }
 
-// refresh loads the list, and falls back to old on failure. w.loading must be held.
-func (w *workerList) refresh(ctx context.Context, old *placement.Ring) (*placement.Ring, error) {
-	inner := ctx
-	if old != nil {
+// refresh starts to reload the list, unless another caller has. It returns the new list if that
+// arrives within refreshTimeout, and otherwise the old one. The request outlives the wait, because
+// an overloaded master answers later.
+func (w *workerList) refresh(ctx context.Context) (*placement.Ring, error) {
+	if w.loading.TryLock() {
+		done := w.c.Host.NewEvent()
+		w.c.Host.Go("list-workers", func() {
+			defer done.Set()
+			defer w.loading.Unlock()
+
+			if _, err := w.load(w.c.Context); err != nil {
+				w.mu.Lock()
+				defer w.mu.Unlock()
+				w.retryAfter = w.c.Host.Now().Add(refreshTimeout)
+			}
+		})
+
 		bounded, cancel := w.c.Host.WithTimeout(ctx, refreshTimeout)
 		defer cancel()
-		inner = bounded
+		if done.Wait(bounded) != nil && ctx.Err() != nil {
+			return nil, dfs.Wrap(ctx.Err(), "list workers", "")
+		}
 	}
 
-	live, err := w.load(inner)
-	switch {
-	case err == nil:
-		return live, nil
-	case old == nil || ctx.Err() != nil:
-		return nil, err
-	}
-
-	w.mu.Lock()
-	defer w.mu.Unlock()
-
-	w.retryAfter = w.c.Host.Now().Add(refreshTimeout)
-	return old, nil
+	live, _ := w.cached()
+	return live, nil
 }
 
 // load fetches the worker list with the client's own identity. The first request is sent unbatched,
@@ -182,7 +190,15 @@ func (w *workerList) load(ctx context.Context) (*placement.Ring, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	w.live, w.version, w.loaded, w.stale = live, version, w.c.Host.Now(), false
+	w.unchanged++
+	if version != known || version == 0 {
+		w.unchanged = 0
+	}
+
+	w.live = live
+	w.version = version
+	w.loaded = w.c.Host.Now()
+	w.stale = false
 	return live, nil
 }
 
@@ -206,6 +222,10 @@ func (w *workerList) suspect(address string) {
 	defer w.mu.Unlock()
 
 	w.stale = true
+	w.suspectLocked(address, suspicionPeriod)
+}
+
+func (w *workerList) suspectLocked(address string, period time.Duration) {
 	now := w.c.Host.Now()
 	for known, until := range w.suspects {
 		if now.After(until) {
@@ -216,7 +236,51 @@ func (w *workerList) suspect(address string) {
 	if w.suspects == nil {
 		w.suspects = make(map[string]time.Time)
 	}
-	w.suspects[address] = now.Add(suspicionPeriod)
+	w.suspects[address] = now.Add(period)
+}
+
+// A worker is avoided for slowPeriod after maxSlowChunks consecutive chunks from its cache have each
+// taken slowChunk. Chunks from an under store say nothing about the worker.
+const (
+	slowChunk     = 500 * time.Millisecond
+	maxSlowChunks = 3
+	slowPeriod    = 30 * time.Second
+	// maxAvoidedShare limits the slow workers that are avoided to one in this many. If more seem
+	// slow, the cause is probably this client, and avoiding them would only fetch data again.
+	maxAvoidedShare = 10
+)
+
+var probeSlowWorker = host.NewProbe("a client avoids a slow worker")
+
+// observeWait records how long a cached chunk took to arrive from the worker at address.
+func (w *workerList) observeWait(address string, took time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	if took < slowChunk || w.live == nil {
+		delete(w.slowChunks, address)
+		return
+	}
+	if w.slowChunks == nil || len(w.slowChunks) > len(w.live.Workers()) {
+		w.slowChunks = map[string]int{}
+	}
+
+	w.slowChunks[address]++
+	if w.slowChunks[address] < maxSlowChunks {
+		return
+	}
+
+	avoided := 0
+	for other, until := range w.suspects {
+		if other != address && w.slowChunks[other] >= maxSlowChunks && w.c.Host.Now().Before(until) {
+			avoided++
+		}
+	}
+
+	if avoided < max(len(w.live.Workers())/maxAvoidedShare, 1) {
+		probeSlowWorker.Reached(w.c.Host)
+		w.suspectLocked(address, slowPeriod)
+	}
 }
 
 // invalidate marks the list as stale.

@@ -67,12 +67,12 @@ func TestWorkerListAge(t *testing.T) {
 			{time.Second, nil, false},
 			{999 * time.Millisecond, nil, false},
 			{time.Millisecond, nil, true},
-			// The list is younger than minListAge.
+			// Each refresh that brings nothing new doubles the least age of a stale list.
 			{100 * time.Millisecond, func() { w.suspect("A:1") }, false},
-			{100 * time.Millisecond, nil, true},
-			{250 * time.Millisecond, nil, false}, // After the refresh, the list is no longer stale.
+			{300 * time.Millisecond, nil, true},
+			{900 * time.Millisecond, nil, false}, // After the refresh, the list is no longer stale.
 			{0, w.invalidate, true},
-			{199 * time.Millisecond, w.invalidate, false},
+			{1599 * time.Millisecond, w.invalidate, false},
 			{time.Millisecond, func() { list = "c" }, true},
 			// An empty list is refreshed after minListAge.
 			{200 * time.Millisecond, func() { list = "ABc" }, true},
@@ -166,17 +166,12 @@ func TestWorkerListWithoutMaster(t *testing.T) {
 					slow, masters[0].Count(isListWorkers))
 			}
 
-			_ = v.Sleep(ctx, refreshTimeout-time.Millisecond)
-			if _, err := w.get(ctx); err != nil || masters[0].Count(isListWorkers) != 2 {
-				t.Errorf("refreshed again too soon: %v", err)
+			_ = v.Sleep(ctx, refreshTimeout)
+			var err error
+			if spent := clienttest.Took(v, func() { _, err = w.get(ctx) }); err != nil || spent > 0 ||
+				masters[0].Count(isListWorkers) != 2 {
+				t.Errorf("while the refresh is outstanding: %v after %v", err, spent)
 			}
-
-			_ = v.Sleep(ctx, 2*time.Millisecond)
-			short, cancel := v.WithTimeout(ctx, 100*time.Millisecond)
-			defer cancel()
-
-			_, err := w.get(short)
-			clienttest.WantKind(t, err, dfs.DeadlineExceeded) // The caller's own deadline is an error.
 
 			w.with(func() { w.live, w.retryAfter = nil, time.Time{} })
 			for _, d := range []time.Duration{0, 700 * time.Millisecond} {

@@ -296,12 +296,7 @@ func (w *Writer) complete() error {
 		if created := w.c.core.Sessions[session.Batched].Current(); created != nil {
 			complete.CreateSession = created.ID
 		}
-		if _, bounded := ctx.Deadline(); !bounded {
-			var cancel context.CancelFunc
-			ctx, cancel = w.c.core.Host.WithTimeout(ctx,
-				commitTimeouts*w.c.core.Config.Timeout+ufs.CommitTime(w.length))
-			defer cancel()
-		}
+		ctx = session.WithTimeout(ctx, commitTimeouts*w.c.core.Config.Timeout+ufs.CommitTime(w.length))
 	}
 
 	result, err := w.c.Mutate(ctx, "complete", complete.Path,

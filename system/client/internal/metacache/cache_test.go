@@ -422,9 +422,9 @@ func TestRefusedStreams(t *testing.T) {
 		least, most int           // bounds on the connection attempts in ten minutes
 		after       time.Duration // time to reconnect
 	}{
-		{dfs.Unavailable, 1000, 10_000, time.Second},
-		{dfs.NotLeader, 1000, 10_000, time.Second},
-		{dfs.SessionExpired, 1000, 10_000, time.Second},
+		{dfs.Unavailable, 200, 400, rpc.Backoff.Max},
+		{dfs.NotLeader, 200, 400, rpc.Backoff.Max},
+		{dfs.SessionExpired, 200, 400, rpc.Backoff.Max},
 	} {
 		withCache(t, nil, func(h host.Host, p *fakeLeader, length func(dfs.Path) int64) {
 			length("/f")

@@ -7,7 +7,6 @@ import (
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/host/flow"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -17,13 +16,11 @@ const (
 	roundsInLease = 3 // pings per lease period, so that the lease survives two late responses
 	// LeaseFraction is the share of the leader's lease duration that a client uses, to tolerate
 	// clock drift.
-	LeaseFraction    = 0.9
-	firstRound       = 300 * time.Millisecond // the ping interval until the leader has sent its lease duration
-	silentRounds     = 4                      // ping intervals without a response after which the stream is closed
-	idleRounds       = 100                    // ping intervals for which pings continue without a lookup
-	maxSilences      = 4                      // times that silentRounds may double for a slow leader
-	reconnectFloor   = 5 * time.Millisecond   // backoff between streams
-	reconnectCeiling = 200 * time.Millisecond
+	LeaseFraction = 0.9
+	firstRound    = 300 * time.Millisecond // the ping interval until the leader has sent its lease duration
+	silentRounds  = 4                      // ping intervals without a response after which the stream is closed
+	idleRounds    = 100                    // ping intervals for which pings continue without a lookup
+	maxSilences   = 4                      // times that silentRounds may double for a slow leader
 )
 
 // callbackStream is one callback stream to the leader. runStream receives and acknowledges
@@ -43,10 +40,13 @@ type callbackStream struct {
 // run keeps a callback stream open until the client closes. It empties the cache whenever a stream
 // ends, because the leader then stops sending invalidations for the cached entries.
 func (s *Cache) run() {
-	backoff := flow.Backoff{Base: reconnectFloor * 3 / 2, Max: reconnectCeiling * 3 / 2, Jitter: 2. / 3}
-	for attempt := 1; s.c.Context.Err() == nil; attempt++ {
+	retry := s.c.NewEndlessRetrier()
+	for s.c.Context.Err() == nil {
 		began := s.c.Host.Now()
 		current, address, err := s.runStream()
+		s.mu.Lock()
+		established := s.streamID != 0
+		s.mu.Unlock()
 		s.forgetAll()
 
 		switch kind := dfs.KindOf(err); {
@@ -57,10 +57,10 @@ func (s *Cache) run() {
 		}
 
 		// A stream that lasted resets the backoff.
-		if s.c.Host.Now().Sub(began) > time.Second {
-			attempt = 1
+		if established && s.c.Host.Now().Sub(began) > time.Second {
+			retry = s.c.NewEndlessRetrier()
 		}
-		if backoff.Wait(s.c.Context, s.c.Host, attempt) != nil {
+		if retry.WaitForMaster(s.c.Context, err) != nil {
 			return
 		}
 	}

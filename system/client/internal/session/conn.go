@@ -19,7 +19,6 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/host/flow"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -28,7 +27,7 @@ import (
 const (
 	DefaultTimeout         = 30 * time.Second
 	DefaultKeepAlive       = 30 * time.Second
-	DefaultWorkerListAge   = 2 * time.Second
+	DefaultWorkerListAge   = 30 * time.Second
 	DefaultReadaheadBytes  = 128 << 20
 	DefaultReadBufferBytes = 512 << 20
 )
@@ -104,6 +103,9 @@ type Conn struct {
 	// listing workers.
 	OwnCaller *rpc.Caller
 	Counters  Counters
+	// WaitForMasters suspends Config.Timeout while the masters are down or overloaded, as a hard NFS
+	// mount does. Operations then wait until the masters return or their context ends.
+	WaitForMasters atomic.Bool
 
 	// Cache and OnWorkersVersion are optional, and must be set before the first operation.
 	// OnWorkersVersion receives the version of the worker list from every response.
@@ -115,7 +117,6 @@ type Conn struct {
 	conns           *rpc.Pool
 	masters         *masters
 	tokens          *tokens
-	budget          *flow.Limiter
 	slowRename      atomic.Int64 // when a rename last timed out in a batch, in Unix nanoseconds
 }
 
@@ -138,7 +139,6 @@ func NewConn(cfg Config, transport *Conn) (*Conn, error) {
 	cfg.setDefaults()
 	c := &Conn{
 		Host: cfg.Host, Config: cfg, OwnCaller: &rpc.Caller{Identity: rpc.IdentityToProto(cfg.Identity)},
-		budget: flow.NewLimiter(cfg.Host, budgetPerSecond, budgetBurst),
 	}
 	c.Context, c.end = c.Host.WithCancel(parent)
 

@@ -86,6 +86,7 @@ type masters struct {
 	conns  *rpc.Pool
 	finder *rpc.LeaderFinder
 	cfg    rpc.CoalescerConfig
+	outage *outage
 
 	mu     sync.Mutex
 	cached map[string]*Master
@@ -109,7 +110,7 @@ type Master struct {
 func newMasters(h host.Host, conns *rpc.Pool, cfg Config) *masters {
 	return &masters{
 		h: h, conns: conns, cfg: cfg.Coalescer, finder: rpc.NewLeaderFinder(cfg.Masters),
-		cached: make(map[string]*Master),
+		outage: newOutage(h), cached: make(map[string]*Master),
 	}
 }
 
@@ -150,7 +151,7 @@ func (m *masters) coalescerConfig(address string) rpc.CoalescerConfig {
 }
 
 // replacedTimeout limits a probe of another master, which may also be down.
-const replacedTimeout = 200 * time.Millisecond
+const replacedTimeout = time.Second
 
 // replaced asks another master whether the unresponsive master at address is still the leader. If
 // not, it switches to the new leader and returns true. That detects a failover sooner than waiting

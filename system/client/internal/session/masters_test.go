@@ -112,10 +112,10 @@ func TestSilentLeader(t *testing.T) {
 		atMost time.Duration
 		fails  bool
 	}{
-		"another master is the leader":      {"c:1", 300 * time.Millisecond, false},
+		"another master is the leader":      {"c:1", rpc.DefaultProbeInterval * 2 / 3, false},
 		"silent master is still the leader": {"a:1", 10 * time.Second, true},
 		// The second master claims to be the leader.
-		"no hint": {"", 300 * time.Millisecond, false},
+		"no hint": {"", rpc.DefaultProbeInterval * 2 / 3, false},
 	} {
 		for _, route := range []Route{Batched, Unary} {
 			var h host.Host

@@ -7,7 +7,6 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/host/flow"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/tracing"
@@ -15,69 +14,115 @@ import (
 
 var buggifyLostResponse = host.NewBuggify("a master response is lost")
 
-// Bounds of the delay between attempts. A failover may take a second, and the ceiling is well below
-// that so that it adds little to the outage.
-const (
-	backoffFloor   = 5 * time.Millisecond
-	backoffCeiling = 250 * time.Millisecond
-)
-
-var backoff = flow.Backoff{Base: backoffFloor, Max: backoffCeiling, Jitter: 1}
-
-// The retry budget is large enough for a failover with thousands of waiting callers, and limits the
-// load on a cluster that is down. An empty budget delays retries instead of failing them.
-const (
-	budgetBurst     = 20_000.0
-	budgetPerSecond = 2_000.0
-)
-
 // Retrier paces the attempts of one operation. It is not safe for concurrent use.
 type Retrier struct {
 	c        *Conn
 	deadline time.Time // zero if the context has its own
 	attempts int
+	// redirected is set if the last attempt followed a master's hint without a pause.
+	redirected bool
+}
+
+type timeoutKey struct{}
+
+// WithTimeout returns a context whose operations use d in place of Config.Timeout.
+func WithTimeout(ctx context.Context, d time.Duration) context.Context {
+	return context.WithValue(ctx, timeoutKey{}, d)
+}
+
+// timeout returns the timeout of an operation whose context has no deadline.
+func (c *Conn) timeout(ctx context.Context) time.Duration {
+	if d, ok := ctx.Value(timeoutKey{}).(time.Duration); ok {
+		return d
+	}
+	return c.Config.Timeout
 }
 
 // WithDefaultTimeout applies Config.Timeout to ctx unless it has a deadline. Call it before any
-// wait, so that queued callers time out together rather than one after another.
+// wait, so that queued callers time out together rather than one after another. With
+// Conn.WaitForMasters it does nothing, and the timeout applies to the attempts instead.
 func (c *Conn) WithDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	if _, has := ctx.Deadline(); has {
+	if _, has := ctx.Deadline(); has || c.WaitForMasters.Load() {
 		return ctx, func() {}
 	}
-	return c.Host.WithTimeout(ctx, c.Config.Timeout)
+	return c.Host.WithTimeout(ctx, c.timeout(ctx))
 }
 
 // NewRetrier starts the retries of one operation.
 func (c *Conn) NewRetrier(ctx context.Context) Retrier {
 	r := Retrier{c: c}
 	if _, bounded := ctx.Deadline(); !bounded {
-		r.deadline = c.Host.Now().Add(c.Config.Timeout)
+		r.deadline = c.Host.Now().Add(c.timeout(ctx))
 	}
 	return r
 }
 
-// Expired reports whether Config.Timeout has passed for a context without a deadline.
-func (r *Retrier) Expired() bool { return !r.deadline.IsZero() && r.c.Host.Now().After(r.deadline) }
+// NewEndlessRetrier returns a Retrier that never expires, for work that lasts as long as the client.
+func (c *Conn) NewEndlessRetrier() Retrier { return Retrier{c: c} }
 
-// Wait blocks until the next attempt may start. It returns an error if ctx ends, the client closes
-// or the Retrier expires.
-func (r *Retrier) Wait(ctx context.Context) error {
+// Expired reports whether Config.Timeout has passed for a context without a deadline. With
+// Conn.WaitForMasters, the timeout starts again when an outage of the masters ends.
+func (r *Retrier) Expired() bool {
+	now := r.c.Host.Now()
+	if r.deadline.IsZero() || !now.After(r.deadline) {
+		return false
+	}
+	return !r.c.WaitForMasters.Load() || !r.c.masters.outage.since(now.Add(-r.c.Config.Timeout))
+}
+
+// Wait blocks until the next attempt at a worker may start. last is the error of the last attempt.
+// Wait returns an error if ctx ends, the client closes or the Retrier expires.
+func (r *Retrier) Wait(ctx context.Context, last error) error {
+	r.attempts++
+	if err := r.c.Host.Sleep(ctx, r.limit(rpc.RetryDelay(r.c.Host, r.attempts, last))); err != nil {
+		return err
+	}
+	return r.ended(ctx)
+}
+
+// WaitForMaster is like Wait for the next attempt at a master. While no master serves this client,
+// all of its operations share a small budget of attempts. They resume together as soon as one
+// succeeds.
+func (r *Retrier) WaitForMaster(ctx context.Context, last error) error {
+	r.redirected = !r.redirected && rpc.LeaderHint(last) != ""
+	if r.redirected {
+		return r.ended(ctx)
+	}
+
+	served := r.c.masters.outage.current()
+	if served == nil || dfs.RetryAfter(last) > 0 {
+		return r.Wait(ctx, last)
+	}
+
 	for {
 		r.attempts++
-		pause := backoffFloor + backoff.Delay(r.c.Host, r.attempts)
-		if err := r.c.Host.Sleep(ctx, pause); err != nil {
+		pause, cancel := r.c.Host.WithTimeout(ctx, r.limit(rpc.Backoff.Delay(r.c.Host, r.attempts)))
+		_ = served.Wait(pause) // The checks below cover the reasons for an error.
+		cancel()
+
+		if err := r.ended(ctx); err != nil || served.IsSet() || r.c.masters.outage.budget.Allow(1) {
 			return err
 		}
-		if r.c.Context.Err() != nil {
-			return context.Canceled
-		}
-		if r.Expired() {
-			return context.DeadlineExceeded
-		}
-		if r.c.budget.Allow(1) {
-			return nil
-		}
 	}
+}
+
+// limit shortens a pause so that it ends when the Retrier expires.
+func (r *Retrier) limit(pause time.Duration) time.Duration {
+	if r.deadline.IsZero() || r.c.WaitForMasters.Load() {
+		return pause
+	}
+	return min(pause, r.deadline.Sub(r.c.Host.Now())+1)
+}
+
+// ended returns why there must be no further attempt, or nil.
+func (r *Retrier) ended(ctx context.Context) error {
+	if err := r.c.Err(ctx); err != nil {
+		return err
+	}
+	if r.Expired() {
+		return context.DeadlineExceeded
+	}
+	return nil
 }
 
 // Retryable reports whether an attempt that failed with err may succeed later or elsewhere. That
@@ -138,7 +183,12 @@ func (c *Conn) Execute(
 			return nil, indeterminate, err
 		}
 
-		if ended := retry.Wait(ctx); ended != nil {
+		if route == Batched && result != nil && dfs.IsKind(err, dfs.DeadlineExceeded) {
+			route = Unary // The operation waits for a slow under store, and was delaying its batch.
+			continue
+		}
+
+		if ended := retry.WaitForMaster(ctx, err); ended != nil {
 			return nil, indeterminate, GaveUp(ended, err)
 		}
 	}
@@ -166,12 +216,25 @@ func (c *Conn) Attempt(
 		return nil, err
 	}
 
-	timeout := c.Config.Timeout
-	if deadline, bounded := ctx.Deadline(); bounded {
+	timeout := c.timeout(ctx)
+	deadline, bounded := ctx.Deadline()
+	if bounded {
 		timeout = max(deadline.Sub(c.Host.Now()), 1)
+	} else {
+		// Let the master time out first, which tells a hung under store from a hung master.
+		var cancel context.CancelFunc
+		ctx, cancel = c.Host.WithTimeout(ctx, timeout+rpc.TimeoutMargin)
+		defer cancel()
 	}
 
 	result, err := m.do(ctx, caller, operation, route, int64(timeout))
+	switch kind := dfs.KindOf(err); {
+	case result != nil && kind != dfs.NotLeader:
+		c.masters.outage.end()
+	case kind.Retryable(), kind == dfs.DeadlineExceeded && !bounded:
+		c.masters.outage.begin(err)
+	}
+
 	if err == nil && buggifyLostResponse.Taken(c.Host) {
 		result = nil
 		err = dfs.Errorf(dfs.Unavailable, "call master", "", "simulated loss of the response")
@@ -257,7 +320,7 @@ func CallJobs[T any](
 
 		ended := c.Err(ctx)
 		if ended == nil {
-			ended = retry.Wait(ctx)
+			ended = retry.WaitForMaster(ctx, err)
 		}
 		if ended != nil {
 			return answer, dfs.Wrap(GaveUp(ended, err), op, "")
@@ -284,11 +347,13 @@ func callJobsOnce[T any](
 
 	answer, err = call(bounded, pb.NewJobsClient(conn))
 	if err = rpc.FromStatus(err); err == nil {
+		c.masters.outage.end()
 		return answer, nil
 	}
 
 	silent := dfs.IsKind(err, dfs.DeadlineExceeded) && ctx.Err() == nil
 	if silent || dfs.IsKind(err, dfs.NotLeader) || dfs.IsKind(err, dfs.Unavailable) {
+		c.masters.outage.begin(err)
 		c.MasterFailed(m.Address, err)
 		err = AtAddress(err, m.Address)
 	}

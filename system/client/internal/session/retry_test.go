@@ -208,19 +208,79 @@ func TestAttemptsCarryRemainingTime(t *testing.T) {
 	}
 }
 
-// TestAttemptsArePaced checks that the backoff grows to its ceiling and stays there.
+// TestAttemptsArePaced checks that the backoff grows to seconds and stays there.
 func TestAttemptsArePaced(t *testing.T) {
 	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
 		return clienttest.Refuse(dfs.Unavailable, "")
 	}
-	inVirtualTime(t, Config{Timeout: 10 * time.Second}, clienttest.Scripts{script}, func(
+	inVirtualTime(t, Config{Timeout: 5 * time.Minute}, clienttest.Scripts{script}, func(
 		_ host.Host, c *View, masters []*clienttest.FakeMaster,
 	) {
 		_, err := c.Read(context.Background(), clienttest.ARead(), Unary)
 		clienttest.WantKind(t, err, dfs.DeadlineExceeded)
-		least := int(10 * time.Second / (backoffCeiling + backoffFloor))
-		if n := len(masters[0].Requests); n < least || n > 4*least {
-			t.Errorf("%d attempts in ten seconds, want about %d", n, 2*least)
+		least := int(5 * time.Minute / rpc.Backoff.Max)
+		if n := len(masters[0].Requests); n < least || n > 2*least {
+			t.Errorf("%d attempts in five minutes, want %d to %d", n, least, 2*least)
+		}
+	})
+}
+
+// TestOutageCostsLittle checks that a client's attempts during an outage do not grow with the number
+// of its operations, and that all operations resume when it ends.
+func TestOutageCostsLittle(t *testing.T) {
+	const operations, lasts = 500, time.Minute
+	down := true
+	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
+		if down {
+			return clienttest.Refuse(dfs.NotLeader, "")
+		}
+		return clienttest.Respond(&pb.Result{}, nil)
+	}
+
+	inVirtualTime(t, Config{Timeout: 10 * time.Second}, clienttest.Scripts{script}, func(
+		h host.Host, c *View, masters []*clienttest.FakeMaster,
+	) {
+		ctx := context.Background()
+		c.Conn.WaitForMasters.Store(true)
+		group := host.NewGroup(h, 0)
+		for range operations {
+			_ = group.Go(ctx, "read", func() error {
+				_, err := c.Read(ctx, clienttest.ARead(), Unary)
+				return err
+			})
+		}
+
+		_ = h.Sleep(ctx, lasts)
+		most := operations + budgetBurst + int(lasts.Seconds())*budgetPerSecond
+		if n := len(masters[0].Requests); n > most {
+			t.Errorf("%d attempts, want at most %d", n, most)
+		}
+
+		down = false
+		var err error
+		if took := clienttest.Took(h, func() { err = group.Wait(ctx) }); err != nil || took > rpc.Backoff.Max {
+			t.Errorf("the operations ended with %v, %v after the outage", err, took)
+		}
+	})
+}
+
+// TestRetryAfter checks that a client pauses for as long as the master asks.
+func TestRetryAfter(t *testing.T) {
+	const asked = 2 * time.Second
+	refused := false
+	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
+		if refused {
+			return clienttest.Respond(&pb.Result{}, nil)
+		}
+		refused = true
+		return &pb.ResultBatch{Error: rpc.ErrorToProto(&dfs.Error{Kind: dfs.ResourceExhausted, RetryAfter: asked})}, nil
+	}
+
+	inVirtualTime(t, Config{}, clienttest.Scripts{script}, func(h host.Host, c *View, _ []*clienttest.FakeMaster) {
+		var err error
+		took := clienttest.Took(h, func() { _, err = c.Read(context.Background(), clienttest.ARead(), Unary) })
+		if err != nil || took < asked || took > 2*asked+time.Second {
+			t.Errorf("got %v after %v, want success after %v to twice that", err, took, asked)
 		}
 	})
 }
@@ -241,7 +301,7 @@ func TestEmptyBudgetDelays(t *testing.T) {
 		h host.Host, c *View, _ []*clienttest.FakeMaster,
 	) {
 		// Overdraw the budget by two seconds' worth of retries.
-		c.Conn.budget.Charge(budgetBurst + 2*budgetPerSecond)
+		c.Conn.masters.outage.budget.Charge(budgetBurst + 2*budgetPerSecond)
 		began := h.Now()
 		defer func() {
 			if waited := h.Now().Sub(began); waited < 2*time.Second {
@@ -336,10 +396,10 @@ func TestWaitEnds(t *testing.T) {
 			var err error
 			took := clienttest.Took(h, func() {
 				for err == nil {
-					err = r.Wait(ctx)
+					err = r.Wait(ctx, nil)
 				}
 			})
-			if dfs.KindOf(err) != tt.want || took < tt.after || took > tt.after+backoffFloor+backoffCeiling {
+			if dfs.KindOf(err) != tt.want || took < tt.after || took > tt.after+rpc.Backoff.Max {
 				t.Errorf("%s: %v after %v, want %v after %v", name, err, took, tt.want, tt.after)
 			}
 		})

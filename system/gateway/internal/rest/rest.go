@@ -96,8 +96,8 @@ type route struct {
 // callerKey is the context key of the auth.Caller.
 type callerKey struct{}
 
-// admit returns the caller of a request, if that caller may attempt the operation r.
-func (s *server) admit(ctx context.Context, r route) (auth.Caller, error) {
+// authorize returns the caller of a request, if that caller may attempt the operation r.
+func (s *server) authorize(ctx context.Context, r route) (auth.Caller, error) {
 	c, err := s.auth.FromToken(ctx, auth.TokenOf(requestOf(ctx)))
 	switch {
 	case err != nil:
@@ -133,12 +133,18 @@ func register[I, O any](s *server, r route, handle func(context.Context, auth.Ca
 
 	// Authenticate in a middleware, so that a refused request's body is never read.
 	op.Middlewares = append(op.Middlewares, func(ctx huma.Context, next func(huma.Context)) {
-		c, err := s.admit(ctx.Context(), r)
+		var done func()
+		c, err := s.authorize(ctx.Context(), r)
+		if err == nil {
+			done, err = s.auth.Admit(ctx.Context(), c)
+		}
 		if err != nil {
 			_, w := humago.Unwrap(ctx)
 			Fail(w, err)
 			return
 		}
+
+		defer done()
 		next(huma.WithValue(ctx, callerKey{}, c))
 	})
 

@@ -40,15 +40,15 @@ import (
 
 // Config configures a Server. Only Domain, Requests and Tracer are optional.
 type Config struct {
-	Client                      *client.Client // must be the superuser's
-	Auth                        *auth.Authenticator
-	WriteType                   dfs.WriteType // the default of Client
-	Region, Domain              string
-	UploadExpiry                time.Duration
-	MaxConnections, MaxRequests int
-	Log                         *slog.Logger
-	Requests                    *metrics.Requests
-	Tracer                      trace.Tracer
+	Client         *client.Client // must be the superuser's
+	Auth           *auth.Authenticator
+	WriteType      dfs.WriteType // the default of Client
+	Region, Domain string
+	UploadExpiry   time.Duration
+	MaxConnections int
+	Log            *slog.Logger
+	Requests       *metrics.Requests
+	Tracer         trace.Tracer
 }
 
 // Server is a running S3 endpoint.
@@ -68,7 +68,7 @@ func Start(l net.Listener, cfg Config) (*Server, error) {
 		s3api.WithQuiet(), s3api.WithKeepAlive(), s3api.WithMpMaxParts(maxParts),
 		s3api.WithMiddleware("/", b.observe), s3api.WithMiddleware("/", b.auditRefusals),
 		s3api.WithMiddleware("/", b.screen), s3api.WithMiddleware("/", preparePayload),
-		s3api.WithConcurrencyLimiter(cfg.MaxConnections, cfg.MaxRequests),
+		s3api.WithConcurrencyLimiter(cfg.MaxConnections, cfg.MaxConnections), // serve limits the requests.
 	}
 
 	if cfg.Domain != "" {

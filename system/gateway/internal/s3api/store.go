@@ -54,7 +54,13 @@ func serve[T any](
 	if err == nil && bucket != nil {
 		r.bucket, err = bucketPath(*bucket)
 	}
+	if err != nil {
+		return result, b.convert(err)
+	}
+
+	done, err := b.Auth.Admit(b.ctx, r.c)
 	if err == nil {
+		defer done()
 		result, err = handle(r)
 	}
 	return result, b.convert(err)

@@ -11,7 +11,7 @@ import (
 // maxProblems limits the number of files that LostFiles names.
 const maxProblems = 100
 
-// Problems describes lost, registering, refused and failing workers, each with a remedy.
+// Problems describes lost, registering and refused workers, each with a remedy.
 func (m *Manager) Problems() []string {
 	var out []string
 	workers := m.Workers.List()
@@ -32,14 +32,6 @@ func (m *Manager) Problems() []string {
 		if !w.Registered {
 			out = append(out,
 				fmt.Sprintf("worker %s at %s is still registering: its blocks are not all known yet", w.Id, w.Address))
-		}
-
-		for _, t := range w.Tiers {
-			if t.Failed {
-				out = append(out,
-					fmt.Sprintf("worker %s: its %s tier has failed: replace the disk and restart the worker",
-						w.Id, t.Name))
-			}
 		}
 	}
 

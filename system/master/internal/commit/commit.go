@@ -106,6 +106,24 @@ type Commit struct {
 	cancelFence context.CancelFunc
 }
 
+// After a failover, a worker registers with its next heartbeat. A commit waits that long, because
+// its client would come back much later.
+const (
+	registrationWait = 2 * time.Second
+	registrationPoll = 20 * time.Millisecond
+)
+
+// awaitWorker reports whether a worker has registered or is no longer expected to.
+func (c *Committer) awaitWorker(ctx context.Context, id dfs.WorkerID) bool {
+	for waited := time.Duration(0); c.blocks.Workers.Address(id) == "" && c.blocks.Starting(); {
+		if waited >= registrationWait || c.Host.Sleep(ctx, registrationPoll) != nil {
+			return false
+		}
+		waited += registrationPoll
+	}
+	return true
+}
+
 // Begin starts to commit w. It returns DataLost if the worker does not have the write or does not
 // respond; nothing has changed then. The caller must log an intent between Begin and Commit.Run,
 // and call Commit.Close at the end.
@@ -115,7 +133,7 @@ func (c *Committer) Begin(ctx context.Context, w Write) (*Commit, error) {
 		return k, nil
 	}
 
-	if c.blocks.Workers.Address(dfs.WorkerID(w.Prepared.GetWorker())) == "" && c.blocks.Starting() {
+	if !c.awaitWorker(ctx, dfs.WorkerID(w.Prepared.GetWorker())) {
 		return nil, dfs.Errorf(dfs.Unavailable, op, w.At.Rel, "worker %s has not registered yet: retry",
 			w.Prepared.GetWorker())
 	}

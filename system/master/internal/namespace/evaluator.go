@@ -186,6 +186,7 @@ type Client struct {
 	// results of its reads so far.
 	Batched       bool
 	ResponseBytes atomic.Int64
+	ResendsSlow   bool // see proto.OperationBatch
 }
 
 // Principal returns the sender of r.
@@ -263,6 +264,11 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 
 	for {
 		e.mu.Lock()
+		if err := r.Lock.checkUnbroken(); err != nil && len(paths) > 0 {
+			e.mu.Unlock()
+			return nil, err
+		}
+
 		wait := e.obstacle(r, paths)
 		if wait == nil {
 			proposal, err := e.evaluateAndUnlock(&r, paths, f)

@@ -23,6 +23,8 @@ type PathLock struct {
 	readOnly bool        // the holder does not change the under store
 	commit   bool        // the holder commits one file, which takes as long as sending its last bytes
 	listing  bool        // the holder can do without the lock
+	breaks   bool        // it takes the place of the locks within its path
+	broken   bool        // such a lock has taken its place; guarded by Evaluator.mu
 	reserved reservation // guarded by Evaluator.mu
 }
 
@@ -31,6 +33,12 @@ type PathLock struct {
 // describes. It fails only if ctx or the leadership epoch ends.
 func (e *Evaluator) LockPaths(ctx context.Context, paths ...dfs.Path) (*PathLock, error) {
 	return e.lock(ctx, &PathLock{e: e, paths: paths})
+}
+
+// BreakLocks is like LockPaths for the path p, but does not wait for the locks at or below p. It
+// takes them from their holders, who can then no longer change the namespace.
+func (e *Evaluator) BreakLocks(ctx context.Context, p dfs.Path) (*PathLock, error) {
+	return e.lock(ctx, &PathLock{e: e, paths: []dfs.Path{p}, breaks: true})
 }
 
 // LockForSync is LockPaths for a caller that does not change the under store.
@@ -61,9 +69,13 @@ func (e *Evaluator) lock(ctx context.Context, c *PathLock) (*PathLock, error) {
 			return nil, e.failed
 		}
 
+		if c.breaks {
+			e.pathLocks.breakWithin(c.paths[0])
+		}
+
 		now := e.h.Now()
 		held := e.pathLocks.isHeld(nil, c.paths)
-		if !held && !e.pathLocks.mustYield(w, c.paths, now) {
+		if !held && (c.breaks || !e.pathLocks.mustYield(w, c.paths, now)) {
 			c.since = now
 			e.pathLocks.add(c)
 			for _, w := range e.watches {
@@ -130,6 +142,15 @@ func (c *PathLock) Wanted() bool {
 	return slices.ContainsFunc(c.e.pathLocks.queue, func(w *lockWaiter) bool {
 		return slices.ContainsFunc(w.paths, func(p dfs.Path) bool { return slices.Contains(c.paths, p) })
 	})
+}
+
+// checkUnbroken returns an error if c, which may be nil, was broken. The caller holds e.mu.
+func (c *PathLock) checkUnbroken() error {
+	if c == nil || !c.broken {
+		return nil
+	}
+	return dfs.Errorf(dfs.UnderStore, "finish the operation on", string(c.paths[0]),
+		"its under store was unmounted by force: check in the store whether the operation took effect")
 }
 
 // track records a proposal made under c, which may be nil. The caller holds e.mu.
@@ -207,6 +228,14 @@ func (t *pathLockTable) remove(c *PathLock) {
 	if i := slices.Index(t.held, c); i >= 0 {
 		t.held = slices.Delete(t.held, i, i+1)
 	}
+}
+
+// breakWithin removes the locks whose paths are all at or below dir.
+func (t *pathLockTable) breakWithin(dir dfs.Path) {
+	t.held = slices.DeleteFunc(t.held, func(c *PathLock) bool {
+		c.broken = !slices.ContainsFunc(c.paths, func(p dfs.Path) bool { return !dir.Contains(p) })
+		return c.broken
+	})
 }
 
 // takeWaiters returns the event that wakes all current waiters, or nil if there are none. The

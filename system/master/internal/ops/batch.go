@@ -114,7 +114,9 @@ func (b *batch) dispatch(i int) {
 
 	req := b.req
 	req.Sequence = op.Sequence
-	b.spawn(i, "metadata-operation", func() *proto.Result { return b.runBlocking(b.ctx, req, s, op) })
+	b.spawn(i, "metadata-operation", b.mountOf(s.path(op)), func(ctx context.Context) *proto.Result {
+		return b.runBlocking(ctx, req, s, op)
+	})
 }
 
 // runInline calls a mutation's handler in the batch's goroutine. It returns false if the handler
@@ -142,8 +144,9 @@ func (b *batch) runInline(i int, s *spec) bool {
 }
 
 // spawn computes an operation's result in a new goroutine, or in the current one if the batch has
-// only that operation.
-func (b *batch) spawn(i int, name string, f func() *proto.Result) {
+// only that operation. mount is the under store for which the operation may wait.
+func (b *batch) spawn(i int, name string, mount dfs.MountID, run func(context.Context) *proto.Result) {
+	f := func() *proto.Result { return b.withoutDelaying(mount, run) }
 	if len(b.ops) == 1 {
 		b.results[i] = f()
 		return
@@ -265,8 +268,8 @@ func (b *batch) serveReads() {
 
 	for _, u := range rest {
 		if u.sync != nil {
-			b.spawn(u.index, "metadata-sync", func() *proto.Result {
-				return b.readSynced(b.ctx, b.req, b.ops[u.index], u.sync, b.results[u.index])
+			b.spawn(u.index, "metadata-sync", u.sync.mount.ID, func(ctx context.Context) *proto.Result {
+				return b.readSynced(ctx, b.req, b.ops[u.index], u.sync, b.results[u.index])
 			})
 		}
 	}

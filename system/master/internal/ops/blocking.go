@@ -91,17 +91,21 @@ func (x *Executor) runBlocking(ctx context.Context, r namespace.Request, s *spec
 	}
 }
 
-// start waits until fewer than maxBlocking operations are running, and then runs one attempt of a
+// start waits for a slot of the mutation's under store, and then runs one attempt of the
 // mutation. A mutation that must continue after its caller gives up runs in its own goroutine.
 func (x *Executor) start(ctx context.Context, r namespace.Request, s *spec, op *proto.Operation, run *run) {
-	if err := x.slots.Acquire(ctx, 1); err != nil {
+	mount := x.mountOf(s.path(op))
+	if op.GetUnmount() != nil || op.GetChangeMount() != nil { // These repair a store that holds all its slots.
+		mount = 0
+	}
+	if err := x.slots.Acquire(ctx, mount, 1); err != nil {
 		x.leave(r, run, errorResult(dfs.Wrap(err, "wait for other under-store operations", s.path(op))))
 		return
 	}
 
 	work := func(ctx context.Context) {
 		res := x.attempt(ctx, r, s, op)
-		x.slots.Release(1)
+		x.slots.Release(mount, 1)
 		x.leave(r, run, res)
 	}
 

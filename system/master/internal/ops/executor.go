@@ -11,8 +11,9 @@
 // A mutation's handler is first called inline, in the batch's goroutine, so that all metadata-only
 // mutations of a batch commit in one journal entry. Before a handler waits for an under store or
 // walks a tree, it calls mayBlock. That ends an inline call, and the handler is called again in a
-// goroutine of its own (blocking.go). A hung under store therefore delays only the operations that
-// need it.
+// goroutine of its own (blocking.go). If that takes long, the batch is answered without it, and the
+// client resends the operation alone (slowstore.go). A hung under store therefore delays only the
+// operations that need it.
 //
 // # Writing through
 //
@@ -34,7 +35,6 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/internal/accesstime"
 	"github.com/forebay/forebay/system/master/internal/blockmanager"
 	"github.com/forebay/forebay/system/master/internal/coherence"
@@ -44,12 +44,13 @@ import (
 	"github.com/forebay/forebay/system/master/internal/replication"
 	"github.com/forebay/forebay/system/master/internal/sessions"
 	"github.com/forebay/forebay/system/master/internal/understore"
+	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security"
 )
 
-// maxBlocking limits the operations that wait for under stores at a time.
+// maxBlocking limits the operations that wait for one under store at a time.
 const maxBlocking = 256
 
 // Config holds the components that operations use. Secrets is needed only if the cluster
@@ -72,18 +73,21 @@ type Executor struct {
 	*leadership.Epoch
 	Config
 
-	slots   *host.Semaphore // enforces maxBlocking
+	slots   *overload.Bulkhead[dfs.MountID] // enforces maxBlocking
 	pages   pageCache
 	renames renameErrors
 
 	mu      sync.Mutex
 	running map[runKey]*run
+	// slowUntil holds the mounts whose operations have recently delayed a batch.
+	slowUntil map[dfs.MountID]time.Time
 }
 
 // New returns an Executor. Call Recover before Execute.
 func New(epoch *leadership.Epoch, cfg Config) *Executor {
 	return &Executor{
-		Epoch: epoch, Config: cfg, slots: host.NewSemaphore(epoch.Host, maxBlocking), running: map[runKey]*run{},
+		Epoch: epoch, Config: cfg, slots: overload.NewBulkhead[dfs.MountID](epoch.Host, maxBlocking),
+		running: map[runKey]*run{}, slowUntil: map[dfs.MountID]time.Time{},
 	}
 }
 

@@ -81,7 +81,7 @@ func TestTableIsComplete(t *testing.T) {
 // operations is reached, and that a mutation that times out waiting at that limit can be retried.
 func TestKeepAliveDoesNotQueue(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		_ = f.slots.Acquire(f.Ctx, maxBlocking)
+		_ = f.slots.Acquire(f.Ctx, f.mountOf("/m"), maxBlocking)
 		if err := f.do(f.Ctx,
 			&proto.Operation{Kind: &proto.Operation_KeepAlive{KeepAlive: &proto.KeepAlive{}}}); err != nil {
 			t.Error(err)
@@ -96,7 +96,7 @@ func TestKeepAliveDoesNotQueue(t *testing.T) {
 			t.Errorf("without a slot: %v, and %d attempts are still registered", err, f.Running())
 		}
 
-		f.slots.Release(maxBlocking)
+		f.slots.Release(f.mountOf("/m"), maxBlocking)
 		if err := f.do(f.Ctx, op); err != nil {
 			t.Errorf("the retry: %v", err)
 		}

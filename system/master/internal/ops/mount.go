@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -215,28 +216,78 @@ func updateMount(
 	return &proto.Result{}, nil
 }
 
-// unmount removes an under-store mount. It fails while files below p wait to be persisted and,
-// unless forced, while any exist only in the cache, because their only copy would be lost.
+// unmount removes an under-store mount. It holds the path lock, which keeps new files from joining
+// the persist queue.
 func unmount(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.UnmountUfs,
 ) (*proto.Result, error) {
-	return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
-		return unmountLocked(ctx, c, r, p, op.Force)
-	}, p)
-}
+	if !op.Force || !mayUnmount(c, r, p) {
+		return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
+			return unmountLocked(ctx, c, r, p, op)
+		}, p)
+	}
 
-// unmountLocked is unmount under the path lock, which keeps new files from joining the persist
-// queue.
-func unmountLocked(ctx context.Context, c *call, r namespace.Request, p dfs.Path, force bool) (*proto.Result, error) {
-	if err := checkNoPendingPersists(c, p, "unmount"); err != nil {
+	// Check first, so that a refused unmount makes no other operation fail.
+	if err := cmp.Or(checkNoRenames(c, p), checkNothingLost(ctx, c, p, op)); err != nil {
 		return nil, err
 	}
 
+	var err error
+	if r.Lock, err = c.Evaluator.BreakLocks(ctx, p); err != nil {
+		return nil, err
+	}
+	defer c.unlock(r)
+
+	// A later leader would resume the interrupted mutations in whatever store it finds at p.
+	intents, err := c.State.ResumableIntents()
+	if err != nil {
+		return nil, err
+	}
+	for _, intent := range intents {
+		if p.Contains(DescribeIntent(intent.RedoRecord).Path) {
+			c.Evaluator.SuspendIntent(ctx, namespace.Request{Session: intent.Session, Sequence: intent.Sequence})
+		}
+	}
+	return unmountLocked(ctx, c, r, p, op)
+}
+
+// mayUnmount reports whether r is a valid request to unmount p. Evaluator.Unmount returns the
+// reason if it is not.
+func mayUnmount(c *call, r namespace.Request, p dfs.Path) bool {
 	mounts := c.State.Mounts()
-	// Look for cache-only files only if the request is otherwise valid. Evaluator.Unmount reports
-	// the other errors.
-	if !force && r.Identity.Superuser(c.Superuser) && mounts.At(p) != nil && len(mounts.Below(p)) == 0 {
-		if err := checkPersisted(ctx, c, "unmount", p); err != nil {
+	return r.Identity.Superuser(c.Superuser) && mounts.At(p) != nil && len(mounts.Below(p)) == 0
+}
+
+// checkNothingLost returns Conflict if the only copy of a file below p is in the cache, unless op
+// discards such files.
+func checkNothingLost(ctx context.Context, c *call, p dfs.Path, op *proto.UnmountUfs) error {
+	if op.Discard {
+		return nil
+	}
+	if err := checkNoPendingPersists(c, p, "unmount"); err != nil {
+		return err
+	}
+	return checkPersisted(ctx, c, "unmount", p, "--discard")
+}
+
+// checkNoRenames returns Conflict if the rename of a directory below p is unfinished. Its objects
+// would stay divided between two names.
+func checkNoRenames(c *call, p dfs.Path) error {
+	unfinished, err := c.State.Renames()
+	for _, rename := range unfinished {
+		if p.Contains(rename.From) {
+			return dfs.Errorf(dfs.Conflict, "unmount", string(p),
+				"the rename of %q to %q is unfinished: it continues when the store responds", rename.From, rename.To)
+		}
+	}
+	return err
+}
+
+func unmountLocked(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.UnmountUfs,
+) (*proto.Result, error) {
+	if mayUnmount(c, r, p) {
+		if err := checkNothingLost(ctx, c, p, op); err != nil {
 			return nil, err
 		}
 	}

@@ -131,7 +131,7 @@ func removeLocked(
 	}
 
 	if op.CacheOnly && !op.Force {
-		if err := checkPersisted(ctx, c, "remove", p); err != nil {
+		if err := checkPersisted(ctx, c, "remove", p, "--force"); err != nil {
 			return nil, err
 		}
 	}
@@ -150,15 +150,16 @@ func removeLocked(
 	return c.reply(ctx, string(p))(c.Evaluator.Remove(ctx, r, p, op, c.Blocks.FreeFile))
 }
 
-// checkPersisted returns Conflict if a file at or below p has data that its under store lacks.
-func checkPersisted(ctx context.Context, c *call, op string, p dfs.Path) error {
+// checkPersisted returns Conflict if a file at or below p has data that its under store lacks. The
+// error names the flag that skips the check.
+func checkPersisted(ctx context.Context, c *call, op string, p dfs.Path, flag string) error {
 	w := leadership.Walk{Descend: func(u namespace.Usage) bool { return u.Unpersisted > 0 }}
 	return c.WalkPart(ctx, p, w, func(at dfs.Path, n *inodestore.Inode) error {
 		if n.IsDir() || n.Length == 0 || n.Persist == dfs.Persisted {
 			return nil
 		}
 		return dfs.Errorf(dfs.Conflict, op, string(p),
-			"%q is not in the under store: run 'forebay fs persist', or discard such files with --force", at)
+			"%q is not in the under store: run 'forebay fs persist', or discard such files with %s", at, flag)
 	})
 }
 

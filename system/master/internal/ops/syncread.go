@@ -278,10 +278,10 @@ func (x *Executor) readSynced(
 	ctx context.Context, req namespace.Request, op *proto.Operation, want *syncRequest, known *proto.Result,
 ) *proto.Result {
 	if !want.optional { // Stores.Try limits the optional syncs.
-		if err := x.slots.Acquire(ctx, 1); err != nil {
+		if err := x.slots.Acquire(ctx, want.mount.ID, 1); err != nil {
 			return errorResult(dfs.Wrap(err, "wait for the under store", string(want.Path)))
 		}
-		defer x.slots.Release(1)
+		defer x.slots.Release(want.mount.ID, 1)
 	}
 
 	synced, err := x.sync(ctx, want)

@@ -20,7 +20,7 @@ var buggifySmallPage = host.NewBuggify("the persist queue is read one file at a 
 
 // Limits and timing of asynchronous persistence.
 const (
-	MaxInFlight       = 1000 // the maximum number of PERSIST commands that await a result
+	MaxInFlight       = 1000 // the maximum number of PERSIST commands that await a result, per mount
 	PageSize          = 512
 	Lease             = 5 * time.Minute // a command without a result is reissued after this
 	persistBackoffMin = time.Second
@@ -55,6 +55,7 @@ type Persister struct {
 type attempt struct {
 	version   uint32
 	length    int64
+	mount     dfs.MountID
 	worker    dfs.WorkerID // the worker that is writing the file, or "" between attempts
 	until     time.Time    // when the outstanding command times out, or the backoff ends
 	failures  int
@@ -108,13 +109,20 @@ func (p *Persister) Schedule() {
 		next = queue[len(queue)-1].Inode.ID + 1
 	}
 
+	mounts := p.State.Mounts()
 	for _, file := range queue {
-		if busy >= MaxInFlight {
+		var mount dfs.MountID
+		if m, _ := mounts.Resolve(file.Path); m != nil {
+			mount = m.ID
+		}
+
+		if busy[mount] < MaxInFlight {
+			if p.assign(file, mount) {
+				busy[mount]++
+			}
+		} else if !p.skip(file, len(mounts.All())) {
 			next = file.Inode.ID // Resume here after workers have reported.
 			break
-		}
-		if p.assign(file) {
-			busy++
 		}
 	}
 
@@ -123,11 +131,22 @@ func (p *Persister) Schedule() {
 	p.mu.Unlock()
 }
 
+// skip passes over a file whose mount has MaxInFlight commands outstanding, so that a hung store
+// does not hold up the files of others. It returns false if there are no other mounts.
+func (p *Persister) skip(file namespace.File, mounts int) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if state := p.attempts[file.Inode.ID]; state != nil {
+		state.round = p.round
+	}
+	return mounts > 1
+}
+
 // startPage returns the inode ID at which to continue reading the persist queue, and the number of
-// outstanding commands. That number excludes files that are waiting to be retried, so that failing
+// outstanding commands by mount. That number excludes files that are waiting to be retried, so that failing
 // files cannot starve the others. startPage also forgets the files that the last pass over the
 // queue did not see.
-func (p *Persister) startPage() (from dfs.InodeID, busy int) {
+func (p *Persister) startPage() (from dfs.InodeID, busy map[dfs.MountID]int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -136,12 +155,13 @@ func (p *Persister) startPage() (from dfs.InodeID, busy int) {
 	}
 
 	now := p.Host.Now()
+	busy = map[dfs.MountID]int{}
 	for id, state := range p.attempts {
 		switch {
 		case state.round+1 < p.round:
 			delete(p.attempts, id)
 		case state.worker != "" && now.Before(state.until):
-			busy++
+			busy[state.mount]++
 		}
 	}
 	return p.cursor, busy
@@ -150,7 +170,7 @@ func (p *Persister) startPage() (from dfs.InodeID, busy int) {
 // assign sends a PERSIST command for file if one is due, and reports whether it did. A new version
 // of the file resets the backoff. The destination is resolved without a path lock; if the file is
 // renamed meanwhile, the publish method discards the result.
-func (p *Persister) assign(file namespace.File) bool {
+func (p *Persister) assign(file namespace.File, mountID dfs.MountID) bool {
 	held := p.State.CheckPersistHold(file.Inode.ID)
 	now := p.Host.Now()
 
@@ -169,6 +189,7 @@ func (p *Persister) assign(file namespace.File) bool {
 		p.attempts[file.Inode.ID] = state
 	}
 
+	state.mount = mountID
 	state.length = file.Inode.Length
 	if held != nil {
 		return false

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/internal/leadership"
 	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -22,7 +22,7 @@ import (
 // cannot hold a path lock forever. Removing a large tree can take minutes.
 const OperationTimeout = 10 * time.Minute
 
-// maxTries limits the concurrent calls of Try.
+// maxTries limits the concurrent calls of Try for one mount.
 const maxTries = 256
 
 // Manager accesses under stores during one leadership epoch. It is safe for concurrent use.
@@ -35,7 +35,7 @@ type Manager struct {
 	activity  mountActivities
 	onRemoved namespace.Removed
 	handles   *Handles
-	slots     *host.Semaphore // limits the goroutines of Try, which can outlive their callers
+	slots     *overload.Bulkhead[dfs.MountID] // limits the goroutines of Try, which can outlive their callers
 
 	mu      sync.Mutex
 	probes  map[dfs.MountID]*probe // the running checks for hung stores, by mount
@@ -53,7 +53,7 @@ func New(epoch *leadership.Epoch, handles *Handles, onRemoved namespace.Removed)
 		Syncer:    metasync.New(epoch.Host, epoch.State, epoch.Evaluator, handles.Get, onRemoved),
 		onRemoved: onRemoved,
 		handles:   handles,
-		slots:     host.NewSemaphore(epoch.Host, maxTries),
+		slots:     overload.NewBulkhead[dfs.MountID](epoch.Host, maxTries),
 		probes:    map[dfs.MountID]*probe{},
 		stalls:    map[dfs.Path]time.Time{},
 	}

@@ -13,10 +13,25 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Check sends one request to every under store, concurrently, and reports which stores are healthy.
-// A request that is stuck in the kernel on a hung network file system cannot be canceled, so Check
-// stops waiting for it after rootProbeTimeout.
+// Check is Probe with advice on the mounts' settings, which may take further requests.
 func (m *Manager) Check(ctx context.Context) *proto.CheckStoresResponse {
+	ctx, cancel := m.Host.WithTimeout(ctx, rootProbeTimeout)
+	defer cancel()
+
+	healthy, problems := m.Probe(ctx)
+	out := &proto.CheckStoresResponse{Problems: problems, Advice: m.revalidationAdvice(m.State.Mounts().All())}
+	for _, mount := range healthy {
+		out.HealthyMounts = append(out.HealthyMounts, uint64(mount.ID))
+	}
+	out.Advice = append(out.Advice, m.conditionAdvice(ctx, healthy)...)
+	return out
+}
+
+// Probe sends one request to every under store, concurrently. It returns the mounts whose stores
+// are healthy, and describes the others. A request that is stuck in the kernel on a hung network
+// file system cannot be canceled, so Probe stops waiting for it after rootProbeTimeout, and
+// regards the store as hung until it responds.
+func (m *Manager) Probe(ctx context.Context) (healthy []*mounttable.Mount, problems []string) {
 	ctx, cancel := m.Host.WithTimeout(ctx, rootProbeTimeout)
 	defer cancel()
 
@@ -37,37 +52,34 @@ func (m *Manager) Check(ctx context.Context) *proto.CheckStoresResponse {
 
 		results[i] = func() error {
 			if done.Wait(ctx) != nil && !done.IsSet() {
+				m.probe(mount)
 				return errHung(mount)
 			}
 			return err
 		}
 	}
 
-	var healthy []*mounttable.Mount
-	out := &proto.CheckStoresResponse{Advice: m.revalidationAdvice(mounts)}
 	for i, mount := range mounts {
 		switch err := results[i](); {
 		case err == nil:
-			out.HealthyMounts = append(out.HealthyMounts, uint64(mount.ID))
 			healthy = append(healthy, mount)
 		case ctx.Err() != nil || m.hung(mount.ID):
-			out.Problems = append(out.Problems,
+			problems = append(problems,
 				fmt.Sprintf("the under store of %s (%s) does not respond to the leader: "+
 					"check its server and the network; cached files are still served", mount.Path, mount.URI))
 		default:
-			out.Problems = append(out.Problems,
+			problems = append(problems,
 				fmt.Sprintf("the under store of %s (%s) fails on the leader: %v", mount.Path, mount.URI, err))
 		}
 	}
 
-	out.Advice = append(out.Advice, m.conditionAdvice(ctx, healthy)...)
 	if dirs := m.stalledDirectories(); len(dirs) > 0 {
-		out.Problems = append(out.Problems,
+		problems = append(problems,
 			fmt.Sprintf("the under store has left requests below %d path(s), such as %s, unanswered for %v: "+
 				"check its server and the mount's limits; known files there are served without a sync",
 				len(dirs), dirs[0], stallThreshold))
 	}
-	return out
+	return healthy, problems
 }
 
 const (
@@ -117,7 +129,7 @@ func (m *Manager) Try(
 		defer cancel()
 	}
 
-	if err := m.slots.Acquire(ctx, 1); err != nil {
+	if err := m.slots.Acquire(ctx, mount.ID, 1); err != nil {
 		return err
 	}
 
@@ -127,7 +139,7 @@ func (m *Manager) Try(
 	m.Go("store-request", func() {
 		result = f(work)
 		cancel()
-		m.slots.Release(1)
+		m.slots.Release(mount.ID, 1)
 		done.Set()
 	})
 
@@ -171,7 +183,7 @@ func (m *Manager) TryIn(
 	})
 }
 
-// dropOldStalls bounds m.stalls, since at most maxTries stalls begin in each stallThreshold. The
+// dropOldStalls bounds m.stalls, since at most 2*maxTries stalls begin in each stallThreshold. The
 // caller must hold mu.
 func (m *Manager) dropOldStalls() {
 	now := m.Host.Now()

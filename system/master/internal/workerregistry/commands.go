@@ -1,6 +1,8 @@
 package workerregistry
 
 import (
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -42,6 +44,7 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 	}
 
 	w.markAlive(now)
+	w.problems = req.Problems[:min(len(req.Problems), maxWorkerProblems)]
 	decommissioning := r.decommissioning[dfs.WorkerID(req.Worker)]
 	w.writesStopped = decommissioning && req.WritesStopped
 
@@ -62,6 +65,24 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 	return &proto.HeartbeatResponse{
 		Commands: w.commands[:w.sent:w.sent], Sequence: w.sequence, Decommissioning: decommissioning,
 	}, true
+}
+
+// maxWorkerProblems limits the number of problems that are kept for one worker.
+const maxWorkerProblems = 16
+
+// Problems returns what the live workers reported as wrong in their last heartbeats, in sorted
+// order.
+func (r *Registry) Problems() (problems []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, w := range r.workers {
+		for i := 0; w.live && i < len(w.problems); i++ {
+			problems = append(problems, fmt.Sprintf("worker %s at %s: %s", w.info.Id, w.info.Address, w.problems[i]))
+		}
+	}
+
+	slices.Sort(problems)
+	return problems
 }
 
 // Enqueue queues a command for a worker, and does nothing if the worker is not live. At maxCommands

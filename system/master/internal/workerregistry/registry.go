@@ -39,6 +39,8 @@ type worker struct {
 	overflow      bool
 	writesStopped bool   // decommissioning and accepting no more writes
 	placementHash uint64 // contribution to Registry.placementHash
+
+	problems []string // from the last heartbeat
 }
 
 // Registry tracks the workers. It is safe for concurrent use, and never calls out while holding its

@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/access"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
@@ -39,8 +40,9 @@ type Config struct {
 	FDServer host.FDServer
 	// MissRatio, if not nil, receives every read except NO_CACHE reads.
 	MissRatio *missratio.Estimator
-	// MaxReads and MaxWrites limit concurrent streams; further streams wait. The defaults are 4096
-	// and 512. A read buffers a few pages; a write buffers two pages plus the buffer of its
+	// MaxReads and MaxWrites limit the concurrent streams of one caller in one under store; further
+	// streams wait. All callers together have at most twice as many. The defaults are 4096 and 512.
+	// A read buffers a few pages; a write buffers two pages plus the buffer of its
 	// under-store writer.
 	MaxReads, MaxWrites int64
 	Logger              *slog.Logger
@@ -51,20 +53,23 @@ type Server struct {
 	proto.UnimplementedDataServer
 	h        host.Host
 	c        Config
-	reads    *host.Semaphore
-	writes   *host.Semaphore
+	reads    *overload.Bulkhead[streamKey]
+	writes   *overload.Bulkhead[streamKey]
 	hotFiles hotness.Sketch
 	accesses access.Tracker
 	planner  *plan.Planner
 	traces   traces
 	traffic  traffic
 
+	// Gate admits the reads and writes.
+	Gate *overload.Gate
 	// Prepared holds the writes that wait for the leader's commit.
 	Prepared *prepared.Table
 	// Counters may be read at any time.
 	Counters Counters
 
 	decommissioning atomic.Bool
+	draining        atomic.Bool
 }
 
 // TakeHotFiles returns the files read most often since the last call and resets the counts. Only
@@ -88,7 +93,8 @@ func New(h host.Host, c Config) *Server {
 	}
 
 	return &Server{
-		h: h, c: c, reads: host.NewSemaphore(h, c.MaxReads), writes: host.NewSemaphore(h, c.MaxWrites),
+		h: h, c: c, Gate: overload.NewGate(h),
+		reads: overload.NewBulkhead[streamKey](h, c.MaxReads), writes: overload.NewBulkhead[streamKey](h, c.MaxWrites),
 		planner: plan.New(h, c.Store, c.Fetcher.PrefetchUnread), traffic: traffic{taken: h.Now()},
 		Prepared: prepared.NewTable(h),
 	}
@@ -135,10 +141,11 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 			"%d ranges in one request, the limit is %d: send several", len(q.ExtraRanges), maxRanges)
 	}
 
-	if err := s.reads.Acquire(ctx, 1); err != nil {
+	turn, err := s.admit(ctx, s.reads, q.File.MountId, 1)
+	if err != nil {
 		return dfs.Wrap(err, "read", q.File.UfsPath)
 	}
-	defer s.reads.Release(1)
+	defer turn.release()
 
 	s.noteRead(q.File, q.Offset)
 	response := &proto.ReadResponse{}

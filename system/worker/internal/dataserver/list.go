@@ -18,10 +18,11 @@ func (s *Server) ListUnderStore(
 	ctx context.Context, q *proto.ListUnderStoreRequest,
 ) (*proto.ListUnderStoreResponse, error) {
 	const op = "list under store"
-	if err := s.reads.Acquire(ctx, 1); err != nil {
+	turn, err := s.admit(ctx, s.reads, q.MountId, 1)
+	if err != nil {
 		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
 	}
-	defer s.reads.Release(1)
+	defer turn.release()
 
 	store, err := s.c.Mount(ctx, dfs.MountID(q.MountId))
 	if err != nil {

@@ -26,10 +26,12 @@ func (s *Server) Prefetch(ctx context.Context, q *proto.PrefetchRequest) (*proto
 	if err := checkBatchSize(op, len(q.Ranges), maxPrefetchRanges); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
-	if err := s.reads.Acquire(ctx, 1); err != nil {
+
+	turn, err := s.admit(ctx, s.reads, q.Ranges[0].GetFile().GetMountId(), 1)
+	if err != nil {
 		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Ranges[0].GetFile().GetUfsPath()))
 	}
-	defer s.reads.Release(1)
+	defer turn.release()
 
 	results := make([]*proto.PrefetchResult, len(q.Ranges))
 	prefetch := func(i int) {

@@ -39,11 +39,11 @@ func (s *Server) ReadFiles(ctx context.Context, q *proto.ReadFilesRequest) (*pro
 		}
 	}
 
-	weight := min(1+total/readFilesWeightBytes, s.c.MaxReads)
-	if err := s.reads.Acquire(ctx, weight); err != nil {
+	turn, err := s.admit(ctx, s.reads, q.Files[0].MountId, 1+total/readFilesWeightBytes)
+	if err != nil {
 		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Files[0].UfsPath))
 	}
-	defer s.reads.Release(weight)
+	defer turn.release()
 
 	results := make([]*proto.FileData, len(q.Files))
 	misses := host.NewGroup(s.h, 0)

@@ -31,16 +31,11 @@ func (s *Server) Write(stream grpc.ClientStreamingServer[proto.WriteRequest, pro
 	return stream.SendAndClose(response)
 }
 
-// write receives one write stream. The stream counts against MaxWrites for its whole duration,
-// which bounds the memory of all writes. If the stream ends before its last message, the write is
+// write receives one write stream. The stream counts against MaxWrites from its header on, which
+// bounds the memory of all writes. If the stream ends before its last message, the write is
 // aborted.
 func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 	ctx := stream.Context()
-	if err := s.writes.Acquire(ctx, 1); err != nil {
-		return nil, dfs.Wrap(err, "write", "")
-	}
-	defer s.writes.Release(1)
-
 	page := rpc.NewWritePage()
 	defer page.Free()
 
@@ -51,9 +46,16 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "write", page.Header.GetFile().GetUfsPath(),
 			"the first message has data besides the header: send it in the next")
 	}
-	if s.decommissioning.Load() { // This check must come after acquiring s.writes; see WritesStopped.
+
+	turn, err := s.admit(ctx, s.writes, page.Header.GetFile().GetMountId(), 1)
+	if err != nil {
+		return nil, dfs.Wrap(err, "write", page.Header.GetFile().GetUfsPath())
+	}
+	defer turn.release()
+
+	if s.decommissioning.Load() || s.draining.Load() { // This check must come after admit; see writing.
 		return nil, dfs.Errorf(dfs.ResourceExhausted, "write", page.Header.GetFile().GetUfsPath(),
-			"this worker is being decommissioned and accepts no writes: use another worker")
+			"this worker is being decommissioned or stopped, and accepts no writes: use another worker")
 	}
 
 	u, err := s.begin(ctx, page.Header)

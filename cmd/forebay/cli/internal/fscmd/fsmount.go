@@ -125,24 +125,22 @@ tested against the under store; if they do not work, nothing changes.`,
 }
 
 func unmountCommand(dialer *connection.Dialer) *cobra.Command {
-	var force bool
+	var o admin.UnmountOptions
 	cmd := &cobra.Command{
 		Use: "unmount PATH...", Aliases: []string{"umount"}, Short: "Unmount under stores from the namespace",
 		Args: cobra.MinimumNArgs(1),
 		Long: `Remove under stores that were mounted with 'forebay fs mount' from the namespace. The data in the
 under store is not changed. The command fails if a file below PATH has not been written to the
 under store yet, because that file would be lost.`,
-		Example: "  forebay fs unmount /bucket",
+		Example: "  forebay fs unmount /bucket\n  forebay fs unmount --force /hung-bucket",
 		RunE: dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-			if force {
-				return admin.For(c).ForceUnmount(ctx, path)
-			}
-			return admin.For(c).Unmount(ctx, path)
+			return admin.For(c).UnmountWith(ctx, path, o)
 		}),
 	}
 
-	cmd.Flags().BoolVarP(&force, "force", "f", false,
-		"discard files that were written only to the cache (write type MUST_CACHE)")
+	cmd.Flags().BoolVarP(&o.Force, "force", "f", false,
+		"do not wait for a store that hangs: the operations in progress there fail")
+	cmd.Flags().BoolVar(&o.Discard, "discard", false, "drop the files that the under store does not have")
 	return cmd
 }
 

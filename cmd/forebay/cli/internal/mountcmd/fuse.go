@@ -53,6 +53,9 @@ If the process that serves the mount (the FUSE daemon) dies, a parent process re
 Open files stay valid, but locks are lost. Before Linux 6.9, applications must reopen their
 files and lose unflushed writes.
 
+While the masters are down, open files stay readable, and other requests wait until the
+masters return or the application is terminated. With --soft, they time out instead.
+
 --profile selects how the mount behaves:
   general   read and write, as on a local disk
   dataset   read-only, for files that rarely change. The kernel reopens and rereads files
@@ -88,6 +91,7 @@ func Command(
 	passthrough := "auto"
 	restart := true
 	background := false
+	soft := false
 	cmd := &cobra.Command{
 		Use: "mount [STORE] POINT", Short: "Mount a store or the namespace as a local file system (FUSE)",
 		Args: cobra.RangeArgs(1, 2), Long: fuseMountHelp, Example: fuseMountExample,
@@ -117,6 +121,7 @@ func Command(
 			}
 
 			o.Profile = fuse.Profile(profile)
+			o.Hard = !soft
 			o.NoPassthrough = passthrough == "off"
 			if err := store.parse(cmd, args); err != nil {
 				return err
@@ -177,6 +182,7 @@ func Command(
 	f.DurationVar(&o.MetadataTTL, "metadata-ttl", 0,
 		"`time` for which the dataset profile caches names and attributes, 1s to 6h (default 1m)")
 	f.BoolVar(&o.ReadOnly, "read-only", false, "reject all changes")
+	f.BoolVar(&soft, "soft", false, "while no master responds, fail requests after client.timeout instead of waiting")
 	f.BoolVar(&o.ACL, "acl", false, "support and enforce POSIX access control lists (getfacl, setfacl)")
 	f.BoolVar(&o.NoExec, "noexec", false, "forbid executing files from the mount")
 	f.BoolVar(&o.AllowOther, "allow-other", false, "let other users access the mount with their own permissions")
@@ -295,7 +301,7 @@ func (d *daemon) serve(ctx context.Context, source string) error {
 		o.Requests = fuse.RegisterMetrics(monitor.Metrics)
 		monitor.AddClient(c)
 
-		err := monitor.Serve(endpoint, dialer.Transport, nil, nil)
+		err := monitor.Serve(endpoint, dialer.Transport, nil, node.ClientReady(c))
 		if err != nil && !o.Supervisor.Resuming() {
 			return dfs.Wrap(err, "serve --http", endpoint.Address)
 		} else if err != nil { // Applications are waiting for this daemon.
@@ -404,6 +410,8 @@ func FlagOf(option string) []string {
 		return []string{"--read-only"}
 	case name == "exec": // overrides an earlier noexec
 		return []string{"--noexec=false"}
+	case name == "hard":
+		return []string{"--soft=false"}
 	case slices.Contains(ignoredMountOptions, name), strings.HasPrefix(name, "x-"), strings.HasPrefix(name, "comment"):
 		return nil
 	}

@@ -11,6 +11,8 @@
 //   - A page has at most one fetch in flight, and none is started for a cached page.
 //   - Every read from the under store is checked against the reference's fingerprint, so data of
 //     another version is never returned.
+//   - The limits apply to each under store, so that one that hangs does not stop the others. All
+//     stores together use at most twice as much.
 //   - Config.MaxBytes bounds the buffers held for readers. Each fetch goroutine holds one more
 //     page. Fragments take up to half as much again.
 //   - While readers wait for that memory, a reader that has been stalled for Config.StallTimeout
@@ -26,6 +28,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
@@ -68,14 +71,14 @@ type Fetcher struct {
 	ctx        context.Context
 	cancel     context.CancelFunc
 	group      *host.Group
-	fetchSlots *host.Semaphore // limits ranged reads
+	fetchSlots *overload.Bulkhead[dfs.MountID] // limits ranged reads
 	// prefetchSlots limits Prefetch calls to three quarters of MaxFetches, leaving the rest for
 	// readers.
-	prefetchSlots  *host.Semaphore
-	writeBackBytes *host.Semaphore // limits prefetched bytes not yet flushed to disk
-	writeBackMu    *host.Mutex     // serializes write-back
-	memory         *host.Semaphore // limits bytes buffered for readers
-	promotionSlots *host.Semaphore // limits concurrent promotions
+	prefetchSlots  *overload.Bulkhead[dfs.MountID]
+	writeBackBytes *host.Semaphore                 // limits prefetched bytes not yet flushed to disk
+	writeBackMu    *host.Mutex                     // serializes write-back
+	memory         *overload.Bulkhead[dfs.MountID] // limits bytes buffered for readers
+	promotionSlots *host.Semaphore                 // limits concurrent promotions
 
 	// Counters may be read at any time.
 	Counters Counters
@@ -106,12 +109,14 @@ func New(h host.Host, c Config) *Fetcher {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 
-	f := &Fetcher{h: h, c: c, group: host.NewGroup(h, 0), fetchSlots: host.NewSemaphore(h, int64(c.MaxFetches)),
+	f := &Fetcher{
+		h: h, c: c, group: host.NewGroup(h, 0),
+		fetchSlots:     overload.NewBulkhead[dfs.MountID](h, int64(c.MaxFetches)),
+		prefetchSlots:  overload.NewBulkhead[dfs.MountID](h, int64(max(c.MaxFetches*3/4, 1))),
+		memory:         overload.NewBulkhead[dfs.MountID](h, c.MaxBytes),
 		writeBackBytes: host.NewSemaphore(h, maxWriteBackBytes), writeBackMu: host.NewMutex(h),
-		prefetchSlots:  host.NewSemaphore(h, int64(max(c.MaxFetches*3/4, 1))),
-		memory:         host.NewSemaphore(h, c.MaxBytes),
-		promotionSlots: host.NewSemaphore(h, 2),
-		inFlight:       map[pageKey]*pageFetch{}}
+		promotionSlots: host.NewSemaphore(h, 2), inFlight: map[pageKey]*pageFetch{},
+	}
 
 	f.fragments.limit = c.MaxBytes / 2
 	f.fragments.pages.Limit = maxHistoryEntries

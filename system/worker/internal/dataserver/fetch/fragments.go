@@ -266,11 +266,11 @@ func (r *reader) fragmentsPayOff(p *sparsePage, g *fragment, fileBytes int64) bo
 // fetchRun reads a run of fragments from the under store, and caches the pages that they complete.
 func (r *reader) fetchRun(ctx context.Context, run []*fragment) {
 	f := r.f
-	if err := f.fetchSlots.Acquire(f.ctx, 1); err != nil {
+	if err := f.fetchSlots.Acquire(f.ctx, r.ref.Mount, 1); err != nil {
 		r.failFragments(run, err)
 		return
 	}
-	defer f.fetchSlots.Release(1)
+	defer f.fetchSlots.Release(r.ref.Mount, 1)
 
 	ctx, cancel := f.h.WithTimeout(ctx, f.c.Timeout)
 	defer cancel()

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// The Fetcher.memory semaphore limits the bytes buffered for readers. On a cache miss, a reader
+// Fetcher.memory limits the bytes buffered for readers. On a cache miss, a reader
 // acquires enough bytes for one ranged read of the under store, and releases them after the client
 // has received the last page. A client that keeps its stream open without reading would hold that
 // memory indefinitely, and MaxBytes/MaxRunBytes such clients (32 by default) would block all cold
@@ -19,7 +19,7 @@ import (
 // acquire reserves want bytes of buffer memory for r, but no more than MaxBytes. It blocks until
 // the memory is available or r.ctx ends.
 func (f *Fetcher) acquire(r *reader, want int64) error {
-	if !f.memory.TryAcquire(want) {
+	if !f.memory.TryAcquire(r.ref.Mount, want) {
 		f.mu.Lock()
 		f.waiting++
 		watch := !f.reclaiming
@@ -30,7 +30,7 @@ func (f *Fetcher) acquire(r *reader, want int64) error {
 			f.startReclaimer()
 		}
 
-		err := f.memory.Acquire(r.ctx, want)
+		err := f.memory.Acquire(r.ctx, r.ref.Mount, want)
 		f.mu.Lock()
 		f.waiting--
 		f.mu.Unlock()
@@ -53,7 +53,9 @@ func (f *Fetcher) release(r *reader) {
 	f.mu.Lock()
 	held := f.removeHolder(r)
 	f.mu.Unlock()
-	f.memory.Release(held)
+	if held > 0 {
+		f.memory.Release(r.ref.Mount, held)
+	}
 }
 
 // removeHolder removes r from holders and returns the bytes that the caller must release. The
@@ -119,9 +121,9 @@ func (f *Fetcher) reclaim() {
 		}
 	}
 
-	var bytes int64
-	for _, r := range stalled {
-		bytes += f.removeHolder(r)
+	held := make([]int64, len(stalled))
+	for i, r := range stalled {
+		held[i] = f.removeHolder(r)
 		flights = append(flights, r.fetches...)
 		r.fetches = nil
 	}
@@ -135,7 +137,12 @@ func (f *Fetcher) reclaim() {
 		f.removeWaiter(pf)
 	}
 
-	f.memory.Release(bytes)
+	var bytes int64
+	for i, r := range stalled {
+		f.memory.Release(r.ref.Mount, held[i])
+		bytes += held[i]
+	}
+
 	f.Counters.ReclaimedBytes.Add(bytes)
 	f.c.Logger.Warn("reclaimed the buffers of stalled readers because other readers are waiting for memory",
 		"readers", len(stalled), "bytes", bytes)

@@ -140,9 +140,9 @@ func TestStalledReadersLoseMemory(t *testing.T) {
 			_, first := s.read(context.Background(), 1, stall)
 			_, second := s.read(context.Background(), 2, stall)
 			_ = s.v.Sleep(context.Background(), time.Second)
-			if free := s.fetcher.memory.TryAcquire(unit); free {
+			if free := s.fetcher.memory.TryAcquire(1, unit); free {
 				t.Error("the stalled readers do not hold all memory")
-				s.fetcher.memory.Release(unit)
+				s.fetcher.memory.Release(1, unit)
 			}
 
 			began := s.v.Now()

@@ -2,6 +2,8 @@ package fetch
 
 import (
 	"context"
+	"errors"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -62,13 +64,37 @@ func (pf *pageFetch) addWaiter() {
 // wait blocks until the page arrives and returns its buffer, which the caller must free. After an
 // error there is no buffer, and the caller is no longer a waiter.
 func (f *Fetcher) wait(ctx context.Context, pf *pageFetch) (*rpc.PageBuffer, error) {
-	if err := pf.ready.Wait(ctx); err != nil {
+	if err := f.await(ctx, pf.ready); err != nil {
 		f.removeWaiter(pf)
 		return nil, err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return pf.buffer, pf.err
+}
+
+// stallCheckInterval is how often a reader that waits for a fetch checks for a stalled tier.
+const stallCheckInterval = time.Second
+
+// errTierStalled means that a fetch may be stuck on a tier's disk.
+var errTierStalled = errors.New("a tier is stalled")
+
+// await waits for an event that a fetch sets. A fetch also writes to the tiers, so await gives up
+// with errTierStalled while one of them is stalled.
+func (f *Fetcher) await(ctx context.Context, e host.Event) error {
+	for !e.IsSet() {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if f.c.Store.Stalled() != nil {
+			return errTierStalled
+		}
+
+		bounded, cancel := f.h.WithTimeout(ctx, stallCheckInterval)
+		_ = e.Wait(bounded) // The loop examines the outcome.
+		cancel()
+	}
+	return nil
 }
 
 // removeWaiter undoes addWaiter.
@@ -137,11 +163,11 @@ func (f *Fetcher) start(
 	traced := tracing.Continue(f.ctx, request)
 	err := f.group.Go(f.ctx, name, func() error {
 		defer after()
-		if err := f.fetchSlots.Acquire(f.ctx, 1); err != nil {
+		if err := f.fetchSlots.Acquire(f.ctx, own.Mount, 1); err != nil {
 			f.failRun(run, stoppingError())
 			return nil
 		}
-		defer f.fetchSlots.Release(1)
+		defer f.fetchSlots.Release(own.Mount, 1)
 		ctx, cancel := f.h.WithTimeout(traced, f.c.Timeout)
 		defer cancel()
 		f.fetch(ctx, m, &own, run)

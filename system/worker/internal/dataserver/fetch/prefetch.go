@@ -54,10 +54,13 @@ func (f *Fetcher) prefetch(
 	if end-offset >= prefetchRunBytes {
 		weight *= longPrefetchWeight
 	}
-	if err := f.prefetchSlots.Acquire(ctx, weight); err != nil {
+	if err := f.c.Store.Stalled(); err != nil {
 		return 0, dfs.Wrap(err, "cache", file.UfsPath)
 	}
-	defer f.prefetchSlots.Release(weight)
+	if err := f.prefetchSlots.Acquire(ctx, ref.Mount, weight); err != nil {
+		return 0, dfs.Wrap(err, "cache", file.UfsPath)
+	}
+	defer f.prefetchSlots.Release(ref.Mount, weight)
 
 	for range prefetchAttempts {
 		n, err := f.prefetchMissing(ctx, file, ref, offset, end)

@@ -2,6 +2,7 @@ package fetch
 
 import (
 	"context"
+	"errors"
 	"hash/crc32"
 	"time"
 
@@ -12,7 +13,10 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-var probeShared = host.NewProbe("two readers share one fetch")
+var (
+	probeShared   = host.NewProbe("two readers share one fetch")
+	probeBypassed = host.NewProbe("a read bypasses a stalled tier")
+)
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -121,8 +125,12 @@ func (r *reader) miss() error {
 	if hit, err := r.fromFragment(); hit || err != nil {
 		return err
 	}
+	if r.f.c.Store.Stalled() != nil { // Fetches that are stuck on the disk may hold all slots.
+		probeBypassed.Reached(r.f.h)
+		return r.readUncached(r.end)
+	}
 	if r.q.ReadType == dfs.ReadNoCache || !r.admitted() {
-		return r.readUncached()
+		return r.readUncached(r.nextCached())
 	}
 	if fetched, err := r.fetchFragments(); fetched || err != nil {
 		return err
@@ -202,6 +210,10 @@ func (r *reader) fromFetch() error {
 	pf := r.fetches[0]
 	buffer, err := r.f.wait(r.ctx, pf)
 	r.fetches = r.fetches[1:]
+	if errors.Is(err, errTierStalled) {
+		r.close() // The next miss bypasses the cache.
+		return nil
+	}
 	if err != nil {
 		return dfs.Wrap(err, "read", r.q.File.UfsPath)
 	}
@@ -228,19 +240,20 @@ func (r *reader) joinMore() {
 	}
 }
 
-// readUncached serves a read directly from the under store, up to the next cached page.
-// The read is not shared with other readers and buffers only one page.
-func (r *reader) readUncached() error {
-	end := r.end
+// nextCached returns the offset of the first cached page after the current one, or r.end.
+func (r *reader) nextCached() int64 {
 	for at := r.next; at < r.end; {
-		_, pageEnd := r.ref.PageSpan(at)
-		if pageEnd < r.end && r.f.c.Store.Has(r.ref, pageEnd) {
-			end = pageEnd
-			break
+		_, at = r.ref.PageSpan(at)
+		if at < r.end && r.f.c.Store.Has(r.ref, at) {
+			return at
 		}
-		at = pageEnd
 	}
+	return r.end
+}
 
+// readUncached serves a read directly from the under store, up to the offset end. The read is not
+// shared with other readers and buffers only one page.
+func (r *reader) readUncached(end int64) error {
 	body, err := r.f.open(r.ctx, r.q.File, r.next, end-r.next)
 	if err != nil {
 		return err

@@ -1,0 +1,50 @@
+package fuseclient
+
+import (
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// outagePatience is how long StatOrKnown waits for the masters. It outlasts a failover.
+const outagePatience = 3 * time.Second
+
+// WaitForMasters sets whether the client's timeout is suspended while the masters are down or
+// overloaded, as on a hard NFS mount. It also affects the operations in progress, and all clients
+// that were derived from the same one.
+func (c *Client) WaitForMasters(wait bool) { c.view.Conn.WaitForMasters.Store(wait) }
+
+// Outage returns for how long no master has served the client, and the latest error. The error is
+// nil if there is no outage.
+func (c *Client) Outage() (time.Duration, error) { return c.view.Conn.Outage() }
+
+// CheckMasters returns an error if no leader has responded when ctx ends.
+func (c *Client) CheckMasters(ctx context.Context) error { return c.view.Conn.CheckMasters(ctx) }
+
+// StatOrKnown is like Stat, but returns known instead of waiting for more than a few seconds while
+// no master serves the client. If known is nil, it is the same as Stat.
+func (c *Client) StatOrKnown(ctx context.Context, path dfs.Path, known *dfs.FileStatus) (*dfs.FileStatus, error) {
+	if known == nil {
+		return c.view.Stat(ctx, path, nil)
+	}
+	if lasted, _ := c.Outage(); lasted >= outagePatience {
+		return known, nil
+	}
+
+	conn := c.view.Conn
+	first, cancel := conn.Host.WithTimeout(ctx, outagePatience)
+	defer cancel()
+	s, err := c.view.Stat(first, path, nil)
+	if !dfs.IsKind(err, dfs.DeadlineExceeded) {
+		return s, err
+	}
+
+	// Silence can also come from a slow under store, which is no reason to return an old status.
+	second, cancel := conn.Host.WithTimeout(ctx, outagePatience)
+	defer cancel()
+	if _, err := c.Outage(); err != nil || conn.CheckMasters(second) != nil {
+		return known, nil
+	}
+	return c.view.Stat(ctx, path, nil)
+}

@@ -1,0 +1,185 @@
+package rpc
+
+import (
+	"container/list"
+	"context"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+const (
+	// congestedDelay is the wait for admission above which a master counts as overloaded.
+	congestedDelay = 100 * time.Millisecond
+	// The window of a pacer starts at initialWindow, and stays between 1 and maxWindow.
+	initialWindow = 16
+	maxWindow     = 4096
+	// A call leaves the window after minCreditLife plus twice the master's queueing delay. It is
+	// then waiting for something else, such as an under store.
+	minCreditLife = time.Second
+	// pacerTick is how often a pacer with waiting calls looks for such calls.
+	pacerTick = 250 * time.Millisecond
+)
+
+// pacer limits the unary calls that a client has at one master, as TCP's congestion window does.
+// The window grows while calls have to wait for it, and halves when the master reports a long wait
+// for admission. The excess of an overload therefore waits in the clients, where it costs the
+// master nothing. It is safe for concurrent use.
+type pacer struct {
+	h host.Host
+
+	mu       sync.Mutex
+	window   int
+	delay    time.Duration // the wait for admission that the master last reported
+	reported time.Time     // when it did
+	running  list.List     // of *credit, oldest first
+	waiting  list.List     // of *credit, oldest first
+	ticking  bool
+}
+
+// credit is the permission to make one call.
+type credit struct {
+	deadline time.Time // of the caller; zero if there is none
+	ready    host.Event
+
+	// Guarded by pacer.mu.
+	in      *list.List // pacer.waiting, pacer.running or nil
+	element *list.Element
+	granted time.Time // zero if the call was dropped instead
+}
+
+func newPacer(h host.Host) *pacer { return &pacer{h: h, window: initialWindow} }
+
+// moveTo moves c to the end of a list, or removes it from its list if to is nil.
+func (c *credit) moveTo(to *list.List) {
+	if c.in != nil {
+		c.in.Remove(c.element)
+	}
+	c.in = to
+	if to != nil {
+		c.element = to.PushBack(c)
+	}
+}
+
+// acquire blocks until a call may start. The caller must then release the credit. If the call
+// would probably time out in the master's queue, acquire returns ResourceExhausted instead.
+func (p *pacer) acquire(ctx context.Context) (*credit, error) {
+	c := new(credit)
+	c.deadline, _ = ctx.Deadline()
+
+	p.mu.Lock()
+	if p.waiting.Len() == 0 && p.running.Len() < p.window {
+		c.granted = p.h.Now()
+		c.moveTo(&p.running)
+		p.mu.Unlock()
+		return c, nil
+	}
+
+	c.ready = p.h.NewEvent()
+	c.moveTo(&p.waiting)
+	if !p.ticking {
+		p.ticking = true
+		p.h.Go("metadata-pace", p.tick)
+	}
+	p.mu.Unlock()
+
+	if err := c.ready.Wait(ctx); err != nil {
+		p.release(c)
+		return nil, FromStatus(err)
+	}
+	if c.granted.IsZero() {
+		err := dfs.Errorf(dfs.ResourceExhausted, "call master", "",
+			"it is overloaded, and would not answer in time: send fewer requests, or allow more time")
+		err.RetryAfter = p.queueDelay()
+		return nil, err
+	}
+	return c, nil
+}
+
+func (p *pacer) release(c *credit) {
+	p.mu.Lock()
+	c.moveTo(nil)
+	p.grantAndUnlock()
+}
+
+// observe adjusts the window to a response.
+func (p *pacer) observe(response *pb.ResultBatch) {
+	delay := time.Duration(max(response.QueueDelayNs, response.Error.GetRetryAfterNs()))
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	p.delay = min(delay, maxRetryAfter)
+	p.reported = p.h.Now()
+	if delay > congestedDelay {
+		p.window = max(min(p.window, p.running.Len())/2, 1)
+	} else if p.waiting.Len() > 0 || p.window < initialWindow {
+		p.window = min(p.window+1, maxWindow)
+	}
+}
+
+// queueDelay returns the wait for admission that a call should expect.
+func (p *pacer) queueDelay() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.queueDelayLocked(p.h.Now())
+}
+
+func (p *pacer) queueDelayLocked(now time.Time) time.Duration {
+	if now.Sub(p.reported).Abs() > 2*maxRetryAfter {
+		return 0
+	}
+	return p.delay
+}
+
+// grantAndUnlock lets waiting calls start as far as the window allows, and unlocks p.mu.
+func (p *pacer) grantAndUnlock() {
+	var woken []*credit
+	for p.waiting.Len() > 0 && p.running.Len() < p.window {
+		now := p.h.Now()
+		c := p.waiting.Front().Value.(*credit)
+		woken = append(woken, c)
+
+		// In a queue that is never empty, each call would otherwise start just before its deadline.
+		delay := p.queueDelayLocked(now)
+		if delay > congestedDelay && !c.deadline.IsZero() && c.deadline.Sub(now) < 2*delay {
+			c.moveTo(nil)
+			continue
+		}
+		c.granted = now
+		c.moveTo(&p.running)
+	}
+	p.mu.Unlock()
+
+	for _, c := range woken {
+		c.ready.Set()
+	}
+}
+
+// tick takes slow calls out of the window, for as long as others wait. Unless the master is
+// overloaded, it also widens the window, so that a burst of slow calls delays others only briefly.
+func (p *pacer) tick() {
+	for waiting := true; waiting; {
+		_ = p.h.Sleep(context.Background(), pacerTick) // The context never ends.
+		p.mu.Lock()
+		now := p.h.Now()
+		delay := p.queueDelayLocked(now)
+		for p.running.Len() > 0 {
+			oldest := p.running.Front().Value.(*credit)
+			if now.Sub(oldest.granted).Abs() < minCreditLife+2*delay {
+				break
+			}
+
+			oldest.moveTo(nil)
+			if delay <= congestedDelay {
+				p.window = min(p.window+3, maxWindow)
+			}
+		}
+
+		waiting = p.waiting.Len() > 0
+		p.ticking = waiting
+		p.grantAndUnlock()
+	}
+}
