@@ -21,6 +21,7 @@ class ForebayError(OSError):
 
     kind = "UNKNOWN"
     leader = ""
+    retry_after = 0.0  # the pause that the server has asked for, in seconds
 
     def __reduce__(self) -> tuple[Any, ...]:  # A DataLoader or Dask sends errors between processes.
         return make_error, (self.kind, self.strerror or str(self), self.filename)
@@ -77,7 +78,7 @@ def from_proto(message: Message, path: str | None = None) -> ForebayError:
     kind = value.name.removeprefix("ERROR_KIND_") if value else "UNKNOWN"
     detail = message.detail or kind.lower().replace("_", " ")
     error = make_error(kind, f"{message.op}: {detail}" if message.op else detail, path or message.path)
-    error.leader = message.leader
+    error.leader, error.retry_after = message.leader, message.retry_after_ns / 1e9
     return error
 
 

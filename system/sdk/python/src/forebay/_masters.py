@@ -15,20 +15,61 @@ from forebay._transport import Transport
 SLOW_SECONDS = 3600.0
 
 
-class Retry:
-    """Paces the attempts of one operation, for a limited time after its first failure."""
+class RetryBudget:
+    """Limits the retries of all of a client's operations while no master serves it."""
 
-    def __init__(self, seconds: float) -> None:
-        self._seconds, self._deadline, self._delay = seconds, 0.0, 0.005
+    BURST, PER_SECOND = 16.0, 1.0
+
+    def __init__(self) -> None:
+        self._outage, self._tokens, self._updated = False, 0.0, 0.0
+
+    def record(self, served: bool) -> None:
+        """Records whether a leader has responded to an attempt."""
+        if not served and not self._outage:
+            self._tokens, self._updated = self.BURST, time.monotonic()
+        self._outage = not served
+
+    def take(self) -> bool:
+        """Reports whether a retry may be sent now, and if so counts it."""
+        if not self._outage:
+            return True
+        now = time.monotonic()
+        self._tokens = min(self._tokens + (now - self._updated) * self.PER_SECOND, self.BURST)
+        self._updated = now
+        if self._tokens < 1:
+            return False
+        self._tokens -= 1
+        return True
+
+
+class Retry:
+    """Paces the attempts of one operation, for a limited time after its first failure.
+
+    The Go and Java clients have the same values, which are in seconds.
+    """
+
+    BASE, MAX = 0.01, 3.0
+    #: Caps the pause that a server can ask for.
+    MAX_ASKED = 10.0
+
+    def __init__(self, seconds: float, budget: RetryBudget | None = None) -> None:
+        self._seconds, self._budget = seconds, budget
+        self._deadline, self._backoff, self._redirected = 0.0, self.BASE, False
 
     async def wait(self, error: ForebayError) -> None:
         """Waits before the next attempt, or raises ConnectionError."""
         self._deadline = self._deadline or time.monotonic() + self._seconds
-        if time.monotonic() > self._deadline:
-            detail = f"gave up after {self._seconds:g} s; the last error was: {error.strerror}"
-            raise make_error("DEADLINE_EXCEEDED", detail, error.filename) from None
-        await asyncio.sleep(self._delay * (0.5 + random.SystemRandom().random()))
-        self._delay = min(2 * self._delay, 0.25)
+        self._redirected = not self._redirected and bool(error.leader)
+        while not self._redirected:
+            left = self._deadline - time.monotonic()
+            if left <= 0:
+                detail = f"gave up after {self._seconds:g} s; the last error was: {error.strerror}"
+                raise make_error("DEADLINE_EXCEEDED", detail, error.filename) from None
+            least = max(self._backoff / 2, min(error.retry_after, self.MAX_ASKED))
+            self._backoff = min(2 * self._backoff, self.MAX)
+            await asyncio.sleep(min(least * (1 + random.SystemRandom().random()), left))
+            if self._budget is None or self._budget.take():
+                return
 
 
 class Session:
@@ -51,6 +92,7 @@ class Masters:
         self._addresses, self._identity = list(addresses), identity
         self._leader, self._cursor = self._addresses[0], 0
         self._cluster = None
+        self._budget = RetryBudget()
         self._session: Session | None = None
         self._opening = asyncio.Lock()
 
@@ -66,9 +108,12 @@ class Masters:
             if response.HasField("error"):
                 raise from_proto(response.error)
         except ForebayError as e:
-            if e.kind in ("NOT_LEADER", "UNAVAILABLE") and address == self._leader:
+            unserved = e.kind in ("NOT_LEADER", "UNAVAILABLE")
+            self._budget.record(not unserved)
+            if unserved and address == self._leader:
                 self._failed(e.leader)
             raise
+        self._budget.record(True)
         if response.HasField("cluster") and response.cluster != self._cluster:
             self._cluster = response.cluster
             self.transport.cluster = f"{response.cluster.id:x}/{response.cluster.generation:x}"
@@ -86,7 +131,7 @@ class Masters:
     async def read_many(self, operations: Sequence[Message]) -> list[Message | ForebayError]:
         """Executes up to 4,096 reads, and returns the result or the error of each."""
         results: list[Message | ForebayError] = [None] * len(operations)
-        pending, retry = list(range(len(operations))), Retry(self.timeout)
+        pending, retry = list(range(len(operations))), Retry(self.timeout, self._budget)
         while pending:
             try:
                 replies = await self._attempt((operations[i] for i in pending), None, self.timeout)
@@ -128,7 +173,7 @@ class Masters:
 
     async def mutate(self, *, slow: bool = False, **operation: Message) -> Message:
         """Executes a mutation exactly once, or raises an error that says that its outcome is unknown."""
-        retry, attempted = Retry(self.timeout), False
+        retry, attempted = Retry(self.timeout, self._budget), False
         while True:
             session = await self.session()
             session.last += 1

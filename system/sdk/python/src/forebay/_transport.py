@@ -18,7 +18,7 @@ from h2.exceptions import ProtocolError
 from forebay._errors import DetailsCodec, ForebayError, from_call, make_error
 from forebay._proto import Message
 
-_CONNECT_SECONDS = 3
+_CONNECT_SECONDS = 10
 
 # Pings detect a server that has stopped responding within 15 seconds, as in the Go client.
 _CONFIG = Configuration(

@@ -29,11 +29,13 @@ public final class ForebayException extends IOException {
 
   private final String kind;
   private final String leader;
+  private final long retryAfterNanos;
 
-  private ForebayException(String kind, String message, String leader) {
+  private ForebayException(String kind, String message, String leader, long retryAfterNanos) {
     super(message);
     this.kind = kind;
     this.leader = leader;
+    this.retryAfterNanos = retryAfterNanos;
   }
 
   /** Returns the protocol's name for an error, such as "QUOTA_EXCEEDED", or "" for a local one. */
@@ -61,18 +63,23 @@ public final class ForebayException extends IOException {
     return e instanceof ForebayException ? ((ForebayException) e).leader : "";
   }
 
+  /** Returns the pause that the server has asked for, or 0. */
+  static long retryAfterNanos(IOException e) {
+    return e instanceof ForebayException ? ((ForebayException) e).retryAfterNanos : 0;
+  }
+
   static IOException of(String kind, String path, String detail) {
-    return of(kind, path, detail, "");
+    return of(kind, path, detail, "", 0);
   }
 
   static IOException of(io.forebay.proto.Error e) {
     String kind = e.getKind() == ErrorKind.UNRECOGNIZED ? "UNKNOWN" : e.getKind().name().replace("ERROR_KIND_", "");
     String detail = e.getDetail().isEmpty() ? kind.toLowerCase(Locale.ROOT).replace('_', ' ') : e.getDetail();
-    return of(kind, e.getPath(), e.getOp().isEmpty() ? detail : e.getOp() + ": " + detail, e.getLeader());
+    return of(kind, e.getPath(), e.getOp().isEmpty() ? detail : e.getOp() + ": " + detail, e.getLeader(), e.getRetryAfterNs());
   }
 
-  private static IOException of(String kind, String path, String detail, String leader) {
-    ForebayException cause = new ForebayException(kind, path.isEmpty() ? detail : path + ": " + detail, leader);
+  private static IOException of(String kind, String path, String detail, String leader, long retryAfterNanos) {
+    ForebayException cause = new ForebayException(kind, path.isEmpty() ? detail : path + ": " + detail, leader, retryAfterNanos);
     IOException specific;
     switch (kind) {
       case "NOT_FOUND":

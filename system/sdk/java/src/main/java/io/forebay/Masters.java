@@ -57,6 +57,7 @@ final class Masters implements Closeable {
   final Duration timeout;
   private final Identity identity;
   private final List<String> addresses;
+  private final RetryBudget budget = new RetryBudget();
   private final Object opening = new Object();
   private final ScheduledExecutorService keepAlive = Executors.newSingleThreadScheduledExecutor(task -> {
     Thread thread = new Thread(task, "forebay-keepalive");
@@ -97,13 +98,16 @@ final class Masters implements Closeable {
         transport.cluster = response.getCluster();
       }
       if (!response.hasError() && !response.getResults(0).hasError()) {
+        budget.record(true);
         return response.getResults(0);
       }
       failure = ForebayException.of(response.hasError() ? response.getError() : response.getResults(0).getError());
     } catch (StatusRuntimeException e) {
       failure = transport.failed(e, address);
     }
-    if (ForebayException.is(failure, "NOT_LEADER", "UNAVAILABLE")) {
+    boolean unserved = ForebayException.is(failure, "NOT_LEADER", "UNAVAILABLE");
+    budget.record(!unserved);
+    if (unserved) {
       switchFrom(address, ForebayException.leaderOf(failure));
     }
     throw failure;
@@ -125,7 +129,7 @@ final class Masters implements Closeable {
 
   /** Executes an operation that needs no session. */
   Result read(Operation.Builder operation) throws IOException {
-    for (Retry retry = new Retry(timeout); ; ) {
+    for (Retry retry = new Retry(timeout, budget::take); ; ) {
       try {
         return attempt(operation, null, timeout);
       } catch (IOException e) {
@@ -162,7 +166,7 @@ final class Masters implements Closeable {
   Result mutate(Operation.Builder operation) throws IOException {
     // These may make an object store copy or delete a whole tree.
     boolean slow = operation.hasRename() || operation.getRemove().getRecursive() || operation.getCompleteFile().hasPrepared();
-    Retry retry = new Retry(timeout);
+    Retry retry = new Retry(timeout, budget::take);
     for (boolean attempted = false; ; ) {
       Session in = session();
       operation.setSequence(in.begin());

@@ -37,7 +37,7 @@ import java.util.concurrent.TimeoutException;
 final class Transport implements Closeable {
   private static final int MAX_MESSAGE_BYTES = 16 << 20;
   private static final int WINDOW_BYTES = 8 << 20;
-  private static final int CONNECT_MILLIS = 3000;
+  private static final int CONNECT_MILLIS = 10_000;
   /** How long a worker that has failed is tried last. */
   private static final long AVOID_NANOS = TimeUnit.SECONDS.toNanos(10);
   /** Limits the wait for a canceled call to end, which does not depend on the server. */
