@@ -49,6 +49,7 @@ services:
     <<: *service
     restart: unless-stopped
     command: [worker, --master, "master:19998"]
+    stop_grace_period: 6m # longer than worker.drain.timeout
     environment:
       FOREBAY_CERTS: /certs/worker/w1
       FOREBAY_WORKER_ADDRESS: ":29999"

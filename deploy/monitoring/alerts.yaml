@@ -129,3 +129,30 @@ groups:
         annotations:
           summary: "Gateway {{ $labels.instance }} fails {{ $value | humanizePercentage }} of its requests."
           runbook_url: https://github.com/forebay/forebay/blob/main/docs/guide/runbooks.md#forebaygatewayerrors
+      - alert: ForebayOverloaded
+        expr: |
+          forebay_master_admission_delay_seconds > 1 or forebay_worker_admission_delay_seconds > 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Requests wait {{ $value | humanizeDuration }} for admission at {{ $labels.instance }}."
+          runbook_url: https://github.com/forebay/forebay/blob/main/docs/guide/runbooks.md#forebayoverloaded
+      - alert: ForebayCertificateExpiring
+        expr: |
+          forebay_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          runbook_url: https://github.com/forebay/forebay/blob/main/docs/guide/runbooks.md#forebaycertificateexpiring
+      - alert: ForebayUnhealthy
+        expr: |
+          forebay_master_problems > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Master {{ $labels.instance }} reports {{ $value }} problems."
+          runbook_url: https://github.com/forebay/forebay/blob/main/docs/guide/runbooks.md#forebayunhealthy

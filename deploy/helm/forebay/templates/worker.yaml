@@ -30,7 +30,8 @@ spec:
       {{- include "forebay.podSecurity" . | nindent 6 }}
       serviceAccountName: {{ include "forebay.name" . }}-server
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 60
+      # Longer than worker.drain.timeout, for which a worker waits for the writes in progress.
+      terminationGracePeriodSeconds: 360
       {{- if $values.hostNetwork }}
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
