@@ -326,6 +326,9 @@ results-java: build ## Compare the reads of the Java client with those of Alluxi
 results-import-failover: build ## Import 100 million files into three masters, and kill the leader.
 	$(BENCH) import-failover
 
+results-overload: build ## Offer three masters up to ten times their capacity. Takes 8 minutes, and needs root.
+	$(BENCH) overload
+
 results-soak: build ## Run make soak for an hour, and record it in results/soak.
 	$(BENCH) soak
 

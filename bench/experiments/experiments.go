@@ -67,7 +67,7 @@ func All() []Experiment {
 		largeTrees(), treeRemoval(), importFailover(), gateways(), stores(), remoteData(), securityCost(),
 		sparkQueries(), orderedTraining(), javaReads(), scaling(),
 		load(), repair(), persistence(), journal(), failovers(), catchUp(), lincheck(), simulatorFidelity(), mutants(),
-		evictionPolicies(), cacheAdvice(), soakTest(),
+		evictionPolicies(), cacheAdvice(), soakTest(), overloadedMasters(), metastableFailures(),
 	}, simulatorStudies()...)
 }
 

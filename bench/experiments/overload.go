@@ -1,0 +1,134 @@
+package experiments
+
+import (
+	"context"
+	_ "embed"
+	"encoding/json"
+	"runtime"
+	"time"
+
+	"github.com/forebay/forebay/bench/harness"
+	"github.com/forebay/forebay/bench/internal/overload"
+	"github.com/forebay/forebay/bench/metastability"
+	"github.com/forebay/forebay/bench/plot"
+	"github.com/forebay/forebay/sim/scenario/spec"
+)
+
+// This file has the experiments on clusters that get more requests than they can serve.
+
+func overloadedMasters() Experiment {
+	full := overload.Config{
+		Clients: 1000, Cores: 0.2, Multiples: []int{1, 2, 5, 10}, Load: 30 * time.Second, Calm: 20 * time.Second,
+		Timeout: 10 * time.Second, Runs: 2,
+	}
+	quick := full
+	quick.Multiples, quick.Load, quick.Calm, quick.Runs = []int{1, 5}, 15*time.Second, 10*time.Second, 1
+
+	return define(Experiment{
+		Name: "overload", Suite: SuiteLong, Question: "What do real masters serve when they are offered too much?",
+	}, full, quick, func(ctx context.Context, e *env, s overload.Config) error {
+		return harness.Repeat(ctx, s.Runs, false, func(run int) error {
+			return overload.Run(ctx, e.Binary, s, e.result, run)
+		})
+	}, func(r *harness.Result) []plot.Figure {
+		const x = "offered load (multiple of the capacity)"
+		return []plot.Figure{
+			&plot.Lines{
+				Name: "goodput", Title: "Goodput of three masters with limited CPU", X: x,
+				Y: "goodput (% of the capacity)", Series: r.Series("overload", "goodput_percent"),
+			},
+			&plot.Lines{
+				Name: "light-user", Title: "A stat and a mkdir of a light user meanwhile", X: x,
+				Y: "99th percentile latency (ms)", Series: r.Series("overload", "light_p99_ms"),
+			},
+		}
+	})
+}
+
+// mapBefore is the output of 'forebay-lab sim search --json' at the commit that it names, which is
+// the last one without overload protection.
+//
+//go:embed data/metastability-before.json
+var mapBefore []byte
+
+type metastabilityScenario struct {
+	Triggers []string      `yaml:"triggers"`
+	Loads    []int         `yaml:"loads"` // in percent of the capacity
+	Within   time.Duration `yaml:"within"`
+}
+
+// The two maps of the experiment.
+const (
+	unprotected = "before"
+	protected   = "after"
+)
+
+func metastableFailures() Experiment {
+	return define(Experiment{
+		Name: "metastability", Suite: SuiteStudies,
+		Question: "After which faults, and at which loads, does a cluster fail to recover?",
+	}, metastabilityScenario{metastability.DefaultTriggers, metastability.DefaultLoads, metastability.DefaultWithin},
+		metastabilityScenario{[]string{"kill-masters:3s"}, []int{70}, metastability.DefaultWithin},
+		runMetastability, func(r *harness.Result) []plot.Figure {
+			return []plot.Figure{
+				mapOf(r, protected).Figure(protected, "Time to recover, with overload protection (simulated)"),
+				mapOf(r, unprotected).Figure(unprotected, "Time to recover, before overload protection (simulated)"),
+			}
+		})
+}
+
+func runMetastability(ctx context.Context, e *env, s metastabilityScenario) error {
+	base, err := spec.Load("metastability")
+	if err != nil {
+		return err
+	}
+
+	after, err := metastability.Search(ctx, metastability.Options{
+		Base: base, Loads: s.Loads, Triggers: s.Triggers, Within: s.Within, Seeds: 1, Jobs: runtime.GOMAXPROCS(0),
+		Progress: e.Progress,
+	})
+	if err != nil {
+		return err
+	}
+
+	before := &metastability.Map{}
+	if err := json.Unmarshal(mapBefore, before); err != nil {
+		return err
+	}
+
+	e.result.Note("The map %q was recorded at commit %s.", unprotected, before.Commit)
+	e.result.Quietly(func() {
+		addMap(e.result, protected, after)
+		addMap(e.result, unprotected, before)
+	})
+	return nil
+}
+
+// addMap records a map as the case name, with a system for each trigger, and adds its totals to the
+// case "totals".
+func addMap(r *harness.Result, name string, m *metastability.Map) {
+	r.AddSimulated(harness.Point{Case: "totals", System: name}, 1, harness.Metrics{
+		"capacity_per_s": m.Capacity, "runs": float64(len(m.Runs)), "not_recovered": float64(len(m.Failures())),
+	})
+
+	for _, run := range m.Runs {
+		values := harness.Metrics{"failed": float64(run.Failed), "unfinished": float64(run.Unfinished)}
+		if run.Recovered {
+			values["recovery_s"] = run.Seconds
+		}
+		r.AddSimulated(harness.Point{Case: name, System: run.Trigger, X: float64(run.Load)}, int(run.Seed), values)
+	}
+}
+
+// mapOf returns what addMap has recorded, as far as a figure needs it.
+func mapOf(r *harness.Result, name string) *metastability.Map {
+	m := &metastability.Map{}
+	for _, at := range r.Points(name) {
+		run := metastability.Run{Trigger: at.System, Load: int(at.X)}
+		if seconds := r.Values(at, "recovery_s"); len(seconds) > 0 {
+			run.Recovered, run.Seconds = true, seconds[0]
+		}
+		m.Runs = append(m.Runs, run)
+	}
+	return m
+}
