@@ -14,6 +14,7 @@ import (
 // hang makes the store mem://hung block, without regard to contexts, as a dead NFS server does.
 type hang struct {
 	ended host.Event // nil before the hang
+	stats bool       // Stat hangs too, and not only Mkdir
 }
 
 type hangingStore struct {
@@ -28,7 +29,9 @@ func (h *hang) wait() {
 }
 
 func (s hangingStore) Stat(ctx context.Context, path string) (ufs.Entry, error) {
-	s.wait()
+	if s.stats {
+		s.wait()
+	}
 	return s.Store.Stat(ctx, path)
 }
 
@@ -56,6 +59,7 @@ func TestForcedUnmount(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://hung", false))
 		r.must(opList("/m"))
+		r.session = r.must(opSession(1)).Session
 		h.ended = r.h.NewEvent()
 		defer h.ended.Set()
 
@@ -90,7 +94,7 @@ func TestForcedUnmount(t *testing.T) {
 // TestReportShowsHungStore checks that a report names a store for as long as it hangs, although no
 // client uses it.
 func TestReportShowsHungStore(t *testing.T) {
-	h := new(hang)
+	h := &hang{stats: true}
 	onVirtualTime(t, func(r *rig) {
 		reported := func() bool {
 			r.sleep(time.Minute)
