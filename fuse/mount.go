@@ -270,13 +270,17 @@ func (m *Mounted) resume() error {
 // outageLogInterval is how often a mount checks for an outage of the masters, in order to log it.
 const outageLogInterval = 5 * time.Second
 
-// watchMasters logs outages of the masters until the kernel ends the connection. Requests must then
-// stop waiting for them, or the daemon could not exit.
+// watchMasters logs outages of the masters, and keeps the worker list ready for one, until the kernel
+// ends the connection. Requests must then stop waiting for the masters, or the daemon could not exit.
 func (m *Mounted) watchMasters() {
 	c := fuseclient.For(m.client)
 	defer c.WaitForMasters(false)
 
 	for logged := false; ; {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		_ = c.UpdateWorkers(ctx) // The next round tries again.
+		cancel()
+
 		select {
 		case <-m.conn.Disconnected():
 			return

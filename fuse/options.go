@@ -131,7 +131,9 @@ func (o Options) kernelOptions() fuse.MountOptions {
 		AllowOther: o.AllowOther, DirectMount: os.Geteuid() == 0,
 		Options:  []string{"default_permissions"}, // the kernel checks permissions without a request
 		MaxWrite: server.MaxTransferBytes, MaxReadAhead: server.ReadaheadBytes,
-		MaxBackground: 64, // concurrent asynchronous requests, mostly readahead
+		// This limits the asynchronous requests, mostly readahead, of the whole mount. It is high, so
+		// that the readers of a store that hangs leave some for the others.
+		MaxBackground: 1024,
 		// Splicing does not help: replies are already in memory, and the largest do not fit into a
 		// pipe.
 		DisableSplice: true,

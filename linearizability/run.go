@@ -118,7 +118,7 @@ func run(
 
 	c, err := testcluster.Start(testcluster.Config{
 		Binary: cfg.Binary, MasterBinary: cfg.MasterBinary, Dir: dir, Masters: cfg.Masters, JournalProxy: network.Front,
-		TLS: true,
+		TLS: true, Env: []string{"FOREBAY_MASTER_JOURNAL_ELECTION_TIMEOUT=" + nemesis.ElectionTimeout.String()},
 	})
 	if err != nil {
 		return err

@@ -22,7 +22,10 @@ func overloadedMasters() Experiment {
 		Timeout: 10 * time.Second, Runs: 2,
 	}
 	quick := full
-	quick.Multiples, quick.Load, quick.Calm, quick.Runs = []int{1, 5}, 15*time.Second, 10*time.Second, 1
+	quick.Multiples = []int{1, 5}
+	quick.Load = 15 * time.Second
+	quick.Calm = 10 * time.Second
+	quick.Runs = 1
 
 	return define(Experiment{
 		Name: "overload", Suite: SuiteLong, Question: "What do real masters serve when they are offered too much?",

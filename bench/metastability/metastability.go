@@ -121,6 +121,7 @@ func Search(ctx context.Context, o Options) (*Map, error) {
 	finished := 0
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(o.Jobs)
+
 	for i := range m.Runs {
 		group.Go(func() error {
 			r := &m.Runs[i]

@@ -81,7 +81,8 @@ func centered(c color.Color) text.Style {
 
 // draw draws the cell around the point at.
 func (x Cell) draw(c draw.Canvas, at vg.Point, cellWidth vg.Length) {
-	fill, ink := rgb(0xd9, 0xec, 0xf8), color.Color(color.Black)
+	fill := rgb(0xd9, 0xec, 0xf8)
+	ink := color.Color(color.Black)
 	if x.Failed {
 		fill, ink = vermilion, color.White
 	}

@@ -34,7 +34,8 @@ func TestMountsOutliveMasters(t *testing.T) {
 		}
 	}
 
-	store, want := t.TempDir(), make([]byte, 32<<20)
+	store := t.TempDir()
+	want := make([]byte, 32<<20)
 	_, _ = rand.Read(want)
 	for _, name := range []string{"open", "later", "killed"} {
 		check(os.WriteFile(filepath.Join(store, name), want, 0o644))
@@ -62,14 +63,15 @@ func TestMountsOutliveMasters(t *testing.T) {
 	}
 
 	soft := mount("soft", "--soft")
+	_, err = os.ReadFile(filepath.Join(soft, "open")) // The other mounts first read during the outage.
+	check(err)
+
 	hard := []string{mount("general"), mount("dataset", "--profile", "dataset")}
 	var open []*os.File
 	for _, dir := range hard {
 		f, err := os.Open(filepath.Join(dir, "open"))
 		check(err)
 		defer f.Close()
-		_, err = f.ReadAt(make([]byte, 1), 0)
-		check(err)
 		open = append(open, f)
 	}
 

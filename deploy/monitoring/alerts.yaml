@@ -13,7 +13,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No master is serving, so all metadata operations fail."
+          summary: "No master is serving, so metadata operations wait or fail."
           runbook_url: https://github.com/forebay/forebay/blob/main/docs/guide/runbooks.md#forebaynoleader
       - alert: ForebayMasterDown
         expr: |

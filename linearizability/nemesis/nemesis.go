@@ -141,7 +141,7 @@ func (n *Nemesis) inject(ctx context.Context, s Step, target *testcluster.Node, 
 		return n.replace(ctx, s, target)
 	case Stall:
 		// Hold back the followers' responses, and then pause the target. A leader steps down after
-		// 200 ms without responses, so the pause must begin before then.
+		// ElectionTimeout without responses, so the pause must begin before then.
 		n.cut(target, false, true)
 		sleep(ctx, s.Delay/2)
 		target.Pause()

@@ -38,6 +38,29 @@ func TestStalledTierIsBypassed(t *testing.T) {
 	})
 }
 
+// TestStuckWriteIsRetried checks that a write that hits a stalled disk ends soon after the stall is
+// detected, and does not hold up a drain.
+func TestStuckWriteIsRetried(t *testing.T) {
+	onSlowStore(t, 512<<20, func(ctx context.Context, s *slowStore) {
+		want := bytes.Repeat([]byte("stuck"), 1<<19)
+		s.check(s.Workers[0].SetDiskFaults(world.DiskFaults{Stalled: true}))
+		began := s.node.Now()
+		s.check(s.client.WriteFile(ctx, "/f", want, client.WithWriteType(dfs.WriteCacheThrough)))
+
+		drained := s.Workers[0].NewEvent()
+		s.Workers[0].Go("drain", func() {
+			s.check(s.Worker(0).Drain(ctx))
+			drained.Set()
+		})
+		s.check(drained.Wait(ctx))
+
+		got, err := s.client.ReadFile(ctx, "/f")
+		if took := s.node.Now().Sub(began); err != nil || !bytes.Equal(got, want) || took > 25*time.Second {
+			t.Errorf("after %v, read %d bytes of %d: %v", took, len(got), len(want), err)
+		}
+	})
+}
+
 // TestDrainWaitsForWrite checks that a draining worker lets a write finish, however long it pauses.
 func TestDrainWaitsForWrite(t *testing.T) {
 	onSlowStore(t, 512<<20, func(ctx context.Context, s *slowStore) {

@@ -47,6 +47,7 @@ func (m *Member) checkLease() {
 	if m.role != leader {
 		return
 	}
+
 	since := m.now() - m.q.timing.Lease
 	inContact := m.majority(func(id string) bool {
 		return id == m.id || (m.peers[id] != nil && m.peers[id].lastContact >= since)

@@ -53,10 +53,12 @@ func (n *Node) SetDiskFaults(f DiskFaults) error {
 	if err := f.Check(); err != nil {
 		return fmt.Errorf("disk faults of node %s: %w", n.name, err)
 	}
+
 	x := &n.disk.faults
 	if x.rng == nil {
 		x.rng = n.w.stream("faults of the disk of " + n.name)
 	}
+
 	x.DiskFaults = f
 	if x.resumed != nil && !f.Stalled {
 		x.resumed.Set()

@@ -199,7 +199,7 @@ const (
 	// within the last 100 ms. They can miss changes that a new leader made within that time.
 	Lease = Consistency(pb.Consistency_LEASE)
 	// Stale reads never wait for the leader to check that it still has a quorum. A leader that is
-	// cut off from the other masters keeps serving them for about 200 ms.
+	// cut off from the other masters keeps serving them for about master.journal.election.timeout.
 	Stale = Consistency(pb.Consistency_STALE)
 	// Followers reads are linearizable, but Stat and List are served by a follower when possible.
 	// They take an extra round trip, and up to 40 ms right after a change in an idle cluster. Files

@@ -268,7 +268,7 @@ type Gateway struct {
 	REST     GatewayREST   `yaml:"rest"`
 	TLS      GatewayTLS    `yaml:"tls"`
 	HTTP     HTTP          `yaml:"http"`
-	Requests int           `yaml:"requests" doc:"concurrent requests of one user; others wait for up to 5s, and all users together get twice as many"`
+	Requests int           `yaml:"requests" doc:"concurrent requests per user; further requests wait for up to 5s; the total for all users is twice this"`
 	Timeout  time.Duration `yaml:"timeout" doc:"time after which the gateway disconnects a client that neither sends nor receives"`
 }
 

@@ -44,8 +44,8 @@ type heldRequests struct {
 }
 
 // awaitLeader returns the current epoch, or nil if this master does not serve. During an election,
-// it first waits briefly for the outcome. Callers so learn of a new leader at once, without asking
-// repeatedly.
+// it first waits briefly for the outcome. Clients therefore learn of a new leader at once, without
+// polling.
 func (m *Master) awaitLeader(ctx context.Context) *leader {
 	if l := m.leader.Load(); l != nil || !m.electing() || m.journal.Status().Unfit() != nil {
 		return m.leader.Load()

@@ -12,8 +12,9 @@ import (
 // show these findings. Those that need requests to other servers come from a periodic check, except
 // for doctor, which repeats the requests.
 
-// problems describes what this master knows to be wrong, each problem with its remedy. With probe
-// it contacts the other masters, and omits what doctor finds out from the stores and the workers.
+// problems describes what this master knows to be wrong, each problem with its remedy. With probe,
+// which doctor sets, it contacts the other masters now. It then omits the problems of workers and
+// stores, which doctor checks separately.
 func (m *Master) problems(ctx context.Context, probe bool) []string {
 	out := slices.Concat(m.journalProblems(), m.authority.Problems(), m.gate.Problems())
 	if probe {
@@ -22,7 +23,7 @@ func (m *Master) problems(ctx context.Context, probe bool) []string {
 
 	l := m.leader.Load()
 	switch {
-	case l == nil && m.leaderAddress() == "":
+	case l == nil && m.leaderAddress() == "" && m.journal.Status().Fault == nil:
 		return append(out, "no leader is known: check that a majority of the masters are running and reachable")
 	case l == nil:
 		return out

@@ -51,6 +51,7 @@ func TestRefusedUnmounts(t *testing.T) {
 	if _, err := r.do(op); !dfs.IsKind(err, dfs.Conflict) {
 		t.Errorf("a forced unmount with a cache-only file returned %v, want Conflict", err)
 	}
+
 	op = opUnmount("/mm")
 	op.GetUnmount().Discard = true
 	r.must(op)

@@ -266,6 +266,7 @@ func openInodeStore(h host.Host, c *config.Master, log *slog.Logger) (inodestore
 	if err := disk.MakePrivateDir(disk.Real, c.Metadata.Dir); err != nil {
 		return nil, dirError(err, "open the inode store", c.Metadata.Dir, "master.metadata.dir")
 	}
+
 	return inodestore.OpenPebble(h, c.Metadata.Dir, inodestore.Options{
 		InodeCacheBytes: int64(c.Metadata.Cache.Size), BlockCacheBytes: int64(c.Metadata.Cache.Blocks), Logger: log,
 		Fatal: func(err error) {

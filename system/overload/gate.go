@@ -31,8 +31,8 @@ const (
 	// maxQueuedCost bounds the memory of waiting requests. Once it is reached, only users with
 	// nothing in the queue may add to it, up to twice the bound.
 	maxQueuedCost = 1 << 17
-	// backgroundWeight is how many times more a user is served than all background work together.
-	// Background work is not starved, because it includes persisting and repairing files.
+	// backgroundWeight multiplies the cost of background requests, which together get a quarter of
+	// one user's share. They are not starved, so that jobs make progress.
 	backgroundWeight = 4
 )
 

@@ -503,7 +503,7 @@ type OperationBatch struct {
 	AnyMaster  bool     `protobuf:"varint,8,opt,name=any_master,json=anyMaster,proto3" json:"any_master,omitempty"`
 	Cluster    *Cluster `protobuf:"bytes,9,opt,name=cluster,proto3" json:"cluster,omitempty"`         // the cluster that the client is bound to; absent before the first reply
 	Background bool     `protobuf:"varint,10,opt,name=background,proto3" json:"background,omitempty"` // an overloaded master may serve its users first
-	// The client resends an operation by itself if it fails with DEADLINE_EXCEEDED. The master
+	// If set, the client resends an operation in a unary call after DEADLINE_EXCEEDED. The master
 	// returns that error early for operations that would delay the batch by waiting for a slow under
 	// store.
 	ResendsSlow   bool `protobuf:"varint,11,opt,name=resends_slow,json=resendsSlow,proto3" json:"resends_slow,omitempty"`

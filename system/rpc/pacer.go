@@ -17,9 +17,9 @@ const (
 	// The window of a pacer starts at initialWindow, and stays between 1 and maxWindow.
 	initialWindow = 16
 	maxWindow     = 4096
-	// A call leaves the window after minCreditLife plus twice the master's queueing delay. It is
+	// A call leaves the window after minSlotDuration plus twice the master's queueing delay. It is
 	// then waiting for something else, such as an under store.
-	minCreditLife = time.Second
+	minSlotDuration = time.Second
 	// pacerTick is how often a pacer with waiting calls looks for such calls.
 	pacerTick = 250 * time.Millisecond
 )
@@ -35,13 +35,13 @@ type pacer struct {
 	window   int
 	delay    time.Duration // the wait for admission that the master last reported
 	reported time.Time     // when it did
-	running  list.List     // of *credit, oldest first
-	waiting  list.List     // of *credit, oldest first
+	running  list.List     // of *windowSlot, oldest first
+	waiting  list.List     // of *windowSlot, oldest first
 	ticking  bool
 }
 
-// credit is the permission to make one call.
-type credit struct {
+// windowSlot is the permission to make one call.
+type windowSlot struct {
 	deadline time.Time // of the caller; zero if there is none
 	ready    host.Event
 
@@ -54,7 +54,7 @@ type credit struct {
 func newPacer(h host.Host) *pacer { return &pacer{h: h, window: initialWindow} }
 
 // moveTo moves c to the end of a list, or removes it from its list if to is nil.
-func (c *credit) moveTo(to *list.List) {
+func (c *windowSlot) moveTo(to *list.List) {
 	if c.in != nil {
 		c.in.Remove(c.element)
 	}
@@ -64,10 +64,10 @@ func (c *credit) moveTo(to *list.List) {
 	}
 }
 
-// acquire blocks until a call may start. The caller must then release the credit. If the call
+// acquire blocks until a call may start. The caller must then release the slot. If the call
 // would probably time out in the master's queue, acquire returns ResourceExhausted instead.
-func (p *pacer) acquire(ctx context.Context) (*credit, error) {
-	c := new(credit)
+func (p *pacer) acquire(ctx context.Context) (*windowSlot, error) {
+	c := new(windowSlot)
 	c.deadline, _ = ctx.Deadline()
 
 	p.mu.Lock()
@@ -90,6 +90,7 @@ func (p *pacer) acquire(ctx context.Context) (*credit, error) {
 		p.release(c)
 		return nil, FromStatus(err)
 	}
+
 	if c.granted.IsZero() {
 		err := dfs.Errorf(dfs.ResourceExhausted, "call master", "",
 			"it is overloaded, and would not answer in time: send fewer requests, or allow more time")
@@ -99,7 +100,7 @@ func (p *pacer) acquire(ctx context.Context) (*credit, error) {
 	return c, nil
 }
 
-func (p *pacer) release(c *credit) {
+func (p *pacer) release(c *windowSlot) {
 	p.mu.Lock()
 	c.moveTo(nil)
 	p.grantAndUnlock()
@@ -136,10 +137,10 @@ func (p *pacer) queueDelayLocked(now time.Time) time.Duration {
 
 // grantAndUnlock lets waiting calls start as far as the window allows, and unlocks p.mu.
 func (p *pacer) grantAndUnlock() {
-	var woken []*credit
+	var woken []*windowSlot
 	for p.waiting.Len() > 0 && p.running.Len() < p.window {
 		now := p.h.Now()
-		c := p.waiting.Front().Value.(*credit)
+		c := p.waiting.Front().Value.(*windowSlot)
 		woken = append(woken, c)
 
 		// In a queue that is never empty, each call would otherwise start just before its deadline.
@@ -167,8 +168,8 @@ func (p *pacer) tick() {
 		now := p.h.Now()
 		delay := p.queueDelayLocked(now)
 		for p.running.Len() > 0 {
-			oldest := p.running.Front().Value.(*credit)
-			if now.Sub(oldest.granted).Abs() < minCreditLife+2*delay {
+			oldest := p.running.Front().Value.(*windowSlot)
+			if now.Sub(oldest.granted).Abs() < minSlotDuration+2*delay {
 				break
 			}
 

@@ -14,16 +14,19 @@ import (
 func TestCallsFollowQueueDelay(t *testing.T) {
 	for delay, allowed := range map[time.Duration][2]int{0: {initialWindow, 200}, time.Second: {1, 1}} {
 		withCoalescer(t, &fakeMetadata{}, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
-			ctx, p := context.Background(), c.pacer
-			running, finished, most := 0, 0, 0
+			ctx := context.Background()
+			p := c.pacer
+			running := 0
+			finished := 0
+			most := 0
 			calls := host.NewGroup(h, 0)
 			for range 200 {
 				_ = calls.Go(ctx, "call", func() error {
-					credit, err := p.acquire(ctx)
+					slot, err := p.acquire(ctx)
 					if err != nil {
 						return err
 					}
-					defer p.release(credit)
+					defer p.release(slot)
 
 					running++
 					if finished >= 2*initialWindow {

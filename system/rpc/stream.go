@@ -180,6 +180,7 @@ func (c *Coalescer) unresponsive(ctx context.Context, scale *float64, silent fun
 		if c.h.Sleep(ctx, time.Duration(jitter*float64(interval/checksPerInterval))) != nil {
 			return true
 		}
+
 		if !silent() {
 			c.adapt(scale, 7./8)
 			return false
@@ -283,11 +284,11 @@ func malformed(batch *pb.OperationBatch) error {
 // Do, except that errors of individual operations are left in the response.
 func (c *Coalescer) Call(ctx context.Context, batch *pb.OperationBatch) (*pb.ResultBatch, error) {
 	if !IsUrgent(batch) {
-		credit, err := c.pacer.acquire(ctx)
+		slot, err := c.pacer.acquire(ctx)
 		if err != nil {
 			return nil, err
 		}
-		defer c.pacer.release(credit)
+		defer c.pacer.release(slot)
 	}
 
 	c.mu.Lock()

@@ -35,7 +35,8 @@ func TestTokenGrace(t *testing.T) {
 		{0, down, false}, {0, nil, true}, {grace - time.Minute, down, true}, {2 * time.Minute, down, false},
 		{0, nil, true}, {time.Minute, revoked, false}, {0, down, false},
 	} {
-		*clock.now, authority.err = clock.now.Add(step.after), step.err
+		*clock.now = clock.now.Add(step.after)
+		authority.err = step.err
 		if _, err := g.tokenOwner(t.Context(), "token"); (err == nil) != step.accepted {
 			t.Errorf("step %d: got %v, want accepted = %v", i, err, step.accepted)
 		}

@@ -56,6 +56,10 @@ func (w *Worker) Problems() (problems []string) {
 		problems = w.c.Security.Problems()
 	}
 
+	if w.draining.Load() {
+		problems = append(problems, "it is stopping, and waits for its writes in progress for up to worker.drain.timeout")
+	}
+
 	for _, t := range w.tiers {
 		if err := t.Accepting(); err != nil {
 			problems = append(problems, t.describe(err))
@@ -76,7 +80,8 @@ func (w *Worker) Ready() error {
 
 	var unusable error
 	for _, t := range w.tiers {
-		if unusable = t.Accepting(); unusable == nil {
+		unusable = t.Accepting()
+		if unusable == nil {
 			break
 		}
 	}

@@ -72,7 +72,7 @@ type Config struct {
 	Inventory          func(*blockstore.Store) Inventory
 	HeartbeatInterval  time.Duration // default 1 s
 	MountRefresh       time.Duration // interval for polling the mount table; default 10 s
-	PersistConcurrency int           // concurrent uploads of large files, or batches of small ones; default 4
+	PersistConcurrency int           // concurrent uploads of large files, or batches of small ones, per store; default 4
 	Version            string        // build version, shown in the list of workers
 	Store              blockstore.Config
 	Fetch              fetch.Config
@@ -131,7 +131,7 @@ type Worker struct {
 	probed       atomic.Pointer[[]string] // what the last probe of the tiers found; see Problems
 	lastPosition historyPosition          // owned by the report loop
 	tiers        []*ownedTier
-	probing      *host.Mutex // held by Probe
+	probing      *host.Mutex // held by probeTiers
 
 	store     *blockstore.Store
 	inventory Inventory // store, or a wrapper of it

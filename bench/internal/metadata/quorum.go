@@ -170,18 +170,13 @@ func (q *masters) start(h host.Host, members []journal.Member, self journal.Memb
 	return m.Start()
 }
 
-// heartbeatTimeout is longer than a master's default of 250 ms, because all members share this
-// process and a busy moment would trigger an election.
-const heartbeatTimeout = time.Second
-
-// openMember opens one member's journal as a master does, but with heartbeatTimeout.
+// openMember opens one member's journal as a master does.
 func openMember(
 	h host.Host, dir string, members []journal.Member, self journal.Member, sm journal.StateMachine,
 ) (*raftjournal.Journal, error) {
 	return raftjournal.Open(raftjournal.Config{
 		Host: h, ID: self.ID, Dir: filepath.Join(dir, "journal"), BindAddr: self.Address,
 		Peers: members, Logger: slog.New(slog.DiscardHandler),
-		Timing: raftjournal.Timing{Heartbeat: heartbeatTimeout, Lease: heartbeatTimeout},
 	}, sm)
 }
 

@@ -16,7 +16,8 @@ const quotaPeriod = 10 * time.Millisecond
 // limitCPU moves a process into a new cgroup that may use the given share of one core. The caller
 // must remove the returned directory after the process has exited.
 func limitCPU(pid int, cores float64) (dir string, err error) {
-	period, quota := quotaPeriod.Microseconds(), int64(cores*float64(quotaPeriod.Microseconds()))
+	period := quotaPeriod.Microseconds()
+	quota := int64(cores * float64(quotaPeriod.Microseconds()))
 	root, settings := "/sys/fs/cgroup", [][2]string{{"cpu.max", fmt.Sprint(quota, " ", period)}}
 	if _, err := os.Stat("/sys/fs/cgroup/cpu/cpu.cfs_quota_us"); err == nil { // cgroup v1
 		root = "/sys/fs/cgroup/cpu"

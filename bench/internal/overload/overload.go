@@ -131,9 +131,11 @@ func (b *bench) prepare(ctx context.Context) error {
 	if err == nil {
 		b.light, err = b.connect(ctx, "light")
 	}
+
 	for len(b.heavy) < b.Clients && err == nil {
 		var c *client.Client
-		if c, err = b.connect(ctx, "heavy"); c != nil {
+		c, err = b.connect(ctx, "heavy")
+		if c != nil {
 			b.heavy = append(b.heavy, c)
 		}
 	}
@@ -251,7 +253,8 @@ func (b *bench) offer(
 func (b *bench) measure(ctx context.Context, capacity float64, multiple int) harness.Metrics {
 	termBefore := b.term(ctx)
 	stop := harness.Watch(harness.ProcessesOf(b.cluster))
-	began, end := time.Now(), b.Load+b.Calm
+	began := time.Now()
+	end := b.Load + b.Calm
 
 	var light []outcome
 	var lightUser sync.WaitGroup

@@ -75,10 +75,12 @@ func (s *searchFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+
 	s.Base, _, err = s.overrides.withSettings(base)
 	if err != nil {
 		return err
 	}
+
 	if s.shrinkRuns < 1 {
 		return fmt.Errorf("--shrink-runs is %d: want at least 1", s.shrinkRuns)
 	}

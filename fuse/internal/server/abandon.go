@@ -137,6 +137,7 @@ func undo(fs fuse.RawFileSystem, request *fuse.InHeader, body []byte) {
 		in.NodeId = node
 		return in
 	}
+
 	forget := func(entry []byte) {
 		if node := binary.NativeEndian.Uint64(entry); node != 0 {
 			fs.Forget(node, 1)

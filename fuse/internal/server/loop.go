@@ -274,6 +274,7 @@ func (l *loop) begin(r *reader, header *fuse.InHeader) {
 	opcode := header.Opcode
 	r.running.header = *header
 	l.received++
+
 	l.readers--
 	switch {
 	case l.readers > 0:

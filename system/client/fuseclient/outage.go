@@ -19,6 +19,10 @@ func (c *Client) WaitForMasters(wait bool) { c.view.Conn.WaitForMasters.Store(wa
 // nil if there is no outage.
 func (c *Client) Outage() (time.Duration, error) { return c.view.Conn.Outage() }
 
+// UpdateWorkers loads the worker list if the client has none, or knows that it has changed. A read
+// would do that too, but could not during an outage.
+func (c *Client) UpdateWorkers(ctx context.Context) error { return c.data.UpdateWorkers(ctx) }
+
 // CheckMasters returns an error if no leader has responded when ctx ends.
 func (c *Client) CheckMasters(ctx context.Context) error { return c.view.Conn.CheckMasters(ctx) }
 

@@ -418,7 +418,7 @@ func TestUnreadableWhileRunning(t *testing.T) {
 	go func() { // Use a separate goroutine, because GetLog calls runtime.Goexit on a damaged entry.
 		defer close(done)
 		var l raft.Log
-		t.Errorf("read a damaged entry: %v", logReader{j.log, j}.GetLog(index, &l))
+		t.Errorf("read a damaged entry: %v", guardedLog{j.log, j}.GetLog(index, &l))
 	}()
 
 	<-done

@@ -427,26 +427,26 @@ func (j *Journal) resolveAll(cause error) {
 	}
 }
 
-// logReader is the log store that Raft uses. hashicorp/raft panics or retries forever when it
-// cannot read an entry, so logReader blocks reads while the disk is failing, and stops the member
-// if an entry is damaged.
-type logReader struct {
+// guardedLog is the log store that Raft uses. hashicorp/raft panics or retries forever when it
+// cannot read an entry, so guardedLog blocks reads while the disk is failing, and stops the member
+// if an entry is damaged. It reports writes to the watchdog.
+type guardedLog struct {
 	*logStore
 	journal *Journal
 }
 
 // StoreLog implements raft.LogStore.
-func (l logReader) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
+func (l guardedLog) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
 
 // StoreLogs implements raft.LogStore.
-func (l logReader) StoreLogs(logs []*raft.Log) error {
+func (l guardedLog) StoreLogs(logs []*raft.Log) error {
 	defer l.journal.watchdog.End(l.journal.watchdog.Begin())
 	return l.logStore.StoreLogs(logs)
 }
 
 // GetLog implements raft.LogStore. It returns ErrLogNotFound only for indexes outside the log. It
 // may block until the disk recovers, and it exits the calling goroutine if the journal stops.
-func (l logReader) GetLog(index uint64, log *raft.Log) error {
+func (l guardedLog) GetLog(index uint64, log *raft.Log) error {
 	err := l.logStore.GetLog(index, log)
 	if errors.Is(err, raft.ErrLogNotFound) && l.journal.staleEntry(index, log) {
 		return nil
@@ -472,7 +472,7 @@ func (l logReader) GetLog(index uint64, log *raft.Log) error {
 }
 
 // inRange reports whether index is between the log's first and last indexes.
-func (l logReader) inRange(index uint64) bool {
+func (l guardedLog) inRange(index uint64) bool {
 	first, err := l.FirstIndex()
 	if err != nil || index < first || first == 0 {
 		return false

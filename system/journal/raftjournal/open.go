@@ -254,7 +254,7 @@ func (j *Journal) startRaft() (err error) {
 
 	transport, received, err := j.transportFor(stable)
 	if err == nil {
-		j.raft, err = raft.NewRaft(rc, j.fsm, logReader{j.log, j}, stable, j.snapshots, transport)
+		j.raft, err = raft.NewRaft(rc, j.fsm, guardedLog{j.log, j}, stable, j.snapshots, transport)
 	}
 	if err != nil {
 		return errors.Join(corruptedError("start raft", j.config.Dir, "%v", err), j.transport.Close())

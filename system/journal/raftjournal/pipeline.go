@@ -71,7 +71,7 @@ func (p *pipeline) run() {
 		case out <- next:
 			buffered = buffered[1:]
 		case <-p.closed:
-			// logReader may have ended Raft's goroutine that sends entries, without notifying the
+			// guardedLog may have ended Raft's goroutine that sends entries, without notifying the
 			// goroutine that reads responses. Deliver a rejection, which makes the reading
 			// goroutine exit too.
 			select {

@@ -82,6 +82,20 @@ func (c *Client) As(view *session.View) *Client { return &Client{view, c.core} }
 // Workers fetches the details of all workers, including lost ones.
 func (c *Client) Workers(ctx context.Context) ([]Worker, error) { return c.core.workers.all(ctx) }
 
+// UpdateWorkers loads the worker list if the client has none, or knows that it has changed.
+func (c *Client) UpdateWorkers(ctx context.Context) error {
+	w := c.core.workers
+	w.mu.Lock()
+	current := w.live != nil && !w.stale
+	w.mu.Unlock()
+
+	if current {
+		return nil
+	}
+	_, err := w.get(ctx)
+	return err
+}
+
 // Buffers describes a client's use of memory and descriptors.
 type Buffers struct {
 	Readahead, PeakReadahead, Replay int64 // in bytes

@@ -22,10 +22,11 @@ type Worker = placement.Worker
 // the time that the master takes to declare a worker lost.
 const suspicionPeriod = 10 * time.Second
 
-// staleListBackoff is the shortest interval between refreshes of the worker list, however many
-// requests fail. It grows while refreshes bring nothing new.
+// staleListBackoff spaces out the refreshes of a stale worker list. It grows while they bring nothing
+// new.
 var staleListBackoff = flow.Backoff{Base: minListAge, Max: rpc.Backoff.Max}
 
+// minListAge is the shortest interval between refreshes, however many requests fail.
 const minListAge = 200 * time.Millisecond
 
 // refreshTimeout is how long a caller waits for a refresh of the worker list if it can use an old

@@ -296,7 +296,7 @@ func (w *Writer) complete() error {
 		if created := w.c.core.Sessions[session.Batched].Current(); created != nil {
 			complete.CreateSession = created.ID
 		}
-		ctx = session.WithTimeout(ctx, commitTimeouts*w.c.core.Config.Timeout+ufs.CommitTime(w.length))
+		ctx = session.WithOperationTimeout(ctx, commitTimeouts*w.c.core.Config.Timeout+ufs.CommitTime(w.length))
 	}
 
 	result, err := w.c.Mutate(ctx, "complete", complete.Path,

@@ -108,6 +108,10 @@ func (c *Conn) CheckMasters(ctx context.Context) error {
 		return err
 	}
 
+	if err != nil && c.Err(ctx) != nil {
+		return err
+	}
+
 	c.masters.outage.end()
 	return nil
 }

@@ -25,8 +25,8 @@ type Retrier struct {
 
 type timeoutKey struct{}
 
-// WithTimeout returns a context whose operations use d in place of Config.Timeout.
-func WithTimeout(ctx context.Context, d time.Duration) context.Context {
+// WithOperationTimeout returns a context whose operations use d in place of Config.Timeout.
+func WithOperationTimeout(ctx context.Context, d time.Duration) context.Context {
 	return context.WithValue(ctx, timeoutKey{}, d)
 }
 

@@ -216,8 +216,9 @@ func updateMount(
 	return &proto.Result{}, nil
 }
 
-// unmount removes an under-store mount. It holds the path lock, which keeps new files from joining
-// the persist queue.
+// unmount removes an under-store mount under the path lock, which keeps new files from joining the
+// persist queue. With op.Force it breaks the locks below p and suspends their intents. Unless
+// op.Discard is set, it returns Conflict if a file exists only in the cache.
 func unmount(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.UnmountUfs,
 ) (*proto.Result, error) {
@@ -233,7 +234,8 @@ func unmount(
 	}
 
 	var err error
-	if r.Lock, err = c.Evaluator.BreakLocks(ctx, p); err != nil {
+	r.Lock, err = c.Evaluator.BreakLocks(ctx, p)
+	if err != nil {
 		return nil, err
 	}
 	defer c.unlock(r)

@@ -120,7 +120,13 @@ func (p *Persister) Schedule() {
 			if p.assign(file, mount) {
 				busy[mount]++
 			}
-		} else if !p.skip(file, len(mounts.All())) {
+			continue
+		}
+
+		// Go on to the files of other mounts, if there are any, so that a hung store does not hold
+		// them up.
+		p.markSeen(file)
+		if len(mounts.All()) <= 1 {
 			next = file.Inode.ID // Resume here after workers have reported.
 			break
 		}
@@ -131,15 +137,13 @@ func (p *Persister) Schedule() {
 	p.mu.Unlock()
 }
 
-// skip passes over a file whose mount has MaxInFlight commands outstanding, so that a hung store
-// does not hold up the files of others. It returns false if there are no other mounts.
-func (p *Persister) skip(file namespace.File, mounts int) bool {
+// markSeen keeps startPage from forgetting a file that this pass skips.
+func (p *Persister) markSeen(file namespace.File) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if state := p.attempts[file.Inode.ID]; state != nil {
 		state.round = p.round
 	}
-	return mounts > 1
 }
 
 // startPage returns the inode ID at which to continue reading the persist queue, and the number of

@@ -70,6 +70,7 @@ type Server struct {
 
 	decommissioning atomic.Bool
 	draining        atomic.Bool
+	stuckWrites     atomic.Int64 // writes that have failed, but still wait for a stalled tier
 }
 
 // TakeHotFiles returns the files read most often since the last call and resets the counts. Only

@@ -24,7 +24,7 @@ func (s *Server) Commit(ctx context.Context, q *proto.CommitRequest) (*proto.Com
 // prepared, as its write type requires. After an error the client must not rely on any of the data,
 // and may retry with a new stream.
 func (s *Server) Write(stream grpc.ClientStreamingServer[proto.WriteRequest, proto.WriteResponse]) error {
-	response, err := s.write(stream)
+	response, err := s.writeUnlessStuck(stream)
 	if err != nil {
 		return rpc.ToStatus(err)
 	}
@@ -139,6 +139,10 @@ func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*upload,
 	if err != nil {
 		u.abort()
 		return nil, err
+	}
+
+	if u.cacheIsOptional() && s.stuckWrites.Load() > 0 { // A retry would wait for its first attempt's blocks.
+		u.dropCache(s.c.Store.Stalled())
 	}
 	return u, nil
 }

@@ -41,9 +41,9 @@ type Config struct {
 	Store *blockstore.Store
 	// Mount returns the under store of a mount.
 	Mount       func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
-	MaxFetches  int           // concurrent ranged reads; default 192
+	MaxFetches  int           // concurrent ranged reads per store, and half the total; default 192
 	MaxRunBytes int64         // size of one ranged read; default 8 MiB
-	MaxBytes    int64         // memory buffered for all readers; default 256 MiB
+	MaxBytes    int64         // memory buffered per store, and half the total; default 256 MiB
 	Timeout     time.Duration // timeout of one ranged read; default 60 s
 	// StallTimeout is how long a reader's client may block before the reader's buffers can be
 	// reclaimed. The default is 5 s.
