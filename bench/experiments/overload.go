@@ -38,7 +38,10 @@ func overloadedMasters() Experiment {
 		return []plot.Figure{
 			&plot.Lines{
 				Name: "goodput", Title: "Goodput of three masters with limited CPU", X: x,
-				Y: "goodput (% of the capacity)", Series: r.Series("overload", "goodput_percent"),
+				Y: "goodput (% of the capacity)", Series: []plot.Series{
+					only(r.Series("overload", "goodput_pct"), overload.System, "all requests"),
+					only(r.Series("overload", "listings_pct"), overload.System, "listings"),
+				},
 			},
 			&plot.Lines{
 				Name: "light-user", Title: "A stat and a mkdir of a light user meanwhile", X: x,

@@ -24,8 +24,10 @@ const (
 	// than a core, and must not keep others out.
 	slotPeriod = 50 * time.Millisecond
 
-	// MaxDelay is the wait in a user's queue beyond which the user's further requests are refused.
+	// MaxDelay is the expected wait in a user's queue beyond which the user's requests are refused.
 	MaxDelay = 5 * time.Second
+	// ratePeriod is the time over which the speed of a queue is measured.
+	ratePeriod = 500 * time.Millisecond
 	// overloadedDelay is the wait beyond which the overload is reported as a problem.
 	overloadedDelay = time.Second
 	// maxQueuedCost bounds the memory of waiting requests. Once it is reached, only users with
@@ -95,6 +97,27 @@ type queue struct {
 	waiters list.List
 	finish  int64 // the virtual time at which the first waiter is due
 	index   int   // in Gate.order
+	cost    int   // of all waiters
+
+	// served is the cost that was admitted after the time since. rate is the cost per second in the
+	// measurement before that, or 0 if there was none.
+	served int
+	since  time.Time
+	rate   float64
+}
+
+// expectedDelay returns how long a request that joins q now will probably wait.
+func (q *queue) expectedDelay(now time.Time) time.Duration {
+	if elapsed := now.Sub(q.since).Abs(); elapsed >= ratePeriod {
+		q.rate = float64(max(q.served, minLimit)) / elapsed.Seconds() // Even a stalled server resumes.
+		q.served, q.since = 0, now
+	}
+
+	delay := now.Sub(q.first().arrived)
+	if q.rate > 0 {
+		delay = max(delay, time.Duration(float64(q.cost)/q.rate*float64(time.Second)))
+	}
+	return delay
 }
 
 type waiter struct {
@@ -104,8 +127,9 @@ type waiter struct {
 
 	queue   *queue // nil once the waiter has a slot
 	element *list.Element
-	period  uint64    // of its slot
-	woken   time.Time // when it got the slot
+	period  uint64        // of its slot
+	woken   time.Time     // when it got the slot
+	behind  time.Duration // the expected wait of a request that arrived then
 }
 
 // NewGate returns an open gate. It starts a goroutine only while requests wait.
@@ -115,7 +139,7 @@ func NewGate(h host.Host) *Gate {
 
 // Slot is the admission of one request. The zero Slot belongs to no gate.
 type Slot struct {
-	Delay time.Duration // how long the request waited
+	Delay time.Duration // how long the request waited, or the user's next one will if that is longer
 
 	gate   *Gate
 	period uint64
@@ -149,7 +173,7 @@ func (g *Gate) Enter(ctx context.Context, r Request) (Slot, error) {
 	runtime.Gosched()
 	now = g.h.Now()
 	g.adapt(now.Sub(w.woken))
-	return Slot{Delay: max(now.Sub(w.arrived), 0), gate: g, period: w.period}, nil
+	return Slot{Delay: max(now.Sub(w.arrived), w.behind, 0), gate: g, period: w.period}, nil
 }
 
 // Release returns the slot. It must be called once.
@@ -206,7 +230,7 @@ func (g *Gate) enqueueLocked(r Request, now time.Time) (*waiter, error) {
 	}
 
 	q := g.queues[key]
-	tooLong := q != nil && (g.queuedCost >= maxQueuedCost || now.Sub(q.first().arrived) > MaxDelay)
+	tooLong := q != nil && (g.queuedCost >= maxQueuedCost || q.expectedDelay(now) > MaxDelay)
 	if tooLong || g.queuedCost >= 2*maxQueuedCost {
 		g.refused++
 		err := dfs.Errorf(dfs.ResourceExhausted, "admit request", "",
@@ -216,7 +240,7 @@ func (g *Gate) enqueueLocked(r Request, now time.Time) (*waiter, error) {
 	}
 
 	if q == nil {
-		q = &queue{key: key, finish: g.virtualTime + key.weigh(r.Cost)}
+		q = &queue{key: key, finish: g.virtualTime + key.weigh(r.Cost), since: now}
 		g.queues[key] = q
 		heap.Push(&g.order, q)
 	}
@@ -225,6 +249,7 @@ func (g *Gate) enqueueLocked(r Request, now time.Time) (*waiter, error) {
 	w.element = q.waiters.PushBack(w)
 	g.waiting++
 	g.queuedCost += w.cost
+	q.cost += w.cost
 	if !g.expiring {
 		g.expiring = true
 		g.h.Go("expire-slots", g.expireSlots)
@@ -249,6 +274,7 @@ func (g *Gate) dequeueLocked(w *waiter) {
 	q.waiters.Remove(w.element)
 	g.waiting--
 	g.queuedCost -= w.cost
+	q.cost -= w.cost
 	if q.waiters.Len() == 0 {
 		heap.Remove(&g.order, q.index)
 		delete(g.queues, q.key)
@@ -274,6 +300,8 @@ func (g *Gate) admitAndUnlock() {
 		q := g.order[0]
 		w := q.first()
 		g.virtualTime = q.finish
+		q.served += w.cost
+		w.behind = q.expectedDelay(g.h.Now())
 		g.dequeueLocked(w)
 		if q.waiters.Len() > 0 {
 			q.finish += q.key.weigh(q.first().cost)

@@ -184,8 +184,11 @@ func (c *Coalescer) Do(ctx context.Context, caller *Caller, operation *pb.Operat
 	if err := c.slots.Acquire(ctx, 1); err != nil {
 		return nil, FromStatus(err)
 	}
-	if inner := c.beginUnary(ctx); inner != nil {
-		return c.doUnary(ctx, inner, caller, operation)
+
+	if !c.pacer.congested() {
+		if inner := c.beginUnary(ctx); inner != nil {
+			return c.doUnary(ctx, inner, caller, operation)
+		}
 	}
 
 	b, position, err := c.join(ctx, caller, operation)
@@ -269,11 +272,17 @@ func (c *Coalescer) leave(b *callBatch) {
 // BatchesInFlight are outstanding, and no caller is about to add another operation. It must be
 // called whenever one of these conditions changes.
 func (c *Coalescer) startSenderLocked() {
-	if c.sending || len(c.queue) == 0 || len(c.inFlight) >= c.cfg.BatchesInFlight || c.returning > 0 {
+	if c.sending || len(c.queue) == 0 || c.fullLocked() || c.returning > 0 {
 		return
 	}
 	c.sending = true
 	c.h.Go("metadata-send", c.send)
+}
+
+// fullLocked reports whether no more batches may be in flight. An overloaded master gets one at a
+// time, so that the operations that wait meanwhile share a batch.
+func (c *Coalescer) fullLocked() bool {
+	return len(c.inFlight) >= c.cfg.BatchesInFlight || (len(c.inFlight) > 0 && c.pacer.congested())
 }
 
 // send sends batches until the queue is empty or too many are in flight.
@@ -286,6 +295,10 @@ func (c *Coalescer) send() {
 
 // sendNext sends the oldest batch. It returns false when the sender should exit.
 func (c *Coalescer) sendNext() bool {
+	if pause := c.pacer.pause(); pause > 0 {
+		_ = c.h.Sleep(context.Background(), pause) // The context never ends.
+	}
+
 	stream, err := c.ensureStream()
 	if err != nil {
 		c.failQueue(err)
@@ -313,7 +326,7 @@ func (c *Coalescer) take(stream *callStream) (id uint64, b *callBatch, more bool
 	if c.stream != stream {
 		return 0, nil, true
 	}
-	if len(c.queue) == 0 || len(c.inFlight) >= c.cfg.BatchesInFlight {
+	if len(c.queue) == 0 || c.fullLocked() {
 		c.sending = false
 		return 0, nil, false
 	}

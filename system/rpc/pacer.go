@@ -35,6 +35,7 @@ type pacer struct {
 	window   int
 	delay    time.Duration // the wait for admission that the master last reported
 	reported time.Time     // when it did
+	resumeAt time.Time     // no call starts before this time, because the master has refused one
 	running  list.List     // of *windowSlot, oldest first
 	waiting  list.List     // of *windowSlot, oldest first
 	ticking  bool
@@ -71,7 +72,7 @@ func (p *pacer) acquire(ctx context.Context) (*windowSlot, error) {
 	c.deadline, _ = ctx.Deadline()
 
 	p.mu.Lock()
-	if p.waiting.Len() == 0 && p.running.Len() < p.window {
+	if p.waiting.Len() == 0 && p.openLocked() {
 		c.granted = p.h.Now()
 		c.moveTo(&p.running)
 		p.mu.Unlock()
@@ -100,6 +101,32 @@ func (p *pacer) acquire(ctx context.Context) (*windowSlot, error) {
 	return c, nil
 }
 
+// openLocked reports whether another call may start.
+func (p *pacer) openLocked() bool { return p.running.Len() < p.window && p.pauseLocked() == 0 }
+
+// pause returns for how much longer the client must send nothing.
+func (p *pacer) pause() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.pauseLocked()
+}
+
+func (p *pacer) pauseLocked() time.Duration {
+	if p.resumeAt.IsZero() {
+		return 0
+	}
+
+	left := p.resumeAt.Sub(p.h.Now())
+	if left <= 0 || left > 2*maxRetryAfter { // In the second case, the clock was set back.
+		p.resumeAt = time.Time{}
+		return 0
+	}
+	return left
+}
+
+// congested reports whether the master is overloaded.
+func (p *pacer) congested() bool { return p.queueDelay() > congestedDelay }
+
 func (p *pacer) release(c *windowSlot) {
 	p.mu.Lock()
 	c.moveTo(nil)
@@ -114,6 +141,9 @@ func (p *pacer) observe(response *pb.ResultBatch) {
 
 	p.delay = min(delay, maxRetryAfter)
 	p.reported = p.h.Now()
+	if response.Error.GetRetryAfterNs() > 0 { // Otherwise the next call would be refused at once too.
+		p.resumeAt = p.reported.Add(p.delay + time.Duration(p.h.Rand().Int64N(int64(p.delay))))
+	}
 	if delay > congestedDelay {
 		p.window = max(min(p.window, p.running.Len())/2, 1)
 	} else if p.waiting.Len() > 0 || p.window < initialWindow {
@@ -129,7 +159,7 @@ func (p *pacer) queueDelay() time.Duration {
 }
 
 func (p *pacer) queueDelayLocked(now time.Time) time.Duration {
-	if now.Sub(p.reported).Abs() > 2*maxRetryAfter {
+	if p.delay == 0 || now.Sub(p.reported).Abs() > 2*maxRetryAfter {
 		return 0
 	}
 	return p.delay
@@ -138,7 +168,7 @@ func (p *pacer) queueDelayLocked(now time.Time) time.Duration {
 // grantAndUnlock lets waiting calls start as far as the window allows, and unlocks p.mu.
 func (p *pacer) grantAndUnlock() {
 	var woken []*windowSlot
-	for p.waiting.Len() > 0 && p.running.Len() < p.window {
+	for p.waiting.Len() > 0 && p.openLocked() {
 		now := p.h.Now()
 		c := p.waiting.Front().Value.(*windowSlot)
 		woken = append(woken, c)

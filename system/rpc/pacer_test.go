@@ -46,3 +46,21 @@ func TestCallsFollowQueueDelay(t *testing.T) {
 		})
 	}
 }
+
+// TestRefusalPausesAllCalls checks that a refusal holds back a client's other operations too.
+func TestRefusalPausesAllCalls(t *testing.T) {
+	const asked = 2 * time.Second
+	withCoalescer(t, &fakeMetadata{answer: echo}, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
+		for way, call := range map[string]func(context.Context) error{
+			"batch": func(ctx context.Context) error { _, err := c.Do(ctx, &Caller{}, stat("/a")); return err },
+			"call":  func(ctx context.Context) error { _, err := c.pacer.acquire(ctx); return err },
+		} {
+			c.observe(&pb.ResultBatch{Error: &pb.Error{RetryAfterNs: int64(asked)}})
+			began := h.Now()
+			err := call(context.Background())
+			if took := h.Now().Sub(began); err != nil || took < asked || took > 2*asked+pacerTick {
+				t.Errorf("%s: got %v after %v, want success after %v to twice that", way, err, took, asked)
+			}
+		}
+	})
+}

@@ -52,10 +52,11 @@ const System = "Forebay"
 // bench is a running cluster with its clients.
 type bench struct {
 	Config
-	cluster *testcluster.Cluster
-	heavy   []*client.Client
-	light   *client.Client
-	mkdirs  atomic.Int64
+	cluster  *testcluster.Cluster
+	heavy    []*client.Client
+	light    *client.Client
+	mkdirs   atomic.Int64
+	listings atomic.Int64 // that have succeeded
 }
 
 // Run measures the capacity and then each load, and records them as the given run.
@@ -184,6 +185,7 @@ func (b *bench) heavyRequest(ctx context.Context) error {
 	if listed != entries {
 		return fmt.Errorf("listed %d entries, want %d", listed, entries)
 	}
+	b.listings.Add(1)
 	return nil
 }
 
@@ -257,8 +259,11 @@ func (b *bench) measure(ctx context.Context, capacity float64, multiple int) har
 	end := b.Load + b.Calm
 
 	var light []outcome
-	var lightUser sync.WaitGroup
-	lightUser.Go(func() {
+	var listings int64
+	var others sync.WaitGroup
+	others.Go(func() { listings = b.countListings(began) })
+
+	others.Go(func() {
 		light = b.offer(ctx, began, b.lightRequest, func(now time.Duration) time.Duration {
 			if now >= b.Load {
 				return -1
@@ -276,13 +281,26 @@ func (b *bench) measure(ctx context.Context, capacity float64, multiple int) har
 		}
 		return time.Duration(rand.ExpFloat64() / rate * float64(time.Second))
 	})
-	lightUser.Wait()
+	others.Wait()
 
 	m := b.summarize(heavy, light)
-	m["goodput_percent"] = 100 * m["operations_per_s"] / capacity
+	m["goodput_pct"] = 100 * m["operations_per_s"] / capacity
+	m["listings_pct"] = 100 * float64(listings) / (b.Load - b.warmUp()).Seconds() / (capacity / 2)
 	m["elections"] = float64(b.term(ctx) - termBefore)
 	stop(m)
 	return m
+}
+
+// warmUp returns the time from the start of a load to the start of its measurement.
+func (c Config) warmUp() time.Duration { return c.Load / 3 }
+
+// countListings returns the number of listings that succeed while a load is measured. Unlike stats,
+// listings are not batched, so they do not become cheaper under load.
+func (b *bench) countListings(began time.Time) int64 {
+	time.Sleep(time.Until(began.Add(b.warmUp())))
+	before := b.listings.Load()
+	time.Sleep(time.Until(began.Add(b.Load)))
+	return b.listings.Load() - before
 }
 
 // term returns the highest Raft term of any master.
@@ -295,7 +313,7 @@ func (b *bench) term(ctx context.Context) (term uint64) {
 
 // summarize computes the metrics of one load from the outcomes of the two users.
 func (c Config) summarize(heavy, light []outcome) harness.Metrics {
-	from := c.Load / 3
+	from := c.warmUp()
 	good := 0
 	var recovery time.Duration
 	for _, o := range heavy {

@@ -12,7 +12,7 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// The budget of retries during an outage. It is the same however many operations wait, so the load
+// The budget of attempts during an outage. It is the same however many operations wait, so the load
 // of a fleet on masters that are starting depends only on the number of clients.
 const (
 	budgetBurst     = 16
@@ -69,6 +69,17 @@ func (o *outage) current() host.Event {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.served
+}
+
+// refuse charges the first attempt of an operation to the budget during an outage. If the budget is
+// empty, it returns the cause of the outage, and the operation must wait.
+func (o *outage) refuse() error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.served == nil || o.budget.Allow(1) {
+		return nil
+	}
+	return o.cause
 }
 
 // since reports whether there was an outage at any time since t.

@@ -159,6 +159,12 @@ func (c *Conn) Execute(
 	defer cancel()
 
 	retry := c.NewRetrier(ctx)
+	if cause := c.masters.outage.refuse(); cause != nil {
+		if ended := retry.WaitForMaster(ctx, nil); ended != nil {
+			return nil, false, GaveUp(ended, cause)
+		}
+	}
+
 	var before error // the previous attempt's error
 	for ; ; before = err {
 		if before == nil && route == Unary && c.mayBatch(operation) {

@@ -248,10 +248,10 @@ func TestOutageCostsLittle(t *testing.T) {
 				_, err := c.Read(ctx, clienttest.ARead(), Unary)
 				return err
 			})
+			_ = h.Sleep(ctx, lasts/operations)
 		}
 
-		_ = h.Sleep(ctx, lasts)
-		most := operations + budgetBurst + int(lasts.Seconds())*budgetPerSecond
+		most := 1 + budgetBurst + int(lasts.Seconds())*budgetPerSecond
 		if n := len(masters[0].Requests); n > most {
 			t.Errorf("%d attempts, want at most %d", n, most)
 		}
