@@ -270,8 +270,9 @@ func (m *Mounted) resume() error {
 // outageLogInterval is how often a mount checks for an outage of the masters, in order to log it.
 const outageLogInterval = 5 * time.Second
 
-// watchMasters logs outages of the masters, and keeps the worker list ready for one, until the kernel
-// ends the connection. Requests must then stop waiting for the masters, or the daemon could not exit.
+// watchMasters logs outages of the masters, and keeps the worker list ready for one, until the
+// kernel ends the connection. Requests must then stop waiting for the masters, or the daemon could
+// not exit.
 func (m *Mounted) watchMasters() {
 	c := fuseclient.For(m.client)
 	defer c.WaitForMasters(false)
@@ -289,7 +290,8 @@ func (m *Mounted) watchMasters() {
 
 		switch lasted, err := c.Outage(); {
 		case lasted >= outageLogInterval && !logged:
-			m.options.Log.Warn("no master responds; open files stay readable", "requests_wait", m.options.Hard, "error", err)
+			m.options.Log.Warn("no master responds; open files stay readable",
+				"requests_wait", m.options.Hard, "error", err)
 			logged = true
 		case err == nil && logged:
 			m.options.Log.Info("the masters respond again")

@@ -55,9 +55,9 @@ type Options struct {
 	Log        *slog.Logger
 	Requests   *metrics.Requests // optional; see RegisterMetrics
 
-	// Hard makes requests wait while the masters are down or overloaded, until the masters return or
-	// the caller is terminated. Otherwise they fail with ETIMEDOUT after the client's timeout. It
-	// applies to all other uses of the mount's client too.
+	// Hard makes requests wait while the masters are down or overloaded, until the masters return
+	// or the caller is terminated. Otherwise they fail with ETIMEDOUT after the client's timeout.
+	// It applies to all other uses of the mount's client too.
 	Hard bool
 
 	// NoSymlinks and NoHardLinks refuse to create such links, with EPERM.
@@ -131,8 +131,8 @@ func (o Options) kernelOptions() fuse.MountOptions {
 		AllowOther: o.AllowOther, DirectMount: os.Geteuid() == 0,
 		Options:  []string{"default_permissions"}, // the kernel checks permissions without a request
 		MaxWrite: server.MaxTransferBytes, MaxReadAhead: server.ReadaheadBytes,
-		// This limits the asynchronous requests, mostly readahead, of the whole mount. It is high, so
-		// that the readers of a store that hangs leave some for the others.
+		// This limits the asynchronous requests, mostly readahead, of the whole mount. It is high,
+		// so that the readers of a store that hangs leave some for the others.
 		MaxBackground: 1024,
 		// Splicing does not help: replies are already in memory, and the largest do not fit into a
 		// pipe.

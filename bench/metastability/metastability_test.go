@@ -36,7 +36,8 @@ func TestClusterRecovers(t *testing.T) {
 // TestFigureShowsWorstSeed checks that one seed that does not recover marks its whole cell.
 func TestFigureShowsWorstSeed(t *testing.T) {
 	m := &Map{Runs: []Run{
-		{Trigger: "outage:1s", Load: 50, Recovered: true, Seconds: 4}, {Trigger: "outage:1s", Load: 50, Recovered: true},
+		{Trigger: "outage:1s", Load: 50, Recovered: true, Seconds: 4},
+		{Trigger: "outage:1s", Load: 50, Recovered: true},
 		{Trigger: "outage:1s", Load: 70}, {Trigger: "outage:1s", Load: 70, Recovered: true},
 	}}
 
@@ -50,7 +51,9 @@ func TestFigureShowsWorstSeed(t *testing.T) {
 }
 
 func TestParseTrigger(t *testing.T) {
-	for text, valid := range map[string]bool{"outage:1s": true, "outage": false, "outage:0s": false, "flood:1s": false} {
+	for text, valid := range map[string]bool{
+		"outage:1s": true, "outage": false, "outage:0s": false, "flood:1s": false,
+	} {
 		if trigger, err := ParseTrigger(text); (err == nil) != valid || (valid && trigger.String() != text) {
 			t.Errorf("%s: got %v, %v", text, trigger, err)
 		}

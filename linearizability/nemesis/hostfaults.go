@@ -10,8 +10,8 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// ElectionTimeout is the value of master.journal.election.timeout for which the faults are timed. It
-// is below the default, so that a run has more elections.
+// ElectionTimeout is the value of master.journal.election.timeout for which the faults are timed.
+// It is below the default, so that a run has more elections.
 const ElectionTimeout = 250 * time.Millisecond
 
 // diskDelayFactor scales Step.Delay, which is at most 100 ms, to the delay of a slow disk's syncs.

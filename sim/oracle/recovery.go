@@ -49,7 +49,8 @@ func (r Recovery) Check(steps []Step, faultsEnd time.Duration) (took time.Durati
 	}
 
 	if took > r.Within {
-		r.Log.Report("recovery", "goodput was %.0f%% of the offered load %v after the last fault, want %.0f%% within %v",
+		r.Log.Report("recovery",
+			"goodput was %.0f%% of the offered load %v after the last fault, want %.0f%% within %v",
 			100*share, took, 100*recoveredShare, r.Within)
 	}
 	return took, took <= r.Within

@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// connectTimeout is how long a connection attempt waits for an unreachable peer, as in host.Real.
+	// connectTimeout is how long a connection attempt waits for an unreachable peer, as in
+	// host.Real.
 	connectTimeout = 10 * time.Second
 	// synInterval is how often the attempt finds out whether the peer has become reachable.
 	synInterval = time.Second

@@ -138,7 +138,9 @@ func Wrap(err error, op, path string) error {
 		case e.Op != "" && e.Op != op:
 			detail = e.Op + ": " + detail
 		}
-		return &Error{Kind: e.Kind, Op: op, Path: path, Detail: detail, Leader: e.Leader, Err: err, RetryAfter: e.RetryAfter}
+		return &Error{
+			Kind: e.Kind, Op: op, Path: path, Detail: detail, Leader: e.Leader, Err: err, RetryAfter: e.RetryAfter,
+		}
 	}
 	return &Error{Kind: KindOf(err), Op: op, Path: path, Detail: err.Error(), Err: err}
 }

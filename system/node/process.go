@@ -122,7 +122,8 @@ type drainer interface {
 	Drain(ctx context.Context)
 }
 
-// run starts a service, waits for ctx to end, drains the service if it can, and stops the service within stopTimeout.
+// run starts a service, waits for ctx to end, drains the service if it can, and stops the service
+// within stopTimeout.
 func run(ctx context.Context, h host.Host, log *slog.Logger, what string, start func() (stoppable, error)) error {
 	s, err := start()
 	if err != nil {

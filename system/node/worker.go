@@ -39,8 +39,8 @@ type Worker struct {
 	stop     once
 }
 
-// RunWorker runs a worker until ctx is canceled. It then waits for the writes in progress, for up to
-// worker.drain.timeout, and stops the worker within stopTimeout.
+// RunWorker runs a worker until ctx is canceled. It then waits for the writes in progress, for up
+// to worker.drain.timeout, and stops the worker within stopTimeout.
 func RunWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slog.Logger) error {
 	return run(ctx, h, log, "worker", func() (stoppable, error) {
 		w, err := StartWorker(h, cfg, log, drivers.Drivers{})

@@ -34,8 +34,8 @@ type shareWaiter struct {
 	ready   host.Event
 }
 
-// NewBulkhead returns a pool of which a key that is alone can hold perKey. All keys together hold at
-// most twice as much. In all methods, a weight above perKey counts as perKey.
+// NewBulkhead returns a pool of which a key that is alone can hold perKey. All keys together hold
+// at most twice as much. In all methods, a weight above perKey counts as perKey.
 func NewBulkhead[K comparable](h host.Host, perKey int64) *Bulkhead[K] {
 	return &Bulkhead[K]{h: h, perKey: perKey, free: 2 * perKey, shares: map[K]*share{}}
 }

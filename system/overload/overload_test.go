@@ -78,7 +78,8 @@ func TestGateSharesTheCore(t *testing.T) {
 		}
 
 		for r, callers := range map[Request]int{
-			{User: "many", Cost: 1}: 5000, {User: "large", Cost: 10}: 200, {User: "job", Background: true, Cost: 1}: 500,
+			{User: "many", Cost: 1}: 5000, {User: "large", Cost: 10}: 200,
+			{User: "job", Background: true, Cost: 1}: 500,
 		} {
 			for range callers {
 				h.Go("caller", func() { loop(r, 0) })

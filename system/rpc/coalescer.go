@@ -102,8 +102,9 @@ func ForAnyMaster(op *pb.Operation) bool {
 //
 // If the stream breaks, all in-flight operations fail with Unavailable and their outcome is
 // unknown. The next batch opens a new stream. A server that stops responding breaks the stream
-// after about three probe intervals. The master fails an operation with DeadlineExceeded if it would
-// delay its batch for long. Use Call to resend it, and for operations that are known to be slow.
+// after about three probe intervals. The master fails an operation with DeadlineExceeded if it
+// would delay its batch for long. Use Call to resend it, and for operations that are known to be
+// slow.
 type Coalescer struct {
 	h      host.Host
 	master pb.MetadataClient

@@ -158,8 +158,8 @@ func (c *Coalescer) retire(stream *callStream) bool {
 // maxProbeScale limits how far the probe interval grows for a slow server.
 const maxProbeScale = 4
 
-// checksPerInterval is how often CoalescerConfig.Replaced is called in a probe interval. By default,
-// the first call comes just after the other masters would have replaced a hung leader.
+// checksPerInterval is how often CoalescerConfig.Replaced is called in a probe interval. By
+// default, the first call comes just after the other masters would have replaced a hung leader.
 const checksPerInterval = 2
 
 // unresponsive waits for one probe interval and then probes the server. It skips the probe if the
@@ -168,7 +168,8 @@ const checksPerInterval = 2
 //
 // The interval is ProbeInterval times *scale. Probes add load to a server that is already slow, so
 // each probe doubles *scale, and timely responses shrink it again. c.mu guards *scale. The interval
-// also exceeds the master's queueing delay, so that a fleet that waits for admission sends no probes.
+// also exceeds the master's queueing delay, so that a fleet that waits for admission sends no
+// probes.
 func (c *Coalescer) unresponsive(ctx context.Context, scale *float64, silent func() bool) bool {
 	c.mu.Lock()
 	interval := time.Duration(*scale * float64(c.cfg.ProbeInterval))

@@ -57,7 +57,8 @@ func (w *Worker) Problems() (problems []string) {
 	}
 
 	if w.draining.Load() {
-		problems = append(problems, "it is stopping, and waits for its writes in progress for up to worker.drain.timeout")
+		problems = append(problems,
+			"it is stopping, and waits for its writes in progress for up to worker.drain.timeout")
 	}
 
 	for _, t := range w.tiers {

@@ -29,8 +29,8 @@ const (
 	fullCommandBatch  = 2000 // the most commands that a master takes from its queue for one response
 )
 
-// reportBackoff is the pause after a report has reached no master. It starts long, because thousands
-// of workers fail together, and masters hold a report during an election.
+// reportBackoff is the pause after a report has reached no master. It starts long, because
+// thousands of workers fail together, and masters hold a report during an election.
 var reportBackoff = flow.Backoff{Base: 1500 * time.Millisecond, Max: rpc.Backoff.Max, Jitter: 2. / 3}
 
 // Inventory lists the blocks that a worker reports to the masters. *blockstore.Store implements it

@@ -72,7 +72,7 @@ type Config struct {
 	Inventory          func(*blockstore.Store) Inventory
 	HeartbeatInterval  time.Duration // default 1 s
 	MountRefresh       time.Duration // interval for polling the mount table; default 10 s
-	PersistConcurrency int           // concurrent uploads of large files, or batches of small ones, per store; default 4
+	PersistConcurrency int           // concurrent large files, or batches of small ones, per store; default 4
 	Version            string        // build version, shown in the list of workers
 	Store              blockstore.Config
 	Fetch              fetch.Config

@@ -111,9 +111,9 @@ func (p *nodes) Bind(n *inode.Node, s *dfs.FileStatus, _ bool) (*inode.Node, *df
 	return n, content.Of(n).Overlay(s)
 }
 
-// Status is like freshStatus, but a recently opened file with unflushed changes needs no RPC. An open
-// file keeps its last status while the masters are down, because the kernel asks for it before a
-// read.
+// Status is like freshStatus, but a recently opened file with unflushed changes needs no RPC. An
+// open file keeps its last status while the masters are down, because the kernel asks for it before
+// a read.
 func (p *nodes) Status(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unlinked bool, err error) {
 	return p.status(caller, n, content.Of(n).Overlay)
 }
@@ -151,8 +151,8 @@ func (p *nodes) clusterStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileSta
 	return p.clusterStatusOr(caller, n, nil)
 }
 
-// clusterStatusOr is like clusterStatus. While the masters are down it returns known, unless that is
-// nil.
+// clusterStatusOr is like clusterStatus. While the masters are down it returns known, unless that
+// is nil.
 func (p *nodes) clusterStatusOr(
 	caller fuse.Caller, n *inode.Node, known *dfs.FileStatus,
 ) (s *dfs.FileStatus, unlinked bool, err error) {

@@ -62,8 +62,8 @@ type Profile interface {
 	Bind(n *inode.Node, s *dfs.FileStatus, listed bool) (*inode.Node, *dfs.FileStatus)
 	// Status returns a node's attributes, and whether its file has been unlinked.
 	Status(fuse.Caller, *inode.Node) (s *dfs.FileStatus, unlinked bool, err error)
-	// Known returns the status with which to answer a lookup of n while the masters are down, or nil
-	// if the lookup must wait for them.
+	// Known returns the status with which to answer a lookup of n while the masters are down, or
+	// nil if the lookup must wait for them.
 	Known(n *inode.Node) *dfs.FileStatus
 	// Evict releases the state of a node that the kernel has forgotten.
 	Evict(*inode.Node)

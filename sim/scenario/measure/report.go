@@ -34,7 +34,7 @@ type Report struct {
 	Faults         int                        `json:"faults"`
 	Kinds          map[string]*OperationStats `json:"operations"`
 	Unfinished     int                        `json:"unfinishedOperations"` // still in progress when the run ended
-	Probes         map[string]int             `json:"probes,omitempty"`     // hit count of each probe (see host.NewProbe)
+	Probes         map[string]int             `json:"probes,omitempty"`     // hit count of each host.Probe
 	Buggify        map[string]int             `json:"buggify,omitempty"`    // hit count of each buggify point
 	Violations     []string                   `json:"violations"`
 	ViolationCount int                        `json:"violationCount"`

@@ -88,8 +88,8 @@ func (c *Client) Unmount(ctx context.Context, path dfs.Path) error {
 
 // UnmountOptions relax the conditions of Unmount.
 type UnmountOptions struct {
-	// Force does not wait for the operations in progress in the store, which fail. It is meant for a
-	// store that hangs.
+	// Force does not wait for the operations in progress in the store, which fail. It is meant for
+	// a store that hangs.
 	Force bool
 	// Discard drops the files that the store does not have, instead of returning Conflict.
 	Discard bool

@@ -7,8 +7,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// outagePatience is how long StatOrKnown waits for the masters. It outlasts a failover.
-const outagePatience = 3 * time.Second
+// knownStatusTimeout is how long StatOrKnown waits for the masters. It outlasts a failover.
+const knownStatusTimeout = 3 * time.Second
 
 // WaitForMasters sets whether the client's timeout is suspended while the masters are down or
 // overloaded, as on a hard NFS mount. It also affects the operations in progress, and all clients
@@ -32,12 +32,12 @@ func (c *Client) StatOrKnown(ctx context.Context, path dfs.Path, known *dfs.File
 	if known == nil {
 		return c.view.Stat(ctx, path, nil)
 	}
-	if lasted, _ := c.Outage(); lasted >= outagePatience {
+	if lasted, _ := c.Outage(); lasted >= knownStatusTimeout {
 		return known, nil
 	}
 
 	conn := c.view.Conn
-	first, cancel := conn.Host.WithTimeout(ctx, outagePatience)
+	first, cancel := conn.Host.WithTimeout(ctx, knownStatusTimeout)
 	defer cancel()
 	s, err := c.view.Stat(first, path, nil)
 	if !dfs.IsKind(err, dfs.DeadlineExceeded) {
@@ -45,7 +45,7 @@ func (c *Client) StatOrKnown(ctx context.Context, path dfs.Path, known *dfs.File
 	}
 
 	// Silence can also come from a slow under store, which is no reason to return an old status.
-	second, cancel := conn.Host.WithTimeout(ctx, outagePatience)
+	second, cancel := conn.Host.WithTimeout(ctx, knownStatusTimeout)
 	defer cancel()
 	if _, err := c.Outage(); err != nil || conn.CheckMasters(second) != nil {
 		return known, nil

@@ -8,8 +8,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestBusyUserDoesNotExcludeOthers checks that a user who holds all of their slots is refused, while
-// another is admitted.
+// TestBusyUserDoesNotExcludeOthers checks that a user who holds all of their slots is refused,
+// while another is admitted.
 func TestBusyUserDoesNotExcludeOthers(t *testing.T) {
 	const requests = 4
 	c, err := client.New(client.Config{Masters: []string{"127.0.0.1:1"}}) // It never connects.

@@ -61,8 +61,9 @@ func (w *Watchdog) End(op Operation) {
 // Timeout returns the time after which an operation is a stall.
 func (w *Watchdog) Timeout() time.Duration { return w.timeout }
 
-// Stalled reports whether an operation has been in progress for longer than the timeout. It is cheap
-// enough to call for every request, because it reuses its result for a hundredth of the timeout.
+// Stalled reports whether an operation has been in progress for longer than the timeout. It is
+// cheap enough to call for every request, because it reuses its result for a hundredth of the
+// timeout.
 func (w *Watchdog) Stalled() bool {
 	now := w.h.Now()
 	w.mu.Lock()
@@ -70,7 +71,9 @@ func (w *Watchdog) Stalled() bool {
 
 	if now.Sub(w.scanned).Abs() >= w.timeout/100 {
 		w.scanned = now
-		w.stalled = slices.ContainsFunc(w.began, func(t time.Time) bool { return !t.IsZero() && now.Sub(t) > w.timeout })
+		w.stalled = slices.ContainsFunc(w.began, func(t time.Time) bool {
+			return !t.IsZero() && now.Sub(t) > w.timeout
+		})
 	}
 	return w.stalled
 }

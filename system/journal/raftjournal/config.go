@@ -35,8 +35,8 @@ type Config struct {
 	// ForceBootstrap lets an empty member create a cluster although a minority of Peers does not
 	// answer. A peer that answers and has history still prevents it.
 	ForceBootstrap bool
-	// Health, if not nil, returns why this member should not lead, such as a full disk. It is called
-	// about twice a second. If it blocks, the disk counts as stalled.
+	// Health, if not nil, returns why this member should not lead, such as a full disk. It is
+	// called about twice a second. If it blocks, the disk counts as stalled.
 	Health func() error
 	// Authenticator, if not nil, authenticates the other members before any message is read.
 	Authenticator Authenticator
@@ -70,7 +70,8 @@ type Authenticator interface {
 // responding. If its process exits, they resume within 100 ms whatever the timeouts are.
 type Timing struct {
 	// Heartbeat is the heartbeat timeout: a follower starts an election after one to two times this
-	// long without contact. The leader sends ten heartbeats per timeout. The default is 1 s, as in etcd.
+	// long without contact. The leader sends ten heartbeats per timeout. The default is 1 s, as in
+	// etcd.
 	Heartbeat time.Duration
 	// Election is the election timeout: a candidate waits one to two times this long for votes. The
 	// default is Heartbeat.

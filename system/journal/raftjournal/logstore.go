@@ -238,7 +238,8 @@ func (s *logStore) LastIndex() (index uint64, err error) {
 func (s *logStore) IsMonotonic() bool { return true }
 
 // GetLog implements raft.LogStore. It returns raft.ErrLogNotFound, dfs.Corrupted on a checksum
-// mismatch, or dfs.Unavailable while the log awaits repair. guardedLog hides the last two from Raft.
+// mismatch, or dfs.Unavailable while the log awaits repair. guardedLog hides the last two from
+// Raft.
 func (s *logStore) GetLog(index uint64, log *raft.Log) error {
 	if s.cache.get(index, log) {
 		return nil

@@ -63,7 +63,8 @@ func (j *Journal) stall() error {
 		return nil
 	}
 	return dfs.Errorf(dfs.Unavailable, "write the journal", j.config.Dir, "an operation on the disk of the journal or "+
-		"the inode store has not finished in %v: check the disk, and the master continues by itself", j.watchdog.Timeout())
+		"the inode store has not finished in %v: check the disk, and the master continues by itself",
+		j.watchdog.Timeout())
 }
 
 // stallLoop fences this member while its disk is stalled. The only voter is never fenced, because

@@ -27,8 +27,8 @@ type Options struct {
 	// Logger receives Pebble's errors. The default is slog.Default().
 	Logger *slog.Logger
 	// Fatal is called if Pebble cannot continue, for example because a full disk refuses the write
-	// of its manifest. It must end the process; a restart recovers from the journal. If it is nil or
-	// returns, the store panics.
+	// of its manifest. It must end the process; a restart recovers from the journal. If it is nil
+	// or returns, the store panics.
 	Fatal func(error)
 }
 

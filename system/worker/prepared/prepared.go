@@ -19,9 +19,9 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// Limits on the prepared writes of one mount. A small object waits in memory, so a write counts its length toward
-// maxHeldBytes, but no less than minCostBytes and no more than maxCostBytes, which is the default
-// size of a part. A mount with larger parts can hold as many times more.
+// Limits on the prepared writes of one mount. A small object waits in memory, so a write counts its
+// length toward maxHeldBytes, but no less than minCostBytes and no more than maxCostBytes, which is
+// the default size of a part. A mount with larger parts can hold as many times more.
 const (
 	maxHeldBytes = 512 << 20
 	minCostBytes = 128 << 10

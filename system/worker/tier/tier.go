@@ -170,8 +170,8 @@ func (t *Tier) Used() int64 {
 // OverHigh reports whether usage exceeds the high watermark.
 func (t *Tier) OverHigh() bool { return t.Used() > t.high }
 
-// BelowHigh reports whether the tier accepts data and can take bytes more without exceeding its high
-// watermark.
+// BelowHigh reports whether the tier accepts data and can take bytes more without exceeding its
+// high watermark.
 func (t *Tier) BelowHigh(bytes int64) bool { return t.Accepting() == nil && t.Used()+bytes <= t.high }
 
 // BelowLow reports whether the tier accepts data and can take bytes more without exceeding its low

@@ -22,8 +22,8 @@ type Worker = placement.Worker
 // the time that the master takes to declare a worker lost.
 const suspicionPeriod = 10 * time.Second
 
-// staleListBackoff spaces out the refreshes of a stale worker list. It grows while they bring nothing
-// new.
+// staleListBackoff spaces out the refreshes of a stale worker list. It grows while they bring
+// nothing new.
 var staleListBackoff = flow.Backoff{Base: minListAge, Max: rpc.Backoff.Max}
 
 // minListAge is the shortest interval between refreshes, however many requests fail.
@@ -240,8 +240,8 @@ func (w *workerList) suspectLocked(address string, period time.Duration) {
 	w.suspects[address] = now.Add(period)
 }
 
-// A worker is avoided for slowPeriod after maxSlowChunks consecutive chunks from its cache have each
-// taken slowChunk. Chunks from an under store say nothing about the worker.
+// A worker is avoided for slowPeriod after maxSlowChunks consecutive chunks from its cache have
+// each taken slowChunk. Chunks from an under store say nothing about the worker.
 const (
 	slowChunk     = 500 * time.Millisecond
 	maxSlowChunks = 3

@@ -103,8 +103,8 @@ type Conn struct {
 	// listing workers.
 	OwnCaller *rpc.Caller
 	Counters  Counters
-	// WaitForMasters suspends Config.Timeout while the masters are down or overloaded, as a hard NFS
-	// mount does. Operations then wait until the masters return or their context ends.
+	// WaitForMasters suspends Config.Timeout while the masters are down or overloaded, as a hard
+	// NFS mount does. Operations then wait until the masters return or their context ends.
 	WaitForMasters atomic.Bool
 
 	// Cache and OnWorkersVersion are optional, and must be set before the first operation.

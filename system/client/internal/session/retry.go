@@ -57,7 +57,8 @@ func (c *Conn) NewRetrier(ctx context.Context) Retrier {
 	return r
 }
 
-// NewEndlessRetrier returns a Retrier that never expires, for work that lasts as long as the client.
+// NewEndlessRetrier returns a Retrier that never expires, for work that lasts as long as the
+// client.
 func (c *Conn) NewEndlessRetrier() Retrier { return Retrier{c: c} }
 
 // Expired reports whether Config.Timeout has passed for a context without a deadline. With

@@ -225,8 +225,8 @@ func TestAttemptsArePaced(t *testing.T) {
 	})
 }
 
-// TestOutageCostsLittle checks that a client's attempts during an outage do not grow with the number
-// of its operations, and that all operations resume when it ends.
+// TestOutageCostsLittle checks that a client's attempts during an outage do not grow with the
+// number of its operations, and that all operations resume when it ends.
 func TestOutageCostsLittle(t *testing.T) {
 	const operations, lasts = 500, time.Minute
 	down := true

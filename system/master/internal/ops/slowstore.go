@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// batchPatience is how long an operation may delay its batch by waiting for an under store.
-	batchPatience = 500 * time.Millisecond
+	// batchStoreTimeout is how long an operation may delay its batch by waiting for an under store.
+	batchStoreTimeout = 500 * time.Millisecond
 	// slowPeriod is how long batches then do not wait for that store at all.
 	slowPeriod = 10 * time.Second
 )
@@ -32,15 +32,15 @@ func (x *Executor) mountOf(path string) dfs.MountID {
 }
 
 // withoutDelaying calls run, which may wait for the given mount's store. If the client resends slow
-// operations, the wait ends with DeadlineExceeded after batchPatience. The resent operation joins
-// whatever part of the work has continued.
+// operations, the wait ends with DeadlineExceeded after batchStoreTimeout. The resent operation
+// joins whatever part of the work has continued.
 func (b *batch) withoutDelaying(mount dfs.MountID, run func(context.Context) *proto.Result) *proto.Result {
 	if mount == 0 || b.req.Client == nil || !b.req.Client.ResendsSlow {
 		return run(b.ctx)
 	}
 
 	if !b.isSlow(mount) {
-		ctx, cancel := b.Host.WithTimeout(b.ctx, batchPatience)
+		ctx, cancel := b.Host.WithTimeout(b.ctx, batchStoreTimeout)
 		defer cancel()
 
 		res := run(ctx)

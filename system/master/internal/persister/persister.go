@@ -147,9 +147,9 @@ func (p *Persister) markSeen(file namespace.File) {
 }
 
 // startPage returns the inode ID at which to continue reading the persist queue, and the number of
-// outstanding commands by mount. That number excludes files that are waiting to be retried, so that failing
-// files cannot starve the others. startPage also forgets the files that the last pass over the
-// queue did not see.
+// outstanding commands by mount. That number excludes files that are waiting to be retried, so that
+// failing files cannot starve the others. startPage also forgets the files that the last pass over
+// the queue did not see.
 func (p *Persister) startPage() (from dfs.InodeID, busy map[dfs.MountID]int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

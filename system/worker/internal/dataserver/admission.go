@@ -8,8 +8,8 @@ import (
 	"github.com/forebay/forebay/system/security"
 )
 
-// streamKey identifies the streams that share a limit. Neither a user who leaves streams idle nor an
-// under store that hangs can then take all of a pool.
+// streamKey identifies the streams that share a limit. Neither a user who leaves streams idle nor
+// an under store that hangs can then take all of a pool.
 type streamKey struct {
 	caller string
 	mount  dfs.MountID

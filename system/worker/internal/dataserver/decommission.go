@@ -23,7 +23,8 @@ func (s *Server) writing() bool { return s.writes.Held() > 0 || s.Prepared.Await
 const drainPoll = 20 * time.Millisecond
 
 // Drain rejects all further writes, and waits until those in progress have been committed or
-// abandoned, or are stuck on a stalled tier. It returns ctx.Err() if ctx ends first. Reads are not affected.
+// abandoned, or are stuck on a stalled tier. It returns ctx.Err() if ctx ends first. Reads are not
+// affected.
 func (s *Server) Drain(ctx context.Context) error {
 	s.draining.Store(true)
 	for s.writes.Held() > s.stuckWrites.Load() || s.Prepared.Awaited() {

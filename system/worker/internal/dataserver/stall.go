@@ -32,8 +32,8 @@ func (w *watchedStream) RecvMsg(m any) error {
 	return w.ServerStream.RecvMsg(m)
 }
 
-// writeUnlessStuck calls write, but returns Unavailable without waiting for it once it is stuck on a
-// stalled tier. A disk operation cannot be canceled, and the client would otherwise wait for
+// writeUnlessStuck calls write, but returns Unavailable without waiting for it once it is stuck on
+// a stalled tier. A disk operation cannot be canceled, and the client would otherwise wait for
 // minutes. When the disk responds, the write finds its stream ended, and aborts.
 func (s *Server) writeUnlessStuck(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 	var response *proto.WriteResponse
