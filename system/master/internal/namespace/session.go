@@ -293,8 +293,18 @@ func (m *StateMachine) OpenWriteOf(
 // mutations are rejected as soon as the last one is proposed. Closing an unknown session succeeds.
 // CloseSession scans the open writes of all sessions.
 func (e *Evaluator) CloseSession(ctx context.Context, id dfs.SessionID) error {
+	return e.ExpireSession(ctx, id, func() bool { return true })
+}
+
+// ExpireSession is like CloseSession, but calls silent before each step, and stops if it returns
+// false. No other mutation runs between that call and the step, so a client that has returned keeps
+// what it has acquired since.
+func (e *Evaluator) ExpireSession(ctx context.Context, id dfs.SessionID, silent func() bool) error {
 	probeSessionEnds.Reached(e.h)
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
+		if !silent() {
+			return nil
+		}
 		if err := t.abandonWrites(id); err != nil {
 			return err
 		}

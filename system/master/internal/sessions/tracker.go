@@ -84,13 +84,15 @@ func (t *Tracker) ExpireSessions() {
 	t.mu.Unlock()
 
 	for _, id := range expired {
-		if err := t.Evaluator.CloseSession(t.Ctx, id); err != nil {
+		// Each closure takes a journal entry, during which the clients of the others may return.
+		err := t.Evaluator.ExpireSession(t.Ctx, id, func() bool { return t.silence(id) > t.timeout })
+		if err != nil {
 			if t.Ctx.Err() != nil {
 				return
 			}
 			t.Log.Warn("cannot close an expired session; will retry", "session", uint64(id), "error", err)
-			continue
+		} else if !t.State.HasSession(id) {
+			t.Log.Info("session expired", "session", uint64(id))
 		}
-		t.Log.Info("session expired", "session", uint64(id))
 	}
 }

@@ -45,3 +45,21 @@ func TestSilenceIsCountedPerEpoch(t *testing.T) {
 		}
 	})
 }
+
+// TestReturningClientKeepsSession checks that a client that returns while another silent session is
+// being closed does not lose its own.
+func TestReturningClientKeepsSession(t *testing.T) {
+	leadershiptest.Run(t, func(e *leadership.Epoch) {
+		tracker := New(e, time.Minute, nil)
+		gone := leadershiptest.OpenSession(t, e)
+		returning := leadershiptest.OpenSession(t, e)
+		tracker.ExpireSessions()
+		_ = e.Host.Sleep(e.Ctx, 2*time.Minute)
+
+		e.Host.Go("return", func() { tracker.Touch(returning) }) // It runs once the scan blocks.
+		tracker.ExpireSessions()
+		if e.State.HasSession(gone) || !e.State.HasSession(returning) {
+			t.Errorf("the sessions are %v, want only %d", e.State.SessionIDs(), returning)
+		}
+	})
+}
