@@ -34,8 +34,8 @@ faults:
 var changes = []struct{ name, file, find, replace string }{
 	{"eviction order", "system/worker/eviction/epoch.go", "i := e.q.tail; i != none; i = e.a.entries[i].prev",
 		"i := e.q.head; i != none; i = e.a.entries[i].next"},
-	{"client retry delay", "system/client/internal/session/retry.go", "backoffFloor   = 5 * time.Millisecond",
-		"backoffFloor   = 6 * time.Millisecond"},
+	{"client retry delay", "system/rpc/backoff.go", "Base: 10 * time.Millisecond",
+		"Base: 11 * time.Millisecond"},
 	{"master persist interval", "system/master/leader.go", "persistInterval = 200 * time.Millisecond",
 		"persistInterval = 210 * time.Millisecond"},
 }
