@@ -311,6 +311,7 @@ func (e *Evaluator) ExpireSession(ctx context.Context, id dfs.SessionID, silent 
 		if err := t.dropIntents(id); err != nil {
 			return err
 		}
+
 		t.unlockAll(id)
 		if t.endStep() {
 			return nil
