@@ -16,13 +16,13 @@ const tierProbeInterval = 30 * time.Second
 
 func (w *Worker) probeLoop() {
 	for w.h.Sleep(w.ctx, tierProbeInterval) == nil {
-		_ = w.probeTiers(w.ctx) // It fails only if the worker stops.
+		_ = w.probeHealth(w.ctx) // It fails only if the worker stops.
 	}
 }
 
-// probeTiers writes to each tier, and saves what it finds for Problems.
+// probeHealth checks the certificates, writes to each tier, and saves what it finds for Problems.
 // It does nothing while a tier hangs, because an earlier call may be waiting for that tier.
-func (w *Worker) probeTiers(ctx context.Context) error {
+func (w *Worker) probeHealth(ctx context.Context) error {
 	if w.store.Stalled() != nil {
 		return nil
 	}
@@ -32,6 +32,10 @@ func (w *Worker) probeTiers(ctx context.Context) error {
 	defer w.probing.Unlock()
 
 	var found []string
+	if w.c.Security.Problems != nil { // This reads files, so heartbeats must not wait for it.
+		found = w.c.Security.Problems()
+	}
+
 	for _, t := range w.tiers {
 		op := t.Watchdog().Begin()
 		err := t.probe()
@@ -52,10 +56,6 @@ func (t *ownedTier) describe(err error) string {
 // Problems describes what is wrong with the worker, each problem with its remedy. It does not
 // block. Heartbeats carry the result to the leader.
 func (w *Worker) Problems() (problems []string) {
-	if w.c.Security.Problems != nil {
-		problems = w.c.Security.Problems()
-	}
-
 	if w.draining.Load() {
 		problems = append(problems,
 			"it is stopping, and waits for its writes in progress for up to worker.drain.timeout")

@@ -151,7 +151,7 @@ func (s dataService) GetMissRatioCurve(
 // Probe implements proto.DataServer.
 func (s dataService) Probe(ctx context.Context, _ *proto.ProbeRequest) (*proto.ProbeResponse, error) {
 	w := s.w
-	if err := w.probeTiers(ctx); err != nil {
+	if err := w.probeHealth(ctx); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
 	return &proto.ProbeResponse{

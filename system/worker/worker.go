@@ -128,10 +128,10 @@ type Worker struct {
 	cluster      atomic.Pointer[dfs.Cluster] // never nil
 	rejection    atomic.Pointer[rejection]   // nil unless the leader rejected the last registration
 	draining     atomic.Bool
-	probed       atomic.Pointer[[]string] // what the last probe of the tiers found; see Problems
+	probed       atomic.Pointer[[]string] // what the last probeHealth found; see Problems
 	lastPosition historyPosition          // owned by the report loop
 	tiers        []*ownedTier
-	probing      *host.Mutex // held by probeTiers
+	probing      *host.Mutex // held by probeHealth
 
 	store     *blockstore.Store
 	inventory Inventory // store, or a wrapper of it
