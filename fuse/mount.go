@@ -131,7 +131,7 @@ func newMounted(c *client.Client, o Options) *Mounted {
 	}
 	cfg := metadata.Config{
 		Host: host.NewReal(), Client: fuseclient.For(c).AsGateway(), Kernel: m.conn, Recovery: m.state, Log: o.Log,
-		Root: o.Root, AllowOther: o.AllowOther, ACL: o.ACL, TTL: o.ttl, MaxListedNodes: o.maxListedNodes,
+		Root: o.Root, AllowOther: o.AllowOther, ACL: o.ACL, TTL: max(o.ttl, 0), MaxListedNodes: o.maxListedNodes,
 	}
 	if o.Profile == Dataset {
 		m.fs = dataset.New(cfg)

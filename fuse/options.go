@@ -87,7 +87,7 @@ type Options struct {
 	Supervisor *supervisor.Link
 
 	// Overrides for tests.
-	ttl               time.Duration
+	ttl               time.Duration // negative for no caching
 	maxListedNodes    uint64
 	beforePassthrough func(*client.Client, *dfs.FileStatus, *fuseclient.VerifiedSet)
 	recoveryMemory    []byte // holds the recovery state in tests that have no supervisor

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -132,7 +131,7 @@ func TestLocksAcrossNodes(t *testing.T) {
 // TestFollowersSeeNoZeros checks that concurrent readers at the end of a growing file never get the
 // padding of the kernel's last page.
 func TestFollowersSeeNoZeros(t *testing.T) {
-	f := newBucketFixture(t, Options{NoPassthrough: true, ttl: time.Nanosecond})
+	f := newBucketFixture(t, Options{NoPassthrough: true, ttl: noTTL})
 	const start, appends = 2*mib + 1, 20
 	writeFile(t, f.two.point+"/dir/log", strings.Repeat("x", start))
 
@@ -192,7 +191,7 @@ func TestRemoveOpenFileWithoutSpace(t *testing.T) {
 // TestOldNode checks a node whose file another client has replaced by a shorter, public one.
 func TestOldNode(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
-	point := mount(t, c[0], Options{ttl: time.Nanosecond})
+	point := mount(t, c[0], Options{ttl: noTTL})
 	openReplaced := func(name string) (*os.File, string) {
 		ok(t, c[1].WriteFile(t.Context(), name, []byte("the secret"), client.WithMode(0o600)))
 		old := openRW(t, point+name, 0)
