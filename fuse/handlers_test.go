@@ -623,7 +623,8 @@ func testRenamedMeanwhile(t *testing.T, f *testFS) {
 			name = "moved-logs"
 		}
 
-		endRename := f.Inodes.BeginRename()
+		source, _ := f.Inodes.DentryOf(moved.ID)
+		endRename := f.Inodes.BeginRename(source)
 		if err := f.c.Rename(t.Context(), string(from), string(to)); err != nil {
 			t.Fatal(err)
 		}
@@ -636,7 +637,6 @@ func testRenamedMeanwhile(t *testing.T, f *testFS) {
 			return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("SettledPath"))
 		})
 
-		source, _ := f.Inodes.DentryOf(moved.ID)
 		f.Inodes.Rename(source, inode.Dentry{Parent: parent, Name: name})
 		endRename()
 

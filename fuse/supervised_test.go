@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -24,6 +23,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/fuse/internal/content"
+	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/server"
 	"github.com/forebay/forebay/fuse/supervisor"
 	"github.com/forebay/forebay/system/client"
@@ -144,13 +144,13 @@ func runCommand(m *Mounted, command string) int {
 		return int(f.c.Stats().MetadataCacheMisses + f.c.Stats().MetadataCacheHits)
 	case "invalidate":
 		f.Recovery.Invalidate()
-	case "hang": // blocks the next unlink
-		f.Inodes.BeginRename()
-		go f.Inodes.SettledPath(f.Inodes.Get(rootNode)) // Later renames wait behind this call.
-		stacks := make([]byte, 1<<22)
-		for !bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("(*Semaphore).Acquire")) {
-			runtime.Gosched()
-		}
+	case "hang": // blocks the unlink of the file f, by keeping its lock
+		locked := make(chan struct{})
+		go content.Of(f.Inodes.At(inode.Dentry{Parent: rootNode, Name: "f"})).Inspect(func(content.Info) {
+			close(locked)
+			select {}
+		})
+		<-locked
 	case "notify":
 		go func() {
 			for {

@@ -205,7 +205,7 @@ func (fs *FS) remove(header *fuse.InHeader, name string, o client.RemoveOptions)
 
 	// A concurrent flush that finds the file missing must wait for the table update, and not
 	// report another client's removal.
-	defer fs.Inodes.BeginRename()()
+	defer fs.Inodes.BeginRename(at)()
 
 	remaining, err := fuseclient.For(c).Unlink(context.Background(), path, o)
 	switch {
@@ -247,7 +247,7 @@ func (fs *FS) Rename(_ <-chan struct{}, in *fuse.RenameIn, oldName, newName stri
 		return fs.Errno(err)
 	}
 
-	endRename := fs.Inodes.BeginRename()
+	endRename := fs.Inodes.BeginRename(source, target)
 	remaining, err := fuseclient.For(c).Move(context.Background(), from, to, in.Flags&renameNoReplace != 0)
 	if err == nil {
 		fs.Inodes.Touch(fs.Inodes.At(source), nil)

@@ -53,7 +53,7 @@ func alreadyRemoved(
 		return false
 	}
 
-	defer inodes.BeginRename()()
+	defer inodes.BeginRename(at)()
 
 	n := inodes.At(at)
 	s, err := c.Stat(context.Background(), string(path))
@@ -73,9 +73,9 @@ func alreadyRenamed(
 		return false
 	}
 
-	// Lock before the RPC, so that a concurrent flush waits for the table update and does not
+	// Begin before the RPC, so that a concurrent flush waits for the table update and does not
 	// mistake this rename for another client's.
-	defer inodes.BeginRename()()
+	defer inodes.BeginRename(source, target)()
 
 	n := inodes.At(source)
 	if n == nil {

@@ -19,8 +19,6 @@
 package inode
 
 import (
-	"context"
-	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -116,7 +114,6 @@ type Dentry struct {
 // under memory pressure. It is safe for concurrent use.
 type Table struct {
 	host       host.Host
-	renames    *host.Semaphore // see BeginRename; it comes before mu in the lock order
 	root       dfs.Path
 	newPrivate func(*Node) any
 	state      *recovery.State
@@ -126,6 +123,7 @@ type Table struct {
 	nodes      map[uint64]*Node      // by ID: the root, and every node that the kernel references
 	dentries   map[Dentry]*Node      // every link of the nodes that are neither unlinked nor replaced
 	hardLinked map[dfs.InodeID]*Node // files that have or had several links
+	renames    []*pendingRename      // at most one for each request in progress
 	lastID     uint64
 	generation uint64 // incremented whenever a name is added or removed
 	modified   []*Node
@@ -136,8 +134,7 @@ type Table struct {
 // Private field. Both state and newPrivate may be nil.
 func NewTable(h host.Host, root dfs.Path, state *recovery.State, newPrivate func(*Node) any) *Table {
 	t := &Table{
-		host: h, renames: host.NewSemaphore(h, math.MaxInt32),
-		root: root, state: state, newPrivate: newPrivate, lastID: RootID + state.Sequence(),
+		host: h, root: root, state: state, newPrivate: newPrivate, lastID: RootID + state.Sequence(),
 		nodes: make(map[uint64]*Node), dentries: make(map[Dentry]*Node), hardLinked: make(map[dfs.InodeID]*Node),
 	}
 	t.nodes[RootID] = t.initNode(&Node{ID: RootID, inode: dfs.RootID})
@@ -223,22 +220,6 @@ func (t *Table) Path(n *Node) (dfs.Path, error) {
 		p = p.Join(Escape(name))
 	}
 	return p, nil
-}
-
-// BeginRename must be called before the RPC of a rename or unlink, and end after the table has been
-// updated. See SettledPath.
-func (t *Table) BeginRename() (end func()) {
-	_ = t.renames.Acquire(context.Background(), 1)
-	return func() { t.renames.Release(1) }
-}
-
-// SettledPath waits until this mount's renames and unlinks in flight have updated the table. It
-// then returns n's path, or "" if n has none.
-func (t *Table) SettledPath(n *Node) dfs.Path {
-	_ = t.renames.Acquire(context.Background(), math.MaxInt32)
-	defer t.renames.Release(math.MaxInt32)
-	path, _ := t.Path(n)
-	return path
 }
 
 // ChildPath validates a name and returns its path in the cluster.
