@@ -268,7 +268,7 @@ type Gateway struct {
 	REST     GatewayREST   `yaml:"rest"`
 	TLS      GatewayTLS    `yaml:"tls"`
 	HTTP     HTTP          `yaml:"http"`
-	Requests int           `yaml:"requests" doc:"concurrent requests per user; further requests wait for up to 5s; the total for all users is twice this"`
+	Requests int           `yaml:"requests" doc:"concurrent requests of one user to one bucket; further requests wait for up to 5s; one user gets at most twice this, and all users four times"`
 	Timeout  time.Duration `yaml:"timeout" doc:"time after which the gateway disconnects a client that neither sends nor receives"`
 }
 

@@ -2,15 +2,16 @@ package auth
 
 import (
 	"context"
+	"fmt"
 	"testing"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestBusyUserDoesNotExcludeOthers checks that a user who holds all of their slots is refused,
-// while another is admitted.
-func TestBusyUserDoesNotExcludeOthers(t *testing.T) {
+// TestAdmissionShares checks that a busy bucket does not exclude its user's other buckets, and that
+// a user who is busy in many buckets does not exclude another user.
+func TestAdmissionShares(t *testing.T) {
 	const requests = 4
 	c, err := client.New(client.Config{Masters: []string{"127.0.0.1:1"}}) // It never connects.
 	if err != nil {
@@ -22,17 +23,34 @@ func TestBusyUserDoesNotExcludeOthers(t *testing.T) {
 	cancel()
 
 	a := NewAuthenticator(Store{}, nil, nil, requests)
-	admit := func(user string) error {
-		_, err := a.Admit(atOnce, Caller{Client: c.As(dfs.Identity{User: user})})
-		return err
-	}
-
-	for range requests {
-		if err := admit("ana"); err != nil {
-			t.Fatal(err)
+	var running []func()
+	fill := func(user, bucket string) (admitted int) {
+		for ; ; admitted++ {
+			path := fmt.Sprintf("/%s/%d", bucket, admitted)
+			done, err := a.Admit(atOnce, Caller{Client: c.As(dfs.Identity{User: user})}, path)
+			if dfs.IsKind(err, dfs.ResourceExhausted) {
+				return admitted
+			} else if err != nil {
+				t.Fatal(err)
+			}
+			running = append(running, done)
 		}
 	}
-	if ana, bob := admit("ana"), admit("bob"); !dfs.IsKind(ana, dfs.ResourceExhausted) || bob != nil {
-		t.Errorf("the busy user got %v, and the other %v", ana, bob)
+
+	if hung, other := fill("ana", "hung"), fill("ana", "other"); hung != requests || other != requests/2 {
+		t.Errorf("admitted %d requests to the first bucket and %d to the second", hung, other)
+	}
+	for i := range 100 {
+		fill("ana", fmt.Sprint(i))
+	}
+	if admitted := fill("bob", "hung"); admitted != requests {
+		t.Errorf("admitted %d requests of the second user", admitted)
+	}
+
+	for _, done := range running {
+		done()
+	}
+	if users, slots := len(a.admission.shares), a.admission.users.Held(); users > 0 || slots > 0 {
+		t.Errorf("%d users and %d slots are left", users, slots)
 	}
 }

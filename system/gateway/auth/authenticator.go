@@ -12,8 +12,6 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/security"
 )
 
@@ -34,10 +32,10 @@ var ErrUnauthenticated = errors.New(
 
 // Authenticator finds the user of a request. It is safe for concurrent use.
 type Authenticator struct {
-	store   Store
-	masters *admin.Masters
-	audit   *security.Audit
-	running *overload.Bulkhead[string] // the requests of each user
+	store     Store
+	masters   *admin.Masters
+	audit     *security.Audit
+	admission *admission
 
 	mu     sync.Mutex
 	cached map[string]cachedCredential
@@ -53,11 +51,11 @@ type cachedCredential struct {
 
 // NewAuthenticator returns an Authenticator for the credentials in store. It has the masters
 // verify JWTs, and records refusals in audit. It admits the given number of concurrent requests
-// of one user.
+// of one user to one bucket.
 func NewAuthenticator(store Store, masters *admin.Masters, audit *security.Audit, requests int) *Authenticator {
 	return &Authenticator{
 		store: store, masters: masters, audit: audit, cached: map[string]cachedCredential{},
-		running: overload.NewBulkhead[string](&host.Real{}, int64(requests)),
+		admission: newAdmission(int64(requests)),
 	}
 }
 

@@ -136,7 +136,7 @@ func register[I, O any](s *server, r route, handle func(context.Context, auth.Ca
 		var done func()
 		c, err := s.authorize(ctx.Context(), r)
 		if err == nil {
-			done, err = s.auth.Admit(ctx.Context(), c)
+			done, err = s.auth.Admit(ctx.Context(), c, ctx.Query("path"))
 		}
 		if err != nil {
 			_, w := humago.Unwrap(ctx)

@@ -58,7 +58,7 @@ func serve[T any](
 		return result, b.convert(err)
 	}
 
-	done, err := b.Auth.Admit(b.ctx, r.c)
+	done, err := b.Auth.Admit(b.ctx, r.c, string(r.bucket))
 	if err == nil {
 		defer done()
 		result, err = handle(r)

@@ -171,7 +171,7 @@ func serveOperation(a *auth.Authenticator, w http.ResponseWriter, h *http.Reques
 	case handle == nil:
 		return nil, dfs.Errorf(dfs.UnsupportedFeature, h.Method+" "+name, "", "Forebay does not support this operation")
 	default:
-		done, err := a.Admit(r.ctx, r.c)
+		done, err := a.Admit(r.ctx, r.c, string(r.path))
 		if err != nil {
 			return nil, err
 		}
