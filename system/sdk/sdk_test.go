@@ -280,7 +280,7 @@ func TestPython(t *testing.T) {
 	f := start(t, "test-python")
 	f.run("types", "python", filepath.Join(f.tools, "python/bin/mypy"), "--cache-dir", t.TempDir(), "src")
 	// PyTorch and TensorFlow each get a process of their own, because their libraries conflict.
-	for _, name := range []string{"fsspec", "libraries", "torch", "tensorflow", "mistakes", "files"} {
+	for _, name := range []string{"fsspec", "libraries", "torch", "tensorflow", "mistakes", "files", "retry"} {
 		f.pytest(name, "python", "python/tests/test_"+name+".py")
 	}
 	for _, guide := range []string{"python", "pytorch", "tensorflow"} {
