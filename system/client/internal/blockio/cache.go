@@ -220,7 +220,7 @@ func cachingTime(bytes int64) time.Duration {
 const (
 	maxBatchedPrefetchBytes = 256 << 10 // larger ranges are not batched
 	maxPrefetchBatch        = 64        // ranges per call
-	prefetchCallsInFlight   = 2         // per worker
+	prefetchCallsInFlight   = 2         // per prefetchKey
 )
 
 // errRetryUnbatched means that a range must be retried in its own call, because its batch failed.
@@ -232,10 +232,17 @@ type prefetchBatcher struct {
 	h      host.Host
 	life   context.Context // ends when the client closes
 	mu     sync.Mutex
-	queues map[string]*prefetchQueue // by worker address
+	queues map[prefetchKey]*prefetchQueue
 }
 
-// prefetchQueue holds the pending ranges for one worker.
+// prefetchKey identifies the ranges that may share a call. Each under store has its own calls, so
+// one that hangs delays no other.
+type prefetchKey struct {
+	address string // of the worker
+	mount   uint64
+}
+
+// prefetchQueue holds the pending ranges for one prefetchKey.
 type prefetchQueue struct {
 	waiting []*pendingPrefetch
 	senders int
@@ -250,36 +257,40 @@ type pendingPrefetch struct {
 }
 
 func newPrefetchBatcher(life context.Context, h host.Host) *prefetchBatcher {
-	return &prefetchBatcher{h: h, life: life, queues: map[string]*prefetchQueue{}}
+	return &prefetchBatcher{h: h, life: life, queues: map[prefetchKey]*prefetchQueue{}}
 }
 
 // do makes a worker cache a small range. If ctx ends, the range may still be cached.
 func (k *prefetchBatcher) do(
 	ctx context.Context, stub pb.DataClient, address string, r *pb.PrefetchRange,
 ) (fetched int64, err error) {
+	key := prefetchKey{address, r.File.GetMountId()}
 	own := &pendingPrefetch{request: r, done: k.h.NewEvent()}
 	k.mu.Lock()
-	l := k.queues[address]
+	l := k.queues[key]
 	if l == nil {
 		l = &prefetchQueue{}
-		k.queues[address] = l
+		k.queues[key] = l
 	}
 
 	l.waiting = append(l.waiting, own)
 	if l.senders < prefetchCallsInFlight {
 		l.senders++
-		k.h.Go("prefetch-ranges", func() { k.send(stub, address, l) })
+		k.h.Go("prefetch-ranges", func() { k.send(stub, key, l) })
 	}
 	k.mu.Unlock()
 
 	if err := own.done.Wait(ctx); err != nil {
+		k.mu.Lock()
+		l.waiting = slices.DeleteFunc(l.waiting, func(p *pendingPrefetch) bool { return p == own })
+		k.mu.Unlock()
 		return 0, rpc.FromStatus(err)
 	}
 	return own.fetched, own.err
 }
 
 // send makes calls until the queue is empty.
-func (k *prefetchBatcher) send(stub pb.DataClient, address string, l *prefetchQueue) {
+func (k *prefetchBatcher) send(stub pb.DataClient, key prefetchKey, l *prefetchQueue) {
 	for {
 		runtime.Gosched() // Let runnable callers join the batch.
 		k.mu.Lock()
@@ -290,7 +301,7 @@ func (k *prefetchBatcher) send(stub pb.DataClient, address string, l *prefetchQu
 		if n == 0 {
 			l.senders--
 			if l.senders == 0 {
-				delete(k.queues, address)
+				delete(k.queues, key)
 			}
 			k.mu.Unlock()
 			return

@@ -51,7 +51,7 @@ const (
 
 	maxRunsPerFile  = 64  // beyond this number, the least recently used run is forgotten
 	generationFiles = 512 // a file is forgotten after one to two times as many others were read
-	maxPrefetches   = 128 // at this number, runs wait to extend their windows
+	maxPrefetches   = 128 // per under-store mount; at this number, runs wait to extend their windows
 )
 
 // Cluster accesses the cluster on behalf of the reader.
@@ -72,13 +72,13 @@ type Detector struct {
 
 	mu         sync.Mutex // also guards all histories and runs
 	files      flow.RecentMap[dfs.FileVersion, *history]
-	prefetches int // ranges in flight
+	prefetches map[dfs.MountID]int // ranges in flight
 }
 
 // New returns a Detector that prefetches until ctx ends. maxWindowBytes limits the readahead of one
 // run.
 func New(ctx context.Context, h host.Host, maxWindowBytes int64) *Detector {
-	d := &Detector{h: h, ctx: ctx, maxWindowBytes: maxWindowBytes}
+	d := &Detector{h: h, ctx: ctx, maxWindowBytes: maxWindowBytes, prefetches: map[dfs.MountID]int{}}
 	d.files.Limit = 2 * generationFiles
 	return d
 }
@@ -298,7 +298,7 @@ func (a Advice) Delivered(c Cluster, offset int64, cached bool) {
 	wanted := r.prefetchEnd(a.priorBytes)
 
 	r.prefetched = max(r.prefetched, r.delivered)
-	for r.prefetched < min(wanted, r.delivered+window, a.file.Length) && d.prefetches < maxPrefetches {
+	for r.prefetched < min(wanted, r.delivered+window, a.file.Length) && d.prefetches[a.file.MountID] < maxPrefetches {
 		from := r.prefetched
 		blockBytes := max(a.file.BlockSize, 1)
 		r.prefetched = min(from-from%rangeBytes+rangeBytes, from-from%blockBytes+blockBytes, wanted, a.file.Length)
@@ -324,14 +324,18 @@ func (r *run) prefetchEnd(priorBytes int64) int64 {
 
 // prefetch has a range cached in the background. d.mu must be held.
 func (d *Detector) prefetch(c Cluster, file *dfs.FileStatus, r *run, offset, length int64) {
-	d.prefetches++
+	d.prefetches[file.MountID]++
 	d.h.Go("readahead", func() {
 		fetched, err := c.Prefetch(d.ctx, file, offset, length, pb.PrefetchReason_PREFETCH_READAHEAD)
 
 		d.mu.Lock()
 		defer d.mu.Unlock()
 
-		d.prefetches--
+		d.prefetches[file.MountID]--
+		if d.prefetches[file.MountID] == 0 {
+			delete(d.prefetches, file.MountID)
+		}
+
 		// A range next to the reader proves nothing, because the reader itself may have fetched it.
 		if err != nil || fetched > 0 || offset > r.delivered+firstWindowBytes {
 			r.cold = err == nil && fetched > 0
