@@ -20,7 +20,7 @@ var buggifyRejectPersist = host.NewBuggify("a worker refuses to persist a file")
 
 // Limits on persisting files.
 const (
-	maxPersistQueue = 1000
+	maxPersistQueue = 1000 // per mount
 	// Uploads of small files are limited by latency rather than bandwidth, so persistBatch small
 	// files count as one large file toward the limit on concurrent uploads. Together they use no
 	// more memory than one part of a multipart upload.
@@ -43,13 +43,14 @@ type persister struct {
 
 	mu      sync.Mutex
 	running map[dfs.FileVersion]bool
+	queued  map[uint64]int // the entries of running, by mount
 	results []*proto.PersistResult
 }
 
 func newPersister(w *Worker) *persister {
 	return &persister{
 		w: w, slots: overload.NewBulkhead[uint64](w.h, int64(w.c.PersistConcurrency)*persistBatch),
-		running: map[dfs.FileVersion]bool{},
+		running: map[dfs.FileVersion]bool{}, queued: map[uint64]int{},
 	}
 }
 
@@ -58,9 +59,11 @@ func newPersister(w *Worker) *persister {
 func (p *persister) start(c *proto.WorkerCommand) {
 	id := dfs.FileVersion{Inode: dfs.InodeID(c.Inode), Version: c.Version}
 	p.mu.Lock()
-	again, full := p.running[id], len(p.running) >= buggifyRejectPersist.Bound(p.w.h, maxPersistQueue, 0)
+	again := p.running[id]
+	full := p.queued[c.MountId] >= buggifyRejectPersist.Bound(p.w.h, maxPersistQueue, 0)
 	if !again && !full {
 		p.running[id] = true
+		p.queued[c.MountId]++
 	}
 	p.mu.Unlock()
 
@@ -69,7 +72,7 @@ func (p *persister) start(c *proto.WorkerCommand) {
 	case full:
 		p.report(c, 0,
 			dfs.Errorf(dfs.ResourceExhausted, "persist", c.UfsPath,
-				"%d files are already queued on this worker: use another worker or retry later", maxPersistQueue))
+				"%d files are already queued for this store: check that it responds", maxPersistQueue))
 	default:
 		_ = p.w.group.Go(p.w.ctx, "persist", func() error {
 			p.run(c)
@@ -112,7 +115,13 @@ func (p *persister) report(c *proto.WorkerCommand, prepared uint64, err error) {
 	defer p.mu.Unlock()
 
 	// The master may send the command again as soon as it has the result.
-	delete(p.running, dfs.FileVersion{Inode: dfs.InodeID(c.Inode), Version: c.Version})
+	if id := (dfs.FileVersion{Inode: dfs.InodeID(c.Inode), Version: c.Version}); p.running[id] {
+		delete(p.running, id)
+		p.queued[c.MountId]--
+	}
+	if p.queued[c.MountId] == 0 {
+		delete(p.queued, c.MountId)
+	}
 
 	if len(p.results) >= maxPendingResults {
 		p.results = p.results[1:]

@@ -22,11 +22,11 @@ import (
 	"math"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -51,7 +51,7 @@ const (
 
 	// cleanUpSteps is the number of steps of an ended plan that are removed without unlocking.
 	cleanUpSteps  = 1024
-	fetchesAtOnce = 128
+	fetchesAtOnce = 128     // from one under store
 	fetchBytes    = 8 << 20 // a larger block is fetched in pieces
 	// minBlockBytes is what a block counts for at least, because it occupies that much of a disk.
 	minBlockBytes = 4 << 10
@@ -74,14 +74,14 @@ type FetchFunc func(ctx context.Context, file *proto.FileRef, offset, length int
 
 // Planner holds the plans of one worker. It is safe for concurrent use.
 type Planner struct {
-	h        host.Host
-	cache    Cache
-	fetch    FetchFunc
-	ctx      context.Context
-	cancel   context.CancelFunc
-	runners  *host.Group
-	fetches  *host.Group
-	fetching atomic.Int64 // goroutines in fetches
+	h       host.Host
+	cache   Cache
+	fetch   FetchFunc
+	ctx     context.Context
+	cancel  context.CancelFunc
+	runners *host.Group
+	fetches *host.Group
+	slots   *overload.Bulkhead[uint64] // one for each fetch, by mount ID
 
 	mu     sync.Mutex // acquired before the cache's lock
 	plans  map[uint64]*plan
@@ -146,7 +146,8 @@ func (p *plan) before(i int) int64 {
 // New returns a Planner without plans. The caller must close it.
 func New(h host.Host, cache Cache, fetch FetchFunc) *Planner {
 	p := &Planner{
-		h: h, cache: cache, fetch: fetch, runners: host.NewGroup(h, 0), fetches: host.NewGroup(h, fetchesAtOnce),
+		h: h, cache: cache, fetch: fetch, runners: host.NewGroup(h, 0), fetches: host.NewGroup(h, 0),
+		slots: overload.NewBulkhead[uint64](h, fetchesAtOnce),
 		plans: map[uint64]*plan{}, uses: map[dfs.BlockID][]use{},
 	}
 	p.ctx, p.cancel = h.WithCancel(context.Background())
@@ -315,7 +316,7 @@ func (p *Planner) complete(pl *plan, i int, bytes int64, cached bool) {
 
 	pl.spreadBytes = max(pl.spreadBytes, pl.behind(i))
 	// While the fetches are at their limit, a larger window would take space and gain nothing.
-	if !cached && pl.steps[i].requested && p.fetching.Load() < fetchesAtOnce {
+	if !cached && pl.steps[i].requested && !p.slots.Full(pl.steps[i].file.MountId) {
 		pl.waitedBytes += bytes
 	}
 
@@ -420,15 +421,7 @@ func (p *Planner) end(pl *plan) {
 func (p *Planner) run(pl *plan) {
 	for err := error(nil); err == nil; {
 		for s, ok := p.nextFetch(pl); ok && p.ctx.Err() == nil; s, ok = p.nextFetch(pl) {
-			start, length := s.span()
-			for offset := start; offset < start+length && p.ctx.Err() == nil; offset += fetchBytes {
-				_ = p.fetches.Go(p.ctx, "fetch-planned", func() error {
-					p.fetching.Add(1)
-					defer p.fetching.Add(-1)
-					_, _ = p.fetch(p.ctx, s.file, offset, min(fetchBytes, start+length-offset))
-					return nil
-				})
-			}
+			p.startFetches(s)
 		}
 
 		ctx, cancel := p.h.WithTimeout(p.ctx, p.timeout(pl))
@@ -442,6 +435,22 @@ func (p *Planner) run(pl *plan) {
 
 	for from := 0; from < len(pl.steps); from += cleanUpSteps {
 		p.cleanUp(pl, from, min(from+cleanUpSteps, len(pl.steps)))
+	}
+}
+
+// startFetches fetches the block of s in the background. It waits for slots of the block's store.
+func (p *Planner) startFetches(s step) {
+	start, length := s.span()
+	for offset := start; offset < start+length && p.ctx.Err() == nil; offset += fetchBytes {
+		if p.slots.Acquire(p.ctx, s.file.MountId, 1) != nil {
+			return
+		}
+
+		_ = p.fetches.Go(p.ctx, "fetch-planned", func() error { // It refuses only after Close.
+			defer p.slots.Release(s.file.MountId, 1)
+			_, _ = p.fetch(p.ctx, s.file, offset, min(fetchBytes, start+length-offset))
+			return nil
+		})
 	}
 }
 
