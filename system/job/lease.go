@@ -103,6 +103,9 @@ func (s *Scheduler) release(t *task) {
 	if t.state == ready && t != t.owner.listing {
 		t.owner.ready--
 	}
+	if t.owner.yielded == t {
+		t.owner.yielded = nil
+	}
 
 	t.state = waiting
 	t.executor = ""
@@ -148,6 +151,11 @@ func (s *Scheduler) Report(now time.Time, r *proto.ReportTaskRequest) (revoked b
 		}
 
 		known := t.state == leased
+		if known && s.shouldYield(t, r.Counts) {
+			s.yield(now, t)
+			return true
+		}
+
 		s.grantLease(now, t, r.Executor)
 
 		if known {

@@ -60,6 +60,7 @@ type Scheduler struct {
 	totals          *Totals
 	history         History
 	onEnd           func(*proto.Job)
+	hangs           func(dfs.Path) bool // nil without SetHangDetector
 }
 
 // entry is the in-memory state of one job. The fields ready and running count its ready and leased
@@ -75,6 +76,7 @@ type entry struct {
 	user          string // fair-share key: the owner, or systemUser
 	queued        bool   // the job is in the fair-share queue
 	blocked       bool   // the job is waiting for another job to end
+	yielded       *task  // if set, the job is suspended while this task waits; see yield
 	trees         trees  // source and target; set for copies and moves
 	counted       tally  // the job's counts that have already been added to Totals
 }
@@ -117,7 +119,7 @@ func hasEnded(s proto.JobState) bool {
 
 // runnable reports whether the job's tasks may be leased.
 func (e *entry) runnable() bool {
-	return !e.blocked && !e.job.Held &&
+	return !e.blocked && !e.job.Held && e.yielded == nil &&
 		(e.job.State == proto.JobState_JOB_QUEUED || e.job.State == proto.JobState_JOB_RUNNING)
 }
 

@@ -136,10 +136,7 @@ func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*p
 		m.blockMap.Remove(id, dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version}, f.Blocks)
 	}
 
-	if err := l.persister.Report(ctx, req.Persisted); err != nil {
-		return nil, rpc.ToStatus(err)
-	}
-
+	l.persister.Report(req.Persisted)
 	l.hotFiles.Report(req.HotFiles)
 	l.activity.AddTraffic(m.h.Now(), req.Worker, req.Traffic)
 	response.AccessesTaken = int32(l.accesses.Report(req.Accessed, req.AccessesLost))

@@ -8,6 +8,8 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/overload"
+	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -111,4 +113,27 @@ func TestReportShowsHungStore(t *testing.T) {
 			t.Errorf("reported before, during and after the hang: %v, %v, %v", before, during, after)
 		}
 	}, h.install)
+}
+
+// TestJobCallsWaitForAdmission checks that a user's call to the job service queues behind that
+// user's earlier ones, and that an executor's report does not.
+func TestJobCallsWaitForAdmission(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		ctx := context.Background()
+		for range 200 {
+			r.h.Go("busy", func() { _, _ = r.m.gate.Enter(ctx, overload.Request{User: jobQueuePrefix + "ana"}) })
+		}
+		r.sleep(time.Millisecond)
+
+		_, err := r.jobs().Report(ctx, &proto.ReportTaskRequest{})
+		if waiting := r.m.gate.Stats().Waiting; err != nil || waiting == 0 {
+			t.Errorf("the report returned %v, with %d requests still waiting", err, waiting)
+		}
+
+		_, err = r.jobs().List(ctx, &proto.ListJobsRequest{Identity: &proto.Identity{User: "ana"}})
+		if waiting := r.m.gate.Stats().Waiting; err != nil || waiting > 0 {
+			t.Errorf("the listing returned %v, with %d requests still waiting", err, waiting)
+		}
+		r.sleep(time.Second) // The gate's goroutine ends.
+	})
 }

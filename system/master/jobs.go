@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/replication"
+	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -20,10 +21,11 @@ func (s *jobsServer) DropMisplaced(
 	ctx context.Context, r *proto.DropMisplacedRequest,
 ) (*proto.DropMisplacedResponse, error) {
 	const op = "balance"
-	l, err := s.leader(op)
+	l, slot, err := s.admit(ctx, op, r.GetIdentity())
 	if err != nil {
 		return nil, err
 	}
+	defer slot.Release()
 
 	p, err := dfs.ParsePath(r.Path)
 	if err == nil {
@@ -69,15 +71,32 @@ func (s *jobsServer) leader(op string) (*leader, error) {
 	return nil, rpc.ToStatus(s.m.notLeader(op))
 }
 
+// jobQueuePrefix gives a user's job calls their own queue. Behind that user's metadata requests they
+// could wait for so long that the client would take the leader for dead.
+const jobQueuePrefix = "jobs\x00"
+
+// admit is like leader, and also waits for the turn of a user's request. The caller must release the
+// slot. The calls of executors do not wait, because they renew leases.
+func (s *jobsServer) admit(ctx context.Context, op string, who *proto.Identity) (*leader, overload.Slot, error) {
+	l, err := s.leader(op)
+	if err != nil {
+		return nil, overload.Slot{}, err
+	}
+
+	slot, err := s.m.gate.Enter(ctx, overload.Request{User: jobQueuePrefix + who.GetUser()})
+	return l, slot, rpc.ToStatus(err)
+}
+
 // Submit implements proto.JobsServer. It validates the job before creating it. A retried request is
 // not validated again, because the job may already have moved its source files. Validation can
 // contact under stores, so it runs outside the scheduler's lock. The scheduler recognizes
 // concurrent retries by the request's nonce.
 func (s *jobsServer) Submit(ctx context.Context, r *proto.SubmitJobRequest) (*proto.Job, error) {
-	l, err := s.leader("submit job")
+	l, slot, err := s.admit(ctx, "submit job", r.GetIdentity())
 	if err != nil {
 		return nil, err
 	}
+	defer slot.Release()
 
 	var submitted *proto.Job
 	err = l.jobs.With(ctx, func(_ time.Time, all *job.Scheduler) error {
@@ -119,10 +138,11 @@ func (m *Master) maySee(who *proto.Identity, j *proto.Job) bool {
 
 // List implements proto.JobsServer. It omits jobs that the caller may not see.
 func (s *jobsServer) List(ctx context.Context, r *proto.ListJobsRequest) (*proto.ListJobsResponse, error) {
-	l, err := s.leader("list jobs")
+	l, slot, err := s.admit(ctx, "list jobs", r.GetIdentity())
 	if err != nil {
 		return nil, err
 	}
+	defer slot.Release()
 
 	limit := int(r.Limit)
 	if limit <= 0 || limit > maxListedJobs {
@@ -146,10 +166,11 @@ func (s *jobsServer) List(ctx context.Context, r *proto.ListJobsRequest) (*proto
 // Get implements proto.JobsServer.
 func (s *jobsServer) Get(ctx context.Context, r *proto.GetJobRequest) (*proto.Job, error) {
 	const op = "find job"
-	l, err := s.leader(op)
+	l, slot, err := s.admit(ctx, op, r.GetIdentity())
 	if err != nil {
 		return nil, err
 	}
+	defer slot.Release()
 
 	if err := l.ReadIndex.Wait(ctx); err != nil {
 		return nil, rpc.ToStatus(err)
@@ -181,10 +202,11 @@ func (m *Master) visible(all *job.Scheduler, op string, id uint64, who *proto.Id
 // the change from the response to their next report.
 func (s *jobsServer) Control(ctx context.Context, r *proto.ControlJobRequest) (*proto.Job, error) {
 	const op = "control job"
-	l, err := s.leader(op)
+	l, slot, err := s.admit(ctx, op, r.GetIdentity())
 	if err != nil {
 		return nil, err
 	}
+	defer slot.Release()
 
 	var after *proto.Job
 	err = l.jobs.With(ctx, func(now time.Time, all *job.Scheduler) error {
@@ -235,10 +257,11 @@ func (s *jobsServer) Report(ctx context.Context, r *proto.ReportTaskRequest) (*p
 // change them. The response has all policies after the change.
 func (s *jobsServer) Policies(ctx context.Context, r *proto.PoliciesRequest) (*proto.PoliciesResponse, error) {
 	const op = "change policies"
-	l, err := s.leader(op)
+	l, slot, err := s.admit(ctx, op, r.GetIdentity())
 	if err != nil {
 		return nil, err
 	}
+	defer slot.Release()
 
 	if changes := r.Put != nil || r.Remove != "" ||
 		r.Run; changes && !rpc.IdentityFromProto(r.Identity).Superuser(s.m.cfg.Superuser) {
@@ -282,10 +305,11 @@ func (s *jobsServer) Decommission(
 	ctx context.Context, r *proto.DecommissionRequest,
 ) (*proto.DecommissionResponse, error) {
 	const op = "decommission"
-	l, err := s.leader(op)
+	l, slot, err := s.admit(ctx, op, r.GetIdentity())
 	if err != nil {
 		return nil, err
 	}
+	defer slot.Release()
 
 	if len(r.Workers) > 0 && !rpc.IdentityFromProto(r.Identity).Superuser(s.m.cfg.Superuser) {
 		return nil, rpc.ToStatus(
@@ -338,10 +362,11 @@ func (s *jobsServer) PersistStatus(
 	ctx context.Context, r *proto.PersistStatusRequest,
 ) (*proto.PersistStatusResponse, error) {
 	const op = "list files waiting to be persisted"
-	l, err := s.leader(op)
+	l, slot, err := s.admit(ctx, op, r.GetIdentity())
 	if err != nil {
 		return nil, err
 	}
+	defer slot.Release()
 
 	below, err := dfs.ParsePath(r.Path)
 	if err == nil {

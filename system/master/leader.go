@@ -123,7 +123,6 @@ func (m *Master) newLeader(term uint64, onFatal func(error)) (*leader, error) {
 
 // assemble creates the components of l.
 func (m *Master) assemble(l *leader) error {
-	l.jobs = jobmaster.New(l.Epoch, m.cfg.JobHistory, &m.jobTotals)
 	decommissioning, err := m.state.Decommissioning()
 	if err != nil {
 		return err
@@ -150,6 +149,7 @@ func (m *Master) assemble(l *leader) error {
 		return err
 	}
 
+	l.jobs = jobmaster.New(l.Epoch, m.cfg.JobHistory, &m.jobTotals, l.stores.Hangs)
 	l.accesses = accesstime.New(l.Epoch)
 	l.persister = persister.New(l.Epoch, l.blocks, l.stores, l.commits)
 	l.hotFiles = replication.NewHotFiles(l.Epoch, l.blocks, l.jobs, l.leases)
@@ -233,7 +233,9 @@ func (l *leader) end() {
 	l.cancel()
 	l.leases.End()
 	l.Evaluator.Close()
-	l.jobs.Close()
+	if l.jobs != nil {
+		l.jobs.Close()
+	}
 	if l.commits != nil {
 		l.commits.Close()
 	}

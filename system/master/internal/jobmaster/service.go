@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/master/internal/leadership"
@@ -25,6 +26,7 @@ type Service struct {
 	*leadership.Epoch
 	history job.History
 	totals  *job.Totals
+	hangs   func(dfs.Path) bool
 	lock    *host.Mutex
 
 	// lock guards the following fields.
@@ -38,9 +40,10 @@ type Service struct {
 // maxLeaseWait limits how long an executor's request waits for a task.
 const maxLeaseWait = time.Minute
 
-// New returns a Service that adds its statistics to totals.
-func New(epoch *leadership.Epoch, history job.History, totals *job.Totals) *Service {
-	return &Service{Epoch: epoch, history: history, totals: totals, lock: host.NewMutex(epoch.Host)}
+// New returns a Service that adds its statistics to totals. hangs reports whether the under store
+// of a path hangs, and must not block.
+func New(epoch *leadership.Epoch, history job.History, totals *job.Totals, hangs func(dfs.Path) bool) *Service {
+	return &Service{Epoch: epoch, history: history, totals: totals, hangs: hangs, lock: host.NewMutex(epoch.Host)}
 }
 
 // With calls f with the scheduler, logs the resulting changes in the journal, and waits until they
@@ -114,8 +117,10 @@ func (j *Service) load() error {
 	if err != nil {
 		return err
 	}
+
 	j.scheduler, err = job.Restore(j.Host.Now(), records)
 	if err == nil {
+		j.scheduler.SetHangDetector(j.hangs)
 		j.scheduler.SetTotals(j.totals)
 		j.scheduler.SetHistory(j.history, func(e *proto.Job) { j.ended = append(j.ended, e) })
 	}

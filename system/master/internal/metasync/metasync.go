@@ -25,6 +25,7 @@ import (
 	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -32,7 +33,7 @@ import (
 const (
 	batchEntries     = 250 // children per journal entry
 	maxConcurrent    = 64  // concurrent syncs per mount
-	maxLargeListings = 2   // concurrent listings with large chunks, which take about 100 MB each
+	maxLargeListings = 2   // concurrent listings per mount with large chunks, of about 100 MB each
 )
 
 // Syncer synchronizes metadata during one leader term. It maintains these invariants:
@@ -52,7 +53,7 @@ type Syncer struct {
 	e             *namespace.Evaluator
 	open          func(context.Context, *mounttable.Mount) (ufs.Store, error)
 	onRemoved     namespace.Removed
-	largeListings *host.Semaphore
+	largeListings *overload.Bulkhead[dfs.MountID]
 
 	mu       sync.Mutex
 	inFlight *flow.Singleflight[syncKey, struct{}]
@@ -65,7 +66,7 @@ func New(h host.Host, m *namespace.StateMachine, e *namespace.Evaluator,
 	open func(context.Context, *mounttable.Mount) (ufs.Store, error), onRemoved namespace.Removed) *Syncer {
 	return &Syncer{h: h, m: m, e: e, open: open, onRemoved: onRemoved, slots: map[dfs.MountID]*host.Semaphore{},
 		Times: newTimes(h, m.Mounts), inFlight: flow.NewSingleflight[syncKey, struct{}](h),
-		largeListings: host.NewSemaphore(h, maxLargeListings)}
+		largeListings: overload.NewBulkhead[dfs.MountID](h, maxLargeListings)}
 }
 
 // Path loads or syncs one path, along with any unknown ancestors. It is not an error if the under

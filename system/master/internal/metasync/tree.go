@@ -121,7 +121,7 @@ func (t *treeSync) attempt(ctx context.Context, lock bool) (err error) {
 	a.chunkEntries = buggifySmallChunk.Bound(t.s.h, largeChunk, 3)
 	defer func() {
 		if a.large {
-			t.s.largeListings.Release(1)
+			t.s.largeListings.Release(t.mountID, 1)
 		}
 	}()
 
@@ -207,7 +207,7 @@ func (a *attempt) visit(page []ufs.Entry) error {
 	}
 
 	if c.entries > smallChunk && !a.large {
-		if err := a.s.largeListings.Acquire(a.ctx, 1); err != nil {
+		if err := a.s.largeListings.Acquire(a.ctx, a.mountID, 1); err != nil {
 			return err
 		}
 		a.large = true

@@ -54,16 +54,10 @@ func (x *Executor) expire(due []namespace.Due) {
 		probeTTL.Reached(x.Host)
 		r := c.SystemRequest()
 		r.OnlyIf = func(n *inodestore.Inode) bool { return n.ID == d.Inode.ID && namespace.Expired(n, c.Host.Now()) }
-		remove := &proto.Remove{Path: string(d.Path)}
-		proposal, err := proposeExpiry(c, r, d, remove)
+		proposal, err := proposeExpiry(c, r, d)
 		if needsStore(err) {
 			err = slow.Go(x.Ctx, "expire-ttl", func() error {
-				// If another program has replaced the file, the sync clears its TTL.
-				err := c.Stores.Syncer.SyncNow(x.Ctx, d.Path, false)
-				if err == nil {
-					_, err = removeThrough(x.Ctx, c, r, d.Path, remove)
-				}
-				x.logExpiry(d, err)
+				x.logExpiry(d, removeExpired(c, r, d.Path))
 				return nil
 			})
 		}
@@ -80,9 +74,29 @@ func (x *Executor) expire(due []namespace.Due) {
 	_ = slow.Wait(context.Background()) // The removals observe the epoch's context.
 }
 
+// removeExpired removes a file from its under store and the namespace. If the store hangs, it
+// leaves the file to a later pass, so that the files of other stores expire on time.
+func removeExpired(c *call, r namespace.Request, path dfs.Path) error {
+	mount, _ := c.State.Mounts().Resolve(path)
+	if mount == nil || c.Stores.Hangs(path) {
+		return nil
+	}
+
+	return c.Stores.Try(c.Ctx, mount, 0, func(ctx context.Context) error {
+		// If another program has replaced the file, the sync clears its TTL.
+		if err := c.Stores.Syncer.SyncNow(ctx, path, false); err != nil {
+			return err
+		}
+
+		// A removal that has begun continues, even if Try stops waiting for it.
+		_, err := removeThrough(c.Ctx, c, r, path, &proto.Remove{Path: string(path)})
+		return err
+	})
+}
+
 // proposeExpiry proposes a file's TTL action without waiting for it. It returns ErrNeedsStore if
 // the file must be removed from an under store.
-func proposeExpiry(c *call, r namespace.Request, d namespace.Due, remove *proto.Remove) (*namespace.Proposal, error) {
+func proposeExpiry(c *call, r namespace.Request, d namespace.Due) (*namespace.Proposal, error) {
 	r.More = 1
 	mount, _ := c.State.Mounts().Resolve(d.Path)
 	switch {
@@ -93,7 +107,7 @@ func proposeExpiry(c *call, r namespace.Request, d namespace.Due, remove *proto.
 		return nil, namespace.ErrNeedsStore
 	}
 
-	out, err := c.Evaluator.Remove(c.Ctx, r, d.Path, remove, c.Blocks.FreeFile)
+	out, err := c.Evaluator.Remove(c.Ctx, r, d.Path, &proto.Remove{Path: string(d.Path)}, c.Blocks.FreeFile)
 	return out.Proposal, err
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/leadership"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
+	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -25,7 +26,8 @@ const (
 	Lease             = 5 * time.Minute // a command without a result is reissued after this
 	persistBackoffMin = time.Second
 	persistBackoffMax = time.Minute
-	maxPersistResults = 64 // results processed concurrently
+	maxPersistResults = 64              // results processed concurrently, per mount
+	maxPendingResults = 2 * MaxInFlight // per mount; leaves room for those of reissued commands
 	EmptyFileDelay    = time.Second
 	maxEmptyFileDelay = 10 * time.Second // the longest delay for an empty file that keeps changing
 )
@@ -41,14 +43,15 @@ type Persister struct {
 	*leadership.Epoch
 	blocks  *blockmanager.Manager
 	stores  *understore.Manager
-	results *host.Semaphore
+	results *overload.Bulkhead[dfs.MountID]
 	commits *commit.Committer
 
 	mu     sync.Mutex
 	cursor dfs.InodeID
 	round  uint64
 	// The files in the persist queue; startPage removes those that have left it.
-	attempts map[dfs.InodeID]*attempt
+	attempts       map[dfs.InodeID]*attempt
+	pendingResults map[dfs.MountID]int // results that are waiting or being processed
 }
 
 // attempt is the state of persisting one file version.
@@ -69,8 +72,9 @@ func New(
 	epoch *leadership.Epoch, blocks *blockmanager.Manager, stores *understore.Manager, commits *commit.Committer,
 ) *Persister {
 	return &Persister{
-		Epoch: epoch, blocks: blocks, stores: stores, results: host.NewSemaphore(epoch.Host, maxPersistResults),
-		commits: commits, attempts: map[dfs.InodeID]*attempt{},
+		Epoch: epoch, blocks: blocks, stores: stores, commits: commits,
+		results:  overload.NewBulkhead[dfs.MountID](epoch.Host, maxPersistResults),
+		attempts: map[dfs.InodeID]*attempt{}, pendingResults: map[dfs.MountID]int{},
 	}
 }
 

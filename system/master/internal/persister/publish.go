@@ -19,20 +19,44 @@ import (
 
 var probeLatePersist = host.NewProbe("a stale persist result is discarded")
 
-// Report processes a worker's persist results in the background. It blocks while maxPersistResults
-// are being processed, and fails only if ctx ends. If a result is not processed, its file is
+// Report processes a worker's persist results in the background. It never blocks, because they
+// arrive with a heartbeat. It drops a result beyond maxPendingResults, whose file is then
 // reassigned when the command times out after Lease.
-func (p *Persister) Report(ctx context.Context, results []*proto.PersistResult) error {
+func (p *Persister) Report(results []*proto.PersistResult) {
 	for _, res := range results {
-		if err := p.results.Acquire(ctx, 1); err != nil {
-			return err
+		mount := dfs.MountID(res.MountId)
+		if !p.addPending(mount) {
+			continue
 		}
+
 		p.Host.Go("persist-result", func() {
-			defer p.results.Release(1)
-			p.finish(res)
+			defer p.removePending(mount)
+			if p.results.Acquire(p.Ctx, mount, 1) == nil {
+				defer p.results.Release(mount, 1)
+				p.finish(res)
+			}
 		})
 	}
-	return nil
+}
+
+// addPending counts a result for mount, and reports whether there was room for it.
+func (p *Persister) addPending(mount dfs.MountID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.pendingResults[mount] >= maxPendingResults {
+		return false
+	}
+	p.pendingResults[mount]++
+	return true
+}
+
+func (p *Persister) removePending(mount dfs.MountID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.pendingResults[mount]--
+	if p.pendingResults[mount] == 0 {
+		delete(p.pendingResults, mount)
+	}
 }
 
 // finish handles one persist result. On success it commits the prepared write. On failure

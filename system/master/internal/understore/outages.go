@@ -44,14 +44,17 @@ func (m *Manager) Probe(ctx context.Context) (healthy []*mounttable.Mount, probl
 		}
 
 		var err error
+		var timedOut bool
 		done := m.Host.NewEvent()
 		m.Go("check-store", func() {
 			err = m.statRoot(ctx, mount)
+			timedOut = err != nil && ctx.Err() != nil
 			done.Set()
 		})
 
 		results[i] = func() error {
-			if done.Wait(ctx) != nil && !done.IsSet() {
+			_ = done.Wait(ctx) // The event says whether the wait has timed out.
+			if !done.IsSet() || timedOut {
 				m.probe(mount)
 				return errHung(mount)
 			}
@@ -203,6 +206,12 @@ func (m *Manager) wait(ctx context.Context, e host.Event) bool {
 	ctx, cancel := m.Host.WithTimeout(ctx, hangThreshold)
 	defer cancel()
 	return e.Wait(ctx) == nil
+}
+
+// Hangs reports whether the under store of a path is known to hang. It makes no request.
+func (m *Manager) Hangs(path dfs.Path) bool {
+	mount, _ := m.State.Mounts().Resolve(path)
+	return mount != nil && m.hung(mount.ID)
 }
 
 func (m *Manager) hung(id dfs.MountID) bool {

@@ -1,0 +1,65 @@
+package job
+
+import (
+	"slices"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// yieldTime is how long a job that has yielded its executors runs no task.
+const yieldTime = time.Minute
+
+// SetHangDetector sets the function that reports whether the under store of a path hangs. It must
+// not block.
+func (s *Scheduler) SetHangDetector(hangs func(dfs.Path) bool) { s.hangs = hangs }
+
+// shouldYield reports whether the leased task t, which now reports counts, is stuck on a hung store
+// while another job waits for an executor. Unchanged counts alone prove nothing, because a large
+// file is counted only at its end.
+func (s *Scheduler) shouldYield(t *task, counts *proto.JobCounts) bool {
+	advanced := counts.GetDone() > t.progress.GetDone() || counts.GetRemoved() > t.progress.GetRemoved()
+	return !advanced && s.hangs != nil && s.usesHungStore(t) && s.otherJobWaits(t.owner)
+}
+
+// usesHungStore reports whether the store of t's files or of its job's target hangs. A range of
+// files is judged by its last path, or by its root if it has no end.
+func (s *Scheduler) usesHungStore(t *task) bool {
+	job := t.owner.job
+	position := t.Range
+	if t == t.owner.listing {
+		position = job.Next
+	}
+
+	paths := append([]string{job.Spec.Target, position.GetLast()}, t.Paths...)
+	if i := int(position.GetRoot()); i < len(job.Roots) && position.GetLast() == "" {
+		paths = append(paths, job.Roots[i].Path)
+	}
+
+	return slices.ContainsFunc(paths, func(text string) bool {
+		p, err := dfs.ParsePath(text)
+		return err == nil && s.hangs(p)
+	})
+}
+
+// otherJobWaits reports whether a job other than e has a task to lease.
+func (s *Scheduler) otherJobWaits(e *entry) bool {
+	for _, user := range s.queue.users {
+		for _, jobs := range user.jobs {
+			if slices.ContainsFunc(jobs, func(other *entry) bool { return other != e && s.hasWork(other) }) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// yield ends the lease of t, and suspends its job for yieldTime. The job's other leases end at
+// their next renewal. This does not count as an attempt, and is not journaled.
+func (s *Scheduler) yield(now time.Time, t *task) {
+	s.release(t)
+	t.until = now.Add(yieldTime)
+	s.setTimer(t)
+	t.owner.yielded = t
+}
