@@ -141,7 +141,8 @@ func (c Config) withDefaults() Config {
 // crashed process.
 type Cluster struct {
 	World      *world.World
-	Store      *store.Store // the under store, mounted at /
+	Store      *store.Store            // the under store, mounted at /
+	added      map[string]*store.Store // by URI; see AddStore
 	cfg        Config
 	quorum     *simjournal.Quorum
 	Masters    []*world.Node
@@ -168,7 +169,9 @@ type Cluster struct {
 //
 // New panics if Config.Store is invalid; the caller must validate it first.
 func New(w *world.World, cfg Config) *Cluster {
-	c := &Cluster{World: w, cfg: cfg.withDefaults(), servers: map[string]*security.Principal{}}
+	c := &Cluster{
+		World: w, cfg: cfg.withDefaults(), servers: map[string]*security.Principal{}, added: map[string]*store.Store{},
+	}
 	c.installModel()
 
 	var members []journal.Member
@@ -225,9 +228,24 @@ func (c *Cluster) mustStart(name string, err error) {
 	}
 }
 
-// openStore returns the under store as seen from n, with the production wrappers applied.
-func (c *Cluster) openStore(n *world.Node) ufs.Store {
-	return wiring.WrapStore(n, c.withLocalCosts(n, c.Store.On(n)), &ufs.Counters{}, ufs.ThrottleOptions{})
+// AddStore creates another under store, with faults of its own, and returns the URI by which to
+// mount it.
+func (c *Cluster) AddStore(name string) (_ *store.Store, uri string, _ error) {
+	s, err := store.New(c.World, name, c.cfg.Store)
+	if err != nil {
+		return nil, "", err
+	}
+
+	uri = "sim://" + name
+	c.added[uri] = s
+	return s, uri, nil
+}
+
+// openStore returns an under store as seen from n, with the production wrappers applied. Any URI
+// that is not from AddStore names c.Store.
+func (c *Cluster) openStore(n *world.Node, uri string) ufs.Store {
+	s := cmp.Or(c.added[uri], c.Store)
+	return wiring.WrapStore(n, c.withLocalCosts(n, s.On(n)), &ufs.Counters{}, ufs.ThrottleOptions{})
 }
 
 // StartMaster starts the i-th master on its existing disk and journal. The node must be alive and
@@ -268,8 +286,8 @@ func (c *Cluster) startMaster(i int) error {
 
 	m, err := master.New(wiring.ConfigureMaster(&c.cfg.Settings.Master, master.Config{
 		Host: n, ID: n.Name(), Address: server.Addr(), Store: state,
-		OpenStore: func(context.Context, dfs.Path, string, map[string]string) (ufs.Store, error) {
-			return c.openStore(n), nil
+		OpenStore: func(_ context.Context, _ dfs.Path, uri string, _ map[string]string) (ufs.Store, error) {
+			return c.openStore(n, uri), nil
 		},
 		Superuser: superuser, Group: superuser, Log: c.log(n), RootURI: storeURI, Security: c.security(n),
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) { return c.quorum.Open(n, n.Name(), sm) },
@@ -337,7 +355,7 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 
 	w, err := worker.New(context.Background(), wiring.ConfigureWorker(&c.cfg.Settings.Worker, worker.Config{
 		Host: n, Dir: "worker", Address: server.Addr(), Masters: c.Addresses(), Logger: c.log(n),
-		OpenUFS:    func(context.Context, *proto.Mount) (ufs.Store, error) { return c.openStore(n), nil },
+		OpenUFS:    func(_ context.Context, m *proto.Mount) (ufs.Store, error) { return c.openStore(n, m.Uri), nil },
 		Inventory:  c.inventory(i),
 		Security:   c.security(n),
 		ReadRemote: wiring.ReadRemote(peers),

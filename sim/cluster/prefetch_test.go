@@ -37,15 +37,19 @@ func onSlowStore(t *testing.T, cacheBytes int64, test func(context.Context, *slo
 }
 
 func onSlowCluster(t *testing.T, workers int, cacheBytes int64, test func(context.Context, *slowStore)) {
+	settings := DefaultSettings()
+	settings.Master.Health.Interval = 0 // The tests count the requests of reads.
+	onSlowConfig(t, Config{Workers: workers, WorkerBytes: cacheBytes, Settings: settings}, test)
+}
+
+func onSlowConfig(t *testing.T, cfg Config, test func(context.Context, *slowStore)) {
 	w := world.New(1)
 	defer w.Close()
 
-	model := store.Model{StreamBytes: 20e6}
-	model.Latency[store.Open] = store.Latency{Median: 100 * time.Millisecond, P99: 100 * time.Millisecond}
-	settings := DefaultSettings()
-	settings.Master.Health.Interval = 0 // The tests count the requests of reads.
+	cfg.Store = store.Model{StreamBytes: 20e6}
+	cfg.Store.Latency[store.Open] = store.Latency{Median: 100 * time.Millisecond, P99: 100 * time.Millisecond}
 	s := &slowStore{
-		T: t, Cluster: New(w, Config{Workers: workers, WorkerBytes: cacheBytes, Store: model, Settings: settings}),
+		T: t, Cluster: New(w, cfg),
 		node: w.NewNode("client", world.NodeConfig{Rack: "r0", Zone: "z0"}), rng: rand.New(rand.NewPCG(1, 2)),
 	}
 	s.check(s.Store.Declare(trainingSet))

@@ -29,7 +29,7 @@ const unreachableTimeout = 5 * time.Second
 // checkReachable times out if the network between the node and the store is cut in either
 // direction. While the store is stalled, it blocks until ctx ends.
 func (h *handle) checkReachable(ctx context.Context, op, path string) error {
-	for h.s.faults.Stalled {
+	for h.s.faults.Stalled && h.s.faults.Spared != h.n.Name() {
 		if err := h.s.faultsChanged.Wait(ctx); err != nil {
 			return dfs.Wrap(err, op, path)
 		}

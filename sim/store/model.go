@@ -142,6 +142,7 @@ func (m Model) Check() error {
 type Faults struct {
 	Down     bool    // outage: all requests and streams fail
 	Stalled  bool    // requests and streams get no response until the fault ends
+	Spared   string  // a node to which Stalled does not apply
 	Slow     float64 // Slow multiplies latencies and transfer times; 0 means 1.
 	Errors   float64 // additional fraction of requests that fail
 	Capacity float64 // Capacity multiplies Model.Requests and Model.RequestRate; 0 means 1.

@@ -1,0 +1,170 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/sim/store"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// twoStores is a cluster with default settings, a healthy store at /, and one at /hung that a test
+// can stall.
+type twoStores struct {
+	*slowStore
+	hung      *store.Store
+	hungPaths []string
+}
+
+func onTwoStores(t *testing.T, test func(context.Context, *twoStores)) {
+	onSlowConfig(t, Config{Workers: 1, WorkerBytes: 512 << 20, Jobs: true}, func(ctx context.Context, s *slowStore) {
+		set := store.Dataset{Dir: "set/%02d", File: "%06d", Files: 6 * job.TaskFiles, PerDir: job.TaskFiles, Size: 100}
+		hung, uri, err := s.AddStore("hung")
+		s.check(err)
+		s.check(hung.Declare(set))
+		s.check(admin.For(s.client).Mount(ctx, admin.Mount{Path: "/hung", URI: uri}))
+		_, err = s.client.LoadMetadata(ctx, "/hung", true)
+		s.check(err)
+
+		two := &twoStores{slowStore: s, hung: hung}
+		for i := range set.Files {
+			two.hungPaths = append(two.hungPaths, "/hung/"+set.Path(i))
+		}
+		test(ctx, two)
+	})
+}
+
+func (s *twoStores) stall(on bool) { s.check(s.hung.SetFaults(store.Faults{Stalled: on})) }
+
+// within fails the test unless holds returns true before limit has passed in virtual time.
+func (s *twoStores) within(ctx context.Context, limit time.Duration, what string, holds func() bool) {
+	s.Helper()
+	for deadline := s.node.Now().Add(limit); !holds(); s.check(s.node.Sleep(ctx, time.Second)) {
+		if s.node.Now().After(deadline) {
+			s.Errorf("not within %v: %s", limit, what)
+			return
+		}
+	}
+}
+
+// TestHungStoreSparesPersistence checks that a full queue of files for a hung store does not delay
+// the files of another store.
+func TestHungStoreSparesPersistence(t *testing.T) {
+	t.Run("uploads hang", func(t *testing.T) { checkPersistence(t, false) })
+	t.Run("commits hang", func(t *testing.T) { checkPersistence(t, true) })
+}
+
+func checkPersistence(t *testing.T, workerReachesStore bool) {
+	onTwoStores(t, func(ctx context.Context, s *twoStores) {
+		write := func(path string) (persisted func() bool) {
+			s.check(s.client.WriteFile(ctx, path, []byte("x"), client.WithWriteType(dfs.WriteAsyncThrough)))
+			return func() bool {
+				status, err := s.client.Stat(ctx, path)
+				return err == nil && status.Persist == dfs.Persisted
+			}
+		}
+
+		faults := store.Faults{Stalled: true}
+		if workerReachesStore {
+			faults.Spared = s.Workers[0].Name()
+		}
+		s.check(s.hung.SetFaults(faults))
+
+		var waiting []func() bool
+		for i := range 1100 {
+			waiting = append(waiting, write(fmt.Sprint("/hung/new", i)))
+		}
+
+		for i := range 10 {
+			s.check(s.node.Sleep(ctx, time.Minute))
+			s.within(ctx, 5*time.Second, "the healthy store has the file", write(fmt.Sprint("/new", i)))
+		}
+
+		s.stall(false)
+		for _, persisted := range waiting {
+			s.within(ctx, 2*time.Minute, "the recovered store has the file", persisted)
+		}
+	})
+}
+
+// TestHungStoreSparesTTLs checks that a file expires on time while earlier ones cannot be removed.
+func TestHungStoreSparesTTLs(t *testing.T) {
+	onTwoStores(t, func(ctx context.Context, s *twoStores) {
+		expire := func(path string, ttl time.Duration) (gone func() bool) {
+			s.check(s.client.WriteFile(ctx, path, []byte("x"), client.WithWriteType(dfs.WriteCacheThrough)))
+			s.check(s.client.SetAttr(ctx, path, client.Attributes{TTL: &ttl, TTLAction: new(dfs.TTLDelete)}))
+			return func() bool {
+				_, err := s.client.Stat(ctx, path)
+				return dfs.IsKind(err, dfs.NotFound)
+			}
+		}
+
+		var last func() bool
+		for i := range 100 {
+			last = expire(fmt.Sprint("/hung/new", i), 20*time.Second)
+		}
+
+		s.stall(true)
+		s.within(ctx, 40*time.Second, "the healthy store's file expires", expire("/new", 30*time.Second))
+		s.stall(false)
+		s.within(ctx, time.Minute, "the recovered store's files expire", last)
+	})
+}
+
+// TestHungStoreSparesPlans checks that a plan fetches ahead while the fetches of another hang.
+func TestHungStoreSparesPlans(t *testing.T) {
+	onTwoStores(t, func(ctx context.Context, s *twoStores) {
+		s.stall(true)
+		s.announce(ctx, s.hungPaths)
+		s.check(s.node.Sleep(ctx, time.Second))
+
+		const files = 200
+		_, fetched := s.measure(ctx, func() { s.announce(ctx, s.shuffle()[:files]) })
+		if want := files * trainingSet.Size; fetched != want {
+			t.Errorf("the plan fetched %d bytes, want %d", fetched, want)
+		}
+	})
+}
+
+// TestHungStoreSparesJobs checks that jobs whose store hangs give up their executors to another
+// job, and finish when the store returns.
+func TestHungStoreSparesJobs(t *testing.T) {
+	for name, paths := range map[string][]string{
+		"one large job": {"/hung/set"},
+		"many jobs":     {"/hung/set/00", "/hung/set/01", "/hung/set/02", "/hung/set/03", "/hung/set/04"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onTwoStores(t, func(ctx context.Context, s *twoStores) {
+				load := func(path string) (done func() bool) {
+					submitted, err := admin.For(s.client).SubmitJob(ctx, &proto.JobSpec{Kind: job.Load, Paths: []string{path}})
+					s.check(err)
+					return func() bool {
+						j, err := admin.For(s.client).Job(ctx, submitted.GetId())
+						return err == nil && j.State == proto.JobState_JOB_DONE
+					}
+				}
+
+				var waiting []func() bool
+				for _, path := range paths {
+					waiting = append(waiting, load(path))
+				}
+
+				s.check(s.node.Sleep(ctx, 500*time.Millisecond))
+				s.stall(true)
+				s.within(ctx, time.Minute, "the healthy store's job is done", load("/train"))
+
+				s.check(s.node.Sleep(ctx, 3*time.Minute))
+				s.stall(false)
+				for _, done := range waiting {
+					s.within(ctx, 2*time.Minute, "the recovered store's job is done", done)
+				}
+			})
+		})
+	}
+}
