@@ -60,8 +60,8 @@ func clusterOf(t testing.TB, masters, clients int) (all []*client.Client, addres
 	return all, c.Masters()
 }
 
-// noTTL keeps the kernel from caching names and attributes. A tiny TTL would not, because the kernel
-// rounds it up to clock ticks of several milliseconds.
+// noTTL keeps the kernel from caching names and attributes. A tiny TTL would not, because the
+// kernel rounds it up to clock ticks of several milliseconds.
 const noTTL = -1
 
 // mount mounts the cluster and returns the mount point. It skips the test if FUSE is unavailable.

@@ -144,7 +144,7 @@ func runCommand(m *Mounted, command string) int {
 		return int(f.c.Stats().MetadataCacheMisses + f.c.Stats().MetadataCacheHits)
 	case "invalidate":
 		f.Recovery.Invalidate()
-	case "hang": // blocks the unlink of the file f, by keeping its lock
+	case "hang": // blocks the unlink of the open file f, by keeping its lock
 		locked := make(chan struct{})
 		go content.Of(f.Inodes.At(inode.Dentry{Parent: rootNode, Name: "f"})).Inspect(func(content.Info) {
 			close(locked)
@@ -346,6 +346,7 @@ func locksEnd(m *supervisedMount) {
 // its threads is blocked in the kernel while invalidating a dentry.
 func killedInNotify(m *supervisedMount) {
 	writeFile(m.T, m.at("f"), "")
+	openRW(m.T, m.at("f"), 0)
 	m.command("hang")
 	removed := make(chan error, 1)
 	go func() { removed <- unix.Unlink(m.at("f")) }()

@@ -160,6 +160,10 @@ func TestHungStoreSparesJobs(t *testing.T) {
 				s.within(ctx, time.Minute, "the healthy store's job is done", load("/train"))
 
 				s.check(s.node.Sleep(ctx, 3*time.Minute))
+				if waiting[len(waiting)-1]() {
+					t.Error("the job ended although its store hangs")
+				}
+
 				s.stall(false)
 				for _, done := range waiting {
 					s.within(ctx, 2*time.Minute, "the recovered store's job is done", done)

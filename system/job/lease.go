@@ -20,6 +20,10 @@ func (s *Scheduler) Lease(now time.Time, executor string) *proto.LeaseTaskRespon
 
 	for e := s.queue.next(); e != nil; e = s.queue.next() {
 		t := s.nextTask(e)
+		for t != nil && now.Before(e.yieldsUntil) && s.usesHungStore(t) {
+			s.postpone(t)
+			t = s.nextTask(e)
+		}
 		if t == nil {
 			continue // The job has ended, is paused or has no ready task.
 		}
@@ -103,9 +107,6 @@ func (s *Scheduler) release(t *task) {
 	if t.state == ready && t != t.owner.listing {
 		t.owner.ready--
 	}
-	if t.owner.yielded == t {
-		t.owner.yielded = nil
-	}
 
 	t.state = waiting
 	t.executor = ""
@@ -145,14 +146,15 @@ func (s *Scheduler) Report(now time.Time, r *proto.ReportTaskRequest) (revoked b
 	if !r.Done {
 		if !e.runnable() {
 			if t.state == leased {
+				s.countInterrupted(t, r.Counts)
 				s.makeReady(t)
 			}
 			return true
 		}
 
 		known := t.state == leased
-		if known && s.shouldYield(t, r.Counts) {
-			s.yield(now, t)
+		if known && s.shouldYield(now, t, r.Counts) {
+			s.yield(now, t, r.Counts)
 			return true
 		}
 
@@ -270,7 +272,7 @@ func (s *Scheduler) finish(now time.Time, t *task, r *proto.ReportTaskRequest) {
 func (t *task) mayHaveConsumed() bool {
 	kind := t.owner.job.Spec.Kind
 	if kind == Move || kind == Remove {
-		return t.Attempts > 0 || t.restored
+		return t.Attempts > 0 || t.interrupted
 	}
 	return kind == Enforce
 }
@@ -331,15 +333,7 @@ func (s *Scheduler) retry(now time.Time, t *task, reason string, counts *proto.J
 
 	t.Reason = truncate(reason)
 	t.owner.job.LastRetry = t.Reason
-	t.countChanged(counts)
-	t.owner.job.Counts.Bytes += counts.GetBytes()
-
-	// The next attempt will not find the repaired paths again, so count them now.
-	t.owner.job.Counts.Repaired += counts.GetRepaired()
-	if !t.owner.job.Spec.DryRun {
-		// In a dry run nothing was removed, so the next attempt counts the same entries again.
-		t.owner.job.Counts.Removed += counts.GetRemoved()
-	}
+	t.countUnfinished(counts)
 
 	t.owner.job.Counts.Retries++
 	s.release(t)
@@ -349,6 +343,32 @@ func (s *Scheduler) retry(now time.Time, t *task, reason string, counts *proto.J
 	if t != t.owner.listing {
 		s.putTask(t)
 	}
+	s.put(t.owner)
+}
+
+// countUnfinished counts the work of an attempt that another one will follow.
+func (t *task) countUnfinished(counts *proto.JobCounts) {
+	t.countChanged(counts)
+	t.owner.job.Counts.Bytes += counts.GetBytes()
+
+	// The next attempt will not find the repaired paths again, so count them now.
+	t.owner.job.Counts.Repaired += counts.GetRepaired()
+	if !t.owner.job.Spec.DryRun {
+		// In a dry run nothing was removed, so the next attempt counts the same entries again.
+		t.owner.job.Counts.Removed += counts.GetRemoved()
+	}
+}
+
+// countInterrupted journals the work of an attempt whose lease is revoked although it has not
+// failed.
+func (s *Scheduler) countInterrupted(t *task, counts *proto.JobCounts) {
+	if t == t.owner.listing { // A listing's results count only at its end.
+		return
+	}
+
+	t.interrupted = true
+	t.countUnfinished(counts)
+	s.putTask(t)
 	s.put(t.owner)
 }
 

@@ -164,7 +164,7 @@ func (s *Scheduler) restore(r Change, now time.Time) error {
 			return corrupted("task")
 		}
 		added := s.addTask(e, t)
-		added.restored = true
+		added.interrupted = true
 		s.awaitReclaim(added, now)
 	}
 	return nil

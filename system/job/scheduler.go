@@ -71,14 +71,14 @@ type entry struct {
 	queue         []*task          // tasks that became ready; may hold stale entries
 	ready         int
 	running       int
-	assignedQuota int    // sum of the quotas of leased tasks
-	listing       *task  // task that scans for more files; nil once all files are listed
-	user          string // fair-share key: the owner, or systemUser
-	queued        bool   // the job is in the fair-share queue
-	blocked       bool   // the job is waiting for another job to end
-	yielded       *task  // if set, the job is suspended while this task waits; see yield
-	trees         trees  // source and target; set for copies and moves
-	counted       tally  // the job's counts that have already been added to Totals
+	assignedQuota int       // sum of the quotas of leased tasks
+	listing       *task     // task that scans for more files; nil once all files are listed
+	user          string    // fair-share key: the owner, or systemUser
+	queued        bool      // the job is in the fair-share queue
+	blocked       bool      // the job is waiting for another job to end
+	yieldsUntil   time.Time // before this time, tasks that need a hung store are not leased
+	trees         trees     // source and target; set for copies and moves
+	counted       tally     // the job's counts that have already been added to Totals
 }
 
 // state is the state of a task.
@@ -93,15 +93,15 @@ const (
 // task is a journaled JobTask plus the leader's soft state for it.
 type task struct {
 	*proto.JobTask
-	owner    *entry
-	state    state
-	executor string
-	until    time.Time
-	timer    time.Time        // when its pending timer in Scheduler.timers fires, or zero
-	progress *proto.JobCounts // progress of the running attempt
-	reserved bool             // reserved for its executor after a failover
-	restored bool             // an earlier leader may have had it worked on
-	quota    int              // fraction of the job's rate limits, while leased
+	owner       *entry
+	state       state
+	executor    string
+	until       time.Time
+	timer       time.Time        // when its pending timer in Scheduler.timers fires, or zero
+	progress    *proto.JobCounts // progress of the running attempt
+	reserved    bool             // reserved for its executor after a failover
+	interrupted bool             // an attempt that Attempts omits may have done some of the work
+	quota       int              // fraction of the job's rate limits, while leased
 }
 
 // New returns a scheduler without jobs.
@@ -119,7 +119,7 @@ func hasEnded(s proto.JobState) bool {
 
 // runnable reports whether the job's tasks may be leased.
 func (e *entry) runnable() bool {
-	return !e.blocked && !e.job.Held && e.yielded == nil &&
+	return !e.blocked && !e.job.Held &&
 		(e.job.State == proto.JobState_JOB_QUEUED || e.job.State == proto.JobState_JOB_RUNNING)
 }
 

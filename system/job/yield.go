@@ -8,7 +8,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// yieldTime is how long a job that has yielded its executors runs no task.
+// yieldTime is how long a job that has yielded an executor runs no task that needs a hung store.
 const yieldTime = time.Minute
 
 // SetHangDetector sets the function that reports whether the under store of a path hangs. It must
@@ -18,9 +18,12 @@ func (s *Scheduler) SetHangDetector(hangs func(dfs.Path) bool) { s.hangs = hangs
 // shouldYield reports whether the leased task t, which now reports counts, is stuck on a hung store
 // while another job waits for an executor. Unchanged counts alone prove nothing, because a large
 // file is counted only at its end.
-func (s *Scheduler) shouldYield(t *task, counts *proto.JobCounts) bool {
+func (s *Scheduler) shouldYield(now time.Time, t *task, counts *proto.JobCounts) bool {
 	advanced := counts.GetDone() > t.progress.GetDone() || counts.GetRemoved() > t.progress.GetRemoved()
-	return !advanced && s.hangs != nil && s.usesHungStore(t) && s.otherJobWaits(t.owner)
+	if advanced || s.hangs == nil || !s.usesHungStore(t) {
+		return false
+	}
+	return now.Before(t.owner.yieldsUntil) || s.otherJobWaits(t.owner)
 }
 
 // usesHungStore reports whether the store of t's files or of its job's target hangs. A range of
@@ -55,11 +58,17 @@ func (s *Scheduler) otherJobWaits(e *entry) bool {
 	return false
 }
 
-// yield ends the lease of t, and suspends its job for yieldTime. The job's other leases end at
-// their next renewal. This does not count as an attempt, and is not journaled.
-func (s *Scheduler) yield(now time.Time, t *task) {
+// yield ends the lease of t, without counting an attempt. The job's other tasks that need a hung
+// store follow at their next renewal.
+func (s *Scheduler) yield(now time.Time, t *task, counts *proto.JobCounts) {
+	t.owner.yieldsUntil = now.Add(yieldTime)
+	s.countInterrupted(t, counts)
+	s.postpone(t)
+}
+
+// postpone makes t wait until its job stops yielding.
+func (s *Scheduler) postpone(t *task) {
 	s.release(t)
-	t.until = now.Add(yieldTime)
+	t.until = t.owner.yieldsUntil
 	s.setTimer(t)
-	t.owner.yielded = t
 }

@@ -48,3 +48,31 @@ func TestYield(t *testing.T) {
 		})
 	}
 }
+
+// TestYieldInJobOnTwoStores checks that a job continues on its healthy store, and keeps the counts
+// of the task that has yielded.
+func TestYieldInJobOnTwoStores(t *testing.T) {
+	b := newHarness(t)
+	b.SetHangDetector(dfs.Path("/hung").Contains)
+	id := b.StartSystemJob(b.now, &proto.JobSpec{Kind: Replicate}, &proto.Identity{}, []*proto.JobTask{
+		{Files: 2, Paths: []string{"/hung/a", "/hung/b"}}, {Files: 1, Paths: []string{"/hung/c"}},
+		{Files: 1, Paths: []string{"/healthy"}},
+	})
+
+	stuck := &proto.ReportTaskRequest{
+		Executor: "x", Job: id, Task: b.lease("x").Id, Counts: &proto.JobCounts{Done: 1, Bytes: 7},
+	}
+	b.submit("bob", 0)
+	if first, second := b.Report(b.now, stuck), b.Report(b.now, stuck); first || !second {
+		t.Fatalf("revoked after progress: %v, and without: %v", first, second)
+	}
+
+	if next := b.lease("x"); len(next.GetPaths()) != 1 || next.Paths[0] != "/healthy" {
+		t.Errorf("the next task is %v", next)
+	}
+
+	b.failover()
+	if counts := b.Get(id).Counts; counts.Bytes != 7 {
+		t.Errorf("the job has the counts %v", counts)
+	}
+}

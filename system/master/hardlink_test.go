@@ -303,6 +303,24 @@ func TestTTLRemovesAllLinks(t *testing.T) {
 	})
 }
 
+// TestTTLOfLinksOutsideMounts checks that a hard-linked file without an under store expires too.
+func TestTTLOfLinksOutsideMounts(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		create := opCreate("/f", dfs.WriteMustCache)
+		create.GetCreateFile().Empty = true
+		r.must(create)
+		r.must(opLink("/f", "/g"))
+		r.must(&proto.Operation{Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{
+			Path: "/f", Ttl: new(int64(time.Second)), TtlAction: new(proto.TTLAction(dfs.TTLDelete)),
+		}}})
+
+		r.sleep(20 * time.Second)
+		if got := entryNames(r.must(opList("/"))); got != "empty" {
+			t.Errorf("the root has %q", got)
+		}
+	})
+}
+
 // TestSwapDuringStoreOutage checks that removing a primary link during an under-store outage
 // loses no link, with or without a failover.
 func TestSwapDuringStoreOutage(t *testing.T) {

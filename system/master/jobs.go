@@ -71,12 +71,12 @@ func (s *jobsServer) leader(op string) (*leader, error) {
 	return nil, rpc.ToStatus(s.m.notLeader(op))
 }
 
-// jobQueuePrefix gives a user's job calls their own queue. Behind that user's metadata requests they
-// could wait for so long that the client would take the leader for dead.
+// jobQueuePrefix gives a user's job calls their own queue. Behind that user's metadata requests,
+// they could wait for so long that the client would take the leader for dead.
 const jobQueuePrefix = "jobs\x00"
 
-// admit is like leader, and also waits for the turn of a user's request. The caller must release the
-// slot. The calls of executors do not wait, because they renew leases.
+// admit is like leader, and also waits for the turn of a user's request. The caller must release
+// the slot. Lease and Report do not use it, because they keep leases alive.
 func (s *jobsServer) admit(ctx context.Context, op string, who *proto.Identity) (*leader, overload.Slot, error) {
 	l, err := s.leader(op)
 	if err != nil {

@@ -109,6 +109,16 @@ func (b *Bulkhead[K]) Full(key K) bool {
 	return s.waiters.Len() > 0 || !b.fitsLocked(s, 1)
 }
 
+// HeldBy returns the weight that key holds.
+func (b *Bulkhead[K]) HeldBy(key K) int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if s := b.shares[key]; s != nil {
+		return s.held
+	}
+	return 0
+}
+
 // Held returns the weight that all keys hold.
 func (b *Bulkhead[K]) Held() int64 {
 	b.mu.Lock()

@@ -43,6 +43,8 @@ func TestLeaderWithHungDiskIsReplaced(t *testing.T) {
 	}
 
 	index := commitOnLeader(t, slices.Delete(slices.Clone(members), at, at+1), "elsewhere")
+	testenv.Until(t, "the old leader has noticed the stall", func() bool { return old.Status().Unfit() != nil })
+
 	resume()
 	testenv.Until(t, "the old leader has caught up and is fit", func() bool {
 		status := old.Status()

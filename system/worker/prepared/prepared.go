@@ -162,7 +162,7 @@ func (t *Table) Add(ctx context.Context, w Write) (uint64, error) {
 }
 
 // reserve acquires space. Whenever it has waited for evictAfter, it discards the writes that were
-// unclaimed for all of that time.
+// unclaimed for all of that time. If w's own mount holds space, it spares those of other mounts.
 func (t *Table) reserve(ctx context.Context, w *Write) error {
 	if t.space.TryAcquire(w.Mount, w.cost()) {
 		return nil
@@ -172,6 +172,10 @@ func (t *Table) reserve(ctx context.Context, w *Write) error {
 		t.mu.Lock()
 		idle := slices.Clone(t.unclaimed)
 		t.mu.Unlock()
+
+		if t.space.HeldBy(w.Mount) > 0 {
+			idle = slices.DeleteFunc(idle, func(e *entry) bool { return e.Mount != w.Mount })
+		}
 
 		wait, cancel := t.h.WithTimeout(ctx, evictAfter)
 		err := t.space.Acquire(wait, w.Mount, w.cost())

@@ -33,7 +33,7 @@ import (
 const (
 	batchEntries     = 250 // children per journal entry
 	maxConcurrent    = 64  // concurrent syncs per mount
-	maxLargeListings = 2   // concurrent listings per mount with large chunks, of about 100 MB each
+	maxLargeListings = 2   // listings with chunks of about 100 MB, per mount; twice this in all
 )
 
 // Syncer synchronizes metadata during one leader term. It maintains these invariants:

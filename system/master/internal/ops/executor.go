@@ -73,9 +73,10 @@ type Executor struct {
 	*leadership.Epoch
 	Config
 
-	slots   *overload.Bulkhead[dfs.MountID] // enforces maxBlocking
-	pages   pageCache
-	renames renameErrors
+	slots    *overload.Bulkhead[dfs.MountID] // enforces maxBlocking
+	pages    pageCache
+	renames  renameErrors
+	expiries expiries
 
 	mu      sync.Mutex
 	running map[runKey]*run
@@ -88,6 +89,7 @@ func New(epoch *leadership.Epoch, cfg Config) *Executor {
 	return &Executor{
 		Epoch: epoch, Config: cfg, slots: overload.NewBulkhead[dfs.MountID](epoch.Host, maxBlocking),
 		running: map[runKey]*run{}, slowUntil: map[dfs.MountID]time.Time{},
+		expiries: expiries{slots: overload.NewBulkhead[dfs.MountID](epoch.Host, ttlParallelism)},
 	}
 }
 

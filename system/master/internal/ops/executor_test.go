@@ -170,7 +170,7 @@ func TestTTLChecksFileAgain(t *testing.T) {
 		_ = f.Host.Sleep(f.Ctx, time.Second)
 		for _, action := range []dfs.TTLAction{dfs.TTLDelete, dfs.TTLFree} {
 			due := namespace.Due{Path: "/f", Inode: &inodestore.Inode{ID: 1 << 40}, Action: action}
-			f.expire([]namespace.Due{due})
+			f.expire([]namespace.Due{due}, map[dfs.MountID]bool{})
 		}
 		if n, _, _, _ := f.State.Peek("/f"); err != nil || n == nil || n.TTL == 0 {
 			t.Errorf("the file is %v: %v", n, err)

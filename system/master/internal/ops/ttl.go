@@ -1,19 +1,23 @@
 package ops
 
 import (
-	"context"
+	"sync"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 )
 
 // Limits of ExpireTTLs.
 const (
 	ttlStep        = 256 // files per journal entry
-	ttlParallelism = 32  // concurrent removals from under stores
+	ttlParallelism = 32  // concurrent removals from one under store
+	// If none of a store's removals ends within ttlSlotWait, the pass skips its other files.
+	ttlSlotWait = 5 * time.Second
 )
 
 var (
@@ -21,18 +25,26 @@ var (
 	buggifySmallTTL = host.NewBuggify("expired TTLs are read one at a time")
 )
 
+// expiries holds the removals of expired files that are in progress. They outlast their call of
+// ExpireTTLs, so that a store that hangs does not keep the files of others from expiring.
+type expiries struct {
+	slots   *overload.Bulkhead[dfs.MountID]
+	running sync.Map // of dfs.InodeID
+}
+
 // ExpireTTLs acts on the files that have expired by the time of the call, in steps. A file that
 // fails is retried by the next call. It uses the leader's clock, and must not be called
 // concurrently.
 func (x *Executor) ExpireTTLs() {
 	now := x.Host.Now()
+	skipped := map[dfs.MountID]bool{}
 	next, err := x.Evaluator.QueueStart(inodestore.TableTTL)
 	for err == nil && next != nil && x.Blocks.AwaitBacklog(x.Ctx) == nil {
 		began := x.Host.Now()
 		var due []namespace.Due
 		due, next, err = x.State.DueTTLs(now, next, buggifySmallTTL.Bound(x.Host, ttlStep, 1))
 		if err == nil {
-			x.expire(due)
+			x.expire(due, skipped)
 		}
 		if next != nil {
 			x.Pause(began)
@@ -46,9 +58,8 @@ func (x *Executor) ExpireTTLs() {
 
 // expire applies the TTL actions of files, provided that each is still at its path and still
 // expired. Those that need no under store share a journal entry.
-func (x *Executor) expire(due []namespace.Due) {
+func (x *Executor) expire(due []namespace.Due, skipped map[dfs.MountID]bool) {
 	c := x.background()
-	slow := host.NewGroup(x.Host, ttlParallelism)
 	var last *namespace.Proposal
 	for _, d := range due {
 		probeTTL.Reached(x.Host)
@@ -56,10 +67,8 @@ func (x *Executor) expire(due []namespace.Due) {
 		r.OnlyIf = func(n *inodestore.Inode) bool { return n.ID == d.Inode.ID && namespace.Expired(n, c.Host.Now()) }
 		proposal, err := proposeExpiry(c, r, d)
 		if needsStore(err) {
-			err = slow.Go(x.Ctx, "expire-ttl", func() error {
-				x.logExpiry(d, removeExpired(c, r, d.Path))
-				return nil
-			})
+			x.startRemoval(c, r, d, skipped)
+			continue
 		}
 
 		x.logExpiry(d, err)
@@ -71,26 +80,37 @@ func (x *Executor) expire(due []namespace.Due) {
 	if last != nil {
 		_ = last.Wait(x.Ctx) // It fails only if the epoch ends.
 	}
-	_ = slow.Wait(context.Background()) // The removals observe the epoch's context.
 }
 
-// removeExpired removes a file from its under store and the namespace. If the store hangs, it
-// leaves the file to a later pass, so that the files of other stores expire on time.
-func removeExpired(c *call, r namespace.Request, path dfs.Path) error {
-	mount, _ := c.State.Mounts().Resolve(path)
-	if mount == nil || c.Stores.Hangs(path) {
-		return nil
+// startRemoval removes an expired file in the background, unless that is in progress or its mount
+// is in skipped. It adds the mount to skipped if it gets no slot.
+func (x *Executor) startRemoval(c *call, r namespace.Request, d namespace.Due, skipped map[dfs.MountID]bool) {
+	var mount dfs.MountID // It stays 0 for a hard-linked file outside all mounts.
+	if m, _ := x.State.Mounts().Resolve(d.Path); m != nil {
+		mount = m.ID
+	}
+	if _, running := x.expiries.running.Load(d.Inode.ID); running || skipped[mount] {
+		return
 	}
 
-	return c.Stores.Try(c.Ctx, mount, 0, func(ctx context.Context) error {
-		// If another program has replaced the file, the sync clears its TTL.
-		if err := c.Stores.Syncer.SyncNow(ctx, path, false); err != nil {
-			return err
-		}
+	ctx, cancel := x.Host.WithTimeout(x.Ctx, ttlSlotWait)
+	defer cancel()
+	if x.expiries.slots.Acquire(ctx, mount, 1) != nil {
+		skipped[mount] = true
+		return
+	}
 
-		// A removal that has begun continues, even if Try stops waiting for it.
-		_, err := removeThrough(c.Ctx, c, r, path, &proto.Remove{Path: string(path)})
-		return err
+	x.expiries.running.Store(d.Inode.ID, true)
+	x.Go("expire-ttl", func() {
+		defer x.expiries.slots.Release(mount, 1)
+		defer x.expiries.running.Delete(d.Inode.ID)
+
+		// If another program has replaced the file, the sync clears its TTL.
+		err := c.Stores.Syncer.SyncNow(x.Ctx, d.Path, false)
+		if err == nil {
+			_, err = removeThrough(x.Ctx, c, r, d.Path, &proto.Remove{Path: string(d.Path)})
+		}
+		x.logExpiry(d, err)
 	})
 }
 

@@ -23,9 +23,11 @@ var probeLatePersist = host.NewProbe("a stale persist result is discarded")
 // arrive with a heartbeat. It drops a result beyond maxPendingResults, whose file is then
 // reassigned when the command times out after Lease.
 func (p *Persister) Report(results []*proto.PersistResult) {
+	dropped := 0
 	for _, res := range results {
 		mount := dfs.MountID(res.MountId)
 		if !p.addPending(mount) {
+			dropped++
 			continue
 		}
 
@@ -36,6 +38,10 @@ func (p *Persister) Report(results []*proto.PersistResult) {
 				p.finish(res)
 			}
 		})
+	}
+
+	if dropped > 0 {
+		p.Log.Warn("too many uploads await their commit; some will be repeated later", "files", dropped)
 	}
 }
 

@@ -208,17 +208,21 @@ func (m *Manager) wait(ctx context.Context, e host.Event) bool {
 	return e.Wait(ctx) == nil
 }
 
-// Hangs reports whether the under store of a path is known to hang. It makes no request.
+// Hangs reports whether the under store of a path has let a probe time out, and has not responded
+// since. It makes no request.
 func (m *Manager) Hangs(path dfs.Path) bool {
 	mount, _ := m.State.Mounts().Resolve(path)
-	return mount != nil && m.hung(mount.ID)
+	return mount != nil && m.silentFor(mount.ID, rootProbeTimeout)
 }
 
-func (m *Manager) hung(id dfs.MountID) bool {
+func (m *Manager) hung(id dfs.MountID) bool { return m.silentFor(id, hangThreshold) }
+
+// silentFor reports whether a probe of the mount has been pending for at least d.
+func (m *Manager) silentFor(id dfs.MountID, d time.Duration) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	p := m.probes[id]
-	return p != nil && m.Host.Now().Sub(p.began) >= hangThreshold
+	return p != nil && m.Host.Now().Sub(p.began) >= d
 }
 
 // probe returns the running check of whether mount's store responds, starting one if necessary. The

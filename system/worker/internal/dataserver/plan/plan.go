@@ -182,7 +182,7 @@ func (p *Planner) Update(q *proto.UpdatePlanRequest) (existed bool, err error) {
 	if !existed {
 		pl = &plan{id: q.Plan, began: p.now, wake: host.NewQueue[struct{}](p.h, 1)}
 		p.plans[q.Plan] = pl
-		// A group without a limit never blocks. It refuses only after Close.
+		// A group without a limit never refuses.
 		_ = p.runners.Go(p.ctx, "follow-plan", func() error { p.run(pl); return nil })
 	}
 
@@ -446,7 +446,7 @@ func (p *Planner) startFetches(s step) {
 			return
 		}
 
-		_ = p.fetches.Go(p.ctx, "fetch-planned", func() error { // It refuses only after Close.
+		_ = p.fetches.Go(p.ctx, "fetch-planned", func() error { // A group without a limit never refuses.
 			defer p.slots.Release(s.file.MountId, 1)
 			_, _ = p.fetch(p.ctx, s.file, offset, min(fetchBytes, start+length-offset))
 			return nil
