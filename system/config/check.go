@@ -54,6 +54,7 @@ func (l *Loaded) check() error {
 		optionalAddress("gateway.rest.address", c.Gateway.REST.Address),
 		problemIf("gateway.s3.region", c.Gateway.S3.Region == "", "want a region such as us-east-1"),
 		atLeast("gateway.s3.expiry", c.Gateway.S3.Expiry, time.Second),
+		within("gateway.connections", c.Gateway.Connections, 1, 1_000_000),
 		within("gateway.requests", c.Gateway.Requests, 1, 100_000),
 		atLeast("gateway.timeout", c.Gateway.Timeout, time.Second),
 		addresses("client.masters", c.Client.Masters), addresses("worker.masters", c.Worker.Masters),

@@ -264,12 +264,13 @@ type Scrub struct {
 
 // Gateway configures a gateway, which also uses the client's settings.
 type Gateway struct {
-	S3       GatewayS3     `yaml:"s3"`
-	REST     GatewayREST   `yaml:"rest"`
-	TLS      GatewayTLS    `yaml:"tls"`
-	HTTP     HTTP          `yaml:"http"`
-	Requests int           `yaml:"requests" doc:"concurrent requests of one user to one bucket; further requests wait for up to 5s; one user gets at most twice this, and all users four times"`
-	Timeout  time.Duration `yaml:"timeout" doc:"time after which the gateway disconnects a client that neither sends nor receives"`
+	S3          GatewayS3     `yaml:"s3"`
+	REST        GatewayREST   `yaml:"rest"`
+	TLS         GatewayTLS    `yaml:"tls"`
+	HTTP        HTTP          `yaml:"http"`
+	Connections int           `yaml:"connections" doc:"connections on each port; at the limit, a new one replaces the one that has been idle longest"`
+	Requests    int           `yaml:"requests" doc:"concurrent requests of one user to one bucket; further requests wait for up to 5s; one user gets at most twice this, and all users four times"`
+	Timeout     time.Duration `yaml:"timeout" doc:"time after which the gateway disconnects a client that neither sends nor receives"`
 }
 
 // GatewayS3 configures the S3 API.
@@ -359,7 +360,7 @@ func Default() *Config {
 				Address: "127.0.0.1:20008", Region: "us-east-1", Domain: "localhost", Expiry: 7 * 24 * time.Hour,
 			},
 			REST: GatewayREST{Address: "127.0.0.1:20009"}, HTTP: HTTP{Address: "127.0.0.1:20010"},
-			Requests: 256, Timeout: time.Minute,
+			Connections: 8192, Requests: 256, Timeout: time.Minute,
 		},
 		Client: Client{
 			Masters: []string{"127.0.0.1:19998"}, ReadType: "CACHE", Consistency: "linearizable",

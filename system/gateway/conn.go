@@ -36,6 +36,9 @@ type stallConn struct {
 	reads   bool
 }
 
+// NetConn returns the socket, whose Close does not linger.
+func (c *stallConn) NetConn() net.Conn { return c.Conn }
+
 // Read implements net.Conn.
 func (c *stallConn) Read(p []byte) (int, error) {
 	if c.reads {

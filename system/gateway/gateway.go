@@ -21,13 +21,13 @@ import (
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
-	"golang.org/x/net/netutil"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/auth"
+	"github.com/forebay/forebay/system/gateway/internal/connlimit"
 	"github.com/forebay/forebay/system/gateway/internal/console"
 	"github.com/forebay/forebay/system/gateway/internal/rest"
 	"github.com/forebay/forebay/system/gateway/internal/s3api"
@@ -51,11 +51,7 @@ type Config struct {
 	Insecure  bool              // allow plain HTTP beyond loopback
 }
 
-// Limits on each of a server's two listeners.
-const (
-	maxConnections = 8192
-	maxHeaderBytes = 32 << 10
-)
+const maxHeaderBytes = 32 << 10
 
 // Server is a running gateway.
 type Server struct {
@@ -98,7 +94,7 @@ func (s *Server) startS3() (err error) {
 	s.s3, err = s3api.Start(l, s3api.Config{
 		Client: s.cfg.Client, Auth: s.auth, WriteType: s.cfg.WriteType, Region: s.cfg.S3.Region,
 		Domain:       s.cfg.S3.Domain,
-		UploadExpiry: s.cfg.S3.Expiry, MaxConnections: maxConnections, Log: s.cfg.Log,
+		UploadExpiry: s.cfg.S3.Expiry, MaxConnections: 2 * s.cfg.Connections, Log: s.cfg.Log,
 		Tracer: s.cfg.Tracer, Requests: s.cfg.Metrics.Part("gateway_s3").Requests(
 			"S3 requests, excluding the time to send a download's body", "the HTTP status code"),
 	})
@@ -122,7 +118,13 @@ func (s *Server) startREST() (err error) {
 	api, hdfs := rest.New(s.auth, s.cfg.Client, s.cfg.Masters, s.cfg.Version), webhdfs.New(s.auth)
 	s.http = &http.Server{
 		ReadHeaderTimeout: s.cfg.Timeout, IdleTimeout: s.cfg.Timeout, MaxHeaderBytes: maxHeaderBytes,
-		ErrorLog: slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelDebug),
+		ErrorLog:    slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelDebug),
+		ConnContext: connlimit.WithConn,
+		ConnState: func(c net.Conn, state http.ConnState) {
+			if state == http.StateIdle {
+				connlimit.MarkIdle(c)
+			}
+		},
 		Handler: s.observe(func(w http.ResponseWriter, r *http.Request) {
 			if strings.HasPrefix(r.URL.Path, webhdfs.Prefix) {
 				hdfs.ServeHTTP(w, r)
@@ -160,7 +162,7 @@ func (s *Server) listen(key, address string, limitReads bool) (_ net.Listener, u
 		return nil, "", dfs.Errorf(dfs.Unavailable, "start gateway", address, "%v: set %s to a free port", err, key)
 	}
 
-	l = netutil.LimitListener(stallListener{l, s.cfg.Timeout, limitReads}, maxConnections)
+	l = connlimit.Wrap(stallListener{l, s.cfg.Timeout, limitReads}, s.cfg.Connections)
 	if certificate == nil {
 		return l, "http://" + l.Addr().String(), nil
 	}

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/gateway/internal/connlimit"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/overload"
 )
@@ -46,6 +47,8 @@ func (a *Authenticator) Admit(ctx context.Context, c Caller, path string) (done 
 		return nil, dfs.Errorf(dfs.ResourceExhausted, "serve request", "",
 			"the gateway is busy with other requests of %q: send fewer at a time", user)
 	}
+
+	connlimit.MarkBusy(ctx)
 	return done, nil
 }
 

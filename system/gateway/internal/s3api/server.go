@@ -34,6 +34,7 @@ import (
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/auth"
+	"github.com/forebay/forebay/system/gateway/internal/connlimit"
 	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/proto"
 )
@@ -45,7 +46,7 @@ type Config struct {
 	WriteType      dfs.WriteType // the default of Client
 	Region, Domain string
 	UploadExpiry   time.Duration
-	MaxConnections int
+	MaxConnections int // must exceed the listener's limit, because closed connections count briefly
 	Log            *slog.Logger
 	Requests       *metrics.Requests
 	Tracer         trace.Tracer
@@ -92,6 +93,13 @@ func Start(l net.Listener, cfg Config) (*Server, error) {
 	s.app.Server().Name = "Forebay"
 	s.app.Server().Handler = closeAfterOpenBody(s.app.Server().Handler)
 	s.app.Server().ErrorHandler = reportTimeouts(s.app.Server().ErrorHandler)
+
+	s.app.Server().ConnState = func(c net.Conn, state fasthttp.ConnState) {
+		if state == fasthttp.StateIdle {
+			connlimit.MarkIdle(c)
+		}
+	}
+
 	s.running.Go(func() { _ = s.app.Listener(l, fiber.ListenConfig{DisableStartupMessage: true}) })
 	s.running.Go(b.expireUploads)
 	return s, nil
@@ -102,7 +110,8 @@ func Start(l net.Listener, cfg Config) (*Server, error) {
 // the status 408 on such a connection, and open another.
 func reportTimeouts(next func(*fasthttp.RequestCtx, error)) func(*fasthttp.RequestCtx, error) {
 	return func(ctx *fasthttp.RequestCtx, err error) {
-		if errors.Is(err, os.ErrDeadlineExceeded) && len(ctx.Request.Header.Host()) == 0 {
+		evicted := errors.Is(err, net.ErrClosed)
+		if evicted || (errors.Is(err, os.ErrDeadlineExceeded) && len(ctx.Request.Header.Host()) == 0) {
 			ctx.SetStatusCode(fasthttp.StatusRequestTimeout)
 		} else {
 			next(ctx, err)

@@ -3,6 +3,7 @@ package s3api
 import (
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"strings"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/auth"
+	"github.com/forebay/forebay/system/gateway/internal/connlimit"
 	"github.com/forebay/forebay/system/gateway/internal/object"
 )
 
@@ -58,7 +60,12 @@ func serve[T any](
 		return result, b.convert(err)
 	}
 
-	done, err := b.Auth.Admit(b.ctx, r.c, string(r.bucket))
+	admission := b.ctx
+	if request, ok := ctx.(interface{ Conn() net.Conn }); ok {
+		admission = connlimit.WithConn(admission, request.Conn())
+	}
+
+	done, err := b.Auth.Admit(admission, r.c, string(r.bucket))
 	if err == nil {
 		defer done()
 		result, err = handle(r)
