@@ -26,7 +26,7 @@ var _ journal.Inspector = (*Journal)(nil)
 
 // fault returns the disk problem that makes this member unfit to lead, or nil.
 func (j *Journal) fault() error {
-	return cmp.Or(j.stall(), j.log.failed(), j.disk.Load().fault)
+	return cmp.Or(j.stall(), j.log.failed(), j.disk.Load().fault, j.snapshots.fault(j.sm.AppliedIndex()))
 }
 
 // stepDownLoop transfers leadership to a healthy member while this member has a disk fault. If no

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 
 	"github.com/hashicorp/raft"
 
@@ -29,6 +30,10 @@ type snapshotStore struct {
 	mu        sync.Mutex
 	snapshots []*snapshot // newest first
 	created   int
+	// receiveErr is why the disk refused the last snapshot from the leader, which had the index
+	// receiveIndex.
+	receiveErr   error
+	receiveIndex uint64
 }
 
 // snapshot is one snapshot directory. Its files are immutable, so readers need no lock.
@@ -230,7 +235,37 @@ func (s *snapshotSink) Write(p []byte) (int, error) {
 	if s.receiver == nil {
 		s.receiver = newReceiver(s.store.host, s.store.fs, s.stateDir(), s.store.partialDir())
 	}
-	return s.receiver.Write(p)
+
+	n, err := s.receiver.Write(p)
+	if err != nil {
+		s.recordTransfer(err)
+	}
+	return n, err
+}
+
+// recordTransfer saves the outcome of receiving the snapshot, unless it failed for another reason
+// than the disk.
+func (s *snapshotSink) recordTransfer(err error) {
+	if errno := syscall.Errno(0); err != nil && !errors.As(err, &errno) {
+		return
+	}
+
+	s.store.mu.Lock()
+	defer s.store.mu.Unlock()
+
+	s.store.receiveErr = diskError(err, "receive the leader's snapshot", s.store.dir)
+	s.store.receiveIndex = s.manifest.Raft.Index
+}
+
+// fault returns why the disk keeps a member that has applied the given index from catching up, or
+// nil. A failed transfer frees its space, so the disk need not look full.
+func (s *snapshotStore) fault(applied uint64) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if applied >= s.receiveIndex {
+		return nil
+	}
+	return s.receiveErr
 }
 
 // Close implements raft.SnapshotSink. It makes the snapshot durable and the newest one. If that
@@ -239,11 +274,16 @@ func (s *snapshotSink) Close() error {
 	if s.done {
 		return nil
 	}
+
 	s.done = true
 	err := s.finish()
+	if s.receiver != nil {
+		s.recordTransfer(err)
+	}
 	if err != nil {
 		return errors.Join(diskError(err, "finish snapshot", s.dir), s.store.fs.RemoveAll(s.dir))
 	}
+
 	s.store.dropOld()
 	return s.store.fs.RemoveAll(s.store.partialDir())
 }

@@ -305,3 +305,40 @@ func TestLongFileNames(t *testing.T) {
 		t.Errorf("the longest name: %v", err)
 	}
 }
+
+// TestSnapshotThatDoesNotFit checks that a transfer that fills the disk counts as a fault until the
+// member has caught up, although the transfer frees its space.
+func TestSnapshotThatDoesNotFit(t *testing.T) {
+	source := fileSystem{vfs.NewMem()}
+	makeTree(t, source, "/from", someFiles())
+	var stream bytes.Buffer
+	if err := writeStream(&stream, source, "/from", 7); err != nil {
+		t.Fatal(err)
+	}
+
+	full := true
+	s := openStore(t, errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if full && op.Kind == errorfs.OpFileWrite {
+			return syscall.ENOSPC
+		}
+		return nil
+	})))
+
+	for _, full = range []bool{true, false} {
+		sink, err := s.Create(1, 7, 1, raft.Configuration{}, 1, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if _, err = sink.Write(stream.Bytes()); err != nil {
+			err = sink.Cancel()
+		} else {
+			err = sink.Close()
+		}
+
+		behind, caughtUp := s.fault(6), s.fault(7)
+		if err != nil || dfs.IsKind(behind, dfs.NoSpace) != full || caughtUp != nil {
+			t.Errorf("full = %v: the fault is %v while behind, and %v afterwards: %v", full, behind, caughtUp, err)
+		}
+	}
+}
