@@ -116,6 +116,10 @@ func TestFullDiskOfAMaster(t *testing.T) {
 		return cl.Mkdir(short, fmt.Sprintf("/%06d-%s", i, strings.Repeat("n", 200)))
 	}
 
+	if err := cl.Mkdir(ctx, "/removable"); err != nil {
+		t.Fatal(err)
+	}
+
 	ballast := filepath.Join(dir, "ballast")
 	f, err := os.Create(ballast)
 	if err != nil {
@@ -133,8 +137,7 @@ func TestFullDiskOfAMaster(t *testing.T) {
 	acked, refused := []int{}, 0
 	var refusal error
 
-	// Many mutations are needed, because writes succeed until the preallocated journal segment is
-	// full.
+	// Mutations succeed until the master has noticed, because the journal preallocates space.
 	for i := 0; i < 400_000 && refused < 1; i += 2000 {
 		g := host.NewGroup(host.NewReal(), 0)
 		errs := make([]error, 2000)
@@ -167,6 +170,11 @@ func TestFullDiskOfAMaster(t *testing.T) {
 	t.Logf("%d acknowledged; then: %.400v; the master runs: %v", len(acked), refusal, c.Nodes("master")[0].Running())
 	if refusal != nil && !strings.Contains(refusal.Error(), "no space") {
 		t.Errorf("the error does not give the reason: %v", refusal)
+	}
+
+	// The master still leads, and has room in its journal for removals.
+	if err := cl.Remove(ctx, "/removable", client.RemoveOptions{}); err != nil {
+		t.Errorf("a removal on the full disk: %v", err)
 	}
 	if err := os.Remove(ballast); err != nil {
 		t.Fatal(err)

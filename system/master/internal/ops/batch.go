@@ -38,6 +38,9 @@ type batch struct {
 	tentative []int       // indexes of operations whose errors may depend on uncommitted changes
 	blocking  *host.Group // nil until an operation needs its own goroutine
 	notLeader error       // the NotLeader error that all failed operations share; set by fail
+
+	spaceChecked bool
+	noSpace      error // the result of checkSpace
 }
 
 // pendingMutation is a mutation that is waiting for its journal entry.
@@ -105,6 +108,11 @@ func (b *batch) dispatch(i int) {
 		b.reads = append(b.reads, i)
 		return
 	}
+	if s.needsSpace && b.checkSpace() != nil {
+		b.fail(i, b.noSpace)
+		return
+	}
+
 	if hint := op.NameHint; hint != nil {
 		b.Coherence.Table.AddName(hint.Filter, dfs.NameHash(hint.Name))
 	}
@@ -117,6 +125,20 @@ func (b *batch) dispatch(i int) {
 	b.spawn(i, "metadata-operation", b.mountOf(s.path(op)), func(ctx context.Context) *proto.Result {
 		return b.runBlocking(ctx, req, s, op)
 	})
+}
+
+// checkSpace returns an error if the master's disk is full. The error is one that clients retry,
+// because another master may take over, and an earlier attempt may have taken effect.
+func (b *batch) checkSpace() error {
+	if b.spaceChecked || b.DiskFault == nil {
+		return b.noSpace
+	}
+
+	b.spaceChecked = true
+	if fault := b.DiskFault(); dfs.IsKind(fault, dfs.NoSpace) {
+		b.noSpace = dfs.Errorf(dfs.ResourceExhausted, "log the change", "", "on the leading master: %v", fault)
+	}
+	return b.noSpace
 }
 
 // runInline calls a mutation's handler in the batch's goroutine. It returns false if the handler

@@ -64,6 +64,8 @@ type Config struct {
 	Accesses  *accesstime.Recorder
 	Secrets   *security.Sealer
 	Commits   *commit.Committer
+	// DiskFault, if not nil, returns what is wrong with the master's disks.
+	DiskFault func() error
 	// BlockSizeBytes is the default block size of new files.
 	BlockSizeBytes int64
 }

@@ -43,24 +43,24 @@ func operations() []spec {
 		{handler: mutation((*op).GetKeepAlive, keepAlive), roles: clients, blocks: true, unqueued: true},
 		{handler: mutation((*op).GetLockFile, lockFile), roles: clients},
 
-		{handler: pathMutation((*op).GetCreateFile, createFile), roles: clients, audit: mutates,
+		{handler: pathMutation((*op).GetCreateFile, createFile), roles: clients, audit: mutates, needsSpace: true,
 			exclusive: createsNew, followsLinks: overwrites, detached: createsSymlink, earlyReply: true},
 		{handler: mutation((*op).GetCompleteFile, completeFile), roles: clients, audit: mutates,
 			followsLinks: always, detached: always},
 		{handler: mutation((*op).GetAbandonFile, abandonFile), roles: clients, audit: mutates},
-		{handler: pathMutation((*op).GetMakeDirectory, makeDirectory), roles: clients, audit: mutates,
+		{handler: pathMutation((*op).GetMakeDirectory, makeDirectory), roles: clients, audit: mutates, needsSpace: true,
 			exclusive: makesNewDirectory, detached: always},
-		{handler: mutation((*op).GetRename, rename), roles: clients, audit: mutates,
+		{handler: mutation((*op).GetRename, rename), roles: clients, audit: mutates, needsSpace: true,
 			needsEntry: true, exclusive: renamesNew, detached: always},
-		{handler: mutation((*op).GetLinkFile, linkFile), roles: clients, audit: mutates,
+		{handler: mutation((*op).GetLinkFile, linkFile), roles: clients, audit: mutates, needsSpace: true,
 			needsEntry: true, exclusive: always},
 		{handler: pathMutation((*op).GetRemove, remove), roles: clients, audit: mutates,
 			needsEntry: true, detached: always},
-		{handler: pathMutation((*op).GetSetAttribute, setAttribute), roles: clients, audit: mutates,
+		{handler: pathMutation((*op).GetSetAttribute, setAttribute), roles: clients, audit: mutates, needsSpace: true,
 			needsEntry: true, followsLinks: always},
-		{handler: pathMutation((*op).GetSetXattr, setXattr), roles: clients, audit: mutates,
+		{handler: pathMutation((*op).GetSetXattr, setXattr), roles: clients, audit: mutates, needsSpace: true,
 			needsEntry: true, followsLinks: always},
-		{handler: pathMutation((*op).GetSetTags, setTags), roles: clients, audit: mutates,
+		{handler: pathMutation((*op).GetSetTags, setTags), roles: clients, audit: mutates, needsSpace: true,
 			needsEntry: true, blocks: true, followsLinks: always, detached: always},
 		{handler: pathMutation((*op).GetLoadProperties, loadProperties), roles: clients,
 			blocks: true, followsLinks: always},
@@ -78,7 +78,7 @@ func operations() []spec {
 			needsEntry: true, blocks: true, followsLinks: always},
 		{handler: pathMutation((*op).GetPersist, requestPersist), roles: clients, audit: mutates,
 			needsEntry: true, blocks: true, followsLinks: always},
-		{handler: pathMutation((*op).GetLoad, load), roles: clients, audit: mutates,
+		{handler: pathMutation((*op).GetLoad, load), roles: clients, audit: mutates, needsSpace: true,
 			blocks: true, followsLinks: always},
 	}
 }
@@ -103,6 +103,10 @@ type spec struct {
 	// needsEntry marks an operation on an entry that must exist: its source, or else its path. The
 	// entry is synced first whenever a GetStatus would sync it.
 	needsEntry bool
+	// needsSpace marks an operation that is refused while the master's disk is full. The rest of
+	// the journal's preallocated segment is kept for sessions, for writes in progress, and for
+	// operations that free space. Once it is used up, the master cannot lead.
+	needsSpace bool
 	// exclusive reports whether the operation depends on its path or target being free. An entry
 	// there is synced in the same way, because another program may have removed it. nil means
 	// false.
