@@ -88,14 +88,19 @@ func NewMonitor(cfg *config.Config, role string, log *slog.Logger) (*Monitor, er
 // Serve starts the HTTP server for metrics and health probes, unless c has no address.
 func (m *Monitor) Serve(c config.HTTP, t *transport.Transport, healthy, ready metrics.Check) (err error) {
 	m.Metrics.Value("certificate_expiry_timestamp_seconds",
-		"Unix time at which the process's certificate expires, or +Inf if it has none.", func() float64 {
-			if own := t.Own(); own != nil {
-				return float64(own.Expires.Unix())
+		"Unix time at which the process's certificate or its CA expires, or +Inf if it has none.", func() float64 {
+			if expiry := t.Expiry(); !expiry.IsZero() {
+				return float64(expiry.Unix())
 			}
 			return math.Inf(1)
 		})
 
-	m.http, err = startHTTP(c, t, m.Metrics, healthy, ready)
+	m.http, err = startHTTP(c, t, m.Metrics, healthy, func() error {
+		if err := t.Ready(); err != nil || ready == nil {
+			return err
+		}
+		return ready()
+	})
 	return err
 }
 

@@ -72,11 +72,17 @@ func (w *Worker) Problems() (problems []string) {
 	return append(problems, w.data.Gate.Problems()...)
 }
 
-// Ready returns nil if the worker can cache data for its cluster, and otherwise the reason. An
-// outage of the masters or of a store does not count, because the worker still serves its cache.
+// Ready returns nil if the worker can cache data for its cluster, and otherwise the reason. Once it
+// has reached a leader, an outage of the masters or of a store does not count, because the worker
+// still serves its cache.
 func (w *Worker) Ready() error {
 	if w.draining.Load() {
 		return dfs.Errorf(dfs.Unavailable, "check readiness", w.c.Address, "the worker is stopping")
+	}
+
+	if w.c.Security.Peer != nil && w.authority.keys.Load() == nil {
+		return cmp.Or[error](w.Rejection(), dfs.Errorf(dfs.Unavailable, "check readiness", w.c.Address,
+			"the worker cannot check its callers until it has reached a leader: check the masters"))
 	}
 
 	var unusable error

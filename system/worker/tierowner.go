@@ -182,5 +182,11 @@ func (t *ownedTier) probe() error {
 			err = removeErr
 		}
 	}
+
+	// The probe's file can fit where a page does not.
+	if usage, usageErr := fs.GetDiskUsage(t.Dir()); err == nil && usageErr == nil && usage.TotalBytes > 0 &&
+		usage.AvailBytes < dfs.PageSizeBytes {
+		err = syscall.ENOSPC
+	}
 	return tier.Convert(err, op, t.Dir())
 }

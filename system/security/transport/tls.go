@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"path/filepath"
+	"slices"
 
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/security/pki"
@@ -17,10 +18,11 @@ import (
 
 // certificates is the content of a certificate directory. It is immutable.
 type certificates struct {
-	roots   *x509.CertPool
-	cluster string
-	pair    tls.Certificate     // empty without a certificate
-	own     *security.Principal // nil without a certificate
+	roots    *x509.CertPool
+	cluster  string
+	pair     tls.Certificate     // empty without a certificate
+	own      *security.Principal // nil without a certificate
+	expiring *x509.Certificate   // the result of firstToExpire; nil if own is
 }
 
 func openCertificates(cfg Config) (*Reloader[*certificates], error) {
@@ -44,6 +46,7 @@ func openCertificates(cfg Config) (*Reloader[*certificates], error) {
 			if err != nil {
 				return nil, fmt.Errorf("%s and %s in %s: %w", pki.CertFile, pki.KeyFile, cfg.Dir, err)
 			}
+			c.expiring = c.firstToExpire()
 		}
 
 		if cfg.Cluster != "" {
@@ -99,6 +102,31 @@ func (c *certificates) verifyOwn() error {
 		_, err = c.verify(chain, x509.ExtKeyUsageServerAuth)
 	}
 	return err
+}
+
+// firstToExpire returns the certificate whose expiry ends the validity of this process's own: that
+// one, an intermediate or the CA's. If several chains are valid, the longest-lived one counts.
+func (c *certificates) firstToExpire() *x509.Certificate {
+	options := x509.VerifyOptions{
+		Roots: c.roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
+	}
+	for _, der := range c.pair.Certificate[1:] {
+		if cert, err := x509.ParseCertificate(der); err == nil {
+			options.Intermediates.AddCert(cert)
+		}
+	}
+
+	chains, err := c.pair.Leaf.Verify(options)
+	if err != nil { // verifyOwn reports it.
+		return c.pair.Leaf
+	}
+
+	byExpiry := func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
+	var firsts []*x509.Certificate
+	for _, chain := range chains {
+		firsts = append(firsts, slices.MinFunc(chain, byExpiry))
+	}
+	return slices.MaxFunc(firsts, byExpiry)
 }
 
 // HTTPSConfig returns the configuration of an HTTPS server with the process's certificate. The

@@ -172,14 +172,43 @@ func (t *Transport) Problems() (problems []string) {
 		return problems
 	}
 
-	leaf := c.pair.Leaf
 	if err := c.verifyOwn(); err != nil {
 		return append(problems, dfs.DetailOf(err))
-	} else if time.Until(leaf.NotAfter) < leaf.NotAfter.Sub(leaf.NotBefore)/10 {
-		problems = append(problems, "the certificate of "+c.own.String()+" expires at "+
-			leaf.NotAfter.UTC().Format(time.RFC3339)+": replace it, with 'forebay auth cert'")
 	}
-	return problems
+
+	leaf := c.pair.Leaf
+	at := c.expiring.NotAfter.UTC().Format(time.RFC3339)
+	switch {
+	case time.Until(c.expiring.NotAfter) >= leaf.NotAfter.Sub(leaf.NotBefore)/10:
+		return problems
+	case c.expiring == leaf:
+		return append(problems,
+			"the certificate of "+c.own.String()+" expires at "+at+": replace it, with 'forebay auth cert'")
+	}
+	return append(problems, "the CA that issued the certificate of "+c.own.String()+" expires at "+at+": renew the CA")
+}
+
+// Expiry returns when the process's certificate or one of its issuers expires. It returns the zero
+// time if the process has no certificate.
+func (t *Transport) Expiry() time.Time {
+	if t.certs == nil {
+		return time.Time{}
+	}
+	if c := t.certs.Reload(); c.own != nil {
+		return c.expiring.NotAfter
+	}
+	return time.Time{}
+}
+
+// Ready returns the error with which peers refuse the process's certificate, or nil.
+func (t *Transport) Ready() error {
+	if t.certs == nil {
+		return nil
+	}
+	if c := t.certs.Reload(); c.own != nil {
+		return c.verifyOwn()
+	}
+	return nil
 }
 
 // Host returns a host like h, whose connections and servers are secured.
