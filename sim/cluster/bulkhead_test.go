@@ -142,7 +142,8 @@ func TestHungStoreSparesJobs(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			onTwoStores(t, func(ctx context.Context, s *twoStores) {
 				load := func(path string) (done func() bool) {
-					submitted, err := admin.For(s.client).SubmitJob(ctx, &proto.JobSpec{Kind: job.Load, Paths: []string{path}})
+					spec := &proto.JobSpec{Kind: job.Load, Paths: []string{path}}
+					submitted, err := admin.For(s.client).SubmitJob(ctx, spec)
 					s.check(err)
 					return func() bool {
 						j, err := admin.For(s.client).Job(ctx, submitted.GetId())
