@@ -146,7 +146,8 @@ func metricsPage(t *testing.T, page io.Writer) {
 		title, prefix string
 		reg           *metrics.Registry
 	}{
-		{"All processes", "build", master.Metrics}, {"Masters", "master", master.Metrics},
+		{"All processes", "build", master.Metrics}, {"Certificates, in all processes", "certificate", master.Metrics},
+		{"Masters", "master", master.Metrics},
 		{"Workers", "worker", worker.Metrics}, {"Under stores, from masters and workers", "store", worker.Metrics},
 		{"Gateways", "gateway", gateway.Monitor().Metrics}, {"FUSE mounts", "fuse", mount},
 		{"The client in gateways, FUSE mounts and job-workers", "client", gateway.Monitor().Metrics},
