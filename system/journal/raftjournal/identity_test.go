@@ -286,6 +286,10 @@ func TestUnhealthyLeaderStepsDown(t *testing.T) {
 
 	next := (at + 2) % 3
 	healthy.Store(&c.members[next].ID)
+	for _, full := range []*Journal{c.running[at], c.running[(at+1)%3]} { // Each checks on its own timer.
+		testenv.Until(t, "a member has noticed its full disk", func() bool { return full.Status().Fault != nil })
+	}
+
 	testenv.Until(t, "the healthy member leads", func() bool { return c.running[next].raft.State() == raft.Leader })
 	if problems := c.running[next].Problems(testContext(t)); len(problems) != 2 {
 		t.Errorf("problems: %q", problems)
