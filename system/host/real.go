@@ -18,13 +18,15 @@ import (
 	"google.golang.org/grpc/keepalive"
 )
 
+// MaxMessageBytes is the encoded size of the largest gRPC message that can be sent or received.
+const MaxMessageBytes = 16 << 20
+
 // gRPC settings. With 8 MiB windows and 1 MiB socket buffers, a stream of 1 MiB chunks is limited
 // by memory copies rather than by round trips.
 const (
 	streamWindowBytes   = 8 << 20
 	socketBufferBytes   = 1 << 20
 	metadataBufferBytes = 64 << 10
-	maxMessageBytes     = 16 << 20
 	metadataWindowBytes = 256 << 10
 	maxHeaderBytes      = 64 << 10
 	maxStreamsPerConn   = 4096 // further calls wait in the client
@@ -152,7 +154,7 @@ func (*Real) Dial(target string, options ...grpc.DialOption) (Conn, error) {
 		grpc.WithDisableServiceConfig(),
 		experimental.WithBufferPool(frames),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveInterval, Timeout: keepaliveTimeout}),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes), grpc.MaxCallSendMsgSize(maxMessageBytes)),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(MaxMessageBytes), grpc.MaxCallSendMsgSize(MaxMessageBytes)),
 	}, options...)...)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", target, err)
@@ -181,8 +183,8 @@ func (*Real) Listen(addr string, options ...grpc.ServerOption) (Server, error) {
 		grpc.ReadBufferSize(socketBufferBytes),
 		grpc.WriteBufferSize(socketBufferBytes),
 		experimental.BufferPool(frames),
-		grpc.MaxRecvMsgSize(maxMessageBytes),
-		grpc.MaxSendMsgSize(maxMessageBytes),
+		grpc.MaxRecvMsgSize(MaxMessageBytes),
+		grpc.MaxSendMsgSize(MaxMessageBytes),
 		grpc.MaxConcurrentStreams(maxStreamsPerConn),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.ConnectionTimeout(handshakeTimeout),

@@ -172,6 +172,8 @@ func (m *Master) executeChecked(ctx context.Context, b *proto.OperationBatch) *p
 	}
 
 	ops.Audit(ctx, m.audit, &req, b.Operations, res.Results)
+	rpc.TrimResults(res.Results)
+
 	res.QueueDelayNs = int64(slot.Delay)
 	res.BlockTokens = m.authority.Enabled()
 	return res

@@ -140,6 +140,7 @@ type Coalescer struct {
 type callBatch struct {
 	caller     *Caller
 	operations []*pb.Operation
+	bytes      int       // the encoded size of operations
 	deadline   time.Time // the latest of the callers' deadlines
 	unbounded  bool      // a caller has no deadline
 	callers    int       // callers that have not returned yet
@@ -176,12 +177,21 @@ func NewCoalescer(h host.Host, master pb.MetadataClient, cfg CoalescerConfig) *C
 // modify operation, even after Do returns.
 //
 // Do returns Unavailable if the stream broke, DeadlineExceeded or Canceled if ctx ended or the
-// Coalescer was closed, and InvalidArgument if the operation cannot be encoded. Except in the last
-// case, the operation may still take effect.
+// Coalescer was closed, and InvalidArgument if the operation is too large or cannot be encoded.
+// Except in the last case, the operation may still take effect.
 func (c *Coalescer) Do(ctx context.Context, caller *Caller, operation *pb.Operation) (*pb.Result, error) {
 	if err := ctx.Err(); err != nil { // Check first, because Acquire ignores ctx if the queue has space.
 		return nil, FromStatus(err)
 	}
+
+	size := operation.SizeVT()
+	if size > uncheckedBytes {
+		alone := &pb.OperationBatch{Identity: caller.Identity, Operations: []*pb.Operation{operation}}
+		if err := checkRequestSize(alone); err != nil {
+			return nil, err
+		}
+	}
+
 	if err := c.slots.Acquire(ctx, 1); err != nil {
 		return nil, FromStatus(err)
 	}
@@ -192,7 +202,7 @@ func (c *Coalescer) Do(ctx context.Context, caller *Caller, operation *pb.Operat
 		}
 	}
 
-	b, position, err := c.join(ctx, caller, operation)
+	b, position, err := c.join(ctx, caller, operation, size)
 	if err != nil {
 		c.slots.Release(1)
 		return nil, err
@@ -213,8 +223,10 @@ func (c *Coalescer) Do(ctx context.Context, caller *Caller, operation *pb.Operat
 
 // join adds operation to the unsent batch of caller, and starts a sender goroutine if necessary. It
 // returns the batch and the operation's index in it. An operation stays in its batch even if its
-// context ends, because results are matched by index.
-func (c *Coalescer) join(ctx context.Context, caller *Caller, operation *pb.Operation) (*callBatch, int, error) {
+// context ends, because results are matched by index. size is the operation's encoded size.
+func (c *Coalescer) join(
+	ctx context.Context, caller *Caller, operation *pb.Operation, size int,
+) (*callBatch, int, error) {
 	deadline, bounded := ctx.Deadline()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -224,7 +236,7 @@ func (c *Coalescer) join(ctx context.Context, caller *Caller, operation *pb.Oper
 	}
 
 	b := c.forming[caller]
-	if b == nil {
+	if b == nil || b.bytes+size > maxBatchBytes {
 		b = &callBatch{caller: caller, held: c.lingers(caller), done: c.h.NewEvent()}
 		c.forming[caller] = b
 		if b.held {
@@ -235,6 +247,7 @@ func (c *Coalescer) join(ctx context.Context, caller *Caller, operation *pb.Oper
 	}
 
 	b.callers++
+	b.bytes += size
 	position := len(b.operations)
 	b.operations = append(b.operations, operation)
 	if len(b.operations) >= c.cfg.BatchOperations {

@@ -284,6 +284,10 @@ func malformed(batch *pb.OperationBatch) error {
 // toward QueueOperations and is not canceled by Close. Its errors are those of
 // Do, except that errors of individual operations are left in the response.
 func (c *Coalescer) Call(ctx context.Context, batch *pb.OperationBatch) (*pb.ResultBatch, error) {
+	if err := checkRequestSize(batch); err != nil {
+		return nil, err
+	}
+
 	if !IsUrgent(batch) {
 		slot, err := c.pacer.acquire(ctx)
 		if err != nil {
@@ -384,7 +388,8 @@ func (c *Coalescer) finish(b *callBatch, results []*pb.Result, err error) {
 
 // streamError converts the error that ended a stream into the error for its callers. Unknown,
 // Canceled and DeadlineExceeded become Unavailable, because the callers' own contexts may still be
-// live. Other kinds, such as PermissionDenied, are passed on.
+// live. ResourceExhausted also becomes Unavailable, because callers would assume that nothing took
+// effect. Other kinds, such as PermissionDenied, are passed on.
 func (c *Coalescer) streamError(cause error) error {
 	c.mu.Lock()
 	closed := c.closed
@@ -399,7 +404,7 @@ func (c *Coalescer) streamError(cause error) error {
 
 	err := FromStatus(cause)
 	switch dfs.KindOf(err) {
-	case dfs.Unknown, dfs.Canceled, dfs.DeadlineExceeded:
+	case dfs.Unknown, dfs.Canceled, dfs.DeadlineExceeded, dfs.ResourceExhausted:
 		return &dfs.Error{Kind: dfs.Unavailable, Op: "call master", Err: err,
 			Detail: "the stream broke: " + dfs.DetailOf(err)}
 	}

@@ -186,6 +186,9 @@ func TestCoalescerBreakage(t *testing.T) {
 		"breaks": {&fakeMetadata{answer: first(func(*pb.OperationBatch) (*pb.ResultBatch, error) {
 			return nil, status.Error(codes.Unknown, "goaway")
 		})}, dfs.Unavailable},
+		"exceeds a limit": {&fakeMetadata{answer: first(func(*pb.OperationBatch) (*pb.ResultBatch, error) {
+			return nil, status.Error(codes.ResourceExhausted, "message larger than max")
+		})}, dfs.Unavailable},
 		"has a reason": {&fakeMetadata{answer: first(func(*pb.OperationBatch) (*pb.ResultBatch, error) {
 			return nil, ToStatus(dfs.Errorf(dfs.UnsupportedFeature, "stream", "", "use a newer build"))
 		})}, dfs.UnsupportedFeature},

@@ -191,7 +191,8 @@ func (c *Conn) Execute(
 		}
 
 		if route == Batched && result != nil && dfs.IsKind(err, dfs.DeadlineExceeded) {
-			route = Unary // The operation waits for a slow under store, and was delaying its batch.
+			// The operation waits for a slow under store, or its result did not fit into the batch.
+			route = Unary
 			continue
 		}
 
