@@ -809,8 +809,9 @@ type HeartbeatResponse struct {
 	// The number of entries, from the start of HeartbeatRequest.accessed, that the leader accepted.
 	AccessesTaken int32            `protobuf:"varint,6,opt,name=accesses_taken,json=accessesTaken,proto3" json:"accesses_taken,omitempty"`
 	Position      *HistoryPosition `protobuf:"bytes,7,opt,name=position,proto3" json:"position,omitempty"`
-	KeysVersion   uint64           `protobuf:"fixed64,8,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"` // the current Keys.version
-	Now           int64            `protobuf:"varint,9,opt,name=now,proto3" json:"now,omitempty"`                                     // as in Keys
+	KeysVersion   uint64           `protobuf:"fixed64,8,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"`    // the current Keys.version
+	Now           int64            `protobuf:"varint,9,opt,name=now,proto3" json:"now,omitempty"`                                        // as in Keys
+	MoreCommands  bool             `protobuf:"varint,10,opt,name=more_commands,json=moreCommands,proto3" json:"more_commands,omitempty"` // further commands are queued, so the next heartbeat is due at once
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -906,6 +907,13 @@ func (x *HeartbeatResponse) GetNow() int64 {
 		return x.Now
 	}
 	return 0
+}
+
+func (x *HeartbeatResponse) GetMoreCommands() bool {
+	if x != nil {
+		return x.MoreCommands
+	}
+	return false
 }
 
 type WorkerCommand struct {
@@ -1346,7 +1354,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x19\n" +
 	"\bmount_id\x18\x02 \x01(\x04R\amountId\x12\x19\n" +
 	"\bufs_path\x18\x03 \x01(\tR\aufsPath\x12\x14\n" +
-	"\x05reads\x18\x04 \x01(\x03R\x05reads\"\xda\x02\n" +
+	"\x05reads\x18\x04 \x01(\x03R\x05reads\"\xff\x02\n" +
 	"\x11HeartbeatResponse\x12\x1a\n" +
 	"\bregister\x18\x01 \x01(\bR\bregister\x125\n" +
 	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12\x17\n" +
@@ -1356,7 +1364,9 @@ const file_blocks_proto_rawDesc = "" +
 	"\x0eaccesses_taken\x18\x06 \x01(\x05R\raccessesTaken\x127\n" +
 	"\bposition\x18\a \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\x12!\n" +
 	"\fkeys_version\x18\b \x01(\x06R\vkeysVersion\x12\x10\n" +
-	"\x03now\x18\t \x01(\x03R\x03now\"\x8e\x03\n" +
+	"\x03now\x18\t \x01(\x03R\x03now\x12#\n" +
+	"\rmore_commands\x18\n" +
+	" \x01(\bR\fmoreCommands\"\x8e\x03\n" +
 	"\rWorkerCommand\x128\n" +
 	"\x06action\x18\x01 \x01(\x0e2 .forebay.v1.WorkerCommand.ActionR\x06action\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +

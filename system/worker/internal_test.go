@@ -455,10 +455,28 @@ func TestNextHeartbeatDelay(t *testing.T) {
 		{pendingReport{interval: time.Hour}, maxHeartbeatInterval},
 		{pendingReport{interval: 3 * time.Second, added: changes}, time.Second},
 		{pendingReport{interval: 3 * time.Second, removed: changes}, time.Second},
+		{pendingReport{interval: 3 * time.Second, moreResults: true}, time.Second},
 		{pendingReport{interval: 3 * time.Second, added: changes, moreCommands: true}, 0},
 	} {
 		if got := w.nextHeartbeatDelay(&test.unsent); got != test.want {
 			t.Errorf("%+v: %v, want %v", test.unsent, got, test.want)
 		}
+	}
+}
+
+// TestLargePersistResults checks that results that exceed one message are split among heartbeats.
+func TestLargePersistResults(t *testing.T) {
+	p := newPersister(&Worker{h: host.NewReal(), c: Config{PersistConcurrency: 1}})
+	large := &proto.WorkerCommand{Properties: make([]byte, dfs.MaxPropertiesBytes)}
+	for range maxResults {
+		p.report(large, 1, nil)
+	}
+
+	for taken := 0; taken < maxResults; {
+		request := &proto.HeartbeatRequest{Persisted: p.takeResults(maxResults)}
+		if len(request.Persisted) == 0 || request.SizeVT() > host.MaxMessageBytes {
+			t.Fatalf("a heartbeat has %d results in %d bytes", len(request.Persisted), request.SizeVT())
+		}
+		taken += len(request.Persisted)
 	}
 }

@@ -137,15 +137,20 @@ func (p *persister) report(c *proto.WorkerCommand, prepared uint64, err error) {
 	p.results = append(p.results, result)
 }
 
-// takeResults removes and returns up to limit of the oldest results, in order. The report loop
-// retains them until a master acknowledges them.
+// takeResults removes and returns up to limit of the oldest results, as many as fit into a
+// heartbeat. The report loop retains them until a master acknowledges them.
 func (p *persister) takeResults(limit int) []*proto.PersistResult {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	n := min(limit, len(p.results))
-	taken := p.results[:n:n]
-	p.results = p.results[n:]
+	taken := rpc.FittingPrefix(p.results, limit)
+	p.results = p.results[len(taken):]
 	return taken
+}
+
+func (p *persister) hasResults() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.results) > 0
 }
 
 // persistFile prepares a whole file for its under store, reading each block locally or from another

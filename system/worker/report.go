@@ -26,7 +26,6 @@ const (
 	maxResults        = 1000 // persist results per heartbeat
 	maxPendingResults = 10_000
 	maxAccessed       = 4096 // file accesses per heartbeat
-	fullCommandBatch  = 2000 // the most commands that a master takes from its queue for one response
 )
 
 // reportBackoff is the pause after a report has reached no master. It starts long, because
@@ -53,7 +52,8 @@ type pendingReport struct {
 	// removed were collected.
 	writesStopped bool
 	moreAccesses  bool // more file accesses are waiting to be reported
-	moreCommands  bool // the master probably has more commands
+	moreResults   bool // more results of uploads are waiting to be reported
+	moreCommands  bool // the master has more commands
 }
 
 // maxHeartbeatInterval caps the interval that a master can request.
@@ -93,7 +93,7 @@ func (w *Worker) nextHeartbeatDelay(unsent *pendingReport) time.Duration {
 		// Fetch the remaining commands at once; enqueueCommands blocks if they arrive too fast.
 		return 0
 	}
-	if len(unsent.added) > 0 || len(unsent.removed) > 0 || unsent.moreAccesses {
+	if len(unsent.added) > 0 || len(unsent.removed) > 0 || unsent.moreAccesses || unsent.moreResults {
 		return w.c.HeartbeatInterval
 	}
 	return max(w.c.HeartbeatInterval, min(unsent.interval, maxHeartbeatInterval))
@@ -270,7 +270,8 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	// the next heartbeat early.
 	unsent.moreAccesses = w.data.Accesses().Ack(int(response.AccessesTaken), request.AccessesLost) &&
 		response.AccessesTaken > 0
-	unsent.moreCommands = len(response.Commands) >= fullCommandBatch
+	unsent.moreResults = w.persist.hasResults()
+	unsent.moreCommands = response.MoreCommands
 	w.enqueueCommands(w.ctx, response.Commands)
 	return lease, nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 )
 
 // maxCommands limits a worker's command queue. On overflow the commands are dropped and the worker
@@ -60,10 +61,12 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 		w.commands, w.sent = w.commands[w.sent:], 0
 	}
 
-	w.sent = min(len(w.commands), commandsPerHeartbeat)
+	commands := rpc.FittingPrefix(w.commands, commandsPerHeartbeat)
+	w.sent = len(commands)
 	w.sequence++
 	return &proto.HeartbeatResponse{
-		Commands: w.commands[:w.sent:w.sent], Sequence: w.sequence, Decommissioning: decommissioning,
+		Commands: commands, MoreCommands: w.sent < len(w.commands),
+		Sequence: w.sequence, Decommissioning: decommissioning,
 	}, true
 }
 
