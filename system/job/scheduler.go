@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 )
 
 // Limits and timeouts of the scheduler.
@@ -274,7 +275,8 @@ func (s *Scheduler) Get(id uint64) *proto.Job {
 
 // List returns up to limit jobs for which want returns true, newest first. It lists finished jobs
 // if ended is true, and unfinished jobs otherwise. If before is not 0, it returns only lower IDs.
-// more reports whether further jobs match. want must not keep or modify its argument.
+// The page also ends at rpc.MaxListBytes. more reports whether further jobs match.
+// want must not keep or modify its argument.
 func (s *Scheduler) List(
 	ended bool, before uint64, limit int, want func(*proto.Job) bool,
 ) (jobs []*proto.Job, more bool) {
@@ -282,13 +284,17 @@ func (s *Scheduler) List(
 		before = s.last + 1
 	}
 
+	bytes := 0
 	s.jobs.Descend(before-1, func(_ uint64, e *entry) bool {
 		if hasEnded(e.job.State) != ended || !want(e.job) {
 			return true
 		}
-		more = len(jobs) == limit
+
+		more = len(jobs) == limit || bytes >= rpc.MaxListBytes
 		if !more {
-			jobs = append(jobs, e.view())
+			j := e.view()
+			jobs = append(jobs, j)
+			bytes += j.SizeVT()
 		}
 		return !more
 	})

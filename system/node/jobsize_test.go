@@ -68,6 +68,21 @@ func TestLargeAttributesAtOnce(t *testing.T) {
 		}
 	}
 
+	// The client sends only a few such values at a time. Other clients need not.
+	var changes []*proto.Operation
+	for i := range uint64(100) {
+		changes = append(changes, &proto.Operation{Sequence: i + 1, Kind: &proto.Operation_SetXattr{
+			SetXattr: &proto.SetXattr{Path: fmt.Sprint("/f", i), Name: "user.0", Value: value[1:]},
+		}})
+	}
+
+	execute := openBatchSession(t, c)
+	for _, result := range execute(changes...) {
+		if result.Error != nil {
+			t.Error(result.Error)
+		}
+	}
+
 	if now := term(); now != before {
 		t.Errorf("the term is %d, was %d", now, before)
 	}

@@ -119,10 +119,10 @@ func ancestor(p dfs.Path, levels int) dfs.Path {
 const (
 	MaxListEntries     = 10_000
 	DefaultListEntries = 1_000
-	maxListBytes       = 4 << 20 // well below the message size limit
+	maxListBytes       = 4 << 20 // of inodes; their statuses can be much larger
 )
 
-// listBytes returns the approximate encoded size of n's status.
+// listBytes returns the approximate size of n.
 func listBytes(n *inodestore.Inode) int {
 	size := 128 + 2*len(n.Name) + len(n.Fingerprint) + len(n.Target)
 	for name, value := range n.Xattr {

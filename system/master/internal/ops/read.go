@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 )
 
 // view is the context in which read handlers run. It is valid only inside one call of
@@ -36,7 +37,7 @@ func (x *Executor) newView(r inodestore.Reader, req *namespace.Request) *view {
 
 // maxResponseBytes limits the size of a batch's results, so that a small request cannot make the
 // master build a huge response. Beyond it, the master refuses the batch's remaining reads, and
-// clients retry them.
+// clients retry them. The results of mutations are limited later, by rpc.TrimResults.
 const maxResponseBytes = 8 << 20
 
 // read runs the handler of the read operation op.
@@ -238,7 +239,13 @@ func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus)
 	}
 
 	out := page{make([]*proto.FileStatus, 0, len(entries)), next}
-	for _, n := range entries {
+	bytes := 0
+	for i, n := range entries {
+		if bytes >= rpc.MaxListBytes {
+			out.next = entries[i-1].Name
+			break
+		}
+
 		name := p
 		if dir.IsDir() {
 			name = p.Join(n.Name)
@@ -260,7 +267,9 @@ func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus)
 				return page{}, err
 			}
 		}
+
 		out.entries = append(out.entries, s)
+		bytes += s.SizeVT()
 	}
 	return out, nil
 }

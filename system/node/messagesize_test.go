@@ -1,0 +1,158 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
+)
+
+// The tests in this file make valid requests whose answers together exceed one gRPC message.
+
+// openBatchSession returns a function that sends its operations in exactly one batch. How a client
+// groups operations depends on timing.
+func openBatchSession(t *testing.T, c *Cluster) func(...*proto.Operation) []*proto.Result {
+	t.Helper()
+	pool := rpc.NewPool(host.NewReal(), 0)
+	t.Cleanup(func() { _ = pool.Close() })
+
+	conn, err := pool.Get(c.Masters()[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	batch := &proto.OperationBatch{Identity: &proto.Identity{User: "root"}, TimeoutNs: int64(time.Minute)}
+	execute := func(operations ...*proto.Operation) []*proto.Result {
+		t.Helper()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+
+		batch.Operations = operations
+		response, err := proto.NewMetadataClient(conn).Execute(ctx, batch)
+		if err != nil || response.Error != nil {
+			t.Fatal(err, response.GetError())
+		}
+		return response.Results
+	}
+
+	open := &proto.Operation{Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: 1}}}
+	batch.Session = execute(open)[0].Session
+	return execute
+}
+
+func TestLargeListing(t *testing.T) {
+	_, cl := start(t, 1, 1)
+	ctx := t.Context()
+	err := cl.WriteFile(ctx, "/d/f", nil, client.WithParents(), client.WithWriteType(dfs.WriteMustCache))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	want := []string{"/d/f"}
+	for i := range 80 {
+		name := fmt.Sprintf("/d/link-%02d", i)
+		if _, err := cl.Link(ctx, "/d/f", name); err != nil {
+			t.Fatal(err)
+		}
+		want = append(want, name)
+	}
+
+	for i := range 4 {
+		if err := cl.SetXattr(ctx, "/d/f", fmt.Sprint("user.", i), make([]byte, 60<<10), client.XattrAny); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	var got []string
+	for s, err := range cl.List(ctx, "/d") {
+		if err != nil {
+			t.Fatal(err)
+		}
+		got = append(got, string(s.Path))
+	}
+
+	if !slices.Equal(got, want) {
+		t.Errorf("listed %v, want %v", got, want)
+	}
+}
+
+// TestLargeMutationResults relies on each result including the directory's two ACLs.
+func TestLargeMutationResults(t *testing.T) {
+	c, cl := start(t, 1, 1)
+	ctx := t.Context()
+	if err := cl.Mkdir(ctx, "/d", client.WithWriteType(dfs.WriteMustCache)); err != nil {
+		t.Fatal(err)
+	}
+
+	acl := []byte("user::rwx,group::r-x,mask::rwx,other::---")
+	for i := range 240 {
+		acl = fmt.Appendf(acl, ",user:%0250d:r-x", i)
+	}
+	if err := cl.SetXattr(ctx, "/d", dfs.DefaultACLXattr, acl, client.XattrAny); err != nil {
+		t.Fatal(err)
+	}
+
+	var mkdirs []*proto.Operation
+	for i := range uint64(160) {
+		mkdirs = append(mkdirs, &proto.Operation{Sequence: i + 1, Kind: &proto.Operation_MakeDirectory{
+			MakeDirectory: &proto.MakeDirectory{Path: fmt.Sprint("/d/", i), Mode: 0o755, MustCache: true},
+		}})
+	}
+
+	execute := openBatchSession(t, c)
+	resent := 0
+	for i, result := range execute(mkdirs...) {
+		if dfs.IsKind(rpc.ErrorFromProto(result.Error), dfs.DeadlineExceeded) {
+			resent++
+			result = execute(mkdirs[i])[0]
+		}
+		if result.Status.GetPath() != mkdirs[i].GetMakeDirectory().Path {
+			t.Errorf("mkdir %d: path %q, error %v", i, result.Status.GetPath(), result.Error)
+		}
+	}
+
+	if resent == 0 {
+		t.Error("all results fit into one response")
+	}
+}
+
+func TestLargeJobList(t *testing.T) {
+	_, cl := start(t, 1, 1)
+	ctx := t.Context()
+	var paths []string
+	for i := range 32 {
+		paths = append(paths, fmt.Sprintf("/%d*", i)+strings.Repeat("/"+strings.Repeat("x", 250), 30))
+	}
+
+	const jobs = 40
+	operator := admin.For(cl)
+	for range jobs {
+		j, err := operator.SubmitJob(ctx, &proto.JobSpec{Kind: job.Load, Paths: paths})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, _ = operator.ControlJob(ctx, j.Id, proto.ControlJobRequest_CANCEL) // It may have ended already.
+	}
+
+	testenv.Until(t, "all jobs are listed as ended", func() bool {
+		listed := 0
+		for _, err := range operator.Jobs(ctx, true) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			listed++
+		}
+		return listed == jobs
+	})
+}
