@@ -85,10 +85,7 @@ func (x *Executor) expire(due []namespace.Due, skipped map[dfs.MountID]bool) {
 // startRemoval removes an expired file in the background, unless that is in progress or its mount
 // is in skipped. It adds the mount to skipped if it gets no slot.
 func (x *Executor) startRemoval(c *call, r namespace.Request, d namespace.Due, skipped map[dfs.MountID]bool) {
-	var mount dfs.MountID // It stays 0 for a hard-linked file outside all mounts.
-	if m, _ := x.State.Mounts().Resolve(d.Path); m != nil {
-		mount = m.ID
-	}
+	mount := x.mountOf(string(d.Path)) // It is 0 for a hard-linked file outside all mounts.
 	if _, running := x.expiries.running.Load(d.Inode.ID); running || skipped[mount] {
 		return
 	}
