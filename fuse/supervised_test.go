@@ -104,7 +104,7 @@ func (p daemonConfig) serve(link *supervisor.Link) error {
 
 	o := Options{Supervisor: link, Root: p.Root, Profile: p.Profile, StagingDir: p.Staging, Log: slog.Default()}
 	if p.ShortTTL {
-		o.ttl = time.Nanosecond
+		o.ttl = noTTL
 	}
 	if p.Passthrough {
 		o = alwaysPassthrough(o)
