@@ -30,8 +30,8 @@
 // # Fairness
 //
 // Tasks are assigned round-robin among users, and among each user's jobs. Tasks are of similar
-// size, so neither a large job nor a user with many jobs starves the others. Choosing the next task
-// takes constant time. A job whose under store hangs yields its executors to the jobs that wait.
+// size, so neither a large job nor a user with many jobs starves the others. A job whose under
+// store hangs yields its executors to the jobs that wait.
 //
 // # Overlapping jobs
 //
