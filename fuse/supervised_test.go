@@ -104,7 +104,7 @@ func (p daemonConfig) serve(link *supervisor.Link) error {
 
 	o := Options{Supervisor: link, Root: p.Root, Profile: p.Profile, StagingDir: p.Staging, Log: slog.Default()}
 	if p.ShortTTL {
-		o.ttl = noTTL
+		o.ttl = time.Nanosecond // With noTTL, names would not be cached even under a lease.
 	}
 	if p.Passthrough {
 		o = alwaysPassthrough(o)
