@@ -62,9 +62,9 @@ func TestGrantsPreVote(t *testing.T) {
 	c, leader := startMembers(t, 3, oneSecondTimeouts)
 	j, candidate := c.running[(leader+1)%3], c.members[(leader+2)%3].ID
 	id := raft.ServerID(c.members[leader].ID)
-	testenv.Until(t, "the leader is known", func() bool {
+	testenv.Until(t, "the follower knows the leader and has its entries", func() bool {
 		_, known := j.raft.LeaderWithID()
-		return known == id
+		return known == id && j.raft.LastIndex() == c.running[leader].raft.LastIndex()
 	})
 	index, last, ok := j.detector.lastEntry()
 	term := j.raft.CurrentTerm()
