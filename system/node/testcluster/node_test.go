@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/system/testenv"
+
 	"github.com/forebay/forebay/system/config"
 )
 
@@ -21,7 +23,7 @@ func stub(t *testing.T, rest string) (binary, dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	binary = filepath.Join(dir, "stub")
-	text := fmt.Sprintf("#!/bin/sh\necho \"$$\" > '%s/'\"$(basename \"$3\" .yaml)\".pid\necho \"started $1\"\n%s\n",
+	text := fmt.Sprintf("#!/bin/sh\necho \"started $1\"\necho \"$$\" > '%s/'\"$(basename \"$3\" .yaml)\".pid\n%s\n",
 		dir, rest)
 	if err := os.WriteFile(binary, []byte(text), 0o755); err != nil {
 		t.Fatal(err)
@@ -108,14 +110,18 @@ func TestRestarts(t *testing.T) {
 
 // TestStopIsClean checks that Stop lets a process run its signal handler and Kill does not.
 func TestStopIsClean(t *testing.T) {
-	c := startStubs(t, "trap 'echo clean exit; exit 0' TERM\nwhile :; do sleep 0.01; done", 2, 0)
+	c := startStubs(t, "trap 'echo clean exit; exit 0' TERM\necho ready\nwhile :; do sleep 0.01; done", 2, 0)
+	for _, n := range c.Nodes("") {
+		testenv.Until(t, "the handler is installed", func() bool { return n.Log(1) == "ready" })
+	}
+
 	stopped, killed := c.Nodes("")[0], c.Nodes("")[1]
 	stopped.Stop()
 	killed.Kill()
 	if log := stopped.Log(1); log != "clean exit" {
 		t.Errorf("the log of what was stopped ends with %q", log)
 	}
-	if log := killed.Log(1); log != "started master" {
+	if log := killed.Log(1); log != "ready" {
 		t.Errorf("the log of what was killed ends with %q", log)
 	}
 }
@@ -161,7 +167,7 @@ func TestStartUndoes(t *testing.T) {
 	for _, name := range []string{"m1", "m2", "m3"} {
 		if b, err := os.ReadFile(filepath.Join(dir, name+".pid")); err == nil {
 			// The stub may have been killed before it recorded its PID.
-			if pid, _ := strconv.Atoi(strings.TrimSpace(string(b))); exists(pid) {
+			if pid, err := strconv.Atoi(strings.TrimSpace(string(b))); err == nil && exists(pid) {
 				t.Errorf("%s is still running as %d", name, pid)
 			}
 		}
