@@ -163,14 +163,15 @@ type callStream struct {
 // NewCoalescer returns a Coalescer for one master. It opens its stream on first use.
 func NewCoalescer(h host.Host, master pb.MetadataClient, cfg CoalescerConfig) *Coalescer {
 	cfg = cfg.withDefaults()
-	return &Coalescer{
+	c := &Coalescer{
 		h: h, master: master, cfg: cfg,
 		slots:      host.NewSemaphore(h, int64(cfg.QueueOperations)),
-		pacer:      newPacer(h),
 		probeScale: 1,
 		forming:    make(map[*Caller]*callBatch),
 		inFlight:   make(map[uint64]*callBatch),
 	}
+	c.pacer = newPacer(h, c.watchedProbe)
+	return c
 }
 
 // Do executes one operation and returns its result, or the error in the result. The caller must not

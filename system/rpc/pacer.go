@@ -22,6 +22,8 @@ const (
 	minSlotDuration = time.Second
 	// pacerTick is how often a pacer with waiting calls looks for such calls.
 	pacerTick = 250 * time.Millisecond
+	// slowProbe is the round-trip time above which a probe shows an overload, on any network.
+	slowProbe = 500 * time.Millisecond
 )
 
 // pacer limits the unary calls that a client has at one master, as TCP's congestion window does.
@@ -30,6 +32,9 @@ const (
 // master nothing. It is safe for concurrent use.
 type pacer struct {
 	h host.Host
+	// probe waits until the master answers a probe. It returns an error if the master is down,
+	// hangs or no longer leads.
+	probe func() error
 
 	mu       sync.Mutex
 	window   int
@@ -52,7 +57,9 @@ type windowSlot struct {
 	granted time.Time // zero if the call was dropped instead
 }
 
-func newPacer(h host.Host) *pacer { return &pacer{h: h, window: initialWindow} }
+func newPacer(h host.Host, probe func() error) *pacer {
+	return &pacer{h: h, probe: probe, window: initialWindow}
+}
 
 // moveTo moves c to the end of a list, or removes it from its list if to is nil.
 func (c *windowSlot) moveTo(to *list.List) {
@@ -189,11 +196,42 @@ func (p *pacer) grantAndUnlock() {
 	}
 }
 
+// silent reports whether a call has become slow without any response that shows the reason.
+func (p *pacer) silent() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	now := p.h.Now()
+	if p.running.Len() == 0 || p.queueDelayLocked(now) > congestedDelay {
+		return false
+	}
+	oldest := p.running.Front().Value.(*windowSlot)
+	return now.Sub(oldest.granted) >= minSlotDuration && now.Sub(p.reported) >= minSlotDuration
+}
+
+// measureDelay tells a slow under store from a master that is too busy to report its delay. To
+// widen the window for the latter would add to its load.
+func (p *pacer) measureDelay() error {
+	began := p.h.Now()
+	if err := p.probe(); err != nil {
+		return err
+	}
+	if took := p.h.Now().Sub(began); took > slowProbe {
+		p.observe(&pb.ResultBatch{QueueDelayNs: int64(took)})
+	}
+	return nil
+}
+
 // tick takes slow calls out of the window, for as long as others wait. Unless the master is
 // overloaded, it also widens the window, so that a burst of slow calls delays others only briefly.
 func (p *pacer) tick() {
+	leads := true // Calls to a master that does not lead must start soon, to fail and go elsewhere.
 	for waiting := true; waiting; {
 		_ = p.h.Sleep(context.Background(), pacerTick) // The context never ends.
+		if leads && p.silent() {
+			leads = p.measureDelay() == nil
+		}
+
 		p.mu.Lock()
 		now := p.h.Now()
 		delay := p.queueDelayLocked(now)

@@ -64,3 +64,41 @@ func TestRefusalPausesAllCalls(t *testing.T) {
 		}
 	})
 }
+
+// TestSilentMaster checks that calls without responses widen the window, unless a slow probe shows
+// that the master is overloaded.
+func TestSilentMaster(t *testing.T) {
+	const calls = 200
+	for name, test := range map[string]struct {
+		probe    time.Duration
+		replaced bool
+		want     int
+	}{
+		"a hung store":         {probe: time.Millisecond, want: calls},
+		"an overloaded master": {probe: 3 * time.Second, want: initialWindow},
+		"a replaced master":    {probe: time.Hour, replaced: true, want: calls},
+	} {
+		m := &fakeMetadata{}
+		m.execute = func(ctx context.Context) error { return m.h.Sleep(ctx, test.probe) }
+		cfg := CoalescerConfig{Replaced: func(context.Context) bool { return test.replaced }}
+		withCoalescer(t, m, cfg, func(h host.Host, c *Coalescer) {
+			ctx, cancel := h.WithTimeout(context.Background(), 6*time.Second)
+			defer cancel()
+
+			started := 0
+			group := host.NewGroup(h, 0)
+			for range calls {
+				_ = group.Go(ctx, "call", func() error {
+					if _, err := c.pacer.acquire(ctx); err == nil {
+						started++
+					}
+					return nil
+				})
+			}
+
+			if err := group.Wait(context.Background()); err != nil || started != test.want {
+				t.Errorf("%s: %d calls started, want %d (%v)", name, started, test.want, err)
+			}
+		})
+	}
+}

@@ -222,6 +222,15 @@ func (c *Coalescer) Probe(ctx context.Context, timeout time.Duration) error {
 	return ErrorFromProto(response.Error)
 }
 
+// watchedProbe is like Probe, but waits for as long as a call would.
+func (c *Coalescer) watchedProbe() error {
+	ctx, cancel := c.h.WithCancel(context.Background())
+	defer cancel() // This stops the watch too.
+
+	c.watch(ctx, new(1.0), cancel)
+	return c.Probe(ctx, c.cfg.CallTimeout)
+}
+
 // failStream fails all batches that were in flight on a broken stream. No new stream is opened
 // until it has been called.
 func (c *Coalescer) failStream(stream *callStream, cause error) {
