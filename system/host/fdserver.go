@@ -26,6 +26,10 @@ import (
 // proves that it has a token by sending the first half of the HMAC. The server replies with the
 // second half, so that another process that has bound the same socket name cannot substitute its
 // own file.
+//
+// The socket is a stream, and the client ends its request by shutting down its side. SOCK_SEQPACKET
+// would delimit messages, but Linux can then report the end of file ahead of a reply that the
+// server sent just before it closed the connection.
 
 // FDServer passes read-only file descriptors to the holders of its tokens. It is safe for
 // concurrent use.
@@ -62,7 +66,7 @@ type fdServer struct {
 }
 
 func socketOf(token []byte) *net.UnixAddr {
-	return &net.UnixAddr{Net: "unixpacket", Name: "@forebay-" + hex.EncodeToString(token[:tokenPart])}
+	return &net.UnixAddr{Net: "unix", Name: "@forebay-" + hex.EncodeToString(token[:tokenPart])}
 }
 
 // NewFDServer implements SharedDisk.
@@ -74,7 +78,7 @@ func (*Real) NewFDServer() (_ FDServer, err error) {
 	s := &fdServer{started: time.Now()}
 	rand.Read(s.name[:])
 	rand.Read(s.key[:])
-	s.listener, err = net.ListenUnix("unixpacket", socketOf(s.name[:]))
+	s.listener, err = net.ListenUnix("unix", socketOf(s.name[:]))
 	if err != nil {
 		return nil, fmt.Errorf("pass descriptors: %w", err)
 	}
@@ -107,7 +111,6 @@ func (s *fdServer) Close() error {
 }
 
 func (s *fdServer) serve() {
-	request := make([]byte, 2*tokenPart+maxTokenPath)
 	for {
 		conn, err := s.listener.AcceptUnix()
 		switch {
@@ -116,23 +119,23 @@ func (s *fdServer) serve() {
 		case err != nil: // The process is probably out of file descriptors.
 			time.Sleep(fdTimeout / 10)
 		default:
-			s.handle(conn, request)
+			s.handle(conn)
 		}
 	}
 }
 
 // handle serves one request. It rejects a request by closing the connection.
-func (s *fdServer) handle(conn *net.UnixConn, request []byte) {
+func (s *fdServer) handle(conn *net.UnixConn) {
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(fdTimeout))
-	n, err := conn.Read(request)
-	if err != nil || n < 2*tokenPart {
+	request, err := io.ReadAll(io.LimitReader(conn, 2*tokenPart+maxTokenPath))
+	if err != nil || len(request) < 2*tokenPart {
 		return
 	}
 
 	nonce := request[:tokenPart]
 	clientMAC := request[tokenPart : 2*tokenPart]
-	path := request[2*tokenPart : n]
+	path := request[2*tokenPart:]
 	mac := s.sign(nonce, path)
 	age := time.Since(s.started) - time.Duration(binary.BigEndian.Uint64(nonce))
 	if !hmac.Equal(clientMAC, mac[:tokenPart]) || age > tokenLifetime {
@@ -161,7 +164,7 @@ func receiveFD(path string, token []byte) (int, error) {
 		return 0, errTokenRejected
 	}
 
-	conn, err := net.DialUnix("unixpacket", nil, socketOf(token))
+	conn, err := net.DialUnix("unix", nil, socketOf(token))
 	if err != nil {
 		return 0, err
 	}
@@ -169,6 +172,9 @@ func receiveFD(path string, token []byte) (int, error) {
 
 	_ = conn.SetDeadline(time.Now().Add(fdTimeout))
 	if _, err := conn.Write(slices.Concat(token[tokenPart:3*tokenPart], []byte(path))); err != nil {
+		return 0, err
+	}
+	if err := conn.CloseWrite(); err != nil {
 		return 0, err
 	}
 

@@ -7,9 +7,11 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // startFDServer returns a server and the path of a test file.
@@ -24,10 +26,16 @@ func startFDServer(t testing.TB) (FDServer, string) {
 	return server, path
 }
 
-func accepted(path string, token []byte) bool {
+// tryToken opens and closes a file.
+func tryToken(path string, token []byte) error {
 	file, err := NewReal().OpenWithToken(path, token)
-	return err == nil && file.Close() == nil
+	if err != nil {
+		return err
+	}
+	return file.Close()
 }
+
+func accepted(path string, token []byte) bool { return tryToken(path, token) == nil }
 
 // TestToken checks that a passed descriptor is read-only, is close-on-exec, and outlives the
 // server.
@@ -88,8 +96,8 @@ func TestTokensRejected(t *testing.T) {
 		}
 	}
 
-	if !accepted(path, good) {
-		t.Error("the valid token was rejected")
+	if err := tryToken(path, good); err != nil {
+		t.Errorf("the valid token: %v", err)
 	}
 }
 
@@ -99,7 +107,7 @@ func TestImpostor(t *testing.T) {
 	server, path := startFDServer(t)
 	token := server.Token(path)
 	_ = server.Close()
-	listener, err := net.ListenUnix("unixpacket", socketOf(token))
+	listener, err := net.ListenUnix("unix", socketOf(token))
 	r, w, failed := os.Pipe()
 	if err := errors.Join(err, failed); err != nil {
 		t.Fatal(err)
@@ -130,7 +138,7 @@ func TestImpostor(t *testing.T) {
 func TestIdleClients(t *testing.T) {
 	server, path := startFDServer(t)
 	for range fdHandlers - 1 {
-		conn, err := net.DialUnix("unixpacket", nil, socketOf(server.Token(path)))
+		conn, err := net.DialUnix("unix", nil, socketOf(server.Token(path)))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -140,12 +148,37 @@ func TestIdleClients(t *testing.T) {
 	var holders sync.WaitGroup
 	for range 3 * fdHandlers {
 		holders.Go(func() {
-			if !accepted(path, server.Token(path)) {
-				t.Error("a valid token was rejected")
+			if err := tryToken(path, server.Token(path)); err != nil {
+				t.Error(err)
 			}
 		})
 	}
 	holders.Wait()
+}
+
+// TestReplyBeforeClose checks that no reply is lost when the server's close races with the client's
+// read. With SOCK_SEQPACKET and more threads than cores, about one reply in 50,000 was.
+func TestReplyBeforeClose(t *testing.T) {
+	if testing.Short() {
+		t.Skip("makes 120,000 requests")
+	}
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4 * runtime.NumCPU()))
+
+	server, path := startFDServer(t)
+	var clients sync.WaitGroup
+	for range 6 {
+		clients.Go(func() {
+			for range 20_000 {
+				start := time.Now()
+				err := tryToken(path, server.Token(path))
+				if err != nil && time.Since(start) < fdTimeout { // Either side may give up after that.
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	clients.Wait()
 }
 
 // FuzzFDServer checks that an unsigned request gets no response.
@@ -156,12 +189,13 @@ func FuzzFDServer(f *testing.F) {
 	f.Add(make([]byte, 3*maxTokenPath))
 
 	f.Fuzz(func(t *testing.T, request []byte) {
-		conn, err := net.DialUnix("unixpacket", nil, socketOf(server.Token(path)))
+		conn, err := net.DialUnix("unix", nil, socketOf(server.Token(path)))
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close()
 		_, _ = conn.Write(request)
+		_ = conn.CloseWrite()
 		if n, control, _, _, _ := conn.ReadMsgUnix(make([]byte, 64), make([]byte, 64)); n > 0 || control > 0 {
 			t.Errorf("%d bytes and %d of descriptors", n, control)
 		}
