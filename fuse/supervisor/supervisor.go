@@ -71,9 +71,9 @@ func (s *Supervisor) Start(cmd *exec.Cmd) (wait func() error, err error) {
 		}
 	}
 
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	pair, err := socketPair()
 	if err != nil {
-		return nil, os.NewSyscallError("socketpair", err)
+		return nil, err
 	}
 
 	childSocket := os.NewFile(uintptr(pair[1]), "supervisor")
@@ -106,6 +106,14 @@ func (s *Supervisor) Start(cmd *exec.Cmd) (wait func() error, err error) {
 		}
 		return err
 	}, nil
+}
+
+// socketPair returns the two ends of a link. It is a stream, because with SOCK_SEQPACKET Linux can
+// report the end of file ahead of a message that the daemon sent just before it exited. Every write
+// and read is keyBytes long, so a descriptor stays with its key.
+func socketPair() ([2]int, error) {
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	return pair, os.NewSyscallError("socketpair", err)
 }
 
 func (s *Supervisor) createMemory() error {

@@ -23,7 +23,7 @@ func TestNotStuck(t *testing.T) {
 // TestHoldAndDrop checks that the supervisor holds exactly the files that it was sent and not asked
 // to drop, and that a link reports a failed send.
 func TestHoldAndDrop(t *testing.T) {
-	pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_SEQPACKET|syscall.SOCK_CLOEXEC, 0)
+	pair, err := socketPair()
 	var s Supervisor
 	ok(t, err, s.createMemory())
 	defer s.Reset()
@@ -32,8 +32,9 @@ func TestHoldAndDrop(t *testing.T) {
 	link := &Link{socket: os.NewFile(uintptr(pair[1]), "supervisor"), OnFailure: func() { failed = true }}
 	defer link.socket.Close()
 
-	ok(t, link.HoldDevice(s.memory), link.HoldBackingFile(1, s.memory), link.HoldBackingFile(2, s.memory))
-	link.DropBackingFile(1)
+	ok(t, link.HoldDevice(s.memory), link.HoldBackingFile(1, s.memory))
+	link.DropBackingFile(1) // must not get the descriptor of the next message
+	ok(t, link.HoldBackingFile(2, s.memory))
 	ok(t, syscall.Shutdown(pair[0], syscall.SHUT_RD))
 	s.receive(pair[0])
 	ok(t, syscall.Close(pair[0]))
