@@ -168,10 +168,13 @@ func TestReplyBeforeClose(t *testing.T) {
 	var clients sync.WaitGroup
 	for range 6 {
 		clients.Go(func() {
+			timeouts := 0
 			for range 20_000 {
 				start := time.Now()
 				err := tryToken(path, server.Token(path))
-				if err != nil && time.Since(start) < fdTimeout { // Either side may give up after that.
+				if time.Since(start) >= fdTimeout && timeouts < 10 { // A busy machine can cause a few.
+					timeouts++
+				} else if err != nil {
 					t.Error(err)
 					return
 				}
