@@ -54,7 +54,8 @@ type windowSlot struct {
 	// Guarded by pacer.mu.
 	in      *list.List // pacer.waiting, pacer.running or nil
 	element *list.Element
-	granted time.Time // zero if the call was dropped instead
+	granted time.Time
+	err     error // why the call was dropped instead
 }
 
 func newPacer(h host.Host, probe func() error) *pacer {
@@ -73,7 +74,8 @@ func (c *windowSlot) moveTo(to *list.List) {
 }
 
 // acquire blocks until a call may start. The caller must then release the slot. If the call
-// would probably time out in the master's queue, acquire returns ResourceExhausted instead.
+// would probably time out in the master's queue, acquire returns ResourceExhausted instead. It also
+// returns the error of failWaiting.
 func (p *pacer) acquire(ctx context.Context) (*windowSlot, error) {
 	c := new(windowSlot)
 	c.deadline, _ = ctx.Deadline()
@@ -99,13 +101,28 @@ func (p *pacer) acquire(ctx context.Context) (*windowSlot, error) {
 		return nil, FromStatus(err)
 	}
 
-	if c.granted.IsZero() {
-		err := dfs.Errorf(dfs.ResourceExhausted, "call master", "",
-			"it is overloaded, and would not answer in time: send fewer requests, or allow more time")
-		err.RetryAfter = p.queueDelay()
-		return nil, err
+	if c.err != nil {
+		return nil, c.err
 	}
 	return c, nil
+}
+
+// failWaiting fails the calls that have not started, because the master cannot serve them. Their
+// callers can then try another master, without first waiting for this one in turn.
+func (p *pacer) failWaiting(err error) {
+	var failed []*windowSlot
+	p.mu.Lock()
+	for p.waiting.Len() > 0 {
+		c := p.waiting.Front().Value.(*windowSlot)
+		c.err = err
+		c.moveTo(nil)
+		failed = append(failed, c)
+	}
+	p.mu.Unlock()
+
+	for _, c := range failed {
+		c.ready.Set()
+	}
 }
 
 // openLocked reports whether another call may start.
@@ -183,6 +200,7 @@ func (p *pacer) grantAndUnlock() {
 		// In a queue that is never empty, each call would otherwise start just before its deadline.
 		delay := p.queueDelayLocked(now)
 		if delay > congestedDelay && !c.deadline.IsZero() && c.deadline.Sub(now) < 2*delay {
+			c.err = errOverloaded(delay)
 			c.moveTo(nil)
 			continue
 		}
@@ -196,57 +214,87 @@ func (p *pacer) grantAndUnlock() {
 	}
 }
 
-// silent reports whether a call has become slow without any response that shows the reason.
-func (p *pacer) silent() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	now := p.h.Now()
-	if p.running.Len() == 0 || p.queueDelayLocked(now) > congestedDelay {
-		return false
-	}
-	oldest := p.running.Front().Value.(*windowSlot)
-	return now.Sub(oldest.granted) >= minSlotDuration && now.Sub(p.reported) >= minSlotDuration
+func errOverloaded(delay time.Duration) error {
+	err := dfs.Errorf(dfs.ResourceExhausted, "call master", "",
+		"it is overloaded, and would not answer in time: send fewer requests, or allow more time")
+	err.RetryAfter = delay
+	return err
 }
 
-// measureDelay tells a slow under store from a master that is too busy to report its delay. To
-// widen the window for the latter would add to its load.
-func (p *pacer) measureDelay() error {
-	began := p.h.Now()
-	if err := p.probe(); err != nil {
-		return err
+// overdueLocked reports whether more time has passed since the given time than the master's
+// queueing delay explains.
+func (p *pacer) overdueLocked(since time.Time) bool {
+	now := p.h.Now()
+	return now.Sub(since).Abs() >= minSlotDuration+2*p.queueDelayLocked(now)
+}
+
+// slowCallLocked returns the oldest call in the window if it is overdue, and otherwise nil.
+func (p *pacer) slowCallLocked() *windowSlot {
+	if p.running.Len() == 0 {
+		return nil
 	}
-	if took := p.h.Now().Sub(began); took > slowProbe {
-		p.observe(&pb.ResultBatch{QueueDelayNs: int64(took)})
+	if oldest := p.running.Front().Value.(*windowSlot); p.overdueLocked(oldest.granted) {
+		return oldest
 	}
 	return nil
 }
 
-// tick takes slow calls out of the window, for as long as others wait. Unless the master is
-// overloaded, it also widens the window, so that a burst of slow calls delays others only briefly.
+// probeIfSilent renews the queueing delay if a call is slow and no recent response shows why. That
+// tells a slow under store from a master that is too busy to report its delay. To widen the window
+// for the latter would add to its load.
+func (p *pacer) probeIfSilent() error {
+	p.mu.Lock()
+	silent := p.slowCallLocked() != nil && p.overdueLocked(p.reported)
+	p.mu.Unlock()
+	if !silent {
+		return nil
+	}
+
+	began := p.h.Now()
+	if err := p.probe(); err != nil {
+		return err
+	}
+
+	now := p.h.Now()
+	if took := now.Sub(began); took > slowProbe {
+		p.observe(&pb.ResultBatch{QueueDelayNs: int64(took)})
+		return nil
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.overdueLocked(p.reported) { // A response that came meanwhile is the better measurement.
+		p.delay = 0
+	}
+	return nil
+}
+
+// expireSlowCalls takes slow calls out of the window. Unless the master is overloaded, it also
+// widens the window, so that a burst of slow calls delays others only briefly.
+func (p *pacer) expireSlowCalls() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	congested := p.queueDelayLocked(p.h.Now()) > congestedDelay
+	for c := p.slowCallLocked(); c != nil; c = p.slowCallLocked() {
+		c.moveTo(nil)
+		if !congested {
+			p.window = min(p.window+3, maxWindow)
+		}
+	}
+}
+
+// tick keeps the queue moving for as long as calls wait.
 func (p *pacer) tick() {
-	leads := true // Calls to a master that does not lead must start soon, to fail and go elsewhere.
 	for waiting := true; waiting; {
 		_ = p.h.Sleep(context.Background(), pacerTick) // The context never ends.
-		if leads && p.silent() {
-			leads = p.measureDelay() == nil
+		if err := p.probeIfSilent(); err != nil {
+			p.failWaiting(err)
+		} else {
+			p.expireSlowCalls()
 		}
 
 		p.mu.Lock()
-		now := p.h.Now()
-		delay := p.queueDelayLocked(now)
-		for p.running.Len() > 0 {
-			oldest := p.running.Front().Value.(*windowSlot)
-			if now.Sub(oldest.granted).Abs() < minSlotDuration+2*delay {
-				break
-			}
-
-			oldest.moveTo(nil)
-			if delay <= congestedDelay {
-				p.window = min(p.window+3, maxWindow)
-			}
-		}
-
 		waiting = p.waiting.Len() > 0
 		p.ticking = waiting
 		p.grantAndUnlock()

@@ -5,6 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 )
@@ -55,7 +58,7 @@ func TestRefusalPausesAllCalls(t *testing.T) {
 			"batch": func(ctx context.Context) error { _, err := c.Do(ctx, &Caller{}, stat("/a")); return err },
 			"call":  func(ctx context.Context) error { _, err := c.pacer.acquire(ctx); return err },
 		} {
-			c.observe(&pb.ResultBatch{Error: &pb.Error{RetryAfterNs: int64(asked)}})
+			c.pacer.observe(&pb.ResultBatch{Error: &pb.Error{RetryAfterNs: int64(asked)}})
 			began := h.Now()
 			err := call(context.Background())
 			if took := h.Now().Sub(began); err != nil || took < asked || took > 2*asked+pacerTick {
@@ -65,40 +68,101 @@ func TestRefusalPausesAllCalls(t *testing.T) {
 	})
 }
 
-// TestSilentMaster checks that calls without responses widen the window, unless a slow probe shows
-// that the master is overloaded.
-func TestSilentMaster(t *testing.T) {
-	const calls = 200
-	for name, test := range map[string]struct {
-		probe    time.Duration
-		replaced bool
-		want     int
-	}{
-		"a hung store":         {probe: time.Millisecond, want: calls},
-		"an overloaded master": {probe: 3 * time.Second, want: initialWindow},
-		"a replaced master":    {probe: time.Hour, replaced: true, want: calls},
-	} {
-		m := &fakeMetadata{}
-		m.execute = func(ctx context.Context) error { return m.h.Sleep(ctx, test.probe) }
-		cfg := CoalescerConfig{Replaced: func(context.Context) bool { return test.replaced }}
-		withCoalescer(t, m, cfg, func(h host.Host, c *Coalescer) {
-			ctx, cancel := h.WithTimeout(context.Background(), 6*time.Second)
-			defer cancel()
+// silentMaster answers only probes and the renewals of sessions.
+type silentMaster struct {
+	fakeMetadata
 
-			started := 0
+	probes   []time.Duration // how long each probe takes; the last value repeats
+	probeErr error
+	calls    int // the other calls that it has received
+}
+
+func (m *silentMaster) Execute(
+	ctx context.Context, batch *pb.OperationBatch, _ ...grpc.CallOption,
+) (*pb.ResultBatch, error) {
+	if !IsUrgent(batch) {
+		m.calls++
+		return nil, m.h.Sleep(ctx, time.Hour)
+	}
+	if len(batch.Operations) > 0 {
+		return &pb.ResultBatch{}, nil
+	}
+
+	takes := m.probes[0]
+	if len(m.probes) > 1 {
+		m.probes = m.probes[1:]
+	}
+	return &pb.ResultBatch{Error: ErrorToProto(m.probeErr)}, m.h.Sleep(ctx, takes)
+}
+
+// TestSilentMaster checks what becomes of a burst of calls that get no response. They must all
+// start if the master is well, be held back if it is overloaded, and fail together if it is gone.
+func TestSilentMaster(t *testing.T) {
+	const (
+		burst = 200
+		fast  = time.Millisecond
+		slow  = 600 * time.Millisecond
+	)
+	for name, test := range map[string]struct {
+		probes   []time.Duration
+		probeErr error
+		reported time.Duration // the queueing delay before the burst
+		replaced bool
+
+		seconds    int // the length of the test
+		wantHeld   bool
+		wantFailed int
+	}{
+		"a hung store":           {probes: []time.Duration{fast}, seconds: 3},
+		"one slow probe":         {probes: []time.Duration{slow, fast}, seconds: 8},
+		"an overload that ended": {probes: []time.Duration{fast}, reported: slow, seconds: 8},
+		"an overloaded master":   {probes: []time.Duration{3 * time.Second}, seconds: 30, wantHeld: true},
+		"a hung master":          {probes: []time.Duration{time.Hour}, seconds: 14, wantHeld: true, wantFailed: burst},
+		"a replaced master": {
+			probes: []time.Duration{time.Hour}, replaced: true, seconds: 3, wantHeld: true, wantFailed: burst,
+		},
+		"a deposed master": {
+			probes: []time.Duration{fast}, probeErr: &dfs.Error{Kind: dfs.NotLeader},
+			seconds: 2, wantHeld: true, wantFailed: burst - initialWindow,
+		},
+	} {
+		m := &silentMaster{probes: test.probes, probeErr: test.probeErr}
+		cfg := CoalescerConfig{Replaced: func(context.Context) bool { return test.replaced }}
+		withCoalescer(t, &m.fakeMetadata, cfg, func(h host.Host, c *Coalescer) {
+			c.master = m
+			c.pacer.observe(&pb.ResultBatch{QueueDelayNs: int64(test.reported)})
+			ctx, cancel := h.WithCancel(context.Background())
+			call := func(operation *pb.Operation) error {
+				_, err := c.Call(ctx, &pb.OperationBatch{Operations: []*pb.Operation{operation}})
+				return err
+			}
+
+			failed := 0
 			group := host.NewGroup(h, 0)
-			for range calls {
+			for range burst {
 				_ = group.Go(ctx, "call", func() error {
-					if _, err := c.pacer.acquire(ctx); err == nil {
-						started++
+					if kind := dfs.KindOf(call(stat("/a"))); kind == dfs.Unavailable || kind == dfs.NotLeader {
+						failed++
 					}
 					return nil
 				})
 			}
 
-			if err := group.Wait(context.Background()); err != nil || started != test.want {
-				t.Errorf("%s: %d calls started, want %d (%v)", name, started, test.want, err)
+			for second := range test.seconds {
+				_ = h.Sleep(ctx, time.Second)
+				if second%10 == 9 { // The quick answer must not be taken for the end of an overload.
+					_ = call(&pb.Operation{Kind: &pb.Operation_KeepAlive{KeepAlive: &pb.KeepAlive{}}})
+				}
 			}
+
+			if (test.wantHeld && m.calls > 3*initialWindow) || (!test.wantHeld && m.calls != burst) {
+				t.Errorf("%s: %d of %d calls were sent", name, m.calls, burst)
+			}
+			if failed != test.wantFailed {
+				t.Errorf("%s: %d calls failed, want %d", name, failed, test.wantFailed)
+			}
+			cancel()
+			_ = group.Wait(context.Background())
 		})
 	}
 }

@@ -83,6 +83,7 @@ func (c *Coalescer) handleResponse(response *pb.ResultBatch) error {
 			response.BatchId)
 	}
 
+	c.pacer.observe(response)
 	c.observe(response)
 	c.finish(b, response.Results, batchError(response, len(b.operations)))
 	return nil
@@ -99,7 +100,6 @@ func batchError(response *pb.ResultBatch, operations int) error {
 }
 
 func (c *Coalescer) observe(response *pb.ResultBatch) {
-	c.pacer.observe(response)
 	if c.cfg.Observe != nil {
 		c.cfg.Observe(response)
 	}
@@ -222,13 +222,26 @@ func (c *Coalescer) Probe(ctx context.Context, timeout time.Duration) error {
 	return ErrorFromProto(response.Error)
 }
 
-// watchedProbe is like Probe, but waits for as long as a call would.
+// watchedProbe is like Probe, but waits for as long as a call would. It returns only the errors
+// that every other call would get too: NotLeader and Unavailable.
 func (c *Coalescer) watchedProbe() error {
 	ctx, cancel := c.h.WithCancel(context.Background())
 	defer cancel() // This stops the watch too.
 
 	c.watch(ctx, new(1.0), cancel)
-	return c.Probe(ctx, c.cfg.CallTimeout)
+	err := c.Probe(ctx, c.cfg.CallTimeout)
+	switch dfs.KindOf(err) {
+	case dfs.NotLeader, dfs.Unavailable:
+		return err
+	case dfs.Canceled, dfs.DeadlineExceeded:
+		return errUnresponsive()
+	}
+	return nil
+}
+
+func errUnresponsive() error {
+	return dfs.Errorf(dfs.Unavailable, "call master", "",
+		"it is unresponsive or has been replaced as the leader: it may be paused or cut off")
 }
 
 // failStream fails all batches that were in flight on a broken stream. No new stream is opened
@@ -350,11 +363,14 @@ func (c *Coalescer) call(ctx context.Context, batch *pb.OperationBatch, scale *f
 	response, err := c.master.Execute(inner, batch)
 	switch {
 	case err == nil:
+		if !IsUrgent(batch) { // An urgent batch has not seen the master's queue.
+			c.pacer.observe(response)
+		}
 		c.observe(response)
 		return response, nil
 	case watch.silent.IsSet() && ctx.Err() == nil:
-		return nil, dfs.Errorf(dfs.Unavailable, "call master", "",
-			"it is unresponsive or has been replaced as the leader: it may be paused or cut off")
+		c.pacer.failWaiting(errUnresponsive())
+		return nil, errUnresponsive()
 	}
 
 	if bad := malformed(batch); bad != nil {
