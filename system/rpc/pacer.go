@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/overload"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
@@ -239,14 +240,17 @@ func (p *pacer) slowCallLocked() *windowSlot {
 	return nil
 }
 
-// probeIfSilent renews the queueing delay if a call is slow and no recent response shows why. That
-// tells a slow under store from a master that is too busy to report its delay. To widen the window
-// for the latter would add to its load.
-func (p *pacer) probeIfSilent() error {
+// silent reports whether a call is slow and no recent response shows why.
+func (p *pacer) silent() bool {
 	p.mu.Lock()
-	silent := p.slowCallLocked() != nil && p.overdueLocked(p.reported)
-	p.mu.Unlock()
-	if !silent {
+	defer p.mu.Unlock()
+	return p.slowCallLocked() != nil && p.overdueLocked(p.reported)
+}
+
+// probeIfSilent tells a slow under store from a master that is too busy to report its delay. To
+// widen the window for the latter would add to its load. It returns the error of p.probe.
+func (p *pacer) probeIfSilent() error {
+	if !p.silent() {
 		return nil
 	}
 
@@ -263,7 +267,10 @@ func (p *pacer) probeIfSilent() error {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.overdueLocked(p.reported) { // A response that came meanwhile is the better measurement.
+
+	// A probe bypasses the admission queue. A quick one therefore ends a known delay only once the
+	// master would have admitted or refused the calls.
+	if now.Sub(p.reported).Abs() > overload.MaxDelay {
 		p.delay = 0
 	}
 	return nil

@@ -114,10 +114,13 @@ func TestSilentMaster(t *testing.T) {
 		wantFailed int
 	}{
 		"a hung store":           {probes: []time.Duration{fast}, seconds: 3},
-		"one slow probe":         {probes: []time.Duration{slow, fast}, seconds: 8},
-		"an overload that ended": {probes: []time.Duration{fast}, reported: slow, seconds: 8},
+		"one slow probe":         {probes: []time.Duration{slow, fast}, seconds: 11},
+		"an overload that ended": {probes: []time.Duration{fast}, reported: slow, seconds: 11},
 		"an overloaded master":   {probes: []time.Duration{3 * time.Second}, seconds: 30, wantHeld: true},
 		"a hung master":          {probes: []time.Duration{time.Hour}, seconds: 14, wantHeld: true, wantFailed: burst},
+		"a queue that has grown": {
+			probes: []time.Duration{fast}, reported: 2 * congestedDelay, seconds: 5, wantHeld: true,
+		},
 		"a replaced master": {
 			probes: []time.Duration{time.Hour}, replaced: true, seconds: 3, wantHeld: true, wantFailed: burst,
 		},
@@ -127,7 +130,10 @@ func TestSilentMaster(t *testing.T) {
 		},
 	} {
 		m := &silentMaster{probes: test.probes, probeErr: test.probeErr}
-		cfg := CoalescerConfig{Replaced: func(context.Context) bool { return test.replaced }}
+		cfg := CoalescerConfig{
+			CallTimeout: 2 * time.Second, // A slower probe does not show that the master is gone.
+			Replaced:    func(context.Context) bool { return test.replaced },
+		}
 		withCoalescer(t, &m.fakeMetadata, cfg, func(h host.Host, c *Coalescer) {
 			c.master = m
 			c.pacer.observe(&pb.ResultBatch{QueueDelayNs: int64(test.reported)})

@@ -84,7 +84,7 @@ func (c *Coalescer) handleResponse(response *pb.ResultBatch) error {
 	}
 
 	c.pacer.observe(response)
-	c.observe(response)
+	c.notifyObserver(response)
 	c.finish(b, response.Results, batchError(response, len(b.operations)))
 	return nil
 }
@@ -99,7 +99,7 @@ func batchError(response *pb.ResultBatch, operations int) error {
 	return err
 }
 
-func (c *Coalescer) observe(response *pb.ResultBatch) {
+func (c *Coalescer) notifyObserver(response *pb.ResultBatch) {
 	if c.cfg.Observe != nil {
 		c.cfg.Observe(response)
 	}
@@ -229,7 +229,7 @@ func (c *Coalescer) watchedProbe() error {
 	defer cancel() // This stops the watch too.
 
 	c.watch(ctx, new(1.0), cancel)
-	err := c.Probe(ctx, c.cfg.CallTimeout)
+	err := c.Probe(ctx, max(c.cfg.CallTimeout, DefaultCallTimeout))
 	switch dfs.KindOf(err) {
 	case dfs.NotLeader, dfs.Unavailable:
 		return err
@@ -366,10 +366,12 @@ func (c *Coalescer) call(ctx context.Context, batch *pb.OperationBatch, scale *f
 		if !IsUrgent(batch) { // An urgent batch has not seen the master's queue.
 			c.pacer.observe(response)
 		}
-		c.observe(response)
+		c.notifyObserver(response)
 		return response, nil
 	case watch.silent.IsSet() && ctx.Err() == nil:
-		c.pacer.failWaiting(errUnresponsive())
+		if c.pacer.silent() { // Otherwise the master still answers other calls.
+			c.pacer.failWaiting(errUnresponsive())
+		}
 		return nil, errUnresponsive()
 	}
 
