@@ -10,8 +10,10 @@ import (
 // TestListWorkersPlacement checks that ListWorkers omits the placement (the worker list that
 // clients use to choose workers) if the caller already has the current version. It also checks that
 // batch replies carry that version once SafeStart has passed.
-func TestListWorkersPlacement(t *testing.T) {
-	r := newRig(t)
+func TestListWorkersPlacement(t *testing.T) { onVirtualTime(t, testListWorkersPlacement) }
+
+func testListWorkersPlacement(r *rig) {
+	t := r.t
 	ask := func(op *proto.ListWorkers) *proto.Result {
 		t.Helper()
 		return r.must(&proto.Operation{Kind: &proto.Operation_ListWorkers{ListWorkers: op}})
