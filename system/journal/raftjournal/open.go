@@ -73,8 +73,11 @@ func Open(config Config, sm journal.StateMachine) (*Journal, error) {
 	j.host.Go("journal step down", j.stepDownLoop)
 	j.host.Go("journal disk check", j.diskCheckLoop)
 	j.host.Go("journal stall check", j.stallLoop)
-	if voters := j.voters(); len(voters) == 1 && voters[0].ID == config.ID {
-		j.host.Go("journal campaign", j.detector.campaign) // There is no leader to wait for.
+
+	// The only voter has no leader to wait for. A campaign also deposes a member that Raft's timer
+	// has elected meanwhile, so it must begin before the caller can propose anything.
+	if voters := j.voters(); len(voters) == 1 && voters[0].ID == config.ID && j.raft.State() == raft.Follower {
+		j.detector.campaign()
 	}
 	return j, nil
 }
