@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"testing"
@@ -46,6 +47,7 @@ func TestTrends(t *testing.T) {
 
 // TestUse checks that leaked descriptors and memory are measured, and that an exit is an error.
 func TestUse(t *testing.T) {
+	debug.FreeOSMemory() // Otherwise the leak could reuse pages that are already resident.
 	self := process{name: "test", pid: os.Getpid()}
 	memory, descriptors, err := self.use()
 	for range 20 {
