@@ -103,6 +103,7 @@ func TestSilentMaster(t *testing.T) {
 		fast  = time.Millisecond
 		slow  = 600 * time.Millisecond
 	)
+
 	for name, test := range map[string]struct {
 		probes   []time.Duration
 		probeErr error
