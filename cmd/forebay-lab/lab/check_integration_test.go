@@ -42,7 +42,12 @@ func TestContents(t *testing.T) {
 
 	t.Run("versitygw", func(t *testing.T) {
 		server := s3server.Start(t)
-		store := fmt.Sprintf("s3://%s?name=store&endpoint=http://%s", server.Bucket(t), server.Address)
+		store := fmt.Sprintf("s3://%s?name=store&endpoint=%s", server.Bucket(t), server.AtomicEndpoint(t))
+
+		// Check the store first, so that its faults are not taken for Forebay's.
+		t.Run("alone", func(t *testing.T) {
+			runCheck(t, []string{"run", "--target", store, "--workloads", "mixed", "--duration", "6s", "--seed", "1"})
+		})
 		checkContents(t, "--forebay", binary, "--store", store, "--deletes", "conditional")
 	})
 
