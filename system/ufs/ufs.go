@@ -61,6 +61,9 @@ type Entry struct {
 	Mode    uint32 // permission bits; 0 when the store has none
 	Owner   string // "" when the store has none
 	Group   string
+	// ACL and DefaultACL are the store's own access control lists, in the format of dfs.ACL.String.
+	// Only Stat and List set them. ACL agrees with Mode, and is empty if Mode says it all.
+	ACL, DefaultACL string
 	// Fingerprint changes whenever the content may have changed. In an object store it is the
 	// object's ETag without quotes (in GCS, its generation). In a file system it is the Digest of
 	// size, mtime and inode number. Directories have none.
@@ -97,6 +100,8 @@ type Attributes struct {
 	// Checked reports that the caller has recently found nothing at the path, so that Mkdir need
 	// not look again.
 	Checked bool
+	// Exclusive makes Mkdir in a store with owners fail with AlreadyExists if the directory exists.
+	Exclusive bool
 }
 
 // CreateOptions configure Store.Create.
