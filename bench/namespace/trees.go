@@ -223,7 +223,8 @@ func (c *Cluster) removeAll(ctx context.Context, t *Tree, m harness.Metrics) err
 	for e, err := range t.List(ctx, "", "") {
 		began := time.Now()
 		if err == nil {
-			err = c.client.Remove(ctx, Root+"/"+e.Name, client.RemoveOptions{Recursive: true, CacheOnly: true})
+			forget := client.RemoveOptions{Recursive: true, CacheOnly: true, Force: true}
+			err = c.client.Remove(ctx, Root+"/"+e.Name, forget)
 		}
 		if err != nil {
 			return err

@@ -151,6 +151,7 @@ func (c *Client) Mkdir(ctx context.Context, name string, opts ...MkdirOption) er
 	_, err := c.p.View.Mutate(ctx, "mkdir", name, &pb.Operation{Kind: &pb.Operation_MakeDirectory{
 		MakeDirectory: &pb.MakeDirectory{
 			Path: name, Mode: o.Mode, Recursive: o.Parents, MustCache: o.WriteType == dfs.WriteMustCache,
+			ImplicitParents: o.ImplicitParents,
 		},
 	}}, session.Batched)
 	return err
@@ -177,8 +178,12 @@ type RemoveOptions struct {
 	FileOnly      bool // fail for a directory, like unlink(2)
 	// Force lets a recursive removal also delete what other programs have added to the under store
 	// since its directories were listed. Without it, such an entry makes the removal fail with
-	// NotEmpty.
+	// NotEmpty. With CacheOnly, it discards unpersisted data and, for the superuser, the owners,
+	// modes, ACLs, quotas and pins that the under store does not have.
 	Force bool
+	// Prune makes Remove return NotEmpty unless the name is a directory that exists only for its
+	// entries' sake; see WithImplicitParents.
+	Prune bool
 	// Only, if not zero, makes Remove return Stale unless the name refers to this file version.
 	Only dfs.FileVersion
 }
@@ -188,7 +193,7 @@ type RemoveOptions struct {
 //
 // Data is removed from the under store before the name is removed from the namespace, so a failed
 // removal can be repeated. With o.CacheOnly, the entry reappears at the next sync with the under
-// store.
+// store. An entry that would reappear with other settings stays, and loses only its cached data.
 func (c *Client) Remove(ctx context.Context, name string, o RemoveOptions) error {
 	_, err := c.p.View.Remove(ctx, name, session.RemoveOptions(o))
 	return err

@@ -166,6 +166,12 @@ func WithParents() SymlinkOption {
 	return option.Func(func(o *options) { o.Parents = true })
 }
 
+// WithImplicitParents is like WithParents, for directories that stand for the prefixes of a key.
+// RemoveOptions.Prune removes them again, unless someone has changed them.
+func WithImplicitParents() SymlinkOption {
+	return option.Func(func(o *options) { o.Parents, o.ImplicitParents = true, true })
+}
+
 // WithTTL sets the time to live of a new file, and the action taken when it expires.
 func WithTTL(ttl time.Duration, action dfs.TTLAction) CreateOption {
 	return option.Func(func(o *options) { o.TTL, o.TTLAction = ttl, action })

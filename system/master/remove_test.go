@@ -23,7 +23,7 @@ func TestRemoveTreePermissions(t *testing.T) {
 		"top directory read-only":          {map[string]uint32{"/m/d": 0o755}, dfs.PermissionDenied},
 		"parent read-only":                 {map[string]uint32{"/m": 0o755}, dfs.PermissionDenied},
 		"sticky parent":                    {map[string]uint32{"/m": 0o1777}, dfs.PermissionDenied},
-		"write without read":               {map[string]uint32{"/m/d/sub": 0o773}, 0},
+		"write without read":               {map[string]uint32{"/m/d/sub": 0o773}, dfs.PermissionDenied},
 		"nested directory read-only":       {map[string]uint32{"/m/d/sub/deep": 0o711}, dfs.PermissionDenied},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -3326,9 +3326,10 @@ type CreateFile struct {
 	// Show nothing until CompleteFile, which checks path and the conditions again, and may return
 	// another inode and version. Any number of such writes can be open for a path. It is ignored for
 	// a file with hard links, unless the write is a write-through.
-	Atomic        bool `protobuf:"varint,18,opt,name=atomic,proto3" json:"atomic,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Atomic          bool `protobuf:"varint,18,opt,name=atomic,proto3" json:"atomic,omitempty"`
+	ImplicitParents bool `protobuf:"varint,19,opt,name=implicit_parents,json=implicitParents,proto3" json:"implicit_parents,omitempty"` // the parents that recursive creates may be pruned; see Remove.prune
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *CreateFile) Reset() {
@@ -3483,6 +3484,13 @@ func (x *CreateFile) GetNoTakeover() bool {
 func (x *CreateFile) GetAtomic() bool {
 	if x != nil {
 		return x.Atomic
+	}
+	return false
+}
+
+func (x *CreateFile) GetImplicitParents() bool {
+	if x != nil {
+		return x.ImplicitParents
 	}
 	return false
 }
@@ -3688,13 +3696,14 @@ func (x *AbandonFile) GetVersion() uint32 {
 }
 
 type MakeDirectory struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	Mode          uint32                 `protobuf:"varint,2,opt,name=mode,proto3" json:"mode,omitempty"`
-	Recursive     bool                   `protobuf:"varint,3,opt,name=recursive,proto3" json:"recursive,omitempty"`                  // create missing parents, and succeed if the directory exists
-	MustCache     bool                   `protobuf:"varint,4,opt,name=must_cache,json=mustCache,proto3" json:"must_cache,omitempty"` // do not create it in the under store yet
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Path            string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Mode            uint32                 `protobuf:"varint,2,opt,name=mode,proto3" json:"mode,omitempty"`
+	Recursive       bool                   `protobuf:"varint,3,opt,name=recursive,proto3" json:"recursive,omitempty"`                                    // create missing parents, and succeed if the directory exists
+	MustCache       bool                   `protobuf:"varint,4,opt,name=must_cache,json=mustCache,proto3" json:"must_cache,omitempty"`                   // do not create it in the under store yet
+	ImplicitParents bool                   `protobuf:"varint,5,opt,name=implicit_parents,json=implicitParents,proto3" json:"implicit_parents,omitempty"` // as in CreateFile
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *MakeDirectory) Reset() {
@@ -3751,6 +3760,13 @@ func (x *MakeDirectory) GetRecursive() bool {
 func (x *MakeDirectory) GetMustCache() bool {
 	if x != nil {
 		return x.MustCache
+	}
+	return false
+}
+
+func (x *MakeDirectory) GetImplicitParents() bool {
+	if x != nil {
+		return x.ImplicitParents
 	}
 	return false
 }
@@ -3894,8 +3910,11 @@ type Remove struct {
 	Inode     uint64                 `protobuf:"varint,6,opt,name=inode,proto3" json:"inode,omitempty"`                          // if not 0, fail with STALE unless path is this inode and version
 	Version   uint32                 `protobuf:"varint,7,opt,name=version,proto3" json:"version,omitempty"`
 	// With recursive, also remove what other programs added since the last listing. With cache_only,
-	// also discard unpersisted data.
-	Force         bool `protobuf:"varint,8,opt,name=force,proto3" json:"force,omitempty"`
+	// also discard unpersisted data and, for the superuser, settings that the under store lacks.
+	Force bool `protobuf:"varint,8,opt,name=force,proto3" json:"force,omitempty"`
+	// Fail with NOT_EMPTY unless path is a directory that exists only for its entries' sake: an
+	// implicit parent, or a prefix that an object store no longer has. It must have no settings.
+	Prune         bool `protobuf:"varint,9,opt,name=prune,proto3" json:"prune,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3982,6 +4001,13 @@ func (x *Remove) GetVersion() uint32 {
 func (x *Remove) GetForce() bool {
 	if x != nil {
 		return x.Force
+	}
+	return false
+}
+
+func (x *Remove) GetPrune() bool {
+	if x != nil {
+		return x.Prune
 	}
 	return false
 }
@@ -5388,7 +5414,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\vOpenSession\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\"\v\n" +
-	"\tKeepAlive\"\xcd\x04\n" +
+	"\tKeepAlive\"\xf8\x04\n" +
 	"\n" +
 	"CreateFile\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1d\n" +
@@ -5414,7 +5440,8 @@ const file_metadata_proto_rawDesc = "" +
 	"if_version\x18\x10 \x01(\rR\tifVersion\x12\x1f\n" +
 	"\vno_takeover\x18\x11 \x01(\bR\n" +
 	"noTakeover\x12\x16\n" +
-	"\x06atomic\x18\x12 \x01(\bR\x06atomic\"\xc1\x04\n" +
+	"\x06atomic\x18\x12 \x01(\bR\x06atomic\x12)\n" +
+	"\x10implicit_parents\x18\x13 \x01(\bR\x0fimplicitParents\"\xc1\x04\n" +
 	"\fCompleteFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
@@ -5437,13 +5464,14 @@ const file_metadata_proto_rawDesc = "" +
 	"\t_mod_time\"=\n" +
 	"\vAbandonFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\rR\aversion\"t\n" +
+	"\aversion\x18\x02 \x01(\rR\aversion\"\x9f\x01\n" +
 	"\rMakeDirectory\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x1c\n" +
 	"\trecursive\x18\x03 \x01(\bR\trecursive\x12\x1d\n" +
 	"\n" +
-	"must_cache\x18\x04 \x01(\bR\tmustCache\"\x87\x01\n" +
+	"must_cache\x18\x04 \x01(\bR\tmustCache\x12)\n" +
+	"\x10implicit_parents\x18\x05 \x01(\bR\x0fimplicitParents\"\x87\x01\n" +
 	"\x06Rename\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\tR\x06target\x12\x1d\n" +
@@ -5453,7 +5481,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\aversion\x18\x05 \x01(\rR\aversion\":\n" +
 	"\bLinkFile\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
-	"\x06target\x18\x02 \x01(\tR\x06target\"\xd1\x01\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\"\xe7\x01\n" +
 	"\x06Remove\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x1d\n" +
@@ -5463,7 +5491,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\x04file\x18\x05 \x01(\bR\x04file\x12\x14\n" +
 	"\x05inode\x18\x06 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\a \x01(\rR\aversion\x12\x14\n" +
-	"\x05force\x18\b \x01(\bR\x05force\"\xa1\x04\n" +
+	"\x05force\x18\b \x01(\bR\x05force\x12\x14\n" +
+	"\x05prune\x18\t \x01(\bR\x05prune\"\xa1\x04\n" +
 	"\fSetAttribute\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x17\n" +

@@ -54,6 +54,13 @@ const (
 	hasSpecial                      // flag only
 	hasTarget                       // string
 	hasStorageClass                 // string
+	hasMayBeStored                  // flag only
+	hasExplicit                     // flag only
+	hasImplicit                     // flag only
+	hasEmptied                      // flag only
+	hasStoreACL                     // flag only
+	hasWriter                       // string
+	hasTTLSetter                    // string
 	knownBits           = 1<<iota - 1
 )
 
@@ -130,6 +137,13 @@ func maskOf(n *Inode) uint64 {
 	set(hasStoredAttributes, n.StoredAttributes != "")
 	set(hasReplaces, n.Replaces != "")
 	set(hasStorageClass, n.StorageClass != "")
+	set(hasMayBeStored, n.MayBeStored)
+	set(hasExplicit, n.Explicit)
+	set(hasImplicit, n.Implicit)
+	set(hasEmptied, n.Emptied)
+	set(hasStoreACL, n.StoreACL)
+	set(hasWriter, n.Writer != "")
+	set(hasTTLSetter, n.TTLSetter != "")
 	set(hasXattr, len(n.Xattr) > 0)
 	set(hasChangeTime, !n.ChangeTime.IsZero())
 	set(hasChangeNanos, n.ChangeTime.Nanosecond() != 0)
@@ -246,6 +260,8 @@ func AppendInode(dst []byte, n *Inode) []byte {
 	e.string(hasReplaces, n.Replaces)
 	e.string(hasTarget, n.Target)
 	e.string(hasStorageClass, n.StorageClass)
+	e.string(hasWriter, n.Writer)
+	e.string(hasTTLSetter, n.TTLSetter)
 	return e.buf
 }
 

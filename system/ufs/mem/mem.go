@@ -237,6 +237,9 @@ func (s *Store) Mkdir(ctx context.Context, path string, a ufs.Attributes) error 
 	}
 
 	existed := s.get(path) != nil
+	if existed && a.Exclusive {
+		return ufs.ErrExists("mkdir", path)
+	}
 	if err := s.mkdir("mkdir", path, a.Mode); err != nil {
 		return err
 	}

@@ -133,6 +133,7 @@ type Options struct {
 	Symlink, Special                                  string
 	Properties                                        []byte // an encoded dfs.Properties, or nil
 	Overwrite, Atomic, Parents, NoTakeover, NoReplace bool
+	ImplicitParents                                   bool
 	IfVersion                                         dfs.FileVersion
 	Sources                                           []Source
 }

@@ -94,7 +94,7 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, o Options) (*Writer,
 func (o *Options) CreateOperation(path dfs.Path, empty bool) *pb.Operation {
 	return &pb.Operation{Kind: &pb.Operation_CreateFile{CreateFile: &pb.CreateFile{
 		Path: string(path), BlockSize: o.BlockSize, Mode: o.Mode, Overwrite: o.Overwrite,
-		Recursive: o.Parents, Empty: empty, Atomic: o.Atomic,
+		Recursive: o.Parents, ImplicitParents: o.ImplicitParents, Empty: empty, Atomic: o.Atomic,
 		WriteType: pb.WriteType(o.WriteType), ReplicationMin: o.MinReplicas, ReplicationMax: o.MaxReplicas,
 		ReplicationDurable: o.DurableReplicas, Ttl: int64(o.TTL), TtlAction: pb.TTLAction(o.TTLAction),
 		Symlink: o.Symlink, Special: o.Special,

@@ -140,37 +140,22 @@ func (b *store) statBucket(bucket dfs.Path) (*dfs.FileStatus, error) {
 }
 
 // prune removes dir and its ancestors below the bucket as long as they are empty, because an S3
-// prefix exists only while it has keys. It keeps directories that have their own permissions, a
-// quota, an under-store mount or extended attributes, such as the metadataXattr of a key that ends
-// with a slash. It stops at the first error and does not report it.
+// prefix exists only while it has keys. The master refuses that for a directory that anyone has
+// created or changed on purpose. prune stops at the first error and does not report it.
 func (r *request) prune(dir dfs.Path) {
 	for ; dir.Depth() > 1; dir = dir.Parent() {
+		// A removal would wait for all other requests in the directory, so look first.
 		u, err := admin.For(r.c.Client).KnownUsage(r.ctx, dir)
 		if object.IsAbsent(err) {
 			continue
-		} else if err != nil || !u.Directory || u.Files+u.Directories+u.QuotaBytes+u.QuotaInodes > 0 {
+		} else if err != nil || u.Files+u.Directories > 0 {
 			return
 		}
 
-		s, err := r.c.Stat(r.ctx, string(dir), client.WithoutSync())
-		if err != nil || s.MountPoint || len(s.Xattr) > 0 || r.hasOwnPermissions(s) ||
-			r.c.Remove(r.ctx, string(dir), client.RemoveOptions{DirectoryOnly: true}) != nil {
+		if r.c.Remove(r.ctx, string(dir), client.RemoveOptions{Prune: true}) != nil {
 			return
 		}
 	}
-}
-
-// hasOwnPermissions reports whether the directory s has a mode or an owner that it would lose if a
-// later PUT created it again, and that it does not simply share with its parent.
-func (r *request) hasOwnPermissions(s *dfs.FileStatus) bool {
-	const defaultMode = 0o755
-	user := r.c.Identity().User
-	if s.Mode == defaultMode && s.Owner == user {
-		return false
-	}
-	parent, err := r.c.Stat(r.ctx, string(s.Path.Parent()), client.WithoutSync())
-	return err != nil || (s.Mode != defaultMode && s.Mode != parent.Mode) ||
-		(s.Owner != user && s.Owner != parent.Owner)
 }
 
 func apiError(status int, code, description string) s3err.APIError {

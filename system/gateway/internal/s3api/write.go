@@ -44,7 +44,7 @@ func (r *request) put(p object.Put, c conditions) (*dfs.FileStatus, error) {
 		p.Prepare = func(current *dfs.FileStatus) ([]client.Source, error) { return p.Sources, c.check(current) }
 	}
 
-	p.Options = append(p.Options, client.WithParents())
+	p.Options = append(p.Options, client.WithImplicitParents())
 	s, err := p.Do(r.ctx, r.c.Client)
 	if err == nil {
 		return s, nil
@@ -77,7 +77,7 @@ func (r *request) putDirectory(p dfs.Path, key string, m metadata, properties df
 
 	var err error
 	for range maxPruneRaces {
-		if err = r.c.Mkdir(r.ctx, string(p), client.WithParents()); dfs.IsKind(err, dfs.AlreadyExists) {
+		if err = r.c.Mkdir(r.ctx, string(p), client.WithImplicitParents()); dfs.IsKind(err, dfs.AlreadyExists) {
 			return s3err.GetAPIError(s3err.ErrObjectParentIsFile)
 		} else if err == nil {
 			err = r.c.SetXattr(r.ctx, string(p), metadataXattr, encode(m), mode)

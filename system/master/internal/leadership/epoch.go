@@ -96,3 +96,13 @@ func (e *Epoch) Pause(began time.Time) {
 func (e *Epoch) SystemRequest() namespace.Request {
 	return namespace.Request{Identity: dfs.Identity{User: e.Superuser}, Superuser: e.Superuser}
 }
+
+// DeferredRequest returns the request for work that the leader does on behalf of requester, which
+// is an Inode.Writer or Inode.TTLSetter. It has the rights that this user has now.
+func (e *Epoch) DeferredRequest(requester string) (r namespace.Request, err error) {
+	r = e.SystemRequest()
+	if requester != "" {
+		r.Identity = namespace.DecodeRequester(requester)
+	}
+	return r, err
+}

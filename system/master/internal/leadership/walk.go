@@ -2,6 +2,7 @@ package leadership
 
 import (
 	"context"
+	"errors"
 	"strings"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -12,6 +13,9 @@ import (
 // walkPage is the number of entries that a walk reads at a time.
 const walkPage = 512
 
+// ErrSkip, as the result of a visit, makes a walk omit the descendants of that entry.
+var ErrSkip = errors.New("skip the descendants")
+
 // Walk calls visit for p and each of its descendants in the namespace, parents first. It does not
 // load anything from the under store. It stops at the first error.
 //
@@ -19,6 +23,23 @@ const walkPage = 512
 // concurrently may or may not be visited.
 func (e *Epoch) Walk(ctx context.Context, p dfs.Path, visit func(dfs.Path, *inodestore.Inode) error) error {
 	return e.WalkPart(ctx, p, Walk{}, visit)
+}
+
+// WalkWithParents is like Walk, and also passes each entry's directory. p must not be the root.
+func (e *Epoch) WalkWithParents(
+	ctx context.Context, p dfs.Path, visit func(p dfs.Path, parent, n *inodestore.Inode) error,
+) error {
+	_, top, _, err := e.State.Peek(p)
+	if err != nil {
+		return err
+	}
+
+	ancestors := []*inodestore.Inode{top}
+	return e.Walk(ctx, p, func(at dfs.Path, n *inodestore.Inode) error {
+		level := at.Depth() - p.Depth()
+		ancestors = append(ancestors[:level+1], n)
+		return visit(at, ancestors[level], n)
+	})
 }
 
 // Walk selects a part of a tree. The zero value selects all of it.
@@ -56,7 +77,9 @@ func (e *Epoch) walkFrom(
 	after := ""
 	if w.After != "" && p.Contains(w.After) {
 		after, _, _ = strings.Cut(p.Relative(w.After), "/")
-	} else if err := visit(p, n); err != nil {
+	} else if err := visit(p, n); errors.Is(err, ErrSkip) {
+		return nil
+	} else if err != nil {
 		return err
 	}
 
@@ -107,6 +130,10 @@ func (e *Epoch) WalkAs(
 	ctx context.Context, r *namespace.Request, p dfs.Path, want uint32, op string,
 	visit func(dfs.Path, *inodestore.Inode) error,
 ) error {
+	if _, _, err := e.Authorize(r, 0, op, p); err != nil {
+		return err
+	}
+
 	return e.Walk(ctx, p, func(at dfs.Path, n *inodestore.Inode) error {
 		if e.State.HasHardLinks() {
 			_ = e.State.View(func(r inodestore.Reader) error { n, at = e.State.Resolve(r, n, at); return nil })

@@ -176,6 +176,12 @@ func (s *Syncer) List(ctx context.Context, target Target, o ListOptions) (entrie
 		return 0, false, err
 	}
 
+	if n, _, _, _ := s.m.Peek(dir); n != nil && n.Persist != dfs.Persisted { // It may be another program's by now.
+		if err := s.syncPath(ctx, dir); err != nil {
+			return 0, false, err
+		}
+	}
+
 	t := &treeSync{
 		s: s, mountID: mount.ID, store: store, root: dir, rel: rel, shallow: target.Scope == Children,
 		maxEntries: o.MaxEntries, onlyUnknown: o.OnlyUnknown, progress: &Progress{path: dir},
@@ -227,7 +233,7 @@ func (s *Syncer) lookUp(ctx context.Context, p dfs.Path, loadAncestors bool) err
 		if err := s.syncPath(ctx, p.Parent()); err != nil {
 			return err
 		}
-		if n, _, _, err := s.m.Peek(p.Parent()); err != nil || n == nil {
+		if n, _, _, err := s.m.Peek(p.Parent()); err != nil || n == nil || n.Persist != dfs.Persisted {
 			return nil // The parent has just disappeared from the under store, or is not a directory.
 		}
 		return s.syncPath(ctx, p)
@@ -279,7 +285,7 @@ func (s *Syncer) syncLocked(
 		return true, dfs.Wrap(err, "look up in the under store", string(p))
 	}
 
-	n, _, missing, err := s.m.Peek(p)
+	n, parent, missing, err := s.m.Peek(p)
 	if dfs.IsKind(err, dfs.NotDirectory) {
 		return false, nil // An ancestor is a file in the namespace and must be synced first.
 	}
@@ -289,7 +295,7 @@ func (s *Syncer) syncLocked(
 	if gone && n == nil {
 		return missing <= 1, nil
 	}
-	if missing > 1 && entry.Owner != "" {
+	if (missing > 1 && entry.Owner != "") || (!gone && parent.Persist != dfs.Persisted && (n == nil || n.IsDir())) {
 		return true, errParentUnknown
 	}
 

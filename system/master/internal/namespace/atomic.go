@@ -93,7 +93,7 @@ func (e *Evaluator) planAtomic(r *Request, id dfs.InodeID, open openWrite, lengt
 
 	if c.Replaced == nil {
 		c.File = open.pendingInode(id)
-		placeInode(r, c.File, c.target.deepest)
+		e.placeInode(r, c.File, c.target.deepest, c.target.deepest.ID)
 		growth := dfs.Quota{Inodes: int64(c.target.missing), Bytes: length}
 		return c, e.checkQuota(r, c.target.deepest.ID, 0, growth, "write", p)
 	}
@@ -134,7 +134,7 @@ func (t *txn) install(r *Request, c Completion, n *inodestore.Inode) error {
 		}
 
 		op := c.open.atomic
-		parent, err := t.parents(r, c.target, dfs.Path(op.Path), op.Recursive, dfs.NotPersisted, "complete")
+		parent, err := t.parents(r, c.target, dfs.Path(op.Path), op, dfs.NotPersisted, "complete")
 		if err != nil {
 			return err
 		}

@@ -30,11 +30,25 @@ func (e *Evaluator) SetAttribute(
 		}
 
 		chmod(n, mode)
-		t.setsTTL = op.Ttl != nil || op.TtlAction != nil
+		if op.Mode != nil || op.Owner != nil || op.Group != nil {
+			markExplicit(n)
+		}
+		if op.Owner != nil && r.super() { // A tree that changes hands must still be persisted.
+			n.Writer = ""
+		}
 		if op.Mode != nil || op.Owner != nil || op.Group != nil || op.ModTime != nil {
 			t.attributesChanged(n, op.ModTime != nil)
 		}
-		return nil
+
+		t.setsTTL = op.Ttl != nil || op.TtlAction != nil
+		if !t.setsTTL {
+			return nil
+		}
+		f, err := lookup(e.view, &r, p)
+		if err != nil {
+			return err
+		}
+		return e.setTTLSetter(&r, f.parent, n, p)
 	}, onApplied)
 }
 

@@ -28,6 +28,9 @@ type Completion struct {
 	target found // of an atomic write
 }
 
+// ImplicitParents reports whether the directories that the write creates may be pruned.
+func (c Completion) ImplicitParents() bool { return c.open.atomic.GetImplicitParents() }
+
 // Condition returns what the namespace expects the under store to have at the file's path p.
 // mayReplace reports whether the write may replace something else instead.
 func (c Completion) Condition(p dfs.Path) (condition ufs.Condition, mayReplace bool) {
@@ -62,21 +65,40 @@ func StoredFingerprint(n *inodestore.Inode, p dfs.Path) string {
 }
 
 // CheckReplace returns an error unless r may overwrite the entry that another program has put at
-// the path p of the completion c.
+// the path p of the completion c. It sets r.Overwritten if that entry is not a version of c's file.
 func (e *Evaluator) CheckReplace(r *Request, c Completion, p dfs.Path, there ufs.Entry) error {
-	if c.Replaced != nil && c.Replaced.Version > 0 {
+	if !isForeignTo(c.Replaced) {
 		if !AttributesChanged(c.File, there) {
 			return nil
 		}
 		return checkAccess(r, AsStored(c.File, there), permWrite, "overwrite", p)
 	}
 
-	_, dir, _, err := e.m.Peek(p.Parent().Join("\x00")) // No entry has this name.
+	_, dir, missing, err := e.m.Peek(p)
 	if err != nil {
 		return err
 	}
+
 	mount, _ := e.m.Mounts().Resolve(p)
-	return checkAccess(r, new(fromStore(0, dir, &there, ModesOf(mount), there.ModTime)), permWrite, "overwrite", p)
+	for ; missing > 1; missing-- {
+		dir = Discovered(mount, dir, ufs.Entry{Dir: true})
+	}
+	r.Overwritten = Discovered(mount, dir, there)
+	return checkAccess(r, r.Overwritten, permWrite, "overwrite", p)
+}
+
+// AfterOverwrite returns the new file n with the permissions of r.Overwritten, if that is set, as
+// if the namespace had known that entry. It gets no readers whom its writer has excluded.
+func AfterOverwrite(r *Request, n *inodestore.Inode) *inodestore.Inode {
+	if r.Overwritten == nil {
+		return n
+	}
+
+	after := *n
+	copyPermissions(&after, r.Overwritten)
+	excluded := 0o044 &^ n.Mode
+	chmod(&after, after.Mode&^(excluded|modeSetUID|modeSetGID))
+	return &after
 }
 
 // Complete publishes the version that the session was writing. For a write-through, the caller must
@@ -97,7 +119,7 @@ func (e *Evaluator) Complete(
 		}
 
 		before := cmp.Or(c.Replaced, c.File)
-		n := *c.File
+		n := *AfterOverwrite(&r, c.File)
 		if c.open.atomic == nil {
 			n.Version = op.Version
 		}
@@ -120,15 +142,10 @@ func (e *Evaluator) Complete(
 		completeProperties(e.m.Mounts(), c, op, &n)
 
 		if n.Persist == dfs.Persisted {
-			n.Fingerprint = r.Stored.Fingerprint
-			n.Unpublished = false
-			n.Replaces = ""
+			n = *asPersisted(&n, r.Stored.Fingerprint)
 			recordOverwritten(before, &n, r.Stored)
-		} else if path := cmp.Or(c.open.atomic.GetPath(), op.Path); before.Version == 0 {
-			// The store had nothing here, so what it gets from now on is another program's.
-			n.Unpublished = n.Unpublished || syncsAt(e.m.Mounts(), path)
-		} else if before.Persist == dfs.Persisted && before.Fingerprint != "" {
-			n.Replaces = replacement(e.m.Mounts(), path, before.Fingerprint)
+		} else if err := e.deferPersist(&r, before, &n, cmp.Or(c.open.atomic.GetPath(), op.Path)); err != nil {
+			return err
 		}
 
 		if c.open.atomic == nil {
@@ -159,6 +176,28 @@ func (e *Evaluator) Complete(
 		return nil
 	})
 	return out, err
+}
+
+// deferPersist records for whom the cached version n of the file before will be persisted, and what
+// it may replace then. path is where its writer says it is.
+func (e *Evaluator) deferPersist(r *Request, before, n *inodestore.Inode, path string) error {
+	guarded := !mayReplaceUnseen(r, e.m.Mounts(), path)
+	if before.Version == 0 { // The store had nothing here, so what it gets from now on is another program's.
+		n.Unpublished = n.Unpublished || guarded
+	}
+	if !n.Unpublished { // Otherwise it is still the creator who adds a name to the store.
+		n.Writer = e.requester(r, n, n.Parent)
+	}
+	if !guarded || before.Persist != dfs.Persisted || before.Fingerprint == "" {
+		return nil
+	}
+
+	p, err := dfs.ParsePath(path)
+	if !r.super() {
+		p, err = pathOf(e.view, e.view.record, before)
+	}
+	n.Replaces = replacement(p, before.Fingerprint)
+	return err
 }
 
 // VersionWritten returns the version that op completes.

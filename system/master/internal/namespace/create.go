@@ -74,7 +74,7 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 			return err
 		}
 
-		parent, err := t.parents(&r, f, p, op.Recursive, dfs.NotPersisted, what)
+		parent, err := t.parents(&r, f, p, op, dfs.NotPersisted, what)
 		if err == nil {
 			err = e.checkCreateQuota(&r, f, p, op)
 		}
@@ -82,7 +82,7 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 			return err
 		}
 
-		out.Inode = t.newFile(&r, parent, p.Name(), op)
+		out.Inode = t.newFile(&r, parent, f.deepest.ID, p.Name(), op)
 		return nil
 	})
 	return out, err
@@ -230,19 +230,27 @@ func newInode(id dfs.InodeID, version uint32, op *proto.CreateFile) *inodestore.
 }
 
 // placeInode gives the new inode n the parent, ownership and ACL that it gets when r creates it in
-// that directory.
-func placeInode(r *Request, n, parent *inodestore.Inode) {
+// that directory. existing is the nearest directory that the transaction has not created.
+func (e *Evaluator) placeInode(r *Request, n, parent *inodestore.Inode, existing dfs.InodeID) {
 	n.Parent, n.Owner, n.Group = parent.ID, r.Identity.User, groupOf(r, parent)
 	inherit(n, parent)
+	n.Explicit = n.Mode&0o044 != 0o044 // A private file stays so if its directory is opened.
+
+	n.Writer = e.requester(r, n, existing)
+	if n.TTL > 0 && n.TTLAction == dfs.TTLDelete {
+		n.TTLSetter = n.Writer
+	}
 }
 
 // newFile creates a file. Unless op.Empty is set, the file has a write in progress, and its state
 // is NotPersisted until the write completes.
-func (t *txn) newFile(r *Request, parent *inodestore.Inode, name string, op *proto.CreateFile) *inodestore.Inode {
+func (t *txn) newFile(
+	r *Request, parent *inodestore.Inode, existing dfs.InodeID, name string, op *proto.CreateFile,
+) *inodestore.Inode {
 	n := newInode(dfs.InodeID(t.newID()), 1, op)
 	n.Name = name
 	n.ModTime = t.e.now()
-	placeInode(r, n, parent)
+	t.e.placeInode(r, n, parent, existing)
 
 	if !op.Empty {
 		t.putInode(n)
@@ -251,8 +259,10 @@ func (t *txn) newFile(r *Request, parent *inodestore.Inode, name string, op *pro
 	}
 
 	n.Version, n.Writing = n.LastVersion, false
+	n.Unpublished = n.Unpublished || !mayReplaceUnseen(r, t.e.m.Mounts(), op.Path)
 	if r.Stored != nil { // The caller has created a symbolic link in the under store.
 		n.Persist, n.Unpublished = dfs.Persisted, false
+		n.Writer = ""
 		recordStored(n, r.Stored)
 	} else if op.WriteType != proto.WriteType(dfs.WriteMustCache) && !isContentless(n) {
 		n.Persist = dfs.ToBePersisted

@@ -216,12 +216,16 @@ type Request struct {
 	Lock         *PathLock   // the caller's path lock, which does not block this request
 	HasIntent    bool        // an intent record exists for this mutation, and the mutation's journal entry deletes it
 	Subject      Subject     // logged with the intent
+	ForEntry     bool        // the request creates a missing parent for another mutation
 	MetadataOnly bool        // fail with ErrNeedsStore if an under store may have the files
 	File         dfs.InodeID // if not 0, fail with ErrPrimaryMoved unless the path resolves to this inode
 	Removing     dfs.Path    // a directory that is being removed; hard links below it do not keep a file alive
 	// Stored is the under store's entry for the inode after this mutation, if the caller has seen
 	// it.
 	Stored *ufs.Entry
+	// Overwritten has the permissions of the entry that a write has replaced in the under store, if
+	// the namespace did not have that entry.
+	Overwritten *inodestore.Inode
 	// Operation is the client's original request. It is logged before the under store is changed,
 	// so that a new leader can finish the mutation.
 	Operation *proto.Operation

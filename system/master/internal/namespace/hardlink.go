@@ -122,6 +122,7 @@ func (e *Evaluator) Link(ctx context.Context, r Request, from, to dfs.Path) (Out
 			Xattr: map[string][]byte{linkXattr: idKey(uint64(file.ID))},
 		}
 
+		link.Writer = e.requester(&r, file, parent.ID)
 		t.touch(parent.ID)
 		t.putInode(link)
 		t.reindex(&inodestore.Inode{ID: link.ID}, link)
@@ -415,6 +416,11 @@ func (e *Evaluator) EndSwap(ctx context.Context, lock *PathLock, s Swap) error {
 		there, here := *file, *link
 		there.Parent, there.Name, here.Parent, here.Name = link.Parent, link.Name, file.Parent, file.Name
 		there.Unpublished = unpublishedAfterMove(file)
+		there.MayBeStored = false
+		if there.Persist != dfs.Persisted {
+			there.Writer, here.Writer = link.Writer, file.Writer
+		}
+
 		t.putInode(&there)
 		t.putInode(&here)
 		t.putLocation(&here)

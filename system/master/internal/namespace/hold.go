@@ -204,6 +204,9 @@ func (m *StateMachine) Outdated(n *inodestore.Inode, p dfs.Path, e ufs.Entry) bo
 	if strings.HasPrefix(n.Replaces, string(p)+"\x00") {
 		return Superseded(n, p, e)
 	}
+	if n.Replaces != "" && e.Owner != "" && e.Owner != StoredAttributes(n).Owner {
+		return true // A directory above has been renamed, so only the owner tells.
+	}
 	// Object stores round their times down to seconds.
 	return n.Persist != dfs.Persisted && !e.ModTime.Before(n.ModTime.Truncate(time.Second)) && m.FromBackup(n)
 }

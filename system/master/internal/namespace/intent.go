@@ -2,14 +2,17 @@ package namespace
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -43,6 +46,23 @@ type Subject struct {
 	// replaces, if they are known.
 	SourceFingerprint, TargetFingerprint string
 	Began                                time.Time // when the first attempt found all that
+
+	operation operationDigest // only in the journal; see FindIntent
+}
+
+// operationDigest identifies what an operation acts on.
+type operationDigest [16]byte
+
+func digestOf(op *proto.Operation) operationDigest {
+	if op == nil {
+		return operationDigest{}
+	}
+
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q %d %d",
+		op.GetCreateFile().GetPath(), op.GetMakeDirectory().GetPath(), op.GetRemove().GetPath(),
+		op.GetRename().GetSource(), op.GetRename().GetTarget(),
+		op.GetCompleteFile().GetInode(), op.GetCompleteFile().GetVersion()))
+	return operationDigest(sum[:])
 }
 
 // Superseded reports whether n is not the entry that the first attempt found.
@@ -51,9 +71,9 @@ func (s Subject) Superseded(n *inodestore.Inode) bool {
 }
 
 // subjectBytes is the length of the fixed part of an intent's value: an inode ID, a version, a
-// time, the lengths of the two fingerprints, the target's inode ID and a flag. The fingerprints and
-// the redo record follow.
-const subjectBytes = 8 + 4 + 8 + 4 + 4 + 8 + 1
+// time, the lengths of the two fingerprints, the target's inode ID, a flag and a digest. The
+// fingerprints and the redo record follow.
+const subjectBytes = 8 + 4 + 8 + 4 + 4 + 8 + 1 + 16
 
 func encodeIntent(s Subject, plan []byte) []byte {
 	var began int64
@@ -68,6 +88,7 @@ func encodeIntent(s Subject, plan []byte) []byte {
 	value = binary.BigEndian.AppendUint32(value, uint32(len(s.TargetFingerprint)))
 	value = binary.BigEndian.AppendUint64(value, uint64(s.TargetInode))
 	value = append(value, flags(s.Dir, false))
+	value = append(value, s.operation[:]...)
 	return append(append(value, s.SourceFingerprint+s.TargetFingerprint...), plan...)
 }
 
@@ -87,6 +108,7 @@ func decodeIntent(value []byte) (s Subject, plan []byte) {
 	s.File = dfs.FileVersion{Inode: dfs.InodeID(keyID(value[:8])), Version: binary.BigEndian.Uint32(value[8:])}
 	s.TargetInode = dfs.InodeID(keyID(value[28:36]))
 	s.Dir = value[36] != 0
+	s.operation = operationDigest(value[37:])
 	if nanos := int64(binary.BigEndian.Uint64(value[12:])); nanos != 0 {
 		s.Began = time.Unix(0, nanos)
 	}
@@ -107,7 +129,10 @@ func (e *Evaluator) LogIntent(ctx context.Context, r *Request, plan []byte) erro
 		if _, err := e.replay(*r); err != nil { // If the session has ended, nothing would delete the intent.
 			return err
 		}
-		t.putRecord(inodestore.TableIntent, intentKey(r.Session, r.Sequence), encodeIntent(r.Subject, plan))
+
+		subject := r.Subject
+		subject.operation = digestOf(r.Operation)
+		t.putRecord(inodestore.TableIntent, intentKey(r.Session, r.Sequence), encodeIntent(subject, plan))
 		return nil
 	})
 	if err == nil {
@@ -198,10 +223,18 @@ func (e *Evaluator) FindIntent(r *Request) error {
 	value, err := e.view.record(inodestore.TableIntent, intentKey(r.Session, r.Sequence))
 	r.HasIntent = value != nil
 	r.Subject, _ = decodeIntent(value)
-	if r.HasIntent {
-		probeIntentFound.Reached(e.h)
+	if !r.HasIntent {
+		return err
 	}
-	return err
+
+	probeIntentFound.Reached(e.h)
+	// A retry skips checks that its first attempt has passed.
+	if first := r.Subject.operation; first != digestOf(nil) && first != digestOf(r.Operation) {
+		return dfs.Errorf(dfs.InvalidArgument, "retry", "", "sequence number %d belongs to another operation",
+			r.Sequence)
+	}
+	r.Subject.operation = operationDigest{}
+	return nil
 }
 
 // DropIntent deletes r's intent after the under store has rejected the change. It does not wait.
@@ -274,6 +307,16 @@ func (e *Evaluator) AdoptDirectory(
 			return existing(&inodestore.Inode{}, false, p)
 		}
 
+		if err := checkAccess(&r, f.parent, permWrite|permExecute, "mkdir", p); err != nil {
+			return err
+		}
+
+		mount, _ := e.m.Mounts().Resolve(p)
+		if !r.super() && !mayBeMadeBy(&r, mount, f.parent, f.inode) {
+			out.Inode, t.result.inode = f.inode, f.inode.ID
+			return existing(f.inode, op.Recursive, p)
+		}
+
 		after := *f.inode
 		after.Mode, after.Owner, after.Group, after.Persist = op.Mode&0o7777, r.Identity.User,
 			groupOf(&r, f.parent), dfs.Persisted
@@ -332,4 +375,13 @@ func (m *StateMachine) PersistIntents() (all []*proto.PersistResult, err error) 
 		})
 	})
 	return all, err
+}
+
+// mayBeMadeBy reports whether the directory n looks as if a sync had loaded it after r created it
+// in the under store.
+func mayBeMadeBy(r *Request, mount *mounttable.Mount, parent, n *inodestore.Inode) bool {
+	if mount == nil || mount.POSIX {
+		return n.Owner == r.Identity.User
+	}
+	return !HasLocalSettings(mount, parent, n, &Usage{})
 }

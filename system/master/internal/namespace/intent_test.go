@@ -114,6 +114,11 @@ func TestIntentSurvivesFailover(t *testing.T) {
 
 	made := l.mkdir(t, "/d") // Create the directory as if a sync had found it in the meantime.
 	r.Identity = dfs.Identity{User: "ann", Groups: []string{"staff"}}
+	if _, err := l.e.AdoptDirectory(background, r, "/d", &proto.MakeDirectory{}); err == nil {
+		t.Error("a user has adopted a directory that she could not have made")
+	}
+
+	r.Superuser = "ann"
 	out, err := l.e.AdoptDirectory(background, r, "/d", &proto.MakeDirectory{Mode: 0o2750})
 	if n := done(t, out, err); n.ID != made.ID || n.Mode != 0o2750 || n.Owner != "ann" {
 		t.Errorf("adopted is %+v", n)
@@ -148,5 +153,29 @@ func TestAcknowledge(t *testing.T) {
 		if again, err := l.e.Acknowledge(background, r, c.path); err != nil || !again.Proposal.Replayed {
 			t.Errorf("%s, retried: %v", c.path, err)
 		}
+	}
+}
+
+// TestIntentOfAnotherOperation checks that a client cannot pass a new operation off as a retry.
+func TestIntentOfAnotherOperation(t *testing.T) {
+	mkdir := func(path string) *proto.Operation {
+		return &proto.Operation{Kind: &proto.Operation_MakeDirectory{MakeDirectory: &proto.MakeDirectory{Path: path}}}
+	}
+
+	l := newLeader(t)
+	r := asRoot
+	r.Session = l.session(t, 1)
+	r.Sequence = 1
+	r.Operation = mkdir("/mine")
+	if err := l.e.LogIntent(background, &r, nil); err != nil {
+		t.Fatal(err)
+	}
+	if err := l.e.FindIntent(&r); err != nil {
+		t.Fatal(err)
+	}
+
+	r.Operation = mkdir("/yours")
+	if err := l.e.FindIntent(&r); !dfs.IsKind(err, dfs.InvalidArgument) {
+		t.Errorf("got %v, want InvalidArgument", err)
 	}
 }

@@ -176,7 +176,7 @@ func (s ListingSync) applyOne(t *txn, parent *inodestore.Inode, d *Difference) (
 		}
 	}
 
-	if n == nil && d.Staged != nil && d.Staged.root.Parent == parent.ID {
+	if n == nil && d.Staged != nil && d.Staged.root.Parent == parent.ID && samePermissions(d.Staged.parent, parent) {
 		t.attach(d.Staged)
 		if parent.Loaded {
 			t.touch(parent.ID)
@@ -230,8 +230,9 @@ var (
 // Staged is a directory whose descendants are in the inode store, but which is not in the tree.
 type Staged struct {
 	stagedDirectory
-	attached bool // the tree has it
-	settled  bool // it was attached or discarded
+	parent   *inodestore.Inode // from which the tree has inherited its permissions
+	attached bool              // the tree has it
+	settled  bool              // it was attached or discarded
 }
 
 // Attached reports whether the directory has become part of the tree.
@@ -272,7 +273,9 @@ func (e *Evaluator) Stage(ctx context.Context, trees []NewTree, inodes int, mode
 	for _, tree := range trees {
 		root := new(inodestore.Inode)
 		s.describe(root, tree.Parent, tree.Entry, tree.Listing)
-		tree.Listing.Staged = &Staged{stagedDirectory: stagedDirectory{root: root, listing: tree.Listing}}
+		tree.Listing.Staged = &Staged{
+			stagedDirectory: stagedDirectory{root: root, listing: tree.Listing}, parent: tree.Parent,
+		}
 		s.dirs = append(s.dirs, &tree.Listing.Staged.stagedDirectory)
 		s.log(effect{
 			kind: effectPutRecord, table: inodestore.TablePurgeQueue, key: idKey(uint64(root.ID)),

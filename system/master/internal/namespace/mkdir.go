@@ -26,6 +26,11 @@ func (e *Evaluator) MakeDirectory(
 		}
 		if f.inode != nil {
 			out.Inode, t.result.inode = f.inode, f.inode.ID
+			if f.inode.Implicit && !op.ImplicitParents && allowed(&r, f.parent, permWrite) {
+				wanted := *f.inode
+				wanted.Implicit = false
+				t.putInode(&wanted)
+			}
 			return existing(f.inode, op.Recursive, p)
 		}
 		if err := checkDirectory(e.m.Mounts(), p); err != nil {
@@ -37,7 +42,7 @@ func (e *Evaluator) MakeDirectory(
 			state = dfs.Persisted
 		}
 
-		parent, err := t.parents(&r, f, p, op.Recursive, state, what)
+		parent, err := t.parents(&r, f, p, op, state, what)
 		if err == nil && !persisted { // CheckMakeDirectory has checked before the store was changed.
 			err = e.checkQuota(&r, f.deepest.ID, 0, dfs.Quota{Inodes: int64(f.missing)}, what, p)
 		}
@@ -48,6 +53,8 @@ func (e *Evaluator) MakeDirectory(
 		out.Inode = t.newDirectory(&r, parent, p.Name(), op.Mode, state, true)
 		// Modifying the new inode is safe, because it is not shared before the commit.
 		recordStored(out.Inode, r.Stored)
+		out.Inode.Implicit = r.ForEntry && op.ImplicitParents
+		out.Inode.Explicit = op.Mode&0o055 != 0o055 // A private directory stays so if its parent is opened.
 		if persisted {
 			// Start at an existing directory, because lookups do not see this transaction.
 			err = t.persistUp(f.deepest)
@@ -103,12 +110,18 @@ func (e *Evaluator) CheckMakeDirectory(r Request, p dfs.Path, op *proto.MakeDire
 		e.checkQuota(&r, f.deepest.ID, 0, dfs.Quota{Inodes: int64(f.missing)}, "mkdir", p))
 }
 
-// parents checks that r may create p and returns its parent. If recursive is set, it creates
+// parentOptions is what a CreateFile or MakeDirectory operation says about missing ancestors.
+type parentOptions interface {
+	GetRecursive() bool
+	GetImplicitParents() bool
+}
+
+// parents checks that r may create p and returns its parent. If o is recursive, it creates
 // missing ancestors with the state persist.
 func (t *txn) parents(
-	r *Request, f found, p dfs.Path, recursive bool, persist dfs.PersistState, op string,
+	r *Request, f found, p dfs.Path, o parentOptions, persist dfs.PersistState, op string,
 ) (*inodestore.Inode, error) {
-	if f.missing > 1 && !recursive {
+	if f.missing > 1 && !o.GetRecursive() {
 		return nil, dfs.Errorf(dfs.NotFound, op, string(p),
 			"directory %q does not exist: create it first", ancestor(p, f.missing-1))
 	}
@@ -125,6 +138,7 @@ func (t *txn) parents(
 	names := p.Components()
 	for _, name := range names[len(names)-f.missing : len(names)-1] {
 		dir = t.newDirectory(r, dir, name, mode, persist, true)
+		dir.Implicit = o.GetImplicitParents()
 	}
 	return dir, nil
 }
@@ -140,8 +154,11 @@ func (t *txn) newDirectory(
 		Owner: r.Identity.User, Group: groupOf(r, parent), ModTime: t.e.now(), Persist: persist, Loaded: empty,
 	}
 
-	if empty { // A directory that is loaded from an under store inherits no ACL.
+	if empty { // A mount point inherits no ACL.
 		inherit(n, parent)
+	}
+	if persist != dfs.Persisted {
+		n.Writer = t.e.requester(r, parent, parent.Parent)
 	}
 
 	t.putInode(n)

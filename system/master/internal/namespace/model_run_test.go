@@ -546,6 +546,9 @@ func (tr *trial) change(user string, session int, p dfs.Path) {
 		want = tr.model.setPinOrTTL(user, p, false)
 	case 3:
 		ttl := int64(tr.rng.IntN(2)) * int64(time.Hour)
+		if n, kind := tr.model.existing(user, p); kind == 0 && len(n.names) > 1 && user != "root" {
+			ttl = 0 // The model does not know which of the names the TTL would remove.
+		}
 		op.Ttl, want = &ttl, tr.model.setPinOrTTL(user, p, ttl > 0)
 	}
 

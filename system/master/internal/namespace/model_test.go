@@ -385,7 +385,7 @@ func (m *model) chown(user string, p dfs.Path, owner string) dfs.Kind {
 }
 
 // setPinOrTTL checks setting a pin or a TTL. Both need write permission, and a directory cannot
-// have a TTL.
+// have a TTL. A TTL also needs the right to remove the file.
 func (m *model) setPinOrTTL(user string, p dfs.Path, ttl bool) dfs.Kind {
 	n, kind := m.existing(user, p)
 	switch {
@@ -395,6 +395,12 @@ func (m *model) setPinOrTTL(user string, p dfs.Path, ttl bool) dfs.Kind {
 		return dfs.PermissionDenied
 	case ttl && n.dir():
 		return dfs.InvalidArgument
+	}
+
+	if ttl {
+		if parent, _ := m.existing(user, p.Parent()); !m.mayUnlink(user, parent, n) {
+			return dfs.PermissionDenied
+		}
 	}
 	return 0
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
+	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -37,7 +38,7 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 
 		dir := f.inode
 		if dir == nil {
-			parent, err := t.parents(&r, f, m.Path, true, dfs.NotPersisted, what)
+			parent, err := t.parents(&r, f, m.Path, &proto.MakeDirectory{Recursive: true}, dfs.NotPersisted, what)
 			if err != nil {
 				return err
 			}
@@ -245,8 +246,8 @@ func (t *txn) unmountPoint(n *inodestore.Inode) error {
 	full, err := t.e.view.hasChildren(n.ID)
 	if err != nil || full {
 		return errors.Join(err, dfs.Errorf(dfs.NotEmpty, "unmount", "/",
-			"remove its entries from the namespace first: 'forebay fs rm -r --cache-only' leaves the under "+
-				"store unchanged"))
+			"remove its entries from the namespace first: 'forebay fs rm -r --cache-only --force' leaves the "+
+				"under store unchanged"))
 	}
 
 	root := *n

@@ -115,6 +115,23 @@ func setACL(r *Request, n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) err
 	if err := checkOwner(r, n, what, p); err != nil {
 		return err
 	}
+
+	before := *n
+	if err := changeACL(r, n, op, p); err != nil {
+		return err
+	}
+	if n.StoreACL && !sameACLs(n, &before) {
+		return dfs.Errorf(dfs.UnsupportedFeature, what, string(p),
+			"it has an ACL in the under store, which Forebay follows: change it there")
+	}
+
+	markExplicit(n)
+	return nil
+}
+
+// changeACL validates op and applies it to n.
+func changeACL(r *Request, n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) error {
+	const what = "set ACL"
 	if op.Remove {
 		putACL(n, op.Name, nil)
 		return nil
@@ -137,6 +154,14 @@ func setACL(r *Request, n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) err
 
 	putACL(n, op.Name, a)
 	return nil
+}
+
+// StoreModeAfterACL returns the mode that n should have in an under store once r has set the ACL
+// in op, or the error of setting it.
+func StoreModeAfterACL(r *Request, n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) (uint32, error) {
+	after := *n
+	err := setACL(r, &after, op, p)
+	return StoreMode(&after, after.Mode), err
 }
 
 // putACL stores an ACL in a copy of n.Xattr, because readers share the original map.
@@ -165,6 +190,7 @@ func inherit(n, parent *inodestore.Inode) {
 		return
 	}
 	n.Mode = a.Limit(n.Mode)
+	n.StoreACL = parent.StoreACL && (a.Extended() || n.IsDir()) // The store does the same.
 	putACL(n, dfs.ACLXattr, a.WithMode(n.Mode))
 	if n.IsDir() {
 		putACL(n, dfs.DefaultACLXattr, a)

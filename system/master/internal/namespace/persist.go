@@ -92,15 +92,15 @@ func fileByID(r inodestore.Reader, id dfs.InodeID) (File, error) {
 	return File{p, n}, err
 }
 
-// RequestPersist queues a cache-only file for persistence. It does nothing for a file that is
-// persisted, already queued or not a regular file. It returns Incomplete for a file without
-// content.
+// RequestPersist queues a file for persistence with r's rights, even if it is queued already. It
+// does nothing for a file that is persisted or not a regular file. It returns Incomplete for a file
+// without content.
 func (e *Evaluator) RequestPersist(ctx context.Context, r Request, p dfs.Path) (Outcome, error) {
 	return e.change(ctx, r, p, "persist", func(_ *txn, n *inodestore.Inode) error {
 		if err := checkAccess(&r, n, permWrite, "persist", p); err != nil {
 			return err
 		}
-		if n.IsDir() || n.Persist != dfs.NotPersisted || isContentless(n) {
+		if n.IsDir() || n.Persist == dfs.Persisted || isContentless(n) {
 			return nil
 		}
 		if err := checkWritable(e.m.Mounts(), "persist", p, dfs.WriteAsyncThrough); err != nil {
@@ -110,7 +110,14 @@ func (e *Evaluator) RequestPersist(ctx context.Context, r Request, p dfs.Path) (
 			return dfs.Errorf(dfs.Incomplete, "persist", string(p), "it is still being written")
 		}
 
+		if n.Unpublished {
+			if err := e.checkPersist(r, p, nil); err != nil {
+				return err
+			}
+		}
+
 		n.Persist = dfs.ToBePersisted
+		n.Writer = e.requester(&r, n, n.Parent)
 		return nil
 	}, nil)
 }
@@ -149,11 +156,7 @@ func (e *Evaluator) SetPersisted(
 			return err
 		}
 
-		after := *n
-		after.Persist = dfs.Persisted
-		after.Fingerprint = stored.Fingerprint
-		after.Unpublished = false
-		after.Replaces = ""
+		after := *asPersisted(n, stored.Fingerprint)
 		recordStored(&after, &stored)
 		t.putInode(&after)
 		t.reindex(n, &after)
@@ -167,6 +170,17 @@ func (e *Evaluator) SetPersisted(
 		return err
 	}
 	return t.Wait(ctx)
+}
+
+// asPersisted returns a copy of the file n that is in the under store with the given fingerprint.
+func asPersisted(n *inodestore.Inode, fingerprint string) *inodestore.Inode {
+	after := *n
+	after.Persist = dfs.Persisted
+	after.Fingerprint = fingerprint
+	after.Unpublished, after.MayBeStored = false, false
+	after.Replaces = ""
+	after.Writer = ""
+	return &after
 }
 
 // Unpersisted returns files whose content is only on workers. Each call examines up to limit
@@ -256,7 +270,8 @@ func recordOverwritten(before, n *inodestore.Inode, e *ufs.Entry) {
 // The arguments before and after are the old and the new inode. keepStored records the under
 // store's unchanged attributes in the new inode, so that a later sync does not undo the change.
 func keepStored(mounts *mounttable.Table, p dfs.Path, before, after *inodestore.Inode) {
-	if attributesOf(before) == attributesOf(after) || before.Persist != dfs.Persisted {
+	inStore := before.Persist == dfs.Persisted || before.Replaces != ""
+	if attributesOf(before) == attributesOf(after) || !inStore {
 		return
 	}
 	if mount, _ := mounts.Resolve(p); mount != nil && mount.POSIX {
@@ -264,14 +279,18 @@ func keepStored(mounts *mounttable.Table, p dfs.Path, before, after *inodestore.
 	}
 }
 
-// AttributesChanged reports whether the mode or ownership of the under-store entry e differs from
-// what was last recorded for the inode n.
+// AttributesChanged reports whether the mode, ownership or ACLs of the under-store entry e differ
+// from what was last recorded for the inode n.
 func AttributesChanged(n *inodestore.Inode, e ufs.Entry) bool {
-	return e.Owner != "" && attributesIn(e) != StoredAttributes(n)
+	if e.Owner == "" {
+		return false
+	}
+	trial := *n
+	return attributesIn(e) != StoredAttributes(n) || adoptACLs(&trial, &e)
 }
 
-// adoptAttributes updates n with the mode, owner and group that have changed in its under-store
-// entry e, and reports whether any has.
+// adoptAttributes updates n with the permissions that have changed in its under-store entry e, and
+// reports whether any have. If n was given fewer permissions than the store's, it gains none.
 func adoptAttributes(n *inodestore.Inode, e ufs.Entry) bool {
 	if !AttributesChanged(n, e) {
 		return false
@@ -287,24 +306,31 @@ func adoptAttributes(n *inodestore.Inode, e ufs.Entry) bool {
 
 	// Adopt the mode even if only the owner changed, so that n keeps no set-ID bit that the store
 	// has cleared.
-	chmod(n, e.Mode)
+	mode := e.Mode
+	if withheld := was.Mode &^ n.Mode & 0o077; n.Explicit && withheld != 0 {
+		mode &^= 0o077 &^ n.Mode
+	}
+
+	chmod(n, mode)
+	adoptACLs(n, &e)
 	setStored(n, attributesIn(e))
+	n.Implicit = false
 	return true
 }
 
-// AsStored returns an inode with the permissions that a sync with e would give it. n is the known
-// inode for e, or nil. The result is for permission checks only.
+// AsStored returns a copy of n with the permissions that a sync with its entry e would give it.
 func AsStored(n *inodestore.Inode, e ufs.Entry) *inodestore.Inode {
-	if n == nil {
-		return &inodestore.Inode{Name: e.Name, Mode: e.Mode, Owner: e.Owner, Group: e.Group}
-	}
 	current := *n
 	adoptAttributes(&current, e)
 	return &current
 }
 
-// CheckRemoval returns PermissionDenied unless r may remove n from the directory parent.
+// CheckRemoval returns PermissionDenied unless r may list the directory parent and remove n from
+// it, as the recursive removal of p must.
 func CheckRemoval(r *Request, parent, n *inodestore.Inode, p dfs.Path) error {
+	if err := checkAccess(r, parent, permRead, "remove", p); err != nil {
+		return err
+	}
 	return checkUnlink(r, parent, n, "remove", p)
 }
 
@@ -312,14 +338,25 @@ func CheckRemoval(r *Request, parent, n *inodestore.Inode, p dfs.Path) error {
 // store. With a default ACL, the mode grants no more than the ACL does.
 func NewAttributes(r *Request, parent *inodestore.Inode, mode uint32) ufs.Attributes {
 	if a := dfs.ACLIn(parent.Xattr, dfs.DefaultACLXattr); a != nil {
-		mode = a.Plain(a.Limit(mode))
+		mode = a.Limit(mode)
+		if !parent.StoreACL {
+			mode = a.Plain(mode)
+		}
 	}
 	return ufs.Attributes{Mode: mode, Owner: r.Identity.User, Group: groupOf(r, parent)}
 }
 
 // PlainAttributes returns the attributes that n should have in an under store, which gets no ACL.
 func PlainAttributes(n *inodestore.Inode) ufs.Attributes {
-	return ufs.Attributes{Mode: dfs.ACLIn(n.Xattr, dfs.ACLXattr).Plain(n.Mode), Owner: n.Owner, Group: n.Group}
+	return ufs.Attributes{Mode: StoreMode(n, n.Mode), Owner: n.Owner, Group: n.Group}
+}
+
+// StoreMode returns the mode that n should have in an under store if it has the given mode here.
+func StoreMode(n *inodestore.Inode, mode uint32) uint32 {
+	if n.StoreACL {
+		return mode
+	}
+	return dfs.ACLIn(n.Xattr, dfs.ACLXattr).Plain(mode)
 }
 
 // SetDirectoryPersisted records that the caller has created the directory p in the under store. The
@@ -331,27 +368,21 @@ func (e *Evaluator) SetDirectoryPersisted(ctx context.Context, lock *PathLock, p
 			return false
 		}
 		n.Persist = dfs.Persisted
+		n.Writer = ""
 		recordStored(n, stored)
 		return true
 	})
 }
 
-// SyncAttributes updates the mount point p with any change to the mode or ownership of its under
-// store's root directory.
+// SyncAttributes updates the inode at p with any change to the permissions of its under-store entry.
 func (e *Evaluator) SyncAttributes(ctx context.Context, lock *PathLock, p dfs.Path, stored ufs.Entry) error {
 	return e.update(ctx, lock, p, func(n *inodestore.Inode) bool { return adoptAttributes(n, stored) })
 }
 
 // replacement returns the value for Inode.Replaces, which identifies the under-store object that an
 // unpersisted overwrite will replace. The value includes the path, because a rename can change the
-// fingerprint. The value is empty in a mount that never syncs, because there the fingerprint may
-// have been out of date when the overwrite began.
-func replacement(mounts *mounttable.Table, path, fingerprint string) string {
-	if !syncsAt(mounts, path) {
-		return ""
-	}
-	return string(dfs.MustPath(path)) + "\x00" + fingerprint
-}
+// fingerprint.
+func replacement(p dfs.Path, fingerprint string) string { return string(p) + "\x00" + fingerprint }
 
 // syncsAt reports whether path is valid, and is in a mount that follows other programs' changes.
 func syncsAt(mounts *mounttable.Table, path string) bool {
@@ -402,19 +433,35 @@ func (e *Evaluator) SetUnpublished(
 // logs the copy and waits until it is applied. edit must not change a field that records in other
 // tables depend on.
 func (e *Evaluator) update(ctx context.Context, lock *PathLock, p dfs.Path, edit func(*inodestore.Inode) bool) error {
-	r := Request{Identity: dfs.Identity{User: "root"}, Lock: lock}
-	t, err := e.do(ctx, r, lock.paths, func(t *txn) error {
-		f, err := lookup(e.view, &r, p)
-		if err != nil || f.inode == nil {
-			return err
+	return e.withEntry(ctx, lock, p, func(t *txn, f found) error {
+		if f.inode == nil {
+			return nil
 		}
 		if n := *f.inode; edit(&n) {
 			t.putInode(&n)
 		}
 		return nil
 	})
+}
+
+// withEntry looks up p, runs change as a transaction of the leader under lock, and waits until that
+// is applied.
+func (e *Evaluator) withEntry(ctx context.Context, lock *PathLock, p dfs.Path, change func(*txn, found) error) error {
+	r := rootRequest(lock)
+	t, err := e.do(ctx, *r, lock.paths, func(t *txn) error {
+		f, err := lookup(e.view, r, p)
+		if err != nil {
+			return err
+		}
+		return change(t, f)
+	})
 	if err != nil {
 		return err
 	}
 	return t.Wait(ctx)
+}
+
+// rootRequest returns a request that passes all permission checks. lock may be nil.
+func rootRequest(lock *PathLock) *Request {
+	return &Request{Identity: dfs.Identity{User: "root"}, Lock: lock}
 }

@@ -223,6 +223,7 @@ func (t *txn) persistParents(n *inodestore.Inode) error {
 
 		marked := *parent
 		marked.Persist = dfs.Persisted
+		marked.Writer = ""
 		t.putInode(&marked)
 		up = parent
 	}
@@ -236,6 +237,7 @@ func (t *txn) persistUp(dir *inodestore.Inode) error {
 	}
 	marked := *dir
 	marked.Persist = dfs.Persisted
+	marked.Writer = ""
 	t.putInode(&marked)
 	return t.persistParents(dir)
 }

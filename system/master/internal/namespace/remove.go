@@ -39,9 +39,12 @@ func (e *Evaluator) Remove(
 		}
 
 		if op.CacheOnly {
-			if err := t.unload(&r, p); err != nil {
-				return err
-			}
+			err = t.unload(&r, p)
+		} else {
+			err = t.noteEmptied(n, p)
+		}
+		if err != nil {
+			return err
 		}
 
 		t.result.inode = fileID(n)
@@ -82,7 +85,8 @@ func (t *txn) removeLink(n *inodestore.Inode, out *Outcome) (err error) {
 // store, so the next listing must load it again.
 func (t *txn) unload(r *Request, p dfs.Path) error {
 	f, err := lookup(t.e.view, r, p)
-	if mount, _ := t.e.m.Mounts().Resolve(p); err == nil && mount != nil && f.parent != nil {
+	if mount, _ := t.e.m.Mounts().Resolve(p); err == nil && mount != nil && f.parent != nil &&
+		f.parent.Persist == dfs.Persisted {
 		t.unloadDirectory(f.parent)
 	}
 	return err
@@ -132,13 +136,16 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 	if err == nil {
 		err = checkUnlink(r, f.parent, file, what, p)
 	}
+	if err == nil && op.Prune {
+		err = e.checkPrune(mount, f.parent, f.inode, p)
+	}
 	if err != nil {
 		return nil, err
 	}
 	if !f.inode.IsDir() {
 		return f.inode, e.checkLastLink(f.inode, r.Removing)
 	}
-	if op.Recursive {
+	if op.Recursive && !op.Prune {
 		return f.inode, nil
 	}
 

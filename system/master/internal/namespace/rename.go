@@ -75,11 +75,14 @@ func (e *Evaluator) Rename(
 		t.touch(plan.source.Parent)
 		t.touch(moved.Parent)
 
-		// A rename without NoReplace may replace whatever is at the target. Unless the caller has
-		// removed that from the under store, clear Unpublished, so that persisting the file does
-		// so.
-		cleared := r.HasIntent && syncsAt(e.m.Mounts(), string(to))
-		moved.Unpublished = (op.NoReplace || cleared) && unpublishedAfterMove(&moved)
+		if moved.Parent != plan.source.Parent {
+			if err := t.noteEmptied(plan.source, from); err != nil {
+				return err
+			}
+		}
+
+		e.redirectPersist(&r, &moved, plan.parent, to, op.NoReplace)
+		moved.Implicit = false
 		t.deleteInode(plan.source)
 		t.putInode(&moved)
 
@@ -103,6 +106,24 @@ func (e *Evaluator) Rename(
 		return nil
 	})
 	return out, err
+}
+
+// redirectPersist records for whom an entry that r has moved to the path to, in parent, will be
+// persisted, and what it may replace then.
+func (e *Evaluator) redirectPersist(r *Request, moved, parent *inodestore.Inode, to dfs.Path, noReplace bool) {
+	// The superuser's rename may replace whatever is at the target. Unless the caller has removed
+	// that from the under store, persisting the file does so.
+	cleared := r.HasIntent && syncsAt(e.m.Mounts(), string(to))
+	moved.Unpublished = (noReplace || cleared || !r.super()) && unpublishedAfterMove(moved)
+	if moved.Persist == dfs.Persisted {
+		return
+	}
+
+	moved.Writer = e.requester(r, moved, parent.ID)
+	moved.MayBeStored = false
+	moved.Replaces = ""
+	moved.StoredAttributes = ""
+	moved.StoreACL = moved.StoreACL && parent.StoreACL
 }
 
 // FingerprintChange says that the under store has given a new fingerprint to unchanged content.

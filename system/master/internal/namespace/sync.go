@@ -96,15 +96,13 @@ func (e *Evaluator) SyncChildren(
 	return changed, t.Wait(ctx)
 }
 
-// syncParents creates the missing ancestors of an entry from an object store. Each new directory
-// gets the owner and group of its parent. For stores that keep owners and modes, package metasync
-// loads each ancestor first.
+// syncParents creates the missing ancestors of an entry from an object store. For stores that keep
+// owners and modes, package metasync loads each ancestor first.
 func (t *txn) syncParents(f found, dir dfs.Path) *inodestore.Inode {
 	names := dir.Components()
 	up := f.deepest
 	for _, name := range names[len(names)-f.missing:] {
-		up = t.newDirectory(&Request{Identity: dfs.Identity{User: up.Owner, Groups: []string{up.Group}}}, up, name,
-			t.modesAt(dir).Dir, dfs.Persisted, false)
+		up = t.addFromStore(up, dir, &ufs.Entry{Name: name, Dir: true})
 	}
 	return up
 }
@@ -134,17 +132,28 @@ func (t *txn) syncChild(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Pa
 		return t.syncGoneDirectory(parent, n, entry, dir)
 	}
 
-	if entry.Gone || n.IsDir() != entry.Dir || n.Target != entry.Symlink || replacedInStore(n, entry.Entry) {
-		t.drop(n)
-		if !n.IsDir() && onRemoved != nil {
-			t.then(func() { onRemoved(n) })
-		}
-		if !entry.Gone {
-			t.addFromStore(parent, dir, &entry.Entry)
-		}
+	sameType := !entry.Gone && n.IsDir() == entry.Dir && n.Target == entry.Symlink
+	if sameType && !replacedInStore(n, entry.Entry) {
+		return t.refresh(n, entry.Entry), nil
+	}
+
+	t.drop(n)
+	if onRemoved != nil {
+		t.then(func() { onRemoved(n) })
+	}
+	if entry.Gone {
+		t.setEmptied(parent, false)
 		return true, nil
 	}
-	return t.refresh(n, entry.Entry), nil
+
+	successor := t.addFromStore(parent, dir, &entry.Entry)
+	if sameType {
+		copyPermissions(successor, AsStored(n, entry.Entry))
+		recordStored(successor, &entry.Entry)
+		successor.Pinned = n.Pinned
+		t.reindex(&inodestore.Inode{ID: successor.ID}, successor)
+	}
+	return true, nil
 }
 
 // syncIncomplete handles a file whose first write is open. If that is a write-through and another
@@ -161,27 +170,33 @@ func (t *txn) syncIncomplete(parent, n *inodestore.Inode, entry SyncEntry, dir d
 }
 
 // syncGoneDirectory handles a directory that the under store no longer has. The caller has already
-// removed its persisted contents. If unpersisted files or mounts remain, the directory stays and
-// becomes NotPersisted.
+// removed its persisted contents. If entries remain, or the directory outlives its store, it stays
+// and becomes NotPersisted.
 func (t *txn) syncGoneDirectory(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Path) (bool, error) {
 	if len(t.e.m.Mounts().Below(dir.Join(entry.Name))) > 0 {
 		return false, nil
 	}
 
-	full, err := t.e.view.hasChildren(n.ID)
+	stays, err := t.e.view.hasChildren(n.ID)
+	if err == nil && !stays && entry.Gone {
+		stays, err = t.outlivesStore(parent, n, dir.Join(n.Name))
+	}
+
 	switch {
 	case err != nil:
 		return false, err
-	case full && n.Persist == dfs.Persisted:
+	case stays && n.Persist == dfs.Persisted:
 		kept := *n
 		kept.Persist, kept.Loaded = dfs.NotPersisted, true
+		kept.Writer = ""
 		t.putInode(&kept)
 		return true, nil
-	case full || n.Persist != dfs.Persisted:
+	case stays || (entry.Gone && n.Persist != dfs.Persisted):
 		return false, nil
 	}
 
 	t.drop(n)
+	t.setEmptied(parent, false)
 	if !entry.Gone {
 		t.addFromStore(parent, dir, &entry.Entry)
 	}
@@ -198,6 +213,13 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) bool {
 	if n.IsDir() && n.Persist != dfs.Persisted {
 		after.Persist = dfs.Persisted
 		after.Loaded = false
+		after.Implicit = n.Implicit && entry.Owner == ""
+		after.Writer = ""
+		if u, err := t.e.usage(n.ID); err != nil || u.Inodes() > 0 {
+			const access = 0o055 // Its cached entries must not become reachable for more users.
+			chmod(&after, after.Mode&^(access&^n.Mode))
+			recordStored(&after, &entry)
+		}
 		changed = true
 	}
 
@@ -229,6 +251,7 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) bool {
 	after.Xattr = withContentXattrs(after.Xattr, nil)
 	if after.TTLAction == dfs.TTLDelete { // The TTL was meant for the old content, not for another program's.
 		after.TTL = 0
+		after.TTLSetter = ""
 	}
 
 	t.effects = append(t.effects, effect{kind: effectPutInode, inode: &after, replaces: n})
@@ -237,8 +260,9 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) bool {
 }
 
 // addFromStore creates an inode for an entry of the under store. The inode always gets a new ID, so
-// cached blocks of an earlier file at that path are never served for it.
-func (t *txn) addFromStore(parent *inodestore.Inode, dir dfs.Path, entry *ufs.Entry) {
+// cached blocks of an earlier file at that path are never served for it. The transaction may still
+// modify the result.
+func (t *txn) addFromStore(parent *inodestore.Inode, dir dfs.Path, entry *ufs.Entry) *inodestore.Inode {
 	n := new(fromStore(dfs.InodeID(t.newID()), parent, entry, t.modesAt(dir), t.e.now()))
 	n.Name = strings.Clone(n.Name) // The name may be part of a longer key.
 	t.putInode(n)
@@ -247,36 +271,27 @@ func (t *txn) addFromStore(parent *inodestore.Inode, dir dfs.Path, entry *ufs.En
 		t.startEmpty(n.ID)
 		t.subdirs(parent.ID, 1)
 	}
+	return n
 }
 
-// fromStore returns the inode for an entry of the under store. If the store has no owners, it uses
-// the parent's owner and the given modes.
+// fromStore returns the inode for an entry of the under store.
 func fromStore(
 	id dfs.InodeID, parent *inodestore.Inode, entry *ufs.Entry, modes ufs.Modes, now time.Time,
 ) inodestore.Inode {
-	n := inodestore.Inode{
-		ID: id, Parent: parent.ID, Name: entry.Name, Mode: entry.Mode, Owner: entry.Owner, Group: entry.Group,
-		ModTime: entry.ModTime, Persist: dfs.Persisted,
-	}
-	if n.Owner == "" {
-		n.Owner, n.Group = parent.Owner, parent.Group
-	}
+	n := inodestore.Inode{ID: id, Parent: parent.ID, Name: entry.Name, ModTime: entry.ModTime, Persist: dfs.Persisted}
 	if n.ModTime.IsZero() {
 		// A directory in an object store is only a key prefix, and has no modification time.
 		n.ModTime = now
 	}
-
 	if entry.Dir {
 		n.Type = dfs.TypeDirectory
-		if n.Mode == 0 && entry.Owner == "" {
-			n.Mode = modes.Dir
-		}
+	}
+
+	setDiscoveredPermissions(&n, parent, entry, modes)
+	if entry.Dir {
 		return n
 	}
 
-	if n.Mode == 0 && entry.Owner == "" {
-		n.Mode = modes.File
-	}
 	if entry.Symlink != "" {
 		n.Type, n.Target = dfs.TypeSymlink, entry.Symlink
 	}

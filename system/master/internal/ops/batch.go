@@ -116,7 +116,8 @@ func (b *batch) dispatch(i int) {
 	if hint := op.NameHint; hint != nil {
 		b.Coherence.Table.AddName(hint.Filter, dfs.NameHash(hint.Name))
 	}
-	if !s.blocks && len(b.entrySyncs(b.req, s, op)) == 0 && b.runInline(i, s) {
+	contested, _ := b.contestedName(&b.req, s, op)
+	if !s.blocks && contested == "" && len(b.entrySyncs(b.req, s, op)) == 0 && b.runInline(i, s) {
 		return
 	}
 

@@ -156,6 +156,7 @@ func (x *Executor) replayOrRun(
 		return c.statusReply(namespace.Outcome{}, s.path(op))(p), nil
 	}
 
+	r.Operation = op
 	if err := x.syncEntries(ctx, r, s, op); err != nil {
 		return nil, err
 	}
@@ -163,7 +164,7 @@ func (x *Executor) replayOrRun(
 	return c.retryOnRelink(ctx, func() (*proto.Result, error) {
 		r := r
 		resolved, file := x.resolvePrimary(&r, s, op)
-		r.File, r.Operation = file, op
+		r.File = file
 		return s.mutate(ctx, c, r, resolved)
 	})
 }

@@ -52,6 +52,7 @@ func free(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *pro
 func requestPersist(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.Persist,
 ) (*proto.Result, error) {
+	c.Stores.RefreshAncestors(ctx, &r, p)
 	below := r
 	below.Session, below.Sequence = 0, 0
 	count := int64(0)
@@ -63,15 +64,24 @@ func requestPersist(
 			return nil
 		}
 
-		if n.Persist != dfs.NotPersisted || (n.Version == 0 && at != p) {
+		queued := n.Persist == dfs.ToBePersisted
+		if n.Persist == dfs.Persisted || (n.Version == 0 && at != p) || (queued && !takesOver(c, &r, n, at)) {
 			return nil
 		}
 
-		count++
+		if !queued {
+			count++
+		}
 		_, err := c.reply(ctx, string(at))(c.Evaluator.RequestPersist(ctx, below, at))
 		return err
 	})
 	return &proto.Result{FilesAffected: count}, err
+}
+
+// takesOver reports whether the queued file n should be persisted with r's rights from now on,
+// because those of its writer may no longer suffice.
+func takesOver(c *call, r *namespace.Request, n *inodestore.Inode, p dfs.Path) bool {
+	return n.Writer != "" && c.Evaluator.CheckPersist(*r, p, nil) == nil
 }
 
 // maxStepTime is how long an operation on a whole tree works before it returns a cursor.

@@ -78,10 +78,13 @@ func makeParentsOfWrite(ctx context.Context, c *call, r namespace.Request, op *p
 	if mount, _ := c.State.Mounts().Resolve(p); mount == nil || !mount.POSIX {
 		return nil
 	}
-	if _, err := c.Evaluator.CheckComplete(r, p, op); err != nil {
+
+	c.Stores.RefreshAncestors(ctx, &r, p)
+	plan, err := c.Evaluator.CheckComplete(r, p, op)
+	if err != nil {
 		return nil
 	}
-	return makeMissingParents(ctx, c, r, p)
+	return makeMissingParents(ctx, c, r, p, plan.ImplicitParents())
 }
 
 // lockOpenFile locks and returns the current path of the file that op completes, following renames
@@ -128,6 +131,9 @@ func completeLocked(
 	}
 
 	plan, refusal := c.Evaluator.CheckComplete(r, p, op)
+	if n := plan.Replaced; refusal == nil && n != nil && n.Unpublished && n.Version > 0 {
+		refusal = c.Stores.CheckNewName(&r, n, p)
+	}
 	if refusal != nil && r.HasIntent {
 		refusal = commit.ErrOutcomeUnknown(string(p), refusal)
 	}
@@ -165,7 +171,7 @@ func completeLocked(
 	began := c.Host.Now()
 	var entry ufs.Entry
 	err = c.changeStore(ctx, &r, func() (err error) {
-		if err := c.Stores.PersistAncestors(ctx, r.Lock, at, p); err != nil {
+		if err := c.Stores.PersistAncestors(ctx, &r, at, p); err != nil {
 			return err
 		}
 		entry, err = commitVersion(ctx, c, &r, k, at, plan)
@@ -182,7 +188,7 @@ func completeLocked(
 	if plan.File.Persist != dfs.Persisted {
 		// A chmod or chown has not reached the store, where the file may have replaced an older
 		// one. After an error, the inode records the attributes that the store has.
-		if applied, err := at.ApplyAttributes(ctx, plan.File, entry); err == nil {
+		if applied, err := at.ApplyAttributes(ctx, namespace.AfterOverwrite(&r, plan.File), entry); err == nil {
 			entry = applied
 		}
 	}
@@ -204,10 +210,14 @@ func completeLocked(
 
 // keepPersistable is called when a write over the file n, which may be nil, has failed but may be
 // in the under store. If n is not persisted yet, it must not take that object for another
-// program's. An empty file needs nothing, because it yields to any object.
+// program's. An empty file yields to any object, but keeps its permissions only for its own.
 func keepPersistable(c *call, lock *namespace.PathLock, p dfs.Path, n *inodestore.Inode) {
-	if n != nil && n.Length > 0 && n.Persist != dfs.Persisted {
-		_ = c.Evaluator.SetUnpublished(c.Ctx, lock, p, n.ID, false) // It fails only if the epoch has ended.
+	switch { // The calls fail only if the epoch has ended.
+	case n == nil || n.Persist == dfs.Persisted:
+	case n.Length > 0:
+		_ = c.Evaluator.SetUnpublished(c.Ctx, lock, p, n.ID, false)
+	case n.Unpublished:
+		_ = c.Evaluator.SetMayBeStored(c.Ctx, lock, p, n.ID)
 	}
 }
 
@@ -239,6 +249,7 @@ func commitVersion(
 		there, err := ufs.StatAs(ctx, at.Store, at.Rel, false)
 		if understore.IsAbsent(err) {
 			condition = ufs.Condition{Absent: true}
+			r.Overwritten = nil
 			continue
 		} else if err == nil {
 			err = checkReplace(c, r, plan, at, there)

@@ -139,7 +139,7 @@ func createThrough(
 
 	plan := planCreate(c, p, op) // The sync may have loaded the path or its ancestors.
 	if plan.parents && op.Recursive {
-		if err := makeMissingParents(ctx, c, r, p); err != nil {
+		if err := makeMissingParents(ctx, c, r, p, op.ImplicitParents); err != nil {
 			return nil, err
 		}
 	}
@@ -157,7 +157,7 @@ func createThrough(
 	return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 		at, err := c.Stores.Locate(ctx, p)
 		if err == nil && c.Evaluator.CheckCreate(r, p, op) == nil { // Otherwise Create returns the error.
-			err = c.Stores.PersistAncestors(ctx, r.Lock, at, p)
+			err = c.Stores.PersistAncestors(ctx, &r, at, p)
 		}
 		if err != nil {
 			return nil, err
@@ -227,7 +227,7 @@ func symlinkLocked(
 	}
 
 	err = c.changeStore(ctx, &r, func() error {
-		if err := c.Stores.PersistAncestors(ctx, r.Lock, at, p); err != nil {
+		if err := c.Stores.PersistAncestors(ctx, &r, at, p); err != nil {
 			return err
 		}
 

@@ -33,13 +33,13 @@ func (c *call) newAttributes(r *namespace.Request, p dfs.Path, mode uint32) ufs.
 }
 
 // makeMissingParents creates the ancestors of p that do not exist, one mutation each, as r's user.
-func makeMissingParents(ctx context.Context, c *call, r namespace.Request, p dfs.Path) error {
+func makeMissingParents(ctx context.Context, c *call, r namespace.Request, p dfs.Path, implicit bool) error {
 	_, deepest, missing, err := c.State.Peek(p)
 	if err != nil || missing <= 1 {
 		return nil // The caller's evaluation reports the error.
 	}
 
-	op := &proto.MakeDirectory{Path: string(p.Parent()), Mode: 0o755, Recursive: true}
+	op := &proto.MakeDirectory{Path: string(p.Parent()), Mode: 0o755, Recursive: true, ImplicitParents: implicit}
 	if dfs.ACLIn(deepest.Xattr, dfs.DefaultACLXattr) != nil { // A default ACL replaces the umask.
 		op.Mode = 0o777
 	}
@@ -48,6 +48,7 @@ func makeMissingParents(ctx context.Context, c *call, r namespace.Request, p dfs
 	r.Sequence = 0
 	r.Operation = nil
 	r.HasIntent = false
+	r.ForEntry = true
 	_, err = makeDirectoryThrough(ctx, c, r, p.Parent(), op)
 	return err
 }
@@ -72,7 +73,7 @@ func makeDirectoryThrough(
 			return nil, err
 		}
 		if op.Recursive && at.Mount != nil && at.Mount.POSIX {
-			if err := makeMissingParents(ctx, c, r, p); err != nil {
+			if err := makeMissingParents(ctx, c, r, p, op.ImplicitParents); err != nil {
 				return nil, err
 			}
 		}
@@ -96,14 +97,22 @@ func makeDirectoryThrough(
 
 		persist := at.Store != nil && !op.MustCache
 		if persist && !exists {
+			exclusive := at.Mount.POSIX && !r.HasIntent && !r.Identity.Superuser(c.Superuser)
 			err := c.changeStore(ctx, &r, func() error {
-				if err := c.Stores.PersistAncestors(ctx, r.Lock, at, p); err != nil {
+				if err := c.Stores.PersistAncestors(ctx, &r, at, p); err != nil {
 					return err
 				}
 				a := c.newAttributes(&r, p, op.Mode)
 				a.Checked = checked
+				a.Exclusive = exclusive
 				return at.Store.Mkdir(ctx, at.Rel, a)
 			})
+			if exclusive && dfs.IsKind(err, dfs.AlreadyExists) { // Another program was faster.
+				c.Stores.Resync(ctx, r.Lock, p)
+				if c.exists(p) {
+					return c.reply(ctx, string(p))(c.Evaluator.MakeDirectory(ctx, r, p, op, true))
+				}
+			}
 			if err != nil {
 				return nil, dfs.Wrap(err, "mkdir in the under store", string(p))
 			}

@@ -219,14 +219,20 @@ func (v *view) statusFor(n *inodestore.Inode, p dfs.Path) *proto.FileStatus {
 		}
 	}
 
-	s.Unreadable = !namespace.MayRead(req, n)
-	if s.Unreadable {
-		s.Xattr = namespace.PublicXattrs(n.Xattr)
+	if !namespace.MayRead(req, n) {
+		markUnreadable(s)
 		hideFingerprint(req, s)
 	} else if !n.IsDir() && s.Completed && s.Length > 0 {
 		s.Token = req.Signer().Read(refOf(s))
 	}
 	return s
+}
+
+// markUnreadable removes from s what only the readers of its file may have.
+func markUnreadable(s *proto.FileStatus) {
+	s.Unreadable = true
+	s.Xattr = namespace.PublicXattrs(s.Xattr)
+	s.Token = nil
 }
 
 // readPage reads one page of the directory dir at p. It omits hard links whose file is gone, so a
@@ -239,6 +245,7 @@ func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus)
 	}
 
 	out := page{make([]*proto.FileStatus, 0, len(entries)), next}
+	searchable := !dir.IsDir() || namespace.CheckAccess(req, dir, namespace.PermSearch, "list", p) == nil
 	bytes := 0
 	for i, n := range entries {
 		if bytes >= rpc.MaxListBytes {
@@ -258,6 +265,10 @@ func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus)
 
 		s := v.statusFor(n, at)
 		s.Path = string(name)
+		if !searchable {
+			markUnreadable(s)
+			s.Fingerprint = ""
+		}
 		if op.Locations && !n.IsDir() {
 			s.CachedBytes = v.leader.Blocks.CachedBytes(n)
 		}

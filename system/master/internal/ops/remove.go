@@ -136,7 +136,11 @@ func removeLocked(
 		}
 	}
 
-	if !op.CacheOnly && mayBeInStore(n) {
+	if op.CacheOnly {
+		return forget(ctx, c, r, p, op)
+	}
+
+	if namespace.MayBeInStore(n) {
 		err := removeInStore(ctx, c, &r, p, n, op)
 		if dfs.IsKind(err, dfs.NotFound) && !n.IsDir() {
 			// If this fails, the next sync removes the entry.
@@ -191,14 +195,18 @@ func removeInStore(
 			return dfs.Wrap(err, "remove from the under store", string(p))
 		}
 
+		if op.Prune && !at.Mount.POSIX { // Forebay writes no marker for an implicit directory.
+			return namespace.ErrNotPrunable(p)
+		}
+
 		if op.Recursive {
 			t := &understore.TreeRemoval{
-				Host: c.Host, State: c.State, Request: r, Store: at.Store, Top: p, Force: op.Force,
+				Host: c.Host, State: c.State, Request: r, Mount: at.Mount, Store: at.Store, Top: p, Force: op.Force,
 			}
 			if err := t.Check(ctx, at.Rel, n, entry); err != nil {
 				return err
 			}
-			remove = func() error { return t.Remove(ctx, at.Rel, n) }
+			remove = func() error { return t.Remove(ctx, at.Rel, n, entry) }
 		}
 	}
 
@@ -234,23 +242,21 @@ func removeFile(
 	return at.Store.Remove(ctx, at.Rel)
 }
 
-// checkRemoveBelow checks that r may remove entries from every non-empty directory in the tree at
-// p. It sees only what the namespace has loaded.
+// checkRemoveBelow checks that r may remove every entry below p that the namespace has.
+// TreeRemoval checks those of the under store.
 func checkRemoveBelow(ctx context.Context, c *call, r *namespace.Request, p dfs.Path) error {
-	w := leadership.Walk{Descend: func(u namespace.Usage) bool { return u.Directories > 0 }}
-	return c.WalkPart(ctx, p, w, func(at dfs.Path, n *inodestore.Inode) error {
-		if !n.IsDir() {
+	if err := c.Evaluator.AwaitApplied(ctx); err != nil {
+		return err
+	}
+
+	return c.WalkWithParents(ctx, p, func(at dfs.Path, parent, n *inodestore.Inode) error {
+		if at == p {
 			return nil
 		}
-
-		empty := true
-		err := c.State.View(func(r inodestore.Reader) error {
-			return r.List(n.ID, "", func(*inodestore.Inode) bool { empty = false; return false })
-		})
-		if err != nil || empty {
-			return err
+		if file, _ := c.State.Resolve(c.State.Store(), n, at); file != nil {
+			n = file
 		}
-		return namespace.CheckAccess(r, n, namespace.PermWrite|namespace.PermSearch, "remove", at)
+		return namespace.CheckRemoval(r, parent, n, at.Parent())
 	})
 }
 

@@ -28,7 +28,8 @@ func rename(ctx context.Context, c *call, r namespace.Request, op *proto.Rename)
 	}
 
 	onlyVersion(&r, op.Inode, op.Version)
-	if r.Lock == nil && c.Stores.Known(from) && c.Stores.Known(to) && !(op.NoReplace && c.Stores.MayHideEntry(to)) {
+	replacesUnseen := !op.NoReplace && r.Identity.Superuser(c.Superuser) // when the file is persisted
+	if r.Lock == nil && c.Stores.Known(from) && c.Stores.Known(to) && (replacesUnseen || !c.Stores.MayHideEntry(to)) {
 		try := r
 		try.MetadataOnly = !c.Stores.OutsideMounts(from) || !c.Stores.OutsideMounts(to)
 		if out, err := c.Evaluator.Rename(ctx, try, from, to, op, c.Blocks.FreeFile); !needsStore(err) {
@@ -69,7 +70,7 @@ func renameThrough(
 	if !r.HasIntent && !storeChecksTarget(c, from, to, op) {
 		// Look for a target that another program has created in the store. A retry skips this,
 		// because the store's entry at the target may come from the first attempt.
-		if err := c.Stores.Discover(ctx, to); err != nil {
+		if err := discoverTarget(ctx, c, from, to, op); err != nil {
 			return nil, err
 		}
 	}
@@ -85,6 +86,22 @@ func renameThrough(
 		c.Stores.SyncIfReachable(ctx, to, to)
 	}
 	return res, err
+}
+
+// discoverTarget loads the target of a rename. For a new file, that is as cheap as for a create.
+func discoverTarget(ctx context.Context, c *call, from, to dfs.Path, op *proto.Rename) error {
+	if source, _, _, _ := c.State.Peek(from); source == nil || !source.Unpublished || op.NoReplace {
+		return c.Stores.Discover(ctx, to)
+	}
+	_, err := c.Stores.DiscoverNew(ctx, to)
+	return err
+}
+
+// sparesTarget reports whether a rename by r must not replace what the under store has at to,
+// because the namespace does not know whose it is.
+func sparesTarget(c *call, r *namespace.Request, to dfs.Path) bool {
+	target, parent, _, err := c.State.Peek(to)
+	return err == nil && (target == nil || !namespace.MayBeInStore(target)) && namespace.Contested(r, parent, false)
 }
 
 // errStoreDiffers is wrapped by the error of a rename that the under store has refused because
@@ -158,15 +175,19 @@ func renameLocked(
 		return nil, ufs.ErrUnconfirmed("rename", string(from))
 	}
 
+	noReplace := op.NoReplace || sparesTarget(c, &r, to)
 	if mount, _ := c.State.Mounts().Resolve(from); err == nil && source != nil && source.IsDir() &&
 		mount != nil && !mount.POSIX {
-		return renameDirectory(ctx, c, r, source, namespace.Rename{From: from, To: to, NoReplace: op.NoReplace})
+		return renameDirectory(ctx, c, r, source, namespace.Rename{From: from, To: to, NoReplace: noReplace})
 	}
 
 	if err == nil && source != nil {
-		err = renameInStore(ctx, c, &r, source, from, to, op.NoReplace)
+		err = renameInStore(ctx, c, &r, source, from, to, noReplace)
 		if dfs.IsKind(err, dfs.Unknown) || dfs.IsKind(err, dfs.DeadlineExceeded) || ufs.IsOutage(err) {
 			followUnproven(c, r, source, from, to, op)
+		}
+		if err != nil && !errors.Is(err, errStoreDiffers) {
+			protectCopy(c, r, source, from, to)
 		}
 	} else if r.HasIntent {
 		err = refusedAfterAttempt(c, from, to, err)
@@ -199,6 +220,31 @@ func followUnproven(c *call, r namespace.Request, source *inodestore.Inode, from
 		_, _ = c.reply(ctx, string(to))(c.Evaluator.Rename(ctx, r, from, to, op, c.Blocks.FreeFile))
 		c.Stores.Resync(c.Ctx, r.Lock, to) // The content may not be the source's.
 	}
+}
+
+// protectCopy keeps a file private whose rename in an object store has failed, perhaps after the
+// copy. A sync would load that with the permissions of its directory.
+func protectCopy(c *call, r namespace.Request, source *inodestore.Inode, from, to dfs.Path) {
+	public := namespace.StoreMode(source, source.Mode)&0o044 == 0o044
+	if public || source.Persist != dfs.Persisted || !c.exists(from) {
+		return
+	}
+
+	ctx, cancel := c.Host.WithTimeout(c.Ctx, understore.StaleReadLimit)
+	defer cancel()
+
+	at, err := c.Stores.Locate(ctx, to)
+	if err != nil || at.Store == nil || at.Mount.POSIX {
+		return
+	}
+
+	there, err := ufs.StatAs(ctx, at.Store, at.Rel, false)
+	if understore.IsAbsent(err) || (err == nil && there.Fingerprint == r.Subject.TargetFingerprint) {
+		return
+	}
+
+	_ = c.Evaluator.ProtectCopy(c.Ctx, r.Lock, source, to) // If the epoch has ended, the next leader continues.
+	c.Stores.Syncer.MarkMoved(to)
 }
 
 // seemsMoved reports whether the object of the persisted file n has left the path from, and the
@@ -284,7 +330,7 @@ func renameInStore(
 
 	return c.changeStore(ctx, r, func() error {
 		if source.Persist == dfs.Persisted {
-			if err := c.Stores.PersistAncestors(ctx, r.Lock, at, to); err != nil {
+			if err := c.Stores.PersistAncestors(ctx, r, at, to); err != nil {
 				return err
 			}
 		}
@@ -400,7 +446,7 @@ func renameUnpersisted(
 		}
 	}
 
-	if !source.IsDir() && mayBeInStore(source) {
+	if !source.IsDir() && namespace.MayBeInStore(source) {
 		var attempted time.Time
 		if o.Resume {
 			attempted = o.Began
@@ -455,10 +501,4 @@ func removeReplaced(ctx context.Context, c *call, store ufs.Store, rel string) e
 		}
 	}
 	return err
-}
-
-// mayBeInStore reports whether the under store may have something at n's path: its content, an
-// older version, or a directory created for one of these.
-func mayBeInStore(n *inodestore.Inode) bool {
-	return n.IsDir() || (!n.Unpublished && (n.Persist != dfs.NotPersisted || n.LastVersion > 1))
 }

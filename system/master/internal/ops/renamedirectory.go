@@ -165,6 +165,10 @@ func finishRename(
 	}
 
 	c.Log.Warn("a directory rename left objects at its source", "from", rename.From, "to", rename.To, "error", storeErr)
+	if private, err := holdsLocalSettings(c.Ctx, c, rename.To); private || err != nil {
+		return nil, errors.Join(storeErr, c.Evaluator.ProtectRemains(c.Ctx, r.Lock, rename.From))
+	}
+
 	remains := []namespace.SyncEntry{{Entry: ufs.Entry{Name: rename.From.Name(), Dir: true}}}
 	_, err = c.Evaluator.SyncChildren(c.Ctx, r.Lock, rename.From.Parent(), remains, false, c.Blocks.FreeFile)
 	return nil, errors.Join(storeErr, err)

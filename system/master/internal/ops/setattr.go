@@ -82,10 +82,20 @@ type treeChange struct {
 // run changes the descendants of root after the cursor. It returns errEnough if its time is up. It
 // syncs directories with the under store as needed, so that it misses no file.
 func (t *treeChange) run(ctx context.Context, root dfs.Path) error {
+	if _, _, err := t.c.Authorize(&t.r, 0, "set attribute", root); err != nil {
+		return err
+	}
+
 	err := t.c.WalkPart(ctx, root, leadership.Walk{After: dfs.Path(t.op.Cursor)},
 		func(p dfs.Path, n *inodestore.Inode) error {
 			if t.count > 0 && t.c.Host.Now().After(t.until) {
 				return errEnough
+			}
+
+			if n.IsDir() && n.Owner != t.r.Identity.User { // An error would reveal the names in it.
+				if err := namespace.CheckAccess(&t.r, n, namespace.PermRead, "set attribute", p); err != nil {
+					return err
+				}
 			}
 
 			if n.IsDir() {
@@ -214,8 +224,7 @@ func setPrimary(
 		}
 
 		if n.Persist == dfs.Persisted && (op.Mode != nil || op.Owner != nil || op.Group != nil || op.ModTime != nil) {
-			stored, err := setInStore(ctx, c, p, n, op,
-				dfs.ACLIn(n.Xattr, dfs.ACLXattr).Plain(namespace.ModeAfter(&r, n, op)))
+			stored, err := setInStore(ctx, c, p, n, op, namespace.StoreMode(n, namespace.ModeAfter(&r, n, op)))
 
 			// A new modification time changes the fingerprint, but not the content.
 			r.Stored = stored

@@ -208,7 +208,7 @@ func (x *Executor) syncEntries(ctx context.Context, r namespace.Request, s *spec
 	}
 
 	wants := x.entrySyncs(r, s, op)
-	if len(wants) == 0 {
+	if contested, _ := x.contestedName(&r, s, op); len(wants) == 0 && contested == "" {
 		return nil
 	}
 	if err := x.Evaluator.FindIntent(&r); err != nil || r.HasIntent {
@@ -220,7 +220,7 @@ func (x *Executor) syncEntries(ctx context.Context, r namespace.Request, s *spec
 			return err
 		}
 	}
-	return nil
+	return x.loadContested(ctx, &r, s, op)
 }
 
 // awaitChanges waits for the under-store changes in progress at the name that op needs to be free,

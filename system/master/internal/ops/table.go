@@ -44,16 +44,17 @@ func operations() []spec {
 		{handler: mutation((*op).GetLockFile, lockFile), roles: clients},
 
 		{handler: pathMutation((*op).GetCreateFile, createFile), roles: clients, audit: mutates, needsSpace: true,
-			exclusive: createsNew, followsLinks: overwrites, detached: createsSymlink, earlyReply: true},
+			exclusive: createsNew, followsLinks: overwrites, detached: createsSymlink, earlyReply: true,
+			claims: claimOfCreate},
 		{handler: mutation((*op).GetCompleteFile, completeFile), roles: clients, audit: mutates,
-			followsLinks: always, detached: always},
+			followsLinks: always, detached: always, claims: claimOfComplete},
 		{handler: mutation((*op).GetAbandonFile, abandonFile), roles: clients, audit: mutates},
 		{handler: pathMutation((*op).GetMakeDirectory, makeDirectory), roles: clients, audit: mutates, needsSpace: true,
-			exclusive: makesNewDirectory, detached: always},
+			exclusive: makesNewDirectory, detached: always, claims: claimOfMkdir},
 		{handler: mutation((*op).GetRename, rename), roles: clients, audit: mutates, needsSpace: true,
-			needsEntry: true, exclusive: renamesNew, detached: always},
+			needsEntry: true, exclusive: renamesNew, detached: always, claims: claimOfRename},
 		{handler: mutation((*op).GetLinkFile, linkFile), roles: clients, audit: mutates, needsSpace: true,
-			needsEntry: true, exclusive: always},
+			needsEntry: true, exclusive: always, claims: claimOfLink},
 		{handler: pathMutation((*op).GetRemove, remove), roles: clients, audit: mutates,
 			needsEntry: true, detached: always},
 		{handler: pathMutation((*op).GetSetAttribute, setAttribute), roles: clients, audit: mutates, needsSpace: true,
@@ -111,6 +112,9 @@ type spec struct {
 	// there is synced in the same way, because another program may have removed it. nil means
 	// false.
 	exclusive func(*proto.Operation) bool
+	// claims returns the name that the operation may add. If the under store could have another
+	// user's entry there, it is asked first. nil means none.
+	claims func(*Executor, *proto.Operation) claim
 	// followsLinks reports whether the operation acts on a file rather than on one of its names. If
 	// so, a path that is an additional hard link is replaced by the path that holds the file's
 	// inode. nil means false.

@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 )
 
 // Limits of ExpireTTLs.
@@ -63,8 +64,20 @@ func (x *Executor) expire(due []namespace.Due, skipped map[dfs.MountID]bool) {
 	var last *namespace.Proposal
 	for _, d := range due {
 		probeTTL.Reached(x.Host)
-		r := c.SystemRequest()
-		r.OnlyIf = func(n *inodestore.Inode) bool { return n.ID == d.Inode.ID && namespace.Expired(n, c.Host.Now()) }
+		r, err := c.DeferredRequest(d.Inode.TTLSetter)
+		if err == nil && d.Inode.TTLSetter != "" {
+			_, err = c.Evaluator.CheckRemove(r, d.Path, &proto.Remove{})
+		}
+		if security.IsDenial(err) {
+			x.Log.Warn("an expired file is only freed, because the user who set its TTL may no longer remove it",
+				"path", d.Path, "error", err)
+			d.Action = dfs.TTLFree
+		}
+
+		r.OnlyIf = func(n *inodestore.Inode) bool {
+			sameOrder := n.TTLAction == d.Inode.TTLAction && n.TTLSetter == d.Inode.TTLSetter
+			return n.ID == d.Inode.ID && sameOrder && namespace.Expired(n, c.Host.Now())
+		}
 		proposal, err := proposeExpiry(c, r, d)
 		if needsStore(err) {
 			x.startRemoval(c, r, d, skipped)
@@ -138,6 +151,7 @@ func (x *Executor) logExpiry(d namespace.Due, err error) {
 
 // freeExpired clears a file's TTL and frees its cached copies, unless it is pinned or unpersisted.
 func freeExpired(c *call, r namespace.Request, d namespace.Due) (*namespace.Proposal, error) {
+	r.Identity = c.SystemRequest().Identity
 	none := int64(0)
 	out, err := c.Evaluator.SetAttribute(c.Ctx, r, d.Path, &proto.SetAttribute{Ttl: &none}, func(n *inodestore.Inode) {
 		if n.Persist == dfs.Persisted && !n.Pinned {

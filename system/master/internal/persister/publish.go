@@ -109,7 +109,11 @@ func (p *Persister) publish(res *proto.PersistResult) error {
 
 	// Ask the store before locking, so that its outage does not keep clients from the file.
 	var seen *ufs.Entry
-	if _, err := p.Evaluator.CheckPersisted(path, dfs.InodeID(res.Inode), res.Version); err == nil {
+	if n, err := p.Evaluator.CheckPersisted(path, dfs.InodeID(res.Inode), res.Version); err == nil {
+		if writer, err := p.DeferredRequest(n.Writer); err == nil {
+			p.stores.RefreshAncestors(p.Ctx, &writer, path)
+		}
+
 		seen, err = p.lookUp(path, res)
 		if err != nil {
 			return err
@@ -321,8 +325,11 @@ func (p *Persister) install(
 		}
 	}
 
-	if err := p.stores.PersistAncestors(ctx, lock, at, at.Path()); err != nil {
-		return before, err
+	if !k.Resumed() { // Otherwise the earlier leader has done this.
+		n, err = p.authorize(ctx, lock, at, n, before)
+		if err != nil {
+			return before, err
+		}
 	}
 	if err := p.Evaluator.LogPersistIntent(ctx, lock, res); err != nil {
 		return before, err
@@ -339,6 +346,33 @@ func (p *Persister) install(
 		e = applied // Otherwise the inode records the attributes that the store has.
 	}
 	return e, nil
+}
+
+// authorize checks that the writer of n may still put it in place of the store's entry, which has
+// no name if there is none, and creates its ancestors. It returns n with any permissions that were
+// changed in the store, which the commit must not undo.
+func (p *Persister) authorize(
+	ctx context.Context, lock *namespace.PathLock, at understore.Location, n *inodestore.Inode, entry ufs.Entry,
+) (*inodestore.Inode, error) {
+	var stored *ufs.Entry
+	if entry.Name != "" {
+		stored = &entry
+	}
+
+	writer, err := p.DeferredRequest(n.Writer)
+	if err == nil {
+		err = p.Evaluator.CheckPersist(writer, at.Path(), stored)
+	}
+	if err != nil {
+		return nil, dfs.Errorf(dfs.KindOf(err), "persist", string(at.Path()),
+			"%s: run 'forebay fs persist' on it as a user who may, or remove it", dfs.DetailOf(err))
+	}
+
+	if n.Replaces != "" && namespace.AttributesChanged(n, entry) {
+		return namespace.AsStored(n, entry), p.Evaluator.SyncAttributes(ctx, lock, at.Path(), entry)
+	}
+	writer.Lock = lock
+	return n, p.stores.PersistAncestors(ctx, &writer, at, at.Path())
 }
 
 // conflict handles an unpersisted file whose under-store path another program has written to. An

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/master/internal/leadership"
 	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
@@ -35,6 +36,7 @@ type Manager struct {
 	activity  mountActivities
 	onRemoved namespace.Removed
 	handles   *Handles
+	mkdirs    *flow.Singleflight[dfs.InodeID, struct{}]
 	slots     *overload.Bulkhead[dfs.MountID] // limits the goroutines of Try, which can outlive their callers
 
 	mu      sync.Mutex
@@ -53,6 +55,7 @@ func New(epoch *leadership.Epoch, handles *Handles, onRemoved namespace.Removed)
 		Syncer:    metasync.New(epoch.Host, epoch.State, epoch.Evaluator, handles.Get, onRemoved),
 		onRemoved: onRemoved,
 		handles:   handles,
+		mkdirs:    flow.NewSingleflight[dfs.InodeID, struct{}](epoch.Host),
 		slots:     overload.NewBulkhead[dfs.MountID](epoch.Host, maxTries),
 		probes:    map[dfs.MountID]*probe{},
 		stalls:    map[dfs.Path]time.Time{},

@@ -32,28 +32,87 @@ func (at Location) StoredEntry(ctx context.Context) *ufs.Entry {
 
 // PersistAncestors creates, in a POSIX store, the directories above p that exist only in the
 // namespace, with their owners and modes. Otherwise the driver would create them as the server's
-// user with mode 0755. The Location argument can be any location in p's mount, and lock must cover
-// p.
-func (m *Manager) PersistAncestors(ctx context.Context, lock *namespace.PathLock, at Location, p dfs.Path) error {
+// user with mode 0755. The Location argument can be any location in p's mount, and r.Lock must
+// cover p.
+//
+// Another program may have created one of the directories meanwhile, whose permissions then apply.
+// So PersistAncestors returns PermissionDenied if r may no longer create p.
+func (m *Manager) PersistAncestors(ctx context.Context, r *namespace.Request, at Location, p dfs.Path) error {
+	changed, err := m.persistParent(ctx, r, at, p)
+	if err != nil || !changed {
+		return err
+	}
+
+	n, _, _, _ := m.State.Peek(p)
+	return m.CheckNewName(r, n, p)
+}
+
+// persistParent persists the directory of p, and reports whether that was necessary.
+func (m *Manager) persistParent(ctx context.Context, r *namespace.Request, at Location, p dfs.Path) (bool, error) {
 	if at.Store == nil || !at.Mount.POSIX || p == at.Mount.Path {
-		return nil
+		return false, nil
 	}
 
 	dir := p.Parent()
 	n, _, _, err := m.State.Peek(dir)
 	if err != nil || (n != nil && n.Persist == dfs.Persisted) {
-		return err
+		return false, err
 	}
 
-	if err := m.PersistAncestors(ctx, lock, at, dir); err != nil || n == nil {
-		return err
+	if changed, err := m.persistParent(ctx, r, at, dir); err != nil || n == nil {
+		return changed, err
+	}
+	if err := m.CheckNewName(r, n, dir); err != nil {
+		return false, err
 	}
 
+	// Without sharing the call, one writer would take another's directory for a foreign one.
 	at.Rel = at.Mount.Path.Relative(dir)
-	if err := at.Store.Mkdir(ctx, at.Rel, namespace.PlainAttributes(n)); err != nil {
-		return dfs.Wrap(err, "mkdir in the under store", string(dir))
+	for {
+		_, shared, err := m.mkdirs.Do(ctx, n.ID, func() (struct{}, error) {
+			return struct{}{}, m.persistDirectory(ctx, r.Lock, at)
+		})
+		if err == nil || !shared {
+			return true, dfs.Wrap(err, "mkdir in the under store", string(dir))
+		}
 	}
-	return m.Evaluator.SetDirectoryPersisted(ctx, lock, dir, at.StoredEntry(ctx))
+}
+
+// persistDirectory creates the directory at a location, unless it is persisted.
+func (m *Manager) persistDirectory(ctx context.Context, lock *namespace.PathLock, at Location) error {
+	n, _, _, err := m.State.Peek(at.Path())
+	if err != nil || n == nil || n.Persist == dfs.Persisted {
+		return err
+	}
+
+	a := namespace.PlainAttributes(n)
+	a.Exclusive = true
+	err = at.Store.Mkdir(ctx, at.Rel, a)
+	if err == nil {
+		return m.Evaluator.SetDirectoryPersisted(m.Ctx, lock, at.Path(), at.StoredEntry(ctx))
+	}
+
+	if dfs.IsKind(err, dfs.AlreadyExists) {
+		if entry := at.StoredEntry(ctx); entry != nil && entry.Dir {
+			return m.Evaluator.AdoptForeignDirectory(ctx, lock, at.Path(), *entry)
+		}
+	}
+	return err
+}
+
+// CheckNewName returns PermissionDenied unless the name p may be added to the under store, by r or
+// by the user who has created its unpersisted entry n. n may be nil.
+func (m *Manager) CheckNewName(r *namespace.Request, n *inodestore.Inode, p dfs.Path) error {
+	refusal := m.Evaluator.CheckPersist(*r, p, nil)
+	if refusal == nil || n == nil {
+		return refusal
+	}
+
+	creator, err := m.DeferredRequest(n.Writer)
+	if err != nil || m.Evaluator.CheckPersist(creator, p, nil) != nil {
+		return refusal
+	}
+	return nil
 }
 
 // ApplyAttributes sets the mode of the under-store file that Forebay has just written at this

@@ -7,6 +7,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -24,38 +25,49 @@ type TreeRemoval struct {
 	Host    host.Host
 	State   *namespace.StateMachine
 	Request *namespace.Request
+	Mount   *mounttable.Mount
 	Store   ufs.Store
 	Top     dfs.Path // the tree's namespace path, for errors
 	Force   bool
 }
 
+// treeEntry is an entry of the tree in the under store.
+type treeEntry struct {
+	path        string
+	known       *inodestore.Inode // nil if the namespace does not have the entry
+	permissions *inodestore.Inode // what it would be after a sync
+}
+
 // Check lists the whole tree and returns an error if the removal must be refused, so that a refused
 // removal deletes nothing. dir is the directory's path in the store, and stored is its entry in the
-// store. n is its inode, or nil if the namespace does not have it.
+// store. n is its inode.
 func (t *TreeRemoval) Check(ctx context.Context, dir string, n *inodestore.Inode, stored ufs.Entry) error {
-	parent := namespace.AsStored(n, stored)
-	return t.each(ctx, dir, n, func(path string, entry ufs.Entry, child *inodestore.Inode) error {
-		if stored.Owner != "" && entry.Owner != "" {
-			if err := namespace.CheckRemoval(t.Request, parent, namespace.AsStored(child, entry), t.Top); err != nil {
-				return err
-			}
-		}
-		if entry.Dir {
-			return t.Check(ctx, path, child, entry)
+	return t.check(ctx, treeEntry{dir, n, namespace.AsStored(n, stored)})
+}
+
+func (t *TreeRemoval) check(ctx context.Context, dir treeEntry) error {
+	return t.each(ctx, dir, func(child treeEntry) error {
+		if child.permissions.IsDir() {
+			return t.check(ctx, child)
 		}
 		return nil
 	})
 }
 
-// Remove deletes the tree depth first. It can be repeated after a failure.
-func (t *TreeRemoval) Remove(ctx context.Context, dir string, n *inodestore.Inode) error {
+// Remove deletes the tree depth first, and checks each entry again. It takes the arguments of
+// Check, and can be repeated after a failure.
+func (t *TreeRemoval) Remove(ctx context.Context, dir string, n *inodestore.Inode, stored ufs.Entry) error {
+	return t.remove(ctx, treeEntry{dir, n, namespace.AsStored(n, stored)})
+}
+
+func (t *TreeRemoval) remove(ctx context.Context, dir treeEntry) error {
 	for try := 1; ; try++ {
-		err := t.removeChildren(ctx, dir, n)
+		err := t.removeChildren(ctx, dir)
 		if err != nil {
 			return err
 		}
 
-		if err = t.Store.Remove(ctx, dir); !dfs.IsKind(err, dfs.NotEmpty) || try == removeAttempts {
+		if err = t.Store.Remove(ctx, dir.path); !dfs.IsKind(err, dfs.NotEmpty) || try == removeAttempts {
 			return err
 		}
 		if err := t.Host.Sleep(ctx, removePause); err != nil {
@@ -65,7 +77,7 @@ func (t *TreeRemoval) Remove(ctx context.Context, dir string, n *inodestore.Inod
 }
 
 // removeChildren deletes the entries of dir, and its files in batches.
-func (t *TreeRemoval) removeChildren(ctx context.Context, dir string, n *inodestore.Inode) error {
+func (t *TreeRemoval) removeChildren(ctx context.Context, dir treeEntry) error {
 	var files []string
 	flush := func() error {
 		err := ufs.RemoveFiles(ctx, t.Store, files)
@@ -73,12 +85,12 @@ func (t *TreeRemoval) removeChildren(ctx context.Context, dir string, n *inodest
 		return err
 	}
 
-	err := t.each(ctx, dir, n, func(path string, entry ufs.Entry, child *inodestore.Inode) error {
-		if entry.Dir {
-			return t.Remove(ctx, path, child)
+	err := t.each(ctx, dir, func(child treeEntry) error {
+		if child.permissions.IsDir() {
+			return t.remove(ctx, child)
 		}
 
-		files = append(files, path)
+		files = append(files, child.path)
 		if len(files) < ufs.RemoveBatchFiles && ufs.Supports[ufs.BatchRemover](t.Store) {
 			return nil
 		}
@@ -90,40 +102,46 @@ func (t *TreeRemoval) removeChildren(ctx context.Context, dir string, n *inodest
 	return flush()
 }
 
-// each calls visit for every under-store entry in dir, passing the entry's inode or nil. It ignores
-// entries that disappear meanwhile. It returns NotEmpty if an entry's name is not valid in a path.
-// Unless the removal is forced, it also returns NotEmpty if an entry was added to the store after
-// the namespace listed the directory.
-func (t *TreeRemoval) each(
-	ctx context.Context, dir string, n *inodestore.Inode, visit func(string, ufs.Entry, *inodestore.Inode) error,
-) error {
+// each calls visit for every under-store entry in dir, and ignores entries that disappear
+// meanwhile. It returns PermissionDenied for an entry that the user may not remove, and NotEmpty
+// for one whose name is not valid in a path. Unless the removal is forced, it also returns NotEmpty
+// if an entry was added to the store after the namespace listed the directory.
+func (t *TreeRemoval) each(ctx context.Context, dir treeEntry, visit func(treeEntry) error) error {
 	const op = "remove"
-	for entry, err := range t.Store.List(ctx, dir, "") {
+	for entry, err := range t.Store.List(ctx, dir.path, "") {
 		if IsAbsent(err) {
 			return nil
 		} else if err != nil {
 			return dfs.Wrap(err, op, string(t.Top))
 		}
 
-		path := ufs.Join(dir, entry.Name)
+		path := ufs.Join(dir.path, entry.Name)
+		known, err := t.counterpart(dir.known, entry)
+		if err != nil {
+			return err
+		}
+
+		child := treeEntry{path, known, namespace.Discovered(t.Mount, dir.permissions, entry)}
+		if known != nil {
+			child.permissions = namespace.AsStored(known, entry)
+		}
+		if err := namespace.CheckRemoval(t.Request, dir.permissions, child.permissions, t.Top); err != nil {
+			return err
+		}
+
 		if entry.Unmappable != "" {
 			return dfs.Errorf(dfs.NotEmpty, op, string(t.Top),
 				"the under store has %q, which Forebay cannot address (%s): remove it there first",
 				path, entry.Unmappable)
 		}
 
-		child, err := t.counterpart(n, entry)
-		if err != nil {
-			return err
-		}
-
-		if child == nil && n != nil && n.Loaded && !t.Force {
+		if known == nil && dir.known != nil && dir.known.Loaded && !t.Force {
 			return dfs.Errorf(dfs.NotEmpty, op, string(t.Top),
 				"the under store has %q, which was added after its directory was "+
 					"listed: review it with 'forebay fs ls -R --sync 0s' and try again, or use --force", path)
 		}
 
-		if err := visit(path, entry, child); err != nil && !IsAbsent(err) {
+		if err := visit(child); err != nil && !IsAbsent(err) {
 			return err
 		}
 	}
@@ -141,7 +159,7 @@ func (t *TreeRemoval) counterpart(dir *inodestore.Inode, entry ufs.Entry) (child
 		child, err = r.Child(dir.ID, entry.Name)
 		return err
 	})
-	if child == nil || child.IsDir() != entry.Dir || child.Unpublished {
+	if child == nil || child.IsDir() != entry.Dir || !namespace.MayBeInStore(child) {
 		return nil, err
 	}
 	return child, err

@@ -13,6 +13,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 )
@@ -122,7 +124,8 @@ func someTree(t *testing.T, h host.Host) *mem.Store {
 
 // removeTree removes a tree that is not in the namespace.
 func removeTree(ctx context.Context, h host.Host, s ufs.Store, dir string) error {
-	return (&TreeRemoval{Host: h, Store: s}).Remove(ctx, dir, nil)
+	t := &TreeRemoval{Host: h, Store: s, Request: &namespace.Request{Identity: dfs.Identity{User: "root"}}}
+	return t.remove(ctx, treeEntry{path: dir, permissions: &inodestore.Inode{}})
 }
 
 // there reports whether a store has something at a path.

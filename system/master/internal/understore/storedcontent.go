@@ -6,7 +6,6 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/namespace"
-	"github.com/forebay/forebay/system/ufs"
 )
 
 // AwaitsContent reports whether n is an empty file that has never reached the under store. A FUSE
@@ -15,18 +14,15 @@ func AwaitsContent(n *inodestore.Inode) bool {
 	return n.Type == dfs.TypeFile && n.Unpublished && n.Version == 1 && n.Length == 0
 }
 
-// LoadStoredContent replaces the content of the empty, unpersisted file n with whatever the under
-// store has at its location, which loses no data. The caller holds lock on the file's path.
+// LoadStoredContent replaces the content of the unpersisted file n with whatever the under
+// store has at its location. The caller holds lock on the file's path.
 func (m *Manager) LoadStoredContent(
 	ctx context.Context, lock *namespace.PathLock, at Location, n *inodestore.Inode,
 ) error {
 	entry, err := at.Store.Stat(ctx, at.Rel)
-	if err == nil {
-		err = m.Evaluator.SetPersisted(ctx, lock, at.Path(), n.ID, n.Version, ufs.Entry{})
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		_, err = m.Evaluator.SyncChildren(ctx, lock, at.Path().Parent(), []namespace.SyncEntry{{Entry: entry}}, false,
-			m.onRemoved)
-	}
-	return err
+	version := dfs.FileVersion{Inode: n.ID, Version: n.Version}
+	return m.Evaluator.YieldToStore(ctx, lock, at.Path(), version, entry, m.onRemoved)
 }

@@ -159,7 +159,7 @@ func (m *Manager) RefreshBeforeUnlink(ctx context.Context, r *namespace.Request,
 	case n != nil && n.Replaces != "",
 		n != nil && !n.IsDir() && n.Persist != dfs.Persisted && !n.Unpublished && m.State.FromBackup(n):
 		return m.disownSuperseded(ctx, p)
-	case n == nil || n.Persist != dfs.Persisted:
+	case n == nil || (n.Persist != dfs.Persisted && (!n.IsDir() || r.Identity.Superuser(m.Superuser))):
 		return nil
 	case m.Unverified(p, false),
 		r.OnlyIf != nil || (mount.POSIX && (mount.Interval() >= 0 || !r.Identity.Superuser(m.Superuser))):

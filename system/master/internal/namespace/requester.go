@@ -1,0 +1,124 @@
+package namespace
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// This file has the rule that deferred work has its requester's rights. An inode names the users
+// for whom the leader will persist it, and delete it when its TTL expires. Their rights are checked
+// when they ask, and again when the work takes effect.
+
+// maxRequesterBytes is the size from which a requester keeps only the groups that matter.
+const maxRequesterBytes = 256
+
+// requester returns the value of Inode.Writer or Inode.TTLSetter for work that r requests on the
+// entry n, in or below the directory dir. The caller holds e.mu.
+func (e *Evaluator) requester(r *Request, n *inodestore.Inode, dir dfs.InodeID) string {
+	if r.super() {
+		return ""
+	}
+
+	who := r.Identity
+	if encoded := encodeRequester(who); len(encoded) <= maxRequesterBytes {
+		return encoded
+	}
+
+	named := map[string]bool{}
+	addGroups(named, n)
+	for dir != 0 {
+		up, _ := inodeByID(e.view, e.view.record, dir)
+		if up == nil {
+			break
+		}
+		addGroups(named, up)
+		dir = up.Parent
+	}
+	if root, _ := e.view.Child(0, ""); root != nil {
+		addGroups(named, root)
+	}
+
+	who.Groups = slices.DeleteFunc(slices.Clone(who.Groups), func(group string) bool { return !named[group] })
+	return encodeRequester(who)
+}
+
+// addGroups adds the groups that the permissions of n refer to.
+func addGroups(groups map[string]bool, n *inodestore.Inode) {
+	groups[n.Group] = true
+	for _, entry := range dfs.ACLIn(n.Xattr, dfs.ACLXattr) {
+		if entry.Class == dfs.ACLGroup {
+			groups[entry.Name] = true
+		}
+	}
+}
+
+func encodeRequester(who dfs.Identity) string {
+	return strings.Join(append([]string{who.User, who.Gateway}, who.Groups...), "\x00")
+}
+
+// DecodeRequester returns the identity in an Inode.Writer or Inode.TTLSetter that is not empty.
+func DecodeRequester(encoded string) (who dfs.Identity) {
+	who.User, encoded, _ = strings.Cut(encoded, "\x00")
+	who.Gateway, encoded, _ = strings.Cut(encoded, "\x00")
+	if encoded != "" {
+		who.Groups = strings.Split(encoded, "\x00")
+	}
+	return who
+}
+
+// setTTLSetter records that r has set the TTL of n, whose directory is parent. A TTL that deletes
+// needs the right to remove n.
+func (e *Evaluator) setTTLSetter(r *Request, parent, n *inodestore.Inode, p dfs.Path) error {
+	n.TTLSetter = ""
+	if n.TTL == 0 || n.TTLAction != dfs.TTLDelete {
+		return nil
+	}
+
+	n.TTLSetter = e.requester(r, n, parent.ID)
+	return checkUnlink(r, parent, n, "set a TTL that deletes", p)
+}
+
+// CheckPersist returns PermissionDenied unless r may put the entry at p into its under store, in
+// place of the earlier version stored. stored is nil if the store has nothing there.
+func (e *Evaluator) CheckPersist(r Request, p dfs.Path, stored *ufs.Entry) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.checkPersist(r, p, stored)
+}
+
+// checkPersist is CheckPersist for a caller that holds e.mu. An owner passes regardless of the
+// mode, which the owner could change: archivers and package managers make their output read-only.
+func (e *Evaluator) checkPersist(r Request, p dfs.Path, stored *ufs.Entry) error {
+	const what = "persist"
+	if r.super() {
+		return nil
+	}
+
+	if stored != nil { // The writer has passed the checks on the file, unless the store has changed it.
+		f, err := lookup(e.view, rootRequest(nil), p)
+		if err != nil || f.inode == nil || !AttributesChanged(f.inode, *stored) {
+			return err
+		}
+		return checkOwnerOrAccess(&r, AsStored(f.inode, *stored), permWrite, what, p)
+	}
+
+	if r.Identity.Gateway == "" {
+		r.Identity.Gateway = r.Identity.User // This lets it search its own directories; see opened.
+	}
+	f, err := lookup(e.view, &r, p)
+	if err != nil {
+		return err
+	}
+	return checkOwnerOrAccess(&r, f.deepest, permWrite|permExecute, what, p)
+}
+
+func checkOwnerOrAccess(r *Request, n *inodestore.Inode, want uint32, op string, p dfs.Path) error {
+	if r.Identity.User == n.Owner {
+		return nil
+	}
+	return checkAccess(r, n, want, op, p)
+}
