@@ -223,7 +223,7 @@ func (c *Cluster) removeAll(ctx context.Context, t *Tree, m harness.Metrics) err
 	for e, err := range t.List(ctx, "", "") {
 		began := time.Now()
 		if err == nil {
-			forget := client.RemoveOptions{Recursive: true, CacheOnly: true, Force: true}
+			forget := client.RemoveOptions{Recursive: true, CacheOnly: true, DiscardSettings: true}
 			err = c.client.Remove(ctx, Root+"/"+e.Name, forget)
 		}
 		if err != nil {

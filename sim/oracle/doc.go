@@ -10,7 +10,8 @@
 //	Registers         linearizability     a read sees every earlier acknowledged write
 //	ExclusiveCreates  linearizability     at most one concurrent create succeeds
 //	MutualExclusion   linearizability     clients never hold conflicting locks
-//	Permissions       linearizability     a forbidden request never succeeds
+//	Permissions       isolation           a forbidden request never succeeds
+//	posix.Tree        isolation           no user gets more than POSIX permissions allow
 //	ExactlyOnce       exactly-once        no mutation is applied twice
 //	Sessions          exactly-once        a connected client keeps its session
 //	Usage             linearizability     directory totals are exact, and quotas hold

@@ -189,10 +189,16 @@ func (h *handle) Rename(ctx context.Context, from, to string, o ufs.RenameOption
 func (h *handle) Mkdir(ctx context.Context, path string, a ufs.Attributes) error {
 	return h.request(ctx, Mkdir, path, func() error {
 		existed := h.s.files.get(path) != nil
+		if existed && a.Exclusive {
+			return ufs.ErrExists("mkdir", path)
+		}
+
 		err := h.s.files.mkdir("mkdir", path, a.Mode, h.s.clock())
 		if err == nil && !existed {
 			n := h.s.files.get(path)
 			n.owner, n.group = a.Owner, a.Group
+			n.marker = true
+			h.s.files.set(path, n)
 		}
 		return err
 	})

@@ -172,7 +172,12 @@ func (s *Store) CountBelow(dir string) *uint64 {
 
 // On returns a handle through which n accesses the store. Handles are stateless and need not be
 // closed.
-func (s *Store) On(n *world.Node) ufs.Store { return &handle{s: s, n: n} }
+func (s *Store) On(n *world.Node) ufs.Store {
+	if s.files.bucket {
+		return bucketHandle{&handle{s: s, n: n}}
+	}
+	return &handle{s: s, n: n}
+}
 
 // clock returns the store's time, which clock faults do not affect.
 func (s *Store) clock() time.Time { return time.Unix(sched.Epoch, 0).Add(s.w.Sched.Elapsed()) }

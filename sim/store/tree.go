@@ -28,12 +28,14 @@ type tree struct {
 	nodes   btree.Map[string, *node]
 	root    *node
 	version uint64 // counter for fingerprints; never repeats
+	bucket  bool   // see Store.MakeBucket
 }
 
 // node is a file, a directory, a symbolic link, or a tombstone that marks a dataset's entry as
 // deleted.
 type node struct {
 	dir, tombstone bool
+	marker         bool   // Mkdir has created the directory
 	declared       *level // declared describes the entries that a dataset generates in this directory.
 	id             content.ID
 	size           int64
@@ -203,6 +205,10 @@ func (t *tree) isEmpty(n *node, dir string) bool {
 // set stores a node at a path whose parent exists. Any ancestors that so far exist only as
 // generated dataset directories are added to t.nodes too.
 func (t *tree) set(path string, n *node) {
+	if t.bucket {
+		n.mode = 0
+		n.owner, n.group = "", ""
+	}
 	if path == "" {
 		t.root = n
 		return
@@ -330,6 +336,7 @@ func (t *tree) remove(path string) error {
 	}
 
 	t.detach(path)
+	t.prunePrefixes(path)
 	return nil
 }
 
@@ -368,6 +375,7 @@ func (t *tree) rename(from, to string, now time.Time) error {
 	if n.dir {
 		t.move(from, to)
 	}
+	t.prunePrefixes(from)
 	return nil
 }
 

@@ -178,9 +178,11 @@ type RemoveOptions struct {
 	FileOnly      bool // fail for a directory, like unlink(2)
 	// Force lets a recursive removal also delete what other programs have added to the under store
 	// since its directories were listed. Without it, such an entry makes the removal fail with
-	// NotEmpty. With CacheOnly, it discards unpersisted data and, for the superuser, the owners,
-	// modes, ACLs, quotas and pins that the under store does not have.
+	// NotEmpty. With CacheOnly, it discards unpersisted data.
 	Force bool
+	// DiscardSettings lets the superuser's CacheOnly drop the owners, modes, ACLs, quotas, shares
+	// and pins that the under store does not have.
+	DiscardSettings bool
 	// Prune makes Remove return NotEmpty unless the name is a directory that exists only for its
 	// entries' sake; see WithImplicitParents.
 	Prune bool

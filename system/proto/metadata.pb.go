@@ -3910,13 +3910,16 @@ type Remove struct {
 	Inode     uint64                 `protobuf:"varint,6,opt,name=inode,proto3" json:"inode,omitempty"`                          // if not 0, fail with STALE unless path is this inode and version
 	Version   uint32                 `protobuf:"varint,7,opt,name=version,proto3" json:"version,omitempty"`
 	// With recursive, also remove what other programs added since the last listing. With cache_only,
-	// also discard unpersisted data and, for the superuser, settings that the under store lacks.
+	// also discard unpersisted data.
 	Force bool `protobuf:"varint,8,opt,name=force,proto3" json:"force,omitempty"`
 	// Fail with NOT_EMPTY unless path is a directory that exists only for its entries' sake: an
 	// implicit parent, or a prefix that an object store no longer has. It must have no settings.
-	Prune         bool `protobuf:"varint,9,opt,name=prune,proto3" json:"prune,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Prune bool `protobuf:"varint,9,opt,name=prune,proto3" json:"prune,omitempty"`
+	// With cache_only, also remove entries with settings that the under store does not have. Only
+	// the superuser may do that.
+	DiscardSettings bool `protobuf:"varint,10,opt,name=discard_settings,json=discardSettings,proto3" json:"discard_settings,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Remove) Reset() {
@@ -4008,6 +4011,13 @@ func (x *Remove) GetForce() bool {
 func (x *Remove) GetPrune() bool {
 	if x != nil {
 		return x.Prune
+	}
+	return false
+}
+
+func (x *Remove) GetDiscardSettings() bool {
+	if x != nil {
+		return x.DiscardSettings
 	}
 	return false
 }
@@ -5481,7 +5491,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\aversion\x18\x05 \x01(\rR\aversion\":\n" +
 	"\bLinkFile\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
-	"\x06target\x18\x02 \x01(\tR\x06target\"\xe7\x01\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\"\x92\x02\n" +
 	"\x06Remove\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x1d\n" +
@@ -5492,7 +5502,9 @@ const file_metadata_proto_rawDesc = "" +
 	"\x05inode\x18\x06 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\a \x01(\rR\aversion\x12\x14\n" +
 	"\x05force\x18\b \x01(\bR\x05force\x12\x14\n" +
-	"\x05prune\x18\t \x01(\bR\x05prune\"\xa1\x04\n" +
+	"\x05prune\x18\t \x01(\bR\x05prune\x12)\n" +
+	"\x10discard_settings\x18\n" +
+	" \x01(\bR\x0fdiscardSettings\"\xa1\x04\n" +
 	"\fSetAttribute\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x17\n" +

@@ -3892,6 +3892,16 @@ func (m *Remove) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.DiscardSettings {
+		i--
+		if m.DiscardSettings {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x50
+	}
 	if m.Prune {
 		i--
 		if m.Prune {
@@ -6708,6 +6718,9 @@ func (m *Remove) SizeVT() (n int) {
 		n += 2
 	}
 	if m.Prune {
+		n += 2
+	}
+	if m.DiscardSettings {
 		n += 2
 	}
 	n += len(m.unknownFields)
@@ -16117,6 +16130,26 @@ func (m *Remove) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Prune = bool(v != 0)
+		case 10:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field DiscardSettings", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.DiscardSettings = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -197,6 +197,12 @@ var profiles = []Profile{
 		},
 	},
 	fuseProfile,
+	{
+		name:       "permissions",
+		operations: []string{"tenants"},
+		moreFaults: []string{KindKillLeader, KindCutLeader, "pause-leader", "cut-client", "restart-worker"},
+		configure:  func(s *Scenario, rng *rand.Rand) { s.Workers = 1 + rng.IntN(2) },
+	},
 }
 
 // ProfileNames lists the profiles of a sweep.

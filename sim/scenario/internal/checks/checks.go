@@ -221,7 +221,7 @@ func (c *Checker) CheckBlocks(ctx context.Context, there map[dfs.InodeID]uint32)
 // they are evicted.
 var leaveCachedBlocks = []string{
 	"overwrite", "contended-rename", "mount", "job", "link", "mirror", "external-create", "external-symlink",
-	"external-change", "import", "quota", "compose", "flush", "atomic-write", "external-overwrite",
+	"external-change", "import", "quota", "compose", "flush", "atomic-write", "external-overwrite", "tenants",
 }
 
 // mustBeDropped reports whether it is a violation for a worker to still hold f. Pinned and

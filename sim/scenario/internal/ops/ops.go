@@ -5,6 +5,7 @@ package ops
 import (
 	"context"
 
+	"github.com/forebay/forebay/sim/scenario/internal/tenants"
 	"github.com/forebay/forebay/sim/scenario/internal/user"
 )
 
@@ -70,6 +71,7 @@ var ByName = map[string]Operation{
 	"route":              readByRoute,
 	"scan":               scan,
 	"stat":               stat,
+	"tenants":            tenants.Run,
 	"token":              useToken,
 	"ttl":                expire,
 	"walk":               walk,

@@ -59,8 +59,9 @@ func (c *View) Rename(ctx context.Context, op *pb.Rename) (*pb.Result, error) {
 
 // RemoveOptions has the fields of client.RemoveOptions.
 type RemoveOptions struct {
-	Recursive, CacheOnly, DirectoryOnly, FileOnly, Force, Prune bool
-	Only                                                        dfs.FileVersion
+	Recursive, CacheOnly, DirectoryOnly, FileOnly, Force bool
+	DiscardSettings, Prune                               bool
+	Only                                                 dfs.FileVersion
 }
 
 // Remove removes path and returns the master's result.
@@ -71,7 +72,8 @@ func (c *View) Remove(ctx context.Context, path string, o RemoveOptions) (*pb.Re
 	}
 	return c.Mutate(ctx, "remove", path, &pb.Operation{Kind: &pb.Operation_Remove{Remove: &pb.Remove{
 		Path: path, Recursive: o.Recursive, CacheOnly: o.CacheOnly, Directory: o.DirectoryOnly, File: o.FileOnly,
-		Force: o.Force, Prune: o.Prune, Inode: uint64(o.Only.Inode), Version: o.Only.Version,
+		Force: o.Force, DiscardSettings: o.DiscardSettings, Prune: o.Prune,
+		Inode: uint64(o.Only.Inode), Version: o.Only.Version,
 	}}}, route)
 }
 

@@ -29,7 +29,8 @@ func (s *Syncer) Ancestors(ctx context.Context, p dfs.Path, self bool, interval 
 			return nil // The sync of p itself loads the missing ancestors.
 		}
 
-		if n.Persist == dfs.Persisted && s.Validity(Query{Path: dir, Interval: interval}).Expiring() {
+		persisted := n.Persist == dfs.Persisted // If it is not, another program may have taken its name.
+		if (persisted || interval == 0) && s.Validity(Query{Path: dir, Interval: interval}).Expiring() {
 			store, err := s.open(ctx, mount)
 			if err != nil {
 				return err
@@ -38,6 +39,8 @@ func (s *Syncer) Ancestors(ctx context.Context, p dfs.Path, self bool, interval 
 			began := s.h.Now()
 			entry, err := store.Stat(ctx, mount.Path.Relative(dir))
 			switch {
+			case !persisted && isAbsent(err):
+				return nil
 			case err == nil && entry.Dir && !namespace.AttributesChanged(n, entry):
 				s.MarkSynced(Target{dir, Entry}, began)
 			case err != nil && !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotDirectory):

@@ -246,8 +246,8 @@ func (t *txn) unmountPoint(n *inodestore.Inode) error {
 	full, err := t.e.view.hasChildren(n.ID)
 	if err != nil || full {
 		return errors.Join(err, dfs.Errorf(dfs.NotEmpty, "unmount", "/",
-			"remove its entries from the namespace first: 'forebay fs rm -r --cache-only --force' leaves the "+
-				"under store unchanged"))
+			"remove its entries from the namespace first: 'forebay fs rm -r --cache-only --discard-settings' "+
+				"leaves the under store unchanged"))
 	}
 
 	root := *n

@@ -120,6 +120,8 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 		(e.limitedBy(f.parent.ID) != 0 || (f.inode.IsDir() && e.limitedBy(f.inode.ID) != 0)):
 		return nil, dfs.Errorf(dfs.PermissionDenied, what, string(p),
 			"its data would stay in the under store without counting toward a quota: run 'forebay fs free' instead")
+	case op.DiscardSettings && !r.super():
+		return nil, dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may discard settings")
 	case op.Directory && !f.inode.IsDir():
 		return nil, dfs.Errorf(dfs.NotDirectory, what, string(p), "it is a file")
 	case op.CacheOnly && secondaryLinks(f.inode)+int(linkedFile(f.inode)) > 0:

@@ -13,10 +13,10 @@ import (
 )
 
 // forget is a checked cache-only removal under r's lock. It keeps the entries that have local
-// settings, and their ancestors, unless the superuser forces it.
+// settings, and their ancestors, unless op discards those.
 func forget(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.Remove) (*proto.Result, error) {
 	var keep bool
-	if !op.Force || !r.Identity.Superuser(c.Superuser) {
+	if !op.DiscardSettings {
 		err := c.Evaluator.AwaitApplied(ctx)
 		if err == nil {
 			keep, err = holdsLocalSettings(ctx, c, p)

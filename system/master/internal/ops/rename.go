@@ -101,7 +101,10 @@ func discoverTarget(ctx context.Context, c *call, from, to dfs.Path, op *proto.R
 // because the namespace does not know whose it is.
 func sparesTarget(c *call, r *namespace.Request, to dfs.Path) bool {
 	target, parent, _, err := c.State.Peek(to)
-	return err == nil && (target == nil || !namespace.MayBeInStore(target)) && namespace.Contested(r, parent, false)
+	if err != nil || r.Identity.Superuser(c.Superuser) || (target != nil && namespace.MayBeInStore(target)) {
+		return false
+	}
+	return parent.Persist != dfs.Persisted || namespace.Contested(r, parent, false)
 }
 
 // errStoreDiffers is wrapped by the error of a rename that the under store has refused because

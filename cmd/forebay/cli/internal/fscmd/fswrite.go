@@ -244,6 +244,9 @@ Two safety checks prevent data loss, and --force skips both:
     seen, because another program added them.
   - With --cache-only, nothing is removed if a file has not been written to the under store yet.
 
+--cache-only keeps an entry whose owner, mode, ACL, quota, share or pin the under store does not have,
+and drops only its cached data. With --discard-settings, the superuser removes such entries too.
+
 A tree of any size leaves the namespace at once. Removing it from an under store takes a request per
 file, so a huge tree there is removed by a job. That job spares files that were added after their
 directory was listed, and then fails.`,
@@ -256,6 +259,8 @@ directory was listed, and then fails.`,
 	f.BoolVarP(&o.Force, "force", "f", false,
 		"ignore missing paths, and skip the safety checks")
 	f.BoolVar(&o.CacheOnly, "cache-only", false, "remove from the namespace and cache, but not from the under store")
+	f.BoolVar(&o.DiscardSettings, "discard-settings", false,
+		"with --cache-only, also drop permissions and limits that only Forebay knows")
 
 	trees := newTreeJob(con, h, cmd)
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
