@@ -331,7 +331,7 @@ func (f *testFS) checkIdle(t testing.TB) {
 	}
 
 	f.Close()
-	if left, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "*")); len(left) > 0 {
+	if left, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "[a-z]*")); len(left) > 0 {
 		t.Errorf("the staging directory holds %v", left)
 	}
 	if f.Handles.Len() > 0 {

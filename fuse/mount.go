@@ -24,6 +24,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/flow"
+	"github.com/forebay/forebay/system/host/statedir"
 )
 
 // fileSystem is implemented by each profile.
@@ -70,6 +71,7 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 	if err != nil {
 		return nil, err
 	}
+	statedir.MarkFiles(o.StagingDir)
 
 	m := newMounted(c, o)
 	m.point, err = filepath.Abs(point)

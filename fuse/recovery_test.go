@@ -59,7 +59,7 @@ func diedInRelease(t *testing.T, f *testFS, file *fuse.CreateOut) {
 
 // copyIsGone checks that a writer gets EIO, after every crash, if its staging file was removed.
 func copyIsGone(t *testing.T, f *testFS, file *fuse.CreateOut) {
-	copies, err := filepath.Glob(f.Files.Staging.Path + "/*")
+	copies, err := filepath.Glob(f.Files.Staging.Path + "/[a-z]*")
 	ok(t, err, os.Remove(copies[0]))
 	for range 2 {
 		f = f.restarted(t, f.Recovery.Snapshot())
@@ -83,7 +83,7 @@ func copyIsAnothers(t *testing.T, f *testFS, file *fuse.CreateOut) {
 	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
 	other := f.create(t, "other", syscall.O_RDWR)
 	wantStatus(t, fuse.OK, f.write(other.Fh, 0, "secret"))
-	if copies, _ := filepath.Glob(f.Files.Staging.Path + "/*"); len(copies) != 1 {
+	if copies, _ := filepath.Glob(f.Files.Staging.Path + "/[a-z]*"); len(copies) != 1 {
 		t.Fatalf("the file was not used again: %v", copies)
 	}
 

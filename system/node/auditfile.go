@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/statedir"
 	"github.com/forebay/forebay/system/host/trust"
 )
 
@@ -47,6 +48,8 @@ func openAuditLog(dir, name string) (*auditFile, *slog.Logger, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
+	statedir.MarkFiles(dir)
 	return f, slog.New(slog.NewJSONHandler(f, nil)), nil
 }
 

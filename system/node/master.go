@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/host/statedir"
 	"github.com/forebay/forebay/system/host/trust"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/raftjournal"
@@ -254,10 +255,13 @@ func (m *Master) openMaster(
 	}))
 	if err != nil {
 		_ = store.Close() // Report the first error.
+		return nil, err
 	}
 
+	statedir.MarkTree(c.Journal.Dir)
+	statedir.MarkTree(c.Metadata.Dir)
 	members.master.Store(opened)
-	return opened, err
+	return opened, nil
 }
 
 // openInodeStore opens the inode store, creating its directory if necessary. The caller must close

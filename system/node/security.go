@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/statedir"
 	"github.com/forebay/forebay/system/master"
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/security/oidc"
@@ -39,7 +40,28 @@ func openServiceTransport(c config.Security, role security.Role) (*transport.Tra
 	if err != nil {
 		return nil, err
 	}
+
+	markKeys(c)
 	return t, t.Require(role)
+}
+
+// markKeys keeps the directories with a server's keys out of under stores. It follows the files'
+// symbolic links, which in a Kubernetes secret lead to a subdirectory.
+func markKeys(c config.Security) {
+	var files []string
+	if c.Certs != "" {
+		files = append(files, filepath.Join(c.Certs, pki.KeyFile))
+	}
+	if c.Secrets != "" {
+		files = append(files, c.Secrets)
+	}
+
+	for _, file := range files {
+		if resolved, err := filepath.EvalSymlinks(file); err == nil {
+			statedir.MarkFiles(filepath.Dir(file))
+			statedir.MarkFiles(filepath.Dir(resolved))
+		}
+	}
 }
 
 // serverSecurity holds what a master or worker needs to secure itself.
@@ -82,6 +104,7 @@ func openSecurity(
 		return nil, err
 	}
 
+	markKeys(c)
 	s.config.Problems, s.config.Own = s.problems, s.Own
 	if s.Authenticates() {
 		s.config.Peer = s.Peer

@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/host/statedir"
 	"github.com/forebay/forebay/system/job/executor"
 	"github.com/forebay/forebay/system/node/wiring"
 	"github.com/forebay/forebay/system/proto"
@@ -128,6 +129,11 @@ func (w *Worker) open(c *config.Worker, stores *storeOpener, log *slog.Logger) e
 	w.worker, err = worker.New(context.Background(), settings)
 	if err != nil {
 		return err
+	}
+
+	statedir.MarkFiles(c.Dir)
+	for _, t := range settings.Tiers {
+		statedir.MarkTree(t.Dir)
 	}
 
 	w.worker.RegisterMetrics(w.monitor.Metrics.Part("worker"))

@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/statedir"
 	"github.com/forebay/forebay/system/host/trust"
 )
 
@@ -43,6 +44,7 @@ func openStore(dir string, log *slog.Logger) (s *store, err error) {
 
 	s = &store{log: log, daemons: make(map[string]int)}
 	if err == nil {
+		statedir.MarkTree(dir)
 		s.dir, err = filepath.Abs(dir)
 	}
 	if err == nil {
@@ -169,7 +171,7 @@ func (s *store) cleanStagingDir(dir string) {
 	kept := 0
 	for _, e := range entries {
 		info, err := e.Info()
-		if err == nil && info.Size() == 0 && strings.HasSuffix(e.Name(), ".staged") {
+		if err == nil && info.Size() == 0 && (strings.HasSuffix(e.Name(), ".staged") || statedir.IsMarker(e.Name())) {
 			_ = os.Remove(filepath.Join(dir, e.Name()))
 		} else if e.Name() != volumeFile {
 			kept++

@@ -29,6 +29,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/statedir"
 	"github.com/forebay/forebay/system/host/trust"
 	"github.com/forebay/forebay/system/security"
 )
@@ -285,6 +286,7 @@ func writeFile(path string, content []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
+	statedir.MarkFiles(filepath.Dir(path))
 
 	f, err := os.CreateTemp(filepath.Dir(path), ".new-*")
 	if err != nil {

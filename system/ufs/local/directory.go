@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/statedir"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -53,6 +54,12 @@ func (s *Store) openParent(ctx context.Context, op, path string, why purpose) (d
 			ufs.OptionFollowSymlinks)
 	}
 
+	if why == forCreating {
+		if err := checkNoMarker(op, path); err != nil {
+			return directory{}, "", err
+		}
+	}
+
 	dir, err := s.openRoot(op)
 	if err != nil || path == "" {
 		return dir, ".", err
@@ -60,6 +67,10 @@ func (s *Store) openParent(ctx context.Context, op, path string, why purpose) (d
 
 	for rest := path; ; {
 		name, below, more := strings.Cut(rest, "/")
+		if !more && why != forReading && dir.isPrivate(name) {
+			dir.close()
+			return directory{}, "", convert(statedir.ErrPrivate, op, path)
+		}
 		if !more {
 			return dir, name, nil
 		}
@@ -72,6 +83,9 @@ func (s *Store) openParent(ctx context.Context, op, path string, why purpose) (d
 		}
 
 		dir.close()
+		if why == forReading && errors.Is(err, statedir.ErrPrivate) {
+			err = unix.ENOENT // A sync then forgets what it has loaded before the mark.
+		}
 		if err != nil {
 			return directory{}, "", convert(err, op, path)
 		}
@@ -99,8 +113,8 @@ func (d directory) open(name string, flags int, mode uint32) (fd int, err error)
 	return fd, err
 }
 
-// child opens the subdirectory name. It fails on a symbolic link unless follow is set.
-func (d directory) child(name string, follow bool) (directory, error) {
+// openChild is like child, but ignores marks.
+func (d directory) openChild(name string, follow bool) (directory, error) {
 	if !follow {
 		fd, err := d.open(name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 		return directory{fd: fd}, err

@@ -6,6 +6,7 @@ import (
 	"syscall"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/statedir"
 )
 
 // kinds maps errno values to error kinds and remedies. ESTALE and EBUSY are transient, because a
@@ -60,6 +61,9 @@ func convert(err error, op, path string) error {
 
 // classify returns the kind and remedy for the errno that err wraps. The default is UnderStore.
 func classify(err error) (dfs.Kind, string) {
+	if errors.Is(err, statedir.ErrPrivate) {
+		return dfs.PermissionDenied, ""
+	}
 	for _, k := range kinds {
 		if errors.Is(err, k.errno) {
 			return k.kind, k.remedy

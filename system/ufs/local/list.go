@@ -40,6 +40,10 @@ func (s *Store) list(ctx context.Context, path, after string, yield func(ufs.Ent
 	}
 	defer dir.close()
 
+	if err := s.checkFollowed(dir.fd, path, false); err != nil {
+		return convert(err, op, path)
+	}
+
 	names, err := dir.names()
 	if err != nil {
 		return convert(err, op, path)

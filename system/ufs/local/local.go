@@ -42,6 +42,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/statedir"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -99,6 +100,10 @@ func Open(h host.Host, dir string, o Options) (*Store, error) {
 	id, err := parseIdentity(o.ID)
 	if err != nil {
 		return nil, err
+	}
+
+	if err := statedir.CheckRoot(dir); errors.Is(err, statedir.ErrPrivate) { // openRoot explains other errors.
+		return nil, convert(err, opOpenStore, dir)
 	}
 
 	s := &Store{h: h, dir: dir, id: id, follow: o.FollowSymlinks, createUnnamed: directory.createUnnamed}
@@ -163,6 +168,9 @@ func (s *Store) describe(dir directory, name string) (ufs.Entry, error) {
 		}
 	}
 
+	if isDir(st) && statedir.IsMarked(dir.fd, name) {
+		return ufs.Entry{}, unix.ENOENT
+	}
 	if !isDir(st) && !isRegular(st) && !isSymlink(st) {
 		return ufs.Entry{Name: name, Unmappable: "it is a pipe, device or socket"}, nil
 	}

@@ -46,6 +46,8 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 		err = dfs.Errorf(dfs.IsDirectory, op, path, "only files can be read")
 	case !isRegular(st):
 		err = errSpecialFile(op, path)
+	default:
+		err = convert(s.checkFollowed(fd, path, true), op, path)
 	}
 
 	if err != nil {

@@ -28,6 +28,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/host/statedir"
 	"github.com/forebay/forebay/system/host/trust"
 )
 
@@ -177,6 +178,7 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 		return nil, err
 	}
 
+	statedir.MarkTree(d.Path)
 	d.Record.Store = r.Store
 	d.Record.MountPoint = r.MountPoint
 	if err := d.save(); err != nil {
