@@ -78,7 +78,7 @@ func (f *file) code(c *recovery.Codec) {
 // therefore rejects a directory that another user controls.
 func Prepare(path string) (string, error) {
 	if path == "" {
-		path = filepath.Join(os.TempDir(), fmt.Sprintf("forebay-staging-%d", os.Getuid()))
+		path = trust.TempDir(fmt.Sprintf("forebay-staging-%d", os.Getuid()))
 	}
 
 	err := trust.CheckDir(path) // Do not take a shared directory away from its other users.

@@ -2,6 +2,7 @@ package staging
 
 import (
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestStagingBound checks that concurrent reservations never exceed the limit, and that oversized
@@ -185,4 +187,22 @@ func FuzzRecord(f *testing.F) {
 		new(file).code(recovery.NewDecoder(data))
 		new(Record).Code(recovery.NewDecoder(data))
 	})
+}
+
+// TestDefaultIsTaken checks that a mount avoids a default directory that another user has created,
+// and that the next mount finds the same one.
+func TestDefaultIsTaken(t *testing.T) {
+	testenv.NeedRoot(t)
+	t.Setenv("TMPDIR", t.TempDir())
+	for _, name := range []string{"forebay-staging-0", "forebay-staging-0-0"} {
+		taken := filepath.Join(os.TempDir(), name)
+		if err := errors.Join(os.Mkdir(taken, 0o700), os.Chown(taken, 65534, 65534)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	first, err := Prepare("")
+	if second, _ := Prepare(""); err != nil || first != second {
+		t.Errorf("got %q and then %q: %v", first, second, err)
+	}
 }

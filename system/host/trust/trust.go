@@ -3,6 +3,7 @@
 package trust
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -27,7 +28,31 @@ const (
 
 // CheckPath checks path and every directory and symbolic link that leads to it, as far as they
 // exist. Each must belong to this user or to root, and other users must be unable to replace it.
-func CheckPath(path string) error {
+func CheckPath(path string) error { return walk(path, checkStep) }
+
+// CheckInput checks a configuration file or a certificate. Unlike state, it may belong to another
+// account, such as that of a service. But all users must not be able to change it, or to have
+// created it first.
+func CheckInput(path string) error {
+	return walk(path, func(dir, path string) (fs.FileInfo, error) {
+		info, err := os.Lstat(path)
+		if err != nil {
+			return nil, err
+		}
+		if info.Mode().IsRegular() && info.Mode()&0o002 != 0 {
+			return info, checkWriters(path, info)
+		}
+
+		parent, err := os.Lstat(dir)
+		if err == nil && parent.Mode()&0o002 != 0 && !isVolume(dir, parent) {
+			return checkStep(dir, path)
+		}
+		return info, err
+	})
+}
+
+// walk resolves path as far as it exists, and calls step for each entry on the way.
+func walk(path string, step func(dir, path string) (fs.FileInfo, error)) error {
 	if !filepath.IsAbs(path) {
 		dir, err := syscall.Getwd()
 		if err != nil {
@@ -45,7 +70,7 @@ func CheckPath(path string) error {
 			continue
 		}
 
-		info, err := checkStep(resolved, next)
+		info, err := step(resolved, next)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		} else if err != nil {
@@ -187,4 +212,30 @@ func MakeDir(dir string, mode fs.FileMode) error {
 		return err
 	}
 	return CheckDir(dir)
+}
+
+// TempDir tries to create the private directory name in os.TempDir, and returns its path, which the
+// caller must check. If another user has taken that name, TempDir adds a random suffix. Later calls
+// find the same directory.
+func TempDir(name string) string {
+	usual := filepath.Join(os.TempDir(), name)
+	isOwn := func(path string) bool {
+		info, err := os.Stat(path)
+		return err == nil && info.IsDir() && CheckPath(path) == nil
+	}
+
+	if CheckPath(os.TempDir()) != nil || isOwn(usual) {
+		return usual
+	}
+
+	earlier, _ := filepath.Glob(usual + "-*")
+	if i := slices.IndexFunc(earlier, isOwn); i >= 0 {
+		return earlier[i]
+	}
+	if os.Mkdir(usual, 0o700) == nil || isOwn(usual) {
+		return usual
+	}
+
+	random, _ := os.MkdirTemp("", name+"-") // After an error, the caller reports the usual path.
+	return cmp.Or(random, usual)
 }

@@ -2,13 +2,18 @@
 package settings
 
 import (
+	"cmp"
+	"errors"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/trust"
+	"github.com/forebay/forebay/system/security/pki"
 )
 
 // Loader resolves the configuration of one invocation of the command.
@@ -51,8 +56,32 @@ func (conf *Loader) Load(more map[string]config.Flag) (*config.Loaded, error) {
 	}
 
 	loaded, err := config.Load(config.Sources{File: conf.Flags.Config, Environ: conf.Environ, Flags: flags})
+	if err != nil {
+		return nil, err
+	}
+	if err := conf.checkFiles(loaded.Config.Security.Certs); err != nil {
+		return nil, err
+	}
+
 	conf.Loaded = loaded
-	return loaded, err
+	return loaded, nil
+}
+
+// checkFiles refuses a configuration file or certificates that any user could have planted.
+func (conf *Loader) checkFiles(certs string) error {
+	files := []string{cmp.Or(conf.Flags.Config, lookup(conf.Environ, "FOREBAY_CONFIG"), config.DefaultFile)}
+	if certs != "" {
+		for _, name := range []string{pki.CAFile, pki.CertFile, pki.KeyFile, pki.SecretsKeyFile} {
+			files = append(files, filepath.Join(certs, name))
+		}
+	}
+
+	for _, file := range files {
+		if err := trust.CheckInput(file); errors.Is(err, trust.ErrUntrusted) { // Reading reports other errors.
+			return dfs.Errorf(dfs.PermissionDenied, "read", file, "%v", err)
+		}
+	}
+	return nil
 }
 
 // ConnectionFlags returns the global flags that a child process needs to reach the same cluster.
