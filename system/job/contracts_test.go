@@ -515,3 +515,25 @@ func TestTextsAreBounded(t *testing.T) {
 		}
 	}
 }
+
+// TestJobsPerUser checks that a user who submits without end leaves space for another.
+func TestJobsPerUser(t *testing.T) {
+	b := newHarness(t)
+	b.active += MaxJobs - 8 // Pretend that other users have the rest.
+	fill := func(user string) (jobs int) {
+		for ; ; jobs++ {
+			spec := &proto.JobSpec{Kind: Load, Paths: []string{"/a"}}
+			if _, err := b.Submit(b.now, spec, nil, &proto.Identity{User: user}, 0); err != nil {
+				return jobs
+			}
+		}
+	}
+
+	first := fill("ann")
+	if _, err := b.Control(b.now, 1, proto.ControlJobRequest_CANCEL); err != nil {
+		t.Fatal(err)
+	}
+	if again, other := fill("ann"), fill("bob"); first != 6 || again != 1 || other != 2 {
+		t.Errorf("got %d jobs, %d after a cancellation, and %d of another user", first, again, other)
+	}
+}

@@ -77,6 +77,7 @@ func (s *Scheduler) end(now time.Time, e *entry, state proto.JobState, reason st
 
 	e.queue = nil
 	s.active--
+	s.byUser.Add(e.user, -1)
 	s.totals.ended(state)
 	s.moving.Delete(e.job.Id)
 	s.put(e)

@@ -6,6 +6,7 @@ import (
 	"github.com/tidwall/btree"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -47,6 +48,7 @@ type Scheduler struct {
 	nonces     map[uint64]uint64         // submission nonce to job ID
 	last       uint64                    // last assigned job ID
 	active     int                       // unfinished jobs
+	byUser     overload.Counts           // unfinished jobs by entry.user
 	open       int                       // open tasks of all jobs
 	running    int                       // leased tasks of all jobs
 	ended      []uint64                  // finished jobs, oldest first
@@ -109,7 +111,7 @@ type task struct {
 func New() *Scheduler {
 	return &Scheduler{
 		nonces: map[uint64]uint64{}, dependents: map[uint64][]*entry{}, policies: &proto.PolicySet{}, totals: &Totals{},
-		history: History{Jobs: DefaultHistory}, onEnd: func(*proto.Job) {},
+		history: History{Jobs: DefaultHistory}, onEnd: func(*proto.Job) {}, byUser: overload.Counts{},
 	}
 }
 
@@ -137,8 +139,8 @@ func (s *Scheduler) Submitted(owner *proto.Identity, nonce uint64) *proto.Job {
 // idempotency key: if a job was already submitted with it, Submit returns that job, even if the
 // scheduler is full.
 //
-// It returns ResourceExhausted beyond MaxJobs, NotFound or Conflict for a missing or failed
-// dependency, and Conflict for an overlapping job.
+// It returns ResourceExhausted beyond the owner's share of MaxJobs, NotFound or Conflict for a
+// missing or failed dependency, and Conflict for an overlapping job.
 func (s *Scheduler) Submit(
 	now time.Time, spec *proto.JobSpec, roots []*proto.JobRoot, owner *proto.Identity, nonce uint64,
 ) (*proto.Job, error) {
@@ -148,9 +150,9 @@ func (s *Scheduler) Submit(
 	if err := checkOwner(owner); err != nil {
 		return nil, err
 	}
-	if s.active >= MaxJobs {
+	if own := s.byUser[owner.GetUser()]; !overload.WithinShare(own+1, s.active+1, MaxJobs) {
 		return nil, dfs.Errorf(dfs.ResourceExhausted, "submit job", "",
-			"there are %d unfinished jobs: wait for some, or cancel them", s.active)
+			"there are %d unfinished jobs, %d of them yours: wait for some, or cancel them", s.active, own)
 	}
 	if err := s.checkDependency(spec.After); err != nil {
 		return nil, err
@@ -210,6 +212,7 @@ func (s *Scheduler) add(j *proto.Job) *entry {
 	}
 
 	s.active++
+	s.byUser.Add(e.user, 1)
 	s.addDependency(e)
 	if t, ok := treesOf(j.Spec); ok {
 		e.trees = t

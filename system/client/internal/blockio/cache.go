@@ -179,7 +179,7 @@ func (t *content) prefetchBlock(ctx context.Context, w *Worker, index uint32) (f
 // unreachable, it is marked as recently failed, so that a retry uses another worker.
 func (t *content) prefetchRange(ctx context.Context, w *Worker, offset, length int64) (int64, error) {
 	core := t.c.core
-	stub, err := core.DataClient(w.Address)
+	stub, err := t.c.DataClient(w.Address)
 	if err != nil {
 		return 0, err
 	}

@@ -64,7 +64,7 @@ func (c *Client) listUnderStore(
 	err = dfs.Errorf(dfs.Unavailable, op, string(s.Path), "the cluster has no live worker: start one")
 	for _, w := range ranked {
 		var stub pb.DataClient
-		stub, err = c.core.DataClient(w.Address)
+		stub, err = c.DataClient(w.Address)
 		if err != nil {
 			continue
 		}
@@ -124,7 +124,7 @@ func (c *Client) CompareCached(
 	}
 
 	for _, w := range live.RankOnly(dfs.BlockID{File: s.File()}, holders) {
-		stub, err := c.core.DataClient(w.Address)
+		stub, err := c.DataClient(w.Address)
 		if err != nil {
 			return compared, wrong, err
 		}

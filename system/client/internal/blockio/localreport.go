@@ -98,7 +98,7 @@ func (r *localReporter) flush() {
 	r.mu.Unlock()
 
 	for _, address := range slices.Sorted(maps.Keys(pending)) {
-		if stub, err := r.conn.DataClient(address); err == nil {
+		if stub, err := r.conn.DataClient(address, ""); err == nil {
 			_, _ = stub.ReportLocalReads(ctx, &pending[address].request)
 		}
 	}

@@ -132,7 +132,7 @@ func (c *Client) CloseBackingFile(ctx context.Context, status *dfs.FileStatus, v
 func (c *Client) updateBackingFile(
 	ctx context.Context, status *dfs.FileStatus, verified *VerifiedSet, action pb.BackingFileAction,
 ) *pb.UpdateBackingFileResponse {
-	stub, err := c.core.DataClient(verified.Holder())
+	stub, err := c.DataClient(verified.Holder())
 	if err != nil {
 		return nil
 	}

@@ -30,7 +30,7 @@ func (p prefetchCluster) Prefetch(
 		return 0, err
 	}
 
-	stub, err := p.c.core.DataClient(workers[0].Address)
+	stub, err := p.c.DataClient(workers[0].Address)
 	if err != nil {
 		return 0, err
 	}
@@ -133,7 +133,7 @@ func (c *Client) CancelPlan(ctx context.Context, id uint64) (existed bool, failu
 }
 
 func (c *Client) updatePlan(ctx context.Context, address string, q *pb.UpdatePlanRequest) (existed bool, err error) {
-	stub, err := c.core.DataClient(address)
+	stub, err := c.DataClient(address)
 	if err != nil {
 		return false, err
 	}

@@ -39,7 +39,7 @@ type rangeStream struct {
 // the stream.
 func (t *content) openRange(ctx context.Context, w *Worker, request *pb.ReadRequest) (*rangeStream, error) {
 	c := t.c.core
-	stub, err := c.DataClient(w.Address)
+	stub, err := t.c.DataClient(w.Address)
 	if err != nil {
 		return nil, err
 	}

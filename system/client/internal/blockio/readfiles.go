@@ -88,7 +88,7 @@ func (c *Client) batchFiles(ctx context.Context, files []*dfs.FileStatus) (batch
 func (c *Client) readBatch(
 	ctx context.Context, b *fileBatch, files []*dfs.FileStatus, readType dfs.ReadType, results []FileData,
 ) {
-	stub, err := c.core.DataClient(b.address)
+	stub, err := c.DataClient(b.address)
 	if err != nil {
 		return
 	}

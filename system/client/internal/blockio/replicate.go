@@ -132,7 +132,7 @@ func (t *content) copyBlock(ctx context.Context, index uint32, p *replicaPicker)
 	r := t.newRangeReader(ctx, offset, end, dfs.ReadNoCache)
 	defer r.close()
 
-	u := &upload{c: t.c.core, ctx: ctx, path: t.status.Path, picker: p, replayable: true,
+	u := &upload{c: t.c.core, user: t.c.Identity().User, ctx: ctx, path: t.status.Path, picker: p, replayable: true,
 		header: &pb.WriteHeader{File: t.fileRef(), WriteType: pb.WriteType(dfs.WriteAsyncThrough)}}
 	defer u.close()
 

@@ -251,7 +251,7 @@ func (t *content) lookUpLocal(ctx context.Context, readType dfs.ReadType, offset
 
 // openLocal calls OpenLocal and opens the returned file. It returns nil on failure.
 func (t *content) openLocal(ctx context.Context, address string, readType dfs.ReadType, offset int64) *localExtent {
-	stub, err := t.c.core.DataClient(address)
+	stub, err := t.c.DataClient(address)
 	if err != nil {
 		return nil
 	}

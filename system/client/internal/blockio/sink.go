@@ -45,7 +45,8 @@ func (w *Writer) newUpload(p *replicaPicker, toUfs bool) *upload {
 	}
 
 	return &upload{
-		c: w.c.core, ctx: w.ctx, path: w.status.Path, picker: p, replayable: true, issued: w.created, header: header,
+		user: w.c.Identity().User,
+		c:    w.c.core, ctx: w.ctx, path: w.status.Path, picker: p, replayable: true, issued: w.created, header: header,
 	}
 }
 

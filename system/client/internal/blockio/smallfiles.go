@@ -188,7 +188,7 @@ func (c *Client) lookUpLocations(ctx context.Context, batch []pendingLocation) {
 
 // lookUpAt looks files up at one worker, and reports whether it found any.
 func (c *Client) lookUpAt(ctx context.Context, address string, batch []pendingLocation) (found bool) {
-	stub, err := c.core.DataClient(address)
+	stub, err := c.DataClient(address)
 	if err != nil {
 		return false
 	}

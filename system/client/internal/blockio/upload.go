@@ -61,6 +61,7 @@ func newChunk(offset int64, page *rpc.PageBuffer) chunk {
 // result. close must always be called. An upload is not safe for concurrent use.
 type upload struct {
 	c      *engine
+	user   string // whose stream it counts as
 	ctx    context.Context
 	path   dfs.Path
 	header *pb.WriteHeader
@@ -342,7 +343,7 @@ func (u *upload) failed(failure error) error {
 // replay opens a stream to w and sends the header, the buffered chunks and, if finished, the last
 // message.
 func (u *upload) replay(w *Worker) error {
-	stub, err := u.c.DataClient(w.Address)
+	stub, err := u.c.DataClient(w.Address, u.user)
 	if err != nil {
 		return err
 	}

@@ -196,8 +196,9 @@ func (c *Conn) OpenCallbacks(ctx context.Context, m *Master) (stream CallbackStr
 	return stream, func() {}, err
 }
 
-// DataClient returns a stub for the worker at address.
-func (c *Conn) DataClient(address string) (pb.DataClient, error) {
+// DataClient returns a stub for the worker at address. Its calls count toward the limits of user,
+// which is empty for the connection's own.
+func (c *Conn) DataClient(address, user string) (pb.DataClient, error) {
 	if err := c.checkOpen(); err != nil {
 		return nil, err
 	}
@@ -205,7 +206,7 @@ func (c *Conn) DataClient(address string) (pb.DataClient, error) {
 	if err != nil {
 		return nil, err
 	}
-	return pb.NewDataClient(renewingConn{conn, c}), nil
+	return pb.NewDataClient(renewingConn{conn, c, user}), nil
 }
 
 // checkOpen returns an error if c is closed but its shared transport may still be open.

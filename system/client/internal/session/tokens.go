@@ -124,7 +124,16 @@ func RefusedAgain(err error) error {
 // renewingConn is a connection to a worker that renews the tokens of all calls except Write.
 type renewingConn struct {
 	grpc.ClientConnInterface
-	c *Conn
+	c    *Conn
+	user string
+}
+
+// attribute names the user of a call, if that is not the connection's own.
+func (r renewingConn) attribute(ctx context.Context) context.Context {
+	if r.user == "" || r.user == r.c.Config.Identity.User {
+		return ctx
+	}
+	return security.OnBehalfOf(ctx, r.user)
 }
 
 // Invoke implements grpc.ClientConnInterface.
@@ -134,7 +143,7 @@ func (r renewingConn) Invoke(ctx context.Context, method string, args, reply any
 		if err != nil {
 			return err
 		}
-		if err := r.ClientConnInterface.Invoke(ctx, method, request, reply, opts...); !TokenRefused(err) {
+		if err := r.ClientConnInterface.Invoke(r.attribute(ctx), method, request, reply, opts...); !TokenRefused(err) {
 			return err
 		} else if renew {
 			return RefusedAgain(err)
@@ -146,7 +155,9 @@ func (r renewingConn) Invoke(ctx context.Context, method string, args, reply any
 func (r renewingConn) NewStream(
 	ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	open := func() (grpc.ClientStream, error) { return r.ClientConnInterface.NewStream(ctx, desc, method, opts...) }
+	open := func() (grpc.ClientStream, error) {
+		return r.ClientConnInterface.NewStream(r.attribute(ctx), desc, method, opts...)
+	}
 	stream, err := open()
 	if err != nil || desc.ClientStreams {
 		return stream, err

@@ -30,6 +30,11 @@ func (c *Conn) As(who dfs.Identity) *View {
 // Identity returns the identity of the view.
 func (c *View) Identity() dfs.Identity { return c.who }
 
+// DataClient returns a stub for the worker at address, whose calls count toward the view's user.
+func (c *View) DataClient(address string) (pb.DataClient, error) {
+	return c.Conn.DataClient(address, c.who.User)
+}
+
 // Followers is the consistency level for follower reads. Other levels are values of pb.Consistency.
 const Followers = -1
 

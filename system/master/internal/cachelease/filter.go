@@ -46,12 +46,13 @@ func (t *Table) GrantNames(streamID, id uint64, dir dfs.InodeID, names *dfs.Name
 	if len(w.filters) >= maxFiltersPerStream {
 		t.invalidateFilterLocked(w.filters[0])
 	}
-	if len(t.filters) >= maxFilters || w.flush != 0 {
+	if !w.mayAddLocked(1, t.filtersByUser, len(t.filters), maxFilters) || w.flush != 0 {
 		return false
 	}
 
 	f := &filter{id: id, stream: w, dir: dir, names: *names}
 	t.filters[id], t.filtered[dir], w.filters = f, append(t.filtered[dir], f), append(w.filters, f)
+	t.filtersByUser.Add(f.stream.user, 1)
 	t.busy.Add(1)
 	return true
 }
@@ -103,5 +104,6 @@ func (t *Table) dropFilterLocked(f *filter) {
 	if len(t.filtered[f.dir]) == 0 {
 		delete(t.filtered, f.dir)
 	}
+	t.filtersByUser.Add(f.stream.user, -1)
 	t.busy.Add(-1)
 }

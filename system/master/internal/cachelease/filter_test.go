@@ -25,7 +25,7 @@ func TestFiltersNeverHideNames(t *testing.T) {
 			filters := make([]*dfs.NameFilter, 3)
 
 			for i := range clients {
-				clients[i] = &fakeClient{stream: table.Open(dfs.SessionID(i + 1))}
+				clients[i] = &fakeClient{stream: table.Open(dfs.SessionID(i+1), "")}
 			}
 
 			for step := range 200 {
@@ -105,7 +105,7 @@ func TestFiltersNeverHideNames(t *testing.T) {
 // limit.
 func TestFiltersAreBounded(t *testing.T) {
 	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
-		w := table.Open(1)
+		w := table.Open(1, "")
 		none := new(dfs.NameFilter)
 		w.Renew(1)
 
@@ -123,7 +123,7 @@ func TestFiltersAreBounded(t *testing.T) {
 		}
 
 		for i := range uint64(maxFilters) {
-			table.GrantNames(table.Open(dfs.SessionID(i+2)).ID, i+1000, dfs.InodeID(i), none)
+			table.GrantNames(table.Open(dfs.SessionID(i+2), "").ID, i+1000, dfs.InodeID(i), none)
 		}
 
 		if len(table.filters) != maxFilters {
@@ -137,7 +137,7 @@ func TestFiltersAreBounded(t *testing.T) {
 // status but not its descendants.
 func TestLinkCountChangeSparesTree(t *testing.T) {
 	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
-		w := table.Open(1)
+		w := table.Open(1, "")
 		invalidate := func(c Change) string {
 			table.Invalidate([]Change{c})
 			r, _ := w.next()

@@ -6,6 +6,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -19,6 +20,7 @@ import (
 type Stream struct {
 	ID      uint64 // the client passes this ID in GetStatus to request a cache lease
 	Session dfs.SessionID
+	user    string // see Open
 	t       *Table
 	opened  int64 // the number of streams opened before this one
 	removed host.Event
@@ -41,14 +43,17 @@ type Stream struct {
 // Open opens a callback stream for session and closes the session's previous stream. The caller
 // must close the new stream. The stream's ID is random and not 0, so a request that carries an ID
 // from an earlier leader gets no lease.
-func (t *Table) Open(session dfs.SessionID) *Stream {
+//
+// The stream's leases count toward the share of user. That is empty for a client that serves many
+// users, to which only the limits of one stream apply.
+func (t *Table) Open(session dfs.SessionID, user string) *Stream {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	w := &Stream{
 		ID: t.h.Rand().Uint64() | 1, Session: session, t: t, opened: t.opened, removed: t.h.NewEvent(),
-		held: map[Dentry]*grant{},
-		out:  &proto.CallbackResponse{}, wake: t.h.NewEvent(), closed: t.ended,
+		held: map[Dentry]*grant{}, user: user,
+		out: &proto.CallbackResponse{}, wake: t.h.NewEvent(), closed: t.ended,
 	}
 
 	t.opened++
@@ -62,6 +67,14 @@ func (t *Table) Open(session dfs.SessionID) *Stream {
 	w.out.StreamId, w.out.LeaseNs = w.ID, int64(t.lease)
 	w.wakeLocked()
 	return w
+}
+
+// mayAddLocked reports whether the stream may have n more of something that the table has total of.
+func (w *Stream) mayAddLocked(n int, byUser overload.Counts, total, limit int) bool {
+	if w.user == "" {
+		return total+n <= limit
+	}
+	return overload.WithinShare(byUser[w.user]+n, total+n, limit)
 }
 
 // HasStream reports whether a session has a stream that is open or still has a lease.

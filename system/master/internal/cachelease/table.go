@@ -29,6 +29,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/overload"
 )
 
 // Limits on the table. A grant takes about 200 bytes.
@@ -88,6 +89,8 @@ type Table struct {
 	filtered map[dfs.InodeID][]*filter  // filters by directory
 	pending  []*invalidation            // oldest first
 	blocked  map[Dentry][]*invalidation // pending invalidations by dentry
+
+	grantsByUser, filtersByUser overload.Counts
 }
 
 // Counters counts invalidated leases, replies that waited for an acknowledgment, and streams that
@@ -121,7 +124,7 @@ func New(h host.Host, lease time.Duration, count *Counters) *Table {
 	return &Table{
 		h: h, lease: lease, count: count, streams: map[uint64]*Stream{}, sessions: map[dfs.SessionID][]*Stream{},
 		held: map[Dentry]*grant{}, blocked: map[Dentry][]*invalidation{}, filters: map[uint64]*filter{},
-		filtered: map[dfs.InodeID][]*filter{},
+		filtered: map[dfs.InodeID][]*filter{}, grantsByUser: overload.Counts{}, filtersByUser: overload.Counts{},
 	}
 }
 
@@ -158,7 +161,8 @@ func (t *Table) Grant(streamID uint64, p dfs.Path, dentries []Dentry, dir bool) 
 
 	// When the table is full, refuse new grants for a while before invalidating the client's whole
 	// cache. Otherwise a working set just above the limit would be flushed constantly.
-	full := len(w.held)+len(dentries) > maxPerStream || t.grants+len(dentries) > maxGrants
+	full := len(w.held)+len(dentries) > maxPerStream ||
+		!w.mayAddLocked(len(dentries), t.grantsByUser, t.grants, maxGrants)
 	if full && slices.ContainsFunc(dentries, func(at Dentry) bool { return w.held[at] == nil }) {
 		w.refused++
 		if w.refused >= maxRefused {
@@ -208,6 +212,7 @@ func (t *Table) addLocked(p *grant) {
 	t.held[p.dentry] = p
 	p.stream.held[p.dentry] = p
 	t.grants++
+	t.grantsByUser.Add(p.stream.user, 1)
 	t.busy.Add(1)
 }
 
@@ -228,6 +233,7 @@ func (t *Table) dropLocked(p *grant) {
 
 	delete(p.stream.held, p.dentry)
 	t.grants--
+	t.grantsByUser.Add(p.stream.user, -1)
 	t.busy.Add(-1)
 }
 

@@ -65,7 +65,7 @@ func (k *fakeClient) receive(table *Table) {
 	r, err := k.stream.next()
 	if dfs.IsKind(err, dfs.DeadlineExceeded) {
 		k.stream.Close()
-		*k = fakeClient{stream: table.Open(k.stream.Session), cached: map[string]int{}, ping: k.ping}
+		*k = fakeClient{stream: table.Open(k.stream.Session, ""), cached: map[string]int{}, ping: k.ping}
 	}
 	if err != nil {
 		return
@@ -95,7 +95,7 @@ func TestNoStaleCacheEntries(t *testing.T) {
 			versions := map[string]int{}
 			clients := make([]*fakeClient, 3)
 			for i := range clients {
-				clients[i] = &fakeClient{stream: table.Open(dfs.SessionID(i + 1)), cached: map[string]int{}}
+				clients[i] = &fakeClient{stream: table.Open(dfs.SessionID(i+1), ""), cached: map[string]int{}}
 			}
 
 			for range 200 {
@@ -192,7 +192,7 @@ func TestBounds(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			onVirtualTime(t, 1, func(v *hosttest.Virtual, table *Table) {
-				w := table.Open(1)
+				w := table.Open(1, "")
 				w.Renew(1)
 				table.grantFile(w, "first")
 				fill(table, w)
@@ -225,7 +225,7 @@ func TestBounds(t *testing.T) {
 func TestNotifyLocks(t *testing.T) {
 	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
 		table.NotifyLocks(1, 7) // There is no stream yet.
-		old, w := table.Open(1), table.Open(1)
+		old, w := table.Open(1, ""), table.Open(1, "")
 		if _, err := w.next(); err != nil {
 			t.Error(err)
 		}
@@ -254,12 +254,41 @@ func TestNotifyLocks(t *testing.T) {
 // that repeated scans of a large dataset still hit the cache.
 func TestFullStream(t *testing.T) {
 	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
-		w := table.Open(1)
+		w := table.Open(1, "")
 		for i := range maxPerStream + 1000 {
 			table.grantFile(w, strconv.Itoa(i))
 		}
 		if held, _ := table.Len(); held > maxPerStream || !table.grantFile(w, "0") || table.grantFile(w, "another") {
 			t.Errorf("with %d leases: want an old one renewed and a new one refused", held)
+		}
+	})
+}
+
+// TestLeasesPerUser checks that a user with many streams leaves leases to another.
+func TestLeasesPerUser(t *testing.T) {
+	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
+		table.grants = maxGrants - 8 // Pretend that other users have the rest.
+		var streams []*Stream
+		fill := func(user string) (leases int) {
+			for ; ; leases++ {
+				w := table.Open(dfs.SessionID(len(streams)+1), user)
+				streams = append(streams, w)
+				if !table.Grant(w.ID, dfs.Root, []Dentry{{}}, true) {
+					return leases
+				}
+			}
+		}
+
+		if first, second := fill("ann"), fill("bob"); first != 6 || second != 2 {
+			t.Errorf("the users got %d and %d leases", first, second)
+		}
+
+		for _, w := range streams {
+			w.Close()
+		}
+		table.grants -= maxGrants - 8
+		if len(table.grantsByUser) > 0 {
+			t.Errorf("closed streams still count: %v", table.grantsByUser)
 		}
 	})
 }

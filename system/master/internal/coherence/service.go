@@ -17,6 +17,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/sessions"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 )
 
 // Service serves caching clients during one leadership epoch. It is safe for concurrent use.
@@ -92,7 +93,12 @@ func (s *Service) openStream(ctx context.Context, id dfs.SessionID) (*cachelease
 		return nil, err // The client may have opened a newer stream, which Open would close.
 	}
 
-	w := s.Table.Open(id)
+	user := ""
+	if p := security.PrincipalOf(ctx); !p.MayImpersonate() {
+		user = p.Name
+	}
+
+	w := s.Table.Open(id, user)
 	// A client empties its cache before it opens a stream, so the grace period need not wait for
 	// this session any longer.
 	s.grace.returned(id)

@@ -8,40 +8,33 @@ import (
 	"github.com/forebay/forebay/system/security"
 )
 
-// streamKey identifies the streams that share a limit. Neither a user who leaves streams idle nor
-// an under store that hangs can then take all of a pool.
-type streamKey struct {
-	caller string
-	mount  dfs.MountID
-}
-
 // admitted is a request that may run.
 type admitted struct {
-	slot   overload.Slot
-	pool   *overload.Bulkhead[streamKey]
-	key    streamKey
-	weight int64
+	slot           overload.Slot
+	releaseStreams func()
 }
 
 // admit waits until an authorized request for the given mount may run, and counts it as weight
-// streams of pool. The caller must then call release.
+// streams of pool. The caller must then call release. Neither a user who leaves streams idle nor an
+// under store that hangs can take all of a pool.
 func (s *Server) admit(
-	ctx context.Context, pool *overload.Bulkhead[streamKey], mount uint64, weight int64,
+	ctx context.Context, pool *overload.NestedBulkhead[dfs.MountID], mount uint64, weight int64,
 ) (admitted, error) {
-	key := streamKey{security.PrincipalOf(ctx).Name, dfs.MountID(mount)}
-	if err := pool.Acquire(ctx, key, weight); err != nil {
+	user := security.UserOf(ctx)
+	release, err := pool.Acquire(ctx, user, dfs.MountID(mount), weight)
+	if err != nil {
 		return admitted{}, err
 	}
 
-	slot, err := s.Gate.Enter(ctx, overload.Request{User: key.caller, Cost: int(weight)})
+	slot, err := s.Gate.Enter(ctx, overload.Request{User: user, Cost: int(weight)})
 	if err != nil {
-		pool.Release(key, weight)
+		release()
 		return admitted{}, err
 	}
-	return admitted{slot, pool, key, weight}, nil
+	return admitted{slot, release}, nil
 }
 
 func (a admitted) release() {
 	a.slot.Release()
-	a.pool.Release(a.key, a.weight)
+	a.releaseStreams()
 }

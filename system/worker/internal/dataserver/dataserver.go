@@ -40,8 +40,8 @@ type Config struct {
 	FDServer host.FDServer
 	// MissRatio, if not nil, receives every read except NO_CACHE reads.
 	MissRatio *missratio.Estimator
-	// MaxReads and MaxWrites limit the concurrent streams of one caller in one under store; further
-	// streams wait. All callers together have at most twice as many. The defaults are 4096 and 512.
+	// MaxReads and MaxWrites limit the concurrent streams of one user in one under store; further
+	// streams wait. All users together have four times as many. The defaults are 4096 and 512.
 	// A read buffers a few pages; a write buffers two pages plus the buffer of its
 	// under-store writer.
 	MaxReads, MaxWrites int64
@@ -53,8 +53,8 @@ type Server struct {
 	proto.UnimplementedDataServer
 	h        host.Host
 	c        Config
-	reads    *overload.Bulkhead[streamKey]
-	writes   *overload.Bulkhead[streamKey]
+	reads    *overload.NestedBulkhead[dfs.MountID]
+	writes   *overload.NestedBulkhead[dfs.MountID]
 	hotFiles hotness.Sketch
 	accesses access.Tracker
 	planner  *plan.Planner
@@ -95,7 +95,8 @@ func New(h host.Host, c Config) *Server {
 
 	return &Server{
 		h: h, c: c, Gate: overload.NewGate(h),
-		reads: overload.NewBulkhead[streamKey](h, c.MaxReads), writes: overload.NewBulkhead[streamKey](h, c.MaxWrites),
+		reads:   overload.NewNestedBulkhead[dfs.MountID](h, c.MaxReads),
+		writes:  overload.NewNestedBulkhead[dfs.MountID](h, c.MaxWrites),
 		planner: plan.New(h, c.Store, c.Fetcher.PrefetchUnread), traffic: traffic{taken: h.Now()},
 		Prepared: prepared.NewTable(h),
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 )
@@ -95,7 +96,7 @@ func (s *Server) prefetchSpeculatively(
 const maxPlannedBlocks = 4096
 
 // UpdatePlan implements proto.DataServer.
-func (s *Server) UpdatePlan(_ context.Context, q *proto.UpdatePlanRequest) (*proto.UpdatePlanResponse, error) {
+func (s *Server) UpdatePlan(ctx context.Context, q *proto.UpdatePlanRequest) (*proto.UpdatePlanResponse, error) {
 	const op = "plan"
 	if err := checkBatchSize(op, len(q.Blocks), maxPlannedBlocks); err != nil && !q.Cancel {
 		return nil, rpc.ToStatus(err)
@@ -111,7 +112,7 @@ func (s *Server) UpdatePlan(_ context.Context, q *proto.UpdatePlanRequest) (*pro
 		}
 	}
 
-	existed, err := s.planner.Update(q)
+	existed, err := s.planner.Update(security.UserOf(ctx), q)
 	return &proto.UpdatePlanResponse{Existed: existed}, rpc.ToStatus(err)
 }
 

@@ -30,7 +30,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Limits of one worker.
+// Limits of one worker. Users share the first two as overload.WithinShare describes.
 const (
 	MaxBlocks       = 2 << 20 // in all plans; each takes about 400 bytes
 	MaxPlans        = 4096
@@ -88,10 +88,13 @@ type Planner struct {
 	uses   map[dfs.BlockID][]use // the unfinished steps; those of one plan are in order
 	blocks int                   // steps in all plans
 	now    int64                 // the latest time that any plan has reached
+
+	plansByUser, blocksByUser overload.Counts
 }
 
 type plan struct {
 	id       uint64
+	user     string
 	steps    []step
 	received int64 // the position, in the client's count, of the next block to append
 	began    int64 // the time of the first step
@@ -149,6 +152,7 @@ func New(h host.Host, cache Cache, fetch FetchFunc) *Planner {
 		h: h, cache: cache, fetch: fetch, runners: host.NewGroup(h, 0), fetches: host.NewGroup(h, 0),
 		slots: overload.NewBulkhead[uint64](h, fetchesAtOnce),
 		plans: map[uint64]*plan{}, uses: map[dfs.BlockID][]use{},
+		plansByUser: overload.Counts{}, blocksByUser: overload.Counts{},
 	}
 	p.ctx, p.cancel = h.WithCancel(context.Background())
 	return p
@@ -163,25 +167,32 @@ func (p *Planner) Close() {
 
 // Update implements the UpdatePlan RPC, and reports whether the plan existed. The caller has
 // checked that each block lies within a valid file. It returns ResourceExhausted at a limit.
-func (p *Planner) Update(q *proto.UpdatePlanRequest) (existed bool, err error) {
+func (p *Planner) Update(user string, q *proto.UpdatePlanRequest) (existed bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	pl, existed := p.plans[q.Plan]
+	if existed {
+		user = pl.user
+	}
 	if existed && q.Cancel {
 		p.end(pl)
 	}
 	if q.Cancel || len(q.Blocks) == 0 || (existed && q.Start < pl.received) {
 		return existed, nil
 	}
-	if (!existed && len(p.plans) >= MaxPlans) || p.blocks+len(q.Blocks) > MaxBlocks {
+
+	planFits := existed || overload.WithinShare(p.plansByUser[user]+1, len(p.plans)+1, MaxPlans)
+	if !planFits || !overload.WithinShare(p.blocksByUser[user]+len(q.Blocks), p.blocks+len(q.Blocks), MaxBlocks) {
 		return existed, dfs.Errorf(dfs.ResourceExhausted, "plan", "",
-			"a worker holds at most %d plans with %d blocks: announce one epoch at a time", MaxPlans, MaxBlocks)
+			"user %q has %d plans with %d blocks, which fill its share of this worker: announce one epoch at a time",
+			user, p.plansByUser[user], p.blocksByUser[user])
 	}
 
 	if !existed {
-		pl = &plan{id: q.Plan, began: p.now, wake: host.NewQueue[struct{}](p.h, 1)}
+		pl = &plan{id: q.Plan, user: user, began: p.now, wake: host.NewQueue[struct{}](p.h, 1)}
 		p.plans[q.Plan] = pl
+		p.plansByUser.Add(user, 1)
 		// A group without a limit never refuses.
 		_ = p.runners.Go(p.ctx, "follow-plan", func() error { p.run(pl); return nil })
 	}
@@ -196,6 +207,7 @@ func (p *Planner) Update(q *proto.UpdatePlanRequest) (existed bool, err error) {
 		}
 	}
 
+	p.blocksByUser.Add(user, len(q.Blocks))
 	p.blocks, pl.received = p.blocks+len(q.Blocks), q.Start+int64(len(q.Blocks))
 	pl.wake.TrySend(struct{}{})
 	return existed, nil
@@ -218,18 +230,19 @@ func (p *Planner) setUses(block dfs.BlockID, uses []use) {
 	p.cache.SetNextUse(block, next)
 }
 
-// shareBytes returns one plan's part of 1/share of the cache.
-func (p *Planner) shareBytes(share int64) int64 {
-	return min(p.cache.CapacityBytes()/share, maxWindowBytes) / int64(max(len(p.plans), 1))
+// shareBytes returns one plan's part of 1/share of the cache. Each user gets an equal part.
+func (p *Planner) shareBytes(pl *plan, share int64) int64 {
+	parts := len(p.plansByUser) * p.plansByUser[pl.user]
+	return min(p.cache.CapacityBytes()/share, maxWindowBytes) / int64(max(parts, 1))
 }
 
 // windowBytes returns how far a plan fetches ahead of its cursor. The window grows no faster than
 // steps are finished. It can then take their space, instead of evicting blocks that are needed
 // later.
 func (p *Planner) windowBytes(pl *plan) int64 {
-	smallest := p.shareBytes(minWindowShare)
+	smallest := p.shareBytes(pl, minWindowShare)
 	wanted := max(smallest, 2*pl.spreadBytes) + pl.waitedBytes
-	return min(wanted, smallest+pl.finishedBytes, p.shareBytes(maxWindowShare))
+	return min(wanted, smallest+pl.finishedBytes, p.shareBytes(pl, maxWindowShare))
 }
 
 // Read records that a read begins at an offset of a file.
@@ -368,7 +381,7 @@ func (p *Planner) advance(pl *plan, cursor int) {
 // advanceTail moves a plan's tail past the steps that are finished or too far behind. It ends the
 // plan after its last step.
 func (p *Planner) advanceTail(pl *plan) {
-	lag := lagWindows * p.shareBytes(maxWindowShare)
+	lag := lagWindows * p.shareBytes(pl, maxWindowShare)
 	for pl.tail < pl.cursor && (pl.steps[pl.tail].finished || pl.behind(pl.tail) > lag) {
 		p.finish(pl, pl.tail)
 		pl.tail++
@@ -384,7 +397,7 @@ func (p *Planner) advanceTail(pl *plan) {
 // smallest window. It is called when a slower reader arrives there. Fetching them at the jump would
 // be wasted on a job that resumes in the middle of its plan.
 func (p *Planner) requestSkipped(pl *plan, i int) {
-	limit := pl.before(i) + p.shareBytes(minWindowShare)
+	limit := pl.before(i) + p.shareBytes(pl, minWindowShare)
 	for ; i < pl.cursor && pl.before(i) <= limit && !pl.steps[i].requested; i++ {
 		pl.steps[i].requested = true
 		pl.skipped = append(pl.skipped, i)
@@ -413,6 +426,8 @@ func (p *Planner) end(pl *plan) {
 	pl.ended = true
 	delete(p.plans, pl.id)
 	p.blocks -= len(pl.steps)
+	p.plansByUser.Add(pl.user, -1)
+	p.blocksByUser.Add(pl.user, -len(pl.steps))
 	pl.wake.Close()
 }
 
