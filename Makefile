@@ -203,7 +203,7 @@ test-ufs: ## Test each driver against a server: HDFS, Swift, MinIO, Azurite and 
 test-security: ## Attack real clusters, and run the security guide. Needs root. UPDATE=1 rewrites the permissions page.
 	$(INSTALL)/debian iproute2
 	$(SUITE) ./system/security/integration $(if $(UPDATE),-update)
-	$(SUITE) ./system/gateway -run TestSecurityMatrix
+	$(SUITE) ./system/gateway -run TestSecurity
 
 test-metrics: ## Check the metrics, alerts and dashboard with a real Prometheus. Needs apt-get or Prometheus.
 	$(INSTALL)/prometheus $(BIN)/prometheus

@@ -14,6 +14,8 @@ type Identity struct {
 	// In both cases, a client that falsely claimed to have made the checks would gain no access by
 	// doing so.
 	Gateway string
+	// Scope is the restriction of the credential with which the request was made.
+	Scope Scope `json:",omitzero"`
 }
 
 // Superuser reports whether id bypasses permission checks. That is true for "root" and for owner,
@@ -28,4 +30,41 @@ func (id Identity) MemberOf(group string) bool {
 		}
 	}
 	return false
+}
+
+// Scope restricts an access key or token to a part of what its user may do. It binds the superuser
+// too. The zero value restricts nothing.
+type Scope struct {
+	Path     Path `json:"path,omitempty"` // a file or directory tree; empty means everything
+	ReadOnly bool `json:"readOnly,omitempty"`
+}
+
+// Restricted reports whether s is not the zero value.
+func (s Scope) Restricted() bool { return s != Scope{} }
+
+// Contains reports whether s permits reading p.
+func (s Scope) Contains(p Path) bool { return s.Path == "" || s.Path.Contains(p) }
+
+// Reaches reports whether p is in s, or is on the way to it.
+func (s Scope) Reaches(p Path) bool { return s.Contains(p) || p.Contains(s.Path) }
+
+// Writable reports whether s permits changing p.
+func (s Scope) Writable(p Path) bool { return !s.ReadOnly && s.Contains(p) }
+
+// String describes s, as in "read-only and limited to /data".
+func (s Scope) String() string {
+	switch {
+	case !s.Restricted():
+		return "unrestricted"
+	case s.Path == "":
+		return "read-only"
+	case s.ReadOnly:
+		return "read-only and limited to " + string(s.Path)
+	}
+	return "limited to " + string(s.Path)
+}
+
+// Refusal returns the PermissionDenied error for an operation that s does not permit.
+func (s Scope) Refusal(op, path string) error {
+	return Errorf(PermissionDenied, op, path, "the credential is %v, which excludes this: use another one", s)
 }

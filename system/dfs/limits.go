@@ -38,6 +38,7 @@ func (id Identity) Check() error {
 
 	return cmp.Or(
 		CheckSize("the user's name", len(id.User), MaxUserBytes),
+		CheckSize("the scope's path", len(id.Scope.Path), MaxPathBytes),
 		CheckSize("a group's name", longest, MaxUserBytes),
 		CheckSize("the list of groups", total, MaxGroupsBytes))
 }

@@ -127,7 +127,12 @@ func (s *securityServer) WhoAmI(ctx context.Context, r *proto.WhoAmIRequest) (*p
 	if err != nil {
 		return nil, rpc.ToStatus(err)
 	}
-	return p.ToProto(), nil
+
+	described := p.ToProto()
+	if id, err := s.m.authority.ActAs(p, dfs.Identity{}); err == nil && !p.MayImpersonate() {
+		described.Groups = id.Groups
+	}
+	return described, nil
 }
 
 // GetKeys implements proto.SecurityServer.

@@ -78,10 +78,11 @@ type RecordKind int32
 
 const (
 	RecordKind_RECORD_KIND_UNSPECIFIED RecordKind = 0
-	RecordKind_RECORD_KIND_CREDENTIAL  RecordKind = 1
+	RecordKind_RECORD_KIND_CREDENTIAL  RecordKind = 1 // not for PutRecord and ListRecords; see CreateCredential
 	RecordKind_RECORD_KIND_PUBLIC_PATH RecordKind = 2
 	RecordKind_RECORD_KIND_UPLOAD      RecordKind = 3
 	RecordKind_RECORD_KIND_REVOCATION  RecordKind = 4 // the key is ROLE/NAME or serial/HEX
+	RecordKind_RECORD_KIND_MEMBERSHIP  RecordKind = 5 // a security.Membership
 )
 
 // Enum value maps for RecordKind.
@@ -92,6 +93,7 @@ var (
 		2: "RECORD_KIND_PUBLIC_PATH",
 		3: "RECORD_KIND_UPLOAD",
 		4: "RECORD_KIND_REVOCATION",
+		5: "RECORD_KIND_MEMBERSHIP",
 	}
 	RecordKind_value = map[string]int32{
 		"RECORD_KIND_UNSPECIFIED": 0,
@@ -99,6 +101,7 @@ var (
 		"RECORD_KIND_PUBLIC_PATH": 2,
 		"RECORD_KIND_UPLOAD":      3,
 		"RECORD_KIND_REVOCATION":  4,
+		"RECORD_KIND_MEMBERSHIP":  5,
 	}
 )
 
@@ -756,6 +759,9 @@ type Operation struct {
 	//	*Operation_PutRecord
 	//	*Operation_LoadProperties
 	//	*Operation_SetTags
+	//	*Operation_CreateCredential
+	//	*Operation_RevokeCredential
+	//	*Operation_ListCredentials
 	Kind          isOperation_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1127,6 +1133,33 @@ func (x *Operation) GetSetTags() *SetTags {
 	return nil
 }
 
+func (x *Operation) GetCreateCredential() *CreateCredential {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_CreateCredential); ok {
+			return x.CreateCredential
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetRevokeCredential() *RevokeCredential {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_RevokeCredential); ok {
+			return x.RevokeCredential
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetListCredentials() *ListCredentials {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_ListCredentials); ok {
+			return x.ListCredentials
+		}
+	}
+	return nil
+}
+
 type isOperation_Kind interface {
 	isOperation_Kind()
 }
@@ -1271,6 +1304,18 @@ type Operation_SetTags struct {
 	SetTags *SetTags `protobuf:"bytes,61,opt,name=set_tags,json=setTags,proto3,oneof"`
 }
 
+type Operation_CreateCredential struct {
+	CreateCredential *CreateCredential `protobuf:"bytes,70,opt,name=create_credential,json=createCredential,proto3,oneof"`
+}
+
+type Operation_RevokeCredential struct {
+	RevokeCredential *RevokeCredential `protobuf:"bytes,71,opt,name=revoke_credential,json=revokeCredential,proto3,oneof"`
+}
+
+type Operation_ListCredentials struct {
+	ListCredentials *ListCredentials `protobuf:"bytes,72,opt,name=list_credentials,json=listCredentials,proto3,oneof"`
+}
+
 func (*Operation_GetStatus) isOperation_Kind() {}
 
 func (*Operation_ListStatus) isOperation_Kind() {}
@@ -1340,6 +1385,12 @@ func (*Operation_PutRecord) isOperation_Kind() {}
 func (*Operation_LoadProperties) isOperation_Kind() {}
 
 func (*Operation_SetTags) isOperation_Kind() {}
+
+func (*Operation_CreateCredential) isOperation_Kind() {}
+
+func (*Operation_RevokeCredential) isOperation_Kind() {}
+
+func (*Operation_ListCredentials) isOperation_Kind() {}
 
 // Result is the result of one Operation. The operation's kind determines which fields are set.
 type Result struct {
@@ -2166,6 +2217,192 @@ func (x *ListRecords) GetFrom() []byte {
 	return nil
 }
 
+// CreateCredential stores an access key or token; see security.Credential. The client chooses the
+// ID and the secret at random, so that the recorded result of the mutation needs no secret.
+type CreateCredential struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Secret        string                 `protobuf:"bytes,3,opt,name=secret,proto3" json:"secret,omitempty"`     // for a token, its hash
+	Identity      *Identity              `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"` // only an admin may choose the user and groups
+	Description   string                 `protobuf:"bytes,5,opt,name=description,proto3" json:"description,omitempty"`
+	Expires       int64                  `protobuf:"varint,6,opt,name=expires,proto3" json:"expires,omitempty"` // 0 selects the latest time that the caller may choose
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateCredential) Reset() {
+	*x = CreateCredential{}
+	mi := &file_metadata_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateCredential) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateCredential) ProtoMessage() {}
+
+func (x *CreateCredential) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateCredential.ProtoReflect.Descriptor instead.
+func (*CreateCredential) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *CreateCredential) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *CreateCredential) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *CreateCredential) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
+func (x *CreateCredential) GetIdentity() *Identity {
+	if x != nil {
+		return x.Identity
+	}
+	return nil
+}
+
+func (x *CreateCredential) GetDescription() string {
+	if x != nil {
+		return x.Description
+	}
+	return ""
+}
+
+func (x *CreateCredential) GetExpires() int64 {
+	if x != nil {
+		return x.Expires
+	}
+	return 0
+}
+
+// RevokeCredential removes a credential. It fails with NOT_FOUND for that of another user, unless
+// the caller is an admin.
+type RevokeCredential struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"` // KIND/ID
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeCredential) Reset() {
+	*x = RevokeCredential{}
+	mi := &file_metadata_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeCredential) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeCredential) ProtoMessage() {}
+
+func (x *RevokeCredential) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeCredential.ProtoReflect.Descriptor instead.
+func (*RevokeCredential) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *RevokeCredential) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+// ListCredentials is like ListRecords for the caller's credentials, or all of them for the
+// superuser. Each value is a security.Credential in JSON. Only a gateway receives the secrets.
+type ListCredentials struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Prefix        []byte                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	From          []byte                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListCredentials) Reset() {
+	*x = ListCredentials{}
+	mi := &file_metadata_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCredentials) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCredentials) ProtoMessage() {}
+
+func (x *ListCredentials) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCredentials.ProtoReflect.Descriptor instead.
+func (*ListCredentials) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ListCredentials) GetPrefix() []byte {
+	if x != nil {
+		return x.Prefix
+	}
+	return nil
+}
+
+func (x *ListCredentials) GetFrom() []byte {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
 // Usage holds the totals of a directory tree, without the directory itself, or of one file.
 type Usage struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -2190,7 +2427,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2202,7 +2439,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2215,7 +2452,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{17}
+	return file_metadata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Usage) GetPath() string {
@@ -2312,7 +2549,7 @@ type GetUsage struct {
 
 func (x *GetUsage) Reset() {
 	*x = GetUsage{}
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2324,7 +2561,7 @@ func (x *GetUsage) String() string {
 func (*GetUsage) ProtoMessage() {}
 
 func (x *GetUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2337,7 +2574,7 @@ func (x *GetUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsage.ProtoReflect.Descriptor instead.
 func (*GetUsage) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{18}
+	return file_metadata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GetUsage) GetPath() string {
@@ -2358,7 +2595,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2370,7 +2607,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2383,7 +2620,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{19}
+	return file_metadata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListQuotas) GetFrom() uint64 {
@@ -2405,7 +2642,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2417,7 +2654,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2430,7 +2667,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{20}
+	return file_metadata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SetQuota) GetPath() string {
@@ -2465,7 +2702,7 @@ type DirectoryTime struct {
 
 func (x *DirectoryTime) Reset() {
 	*x = DirectoryTime{}
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2477,7 +2714,7 @@ func (x *DirectoryTime) String() string {
 func (*DirectoryTime) ProtoMessage() {}
 
 func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2490,7 +2727,7 @@ func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryTime.ProtoReflect.Descriptor instead.
 func (*DirectoryTime) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{21}
+	return file_metadata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DirectoryTime) GetInode() uint64 {
@@ -2537,7 +2774,7 @@ type GetStatus struct {
 
 func (x *GetStatus) Reset() {
 	*x = GetStatus{}
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2549,7 +2786,7 @@ func (x *GetStatus) String() string {
 func (*GetStatus) ProtoMessage() {}
 
 func (x *GetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2562,7 +2799,7 @@ func (x *GetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatus.ProtoReflect.Descriptor instead.
 func (*GetStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{22}
+	return file_metadata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GetStatus) GetPath() string {
@@ -2662,7 +2899,7 @@ type NameHint struct {
 
 func (x *NameHint) Reset() {
 	*x = NameHint{}
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2674,7 +2911,7 @@ func (x *NameHint) String() string {
 func (*NameHint) ProtoMessage() {}
 
 func (x *NameHint) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2687,7 +2924,7 @@ func (x *NameHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameHint.ProtoReflect.Descriptor instead.
 func (*NameHint) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{23}
+	return file_metadata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NameHint) GetFilter() uint64 {
@@ -2724,7 +2961,7 @@ type ListStatus struct {
 
 func (x *ListStatus) Reset() {
 	*x = ListStatus{}
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2736,7 +2973,7 @@ func (x *ListStatus) String() string {
 func (*ListStatus) ProtoMessage() {}
 
 func (x *ListStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2749,7 +2986,7 @@ func (x *ListStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStatus.ProtoReflect.Descriptor instead.
 func (*ListStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{24}
+	return file_metadata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListStatus) GetPath() string {
@@ -2830,7 +3067,7 @@ type NoteAccess struct {
 
 func (x *NoteAccess) Reset() {
 	*x = NoteAccess{}
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2842,7 +3079,7 @@ func (x *NoteAccess) String() string {
 func (*NoteAccess) ProtoMessage() {}
 
 func (x *NoteAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2855,7 +3092,7 @@ func (x *NoteAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAccess.ProtoReflect.Descriptor instead.
 func (*NoteAccess) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{25}
+	return file_metadata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *NoteAccess) GetFiles() []*FileAccess {
@@ -2887,7 +3124,7 @@ type LocateBlocks struct {
 
 func (x *LocateBlocks) Reset() {
 	*x = LocateBlocks{}
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2899,7 +3136,7 @@ func (x *LocateBlocks) String() string {
 func (*LocateBlocks) ProtoMessage() {}
 
 func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2912,7 +3149,7 @@ func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateBlocks.ProtoReflect.Descriptor instead.
 func (*LocateBlocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{26}
+	return file_metadata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LocateBlocks) GetPath() string {
@@ -2960,7 +3197,7 @@ type BlockLocations struct {
 
 func (x *BlockLocations) Reset() {
 	*x = BlockLocations{}
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2972,7 +3209,7 @@ func (x *BlockLocations) String() string {
 func (*BlockLocations) ProtoMessage() {}
 
 func (x *BlockLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2985,7 +3222,7 @@ func (x *BlockLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockLocations.ProtoReflect.Descriptor instead.
 func (*BlockLocations) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{27}
+	return file_metadata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BlockLocations) GetIndex() uint32 {
@@ -3010,7 +3247,7 @@ type ListMounts struct {
 
 func (x *ListMounts) Reset() {
 	*x = ListMounts{}
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3022,7 +3259,7 @@ func (x *ListMounts) String() string {
 func (*ListMounts) ProtoMessage() {}
 
 func (x *ListMounts) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3035,7 +3272,7 @@ func (x *ListMounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMounts.ProtoReflect.Descriptor instead.
 func (*ListMounts) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{28}
+	return file_metadata_proto_rawDescGZIP(), []int{31}
 }
 
 type ListWorkers struct {
@@ -3048,7 +3285,7 @@ type ListWorkers struct {
 
 func (x *ListWorkers) Reset() {
 	*x = ListWorkers{}
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3060,7 +3297,7 @@ func (x *ListWorkers) String() string {
 func (*ListWorkers) ProtoMessage() {}
 
 func (x *ListWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3073,7 +3310,7 @@ func (x *ListWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkers.ProtoReflect.Descriptor instead.
 func (*ListWorkers) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{29}
+	return file_metadata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ListWorkers) GetKnownVersion() uint64 {
@@ -3102,7 +3339,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3114,7 +3351,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3127,7 +3364,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{30}
+	return file_metadata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Placement) GetWorkers() []*PlacedWorker {
@@ -3156,7 +3393,7 @@ type PlacedWorker struct {
 
 func (x *PlacedWorker) Reset() {
 	*x = PlacedWorker{}
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3168,7 +3405,7 @@ func (x *PlacedWorker) String() string {
 func (*PlacedWorker) ProtoMessage() {}
 
 func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3181,7 +3418,7 @@ func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedWorker.ProtoReflect.Descriptor instead.
 func (*PlacedWorker) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{31}
+	return file_metadata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PlacedWorker) GetId() string {
@@ -3222,7 +3459,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3234,7 +3471,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3247,7 +3484,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{32}
+	return file_metadata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *OpenSession) GetClient() string {
@@ -3273,7 +3510,7 @@ type KeepAlive struct {
 
 func (x *KeepAlive) Reset() {
 	*x = KeepAlive{}
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3285,7 +3522,7 @@ func (x *KeepAlive) String() string {
 func (*KeepAlive) ProtoMessage() {}
 
 func (x *KeepAlive) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3298,7 +3535,7 @@ func (x *KeepAlive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAlive.ProtoReflect.Descriptor instead.
 func (*KeepAlive) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{33}
+	return file_metadata_proto_rawDescGZIP(), []int{36}
 }
 
 // CreateFile creates a file, or starts a new version of one. CompleteFile or AbandonFile ends the
@@ -3333,7 +3570,7 @@ type CreateFile struct {
 
 func (x *CreateFile) Reset() {
 	*x = CreateFile{}
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3345,7 +3582,7 @@ func (x *CreateFile) String() string {
 func (*CreateFile) ProtoMessage() {}
 
 func (x *CreateFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3358,7 +3595,7 @@ func (x *CreateFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateFile.ProtoReflect.Descriptor instead.
 func (*CreateFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{34}
+	return file_metadata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CreateFile) GetPath() string {
@@ -3516,7 +3753,7 @@ type CompleteFile struct {
 
 func (x *CompleteFile) Reset() {
 	*x = CompleteFile{}
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3528,7 +3765,7 @@ func (x *CompleteFile) String() string {
 func (*CompleteFile) ProtoMessage() {}
 
 func (x *CompleteFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3541,7 +3778,7 @@ func (x *CompleteFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteFile.ProtoReflect.Descriptor instead.
 func (*CompleteFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{35}
+	return file_metadata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CompleteFile) GetInode() uint64 {
@@ -3645,7 +3882,7 @@ type AbandonFile struct {
 
 func (x *AbandonFile) Reset() {
 	*x = AbandonFile{}
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3657,7 +3894,7 @@ func (x *AbandonFile) String() string {
 func (*AbandonFile) ProtoMessage() {}
 
 func (x *AbandonFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3670,7 +3907,7 @@ func (x *AbandonFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonFile.ProtoReflect.Descriptor instead.
 func (*AbandonFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{36}
+	return file_metadata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *AbandonFile) GetInode() uint64 {
@@ -3699,7 +3936,7 @@ type MakeDirectory struct {
 
 func (x *MakeDirectory) Reset() {
 	*x = MakeDirectory{}
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3711,7 +3948,7 @@ func (x *MakeDirectory) String() string {
 func (*MakeDirectory) ProtoMessage() {}
 
 func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3724,7 +3961,7 @@ func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectory.ProtoReflect.Descriptor instead.
 func (*MakeDirectory) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{37}
+	return file_metadata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *MakeDirectory) GetPath() string {
@@ -3768,7 +4005,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3780,7 +4017,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3793,7 +4030,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{38}
+	return file_metadata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Rename) GetSource() string {
@@ -3842,7 +4079,7 @@ type LinkFile struct {
 
 func (x *LinkFile) Reset() {
 	*x = LinkFile{}
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3854,7 +4091,7 @@ func (x *LinkFile) String() string {
 func (*LinkFile) ProtoMessage() {}
 
 func (x *LinkFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3867,7 +4104,7 @@ func (x *LinkFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkFile.ProtoReflect.Descriptor instead.
 func (*LinkFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{39}
+	return file_metadata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LinkFile) GetSource() string {
@@ -3902,7 +4139,7 @@ type Remove struct {
 
 func (x *Remove) Reset() {
 	*x = Remove{}
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3914,7 +4151,7 @@ func (x *Remove) String() string {
 func (*Remove) ProtoMessage() {}
 
 func (x *Remove) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3927,7 +4164,7 @@ func (x *Remove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remove.ProtoReflect.Descriptor instead.
 func (*Remove) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{40}
+	return file_metadata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Remove) GetPath() string {
@@ -4008,7 +4245,7 @@ type SetAttribute struct {
 
 func (x *SetAttribute) Reset() {
 	*x = SetAttribute{}
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4020,7 +4257,7 @@ func (x *SetAttribute) String() string {
 func (*SetAttribute) ProtoMessage() {}
 
 func (x *SetAttribute) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4033,7 +4270,7 @@ func (x *SetAttribute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttribute.ProtoReflect.Descriptor instead.
 func (*SetAttribute) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{41}
+	return file_metadata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SetAttribute) GetPath() string {
@@ -4141,7 +4378,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4153,7 +4390,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4166,7 +4403,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{42}
+	return file_metadata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SetXattr) GetPath() string {
@@ -4227,7 +4464,7 @@ type LoadProperties struct {
 
 func (x *LoadProperties) Reset() {
 	*x = LoadProperties{}
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4239,7 +4476,7 @@ func (x *LoadProperties) String() string {
 func (*LoadProperties) ProtoMessage() {}
 
 func (x *LoadProperties) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4252,7 +4489,7 @@ func (x *LoadProperties) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadProperties.ProtoReflect.Descriptor instead.
 func (*LoadProperties) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{43}
+	return file_metadata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LoadProperties) GetPath() string {
@@ -4294,7 +4531,7 @@ type SetTags struct {
 
 func (x *SetTags) Reset() {
 	*x = SetTags{}
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4306,7 +4543,7 @@ func (x *SetTags) String() string {
 func (*SetTags) ProtoMessage() {}
 
 func (x *SetTags) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4319,7 +4556,7 @@ func (x *SetTags) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTags.ProtoReflect.Descriptor instead.
 func (*SetTags) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{44}
+	return file_metadata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SetTags) GetPath() string {
@@ -4350,7 +4587,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4362,7 +4599,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4375,7 +4612,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{45}
+	return file_metadata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -4431,7 +4668,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4443,7 +4680,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4456,7 +4693,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{46}
+	return file_metadata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -4494,7 +4731,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4506,7 +4743,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4519,7 +4756,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{47}
+	return file_metadata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -4567,7 +4804,7 @@ type MountUpdate struct {
 
 func (x *MountUpdate) Reset() {
 	*x = MountUpdate{}
-	mi := &file_metadata_proto_msgTypes[48]
+	mi := &file_metadata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4579,7 +4816,7 @@ func (x *MountUpdate) String() string {
 func (*MountUpdate) ProtoMessage() {}
 
 func (x *MountUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[48]
+	mi := &file_metadata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4592,7 +4829,7 @@ func (x *MountUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUpdate.ProtoReflect.Descriptor instead.
 func (*MountUpdate) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{48}
+	return file_metadata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *MountUpdate) GetSetOptions() map[string]string {
@@ -4649,7 +4886,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_metadata_proto_msgTypes[49]
+	mi := &file_metadata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4661,7 +4898,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[49]
+	mi := &file_metadata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4674,7 +4911,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{49}
+	return file_metadata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Free) GetPath() string {
@@ -4709,7 +4946,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_metadata_proto_msgTypes[50]
+	mi := &file_metadata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4721,7 +4958,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[50]
+	mi := &file_metadata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4734,7 +4971,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{50}
+	return file_metadata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Persist) GetPath() string {
@@ -4767,7 +5004,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_metadata_proto_msgTypes[51]
+	mi := &file_metadata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4779,7 +5016,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[51]
+	mi := &file_metadata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4792,7 +5029,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{51}
+	return file_metadata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Load) GetPath() string {
@@ -4856,7 +5093,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_metadata_proto_msgTypes[52]
+	mi := &file_metadata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4868,7 +5105,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[52]
+	mi := &file_metadata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4881,7 +5118,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{52}
+	return file_metadata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *LockFile) GetPath() string {
@@ -4934,7 +5171,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_metadata_proto_msgTypes[53]
+	mi := &file_metadata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4946,7 +5183,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[53]
+	mi := &file_metadata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4959,7 +5196,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{53}
+	return file_metadata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -5013,7 +5250,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_metadata_proto_msgTypes[54]
+	mi := &file_metadata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5025,7 +5262,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[54]
+	mi := &file_metadata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5038,7 +5275,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{54}
+	return file_metadata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -5061,7 +5298,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_metadata_proto_msgTypes[55]
+	mi := &file_metadata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5073,7 +5310,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[55]
+	mi := &file_metadata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5086,7 +5323,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{55}
+	return file_metadata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -5171,7 +5408,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\x12-\n" +
 	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12!\n" +
 	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\x12$\n" +
-	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\"\x98\x10\n" +
+	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\"\xfc\x11\n" +
 	"\tOperation\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
 	"\tname_hint\x18\x02 \x01(\v2\x14.forebay.v1.NameHintR\bnameHint\x126\n" +
@@ -5221,7 +5458,10 @@ const file_metadata_proto_rawDesc = "" +
 	"\n" +
 	"put_record\x18/ \x01(\v2\x15.forebay.v1.PutRecordH\x00R\tputRecord\x12E\n" +
 	"\x0fload_properties\x18< \x01(\v2\x1a.forebay.v1.LoadPropertiesH\x00R\x0eloadProperties\x120\n" +
-	"\bset_tags\x18= \x01(\v2\x13.forebay.v1.SetTagsH\x00R\asetTagsB\x06\n" +
+	"\bset_tags\x18= \x01(\v2\x13.forebay.v1.SetTagsH\x00R\asetTags\x12K\n" +
+	"\x11create_credential\x18F \x01(\v2\x1c.forebay.v1.CreateCredentialH\x00R\x10createCredential\x12K\n" +
+	"\x11revoke_credential\x18G \x01(\v2\x1c.forebay.v1.RevokeCredentialH\x00R\x10revokeCredential\x12H\n" +
+	"\x10list_credentials\x18H \x01(\v2\x1b.forebay.v1.ListCredentialsH\x00R\x0flistCredentialsB\x06\n" +
 	"\x04kind\"\x96\n" +
 	"\n" +
 	"\x06Result\x12'\n" +
@@ -5299,7 +5539,19 @@ const file_metadata_proto_rawDesc = "" +
 	"\vListRecords\x12*\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x16.forebay.v1.RecordKindR\x04kind\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\fR\x06prefix\x12\x12\n" +
-	"\x04from\x18\x03 \x01(\fR\x04from\"\xc7\x02\n" +
+	"\x04from\x18\x03 \x01(\fR\x04from\"\xbc\x01\n" +
+	"\x10CreateCredential\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x16\n" +
+	"\x06secret\x18\x03 \x01(\tR\x06secret\x120\n" +
+	"\bidentity\x18\x04 \x01(\v2\x14.forebay.v1.IdentityR\bidentity\x12 \n" +
+	"\vdescription\x18\x05 \x01(\tR\vdescription\x12\x18\n" +
+	"\aexpires\x18\x06 \x01(\x03R\aexpires\"$\n" +
+	"\x10RevokeCredential\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\"=\n" +
+	"\x0fListCredentials\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\fR\x04from\"\xc7\x02\n" +
 	"\x05Usage\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
@@ -5578,14 +5830,15 @@ const file_metadata_proto_rawDesc = "" +
 	"\vConsistency\x12\x10\n" +
 	"\fLINEARIZABLE\x10\x00\x12\t\n" +
 	"\x05LEASE\x10\x01\x12\t\n" +
-	"\x05STALE\x10\x02*\x96\x01\n" +
+	"\x05STALE\x10\x02*\xb2\x01\n" +
 	"\n" +
 	"RecordKind\x12\x1b\n" +
 	"\x17RECORD_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16RECORD_KIND_CREDENTIAL\x10\x01\x12\x1b\n" +
 	"\x17RECORD_KIND_PUBLIC_PATH\x10\x02\x12\x16\n" +
 	"\x12RECORD_KIND_UPLOAD\x10\x03\x12\x1a\n" +
-	"\x16RECORD_KIND_REVOCATION\x10\x042\x8d\x01\n" +
+	"\x16RECORD_KIND_REVOCATION\x10\x04\x12\x1a\n" +
+	"\x16RECORD_KIND_MEMBERSHIP\x10\x052\x8d\x01\n" +
 	"\bMetadata\x12>\n" +
 	"\aExecute\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch\x12A\n" +
 	"\x06Stream\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch(\x010\x012U\n" +
@@ -5609,7 +5862,7 @@ func file_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
 var file_metadata_proto_goTypes = []any{
 	(Consistency)(0),          // 0: forebay.v1.Consistency
 	(RecordKind)(0),           // 1: forebay.v1.RecordKind
@@ -5630,163 +5883,170 @@ var file_metadata_proto_goTypes = []any{
 	(*Record)(nil),            // 16: forebay.v1.Record
 	(*PutRecord)(nil),         // 17: forebay.v1.PutRecord
 	(*ListRecords)(nil),       // 18: forebay.v1.ListRecords
-	(*Usage)(nil),             // 19: forebay.v1.Usage
-	(*GetUsage)(nil),          // 20: forebay.v1.GetUsage
-	(*ListQuotas)(nil),        // 21: forebay.v1.ListQuotas
-	(*SetQuota)(nil),          // 22: forebay.v1.SetQuota
-	(*DirectoryTime)(nil),     // 23: forebay.v1.DirectoryTime
-	(*GetStatus)(nil),         // 24: forebay.v1.GetStatus
-	(*NameHint)(nil),          // 25: forebay.v1.NameHint
-	(*ListStatus)(nil),        // 26: forebay.v1.ListStatus
-	(*NoteAccess)(nil),        // 27: forebay.v1.NoteAccess
-	(*LocateBlocks)(nil),      // 28: forebay.v1.LocateBlocks
-	(*BlockLocations)(nil),    // 29: forebay.v1.BlockLocations
-	(*ListMounts)(nil),        // 30: forebay.v1.ListMounts
-	(*ListWorkers)(nil),       // 31: forebay.v1.ListWorkers
-	(*Placement)(nil),         // 32: forebay.v1.Placement
-	(*PlacedWorker)(nil),      // 33: forebay.v1.PlacedWorker
-	(*OpenSession)(nil),       // 34: forebay.v1.OpenSession
-	(*KeepAlive)(nil),         // 35: forebay.v1.KeepAlive
-	(*CreateFile)(nil),        // 36: forebay.v1.CreateFile
-	(*CompleteFile)(nil),      // 37: forebay.v1.CompleteFile
-	(*AbandonFile)(nil),       // 38: forebay.v1.AbandonFile
-	(*MakeDirectory)(nil),     // 39: forebay.v1.MakeDirectory
-	(*Rename)(nil),            // 40: forebay.v1.Rename
-	(*LinkFile)(nil),          // 41: forebay.v1.LinkFile
-	(*Remove)(nil),            // 42: forebay.v1.Remove
-	(*SetAttribute)(nil),      // 43: forebay.v1.SetAttribute
-	(*SetXattr)(nil),          // 44: forebay.v1.SetXattr
-	(*LoadProperties)(nil),    // 45: forebay.v1.LoadProperties
-	(*SetTags)(nil),           // 46: forebay.v1.SetTags
-	(*MountUfs)(nil),          // 47: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),        // 48: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),       // 49: forebay.v1.ChangeMount
-	(*MountUpdate)(nil),       // 50: forebay.v1.MountUpdate
-	(*Free)(nil),              // 51: forebay.v1.Free
-	(*Persist)(nil),           // 52: forebay.v1.Persist
-	(*Load)(nil),              // 53: forebay.v1.Load
-	(*LockFile)(nil),          // 54: forebay.v1.LockFile
-	(*FileLock)(nil),          // 55: forebay.v1.FileLock
-	(*ListLocks)(nil),         // 56: forebay.v1.ListLocks
-	(*HeldLock)(nil),          // 57: forebay.v1.HeldLock
-	nil,                       // 58: forebay.v1.CompleteFile.XattrsEntry
-	nil,                       // 59: forebay.v1.SetTags.TagsEntry
-	nil,                       // 60: forebay.v1.MountUfs.OptionsEntry
-	nil,                       // 61: forebay.v1.MountUpdate.SetOptionsEntry
-	(*Error)(nil),             // 62: forebay.v1.Error
-	(*Identity)(nil),          // 63: forebay.v1.Identity
-	(*Cluster)(nil),           // 64: forebay.v1.Cluster
-	(*FileStatus)(nil),        // 65: forebay.v1.FileStatus
-	(*Mount)(nil),             // 66: forebay.v1.Mount
-	(*WorkerInfo)(nil),        // 67: forebay.v1.WorkerInfo
-	(*Unmappable)(nil),        // 68: forebay.v1.Unmappable
-	(*FileRef)(nil),           // 69: forebay.v1.FileRef
-	(*WriteHeader)(nil),       // 70: forebay.v1.WriteHeader
-	(WriteType)(0),            // 71: forebay.v1.WriteType
-	(*FileAccess)(nil),        // 72: forebay.v1.FileAccess
-	(TTLAction)(0),            // 73: forebay.v1.TTLAction
-	(*PreparedWrite)(nil),     // 74: forebay.v1.PreparedWrite
+	(*CreateCredential)(nil),  // 19: forebay.v1.CreateCredential
+	(*RevokeCredential)(nil),  // 20: forebay.v1.RevokeCredential
+	(*ListCredentials)(nil),   // 21: forebay.v1.ListCredentials
+	(*Usage)(nil),             // 22: forebay.v1.Usage
+	(*GetUsage)(nil),          // 23: forebay.v1.GetUsage
+	(*ListQuotas)(nil),        // 24: forebay.v1.ListQuotas
+	(*SetQuota)(nil),          // 25: forebay.v1.SetQuota
+	(*DirectoryTime)(nil),     // 26: forebay.v1.DirectoryTime
+	(*GetStatus)(nil),         // 27: forebay.v1.GetStatus
+	(*NameHint)(nil),          // 28: forebay.v1.NameHint
+	(*ListStatus)(nil),        // 29: forebay.v1.ListStatus
+	(*NoteAccess)(nil),        // 30: forebay.v1.NoteAccess
+	(*LocateBlocks)(nil),      // 31: forebay.v1.LocateBlocks
+	(*BlockLocations)(nil),    // 32: forebay.v1.BlockLocations
+	(*ListMounts)(nil),        // 33: forebay.v1.ListMounts
+	(*ListWorkers)(nil),       // 34: forebay.v1.ListWorkers
+	(*Placement)(nil),         // 35: forebay.v1.Placement
+	(*PlacedWorker)(nil),      // 36: forebay.v1.PlacedWorker
+	(*OpenSession)(nil),       // 37: forebay.v1.OpenSession
+	(*KeepAlive)(nil),         // 38: forebay.v1.KeepAlive
+	(*CreateFile)(nil),        // 39: forebay.v1.CreateFile
+	(*CompleteFile)(nil),      // 40: forebay.v1.CompleteFile
+	(*AbandonFile)(nil),       // 41: forebay.v1.AbandonFile
+	(*MakeDirectory)(nil),     // 42: forebay.v1.MakeDirectory
+	(*Rename)(nil),            // 43: forebay.v1.Rename
+	(*LinkFile)(nil),          // 44: forebay.v1.LinkFile
+	(*Remove)(nil),            // 45: forebay.v1.Remove
+	(*SetAttribute)(nil),      // 46: forebay.v1.SetAttribute
+	(*SetXattr)(nil),          // 47: forebay.v1.SetXattr
+	(*LoadProperties)(nil),    // 48: forebay.v1.LoadProperties
+	(*SetTags)(nil),           // 49: forebay.v1.SetTags
+	(*MountUfs)(nil),          // 50: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),        // 51: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),       // 52: forebay.v1.ChangeMount
+	(*MountUpdate)(nil),       // 53: forebay.v1.MountUpdate
+	(*Free)(nil),              // 54: forebay.v1.Free
+	(*Persist)(nil),           // 55: forebay.v1.Persist
+	(*Load)(nil),              // 56: forebay.v1.Load
+	(*LockFile)(nil),          // 57: forebay.v1.LockFile
+	(*FileLock)(nil),          // 58: forebay.v1.FileLock
+	(*ListLocks)(nil),         // 59: forebay.v1.ListLocks
+	(*HeldLock)(nil),          // 60: forebay.v1.HeldLock
+	nil,                       // 61: forebay.v1.CompleteFile.XattrsEntry
+	nil,                       // 62: forebay.v1.SetTags.TagsEntry
+	nil,                       // 63: forebay.v1.MountUfs.OptionsEntry
+	nil,                       // 64: forebay.v1.MountUpdate.SetOptionsEntry
+	(*Error)(nil),             // 65: forebay.v1.Error
+	(*Identity)(nil),          // 66: forebay.v1.Identity
+	(*Cluster)(nil),           // 67: forebay.v1.Cluster
+	(*FileStatus)(nil),        // 68: forebay.v1.FileStatus
+	(*Mount)(nil),             // 69: forebay.v1.Mount
+	(*WorkerInfo)(nil),        // 70: forebay.v1.WorkerInfo
+	(*Unmappable)(nil),        // 71: forebay.v1.Unmappable
+	(*FileRef)(nil),           // 72: forebay.v1.FileRef
+	(*WriteHeader)(nil),       // 73: forebay.v1.WriteHeader
+	(WriteType)(0),            // 74: forebay.v1.WriteType
+	(*FileAccess)(nil),        // 75: forebay.v1.FileAccess
+	(TTLAction)(0),            // 76: forebay.v1.TTLAction
+	(*PreparedWrite)(nil),     // 77: forebay.v1.PreparedWrite
 }
 var file_metadata_proto_depIdxs = []int32{
 	3,  // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
-	62, // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
-	63, // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	65, // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
+	66, // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
 	9,  // 3: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,  // 4: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	64, // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	67, // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
 	10, // 6: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	62, // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	64, // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
-	25, // 9: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
-	24, // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	26, // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	28, // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	30, // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	31, // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	56, // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	27, // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
-	20, // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
-	21, // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
+	65, // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	67, // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	28, // 9: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
+	27, // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	29, // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	31, // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	33, // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	34, // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	59, // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	30, // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	23, // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
+	24, // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
 	18, // 19: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
-	34, // 20: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	35, // 21: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
+	37, // 20: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	38, // 21: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
 	15, // 22: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
 	13, // 23: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
 	14, // 24: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
-	36, // 25: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	37, // 26: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	39, // 27: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	40, // 28: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	42, // 29: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	43, // 30: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	44, // 31: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	47, // 32: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	48, // 33: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	51, // 34: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	52, // 35: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	53, // 36: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	38, // 37: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	49, // 38: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	54, // 39: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	41, // 40: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	22, // 41: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
+	39, // 25: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	40, // 26: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	42, // 27: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	43, // 28: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	45, // 29: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	46, // 30: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	47, // 31: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	50, // 32: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	51, // 33: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	54, // 34: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	55, // 35: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	56, // 36: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	41, // 37: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	52, // 38: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	57, // 39: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	44, // 40: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
+	25, // 41: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
 	17, // 42: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
-	45, // 43: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
-	46, // 44: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
-	62, // 45: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	65, // 46: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	65, // 47: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	29, // 48: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	66, // 49: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	67, // 50: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	57, // 51: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	23, // 52: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	68, // 53: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	19, // 54: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
-	62, // 55: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
-	16, // 56: forebay.v1.Result.records:type_name -> forebay.v1.Record
-	11, // 57: forebay.v1.Result.route:type_name -> forebay.v1.Route
-	69, // 58: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
-	12, // 59: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
-	70, // 60: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
-	33, // 61: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
-	69, // 62: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
-	71, // 63: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
-	69, // 64: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
-	70, // 65: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
-	1,  // 66: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
-	16, // 67: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
-	1,  // 68: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
-	72, // 69: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	33, // 70: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	71, // 71: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
-	73, // 72: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
-	74, // 73: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
-	29, // 74: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	71, // 75: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	58, // 76: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
-	73, // 77: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
-	59, // 78: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
-	60, // 79: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	50, // 80: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	61, // 81: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	55, // 82: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	55, // 83: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	7,  // 84: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	7,  // 85: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	2,  // 86: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	5,  // 87: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	5,  // 88: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	8,  // 89: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	8,  // 90: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	4,  // 91: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	6,  // 92: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	6,  // 93: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	89, // [89:94] is the sub-list for method output_type
-	84, // [84:89] is the sub-list for method input_type
-	84, // [84:84] is the sub-list for extension type_name
-	84, // [84:84] is the sub-list for extension extendee
-	0,  // [0:84] is the sub-list for field type_name
+	48, // 43: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
+	49, // 44: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
+	19, // 45: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
+	20, // 46: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
+	21, // 47: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
+	65, // 48: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	68, // 49: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	68, // 50: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	32, // 51: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	69, // 52: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	70, // 53: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	60, // 54: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	26, // 55: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	71, // 56: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	22, // 57: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
+	65, // 58: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
+	16, // 59: forebay.v1.Result.records:type_name -> forebay.v1.Record
+	11, // 60: forebay.v1.Result.route:type_name -> forebay.v1.Route
+	72, // 61: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
+	12, // 62: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
+	73, // 63: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
+	36, // 64: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
+	72, // 65: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
+	74, // 66: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
+	72, // 67: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
+	73, // 68: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
+	1,  // 69: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
+	16, // 70: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
+	1,  // 71: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
+	66, // 72: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
+	75, // 73: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	36, // 74: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	74, // 75: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
+	76, // 76: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
+	77, // 77: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
+	32, // 78: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	74, // 79: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	61, // 80: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	76, // 81: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
+	62, // 82: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
+	63, // 83: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	53, // 84: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	64, // 85: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	58, // 86: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	58, // 87: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	7,  // 88: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	7,  // 89: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	2,  // 90: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	5,  // 91: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	5,  // 92: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	8,  // 93: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	8,  // 94: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	4,  // 95: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	6,  // 96: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	6,  // 97: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	93, // [93:98] is the sub-list for method output_type
+	88, // [88:93] is the sub-list for method input_type
+	88, // [88:88] is the sub-list for extension type_name
+	88, // [88:88] is the sub-list for extension extendee
+	0,  // [0:88] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -5832,18 +6092,21 @@ func file_metadata_proto_init() {
 		(*Operation_PutRecord)(nil),
 		(*Operation_LoadProperties)(nil),
 		(*Operation_SetTags)(nil),
+		(*Operation_CreateCredential)(nil),
+		(*Operation_RevokeCredential)(nil),
+		(*Operation_ListCredentials)(nil),
 	}
-	file_metadata_proto_msgTypes[20].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[35].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[41].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[48].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[23].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[38].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[44].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[51].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   60,
+			NumMessages:   63,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

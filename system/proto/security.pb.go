@@ -73,6 +73,7 @@ type Principal struct {
 	Groups        []string               `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`
 	Serial        string                 `protobuf:"bytes,4,opt,name=serial,proto3" json:"serial,omitempty"`
 	Expires       int64                  `protobuf:"varint,5,opt,name=expires,proto3" json:"expires,omitempty"` // 0 means never
+	Scope         *Scope                 `protobuf:"bytes,6,opt,name=scope,proto3" json:"scope,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -140,6 +141,13 @@ func (x *Principal) GetExpires() int64 {
 		return x.Expires
 	}
 	return 0
+}
+
+func (x *Principal) GetScope() *Scope {
+	if x != nil {
+		return x.Scope
+	}
+	return nil
 }
 
 type GetKeysRequest struct {
@@ -407,15 +415,16 @@ var File_security_proto protoreflect.FileDescriptor
 const file_security_proto_rawDesc = "" +
 	"\n" +
 	"\x0esecurity.proto\x12\n" +
-	"forebay.v1\"%\n" +
+	"forebay.v1\x1a\fcommon.proto\"%\n" +
 	"\rWhoAmIRequest\x12\x14\n" +
-	"\x05token\x18\x01 \x01(\tR\x05token\"}\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\"\xa6\x01\n" +
 	"\tPrincipal\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\rR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06groups\x18\x03 \x03(\tR\x06groups\x12\x16\n" +
 	"\x06serial\x18\x04 \x01(\tR\x06serial\x12\x18\n" +
-	"\aexpires\x18\x05 \x01(\x03R\aexpires\"\x10\n" +
+	"\aexpires\x18\x05 \x01(\x03R\aexpires\x12'\n" +
+	"\x05scope\x18\x06 \x01(\v2\x11.forebay.v1.ScopeR\x05scope\"\x10\n" +
 	"\x0eGetKeysRequest\"v\n" +
 	"\x04Keys\x12(\n" +
 	"\x04keys\x18\x01 \x03(\v2\x14.forebay.v1.BlockKeyR\x04keys\x12\x18\n" +
@@ -459,20 +468,22 @@ var file_security_proto_goTypes = []any{
 	(*BlockKey)(nil),           // 4: forebay.v1.BlockKey
 	(*RotateKeysRequest)(nil),  // 5: forebay.v1.RotateKeysRequest
 	(*RotateKeysResponse)(nil), // 6: forebay.v1.RotateKeysResponse
+	(*Scope)(nil),              // 7: forebay.v1.Scope
 }
 var file_security_proto_depIdxs = []int32{
-	4, // 0: forebay.v1.Keys.keys:type_name -> forebay.v1.BlockKey
-	0, // 1: forebay.v1.Security.WhoAmI:input_type -> forebay.v1.WhoAmIRequest
-	2, // 2: forebay.v1.Security.GetKeys:input_type -> forebay.v1.GetKeysRequest
-	5, // 3: forebay.v1.Security.RotateKeys:input_type -> forebay.v1.RotateKeysRequest
-	1, // 4: forebay.v1.Security.WhoAmI:output_type -> forebay.v1.Principal
-	3, // 5: forebay.v1.Security.GetKeys:output_type -> forebay.v1.Keys
-	6, // 6: forebay.v1.Security.RotateKeys:output_type -> forebay.v1.RotateKeysResponse
-	4, // [4:7] is the sub-list for method output_type
-	1, // [1:4] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	7, // 0: forebay.v1.Principal.scope:type_name -> forebay.v1.Scope
+	4, // 1: forebay.v1.Keys.keys:type_name -> forebay.v1.BlockKey
+	0, // 2: forebay.v1.Security.WhoAmI:input_type -> forebay.v1.WhoAmIRequest
+	2, // 3: forebay.v1.Security.GetKeys:input_type -> forebay.v1.GetKeysRequest
+	5, // 4: forebay.v1.Security.RotateKeys:input_type -> forebay.v1.RotateKeysRequest
+	1, // 5: forebay.v1.Security.WhoAmI:output_type -> forebay.v1.Principal
+	3, // 6: forebay.v1.Security.GetKeys:output_type -> forebay.v1.Keys
+	6, // 7: forebay.v1.Security.RotateKeys:output_type -> forebay.v1.RotateKeysResponse
+	5, // [5:8] is the sub-list for method output_type
+	2, // [2:5] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_security_proto_init() }
@@ -480,6 +491,7 @@ func file_security_proto_init() {
 	if File_security_proto != nil {
 		return
 	}
+	file_common_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

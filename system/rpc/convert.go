@@ -57,12 +57,27 @@ func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 
 // IdentityToProto converts id.
 func IdentityToProto(id dfs.Identity) *pb.Identity {
-	return &pb.Identity{User: id.User, Groups: id.Groups, Gateway: id.Gateway}
+	return &pb.Identity{User: id.User, Groups: id.Groups, Gateway: id.Gateway, Scope: ScopeToProto(id.Scope)}
 }
 
 // IdentityFromProto converts m. The result shares m.Groups.
 func IdentityFromProto(m *pb.Identity) dfs.Identity {
-	return dfs.Identity{User: m.GetUser(), Groups: m.GetGroups(), Gateway: m.GetGateway()}
+	return dfs.Identity{
+		User: m.GetUser(), Groups: m.GetGroups(), Gateway: m.GetGateway(), Scope: ScopeFromProto(m.GetScope()),
+	}
+}
+
+// ScopeToProto converts s. It returns nil if s restricts nothing.
+func ScopeToProto(s dfs.Scope) *pb.Scope {
+	if !s.Restricted() {
+		return nil
+	}
+	return &pb.Scope{Path: string(s.Path), ReadOnly: s.ReadOnly}
+}
+
+// ScopeFromProto converts m, without validating its path.
+func ScopeFromProto(m *pb.Scope) dfs.Scope {
+	return dfs.Scope{Path: dfs.Path(m.GetPath()), ReadOnly: m.GetReadOnly()}
 }
 
 // LockToProto converts l.

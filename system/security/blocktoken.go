@@ -86,7 +86,7 @@ func (k *blockKey) sign(head []byte, p *Principal, f *proto.FileRef, write *prot
 	in := append(m.input[:0], head...)
 	number := func(n uint64) { in = binary.AppendUvarint(in, n) }
 	text := func(s string) { number(uint64(len(s))); in = append(in, s...) }
-	text(p.id)
+	text(p.Holder())
 	number(f.GetInode())
 	number(uint64(f.GetVersion()))
 	number(uint64(f.GetBlockSize()))
@@ -255,7 +255,7 @@ func (s Signer) ID() SignerID {
 	if s.keys == nil {
 		return SignerID{}
 	}
-	return SignerID{s.keys, s.holder.id, s.readExpiry()}
+	return SignerID{s.keys, s.holder.Holder(), s.readExpiry()}
 }
 
 func (s Signer) readExpiry() int64 {

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"crypto/subtle"
 	"encoding/hex"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,23 +29,41 @@ type Credential struct {
 	Description string         `json:"description,omitempty"`
 	Created     time.Time      `json:"created"`
 	Expires     time.Time      `json:"expires,omitzero"` // zero means never
+	Scope       dfs.Scope      `json:"scope,omitzero"`
+	// Issuers are the credentials whose revocation also ends this one.
+	Issuers []Issuer `json:"issuers,omitempty"`
+	// Unusable says why the masters refuse the credential. It is set only in listings.
+	Unusable string `json:"unusable,omitempty"`
 	// Secret is the secret access key, or the whole token. A key's secret must be stored, because
 	// checking a signature needs it. For a token, the masters store only a hash.
 	Secret string `json:"secret,omitempty"`
 }
 
+// Issuer identifies a certificate or a token with which a credential was created.
+type Issuer struct {
+	Serial string `json:"serial,omitempty"`
+	Token  string `json:"token,omitempty"` // the ID
+	// Created tells the token from a later one, for which any user could choose the same ID.
+	Created time.Time `json:"created,omitzero"`
+}
+
 // Identity returns the user as whom the credential acts.
-func (c Credential) Identity() dfs.Identity { return dfs.Identity{User: c.User, Groups: c.Groups} }
+func (c Credential) Identity() dfs.Identity {
+	return dfs.Identity{User: c.User, Groups: c.Groups, Scope: c.Scope}
+}
 
 // Principal returns the holder of the credential, who has the role admin if the user is root or
-// the given superuser.
+// the given superuser, and the credential has no scope.
 func (c Credential) Principal(superuser string) *Principal {
 	role := User
-	if c.Identity().Superuser(superuser) {
+	if c.Identity().Superuser(superuser) && !c.Scope.Restricted() {
 		role = Admin
 	}
+
 	p := NewPrincipal(role, c.User, c.Groups...)
 	p.Expires = c.Expires
+	p.Lineage = append(slices.Clip(c.Issuers), Issuer{Token: c.ID, Created: c.Created})
+	p.restrict(c.Scope)
 	return p
 }
 

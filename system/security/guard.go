@@ -1,6 +1,7 @@
 package security
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"io"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
 
@@ -218,7 +220,15 @@ func (g *Guard) begin(ctx context.Context, method string) (_ *call, err error) {
 		return c, err
 	}
 	c.ctx = context.WithValue(ctx, principalKey{}, c.principal)
-	return c, c.principal.Require(c.roles, c.name)
+	return c, cmp.Or(c.principal.Require(c.roles, c.name), c.checkScope(c.principal.scope))
+}
+
+// checkScope refuses a restricted credential, unless the call's rule admits those.
+func (c *call) checkScope(scope dfs.Scope) error {
+	if scope.Restricted() && !c.scoped {
+		return scope.Refusal(c.name, "")
+	}
+	return nil
 }
 
 // received checks a request. err is the result of reading and decoding it.
@@ -233,6 +243,14 @@ func (c *call) received(request any, err error) error {
 	if c.audited {
 		c.request = request
 	}
+
+	// A gateway passes on the scope of its own caller.
+	if m, ok := request.(interface{ GetIdentity() *proto.Identity }); ok {
+		if err := c.checkScope(rpc.ScopeFromProto(m.GetIdentity().GetScope())); err != nil {
+			return rpc.ToStatus(err)
+		}
+	}
+
 	if c.peer == nil {
 		return nil
 	}

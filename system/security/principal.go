@@ -5,7 +5,7 @@
 //
 //  1. Authentication. A Guard finds the caller's Principal from a bearer token or from the
 //     connection, before it reads the request. Package transport authenticates connections.
-//  2. Authorization by role, from the table in rules.go. The operations within a metadata batch
+//  2. Authorization by role and scope, from the table in rules.go. The operations within a batch
 //     have their own table, in package ops. Both deny what they do not list.
 //  3. At a master, Principal.ActAs replaces the identity in the request, and the namespace checks
 //     that user's permissions. At a worker, Keyring.Check verifies the request's block tokens.
@@ -14,6 +14,7 @@
 package security
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 )
 
 // Role is a set of roles. The values are part of the protocol.
@@ -71,8 +73,12 @@ type Principal struct {
 	Groups  []string
 	Serial  string    // of the certificate, in hexadecimal; empty for other credentials
 	Expires time.Time // zero means never
+	// Lineage names the caller's token and the credentials that issued it. Only masters set it.
+	Lineage []Issuer
 
-	id string
+	id     string
+	scope  dfs.Scope
+	holder string // empty without a scope
 }
 
 // NewPrincipal returns a Principal. Set its other fields before sharing it.
@@ -83,9 +89,29 @@ func NewPrincipal(role Role, name string, groups ...string) *Principal {
 // Unrestricted is the principal of all callers of a server that authenticates none.
 var Unrestricted = NewPrincipal(Owner, "unauthenticated")
 
-// String returns "ROLE/NAME". Sessions and block tokens belong to that name, so they survive the
-// replacement of a certificate.
+// String returns "ROLE/NAME".
 func (p *Principal) String() string { return p.id }
+
+// restrict gives p a scope, before p is shared.
+func (p *Principal) restrict(scope dfs.Scope) {
+	if scope.Restricted() {
+		p.scope = scope
+		p.holder = p.id + "\x00" + HashToken(scope.String())
+	}
+}
+
+// Scope returns the restriction of p's credential.
+func (p *Principal) Scope() dfs.Scope { return p.scope }
+
+// Holder returns the name to which p's sessions and block tokens belong. It survives the
+// replacement of a credential, but differs between the scopes of one user.
+func (p *Principal) Holder() string { return cmp.Or(p.holder, p.id) }
+
+// PrincipalOfHolder returns the "ROLE/NAME" in a result of Principal.Holder.
+func PrincipalOfHolder(holder string) string {
+	name, _, _ := strings.Cut(holder, "\x00")
+	return name
+}
 
 // Has reports whether p has any of the roles.
 func (p *Principal) Has(roles Role) bool { return p.Role&roles != 0 }
@@ -109,7 +135,7 @@ func (p *Principal) Identity() dfs.Identity {
 	if p.MayImpersonate() {
 		return dfs.Identity{User: "root", Groups: []string{"root"}}
 	}
-	return dfs.Identity{User: p.Name, Groups: p.Groups}
+	return dfs.Identity{User: p.Name, Groups: p.Groups, Scope: p.scope}
 }
 
 // ActAs returns the identity under which a request from p runs, given the identity that the request
@@ -134,7 +160,9 @@ func (p *Principal) ActAs(claimed dfs.Identity) (dfs.Identity, error) {
 
 // ToProto converts p.
 func (p *Principal) ToProto() *proto.Principal {
-	m := &proto.Principal{Role: uint32(p.Role), Name: p.Name, Groups: p.Groups, Serial: p.Serial}
+	m := &proto.Principal{
+		Role: uint32(p.Role), Name: p.Name, Groups: p.Groups, Serial: p.Serial, Scope: rpc.ScopeToProto(p.scope),
+	}
 	if !p.Expires.IsZero() {
 		m.Expires = dfs.UnixNanos(p.Expires)
 	}
@@ -145,6 +173,7 @@ func (p *Principal) ToProto() *proto.Principal {
 func PrincipalFromProto(m *proto.Principal) *Principal {
 	p := NewPrincipal(Role(m.Role), m.Name, m.Groups...)
 	p.Serial = m.Serial
+	p.restrict(rpc.ScopeFromProto(m.Scope))
 	if m.Expires != 0 {
 		p.Expires = time.Unix(0, m.Expires)
 	}

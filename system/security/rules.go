@@ -6,6 +6,8 @@ import "github.com/forebay/forebay/system/proto"
 type rule struct {
 	roles   Role
 	audited bool // every call is recorded, not only a denial
+	// scoped admits credentials with a dfs.Scope. The RPC must enforce it, or need block tokens.
+	scoped bool
 	// survivesRevocation lets a stream continue after its credential has expired or been revoked.
 	survivesRevocation bool
 }
@@ -14,10 +16,10 @@ type rule struct {
 //
 // The gateway role may inspect the cluster, because the REST API offers that to the superuser.
 var rules = map[string]rule{
-	proto.Metadata_Execute_FullMethodName:   {roles: Clients},
-	proto.Metadata_Stream_FullMethodName:    {roles: Clients},
-	proto.Callbacks_Open_FullMethodName:     {roles: Clients},
-	proto.Callbacks_OpenMany_FullMethodName: {roles: Clients},
+	proto.Metadata_Execute_FullMethodName:   {roles: Clients, scoped: true},
+	proto.Metadata_Stream_FullMethodName:    {roles: Clients, scoped: true},
+	proto.Callbacks_Open_FullMethodName:     {roles: Clients, scoped: true},
+	proto.Callbacks_OpenMany_FullMethodName: {roles: Clients, scoped: true},
 
 	proto.Followers_ReadIndex_FullMethodName: {roles: Master},
 
@@ -37,7 +39,7 @@ var rules = map[string]rule{
 	proto.Admin_HeldOrders_FullMethodName:       {roles: Admin, audited: true},
 	proto.Admin_Upgrade_FullMethodName:          {roles: Admin, audited: true},
 
-	proto.Security_WhoAmI_FullMethodName:     {roles: Owner},
+	proto.Security_WhoAmI_FullMethodName:     {roles: Owner, scoped: true},
 	proto.Security_GetKeys_FullMethodName:    {roles: Worker},
 	proto.Security_RotateKeys_FullMethodName: {roles: Admin, audited: true},
 
@@ -53,15 +55,15 @@ var rules = map[string]rule{
 	proto.Jobs_DropMisplaced_FullMethodName: {roles: Worker | Admin},
 
 	// These also need block tokens.
-	proto.Data_Read_FullMethodName:              {roles: Clients},
-	proto.Data_ReadFiles_FullMethodName:         {roles: Clients},
-	proto.Data_Write_FullMethodName:             {roles: Clients, survivesRevocation: true},
-	proto.Data_Check_FullMethodName:             {roles: Clients},
-	proto.Data_OpenLocal_FullMethodName:         {roles: Clients},
-	proto.Data_ReportLocalReads_FullMethodName:  {roles: Clients},
-	proto.Data_UpdateBackingFile_FullMethodName: {roles: Clients},
-	proto.Data_Prefetch_FullMethodName:          {roles: Clients},
-	proto.Data_UpdatePlan_FullMethodName:        {roles: Clients},
+	proto.Data_Read_FullMethodName:              {roles: Clients, scoped: true},
+	proto.Data_ReadFiles_FullMethodName:         {roles: Clients, scoped: true},
+	proto.Data_Write_FullMethodName:             {roles: Clients, scoped: true, survivesRevocation: true},
+	proto.Data_Check_FullMethodName:             {roles: Clients, scoped: true},
+	proto.Data_OpenLocal_FullMethodName:         {roles: Clients, scoped: true},
+	proto.Data_ReportLocalReads_FullMethodName:  {roles: Clients, scoped: true},
+	proto.Data_UpdateBackingFile_FullMethodName: {roles: Clients, scoped: true},
+	proto.Data_Prefetch_FullMethodName:          {roles: Clients, scoped: true},
+	proto.Data_UpdatePlan_FullMethodName:        {roles: Clients, scoped: true},
 
 	proto.Data_Commit_FullMethodName:            {roles: Master},
 	proto.Data_ListUnderStore_FullMethodName:    {roles: Worker | Admin | Gateway},

@@ -118,6 +118,11 @@ func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (cont
 		return r, syscall.ESTALE // This is no refusal of the node: the retry may well use it.
 	}
 
+	// The kernel knows only this machine's groups, and may have the data from another user's read.
+	if s.Unreadable && !unlinked && !gone && flags&syscall.O_ACCMODE != syscall.O_WRONLY {
+		return r, syscall.EACCES
+	}
+
 	r.Status = s
 	if unlinked || gone || (ownIsCurrent && !r.NoLookup && !f.CanOpen(s)) {
 		r.Status = f.BaseStatus()

@@ -50,11 +50,19 @@ func (r Records) Get(ctx context.Context, key string) ([]byte, error) {
 // List yields the records whose keys have the prefix and are not less than from, in ascending
 // order. An error ends the sequence.
 func (r Records) List(ctx context.Context, prefix, from string) iter.Seq2[*pb.Record, error] {
+	return listRecords(ctx, r.view, from, func(from []byte) *pb.Operation {
+		list := &pb.ListRecords{Kind: r.kind, Prefix: []byte(prefix), From: from}
+		return &pb.Operation{Kind: &pb.Operation_ListRecords{ListRecords: list}}
+	})
+}
+
+// listRecords yields the records of all pages. page returns the request for the one at a key.
+func listRecords(
+	ctx context.Context, view *session.View, from string, page func(from []byte) *pb.Operation,
+) iter.Seq2[*pb.Record, error] {
 	return func(yield func(*pb.Record, error) bool) {
 		for from := from; ; {
-			list := &pb.ListRecords{Kind: r.kind, Prefix: []byte(prefix), From: []byte(from)}
-			result, err := r.view.Read(ctx,
-				&pb.Operation{Kind: &pb.Operation_ListRecords{ListRecords: list}}, session.Unary)
+			result, err := view.Read(ctx, page([]byte(from)), session.Unary)
 			if err != nil {
 				yield(nil, dfs.Wrap(err, "read gateway records", ""))
 				return

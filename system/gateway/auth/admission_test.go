@@ -50,7 +50,7 @@ func TestAdmissionShares(t *testing.T) {
 	for _, done := range running {
 		done()
 	}
-	if users, slots := len(a.admission.shares), a.admission.users.Held(); users > 0 || slots > 0 {
-		t.Errorf("%d users and %d slots are left", users, slots)
+	if slots := a.admission.Held(); slots > 0 {
+		t.Errorf("%d slots are left", slots)
 	}
 }

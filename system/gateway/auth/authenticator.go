@@ -12,6 +12,8 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/security"
 )
 
@@ -35,7 +37,7 @@ type Authenticator struct {
 	store     Store
 	masters   *admin.Masters
 	audit     *security.Audit
-	admission *admission
+	admission *overload.NestedBulkhead[string] // by user and bucket
 
 	mu     sync.Mutex
 	cached map[string]cachedCredential
@@ -55,7 +57,7 @@ type cachedCredential struct {
 func NewAuthenticator(store Store, masters *admin.Masters, audit *security.Audit, requests int) *Authenticator {
 	return &Authenticator{
 		store: store, masters: masters, audit: audit, cached: map[string]cachedCredential{},
-		admission: newAdmission(int64(requests)),
+		admission: overload.NewNestedBulkhead[string](&host.Real{}, int64(requests)),
 	}
 }
 
@@ -65,18 +67,10 @@ func NewAuthenticator(store Store, masters *admin.Masters, audit *security.Audit
 func (a *Authenticator) Lookup(ctx context.Context, kind Kind, id string) (Credential, Caller, error) {
 	return a.lookup(security.CredentialKey(kind, id), func() (Credential, error) {
 		c, err := a.store.Get(ctx, kind, id)
-		if err == nil && c.User == "" { // The masters cannot decrypt it.
+		if err == nil && c.Unusable != "" {
 			return c, ErrUnauthenticated
 		} else if err == nil && c.Secret == "" { // The masters send secrets only to the role gateway.
 			return c, dfs.Errorf(dfs.PermissionDenied, "", "", "the secret is missing")
-		} else if err != nil {
-			return c, err
-		}
-
-		// A revocation of the user covers all of the user's credentials.
-		revoked, err := a.store.IsRevoked(ctx, c.Principal(a.store.client.Identity().User).String())
-		if revoked {
-			err = ErrUnauthenticated
 		}
 		return c, err
 	})
@@ -118,8 +112,10 @@ func (a *Authenticator) lookup(key string, fetch func() (Credential, error)) (Cr
 		}
 
 		own := a.store.client
-		c.read, c.caller = now, Caller{
-			Client: own.As(c.Identity()), Superuser: c.Identity().Superuser(own.Identity().User),
+		superuser := c.Identity().Superuser(own.Identity().User)
+		c.read = now
+		c.caller = Caller{
+			Client: own.As(c.Identity()), Superuser: superuser && !c.Scope.Restricted(), IgnoresModes: superuser,
 		}
 
 		a.mu.Lock()
@@ -175,9 +171,10 @@ func (a *Authenticator) PublicPaths(ctx context.Context) ([]dfs.Path, error) {
 // be used only to read paths that CheckRead accepts.
 type Caller struct {
 	*client.Client
-	Anonymous bool
-	Superuser bool
-	public    []dfs.Path
+	Anonymous    bool
+	Superuser    bool // false if the credential has a scope
+	IgnoresModes bool // the user is the superuser, with or without a scope
+	public       []dfs.Path
 }
 
 // CheckRead returns ErrUnauthenticated if the caller is anonymous and p is not public.

@@ -1,13 +1,13 @@
 // Package auth manages the credentials that gateways accept, and the paths that they serve without
-// any. Both are kept in the masters' journal, and only the superuser may read or change them.
+// any. Both are kept in the masters' journal, with revocations and group memberships. Users manage
+// their own credentials, and only the superuser may read or change the rest.
 package auth
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"iter"
-	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/client"
@@ -29,42 +29,39 @@ const (
 	Token = security.BearerToken
 )
 
-// Store reads and changes credentials, revocations and public paths.
+// Store reads and changes credentials, memberships, revocations and public paths.
 type Store struct {
 	client                       *client.Client
-	credentials, public, revoked admin.Records
+	memberships, public, revoked admin.Records
 }
 
 // NewStore returns a Store that uses c.
 func NewStore(c *client.Client) Store {
 	a := admin.For(c)
 	return Store{
-		c, a.Records(proto.RecordKind_RECORD_KIND_CREDENTIAL), a.Records(proto.RecordKind_RECORD_KIND_PUBLIC_PATH),
+		c, a.Records(proto.RecordKind_RECORD_KIND_MEMBERSHIP), a.Records(proto.RecordKind_RECORD_KIND_PUBLIC_PATH),
 		a.Records(proto.RecordKind_RECORD_KIND_REVOCATION),
 	}
 }
 
-// Create stores c with a new ID and secret, and returns the result. The secret of a token cannot be
-// retrieved later.
+// Create stores c with a new ID and secret, and returns the result. The secret cannot be retrieved
+// later. An empty user means the caller, and no expiry means the latest that the caller may choose.
 func (s Store) Create(ctx context.Context, c Credential) (Credential, error) {
-	if c.User == "" || slices.Contains(c.Groups, "") {
-		return c, dfs.Errorf(dfs.InvalidArgument, "create "+string(c.Kind), "", "a user or group name is empty")
-	}
-
 	c.ID = "FB" + rand.Text()[:18]
-	c.Secret = (rand.Text() + rand.Text())[:40]
-	c.Created = time.Now().UTC()
-	stored := c
+	secret := (rand.Text() + rand.Text())[:40]
+	c.Secret = secret
 	if c.Kind == Token {
-		c.Secret = c.ID + "." + c.Secret
-		stored.Secret = security.HashToken(c.Secret)
+		secret = c.ID + "." + secret
+		c.Secret = security.HashToken(secret)
 	}
 
-	value, err := json.Marshal(stored)
-	if err == nil {
-		err = s.credentials.Put(ctx, security.CredentialKey(c.Kind, c.ID), value)
+	if err := admin.For(s.client).CreateCredential(ctx, c); err != nil {
+		return Credential{}, describe(err, "create", c.Kind, "")
 	}
-	return c, describe(err, "create", c.Kind, "")
+
+	created, err := s.Get(ctx, c.Kind, c.ID)
+	created.Secret = secret
+	return created, err
 }
 
 // describe replaces the operation in an error about a record.
@@ -77,23 +74,21 @@ func describe(err error, verb string, kind Kind, id string) error {
 	}
 }
 
-// Get returns a credential as it is stored, or NotFound.
-func (s Store) Get(ctx context.Context, kind Kind, id string) (c Credential, err error) {
-	value, err := s.credentials.Get(ctx, security.CredentialKey(kind, id))
-	if err == nil {
-		err = json.Unmarshal(value, &c)
+// Get returns a credential with its current groups, or NotFound.
+func (s Store) Get(ctx context.Context, kind Kind, id string) (Credential, error) {
+	for c, err := range admin.For(s.client).Credentials(ctx, security.CredentialKey(kind, id)) {
+		if err != nil || c.ID == id {
+			return c, describe(err, "find", kind, id)
+		}
+		break
 	}
-	return c, describe(err, "find", kind, id)
+	return Credential{}, dfs.Errorf(dfs.NotFound, "find "+string(kind), id, "it does not exist")
 }
 
 // List yields the credentials of a kind without their secrets. An error ends the sequence.
 func (s Store) List(ctx context.Context, kind Kind) iter.Seq2[Credential, error] {
 	return func(yield func(Credential, error) bool) {
-		for record, err := range s.credentials.List(ctx, security.CredentialKey(kind, ""), "") {
-			var c Credential
-			if err == nil {
-				err = json.Unmarshal(record.Value, &c)
-			}
+		for c, err := range admin.For(s.client).Credentials(ctx, security.CredentialKey(kind, "")) {
 			c.Secret = ""
 			if !yield(c, describe(err, "list each", kind, "")) || err != nil {
 				return
@@ -105,7 +100,7 @@ func (s Store) List(ctx context.Context, kind Kind) iter.Seq2[Credential, error]
 // Revoke removes a credential, or returns NotFound. Gateways refuse it within CacheTime, and
 // masters and workers within 15 seconds.
 func (s Store) Revoke(ctx context.Context, kind Kind, id string) error {
-	return describe(s.credentials.Remove(ctx, security.CredentialKey(kind, id)), "revoke", kind, id)
+	return describe(admin.For(s.client).RevokeCredential(ctx, security.CredentialKey(kind, id)), "revoke", kind, id)
 }
 
 // Revocation is an entry of security.Revocations.
@@ -123,15 +118,6 @@ func (s Store) AddRevocation(ctx context.Context, name string) error {
 // RemoveRevocation undoes AddRevocation, or returns NotFound.
 func (s Store) RemoveRevocation(ctx context.Context, name string) error {
 	return describe(s.revoked.Remove(ctx, name), "remove", "revocation", name)
-}
-
-// IsRevoked reports whether AddRevocation is in effect for name.
-func (s Store) IsRevoked(ctx context.Context, name string) (bool, error) {
-	_, err := s.revoked.Get(ctx, name)
-	if dfs.IsKind(err, dfs.NotFound) {
-		return false, nil
-	}
-	return err == nil, err
 }
 
 // Revocations returns all revocations, ordered by name.
@@ -167,4 +153,41 @@ func (s Store) Public(ctx context.Context) ([]dfs.Path, error) {
 		paths = append(paths, dfs.Path(record.Key))
 	}
 	return paths, nil
+}
+
+// SetMembership adds a user to a group or removes the user from it, whatever credentials say.
+func (s Store) SetMembership(ctx context.Context, m security.Membership) error {
+	key, value := m.Record()
+	return describe(s.memberships.Put(ctx, key, value), "change", "the groups of", m.User)
+}
+
+// ForgetRemoval lets credentials decide again whether a removed user is in a group. It refuses to
+// forget an addition, because deferred work has stored the added group and would keep it.
+func (s Store) ForgetRemoval(ctx context.Context, user, group string) error {
+	key, removed := security.Membership{User: user, Group: group}.Record()
+	value, err := s.memberships.Get(ctx, key)
+	if err == nil && !bytes.Equal(value, removed) {
+		err = dfs.Errorf(dfs.InvalidArgument, "", "", "the user was added to %q: use 'forebay auth group rm'", group)
+	}
+	if err == nil {
+		err = s.memberships.Remove(ctx, key)
+	}
+	return describe(err, "forget", "the removal of", user)
+}
+
+// Memberships returns what SetMembership has stored, ordered by user and group.
+func (s Store) Memberships(ctx context.Context) ([]security.Membership, error) {
+	all := []security.Membership{}
+	for record, err := range s.memberships.List(ctx, "", "") {
+		if err != nil {
+			return nil, describe(err, "list", "groups", "")
+		}
+
+		m, err := security.ParseMembership(record.Key, record.Value)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, m)
+	}
+	return all, nil
 }

@@ -2,7 +2,6 @@ package ops
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 
@@ -25,14 +24,8 @@ func useToken(ctx context.Context, u *user.User) error {
 	u.Seq++
 	name := fmt.Sprintf("guest-%d-%d", u.ID, u.Seq)
 	token := name + ".secret"
-	record, err := json.Marshal(
+	err := admin.For(u.Client).CreateCredential(ctx,
 		security.Credential{Kind: security.BearerToken, ID: name, User: name, Secret: security.HashToken(token)})
-	if err != nil {
-		return err
-	}
-
-	err = admin.For(u.Client).Records(proto.RecordKind_RECORD_KIND_CREDENTIAL).
-		Put(ctx, security.CredentialKey(security.BearerToken, name), record)
 	if err != nil {
 		return err
 	}

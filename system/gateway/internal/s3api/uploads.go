@@ -60,8 +60,12 @@ func (u upload) class() types.StorageClass {
 	return types.StorageClass(cmp.Or(u.Properties.Storage.Class, standardClass))
 }
 
-// mayUse reports whether the caller has started u, or is the superuser.
+// mayUse reports whether the caller has started u, or is the superuser. The masters never see the
+// caller's use of the record, so mayUse also checks the scope.
 func (r *request) mayUse(u upload) bool {
+	if !r.c.Identity().Scope.Writable(u.Bucket + "/" + dfs.Path(u.Key)) {
+		return false
+	}
 	return r.c.Superuser || (!r.c.Anonymous && u.User == r.c.Identity().User)
 }
 
@@ -137,6 +141,16 @@ func (b *store) CreateMultipartUpload(
 // write to. There the parts are least likely to disturb other programs, or to count toward the same
 // quota as the finished object.
 func (r *request) createUpload(u upload, target dfs.Path) error {
+	scope := r.c.Identity().Scope
+	if !scope.Writable(target.Parent()) {
+		return scope.Refusal("start a multipart upload", string(target))
+	}
+	if scope.Path != "" { // The parts must be within the scope, which may be a prefix without keys.
+		if err := r.c.Mkdir(r.ctx, string(scope.Path), client.WithParents()); err != nil {
+			return err
+		}
+	}
+
 	var places []dfs.Path
 	dir := dfs.Root
 	for _, name := range target.Parent().Components() {
@@ -151,7 +165,10 @@ func (r *request) createUpload(u upload, target dfs.Path) error {
 		} else if s.MountPoint {
 			places = nil
 		}
-		places = append(places, dir)
+
+		if scope.Contains(dir) {
+			places = append(places, dir)
+		}
 	}
 
 	var err error = s3err.GetBucketErr(s3err.ErrNoSuchBucket, r.bucket.Name())

@@ -2,26 +2,8 @@ package webhdfs
 
 import (
 	"bytes"
-	"maps"
 	"testing"
 )
-
-// FuzzACLSpec checks that the entries of a request are either refused or give a list that has them.
-func FuzzACLSpec(f *testing.F) {
-	f.Add("user::rwx,user:ann:r--,group::r-x,other::---,default:mask::rwx")
-	f.Add("user:ann,group::,mask")
-	f.Add("user:a:b:c:rwx,,other:x:---")
-
-	f.Fuzz(func(t *testing.T, spec string) {
-		access, _, err := parseSpec(spec)
-		if err != nil {
-			return
-		}
-		if acl, err := access.toACL(false); err == nil && !maps.Equal(setOf(acl), access) {
-			t.Errorf("%q gives the list %q", spec, acl)
-		}
-	})
-}
 
 // FuzzXattrValue checks that a decoded value survives each encoding.
 func FuzzXattrValue(f *testing.F) {

@@ -16,6 +16,7 @@ import (
 	"strings"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/dfs/acledit"
 	"github.com/forebay/forebay/system/gateway/auth"
 	"github.com/forebay/forebay/system/gateway/internal/object"
 	"github.com/forebay/forebay/system/security"
@@ -76,11 +77,11 @@ var operations = map[string]func(*request) (fields, error){
 	"PUT SETOWNER":           (*request).setOwner,
 	"PUT SETTIMES":           (*request).setTimes,
 	"PUT SETREPLICATION":     (*request).setReplication,
-	"PUT SETACL":             editACL(setEntries),
-	"PUT MODIFYACLENTRIES":   editACL(modifyEntries),
-	"PUT REMOVEACLENTRIES":   editACL(removeEntries),
-	"PUT REMOVEDEFAULTACL":   (*request).removeDefaultACL,
-	"PUT REMOVEACL":          (*request).removeACL,
+	"PUT SETACL":             editACL(acledit.Set),
+	"PUT MODIFYACLENTRIES":   editACL(acledit.Modify),
+	"PUT REMOVEACLENTRIES":   editACL(acledit.Remove),
+	"PUT REMOVEDEFAULTACL":   editACL(acledit.RemoveDefault),
+	"PUT REMOVEACL":          editACL(acledit.RemoveAll),
 	"PUT SETXATTR":           (*request).setXattr,
 	"PUT REMOVEXATTR":        (*request).removeXattr,
 	"POST APPEND":            (*request).append,

@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"hash/fnv"
 	"io"
 	"maps"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
@@ -194,26 +194,25 @@ func (a *Authority) VerifyToken(ctx context.Context, token string) (*security.Pr
 		}
 		return nil, security.Refuse("the token is unknown or revoked: ask for a new one")
 	}
+
+	if c.Unusable != "" {
+		return nil, security.Refuse("the token is no longer valid, because %s: ask for a new one", c.Unusable)
+	}
 	return c.Principal(a.Superuser), nil
 }
 
 // credential returns a stored credential, or the zero value if there is none.
 func (a *Authority) credential(key string) (c security.Credential, err error) {
-	sealed, err := a.State.Credential(key)
-	if sealed == nil || err != nil {
-		return c, err
-	}
-	plain, err := a.Secrets.Open(string(sealed))
-	if err != nil {
-		return c, err
-	}
-	err = json.Unmarshal([]byte(plain), &c)
+	err = a.State.View(func(r inodestore.Reader) error {
+		c, err = a.State.Credential(r, a.Secrets, a.Superuser, key)
+		return err
+	})
 	return c, err
 }
 
 // Admit implements security.Authority.
 func (a *Authority) Admit(_ context.Context, p *security.Principal) error {
-	if p.Role == security.User && p.Identity().Superuser(a.Superuser) {
+	if p.Role == security.User && p.Identity().Superuser(a.Superuser) && !p.Scope().Restricted() {
 		return security.Refuse("%v has the name of the superuser, which needs the role admin", p)
 	}
 	return a.State.Security().Revoked.Check(p)
@@ -242,20 +241,19 @@ func (a *Authority) CheckRequest(ctx context.Context, p *security.Principal, _ t
 		claimed.User = id.User
 		claimed.Groups = id.Groups
 		claimed.Gateway = id.Gateway
+		claimed.Scope = rpc.ScopeToProto(id.Scope)
 	}
 	return a.Rate.Wait(ctx, p, user, 1)
 }
 
-// ActAs is like p.ActAs, but also refuses to let p act for a revoked user. That stops the user's
-// jobs, and the user's access through shared FUSE mounts.
+// ActAs is like p.ActAs, but returns the user's current groups, and refuses a revoked user. Every
+// request passes through it, including those of gateways, shared FUSE mounts and running jobs.
 func (a *Authority) ActAs(p *security.Principal, claimed dfs.Identity) (dfs.Identity, error) {
 	id, err := p.ActAs(claimed)
-	if revoked := a.State.Security().Revoked; err == nil && len(revoked) > 0 && !id.Superuser(a.Superuser) &&
-		revoked[security.User.String()+"/"+id.User] {
-		return id, dfs.Errorf(dfs.PermissionDenied, "act as another user", "", "user/%s is revoked: ask an admin",
-			id.User)
+	if err != nil {
+		return id, err
 	}
-	return id, err
+	return a.State.CurrentIdentity(id, a.Superuser)
 }
 
 // identified is a request with an identity.
@@ -282,7 +280,7 @@ func (a *Authority) CheckSession(ctx context.Context, p *security.Principal, id 
 
 	if !exists {
 		return dfs.Errorf(dfs.SessionExpired, op, "", "session %d has expired or was never opened: open a new one", id)
-	} else if owner != p.String() {
+	} else if owner != p.Holder() {
 		return dfs.Errorf(dfs.PermissionDenied, op, "", "session %d does not belong to %v", id, p)
 	}
 	return nil

@@ -27,6 +27,9 @@ func checkRecordAccess(r *Request, kind proto.RecordKind, op string) error {
 	if _, known := proto.RecordKind_name[int32(kind)]; !known || kind == 0 {
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "there are no records of kind %d", kind)
 	}
+	if kind == proto.RecordKind_RECORD_KIND_CREDENTIAL {
+		return dfs.Errorf(dfs.InvalidArgument, op, "", "use the operations for credentials")
+	}
 	return nil
 }
 
@@ -44,7 +47,14 @@ func (e *Evaluator) PutRecord(ctx context.Context, r Request, op *proto.PutRecor
 		}
 	}
 
-	key, value := append([]byte{byte(op.Kind)}, op.Record.GetKey()...), append([]byte{}, op.Record.GetValue()...)
+	if op.Kind == proto.RecordKind_RECORD_KIND_MEMBERSHIP && !op.Remove {
+		if _, err := security.ParseMembership(op.Record.GetKey(), op.Record.GetValue()); err != nil {
+			return nil, err
+		}
+	}
+
+	key := gatewayKey(byte(op.Kind), string(op.Record.GetKey()))
+	value := append([]byte{}, op.Record.GetValue()...)
 	r.bytes = len(key) + len(value)
 	if r.bytes > maxRecordBytes {
 		return nil, dfs.Errorf(dfs.InvalidArgument, what, "", "it has %d bytes, the limit is %d",
@@ -52,14 +62,12 @@ func (e *Evaluator) PutRecord(ctx context.Context, r Request, op *proto.PutRecor
 	}
 
 	return e.do(ctx, r, nil, func(t *txn) error {
-		countKey := []byte{0, byte(op.Kind)}
 		old, err := e.view.record(inodestore.TableGateway, key)
 		if err != nil {
 			return err
 		}
 
-		encoded, err := e.view.record(inodestore.TableGateway, countKey)
-		count, _ := binary.Uvarint(encoded)
+		count, err := t.recordCount(byte(op.Kind))
 		switch {
 		case err != nil:
 			return err
@@ -77,9 +85,23 @@ func (e *Evaluator) PutRecord(ctx context.Context, r Request, op *proto.PutRecor
 			}
 		}
 
-		t.putRecord(inodestore.TableGateway, countKey, binary.AppendUvarint(nil, count))
+		t.putRecordCount(byte(op.Kind), count)
 		return nil
 	})
+}
+
+// gatewayKey returns a key in TableGateway.
+func gatewayKey(kind byte, name string) []byte { return append([]byte{kind}, name...) }
+
+// recordCount returns the number of records of a kind.
+func (t *txn) recordCount(kind byte) (int, error) {
+	encoded, err := t.e.view.record(inodestore.TableGateway, []byte{0, kind})
+	count, _ := binary.Uvarint(encoded)
+	return int(count), err
+}
+
+func (t *txn) putRecordCount(kind byte, count int) {
+	t.putRecord(inodestore.TableGateway, []byte{0, kind}, binary.AppendUvarint(nil, uint64(count)))
 }
 
 // ListRecords returns a page of the gateways' records, and reports whether there are more.
@@ -89,9 +111,11 @@ func ListRecords(
 	if err := checkRecordAccess(r, op.Kind, "read gateway records"); err != nil {
 		return nil, false, err
 	}
+	return recordPage(reader, gatewayKey(byte(op.Kind), string(op.Prefix)), gatewayKey(byte(op.Kind), string(op.From)))
+}
 
-	prefix := append([]byte{byte(op.Kind)}, op.Prefix...)
-	from := append([]byte{byte(op.Kind)}, op.From...)
+// recordPage is like ListRecords for whole keys, and checks no permission.
+func recordPage(reader inodestore.Reader, prefix, from []byte) (page []*proto.Record, more bool, err error) {
 	size := 0
 	err = reader.Records(inodestore.TableGateway, prefix, from, func(key, value []byte) bool {
 		more = size >= recordPageBytes

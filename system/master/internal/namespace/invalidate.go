@@ -20,7 +20,10 @@ func (e *Evaluator) SetLeaseTable(t *cachelease.Table) {
 // invalidate passes the changes of an entry to t. The caller holds m.mu for writing, so no reader
 // has seen the new state yet.
 func (m *StateMachine) invalidate(t *cachelease.Table, effects []effect, mountsChanged bool) {
-	if mountsChanged { // Every status depends on the mount table.
+	identitiesChanged := slices.ContainsFunc(effects, func(e effect) bool {
+		return e.table == inodestore.TableGateway && changesIdentities(e.key)
+	})
+	if mountsChanged || identitiesChanged { // Every status depends on the mount table and on its reader.
 		t.InvalidateAll()
 	}
 

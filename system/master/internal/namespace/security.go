@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
@@ -13,17 +14,41 @@ import (
 // proto.RecordKind, so no operation can read or change it.
 var blockKeysRecord = []byte{0xff}
 
-const revocationKind = byte(proto.RecordKind_RECORD_KIND_REVOCATION)
+const (
+	revocationKind = byte(proto.RecordKind_RECORD_KIND_REVOCATION)
+	membershipKind = byte(proto.RecordKind_RECORD_KIND_MEMBERSHIP)
+)
 
 func isSecurityRecord(key []byte) bool {
-	return bytes.Equal(key, blockKeysRecord) || (len(key) > 0 && key[0] == revocationKind)
+	return bytes.Equal(key, blockKeysRecord) || changesIdentities(key)
+}
+
+// changesIdentities reports whether the record with a key in TableGateway affects CurrentIdentity.
+func changesIdentities(key []byte) bool {
+	return len(key) > 0 && (key[0] == revocationKind || key[0] == membershipKind)
+}
+
+// CurrentIdentity returns id with the groups that its user has now, or PermissionDenied if the user
+// is revoked. id may come from a credential, or be an earlier result that was stored with deferred
+// work. The superuser is returned unchanged. It takes no lock, so it may be called inside View.
+func (m *StateMachine) CurrentIdentity(id dfs.Identity, superuser string) (dfs.Identity, error) {
+	if id.Superuser(superuser) {
+		return id, nil
+	}
+
+	records := m.Security()
+	if len(records.Revoked) > 0 && records.Revoked[security.User.String()+"/"+id.User] {
+		return id, dfs.Errorf(dfs.PermissionDenied, "act as a user", "", "user/%s is revoked: ask an admin", id.User)
+	}
+	return records.Memberships.Apply(id), nil
 }
 
 // SecurityRecords holds the replicated state that every request is checked against. It is
 // immutable.
 type SecurityRecords struct {
-	BlockKeys []byte // as passed to SetBlockKeys; nil before that
-	Revoked   security.Revocations
+	BlockKeys   []byte // as passed to SetBlockKeys; nil before that
+	Revoked     security.Revocations
+	Memberships security.Memberships
 }
 
 // Security returns the current records. The result is a new pointer whenever they have changed.
@@ -36,11 +61,22 @@ func (m *StateMachine) reloadSecurity() error {
 		return err
 	}
 
-	records := &SecurityRecords{bytes.Clone(keys), security.Revocations{}}
+	records := &SecurityRecords{bytes.Clone(keys), security.Revocations{}, security.Memberships{}}
 	err = m.store.Records(inodestore.TableGateway, []byte{revocationKind}, nil, func(key, _ []byte) bool {
 		records.Revoked[string(key[1:])] = true
 		return true
 	})
+	if err != nil {
+		return err
+	}
+
+	err = m.store.Records(inodestore.TableGateway, []byte{membershipKind}, nil, func(key, value []byte) bool {
+		if one, err := security.ParseMembership(key[1:], value); err == nil { // PutRecord stores no others.
+			records.Memberships[one.User] = append(records.Memberships[one.User], one)
+		}
+		return true
+	})
+
 	m.securityChanged = false
 	if err == nil {
 		m.security.Store(records)
@@ -53,34 +89,6 @@ func (e *Evaluator) SetBlockKeys(ctx context.Context, encoded []byte) error {
 	p, err := e.do(ctx, Request{}, nil, func(t *txn) error {
 		t.putRecord(inodestore.TableGateway, blockKeysRecord, encoded)
 		return nil
-	})
-	if err != nil {
-		return err
-	}
-	return p.Wait(ctx)
-}
-
-// Credential returns the record of an access key or token as it is stored, or nil.
-func (m *StateMachine) Credential(key string) (value []byte, err error) {
-	err = m.View(func(r inodestore.Reader) error {
-		value, err = r.Record(inodestore.TableGateway,
-			append([]byte{byte(proto.RecordKind_RECORD_KIND_CREDENTIAL)}, key...))
-		value = bytes.Clone(value)
-		return err
-	})
-	return value, err
-}
-
-// ReplaceCredential changes the value of a credential's record, unless the record has been changed
-// or removed since the caller read it. It waits until that is applied.
-func (e *Evaluator) ReplaceCredential(ctx context.Context, old *proto.Record, value []byte) error {
-	key := append([]byte{byte(proto.RecordKind_RECORD_KIND_CREDENTIAL)}, old.Key...)
-	p, err := e.do(ctx, Request{bytes: len(key) + len(value)}, nil, func(t *txn) error {
-		current, err := e.view.record(inodestore.TableGateway, key)
-		if err == nil && bytes.Equal(current, old.Value) {
-			t.putRecord(inodestore.TableGateway, key, value)
-		}
-		return err
 	})
 	if err != nil {
 		return err

@@ -25,7 +25,7 @@ const (
 type session struct {
 	id         dfs.SessionID
 	nonce      uint64
-	owner      string // the principal that opened the session
+	owner      string // the Holder of the principal that opened the session
 	client     string
 	ackedBelow uint64
 	results    map[uint64]result
@@ -65,9 +65,10 @@ func (t *sessionTable) observe(key, value []byte) error {
 			if s := t.byID[id]; s != nil {
 				delete(t.byNonce, s.nonce)
 				delete(t.byID, id)
-				t.byOwner[s.owner]--
-				if t.byOwner[s.owner] == 0 {
-					delete(t.byOwner, s.owner)
+				owner := security.PrincipalOfHolder(s.owner)
+				t.byOwner[owner]--
+				if t.byOwner[owner] == 0 {
+					delete(t.byOwner, owner)
 				}
 			}
 			return nil
@@ -80,7 +81,7 @@ func (t *sessionTable) observe(key, value []byte) error {
 		}
 
 		t.byID[id], t.byNonce[s.nonce] = s, id
-		t.byOwner[s.owner]++
+		t.byOwner[security.PrincipalOfHolder(s.owner)]++
 		return nil
 	}
 
@@ -215,7 +216,7 @@ func (e *Evaluator) OpenSession(
 		}
 
 		id = dfs.SessionID(t.newID())
-		t.putRecord(inodestore.TableSession, idKey(uint64(id)), sessionHead(nonce, owner.String(), client))
+		t.putRecord(inodestore.TableSession, idKey(uint64(id)), sessionHead(nonce, owner.Holder(), client))
 		e.nonces[nonce] = id
 		e.open.nonces = append(e.open.nonces, nonce)
 		return nil

@@ -14,10 +14,14 @@ import (
 	"github.com/forebay/forebay/system/security"
 )
 
-// authorize returns PermissionDenied unless the sender of req has one of the roles in s.roles.
-func (s *spec) authorize(req *namespace.Request) error {
+// authorize returns PermissionDenied unless the sender of req has one of the roles in s.roles,
+// and its scope permits op.
+func (s *spec) authorize(req *namespace.Request, op *proto.Operation) error {
 	if p := req.Principal(); !p.Has(s.roles) {
 		return p.Require(s.roles, string(s.field.Name()))
+	}
+	if scope := req.Identity.Scope; scope.Restricted() && !s.withinScope(scope, op) {
+		return scope.Refusal(string(s.field.Name()), s.path(op))
 	}
 	return nil
 }
@@ -74,10 +78,16 @@ func describe(op *proto.Operation) string {
 			return fmt.Sprintf("set %v, unset %v", slices.Sorted(maps.Keys(u.SetOptions)), u.UnsetOptions)
 		}
 		return security.Describe(m)
+	case *proto.CreateCredential:
+		return fmt.Sprintf("%s/%s for %s", m.Kind, m.Id, security.Describe(m.Identity))
+	case *proto.RevokeCredential:
+		return m.Key
 	case *proto.PutRecord:
 		verb := "put"
 		if m.Remove {
 			verb = "remove"
+		} else if m.Kind == proto.RecordKind_RECORD_KIND_MEMBERSHIP {
+			verb = string(m.Record.GetValue())
 		}
 		return fmt.Sprintf("%s %v %q", verb, m.Kind, m.Record.GetKey())
 	}

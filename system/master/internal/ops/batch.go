@@ -100,7 +100,7 @@ func (b *batch) dispatch(i int) {
 		return
 	}
 
-	if err := cmp.Or(s.authorize(&b.req), checkFields(op)); err != nil {
+	if err := cmp.Or(s.authorize(&b.req, op), checkFields(op)); err != nil {
 		b.fail(i, err)
 		return
 	}

@@ -173,7 +173,7 @@ func unavailable(cause error) *proto.ResultBatch {
 // sync a path with the under store.
 func (f *Follower) read(v *view, op *proto.Operation) *proto.Result {
 	if rpc.ForAnyMaster(op) && specOf(op) != nil {
-		if err := specOf(op).authorize(v.req); err != nil {
+		if err := specOf(op).authorize(v.req, op); err != nil {
 			return errorResult(err)
 		}
 		if res := v.read(op); v.sync == nil {

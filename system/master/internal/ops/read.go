@@ -84,7 +84,7 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 	}
 
 	wantsLease := op.StreamId != 0 && v.sync == nil
-	if wantsLease && op.Filter != 0 && dfs.IsKind(err, dfs.NotFound) {
+	if wantsLease && op.Filter != 0 && dfs.IsKind(err, dfs.NotFound) && v.inScope(p.Parent()) {
 		res := errorResult(err)
 		v.leader.Coherence.GrantNames(v.reader, v.req, op, p, res)
 		return res, nil
@@ -103,6 +103,9 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 
 	s := v.statusFor(n, primary)
 	s.Path = string(p)
+	if err := v.limitToScope(s); err != nil {
+		return nil, err
+	}
 
 	if v.leader != nil {
 		// Read the replica count after granting the lease, so that any later change to it
@@ -133,6 +136,10 @@ func statusByID(v *view, id dfs.InodeID) (*proto.Result, error) {
 	if err != nil {
 		return nil, err
 	}
+	if !v.inScope(p) {
+		return nil, dfs.Errorf(dfs.NotFound, "find", "", "the path of inode %d is not known", id)
+	}
+
 	res, err := getStatus(v, &proto.GetStatus{Path: string(p)})
 	v.sync, v.expiring = nil, nil
 	return res, err

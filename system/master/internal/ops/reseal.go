@@ -52,11 +52,11 @@ func (x *Executor) resealMounts() error {
 
 func (x *Executor) resealCredentials() error {
 	r := x.SystemRequest()
-	list := &proto.ListRecords{Kind: proto.RecordKind_RECORD_KIND_CREDENTIAL}
+	list := &proto.ListCredentials{}
 	for more := true; more; {
 		var page []*proto.Record
 		err := x.State.View(func(reader inodestore.Reader) (err error) {
-			page, more, err = namespace.ListRecords(reader, &r, list)
+			page, more, err = namespace.ListCredentials(reader, &r, list)
 			return err
 		})
 		for _, record := range page {

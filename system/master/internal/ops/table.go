@@ -21,6 +21,7 @@ func operations() []spec {
 		clients = security.Clients
 		// The handlers of operations for these roles also require the identity of the superuser.
 		managers             = security.Admin | security.Gateway
+		issuers              = security.User | security.Admin
 		mutates, administers = security.Mutation, security.Administration
 	)
 
@@ -66,6 +67,11 @@ func operations() []spec {
 			blocks: true, followsLinks: always},
 		{handler: pathMutation((*op).GetSetQuota, setQuota), roles: clients, audit: administers, needsEntry: true},
 		{handler: mutation((*op).GetPutRecord, putRecord), roles: managers, audit: administers},
+
+		{handler: read((*op).GetListCredentials, listCredentials), roles: issuers | security.Gateway},
+		{handler: mutation((*op).GetCreateCredential, createCredential), roles: issuers, audit: administers,
+			needsSpace: true},
+		{handler: mutation((*op).GetRevokeCredential, revokeCredential), roles: issuers, audit: administers},
 
 		{handler: pathMutation((*op).GetMount, mountStore), roles: managers, audit: administers,
 			blocks: true, detached: always},

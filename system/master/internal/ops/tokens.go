@@ -89,11 +89,14 @@ func (v *view) checkReadable(f *proto.FileRef) error {
 }
 
 // find returns the inode of f and its path, or nil if neither f's inode ID nor its under-store path
-// leads to that inode.
+// leads to that inode within the caller's scope.
 func (v *view) find(f *proto.FileRef) (*inodestore.Inode, dfs.Path, error) {
 	p, err := v.state.Find(v.reader, v.req, dfs.InodeID(f.Inode))
 	if mount := v.state.Mounts().ByID(dfs.MountID(f.MountId)); dfs.IsKind(err, dfs.NotFound) && mount != nil {
 		p, err = dfs.ParsePath(string(mount.Path) + "/" + f.UfsPath) // Most persisted files cannot be found by ID.
+	}
+	if err == nil && !v.inScope(p) {
+		return nil, "", nil
 	}
 
 	var n *inodestore.Inode
@@ -125,7 +128,7 @@ func (v *view) openWrite(inode uint64, version uint32) (*inodestore.Inode, *prot
 	n, p, writer, err := v.state.OpenWriteOf(v.reader, dfs.FileVersion{Inode: dfs.InodeID(inode), Version: version})
 	if err != nil {
 		return nil, nil, err
-	} else if caller := v.req.Principal(); writer != caller.String() {
+	} else if caller := v.req.Principal(); writer != caller.Holder() {
 		return nil, nil, dfs.Errorf(dfs.PermissionDenied, opRenew, "", "%v is not writing this file", caller)
 	}
 	s := namespace.ToProto(n, p, v.state.Mounts())

@@ -35,6 +35,9 @@ func listQuotas(v *view, op *proto.ListQuotas) (*proto.Result, error) {
 	}
 
 	for _, dir := range dirs {
+		if !v.inScope(dir.Path) {
+			continue
+		}
 		if usage, err := v.usage(dir.Path); err == nil {
 			res.Usage = append(res.Usage, usage)
 		} else if !dfs.IsKind(err, dfs.PermissionDenied) {
