@@ -177,8 +177,9 @@ func TestMountStoreIsPrivate(t *testing.T) {
 	t.Parallel()
 	b := newBucket(t, "file", "confidential")
 	m := newMachine(t, ordinaryUser)
-	m.ok(fmt.Sprintf("umask 0; mkdir -m 755 mnt; forebay mount s3://data mnt --background -O endpoint=%s "+
-		"-O access_key=%s -O secret_key=%s; cat mnt/file", b.endpoint, s3server.AccessKey, s3server.SecretKey))
+	m.ok(fmt.Sprintf("echo secret_key=%s >keys; umask 0; mkdir -m 755 mnt; "+
+		"forebay mount s3://data mnt --background -O endpoint=%s -O access_key=%s -O @keys; cat mnt/file",
+		s3server.SecretKey, b.endpoint, s3server.AccessKey))
 	m.fails("grep -r " + s3server.SecretKey + " .cache")
 
 	var record struct{ Master string }

@@ -139,8 +139,8 @@ func (c *Cluster) startGateway(ctx context.Context, log *slog.Logger) (_ string,
   aws s3 ls
 With REST or WebHDFS:
   export FOREBAY_URL=%s TOKEN=%s
-  curl -H "Authorization: Bearer $TOKEN" "$FOREBAY_URL/api/v1/entries?path=/"
-  curl -H "Authorization: Bearer $TOKEN" "$FOREBAY_URL/webhdfs/v1/?op=LISTSTATUS"
+  curl -H @- "$FOREBAY_URL/api/v1/entries?path=/" <<<"Authorization: Bearer $TOKEN"
+  curl -H @- "$FOREBAY_URL/webhdfs/v1/?op=LISTSTATUS" <<<"Authorization: Bearer $TOKEN"
 In a browser, the web console:
   %s
 `, c.gateway.S3URL(), g.S3.Region, own[auth.Key].ID, own[auth.Key].Secret, c.gateway.RESTURL(),

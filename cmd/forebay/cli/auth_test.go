@@ -9,7 +9,7 @@ import (
 )
 
 // TestCredentials checks that a credential can be created, listed and revoked, that only its
-// creation shows its secret, and that only the superuser may do any of that.
+// creation shows its secret, and that only the superuser may do that for others.
 func TestCredentials(t *testing.T) {
 	s := newShell(t)
 	stranger := &shell{t: t, environ: []string{s.environ[0], "FOREBAY_CLIENT_USER=mallory"}}
@@ -26,8 +26,12 @@ func TestCredentials(t *testing.T) {
 		}
 
 		stranger.fails(exitPermission, "auth", kind, "create", "root")
-		stranger.fails(exitPermission, "auth", kind, "ls")
-		stranger.fails(exitPermission, "auth", kind, "revoke", c.ID)
+		stranger.ok("auth", kind, "create", "--read-only")
+		if out := stranger.ok("auth", kind, "ls"); strings.Contains(out, c.ID) || !strings.Contains(out, "read-only") {
+			t.Errorf("another user's list:\n%s", out)
+		}
+
+		stranger.fails(exitNotFound, "auth", kind, "revoke", c.ID)
 		s.fails(exitUsage, "auth", kind, "create", "ann", "--expires", "-1h")
 
 		s.ok("auth", kind, "revoke", c.ID)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/admincmd"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/authcmd"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/cmdline"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/configcmd"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/connection"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
@@ -43,10 +44,12 @@ func Main(ctx context.Context, args []string, streams Streams, environ []string)
 
 	parsed := false
 	root := rootCommand(con, conf, dialer, h, args)
-	root.PersistentPreRunE = func(*cobra.Command, []string) error {
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		parsed = true
+		cmdline.WarnOfSecrets(cmd)
 		return checkFlags(root, con, conf)
 	}
+
 	root.SetArgs(args)
 	root.SetIn(streams.In)
 	root.SetOut(con.Buffered)

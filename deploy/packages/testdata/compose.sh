@@ -16,6 +16,6 @@ for port in 19999 30000 20010; do
 done
 echo hello | service_cli fs put - /greeting
 grep hello /srv/forebay/greeting
-curl -fsS --cacert /certs/gateway/g1/ca.crt -H "Authorization: Bearer $(service_cli auth token create root)" \
+echo "Authorization: Bearer $(service_cli auth token create root)" | curl -fsS --cacert /certs/gateway/g1/ca.crt -H @- \
 	'https://localhost:20009/api/v1/files?path=/greeting' | grep hello
 service_cli admin doctor

@@ -57,7 +57,7 @@ forebay fs put /run/data /data
 forebay fs cat /data | cmp - /run/data
 cmp /var/lib/forebay/under/data /run/data
 forebay job submit copy /data /copy --watch
-curl -fsS -H "Authorization: Bearer $(forebay auth token create root)" 'http://127.0.0.1:20009/api/v1/files?path=/copy' |
+echo "Authorization: Bearer $(forebay auth token create root)" | curl -fsS -H @- 'http://127.0.0.1:20009/api/v1/files?path=/copy' |
 	cmp - /run/data
 forebay admin doctor
 

@@ -137,7 +137,7 @@ func TestUserAgainstMasters(t *testing.T) {
 			return failure(stream.Recv())
 		})
 
-		f.refused("create a token", "put_record", func() error {
+		f.refused("create a token", "create_credential", func() error {
 			return failure(auth.NewStore(mallory).Create(ctx, auth.Credential{Kind: auth.Token, User: "root"}))
 		})
 		opened, err := f.execute(f.dial(f.adminHost, f.masters[0]), &pb.OperationBatch{},

@@ -134,7 +134,7 @@ func TestMatrix(t *testing.T) {
 		ops := map[string]*pb.Operation{"": op}
 		if op.GetPutRecord() != nil {
 			clear(ops)
-			for _, kind := range []pb.RecordKind{1, 2, 3, 4} {
+			for _, kind := range []pb.RecordKind{2, 3, 4, 5} {
 				ops[" "+strings.ToLower(strings.TrimPrefix(kind.String(), "RECORD_KIND_"))] =
 					changed(op, func(op *pb.Operation) {
 						op.GetPutRecord().Kind = kind

@@ -35,7 +35,7 @@ func backupCommand(con *console.Console, dialer *connection.Dialer, h host.Host)
 running. File contents are not included. 'forebay admin restore' creates a new cluster from
 the backup.`,
 		Example: "  forebay admin backup /backup/forebay-$(date +%F).backup\n" +
-			"  forebay admin backup s3://bucket/forebay-$(date +%F).backup -O access_key=K -O secret_key=S",
+			"  forebay admin backup s3://bucket/forebay-$(date +%F).backup -O @s3.keys",
 		RunE: dialer.OnMasters(func(ctx context.Context, m *admin.Masters, args []string) error {
 			var info admin.BackupInfo
 			write := func(w io.Writer) (err error) {
@@ -68,8 +68,7 @@ the backup.`,
 
 	cmd.Flags().BoolVar(&anyMaster, "any", false,
 		"accept a possibly stale backup from any master; use this when no leader can be elected")
-	cmd.Flags().StringArrayVarP(&options, "option", "O", nil,
-		"under-store option for a URI, as `key=value` (see 'fs mount'); may be repeated")
+	cmd.Flags().StringArrayVarP(&options, "option", "O", nil, cmdline.OptionUsage)
 	return cmd
 }
 
@@ -156,8 +155,7 @@ Credentials that were revoked after the backup work again, so repeat those revoc
 	}
 
 	cmd.Flags().StringArrayVar(&set, "set", nil, "set a configuration `key=value`; may be repeated")
-	cmd.Flags().StringArrayVarP(&options, "option", "O", nil,
-		"under-store option for a URI, as `key=value` (see 'fs mount'); may be repeated")
+	cmd.Flags().StringArrayVarP(&options, "option", "O", nil, cmdline.OptionUsage)
 	return cmd
 }
 

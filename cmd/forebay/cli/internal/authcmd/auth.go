@@ -30,7 +30,7 @@ identifies its callers. Any other cluster needs TLS: 'init' creates a certificat
 'cert' issues a directory for each server and person, which they pass to --certs.
 
 A user can have a token instead of a certificate. Tokens also work with the REST and WebHDFS APIs, and
-S3 clients sign their requests with an access key. Only admins may manage those.`,
+S3 clients sign their requests with an access key. Users manage their own, and admins all of them.`,
 		Example: "  forebay auth init ca\n" +
 			"  forebay auth cert --ca ca master/m1 worker/w1 admin/ops user/alice\n" +
 			"  forebay master --certs certs/master/m1\n" +
@@ -39,7 +39,7 @@ S3 clients sign their requests with an access key. Only admins may manage those.
 		rotateCommand(con, dialer),
 		credentialCommand(con, dialer, h, auth.Key, "S3 access keys"),
 		credentialCommand(con, dialer, h, auth.Token, "bearer tokens"),
-		publicCommand(con, dialer))
+		groupCommand(con, dialer), publicCommand(con, dialer))
 }
 
 // credentialCommand returns the commands for one kind of credential. plural names that kind in help
@@ -76,26 +76,45 @@ func createCredentialCommand(
 ) *cobra.Command {
 	credential := auth.Credential{Kind: kind}
 	var lifetime time.Duration
+	var path string
 	cmd := &cobra.Command{
-		Use: "create USER", Short: fmt.Sprintf("Create a %s for a user, and print its secret", kind),
-		Args: cobra.ExactArgs(1),
+		Use: "create [USER]", Short: fmt.Sprintf("Create a %s, and print its secret", kind),
+		Args: cobra.MaximumNArgs(1),
 		Long: fmt.Sprintf(
-			`Create a %s with which requests act as USER. The secret is shown only now. The user need not have
-an account on any machine.`, kind),
-		Example: fmt.Sprintf("  forebay auth %[1]s create alice\n"+
+			`Create a %s with which requests act as you. Only an admin gives USER, who need not have an account on
+any machine. The secret is shown only now.
+
+It expires no later than the credential that you are using, and within 90 days unless you are an admin.
+It also ends when the token or the user's certificate that created it is revoked. With --read-only or
+--path it can only use files: it cannot run jobs, administer the cluster, or create credentials.`, kind),
+		Example: fmt.Sprintf("  forebay auth %[1]s create --read-only --path /datasets/imagenet --expires 24h\n"+
 			"  forebay auth %[1]s create etl --groups data,reports --expires 720h --description 'nightly job'", kind),
 	}
 
 	f := cmd.Flags()
 	f.StringSliceVar(&credential.Groups, "groups", nil,
-		"the user's `groups` (default: those of this machine's account, if any)")
-	f.DurationVar(&lifetime, "expires", 0, "`duration` after which it stops working (default never)")
+		"the `groups` of USER (default: those of this machine's account, if any)")
+	f.DurationVar(&lifetime, "expires", 0, "`duration` after which it stops working (default: the longest allowed)")
+	f.BoolVar(&credential.Scope.ReadOnly, "read-only", false, "refuse all changes")
+	f.StringVar(&path, "path", "", "refuse everything outside the file or directory tree at this `path`")
 	f.StringVar(&credential.Description, "description", "", "`text` that 'ls' shows")
 
-	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
-		credential.User = args[0]
-		if !f.Changed("groups") {
-			credential.Groups = localGroups(credential.User)
+	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) (err error) {
+		if len(args) > 0 {
+			credential.User = args[0]
+			if credential.User == "" { // An unset variable must not yield an admin's own rights.
+				return dfs.Errorf(dfs.InvalidArgument, "create "+string(kind), "", "the user's name is empty")
+			}
+			if !f.Changed("groups") {
+				credential.Groups = localGroups(credential.User)
+			}
+		}
+
+		if f.Changed("path") {
+			credential.Scope.Path, err = dfs.ParsePath(path)
+			if err != nil {
+				return err
+			}
 		}
 
 		if f.Changed("expires") && lifetime <= 0 {
@@ -137,12 +156,12 @@ func localGroups(name string) (groups []string) {
 }
 
 func listCredentials(ctx context.Context, con *console.Console, c *client.Client, kind auth.Kind) error {
-	const columns = "%-20s  %-12s  %-20s  %-10s  %-20s  %s\n"
+	const columns = "%-20s  %-12s  %-20s  %-10s  %-20s  %-12s  %s\n"
 	out := con.NewListing()
 	defer out.End()
 
 	if !con.AsJSON() {
-		con.Printf(columns, "ID", "USER", "GROUPS", "CREATED", "EXPIRES", "DESCRIPTION")
+		con.Printf(columns, "ID", "USER", "GROUPS", "CREATED", "EXPIRES", "SCOPE", "DESCRIPTION")
 	}
 
 	for credential, err := range auth.NewStore(c).List(ctx, kind) {
@@ -152,9 +171,15 @@ func listCredentials(ctx context.Context, con *console.Console, c *client.Client
 				if !credential.Expires.IsZero() {
 					expires = credential.Expires.Format(time.RFC3339)
 				}
+
+				description := credential.Description
+				if credential.Unusable != "" {
+					description = "unusable: " + credential.Unusable
+				}
 				fmt.Fprintf(w, columns, credential.ID, console.Escape(credential.User),
 					console.Escape(strings.Join(credential.Groups, ",")),
-					credential.Created.Format(time.DateOnly), expires, console.Escape(credential.Description))
+					credential.Created.Format(time.DateOnly), expires, console.Escape(credential.Scope.String()),
+					console.Escape(description))
 			})
 		}
 

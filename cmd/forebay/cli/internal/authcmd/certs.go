@@ -56,16 +56,19 @@ type principalJSON struct {
 	Serial    string    `json:"serial,omitempty"`
 	Expires   time.Time `json:"expires,omitzero"`
 	Dir       string    `json:"dir,omitempty"`
+	Scope     dfs.Scope `json:"scope,omitzero"`
 }
 
 func describePrincipal(p *security.Principal, dir string) principalJSON {
-	return principalJSON{p.String(), append([]string{}, p.Groups...), p.Serial, p.Expires.UTC(), dir}
+	return principalJSON{p.String(), append([]string{}, p.Groups...), p.Serial, p.Expires.UTC(), dir, p.Scope()}
 }
 
 func printPrincipals(con *console.Console, all ...principalJSON) error {
 	header := "PRINCIPAL\tGROUPS\tEXPIRES\tSERIAL"
 	if all[0].Dir != "" {
 		header += "\tDIRECTORY"
+	} else if all[0].Scope.Restricted() {
+		header += "\tSCOPE"
 	}
 
 	return con.Table(header, func(row func(...any)) {
@@ -81,6 +84,8 @@ func printPrincipals(con *console.Console, all ...principalJSON) error {
 			}
 			if p.Dir != "" {
 				cells = append(cells, p.Dir)
+			} else if p.Scope.Restricted() {
+				cells = append(cells, console.Escape(p.Scope.String()))
 			}
 			row(cells...)
 		}

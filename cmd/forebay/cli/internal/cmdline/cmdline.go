@@ -47,10 +47,18 @@ func OptionalSize(flag, value string) (int64, error) {
 const InventoryUsage = "read the S3 Inventory report whose manifest.json is at this Forebay `path`, instead of " +
 	"listing the bucket"
 
-// StoreOptions parses key=value pairs. Errors never include a value, which may be a secret.
+// StoreOptions parses key=value pairs, and reads more of them from each @FILE. Errors never include
+// a value, which may be a secret.
 func StoreOptions(path dfs.Path, options []string) (map[string]string, error) {
 	out := make(map[string]string)
 	for _, option := range options {
+		if file, ok := strings.CutPrefix(option, "@"); ok {
+			if err := readOptions(file, out); err != nil {
+				return nil, err
+			}
+			continue
+		}
+
 		key, value, ok := strings.Cut(option, "=")
 		if name, _, typo := strings.Cut(key, ":"); typo { // The rest may be a secret.
 			key, ok = name+":...", false

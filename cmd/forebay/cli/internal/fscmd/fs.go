@@ -42,6 +42,7 @@ and preserved in JSON.`,
 		pinCommand(con, dialer, h, true),
 		pinCommand(con, dialer, h, false), ttlCommand(con, dialer, h))
 	fs.AddCommand(getXattrCommand(con, dialer), setXattrCommand(dialer), locksCommand(con, dialer))
+	fs.AddCommand(getACLCommand(con, dialer), setACLCommand(con, dialer))
 	fs.AddCommand(freeCommand(con, dialer), loadCommand(con, dialer, h), prefetchCommand(con, dialer),
 		persistCommand(con, dialer), replicationCommand(con, dialer, h))
 	fs.AddCommand(mountCommand(dialer), migrateCommand(con, dialer, h), unmountCommand(dialer),

@@ -28,6 +28,7 @@ func mountCommand(dialer *connection.Dialer) *cobra.Command {
 URI begins with s3://, gs://, az://, swift:// or hdfs://, or is a directory that every master and worker
 sees at the same path. docs/guide/stores lists the options of each store, and 'forebay ufs test' tries
 them. An option NAME_file or NAME_env takes its value from a file or variable on each server.
+-O @FILE reads lines such as secret_key=... from a local file, which keeps them off the command line.
 
 Changes that other programs make in the under store become visible within the --sync interval.
 To access Forebay as a local file system, use 'forebay mount' instead.`,
@@ -45,7 +46,7 @@ To access Forebay as a local file system, use 'forebay mount' instead.`,
 	f := cmd.Flags()
 	f.BoolVar(&m.ReadOnly, "read-only", false, "reject all changes below the mount point")
 	f.BoolVar(&m.Shared, "shared", false, "let all users, not only the superuser, see it in 'fs mounts'")
-	f.StringArrayVarP(&options, "option", "O", nil, "under-store option, as `key=value`; may be repeated")
+	f.StringArrayVarP(&options, "option", "O", nil, cmdline.OptionUsage)
 	m.SyncInterval = dfs.SyncAuto
 	f.Var((*cmdline.SyncFlag)(&m.SyncInterval), "sync", cmdline.SyncUsage)
 	cmd.AddCommand(mountUpdateCommand(dialer))
@@ -79,13 +80,13 @@ func mountUpdateCommand(dialer *connection.Dialer) *cobra.Command {
 		Long: `Change the settings of an under store that was mounted with 'forebay fs mount', without losing its
 cached metadata and data. Settings that you do not specify stay as they are. New options are first
 tested against the under store; if they do not work, nothing changes.`,
-		Example: "  forebay fs mount update -O access_key=K2 -O secret_key=S2 /bucket   # rotate credentials\n" +
+		Example: "  forebay fs mount update -O @new.keys /bucket   # rotate credentials\n" +
 			"  forebay fs mount update --sync never /imagenet\n" +
 			"  forebay fs mount update --accept-store /nfs   # the share was replaced on purpose",
 	}
 
 	f := cmd.Flags()
-	f.StringArrayVarP(&options, "option", "O", nil, "set the under store's option `key=value`; may be repeated")
+	f.StringArrayVarP(&options, "option", "O", nil, cmdline.OptionUsage)
 	f.StringArrayVar(&u.UnsetOptions, "unset", nil, "remove the option `key`; may be repeated")
 	f.Var((*cmdline.SyncFlag)(&sync), "sync", cmdline.SyncUsage)
 	f.Lookup("sync").DefValue = ""
@@ -190,12 +191,11 @@ change, and open files stay open.
 
 The old store is left untouched and mounted read-only at PATH.migration. Unmount it once none
 of its files are open. If the command is interrupted, run it again to resume.`,
-		Example: `  forebay fs migrate /data s3://bucket/data -O access_key=K -O secret_key=S
+		Example: `  forebay fs migrate /data s3://bucket/data -O @s3.keys
   forebay fs unmount /data.migration`,
 	}
 
-	cmd.Flags().StringArrayVarP(&options, "option", "O", nil,
-		"option for the new under store, as `key=value`; may be repeated")
+	cmd.Flags().StringArrayVarP(&options, "option", "O", nil, cmdline.OptionUsage)
 	cmd.Flags().BoolVar(&m.Verify, "verify", false, "compare checksums in both stores before switching")
 	cmd.Flags().BoolVar(&m.SkipUnmappable, "skip-unmappable", false, cmdline.SkipUnmappableUsage)
 	cmd.Flags().BoolVar(&readOnly, "read-only", false,

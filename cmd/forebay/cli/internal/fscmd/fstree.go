@@ -56,7 +56,9 @@ func (j *treeJob) run(
 
 	spec.Paths = []string{string(path)}
 	submitted, err := admin.For(c).SubmitJob(ctx, spec)
-	if err != nil {
+	if dfs.IsKind(err, dfs.PermissionDenied) && !j.background { // A restricted token cannot submit jobs.
+		return direct()
+	} else if err != nil {
 		return err
 	}
 

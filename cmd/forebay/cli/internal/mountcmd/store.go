@@ -45,7 +45,7 @@ type storeFlags struct {
 func (s *storeFlags) register(cmd *cobra.Command) {
 	s.syncInterval = dfs.SyncAuto
 	f := cmd.Flags()
-	f.StringArrayVarP(&s.optionArgs, "option", "O", nil, "option of STORE, as `key=value`; may be repeated")
+	f.StringArrayVarP(&s.optionArgs, "option", "O", nil, cmdline.OptionUsage)
 	f.Var((*cmdline.SyncFlag)(&s.syncInterval), "sync", "with STORE, "+cmdline.SyncUsage)
 	f.StringVar(&s.cacheDir, "cache-dir", "",
 		"`directory` for the caches of stores (default forebay in $XDG_CACHE_HOME or ~/.cache)")

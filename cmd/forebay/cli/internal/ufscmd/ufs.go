@@ -42,7 +42,7 @@ with status 10 if a test case fails.`,
   forebay ufs test hdfs://namenode:8020/data -O user=etl --size 1GiB --json`,
 	}
 
-	cmd.Flags().StringArrayVarP(&options, "option", "O", nil, "under-store option, as `key=value`; may be repeated")
+	cmd.Flags().StringArrayVarP(&options, "option", "O", nil, cmdline.OptionUsage)
 	cmd.Flags().StringVar(&size, "size", "64MiB", "`size` of the file that measures throughput")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
