@@ -1,6 +1,7 @@
 package ufs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -277,11 +278,35 @@ func (r *retry) resumeFileRename(ctx context.Context, from, to string, o RenameO
 	return err
 }
 
-// Mkdir is idempotent, so it is simply repeated.
+// Mkdir is repeated. An exclusive one accepts a directory that an earlier attempt may have created.
 func (r *retry) Mkdir(ctx context.Context, path string, a Attributes) error {
-	_, err := r.do(ctx, func() error { return r.Store.Mkdir(ctx, path, a) })
-	return err
+	began := r.h.Now()
+	attempts, err := r.do(ctx, func() error { return r.Store.Mkdir(ctx, path, a) })
+	if attempts == 1 || !a.Exclusive || !dfs.IsKind(err, dfs.AlreadyExists) {
+		return err
+	}
+
+	e, statErr := r.Stat(ctx, path)
+	switch {
+	case statErr != nil:
+		return statErr
+	case !e.Dir || e.Mode&^a.Mode&0o077 != 0:
+		return err
+	case e.Owner == a.Owner:
+		return nil
+	case e.ModTime.Before(began.Add(-maxClockSkew)):
+		return err
+	}
+
+	// The store may have been unable to assign the owner. A new directory is at least empty.
+	for _, listErr := range r.List(ctx, path, "") {
+		return cmp.Or(listErr, err)
+	}
+	return nil
 }
+
+// maxClockSkew is how far a store's clock is assumed to lag at most.
+const maxClockSkew = time.Minute
 
 // Open records the object's fingerprint, and keeps ctx so that Read can reopen the object.
 func (r *retry) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {

@@ -250,7 +250,6 @@ func ignorePermissionDenied(err error) error {
 // keepAttributes copies the extended attributes, ACL, mode and owner of the file old to the file
 // that will replace it, as far as that is permitted.
 func (c *client) keepAttributes(old string, st *hdfs.FileStatus, replacement string) error {
-	const hasACL = 1 // in FileStatus.Flags
 	xattrs, err := c.GetXAttrs(old)
 	for name, value := range xattrs {
 		if ignorePermissionDenied(err) == nil {
@@ -262,14 +261,8 @@ func (c *client) keepAttributes(old string, st *hdfs.FileStatus, replacement str
 		return err
 	}
 
-	if st.GetFlags()&hasACL != 0 {
-		acl, err := c.GetAclStatus(old)
-		if err == nil {
-			err = c.ModifyAclEntries(replacement, acl.Entries)
-		}
-		if err != nil { // Without the ACL, the mode would give the rights of its mask to the group.
-			return err
-		}
+	if err := c.keepACL(old, st, replacement); err != nil {
+		return err // Without the ACL, the mode would give the rights of its mask to the group.
 	}
 
 	if err := c.Chmod(replacement, os.FileMode(st.GetPermission().GetPerm()&permissionBits)); err != nil {

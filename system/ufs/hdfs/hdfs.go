@@ -148,7 +148,18 @@ func (s *Store) Stat(ctx context.Context, p string) (ufs.Entry, error) {
 		return ufs.Entry{}, err
 	}
 	_, name := ufs.Split(p)
-	return entryOf(name, st), nil
+	return s.withACLs(ctx, p, entryOf(name, st), st)
+}
+
+// withACLs returns the entry e of p with its ACLs. It sends a request only if st shows any.
+func (s *Store) withACLs(ctx context.Context, p string, e ufs.Entry, st *hdfs.FileStatus) (ufs.Entry, error) {
+	if !hasACL(st) || e.Unmappable != "" {
+		return e, nil
+	}
+	if err := s.do(ctx, "read the ACL of", p, func(c *client) error { return c.addACLs(&e, s.name(p)) }); err != nil {
+		return ufs.Entry{}, err
+	}
+	return e, nil
 }
 
 // Mkdir implements ufs.Store. Missing parents get mode 0755.
@@ -157,6 +168,8 @@ func (s *Store) Mkdir(ctx context.Context, p string, a ufs.Attributes) error {
 		st, err := c.stat(s.name(p))
 		if err == nil && !isDir(st) {
 			return dfs.Errorf(dfs.NotDirectory, "", "", "a file has this name")
+		} else if err == nil && a.Exclusive {
+			return ufs.ErrExists("mkdir", p)
 		} else if !isAbsent(err) {
 			return err
 		}
@@ -164,11 +177,31 @@ func (s *Store) Mkdir(ctx context.Context, p string, a ufs.Attributes) error {
 		if err := s.makeParents(c, p); err != nil {
 			return err
 		}
-		if err := c.MkdirAll(s.name(p), os.FileMode(modeOr(a, 0o755))); err != nil {
-			return err
+		if !a.Exclusive {
+			return c.mkdir(s.name(p), a)
 		}
-		return c.chownIfPermitted(s.name(p), a.Owner, a.Group)
+
+		// The NameNode's mkdirs accepts an existing directory, but its rename can refuse one.
+		temp := path.Join(path.Dir(s.name(p)), s.temporaryName())
+		if err = c.mkdir(temp, a); err == nil {
+			err = c.rename(temp, s.name(p), false)
+		}
+		if err != nil {
+			_ = c.Remove(temp) // If this fails, the empty directory stays hidden.
+		}
+		return err
 	})
+}
+
+func (c *client) mkdir(name string, a ufs.Attributes) error {
+	if err := c.MkdirAll(name, os.FileMode(modeOr(a, 0o755))); err != nil {
+		return err
+	}
+	return c.chownIfPermitted(name, a.Owner, a.Group)
+}
+
+func (s *Store) temporaryName() string {
+	return fmt.Sprintf("%s%d-%d-%08x", ufs.TempPrefix, os.Getpid(), s.h.Now().UnixNano(), s.h.Rand().Uint32())
 }
 
 // modeOr returns the mode in a, or the given default if a has neither a mode nor an owner.

@@ -114,7 +114,15 @@ func (s *Store) listSigned(ctx context.Context, dir, after string) iter.Seq2[ufs
 					e = ufs.Entry{Name: from, Unmappable: "symbolic links in HDFS are not supported"}
 				}
 
-				if !ufs.IsTemporary(from) && !yield(e, nil) {
+				if ufs.IsTemporary(from) || from <= after {
+					continue
+				}
+
+				e, err := s.withACLs(ctx, ufs.Join(dir, from), e, st)
+				if dfs.IsKind(err, dfs.NotFound) {
+					continue // removed since the page was read
+				}
+				if !yield(e, err) || err != nil {
 					return
 				}
 			}

@@ -83,8 +83,7 @@ func (w *writer) createTemp() (err error) {
 		return err
 	}
 
-	w.temp = path.Join(dir,
-		fmt.Sprintf("%s%d-%d-%08x", ufs.TempPrefix, os.Getpid(), s.h.Now().UnixNano(), s.h.Rand().Uint32()))
+	w.temp = path.Join(dir, s.temporaryName())
 	w.file, err = w.leaseHolder.CreateFile(w.temp,
 		int(cmp.Or(s.replication, int64(w.leaseHolder.defaults.Replication))),
 		cmp.Or(s.blockSize, w.leaseHolder.defaults.BlockSize), 0o600)

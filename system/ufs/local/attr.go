@@ -26,6 +26,10 @@ const (
 // SetAttr implements ufs.AttrSetter. Owner and group are names or numbers. The changes are applied
 // one after the other, so after an error the caller must repeat all of them. A symbolic link is
 // changed itself and ignores mode.
+//
+// An owner or group without an account on this host is replaced by that of this process, as for a
+// new file. A process without privileges keeps the files that it cannot give away. Neither is an
+// error, and such a file loses its set-ID bits.
 func (s *Store) SetAttr(
 	ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time,
 ) error {
@@ -46,10 +50,12 @@ func (s *Store) SetAttr(
 		return convert(err, op, path)
 	}
 
-	if (uid >= 0 && uint32(uid) != st.Uid) || (gid >= 0 && uint32(gid) != st.Gid) {
-		if err := unix.Fchownat(dir.fd, name, uid, gid, unix.AT_SYMLINK_NOFOLLOW); err != nil {
-			return convert(err, op, path)
-		}
+	exact, err := dir.chown(name, st, uid, gid)
+	if err != nil {
+		return convert(err, op, path)
+	}
+	if !exact && mode == nil && !isDir(st) && permissions(st)&dfs.ModeSetID != 0 {
+		mode = new(permissions(st) &^ dfs.ModeSetID)
 	}
 
 	if mode != nil && !isSymlink(st) {
@@ -67,6 +73,38 @@ func (s *Store) SetAttr(
 		err = unix.UtimesNanoAt(dir.fd, name, []unix.Timespec{st.Atim, mtime}, unix.AT_SYMLINK_NOFOLLOW)
 	}
 	return convert(err, op, path)
+}
+
+// noAccount stands for the ID of a user or group that this host does not know.
+const noAccount = -2
+
+// chown changes the ownership of name, which st describes, to IDs from lookupIDs. It returns false
+// if the file may have another owner or group instead; see SetAttr.
+func (d directory) chown(name string, st *unix.Stat_t, uid, gid int) (exact bool, err error) {
+	differs := func(uid, gid int) bool {
+		return (uid >= 0 && uint32(uid) != st.Uid) || (gid >= 0 && uint32(gid) != st.Gid)
+	}
+	chown := func(uid, gid int) error {
+		if !differs(uid, gid) {
+			return nil
+		}
+		return unix.Fchownat(d.fd, name, uid, gid, unix.AT_SYMLINK_NOFOLLOW)
+	}
+
+	self := unix.Geteuid()
+	required := differs(uid, gid) && (self == 0 || uint32(self) != st.Uid)
+	exact = uid != noAccount && gid != noAccount
+	if uid == noAccount {
+		uid = self
+	}
+	if gid == noAccount {
+		gid = unix.Getegid()
+	}
+
+	if err := chown(uid, gid); required || !refused(err) {
+		return exact, err
+	}
+	return false, chownIfPermitted(chown, -1, gid)
 }
 
 // safeMode returns mode without the setuid bit unless the file described by st is owned by uid, and
@@ -106,18 +144,28 @@ func keepAttributes(fd int, dir directory, name string, old *unix.Stat_t, mode u
 	if err := copyXattrs(dir, name, fd); err != nil {
 		return err
 	}
-	return fchmodSafely(fd, permissions(old)&(0o1777|mode), uid, gid)
+
+	kept, err := keepACL(fd, dir, name)
+	if err != nil {
+		return err
+	}
+
+	mode = permissions(old) & (0o1777 | mode)
+	if !kept { // With another ACL, these bits would apply to other users.
+		mode &^= 0o077
+	}
+	return fchmodSafely(fd, mode, uid, gid)
 }
 
 // knownIDs resolves the owner and group of a new file to numeric IDs. Unlike lookupIDs, it returns
-// -1 instead of an error for a name that this host does not know.
+// -1 for every name that it cannot resolve.
 func knownIDs(owner, group string) (uid, gid int) {
 	uid, gid = -1, -1
 	if id, _, err := lookupIDs("", "", &owner, nil); err == nil {
-		uid = id
+		uid = max(id, -1)
 	}
 	if _, id, err := lookupIDs("", "", nil, &group); err == nil {
-		gid = id
+		gid = max(id, -1)
 	}
 	return uid, gid
 }
@@ -188,43 +236,50 @@ func copyXattrs(dir directory, name string, fd int) error {
 	return nil
 }
 
-// lookupIDs resolves a user and a group to numeric IDs, returning -1 for a nil argument. A numeric
-// string is used as is, even if this host does not know the ID, because on NFS the IDs are the
-// server's.
+// lookupIDs resolves a user and a group to numeric IDs, returning -1 for a nil argument and
+// noAccount for an unknown name. A numeric string is used as is, even if this host does not know
+// the ID, because on NFS the IDs are the server's.
 func lookupIDs(op, path string, owner, group *string) (uid, gid int, err error) {
-	uid, gid = -1, -1
-	if owner != nil {
-		uid, err = numericID(op, path, *owner)
+	uid, err = lookupID(op, path, owner, func(name string) (string, error) {
+		u, err := user.Lookup(name)
 		if err != nil {
-			return 0, 0, err
+			return "", err
 		}
-
-		if uid < 0 {
-			u, err := user.Lookup(*owner)
-			if err != nil {
-				return 0, 0, dfs.Errorf(dfs.InvalidArgument, op, path, "this host has no user %q: use a numeric ID",
-					*owner)
-			}
-			uid, _ = strconv.Atoi(u.Uid)
-		}
+		return u.Uid, nil
+	})
+	if err != nil {
+		return 0, 0, err
 	}
 
-	if group != nil {
-		gid, err = numericID(op, path, *group)
+	gid, err = lookupID(op, path, group, func(name string) (string, error) {
+		g, err := user.LookupGroup(name)
 		if err != nil {
-			return 0, 0, err
+			return "", err
 		}
+		return g.Gid, nil
+	})
+	return uid, gid, err
+}
 
-		if gid < 0 {
-			g, err := user.LookupGroup(*group)
-			if err != nil {
-				return 0, 0, dfs.Errorf(dfs.InvalidArgument, op, path, "this host has no group %q: use a numeric ID",
-					*group)
-			}
-			gid, _ = strconv.Atoi(g.Gid)
-		}
+// lookupID is lookupIDs for one name, whose decimal ID find returns.
+func lookupID(op, path string, name *string, find func(string) (string, error)) (int, error) {
+	if name == nil {
+		return -1, nil
 	}
-	return uid, gid, nil
+	if *name == "" {
+		return 0, dfs.Errorf(dfs.InvalidArgument, op, path, "the name of the user or group is empty")
+	}
+	if id, err := numericID(op, path, *name); err != nil || id >= 0 {
+		return id, err
+	}
+
+	id, err := find(*name)
+	if errors.As(err, new(user.UnknownUserError)) || errors.As(err, new(user.UnknownGroupError)) || notExist(err) {
+		return noAccount, nil
+	} else if err != nil {
+		return 0, dfs.Errorf(dfs.Unavailable, op, path, "this host cannot look up %q: %v", *name, err)
+	}
+	return numericID(op, path, id)
 }
 
 // numericID parses a numeric ID, or returns -1 if text is a name. It rejects values that chown(2)

@@ -179,8 +179,13 @@ func (w *writer) commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 		return ufs.Entry{}, err
 	}
 
-	w.release()
 	e := w.s.entry(name, st)
+	e.Mode, err = w.s.effectiveMode(w.fd, e.Mode)
+	if err != nil {
+		return ufs.Entry{}, err
+	}
+
+	w.release()
 	e.Fingerprint = w.fingerprint // Another program may already have modified the file.
 	return e, nil
 }
@@ -308,7 +313,12 @@ func (s *Store) Mkdir(ctx context.Context, path string, a ufs.Attributes) error 
 		return err
 	}
 	defer dir.close()
-	return convert(dir.mkdir(name, a), op, path)
+
+	err = dir.mkdir(name, a)
+	if errors.Is(err, unix.EEXIST) {
+		return ufs.ErrExists(op, path)
+	}
+	return convert(err, op, path)
 }
 
 // Symlink implements ufs.Symlinker.

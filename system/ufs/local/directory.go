@@ -166,14 +166,20 @@ func (d directory) names() ([]string, error) {
 // sync makes the directory's entries durable.
 func (d directory) sync() error { return ignoringEINTR(func() error { return unix.Fsync(d.fd) }) }
 
-// mkdir durably creates the subdirectory name. An existing directory is left unchanged.
+// mkdir durably creates the subdirectory name. An existing directory is left unchanged, and is
+// EEXIST if a.Exclusive is set.
 func (d directory) mkdir(name string, a ufs.Attributes) error {
 	err := unix.Mkdirat(d.fd, name, 0o700|a.Mode&0o777)
 	if errors.Is(err, unix.EEXIST) {
-		if st, err := d.lstat(name); err != nil || isDir(st) {
+		switch st, err := d.lstat(name); {
+		case err != nil:
 			return err
+		case !isDir(st):
+			return unix.ENOTDIR
+		case a.Exclusive:
+			return unix.EEXIST
 		}
-		return unix.ENOTDIR
+		return nil
 	} else if err != nil {
 		return err
 	}

@@ -8,6 +8,11 @@
 // removed as links. With Options.FollowSymlinks the store instead presents each link as its target
 // and refuses every change.
 //
+// # ACLs
+//
+// On Linux, entries have their POSIX ACLs. An NFSv4 ACL only narrows the mode that is reported. An
+// entry whose ACL cannot be read or represented is reported as accessible to its owner alone.
+//
 // # Identity
 //
 // The store opens its root directory by path for every operation and compares it with Options.ID.
@@ -170,6 +175,8 @@ func (s *Store) describe(dir directory, name string) (ufs.Entry, error) {
 	e := s.entry(name, st)
 	if isSymlink(st) {
 		e.Symlink, err = dir.readlink(name)
+	} else {
+		err = s.addACLs(&e, dir)
 	}
 	return e, err
 }

@@ -45,7 +45,7 @@ func TestIDNamesCache(t *testing.T) {
 	}
 }
 
-// TestOwnersByNameAndNumber checks that lookupIDs accepts known names and any valid number, and
+// TestOwnersByNameAndNumber checks that lookupIDs accepts names and any valid number, and
 // rejects everything else.
 func TestOwnersByNameAndNumber(t *testing.T) {
 	me, err := user.Current()
@@ -58,20 +58,19 @@ func TestOwnersByNameAndNumber(t *testing.T) {
 		owner, group *string
 		uid, gid     int
 	}{{nil, nil, -1, -1}, {new("4000123"), nil, 4000123, -1}, {nil, new("17"), -1, 17}, {&me.Username, nil, mine, -1},
-		{new("0"), new("0"), 0, 0}} {
+		{new("0"), new("0"), 0, 0}, {new("no-such-name-here"), new("-1"), noAccount, noAccount}} {
 		uid, gid, err := lookupIDs("test", "f", tt.owner, tt.group)
 		if err != nil || uid != tt.uid || gid != tt.gid {
 			t.Errorf("%+v: %d and %d, %v", tt, uid, gid, err)
 		}
 	}
 
-	unknown := new("no-such-name-here")
-	for _, tt := range [][2]*string{{unknown, nil}, {nil, unknown}, {new("1"), unknown}, {new(""), nil},
+	for _, tt := range [][2]*string{{new(""), nil},
 		// chown(2) would read these as root or as "no change".
-		{new("4294967296"), nil}, {new("4294967295"), nil}, {nil, new("4294967296")}, {new("-1"), nil},
+		{new("4294967296"), nil}, {new("4294967295"), nil}, {nil, new("4294967296")},
 		{nil, new("99999999999999999999")}} {
 		if _, _, err := lookupIDs("test", "f", tt[0], tt[1]); !dfs.IsKind(err, dfs.InvalidArgument) {
-			t.Errorf("an unknown name: %v", err)
+			t.Errorf("an invalid name: %v", err)
 		}
 	}
 }

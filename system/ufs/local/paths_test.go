@@ -184,8 +184,9 @@ func TestAttributes(t *testing.T) {
 		{name: "mode", mode: &mode},
 		{name: "mode and owner together", mode: &mode, owner: &me.Username, group: &group.Name},
 		{name: "time", modTime: &when},
-		{name: "unknown owner", owner: &unknown, kind: dfs.InvalidArgument},
-		{name: "unknown group", group: &unknown, kind: dfs.InvalidArgument},
+		{name: "unknown owner", owner: &unknown},
+		{name: "empty owner", owner: new(""), kind: dfs.InvalidArgument},
+		{name: "unknown group", group: &unknown},
 	} {
 		before, err := s.Stat(t.Context(), "o")
 		must(t, err)

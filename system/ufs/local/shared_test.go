@@ -1,6 +1,7 @@
 package local_test
 
 import (
+	"context"
 	"errors"
 	"io"
 	"os"
@@ -217,5 +218,57 @@ func TestRenameOntoHardLink(t *testing.T) {
 	must(t, s.Rename(t.Context(), "a", "b", ufs.RenameOptions{}))
 	if got := list(t, s, ""); len(got) != 1 || got["b"].Size != 1 {
 		t.Errorf("listed %+v, want only b", got)
+	}
+}
+
+// TestChownWithoutAccount checks that a file for an unknown user leaves its former owner, and never
+// becomes a setuid program of the server's user.
+func TestChownWithoutAccount(t *testing.T) {
+	testenv.NeedRoot(t)
+	root := t.TempDir()
+	s := open(t, root)
+	for _, owner := range []string{"0", "12345"} {
+		for _, mode := range []*uint32{nil, new(uint32(0o6755))} {
+			write(t, s, "f", ufs.CommitOptions{Mode: 0o6755, Owner: owner, Group: owner})
+			must(t, s.SetAttr(t.Context(), "f", mode, new("no-such-user"), new("no-such-group"), nil))
+			if uid, mode := ownerAndMode(t, filepath.Join(root, "f")); uid != 0 || mode != 0o755 {
+				t.Errorf("a file of %s now has owner %d and mode %o", owner, uid, mode)
+			}
+			must(t, s.Remove(t.Context(), "f"))
+		}
+	}
+}
+
+// losesMkdirReply is a store whose first Mkdir returns Unavailable, whatever it has done.
+type losesMkdirReply struct {
+	ufs.Store
+	lost bool
+}
+
+func (s *losesMkdirReply) Mkdir(ctx context.Context, path string, a ufs.Attributes) error {
+	err := s.Store.Mkdir(ctx, path, a)
+	if s.lost {
+		return err
+	}
+	s.lost = true
+	return dfs.Errorf(dfs.Unavailable, "mkdir", path, "the reply was lost")
+}
+
+// TestExclusiveMkdir checks that a retry accepts the directory of its first attempt, and no other.
+func TestExclusiveMkdir(t *testing.T) {
+	s := open(t, t.TempDir())
+	a := ufs.Attributes{Mode: 0o755, Owner: "no-such-user", Exclusive: true}
+	retried := func() error {
+		return ufs.Retry(host.NewReal(), &losesMkdirReply{Store: s}, ufs.RetryOptions{}).Mkdir(t.Context(), "a/b", a)
+	}
+
+	must(t, retried())
+	if err := s.Mkdir(t.Context(), "a/b", a); !dfs.IsKind(err, dfs.AlreadyExists) {
+		t.Errorf("a second Mkdir: %v", err)
+	}
+
+	write(t, s, "a/b/f", ufs.CommitOptions{})
+	if err := retried(); !dfs.IsKind(err, dfs.AlreadyExists) {
+		t.Errorf("a retry that finds another user's directory: %v", err)
 	}
 }

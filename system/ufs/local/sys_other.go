@@ -2,7 +2,11 @@
 
 package local
 
-import "golang.org/x/sys/unix"
+import (
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/system/ufs"
+)
 
 func renameExclusive(int, string, int, string) error { return unix.ENOSYS }
 
@@ -27,3 +31,11 @@ func (d directory) chmod(name string, mode uint32, uid, gid int) error {
 func (directory) createUnnamed() (fd int, err error) { return -1, unix.ENOTSUP }
 
 func (directory) link(int, string) error { return unix.ENOTSUP }
+
+// Only Linux presents ACLs as extended attributes.
+
+func (*Store) addACLs(*ufs.Entry, directory) error { return nil }
+
+func (*Store) effectiveMode(_ int, mode uint32) (uint32, error) { return mode, nil }
+
+func keepACL(int, directory, string) (kept bool, err error) { return true, nil }
