@@ -91,8 +91,8 @@ func (s *Server) startS3() (err error) {
 		return err
 	}
 
-	s.s3, err = s3api.Start(l, s3api.Config{
-		Client: s.cfg.Client, Auth: s.auth, WriteType: s.cfg.WriteType, Region: s.cfg.S3.Region,
+	s.s3, err = s3api.Start(l, s.cfg.Client, s3api.Config{
+		Auth: s.auth, WriteType: s.cfg.WriteType, Region: s.cfg.S3.Region,
 		Domain:       s.cfg.S3.Domain,
 		UploadExpiry: s.cfg.S3.Expiry, MaxConnections: 2 * s.cfg.Connections, Log: s.cfg.Log,
 		Tracer: s.cfg.Tracer, Requests: s.cfg.Metrics.Part("gateway_s3").Requests(

@@ -94,8 +94,8 @@ type Put struct {
 	// Xattrs, if not nil, is called at the end of Body; see client.Writer.SetContentXattrs.
 	Xattrs  func() map[string][]byte
 	Options []client.CreateOption
-	// Mode, if not nil, is the mode of a new file. An existing file loses the permissions that Mode
-	// lacks before it gets the new content.
+	// Mode, if not nil, is the mode of a new file. If it excludes any readers, an existing file
+	// is passed to Restrict first, and the write replaces no other file than that.
 	Mode *uint32
 	// InPlace makes the write a new version of the existing file, as an append should be. It then
 	// waits for another such write. Otherwise it is atomic; see client.WithAtomic.
@@ -131,17 +131,21 @@ func (p Put) Do(ctx context.Context, c *client.Client) (*dfs.FileStatus, error) 
 	}
 
 	if p.Mode != nil {
-		if err := p.restrict(ctx, c); err != nil {
-			return nil, err
-		}
 		p.Options = append(p.Options, client.WithMode(*p.Mode))
 	}
 
 	for attempt := 1; ; attempt++ {
 		written, err := p.write(ctx, c, head)
-		if p.Prepare == nil || attempt == maxRaces ||
-			(!dfs.IsKind(err, dfs.AlreadyExists) && !dfs.IsKind(err, dfs.Stale)) {
+		if !p.lostRace(err) {
 			return written, err
+		}
+
+		if p.Prepare == nil { // The caller has set no condition, and need only try again.
+			err = dfs.Errorf(dfs.Stale, "write", string(p.Path), "%s", dfs.DetailOf(err))
+			_, _ = c.Stat(ctx, string(p.Path), client.WithSyncInterval(0)) // Another program may have won.
+		}
+		if attempt == maxRaces {
+			return nil, err
 		}
 
 		if len(head) == bufferedBytes { // The body is gone. Prefer Prepare's reason to refuse.
@@ -181,21 +185,30 @@ func (p Put) write(ctx context.Context, c *client.Client, head []byte) (*dfs.Fil
 	return &written, nil
 }
 
-// restrict applies p.Mode to an existing file that the write may replace, if the file has readers
-// whom p.Mode excludes.
-func (p Put) restrict(ctx context.Context, c *client.Client) error {
-	const read = 0o444
-	s, err := c.Stat(ctx, string(p.Path))
-	if err != nil || s.Type != dfs.TypeFile || s.Mode&^*p.Mode&read == 0 {
-		return nil // The write reports any error.
+// confidential reports whether p.Mode excludes any readers.
+func (p Put) confidential() bool { return p.Mode != nil && *p.Mode&0o044 != 0o044 }
+
+// lostRace reports whether err means that the file is no longer the one that conditions has seen.
+func (p Put) lostRace(err error) bool {
+	return (p.Prepare != nil || p.confidential()) && (dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.Stale))
+}
+
+// Restrict takes the permissions that mode lacks from the group and the other users of s. Because
+// an owner cannot be excluded, it returns PermissionDenied if s belongs to another user than c's,
+// unless mode lets the group read and c's user is in the group of s.
+func Restrict(ctx context.Context, c *client.Client, s *dfs.FileStatus, mode uint32) error {
+	who := c.Identity()
+	shared := mode&0o040 != 0 && who.MemberOf(s.Group)
+	if s.Owner != who.User && !shared {
+		return dfs.Errorf(dfs.PermissionDenied, "restrict access to", string(s.Path),
+			"it belongs to %q, who would keep access: remove it first, or send no ACL or mode", s.Owner)
 	}
 
-	if p.Prepare != nil {
-		if _, err := p.Prepare(s); err != nil {
-			return err
-		}
+	excess := s.Mode &^ mode & 0o077
+	if excess == 0 || (s.Owner != who.User && excess&0o044 == 0) {
+		return nil
 	}
-	return c.SetAttr(ctx, string(p.Path), client.Attributes{Mode: new(s.Mode & *p.Mode)})
+	return c.SetAttr(ctx, string(s.Path), client.Attributes{Mode: new(s.Mode &^ excess), Only: s.ID})
 }
 
 // create starts the write. A write in place first waits for another one.
@@ -215,7 +228,7 @@ func (p Put) create(ctx context.Context, c *client.Client) (*client.Writer, erro
 		}
 
 		w, err := c.Create(ctx, string(p.Path), append(opts, p.Options...)...)
-		raced := p.Prepare != nil && (dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.Stale))
+		raced := p.Prepare != nil && p.lostRace(err)
 		if !raced && !dfs.IsKind(err, dfs.Incomplete) {
 			return w, err
 		}
@@ -227,28 +240,52 @@ func (p Put) create(ctx context.Context, c *client.Client) (*client.Writer, erro
 	}
 }
 
-// conditions returns the options that tie the write to the file that Prepare has accepted.
+// conditions returns the options that tie the write to the file that Prepare and Restrict have
+// accepted.
 func (p Put) conditions(ctx context.Context, c *client.Client) ([]client.CreateOption, error) {
-	if p.Prepare == nil {
+	if p.Prepare == nil && !p.confidential() {
 		return []client.CreateOption{client.WithOverwrite(), client.WithSources(p.Sources...)}, nil
 	}
 
 	current, err := c.Stat(ctx, string(p.Path))
 	switch {
-	case IsAbsent(err) || (err == nil && !current.IsDir() && !current.Completed):
-		sources, err := p.Prepare(nil)
-		return []client.CreateOption{client.WithSources(sources...)}, err
+	case IsAbsent(err):
+		current = nil
 	case err != nil:
 		return nil, err
 	case current.IsDir():
 		return nil, dfs.Errorf(dfs.IsDirectory, "write", string(p.Path), "a directory has this name")
+	case !current.Completed && p.Prepare != nil:
+		current = nil
 	}
 
-	sources, err := p.Prepare(current)
-	if err == nil && current.Type != dfs.TypeFile {
-		err = dfs.Errorf(dfs.AlreadyExists, "write", string(p.Path), "it is not a regular file: remove it first")
+	sources := p.Sources
+	if p.Prepare != nil {
+		sources, err = p.Prepare(current)
+		if err != nil {
+			return nil, err
+		}
 	}
-	return []client.CreateOption{client.WithIfVersion(current.File()), client.WithSources(sources...)}, err
+
+	opts := []client.CreateOption{client.WithSources(sources...)}
+	if current == nil {
+		return opts, nil
+	}
+	if current.Type != dfs.TypeFile {
+		return nil, dfs.Errorf(dfs.AlreadyExists, "write", string(p.Path), "it is not a regular file: remove it first")
+	}
+
+	if p.confidential() {
+		if err := Restrict(ctx, c, current, *p.Mode); err != nil {
+			return nil, err
+		}
+	}
+
+	version := current.File()
+	if p.Prepare == nil {
+		version.Version = 0 // Any version of the file has the same permissions.
+	}
+	return append(opts, client.WithIfVersion(version)), nil
 }
 
 // Whole returns a file as a source.

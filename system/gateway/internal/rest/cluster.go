@@ -23,7 +23,7 @@ func (s *server) registerCluster() {
 	registerState(s, "/workers", "list-workers", "List the workers and their tiers", s.workers)
 	registerState(s, "/doctor", "doctor", "Check every node and under store", s.masters.Doctor)
 	registerState(s, "/cache-advice", "get-cache-advice", "Predict the hit ratio with a smaller or larger cache",
-		func(ctx context.Context) (*admin.CacheAdvice, error) { return admin.For(s.own).CacheAdvice(ctx, 0) })
+		func(ctx context.Context) (*admin.CacheAdvice, error) { return s.cluster.CacheAdvice(ctx, 0) })
 	register(s,
 		route{"GET", "/cluster/settings", "get-settings", "Get a node's configuration", superuser, 0, nil}, s.settings)
 }
@@ -76,7 +76,7 @@ type Tier struct {
 }
 
 func (s *server) workers(ctx context.Context) ([]Worker, error) {
-	workers, err := admin.For(s.own).Workers(ctx)
+	workers, err := s.cluster.Workers(ctx)
 	all := make([]Worker, len(workers))
 	for i, w := range workers {
 		all[i] = Worker{
@@ -106,7 +106,7 @@ func (s *server) settings(ctx context.Context, _ auth.Caller, in *settingsInput)
 		return reply(s.masters.Settings(ctx, in.Node))
 	}
 
-	workers, err := admin.For(s.own).Workers(ctx)
+	workers, err := s.cluster.Workers(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -40,10 +40,10 @@ const concurrentSyncs = 16
 // registerNotifications adds the webhook. A notification only makes the leader compare paths with
 // their stores, and the response reveals nothing about the paths. Any user may therefore send one,
 // and forged, reordered or duplicate notifications are harmless.
-func (s *server) registerNotifications() {
+func (s *server) registerNotifications(own *client.Client) {
 	register(s, route{"POST", "/notifications", "notify", "Report changes in an under store's bucket", users, 0, nil},
 		func(ctx context.Context, _ auth.Caller, in *body[Notification]) (*none, error) {
-			mounts, err := admin.For(s.own).Mounts(ctx)
+			mounts, err := admin.For(own).Mounts(ctx)
 			if err != nil {
 				return nil, err
 			}
@@ -55,7 +55,7 @@ func (s *server) registerNotifications() {
 				key, _ := url.QueryUnescape(record.S3.Object.Key) // A malformed key names no object.
 				for _, m := range mounts {
 					if rest, inside := ufs.PathForKey(m.URI, record.S3.Bucket.Name, key); inside {
-						syncs.Go(func() error { return s.sync(ctx, m.Path, rest) })
+						syncs.Go(func() error { return syncKey(ctx, own, m.Path, rest) })
 					}
 				}
 			}
@@ -67,15 +67,15 @@ func (s *server) registerNotifications() {
 		})
 }
 
-// sync compares the path of a key with the store that is mounted at root. If the key is gone, its
+// syncKey compares the path of a key with the store mounted at root. If the key is gone, its
 // directories may be gone too, so it continues upward. It ignores a key that is not a path.
-func (s *server) sync(ctx context.Context, root dfs.Path, key string) error {
+func syncKey(ctx context.Context, own *client.Client, root dfs.Path, key string) error {
 	p, err := dfs.ParsePath(string(root) + "/" + key)
 	if err != nil || strings.Contains(key, ufs.TempPrefix) {
 		return nil
 	}
 	for ; p != root; p = p.Parent() {
-		if _, err := s.own.Stat(ctx, string(p), client.WithSyncInterval(0)); !object.IsAbsent(err) {
+		if _, err := own.Stat(ctx, string(p), client.WithSyncInterval(0)); !object.IsAbsent(err) {
 			return err
 		}
 	}

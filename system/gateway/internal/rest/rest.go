@@ -11,6 +11,7 @@ import (
 	"errors"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
@@ -30,7 +31,14 @@ type server struct {
 	api     huma.API
 	auth    *auth.Authenticator
 	masters *admin.Masters
-	own     *client.Client // acts as the superuser
+	cluster clusterState
+}
+
+// clusterState is all that operations get of the gateway's own client, so that they can access
+// files only as their caller.
+type clusterState interface {
+	Workers(ctx context.Context) ([]admin.Worker, error)
+	CacheAdvice(ctx context.Context, window time.Duration) (*admin.CacheAdvice, error)
 }
 
 // New returns the handler of the REST API. It serves its description as /api/v1/openapi.json.
@@ -46,7 +54,7 @@ func New(a *auth.Authenticator, own *client.Client, masters *admin.Masters, vers
 		"token": {Type: "http", Scheme: "bearer", Description: "Create a token with `forebay auth token create`."},
 	}
 	mux := http.NewServeMux()
-	s := &server{humago.New(mux, cfg), a, masters, own}
+	s := &server{humago.New(mux, cfg), a, masters, admin.For(own)}
 	s.api.UseMiddleware(func(ctx huma.Context, next func(huma.Context)) {
 		r, _ := humago.Unwrap(ctx)
 		next(huma.WithValue(ctx, requestKey{}, r))
@@ -54,7 +62,7 @@ func New(a *auth.Authenticator, own *client.Client, masters *admin.Masters, vers
 	s.registerFiles()
 	s.registerMetadata()
 	s.registerMounts()
-	s.registerNotifications()
+	s.registerNotifications(own)
 	s.registerJobs()
 	s.registerPolicies()
 	s.registerCluster()

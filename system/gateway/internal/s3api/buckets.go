@@ -128,7 +128,7 @@ func (b *store) CreateBucket(ctx context.Context, in *s3.CreateBucketInput, _ []
 			}
 		}
 
-		if err = r.c.Mkdir(r.ctx, string(r.bucket)); err == nil {
+		if err = r.mkdir(r.bucket); err == nil {
 			return r.setBucketTags(r.bucket, tags)
 		} else if !dfs.IsKind(err, dfs.AlreadyExists) {
 			return err

@@ -32,7 +32,16 @@ const (
 	maxCachedParts = 13
 )
 
-func partName(number int) string { return fmt.Sprintf("%05d", number) }
+// partName returns the name of a part's file. It includes the upload's ID, so that no other file
+// is taken for a part if a user renames another directory to u.Dir.
+func (u upload) partName(number int) string { return fmt.Sprintf("%05d.%s", number, u.ID) }
+
+// partNumber is the inverse of partName.
+func (u upload) partNumber(name string) (number int, ok bool) {
+	digits, ok := strings.CutSuffix(name, "."+u.ID)
+	number, err := strconv.Atoi(digits)
+	return number, ok && err == nil
+}
 
 // partWriteType returns the write type of the part with the given number.
 func (r *request) partWriteType(number int32) dfs.WriteType {
@@ -57,9 +66,10 @@ func (r *request) writePart(u upload, number int32, body io.Reader, want checksu
 		return nil, err
 	}
 
-	put := object.Put{Path: u.Dir.Join(partName(int(number))), Body: d, Xattrs: func() map[string][]byte {
+	put := object.Put{Path: u.Dir.Join(u.partName(int(number))), Body: d, Xattrs: func() map[string][]byte {
 		return xattrsOf(d.etag(), metadata{Checksum: d.checksum()})
 	}}
+	put.Mode = new(privateFileMode)
 	put.Options = []client.CreateOption{client.WithWriteType(r.partWriteType(number))}
 
 	// A part is encrypted like its object. It does not get the class, which may forbid reading it.
@@ -135,7 +145,7 @@ func (b *store) UploadPartCopy(ctx context.Context, in *s3.UploadPartCopyInput) 
 		}
 
 		out.ETag = new(d.etag())
-		out.LastModified = r.modTime(u.Dir.Join(partName(int(*in.PartNumber))))
+		out.LastModified = r.modTime(u.Dir.Join(u.partName(int(*in.PartNumber))))
 		if u.Metadata.Checksum.Algorithm != "" {
 			d.checksum().setIn(&out)
 		}
@@ -152,7 +162,7 @@ type part struct {
 // parts yields the parts of u whose numbers are greater than after.
 func (r *request) parts(u upload, after int) iter.Seq2[part, error] {
 	return func(yield func(part, error) bool) {
-		for s, err := range r.c.List(r.ctx, string(u.Dir), client.WithResumeAfter(partName(min(after, maxParts)))) {
+		for s, err := range r.c.List(r.ctx, string(u.Dir), client.WithResumeAfter(u.partName(min(after, maxParts)))) {
 			if object.IsAbsent(err) {
 				err = s3err.GetNoSuchUploadErr(u.ID)
 			}
@@ -161,9 +171,11 @@ func (r *request) parts(u upload, after int) iter.Seq2[part, error] {
 				return
 			}
 
-			// Skip a part that another program has changed. The change dropped its ETag attribute.
-			number, err := strconv.Atoi(s.Name)
-			if err == nil && s.Xattr[object.ETagXattr] != nil && !yield(part{number, s}, nil) {
+			// Skip a part that another user may have written, or that another program has changed.
+			// Such a change drops the ETag attribute.
+			number, ok := u.partNumber(s.Name)
+			own := (s.Owner == u.Initiator.User || s.Owner == r.c.Identity().User) && s.Mode&0o022 == 0
+			if ok && own && s.Xattr[object.ETagXattr] != nil && !yield(part{number, s}, nil) {
 				return
 			}
 		}
@@ -275,6 +287,7 @@ func (r *request) complete(p dfs.Path, in *s3.CompleteMultipartUploadInput) (*df
 		m.Parts = nil
 	}
 
+	r.private = r.private || u.Private
 	s, err := r.put(object.Put{
 		Path: p, Xattrs: func() map[string][]byte { return xattrsOf(etag, m) },
 		Options: []client.CreateOption{client.WithProperties(u.Properties)},

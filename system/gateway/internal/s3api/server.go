@@ -41,9 +41,8 @@ import (
 
 // Config configures a Server. Only Domain, Requests and Tracer are optional.
 type Config struct {
-	Client         *client.Client // must be the superuser's
 	Auth           *auth.Authenticator
-	WriteType      dfs.WriteType // the default of Client
+	WriteType      dfs.WriteType // the default of the gateway's client
 	Region, Domain string
 	UploadExpiry   time.Duration
 	MaxConnections int // must exceed the listener's limit, because closed connections count briefly
@@ -60,11 +59,15 @@ type Server struct {
 	running  sync.WaitGroup
 }
 
-// Start serves on l in the background.
-func Start(l net.Listener, cfg Config) (*Server, error) {
+// Start serves on l in the background. own must be the superuser's client. Handlers never get it,
+// so that they can access files only as their caller.
+func Start(l net.Listener, own *client.Client, cfg Config) (*Server, error) {
 	utils.SetBucketNameValidationStrict(false) // Any top-level directory can be used. CreateBucket is strict.
 	ctx, cancel := context.WithCancel(context.Background())
-	b := &store{Config: cfg, ctx: ctx, uploads: admin.For(cfg.Client).Records(proto.RecordKind_RECORD_KIND_UPLOAD)}
+	b := &store{
+		Config: cfg, ctx: ctx, uploads: admin.For(own).Records(proto.RecordKind_RECORD_KIND_UPLOAD),
+		statTopLevel: func(name string) (*dfs.FileStatus, error) { return own.Stat(ctx, "/"+name) },
+	}
 	options := []s3api.Option{
 		s3api.WithQuiet(), s3api.WithKeepAlive(), s3api.WithMpMaxParts(maxParts),
 		s3api.WithMiddleware("/", b.observe), s3api.WithMiddleware("/", b.auditRefusals),
@@ -101,7 +104,7 @@ func Start(l net.Listener, cfg Config) (*Server, error) {
 	}
 
 	s.running.Go(func() { _ = s.app.Listener(l, fiber.ListenConfig{DisableStartupMessage: true}) })
-	s.running.Go(b.expireUploads)
+	s.running.Go(func() { b.expireUploads(own.As) })
 	return s, nil
 }
 

@@ -31,6 +31,9 @@ type store struct {
 	Config
 	ctx     context.Context // ends when the server stops
 	uploads admin.Records
+	// statTopLevel looks up a name in the root directory. versitygw needs that before it has
+	// authenticated a request.
+	statTopLevel func(name string) (*dfs.FileStatus, error)
 }
 
 // request is one S3 request, with its caller and its bucket.
@@ -39,6 +42,8 @@ type request struct {
 	ctx    context.Context // the store's context, with the span of the request
 	c      auth.Caller
 	bucket dfs.Path
+	// private is set if what the request creates must be accessible to the caller alone.
+	private bool
 }
 
 // serve calls handle for a request on the named bucket, and converts its error.
@@ -58,6 +63,10 @@ func serve[T any](
 	}
 	if err != nil {
 		return result, b.convert(err)
+	}
+
+	if request, ok := ctx.(*fasthttp.RequestCtx); ok {
+		r.private = wantsPrivate(&request.Request)
 	}
 
 	admission := b.ctx
@@ -132,7 +141,7 @@ func (r *request) missing(bucket dfs.Path) error {
 
 // statBucket returns the directory of a bucket.
 func (b *store) statBucket(bucket dfs.Path) (*dfs.FileStatus, error) {
-	s, err := b.Client.Stat(b.ctx, string(bucket))
+	s, err := b.statTopLevel(bucket.Name())
 	if object.IsAbsent(err) || (err == nil && !s.IsDir()) {
 		return nil, s3err.GetBucketErr(s3err.ErrNoSuchBucket, bucket.Name())
 	}

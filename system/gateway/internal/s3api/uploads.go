@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"iter"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/versity/versitygw/s3err"
 	"github.com/versity/versitygw/s3response"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
@@ -41,7 +43,8 @@ type upload struct {
 	Key        string         `json:"key"`
 	ID         string         `json:"id"` // sorts by time
 	Dir        dfs.Path       `json:"dir"`
-	User       string         `json:"user"`
+	Initiator  dfs.Identity   `json:"initiator"`
+	Private    bool           `json:"private,omitempty"`
 	Created    time.Time      `json:"created"`
 	Metadata   metadata       `json:"metadata"` // its checksum has no value
 	Properties dfs.Properties `json:"properties,omitzero"`
@@ -54,7 +57,9 @@ func uploadKey(bucket dfs.Path, key, id string) string {
 
 func (u upload) recordKey() string { return uploadKey(u.Bucket, u.Key, u.ID) }
 
-func (u upload) owner() s3response.Owner { return s3response.Owner{ID: u.User, DisplayName: u.User} }
+func (u upload) owner() s3response.Owner {
+	return s3response.Owner{ID: u.Initiator.User, DisplayName: u.Initiator.User}
+}
 
 func (u upload) class() types.StorageClass {
 	return types.StorageClass(cmp.Or(u.Properties.Storage.Class, standardClass))
@@ -62,7 +67,7 @@ func (u upload) class() types.StorageClass {
 
 // mayUse reports whether the caller has started u, or is the superuser.
 func (r *request) mayUse(u upload) bool {
-	return r.c.Superuser || (!r.c.Anonymous && u.User == r.c.Identity().User)
+	return r.c.Superuser || (!r.c.Anonymous && u.Initiator.User == r.c.Identity().User)
 }
 
 // findUpload returns an upload that the caller may use.
@@ -121,7 +126,7 @@ func (b *store) CreateMultipartUpload(
 		now := time.Now().UTC()
 		u := upload{
 			Bucket: r.bucket, Key: text(in.Key), ID: fmt.Sprintf("%016x%s", now.UnixNano(), rand.Text()[:16]),
-			User: r.c.Identity().User, Created: now,
+			Initiator: r.c.Identity(), Private: r.private, Created: now,
 		}
 		u.Metadata.Checksum = checksum{Algorithm: in.ChecksumAlgorithm, Type: in.ChecksumType}
 		u.Properties, err = r.newProperties(ctx, p, in, in.Metadata)
@@ -161,25 +166,68 @@ func (r *request) createUpload(u upload, target dfs.Path) error {
 			// The record is written before the directory, so that expiry can find every directory.
 			return err
 		}
-		if err = r.c.Mkdir(r.ctx, string(u.Dir), client.WithMode(0o700)); err == nil {
+		if err = r.c.Mkdir(r.ctx, string(u.Dir), client.WithMode(privateDirectoryMode)); err == nil {
 			return nil
 		} else if !dfs.IsKind(err, dfs.PermissionDenied) {
 			break
 		}
 	}
 
-	_ = r.removeUpload(u) // If this fails, the upload expires.
+	// If the cleanup fails, the upload expires.
+	if u.Dir == "" || dfs.IsKind(err, dfs.PermissionDenied) {
+		_ = r.removeRecord(u)
+	} else {
+		_ = r.removeUpload(u)
+	}
 	return err
 }
 
-// removeUpload removes the parts of u, and then its record.
+// maxRemovalPasses limits how often removeUpload looks for parts that have arrived meanwhile.
+const maxRemovalPasses = 4
+
+// removeUpload removes the parts of u with the caller's permissions, and then its record.
 func (r *request) removeUpload(u upload) error {
-	err := r.Client.Remove(r.ctx, string(u.Dir),
-		client.RemoveOptions{Recursive: true, Force: true, DirectoryOnly: true})
+	err := r.removeParts(u)
+	for pass := 1; pass < maxRemovalPasses && dfs.IsKind(err, dfs.NotEmpty); pass++ {
+		err = r.removeParts(u, client.WithSyncInterval(0))
+	}
+
 	if err != nil && !object.IsAbsent(err) {
 		return err
 	}
-	if err := r.uploads.Remove(r.ctx, u.recordKey()); !dfs.IsKind(err, dfs.NotFound) {
+	return r.removeRecord(u)
+}
+
+// removeParts removes the parts of u, and then their directory. The removal is not recursive,
+// because any user who may write to the parent can rename one of the caller's trees to u.Dir.
+func (r *request) removeParts(u upload, opts ...client.ListOption) error {
+	var removals errgroup.Group
+	removals.SetLimit(concurrentDeletes)
+
+	for s, err := range r.c.List(r.ctx, string(u.Dir), opts...) {
+		if err != nil {
+			return cmp.Or(removals.Wait(), err)
+		}
+		if _, ok := u.partNumber(s.Name); !ok {
+			continue
+		}
+
+		removals.Go(func() error {
+			if err := r.c.Remove(r.ctx, string(s.Path), client.RemoveOptions{FileOnly: true}); !object.IsAbsent(err) {
+				return err
+			}
+			return nil
+		})
+	}
+
+	if err := removals.Wait(); err != nil {
+		return err
+	}
+	return r.c.Remove(r.ctx, string(u.Dir), client.RemoveOptions{DirectoryOnly: true})
+}
+
+func (b *store) removeRecord(u upload) error {
+	if err := b.uploads.Remove(b.ctx, u.recordKey()); !dfs.IsKind(err, dfs.NotFound) {
 		return err
 	}
 	return nil
@@ -200,8 +248,8 @@ func (b *store) AbortMultipartUpload(ctx context.Context, in *s3.AbortMultipartU
 }
 
 // expireUploads removes old uploads periodically, until the server stops. Every gateway does so.
-func (b *store) expireUploads() {
-	r := &request{store: b, ctx: b.ctx, c: auth.Caller{Client: b.Client}}
+// as returns a client that acts as a user.
+func (b *store) expireUploads(as func(dfs.Identity) *client.Client) {
 	for tick := time.Tick(min(b.UploadExpiry/2, 10*time.Minute)); ; {
 		select {
 		case <-b.ctx.Done():
@@ -211,13 +259,32 @@ func (b *store) expireUploads() {
 
 		for u, err := range b.eachUpload("", "") {
 			if err == nil && time.Since(u.Created) > b.UploadExpiry {
-				err = r.removeUpload(u)
+				err = b.expireUpload(u, as(u.Initiator))
 			}
 			if err != nil && b.ctx.Err() == nil {
 				b.Log.Warn("cannot remove expired multipart uploads", "directory", u.Dir, "error", err)
 			}
 		}
 	}
+}
+
+// expiryRetryTime is how long the removal of an expired upload is retried, as while its under store
+// is down or read-only.
+const expiryRetryTime = 7 * 24 * time.Hour
+
+// expireUpload removes u with the client of its initiator. If that cannot succeed, it removes only
+// the record.
+func (b *store) expireUpload(u upload, initiator *client.Client) error {
+	r := &request{store: b, ctx: b.ctx, c: auth.Caller{Client: initiator}}
+	err := r.removeUpload(u)
+	final := slices.Contains([]dfs.Kind{dfs.PermissionDenied, dfs.NotEmpty, dfs.IsDirectory}, dfs.KindOf(err))
+	if err == nil || (!final && time.Since(u.Created)-b.UploadExpiry < expiryRetryTime) {
+		return err
+	}
+
+	b.Log.Warn("the directory of an expired multipart upload remains; check it, and remove it with 'forebay fs rm -r'",
+		"directory", u.Dir, "user", u.Initiator.User, "error", err)
+	return b.removeRecord(u)
 }
 
 // ListMultipartUploads returns one page of the caller's uploads.

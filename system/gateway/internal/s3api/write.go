@@ -40,6 +40,9 @@ const maxPruneRaces = 3
 
 // put writes an object and creates its directories.
 func (r *request) put(p object.Put, c conditions) (*dfs.FileStatus, error) {
+	if r.private {
+		p.Mode = new(privateFileMode)
+	}
 	if p.Prepare == nil && c != (conditions{}) {
 		p.Prepare = func(current *dfs.FileStatus) ([]client.Source, error) { return p.Sources, c.check(current) }
 	}
@@ -77,7 +80,7 @@ func (r *request) putDirectory(p dfs.Path, key string, m metadata, properties df
 
 	var err error
 	for range maxPruneRaces {
-		if err = r.c.Mkdir(r.ctx, string(p), client.WithParents()); dfs.IsKind(err, dfs.AlreadyExists) {
+		if err = r.mkdir(p, client.WithParents()); dfs.IsKind(err, dfs.AlreadyExists) {
 			return s3err.GetAPIError(s3err.ErrObjectParentIsFile)
 		} else if err == nil {
 			err = r.c.SetXattr(r.ctx, string(p), metadataXattr, encode(m), mode)
@@ -197,6 +200,8 @@ func (b *store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (
 
 		if !source.IsDir() {
 			put.Sources = []client.Source{object.Whole(source)}
+			// Clients rename by copying, which must not make a private object readable.
+			put.Options = append(put.Options, client.WithMode(privateFileMode|source.PlainMode()&0o044))
 		}
 
 		if isDir && source.Length > 0 {
