@@ -18,6 +18,7 @@ func TestSetACLs(t *testing.T) {
 		{Scope: hdfs.AclDefaultScope, Type: hdfs.AclGroupEntry, Permissions: 5},
 		{Scope: hdfs.AclDefaultScope, Type: hdfs.AclOtherEntry},
 	})
+
 	want := ufs.Entry{
 		Mode: 0o1751, ACL: "user::rwx,user:ann:rwx,group::---,mask::r-x,other::--x",
 		DefaultACL: "user::rwx,group::r-x,other::---",

@@ -193,11 +193,13 @@ func (s *Store) decodeACL(value []byte) (a dfs.ACL) {
 		case tagOwner:
 			e.Class = dfs.ACLUser
 		case tagUser:
-			e.Class, e.Name = dfs.ACLUser, s.names.user(id)
+			e.Class = dfs.ACLUser
+			e.Name = s.names.user(id)
 		case tagOwningGroup:
 			e.Class = dfs.ACLGroup
 		case tagGroup:
-			e.Class, e.Name = dfs.ACLGroup, s.names.group(id)
+			e.Class = dfs.ACLGroup
+			e.Name = s.names.group(id)
 		case tagMask:
 			e.Class = dfs.ACLMask
 		case tagOther:

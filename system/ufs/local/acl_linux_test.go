@@ -81,6 +81,7 @@ func TestNFS4ACLs(t *testing.T) {
 func FuzzACLs(f *testing.F) {
 	f.Add([]byte(rawACL), uint32(0o640))
 	f.Add(encodeNFS4ACL(ace{aceAllow, 0, aceRead, "GROUP@"}), uint32(0o666))
+
 	var s Store
 	f.Fuzz(func(t *testing.T, value []byte, mode uint32) {
 		for _, attr := range []string{accessACLXattr, nfs4ACLXattr} {
