@@ -232,7 +232,7 @@ func (c *Controller) checkExisting(
 	ctx context.Context, dir *dfs.FileStatus, want settings, capacity *spec.CapacityRange,
 ) (quota int64, err error) {
 	have, ok := markOf(want.Path, dir)
-	if !ok {
+	if !ok || dir.Owner != have.Owner { // Any user can put a mark on a directory of their own.
 		return 0, dfs.Errorf(dfs.AlreadyExists, "create volume", string(want.Path),
 			"the path exists, and the driver did not create it: rename it, or use it as a static volume")
 	}

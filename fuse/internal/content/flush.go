@@ -218,7 +218,7 @@ func (f *File) Publish(c *client.Client, path dfs.Path, o ...client.CreateOption
 	own.Path = path
 	f.markFlushed(new(own), version.LineageOf(&own))
 
-	a := client.Attributes{Mode: new(own.PlainMode())}
+	a := client.Attributes{Mode: new(own.PlainMode()), Only: created.ID}
 	if created.Owner != own.Owner {
 		a.Owner = &own.Owner
 	}

@@ -91,7 +91,7 @@ func (g *getter) get(source dfs.Path, target string, inside bool) error {
 			return g.file(s, at)
 		}
 
-		err = os.MkdirAll(at, 0o755)
+		err = os.MkdirAll(at, os.FileMode(0o700|s.PlainMode()&0o055))
 		if info, e := os.Lstat(at); (inside || path != source) && e == nil && info.Mode()&os.ModeSymlink != 0 {
 			// This check cannot race with other copies, because no copy can replace a directory
 			// with a link.

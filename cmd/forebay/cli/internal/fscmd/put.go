@@ -248,8 +248,14 @@ func (p *putter) tree(source string, target dfs.Path) error {
 			p.t.fail(err)
 			return nil
 		}
+
 		if d.IsDir() {
-			return p.t.Directory(p.c.Mkdir(p.t.ctx, string(at), client.WithParents()))
+			info, err := d.Info()
+			if err != nil {
+				return p.t.Directory(localfile.Error("put", path, err))
+			}
+			mode := client.WithMode(0o700 | uint32(info.Mode())&0o055)
+			return p.t.Directory(p.c.Mkdir(p.t.ctx, string(at), client.WithParents(), mode))
 		}
 
 		info, err := os.Stat(path)
