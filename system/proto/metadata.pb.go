@@ -4133,8 +4133,9 @@ type SetXattr struct {
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Value         []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
 	Remove        bool                   `protobuf:"varint,4,opt,name=remove,proto3" json:"remove,omitempty"`
-	Create        bool                   `protobuf:"varint,5,opt,name=create,proto3" json:"create,omitempty"`   // fail if the attribute exists
-	Replace       bool                   `protobuf:"varint,6,opt,name=replace,proto3" json:"replace,omitempty"` // fail if the attribute does not exist
+	Create        bool                   `protobuf:"varint,5,opt,name=create,proto3" json:"create,omitempty"`                  // fail if the attribute exists
+	Replace       bool                   `protobuf:"varint,6,opt,name=replace,proto3" json:"replace,omitempty"`                // fail if the attribute does not exist
+	IfInode       uint64                 `protobuf:"varint,7,opt,name=if_inode,json=ifInode,proto3" json:"if_inode,omitempty"` // if not 0, fail with STALE unless path is this file
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4209,6 +4210,13 @@ func (x *SetXattr) GetReplace() bool {
 		return x.Replace
 	}
 	return false
+}
+
+func (x *SetXattr) GetIfInode() uint64 {
+	if x != nil {
+		return x.IfInode
+	}
+	return 0
 }
 
 // LoadProperties returns the properties of one version of a file, or fails with STALE. If the
@@ -5488,14 +5496,15 @@ const file_metadata_proto_rawDesc = "" +
 	"\x04_ttlB\r\n" +
 	"\v_ttl_actionB\x12\n" +
 	"\x10_replication_minB\x12\n" +
-	"\x10_replication_max\"\x92\x01\n" +
+	"\x10_replication_max\"\xad\x01\n" +
 	"\bSetXattr\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\fR\x05value\x12\x16\n" +
 	"\x06remove\x18\x04 \x01(\bR\x06remove\x12\x16\n" +
 	"\x06create\x18\x05 \x01(\bR\x06create\x12\x18\n" +
-	"\areplace\x18\x06 \x01(\bR\areplace\"n\n" +
+	"\areplace\x18\x06 \x01(\bR\areplace\x12\x19\n" +
+	"\bif_inode\x18\a \x01(\x04R\aifInode\"n\n" +
 	"\x0eLoadProperties\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +

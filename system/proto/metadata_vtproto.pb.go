@@ -4086,6 +4086,11 @@ func (m *SetXattr) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.IfInode != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.IfInode))
+		i--
+		dAtA[i] = 0x38
+	}
 	if m.Replace {
 		i--
 		if m.Replace {
@@ -6752,6 +6757,9 @@ func (m *SetXattr) SizeVT() (n int) {
 	}
 	if m.Replace {
 		n += 2
+	}
+	if m.IfInode != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.IfInode))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -16603,6 +16611,25 @@ func (m *SetXattr) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Replace = bool(v != 0)
+		case 7:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field IfInode", wireType)
+			}
+			m.IfInode = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.IfInode |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
 )
 
 const (
@@ -137,7 +138,12 @@ func (m *mirror) entries(ctx context.Context, dir dfs.Path, files *host.Group) e
 // file mirrors an entry that is not a directory.
 func (m *mirror) file(ctx context.Context, original, copied *dfs.FileStatus, files *host.Group) error {
 	if original.Moved() {
-		return nil // The copy job has restored the archived file, with the attributes of its content.
+		// The copy job has restored the archived file, with the permissions of its content.
+		content, err := m.c.Resolve(ctx, string(original.Path))
+		if err != nil || !content.Pinned || copied.Pinned {
+			return err
+		}
+		return m.c.SetAttr(ctx, string(copied.Path), client.Attributes{Pinned: new(true), Only: copied.ID})
 	}
 
 	if first := m.linked[original.ID]; first != nil {
@@ -198,7 +204,7 @@ func quotasIn(ctx context.Context, c *client.Client, root dfs.Path) (map[dfs.Pat
 // attributeChange is what makes the attributes of a copy equal to those of its original.
 type attributeChange struct {
 	original *dfs.FileStatus
-	path     string   // of the copy
+	copied   *dfs.FileStatus
 	xattrs   []string // the names of the extended attributes that differ
 	retag    bool     // the tags have changed since the file was copied
 	set      client.Attributes
@@ -206,7 +212,7 @@ type attributeChange struct {
 
 // changeBetween returns the change that the copy needs.
 func changeBetween(original, copied *dfs.FileStatus) attributeChange {
-	change := attributeChange{original: original, path: string(copied.Path)}
+	change := attributeChange{original: original, copied: copied}
 	for name, value := range original.Xattr {
 		if have, ok := copied.Xattr[name]; !ok || !bytes.Equal(have, value) {
 			change.xattrs = append(change.xattrs, name)
@@ -265,21 +271,24 @@ func (a attributeChange) isEmpty() bool {
 
 // apply makes the change. The ACLs come first, because setting one also sets the mode.
 func (a attributeChange) apply(ctx context.Context, c *client.Client) error {
-	for _, name := range a.xattrs {
-		var err error
-		if value, ok := a.original.Xattr[name]; ok {
-			err = c.SetXattr(ctx, a.path, name, value, client.XattrAny)
-		} else {
-			err = c.RemoveXattr(ctx, a.path, name)
+	path := string(a.copied.Path)
+	if a.set.Mode != nil && slices.Contains(a.xattrs, dfs.ACLXattr) {
+		// Neither the old mask nor the new ACL may apply to the old group in between.
+		closed := client.Attributes{Mode: new(a.copied.Mode & 0o1700), Group: a.set.Group, Only: a.copied.ID}
+		if err := c.SetAttr(ctx, path, closed); err != nil {
+			return err
 		}
+	}
 
-		if err != nil {
+	for _, name := range a.xattrs {
+		value, ok := a.original.Xattr[name]
+		if err := For(c).changeXattr(ctx, a.copied, &pb.SetXattr{Name: name, Value: value, Remove: !ok}); err != nil {
 			return err
 		}
 	}
 
 	if a.retag {
-		if err := For(c).SetTags(ctx, dfs.Path(a.path), a.original.KnownProperties().Tags); err != nil {
+		if err := For(c).SetTags(ctx, a.copied.Path, a.original.KnownProperties().Tags); err != nil {
 			return err
 		}
 	}
@@ -287,5 +296,6 @@ func (a attributeChange) apply(ctx context.Context, c *client.Client) error {
 	if a.set == (client.Attributes{}) {
 		return nil
 	}
-	return c.SetAttr(ctx, a.path, a.set)
+	a.set.Only = a.copied.ID
+	return c.SetAttr(ctx, path, a.set)
 }

@@ -22,6 +22,7 @@ func (c *Client) Content(ctx context.Context, s *dfs.FileStatus, opts ...client.
 			return s, nil
 		}
 
+		stub := s.ID
 		to, err := dfs.ParsePath(s.Symlink())
 		if err == nil {
 			s, err = c.client.Stat(ctx, string(to), opts...)
@@ -31,6 +32,9 @@ func (c *Client) Content(ctx context.Context, s *dfs.FileStatus, opts ...client.
 		}
 		if err != nil {
 			return nil, dfs.Wrap(err, op, string(link))
+		}
+		if _, own := s.ArchivedFor(); own != 0 && own != stub {
+			return nil, dfs.Errorf(dfs.NotFound, op, string(link), "%s now holds another archived file", to)
 		}
 	}
 

@@ -11,18 +11,19 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// archive moves a file's content to target, usually in a cheaper store, and leaves a symbolic link
+// archive moves a file's content below root, usually a cheaper store, and leaves a symbolic link
 // (the stub) at its path. It copies the file, checks that the source is unchanged, creates the stub
 // under a hidden name, and atomically replaces the file with it. The replacement is conditional on
 // the file's version, so readers always find the file and no write is lost.
 //
 // A crash can leave the copy and the hidden stub behind. The next policy run reuses both.
-func archive(t *attempt, ctx context.Context, s *dfs.FileStatus, target dfs.Path) (outcome, error) {
-	if err := t.copyParents(ctx, s.Path.Parent(), target.Parent()); err != nil {
+func archive(t *attempt, ctx context.Context, s *dfs.FileStatus, root dfs.Path) (outcome, error) {
+	dir, err := t.archiveDirectory(ctx, root, s.Path.Parent(), true)
+	if err != nil {
 		return outcome{}, err
 	}
 
-	target, done, err := t.copyAside(ctx, s, target)
+	target, done, err := t.copyAside(ctx, dir, s)
 	if err == nil {
 		err = t.checkUnchanged(ctx, s, target)
 	}
@@ -36,8 +37,7 @@ func archive(t *attempt, ctx context.Context, s *dfs.FileStatus, target dfs.Path
 	if now, gone := t.c.Stat(ctx, string(s.Path)); gone == nil && now.Moved() && now.Symlink() == string(target) {
 		// A concurrent attempt has already archived the file, and this attempt has overwritten the
 		// xattr that ties the archived content to its symbolic link. Restore the xattr.
-		return done, t.c.SetXattr(ctx, string(target), dfs.ArchivedXattr,
-			dfs.ArchiveMark(s.ID, now.ID), client.XattrAny)
+		return done, t.tieToStub(ctx, s, now, target)
 	}
 	return done, unlessStale(err)
 }
@@ -58,18 +58,22 @@ func (t *attempt) leaveStub(ctx context.Context, s *dfs.FileStatus, target dfs.P
 	return err
 }
 
-// copyAside copies s to target and returns the path of the copy. If an unrelated file is already at
-// target, such as an earlier log that was archived under the same name, the copy gets a unique name
-// next to target. Before any data is written, the copy gets an xattr with the source's inode, by
+// copyAside copies s into dir and returns the path of the copy. If an unrelated file is already
+// there, such as an earlier log that was archived under the same name, the copy gets a unique name
+// next to it. Before any data is written, the copy gets an xattr with the source's inode, by
 // which later attempts recognize it.
-func (t *attempt) copyAside(ctx context.Context, s *dfs.FileStatus, target dfs.Path) (dfs.Path, outcome, error) {
+func (t *attempt) copyAside(ctx context.Context, dir counterpart, s *dfs.FileStatus) (dfs.Path, outcome, error) {
+	target := dir.target.Path.Join(s.Path.Name())
 	have, err := t.earlierCopy(ctx, s, target)
 	if dfs.IsKind(err, dfs.Conflict) {
 		target = uniqueName(target, s.ID)
 		have, err = t.earlierCopy(ctx, s, target)
 	}
-	if err != nil || (have != nil && have.CopyOf(s)) {
+	if err != nil {
 		return target, outcome{}, err
+	}
+	if have != nil && have.CopyOf(s) { // The attributes may have changed since.
+		return target, outcome{}, t.copyAttributes(ctx, s, new(*have))
 	}
 
 	var how []client.CreateOption
@@ -85,12 +89,11 @@ func (t *attempt) copyAside(ctx context.Context, s *dfs.FileStatus, target dfs.P
 	if err != nil {
 		return target, outcome{}, err
 	}
-	if err := t.c.SetXattr(ctx, string(target), dfs.ArchivedXattr, dfs.ArchiveMark(s.ID, 0),
-		client.XattrAny); err != nil {
+	if err := t.setXattr(ctx, w.Status(), dfs.ArchivedXattr, dfs.ArchiveMark(s.ID, 0)); err != nil {
 		return target, outcome{}, w.CloseWithError(err)
 	}
 
-	done, err := t.fillCopy(ctx, s, w)
+	done, err := t.fillCopy(ctx, dir, s, w)
 	return target, done, err
 }
 
@@ -148,23 +151,35 @@ func (t *attempt) prepareStub(ctx context.Context, s *dfs.FileStatus, link, targ
 		err = dfs.Errorf(dfs.Conflict, "archive", string(s.Path), "%s points elsewhere and will be recreated", link)
 	}
 	if err == nil {
-		_, err = t.copyOwner(ctx, s, made)
+		err = t.copyOwner(ctx, s, new(*made))
 	}
 	if err == nil {
-		err = t.c.SetXattr(ctx, string(link), dfs.MovedXattr, nil, client.XattrAny)
+		err = t.setXattr(ctx, made, dfs.MovedXattr, nil)
 	}
 
 	if mark := s.Xattr[dfs.ArchivedXattr]; mark != nil && err == nil {
 		// The file s is being archived a second time: an older symbolic link already points to it.
 		// The new link will replace s, so the new link needs the xattr that ties s to the older
 		// link.
-		err = t.c.SetXattr(ctx, string(link), dfs.ArchivedXattr, mark, client.XattrAny)
+		err = t.setXattr(ctx, made, dfs.ArchivedXattr, mark)
 	}
 
 	if err != nil {
 		return err
 	}
-	return t.c.SetXattr(ctx, string(target), dfs.ArchivedXattr, dfs.ArchiveMark(s.ID, made.ID), client.XattrAny)
+	return t.tieToStub(ctx, s, made, target)
+}
+
+// tieToStub records the stub of s in the copy at target, unless another file has taken its place.
+func (t *attempt) tieToStub(ctx context.Context, s, stub *dfs.FileStatus, target dfs.Path) error {
+	content, err := t.c.Stat(ctx, string(target), client.WithoutSync())
+	if err != nil {
+		return err
+	}
+	if file, _ := content.ArchivedFor(); file != s.ID {
+		return t.errChanged(target)
+	}
+	return t.setXattr(ctx, content, dfs.ArchivedXattr, dfs.ArchiveMark(s.ID, stub.ID))
 }
 
 // dropArchived removes the archived content of a symbolic link that has just been removed, unless
@@ -209,7 +224,7 @@ func (t *attempt) checkNotInSource(link *dfs.FileStatus, chain []*dfs.FileStatus
 // checkNotArchived returns an error if s is the content of an archived file, which jobs must not
 // replace or remove.
 func checkNotArchived(op string, s *dfs.FileStatus) error {
-	if file, _ := s.ArchivedFor(); file == 0 {
+	if file, _ := s.ArchivedFor(); file == 0 || s.IsDir() {
 		return nil
 	}
 	return dfs.Errorf(dfs.AlreadyExists, op, string(s.Path),
@@ -223,25 +238,4 @@ func unlessStale(err error) error {
 		return nil
 	}
 	return err
-}
-
-// copyParents creates the missing directories of target with the permissions of the corresponding
-// source directories, so that archiving does not make a file accessible to more users. Existing
-// directories are unchanged.
-func (t *attempt) copyParents(ctx context.Context, source, target dfs.Path) error {
-	if _, err := t.c.Stat(ctx, string(target)); !dfs.IsKind(err, dfs.NotFound) {
-		return err
-	}
-	if source.IsRoot() {
-		return t.c.Mkdir(ctx, string(target), client.WithParents())
-	}
-	if err := t.copyParents(ctx, source.Parent(), target.Parent()); err != nil {
-		return err
-	}
-
-	s, err := t.c.Stat(ctx, string(source))
-	if err != nil {
-		return err
-	}
-	return t.copyDirectory(ctx, s, target)
 }

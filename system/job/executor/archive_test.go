@@ -120,7 +120,7 @@ func TestArchiveAndWriters(t *testing.T) {
 	if err := c.WriteFile(ctx, "/hot/f", []byte("new")); err != nil {
 		t.Fatal(err)
 	}
-	if err := executor.Archive(ctx, c, old, "/cold/hot/f"); err != nil {
+	if err := executor.Archive(ctx, c, old, "/cold"); err != nil {
 		t.Error(err)
 	}
 	if got, err := c.ReadFile(ctx, "/hot/f"); err != nil || string(got) != "new" ||

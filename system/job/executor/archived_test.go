@@ -231,7 +231,7 @@ func TestArchivedFiles(t *testing.T) {
 			s.hold(&proto.Policy{MoveTo: "/cold"})
 			s.must(s.c.SetXattr(s.Context(), "/cold/hot/d/f", dfs.ArchivedXattr,
 				dfs.ArchiveMark(before.ID, 0), client.XattrAny))
-			s.must(executor.Archive(s.Context(), s.c, before, "/cold/hot/d/f"))
+			s.must(executor.Archive(s.Context(), s.c, before, "/cold"))
 			s.hold(&proto.Policy{Expire: new(true)})
 		}, nil, files{}},
 		"replaced": {func(s *stores) { s.put("/other/log", "NEW"); s.job(job.Copy, "/other", "/hot/d", 0) },

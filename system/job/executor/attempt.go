@@ -50,6 +50,8 @@ type attempt struct {
 	inService int32    // cached result of inServiceWorkers
 	counted   time.Time
 	pending   []*dfs.FileStatus // files that await persistence or balancing
+
+	counterparts map[counterpartKey]*sharedCounterpart
 }
 
 // report returns a report with only the identifying fields set.

@@ -70,13 +70,15 @@ func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileSta
 	there := err == nil
 	switch {
 	case s.IsDir() && there && !have.IsDir():
-		return outcome{}, dfs.Errorf(dfs.NotDirectory, "copy to", string(target),
-			"the target is a file, not a directory: remove it, or choose another target")
+		return outcome{}, errTargetIsFile(target)
 	case !s.IsDir() && there && have.IsDir():
 		return outcome{}, dfs.Errorf(dfs.IsDirectory, "copy to", string(target),
 			"the target is a directory, not a file: remove it, or choose another target")
+	case s.IsDir() && t.job.Spec.DryRun:
+		return outcome{}, nil
 	case s.IsDir():
-		return outcome{}, t.copyDirectory(ctx, s, target)
+		_, err := t.copyDirectory(ctx, name)
+		return outcome{}, err
 	case !s.Completed:
 		return outcome{}, dfs.Errorf(dfs.Incomplete, "copy", string(name),
 			"it is still being written: run the job again when it is complete")
@@ -95,16 +97,26 @@ func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileSta
 		}
 	}
 
-	switch {
-	case t.job.Spec.DryRun:
+	if t.job.Spec.DryRun {
 		t.plan(t.job.Spec.Kind, name)
 		return outcome{bytes: s.Length}, nil
+	}
+
+	dir, err := t.prepareParent(ctx, name)
+	switch {
+	case err != nil:
+		return outcome{}, err
 	case s.Symlink() != "":
 		return outcome{}, t.copyLink(ctx, s, target, there)
 	case there && have.Symlink() != "":
-		return t.copyOverLink(ctx, name, s, have)
+		return t.copyOverLink(ctx, dir, name, s, have)
 	}
-	return t.copyContent(ctx, s, target)
+	return t.copyContent(ctx, dir, s, target)
+}
+
+func errTargetIsFile(target dfs.Path) error {
+	return dfs.Errorf(dfs.NotDirectory, "copy to", string(target),
+		"the target is a file, not a directory: remove it, or choose another target")
 }
 
 // isCopy reports whether have is an up-to-date copy of the file at name, whose content is s. A copy
@@ -140,7 +152,9 @@ func (t *attempt) isCopy(
 // renaming it. If the link stands for an archived file, copyOverLink then removes the archived
 // content. The exception is archived content that is itself the source of the copy, which is kept
 // and becomes an ordinary file.
-func (t *attempt) copyOverLink(ctx context.Context, name dfs.Path, s, link *dfs.FileStatus) (outcome, error) {
+func (t *attempt) copyOverLink(
+	ctx context.Context, dir counterpart, name dfs.Path, s, link *dfs.FileStatus,
+) (outcome, error) {
 	chain, err := jobclient.For(t.c).Archived(ctx, link)
 	if link.Links > 1 { // The link has other hard links, which still need the archived content.
 		chain = nil
@@ -156,7 +170,7 @@ func (t *attempt) copyOverLink(ctx context.Context, name dfs.Path, s, link *dfs.
 	}
 
 	part := link.Path.Parent().Join(fmt.Sprintf(".forebay-copy-%d", link.ID))
-	done, err := t.copyContent(ctx, s, part)
+	done, err := t.copyContent(ctx, dir, s, part)
 	if err == nil {
 		err = t.c.Rename(ctx, string(part), string(link.Path), client.WithIfVersion(link.File()))
 	}
@@ -179,56 +193,19 @@ func (t *attempt) unmark(ctx context.Context, p dfs.Path) error {
 	return t.withRetries(ctx, func() error { return t.c.RemoveXattr(ctx, string(p), dfs.ArchivedXattr) })
 }
 
-// ownerWrites are the mode bits that let the owner create entries in a directory.
-const ownerWrites = 0o300
-
-// copyDirectory creates or updates a directory. The copy is always writable by its owner. Even
-// the superuser's jobs need that, because the servers may lack privileges in the under store.
-func (t *attempt) copyDirectory(ctx context.Context, s *dfs.FileStatus, target dfs.Path) error {
-	if t.job.Spec.DryRun {
-		return nil
-	}
-
-	if s.Mode&ownerWrites != ownerWrites {
-		// Add the owner's write and search bits, or nothing could be copied into the directory.
-		open := *s
-		open.Mode |= ownerWrites
-		s = &open
-	}
-
-	if err := t.c.Mkdir(ctx, string(target), client.WithParents(), client.WithMode(s.PlainMode())); err != nil {
+// copyAttributes copies the permissions and the settings of s. It modifies made.
+func (t *attempt) copyAttributes(ctx context.Context, s, made *dfs.FileStatus) error {
+	if err := t.copyPermissions(ctx, s, made); err != nil {
 		return err
 	}
-
-	made, err := t.c.Stat(ctx, string(target))
-	if err != nil {
-		return err
-	}
-	return t.copyAttributes(ctx, s, made)
+	return t.copySettings(ctx, s, made)
 }
 
-// copyAttributes copies the owner, ACLs, mode and extended attributes of s. Pinning, TTL and
-// replication are copied only by moves.
-func (t *attempt) copyAttributes(ctx context.Context, s, made *dfs.FileStatus) error {
-	given, err := t.copyOwner(ctx, s, made)
-	if err != nil {
-		return err
-	}
-
-	if err := t.copyACLs(ctx, s, made); err != nil {
-		return err
-	}
-
-	set := client.Attributes{}
-	mode, err := t.modeOfCopy(ctx, s, made)
-	if err != nil {
-		return err
-	}
-	if mode != made.Mode || given { // Changing the owner clears the set-ID bits.
-		set.Mode = &mode
-	}
-
-	if t.job.Spec.Kind != job.Copy && !s.IsDir() {
+// copySettings copies the extended attributes of s. Pinning, TTL and replication are copied only by
+// moves.
+func (t *attempt) copySettings(ctx context.Context, s, made *dfs.FileStatus) error {
+	var set client.Attributes
+	if t.job.Spec.Kind != job.Copy {
 		if s.Pinned {
 			set.Pinned = &s.Pinned
 		}
@@ -241,7 +218,10 @@ func (t *attempt) copyAttributes(ctx context.Context, s, made *dfs.FileStatus) e
 	}
 
 	if set != (client.Attributes{}) {
-		if err := t.c.SetAttr(ctx, string(made.Path), set); err != nil {
+		if made.Mode&0o200 == 0 { // Together with a mode, the owner needs no write permission.
+			set.Mode = &made.Mode
+		}
+		if err := t.setAttr(ctx, made, set); err != nil {
 			return err
 		}
 	}
@@ -252,61 +232,11 @@ func (t *attempt) copyAttributes(ctx context.Context, s, made *dfs.FileStatus) e
 			bytes.Equal(made.Xattr[name], s.Xattr[name]) {
 			continue
 		}
-		if err := t.c.SetXattr(ctx, string(made.Path), name, s.Xattr[name], client.XattrAny); err != nil {
+		if err := t.setXattr(ctx, made, name, s.Xattr[name]); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// modeOfCopy returns the mode of s, without the set-ID bits unless the copy has the same owner and
-// group. Otherwise a program written by the source's owner would run as the job's user.
-func (t *attempt) modeOfCopy(ctx context.Context, s, made *dfs.FileStatus) (uint32, error) {
-	if s.IsDir() || s.Mode&dfs.ModeSetID == 0 {
-		return s.Mode, nil
-	}
-	now, err := t.c.Stat(ctx, string(made.Path))
-	if err != nil || now.Owner != s.Owner || now.Group != s.Group {
-		return s.Mode &^ dfs.ModeSetID, err
-	}
-	return s.Mode, nil
-}
-
-// copyACLs copies the ACLs of s. It must run before the mode is set: the group bits of the source's
-// mode hold the ACL mask, and on a file without an ACL they would grant those permissions to the
-// group. As with rsync, the copy keeps its own ACLs if the source has none.
-func (t *attempt) copyACLs(ctx context.Context, s, made *dfs.FileStatus) error {
-	for _, name := range []string{dfs.ACLXattr, dfs.DefaultACLXattr} {
-		a := dfs.ACLIn(s.Xattr, name)
-		if name == dfs.ACLXattr {
-			a = a.WithMode(s.Mode) // copyDirectory may have widened the mode.
-		}
-		if a == nil || a.String() == string(made.Xattr[name]) {
-			continue
-		}
-		if err := t.c.SetXattr(ctx, string(made.Path), name, []byte(a.String()), client.XattrAny); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// copyOwner gives the copy the source's owner and group, and reports whether it changed them. It
-// does nothing without the privilege, and only warns if the target's store does not know the owner.
-func (t *attempt) copyOwner(ctx context.Context, s, made *dfs.FileStatus) (given bool, err error) {
-	if s.Owner == made.Owner && s.Group == made.Group {
-		return false, nil
-	}
-
-	err = t.c.SetAttr(ctx, string(made.Path), client.Attributes{Owner: &s.Owner, Group: &s.Group})
-	switch dfs.KindOf(err) {
-	case dfs.PermissionDenied:
-		return false, nil
-	case dfs.InvalidArgument, dfs.UnsupportedFeature:
-		t.warn(fmt.Sprintf("%s could not be given its source's owner %s:%s: %v", made.Path, s.Owner, s.Group, err))
-		return false, nil
-	}
-	return err == nil, err
 }
 
 // copyLink recreates a symbolic link at target. It refuses to replace the file that the link points
@@ -324,9 +254,7 @@ func (t *attempt) copyLink(ctx context.Context, s *dfs.FileStatus, target dfs.Pa
 		}
 	}
 
-	// The link's directory is copied concurrently and may not exist yet.
-	if err := t.c.Symlink(ctx, s.Symlink(), string(target), client.WithParents(),
-		client.WithWriteType(dfs.WriteThrough)); err != nil {
+	if err := t.c.Symlink(ctx, s.Symlink(), string(target), client.WithWriteType(dfs.WriteThrough)); err != nil {
 		return err
 	}
 
@@ -334,24 +262,28 @@ func (t *attempt) copyLink(ctx context.Context, s *dfs.FileStatus, target dfs.Pa
 	if err != nil {
 		return err
 	}
+	if made.Symlink() != s.Symlink() {
+		return t.errChanged(target)
+	}
 	if s.Persist == dfs.Persisted && made.Persist != dfs.Persisted {
 		t.warn(string(target) +
 			" is a symbolic link, which its under store cannot hold: it exists only in Forebay's namespace")
 	}
 
-	_, err = t.copyOwner(ctx, s, made)
-	return err
+	return t.copyOwner(ctx, s, new(*made))
 }
 
 // copyContent copies a file to the target's under store, bypassing the cache. The xattr that marks
 // the copy as complete is set last, so an interrupted copy is repeated. After an error, the old
 // target is unchanged.
-func (t *attempt) copyContent(ctx context.Context, s *dfs.FileStatus, target dfs.Path) (outcome, error) {
+func (t *attempt) copyContent(
+	ctx context.Context, dir counterpart, s *dfs.FileStatus, target dfs.Path,
+) (outcome, error) {
 	w, err := t.createCopy(ctx, s, target, client.WithOverwrite())
 	if err != nil {
 		return outcome{}, err
 	}
-	return t.fillCopy(ctx, s, w)
+	return t.fillCopy(ctx, dir, s, w)
 }
 
 // createCopy creates the target file for copyContent.
@@ -374,14 +306,19 @@ func (t *attempt) createCopy(
 	if !properties.IsZero() {
 		how = append(how, client.WithProperties(properties))
 	}
-	return t.c.Create(ctx, string(target),
-		append(how, client.WithParents(), client.WithMode(s.PlainMode()&^dfs.ModeSetID),
+
+	w, err := t.c.Create(ctx, string(target),
+		append(how, client.WithMode(permissionsOf(s).commonMode()&^dfs.ModeSetID),
 			client.WithModTime(s.ModTime), client.WithWriteType(dfs.WriteThrough), client.WithBlockSize(s.BlockSize),
 			client.WithDurableReplicas(s.ReplicationDurable))...)
+	if dfs.IsKind(err, dfs.NotFound) {
+		return nil, t.errChanged(target.Parent())
+	}
+	return w, err
 }
 
 // fillCopy writes the content and attributes of s to w, and closes w.
-func (t *attempt) fillCopy(ctx context.Context, s *dfs.FileStatus, w *client.Writer) (outcome, error) {
+func (t *attempt) fillCopy(ctx context.Context, dir counterpart, s *dfs.FileStatus, w *client.Writer) (outcome, error) {
 	f, err := t.c.OpenStatus(ctx, s, client.WithReadType(dfs.ReadNoCache))
 	if err != nil {
 		return outcome{}, w.CloseWithError(err)
@@ -393,15 +330,20 @@ func (t *attempt) fillCopy(ctx context.Context, s *dfs.FileStatus, w *client.Wri
 		err = dfs.Errorf(dfs.Stale, "copy", string(s.Path), "it changed while it was being copied")
 	}
 
+	made := new(*w.Status())
+	if err == nil {
+		err = t.checkInPlace(ctx, s, made, dir)
+	}
+	if err == nil {
+		err = t.protectCopy(ctx, s, made)
+	}
 	if err = w.CloseWithError(err); err != nil {
 		return outcome{bytes: n}, err
 	}
 
-	made := w.Status()
 	if err := t.copyAttributes(ctx, s, made); err != nil {
 		return outcome{bytes: n}, err
 	}
 
-	return outcome{bytes: n}, t.c.SetXattr(ctx, string(made.Path), dfs.CopiedXattr,
-		[]byte(dfs.CopyMark(s, made.Version)), client.XattrAny)
+	return outcome{bytes: n}, t.setXattr(ctx, made, dfs.CopiedXattr, []byte(dfs.CopyMark(s, w.Status().Version)))
 }

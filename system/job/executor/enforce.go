@@ -33,7 +33,7 @@ func enforce(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 	}
 
 	done := outcome{unchanged: true}
-	var set client.Attributes
+	set := client.Attributes{Only: s.ID}
 	if want.Pin != nil && *want.Pin != s.Pinned {
 		set.Pinned = want.Pin
 	}
@@ -54,7 +54,7 @@ func enforce(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 		return persist(t, ctx, s)
 	}
 	if want.MoveTo != "" && movable(name) {
-		return archive(t, ctx, s, job.ArchivePath(want.MoveTo, s.Path))
+		return archive(t, ctx, s, dfs.MustPath(want.MoveTo))
 	}
 
 	if want.GetFree() && s.Persist == dfs.Persisted && !s.Pinned {

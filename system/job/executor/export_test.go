@@ -90,12 +90,12 @@ func TryTask(
 }
 
 // Archive archives the version of a file described by s.
-func Archive(ctx context.Context, c *client.Client, s *dfs.FileStatus, target dfs.Path) error {
+func Archive(ctx context.Context, c *client.Client, s *dfs.FileStatus, root dfs.Path) error {
 	t := &attempt{
 		h: host.NewReal(), c: c,
 		job: &proto.Job{Spec: &proto.JobSpec{Kind: "policy"}, Owner: &proto.Identity{User: "root"}},
 	}
-	_, err := archive(t, ctx, s, target)
+	_, err := archive(t, ctx, s, root)
 	return err
 }
 

@@ -102,6 +102,16 @@ func (t *attempt) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs
 		w.opts = []client.StatOption{noSync()}
 	}
 
+	if unchanged := w.skip; kind.Name == job.Enforce {
+		w.skip = func(dir dfs.Path) (bool, error) {
+			t.restrictArchives(ctx, dir) // A directory can change while none of its files does.
+			if unchanged == nil {
+				return false, nil
+			}
+			return unchanged(dir)
+		}
+	}
+
 	w.beforePage = func() error { return t.limiter.take(ctx, 0, 1) }
 	w.denied = func(dir dfs.Path, err error) { t.record(&dfs.FileStatus{Path: dir}, outcome{}, err) }
 

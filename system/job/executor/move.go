@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
@@ -75,13 +76,15 @@ func (t *attempt) rename(ctx context.Context, s *dfs.FileStatus, target dfs.Path
 		return err
 	}
 
-	err := t.c.Rename(ctx, string(source), string(target), client.WithNoReplace())
-	if dfs.IsKind(err, dfs.NotFound) { // The target's directory may not exist yet.
-		if err = t.c.Mkdir(ctx, string(target.Parent()), client.WithParents()); err == nil {
-			err = t.c.Rename(ctx, string(source), string(target), client.WithNoReplace())
-		}
+	dir, err := t.prepareParent(ctx, source)
+	if err == nil {
+		err = t.checkInPlace(ctx, nil, nil, dir)
+	}
+	if err != nil {
+		return err
 	}
 
+	err = t.c.Rename(ctx, string(source), string(target), client.WithNoReplace())
 	if !dfs.IsKind(err, dfs.AlreadyExists) {
 		return err
 	}
@@ -116,7 +119,7 @@ func (t *attempt) persistedCopy(
 		err = dfs.Errorf(dfs.Unavailable, "move", string(s.Path), "its copy %s is not in the under store yet", target)
 	case former && have.Path == target:
 		// If the copy has been archived, its path differs from target; leave it unchanged.
-		err = t.copyAttributes(ctx, s, have)
+		err = t.copyAttributes(ctx, s, new(*have))
 	}
 	return have, err
 }
@@ -148,9 +151,16 @@ func (t *attempt) removeMoved(ctx context.Context, s, content, copied *dfs.FileS
 // through two mounts.
 func (t *attempt) checkUnchanged(ctx context.Context, s *dfs.FileStatus, target dfs.Path) error {
 	now, err := t.c.Stat(ctx, string(s.Path), fresh)
-	if err != nil || (now.File() == s.File() && now.Fingerprint == s.Fingerprint) {
+	if err != nil {
 		return err
 	}
+	if now.File() == s.File() && now.Fingerprint == s.Fingerprint {
+		if !now.SamePermissions(s) || now.Pinned != s.Pinned {
+			return t.errChanged(s.Path)
+		}
+		return nil
+	}
+
 	if made, err := t.c.Stat(ctx, string(target), fresh); err == nil && made.Fingerprint == now.Fingerprint {
 		return dfs.Errorf(dfs.InvalidArgument, "move", string(s.Path),
 			"it and %s are the same file: choose a target in another store", target)
@@ -180,6 +190,12 @@ func (t *attempt) removeEmpty(ctx context.Context, dir dfs.Path) error {
 		}
 	}
 
+	if t.job.Spec.Kind == job.Move {
+		if err := t.moveQuota(ctx, dir); err != nil {
+			return err
+		}
+	}
+
 	err = t.c.Remove(ctx, string(dir), client.RemoveOptions{DirectoryOnly: true})
 	switch {
 	case dfs.IsKind(err, dfs.NotEmpty) && t.job.Spec.Kind == job.Remove:
@@ -190,6 +206,35 @@ func (t *attempt) removeEmpty(ctx context.Context, dir dfs.Path) error {
 			"an entry was added while the job ran: run the job again to move it")
 	case dfs.IsKind(err, dfs.NotFound):
 		return nil
+	}
+	return err
+}
+
+// quotaOf returns the quota of a directory, which is zero if the directory does not exist.
+func (t *attempt) quotaOf(ctx context.Context, dir dfs.Path) (dfs.Quota, error) {
+	u, err := admin.For(t.c).KnownUsage(ctx, dir)
+	if dfs.IsKind(err, dfs.NotFound) {
+		err = nil
+	}
+	return dfs.Quota{Inodes: u.GetQuotaInodes(), Bytes: u.GetQuotaBytes()}, err
+}
+
+// moveQuota gives the quota of dir to its counterpart, unless that has one of its own.
+func (t *attempt) moveQuota(ctx context.Context, dir dfs.Path) error {
+	quota, err := t.quotaOf(ctx, dir)
+	if err != nil || quota == (dfs.Quota{}) {
+		return err
+	}
+
+	target := job.TargetOf(t.job.Spec, dir)
+	if own, err := t.quotaOf(ctx, target); err != nil || own != (dfs.Quota{}) {
+		return err
+	}
+
+	err = admin.For(t.c).SetQuota(ctx, target, &quota.Inodes, &quota.Bytes)
+	if dfs.IsKind(err, dfs.PermissionDenied) {
+		return dfs.Errorf(dfs.PermissionDenied, "move", string(dir),
+			"its files were moved, but the directory has a quota: ask the superuser to run the job again")
 	}
 	return err
 }

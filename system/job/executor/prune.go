@@ -240,6 +240,20 @@ func (p *pruning) tree(dir *dfs.FileStatus) error {
 			return err
 		}
 	}
+
+	var quota dfs.Quota
+	err := p.t.withRetries(p.ctx, func() (err error) {
+		quota, err = p.t.quotaOf(p.ctx, dir.Path)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	if quota != (dfs.Quota{}) {
+		p.t.warn(string(dir.Path) + " was skipped: it has a quota")
+		return nil
+	}
 	return p.remove(dir)
 }
 

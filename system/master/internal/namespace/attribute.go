@@ -78,6 +78,10 @@ func checkChange(r *Request, n *inodestore.Inode, op *proto.SetAttribute, p dfs.
 	if op.IfInode != 0 && op.IfInode != uint64(n.ID) {
 		return dfs.Errorf(dfs.Stale, what, string(p), "another file has this path now")
 	}
+
+	if err := checkNotStub(n, what, p); err != nil && op.Mode != nil && !op.Recursive {
+		return err
+	}
 	if op.Owner != nil && *op.Owner != n.Owner && !r.super() {
 		return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may change the owner")
 	}
@@ -235,6 +239,13 @@ const (
 func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *proto.SetXattr) (Outcome, error) {
 	const what = "set xattr"
 	return e.change(ctx, r, p, what, func(t *txn, n *inodestore.Inode) error {
+		if op.IfInode != 0 && op.IfInode != uint64(n.ID) {
+			return dfs.Errorf(dfs.Stale, what, string(p), "another file has this path now")
+		}
+		if err := checkNotStub(n, what, p); err != nil && op.Name == dfs.ACLXattr {
+			return err
+		}
+
 		t.attributesChanged(n, false)
 		if op.Name == dfs.ACLXattr || op.Name == dfs.DefaultACLXattr {
 			return setACL(&r, n, op, p)
@@ -263,6 +274,16 @@ func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *pro
 		}
 		return changeXattr(n, op, p)
 	}, nil)
+}
+
+// checkNotStub refuses to set permissions on the symbolic link of an archived file, where they
+// would protect nothing.
+func checkNotStub(n *inodestore.Inode, op string, p dfs.Path) error {
+	if _, moved := n.Xattr[dfs.MovedXattr]; !moved || n.Type != dfs.TypeSymlink {
+		return nil
+	}
+	return dfs.Errorf(dfs.UnsupportedFeature, op, string(p),
+		"a policy has archived the file: change the permissions of %s instead", n.Target)
 }
 
 // mayMark reports whether r may apply op, if op changes one of the extended attributes with which

@@ -1,0 +1,181 @@
+package executor_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/jobclient"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/job/executor"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// tenants is a cluster whose stores /hot and /cold are open to all. ann and eve share one group.
+type tenants struct {
+	*testing.T
+	root, ann, eve *client.Client
+}
+
+func newTenants(t *testing.T) tenants {
+	c := connect(t)
+	f := tenants{
+		t, c, c.As(dfs.Identity{User: "ann", Groups: []string{"users", "team"}}),
+		c.As(dfs.Identity{User: "eve", Groups: []string{"users"}}),
+	}
+	for _, p := range []dfs.Path{"/hot", "/cold"} {
+		f.ok(admin.For(c).Mount(t.Context(), admin.Mount{Path: p, URI: "file://" + t.TempDir(), Shared: true}))
+		f.chmod(string(p), 0o777)
+	}
+	return f
+}
+
+func (f tenants) ok(errs ...error) {
+	f.Helper()
+	if err := errors.Join(errs...); err != nil {
+		f.Fatal(err)
+	}
+}
+
+func (f tenants) done(r *proto.ReportTaskRequest) {
+	f.Helper()
+	if r.Error != nil || r.Counts.Failed > 0 {
+		f.Fatal(r)
+	}
+}
+
+func (f tenants) chmod(p string, mode uint32) {
+	f.Helper()
+	f.ok(f.root.SetAttr(f.Context(), p, client.Attributes{Mode: &mode}))
+}
+
+// private checks that ann can read the file p, and that eve cannot, not even at its archived path.
+func (f tenants) private(p string) {
+	f.Helper()
+	s, err := f.ann.Resolve(f.Context(), p)
+	f.ok(err)
+	_, err = f.ann.ReadFile(f.Context(), p)
+	f.ok(err)
+	if _, err := f.eve.ReadFile(f.Context(), string(s.Path)); !dfs.IsKind(err, dfs.PermissionDenied) {
+		f.Errorf("eve reads %s: %v", s.Path, err)
+	}
+}
+
+// TestArchiveStaysPrivate checks that no change of directories opens an archived file.
+func TestArchiveStaysPrivate(t *testing.T) {
+	f := newTenants(t)
+	ctx := t.Context()
+	write(t, f.ann, "/hot/closed/old", "/hot/above/policy/f", "/hot/restored/f")
+	f.done(archiving(ctx, f.root))
+
+	// One counterpart is out of date, and eve has created another.
+	write(t, f.ann, "/hot/closed/new", "/hot/planted/f")
+	f.chmod("/hot/closed", 0o700)
+	f.chmod("/hot/planted", 0o700)
+	f.ok(f.eve.Mkdir(ctx, "/cold/hot/planted"))
+	f.done(archiving(ctx, f.root))
+	f.private("/hot/closed/new")
+	f.private("/hot/planted/f")
+
+	// eve takes the name of ann's directory, and then points her own stub at ann's content.
+	f.ok(f.eve.Rename(ctx, "/hot/closed", "/hot/renamed"))
+	write(t, f.eve, "/hot/closed/bait", "/hot/own/old")
+	f.done(archiving(ctx, f.root))
+	f.private("/hot/renamed/old")
+	f.ok(f.eve.Rename(ctx, "/cold/hot/own", "/cold/own"), f.eve.Rename(ctx, "/cold/hot/closed", "/cold/hot/own"))
+	if s, err := jobclient.For(f.root).Content(ctx, stat(t, f.root, "/hot/own/old")); err == nil {
+		t.Errorf("jobs follow eve's stub to a file of %s", s.Owner)
+	}
+
+	// A directory above the policy's path gets an ACL, when nothing is left to archive.
+	f.ok(f.ann.SetXattr(ctx, "/hot/above", dfs.ACLXattr,
+		[]byte("user::rwx,user:eve:---,group::r-x,mask::r-x,other::r-x"), client.XattrAny))
+	f.done(executor.TryTask(ctx, f.root,
+		&proto.Job{Spec: &proto.JobSpec{Kind: job.Enforce}, Roots: []*proto.JobRoot{{Path: "/hot/above/policy"}}},
+		&proto.JobTask{Action: proto.JobAction_JOB_LIST, Range: &proto.JobRange{}},
+		&proto.Policy{Pattern: "/hot/above/policy", MoveTo: "/cold"}))
+	f.private("/hot/above/policy/f")
+
+	err := f.ann.SetAttr(ctx, "/hot/restored/f", client.Attributes{Mode: new(uint32(0o600))})
+	if !dfs.IsKind(err, dfs.UnsupportedFeature) {
+		t.Errorf("a chmod of a stub, which would protect nothing: %v", err)
+	}
+
+	f.chmod("/hot/restored", 0o700)
+	f.done(work(t, f.root,
+		&proto.JobSpec{Kind: job.Move, Paths: []string{"/cold/hot/restored"}, Target: "/hot/restored"}))
+	f.private("/hot/restored/f")
+}
+
+// TestCopiesStayPrivate checks that a copy gains no readers from its directory, its creator's group
+// or the entry that it replaces.
+func TestCopiesStayPrivate(t *testing.T) {
+	f := newTenants(t)
+	ctx := t.Context()
+	copyAs := func(c *client.Client, source, target string) *proto.ReportTaskRequest {
+		return work(t, c, &proto.JobSpec{Kind: job.Copy, Paths: []string{source}, Target: target})
+	}
+
+	// A file's task can run before that of its directory.
+	write(t, f.ann, "/hot/d/e/f")
+	f.chmod("/hot/d", 0o700)
+	for _, spec := range []*proto.JobSpec{{Kind: job.Copy, Target: "/cold/d"}, {Kind: job.Move, Target: "/hot/m"}} {
+		spec.Paths = []string{"/hot/d"}
+		f.done(executor.TryTask(ctx, f.root, &proto.Job{Spec: spec},
+			&proto.JobTask{Action: proto.JobAction_JOB_WORK, Paths: []string{"/hot/d/e/f"}}))
+		f.private(spec.Target + "/e/f")
+	}
+
+	write(t, f.root, "/hot/team", "/cold/victim")
+	f.ok(f.root.SetAttr(ctx, "/hot/team", client.Attributes{Mode: new(uint32(0o640)), Group: new("team")}),
+		f.root.SetXattr(ctx, "/cold", dfs.DefaultACLXattr,
+			[]byte("user::rwx,user:eve:rwx,group::rwx,mask::rwx,other::rwx"), client.XattrAny))
+	f.done(copyAs(f.ann, "/hot/team", "/cold/team"))
+	f.private("/cold/team")
+
+	f.ok(f.eve.WriteFile(ctx, "/cold/trap", nil, client.WithMode(0o666)))
+	if r := copyAs(f.ann, "/hot/team", "/cold/trap"); r.Counts.Failed != 1 || stat(t, f.eve, "/cold/trap").Length > 0 {
+		t.Errorf("a copy over eve's file: %v", r)
+	}
+	f.done(copyAs(f.root, "/hot/team", "/cold/trap"))
+	f.private("/cold/trap")
+
+	// The superuser copies eve's tree onto ann's directory and onto a hard link.
+	write(t, f.eve, "/hot/eve/d/x", "/hot/eve/link", "/cold/eve/x")
+	_, err := f.root.Link(ctx, "/cold/victim", "/cold/eve/link")
+	f.ok(err, f.root.Rename(ctx, "/cold/d", "/cold/eve/d"))
+	copyAs(f.root, "/hot/eve", "/cold/eve")
+	f.private("/cold/eve/d/e/f")
+	if s := stat(t, f.root, "/cold/victim"); s.Owner != "root" {
+		t.Errorf("the linked file now belongs to %s", s.Owner)
+	}
+
+	replaced := stat(t, f.root, "/cold/eve/x")
+	f.ok(f.root.Rename(ctx, "/cold/team", "/cold/eve/x"))
+	if err := admin.For(f.root).SetXattrOf(ctx, replaced, "user.a", nil); !dfs.IsKind(err, dfs.Stale) {
+		t.Errorf("an attribute for a file that was replaced: %v", err)
+	}
+}
+
+// TestQuotasSurviveJobs checks that neither a move nor a sync drops a quota.
+func TestQuotasSurviveJobs(t *testing.T) {
+	f := newTenants(t)
+	ctx := t.Context()
+	write(t, f.ann, "/hot/d/limited/f", "/hot/other/f")
+	f.ok(admin.For(f.root).SetQuota(ctx, "/hot/d/limited", new(int64(7)), nil))
+
+	move := &proto.JobSpec{Kind: job.Move, Paths: []string{"/hot/d"}, Target: "/cold/d"}
+	f.done(work(t, f.ann, move))
+	if r := executor.Try(ctx, f.ann, move, proto.JobAction_JOB_FINISH); r.Error == nil {
+		t.Error("a user who cannot set the quota has finished the move")
+	}
+	f.done(executor.Try(ctx, f.root, move, proto.JobAction_JOB_FINISH))
+
+	sync := &proto.JobSpec{Kind: job.Copy, Paths: []string{"/hot/other"}, Target: "/cold/d", Delete: true}
+	f.done(executor.Try(ctx, f.root, sync, proto.JobAction_JOB_PRUNE))
+	if u, err := admin.For(f.root).KnownUsage(ctx, "/cold/d/limited"); err != nil || u.QuotaInodes != 7 {
+		t.Errorf("the moved directory: %v, %v", u, err)
+	}
+}
