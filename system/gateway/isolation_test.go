@@ -89,8 +89,10 @@ func TestPrivateACL(t *testing.T) {
 		}
 	}
 
-	f.expect(f.signed("PUT /data/open?acl", "X-Amz-Acl", "private"), 501)
-	f.expect(f.signed("PUT /data?acl", "X-Amz-Acl", "private"), 501)
+	f.fails("NotImplemented",
+		errorOf(alice.PutObjectAcl(f.ctx, &s3.PutObjectAclInput{Bucket: new(bucket), Key: new("open"), ACL: "private"})))
+	f.fails("NotImplemented",
+		errorOf(alice.PutBucketAcl(f.ctx, &s3.PutBucketAclInput{Bucket: new(bucket), ACL: "private"})))
 	f.expect(f.signed("PUT /data?publicAccessBlock"), 501)
 
 	// Another user's file never gets private data, even if it appears during the upload.
