@@ -3,6 +3,7 @@ package executor
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
@@ -331,4 +332,43 @@ func (t *attempt) restrictArchives(ctx context.Context, dir dfs.Path) {
 			t.mu.Unlock()
 		}
 	}
+}
+
+// restrictRenamed applies the restrictions of the directories above a stub to its content, if a
+// rename has hidden that from restrictArchives. It restricts a directory's counterpart if the
+// content is below one, and otherwise the content itself.
+func (t *attempt) restrictRenamed(ctx context.Context, stub, content *dfs.FileStatus) error {
+	if strings.HasSuffix(string(content.Path.Parent()), string(stub.Path.Parent())) {
+		return nil
+	}
+
+	counterparts := map[dfs.InodeID]*dfs.FileStatus{}
+	for dir := content.Path.Parent(); !dir.IsRoot(); dir = dir.Parent() {
+		s, err := t.statSource(ctx, dir)
+		if err != nil {
+			return err
+		}
+		original, _ := s.ArchivedFor()
+		counterparts[original] = new(*s)
+	}
+
+	own := permissionsOf(content)
+	want := own.within(own)
+	for dir := stub.Path.Parent(); !dir.Contains(content.Path); dir = dir.Parent() {
+		s, err := t.statSource(ctx, dir)
+		if err != nil {
+			return err
+		}
+
+		if have := counterparts[s.ID]; have == nil {
+			want = want.within(permissionsOf(s).searchers())
+		} else if err := t.narrow(ctx, s, have); err != nil {
+			return err
+		}
+	}
+
+	if want.equal(own.within(own)) {
+		return nil
+	}
+	return t.setPermissions(ctx, new(*content), want)
 }

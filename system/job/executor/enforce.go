@@ -32,6 +32,12 @@ func enforce(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 		return outcome{}, err
 	}
 
+	if len(chain) > 0 && !s.Moved() {
+		if err := t.restrictRenamed(ctx, name, s); err != nil {
+			return outcome{}, err
+		}
+	}
+
 	done := outcome{unchanged: true}
 	set := client.Attributes{Only: s.ID}
 	if want.Pin != nil && *want.Pin != s.Pinned {

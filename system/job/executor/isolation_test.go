@@ -79,6 +79,15 @@ func TestArchiveStaysPrivate(t *testing.T) {
 	f.private("/hot/closed/new")
 	f.private("/hot/planted/f")
 
+	// A stub moves into a private directory, and a directory is renamed and then closed.
+	write(t, f.ann, "/hot/open/f", "/hot/before/f")
+	f.done(archiving(ctx, f.root))
+	f.ok(f.ann.Rename(ctx, "/hot/open/f", "/hot/closed/f"), f.ann.Rename(ctx, "/hot/before", "/hot/after"))
+	f.chmod("/hot/after", 0o700)
+	f.done(archiving(ctx, f.root))
+	f.private("/hot/closed/f")
+	f.private("/hot/after/f")
+
 	// eve takes the name of ann's directory, and then points her own stub at ann's content.
 	f.ok(f.eve.Rename(ctx, "/hot/closed", "/hot/renamed"))
 	write(t, f.eve, "/hot/closed/bait", "/hot/own/old")

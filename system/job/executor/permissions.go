@@ -52,6 +52,17 @@ func isPublic(s *dfs.FileStatus) bool {
 	return permissionsOf(s).everyone()&want == want
 }
 
+// searchers returns permissions that give everything to the users who may search a directory with
+// the permissions p, and nothing to the others.
+func (p permissions) searchers() permissions {
+	p.mode = (p.mode & 0o111) * 7
+	p.acl = slices.Clone(p.acl)
+	for i, e := range p.acl {
+		p.acl[i].Perm = (e.Perm & 1) * 7
+	}
+	return p
+}
+
 // named returns the entries of the users and groups that p mentions, limited by the mask.
 func (p permissions) named() (all dfs.ACL) {
 	mask := p.mode >> 3 & 7
@@ -69,6 +80,10 @@ func (p permissions) named() (all dfs.ACL) {
 
 // within returns p without what it grants beyond limit. The owner loses nothing.
 func (p permissions) within(limit permissions) permissions {
+	if (p.mode>>3|p.mode)&7&^limit.everyone() == 0 { // The groups and users of limit do not matter.
+		limit = permissions{mode: limit.commonMode(), group: p.group}
+	}
+
 	other := p.mode & limit.mode & 7
 	mask, uniform := uint32(0), true
 	own, limits := p.named(), limit.named()
