@@ -102,7 +102,7 @@ func (e *Epoch) SystemRequest() namespace.Request {
 func (e *Epoch) DeferredRequest(requester string) (r namespace.Request, err error) {
 	r = e.SystemRequest()
 	if requester != "" {
-		r.Identity = namespace.DecodeRequester(requester)
+		r.Identity, err = e.State.CurrentIdentity(namespace.DecodeRequester(requester), e.Superuser)
 	}
 	return r, err
 }
