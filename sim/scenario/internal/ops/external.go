@@ -165,7 +165,8 @@ func externalCreate(ctx context.Context, u *user.User) error {
 		}
 	}
 
-	if u.Rand.IntN(2) == 0 {
+	// No writer can win a race safely in a store that enforces no conditions.
+	if u.Rand.IntN(2) == 0 || u.Run.Spec.Store.Conditions == "none" {
 		create()
 	} else { // Create the entry during the request, after a random delay of up to 128 ms.
 		u.Run.World.Sched.After(time.Duration(u.Rand.Int64N(int64(time.Millisecond)<<u.Rand.IntN(8))), create)

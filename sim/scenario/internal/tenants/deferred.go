@@ -137,6 +137,10 @@ func (t *trial) archive(_ posix.User, p string) {
 	t.sleep(3 * time.Second)
 	t.auditReads(policy.MoveTo)
 	t.auditReads(t.mount)
+
+	t.setMode(posix.Root, posix.Parent(p), 0o700)
+	t.auditReads(policy.MoveTo)
+
 	t.accuse(posix.Root)
 	_, _ = operator.RemovePolicy(t.ctx, policy.Name) // A policy that remains matches nothing.
 }

@@ -85,7 +85,7 @@ func (e *Evaluator) NoteAccess(ctx context.Context, files []*proto.FileAccess, l
 				continue
 			}
 
-			last, err := lastAccess(e.view.record, n, dfs.MountID(f.MountId))
+			last, err := lastAccess(e.view.Record, n, dfs.MountID(f.MountId))
 			if err != nil {
 				return err
 			}
@@ -111,7 +111,7 @@ func (e *Evaluator) accessed(f *proto.FileAccess) (*inodestore.Inode, error) {
 			}
 		}
 	}
-	return inodeByID(e.view, e.view.record, dfs.InodeID(f.Inode))
+	return inodeByID(e.view, e.view.Record, dfs.InodeID(f.Inode))
 }
 
 // keepAccessTime records the given time as n's access time if n's modification time is much older,
@@ -121,7 +121,7 @@ func (t *txn) keepAccessTime(n *inodestore.Inode, at time.Time) error {
 	if n.IsDir() || at.Sub(n.ModTime) <= access.RecordAfter {
 		return nil
 	}
-	known, err := accessRecord(t.e.view.record, uint64(n.ID))
+	known, err := accessRecord(t.e.view.Record, uint64(n.ID))
 	if err == nil && at.After(known.Add(time.Hour)) {
 		t.putRecord(inodestore.TableAccess, idKey(uint64(n.ID)), accessValue(at))
 	}

@@ -31,7 +31,7 @@ func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address
 		}
 
 		t.putRecord(inodestore.TableMeta, []byte(metaAddress+member), []byte(address))
-		since, err := e.view.record(inodestore.TableAccess, idKey(allFiles))
+		since, err := e.view.Record(inodestore.TableAccess, idKey(allFiles))
 		if err == nil && since == nil { // No accesses have been recorded yet, so treat all files as read now.
 			t.putRecord(inodestore.TableAccess, idKey(allFiles), accessValue(e.now()))
 		}

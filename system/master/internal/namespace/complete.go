@@ -194,7 +194,7 @@ func (e *Evaluator) deferPersist(r *Request, before, n *inodestore.Inode, path s
 
 	p, err := dfs.ParsePath(path)
 	if !r.super() {
-		p, err = pathOf(e.view, e.view.record, before)
+		p, err = pathOf(e.view, e.view.Record, before)
 	}
 	n.Replaces = replacement(p, before.Fingerprint)
 	return err
@@ -209,7 +209,7 @@ func VersionWritten(op *proto.CompleteFile) dfs.FileVersion {
 func (e *Evaluator) atomicTarget(f dfs.FileVersion) []dfs.Path {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if open, _, _ := writeOf(e.view.record, f); open.atomic != nil {
+	if open, _, _ := writeOf(e.view.Record, f); open.atomic != nil {
 		return []dfs.Path{dfs.Path(open.atomic.Path)}
 	}
 	return nil
@@ -229,7 +229,7 @@ func (e *Evaluator) CheckComplete(r Request, p dfs.Path, op *proto.CompleteFile)
 
 	now := dfs.Path(c.open.atomic.GetPath())
 	if c.open.atomic == nil {
-		now, err = pathOf(e.view, e.view.record, c.File)
+		now, err = pathOf(e.view, e.view.Record, c.File)
 	}
 	if dfs.IsKind(err, dfs.NotFound) || (err == nil && now != p) {
 		err = dfs.Errorf(dfs.Stale, "complete", string(p), "the file was removed or moved while it was being written")
@@ -315,7 +315,7 @@ func (e *Evaluator) writing(
 
 // openVersion returns the inode and open write of a version, regardless of its session.
 func (o *overlay) openVersion(id dfs.InodeID, version uint32, op, path string) (*inodestore.Inode, openWrite, error) {
-	open, found, err := writeOf(o.record, dfs.FileVersion{Inode: id, Version: version})
+	open, found, err := writeOf(o.Record, dfs.FileVersion{Inode: id, Version: version})
 	if err != nil {
 		return nil, openWrite{}, dfs.Wrap(err, op, path)
 	}
@@ -369,7 +369,7 @@ func (t *txn) abandon(n *inodestore.Inode, open openWrite) {
 		t.drop(n)
 		// Update the parent's modification time only if the parent still exists. A removed
 		// directory must not get a new record.
-		if dir, err := inodeByID(t.e.view, t.e.view.record, n.Parent); (err == nil && dir != nil) ||
+		if dir, err := inodeByID(t.e.view, t.e.view.Record, n.Parent); (err == nil && dir != nil) ||
 			n.Parent == dfs.RootID {
 			t.touch(n.Parent)
 		}

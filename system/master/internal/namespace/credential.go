@@ -91,8 +91,8 @@ func (e *Evaluator) CreateCredential(
 func (t *txn) addCredential(c security.Credential, sealed []byte, limit int) error {
 	const what = "create credential"
 	key := security.CredentialKey(c.Kind, c.ID)
-	old, recordErr := t.e.view.record(inodestore.TableGateway, gatewayKey(credentialKind, key))
-	index, indexErr := credentialsOf(t.e.view.record, c.User)
+	old, recordErr := t.e.view.Record(inodestore.TableGateway, gatewayKey(credentialKind, key))
+	index, indexErr := credentialsOf(t.e.view.Record, c.User)
 	count, countErr := t.recordCount(credentialKind)
 	if err := cmp.Or(recordErr, indexErr, countErr); err != nil {
 		return err
@@ -120,7 +120,7 @@ func (t *txn) addCredential(c security.Credential, sealed []byte, limit int) err
 // RevokeCredential deletes a credential. It returns NotFound unless r is its user or the superuser.
 func (e *Evaluator) RevokeCredential(ctx context.Context, r Request, key string) (*Proposal, error) {
 	return e.do(ctx, r, nil, func(t *txn) error {
-		owner, err := e.view.record(inodestore.TableGateway, gatewayKey(credentialOwnerKind, key))
+		owner, err := e.view.Record(inodestore.TableGateway, gatewayKey(credentialOwnerKind, key))
 		if err != nil {
 			return err
 		}
@@ -130,7 +130,7 @@ func (e *Evaluator) RevokeCredential(ctx context.Context, r Request, key string)
 			return dfs.Errorf(dfs.NotFound, "revoke credential", "", "it does not exist, or belongs to another user")
 		}
 
-		index, indexErr := credentialsOf(e.view.record, user)
+		index, indexErr := credentialsOf(e.view.Record, user)
 		count, countErr := t.recordCount(credentialKind)
 		if err := cmp.Or(indexErr, countErr); err != nil {
 			return err
@@ -228,7 +228,7 @@ func (m *StateMachine) Credential(
 func (e *Evaluator) ReplaceCredential(ctx context.Context, old *proto.Record, value []byte) error {
 	key := gatewayKey(credentialKind, string(old.Key))
 	p, err := e.do(ctx, Request{bytes: len(key) + len(value)}, nil, func(t *txn) error {
-		current, err := e.view.record(inodestore.TableGateway, key)
+		current, err := e.view.Record(inodestore.TableGateway, key)
 		if err == nil && bytes.Equal(current, old.Value) {
 			t.putRecord(inodestore.TableGateway, key, value)
 		}

@@ -43,7 +43,7 @@ func (t *txn) touch(dir dfs.InodeID) {
 	}
 
 	key := idKey(uint64(dir))
-	at, err := dirTime(t.e.view.record, dir)
+	at, err := dirTime(t.e.view.Record, dir)
 	if err != nil {
 		t.readErr = err
 		return
@@ -113,7 +113,7 @@ func (t *txn) startEmpty(dir dfs.InodeID) {
 func (t *txn) countSubdirs() error {
 	for _, dir := range slices.Sorted(maps.Keys(t.dirs)) {
 		key := idKey(uint64(dir))
-		value, err := t.e.view.record(inodestore.TableDirs, key)
+		value, err := t.e.view.Record(inodestore.TableDirs, key)
 		if err != nil {
 			return err
 		}

@@ -62,7 +62,7 @@ func (e *Evaluator) PutRecord(ctx context.Context, r Request, op *proto.PutRecor
 	}
 
 	return e.do(ctx, r, nil, func(t *txn) error {
-		old, err := e.view.record(inodestore.TableGateway, key)
+		old, err := e.view.Record(inodestore.TableGateway, key)
 		if err != nil {
 			return err
 		}
@@ -95,7 +95,7 @@ func gatewayKey(kind byte, name string) []byte { return append([]byte{kind}, nam
 
 // recordCount returns the number of records of a kind.
 func (t *txn) recordCount(kind byte) (int, error) {
-	encoded, err := t.e.view.record(inodestore.TableGateway, []byte{0, kind})
+	encoded, err := t.e.view.Record(inodestore.TableGateway, []byte{0, kind})
 	count, _ := binary.Uvarint(encoded)
 	return int(count), err
 }

@@ -130,7 +130,7 @@ func (e *Evaluator) Link(ctx context.Context, r Request, from, to dfs.Path) (Out
 		e.m.linked.Store(true) // Later evaluations must resolve links even before this entry is applied.
 		out.Inode = t.setLinkCount(file, secondaryLinks(file)+1)
 		t.result.inode, t.result.version = file.ID, file.Version
-		out.Path, err = pathOf(e.view, e.view.record, file)
+		out.Path, err = pathOf(e.view, e.view.Record, file)
 		return dfs.Wrap(err, what, string(from))
 	})
 	return out, err
@@ -195,7 +195,7 @@ func (o *overlay) resolveLink(n *inodestore.Inode) (*inodestore.Inode, error) {
 	if id == 0 {
 		return n, nil
 	}
-	file, err := inodeByID(o, o.record, id)
+	file, err := inodeByID(o, o.Record, id)
 	if err == nil && file == nil {
 		err = dfs.Errorf(dfs.NotFound, "resolve hard link", n.Name, "inode %d no longer exists: remove the link", id)
 	}
@@ -214,7 +214,7 @@ func (o *overlay) resolveLinkOrSelf(n *inodestore.Inode) (*inodestore.Inode, err
 
 // fileRemoved reports whether a file with secondary links has been removed.
 func (t *txn) fileRemoved(file dfs.InodeID) bool {
-	n, err := inodeByID(t.e.view, t.e.view.record, file)
+	n, err := inodeByID(t.e.view, t.e.view.Record, file)
 	return err == nil && n == nil
 }
 
@@ -244,7 +244,7 @@ func (t *txn) dropLink(n *inodestore.Inode) {
 	file, known := t.files[id]
 	if !known {
 		var err error
-		file, err = inodeByID(t.e.view, t.e.view.record, id)
+		file, err = inodeByID(t.e.view, t.e.view.Record, id)
 		if err != nil {
 			t.readErr = err
 		}
@@ -266,18 +266,18 @@ func (t *txn) deleteLinkRecords(file, link dfs.InodeID) {
 // renamed to the link's path in the store.
 func (t *txn) purgeLink(file, id dfs.InodeID) error {
 	t.deleteLinkRecords(file, id)
-	link, err := inodeByID(t.e.view, t.e.view.record, id)
+	link, err := inodeByID(t.e.view, t.e.view.Record, id)
 	if err != nil || link == nil {
 		return err
 	}
 
 	t.deleteInode(link)
-	dir, err := inodeByID(t.e.view, t.e.view.record, link.Parent)
+	dir, err := inodeByID(t.e.view, t.e.view.Record, link.Parent)
 	if err != nil || dir == nil {
 		return err
 	}
 
-	p, err := pathOf(t.e.view, t.e.view.record, dir)
+	p, err := pathOf(t.e.view, t.e.view.Record, dir)
 	if dfs.IsKind(err, dfs.NotFound) { // The directory was removed.
 		return nil
 	}
@@ -321,7 +321,7 @@ func (e *Evaluator) nextPrimary(file *inodestore.Inode, removing dfs.Path) (*ino
 
 	ids, err := e.linksOf(file.ID)
 	for _, id := range ids {
-		link, err := inodeByID(e.view, e.view.record, id)
+		link, err := inodeByID(e.view, e.view.Record, id)
 		if err != nil {
 			return nil, "", err
 		}
@@ -329,7 +329,7 @@ func (e *Evaluator) nextPrimary(file *inodestore.Inode, removing dfs.Path) (*ino
 			continue
 		}
 
-		p, err := pathOf(e.view, e.view.record, link)
+		p, err := pathOf(e.view, e.view.Record, link)
 		switch {
 		case err == nil && (removing == "" || !removing.Contains(p)):
 			return link, p, nil
@@ -403,12 +403,12 @@ func (e *Evaluator) CancelSwap(ctx context.Context, lock *PathLock, s Swap) erro
 // gone.
 func (e *Evaluator) EndSwap(ctx context.Context, lock *PathLock, s Swap) error {
 	return e.swapStep(ctx, lock, s, func(t *txn) error {
-		file, err := inodeByID(e.view, e.view.record, s.File)
+		file, err := inodeByID(e.view, e.view.Record, s.File)
 		if err != nil || file == nil {
 			return err
 		}
 
-		link, err := inodeByID(e.view, e.view.record, s.Link)
+		link, err := inodeByID(e.view, e.view.Record, s.Link)
 		if err != nil || link == nil {
 			return err
 		}

@@ -43,7 +43,7 @@ func (t *txn) keptStamp(table inodestore.Table, key []byte) []byte {
 		return orderStamp(0)
 	}
 
-	stamp, err := t.e.view.record(table, key)
+	stamp, err := t.e.view.Record(table, key)
 	t.readErr = cmp.Or(t.readErr, err)
 	if stamp == nil {
 		return orderStamp(t.e.versions)
@@ -117,7 +117,7 @@ func (e *Evaluator) EndHold(
 	ctx context.Context, table inodestore.Table, id dfs.InodeID, release bool,
 ) (*Proposal, error) {
 	return e.do(ctx, Request{}, nil, func(t *txn) error {
-		n, err := inodeByID(e.view, e.view.record, id)
+		n, err := inodeByID(e.view, e.view.Record, id)
 		if err != nil || n == nil {
 			return err
 		}
@@ -148,7 +148,7 @@ func (e *Evaluator) EndHold(
 // what the under store has at its path.
 func (e *Evaluator) HoldCacheOnly(ctx context.Context, n *inodestore.Inode) error {
 	return e.logOwn(ctx, nil, func(t *txn) {
-		current, err := inodeByID(e.view, e.view.record, n.ID)
+		current, err := inodeByID(e.view, e.view.Record, n.ID)
 		t.readErr = cmp.Or(t.readErr, err)
 		if current == nil || current.Version != n.Version || current.Persist != dfs.NotPersisted {
 			return

@@ -151,7 +151,7 @@ func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) {
 	key := intentKey(r.Session, r.Sequence)
 	// An error means that the leadership epoch has ended.
 	_, _ = e.do(ctx, Request{Lock: r.Lock}, nil, func(t *txn) error {
-		value, err := e.view.record(inodestore.TableIntent, key)
+		value, err := e.view.Record(inodestore.TableIntent, key)
 		subject, plan := decodeIntent(value)
 		if err == nil && len(plan) == 0 {
 			return errNoRedoRecord
@@ -180,7 +180,7 @@ func (t *txn) dropAbandonedIntents(id dfs.SessionID) {
 		}
 
 		key := intentKey(id, sequence)
-		value, _ := t.e.view.record(inodestore.TableIntent, key)
+		value, _ := t.e.view.Record(inodestore.TableIntent, key)
 		if _, plan := decodeIntent(value); value != nil && len(plan) == 0 {
 			t.deleteRecord(inodestore.TableIntent, key)
 		}
@@ -220,7 +220,7 @@ func (e *Evaluator) FindIntent(r *Request) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	value, err := e.view.record(inodestore.TableIntent, intentKey(r.Session, r.Sequence))
+	value, err := e.view.Record(inodestore.TableIntent, intentKey(r.Session, r.Sequence))
 	r.HasIntent = value != nil
 	r.Subject, _ = decodeIntent(value)
 	if !r.HasIntent {
@@ -356,7 +356,7 @@ func (e *Evaluator) LogPersistIntent(ctx context.Context, lock *PathLock, res *p
 func (e *Evaluator) DropPersistIntent(ctx context.Context, lock *PathLock, id dfs.InodeID) {
 	// An error means that there is nothing to log, or that the leadership epoch has ended.
 	_, _ = e.do(ctx, Request{Lock: lock}, nil, func(t *txn) error {
-		if value, err := e.view.record(inodestore.TableMeta, persistIntentKey(id)); err == nil && value == nil {
+		if value, err := e.view.Record(inodestore.TableMeta, persistIntentKey(id)); err == nil && value == nil {
 			return errNoRedoRecord
 		}
 		t.deleteRecord(inodestore.TableMeta, persistIntentKey(id))

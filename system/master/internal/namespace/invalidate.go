@@ -136,7 +136,7 @@ func cachingKey(id dfs.SessionID) []byte { return append([]byte(metaCaching), id
 func (e *Evaluator) MarkCaching(ctx context.Context, id dfs.SessionID, caching func() bool) error {
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
 		key := cachingKey(id)
-		value, err := e.view.record(inodestore.TableMeta, key)
+		value, err := e.view.Record(inodestore.TableMeta, key)
 		if err != nil {
 			return err
 		}

@@ -192,7 +192,7 @@ func (s ListingSync) applyOne(t *txn, parent *inodestore.Inode, d *Difference) (
 // covers. It does nothing unless earlier parts of a listing have covered all keys up to l.After.
 func (t *txn) advanceListing(dir *inodestore.Inode, l *Listing) error {
 	key := idKey(uint64(dir.ID))
-	reached, err := t.e.view.record(inodestore.TableListing, key)
+	reached, err := t.e.view.Record(inodestore.TableListing, key)
 	switch {
 	case err != nil || l.Partial || string(reached) < l.After:
 	case l.Complete:

@@ -15,6 +15,7 @@ import (
 // changes to it.
 type tree interface {
 	Child(parent dfs.InodeID, name string) (*inodestore.Inode, error)
+	Record(table inodestore.Table, key []byte) ([]byte, error)
 }
 
 // found is the result of a lookup.
@@ -83,6 +84,9 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 
 	if r.File != 0 && (f.inode == nil || f.inode.ID != r.File) {
 		return f, ErrPrimaryMoved
+	}
+	if f.inode != nil && !f.inode.IsDir() {
+		return f, checkStubs(t, r, f.inode, p)
 	}
 	return f, nil
 }

@@ -72,6 +72,6 @@ func (e *Evaluator) triedInStore(r *Request) bool {
 	if !r.MetadataOnly || r.Session == 0 || r.Sequence == 0 {
 		return false
 	}
-	intent, err := e.view.record(inodestore.TableIntent, intentKey(r.Session, r.Sequence))
+	intent, err := e.view.Record(inodestore.TableIntent, intentKey(r.Session, r.Sequence))
 	return intent != nil || err != nil
 }

@@ -184,7 +184,7 @@ func (e *Evaluator) UpdateMount(ctx context.Context, r Request, old, updated *mo
 	var out Outcome
 	var err error
 	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
-		current, err := e.view.record(inodestore.TableMount, idKey(uint64(old.ID)))
+		current, err := e.view.Record(inodestore.TableMount, idKey(uint64(old.ID)))
 		if err != nil {
 			return err
 		}

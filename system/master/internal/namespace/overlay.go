@@ -69,8 +69,8 @@ func (o *overlay) Child(parent dfs.InodeID, name string) (*inodestore.Inode, err
 	return n, err
 }
 
-// record returns a record, or nil. The caller must not modify it.
-func (o *overlay) record(t inodestore.Table, key []byte) ([]byte, error) {
+// Record returns a record, or nil. The caller must not modify it.
+func (o *overlay) Record(t inodestore.Table, key []byte) ([]byte, error) {
 	if p, ok := o.records[recordKey{t, string(key)}]; ok {
 		return p.value, nil
 	}

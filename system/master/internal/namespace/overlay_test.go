@@ -95,7 +95,7 @@ func TestOverlayModel(t *testing.T) {
 							seed, sequence, dir, name, n, want, err)
 					}
 
-					if value, err := o.record(inodestore.TableLocation, []byte(name)); err != nil ||
+					if value, err := o.Record(inodestore.TableLocation, []byte(name)); err != nil ||
 						string(value) != string(records[name]) || (value == nil) != (records[name] == nil) {
 						t.Fatalf("seed %d, entry %d: record %s is %x, want %x: %v",
 							seed, sequence, name, value, records[name], err)

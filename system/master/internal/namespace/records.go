@@ -213,7 +213,7 @@ func (t *txn) reindex(before, n *inodestore.Inode) {
 // created them there. It stops at a mount point or at an ancestor that is already marked.
 func (t *txn) persistParents(n *inodestore.Inode) error {
 	for up := n; up.Parent != 0; {
-		parent, err := inodeByID(t.e.view, t.e.view.record, up.Parent)
+		parent, err := inodeByID(t.e.view, t.e.view.Record, up.Parent)
 		if err != nil {
 			return err
 		}

@@ -49,7 +49,7 @@ func (l *leader) complete(t *testing.T, r Request, n *inodestore.Inode) *inodest
 func committed(e *Evaluator, r Request, id dfs.InodeID, fingerprint string) Request {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if open, _, _ := openWriteOf(e.view.record, id); persistAfter(open.writeType) == dfs.Persisted {
+	if open, _, _ := openWriteOf(e.view.Record, id); persistAfter(open.writeType) == dfs.Persisted {
 		r.Stored = &ufs.Entry{Fingerprint: fingerprint}
 	}
 	return r

@@ -74,7 +74,7 @@ func (t *txn) removeLink(n *inodestore.Inode, out *Outcome) (err error) {
 		return nil
 	}
 
-	out.Path, err = pathOf(t.e.view, t.e.view.record, out.Inode)
+	out.Path, err = pathOf(t.e.view, t.e.view.Record, out.Inode)
 	if dfs.IsKind(err, dfs.NotFound) { // The file is in a removed directory.
 		return nil
 	}

@@ -45,7 +45,7 @@ func (e *Evaluator) Rename(
 			if id := linkedFile(plan.replaced); id != 0 {
 				out.Left = t.files[id]
 				if out.Left != nil {
-					out.LeftPath, err = pathOf(e.view, e.view.record, out.Left)
+					out.LeftPath, err = pathOf(e.view, e.view.Record, out.Left)
 					if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 						return err
 					}
@@ -178,7 +178,7 @@ func (t *txn) relocate(moved *inodestore.Inode) error {
 		return nil
 	}
 
-	open, found, err := openWriteOf(t.e.view.record, moved.ID)
+	open, found, err := openWriteOf(t.e.view.Record, moved.ID)
 	if err != nil || !found {
 		return err
 	}

@@ -31,7 +31,7 @@ func (e *Evaluator) requester(r *Request, n *inodestore.Inode, dir dfs.InodeID) 
 	named := map[string]bool{}
 	addGroups(named, n)
 	for dir != 0 {
-		up, _ := inodeByID(e.view, e.view.record, dir)
+		up, _ := inodeByID(e.view, e.view.Record, dir)
 		if up == nil {
 			break
 		}

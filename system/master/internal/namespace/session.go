@@ -319,7 +319,7 @@ func (e *Evaluator) ExpireSession(ctx context.Context, id dfs.SessionID, silent 
 		}
 
 		t.deleteRecord(inodestore.TableSession, idKey(uint64(id)))
-		if watched, err := e.view.record(inodestore.TableMeta, cachingKey(id)); err != nil {
+		if watched, err := e.view.Record(inodestore.TableMeta, cachingKey(id)); err != nil {
 			return err
 		} else if watched != nil {
 			t.deleteRecord(inodestore.TableMeta, cachingKey(id))
@@ -360,7 +360,7 @@ func (t *txn) dropIntents(session dfs.SessionID) error {
 
 	for _, sequence := range sequences {
 		key := intentKey(session, sequence)
-		value, err := t.e.view.record(inodestore.TableIntent, key)
+		value, err := t.e.view.Record(inodestore.TableIntent, key)
 		if err != nil || t.endStep() {
 			return err
 		}
@@ -373,7 +373,7 @@ func (t *txn) dropIntents(session dfs.SessionID) error {
 
 // abandonOf abandons the open write of a version if it still belongs to session.
 func (t *txn) abandonOf(session dfs.SessionID, f dfs.FileVersion) error {
-	open, found, err := writeOf(t.e.view.record, f)
+	open, found, err := writeOf(t.e.view.Record, f)
 	if err != nil || !found || open.session != session {
 		return err
 	}

@@ -20,7 +20,7 @@ func HasLocalSettings(mount *mounttable.Mount, parent, n *inodestore.Inode, u *U
 	switch {
 	case mount == nil || n.Unpublished || isContentless(n): // It would not come back.
 		return false
-	case hasLimits(n, u):
+	case hasLimits(n, u), n.Xattr[dfs.ArchivedXattr] != nil:
 		return true
 	case n.Implicit:
 		return false
@@ -104,7 +104,7 @@ func (t *txn) noteEmptied(n *inodestore.Inode, p dfs.Path) error {
 		return nil
 	}
 
-	parent, err := inodeByID(t.e.view, t.e.view.record, n.Parent)
+	parent, err := inodeByID(t.e.view, t.e.view.Record, n.Parent)
 	if parent != nil {
 		t.setEmptied(parent, true)
 	}

@@ -159,7 +159,7 @@ func (t *txn) syncChild(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Pa
 // syncIncomplete handles a file whose first write is open. If that is a write-through and another
 // program has been faster, the store's entry replaces the file.
 func (t *txn) syncIncomplete(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Path) (bool, error) {
-	open, _, err := openWriteOf(t.e.view.record, n.ID)
+	open, _, err := openWriteOf(t.e.view.Record, n.ID)
 	if err != nil || entry.Gone || persistAfter(open.writeType) != dfs.Persisted {
 		return false, err
 	}

@@ -205,7 +205,7 @@ func (e *Evaluator) usage(dir dfs.InodeID) (*cachedUsage, error) {
 		return u, nil
 	}
 
-	value, err := e.view.record(inodestore.TableUsage, idKey(uint64(dir)))
+	value, err := e.view.Record(inodestore.TableUsage, idKey(uint64(dir)))
 	u := &cachedUsage{removed: value == nil}
 	if err == nil && value != nil {
 		u.Usage, err = decodeUsage(value)
@@ -537,8 +537,8 @@ func exceeds(used, growth, limit int64) bool { return limit > 0 && growth > 0 &&
 
 // directoryPath returns the path of a directory for an error message. The caller holds e.mu.
 func (e *Evaluator) directoryPath(dir dfs.InodeID) dfs.Path {
-	if n, _ := inodeByID(e.view, e.view.record, dir); n != nil {
-		if p, err := pathOf(e.view, e.view.record, n); err == nil {
+	if n, _ := inodeByID(e.view, e.view.Record, dir); n != nil {
+		if p, err := pathOf(e.view, e.view.Record, n); err == nil {
 			return p
 		}
 	}
@@ -559,7 +559,7 @@ func (e *Evaluator) checkRenameQuota(r *Request, plan *renamePlan, to dfs.Path) 
 	}
 
 	if plan.source.IsDir() {
-		begun, err := e.view.record(inodestore.TableRename, idKey(uint64(plan.source.ID)))
+		begun, err := e.view.Record(inodestore.TableRename, idKey(uint64(plan.source.ID)))
 		if err != nil || begun != nil { // The under store has been changed.
 			return err
 		}

@@ -272,7 +272,7 @@ func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus)
 
 		s := v.statusFor(n, at)
 		s.Path = string(name)
-		if !searchable {
+		if !searchable || !namespace.ReachesStubs(r, req, n) {
 			markUnreadable(s)
 			s.Fingerprint = ""
 		}
