@@ -82,7 +82,7 @@ func (x WorkerCommand_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WorkerCommand_Action.Descriptor instead.
 func (WorkerCommand_Action) EnumDescriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{10, 0}
+	return file_blocks_proto_rawDescGZIP(), []int{11, 0}
 }
 
 // HistoryPosition is a point in the history of the masters' state. Workers remember the latest one,
@@ -440,6 +440,7 @@ type RegisterResponse struct {
 	Lease           uint64                 `protobuf:"varint,1,opt,name=lease,proto3" json:"lease,omitempty"` // identifies this registration in heartbeats
 	Commands        []*WorkerCommand       `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
 	Decommissioning bool                   `protobuf:"varint,3,opt,name=decommissioning,proto3" json:"decommissioning,omitempty"` // the worker is being decommissioned and must reject writes
+	Shares          *ShareTable            `protobuf:"bytes,4,opt,name=shares,proto3" json:"shares,omitempty"`                    // only in the first response
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -495,6 +496,13 @@ func (x *RegisterResponse) GetDecommissioning() bool {
 	return false
 }
 
+func (x *RegisterResponse) GetShares() *ShareTable {
+	if x != nil {
+		return x.Shares
+	}
+	return nil
+}
+
 type HeartbeatRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Worker    string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
@@ -513,9 +521,11 @@ type HeartbeatRequest struct {
 	// stands for all files.
 	AccessesLost []uint64 `protobuf:"varint,11,rep,packed,name=accesses_lost,json=accessesLost,proto3" json:"accesses_lost,omitempty"`
 	// The worker's start time, which distinguishes two processes with the same worker ID.
-	Started       int64    `protobuf:"varint,12,opt,name=started,proto3" json:"started,omitempty"`
-	Traffic       *Traffic `protobuf:"bytes,13,opt,name=traffic,proto3" json:"traffic,omitempty"`   // absent if the worker was idle
-	Problems      []string `protobuf:"bytes,14,rep,name=problems,proto3" json:"problems,omitempty"` // what is wrong with the worker, each with its remedy
+	Started       int64         `protobuf:"varint,12,opt,name=started,proto3" json:"started,omitempty"`
+	Traffic       *Traffic      `protobuf:"bytes,13,opt,name=traffic,proto3" json:"traffic,omitempty"`                                    // absent if the worker was idle
+	Problems      []string      `protobuf:"bytes,14,rep,name=problems,proto3" json:"problems,omitempty"`                                  // what is wrong with the worker, each with its remedy
+	SharesVersion uint64        `protobuf:"fixed64,15,opt,name=shares_version,json=sharesVersion,proto3" json:"shares_version,omitempty"` // the version of the worker's ShareTable
+	Shares        []*ShareUsage `protobuf:"bytes,16,rep,name=shares,proto3" json:"shares,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -644,6 +654,20 @@ func (x *HeartbeatRequest) GetTraffic() *Traffic {
 func (x *HeartbeatRequest) GetProblems() []string {
 	if x != nil {
 		return x.Problems
+	}
+	return nil
+}
+
+func (x *HeartbeatRequest) GetSharesVersion() uint64 {
+	if x != nil {
+		return x.SharesVersion
+	}
+	return 0
+}
+
+func (x *HeartbeatRequest) GetShares() []*ShareUsage {
+	if x != nil {
+		return x.Shares
 	}
 	return nil
 }
@@ -812,6 +836,7 @@ type HeartbeatResponse struct {
 	KeysVersion   uint64           `protobuf:"fixed64,8,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"`    // the current Keys.version
 	Now           int64            `protobuf:"varint,9,opt,name=now,proto3" json:"now,omitempty"`                                        // as in Keys
 	MoreCommands  bool             `protobuf:"varint,10,opt,name=more_commands,json=moreCommands,proto3" json:"more_commands,omitempty"` // further commands are queued, so the next heartbeat is due at once
+	Shares        *ShareTable      `protobuf:"bytes,11,opt,name=shares,proto3" json:"shares,omitempty"`                                  // absent if the worker has the current version
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -916,6 +941,66 @@ func (x *HeartbeatResponse) GetMoreCommands() bool {
 	return false
 }
 
+func (x *HeartbeatResponse) GetShares() *ShareTable {
+	if x != nil {
+		return x.Shares
+	}
+	return nil
+}
+
+// ShareTable tells workers the limits of the cache shares, and which files belong to each.
+type ShareTable struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       uint64                 `protobuf:"fixed64,1,opt,name=version,proto3" json:"version,omitempty"` // a hash of the entries; 0 if there are none
+	Entries       []*ShareTable_Entry    `protobuf:"bytes,2,rep,name=entries,proto3" json:"entries,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShareTable) Reset() {
+	*x = ShareTable{}
+	mi := &file_blocks_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShareTable) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShareTable) ProtoMessage() {}
+
+func (x *ShareTable) ProtoReflect() protoreflect.Message {
+	mi := &file_blocks_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShareTable.ProtoReflect.Descriptor instead.
+func (*ShareTable) Descriptor() ([]byte, []int) {
+	return file_blocks_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ShareTable) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *ShareTable) GetEntries() []*ShareTable_Entry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
 type WorkerCommand struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Action  WorkerCommand_Action   `protobuf:"varint,1,opt,name=action,proto3,enum=forebay.v1.WorkerCommand_Action" json:"action,omitempty"`
@@ -935,7 +1020,7 @@ type WorkerCommand struct {
 
 func (x *WorkerCommand) Reset() {
 	*x = WorkerCommand{}
-	mi := &file_blocks_proto_msgTypes[10]
+	mi := &file_blocks_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -947,7 +1032,7 @@ func (x *WorkerCommand) String() string {
 func (*WorkerCommand) ProtoMessage() {}
 
 func (x *WorkerCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[10]
+	mi := &file_blocks_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -960,7 +1045,7 @@ func (x *WorkerCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerCommand.ProtoReflect.Descriptor instead.
 func (*WorkerCommand) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{10}
+	return file_blocks_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *WorkerCommand) GetAction() WorkerCommand_Action {
@@ -1042,7 +1127,7 @@ type PersistResult struct {
 
 func (x *PersistResult) Reset() {
 	*x = PersistResult{}
-	mi := &file_blocks_proto_msgTypes[11]
+	mi := &file_blocks_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1054,7 +1139,7 @@ func (x *PersistResult) String() string {
 func (*PersistResult) ProtoMessage() {}
 
 func (x *PersistResult) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[11]
+	mi := &file_blocks_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1067,7 +1152,7 @@ func (x *PersistResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistResult.ProtoReflect.Descriptor instead.
 func (*PersistResult) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{11}
+	return file_blocks_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PersistResult) GetInode() uint64 {
@@ -1135,7 +1220,7 @@ type MountsRequest struct {
 
 func (x *MountsRequest) Reset() {
 	*x = MountsRequest{}
-	mi := &file_blocks_proto_msgTypes[12]
+	mi := &file_blocks_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1147,7 +1232,7 @@ func (x *MountsRequest) String() string {
 func (*MountsRequest) ProtoMessage() {}
 
 func (x *MountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[12]
+	mi := &file_blocks_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1160,7 +1245,7 @@ func (x *MountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountsRequest.ProtoReflect.Descriptor instead.
 func (*MountsRequest) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{12}
+	return file_blocks_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *MountsRequest) GetId() uint64 {
@@ -1179,7 +1264,7 @@ type MountsResponse struct {
 
 func (x *MountsResponse) Reset() {
 	*x = MountsResponse{}
-	mi := &file_blocks_proto_msgTypes[13]
+	mi := &file_blocks_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1191,7 +1276,7 @@ func (x *MountsResponse) String() string {
 func (*MountsResponse) ProtoMessage() {}
 
 func (x *MountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[13]
+	mi := &file_blocks_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1204,7 +1289,7 @@ func (x *MountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountsResponse.ProtoReflect.Descriptor instead.
 func (*MountsResponse) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{13}
+	return file_blocks_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *MountsResponse) GetMounts() []*Mount {
@@ -1226,7 +1311,7 @@ type Traffic_File struct {
 
 func (x *Traffic_File) Reset() {
 	*x = Traffic_File{}
-	mi := &file_blocks_proto_msgTypes[14]
+	mi := &file_blocks_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1238,7 +1323,7 @@ func (x *Traffic_File) String() string {
 func (*Traffic_File) ProtoMessage() {}
 
 func (x *Traffic_File) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[14]
+	mi := &file_blocks_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1282,6 +1367,127 @@ func (x *Traffic_File) GetBytes() int64 {
 	return 0
 }
 
+// Root is a directory in an under store. A file belongs to the share with the nearest root.
+type ShareTable_Root struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MountId       uint64                 `protobuf:"varint,1,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
+	UfsPath       string                 `protobuf:"bytes,2,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShareTable_Root) Reset() {
+	*x = ShareTable_Root{}
+	mi := &file_blocks_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShareTable_Root) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShareTable_Root) ProtoMessage() {}
+
+func (x *ShareTable_Root) ProtoReflect() protoreflect.Message {
+	mi := &file_blocks_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShareTable_Root.ProtoReflect.Descriptor instead.
+func (*ShareTable_Root) Descriptor() ([]byte, []int) {
+	return file_blocks_proto_rawDescGZIP(), []int{10, 0}
+}
+
+func (x *ShareTable_Root) GetMountId() uint64 {
+	if x != nil {
+		return x.MountId
+	}
+	return 0
+}
+
+func (x *ShareTable_Root) GetUfsPath() string {
+	if x != nil {
+		return x.UfsPath
+	}
+	return ""
+}
+
+type ShareTable_Entry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Guaranteed    float64                `protobuf:"fixed64,2,opt,name=guaranteed,proto3" json:"guaranteed,omitempty"` // a fraction of each worker's cache
+	Max           float64                `protobuf:"fixed64,3,opt,name=max,proto3" json:"max,omitempty"`               // likewise; 0 means no limit
+	Roots         []*ShareTable_Root     `protobuf:"bytes,4,rep,name=roots,proto3" json:"roots,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShareTable_Entry) Reset() {
+	*x = ShareTable_Entry{}
+	mi := &file_blocks_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShareTable_Entry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShareTable_Entry) ProtoMessage() {}
+
+func (x *ShareTable_Entry) ProtoReflect() protoreflect.Message {
+	mi := &file_blocks_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShareTable_Entry.ProtoReflect.Descriptor instead.
+func (*ShareTable_Entry) Descriptor() ([]byte, []int) {
+	return file_blocks_proto_rawDescGZIP(), []int{10, 1}
+}
+
+func (x *ShareTable_Entry) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *ShareTable_Entry) GetGuaranteed() float64 {
+	if x != nil {
+		return x.Guaranteed
+	}
+	return 0
+}
+
+func (x *ShareTable_Entry) GetMax() float64 {
+	if x != nil {
+		return x.Max
+	}
+	return 0
+}
+
+func (x *ShareTable_Entry) GetRoots() []*ShareTable_Root {
+	if x != nil {
+		return x.Roots
+	}
+	return nil
+}
+
 var File_blocks_proto protoreflect.FileDescriptor
 
 const file_blocks_proto_rawDesc = "" +
@@ -1314,11 +1520,12 @@ const file_blocks_proto_rawDesc = "" +
 	"\x0fRegisterRequest\x12.\n" +
 	"\x06worker\x18\x01 \x01(\v2\x16.forebay.v1.WorkerInfoR\x06worker\x12,\n" +
 	"\x05files\x18\x02 \x03(\v2\x16.forebay.v1.CachedFileR\x05files\x12\x12\n" +
-	"\x04last\x18\x03 \x01(\bR\x04last\"\x89\x01\n" +
+	"\x04last\x18\x03 \x01(\bR\x04last\"\xb9\x01\n" +
 	"\x10RegisterResponse\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\x04R\x05lease\x125\n" +
 	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12(\n" +
-	"\x0fdecommissioning\x18\x03 \x01(\bR\x0fdecommissioning\"\xc5\x04\n" +
+	"\x0fdecommissioning\x18\x03 \x01(\bR\x0fdecommissioning\x12.\n" +
+	"\x06shares\x18\x04 \x01(\v2\x16.forebay.v1.ShareTableR\x06shares\"\x9c\x05\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x04R\x05lease\x12*\n" +
@@ -1334,7 +1541,9 @@ const file_blocks_proto_rawDesc = "" +
 	"\raccesses_lost\x18\v \x03(\x04R\faccessesLost\x12\x18\n" +
 	"\astarted\x18\f \x01(\x03R\astarted\x12-\n" +
 	"\atraffic\x18\r \x01(\v2\x13.forebay.v1.TrafficR\atraffic\x12\x1a\n" +
-	"\bproblems\x18\x0e \x03(\tR\bproblems\"\xa7\x02\n" +
+	"\bproblems\x18\x0e \x03(\tR\bproblems\x12%\n" +
+	"\x0eshares_version\x18\x0f \x01(\x06R\rsharesVersion\x12.\n" +
+	"\x06shares\x18\x10 \x03(\v2\x16.forebay.v1.ShareUsageR\x06shares\"\xa7\x02\n" +
 	"\aTraffic\x12\x1f\n" +
 	"\vinterval_ns\x18\x01 \x01(\x03R\n" +
 	"intervalNs\x12\x1f\n" +
@@ -1354,7 +1563,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x19\n" +
 	"\bmount_id\x18\x02 \x01(\x04R\amountId\x12\x19\n" +
 	"\bufs_path\x18\x03 \x01(\tR\aufsPath\x12\x14\n" +
-	"\x05reads\x18\x04 \x01(\x03R\x05reads\"\xff\x02\n" +
+	"\x05reads\x18\x04 \x01(\x03R\x05reads\"\xaf\x03\n" +
 	"\x11HeartbeatResponse\x12\x1a\n" +
 	"\bregister\x18\x01 \x01(\bR\bregister\x125\n" +
 	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12\x17\n" +
@@ -1366,7 +1575,22 @@ const file_blocks_proto_rawDesc = "" +
 	"\fkeys_version\x18\b \x01(\x06R\vkeysVersion\x12\x10\n" +
 	"\x03now\x18\t \x01(\x03R\x03now\x12#\n" +
 	"\rmore_commands\x18\n" +
-	" \x01(\bR\fmoreCommands\"\x8e\x03\n" +
+	" \x01(\bR\fmoreCommands\x12.\n" +
+	"\x06shares\x18\v \x01(\v2\x16.forebay.v1.ShareTableR\x06shares\"\x9a\x02\n" +
+	"\n" +
+	"ShareTable\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x06R\aversion\x126\n" +
+	"\aentries\x18\x02 \x03(\v2\x1c.forebay.v1.ShareTable.EntryR\aentries\x1a<\n" +
+	"\x04Root\x12\x19\n" +
+	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x19\n" +
+	"\bufs_path\x18\x02 \x01(\tR\aufsPath\x1a|\n" +
+	"\x05Entry\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1e\n" +
+	"\n" +
+	"guaranteed\x18\x02 \x01(\x01R\n" +
+	"guaranteed\x12\x10\n" +
+	"\x03max\x18\x03 \x01(\x01R\x03max\x121\n" +
+	"\x05roots\x18\x04 \x03(\v2\x1b.forebay.v1.ShareTable.RootR\x05roots\"\x8e\x03\n" +
 	"\rWorkerCommand\x128\n" +
 	"\x06action\x18\x01 \x01(\x0e2 .forebay.v1.WorkerCommand.ActionR\x06action\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
@@ -1424,7 +1648,7 @@ func file_blocks_proto_rawDescGZIP() []byte {
 }
 
 var file_blocks_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_blocks_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_blocks_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_blocks_proto_goTypes = []any{
 	(WorkerCommand_Action)(0), // 0: forebay.v1.WorkerCommand.Action
 	(*HistoryPosition)(nil),   // 1: forebay.v1.HistoryPosition
@@ -1437,56 +1661,65 @@ var file_blocks_proto_goTypes = []any{
 	(*Traffic)(nil),           // 8: forebay.v1.Traffic
 	(*FileReads)(nil),         // 9: forebay.v1.FileReads
 	(*HeartbeatResponse)(nil), // 10: forebay.v1.HeartbeatResponse
-	(*WorkerCommand)(nil),     // 11: forebay.v1.WorkerCommand
-	(*PersistResult)(nil),     // 12: forebay.v1.PersistResult
-	(*MountsRequest)(nil),     // 13: forebay.v1.MountsRequest
-	(*MountsResponse)(nil),    // 14: forebay.v1.MountsResponse
-	(*Traffic_File)(nil),      // 15: forebay.v1.Traffic.File
-	(*WorkerInfo)(nil),        // 16: forebay.v1.WorkerInfo
-	(*Cluster)(nil),           // 17: forebay.v1.Cluster
-	(*Error)(nil),             // 18: forebay.v1.Error
-	(*TierInfo)(nil),          // 19: forebay.v1.TierInfo
-	(*FileAccess)(nil),        // 20: forebay.v1.FileAccess
-	(*PreparedWrite)(nil),     // 21: forebay.v1.PreparedWrite
-	(*Mount)(nil),             // 22: forebay.v1.Mount
+	(*ShareTable)(nil),        // 11: forebay.v1.ShareTable
+	(*WorkerCommand)(nil),     // 12: forebay.v1.WorkerCommand
+	(*PersistResult)(nil),     // 13: forebay.v1.PersistResult
+	(*MountsRequest)(nil),     // 14: forebay.v1.MountsRequest
+	(*MountsResponse)(nil),    // 15: forebay.v1.MountsResponse
+	(*Traffic_File)(nil),      // 16: forebay.v1.Traffic.File
+	(*ShareTable_Root)(nil),   // 17: forebay.v1.ShareTable.Root
+	(*ShareTable_Entry)(nil),  // 18: forebay.v1.ShareTable.Entry
+	(*WorkerInfo)(nil),        // 19: forebay.v1.WorkerInfo
+	(*Cluster)(nil),           // 20: forebay.v1.Cluster
+	(*Error)(nil),             // 21: forebay.v1.Error
+	(*TierInfo)(nil),          // 22: forebay.v1.TierInfo
+	(*FileAccess)(nil),        // 23: forebay.v1.FileAccess
+	(*ShareUsage)(nil),        // 24: forebay.v1.ShareUsage
+	(*PreparedWrite)(nil),     // 25: forebay.v1.PreparedWrite
+	(*Mount)(nil),             // 26: forebay.v1.Mount
 }
 var file_blocks_proto_depIdxs = []int32{
-	16, // 0: forebay.v1.IdentifyRequest.worker:type_name -> forebay.v1.WorkerInfo
-	17, // 1: forebay.v1.IdentifyRequest.cluster:type_name -> forebay.v1.Cluster
+	19, // 0: forebay.v1.IdentifyRequest.worker:type_name -> forebay.v1.WorkerInfo
+	20, // 1: forebay.v1.IdentifyRequest.cluster:type_name -> forebay.v1.Cluster
 	1,  // 2: forebay.v1.IdentifyRequest.seen:type_name -> forebay.v1.HistoryPosition
-	18, // 3: forebay.v1.IdentifyResponse.refusal:type_name -> forebay.v1.Error
-	17, // 4: forebay.v1.IdentifyResponse.cluster:type_name -> forebay.v1.Cluster
+	21, // 3: forebay.v1.IdentifyResponse.refusal:type_name -> forebay.v1.Error
+	20, // 4: forebay.v1.IdentifyResponse.cluster:type_name -> forebay.v1.Cluster
 	1,  // 5: forebay.v1.IdentifyResponse.position:type_name -> forebay.v1.HistoryPosition
-	16, // 6: forebay.v1.RegisterRequest.worker:type_name -> forebay.v1.WorkerInfo
+	19, // 6: forebay.v1.RegisterRequest.worker:type_name -> forebay.v1.WorkerInfo
 	4,  // 7: forebay.v1.RegisterRequest.files:type_name -> forebay.v1.CachedFile
-	11, // 8: forebay.v1.RegisterResponse.commands:type_name -> forebay.v1.WorkerCommand
-	19, // 9: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
-	4,  // 10: forebay.v1.HeartbeatRequest.added:type_name -> forebay.v1.CachedFile
-	4,  // 11: forebay.v1.HeartbeatRequest.removed:type_name -> forebay.v1.CachedFile
-	12, // 12: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
-	9,  // 13: forebay.v1.HeartbeatRequest.hot_files:type_name -> forebay.v1.FileReads
-	20, // 14: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
-	8,  // 15: forebay.v1.HeartbeatRequest.traffic:type_name -> forebay.v1.Traffic
-	15, // 16: forebay.v1.Traffic.files:type_name -> forebay.v1.Traffic.File
-	11, // 17: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
-	1,  // 18: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition
-	0,  // 19: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
-	18, // 20: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
-	21, // 21: forebay.v1.PersistResult.prepared:type_name -> forebay.v1.PreparedWrite
-	22, // 22: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
-	2,  // 23: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
-	5,  // 24: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
-	7,  // 25: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
-	13, // 26: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
-	3,  // 27: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
-	6,  // 28: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
-	10, // 29: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
-	14, // 30: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
-	27, // [27:31] is the sub-list for method output_type
-	23, // [23:27] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	12, // 8: forebay.v1.RegisterResponse.commands:type_name -> forebay.v1.WorkerCommand
+	11, // 9: forebay.v1.RegisterResponse.shares:type_name -> forebay.v1.ShareTable
+	22, // 10: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
+	4,  // 11: forebay.v1.HeartbeatRequest.added:type_name -> forebay.v1.CachedFile
+	4,  // 12: forebay.v1.HeartbeatRequest.removed:type_name -> forebay.v1.CachedFile
+	13, // 13: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
+	9,  // 14: forebay.v1.HeartbeatRequest.hot_files:type_name -> forebay.v1.FileReads
+	23, // 15: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
+	8,  // 16: forebay.v1.HeartbeatRequest.traffic:type_name -> forebay.v1.Traffic
+	24, // 17: forebay.v1.HeartbeatRequest.shares:type_name -> forebay.v1.ShareUsage
+	16, // 18: forebay.v1.Traffic.files:type_name -> forebay.v1.Traffic.File
+	12, // 19: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
+	1,  // 20: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition
+	11, // 21: forebay.v1.HeartbeatResponse.shares:type_name -> forebay.v1.ShareTable
+	18, // 22: forebay.v1.ShareTable.entries:type_name -> forebay.v1.ShareTable.Entry
+	0,  // 23: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
+	21, // 24: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
+	25, // 25: forebay.v1.PersistResult.prepared:type_name -> forebay.v1.PreparedWrite
+	26, // 26: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
+	17, // 27: forebay.v1.ShareTable.Entry.roots:type_name -> forebay.v1.ShareTable.Root
+	2,  // 28: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
+	5,  // 29: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
+	7,  // 30: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
+	14, // 31: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
+	3,  // 32: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
+	6,  // 33: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
+	10, // 34: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
+	15, // 35: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
+	32, // [32:36] is the sub-list for method output_type
+	28, // [28:32] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_blocks_proto_init() }
@@ -1501,7 +1734,7 @@ func file_blocks_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_blocks_proto_rawDesc), len(file_blocks_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   15,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1519,6 +1519,117 @@ func (x *PreparedWrite) GetFingerprint() string {
 	return ""
 }
 
+// ShareUsage is the state of a cache share on one worker, or the sum over the live workers.
+type ShareUsage struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Id               uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // the inode of the share's directory; 0 for the data outside all shares
+	GuaranteedBytes  int64                  `protobuf:"varint,2,opt,name=guaranteed_bytes,json=guaranteedBytes,proto3" json:"guaranteed_bytes,omitempty"`
+	MaxBytes         int64                  `protobuf:"varint,3,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"` // 0 means no limit
+	UsedBytes        int64                  `protobuf:"varint,4,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	PinnedBytes      int64                  `protobuf:"varint,5,opt,name=pinned_bytes,json=pinnedBytes,proto3" json:"pinned_bytes,omitempty"`                // the part of used_bytes that is pinned and persisted
+	UnpersistedBytes int64                  `protobuf:"varint,6,opt,name=unpersisted_bytes,json=unpersistedBytes,proto3" json:"unpersisted_bytes,omitempty"` // the part of used_bytes that is not in an under store
+	// The bytes that clients have read from the cache, and after a miss, since the worker started.
+	HitBytes  int64 `protobuf:"varint,7,opt,name=hit_bytes,json=hitBytes,proto3" json:"hit_bytes,omitempty"`
+	MissBytes int64 `protobuf:"varint,8,opt,name=miss_bytes,json=missBytes,proto3" json:"miss_bytes,omitempty"`
+	// Pinned and unpersisted data has reached what the shares allow, on at least one worker.
+	Exhausted     bool `protobuf:"varint,9,opt,name=exhausted,proto3" json:"exhausted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShareUsage) Reset() {
+	*x = ShareUsage{}
+	mi := &file_common_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShareUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShareUsage) ProtoMessage() {}
+
+func (x *ShareUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShareUsage.ProtoReflect.Descriptor instead.
+func (*ShareUsage) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ShareUsage) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *ShareUsage) GetGuaranteedBytes() int64 {
+	if x != nil {
+		return x.GuaranteedBytes
+	}
+	return 0
+}
+
+func (x *ShareUsage) GetMaxBytes() int64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+func (x *ShareUsage) GetUsedBytes() int64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
+func (x *ShareUsage) GetPinnedBytes() int64 {
+	if x != nil {
+		return x.PinnedBytes
+	}
+	return 0
+}
+
+func (x *ShareUsage) GetUnpersistedBytes() int64 {
+	if x != nil {
+		return x.UnpersistedBytes
+	}
+	return 0
+}
+
+func (x *ShareUsage) GetHitBytes() int64 {
+	if x != nil {
+		return x.HitBytes
+	}
+	return 0
+}
+
+func (x *ShareUsage) GetMissBytes() int64 {
+	if x != nil {
+		return x.MissBytes
+	}
+	return 0
+}
+
+func (x *ShareUsage) GetExhausted() bool {
+	if x != nil {
+		return x.Exhausted
+	}
+	return false
+}
+
 type Diagnostics_Setting struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -1531,7 +1642,7 @@ type Diagnostics_Setting struct {
 
 func (x *Diagnostics_Setting) Reset() {
 	*x = Diagnostics_Setting{}
-	mi := &file_common_proto_msgTypes[15]
+	mi := &file_common_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1543,7 +1654,7 @@ func (x *Diagnostics_Setting) String() string {
 func (*Diagnostics_Setting) ProtoMessage() {}
 
 func (x *Diagnostics_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[15]
+	mi := &file_common_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1717,7 +1828,20 @@ const file_common_proto_rawDesc = "" +
 	"\rPreparedWrite\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x06R\x02id\x12 \n" +
-	"\vfingerprint\x18\x03 \x01(\tR\vfingerprint*e\n" +
+	"\vfingerprint\x18\x03 \x01(\tR\vfingerprint\"\xad\x02\n" +
+	"\n" +
+	"ShareUsage\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12)\n" +
+	"\x10guaranteed_bytes\x18\x02 \x01(\x03R\x0fguaranteedBytes\x12\x1b\n" +
+	"\tmax_bytes\x18\x03 \x01(\x03R\bmaxBytes\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\x04 \x01(\x03R\tusedBytes\x12!\n" +
+	"\fpinned_bytes\x18\x05 \x01(\x03R\vpinnedBytes\x12+\n" +
+	"\x11unpersisted_bytes\x18\x06 \x01(\x03R\x10unpersistedBytes\x12\x1b\n" +
+	"\thit_bytes\x18\a \x01(\x03R\bhitBytes\x12\x1d\n" +
+	"\n" +
+	"miss_bytes\x18\b \x01(\x03R\tmissBytes\x12\x1c\n" +
+	"\texhausted\x18\t \x01(\bR\texhausted*e\n" +
 	"\bFileType\x12\x12\n" +
 	"\x0eFILE_TYPE_FILE\x10\x00\x12\x17\n" +
 	"\x13FILE_TYPE_DIRECTORY\x10\x01\x12\x15\n" +
@@ -1783,7 +1907,7 @@ func file_common_proto_rawDescGZIP() []byte {
 }
 
 var file_common_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_common_proto_goTypes = []any{
 	(FileType)(0),                 // 0: forebay.v1.FileType
 	(ReadType)(0),                 // 1: forebay.v1.ReadType
@@ -1804,20 +1928,21 @@ var file_common_proto_goTypes = []any{
 	(*GetDiagnosticsRequest)(nil), // 16: forebay.v1.GetDiagnosticsRequest
 	(*Diagnostics)(nil),           // 17: forebay.v1.Diagnostics
 	(*PreparedWrite)(nil),         // 18: forebay.v1.PreparedWrite
-	nil,                           // 19: forebay.v1.FileStatus.XattrEntry
-	nil,                           // 20: forebay.v1.Mount.OptionsEntry
-	(*Diagnostics_Setting)(nil),   // 21: forebay.v1.Diagnostics.Setting
+	(*ShareUsage)(nil),            // 19: forebay.v1.ShareUsage
+	nil,                           // 20: forebay.v1.FileStatus.XattrEntry
+	nil,                           // 21: forebay.v1.Mount.OptionsEntry
+	(*Diagnostics_Setting)(nil),   // 22: forebay.v1.Diagnostics.Setting
 }
 var file_common_proto_depIdxs = []int32{
 	5,  // 0: forebay.v1.Error.kind:type_name -> forebay.v1.ErrorKind
 	0,  // 1: forebay.v1.FileStatus.type:type_name -> forebay.v1.FileType
 	3,  // 2: forebay.v1.FileStatus.persist:type_name -> forebay.v1.PersistState
 	4,  // 3: forebay.v1.FileStatus.ttl_action:type_name -> forebay.v1.TTLAction
-	19, // 4: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
+	20, // 4: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
 	10, // 5: forebay.v1.Unmappable.entries:type_name -> forebay.v1.UnmappableEntry
-	20, // 6: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
+	21, // 6: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
 	14, // 7: forebay.v1.WorkerInfo.tiers:type_name -> forebay.v1.TierInfo
-	21, // 8: forebay.v1.Diagnostics.settings:type_name -> forebay.v1.Diagnostics.Setting
+	22, // 8: forebay.v1.Diagnostics.settings:type_name -> forebay.v1.Diagnostics.Setting
 	9,  // [9:9] is the sub-list for method output_type
 	9,  // [9:9] is the sub-list for method input_type
 	9,  // [9:9] is the sub-list for extension type_name
@@ -1836,7 +1961,7 @@ func file_common_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_common_proto_rawDesc), len(file_common_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

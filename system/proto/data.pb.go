@@ -2095,11 +2095,14 @@ func (x *ReportLocalReadsRequest) GetFiles() []*LocalFileReads {
 }
 
 type LocalFileReads struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
-	ReadType      ReadType               `protobuf:"varint,2,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
-	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"` // of all reads of the file, including those of unlisted ranges
-	Ranges        []*Range               `protobuf:"bytes,4,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	File     *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
+	ReadType ReadType               `protobuf:"varint,2,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
+	Bytes    int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"` // of all reads of the file, including those of unlisted ranges
+	Ranges   []*Range               `protobuf:"bytes,4,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	// The client's kernel has served the file again from its own memory. The ranges then count only
+	// for eviction.
+	FromKernel    bool `protobuf:"varint,5,opt,name=from_kernel,json=fromKernel,proto3" json:"from_kernel,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2160,6 +2163,13 @@ func (x *LocalFileReads) GetRanges() []*Range {
 		return x.Ranges
 	}
 	return nil
+}
+
+func (x *LocalFileReads) GetFromKernel() bool {
+	if x != nil {
+		return x.FromKernel
+	}
+	return false
 }
 
 type ReportLocalReadsResponse struct {
@@ -3030,12 +3040,14 @@ const file_data_proto_rawDesc = "" +
 	"\x10descriptor_token\x18\x06 \x01(\fR\x0fdescriptorToken\"a\n" +
 	"\x17ReportLocalReadsRequest\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x120\n" +
-	"\x05files\x18\x02 \x03(\v2\x1a.forebay.v1.LocalFileReadsR\x05files\"\xad\x01\n" +
+	"\x05files\x18\x02 \x03(\v2\x1a.forebay.v1.LocalFileReadsR\x05files\"\xce\x01\n" +
 	"\x0eLocalFileReads\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x121\n" +
 	"\tread_type\x18\x02 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12)\n" +
-	"\x06ranges\x18\x04 \x03(\v2\x11.forebay.v1.RangeR\x06ranges\"\x1a\n" +
+	"\x06ranges\x18\x04 \x03(\v2\x11.forebay.v1.RangeR\x06ranges\x12\x1f\n" +
+	"\vfrom_kernel\x18\x05 \x01(\bR\n" +
+	"fromKernel\"\x1a\n" +
 	"\x18ReportLocalReadsResponse\"z\n" +
 	"\x18UpdateBackingFileRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x125\n" +

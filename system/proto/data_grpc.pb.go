@@ -62,7 +62,7 @@ type DataClient interface {
 	// same machine can read it directly (a short-circuit read).
 	OpenLocal(ctx context.Context, in *OpenLocalRequest, opts ...grpc.CallOption) (*OpenLocalResponse, error)
 	// ReportLocalReads tells the worker about short-circuit reads, which it cannot observe. The
-	// worker uses them only for statistics.
+	// worker uses them only for statistics and eviction.
 	ReportLocalReads(ctx context.Context, in *ReportLocalReadsRequest, opts ...grpc.CallOption) (*ReportLocalReadsResponse, error)
 	// UpdateBackingFile coordinates a FUSE mount's use of a cache file for passthrough.
 	UpdateBackingFile(ctx context.Context, in *UpdateBackingFileRequest, opts ...grpc.CallOption) (*UpdateBackingFileResponse, error)
@@ -285,7 +285,7 @@ type DataServer interface {
 	// same machine can read it directly (a short-circuit read).
 	OpenLocal(context.Context, *OpenLocalRequest) (*OpenLocalResponse, error)
 	// ReportLocalReads tells the worker about short-circuit reads, which it cannot observe. The
-	// worker uses them only for statistics.
+	// worker uses them only for statistics and eviction.
 	ReportLocalReads(context.Context, *ReportLocalReadsRequest) (*ReportLocalReadsResponse, error)
 	// UpdateBackingFile coordinates a FUSE mount's use of a cache file for passthrough.
 	UpdateBackingFile(context.Context, *UpdateBackingFileRequest) (*UpdateBackingFileResponse, error)

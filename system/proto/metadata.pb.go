@@ -736,6 +736,7 @@ type Operation struct {
 	//	*Operation_RenewTokens
 	//	*Operation_RouteRead
 	//	*Operation_RouteWrite
+	//	*Operation_ListShares
 	//	*Operation_CreateFile
 	//	*Operation_CompleteFile
 	//	*Operation_MakeDirectory
@@ -754,6 +755,7 @@ type Operation struct {
 	//	*Operation_LinkFile
 	//	*Operation_SetQuota
 	//	*Operation_PutRecord
+	//	*Operation_SetShare
 	//	*Operation_LoadProperties
 	//	*Operation_SetTags
 	Kind          isOperation_Kind `protobuf_oneof:"kind"`
@@ -947,6 +949,15 @@ func (x *Operation) GetRouteWrite() *RouteWrite {
 	return nil
 }
 
+func (x *Operation) GetListShares() *ListShares {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_ListShares); ok {
+			return x.ListShares
+		}
+	}
+	return nil
+}
+
 func (x *Operation) GetCreateFile() *CreateFile {
 	if x != nil {
 		if x, ok := x.Kind.(*Operation_CreateFile); ok {
@@ -1109,6 +1120,15 @@ func (x *Operation) GetPutRecord() *PutRecord {
 	return nil
 }
 
+func (x *Operation) GetSetShare() *SetShare {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_SetShare); ok {
+			return x.SetShare
+		}
+	}
+	return nil
+}
+
 func (x *Operation) GetLoadProperties() *LoadProperties {
 	if x != nil {
 		if x, ok := x.Kind.(*Operation_LoadProperties); ok {
@@ -1191,6 +1211,10 @@ type Operation_RouteWrite struct {
 	RouteWrite *RouteWrite `protobuf:"bytes,24,opt,name=route_write,json=routeWrite,proto3,oneof"`
 }
 
+type Operation_ListShares struct {
+	ListShares *ListShares `protobuf:"bytes,25,opt,name=list_shares,json=listShares,proto3,oneof"`
+}
+
 type Operation_CreateFile struct {
 	CreateFile *CreateFile `protobuf:"bytes,30,opt,name=create_file,json=createFile,proto3,oneof"`
 }
@@ -1263,6 +1287,10 @@ type Operation_PutRecord struct {
 	PutRecord *PutRecord `protobuf:"bytes,47,opt,name=put_record,json=putRecord,proto3,oneof"`
 }
 
+type Operation_SetShare struct {
+	SetShare *SetShare `protobuf:"bytes,48,opt,name=set_share,json=setShare,proto3,oneof"`
+}
+
 type Operation_LoadProperties struct {
 	LoadProperties *LoadProperties `protobuf:"bytes,60,opt,name=load_properties,json=loadProperties,proto3,oneof"`
 }
@@ -1301,6 +1329,8 @@ func (*Operation_RouteRead) isOperation_Kind() {}
 
 func (*Operation_RouteWrite) isOperation_Kind() {}
 
+func (*Operation_ListShares) isOperation_Kind() {}
+
 func (*Operation_CreateFile) isOperation_Kind() {}
 
 func (*Operation_CompleteFile) isOperation_Kind() {}
@@ -1336,6 +1366,8 @@ func (*Operation_LinkFile) isOperation_Kind() {}
 func (*Operation_SetQuota) isOperation_Kind() {}
 
 func (*Operation_PutRecord) isOperation_Kind() {}
+
+func (*Operation_SetShare) isOperation_Kind() {}
 
 func (*Operation_LoadProperties) isOperation_Kind() {}
 
@@ -1395,8 +1427,9 @@ type Result struct {
 	// If fresh_ns is not 0, the status may be used only for that part of its lease, measured from the
 	// request. siblings_fresh_ns extends that time for all of the client's leased statuses in the
 	// same directory.
-	FreshNs         int64 `protobuf:"varint,31,opt,name=fresh_ns,json=freshNs,proto3" json:"fresh_ns,omitempty"`
-	SiblingsFreshNs int64 `protobuf:"varint,32,opt,name=siblings_fresh_ns,json=siblingsFreshNs,proto3" json:"siblings_fresh_ns,omitempty"`
+	FreshNs         int64    `protobuf:"varint,31,opt,name=fresh_ns,json=freshNs,proto3" json:"fresh_ns,omitempty"`
+	SiblingsFreshNs int64    `protobuf:"varint,32,opt,name=siblings_fresh_ns,json=siblingsFreshNs,proto3" json:"siblings_fresh_ns,omitempty"`
+	Shares          []*Share `protobuf:"bytes,33,rep,name=shares,proto3" json:"shares,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1660,6 +1693,13 @@ func (x *Result) GetSiblingsFreshNs() int64 {
 		return x.SiblingsFreshNs
 	}
 	return 0
+}
+
+func (x *Result) GetShares() []*Share {
+	if x != nil {
+		return x.Shares
+	}
+	return nil
 }
 
 // Route tells a client which requests to send to which workers. It lets the Java and Python clients
@@ -2454,6 +2494,174 @@ func (x *SetQuota) GetBytes() int64 {
 	return 0
 }
 
+// Share is a directory's share of the cache.
+type Share struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Path              string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // empty for the data outside all shares
+	GuaranteedPercent float64                `protobuf:"fixed64,2,opt,name=guaranteed_percent,json=guaranteedPercent,proto3" json:"guaranteed_percent,omitempty"`
+	MaxPercent        float64                `protobuf:"fixed64,3,opt,name=max_percent,json=maxPercent,proto3" json:"max_percent,omitempty"` // 0 means no limit
+	Usage             *ShareUsage            `protobuf:"bytes,4,opt,name=usage,proto3" json:"usage,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *Share) Reset() {
+	*x = Share{}
+	mi := &file_metadata_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Share) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Share) ProtoMessage() {}
+
+func (x *Share) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Share.ProtoReflect.Descriptor instead.
+func (*Share) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *Share) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *Share) GetGuaranteedPercent() float64 {
+	if x != nil {
+		return x.GuaranteedPercent
+	}
+	return 0
+}
+
+func (x *Share) GetMaxPercent() float64 {
+	if x != nil {
+		return x.MaxPercent
+	}
+	return 0
+}
+
+func (x *Share) GetUsage() *ShareUsage {
+	if x != nil {
+		return x.Usage
+	}
+	return nil
+}
+
+// ListShares returns the cache shares of the directories that the caller may list, by path. If any
+// share exists, an entry for the data outside all shares follows.
+type ListShares struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListShares) Reset() {
+	*x = ListShares{}
+	mi := &file_metadata_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListShares) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListShares) ProtoMessage() {}
+
+func (x *ListShares) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListShares.ProtoReflect.Descriptor instead.
+func (*ListShares) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{22}
+}
+
+// SetShare sets the limits that are present, in steps of 0.01. 0 removes a limit.
+type SetShare struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Path              string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	GuaranteedPercent *float64               `protobuf:"fixed64,2,opt,name=guaranteed_percent,json=guaranteedPercent,proto3,oneof" json:"guaranteed_percent,omitempty"`
+	MaxPercent        *float64               `protobuf:"fixed64,3,opt,name=max_percent,json=maxPercent,proto3,oneof" json:"max_percent,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *SetShare) Reset() {
+	*x = SetShare{}
+	mi := &file_metadata_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetShare) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetShare) ProtoMessage() {}
+
+func (x *SetShare) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetShare.ProtoReflect.Descriptor instead.
+func (*SetShare) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *SetShare) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *SetShare) GetGuaranteedPercent() float64 {
+	if x != nil && x.GuaranteedPercent != nil {
+		return *x.GuaranteedPercent
+	}
+	return 0
+}
+
+func (x *SetShare) GetMaxPercent() float64 {
+	if x != nil && x.MaxPercent != nil {
+		return *x.MaxPercent
+	}
+	return 0
+}
+
 // DirectoryTime is the new modification and change time of a directory.
 type DirectoryTime struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2465,7 +2673,7 @@ type DirectoryTime struct {
 
 func (x *DirectoryTime) Reset() {
 	*x = DirectoryTime{}
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2477,7 +2685,7 @@ func (x *DirectoryTime) String() string {
 func (*DirectoryTime) ProtoMessage() {}
 
 func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2490,7 +2698,7 @@ func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryTime.ProtoReflect.Descriptor instead.
 func (*DirectoryTime) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{21}
+	return file_metadata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DirectoryTime) GetInode() uint64 {
@@ -2537,7 +2745,7 @@ type GetStatus struct {
 
 func (x *GetStatus) Reset() {
 	*x = GetStatus{}
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2549,7 +2757,7 @@ func (x *GetStatus) String() string {
 func (*GetStatus) ProtoMessage() {}
 
 func (x *GetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2562,7 +2770,7 @@ func (x *GetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatus.ProtoReflect.Descriptor instead.
 func (*GetStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{22}
+	return file_metadata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GetStatus) GetPath() string {
@@ -2662,7 +2870,7 @@ type NameHint struct {
 
 func (x *NameHint) Reset() {
 	*x = NameHint{}
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2674,7 +2882,7 @@ func (x *NameHint) String() string {
 func (*NameHint) ProtoMessage() {}
 
 func (x *NameHint) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2687,7 +2895,7 @@ func (x *NameHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameHint.ProtoReflect.Descriptor instead.
 func (*NameHint) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{23}
+	return file_metadata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NameHint) GetFilter() uint64 {
@@ -2724,7 +2932,7 @@ type ListStatus struct {
 
 func (x *ListStatus) Reset() {
 	*x = ListStatus{}
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2736,7 +2944,7 @@ func (x *ListStatus) String() string {
 func (*ListStatus) ProtoMessage() {}
 
 func (x *ListStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2749,7 +2957,7 @@ func (x *ListStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStatus.ProtoReflect.Descriptor instead.
 func (*ListStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{24}
+	return file_metadata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListStatus) GetPath() string {
@@ -2830,7 +3038,7 @@ type NoteAccess struct {
 
 func (x *NoteAccess) Reset() {
 	*x = NoteAccess{}
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2842,7 +3050,7 @@ func (x *NoteAccess) String() string {
 func (*NoteAccess) ProtoMessage() {}
 
 func (x *NoteAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2855,7 +3063,7 @@ func (x *NoteAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAccess.ProtoReflect.Descriptor instead.
 func (*NoteAccess) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{25}
+	return file_metadata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *NoteAccess) GetFiles() []*FileAccess {
@@ -2887,7 +3095,7 @@ type LocateBlocks struct {
 
 func (x *LocateBlocks) Reset() {
 	*x = LocateBlocks{}
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2899,7 +3107,7 @@ func (x *LocateBlocks) String() string {
 func (*LocateBlocks) ProtoMessage() {}
 
 func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2912,7 +3120,7 @@ func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateBlocks.ProtoReflect.Descriptor instead.
 func (*LocateBlocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{26}
+	return file_metadata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LocateBlocks) GetPath() string {
@@ -2960,7 +3168,7 @@ type BlockLocations struct {
 
 func (x *BlockLocations) Reset() {
 	*x = BlockLocations{}
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2972,7 +3180,7 @@ func (x *BlockLocations) String() string {
 func (*BlockLocations) ProtoMessage() {}
 
 func (x *BlockLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2985,7 +3193,7 @@ func (x *BlockLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockLocations.ProtoReflect.Descriptor instead.
 func (*BlockLocations) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{27}
+	return file_metadata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BlockLocations) GetIndex() uint32 {
@@ -3010,7 +3218,7 @@ type ListMounts struct {
 
 func (x *ListMounts) Reset() {
 	*x = ListMounts{}
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3022,7 +3230,7 @@ func (x *ListMounts) String() string {
 func (*ListMounts) ProtoMessage() {}
 
 func (x *ListMounts) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3035,7 +3243,7 @@ func (x *ListMounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMounts.ProtoReflect.Descriptor instead.
 func (*ListMounts) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{28}
+	return file_metadata_proto_rawDescGZIP(), []int{31}
 }
 
 type ListWorkers struct {
@@ -3048,7 +3256,7 @@ type ListWorkers struct {
 
 func (x *ListWorkers) Reset() {
 	*x = ListWorkers{}
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3060,7 +3268,7 @@ func (x *ListWorkers) String() string {
 func (*ListWorkers) ProtoMessage() {}
 
 func (x *ListWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3073,7 +3281,7 @@ func (x *ListWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkers.ProtoReflect.Descriptor instead.
 func (*ListWorkers) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{29}
+	return file_metadata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ListWorkers) GetKnownVersion() uint64 {
@@ -3102,7 +3310,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3114,7 +3322,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3127,7 +3335,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{30}
+	return file_metadata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Placement) GetWorkers() []*PlacedWorker {
@@ -3156,7 +3364,7 @@ type PlacedWorker struct {
 
 func (x *PlacedWorker) Reset() {
 	*x = PlacedWorker{}
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3168,7 +3376,7 @@ func (x *PlacedWorker) String() string {
 func (*PlacedWorker) ProtoMessage() {}
 
 func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3181,7 +3389,7 @@ func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedWorker.ProtoReflect.Descriptor instead.
 func (*PlacedWorker) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{31}
+	return file_metadata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PlacedWorker) GetId() string {
@@ -3222,7 +3430,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3234,7 +3442,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3247,7 +3455,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{32}
+	return file_metadata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *OpenSession) GetClient() string {
@@ -3273,7 +3481,7 @@ type KeepAlive struct {
 
 func (x *KeepAlive) Reset() {
 	*x = KeepAlive{}
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3285,7 +3493,7 @@ func (x *KeepAlive) String() string {
 func (*KeepAlive) ProtoMessage() {}
 
 func (x *KeepAlive) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3298,7 +3506,7 @@ func (x *KeepAlive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAlive.ProtoReflect.Descriptor instead.
 func (*KeepAlive) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{33}
+	return file_metadata_proto_rawDescGZIP(), []int{36}
 }
 
 // CreateFile creates a file, or starts a new version of one. CompleteFile or AbandonFile ends the
@@ -3333,7 +3541,7 @@ type CreateFile struct {
 
 func (x *CreateFile) Reset() {
 	*x = CreateFile{}
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3345,7 +3553,7 @@ func (x *CreateFile) String() string {
 func (*CreateFile) ProtoMessage() {}
 
 func (x *CreateFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3358,7 +3566,7 @@ func (x *CreateFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateFile.ProtoReflect.Descriptor instead.
 func (*CreateFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{34}
+	return file_metadata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CreateFile) GetPath() string {
@@ -3516,7 +3724,7 @@ type CompleteFile struct {
 
 func (x *CompleteFile) Reset() {
 	*x = CompleteFile{}
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3528,7 +3736,7 @@ func (x *CompleteFile) String() string {
 func (*CompleteFile) ProtoMessage() {}
 
 func (x *CompleteFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3541,7 +3749,7 @@ func (x *CompleteFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteFile.ProtoReflect.Descriptor instead.
 func (*CompleteFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{35}
+	return file_metadata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CompleteFile) GetInode() uint64 {
@@ -3645,7 +3853,7 @@ type AbandonFile struct {
 
 func (x *AbandonFile) Reset() {
 	*x = AbandonFile{}
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3657,7 +3865,7 @@ func (x *AbandonFile) String() string {
 func (*AbandonFile) ProtoMessage() {}
 
 func (x *AbandonFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3670,7 +3878,7 @@ func (x *AbandonFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonFile.ProtoReflect.Descriptor instead.
 func (*AbandonFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{36}
+	return file_metadata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *AbandonFile) GetInode() uint64 {
@@ -3699,7 +3907,7 @@ type MakeDirectory struct {
 
 func (x *MakeDirectory) Reset() {
 	*x = MakeDirectory{}
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3711,7 +3919,7 @@ func (x *MakeDirectory) String() string {
 func (*MakeDirectory) ProtoMessage() {}
 
 func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3724,7 +3932,7 @@ func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectory.ProtoReflect.Descriptor instead.
 func (*MakeDirectory) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{37}
+	return file_metadata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *MakeDirectory) GetPath() string {
@@ -3768,7 +3976,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3780,7 +3988,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3793,7 +4001,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{38}
+	return file_metadata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Rename) GetSource() string {
@@ -3842,7 +4050,7 @@ type LinkFile struct {
 
 func (x *LinkFile) Reset() {
 	*x = LinkFile{}
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3854,7 +4062,7 @@ func (x *LinkFile) String() string {
 func (*LinkFile) ProtoMessage() {}
 
 func (x *LinkFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3867,7 +4075,7 @@ func (x *LinkFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkFile.ProtoReflect.Descriptor instead.
 func (*LinkFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{39}
+	return file_metadata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LinkFile) GetSource() string {
@@ -3902,7 +4110,7 @@ type Remove struct {
 
 func (x *Remove) Reset() {
 	*x = Remove{}
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3914,7 +4122,7 @@ func (x *Remove) String() string {
 func (*Remove) ProtoMessage() {}
 
 func (x *Remove) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3927,7 +4135,7 @@ func (x *Remove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remove.ProtoReflect.Descriptor instead.
 func (*Remove) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{40}
+	return file_metadata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Remove) GetPath() string {
@@ -4008,7 +4216,7 @@ type SetAttribute struct {
 
 func (x *SetAttribute) Reset() {
 	*x = SetAttribute{}
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4020,7 +4228,7 @@ func (x *SetAttribute) String() string {
 func (*SetAttribute) ProtoMessage() {}
 
 func (x *SetAttribute) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4033,7 +4241,7 @@ func (x *SetAttribute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttribute.ProtoReflect.Descriptor instead.
 func (*SetAttribute) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{41}
+	return file_metadata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SetAttribute) GetPath() string {
@@ -4141,7 +4349,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4153,7 +4361,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4166,7 +4374,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{42}
+	return file_metadata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SetXattr) GetPath() string {
@@ -4227,7 +4435,7 @@ type LoadProperties struct {
 
 func (x *LoadProperties) Reset() {
 	*x = LoadProperties{}
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4239,7 +4447,7 @@ func (x *LoadProperties) String() string {
 func (*LoadProperties) ProtoMessage() {}
 
 func (x *LoadProperties) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4252,7 +4460,7 @@ func (x *LoadProperties) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadProperties.ProtoReflect.Descriptor instead.
 func (*LoadProperties) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{43}
+	return file_metadata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LoadProperties) GetPath() string {
@@ -4294,7 +4502,7 @@ type SetTags struct {
 
 func (x *SetTags) Reset() {
 	*x = SetTags{}
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4306,7 +4514,7 @@ func (x *SetTags) String() string {
 func (*SetTags) ProtoMessage() {}
 
 func (x *SetTags) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4319,7 +4527,7 @@ func (x *SetTags) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTags.ProtoReflect.Descriptor instead.
 func (*SetTags) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{44}
+	return file_metadata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SetTags) GetPath() string {
@@ -4350,7 +4558,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4362,7 +4570,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4375,7 +4583,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{45}
+	return file_metadata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -4431,7 +4639,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4443,7 +4651,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4456,7 +4664,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{46}
+	return file_metadata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -4494,7 +4702,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4506,7 +4714,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4519,7 +4727,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{47}
+	return file_metadata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -4567,7 +4775,7 @@ type MountUpdate struct {
 
 func (x *MountUpdate) Reset() {
 	*x = MountUpdate{}
-	mi := &file_metadata_proto_msgTypes[48]
+	mi := &file_metadata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4579,7 +4787,7 @@ func (x *MountUpdate) String() string {
 func (*MountUpdate) ProtoMessage() {}
 
 func (x *MountUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[48]
+	mi := &file_metadata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4592,7 +4800,7 @@ func (x *MountUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUpdate.ProtoReflect.Descriptor instead.
 func (*MountUpdate) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{48}
+	return file_metadata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *MountUpdate) GetSetOptions() map[string]string {
@@ -4649,7 +4857,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_metadata_proto_msgTypes[49]
+	mi := &file_metadata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4661,7 +4869,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[49]
+	mi := &file_metadata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4674,7 +4882,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{49}
+	return file_metadata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Free) GetPath() string {
@@ -4709,7 +4917,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_metadata_proto_msgTypes[50]
+	mi := &file_metadata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4721,7 +4929,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[50]
+	mi := &file_metadata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4734,7 +4942,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{50}
+	return file_metadata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Persist) GetPath() string {
@@ -4767,7 +4975,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_metadata_proto_msgTypes[51]
+	mi := &file_metadata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4779,7 +4987,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[51]
+	mi := &file_metadata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4792,7 +5000,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{51}
+	return file_metadata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Load) GetPath() string {
@@ -4856,7 +5064,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_metadata_proto_msgTypes[52]
+	mi := &file_metadata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4868,7 +5076,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[52]
+	mi := &file_metadata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4881,7 +5089,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{52}
+	return file_metadata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *LockFile) GetPath() string {
@@ -4934,7 +5142,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_metadata_proto_msgTypes[53]
+	mi := &file_metadata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4946,7 +5154,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[53]
+	mi := &file_metadata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4959,7 +5167,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{53}
+	return file_metadata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -5013,7 +5221,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_metadata_proto_msgTypes[54]
+	mi := &file_metadata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5025,7 +5233,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[54]
+	mi := &file_metadata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5038,7 +5246,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{54}
+	return file_metadata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -5061,7 +5269,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_metadata_proto_msgTypes[55]
+	mi := &file_metadata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5073,7 +5281,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[55]
+	mi := &file_metadata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5086,7 +5294,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{55}
+	return file_metadata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -5171,7 +5379,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\x12-\n" +
 	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12!\n" +
 	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\x12$\n" +
-	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\"\x98\x10\n" +
+	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\"\x88\x11\n" +
 	"\tOperation\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
 	"\tname_hint\x18\x02 \x01(\v2\x14.forebay.v1.NameHintR\bnameHint\x126\n" +
@@ -5200,6 +5408,8 @@ const file_metadata_proto_rawDesc = "" +
 	"route_read\x18\x17 \x01(\v2\x15.forebay.v1.RouteReadH\x00R\trouteRead\x129\n" +
 	"\vroute_write\x18\x18 \x01(\v2\x16.forebay.v1.RouteWriteH\x00R\n" +
 	"routeWrite\x129\n" +
+	"\vlist_shares\x18\x19 \x01(\v2\x16.forebay.v1.ListSharesH\x00R\n" +
+	"listShares\x129\n" +
 	"\vcreate_file\x18\x1e \x01(\v2\x16.forebay.v1.CreateFileH\x00R\n" +
 	"createFile\x12?\n" +
 	"\rcomplete_file\x18\x1f \x01(\v2\x18.forebay.v1.CompleteFileH\x00R\fcompleteFile\x12B\n" +
@@ -5219,10 +5429,11 @@ const file_metadata_proto_rawDesc = "" +
 	"\tlink_file\x18- \x01(\v2\x14.forebay.v1.LinkFileH\x00R\blinkFile\x123\n" +
 	"\tset_quota\x18. \x01(\v2\x14.forebay.v1.SetQuotaH\x00R\bsetQuota\x126\n" +
 	"\n" +
-	"put_record\x18/ \x01(\v2\x15.forebay.v1.PutRecordH\x00R\tputRecord\x12E\n" +
+	"put_record\x18/ \x01(\v2\x15.forebay.v1.PutRecordH\x00R\tputRecord\x123\n" +
+	"\tset_share\x180 \x01(\v2\x14.forebay.v1.SetShareH\x00R\bsetShare\x12E\n" +
 	"\x0fload_properties\x18< \x01(\v2\x1a.forebay.v1.LoadPropertiesH\x00R\x0eloadProperties\x120\n" +
 	"\bset_tags\x18= \x01(\v2\x13.forebay.v1.SetTagsH\x00R\asetTagsB\x06\n" +
-	"\x04kind\"\x96\n" +
+	"\x04kind\"\xc1\n" +
 	"\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
@@ -5263,7 +5474,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\fmore_records\x18\x1d \x01(\bR\vmoreRecords\x12(\n" +
 	"\x10next_quota_inode\x18\x1e \x01(\x04R\x0enextQuotaInode\x12\x19\n" +
 	"\bfresh_ns\x18\x1f \x01(\x03R\afreshNs\x12*\n" +
-	"\x11siblings_fresh_ns\x18  \x01(\x03R\x0fsiblingsFreshNs\"\xad\x01\n" +
+	"\x11siblings_fresh_ns\x18  \x01(\x03R\x0fsiblingsFreshNs\x12)\n" +
+	"\x06shares\x18! \x03(\v2\x11.forebay.v1.ShareR\x06shares\"\xad\x01\n" +
 	"\x05Route\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12.\n" +
 	"\x06blocks\x18\x02 \x03(\v2\x16.forebay.v1.BlockRouteR\x06blocks\x12/\n" +
@@ -5325,7 +5537,22 @@ const file_metadata_proto_rawDesc = "" +
 	"\x06inodes\x18\x02 \x01(\x03H\x00R\x06inodes\x88\x01\x01\x12\x19\n" +
 	"\x05bytes\x18\x03 \x01(\x03H\x01R\x05bytes\x88\x01\x01B\t\n" +
 	"\a_inodesB\b\n" +
-	"\x06_bytes\"9\n" +
+	"\x06_bytes\"\x99\x01\n" +
+	"\x05Share\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12-\n" +
+	"\x12guaranteed_percent\x18\x02 \x01(\x01R\x11guaranteedPercent\x12\x1f\n" +
+	"\vmax_percent\x18\x03 \x01(\x01R\n" +
+	"maxPercent\x12,\n" +
+	"\x05usage\x18\x04 \x01(\v2\x16.forebay.v1.ShareUsageR\x05usage\"\f\n" +
+	"\n" +
+	"ListShares\"\x9f\x01\n" +
+	"\bSetShare\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x122\n" +
+	"\x12guaranteed_percent\x18\x02 \x01(\x01H\x00R\x11guaranteedPercent\x88\x01\x01\x12$\n" +
+	"\vmax_percent\x18\x03 \x01(\x01H\x01R\n" +
+	"maxPercent\x88\x01\x01B\x15\n" +
+	"\x13_guaranteed_percentB\x0e\n" +
+	"\f_max_percent\"9\n" +
 	"\rDirectoryTime\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04time\x18\x02 \x01(\x03R\x04time\"\xdb\x02\n" +
@@ -5609,7 +5836,7 @@ func file_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
 var file_metadata_proto_goTypes = []any{
 	(Consistency)(0),          // 0: forebay.v1.Consistency
 	(RecordKind)(0),           // 1: forebay.v1.RecordKind
@@ -5634,159 +5861,167 @@ var file_metadata_proto_goTypes = []any{
 	(*GetUsage)(nil),          // 20: forebay.v1.GetUsage
 	(*ListQuotas)(nil),        // 21: forebay.v1.ListQuotas
 	(*SetQuota)(nil),          // 22: forebay.v1.SetQuota
-	(*DirectoryTime)(nil),     // 23: forebay.v1.DirectoryTime
-	(*GetStatus)(nil),         // 24: forebay.v1.GetStatus
-	(*NameHint)(nil),          // 25: forebay.v1.NameHint
-	(*ListStatus)(nil),        // 26: forebay.v1.ListStatus
-	(*NoteAccess)(nil),        // 27: forebay.v1.NoteAccess
-	(*LocateBlocks)(nil),      // 28: forebay.v1.LocateBlocks
-	(*BlockLocations)(nil),    // 29: forebay.v1.BlockLocations
-	(*ListMounts)(nil),        // 30: forebay.v1.ListMounts
-	(*ListWorkers)(nil),       // 31: forebay.v1.ListWorkers
-	(*Placement)(nil),         // 32: forebay.v1.Placement
-	(*PlacedWorker)(nil),      // 33: forebay.v1.PlacedWorker
-	(*OpenSession)(nil),       // 34: forebay.v1.OpenSession
-	(*KeepAlive)(nil),         // 35: forebay.v1.KeepAlive
-	(*CreateFile)(nil),        // 36: forebay.v1.CreateFile
-	(*CompleteFile)(nil),      // 37: forebay.v1.CompleteFile
-	(*AbandonFile)(nil),       // 38: forebay.v1.AbandonFile
-	(*MakeDirectory)(nil),     // 39: forebay.v1.MakeDirectory
-	(*Rename)(nil),            // 40: forebay.v1.Rename
-	(*LinkFile)(nil),          // 41: forebay.v1.LinkFile
-	(*Remove)(nil),            // 42: forebay.v1.Remove
-	(*SetAttribute)(nil),      // 43: forebay.v1.SetAttribute
-	(*SetXattr)(nil),          // 44: forebay.v1.SetXattr
-	(*LoadProperties)(nil),    // 45: forebay.v1.LoadProperties
-	(*SetTags)(nil),           // 46: forebay.v1.SetTags
-	(*MountUfs)(nil),          // 47: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),        // 48: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),       // 49: forebay.v1.ChangeMount
-	(*MountUpdate)(nil),       // 50: forebay.v1.MountUpdate
-	(*Free)(nil),              // 51: forebay.v1.Free
-	(*Persist)(nil),           // 52: forebay.v1.Persist
-	(*Load)(nil),              // 53: forebay.v1.Load
-	(*LockFile)(nil),          // 54: forebay.v1.LockFile
-	(*FileLock)(nil),          // 55: forebay.v1.FileLock
-	(*ListLocks)(nil),         // 56: forebay.v1.ListLocks
-	(*HeldLock)(nil),          // 57: forebay.v1.HeldLock
-	nil,                       // 58: forebay.v1.CompleteFile.XattrsEntry
-	nil,                       // 59: forebay.v1.SetTags.TagsEntry
-	nil,                       // 60: forebay.v1.MountUfs.OptionsEntry
-	nil,                       // 61: forebay.v1.MountUpdate.SetOptionsEntry
-	(*Error)(nil),             // 62: forebay.v1.Error
-	(*Identity)(nil),          // 63: forebay.v1.Identity
-	(*Cluster)(nil),           // 64: forebay.v1.Cluster
-	(*FileStatus)(nil),        // 65: forebay.v1.FileStatus
-	(*Mount)(nil),             // 66: forebay.v1.Mount
-	(*WorkerInfo)(nil),        // 67: forebay.v1.WorkerInfo
-	(*Unmappable)(nil),        // 68: forebay.v1.Unmappable
-	(*FileRef)(nil),           // 69: forebay.v1.FileRef
-	(*WriteHeader)(nil),       // 70: forebay.v1.WriteHeader
-	(WriteType)(0),            // 71: forebay.v1.WriteType
-	(*FileAccess)(nil),        // 72: forebay.v1.FileAccess
-	(TTLAction)(0),            // 73: forebay.v1.TTLAction
-	(*PreparedWrite)(nil),     // 74: forebay.v1.PreparedWrite
+	(*Share)(nil),             // 23: forebay.v1.Share
+	(*ListShares)(nil),        // 24: forebay.v1.ListShares
+	(*SetShare)(nil),          // 25: forebay.v1.SetShare
+	(*DirectoryTime)(nil),     // 26: forebay.v1.DirectoryTime
+	(*GetStatus)(nil),         // 27: forebay.v1.GetStatus
+	(*NameHint)(nil),          // 28: forebay.v1.NameHint
+	(*ListStatus)(nil),        // 29: forebay.v1.ListStatus
+	(*NoteAccess)(nil),        // 30: forebay.v1.NoteAccess
+	(*LocateBlocks)(nil),      // 31: forebay.v1.LocateBlocks
+	(*BlockLocations)(nil),    // 32: forebay.v1.BlockLocations
+	(*ListMounts)(nil),        // 33: forebay.v1.ListMounts
+	(*ListWorkers)(nil),       // 34: forebay.v1.ListWorkers
+	(*Placement)(nil),         // 35: forebay.v1.Placement
+	(*PlacedWorker)(nil),      // 36: forebay.v1.PlacedWorker
+	(*OpenSession)(nil),       // 37: forebay.v1.OpenSession
+	(*KeepAlive)(nil),         // 38: forebay.v1.KeepAlive
+	(*CreateFile)(nil),        // 39: forebay.v1.CreateFile
+	(*CompleteFile)(nil),      // 40: forebay.v1.CompleteFile
+	(*AbandonFile)(nil),       // 41: forebay.v1.AbandonFile
+	(*MakeDirectory)(nil),     // 42: forebay.v1.MakeDirectory
+	(*Rename)(nil),            // 43: forebay.v1.Rename
+	(*LinkFile)(nil),          // 44: forebay.v1.LinkFile
+	(*Remove)(nil),            // 45: forebay.v1.Remove
+	(*SetAttribute)(nil),      // 46: forebay.v1.SetAttribute
+	(*SetXattr)(nil),          // 47: forebay.v1.SetXattr
+	(*LoadProperties)(nil),    // 48: forebay.v1.LoadProperties
+	(*SetTags)(nil),           // 49: forebay.v1.SetTags
+	(*MountUfs)(nil),          // 50: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),        // 51: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),       // 52: forebay.v1.ChangeMount
+	(*MountUpdate)(nil),       // 53: forebay.v1.MountUpdate
+	(*Free)(nil),              // 54: forebay.v1.Free
+	(*Persist)(nil),           // 55: forebay.v1.Persist
+	(*Load)(nil),              // 56: forebay.v1.Load
+	(*LockFile)(nil),          // 57: forebay.v1.LockFile
+	(*FileLock)(nil),          // 58: forebay.v1.FileLock
+	(*ListLocks)(nil),         // 59: forebay.v1.ListLocks
+	(*HeldLock)(nil),          // 60: forebay.v1.HeldLock
+	nil,                       // 61: forebay.v1.CompleteFile.XattrsEntry
+	nil,                       // 62: forebay.v1.SetTags.TagsEntry
+	nil,                       // 63: forebay.v1.MountUfs.OptionsEntry
+	nil,                       // 64: forebay.v1.MountUpdate.SetOptionsEntry
+	(*Error)(nil),             // 65: forebay.v1.Error
+	(*Identity)(nil),          // 66: forebay.v1.Identity
+	(*Cluster)(nil),           // 67: forebay.v1.Cluster
+	(*FileStatus)(nil),        // 68: forebay.v1.FileStatus
+	(*Mount)(nil),             // 69: forebay.v1.Mount
+	(*WorkerInfo)(nil),        // 70: forebay.v1.WorkerInfo
+	(*Unmappable)(nil),        // 71: forebay.v1.Unmappable
+	(*FileRef)(nil),           // 72: forebay.v1.FileRef
+	(*WriteHeader)(nil),       // 73: forebay.v1.WriteHeader
+	(WriteType)(0),            // 74: forebay.v1.WriteType
+	(*ShareUsage)(nil),        // 75: forebay.v1.ShareUsage
+	(*FileAccess)(nil),        // 76: forebay.v1.FileAccess
+	(TTLAction)(0),            // 77: forebay.v1.TTLAction
+	(*PreparedWrite)(nil),     // 78: forebay.v1.PreparedWrite
 }
 var file_metadata_proto_depIdxs = []int32{
 	3,  // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
-	62, // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
-	63, // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	65, // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
+	66, // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
 	9,  // 3: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,  // 4: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	64, // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	67, // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
 	10, // 6: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	62, // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	64, // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
-	25, // 9: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
-	24, // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	26, // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	28, // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	30, // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	31, // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	56, // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	27, // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	65, // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	67, // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	28, // 9: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
+	27, // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	29, // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	31, // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	33, // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	34, // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	59, // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	30, // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
 	20, // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
 	21, // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
 	18, // 19: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
-	34, // 20: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	35, // 21: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
+	37, // 20: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	38, // 21: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
 	15, // 22: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
 	13, // 23: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
 	14, // 24: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
-	36, // 25: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	37, // 26: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	39, // 27: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	40, // 28: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	42, // 29: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	43, // 30: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	44, // 31: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	47, // 32: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	48, // 33: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	51, // 34: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	52, // 35: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	53, // 36: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	38, // 37: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	49, // 38: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	54, // 39: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	41, // 40: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	22, // 41: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
-	17, // 42: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
-	45, // 43: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
-	46, // 44: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
-	62, // 45: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	65, // 46: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	65, // 47: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	29, // 48: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	66, // 49: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	67, // 50: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	57, // 51: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	23, // 52: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	68, // 53: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	19, // 54: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
-	62, // 55: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
-	16, // 56: forebay.v1.Result.records:type_name -> forebay.v1.Record
-	11, // 57: forebay.v1.Result.route:type_name -> forebay.v1.Route
-	69, // 58: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
-	12, // 59: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
-	70, // 60: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
-	33, // 61: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
-	69, // 62: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
-	71, // 63: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
-	69, // 64: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
-	70, // 65: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
-	1,  // 66: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
-	16, // 67: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
-	1,  // 68: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
-	72, // 69: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	33, // 70: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	71, // 71: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
-	73, // 72: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
-	74, // 73: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
-	29, // 74: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	71, // 75: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	58, // 76: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
-	73, // 77: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
-	59, // 78: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
-	60, // 79: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	50, // 80: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	61, // 81: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	55, // 82: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	55, // 83: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	7,  // 84: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	7,  // 85: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	2,  // 86: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	5,  // 87: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	5,  // 88: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	8,  // 89: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	8,  // 90: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	4,  // 91: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	6,  // 92: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	6,  // 93: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	89, // [89:94] is the sub-list for method output_type
-	84, // [84:89] is the sub-list for method input_type
-	84, // [84:84] is the sub-list for extension type_name
-	84, // [84:84] is the sub-list for extension extendee
-	0,  // [0:84] is the sub-list for field type_name
+	24, // 25: forebay.v1.Operation.list_shares:type_name -> forebay.v1.ListShares
+	39, // 26: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	40, // 27: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	42, // 28: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	43, // 29: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	45, // 30: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	46, // 31: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	47, // 32: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	50, // 33: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	51, // 34: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	54, // 35: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	55, // 36: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	56, // 37: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	41, // 38: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	52, // 39: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	57, // 40: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	44, // 41: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
+	22, // 42: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
+	17, // 43: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
+	25, // 44: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
+	48, // 45: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
+	49, // 46: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
+	65, // 47: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	68, // 48: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	68, // 49: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	32, // 50: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	69, // 51: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	70, // 52: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	60, // 53: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	26, // 54: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	71, // 55: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	19, // 56: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
+	65, // 57: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
+	16, // 58: forebay.v1.Result.records:type_name -> forebay.v1.Record
+	11, // 59: forebay.v1.Result.route:type_name -> forebay.v1.Route
+	23, // 60: forebay.v1.Result.shares:type_name -> forebay.v1.Share
+	72, // 61: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
+	12, // 62: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
+	73, // 63: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
+	36, // 64: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
+	72, // 65: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
+	74, // 66: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
+	72, // 67: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
+	73, // 68: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
+	1,  // 69: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
+	16, // 70: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
+	1,  // 71: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
+	75, // 72: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
+	76, // 73: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	36, // 74: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	74, // 75: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
+	77, // 76: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
+	78, // 77: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
+	32, // 78: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	74, // 79: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	61, // 80: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	77, // 81: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
+	62, // 82: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
+	63, // 83: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	53, // 84: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	64, // 85: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	58, // 86: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	58, // 87: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	7,  // 88: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	7,  // 89: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	2,  // 90: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	5,  // 91: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	5,  // 92: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	8,  // 93: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	8,  // 94: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	4,  // 95: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	6,  // 96: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	6,  // 97: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	93, // [93:98] is the sub-list for method output_type
+	88, // [88:93] is the sub-list for method input_type
+	88, // [88:88] is the sub-list for extension type_name
+	88, // [88:88] is the sub-list for extension extendee
+	0,  // [0:88] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -5812,6 +6047,7 @@ func file_metadata_proto_init() {
 		(*Operation_RenewTokens)(nil),
 		(*Operation_RouteRead)(nil),
 		(*Operation_RouteWrite)(nil),
+		(*Operation_ListShares)(nil),
 		(*Operation_CreateFile)(nil),
 		(*Operation_CompleteFile)(nil),
 		(*Operation_MakeDirectory)(nil),
@@ -5830,20 +6066,22 @@ func file_metadata_proto_init() {
 		(*Operation_LinkFile)(nil),
 		(*Operation_SetQuota)(nil),
 		(*Operation_PutRecord)(nil),
+		(*Operation_SetShare)(nil),
 		(*Operation_LoadProperties)(nil),
 		(*Operation_SetTags)(nil),
 	}
 	file_metadata_proto_msgTypes[20].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[35].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[41].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[48].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[23].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[38].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[44].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[51].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   60,
+			NumMessages:   63,
 			NumExtensions: 0,
 			NumServices:   3,
 		},
