@@ -31,10 +31,14 @@ type Result struct {
 // policy as a worker does, with nothing pinned. Objects larger than the cache are never admitted.
 func Measure(t *Trace, policy string, cacheBytes int64) (Result, error) {
 	var p eviction.Policy[int]
+	reread := func(eviction.Key) {}
 	if policy == Optimum {
 		p = newBelady(t)
 	} else if blocks := eviction.New(policy); blocks != nil && policy != "" {
 		p = byObject{blocks}
+		resistance := eviction.ResistanceOf(blocks)
+		resistance.SetCapacity(cacheBytes)
+		reread = resistance.Reread
 	} else {
 		return Result{}, fmt.Errorf("unknown policy %q: want one of %v", policy, append(eviction.Names(), Optimum))
 	}
@@ -54,6 +58,7 @@ func Measure(t *Trace, policy string, cacheBytes int64) (Result, error) {
 
 		if cached[id] {
 			p.Touch(int(id))
+			reread(blockOf(int(id)))
 			r.Hits++
 			found += float64(bytes)
 			continue

@@ -15,13 +15,14 @@ package eviction
 //   - Keys accessed only in the previous epoch, which will be needed soon.
 //
 // On workloads without epochs, the detected epochs are short, nearly all keys are in the first
-// class, and the policy behaves like LRU.
+// class, and the policy behaves like LRU. In either case it passes over hot keys (see hotKeys).
 //
 // The queue is ordered by last access. Each entry's stamp is the value of the field clock at the
 // entry's last access.
 type Epoch[K comparable] struct {
 	a     arena[K]
 	q     queue[K]
+	hot   hotKeys[K]
 	clock uint32 // access counter; it wraps, so stamps are compared by age
 	// current and last are the number of accesses since the current and the previous epoch began.
 	current, last uint32
@@ -52,6 +53,7 @@ const (
 func NewEpoch[K comparable]() *Epoch[K] {
 	e := &Epoch[K]{a: newArena[K]()}
 	e.q = newQueue(&e.a)
+	e.hot.spared = newQueue(&e.a)
 	return e
 }
 
@@ -66,7 +68,7 @@ func (e *Epoch[K]) tick() uint32 {
 // correlationWindow returns how many other accesses may lie between two accesses to a key for the
 // two to count as one. Without it, concurrent readers that interleave their reads of one block
 // would appear to start a new epoch.
-func (e *Epoch[K]) correlationWindow() uint32 { return uint32(e.q.length / 8) }
+func (e *Epoch[K]) correlationWindow() uint32 { return uint32(e.Len() / 8) }
 
 // age returns the number of accesses since an entry was last accessed.
 func (e *Epoch[K]) age(i int32) uint32 { return e.clock - e.a.entries[i].stamp }
@@ -74,7 +76,7 @@ func (e *Epoch[K]) age(i int32) uint32 { return e.clock - e.a.entries[i].stamp }
 // Add implements Policy. Adding a new key counts as its access in the current epoch.
 func (e *Epoch[K]) Add(key K, bytes int64) {
 	if i, ok := e.a.index[key]; ok {
-		e.q.grow(i, bytes)
+		e.queueOf(i).grow(i, bytes)
 		return
 	}
 
@@ -84,6 +86,7 @@ func (e *Epoch[K]) Add(key K, bytes int64) {
 	}
 
 	i := e.a.alloc(key, bytes)
+	e.a.entries[i].generation = e.hot.generation
 	e.a.entries[i].stamp = e.tick()
 	e.q.push(i)
 }
@@ -103,7 +106,8 @@ func (e *Epoch[K]) Touch(key K) {
 	}
 
 	e.a.entries[i].stamp = e.tick()
-	e.q.remove(i)
+	e.queueOf(i).remove(i)
+	e.a.entries[i].queue = inEpoch
 	e.q.push(i)
 }
 
@@ -113,7 +117,7 @@ func (e *Epoch[K]) vote() {
 	if e.votes == 1 {
 		e.votingSince = e.clock
 	}
-	if e.votes > min(maxVotes, e.q.length/128) {
+	if e.votes > min(maxVotes, e.Len()/128) {
 		e.votes, e.current, e.last = 0, min(e.clock-e.votingSince, e.current), e.current
 	}
 }
@@ -121,50 +125,68 @@ func (e *Epoch[K]) vote() {
 // Remove implements Policy.
 func (e *Epoch[K]) Remove(key K) {
 	if i, ok := e.a.index[key]; ok {
-		e.q.remove(i)
+		e.queueOf(i).remove(i)
 		e.a.release(i)
 	}
 }
 
 // Len implements Policy.
-func (e *Epoch[K]) Len() int { return e.q.length }
+func (e *Epoch[K]) Len() int { return e.q.length + e.hot.spared.length }
 
 // Evict implements Policy. It calls evictable at most three times per key.
 func (e *Epoch[K]) Evict(evictable func(K) bool) (K, bool) {
-	var zero K
-	if e.q.length == 0 {
+	if e.Len() == 0 {
+		var zero K
 		return zero, false
 	}
 
 	e.evictions++
 	length := e.last - e.current // length of the previous epoch
 	renew := e.current > length+length/8 && e.evictions%renewEvery == 0
-	if e.age(e.q.tail) < e.last && !renew {
+
+	// A spared key that has cooled stays, like any other, while the next epoch may need it.
+	i := e.hot.spared.tail
+	expired := i != none && !e.isHot(i) && (renew || e.age(i) >= e.last)
+	if expired || (i != none && !e.hot.hasRoom(0)) {
+		if key := e.a.entries[i].key; evictable(key) {
+			e.Remove(key)
+			return key, true
+		}
+		e.hot.spared.remove(i) // It must not shield the keys behind it.
+		e.hot.spared.push(i)
+	}
+
+	if e.q.length > 0 && e.age(e.q.tail) < e.last && !renew {
 		if key, ok := e.evictNewest(evictable); ok {
 			return key, true
 		}
 	}
 
-	for i := e.q.tail; i != none; i = e.a.entries[i].prev {
-		if key := e.a.entries[i].key; evictable(key) {
+	for i := e.q.tail; i != none; {
+		key, newer := e.a.entries[i].key, e.a.entries[i].prev
+		if !e.spare(i) && evictable(key) {
 			e.Remove(key)
 			return key, true
 		}
+		i = newer
 	}
-	return zero, false
+	return e.evictSpared(evictable)
 }
 
 // evictNewest evicts the newest key accessed in the current epoch, or returns false if there is
 // none. It first passes over the very latest keys, which may still be in use.
 func (e *Epoch[K]) evictNewest(evictable func(K) bool) (K, bool) {
 	for _, minimum := range []uint32{min(maxInUse, e.correlationWindow()), 0} {
-		for i := e.q.head; i != none && e.age(i) < e.current; i = e.a.entries[i].next {
-			if key := e.a.entries[i].key; e.age(i) >= minimum && evictable(key) {
+		for i := e.q.head; i != none && e.age(i) < e.current; {
+			key, older := e.a.entries[i].key, e.a.entries[i].next
+			if e.age(i) >= minimum && !e.spare(i) && evictable(key) {
 				e.Remove(key)
 				return key, true
 			}
+			i = older
 		}
 	}
+
 	var zero K
 	return zero, false
 }

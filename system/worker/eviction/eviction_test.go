@@ -87,6 +87,8 @@ func TestModel(t *testing.T) {
 	for _, name := range policies {
 		r := rand.New(rand.NewPCG(1, 1))
 		p := eviction.NewOf[int](name)
+		eviction.ResistanceOf(p).SetCapacity(100_000)
+
 		held := map[int]bool{}
 		for range 100_000 {
 			key := r.IntN(300)
@@ -96,6 +98,7 @@ func TestModel(t *testing.T) {
 				held[key] = true
 			case 2:
 				p.Touch(key)
+				eviction.ResistanceOf(p).Reread(key)
 			case 3:
 				p.Remove(key)
 				delete(held, key)

@@ -14,6 +14,8 @@ import (
 // cache that equals their share of the recent accesses, up to a half, so that one program's plan
 // does not starve the others.
 type Planned[K comparable] struct {
+	ScanResistant[K] // of the base policy
+
 	base    Policy[K]
 	nextUse func(K) (at int64, known bool)
 
@@ -38,7 +40,7 @@ const (
 // next use in any unit. When that time changes for a key that the policy has, the caller must call
 // Reschedule.
 func NewPlanned[K comparable](base Policy[K], nextUse func(K) (at int64, known bool)) *Planned[K] {
-	return &Planned[K]{base: base, nextUse: nextUse, keys: map[K]*plannedKey[K]{},
+	return &Planned[K]{ScanResistant: ResistanceOf(base), base: base, nextUse: nextUse, keys: map[K]*plannedKey[K]{},
 		byUse: btree.NewBTreeGOptions(func(a, b *plannedKey[K]) bool {
 			return a.at < b.at || (a.at == b.at && a.sequence < b.sequence)
 		}, btree.Options{NoLocks: true})}

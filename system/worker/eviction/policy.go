@@ -28,6 +28,50 @@ type Policy[K comparable] interface {
 	Len() int
 }
 
+// ScanResistant is an optional interface of a Policy that keeps hot keys during a scan. Touch
+// cannot identify those, because a single pass over a block touches it many times.
+type ScanResistant[K comparable] interface {
+	// SetCapacity tells the policy how many bytes it can expect to hold. No key is hot before the
+	// first call.
+	SetCapacity(bytes int64)
+	// Reread records that the data of a key has been read once more. It ignores unknown keys.
+	Reread(key K)
+	// Spare reports whether a key is hot and the policy has room to keep it. The caller should then
+	// prefer other victims. Spare must not be called during Evict.
+	Spare(key K) bool
+	// Hot reports whether a key is hot. It may be called during Evict.
+	Hot(key K) bool
+}
+
+// ResistanceOf returns p as a ScanResistant. If p is not one, the result has no hot keys.
+func ResistanceOf[K comparable](p Policy[K]) ScanResistant[K] {
+	if r, ok := p.(ScanResistant[K]); ok {
+		return r
+	}
+	return noResistance[K]{}
+}
+
+type noResistance[K comparable] struct{}
+
+func (noResistance[K]) SetCapacity(int64) {}
+func (noResistance[K]) Reread(K)          {}
+func (noResistance[K]) Spare(K) bool      { return false }
+func (noResistance[K]) Hot(K) bool        { return false }
+
+// ReadVolume counts the bytes read from a block, to tell a reread from the many reads of one pass.
+type ReadVolume int64
+
+// Add counts a read from a block that has cachedBytes, and reports whether it completes a reread.
+// The threshold leaves room for a pass that reads a header twice, or that skips a part.
+func (v *ReadVolume) Add(bytes, cachedBytes int64) (reread bool) {
+	*v += ReadVolume(bytes)
+	if int64(*v) < 2*cachedBytes-cachedBytes/4 {
+		return false
+	}
+	*v = ReadVolume(cachedBytes)
+	return true
+}
+
 var policies registry.Registry[func() Policy[Key]]
 
 func init() {
@@ -50,7 +94,8 @@ func Names() []string { return policies.Names() }
 
 // New returns the named policy, the default if name is empty, or nil if name is unknown.
 //
-//   - epoch suits ML training on a data set larger than the cache, and otherwise behaves like lru.
+//   - epoch suits ML training on a data set larger than the cache, and keeps reread keys during a
+//     scan.
 //   - s3-fifo suits mixed workloads, but does poorly on ML training.
 //   - sieve suits a small set of files that is read repeatedly.
 //   - w-tinylfu suits workloads in which frequency matters more than recency.

@@ -10,10 +10,14 @@ func anyKey(int) bool { return true }
 
 // replay returns the hits of a trace in a cache for the given number of keys.
 func replay(p Policy[int], trace []int, capacity int) (hits int) {
+	const keyBytes = 4096
+	ResistanceOf(p).SetCapacity(int64(capacity) * keyBytes)
+
 	cached := map[int]bool{}
 	for _, key := range trace {
 		if cached[key] {
 			p.Touch(key)
+			ResistanceOf(p).Reread(key)
 			hits++
 			continue
 		}
@@ -23,7 +27,7 @@ func replay(p Policy[int], trace []int, capacity int) (hits int) {
 			delete(cached, victim)
 		}
 
-		p.Add(key, 1)
+		p.Add(key, keyBytes)
 		cached[key] = true
 	}
 	return hits
@@ -113,4 +117,23 @@ func TestPlanned(t *testing.T) {
 
 	evicts(9)
 	evicts(3)
+}
+
+// TestHotKeysCostNoTrainingHits compares shuffled epochs with and without the resistance to scans.
+func TestHotKeysCostNoTrainingHits(t *testing.T) {
+	const capacity = 2000
+	for _, keys := range []int{2500, 4000, 20_000} {
+		rng := rand.New(rand.NewPCG(1, 2))
+		var trace []int
+		for range 8 {
+			trace = append(trace, rng.Perm(keys)...)
+		}
+
+		with := replay(NewEpoch[int](), trace, capacity)
+		without := replay(struct{ Policy[int] }{NewEpoch[int]()}, trace, capacity)
+		t.Logf("%d keys: %d hits with the resistance, and %d without", keys, with, without)
+		if with < without*99/100 {
+			t.Errorf("%d keys: the resistance costs more than 1%% of the hits", keys)
+		}
+	}
 }

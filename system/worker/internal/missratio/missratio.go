@@ -63,6 +63,7 @@ type cache struct {
 }
 
 type block struct {
+	read  eviction.ReadVolume
 	bytes int64
 	pages []uint32 // sorted indexes within the block
 }
@@ -135,9 +136,16 @@ func (e *Estimator) readBlock(c *cache, id dfs.BlockID, size, from, to int64) {
 		added += (end - start + diskBlockBytes - 1) / diskBlockBytes * diskBlockBytes
 	}
 
+	b.bytes += added
+	resistance := eviction.ResistanceOf(c.policy)
+	resistance.SetCapacity(int64(c.scale*e.c.LowBytes) >> e.shift)
+	if b.read.Add(to-from, min(b.bytes, size)) {
+		resistance.Reread(id)
+	}
+
+	c.blocks[id] = b
 	if added > 0 {
-		b.bytes += added
-		c.blocks[id], c.used = b, c.used+added
+		c.used += added
 		c.policy.Add(id, added)
 		e.evict(c)
 	}
