@@ -43,6 +43,8 @@ func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
 	reg.Count("corrupt_pages_total", "Cached pages that failed their checksums.", store.BadPages.Load)
 	reg.Count("lost_pages_total", "Corrupt pages that had not been persisted.", store.LostPages.Load)
 
+	w.registerShareMetrics(reg)
+
 	gate := w.data.Gate
 	reg.Value("admission_waiting", "Requests that wait for admission.",
 		func() float64 { return float64(gate.Stats().Waiting) })
@@ -77,6 +79,29 @@ func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
 		}
 		return 0
 	})
+}
+
+// registerShareMetrics labels each cache share with its ID. Metrics are served without
+// authentication, so they must not contain paths.
+func (w *Worker) registerShareMetrics(reg *metrics.Registry) {
+	type usage = proto.ShareUsage
+	perShare := func(name, help string, read func(*usage) int64) {
+		reg.Values(name, help, []string{"share"}, func(emit metrics.Emit) {
+			shares, _ := w.store.Shares()
+			for _, u := range shares {
+				emit(float64(read(u)), strconv.FormatUint(u.Id, 10))
+			}
+		})
+	}
+
+	perShare("share_used_bytes", "Cached bytes of a cache share, by the ID that 'forebay fs share ls' shows. "+
+		"0 is the data outside all shares.", (*usage).GetUsedBytes)
+	perShare("share_guaranteed_bytes", "Bytes that the share is guaranteed.", (*usage).GetGuaranteedBytes)
+	perShare("share_max_bytes", "Bytes that the share may use, or 0 for no limit.", (*usage).GetMaxBytes)
+	perShare("share_pinned_bytes", "Cached bytes of the share's pinned, persisted files.", (*usage).GetPinnedBytes)
+	perShare("share_unpersisted_bytes", "Bytes of the share's unpersisted files.", (*usage).GetUnpersistedBytes)
+	perShare("share_hit_bytes_total", "Bytes of the share that clients read from the cache.", (*usage).GetHitBytes)
+	perShare("share_miss_bytes_total", "Bytes of the share that clients read after a miss.", (*usage).GetMissBytes)
 }
 
 // GetDiagnostics implements proto.DataServer.

@@ -202,6 +202,7 @@ func (w *Worker) exchange(
 	response, err := stream.Recv()
 	if err == nil {
 		w.data.SetDecommissioning(response.Decommissioning)
+		w.store.SetShares(response.Shares)
 		w.enqueueCommands(ctx, response.Commands)
 	}
 	return response, err
@@ -234,6 +235,7 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 
 	request.Started = w.started.UnixNano()
 	request.Problems = w.Problems()
+	request.Shares, request.SharesVersion = w.store.Shares()
 	request.Accessed, request.AccessesLost = w.data.Accesses().Next(maxAccessed)
 	var restAdded, restRemoved []*proto.CachedFile
 	request.Removed, restRemoved = splitFiles(unsent.removed, buggifySmallReport.Bound(w.h, batchBlocks, 1))
@@ -256,6 +258,7 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	}
 
 	w.data.SetDecommissioning(response.Decommissioning)
+	w.store.SetShares(response.Shares)
 	w.recordPosition(response.Position)
 	if w.c.Security.Peer != nil {
 		w.authority.observe(w.ctx, response)

@@ -3,24 +3,33 @@ package blockstore
 import (
 	"math/bits"
 	"slices"
+	"time"
+	"unique"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/worker/eviction"
 )
 
 // file is the in-memory state of one file version, guarded by the index's mu. A file stays in the
 // index as long as anything refers to it: an operation, a block, a busy marker or a backing file in
 // use. This ensures that each ID has only one file struct, and therefore only one lock.
 type file struct {
-	id        dfs.FileVersion
-	geometry  geometry
-	persisted bool
-	pinned    bool
-	refs      int32 // operations in progress
-	blocks    blockSet
-	busy      map[uint32]*busyMarker // by block index
-	pairs     []*filePair            // backing files, indexed by tier
-	lock      *fileLock              // nil while not held or awaited
+	id          dfs.FileVersion
+	geometry    geometry
+	persisted   bool
+	pinned      bool
+	class       chargeClass // under which charged is counted in share
+	staleHeader bool        // the file is in shareSet.staleHeaders
+	refs        int32       // operations in progress
+	blocks      blockSet
+	busy        map[uint32]*busyMarker // by block index
+	pairs       []*filePair            // backing files, indexed by tier
+	lock        *fileLock              // nil while not held or awaited
+
+	dir     unique.Handle[storeDir] // under which the file was last accessed
+	share   *share
+	charged int64 // bytes, including pages that are about to be stored
 }
 
 // busyMarker marks a block that one goroutine is writing, moving or reclaiming, and has exclusive
@@ -35,6 +44,7 @@ type block struct {
 	index     uint32
 	unread    bool   // prefetched, and not read yet (unread.go)
 	dead      bool   // removed from the index but possibly not yet reclaimed
+	granted   bool   // has been opened for passthrough
 	minute    uint8  // when hotness was last updated
 	hotness   uint16 // measure of recent reads; not tracked on the fastest tier
 	tier      int
@@ -49,6 +59,8 @@ type block struct {
 
 	unreadBytes int64 // the length of the cached pages, while the block is unread
 	usage       recency
+	read        eviction.ReadVolume
+	rereadAt    time.Duration // since usage.epoch
 }
 
 // filePair is the data file and meta file of a file version on one tier. Its fields are guarded by

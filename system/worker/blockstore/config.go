@@ -68,7 +68,7 @@ type Ref struct {
 	Persisted bool // the under store has this version
 	Pinned    bool
 	Mount     dfs.MountID
-	Name      string // path in the under store, for error messages and for finding idle directories
+	Name      string // path in the under store, for error messages, cache shares and idle directories
 	// Prefetched makes a block that Fill creates count as unread.
 	Prefetched bool
 }

@@ -32,6 +32,9 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 
 	s.index.mu.Lock()
 	if err != nil || x.block.dead || x.block.has(page) {
+		if !x.block.dead { // Otherwise unlinkBlock has done this.
+			x.file.account(-diskUsage(int64(len(data))))
+		}
 		x.block.used -= diskUsage(int64(len(data)))
 		s.tiers[x.block.tier].Release(diskUsage(int64(len(data))))
 	} else {
@@ -54,8 +57,35 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 // Config.FillWait for space, and fails immediately if the block is busy.
 //
 // The caller must release the block. If the caller does not install the page, it must also release
-// the reserved space and subtract it from block.used.
+// the reserved space and subtract it from block.used and from the file's share.
 func (s *Store) prepareFill(
+	ctx context.Context, ref *Ref, index uint32, page int, bytes int64,
+) (x blockHandle, ok bool) {
+	s.index.mu.Lock()
+	f := s.index.acquireFile(ref, true)
+	cached := f != nil && f.blocks.get(index).covers(ref, page)
+	s.index.mu.Unlock()
+	if f == nil {
+		return x, false
+	}
+
+	admitted := !cached && s.space.admit(f, index, bytes)
+	if admitted {
+		x, ok = s.reserveFill(ctx, ref, index, page, bytes)
+	}
+
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
+
+	if admitted && x.block == nil {
+		f.account(-bytes)
+	}
+	s.index.releaseFile(f)
+	return x, ok || cached
+}
+
+// reserveFill is the part of prepareFill that finds space on a tier.
+func (s *Store) reserveFill(
 	ctx context.Context, ref *Ref, index uint32, page int, bytes int64,
 ) (x blockHandle, ok bool) {
 	wait := s.config.FillWait

@@ -1,7 +1,6 @@
 package blockstore
 
 import (
-	"maps"
 	"math"
 	"time"
 
@@ -81,9 +80,9 @@ func (ix *memIndex) setNextUse(key dfs.BlockID, at int64) {
 	switch b := f.blocks.get(key.Index); {
 	case b == nil || b.pages == 0:
 	case b.unread && at < 0:
-		ix.policies[b.tier].Remove(key)
+		f.share.policies[b.tier].Remove(key)
 	default:
-		ix.policies[b.tier].Reschedule(key, b.used)
+		f.share.policies[b.tier].Reschedule(key, b.used)
 	}
 }
 
@@ -119,69 +118,4 @@ func (s *Store) HasFreeSpace(bytes int64) bool {
 		}
 	}
 	return false
-}
-
-// victim removes the next block to evict from a tier's policy, and returns it. It prefers, in this
-// order:
-//
-//  1. idle unread blocks and, with the epoch policy or while there is a plan, other idle blocks
-//  2. blocks that a plan has finished with
-//  3. the choice of the policy
-//  4. unread blocks
-//
-// Unless the need is urgent, it spares unread blocks and, while there is a plan, all blocks of the
-// third kind: the plan will soon have finished with more blocks. The caller must hold mu.
-func (ix *memIndex) victim(tierIndex int, urgent bool) (dfs.BlockID, bool) {
-	planning := len(ix.future.planned) > 0
-	if b := ix.idleVictim(tierIndex, ix.idleFirst || planning); b != nil {
-		return b.id(b.usage.file), true
-	}
-
-	key, ok := ix.policies[tierIndex].EvictNeededFrom(finishedFrom, ix.evictable)
-	if ok || (planning && !urgent) {
-		return key, ok
-	}
-
-	key, ok = ix.policyVictim(tierIndex)
-	if ok || !urgent {
-		return key, ok
-	}
-
-	if b := ix.usage.anyUnread(tierIndex, ix.evictable); b != nil {
-		return b.id(b.usage.file), true
-	}
-	return dfs.BlockID{}, false
-}
-
-// idleVictim removes an idle block from a tier's policy and returns it, or returns nil. It prefers
-// unread blocks, and takes others only if includeRead is set. The caller must hold mu.
-func (ix *memIndex) idleVictim(tierIndex int, includeRead bool) *block {
-	now := ix.h.Now()
-	mayEvict := func(key dfs.BlockID) bool { return ix.evictable(key) && !ix.future.isPlanned(key) }
-	b := ix.usage.idle(tierIndex, true, now, mayEvict)
-	if b == nil && includeRead {
-		b = ix.usage.idle(tierIndex, false, now, mayEvict)
-	}
-
-	if b != nil {
-		ix.policies[tierIndex].Remove(b.id(b.usage.file))
-	}
-	return b
-}
-
-// policyVictim asks a tier's policy for a victim, if possible one that is not being read ahead. The
-// caller must hold mu.
-func (ix *memIndex) policyVictim(tierIndex int) (dfs.BlockID, bool) {
-	protected, now := ix.future.readahead, ix.h.Now()
-	maps.DeleteFunc(protected, func(_ dfs.FileVersion, p protectedBlocks) bool { return now.After(p.until) })
-
-	if len(protected) > 0 {
-		if key, ok := ix.policies[tierIndex].Evict(func(key dfs.BlockID) bool {
-			p, ok := protected[key.File]
-			return (!ok || key.Index < p.first || key.Index > p.last) && ix.evictable(key)
-		}); ok {
-			return key, true
-		}
-	}
-	return ix.policies[tierIndex].Evict(ix.evictable)
 }

@@ -28,7 +28,7 @@ import (
 // Only cold accesses count for a directory, so that a few hot files do not protect all others.
 //
 // The unread blocks of a directory count as a separate directory, so they are idle as soon as the
-// job stops reading what was prefetched. Recovered blocks have no path, and count as one directory
+// job stops reading what was prefetched. Recovered blocks count as one directory
 // until they are read.
 const (
 	idleAfter            = time.Minute
@@ -149,6 +149,25 @@ func (u *usage) moved(b *block) {
 	u.remove(b)
 	u.insert(old.list.directory, old.file, b, old.usedAt)
 	old.list.directory.refs--
+}
+
+// transfer moves a block from u to another usage, and keeps the times of its last use.
+func (u *usage) transfer(b *block, to *usage) {
+	old := b.usage
+	if old.list == nil {
+		return
+	}
+
+	from := old.list.directory
+	d := to.directory(from.key)
+	d.usedAt = max(d.usedAt, from.lastUse())
+	if d.parent == nil && from.parent != nil {
+		d.parent = to.directory(from.parent.key)
+		d.parent.refs++
+	}
+
+	u.remove(b)
+	to.insert(d, old.file, b, old.usedAt)
 }
 
 // directoryOf returns the directory of a file. The caller must insert a block into it.

@@ -4,12 +4,12 @@ import (
 	"context"
 	"math"
 	"sync"
+	"unique"
 
 	"github.com/tidwall/btree"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/worker/eviction"
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
@@ -22,11 +22,10 @@ type memIndex struct {
 
 	// mu guards the fields below, everything reachable from them, and the mutable fields of diskIO
 	// and spaceManager.
-	mu       sync.Mutex
-	files    fileTree
-	policies []*eviction.Planned[dfs.BlockID] // by tier
-	future   futureReads
-	usage    usage
+	mu     sync.Mutex
+	files  fileTree
+	shares shareSet
+	future futureReads
 	// idleFirst makes eviction take idle blocks before it asks the policy. The epoch policy needs
 	// that: it has no clock, so it would keep a finished job's data as a part of the current epoch.
 	idleFirst bool
@@ -124,6 +123,7 @@ func (ix *memIndex) acquireFile(ref *Ref, create bool) *file {
 		f = &file{
 			id: ref.File, geometry: geometry{blockSize: ref.BlockSize}, persisted: ref.Persisted, pinned: ref.Pinned,
 			pairs: make([]*filePair, len(ix.tiers)),
+			dir:   unique.Make(ref.dir()), share: ix.shares.of(ref.dir()),
 		}
 		ix.files.put(f)
 		ix.recordPin(f)
@@ -150,6 +150,8 @@ func (ix *memIndex) acquireFile(ref *Ref, create bool) *file {
 		ix.recordAllBlocks(f)
 	}
 
+	f.account(0)
+	ix.followRename(ref, f)
 	f.refs++
 	return f
 }
@@ -274,9 +276,11 @@ func (ix *memIndex) unlinkBlock(f *file, b *block) {
 	}
 
 	f.blocks.remove(b.index)
-	ix.policies[b.tier].Remove(b.id(f))
-	ix.usage.remove(b)
+	f.share.policies[b.tier].Remove(b.id(f))
+	f.share.usage.remove(b)
+	f.account(-b.used)
 	ix.counters.UnreadBytes.Add(-b.unreadBytes)
+	f.share.unreadBytes -= b.unreadBytes
 	ix.counters.WastedBytes.Add(b.unreadBytes)
 	b.dead = true
 }
@@ -333,17 +337,25 @@ func (ix *memIndex) pairFor(f *file, tierIndex int) *filePair {
 
 // currentHeader returns a header with f's current state. The caller must hold mu.
 func (ix *memIndex) currentHeader(f *file) header {
-	return header{id: f.id, geometry: f.geometry, persisted: f.persisted, pinned: f.pinned}
+	return header{
+		id: f.id, geometry: f.geometry, persisted: f.persisted, pinned: f.pinned,
+		share: f.share.id, dir: f.dir.Value(),
+	}
 }
 
 // evictable reports whether a block is persisted and is not pinned, busy, being read or in
 // passthrough. The caller must hold mu.
 func (ix *memIndex) evictable(key dfs.BlockID) bool {
 	f, ok := ix.files.get(key.File)
-	if !ok || f.pinned || !f.persisted || f.busy[key.Index] != nil {
+	return ok && !f.pinned && f.droppable(key.Index)
+}
+
+// droppable is like memIndex.evictable, but ignores pins. The caller must hold mu.
+func (f *file) droppable(index uint32) bool {
+	if !f.persisted || f.busy[index] != nil {
 		return false
 	}
-	b := f.blocks.get(key.Index)
+	b := f.blocks.get(index)
 	return b != nil && b.refs == 0 && f.pairs[b.tier].passthroughGrants == 0
 }
 
@@ -398,10 +410,11 @@ func (ix *memIndex) retainPair(f *file, b *filePair) {
 // policy. The caller must hold mu and have reserved the page's space.
 func (ix *memIndex) installPage(ref *Ref, f *file, b *block, page int, checksums *pageChecksums, pageBytes int64) {
 	b.set(f.geometry, page, checksums, pageBytes)
-	ix.charge(b.id(f), b, diskUsage(pageBytes))
-	ix.usage.access(ref, f, b, true, ix.h.Now())
+	ix.charge(f, b, diskUsage(pageBytes))
+	f.share.usage.access(ref, f, b, true, ix.h.Now())
 	if b.unread {
 		b.unreadBytes += pageBytes
+		f.share.unreadBytes += pageBytes
 		ix.counters.PrefetchedBytes.Add(pageBytes)
 		ix.counters.UnreadBytes.Add(pageBytes)
 	}
@@ -460,8 +473,9 @@ func (ix *memIndex) clearPage(f *file, b *block, page int) {
 	start, end := b.span(f.geometry, page)
 	b.clear(f.geometry, page)
 	b.used -= diskUsage(end - start)
+	f.account(-diskUsage(end - start))
 	ix.tiers[b.tier].Release(diskUsage(end - start))
-	ix.charge(b.id(f), b, -diskUsage(end-start))
+	ix.charge(f, b, -diskUsage(end-start))
 }
 
 // changeSet holds the blocks that became complete (true) or incomplete (false) since the last

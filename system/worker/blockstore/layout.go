@@ -144,14 +144,17 @@ func parseRecord(id dfs.FileVersion, start, length int64, r []byte) (s pageCheck
 // that a torn write leaves the previous header intact. The encoding is little endian:
 //
 //	offset  content
-//	0       magic "Forebay1"
+//	0       magic "Forebay2"
 //	8       sequence number
 //	16      inode
 //	24      version
 //	28      flags: 1 persisted, 2 pinned
 //	32      block size
 //	40      file length
-//	48      CRC32C of the preceding bytes
+//	48      cache share
+//	56      under-store mount
+//	64      length of the directory's path in the under store
+//	66      that path, and then the CRC32C of all preceding bytes
 //
 // The record of page n, counting block by block, is at recordsStart + n*recordBytes:
 //
@@ -164,16 +167,24 @@ type header struct {
 	geometry  geometry
 	persisted bool
 	pinned    bool
+	share     uint64
+	dir       storeDir
 }
 
 const (
-	headerMagic     = 0x3179_6162_6572_6f46 // "Forebay1"
-	headerDataBytes = 48
+	headerMagic        = 0x3279_6162_6572_6f46 // "Forebay2"
+	headerDataBytes    = 66                    // without the path
+	maxHeaderPathBytes = slotBytes - headerDataBytes - 4
 )
 
-// encode returns the encoded header, which is shorter than a slot.
+// encode returns the encoded header, which fits in a slot. It replaces a directory whose path is
+// too long with an ancestor.
 func (h header) encode() []byte {
-	b := make([]byte, headerDataBytes+4)
+	for len(h.dir.path) > maxHeaderPathBytes {
+		h.dir = h.dir.parent()
+	}
+
+	b := make([]byte, headerDataBytes, headerDataBytes+len(h.dir.path)+4)
 	binary.LittleEndian.PutUint64(b[0:], headerMagic)
 	binary.LittleEndian.PutUint64(b[8:], h.sequence)
 	binary.LittleEndian.PutUint64(b[16:], uint64(h.id.Inode))
@@ -187,15 +198,22 @@ func (h header) encode() []byte {
 
 	binary.LittleEndian.PutUint64(b[32:], uint64(h.geometry.blockSize))
 	binary.LittleEndian.PutUint64(b[40:], uint64(h.geometry.length))
-	binary.LittleEndian.PutUint32(b[headerDataBytes:], crc32.Checksum(b[:headerDataBytes], castagnoli))
-	return b
+	binary.LittleEndian.PutUint64(b[48:], h.share)
+	binary.LittleEndian.PutUint64(b[56:], uint64(h.dir.mount))
+	binary.LittleEndian.PutUint16(b[64:], uint16(len(h.dir.path)))
+	b = append(b, h.dir.path...)
+	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
 // decodeHeader decodes one of the two header slots of a meta file. ok is false if the slot is empty
 // or torn, or has an invalid block size or length.
 func decodeHeader(b []byte) (h header, ok bool) {
-	if len(b) < headerDataBytes+4 || binary.LittleEndian.Uint64(b) != headerMagic ||
-		binary.LittleEndian.Uint32(b[headerDataBytes:]) != crc32.Checksum(b[:headerDataBytes], castagnoli) {
+	if len(b) < headerDataBytes+4 || binary.LittleEndian.Uint64(b) != headerMagic {
+		return h, false
+	}
+
+	end := headerDataBytes + int(binary.LittleEndian.Uint16(b[64:]))
+	if end+4 > min(len(b), slotBytes) || binary.LittleEndian.Uint32(b[end:]) != crc32.Checksum(b[:end], castagnoli) {
 		return h, false
 	}
 
@@ -206,6 +224,8 @@ func decodeHeader(b []byte) (h header, ok bool) {
 	h.persisted, h.pinned = b[28]&1 != 0, b[28]&2 != 0
 	h.geometry.blockSize = int64(binary.LittleEndian.Uint64(b[32:]))
 	h.geometry.length = int64(binary.LittleEndian.Uint64(b[40:]))
+	h.share = binary.LittleEndian.Uint64(b[48:])
+	h.dir = storeDir{dfs.MountID(binary.LittleEndian.Uint64(b[56:])), string(b[headerDataBytes:end])}
 	return h, h.geometry.valid()
 }
 

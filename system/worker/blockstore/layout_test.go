@@ -10,6 +10,7 @@ import (
 func FuzzHeader(f *testing.F) {
 	h := header{
 		sequence: 3, id: dfs.FileVersion{Inode: 5, Version: 2}, geometry: geometry{64 << 20, 1 << 40}, persisted: true,
+		share: 7, dir: storeDir{3, "a/b"},
 	}
 	slots := make([]byte, recordsStart)
 	copy(slots[slotOffset(3):], h.encode())

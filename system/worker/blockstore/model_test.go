@@ -361,6 +361,9 @@ func (m *model) run(steps int) {
 		}
 	}
 
+	if shares, _ := m.s.Shares(); shares[0].UsedBytes != 0 {
+		m.fail("still charged: %v", shares)
+	}
 	if left := files(m.h.fs); len(left) > 0 {
 		m.fail("left on the disks: %v", left)
 	}
@@ -477,6 +480,9 @@ func TestConcurrentOperations(t *testing.T) {
 		}
 	}
 
+	if shares, _ := s.Shares(); shares[0].UsedBytes != 0 {
+		t.Errorf("still charged: %v", shares)
+	}
 	if left := files(fs); len(left) > 0 {
 		t.Errorf("left: %v", left)
 	}

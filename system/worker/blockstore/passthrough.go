@@ -15,11 +15,11 @@ import (
 // mount must already have opened and locked the file, which prevents the store from modifying it.
 //
 // ok is false if the file is incomplete or spans tiers, or if more than half of the tier would be
-// in passthrough.
+// in passthrough, or more than the guarantees of other shares leave.
 func (s *Store) AcquirePassthrough(ref *Ref) (path string, ok bool) {
 	s.index.mu.Lock()
 	tierIndex, ok := s.index.passthroughTier(ref)
-	full := ok && s.index.passthroughUsage(tierIndex)+ref.Length > s.tiers[tierIndex].Capacity()/2
+	full := ok && s.index.passthroughUsage(tierIndex)+ref.Length > s.index.passthroughLimit(ref, tierIndex)
 	s.index.mu.Unlock()
 
 	if !ok {
@@ -39,7 +39,8 @@ func (s *Store) AcquirePassthrough(ref *Ref) (path string, ok bool) {
 
 	f, _ := s.index.files.get(ref.File)
 	b := f.pairs[tierIndex]
-	if b.passthroughGrants == 0 && s.index.passthroughUsage(tierIndex)+ref.Length > s.tiers[tierIndex].Capacity()/2 {
+	if b.passthroughGrants == 0 &&
+		s.index.passthroughUsage(tierIndex)+ref.Length > s.index.passthroughLimit(ref, tierIndex) {
 		return "", false
 	}
 
@@ -48,7 +49,12 @@ func (s *Store) AcquirePassthrough(ref *Ref) (path string, ok bool) {
 	s.index.passthrough[b] = ref.Length
 
 	for _, index := range f.indexes() {
-		s.index.touch(ref, f, f.blocks.get(index))
+		block := f.blocks.get(index)
+		s.index.touch(ref, f, block)
+		if block.granted { // The store sees none of the reads, so each further open counts as a reread.
+			s.index.reread(f, block)
+		}
+		block.granted = true
 	}
 	return s.disk.pairPath(tierIndex, f.id) + dataSuffix, true
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unique"
 
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -191,12 +192,13 @@ func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (ke
 	f, ok := s.index.files.get(h.id)
 	if !ok {
 		f = &file{id: h.id, geometry: h.geometry, persisted: h.persisted, pinned: h.pinned,
-			pairs: make([]*filePair, len(s.config.Tiers))}
+			pairs: make([]*filePair, len(s.config.Tiers)), dir: unique.Make(h.dir), share: s.index.shareByID(h.share)}
 		s.index.files.put(f)
 	}
 
 	f.geometry.length = max(f.geometry.length, h.geometry.length)
 	f.persisted = f.persisted && h.persisted
+	f.account(0)
 
 	for i := range pages {
 		p := &pages[i]
@@ -214,9 +216,10 @@ func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (ke
 
 		b.set(f.geometry, p.page, &p.checksums, p.bytes)
 		b.used += diskUsage(p.bytes)
+		f.account(diskUsage(p.bytes))
 		s.tiers[tierIndex].ForceReserve(diskUsage(p.bytes))
-		s.index.policies[tierIndex].Add(b.id(f), diskUsage(p.bytes))
-		s.index.usage.recovered(f, b)
+		f.share.policies[tierIndex].Add(b.id(f), diskUsage(p.bytes))
+		f.share.usage.recovered(f, b)
 		kept = true
 	}
 	return kept, duplicates

@@ -131,8 +131,10 @@ func (s *Store) ListPartial(from dfs.FileVersion, limit int) (batch []CachedFile
 func (s *Store) NumBlocks() (n int) {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
-	for _, p := range s.index.policies {
-		n += p.Len()
+	for _, sh := range s.index.shares.all {
+		for _, p := range sh.policies {
+			n += p.Len()
+		}
 	}
 	return n
 }

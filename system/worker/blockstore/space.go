@@ -2,7 +2,6 @@ package blockstore
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/forebay/forebay/system/host"
@@ -26,6 +25,7 @@ type spaceManager struct {
 	demoteLimiter        moveLimiter
 	promoteLimiter       moveLimiter
 	passthroughRefreshed time.Time // by evictIdle
+	passthroughTrimmed   time.Time // by refreshAllPassthrough
 }
 
 // reserve reserves bytes on b's tier or, if b is nil, on the fastest tier with space. If that
@@ -107,7 +107,14 @@ func (m *spaceManager) evictLoop() {
 		ctx, cancel := m.h.WithTimeout(m.ctx, pause)
 		_, _ = m.wakeEvictor.Recv(ctx)
 		cancel()
+
+		m.reassignFiles()
+		m.rewriteStaleHeaders()
 		pause = idleEvictInterval
+		if !m.trimShares() {
+			pause = evictInterval
+		}
+
 		for i, t := range m.tiers {
 			m.evictTier(i)
 			if t.OverLow() {
@@ -156,43 +163,61 @@ func (m *spaceManager) isSpaceWanted(tierIndex int) bool {
 func (m *spaceManager) evictOne(tierIndex int) bool {
 	m.index.mu.Lock()
 	urgent := m.tiers[tierIndex].OverHigh() || m.isSpaceWanted(tierIndex)
-	key, ok := m.index.victim(tierIndex, urgent)
-	if !ok {
-		m.index.mu.Unlock()
-		return false
+	donors := m.index.overGuarantee()
+	if b := m.index.victim(donors, tierIndex, urgent); b != nil {
+		m.evictAndUnlock(b.usage.file, b, true)
+		return true
 	}
 
-	if !m.index.evictable(key) {
-		m.index.mu.Unlock()
-		panic(fmt.Sprintf("the eviction policy %q chose the block %v, which is not cached or not evictable",
-			m.config.Policy, key))
+	if urgent && m.index.overcommitted((*share).held) {
+		if b := m.index.pinnedVictim(m.index.heldOverGuarantee(), tierIndex); b != nil {
+			m.dropAndUnlock(b.usage.file, b)
+			return true
+		}
 	}
 
-	f, _ := m.index.files.get(key.File)
-	m.evictAndUnlock(f, f.blocks.get(key.Index))
-	return true
+	// A guarantee is not for a particular tier.
+	if len(m.index.shares.all) > 1 && tierIndex < len(m.tiers)-1 {
+		if b := m.index.victim(m.index.shares.all, tierIndex, urgent); b != nil {
+			return m.evictAndUnlock(b.usage.file, b, false)
+		}
+	}
+
+	m.index.mu.Unlock()
+	return false
 }
 
-// evictAndUnlock evicts an evictable block that is no longer in its policy. The block is moved to a
-// slower tier if that tier has space and the rate limit allows it, and is dropped otherwise. The
-// caller must hold mu, which evictAndUnlock releases.
-func (m *spaceManager) evictAndUnlock(f *file, b *block) {
+// evictAndUnlock evicts an evictable block that is no longer in its policy, and reports whether it
+// did. The block is moved to a slower tier if that tier has space and the rate limit allows it.
+// Otherwise it is dropped if mayDrop is set. The caller must hold mu, which evictAndUnlock
+// releases.
+func (m *spaceManager) evictAndUnlock(f *file, b *block, mayDrop bool) bool {
 	key := b.id(f)
 	if below := m.demotionTarget(b.tier, b.used); below >= 0 {
 		f.markBusy(b.index, &busyMarker{done: m.h.NewEvent()})
 		m.index.mu.Unlock()
 		if m.move(blockHandle{f, b}, below) {
 			m.counters.DemotedBlocks.Add(1)
-			return
+			return true
 		}
 		m.index.mu.Lock()
+	} else if !mayDrop {
+		m.index.charge(f, b, b.used)
 	}
 
-	if f.blocks.get(key.Index) != b || !m.index.evictable(key) {
+	// The block may have been freed, referenced or pinned during a failed move.
+	if !mayDrop || f.blocks.get(key.Index) != b || !m.index.evictable(key) {
 		m.index.mu.Unlock()
-		return // The block was freed, referenced or pinned during the failed move.
+		return false
 	}
 
+	m.dropAndUnlock(f, b)
+	return true
+}
+
+// dropAndUnlock removes a droppable block from the cache. The caller must hold mu, which
+// dropAndUnlock releases.
+func (m *spaceManager) dropAndUnlock(f *file, b *block) {
 	probeEvicted.Reached(m.h)
 	m.counters.EvictedBlocks.Add(1)
 	m.counters.EvictedBytes.Add(b.used)
@@ -242,11 +267,15 @@ func (m *spaceManager) move(x blockHandle, target int) bool {
 	dead := b.dead // The block was freed, or its tier failed.
 	if moved && !dead {
 		b.tier = target
-		m.index.usage.moved(b)
+		f.share.usage.moved(b)
 	}
+
 	if !dead {
-		m.index.charge(b.id(f), b, b.used)
-		m.index.policies[b.tier].Touch(b.id(f))
+		m.index.charge(f, b, b.used)
+		f.share.policies[b.tier].Touch(b.id(f))
+		if b.tier < from {
+			m.index.reread(f, b)
+		}
 	}
 	m.index.mu.Unlock()
 
@@ -333,7 +362,7 @@ func (m *spaceManager) promote(ref *Ref, offset int64) bool {
 	m.promoteLimiter.spent += b.used
 	b.hotness = 0 // The block must become hot again before another attempt.
 	f.markBusy(b.index, &busyMarker{done: m.h.NewEvent()})
-	m.index.policies[b.tier].Remove(b.id(f))
+	f.share.policies[b.tier].Remove(b.id(f))
 	m.index.mu.Unlock()
 
 	if !m.move(x, 0) {

@@ -27,7 +27,8 @@
 //   - The pages of a write become visible together, at Commit. No records are written before that.
 //   - Unpersisted data is synced before Commit returns. Persisted data and cache fills are not
 //     synced, because they can be fetched again.
-//   - A block that is pinned, unpersisted, being read or being written is not evicted.
+//   - A block that is pinned, unpersisted, being read or being written is not evicted, except
+//     that cache shares bound pins (shares.go).
 //   - Only the owner of a block's busy marker modifies the block.
 //   - A page is verified, moved and reported with the length it was stored with. A reference with a
 //     wrong file length causes a miss, never a checksum failure.
@@ -106,7 +107,7 @@ type Store struct {
 	group  *host.Group // the evictor and the scrubber
 }
 
-// newStore returns a store whose tiers and eviction policies are still nil. The index, the disk
+// newStore returns a store without shares, whose tiers are still nil. The index, the disk
 // layer and the space manager share one slice of tiers, which Open fills in.
 func newStore(h host.Host, c Config) *Store {
 	n := len(c.Tiers)
@@ -115,8 +116,8 @@ func newStore(h host.Host, c Config) *Store {
 
 	s.index = &memIndex{
 		h: h, config: &s.config, tiers: s.tiers, counters: &s.Counters, files: newFileTree(),
-		policies: make([]*eviction.Planned[dfs.BlockID], n), passthrough: map[*filePair]int64{},
-		usage: newUsage(h.Now(), n), spaceFreed: h.NewEvent(),
+		passthrough: map[*filePair]int64{},
+		shares:      shareSet{opened: h.Now()}, spaceFreed: h.NewEvent(),
 	}
 
 	s.index.changes.reset()
@@ -139,7 +140,16 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 			"no tiers: configure at least one directory")
 	}
 
+	policy := eviction.New(c.Policy)
+	if policy == nil {
+		return nil, dfs.Errorf(dfs.InvalidArgument, "open block store", c.Policy,
+			"unknown eviction policy: use one of %v", eviction.Names())
+	}
+
 	s := newStore(h, c)
+	_, s.index.idleFirst = policy.(*eviction.Epoch[dfs.BlockID])
+	s.index.shareByID(unshared)
+
 	var failure error
 	for i, tc := range c.Tiers {
 		t, err := tier.Open(h, tc)
@@ -148,16 +158,7 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 			return nil, err
 		}
 
-		policy := eviction.New(c.Policy)
-		if policy == nil {
-			s.cancel()
-			return nil, dfs.Errorf(dfs.InvalidArgument, "open block store", c.Policy,
-				"unknown eviction policy: use one of %v", eviction.Names())
-		}
-
-		s.tiers[i], s.index.policies[i] = t, eviction.NewPlanned(policy, s.index.future.nextUse)
-		_, s.index.idleFirst = policy.(*eviction.Epoch[dfs.BlockID])
-
+		s.tiers[i] = t
 		switch err := s.attachTier(t); {
 		case dfs.IsKind(err, dfs.Conflict), dfs.IsKind(err, dfs.Corrupted):
 			s.cancel()
@@ -360,6 +361,7 @@ func (s *Store) updateFlags(ctx context.Context, inode dfs.InodeID, version uint
 	var pairs []*filePair
 	for _, f := range s.index.versions(inode, version) {
 		change(f)
+		f.account(0)
 		for _, b := range f.pairs {
 			if b != nil && b.refs > 0 {
 				s.index.retainPair(f, b) // released by rewriteHeader

@@ -2,8 +2,6 @@ package blockstore
 
 import (
 	"time"
-
-	"github.com/forebay/forebay/system/dfs"
 )
 
 // A block is unread from a fill with Ref.Prefetched until its first read. Evicting it would waste
@@ -19,24 +17,29 @@ const (
 
 // AdmitSpeculative finds space for a fetch of data that may never be read. It takes space below a
 // tier's low watermark, or evicts idle blocks. ok is false if that is not enough, or if too much of
-// the cache is unread. Otherwise the caller must call done after the fetch.
-func (s *Store) AdmitSpeculative(length int64) (done func(), ok bool) {
+// the cache or of the share is unread. Otherwise the caller must call done after the fetch.
+func (s *Store) AdmitSpeculative(ref *Ref, length int64) (done func(), ok bool) {
 	bytes := diskUsage(length)
 	ix := s.index
 
 	ix.mu.Lock()
 	ix.future.admittedBytes += bytes
 	admitted := ix.future.admittedBytes
+	sh := ix.shares.of(ref.dir())
+	sh.speculativeBytes += bytes
+	atMax := ix.exceedsMax(sh, sh.used()+sh.speculativeBytes)
+	tooMuchUnread := ix.exceedsMax(sh, (sh.unreadBytes+sh.speculativeBytes)*maxUnreadShare)
 	ix.mu.Unlock()
 
 	done = func() {
 		ix.mu.Lock()
 		defer ix.mu.Unlock()
 		ix.future.admittedBytes -= bytes
+		sh.speculativeBytes -= bytes
 	}
 
-	ok = s.Counters.UnreadBytes.Load()+admitted <= s.CapacityBytes()/maxUnreadShare &&
-		(s.fitsBelowLow(admitted) || s.space.evictIdle(bytes))
+	ok = !tooMuchUnread && s.Counters.UnreadBytes.Load()+admitted <= s.CapacityBytes()/maxUnreadShare &&
+		((!atMax && s.fitsBelowLow(admitted)) || s.space.evictIdle(sh, atMax, bytes))
 	if !ok {
 		done()
 		return nil, false
@@ -54,8 +57,9 @@ func (s *Store) fitsBelowLow(bytes int64) bool {
 }
 
 // evictIdle evicts idle blocks, from the slowest tier first, and reports whether they had the given
-// number of bytes.
-func (m *spaceManager) evictIdle(bytes int64) bool {
+// number of bytes. It takes them from the share own and, unless that is at its maximum, from the
+// shares that exceed their guarantees.
+func (m *spaceManager) evictIdle(own *share, atMax bool, bytes int64) bool {
 	m.index.mu.Lock()
 	now := m.h.Now()
 	refresh := now.Sub(m.passthroughRefreshed).Abs() >= passthroughRefreshInterval
@@ -71,14 +75,23 @@ func (m *spaceManager) evictIdle(bytes int64) bool {
 
 		for bytes > 0 && m.tiers[tierIndex].Accepting() == nil {
 			m.index.mu.Lock()
-			b := m.index.idleVictim(tierIndex, true)
+			donors := []*share{own}
+			if !atMax {
+				donors = append(m.index.overGuarantee(), own)
+			}
+
+			b := m.index.idleVictim(donors, tierIndex, true)
 			if b == nil {
 				m.index.mu.Unlock()
 				break
 			}
 
 			bytes -= b.used
-			m.evictAndUnlock(b.usage.file, b)
+			if atMax { // A demoted block would still count.
+				m.dropAndUnlock(b.usage.file, b)
+			} else {
+				m.evictAndUnlock(b.usage.file, b, true)
+			}
 		}
 	}
 	return bytes <= 0
@@ -104,30 +117,34 @@ func (s *Store) MarkRead(ref *Ref, offset int64) {
 
 // touch records a read of a block. The caller must hold mu.
 func (ix *memIndex) touch(ref *Ref, f *file, b *block) {
+	ix.followRename(ref, f)
 	key := b.id(f)
 	first := b.unread
 	if first {
 		ix.counters.UnreadBytes.Add(-b.unreadBytes)
+		f.share.unreadBytes -= b.unreadBytes
 		b.unread = false
 		b.unreadBytes = 0
 	}
+
 	if b.pages == 0 {
 		return
 	}
 
-	ix.usage.access(ref, f, b, first, ix.h.Now())
+	f.share.usage.access(ref, f, b, first, ix.h.Now())
 	switch {
 	case !first || ix.future.isPlanned(key):
-		ix.policies[b.tier].Touch(key)
+		f.share.policies[b.tier].Touch(key)
 	case f.busy[b.index] == nil: // A busy block is added when its move ends.
-		ix.policies[b.tier].Add(key, b.used)
+		f.share.policies[b.tier].Add(key, b.used)
 	}
 }
 
 // charge adds bytes, which may be negative, to a block's size in its tier's policy. The caller must
 // hold mu.
-func (ix *memIndex) charge(key dfs.BlockID, b *block, bytes int64) {
+func (ix *memIndex) charge(f *file, b *block, bytes int64) {
+	key := b.id(f)
 	if !b.unread || ix.future.isPlanned(key) {
-		ix.policies[b.tier].Add(key, bytes)
+		f.share.policies[b.tier].Add(key, bytes)
 	}
 }

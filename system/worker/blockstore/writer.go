@@ -100,8 +100,13 @@ func (w *Writer) Append(ctx context.Context, offset int64, data []byte) error {
 func (w *Writer) flush(ctx context.Context, index uint32, page int, data []byte) error {
 	s := w.s
 	bytes := diskUsage(int64(len(data)))
+	if err := w.admit(ctx, index, bytes); err != nil {
+		return err
+	}
+
 	b, err := w.stagePage(ctx, index, bytes)
 	if err != nil {
+		s.index.refund(w.file, bytes)
 		return err
 	}
 
@@ -134,6 +139,7 @@ func (w *Writer) Abort() {
 	w.ended = true
 	for _, b := range w.blocks {
 		w.s.disk.freeBlockSpace(w.file, b, b.tier)
+		w.s.index.refund(w.file, b.used)
 		w.s.index.clearBusy(w.file, b.index)
 	}
 
@@ -146,6 +152,27 @@ func (w *Writer) Abort() {
 	w.s.index.mu.Lock()
 	w.s.index.releaseFile(w.file)
 	w.s.index.mu.Unlock()
+}
+
+// admit charges a page to the file's share. If the share has no room, it waits up to WriteWait for
+// other files to be persisted, and then returns ResourceExhausted.
+func (w *Writer) admit(ctx context.Context, index uint32, bytes int64) error {
+	s, f := w.s, w.file
+	for waited := time.Duration(0); !s.space.admit(f, index, bytes); waited += s.config.FillWait {
+		s.index.mu.Lock()
+		hopeless := s.index.exceedsMax(f.share, f.share.bytes[classPinned]+f.charged+bytes)
+		s.index.mu.Unlock()
+
+		if hopeless || waited >= s.config.WriteWait {
+			return dfs.Errorf(dfs.ResourceExhausted, "write", w.ref.describe(),
+				"its cache share has no room for more unpersisted data: see 'forebay fs share ls', and persist or "+
+					"unpin files, or have the shares changed")
+		}
+		if err := s.h.Sleep(ctx, s.config.FillWait); err != nil {
+			return dfs.Wrap(err, "write", w.ref.describe())
+		}
+	}
+	return nil
 }
 
 // stagePage reserves bytes for a page of the given block, starting the block if needed. If the tier
@@ -302,6 +329,7 @@ func (w *Writer) Commit(ctx context.Context, persisted bool) ([]uint32, error) {
 	length := max(w.file.geometry.length, w.next)
 	w.file.geometry.length = length
 	w.file.persisted = w.file.persisted && persisted
+	w.file.account(0)
 	s.index.mu.Unlock()
 
 	if w.filled > 0 && w.next < length {
@@ -467,14 +495,15 @@ func (w *Writer) publish(persisted bool) (complete []uint32, err error) {
 	w.blocks = nil
 	if persisted && !w.file.persisted {
 		w.file.persisted = true
+		w.file.account(0)
 		s.index.recordAllBlocks(w.file)
 	}
 
 	var wake []func()
 	for _, b := range blocks {
 		w.file.blocks.put(b)
-		s.index.policies[b.tier].Add(b.id(w.file), b.used)
-		s.index.usage.access(&w.ref, w.file, b, true, s.h.Now())
+		w.file.share.policies[b.tier].Add(b.id(w.file), b.used)
+		w.file.share.usage.access(&w.ref, w.file, b, true, s.h.Now())
 		if s.index.isComplete(w.file, b) {
 			s.index.recordChange(w.file, b.index, true)
 			complete = append(complete, b.index)

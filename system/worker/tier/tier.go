@@ -110,6 +110,9 @@ func (t *Tier) Dir() string { return t.config.Dir }
 // Capacity returns the capacity in bytes.
 func (t *Tier) Capacity() int64 { return t.config.CapacityBytes }
 
+// Watermarks returns the low and the high watermark in bytes.
+func (t *Tier) Watermarks() (low, high int64) { return t.low, t.high }
+
 // FS returns the file system of the directory.
 func (t *Tier) FS() vfs.FS { return t.fs }
 

@@ -82,7 +82,7 @@ func (s *Server) prefetchSpeculatively(
 	}
 
 	if missing > 0 {
-		done, ok := s.c.Store.AdmitSpeculative(missing)
+		done, ok := s.c.Store.AdmitSpeculative(ref, missing)
 		if !ok {
 			return 0, dfs.Errorf(dfs.ResourceExhausted, "prefetch", ref.Name, "the cache has no free or idle space")
 		}

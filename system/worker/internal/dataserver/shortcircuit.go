@@ -92,16 +92,28 @@ func (s *Server) ReportLocalReads(
 			int64(maxReportedBytes), maxReportedBlocks, maxReportedRanges))
 	}
 
-	s.Counters.LocalBytes.Add(q.Bytes)
+	localBytes := q.Bytes
 	for _, f := range q.Files {
-		s.traffic.files.AddN(f.File, f.Bytes)
 		ref, _ := fetch.Ref(f.File) // validReport has checked it.
+		if f.FromKernel {
+			localBytes -= f.Bytes
+			for _, r := range f.Ranges {
+				s.c.Store.AddReadVolume(ref, r.Offset, r.Length)
+			}
+			continue
+		}
+
+		s.traffic.files.AddN(f.File, f.Bytes)
+		s.c.Store.CountRead(ref, f.Bytes, 0)
 		for _, r := range f.Ranges {
 			s.c.Store.MarkRead(ref, r.Offset)
+			s.c.Store.AddReadVolume(ref, r.Offset, r.Length)
 			read := fetch.Request{File: f.File, Offset: r.Offset, Length: r.Length, ReadType: dfs.ReadType(f.ReadType)}
 			s.recordRead(read, r.Length)
 		}
 	}
+
+	s.Counters.LocalBytes.Add(localBytes)
 	return &proto.ReportLocalReadsResponse{}, nil
 }
 
@@ -150,6 +162,7 @@ func (s *Server) UpdateBackingFile(
 		if ok {
 			s.accesses.Add(s.h.Now(), q.File)
 			s.planner.Done(q.File, 0, q.File.Length, true)
+			s.c.Store.CountRead(ref, ref.Length, 0)
 			s.countRead(&s.Counters.PassthroughBytes, q.File, q.File.Length)
 		}
 		return &proto.UpdateBackingFileResponse{Accepted: ok, Path: path}, nil

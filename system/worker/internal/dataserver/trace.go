@@ -36,11 +36,17 @@ type trace struct {
 
 // serve calls Fetcher.Read, and records the part of the range that was delivered.
 func (s *Server) serve(ctx context.Context, r fetch.Request, consume func(fetch.Piece) error) error {
+	ref, err := fetch.Ref(r.File)
+	if err != nil {
+		return err
+	}
+
 	var length, cached int64
-	err := s.c.Fetcher.Read(ctx, r, func(p fetch.Piece) error {
+	err = s.c.Fetcher.Read(ctx, r, func(p fetch.Piece) error {
 		length += int64(len(p.Data))
 		if p.Cached {
 			cached += int64(len(p.Data))
+			s.c.Store.AddReadVolume(ref, p.Offset, int64(len(p.Data)))
 		}
 		return consume(p)
 	})
@@ -48,6 +54,7 @@ func (s *Server) serve(ctx context.Context, r fetch.Request, consume func(fetch.
 		r.Length = length
 		s.countRead(&s.Counters.CacheBytes, r.File, cached)
 		s.countRead(&s.Counters.StoreBytes, r.File, length-cached)
+		s.c.Store.CountRead(ref, cached, length-cached)
 		s.recordRead(r, cached)
 	}
 	return err

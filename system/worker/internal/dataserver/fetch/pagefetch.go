@@ -31,7 +31,7 @@ type pageFetch struct {
 	ready        host.Event
 	done         bool
 	waiters      int
-	wanted       bool // a reader has asked for the page
+	wantedBytes  int64 // how much of the page readers have asked for
 	buffer       *rpc.PageBuffer
 	err          error
 	unregistered host.Event // set on removal from inFlight; allocated on demand
@@ -53,7 +53,6 @@ func (f *Fetcher) newPageFetch(key pageKey, end int64) *pageFetch {
 
 // addWaiter registers a reader of the page. The caller must hold mu.
 func (pf *pageFetch) addWaiter() {
-	pf.wanted = true
 	if pf.done {
 		pf.buffer.Ref()
 		return
@@ -139,8 +138,9 @@ func (f *Fetcher) complete(pf *pageFetch, buffer *rpc.PageBuffer, err error) {
 func (f *Fetcher) unregister(ref *blockstore.Ref, pf *pageFetch) {
 	f.mu.Lock()
 	delete(f.inFlight, pf.key)
-	if pf.wanted {
+	if pf.wantedBytes > 0 {
 		f.c.Store.MarkRead(ref, pf.key.start)
+		f.c.Store.AddReadVolume(ref, pf.key.start, min(pf.wantedBytes, pf.end-pf.key.start))
 	}
 
 	f.fragments.pages.Delete(pf.key)

@@ -127,7 +127,8 @@ func (f *Fetcher) writeBehind(ctx context.Context, ref *blockstore.Ref, offset, 
 
 func noSpaceError(file *proto.FileRef) error {
 	return dfs.Errorf(dfs.ResourceExhausted, "cache", file.UfsPath,
-		"this worker has no space for the file: free some files, or configure a larger tier")
+		"this worker has no space for the file: free some files, configure a larger tier, "+
+			"or see 'forebay fs share ls'")
 }
 
 // prefetchMissing fetches the pages of a range that are neither cached nor in flight, one ranged

@@ -192,6 +192,7 @@ func (r *reader) join(at, limit int64) {
 		}
 
 		pf.addWaiter()
+		pf.wantedBytes += min(end, r.end) - max(start, r.next)
 		r.fetches = append(r.fetches, pf)
 		limit -= max(end-start, minFetchBytes)
 		at, r.joined = end, end
