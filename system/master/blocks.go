@@ -88,9 +88,13 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 				"another registration of this worker has started: check that no second process uses its directory")
 		}
 
-		if err := stream.Send(&proto.RegisterResponse{
+		response := &proto.RegisterResponse{
 			Lease: lease, Commands: corrections, Decommissioning: m.workers.IsDecommissioning(id),
-		}); err != nil || msg.Last {
+		}
+		if msg == first {
+			response.Shares = l.blocks.ShareTable()
+		}
+		if err := stream.Send(response); err != nil || msg.Last {
 			return err
 		}
 
@@ -134,6 +138,11 @@ func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*p
 	response.Commands = append(response.Commands, corrections...)
 	for _, f := range req.Removed {
 		m.blockMap.Remove(id, dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version}, f.Blocks)
+	}
+
+	l.blocks.ReportShares(id, req.Shares)
+	if table := l.blocks.ShareTable(); table.GetVersion() != req.SharesVersion {
+		response.Shares = table
 	}
 
 	l.persister.Report(req.Persisted)

@@ -155,7 +155,7 @@ const (
 	TableUnmappable Table = 'u'
 	// TableRename maps directory ID -> its unfinished rename in an object store.
 	TableRename Table = 'R'
-	// TableUsage maps directory ID -> the totals of its tree, and its quota.
+	// TableUsage maps directory ID -> the totals of its tree, its quota and its cache share.
 	TableUsage Table = 'U'
 	// TableQuota is the set of IDs of directories with a quota.
 	TableQuota Table = 'Q'

@@ -43,10 +43,13 @@ type Manager struct {
 	// worker, as a duration since the leadership epoch began.
 	awaitedFrom atomic.Int64
 	untracked   atomic.Int64 // reported replicas that were left out because of MaxReplicas
+	shares      shares
 }
 
 // New returns a Manager for a leadership epoch.
-func New(epoch *leadership.Epoch, cfg Config) *Manager { return &Manager{Epoch: epoch, Config: cfg} }
+func New(epoch *leadership.Epoch, cfg Config) *Manager {
+	return &Manager{Epoch: epoch, Config: cfg, shares: shares{usage: map[dfs.WorkerID][]*proto.ShareUsage{}}}
+}
 
 // MaxLocateBlocks limits the blocks in one request or response.
 const MaxLocateBlocks = 16_384

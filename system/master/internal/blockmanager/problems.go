@@ -35,6 +35,7 @@ func (m *Manager) Problems() []string {
 		}
 	}
 
+	out = append(out, m.shareProblems()...)
 	out = append(out, m.rosterProblems(workers)...)
 	out = append(out, m.Workers.Refusals(m.Host.Now())...)
 	if n := m.untracked.Load(); n > 0 {

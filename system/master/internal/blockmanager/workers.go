@@ -123,6 +123,7 @@ func (m *Manager) ExpireWorkers() []dfs.WorkerID {
 	lost := m.Workers.Expire(m.Host.Now())
 	for _, id := range lost {
 		m.Log.Warn("worker lost", "worker", id, "blocks", m.Map.Blocks(id))
+		m.ReportShares(id, nil)
 	}
 	m.Map.RemoveWorker(lost...)
 	return lost

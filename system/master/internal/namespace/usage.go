@@ -47,6 +47,7 @@ func (t *Totals) add(o Totals, sign int64) {
 type Usage struct {
 	Totals
 	Quota dfs.Quota
+	Share Share
 	// Changed is when an inode in the tree was last written, and Moved is when the directory got
 	// its current path.
 	Changed, Moved int64
@@ -63,10 +64,10 @@ func newUsage(parent dfs.InodeID) Usage {
 }
 
 // fields returns the signed fields in the order in which they are stored.
-func (u *Usage) fields() [12]*int64 {
+func (u *Usage) fields() [14]*int64 {
 	return [...]*int64{
 		&u.Files, &u.Directories, &u.Bytes, &u.Unpersisted, &u.Unloaded, &u.Linked, &u.Quota.Inodes, &u.Quota.Bytes,
-		&u.Changed, &u.Moved, &u.Oldest, &u.Newest,
+		&u.Changed, &u.Moved, &u.Oldest, &u.Newest, &u.Share.Guaranteed, &u.Share.Max,
 	}
 }
 
@@ -74,7 +75,7 @@ func (u *Usage) fields() [12]*int64 {
 const usageRecordBytes = 64
 
 // maxUsageRecordBytes is the largest size of that effect.
-const maxUsageRecordBytes = 16 + 13*binary.MaxVarintLen64
+const maxUsageRecordBytes = 16 + 15*binary.MaxVarintLen64
 
 func (u *Usage) encode() []byte {
 	b := binary.AppendUvarint(make([]byte, 0, usageRecordBytes), uint64(u.parent))

@@ -56,7 +56,7 @@ func describe(op *proto.Operation) string {
 	switch m := specOf(op).message(op).(type) {
 	case interface{ GetSource() string }:
 		return "from " + m.GetSource()
-	case *proto.SetAttribute, *proto.SetQuota, *proto.AbandonFile:
+	case *proto.SetAttribute, *proto.SetQuota, *proto.SetShare, *proto.AbandonFile:
 		return security.Describe(m)
 	case *proto.Remove:
 		if m.Recursive {

@@ -34,6 +34,7 @@ func operations() []spec {
 		{handler: read((*op).GetNoteAccess, noteAccess), roles: clients},
 		{handler: read((*op).GetGetUsage, getUsage), roles: clients},
 		{handler: read((*op).GetListQuotas, listQuotas), roles: clients},
+		{handler: read((*op).GetListShares, listShares), roles: clients},
 		{handler: read((*op).GetListRecords, listRecords), roles: managers},
 		{handler: read((*op).GetRenewTokens, renewTokens), roles: clients},
 		{handler: read((*op).GetRouteRead, routeRead), roles: clients},
@@ -65,6 +66,7 @@ func operations() []spec {
 		{handler: pathMutation((*op).GetLoadProperties, loadProperties), roles: clients,
 			blocks: true, followsLinks: always},
 		{handler: pathMutation((*op).GetSetQuota, setQuota), roles: clients, audit: administers, needsEntry: true},
+		{handler: pathMutation((*op).GetSetShare, setShare), roles: clients, audit: administers, needsEntry: true},
 		{handler: mutation((*op).GetPutRecord, putRecord), roles: managers, audit: administers},
 
 		{handler: pathMutation((*op).GetMount, mountStore), roles: managers, audit: administers,

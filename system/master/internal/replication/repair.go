@@ -15,6 +15,7 @@ package replication
 import (
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
@@ -47,6 +48,9 @@ type Repairer struct {
 	mostReplicas    int  // the highest minimum of any file that was checked
 	passing         bool // a pass is in progress
 	cursor          dfs.InodeID
+	// In a cache share at its maximum, new replicas may evict others without end. Files in such
+	// shares are therefore repaired only once per maxBackoff.
+	fullSharesAt time.Time
 
 	mu       sync.Mutex
 	queue    []dfs.InodeID
@@ -84,6 +88,9 @@ func (r *Repairer) Scan() {
 		return
 	}
 
+	inFullShare := r.blocks.InFullShare()
+	fullSharesDue := r.Host.Now().Sub(r.fullSharesAt).Abs() >= maxBackoff
+
 	var underReplicated []namespace.File
 	var again []dfs.InodeID
 	bytes := 0
@@ -102,7 +109,7 @@ func (r *Repairer) Scan() {
 			if excess || lacking {
 				again = append(again, f.Inode.ID)
 			}
-			if lacking && bytes < maxJobPathBytes {
+			if lacking && bytes < maxJobPathBytes && (fullSharesDue || !inFullShare(f.Path)) {
 				underReplicated, bytes = append(underReplicated, f), bytes+len(f.Path)
 			}
 		}
@@ -116,6 +123,9 @@ func (r *Repairer) Scan() {
 		r.Check(id)
 	}
 
+	if slices.ContainsFunc(underReplicated, func(f namespace.File) bool { return inFullShare(f.Path) }) {
+		r.fullSharesAt = r.Host.Now()
+	}
 	if len(underReplicated) > 0 {
 		r.submit(underReplicated)
 	}
