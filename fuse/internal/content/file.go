@@ -27,9 +27,11 @@ type File struct {
 	node   *inode.Node     // has the kernel's pages; see also backing.node
 	status *dfs.FileStatus // the version that the node shows, with the latest attributes
 	// unlocated is set if status was made by a flush, and so does not say where the bytes are.
-	unlocated bool
-	handles   []*Handle
-	pages     pageCache
+	unlocated      bool
+	handles        []*Handle
+	pages          pageCache
+	closedByReader bool
+	rereadNoted    time.Time // see noteReread
 
 	// Both mutexes guard these fields, and the version in status while the file is open.
 	open    *openFile // nil without handles
@@ -154,6 +156,31 @@ func (f *File) Open(r OpenRequest) (*Handle, error) {
 	fuseclient.For(f.env.Client).NoteAccess(r.Status)
 	f.dropOutdatedPages()
 	return h, nil
+}
+
+// rereadInterval limits how often the rereads of one file are reported.
+const rereadInterval = 10 * time.Second
+
+// noteReread is called before a handle is released. If the file has had a reader before, and this
+// one needed no data from the daemon, the kernel has served it without the workers' knowledge.
+func (f *File) noteReread(h *Handle) {
+	if !h.readsOnly() {
+		return
+	}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	reread := f.closedByReader && !h.served.Load() && !h.preloaded.Load()
+	f.closedByReader = true
+	if !reread || f.status == nil || f.unlocated {
+		return
+	}
+
+	now := f.env.Host.Now()
+	if now.Sub(f.rereadNoted).Abs() >= rereadInterval && fuseclient.For(f.env.Client).NoteReread(f.status) {
+		f.rereadNoted = now
+	}
 }
 
 // addToOpenFile adds a handle if that changes nothing else, and reports whether it did. It does not

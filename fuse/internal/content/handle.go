@@ -25,6 +25,7 @@ type Handle struct {
 
 	wrote       bool // it has made some of the unflushed changes; guarded by File.changing
 	interrupted atomic.Bool
+	served      atomic.Bool // the kernel has sent a READ
 	failed      atomic.Bool // its writes were discarded, so requests return EIO
 
 	// The open of a small file either expects its pages in the kernel, or has preloaded it although
@@ -134,6 +135,7 @@ func (h *Handle) Release() {
 	}
 
 	_ = h.checkUsable() // If the handle has lost a lock, this prevents its writes from being flushed below.
+	f.noteReread(h)
 	f.release(h)
 	if locker := h.locker.Load(); locker != nil {
 		filelock.For(f.env.Client).UnlockAll(context.Background(), f.lockedInode(), locker)

@@ -41,6 +41,7 @@ func (h *Handle) Read(p []byte, offset int64) (int, error) {
 	}
 
 	f := h.file
+	h.served.Store(true)
 	f.notePagesMissed(h)
 	for round := 1; ; round++ {
 		n, base, err := f.readOnce(p, offset)

@@ -43,6 +43,9 @@ func mirrorTree(ctx context.Context, h host.Host, c *client.Client, from, to dfs
 		}
 
 		if m.changed == "" {
+			if err := m.shares(ctx); err != nil {
+				return err
+			}
 			return m.quotas(ctx)
 		}
 		if pass == maxMirrorPasses {

@@ -44,6 +44,11 @@ func (c *Client) OnInvalidate(listener func(path dfs.Path, below bool)) (stop fu
 	return c.cache.OnInvalidate(listener)
 }
 
+// NoteReread tells a file's workers in the background that the kernel has served the file again, so
+// that they keep it during a scan. It returns false if it ignores the file, as it does when too
+// many are waiting.
+func (c *Client) NoteReread(s *dfs.FileStatus) bool { return c.data.NoteReread(s) }
+
 // NoteAccess records, without blocking, that a file was read from the kernel's cache, so that
 // policies see it as in use.
 func (c *Client) NoteAccess(s *dfs.FileStatus) { c.data.NoteAccess(s) }

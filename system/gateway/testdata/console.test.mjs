@@ -294,6 +294,7 @@ const pages = {
   Mounts: /\/millionsynthetic:\/\/1000000\/flatRead-onlyNever/,
   Jobs: /Job \d+: load/,
   Policies: /PinKeep 2 replicas.*<b>\.gzlarger than 1 GiBFree.*older than 48hDelete/,
+  "Cache shares": /No directory has a cache share/,
   Workers: /3 of 3.*Tier SSD.*of 768 MiB.*LiveSSD.* of 256 MiB.*iB\/s/,
   Masters: /3 of 3A majority is 2.*Follower.*Journal address/,
   Doctor: /No problems found/,
@@ -381,7 +382,7 @@ scenario("an ordinary user", cluster.alice, {}, async (tab, page) => {
   for (const title of Object.keys(pages)) {
     await tab.visit(title);
     const refused = await page.getByText("Only the superuser may see this page").count();
-    assert.equal(refused === 0, ["Files", "Mounts", "Jobs", "Policies"].includes(title), title);
+    assert.equal(refused === 0, ["Files", "Mounts", "Jobs", "Policies", "Cache shares"].includes(title), title);
     if (title === "Jobs") await tab.says(/No jobs are active.*No jobs have finished/);
     if (title === "Jobs" || title === "Doctor") await tab.inspect(`user ${title}`);
   }

@@ -47,6 +47,7 @@ type engine struct {
 	readahead      readaheadBudget
 	accessed       accessReporter
 	localReads     localReporter
+	rereads        rereadReporter
 	abandonRetries *host.Semaphore
 	cacheFills     *host.Semaphore
 }

@@ -22,6 +22,10 @@ func (s *server) registerCluster() {
 	registerState(s, "/masters/status", "get-master-statuses", "Get the state of each master", s.masterStatuses)
 	registerState(s, "/workers", "list-workers", "List the workers and their tiers", s.workers)
 	registerState(s, "/doctor", "doctor", "Check every node and under store", s.masters.Doctor)
+	register(s, route{"GET", "/shares", "list-shares", "List the cache shares", users, 0, nil},
+		func(ctx context.Context, c auth.Caller, _ *none) (*body[[]admin.Share], error) {
+			return reply(admin.For(c.Client).Shares(ctx))
+		})
 	registerState(s, "/cache-advice", "get-cache-advice", "Predict the hit ratio with a smaller or larger cache",
 		func(ctx context.Context) (*admin.CacheAdvice, error) { return admin.For(s.own).CacheAdvice(ctx, 0) })
 	register(s,

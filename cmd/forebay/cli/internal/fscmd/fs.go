@@ -31,7 +31,7 @@ and preserved in JSON.`,
 	}
 
 	cmdline.Group(fs, lsCommand(con, dialer), statCommand(con, dialer), duCommand(con, dialer),
-		countCommand(con, dialer), quotaCommand(con, dialer), testCommand(dialer),
+		countCommand(con, dialer), quotaCommand(con, dialer), shareCommand(con, dialer), testCommand(dialer),
 		locationCommand(con, dialer))
 	fs.AddCommand(catCommand(con, dialer), headCommand(con, dialer), tailCommand(con, dialer),
 		checksumCommand(con, dialer))

@@ -15,13 +15,14 @@ import masters from "./pages/masters.js";
 import mounts from "./pages/mounts.js";
 import overview from "./pages/overview.js";
 import policies from "./pages/policies.js";
+import shares from "./pages/shares.js";
 import workers from "./pages/workers.js";
 import { button, empty, href, icon } from "./ui.js";
 import { View } from "./view.js";
 
 const sections = [
   ["", { overview }],
-  ["Data", { files, mounts, jobs, policies }],
+  ["Data", { files, mounts, jobs, policies, shares }],
   ["Cluster", { workers, masters, doctor, advice, configuration }],
 ];
 const pages = new Map(sections.flatMap(([, members]) => Object.entries(members)));

@@ -16,6 +16,7 @@ const icons = {
   jobs: `${circle}M10 8.5l5.5 3.5-5.5 3.5z`,
   policies: "M11 6h9M11 12h9M11 18h9M4 6l1.5 1.5L8 4.5M4 12l1.5 1.5L8 10.5M5 18h2",
   doctor: "M3 12h4l3-7 4 14 3-7h4",
+  shares: "M12 4a8 8 0 1 0 0 16 8 8 0 0 0 0-16v8l6 5M12 12H4",
   advice: "M4 4v16h16M8 16c2-6 5-8 12-8",
   configuration: "M4 7h9M17 7h3M4 17h3M11 17h9M13 5h4v4h-4zM7 15h4v4H7z",
   good: `${circle}M8 12.5l3 3 5-6`,
