@@ -14,6 +14,7 @@
 //	ExactlyOnce       exactly-once        no mutation is applied twice
 //	Sessions          exactly-once        a connected client keeps its session
 //	Usage             linearizability     directory totals are exact, and quotas hold
+//	Shares            bounded resources   a cache share stays within its maximum
 //	Import            durability          after a load, the namespace equals the under store
 //	Versions          immutable versions  each write creates exactly one version
 //	Labels            immutable versions  content attributes change together with the bytes

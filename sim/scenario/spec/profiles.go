@@ -175,7 +175,7 @@ var profiles = []Profile{
 	},
 	{
 		name:       "trees",
-		operations: []string{"import", "quota"},
+		operations: []string{"import", "quota", "share"},
 		moreOperations: []string{
 			"write", "mkdir", "movedir", "rmtree", "link", "ttl", "load-metadata", "contended-rename",
 		},

@@ -166,6 +166,6 @@ func OperationNames() []string {
 		"mkdir", "mount", "movedir", "overwrite", "persist-status", "persist", "pin", "register-write",
 		"contended-create", "read", "remove", "rename", "replace", "external-change", "rmtree", "scan", "stat",
 		"external-symlink", "ttl", "walk", "write", "xattr", "import", "quota", "compose", "record", "read-in-order",
-		"flush", "token", "route", "cache-advice", "activity", "epoch", "atomic-write", "external-overwrite",
+		"flush", "token", "route", "cache-advice", "activity", "epoch", "atomic-write", "external-overwrite", "share",
 	}, FUSEOperations...)
 }

@@ -51,9 +51,9 @@ type workerStart struct {
 // slow disk.
 const capacityGrace, capacityGraceSlowDisk = 3 * time.Second, 30 * time.Second
 
-// checkWorkers runs the capacity and pin oracles on every running worker. It skips the capacity
-// check just after a restart, because a starting worker loads every block on its disk and needs
-// time to evict the excess.
+// checkWorkers runs the capacity, share and pin oracles on every running worker. It skips the
+// capacity check just after a restart, because a starting worker loads every block on its disk and
+// needs time to evict the excess.
 //
 // checkWorkers takes no virtual time and runs no worker goroutine, so it does not disturb the run.
 func (c *Checker) checkWorkers() {
@@ -78,6 +78,7 @@ func (c *Checker) checkWorkers() {
 			oracle.Capacity{Log: c.Violations}.Check(n.Name(), w.Store().Tiers())
 		}
 
+		oracle.Shares{Log: c.Violations}.CheckAccounts(n.Name(), w.Store())
 		c.Pins.Check(n.Name(), w, w.Store(), func(f dfs.FileVersion, offset int64) bool {
 			return c.Durable.WasHit(f, c.Disks.Of(i), offset, offset+dfs.PageSizeBytes) || c.Disks.Unreadable(i, f)
 		})
@@ -221,7 +222,7 @@ func (c *Checker) CheckBlocks(ctx context.Context, there map[dfs.InodeID]uint32)
 // they are evicted.
 var leaveCachedBlocks = []string{
 	"overwrite", "contended-rename", "mount", "job", "link", "mirror", "external-create", "external-symlink",
-	"external-change", "import", "quota", "compose", "flush", "atomic-write", "external-overwrite",
+	"external-change", "import", "quota", "compose", "flush", "atomic-write", "external-overwrite", "share",
 }
 
 // mustBeDropped reports whether it is a violation for a worker to still hold f. Pinned and

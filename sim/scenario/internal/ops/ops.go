@@ -69,6 +69,7 @@ var ByName = map[string]Operation{
 	"rmtree":             removeTree,
 	"route":              readByRoute,
 	"scan":               scan,
+	"share":              share,
 	"stat":               stat,
 	"token":              useToken,
 	"ttl":                expire,

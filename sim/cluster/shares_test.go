@@ -1,0 +1,336 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/sim/store"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// The cache of these tests holds shareCacheFiles files below its low watermark, so 1% is two files.
+const (
+	shareFileBytes  = 64 << 10
+	shareCacheFiles = 200
+	shareCacheBytes = shareCacheFiles*shareFileBytes*100/85 + 100
+)
+
+// teams is a cluster that several directories compete for.
+type teams struct {
+	*slowStore
+	ctx context.Context
+}
+
+func onTeams(t *testing.T, cfg Config, test func(teams)) {
+	if cfg.Settings == nil && cfg.WorkerBytes == 0 {
+		cfg.WorkerBytes = shareCacheBytes / int64(max(cfg.Workers, 1))
+	}
+	onSlowConfig(t, cfg, func(ctx context.Context, s *slowStore) {
+		s.check(s.client.Remove(ctx, "/ready", client.RemoveOptions{}))
+		test(teams{s, ctx})
+	})
+}
+
+func (s teams) wait(d time.Duration) { s.check(s.node.Sleep(s.ctx, d)) }
+
+// files adds files to the directory /name/0 of the store, and returns their paths.
+func (s teams) files(name string, n int, bytes int64) (paths []string) {
+	set := store.Dataset{Dir: name + "/%01d", File: "%04d", Files: n, PerDir: n, Size: bytes}
+	s.check(s.Store.Declare(set))
+	for i := range n {
+		paths = append(paths, "/"+set.Path(i))
+	}
+
+	_, err := s.client.LoadMetadata(s.ctx, "/", true)
+	s.check(err)
+	return paths
+}
+
+func (s teams) setShare(dir dfs.Path, guaranteed, maximum float64) {
+	s.check(admin.For(s.client).SetShare(s.ctx, dir, &guaranteed, &maximum))
+	s.wait(3 * time.Second)
+}
+
+func (s teams) read(paths []string) (hitPercent int) {
+	return epochJob{readers: 4}.run(s.ctx, s.slowStore, paths)
+}
+
+// cached returns how many of the files are cached. Unlike a read, it causes no prefetching.
+func (s teams) cached(paths []string) (n int) {
+	s.wait(3 * time.Second)
+	for _, p := range paths {
+		status, err := s.client.Stat(s.ctx, p, client.WithLocations())
+		s.check(err)
+		if err == nil && status.CachedBytes == status.Length {
+			n++
+		}
+	}
+	return n
+}
+
+// wantUsage checks the number of files that each share is charged.
+func (s teams) wantUsage(after string, want map[string]int64) {
+	s.Helper()
+	s.wait(5 * time.Second)
+	shares, err := admin.For(s.client).Shares(s.ctx)
+	s.check(err)
+
+	got := map[string]int64{}
+	for _, sh := range shares {
+		got[sh.Path] = sh.UsedBytes / shareFileBytes
+	}
+	if !maps.Equal(got, want) {
+		s.Errorf("after %s: the shares hold %v files, want %v", after, got, want)
+	}
+}
+
+// writeUntilRefused writes cache-only files, and returns those that were acknowledged.
+func (s teams) writeUntilRefused(dir string) (paths []string) {
+	for i := range 2 * shareCacheFiles {
+		p := fmt.Sprint(dir, "/new", i)
+		err := s.client.WriteFile(s.ctx, p, make([]byte, shareFileBytes), client.WithWriteType(dfs.WriteMustCache))
+		if err != nil {
+			if !strings.Contains(err.Error(), "cache share") {
+				s.Errorf("want an error that names the cache share: %v", err)
+			}
+			break
+		}
+		paths = append(paths, p)
+	}
+	return paths
+}
+
+// TestGuaranteeSurvivesScan has one team reread its data while another scans three times the cache.
+// The data is too large to count as hot, so the control without a guarantee must lose it.
+func TestGuaranteeSurvivesScan(t *testing.T) {
+	for _, guaranteed := range []float64{90, 0} {
+		onTeams(t, Config{Workers: 2}, func(s teams) {
+			own, other := s.files("a", 150, shareFileBytes), s.files("b", 720, shareFileBytes)
+			s.setShare("/a", guaranteed, 100)
+			s.read(own)
+
+			hits := 0
+			s.together(s.ctx, func() { s.read(other) }, func() {
+				hits = slowJob.run(s.ctx, s.slowStore, append(s.shuffled(own), s.shuffled(own)...))
+			})
+
+			t.Logf("with a guarantee of %v%%, the hit ratio is %d%%", guaranteed, hits)
+			if (hits > 95) != (guaranteed > 0) {
+				t.Error("want more than 95% with the guarantee, and only with it")
+			}
+		})
+	}
+}
+
+// TestHotFilesSurviveScan checks the default policy without shares, with lru as the control. The
+// hot files are read only twice, and not during the scan, which reads its files in pieces.
+func TestHotFilesSurviveScan(t *testing.T) {
+	for _, test := range []struct {
+		policy     string
+		fileBytes  int64
+		pause      time.Duration
+		want       int
+		fromKernel bool // a mount reports the second read
+	}{
+		{"", shareFileBytes, 0, 60, false}, {"", shareFileBytes, 5 * time.Minute, 60, false},
+		{"", shareFileBytes, time.Second, 60, true}, {"", 3 << 20, 0, 60, false},
+		{"", 48 << 20, 5 * time.Minute, 60, false}, {"lru", shareFileBytes, 0, 0, false},
+	} {
+		settings := DefaultSettings()
+		settings.Master.Block.Size = 2 << 20
+		if test.policy != "" {
+			settings.Worker.Eviction = test.policy
+		}
+
+		onTeams(t, Config{Settings: settings, WorkerBytes: shareCacheBytes}, func(s teams) {
+			hot := s.files("a", 60, shareFileBytes)
+			s.read(hot)
+
+			for _, p := range hot {
+				if !test.fromKernel {
+					s.read([]string{p})
+					continue
+				}
+				status, err := s.client.Stat(s.ctx, p)
+				s.check(err)
+				fuseclient.For(s.client).NoteReread(status)
+			}
+			s.wait(test.pause)
+
+			piece := make([]byte, min(test.fileBytes/4, 128<<10))
+			for _, p := range s.files("b", int(3*shareCacheBytes/test.fileBytes+1), test.fileBytes) {
+				f, err := s.client.Open(s.ctx, p)
+				s.check(err)
+				for at := int64(0); at < test.fileBytes; at += int64(len(piece)) {
+					_, err := f.ReadAt(piece, at)
+					s.check(err)
+				}
+				s.check(f.Close())
+			}
+
+			if got := s.cached(hot); got != test.want {
+				t.Errorf("%+v: %d hot files are still cached", test, got)
+			}
+		})
+	}
+}
+
+// TestGuaranteeSurvivesFloods checks that a share gets its guarantee from a cache that others have
+// filled, and keeps it when they try again, on one tier and on two.
+func TestGuaranteeSurvivesFloods(t *testing.T) {
+	floods := map[string]func(s teams, paths []string){
+		"pins": func(s teams, paths []string) { s.check(s.client.Pin(s.ctx, "/b")); s.read(paths) },
+		"plan": func(s teams, paths []string) { s.read(s.announce(s.ctx, paths)) },
+		"load": func(s teams, _ []string) {
+			_, err := admin.For(s.client).SubmitJob(s.ctx, &proto.JobSpec{Kind: "load", Paths: []string{"/b"}})
+			s.check(err)
+			s.wait(time.Minute)
+		},
+		"unpersisted": func(s teams, _ []string) {
+			s.writeUntilRefused("/b")
+			s.read([]string{"/b/new0"})
+		},
+	}
+
+	tiered := DefaultSettings()
+	tiered.Worker.Tiers = []config.Tier{
+		{Name: "MEM", Capacity: shareCacheBytes / 4}, {Name: "SSD", Capacity: shareCacheBytes / 4 * 3},
+	}
+
+	for name, flood := range floods {
+		for i, settings := range []*config.Config{nil, tiered} {
+			onTeams(t, Config{Jobs: true, Settings: settings}, func(s teams) {
+				own, other := s.files("a", 95, shareFileBytes), s.files("b", 300, shareFileBytes)
+				s.setShare("/a", 50, 0)
+				flood(s, other)
+				if n := s.cached(other); name != "unpersisted" && n < 180 {
+					t.Errorf("%s on %d tiers: only %d files are cached beside an unused guarantee", name, i+1, n)
+				}
+
+				s.read(own)
+				s.wait(2 * time.Minute)
+				flood(s, other)
+				if n := s.cached(own); n != len(own) {
+					t.Errorf("%s on %d tiers: %d of %d guaranteed files are cached", name, i+1, n, len(own))
+				}
+			})
+		}
+	}
+}
+
+// TestShareMaximum checks that a maximum bounds reads, pins and writes, also when it is lowered,
+// and that it neither fails a read nor drops unpersisted data.
+func TestShareMaximum(t *testing.T) {
+	onTeams(t, Config{}, func(s teams) {
+		paths := s.files("a", 100, shareFileBytes)
+		s.setShare("/a", 0, 20)
+		s.read(s.files("a/large", 1, 8<<20))
+		s.read(paths)
+		s.check(s.client.Pin(s.ctx, "/a"))
+		s.read(paths)
+		s.wantUsage("pinning", map[string]int64{"/a": 40, "": 0})
+
+		report, err := s.Master(0).Report(s.ctx, &proto.ReportRequest{})
+		if !strings.Contains(fmt.Sprint(report.GetProblems()), "cache share of /a") {
+			t.Errorf("the problems omit the share: %v, %v", report.GetProblems(), err)
+		}
+
+		s.check(s.client.WriteFile(s.ctx, "/a/through", make([]byte, shareFileBytes)))
+		s.setShare("/a", 0, 10)
+		s.read(paths)
+		s.wantUsage("lowering the maximum", map[string]int64{"/a": 20, "": 0})
+
+		s.check(s.client.Unpin(s.ctx, "/a"))
+		s.wait(3 * time.Second)
+		written := s.writeUntilRefused("/a")
+		s.setShare("/a", 0, 1)
+		s.read(slices.Concat(paths, written))
+		s.wantUsage("writing", map[string]int64{"/a": 20, "": 0})
+	})
+}
+
+// TestShareBoundsReplication checks that replicas which do not fit are not fetched without end.
+func TestShareBoundsReplication(t *testing.T) {
+	onTeams(t, Config{Workers: 2, Jobs: true}, func(s teams) {
+		s.check(s.client.Mkdir(s.ctx, "/a"))
+		s.setShare("/a", 0, 20)
+		for i := range 40 {
+			s.check(s.client.WriteFile(s.ctx, fmt.Sprint("/a/", i), make([]byte, shareFileBytes),
+				client.WithReplication(2, 0)))
+		}
+
+		s.wait(5 * time.Minute)
+		s.wantUsage("the repair", map[string]int64{"/a": 40, "": 0})
+		if _, fetched := s.measure(s.ctx, func() { s.wait(3 * time.Minute) }); fetched > 0 {
+			t.Errorf("another %d bytes were fetched", fetched)
+		}
+	})
+}
+
+// TestSharesFollowChanges checks which share is charged as the namespace and the cluster change.
+func TestSharesFollowChanges(t *testing.T) {
+	onTeams(t, Config{Masters: 3, Workers: 2}, func(s teams) {
+		fault := func(f func()) { // A task cannot kill a process.
+			s.World.Sched.After(0, f)
+			s.wait(time.Second)
+		}
+
+		restartWorker := func(i int) {
+			s.Workers[i].Restart()
+			s.StartWorker(i)
+			s.wait(10 * time.Second)
+		}
+
+		move := func(from, to string) {
+			s.check(s.client.Rename(s.ctx, from, to))
+			s.read([]string{to})
+		}
+
+		for i, dir := range []string{"/a", "/a/inner", "/ab"} {
+			for j := range 4 + i {
+				s.check(s.client.WriteFile(s.ctx, fmt.Sprint(dir, "/", j), make([]byte, shareFileBytes),
+					client.WithParents()))
+			}
+		}
+
+		s.setShare("/a", 50, 0)
+		s.wantUsage("setting a share on cached files", map[string]int64{"/a": 9, "": 6})
+		s.setShare("/a/inner", 50, 0)
+		s.wantUsage("nesting", map[string]int64{"/a": 4, "/a/inner": 5, "": 6})
+		move("/ab/0", "/a/in")
+		move("/a/inner/0", "/ab/out")
+		s.wantUsage("renaming files", map[string]int64{"/a": 5, "/a/inner": 4, "": 6})
+
+		want := map[string]int64{"/c": 5, "/c/inner": 4, "": 6}
+		s.check(s.client.Rename(s.ctx, "/a", "/c"))
+		s.wantUsage("renaming the directory", want)
+		fault(func() { s.CrashMaster(s.Leader()) })
+		s.wait(time.Minute)
+		s.wantUsage("a failover", want)
+
+		fault(s.Workers[0].Kill)
+		restartWorker(0)
+		s.wantUsage("a restart", want)
+
+		fault(s.Workers[1].Kill)
+		s.setShare("/c/inner", 0, 0)
+		s.setShare("/ab", 10, 0)
+		restartWorker(1)
+		s.read([]string{"/c/inner/1", "/c/inner/2", "/c/inner/3", "/c/inner/4"})
+		s.wantUsage("a worker has joined", map[string]int64{"/c": 9, "/ab": 6, "": 0})
+
+		s.check(s.client.Remove(s.ctx, "/c", client.RemoveOptions{Recursive: true}))
+		s.setShare("/ab", 100, 0)
+		s.wantUsage("removing the directory", map[string]int64{"/ab": 6, "": 0})
+	})
+}
