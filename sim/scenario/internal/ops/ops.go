@@ -70,6 +70,7 @@ var ByName = map[string]Operation{
 	"rmtree":             removeTree,
 	"route":              readByRoute,
 	"scan":               scan,
+	"share":              share,
 	"stat":               stat,
 	"tenants":            tenants.Run,
 	"token":              useToken,

@@ -32,7 +32,7 @@ func HasLocalSettings(mount *mounttable.Mount, parent, n *inodestore.Inode, u *U
 
 // hasLimits reports whether n has settings that no under store keeps.
 func hasLimits(n *inodestore.Inode, u *Usage) bool {
-	return n.Pinned || (n.IsDir() && u.Quota != dfs.Quota{})
+	return n.Pinned || (n.IsDir() && (u.Quota != dfs.Quota{} || u.Share != Share{}))
 }
 
 func hasACL(n *inodestore.Inode) bool {

@@ -35,6 +35,7 @@ func operations() []spec {
 		{handler: read((*op).GetNoteAccess, noteAccess), roles: clients},
 		{handler: read((*op).GetGetUsage, getUsage), roles: clients},
 		{handler: read((*op).GetListQuotas, listQuotas), roles: clients},
+		{handler: read((*op).GetListShares, listShares), roles: clients},
 		{handler: read((*op).GetListRecords, listRecords), roles: managers},
 		{handler: read((*op).GetRenewTokens, renewTokens), roles: clients},
 		{handler: read((*op).GetRouteRead, routeRead), roles: clients},
@@ -67,6 +68,7 @@ func operations() []spec {
 		{handler: pathMutation((*op).GetLoadProperties, loadProperties), roles: clients,
 			blocks: true, followsLinks: always},
 		{handler: pathMutation((*op).GetSetQuota, setQuota), roles: clients, audit: administers, needsEntry: true},
+		{handler: pathMutation((*op).GetSetShare, setShare), roles: clients, audit: administers, needsEntry: true},
 		{handler: mutation((*op).GetPutRecord, putRecord), roles: managers, audit: administers},
 
 		{handler: read((*op).GetListCredentials, listCredentials), roles: issuers | security.Gateway},
