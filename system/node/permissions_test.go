@@ -1,11 +1,14 @@
 package node
 
 import (
+	"encoding/binary"
 	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
@@ -141,6 +144,67 @@ func TestReadPermission(t *testing.T) {
 		}
 		if err := root.Remove(ctx, "/copy", client.RemoveOptions{}); err != nil && !dfs.IsKind(err, dfs.NotFound) {
 			t.Fatal(err)
+		}
+	}
+}
+
+// TestOwnerWithoutAccount checks that a file can be given to a user whom the servers do not know,
+// and stays that user's.
+func TestOwnerWithoutAccount(t *testing.T) {
+	ctx := t.Context()
+	_, root := start(t, 1, 1)
+	err := errors.Join(
+		root.WriteFile(ctx, "/f", []byte("x"), client.WithMode(0o600)),
+		root.SetAttr(ctx, "/f", client.Attributes{Owner: new("no-account"), Group: new("no-group")}),
+		root.Remove(ctx, "/f", client.RemoveOptions{CacheOnly: true}))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	s, err := root.Stat(ctx, "/f", client.WithSyncInterval(0))
+	if err != nil || s.Owner != "no-account" || s.Group != "no-group" {
+		t.Errorf("got %+v, %v", s, err)
+	}
+}
+
+// TestACLOfStore checks that the mask of a directory store's ACL is not taken for the rights of the
+// group, in a discovered file and in one that inherits a default ACL.
+func TestACLOfStore(t *testing.T) {
+	ctx, dir := t.Context(), t.TempDir()
+	cluster, root := up(t, UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})
+	defer func() { down(t, cluster, root) }()
+
+	// user::rwx,user:54321:r--,group::---,mask::rwx,other::--- in the kernel's format.
+	acl, _ := binary.Append([]byte{2, 0, 0, 0}, binary.LittleEndian, []struct {
+		Tag, Perm uint16
+		ID        uint32
+	}{{0x01, 7, 0}, {0x02, 4, 54321}, {0x04, 0, 0}, {0x10, 7, 0}, {0x20, 0, 0}})
+
+	stored := filepath.Join(dir, "under", "d")
+	err := errors.Join(os.Mkdir(stored, 0o755), unix.Setxattr(stored, "system.posix_acl_default", acl, 0))
+	if errors.Is(err, unix.ENOTSUP) {
+		t.Skip("the file system has no ACLs")
+	}
+
+	err = errors.Join(err,
+		os.WriteFile(filepath.Join(stored, "found"), []byte("x"), 0o666),
+		root.WriteFile(ctx, "/d/written", []byte("x")))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, name := range []string{"/d/found", "/d/written"} {
+		s, err := root.Stat(ctx, name)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		member := root.As(dfs.Identity{User: "member", Groups: []string{s.Group}})
+		if _, err := member.ReadFile(ctx, name); !dfs.IsKind(err, dfs.PermissionDenied) {
+			t.Errorf("a member of the group reads %s: %v", name, err)
+		}
+		if _, err := root.As(dfs.Identity{User: "54321"}).ReadFile(ctx, name); err != nil {
+			t.Errorf("the named user cannot read: %v", err)
 		}
 	}
 }

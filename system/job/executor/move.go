@@ -191,7 +191,7 @@ func (t *attempt) removeEmpty(ctx context.Context, dir dfs.Path) error {
 	}
 
 	if t.job.Spec.Kind == job.Move {
-		if err := t.moveQuota(ctx, dir); err != nil {
+		if err := t.moveLimits(ctx, dir); err != nil {
 			return err
 		}
 	}
@@ -210,31 +210,52 @@ func (t *attempt) removeEmpty(ctx context.Context, dir dfs.Path) error {
 	return err
 }
 
-// quotaOf returns the quota of a directory, which is zero if the directory does not exist.
-func (t *attempt) quotaOf(ctx context.Context, dir dfs.Path) (dfs.Quota, error) {
-	u, err := admin.For(t.c).KnownUsage(ctx, dir)
-	if dfs.IsKind(err, dfs.NotFound) {
-		err = nil
-	}
-	return dfs.Quota{Inodes: u.GetQuotaInodes(), Bytes: u.GetQuotaBytes()}, err
+// limits is the quota and the cache share of a directory.
+type limits struct {
+	quota                         dfs.Quota
+	guaranteedPercent, maxPercent float64
 }
 
-// moveQuota gives the quota of dir to its counterpart, unless that has one of its own.
-func (t *attempt) moveQuota(ctx context.Context, dir dfs.Path) error {
-	quota, err := t.quotaOf(ctx, dir)
-	if err != nil || quota == (dfs.Quota{}) {
+func (l limits) hasShare() bool { return l.guaranteedPercent+l.maxPercent > 0 }
+
+// limitsOf returns the limits of a directory, which are zero if the directory does not exist.
+func (t *attempt) limitsOf(ctx context.Context, dir dfs.Path) (l limits, err error) {
+	u, err := admin.For(t.c).KnownUsage(ctx, dir)
+	if dfs.IsKind(err, dfs.NotFound) {
+		return l, nil
+	} else if err != nil {
+		return l, err
+	}
+
+	l.quota = dfs.Quota{Inodes: u.QuotaInodes, Bytes: u.QuotaBytes}
+	shares, err := admin.For(t.c).Shares(ctx)
+	for _, s := range shares {
+		if s.Path == string(dir) {
+			l.guaranteedPercent, l.maxPercent = s.GuaranteedPercent, s.MaxPercent
+		}
+	}
+	return l, err
+}
+
+// moveLimits gives the quota and the share of dir to its counterpart, unless that has its own.
+func (t *attempt) moveLimits(ctx context.Context, dir dfs.Path) error {
+	l, err := t.limitsOf(ctx, dir)
+	if err != nil || l == (limits{}) {
 		return err
 	}
 
 	target := job.TargetOf(t.job.Spec, dir)
-	if own, err := t.quotaOf(ctx, target); err != nil || own != (dfs.Quota{}) {
-		return err
+	own, err := t.limitsOf(ctx, target)
+	if err == nil && own.quota == (dfs.Quota{}) && l.quota != own.quota {
+		err = admin.For(t.c).SetQuota(ctx, target, &l.quota.Inodes, &l.quota.Bytes)
+	}
+	if err == nil && l.hasShare() && !own.hasShare() {
+		err = admin.For(t.c).SetShare(ctx, target, &l.guaranteedPercent, &l.maxPercent)
 	}
 
-	err = admin.For(t.c).SetQuota(ctx, target, &quota.Inodes, &quota.Bytes)
 	if dfs.IsKind(err, dfs.PermissionDenied) {
 		return dfs.Errorf(dfs.PermissionDenied, "move", string(dir),
-			"its files were moved, but the directory has a quota: ask the superuser to run the job again")
+			"its files were moved, but the directory has a quota or a share: ask the superuser to run the job again")
 	}
 	return err
 }

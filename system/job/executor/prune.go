@@ -241,17 +241,17 @@ func (p *pruning) tree(dir *dfs.FileStatus) error {
 		}
 	}
 
-	var quota dfs.Quota
+	var own limits
 	err := p.t.withRetries(p.ctx, func() (err error) {
-		quota, err = p.t.quotaOf(p.ctx, dir.Path)
+		own, err = p.t.limitsOf(p.ctx, dir.Path)
 		return err
 	})
 	if err != nil {
 		return err
 	}
 
-	if quota != (dfs.Quota{}) {
-		p.t.warn(string(dir.Path) + " was skipped: it has a quota")
+	if own != (limits{}) {
+		p.t.warn(string(dir.Path) + " was skipped: it has a quota or a share")
 		return nil
 	}
 	return p.remove(dir)

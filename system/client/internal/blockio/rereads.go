@@ -89,7 +89,7 @@ func (c *Client) reportRereads() {
 	}
 
 	for _, address := range slices.Sorted(maps.Keys(reports)) {
-		if stub, err := c.core.DataClient(address); err == nil {
+		if stub, err := c.core.DataClient(address, ""); err == nil {
 			_, _ = stub.ReportLocalReads(ctx, reports[address])
 		}
 	}

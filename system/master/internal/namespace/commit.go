@@ -122,7 +122,7 @@ func (e *Evaluator) AwaitApplied(ctx context.Context) error {
 
 // idleLocked reports whether every proposal has been applied. The caller holds e.mu.
 func (e *Evaluator) idleLocked() bool {
-	return len(e.view.dirs) == 0 && len(e.view.Records) == 0 && len(e.inFlight) == 0
+	return len(e.view.dirs) == 0 && len(e.view.records) == 0 && len(e.inFlight) == 0
 }
 
 // noopEffect returns an effect that changes nothing, for an entry that exists only to be waited

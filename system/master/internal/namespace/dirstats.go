@@ -49,7 +49,7 @@ func (t *txn) touch(dir dfs.InodeID) {
 		return
 	}
 
-	pending := t.e.view.Records[recordKey{inodestore.TableDirTimes, string(key)}]
+	pending := t.e.view.records[recordKey{inodestore.TableDirTimes, string(key)}]
 	if pending.value == nil || pending.sequence != t.e.open.sequence {
 		if !at.IsZero() {
 			t.e.lastTime = max(t.e.lastTime, at.UnixNano())

@@ -301,7 +301,7 @@ func (e *Evaluator) linksOf(file dfs.InodeID) ([]dfs.InodeID, error) {
 		return true
 	})
 
-	for k, p := range e.view.Records {
+	for k, p := range e.view.records {
 		if k.table == inodestore.TableHardLink && k.key[:len(prefix)] == string(prefix) {
 			found[dfs.InodeID(keyID([]byte(k.key[len(prefix):])))] = p.value != nil
 		}

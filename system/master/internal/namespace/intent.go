@@ -258,7 +258,7 @@ func (e *Evaluator) intents(session dfs.SessionID) ([]uint64, error) {
 		return true
 	})
 
-	for k, p := range e.view.Records {
+	for k, p := range e.view.records {
 		if k.table == inodestore.TableIntent && p.value != nil && k.key[:len(prefix)] == string(prefix) {
 			found[keyID([]byte(k.key[len(prefix):]))] = true
 		}

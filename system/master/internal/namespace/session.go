@@ -342,7 +342,7 @@ func (t *txn) abandonWrites(session dfs.SessionID) error {
 
 	var fault error
 	err := t.e.m.store.Records(inodestore.TableOpenWrite, nil, nil, func(key, value []byte) bool {
-		_, proposed := t.e.view.Records[recordKey{inodestore.TableOpenWrite, string(key)}]
+		_, proposed := t.e.view.records[recordKey{inodestore.TableOpenWrite, string(key)}]
 		if w, err := decodeOpenWrite(value); err == nil && w.session == session && !proposed {
 			fault = t.abandonOf(session, dfs.FileVersion{Inode: dfs.InodeID(keyID(key)), Version: w.version})
 		}
