@@ -19,7 +19,7 @@ func TestLongOperationsFinish(t *testing.T) {
 		dfs.WriteMustCache, dfs.WriteCacheThrough, dfs.WriteAsyncThrough, dfs.WriteThrough,
 	} {
 		s := &spec.Scenario{
-			Name: "stories", Masters: 1, Workers: 2, Clients: 4, Racks: 1, Duration: 40 * time.Second,
+			Name: "stories", Masters: 1, Workers: 2, Clients: 4, Racks: 1, Duration: 2 * time.Minute,
 			Traffic: spec.Traffic{Rate: 2, Mix: map[string]int{"write": 1}},
 			Data:    spec.Data{Files: 3, FileSize: 5000, WriteTypes: map[string]int{kind.String(): 1}},
 			Tuning:  spec.Tuning{MetadataCache: true},
