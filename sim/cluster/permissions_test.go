@@ -245,6 +245,10 @@ func TestPruneOnlyImplicitDirectories(t *testing.T) {
 		s.wantKind(s.ann.Remove(s.ctx, "/m/changed", prune), dfs.NotEmpty)
 		s.check(s.ann.Remove(s.ctx, "/m/implicit", prune))
 		s.wantInStore("/m/implicit", false)
+
+		s.check(s.ann.Mkdir(s.ctx, "/m/key", client.WithImplicitParents()))
+		s.check(s.ann.Remove(s.ctx, "/m/key", prune))
+		s.wantInStore("/m/key", false)
 	})
 }
 
@@ -263,5 +267,77 @@ func TestFailedRenameKeepsCopyPrivate(t *testing.T) {
 		s.check(s.store.SetFaults(store.Faults{}))
 		s.sync()
 		s.wantUnreadable("/m/copy")
+	})
+}
+
+// TestUnconfirmedWriteStaysPrivate checks a write that the store has applied without saying so.
+func TestUnconfirmedWriteStaysPrivate(t *testing.T) {
+	onSharedStore(t, true, func(s *sharedStore) {
+		s.check(s.ann.Mkdir(s.ctx, "/m/d"))
+		w, err := s.ann.Create(s.ctx, "/m/d/new/f", client.WithMode(0o600), client.WithAtomic(), client.WithParents())
+		s.check(err)
+		_, err = w.Write([]byte("secret"))
+		s.check(err)
+
+		s.check(s.store.SetFaults(store.Faults{LostReplies: 1}))
+		if w.Close() == nil {
+			s.Error("the write was confirmed")
+		}
+
+		s.wait()
+		s.check(s.store.SetFaults(store.Faults{}))
+		s.sync()
+		s.wantUnreadable("/m/d/new/f")
+	})
+}
+
+func TestMovedDirectoryIsPersisted(t *testing.T) {
+	onBothStores(t, func(s *sharedStore) {
+		s.check(s.client.Mkdir(s.ctx, "/m/done", client.WithMode(0o700)))
+		s.check(s.ann.Mkdir(s.ctx, "/m/job"))
+		async := client.WithWriteType(dfs.WriteAsyncThrough)
+		s.check(s.ann.WriteFile(s.ctx, "/m/job/sub/f", []byte("x"), async, client.WithParents()))
+		s.wantInStore("/m/job/sub/f", false)
+
+		s.check(s.client.Rename(s.ctx, "/m/job", "/m/done/job"))
+		s.wait()
+		s.wantInStore("/m/done/job/sub/f", true)
+	})
+}
+
+// TestReplacementKeepsNoGrants checks that an ACL does not pass to another user's file or directory
+// that takes the name in a file system.
+func TestReplacementKeepsNoGrants(t *testing.T) {
+	onSharedStore(t, false, func(s *sharedStore) {
+		s.check(s.eve.WriteFile(s.ctx, "/m/f", []byte("x")))
+		s.check(s.eve.Mkdir(s.ctx, "/m/d"))
+		for _, name := range []string{"f", "d"} {
+			acl := []byte("user::rwx,user:eve:rwx,group::rwx,mask::rwx,other::---")
+			s.check(s.eve.SetXattr(s.ctx, "/m/"+name, dfs.ACLXattr, acl, client.XattrAny))
+			s.check(s.eve.SetAttr(s.ctx, "/m/"+name, client.Attributes{Pinned: new(true)}))
+			s.check(s.store.Remove(s.ctx, name))
+		}
+
+		s.putOutside("/m/f")
+		s.sync()
+		s.check(s.store.Mkdir(s.ctx, "d", ufs.Attributes{Mode: 0o750, Owner: "root", Group: "root"}))
+		s.putOutside("/m/d/f")
+		s.sync()
+		s.wantUnreadable("/m/f")
+		s.wantUnreadable("/m/d/f")
+	})
+}
+
+// TestForgettingKeepsImplicitOwner checks a tree that an S3 client has made, with a hard link.
+func TestForgettingKeepsImplicitOwner(t *testing.T) {
+	onSharedStore(t, true, func(s *sharedStore) {
+		s.check(s.ann.WriteFile(s.ctx, "/m/d/f", []byte("x"), client.WithAtomic(), client.WithImplicitParents()))
+		_, err := s.ann.Link(s.ctx, "/m/d/f", "/m/d/link")
+		s.check(err)
+
+		s.check(s.ann.Remove(s.ctx, "/m/d", client.RemoveOptions{Recursive: true, CacheOnly: true}))
+		if owner := s.stat("/m/d/f").Owner; owner != "ann" {
+			s.Errorf("the file now belongs to %s", owner)
+		}
 	})
 }

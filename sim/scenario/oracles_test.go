@@ -191,9 +191,9 @@ func TestModelTracksOperations(t *testing.T) {
 		}
 
 		for _, name := range spec.OperationNames() {
-			if name == "job" || name == "mirror" || name == "external-symlink" || name == "import" {
+			if name == "job" || name == "mirror" || name == "external-symlink" || name == "import" || name == "tenants" {
 				// These operations need job executors, which this cluster lacks.
-				// TestLongOperationsFinish covers them.
+				// TestLongOperationsFinish and the sweeps cover them.
 				continue
 			}
 

@@ -167,7 +167,8 @@ func WithParents() SymlinkOption {
 }
 
 // WithImplicitParents is like WithParents, for directories that stand for the prefixes of a key.
-// RemoveOptions.Prune removes them again, unless someone has changed them.
+// RemoveOptions.Prune removes them again, unless someone has changed them. With Mkdir, that
+// includes the directory itself.
 func WithImplicitParents() SymlinkOption {
 	return option.Func(func(o *options) { o.Parents, o.ImplicitParents = true, true })
 }

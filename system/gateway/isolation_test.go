@@ -79,9 +79,25 @@ func TestPrivateACL(t *testing.T) {
 		})))
 	}
 
+	b := new(bucket)
+	key := new("new.parts")
+	first := new(int32(1))
+	upload, err := alice.CreateMultipartUpload(f.ctx, &s3.CreateMultipartUploadInput{Bucket: b, Key: key})
+	f.ok(err)
+	part, err := alice.UploadPartCopy(f.ctx, &s3.UploadPartCopyInput{
+		Bucket: b, Key: key, UploadId: upload.UploadId, PartNumber: first, CopySource: new("data/parts"),
+	})
+	f.ok(err)
+
+	f.ok(errorOf(alice.CompleteMultipartUpload(f.ctx, &s3.CompleteMultipartUploadInput{
+		Bucket: b, Key: key, UploadId: upload.UploadId, MultipartUpload: &types.CompletedMultipartUpload{
+			Parts: []types.CompletedPart{{ETag: part.CopyPartResult.ETag, PartNumber: first}},
+		},
+	})))
+
 	f.ok(errorOf(get(f.ctx, bob, bucket, "open")))
 	for path := range strings.FieldsSeq("own/k data/new remote/new data/old remote/old data/dir/k data/query " +
-		"data/parts data/open.copy data/new.copy") {
+		"data/parts data/open.copy data/new.copy data/new.parts") {
 		bucket, key, _ := strings.Cut(path, "/")
 		f.ok(errorOf(get(f.ctx, alice, bucket, key)))
 		if _, err := get(f.ctx, bob, bucket, key); codeOf(err) != "AccessDenied" {

@@ -170,7 +170,8 @@ func TestOwnerWithoutAccount(t *testing.T) {
 // TestACLOfStore checks that the mask of a directory store's ACL is not taken for the rights of the
 // group, in a discovered file and in one that inherits a default ACL.
 func TestACLOfStore(t *testing.T) {
-	ctx, dir := t.Context(), t.TempDir()
+	ctx := t.Context()
+	dir := t.TempDir()
 	cluster, root := up(t, UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})
 	defer func() { down(t, cluster, root) }()
 

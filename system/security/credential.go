@@ -32,7 +32,7 @@ type Credential struct {
 	Scope       dfs.Scope      `json:"scope,omitzero"`
 	// Issuers are the credentials whose revocation also ends this one.
 	Issuers []Issuer `json:"issuers,omitempty"`
-	// Unusable says why the masters refuse the credential. It is set only in listings.
+	// Unusable says why the masters refuse the credential. It is computed, and never stored.
 	Unusable string `json:"unusable,omitempty"`
 	// Secret is the secret access key, or the whole token. A key's secret must be stored, because
 	// checking a signature needs it. For a token, the masters store only a hash.

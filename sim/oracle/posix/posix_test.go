@@ -3,7 +3,9 @@ package posix
 import "testing"
 
 func TestRules(t *testing.T) {
-	ann, bob, eve := User{"ann", "red"}, User{"bob", "red"}, User{"eve", "blue"}
+	ann := User{"ann", "red"}
+	bob := User{"bob", "red"}
+	eve := User{"eve", "blue"}
 	entry := func(owner User, mode uint32, content string) *Entry {
 		return &Entry{Permissions{Owner: owner.Name, Group: owner.Group, Mode: mode}, content}
 	}

@@ -200,8 +200,10 @@ var profiles = []Profile{
 	{
 		name:       "permissions",
 		operations: []string{"tenants"},
-		moreFaults: []string{KindKillLeader, KindCutLeader, "pause-leader", "cut-client", "restart-worker"},
-		configure:  func(s *Scenario, rng *rand.Rand) { s.Workers = 1 + rng.IntN(2) },
+		moreFaults: []string{
+			KindKillLeader, KindCutLeader, "pause-leader", "cut-client", "restart-worker", "stall-disk",
+		},
+		configure: func(s *Scenario, rng *rand.Rand) { s.Workers = 1 + rng.IntN(2) },
 	},
 }
 

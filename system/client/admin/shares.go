@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
@@ -39,6 +40,23 @@ func (c *Client) SetShare(ctx context.Context, path dfs.Path, guaranteedPercent,
 	return err
 }
 
+// CopyShare gives the directory to the share of from, which has the given limits. If the cache has
+// no room for the guarantee twice, from loses its share.
+func (c *Client) CopyShare(ctx context.Context, from, to dfs.Path, guaranteedPercent, maxPercent float64) error {
+	set := func(dir dfs.Path) error { return c.SetShare(ctx, dir, &guaranteedPercent, &maxPercent) }
+	if err := set(to); !dfs.IsKind(err, dfs.NoSpace) {
+		return err
+	}
+
+	if err := c.SetShare(ctx, from, new(0.0), new(0.0)); err != nil {
+		return err
+	}
+	if err := set(to); err != nil {
+		return errors.Join(err, set(from))
+	}
+	return nil
+}
+
 // Shares returns the cache shares of the directories that the caller may list, by path. If the
 // cluster has any share, an entry for the data outside all shares follows.
 func (c *Client) Shares(ctx context.Context) ([]Share, error) {
@@ -64,7 +82,7 @@ func (c *Client) Shares(ctx context.Context) ([]Share, error) {
 	return shares, nil
 }
 
-// shares copies the cache shares. Their guarantees count twice until the old tree is gone.
+// shares copies the cache shares.
 func (m *mirror) shares(ctx context.Context) error {
 	shares, err := For(m.c).Shares(ctx)
 	if err != nil {
@@ -76,7 +94,7 @@ func (m *mirror) shares(ctx context.Context) error {
 		if p == "" || !m.from.Contains(p) {
 			continue
 		}
-		if err := For(m.c).SetShare(ctx, m.to+p[len(m.from):], &s.GuaranteedPercent, &s.MaxPercent); err != nil {
+		if err := For(m.c).CopyShare(ctx, p, m.to+p[len(m.from):], s.GuaranteedPercent, s.MaxPercent); err != nil {
 			return err
 		}
 	}

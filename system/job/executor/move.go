@@ -250,7 +250,7 @@ func (t *attempt) moveLimits(ctx context.Context, dir dfs.Path) error {
 		err = admin.For(t.c).SetQuota(ctx, target, &l.quota.Inodes, &l.quota.Bytes)
 	}
 	if err == nil && l.hasShare() && !own.hasShare() {
-		err = admin.For(t.c).SetShare(ctx, target, &l.guaranteedPercent, &l.maxPercent)
+		err = admin.For(t.c).CopyShare(ctx, dir, target, l.guaranteedPercent, l.maxPercent)
 	}
 
 	if dfs.IsKind(err, dfs.PermissionDenied) {

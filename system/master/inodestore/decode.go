@@ -245,19 +245,23 @@ func (d *decoder) fields(n *Inode) {
 	n.Xattr = d.xattr()
 	n.ChangeTime = d.time(hasChangeTime, hasChangeNanos)
 	n.Unpublished = d.mask&hasUnpublished != 0
-	n.MayBeStored = d.mask&hasMayBeStored != 0
+	n.OverwriteUnconfirmed = d.mask&hasUnconfirmed != 0
 	n.Explicit = d.mask&hasExplicit != 0
-	n.Implicit = d.mask&hasImplicit != 0
+	n.Prunable = d.mask&hasPrunable != 0
 	n.Emptied = d.mask&hasEmptied != 0
 	n.StoreACL = d.mask&hasStoreACL != 0
+	n.OwnMarker = d.mask&hasOwnMarker != 0
+	n.Relocated = d.mask&hasRelocated != 0
 	n.StoredAttributes = d.principal(hasStoredAttributes, "")
 	n.Replaces = d.principal(hasReplaces, "")
 	if d.mask&hasTarget != 0 {
 		n.Target = string(d.bytes())
 	}
+
 	n.StorageClass = d.principal(hasStorageClass, "")
 	n.Writer = d.principal(hasWriter, "")
 	n.TTLSetter = d.principal(hasTTLSetter, "")
+	n.Expected = d.principal(hasExpected, "")
 }
 
 // internLimit is the maximum number of interned strings.

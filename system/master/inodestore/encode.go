@@ -54,13 +54,16 @@ const (
 	hasSpecial                      // flag only
 	hasTarget                       // string
 	hasStorageClass                 // string
-	hasMayBeStored                  // flag only
+	hasUnconfirmed                  // flag only
 	hasExplicit                     // flag only
-	hasImplicit                     // flag only
+	hasPrunable                     // flag only
 	hasEmptied                      // flag only
 	hasStoreACL                     // flag only
 	hasWriter                       // string
 	hasTTLSetter                    // string
+	hasOwnMarker                    // flag only
+	hasRelocated                    // flag only
+	hasExpected                     // string
 	knownBits           = 1<<iota - 1
 )
 
@@ -137,13 +140,16 @@ func maskOf(n *Inode) uint64 {
 	set(hasStoredAttributes, n.StoredAttributes != "")
 	set(hasReplaces, n.Replaces != "")
 	set(hasStorageClass, n.StorageClass != "")
-	set(hasMayBeStored, n.MayBeStored)
+	set(hasUnconfirmed, n.OverwriteUnconfirmed)
 	set(hasExplicit, n.Explicit)
-	set(hasImplicit, n.Implicit)
+	set(hasPrunable, n.Prunable)
 	set(hasEmptied, n.Emptied)
 	set(hasStoreACL, n.StoreACL)
 	set(hasWriter, n.Writer != "")
 	set(hasTTLSetter, n.TTLSetter != "")
+	set(hasOwnMarker, n.OwnMarker)
+	set(hasRelocated, n.Relocated)
+	set(hasExpected, n.Expected != "")
 	set(hasXattr, len(n.Xattr) > 0)
 	set(hasChangeTime, !n.ChangeTime.IsZero())
 	set(hasChangeNanos, n.ChangeTime.Nanosecond() != 0)
@@ -262,6 +268,7 @@ func AppendInode(dst []byte, n *Inode) []byte {
 	e.string(hasStorageClass, n.StorageClass)
 	e.string(hasWriter, n.Writer)
 	e.string(hasTTLSetter, n.TTLSetter)
+	e.string(hasExpected, n.Expected)
 	return e.buf
 }
 

@@ -78,16 +78,23 @@ type Inode struct {
 	// Unpublished is set while no version of the file can have reached the under store. Whatever
 	// the store has at the file's path then belongs to another program.
 	Unpublished bool
-	// MayBeStored is set on an empty, Unpublished file if a failed overwrite of it may have reached
-	// the under store.
-	MayBeStored bool
-	Explicit    bool // someone has set the owner, mode or an ACL
-	Implicit    bool // the directory was created only to hold an entry, and may be pruned
-	Emptied     bool // Forebay has removed the last entry of this directory in an object store
-	StoreACL    bool // the ACLs are the under store's own
-	// Writer is the user for whom the entry will be persisted, and TTLSetter the one for whom it will
-	// be deleted. They are empty for the superuser. Package namespace defines the encoding.
+	// OverwriteUnconfirmed is set on an empty, Unpublished file if a failed overwrite of it may
+	// have reached the under store.
+	OverwriteUnconfirmed bool
+
+	Explicit  bool // someone has chosen the owner, mode or an ACL
+	StoreACL  bool // the ACLs are the under store's own
+	Prunable  bool // the directory stands for the prefix of a key
+	OwnMarker bool // Forebay has written the marker of this Prunable directory
+	Emptied   bool // Forebay has removed the last entry of this directory in an object store
+	Relocated bool // the directory got another parent while it had unpersisted files
+
+	// Writer is the user for whom the entry will be persisted, and TTLSetter the one for whom it
+	// will be deleted. They are empty for the superuser. Package namespace defines the encoding.
 	Writer, TTLSetter string
+	// Expected has the permissions of objects that failed operations may have left below this
+	// directory. Package namespace defines the encoding.
+	Expected string
 	// StoredAttributes encodes the mode, owner and group last seen in the under store, if they
 	// differ from the inode's own. Package namespace defines the encoding.
 	StoredAttributes string

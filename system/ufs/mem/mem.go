@@ -240,6 +240,7 @@ func (s *Store) Mkdir(ctx context.Context, path string, a ufs.Attributes) error 
 	if existed && a.Exclusive {
 		return ufs.ErrExists("mkdir", path)
 	}
+
 	if err := s.mkdir("mkdir", path, a.Mode); err != nil {
 		return err
 	}

@@ -37,7 +37,7 @@ func (t *trial) exploit(who posix.User, p string) {
 func (t *trial) squat(who posix.User, p string) {
 	p = posix.Parent(p) + "/taken"
 	dir := t.Rand.IntN(2) == 0
-	// In a bucket, whoever has made a directory first owns what is later put below it.
+	// In a bucket, the user who has made a directory owns what is later put below it.
 	outsideFirst := t.Rand.IntN(2) == 0 || (dir && t.bucket)
 	if outsideFirst {
 		t.putOutside(p, dir)

@@ -238,6 +238,11 @@ func (t *trial) mayInherit(p string) bool {
 	return t.bucket && !t.explicit[e] && (e.Owner == parent.Owner || parent.Unspecified)
 }
 
+// mayVanish reports whether the directory p may exist only as a prefix that no one has changed.
+func (t *trial) mayVanish(p string) bool {
+	return t.mayInherit(p) || (t.bucket && t.unseen[t.tree[p]] && !t.explicit[t.tree[p]])
+}
+
 // createOutside creates a file at p, or a directory with a file, directly in the store.
 func (t *trial) createOutside(_ posix.User, p string) {
 	if t.tree[p] == nil {
@@ -289,7 +294,7 @@ func (t *trial) removeOutside(_ posix.User, p string) {
 	t.sync(posix.Root, "/")
 
 	// A prefix without permissions of its own may vanish.
-	for dir := posix.Parent(p); dir != "" && t.mayInherit(dir); dir = posix.Parent(dir) {
+	for dir := posix.Parent(p); dir != "" && t.mayVanish(dir); dir = posix.Parent(dir) {
 		_, err := t.Client.Stat(t.ctx, t.mount+dir, client.WithSyncInterval(0))
 		if !dfs.IsKind(err, dfs.NotFound) {
 			t.succeeded(posix.Root, err, "still finds %s", dir)

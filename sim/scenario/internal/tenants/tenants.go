@@ -2,10 +2,10 @@
 // package posix that no user reads, changes or removes what its permissions forbid.
 //
 // A trial mounts a new directory or bucket, and takes random steps one at a time (steps.go). A step
-// that succeeds must be one that the model allows. The trial ends with a step whose effect the model
-// cannot predict: one that a fault has interrupted, or one with deferred work (deferred.go). Its
-// user becomes the suspect, and an audit checks that nothing happened that the suspect could not
-// have done.
+// that succeeds must be one that the model allows. The trial ends with a step whose effect the
+// model cannot predict: one that a fault has interrupted, or one with deferred work (deferred.go).
+// Its user becomes the suspect, and an audit checks that nothing happened that the suspect could
+// not have done.
 package tenants
 
 import (

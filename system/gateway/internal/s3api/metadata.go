@@ -30,6 +30,8 @@ type metadata struct {
 	Checksum checksum  `json:"checksum,omitzero"`
 	Upload   string    `json:"upload,omitempty"` // the ID of the multipart upload that made the object
 	Parts    []partRun `json:"parts,omitempty"`  // nil if there are too many
+	// Withheld has the read permissions that the source of a copied part lacks.
+	Withheld uint32 `json:"withheld,omitempty"`
 }
 
 // partRun describes consecutive parts of one size.

@@ -54,8 +54,9 @@ func (r *request) partWriteType(number int32) dfs.WriteType {
 	return dfs.WriteCacheThrough
 }
 
-// writePart writes a part of u, and returns its ETag and its checksum.
-func (r *request) writePart(u upload, number int32, body io.Reader, want checksum) (*digest, error) {
+// writePart writes a part of u, and returns its ETag and its checksum. withheld has the mode bits
+// that an object with this part must not get.
+func (r *request) writePart(u upload, number int32, body io.Reader, want checksum, withheld uint32) (*digest, error) {
 	if required := u.Metadata.Checksum.Algorithm; required != "" && want.Algorithm != "" && want.Algorithm != required {
 		return nil, s3err.GetChecksumTypeMismatchErr(required, want.Algorithm)
 	}
@@ -67,7 +68,7 @@ func (r *request) writePart(u upload, number int32, body io.Reader, want checksu
 	}
 
 	put := object.Put{Path: u.Dir.Join(u.partName(int(number))), Body: d, Xattrs: func() map[string][]byte {
-		return xattrsOf(d.etag(), metadata{Checksum: d.checksum()})
+		return xattrsOf(d.etag(), metadata{Checksum: d.checksum(), Withheld: withheld})
 	}}
 	put.Mode = new(privateFileMode)
 	put.Options = []client.CreateOption{client.WithWriteType(r.partWriteType(number))}
@@ -97,7 +98,7 @@ func (b *store) UploadPart(ctx context.Context, in *s3.UploadPartInput) (*s3.Upl
 			return nil, s3err.GetChecksumTypeMismatchErr(c.Algorithm, "null")
 		}
 
-		d, err := r.writePart(u, *in.PartNumber, uploadedData(ctx, in.Body, *in.ContentLength), want)
+		d, err := r.writePart(u, *in.PartNumber, uploadedData(ctx, in.Body, *in.ContentLength), want, 0)
 		if err != nil {
 			return nil, err
 		}
@@ -139,7 +140,7 @@ func (b *store) UploadPartCopy(ctx context.Context, in *s3.UploadPartCopyInput) 
 		}
 		defer func() { _ = body.Close() }()
 
-		d, err := r.writePart(u, *in.PartNumber, body, checksum{})
+		d, err := r.writePart(u, *in.PartNumber, body, checksum{}, 0o044&^source.PlainMode())
 		if err != nil {
 			return out, err
 		}
@@ -274,7 +275,9 @@ func (r *request) complete(p dfs.Path, in *s3.CompleteMultipartUploadInput) (*df
 	}
 
 	var sources []client.Source
+	mode := uint32(0o644)
 	for _, part := range parts {
+		mode &^= metadataOf(part).Withheld
 		if n := len(m.Parts); n == 0 || m.Parts[n-1].Size != part.Length {
 			m.Parts = append(m.Parts, partRun{Size: part.Length})
 		}
@@ -290,7 +293,7 @@ func (r *request) complete(p dfs.Path, in *s3.CompleteMultipartUploadInput) (*df
 	r.private = r.private || u.Private
 	s, err := r.put(object.Put{
 		Path: p, Xattrs: func() map[string][]byte { return xattrsOf(etag, m) },
-		Options: []client.CreateOption{client.WithProperties(u.Properties)},
+		Options: []client.CreateOption{client.WithProperties(u.Properties), client.WithMode(mode)},
 		Prepare: func(current *dfs.FileStatus) ([]client.Source, error) {
 			if current != nil && metadataOf(current).Upload == u.ID {
 				return nil, errCompleted

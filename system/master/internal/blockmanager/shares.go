@@ -21,7 +21,7 @@ const shareTableLifetime = 250 * time.Millisecond
 type shares struct {
 	tableMu sync.Mutex // acquired before the state machine's lock
 	builtAt time.Time
-	dirs    []namespace.SharedDirectory
+	dirs    []namespace.DirectoryShare
 	table   *proto.ShareTable
 
 	usageMu sync.Mutex
@@ -35,7 +35,7 @@ func (m *Manager) ShareTable() *proto.ShareTable {
 	return table
 }
 
-func (m *Manager) recentShares() ([]namespace.SharedDirectory, *proto.ShareTable) {
+func (m *Manager) recentShares() ([]namespace.DirectoryShare, *proto.ShareTable) {
 	s := &m.shares
 	s.tableMu.Lock()
 	defer s.tableMu.Unlock()
@@ -60,7 +60,7 @@ func (m *Manager) recentShares() ([]namespace.SharedDirectory, *proto.ShareTable
 }
 
 // innermost returns the ID of the share that p belongs to, or 0. dirs must be sorted by path.
-func innermost(dirs []namespace.SharedDirectory, p dfs.Path) dfs.InodeID {
+func innermost(dirs []namespace.DirectoryShare, p dfs.Path) dfs.InodeID {
 	for _, d := range slices.Backward(dirs) {
 		if d.Path.Contains(p) {
 			return d.ID
@@ -70,7 +70,7 @@ func innermost(dirs []namespace.SharedDirectory, p dfs.Path) dfs.InodeID {
 }
 
 // newShareTable translates directories to under-store paths, which are all that workers know.
-func newShareTable(dirs []namespace.SharedDirectory, mounts *mounttable.Table) *proto.ShareTable {
+func newShareTable(dirs []namespace.DirectoryShare, mounts *mounttable.Table) *proto.ShareTable {
 	table := &proto.ShareTable{}
 	for _, d := range dirs {
 		e := &proto.ShareTable_Entry{
@@ -111,7 +111,7 @@ func (m *Manager) ReportShares(id dfs.WorkerID, usage []*proto.ShareUsage) {
 }
 
 // ShareUsage returns the sums of the live workers' last reports, for dirs and for the ID 0.
-func (m *Manager) ShareUsage(dirs []namespace.SharedDirectory) map[dfs.InodeID]*proto.ShareUsage {
+func (m *Manager) ShareUsage(dirs []namespace.DirectoryShare) map[dfs.InodeID]*proto.ShareUsage {
 	sums := map[dfs.InodeID]*proto.ShareUsage{0: {}}
 	for _, d := range dirs {
 		sums[d.ID] = &proto.ShareUsage{Id: uint64(d.ID)}

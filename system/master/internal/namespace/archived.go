@@ -22,6 +22,7 @@ func checkStubs(t tree, r *Request, n *inodestore.Inode, p dfs.Path) error {
 
 	direct := Request{Identity: r.Identity, Superuser: r.Superuser}
 	direct.Identity.Gateway = "" // The kernel has not checked the stub's path.
+
 	for range maxStubs {
 		_, id := (&dfs.FileStatus{Xattr: n.Xattr}).ArchivedFor()
 		stub, err := inodeByID(t, t.Record, id)

@@ -24,6 +24,10 @@ func (e *Evaluator) SetAttribute(
 			return err
 		}
 
+		if op.Owner != nil && *op.Owner != n.Owner { // The superuser vouches for a tree that it hands over.
+			n.Writer = ""
+		}
+
 		mode := ModeAfter(&r, n, op)
 		if err := setAttributes(n, op, p); err != nil {
 			return err
@@ -32,9 +36,6 @@ func (e *Evaluator) SetAttribute(
 		chmod(n, mode)
 		if op.Mode != nil || op.Owner != nil || op.Group != nil {
 			markExplicit(n)
-		}
-		if op.Owner != nil && r.super() { // A tree that changes hands must still be persisted.
-			n.Writer = ""
 		}
 		if op.Mode != nil || op.Owner != nil || op.Group != nil || op.ModTime != nil {
 			t.attributesChanged(n, op.ModTime != nil)

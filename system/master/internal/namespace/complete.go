@@ -84,11 +84,20 @@ func (e *Evaluator) CheckReplace(r *Request, c Completion, p dfs.Path, there ufs
 		dir = Discovered(mount, dir, ufs.Entry{Dir: true})
 	}
 	r.Overwritten = Discovered(mount, dir, there)
-	return checkAccess(r, r.Overwritten, permWrite, "overwrite", p)
+	if err := checkAccess(r, r.Overwritten, permWrite, "overwrite", p); err != nil {
+		return err
+	}
+
+	if private := c.File.Mode&0o044 != 0o044; private && r.Overwritten.Owner != c.File.Owner {
+		return dfs.Errorf(dfs.Stale, "overwrite", string(p),
+			"the under store has a file of %q there, who would own the private content: check it, and write again",
+			r.Overwritten.Owner)
+	}
+	return nil
 }
 
 // AfterOverwrite returns the new file n with the permissions of r.Overwritten, if that is set, as
-// if the namespace had known that entry. It gets no readers whom its writer has excluded.
+// if the namespace had known that entry. It stays closed to the classes that n excludes.
 func AfterOverwrite(r *Request, n *inodestore.Inode) *inodestore.Inode {
 	if r.Overwritten == nil {
 		return n

@@ -27,9 +27,14 @@ func Discovered(mount *mounttable.Mount, parent *inodestore.Inode, e ufs.Entry) 
 // them.
 func setDiscoveredPermissions(n, parent *inodestore.Inode, e *ufs.Entry, modes ufs.Modes) {
 	if e.Owner != "" {
-		n.Owner, n.Group = e.Owner, e.Group
-		n.Mode = e.Mode
-		adoptACLs(n, e)
+		setStoredPermissions(n, e)
+		return
+	}
+
+	if x := findExpected(parent, e); x != nil {
+		n.Owner, n.Group = x.Owner, x.Group
+		n.Mode = x.Mode
+		n.Explicit = true
 		return
 	}
 
@@ -37,6 +42,7 @@ func setDiscoveredPermissions(n, parent *inodestore.Inode, e *ufs.Entry, modes u
 	usual, widest := modes.File, uint32(0o666)
 	if e.Dir {
 		usual, widest = modes.Dir, 0o777
+		n.Expected = expectedBelow(parent, e.Name)
 	}
 
 	switch {
@@ -60,6 +66,12 @@ func setDiscoveredPermissions(n, parent *inodestore.Inode, e *ufs.Entry, modes u
 	if e.Dir && n.Mode&0o022 != 0 {
 		n.Mode |= parent.Mode & modeSticky
 	}
+}
+
+func setStoredPermissions(n *inodestore.Inode, e *ufs.Entry) {
+	n.Owner, n.Group = e.Owner, e.Group
+	n.Mode = e.Mode
+	adoptACLs(n, e)
 }
 
 // adoptACLs applies the ACLs of the under-store entry e to n, and reports whether that changes n.
@@ -102,7 +114,7 @@ func mayReplaceUnseen(r *Request, mounts *mounttable.Table, path string) bool {
 // isForeignTo reports whether an under-store entry at the path of n, which may be nil, cannot be a
 // version of n.
 func isForeignTo(n *inodestore.Inode) bool {
-	return n == nil || n.Version == 0 || (n.Unpublished && !n.MayBeStored)
+	return n == nil || n.Version == 0 || (n.Unpublished && !n.OverwriteUnconfirmed)
 }
 
 // MayBeInStore reports whether what the under store has at n's path may belong to n: its content,
@@ -111,10 +123,10 @@ func MayBeInStore(n *inodestore.Inode) bool {
 	return n.IsDir() || (!n.Unpublished && n.Version > 0 && (n.Persist != dfs.NotPersisted || n.LastVersion > 1))
 }
 
-// SetMayBeStored sets the MayBeStored flag of the file at p, if it has the given ID.
-func (e *Evaluator) SetMayBeStored(ctx context.Context, lock *PathLock, p dfs.Path, id dfs.InodeID) error {
+// SetOverwriteUnconfirmed sets that flag of the file at p, if it has the given ID.
+func (e *Evaluator) SetOverwriteUnconfirmed(ctx context.Context, lock *PathLock, p dfs.Path, id dfs.InodeID) error {
 	return e.update(ctx, lock, p, func(n *inodestore.Inode) bool {
-		n.MayBeStored = true
+		n.OverwriteUnconfirmed = true
 		return n.ID == id
 	})
 }
@@ -123,16 +135,17 @@ func (e *Evaluator) SetMayBeStored(ctx context.Context, lock *PathLock, p dfs.Pa
 // file keeps its permissions only if they give its owner nothing that belongs to another user. It
 // returns Stale if p no longer has that version.
 func (e *Evaluator) YieldToStore(
-	ctx context.Context, lock *PathLock, p dfs.Path, f dfs.FileVersion, entry ufs.Entry, onRemoved Removed,
+	ctx context.Context, r Request, p dfs.Path, f dfs.FileVersion, entry ufs.Entry, onRemoved Removed,
 ) error {
-	return e.withEntry(ctx, lock, p, func(t *txn, at found) error {
+	return e.withEntry(ctx, r.Lock, p, func(t *txn, at found) error {
 		n, err := e.persisting(p, f.Inode, f.Version)
 		if err != nil {
 			return err
 		}
 
 		mount, _ := e.m.Mounts().Resolve(p)
-		if isForeignTo(n) && n.Writer != "" && n.Owner != Discovered(mount, at.parent, entry).Owner {
+		privileged := dfs.Identity{User: n.Owner}.Superuser(r.Superuser)
+		if isForeignTo(n) && !privileged && n.Owner != Discovered(mount, at.parent, entry).Owner {
 			t.drop(n)
 			t.addFromStore(at.parent, p.Parent(), &entry)
 			return t.persistParents(n)

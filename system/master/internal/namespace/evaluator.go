@@ -216,7 +216,6 @@ type Request struct {
 	Lock         *PathLock   // the caller's path lock, which does not block this request
 	HasIntent    bool        // an intent record exists for this mutation, and the mutation's journal entry deletes it
 	Subject      Subject     // logged with the intent
-	ForEntry     bool        // the request creates a missing parent for another mutation
 	MetadataOnly bool        // fail with ErrNeedsStore if an under store may have the files
 	File         dfs.InodeID // if not 0, fail with ErrPrimaryMoved unless the path resolves to this inode
 	Removing     dfs.Path    // a directory that is being removed; hard links below it do not keep a file alive

@@ -416,7 +416,7 @@ func (e *Evaluator) EndSwap(ctx context.Context, lock *PathLock, s Swap) error {
 		there, here := *file, *link
 		there.Parent, there.Name, here.Parent, here.Name = link.Parent, link.Name, file.Parent, file.Name
 		there.Unpublished = unpublishedAfterMove(file)
-		there.MayBeStored = false
+		there.OverwriteUnconfirmed = false
 		if there.Persist != dfs.Persisted {
 			there.Writer, here.Writer = link.Writer, file.Writer
 		}
@@ -558,3 +558,6 @@ func (m *StateMachine) AppendPrimaryDentries(
 	rest, err := Dentries(r, at)
 	return append(dentries, rest...), err
 }
+
+// IsLinked reports whether n is one of several names of a file.
+func IsLinked(n *inodestore.Inode) bool { return secondaryLinks(n) > 0 || linkedFile(n) != 0 }

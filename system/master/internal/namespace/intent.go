@@ -321,6 +321,7 @@ func (e *Evaluator) AdoptDirectory(
 		after.Mode, after.Owner, after.Group, after.Persist = op.Mode&0o7777, r.Identity.User,
 			groupOf(&r, f.parent), dfs.Persisted
 		inherit(&after, f.parent)
+		t.markIfDistinct(f.parent, &after, p)
 		keepStored(e.m.Mounts(), p, f.inode, &after)
 		t.putInode(&after)
 		out.Inode, t.result.inode = &after, after.ID

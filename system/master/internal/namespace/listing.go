@@ -176,7 +176,8 @@ func (s ListingSync) applyOne(t *txn, parent *inodestore.Inode, d *Difference) (
 		}
 	}
 
-	if n == nil && d.Staged != nil && d.Staged.root.Parent == parent.ID && samePermissions(d.Staged.parent, parent) {
+	if n == nil && d.Staged != nil && d.Staged.root.Parent == parent.ID &&
+		samePermissions(d.Staged.parent, parent) && d.Staged.parent.Expected == parent.Expected {
 		t.attach(d.Staged)
 		if parent.Loaded {
 			t.touch(parent.ID)
@@ -196,7 +197,7 @@ func (t *txn) advanceListing(dir *inodestore.Inode, l *Listing) error {
 	switch {
 	case err != nil || l.Partial || string(reached) < l.After:
 	case l.Complete:
-		loaded := *dir
+		loaded := *t.latest(dir)
 		loaded.Loaded = true
 		t.putInode(&loaded)
 		if reached != nil {

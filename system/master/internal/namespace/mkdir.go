@@ -24,15 +24,17 @@ func (e *Evaluator) MakeDirectory(
 		if err != nil {
 			return dfs.Wrap(err, what, string(p))
 		}
+
 		if f.inode != nil {
 			out.Inode, t.result.inode = f.inode, f.inode.ID
-			if f.inode.Implicit && !op.ImplicitParents && allowed(&r, f.parent, permWrite) {
+			if f.inode.Prunable && !op.ImplicitParents && allowed(&r, f.parent, permWrite) {
 				wanted := *f.inode
-				wanted.Implicit = false
+				wanted.Prunable = false
 				t.putInode(&wanted)
 			}
 			return existing(f.inode, op.Recursive, p)
 		}
+
 		if err := checkDirectory(e.m.Mounts(), p); err != nil {
 			return err
 		}
@@ -53,8 +55,9 @@ func (e *Evaluator) MakeDirectory(
 		out.Inode = t.newDirectory(&r, parent, p.Name(), op.Mode, state, true)
 		// Modifying the new inode is safe, because it is not shared before the commit.
 		recordStored(out.Inode, r.Stored)
-		out.Inode.Implicit = r.ForEntry && op.ImplicitParents
-		out.Inode.Explicit = op.Mode&0o055 != 0o055 // A private directory stays so if its parent is opened.
+		out.Inode.Prunable = op.ImplicitParents && op.Mode&0o055 == 0o055
+		out.Inode.OwnMarker = out.Inode.Prunable && persisted
+		t.markIfDistinct(parent, out.Inode, p)
 		if persisted {
 			// Start at an existing directory, because lookups do not see this transaction.
 			err = t.persistUp(f.deepest)
@@ -137,8 +140,11 @@ func (t *txn) parents(
 
 	names := p.Components()
 	for _, name := range names[len(names)-f.missing : len(names)-1] {
-		dir = t.newDirectory(r, dir, name, mode, persist, true)
-		dir.Implicit = o.GetImplicitParents()
+		parent := dir
+		dir = t.newDirectory(r, parent, name, mode, persist, true)
+		dir.Prunable = o.GetImplicitParents()
+		dir.Expected = expectedBelow(parent, name)
+		t.markIfDistinct(parent, dir, p)
 	}
 	return dir, nil
 }

@@ -177,7 +177,7 @@ func asPersisted(n *inodestore.Inode, fingerprint string) *inodestore.Inode {
 	after := *n
 	after.Persist = dfs.Persisted
 	after.Fingerprint = fingerprint
-	after.Unpublished, after.MayBeStored = false, false
+	after.Unpublished, after.OverwriteUnconfirmed = false, false
 	after.Replaces = ""
 	after.Writer = ""
 	return &after
@@ -314,7 +314,7 @@ func adoptAttributes(n *inodestore.Inode, e ufs.Entry) bool {
 	chmod(n, mode)
 	adoptACLs(n, &e)
 	setStored(n, attributesIn(e))
-	n.Implicit = false
+	n.Prunable = false
 	return true
 }
 
@@ -374,7 +374,7 @@ func (e *Evaluator) SetDirectoryPersisted(ctx context.Context, lock *PathLock, p
 	})
 }
 
-// SyncAttributes updates the inode at p with any change to the permissions of its under-store entry.
+// SyncAttributes updates the inode at p with any change to its permissions in the under store.
 func (e *Evaluator) SyncAttributes(ctx context.Context, lock *PathLock, p dfs.Path, stored ufs.Entry) error {
 	return e.update(ctx, lock, p, func(n *inodestore.Inode) bool { return adoptAttributes(n, stored) })
 }

@@ -124,7 +124,7 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 		return nil, dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may discard settings")
 	case op.Directory && !f.inode.IsDir():
 		return nil, dfs.Errorf(dfs.NotDirectory, what, string(p), "it is a file")
-	case op.CacheOnly && secondaryLinks(f.inode)+int(linkedFile(f.inode)) > 0:
+	case op.CacheOnly && IsLinked(f.inode):
 		return nil, dfs.Errorf(dfs.InvalidArgument, what, string(p),
 			"it has hard links, which the under store does not have: remove those first, or run 'forebay fs free'")
 	case op.File && f.inode.IsDir():
@@ -139,7 +139,7 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 		err = checkUnlink(r, f.parent, file, what, p)
 	}
 	if err == nil && op.Prune {
-		err = e.checkPrune(mount, f.parent, f.inode, p)
+		err = e.checkPrune(f.inode, p)
 	}
 	if err != nil {
 		return nil, err

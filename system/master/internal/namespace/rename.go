@@ -81,8 +81,16 @@ func (e *Evaluator) Rename(
 			}
 		}
 
+		if moved.IsDir() && moved.Parent != plan.source.Parent {
+			u, err := e.usage(moved.ID)
+			if err != nil {
+				return err
+			}
+			moved.Relocated = u.Unpersisted > 0
+		}
+
 		e.redirectPersist(&r, &moved, plan.parent, to, op.NoReplace)
-		moved.Implicit = false
+		moved.Prunable = false
 		t.deleteInode(plan.source)
 		t.putInode(&moved)
 
@@ -120,10 +128,14 @@ func (e *Evaluator) redirectPersist(r *Request, moved, parent *inodestore.Inode,
 	}
 
 	moved.Writer = e.requester(r, moved, parent.ID)
-	moved.MayBeStored = false
+	moved.OverwriteUnconfirmed = false
 	moved.Replaces = ""
 	moved.StoredAttributes = ""
-	moved.StoreACL = moved.StoreACL && parent.StoreACL
+
+	// The store will give the entry only the ACLs that it inherits there.
+	inherited := &inodestore.Inode{Type: moved.Type, Mode: moved.Mode}
+	inherit(inherited, parent)
+	moved.StoreACL = inherited.StoreACL && sameACLs(moved, inherited)
 }
 
 // FingerprintChange says that the under store has given a new fingerprint to unchanged content.

@@ -30,14 +30,16 @@ func (e *Evaluator) requester(r *Request, n *inodestore.Inode, dir dfs.InodeID) 
 
 	named := map[string]bool{}
 	addGroups(named, n)
-	for dir != 0 {
+
+	for dir != 0 && dir != dfs.RootID {
 		up, _ := inodeByID(e.view, e.view.Record, dir)
-		if up == nil {
-			break
+		if up == nil { // The transaction has just created it.
+			return encodeRequester(who)
 		}
 		addGroups(named, up)
 		dir = up.Parent
 	}
+
 	if root, _ := e.view.Child(0, ""); root != nil {
 		addGroups(named, root)
 	}
@@ -98,22 +100,41 @@ func (e *Evaluator) checkPersist(r Request, p dfs.Path, stored *ufs.Entry) error
 		return nil
 	}
 
-	if stored != nil { // The writer has passed the checks on the file, unless the store has changed it.
-		f, err := lookup(e.view, rootRequest(nil), p)
-		if err != nil || f.inode == nil || !AttributesChanged(f.inode, *stored) {
-			return err
-		}
-		return checkOwnerOrAccess(&r, AsStored(f.inode, *stored), permWrite, what, p)
-	}
-
-	if r.Identity.Gateway == "" {
-		r.Identity.Gateway = r.Identity.User // This lets it search its own directories; see opened.
-	}
-	f, err := lookup(e.view, &r, p)
+	f, err := lookup(e.view, rootRequest(nil), p)
 	if err != nil {
 		return err
 	}
-	return checkOwnerOrAccess(&r, f.deepest, permWrite|permExecute, what, p)
+
+	switch n := f.inode; {
+	case stored == nil || n == nil:
+		err = checkOwnerOrAccess(&r, f.deepest, permWrite|permExecute, what, p)
+	case n.Replaces != "" || AttributesChanged(n, *stored): // Otherwise it is the writer's earlier attempt.
+		err = checkOwnerOrAccess(&r, AsStored(n, *stored), permWrite, what, p)
+	}
+	if err != nil || (stored != nil && hasLinks(f.inode)) { // The writer may have used another link.
+		return err
+	}
+	return e.checkAncestors(&r, f.deepest, p)
+}
+
+// checkAncestors checks that r may search dir and the directories above it, up to one that was
+// moved with its unpersisted files. The user who moved it had the right to put them there.
+func (e *Evaluator) checkAncestors(r *Request, dir *inodestore.Inode, p dfs.Path) (err error) {
+	for dir != nil {
+		if err := checkOwnerOrAccess(r, dir, permExecute, "persist", p); err != nil {
+			return err
+		}
+
+		switch {
+		case dir.Relocated || dir.ID == dfs.RootID:
+			return nil
+		case dir.Parent == dfs.RootID:
+			dir, err = e.view.Child(0, "")
+		default:
+			dir, err = inodeByID(e.view, e.view.Record, dir.Parent)
+		}
+	}
+	return err
 }
 
 func checkOwnerOrAccess(r *Request, n *inodestore.Inode, want uint32, op string, p dfs.Path) error {

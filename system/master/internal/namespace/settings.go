@@ -20,10 +20,8 @@ func HasLocalSettings(mount *mounttable.Mount, parent, n *inodestore.Inode, u *U
 	switch {
 	case mount == nil || n.Unpublished || isContentless(n): // It would not come back.
 		return false
-	case hasLimits(n, u), n.Xattr[dfs.ArchivedXattr] != nil:
+	case hasLimits(n, u), n.Xattr[dfs.ArchivedXattr] != nil, n.Expected != "":
 		return true
-	case n.Implicit:
-		return false
 	case mount.POSIX:
 		return n.StoredAttributes != "" || (hasACL(n) && !n.StoreACL)
 	}
@@ -60,23 +58,36 @@ func copyPermissions(n, from *inodestore.Inode) {
 // markExplicit records that someone has set the permissions of n.
 func markExplicit(n *inodestore.Inode) {
 	n.Explicit = true
-	n.Implicit = false
+	n.Prunable = false
+}
+
+// markIfDistinct marks the new directory n at p as Explicit if it is private, or if an object store
+// would give it back with other permissions.
+func (t *txn) markIfDistinct(parent, n *inodestore.Inode, p dfs.Path) {
+	mount, _ := t.e.m.Mounts().Resolve(p)
+	if mount == nil || mount.POSIX || n.Prunable {
+		return
+	}
+	n.Explicit = n.Mode&0o055 != 0o055 || !samePermissions(n, Discovered(mount, parent, ufs.Entry{Dir: true}))
+}
+
+// restrictLike clears those of the given mode bits of n that old, whose place it takes, lacks.
+func restrictLike(n, old *inodestore.Inode, bits uint32) {
+	chmod(n, n.Mode&^(bits&^StoreMode(old, old.Mode)))
 }
 
 // outlivesStore reports whether the empty directory n at p stays although its under store no longer
-// has it. In a file system someone has removed it on purpose, so there it takes more than the
-// ownership that it was created with.
-func (t *txn) outlivesStore(parent, n *inodestore.Inode, p dfs.Path) (bool, error) {
+// has it. In a file system, someone has removed it on purpose, together with its permissions.
+func (t *txn) outlivesStore(n *inodestore.Inode, p dfs.Path) (bool, error) {
 	u, err := t.e.usage(n.ID)
 	if err != nil {
 		return false, err
 	}
 
-	mount, _ := t.e.m.Mounts().Resolve(p)
-	if mount != nil && mount.POSIX && !n.Explicit {
+	if mount, _ := t.e.m.Mounts().Resolve(p); mount != nil && mount.POSIX {
 		return hasLimits(n, &u.Usage), nil
 	}
-	return n.Emptied || HasLocalSettings(mount, parent, n, &u.Usage), nil
+	return n.Emptied || n.Explicit || hasLimits(n, &u.Usage), nil
 }
 
 // noteEmptied sets Emptied on the parent of the entry n at p, which is about to leave it, if that
@@ -100,6 +111,7 @@ func (t *txn) noteEmptied(n *inodestore.Inode, p dfs.Path) error {
 		}
 		remaining -= below.Inodes()
 	}
+
 	if remaining > 0 {
 		return nil
 	}
@@ -111,8 +123,18 @@ func (t *txn) noteEmptied(n *inodestore.Inode, p dfs.Path) error {
 	return err
 }
 
+// latest returns n as the transaction has last written it.
+func (t *txn) latest(n *inodestore.Inode) *inodestore.Inode {
+	for i := len(t.effects) - 1; i >= 0; i-- {
+		if e := &t.effects[i]; e.kind == effectPutInode && e.inode.ID == n.ID {
+			return e.inode
+		}
+	}
+	return n
+}
+
 func (t *txn) setEmptied(dir *inodestore.Inode, emptied bool) {
-	if dir.Emptied != emptied {
+	if dir.Emptied != emptied && t.latest(dir) == dir {
 		after := *dir
 		after.Emptied = emptied
 		t.putInode(&after)
@@ -121,8 +143,8 @@ func (t *txn) setEmptied(dir *inodestore.Inode, emptied bool) {
 
 // checkPrune returns NotEmpty unless n is a directory that exists only for its entries' sake. The
 // caller holds e.mu.
-func (e *Evaluator) checkPrune(mount *mounttable.Mount, parent, n *inodestore.Inode, p dfs.Path) error {
-	if !n.Implicit && !n.Emptied {
+func (e *Evaluator) checkPrune(n *inodestore.Inode, p dfs.Path) error {
+	if !n.Prunable && !n.Emptied {
 		return ErrNotPrunable(p)
 	}
 
@@ -132,7 +154,7 @@ func (e *Evaluator) checkPrune(mount *mounttable.Mount, parent, n *inodestore.In
 	}
 
 	hasXattrs := len(n.Xattr) > len(PublicXattrs(n.Xattr))
-	if hasXattrs || hasLimits(n, &u.Usage) || HasLocalSettings(mount, parent, n, &u.Usage) {
+	if hasXattrs || n.Explicit || hasLimits(n, &u.Usage) {
 		return ErrNotPrunable(p)
 	}
 	return nil
@@ -148,36 +170,6 @@ func (e *Evaluator) UnloadDirectory(ctx context.Context, lock *PathLock, p dfs.P
 	return e.withEntry(ctx, lock, p, func(t *txn, f found) error {
 		if f.inode != nil && f.inode.Persist == dfs.Persisted {
 			t.unloadDirectory(f.inode)
-		}
-		return nil
-	})
-}
-
-// ProtectCopy is called when a failed rename may have left a copy of the file source at p, in an
-// object store. It makes sure that the namespace has a file there which no one can read who could
-// not read source. The next sync corrects its content, or removes it.
-func (e *Evaluator) ProtectCopy(ctx context.Context, lock *PathLock, source *inodestore.Inode, p dfs.Path) error {
-	return e.withEntry(ctx, lock, p, func(t *txn, f found) error {
-		if f.missing > 1 || (f.inode != nil && (f.inode.IsDir() || samePermissions(f.inode, source))) {
-			return nil
-		}
-
-		if f.inode != nil { // It may have either content.
-			n := *f.inode
-			if n.Owner != source.Owner {
-				n.Owner = "root"
-			}
-			chmod(&n, n.Mode&0o700)
-			markExplicit(&n)
-			t.putInode(&n)
-			return nil
-		}
-
-		entry := &ufs.Entry{Name: p.Name(), Size: source.Length, Fingerprint: source.Fingerprint}
-		n := fromStore(dfs.InodeID(t.newID()), f.deepest, entry, t.modesAt(p), e.now())
-		if !samePermissions(&n, source) {
-			copyPermissions(&n, source)
-			t.putInode(&n)
 		}
 		return nil
 	})

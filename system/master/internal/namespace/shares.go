@@ -32,21 +32,21 @@ const (
 	shareIDBytes = 8
 )
 
-// SharedDirectory is a directory that has a cache share.
-type SharedDirectory struct {
+// DirectoryShare is a directory that has a cache share.
+type DirectoryShare struct {
 	Share
 	ID   dfs.InodeID
 	Path dfs.Path
 }
 
 // Shares returns the directories that have a cache share, by path.
-func Shares(r inodestore.Reader) ([]SharedDirectory, error) {
-	return sharedDirectories(r, r.Record, func(n *inodestore.Inode) (Usage, error) { return UsageOf(r, n) })
+func Shares(r inodestore.Reader) ([]DirectoryShare, error) {
+	return directoryShares(r, r.Record, func(n *inodestore.Inode) (Usage, error) { return UsageOf(r, n) })
 }
 
-func sharedDirectories(
+func directoryShares(
 	t tree, record recordReader, usageOf func(*inodestore.Inode) (Usage, error),
-) (dirs []SharedDirectory, err error) {
+) (dirs []DirectoryShare, err error) {
 	ids, err := record(inodestore.TableMeta, metaShares)
 	if err != nil {
 		return nil, err
@@ -64,10 +64,10 @@ func sharedDirectories(
 		if err != nil {
 			return nil, err
 		}
-		dirs = append(dirs, SharedDirectory{u.Share, dir.Inode.ID, dir.Path})
+		dirs = append(dirs, DirectoryShare{u.Share, dir.Inode.ID, dir.Path})
 	}
 
-	slices.SortFunc(dirs, func(a, b SharedDirectory) int { return cmp.Compare(a.Path, b.Path) })
+	slices.SortFunc(dirs, func(a, b DirectoryShare) int { return cmp.Compare(a.Path, b.Path) })
 	return dirs, nil
 }
 
@@ -120,7 +120,7 @@ func (e *Evaluator) SetShare(ctx context.Context, r Request, p dfs.Path, op *pro
 		}
 
 		out.Inode, t.result.inode = f.inode, f.inode.ID
-		return t.indexShare(SharedDirectory{*share, f.inode.ID, p})
+		return t.indexShare(DirectoryShare{*share, f.inode.ID, p})
 	})
 	return out, err
 }
@@ -153,8 +153,8 @@ func (s *Share) change(op *proto.SetShare, p dfs.Path) error {
 func Percent(limit int64) float64 { return float64(limit) * 100 / WholeCache }
 
 // indexShare updates metaShares for a changed share, if that fits beside the others.
-func (t *txn) indexShare(changed SharedDirectory) error {
-	dirs, err := sharedDirectories(t.e.view, t.e.view.Record, func(n *inodestore.Inode) (Usage, error) {
+func (t *txn) indexShare(changed DirectoryShare) error {
+	dirs, err := directoryShares(t.e.view, t.e.view.Record, func(n *inodestore.Inode) (Usage, error) {
 		u, err := t.e.usage(n.ID)
 		if err != nil {
 			return Usage{}, err

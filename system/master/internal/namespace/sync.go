@@ -74,7 +74,7 @@ func (e *Evaluator) SyncChildren(
 		}
 
 		if loaded && !parent.Loaded {
-			mark := *parent
+			mark := *t.latest(parent)
 			mark.Loaded = true
 			t.putInode(&mark)
 		}
@@ -133,7 +133,7 @@ func (t *txn) syncChild(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Pa
 	}
 
 	sameType := !entry.Gone && n.IsDir() == entry.Dir && n.Target == entry.Symlink
-	if sameType && !replacedInStore(n, entry.Entry) {
+	if sameType && !replacedByExpected(parent, n, &entry.Entry) && !replacedInStore(n, entry.Entry) {
 		return t.refresh(n, entry.Entry), nil
 	}
 
@@ -147,8 +147,10 @@ func (t *txn) syncChild(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Pa
 	}
 
 	successor := t.addFromStore(parent, dir, &entry.Entry)
-	if sameType {
-		copyPermissions(successor, AsStored(n, entry.Entry))
+	if sameType { // It is another file, so it keeps restrictions but no grants.
+		if n.StoredAttributes != "" || (hasACL(n) && !n.StoreACL) {
+			restrictLike(successor, n, 0o077)
+		}
 		recordStored(successor, &entry.Entry)
 		successor.Pinned = n.Pinned
 		t.reindex(&inodestore.Inode{ID: successor.ID}, successor)
@@ -179,7 +181,7 @@ func (t *txn) syncGoneDirectory(parent, n *inodestore.Inode, entry SyncEntry, di
 
 	stays, err := t.e.view.hasChildren(n.ID)
 	if err == nil && !stays && entry.Gone {
-		stays, err = t.outlivesStore(parent, n, dir.Join(n.Name))
+		stays, err = t.outlivesStore(n, dir.Join(n.Name))
 	}
 
 	switch {
@@ -188,7 +190,7 @@ func (t *txn) syncGoneDirectory(parent, n *inodestore.Inode, entry SyncEntry, di
 	case stays && n.Persist == dfs.Persisted:
 		kept := *n
 		kept.Persist, kept.Loaded = dfs.NotPersisted, true
-		kept.Writer = ""
+		kept.Writer = encodeRequester(dfs.Identity{User: n.Owner, Groups: []string{n.Group}})
 		t.putInode(&kept)
 		return true, nil
 	case stays || (entry.Gone && n.Persist != dfs.Persisted):
@@ -211,15 +213,7 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) bool {
 	after := *n
 	changed := adoptAttributes(&after, entry)
 	if n.IsDir() && n.Persist != dfs.Persisted {
-		after.Persist = dfs.Persisted
-		after.Loaded = false
-		after.Implicit = n.Implicit && entry.Owner == ""
-		after.Writer = ""
-		if u, err := t.e.usage(n.ID); err != nil || u.Inodes() > 0 {
-			const access = 0o055 // Its cached entries must not become reachable for more users.
-			chmod(&after, after.Mode&^(access&^n.Mode))
-			recordStored(&after, &entry)
-		}
+		t.meetStoredDirectory(n, &after, &entry)
 		changed = true
 	}
 
@@ -257,6 +251,28 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) bool {
 	t.effects = append(t.effects, effect{kind: effectPutInode, inode: &after, replaces: n})
 	t.reindex(n, &after)
 	return true
+}
+
+// meetStoredDirectory updates after, a copy of the unpersisted directory n, now that the under
+// store has a directory with its name. If that is another user's, what was granted on n ends.
+func (t *txn) meetStoredDirectory(n, after *inodestore.Inode, entry *ufs.Entry) {
+	after.Persist = dfs.Persisted
+	after.Loaded = false
+	after.Writer = ""
+	if entry.Owner == "" {
+		return
+	}
+
+	after.Prunable = false
+	if entry.Owner != n.Owner {
+		putACL(after, dfs.ACLXattr, nil)
+		putACL(after, dfs.DefaultACLXattr, nil)
+		setStoredPermissions(after, entry)
+	}
+	if u, err := t.e.usage(n.ID); err != nil || u.Inodes() > 0 {
+		restrictLike(after, n, 0o055) // Its cached entries must not become reachable for more users.
+	}
+	recordStored(after, entry)
 }
 
 // addFromStore creates an inode for an entry of the under store. The inode always gets a new ID, so

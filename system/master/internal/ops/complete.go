@@ -179,7 +179,7 @@ func completeLocked(
 	})
 
 	if k.MayBeStored {
-		keepPersistable(c, r.Lock, p, plan.Replaced)
+		noteUnconfirmed(c, r.Lock, p, plan, op.Length)
 	}
 	if err != nil {
 		return nil, dfs.Wrap(err, "complete", string(p))
@@ -197,7 +197,7 @@ func completeLocked(
 	c.Stores.Syncer.MarkSynced(metasync.Target{Path: p}, began)
 	out, err := c.Evaluator.Complete(ctx, r, op, c.Blocks.OnComplete(op))
 	if err != nil && !dfs.KindOf(err).Retryable() { // The write was abandoned meanwhile, for example.
-		keepPersistable(c, r.Lock, p, plan.Replaced)
+		noteUnconfirmed(c, r.Lock, p, plan, op.Length)
 		err = commit.ErrOutcomeUnknown(string(p), err)
 	}
 
@@ -206,6 +206,14 @@ func completeLocked(
 		c.Stores.Resync(ctx, r.Lock, p)
 	}
 	return res, err
+}
+
+// noteUnconfirmed is called when a write has failed but may be in the under store.
+func noteUnconfirmed(c *call, lock *namespace.PathLock, p dfs.Path, plan namespace.Completion, length int64) {
+	keepPersistable(c, lock, p, plan.Replaced)
+	if n := plan.Replaced; n == nil || !namespace.MayBeInStore(n) {
+		_ = c.Evaluator.ExpectObject(c.Ctx, lock, p, plan.File, length, c.Host.Now()) // The epoch may have ended.
+	}
 }
 
 // keepPersistable is called when a write over the file n, which may be nil, has failed but may be
@@ -217,7 +225,7 @@ func keepPersistable(c *call, lock *namespace.PathLock, p dfs.Path, n *inodestor
 	case n.Length > 0:
 		_ = c.Evaluator.SetUnpublished(c.Ctx, lock, p, n.ID, false)
 	case n.Unpublished:
-		_ = c.Evaluator.SetMayBeStored(c.Ctx, lock, p, n.ID)
+		_ = c.Evaluator.SetOverwriteUnconfirmed(c.Ctx, lock, p, n.ID)
 	}
 }
 

@@ -25,6 +25,7 @@ func forget(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *p
 			return nil, err
 		}
 	}
+
 	if !keep {
 		return c.reply(ctx, string(p))(c.Evaluator.Remove(ctx, r, p, op, c.Blocks.FreeFile))
 	}
@@ -42,8 +43,14 @@ func forget(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *p
 // forgetEntry is one step of forget's walk. An entry that stays loses its cached content.
 func forgetEntry(ctx context.Context, c *call, lock *namespace.PathLock, p dfs.Path, n *inodestore.Inode) error {
 	keep, err := holdsLocalSettings(ctx, c, p)
+	if err == nil && !keep && c.State.HasHardLinks() { // Links can be forgotten only all at once.
+		keep, err = anyEntry(ctx, c, p, func(_, n *inodestore.Inode) (bool, error) {
+			return namespace.IsLinked(n), nil
+		})
+	}
+
 	switch {
-	case err != nil:
+	case err != nil || namespace.IsLinked(n):
 		return err
 	case !keep:
 	case n.IsDir():
@@ -85,9 +92,19 @@ func holdsLocalSettings(ctx context.Context, c *call, p dfs.Path) (bool, error) 
 		return false, nil
 	}
 
-	err := c.WalkWithParents(ctx, p, func(_ dfs.Path, parent, n *inodestore.Inode) error {
+	return anyEntry(ctx, c, p, func(parent, n *inodestore.Inode) (bool, error) {
 		u, err := namespace.UsageOf(c.State.Store(), n)
-		if err == nil && namespace.HasLocalSettings(mount, parent, n, &u) {
+		return namespace.HasLocalSettings(mount, parent, n, &u), err
+	})
+}
+
+// anyEntry reports whether an entry at or below p matches.
+func anyEntry(
+	ctx context.Context, c *call, p dfs.Path, matches func(parent, n *inodestore.Inode) (bool, error),
+) (bool, error) {
+	err := c.WalkWithParents(ctx, p, func(_ dfs.Path, parent, n *inodestore.Inode) error {
+		match, err := matches(parent, n)
+		if err == nil && match {
 			return errEnough
 		}
 		return err

@@ -48,7 +48,6 @@ func makeMissingParents(ctx context.Context, c *call, r namespace.Request, p dfs
 	r.Sequence = 0
 	r.Operation = nil
 	r.HasIntent = false
-	r.ForEntry = true
 	_, err = makeDirectoryThrough(ctx, c, r, p.Parent(), op)
 	return err
 }
@@ -113,6 +112,7 @@ func makeDirectoryThrough(
 					return c.reply(ctx, string(p))(c.Evaluator.MakeDirectory(ctx, r, p, op, true))
 				}
 			}
+
 			if err != nil {
 				return nil, dfs.Wrap(err, "mkdir in the under store", string(p))
 			}

@@ -195,7 +195,7 @@ func removeInStore(
 			return dfs.Wrap(err, "remove from the under store", string(p))
 		}
 
-		if op.Prune && !at.Mount.POSIX { // Forebay writes no marker for an implicit directory.
+		if op.Prune && !at.Mount.POSIX && !(n.Prunable && n.OwnMarker) { // The marker is another program's.
 			return namespace.ErrNotPrunable(p)
 		}
 

@@ -189,8 +189,9 @@ func renameLocked(
 		if dfs.IsKind(err, dfs.Unknown) || dfs.IsKind(err, dfs.DeadlineExceeded) || ufs.IsOutage(err) {
 			followUnproven(c, r, source, from, to, op)
 		}
-		if err != nil && !errors.Is(err, errStoreDiffers) {
-			protectCopy(c, r, source, from, to)
+		if mayHaveCopied(err) && source.Persist == dfs.Persisted && c.exists(from) {
+			// If the epoch has ended, the next leader continues.
+			_ = c.Evaluator.ExpectObject(c.Ctx, r.Lock, to, source, source.Length, c.Host.Now())
 		}
 	} else if r.HasIntent {
 		err = refusedAfterAttempt(c, from, to, err)
@@ -225,29 +226,10 @@ func followUnproven(c *call, r namespace.Request, source *inodestore.Inode, from
 	}
 }
 
-// protectCopy keeps a file private whose rename in an object store has failed, perhaps after the
-// copy. A sync would load that with the permissions of its directory.
-func protectCopy(c *call, r namespace.Request, source *inodestore.Inode, from, to dfs.Path) {
-	public := namespace.StoreMode(source, source.Mode)&0o044 == 0o044
-	if public || source.Persist != dfs.Persisted || !c.exists(from) {
-		return
-	}
-
-	ctx, cancel := c.Host.WithTimeout(c.Ctx, understore.StaleReadLimit)
-	defer cancel()
-
-	at, err := c.Stores.Locate(ctx, to)
-	if err != nil || at.Store == nil || at.Mount.POSIX {
-		return
-	}
-
-	there, err := ufs.StatAs(ctx, at.Store, at.Rel, false)
-	if understore.IsAbsent(err) || (err == nil && there.Fingerprint == r.Subject.TargetFingerprint) {
-		return
-	}
-
-	_ = c.Evaluator.ProtectCopy(c.Ctx, r.Lock, source, to) // If the epoch has ended, the next leader continues.
-	c.Stores.Syncer.MarkMoved(to)
+// mayHaveCopied reports whether an object store's rename may have failed with err after its copy.
+func mayHaveCopied(err error) bool {
+	invalid := dfs.IsKind(err, dfs.InvalidArgument) || dfs.IsKind(err, dfs.NameTooLong)
+	return err != nil && !invalid && !errors.Is(err, errStoreDiffers)
 }
 
 // seemsMoved reports whether the object of the persisted file n has left the path from, and the

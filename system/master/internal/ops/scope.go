@@ -2,7 +2,6 @@ package ops
 
 import (
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -58,7 +57,6 @@ func (v *view) limitToScope(s *proto.FileStatus) error {
 		return v.req.Identity.Scope.Refusal("status", s.Path)
 	}
 
-	s.Unreadable = true
-	s.Xattr = namespace.PublicXattrs(s.Xattr)
+	markUnreadable(s)
 	return nil
 }

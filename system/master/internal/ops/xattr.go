@@ -27,7 +27,7 @@ func setACLThrough(
 		return nil, err
 	}
 
-	chmod := &proto.SetAttribute{Mode: new(uint32)} // setInStore takes the mode itself as an argument.
+	chmod := &proto.SetAttribute{Mode: new(uint32), IfInode: op.IfInode} // setInStore gets the mode separately.
 	if err := syncBeforeSetAttribute(ctx, c, p, chmod); err != nil {
 		return nil, err
 	}

@@ -313,7 +313,7 @@ func (p *Persister) install(
 	before := *seen
 	condition := ufs.Condition{Absent: before.Name == "", Fingerprint: before.Fingerprint}
 	if foreign := isForeign(seen); foreign && !k.Resumed() {
-		err := p.Evaluator.SetUnpublished(ctx, lock, at.Path(), n.ID, true)
+		err := p.Evaluator.Disown(ctx, lock, at.Path(), n, before)
 		return before, cmp.Or(err, ufs.ErrExists("persist", at.Rel))
 	} else if foreign { // The object may be the earlier leader's commit, which the worker can tell.
 		condition = ufs.Condition{Absent: true}

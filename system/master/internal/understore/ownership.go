@@ -104,7 +104,7 @@ func (m *Manager) persistDirectory(ctx context.Context, lock *namespace.PathLock
 // by the user who has created its unpersisted entry n. n may be nil.
 func (m *Manager) CheckNewName(r *namespace.Request, n *inodestore.Inode, p dfs.Path) error {
 	refusal := m.Evaluator.CheckPersist(*r, p, nil)
-	if refusal == nil || n == nil {
+	if refusal == nil || n == nil || n.Persist == dfs.Persisted {
 		return refusal
 	}
 

@@ -23,6 +23,9 @@ func (m *Manager) LoadStoredContent(
 	if err != nil {
 		return err
 	}
+
+	r := m.SystemRequest()
+	r.Lock = lock
 	version := dfs.FileVersion{Inode: n.ID, Version: n.Version}
-	return m.Evaluator.YieldToStore(ctx, lock, at.Path(), version, entry, m.onRemoved)
+	return m.Evaluator.YieldToStore(ctx, r, at.Path(), version, entry, m.onRemoved)
 }

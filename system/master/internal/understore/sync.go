@@ -203,7 +203,7 @@ func (m *Manager) disownSuperseded(ctx context.Context, p dfs.Path) error {
 	}
 
 	if n, _, _, _ := m.State.Peek(p); n != nil && m.State.Outdated(n, p, entry) {
-		return m.Evaluator.SetUnpublished(ctx, lock, p, n.ID, true)
+		return m.Evaluator.Disown(ctx, lock, p, n, entry)
 	}
 	return nil
 }

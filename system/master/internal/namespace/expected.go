@@ -1,0 +1,139 @@
+package namespace
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// A failed write or rename can leave a private file's content in an object store, with no inode to
+// protect it. So the nearest directory remembers the permissions that such an object gets if a sync
+// finds it.
+
+const (
+	// expectedSlack allows for a request that is still in progress, and for the store's clock.
+	expectedSlack = 30 * time.Minute
+	// expectedLifetime is how long a loaded directory keeps a record at least.
+	expectedLifetime = 7 * 24 * time.Hour
+	// Beyond maxExpectedBytes, a directory makes all objects of that period private to root.
+	maxExpectedBytes = 32 << 10
+)
+
+// expectedObject is an element of Inode.Expected, which is a JSON array.
+type expectedObject struct {
+	Path         string // relative to the directory; empty matches any path and size
+	Size         int64
+	From, Until  int64 // bounds of the modification time, in Unix seconds
+	Mode         uint32
+	Owner, Group string
+}
+
+func expectedIn(dir *inodestore.Inode) []expectedObject {
+	if dir.Expected == "" {
+		return nil
+	}
+
+	var all []expectedObject
+	_ = json.Unmarshal([]byte(dir.Expected), &all) // Only encodeExpected writes it.
+	return all
+}
+
+func encodeExpected(all []expectedObject) string {
+	if len(all) == 0 {
+		return ""
+	}
+	encoded, _ := json.Marshal(all) // It cannot fail.
+	return string(encoded)
+}
+
+// findExpected returns what dir remembers about its object e, or nil.
+func findExpected(dir *inodestore.Inode, e *ufs.Entry) *expectedObject {
+	for _, x := range slices.Backward(expectedIn(dir)) {
+		same := x.Path == "" || (x.Path == e.Name && x.Size == e.Size)
+		if same && !e.Dir && x.From <= e.ModTime.Unix() && e.ModTime.Unix() <= x.Until {
+			return &x
+		}
+	}
+	return nil
+}
+
+// replacedByExpected reports whether the object e is another file's content, which a failed rename
+// has put in place of n.
+func replacedByExpected(dir, n *inodestore.Inode, e *ufs.Entry) bool {
+	x := findExpected(dir, e)
+	return x != nil && n.Fingerprint != e.Fingerprint &&
+		PlainAttributes(n) != ufs.Attributes{Mode: x.Mode, Owner: x.Owner, Group: x.Group}
+}
+
+// expectedBelow returns Inode.Expected for a newly found subdirectory of dir.
+func expectedBelow(dir *inodestore.Inode, name string) string {
+	var below []expectedObject
+	for _, x := range expectedIn(dir) {
+		if rest, ok := strings.CutPrefix(x.Path, name+"/"); ok || x.Path == "" {
+			x.Path = rest
+			below = append(below, x)
+		}
+	}
+	return encodeExpected(below)
+}
+
+// ExpectObject records that the under store may have an object at p with the given size and about
+// the given modification time, which must be as private as file. It does nothing if all may read
+// file, or if the store has permissions of its own.
+func (e *Evaluator) ExpectObject(
+	ctx context.Context, lock *PathLock, p dfs.Path, file *inodestore.Inode, size int64, at time.Time,
+) error {
+	a := PlainAttributes(file)
+	if mount, _ := e.m.Mounts().Resolve(p); mount == nil || mount.POSIX || a.Mode&0o044 == 0o044 {
+		return nil
+	}
+
+	return e.withEntry(ctx, lock, p, func(t *txn, f found) error {
+		added := expectedObject{
+			Path: ancestor(p, max(f.missing, 1)).Relative(p), Size: size,
+			From: at.Add(-expectedSlack).Unix(), Until: at.Add(expectedSlack).Unix(),
+			Mode: a.Mode & 0o777, Owner: a.Owner, Group: a.Group,
+		}
+
+		dir := *f.deepest
+		all := slices.DeleteFunc(expectedIn(&dir), func(x expectedObject) bool {
+			return dir.Loaded && x.Until < e.now().Add(-expectedLifetime).Unix()
+		})
+
+		dir.Expected = encodeExpected(append(all, added))
+		if len(dir.Expected) > maxExpectedBytes {
+			dir.Expected = encodeExpected([]expectedObject{spanOf(append(all, added))})
+		}
+		t.putInode(&dir)
+		return nil
+	})
+}
+
+// spanOf returns one record that protects all the given objects.
+func spanOf(all []expectedObject) expectedObject {
+	span := expectedObject{From: all[0].From, Mode: 0o600, Owner: "root", Group: "root"}
+	for _, x := range all {
+		span.From = min(span.From, x.From)
+		span.Until = max(span.Until, x.Until)
+	}
+	return span
+}
+
+// Disown records that the under store's entry at p is another program's, and no version of the
+// unpersisted file n. If it has overwritten such a version, it stays as private as that was.
+func (e *Evaluator) Disown(
+	ctx context.Context, lock *PathLock, p dfs.Path, n *inodestore.Inode, entry ufs.Entry,
+) error {
+	if n.Replaces != "" {
+		if err := e.ExpectObject(ctx, lock, p, n, entry.Size, entry.ModTime); err != nil {
+			return err
+		}
+	}
+	return e.SetUnpublished(ctx, lock, p, n.ID, true)
+}
