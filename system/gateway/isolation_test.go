@@ -116,7 +116,7 @@ func TestPrivateACL(t *testing.T) {
 		f.ok(f.root.As(dfs.Identity{User: "bob"}).WriteFile(f.ctx, "/data/trap", nil, client.WithMode(0o622)))
 	})
 	body := io.MultiReader(bytes.NewReader(random(1, 1<<20)), plant)
-	_, err := object.Put{Path: "/data/trap", Body: body, Mode: new(uint32(0o600))}.Do(f.ctx, f.root)
+	_, err = object.Put{Path: "/data/trap", Body: body, Mode: new(uint32(0o600))}.Do(f.ctx, f.root)
 	if !dfs.IsKind(err, dfs.PermissionDenied) {
 		t.Errorf("a private write over a planted file: %v", err)
 	}
