@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // file implements content.BackingFile.
@@ -60,10 +61,14 @@ func (f *file) setHolder(holder string) {
 	}
 }
 
-// Adopt makes the worker drop the file from its cache. If the RPC fails, the worker still never
+// Adopt makes the worker drop the file from its cache. If that fails, the worker still never
 // serves the modified bytes, because they fail its checksum verification.
 func (f *file) Adopt() {
 	if f.status != nil {
+		if err := disk.Claim(f.Fd()); err != nil {
+			f.registry.cfg.Log.Debug("cannot claim a passthrough backing file", "error", err)
+		}
+
 		ctx, cancel := context.WithTimeout(context.Background(), content.StatTimeout)
 		defer cancel()
 		fuseclient.For(f.registry.cfg.Client).AdoptBackingFile(ctx, f.status, f.checks)

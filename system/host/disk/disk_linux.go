@@ -26,3 +26,15 @@ func preallocate(fd uintptr, offset, length int64) error {
 	}
 	return nil
 }
+
+// Claim shows the other users of a file that the caller is about to modify it. The claim is a write
+// lock, which only a descriptor that is open for writing can take. It ends with that descriptor.
+func Claim(fd uintptr) error {
+	return unix.FcntlFlock(fd, unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK})
+}
+
+// Claimed reports whether another descriptor of the file holds a Claim.
+func Claimed(fd uintptr) bool {
+	lock := unix.Flock_t{Type: unix.F_RDLCK}
+	return unix.FcntlFlock(fd, unix.F_OFD_GETLK, &lock) == nil && lock.Type == unix.F_WRLCK
+}

@@ -2,6 +2,7 @@ package blockstore
 
 import (
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // With FUSE passthrough, the kernel reads a data file directly, without verifying checksums. The
@@ -61,12 +62,33 @@ func (s *Store) AcquirePassthrough(ref *Ref) (path string, ok bool) {
 
 // ReleaseForAdoption frees a file version so that a FUSE mount can adopt its data file, that is,
 // modify it for its passthrough readers. It returns false and frees nothing if the version is
-// unpersisted.
+// unpersisted, or if the mount has not claimed the data file with disk.Claim. Without that proof of
+// write access, any reader could drop a file despite its pin or guarantee.
 func (s *Store) ReleaseForAdoption(id dfs.FileVersion) (released bool) {
 	s.index.mu.Lock()
 	f, ok := s.index.files.get(id)
-	released = !ok || f.persisted
+	if !ok {
+		s.index.mu.Unlock()
+		return true
+	}
+
+	var tiers []int
+	for _, pair := range f.pairs {
+		if f.persisted && pair != nil && pair.refs > 0 {
+			s.index.retainPair(f, pair)
+			tiers = append(tiers, pair.tier)
+		}
+	}
 	s.index.mu.Unlock()
+
+	for _, tierIndex := range tiers {
+		if pair, err := s.disk.acquirePair(s.disk.ctx, f, tierIndex); err == nil {
+			released = released || disk.Claimed(pair.data.Fd())
+			s.disk.releasePair(pair)
+		}
+		s.disk.unretainPair(f, tierIndex)
+	}
+
 	if released {
 		s.Free(id.Inode, id.Version)
 	}

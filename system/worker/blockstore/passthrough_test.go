@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
@@ -118,6 +119,11 @@ func TestPassthroughFreed(t *testing.T) {
 				t.Fatal("passthrough was denied")
 			}
 
+			if s.ReleaseForAdoption(r.File) || readable(t, s, r) != 6 {
+				t.Fatal("a file that no mount has claimed was released")
+			}
+
+			must(t, disk.Claim(f.Fd()))
 			free(s, r)
 			if readable(t, s, r) != 0 {
 				t.Error("the file is still cached")
@@ -236,9 +242,9 @@ func TestPassthroughRandom(t *testing.T) {
 					grants = slices.Delete(grants, i, i+1)
 				}
 			case 6:
-				if rnd.IntN(2) == 0 {
+				if rnd.IntN(2) == 0 || current < 0 {
 					s.Free(r.File.Inode, r.File.Version)
-				} else if !s.ReleaseForAdoption(r.File) {
+				} else if disk.Claim(grants[current].file.Fd()) != nil || !s.ReleaseForAdoption(r.File) {
 					t.Fatalf("seed %d, step %d: a persisted file was not released for adoption", seed, step)
 				}
 				if current >= 0 {
@@ -269,5 +275,23 @@ func TestPassthroughRandom(t *testing.T) {
 		if granted < 5 {
 			t.Errorf("seed %d: only %d passthrough grants, too few for a meaningful test", seed, granted)
 		}
+	}
+}
+
+// TestReaderCannotAdopt checks that no lock that a short-circuit reader can take counts as a claim.
+func TestReaderCannotAdopt(t *testing.T) {
+	s := realDiskStore(t, 32)
+	r := ref(1, mib, mib)
+	fill(t, s, r, 0, r.Length)
+
+	path, _ := s.AcquirePassthrough(r)
+	f, err := os.Open(path)
+	must(t, err)
+	t.Cleanup(func() { _ = f.Close() })
+
+	must(t, syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB))
+	must(t, syscall.FcntlFlock(f.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_RDLCK}))
+	if disk.Claim(f.Fd()) == nil || s.ReleaseForAdoption(r.File) || readable(t, s, r) != 1 {
+		t.Error("a reader has dropped the file")
 	}
 }
