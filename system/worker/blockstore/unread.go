@@ -16,9 +16,14 @@ const (
 )
 
 // AdmitSpeculative finds space for a fetch of data that may never be read. It takes space below a
-// tier's low watermark, or evicts idle blocks. ok is false if that is not enough, or if too much of
-// the cache or of the share is unread. Otherwise the caller must call done after the fetch.
+// tier's low watermark or within the share's guarantee, or evicts idle blocks. ok is false if that
+// is not enough, if too much of the cache or of the share is unread, or if the file is unpersisted.
+// Otherwise the caller must call done after the fetch.
 func (s *Store) AdmitSpeculative(ref *Ref, length int64) (done func(), ok bool) {
+	if !ref.Persisted { // Nothing can be fetched, and no block token covers the path.
+		return nil, false
+	}
+
 	bytes := diskUsage(length)
 	ix := s.index
 
@@ -28,6 +33,7 @@ func (s *Store) AdmitSpeculative(ref *Ref, length int64) (done func(), ok bool) 
 	sh := ix.shares.of(ref.dir())
 	sh.speculativeBytes += bytes
 	atMax := ix.exceedsMax(sh, sh.used()+sh.speculativeBytes)
+	guaranteed := sh.used()+sh.speculativeBytes <= ix.bytesOf(sh.guaranteed)
 	tooMuchUnread := ix.exceedsMax(sh, (sh.unreadBytes+sh.speculativeBytes)*maxUnreadShare)
 	ix.mu.Unlock()
 
@@ -39,7 +45,7 @@ func (s *Store) AdmitSpeculative(ref *Ref, length int64) (done func(), ok bool) 
 	}
 
 	ok = !tooMuchUnread && s.Counters.UnreadBytes.Load()+admitted <= s.CapacityBytes()/maxUnreadShare &&
-		((!atMax && s.fitsBelowLow(admitted)) || s.space.evictIdle(sh, atMax, bytes))
+		(guaranteed || (!atMax && s.fitsBelowLow(admitted)) || s.space.evictIdle(sh, atMax, bytes))
 	if !ok {
 		done()
 		return nil, false
@@ -57,8 +63,8 @@ func (s *Store) fitsBelowLow(bytes int64) bool {
 }
 
 // evictIdle evicts idle blocks, from the slowest tier first, and reports whether they had the given
-// number of bytes. It takes them from the share own and, unless that is at its maximum, from the
-// shares that exceed their guarantees.
+// number of bytes. It takes them from the share own if they would exceed its guarantee and, unless
+// own is at its maximum, from the shares that exceed their guarantees.
 func (m *spaceManager) evictIdle(own *share, atMax bool, bytes int64) bool {
 	m.index.mu.Lock()
 	now := m.h.Now()
@@ -75,9 +81,12 @@ func (m *spaceManager) evictIdle(own *share, atMax bool, bytes int64) bool {
 
 		for bytes > 0 && m.tiers[tierIndex].Accepting() == nil {
 			m.index.mu.Lock()
-			donors := []*share{own}
+			var donors []*share
 			if !atMax {
-				donors = append(m.index.overGuarantee(), own)
+				donors = m.index.overGuarantee()
+			}
+			if own.used()+bytes > m.index.bytesOf(own.guaranteed) {
+				donors = append(donors, own)
 			}
 
 			b := m.index.idleVictim(donors, tierIndex, true)
