@@ -139,7 +139,7 @@ func TestGenerated(t *testing.T) {
 		}
 	}
 
-	if got := ratios["epochs epoch"]; got < .078 {
+	if got := ratios["epochs epoch"]; got < .08 {
 		// The cache holds a tenth of the files and the first of ten epochs always misses, so the
 		// best possible hit ratio is 0.09.
 		t.Errorf("the epoch policy's hit ratio is %.4f, want nearly .09", got)

@@ -87,7 +87,7 @@ func (ix *memIndex) setNextUse(key dfs.BlockID, at int64) {
 }
 
 // ProtectReadahead records that a file is being read ahead up to the offset end. For the next
-// seconds, the blocks just before end are evicted only if no others can be.
+// seconds, the blocks just before end are evicted last, until they have been read.
 func (s *Store) ProtectReadahead(ref *Ref, end int64) {
 	first, _ := ref.geometry().locate(max(end-min(maxProtectedBytes, s.CapacityBytes()/4), 0))
 	last, _ := ref.geometry().locate(max(end-1, 0))

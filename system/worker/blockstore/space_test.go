@@ -219,3 +219,22 @@ func TestScrub(t *testing.T) {
 		t.Errorf("%d pages left", n)
 	}
 }
+
+// TestReadingEndsReadaheadProtection checks that new files displace the blocks that a scan has just
+// read.
+func TestReadingEndsReadaheadProtection(t *testing.T) {
+	c := tiers(40)
+	c.Policy = "lru"
+	s := open(t, newNode(vfs.NewMem()), c)
+	for i := range 8 {
+		r := ref(dfs.InodeID(1+i), 4*mib, mib)
+		s.ProtectReadahead(r, r.Length)
+		fill(t, s, r, 0, r.Length)
+		s.AddReadVolume(r, 0, r.Length)
+	}
+
+	fresh := ref(20, 16*mib, mib)
+	if filled := fill(t, s, fresh, 0, fresh.Length); readable(t, s, fresh) != filled {
+		t.Error("the new file has displaced its own pages")
+	}
+}

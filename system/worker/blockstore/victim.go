@@ -167,11 +167,23 @@ func (ix *memIndex) policyVictim(sh *share, tierIndex int) (dfs.BlockID, bool) {
 
 	if len(protected) > 0 {
 		if key, ok := policy.Evict(func(key dfs.BlockID) bool {
-			p, ok := protected[key.File]
-			return (!ok || key.Index < p.first || key.Index > p.last) && !policy.Hot(key) && ix.evictable(key)
+			return ix.evictable(key) && !ix.awaitsReader(key) && !policy.Hot(key)
 		}); ok {
 			return key, true
 		}
 	}
 	return policy.Evict(ix.evictable)
+}
+
+// awaitsReader reports whether a cached block is being read ahead and has not been read in full. A
+// fast scan would otherwise protect the whole cache against new files. The caller must hold mu.
+func (ix *memIndex) awaitsReader(key dfs.BlockID) bool {
+	p, ok := ix.future.readahead[key.File]
+	if !ok || key.Index < p.first || key.Index > p.last {
+		return false
+	}
+
+	f, _ := ix.files.get(key.File)
+	from, to := f.geometry.blockSpan(key.Index)
+	return int64(f.blocks.get(key.Index).read) < to-from
 }

@@ -11,7 +11,8 @@ package eviction
 //
 //   - Keys not accessed for a whole epoch, oldest first. They belong to another job or have left
 //     the data set.
-//   - Keys accessed in the current epoch, newest first. They are not needed until the next one.
+//   - Keys accessed in the current epoch, newest first, but see window. They are not needed until
+//     the next one.
 //   - Keys accessed only in the previous epoch, which will be needed soon.
 //
 // On workloads without epochs, the detected epochs are short, nearly all keys are in the first
@@ -20,10 +21,11 @@ package eviction
 // The queue is ordered by last access. Each entry's stamp is the value of the field clock at the
 // entry's last access.
 type Epoch[K comparable] struct {
-	a     arena[K]
-	q     queue[K]
-	hot   hotKeys[K]
-	clock uint32 // access counter; it wraps, so stamps are compared by age
+	a      arena[K]
+	q      queue[K]
+	hot    hotKeys[K]
+	window window[K]
+	clock  uint32 // access counter; it wraps, so stamps are compared by age
 	// current and last are the number of accesses since the current and the previous epoch began.
 	current, last uint32
 	evictions     int
@@ -40,7 +42,7 @@ const (
 	// While the current epoch is longer than the previous one, every renewEvery-th eviction takes
 	// the least recently used key. Otherwise a cache filled with one data set would never admit the
 	// next data set or detect its epochs.
-	renewEvery = 16
+	renewEvery = 32
 	// maxVotes is the lead of second accesses that starts a new epoch. A single one proves little:
 	// the epochs of concurrent readers overlap, and a few samples may be read twice.
 	maxVotes = 16
@@ -51,7 +53,7 @@ const (
 
 // NewEpoch returns an empty Epoch policy.
 func NewEpoch[K comparable]() *Epoch[K] {
-	e := &Epoch[K]{a: newArena[K]()}
+	e := &Epoch[K]{a: newArena[K](), window: window[K]{oldest: none}}
 	e.q = newQueue(&e.a)
 	e.hot.spared = newQueue(&e.a)
 	return e
@@ -75,11 +77,13 @@ func (e *Epoch[K]) age(i int32) uint32 { return e.clock - e.a.entries[i].stamp }
 
 // Add implements Policy. Adding a new key counts as its access in the current epoch.
 func (e *Epoch[K]) Add(key K, bytes int64) {
+	e.hot.countAdded(bytes)
 	if i, ok := e.a.index[key]; ok {
-		e.queueOf(i).grow(i, bytes)
+		e.grow(i, bytes)
 		return
 	}
 
+	e.window.noteMiss(key)
 	e.misses++
 	if e.misses%missesPerVote == 0 {
 		e.votes = max(e.votes-1, 0)
@@ -87,8 +91,9 @@ func (e *Epoch[K]) Add(key K, bytes int64) {
 
 	i := e.a.alloc(key, bytes)
 	e.a.entries[i].generation = e.hot.generation
+	e.a.entries[i].turnover = e.hot.turnover
 	e.a.entries[i].stamp = e.tick()
-	e.q.push(i)
+	e.push(i)
 }
 
 // Touch implements Policy. A key's second access in an epoch is a vote to start the next epoch,
@@ -106,9 +111,8 @@ func (e *Epoch[K]) Touch(key K) {
 	}
 
 	e.a.entries[i].stamp = e.tick()
-	e.queueOf(i).remove(i)
-	e.a.entries[i].queue = inEpoch
-	e.q.push(i)
+	e.unlink(i)
+	e.push(i)
 }
 
 // vote counts a second access. If that decides the vote, the new epoch began with the first vote.
@@ -119,19 +123,32 @@ func (e *Epoch[K]) vote() {
 	}
 	if e.votes > min(maxVotes, e.Len()/128) {
 		e.votes, e.current, e.last = 0, min(e.clock-e.votingSince, e.current), e.current
+		e.window.departed = e.window.departed[:0]
+		e.window.looping = false
 	}
 }
 
 // Remove implements Policy.
 func (e *Epoch[K]) Remove(key K) {
 	if i, ok := e.a.index[key]; ok {
-		e.queueOf(i).remove(i)
+		if i == e.q.tail && len(e.window.departed) < maxDeparted {
+			e.window.departed = append(e.window.departed, key)
+		}
+
+		e.unlink(i)
 		e.a.release(i)
 	}
 }
 
 // Len implements Policy.
 func (e *Epoch[K]) Len() int { return e.q.length + e.hot.spared.length }
+
+// overdue reports whether the current epoch is clearly longer than the previous one, as during a
+// scan or the first epoch on a data set.
+func (e *Epoch[K]) overdue() bool {
+	previous := e.last - e.current
+	return e.current > previous+previous/8
+}
 
 // Evict implements Policy. It calls evictable at most three times per key.
 func (e *Epoch[K]) Evict(evictable func(K) bool) (K, bool) {
@@ -141,8 +158,7 @@ func (e *Epoch[K]) Evict(evictable func(K) bool) (K, bool) {
 	}
 
 	e.evictions++
-	length := e.last - e.current // length of the previous epoch
-	renew := e.current > length+length/8 && e.evictions%renewEvery == 0
+	renew := e.overdue() && e.evictions%renewEvery == 0
 
 	// A spared key that has cooled stays, like any other, while the next epoch may need it.
 	i := e.hot.spared.tail
@@ -174,17 +190,30 @@ func (e *Epoch[K]) Evict(evictable func(K) bool) (K, bool) {
 }
 
 // evictNewest evicts the newest key accessed in the current epoch, or returns false if there is
-// none. It first passes over the very latest keys, which may still be in use.
+// none. It first passes over the window, and then only over the keys that may still be in use.
 func (e *Epoch[K]) evictNewest(evictable func(K) bool) (K, bool) {
-	for _, minimum := range []uint32{min(maxInUse, e.correlationWindow()), 0} {
-		for i := e.q.head; i != none && e.age(i) < e.current; {
-			key, older := e.a.entries[i].key, e.a.entries[i].next
-			if e.age(i) >= minimum && !e.spare(i) && evictable(key) {
-				e.Remove(key)
-				return key, true
-			}
-			i = older
+	inUse := min(maxInUse, e.correlationWindow())
+	if i := e.behindWindow(); i != e.q.head && inUse > 0 && e.scanning() {
+		if key, ok := e.evictFrom(i, inUse, e.current, evictable); ok {
+			return key, true
 		}
+	}
+
+	if key, ok := e.evictFrom(e.q.head, inUse, e.current, evictable); ok {
+		return key, true
+	}
+	return e.evictFrom(e.q.head, 0, min(inUse, e.current), evictable)
+}
+
+// evictFrom evicts the newest key from the entry i on whose age is in [minAge, endAge).
+func (e *Epoch[K]) evictFrom(i int32, minAge, endAge uint32, evictable func(K) bool) (K, bool) {
+	for i != none && e.age(i) < endAge {
+		key, older := e.a.entries[i].key, e.a.entries[i].next
+		if e.age(i) >= minAge && !e.spare(i) && evictable(key) {
+			e.Remove(key)
+			return key, true
+		}
+		i = older
 	}
 
 	var zero K

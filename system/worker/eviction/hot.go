@@ -10,10 +10,16 @@ package eviction
 // the generation add up to a fixed part of the capacity. An entry has the generation of its
 // insertion or last reread, and its field uses is one of the constants below. Generations wrap,
 // which at worst keeps a key for a little longer.
+//
+// To become hot, a key must also be reread before a whole cache of new data has arrived. Otherwise
+// the part of a repeated scan that happened to stay would be hot. The turnover measures new data
+// in the same steps as the generation.
 type hotKeys[K comparable] struct {
 	capacityBytes int64
-	generation    uint16
+	generation    uint8
 	rereadBytes   int64 // in the current generation
+	turnover      uint8
+	addedBytes    int64 // since turnover last advanced
 	// spared holds the hot keys that were due for eviction, until their next access. That keeps
 	// later evictions from visiting them again.
 	spared queue[K]
@@ -23,7 +29,7 @@ const (
 	generationsPerCache = 8
 	hotGenerations      = generationsPerCache / 2
 
-	inEpoch, inSpared                   = 0, 1
+	inEpoch, inSpared, inNewest         = 0, 1, 2
 	neverReread, rereadLate, rereadSoon = 0, 1, 2
 )
 
@@ -31,6 +37,19 @@ const (
 // capacity has shrunk.
 func (h *hotKeys[K]) hasRoom(bytes int64) bool {
 	return h.spared.bytes+bytes <= h.capacityBytes/generationsPerCache*(hotGenerations+1)
+}
+
+// countAdded advances the turnover.
+func (h *hotKeys[K]) countAdded(bytes int64) {
+	if h.capacityBytes == 0 {
+		return
+	}
+
+	h.addedBytes += max(bytes, 0)
+	if h.addedBytes >= h.capacityBytes/generationsPerCache {
+		h.turnover++
+		h.addedBytes = 0
+	}
 }
 
 // SetCapacity implements ScanResistant.
@@ -49,11 +68,13 @@ func (e *Epoch[K]) Reread(key K) {
 		h.rereadBytes += n.bytes
 	}
 
+	recent := n.uses == rereadSoon || h.turnover-n.turnover <= generationsPerCache
 	n.uses = rereadLate
-	if h.generation-n.generation <= hotGenerations {
+	if recent && h.generation-n.generation <= hotGenerations {
 		n.uses = rereadSoon
 	}
 	n.generation = h.generation
+	n.turnover = h.turnover
 
 	if h.rereadBytes >= h.capacityBytes/generationsPerCache {
 		h.generation++
@@ -90,7 +111,7 @@ func (e *Epoch[K]) spare(i int32) bool {
 		return false
 	}
 
-	e.q.remove(i)
+	e.unlink(i)
 	n.queue = inSpared
 	e.hot.spared.push(i)
 	return true

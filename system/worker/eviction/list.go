@@ -12,7 +12,8 @@ type entry[K comparable] struct {
 	stamp      uint32
 	uses       uint8
 	queue      uint8
-	generation uint16 // see hotKeys
+	generation uint8 // see hotKeys
+	turnover   uint8 // see hotKeys
 }
 
 // arena stores the entries of all queues of a policy in one slice, linked by index, which avoids

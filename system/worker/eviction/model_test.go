@@ -280,7 +280,7 @@ func (m *epochModel) Evict(evictable func(int) bool) (int, bool) {
 	m.evictions++
 	length := m.began - m.lastBegan
 	late := m.now-m.began > length+length/8
-	if m.queue[0].uses > m.lastBegan && !(late && m.evictions%16 == 0) {
+	if m.queue[0].uses > m.lastBegan && !(late && m.evictions%32 == 0) {
 		for _, minimum := range []int{min(64, len(m.queue)/8), 0} {
 			for i := len(m.queue) - 1; i >= 0 && m.queue[i].uses > m.began; i-- {
 				if m.now-m.queue[i].uses >= minimum && evictable(m.queue[i].key) {

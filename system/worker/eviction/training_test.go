@@ -137,3 +137,22 @@ func TestHotKeysCostNoTrainingHits(t *testing.T) {
 		}
 	}
 }
+
+// TestHotKeysEnterFullCache checks that keys which arrive after a scan hit on their second read,
+// and then survive the next scan.
+func TestHotKeysEnterFullCache(t *testing.T) {
+	span := func(first, n int) (keys []int) {
+		for i := range n {
+			keys = append(keys, first+i)
+		}
+		return keys
+	}
+
+	for _, capacity := range []int{200, 20_000} {
+		hot := span(0, capacity/3)
+		trace := slices.Concat(span(capacity, 3*capacity), hot, hot, span(4*capacity, 3*capacity), hot)
+		if hits := replay(NewEpoch[int](), trace, capacity); hits != 2*len(hot) {
+			t.Errorf("capacity %d: %d hits, want %d", capacity, hits, 2*len(hot))
+		}
+	}
+}
