@@ -3,6 +3,8 @@ package cli
 import (
 	"strings"
 	"testing"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestShares checks who may set and see cache shares, and which limits are refused.
@@ -32,4 +34,29 @@ func TestShares(t *testing.T) {
 	if out := s.ok("--user", "eve", "fs", "share", "ls"); strings.Contains(out, "/m/b") {
 		t.Errorf("another user sees the share of a private directory:\n%s", out)
 	}
+}
+
+// TestPinBeyondShare checks that pin fails if a maximum, or the guarantees of others, leave too
+// little space.
+func TestPinBeyondShare(t *testing.T) {
+	s := ownCluster(t)
+	dir := t.TempDir()
+	large := strings.Repeat("x", 1<<20)
+	local(t, dir, map[string]string{"a/large": large, "a/small": "1", "b/inner/large": large, "c/large": large})
+	s.ok("fs", "mount", "/m", dir)
+	s.ok("fs", "share", "set", "--max", "0.05%", "/m/a")
+	s.ok("fs", "share", "set", "--guaranteed", "99.9%", "/m/b/inner")
+	testenv.Until(t, "a worker reports the shares", func() bool {
+		return strings.Contains(s.ok("fs", "share", "ls"), "MiB (99.9%)")
+	})
+
+	s.play("/m", dir, []step{
+		{line: "fs pin AT/a/small"},
+		{line: "fs pin AT/b"},
+		{line: "fs pin AT/a", code: exitNoSpace, errs: "share of /m/a protects only"},
+		{line: "fs pin AT/a/large", code: exitNoSpace, errs: "share of /m/a protects only"},
+		{line: "fs pin AT", code: exitNoSpace, errs: "share of /m/a protects only"},
+		{line: "fs pin AT/c", code: exitNoSpace, errs: "outside the guaranteed shares"},
+		{line: "fs unpin AT"},
+	})
 }

@@ -94,7 +94,8 @@ func pinCommand(con *console.Console, dialer *connection.Dialer, h host.Host, pi
 	cmd := &cobra.Command{
 		Use: "pin PATH...", Short: "Protect files' cached data from eviction", Args: cobra.MinimumNArgs(1),
 		Long: "Protect the cached data of files, and of everything below directories, from eviction.\nPinning " +
-			"does not load anything: use `fs load` for that.",
+			"does not load anything: use `fs load` for that.\n\nIf the files exceed what cache shares allow, " +
+			"the command fails. The pins stay set, but protect\nonly what fits.",
 		Example: "  forebay fs pin /models/current && forebay fs load /models/current",
 	}
 
@@ -107,7 +108,13 @@ func pinCommand(con *console.Console, dialer *connection.Dialer, h host.Host, pi
 
 	trees := newTreeJob(con, h, cmd)
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-		return trees.setAttributes(ctx, c, path, client.Attributes{Recursive: true, Pinned: &pin})
+		set := func() error {
+			return trees.setAttributes(ctx, c, path, client.Attributes{Recursive: true, Pinned: &pin})
+		}
+		if !pin {
+			return set()
+		}
+		return pinWithinShares(ctx, con, c, path, set)
 	})
 	return cmd
 }

@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -133,4 +135,106 @@ func shareLine(w io.Writer, s admin.Share) {
 	}
 	fmt.Fprintf(w, shareColumns, limit(s.GuaranteedPercent, s.GuaranteedBytes), limit(s.MaxPercent, s.MaxBytes),
 		size(s.UsedBytes), size(s.PinnedBytes), size(s.UnpersistedBytes), ratio, s.ID, path)
+}
+
+// pinWithinShares calls pin, and returns NoSpace if the cache shares keep workers from protecting
+// all files at path. It checks afterwards, because pinning may discover files.
+func pinWithinShares(
+	ctx context.Context, con *console.Console, c *client.Client, path dfs.Path, pin func() error,
+) error {
+	shares, err := admin.For(c).Shares(ctx)
+	if err := pin(); err != nil {
+		return err
+	}
+
+	var sizes []int64
+	if err == nil {
+		sizes, err = bytesByShare(ctx, c, path, shares)
+	}
+	if err != nil {
+		fmt.Fprintf(con.Err, "forebay: cannot check that %s fits its cache share: %s\n",
+			console.Escape(string(path)), console.Escape(err.Error()))
+		return nil
+	}
+
+	for i, s := range shares {
+		name := "the cache share of " + s.Path
+		if s.Path == "" {
+			name = "the cache outside the guaranteed shares"
+		}
+
+		limit := pinLimit(s, shares)
+		if sizes[i] > limit {
+			return dfs.Errorf(dfs.NoSpace, "pin", string(path), "the pins are set, but %s protects only %s of "+
+				"these %s: unpin some files, or change the shares (see 'forebay fs share ls')",
+				name, console.BytesText(limit, true), console.BytesText(sizes[i], true))
+		}
+
+		if held := s.PinnedBytes + s.UnpersistedBytes; sizes[i] > 0 && sizes[i]+held > limit {
+			fmt.Fprintf(con.Err, "forebay: new pins on %s may have no effect: %s protects %s, of which pinned and "+
+				"unpersisted files already take %s\n", console.Escape(string(path)), console.Escape(name),
+				console.BytesText(limit, true), console.BytesText(held, true))
+		}
+	}
+	return nil
+}
+
+// bytesByShare returns how many bytes of the tree at path belong to each of the shares, which must
+// be in the order of admin.Client.Shares.
+func bytesByShare(ctx context.Context, c *client.Client, path dfs.Path, shares []admin.Share) ([]int64, error) {
+	if len(shares) == 0 {
+		return nil, nil
+	}
+
+	unshared := len(shares) - 1
+	innermost := func(p dfs.Path, candidates []admin.Share) int {
+		for i, s := range slices.Backward(candidates) {
+			if dfs.Path(s.Path).Contains(p) {
+				return i
+			}
+		}
+		return unshared
+	}
+
+	total, err := admin.For(c).KnownUsage(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	sizes := make([]int64, len(shares))
+	sizes[innermost(path, shares[:unshared])] = total.Bytes
+
+	for i, s := range shares[:unshared] {
+		dir := dfs.Path(s.Path)
+		if dir == path || !path.Contains(dir) {
+			continue
+		}
+
+		nested, err := admin.For(c).KnownUsage(ctx, dir)
+		if err != nil {
+			return nil, err
+		}
+		sizes[i] += nested.Bytes
+		sizes[innermost(dir, shares[:i])] -= nested.Bytes
+	}
+	return sizes, nil
+}
+
+// pinLimit returns how many bytes pins can protect in s: its maximum, or what the guarantees of the
+// other shares leave. There is no limit until a worker has reported on some share.
+func pinLimit(s admin.Share, all []admin.Share) int64 {
+	var bytesPerPercent float64
+	percent := 100.0
+	for _, other := range all {
+		if bytes := other.GuaranteedBytes + other.MaxBytes; bytes > 0 {
+			bytesPerPercent = float64(bytes) / (other.GuaranteedPercent + other.MaxPercent)
+		}
+		if other.ID != s.ID {
+			percent -= other.GuaranteedPercent
+		}
+	}
+
+	if bytesPerPercent == 0 {
+		return math.MaxInt64
+	}
+	return int64(bytesPerPercent * min(percent, cmp.Or(s.MaxPercent, 100)))
 }
