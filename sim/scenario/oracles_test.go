@@ -191,7 +191,7 @@ func TestModelTracksOperations(t *testing.T) {
 		}
 
 		for _, name := range spec.OperationNames() {
-			if name == "job" || name == "mirror" || name == "external-symlink" || name == "import" || name == "tenants" {
+			if (&spec.Scenario{Traffic: spec.Traffic{Mix: map[string]int{name: 1}}}).NeedsJobs() && name != "drain" {
 				// These operations need job executors, which this cluster lacks.
 				// TestLongOperationsFinish and the sweeps cover them.
 				continue

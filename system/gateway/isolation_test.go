@@ -106,7 +106,7 @@ func TestPrivateACL(t *testing.T) {
 	}
 
 	f.fails("NotImplemented",
-		errorOf(alice.PutObjectAcl(f.ctx, &s3.PutObjectAclInput{Bucket: new(bucket), Key: new("open"), ACL: "private"})))
+		errorOf(alice.PutObjectAcl(f.ctx, &s3.PutObjectAclInput{Bucket: b, Key: new("open"), ACL: "private"})))
 	f.fails("NotImplemented",
 		errorOf(alice.PutBucketAcl(f.ctx, &s3.PutBucketAclInput{Bucket: new(bucket), ACL: "private"})))
 	f.expect(f.signed("PUT /data?publicAccessBlock"), 501)

@@ -180,11 +180,12 @@ const (
 // encode returns the encoded header, which fits in a slot. It replaces a directory whose path is
 // too long with an ancestor.
 func (h header) encode() []byte {
-	for len(h.dir.path) > maxHeaderPathBytes {
-		h.dir = h.dir.parent()
+	dir := h.dir
+	for len(dir.path) > maxHeaderPathBytes {
+		dir = dir.parent()
 	}
 
-	b := make([]byte, headerDataBytes, headerDataBytes+len(h.dir.path)+4)
+	b := make([]byte, headerDataBytes, headerDataBytes+len(dir.path)+4)
 	binary.LittleEndian.PutUint64(b[0:], headerMagic)
 	binary.LittleEndian.PutUint64(b[8:], h.sequence)
 	binary.LittleEndian.PutUint64(b[16:], uint64(h.id.Inode))
@@ -199,9 +200,9 @@ func (h header) encode() []byte {
 	binary.LittleEndian.PutUint64(b[32:], uint64(h.geometry.blockSize))
 	binary.LittleEndian.PutUint64(b[40:], uint64(h.geometry.length))
 	binary.LittleEndian.PutUint64(b[48:], h.share)
-	binary.LittleEndian.PutUint64(b[56:], uint64(h.dir.mount))
-	binary.LittleEndian.PutUint16(b[64:], uint16(len(h.dir.path)))
-	b = append(b, h.dir.path...)
+	binary.LittleEndian.PutUint64(b[56:], uint64(dir.mount))
+	binary.LittleEndian.PutUint16(b[64:], uint16(len(dir.path)))
+	b = append(b, dir.path...)
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 

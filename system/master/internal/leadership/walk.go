@@ -13,7 +13,7 @@ import (
 // walkPage is the number of entries that a walk reads at a time.
 const walkPage = 512
 
-// ErrSkip, as the result of a visit, makes a walk omit the descendants of that entry.
+// ErrSkip makes a walk omit the descendants of the entry whose visit returns it.
 var ErrSkip = errors.New("skip the descendants")
 
 // Walk calls visit for p and each of its descendants in the namespace, parents first. It does not

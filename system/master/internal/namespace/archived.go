@@ -24,23 +24,44 @@ func checkStubs(t tree, r *Request, n *inodestore.Inode, p dfs.Path) error {
 	direct.Identity.Gateway = "" // The kernel has not checked the stub's path.
 
 	for range maxStubs {
-		_, id := (&dfs.FileStatus{Xattr: n.Xattr}).ArchivedFor()
-		stub, err := inodeByID(t, t.Record, id)
-		if stub == nil {
-			return err
-		}
-
-		for dir := stub; dir.Parent != dfs.RootID; {
-			dir, err = inodeByID(t, t.Record, dir.Parent)
-			if dir == nil {
-				return err
-			}
+		stub, dir, err := origin(t, n)
+		for ; dir != nil; dir, err = inodeByID(t, t.Record, dir.Parent) {
 			if !allowed(&direct, dir, permExecute) {
 				return dfs.Errorf(dfs.PermissionDenied, "look up", string(p),
 					"it was archived from a directory that user %q may not search", r.Identity.User)
 			}
 		}
+
+		if err != nil || stub == nil || stub.Xattr[dfs.ArchivedXattr] == nil {
+			return err
+		}
 		n = stub
 	}
 	return nil
+}
+
+// origin returns the stub of the archived file n, and the stub's directory. An interrupted policy
+// can leave a file without a stub, and dir is then the one that n's directory stands for.
+func origin(t tree, n *inodestore.Inode) (stub, dir *inodestore.Inode, err error) {
+	_, stubID := archivedFor(n)
+	stub, err = inodeByID(t, t.Record, stubID)
+	if err != nil {
+		return nil, nil, err
+	}
+	if stub != nil {
+		dir, err = inodeByID(t, t.Record, stub.Parent)
+		return stub, dir, err
+	}
+
+	parent, err := inodeByID(t, t.Record, n.Parent)
+	if parent == nil {
+		return nil, nil, err
+	}
+	sourceID, _ := archivedFor(parent)
+	dir, err = inodeByID(t, t.Record, sourceID)
+	return nil, dir, err
+}
+
+func archivedFor(n *inodestore.Inode) (source, stub dfs.InodeID) {
+	return (&dfs.FileStatus{Xattr: n.Xattr}).ArchivedFor()
 }
