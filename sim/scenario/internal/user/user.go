@@ -150,6 +150,10 @@ func (u *User) ReadAndCheck(ctx context.Context, p dfs.Path, want *oracle.File) 
 		offset = u.Rand.Int64N(want.Size)
 		length = min(1+u.Rand.Int64N(2*dfs.PageSizeBytes), want.Size-offset)
 	}
+	if offset == 0 { // fetch then reads the whole file.
+		length = want.Size
+	}
+
 	got, err := u.fetch(ctx, p, offset, length)
 	if err == nil {
 		oracle.Contents{Log: u.Run.Violations}.CheckRead(u.ID, p, want.Content, got, offset, length)
