@@ -51,7 +51,11 @@ func (s *Cache) run() {
 
 		switch kind := dfs.KindOf(err); {
 		case kind == dfs.SessionExpired && current != nil:
-			s.c.Sessions[session.Batched].Forget(current)
+			// The stream may have reached another cluster. A KeepAlive checks the cluster's ID.
+			sessions := s.c.Sessions[session.Batched]
+			if dfs.IsKind(sessions.Renew(current), dfs.SessionExpired) {
+				sessions.Forget(current)
+			}
 		case address != "" && (kind == dfs.NotLeader || kind == dfs.Unavailable):
 			s.c.MasterFailed(address, err)
 		}
