@@ -9,14 +9,15 @@ import (
 const maxStubs = 8
 
 // ReachesStubs reports whether n passes checkStubs in the applied state.
-func ReachesStubs(reader inodestore.Reader, r *Request, n *inodestore.Inode) bool {
-	return checkStubs(reader, r, n, "") == nil
+func ReachesStubs(reader inodestore.Reader, r *Request, parent, n *inodestore.Inode) bool {
+	return checkStubs(reader, r, parent, n, "") == nil
 }
 
 // checkStubs returns PermissionDenied if a policy has archived n to p, and r cannot reach the link
 // that it has left behind. Closing a directory thus also protects what was archived from it.
-func checkStubs(t tree, r *Request, n *inodestore.Inode, p dfs.Path) error {
-	if n.Xattr[dfs.ArchivedXattr] == nil || r.super() {
+func checkStubs(t tree, r *Request, parent, n *inodestore.Inode, p dfs.Path) error {
+	archived := n.Xattr[dfs.ArchivedXattr] != nil || parent.Xattr[dfs.ArchivedXattr] != nil
+	if !archived || n.IsDir() || r.super() {
 		return nil
 	}
 
@@ -41,7 +42,8 @@ func checkStubs(t tree, r *Request, n *inodestore.Inode, p dfs.Path) error {
 }
 
 // origin returns the stub of the archived file n, and the stub's directory. An interrupted policy
-// can leave a file without a stub, and dir is then the one that n's directory stands for.
+// can leave a file without a stub or a mark, and dir is then the one that n's directory stands
+// for.
 func origin(t tree, n *inodestore.Inode) (stub, dir *inodestore.Inode, err error) {
 	_, stubID := archivedFor(n)
 	stub, err = inodeByID(t, t.Record, stubID)

@@ -85,8 +85,8 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 	if r.File != 0 && (f.inode == nil || f.inode.ID != r.File) {
 		return f, ErrPrimaryMoved
 	}
-	if f.inode != nil && !f.inode.IsDir() {
-		return f, checkStubs(t, r, f.inode, p)
+	if f.inode != nil {
+		return f, checkStubs(t, r, f.deepest, f.inode, p)
 	}
 	return f, nil
 }

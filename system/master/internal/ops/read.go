@@ -272,7 +272,7 @@ func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus)
 
 		s := v.statusFor(n, at)
 		s.Path = string(name)
-		if !searchable || !namespace.ReachesStubs(r, req, n) {
+		if !searchable || !namespace.ReachesStubs(r, req, dir, n) {
 			markUnreadable(s)
 			s.Fingerprint = ""
 		}
