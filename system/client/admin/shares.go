@@ -52,6 +52,7 @@ func (c *Client) CopyShare(ctx context.Context, from, to dfs.Path, guaranteedPer
 		return err
 	}
 	if err := set(to); err != nil {
+		ctx = context.WithoutCancel(ctx) // The client's own timeout still applies.
 		return errors.Join(err, set(from))
 	}
 	return nil

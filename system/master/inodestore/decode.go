@@ -251,7 +251,6 @@ func (d *decoder) fields(n *Inode) {
 	n.Emptied = d.mask&hasEmptied != 0
 	n.StoreACL = d.mask&hasStoreACL != 0
 	n.OwnMarker = d.mask&hasOwnMarker != 0
-	n.Relocated = d.mask&hasRelocated != 0
 	n.StoredAttributes = d.principal(hasStoredAttributes, "")
 	n.Replaces = d.principal(hasReplaces, "")
 	if d.mask&hasTarget != 0 {
@@ -261,6 +260,7 @@ func (d *decoder) fields(n *Inode) {
 	n.StorageClass = d.principal(hasStorageClass, "")
 	n.Writer = d.principal(hasWriter, "")
 	n.TTLSetter = d.principal(hasTTLSetter, "")
+	n.Mover = d.principal(hasMover, "")
 	n.Expected = d.principal(hasExpected, "")
 }
 

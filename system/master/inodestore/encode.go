@@ -62,7 +62,7 @@ const (
 	hasWriter                       // string
 	hasTTLSetter                    // string
 	hasOwnMarker                    // flag only
-	hasRelocated                    // flag only
+	hasMover                        // string
 	hasExpected                     // string
 	knownBits           = 1<<iota - 1
 )
@@ -148,7 +148,7 @@ func maskOf(n *Inode) uint64 {
 	set(hasWriter, n.Writer != "")
 	set(hasTTLSetter, n.TTLSetter != "")
 	set(hasOwnMarker, n.OwnMarker)
-	set(hasRelocated, n.Relocated)
+	set(hasMover, n.Mover != "")
 	set(hasExpected, n.Expected != "")
 	set(hasXattr, len(n.Xattr) > 0)
 	set(hasChangeTime, !n.ChangeTime.IsZero())
@@ -268,6 +268,7 @@ func AppendInode(dst []byte, n *Inode) []byte {
 	e.string(hasStorageClass, n.StorageClass)
 	e.string(hasWriter, n.Writer)
 	e.string(hasTTLSetter, n.TTLSetter)
+	e.string(hasMover, n.Mover)
 	e.string(hasExpected, n.Expected)
 	return e.buf
 }

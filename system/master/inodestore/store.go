@@ -87,11 +87,12 @@ type Inode struct {
 	Prunable  bool // the directory stands for the prefix of a key
 	OwnMarker bool // Forebay has written the marker of this Prunable directory
 	Emptied   bool // Forebay has removed the last entry of this directory in an object store
-	Relocated bool // the directory got another parent while it had unpersisted files
 
 	// Writer is the user for whom the entry will be persisted, and TTLSetter the one for whom it
 	// will be deleted. They are empty for the superuser. Package namespace defines the encoding.
 	Writer, TTLSetter string
+	// Mover is the user who gave this directory its parent while it had unpersisted files, if any.
+	Mover string
 	// Expected has the permissions of objects that failed operations may have left below this
 	// directory. Package namespace defines the encoding.
 	Expected string

@@ -71,6 +71,11 @@ func replacedByExpected(dir, n *inodestore.Inode, e *ufs.Entry) bool {
 		PlainAttributes(n) != ufs.Attributes{Mode: x.Mode, Owner: x.Owner, Group: x.Group}
 }
 
+// stillExpects reports whether a request in progress may yet put a private object below dir.
+func stillExpects(dir *inodestore.Inode, now time.Time) bool {
+	return slices.ContainsFunc(expectedIn(dir), func(x expectedObject) bool { return x.Until >= now.Unix() })
+}
+
 // expectedBelow returns Inode.Expected for a newly found subdirectory of dir.
 func expectedBelow(dir *inodestore.Inode, name string) string {
 	var below []expectedObject
@@ -106,13 +111,27 @@ func (e *Evaluator) ExpectObject(
 			return dir.Loaded && x.Until < e.now().Add(-expectedLifetime).Unix()
 		})
 
-		dir.Expected = encodeExpected(append(all, added))
+		all = withRecord(all, added)
+		dir.Expected = encodeExpected(all)
 		if len(dir.Expected) > maxExpectedBytes {
-			dir.Expected = encodeExpected([]expectedObject{spanOf(append(all, added))})
+			dir.Expected = encodeExpected([]expectedObject{spanOf(all)})
 		}
 		t.putInode(&dir)
 		return nil
 	})
+}
+
+// withRecord appends added to all. A retry only extends the record of the earlier attempt.
+func withRecord(all []expectedObject, added expectedObject) []expectedObject {
+	for i, x := range all {
+		x.From, x.Until = added.From, added.Until
+		if x == added {
+			all[i].From = min(all[i].From, added.From)
+			all[i].Until = max(all[i].Until, added.Until)
+			return all
+		}
+	}
+	return append(all, added)
 }
 
 // spanOf returns one record that protects all the given objects.

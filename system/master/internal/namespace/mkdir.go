@@ -57,6 +57,7 @@ func (e *Evaluator) MakeDirectory(
 		recordStored(out.Inode, r.Stored)
 		out.Inode.Prunable = op.ImplicitParents && op.Mode&0o055 == 0o055
 		out.Inode.OwnMarker = out.Inode.Prunable && persisted
+		out.Inode.Expected = expectedBelow(parent, p.Name())
 		t.markIfDistinct(parent, out.Inode, p)
 		if persisted {
 			// Start at an existing directory, because lookups do not see this transaction.

@@ -86,7 +86,11 @@ func (e *Evaluator) Rename(
 			if err != nil {
 				return err
 			}
-			moved.Relocated = u.Unpersisted > 0
+
+			moved.Mover = ""
+			if u.Unpersisted > 0 {
+				moved.Mover = cmp.Or(e.requester(&r, &moved, moved.Parent), r.Identity.User)
+			}
 		}
 
 		e.redirectPersist(&r, &moved, plan.parent, to, op.NoReplace)

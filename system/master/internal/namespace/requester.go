@@ -117,16 +117,24 @@ func (e *Evaluator) checkPersist(r Request, p dfs.Path, stored *ufs.Entry) error
 	return e.checkAncestors(&r, f.deepest, p)
 }
 
-// checkAncestors checks that r may search dir and the directories above it, up to one that was
-// moved with its unpersisted files. The user who moved it had the right to put them there.
+// checkAncestors checks that r may search dir and the directories above it. Above one that was
+// moved with its unpersisted files, the rights of the user who moved it suffice too.
 func (e *Evaluator) checkAncestors(r *Request, dir *inodestore.Inode, p dfs.Path) (err error) {
+	var movers []*Request
 	for dir != nil {
-		if err := checkOwnerOrAccess(r, dir, permExecute, "persist", p); err != nil {
-			return err
+		maySearch := func(r *Request) bool { return r.Identity.User == dir.Owner || allowed(r, dir, permExecute) }
+		if !maySearch(r) && !slices.ContainsFunc(movers, maySearch) {
+			return checkAccess(r, dir, permExecute, "persist", p)
+		}
+
+		if dir.Mover != "" {
+			if who, revoked := e.m.CurrentIdentity(DecodeRequester(dir.Mover), r.Superuser); revoked == nil {
+				movers = append(movers, &Request{Identity: who, Superuser: r.Superuser})
+			}
 		}
 
 		switch {
-		case dir.Relocated || dir.ID == dfs.RootID:
+		case dir.ID == dfs.RootID:
 			return nil
 		case dir.Parent == dfs.RootID:
 			dir, err = e.view.Child(0, "")

@@ -87,7 +87,7 @@ func (t *txn) outlivesStore(n *inodestore.Inode, p dfs.Path) (bool, error) {
 	if mount, _ := t.e.m.Mounts().Resolve(p); mount != nil && mount.POSIX {
 		return hasLimits(n, &u.Usage), nil
 	}
-	return n.Emptied || n.Explicit || hasLimits(n, &u.Usage), nil
+	return n.Emptied || n.Explicit || hasLimits(n, &u.Usage) || stillExpects(n, t.e.now()), nil
 }
 
 // noteEmptied sets Emptied on the parent of the entry n at p, which is about to leave it, if that
@@ -154,7 +154,7 @@ func (e *Evaluator) checkPrune(n *inodestore.Inode, p dfs.Path) error {
 	}
 
 	hasXattrs := len(n.Xattr) > len(PublicXattrs(n.Xattr))
-	if hasXattrs || n.Explicit || hasLimits(n, &u.Usage) {
+	if hasXattrs || n.Explicit || hasLimits(n, &u.Usage) || stillExpects(n, e.now()) {
 		return ErrNotPrunable(p)
 	}
 	return nil
