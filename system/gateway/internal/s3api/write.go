@@ -200,8 +200,8 @@ func (b *store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (
 
 		if !source.IsDir() {
 			put.Sources = []client.Source{object.Whole(source)}
-			// Clients rename by copying, which must not make a private object readable. As with cp, a
-			// target that exists keeps its own mode.
+			// Clients rename by copying, which must not make a private object readable. As with
+			// cp, a target that exists keeps its own mode.
 			put.Options = append(put.Options, client.WithMode(privateFileMode|source.PlainMode()&0o044))
 		}
 
