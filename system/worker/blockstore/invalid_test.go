@@ -67,7 +67,9 @@ func FuzzAppend(f *testing.F) {
 			blockSize += 500 // Smaller blocks only slow the test down.
 		}
 
-		s := open(t, newNode(vfs.NewMem()), tiers(20))
+		cfg := tiers(20)
+		cfg.Tiers[0].Dir = t.TempDir() // The offsets need sparse files, which vfs.MemFS lacks.
+		s := open(t, newNode(vfs.Default), cfg)
 		r := ref(1, 0, blockSize)
 		w, err := s.NewWriter(*r)
 		if err != nil {
