@@ -266,11 +266,8 @@ test-lost-disks: build ## Check for ten minutes that acknowledged writes survive
 	$(LAB) crash --forebay $(BIN)/forebay --lose-disks --duration 10m --kills 1
 
 FUZZTIME ?= 20s
-fuzz: ## Run each fuzz test for FUZZTIME.
-	@set -e; $(GO) list ./... | while read -r pkg; do \
-	  for f in $$($(GO) test -list '^Fuzz' $$pkg | grep '^Fuzz' || true); do \
-	    echo "fuzz $$pkg $$f"; $(GO) test -run '^$$' -fuzz "^$$f\$$" -fuzztime $(FUZZTIME) $$pkg; \
-	  done; done
+fuzz: ## Run each fuzz test for FUZZTIME. Select directories with FUZZ=system/dfs.
+	@GO='$(GO)' .ci/fuzz $(FUZZTIME) $(or $(FUZZ),.)
 
 vulncheck: ## Check the dependencies for known vulnerabilities. Needs access to vuln.go.dev.
 	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...
