@@ -2,7 +2,7 @@ version: "2"
 
 run:
   timeout: 30m
-  build-tags: [e2e, integration]
+  build-tags: [e2e, integration, vm]
 
 linters:
   default: none

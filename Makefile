@@ -148,7 +148,7 @@ test-race-short: $(BIN)/gotestsum ## Like test-race, for the master, the worker 
 	  ! grep -rh '' $(RACES) && exit $$code
 
 INTEGRATION := $(addprefix test-,python s3 programs minio ufs webhdfs rest web java spark trino security metrics \
-  csi chart packages pjdfstest peers)
+  csi chart packages vm pjdfstest peers)
 
 test-integration: ## Run all suites below. Each installs what it can, and fails if something is missing.
 	$(MAKE) --keep-going $(INTEGRATION)
@@ -229,6 +229,13 @@ test-chart: ## Install the Helm chart on a real API server, and run its pods in 
 test-packages: ## Check the release configuration, systemd units and Compose file, and install the deb. Needs micromamba and root.
 	$(INSTALL)/release $(BIN)/release
 	FOREBAY_RELEASE_TOOLS=$(BIN)/release/bin $(SUITE) ./deploy/packages
+
+GUEST ?=
+test-vm: ## Test NFS, systemd and a kubelet in a QEMU guest with Linux 6.1. Needs root and micromamba. Select with GUEST=NFS.
+	$(INSTALL)/vm $(BIN)/vm
+	$(INSTALL)/release $(BIN)/release
+	FOREBAY_VM=$(BIN)/vm FOREBAY_RELEASE_TOOLS=$(BIN)/release/bin \
+	  $(SUITE) -tags e2e,integration,vm -timeout 90m -run '^TestGuest$(GUEST)' ./deploy/...
 
 test-deploy: test-chart test-packages ## Run test-chart and test-packages.
 
