@@ -82,3 +82,17 @@ func MeasureEnforcement(ctx context.Context, s Store) (Enforcement, error) {
 func (r readOnly) MeasureEnforcement(context.Context) (Enforcement, error) {
 	return Enforcement{}, errReadOnly("test conditions", "")
 }
+
+// Adviser is implemented by stores that depend on settings of the machine. Call it through Advice.
+type Adviser interface {
+	// Advice describes each unsafe setting, and how to correct it.
+	Advice() []string
+}
+
+// Advice returns the advice of s, if it has any.
+func Advice(s Store) []string {
+	if adviser, ok := As[Adviser](s); ok {
+		return adviser.Advice()
+	}
+	return nil
+}

@@ -93,7 +93,7 @@ func (e Entry) MayPostdate(t time.Time) bool {
 
 // Attributes are the permission bits and ownership of a new directory or symbolic link. Stores
 // without ownership ignore them. If the process may not assign Owner or Group, or the host does not
-// know them, the entry keeps the ones that the store gives it.
+// know them, the entry keeps the ones that the store gives it; see WithServerAccess.
 type Attributes struct {
 	Mode         uint32
 	Owner, Group string
@@ -102,6 +102,16 @@ type Attributes struct {
 	Checked bool
 	// Exclusive makes Mkdir in a store with owners fail with AlreadyExists if the directory exists.
 	Exclusive bool
+}
+
+// WithServerAccess returns the mode for an entry that the servers' user owns in a store on behalf of
+// another user. The servers must be able to read such a file, and to change such a directory,
+// whatever its mode in the namespace. That gives their user nothing that chmod would not.
+func WithServerAccess(mode uint32, dir bool) uint32 {
+	if dir {
+		return mode | 0o700
+	}
+	return mode | 0o400
 }
 
 // CreateOptions configure Store.Create.

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // Mode bits that grant the privileges of a file's owner and group.
@@ -58,7 +59,9 @@ func (s *Store) SetAttr(
 		mode = new(permissions(st) &^ dfs.ModeSetID)
 	}
 
-	if mode != nil && !isSymlink(st) {
+	// Only an owner may call chmod, even if it changes nothing. A chown clears the set-ID bits.
+	changesMode := mode != nil && (*mode != permissions(st) || (!isDir(st) && *mode&dfs.ModeSetID != 0))
+	if changesMode && !isSymlink(st) {
 		if err := dir.chmod(name, *mode, uid, gid); err != nil {
 			return convert(err, op, path)
 		}
@@ -91,20 +94,47 @@ func (d directory) chown(name string, st *unix.Stat_t, uid, gid int) (exact bool
 		return unix.Fchownat(d.fd, name, uid, gid, unix.AT_SYMLINK_NOFOLLOW)
 	}
 
-	self := unix.Geteuid()
-	required := differs(uid, gid) && (self == 0 || uint32(self) != st.Uid)
+	required := differs(uid, gid)
 	exact = uid != noAccount && gid != noAccount
 	if uid == noAccount {
-		uid = self
+		uid = unix.Geteuid()
 	}
 	if gid == noAccount {
 		gid = unix.Getegid()
 	}
 
-	if err := chown(uid, gid); required || !refused(err) {
+	if err := chown(uid, gid); !refused(err) || (required && !d.owns(name, st)) {
 		return exact, err
 	}
 	return false, chownIfPermitted(chown, -1, gid)
+}
+
+// owns reports whether the file system treats this process as the owner of name, which st
+// describes. An NFS server may map the process to another user, as with root_squash, so owns tries
+// what only an owner may do: it sets the access time to the value that it has.
+func (d directory) owns(name string, st *unix.Stat_t) bool {
+	times := []unix.Timespec{st.Atim, {Nsec: omitTime}}
+	return unix.UtimesNanoAt(d.fd, name, times, unix.AT_SYMLINK_NOFOLLOW) == nil
+}
+
+// setNewAttributes applies a to the new file or directory fd, and adds the inherited mode bits.
+func setNewAttributes(fd int, a ufs.Attributes, inherited uint32) error {
+	uid, gid := knownIDs(a.Owner, a.Group)
+	chown := func(uid, gid int) error { return unix.Fchown(fd, uid, gid) }
+	if err := chownIfPermitted(chown, uid, gid); err != nil || (a.Mode == 0 && a.Owner == "") {
+		return err
+	}
+
+	st, err := fstat(fd)
+	if err != nil {
+		return err
+	}
+
+	mode := safeMode(a.Mode|inherited, st, uid, gid)
+	if a.Owner != "" && int(st.Uid) != uid {
+		mode = ufs.WithServerAccess(mode, isDir(st))
+	}
+	return unix.Fchmod(fd, mode)
 }
 
 // safeMode returns mode without the setuid bit unless the file described by st is owned by uid, and

@@ -22,8 +22,12 @@ func increment(t *testing.T, s ufs.Store) bool {
 	must(t, err)
 	text := make([]byte, 4)
 	_, err = r.Read(text)
-	must(t, err)
 	must(t, r.Close())
+	if dfs.IsKind(err, dfs.Stale) { // On NFS, a replaced file cannot be read.
+		return false
+	}
+
+	must(t, err)
 	n, err := strconv.Atoi(string(text))
 	must(t, err)
 

@@ -88,6 +88,9 @@ type writer struct {
 	uncertain bool
 	published bool // the file has its name, which may not be durable yet
 	done      bool
+	// entry describes the file just before it is published. Afterwards another program may change
+	// it, and on NFS even make fd stale.
+	entry ufs.Entry
 }
 
 // Write implements io.Writer. A full disk is NoSpace.
@@ -174,35 +177,23 @@ func (w *writer) commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 	if err := dir.sync(); err != nil {
 		return ufs.Entry{}, err
 	}
-	st, err := fstat(w.fd)
-	if err != nil {
-		return ufs.Entry{}, err
-	}
-
-	e := w.s.entry(name, st)
-	e.Mode, err = w.s.effectiveMode(w.fd, e.Mode)
-	if err != nil {
-		return ufs.Entry{}, err
-	}
 
 	w.release()
-	e.Fingerprint = w.fingerprint // Another program may already have modified the file.
-	return e, nil
+	return w.entry, nil
 }
 
 // publish sets the file's attributes and gives it the name of target, which is locked. It returns
 // EEXIST if that name was free and has been taken. It can be repeated after an error.
 func (w *writer) publish(ctx context.Context, target *entryLock, o ufs.CommitOptions) error {
 	own, err := fstat(w.fd)
-	if err != nil {
+	if errors.Is(err, unix.ESTALE) { // Another NFS client has removed the temporary file.
+		return ufs.CannotMove(w.path, o.Path)
+	} else if err != nil {
 		return err
 	}
 
 	if target.st != nil && idOf(target.st) == idOf(own) {
-		// An earlier attempt has published the file. If it used link(2), the temporary name still
-		// exists.
-		w.removeTemp()
-		return nil
+		return nil // An earlier attempt has published the file.
 	}
 
 	if err := checkReplace(o.Path, target.st, o.If); err != nil {
@@ -211,6 +202,20 @@ func (w *writer) publish(ctx context.Context, target *entryLock, o ufs.CommitOpt
 	if err := w.setAttributes(target, o); err != nil {
 		return err
 	}
+	if err := w.describe(target.name); err != nil {
+		return err
+	}
+
+	// The steps above take a file server several requests, and other programs take no lock.
+	if o.If.Fingerprint != "" {
+		if err := target.examine(); err != nil {
+			return err
+		}
+		if err := checkReplace(o.Path, target.st, o.If); err != nil {
+			return err
+		}
+	}
+
 	if err := ctx.Err(); err != nil {
 		return dfs.Wrap(err, "commit", o.Path)
 	}
@@ -223,6 +228,19 @@ func (w *writer) publish(ctx context.Context, target *entryLock, o ufs.CommitOpt
 	if kind, _ := classify(err); err != nil && (kind == dfs.Unavailable || kind == dfs.UnderStore) {
 		w.uncertain = true
 	}
+	return err
+}
+
+// describe sets w.entry.
+func (w *writer) describe(name string) error {
+	st, err := fstat(w.fd)
+	if err != nil {
+		return err
+	}
+
+	w.entry = w.s.entry(name, st)
+	w.entry.Fingerprint = w.fingerprint
+	w.entry.Mode, err = w.s.effectiveMode(w.fd, w.entry.Mode)
 	return err
 }
 
@@ -249,14 +267,12 @@ func checkReplace(path string, old *unix.Stat_t, c ufs.Condition) error {
 
 // setAttributes gives the new file the attributes of the file that it replaces, or else those in o.
 func (w *writer) setAttributes(target *entryLock, o ufs.CommitOptions) error {
+	if target.st == nil {
+		return setNewAttributes(w.fd, ufs.Attributes{Mode: o.Mode, Owner: o.Owner, Group: o.Group}, 0)
+	}
+
 	uid, gid := knownIDs(o.Owner, o.Group)
-	if target.st != nil {
-		return keepAttributes(w.fd, target.dir, target.name, target.st, o.Mode, uid, gid)
-	}
-	if err := chownIfPermitted(w.f.Chown, uid, gid); err != nil || (o.Mode == 0 && o.Owner == "") {
-		return err
-	}
-	return fchmodSafely(w.fd, o.Mode, uid, gid)
+	return keepAttributes(w.fd, target.dir, target.name, target.st, o.Mode, uid, gid)
 }
 
 // giveName moves the temporary file to target. It replaces only what target.st describes.
@@ -264,7 +280,8 @@ func (w *writer) giveName(target *entryLock) error {
 	if target.st == nil && w.temp == "" {
 		return target.dir.link(w.fd, target.name)
 	} else if target.st == nil {
-		return w.dir.renameNoReplace(w.temp, target.dir, target.name)
+		_, err := w.dir.renameOrLink(w.temp, target.dir, target.name) // release removes w.temp.
+		return err
 	}
 
 	if w.temp == "" { // Only rename(2) can replace a file, and it needs a name.
@@ -284,23 +301,22 @@ func (w *writer) giveName(target *entryLock) error {
 	return unix.Renameat(w.dir.fd, w.temp, target.dir.fd, target.name)
 }
 
-func (w *writer) removeTemp() {
-	if w.temp != "" {
-		_ = unix.Unlinkat(w.dir.fd, w.temp, 0) // If this fails, a later listing removes the file.
-	}
-}
-
+// release closes the file, and then removes its temporary name if it still has one. In the other
+// order, an NFS client would rename the file to .nfsXXXX.
 func (w *writer) release() {
 	w.done = true
 	w.sealed = true
 	_ = w.f.Close()
+
+	if w.temp != "" {
+		_ = unix.Unlinkat(w.dir.fd, w.temp, 0) // If this fails, a later listing removes the file.
+	}
 	w.dir.close()
 }
 
 // Abort implements ufs.Writer.
 func (w *writer) Abort() {
 	if !w.done {
-		w.removeTemp()
 		w.release()
 	}
 }

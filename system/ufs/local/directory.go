@@ -16,7 +16,7 @@ import (
 
 // directory is an open directory. Its methods take single names and return the system call's error.
 type directory struct {
-	fd int
+	fd int // opened with searchOnly
 	// ancestors identifies this directory and those on the path to it. It is maintained only when
 	// symbolic links are followed, to detect cycles.
 	ancestors []fileID
@@ -113,46 +113,66 @@ func (d directory) open(name string, flags int, mode uint32) (fd int, err error)
 	return fd, err
 }
 
+// openCurrent opens name, and returns its current attributes. Fetching those also makes an NFS
+// client drop the data or the names that it has cached for an earlier state.
+func (d directory) openCurrent(name string, flags int) (fd int, st *unix.Stat_t, err error) {
+	for range maxLookups {
+		fd, err = d.open(name, flags, 0)
+		if err != nil {
+			return -1, nil, err
+		}
+
+		st, err = fstat(fd)
+		if err == nil {
+			return fd, st, nil
+		}
+
+		_ = unix.Close(fd)
+		if !errors.Is(err, unix.ESTALE) {
+			break
+		}
+	}
+
+	return -1, nil, err
+}
+
+// maxLookups bounds the attempts to resolve a name that an NFS client has cached for a file that no
+// longer exists. The client forgets the name once it has noticed that.
+const maxLookups = 4
+
 // openChild is like child, but ignores marks.
 func (d directory) openChild(name string, follow bool) (directory, error) {
 	if !follow {
-		fd, err := d.open(name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+		fd, _, err := d.openCurrent(name, searchOnly|unix.O_DIRECTORY|unix.O_NOFOLLOW)
 		return directory{fd: fd}, err
 	}
 
-	fd, err := d.open(name, unix.O_RDONLY|unix.O_DIRECTORY, 0)
+	fd, st, err := d.openCurrent(name, searchOnly|unix.O_DIRECTORY)
 	if err != nil {
 		return directory{}, err
 	}
 
-	child := directory{fd: fd}
-	st, err := child.lstat(".")
-	if err == nil && name != "." && d.hasAncestor(st) {
-		err = unix.ELOOP
-	}
-	if err != nil {
+	child := directory{fd: fd, ancestors: append(slices.Clip(d.ancestors), idOf(st))}
+	if name != "." && d.hasAncestor(st) {
 		child.close()
-		return directory{}, err
+		return directory{}, unix.ELOOP
 	}
-
-	child.ancestors = append(slices.Clip(d.ancestors), idOf(st))
 	return child, nil
 }
 
 func (d directory) hasAncestor(st *unix.Stat_t) bool { return slices.Contains(d.ancestors, idOf(st)) }
 
+// stat returns the current attributes of name.
 func (d directory) stat(name string, flags int) (*unix.Stat_t, error) {
-	st := new(unix.Stat_t)
-	return st, ignoringEINTR(func() error { return unix.Fstatat(d.fd, name, st, flags) })
+	st, err := statCurrent(d.fd, name, flags)
+	if err == nil && st.Nlink == 0 { // An NFS client had cached the name of a removed file.
+		return statCurrent(d.fd, name, flags)
+	}
+	return st, err
 }
 
 func (d directory) lstat(name string) (*unix.Stat_t, error) {
 	return d.stat(name, unix.AT_SYMLINK_NOFOLLOW)
-}
-
-func fstat(fd int) (*unix.Stat_t, error) {
-	st := new(unix.Stat_t)
-	return st, ignoringEINTR(func() error { return unix.Fstat(fd, st) })
 }
 
 func (d directory) readlink(name string) (string, error) {
@@ -172,13 +192,25 @@ func (d directory) names() ([]string, error) {
 	}
 	f := os.NewFile(uintptr(fd), ".")
 	defer func() { _ = f.Close() }()
+
+	dropCachedListing(fd)
 	names, err := f.Readdirnames(-1)
 	slices.Sort(names)
 	return names, err
 }
 
 // sync makes the directory's entries durable.
-func (d directory) sync() error { return ignoringEINTR(func() error { return unix.Fsync(d.fd) }) }
+func (d directory) sync() error {
+	fd, err := d.open(".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
+	if errors.Is(err, unix.EACCES) {
+		return d.syncUnreadable()
+	} else if err != nil {
+		return err
+	}
+	defer func() { _ = unix.Close(fd) }()
+
+	return ignoringEINTR(func() error { return unix.Fsync(fd) })
+}
 
 // mkdir durably creates the subdirectory name. An existing directory is left unchanged, and is
 // EEXIST if a.Exclusive is set.
@@ -198,29 +230,17 @@ func (d directory) mkdir(name string, a ufs.Attributes) error {
 		return err
 	}
 
-	made, err := d.child(name, false)
+	made, st, err := d.openCurrent(name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW)
 	if err != nil {
 		return err
 	}
-	defer made.close()
+	defer func() { _ = unix.Close(made) }()
 
-	st, err := fstat(made.fd)
-	if err != nil {
-		return err
+	if statedir.IsMarked(made, ".") { // It has been swapped.
+		return statedir.ErrPrivate
 	}
-
-	uid, gid := knownIDs(a.Owner, a.Group)
-	if err := chownIfPermitted(func(uid, gid int) error {
-		return unix.Fchown(made.fd, uid, gid)
-	}, uid, gid); err != nil {
+	if err := setNewAttributes(made, a, permissions(st)&modeSetGID); err != nil {
 		return err
-	}
-
-	if a.Mode != 0 || a.Owner != "" {
-		// Keep the setgid bit that the directory inherited from its parent.
-		if err := unix.Fchmod(made.fd, a.Mode&0o7777|permissions(st)&modeSetGID); err != nil {
-			return err
-		}
 	}
 	return d.sync()
 }
@@ -231,27 +251,25 @@ func lacksExclusiveRename(err error) bool {
 	return errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.ENOTSUP)
 }
 
-// renameNoReplace renames an entry of d and moves it to the directory target. The arguments from
-// and to are the old and the new name. It fails with EEXIST if the new name exists.
-func (d directory) renameNoReplace(from string, target directory, to string) error {
-	err := renameExclusive(d.fd, from, target.fd, to)
+// renameOrLink gives the entry from of d the name to in the directory target, and fails with EEXIST
+// if that name exists. If linked is true, the old name remains, and the caller must remove it.
+func (d directory) renameOrLink(from string, target directory, to string) (linked bool, err error) {
+	err = renameExclusive(d.fd, from, target.fd, to)
 	if !lacksExclusiveRename(err) {
-		return err
+		return false, err
 	}
 
 	// NFS has no RENAME_NOREPLACE, but link(2) is exclusive there.
-	if err = unix.Linkat(d.fd, from, target.fd, to, 0); err == nil {
-		return unix.Unlinkat(d.fd, from, 0)
-	} else if !refused(err) {
-		return err
+	if err := unix.Linkat(d.fd, from, target.fd, to, 0); !refused(err) {
+		return err == nil, err
 	}
 
 	// Hard links are not possible for directories or on some file systems. Check the target and
 	// then rename, which is not atomic.
 	if _, err := target.lstat(to); err == nil {
-		return unix.EEXIST
+		return false, unix.EEXIST
 	} else if !notExist(err) {
-		return err
+		return false, err
 	}
-	return unix.Renameat(d.fd, from, target.fd, to)
+	return false, unix.Renameat(d.fd, from, target.fd, to)
 }

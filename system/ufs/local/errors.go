@@ -23,7 +23,7 @@ var kinds = []struct {
 	{syscall.ENOTEMPTY, dfs.NotEmpty, "remove its entries first"},
 	{syscall.EACCES, dfs.PermissionDenied, "let the user that runs this process read and write it"},
 	{syscall.EPERM, dfs.PermissionDenied, "the server's user must own it, and must be root to change its owner"},
-	{syscall.EROFS, dfs.ReadOnly, "the disk is mounted read-only"},
+	{syscall.EROFS, dfs.ReadOnly, "the disk is mounted read-only, or the systemd unit lacks ReadWritePaths= for it"},
 	{syscall.ENOSPC, dfs.NoSpace, "free space or inodes on the disk"},
 	{syscall.EDQUOT, dfs.NoSpace, "the user's disk quota is used up"},
 	{syscall.EFBIG, dfs.NoSpace, "the file system cannot hold a file of this size"},

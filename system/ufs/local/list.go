@@ -3,11 +3,13 @@ package local
 import (
 	"context"
 	"iter"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -15,8 +17,14 @@ import (
 // skew between this host and a file server does not matter.
 const tempMaxAge = 24 * time.Hour
 
+// On a file server, the attributes of each entry cost a round trip, so a listing overlaps them.
+const (
+	listBatch       = 256
+	listConcurrency = 16
+)
+
 // List implements ufs.Store. It reads and sorts all names of the directory in memory, at about 50
-// bytes each, and reads each entry's attributes as it yields the entry.
+// bytes each, and reads the attributes of listBatch entries at a time.
 func (s *Store) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
 	return func(yield func(ufs.Entry, error) bool) {
 		if err := s.list(ctx, dir, after, func(e ufs.Entry) bool { return yield(e, nil) }); err != nil {
@@ -49,39 +57,67 @@ func (s *Store) list(ctx context.Context, path, after string, yield func(ufs.Ent
 		return convert(err, op, path)
 	}
 
-	for _, name := range names {
-		if err := ctx.Err(); err != nil {
-			return dfs.Wrap(err, op, path)
-		}
-		if name <= after {
-			continue
-		}
-		if ufs.IsTemporary(name) {
-			s.removeAbandoned(dir, name)
-			continue
-		}
-
-		e := ufs.Entry{Name: name, Unmappable: ufs.WhyUnmappable(name)}
-		if e.Unmappable == "" {
-			e, err = s.describe(dir, name)
-			if notExist(err) {
-				continue // removed since the names were read
-			} else if err != nil {
-				return convert(err, op, ufs.Join(path, name))
+	names = slices.DeleteFunc(names, func(name string) bool { return name <= after })
+	for batch := range slices.Chunk(names, listBatch) {
+		entries, errs := s.describeAll(ctx, dir, batch)
+		for i, err := range errs {
+			switch {
+			case ctx.Err() != nil:
+				return dfs.Wrap(ctx.Err(), op, path)
+			case notExist(err): // It is hidden, or was removed since the names were read.
+			case err != nil:
+				return convert(err, op, ufs.Join(path, batch[i]))
+			case !yield(entries[i]):
+				return nil
 			}
 		}
-
-		if !yield(e) {
-			return nil
-		}
 	}
+
 	return nil
+}
+
+// describeAll returns the result of describeListed for each name, unless ctx ends.
+func (s *Store) describeAll(ctx context.Context, dir directory, names []string) ([]ufs.Entry, []error) {
+	entries := make([]ufs.Entry, len(names))
+	errs := make([]error, len(names))
+	group := host.NewGroup(s.h, 0)
+	for first := range min(listConcurrency, len(names)) {
+		_ = group.Go(ctx, "describe entries", func() error { // A group without a limit never fails here.
+			for i := first; i < len(names) && ctx.Err() == nil; i += listConcurrency {
+				entries[i], errs[i] = s.describeListed(dir, names[i])
+			}
+			return nil
+		})
+	}
+
+	_ = group.Wait(context.WithoutCancel(ctx)) // dir must stay open for the goroutines.
+	return entries, errs
+}
+
+// describeListed is like describe, for any name that dir has.
+func (s *Store) describeListed(dir directory, name string) (ufs.Entry, error) {
+	if ufs.IsTemporary(name) {
+		s.removeAbandoned(dir, name)
+		return ufs.Entry{}, unix.ENOENT
+	}
+	if reason := ufs.WhyUnmappable(name); reason != "" {
+		return ufs.Entry{Name: name, Unmappable: reason}, nil
+	}
+	return s.describe(dir, name)
 }
 
 // removeAbandoned tries to remove a temporary file that a crash left behind.
 func (s *Store) removeAbandoned(dir directory, name string) {
 	st, err := dir.lstat(name)
-	if err == nil && !s.follow && isRegular(st) && s.h.Now().Sub(time.Unix(st.Mtim.Unix())) > tempMaxAge {
+	if err != nil || s.follow || !isRegular(st) {
+		return
+	}
+
+	used := st.Mtim
+	if st.Nlink > 1 { // The alias of a lock is a new name for an old file.
+		used = st.Ctim
+	}
+	if s.h.Now().Sub(time.Unix(used.Unix())) > tempMaxAge {
 		_ = unix.Unlinkat(dir.fd, name, 0)
 	}
 }

@@ -13,6 +13,12 @@
 // On Linux, entries have their POSIX ACLs. An NFSv4 ACL only narrows the mode that is reported. An
 // entry whose ACL cannot be read or represented is reported as accessible to its owner alone.
 //
+// # NFS
+//
+// An NFS client caches attributes and names for up to a minute. The driver fetches the attributes
+// of each path component from the server instead, whatever the mount options, which also makes the
+// client drop outdated names. It hides the .nfsXXXX names of removed files that are still open.
+//
 // # Identity
 //
 // The store opens its root directory by path for every operation and compares it with Options.ID.
@@ -39,6 +45,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -124,8 +131,11 @@ func Open(h host.Host, dir string, o Options) (*Store, error) {
 	case err != nil:
 		return nil, err
 	}
+	defer root.close()
 
-	root.close()
+	if _, err := root.lstat("."); err != nil { // This needs the right to search it.
+		return nil, convert(err, opOpenStore, dir)
+	}
 	return s, nil
 }
 
@@ -173,7 +183,7 @@ func (s *Store) describe(dir directory, name string) (ufs.Entry, error) {
 		}
 	}
 
-	if isDir(st) && statedir.IsMarked(dir.fd, name) {
+	if isSillyRenamed(name, st) || (isDir(st) && statedir.IsMarked(dir.fd, name)) {
 		return ufs.Entry{}, unix.ENOENT
 	}
 	if !isDir(st) && !isRegular(st) && !isSymlink(st) {
@@ -230,37 +240,68 @@ func (s *Store) Remove(ctx context.Context, path string) error {
 		return convert(s.withLocks(ctx, false, unlink, &entryLock{dir: dir, name: name}), op, path)
 	}
 
-	err = unix.Unlinkat(dir.fd, name, unix.AT_REMOVEDIR)
-	if errors.Is(err, unix.ENOTEMPTY) && removeTemporaries(dir, name) {
-		err = unix.Unlinkat(dir.fd, name, unix.AT_REMOVEDIR)
+	err = s.removeDirectory(ctx, dir, name)
+	if errors.Is(err, errOpenOnNFS) {
+		return dfs.Errorf(dfs.NotEmpty, op, path, "%v", err)
 	}
 	return convert(err, op, path)
 }
 
+// errOpenOnNFS is the reason why a directory that looks empty cannot be removed.
+var errOpenOnNFS = errors.New("an NFS client still has a removed file in it open: " +
+	"close that file, or remove its .nfs name in the store")
+
+// removeDirectory removes the directory name if listings show it as empty. It waits up to
+// lockTimeout for removed files to be closed, because a worker may still be reading one.
+func (s *Store) removeDirectory(ctx context.Context, parent directory, name string) error {
+	if err := unix.Unlinkat(parent.fd, name, unix.AT_REMOVEDIR); !errors.Is(err, unix.ENOTEMPTY) {
+		return err
+	}
+
+	deadline := s.h.Now().Add(lockTimeout)
+	for attempt := 1; ; attempt++ {
+		err := removeTemporaries(parent, name)
+		if err == nil {
+			return unix.Unlinkat(parent.fd, name, unix.AT_REMOVEDIR)
+		}
+		if !errors.Is(err, errOpenOnNFS) || s.h.Now().After(deadline) || lockBackoff.Wait(ctx, s.h, attempt) != nil {
+			return err
+		}
+	}
+}
+
 // removeTemporaries empties the directory name in parent if it holds only Forebay's temporary
-// files, and reports whether it did. A writer that still uses one of them fails at its commit.
-func removeTemporaries(parent directory, name string) bool {
+// files. A writer that still uses one of them fails at its commit. Otherwise it returns ENOTEMPTY,
+// or errOpenOnNFS if listings hide the other files too.
+func removeTemporaries(parent directory, name string) error {
 	dir, err := parent.child(name, false)
 	if err != nil {
-		return false
+		return unix.ENOTEMPTY
 	}
 	defer dir.close()
 
 	names, err := dir.names()
 	if err != nil {
-		return false
+		return unix.ENOTEMPTY
 	}
 
-	for _, name := range names {
-		if !ufs.IsTemporary(name) {
-			return false
+	others := slices.DeleteFunc(slices.Clone(names), ufs.IsTemporary)
+	for _, name := range others {
+		st, err := dir.lstat(name)
+		hidden := notExist(err) || (err == nil && isSillyRenamed(name, st))
+		if !hidden {
+			return unix.ENOTEMPTY
 		}
+	}
+
+	if len(others) > 0 {
+		return errOpenOnNFS
 	}
 
 	for _, name := range names {
 		_ = unix.Unlinkat(dir.fd, name, 0) // If this fails, the caller's rmdir reports an error.
 	}
-	return true
+	return nil
 }
 
 // notExist reports whether err means that a name does not exist.

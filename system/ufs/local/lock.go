@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -33,7 +34,8 @@ type entryLock struct {
 
 	st     *unix.Stat_t // what the name refers to; nil if it is free
 	fd     int
-	locked bool // fd is open and holds the lock
+	locked bool   // fd is open and holds the lock
+	alias  string // a temporary hard link through which fd is opened, or ""
 }
 
 // withLocks calls change while it holds the locks of the entries, whose st it sets. If change
@@ -43,7 +45,7 @@ func (s *Store) withLocks(ctx context.Context, required bool, change func() erro
 	deadline := s.h.Now().Add(lockTimeout)
 	for attempt := 1; ; attempt++ {
 		late := s.h.Now().After(deadline)
-		err := lockAll(entries, late && !required)
+		err := s.lockAll(entries, late && !required)
 		if err == nil {
 			err = change()
 		}
@@ -64,7 +66,7 @@ func (s *Store) withLocks(ctx context.Context, required bool, change func() erro
 }
 
 // lockAll examines the entries and tries to lock them, without waiting.
-func lockAll(entries []*entryLock, skipBusy bool) error {
+func (s *Store) lockAll(entries []*entryLock, skipBusy bool) error {
 	for i, e := range entries {
 		if err := e.examine(); err != nil {
 			return err
@@ -74,6 +76,10 @@ func lockAll(entries []*entryLock, skipBusy bool) error {
 		if e.st == nil || !isRegular(e.st) || sameFile {
 			continue
 		}
+
+		if e.dir.isNFS() {
+			e.addAlias(s.temporaryName())
+		}
 		if err := e.tryLock(); err != nil && (!skipBusy || !errors.Is(err, errLocked)) {
 			return err
 		}
@@ -81,7 +87,22 @@ func lockAll(entries []*entryLock, skipBusy bool) error {
 	return nil
 }
 
+// addAlias tries to give the file a second name, under which it is then locked. An NFS client
+// replaces a name that is open in two steps, between which other clients find no file.
+func (e *entryLock) addAlias(alias string) {
+	dir, err := fstat(e.dir.fd)
+	removable := err == nil && (dir.Mode&unix.S_ISVTX == 0 || e.dir.owns(e.name, e.st))
+	if removable && unix.Linkat(e.dir.fd, e.name, e.dir.fd, alias, 0) == nil {
+		e.alias = alias
+	}
+}
+
+// examine sets e.st to what the name refers to now.
 func (e *entryLock) examine() (err error) {
+	if err := e.dir.revalidate(e.name); err != nil {
+		return err
+	}
+
 	e.st, err = e.dir.lstat(e.name)
 	if notExist(err) {
 		e.st = nil
@@ -99,7 +120,7 @@ func (e *entryLock) tryLock() error {
 	}
 
 	switch {
-	case errors.Is(err, unix.EWOULDBLOCK) || notExist(err) || errors.Is(err, unix.ELOOP):
+	case errors.Is(err, unix.EWOULDBLOCK) || notExist(err) || errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ESTALE):
 		return errLocked
 	case refused(err) || errors.Is(err, unix.ENOLCK) || errors.Is(err, unix.ETXTBSY):
 		return nil
@@ -122,7 +143,7 @@ func (e *entryLock) tryLock() error {
 }
 
 func (e *entryLock) flock(access int) error {
-	fd, err := e.dir.open(e.name, access|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	fd, err := e.dir.open(cmp.Or(e.alias, e.name), access|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return err
 	}
@@ -141,6 +162,11 @@ func (e *entryLock) unlock() {
 		_ = unix.Flock(e.fd, unix.LOCK_UN) // A child process may briefly share the descriptor.
 		_ = unix.Close(e.fd)
 		e.locked = false
+	}
+
+	if e.alias != "" {
+		_ = unix.Unlinkat(e.dir.fd, e.alias, 0) // If this fails, a later listing removes it.
+		e.alias = ""
 	}
 }
 
@@ -170,7 +196,9 @@ func (s *Store) MeasureEnforcement(ctx context.Context) (ufs.Enforcement, error)
 	}
 
 	e := ufs.Enforcement{Absent: true, Large: true, Target: true, Source: true, Note: "the file system has no locks"}
-	if errors.Is(second.tryLock(), errLocked) {
+	if root.nfsOptions().hasLocalLocks() {
+		e.Note = "locks apply only to this machine: mount the NFS share without nolock and local_lock"
+	} else if errors.Is(second.tryLock(), errLocked) {
 		e.Fingerprint = true
 		e.Missing = true
 		e.Note = "a replacement is atomic only against programs that lock the file with flock, as Forebay does"

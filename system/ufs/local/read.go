@@ -13,7 +13,8 @@ import (
 )
 
 // Open implements ufs.Store. The reader keeps reading the file that it opened if another file takes
-// its name, and fails with Stale if the file is modified in place.
+// its name, and fails with Stale if the file is modified in place. On NFS, a replacement by
+// another machine is Unavailable, so that ufs.Retry opens the path again.
 func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
 	const op = "open"
 	if offset < 0 || length < 0 {
@@ -31,17 +32,14 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 		flags |= unix.O_NOFOLLOW
 	}
 
-	fd, err := dir.open(name, flags, 0)
+	fd, st, err := dir.openCurrent(name, flags)
 	if errors.Is(err, unix.ELOOP) {
 		return nil, ufs.ErrIsSymlink(op, path)
 	} else if err != nil {
 		return nil, convert(err, op, path)
 	}
 
-	st, err := fstat(fd)
 	switch {
-	case err != nil:
-		err = convert(err, op, path)
 	case isDir(st):
 		err = dfs.Errorf(dfs.IsDirectory, op, path, "only files can be read")
 	case !isRegular(st):
@@ -82,15 +80,25 @@ func (r *reader) Read(p []byte) (int, error) {
 		return 0, convert(readErr, op, r.path)
 	}
 
-	now, err := fstat(r.fd)
-	if err != nil {
-		return 0, convert(err, op, r.path)
-	}
-	if now.Size != r.opened.Size || now.Mtim != r.opened.Mtim {
-		return 0, dfs.Errorf(dfs.Stale, op, r.path,
-			"the content changed in the under store while it was read: read it again")
+	if err := r.checkUnchanged(); err != nil {
+		return 0, err
 	}
 	return n, readErr
+}
+
+// checkUnchanged returns Stale if the file has been modified since Open.
+func (r *reader) checkUnchanged() error {
+	const op = "read"
+	now, err := fstat(r.fd)
+	if err != nil {
+		return convert(err, op, r.path)
+	}
+
+	if now.Size != r.opened.Size || now.Mtim != r.opened.Mtim {
+		return dfs.Errorf(dfs.Stale, op, r.path,
+			"the content changed in the under store while it was read: read it again")
+	}
+	return nil
 }
 
 // Fingerprint implements ufs.Fingerprinted.

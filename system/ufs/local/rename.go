@@ -57,7 +57,11 @@ func rename(source, target *entryLock, from, to string, o ufs.RenameOptions) err
 	case o.IfReplaces && (target.st == nil || fingerprint(target.st) != o.Replaces):
 		return o.Condition().Refusal(to)
 	case target.st == nil && o.NoReplace:
-		return source.dir.renameNoReplace(source.name, target.dir, target.name)
+		linked, err := source.dir.renameOrLink(source.name, target.dir, target.name)
+		if linked {
+			return unix.Unlinkat(source.dir.fd, source.name, 0)
+		}
+		return err
 	case target.st == nil:
 		err := renameExclusive(source.dir.fd, source.name, target.dir.fd, target.name)
 		if lacksExclusiveRename(err) { // A link and an unlink would make the rename take two steps.
@@ -70,7 +74,7 @@ func rename(source, target *entryLock, from, to string, o ufs.RenameOptions) err
 	hardLinks := idOf(source.st) == idOf(target.st) && isRegular(source.st) && source.st.Nlink > 1 &&
 		!strings.EqualFold(from, to)
 	if hardLinks && (!o.NoReplace || o.Resume) {
-		// rename(2) would do nothing. This also completes an earlier renameNoReplace that stopped
+		// rename(2) would do nothing. This also completes an earlier attempt that stopped
 		// between link(2) and unlink(2).
 		return unix.Unlinkat(source.dir.fd, source.name, 0)
 	}
@@ -82,7 +86,7 @@ func rename(source, target *entryLock, from, to string, o ufs.RenameOptions) err
 		return err
 	}
 	if isDir(target.st) {
-		removeTemporaries(target.dir, target.name)
+		_ = removeTemporaries(target.dir, target.name) // The rename reports what remains.
 	} else if !isRegular(target.st) && !isSymlink(target.st) {
 		return errSpecialFile(op, to)
 	}

@@ -3,6 +3,7 @@ package local_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -270,5 +271,38 @@ func TestExclusiveMkdir(t *testing.T) {
 	write(t, s, "a/b/f", ufs.CommitOptions{})
 	if err := retried(); !dfs.IsKind(err, dfs.AlreadyExists) {
 		t.Errorf("a retry that finds another user's directory: %v", err)
+	}
+}
+
+// TestSillyRenamedFiles checks that an NFS client's name for a removed file is hidden, and that an
+// ordinary file with a similar name is not.
+func TestSillyRenamedFiles(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir)
+	const copied = ".nfs000000000000000000000001"
+	write(t, s, copied, ufs.CommitOptions{})
+	write(t, s, "open", ufs.CommitOptions{})
+
+	var st syscall.Stat_t
+	must(t, syscall.Stat(filepath.Join(dir, "open"), &st))
+	must(t, os.Rename(filepath.Join(dir, "open"), fmt.Sprintf("%s/.nfs%016x00000001", dir, st.Ino)))
+
+	if entries := list(t, s, ""); len(entries) != 1 || entries[copied].Name != copied {
+		t.Errorf("listed %v", entries)
+	}
+}
+
+// TestServerKeepsAccess checks that a restrictive mode does not lock the server out of the entries
+// that it keeps for another user.
+func TestServerKeepsAccess(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir)
+	must(t, s.Mkdir(t.Context(), "d", ufs.Attributes{Mode: 0o050, Owner: "no-such-user"}))
+	write(t, s, "d/f", ufs.CommitOptions{Mode: 0o040, Owner: "no-such-user"})
+
+	for path, want := range map[string]uint32{"d": 0o750, "d/f": 0o440} {
+		if _, mode := ownerAndMode(t, filepath.Join(dir, path)); mode != want {
+			t.Errorf("%s has mode %o, want %o", path, mode, want)
+		}
 	}
 }

@@ -80,11 +80,7 @@ func (w *writer) copyExtent(e ufs.Extent, start int64) error {
 		}
 	}
 
-	// Read fails if the source has been modified since it was opened.
-	if _, err := source.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
-		return err
-	}
-	return nil
+	return source.checkUnchanged()
 }
 
 // nextData returns the first range of f within [offset, end) that is not a hole, limited to

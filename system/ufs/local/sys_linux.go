@@ -1,11 +1,101 @@
 package local
 
 import (
+	"errors"
 	"strconv"
+	"strings"
 	"sync"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
+
+const (
+	// searchOnly opens a directory without the right to list it.
+	searchOnly = unix.O_PATH
+	omitTime   = unix.UTIME_OMIT
+)
+
+// statCurrent is like fstatat(2), but makes a network file system ask its server.
+func statCurrent(dir int, name string, flags int) (*unix.Stat_t, error) {
+	var x unix.Statx_t
+	err := ignoringEINTR(func() error {
+		return unix.Statx(dir, name, flags|unix.AT_STATX_FORCE_SYNC|unix.AT_NO_AUTOMOUNT, unix.STATX_BASIC_STATS, &x)
+	})
+	if errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM) { // before Linux 4.11, or under a seccomp filter
+		st := new(unix.Stat_t)
+		return st, ignoringEINTR(func() error { return unix.Fstatat(dir, name, st, flags) })
+	}
+
+	st := &unix.Stat_t{
+		Dev: unix.Mkdev(x.Dev_major, x.Dev_minor), Ino: x.Ino, Mode: uint32(x.Mode), Uid: x.Uid, Gid: x.Gid,
+		Size: int64(x.Size), Atim: timespec(x.Atime), Mtim: timespec(x.Mtime), Ctim: timespec(x.Ctime),
+	}
+	setField(&st.Nlink, int64(x.Nlink))
+	return st, err
+}
+
+func timespec(t unix.StatxTimestamp) (s unix.Timespec) {
+	setField(&s.Sec, t.Sec)
+	setField(&s.Nsec, int64(t.Nsec))
+	return s
+}
+
+// setField sets a field whose type depends on the architecture.
+func setField[T int32 | int64 | uint32 | uint64](field *T, value int64) { *field = T(value) }
+
+// fstat returns the current attributes of an open file.
+func fstat(fd int) (*unix.Stat_t, error) { return statCurrent(fd, "", unix.AT_EMPTY_PATH) }
+
+// revalidate makes an NFS client check what it has cached about name.
+//
+// The client keeps names until their directory's ctime changes, which with NFSv3 misses a second
+// change within one tick of the server's clock. But it always looks up a name that exists and is to
+// be created. So revalidate tries to link the directory to that name, which can never succeed.
+func (d directory) revalidate(name string) error {
+	_, err := fstat(d.fd)
+	_ = unix.Linkat(d.fd, ".", d.fd, name, 0)
+	return err
+}
+
+// dropCachedListing makes an NFS client read the open directory fd from the server.
+func dropCachedListing(fd int) { _ = unix.Fadvise(fd, 0, 0, unix.FADV_DONTNEED) }
+
+func (d directory) isNFS() bool {
+	var fs unix.Statfs_t
+	return unix.Fstatfs(d.fd, &fs) == nil && fs.Type == unix.NFS_SUPER_MAGIC
+}
+
+// nfsOptions returns nil unless d is on NFS.
+func (d directory) nfsOptions() nfsOptions {
+	st, err := fstat(d.fd)
+	if err != nil || !d.isNFS() {
+		return nil
+	}
+
+	mounts, _ := mountinfo.GetMounts(nil) // Without a mount table, nothing is known.
+	for _, m := range mounts {
+		if unix.Mkdev(uint32(m.Major), uint32(m.Minor)) == st.Dev {
+			return strings.Split(m.VFSOptions, ",")
+		}
+	}
+
+	return nil
+}
+
+// syncUnreadable is sync for a directory that this process may change but not list, and so cannot
+// pass to fsync(2).
+func (d directory) syncUnreadable() error {
+	fd, err := d.createUnnamed()
+	if errors.Is(err, unix.ENOTSUP) { // A file server makes each change of a directory durable.
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer func() { _ = unix.Close(fd) }()
+
+	return unix.Syncfs(fd)
+}
 
 func renameExclusive(fromDir int, from string, toDir int, to string) error {
 	return unix.Renameat2(fromDir, from, toDir, to, unix.RENAME_NOREPLACE)

@@ -8,6 +8,33 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
+const (
+	searchOnly = unix.O_RDONLY
+	omitTime   = -2 // UTIME_OMIT on macOS and FreeBSD
+)
+
+// Only Linux lets a program bypass the caches of an NFS client.
+
+func statCurrent(dir int, name string, flags int) (*unix.Stat_t, error) {
+	st := new(unix.Stat_t)
+	return st, ignoringEINTR(func() error { return unix.Fstatat(dir, name, st, flags) })
+}
+
+func fstat(fd int) (*unix.Stat_t, error) {
+	st := new(unix.Stat_t)
+	return st, ignoringEINTR(func() error { return unix.Fstat(fd, st) })
+}
+
+func (directory) revalidate(string) error { return nil }
+
+func dropCachedListing(int) {}
+
+func (directory) isNFS() bool { return false }
+
+func (directory) nfsOptions() nfsOptions { return nil }
+
+func (directory) syncUnreadable() error { return unix.EACCES }
+
 func renameExclusive(int, string, int, string) error { return unix.ENOSYS }
 
 // identify returns the identity of the open directory fd.

@@ -42,8 +42,10 @@ type Report struct {
 	Scratch  string    `json:"scratch"` // the URI of the scratch directory
 	Features []Feature `json:"features"`
 	// Enforcement says which conditions the store enforces.
-	Enforcement ufs.Enforcement  `json:"enforcement"`
-	Cases       []ufstest.Result `json:"cases"`
+	Enforcement ufs.Enforcement `json:"enforcement"`
+	// Advice describes unsafe settings of this machine.
+	Advice []string         `json:"advice,omitempty"`
+	Cases  []ufstest.Result `json:"cases"`
 	// LatencyMs has the median latency of each operation on a small file.
 	LatencyMs        map[string]float64 `json:"latencyMs"`
 	WriteMBPerSecond float64            `json:"writeMBPerSecond"` // of one stream, as is the next
@@ -82,7 +84,7 @@ func (p Probe) Run(ctx context.Context) (r *Report, err error) {
 			"cannot create the scratch directory (the store can still be mounted with --read-only): %v", err)
 	}
 
-	r = &Report{Scratch: strings.TrimSuffix(p.URI, "/") + "/" + scratch, Features: featuresOf(s)}
+	r = &Report{Scratch: strings.TrimSuffix(p.URI, "/") + "/" + scratch, Features: featuresOf(s), Advice: ufs.Advice(s)}
 	defer func() {
 		ctx, cancel := p.Host.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()

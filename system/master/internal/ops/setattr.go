@@ -265,13 +265,21 @@ func setInStore(
 	// A chown normally clears the set-ID bits, but the driver skips a chown that changes nothing.
 	// So also set the mode explicitly if those bits change.
 	if op.Mode != nil || (n.Mode^after)&(understore.ModeSetUID|understore.ModeSetGID) != 0 {
+		stored := namespace.StoredAttributes(n)
+		if stored.Owner != n.Owner {
+			after = ufs.WithServerAccess(after, n.IsDir())
+		}
+
 		mode = &after
-		trueOwner, trueGroup := understore.SetIDPrincipals(n, after, namespace.StoredAttributes(n))
+		trueOwner, trueGroup := understore.SetIDPrincipals(n, after, stored)
 		owner, group = cmp.Or(owner, trueOwner), cmp.Or(group, trueGroup)
 	}
 
 	err = setter.SetAttr(ctx, at.Rel, mode, owner, group, timeOf(op.ModTime))
-	if dfs.IsKind(err, dfs.UnsupportedFeature) || dfs.IsKind(err, dfs.NotFound) {
+
+	// Only a file's owner in the store may set its time. The namespace then keeps it, as for a bucket.
+	timeRefused := mode == nil && owner == nil && group == nil && dfs.IsKind(err, dfs.PermissionDenied)
+	if timeRefused || dfs.IsKind(err, dfs.UnsupportedFeature) || dfs.IsKind(err, dfs.NotFound) {
 		return nil, nil
 	} else if err != nil {
 		return nil, dfs.Wrap(err, "set attribute in the under store", string(p))

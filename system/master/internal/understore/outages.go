@@ -23,7 +23,7 @@ func (m *Manager) Check(ctx context.Context) *proto.CheckStoresResponse {
 	for _, mount := range healthy {
 		out.HealthyMounts = append(out.HealthyMounts, uint64(mount.ID))
 	}
-	out.Advice = append(out.Advice, m.conditionAdvice(ctx, healthy)...)
+	out.Advice = append(out.Advice, m.storeAdvice(ctx, healthy)...)
 	return out
 }
 

@@ -145,6 +145,10 @@ func (at Location) ApplyAttributes(ctx context.Context, n *inodestore.Inode, ent
 	if group == nil {
 		want.Mode &^= ModeSetGID
 	}
+	if entry.Owner != want.Owner {
+		want.Mode = ufs.WithServerAccess(want.Mode, n.IsDir())
+	}
+
 	if entry.Mode == want.Mode {
 		return entry, nil
 	}

@@ -102,6 +102,9 @@ func printProbe(con *console.Console, r *probe.Report) {
 	if r.Enforcement.Note != "" {
 		con.Printf("  note: %s\n", r.Enforcement.Note)
 	}
+	for _, text := range r.Advice {
+		con.Printf("Warning: %s\n", text)
+	}
 
 	con.Printf("Cases\n")
 	for _, c := range r.Cases {
