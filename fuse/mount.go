@@ -23,6 +23,7 @@ import (
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/host/statedir"
 )
@@ -208,6 +209,7 @@ func (m *Mounted) mount() (err error) {
 		return dfs.Errorf(dfs.Unavailable, "mount", point, "%v", err)
 	}
 
+	m.warnOfLocalFiles()
 	server.RaiseReadahead(point)
 	if o.Supervisor == nil {
 		return nil
@@ -223,6 +225,18 @@ func (m *Mounted) mount() (err error) {
 
 	m.startLeases(false)
 	return nil
+}
+
+// warnOfLocalFiles logs where this machine has files that may have been meant for the cluster.
+func (m *Mounted) warnOfLocalFiles() {
+	o := m.options
+	if m.conn.HidesFiles {
+		o.Log.Warn("the FUSE mount hides files in the directory beneath it; unmount it to see them", "at", m.point)
+	}
+	if count, bytes := staging.CountUnsent(disk.Real, o.StagingDir); count > 0 {
+		o.Log.Warn("an earlier FUSE mount has left writes that did not reach the cluster; "+
+			"copy what you need, and remove them", "at", o.StagingDir, "files", count, "bytes", bytes)
+	}
 }
 
 func (m *Mounted) handOverDevice() error {

@@ -69,7 +69,7 @@ type Options struct {
 	MinModes *ufs.Modes
 
 	// StagingDir holds the files that are being written. The default is a per-user directory under
-	// os.TempDir. StagingBytes limits their total size, including files whose upload failed.
+	// /var/tmp. StagingBytes limits their total size, including files whose upload failed.
 	StagingDir   string
 	StagingBytes int64
 

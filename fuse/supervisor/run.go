@@ -38,6 +38,9 @@ type Daemon struct {
 	Path           string
 	Args, Env      []string
 	Stdout, Stderr io.Writer
+	// KeepProcessGroup leaves the command in the caller's process group. While an automount is
+	// pending, the kernel blocks all other process groups at the mount point.
+	KeepProcessGroup bool
 }
 
 // ExitError is the nonzero exit code of a process that has already printed its error.
@@ -102,7 +105,7 @@ func (s *Supervisor) runOnce(ctx context.Context, d Daemon) error {
 	cmd.Env = d.Env
 	cmd.Stdout = d.Stdout
 	cmd.Stderr = d.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: !d.KeepProcessGroup, Pdeathsig: syscall.SIGTERM}
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	wait, err := s.Start(cmd)
 	if err != nil {
@@ -128,6 +131,15 @@ func CheckMountPoint(point string) error {
 	}
 	if _, err := os.Stat(point); errors.Is(err, os.ErrNotExist) {
 		return dfs.Errorf(dfs.NotFound, "mount", point, "the mount point must be a directory that exists")
+	}
+	return nil
+}
+
+// ProtectMountPoint makes the empty directory beneath point immutable, until `chattr -i` undoes that.
+// Writes then fail while nothing is mounted there. It needs root.
+func ProtectMountPoint(point string) error {
+	if _, err := mountpoint.Protect(point); err != nil {
+		return fmt.Errorf("make %s immutable: %w: while it is not mounted, writes go to the local disk", point, err)
 	}
 	return nil
 }
@@ -166,7 +178,7 @@ func Background(ctx context.Context, d Daemon, stagingDir string) error {
 	cmd.Env = d.Env
 	cmd.Stdout = log
 	cmd.Stderr = log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: !d.KeepProcessGroup}
 	if err := cmd.Start(); err != nil {
 		return err
 	}

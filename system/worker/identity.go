@@ -33,7 +33,7 @@ func loadIdentity(h host.Host, dir string) (id dfs.WorkerID, lock io.Closer, err
 
 	// Sync the parent, or a power loss could remove the directory and the worker would restart with
 	// a new ID. This is best effort because the parent may not be readable.
-	_ = syncDir(fs, fs.PathDir(dir))
+	_ = disk.SyncDir(fs, fs.PathDir(dir))
 	lock, err = fs.Lock(fs.PathJoin(dir, lockFile))
 	if err != nil {
 		return "", nil, dfs.Errorf(dfs.Unavailable, op, dir,
@@ -94,14 +94,5 @@ func writeID(fs vfs.FS, dir string, id dfs.WorkerID) error {
 	if err != nil {
 		return err
 	}
-	return syncDir(fs, dir)
-}
-
-// syncDir makes a directory's entries durable.
-func syncDir(fs vfs.FS, dir string) error {
-	d, err := fs.OpenDir(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return disk.SyncDir(fs, dir)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // maxRecordBytes is the maximum size of a record, a small file with one line of JSON followed by a
@@ -63,7 +64,7 @@ func writeRecord(fs vfs.FS, dir, name string, value any) error {
 	if err := fs.Rename(path+".new", path); err != nil {
 		return err
 	}
-	return syncDir(fs, dir)
+	return disk.SyncDir(fs, dir)
 }
 
 // writeVerified writes and syncs a file of at most maxRecordBytes, and reads it back.

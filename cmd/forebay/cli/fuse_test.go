@@ -125,16 +125,16 @@ func TestMountRefuses(t *testing.T) {
 // TestMountHelper checks the translation of mount(8) arguments into a command line.
 func TestMountHelper(t *testing.T) {
 	for line, want := range map[string]string{
-		"/data /mnt":                        "mount --background --root=/data -- /mnt",
-		"m1:1,m2:2/data /mnt -o rw,_netdev": "mount --background --master=m1:1,m2:2 --root=/data -- /mnt",
-		"m1:1 /mnt -n -s -o ro,x-systemd.automount,allow_other": "mount --background --read-only --allow-other " +
+		"/data /mnt":                        "mount --background --wait=2m --root=/data -- /mnt",
+		"m1:1,m2:2/data /mnt -o rw,_netdev": "mount --background --wait=2m --master=m1:1,m2:2 --root=/data -- /mnt",
+		"m1:1 /mnt -n -s -o ro,x-systemd.automount,allow_other": "mount --background --wait=2m --read-only --allow-other " +
 			"--master=m1:1 --root=/ -- /mnt",
-		"/ /mnt -o profile=dataset,staging_size=1GiB": "mount --background --profile=dataset " +
+		"/ /mnt -o profile=dataset,staging_size=1GiB": "mount --background --wait=2m --profile=dataset " +
 			"--staging-size=1GiB --root=/ -- /mnt",
-		"/ /mnt -o noexec,noatime,nodiratime,relatime": "mount --background --noexec --root=/ -- /mnt",
-		"/ /mnt -o noexec,exec": "mount --background --noexec --noexec=false " +
+		"/ /mnt -o noexec,noatime,nodiratime,relatime": "mount --background --wait=2m --noexec --root=/ -- /mnt",
+		"/ /mnt -o noexec,exec": "mount --background --wait=2m --noexec --noexec=false " +
 			"--root=/ -- /mnt",
-		"": "mount --background",
+		"": "mount --background --wait=2m",
 	} {
 		source, _, _ := strings.Cut(line, " ")
 		want = strings.Replace(want, " -- ", " --fsname="+source+" -- ", 1)
@@ -144,7 +144,7 @@ func TestMountHelper(t *testing.T) {
 	}
 
 	got := MountHelper(strings.Fields("s3://b/p /mnt -o sync=never,option=profile=my_lab"))
-	want := "mount --background --sync=never --option=profile=my_lab --fsname=s3://b/p -- s3://b/p /mnt"
+	want := "mount --background --wait=2m --sync=never --option=profile=my_lab --fsname=s3://b/p -- s3://b/p /mnt"
 	if !slices.Equal(got, strings.Fields(want)) {
 		t.Errorf("a store: %q", got)
 	}

@@ -161,6 +161,7 @@ func (g *Guest) powerOn(t testing.TB) {
 		"-virtfs", "local,path=share,mount_tag=share,security_model=mapped-xattr",
 		"-nic", network.String(), "-device", "virtio-rng-pci",
 		"-serial", "file:console.log", "-serial", "pipe:agent")
+
 	qemu.Dir = g.dir
 	qemu.Stderr = os.Stderr
 	qemu.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

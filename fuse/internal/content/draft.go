@@ -263,7 +263,7 @@ func (f *File) setAside() {
 	path, err := d.copy.Preserve(f.BaseStatus().ID, saved)
 	f.env.Log.Error("changes to a file did not reach the cluster and were preserved locally", "file", name, "at", path)
 	if err != nil {
-		f.env.Log.Error("cannot give the preserved changes their own name", "file", name, "error", err)
+		f.env.Log.Error("cannot rename or sync the preserved changes", "file", name, "error", err)
 	}
 
 	f.update(func() {

@@ -34,6 +34,8 @@ const ReadaheadBytes = 256 << 10
 type Conn struct {
 	// MayHang, if set before Serve, reports whether requests are now waiting without a time limit.
 	MayHang func() bool
+	// HidesFiles is set by Mount if the directory beneath the mount is not empty.
+	HidesFiles bool
 
 	server       *fuse.Server // sends notifications and manages backing files, but serves no requests
 	device       *os.File
@@ -49,9 +51,13 @@ func NewConn() *Conn { return &Conn{disconnected: make(chan struct{})} }
 // Mount mounts fs at point. Requests block until Serve is called.
 func (c *Conn) Mount(fs fuse.RawFileSystem, point string, options fuse.MountOptions) error {
 	c.fs, c.options = fs, options
+	beneath, _ := os.OpenFile(point, os.O_RDONLY|syscall.O_DIRECTORY, 0) // It is nil after an error.
+	defer beneath.Close()
+
 	server, err := fuse.NewServer(fs, point, &options)
 	if err == nil {
 		c.server, c.device = server, deviceOf(server)
+		c.HidesFiles = mountpoint.HasEntries(beneath)
 	}
 	return err
 }
@@ -61,10 +67,17 @@ func (c *Conn) Mount(fs fuse.RawFileSystem, point string, options fuse.MountOpti
 // It avoids exposing the underlying directory, where applications would write files that never
 // reach the cluster. To do so it mounts under tempDir, moves that mount beneath the stale one, and
 // then detaches the stale one. That needs root and Linux 6.5. Otherwise ReplaceStale unmounts and
-// mounts again, which exposes the directory briefly.
+// mounts again. With root, the directory is immutable meanwhile.
 func (c *Conn) ReplaceStale(fs fuse.RawFileSystem, point, tempDir string, options fuse.MountOptions) error {
 	c.moved = c.mountBeneath(fs, point, tempDir, options) == nil
-	if err := mountpoint.ClearStale(point); err != nil || c.moved {
+	if c.moved {
+		return mountpoint.ClearStale(point)
+	}
+
+	if changed, _ := mountpoint.Protect(point); changed {
+		defer func() { _ = mountpoint.Unprotect(point) }()
+	}
+	if err := mountpoint.ClearStale(point); err != nil {
 		return err
 	}
 	return c.Mount(fs, point, options)

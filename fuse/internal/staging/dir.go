@@ -71,24 +71,30 @@ func (f *file) code(c *recovery.Codec) {
 	recovery.Int(c, &f.id)
 }
 
+// defaultParent holds the default staging directories. Unlike /tmp and $TMPDIR, it outlasts a reboot
+// or a batch job, and unlike a home directory, it is on a local disk.
+var defaultParent = "/var/tmp"
+
 // Prepare creates the directory if necessary and returns its path. An empty path selects a per-user
-// directory under os.TempDir.
+// directory under /var/tmp.
 //
 // Another user could remove unflushed data, or plant files for the mount to write to. Prepare
 // therefore rejects a directory that another user controls.
 func Prepare(path string) (string, error) {
 	if path == "" {
-		path = trust.TempDir(fmt.Sprintf("forebay-staging-%d", os.Getuid()))
+		path = trust.PrivateDir(defaultParent, fmt.Sprintf("forebay-staging-%d", os.Getuid()))
 	}
 
 	err := trust.CheckDir(path) // Do not take a shared directory away from its other users.
 	if err == nil {
 		err = disk.MakePrivateDir(disk.Real, path)
 	}
+
 	if errors.Is(err, trust.ErrUntrusted) {
 		return "", dfs.Errorf(dfs.PermissionDenied, "mount", path, "%v with --staging-dir", err)
 	} else if err != nil {
-		return "", dfs.Errorf(dfs.Unavailable, "mount", path, "create the staging directory: %v", err)
+		return "", dfs.Errorf(dfs.Unavailable, "mount", path, "create the staging directory: %v: choose another with --staging-dir",
+			err)
 	}
 	return path, nil
 }
@@ -200,8 +206,8 @@ func (d *Dir) remove(f *file) {
 	d.state.Drop(&f.slot)
 }
 
-// preserve renames a file to unsent-INODE-NAME.RANDOM, and counts it as unsent. It returns the
-// file's path, which is unchanged after an error.
+// preserve renames a file to unsent-INODE-NAME.RANDOM, makes it durable, and counts it as unsent.
+// It returns the file's path, even with an error.
 func (d *Dir) preserve(f *file, inode dfs.InodeID, name string) (string, error) {
 	d.state.Drop(&f.slot)
 
@@ -213,7 +219,7 @@ func (d *Dir) preserve(f *file, inode dfs.InodeID, name string) (string, error) 
 	}
 
 	d.addUnsent(path)
-	return path, err
+	return path, errors.Join(err, f.Sync(), disk.SyncDir(d.disk, d.Path))
 }
 
 // assignID gives the file a new ID, which invalidates all references to its previous content.

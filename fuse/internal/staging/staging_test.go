@@ -193,9 +193,11 @@ func FuzzRecord(f *testing.F) {
 // and that the next mount finds the same one.
 func TestDefaultIsTaken(t *testing.T) {
 	testenv.NeedRoot(t)
-	t.Setenv("TMPDIR", t.TempDir())
+	defer func(parent string) { defaultParent = parent }(defaultParent)
+	defaultParent = t.TempDir()
+
 	for _, name := range []string{"forebay-staging-0", "forebay-staging-0-0"} {
-		taken := filepath.Join(os.TempDir(), name)
+		taken := filepath.Join(defaultParent, name)
 		if err := errors.Join(os.Mkdir(taken, 0o700), os.Chown(taken, 65534, 65534)); err != nil {
 			t.Fatal(err)
 		}

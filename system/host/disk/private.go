@@ -96,3 +96,12 @@ func makePrivate(f vfs.File) {
 		_ = syscall.Fchmod(fd, privateFileMode)
 	}
 }
+
+// SyncDir makes a directory's entries durable.
+func SyncDir(files vfs.FS, dir string) error {
+	d, err := files.OpenDir(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
+}

@@ -16,6 +16,7 @@ type ScratchFile interface {
 	io.ReaderAt
 	io.WriterAt
 	io.Closer
+	Sync() error
 	Truncate(length int64) error
 	// Preallocate reserves disk space for a range, without changing the file's length.
 	Preallocate(offset, length int64) error

@@ -214,17 +214,17 @@ func MakeDir(dir string, mode fs.FileMode) error {
 	return CheckDir(dir)
 }
 
-// TempDir tries to create the private directory name in os.TempDir, and returns its path, which the
-// caller must check. If another user has taken that name, TempDir adds a random suffix. Later calls
-// find the same directory.
-func TempDir(name string) string {
-	usual := filepath.Join(os.TempDir(), name)
+// PrivateDir tries to create the private directory name in a directory that all users share, and
+// returns its path, which the caller must check. If another user has taken that name, PrivateDir
+// adds a random suffix. Later calls find the same directory.
+func PrivateDir(shared, name string) string {
+	usual := filepath.Join(shared, name)
 	isOwn := func(path string) bool {
 		info, err := os.Stat(path)
 		return err == nil && info.IsDir() && CheckPath(path) == nil
 	}
 
-	if CheckPath(os.TempDir()) != nil || isOwn(usual) {
+	if CheckPath(shared) != nil || isOwn(usual) {
 		return usual
 	}
 
@@ -236,6 +236,6 @@ func TempDir(name string) string {
 		return usual
 	}
 
-	random, _ := os.MkdirTemp("", name+"-") // After an error, the caller reports the usual path.
+	random, _ := os.MkdirTemp(shared, name+"-") // After an error, the caller reports the usual path.
 	return cmp.Or(random, usual)
 }

@@ -367,7 +367,7 @@ func (d *diskIO) makeDir(tierIndex int, sub byte) error {
 	if err := fs.MkdirAll(d.subdirPath(tierIndex, sub), 0o755); err != nil {
 		return err
 	}
-	if err := syncDir(fs, d.tiers[tierIndex].Dir()); err != nil {
+	if err := disk.SyncDir(fs, d.tiers[tierIndex].Dir()); err != nil {
 		return err
 	}
 
@@ -375,19 +375,6 @@ func (d *diskIO) makeDir(tierIndex int, sub byte) error {
 	d.dirs[tierIndex].set(sub)
 	d.index.mu.Unlock()
 	return nil
-}
-
-// syncDir makes a directory's entries durable.
-func syncDir(fs vfs.FS, dir string) error {
-	d, err := fs.OpenDir(dir)
-	if err != nil {
-		return err
-	}
-	err = d.Sync()
-	if closeErr := d.Close(); err == nil {
-		err = closeErr
-	}
-	return err
 }
 
 // freeBlockSpace erases a block's page records and data from a tier, removes the data and meta
@@ -551,7 +538,7 @@ func (d *diskIO) syncErasure(ctx context.Context, f *file, tierIndex int, pair, 
 	}
 
 	path := d.subdirPath(tierIndex, subdir(f.id))
-	return d.diskErrorOrNil(tierIndex, syncDir(d.tiers[tierIndex].FS(), path), "sync directory", path)
+	return d.diskErrorOrNil(tierIndex, disk.SyncDir(d.tiers[tierIndex].FS(), path), "sync directory", path)
 }
 
 // syncPair syncs the data file, the meta file and their directory, in that order. The caller must
@@ -566,7 +553,7 @@ func (d *diskIO) syncPair(b *filePair) error {
 		return d.diskError(b.tier, err, "sync", name+metaSuffix)
 	}
 	fs := d.tiers[b.tier].FS()
-	return d.diskErrorOrNil(b.tier, syncDir(fs, fs.PathDir(name)), "sync directory", name)
+	return d.diskErrorOrNil(b.tier, disk.SyncDir(fs, fs.PathDir(name)), "sync directory", name)
 }
 
 // diskErrorOrNil is like diskError but accepts a nil error.

@@ -11,6 +11,7 @@ import (
 	"unique"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // recoveryReadBytes is the size of the reads of a meta file during recovery.
@@ -29,7 +30,7 @@ func (s *Store) recoverTier(ctx context.Context, tierIndex int) error {
 
 	// The loop below marks the existing subdirectories as durable. The previous process may have
 	// been killed before it synced them, so sync their parent first.
-	if err := syncDir(t.FS(), t.Dir()); err != nil {
+	if err := disk.SyncDir(t.FS(), t.Dir()); err != nil {
 		return s.disk.fatalDiskError(tierIndex, err, "recover", t.Dir())
 	}
 

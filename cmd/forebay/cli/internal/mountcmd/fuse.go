@@ -20,8 +20,10 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/connection"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/settings"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/systemd"
 	"github.com/forebay/forebay/fuse"
 	"github.com/forebay/forebay/fuse/supervisor"
+	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -92,6 +94,8 @@ func Command(
 	restart := true
 	background := false
 	soft := false
+	protect := false
+	var wait time.Duration
 	cmd := &cobra.Command{
 		Use: "mount [STORE] POINT", Short: "Mount a store or the namespace as a local file system (FUSE)",
 		Args: cobra.RangeArgs(1, 2), Long: fuseMountHelp, Example: fuseMountExample,
@@ -128,6 +132,13 @@ func Command(
 			}
 
 			point := args[len(args)-1]
+			if protect {
+				if err := supervisor.ProtectMountPoint(point); err != nil {
+					fmt.Fprintf(con.Err, "forebay: %v\n", err)
+				}
+				commandLine = WithFlag(commandLine, "--protect=false")
+			}
+
 			if !background && !restart {
 				o.Supervisor, err = supervisor.Inherit(conf.Environ)
 				if err != nil {
@@ -138,7 +149,9 @@ func Command(
 					ignoreRepeatedSIGTERM(cmd.Context())
 				}
 
-				d := &daemon{con: con, conf: conf, dialer: dialer, h: h, point: point, endpoint: endpoint, options: o}
+				d := &daemon{
+					con: con, conf: conf, dialer: dialer, h: h, point: point, endpoint: endpoint, options: o, wait: wait,
+				}
 				if store.uri != "" {
 					return d.serveStore(cmd.Context(), store)
 				}
@@ -149,18 +162,25 @@ func Command(
 			if loaded, err := conf.Load(nil); err != nil {
 				return err
 			} else if conf.Flags.Timeout == 0 && store.uri == "" {
-				if err := connection.ReachMasters(cmd.Context(), loaded.Config.Client.Masters); err != nil {
+				masters := loaded.Config.Client.Masters
+				if err := connection.ReachMasters(cmd.Context(), masters); err != nil && wait <= 0 {
 					return err
+				} else if err != nil {
+					fmt.Fprintf(con.Err, "forebay: waiting for a master at %s\n", strings.Join(masters, ","))
 				}
 			}
 
-			child := supervisor.Daemon{MountPoint: point, Env: conf.Environ, Stdout: con.Out, Stderr: con.Err}
+			child := supervisor.Daemon{
+				MountPoint: point, Env: conf.Environ, Stdout: con.Out, Stderr: con.Err,
+				KeepProcessGroup: systemd.InMountUnit(),
+			}
 			child.Path, err = os.Executable()
 			if err != nil {
 				return err
 			}
 
 			if background {
+				signal.Ignore(syscall.SIGHUP) // The child inherits this. systemd sends it to a login's processes.
 				child.Args = WithFlag(commandLine, "--background=false")
 				if store.uri != "" {
 					return mountStoreInBackground(cmd.Context(), con, child, store)
@@ -189,7 +209,7 @@ func Command(
 	f.BoolVar(&o.LocalLocks, "local-locks", false,
 		"keep file locks local to this mount, which is faster; disables passthrough unless the mount is read-only")
 	f.StringVar(&o.StagingDir, "staging-dir", "",
-		"`directory` for files being written (default under $TMPDIR, or with STORE under --cache-dir)")
+		"`directory` for files being written (default under /var/tmp, or with STORE under --cache-dir)")
 	f.StringVar(&stagingSize, "staging-size", "", "maximum `size` of the staging directory (default 64GiB)")
 	f.StringVar(&passthrough, "passthrough", passthrough,
 		"let the kernel read a local worker's cache files directly: auto or off")
@@ -199,6 +219,9 @@ func Command(
 	f.BoolVar(&endpoint.Profiles, "http-profiles", false, "with --http, also serve Go profiles at /debug/pprof")
 	f.BoolVar(&background, "background", false,
 		"return once mounted, and log to mount.log in the staging directory, or with STORE in --cache-dir")
+	f.DurationVar(&wait, "wait", 0, "if the cluster or the store is down, keep trying to mount for this `duration`")
+	f.BoolVar(&protect, "protect", false,
+		"make POINT immutable (chattr +i), so that writes fail while nothing is mounted there; needs root")
 	f.BoolVar(&restart, "restart", restart, "restart the FUSE daemon if it dies")
 
 	for flag, values := range map[string][]string{
@@ -257,6 +280,37 @@ type daemon struct {
 	point    string
 	endpoint config.HTTP // for metrics
 	options  fuse.Options
+	wait     time.Duration // how long the cluster or the store may take to come up
+}
+
+var startBackoff = flow.Backoff{Base: 200 * time.Millisecond, Max: 2 * time.Second, Jitter: .5}
+
+// retryWhileDown calls try, and repeats it for d.wait while it fails because a server is down.
+func (d *daemon) retryWhileDown(ctx context.Context, try func() error) error {
+	deadline := d.h.Now().Add(d.wait)
+	for attempt := 1; ; attempt++ {
+		err := try()
+		down := dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.DeadlineExceeded)
+		if !down || !d.h.Now().Before(deadline) {
+			return err
+		}
+
+		if attempt == 1 {
+			fmt.Fprintf(d.con.Err, "forebay: still trying to mount %s: %v\n", d.point, err)
+		}
+		if startBackoff.Wait(ctx, d.h, attempt) != nil {
+			return err
+		}
+	}
+}
+
+// checkRoot returns an error unless root is a directory.
+func checkRoot(ctx context.Context, c *client.Client, root dfs.Path) error {
+	s, err := c.Stat(ctx, string(root))
+	if err == nil && !s.IsDir() {
+		return dfs.Errorf(dfs.NotDirectory, "mount", string(root), "only directories can be mounted")
+	}
+	return err
 }
 
 // serve mounts the configured cluster, and returns nil once the file system is unmounted. When ctx
@@ -312,10 +366,8 @@ func (d *daemon) serve(ctx context.Context, source string) error {
 	if !o.Supervisor.Resuming() {
 		// Skip this check when resuming after a crash. Applications are blocked until the daemon
 		// serves again, and their requests may not need the cluster.
-		if s, err := c.Stat(ctx, string(o.Root)); err != nil {
+		if err := d.retryWhileDown(ctx, func() error { return checkRoot(ctx, c, o.Root) }); err != nil {
 			return err
-		} else if !s.IsDir() {
-			return dfs.Errorf(dfs.NotDirectory, "mount", string(o.Root), "only directories can be mounted")
 		}
 	}
 
@@ -348,6 +400,7 @@ func (d *daemon) serve(ctx context.Context, source string) error {
 	case <-ctx.Done():
 	}
 
+	systemd.AwaitApplications(mounted, h)
 	if err = m.Unmount(); err != nil {
 		fmt.Fprintf(con.Err, "forebay: the FUSE mount is in use, and will be unmounted when it is free: %v\n", err)
 	}
@@ -363,7 +416,11 @@ func (d *daemon) serve(ctx context.Context, source string) error {
 // where SOURCE is the URI of a store, or a directory of the namespace that may be preceded by the
 // masters' addresses.
 func MountHelper(args []string) []string {
-	out := []string{"mount", "--background"}
+	out := []string{"mount", "--background", "--wait=2m"} // as long as mount.nfs waits
+	if systemd.InMountUnit() {
+		out = append(out, "--protect", "--wait=24h") // The unit has its own time limit.
+	}
+
 	var operands []string
 	for i := 0; i < len(args); i++ {
 		switch {

@@ -147,7 +147,11 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 		return err
 	}
 
-	store, err := standalone.Start(ctx, d.h, cfg)
+	var store *standalone.Store
+	err = d.retryWhileDown(ctx, func() (err error) {
+		store, err = standalone.Start(ctx, d.h, cfg)
+		return err
+	})
 	if err != nil {
 		if cfg.Resuming && dfs.IsKind(err, dfs.NotFound) {
 			d.options.Supervisor.DropDevice() // No later daemon could resume either.
