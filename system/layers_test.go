@@ -62,7 +62,7 @@ var layers = [][]string{
 	{"linearizability"},
 	{"bench"},
 	{"cmd", "paper"},
-	{"docs/examples", "deploy/packages"},
+	{"docs/examples", "deploy"},
 }
 
 // researchDirs are the top-level directories that production code must not import.

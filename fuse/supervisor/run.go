@@ -135,8 +135,8 @@ func CheckMountPoint(point string) error {
 	return nil
 }
 
-// ProtectMountPoint makes the empty directory beneath point immutable, until `chattr -i` undoes that.
-// Writes then fail while nothing is mounted there. It needs root.
+// ProtectMountPoint makes the empty directory beneath point immutable, until `chattr -i` undoes
+// that. Writes then fail while nothing is mounted there. It needs root.
 func ProtectMountPoint(point string) error {
 	if _, err := mountpoint.Protect(point); err != nil {
 		return fmt.Errorf("make %s immutable: %w: while it is not mounted, writes go to the local disk", point, err)

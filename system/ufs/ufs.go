@@ -104,8 +104,8 @@ type Attributes struct {
 	Exclusive bool
 }
 
-// WithServerAccess returns the mode for an entry that the servers' user owns in a store on behalf of
-// another user. The servers must be able to read such a file, and to change such a directory,
+// WithServerAccess returns the mode for an entry that the servers' user owns in a store on behalf
+// of another user. The servers must be able to read such a file, and to change such a directory,
 // whatever its mode in the namespace. That gives their user nothing that chmod would not.
 func WithServerAccess(mode uint32, dir bool) uint32 {
 	if dir {

@@ -11,9 +11,9 @@ import (
 
 const immutableFlag = 0x10 // FS_IMMUTABLE_FL
 
-// Protect makes the directory beneath any mounts at path immutable, as chattr +i does. While nothing
-// is mounted there, even root then cannot create files in it. It needs root, and a file system with
-// that attribute. It returns whether the directory was not protected before.
+// Protect makes the directory beneath any mounts at path immutable, as chattr +i does. While
+// nothing is mounted there, even root then cannot create files in it. It needs root, and a file
+// system with that attribute. It returns whether the directory was not protected before.
 func Protect(path string) (changed bool, err error) { return setImmutable(path, true) }
 
 // Unprotect undoes Protect.

@@ -71,8 +71,8 @@ func (f *file) code(c *recovery.Codec) {
 	recovery.Int(c, &f.id)
 }
 
-// defaultParent holds the default staging directories. Unlike /tmp and $TMPDIR, it outlasts a reboot
-// or a batch job, and unlike a home directory, it is on a local disk.
+// defaultParent holds the default staging directories. Unlike /tmp and $TMPDIR, it outlasts a
+// reboot or a batch job, and unlike a home directory, it is on a local disk.
 var defaultParent = "/var/tmp"
 
 // Prepare creates the directory if necessary and returns its path. An empty path selects a per-user

@@ -80,7 +80,7 @@ no_silly_renames() {
 	forebay fs ls --sync 0s /$1 | fails grep -F .nfs
 }
 
-# A mount without a cluster runs its servers as root, which the NFS server maps to nobody.
+# A mount without a cluster runs its servers as root, which the NFS server maps to an anonymous user.
 squashed_root() {
 	mkdir -p /mnt/alone$1
 	forebay mount /mnt/worker/$1 /mnt/alone$1 --background

@@ -277,7 +277,8 @@ func setInStore(
 
 	err = setter.SetAttr(ctx, at.Rel, mode, owner, group, timeOf(op.ModTime))
 
-	// Only a file's owner in the store may set its time. The namespace then keeps it, as for a bucket.
+	// Only a file's owner in the store may set its time. The namespace then keeps it, as for a
+	// bucket.
 	timeRefused := mode == nil && owner == nil && group == nil && dfs.IsKind(err, dfs.PermissionDenied)
 	if timeRefused || dfs.IsKind(err, dfs.UnsupportedFeature) || dfs.IsKind(err, dfs.NotFound) {
 		return nil, nil
