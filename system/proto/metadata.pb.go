@@ -2457,10 +2457,13 @@ type Usage struct {
 	QuotaBytes  int64 `protobuf:"varint,8,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`
 	// In Unix seconds: when a file in the tree last changed or got its path, and bounds of the files'
 	// modification times.
-	Changed       int64 `protobuf:"varint,9,opt,name=changed,proto3" json:"changed,omitempty"`
-	Oldest        int64 `protobuf:"varint,10,opt,name=oldest,proto3" json:"oldest,omitempty"`
-	Newest        int64 `protobuf:"varint,11,opt,name=newest,proto3" json:"newest,omitempty"`
-	Directory     bool  `protobuf:"varint,12,opt,name=directory,proto3" json:"directory,omitempty"`
+	Changed   int64 `protobuf:"varint,9,opt,name=changed,proto3" json:"changed,omitempty"`
+	Oldest    int64 `protobuf:"varint,10,opt,name=oldest,proto3" json:"oldest,omitempty"`
+	Newest    int64 `protobuf:"varint,11,opt,name=newest,proto3" json:"newest,omitempty"`
+	Directory bool  `protobuf:"varint,12,opt,name=directory,proto3" json:"directory,omitempty"`
+	// The tree has not been listed as a whole within its sync interval, so the totals may lack other
+	// programs' changes. A recursive Load updates them. Only GetUsage sets it.
+	Stale         bool `protobuf:"varint,13,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2575,6 +2578,13 @@ func (x *Usage) GetNewest() int64 {
 func (x *Usage) GetDirectory() bool {
 	if x != nil {
 		return x.Directory
+	}
+	return false
+}
+
+func (x *Usage) GetStale() bool {
+	if x != nil {
+		return x.Stale
 	}
 	return false
 }
@@ -5807,7 +5817,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\"=\n" +
 	"\x0fListCredentials\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x12\n" +
-	"\x04from\x18\x02 \x01(\fR\x04from\"\xc7\x02\n" +
+	"\x04from\x18\x02 \x01(\fR\x04from\"\xdd\x02\n" +
 	"\x05Usage\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
@@ -5822,7 +5832,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\x06oldest\x18\n" +
 	" \x01(\x03R\x06oldest\x12\x16\n" +
 	"\x06newest\x18\v \x01(\x03R\x06newest\x12\x1c\n" +
-	"\tdirectory\x18\f \x01(\bR\tdirectory\"\x1e\n" +
+	"\tdirectory\x18\f \x01(\bR\tdirectory\x12\x14\n" +
+	"\x05stale\x18\r \x01(\bR\x05stale\"\x1e\n" +
 	"\bGetUsage\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\" \n" +
 	"\n" +

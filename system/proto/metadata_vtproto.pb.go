@@ -2680,6 +2680,16 @@ func (m *Usage) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Stale {
+		i--
+		if m.Stale {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x68
+	}
 	if m.Directory {
 		i--
 		if m.Directory {
@@ -6739,6 +6749,9 @@ func (m *Usage) SizeVT() (n int) {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Newest))
 	}
 	if m.Directory {
+		n += 2
+	}
+	if m.Stale {
 		n += 2
 	}
 	n += len(m.unknownFields)
@@ -13771,6 +13784,26 @@ func (m *Usage) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Directory = bool(v != 0)
+		case 13:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Stale", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Stale = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -125,6 +125,28 @@ func (t *Times) Validity(q Query) Validity {
 		best.add(t.listings.Get(Target{dir, Children}))
 	}
 
+	return t.addTreesLocked(best, dir, mount)
+}
+
+// TreeValidity returns how much longer the metadata of all descendants of dir within mount may be
+// used, with the mount's own interval. dir must be in mount.
+func (t *Times) TreeValidity(dir dfs.Path, mount *mounttable.Mount) Validity {
+	if mount.Interval() < 0 {
+		return Forever
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	best := bestValidity{
+		now: t.h.Now(), moved: t.movedLocked(dir),
+		interval: mount.Interval(), grows: mount.SyncInterval == dfs.SyncAuto,
+	}
+	return t.addTreesLocked(best, dir, mount)
+}
+
+// addTreesLocked returns the best of best and the listings of the trees at and above dir.
+func (t *Times) addTreesLocked(best bestValidity, dir dfs.Path, mount *mounttable.Mount) Validity {
 	for ; ; dir = dir.Parent() {
 		best.add(t.listings.Get(Target{dir, Tree}))
 		if dir == mount.Path {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
 )
@@ -23,7 +24,29 @@ func getUsage(v *view, op *proto.GetUsage) (*proto.Result, error) {
 	n, primary, err := v.state.Status(v.reader, v.req, p)
 	v.checkFreshness(primary, n, err, freshness{})
 	usage, err := v.usage(p)
+	if err == nil && usage.Directory {
+		usage.Stale = v.isTreeStale(p)
+	}
 	return &proto.Result{Usage: []*proto.Usage{usage}}, err
+}
+
+// isTreeStale reports whether a sync is due for the tree at p, or for a store mounted below p.
+func (v *view) isTreeStale(p dfs.Path) bool {
+	due := func(dir dfs.Path, mount *mounttable.Mount) bool {
+		if v.leader == nil { // A follower knows no sync times.
+			return mount.Interval() >= 0
+		}
+		return v.leader.Stores.Syncer.TreeValidity(dir, mount).Due()
+	}
+
+	for _, mount := range v.state.Mounts().Below(p) {
+		if due(mount.Path, mount) {
+			return true
+		}
+	}
+
+	mount, _ := v.state.Mounts().Resolve(p)
+	return mount != nil && due(p, mount)
 }
 
 // listQuotas returns one page of the directories with a quota.
