@@ -28,6 +28,10 @@ func (f *fixture) signed(line string, headers ...string) response {
 	r, err := http.NewRequestWithContext(f.ctx, method, "http://"+f.gateway.S3+path, nil)
 	f.ok(err)
 	r.Header.Set("X-Amz-Content-Sha256", payload)
+	for i := 0; i < len(headers); i += 2 {
+		r.Header.Set(headers[i], headers[i+1])
+	}
+
 	key := aws.Credentials{AccessKeyID: f.alice.key.ID, SecretAccessKey: f.alice.key.Secret}
 	f.ok(v4.NewSigner().SignHTTP(f.ctx, key, r, payload, "s3", "us-east-1", time.Now()))
 

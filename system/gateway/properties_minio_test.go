@@ -44,6 +44,12 @@ func TestEncryptionOnMinIO(t *testing.T) {
 		t.Errorf("the ETag is %s, want %s", *h.ETag, etag)
 	}
 
+	put, err := gateway.PutObject(f.ctx, &s3.PutObjectInput{
+		Bucket: new("remote"), Key: new("echoed"), ServerSideEncryption: kms, SSEKMSKeyId: new("test-key"),
+	})
+	f.ok(err)
+	f.equal(string(kms), put.ServerSideEncryption)
+
 	f.appendTo("/remote/f", dfs.WriteCacheThrough)
 	f.appendTo("/remote/f", dfs.WriteAsyncThrough)
 	f.ok(f.root.Copy(f.ctx, "/remote/f", "/remote/cp"))

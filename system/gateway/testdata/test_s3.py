@@ -6,6 +6,9 @@ import random
 import subprocess
 import urllib.request
 
+import awscrt.auth
+import awscrt.http
+import awscrt.s3
 import boto3
 import botocore.config
 import botocore.exceptions
@@ -80,6 +83,29 @@ def test_boto3(tree, tmp_path):
     with pytest.raises(botocore.exceptions.ClientError, match="PreconditionFailed"):
         s3.put_object(Bucket="data", Key="boto/large", Body=b"stale", IfMatch=head["ETag"])
     assert fetch(s3.generate_presigned_url("get_object", {"Bucket": "data", "Key": "boto/large"})) == b"new"
+
+
+@pytest.mark.parametrize("checksums", [False, True])
+@pytest.mark.parametrize("name", ["empty", "a-b", "large"])
+def test_crt(tree, tmp_path, name, checksums):
+    """The CRT client finds an object's size with a ranged GET, or with a HEAD if it validates checksums."""
+    s3 = awscrt.s3
+    client = s3.S3Client(region="us-east-1", tls_mode=s3.S3RequestTlsMode.DISABLED, part_size=8 << 20,
+                         credential_provider=awscrt.auth.AwsCredentialsProvider.new_environment())
+
+    def transfer(method, checksum, headers=(), **file):
+        headers = awscrt.http.HttpHeaders([("Host", ENDPOINT.removeprefix("http://")), *headers])
+        request = client.make_request(type=s3.S3RequestType[method + "_OBJECT"],
+                                      request=awscrt.http.HttpRequest(method, "/data/crt/" + name, headers),
+                                      checksum_config=checksum if checksums else None, **file)
+        request.finished_future.result()
+
+    transfer("PUT", s3.S3ChecksumConfig(s3.S3ChecksumAlgorithm.CRC32C, s3.S3ChecksumLocation.TRAILER),
+             [("Content-Length", str(len(FILES[name])))], send_filepath=str(tree / name))
+    transfer("GET", s3.S3ChecksumConfig(validate_response=True), recv_filepath=str(tmp_path / "back"))
+    assert (tmp_path / "back").read_bytes() == FILES[name]
+    etag = boto3.client("s3").head_object(Bucket="data", Key="crt/" + name)["ETag"]
+    assert etag.endswith('-3"') == (name == "large")
 
 
 def test_rclone(tree, tmp_path):

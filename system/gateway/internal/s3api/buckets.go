@@ -27,6 +27,10 @@ func (b *store) ListBuckets(
 	return serve(ctx, b, nil, func(r *request) (out s3response.ListAllMyBucketsResult, err error) {
 		user := r.c.Identity().User
 		out.Owner, out.Prefix = s3response.CanonicalUser{ID: user, DisplayName: user}, in.Prefix
+		if region := parameter(ctx, "bucket-region"); region != nil && *region != r.Region {
+			return out, nil
+		}
+
 		for s, err := range r.c.List(r.ctx, "/", client.WithResumeAfter(validPrefix(in.ContinuationToken))) {
 			if err != nil {
 				return out, err
@@ -109,13 +113,20 @@ func (b *store) GetBucketPolicy(ctx context.Context, bucket string) ([]byte, err
 	}}})
 }
 
-var bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)
+var (
+	bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)
+	// invalidLabel matches where a DNS label is empty, or begins or ends with a hyphen.
+	invalidLabel = regexp.MustCompile(`\.[.-]|-\.`)
+)
+
+// legacyRegion is the only region in which S3 lets the owner of a bucket create it again.
+const legacyRegion = "us-east-1"
 
 // CreateBucket creates a top-level directory.
 func (b *store) CreateBucket(ctx context.Context, in *s3.CreateBucketInput, _ []byte) error {
 	name := text(in.Bucket)
 	return serveVoid(ctx, b, name, func(r *request) error {
-		if !bucketName.MatchString(name) || net.ParseIP(name) != nil {
+		if !bucketName.MatchString(name) || invalidLabel.MatchString(name) || net.ParseIP(name) != nil {
 			return s3err.GetBucketErr(s3err.ErrInvalidBucketName, name)
 		}
 
@@ -134,10 +145,15 @@ func (b *store) CreateBucket(ctx context.Context, in *s3.CreateBucketInput, _ []
 			return err
 		}
 
-		if s, err := r.statBucket(r.bucket); err == nil && s.Owner == r.c.Identity().User {
+		if s, err := r.statBucket(r.bucket); err != nil || s.Owner != r.c.Identity().User {
+			return s3err.GetBucketErr(s3err.ErrBucketAlreadyExists, name)
+		}
+
+		// The existing directory stays as it is, so success must not imply any new settings.
+		if r.Region != legacyRegion || r.private || len(tags) > 0 {
 			return s3err.GetBucketErr(s3err.ErrBucketAlreadyOwnedByYou, name)
 		}
-		return s3err.GetBucketErr(s3err.ErrBucketAlreadyExists, name)
+		return nil
 	})
 }
 
@@ -147,7 +163,7 @@ func (b *store) DeleteBucket(ctx context.Context, bucket string) error {
 		notEmpty := s3err.GetBucketErr(s3err.ErrBucketNotEmpty, bucket)
 		if page, err := r.list("", "", "", false, 1); err != nil {
 			return err
-		} else if len(page.objects) > 0 {
+		} else if len(page.objects) > 0 || page.denied {
 			return notEmpty
 		}
 
@@ -191,6 +207,8 @@ func (b *store) GetBucketTagging(ctx context.Context, bucket string) (map[string
 		if err == nil && json.Unmarshal(xattrs[bucketTagsXattr], &tags) != nil {
 			err = s3err.GetBucketErr(s3err.ErrBucketTaggingNotFound, bucket)
 		}
+
+		setDocument(ctx, tagging(tags))
 		return tags, err
 	})
 }

@@ -37,11 +37,16 @@ func FuzzPathOf(f *testing.F) {
 func FuzzMetadata(f *testing.F) {
 	f.Add(encode(metadata{Upload: "u", Parts: []partRun{{2, 40}, {1, 20}}}), int32(3))
 	f.Add([]byte(`{"parts":[{"count":-1,"size":9223372036854775807},{"count":5,"size":-3}]}`), int32(2))
+	f.Add([]byte(`{"upload":"u","parts":[{"count":2147483647}],"partChecksums":["x"]}`), int32(2))
 	f.Add([]byte(`{"checksum":{"algorithm":"Type","value":"x"}}`), int32(1))
 
 	f.Fuzz(func(t *testing.T, value []byte, part int32) {
 		s := &dfs.FileStatus{Length: 100, Xattr: map[string][]byte{metadataXattr: value, dfs.PropertiesXattr: value}}
 		sel := selection{FileStatus: s, metadata: metadataOf(s)}
+		if page := sel.listParts(part, 2); page != nil && (len(page.Parts) > 2 || page.PartsCount > maxParts) {
+			t.Errorf("a page has %d of %d parts", len(page.Parts), page.PartsCount)
+		}
+
 		if sel.selectPart(part) != nil {
 			return
 		} else if sel.offset < 0 || sel.length < 0 || sel.length > s.Length-sel.offset {

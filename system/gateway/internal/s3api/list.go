@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/base64"
 	"errors"
-	"net/http"
 	"net/url"
 	"strings"
 	"sync"
@@ -14,10 +13,10 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
-	"github.com/valyala/fasthttp"
 	"github.com/versity/versitygw/s3response"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/auth"
 	"github.com/forebay/forebay/system/gateway/internal/object"
@@ -28,6 +27,7 @@ type page struct {
 	objects  []listed
 	prefixes []string
 	next     string // the last key or prefix if there are more, otherwise ""
+	denied   bool   // a directory was skipped because it may not be read
 }
 
 // listed is an object in a listing.
@@ -169,7 +169,7 @@ func (l *lister) directory(s *dfs.FileStatus, key string) error {
 		for n := len(held); n > 0 && held[n-1].Name+"/" < before; n = len(held) {
 			dir := held[n-1]
 			held = held[:n-1]
-			if err := l.directory(dir, key+dir.Name+"/"); err != nil {
+			if err := l.subdirectory(dir, key+dir.Name+"/"); err != nil {
 				return err
 			}
 		}
@@ -206,6 +206,34 @@ func (l *lister) directory(s *dfs.FileStatus, key string) error {
 		err = l.add(key, s)
 	}
 	return err
+}
+
+// subdirectory is like directory, but skips a directory that the caller or the servers may not
+// read. A store that refuses everything, as when its credentials have expired, fails the listing.
+func (l *lister) subdirectory(s *dfs.FileStatus, key string) error {
+	denial := l.directory(s, key)
+	if !dfs.IsKind(denial, dfs.PermissionDenied) {
+		return denial
+	}
+	l.denied = true
+
+	// This needs the same permissions as a listing, but does not list the store.
+	if _, err := admin.For(l.c.Client).KnownUsage(l.ctx, s.Path); dfs.IsKind(err, dfs.PermissionDenied) {
+		return nil
+	}
+
+	if s.MountPoint || !l.storeAnswers(s.Path.Parent()) {
+		return l.convert(denial) // The result has no kind, so the ancestors are not skipped for it.
+	}
+
+	l.Log.Warn("an S3 listing omits a directory that its under store refuses to list", "path", s.Path, "error", denial)
+	return nil
+}
+
+// storeAnswers reports whether the under store can look up a name in dir now.
+func (l *lister) storeAnswers(dir dfs.Path) bool {
+	_, err := l.c.Stat(l.ctx, string(dir.Join(uploadPrefix+"probe")), client.WithSyncInterval(0))
+	return err == nil || object.IsAbsent(err)
 }
 
 var errEndOfPrefix = errors.New("no later entry has the prefix")
@@ -282,19 +310,22 @@ func (l *lister) file(key string, s *dfs.FileStatus) (err error) {
 type keyEncoder types.EncodingType
 
 func encoderOf(ctx context.Context) keyEncoder {
-	if request, ok := ctx.(*fasthttp.RequestCtx); ok && string(request.QueryArgs().Peek("encoding-type")) == "url" {
+	if strings.EqualFold(text(parameter(ctx, "encoding-type")), string(types.EncodingTypeUrl)) {
 		return keyEncoder(types.EncodingTypeUrl)
 	}
 	return ""
 }
 
-// encode returns an encoded key, or nil if it is empty.
+// encode returns an encoded key.
 func (e keyEncoder) encode(key string) *string {
 	if e != "" {
 		key = strings.NewReplacer("%2F", "/", "+", "%20").Replace(url.QueryEscape(key))
 	}
-	return optional(key)
+	return &key
 }
+
+// optional is like encode, but returns nil for an empty key, which omits its element.
+func (e keyEncoder) optional(key string) *string { return optional(*e.encode(key)) }
 
 // contents returns the objects and prefixes of a page.
 func (p page) contents(e keyEncoder, withOwner bool) (objects []s3response.Object, prefixes []types.CommonPrefix) {
@@ -307,7 +338,7 @@ func (p page) contents(e keyEncoder, withOwner bool) (objects []s3response.Objec
 			o.ChecksumAlgorithm, o.ChecksumType = []types.ChecksumAlgorithm{c.Algorithm}, c.Type
 		}
 		if withOwner {
-			o.Owner = &types.Owner{ID: &s.Owner}
+			o.Owner = &types.Owner{ID: &s.Owner, DisplayName: &s.Owner}
 		}
 		objects = append(objects, o)
 	}
@@ -324,9 +355,9 @@ func (b *store) ListObjects(ctx context.Context, in *s3.ListObjectsInput) (s3res
 		p, err := r.list(text(in.Prefix), text(in.Delimiter), text(in.Marker), false, int(*in.MaxKeys))
 		e := encoderOf(ctx)
 		out := s3response.ListObjectsResult{
-			Name: in.Bucket, Prefix: e.encode(text(in.Prefix)), Delimiter: e.encode(text(in.Delimiter)),
+			Name: in.Bucket, Prefix: e.encode(text(in.Prefix)), Delimiter: e.optional(text(in.Delimiter)),
 			MaxKeys: in.MaxKeys,
-			Marker:  e.encode(text(in.Marker)), NextMarker: e.encode(p.next), IsTruncated: new(p.next != ""),
+			Marker:  e.encode(text(in.Marker)), NextMarker: e.optional(p.next), IsTruncated: new(p.next != ""),
 			EncodingType: types.EncodingType(e),
 		}
 		out.Contents, out.CommonPrefixes = p.contents(e, true)
@@ -340,17 +371,16 @@ func (b *store) ListObjectsV2(ctx context.Context, in *s3.ListObjectsV2Input) (s
 	return serve(ctx, b, in.Bucket, func(r *request) (out s3response.ListObjectsV2Result, err error) {
 		last, err := base64.RawURLEncoding.DecodeString(text(in.ContinuationToken))
 		if err != nil {
-			return out, apiError(http.StatusBadRequest, "InvalidArgument",
-				"The continuation token provided is incorrect")
+			return out, invalidArgument("The continuation token provided is incorrect")
 		}
 
 		after := max(string(last), text(in.StartAfter))
 		p, err := r.list(text(in.Prefix), text(in.Delimiter), after, len(last) > 0, int(*in.MaxKeys))
 		e := encoderOf(ctx)
 		out = s3response.ListObjectsV2Result{
-			Name: in.Bucket, Prefix: e.encode(text(in.Prefix)), Delimiter: e.encode(text(in.Delimiter)),
+			Name: in.Bucket, Prefix: e.encode(text(in.Prefix)), Delimiter: e.optional(text(in.Delimiter)),
 			MaxKeys:    in.MaxKeys,
-			StartAfter: e.encode(text(in.StartAfter)), ContinuationToken: optional(text(in.ContinuationToken)),
+			StartAfter: e.optional(text(in.StartAfter)), ContinuationToken: parameter(ctx, "continuation-token"),
 			NextContinuationToken: optional(base64.RawURLEncoding.EncodeToString([]byte(p.next))),
 			IsTruncated:           new(p.next != ""), KeyCount: new(int32(len(p.objects) + len(p.prefixes))),
 			EncodingType: types.EncodingType(e),
@@ -366,14 +396,18 @@ func (b *store) ListObjectVersions(
 	ctx context.Context, in *s3.ListObjectVersionsInput,
 ) (s3response.ListVersionsResult, error) {
 	return serve(ctx, b, in.Bucket, func(r *request) (s3response.ListVersionsResult, error) {
+		if err := checkVersion(text(in.VersionIdMarker)); err != nil {
+			return s3response.ListVersionsResult{}, err
+		}
+
 		p, err := r.list(text(in.Prefix), text(in.Delimiter), text(in.KeyMarker), false, int(*in.MaxKeys))
 		e := encoderOf(ctx)
 		objects, prefixes := p.contents(e, true)
 		out := s3response.ListVersionsResult{
-			Name: in.Bucket, Prefix: e.encode(text(in.Prefix)), Delimiter: e.encode(text(in.Delimiter)),
+			Name: in.Bucket, Prefix: e.encode(text(in.Prefix)), Delimiter: e.optional(text(in.Delimiter)),
 			MaxKeys:   in.MaxKeys,
-			KeyMarker: e.encode(text(in.KeyMarker)), NextKeyMarker: e.encode(p.next), IsTruncated: new(p.next != ""),
-			CommonPrefixes: prefixes, EncodingType: types.EncodingType(e),
+			KeyMarker: e.encode(text(in.KeyMarker)), NextKeyMarker: e.optional(p.next), IsTruncated: new(p.next != ""),
+			VersionIdMarker: in.VersionIdMarker, CommonPrefixes: prefixes, EncodingType: types.EncodingType(e),
 		}
 
 		if p.next != "" {

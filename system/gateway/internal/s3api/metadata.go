@@ -30,8 +30,19 @@ type metadata struct {
 	Checksum checksum  `json:"checksum,omitzero"`
 	Upload   string    `json:"upload,omitempty"` // the ID of the multipart upload that made the object
 	Parts    []partRun `json:"parts,omitempty"`  // nil if there are too many
+	// PartChecksums has a value of Checksum.Algorithm for each part. It is nil if the upload named
+	// no algorithm, or if the values exceed maxPartChecksumBytes.
+	PartChecksums []string `json:"partChecksums,omitempty"`
 	// Withheld has the read permissions that the source of a copied part lacks.
 	Withheld uint32 `json:"withheld,omitempty"`
+}
+
+// partChecksum returns the checksum of a part, or the zero value if that is unknown.
+func (m metadata) partChecksum(number int32) checksum {
+	if number < 1 || int(number) > len(m.PartChecksums) {
+		return checksum{}
+	}
+	return checksum{m.Checksum.Algorithm, m.Checksum.Type, m.PartChecksums[number-1]}
 }
 
 // partRun describes consecutive parts of one size.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"net/http"
 	"strconv"
 	"strings"
 
@@ -27,6 +28,9 @@ const (
 	// maxPartRuns limits the runs of equally sized parts that an object's metadata records. If
 	// there are more, a GET by part number treats the object as one part.
 	maxPartRuns = 500
+	// maxPartChecksumBytes limits the checksums of parts that an object's metadata records. That is
+	// enough for about 740 parts with CRC32, or 170 with SHA-256.
+	maxPartChecksumBytes = 8 << 10
 	// maxCachedParts is the most parts that an object of 64 MiB can have. A worker can cache such
 	// an object by copying its cached parts, but must fetch a larger one.
 	maxCachedParts = 13
@@ -103,6 +107,7 @@ func (b *store) UploadPart(ctx context.Context, in *s3.UploadPartInput) (*s3.Upl
 			return nil, err
 		}
 
+		reportEncryption(ctx, u.Properties.Storage)
 		out := &s3.UploadPartOutput{ETag: new(d.etag())}
 		if want.Algorithm != "" || u.Metadata.Checksum.Algorithm != "" {
 			d.checksum().setIn(out)
@@ -122,8 +127,7 @@ func (b *store) UploadPartCopy(ctx context.Context, in *s3.UploadPartCopyInput) 
 
 		source, err := r.copySource(in.CopySource, in.ExpectedSourceBucketOwner)
 		if err == nil {
-			err = checkRead(source, in.CopySourceIfMatch, in.CopySourceIfNoneMatch, in.CopySourceIfModifiedSince,
-				in.CopySourceIfUnmodifiedSince)
+			err = checkCopySource(ctx, source)
 		}
 		if err != nil {
 			return out, err
@@ -145,6 +149,7 @@ func (b *store) UploadPartCopy(ctx context.Context, in *s3.UploadPartCopyInput) 
 			return out, err
 		}
 
+		reportEncryption(ctx, u.Properties.Storage)
 		out.ETag = new(d.etag())
 		out.LastModified = r.modTime(u.Dir.Join(u.partName(int(*in.PartNumber))))
 		if u.Metadata.Checksum.Algorithm != "" {
@@ -231,7 +236,12 @@ func (b *store) CompleteMultipartUpload(
 			return out, s3err.GetNoSuchUploadErr(text(in.UploadId))
 		}
 
-		s, err := r.complete(p, in)
+		var s *dfs.FileStatus
+		u, err := r.findUpload(in.Key, in.UploadId)
+		if err == nil {
+			s, err = r.complete(u, p, in)
+		}
+
 		if err != nil {
 			var statErr error
 			s, statErr = r.c.Stat(r.ctx, string(p))
@@ -241,6 +251,7 @@ func (b *store) CompleteMultipartUpload(
 			}
 		}
 
+		reportEncryption(ctx, u.Properties.Storage)
 		out = s3response.CompleteMultipartUploadResult{Bucket: in.Bucket, Key: in.Key, ETag: new(etagOf(s))}
 		if c := metadataOf(s).Checksum; c.Value != "" {
 			out.ChecksumType = &c.Type
@@ -252,12 +263,7 @@ func (b *store) CompleteMultipartUpload(
 }
 
 // complete writes the object of an upload to p, and removes the upload.
-func (r *request) complete(p dfs.Path, in *s3.CompleteMultipartUploadInput) (*dfs.FileStatus, error) {
-	u, err := r.findUpload(in.Key, in.UploadId)
-	if err != nil {
-		return nil, err
-	}
-
+func (r *request) complete(u upload, p dfs.Path, in *s3.CompleteMultipartUploadInput) (*dfs.FileStatus, error) {
 	parts, err := r.listedParts(u, in)
 	if err != nil {
 		return nil, err
@@ -282,12 +288,16 @@ func (r *request) complete(p dfs.Path, in *s3.CompleteMultipartUploadInput) (*df
 			m.Parts = append(m.Parts, partRun{Size: part.Length})
 		}
 		m.Parts[len(m.Parts)-1].Count++
+		m.PartChecksums = append(m.PartChecksums, metadataOf(part).Checksum.Value)
 		sources = append(sources, object.Whole(part))
 	}
 
 	m.Upload = u.ID
 	if len(m.Parts) > maxPartRuns {
 		m.Parts = nil
+	}
+	if m.Parts == nil || u.Metadata.Checksum.Algorithm == "" || len(encode(m.PartChecksums)) > maxPartChecksumBytes {
+		m.PartChecksums = nil
 	}
 
 	r.private = r.private || u.Private
@@ -374,6 +384,12 @@ func combineChecksums(u upload, parts []*dfs.FileStatus, in *s3.CompleteMultipar
 	for i, s := range parts {
 		own := metadataOf(s).Checksum
 		listed := in.MultipartUpload.Parts[i]
+		if composite != nil && len(checksumsIn(listed)) == 0 {
+			return c, apiError(http.StatusBadRequest, "InvalidRequest", fmt.Sprintf(
+				"The upload was created using a %s checksum. The complete request must include the checksum for "+
+					"each part. It was missing for part %d in the request.", hashType(c.Algorithm), *listed.PartNumber))
+		}
+
 		for _, given := range checksumsIn(listed) {
 			if !utils.IsValidChecksum(given.Value, given.Algorithm) {
 				return c, s3err.GetInvalidArgumentErr(s3err.InvalidArgChecksumPart, given.Value)

@@ -1,9 +1,11 @@
 package s3api
 
 import (
+	"context"
 	"iter"
 	"strings"
 
+	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/valyala/fasthttp"
 
 	"github.com/forebay/forebay/system/client"
@@ -44,4 +46,21 @@ func (r *request) mkdir(p dfs.Path, opts ...client.MkdirOption) error {
 		return err
 	}
 	return object.Restrict(r.ctx, r.c.Client, s, privateDirectoryMode)
+}
+
+// PutObjectAcl makes an object private. It supports no other ACL.
+//
+//nolint:staticcheck // versitygw chose the name.
+func (b *store) PutObjectAcl(ctx context.Context, in *s3.PutObjectAclInput) error {
+	return serveVoid(ctx, b, text(in.Bucket), func(r *request) error {
+		if !r.private {
+			return notImplemented("ACLs other than the canned ACL private")
+		}
+
+		s, err := r.find(r.bucket, text(in.Key), "")
+		if err != nil {
+			return err
+		}
+		return object.Restrict(r.ctx, r.c.Client, s, privateFileMode)
+	})
 }

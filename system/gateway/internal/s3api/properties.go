@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
-	"github.com/valyala/fasthttp"
 	"github.com/versity/versitygw/backend"
 	"github.com/versity/versitygw/s3err"
 	"github.com/versity/versitygw/s3response"
@@ -84,8 +83,7 @@ func (r *request) requestedStorage(ctx context.Context, p dfs.Path) (dfs.Storage
 	case !knownClass:
 		return s, apiError(http.StatusBadRequest, "InvalidStorageClass", "The storage class is not valid.")
 	case !usesKMS && (s.Key != "" || s.BucketKey || (s.Encryption != "" && s.Encryption != "AES256")):
-		return s, apiError(http.StatusBadRequest, "InvalidArgument",
-			"The encryption must be AES256, or aws:kms or aws:kms:dsse with an optional key.")
+		return s, invalidArgument("The encryption must be AES256, or aws:kms or aws:kms:dsse with an optional key.")
 	}
 
 	for dir := p.Parent(); ; dir = dir.Parent() {
@@ -179,19 +177,16 @@ func classOf(s *dfs.FileStatus, p dfs.Properties) types.StorageClass {
 	return types.StorageClass(cmp.Or(s.StorageClass, p.Storage.Class, standardClass))
 }
 
-// reportEncryption adds the encryption of the file s to the response.
-func reportEncryption(ctx context.Context, s *dfs.FileStatus, p dfs.Properties) {
-	request, ok := ctx.(*fasthttp.RequestCtx)
-	if !ok || s.ObjectStore != "s3" || p.Storage.Encryption == "" {
+// reportEncryption adds the encryption of an object in an S3 under store to the response.
+func reportEncryption(ctx context.Context, s dfs.Storage) {
+	if s.Encryption == "" {
 		return
 	}
 
-	request.Response.Header.Set(encryptionHeader, p.Storage.Encryption)
-	if p.Storage.Key != "" {
-		request.Response.Header.Set(keyHeader, p.Storage.Key)
-	}
-	if p.Storage.BucketKey {
-		request.Response.Header.Set(bucketKeyHeader, "true")
+	setHeader(ctx, encryptionHeader, s.Encryption)
+	setHeader(ctx, keyHeader, s.Key)
+	if s.BucketKey {
+		setHeader(ctx, bucketKeyHeader, "true")
 	}
 }
 
@@ -214,6 +209,7 @@ func (b *store) GetObjectTagging(ctx context.Context, bucket, key, version strin
 			}
 
 			p, err := r.properties(s, client.WithSyncInterval(0))
+			setDocument(ctx, tagging(p.Tags))
 			return p.Tags, err
 		})
 	})

@@ -6,13 +6,11 @@ import (
 	"io"
 	"net/http"
 	"strings"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/versity/versitygw/backend"
 	"github.com/versity/versitygw/s3err"
-	"github.com/versity/versitygw/s3response"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -22,7 +20,7 @@ import (
 // checkVersion refuses any version ID but that of an object in a bucket without versioning.
 func checkVersion(version string) error {
 	if version != "" && version != "null" {
-		return apiError(http.StatusBadRequest, "InvalidArgument", "Invalid version id specified")
+		return invalidArgument("Invalid version id specified")
 	}
 	return nil
 }
@@ -71,27 +69,16 @@ func etagOf(s *dfs.FileStatus) string {
 	return object.ETag(s)
 }
 
-// etagFor returns the ETag of s with which to evaluate the conditions that name the given ones.
-func etagFor(s *dfs.FileStatus, named ...*string) string {
-	for _, etag := range named {
-		if etag != nil && !s.IsDir() && object.HasETag(s, *etag) {
-			return `"` + strings.Trim(*etag, `"`) + `"`
-		}
+// etagFor returns the ETag of s with which to evaluate a condition that names etag, if not nil.
+func etagFor(s *dfs.FileStatus, etag *string) string {
+	if etag != nil && !s.IsDir() && object.HasETag(s, *etag) {
+		return `"` + strings.Trim(*etag, `"`) + `"`
 	}
 	return etagOf(s)
 }
 
-// checkRead evaluates the conditions of a read. HTTP dates have whole seconds.
-func checkRead(s *dfs.FileStatus, ifMatch, ifNoneMatch *string, ifModified, ifUnmodified *time.Time) error {
-	if ifUnmodified != nil { // versitygw would fail an object that was modified at exactly that time.
-		ifUnmodified = new(ifUnmodified.Add(time.Nanosecond))
-	}
-
-	etag := etagFor(s, ifMatch, ifNoneMatch)
-	return backend.EvaluatePreconditions(etag, s.ModTime.Truncate(time.Second), backend.PreConditions{
-		IfMatch: ifMatch, IfNoneMatch: ifNoneMatch, IfModSince: ifModified, IfUnmodeSince: ifUnmodified,
-	})
-}
+// lastModified returns the modification time of s as an HTTP date.
+func lastModified(s *dfs.FileStatus) string { return s.ModTime.UTC().Format(http.TimeFormat) }
 
 // selection is the part of an object that a GET or HEAD returns.
 type selection struct {
@@ -101,28 +88,33 @@ type selection struct {
 	offset, length int64
 	partial        bool
 	parts          *int32 // the number of parts, if a part of a multipart object was requested
+	part           int32  // the number of that part
 }
 
 // selectRange finds an object, checks the request's conditions, and resolves its range or part
 // number.
-func (r *request) selectRange(in *s3.GetObjectInput) (sel selection, err error) {
+func (r *request) selectRange(ctx context.Context, in *s3.GetObjectInput) (sel selection, err error) {
 	sel.FileStatus, err = r.find(r.bucket, text(in.Key), text(in.VersionId))
 	if err != nil {
 		return sel, err
 	}
 
 	sel.metadata = metadataOf(sel.FileStatus)
-	if err := checkRead(sel.FileStatus, in.IfMatch, in.IfNoneMatch, in.IfModifiedSince,
-		in.IfUnmodifiedSince); err != nil {
+	if err := checkRead(ctx, sel.FileStatus); err != nil {
 		return sel, err
 	}
-	if in.PartNumber == nil {
-		sel.offset, sel.length, sel.partial, err = backend.ParseObjectRange(sel.Length, text(in.Range))
+	if in.PartNumber != nil {
+		err = sel.selectPart(*in.PartNumber)
 		return sel, err
 	}
 
-	err = sel.selectPart(*in.PartNumber)
-	return sel, err
+	wanted := text(in.Range)
+	if version := header(ctx, "If-Range"); version != nil && !isVersion(sel.FileStatus, *version) {
+		wanted = "" // A client that resumes the download of an older version needs the whole object.
+	}
+
+	sel.offset, sel.length, sel.partial, err = backend.ParseObjectRange(sel.Length, wanted)
+	return sel, withObjectSize(ctx, err)
 }
 
 // selectPart selects the bytes of one part. An object that was written whole has one part.
@@ -146,6 +138,7 @@ func (sel *selection) selectPart(number int32) error {
 	sel.partial = sel.length > 0
 	if sel.Upload != "" {
 		sel.parts = &before
+		sel.part = number
 	}
 	return nil
 }
@@ -159,12 +152,25 @@ func (sel selection) describe(output any, mode types.ChecksumMode) types.Checksu
 	if sel.partial {
 		setField(output, "ContentRange", fmt.Sprintf("bytes %d-%d/%d", sel.offset, sel.offset+sel.length-1, sel.Length))
 	}
-	if mode != types.ChecksumModeEnabled || sel.length != sel.Length {
+
+	c := sel.partChecksum(sel.part)
+	if c.Value == "" && sel.length == sel.Length {
+		c = sel.Checksum
+	}
+	if mode != types.ChecksumModeEnabled {
 		return ""
 	}
 
-	sel.Checksum.setIn(output)
-	return sel.Checksum.Type
+	c.setIn(output)
+	return c.Type
+}
+
+// storage returns how the object is stored, if its under store uses the terms of S3 for that.
+func (sel selection) storage() dfs.Storage {
+	if sel.ObjectStore != "s3" {
+		return dfs.Storage{}
+	}
+	return sel.properties.Storage
 }
 
 // tagCount returns the number of an object's tags, or nil if it has none.
@@ -179,10 +185,8 @@ func (sel selection) tagCount() *int32 {
 func (b *store) HeadObject(ctx context.Context, in *s3.HeadObjectInput) (*s3.HeadObjectOutput, error) {
 	return serve(ctx, b, in.Bucket, func(r *request) (*s3.HeadObjectOutput, error) {
 		sel, err := untilCurrent(func() (selection, error) {
-			sel, err := r.selectRange(&s3.GetObjectInput{
-				Key: in.Key, VersionId: in.VersionId, Range: in.Range, PartNumber: in.PartNumber, IfMatch: in.IfMatch,
-				IfNoneMatch: in.IfNoneMatch, IfModifiedSince: in.IfModifiedSince,
-				IfUnmodifiedSince: in.IfUnmodifiedSince,
+			sel, err := r.selectRange(ctx, &s3.GetObjectInput{
+				Key: in.Key, VersionId: in.VersionId, Range: in.Range, PartNumber: in.PartNumber,
 			})
 			if err == nil {
 				sel.properties, err = r.properties(sel.FileStatus)
@@ -197,7 +201,7 @@ func (b *store) HeadObject(ctx context.Context, in *s3.HeadObjectInput) (*s3.Hea
 			ContentLength: &sel.length, LastModified: new(sel.ModTime.UTC()), Metadata: sel.properties.Metadata,
 			PartsCount: sel.parts, StorageClass: classOf(sel.FileStatus, sel.properties), TagCount: sel.tagCount(),
 		}
-		reportEncryption(ctx, sel.FileStatus, sel.properties)
+		reportEncryption(ctx, sel.storage())
 		out.ChecksumType = sel.describe(out, in.ChecksumMode)
 		return out, nil
 	})
@@ -205,7 +209,7 @@ func (b *store) HeadObject(ctx context.Context, in *s3.HeadObjectInput) (*s3.Hea
 
 // isVersion reports whether s has the given unquoted ETag or HTTP date.
 func isVersion(s *dfs.FileStatus, validator string) bool {
-	return etagFor(s, &validator) == `"`+validator+`"` || s.ModTime.UTC().Format(http.TimeFormat) == validator
+	return etagFor(s, &validator) == `"`+validator+`"` || lastModified(s) == validator
 }
 
 // maxReadAttempts limits how often a request starts over because the object was replaced.
@@ -245,17 +249,9 @@ func (r *request) open(sel *selection) (io.ReadCloser, error) {
 func (b *store) GetObject(ctx context.Context, in *s3.GetObjectInput) (*s3.GetObjectOutput, error) {
 	return serve(ctx, b, in.Bucket, func(r *request) (*s3.GetObjectOutput, error) {
 		return untilCurrent(func() (*s3.GetObjectOutput, error) {
-			sel, err := r.selectRange(in)
+			sel, err := r.selectRange(ctx, in)
 			if err != nil {
 				return nil, err
-			}
-
-			// A client that resumes the download of an older version needs the whole object.
-			if want := header(ctx, "If-Range"); want != nil && in.PartNumber == nil &&
-				!isVersion(sel.FileStatus, *want) {
-				sel.offset = 0
-				sel.length = sel.Length
-				sel.partial = false
 			}
 
 			body, err := r.open(&sel)
@@ -268,29 +264,9 @@ func (b *store) GetObject(ctx context.Context, in *s3.GetObjectInput) (*s3.GetOb
 				Metadata: sel.properties.Metadata, PartsCount: sel.parts,
 				StorageClass: classOf(sel.FileStatus, sel.properties), TagCount: sel.tagCount(),
 			}
-			reportEncryption(ctx, sel.FileStatus, sel.properties)
+			reportEncryption(ctx, sel.storage())
 			out.ChecksumType = sel.describe(out, in.ChecksumMode)
 			return out, nil
 		})
-	})
-}
-
-// GetObjectAttributes returns an object's ETag, size and checksum.
-func (b *store) GetObjectAttributes(
-	ctx context.Context, in *s3.GetObjectAttributesInput,
-) (s3response.GetObjectAttributesResponse, error) {
-	return serve(ctx, b, in.Bucket, func(r *request) (out s3response.GetObjectAttributesResponse, err error) {
-		s, err := r.find(r.bucket, text(in.Key), text(in.VersionId))
-		if err != nil {
-			return out, err
-		}
-
-		out.ETag, out.ObjectSize, out.LastModified = new(strings.Trim(etagOf(s), `"`)), &s.Length, new(s.ModTime.UTC())
-		out.StorageClass = classOf(s, s.KnownProperties())
-		if c := metadataOf(s).Checksum; c.Value != "" {
-			out.Checksum = &types.Checksum{ChecksumType: c.Type}
-			c.setIn(out.Checksum)
-		}
-		return out, nil
 	})
 }

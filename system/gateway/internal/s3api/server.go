@@ -14,6 +14,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/url"
 	"os"
 	"reflect"
 	"slices"
@@ -72,6 +73,7 @@ func Start(l net.Listener, own *client.Client, cfg Config) (*Server, error) {
 		s3api.WithQuiet(), s3api.WithKeepAlive(), s3api.WithMpMaxParts(maxParts),
 		s3api.WithMiddleware("/", b.observe), s3api.WithMiddleware("/", b.auditRefusals),
 		s3api.WithMiddleware("/", b.screen), s3api.WithMiddleware("/", preparePayload),
+		s3api.WithMiddleware("/", correctResponse),
 		s3api.WithConcurrencyLimiter(cfg.MaxConnections, cfg.MaxConnections), // serve limits the requests.
 	}
 
@@ -225,11 +227,18 @@ func (b *store) auditRefusals(c fiber.Ctx) error {
 
 var errForbidden = errors.New("403 Forbidden")
 
-// screen refuses requests that ask for features that do not exist, or that would take too much
-// memory.
+// screen refuses requests that are malformed, that ask for features that do not exist, or that
+// would take too much memory.
 func (b *store) screen(c fiber.Ctx) error {
 	request := c.Request()
 	query := c.Request().URI().QueryArgs()
+
+	if _, err := url.PathUnescape(string(request.URI().PathOriginal())); err != nil {
+		return refuse(c, s3err.GetAPIError(s3err.ErrInvalidURI))
+	}
+	if query.Has("encoding-type") && encoderOf(c.RequestCtx()) == "" {
+		return refuse(c, invalidArgument("Invalid Encoding Method specified in Request"))
+	}
 
 	for name, value := range request.Header.All() {
 		if name := strings.ToLower(string(name)); isUnsupportedHeader(name, string(value)) {

@@ -96,6 +96,14 @@ func header(ctx context.Context, name string) *string {
 	return nil
 }
 
+// parameter returns a query parameter of the request, which may be empty, or nil if it is absent.
+func parameter(ctx context.Context, name string) *string {
+	if request, ok := ctx.(*fasthttp.RequestCtx); ok && request.QueryArgs().Has(name) {
+		return new(string(request.QueryArgs().Peek(name)))
+	}
+	return nil
+}
+
 // text returns *s, or "" if s is nil.
 func text(s *string) string { return backend.GetStringFromPtr(s) }
 
@@ -169,6 +177,10 @@ func (r *request) prune(dir dfs.Path) {
 
 func apiError(status int, code, description string) s3err.APIError {
 	return s3err.APIError{Code: code, Description: description, HTTPStatusCode: status}
+}
+
+func invalidArgument(description string) s3err.APIError {
+	return apiError(http.StatusBadRequest, "InvalidArgument", description)
 }
 
 func notImplemented(what string) s3err.APIError {

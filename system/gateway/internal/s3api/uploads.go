@@ -137,6 +137,9 @@ func (b *store) CreateMultipartUpload(
 		if err == nil {
 			err = r.createUpload(u, p)
 		}
+		if err == nil {
+			reportEncryption(ctx, u.Properties.Storage)
+		}
 		return s3response.InitiateMultipartUploadResult{Bucket: text(in.Bucket), Key: u.Key, UploadId: u.ID}, err
 	})
 }
@@ -353,6 +356,24 @@ func (b *store) ListMultipartUploads(
 				ChecksumType: u.Metadata.Checksum.Type,
 			})
 		}
+
+		encoderOf(ctx).encodeUploads(&out)
 		return out, nil
 	})
+}
+
+// encodeUploads encodes the keys in a listing of uploads.
+func (e keyEncoder) encodeUploads(out *s3response.ListMultipartUploadsResult) {
+	keys := []*string{&out.Prefix, &out.Delimiter, &out.KeyMarker, &out.NextKeyMarker}
+	for i := range out.Uploads {
+		keys = append(keys, &out.Uploads[i].Key)
+	}
+	for i := range out.CommonPrefixes {
+		keys = append(keys, &out.CommonPrefixes[i].Prefix)
+	}
+
+	for _, key := range keys {
+		*key = *e.encode(*key)
+	}
+	out.EncodingType = string(e)
 }

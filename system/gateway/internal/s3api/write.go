@@ -3,12 +3,14 @@ package s3api
 import (
 	"cmp"
 	"context"
+	"encoding/xml"
 	"errors"
 	"io"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/valyala/fasthttp"
 	"github.com/versity/versitygw/backend"
 	"github.com/versity/versitygw/s3err"
 	"github.com/versity/versitygw/s3response"
@@ -18,21 +20,6 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/internal/object"
 )
-
-// conditions are the If-Match and If-None-Match headers of a write.
-type conditions struct{ ifMatch, ifNoneMatch *string }
-
-// check evaluates the conditions for the current object, which may be nil.
-func (c conditions) check(current *dfs.FileStatus) error {
-	if current == nil {
-		return backend.EvaluateObjectPutPreconditions("", c.ifMatch, c.ifNoneMatch, false)
-	}
-	etag := etagFor(current, c.ifMatch)
-	if text(c.ifMatch) == "*" {
-		etag = "*"
-	}
-	return backend.EvaluateObjectPutPreconditions(etag, c.ifMatch, c.ifNoneMatch, true)
-}
 
 // maxPruneRaces limits how often a write is repeated because another request has pruned its
 // directory.
@@ -74,7 +61,7 @@ func (r *request) putDirectory(p dfs.Path, key string, m metadata, properties df
 	}
 
 	mode := client.XattrAny
-	if c.ifNoneMatch != nil {
+	if text(c.ifNoneMatch) == "*" {
 		mode = client.XattrCreate
 	}
 
@@ -133,9 +120,14 @@ func (b *store) PutObject(ctx context.Context, in s3response.PutObjectInput) (s3
 			err = r.putDirectory(p, text(in.Key), m, properties, c)
 		}
 
+		if err != nil {
+			return out, err
+		}
+
+		reportEncryption(ctx, properties.Storage)
 		out = s3response.PutObjectOutput{ETag: d.etag(), Size: in.ContentLength, ChecksumType: m.Checksum.Type}
 		m.Checksum.setIn(&out)
-		return out, err
+		return out, nil
 	})
 }
 
@@ -173,8 +165,7 @@ func (b *store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (
 		source, err := untilCurrent(func() (*dfs.FileStatus, error) {
 			source, err := r.copySource(in.CopySource, in.ExpectedSourceBucketOwner)
 			if err == nil {
-				err = checkRead(source, in.CopySourceIfMatch, in.CopySourceIfNoneMatch, in.CopySourceIfModifiedSince,
-					in.CopySourceIfUnmodifiedSince)
+				err = checkCopySource(ctx, source)
 			}
 			if err == nil {
 				properties, err = r.propertiesOfCopy(ctx, source, p, in)
@@ -192,6 +183,7 @@ func (b *store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (
 		put.Options = []client.CreateOption{client.WithProperties(properties)}
 
 		if in.ChecksumAlgorithm != "" && in.ChecksumAlgorithm != m.Checksum.Algorithm {
+			m.PartChecksums = nil
 			m.Checksum, err = r.checksumOf(source, in.ChecksumAlgorithm)
 			if err != nil {
 				return out, err
@@ -216,6 +208,10 @@ func (b *store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (
 		if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.Incomplete) {
 			// Another program may have changed the source. Let the client's retry see that.
 			_, _ = r.c.Stat(r.ctx, string(source.Path), client.WithSyncInterval(0))
+		}
+
+		if err == nil && header(ctx, encryptionHeader) != nil {
+			reportEncryption(ctx, properties.Storage)
 		}
 
 		out.CopyObjectResult = &s3response.CopyObjectResult{
@@ -254,9 +250,11 @@ func (r *request) modTime(p dfs.Path) time.Time {
 // DeleteObject removes an object. A key that does not exist is no error.
 func (b *store) DeleteObject(ctx context.Context, in *s3.DeleteObjectInput) (*s3.DeleteObjectOutput, error) {
 	return serve(ctx, b, in.Bucket, func(r *request) (*s3.DeleteObjectOutput, error) {
-		return &s3.DeleteObjectOutput{}, r.remove(text(in.Key), text(in.VersionId), backend.ObjectDeletePreconditions{
-			IfMatch: in.IfMatch, IfMatchLastModTime: in.IfMatchLastModifiedTime, IfMatchSize: in.IfMatchSize,
-		})
+		c, err := deleteConditions(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return &s3.DeleteObjectOutput{}, r.remove(text(in.Key), text(in.VersionId), c)
 	})
 }
 
@@ -307,9 +305,29 @@ func (r *request) remove(key, version string, c backend.ObjectDeletePrecondition
 // concurrentDeletes is the number of objects that one DeleteObjects request removes at a time.
 const concurrentDeletes = 32
 
-// DeleteObjects removes up to 1,000 objects, and reports the outcome for each.
+// maxDeletes is the limit of S3 on the objects in one DeleteObjects request.
+const maxDeletes = 1000
+
+// isQuiet reports whether a DeleteObjects request asks only for its failures.
+func isQuiet(ctx context.Context) (bool, error) {
+	request, ok := ctx.(*fasthttp.RequestCtx)
+	if !ok {
+		return false, nil
+	}
+
+	var document struct{ Quiet bool }
+	err := xml.Unmarshal(request.PostBody(), &document)
+	return document.Quiet, err
+}
+
+// DeleteObjects removes up to maxDeletes objects, and reports the outcome for each.
 func (b *store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (s3response.DeleteResult, error) {
 	return serve(ctx, b, in.Bucket, func(r *request) (out s3response.DeleteResult, _ error) {
+		quiet, err := isQuiet(ctx)
+		if err != nil || len(in.Delete.Objects) > maxDeletes {
+			return out, s3err.GetAPIError(s3err.ErrMalformedXML)
+		}
+
 		objects, errs := in.Delete.Objects, make([]error, len(in.Delete.Objects))
 		var removals errgroup.Group
 		removals.SetLimit(concurrentDeletes)
@@ -328,8 +346,10 @@ func (b *store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (s
 			var failure s3err.S3Error
 			if errors.As(errs[i], &failure) {
 				e := failure.BaseError()
-				out.Error = append(out.Error, types.Error{Key: o.Key, Code: &e.Code, Message: &e.Description})
-			} else {
+				out.Error = append(out.Error, types.Error{
+					Key: o.Key, VersionId: o.VersionId, Code: &e.Code, Message: &e.Description,
+				})
+			} else if !quiet {
 				out.Deleted = append(out.Deleted, types.DeletedObject{Key: o.Key, VersionId: o.VersionId})
 			}
 		}
