@@ -55,16 +55,20 @@ func (f *fixture) succeeds(cmd *exec.Cmd) {
 }
 
 // pytest runs a file of testdata against a new cluster, as the given user.
-func pytest(t *testing.T, target, file, as string) {
+func pytest(t *testing.T, target, file, as string, prepare ...func(*fixture)) {
 	dir := tools(t, target)
 	f := start(t, 1)
+	for _, step := range prepare {
+		step(f)
+	}
+
 	file, err := filepath.Abs(filepath.Join("testdata", file))
 	f.ok(err)
 	f.succeeds(f.command(f.newUser(as), dir+"/python/bin/python", "-m", "pytest", "-v", "--tb=short", "-p",
 		"no:cacheprovider", file))
 }
 
-// TestS3Tools runs aws-cli, boto3, rclone, DuckDB and pyarrow.
+// TestS3Tools runs aws-cli, boto3, Amazon's CRT client, rclone, DuckDB and pyarrow.
 func TestS3Tools(t *testing.T) { pytest(t, "test-s3", "test_s3.py", "alice") }
 
 // TestS3SyncAfterBucket checks that rclone uploads nothing to the gateway that it has uploaded to
@@ -111,7 +115,9 @@ func TestS3SyncAfterBucket(t *testing.T) {
 }
 
 // TestHadoop runs Hadoop's FsShell and fsspec.
-func TestHadoop(t *testing.T) { pytest(t, "test-webhdfs", "test_webhdfs.py", "alice") }
+func TestHadoop(t *testing.T) {
+	pytest(t, "test-webhdfs", "test_webhdfs.py", "alice", func(f *fixture) { f.mountS3() })
+}
 
 // TestTrino runs the guide for Trino.
 func TestTrino(t *testing.T) { pytest(t, "test-trino", "test_trino.py", "root") }

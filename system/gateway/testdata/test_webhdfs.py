@@ -65,6 +65,15 @@ def test_fsshell(tmp_path):
     assert "No such file" in shell("-ls /data/h", fails=True)
 
 
+def test_trash_in_a_mounted_store():
+    fs = fsspec.filesystem("webhdfs", host=URL.hostname, port=URL.port, token=TOKEN)
+    fs.pipe_file("/remote/d/f", b"data")
+    shell("-D fs.trash.interval=60 -rm -r /remote/d")
+    assert fs.find("/remote") == ["/remote/.Trash-alice/Current/remote/d/f"]
+    shell("-D fs.trash.interval=60 -expunge -immediate")
+    assert fs.find("/remote") == []
+
+
 def test_file_system_api():
     hadoop(os.path.join(os.path.dirname(__file__), "WebHdfsCheck.java"))
 

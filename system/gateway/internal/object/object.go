@@ -326,7 +326,8 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Usage returns the totals of the tree at p, after loading the directories that were never listed.
+// Usage returns the totals of the tree at p, after syncing it if it is stale or not wholly loaded.
+// If that sync fails, it returns the known totals, unless they lack a directory's entries.
 func Usage(ctx context.Context, c auth.Caller, p dfs.Path) (*proto.Usage, error) {
 	s, err := Stat(ctx, c, p)
 	if err != nil {
@@ -334,14 +335,16 @@ func Usage(ctx context.Context, c auth.Caller, p dfs.Path) (*proto.Usage, error)
 	}
 
 	u, err := admin.For(c.Client).KnownUsage(ctx, s.Path)
-	if err != nil || u.Unloaded == 0 {
+	if err != nil || (u.Unloaded == 0 && !u.Stale) {
 		return u, err
 	}
 
-	if _, err := c.LoadMetadata(ctx, string(s.Path), true); err != nil {
-		return nil, err
+	_, loadErr := c.LoadMetadata(ctx, string(s.Path), true)
+	u, err = admin.For(c.Client).KnownUsage(ctx, s.Path)
+	if err == nil && loadErr != nil && u.Unloaded > 0 {
+		return nil, loadErr
 	}
-	return admin.For(c.Client).KnownUsage(ctx, s.Path)
+	return u, err
 }
 
 // Block is a range of a file, with the addresses of the workers that cache it.

@@ -197,7 +197,7 @@ type removeInput struct {
 }
 
 func remove(ctx context.Context, c auth.Caller, p dfs.Path, in removeInput) (*none, error) {
-	o := client.RemoveOptions{Recursive: in.Recursive}
+	o := client.RemoveOptions{Recursive: in.Recursive, Force: true}
 	if in.Conditions != (Conditions{}) {
 		s, err := c.Stat(ctx, string(p))
 		if err == nil {

@@ -231,7 +231,7 @@ func (r *request) delete() (fields, error) {
 	if r.invalid != nil || r.path.IsRoot() {
 		return fields{"boolean": false}, r.invalid
 	}
-	err := r.c.Remove(r.ctx, string(r.path), client.RemoveOptions{Recursive: recursive})
+	err := r.c.Remove(r.ctx, string(r.path), client.RemoveOptions{Recursive: recursive, Force: true})
 	if object.IsAbsent(err) {
 		return fields{"boolean": false}, nil
 	}

@@ -61,7 +61,8 @@ var operations = map[string]func(*request) (fields, error){
 	"GET GETFILEBLOCKLOCATIONS": (*request).blockLocations,
 	"GET GET_BLOCK_LOCATIONS":   (*request).locatedBlocks,
 	"GET GETHOMEDIRECTORY":      func(r *request) (fields, error) { return fields{"Path": r.home()}, nil },
-	"GET GETTRASHROOT":          func(r *request) (fields, error) { return fields{"Path": r.home() + "/.Trash"}, nil },
+	"GET GETTRASHROOT":          (*request).trashRoot,
+	"GET GETTRASHROOTS":         (*request).trashRoots,
 	// Return a null token, as HDFS does when Kerberos is disabled.
 	"GET GETDELEGATIONTOKEN": func(*request) (fields, error) { return fields{"Token": nil}, nil },
 	"GET GETSERVERDEFAULTS":  (*request).serverDefaults,

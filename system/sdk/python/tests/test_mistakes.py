@@ -63,6 +63,19 @@ def test_exit_with_an_open_file(fs, home):
     assert "never closed" in done.stderr and not fs.exists(f"{home}/f")
 
 
+def test_removal_of_unseen_entries(fs, home):
+    under = Path(os.environ["TEST_UNDER"] + home, "d")
+    fs.pipe(f"{home}/d/seen", b"")
+    fs.ls(f"{home}/d")
+    (under / "unseen").mkdir(0o700)
+    (under / "unseen/f").touch()
+    with pytest.raises(PermissionError):
+        fs.rm(f"{home}/d", recursive=True)
+    (under / "unseen").chmod(0o777)
+    fs.rm(f"{home}/d", recursive=True)
+    assert not under.exists()
+
+
 def test_another_program(fs, home):
     under = Path(os.environ["TEST_UNDER"] + home)
     fs.pipe(f"{home}/changed", b"old")

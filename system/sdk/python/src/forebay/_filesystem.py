@@ -270,7 +270,7 @@ class ForebayFileSystem(AsyncFileSystem):
         else:
             paths = await self._expand_path(path)
         for one in reversed(paths):  # Remove entries before their directories.
-            await self._client.masters.mutate(remove=pb.Remove(path=one, recursive=recursive), slow=recursive)
+            await self._client.masters.mutate(remove=pb.Remove(path=one, recursive=recursive, force=True), slow=recursive)
 
     async def _mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **kwargs: Any) -> None:
         """Moves a file or directory, a list of them, or the matches of a pattern.
