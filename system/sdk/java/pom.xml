@@ -110,8 +110,8 @@
         <artifactId>maven-surefire-plugin</artifactId>
         <version>3.5.4</version>
         <configuration>
-          <!-- Use the JDK's TLS, as the shaded jar does. -->
-          <argLine>-Dio.grpc.netty.shaded.io.netty.handler.ssl.noOpenSsl=true</argLine>
+          <!-- Use the JDK's TLS, as the shaded jar does. DirectMemoryTest needs the limit. -->
+          <argLine>-Dio.grpc.netty.shaded.io.netty.handler.ssl.noOpenSsl=true -XX:MaxDirectMemorySize=256m</argLine>
           <excludes>
             <exclude/> <!-- Run nested classes too. -->
           </excludes>

@@ -34,6 +34,7 @@ public final class FileInput extends InputStream {
   // A sequential reader's requests grow between these sizes.
   private static final long FIRST_WINDOW_BYTES = 256 << 10;
   private static final long MAX_WINDOW_BYTES = 64 << 20;
+  private static final long PAGE_BYTES = 1 << 20;
 
   final FileStatus status;
   private final ForebayClient client;
@@ -42,6 +43,7 @@ public final class FileInput extends InputStream {
   private long position;
   private long windowBytes = FIRST_WINDOW_BYTES;
   private Range ahead; // the stream at position, or null
+  private Cleaner.Cleanable reservation; // the memory of ahead, or null
 
   FileInput(ForebayClient client, Result opened) throws IOException {
     this.client = client;
@@ -81,11 +83,35 @@ public final class FileInput extends InputStream {
 
   /** Ends the readahead and frees its buffers. The file stays open. */
   public synchronized void release() {
+    endRange();
+    windowBytes = FIRST_WINDOW_BYTES;
+  }
+
+  /**
+   * Begins the stream at position. Without memory for readahead, it ends with the last page that the
+   * caller needs. A page is one message, so nothing then stays in direct memory after the read.
+   */
+  private void beginRange(int neededBytes) {
+    long bytes = Math.min(Math.max(windowBytes, neededBytes), length() - position);
+    reservation = ReadaheadBudget.tryReserve(this, bytes);
+    if (reservation == null) {
+      bytes = Math.min(bytes, neededBytes + Math.floorMod(-(position + neededBytes), PAGE_BYTES));
+    }
+
+    ahead = new Range(position, bytes);
+    windowBytes = Math.min(4 * windowBytes, MAX_WINDOW_BYTES);
+    ahead.prefetchBytes = windowBytes;
+  }
+
+  private void endRange() {
     if (ahead != null) {
       ahead.close();
+      ahead = null;
     }
-    ahead = null;
-    windowBytes = FIRST_WINDOW_BYTES;
+    if (reservation != null) {
+      reservation.clean();
+      reservation = null;
+    }
   }
 
   private void checkOpen(long offset) throws IOException {
@@ -114,12 +140,12 @@ public final class FileInput extends InputStream {
     int before = to.position();
     while (to.hasRemaining() && position < length()) {
       if (ahead == null) {
-        ahead = new Range(position, Math.max(windowBytes, to.remaining()));
-        windowBytes = Math.min(4 * windowBytes, MAX_WINDOW_BYTES);
-        ahead.prefetchBytes = windowBytes;
+        beginRange(to.remaining());
       }
       position += ahead.read(to);
-      ahead = position == ahead.end ? null : ahead;
+      if (position == ahead.end) {
+        endRange();
+      }
     }
     return to.position() == before && to.hasRemaining() ? -1 : to.position() - before;
   }

@@ -154,9 +154,12 @@ public final class ForebayClient implements Closeable {
     masters.mutate(Operation.newBuilder().setRename(Rename.newBuilder().setSource(source).setTarget(target).setNoReplace(!replace)));
   }
 
-  /** Removes a file or directory, from the under store too. */
+  /**
+   * Removes a file or directory, from the under store too. A recursive removal includes what other
+   * programs have added there. It removes nothing unless the user may remove every entry.
+   */
   public void remove(String path, boolean recursive) throws IOException {
-    masters.mutate(Operation.newBuilder().setRemove(Remove.newBuilder().setPath(path).setRecursive(recursive)));
+    masters.mutate(Operation.newBuilder().setRemove(Remove.newBuilder().setPath(path).setRecursive(recursive).setForce(true)));
   }
 
   public void setMode(String path, int mode) throws IOException {
@@ -178,6 +181,19 @@ public final class ForebayClient implements Closeable {
 
   private void setAttributes(String path, SetAttribute.Builder change) throws IOException {
     masters.mutate(Operation.newBuilder().setSetAttribute(change.setPath(path)));
+  }
+
+  /**
+   * Returns the totals of a tree, after syncing it if it is stale or not wholly loaded. If that sync
+   * fails, it returns the known totals, unless they lack a directory's entries.
+   */
+  public TreeUsage usage(String path) throws IOException {
+    return TreeUsage.of(masters, lookup(path, 0, false).getStatus().getPath());
+  }
+
+  /** Returns the directories to which this user's files can be moved instead of being removed. */
+  public TrashRoots trashRoots() throws IOException {
+    return new TrashRoots(this, masters.user());
   }
 
   /** Closes the connections. Files that are still being written are discarded. */

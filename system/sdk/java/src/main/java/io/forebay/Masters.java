@@ -6,8 +6,11 @@ import io.forebay.proto.MetadataGrpc;
 import io.forebay.proto.OpenSession;
 import io.forebay.proto.Operation;
 import io.forebay.proto.OperationBatch;
+import io.forebay.proto.Principal;
 import io.forebay.proto.Result;
 import io.forebay.proto.ResultBatch;
+import io.forebay.proto.SecurityGrpc;
+import io.forebay.proto.WhoAmIRequest;
 import io.grpc.StatusRuntimeException;
 import java.io.Closeable;
 import java.io.IOException;
@@ -28,6 +31,8 @@ final class Masters implements Closeable {
   static final SecureRandom RANDOM = new SecureRandom();
   private static final int MAX_ADDRESSES = 32;
   private static final int KEEP_ALIVE_SECONDS = 10;
+  /** The bits of the roles gateway, worker and admin, which act as root unless they name a user. */
+  private static final int SUPERUSER_ROLES = 0b1110;
 
   /** Numbers mutations, so that the leader recognizes a retry. */
   private static final class Session {
@@ -137,6 +142,30 @@ final class Masters implements Closeable {
           throw e;
         }
         retry.await(e);
+      }
+    }
+  }
+
+  /** Returns the name of the user that the operations run as. */
+  String user() throws IOException {
+    if (!identity.getUser().isEmpty()) {
+      return identity.getUser();
+    }
+
+    for (Retry retry = new Retry(timeout, budget::take); ; ) {
+      String address = leader;
+      try {
+        Principal caller = SecurityGrpc.newBlockingStub(transport.channel(address, "master"))
+            .withDeadlineAfter(timeout.toNanos(), TimeUnit.NANOSECONDS)
+            .whoAmI(WhoAmIRequest.getDefaultInstance());
+        return (caller.getRole() & SUPERUSER_ROLES) != 0 ? "root" : caller.getName();
+      } catch (StatusRuntimeException e) {
+        IOException failure = transport.failed(e, address);
+        if (!ForebayException.isTransient(failure)) {
+          throw failure;
+        }
+        switchFrom(address, ForebayException.leaderOf(failure));
+        retry.await(failure);
       }
     }
   }

@@ -42,7 +42,7 @@ final class Transport implements Closeable {
   private static final long AVOID_NANOS = TimeUnit.SECONDS.toNanos(10);
   /** Limits the wait for a canceled call to end, which does not depend on the server. */
   private static final long DRAIN_NANOS = TimeUnit.SECONDS.toNanos(5);
-  private static final Cleaner CLEANER = Cleaner.create();
+  static final Cleaner CLEANER = Cleaner.create();
 
   private final Options options;
   private final Map<String, ManagedChannel> channels = new HashMap<>();

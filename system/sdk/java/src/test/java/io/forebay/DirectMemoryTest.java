@@ -1,5 +1,6 @@
 package io.forebay;
 
+import static org.junit.Assert.assertArrayEquals;
 import static org.junit.Assert.assertThrows;
 import static org.junit.Assert.assertTrue;
 
@@ -7,12 +8,16 @@ import java.io.IOException;
 import java.lang.management.BufferPoolMXBean;
 import java.lang.management.ManagementFactory;
 import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Random;
 import java.util.UUID;
 import org.junit.After;
 import org.junit.Before;
 import org.junit.Test;
 
-/** Checks that calls which end early free their direct buffers. */
+/** Checks that calls which end early free their direct buffers, and that open streams share a limit. */
 public class DirectMemoryTest {
   private static final int MIB = 1 << 20;
   private static final int ROUNDS = 40;
@@ -39,8 +44,9 @@ public class DirectMemoryTest {
 
   private static long directBytes() {
     long ofNetty = io.grpc.netty.shaded.io.netty.util.internal.PlatformDependent.usedDirectMemory();
-    return Math.max(ofNetty, 0) + ManagementFactory.getPlatformMXBeans(BufferPoolMXBean.class).stream()
+    long ofJdk = ManagementFactory.getPlatformMXBeans(BufferPoolMXBean.class).stream()
         .mapToLong(BufferPoolMXBean::getMemoryUsed).sum();
+    return Math.max(ofNetty, ofJdk); // Depending on the JDK, either or both count the buffers.
   }
 
   private static void assertNoLeak(Step step) throws IOException {
@@ -90,6 +96,28 @@ public class DirectMemoryTest {
       openWithReadahead();
       System.gc();
     });
+  }
+
+  /** Without a limit, the readahead of these streams would exceed the JVM's direct memory. */
+  @Test
+  public void manyOpenStreams() throws IOException {
+    byte[] data = new byte[6 * MIB];
+    new Random(1).nextBytes(data);
+    try (FileOutput out = client.create(path, 0644, ForebayClient.CreateFlag.OVERWRITE)) {
+      out.write(data);
+    }
+
+    List<FileInput> streams = new ArrayList<>();
+    long before = directBytes();
+    for (int i = 0; i < 80; i++) {
+      streams.add(openWithReadahead());
+    }
+    long grown = directBytes() - before;
+    assertTrue("direct memory has grown by " + grown / MIB + " MiB", grown < 128 * MIB);
+
+    byte[] rest = Arrays.copyOfRange(data, 3 * MIB / 2, data.length);
+    assertArrayEquals(rest, streams.get(streams.size() - 1).readAllBytes());
+    streams.forEach(FileInput::close);
   }
 
   @Test

@@ -6,16 +6,17 @@ import io.forebay.FileOutput;
 import io.forebay.ForebayClient;
 import io.forebay.Listing;
 import io.forebay.Options;
+import io.forebay.TreeUsage;
 import java.io.FileNotFoundException;
-import java.io.FilterOutputStream;
 import java.io.IOException;
-import java.io.OutputStream;
 import java.net.URI;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collection;
 import java.util.EnumSet;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Locale;
 import java.util.NoSuchElementException;
@@ -24,9 +25,11 @@ import java.util.Set;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.BlockLocation;
 import org.apache.hadoop.fs.CommonPathCapabilities;
+import org.apache.hadoop.fs.ContentSummary;
 import org.apache.hadoop.fs.CreateFlag;
 import org.apache.hadoop.fs.FSDataInputStream;
 import org.apache.hadoop.fs.FSDataOutputStream;
@@ -38,6 +41,8 @@ import org.apache.hadoop.fs.RemoteIterator;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.UserGroupInformation;
 import org.apache.hadoop.util.Progressable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /**
  * The Hadoop file system of {@code forebay://host:port/path} and {@code forebay:///path}.
@@ -47,10 +52,12 @@ import org.apache.hadoop.util.Progressable;
  * settings.
  */
 public final class ForebayFileSystem extends FileSystem {
+  private static final Logger LOGGER = LoggerFactory.getLogger(ForebayFileSystem.class);
   private static final String PREFIX = "fs.forebay.";
   private static final int VECTORED_READS = 16;
   private static final Set<String> CAPABILITIES = Set.of(CommonPathCapabilities.FS_APPEND, CommonPathCapabilities.FS_PERMISSIONS);
 
+  private final AtomicBoolean warnedOfSync = new AtomicBoolean();
   private URI uri;
   private Path workingDirectory;
   private ForebayClient client;
@@ -237,18 +244,8 @@ public final class ForebayFileSystem extends FileSystem {
   }
 
   private FSDataOutputStream stream(Path path, FileOutput file) throws IOException {
-    OutputStream converting = new FilterOutputStream(file) {
-      @Override
-      public void write(byte[] data, int offset, int length) throws IOException {
-        Errors.run(path, () -> file.write(data, offset, length));
-      }
-
-      @Override
-      public void close() throws IOException {
-        Errors.run(path, file::close);
-      }
-    };
-    return new FSDataOutputStream(converting, statistics, file.length());
+    boolean downgrade = getConf().getBoolean(ForebayOutputStream.DOWNGRADE, true);
+    return new FSDataOutputStream(new ForebayOutputStream(path, file, downgrade, warnedOfSync), statistics, file.length());
   }
 
   private int modeOf(FsPermission permission) {
@@ -317,6 +314,40 @@ public final class ForebayFileSystem extends FileSystem {
       }
       throw Errors.convert(path, e);
     }
+  }
+
+  /** Returns the master's totals, so the client does not walk the tree. */
+  @Override
+  public ContentSummary getContentSummary(Path path) throws IOException {
+    TreeUsage usage = Errors.find(path, () -> client.usage(countRead(path)));
+    return new ContentSummary.Builder().length(usage.bytes()).fileCount(usage.files()).directoryCount(usage.directories())
+        .spaceConsumed(usage.bytes()).quota(usage.quotaEntries()).spaceQuota(usage.quotaBytes()).build();
+  }
+
+  /** Returns the user's trash in the path's under-store mount, or else Hadoop's default. */
+  @Override
+  public Path getTrashRoot(Path path) {
+    try {
+      Optional<FileInfo> trash = client.trashRoots().of(countWrite(path == null ? workingDirectory : path));
+      if (trash.isPresent()) {
+        return statusOf(trash.get()).getPath();
+      }
+    } catch (IOException e) {
+      LOGGER.warn("Cannot find the trash for {}", path, e);
+    }
+    return super.getTrashRoot(path);
+  }
+
+  /** Returns the trashes of {@link io.forebay.TrashRoots#list}. allUsers adds those in other homes. */
+  @Override
+  public Collection<FileStatus> getTrashRoots(boolean allUsers) {
+    Set<FileStatus> roots = new LinkedHashSet<>(allUsers ? super.getTrashRoots(true) : List.of());
+    try {
+      client.trashRoots().list().forEach(trash -> roots.add(statusOf(trash)));
+    } catch (IOException e) {
+      LOGGER.warn("Cannot list the trashes of {}", uri, e);
+    }
+    return roots;
   }
 
   @Override

@@ -27,6 +27,9 @@ import org.apache.hadoop.fs.StreamCapabilities;
 final class ForebayInputStream extends FSInputStream
     implements ByteBufferReadable, ByteBufferPositionedReadable, CanUnbuffer, StreamCapabilities {
   private static final Set<String> CAPABILITIES = Set.of(READBYTEBUFFER, PREADBYTEBUFFER, UNBUFFER, VECTOREDIO);
+  // Ranges are merged across gaps below MIN_SEEK_BYTES, into reads of up to MAX_MERGED_BYTES.
+  private static final int MIN_SEEK_BYTES = 128 << 10;
+  private static final int MAX_MERGED_BYTES = 2 << 20;
 
   private final Path path;
   private final FileInput in;
@@ -99,7 +102,17 @@ final class ForebayInputStream extends FSInputStream
     }
   }
 
-  /** Reads the ranges concurrently, and returns without waiting for them. */
+  @Override
+  public int minSeekForVectorReads() {
+    return MIN_SEEK_BYTES;
+  }
+
+  @Override
+  public int maxReadSizeForVectorReads() {
+    return MAX_MERGED_BYTES;
+  }
+
+  /** Merges ranges that are close together, reads them concurrently, and returns without waiting for them. */
   @Override
   public void readVectored(List<? extends FileRange> ranges, IntFunction<ByteBuffer> allocate) throws IOException {
     Objects.requireNonNull(allocate, "allocate");
@@ -114,19 +127,81 @@ final class ForebayInputStream extends FSInputStream
       }
       end = range.getOffset() + range.getLength();
     }
+
+    MergedRead read = new MergedRead();
     for (FileRange range : sorted) {
-      ByteBuffer buffer = allocate.apply(range.getLength());
-      CompletableFuture<ByteBuffer> data = new CompletableFuture<>();
+      if (!read.accepts(range)) {
+        read.start();
+        read = new MergedRead();
+      }
+      read.add(range, allocate.apply(range.getLength()));
+    }
+    read.start();
+  }
+
+  /** A range of a vectored read, with the buffer that receives it. */
+  private static final class Target {
+    final long offset;
+    final ByteBuffer buffer;
+    final CompletableFuture<ByteBuffer> data = new CompletableFuture<>();
+
+    Target(FileRange range, ByteBuffer buffer) {
+      offset = range.getOffset();
+      this.buffer = buffer.clear().limit(range.getLength());
       range.setData(data);
+    }
+  }
+
+  /**
+   * One read that serves ascending ranges. Each gets a buffer of its own instead of a slice, so that
+   * the caller can return it to its pool.
+   */
+  private final class MergedRead {
+    private final List<Target> targets = new ArrayList<>();
+    private long end;
+
+    boolean accepts(FileRange range) {
+      if (targets.isEmpty()) {
+        return true;
+      }
+      long mergedBytes = range.getOffset() + range.getLength() - targets.get(0).offset;
+      return range.getOffset() - end < MIN_SEEK_BYTES && mergedBytes <= MAX_MERGED_BYTES;
+    }
+
+    void add(FileRange range, ByteBuffer buffer) {
+      targets.add(new Target(range, buffer));
+      end = range.getOffset() + range.getLength();
       statistics.incrementBytesRead(range.getLength()); // Spark looks at the counters of its own thread.
+    }
+
+    void start() {
+      if (targets.isEmpty()) {
+        return;
+      }
+
+      statistics.incrementReadOps(1);
       vectoredReads.execute(() -> {
         try {
-          Errors.get(path, () -> in.read(range.getOffset(), buffer.limit(range.getLength())));
-          data.complete(buffer.flip());
-        } catch (IOException | RuntimeException e) {
-          data.completeExceptionally(e);
+          Errors.run(path, this::fill);
+          targets.forEach(target -> target.data.complete(target.buffer.flip()));
+        } catch (IOException | RuntimeException | OutOfMemoryError e) {
+          targets.forEach(target -> target.data.completeExceptionally(e));
         }
       });
+    }
+
+    private void fill() throws IOException {
+      Target first = targets.get(0);
+      if (targets.size() == 1) {
+        in.read(first.offset, first.buffer);
+        return;
+      }
+
+      byte[] merged = new byte[(int) (end - first.offset)];
+      in.read(first.offset, ByteBuffer.wrap(merged));
+      for (Target target : targets) {
+        target.buffer.put(merged, (int) (target.offset - first.offset), target.buffer.remaining());
+      }
     }
   }
 

@@ -2,6 +2,7 @@ package io.forebay.hadoop;
 
 import static org.junit.Assert.assertArrayEquals;
 import static org.junit.Assert.assertEquals;
+import static org.junit.Assert.assertFalse;
 import static org.junit.Assert.assertThrows;
 import static org.junit.Assert.assertTrue;
 
@@ -10,7 +11,9 @@ import java.io.IOException;
 import java.io.InputStream;
 import java.io.OutputStream;
 import java.net.URI;
+import java.nio.ByteBuffer;
 import java.nio.file.Files;
+import java.nio.file.attribute.PosixFilePermissions;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
@@ -25,17 +28,23 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.Collectors;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.BlockLocation;
+import org.apache.hadoop.fs.ContentSummary;
 import org.apache.hadoop.fs.CreateFlag;
+import org.apache.hadoop.fs.FSDataInputStream;
 import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.FileAlreadyExistsException;
 import org.apache.hadoop.fs.FileContext;
+import org.apache.hadoop.fs.FileRange;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.Options.Rename;
 import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.fs.Trash;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.AccessControlException;
+import org.apache.hadoop.test.GenericTestUtils.LogCapturer;
 import org.junit.After;
 import org.junit.Test;
+import org.slf4j.LoggerFactory;
 
 /** What the contract tests leave out: write types, locations, permissions, credentials and failures. */
 public class ClusterTest {
@@ -161,6 +170,110 @@ public class ClusterTest {
     fs.setPermission(home, new FsPermission("700"));
     assertEquals("nobody", fs.getFileStatus(home).getOwner());
     assertEquals(new FsPermission("700"), fs.getFileStatus(home).getPermission());
+  }
+
+  /** Adds a directory with a file of 6 bytes to the under store, which only another user may access. */
+  private java.nio.file.Path addPrivateDirectory(String name) throws IOException {
+    java.nio.file.Path directory = Files.createDirectories(java.nio.file.Path.of(System.getenv("TEST_UNDER") + home, name));
+    Files.writeString(directory.resolve("file"), "theirs");
+    return Files.setPosixFilePermissions(directory, PosixFilePermissions.fromString("rwx------"));
+  }
+
+  @Test
+  public void deletesUnseenEntriesIfPermitted() throws IOException {
+    FileSystem fs = fileSystem();
+    write(fs.create(new Path(home, "seen")), content(1, 1));
+    fs.listStatus(home);
+    java.nio.file.Path unseen = addPrivateDirectory("unseen");
+    assertThrows(AccessControlException.class, () -> fs.delete(home, true));
+    assertTrue(Files.exists(unseen.resolve("file")) && Files.exists(unseen.resolveSibling("seen")));
+
+    Files.setPosixFilePermissions(unseen, PosixFilePermissions.fromString("rwxrwxrwx"));
+    assertTrue(fs.delete(home, true));
+    assertFalse(Files.exists(unseen.getParent()));
+  }
+
+  @Test
+  public void summarizesUnloadedTrees() throws IOException {
+    FileSystem fs = fileSystem();
+    write(fs.create(new Path(home, "a/b/file")), content(1, 10));
+    java.nio.file.Path unseen = addPrivateDirectory("a/unseen");
+    assertThrows(AccessControlException.class, () -> fs.getContentSummary(home));
+
+    Files.setPosixFilePermissions(unseen, PosixFilePermissions.fromString("rwxrwxrwx"));
+    long before = readOps();
+    ContentSummary summary = fs.getContentSummary(home);
+    assertEquals(List.of(16L, 2L, 4L), List.of(summary.getLength(), summary.getFileCount(), summary.getDirectoryCount()));
+    assertEquals(1, readOps() - before);
+  }
+
+  private static long readOps() {
+    return FileSystem.getGlobalStorageStatistics().get("forebay").getLong("readOps");
+  }
+
+  @Test
+  public void mergesVectoredRanges() throws Exception {
+    FileSystem fs = fileSystem("block.size", "1m");
+    Path path = new Path(home, "file");
+    byte[] data = content(1, 4 * MIB);
+    write(fs.create(path), data);
+
+    List<FileRange> ranges = new ArrayList<>(List.of(FileRange.createFileRange(4 * MIB - 5, 5)));
+    for (int offset = 7; offset < 3 * MIB; offset += 10_000) {
+      ranges.add(FileRange.createFileRange(offset, offset % 9_000));
+    }
+
+    try (FSDataInputStream in = fs.open(path)) {
+      long before = readOps();
+      in.readVectored(ranges, ByteBuffer::allocate);
+      for (FileRange range : ranges) {
+        assertEquals(ByteBuffer.wrap(data, (int) range.getOffset(), range.getLength()), range.getData().get());
+      }
+      assertEquals(3, readOps() - before); // One read ends at the size limit, and one at the gap.
+    }
+  }
+
+  @Test
+  public void warnsOfSyncsOrRefusesThem() throws IOException {
+    LogCapturer log = LogCapturer.captureLogs(LoggerFactory.getLogger(ForebayOutputStream.class));
+    try (FSDataOutputStream out = fileSystem().create(new Path(home, "lenient"))) {
+      out.hsync();
+      out.hflush();
+      assertFalse(out.hasCapability("hsync"));
+    }
+    log.stopCapturing();
+    assertEquals(1, log.getOutput().lines().filter(line -> line.contains("nor durable")).count());
+
+    try (FSDataOutputStream out = fileSystem("downgrade.syncable.exceptions", "false").create(new Path(home, "strict"))) {
+      out.hflush();
+      assertThrows(UnsupportedOperationException.class, out::hsync);
+    }
+  }
+
+  @Test
+  public void keepsTheTrashInTheMount() throws IOException {
+    FileSystem fs = fileSystem();
+    fs.getConf().set("fs.trash.interval", "60");
+    fs.mkdirs(home);
+    Path mount = new Path(home, "mount");
+    control("mount?path=" + mount);
+    try {
+      Path path = new Path(mount, "directory/file");
+      String name = ".Trash-" + fs.getFileStatus(home).getOwner();
+      Path trash = new Path(mount, name);
+      write(fs.create(path), content(1, 10));
+      assertTrue(new Trash(fs, fs.getConf()).moveToTrash(path));
+      assertArrayEquals(content(1, 10), read(fs, new Path(trash, "Current" + path)));
+
+      new Trash(fs, fs.getConf()).expungeImmediately();
+      assertEquals(0, fs.listStatus(trash).length);
+
+      fs.delete(trash, true);
+      addPrivateDirectory("../../other/" + name); // Another user takes the name.
+      assertEquals(fs.makeQualified(new Path(mount, "directory/" + name)), fs.getTrashRoot(path));
+    } finally {
+      control("unmount?path=" + mount);
+    }
   }
 
   @Test
