@@ -163,12 +163,12 @@ test-python: ## Test the Python client with fsspec's suite, pandas, DuckDB, PyTo
 test-java: ## Test the Java client, and run Hadoop's file system contract tests. Needs Java 11 or later and Maven.
 	$(WITH_SDK) TestJava
 
-test-spark: ## Run queries with PySpark on forebay://. Needs Java 17, Maven and Python.
+test-spark: ## Run queries with PySpark on forebay:// and s3a://. Needs Java 17, Maven and Python.
 	$(WITH_SDK) TestSpark
 
 WITH_CLIENTS = $(INSTALL)/clients $(BIN)/clients $(@:test-%=%) && FOREBAY_CLIENTS=$(BIN)/clients $(SUITE) ./system/gateway -run
 
-test-s3: ## Test the S3 gateway with five clients and versitygw's suite. Needs Python and micromamba.
+test-s3: ## Test the S3 gateway with six clients and versitygw's suite. Needs Python and micromamba.
 	$(WITH_CLIENTS) 'TestS3Tools|TestS3Suite|TestS3SyncAfterBucket'
 
 test-webhdfs: ## Test WebHDFS with Hadoop and fsspec. Needs Python, Java 11 or later, and Maven.
@@ -308,7 +308,7 @@ results-remote-data: build $(BIN)/rclone ## Measure cold reads and writes throug
 	$(BENCH) remote-data
 
 results-olap: build ## Measure Spark's queries on a slow store, directly and through Forebay. Needs Java 17, Maven and Python.
-	$(INSTALL)/sdk $(BIN)/sdk olap
+	$(INSTALL)/sdk $(BIN)/sdk spark
 	FOREBAY_SDKS=$(BIN)/sdk $(BENCH) olap
 
 results-training: build ## Measure PyTorch's epochs with and without ordered prefetch. Needs Python.

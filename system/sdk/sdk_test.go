@@ -19,6 +19,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
@@ -26,6 +30,11 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/testenv"
 )
+
+func TestMain(m *testing.M) {
+	remotestore.RunIfChild()
+	os.Exit(m.Run())
+}
 
 // fixture is a cluster with TLS, of three masters and three workers. The clients under test are an
 // ordinary user, and control the cluster through an HTTP server.
@@ -36,7 +45,8 @@ type fixture struct {
 	cluster *testcluster.Cluster
 	root    *client.Client
 	env     []string
-	fuse    *testcluster.Node // the FUSE mount, or nil
+	fuse    *testcluster.Node  // the FUSE mount, or nil
+	s3      *remotestore.Store // the S3 server, or nil
 }
 
 func start(t *testing.T, target string) *fixture {
@@ -51,7 +61,7 @@ func start(t *testing.T, target string) *fixture {
 	var err error
 	f.cluster, err = testcluster.Start(testcluster.Config{
 		Binary: testenv.Forebay(t), Dir: f.dir, Masters: 3, Workers: 3, Capacity: "1GiB", RootURI: under, TLS: true,
-		WorkerHosts: true, Metrics: true, Env: []string{"FOREBAY_SECURITY_MOUNTS=" + f.dir},
+		WorkerHosts: true, Metrics: true, Env: []string{"FOREBAY_SECURITY_MOUNTS=" + f.dir + ",s3://,http://"},
 	})
 	f.ok(err)
 	t.Cleanup(func() { f.ok(f.cluster.Close()) })
@@ -97,7 +107,7 @@ func (f *fixture) control(w http.ResponseWriter, r *http.Request) error {
 	case "/mount": // Mount an empty directory.
 		dir := filepath.Join(f.dir, "other")
 		return errors.Join(os.Mkdir(dir, 0o700), os.Chmod(dir, 0o777),
-			admin.For(f.root).Mount(ctx, admin.Mount{Path: dfs.Path(path), URI: dir}))
+			admin.For(f.root).Mount(ctx, admin.Mount{Path: dfs.Path(path), URI: dir, Shared: true}))
 	case "/cached": // List the files in a tree that are cached.
 		return f.root.WalkDir(ctx, path, func(name string, s *dfs.FileStatus, err error) error {
 			if err == nil && !s.IsDir() {
@@ -118,6 +128,12 @@ func (f *fixture) control(w http.ResponseWriter, r *http.Request) error {
 		return err
 	case "/fetched": // Return the number of the workers' store requests, and the bytes fetched.
 		return f.fetched(ctx, w)
+	case "/downloaded": // Return the bytes that the S3 server has sent to all of its clients.
+		counts, err := f.s3.Counts()
+		fmt.Fprint(w, counts.ReadBytes)
+		return err
+	case "/unmount":
+		return admin.For(f.root).Unmount(ctx, dfs.Path(path))
 	case "/rotate": // Invalidate all block tokens.
 		return f.rotate(ctx)
 	case "/kill":
@@ -274,6 +290,36 @@ func TestSpark(t *testing.T) {
 	f := start(t, "test-spark")
 	f.pytest("queries", "spark", "testdata/test_spark.py")
 	f.example("spark", "spark")
+}
+
+// TestSparkOnS3A runs Spark on s3a:// paths, with a real S3 server and Hadoop's S3A.
+func TestSparkOnS3A(t *testing.T) {
+	f := start(t, "test-spark")
+	var err error
+	f.s3, err = remotestore.Start(t.TempDir())
+	f.ok(err)
+	t.Cleanup(f.s3.Close)
+
+	direct, err := minio.New(strings.TrimPrefix(f.s3.Endpoint, "http://"), &minio.Options{
+		Creds: credentials.NewStaticV4(remotestore.AccessKey, remotestore.SecretKey, ""), Region: remotestore.Region,
+	})
+	f.ok(err)
+
+	for _, bucket := range []string{"lake", "other"} {
+		f.ok(direct.MakeBucket(t.Context(), bucket, minio.MakeBucketOptions{}))
+	}
+
+	f.ok(admin.For(f.root).Mount(t.Context(), admin.Mount{
+		Path: "/lake", URI: "s3://lake", Shared: true, SyncInterval: dfs.SyncAuto, Options: map[string]string{
+			"endpoint": f.s3.Endpoint, "access_key": remotestore.AccessKey, "secret_key": remotestore.SecretKey,
+			"path_style": "true", "region": remotestore.Region,
+		},
+	}))
+	f.ok(f.root.SetAttr(t.Context(), "/lake", client.Attributes{Owner: new("nobody")}))
+
+	f.env = append(f.env, "TEST_S3="+f.s3.Endpoint, "AWS_REGION="+remotestore.Region,
+		"AWS_ACCESS_KEY_ID="+remotestore.AccessKey, "AWS_SECRET_ACCESS_KEY="+remotestore.SecretKey)
+	f.pytest("tables", "spark", "testdata/test_spark_s3a.py")
 }
 
 func TestPython(t *testing.T) {
