@@ -105,8 +105,8 @@ func TestPrivateACL(t *testing.T) {
 		}
 	}
 
-	f.fails("NotImplemented",
-		errorOf(alice.PutObjectAcl(f.ctx, &s3.PutObjectAclInput{Bucket: b, Key: new("open"), ACL: "private"})))
+	f.fails("AccessDenied",
+		errorOf(bob.PutObjectAcl(f.ctx, &s3.PutObjectAclInput{Bucket: b, Key: new("open"), ACL: "private"})))
 	f.fails("NotImplemented",
 		errorOf(alice.PutBucketAcl(f.ctx, &s3.PutBucketAclInput{Bucket: new(bucket), ACL: "private"})))
 	f.expect(f.signed("PUT /data?publicAccessBlock"), 501)

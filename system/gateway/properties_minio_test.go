@@ -45,7 +45,7 @@ func TestEncryptionOnMinIO(t *testing.T) {
 	}
 
 	put, err := gateway.PutObject(f.ctx, &s3.PutObjectInput{
-		Bucket: new("remote"), Key: new("echoed"), ServerSideEncryption: kms, SSEKMSKeyId: new("test-key"),
+		Bucket: new("remote"), Key: new("reported"), ServerSideEncryption: kms, SSEKMSKeyId: new("test-key"),
 	})
 	f.ok(err)
 	f.equal(string(kms), put.ServerSideEncryption)
