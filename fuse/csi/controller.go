@@ -18,6 +18,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -44,7 +45,7 @@ type Controller struct {
 // NewController returns a controller that acts as root, which quotas require. The credential of c
 // needs the role gateway or admin.
 func NewController(c *client.Client) *Controller {
-	return &Controller{client: c.As(dfs.Identity{User: "root", Groups: []string{"root"}})}
+	return &Controller{client: hostclient.NoFollow(c).As(dfs.Identity{User: "root", Groups: []string{"root"}})}
 }
 
 // settings are the properties of a dynamic volume that never change. They are stored as its mark.

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/forebay/forebay/system/client/internal/session"
@@ -51,7 +52,7 @@ func (c *Client) LoadMetadata(ctx context.Context, name string, recursive bool) 
 		if len(result.Cursor) == 0 {
 			return files, skipped
 		}
-		op = &pb.Load{Path: name, Recursive: recursive, Cursor: result.Cursor}
+		op = &pb.Load{Path: cmp.Or(result.Resolved.GetPath(), op.Path), Recursive: recursive, Cursor: result.Cursor}
 	}
 }
 

@@ -87,6 +87,7 @@ type Client struct {
 
 func init() {
 	parts.Of = func(c any) *parts.Parts { return &c.(*Client).p }
+	parts.NewNoFollow = func(c any) any { return c.(*Client).noFollow() }
 	parts.NewClient = func(cfg any, env parts.Environment) (any, error) { return newClient(cfg.(Config), env) }
 }
 
@@ -180,7 +181,15 @@ func (c *Client) Identity() dfs.Identity { return c.p.View.Identity() }
 // As returns a client that acts as who, with linearizable reads, and shares everything else with c.
 // The masters refuse its requests unless the client's role may impersonate users. Reuse the result:
 // only operations of one Client share batches.
-func (c *Client) As(who dfs.Identity) *Client { return c.with(c.p.View.Conn.As(who)) }
+func (c *Client) As(who dfs.Identity) *Client { return c.with(c.p.View.As(who)) }
+
+// noFollow implements hostclient.NoFollow.
+func (c *Client) noFollow() *Client {
+	if c.p.View.NoFollow {
+		return c
+	}
+	return c.with(c.p.View.WithNoFollow())
+}
 
 func (c *Client) with(view *session.View) *Client {
 	derived := *c

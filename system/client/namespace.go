@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -14,14 +15,15 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// Stat returns the status of the named file or directory. It does not follow symbolic links.
+// Stat returns the status of the named file or directory. Like lstat(2), it follows symbolic links
+// except in the last component. The status has the path to which they have led.
 //
 // Options: WithSyncInterval, WithLocations, WithAccess.
 func (c *Client) Stat(ctx context.Context, name string, opts ...StatOption) (*dfs.FileStatus, error) {
 	return c.p.View.Stat(ctx, clean(name), statOptions(opts))
 }
 
-// Resolve is like Stat, but follows symbolic links in the last component of name.
+// Resolve is like Stat, but also follows a symbolic link in the last component of name.
 func (c *Client) Resolve(ctx context.Context, name string, opts ...StatOption) (*dfs.FileStatus, error) {
 	return c.p.View.Follow(ctx, clean(name), statOptions(opts))
 }
@@ -47,14 +49,21 @@ type WalkFunc func(path string, status *dfs.FileStatus, err error) error
 // WalkDir walks the tree at root in lexical order, visiting each directory before its entries. It
 // accepts the options of List.
 //
+// It follows root if that is a symbolic link to a directory, but no link below root. The paths that
+// it passes to visit begin with root, whereas those in the statuses have no links.
+//
 // The walk is not a snapshot. A directory that disappears before it is listed is treated as empty.
 func (c *Client) WalkDir(ctx context.Context, root string, visit WalkFunc, opts ...ListOption) error {
 	opts = append(slices.Clip(opts), WithinWalk(c.p.View.Conn.Host.Now()))
 	status, err := c.p.View.Stat(ctx, clean(root), statOptions(opts))
+	if err == nil && status.Type == dfs.TypeSymlink && !c.p.View.NoFollow {
+		status, err = c.linkedDirectory(ctx, status, opts)
+	}
+
 	if err != nil {
 		err = visit(root, nil, err)
 	} else {
-		err = c.walk(ctx, status, visit, opts)
+		err = c.noFollow().walk(ctx, clean(root), status, visit, opts)
 	}
 
 	if errors.Is(err, fs.SkipDir) || errors.Is(err, fs.SkipAll) {
@@ -63,9 +72,25 @@ func (c *Client) WalkDir(ctx context.Context, root string, visit WalkFunc, opts 
 	return err
 }
 
-// walk visits at and its descendants. It holds one page of entries per level.
-func (c *Client) walk(ctx context.Context, at *dfs.FileStatus, visit WalkFunc, opts []ListOption) error {
-	err := visit(string(at.Path), at, nil)
+// linkedDirectory returns the directory to which link leads, or else link.
+func (c *Client) linkedDirectory(
+	ctx context.Context, link *dfs.FileStatus, opts []ListOption,
+) (*dfs.FileStatus, error) {
+	if link.Moved() {
+		return link, nil
+	}
+
+	target, err := c.p.View.Follow(ctx, link.Path, statOptions(opts))
+	if dfs.IsKind(err, dfs.NotFound) || (err == nil && !target.IsDir()) {
+		return link, nil
+	}
+	return target, err
+}
+
+// walk visits at, under the given name, and its descendants.
+// It holds one page of entries per level.
+func (c *Client) walk(ctx context.Context, name dfs.Path, at *dfs.FileStatus, visit WalkFunc, opts []ListOption) error {
+	err := visit(string(name), at, nil)
 	if err != nil || !at.IsDir() {
 		if errors.Is(err, fs.SkipDir) && at.IsDir() {
 			return nil
@@ -77,9 +102,14 @@ func (c *Client) walk(ctx context.Context, at *dfs.FileStatus, visit WalkFunc, o
 		if dfs.IsKind(err, dfs.NotFound) {
 			return nil
 		} else if err != nil {
-			return ignoreSkipDir(visit(string(at.Path), nil, err))
+			return ignoreSkipDir(visit(string(name), nil, err))
 		}
-		if err := c.walk(ctx, entry, visit, opts); err != nil {
+
+		child := name // if the directory has become a file
+		if entry.Path != at.Path {
+			child = name.Join(entry.Path.Name())
+		}
+		if err := c.walk(ctx, child, entry, visit, opts); err != nil {
 			return ignoreSkipDir(err)
 		}
 	}
@@ -105,7 +135,7 @@ func (c *Client) Exists(ctx context.Context, name string) (bool, error) {
 
 // List yields the entries of the named directory sorted by name, or the file itself if it is not a
 // directory. It fetches pages lazily, so concurrent changes may or may not be seen. An error ends
-// the sequence.
+// the sequence. It follows a symbolic link to a directory, and the entries have their real paths.
 //
 // Options: WithSyncInterval, WithLocations, WithAccess, WithStartAfter, WithResumeAfter,
 // WithinWalk, WithUnmappable.
@@ -235,6 +265,7 @@ func (c *Client) SetAttr(ctx context.Context, name string, a Attributes) error {
 		if err != nil || len(cursor) == 0 {
 			return err
 		}
+		name = cmp.Or(result.Resolved.GetPath(), name)
 	}
 }
 

@@ -14,7 +14,7 @@ type FileType uint8
 const (
 	TypeFile FileType = iota
 	TypeDirectory
-	TypeSymlink // the master never follows symbolic links; clients such as the FUSE mount do
+	TypeSymlink // followed by the master, or on a FUSE mount by the kernel
 	TypeSpecial // a FIFO, socket or device, which only FUSE mounts interpret
 )
 

@@ -24,6 +24,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/auth"
@@ -73,6 +74,7 @@ func Start(cfg Config) (*Server, error) {
 		cfg.Metrics = metrics.New()
 	}
 
+	cfg.Client = hostclient.NoFollow(cfg.Client) // A link must not lead out of a bucket or a public path.
 	s := &Server{cfg: cfg, auth: auth.NewAuthenticator(auth.NewStore(cfg.Client), cfg.Masters, cfg.Audit, cfg.Requests)}
 	if err := errors.Join(s.startS3(), s.startREST()); err != nil {
 		return nil, errors.Join(err, s.Stop(context.Background()))

@@ -452,6 +452,7 @@ func TestAccess(t *testing.T) {
 
 	f.ok(f.root.SetAttr(f.ctx, "/data/open/private", client.Attributes{Mode: new(uint32(0o600))}))
 	f.ok(f.root.Symlink(f.ctx, "../closed/a", "/data/open/link"))
+	f.ok(f.root.Symlink(f.ctx, "../closed", "/data/open/directory"))
 
 	readable := func(u user, key string) (n int) {
 		c := u.s3(f.gateway)
@@ -493,6 +494,10 @@ func TestAccess(t *testing.T) {
 	f.expect(f.call(anonymous, "DELETE /webhdfs/v1/data/open/a?op=DELETE&user.name=root", nil), 401)
 	if readable(bob, "open/private") != 0 || readable(f.alice, "open/private") != 3 || readable(bob, "open/link") != 3 {
 		t.Error("the modes of the files do not decide who reads them")
+	}
+
+	if readable(anonymous, "open/directory/a") != 0 || readable(bob, "open/directory/a") != 0 {
+		t.Error("a key leads through a link to a directory")
 	}
 
 	f.ok(f.store.Revoke(f.ctx, bob.key.Kind, bob.key.ID))

@@ -370,9 +370,12 @@ func (s *jobsServer) PersistStatus(
 
 	below, err := dfs.ParsePath(r.Path)
 	if err == nil {
+		below, err = l.executor.RealPath(ctx, below, r.Identity, true)
+	}
+	if err == nil {
 		// Stat confirms leadership and checks permissions. It skips the metadata sync, because the
 		// under store may be down.
-		_, err = l.executor.Stat(ctx, r.Path, r.Identity, dfs.SyncNever)
+		_, err = l.executor.Stat(ctx, string(below), r.Identity, dfs.SyncNever)
 	}
 
 	if err != nil {

@@ -164,7 +164,7 @@ func (m *Master) assemble(l *leader) error {
 		DiskFault: func() error { return m.journal.Status().Fault },
 	})
 
-	l.validator = jobmaster.NewValidator(l.Epoch, l.stores, l.executor.Stat)
+	l.validator = jobmaster.NewValidator(l.Epoch, l.stores, l.executor)
 	l.review = restore.NewReview(l.Epoch, l.jobs, l.stores)
 	l.verifier = restore.NewVerifier(l.Epoch, l.stores, l.review)
 	return nil

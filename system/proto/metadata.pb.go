@@ -722,6 +722,9 @@ type Operation struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"` // a mutation's number in its session, from 1; 0 for a read
 	NameHint *NameHint              `protobuf:"bytes,2,opt,name=name_hint,json=nameHint,proto3" json:"name_hint,omitempty"`
+	// Treat symbolic links in the operation's paths as files. Otherwise the master follows them; see
+	// docs/guide/symbolic-links.md.
+	NoFollow bool `protobuf:"varint,3,opt,name=no_follow,json=noFollow,proto3" json:"no_follow,omitempty"`
 	// Types that are valid to be assigned to Kind:
 	//
 	//	*Operation_GetStatus
@@ -811,6 +814,13 @@ func (x *Operation) GetNameHint() *NameHint {
 		return x.NameHint
 	}
 	return nil
+}
+
+func (x *Operation) GetNoFollow() bool {
+	if x != nil {
+		return x.NoFollow
+	}
+	return false
 }
 
 func (x *Operation) GetKind() isOperation_Kind {
@@ -1478,9 +1488,10 @@ type Result struct {
 	// If fresh_ns is not 0, the status may be used only for that part of its lease, measured from the
 	// request. siblings_fresh_ns extends that time for all of the client's leased statuses in the
 	// same directory.
-	FreshNs         int64    `protobuf:"varint,31,opt,name=fresh_ns,json=freshNs,proto3" json:"fresh_ns,omitempty"`
-	SiblingsFreshNs int64    `protobuf:"varint,32,opt,name=siblings_fresh_ns,json=siblingsFreshNs,proto3" json:"siblings_fresh_ns,omitempty"`
-	Shares          []*Share `protobuf:"bytes,33,rep,name=shares,proto3" json:"shares,omitempty"`
+	FreshNs         int64     `protobuf:"varint,31,opt,name=fresh_ns,json=freshNs,proto3" json:"fresh_ns,omitempty"`
+	SiblingsFreshNs int64     `protobuf:"varint,32,opt,name=siblings_fresh_ns,json=siblingsFreshNs,proto3" json:"siblings_fresh_ns,omitempty"`
+	Shares          []*Share  `protobuf:"bytes,33,rep,name=shares,proto3" json:"shares,omitempty"`
+	Resolved        *Resolved `protobuf:"bytes,50,opt,name=resolved,proto3" json:"resolved,omitempty"` // set if symbolic links were followed, even if the operation then failed
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1753,6 +1764,77 @@ func (x *Result) GetShares() []*Share {
 	return nil
 }
 
+func (x *Result) GetResolved() *Resolved {
+	if x != nil {
+		return x.Resolved
+	}
+	return nil
+}
+
+// Resolved has the paths to which symbolic links have led an operation. The statuses in its result
+// have these paths too. A listing or a cursor must be continued there, because a link can change.
+type Resolved struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Path   string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // for an operation with two paths, the target
+	Source string                 `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
+	// path is a directory above one of the links, so a recursive listing that entered it would not
+	// end.
+	Cycle         bool `protobuf:"varint,3,opt,name=cycle,proto3" json:"cycle,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Resolved) Reset() {
+	*x = Resolved{}
+	mi := &file_metadata_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Resolved) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Resolved) ProtoMessage() {}
+
+func (x *Resolved) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Resolved.ProtoReflect.Descriptor instead.
+func (*Resolved) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Resolved) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *Resolved) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *Resolved) GetCycle() bool {
+	if x != nil {
+		return x.Cycle
+	}
+	return false
+}
+
 // Route tells a client which requests to send to which workers. It lets the Java and Python clients
 // leave placement and the rules of writes to the master. The Go client applies them itself, which
 // saves requests.
@@ -1770,7 +1852,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1782,7 +1864,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1795,7 +1877,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{9}
+	return file_metadata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Route) GetFile() *FileRef {
@@ -1837,7 +1919,7 @@ type BlockRoute struct {
 
 func (x *BlockRoute) Reset() {
 	*x = BlockRoute{}
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1849,7 +1931,7 @@ func (x *BlockRoute) String() string {
 func (*BlockRoute) ProtoMessage() {}
 
 func (x *BlockRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1862,7 +1944,7 @@ func (x *BlockRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockRoute.ProtoReflect.Descriptor instead.
 func (*BlockRoute) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{10}
+	return file_metadata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *BlockRoute) GetIndex() uint32 {
@@ -1899,7 +1981,7 @@ type RouteRead struct {
 
 func (x *RouteRead) Reset() {
 	*x = RouteRead{}
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1911,7 +1993,7 @@ func (x *RouteRead) String() string {
 func (*RouteRead) ProtoMessage() {}
 
 func (x *RouteRead) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1924,7 +2006,7 @@ func (x *RouteRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteRead.ProtoReflect.Descriptor instead.
 func (*RouteRead) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{11}
+	return file_metadata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RouteRead) GetFile() *FileRef {
@@ -1963,7 +2045,7 @@ type RouteWrite struct {
 
 func (x *RouteWrite) Reset() {
 	*x = RouteWrite{}
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1975,7 +2057,7 @@ func (x *RouteWrite) String() string {
 func (*RouteWrite) ProtoMessage() {}
 
 func (x *RouteWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1988,7 +2070,7 @@ func (x *RouteWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteWrite.ProtoReflect.Descriptor instead.
 func (*RouteWrite) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{12}
+	return file_metadata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RouteWrite) GetInode() uint64 {
@@ -2040,7 +2122,7 @@ type RenewTokens struct {
 
 func (x *RenewTokens) Reset() {
 	*x = RenewTokens{}
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2052,7 +2134,7 @@ func (x *RenewTokens) String() string {
 func (*RenewTokens) ProtoMessage() {}
 
 func (x *RenewTokens) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2065,7 +2147,7 @@ func (x *RenewTokens) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewTokens.ProtoReflect.Descriptor instead.
 func (*RenewTokens) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{13}
+	return file_metadata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RenewTokens) GetReads() []*FileRef {
@@ -2092,7 +2174,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2104,7 +2186,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2117,7 +2199,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{14}
+	return file_metadata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Record) GetKey() []byte {
@@ -2146,7 +2228,7 @@ type PutRecord struct {
 
 func (x *PutRecord) Reset() {
 	*x = PutRecord{}
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2158,7 +2240,7 @@ func (x *PutRecord) String() string {
 func (*PutRecord) ProtoMessage() {}
 
 func (x *PutRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2171,7 +2253,7 @@ func (x *PutRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutRecord.ProtoReflect.Descriptor instead.
 func (*PutRecord) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{15}
+	return file_metadata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PutRecord) GetKind() RecordKind {
@@ -2208,7 +2290,7 @@ type ListRecords struct {
 
 func (x *ListRecords) Reset() {
 	*x = ListRecords{}
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2220,7 +2302,7 @@ func (x *ListRecords) String() string {
 func (*ListRecords) ProtoMessage() {}
 
 func (x *ListRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2233,7 +2315,7 @@ func (x *ListRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRecords.ProtoReflect.Descriptor instead.
 func (*ListRecords) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{16}
+	return file_metadata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListRecords) GetKind() RecordKind {
@@ -2273,7 +2355,7 @@ type CreateCredential struct {
 
 func (x *CreateCredential) Reset() {
 	*x = CreateCredential{}
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2285,7 +2367,7 @@ func (x *CreateCredential) String() string {
 func (*CreateCredential) ProtoMessage() {}
 
 func (x *CreateCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2298,7 +2380,7 @@ func (x *CreateCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateCredential.ProtoReflect.Descriptor instead.
 func (*CreateCredential) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{17}
+	return file_metadata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CreateCredential) GetKind() string {
@@ -2354,7 +2436,7 @@ type RevokeCredential struct {
 
 func (x *RevokeCredential) Reset() {
 	*x = RevokeCredential{}
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2366,7 +2448,7 @@ func (x *RevokeCredential) String() string {
 func (*RevokeCredential) ProtoMessage() {}
 
 func (x *RevokeCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2379,7 +2461,7 @@ func (x *RevokeCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCredential.ProtoReflect.Descriptor instead.
 func (*RevokeCredential) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{18}
+	return file_metadata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RevokeCredential) GetKey() string {
@@ -2401,7 +2483,7 @@ type ListCredentials struct {
 
 func (x *ListCredentials) Reset() {
 	*x = ListCredentials{}
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2413,7 +2495,7 @@ func (x *ListCredentials) String() string {
 func (*ListCredentials) ProtoMessage() {}
 
 func (x *ListCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2426,7 +2508,7 @@ func (x *ListCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCredentials.ProtoReflect.Descriptor instead.
 func (*ListCredentials) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{19}
+	return file_metadata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListCredentials) GetPrefix() []byte {
@@ -2467,7 +2549,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2479,7 +2561,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2492,7 +2574,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{20}
+	return file_metadata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Usage) GetPath() string {
@@ -2589,7 +2671,7 @@ type GetUsage struct {
 
 func (x *GetUsage) Reset() {
 	*x = GetUsage{}
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2601,7 +2683,7 @@ func (x *GetUsage) String() string {
 func (*GetUsage) ProtoMessage() {}
 
 func (x *GetUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2614,7 +2696,7 @@ func (x *GetUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsage.ProtoReflect.Descriptor instead.
 func (*GetUsage) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{21}
+	return file_metadata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GetUsage) GetPath() string {
@@ -2635,7 +2717,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2647,7 +2729,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2660,7 +2742,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{22}
+	return file_metadata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListQuotas) GetFrom() uint64 {
@@ -2682,7 +2764,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2694,7 +2776,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2707,7 +2789,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{23}
+	return file_metadata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SetQuota) GetPath() string {
@@ -2744,7 +2826,7 @@ type Share struct {
 
 func (x *Share) Reset() {
 	*x = Share{}
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2756,7 +2838,7 @@ func (x *Share) String() string {
 func (*Share) ProtoMessage() {}
 
 func (x *Share) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2769,7 +2851,7 @@ func (x *Share) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Share.ProtoReflect.Descriptor instead.
 func (*Share) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{24}
+	return file_metadata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Share) GetPath() string {
@@ -2810,7 +2892,7 @@ type ListShares struct {
 
 func (x *ListShares) Reset() {
 	*x = ListShares{}
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2822,7 +2904,7 @@ func (x *ListShares) String() string {
 func (*ListShares) ProtoMessage() {}
 
 func (x *ListShares) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2835,7 +2917,7 @@ func (x *ListShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShares.ProtoReflect.Descriptor instead.
 func (*ListShares) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{25}
+	return file_metadata_proto_rawDescGZIP(), []int{26}
 }
 
 // SetShare sets the limits that are present, in steps of 0.01. 0 removes a limit.
@@ -2850,7 +2932,7 @@ type SetShare struct {
 
 func (x *SetShare) Reset() {
 	*x = SetShare{}
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2862,7 +2944,7 @@ func (x *SetShare) String() string {
 func (*SetShare) ProtoMessage() {}
 
 func (x *SetShare) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2875,7 +2957,7 @@ func (x *SetShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetShare.ProtoReflect.Descriptor instead.
 func (*SetShare) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{26}
+	return file_metadata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SetShare) GetPath() string {
@@ -2910,7 +2992,7 @@ type DirectoryTime struct {
 
 func (x *DirectoryTime) Reset() {
 	*x = DirectoryTime{}
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2922,7 +3004,7 @@ func (x *DirectoryTime) String() string {
 func (*DirectoryTime) ProtoMessage() {}
 
 func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2935,7 +3017,7 @@ func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryTime.ProtoReflect.Descriptor instead.
 func (*DirectoryTime) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{27}
+	return file_metadata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DirectoryTime) GetInode() uint64 {
@@ -2975,14 +3057,19 @@ type GetStatus struct {
 	Route uint32 `protobuf:"varint,11,opt,name=route,proto3" json:"route,omitempty"`
 	// A name that a listing within the sync interval lacked does not exist. Without this field or
 	// sync_override, the leader asks the under store about every missing name.
-	TrustListing  bool `protobuf:"varint,12,opt,name=trust_listing,json=trustListing,proto3" json:"trust_listing,omitempty"`
+	TrustListing bool `protobuf:"varint,12,opt,name=trust_listing,json=trustListing,proto3" json:"trust_listing,omitempty"`
+	// Follow a symbolic link in the last component, as stat(2) does, even with Operation.no_follow.
+	Follow bool `protobuf:"varint,13,opt,name=follow,proto3" json:"follow,omitempty"`
+	// If positive, also sync if the last sync is older than this. Unlike sync_interval, it never
+	// makes the result staler. Python's invalidate_cache sends the time since it was called.
+	MaxAgeNs      int64 `protobuf:"varint,14,opt,name=max_age_ns,json=maxAgeNs,proto3" json:"max_age_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetStatus) Reset() {
 	*x = GetStatus{}
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2994,7 +3081,7 @@ func (x *GetStatus) String() string {
 func (*GetStatus) ProtoMessage() {}
 
 func (x *GetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3007,7 +3094,7 @@ func (x *GetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatus.ProtoReflect.Descriptor instead.
 func (*GetStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{28}
+	return file_metadata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GetStatus) GetPath() string {
@@ -3094,6 +3181,20 @@ func (x *GetStatus) GetTrustListing() bool {
 	return false
 }
 
+func (x *GetStatus) GetFollow() bool {
+	if x != nil {
+		return x.Follow
+	}
+	return false
+}
+
+func (x *GetStatus) GetMaxAgeNs() int64 {
+	if x != nil {
+		return x.MaxAgeNs
+	}
+	return 0
+}
+
 // NameHint accompanies a create in a directory for which the client caches a filter of existing
 // names (see Result.names). The client has already added the new name to its copy of the filter.
 // The leader does the same, and so does not need to invalidate the filter.
@@ -3107,7 +3208,7 @@ type NameHint struct {
 
 func (x *NameHint) Reset() {
 	*x = NameHint{}
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3119,7 +3220,7 @@ func (x *NameHint) String() string {
 func (*NameHint) ProtoMessage() {}
 
 func (x *NameHint) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3132,7 +3233,7 @@ func (x *NameHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameHint.ProtoReflect.Descriptor instead.
 func (*NameHint) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{29}
+	return file_metadata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *NameHint) GetFilter() uint64 {
@@ -3163,13 +3264,14 @@ type ListStatus struct {
 	// If not 0, the listing is a step of a recursive one that began this long ago. Any sync since
 	// then satisfies an interval of 0, so the leader can list the whole tree at once.
 	WalkNs        int64 `protobuf:"varint,9,opt,name=walk_ns,json=walkNs,proto3" json:"walk_ns,omitempty"`
+	MaxAgeNs      int64 `protobuf:"varint,10,opt,name=max_age_ns,json=maxAgeNs,proto3" json:"max_age_ns,omitempty"` // as in GetStatus
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListStatus) Reset() {
 	*x = ListStatus{}
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3181,7 +3283,7 @@ func (x *ListStatus) String() string {
 func (*ListStatus) ProtoMessage() {}
 
 func (x *ListStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3194,7 +3296,7 @@ func (x *ListStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStatus.ProtoReflect.Descriptor instead.
 func (*ListStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{30}
+	return file_metadata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListStatus) GetPath() string {
@@ -3260,6 +3362,13 @@ func (x *ListStatus) GetWalkNs() int64 {
 	return 0
 }
 
+func (x *ListStatus) GetMaxAgeNs() int64 {
+	if x != nil {
+		return x.MaxAgeNs
+	}
+	return 0
+}
+
 // NoteAccess reports reads that no worker saw, such as FUSE passthrough reads.
 // Result.accesses_accepted is the number of entries, from the start of files, that the leader
 // accepted. The client may resend the rest.
@@ -3275,7 +3384,7 @@ type NoteAccess struct {
 
 func (x *NoteAccess) Reset() {
 	*x = NoteAccess{}
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3287,7 +3396,7 @@ func (x *NoteAccess) String() string {
 func (*NoteAccess) ProtoMessage() {}
 
 func (x *NoteAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3300,7 +3409,7 @@ func (x *NoteAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAccess.ProtoReflect.Descriptor instead.
 func (*NoteAccess) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{31}
+	return file_metadata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *NoteAccess) GetFiles() []*FileAccess {
@@ -3332,7 +3441,7 @@ type LocateBlocks struct {
 
 func (x *LocateBlocks) Reset() {
 	*x = LocateBlocks{}
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3344,7 +3453,7 @@ func (x *LocateBlocks) String() string {
 func (*LocateBlocks) ProtoMessage() {}
 
 func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3357,7 +3466,7 @@ func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateBlocks.ProtoReflect.Descriptor instead.
 func (*LocateBlocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{32}
+	return file_metadata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *LocateBlocks) GetPath() string {
@@ -3405,7 +3514,7 @@ type BlockLocations struct {
 
 func (x *BlockLocations) Reset() {
 	*x = BlockLocations{}
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3417,7 +3526,7 @@ func (x *BlockLocations) String() string {
 func (*BlockLocations) ProtoMessage() {}
 
 func (x *BlockLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3430,7 +3539,7 @@ func (x *BlockLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockLocations.ProtoReflect.Descriptor instead.
 func (*BlockLocations) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{33}
+	return file_metadata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BlockLocations) GetIndex() uint32 {
@@ -3455,7 +3564,7 @@ type ListMounts struct {
 
 func (x *ListMounts) Reset() {
 	*x = ListMounts{}
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3467,7 +3576,7 @@ func (x *ListMounts) String() string {
 func (*ListMounts) ProtoMessage() {}
 
 func (x *ListMounts) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3480,7 +3589,7 @@ func (x *ListMounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMounts.ProtoReflect.Descriptor instead.
 func (*ListMounts) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{34}
+	return file_metadata_proto_rawDescGZIP(), []int{35}
 }
 
 type ListWorkers struct {
@@ -3493,7 +3602,7 @@ type ListWorkers struct {
 
 func (x *ListWorkers) Reset() {
 	*x = ListWorkers{}
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3505,7 +3614,7 @@ func (x *ListWorkers) String() string {
 func (*ListWorkers) ProtoMessage() {}
 
 func (x *ListWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3518,7 +3627,7 @@ func (x *ListWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkers.ProtoReflect.Descriptor instead.
 func (*ListWorkers) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{35}
+	return file_metadata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListWorkers) GetKnownVersion() uint64 {
@@ -3547,7 +3656,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3559,7 +3668,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3572,7 +3681,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{36}
+	return file_metadata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Placement) GetWorkers() []*PlacedWorker {
@@ -3601,7 +3710,7 @@ type PlacedWorker struct {
 
 func (x *PlacedWorker) Reset() {
 	*x = PlacedWorker{}
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3613,7 +3722,7 @@ func (x *PlacedWorker) String() string {
 func (*PlacedWorker) ProtoMessage() {}
 
 func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3626,7 +3735,7 @@ func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedWorker.ProtoReflect.Descriptor instead.
 func (*PlacedWorker) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{37}
+	return file_metadata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PlacedWorker) GetId() string {
@@ -3667,7 +3776,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3679,7 +3788,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3692,7 +3801,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{38}
+	return file_metadata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *OpenSession) GetClient() string {
@@ -3718,7 +3827,7 @@ type KeepAlive struct {
 
 func (x *KeepAlive) Reset() {
 	*x = KeepAlive{}
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3730,7 +3839,7 @@ func (x *KeepAlive) String() string {
 func (*KeepAlive) ProtoMessage() {}
 
 func (x *KeepAlive) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3743,7 +3852,7 @@ func (x *KeepAlive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAlive.ProtoReflect.Descriptor instead.
 func (*KeepAlive) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{39}
+	return file_metadata_proto_rawDescGZIP(), []int{40}
 }
 
 // CreateFile creates a file, or starts a new version of one. CompleteFile or AbandonFile ends the
@@ -3779,7 +3888,7 @@ type CreateFile struct {
 
 func (x *CreateFile) Reset() {
 	*x = CreateFile{}
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3791,7 +3900,7 @@ func (x *CreateFile) String() string {
 func (*CreateFile) ProtoMessage() {}
 
 func (x *CreateFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3804,7 +3913,7 @@ func (x *CreateFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateFile.ProtoReflect.Descriptor instead.
 func (*CreateFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{40}
+	return file_metadata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CreateFile) GetPath() string {
@@ -3969,7 +4078,7 @@ type CompleteFile struct {
 
 func (x *CompleteFile) Reset() {
 	*x = CompleteFile{}
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3981,7 +4090,7 @@ func (x *CompleteFile) String() string {
 func (*CompleteFile) ProtoMessage() {}
 
 func (x *CompleteFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3994,7 +4103,7 @@ func (x *CompleteFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteFile.ProtoReflect.Descriptor instead.
 func (*CompleteFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{41}
+	return file_metadata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CompleteFile) GetInode() uint64 {
@@ -4098,7 +4207,7 @@ type AbandonFile struct {
 
 func (x *AbandonFile) Reset() {
 	*x = AbandonFile{}
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4110,7 +4219,7 @@ func (x *AbandonFile) String() string {
 func (*AbandonFile) ProtoMessage() {}
 
 func (x *AbandonFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4123,7 +4232,7 @@ func (x *AbandonFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonFile.ProtoReflect.Descriptor instead.
 func (*AbandonFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{42}
+	return file_metadata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *AbandonFile) GetInode() uint64 {
@@ -4153,7 +4262,7 @@ type MakeDirectory struct {
 
 func (x *MakeDirectory) Reset() {
 	*x = MakeDirectory{}
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4165,7 +4274,7 @@ func (x *MakeDirectory) String() string {
 func (*MakeDirectory) ProtoMessage() {}
 
 func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4178,7 +4287,7 @@ func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectory.ProtoReflect.Descriptor instead.
 func (*MakeDirectory) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{43}
+	return file_metadata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *MakeDirectory) GetPath() string {
@@ -4229,7 +4338,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4241,7 +4350,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4254,7 +4363,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{44}
+	return file_metadata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Rename) GetSource() string {
@@ -4303,7 +4412,7 @@ type LinkFile struct {
 
 func (x *LinkFile) Reset() {
 	*x = LinkFile{}
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4315,7 +4424,7 @@ func (x *LinkFile) String() string {
 func (*LinkFile) ProtoMessage() {}
 
 func (x *LinkFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4328,7 +4437,7 @@ func (x *LinkFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkFile.ProtoReflect.Descriptor instead.
 func (*LinkFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{45}
+	return file_metadata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LinkFile) GetSource() string {
@@ -4369,7 +4478,7 @@ type Remove struct {
 
 func (x *Remove) Reset() {
 	*x = Remove{}
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4381,7 +4490,7 @@ func (x *Remove) String() string {
 func (*Remove) ProtoMessage() {}
 
 func (x *Remove) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4394,7 +4503,7 @@ func (x *Remove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remove.ProtoReflect.Descriptor instead.
 func (*Remove) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{46}
+	return file_metadata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Remove) GetPath() string {
@@ -4489,7 +4598,7 @@ type SetAttribute struct {
 
 func (x *SetAttribute) Reset() {
 	*x = SetAttribute{}
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4501,7 +4610,7 @@ func (x *SetAttribute) String() string {
 func (*SetAttribute) ProtoMessage() {}
 
 func (x *SetAttribute) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4514,7 +4623,7 @@ func (x *SetAttribute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttribute.ProtoReflect.Descriptor instead.
 func (*SetAttribute) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{47}
+	return file_metadata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SetAttribute) GetPath() string {
@@ -4623,7 +4732,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_metadata_proto_msgTypes[48]
+	mi := &file_metadata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4635,7 +4744,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[48]
+	mi := &file_metadata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4648,7 +4757,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{48}
+	return file_metadata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SetXattr) GetPath() string {
@@ -4716,7 +4825,7 @@ type LoadProperties struct {
 
 func (x *LoadProperties) Reset() {
 	*x = LoadProperties{}
-	mi := &file_metadata_proto_msgTypes[49]
+	mi := &file_metadata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4728,7 +4837,7 @@ func (x *LoadProperties) String() string {
 func (*LoadProperties) ProtoMessage() {}
 
 func (x *LoadProperties) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[49]
+	mi := &file_metadata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4741,7 +4850,7 @@ func (x *LoadProperties) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadProperties.ProtoReflect.Descriptor instead.
 func (*LoadProperties) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{49}
+	return file_metadata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *LoadProperties) GetPath() string {
@@ -4783,7 +4892,7 @@ type SetTags struct {
 
 func (x *SetTags) Reset() {
 	*x = SetTags{}
-	mi := &file_metadata_proto_msgTypes[50]
+	mi := &file_metadata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4795,7 +4904,7 @@ func (x *SetTags) String() string {
 func (*SetTags) ProtoMessage() {}
 
 func (x *SetTags) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[50]
+	mi := &file_metadata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4808,7 +4917,7 @@ func (x *SetTags) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTags.ProtoReflect.Descriptor instead.
 func (*SetTags) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{50}
+	return file_metadata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SetTags) GetPath() string {
@@ -4839,7 +4948,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_metadata_proto_msgTypes[51]
+	mi := &file_metadata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4851,7 +4960,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[51]
+	mi := &file_metadata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4864,7 +4973,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{51}
+	return file_metadata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -4920,7 +5029,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_metadata_proto_msgTypes[52]
+	mi := &file_metadata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4932,7 +5041,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[52]
+	mi := &file_metadata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4945,7 +5054,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{52}
+	return file_metadata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -4983,7 +5092,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_metadata_proto_msgTypes[53]
+	mi := &file_metadata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4995,7 +5104,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[53]
+	mi := &file_metadata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5008,7 +5117,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{53}
+	return file_metadata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -5056,7 +5165,7 @@ type MountUpdate struct {
 
 func (x *MountUpdate) Reset() {
 	*x = MountUpdate{}
-	mi := &file_metadata_proto_msgTypes[54]
+	mi := &file_metadata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5068,7 +5177,7 @@ func (x *MountUpdate) String() string {
 func (*MountUpdate) ProtoMessage() {}
 
 func (x *MountUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[54]
+	mi := &file_metadata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5081,7 +5190,7 @@ func (x *MountUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUpdate.ProtoReflect.Descriptor instead.
 func (*MountUpdate) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{54}
+	return file_metadata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *MountUpdate) GetSetOptions() map[string]string {
@@ -5138,7 +5247,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_metadata_proto_msgTypes[55]
+	mi := &file_metadata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5150,7 +5259,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[55]
+	mi := &file_metadata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5163,7 +5272,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{55}
+	return file_metadata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Free) GetPath() string {
@@ -5198,7 +5307,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_metadata_proto_msgTypes[56]
+	mi := &file_metadata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5210,7 +5319,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[56]
+	mi := &file_metadata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5223,7 +5332,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{56}
+	return file_metadata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Persist) GetPath() string {
@@ -5256,7 +5365,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_metadata_proto_msgTypes[57]
+	mi := &file_metadata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5268,7 +5377,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[57]
+	mi := &file_metadata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5281,7 +5390,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{57}
+	return file_metadata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Load) GetPath() string {
@@ -5345,7 +5454,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_metadata_proto_msgTypes[58]
+	mi := &file_metadata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5357,7 +5466,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[58]
+	mi := &file_metadata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5370,7 +5479,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{58}
+	return file_metadata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *LockFile) GetPath() string {
@@ -5423,7 +5532,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_metadata_proto_msgTypes[59]
+	mi := &file_metadata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5435,7 +5544,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[59]
+	mi := &file_metadata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5448,7 +5557,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{59}
+	return file_metadata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -5502,7 +5611,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_metadata_proto_msgTypes[60]
+	mi := &file_metadata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5514,7 +5623,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[60]
+	mi := &file_metadata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5527,7 +5636,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{60}
+	return file_metadata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -5550,7 +5659,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_metadata_proto_msgTypes[61]
+	mi := &file_metadata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5562,7 +5671,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[61]
+	mi := &file_metadata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5575,7 +5684,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{61}
+	return file_metadata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -5660,10 +5769,11 @@ const file_metadata_proto_rawDesc = "" +
 	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\x12-\n" +
 	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12!\n" +
 	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\x12$\n" +
-	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\"\xec\x12\n" +
+	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\"\x89\x13\n" +
 	"\tOperation\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
-	"\tname_hint\x18\x02 \x01(\v2\x14.forebay.v1.NameHintR\bnameHint\x126\n" +
+	"\tname_hint\x18\x02 \x01(\v2\x14.forebay.v1.NameHintR\bnameHint\x12\x1b\n" +
+	"\tno_follow\x18\x03 \x01(\bR\bnoFollow\x126\n" +
 	"\n" +
 	"get_status\x18\n" +
 	" \x01(\v2\x15.forebay.v1.GetStatusH\x00R\tgetStatus\x129\n" +
@@ -5717,7 +5827,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x11create_credential\x18F \x01(\v2\x1c.forebay.v1.CreateCredentialH\x00R\x10createCredential\x12K\n" +
 	"\x11revoke_credential\x18G \x01(\v2\x1c.forebay.v1.RevokeCredentialH\x00R\x10revokeCredential\x12H\n" +
 	"\x10list_credentials\x18H \x01(\v2\x1b.forebay.v1.ListCredentialsH\x00R\x0flistCredentialsB\x06\n" +
-	"\x04kind\"\xc1\n" +
+	"\x04kind\"\xf3\n" +
 	"\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
@@ -5759,7 +5869,12 @@ const file_metadata_proto_rawDesc = "" +
 	"\x10next_quota_inode\x18\x1e \x01(\x04R\x0enextQuotaInode\x12\x19\n" +
 	"\bfresh_ns\x18\x1f \x01(\x03R\afreshNs\x12*\n" +
 	"\x11siblings_fresh_ns\x18  \x01(\x03R\x0fsiblingsFreshNs\x12)\n" +
-	"\x06shares\x18! \x03(\v2\x11.forebay.v1.ShareR\x06shares\"\xad\x01\n" +
+	"\x06shares\x18! \x03(\v2\x11.forebay.v1.ShareR\x06shares\x120\n" +
+	"\bresolved\x182 \x01(\v2\x14.forebay.v1.ResolvedR\bresolved\"L\n" +
+	"\bResolved\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x16\n" +
+	"\x06source\x18\x02 \x01(\tR\x06source\x12\x14\n" +
+	"\x05cycle\x18\x03 \x01(\bR\x05cycle\"\xad\x01\n" +
 	"\x05Route\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12.\n" +
 	"\x06blocks\x18\x02 \x03(\v2\x16.forebay.v1.BlockRouteR\x06blocks\x12/\n" +
@@ -5851,7 +5966,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\f_max_percent\"9\n" +
 	"\rDirectoryTime\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04time\x18\x02 \x01(\x03R\x04time\"\xdb\x02\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\"\x91\x03\n" +
 	"\tGetStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\tlocations\x18\x02 \x01(\bR\tlocations\x12#\n" +
@@ -5865,10 +5980,13 @@ const file_metadata_proto_rawDesc = "" +
 	"\x05inode\x18\n" +
 	" \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05route\x18\v \x01(\rR\x05route\x12#\n" +
-	"\rtrust_listing\x18\f \x01(\bR\ftrustListing\"6\n" +
+	"\rtrust_listing\x18\f \x01(\bR\ftrustListing\x12\x16\n" +
+	"\x06follow\x18\r \x01(\bR\x06follow\x12\x1c\n" +
+	"\n" +
+	"max_age_ns\x18\x0e \x01(\x03R\bmaxAgeNs\"6\n" +
 	"\bNameHint\x12\x16\n" +
 	"\x06filter\x18\x01 \x01(\x06R\x06filter\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\x06R\x04name\"\x8f\x02\n" +
+	"\x04name\x18\x02 \x01(\x06R\x04name\"\xad\x02\n" +
 	"\n" +
 	"ListStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -5881,7 +5999,10 @@ const file_metadata_proto_rawDesc = "" +
 	"\x06access\x18\a \x01(\bR\x06access\x12\x1d\n" +
 	"\n" +
 	"first_page\x18\b \x01(\bR\tfirstPage\x12\x17\n" +
-	"\awalk_ns\x18\t \x01(\x03R\x06walkNs\"N\n" +
+	"\awalk_ns\x18\t \x01(\x03R\x06walkNs\x12\x1c\n" +
+	"\n" +
+	"max_age_ns\x18\n" +
+	" \x01(\x03R\bmaxAgeNs\"N\n" +
 	"\n" +
 	"NoteAccess\x12,\n" +
 	"\x05files\x18\x01 \x03(\v2\x16.forebay.v1.FileAccessR\x05files\x12\x12\n" +
@@ -6139,7 +6260,7 @@ func file_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 67)
 var file_metadata_proto_goTypes = []any{
 	(Consistency)(0),          // 0: forebay.v1.Consistency
 	(RecordKind)(0),           // 1: forebay.v1.RecordKind
@@ -6152,186 +6273,188 @@ var file_metadata_proto_goTypes = []any{
 	(*ResultBatch)(nil),       // 8: forebay.v1.ResultBatch
 	(*Operation)(nil),         // 9: forebay.v1.Operation
 	(*Result)(nil),            // 10: forebay.v1.Result
-	(*Route)(nil),             // 11: forebay.v1.Route
-	(*BlockRoute)(nil),        // 12: forebay.v1.BlockRoute
-	(*RouteRead)(nil),         // 13: forebay.v1.RouteRead
-	(*RouteWrite)(nil),        // 14: forebay.v1.RouteWrite
-	(*RenewTokens)(nil),       // 15: forebay.v1.RenewTokens
-	(*Record)(nil),            // 16: forebay.v1.Record
-	(*PutRecord)(nil),         // 17: forebay.v1.PutRecord
-	(*ListRecords)(nil),       // 18: forebay.v1.ListRecords
-	(*CreateCredential)(nil),  // 19: forebay.v1.CreateCredential
-	(*RevokeCredential)(nil),  // 20: forebay.v1.RevokeCredential
-	(*ListCredentials)(nil),   // 21: forebay.v1.ListCredentials
-	(*Usage)(nil),             // 22: forebay.v1.Usage
-	(*GetUsage)(nil),          // 23: forebay.v1.GetUsage
-	(*ListQuotas)(nil),        // 24: forebay.v1.ListQuotas
-	(*SetQuota)(nil),          // 25: forebay.v1.SetQuota
-	(*Share)(nil),             // 26: forebay.v1.Share
-	(*ListShares)(nil),        // 27: forebay.v1.ListShares
-	(*SetShare)(nil),          // 28: forebay.v1.SetShare
-	(*DirectoryTime)(nil),     // 29: forebay.v1.DirectoryTime
-	(*GetStatus)(nil),         // 30: forebay.v1.GetStatus
-	(*NameHint)(nil),          // 31: forebay.v1.NameHint
-	(*ListStatus)(nil),        // 32: forebay.v1.ListStatus
-	(*NoteAccess)(nil),        // 33: forebay.v1.NoteAccess
-	(*LocateBlocks)(nil),      // 34: forebay.v1.LocateBlocks
-	(*BlockLocations)(nil),    // 35: forebay.v1.BlockLocations
-	(*ListMounts)(nil),        // 36: forebay.v1.ListMounts
-	(*ListWorkers)(nil),       // 37: forebay.v1.ListWorkers
-	(*Placement)(nil),         // 38: forebay.v1.Placement
-	(*PlacedWorker)(nil),      // 39: forebay.v1.PlacedWorker
-	(*OpenSession)(nil),       // 40: forebay.v1.OpenSession
-	(*KeepAlive)(nil),         // 41: forebay.v1.KeepAlive
-	(*CreateFile)(nil),        // 42: forebay.v1.CreateFile
-	(*CompleteFile)(nil),      // 43: forebay.v1.CompleteFile
-	(*AbandonFile)(nil),       // 44: forebay.v1.AbandonFile
-	(*MakeDirectory)(nil),     // 45: forebay.v1.MakeDirectory
-	(*Rename)(nil),            // 46: forebay.v1.Rename
-	(*LinkFile)(nil),          // 47: forebay.v1.LinkFile
-	(*Remove)(nil),            // 48: forebay.v1.Remove
-	(*SetAttribute)(nil),      // 49: forebay.v1.SetAttribute
-	(*SetXattr)(nil),          // 50: forebay.v1.SetXattr
-	(*LoadProperties)(nil),    // 51: forebay.v1.LoadProperties
-	(*SetTags)(nil),           // 52: forebay.v1.SetTags
-	(*MountUfs)(nil),          // 53: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),        // 54: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),       // 55: forebay.v1.ChangeMount
-	(*MountUpdate)(nil),       // 56: forebay.v1.MountUpdate
-	(*Free)(nil),              // 57: forebay.v1.Free
-	(*Persist)(nil),           // 58: forebay.v1.Persist
-	(*Load)(nil),              // 59: forebay.v1.Load
-	(*LockFile)(nil),          // 60: forebay.v1.LockFile
-	(*FileLock)(nil),          // 61: forebay.v1.FileLock
-	(*ListLocks)(nil),         // 62: forebay.v1.ListLocks
-	(*HeldLock)(nil),          // 63: forebay.v1.HeldLock
-	nil,                       // 64: forebay.v1.CompleteFile.XattrsEntry
-	nil,                       // 65: forebay.v1.SetTags.TagsEntry
-	nil,                       // 66: forebay.v1.MountUfs.OptionsEntry
-	nil,                       // 67: forebay.v1.MountUpdate.SetOptionsEntry
-	(*Error)(nil),             // 68: forebay.v1.Error
-	(*Identity)(nil),          // 69: forebay.v1.Identity
-	(*Cluster)(nil),           // 70: forebay.v1.Cluster
-	(*FileStatus)(nil),        // 71: forebay.v1.FileStatus
-	(*Mount)(nil),             // 72: forebay.v1.Mount
-	(*WorkerInfo)(nil),        // 73: forebay.v1.WorkerInfo
-	(*Unmappable)(nil),        // 74: forebay.v1.Unmappable
-	(*FileRef)(nil),           // 75: forebay.v1.FileRef
-	(*WriteHeader)(nil),       // 76: forebay.v1.WriteHeader
-	(WriteType)(0),            // 77: forebay.v1.WriteType
-	(*ShareUsage)(nil),        // 78: forebay.v1.ShareUsage
-	(*FileAccess)(nil),        // 79: forebay.v1.FileAccess
-	(TTLAction)(0),            // 80: forebay.v1.TTLAction
-	(*PreparedWrite)(nil),     // 81: forebay.v1.PreparedWrite
+	(*Resolved)(nil),          // 11: forebay.v1.Resolved
+	(*Route)(nil),             // 12: forebay.v1.Route
+	(*BlockRoute)(nil),        // 13: forebay.v1.BlockRoute
+	(*RouteRead)(nil),         // 14: forebay.v1.RouteRead
+	(*RouteWrite)(nil),        // 15: forebay.v1.RouteWrite
+	(*RenewTokens)(nil),       // 16: forebay.v1.RenewTokens
+	(*Record)(nil),            // 17: forebay.v1.Record
+	(*PutRecord)(nil),         // 18: forebay.v1.PutRecord
+	(*ListRecords)(nil),       // 19: forebay.v1.ListRecords
+	(*CreateCredential)(nil),  // 20: forebay.v1.CreateCredential
+	(*RevokeCredential)(nil),  // 21: forebay.v1.RevokeCredential
+	(*ListCredentials)(nil),   // 22: forebay.v1.ListCredentials
+	(*Usage)(nil),             // 23: forebay.v1.Usage
+	(*GetUsage)(nil),          // 24: forebay.v1.GetUsage
+	(*ListQuotas)(nil),        // 25: forebay.v1.ListQuotas
+	(*SetQuota)(nil),          // 26: forebay.v1.SetQuota
+	(*Share)(nil),             // 27: forebay.v1.Share
+	(*ListShares)(nil),        // 28: forebay.v1.ListShares
+	(*SetShare)(nil),          // 29: forebay.v1.SetShare
+	(*DirectoryTime)(nil),     // 30: forebay.v1.DirectoryTime
+	(*GetStatus)(nil),         // 31: forebay.v1.GetStatus
+	(*NameHint)(nil),          // 32: forebay.v1.NameHint
+	(*ListStatus)(nil),        // 33: forebay.v1.ListStatus
+	(*NoteAccess)(nil),        // 34: forebay.v1.NoteAccess
+	(*LocateBlocks)(nil),      // 35: forebay.v1.LocateBlocks
+	(*BlockLocations)(nil),    // 36: forebay.v1.BlockLocations
+	(*ListMounts)(nil),        // 37: forebay.v1.ListMounts
+	(*ListWorkers)(nil),       // 38: forebay.v1.ListWorkers
+	(*Placement)(nil),         // 39: forebay.v1.Placement
+	(*PlacedWorker)(nil),      // 40: forebay.v1.PlacedWorker
+	(*OpenSession)(nil),       // 41: forebay.v1.OpenSession
+	(*KeepAlive)(nil),         // 42: forebay.v1.KeepAlive
+	(*CreateFile)(nil),        // 43: forebay.v1.CreateFile
+	(*CompleteFile)(nil),      // 44: forebay.v1.CompleteFile
+	(*AbandonFile)(nil),       // 45: forebay.v1.AbandonFile
+	(*MakeDirectory)(nil),     // 46: forebay.v1.MakeDirectory
+	(*Rename)(nil),            // 47: forebay.v1.Rename
+	(*LinkFile)(nil),          // 48: forebay.v1.LinkFile
+	(*Remove)(nil),            // 49: forebay.v1.Remove
+	(*SetAttribute)(nil),      // 50: forebay.v1.SetAttribute
+	(*SetXattr)(nil),          // 51: forebay.v1.SetXattr
+	(*LoadProperties)(nil),    // 52: forebay.v1.LoadProperties
+	(*SetTags)(nil),           // 53: forebay.v1.SetTags
+	(*MountUfs)(nil),          // 54: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),        // 55: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),       // 56: forebay.v1.ChangeMount
+	(*MountUpdate)(nil),       // 57: forebay.v1.MountUpdate
+	(*Free)(nil),              // 58: forebay.v1.Free
+	(*Persist)(nil),           // 59: forebay.v1.Persist
+	(*Load)(nil),              // 60: forebay.v1.Load
+	(*LockFile)(nil),          // 61: forebay.v1.LockFile
+	(*FileLock)(nil),          // 62: forebay.v1.FileLock
+	(*ListLocks)(nil),         // 63: forebay.v1.ListLocks
+	(*HeldLock)(nil),          // 64: forebay.v1.HeldLock
+	nil,                       // 65: forebay.v1.CompleteFile.XattrsEntry
+	nil,                       // 66: forebay.v1.SetTags.TagsEntry
+	nil,                       // 67: forebay.v1.MountUfs.OptionsEntry
+	nil,                       // 68: forebay.v1.MountUpdate.SetOptionsEntry
+	(*Error)(nil),             // 69: forebay.v1.Error
+	(*Identity)(nil),          // 70: forebay.v1.Identity
+	(*Cluster)(nil),           // 71: forebay.v1.Cluster
+	(*FileStatus)(nil),        // 72: forebay.v1.FileStatus
+	(*Mount)(nil),             // 73: forebay.v1.Mount
+	(*WorkerInfo)(nil),        // 74: forebay.v1.WorkerInfo
+	(*Unmappable)(nil),        // 75: forebay.v1.Unmappable
+	(*FileRef)(nil),           // 76: forebay.v1.FileRef
+	(*WriteHeader)(nil),       // 77: forebay.v1.WriteHeader
+	(WriteType)(0),            // 78: forebay.v1.WriteType
+	(*ShareUsage)(nil),        // 79: forebay.v1.ShareUsage
+	(*FileAccess)(nil),        // 80: forebay.v1.FileAccess
+	(TTLAction)(0),            // 81: forebay.v1.TTLAction
+	(*PreparedWrite)(nil),     // 82: forebay.v1.PreparedWrite
 }
 var file_metadata_proto_depIdxs = []int32{
 	3,  // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
-	68, // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
-	69, // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	69, // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
+	70, // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
 	9,  // 3: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,  // 4: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	70, // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	71, // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
 	10, // 6: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	68, // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	70, // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
-	31, // 9: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
-	30, // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	32, // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	34, // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	36, // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	37, // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	62, // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	33, // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
-	23, // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
-	24, // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
-	18, // 19: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
-	40, // 20: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	41, // 21: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
-	15, // 22: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
-	13, // 23: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
-	14, // 24: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
-	27, // 25: forebay.v1.Operation.list_shares:type_name -> forebay.v1.ListShares
-	42, // 26: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	43, // 27: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	45, // 28: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	46, // 29: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	48, // 30: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	49, // 31: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	50, // 32: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	53, // 33: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	54, // 34: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	57, // 35: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	58, // 36: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	59, // 37: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	44, // 38: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	55, // 39: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	60, // 40: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	47, // 41: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	25, // 42: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
-	17, // 43: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
-	28, // 44: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
-	51, // 45: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
-	52, // 46: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
-	19, // 47: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
-	20, // 48: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
-	21, // 49: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
-	68, // 50: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	71, // 51: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	71, // 52: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	35, // 53: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	72, // 54: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	73, // 55: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	63, // 56: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	29, // 57: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	74, // 58: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	22, // 59: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
-	68, // 60: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
-	16, // 61: forebay.v1.Result.records:type_name -> forebay.v1.Record
-	11, // 62: forebay.v1.Result.route:type_name -> forebay.v1.Route
-	26, // 63: forebay.v1.Result.shares:type_name -> forebay.v1.Share
-	75, // 64: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
-	12, // 65: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
-	76, // 66: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
-	39, // 67: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
-	75, // 68: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
-	77, // 69: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
-	75, // 70: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
-	76, // 71: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
-	1,  // 72: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
-	16, // 73: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
-	1,  // 74: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
-	69, // 75: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
-	78, // 76: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
-	79, // 77: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	39, // 78: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	77, // 79: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
-	80, // 80: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
-	81, // 81: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
-	35, // 82: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	77, // 83: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	64, // 84: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
-	80, // 85: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
-	65, // 86: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
-	66, // 87: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	56, // 88: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	67, // 89: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	61, // 90: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	61, // 91: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	7,  // 92: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	7,  // 93: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	2,  // 94: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	5,  // 95: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	5,  // 96: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	8,  // 97: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	8,  // 98: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	4,  // 99: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	6,  // 100: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	6,  // 101: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	97, // [97:102] is the sub-list for method output_type
-	92, // [92:97] is the sub-list for method input_type
-	92, // [92:92] is the sub-list for extension type_name
-	92, // [92:92] is the sub-list for extension extendee
-	0,  // [0:92] is the sub-list for field type_name
+	69, // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	71, // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	32, // 9: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
+	31, // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	33, // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	35, // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	37, // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	38, // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	63, // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	34, // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	24, // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
+	25, // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
+	19, // 19: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
+	41, // 20: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	42, // 21: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
+	16, // 22: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
+	14, // 23: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
+	15, // 24: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
+	28, // 25: forebay.v1.Operation.list_shares:type_name -> forebay.v1.ListShares
+	43, // 26: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	44, // 27: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	46, // 28: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	47, // 29: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	49, // 30: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	50, // 31: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	51, // 32: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	54, // 33: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	55, // 34: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	58, // 35: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	59, // 36: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	60, // 37: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	45, // 38: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	56, // 39: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	61, // 40: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	48, // 41: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
+	26, // 42: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
+	18, // 43: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
+	29, // 44: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
+	52, // 45: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
+	53, // 46: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
+	20, // 47: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
+	21, // 48: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
+	22, // 49: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
+	69, // 50: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	72, // 51: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	72, // 52: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	36, // 53: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	73, // 54: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	74, // 55: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	64, // 56: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	30, // 57: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	75, // 58: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	23, // 59: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
+	69, // 60: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
+	17, // 61: forebay.v1.Result.records:type_name -> forebay.v1.Record
+	12, // 62: forebay.v1.Result.route:type_name -> forebay.v1.Route
+	27, // 63: forebay.v1.Result.shares:type_name -> forebay.v1.Share
+	11, // 64: forebay.v1.Result.resolved:type_name -> forebay.v1.Resolved
+	76, // 65: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
+	13, // 66: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
+	77, // 67: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
+	40, // 68: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
+	76, // 69: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
+	78, // 70: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
+	76, // 71: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
+	77, // 72: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
+	1,  // 73: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
+	17, // 74: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
+	1,  // 75: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
+	70, // 76: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
+	79, // 77: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
+	80, // 78: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	40, // 79: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	78, // 80: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
+	81, // 81: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
+	82, // 82: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
+	36, // 83: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	78, // 84: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	65, // 85: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	81, // 86: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
+	66, // 87: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
+	67, // 88: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	57, // 89: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	68, // 90: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	62, // 91: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	62, // 92: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	7,  // 93: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	7,  // 94: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	2,  // 95: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	5,  // 96: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	5,  // 97: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	8,  // 98: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	8,  // 99: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	4,  // 100: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	6,  // 101: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	6,  // 102: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	98, // [98:103] is the sub-list for method output_type
+	93, // [93:98] is the sub-list for method input_type
+	93, // [93:93] is the sub-list for extension type_name
+	93, // [93:93] is the sub-list for extension extendee
+	0,  // [0:93] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -6383,18 +6506,18 @@ func file_metadata_proto_init() {
 		(*Operation_RevokeCredential)(nil),
 		(*Operation_ListCredentials)(nil),
 	}
-	file_metadata_proto_msgTypes[23].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[26].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[41].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[47].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[54].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[24].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[27].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[42].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[48].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[55].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   66,
+			NumMessages:   67,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

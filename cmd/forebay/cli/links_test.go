@@ -75,6 +75,32 @@ func TestLinks(t *testing.T) {
 	}
 }
 
+// TestLinksToDirectories checks the commands on paths that lead through a symbolic link.
+func TestLinksToDirectories(t *testing.T) {
+	s, dir := shared(t)
+	s.play(dir, t.TempDir(), []step{
+		{line: "fs mkdir AT/v1 AT/v2"}, {line: "fs ln -s v1 AT/latest"}, {line: "fs test -d AT/latest"},
+		{line: "fs mkdir -p AT/latest AT/latest/d"}, {line: "fs put - AT/latest/d/f", in: "one"},
+		{line: "fs cat AT/latest/d/f", out: "one"},
+		{line: "fs ls AT/latest", has: dir + "/v1/d\n"}, {line: "fs ls -R AT/latest", has: dir + "/v1/d/f\n"},
+		{line: "fs count --json AT/latest", has: `"bytes":3`},
+		{line: "fs load AT/latest"}, {line: "fs persist --status AT/latest/d"},
+		{line: "fs pin AT/latest"}, {line: "fs stat --json AT/v1/d/f", has: `"pinned": true`},
+		{line: "fs get -r AT/latest/ LOCAL/out"}, {line: "fs put -r LOCAL/out AT/latest"},
+		{line: "fs cat AT/v1/out/d/f", out: "one"},
+		{line: "fs cp -r AT/v1 AT/latest/d", code: exitUsage, errs: "into itself"},
+		{line: "fs cp -r AT/latest/d AT/v2"},
+
+		// A link in an existing tree does not redirect a copy.
+		{line: "fs mkdir AT/out"}, {line: "fs ln -s ../v2 AT/out/d"},
+		{line: "fs put -r LOCAL/out AT", code: exitExists, errs: "out/d"},
+		{line: "fs cp -r AT/v1/out AT", code: exitExists, errs: "out/d"},
+
+		{line: "fs ln -s v2 AT/next"}, {line: "fs mv -f AT/next AT/latest"},
+		{line: "fs mv AT/latest/d/f AT/latest"}, {line: "fs rm -r AT/latest/"}, {line: "fs cat AT/v2/f", out: "one"},
+	})
+}
+
 // TestHardLinks checks that ln behaves like ln(1) and that all links refer to the same file.
 func TestHardLinks(t *testing.T) {
 	s, dir := shared(t)

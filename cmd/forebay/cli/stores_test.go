@@ -93,7 +93,7 @@ func TestStoreSymlinks(t *testing.T) {
 		{line: "fs ls AT/job", has: "AT/job/current -> ../releases/v1"},
 		{line: "fs cat AT/job/relative", out: "precious"},
 		{line: "fs cat AT/job/absolute", code: exitNotFound, errs: "not found"},
-		{line: "fs put -f - AT/job/current/model", in: "x", code: 8, errs: "not a directory"},
+		{line: "fs put - AT/job/current/added", in: "x"}, {line: "fs cat AT/releases/v1/added", out: "x"},
 		{line: "fs chmod -R 700 AT/job"},
 		{line: "job submit copy AT/job AT/copy --delete --verify --watch", has: "0 failed"},
 		{line: "job submit check AT --watch", has: "0 paths differ"},

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/internal/parts"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
@@ -55,6 +56,7 @@ type Migration struct {
 // read-only setting. A process that is killed during those steps cannot do so, and the next Run
 // then requires ReadOnly.
 func (m *Migration) Run(ctx context.Context, h host.Host, c *client.Client) error {
+	c = parts.NoFollow(c)
 	staging := m.Path + MigrationSuffix
 	readOnly, err := m.prepare(ctx, c, staging)
 	if err != nil {

@@ -85,12 +85,17 @@ type LoadStep struct {
 }
 
 // LoadStep has the leader sync a tree with the under stores for a few seconds. The caller repeats
-// it with the returned cursor in op until that is empty.
+// it with the returned cursor in op until that is empty. LoadStep replaces the symbolic links in
+// op.Path, so that all steps load the same tree.
 func (c *Client) LoadStep(ctx context.Context, op *pb.Load) (LoadStep, error) {
 	result, err := c.view.Mutate(ctx, "load metadata of", op.Path,
 		&pb.Operation{Kind: &pb.Operation_Load{Load: op}}, session.Unary)
 	if err != nil {
 		return LoadStep{}, err
+	}
+
+	if result.Resolved != nil {
+		op.Path = result.Resolved.Path
 	}
 
 	step := LoadStep{Files: result.FilesListed, Cursor: result.Cursor, SkippedCount: result.SkippedCount}

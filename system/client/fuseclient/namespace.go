@@ -6,6 +6,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/internal/blockio"
 	"github.com/forebay/forebay/system/client/internal/option"
+	"github.com/forebay/forebay/system/client/internal/parts"
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
@@ -13,11 +14,12 @@ import (
 )
 
 // AsGateway returns a client whose identity is marked as a FUSE mount run by c's user; see
-// dfs.Identity.Gateway. The new client has the same consistency level as c.
+// dfs.Identity.Gateway. The new client has the same consistency level as c. It follows no symbolic
+// links, because the kernel does, and a link must not lead out of the FUSE mount's root.
 func (c *Client) AsGateway() *client.Client {
 	who := c.view.Identity()
 	who.Gateway = who.User
-	return c.client.As(who).WithConsistency(client.Consistency(c.view.Consistency()))
+	return parts.NoFollow(c.client).As(who).WithConsistency(client.Consistency(c.view.Consistency()))
 }
 
 // ClusterPin returns the pin that binds the client to its cluster.

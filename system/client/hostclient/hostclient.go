@@ -48,6 +48,14 @@ func On(h host.Host, cfg client.Config) (*client.Client, error) {
 	return New(Config{Config: cfg, Host: h})
 }
 
+// NoFollow returns a client that treats symbolic links as files, and shares everything else with c.
+// A path that continues below a link fails with NotDirectory. Only Resolve and the methods that
+// read a file still follow a link, in the last component. Clients derived from the result do the
+// same.
+//
+// Use it to work in a tree whose directories another user could replace with links.
+func NoFollow(c *client.Client) *client.Client { return parts.NoFollow(c) }
+
 // WithJournalPosition returns a context that records journal positions. A mutation that uses the
 // context stores its position in *last, or 0 if the master does not report one. Consistency
 // checkers use the positions to order mutations.

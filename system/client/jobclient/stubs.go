@@ -4,9 +4,12 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/client/internal/parts"
 	"github.com/forebay/forebay/system/dfs"
 )
+
+// maxStubs limits the chain of stubs of a file that was moved repeatedly.
+const maxStubs = 40
 
 // Content returns the status of the file that holds the data of s. That is s itself, unless s is a
 // stub: a symbolic link that a policy left behind when it moved the file (see dfs.MovedXattr).
@@ -17,7 +20,7 @@ import (
 func (c *Client) Content(ctx context.Context, s *dfs.FileStatus, opts ...client.StatOption) (*dfs.FileStatus, error) {
 	const op = "find the moved content of"
 	link := s.Path
-	for range session.MaxLinks {
+	for range maxStubs {
 		if !s.Moved() {
 			return s, nil
 		}
@@ -25,7 +28,7 @@ func (c *Client) Content(ctx context.Context, s *dfs.FileStatus, opts ...client.
 		stub := s.ID
 		to, err := dfs.ParsePath(s.Symlink())
 		if err == nil {
-			s, err = c.client.Stat(ctx, string(to), opts...)
+			s, err = parts.NoFollow(c.client).Stat(ctx, string(to), opts...)
 		}
 		if err == nil && s.IsDir() {
 			err = dfs.Errorf(dfs.NotFound, op, string(to), "a directory is in its place")
@@ -39,7 +42,7 @@ func (c *Client) Content(ctx context.Context, s *dfs.FileStatus, opts ...client.
 	}
 
 	return nil, dfs.Errorf(dfs.InvalidArgument, op, string(link), "more than %d levels of symbolic links",
-		session.MaxLinks)
+		maxStubs)
 }
 
 // Archived returns the files to which a policy moved the data of s, where s is the symbolic link
@@ -52,13 +55,13 @@ func (c *Client) Content(ctx context.Context, s *dfs.FileStatus, opts ...client.
 func (c *Client) Archived(
 	ctx context.Context, s *dfs.FileStatus, opts ...client.StatOption,
 ) (chain []*dfs.FileStatus, err error) {
-	for s.Moved() && len(chain) < session.MaxLinks {
+	for s.Moved() && len(chain) < maxStubs {
 		to, err := dfs.ParsePath(s.Symlink())
 		if err != nil {
 			break // A policy would have written an absolute target, so this link is not a stub.
 		}
 
-		next, err := c.client.Stat(ctx, string(to), opts...)
+		next, err := parts.NoFollow(c.client).Stat(ctx, string(to), opts...)
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 			break
 		}

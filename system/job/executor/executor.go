@@ -31,6 +31,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -68,6 +69,7 @@ const (
 
 // Start starts an executor in the background, without waiting for a master.
 func Start(c Config) *Executor {
+	c.Client = hostclient.NoFollow(c.Client) // A link must not lead a task out of its tree.
 	if c.Tasks == 0 {
 		c.Tasks = 4
 	}

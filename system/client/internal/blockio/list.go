@@ -17,11 +17,16 @@ const ListPageEntries = 1000
 // List implements client.Client.List.
 func (c *Client) List(ctx context.Context, dir dfs.Path, o Options) iter.Seq2[*dfs.FileStatus, error] {
 	return func(yield func(*dfs.FileStatus, error) bool) {
+		dir := dir
 		for token := o.StartAfter; ; {
 			page, next, err := c.ListPage(ctx, dir, token, &o)
 			if err != nil {
 				yield(nil, err)
 				return
+			}
+
+			if len(page) > 0 { // Stay in the same directory, even if a symbolic link to it changes.
+				dir = page[0].Path.Parent()
 			}
 
 			for _, entry := range page {

@@ -24,6 +24,12 @@ type Parts struct {
 // Of returns the parts of a *client.Client. Package client sets it during initialization.
 var Of func(client any) *Parts
 
+// NoFollow is hostclient.NoFollow for the packages beside it. C must be *client.Client.
+func NoFollow[C any](client C) C { return NewNoFollow(client).(C) }
+
+// NewNoFollow implements NoFollow. Package client sets it during initialization.
+var NewNoFollow func(client any) any
+
 // Environment holds the settings that hostclient.Config adds to client.Config.
 type Environment struct {
 	Host            host.Host

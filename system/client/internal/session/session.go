@@ -202,7 +202,7 @@ func (c *View) Mutate(ctx context.Context, op, path string, mutation *pb.Operati
 		}
 
 		sequence := current.Begin()
-		numbered := &pb.Operation{Sequence: sequence, Kind: mutation.Kind}
+		numbered := &pb.Operation{Sequence: sequence, NoFollow: c.NoFollow, Kind: mutation.Kind}
 		if c.Conn.Cache != nil {
 			numbered.NameHint = c.Conn.Cache.NameHint(c.ReadCaller, mutation)
 		}

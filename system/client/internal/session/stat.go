@@ -2,7 +2,6 @@ package session
 
 import (
 	"context"
-	gopath "path"
 	"strings"
 	"time"
 
@@ -29,11 +28,28 @@ func (o *StatOptions) SyncFields() (interval int64, override bool) {
 
 // Stat returns the status of path. It uses the metadata cache only if o is nil.
 func (c *View) Stat(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.FileStatus, error) {
-	if o == nil && c.Conn.Config.MetadataCache && c.ReadCaller.Consistency == pb.Consistency_LINEARIZABLE {
+	if c.usesCache(o) {
 		return c.Conn.Cache.Stat(ctx, c, path)
 	}
+	return c.getStatus(ctx, path, o, false)
+}
 
-	get := &pb.GetStatus{Path: string(path), TrustListing: c.Conn.Config.TrustListings}
+// Follow is like Stat, but has the master follow a symbolic link in the last component.
+func (c *View) Follow(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.FileStatus, error) {
+	if c.usesCache(o) {
+		if s, err := c.Conn.Cache.Stat(ctx, c, path); err != nil || s.Type != dfs.TypeSymlink {
+			return s, err
+		}
+	}
+	return c.getStatus(ctx, path, o, true)
+}
+
+func (c *View) usesCache(o *StatOptions) bool {
+	return o == nil && c.Conn.Config.MetadataCache && c.ReadCaller.Consistency == pb.Consistency_LINEARIZABLE
+}
+
+func (c *View) getStatus(ctx context.Context, path dfs.Path, o *StatOptions, follow bool) (*dfs.FileStatus, error) {
+	get := &pb.GetStatus{Path: string(path), TrustListing: c.Conn.Config.TrustListings, Follow: follow}
 	if o != nil {
 		get.Locations, get.Access = o.Locations, o.Access
 		get.SyncInterval, get.SyncOverride = o.SyncFields()
@@ -44,34 +60,6 @@ func (c *View) Stat(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.Fi
 		return nil, dfs.Wrap(err, "stat", string(path))
 	}
 	return StatusOf(result, "stat", path)
-}
-
-// MaxLinks limits the symbolic links that are followed in a row, as in Linux.
-const MaxLinks = 40
-
-// Follow is like Stat, but follows symbolic links in the last component. Absolute targets are
-// relative to the root of the namespace.
-func (c *View) Follow(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.FileStatus, error) {
-	for range MaxLinks {
-		s, err := c.Stat(ctx, path, o)
-		if err != nil || s.Symlink() == "" {
-			return s, err
-		}
-
-		to := s.Symlink()
-		if !strings.HasPrefix(to, "/") {
-			to = string(path.Parent()) + "/" + to
-		}
-
-		next, err := dfs.ParsePath(gopath.Clean(to))
-		if err != nil {
-			return nil, dfs.Wrap(err, "follow link", string(path))
-		}
-		path = next
-	}
-
-	return nil, dfs.Errorf(dfs.InvalidArgument, "follow link", string(path), "more than %d levels of symbolic links",
-		MaxLinks)
 }
 
 // Locate returns the locations of a file's blocks. The file is given by path, or by inode and

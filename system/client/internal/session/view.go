@@ -15,6 +15,9 @@ type View struct {
 	// ReadCaller is the Caller for reads, which need no session.
 	ReadCaller *rpc.Caller
 
+	// NoFollow sets Operation.no_follow.
+	NoFollow bool
+
 	who       dfs.Identity
 	anyMaster *rpc.Caller // for follower reads; nil if they are off
 
@@ -25,6 +28,18 @@ type View struct {
 // As returns a new View with linearizable reads.
 func (c *Conn) As(who dfs.Identity) *View {
 	return &View{Conn: c, who: who, ReadCaller: &rpc.Caller{Identity: rpc.IdentityToProto(who)}}
+}
+
+// As returns a new View with linearizable reads, which treats symbolic links as c does.
+func (c *View) As(who dfs.Identity) *View {
+	view := c.Conn.As(who)
+	view.NoFollow = c.NoFollow
+	return view
+}
+
+// WithNoFollow returns a View that is like c and shares its cached statuses, but has NoFollow set.
+func (c *View) WithNoFollow() *View {
+	return &View{Conn: c.Conn, ReadCaller: c.ReadCaller, NoFollow: true, who: c.who, anyMaster: c.anyMaster}
 }
 
 // Identity returns the identity of the view.
@@ -40,7 +55,7 @@ const Followers = -1
 
 // WithConsistency returns a new View whose reads have the given level.
 func (c *View) WithConsistency(level int) *View {
-	view := c.Conn.As(c.who)
+	view := c.As(c.who)
 	if level == Followers {
 		view.anyMaster = &rpc.Caller{Identity: view.ReadCaller.Identity, AnyMaster: true}
 	} else {
@@ -103,6 +118,9 @@ func (c *View) Caller(s *Session, route Route) *rpc.Caller {
 
 // Read executes a read-only operation, without a session. The caller adds the path to errors.
 func (c *View) Read(ctx context.Context, operation *pb.Operation, route Route) (*pb.Result, error) {
+	if c.NoFollow {
+		operation = &pb.Operation{NoFollow: true, Kind: operation.Kind}
+	}
 	if c.anyMaster != nil && rpc.ForAnyMaster(operation) && c.Conn.checkOpen() == nil {
 		if result, answered, err := c.readAtFollower(ctx, operation, route); answered {
 			return result, err

@@ -256,12 +256,16 @@ type Read struct {
 	Path     string // the path whose status the reply reveals, or empty
 	Children bool   // the reply lists the directory at Path
 	Siblings bool   // the reply has a Bloom filter of the names in the parent of Path
+	Symlinks bool   // the reply also depends on symbolic links, which can be anywhere
 }
 
 // Pending returns the cache invalidations that must be acknowledged before the reply to the given
 // read is sent. If it cannot determine them, it returns all pending invalidations. Call it inside
 // the StateMachine.View call that produced the reply.
 func (s *Service) Pending(r inodestore.Reader, read Read) cachelease.Invalidations {
+	if read.Symlinks && s.Table.Invalidating() {
+		return s.Table.All()
+	}
 	if !s.Table.Invalidating() || read.Path == "" {
 		return cachelease.Invalidations{}
 	}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"time"
 
+	protobuf "google.golang.org/protobuf/proto"
+
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/master/internal/leadership"
@@ -15,28 +17,98 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// StatFunc returns the status of a path, checking the permissions of the given user. It first syncs
-// the path with the under store if the last sync is older than interval.
-type StatFunc func(
-	ctx context.Context, path string, who *proto.Identity, interval time.Duration,
-) (*dfs.FileStatus, error)
+// Paths looks up paths with the permissions of a user.
+type Paths interface {
+	// Stat returns the status of a path, and follows no symbolic links. It first syncs the path
+	// with the under store if the last sync is older than interval.
+	Stat(ctx context.Context, path string, who *proto.Identity, interval time.Duration) (*dfs.FileStatus, error)
+	// RealPath follows the symbolic links that the namespace has in the ancestors of p, and with
+	// last also at p.
+	RealPath(ctx context.Context, p dfs.Path, who *proto.Identity, last bool) (dfs.Path, error)
+}
 
 // Validator rejects jobs and policies that are certain to fail or to lose data.
 type Validator struct {
 	*leadership.Epoch
 	stores *understore.Manager
-	status StatFunc
+	paths  Paths
 }
 
-// NewValidator returns a Validator that looks up paths with stat.
-func NewValidator(epoch *leadership.Epoch, stores *understore.Manager, stat StatFunc) *Validator {
-	return &Validator{Epoch: epoch, stores: stores, status: stat}
+// NewValidator returns a Validator.
+func NewValidator(epoch *leadership.Epoch, stores *understore.Manager, paths Paths) *Validator {
+	return &Validator{Epoch: epoch, stores: stores, paths: paths}
 }
 
 // CheckJob validates a job with its owner's permissions, and returns the paths at which the job
 // starts walking the tree. A path is treated as a glob pattern only if no file has that literal
 // name. Paths are synced first, so a job can name what was just added to the under store.
+//
+// It replaces the symbolic links in the paths and the target of spec. Tasks follow none, so a job
+// stays in its trees if a link changes.
 func (v *Validator) CheckJob(
+	ctx context.Context, spec *proto.JobSpec, owner *proto.Identity,
+) ([]*proto.JobRoot, error) {
+	if err := job.Check(spec); err != nil {
+		return nil, err
+	}
+	if _, err := v.resolve(ctx, spec, owner); err != nil {
+		return nil, err
+	}
+
+	for range maxUnloadedLinks {
+		roots, invalid := v.checkResolved(ctx, spec, owner)
+		changed, err := v.resolve(ctx, spec, owner) // The check's syncs may have loaded a link.
+		if err != nil || !changed {
+			return roots, cmp.Or(err, invalid)
+		}
+	}
+	return nil, dfs.Errorf(dfs.Unavailable, "submit "+spec.Kind+" job", "",
+		"its paths have more symbolic links than can be loaded at once: retry")
+}
+
+// maxUnloadedLinks limits how often one submission is checked.
+const maxUnloadedLinks = 64
+
+// resolve replaces the paths and the target of spec with those to which their links lead. A link
+// that is itself copied, moved, removed or replaced is not followed.
+func (v *Validator) resolve(ctx context.Context, spec *proto.JobSpec, owner *proto.Identity) (changed bool, _ error) {
+	replace := func(text *string, last bool) error {
+		p, err := dfs.ParsePath(*text)
+		if err != nil {
+			return err
+		}
+
+		to, err := v.paths.RealPath(ctx, p, owner, last)
+		if err == nil && to != p {
+			*text = string(to)
+			changed = true
+		}
+		return dfs.Wrap(err, "submit "+spec.Kind+" job", string(p))
+	}
+
+	last := spec.Target == "" && spec.Kind != job.Remove
+	if spec.Attributes != nil {
+		recursive := protobuf.CloneOf(spec.Attributes)
+		recursive.Recursive = true
+		last = last && namespace.AppliesToTarget(recursive)
+	}
+
+	for i := range spec.Paths {
+		if err := replace(&spec.Paths[i], last); err != nil {
+			return false, err
+		}
+	}
+
+	if spec.Target != "" {
+		if err := replace(&spec.Target, false); err != nil {
+			return false, err
+		}
+	}
+	return changed, nil
+}
+
+// checkResolved is CheckJob for a spec whose known links are resolved.
+func (v *Validator) checkResolved(
 	ctx context.Context, spec *proto.JobSpec, owner *proto.Identity,
 ) ([]*proto.JobRoot, error) {
 	if err := job.Check(spec); err != nil {
@@ -107,11 +179,11 @@ func (v *Validator) rootOf(
 		root.Path = string(p)
 	}
 
-	_, err := v.status(ctx, text, owner, interval)
+	_, err := v.paths.Stat(ctx, text, owner, interval)
 	if dfs.IsKind(err, dfs.NotFound) && job.IsPattern(text) && spec.Target == "" && spec.Kind != job.Remove {
 		root, err = job.RootOf(text)
 		if err == nil {
-			_, err = v.status(ctx, root.Path, owner, interval)
+			_, err = v.paths.Stat(ctx, root.Path, owner, interval)
 		}
 	}
 
@@ -197,7 +269,7 @@ func (v *Validator) checkTarget(ctx context.Context, op string, spec *proto.JobS
 func (v *Validator) checkTargetType(
 	ctx context.Context, op string, source, target dfs.Path, owner *proto.Identity, into bool,
 ) error {
-	parent, err := v.status(ctx, string(target.Parent()), owner, 0)
+	parent, err := v.paths.Stat(ctx, string(target.Parent()), owner, 0)
 	if err == nil && !parent.IsDir() {
 		err = dfs.Errorf(dfs.NotDirectory, "", "", "it is a file or a link: choose another target")
 	}
@@ -205,12 +277,12 @@ func (v *Validator) checkTargetType(
 		return dfs.Wrap(err, op+": find the target's directory", string(target.Parent()))
 	}
 
-	to, err := v.status(ctx, string(target), owner, dfs.SyncNever)
+	to, err := v.paths.Stat(ctx, string(target), owner, dfs.SyncNever)
 	if err != nil {
 		return nil // The job will create it.
 	}
 
-	from, err := v.status(ctx, string(source), owner, dfs.SyncNever)
+	from, err := v.paths.Stat(ctx, string(source), owner, dfs.SyncNever)
 	switch dir := into || (err == nil && from.IsDir()); {
 	case dir && !to.IsDir():
 		return dfs.Errorf(dfs.NotDirectory, op, string(target),
@@ -233,6 +305,11 @@ func (v *Validator) CheckPolicy(ctx context.Context, p *proto.Policy, owner *pro
 	root, err := job.RootOf(p.Pattern)
 	if err != nil {
 		return err
+	}
+
+	if to, err := v.paths.RealPath(ctx, dfs.Path(root.Path), owner, true); err == nil && string(to) != root.Path {
+		return dfs.Errorf(dfs.InvalidArgument, "add policy", p.Name,
+			"policies do not follow symbolic links: name %s instead of %s", to, root.Path)
 	}
 
 	mounts := v.State.Mounts()

@@ -335,3 +335,11 @@ func changeXattr(n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) error {
 	n.Xattr = all
 	return nil
 }
+
+// AppliesToTarget reports whether op, if its path is a symbolic link, changes the link's target. A
+// TTL does not, because a removal never follows a link. Neither does a recursive change of the
+// owner or group, as with chown -R.
+func AppliesToTarget(op *proto.SetAttribute) bool {
+	givesAway := op.Recursive && (op.Owner != nil || op.Group != nil)
+	return op.Ttl == nil && op.TtlAction == nil && op.IfInode == 0 && !givesAway
+}

@@ -228,6 +228,9 @@ type Request struct {
 	// Operation is the client's original request. It is logged before the under store is changed,
 	// so that a new leader can finish the mutation.
 	Operation *proto.Operation
+	// Resolutions say how the paths of Operation were found. Unless Lock is set, the mutation fails
+	// with ErrResolveAgain if they no longer hold.
+	Resolutions []Resolution
 	// More is the number of requests that the caller will evaluate right after this one. If it is
 	// not 0, the batch is not proposed until Proposal.Propose or Wait, so that all of them share
 	// one disk sync.
@@ -284,7 +287,7 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 		if !e.open.empty() {
 			e.open.due.Set() // Do not hold back the batch while waiting.
 		}
-		if waiter == nil && !r.MetadataOnly && e.pathLocks.isHeld(r.Lock, paths) {
+		if waiter == nil && !r.MetadataOnly && e.pathLocks.blocks(r.Lock, paths) {
 			waiter = e.pathLocks.enqueue(slices.Clone(paths), e.h.Now())
 		}
 		e.mu.Unlock()
@@ -316,6 +319,12 @@ func (e *Evaluator) evaluateAndUnlock(r *Request, paths []dfs.Path, f func(t *tx
 	}
 	if e.triedInStore(r) {
 		return nil, ErrNeedsStore
+	}
+
+	if r.Lock == nil && len(r.Resolutions) > 0 {
+		if err := e.checkResolutions(*r); err != nil {
+			return nil, err
+		}
 	}
 
 	t := &e.txn
@@ -350,6 +359,7 @@ func (e *Evaluator) evaluateAndUnlock(r *Request, paths []dfs.Path, f func(t *tx
 	}
 
 	if t.partial {
+		r.Resolutions = nil // The remaining steps must take place at the same paths.
 		t.commit(Request{}) // Only the last step records the result.
 		return nil, errEvaluateAgain
 	}
@@ -390,7 +400,7 @@ func (e *Evaluator) obstacle(r Request, paths []dfs.Path) host.Event {
 		e.open.bytes >= maxBatchBytes || (e.open.bytes > 0 && e.open.bytes+r.bytes > maxEntryBytes) {
 		return e.open.done
 	}
-	if e.pathLocks.isHeld(r.Lock, paths) {
+	if e.pathLocks.blocks(r.Lock, paths) {
 		return e.pathLocks.nextChange(e.h)
 	}
 	return nil

@@ -59,8 +59,7 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 		}
 
 		if !f.inode.IsDir() {
-			return f, dfs.Errorf(dfs.NotDirectory, "look up", string(p), "%q in the path is not a directory",
-				f.inode.Name)
+			return f, errBelowFile(t, f.inode, p)
 		}
 
 		if r.File == 0 && !allowed(r, f.inode, permExecute) {
@@ -89,6 +88,20 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 		return f, checkStubs(t, r, f.deepest, f.inode, p)
 	}
 	return f, nil
+}
+
+// errBelowFile returns the error for the path p, which continues below the file n.
+func errBelowFile(t tree, n *inodestore.Inode, p dfs.Path) error {
+	err := dfs.Errorf(dfs.NotDirectory, "look up", string(p), "%q in the path is not a directory", n.Name)
+	if id := linkedFile(n); id != 0 {
+		n, _ = inodeByID(t, t.Record, id) // The lookup fails in any case.
+	}
+
+	if n != nil && n.Type == dfs.TypeSymlink {
+		err.Detail += " but a symbolic link, which is not followed here: name its target"
+		err.Err = ErrSymlink
+	}
+	return err
 }
 
 // nameOf returns n's name for error messages.

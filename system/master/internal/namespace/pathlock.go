@@ -18,6 +18,7 @@ import (
 type PathLock struct {
 	e        *Evaluator
 	paths    []dfs.Path
+	via      []dfs.Path  // see LockVia
 	since    time.Time   // when it was acquired
 	last     *batch      // the last batch with a proposal under this lock, or nil
 	readOnly bool        // the holder does not change the under store
@@ -33,6 +34,12 @@ type PathLock struct {
 // describes. It fails only if ctx or the leadership epoch ends.
 func (e *Evaluator) LockPaths(ctx context.Context, paths ...dfs.Path) (*PathLock, error) {
 	return e.lock(ctx, &PathLock{e: e, paths: paths})
+}
+
+// LockVia is like LockPaths, and also keeps other mutations from changing the entries via, which
+// have led to paths, or their ancestors. Any number of locks can share those entries.
+func (e *Evaluator) LockVia(ctx context.Context, via []dfs.Path, paths ...dfs.Path) (*PathLock, error) {
+	return e.lock(ctx, &PathLock{e: e, paths: paths, via: via})
 }
 
 // BreakLocks is like LockPaths for the path p, but does not wait for the locks at or below p. It
@@ -74,8 +81,8 @@ func (e *Evaluator) lock(ctx context.Context, c *PathLock) (*PathLock, error) {
 		}
 
 		now := e.h.Now()
-		held := e.pathLocks.isHeld(nil, c.paths)
-		if !held && (c.breaks || !e.pathLocks.mustYield(w, c.paths, now)) {
+		held := e.pathLocks.isHeld(nil, c.paths) || e.pathLocks.conflictsVia(c)
+		if !held && (c.breaks || !e.pathLocks.mustYield(w, slices.Concat(c.paths, c.via), now)) {
 			c.since = now
 			e.pathLocks.add(c)
 			for _, w := range e.watches {
@@ -134,6 +141,9 @@ func (e *Evaluator) stopWaiting(w *lockWaiter) {
 
 // Paths returns the locked paths.
 func (c *PathLock) Paths() []dfs.Path { return c.paths }
+
+// Via returns the entries that were passed to LockVia.
+func (c *PathLock) Via() []dfs.Path { return c.via }
 
 // Wanted reports whether another operation waits for one of the locked paths itself.
 func (c *PathLock) Wanted() bool {
@@ -259,6 +269,28 @@ func (t *pathLockTable) isHeld(own *PathLock, paths []dfs.Path) bool {
 	return slices.ContainsFunc(t.held, func(c *PathLock) bool { return c != own && overlap(c.paths, paths) })
 }
 
+// blocks reports whether a mutation of paths must wait. own is its lock, or nil.
+func (t *pathLockTable) blocks(own *PathLock, paths []dfs.Path) bool {
+	if t.isHeld(own, paths) {
+		return true
+	}
+	return own == nil && slices.ContainsFunc(t.held, func(c *PathLock) bool { return c.leadsThrough(paths) })
+}
+
+// conflictsVia reports whether the holder of c could change the links that have led another holder
+// to its paths, or the reverse. Syncs are exempt, so that they never delay the readers of a link.
+func (t *pathLockTable) conflictsVia(c *PathLock) bool {
+	return !c.readOnly && !c.breaks && slices.ContainsFunc(t.held, func(other *PathLock) bool {
+		return !other.readOnly && (other.leadsThrough(c.paths) || c.leadsThrough(other.paths))
+	})
+}
+
+// leadsThrough reports whether one of paths is at or above an entry that was passed to LockVia.
+func (c *PathLock) leadsThrough(paths []dfs.Path) bool {
+	return len(c.via) > 0 &&
+		slices.ContainsFunc(paths, func(p dfs.Path) bool { return slices.ContainsFunc(c.via, p.Contains) })
+}
+
 // commitsBelow reports whether a file below dir is being committed.
 func (t *pathLockTable) commitsBelow(dir dfs.Path) bool {
 	return slices.ContainsFunc(t.held, func(c *PathLock) bool {
@@ -285,7 +317,7 @@ func (t *pathLockTable) mustYield(own *lockWaiter, paths []dfs.Path, now time.Ti
 func (t *pathLockTable) isStuck(w *lockWaiter, now time.Time) bool {
 	limit := max(minStuck, now.Sub(w.since)/2)
 	return slices.ContainsFunc(t.held, func(c *PathLock) bool {
-		return now.Sub(c.since).Abs() >= limit && overlap(c.paths, w.paths)
+		return now.Sub(c.since).Abs() >= limit && (overlap(c.paths, w.paths) || c.leadsThrough(w.paths))
 	})
 }
 

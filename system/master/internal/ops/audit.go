@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
@@ -47,10 +48,18 @@ func Audit(
 			continue
 		}
 
-		audit.Record(ctx, security.Event{
+		event := security.Event{
 			Kind: kind, Principal: req.Principal(), User: req.Identity.User, Op: string(s.field.Name()),
 			Path: s.path(ops[i]), Detail: describe(ops[i]), Err: rpc.ErrorFromProto(result.GetError()),
-		})
+		}
+		if to := result.GetResolved(); to != nil {
+			event.Detail = strings.TrimSpace(event.Detail + " through symbolic links in " + event.Path)
+			event.Path = to.Path
+			if to.Source != "" {
+				event.Detail += ", where the source is " + to.Source
+			}
+		}
+		audit.Record(ctx, event)
 	}
 }
 

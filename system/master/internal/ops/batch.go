@@ -123,7 +123,7 @@ func (b *batch) dispatch(i int) {
 
 	req := b.req
 	req.Sequence = op.Sequence
-	b.spawn(i, "metadata-operation", b.mountOf(s.path(op)), func(ctx context.Context) *proto.Result {
+	b.spawn(i, "metadata-operation", b.mountOfMutation(req, s, op), func(ctx context.Context) *proto.Result {
 		return b.runBlocking(ctx, req, s, op)
 	})
 }
@@ -149,6 +149,7 @@ func (b *batch) runInline(i int, s *spec) bool {
 	req := b.req
 	req.Sequence = op.Sequence
 	req.File = file
+	req.Resolutions = s.assumeNoSymlink(b.ops[i])
 	req.More = len(b.ops) - 1 - i
 	res, err := s.mutate(b.ctx, &b.call, req, op)
 	switch {
@@ -157,7 +158,8 @@ func (b *batch) runInline(i int, s *spec) bool {
 	case err == nil:
 		m := pendingMutation{index: i, proposal: b.call.proposal, build: b.call.build, early: s.earlyReply}
 		b.pending = append(slices.Grow(b.pending, 1+req.More), m)
-	case errors.Is(err, errMustBlock), errors.Is(err, namespace.ErrPrimaryMoved), b.isRunning(req):
+	case errors.Is(err, errMustBlock), errors.Is(err, namespace.ErrPrimaryMoved), b.isRunning(req),
+		b.failedAtSymlink(b.req, s, b.ops[i], err):
 		return false
 	default:
 		b.fail(i, err)

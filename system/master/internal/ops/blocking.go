@@ -94,7 +94,7 @@ func (x *Executor) runBlocking(ctx context.Context, r namespace.Request, s *spec
 // start waits for a slot of the mutation's under store, and then runs one attempt of the
 // mutation. A mutation that must continue after its caller gives up runs in its own goroutine.
 func (x *Executor) start(ctx context.Context, r namespace.Request, s *spec, op *proto.Operation, run *run) {
-	mount := x.mountOf(s.path(op))
+	mount := x.mountOfMutation(r, s, op)
 	if op.GetUnmount() != nil || op.GetChangeMount() != nil { // These repair a store that holds all its slots.
 		mount = 0
 	}
@@ -123,11 +123,16 @@ func (x *Executor) start(ctx context.Context, r namespace.Request, s *spec, op *
 
 // attempt runs a blocking mutation once and returns its result.
 func (x *Executor) attempt(ctx context.Context, r namespace.Request, s *spec, op *proto.Operation) *proto.Result {
-	res, err := x.replayOrRun(ctx, r, s, op)
-	if err == nil {
-		return res
+	res, paths, err := x.runFollowing(ctx, r, s, op)
+	if err != nil {
+		res = x.failure(ctx, err)
 	}
+	res.Resolved = paths
+	return res
+}
 
+// failure returns the result of an attempt that has failed with err.
+func (x *Executor) failure(ctx context.Context, err error) *proto.Result {
 	if x.Ctx.Err() != nil { // The next leader continues the mutation.
 		return errorResult(x.NotLeader("execute operation"))
 	}
@@ -146,14 +151,8 @@ func (x *Executor) attempt(ctx context.Context, r namespace.Request, s *spec, op
 func (x *Executor) replayOrRun(
 	ctx context.Context, r namespace.Request, s *spec, op *proto.Operation,
 ) (*proto.Result, error) {
-	c := x.background()
-	if p, err := x.Evaluator.Replay(r); err != nil {
-		return nil, err
-	} else if p != nil {
-		if err := p.Wait(ctx); err != nil {
-			return nil, err
-		}
-		return c.statusReply(namespace.Outcome{}, s.path(op))(p), nil
+	if res, err := x.replay(ctx, r, s, op); res != nil || err != nil {
+		return res, err
 	}
 
 	r.Operation = op
@@ -161,12 +160,34 @@ func (x *Executor) replayOrRun(
 		return nil, err
 	}
 
+	if err := x.Evaluator.CheckResolutions(r); err != nil { // The sync may have found a link.
+		return nil, err
+	}
+	if s.takesSteps(op) {
+		r.Resolutions = nil
+	}
+
+	c := x.background()
 	return c.retryOnRelink(ctx, func() (*proto.Result, error) {
 		r := r
 		resolved, file := x.resolvePrimary(&r, s, op)
 		r.File = file
 		return s.mutate(ctx, c, r, resolved)
 	})
+}
+
+// replay returns a mutation's recorded result, or nil if there is none.
+func (x *Executor) replay(
+	ctx context.Context, r namespace.Request, s *spec, op *proto.Operation,
+) (*proto.Result, error) {
+	p, err := x.Evaluator.Replay(r)
+	if p == nil || err != nil {
+		return nil, err
+	}
+	if err := p.Wait(ctx); err != nil {
+		return nil, err
+	}
+	return x.background().statusReply(namespace.Outcome{}, s.path(op))(p), nil
 }
 
 // Running returns the number of blocking client mutations in progress.

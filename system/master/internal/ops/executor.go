@@ -15,6 +15,8 @@
 // client resends the operation alone (slowstore.go). A hung under store therefore delays only the
 // operations that need it.
 //
+// Handlers get paths whose symbolic links have been resolved (symlink.go).
+//
 // # Writing through
 //
 // A write-through mutation locks its paths, checks that it is allowed, logs an intent, changes the
@@ -108,17 +110,31 @@ func (x *Executor) Recover(ctx context.Context) error {
 }
 
 // Stat returns the status of a path, checking the permissions of the given user. It first syncs the
-// path with the under store if the last sync is older than interval.
+// path with the under store if the last sync is older than interval. It follows no links.
 func (x *Executor) Stat(
 	ctx context.Context, path string, who *proto.Identity, interval time.Duration,
 ) (*dfs.FileStatus, error) {
 	get := &proto.GetStatus{Path: path, SyncOverride: true, SyncInterval: int64(interval)}
-	ops := []*proto.Operation{{Kind: &proto.Operation_GetStatus{GetStatus: get}}}
+	ops := []*proto.Operation{{NoFollow: true, Kind: &proto.Operation_GetStatus{GetStatus: get}}}
 	res := x.Execute(ctx, *x.RequestFor(who), proto.Consistency_LINEARIZABLE, ops)[0]
 	if err := rpc.ErrorFromProto(res.Error); err != nil {
 		return nil, err
 	}
 	return rpc.StatusFromProto(res.Status), nil
+}
+
+// RealPath returns the path that a mutation of p by the given user would act on, which need not
+// exist. With last, it also follows a link in the last component. It consults under stores only
+// about the links that the namespace has, and their targets.
+func (x *Executor) RealPath(ctx context.Context, p dfs.Path, who *proto.Identity, last bool) (dfs.Path, error) {
+	op := &proto.Operation{Kind: &proto.Operation_Remove{Remove: &proto.Remove{Path: string(p)}}}
+	if last {
+		op.Kind = &proto.Operation_Free{Free: &proto.Free{Path: string(p)}}
+	}
+
+	s := specOf(op)
+	out, err := x.resolveSynced(ctx, *x.RequestFor(who), s, op)
+	return dfs.Path(s.path(out.op)), err
 }
 
 // call is the context in which a mutation's handler runs.

@@ -37,7 +37,7 @@ func linkFile(ctx context.Context, c *call, r namespace.Request, op *proto.LinkF
 // op with the path that holds the file's inode (its primary link), and the file's ID. It returns op
 // and 0 if the path is not such a link, or if op acts on the link itself, as a removal does.
 func (x *Executor) resolvePrimary(r *namespace.Request, s *spec, op *proto.Operation) (*proto.Operation, dfs.InodeID) {
-	if !x.State.HasHardLinks() || s.followsLinks == nil || !s.followsLinks(op) {
+	if !x.State.HasHardLinks() || s.usesInode == nil || !s.usesInode(op) {
 		return op, 0
 	}
 

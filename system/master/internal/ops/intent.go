@@ -29,6 +29,7 @@ var probeResumed = host.NewProbe("a new leader resumes an under-store change")
 type redoRecord struct {
 	Identity  dfs.Identity
 	Paths     []dfs.Path // the locked paths
+	Via       []dfs.Path `json:",omitempty"` // see Evaluator.LockVia
 	Operation []byte     // an encoded proto.Operation
 	Began     time.Time
 }
@@ -56,7 +57,7 @@ func (c *call) redoRecordOf(r *namespace.Request) ([]byte, error) {
 		return nil, err
 	}
 	return json.Marshal(redoRecord{
-		Identity: r.Identity, Paths: r.Lock.Paths(), Operation: op, Began: c.Host.Now().UTC(),
+		Identity: r.Identity, Paths: r.Lock.Paths(), Via: r.Lock.Via(), Operation: op, Began: c.Host.Now().UTC(),
 	})
 }
 
@@ -101,7 +102,7 @@ func (x *Executor) resume(r namespace.Request, logged []byte) bool {
 	if op.GetCompleteFile() != nil {
 		lock, err = x.Evaluator.LockForCommit(atOnce, p.Paths[0])
 	} else {
-		lock, err = x.Evaluator.LockPaths(atOnce, p.Paths...)
+		lock, err = x.Evaluator.LockVia(atOnce, p.Via, p.Paths...)
 	}
 
 	if err != nil {

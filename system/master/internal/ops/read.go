@@ -22,6 +22,10 @@ type view struct {
 	// On a follower, fresh has the queries that the leader has found to be within their intervals.
 	fresh     map[metasync.Query]bool
 	uncounted bool // the reads are not those of a client, or are repeated after a sync
+	linked    bool // the operation has met a symbolic link
+	// synced has the syncs that have been made for the operation. If linked is set, they are not
+	// requested again.
+	synced []metasync.Query
 
 	// checkFreshness sets sync if the result is valid only after a sync with the under store, and
 	// expiring if it soon will be.
@@ -44,13 +48,22 @@ const maxResponseBytes = 8 << 20
 func (v *view) read(op *proto.Operation) *proto.Result {
 	v.sync, v.expiring = nil, nil
 	v.reveals = coherence.Read{}
+	v.linked = false
 	client := v.req.Client
 	if client != nil && client.Batched && client.ResponseBytes.Load() > maxResponseBytes {
 		return errorResult(dfs.Errorf(dfs.ResourceExhausted, "execute batch", "",
 			"the results of the batch are too large: send fewer operations at a time"))
 	}
 
-	res, err := specOf(op).read(v, op)
+	s := specOf(op)
+	res, err := s.read(v, op)
+	if s.mayHaveMetSymlink(op, res, err) {
+		if r := v.resolve(s, op); r.linked() {
+			res = v.readResolved(s, r)
+			err = nil
+		}
+	}
+
 	if err != nil {
 		return errorResult(err)
 	}

@@ -5,9 +5,9 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// This file enforces dfs.Scope. Comparing paths is enough, because the master never follows a
-// symbolic link: a client does, with further requests. A hard link within a scope is a file within
-// it, but only another credential can have linked it from outside.
+// This file enforces dfs.Scope. Comparing paths is enough, because an operation is checked again
+// after its symbolic links are resolved. A hard link within a scope is a file within it, but only
+// another credential can have linked it from outside.
 
 // withinScope reports whether a restricted credential may send op. It refuses every operation that
 // it does not list.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -29,6 +30,11 @@ func (x *Executor) mountOf(path string) dfs.MountID {
 		return mount.ID
 	}
 	return 0
+}
+
+// mountOfMutation returns the under-store mount to which the path of op leads, or 0.
+func (x *Executor) mountOfMutation(r namespace.Request, s *spec, op *proto.Operation) dfs.MountID {
+	return x.mountOf(s.path(x.resolveApplied(r, s, op).op))
 }
 
 // withoutDelaying calls run, which may wait for the given mount's store. If the client resends slow

@@ -3,6 +3,7 @@ package ops
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -31,16 +32,20 @@ type freshness struct {
 	interval     time.Duration
 	trustListing bool
 	walk         time.Duration // see ListStatus.walk_ns
+	maxAge       time.Duration // see GetStatus.max_age_ns
 }
 
 func statusFreshness(op *proto.GetStatus) freshness {
-	return freshness{override: op.SyncOverride, interval: time.Duration(op.SyncInterval), trustListing: op.TrustListing}
+	return freshness{
+		override: op.SyncOverride, interval: time.Duration(op.SyncInterval), trustListing: op.TrustListing,
+		maxAge: time.Duration(op.MaxAgeNs),
+	}
 }
 
 func listFreshness(op *proto.ListStatus) freshness {
 	return freshness{
 		children: true, override: op.SyncOverride, interval: time.Duration(op.SyncInterval),
-		walk: max(time.Duration(op.WalkNs), 0),
+		walk: max(time.Duration(op.WalkNs), 0), maxAge: time.Duration(op.MaxAgeNs),
 	}
 }
 
@@ -68,6 +73,7 @@ type syncRequest struct {
 	limit    time.Duration // if positive, how long the operation waits for an optional sync
 	// directory is set for the sync of one known entry. It is that entry, or else its parent.
 	directory dfs.Path
+	linked    bool // the operation has met a symbolic link, and may need further syncs
 }
 
 // checkFreshness applies the rule of freshness to the result of looking up p, which is n or err. It
@@ -81,7 +87,16 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 		return
 	}
 
+	recent := metasync.Query{Path: p, Children: f.children, Interval: f.maxAge}
+	if f.maxAge > 0 && f.requested(mount) != 0 && v.validity(recent, f.maxAge).Due() {
+		f.override, f.interval = true, f.maxAge
+	}
+
 	q := f.query(p, mount)
+	if v.linked && slices.Contains(v.synced, q) {
+		return
+	}
+
 	interval := mount.IntervalFor(f.requested(mount))
 	want := understore.Revalidation{Query: q}
 	known := true // the namespace has an answer, although perhaps a stale one
@@ -105,7 +120,7 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 
 	validity := v.validity(q, interval)
 	stale := !known || want.RecheckAbsence || validity.Due()
-	if v.leader != nil && !v.uncounted && !f.override && interval >= 0 {
+	if v.leader != nil && !v.uncounted && !v.linked && !f.override && interval >= 0 {
 		v.leader.Stores.CountRead(mount.ID, err == nil && known && stale)
 	}
 
@@ -119,7 +134,7 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 	// A request for an interval of 0 fails during an outage, because its caller is about to act on
 	// what the store has now. So does a miss in a mount with that interval.
 	strict := interval == 0 && (f.override || understore.IsAbsent(err))
-	v.sync = &syncRequest{Revalidation: want, mount: mount, optional: known && !strict}
+	v.sync = &syncRequest{Revalidation: want, mount: mount, optional: known && !strict, linked: v.linked}
 
 	// A store that is only slow or busy is no reason to serve stale metadata. The exception is a
 	// directory with the default interval that is too large to list while its reader waits.
@@ -273,43 +288,58 @@ func (x *Executor) sync(ctx context.Context, want *syncRequest) (synced bool, er
 }
 
 // readSynced syncs a read's path with the under store and then repeats the read. During an outage
-// it returns known, the result from before the sync.
+// it returns known, the result from before the sync. With symbolic links, each sync can reveal the
+// need for another.
 func (x *Executor) readSynced(
 	ctx context.Context, req namespace.Request, op *proto.Operation, want *syncRequest, known *proto.Result,
 ) *proto.Result {
+	for done := []metasync.Query(nil); len(done) < maxSyncs; {
+		synced, err := x.syncInSlot(ctx, want)
+		if err != nil {
+			return errorResult(err)
+		}
+		if !synced && !want.linked {
+			return known
+		}
+
+		// Confirm leadership again, because the batch's leadership check came before the changes
+		// that the sync has logged.
+		if err := x.ReadIndex.Wait(ctx); err != nil {
+			return errorResult(err)
+		}
+
+		done = append(done, want.Query)
+		var pending cachelease.Invalidations
+		_ = x.State.View(func(r inodestore.Reader) error {
+			v := x.newView(r, &req)
+			v.uncounted = true
+			v.synced = done
+			known = v.read(op)
+			pending = x.Coherence.Pending(r, v.reveals)
+			if !v.linked && !want.linked {
+				v.sync = nil
+			}
+			want = v.sync
+			return nil
+		})
+
+		if err := pending.Wait(ctx); err != nil {
+			return errorResult(err)
+		}
+		if want == nil {
+			return known
+		}
+	}
+	return errorResult(errTooManySyncs(specOf(op).path(op)))
+}
+
+// syncInSlot is like sync for a caller that holds no slot of the under store.
+func (x *Executor) syncInSlot(ctx context.Context, want *syncRequest) (synced bool, err error) {
 	if !want.optional { // Stores.Try limits the optional syncs.
 		if err := x.slots.Acquire(ctx, want.mount.ID, 1); err != nil {
-			return errorResult(dfs.Wrap(err, "wait for the under store", string(want.Path)))
+			return false, dfs.Wrap(err, "wait for the under store", string(want.Path))
 		}
 		defer x.slots.Release(want.mount.ID, 1)
 	}
-
-	synced, err := x.sync(ctx, want)
-	if err != nil {
-		return errorResult(err)
-	}
-	if !synced {
-		return known
-	}
-
-	// Confirm leadership again, because the batch's leadership check came before the changes that
-	// the sync has logged.
-	if err := x.ReadIndex.Wait(ctx); err != nil {
-		return errorResult(err)
-	}
-
-	var res *proto.Result
-	var pending cachelease.Invalidations
-	_ = x.State.View(func(r inodestore.Reader) error {
-		v := x.newView(r, &req)
-		v.uncounted = true
-		res = v.read(op)
-		pending = x.Coherence.Pending(r, v.reveals)
-		return nil
-	})
-
-	if err := pending.Wait(ctx); err != nil {
-		return errorResult(err)
-	}
-	return res
+	return x.sync(ctx, want)
 }

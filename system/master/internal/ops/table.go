@@ -26,14 +26,14 @@ func operations() []spec {
 	)
 
 	return []spec{
-		{handler: read((*op).GetGetStatus, getStatus), roles: clients},
-		{handler: read((*op).GetListStatus, listStatus), roles: clients},
-		{handler: read((*op).GetLocateBlocks, locateBlocks), roles: clients},
+		{handler: read((*op).GetGetStatus, getStatus), roles: clients, symlinks: symlinksOfStatus},
+		{handler: read((*op).GetListStatus, listStatus), roles: clients, symlinks: toDirectory},
+		{handler: read((*op).GetLocateBlocks, locateBlocks), roles: clients, symlinks: toEntry},
 		{handler: read((*op).GetListMounts, listMounts), roles: clients},
 		{handler: read((*op).GetListWorkers, listWorkers), roles: clients},
-		{handler: read((*op).GetListLocks, listLocks), roles: clients},
+		{handler: read((*op).GetListLocks, listLocks), roles: clients, symlinks: toEntry},
 		{handler: read((*op).GetNoteAccess, noteAccess), roles: clients},
-		{handler: read((*op).GetGetUsage, getUsage), roles: clients},
+		{handler: read((*op).GetGetUsage, getUsage), roles: clients, symlinks: toDirectory},
 		{handler: read((*op).GetListQuotas, listQuotas), roles: clients},
 		{handler: read((*op).GetListShares, listShares), roles: clients},
 		{handler: read((*op).GetListRecords, listRecords), roles: managers},
@@ -43,32 +43,34 @@ func operations() []spec {
 
 		{handler: mutation((*op).GetOpenSession, openSession), roles: clients},
 		{handler: mutation((*op).GetKeepAlive, keepAlive), roles: clients, blocks: true, unqueued: true},
-		{handler: mutation((*op).GetLockFile, lockFile), roles: clients},
+		{handler: mutation((*op).GetLockFile, lockFile), roles: clients, symlinks: notLast},
 
 		{handler: pathMutation((*op).GetCreateFile, createFile), roles: clients, audit: mutates, needsSpace: true,
-			exclusive: createsNew, followsLinks: overwrites, detached: createsSymlink, earlyReply: true,
-			claims: claimOfCreate},
+			exclusive: createsNew, usesInode: overwrites, detached: createsSymlink, earlyReply: true,
+			claims: claimOfCreate, symlinks: notLast},
 		{handler: mutation((*op).GetCompleteFile, completeFile), roles: clients, audit: mutates,
-			followsLinks: always, detached: always, claims: claimOfComplete},
+			usesInode: always, detached: always, claims: claimOfComplete},
 		{handler: mutation((*op).GetAbandonFile, abandonFile), roles: clients, audit: mutates},
 		{handler: pathMutation((*op).GetMakeDirectory, makeDirectory), roles: clients, audit: mutates, needsSpace: true,
-			exclusive: makesNewDirectory, detached: always, claims: claimOfMkdir},
+			exclusive: makesNewDirectory, detached: always, claims: claimOfMkdir, symlinks: symlinksOfMkdir},
 		{handler: mutation((*op).GetRename, rename), roles: clients, audit: mutates, needsSpace: true,
-			needsEntry: true, exclusive: renamesNew, detached: always, claims: claimOfRename},
+			needsEntry: true, exclusive: renamesNew, detached: always, claims: claimOfRename, symlinks: notLast},
 		{handler: mutation((*op).GetLinkFile, linkFile), roles: clients, audit: mutates, needsSpace: true,
-			needsEntry: true, exclusive: always, claims: claimOfLink},
+			needsEntry: true, exclusive: always, claims: claimOfLink, symlinks: notLast},
 		{handler: pathMutation((*op).GetRemove, remove), roles: clients, audit: mutates,
-			needsEntry: true, detached: always},
+			needsEntry: true, detached: always, symlinks: notLast},
 		{handler: pathMutation((*op).GetSetAttribute, setAttribute), roles: clients, audit: mutates, needsSpace: true,
-			needsEntry: true, followsLinks: always},
+			needsEntry: true, usesInode: always, symlinks: symlinksOfSetAttribute},
 		{handler: pathMutation((*op).GetSetXattr, setXattr), roles: clients, audit: mutates, needsSpace: true,
-			needsEntry: true, followsLinks: always},
+			needsEntry: true, usesInode: always, symlinks: notLast},
 		{handler: pathMutation((*op).GetSetTags, setTags), roles: clients, audit: mutates, needsSpace: true,
-			needsEntry: true, blocks: true, followsLinks: always, detached: always},
+			needsEntry: true, blocks: true, usesInode: always, detached: always, symlinks: notLast},
 		{handler: pathMutation((*op).GetLoadProperties, loadProperties), roles: clients,
-			blocks: true, followsLinks: always},
-		{handler: pathMutation((*op).GetSetQuota, setQuota), roles: clients, audit: administers, needsEntry: true},
-		{handler: pathMutation((*op).GetSetShare, setShare), roles: clients, audit: administers, needsEntry: true},
+			blocks: true, usesInode: always, symlinks: notLast},
+		{handler: pathMutation((*op).GetSetQuota, setQuota), roles: clients, audit: administers, needsEntry: true,
+			symlinks: toDirectory},
+		{handler: pathMutation((*op).GetSetShare, setShare), roles: clients, audit: administers, needsEntry: true,
+			symlinks: toDirectory},
 		{handler: mutation((*op).GetPutRecord, putRecord), roles: managers, audit: administers},
 
 		{handler: read((*op).GetListCredentials, listCredentials), roles: issuers | security.Gateway},
@@ -84,11 +86,11 @@ func operations() []spec {
 			blocks: true, detached: always},
 
 		{handler: pathMutation((*op).GetFree, free), roles: clients, audit: mutates,
-			needsEntry: true, blocks: true, followsLinks: always},
+			needsEntry: true, blocks: true, usesInode: always, symlinks: toEntry},
 		{handler: pathMutation((*op).GetPersist, requestPersist), roles: clients, audit: mutates,
-			needsEntry: true, blocks: true, followsLinks: always},
+			needsEntry: true, blocks: true, usesInode: always, symlinks: toEntry},
 		{handler: pathMutation((*op).GetLoad, load), roles: clients, audit: mutates, needsSpace: true,
-			blocks: true, followsLinks: always},
+			blocks: true, usesInode: always, symlinks: toDirectory},
 	}
 }
 
@@ -106,6 +108,9 @@ type spec struct {
 	roles security.Role
 	// audit is how the operation is recorded in the audit log. If it is empty, only denials are.
 	audit security.EventKind
+	// symlinks returns the symbolic links that the operation follows in the last component of a
+	// path. It follows all in the other components. nil means that it follows none at all.
+	symlinks func(*proto.Operation) namespace.Follow
 
 	// The remaining fields apply only to mutations.
 
@@ -123,10 +128,10 @@ type spec struct {
 	// claims returns the name that the operation may add. If the under store could have another
 	// user's entry there, it is asked first. nil means none.
 	claims func(*Executor, *proto.Operation) claim
-	// followsLinks reports whether the operation acts on a file rather than on one of its names. If
+	// usesInode reports whether the operation acts on a file rather than on one of its names. If
 	// so, a path that is an additional hard link is replaced by the path that holds the file's
 	// inode. nil means false.
-	followsLinks func(*proto.Operation) bool
+	usesInode func(*proto.Operation) bool
 	// detached reports whether the operation changes an under store before the namespace, and so
 	// must continue after its caller gives up. nil means false.
 	detached func(*proto.Operation) bool

@@ -14,12 +14,16 @@ import (
 func (c *call) withLock(
 	ctx context.Context, r namespace.Request, f func(namespace.Request) (*proto.Result, error), paths ...dfs.Path,
 ) (*proto.Result, error) {
-	lock, err := c.Evaluator.LockPaths(ctx, paths...)
+	lock, err := c.Evaluator.LockVia(ctx, r.Via(), paths...)
 	if err != nil {
 		return nil, err
 	}
 	r.Lock = lock
 	defer c.unlock(r)
+
+	if err := c.Evaluator.CheckResolutions(r); err != nil {
+		return nil, err
+	}
 	return f(r)
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/settings"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/auth"
 	"github.com/forebay/forebay/system/host"
@@ -199,7 +200,7 @@ list, and only what the user "nobody" may. No path is public by default.`,
 		Use: "add PATH...", Short: "Make files or directory trees public", Args: cobra.MinimumNArgs(1),
 		Example: "  forebay auth public add /datasets/open",
 		RunE: dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-			if _, err := c.Stat(ctx, string(path)); err != nil {
+			if _, err := hostclient.NoFollow(c).Stat(ctx, string(path)); err != nil {
 				return err
 			}
 			return auth.NewStore(c).AddPublic(ctx, path)

@@ -241,7 +241,7 @@ func testCommand(dialer *connection.Dialer) *cobra.Command {
 			return err
 		}
 
-		s, err := c.Stat(ctx, string(path))
+		s, err := c.Resolve(ctx, string(path))
 		switch {
 		case dfs.IsKind(err, dfs.NotFound), dfs.IsKind(err, dfs.NotDirectory):
 			return exitcode.ErrFalse

@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/dfs/acledit"
 )
@@ -150,11 +151,12 @@ recalculated unless you give it. New files inherit the default entries of their 
 	}
 
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
+		editor := admin.For(hostclient.NoFollow(c))
 		return visitACLs(ctx, con, c, path, *recursive, func(s *dfs.FileStatus) error {
 			if *recursive && !s.IsDir() {
-				return admin.For(c).EditACL(ctx, s, edit.ForFiles())
+				return editor.EditACL(ctx, s, edit.ForFiles())
 			}
-			return admin.For(c).EditACL(ctx, s, edit)
+			return editor.EditACL(ctx, s, edit)
 		})
 	})
 	return cmd

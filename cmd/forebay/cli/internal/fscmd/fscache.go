@@ -187,7 +187,7 @@ store. Files that are created later do not inherit the setting.`,
 	}
 
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-		if s, err := c.Stat(ctx, string(path)); err == nil && s.IsDir() && !set.Recursive {
+		if s, err := c.Resolve(ctx, string(path)); err == nil && s.IsDir() && !set.Recursive {
 			return dfs.Errorf(dfs.IsDirectory, "set replication", string(path),
 				"directories have no replicas: use -R for the files below it")
 		}

@@ -94,7 +94,8 @@ func (j *treeJob) remove(ctx context.Context, c *client.Client, path dfs.Path, o
 		return direct()
 	}
 
-	if s, err := c.Stat(ctx, string(path), client.WithoutSync()); !j.background && (err != nil || s.MountID == 0) {
+	s, err := c.Stat(ctx, string(path), client.WithoutSync())
+	if !j.background && (err != nil || s.MountID == 0 || !s.IsDir()) {
 		return direct()
 	}
 	return j.run(ctx, c, path, &pb.JobSpec{Kind: job.Remove, Force: o.Force}, direct)

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"hash/fnv"
 	"path"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/connection"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -54,12 +56,22 @@ process only if the source is not persisted, or the write type is MUST_CACHE or 
 			return err
 		}
 
-		source, target, err := sourceAndTarget(ctx, c, args)
+		_, target, err := sourceAndTarget(ctx, c, args)
 		if err != nil {
 			return err
 		}
 
-		status, err := c.Stat(ctx, string(source))
+		status, err := statSource(ctx, c, args[0])
+		if err != nil {
+			return err
+		}
+
+		source := status.Path
+		if status.IsDir() && flags.recursive && !source.Contains(target) {
+			target, err = realTarget(ctx, c, target)
+			c = hostclient.NoFollow(c)
+		}
+
 		switch {
 		case err != nil:
 			return err
@@ -82,7 +94,7 @@ process only if the source is not persisted, or the write type is MUST_CACHE or 
 // copied as links. The exception is a link that a policy left behind when it archived a file: the
 // file's content is copied instead.
 func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool, opts []client.CreateOption) error {
-	return c.WalkDir(t.ctx, string(source), func(visited string, s *dfs.FileStatus, err error) error {
+	return hostclient.NoFollow(c).WalkDir(t.ctx, string(source), func(visited string, s *dfs.FileStatus, err error) error {
 		path := dfs.Path(visited)
 		if err != nil {
 			t.fail(err)
@@ -166,7 +178,8 @@ func mvCommand(dialer *connection.Dialer) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "mv SOURCE TARGET", Short: "Rename a file or directory", Args: cobra.ExactArgs(2),
 		Long: "Rename a file or directory. SOURCE and TARGET must be in the same under store. To move files " +
-			"to\nanother under store, use 'forebay job submit move'.",
+			"to\nanother under store, use 'forebay job submit move'.\n\nIf both are symbolic links, -f " +
+			"replaces TARGET atomically, even if it leads to a directory.",
 		Example: "  forebay fs mv /dataset/.tmp /dataset/ready",
 	}
 
@@ -190,6 +203,13 @@ func move(ctx context.Context, c *client.Client, args []string, replace bool) er
 		return firstErr // The rename may have had an effect.
 	}
 
+	if isSymlink(ctx, c, args[0]) && isSymlink(ctx, c, args[1]) && !strings.HasSuffix(args[1], "/") {
+		if !replace {
+			return firstErr
+		}
+		return c.Rename(ctx, args[0], args[1])
+	}
+
 	source, target, err := sourceAndTarget(ctx, c, args)
 	switch {
 	case err != nil:
@@ -200,6 +220,12 @@ func move(ctx context.Context, c *client.Client, args []string, replace bool) er
 		return firstErr
 	}
 	return c.Rename(ctx, string(source), string(target), client.WithNoReplace())
+}
+
+// isSymlink reports whether name is known to be a symbolic link.
+func isSymlink(ctx context.Context, c *client.Client, name string) bool {
+	s, err := c.Stat(ctx, name, client.WithoutSync())
+	return err == nil && s.Type == dfs.TypeSymlink
 }
 
 func lnCommand(dialer *connection.Dialer) *cobra.Command {
@@ -236,8 +262,8 @@ func rmCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *co
 	var o client.RemoveOptions
 	cmd := &cobra.Command{
 		Use: "rm PATH...", Short: "Remove files and directories", Args: cobra.MinimumNArgs(1),
-		Long: `Remove files and directories from the namespace and from the under store. Symbolic links are
-removed, never followed.
+		Long: `Remove files and directories from the namespace and from the under store. A symbolic link at PATH or
+below it is removed, never followed.
 
 Two safety checks prevent data loss, and --force skips both:
   - With -r, nothing is removed if the under store has files in the tree that Forebay has not

@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/localfile"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -46,7 +47,7 @@ appears under its name only when it is complete. If LOCAL is -, write to standar
 				if into {
 					at = filepath.Join(target, source.Name())
 				}
-				err = g.get(source, at, into)
+				err = g.get(text, at, into)
 			}
 			g.t.fail(err)
 		}
@@ -68,18 +69,19 @@ type getter struct {
 //
 // get never follows a symbolic link below that directory. Copying an earlier source could have
 // created such a link, which would redirect later files to a place outside the directory.
-func (g *getter) get(source dfs.Path, target string, inside bool) error {
-	status, err := g.c.Stat(g.t.ctx, string(source))
+func (g *getter) get(argument, target string, inside bool) error {
+	status, err := statSource(g.t.ctx, g.c, argument)
 	switch {
 	case err != nil:
 		return err
 	case !status.IsDir():
 		return g.file(status, target)
 	case !g.flags.recursive:
-		return dfs.Errorf(dfs.IsDirectory, "get", string(source), "use -r to copy a directory")
+		return dfs.Errorf(dfs.IsDirectory, "get", argument, "use -r to copy a directory")
 	}
 
-	return g.c.WalkDir(g.t.ctx, string(source), func(visited string, s *dfs.FileStatus, err error) error {
+	source := status.Path
+	return hostclient.NoFollow(g.c).WalkDir(g.t.ctx, string(source), func(visited string, s *dfs.FileStatus, err error) error {
 		path := dfs.Path(visited)
 		if err != nil {
 			g.t.fail(err)

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/localfile"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -113,13 +115,49 @@ is read from standard input.`,
 	return cmd
 }
 
-// isDirectory reports whether path exists and is a directory.
+// isDirectory reports whether path is a directory, or a symbolic link to one.
 func isDirectory(ctx context.Context, c *client.Client, path dfs.Path) (bool, error) {
 	s, err := c.Stat(ctx, string(path))
+	if err == nil && s.Type == dfs.TypeSymlink && !s.Moved() {
+		s, err = c.Resolve(ctx, string(path))
+	}
+
 	if dfs.IsKind(err, dfs.NotFound) {
 		return false, nil
 	}
 	return err == nil && s.IsDir(), err
+}
+
+// realTarget returns target without the symbolic links in its ancestors, which it creates if they
+// are missing. A tree is copied there with a client that follows no links, so that a link in an
+// existing tree cannot redirect its files.
+func realTarget(ctx context.Context, c *client.Client, target dfs.Path) (dfs.Path, error) {
+	if target.Parent().IsRoot() {
+		return target, nil
+	}
+
+	parent, err := c.Resolve(ctx, string(target.Parent()))
+	if dfs.IsKind(err, dfs.NotFound) || (err == nil && parent.Path != target.Parent()) {
+		// This also has the master check that the links are safe to write through.
+		if err := c.Mkdir(ctx, string(target.Parent()), client.WithParents()); err != nil {
+			return "", err
+		}
+		parent, err = c.Resolve(ctx, string(target.Parent()))
+	}
+
+	if err != nil {
+		return "", err
+	}
+	return parent.Path.Join(target.Name()), nil
+}
+
+// statSource returns the status of the source of a copy. As with cp -r, a symbolic link is itself
+// the source, unless the argument ends with a slash.
+func statSource(ctx context.Context, c *client.Client, argument string) (*dfs.FileStatus, error) {
+	if strings.HasSuffix(argument, "/") {
+		return c.Resolve(ctx, argument)
+	}
+	return c.Stat(ctx, argument)
 }
 
 // PutTarget returns the namespace path to which a local source is copied. If the flag into is set,
@@ -233,6 +271,18 @@ func (p *putter) tree(source string, target dfs.Path) error {
 		return localfile.Error("put", source, err)
 	}
 
+	target, err = realTarget(p.t.ctx, p.c, target)
+	if err != nil {
+		return err
+	}
+
+	inner := *p
+	inner.c = hostclient.NoFollow(p.c)
+	return inner.walk(source, target)
+}
+
+// walk implements tree, for paths without symbolic links.
+func (p *putter) walk(source string, target dfs.Path) error {
 	return filepath.WalkDir(source, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			p.t.fail(localfile.Error("put", path, err))

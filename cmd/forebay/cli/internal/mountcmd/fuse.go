@@ -22,6 +22,7 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/settings"
 	"github.com/forebay/forebay/fuse"
 	"github.com/forebay/forebay/fuse/supervisor"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -312,7 +313,7 @@ func (d *daemon) serve(ctx context.Context, source string) error {
 	if !o.Supervisor.Resuming() {
 		// Skip this check when resuming after a crash. Applications are blocked until the daemon
 		// serves again, and their requests may not need the cluster.
-		if s, err := c.Stat(ctx, string(o.Root)); err != nil {
+		if s, err := hostclient.NoFollow(c).Stat(ctx, string(o.Root)); err != nil {
 			return err
 		} else if !s.IsDir() {
 			return dfs.Errorf(dfs.NotDirectory, "mount", string(o.Root), "only directories can be mounted")
