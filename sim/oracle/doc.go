@@ -7,6 +7,7 @@
 //
 //	Oracle            Contract            Invariant
 //	Tree              linearizability     acknowledged files exist and removed ones do not
+//	Tree.RealPath     linearizability     an operation acts where its links lead at that moment
 //	Registers         linearizability     a read sees every earlier acknowledged write
 //	ExclusiveCreates  linearizability     at most one concurrent create succeeds
 //	MutualExclusion   linearizability     clients never hold conflicting locks

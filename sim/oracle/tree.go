@@ -19,6 +19,7 @@ type Tree struct {
 	files          map[dfs.Path]*File
 	order          []dfs.Path
 	dirs           []dfs.Path
+	links          map[dfs.Path]string // the targets of symbolic links
 	indeterminates []Indeterminate
 }
 

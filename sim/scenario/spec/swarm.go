@@ -141,7 +141,7 @@ var LongOperations = append([]string{
 	"append", "read-ranges", "external-create", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount",
 	"persist-status",
 	"external-change", "external-symlink", "walk", "import", "quota", "cache-advice", "activity", "epoch",
-	"atomic-write", "external-overwrite", "share",
+	"atomic-write", "external-overwrite", "share", "symlinks",
 }, FUSEOperations...)
 
 // swarmLongOperations enables a random subset of LongOperations and, in half of the cases, the

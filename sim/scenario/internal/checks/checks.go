@@ -223,7 +223,7 @@ func (c *Checker) CheckBlocks(ctx context.Context, there map[dfs.InodeID]uint32)
 var leaveCachedBlocks = []string{
 	"overwrite", "contended-rename", "mount", "job", "link", "mirror", "external-create", "external-symlink",
 	"external-change", "import", "quota", "compose", "flush", "atomic-write", "external-overwrite", "share",
-	"tenants",
+	"tenants", "symlinks",
 }
 
 // mustBeDropped reports whether it is a violation for a worker to still hold f. Pinned and

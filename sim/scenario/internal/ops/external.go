@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/sim/scenario/internal/user"
 	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
@@ -87,6 +88,11 @@ var collisionRequests = []struct {
 		return c.Client.Remove(ctx, string(c.own), client.RemoveOptions{})
 	}},
 	{"a write below it", func(c *collision, ctx context.Context) error {
+		// A client that follows links would explicitly overwrite the file in a link's target.
+		following := c.Client
+		c.Client = hostclient.NoFollow(following)
+		defer func() { c.Client = following }()
+
 		p := c.name.Join("victim")
 		return c.Put(ctx, p, c.NewFile(p, 100), client.WithOverwrite())
 	}},

@@ -72,6 +72,7 @@ var ByName = map[string]Operation{
 	"scan":               scan,
 	"share":              share,
 	"stat":               stat,
+	"symlinks":           symlinks,
 	"tenants":            tenants.Run,
 	"token":              useToken,
 	"ttl":                expire,

@@ -1,0 +1,194 @@
+package cluster
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/sim/store"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// linkToFile creates /m/real/f, and the link /m/in/link to its directory.
+func (s *sharedStore) linkToFile() {
+	s.Helper()
+	s.check(s.client.WriteFile(s.ctx, "/m/real/f", []byte("data"), client.WithParents()))
+	s.check(s.client.Symlink(s.ctx, "../real", "/m/in/link", client.WithParents()))
+}
+
+// TestSymlinksGiveNoRights checks permissions, scopes and the clients that follow no links.
+func TestSymlinksGiveNoRights(t *testing.T) {
+	onBothStores(t, func(s *sharedStore) {
+		s.linkToFile()
+		refused := func(c *client.Client, name string, kind dfs.Kind) {
+			s.Helper()
+			_, err := c.ReadFile(s.ctx, name)
+			s.wantKind(err, kind)
+			s.wantKind(c.WriteFile(s.ctx, name, nil), kind)
+			s.wantKind(c.Remove(s.ctx, name, client.RemoveOptions{}), kind)
+			s.wantKind(c.Rename(s.ctx, name, "/m/in/taken"), kind)
+		}
+
+		refused(fuseclient.For(s.client).AsGateway().As(s.client.Identity()), "/m/in/link/f", dfs.NotDirectory)
+
+		scoped := s.client.As(dfs.Identity{User: "root", Scope: dfs.Scope{Path: "/m/in"}})
+		s.check(scoped.Symlink(s.ctx, "..", "/m/in/up"))
+		s.check(scoped.Symlink(s.ctx, "/m/none/../in", "/m/in/probe"))
+
+		for _, name := range []string{"/m/in/link/f", "/m/in/up/real/f", "/m/in/up/none", "/m/in/probe/f"} {
+			refused(scoped, name, dfs.PermissionDenied)
+		}
+
+		s.wantKind(scoped.Pin(s.ctx, "/m/in/up"), dfs.PermissionDenied)
+		for _, err := range scoped.List(s.ctx, "/m/in/up") {
+			s.wantKind(err, dfs.PermissionDenied)
+		}
+		s.check(scoped.Mkdir(s.ctx, "/m/in/up/in/d"))
+
+		s.chmod("/m/real", 0o777)
+		s.check(s.eve.Symlink(s.ctx, "in/d/../link", "/m/eves"))
+		for _, dir := range []string{"/m/in", "/m/in/d", "/m/real"} {
+			s.chmod(dir, 0o700)
+			refused(s.eve, "/m/eves/f", dfs.PermissionDenied)
+			s.chmod(dir, 0o777)
+		}
+
+		s.chmod("/m", 0o1777)
+		s.wantKind(s.client.WriteFile(s.ctx, "/m/eves/f", nil), dfs.PermissionDenied)
+		s.check(s.eve.WriteFile(s.ctx, "/m/eves/own", nil))
+	})
+}
+
+// TestRemovalsStopAtSymlinks checks that neither a recursive removal nor a TTL reaches a target.
+func TestRemovalsStopAtSymlinks(t *testing.T) {
+	onBothStores(t, func(s *sharedStore) {
+		for _, name := range []string{"/m/in/link/", "/m/in"} {
+			s.linkToFile()
+			s.check(s.client.Remove(s.ctx, name, client.RemoveOptions{Recursive: true, Force: true}))
+			s.wantInStore("/m/real/f", true)
+		}
+
+		s.linkToFile()
+		s.check(s.client.SetTTL(s.ctx, "/m/in/link", time.Second, dfs.TTLDelete))
+		s.wait()
+		s.wantInStore("/m/real/f", true)
+	})
+}
+
+// TestSymlinksInStore checks that links which another program creates and switches obey the sync
+// interval, and that known ones work during an outage.
+func TestSymlinksInStore(t *testing.T) {
+	onSharedStore(t, false, func(s *sharedStore) {
+		linker, _ := ufs.As[ufs.Symlinker](s.store.On(s.node))
+		leadsTo := func(want dfs.Path, opts ...client.StatOption) {
+			t.Helper()
+			if got, err := s.client.Stat(s.ctx, "/m/latest/f", opts...); err != nil || got.Path != want {
+				t.Errorf("Stat = %v, %v; want %s", got, err, want)
+			}
+		}
+
+		point := func(target string) {
+			s.putOutside("/m/" + target + "/f")
+			_ = s.store.Remove(s.ctx, "latest") // It is missing at first.
+			s.check(linker.Symlink(s.ctx, "latest", target, ufs.Attributes{}))
+		}
+
+		point("v1")
+		leadsTo("/m/v1/f")
+		point("v2")
+		leadsTo("/m/v2/f", client.WithSyncInterval(0))
+		point("v3")
+		s.wait()
+		s.check(s.client.WriteFile(s.ctx, "/m/latest/new", nil))
+		s.wantInStore("/m/v3/new", true)
+		leadsTo("/m/v3/f")
+
+		s.check(s.store.SetFaults(store.Faults{Stalled: true}))
+		s.wait()
+		leadsTo("/m/v3/f")
+		s.check(s.store.SetFaults(store.Faults{}))
+	})
+}
+
+// TestSymlinkSwitchedDuringMutation switches a link at each stage of a slow mkdir through it. After
+// the switch, the old target must not change.
+func TestSymlinkSwitchedDuringMutation(t *testing.T) {
+	onBothStores(t, func(s *sharedStore) {
+		for delay := time.Duration(0); delay < 200*time.Millisecond; delay += 5 * time.Millisecond {
+			dir := "/m/" + delay.String()
+			for _, name := range []string{"old", "new"} {
+				s.check(s.client.Mkdir(s.ctx, dir+"/"+name, client.WithParents()))
+				s.check(s.client.Symlink(s.ctx, name, dir+"/to-"+name, client.WithWriteType(dfs.WriteMustCache)))
+			}
+
+			var err error
+			done := s.node.NewEvent()
+			s.node.Go("mkdir", func() {
+				defer done.Set()
+				err = s.client.Mkdir(s.ctx, dir+"/to-old/d")
+			})
+			exists := func(name string) bool {
+				_, err := s.client.Stat(s.ctx, dir+name, client.WithoutSync())
+				return err == nil
+			}
+
+			s.check(s.node.Sleep(s.ctx, delay))
+			s.check(s.client.Rename(s.ctx, dir+"/to-new", dir+"/to-old"))
+			early := exists("/old/d")
+			s.check(done.Wait(s.ctx))
+			s.check(err)
+			if exists("/old/d") != early || exists("/new/d") == early {
+				s.Errorf("%s: the mkdir did not take effect where the link led at the time", dir)
+			}
+		}
+	})
+}
+
+// TestJobsResolveSymlinks checks that a job's paths are resolved when it is submitted.
+func TestJobsResolveSymlinks(t *testing.T) {
+	b := newTestCluster(t, 1, Config{Masters: 1, Workers: 1, Jobs: true})
+	b.step("create", func(ctx context.Context) error {
+		if err := b.client.WriteFile(ctx, "/real/d/f", []byte("data"), client.WithParents()); err != nil {
+			return err
+		}
+		return b.client.Symlink(ctx, "real", "/link")
+	})
+
+	b.step("move into itself", func(ctx context.Context) error {
+		spec := &proto.JobSpec{Kind: job.Move, Paths: []string{"/real/d"}, Target: "/link/d/e"}
+		if _, err := admin.For(b.client).SubmitJob(ctx, spec); !dfs.IsKind(err, dfs.InvalidArgument) {
+			t.Errorf("SubmitJob = %v, want InvalidArgument", err)
+		}
+		return nil
+	})
+
+	for _, tc := range []struct {
+		spec *proto.JobSpec
+		want string
+	}{
+		{&proto.JobSpec{Kind: job.Load, Paths: []string{"/link"}}, "/real"},
+		{&proto.JobSpec{Kind: job.Free, Paths: []string{"/link/*/f"}}, "/real/*/f"},
+		{&proto.JobSpec{Kind: job.Copy, Paths: []string{"/link/d"}, Target: "/link/copy"}, "/real/d"},
+		{&proto.JobSpec{Kind: job.Remove, Paths: []string{"/link"}}, "/link"},
+	} {
+		var j *proto.Job
+		b.step("submit", func(ctx context.Context) (err error) {
+			j, err = admin.For(b.client).SubmitJob(ctx, tc.spec)
+			return err
+		})
+		if j := b.waitForJob(j.Id); j.State != proto.JobState_JOB_DONE || j.Spec.Paths[0] != tc.want {
+			t.Errorf("job = %v, want it done for %s", j, tc.want)
+		}
+	}
+
+	b.step("read the copy", func(ctx context.Context) error {
+		_, err := b.client.ReadFile(ctx, "/real/copy/f")
+		return err
+	})
+}

@@ -1,0 +1,145 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/forebay/forebay/sim/oracle"
+	"github.com/forebay/forebay/sim/scenario/internal/user"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// linkedTree is a scratch directory with the directories a, b and a/b, and symbolic links.
+type linkedTree struct {
+	u     *user.User
+	root  dfs.Path
+	model oracle.Tree
+}
+
+// symlinks works through random symbolic links, and then switches one during a mutation.
+func symlinks(ctx context.Context, u *user.User) error {
+	t := &linkedTree{u: u, root: u.Scratch(), model: oracle.Tree{Log: u.Tree.Log, Client: u.ID}}
+	err := t.build(ctx)
+	for i := 0; i < 6 && err == nil; i++ {
+		err = t.step(ctx, fmt.Sprintf("f%d", i))
+	}
+	if err != nil {
+		return err
+	}
+	return t.switchLink(ctx)
+}
+
+func (t *linkedTree) build(ctx context.Context) error {
+	for _, dir := range []dfs.Path{t.root.Parent(), t.root, t.root + "/a", t.root + "/b", t.root + "/a/b"} {
+		if err := t.u.Client.Mkdir(ctx, string(dir), client.WithParents()); err != nil {
+			return err
+		}
+		t.model.RecordMkdir(dir)
+	}
+
+	for _, link := range []dfs.Path{"/x", "/y", "/a/x"} {
+		target, _ := user.Choose(t.u, []string{
+			"a", "b/", "a/b", ".", "x", "y/b", "x/b/..", "b/../a", "b/f0", string(t.root + "/a"), string(t.root + "/y"),
+		})
+		if err := t.link(ctx, t.root+link, target); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (t *linkedTree) link(ctx context.Context, p dfs.Path, target string) error {
+	writeType, _ := user.Choose(t.u, []dfs.WriteType{dfs.WriteMustCache, dfs.WriteThrough})
+	t.model.RecordSymlink(p, target)
+	return t.u.Client.Symlink(ctx, target, string(p), client.WithWriteType(writeType))
+}
+
+func (t *linkedTree) check(ctx context.Context, p dfs.Path) error {
+	s, err := t.u.Client.Resolve(ctx, string(p))
+	return t.model.CheckRealPath(p, s, err)
+}
+
+// step looks up a random path. If that leads to a directory, it writes a file there, and may then
+// rename or remove it.
+func (t *linkedTree) step(ctx context.Context, name string) error {
+	u := t.u
+	suffix, _ := user.Choose(u, []dfs.Path{"/x", "/y", "/a/x", "/x/b", "/y/x", "/x/y/b"})
+	dir, _ := t.model.RealPath(t.root + suffix)
+	if err := t.check(ctx, t.root+suffix); err != nil || dir == "" || t.model.File(dir) != nil {
+		return err
+	}
+
+	linked, direct := (t.root + suffix).Join(name), dir.Join(name)
+	f := u.NewFile(direct, 100)
+	write := func() error {
+		t.model.RecordWrite(direct, f)
+		return u.CreateExclusive(ctx, linked, f.Bytes(), client.WithWriteType(dfs.WriteThrough))
+	}
+
+	change := func() error {
+		switch u.Rand.IntN(3) {
+		case 0:
+			t.model.RecordRename(direct, direct+"-renamed")
+			return u.Client.Rename(ctx, string(linked), string(linked+"-renamed"))
+		case 1:
+			t.model.RecordRemove(direct)
+			return u.Client.Remove(ctx, string(linked), client.RemoveOptions{})
+		}
+		return nil
+	}
+
+	if err := u.RunSteps("working through links", linked, write, change); err != nil {
+		return err
+	}
+	return cmp.Or(t.check(ctx, linked), t.check(ctx, direct), t.check(ctx, direct+"-renamed"))
+}
+
+// switchLink switches a link from a to b while a directory is created through it. The directory
+// must appear in only one of them, and in a only before the switch has been acknowledged.
+func (t *linkedTree) switchLink(ctx context.Context) error {
+	u := t.u
+	current, next := t.root+"/current", t.root+"/next"
+	if err := cmp.Or(t.link(ctx, current, "a"), t.link(ctx, next, "b")); err != nil {
+		return err
+	}
+
+	if _, err := listNames(ctx, u, t.root+"/a"); err != nil { // Later lookups there need no sync.
+		return err
+	}
+
+	var mkdirErr error
+	done := u.Node.NewEvent()
+	writeType := u.WriteType()
+	u.Node.Go("mkdir", func() {
+		defer done.Set()
+		mkdirErr = u.Client.Mkdir(ctx, string(current+"/new"), client.WithWriteType(writeType))
+	})
+
+	_ = u.Node.Sleep(ctx, time.Duration(u.Rand.Int64N(int64(time.Millisecond)<<u.Rand.IntN(7))))
+	switchErr := u.Client.Rename(ctx, string(next), string(current))
+	_, statErr := u.Client.Stat(ctx, string(t.root+"/a/new"), client.WithoutSync()) // A sync would wait for the mkdir.
+	early := statErr == nil
+	if dfs.IsKind(statErr, dfs.NotFound) {
+		statErr = nil
+	}
+
+	if err := cmp.Or(done.Wait(ctx), switchErr, statErr); err != nil {
+		return err
+	}
+
+	u.CheckExactlyOnce("mkdir through a link", current, mkdirErr)
+	if mkdirErr != nil {
+		return mkdirErr
+	}
+
+	t.model.RecordSymlink(current, "b")
+	if early {
+		t.model.RecordMkdir(t.root + "/a/new")
+	} else {
+		t.model.RecordMkdir(t.root + "/b/new")
+	}
+	return cmp.Or(t.check(ctx, t.root+"/a/new"), t.check(ctx, current+"/new"))
+}
