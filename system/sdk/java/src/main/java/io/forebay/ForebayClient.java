@@ -3,7 +3,6 @@ package io.forebay;
 import io.forebay.proto.BlockRoute;
 import io.forebay.proto.CreateFile;
 import io.forebay.proto.FileRef;
-import io.forebay.proto.FileType;
 import io.forebay.proto.GetStatus;
 import io.forebay.proto.MakeDirectory;
 import io.forebay.proto.Operation;
@@ -34,7 +33,6 @@ public final class ForebayClient implements Closeable {
   static final int ROUTE_BLOCKS = 16;
 
   private static final int MAX_ROUTE_BLOCKS = 16384;
-  private static final int MAX_LINKS = 40;
   private static final int APPEND_ATTEMPTS = 3;
 
   final Masters masters;
@@ -47,31 +45,10 @@ public final class ForebayClient implements Closeable {
     masters = new Masters(options);
   }
 
-  /** Executes GetStatus, and follows symbolic links in the last component. */
+  /** Executes GetStatus, and has the master follow all symbolic links. */
   Result lookup(String path, int route, boolean sync) throws IOException {
-    for (int i = 0; i < MAX_LINKS; i++) {
-      GetStatus.Builder get = GetStatus.newBuilder().setPath(path).setRoute(route).setSyncOverride(sync);
-      Result result = masters.read(Operation.newBuilder().setGetStatus(get));
-      if (result.getStatus().getType() != FileType.FILE_TYPE_SYMLINK) {
-        return result;
-      }
-      String target = result.getStatus().getTarget().toStringUtf8();
-      path = clean(target.startsWith("/") ? target : path + "/../" + target);
-    }
-    throw ForebayException.of("INVALID_ARGUMENT", path, "too many levels of symbolic links");
-  }
-
-  /** Resolves "." and ".." in an absolute path. */
-  private static String clean(String path) {
-    List<String> names = new ArrayList<>();
-    for (String name : path.split("/")) {
-      if (name.equals("..") && !names.isEmpty()) {
-        names.remove(names.size() - 1);
-      } else if (!name.matches("\\.{0,2}")) {
-        names.add(name);
-      }
-    }
-    return "/" + String.join("/", names);
+    GetStatus.Builder get = GetStatus.newBuilder().setPath(path).setRoute(route).setSyncOverride(sync).setFollow(true);
+    return masters.read(Operation.newBuilder().setGetStatus(get));
   }
 
   /** Returns the status of a file or directory, following symbolic links. */

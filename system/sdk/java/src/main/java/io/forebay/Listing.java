@@ -11,6 +11,8 @@ import java.nio.file.NotDirectoryException;
 
 /** The entries of a directory in the order of their names, fetched a page at a time. */
 public final class Listing {
+  private static final System.Logger LOG = System.getLogger(Listing.class.getName());
+
   private final ForebayClient client;
   private final String path;
   private final ListStatus.Builder request;
@@ -23,9 +25,9 @@ public final class Listing {
     request = ListStatus.newBuilder().setPath(path);
     fetch();
     if (page.getStatus().getType() == FileType.FILE_TYPE_SYMLINK) {
-      request.setPath(client.lookup(path, 0, false).getStatus().getPath());
-      fetch();
+      client.lookup(path, 0, false); // Report why a broken link cannot be listed.
     }
+    request.setPath(page.getStatus().getPath()); // Stay in this directory, even if a link to it changes.
   }
 
   private void fetch() throws IOException {
@@ -33,16 +35,27 @@ public final class Listing {
     position = 0;
   }
 
-  /** Returns the next entry, or null after the last. A link to a file is described as that file. */
+  /**
+   * Returns the next entry, or null after the last. A symbolic link is described as its target. It is
+   * left out with a warning if it has none, or if it would make a recursive listing endless.
+   */
   public FileInfo next() throws IOException {
-    while (position == page.getEntriesCount()) {
-      if (page.getNextToken().isEmpty()) {
-        return null;
+    while (position < page.getEntriesCount() || !page.getNextToken().isEmpty()) {
+      if (position == page.getEntriesCount()) {
+        request.setStartAfter(page.getNextToken());
+        fetch();
+        continue;
       }
-      request.setStartAfter(page.getNextToken());
-      fetch();
+      FileInfo next = describe(page.getEntries(position++));
+      if (next != null) {
+        return next;
+      }
     }
-    FileStatus entry = page.getEntries(position++);
+    return null;
+  }
+
+  /** Returns null for an entry that is left out. */
+  private FileInfo describe(FileStatus entry) throws IOException {
     String name = path;
     if (page.getStatus().getType() == FileType.FILE_TYPE_DIRECTORY) {
       name = path.replaceFirst("/$", "") + entry.getPath().substring(entry.getPath().lastIndexOf('/'));
@@ -50,12 +63,17 @@ public final class Listing {
     if (entry.getType() != FileType.FILE_TYPE_SYMLINK) {
       return new FileInfo(entry, name);
     }
+    String reason = "forms a cycle";
     try {
-      FileStatus target = client.lookup(entry.getPath(), 0, false).getStatus();
-      // Links to directories are left out, because they can form cycles.
-      return target.getType() == FileType.FILE_TYPE_FILE ? new FileInfo(target, name) : next();
+      Result target = client.lookup(name, 0, false);
+      if (!target.getResolved().getCycle()) {
+        return new FileInfo(target.getStatus(), name);
+      }
     } catch (FileNotFoundException | NotDirectoryException dangling) {
-      return next();
+      reason = "is not in the namespace";
     }
+    LOG.log(System.Logger.Level.WARNING, "omitting the symbolic link {0}, whose target {1} {2}", name,
+        entry.getTarget().toStringUtf8(), reason);
+    return null;
   }
 }

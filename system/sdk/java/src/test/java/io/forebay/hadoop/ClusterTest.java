@@ -88,6 +88,34 @@ public class ClusterTest {
   }
 
   @Test
+  public void followsLinkedPartitions() throws IOException {
+    FileSystem fs = fileSystem();
+    Path table = new Path(home, "table");
+    write(fs.create(new Path(table, "day=1/f")), new byte[] {1});
+    fs.mkdirs(new Path(home, "elsewhere"));
+    control("symlink?target=../elsewhere&path=" + table + "/day%3D2");
+    control("symlink?target=../table&path=" + home + "/elsewhere/cycle");
+    control("symlink?target=none&path=" + table + "/dangling");
+
+    Path linked = new Path(table, "day=2/f");
+    assertTrue(fs.mkdirs(linked.getParent()));
+    write(fs.create(linked.suffix(".tmp")), new byte[] {2});
+    assertTrue(fs.rename(linked.suffix(".tmp"), linked));
+    assertArrayEquals(new byte[] {2}, read(fs, linked));
+
+    List<Path> found = new ArrayList<>();
+    for (var files = fs.listFiles(table, true); files.hasNext(); ) {
+      found.add(Path.getPathWithoutSchemeAndAuthority(files.next().getPath()));
+    }
+    assertEquals(List.of(new Path(table, "day=1/f"), linked), found);
+    assertEquals(2, fs.listStatus(table).length);
+    assertEquals(2, fs.globStatus(new Path(table, "day=*/*")).length);
+
+    assertTrue(fs.delete(table, true));
+    assertTrue(fs.exists(new Path(home, "elsewhere/f")));
+  }
+
+  @Test
   public void writesAndAppends() throws IOException {
     for (Options.WriteType type : Options.WriteType.values()) {
       FileSystem fs = fileSystem("write.type", type.name(), "replicas", "2", "block.size", "1m");
