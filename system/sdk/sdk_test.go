@@ -25,6 +25,8 @@ import (
 	"github.com/forebay/forebay/system/gateway/auth"
 	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/testenv"
+	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
 // fixture is a cluster with TLS, of three masters and three workers. The clients under test are an
@@ -39,7 +41,8 @@ type fixture struct {
 	fuse    *testcluster.Node // the FUSE mount, or nil
 }
 
-func start(t *testing.T, target string) *fixture {
+// start starts the cluster. It may mount the given endpoints, and directories in fixture.dir.
+func start(t *testing.T, target string, endpoints ...string) *fixture {
 	f := &fixture{T: t, tools: os.Getenv("FOREBAY_SDKS")}
 	if f.tools == "" {
 		testenv.Missing(t, "it needs other languages: run make %s", target)
@@ -48,11 +51,14 @@ func start(t *testing.T, target string) *fixture {
 	f.dir = t.TempDir()
 	under := filepath.Join(f.dir, "under")
 	f.ok(errors.Join(os.Mkdir(under, 0o700), os.Chmod(under, 0o777)))
+
 	var err error
 	f.cluster, err = testcluster.Start(testcluster.Config{
 		Binary: testenv.Forebay(t), Dir: f.dir, Masters: 3, Workers: 3, Capacity: "1GiB", RootURI: under, TLS: true,
-		WorkerHosts: true, Metrics: true, Env: []string{"FOREBAY_SECURITY_MOUNTS=" + f.dir},
+		WorkerHosts: true, Metrics: true,
+		Env: []string{"FOREBAY_SECURITY_MOUNTS=" + strings.Join(append(endpoints, f.dir), ",")},
 	})
+
 	f.ok(err)
 	t.Cleanup(func() { f.ok(f.cluster.Close()) })
 
@@ -95,9 +101,11 @@ func (f *fixture) control(w http.ResponseWriter, r *http.Request) error {
 	case "/private": // Create a file that only root may read.
 		return f.root.WriteFile(ctx, path, []byte("private"), client.WithMode(0o600))
 	case "/mount": // Mount an empty directory.
-		dir := filepath.Join(f.dir, "other")
-		return errors.Join(os.Mkdir(dir, 0o700), os.Chmod(dir, 0o777),
+		dir, err := os.MkdirTemp(f.dir, "other")
+		return errors.Join(err, os.Chmod(dir, 0o777),
 			admin.For(f.root).Mount(ctx, admin.Mount{Path: dfs.Path(path), URI: dir}))
+	case "/symlink":
+		return f.root.Symlink(ctx, r.FormValue("target"), path)
 	case "/cached": // List the files in a tree that are cached.
 		return f.root.WalkDir(ctx, path, func(name string, s *dfs.FileStatus, err error) error {
 			if err == nil && !s.IsDir() {
@@ -276,11 +284,43 @@ func TestSpark(t *testing.T) {
 	f.example("spark", "spark")
 }
 
+// addBuckets creates two buckets, and mounts one of them at /bucket.
+func (f *fixture) addBuckets(server *s3server.Server) {
+	bucket := server.Bucket(f)
+	options := server.Options()
+	f.env = append(f.env, "TEST_BUCKET="+bucket, "TEST_OTHER_BUCKET="+server.Bucket(f),
+		"TEST_S3="+options["endpoint"]+" "+options["access_key"]+" "+options["secret_key"])
+
+	options[ufs.OptionOwner] = "nobody"
+	f.ok(admin.For(f.root).Mount(f.Context(), admin.Mount{
+		Path: "/bucket", URI: "s3://" + bucket, Options: options, SyncInterval: dfs.SyncNever,
+	}))
+}
+
+// addCluster starts a second cluster, without TLS.
+func (f *fixture) addCluster() {
+	other, err := testcluster.Start(testcluster.Config{
+		Binary: testenv.Forebay(f), Dir: f.TempDir(), Masters: 1, Workers: 1, Capacity: "256MiB", RootURI: f.TempDir(),
+	})
+	f.ok(err)
+	f.Cleanup(func() { f.ok(other.Close()) })
+
+	f.ok(other.Ready(f.Context()))
+	f.env = append(f.env, "TEST_OTHER_MASTER="+other.Masters()[0])
+}
+
 func TestPython(t *testing.T) {
-	f := start(t, "test-python")
+	server := s3server.Start(t)
+	f := start(t, "test-python", server.Options()["endpoint"], "s3://")
+	f.addBuckets(server)
+	f.addCluster()
+	f.env = append(f.env, "HF_UPDATE_DOWNLOAD_COUNTS=0", "HF_DATASETS_DISABLE_PROGRESS_BARS=1", "HF_HOME="+t.TempDir())
+
 	f.run("types", "python", filepath.Join(f.tools, "python/bin/mypy"), "--cache-dir", t.TempDir(), "src")
 	// PyTorch and TensorFlow each get a process of their own, because their libraries conflict.
-	for _, name := range []string{"fsspec", "libraries", "torch", "tensorflow", "mistakes", "files", "retry"} {
+	for _, name := range []string{
+		"fsspec", "s3fs", "links", "closing", "urls", "libraries", "torch", "tensorflow", "mistakes", "files", "retry",
+	} {
 		f.pytest(name, "python", "python/tests/test_"+name+".py")
 	}
 	for _, guide := range []string{"python", "pytorch", "tensorflow"} {

@@ -3,7 +3,7 @@
 import time
 
 import pytest
-from torch.utils.data import DataLoader, DistributedSampler, RandomSampler
+from torch.utils.data import DataLoader, DistributedSampler, RandomSampler, Subset, random_split
 
 from forebay import ForebayFileSystem
 from forebay.torch import FileDataset, PrefetchSampler
@@ -33,6 +33,17 @@ def test_workers_prefetch(dataset, home, control):
     while (cached := set(control(f"cached?path={home}").split())) != share and time.monotonic() < deadline:
         pass
     assert len(share) == 50 and cached == share
+
+
+def test_subsets(dataset, monkeypatch):
+    """The announced files are those that the loader then reads."""
+    announced, prefetch = [], dataset.fs.prefetch
+    monkeypatch.setattr(dataset.fs, "prefetch", lambda paths, plan: announced.extend(paths) or prefetch(paths, plan))
+    dataset.transform = lambda path, content: path
+    train, test = random_split(dataset, [80, 20])
+    mixed = Subset(test + Subset(train, range(0, 80, 2)), range(10, 50))
+    loader = DataLoader(mixed, batch_size=8, sampler=PrefetchSampler(RandomSampler(mixed), mixed))
+    assert [path for batch in loader for path in batch] == announced and len(announced) == 40
 
 
 def test_error_in_a_worker_process(dataset):

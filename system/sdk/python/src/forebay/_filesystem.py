@@ -13,15 +13,20 @@ import weakref
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from datetime import datetime, timezone
-from glob import has_magic
+from glob import escape, has_magic
 from typing import Any, NamedTuple, cast
 
 from fsspec.asyn import AbstractAsyncStreamedFile, AsyncFileSystem, get_loop, sync, sync_wrapper
 from fsspec.callbacks import DEFAULT_CALLBACK
-from fsspec.spec import AbstractBufferedFile
+from fsspec.compression import compr
+from fsspec.core import get_compression
+from fsspec.spec import AbstractBufferedFile, make_instance
 from fsspec.utils import stringify_path
 
+from forebay import _names
+from forebay._closing import Cleanups, CompressedFile
 from forebay._errors import ForebayError, make_error
+from forebay._invalidations import Invalidations
 from forebay._masters import Masters
 from forebay._proto import Message, pb
 from forebay._readahead import Readahead, join
@@ -33,6 +38,7 @@ _COPY_BYTES = 32 << 20
 _LINE_BYTES = 4 << 10  # how much readline examines at a time
 _APPEND_ATTEMPTS = 3
 _TYPES = {pb.FILE_TYPE_FILE: "file", pb.FILE_TYPE_DIRECTORY: "directory", pb.FILE_TYPE_SYMLINK: "link"}
+_BROKEN_LINK = {"NOT_FOUND", "NOT_DIRECTORY", "INVALID_ARGUMENT", "NAME_TOO_LONG", "PERMISSION_DENIED"}
 
 Info = dict[str, Any]
 
@@ -49,6 +55,13 @@ def _addresses(masters: str | Sequence[str] | None) -> list[str]:
     if not given or set(given) & set(known):
         given += [address for address in known if address not in given]
     return given or ["127.0.0.1:19998"]
+
+
+class _DefaultMasters:
+    """Makes FOREBAY_MASTERS a part of the key under which fsspec caches an instance."""
+
+    def __repr__(self) -> str:
+        return ",".join(_addresses(None))
 
 
 def _process_identity() -> Message:
@@ -90,10 +103,13 @@ class ForebayFileSystem(AsyncFileSystem):
         write_type: CACHE_THROUGH, THROUGH, ASYNC_THROUGH or MUST_CACHE.
         replicas: How many workers must have an ASYNC_THROUGH write before it succeeds.
         file_block_size: The block size of new files in bytes, or 0 for the cluster's default.
+        url_masters: The masters in a URL, which fsspec passes. They must agree with masters.
     """
 
     protocol = "forebay"
     root_marker = "/"
+    _default_masters = _DefaultMasters()
+    _extra_tokenize_attributes = ("_default_masters",)
 
     def __init__(
         self,
@@ -108,13 +124,13 @@ class ForebayFileSystem(AsyncFileSystem):
         write_type: str = "CACHE_THROUGH",
         replicas: int = 1,
         file_block_size: int = 0,
+        url_masters: str | None = None,
         **kwargs: Any,
     ) -> None:
         for name in kwargs:  # Libraries pass options of their own, so only a likely typing error is refused.
             for meant in difflib.get_close_matches(name, inspect.signature(self.__init__).parameters, 1, 0.8):  # type: ignore[misc]
                 raise TypeError(f"there is no option {name!r}: did you mean {meant!r}?")
         super().__init__(**kwargs)
-        self._strip_protocol = self._own_path  # type: ignore[method-assign]
         env = os.environ.get
         if not token and not token_file:
             token, token_file = env("FOREBAY_TOKEN"), env("FOREBAY_SECURITY_TOKENFILE")
@@ -127,33 +143,52 @@ class ForebayFileSystem(AsyncFileSystem):
         if not hasattr(pb, f"WRITE_TYPE_{write_type}"):
             raise ValueError(f"write_type is {write_type!r}: want CACHE_THROUGH, THROUGH, ASYNC_THROUGH or MUST_CACHE")
         self._write_options = WriteOptions(getattr(pb, f"WRITE_TYPE_{write_type}"), replicas, file_block_size)
-        self._addresses, self._timeout = _addresses(masters), float(timeout)
+        self._addresses, self._timeout = _addresses(masters or url_masters), float(timeout)
+        self._authority = ",".join(self._addresses) if masters or url_masters else ""
+        if url_masters:
+            self._path(url_masters)
+        self._invalidations = Invalidations()
         self._clients: dict[asyncio.AbstractEventLoop, _Client] = {}
 
     @classmethod
     def _strip_protocol(cls, path: Any) -> Any:
         if isinstance(path, list):
             return [cls._strip_protocol(one) for one in path]
-        path = stringify_path(path)
-        if path.startswith("forebay://"):
-            path = path.removeprefix("forebay://").partition("/")[2]
-        elif path.startswith("forebay:/"):  # Hadoop prints URLs without a host in this form.
-            path = path.removeprefix("forebay:")
-        return posixpath.normpath("/" + path.lstrip("/"))
+        return _names.normalize(stringify_path(path))
 
-    def _own_path(self, path: Any) -> Any:
-        """Is like _strip_protocol, but refuses the URL of another cluster."""
-        if isinstance(path, list):
-            return [self._own_path(one) for one in path]
-        masters = self._get_kwargs_from_urls(stringify_path(path)).get("masters")
-        if masters and not set(masters.split(",")) & set(self._addresses):
-            raise ValueError(f"{path} is not on this file system, whose masters are {','.join(self._addresses)}")
-        return type(self)._strip_protocol(path)
+    @classmethod
+    def _parent(cls, path: Any) -> str:
+        name: str = cls._strip_protocol(path)
+        return posixpath.dirname(name) or _names.split(name)[0] or "/"
+
+    def unstrip_protocol(self, name: str) -> str:
+        """Returns a URL, which names the masters unless they are the default ones."""
+        authority, path = _names.split(name)
+        return f"forebay://{authority or self._authority}{path}"
 
     @staticmethod
     def _get_kwargs_from_urls(path: str) -> dict[str, Any]:
-        masters = path.removeprefix("forebay://").partition("/")[0] if path.startswith("forebay://") else ""
-        return {"masters": masters} if masters else {}
+        authority, _ = _names.split(stringify_path(path))
+        return {"url_masters": authority} if authority else {}
+
+    def _path(self, name: Any) -> str:
+        """Returns the path in the cluster for a name or URL. It refuses those of another cluster."""
+        authority, path = _names.split(stringify_path(name))
+        if authority and not set(authority.split(",")) & set(self._addresses):
+            raise ValueError(f"{name} is not on this file system, whose masters are {','.join(self._addresses)}")
+        return path
+
+    async def _new_path(self, name: Any) -> str:
+        """Is like _path for something to be created. It does not turn a host without a port into a directory."""
+        path, first = self._path(name), self._strip_protocol(name).partition("/")[0]
+        if first and not _names.split(first)[0] and not await self._exists(first):
+            detail = f"there is no /{first}: write forebay://{path} to create it, or forebay://{first}:PORT/... for a master"
+            raise make_error("NOT_FOUND", detail, str(name))
+        return path
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Includes the masters, because the receiving process may have other default ones."""
+        return make_instance, (type(self), (), self.storage_options | {"masters": ",".join(self._addresses)})
 
     @property
     def loop(self) -> Any:
@@ -167,7 +202,7 @@ class ForebayFileSystem(AsyncFileSystem):
         if loop not in self._clients:
             self._clients = {other: client for other, client in self._clients.items() if not other.is_closed()}
             masters = Masters(Transport(self._credentials), self._addresses, self._identity, self._timeout)
-            self._clients[loop] = _Client(masters, Reader(masters))
+            self._clients[loop] = _Client(masters, Reader(masters, self._invalidations))
         return self._clients[loop]
 
     async def _disconnect(self) -> None:
@@ -176,12 +211,37 @@ class ForebayFileSystem(AsyncFileSystem):
 
     # The namespace.
 
-    async def _info(self, path: str, **kwargs: Any) -> Info:
+    def invalidate_cache(self, path: str | None = None) -> None:
+        """Makes later reads of a tree, or of everything, see what other programs have stored there so far."""
+        self._invalidations.add(self._path(path or "/"))
+
+    async def _info(self, path: str, refresh: bool = False, **kwargs: Any) -> Info:
+        """Describes what a path leads to. With refresh, the master first looks at the under store."""
         path = self._strip_protocol(path)
         try:
-            return _info((await self._client.reader.stat(path)).status, path)
+            return _info((await self._client.reader.stat(self._path(path), sync=refresh)).status, path)
         except NotADirectoryError as e:  # fsspec expects this for anything that does not exist.
             raise make_error("NOT_FOUND", str(e.strerror), path) from None
+
+    async def _entry(self, path: str, follow: bool = False) -> Message:
+        """Returns the status of a path, which has its real path, or None if it does not exist."""
+        try:
+            return (await self._client.reader.stat(self._path(path), follow=follow)).status
+        except (FileNotFoundError, NotADirectoryError):
+            return None
+
+    async def _islink(self, path: str) -> bool:
+        """Reports whether a path is a symbolic link."""
+        status = await self._entry(path)
+        return status is not None and status.type == pb.FILE_TYPE_SYMLINK
+
+    async def _symlink(self, target: str, path: str) -> None:
+        """Creates path as a symbolic link to target."""
+        if not target:
+            raise ValueError(f"the target of {path} is empty")
+        request = pb.CreateFile(path=await self._new_path(path), symlink=target, mode=0o777, empty=True)
+        request.write_type = self._write_options.write_type
+        await self._client.masters.mutate(create_file=request)
 
     # fsspec's versions of isfile, isdir and walk treat every error as a missing file, which would make
     # an outage look like an empty directory.
@@ -216,37 +276,72 @@ class ForebayFileSystem(AsyncFileSystem):
             found.update(await super()._expand_path(others, recursive, maxdepth, **kwargs))
         return sorted(found)
 
-    async def _ls(self, path: str, detail: bool = True, refresh: bool = False, **kwargs: Any) -> list[Info] | list[str]:
-        """Lists a directory. With refresh, the master first looks for changes in the under store."""
-        path, client, infos = self._strip_protocol(path), self._client, []
-        request = pb.ListStatus(path=path, sync_override=refresh)
+    async def _ls(
+        self, path: str, detail: bool = True, refresh: bool = False, follow_links: bool = True, **kwargs: Any
+    ) -> list[Info] | list[str]:
+        """Lists a directory. With refresh, the master first looks for changes in the under store.
+
+        A symbolic link is described as its target. Without follow_links, it has the type "link", and
+        path cannot lead through one. find, glob and walk take both options too.
+        """
+        path, infos = self._strip_protocol(path), []
+        request = pb.ListStatus(path=self._path(path), sync_override=refresh)
+        request.max_age_ns = self._invalidations.max_age_ns(request.path)
         while True:
-            page = await client.masters.read(list_status=request)
-            if page.status.type == pb.FILE_TYPE_SYMLINK:
-                request.path = (await client.reader.stat(path)).status.path
-                continue
+            page = await self._client.masters.read(list_status=request, no_follow=not follow_links)
             for status in page.entries:
                 name = path
                 if page.status.type == pb.FILE_TYPE_DIRECTORY:
                     name = posixpath.join(path, posixpath.basename(status.path))
-                if status.type == pb.FILE_TYPE_SYMLINK:
-                    infos.append(await self._link_info(status, name))
-                elif status.completed or status.type != pb.FILE_TYPE_FILE:  # A new file appears when it is closed.
+                if status.completed or status.type != pb.FILE_TYPE_FILE:  # A new file appears when it is closed.
                     infos.append(_info(status, name))
             if not page.next_token:
-                return infos if detail else [info["name"] for info in infos]
-            request.start_after, request.sync_override = page.next_token, False
+                break
+            request = pb.ListStatus(path=page.status.path, start_after=page.next_token)
 
-    async def _link_info(self, status: Message, name: str) -> Info:
-        """Describes a link to a file as that file, which makes archived files transparent."""
-        try:
-            target = (await self._client.reader.stat(status.path)).status
-        except ForebayError:
-            return _info(status, name)
-        return _info(target if target.type == pb.FILE_TYPE_FILE else status, name) | {"islink": True}
+        if follow_links and page.status.type == pb.FILE_TYPE_SYMLINK:
+            await self._info(path)  # Report why a broken link cannot be listed.
+        if follow_links and detail:
+            await self._describe_targets([info for info in infos if info["islink"]], refresh)
+        return infos if detail else [info["name"] for info in infos]
+
+    async def _describe_targets(self, links: list[Info], refresh: bool) -> None:
+        """Describes links as their targets, except broken ones and those that would make a walk endless."""
+        results = await self._client.reader.stat_many([self._path(link["name"]) for link in links], sync=refresh)
+        for link, result in zip(links, results, strict=True):
+            if isinstance(result, ForebayError):
+                if result.kind not in _BROKEN_LINK:
+                    raise result
+            elif not result.resolved.cycle:
+                link.update(_info(result.status, link["name"]), islink=True)
+
+    async def _real_matches(self, pattern: str, maxdepth: int | None = None) -> dict[str, Info]:
+        """Returns the real paths that match a pattern, whose wildcards do not lead through links."""
+        base = posixpath.dirname(pattern)
+        while has_magic(base):
+            base = posixpath.dirname(base)
+        directory = await self._entry(base, follow=True)
+        if directory is None:
+            return {}
+        real = posixpath.join(escape(directory.path), pattern.removeprefix(base).lstrip("/"))
+        return cast(dict[str, Info], await self._glob(real, maxdepth, detail=True, follow_links=False))
+
+    async def _real_tree(self, path: str, maxdepth: int | None = None) -> list[str]:
+        """Returns the real paths of an entry and its descendants, in order. It enters no link."""
+        root = (await self._client.reader.stat(path, follow=False)).status
+        if root.type != pb.FILE_TYPE_DIRECTORY:
+            return [root.path]
+        return sorted(await self._find(root.path, maxdepth, withdirs=True, follow_links=False))
+
+    async def _real_names(self, paths: list[str]) -> list[str]:
+        """Replaces the links in the ancestors of paths, so that equal entries have equal paths."""
+        parents = sorted({posixpath.dirname(path) for path in paths})
+        results = zip(parents, await self._client.reader.stat_many(parents), strict=True)
+        real = {parent: parent if isinstance(result, ForebayError) else result.status.path for parent, result in results}
+        return [posixpath.join(real[posixpath.dirname(path)], posixpath.basename(path)) for path in paths]
 
     async def _mkdir(self, path: str, create_parents: bool = True, **kwargs: Any) -> None:
-        path = self._strip_protocol(path)
+        path = await self._new_path(path)
         if create_parents:
             await self._makedirs(posixpath.dirname(path), exist_ok=True)
         await self._client.masters.mutate(make_directory=pb.MakeDirectory(path=path, mode=0o755))
@@ -254,23 +349,39 @@ class ForebayFileSystem(AsyncFileSystem):
     async def _makedirs(self, path: str, exist_ok: bool = False) -> None:
         if not exist_ok:
             return await self._mkdir(path)
-        request = pb.MakeDirectory(path=self._strip_protocol(path), mode=0o755, recursive=True)
+        request = pb.MakeDirectory(path=await self._new_path(path), mode=0o755, recursive=True)
         await self._client.masters.mutate(make_directory=request)
 
     async def _rmdir(self, path: str) -> None:
-        await self._client.masters.mutate(remove=pb.Remove(path=self._strip_protocol(path), directory=True))
+        await self._client.masters.mutate(remove=pb.Remove(path=self._path(path), directory=True))
 
     async def _rm_file(self, path: str, **kwargs: Any) -> None:
-        await self._client.masters.mutate(remove=pb.Remove(path=self._strip_protocol(path)))
+        await self._client.masters.mutate(remove=pb.Remove(path=self._path(path)))
 
     async def _rm(self, path: str | list[str], recursive: bool = False, maxdepth: int | None = None, **kwargs: Any) -> None:
-        """Removes files. A recursive removal of a directory is one operation of the master."""
-        if maxdepth is not None:
-            paths, recursive = await self._expand_path(path, recursive=recursive, maxdepth=maxdepth), False
-        else:
-            paths = await self._expand_path(path)
-        for one in reversed(paths):  # Remove entries before their directories.
-            await self._client.masters.mutate(remove=pb.Remove(path=one, recursive=recursive), slow=recursive)
+        """Removes files, and links instead of their targets.
+
+        A recursive removal of a directory is one operation of the master.
+        """
+        if maxdepth is not None and maxdepth < 1:
+            raise ValueError("maxdepth must be at least 1")
+
+        is_real: dict[str, bool] = {}  # by path; a link that appears in a real path must not be followed
+        for one in map(self._path, path if isinstance(path, list | tuple | set) else [path]):
+            if has_magic(one) and await self._entry(one) is None:
+                found, depth = dict.fromkeys(await self._real_matches(one, maxdepth), True), maxdepth and maxdepth - 1
+            else:
+                found, depth = {one: False}, maxdepth
+            if recursive and depth:
+                found = {below: True for root in found for below in await self._real_tree(root, depth)}
+            is_real |= found
+        if path and not is_real:
+            raise make_error("NOT_FOUND", "there is nothing to remove", str(path))
+
+        whole = recursive and maxdepth is None
+        for one in sorted(is_real, reverse=True):  # Remove entries before their directories.
+            request = pb.Remove(path=one, recursive=whole, force=whole)
+            await self._client.masters.mutate(remove=request, no_follow=is_real[one], slow=whole)
 
     async def _mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **kwargs: Any) -> None:
         """Moves a file or directory, a list of them, or the matches of a pattern.
@@ -281,8 +392,10 @@ class ForebayFileSystem(AsyncFileSystem):
         if maxdepth is not None:
             raise NotImplementedError("mv moves whole directories, so it takes no maxdepth")
         moves = await self._moves(path1, path2, recursive)
-        sources, targets = {source for source, _ in moves}, {target for _, target in moves}
-        if len(targets) < len(moves) or sources & targets:
+        real = await self._real_names([path for move in moves for path in move]) if len(moves) > 1 else []
+        changes = [(source, target) for source, target in zip(real[::2], real[1::2], strict=True) if source != target]
+        sources, targets = {source for source, _ in changes}, {target for _, target in changes}
+        if len(targets) < len(changes) or sources & targets:
             raise ValueError(f"moving {path1} to {path2} would overwrite a file that is being moved")
         for source, target in moves:
             await self._makedirs(posixpath.dirname(target), exist_ok=True)
@@ -295,33 +408,40 @@ class ForebayFileSystem(AsyncFileSystem):
 
     async def _moves(self, path1: Any, path2: Any, recursive: bool) -> list[tuple[str, str]]:
         """Returns the source and the target of each move, except those that would change nothing."""
-        sources = self._strip_protocol(path1 if isinstance(path1, list) else [path1])
+        sources = [self._path(one) for one in (path1 if isinstance(path1, list) else [path1])]
         several = isinstance(path1, list)
-        if not several and not await self._exists(sources[0]):
-            matches = await self._glob(sources[0], detail=True) if has_magic(sources[0]) else {}
+        if not several and await self._entry(sources[0]) is None:
+            matches = await self._real_matches(sources[0]) if has_magic(sources[0]) else {}
             sources, several = [name for name, info in matches.items() if recursive or info["type"] != "directory"], True
             if not sources:
                 raise make_error("NOT_FOUND", "there is nothing to move", str(path1))
         if isinstance(path2, list):
             if len(path2) != len(sources):
                 raise ValueError(f"mv got {len(sources)} sources and {len(path2)} targets")
-            targets = self._strip_protocol(path2)
+            targets = [await self._new_path(one) for one in path2]
         else:
-            target = self._strip_protocol(path2)
-            into = several or str(path2).endswith("/") or await self._isdir(target)
-            targets = [posixpath.join(target, posixpath.basename(one)) if into and one != target else target for one in sources]
+            target = await self._new_path(path2)
+            into = several or str(path2).endswith("/")
+            if not into and await self._isdir(target):  # A link replaces a link, which switches it atomically.
+                into = not (await self._islink(target) and await self._islink(sources[0]))
+            itself = {target, *await self._real_names([target])} if several else {target}
+            targets = [posixpath.join(target, posixpath.basename(one)) if into and one not in itself else target for one in sources]
         return [(source, target) for source, target in zip(sources, targets, strict=True) if source != target]
 
     async def _move_by_copy(self, source: str, target: str) -> None:
-        """Copies a tree, and then removes only what it has copied."""
-        names = sorted({source, *await self._find(source, withdirs=True)})
+        """Copies a tree, and then removes only what it has copied. A link to a file is copied as that file."""
+        names = await self._real_tree(source)
         for name in names:
-            await self._cp_file(name, target + name.removeprefix(source))
+            status, copy = await self._entry(name), target + name.removeprefix(names[0])
+            if status and status.type == pb.FILE_TYPE_SYMLINK and not await self._isfile(name):
+                await self._symlink(status.target.decode(), copy)
+            else:
+                await self._cp_file(name, copy)
         for name in reversed(names):
-            await self._rm_file(name)
+            await self._client.masters.mutate(remove=pb.Remove(path=name), no_follow=True)
 
     async def _chmod(self, path: str, mode: int) -> None:
-        await self._client.masters.mutate(set_attribute=pb.SetAttribute(path=self._strip_protocol(path), mode=mode))
+        await self._client.masters.mutate(set_attribute=pb.SetAttribute(path=self._path(path), mode=mode))
 
     def modified(self, path: str) -> datetime:
         return datetime.fromtimestamp(self.info(path)["mtime"], timezone.utc)
@@ -329,12 +449,12 @@ class ForebayFileSystem(AsyncFileSystem):
     # Reads.
 
     async def _cat_file(self, path: str, start: int | None = None, end: int | None = None, **kwargs: Any) -> bytes:
-        return await self._client.reader.read_path(self._strip_protocol(path), start, end)
+        return await self._client.reader.read_path(self._path(path), start, end)
 
     async def _read_files(self, paths: Sequence[str]) -> list[bytes]:
         """Returns the contents of many files. Small ones are read with a few requests in all."""
         contents = []
-        for result in await self._client.reader.read_files([self._strip_protocol(path) for path in paths]):
+        for result in await self._client.reader.read_files([self._path(path) for path in paths]):
             if isinstance(result, ForebayError):
                 raise result
             contents.append(result)
@@ -346,7 +466,7 @@ class ForebayFileSystem(AsyncFileSystem):
         Workers fetch each file shortly before its turn, and evict those that are needed last.
         """
         plan = plan or Plan(self._client.reader)
-        await plan.extend([self._strip_protocol(path) for path in paths])
+        await plan.extend([self._path(path) for path in paths])
         return plan
 
     async def _cancel_prefetch(self, plan: Plan) -> None:
@@ -356,7 +476,7 @@ class ForebayFileSystem(AsyncFileSystem):
     async def _get_file(self, rpath: str, lpath: Any, callback: Any = DEFAULT_CALLBACK, **kwargs: Any) -> None:
         reader = self._client.reader
         try:
-            file = await reader.open(self._strip_protocol(rpath))
+            file = await reader.open(self._path(rpath))
         except IsADirectoryError:
             return os.makedirs(lpath, exist_ok=True)
         callback.set_size(file.ref.length)
@@ -382,7 +502,7 @@ class ForebayFileSystem(AsyncFileSystem):
         while True:
             writer, attempts = Writer(*self._client, self._write_options), attempts - 1
             try:
-                await writer.create(self._strip_protocol(path), mode)
+                await writer.create(await self._new_path(path), mode)
                 return writer
             except ForebayError as e:  # The file that an append extends may have changed after its lookup.
                 if attempts == 0 or e.kind not in ("STALE", "ALREADY_EXISTS"):
@@ -405,12 +525,22 @@ class ForebayFileSystem(AsyncFileSystem):
     async def _cp_file(self, path1: str, path2: str, **kwargs: Any) -> None:
         reader = self._client.reader
         try:
-            file = await reader.open(self._strip_protocol(path1))
+            file = await reader.open(self._path(path1))
         except IsADirectoryError:
             return await self._makedirs(path2, exist_ok=True)
         async with self._writing(path2, "overwrite") as writer:
             for offset in range(0, file.ref.length, _COPY_BYTES):
                 await writer.write(await reader.read(file, offset, offset + _COPY_BYTES))
+
+    def open(
+        self, path: str, mode: str = "rb", block_size: int | None = None, cache_options: Any = None,
+        compression: str | None = None, **kwargs: Any,
+    ) -> Any:  # fmt: skip
+        codec = get_compression(self._strip_protocol(path), compression)
+        if codec is None or mode not in ("wb", "xb", "ab"):  # For text, fsspec calls open again.
+            return super().open(path, mode, block_size, cache_options, codec, **kwargs)
+        file = super().open(path, mode, block_size, cache_options, **kwargs)
+        return CompressedFile(compr[codec](file, mode=mode[0]), file)
 
     def _open(self, path: str, mode: str = "rb", **kwargs: Any) -> "ForebayFile":
         return ForebayFile(self, path, mode, sync(self.loop, self._begin, path, mode), **kwargs)
@@ -424,11 +554,13 @@ class ForebayFileSystem(AsyncFileSystem):
         if mode not in ("rb", "wb", "xb", "ab"):
             raise NotImplementedError(f"the mode {mode!r} is not supported: a file is either read or written")
         if mode == "rb":
-            return await self._client.reader.open(self._strip_protocol(path))
+            return await self._client.reader.open(self._path(path))
         return await self._create(path, mode[0])
 
     # fsspec derives the other blocking methods from their coroutines by itself.
     chmod = sync_wrapper(_chmod)
+    islink = sync_wrapper(_islink)
+    symlink = sync_wrapper(_symlink)
     mv = sync_wrapper(_mv)
     rmdir = sync_wrapper(_rmdir)
 
@@ -452,9 +584,22 @@ _writers: "weakref.WeakValueDictionary[int, ForebayFile]" = weakref.WeakValueDic
 def _discard_writers() -> None:
     """Discards unclosed writes while the event loop's thread still runs. They may be incomplete."""
     for file in list(_writers.values()):
-        if not file.closed and file._pid == os.getpid():
-            warnings.warn(f"discarding the write of {file.path}, which was never closed", stacklevel=1)
+        if file._handle.pending:
             file.discard()
+            _warn_unclosed(file.path)
+
+
+def _warn_unclosed(path: str) -> None:
+    warnings.warn(f"discarding the write of {path}, which was never closed: use a with block, or call close", stacklevel=1)
+
+
+def _finalize(file: "ForebayFile | ForebayAsyncFile") -> None:
+    """Ends a file that is garbage-collected, without blocking."""
+    file.closed = True
+    file._reads.close()
+    if isinstance(file._handle, Writer) and file._handle.pending:
+        file._handle.abort_soon()
+        _warn_unclosed(file.path)
 
 
 class _Reads:
@@ -499,7 +644,8 @@ class ForebayFile(AbstractBufferedFile):
     """An open file. A reader sees one version. A writer changes the file when it is closed."""
 
     def __init__(self, fs: ForebayFileSystem, path: str, mode: str, handle: Any, **kwargs: Any) -> None:
-        self._handle, self._pid = handle, os.getpid()
+        self._handle = handle
+        self._wrapper_collected = False
         self._reads = _Reads(fs, handle)
         kwargs["size"] = handle.ref.length if mode == "rb" else None
         kwargs["block_size"] = kwargs.get("block_size") or "default"
@@ -508,6 +654,7 @@ class ForebayFile(AbstractBufferedFile):
         if mode == "ab":
             self.loc = handle.length
         if mode != "rb":
+            self._cleanups = Cleanups.running()
             _writers[id(self)] = self
 
     def _fetch_range(self, start: int, end: int) -> bytes:
@@ -518,12 +665,45 @@ class ForebayFile(AbstractBufferedFile):
     def readuntil(self, char: bytes = b"\n", blocks: int | None = None) -> bytes:
         return cast(bytes, super().readuntil(char, blocks or _LINE_BYTES))
 
+    def write(self, data: Any) -> int:
+        inherited = self.writable() and self._handle.inherited
+        if inherited and not self._wrapper_collected and Cleanups.running() == self._cleanups:  # A cleanup may flush.
+            raise ValueError(f"{self.path} was opened before fork(), so only the parent process can write it")
+        return cast(int, super().write(data))
+
     def close(self) -> None:
+        """Closes the file, which publishes a write.
+
+        A with block that fails discards the write instead, even through a wrapper. A wrapper that is
+        garbage-collected leaves the file open, for its owner to close if it has one.
+        """
         self._reads.close()
-        super().close()
+        if not self.writable():
+            super().close()
+            return
+
+        cleanups = Cleanups.running()
+        if self._wrapper_collected or cleanups.finalizers > self._cleanups.finalizers:
+            self._wrapper_collected = False
+            return
+        if cleanups.failed_blocks > self._cleanups.failed_blocks:
+            self.discard()
+            return
+
+        try:  # fsspec's close would also call invalidate_cache, which costs requests to the under store.
+            if not self.forced:
+                self.flush(force=True)
+        finally:
+            self.closed = True
+
+    def _dealloc_warn(self, wrapper: object) -> None:
+        """The wrappers of the module io call this before close when they are garbage-collected."""
+        self._wrapper_collected = True
+
+    __del__ = _finalize
 
     def _upload_chunk(self, final: bool = False) -> bool:
-        if self._pid != os.getpid():  # The parent process owns the write.
+        if self._handle.inherited:
             return True
         try:
             sync(self.fs.loop, self._handle.write, self.buffer.getvalue())
@@ -535,12 +715,19 @@ class ForebayFile(AbstractBufferedFile):
         return True
 
     def commit(self) -> None:
+        """Publishes the write. A transaction calls it at its end, by when the file must be closed."""
+        if not self._handle.pending:
+            return
+        if not self.forced:
+            self.discard()
+            raise ValueError(f"the write of {self.path} was discarded: close the file before it is committed")
         sync(self.fs.loop, self._handle.close)
 
     def discard(self) -> None:
         """Abandons the write, and leaves the file as it was."""
         self.closed = True
-        sync(self.fs.loop, self._handle.abort)
+        if self._handle.pending:
+            sync(self.fs.loop, self._handle.abort)
 
     def __exit__(self, kind: object, *details: object) -> None:
         """Closes the file. After an exception it discards a write, so that no partial file appears."""
@@ -563,7 +750,13 @@ class ForebayAsyncFile(AbstractAsyncStreamedFile):
 
     async def close(self) -> None:
         self._reads.close()
-        await super().close()
+        try:
+            if self.writable() and not self.forced:
+                await self.flush(force=True)
+        finally:
+            self.closed = True
+
+    __del__ = _finalize
 
     async def _initiate_upload(self) -> None:
         pass

@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import posixpath
 import secrets
 import time
 from collections import defaultdict
@@ -12,6 +11,7 @@ from typing import TypeVar
 import google_crc32c
 
 from forebay._errors import TRANSIENT, ForebayError, make_error
+from forebay._invalidations import Invalidations
 from forebay._masters import Masters, Retry
 from forebay._proto import Message, pb
 
@@ -23,7 +23,6 @@ PIECE_BYTES, _PIECES_AT_ONCE = 4 << 20, 8  # A long read is divided, so that wor
 _BATCH_FILES, _BATCH_BYTES, _SMALL_BYTES = 256, 8 << 20, 1 << 20
 _LOOKUPS_AT_ONCE = 1024
 _AVOID_SECONDS = 10  # how long a worker that has failed is tried last
-_MAX_LINKS = 40
 
 T = TypeVar("T")
 
@@ -63,7 +62,8 @@ class OpenFile:
 class Reader:
     """Opens and reads files. It belongs to one event loop."""
 
-    def __init__(self, masters: Masters) -> None:
+    def __init__(self, masters: Masters, invalidations: Invalidations) -> None:
+        self._invalidations = invalidations
         self._masters, self._transport = masters, masters.transport
         self._failed: dict[str, float] = {}
 
@@ -76,14 +76,21 @@ class Reader:
         if error.kind == "UNAVAILABLE":
             self._failed[address] = time.monotonic() + _AVOID_SECONDS
 
-    async def stat(self, path: str, route: int = 0, sync: bool = False) -> Message:
-        """Returns the result of GetStatus, following symbolic links in the last component."""
-        for _ in range(_MAX_LINKS):
-            result = await self._masters.read(get_status=pb.GetStatus(path=path, route=route, sync_override=sync))
-            if result.status.type != pb.FILE_TYPE_SYMLINK:
-                return result
-            path = posixpath.normpath(posixpath.join(posixpath.dirname(path), result.status.target.decode()))
-        raise make_error("INVALID_ARGUMENT", "too many levels of symbolic links", path)
+    def _lookup(self, path: str, route: int, sync: bool, follow: bool = True) -> Message:
+        max_age_ns = self._invalidations.max_age_ns(path)
+        return pb.GetStatus(path=path, route=route, sync_override=sync, follow=follow, max_age_ns=max_age_ns)
+
+    async def stat(self, path: str, route: int = 0, sync: bool = False, follow: bool = True) -> Message:
+        """Returns the result of GetStatus. follow applies to a symbolic link in the last component."""
+        return await self._masters.read(get_status=self._lookup(path, route, sync, follow))
+
+    async def stat_many(self, paths: Sequence[str], route: int = 0, sync: bool = False) -> list[Message | ForebayError]:
+        """Is like stat, with one request for every thousand paths."""
+        results = []
+        for start in range(0, len(paths), _LOOKUPS_AT_ONCE):
+            some = paths[start : start + _LOOKUPS_AT_ONCE]
+            results += await self._masters.read_many([pb.Operation(get_status=self._lookup(one, route, sync)) for one in some])
+        return results
 
     async def open(self, path: str) -> OpenFile:
         return OpenFile(await self.stat(path, _ROUTE_BLOCKS))
@@ -91,16 +98,11 @@ class Reader:
     async def open_many(self, paths: Sequence[str], blocks: int) -> list[OpenFile | ForebayError]:
         """Opens files with one request for every thousand."""
         opened: list[OpenFile | ForebayError] = []
-        for start in range(0, len(paths), _LOOKUPS_AT_ONCE):
-            some = paths[start : start + _LOOKUPS_AT_ONCE]
-            lookups = [pb.Operation(get_status=pb.GetStatus(path=path, route=blocks)) for path in some]
-            for path, result in zip(some, await self._masters.read_many(lookups), strict=True):
-                try:
-                    if not isinstance(result, ForebayError) and result.status.type == pb.FILE_TYPE_SYMLINK:
-                        result = await self.stat(path, blocks)
-                    opened.append(result if isinstance(result, ForebayError) else OpenFile(result))
-                except ForebayError as e:
-                    opened.append(e)
+        for result in await self.stat_many(paths, blocks):
+            try:
+                opened.append(result if isinstance(result, ForebayError) else OpenFile(result))
+            except ForebayError as e:
+                opened.append(e)
         return opened
 
     async def read(self, file: OpenFile, start: int, end: int, sparse: bool = True) -> bytes:

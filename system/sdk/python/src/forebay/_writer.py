@@ -1,6 +1,8 @@
 """Writes one version of a file to the workers that the leader names."""
 
 import asyncio
+import os
+import sys
 import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -42,6 +44,17 @@ class Writer:
         self._source: Message = None  # the persisted file that precedes the segment
         self._complete = pb.CompleteFile()
         self._keep_alive: asyncio.Task[None] | None = None
+        self._pid = os.getpid()
+
+    @property
+    def inherited(self) -> bool:
+        """Whether the write belongs to the process from which this one was forked."""
+        return self._pid != os.getpid()
+
+    @property
+    def pending(self) -> bool:
+        """Whether this process has yet to close or abort the write."""
+        return self._keep_alive is not None and not self.inherited
 
     async def create(self, path: str, mode: str) -> None:
         """Begins the write in the mode "w", "x" or "a"."""
@@ -85,6 +98,7 @@ class Writer:
         while rest:
             room = len(rest) if self._through else size - self.length % size
             self.length += self._segment.write(rest[:room])
+            self._segment.flush()  # A forked child would write the buffer again when it exits.
             rest = rest[room:]
             if not self._through and self.length % size == 0:
                 await self._send_segment()
@@ -120,6 +134,12 @@ class Writer:
                 await self._masters.mutate(abandon_file=pb.AbandonFile(inode=self._status.id, version=self._status.version))
             except ForebayError:
                 pass  # The write ends with its session.
+
+    def abort_soon(self) -> None:
+        """Starts abort from any thread, without blocking, as a finalizer must."""
+        task = self._keep_alive
+        if task and not task.get_loop().is_closed() and not sys.is_finalizing():
+            asyncio.run_coroutine_threadsafe(self.abort(), task.get_loop())
 
     def _release(self) -> bool:
         """Frees the write's resources, and reports whether it was still open."""

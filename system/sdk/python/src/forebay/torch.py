@@ -1,9 +1,10 @@
 """A PyTorch dataset of files, and a sampler that has the cluster prefetch them."""
 
+import bisect
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
-from torch.utils.data import Dataset, Sampler
+from torch.utils.data import ConcatDataset, Dataset, Sampler, Subset
 
 from forebay._filesystem import ForebayFileSystem
 from forebay._order import announced, resolve
@@ -41,6 +42,30 @@ class FileDataset(Dataset):
         return list(map(self.transform, paths, contents)) if self.transform else contents
 
 
+def _files_of(dataset: Dataset) -> tuple[ForebayFileSystem, Callable[[int], str]]:
+    """Returns the file system of a dataset, and a function that returns the file of an index."""
+    if isinstance(dataset, Subset):
+        fs, path_of = _files_of(dataset.dataset)
+        return fs, lambda index: path_of(int(dataset.indices[index]))
+
+    if isinstance(dataset, ConcatDataset):
+        systems, parts = zip(*map(_files_of, dataset.datasets), strict=True)
+        if any(set(other._addresses).isdisjoint(systems[0]._addresses) for other in systems):
+            raise ValueError("the parts of a ConcatDataset must be in one cluster")
+        starts = [0, *dataset.cumulative_sizes]
+
+        def in_part(index: int) -> str:
+            index = range(starts[-1])[index]
+            part = bisect.bisect_right(starts, index) - 1
+            return str(parts[part](index - starts[part]))
+
+        return systems[0], in_part
+
+    if not hasattr(dataset, "fs") or not hasattr(dataset, "paths"):
+        raise TypeError(f"cannot tell which files a {type(dataset).__name__} reads: give it fs and paths, like FileDataset")
+    return dataset.fs, dataset.paths.__getitem__
+
+
 class PrefetchSampler(Sampler):
     """Wraps a sampler, and announces its order to the cluster at the start of each epoch.
 
@@ -49,17 +74,20 @@ class PrefetchSampler(Sampler):
 
     Args:
         sampler: Yields a finite number of indexes into dataset.
-        dataset: The dataset that the indexes refer to.
+        dataset: The dataset that the indexes refer to: a FileDataset, or any nesting of Subset and
+            ConcatDataset around those, such as a result of random_split.
     """
 
-    def __init__(self, sampler: Iterable[int], dataset: FileDataset) -> None:
+    def __init__(self, sampler: Iterable[int], dataset: Dataset) -> None:
+        _files_of(dataset)  # Refuse an unsuitable dataset at once.
         self.sampler, self.dataset = sampler, dataset
 
     def __len__(self) -> int:
         return len(self.sampler)  # type: ignore[arg-type]
 
     def __iter__(self) -> Iterator[int]:
-        return announced(self.dataset.fs, list(self.sampler), self.dataset.paths.__getitem__)
+        fs, path_of = _files_of(self.dataset)
+        return announced(fs, list(self.sampler), path_of)
 
     def set_epoch(self, epoch: int) -> None:
         """Passes the epoch on to a sampler that shuffles by it, such as DistributedSampler."""

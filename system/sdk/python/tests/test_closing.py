@@ -1,0 +1,126 @@
+"""Only a deliberate close publishes a file, whatever wraps it."""
+
+import asyncio
+import gc
+import io
+import subprocess
+import sys
+import zipfile
+
+import fsspec
+import pytest
+
+OPENERS = {
+    "binary": lambda fs, path: fs.open(path, "wb"),
+    "append": lambda fs, path: fs.open(path, "ab"),
+    "text": lambda fs, path: fs.open(path, "w"),
+    "buffered": lambda fs, path: io.TextIOWrapper(io.BufferedWriter(fs.open(path, "wb"))),
+    "gzip": lambda fs, path: fs.open(path, "wb", compression="gzip"),
+    "zip": lambda fs, path: fs.open(path, "wb", compression="zip"),
+    "bz2": lambda fs, path: fs.open(path, "wt", compression="bz2"),
+    "url": lambda fs, path: fsspec.open(f"forebay://{path}", "wb"),
+    "xz": lambda fs, path: fsspec.open(f"forebay://{path}", "wt", compression="xz"),
+}
+
+
+def write(file):
+    file.write("new" if isinstance(file, io.TextIOBase) else b"new")
+    file.flush()
+
+
+@pytest.fixture
+def path(fs, home):
+    """An empty file."""
+    fs.touch(f"{home}/f")
+    return f"{home}/f"
+
+
+@pytest.mark.parametrize("kind", OPENERS)
+def test_with_block(fs, path, kind):
+    with pytest.raises(KeyError), OPENERS[kind](fs, path) as file:
+        write(file)
+        raise KeyError
+    assert fs.cat(path) == b""
+
+    with OPENERS[kind](fs, path) as file:
+        write(file)
+    with fs.open(path, compression=kind if kind in fsspec.available_compressions() else None) as written:
+        assert written.read() == b"new"
+
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # A cycle is finalized in any order.
+@pytest.mark.parametrize("cycle", [False, True])
+@pytest.mark.parametrize("kind", OPENERS)
+def test_garbage_collected(fs, path, kind, cycle):
+    with pytest.warns(UserWarning, match="never closed"):
+        holder = [OPENERS[kind](fs, path).__enter__()]
+        write(holder[0])
+        holder.append(holder if cycle else None)
+        del holder
+        gc.collect()
+    assert fs.cat(path) == b""
+
+
+def test_garbage_collected_in_a_coroutine(fs, path):
+    async def forget():
+        file = await fsspec.filesystem("forebay", asynchronous=True).open_async(path, "wb")
+        await file.write(b"new")
+
+    with pytest.warns(UserWarning, match="never closed"):
+        asyncio.run(forget())
+    assert fs.cat(path) == b""
+
+
+def test_owner_outlives_a_wrapper(fs, path):
+    with fs.open(path, "wb") as file:
+        io.TextIOWrapper(file).write("a")
+        file.write(b"b")
+    assert fs.cat(path) == b"ab"
+
+
+def test_cleanups_can_write(fs, home):
+    class Checkpoint(io.StringIO):
+        def __exit__(self, *details):
+            with fs.open(f"{home}/checkpoint", "w") as file:
+                write(file)
+
+    log = fs.open(f"{home}/log", "w")
+    try:
+        with Checkpoint():
+            raise KeyError
+    except KeyError:
+        write(log)
+        log.close()
+    assert fs.cat(f"{home}/log") == fs.cat(f"{home}/checkpoint") == b"new"
+
+
+def test_chained_archive(fs, path):
+    with fsspec.open(f"zip://a::forebay://{path}", "wb", zip={"mode": "w"}) as file:
+        write(file)
+    del file
+    gc.collect()
+    assert zipfile.ZipFile(fs.open(path)).read("a") == b"new"
+
+
+def test_transaction_with_an_unclosed_file(fs, home):
+    with pytest.raises(ValueError, match="close the file"), fs.transaction:
+        write(fs.open(f"{home}/f", "wb"))
+    assert not fs.exists(f"{home}/f")
+
+
+def test_fork_and_exit(fs, home):
+    """A child neither publishes nor aborts its parent's write, and an exit publishes nothing."""
+    program = f"""
+import fsspec, os, sys
+fs = fsspec.filesystem("forebay")
+left = fs.open("{home}/left", "wt", compression="gzip")
+left.write("x")
+with fs.open("{home}/f", "w") as file:
+    file.write("a")
+    if os.fork() == 0:
+        sys.exit()
+    assert os.wait()[1] == 0 and not fs.exists("{home}/f")
+    file.write("b")
+"""
+    subprocess.run([sys.executable, "-c", program], timeout=120, check=True)
+    assert fs.cat(f"{home}/*") == {f"{home}/f": b"ab"}
