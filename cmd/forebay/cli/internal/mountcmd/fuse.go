@@ -24,6 +24,7 @@ import (
 	"github.com/forebay/forebay/fuse"
 	"github.com/forebay/forebay/fuse/supervisor"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -306,7 +307,7 @@ func (d *daemon) retryWhileDown(ctx context.Context, try func() error) error {
 
 // checkRoot returns an error unless root is a directory.
 func checkRoot(ctx context.Context, c *client.Client, root dfs.Path) error {
-	s, err := c.Stat(ctx, string(root))
+	s, err := hostclient.NoFollow(c).Stat(ctx, string(root))
 	if err == nil && !s.IsDir() {
 		return dfs.Errorf(dfs.NotDirectory, "mount", string(root), "only directories can be mounted")
 	}
