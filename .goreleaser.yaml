@@ -46,7 +46,7 @@ nfpms:
       - {src: ../bin/forebay, dst: /usr/sbin/mount.fuse.forebay, type: symlink}
       - {src: deploy/systemd/forebay.yaml, dst: /etc/forebay/forebay.yaml, type: "config|noreplace"}
       - {src: deploy/systemd/*.service, dst: /usr/lib/systemd/system/}
-      - {src: ../forebay-shutdown.service, dst: /usr/lib/systemd/system/multi-user.target.wants/forebay-shutdown.service, type: symlink}
+      - {src: ../forebay-shutdown@.service, dst: /usr/lib/systemd/system/multi-user.target.wants/forebay-shutdown@system.service, type: symlink}
       - {src: deploy/systemd/forebay-generator, dst: /usr/lib/systemd/system-generators/forebay-generator, file_info: {mode: 0755}}
       - {src: deploy/systemd/forebay.tmpfiles, dst: /usr/lib/tmpfiles.d/forebay.conf}
       - {src: deploy/systemd/forebay.sysusers, dst: /usr/lib/sysusers.d/forebay.conf}

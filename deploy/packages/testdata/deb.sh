@@ -4,7 +4,7 @@ rm -f /etc/dpkg/dpkg.cfg.d/* # Images of containers exclude manual pages.
 dpkg -i /run/test/dist/forebay_*.deb
 forebay --version | grep -F "$(cat /run/test/version)"
 getent passwd forebay
-systemd-analyze verify --recursive-errors=no forebay-{master,worker,gateway,job-worker,shutdown,mount@data}.service 2>&1 | tee /run/verify
+systemd-analyze verify --recursive-errors=no forebay-{master,worker,gateway,job-worker,shutdown@system,mount@data}.service 2>&1 | tee /run/verify
 test ! -s /run/verify
 for role in master worker gateway job-worker; do
 	systemd-analyze security --offline=true --threshold=25 /usr/lib/systemd/system/forebay-$role.service | tail -1

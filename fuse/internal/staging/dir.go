@@ -18,6 +18,7 @@ import (
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/dfs"
@@ -76,13 +77,17 @@ func (f *file) code(c *recovery.Codec) {
 var defaultParent = "/var/tmp"
 
 // Prepare creates the directory if necessary and returns its path. An empty path selects a per-user
-// directory under /var/tmp.
+// directory under /var/tmp, or under os.TempDir if that is not writable.
 //
 // Another user could remove unflushed data, or plant files for the mount to write to. Prepare
 // therefore rejects a directory that another user controls.
 func Prepare(path string) (string, error) {
 	if path == "" {
-		path = trust.PrivateDir(defaultParent, fmt.Sprintf("forebay-staging-%d", os.Getuid()))
+		parent := defaultParent
+		if unix.Access(parent, unix.W_OK) != nil { // as in a container with a read-only root
+			parent = os.TempDir()
+		}
+		path = trust.PrivateDir(parent, fmt.Sprintf("forebay-staging-%d", os.Getuid()))
 	}
 
 	err := trust.CheckDir(path) // Do not take a shared directory away from its other users.

@@ -134,6 +134,10 @@ func setNewAttributes(fd int, a ufs.Attributes, inherited uint32) error {
 	if a.Owner != "" && int(st.Uid) != uid {
 		mode = ufs.WithServerAccess(mode, isDir(st))
 	}
+
+	if mode == permissions(st) { // chmod would clear the setgid bit of a group that this process is not in.
+		return nil
+	}
 	return unix.Fchmod(fd, mode)
 }
 

@@ -82,10 +82,14 @@ no_silly_renames() {
 
 # A mount without a cluster runs its servers as root, which the NFS server maps to an anonymous user.
 squashed_root() {
-	mkdir -p /mnt/alone$1
-	forebay mount /mnt/worker/$1 /mnt/alone$1 --background
-	unpack_tree /mnt/alone$1
-	umount /mnt/alone$1
+	mkdir /mnt/share$1
+	echo "file:///mnt/share$1 /mnt/alone$1 fuse.forebay _netdev 0 0" >>/etc/fstab
+	echo "127.0.0.1:/srv/nfs$1 /mnt/share$1 nfs vers=$1 0 0" >>/etc/fstab
+	systemctl daemon-reload
+
+	systemctl start mnt-alone$1.mount # It needs the share, so systemd mounts that first.
+	unpack_tree /mnt/alone$1 test -d /srv/nfs$1/tree
+	systemctl stop mnt-share$1.mount
 }
 
 # An ACL that denies a user access holds in Forebay, and outlasts an overwrite.

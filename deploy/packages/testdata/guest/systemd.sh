@@ -94,6 +94,14 @@ start_applications() {
 	END
 	systemd-run --unit train -p Type=notify -p NotifyAccess=all -p KillMode=mixed bash /usr/local/bin/train
 
+	: Another stops before it, with a slow command of Forebay. Its input comes from outside any stopping unit.
+	mkfifo /run/input
+	systemd-run -p DefaultDependencies=no --slice=-.slice sh -c '{ sleep 5; echo saved; } >/run/input'
+	systemd-run -r -p After=train.service -p 'ExecStop=sh -c "exec forebay fs put - /upload </run/input"' true
+
+	: A mount whose masters never come up must not hold up the next boot.
+	echo '127.0.0.1:1/ /mnt/never fuse.forebay _netdev,nofail,x-systemd.mount-timeout=infinity 0 0' >>/etc/fstab
+
 	: At the next boot, the master and then the worker are late, and a service writes as soon as it may.
 	edit_unit forebay-master '[Service]' ExecStart= 'ExecStart=sh -c "sleep 10; exec forebay master"'
 	edit_unit forebay-worker '[Service]' ExecStart= 'ExecStart=sh -c "sleep 20; exec forebay worker"'
@@ -104,7 +112,8 @@ start_applications() {
 }
 
 mounts_at_boot() {
-	systemctl is-system-running --wait || true
+	await systemctl is-active multi-user.target
+	systemctl stop mnt-never.mount
 	journalctl -b | fails grep 'ordering cycle'
 	systemctl is-active early
 	for name in "${managed[@]}"; do holds /mnt/$name/early hello; done
@@ -115,6 +124,7 @@ mounts_at_boot() {
 
 last_writes() {
 	for name in "${all[@]}"; do holds $under/checkpoint-$name saved; done
+	holds $under/upload saved
 	journalctl -b -1 | fails grep -E 'timed out|Failed unmounting.*mnt'
 	rmdir /mnt/login
 }

@@ -21,6 +21,8 @@ import (
 )
 
 const (
+	commandName = "await-applications"
+
 	pollInterval = 250 * time.Millisecond
 	// quietPolls bridges the moment between the end of one job and the start of the next.
 	quietPolls = 3
@@ -28,10 +30,10 @@ const (
 	systemctlTimeout = 10 * time.Second
 )
 
-// Command returns the command that forebay-shutdown.service runs when it is stopped.
+// Command returns the command that forebay-shutdown@.service runs when it is stopped.
 func Command(h host.Host) *cobra.Command {
 	return &cobra.Command{
-		Use: "await-applications", Short: "During a shutdown, wait until other services have stopped",
+		Use: commandName, Short: "During a shutdown, wait until other services have stopped",
 		Hidden: true, Args: cobra.NoArgs,
 		Run: func(cmd *cobra.Command, _ []string) { AwaitApplications(cmd.Context(), h) },
 	}
@@ -78,18 +80,28 @@ func stoppingUnits(ctx context.Context, h host.Host) (units []string) {
 	return units
 }
 
-// hasApplications reports whether any of the units has a process that belongs to neither Forebay
-// nor systemd. Those may themselves be waiting for a mount.
+// hasApplications reports whether any of the units has an application's process.
 func hasApplications(units []string) bool {
-	ignored := []string{"", readProc("self", "comm"), "forebay", "systemctl", "systemd", "(sd-pam)"}
 	isStopping := func(unit string) bool { return slices.Contains(units, unit) }
 
 	processes, _ := filepath.Glob("/proc/[0-9]*") // The pattern is valid.
 	return slices.ContainsFunc(processes, func(dir string) bool {
 		pid := filepath.Base(dir)
-		return slices.ContainsFunc(strings.Split(cgroupOf(pid), "/"), isStopping) &&
-			!slices.Contains(ignored, readProc(pid, "comm"))
+		return slices.ContainsFunc(strings.Split(cgroupOf(pid), "/"), isStopping) && isApplication(pid)
 	})
+}
+
+// isApplication returns false for the processes that may themselves be waiting for a mount to end:
+// those of systemd, of FUSE mounts and of Command. Forebay's other commands are applications.
+func isApplication(pid string) bool {
+	switch readProc(pid, "comm") {
+	case "", "systemctl", "systemd", "(sd-pam)":
+		return false
+	case "forebay", readProc("self", "comm"):
+		args := strings.Split(readProc(pid, "cmdline"), "\x00")
+		return !slices.Contains(args, "mount") && !slices.Contains(args, commandName)
+	}
+	return true
 }
 
 // cgroupOf returns the path of a process in systemd's hierarchy, whose components are units.
