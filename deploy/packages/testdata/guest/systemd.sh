@@ -70,6 +70,8 @@ readable_stores() {
 		holds /mnt/unit/in-$dir/unlisted/file data
 		holds /mnt/unit/in-$dir/unlisted/public/file data
 		prints 'Permission denied' ls /mnt/unit/in-$dir/private
+		prints /in-$dir/unlisted forebay fs ls -R /in-$dir
+		prints "cached  /in-$dir" forebay fs du /in-$dir
 		forebay fs unmount /in-$dir
 	done
 }

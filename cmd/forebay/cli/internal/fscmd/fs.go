@@ -95,12 +95,13 @@ reported as an error.`,
 				return show(s)
 			}
 
-			var unmappable console.Failures
-			listOpts := []client.ListOption{reportUnmappable(func(err error) { unmappable.Add(con, err) })}
+			var omitted console.Failures
+			omit := func(err error) { omitted.Add(con, err) }
+			listOpts := []client.ListOption{reportUnmappable(omit)}
 			for _, o := range opts {
 				listOpts = append(listOpts, o)
 			}
-			return cmp.Or(list(ctx, c, path, recursive, listOpts, show), unmappable.Result())
+			return cmp.Or(list(ctx, c, path, recursive, listOpts, show, omit), omitted.Result())
 		})(cmd, args)
 	}
 	return cmd
@@ -117,14 +118,20 @@ func reportUnmappable(fail func(error)) client.ListOption {
 }
 
 // list calls the function show for each entry of the directory at path. If recursive is set, it
-// does so for all descendants. It stops at the first error.
+// does so for all descendants, and calls omit for each subdirectory that it may not read. It stops
+// at any other error.
 func list(
 	ctx context.Context, c *client.Client, path dfs.Path, recursive bool, opts []client.ListOption,
-	show func(*dfs.FileStatus) error,
+	show func(*dfs.FileStatus) error, omit func(error),
 ) error {
 	if recursive {
 		return c.WalkDir(ctx, string(path), func(visited string, s *dfs.FileStatus, err error) error {
 			at := dfs.Path(visited)
+			if at != path && dfs.IsKind(err, dfs.PermissionDenied) {
+				omit(err)
+				return nil
+			}
+
 			// Skip the root of the walk if it is a directory.
 			if err != nil || (at == path && s.IsDir()) {
 				return err

@@ -106,8 +106,12 @@ func addUsageRun(
 
 			if wantCached(u.Files + u.Directories) {
 				bytes, err := admin.CachedBytes(ctx, c, path)
-				info.CachedBytes = &bytes
-				if err != nil {
+				switch {
+				case err == nil:
+					info.CachedBytes = &bytes
+				case dfs.IsKind(err, dfs.PermissionDenied): // The other totals are still of use.
+					problems.Add(con, err)
+				default:
 					return err
 				}
 			}
