@@ -44,6 +44,10 @@ build: ## Build forebay and forebay-lab in .bin.
 install: ## Install forebay and forebay-lab with go install.
 	$(GO) install -ldflags '$(LDFLAGS)' ./cmd/forebay ./cmd/forebay-lab
 
+image: ## Build the container image in .bin/forebay-image.tar, without a daemon. Needs apt-get. See VERSION and GOARCH.
+	$(INSTALL)/debian debian-archive-keyring umoci skopeo
+	deploy/docker/build-image $(VERSION) $(BIN)/forebay-image.tar
+
 demo: build ## Train from a slow store with and without Forebay, and then kill the leading master.
 	$(LAB) demo --out $(BIN)/demo
 
@@ -234,7 +238,8 @@ GUEST ?=
 test-vm: ## Test NFS, systemd and a kubelet in a QEMU guest with Linux 6.1. Needs root and micromamba. Select with GUEST=NFS.
 	$(INSTALL)/vm $(BIN)/vm
 	$(INSTALL)/release $(BIN)/release
-	FOREBAY_VM=$(BIN)/vm FOREBAY_RELEASE_TOOLS=$(BIN)/release/bin \
+	$(INSTALL)/conda $(BIN)/kubernetes $(KUBERNETES)
+	FOREBAY_VM=$(BIN)/vm FOREBAY_RELEASE_TOOLS=$(BIN)/release/bin FOREBAY_KUBERNETES=$(BIN)/kubernetes/bin \
 	  $(SUITE) -tags e2e,integration,vm -timeout 90m -run '^TestGuest$(GUEST)' ./deploy/...
 
 test-deploy: test-chart test-packages ## Run test-chart and test-packages.

@@ -1,7 +1,8 @@
 # A master, a worker and a gateway with TLS, on one machine. Needs Docker Engine 26 or later.
 # See docs/guide/install.md.
 #
-#   docker compose up -d --build
+#   make -C ../.. image && docker load -i ../../.bin/forebay-image.tar
+#   docker compose up -d
 #   docker compose run --rm cli admin report
 
 name: forebay
@@ -19,7 +20,6 @@ services:
   # Creates the CA on the first start, and renews the certificates on each.
   certs:
     <<: *service
-    build: {context: ../.., dockerfile: deploy/docker/Dockerfile}
     depends_on: {}
     entrypoint: [sh, -ec]
     command:

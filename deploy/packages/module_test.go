@@ -20,19 +20,13 @@ func TestGoInstall(t *testing.T) {
 }
 
 // TestDependencies checks that the build for macOS leaves out the FUSE packages, which compile only
-// for Linux, and that the Dockerfile copies every directory that the build for Linux needs.
+// for Linux.
 func TestDependencies(t *testing.T) {
-	dockerfile := string(read(t, root, "deploy/docker/Dockerfile"))
-	for _, system := range []string{"darwin", "linux"} {
-		out := run(t, []string{"GOOS=" + system, "CGO_ENABLED=0"}, "go", "list", "-deps", "./cmd/forebay")
-		for name := range strings.FieldsSeq(string(out)) {
-			path, ours := strings.CutPrefix(name, "github.com/forebay/forebay/")
-			top, _, _ := strings.Cut(path, "/")
-			if ours && system == "darwin" && top == "fuse" && !strings.HasPrefix(path, "fuse/csi") {
-				t.Fatalf("the build for macOS imports %s: give the importing file a build constraint for Linux", path)
-			} else if ours && !strings.Contains(dockerfile, "\nCOPY "+top+" "+top+"\n") {
-				t.Fatalf("the Dockerfile does not copy %s", path)
-			}
+	out := run(t, []string{"GOOS=darwin", "CGO_ENABLED=0"}, "go", "list", "-deps", "./cmd/forebay")
+	for name := range strings.FieldsSeq(string(out)) {
+		rest, isFUSE := strings.CutPrefix(name, "github.com/forebay/forebay/fuse")
+		if isFUSE && !strings.HasPrefix(rest, "/csi") {
+			t.Fatalf("the build for macOS imports %s: give the importing file a build constraint for Linux", name)
 		}
 	}
 }

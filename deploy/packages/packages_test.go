@@ -70,26 +70,24 @@ func snapshot(t *testing.T, goreleaser, dir string) {
 	check(t, os.WriteFile(filepath.Join(dir, "version"), []byte("v"+metadata.Version), 0o644))
 }
 
-// Parts of the Dockerfile.
-var (
-	imageSetup   = regexp.MustCompile(`(?m)^ && ((?:groupadd|useradd|install) .*) \\$`)
-	imageProcess = regexp.MustCompile(`(?s)\nUSER (\d+):(\d+)\n.*\nWORKDIR (\S+)\nENTRYPOINT \["(\w+)"\]`)
-)
-
-// writeServices writes two scripts to dir. image.sh has the Dockerfile's commands that create the
-// user and directories. services.sh has a function that runs each service of a Compose file.
+// writeServices builds the image, and unpacks it in dir/image. It writes dir/services.sh, which has
+// a function that runs each service of a Compose file there.
 func writeServices(t *testing.T, dir string, config []byte) {
-	dockerfile := string(read(t, root, "deploy/docker/Dockerfile"))
-	var image, services strings.Builder
-	for _, m := range imageSetup.FindAllStringSubmatch(dockerfile, -1) {
-		fmt.Fprintln(&image, m[1])
+	var image struct {
+		Config struct {
+			User, WorkingDir string
+			Env, Entrypoint  []string
+		}
 	}
 
-	final := imageProcess.FindStringSubmatch(dockerfile)
-	if final == nil {
-		t.Fatal("the Dockerfile does not end with USER, WORKDIR and ENTRYPOINT")
-	}
+	check(t, json.Unmarshal(run(t, nil, "sh", "-ec", `
+		deploy/docker/build-image v0.0.0 $0/image.tar >&2
+		skopeo copy --quiet docker-archive:$0/image.tar:forebay:local oci:$0/oci:image
+		umoci raw unpack --image $0/oci:image $0/image
+		skopeo inspect --config oci:$0/oci:image`, dir), &image))
+	user, group, _ := strings.Cut(image.Config.User, ":")
 
+	var services strings.Builder
 	var compose struct {
 		Services map[string]struct {
 			Entrypoint, Command []string
@@ -99,13 +97,16 @@ func writeServices(t *testing.T, dir string, config []byte) {
 
 	check(t, json.Unmarshal(config, &compose))
 	for name, s := range compose.Services {
-		words := []string{"setpriv", "--reuid", final[1], "--regid", final[2], "--clear-groups", "env", "-C", final[3]}
+		words := append([]string{
+			"unshare", "--root=/run/test/image", "--wd", image.Config.WorkingDir, "--setuid", user, "--setgid", group,
+			"env", "-i",
+		}, image.Config.Env...)
 		for key, value := range s.Environment {
 			words = append(words, key+"="+value)
 		}
 
 		if s.Entrypoint == nil {
-			s.Entrypoint = []string{final[4]}
+			s.Entrypoint = image.Config.Entrypoint
 		}
 
 		fmt.Fprintf(&services, "service_%s() {", name)
@@ -115,7 +116,6 @@ func writeServices(t *testing.T, dir string, config []byte) {
 		fmt.Fprintln(&services, ` "$@"; }`)
 	}
 
-	check(t, os.WriteFile(filepath.Join(dir, "image.sh"), []byte(image.String()), 0o644))
 	check(t, os.WriteFile(filepath.Join(dir, "services.sh"), []byte(services.String()), 0o644))
 }
 
