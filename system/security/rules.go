@@ -15,6 +15,7 @@ type rule struct {
 // rules has a row for every RPC. An RPC without one is denied to all callers.
 //
 // The gateway role may inspect the cluster, because the REST API offers that to the superuser.
+// The worker role may get a report, to wait for the masters' upgrade.
 var rules = map[string]rule{
 	proto.Metadata_Execute_FullMethodName:   {roles: Clients, scoped: true},
 	proto.Metadata_Stream_FullMethodName:    {roles: Clients, scoped: true},
@@ -28,7 +29,7 @@ var rules = map[string]rule{
 	proto.Blocks_Heartbeat_FullMethodName: {roles: Worker},
 	proto.Blocks_Mounts_FullMethodName:    {roles: Worker},
 
-	proto.Admin_Report_FullMethodName:           {roles: Admin | Gateway},
+	proto.Admin_Report_FullMethodName:           {roles: Admin | Gateway | Worker},
 	proto.Admin_GetActivity_FullMethodName:      {roles: Admin | Gateway},
 	proto.Admin_GetDiagnostics_FullMethodName:   {roles: Admin | Gateway},
 	proto.Admin_CheckStores_FullMethodName:      {roles: Admin | Gateway},

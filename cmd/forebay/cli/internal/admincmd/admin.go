@@ -31,7 +31,7 @@ func Command(con *console.Console, conf *settings.Loader, dialer *connection.Dia
 		reportCommand(con, dialer, h), doctorCommand(con, dialer), backupCommand(con, dialer, h),
 		restoreCommand(con, conf, h), recoverCommand(con, conf, h), heldCommand(con, dialer),
 		upgradeCommand(con, dialer), collectCommand(con, conf, dialer, h), cacheAdviceCommand(con, dialer, h),
-		traceCommand(con, dialer, h), journal)
+		traceCommand(con, dialer, h), waitCommand(con, conf, dialer), journal)
 }
 
 func reportCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
