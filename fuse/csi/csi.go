@@ -7,12 +7,14 @@
 package csi
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net"
 	"path"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -29,9 +31,15 @@ type Plugin struct {
 	Controller    *Controller
 	Node          *Node
 	Log           *slog.Logger
+
+	// RegistrationDir is the kubelet's directory plugins_registry, or "" to skip the registration.
+	RegistrationDir string
+	// KubeletEndpoint is the path at which the kubelet sees the plugin's socket, if that differs.
+	KubeletEndpoint string
 }
 
 // Serve answers requests on l until ctx ends. It cancels running requests, which the callers retry.
+// It returns Unavailable if the kubelet refuses the registration.
 func (p *Plugin) Serve(ctx context.Context, l net.Listener) error {
 	server := grpc.NewServer(grpc.UnaryInterceptor(p.intercept))
 	spec.RegisterIdentityServer(server, identity{plugin: p})
@@ -41,12 +49,21 @@ func (p *Plugin) Serve(ctx context.Context, l net.Listener) error {
 	if p.Node != nil {
 		spec.RegisterNodeServer(server, p.Node)
 	}
+
+	group, ctx := errgroup.WithContext(ctx)
 	defer context.AfterFunc(ctx, server.Stop)()
 
-	if err := server.Serve(l); ctx.Err() == nil {
-		return err
+	if p.RegistrationDir != "" {
+		group.Go(func() error { return p.register(ctx, cmp.Or(p.KubeletEndpoint, l.Addr().String())) })
 	}
-	return nil
+
+	group.Go(func() error {
+		if err := server.Serve(l); ctx.Err() == nil {
+			return err
+		}
+		return nil
+	})
+	return group.Wait()
 }
 
 // intercept gives each error a gRPC code, and logs it. It does not log requests, because they can

@@ -283,7 +283,7 @@ func TestDriver(t *testing.T) {
 	}{
 		{"sanity", d.testSanity}, {"quota", d.testQuota}, {"static", d.testStatic}, {"identity", d.testIdentity},
 		{"mount points", d.testMountPoints}, {"plugin killed", d.testPluginKilled}, {"pod killed", d.testPodKilled},
-		{"unsent files", d.testUnsent}, {"small disk", d.testSmallDisk},
+		{"unsent files", d.testUnsent}, {"small disk", d.testSmallDisk}, {"daemon hangs", d.testDaemonHangs},
 		{"mounter killed", d.testMounterKilled}, {"mounter stopped", d.testMounterStopped},
 	} {
 		if !t.Run(c.name, c.run) {
@@ -538,6 +538,27 @@ func (d *driver) testPluginKilled(t *testing.T) {
 	must(t, errors.Join(in.Close(), out.Close()))
 	v.remove(target)
 	v.stored("out", data)
+}
+
+// testDaemonHangs checks that the readiness probe fails while a FUSE daemon does not answer.
+func (d *driver) testDaemonHangs(t *testing.T) {
+	probe := func() ([]byte, error) {
+		return exec.Command(d.binary, "csi", "volumes", "--socket", d.path("mounter.sock")).CombinedOutput()
+	}
+
+	v := d.dynamic(t, 1<<20, nil)
+	all := descendants(d.processes["mounter"].Process.Pid)
+	daemon := all[len(all)-1]
+	must(t, syscall.Kill(daemon, syscall.SIGSTOP))
+	if out, err := probe(); err == nil || !bytes.Contains(out, []byte("has not answered")) {
+		t.Errorf("with a stopped daemon, the probe gave %v: %s", err, out)
+	}
+
+	must(t, syscall.Kill(daemon, syscall.SIGCONT))
+	if out, err := probe(); err != nil {
+		t.Errorf("after the daemon continued, the probe gave %v: %s", err, out)
+	}
+	v.remove()
 }
 
 // kernelResumesMounts reports whether open files survive the death of a FUSE daemon (Linux 6.9).

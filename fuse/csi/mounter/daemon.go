@@ -74,6 +74,7 @@ func (m *Mounter) startDaemon(v Volume) (*daemon, error) {
 		return nil, err
 	}
 
+	m.cfg.BeforeMount()
 	cmd := exec.Command(m.cfg.Command[0], slices.Concat(m.cfg.Command[1:], flags,
 		[]string{"--allow-other", "--root=" + string(v.Directory), "--staging-dir=" + staging, "--", v.Point})...)
 	cmd.Env = slices.Concat(m.cfg.Environ, environ)
@@ -89,7 +90,8 @@ func (m *Mounter) startDaemon(v Volume) (*daemon, error) {
 		_ = input.Close()
 		started <- err
 		if err == nil {
-			_ = cmd.Wait() // The process has printed its error.
+			_ = raiseOOMScore(cmd.Process.Pid) // The process may have exited.
+			_ = cmd.Wait()                     // The process has printed its error.
 		}
 
 		// If only the supervisor was killed, its child still serves the bind mounts. That child

@@ -52,14 +52,21 @@ type Config struct {
 	Command    []string // the command line of 'forebay mount', without a mount point
 	Environ    []string // the environment of that command
 	Log        *slog.Logger
+
+	// BeforeMount is called before each start of Command, possibly concurrently.
+	BeforeMount func()
+	// SingleProcessOOMKill makes the kernel kill only one process of the mounter's cgroup when
+	// memory runs out, and thus interrupt only one volume.
+	SingleProcessOOMKill bool
 }
 
 // Mounter serves the requests of a Client.
 type Mounter struct {
-	cfg     Config
-	store   *store
-	statfs  singleflight.Group // by volume ID, so that a daemon that hangs blocks only one thread
-	daemons sync.WaitGroup     // all child processes, including those of volumes that were unmounted
+	cfg        Config
+	store      *store
+	statfs     singleflight.Group // by volume ID, so that a daemon that hangs blocks only one thread
+	daemons    sync.WaitGroup     // all child processes, including those of volumes that were unmounted
+	oomWarning sync.Once
 
 	mu       sync.Mutex
 	volumes  map[string]*volume
@@ -126,7 +133,9 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	defer ticker.Stop()
 
 	for stop := ctx.Done(); stop != nil || len(m.all()) > 0; {
+		m.checkOOMKill()
 		m.check()
+
 		select {
 		case <-ticker.C:
 		case err := <-failed:

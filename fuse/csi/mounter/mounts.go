@@ -2,7 +2,7 @@ package mounter
 
 import "slices"
 
-// mountTable maps each mount point of this process to the mounts that are stacked there.
+// mountTable maps each mount point of a process to the mounts that are stacked there.
 type mountTable map[string][]mountEntry
 
 type mountEntry struct {
@@ -10,6 +10,8 @@ type mountEntry struct {
 	noExec     bool
 	device     string // identifies the FUSE connection; empty if the file system is not Forebay
 }
+
+func readMounts() (mountTable, error) { return readMountsOf("/proc/self") }
 
 // device returns the device of the topmost mount at path, or "" if that is not one of Forebay's.
 func (t mountTable) device(path string) string {

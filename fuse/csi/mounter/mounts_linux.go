@@ -1,6 +1,7 @@
 package mounter
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -27,8 +28,13 @@ func daemonAttributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
 }
 
-func readMounts() (mountTable, error) {
-	all, err := mountinfo.GetMounts(nil)
+// readMountsOf returns the mount table of a process, given its directory in /proc.
+func readMountsOf(process string) (mountTable, error) {
+	var all []*mountinfo.Info
+	text, err := os.ReadFile(process + "/mountinfo")
+	if err == nil {
+		all, err = mountinfo.GetMountsFromReader(bytes.NewReader(text), nil)
+	}
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "read the mount table", "", "%v", err)
 	}

@@ -11,7 +11,7 @@ import (
 var errNotLinux = dfs.Errorf(dfs.UnsupportedFeature, "run the mounter", "", "it requires Linux")
 
 func daemonAttributes() *syscall.SysProcAttr      { return nil }
-func readMounts() (mountTable, error)             { return nil, errNotLinux }
+func readMountsOf(string) (mountTable, error)     { return nil, errNotLinux }
 func (*Mounter) ensureBound(string, Target) error { return errNotLinux }
 func unmountAll(string, bool) error               { return errNotLinux }
 func statfs(string) (Usage, error)                { return Usage{}, errNotLinux }

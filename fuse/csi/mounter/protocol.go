@@ -41,7 +41,7 @@ type Target struct {
 type Status struct {
 	Volume
 	Targets []Target `json:"targets"`
-	Problem string   `json:"problem,omitempty"` // why the last attempt to restore the mounts failed
+	Problem string   `json:"problem,omitempty"` // why a pod cannot use the volume
 }
 
 // Usage is the result of statfs(2) for a volume.
@@ -135,13 +135,9 @@ func (m *Mounter) handler() http.Handler {
 		return err
 	})
 
-	handle("list", func(_ context.Context, _ request, out *response) error {
-		for _, v := range m.all() {
-			if s := v.snapshot(); s.Point != "" {
-				out.Volumes = append(out.Volumes, s)
-			}
-		}
-		return nil
+	handle("list", func(ctx context.Context, _ request, out *response) (err error) {
+		out.Volumes, err = m.list(ctx)
+		return err
 	})
 	return mux
 }
@@ -196,7 +192,7 @@ func (c *Client) Usage(ctx context.Context, id, path string) (Usage, error) {
 	return out.Usage, err
 }
 
-// List returns all volumes, sorted by ID.
+// List probes all volumes, which takes up to ten seconds, and returns them sorted by ID.
 func (c *Client) List(ctx context.Context) ([]Status, error) {
 	out, err := c.call(ctx, "list", request{})
 	return out.Volumes, err

@@ -20,6 +20,7 @@ import (
 // store is the mounter's state directory, which has these entries:
 //
 //	lock              held by the running mounter
+//	forebay.yaml      the daemons' configuration, which the caller of Run maintains
 //	volumes/KEY.json  the Status of a volume
 //	staging/KEY       the staging directory of a volume
 //	bind/*            temporary mount points
