@@ -1,17 +1,20 @@
 //go:build integration && linux
 
-// Package helm has no code. Its tests install the chart on a real API server, and run its pods as
-// processes in network namespaces.
+// Package helm has no code. Its tests install the chart on a real API server. One runs its pods
+// under a real kubelet in a guest. The others, which need several nodes, run them as processes in
+// network namespaces.
 package helm
 
 import (
 	"bytes"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -75,6 +78,7 @@ func fetch(config *tls.Config, method, url, token, body string) (string, error) 
 // kubernetes is a real API server without nodes.
 type kubernetes struct {
 	dir, binary, chart string
+	port               int // of the API server, on the loopback interface
 	addresses          int // the number of IP addresses that pods have had
 }
 
@@ -101,7 +105,8 @@ func startKubernetes(t *testing.T) *kubernetes {
 		testenv.Missing(t, "needs root and the programs of Kubernetes: run make test-chart")
 	}
 
-	k := &kubernetes{dir: t.TempDir()}
+	ports := freePorts(t, 3)
+	k := &kubernetes{dir: t.TempDir(), port: ports[0]}
 	k.binary = k.path("bin/forebay")
 	must(t, errors.Join(os.Mkdir(k.path("bin"), 0o755), os.Mkdir(k.path("root"), 0o755)))
 	_, err := output(exec.Command("cp", testenv.Forebay(t), k.binary))
@@ -110,49 +115,72 @@ func startKubernetes(t *testing.T) *kubernetes {
 	must(t, err)
 	t.Setenv("PATH", k.path("bin")+":"+os.Getenv("PATH"))
 
-	for _, name := range []string{"helm", "kubectl", "kube-apiserver", "etcd"} {
+	for _, name := range []string{
+		"helm", "kubectl", "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet",
+	} {
 		must(t, os.Symlink(filepath.Join(tools, name), k.path("bin/"+name)))
 	}
 
+	token := rand.Text()
+	server := fmt.Sprint("https://127.0.0.1:", k.port)
 	t.Setenv("HOME", k.dir)
 	t.Setenv("KUBECONFIG", k.path("kubeconfig"))
-	k.run(t, "sh", "-ec", `ip link add br0 type bridge; ip address add 10.77.0.1/24 dev br0
-		ip link set br0 address 02:00:00:00:00:01 up; echo secret,admin,1,system:masters >tokens.csv`)
+	must(t, os.WriteFile(k.path("tokens.csv"), []byte(token+",admin,1,system:masters\n"), 0o600))
 
 	_, err = pki.Init(k.path("accounts"), "") // Its key signs the tokens of service accounts.
 	must(t, errors.Join(err, os.WriteFile(k.path("kubeconfig"), []byte(`
-clusters: [{name: c, cluster: {server: "https://127.0.0.1:6443", insecure-skip-tls-verify: true}}]
-users: [{name: u, user: {token: secret}}]
+clusters: [{name: c, cluster: {server: "`+server+`", insecure-skip-tls-verify: true}}]
+users: [{name: u, user: {token: `+token+`}}]
 contexts: [{name: c, context: {cluster: c, user: u}}]
 current-context: c`), 0o600)))
 
-	for _, line := range []string{
-		"etcd --data-dir etcd",
-		"kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir apiserver --advertise-address 10.77.0.1 " +
-			"--token-auth-file tokens.csv --authorization-mode RBAC --allow-privileged " +
-			"--service-cluster-ip-range 10.96.0.0/24 --service-account-issuer https://kubernetes " +
-			"--service-account-key-file accounts/ca.crt --service-account-signing-key-file accounts/ca.key " +
-			"--disable-admission-plugins ServiceAccount",
-	} {
-		name, _, _ := strings.Cut(line, " ")
-		cmd := exec.Command("sh", "-c", "exec "+line+" >"+name+".log 2>&1")
-		cmd.Dir = k.dir
-		must(t, cmd.Start())
-		t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
-	}
+	etcd := fmt.Sprint("http://127.0.0.1:", ports[1])
+	k.serve(t, "etcd", "--data-dir=etcd", "--listen-client-urls="+etcd, "--advertise-client-urls="+etcd,
+		fmt.Sprint("--listen-peer-urls=http://127.0.0.1:", ports[2]))
+	k.serve(t, "kube-apiserver", "--etcd-servers="+etcd, "--cert-dir=apiserver", "--advertise-address=10.77.0.1",
+		"--bind-address=127.0.0.1", fmt.Sprint("--secure-port=", k.port),
+		"--token-auth-file=tokens.csv", "--authorization-mode=RBAC", "--allow-privileged",
+		"--service-cluster-ip-range=10.96.0.0/24", "--service-account-issuer=https://kubernetes",
+		"--service-account-key-file=accounts/ca.crt", "--service-account-signing-key-file=accounts/ca.key",
+		"--disable-admission-plugins=ServiceAccount,TaintNodesByCondition")
 
-	testenv.EventuallyWithin(t, 90*time.Second, "the API server", func() error {
-		_, err := fetch(&tls.Config{InsecureSkipVerify: true}, "GET", "https://127.0.0.1:6443/readyz", "secret", "")
+	testenv.EventuallyWithin(t, 5*time.Minute, "the API server", func() error {
+		_, err := fetch(&tls.Config{InsecureSkipVerify: true}, "GET", server+"/readyz", token, "")
 		if log, _ := os.ReadFile(k.path("kube-apiserver.log")); err != nil {
 			return fmt.Errorf("%w\n%s", err, log[max(0, len(log)-2000):])
 		}
 		return nil
 	})
-
-	crds := os.Getenv("FOREBAY_PROMETHEUS_OPERATOR") + "/example/prometheus-operator-crd/monitoring.coreos.com_"
-	k.run(t, "kubectl", "create", "-f", crds+"servicemonitors.yaml", "-f", crds+"prometheusrules.yaml")
-	k.run(t, "kubectl", "wait", "--for=condition=Established", "crd", "--all")
 	return k
+}
+
+// freePorts returns n different ports that are unused on the loopback interface.
+func freePorts(t *testing.T, n int) (ports []int) {
+	for range n {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		must(t, err)
+		defer l.Close()
+
+		ports = append(ports, l.Addr().(*net.TCPAddr).Port)
+	}
+	return ports
+}
+
+// serve runs a program until the test ends, with its output in NAME.log.
+func (k *kubernetes) serve(t *testing.T, name string, args ...string) {
+	cmd := exec.Command("sh", append([]string{"-c", `exec "$0" "$@" >"$0.log" 2>&1`, name}, args...)...)
+	cmd.Dir = k.dir
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	must(t, cmd.Start())
+	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
+}
+
+// installWithTLS installs the release "forebay", and creates the certificates as its notes say.
+func (k *kubernetes) installWithTLS(t *testing.T, namespace string) {
+	notes, err := k.install("forebay", namespace)
+	must(t, err)
+	commands := regexp.MustCompile(`(?m)^  (forebay auth|kubectl .* create secret).*`).FindAllString(notes, -1)
+	k.run(t, "sh", "-ec", strings.Join(commands, "\n"))
 }
 
 // install installs or upgrades a release with the values in testdata/NAMESPACE.yaml, and returns
@@ -165,6 +193,13 @@ func (k *kubernetes) install(name, namespace string, args ...string) (string, er
 // TestChart runs all cases on one API server, which is slow to start.
 func TestChart(t *testing.T) {
 	k := startKubernetes(t)
+	k.run(t, "sh", "-ec", `ip link add br0 type bridge; ip address add 10.77.0.1/24 dev br0
+		ip link set br0 address 02:00:00:00:00:01 up`)
+
+	crds := os.Getenv("FOREBAY_PROMETHEUS_OPERATOR") + "/example/prometheus-operator-crd/monitoring.coreos.com_"
+	k.run(t, "kubectl", "create", "-f", crds+"servicemonitors.yaml", "-f", crds+"prometheusrules.yaml")
+	k.run(t, "kubectl", "wait", "--for=condition=Established", "crd", "--all")
+
 	t.Run("values", k.testValues)
 	t.Run("guide", k.testGuide)
 	t.Run("TLS", k.testTLS)
@@ -225,20 +260,15 @@ func (k *kubernetes) testGuide(t *testing.T) {
 	}
 }
 
-// testTLS runs three masters, two workers, a gateway and the CSI driver.
+// testTLS runs three masters, two workers, a gateway and the CSI controller.
 func (k *kubernetes) testTLS(t *testing.T) {
-	notes, err := k.install("forebay", "tls")
-	must(t, err)
-	commands := regexp.MustCompile(`(?m)^  (forebay auth|kubectl .* create secret).*`).FindAllString(notes, -1)
-	k.run(t, "sh", "-ec", strings.Join(commands, "\n"))
+	k.installWithTLS(t, "tls")
 	r := k.release(t, "tls")
 	share := r.onNode("", "/nfs")
 	must(t, errors.Join(os.MkdirAll(share, 0o755), os.Chown(share, 10001, 10001)))
 
-	// Pods start in any order, before the names of the others resolve.
+	// A master starts before the names of the others resolve.
 	const masters = "StatefulSet/forebay-master"
-	r.start("DaemonSet/forebay-worker", "worker-a", "a")
-	gateway := r.start("Deployment/forebay-gateway", "gateway", "a")
 	first := r.start(masters, "forebay-master-0", "a")
 	testenv.EventuallyWithin(t, 90*time.Second, "the first master", func() error {
 		return first.probe(first.main().StartupProbe, first.main().LivenessProbe)
@@ -251,6 +281,8 @@ func (k *kubernetes) testTLS(t *testing.T) {
 	}
 
 	r.start(masters, "forebay-master-1", "b")
+	r.start("DaemonSet/forebay-worker", "worker-a", "a")
+	gateway := r.start("Deployment/forebay-gateway", "gateway", "a")
 	r.start(masters, "forebay-master-2", "c")
 	r.start("DaemonSet/forebay-worker", "worker-b", "b")
 	admin := r.start("Deployment/forebay-admin", "admin", "b")
@@ -280,7 +312,7 @@ func (k *kubernetes) testTLS(t *testing.T) {
 
 	throughGateway("/rest")
 	r.checkServices()
-	r.checkCSI()
+	r.checkController()
 
 	// All masters fail at once, and come back with other addresses.
 	for i := range 3 {
@@ -415,40 +447,23 @@ func (r *release) scrape(service object, port, address string) (n int) {
 	return n
 }
 
-// checkCSI runs the pods of the CSI driver on the node "a", and makes the calls that the sidecars
-// and the kubelet would make for a claim of the chart's storage class.
-func (r *release) checkCSI() {
+// checkController makes the calls that the provisioner would make for a claim of the chart's
+// storage class.
+func (r *release) checkController() {
 	t, ctx := r.t, r.t.Context()
-	const kubelet = "/var/lib/kubelet"
-	local := r.onNode("a", kubelet)
-	must(t, errors.Join(os.MkdirAll(local+"/plugins_registry", 0o755), os.MkdirAll(local+"/staging", 0o755)))
-	must(t, errors.Join(syscall.Mount(local, local, "", syscall.MS_BIND, ""),
-		syscall.Mount("", local, "", syscall.MS_SHARED, "")))
-	t.Cleanup(func() { syscall.Unmount(local, syscall.MNT_DETACH) })
+	p := r.start("Deployment/forebay-csi-controller", "csi-controller", "b")
+	socket := r.path("csi.sock") // The path of a socket has at most 107 bytes.
+	must(t, os.Symlink(p.volumes["socket"]+"/csi.sock", socket))
+	testenv.EventuallyWithin(t, 90*time.Second, "the CSI socket", func() error {
+		_, err := os.Stat(socket)
+		return err
+	})
 
-	controllerPod := r.start("Deployment/forebay-csi-controller", "csi-controller", "b")
-	nodePod := r.start("DaemonSet/forebay-csi-node", "csi-node", "a")
-	mounter := r.start("DaemonSet/forebay-csi-mounter", "csi-mounter", "a")
-	r.waitReady()
+	conn, err := grpc.NewClient("unix://"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	must(t, err)
+	defer conn.Close()
 
-	dial := func(socket string) *grpc.ClientConn {
-		link := r.path(fmt.Sprint(len(socket), ".sock")) // The path of a socket has at most 107 bytes.
-		must(t, os.Symlink(socket, link))
-		testenv.EventuallyWithin(t, 90*time.Second, "a CSI socket", func() error {
-			_, err := os.Stat(link)
-			return err
-		})
-		conn, err := grpc.NewClient("unix://"+link, grpc.WithTransportCredentials(insecure.NewCredentials()))
-		must(t, err)
-		t.Cleanup(func() { conn.Close() })
-		return conn
-	}
-
-	_, registered, _ := strings.Cut(nodePod.owner.Spec.Template.Spec.Containers[1].Args[1], "-registration-path=")
-	nodeConn := dial(r.onNode("a", registered))
-	controller := csi.NewControllerClient(dial(controllerPod.volumes["socket"] + "/csi.sock"))
-	node := csi.NewNodeClient(nodeConn)
-
+	controller := csi.NewControllerClient(conn)
 	var class struct {
 		Provisioner  string
 		Parameters   map[string]string
@@ -456,11 +471,10 @@ func (r *release) checkCSI() {
 	}
 
 	must(t, json.Unmarshal([]byte(r.run(t, "kubectl", "get", "storageclass/forebay", "-o", "json")), &class))
-	plugin, pluginErr := csi.NewIdentityClient(nodeConn).GetPluginInfo(ctx, &csi.GetPluginInfoRequest{})
-	info, infoErr := node.NodeGetInfo(ctx, &csi.NodeGetInfoRequest{})
-	must(t, errors.Join(pluginErr, infoErr))
-	if plugin.Name != class.Provisioner || info.NodeId != "a" {
-		t.Errorf("the node plugin is %s on %s", plugin.Name, info.NodeId)
+	plugin, err := csi.NewIdentityClient(conn).GetPluginInfo(ctx, &csi.GetPluginInfoRequest{})
+	must(t, err)
+	if plugin.Name != class.Provisioner {
+		t.Errorf("the controller is %s, but the class needs %s", plugin.Name, class.Provisioner)
 	}
 
 	capability := &csi.VolumeCapability{
@@ -476,38 +490,18 @@ func (r *release) checkCSI() {
 	})
 	must(t, err)
 	id := created.Volume.VolumeId
-	staging := kubelet + "/staging"
-	target := kubelet + "/pod"
 
 	// The directory has its group only in the namespace, and must keep it after a sync.
 	_, err = r.pods["admin"].exec("forebay", "fs", "ls", "-R", "--sync", "0s", "/")
 	must(t, err)
-	_, err = node.NodeStageVolume(ctx,
-		&csi.NodeStageVolumeRequest{VolumeId: id, StagingTargetPath: staging, VolumeCapability: capability})
-	must(t, err)
-	_, err = node.NodePublishVolume(ctx, &csi.NodePublishVolumeRequest{
-		VolumeId: id, StagingTargetPath: staging, TargetPath: target, VolumeCapability: capability,
-	})
-	must(t, err)
-	r.run(t, "sh", "-ec", `cd $0; setpriv --reuid 1000 --regid 1000 --clear-groups sh -ec "echo from a pod >file"`,
-		local+"/pod")
-	if text, err := r.pods["admin"].exec("forebay", "fs", "cat", id+"/file"); text != "from a pod\n" {
-		t.Errorf("a file from a volume has %q, %v", text, err)
+	text, err := r.pods["admin"].exec("forebay", "fs", "stat", "--json", id)
+	if !regexp.MustCompile(`"group": ?"1000"`).MatchString(text) {
+		t.Errorf("the volume has the status %s, %v", text, err)
 	}
 
-	text, err := mounter.exec("forebay", "csi", "volumes", "--socket", "/csi/mounter.sock")
-	must(t, err)
-	t.Logf("the mounter's volumes:\n%s", text)
-	_, err = node.NodeUnpublishVolume(ctx, &csi.NodeUnpublishVolumeRequest{VolumeId: id, TargetPath: target})
-	must(t, err)
-	_, err = node.NodeUnstageVolume(ctx, &csi.NodeUnstageVolumeRequest{VolumeId: id, StagingTargetPath: staging})
-	must(t, err)
 	_, err = controller.DeleteVolume(ctx, &csi.DeleteVolumeRequest{VolumeId: id})
 	must(t, err)
-
-	for _, p := range []*pod{controllerPod, nodePod, mounter} {
-		if !p.stop(syscall.SIGTERM) {
-			t.Errorf("%s did not exit cleanly", p.name)
-		}
+	if !p.stop(syscall.SIGTERM) {
+		t.Error("the controller did not exit cleanly")
 	}
 }

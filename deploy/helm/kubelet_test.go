@@ -21,9 +21,9 @@ import (
 	"github.com/forebay/forebay/system/testenv"
 )
 
-// This file stands in for the kubelet, the container engine and the cluster's DNS. Each pod gets a
-// network namespace. Each container gets a root directory with only the system's programs and its
-// declared volumes, and runs with its declared user and capabilities.
+// This file stands in for the kubelets and the DNS of a cluster with several nodes, which would be
+// too slow in guests. Each pod gets a network namespace. Each container gets a root directory with
+// only the system's programs and its declared volumes, and runs as its declared user.
 
 // object has the fields of Kubernetes objects that the tests use.
 type object struct {
@@ -59,7 +59,6 @@ type object struct {
 }
 
 type podSpec struct {
-	EnableServiceLinks         *bool
 	SecurityContext            securityContext
 	InitContainers, Containers []container
 	Volumes                    []struct {
@@ -74,9 +73,7 @@ type podSpec struct {
 }
 
 type securityContext struct {
-	RunAsUser, RunAsGroup              *int
-	Privileged, ReadOnlyRootFilesystem bool
-	Capabilities                       struct{ Add, Drop []string }
+	RunAsUser, RunAsGroup *int
 }
 
 type container struct {
@@ -90,17 +87,13 @@ type container struct {
 		Name          string
 		ContainerPort int
 	}
-	VolumeMounts []struct {
-		Name, MountPath, MountPropagation string
-		ReadOnly                          bool
-	}
+	VolumeMounts                                []struct{ Name, MountPath string }
 	SecurityContext                             securityContext
 	StartupProbe, LivenessProbe, ReadinessProbe *probe
 }
 
 type probe struct {
 	HTTPGet *struct{ Path, Port, Scheme string }
-	Exec    *struct{ Command []string }
 }
 
 // release runs the pods of a Helm release.
@@ -349,32 +342,14 @@ func (p *pod) command(c container, argv []string) *exec.Cmd {
 	script := imageScript
 	for _, m := range c.VolumeMounts {
 		script += fmt.Sprintf("mkdir -p .%[2]s; mount --rbind %[1]s .%[2]s\n", p.volumes[m.Name], m.MountPath)
-		if m.MountPropagation != "Bidirectional" {
-			script += fmt.Sprintf("mount --make-rprivate .%s\n", m.MountPath)
-		}
-		if m.ReadOnly {
-			script += fmt.Sprintf("mount -o remount,bind,ro .%s\n", m.MountPath)
-		}
-	}
-
-	if security.ReadOnlyRootFilesystem {
-		script += "mount -o remount,bind,ro $root\n"
 	}
 
 	user := *cmp.Or(security.RunAsUser, spec.SecurityContext.RunAsUser, new(10001))
 	group := *cmp.Or(security.RunAsGroup, spec.SecurityContext.RunAsGroup, new(10001))
 	args := []string{"setpriv", fmt.Sprint("--reuid=", user), fmt.Sprint("--regid=", group), "--clear-groups"}
-	if !security.Privileged && slices.Contains(security.Capabilities.Drop, "ALL") {
-		set := strings.ToLower(strings.Join(append([]string{"-all"}, security.Capabilities.Add...), ",+"))
-		args = append(args, "--no-new-privs", "--bounding-set="+set)
-	}
-
 	args = append(args, "env", "-i", "-C", cmp.Or(c.WorkingDir, "/"), "PATH=/image:/usr/bin:/bin")
-	if links := spec.EnableServiceLinks; links == nil || *links {
-		args = append(args, "FOREBAY_GATEWAY_PORT=tcp://10.96.0.2:20008")
-	}
 
-	fields := map[string]string{"metadata.name": p.name, "status.podIP": p.ip, "spec.nodeName": p.node}
+	fields := map[string]string{"metadata.name": p.name, "status.podIP": p.ip}
 	var references []string
 	expand := func(s string) string { return strings.NewReplacer(references...).Replace(s) }
 	for _, e := range c.Env {
@@ -393,7 +368,7 @@ func (p *pod) command(c container, argv []string) *exec.Cmd {
 	}
 
 	cmd := exec.Command("nsenter", slices.Concat([]string{
-		"-t", fmt.Sprint(p.sandbox.Process.Pid), "-n", "unshare", "--mount", "--propagation", "unchanged",
+		"-t", fmt.Sprint(p.sandbox.Process.Pid), "-n", "unshare", "--mount",
 		"sh", "-ec", script + `exec chroot $root "$@"`, "sh",
 	}, args, argv)...)
 	cmd.Env = append(os.Environ(), "root="+p.path("root"), "binary="+p.binary, "hosts="+p.dir+"/hosts")
@@ -419,15 +394,13 @@ func (p *pod) address(port string) string {
 // probe runs probes of the first container. Like the kubelet, it does not verify certificates.
 func (p *pod) probe(probes ...*probe) error {
 	for _, probe := range probes {
-		var err error
-		if probe != nil && probe.Exec != nil {
-			_, err = p.exec(probe.Exec.Command...)
-		} else if probe != nil {
-			get := probe.HTTPGet
-			_, err = fetch(&tls.Config{InsecureSkipVerify: true}, http.MethodGet,
-				strings.ToLower(get.Scheme)+"://"+p.address(get.Port)+get.Path, "", "")
+		if probe == nil {
+			continue
 		}
 
+		get := probe.HTTPGet
+		_, err := fetch(&tls.Config{InsecureSkipVerify: true}, http.MethodGet,
+			strings.ToLower(get.Scheme)+"://"+p.address(get.Port)+get.Path, "", "")
 		if err != nil {
 			return fmt.Errorf("%s: %w", p.name, err)
 		}

@@ -2,7 +2,7 @@
 # which is the release's name, followed by "-forebay" unless it already contains "forebay".
 
 image:
-  repository: forebay # Build deploy/docker/Dockerfile, and push it to your registry.
+  repository: forebay # Run 'make image', and push the image to your registry.
   tag: "" # The default is the chart's appVersion.
   pullPolicy: IfNotPresent
   pullSecrets: [] # names of secrets
@@ -47,6 +47,11 @@ runAsGroup: 10001
 # to every file in stores.volumes too.
 volumePermissions: true
 
+# Create a PriorityClass for the masters, workers, gateways and CSI controller, so that the pods that
+# use them cannot preempt them. A component's priorityClassName overrides it.
+priorityClass:
+  enabled: true
+
 # Each component below also accepts affinity, nodeSelector, tolerations, priorityClassName,
 # podAnnotations, podLabels and env.
 
@@ -71,6 +76,13 @@ worker:
     - {name: SSD, capacity: 10GiB}
   # Use the node's network, which needs the ports 29999 and 30000.
   hostNetwork: false
+  # The usual taints of nodes with accelerators, whose pods gain most from a local worker.
+  tolerations:
+    - {key: nvidia.com/gpu, operator: Exists}
+    - {key: amd.com/gpu, operator: Exists}
+    - {key: google.com/tpu, operator: Exists}
+    - {key: aws.amazon.com/neuron, operator: Exists}
+    - {key: sku, value: gpu}
   resources:
     requests: {cpu: 500m, memory: 1Gi}
 
@@ -88,6 +100,7 @@ gateway:
 # A pod in which 'kubectl exec' runs the forebay command as an admin.
 admin:
   enabled: true
+  priorityClassName: ""
   resources:
     requests: {cpu: 10m, memory: 64Mi}
 
@@ -111,13 +124,14 @@ csi:
     # /var/lib/forebay-kubernetes/NAMESPACE/NAME/mounter.
     hostPath: ""
     priorityClassName: system-node-critical
-    # Do not set a memory limit: exceeding it would break the open files of all volumes on the node.
+    # The FUSE daemons of a node share the limit, at which the kernel kills the largest one. Keep it
+    # well below the node's memory: if the node runs out first, the kernel kills other pods instead.
     resources:
       requests: {cpu: 100m, memory: 512Mi}
+      limits: {memory: 8Gi}
   sidecars:
     provisioner: registry.k8s.io/sig-storage/csi-provisioner:v5.3.0
     resizer: registry.k8s.io/sig-storage/csi-resizer:v1.14.0
-    registrar: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.14.0
     resources:
       requests: {cpu: 10m, memory: 32Mi}
   storageClass:

@@ -15,6 +15,7 @@ config:
 runAsUser: 1000650000
 runAsGroup: 0
 volumePermissions: false
+priorityClass: {enabled: false}
 master:
   replicas: 5
   antiAffinity: required

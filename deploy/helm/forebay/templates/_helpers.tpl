@@ -65,8 +65,11 @@ annotations:
 enableServiceLinks: false
 nodeSelector:
   {{- merge (dict) ($values.nodeSelector | default dict) (dict "kubernetes.io/os" "linux") | toYaml | nindent 2 }}
-{{- with pick $values "affinity" "tolerations" "priorityClassName" }}
+{{- with pick $values "affinity" "tolerations" }}
 {{ toYaml . }}
+{{- end }}
+{{- with dig "priorityClassName" (ternary (include "forebay.clusterName" $) "" $.Values.priorityClass.enabled) $values }}
+priorityClassName: {{ quote . }}
 {{- end }}
 {{- with $.Values.image.pullSecrets }}
 imagePullSecrets:
@@ -110,27 +113,44 @@ podAntiAffinity:
 {{- define "forebay.volumePermissions" -}}
 {{- $ := index . 0 -}}
 {{- if $.Values.volumePermissions -}}
-initContainers:
-  - name: volume-permissions
-    {{- include "forebay.image" $ | nindent 4 }}
-    command:
-      - chown
-      - "{{ int64 $.Values.runAsUser }}:{{ int64 $.Values.runAsGroup }}"
-      {{- range index . 1 }}
-      - {{ .mountPath }}
-      {{- end }}
-    securityContext:
-      runAsNonRoot: false
-      runAsUser: 0
-      allowPrivilegeEscalation: false
-      readOnlyRootFilesystem: true
-      capabilities: {drop: [ALL], add: [CHOWN]}
-    resources:
-      requests: {cpu: 10m, memory: 16Mi}
-      limits: {memory: 64Mi}
-    volumeMounts:
-      {{- index . 1 | toYaml | nindent 6 }}
+- name: volume-permissions
+  {{- include "forebay.image" $ | nindent 2 }}
+  command:
+    - chown
+    - "{{ int64 $.Values.runAsUser }}:{{ int64 $.Values.runAsGroup }}"
+    {{- range index . 1 }}
+    - {{ .mountPath }}
+    {{- end }}
+  securityContext:
+    runAsNonRoot: false
+    runAsUser: 0
+    allowPrivilegeEscalation: false
+    readOnlyRootFilesystem: true
+    capabilities: {drop: [ALL], add: [CHOWN]}
+  resources:
+    requests: {cpu: 10m, memory: 16Mi}
+    limits: {memory: 64Mi}
+  volumeMounts:
+    {{- index . 1 | toYaml | nindent 4 }}
 {{- end }}
+{{- end }}
+
+{{/*
+An init container that keeps a new build from starting before the masters run it. The rolling update
+of the other pods waits meanwhile. The second element is the component's values.
+*/}}
+{{- define "forebay.waitForMasters" -}}
+{{- $ := index . 0 -}}
+{{- $values := index . 1 -}}
+- name: wait-for-masters
+  {{- include "forebay.image" $ | nindent 2 }}
+  args: [admin, wait-for-masters]
+  env:
+    {{- include "forebay.env" (list $values.env) | nindent 4 }}
+  {{- include "forebay.containerSecurity" $ | nindent 2 }}
+  resources: {{ toJson $values.resources }}
+  volumeMounts:
+    {{- include "forebay.volumeMounts" $ | nindent 4 }}
 {{- end }}
 
 {{- define "forebay.secret" -}}

@@ -64,6 +64,8 @@ spec:
       {{- include "forebay.podSpec" (list $ $values) | nindent 6 }}
       {{- include "forebay.podSecurity" . | nindent 6 }}
       serviceAccountName: {{ $name }}
+      initContainers:
+        {{- include "forebay.waitForMasters" (list $ $values) | nindent 8 }}
       containers:
         - name: controller
           {{- include "forebay.image" . | nindent 10 }}

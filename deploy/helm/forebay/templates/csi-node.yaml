@@ -34,6 +34,8 @@ spec:
             - --socket=/csi/mounter.sock
             - --driver-name={{ $csi.driverName }}
             - --node-id=$(NODE_NAME)
+            - --registration-dir=/registration
+            - --kubelet-endpoint={{ $pluginDir }}/csi.sock
           env:
             - name: NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
@@ -42,15 +44,6 @@ spec:
           resources: {{ toJson $csi.node.resources }}
           volumeMounts:
             - {name: config, mountPath: /etc/forebay, readOnly: true}
-            - {name: sockets, mountPath: /csi}
-        - name: registrar
-          image: {{ quote $csi.sidecars.registrar }}
-          args:
-            - --csi-address=/csi/csi.sock
-            - --kubelet-registration-path={{ $pluginDir }}/csi.sock
-          {{- include "forebay.containerSecurity" . | nindent 10 }}
-          resources: {{ toJson $csi.sidecars.resources }}
-          volumeMounts:
             - {name: sockets, mountPath: /csi}
             - {name: registration, mountPath: /registration}
       volumes:
@@ -92,12 +85,15 @@ spec:
             - --socket=/csi/mounter.sock
             - --state-dir=/data/mounter
             - --kubelet-dir={{ $csi.kubeletDir }}
+            - --single-process-oom-kill
           env:
             {{- include "forebay.env" (list $mounter.env) | nindent 12 }}
+          # Fails while a volume's mount is dead or hangs. The pod's events name the volume.
           readinessProbe:
             exec: {command: [forebay, csi, volumes, --socket=/csi/mounter.sock]}
-            periodSeconds: 30
-            timeoutSeconds: 10
+            periodSeconds: 15
+            timeoutSeconds: 15
+            failureThreshold: 2
           securityContext:
             privileged: true
             runAsUser: 0

@@ -49,6 +49,8 @@ spec:
       {{- include "forebay.podSecurity" . | nindent 6 }}
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 60
+      initContainers:
+        {{- include "forebay.waitForMasters" (list $ $values) | nindent 8 }}
       containers:
         - name: gateway
           {{- include "forebay.image" . | nindent 10 }}

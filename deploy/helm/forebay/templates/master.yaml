@@ -48,7 +48,10 @@ spec:
       # With OpenID Connect, the masters may need the API server's CA from the token's directory.
       automountServiceAccountToken: {{ not (empty (dig "security" "oidc" "issuer" "" .Values.config)) }}
       terminationGracePeriodSeconds: 60
-      {{- include "forebay.volumePermissions" (list $ $data) | nindent 6 }}
+      {{- with include "forebay.volumePermissions" (list $ $data) }}
+      initContainers:
+        {{- . | nindent 8 }}
+      {{- end }}
       containers:
         - name: master
           {{- include "forebay.image" . | nindent 10 }}

@@ -30,13 +30,15 @@ spec:
       {{- include "forebay.podSecurity" . | nindent 6 }}
       serviceAccountName: {{ include "forebay.name" . }}-server
       automountServiceAccountToken: false
-      # Longer than worker.drain.timeout, for which a worker waits for the writes in progress.
-      terminationGracePeriodSeconds: 360
+      # Longer than the preStop hook plus worker.drain.timeout, for which a worker waits for the writes in progress.
+      terminationGracePeriodSeconds: 960
       {{- if $values.hostNetwork }}
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
       {{- end }}
-      {{- include "forebay.volumePermissions" (list $ $storage.mounts) | nindent 6 }}
+      initContainers:
+        {{- include "forebay.volumePermissions" (list $ $storage.mounts) | nindent 8 }}
+        {{- include "forebay.waitForMasters" (list $ $values) | nindent 8 }}
       containers:
         - name: worker
           {{- include "forebay.image" . | nindent 10 }}
@@ -50,6 +52,11 @@ spec:
             - {name: data, containerPort: 29999}
             - {name: metrics, containerPort: 30000}
           {{- include "forebay.probes" . | nindent 10 }}
+          lifecycle:
+            # Keep serving while the masters are upgraded, because the next worker would only wait.
+            # Helm changes the masters just after the workers, hence the delay.
+            preStop:
+              exec: {command: [sh, -c, "sleep 5; exec forebay admin wait-for-masters --settled --timeout 10m"]}
           {{- include "forebay.containerSecurity" . | nindent 10 }}
           resources: {{ toJson $values.resources }}
           volumeMounts:
