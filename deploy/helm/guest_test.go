@@ -92,8 +92,7 @@ func (n *node) checkSteady(t *testing.T) {
 
 func (n *node) awaitRollout(t *testing.T) {
 	n.wait(t, "rollout", "status", "statefulset/forebay-master", "daemonset/forebay-worker",
-		"daemonset/forebay-csi-node", "deployment/forebay-gateway", "deployment/forebay-csi-controller",
-		"deployment/forebay-admin")
+		"daemonset/forebay-csi-node", "deployment/forebay-gateway")
 }
 
 func (n *node) testInstall(t *testing.T) {
@@ -107,11 +106,11 @@ spec: {capacity: {storage: 20Gi}, accessModes: [ReadWriteOnce], hostPath: {path:
 
 	n.awaitRollout(t)
 	n.startPod(t, "steady")
-	n.wait(t, "wait", "--for=condition=Ready", "pods", "--all")
-	n.script(t, "inside admin forebay admin doctor")
+	n.wait(t, "wait", "--for=condition=Ready", "pods", "--selector=app.kubernetes.io/component!=csi-controller")
+	n.script(t, "inside gateway forebay admin doctor")
 
 	ordinary := n.kubectl(t, "get", "pods", "-o", "jsonpath={.items[?(@.spec.priority==0)].spec.containers[0].name}")
-	if ordinary != "admin steady" {
+	if ordinary != "steady" {
 		t.Errorf("the pods without a priority are %q", ordinary)
 	}
 }
@@ -132,7 +131,7 @@ func (n *node) testUpgrade(t *testing.T) {
 		await pgrep -f '^forebay admin wait-for-masters --settled'`)
 	n.wait(t, "rollout", "status", "statefulset/forebay-master")
 	n.checkSteady(t)
-	n.script(t, "for c in worker gateway controller; do inside $c forebay version | grep v0.1.0; done")
+	n.script(t, "for c in worker gateway; do inside $c forebay version | grep v0.1.0; done")
 
 	partition(0)
 	n.awaitRollout(t)

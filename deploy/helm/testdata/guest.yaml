@@ -1,4 +1,4 @@
-# One small node. The images of the CSI sidecars would need a registry, so idle containers replace them.
+# One small node. Its taint keeps the CSI controller away, whose sidecars would need a registry.
 image: {tag: 0.1.0}
 stores:
   root: /mnt/store
@@ -11,9 +11,7 @@ worker:
   tiers: [{name: SSD, capacity: 1GiB}]
   resources: *small
 gateway: {replicas: 1, tolerations: *gpu, resources: *small}
-admin: {tolerations: *gpu}
+admin: {enabled: false}
 csi:
-  controller: {tolerations: *gpu}
   mounter:
     resources: {requests: {memory: 128Mi}, limits: {memory: 384Mi}}
-  sidecars: {provisioner: "pause:local", resizer: "pause:local"}

@@ -55,7 +55,8 @@ func checkSettled(reports []masterReport) (failure error) {
 	}
 
 	if len(builds) > 1 {
-		return dfs.Errorf(dfs.Conflict, "wait for the masters", "", "they run the builds %q: finish the upgrade", builds)
+		return dfs.Errorf(dfs.Conflict, "wait for the masters", "",
+			"they run the builds %q: finish the upgrade", builds)
 	}
 	return failure
 }
