@@ -146,12 +146,15 @@ func (n *node) testNewerConfiguration(t *testing.T) {
 	text := n.kubectl(t, "get", "configmap/forebay-config", "-o", `jsonpath={.data.forebay\.yaml}`)
 	n.kubectl(t, "patch", "configmap/forebay-config", "-p",
 		fmt.Sprintf(`{"data": {"forebay.yaml": %q}}`, text+"\nfuture: {key: 1}\n"))
-	n.kubectl(t, "annotate", "pods", mounterPod, "refresh=now") // The kubelet would take a minute.
+	n.kubectl(t, "annotate", "pods", "--all", "refresh=now") // The kubelet would take a minute.
 	n.script(t, `await grep -q future /proc/$(pgrep -f 'csi mounter')/root/etc/forebay/forebay.yaml`)
 
 	n.startPod(t, "fragile")
 	n.wait(t, "wait", "--for=condition=Ready", "pod/fragile")
 	n.script(t, `usable plain; logged mounter 'ignoring unknown.*future'`)
+
+	// The other servers would refuse that key if they restarted.
+	n.script(t, "inside worker forebay config show")
 }
 
 // testDaemonKilled checks how each kind of container recovers, and that the mounter is not ready

@@ -62,11 +62,11 @@ type podSpec struct {
 	SecurityContext            securityContext
 	InitContainers, Containers []container
 	Volumes                    []struct {
-		Name      string
-		HostPath  *struct{ Path, Type string }
-		ConfigMap *struct{ Name string }
-		EmptyDir  *struct{}
-		Projected *struct {
+		Name        string
+		HostPath    *struct{ Path, Type string }
+		DownwardAPI *struct{} // the configuration, which equals the ConfigMap in these tests
+		EmptyDir    *struct{}
+		Projected   *struct {
 			Sources []struct{ Secret struct{ Name string } }
 		}
 	}
@@ -298,8 +298,8 @@ func (p *pod) createVolumes() {
 				_, err := os.Stat(dir)
 				must(t, err)
 			}
-		case v.ConfigMap != nil:
-			files = p.files("ConfigMap/" + v.ConfigMap.Name)
+		case v.DownwardAPI != nil:
+			files = p.files("ConfigMap/forebay-config")
 		case v.Projected != nil:
 			for _, source := range v.Projected.Sources {
 				maps.Copy(files, p.files("Secret/"+source.Secret.Name))

@@ -47,6 +47,10 @@ runAsGroup: 10001
 # to every file in stores.volumes too.
 volumePermissions: true
 
+# Start a new build of the other servers only once the masters run it, and keep the old workers
+# until then. Turn this off to start workers while the masters' upgrade is stuck.
+orderedUpgrades: true
+
 # Create a PriorityClass for the masters, workers, gateways and CSI controller, so that the pods that
 # use them cannot preempt them. A component's priorityClassName overrides it.
 priorityClass:

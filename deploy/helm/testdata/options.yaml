@@ -55,3 +55,4 @@ monitoring:
   serviceMonitor: {enabled: true, interval: 15s, labels: {release: prometheus}}
   prometheusRule: {enabled: true, labels: {release: prometheus}}
   dashboard: {enabled: true}
+orderedUpgrades: false

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
@@ -70,7 +71,7 @@ func isLaterRelease(a, b string) bool {
 // parseRelease returns the numbers of a build such as "v1.2.3", or nil if the build is no release.
 func parseRelease(build string) []int {
 	n := make([]int, 3)
-	if _, err := fmt.Sscanf(build, "v%d.%d.%d\n", &n[0], &n[1], &n[2]); err != nil {
+	if _, err := fmt.Sscanf(strings.TrimPrefix(build, "v"), "%d.%d.%d\n", &n[0], &n[1], &n[2]); err != nil {
 		return nil
 	}
 	return n

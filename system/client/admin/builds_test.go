@@ -34,6 +34,7 @@ func TestCheckBuild(t *testing.T) {
 		{"v0.2.0", "v0.10.0 v0.2.1 v0.2.0", false},
 		{"v0.2.0", "v0.3.0-rc1", true},
 		{"v0.2.0-5-gabc", "v0.2.0", true},
+		{"0.2.0", "0.3.0", false},
 		{"abc", "abc", false},
 		{"abc", "def", true},
 		{"abc", "", true},

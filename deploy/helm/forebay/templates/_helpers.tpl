@@ -51,7 +51,7 @@ labels:
   {{- toYaml . | nindent 2 }}
   {{- end }}
 annotations:
-  checksum/config: {{ include "forebay.config" $ | sha256sum | quote }}
+  forebay.github.io/config: {{ include "forebay.config" $ | toJson }}
   {{- with $values.podAnnotations }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
@@ -142,6 +142,7 @@ of the other pods waits meanwhile. The second element is the component's values.
 {{- define "forebay.waitForMasters" -}}
 {{- $ := index . 0 -}}
 {{- $values := index . 1 -}}
+{{- if $.Values.orderedUpgrades -}}
 - name: wait-for-masters
   {{- include "forebay.image" $ | nindent 2 }}
   args: [admin, wait-for-masters]
@@ -152,18 +153,31 @@ of the other pods waits meanwhile. The second element is the component's values.
   volumeMounts:
     {{- include "forebay.volumeMounts" $ | nindent 4 }}
 {{- end }}
+{{- end }}
 
 {{- define "forebay.secret" -}}
 {{- $ := index . 0 -}}
 {{- index $.Values.tls.secrets (index . 1) | default (printf "%s-%s-tls" (include "forebay.name" $) (index . 1)) -}}
 {{- end }}
 
-{{/* The volumes of each pod that connects to the cluster. The component is a key of tls.secrets. */}}
+{{/*
+The volumes of each pod that connects to the cluster. The component is a key of tls.secrets.
+
+The configuration comes from the pod's own annotation, so that an old build never restarts with a
+newer one. With a third element, it comes from the ConfigMap, and follows upgrades.
+*/}}
 {{- define "forebay.volumes" -}}
 {{- $ := index . 0 -}}
 - name: config
+  {{- if eq (len .) 3 }}
   configMap:
     name: {{ include "forebay.name" $ }}-config
+  {{- else }}
+  downwardAPI:
+    items:
+      - path: forebay.yaml
+        fieldRef: {fieldPath: "metadata.annotations['forebay.github.io/config']"}
+  {{- end }}
 - name: tmp
   emptyDir: {}
 {{- if not $.Values.insecure }}

@@ -1,3 +1,4 @@
+# Only the mounters read this, because upgrades do not replace them. Other pods have their own copy.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -109,7 +109,7 @@ spec:
             - {name: {{ .name }}, mountPath: {{ .mountPath }}, readOnly: true}
             {{- end }}
       volumes:
-        {{- include "forebay.volumes" (list $ "csi") | nindent 8 }}
+        {{- include "forebay.volumes" (list $ "csi" "live") | nindent 8 }}
         - name: sockets
           hostPath: {path: {{ quote $pluginDir }}, type: DirectoryOrCreate}
         - name: state

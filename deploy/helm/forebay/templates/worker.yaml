@@ -52,11 +52,13 @@ spec:
             - {name: data, containerPort: 29999}
             - {name: metrics, containerPort: 30000}
           {{- include "forebay.probes" . | nindent 10 }}
+          {{- if .Values.orderedUpgrades }}
           lifecycle:
             # Keep serving while the masters are upgraded, because the next worker would only wait.
             # Helm changes the masters just after the workers, hence the delay.
             preStop:
               exec: {command: [sh, -c, "sleep 5; exec forebay admin wait-for-masters --settled --timeout 10m"]}
+          {{- end }}
           {{- include "forebay.containerSecurity" . | nindent 10 }}
           resources: {{ toJson $values.resources }}
           volumeMounts:
