@@ -98,7 +98,7 @@ func Run(ctx context.Context, h host.Host, d Daemon) error {
 	}
 }
 
-// runOnce runs one daemon until it exits. The daemon gets its own process group, so that it
+// runOnce runs one daemon until it exits. The daemon usually gets its own process group, so that it
 // receives terminal signals only through the supervisor.
 func (s *Supervisor) runOnce(ctx context.Context, d Daemon) error {
 	cmd := exec.CommandContext(ctx, d.Path, d.Args...)
@@ -144,8 +144,9 @@ func ProtectMountPoint(point string) error {
 	return nil
 }
 
-// Background starts the daemon in its own session and returns once the mount is served. The
-// daemon's output goes to mount.log in the staging directory; "" selects the default directory.
+// Background starts the daemon, in its own session unless d.KeepProcessGroup is set, and returns
+// once the mount is served. The daemon's output goes to mount.log in the staging directory; ""
+// selects the default directory.
 //
 // If the daemon exits first, Background copies its output to d.Stderr and returns its exit code. If
 // ctx ends first, the daemon is terminated.

@@ -127,8 +127,8 @@ func TestMountHelper(t *testing.T) {
 	for line, want := range map[string]string{
 		"/data /mnt":                        "mount --background --wait=2m --root=/data -- /mnt",
 		"m1:1,m2:2/data /mnt -o rw,_netdev": "mount --background --wait=2m --master=m1:1,m2:2 --root=/data -- /mnt",
-		"m1:1 /mnt -n -s -o ro,x-systemd.automount,allow_other": "mount --background --wait=2m --read-only --allow-other " +
-			"--master=m1:1 --root=/ -- /mnt",
+		"m1:1 /mnt -n -s -o ro,x-systemd.automount,allow_other": "mount --background --wait=2m --read-only " +
+			"--allow-other --master=m1:1 --root=/ -- /mnt",
 		"/ /mnt -o profile=dataset,staging_size=1GiB": "mount --background --wait=2m --profile=dataset " +
 			"--staging-size=1GiB --root=/ -- /mnt",
 		"/ /mnt -o noexec,noatime,nodiratime,relatime": "mount --background --wait=2m --noexec --root=/ -- /mnt",

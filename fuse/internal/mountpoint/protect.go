@@ -69,7 +69,8 @@ func openBeneath(path string) (*os.File, error) {
 	}
 	defer unix.Close(parent)
 
-	fd, err := unix.Openat(parent, filepath.Base(path), unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	const flags = unix.O_RDONLY | unix.O_DIRECTORY | unix.O_NOFOLLOW | unix.O_CLOEXEC
+	fd, err := unix.Openat(parent, filepath.Base(path), flags, 0)
 	if err != nil {
 		return nil, err
 	}

@@ -98,8 +98,8 @@ func Prepare(path string) (string, error) {
 	if errors.Is(err, trust.ErrUntrusted) {
 		return "", dfs.Errorf(dfs.PermissionDenied, "mount", path, "%v with --staging-dir", err)
 	} else if err != nil {
-		return "", dfs.Errorf(dfs.Unavailable, "mount", path, "create the staging directory: %v: choose another with --staging-dir",
-			err)
+		return "", dfs.Errorf(dfs.Unavailable, "mount", path,
+			"create the staging directory: %v: choose another with --staging-dir", err)
 	}
 	return path, nil
 }

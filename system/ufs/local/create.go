@@ -206,7 +206,8 @@ func (w *writer) publish(ctx context.Context, target *entryLock, o ufs.CommitOpt
 		return err
 	}
 
-	// The steps above take a file server several requests, and other programs take no lock.
+	// Check the condition again. On NFS the steps above take several round trips, during which a
+	// program that ignores the lock may change the file.
 	if o.If.Fingerprint != "" {
 		if err := target.examine(); err != nil {
 			return err

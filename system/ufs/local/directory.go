@@ -236,7 +236,7 @@ func (d directory) mkdir(name string, a ufs.Attributes) error {
 	}
 	defer func() { _ = unix.Close(made) }()
 
-	if statedir.IsMarked(made, ".") { // It has been swapped.
+	if statedir.IsMarked(made, ".") { // Another process has put a private directory in its place.
 		return statedir.ErrPrivate
 	}
 	if err := setNewAttributes(made, a, permissions(st)&modeSetGID); err != nil {
@@ -251,8 +251,8 @@ func lacksExclusiveRename(err error) bool {
 	return errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.ENOTSUP)
 }
 
-// renameOrLink gives the entry from of d the name to in the directory target, and fails with EEXIST
-// if that name exists. If linked is true, the old name remains, and the caller must remove it.
+// renameOrLink renames d/from to target/to, and fails with EEXIST if that exists. If linked is
+// true, the old name remains, and the caller must remove it.
 func (d directory) renameOrLink(from string, target directory, to string) (linked bool, err error) {
 	err = renameExclusive(d.fd, from, target.fd, to)
 	if !lacksExclusiveRename(err) {

@@ -41,6 +41,8 @@ func (m *Manager) storeAdvice(ctx context.Context, mounts []*mounttable.Mount) (
 	return advice
 }
 
+// examineStore describes a store's unsafe settings and, if it is writable, the conditions that it
+// does not enforce.
 func (m *Manager) examineStore(mount *mounttable.Mount) (advice []string) {
 	ctx, cancel := m.Host.WithTimeout(m.Ctx, measureTimeout)
 	defer cancel()

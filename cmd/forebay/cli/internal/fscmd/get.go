@@ -81,7 +81,8 @@ func (g *getter) get(argument, target string, inside bool) error {
 	}
 
 	source := status.Path
-	return hostclient.NoFollow(g.c).WalkDir(g.t.ctx, string(source), func(visited string, s *dfs.FileStatus, err error) error {
+	c := hostclient.NoFollow(g.c)
+	return c.WalkDir(g.t.ctx, string(source), func(visited string, s *dfs.FileStatus, err error) error {
 		path := dfs.Path(visited)
 		if err != nil {
 			g.t.fail(err)

@@ -151,7 +151,8 @@ func Command(
 				}
 
 				d := &daemon{
-					con: con, conf: conf, dialer: dialer, h: h, point: point, endpoint: endpoint, options: o, wait: wait,
+					con: con, conf: conf, dialer: dialer, h: h,
+					point: point, endpoint: endpoint, options: o, wait: wait,
 				}
 				if store.uri != "" {
 					return d.serveStore(cmd.Context(), store)

@@ -99,7 +99,9 @@ func isApplication(pid string) bool {
 		return false
 	case "forebay", readProc("self", "comm"):
 		args := strings.Split(readProc(pid, "cmdline"), "\x00")
-		return !slices.Contains(args, "mount") && !slices.Contains(args, commandName)
+		at := slices.Index(args, "mount")
+		isFUSEMount := at >= 0 && !slices.Contains(args[:at], "fs")
+		return !isFUSEMount && !slices.Contains(args, commandName)
 	}
 	return true
 }
