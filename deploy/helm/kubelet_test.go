@@ -44,7 +44,7 @@ type object struct {
 			Port             int
 		}
 		Template struct {
-			Metadata struct{ Labels map[string]string }
+			Metadata struct{ Labels, Annotations map[string]string }
 			Spec     podSpec
 		}
 		VolumeClaimTemplates []object
@@ -64,7 +64,7 @@ type podSpec struct {
 	Volumes                    []struct {
 		Name        string
 		HostPath    *struct{ Path, Type string }
-		DownwardAPI *struct{} // the configuration, which equals the ConfigMap in these tests
+		DownwardAPI *struct{}
 		EmptyDir    *struct{}
 		Projected   *struct {
 			Sources []struct{ Secret struct{ Name string } }
@@ -299,7 +299,7 @@ func (p *pod) createVolumes() {
 				must(t, err)
 			}
 		case v.DownwardAPI != nil:
-			files = p.files("ConfigMap/forebay-config")
+			files["forebay.yaml"] = []byte(p.owner.Spec.Template.Metadata.Annotations["forebay.github.io/config"])
 		case v.Projected != nil:
 			for _, source := range v.Projected.Sources {
 				maps.Copy(files, p.files("Secret/"+source.Secret.Name))
