@@ -279,6 +279,17 @@ func TestS3Multipart(t *testing.T) {
 		complete := &s3.CompleteMultipartUploadInput{
 			Bucket: b, Key: key, UploadId: u.UploadId, MultipartUpload: &types.CompletedMultipartUpload{Parts: parts},
 		}
+		unordered := *complete
+		unordered.MultipartUpload = &types.CompletedMultipartUpload{Parts: []types.CompletedPart{parts[3], parts[0]}}
+		f.fails("InvalidPartOrder", errorOf(clients[1].CompleteMultipartUpload(f.ctx, &unordered)))
+
+		source := &s3.PutObjectInput{Bucket: b, Key: new("dir/source"), Body: bytes.NewReader(data[:9])}
+		f.ok(errorOf(clients[1].PutObject(f.ctx, source)))
+		f.fails("InvalidArgument", errorOf(clients[1].UploadPartCopy(f.ctx, &s3.UploadPartCopyInput{
+			Bucket: b, Key: key, UploadId: u.UploadId, PartNumber: new(int32(5)),
+			CopySource: new(*b + "/dir/source"), CopySourceRange: new("bytes=0-"),
+		})))
+
 		f.fails("AccessDenied", errorOf(f.newUser("bob").s3(second).CompleteMultipartUpload(f.ctx, complete)))
 		before, _ := store.Counts()
 		read := f.bytesRead(second.Node)

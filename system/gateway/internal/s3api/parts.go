@@ -133,12 +133,16 @@ func (b *store) UploadPartCopy(ctx context.Context, in *s3.UploadPartCopyInput) 
 			return out, err
 		}
 
+		if strings.HasSuffix(text(in.CopySourceRange), "-") { // Unlike Range, it must have an end.
+			return out, s3err.GetInvalidArgumentErr(s3err.InvalidArgCopySourceRange, *in.CopySourceRange)
+		}
+
 		offset, length, err := backend.ParseCopySourceRange(source.Length, text(in.CopySourceRange))
 		if err != nil {
 			return out, err
 		}
 
-		body, err := object.ReadRange(r.ctx, r.c.Client, source, offset, min(length, source.Length-offset))
+		body, err := object.ReadRange(r.ctx, r.c.Client, source, offset, length)
 		if err != nil {
 			return out, err
 		}
@@ -320,9 +324,31 @@ func (r *request) complete(u upload, p dfs.Path, in *s3.CompleteMultipartUploadI
 	return s, err
 }
 
+// checkPartList checks the form and the order of a completion's list. S3 reports these errors
+// before those of any one part.
+func checkPartList(parts []types.CompletedPart) error {
+	var last int32
+	for _, listed := range parts {
+		switch number := listed.PartNumber; {
+		case number == nil || listed.ETag == nil:
+			return s3err.GetAPIError(s3err.ErrMalformedXML)
+		case *number < 1:
+			return s3err.GetInvalidArgumentErr(s3err.InvalidArgCompleteMpPartNumber, fmt.Sprint(*number))
+		case *number <= last:
+			return s3err.GetAPIError(s3err.ErrInvalidPartOrder)
+		}
+		last = *listed.PartNumber
+	}
+	return nil
+}
+
 // listedParts returns the files of the parts that a completion lists, after checking their ETags
 // and sizes.
 func (r *request) listedParts(u upload, in *s3.CompleteMultipartUploadInput) (files []*dfs.FileStatus, err error) {
+	if err := checkPartList(in.MultipartUpload.Parts); err != nil {
+		return nil, err
+	}
+
 	uploaded := map[int32]*dfs.FileStatus{}
 	for p, err := range r.parts(u, 0) {
 		if err != nil {
@@ -331,25 +357,16 @@ func (r *request) listedParts(u upload, in *s3.CompleteMultipartUploadInput) (fi
 		uploaded[int32(p.number)] = p.FileStatus
 	}
 
-	last, size := int32(0), int64(0)
+	var size int64
 	for i, listed := range in.MultipartUpload.Parts {
-		if listed.PartNumber == nil || listed.ETag == nil {
-			return nil, s3err.GetAPIError(s3err.ErrMalformedXML)
-		}
-
 		number := *listed.PartNumber
 		switch s := uploaded[number]; {
-		case number < 1:
-			return nil, s3err.GetInvalidArgumentErr(s3err.InvalidArgCompleteMpPartNumber, fmt.Sprint(number))
-		case number <= last:
-			return nil, s3err.GetAPIError(s3err.ErrInvalidPartOrder)
 		case s == nil || !backend.AreEtagsSame(etagOf(s), *listed.ETag):
 			return nil, s3err.GetInvalidPartErr(u.ID, number, *listed.ETag)
 		case s.Length < backend.MinPartSize && i < len(in.MultipartUpload.Parts)-1:
 			return nil, s3err.GetEntityTooSmallErr(s.Length, backend.MinPartSize)
 		default:
 			files = append(files, s)
-			last = number
 			size = size + s.Length
 		}
 	}
