@@ -65,6 +65,30 @@ func TestSymlinksGiveNoRights(t *testing.T) {
 	})
 }
 
+// TestPlantedSymlinks checks which changes follow a link whose owner does not own its target.
+func TestPlantedSymlinks(t *testing.T) {
+	onBothStores(t, func(s *sharedStore) {
+		s.linkToFile()
+		s.chmod("/m/in", 0o777)
+		s.chmod("/m/real", 0o777)
+		s.check(s.eve.Symlink(s.ctx, "link", "/m/in/planted"))
+
+		open := client.Attributes{Mode: new(uint32(0o777))}
+		s.wantKind(s.client.SetAttr(s.ctx, "/m/in/planted", open), dfs.PermissionDenied)
+		s.wantKind(s.client.SetAttr(s.ctx, "/m/in/planted/f", open), dfs.PermissionDenied)
+		s.wantKind(s.client.Remove(s.ctx, "/m/in/planted/f", client.RemoveOptions{}), dfs.PermissionDenied)
+
+		colleague := s.client.As(dfs.Identity{User: "colleague"})
+		s.check(colleague.WriteFile(s.ctx, "/m/in/planted/new", nil))
+		s.wantKind(colleague.SetAttr(s.ctx, "/m/in/planted/new", open), dfs.PermissionDenied)
+		s.check(colleague.SetAttr(s.ctx, "/m/in/link/new", open))
+
+		s.check(s.eve.Mkdir(s.ctx, "/m/in/step9"))
+		s.check(s.eve.Symlink(s.ctx, "step9", "/m/in/latest"))
+		s.check(s.client.SetAttr(s.ctx, "/m/in/latest", open))
+	})
+}
+
 // TestRemovalsStopAtSymlinks checks that neither a recursive removal nor a TTL reaches a target.
 func TestRemovalsStopAtSymlinks(t *testing.T) {
 	onBothStores(t, func(s *sharedStore) {

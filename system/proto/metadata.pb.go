@@ -132,6 +132,56 @@ func (RecordKind) EnumDescriptor() ([]byte, []int) {
 	return file_metadata_proto_rawDescGZIP(), []int{1}
 }
 
+// Purpose is why a path is resolved. It determines whose symbolic links are followed.
+type Purpose int32
+
+const (
+	Purpose_PURPOSE_READ               Purpose = 0
+	Purpose_PURPOSE_CHANGE             Purpose = 1
+	Purpose_PURPOSE_CHANGE_PERMISSIONS Purpose = 2 // the mode, owner, group or ACL
+)
+
+// Enum value maps for Purpose.
+var (
+	Purpose_name = map[int32]string{
+		0: "PURPOSE_READ",
+		1: "PURPOSE_CHANGE",
+		2: "PURPOSE_CHANGE_PERMISSIONS",
+	}
+	Purpose_value = map[string]int32{
+		"PURPOSE_READ":               0,
+		"PURPOSE_CHANGE":             1,
+		"PURPOSE_CHANGE_PERMISSIONS": 2,
+	}
+)
+
+func (x Purpose) Enum() *Purpose {
+	p := new(Purpose)
+	*p = x
+	return p
+}
+
+func (x Purpose) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Purpose) Descriptor() protoreflect.EnumDescriptor {
+	return file_metadata_proto_enumTypes[2].Descriptor()
+}
+
+func (Purpose) Type() protoreflect.EnumType {
+	return &file_metadata_proto_enumTypes[2]
+}
+
+func (x Purpose) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Purpose.Descriptor instead.
+func (Purpose) EnumDescriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{2}
+}
+
 type ReadIndexRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The reads that the follower is about to serve from under-store mounts. Only the leader knows
@@ -3072,7 +3122,12 @@ type GetStatus struct {
 	Follow bool `protobuf:"varint,13,opt,name=follow,proto3" json:"follow,omitempty"`
 	// If positive, also sync if the last sync is older than this. Unlike sync_interval, it never
 	// makes the result staler. Python's invalidate_cache sends the time since it was called.
-	MaxAgeNs      int64 `protobuf:"varint,14,opt,name=max_age_ns,json=maxAgeNs,proto3" json:"max_age_ns,omitempty"`
+	MaxAgeNs int64 `protobuf:"varint,14,opt,name=max_age_ns,json=maxAgeNs,proto3" json:"max_age_ns,omitempty"`
+	// If positive, it replaces max_age_ns for a path that leads through a symbolic link, because the
+	// client cannot know which tree that reaches.
+	LinkedMaxAgeNs int64 `protobuf:"varint,15,opt,name=linked_max_age_ns,json=linkedMaxAgeNs,proto3" json:"linked_max_age_ns,omitempty"`
+	// A client that will change the real path says so, and gets the refusals that the change would.
+	Purpose       Purpose `protobuf:"varint,16,opt,name=purpose,proto3,enum=forebay.v1.Purpose" json:"purpose,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3205,6 +3260,20 @@ func (x *GetStatus) GetMaxAgeNs() int64 {
 	return 0
 }
 
+func (x *GetStatus) GetLinkedMaxAgeNs() int64 {
+	if x != nil {
+		return x.LinkedMaxAgeNs
+	}
+	return 0
+}
+
+func (x *GetStatus) GetPurpose() Purpose {
+	if x != nil {
+		return x.Purpose
+	}
+	return Purpose_PURPOSE_READ
+}
+
 // NameHint accompanies a create in a directory for which the client caches a filter of existing
 // names (see Result.names). The client has already added the new name to its copy of the filter.
 // The leader does the same, and so does not need to invalidate the filter.
@@ -3273,10 +3342,11 @@ type ListStatus struct {
 	FirstPage bool `protobuf:"varint,8,opt,name=first_page,json=firstPage,proto3" json:"first_page,omitempty"`
 	// If not 0, the listing is a step of a recursive one that began this long ago. Any sync since
 	// then satisfies an interval of 0, so the leader can list the whole tree at once.
-	WalkNs        int64 `protobuf:"varint,9,opt,name=walk_ns,json=walkNs,proto3" json:"walk_ns,omitempty"`
-	MaxAgeNs      int64 `protobuf:"varint,10,opt,name=max_age_ns,json=maxAgeNs,proto3" json:"max_age_ns,omitempty"` // as in GetStatus
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	WalkNs         int64 `protobuf:"varint,9,opt,name=walk_ns,json=walkNs,proto3" json:"walk_ns,omitempty"`
+	MaxAgeNs       int64 `protobuf:"varint,10,opt,name=max_age_ns,json=maxAgeNs,proto3" json:"max_age_ns,omitempty"` // as in GetStatus
+	LinkedMaxAgeNs int64 `protobuf:"varint,11,opt,name=linked_max_age_ns,json=linkedMaxAgeNs,proto3" json:"linked_max_age_ns,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ListStatus) Reset() {
@@ -3375,6 +3445,13 @@ func (x *ListStatus) GetWalkNs() int64 {
 func (x *ListStatus) GetMaxAgeNs() int64 {
 	if x != nil {
 		return x.MaxAgeNs
+	}
+	return 0
+}
+
+func (x *ListStatus) GetLinkedMaxAgeNs() int64 {
+	if x != nil {
+		return x.LinkedMaxAgeNs
 	}
 	return 0
 }
@@ -5977,7 +6054,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\f_max_percent\"9\n" +
 	"\rDirectoryTime\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04time\x18\x02 \x01(\x03R\x04time\"\x91\x03\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\"\xeb\x03\n" +
 	"\tGetStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\tlocations\x18\x02 \x01(\bR\tlocations\x12#\n" +
@@ -5994,10 +6071,12 @@ const file_metadata_proto_rawDesc = "" +
 	"\rtrust_listing\x18\f \x01(\bR\ftrustListing\x12\x16\n" +
 	"\x06follow\x18\r \x01(\bR\x06follow\x12\x1c\n" +
 	"\n" +
-	"max_age_ns\x18\x0e \x01(\x03R\bmaxAgeNs\"6\n" +
+	"max_age_ns\x18\x0e \x01(\x03R\bmaxAgeNs\x12)\n" +
+	"\x11linked_max_age_ns\x18\x0f \x01(\x03R\x0elinkedMaxAgeNs\x12-\n" +
+	"\apurpose\x18\x10 \x01(\x0e2\x13.forebay.v1.PurposeR\apurpose\"6\n" +
 	"\bNameHint\x12\x16\n" +
 	"\x06filter\x18\x01 \x01(\x06R\x06filter\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\x06R\x04name\"\xad\x02\n" +
+	"\x04name\x18\x02 \x01(\x06R\x04name\"\xd8\x02\n" +
 	"\n" +
 	"ListStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -6013,7 +6092,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\awalk_ns\x18\t \x01(\x03R\x06walkNs\x12\x1c\n" +
 	"\n" +
 	"max_age_ns\x18\n" +
-	" \x01(\x03R\bmaxAgeNs\"N\n" +
+	" \x01(\x03R\bmaxAgeNs\x12)\n" +
+	"\x11linked_max_age_ns\x18\v \x01(\x03R\x0elinkedMaxAgeNs\"N\n" +
 	"\n" +
 	"NoteAccess\x12,\n" +
 	"\x05files\x18\x01 \x03(\v2\x16.forebay.v1.FileAccessR\x05files\x12\x12\n" +
@@ -6247,7 +6327,11 @@ const file_metadata_proto_rawDesc = "" +
 	"\x17RECORD_KIND_PUBLIC_PATH\x10\x02\x12\x16\n" +
 	"\x12RECORD_KIND_UPLOAD\x10\x03\x12\x1a\n" +
 	"\x16RECORD_KIND_REVOCATION\x10\x04\x12\x1a\n" +
-	"\x16RECORD_KIND_MEMBERSHIP\x10\x052\x8d\x01\n" +
+	"\x16RECORD_KIND_MEMBERSHIP\x10\x05*O\n" +
+	"\aPurpose\x12\x10\n" +
+	"\fPURPOSE_READ\x10\x00\x12\x12\n" +
+	"\x0ePURPOSE_CHANGE\x10\x01\x12\x1e\n" +
+	"\x1aPURPOSE_CHANGE_PERMISSIONS\x10\x022\x8d\x01\n" +
 	"\bMetadata\x12>\n" +
 	"\aExecute\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch\x12A\n" +
 	"\x06Stream\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch(\x010\x012U\n" +
@@ -6270,202 +6354,204 @@ func file_metadata_proto_rawDescGZIP() []byte {
 	return file_metadata_proto_rawDescData
 }
 
-var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
 var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 67)
 var file_metadata_proto_goTypes = []any{
 	(Consistency)(0),          // 0: forebay.v1.Consistency
 	(RecordKind)(0),           // 1: forebay.v1.RecordKind
-	(*ReadIndexRequest)(nil),  // 2: forebay.v1.ReadIndexRequest
-	(*FreshnessQuery)(nil),    // 3: forebay.v1.FreshnessQuery
-	(*ReadIndexResponse)(nil), // 4: forebay.v1.ReadIndexResponse
-	(*CallbackRequest)(nil),   // 5: forebay.v1.CallbackRequest
-	(*CallbackResponse)(nil),  // 6: forebay.v1.CallbackResponse
-	(*OperationBatch)(nil),    // 7: forebay.v1.OperationBatch
-	(*ResultBatch)(nil),       // 8: forebay.v1.ResultBatch
-	(*Operation)(nil),         // 9: forebay.v1.Operation
-	(*Result)(nil),            // 10: forebay.v1.Result
-	(*Resolved)(nil),          // 11: forebay.v1.Resolved
-	(*Route)(nil),             // 12: forebay.v1.Route
-	(*BlockRoute)(nil),        // 13: forebay.v1.BlockRoute
-	(*RouteRead)(nil),         // 14: forebay.v1.RouteRead
-	(*RouteWrite)(nil),        // 15: forebay.v1.RouteWrite
-	(*RenewTokens)(nil),       // 16: forebay.v1.RenewTokens
-	(*Record)(nil),            // 17: forebay.v1.Record
-	(*PutRecord)(nil),         // 18: forebay.v1.PutRecord
-	(*ListRecords)(nil),       // 19: forebay.v1.ListRecords
-	(*CreateCredential)(nil),  // 20: forebay.v1.CreateCredential
-	(*RevokeCredential)(nil),  // 21: forebay.v1.RevokeCredential
-	(*ListCredentials)(nil),   // 22: forebay.v1.ListCredentials
-	(*Usage)(nil),             // 23: forebay.v1.Usage
-	(*GetUsage)(nil),          // 24: forebay.v1.GetUsage
-	(*ListQuotas)(nil),        // 25: forebay.v1.ListQuotas
-	(*SetQuota)(nil),          // 26: forebay.v1.SetQuota
-	(*Share)(nil),             // 27: forebay.v1.Share
-	(*ListShares)(nil),        // 28: forebay.v1.ListShares
-	(*SetShare)(nil),          // 29: forebay.v1.SetShare
-	(*DirectoryTime)(nil),     // 30: forebay.v1.DirectoryTime
-	(*GetStatus)(nil),         // 31: forebay.v1.GetStatus
-	(*NameHint)(nil),          // 32: forebay.v1.NameHint
-	(*ListStatus)(nil),        // 33: forebay.v1.ListStatus
-	(*NoteAccess)(nil),        // 34: forebay.v1.NoteAccess
-	(*LocateBlocks)(nil),      // 35: forebay.v1.LocateBlocks
-	(*BlockLocations)(nil),    // 36: forebay.v1.BlockLocations
-	(*ListMounts)(nil),        // 37: forebay.v1.ListMounts
-	(*ListWorkers)(nil),       // 38: forebay.v1.ListWorkers
-	(*Placement)(nil),         // 39: forebay.v1.Placement
-	(*PlacedWorker)(nil),      // 40: forebay.v1.PlacedWorker
-	(*OpenSession)(nil),       // 41: forebay.v1.OpenSession
-	(*KeepAlive)(nil),         // 42: forebay.v1.KeepAlive
-	(*CreateFile)(nil),        // 43: forebay.v1.CreateFile
-	(*CompleteFile)(nil),      // 44: forebay.v1.CompleteFile
-	(*AbandonFile)(nil),       // 45: forebay.v1.AbandonFile
-	(*MakeDirectory)(nil),     // 46: forebay.v1.MakeDirectory
-	(*Rename)(nil),            // 47: forebay.v1.Rename
-	(*LinkFile)(nil),          // 48: forebay.v1.LinkFile
-	(*Remove)(nil),            // 49: forebay.v1.Remove
-	(*SetAttribute)(nil),      // 50: forebay.v1.SetAttribute
-	(*SetXattr)(nil),          // 51: forebay.v1.SetXattr
-	(*LoadProperties)(nil),    // 52: forebay.v1.LoadProperties
-	(*SetTags)(nil),           // 53: forebay.v1.SetTags
-	(*MountUfs)(nil),          // 54: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),        // 55: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),       // 56: forebay.v1.ChangeMount
-	(*MountUpdate)(nil),       // 57: forebay.v1.MountUpdate
-	(*Free)(nil),              // 58: forebay.v1.Free
-	(*Persist)(nil),           // 59: forebay.v1.Persist
-	(*Load)(nil),              // 60: forebay.v1.Load
-	(*LockFile)(nil),          // 61: forebay.v1.LockFile
-	(*FileLock)(nil),          // 62: forebay.v1.FileLock
-	(*ListLocks)(nil),         // 63: forebay.v1.ListLocks
-	(*HeldLock)(nil),          // 64: forebay.v1.HeldLock
-	nil,                       // 65: forebay.v1.CompleteFile.XattrsEntry
-	nil,                       // 66: forebay.v1.SetTags.TagsEntry
-	nil,                       // 67: forebay.v1.MountUfs.OptionsEntry
-	nil,                       // 68: forebay.v1.MountUpdate.SetOptionsEntry
-	(*Error)(nil),             // 69: forebay.v1.Error
-	(*Identity)(nil),          // 70: forebay.v1.Identity
-	(*Cluster)(nil),           // 71: forebay.v1.Cluster
-	(*FileStatus)(nil),        // 72: forebay.v1.FileStatus
-	(*Mount)(nil),             // 73: forebay.v1.Mount
-	(*WorkerInfo)(nil),        // 74: forebay.v1.WorkerInfo
-	(*Unmappable)(nil),        // 75: forebay.v1.Unmappable
-	(*FileRef)(nil),           // 76: forebay.v1.FileRef
-	(*WriteHeader)(nil),       // 77: forebay.v1.WriteHeader
-	(WriteType)(0),            // 78: forebay.v1.WriteType
-	(*ShareUsage)(nil),        // 79: forebay.v1.ShareUsage
-	(*FileAccess)(nil),        // 80: forebay.v1.FileAccess
-	(TTLAction)(0),            // 81: forebay.v1.TTLAction
-	(*PreparedWrite)(nil),     // 82: forebay.v1.PreparedWrite
+	(Purpose)(0),              // 2: forebay.v1.Purpose
+	(*ReadIndexRequest)(nil),  // 3: forebay.v1.ReadIndexRequest
+	(*FreshnessQuery)(nil),    // 4: forebay.v1.FreshnessQuery
+	(*ReadIndexResponse)(nil), // 5: forebay.v1.ReadIndexResponse
+	(*CallbackRequest)(nil),   // 6: forebay.v1.CallbackRequest
+	(*CallbackResponse)(nil),  // 7: forebay.v1.CallbackResponse
+	(*OperationBatch)(nil),    // 8: forebay.v1.OperationBatch
+	(*ResultBatch)(nil),       // 9: forebay.v1.ResultBatch
+	(*Operation)(nil),         // 10: forebay.v1.Operation
+	(*Result)(nil),            // 11: forebay.v1.Result
+	(*Resolved)(nil),          // 12: forebay.v1.Resolved
+	(*Route)(nil),             // 13: forebay.v1.Route
+	(*BlockRoute)(nil),        // 14: forebay.v1.BlockRoute
+	(*RouteRead)(nil),         // 15: forebay.v1.RouteRead
+	(*RouteWrite)(nil),        // 16: forebay.v1.RouteWrite
+	(*RenewTokens)(nil),       // 17: forebay.v1.RenewTokens
+	(*Record)(nil),            // 18: forebay.v1.Record
+	(*PutRecord)(nil),         // 19: forebay.v1.PutRecord
+	(*ListRecords)(nil),       // 20: forebay.v1.ListRecords
+	(*CreateCredential)(nil),  // 21: forebay.v1.CreateCredential
+	(*RevokeCredential)(nil),  // 22: forebay.v1.RevokeCredential
+	(*ListCredentials)(nil),   // 23: forebay.v1.ListCredentials
+	(*Usage)(nil),             // 24: forebay.v1.Usage
+	(*GetUsage)(nil),          // 25: forebay.v1.GetUsage
+	(*ListQuotas)(nil),        // 26: forebay.v1.ListQuotas
+	(*SetQuota)(nil),          // 27: forebay.v1.SetQuota
+	(*Share)(nil),             // 28: forebay.v1.Share
+	(*ListShares)(nil),        // 29: forebay.v1.ListShares
+	(*SetShare)(nil),          // 30: forebay.v1.SetShare
+	(*DirectoryTime)(nil),     // 31: forebay.v1.DirectoryTime
+	(*GetStatus)(nil),         // 32: forebay.v1.GetStatus
+	(*NameHint)(nil),          // 33: forebay.v1.NameHint
+	(*ListStatus)(nil),        // 34: forebay.v1.ListStatus
+	(*NoteAccess)(nil),        // 35: forebay.v1.NoteAccess
+	(*LocateBlocks)(nil),      // 36: forebay.v1.LocateBlocks
+	(*BlockLocations)(nil),    // 37: forebay.v1.BlockLocations
+	(*ListMounts)(nil),        // 38: forebay.v1.ListMounts
+	(*ListWorkers)(nil),       // 39: forebay.v1.ListWorkers
+	(*Placement)(nil),         // 40: forebay.v1.Placement
+	(*PlacedWorker)(nil),      // 41: forebay.v1.PlacedWorker
+	(*OpenSession)(nil),       // 42: forebay.v1.OpenSession
+	(*KeepAlive)(nil),         // 43: forebay.v1.KeepAlive
+	(*CreateFile)(nil),        // 44: forebay.v1.CreateFile
+	(*CompleteFile)(nil),      // 45: forebay.v1.CompleteFile
+	(*AbandonFile)(nil),       // 46: forebay.v1.AbandonFile
+	(*MakeDirectory)(nil),     // 47: forebay.v1.MakeDirectory
+	(*Rename)(nil),            // 48: forebay.v1.Rename
+	(*LinkFile)(nil),          // 49: forebay.v1.LinkFile
+	(*Remove)(nil),            // 50: forebay.v1.Remove
+	(*SetAttribute)(nil),      // 51: forebay.v1.SetAttribute
+	(*SetXattr)(nil),          // 52: forebay.v1.SetXattr
+	(*LoadProperties)(nil),    // 53: forebay.v1.LoadProperties
+	(*SetTags)(nil),           // 54: forebay.v1.SetTags
+	(*MountUfs)(nil),          // 55: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),        // 56: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),       // 57: forebay.v1.ChangeMount
+	(*MountUpdate)(nil),       // 58: forebay.v1.MountUpdate
+	(*Free)(nil),              // 59: forebay.v1.Free
+	(*Persist)(nil),           // 60: forebay.v1.Persist
+	(*Load)(nil),              // 61: forebay.v1.Load
+	(*LockFile)(nil),          // 62: forebay.v1.LockFile
+	(*FileLock)(nil),          // 63: forebay.v1.FileLock
+	(*ListLocks)(nil),         // 64: forebay.v1.ListLocks
+	(*HeldLock)(nil),          // 65: forebay.v1.HeldLock
+	nil,                       // 66: forebay.v1.CompleteFile.XattrsEntry
+	nil,                       // 67: forebay.v1.SetTags.TagsEntry
+	nil,                       // 68: forebay.v1.MountUfs.OptionsEntry
+	nil,                       // 69: forebay.v1.MountUpdate.SetOptionsEntry
+	(*Error)(nil),             // 70: forebay.v1.Error
+	(*Identity)(nil),          // 71: forebay.v1.Identity
+	(*Cluster)(nil),           // 72: forebay.v1.Cluster
+	(*FileStatus)(nil),        // 73: forebay.v1.FileStatus
+	(*Mount)(nil),             // 74: forebay.v1.Mount
+	(*WorkerInfo)(nil),        // 75: forebay.v1.WorkerInfo
+	(*Unmappable)(nil),        // 76: forebay.v1.Unmappable
+	(*FileRef)(nil),           // 77: forebay.v1.FileRef
+	(*WriteHeader)(nil),       // 78: forebay.v1.WriteHeader
+	(WriteType)(0),            // 79: forebay.v1.WriteType
+	(*ShareUsage)(nil),        // 80: forebay.v1.ShareUsage
+	(*FileAccess)(nil),        // 81: forebay.v1.FileAccess
+	(TTLAction)(0),            // 82: forebay.v1.TTLAction
+	(*PreparedWrite)(nil),     // 83: forebay.v1.PreparedWrite
 }
 var file_metadata_proto_depIdxs = []int32{
-	3,  // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
-	69, // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
-	70, // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
-	9,  // 3: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
+	4,  // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
+	70, // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
+	71, // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	10, // 3: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,  // 4: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	71, // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
-	10, // 6: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	69, // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	71, // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
-	32, // 9: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
-	31, // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	33, // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	35, // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	37, // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	38, // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	63, // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	34, // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
-	24, // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
-	25, // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
-	19, // 19: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
-	41, // 20: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	42, // 21: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
-	16, // 22: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
-	14, // 23: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
-	15, // 24: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
-	28, // 25: forebay.v1.Operation.list_shares:type_name -> forebay.v1.ListShares
-	43, // 26: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	44, // 27: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	46, // 28: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	47, // 29: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	49, // 30: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	50, // 31: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	51, // 32: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	54, // 33: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	55, // 34: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	58, // 35: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	59, // 36: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	60, // 37: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	45, // 38: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	56, // 39: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	61, // 40: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	48, // 41: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	26, // 42: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
-	18, // 43: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
-	29, // 44: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
-	52, // 45: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
-	53, // 46: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
-	20, // 47: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
-	21, // 48: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
-	22, // 49: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
-	69, // 50: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	72, // 51: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	72, // 52: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	36, // 53: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	73, // 54: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	74, // 55: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	64, // 56: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	30, // 57: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	75, // 58: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	23, // 59: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
-	69, // 60: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
-	17, // 61: forebay.v1.Result.records:type_name -> forebay.v1.Record
-	12, // 62: forebay.v1.Result.route:type_name -> forebay.v1.Route
-	27, // 63: forebay.v1.Result.shares:type_name -> forebay.v1.Share
-	11, // 64: forebay.v1.Result.resolved:type_name -> forebay.v1.Resolved
-	76, // 65: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
-	13, // 66: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
-	77, // 67: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
-	40, // 68: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
-	76, // 69: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
-	78, // 70: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
-	76, // 71: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
-	77, // 72: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
+	72, // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	11, // 6: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
+	70, // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	72, // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	33, // 9: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
+	32, // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	34, // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	36, // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	38, // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	39, // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	64, // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	35, // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	25, // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
+	26, // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
+	20, // 19: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
+	42, // 20: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	43, // 21: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
+	17, // 22: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
+	15, // 23: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
+	16, // 24: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
+	29, // 25: forebay.v1.Operation.list_shares:type_name -> forebay.v1.ListShares
+	44, // 26: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	45, // 27: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	47, // 28: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	48, // 29: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	50, // 30: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	51, // 31: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	52, // 32: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	55, // 33: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	56, // 34: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	59, // 35: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	60, // 36: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	61, // 37: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	46, // 38: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	57, // 39: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	62, // 40: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	49, // 41: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
+	27, // 42: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
+	19, // 43: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
+	30, // 44: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
+	53, // 45: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
+	54, // 46: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
+	21, // 47: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
+	22, // 48: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
+	23, // 49: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
+	70, // 50: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	73, // 51: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	73, // 52: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	37, // 53: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	74, // 54: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	75, // 55: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	65, // 56: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	31, // 57: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	76, // 58: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	24, // 59: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
+	70, // 60: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
+	18, // 61: forebay.v1.Result.records:type_name -> forebay.v1.Record
+	13, // 62: forebay.v1.Result.route:type_name -> forebay.v1.Route
+	28, // 63: forebay.v1.Result.shares:type_name -> forebay.v1.Share
+	12, // 64: forebay.v1.Result.resolved:type_name -> forebay.v1.Resolved
+	77, // 65: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
+	14, // 66: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
+	78, // 67: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
+	41, // 68: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
+	77, // 69: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
+	79, // 70: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
+	77, // 71: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
+	78, // 72: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
 	1,  // 73: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
-	17, // 74: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
+	18, // 74: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
 	1,  // 75: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
-	70, // 76: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
-	79, // 77: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
-	80, // 78: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	40, // 79: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	78, // 80: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
-	81, // 81: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
-	82, // 82: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
-	36, // 83: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	78, // 84: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	65, // 85: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
-	81, // 86: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
-	66, // 87: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
-	67, // 88: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	57, // 89: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	68, // 90: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	62, // 91: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	62, // 92: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	7,  // 93: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	7,  // 94: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	2,  // 95: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	5,  // 96: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	5,  // 97: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	8,  // 98: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	8,  // 99: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	4,  // 100: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	6,  // 101: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	6,  // 102: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	98, // [98:103] is the sub-list for method output_type
-	93, // [93:98] is the sub-list for method input_type
-	93, // [93:93] is the sub-list for extension type_name
-	93, // [93:93] is the sub-list for extension extendee
-	0,  // [0:93] is the sub-list for field type_name
+	71, // 76: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
+	80, // 77: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
+	2,  // 78: forebay.v1.GetStatus.purpose:type_name -> forebay.v1.Purpose
+	81, // 79: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	41, // 80: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	79, // 81: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
+	82, // 82: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
+	83, // 83: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
+	37, // 84: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	79, // 85: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	66, // 86: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	82, // 87: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
+	67, // 88: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
+	68, // 89: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	58, // 90: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	69, // 91: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	63, // 92: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	63, // 93: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	8,  // 94: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	8,  // 95: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	3,  // 96: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	6,  // 97: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	6,  // 98: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	9,  // 99: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	9,  // 100: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	5,  // 101: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	7,  // 102: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	7,  // 103: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	99, // [99:104] is the sub-list for method output_type
+	94, // [94:99] is the sub-list for method input_type
+	94, // [94:94] is the sub-list for extension type_name
+	94, // [94:94] is the sub-list for extension extendee
+	0,  // [0:94] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -6527,7 +6613,7 @@ func file_metadata_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
-			NumEnums:      2,
+			NumEnums:      3,
 			NumMessages:   67,
 			NumExtensions: 0,
 			NumServices:   3,

@@ -3187,6 +3187,18 @@ func (m *GetStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Purpose != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Purpose))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0x80
+	}
+	if m.LinkedMaxAgeNs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.LinkedMaxAgeNs))
+		i--
+		dAtA[i] = 0x78
+	}
 	if m.MaxAgeNs != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.MaxAgeNs))
 		i--
@@ -3372,6 +3384,11 @@ func (m *ListStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.LinkedMaxAgeNs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.LinkedMaxAgeNs))
+		i--
+		dAtA[i] = 0x58
 	}
 	if m.MaxAgeNs != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.MaxAgeNs))
@@ -7051,6 +7068,12 @@ func (m *GetStatus) SizeVT() (n int) {
 	if m.MaxAgeNs != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.MaxAgeNs))
 	}
+	if m.LinkedMaxAgeNs != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.LinkedMaxAgeNs))
+	}
+	if m.Purpose != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.Purpose))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -7108,6 +7131,9 @@ func (m *ListStatus) SizeVT() (n int) {
 	}
 	if m.MaxAgeNs != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.MaxAgeNs))
+	}
+	if m.LinkedMaxAgeNs != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.LinkedMaxAgeNs))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -15144,6 +15170,44 @@ func (m *GetStatus) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 15:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field LinkedMaxAgeNs", wireType)
+			}
+			m.LinkedMaxAgeNs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.LinkedMaxAgeNs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 16:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Purpose", wireType)
+			}
+			m.Purpose = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Purpose |= Purpose(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -15488,6 +15552,25 @@ func (m *ListStatus) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.MaxAgeNs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 11:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field LinkedMaxAgeNs", wireType)
+			}
+			m.LinkedMaxAgeNs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.LinkedMaxAgeNs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

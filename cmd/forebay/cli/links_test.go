@@ -101,6 +101,34 @@ func TestLinksToDirectories(t *testing.T) {
 	})
 }
 
+// TestLinksDestroyNothing checks copies and moves whose source and target are joined by a link.
+func TestLinksDestroyNothing(t *testing.T) {
+	s, dir := shared(t)
+	s.play(dir, "", []step{
+		{line: "fs mkdir -p AT/a/d AT/b/d AT/c"}, {line: "fs put - AT/a/d/f", in: "data"},
+		{line: "fs ln -s AT/a/d/f AT/b/d/f"}, {line: "fs ln -s AT/a/d AT/c/d"},
+		{line: "fs cp -f AT/b/d/f AT/a/d/f", code: exitUsage, errs: "would replace"},
+		{line: "fs cp -r -f AT/b/d AT/a", code: exitUsage, errs: "would replace"},
+		{line: "fs mv -f AT/b/d/f AT/c/d/f", code: exitUsage, errs: "would replace"},
+		{line: "job submit move AT/b AT/a --watch", code: exitError, has: "would replace"},
+		{line: "job submit move AT/a AT/c --watch", code: exitError, has: "/d"},
+		{line: "fs cat AT/a/d/f", out: "data"},
+	})
+}
+
+// TestPlantedLinks checks the commands that resolve a path first and then change the real path.
+func TestPlantedLinks(t *testing.T) {
+	s, dir := shared(t)
+	s.play(dir, t.TempDir(), []step{
+		{line: "fs mkdir AT/secret AT/d"}, {line: "fs ln -s secret AT/x"}, {line: "fs chown -R daemon AT/x"},
+		{line: "fs getfacl AT/x", has: "secret"},
+		{line: "fs setfacl --modify u:daemon:rwx AT/x", code: exitPermission, errs: "does not own"},
+		{line: "fs chmod -R --background 777 AT/x", code: exitPermission, errs: "does not own"},
+		{line: "fs cp -r AT/d AT/x", code: exitPermission, errs: "does not own"},
+		{line: "fs put -r LOCAL AT/x", code: exitPermission, errs: "does not own"},
+	})
+}
+
 // TestHardLinks checks that ln behaves like ln(1) and that all links refer to the same file.
 func TestHardLinks(t *testing.T) {
 	s, dir := shared(t)

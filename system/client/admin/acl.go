@@ -30,3 +30,9 @@ func (c *Client) EditACL(ctx context.Context, s *dfs.FileStatus, edit acledit.Ed
 	}
 	return nil
 }
+
+// ResolveFor returns the status of the entry to which path leads, for a caller that will then use
+// its real path. It returns PermissionDenied for a link that is not safe to follow for purpose.
+func (c *Client) ResolveFor(ctx context.Context, path dfs.Path, purpose pb.Purpose) (*dfs.FileStatus, error) {
+	return c.view.Follow(ctx, path, &session.StatOptions{Purpose: purpose})
+}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"path"
 	"slices"
 
 	"github.com/forebay/forebay/system/client"
@@ -243,10 +242,8 @@ func (t *attempt) copySettings(ctx context.Context, s, made *dfs.FileStatus) err
 // to.
 func (t *attempt) copyLink(ctx context.Context, s *dfs.FileStatus, target dfs.Path, there bool) error {
 	if there {
-		if to := s.Symlink(); path.Clean(to) == string(target) ||
-			path.Join(string(s.Path.Parent()), to) == string(target) {
-			return dfs.Errorf(dfs.InvalidArgument, "copy", string(s.Path),
-				"it is a link to %s, which it would replace: remove the link, or choose another target", target)
+		if err := jobclient.For(t.c).CheckReplace(ctx, s, target); err != nil {
+			return err
 		}
 		if err := t.c.Remove(ctx, string(target), client.RemoveOptions{FileOnly: true}); err != nil &&
 			!dfs.IsKind(err, dfs.NotFound) {

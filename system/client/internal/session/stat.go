@@ -16,6 +16,7 @@ type StatOptions struct {
 	SyncInterval *time.Duration
 	Locations    bool
 	Access       bool
+	Purpose      pb.Purpose
 }
 
 // SyncFields returns the sync_interval and sync_override fields of a request.
@@ -52,6 +53,7 @@ func (c *View) getStatus(ctx context.Context, path dfs.Path, o *StatOptions, fol
 	get := &pb.GetStatus{Path: string(path), TrustListing: c.Conn.Config.TrustListings, Follow: follow}
 	if o != nil {
 		get.Locations, get.Access = o.Locations, o.Access
+		get.Purpose = o.Purpose
 		get.SyncInterval, get.SyncOverride = o.SyncFields()
 	}
 

@@ -25,6 +25,8 @@ type Paths interface {
 	// RealPath follows the symbolic links that the namespace has in the ancestors of p, and with
 	// last also at p.
 	RealPath(ctx context.Context, p dfs.Path, who *proto.Identity, last bool) (dfs.Path, error)
+	// RealPathOf follows the links that the mutation op would.
+	RealPathOf(ctx context.Context, op *proto.Operation, who *proto.Identity) (dfs.Path, error)
 }
 
 // Validator rejects jobs and policies that are certain to fail or to lose data.
@@ -72,13 +74,13 @@ const maxUnloadedLinks = 64
 // resolve replaces the paths and the target of spec with those to which their links lead. A link
 // that is itself copied, moved, removed or replaced is not followed.
 func (v *Validator) resolve(ctx context.Context, spec *proto.JobSpec, owner *proto.Identity) (changed bool, _ error) {
-	replace := func(text *string, last bool) error {
+	replace := func(text *string) error {
 		p, err := dfs.ParsePath(*text)
 		if err != nil {
 			return err
 		}
 
-		to, err := v.paths.RealPath(ctx, p, owner, last)
+		to, err := v.realPath(ctx, spec, p, owner)
 		if err == nil && to != p {
 			*text = string(to)
 			changed = true
@@ -86,25 +88,32 @@ func (v *Validator) resolve(ctx context.Context, spec *proto.JobSpec, owner *pro
 		return dfs.Wrap(err, "submit "+spec.Kind+" job", string(p))
 	}
 
-	last := spec.Target == "" && spec.Kind != job.Remove
-	if spec.Attributes != nil {
-		recursive := protobuf.CloneOf(spec.Attributes)
-		recursive.Recursive = true
-		last = last && namespace.AppliesToTarget(recursive)
-	}
-
 	for i := range spec.Paths {
-		if err := replace(&spec.Paths[i], last); err != nil {
+		if err := replace(&spec.Paths[i]); err != nil {
 			return false, err
 		}
 	}
 
 	if spec.Target != "" {
-		if err := replace(&spec.Target, false); err != nil {
+		if err := replace(&spec.Target); err != nil {
 			return false, err
 		}
 	}
 	return changed, nil
+}
+
+// realPath resolves one of the paths of spec, or its target.
+func (v *Validator) realPath(
+	ctx context.Context, spec *proto.JobSpec, p dfs.Path, owner *proto.Identity,
+) (dfs.Path, error) {
+	if spec.Attributes == nil {
+		return v.paths.RealPath(ctx, p, owner, spec.Target == "" && spec.Kind != job.Remove)
+	}
+
+	set := protobuf.CloneOf(spec.Attributes)
+	set.Path = string(p)
+	set.Recursive = true
+	return v.paths.RealPathOf(ctx, &proto.Operation{Kind: &proto.Operation_SetAttribute{SetAttribute: set}}, owner)
 }
 
 // checkResolved is CheckJob for a spec whose known links are resolved.

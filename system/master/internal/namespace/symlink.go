@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/proto"
 )
 
 // This file is the only place that interprets symbolic links. It turns a path into one without
@@ -43,8 +44,8 @@ type PathQuery struct {
 	Last Follow
 	// LastOnly leaves the links in the other components of Path alone.
 	LastOnly bool
-	// Mutation refuses the links that another user may have planted; see checkPlanted.
-	Mutation bool
+	// Purpose determines which links of other users are refused; see checkPlanted and checkOwners.
+	Purpose proto.Purpose
 }
 
 // Resolution is the answer to a PathQuery.
@@ -240,7 +241,7 @@ func (w *resolver) follow(how Follow) error {
 			return err
 		}
 	}
-	return nil
+	return w.checkOwners(link, at)
 }
 
 // noteFailure records that name could not be entered.
@@ -257,11 +258,28 @@ func (w *resolver) checkPlanted(link *inodestore.Inode, at dfs.Path) error {
 	const shared = modeSticky | permWrite
 	dir := w.current()
 	trusted := link.Owner == w.req.Identity.User || link.Owner == dir.Owner
-	if !w.out.Query.Mutation || dir.Mode&shared != shared || trusted {
+	if w.out.Query.Purpose == proto.Purpose_PURPOSE_READ || dir.Mode&shared != shared || trusted {
 		return nil
 	}
 	return dfs.Errorf(dfs.PermissionDenied, "follow link", string(at),
 		"it belongs to user %q, in a sticky directory that everyone may write to: name its target instead", link.Owner)
+}
+
+// checkOwners keeps a superuser's mutation, and anyone's change of permissions, from following
+// another user's link to the current entry, unless that user owns the entry. Otherwise a link could
+// lead a client that walks a tree, as Hadoop's chown -R does, to files of its owner's choice.
+func (w *resolver) checkOwners(link *inodestore.Inode, at dfs.Path) error {
+	purpose := w.out.Query.Purpose
+	guarded := purpose == proto.Purpose_PURPOSE_CHANGE_PERMISSIONS ||
+		(purpose == proto.Purpose_PURPOSE_CHANGE && w.req.super())
+
+	owner := dfs.Identity{User: link.Owner}
+	trusted := owner.User == w.req.Identity.User || owner.User == w.current().Owner || owner.Superuser(w.req.Superuser)
+	if !guarded || trusted {
+		return nil
+	}
+	return dfs.Errorf(dfs.PermissionDenied, "follow link", string(at),
+		"it belongs to user %q, who does not own its target: name %s if you mean to change that", link.Owner, w.path)
 }
 
 // CheckResolutions returns ErrResolveAgain unless r.Resolutions hold after the pending changes.

@@ -131,7 +131,11 @@ func (x *Executor) RealPath(ctx context.Context, p dfs.Path, who *proto.Identity
 	if last {
 		op.Kind = &proto.Operation_Free{Free: &proto.Free{Path: string(p)}}
 	}
+	return x.RealPathOf(ctx, op, who)
+}
 
+// RealPathOf is like RealPath, with the path and the rules of the mutation op.
+func (x *Executor) RealPathOf(ctx context.Context, op *proto.Operation, who *proto.Identity) (dfs.Path, error) {
 	s := specOf(op)
 	out, err := x.resolveSynced(ctx, *x.RequestFor(who), s, op)
 	return dfs.Path(s.path(out.op)), err

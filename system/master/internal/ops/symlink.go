@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -135,7 +136,20 @@ func (v *view) resolve(s *spec, op *proto.Operation) resolved {
 }
 
 func (s *spec) queryOf(op *proto.Operation, p dfs.Path) namespace.PathQuery {
-	return namespace.PathQuery{Path: p, Last: s.symlinks(op), LastOnly: op.NoFollow, Mutation: s.mutate != nil}
+	return namespace.PathQuery{Path: p, Last: s.symlinks(op), LastOnly: op.NoFollow, Purpose: s.purposeOf(op)}
+}
+
+func (s *spec) purposeOf(op *proto.Operation) proto.Purpose {
+	set := op.GetSetAttribute()
+	xattr := op.GetSetXattr().GetName()
+	switch {
+	case s.mutate == nil:
+		return op.GetGetStatus().GetPurpose()
+	case set != nil && (set.Mode != nil || set.Owner != nil || set.Group != nil),
+		xattr == dfs.ACLXattr, xattr == dfs.DefaultACLXattr:
+		return proto.Purpose_PURPOSE_CHANGE_PERMISSIONS
+	}
+	return proto.Purpose_PURPOSE_CHANGE
 }
 
 // checkLinks applies the rule of freshness to the entries on which r depends. It returns the first
@@ -168,13 +182,19 @@ func (s *spec) mayHaveMetSymlink(op *proto.Operation, res *proto.Result, err err
 
 // readResolved runs the handler of a read that has met a link.
 func (v *view) readResolved(s *spec, r resolved) *proto.Result {
+	if r.summary == nil {
+		r.op = protobuf.CloneOf(r.op) // It is the caller's.
+	}
+
 	var f freshness
 	if get := r.op.GetGetStatus(); get != nil {
+		get.MaxAgeNs = cmp.Or(get.LinkedMaxAgeNs, get.MaxAgeNs)
 		f = statusFreshness(get)
 		if r.summary != nil {
 			get.StreamId, get.Filter = 0, 0
 		}
 	} else if list := r.op.GetListStatus(); list != nil {
+		list.MaxAgeNs = cmp.Or(list.LinkedMaxAgeNs, list.MaxAgeNs)
 		f = listFreshness(list)
 	}
 

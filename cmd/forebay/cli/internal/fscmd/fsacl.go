@@ -17,6 +17,7 @@ import (
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/dfs/acledit"
+	pb "github.com/forebay/forebay/system/proto"
 )
 
 // aclInfo is the JSON form of a file's ACLs.
@@ -38,10 +39,10 @@ func aclEntries(a dfs.ACL) []string {
 // visitACLs calls visit for the file that path leads to and, if recursive, for its descendants
 // other than symbolic links. It prints their errors, and continues.
 func visitACLs(
-	ctx context.Context, con *console.Console, c *client.Client, path dfs.Path, recursive bool,
+	ctx context.Context, con *console.Console, c *client.Client, path dfs.Path, recursive bool, purpose pb.Purpose,
 	visit func(*dfs.FileStatus) error,
 ) error {
-	root, err := c.Resolve(ctx, string(path))
+	root, err := admin.For(c).ResolveFor(ctx, path, purpose)
 	if err != nil {
 		return err
 	}
@@ -50,7 +51,7 @@ func visitACLs(
 	}
 
 	var failed console.Failures
-	err = c.WalkDir(ctx, string(root.Path), func(_ string, s *dfs.FileStatus, err error) error {
+	err = hostclient.NoFollow(c).WalkDir(ctx, string(root.Path), func(_ string, s *dfs.FileStatus, err error) error {
 		if err == nil && s.Type != dfs.TypeSymlink {
 			err = visit(s)
 		}
@@ -90,7 +91,7 @@ those that new files in a directory inherit. "#effective" shows what the mask le
 		}
 
 		return dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-			return visitACLs(ctx, con, c, path, *recursive, show)
+			return visitACLs(ctx, con, c, path, *recursive, pb.Purpose_PURPOSE_READ, show)
 		})(cmd, args)
 	}
 	return cmd
@@ -152,12 +153,13 @@ recalculated unless you give it. New files inherit the default entries of their 
 
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		editor := admin.For(hostclient.NoFollow(c))
-		return visitACLs(ctx, con, c, path, *recursive, func(s *dfs.FileStatus) error {
+		change := func(s *dfs.FileStatus) error {
 			if *recursive && !s.IsDir() {
 				return editor.EditACL(ctx, s, edit.ForFiles())
 			}
 			return editor.EditACL(ctx, s, edit)
-		})
+		}
+		return visitACLs(ctx, con, c, path, *recursive, pb.Purpose_PURPOSE_CHANGE_PERMISSIONS, change)
 	})
 	return cmd
 }

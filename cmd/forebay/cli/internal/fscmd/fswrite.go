@@ -121,7 +121,7 @@ func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool
 				return err
 			}
 			if s.Symlink() != "" {
-				return copyLink(t.ctx, c, s.Symlink(), at, force)
+				return copyLink(t.ctx, c, s, at, force)
 			}
 			if err := s.CheckCopyable(); err != nil {
 				return err
@@ -133,9 +133,13 @@ func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool
 
 // copyLink creates a symbolic link. With force, it replaces an existing file by creating the link
 // under a temporary name and renaming it.
-func copyLink(ctx context.Context, c *client.Client, link string, at dfs.Path, force bool) error {
+func copyLink(ctx context.Context, c *client.Client, source *dfs.FileStatus, at dfs.Path, force bool) error {
+	link := source.Symlink()
 	err := c.Symlink(ctx, link, string(at))
 	if !force || !dfs.IsKind(err, dfs.AlreadyExists) {
+		return err
+	}
+	if err := jobclient.For(c).CheckReplace(ctx, source, at); err != nil {
 		return err
 	}
 
@@ -207,7 +211,7 @@ func move(ctx context.Context, c *client.Client, args []string, replace bool) er
 		if !replace {
 			return firstErr
 		}
-		return c.Rename(ctx, args[0], args[1])
+		return moveOver(ctx, c, dfs.Path(args[0]), dfs.Path(args[1]))
 	}
 
 	source, target, err := sourceAndTarget(ctx, c, args)
@@ -215,11 +219,23 @@ func move(ctx context.Context, c *client.Client, args []string, replace bool) er
 	case err != nil:
 		return cmp.Or(firstErr, err)
 	case replace:
-		return c.Rename(ctx, string(source), string(target))
+		return moveOver(ctx, c, source, target)
 	case string(target) == path.Clean(args[1]):
 		return firstErr
 	}
 	return c.Rename(ctx, string(source), string(target), client.WithNoReplace())
+}
+
+// moveOver renames source over target, unless it is a symbolic link to target.
+func moveOver(ctx context.Context, c *client.Client, source, target dfs.Path) error {
+	s, err := c.Stat(ctx, string(source))
+	if err == nil && s.Symlink() != "" {
+		err = jobclient.For(c).CheckReplace(ctx, s, target)
+	}
+	if err != nil {
+		return err
+	}
+	return c.Rename(ctx, string(source), string(target))
 }
 
 // isSymlink reports whether name is known to be a symbolic link.

@@ -15,9 +15,11 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/localfile"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
 )
 
 // CopyFlags holds the flags of put, get and cp.
@@ -136,13 +138,12 @@ func realTarget(ctx context.Context, c *client.Client, target dfs.Path) (dfs.Pat
 		return target, nil
 	}
 
-	parent, err := c.Resolve(ctx, string(target.Parent()))
-	if dfs.IsKind(err, dfs.NotFound) || (err == nil && parent.Path != target.Parent()) {
-		// This also has the master check that the links are safe to write through.
+	parent, err := admin.For(c).ResolveFor(ctx, target.Parent(), pb.Purpose_PURPOSE_CHANGE)
+	if dfs.IsKind(err, dfs.NotFound) {
 		if err := c.Mkdir(ctx, string(target.Parent()), client.WithParents()); err != nil {
 			return "", err
 		}
-		parent, err = c.Resolve(ctx, string(target.Parent()))
+		parent, err = admin.For(c).ResolveFor(ctx, target.Parent(), pb.Purpose_PURPOSE_CHANGE)
 	}
 
 	if err != nil {
