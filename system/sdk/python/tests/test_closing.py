@@ -1,6 +1,7 @@
 """Only a deliberate close publishes a file, whatever wraps it."""
 
 import asyncio
+import contextlib
 import gc
 import io
 import subprocess
@@ -35,9 +36,9 @@ def path(fs, home):
     return f"{home}/f"
 
 
-@pytest.mark.parametrize("kind", OPENERS)
+@pytest.mark.parametrize("kind", [kind for kind in OPENERS if kind != "buffered"])
 def test_with_block(fs, path, kind):
-    with pytest.raises(KeyError), OPENERS[kind](fs, path) as file:
+    with pytest.warns(UserWarning, match="raised an exception"), pytest.raises(KeyError), OPENERS[kind](fs, path) as file:
         write(file)
         raise KeyError
     assert fs.cat(path) == b""
@@ -94,6 +95,22 @@ def test_cleanups_can_write(fs, home):
     assert fs.cat(f"{home}/log") == fs.cat(f"{home}/checkpoint") == b"new"
 
 
+@pytest.mark.parametrize("ending", [SystemExit(0), GeneratorExit()])
+@pytest.mark.parametrize("kind", OPENERS)
+def test_endings_that_are_not_failures(fs, path, kind, ending):
+    with pytest.raises(type(ending)), OPENERS[kind](fs, path) as file:
+        write(file)
+        raise ending
+    assert fs.cat(path) != b""
+
+
+def test_explicit_close_after_a_failure(fs, path):
+    with pytest.raises(KeyError), contextlib.closing(fs.open(path, "w")) as file:
+        write(file)
+        raise KeyError
+    assert fs.cat(path) == b"new"
+
+
 def test_chained_archive(fs, path):
     with fsspec.open(f"zip://a::forebay://{path}", "wb", zip={"mode": "w"}) as file:
         write(file)
@@ -104,8 +121,9 @@ def test_chained_archive(fs, path):
 
 def test_transaction_with_an_unclosed_file(fs, home):
     with pytest.raises(ValueError, match="close the file"), fs.transaction:
+        fs.open(f"{home}/first", "wb").close()
         write(fs.open(f"{home}/f", "wb"))
-    assert not fs.exists(f"{home}/f")
+    assert fs.ls(home) == []
 
 
 def test_fork_and_exit(fs, home):

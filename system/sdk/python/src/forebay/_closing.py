@@ -1,39 +1,45 @@
-"""Finds out why a file is being closed.
+"""Tells a file why its wrapper closes it.
 
-A wrapper, such as io.TextIOWrapper, fsspec's OpenFile or a Parquet writer, calls close on its file
-in the same way after a complete write, after an exception in its ``with`` block, and when it is
-garbage-collected. Other libraries create these wrappers, so only the call stack shows the reason.
+A wrapper calls close in the same way after a complete write, after an exception in its ``with``
+block, and when it is garbage-collected. The wrappers in this module report an exception. For
+fsspec's OpenFile, and for the finalizers of other libraries, only the call stack shows the reason.
 """
 
-import dis
 import inspect
 import io
+from collections.abc import Iterator
 from types import FrameType
-from typing import Any, NamedTuple
+from typing import Any
 
 from fsspec import AbstractFileSystem
+from fsspec.core import OpenFile
+from fsspec.transaction import Transaction
 
-_EXIT_AFTER_EXCEPTION = dis.opmap["WITH_EXCEPT_START"]
+
+def is_failure(error: BaseException | None) -> bool:
+    """Reports whether the exception that ends a ``with`` block means that its work is incomplete."""
+    if isinstance(error, SystemExit):
+        return error.code not in (None, 0)
+    return error is not None and not isinstance(error, GeneratorExit)
 
 
-class Cleanups(NamedTuple):
-    """Counts the cleanups that a thread is running.
+def _callers() -> Iterator[FrameType]:
+    frame = inspect.currentframe()
+    while frame := frame and frame.f_back:
+        yield frame
 
-    A file compares the counts with those at its opening, because a cleanup may itself write a whole
-    file, such as a last checkpoint.
-    """
 
-    failed_blocks: int  # ``with`` blocks that are exiting because of an exception
-    finalizers: int
+def open_file_error(file: object) -> BaseException | None:
+    """Returns the exception with which the OpenFile that owns file is exiting, if it is."""
+    for frame in _callers():
+        if frame.f_code is OpenFile.__exit__.__code__ and any(one is file for one in frame.f_locals["self"].fobjects):
+            return next((arg for arg in frame.f_locals.get("args", ()) if isinstance(arg, BaseException)), None)
+    return None
 
-    @classmethod
-    def running(cls) -> "Cleanups":
-        failed_blocks = finalizers = 0
-        frame = inspect.currentframe()
-        while frame := frame and frame.f_back:
-            failed_blocks += frame.f_code.co_code[frame.f_lasti] == _EXIT_AFTER_EXCEPTION
-            finalizers += _is_finalizer(frame)
-        return cls(failed_blocks, finalizers)
+
+def running_finalizers() -> int:
+    """Counts this thread's finalizers. One that was running when a file was opened may close it."""
+    return sum(map(_is_finalizer, _callers()))
 
 
 def _is_finalizer(frame: FrameType) -> bool:
@@ -49,6 +55,11 @@ class CompressedFile(io.BufferedIOBase):
     def __init__(self, compressor: Any, file: Any) -> None:
         self._compressor, self._file = compressor, file
         self._dealloc_warn = file._dealloc_warn
+        self._end_block = file._end_block
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        self._end_block(error)
+        self.close()
 
     def writable(self) -> bool:
         return True
@@ -67,3 +78,27 @@ class CompressedFile(io.BufferedIOBase):
         if not self._file.closed:
             self._compressor.close()
             self._file.close()
+
+
+class TextFile(io.TextIOWrapper):
+    """A file that is written in text mode."""
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        self.buffer._end_block(error)  # type: ignore[attr-defined]
+        self.close()
+
+
+class WholeTransaction(Transaction):
+    """Publishes no file unless all are closed."""
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if is_failure(error):
+            for file in self.files:
+                file._discard_failed()
+        super().__exit__(kind if is_failure(error) else None, error, traceback)
+
+    def complete(self, commit: bool = True) -> None:
+        unclosed = [file.path for file in self.files if not file.closed]
+        super().complete(commit and not unclosed)
+        if commit and unclosed:
+            raise ValueError(f"the transaction was discarded: close the file {unclosed[0]} before it ends")

@@ -24,7 +24,7 @@ from fsspec.spec import AbstractBufferedFile, make_instance
 from fsspec.utils import stringify_path
 
 from forebay import _names
-from forebay._closing import Cleanups, CompressedFile
+from forebay._closing import CompressedFile, TextFile, WholeTransaction, is_failure, open_file_error, running_finalizers
 from forebay._errors import ForebayError, make_error
 from forebay._invalidations import Invalidations
 from forebay._masters import Masters
@@ -38,7 +38,7 @@ _COPY_BYTES = 32 << 20
 _LINE_BYTES = 4 << 10  # how much readline examines at a time
 _APPEND_ATTEMPTS = 3
 _TYPES = {pb.FILE_TYPE_FILE: "file", pb.FILE_TYPE_DIRECTORY: "directory", pb.FILE_TYPE_SYMLINK: "link"}
-_BROKEN_LINK = {"NOT_FOUND", "NOT_DIRECTORY", "INVALID_ARGUMENT", "NAME_TOO_LONG", "PERMISSION_DENIED"}
+_BROKEN_LINK = {"NOT_FOUND", "NOT_DIRECTORY", "INVALID_ARGUMENT", "NAME_TOO_LONG"}
 
 Info = dict[str, Any]
 
@@ -108,6 +108,7 @@ class ForebayFileSystem(AsyncFileSystem):
 
     protocol = "forebay"
     root_marker = "/"
+    transaction_type = WholeTransaction
     _default_masters = _DefaultMasters()
     _extra_tokenize_attributes = ("_default_masters",)
 
@@ -223,10 +224,10 @@ class ForebayFileSystem(AsyncFileSystem):
         except NotADirectoryError as e:  # fsspec expects this for anything that does not exist.
             raise make_error("NOT_FOUND", str(e.strerror), path) from None
 
-    async def _entry(self, path: str, follow: bool = False) -> Message:
+    async def _entry(self, path: str, follow: bool = False, to_change: bool = False) -> Message:
         """Returns the status of a path, which has its real path, or None if it does not exist."""
         try:
-            return (await self._client.reader.stat(self._path(path), follow=follow)).status
+            return (await self._client.reader.stat(self._path(path), follow=follow, to_change=to_change)).status
         except (FileNotFoundError, NotADirectoryError):
             return None
 
@@ -285,8 +286,7 @@ class ForebayFileSystem(AsyncFileSystem):
         path cannot lead through one. find, glob and walk take both options too.
         """
         path, infos = self._strip_protocol(path), []
-        request = pb.ListStatus(path=self._path(path), sync_override=refresh)
-        request.max_age_ns = self._invalidations.max_age_ns(request.path)
+        request = pb.ListStatus(path=self._path(path), sync_override=refresh, **self._invalidations.limits(self._path(path)))
         while True:
             page = await self._client.masters.read(list_status=request, no_follow=not follow_links)
             for status in page.entries:
@@ -309,26 +309,37 @@ class ForebayFileSystem(AsyncFileSystem):
         """Describes links as their targets, except broken ones and those that would make a walk endless."""
         results = await self._client.reader.stat_many([self._path(link["name"]) for link in links], sync=refresh)
         for link, result in zip(links, results, strict=True):
-            if isinstance(result, ForebayError):
-                if result.kind not in _BROKEN_LINK:
-                    raise result
-            elif not result.resolved.cycle:
-                link.update(_info(result.status, link["name"]), islink=True)
+            if not isinstance(result, ForebayError):
+                if not result.resolved.cycle:
+                    link.update(_info(result.status, link["name"]), islink=True)
+                continue
 
-    async def _real_matches(self, pattern: str, maxdepth: int | None = None) -> dict[str, Info]:
-        """Returns the real paths that match a pattern, whose wildcards do not lead through links."""
+            if result.kind == "PERMISSION_DENIED":  # A walk then fails there, as at an unreadable directory.
+                link.update(type="directory", size=0)
+            elif result.kind not in _BROKEN_LINK:
+                raise result
+            warnings.warn(f"cannot follow the symbolic link {link['name']}: {result.strerror}", stacklevel=1)
+
+    async def _real_pattern(self, pattern: str, to_change: bool = False) -> str | None:
+        """Replaces the links before the first wildcard. It returns None if that directory is missing."""
         base = posixpath.dirname(pattern)
         while has_magic(base):
             base = posixpath.dirname(base)
-        directory = await self._entry(base, follow=True)
+        directory = await self._entry(base, follow=True, to_change=to_change)
         if directory is None:
+            return None
+        return posixpath.join(escape(str(directory.path)), pattern.removeprefix(base).lstrip("/"))
+
+    async def _real_matches(self, pattern: str, maxdepth: int | None = None) -> dict[str, Info]:
+        """Returns the real paths to change for a pattern, whose wildcards do not lead through links."""
+        real = await self._real_pattern(pattern, to_change=True)
+        if real is None:
             return {}
-        real = posixpath.join(escape(directory.path), pattern.removeprefix(base).lstrip("/"))
         return cast(dict[str, Info], await self._glob(real, maxdepth, detail=True, follow_links=False))
 
     async def _real_tree(self, path: str, maxdepth: int | None = None) -> list[str]:
         """Returns the real paths of an entry and its descendants, in order. It enters no link."""
-        root = (await self._client.reader.stat(path, follow=False)).status
+        root = (await self._client.reader.stat(path, follow=False, to_change=True)).status
         if root.type != pb.FILE_TYPE_DIRECTORY:
             return [root.path]
         return sorted(await self._find(root.path, maxdepth, withdirs=True, follow_links=False))
@@ -398,6 +409,7 @@ class ForebayFileSystem(AsyncFileSystem):
         if len(targets) < len(changes) or sources & targets:
             raise ValueError(f"moving {path1} to {path2} would overwrite a file that is being moved")
         for source, target in moves:
+            await self._check_replace(source, target)
             await self._makedirs(posixpath.dirname(target), exist_ok=True)
             try:
                 await self._client.masters.mutate(rename=pb.Rename(source=source, target=target), slow=True)
@@ -405,6 +417,16 @@ class ForebayFileSystem(AsyncFileSystem):
                 if e.kind != "CROSS_MOUNT" or f"{target}/".startswith(f"{source.rstrip('/')}/"):
                     raise
                 await self._move_by_copy(source, target)
+
+    async def _check_replace(self, source: str, target: str) -> None:
+        """Refuses to replace a file with a link to it."""
+        if await self._islink(source) and (replaced := await self._entry(target)):
+            [content] = await self._client.reader.stat_many([source])
+            if not isinstance(content, ForebayError):
+                if content.status.path == replaced.path:
+                    raise make_error("INVALID_ARGUMENT", f"it is a link to {target}, which it would replace", source)
+            elif content.kind not in {*_BROKEN_LINK, "PERMISSION_DENIED"}:
+                raise content
 
     async def _moves(self, path1: Any, path2: Any, recursive: bool) -> list[tuple[str, str]]:
         """Returns the source and the target of each move, except those that would change nothing."""
@@ -431,8 +453,15 @@ class ForebayFileSystem(AsyncFileSystem):
     async def _move_by_copy(self, source: str, target: str) -> None:
         """Copies a tree, and then removes only what it has copied. A link to a file is copied as that file."""
         names = await self._real_tree(source)
-        for name in names:
-            status, copy = await self._entry(name), target + name.removeprefix(names[0])
+        parent = (await self._client.reader.stat(posixpath.dirname(target), to_change=True)).status
+        root = posixpath.join(parent.path, posixpath.basename(target))
+        copies = {name: root + name.removeprefix(names[0]) for name in names}
+        for copy in copies.values():
+            if copy in copies or await self._islink(copy):  # A link may lead back into the source.
+                raise make_error("ALREADY_EXISTS", "it is a symbolic link, or is itself being moved: choose another target", copy)
+
+        for name, copy in copies.items():
+            status = await self._entry(name)
             if status and status.type == pb.FILE_TYPE_SYMLINK and not await self._isfile(name):
                 await self._symlink(status.target.decode(), copy)
             else:
@@ -472,6 +501,36 @@ class ForebayFileSystem(AsyncFileSystem):
     async def _cancel_prefetch(self, plan: Plan) -> None:
         """Withdraws an order that will not be read to its end."""
         await plan.cancel()
+
+    async def _fix_source(self, source: Any, recursive: bool) -> tuple[Any, str]:
+        """Resolves the tree or pattern that is to be copied, so that switching a link cannot mix two trees.
+
+        If the new source ends with a slash and the old did not, it also returns the name for the copy.
+        """
+        name = stringify_path(source)
+        if not isinstance(name, str) or not (recursive or has_magic(name)):
+            return source, ""
+
+        path = self._path(name)
+        root = await self._entry(path, follow=True)
+        if root is None and has_magic(path):
+            real = await self._real_pattern(path)
+            return source if real in (None, path) else real, ""
+        if root is None or root.path == path or root.type != pb.FILE_TYPE_DIRECTORY:
+            return source, ""
+        return posixpath.join(root.path, ""), "" if name.endswith("/") else posixpath.basename(path)
+
+    async def _get(self, rpath: Any, lpath: Any, recursive: bool = False, *args: Any, **kwargs: Any) -> Any:
+        rpath, name = await self._fix_source(rpath, recursive)
+        if name and not isinstance(lpath, list) and (str(lpath).endswith("/") or os.path.isdir(os.path.expanduser(lpath))):
+            lpath = os.path.join(lpath, name)
+        return await super()._get(rpath, lpath, recursive, *args, **kwargs)
+
+    async def _copy(self, path1: Any, path2: Any, recursive: bool = False, *args: Any, **kwargs: Any) -> None:
+        path1, name = await self._fix_source(path1, recursive)
+        if name and isinstance(path2, str) and (path2.endswith("/") or await self._isdir(path2)):
+            path2 = posixpath.join(path2, name)
+        await super()._copy(path1, path2, recursive, *args, **kwargs)
 
     async def _get_file(self, rpath: str, lpath: Any, callback: Any = DEFAULT_CALLBACK, **kwargs: Any) -> None:
         reader = self._client.reader
@@ -536,8 +595,12 @@ class ForebayFileSystem(AsyncFileSystem):
         self, path: str, mode: str = "rb", block_size: int | None = None, cache_options: Any = None,
         compression: str | None = None, **kwargs: Any,
     ) -> Any:  # fmt: skip
+        if "b" not in mode and "r" not in mode:
+            text = {name: kwargs.pop(name) for name in ("encoding", "errors", "newline") if name in kwargs}
+            return TextFile(self.open(path, mode.replace("t", "") + "b", block_size, cache_options, compression, **kwargs), **text)
+
         codec = get_compression(self._strip_protocol(path), compression)
-        if codec is None or mode not in ("wb", "xb", "ab"):  # For text, fsspec calls open again.
+        if codec is None or mode not in ("wb", "xb", "ab"):
             return super().open(path, mode, block_size, cache_options, codec, **kwargs)
         file = super().open(path, mode, block_size, cache_options, **kwargs)
         return CompressedFile(compr[codec](file, mode=mode[0]), file)
@@ -590,7 +653,15 @@ def _discard_writers() -> None:
 
 
 def _warn_unclosed(path: str) -> None:
-    warnings.warn(f"discarding the write of {path}, which was never closed: use a with block, or call close", stacklevel=1)
+    warnings.warn(
+        f"discarding the write of {path}, which was never closed. Closing a compressor around it is not enough, nor is a close "
+        "in __del__: use `with fs.open(...)`, or `with fsspec.open(...)` without .open()",
+        stacklevel=1,
+    )
+
+
+def _warn_failed(path: str) -> None:
+    warnings.warn(f"discarding the write of {path}, because its with block raised an exception", stacklevel=1)
 
 
 def _finalize(file: "ForebayFile | ForebayAsyncFile") -> None:
@@ -646,6 +717,7 @@ class ForebayFile(AbstractBufferedFile):
     def __init__(self, fs: ForebayFileSystem, path: str, mode: str, handle: Any, **kwargs: Any) -> None:
         self._handle = handle
         self._wrapper_collected = False
+        self._abandoned = False  # by a with block, whose wrappers may still flush
         self._reads = _Reads(fs, handle)
         kwargs["size"] = handle.ref.length if mode == "rb" else None
         kwargs["block_size"] = kwargs.get("block_size") or "default"
@@ -654,7 +726,7 @@ class ForebayFile(AbstractBufferedFile):
         if mode == "ab":
             self.loc = handle.length
         if mode != "rb":
-            self._cleanups = Cleanups.running()
+            self._finalizers = running_finalizers()
             _writers[id(self)] = self
 
     def _fetch_range(self, start: int, end: int) -> bytes:
@@ -667,14 +739,14 @@ class ForebayFile(AbstractBufferedFile):
 
     def write(self, data: Any) -> int:
         inherited = self.writable() and self._handle.inherited
-        if inherited and not self._wrapper_collected and Cleanups.running() == self._cleanups:  # A cleanup may flush.
+        if inherited and not (self._abandoned or self._in_finalizer() or open_file_error(self)):  # A cleanup may flush.
             raise ValueError(f"{self.path} was opened before fork(), so only the parent process can write it")
         return cast(int, super().write(data))
 
     def close(self) -> None:
         """Closes the file, which publishes a write.
 
-        A with block that fails discards the write instead, even through a wrapper. A wrapper that is
+        The end of a failed `with fsspec.open(...)` discards the write instead. A wrapper that is
         garbage-collected leaves the file open, for its owner to close if it has one.
         """
         self._reads.close()
@@ -682,12 +754,11 @@ class ForebayFile(AbstractBufferedFile):
             super().close()
             return
 
-        cleanups = Cleanups.running()
-        if self._wrapper_collected or cleanups.finalizers > self._cleanups.finalizers:
+        if self._in_finalizer():
             self._wrapper_collected = False
             return
-        if cleanups.failed_blocks > self._cleanups.failed_blocks:
-            self.discard()
+        if self._abandoned or is_failure(open_file_error(self)):
+            self._discard_failed()
             return
 
         try:  # fsspec's close would also call invalidate_cache, which costs requests to the under store.
@@ -695,6 +766,20 @@ class ForebayFile(AbstractBufferedFile):
                 self.flush(force=True)
         finally:
             self.closed = True
+
+    def _in_finalizer(self) -> bool:
+        return self._wrapper_collected or running_finalizers() > self._finalizers
+
+    def _end_block(self, error: BaseException | None) -> None:
+        """Records how the with block of this file, or of its wrapper, has ended."""
+        if error is not None and self.writable():
+            self._abandoned = is_failure(error) or self._handle.inherited
+
+    def _discard_failed(self) -> None:
+        pending = self._handle.pending
+        self.discard()
+        if pending:
+            _warn_failed(self.path)
 
     def _dealloc_warn(self, wrapper: object) -> None:
         """The wrappers of the module io call this before close when they are garbage-collected."""
@@ -729,10 +814,9 @@ class ForebayFile(AbstractBufferedFile):
         if self._handle.pending:
             sync(self.fs.loop, self._handle.abort)
 
-    def __exit__(self, kind: object, *details: object) -> None:
-        """Closes the file. After an exception it discards a write, so that no partial file appears."""
-        if kind is not None and self.writable():
-            self.discard()
+    def __exit__(self, kind: object = None, error: BaseException | None = None, traceback: object = None) -> None:
+        """Closes the file. After a failure it discards a write, so that no partial file appears."""
+        self._end_block(error)
         self.close()
 
 
@@ -776,7 +860,8 @@ class ForebayAsyncFile(AbstractAsyncStreamedFile):
         self.closed = True
         await self._handle.abort()
 
-    async def __aexit__(self, kind: object, *details: object) -> None:
-        if kind is not None and self.writable():
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if is_failure(error) and self.writable():
             await self.discard()
+            _warn_failed(self.path)
         await self.close()

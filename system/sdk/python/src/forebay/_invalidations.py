@@ -28,7 +28,11 @@ class Invalidations:
         self._trees[path] = now = time.monotonic_ns()
         self._ancestors.update(dict.fromkeys(_upwards(path), now))
 
-    def max_age_ns(self, path: str) -> int:
+    def limits(self, path: str) -> dict[str, int]:
+        """Returns the fields of a request for a path. A link may lead into any invalidated tree."""
+        return {"max_age_ns": self._max_age_ns(path), "linked_max_age_ns": self._max_age_ns("/")}
+
+    def _max_age_ns(self, path: str) -> int:
         """Returns the time since a path was last invalidated, or 0 if it never was."""
         if not self._trees:
             return 0

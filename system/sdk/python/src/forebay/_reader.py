@@ -77,12 +77,16 @@ class Reader:
             self._failed[address] = time.monotonic() + _AVOID_SECONDS
 
     def _lookup(self, path: str, route: int, sync: bool, follow: bool = True) -> Message:
-        max_age_ns = self._invalidations.max_age_ns(path)
-        return pb.GetStatus(path=path, route=route, sync_override=sync, follow=follow, max_age_ns=max_age_ns)
+        return pb.GetStatus(path=path, route=route, sync_override=sync, follow=follow, **self._invalidations.limits(path))
 
-    async def stat(self, path: str, route: int = 0, sync: bool = False, follow: bool = True) -> Message:
-        """Returns the result of GetStatus. follow applies to a symbolic link in the last component."""
-        return await self._masters.read(get_status=self._lookup(path, route, sync, follow))
+    async def stat(self, path: str, route: int = 0, sync: bool = False, follow: bool = True, to_change: bool = False) -> Message:
+        """Returns the result of GetStatus. follow applies to a symbolic link in the last component.
+
+        A caller that will change the real path passes to_change, so that planted links are refused.
+        """
+        request = self._lookup(path, route, sync, follow)
+        request.purpose = pb.PURPOSE_CHANGE if to_change else pb.PURPOSE_READ
+        return await self._masters.read(get_status=request)
 
     async def stat_many(self, paths: Sequence[str], route: int = 0, sync: bool = False) -> list[Message | ForebayError]:
         """Is like stat, with one request for every thousand paths."""
@@ -92,8 +96,8 @@ class Reader:
             results += await self._masters.read_many([pb.Operation(get_status=self._lookup(one, route, sync)) for one in some])
         return results
 
-    async def open(self, path: str) -> OpenFile:
-        return OpenFile(await self.stat(path, _ROUTE_BLOCKS))
+    async def open(self, path: str, to_change: bool = False) -> OpenFile:
+        return OpenFile(await self.stat(path, _ROUTE_BLOCKS, to_change=to_change))
 
     async def open_many(self, paths: Sequence[str], blocks: int) -> list[OpenFile | ForebayError]:
         """Opens files with one request for every thousand."""

@@ -61,7 +61,7 @@ class Writer:
         base = None
         if mode == "a":
             try:
-                base = await self._reader.open(path)
+                base = await self._reader.open(path, to_change=True)
             except FileNotFoundError:
                 mode = "x"
         request = pb.CreateFile(

@@ -3,9 +3,12 @@ package io.forebay;
 import io.forebay.proto.BlockRoute;
 import io.forebay.proto.CreateFile;
 import io.forebay.proto.FileRef;
+import io.forebay.proto.FileStatus;
+import io.forebay.proto.FileType;
 import io.forebay.proto.GetStatus;
 import io.forebay.proto.MakeDirectory;
 import io.forebay.proto.Operation;
+import io.forebay.proto.Purpose;
 import io.forebay.proto.Remove;
 import io.forebay.proto.Rename;
 import io.forebay.proto.Result;
@@ -19,6 +22,7 @@ import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
@@ -54,6 +58,28 @@ public final class ForebayClient implements Closeable {
   /** Returns the status of a file or directory, following symbolic links. */
   public FileInfo stat(String path) throws IOException {
     return new FileInfo(lookup(path, 0, false).getStatus(), path);
+  }
+
+  /** Returns the status of path itself, if that is a symbolic link that is dangling or loops. */
+  public Optional<FileInfo> brokenLink(String path) throws IOException {
+    Optional<FileStatus> link = findLink(path);
+    return link.isPresent() && find(path, true).isEmpty() ? Optional.of(new FileInfo(link.get(), path)) : Optional.empty();
+  }
+
+  private Optional<FileStatus> findLink(String path) throws IOException {
+    return find(path, false).filter(entry -> entry.getType() == FileType.FILE_TYPE_SYMLINK);
+  }
+
+  private Optional<FileStatus> find(String path, boolean follow) throws IOException {
+    GetStatus.Builder get = GetStatus.newBuilder().setPath(path).setFollow(follow);
+    try {
+      return Optional.of(masters.read(Operation.newBuilder().setGetStatus(get)).getStatus());
+    } catch (IOException e) {
+      if (ForebayException.leadsNowhere(e)) {
+        return Optional.empty();
+      }
+      throw e;
+    }
   }
 
   /** Lists a directory. A file lists as itself. */
@@ -108,8 +134,9 @@ public final class ForebayClient implements Closeable {
 
   /** Begins to replace a file with a longer one. It fails if another client is writing the file. */
   public FileOutput append(String path) throws IOException {
+    GetStatus.Builder get = GetStatus.newBuilder().setPath(path).setRoute(ROUTE_BLOCKS).setFollow(true).setPurpose(Purpose.PURPOSE_CHANGE);
     for (int attempt = 1; ; attempt++) {
-      try (FileInput base = open(path)) {
+      try (FileInput base = new FileInput(this, masters.read(Operation.newBuilder().setGetStatus(get)))) {
         CreateFile.Builder request = CreateFile.newBuilder().setPath(base.status.getPath()).setOverwrite(true)
             .setIfInode(base.status.getId()).setIfVersion(base.status.getVersion()).setNoTakeover(true);
         return new FileOutput(this, request, base);
@@ -128,6 +155,12 @@ public final class ForebayClient implements Closeable {
 
   /** Renames a file or directory within one under store. That is atomic for Forebay's clients. */
   public void rename(String source, String target, boolean replace) throws IOException {
+    if (replace && findLink(source).isPresent()) {
+      Optional<String> replaced = find(target, false).map(FileStatus::getPath);
+      if (replaced.isPresent() && replaced.equals(find(source, true).map(FileStatus::getPath))) {
+        throw ForebayException.of("INVALID_ARGUMENT", source, "it is a link to " + target + ", which it would replace");
+      }
+    }
     masters.mutate(Operation.newBuilder().setRename(Rename.newBuilder().setSource(source).setTarget(target).setNoReplace(!replace)));
   }
 

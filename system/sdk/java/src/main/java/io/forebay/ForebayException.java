@@ -48,6 +48,11 @@ public final class ForebayException extends IOException {
     return Arrays.asList(kinds).contains(kindOf(e));
   }
 
+  /** Reports whether a lookup has failed as that of a dangling or looping symbolic link does. */
+  static boolean leadsNowhere(Throwable e) {
+    return is(e, "NOT_FOUND", "NOT_DIRECTORY", "INVALID_ARGUMENT", "NAME_TOO_LONG");
+  }
+
   /** Reports whether another attempt, or another master, may succeed. */
   static boolean isTransient(Throwable e) {
     return TRANSIENT.contains(kindOf(e));

@@ -5,9 +5,7 @@ import io.forebay.proto.FileType;
 import io.forebay.proto.ListStatus;
 import io.forebay.proto.Operation;
 import io.forebay.proto.Result;
-import java.io.FileNotFoundException;
 import java.io.IOException;
-import java.nio.file.NotDirectoryException;
 
 /** The entries of a directory in the order of their names, fetched a page at a time. */
 public final class Listing {
@@ -69,8 +67,11 @@ public final class Listing {
       if (!target.getResolved().getCycle()) {
         return new FileInfo(target.getStatus(), name);
       }
-    } catch (FileNotFoundException | NotDirectoryException dangling) {
-      reason = "is not in the namespace";
+    } catch (IOException e) {
+      if (!ForebayException.leadsNowhere(e)) {
+        throw e;
+      }
+      reason = "cannot be found: " + e.getMessage();
     }
     LOG.log(System.Logger.Level.WARNING, "omitting the symbolic link {0}, whose target {1} {2}", name,
         entry.getTarget().toStringUtf8(), reason);

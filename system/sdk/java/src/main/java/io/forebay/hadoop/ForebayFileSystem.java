@@ -149,6 +149,24 @@ public final class ForebayFileSystem extends FileSystem {
     return statusOf(Errors.find(path, () -> client.stat(countRead(path))));
   }
 
+  /** Also finds a broken symbolic link by its exact name, so that the shell can remove it. */
+  @Override
+  public FileStatus[] globStatus(Path pattern) throws IOException {
+    boolean literal = pattern.toUri().getPath().chars().noneMatch(c -> "*?[{\\".indexOf(c) >= 0);
+    Optional<FileInfo> link = literal ? brokenLink(pattern) : Optional.empty();
+    return link.isPresent() ? new FileStatus[] {statusOf(link.get())} : super.globStatus(pattern);
+  }
+
+  /** Accepts a broken symbolic link, because the shell calls it before a removal. */
+  @Override
+  public Path resolvePath(Path path) throws IOException {
+    return brokenLink(path).isPresent() ? makeQualified(path) : super.resolvePath(path);
+  }
+
+  private Optional<FileInfo> brokenLink(Path path) throws IOException {
+    return Errors.get(path, () -> client.brokenLink(countRead(path)));
+  }
+
   @Override
   public RemoteIterator<FileStatus> listStatusIterator(Path path) throws IOException {
     Listing listing = Errors.find(path, () -> client.list(countRead(path)));

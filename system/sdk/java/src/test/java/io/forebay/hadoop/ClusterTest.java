@@ -97,7 +97,7 @@ public class ClusterTest {
   }
 
   @Test
-  public void followsLinkedPartitions() throws IOException {
+  public void followsLinkedPartitions() throws Exception {
     FileSystem fs = fileSystem();
     Path table = new Path(home, "table");
     write(fs.create(new Path(table, "day=1/f")), new byte[] {1});
@@ -105,6 +105,7 @@ public class ClusterTest {
     control("symlink?target=../elsewhere&path=" + table + "/day%3D2");
     control("symlink?target=../table&path=" + home + "/elsewhere/cycle");
     control("symlink?target=none&path=" + table + "/dangling");
+    control("symlink?target=loop&path=" + table + "/loop");
 
     Path linked = new Path(table, "day=2/f");
     assertTrue(fs.mkdirs(linked.getParent()));
@@ -119,6 +120,17 @@ public class ClusterTest {
     assertEquals(List.of(new Path(table, "day=1/f"), linked), found);
     assertEquals(2, fs.listStatus(table).length);
     assertEquals(2, fs.globStatus(new Path(table, "day=*/*")).length);
+
+    for (String name : List.of("dangling", "loop")) {
+      String[] remove = {"-rm", fs.makeQualified(new Path(table, name)).toString()};
+      assertEquals(0, new org.apache.hadoop.fs.FsShell(fs.getConf()).run(remove));
+      assertFalse(fs.delete(new Path(table, name), false));
+    }
+
+    control("symlink?target=f&path=" + home + "/elsewhere/alias");
+    IOException refusal = assertThrows(IOException.class, () ->
+        ((ForebayFileSystem) fs).rename(new Path(home, "elsewhere/alias"), linked, org.apache.hadoop.fs.Options.Rename.OVERWRITE));
+    assertTrue(refusal.getMessage().contains("would replace"));
 
     assertTrue(fs.delete(table, true));
     assertTrue(fs.exists(new Path(home, "elsewhere/f")));
