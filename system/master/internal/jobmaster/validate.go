@@ -68,7 +68,7 @@ func (v *Validator) CheckJob(
 		"its paths have more symbolic links than can be loaded at once: retry")
 }
 
-// maxUnloadedLinks limits how often one submission is checked.
+// maxUnloadedLinks limits how often a submission is checked again after a sync has loaded a link.
 const maxUnloadedLinks = 64
 
 // resolve replaces the paths and the target of spec with those to which their links lead. A link

@@ -338,8 +338,8 @@ func changeXattr(n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) error {
 
 // AppliesToTarget reports whether op, if its path is a symbolic link, changes the link's target. A
 // TTL does not, because a removal never follows a link. Neither does a recursive change of the
-// owner or group, as with chown -R.
+// owner or group, as with chown -R, or a change that is conditional on an inode.
 func AppliesToTarget(op *proto.SetAttribute) bool {
-	givesAway := op.Recursive && (op.Owner != nil || op.Group != nil)
-	return op.Ttl == nil && op.TtlAction == nil && op.IfInode == 0 && !givesAway
+	recursiveChown := op.Recursive && (op.Owner != nil || op.Group != nil)
+	return op.Ttl == nil && op.TtlAction == nil && op.IfInode == 0 && !recursiveChown
 }

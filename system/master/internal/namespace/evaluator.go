@@ -228,8 +228,8 @@ type Request struct {
 	// Operation is the client's original request. It is logged before the under store is changed,
 	// so that a new leader can finish the mutation.
 	Operation *proto.Operation
-	// Resolutions say how the paths of Operation were found. Unless Lock is set, the mutation fails
-	// with ErrResolveAgain if they no longer hold.
+	// Resolutions say how the paths of Operation were found. If they no longer hold, the mutation
+	// fails with ErrResolveAgain. A caller that sets Lock must call CheckResolutions itself.
 	Resolutions []Resolution
 	// More is the number of requests that the caller will evaluate right after this one. If it is
 	// not 0, the batch is not proposed until Proposal.Propose or Wait, so that all of them share

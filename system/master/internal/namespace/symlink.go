@@ -44,7 +44,8 @@ type PathQuery struct {
 	Last Follow
 	// LastOnly leaves the links in the other components of Path alone.
 	LastOnly bool
-	// Purpose determines which links of other users are refused; see checkPlanted and checkOwners.
+	// Purpose determines which links of other users are refused; see checkProtectedSymlink and
+	// checkOwners.
 	Purpose proto.Purpose
 }
 
@@ -214,7 +215,7 @@ func (w *resolver) follow(how Follow) error {
 	}
 
 	w.leave()
-	if err := w.checkPlanted(link, at); err != nil {
+	if err := w.checkProtectedSymlink(link, at); err != nil {
 		return err
 	}
 
@@ -252,9 +253,9 @@ func (w *resolver) noteFailure(name string, err error) {
 	}
 }
 
-// checkPlanted keeps a mutation from following a stranger's link in the current directory, if that
-// is like /tmp. It binds the superuser too, as Linux's fs.protected_symlinks does.
-func (w *resolver) checkPlanted(link *inodestore.Inode, at dfs.Path) error {
+// checkProtectedSymlink keeps a mutation from following a stranger's link in the current directory,
+// if that is like /tmp. It binds the superuser too, as Linux's fs.protected_symlinks does.
+func (w *resolver) checkProtectedSymlink(link *inodestore.Inode, at dfs.Path) error {
 	const shared = modeSticky | permWrite
 	dir := w.current()
 	trusted := link.Owner == w.req.Identity.User || link.Owner == dir.Owner

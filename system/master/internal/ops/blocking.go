@@ -163,7 +163,7 @@ func (x *Executor) replayOrRun(
 	if err := x.Evaluator.CheckResolutions(r); err != nil { // The sync may have found a link.
 		return nil, err
 	}
-	if s.takesSteps(op) {
+	if s.isMultiStep(op) {
 		r.Resolutions = nil
 	}
 

@@ -127,6 +127,7 @@ func (x *Executor) Stat(
 // exist. With last, it also follows a link in the last component. It consults under stores only
 // about the links that the namespace has, and their targets.
 func (x *Executor) RealPath(ctx context.Context, p dfs.Path, who *proto.Identity, last bool) (dfs.Path, error) {
+	// The operations are never executed. They select a rule: only Free follows the last component.
 	op := &proto.Operation{Kind: &proto.Operation_Remove{Remove: &proto.Remove{Path: string(p)}}}
 	if last {
 		op.Kind = &proto.Operation_Free{Free: &proto.Free{Path: string(p)}}

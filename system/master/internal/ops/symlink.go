@@ -40,9 +40,9 @@ var probeFollowed = host.NewProbe("a mutation follows a symbolic link")
 
 // The values of spec.symlinks. Each follows the links in the ancestors of a path.
 
-func notLast(*proto.Operation) namespace.Follow     { return namespace.FollowNone }
-func toDirectory(*proto.Operation) namespace.Follow { return namespace.FollowDirectories }
-func toEntry(*proto.Operation) namespace.Follow     { return namespace.FollowExceptStubs }
+func followNone(*proto.Operation) namespace.Follow  { return namespace.FollowNone }
+func followDirs(*proto.Operation) namespace.Follow  { return namespace.FollowDirectories }
+func followEntry(*proto.Operation) namespace.Follow { return namespace.FollowExceptStubs }
 
 func symlinksOfStatus(op *proto.Operation) namespace.Follow {
 	if op.GetGetStatus().Follow {
@@ -351,8 +351,8 @@ func (x *Executor) checkSameIntent(r namespace.Request, s *spec, op *proto.Opera
 	return err
 }
 
-// takesSteps reports whether the mutation op is not atomic. Once begun, it stays in its tree even
+// isMultiStep reports whether the mutation op is not atomic. Once begun, it stays in its tree even
 // if a link changes.
-func (s *spec) takesSteps(op *proto.Operation) bool {
+func (s *spec) isMultiStep(op *proto.Operation) bool {
 	return s.blocks || op.GetSetAttribute().GetRecursive() || op.GetRemove().GetCacheOnly()
 }

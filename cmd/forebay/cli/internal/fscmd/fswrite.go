@@ -94,7 +94,8 @@ process only if the source is not persisted, or the write type is MUST_CACHE or 
 // copied as links. The exception is a link that a policy left behind when it archived a file: the
 // file's content is copied instead.
 func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool, opts []client.CreateOption) error {
-	return hostclient.NoFollow(c).WalkDir(t.ctx, string(source), func(visited string, s *dfs.FileStatus, err error) error {
+	noFollow := hostclient.NoFollow(c)
+	return noFollow.WalkDir(t.ctx, string(source), func(visited string, s *dfs.FileStatus, err error) error {
 		path := dfs.Path(visited)
 		if err != nil {
 			t.fail(err)
