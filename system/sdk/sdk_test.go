@@ -110,10 +110,14 @@ func (f *fixture) control(w http.ResponseWriter, r *http.Request) error {
 	switch r.URL.Path {
 	case "/private": // Create a file that only root may read.
 		return f.root.WriteFile(ctx, path, []byte("private"), client.WithMode(0o600))
-	case "/mount": // Mount an empty directory.
+	case "/mount": // Mount an empty directory, and return its name.
 		dir, err := os.MkdirTemp(f.dir, "other")
-		return errors.Join(err, os.Chmod(dir, 0o777),
+		err = errors.Join(err, os.Chmod(dir, 0o777),
 			admin.For(f.root).Mount(ctx, admin.Mount{Path: dfs.Path(path), URI: dir, Shared: true}))
+		if err == nil {
+			fmt.Fprint(w, filepath.Base(dir))
+		}
+		return err
 	case "/symlink":
 		return f.root.Symlink(ctx, r.FormValue("target"), path)
 	case "/cached": // List the files in a tree that are cached.

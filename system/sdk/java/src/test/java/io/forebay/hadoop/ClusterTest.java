@@ -296,7 +296,7 @@ public class ClusterTest {
     fs.getConf().set("fs.trash.interval", "60");
     fs.mkdirs(home);
     Path mount = new Path(home, "mount");
-    control("mount?path=" + mount);
+    String store = control("mount?path=" + mount).trim();
     try {
       Path path = new Path(mount, "directory/file");
       String name = ".Trash-" + fs.getFileStatus(home).getOwner();
@@ -309,7 +309,7 @@ public class ClusterTest {
       assertEquals(0, fs.listStatus(trash).length);
 
       fs.delete(trash, true);
-      addPrivateDirectory("../../other/" + name); // Another user takes the name.
+      addPrivateDirectory("../../" + store + "/" + name); // Another user takes the name.
       assertEquals(fs.makeQualified(new Path(mount, "directory/" + name)), fs.getTrashRoot(path));
     } finally {
       control("unmount?path=" + mount);
