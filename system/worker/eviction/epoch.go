@@ -73,12 +73,12 @@ func (e *Epoch[K]) tick() uint32 {
 func (e *Epoch[K]) correlationWindow() uint32 { return uint32(e.Len() / 8) }
 
 // age returns the number of accesses since an entry was last accessed.
-func (e *Epoch[K]) age(i int32) uint32 { return e.clock - e.a.entries[i].stamp }
+func (e *Epoch[K]) age(i int32) uint32 { return e.clock - e.a.At(i).stamp }
 
 // Add implements Policy. Adding a new key counts as its access in the current epoch.
 func (e *Epoch[K]) Add(key K, bytes int64) {
 	e.hot.countAdded(bytes)
-	if i, ok := e.a.index[key]; ok {
+	if i, ok := e.a.find(key); ok {
 		e.grow(i, bytes)
 		return
 	}
@@ -90,16 +90,16 @@ func (e *Epoch[K]) Add(key K, bytes int64) {
 	}
 
 	i := e.a.alloc(key, bytes)
-	e.a.entries[i].generation = e.hot.generation
-	e.a.entries[i].turnover = e.hot.turnover
-	e.a.entries[i].stamp = e.tick()
+	e.a.At(i).generation = e.hot.generation
+	e.a.At(i).turnover = e.hot.turnover
+	e.a.At(i).stamp = e.tick()
 	e.push(i)
 }
 
 // Touch implements Policy. A key's second access in an epoch is a vote to start the next epoch,
 // unless it follows the first access closely (see correlationWindow).
 func (e *Epoch[K]) Touch(key K) {
-	i, ok := e.a.index[key]
+	i, ok := e.a.find(key)
 	if !ok || i == e.q.head {
 		return
 	}
@@ -110,7 +110,7 @@ func (e *Epoch[K]) Touch(key K) {
 		e.vote()
 	}
 
-	e.a.entries[i].stamp = e.tick()
+	e.a.At(i).stamp = e.tick()
 	e.unlink(i)
 	e.push(i)
 }
@@ -130,13 +130,13 @@ func (e *Epoch[K]) vote() {
 
 // Remove implements Policy.
 func (e *Epoch[K]) Remove(key K) {
-	if i, ok := e.a.index[key]; ok {
+	if i, ok := e.a.find(key); ok {
 		if i == e.q.tail && len(e.window.departed) < maxDeparted {
 			e.window.departed = append(e.window.departed, key)
 		}
 
 		e.unlink(i)
-		e.a.release(i)
+		e.a.Remove(i)
 	}
 }
 
@@ -164,7 +164,7 @@ func (e *Epoch[K]) Evict(evictable func(K) bool) (K, bool) {
 	i := e.hot.spared.tail
 	expired := i != none && !e.isHot(i) && (renew || e.age(i) >= e.last)
 	if expired || (i != none && !e.hot.hasRoom(0)) {
-		if key := e.a.entries[i].key; evictable(key) {
+		if key := e.a.At(i).key; evictable(key) {
 			e.Remove(key)
 			return key, true
 		}
@@ -179,7 +179,7 @@ func (e *Epoch[K]) Evict(evictable func(K) bool) (K, bool) {
 	}
 
 	for i := e.q.tail; i != none; {
-		key, newer := e.a.entries[i].key, e.a.entries[i].prev
+		key, newer := e.a.At(i).key, e.a.At(i).prev
 		if !e.spare(i) && evictable(key) {
 			e.Remove(key)
 			return key, true
@@ -208,7 +208,7 @@ func (e *Epoch[K]) evictNewest(evictable func(K) bool) (K, bool) {
 // evictFrom evicts the newest key from the entry i on whose age is in [minAge, endAge).
 func (e *Epoch[K]) evictFrom(i int32, minAge, endAge uint32, evictable func(K) bool) (K, bool) {
 	for i != none && e.age(i) < endAge {
-		key, older := e.a.entries[i].key, e.a.entries[i].next
+		key, older := e.a.At(i).key, e.a.At(i).next
 		if e.age(i) >= minAge && !e.spare(i) && evictable(key) {
 			e.Remove(key)
 			return key, true

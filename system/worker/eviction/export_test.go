@@ -16,3 +16,8 @@ func NewOf[K comparable](name string) Policy[K] {
 	}
 	return nil
 }
+
+func (a *arena[K]) slotOf(key K) int32 {
+	i, _ := a.find(key)
+	return i
+}

@@ -11,9 +11,9 @@ func (s *S3FIFO[K]) check(t *testing.T) {
 	seen := map[K]bool{}
 	for number, q := range []*queue[K]{&s.small, &s.main} {
 		length, bytes := 0, int64(0)
-		for i := q.tail; i != none; i = s.a.entries[i].prev {
-			e := s.a.entries[i]
-			if seen[e.key] || int(e.queue) != number || s.a.index[e.key] != i {
+		for i := q.tail; i != none; i = s.a.At(i).prev {
+			e := s.a.At(i)
+			if seen[e.key] || int(e.queue) != number || s.a.slotOf(e.key) != i {
 				t.Fatalf("key %v is in the wrong queue", e.key)
 			}
 			if _, ghost := s.ghosts[e.key]; ghost {
@@ -29,8 +29,8 @@ func (s *S3FIFO[K]) check(t *testing.T) {
 		}
 	}
 
-	if len(seen) != len(s.a.index) {
-		t.Fatalf("%d keys in queues, %d in the index", len(seen), len(s.a.index))
+	if len(seen) != s.a.Len() {
+		t.Fatalf("%d keys in queues, %d in the index", len(seen), s.a.Len())
 	}
 }
 
@@ -77,7 +77,7 @@ func TestArenaReuse(t *testing.T) {
 			s.Evict(func(int) bool { return true })
 		}
 	}
-	if len(s.a.entries) > 102 || len(s.ghosts) > 101 || cap(s.ghostOrder) > 2000 {
-		t.Errorf("%d entries, %d ghosts, ghostOrder capacity %d", len(s.a.entries), len(s.ghosts), cap(s.ghostOrder))
+	if int(s.a.Last()) > 102 || len(s.ghosts) > 101 || cap(s.ghostOrder) > 2000 {
+		t.Errorf("%d entries, %d ghosts, ghostOrder capacity %d", int(s.a.Last()), len(s.ghosts), cap(s.ghostOrder))
 	}
 }

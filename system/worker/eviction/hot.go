@@ -58,12 +58,12 @@ func (e *Epoch[K]) SetCapacity(bytes int64) { e.hot.capacityBytes = bytes }
 // Reread implements ScanResistant.
 func (e *Epoch[K]) Reread(key K) {
 	h := &e.hot
-	i, ok := e.a.index[key]
+	i, ok := e.a.find(key)
 	if !ok || h.capacityBytes == 0 {
 		return
 	}
 
-	n := &e.a.entries[i]
+	n := e.a.At(i)
 	if n.uses == neverReread || n.generation != h.generation {
 		h.rereadBytes += n.bytes
 	}
@@ -84,24 +84,24 @@ func (e *Epoch[K]) Reread(key K) {
 
 // Hot implements ScanResistant.
 func (e *Epoch[K]) Hot(key K) bool {
-	i, ok := e.a.index[key]
+	i, ok := e.a.find(key)
 	return ok && e.isHot(i)
 }
 
 // Spare implements ScanResistant.
 func (e *Epoch[K]) Spare(key K) bool {
-	i, ok := e.a.index[key]
+	i, ok := e.a.find(key)
 	return ok && e.spare(i)
 }
 
 func (e *Epoch[K]) isHot(i int32) bool {
-	n := &e.a.entries[i]
+	n := e.a.At(i)
 	return n.uses == rereadSoon && e.hot.generation-n.generation <= hotGenerations
 }
 
 // spare moves an entry to the spared queue if it is hot and fits, and reports whether to keep it.
 func (e *Epoch[K]) spare(i int32) bool {
-	n := &e.a.entries[i]
+	n := e.a.At(i)
 	switch {
 	case !e.isHot(i):
 		return false
@@ -118,7 +118,7 @@ func (e *Epoch[K]) spare(i int32) bool {
 }
 
 func (e *Epoch[K]) queueOf(i int32) *queue[K] {
-	if e.a.entries[i].queue == inSpared {
+	if e.a.At(i).queue == inSpared {
 		return &e.hot.spared
 	}
 	return &e.q
@@ -126,8 +126,8 @@ func (e *Epoch[K]) queueOf(i int32) *queue[K] {
 
 // evictSpared evicts the key that was spared first. It is the last resort.
 func (e *Epoch[K]) evictSpared(evictable func(K) bool) (K, bool) {
-	for i := e.hot.spared.tail; i != none; i = e.a.entries[i].prev {
-		if key := e.a.entries[i].key; evictable(key) {
+	for i := e.hot.spared.tail; i != none; i = e.a.At(i).prev {
+		if key := e.a.At(i).key; evictable(key) {
 			e.Remove(key)
 			return key, true
 		}

@@ -1,10 +1,14 @@
 package eviction
 
-// none is the nil entry index.
-const none = int32(-1)
+import (
+	"hash/maphash"
 
-// entry is a key's node in a queue. The policy defines the meaning of stamp, uses and queue. In a
-// free entry, next links the free list.
+	"github.com/forebay/forebay/system/worker/internal/slots"
+)
+
+const none = slots.None
+
+// entry is a key's node in a queue. The policy defines the meaning of stamp, uses and queue.
 type entry[K comparable] struct {
 	key        K
 	bytes      int64
@@ -16,36 +20,29 @@ type entry[K comparable] struct {
 	turnover   uint8 // see hotKeys
 }
 
-// arena stores the entries of all queues of a policy in one slice, linked by index, which avoids
-// per-key allocations and garbage collector work. It never shrinks, and holds up to 2^31 keys.
+// arena stores the entries of all queues of a policy, which are linked by their slots.
 type arena[K comparable] struct {
-	entries []entry[K]
-	free    int32
-	index   map[K]int32
+	*slots.Table[entry[K]]
 }
 
-func newArena[K comparable]() arena[K] { return arena[K]{free: none, index: map[K]int32{}} }
+// hashSeed differs between processes, but no decision of a policy depends on it.
+var hashSeed = maphash.MakeSeed()
+
+func newArena[K comparable]() arena[K] {
+	return arena[K]{slots.NewTable(func(e *entry[K]) uint64 { return maphash.Comparable(hashSeed, e.key) })}
+}
+
+// find returns the entry of a key.
+func (a *arena[K]) find(key K) (i int32, ok bool) {
+	i = a.First(maphash.Comparable(hashSeed, key))
+	for i != none && a.At(i).key != key {
+		i = a.Next(i)
+	}
+	return i, i != none
+}
 
 // alloc returns a new entry that is not in any queue.
-func (a *arena[K]) alloc(key K, bytes int64) int32 {
-	i := a.free
-	if i != none {
-		a.free = a.entries[i].next
-	} else {
-		i = int32(len(a.entries))
-		a.entries = append(a.entries, entry[K]{})
-	}
-	a.entries[i] = entry[K]{key: key, bytes: bytes, prev: none, next: none}
-	a.index[key] = i
-	return i
-}
-
-// release frees an entry, which must not be in a queue.
-func (a *arena[K]) release(i int32) {
-	delete(a.index, a.entries[i].key)
-	a.entries[i] = entry[K]{next: a.free}
-	a.free = i
-}
+func (a *arena[K]) alloc(key K, bytes int64) int32 { return a.Add(entry[K]{key: key, bytes: bytes}) }
 
 // queue is a doubly linked list of arena entries, with the newest at the head. length and bytes are
 // the number and total size of its entries. An entry can be in at most one queue.
@@ -60,10 +57,10 @@ func newQueue[K comparable](a *arena[K]) queue[K] { return queue[K]{a: a, head: 
 
 // push inserts an entry at the head. The entry must not be in a queue.
 func (q *queue[K]) push(i int32) {
-	e := &q.a.entries[i]
+	e := q.a.At(i)
 	e.prev, e.next = none, q.head
 	if q.head != none {
-		q.a.entries[q.head].prev = i
+		q.a.At(q.head).prev = i
 	} else {
 		q.tail = i
 	}
@@ -74,15 +71,15 @@ func (q *queue[K]) push(i int32) {
 
 // remove unlinks an entry without freeing it.
 func (q *queue[K]) remove(i int32) {
-	e := &q.a.entries[i]
+	e := q.a.At(i)
 	if e.prev != none {
-		q.a.entries[e.prev].next = e.next
+		q.a.At(e.prev).next = e.next
 	} else {
 		q.head = e.next
 	}
 
 	if e.next != none {
-		q.a.entries[e.next].prev = e.prev
+		q.a.At(e.next).prev = e.prev
 	} else {
 		q.tail = e.prev
 	}
@@ -93,6 +90,6 @@ func (q *queue[K]) remove(i int32) {
 
 // grow adds bytes, which may be negative, to an entry's size without moving it.
 func (q *queue[K]) grow(i int32, bytes int64) {
-	q.a.entries[i].bytes += bytes
+	q.a.At(i).bytes += bytes
 	q.bytes += bytes
 }

@@ -10,11 +10,11 @@ import (
 func (q *queue[K]) walk(t *testing.T) (keys []K) {
 	t.Helper()
 	before, bytes := none, int64(0)
-	for i := q.head; i != none; i = q.a.entries[i].next {
-		e := q.a.entries[i]
-		if e.prev != before || q.a.index[e.key] != i {
+	for i := q.head; i != none; i = q.a.At(i).next {
+		e := q.a.At(i)
+		if e.prev != before || q.a.slotOf(e.key) != i {
 			t.Fatalf("entry %d of %v: prev is %d, want %d; the index has %d",
-				i, e.key, e.prev, before, q.a.index[e.key])
+				i, e.key, e.prev, before, q.a.slotOf(e.key))
 		}
 		keys = append(keys, e.key)
 		bytes = bytes + e.bytes
@@ -46,19 +46,19 @@ func TestQueuesAreLists(t *testing.T) {
 				*model = slices.Insert(*model, 0, step)
 			case pick == 2: // Remove a key.
 				at := r.IntN(len(*model))
-				i := a.index[(*model)[at]]
+				i := a.slotOf((*model)[at])
 				q.remove(i)
-				a.release(i)
+				a.Remove(i)
 				*model = slices.Delete(*model, at, at+1)
 			case pick == 3: // Move a key to the other queue.
 				at := r.IntN(len(*model))
 				key := (*model)[at]
-				q.remove(a.index[key])
-				queues[1-which].push(a.index[key])
+				q.remove(a.slotOf(key))
+				queues[1-which].push(a.slotOf(key))
 				*model = slices.Delete(*model, at, at+1)
 				models[1-which] = slices.Insert(models[1-which], 0, key)
 			default:
-				q.grow(a.index[(*model)[r.IntN(len(*model))]], r.Int64N(50)-20)
+				q.grow(a.slotOf((*model)[r.IntN(len(*model))]), r.Int64N(50)-20)
 			}
 
 			maximum = max(maximum, len(models[0])+len(models[1]))
@@ -71,8 +71,8 @@ func TestQueuesAreLists(t *testing.T) {
 			}
 		}
 
-		if len(a.entries) > maximum || len(a.index) != len(models[0])+len(models[1]) {
-			t.Errorf("seed %d: %d entries for %d keys, %d of them known", seed, len(a.entries), maximum, len(a.index))
+		if int(a.Last()) > maximum || a.Len() != len(models[0])+len(models[1]) {
+			t.Errorf("seed %d: %d entries for %d keys, %d of them known", seed, int(a.Last()), maximum, a.Len())
 		}
 	}
 }
@@ -110,7 +110,7 @@ func TestGhostsReturnToMain(t *testing.T) {
 
 	for key, want := range map[string]uint8{"dropped": inMain, "removed": inSmall} {
 		s.Add(key, 10)
-		if got := s.a.entries[s.a.index[key]].queue; got != want {
+		if got := s.a.At(s.a.slotOf(key)).queue; got != want {
 			t.Errorf("%s is in queue %d, want %d", key, got, want)
 		}
 		if _, ghost := s.ghosts[key]; ghost {

@@ -15,7 +15,7 @@ func NewLRU[K comparable]() *LRU[K] {
 
 // Add implements Policy.
 func (l *LRU[K]) Add(key K, bytes int64) {
-	if i, ok := l.a.index[key]; ok {
+	if i, ok := l.a.find(key); ok {
 		l.q.grow(i, bytes)
 		return
 	}
@@ -24,7 +24,7 @@ func (l *LRU[K]) Add(key K, bytes int64) {
 
 // Touch implements Policy.
 func (l *LRU[K]) Touch(key K) {
-	if i, ok := l.a.index[key]; ok {
+	if i, ok := l.a.find(key); ok {
 		l.q.remove(i)
 		l.q.push(i)
 	}
@@ -32,17 +32,17 @@ func (l *LRU[K]) Touch(key K) {
 
 // Remove implements Policy.
 func (l *LRU[K]) Remove(key K) {
-	if i, ok := l.a.index[key]; ok {
+	if i, ok := l.a.find(key); ok {
 		l.q.remove(i)
-		l.a.release(i)
+		l.a.Remove(i)
 	}
 }
 
 // Evict implements Policy. It scans past keys that are not evictable, which is slow when nearly all
 // are pinned.
 func (l *LRU[K]) Evict(evictable func(K) bool) (K, bool) {
-	for i := l.q.tail; i != none; i = l.a.entries[i].prev {
-		if key := l.a.entries[i].key; evictable(key) {
+	for i := l.q.tail; i != none; i = l.a.At(i).prev {
+		if key := l.a.At(i).key; evictable(key) {
 			l.Remove(key)
 			return key, true
 		}

@@ -41,7 +41,7 @@ func NewS3FIFO[K comparable]() *S3FIFO[K] {
 }
 
 func (s *S3FIFO[K]) queueOf(i int32) *queue[K] {
-	if s.a.entries[i].queue == inMain {
+	if s.a.At(i).queue == inMain {
 		return &s.main
 	}
 	return &s.small
@@ -49,30 +49,30 @@ func (s *S3FIFO[K]) queueOf(i int32) *queue[K] {
 
 // Add implements Policy. A key that was recently evicted (a ghost) goes directly to the main queue.
 func (s *S3FIFO[K]) Add(key K, bytes int64) {
-	if i, ok := s.a.index[key]; ok {
+	if i, ok := s.a.find(key); ok {
 		s.queueOf(i).grow(i, bytes)
 		return
 	}
 	i := s.a.alloc(key, bytes)
 	if _, ok := s.ghosts[key]; ok {
 		delete(s.ghosts, key)
-		s.a.entries[i].queue = inMain
+		s.a.At(i).queue = inMain
 	}
 	s.queueOf(i).push(i)
 }
 
 // Touch implements Policy. It only increments a counter.
 func (s *S3FIFO[K]) Touch(key K) {
-	if i, ok := s.a.index[key]; ok && s.a.entries[i].uses < maxUses {
-		s.a.entries[i].uses++
+	if i, ok := s.a.find(key); ok && s.a.At(i).uses < maxUses {
+		s.a.At(i).uses++
 	}
 }
 
 // Remove implements Policy. Unlike Evict, it does not remember the key as recently evicted.
 func (s *S3FIFO[K]) Remove(key K) {
-	if i, ok := s.a.index[key]; ok {
+	if i, ok := s.a.find(key); ok {
 		s.queueOf(i).remove(i)
-		s.a.release(i)
+		s.a.Remove(i)
 	}
 }
 
@@ -90,7 +90,7 @@ func (s *S3FIFO[K]) Evict(evictable func(K) bool) (K, bool) {
 			break
 		}
 
-		e := &s.a.entries[i]
+		e := s.a.At(i)
 		q := s.queueOf(i)
 		q.remove(i)
 
@@ -109,7 +109,7 @@ func (s *S3FIFO[K]) Evict(evictable func(K) bool) (K, bool) {
 			}
 		default:
 			key, wasSmall := e.key, e.queue == inSmall
-			s.a.release(i)
+			s.a.Remove(i)
 			if wasSmall {
 				s.addGhost(key)
 			}
@@ -148,8 +148,8 @@ func (s *S3FIFO[K]) addGhost(key K) {
 // nearly all keys are pinned.
 func (s *S3FIFO[K]) evictAny(evictable func(K) bool) (K, bool) {
 	for _, q := range []*queue[K]{&s.small, &s.main} {
-		for i := q.tail; i != none; i = s.a.entries[i].prev {
-			if key := s.a.entries[i].key; evictable(key) {
+		for i := q.tail; i != none; i = s.a.At(i).prev {
+			if key := s.a.At(i).key; evictable(key) {
 				s.Remove(key)
 				return key, true
 			}

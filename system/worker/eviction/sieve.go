@@ -20,7 +20,7 @@ func NewSieve[K comparable]() *Sieve[K] {
 
 // Add implements Policy.
 func (s *Sieve[K]) Add(key K, bytes int64) {
-	if i, ok := s.a.index[key]; ok {
+	if i, ok := s.a.find(key); ok {
 		s.q.grow(i, bytes)
 		return
 	}
@@ -29,19 +29,19 @@ func (s *Sieve[K]) Add(key K, bytes int64) {
 
 // Touch implements Policy. It only sets the visited bit.
 func (s *Sieve[K]) Touch(key K) {
-	if i, ok := s.a.index[key]; ok {
-		s.a.entries[i].uses = 1
+	if i, ok := s.a.find(key); ok {
+		s.a.At(i).uses = 1
 	}
 }
 
 // Remove implements Policy.
 func (s *Sieve[K]) Remove(key K) {
-	if i, ok := s.a.index[key]; ok {
+	if i, ok := s.a.find(key); ok {
 		if s.hand == i {
-			s.hand = s.a.entries[i].prev
+			s.hand = s.a.At(i).prev
 		}
 		s.q.remove(i)
-		s.a.release(i)
+		s.a.Remove(i)
 	}
 }
 
@@ -53,7 +53,7 @@ func (s *Sieve[K]) Evict(evictable func(K) bool) (K, bool) {
 			s.hand = s.q.tail
 		}
 
-		e := &s.a.entries[s.hand]
+		e := s.a.At(s.hand)
 		if e.uses == 0 && evictable(e.key) {
 			key := e.key
 			s.Remove(key)

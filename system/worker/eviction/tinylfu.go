@@ -33,7 +33,7 @@ func NewTinyLFU[K comparable](hash func(K) uint64) *TinyLFU[K] {
 }
 
 func (t *TinyLFU[K]) queueOf(i int32) *queue[K] {
-	return [...]*queue[K]{&t.window, &t.probation, &t.protected}[t.a.entries[i].queue]
+	return [...]*queue[K]{&t.window, &t.probation, &t.protected}[t.a.At(i).queue]
 }
 
 func (t *TinyLFU[K]) bytes() int64 { return t.window.bytes + t.probation.bytes + t.protected.bytes }
@@ -41,7 +41,7 @@ func (t *TinyLFU[K]) bytes() int64 { return t.window.bytes + t.probation.bytes +
 // moveTo puts an entry at the head of a queue.
 func (t *TinyLFU[K]) moveTo(i int32, queue uint8) {
 	t.queueOf(i).remove(i)
-	t.a.entries[i].queue = queue
+	t.a.At(i).queue = queue
 	t.queueOf(i).push(i)
 }
 
@@ -53,7 +53,7 @@ func (t *TinyLFU[K]) windowFull() bool {
 
 // Add implements Policy. Adding a new key counts as an access in the sketch.
 func (t *TinyLFU[K]) Add(key K, bytes int64) {
-	if i, ok := t.a.index[key]; ok {
+	if i, ok := t.a.find(key); ok {
 		t.queueOf(i).grow(i, bytes)
 		return
 	}
@@ -67,13 +67,13 @@ func (t *TinyLFU[K]) Add(key K, bytes int64) {
 
 // Touch implements Policy.
 func (t *TinyLFU[K]) Touch(key K) {
-	i, ok := t.a.index[key]
+	i, ok := t.a.find(key)
 	if !ok {
 		return
 	}
 
 	t.uses.add(t.hash(key))
-	if t.a.entries[i].queue == inWindow {
+	if t.a.At(i).queue == inWindow {
 		t.moveTo(i, inWindow)
 		return
 	}
@@ -87,9 +87,9 @@ func (t *TinyLFU[K]) Touch(key K) {
 
 // Remove implements Policy. The sketch retains the key's frequency.
 func (t *TinyLFU[K]) Remove(key K) {
-	if i, ok := t.a.index[key]; ok {
+	if i, ok := t.a.find(key); ok {
 		t.queueOf(i).remove(i)
-		t.a.release(i)
+		t.a.Remove(i)
 	}
 }
 
@@ -121,19 +121,19 @@ func (t *TinyLFU[K]) Evict(evictable func(K) bool) (K, bool) {
 		return zero, false
 	}
 
-	key := t.a.entries[victim].key
+	key := t.a.At(victim).key
 	t.Remove(key)
 	t.capacity = t.bytes()
 	return key, true
 }
 
-func (t *TinyLFU[K]) frequency(i int32) uint8 { return t.uses.estimate(t.hash(t.a.entries[i].key)) }
+func (t *TinyLFU[K]) frequency(i int32) uint8 { return t.uses.estimate(t.hash(t.a.At(i).key)) }
 
 // oldest returns the oldest evictable entry of the first queue that has one, or none.
 func (t *TinyLFU[K]) oldest(evictable func(K) bool, queues ...*queue[K]) int32 {
 	for _, q := range queues {
-		for i := q.tail; i != none; i = t.a.entries[i].prev {
-			if evictable(t.a.entries[i].key) {
+		for i := q.tail; i != none; i = t.a.At(i).prev {
+			if evictable(t.a.At(i).key) {
 				return i
 			}
 		}

@@ -110,14 +110,14 @@ func TestTinyLFUInvariants(t *testing.T) {
 		for number, q := range []*queue[int]{&l.window, &l.probation, &l.protected} {
 			for _, key := range q.walk(t) {
 				total++
-				if int(l.a.entries[l.a.index[key]].queue) != number {
+				if int(l.a.At(l.a.slotOf(key)).queue) != number {
 					t.Fatalf("key %d is in the wrong queue, %d", key, number)
 				}
 			}
 		}
 
-		if total != len(l.a.index) || total != l.Len() {
-			t.Fatalf("%d keys in queues, %d known", total, len(l.a.index))
+		if total != l.a.Len() || total != l.Len() {
+			t.Fatalf("%d keys in queues, %d known", total, l.a.Len())
 		}
 	}
 
@@ -140,7 +140,7 @@ func TestSieveHand(t *testing.T) {
 
 		for _, key := range removed {
 			s.Remove(key)
-			if s.hand != none && s.a.index[s.a.entries[s.hand].key] != s.hand {
+			if s.hand != none && s.a.slotOf(s.a.At(s.hand).key) != s.hand {
 				t.Fatalf("%v removed: the hand is at a free entry", removed)
 			}
 		}
@@ -162,7 +162,7 @@ func TestEpochClockWraps(t *testing.T) {
 
 		for i := range 2000 {
 			key := i * 7 % 100
-			if _, ok := e.a.index[key]; ok {
+			if _, ok := e.a.find(key); ok {
 				e.Touch(key)
 				continue
 			}

@@ -29,8 +29,8 @@ func (e *Epoch[K]) scanning() bool {
 // push inserts an entry at the head of the queue.
 func (e *Epoch[K]) push(i int32) {
 	e.q.push(i)
-	e.a.entries[i].queue = inNewest
-	e.window.bytes += e.a.entries[i].bytes
+	e.a.At(i).queue = inNewest
+	e.window.bytes += e.a.At(i).bytes
 	if e.window.oldest == none {
 		e.window.oldest = i
 	}
@@ -39,21 +39,21 @@ func (e *Epoch[K]) push(i int32) {
 // grow adds bytes, which may be negative, to an entry's size.
 func (e *Epoch[K]) grow(i int32, bytes int64) {
 	e.queueOf(i).grow(i, bytes)
-	if e.a.entries[i].queue == inNewest {
+	if e.a.At(i).queue == inNewest {
 		e.window.bytes += bytes
 	}
 }
 
 // unlink removes an entry from its queue.
 func (e *Epoch[K]) unlink(i int32) {
-	if e.a.entries[i].queue == inNewest {
+	if e.a.At(i).queue == inNewest {
 		e.leaveWindow(i)
 	}
 	e.queueOf(i).remove(i)
 }
 
 func (e *Epoch[K]) leaveWindow(i int32) {
-	n := &e.a.entries[i]
+	n := e.a.At(i)
 	n.queue = inEpoch
 	e.window.bytes -= n.bytes
 	if e.window.oldest == i {
@@ -70,5 +70,5 @@ func (e *Epoch[K]) behindWindow() int32 {
 	if e.window.oldest == none {
 		return e.q.head
 	}
-	return e.a.entries[e.window.oldest].next
+	return e.a.At(e.window.oldest).next
 }
