@@ -84,6 +84,7 @@ func (l *Loaded) check() error {
 		problemIf("worker.watermark.low",
 			!(c.Worker.Watermark.Low > 0 && c.Worker.Watermark.Low < c.Worker.Watermark.High),
 			"want a fraction above 0 and below worker.watermark.high"),
+		problemIf("worker.pack.threshold", c.Worker.Pack.Threshold > dfs.PageSizeBytes, "want at most 1MiB"),
 		oneOf("worker.eviction", c.Worker.Eviction, eviction.Names()...),
 		oneOf("worker.admission", c.Worker.Admission, admission.Names()...),
 		oneOf("master.placement", c.Master.Placement, placement.Names()...),

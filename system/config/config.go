@@ -213,6 +213,7 @@ type Worker struct {
 	Eviction  string        `yaml:"eviction" doc:"eviction policy: epoch, s3-fifo, lru, sieve or w-tinylfu"`
 	Admission string        `yaml:"admission" doc:"policy that decides whether a read fills the cache: always or second-miss"`
 	Heartbeat time.Duration `yaml:"heartbeat" doc:"interval between heartbeats to the master"`
+	Pack      Pack          `yaml:"pack"`
 	Scrub     Scrub         `yaml:"scrub"`
 	Promote   Promote       `yaml:"promote"`
 	Demote    Demote        `yaml:"demote"`
@@ -254,6 +255,11 @@ type Promote struct {
 // dropped, so that writers do not wait for a slow disk.
 type Demote struct {
 	Rate Size `yaml:"rate" doc:"maximum bytes per second demoted to a lower tier instead of dropped; 0 disables demotion"`
+}
+
+// Pack configures which files a worker stores together in segments.
+type Pack struct {
+	Threshold Size `yaml:"threshold" doc:"persisted files shorter than this are packed into shared segment files, and get no FUSE passthrough; at most 1MiB; 0 disables packing"`
 }
 
 // Scrub configures the background verification of cached pages, which competes with reads for the
@@ -351,7 +357,7 @@ func Default() *Config {
 			Address: "127.0.0.1:29999", HTTP: HTTP{Address: "127.0.0.1:30000"}, Masters: []string{"127.0.0.1:19998"},
 			Dir: "forebay/worker", Tiers: []Tier{{Name: "SSD", Dir: "forebay/worker/ssd", Capacity: 10 << 30}},
 			Watermark: Watermark{High: 0.95, Low: 0.85}, Eviction: "epoch", Heartbeat: time.Second,
-			Admission: "always", Scrub: Scrub{Rate: 16 << 20},
+			Admission: "always", Pack: Pack{Threshold: 1 << 20}, Scrub: Scrub{Rate: 16 << 20},
 			Promote: Promote{Rate: 64 << 20}, Demote: Demote{Rate: 256 << 20},
 			Stall: TierStall{Timeout: 10 * time.Second}, Drain: Drain{Timeout: 5 * time.Minute},
 		},

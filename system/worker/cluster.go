@@ -163,9 +163,9 @@ func (w *Worker) join(leader *proto.IdentifyResponse) error {
 		// The masters were restored from a backup. They may reuse the inode IDs from FirstInode up
 		// and the versions above BaseVersion. Cached files with such numbers were written before
 		// the restore and could be mistaken for new files, so free them.
-		w.store.FreeIf(func(f dfs.FileVersion) bool {
-			return uint64(f.Inode) >= leader.FirstInode || f.Version > leader.BaseVersion
-		})
+		if err := w.store.FreeNewer(dfs.InodeID(leader.FirstInode), leader.BaseVersion); err != nil {
+			return err
+		}
 	}
 
 	if err := writeRecord(disk.Of(w.h), w.c.Dir, clusterFile, cluster); err != nil {

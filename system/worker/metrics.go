@@ -33,6 +33,9 @@ func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
 		func(emit metrics.Emit) { emit(float64(store.UnreadBytes.Load())) })
 	reg.Count("stale_reads_total", "Reads that failed because the file had changed in its under store.",
 		w.fetcher.Counters.StaleReads.Load)
+	reg.Count("admitted_bytes_total", "Bytes of file data that entered the cache.", store.AdmittedBytes.Load)
+	reg.Count("tier_written_bytes_total", "Bytes written to the tiers, including moves and compaction.",
+		store.WrittenBytes.Load)
 	reg.Count("evicted_blocks_total", "Blocks evicted from the cache.", store.EvictedBlocks.Load)
 	reg.Count("evicted_bytes_total", "Bytes evicted from the cache.", store.EvictedBytes.Load)
 	reg.Count("demoted_blocks_total", "Blocks moved to a slower tier.", store.DemotedBlocks.Load)

@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/internal/dataserver"
 	"github.com/forebay/forebay/system/worker/tier"
 )
@@ -96,7 +97,7 @@ func (w *Worker) attachTier(t *tier.Tier) error {
 func checkNoBlocks(t *tier.Tier) error {
 	names, err := t.FS().List(t.Dir())
 	for _, name := range names {
-		if _, err := strconv.ParseUint(name, 16, 8); err == nil && len(name) == 2 {
+		if _, err := strconv.ParseUint(name, 16, 8); (err == nil && len(name) == 2) || name == blockstore.SegmentDir {
 			return dfs.Errorf(dfs.Conflict, "attach tier", t.Dir(),
 				"the directory holds blocks but no %s, so they may "+
 					"be another cluster's: empty the directory", tierOwnerFile)

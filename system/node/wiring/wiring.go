@@ -76,17 +76,18 @@ func rootSyncInterval(c *config.Master) *time.Duration {
 
 // storeConfig returns the block store's configuration.
 func storeConfig(c *config.Worker) blockstore.Config {
-	return blockstore.Config{Policy: c.Eviction, ScrubBytesPerSecond: storeRate(c.Scrub.Rate),
-		PromoteBytesPerSecond: storeRate(c.Promote.Rate), DemoteBytesPerSecond: storeRate(c.Demote.Rate)}
+	return blockstore.Config{Policy: c.Eviction, PackBelowBytes: storeLimit(c.Pack.Threshold),
+		ScrubBytesPerSecond:   storeLimit(c.Scrub.Rate),
+		PromoteBytesPerSecond: storeLimit(c.Promote.Rate), DemoteBytesPerSecond: storeLimit(c.Demote.Rate)}
 }
 
-// storeRate converts a configured rate to the block store's convention. In the configuration, 0
+// storeLimit converts a rate or size to the block store's convention. In the configuration, 0
 // disables the activity. In the block store, 0 selects the default and -1 disables it.
-func storeRate(rate config.Size) int64 {
-	if rate == 0 {
+func storeLimit(limit config.Size) int64 {
+	if limit == 0 {
 		return -1
 	}
-	return int64(rate)
+	return int64(limit)
 }
 
 // ReadRemote returns an implementation of worker.Config.ReadRemote that reads through c. The

@@ -9,9 +9,10 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/worker/eviction"
+	"github.com/forebay/forebay/system/worker/internal/slots"
 )
 
-// file is the in-memory state of one file version, guarded by the index's mu. A file stays in the
+// file is the in-memory state of one file version that has backing files, guarded by the index's mu. A file stays in the
 // index as long as anything refers to it: an operation, a block, a busy marker or a backing file in
 // use. This ensures that each ID has only one file struct, and therefore only one lock.
 type file struct {
@@ -21,6 +22,7 @@ type file struct {
 	pinned      bool
 	class       chargeClass // under which charged is counted in share
 	staleHeader bool        // the file is in shareSet.staleHeaders
+	packable    bool        // the file is in packedIndex.packable
 	refs        int32       // operations in progress
 	blocks      blockSet
 	busy        map[uint32]*busyMarker // by block index
@@ -57,8 +59,8 @@ type block struct {
 	used       int64 // bytes reserved on the tier
 	refs       int
 
-	unreadBytes int64 // the length of the cached pages, while the block is unread
-	usage       recency
+	unreadBytes int64      // the length of the cached pages, while the block is unread
+	slot        slots.Slot // of its entry, while the block is in the index
 	read        eviction.ReadVolume
 	rereadAt    time.Duration // since usage.epoch
 }
@@ -102,6 +104,12 @@ func (b *block) has(page int) bool {
 
 // id returns the block's key in eviction policies and block reports.
 func (b *block) id(f *file) dfs.BlockID { return dfs.BlockID{File: f.id, Index: b.index} }
+
+// place returns the block's place in a usage when it is accessed through ref.
+func (b *block) place(ref *Ref) place { return place{dir: ref.dir(), tier: b.tier, unread: b.unread} }
+
+// dataBytes returns the space that the block takes in its data file.
+func (b *block) dataBytes() int64 { return b.used - int64(b.pages)*pageMetaBytes }
 
 // set marks a page of pageBytes bytes as cached. The caller must hold mu or have exclusive access
 // to the block.

@@ -13,8 +13,15 @@ import (
 type Config struct {
 	Tiers  []tier.Config // fastest first
 	Policy string        // see eviction.New
+	// PackBelowBytes is the length below which persisted files are packed into segments. The default
+	// and the maximum are 1 MiB. A negative value disables packing.
+	PackBelowBytes int64
+	// EagerIndexBytes is how much of the segments' indexes Open reads before it returns. The default
+	// is 64 MiB, or about two million files.
+	EagerIndexBytes int64
 	// MaxOpenFiles limits how many cached files are open at once. Each uses two descriptors, for
-	// its data file and its meta file. The default is 1024.
+	// its data file and its meta file. As many further descriptors are used for segments. The
+	// default is 1024.
 	MaxOpenFiles int
 	// WriteWait and FillWait are how long a write and a cache fill wait for the evictor to free
 	// space. After that, a write fails and a fill is skipped. The defaults are 5 s and 100 ms. A
@@ -40,6 +47,9 @@ type Config struct {
 }
 
 func (c *Config) setDefaults() {
+	setDefault(&c.PackBelowBytes, dfs.PageSizeBytes)
+	c.PackBelowBytes = min(c.PackBelowBytes, dfs.PageSizeBytes)
+	setDefault(&c.EagerIndexBytes, 64<<20)
 	setDefault(&c.MaxOpenFiles, 1024)
 	setDefault(&c.WriteWait, 5*time.Second)
 	setDefault(&c.FillWait, 100*time.Millisecond)
@@ -112,6 +122,9 @@ type Counters struct {
 	LostPages       atomic.Int64 // bad pages that were unpersisted
 	ScrubbedPages   atomic.Int64
 	RecoveredBlocks atomic.Int64
+
+	AdmittedBytes atomic.Int64 // of file data, from fills and writes
+	WrittenBytes  atomic.Int64 // to the tiers, including moves and compaction
 
 	PrefetchedBytes atomic.Int64 // filled into unread blocks
 	UnreadBytes     atomic.Int64 // the part of those that is cached and still unread

@@ -10,6 +10,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 
@@ -36,6 +37,8 @@ type diskIO struct {
 	hand   int         // position of the CLOCK hand in the open slice
 	dirs   []dirSet    // by tier
 	closed bool
+
+	openSegments []*segmentFile // in the order of opening; some may have been closed
 }
 
 // reclaimBlock frees the space of a dropped block and clears its busy marker. It must be called
@@ -62,16 +65,19 @@ func (w watched) end() { w.watchdog.End(w.operation) }
 // diskFile is an open data file or meta file on a tier.
 type diskFile = vfs.File
 
-// dirSet is a bitmap of a tier's 256 subdirectories. A bit is set once the subdirectory exists
-// durably.
-type dirSet [4]uint64
+// numSubdirs is the number of a tier's subdirectories for backing files. It is small because they
+// take space themselves.
+const numSubdirs = 16
 
-func (d *dirSet) has(i byte) bool { return d[i>>6]&(1<<(i&63)) != 0 }
+// dirSet is a bitmap of those subdirectories. A bit is set once the subdirectory exists durably.
+type dirSet uint16
 
-func (d *dirSet) set(i byte) { d[i>>6] |= 1 << (i & 63) }
+func (d *dirSet) has(i byte) bool { return *d&(1<<i) != 0 }
+
+func (d *dirSet) set(i byte) { *d |= 1 << i }
 
 // subdir returns the subdirectory of a file. Consecutive inodes map to different subdirectories.
-func subdir(id dfs.FileVersion) byte { return byte(id.Inode ^ id.Inode>>8) }
+func subdir(id dfs.FileVersion) byte { return byte(id.Inode^id.Inode>>8) % numSubdirs }
 
 // subdirPath returns the path of one of a tier's subdirectories.
 func (d *diskIO) subdirPath(tierIndex int, sub byte) string {
@@ -298,7 +304,7 @@ func (d *diskIO) diskError(tierIndex int, err error, op, path string) error {
 				"tier", t.Name(), "directory", t.Dir(), "error", converted)
 		}
 	case dfs.Unavailable:
-		pair := strings.TrimSuffix(strings.TrimSuffix(path, dataSuffix), metaSuffix)
+		pair := strings.TrimSuffix(path, filepath.Ext(path))
 		if t := d.tiers[tierIndex]; t.RecordFileError(d.h.Now(), pair) {
 			d.failTier(tierIndex, converted)
 		} else if t.Failed() == nil {
@@ -345,10 +351,14 @@ func (d *diskIO) failTier(tierIndex int, cause error) {
 			}
 		}
 	}
+	segments := d.index.segmentsOf(tierIndex)
 	d.index.mu.Unlock()
 
 	for _, x := range idle {
 		d.reclaimBlock(x.file, x.block)
+	}
+	for _, seg := range segments {
+		d.dropMembers(seg, anyFile)
 	}
 }
 
@@ -459,14 +469,18 @@ func (d *diskIO) removeIfLast(f *file, tierIndex int) bool {
 // removePair unlinks a file version's meta file and then its data file. After a crash in between,
 // recovery removes the orphaned data file.
 func (d *diskIO) removePair(tierIndex int, id dfs.FileVersion) {
+	name := d.pairPath(tierIndex, id)
+	d.unlinkFiles(tierIndex, name+metaSuffix, name+dataSuffix)
+}
+
+// unlinkFiles removes files from a tier, unless the tier is not writable.
+func (d *diskIO) unlinkFiles(tierIndex int, paths ...string) {
 	if d.tiers[tierIndex].Writable() != nil {
 		return
 	}
-	fs := d.tiers[tierIndex].FS()
-	name := d.pairPath(tierIndex, id)
-	for _, suffix := range []string{metaSuffix, dataSuffix} {
-		if err := fs.Remove(name + suffix); err != nil && !errors.Is(err, os.ErrNotExist) {
-			_ = d.fatalDiskError(tierIndex, err, "remove backing file", name+suffix)
+	for _, path := range paths {
+		if err := d.tiers[tierIndex].FS().Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
+			_ = d.fatalDiskError(tierIndex, err, "remove cache file", path)
 		}
 	}
 }
@@ -662,6 +676,7 @@ func (d *diskIO) writeData(b *filePair, start int64, data []byte) error {
 	defer end()
 
 	defer d.watch(b.tier).end()
+	d.index.counters.WrittenBytes.Add(int64(len(data)))
 	if _, err := b.data.WriteAt(data, start); err != nil {
 		return d.diskError(b.tier, err, "write page", d.pairPath(b.tier, b.file.id)+dataSuffix)
 	}

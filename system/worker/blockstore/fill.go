@@ -2,6 +2,7 @@ package blockstore
 
 import (
 	"context"
+	"time"
 
 	"github.com/forebay/forebay/system/host/disk"
 )
@@ -18,7 +19,41 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 		return false
 	}
 
-	x, ok := s.prepareFill(ctx, ref, index, page, diskUsage(int64(len(data))))
+	s.index.mu.Lock()
+	p, cached := s.index.packedFor(ref)
+	if cached {
+		s.index.applyRef(ref, &p)
+	}
+	pack := ref.Persisted && s.config.isSmall(g) && s.index.isAbsent(ref.File)
+	s.index.mu.Unlock()
+
+	switch {
+	case cached:
+		s.disk.flushSegments()
+		return true
+	case !pack:
+		return s.fillPage(ctx, ref, offset, data)
+	case s.fillPacked(ctx, ref, data, s.fillWait(ref)):
+		s.Counters.Filled.Add(1)
+		return true
+	}
+	s.Counters.FillsRefused.Add(1)
+	return false
+}
+
+// fillWait returns how long a fill may wait for space.
+func (s *Store) fillWait(ref *Ref) time.Duration {
+	if ref.Prefetched {
+		return s.config.WriteWait // The fetch would be in vain, and the reader would repeat it.
+	}
+	return s.config.FillWait
+}
+
+// fillPage implements Fill with a backing file.
+func (s *Store) fillPage(ctx context.Context, ref *Ref, offset int64, data []byte) (stored bool) {
+	g := ref.geometry()
+	index, page := g.locate(offset)
+	x, ok := s.prepareFill(ctx, ref, index, page, pageUsage(int64(len(data))))
 	if !ok {
 		s.Counters.FillsRefused.Add(1)
 		return false
@@ -33,10 +68,10 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 	s.index.mu.Lock()
 	if err != nil || x.block.dead || x.block.has(page) {
 		if !x.block.dead { // Otherwise unlinkBlock has done this.
-			x.file.account(-diskUsage(int64(len(data))))
+			x.file.account(-pageUsage(int64(len(data))))
 		}
-		x.block.used -= diskUsage(int64(len(data)))
-		s.tiers[x.block.tier].Release(diskUsage(int64(len(data))))
+		x.block.used -= pageUsage(int64(len(data)))
+		s.tiers[x.block.tier].Release(pageUsage(int64(len(data))))
 	} else {
 		s.index.installPage(ref, x.file, x.block, page, &checksums, int64(len(data)))
 		s.Counters.Filled.Add(1)
@@ -88,10 +123,7 @@ func (s *Store) prepareFill(
 func (s *Store) reserveFill(
 	ctx context.Context, ref *Ref, index uint32, page int, bytes int64,
 ) (x blockHandle, ok bool) {
-	wait := s.config.FillWait
-	if ref.Prefetched {
-		wait = s.config.WriteWait // The fetch would be in vain, and the reader would repeat it.
-	}
+	wait := s.fillWait(ref)
 
 	// Other fills may take the space that the evictor has freed, so one wait is not enough.
 	for deadline := s.h.Now().Add(wait); ; {
@@ -103,8 +135,9 @@ func (s *Store) reserveFill(
 		}
 
 		b := f.blocks.get(index)
+		_, isPacked := s.index.findPacked(ref.File)
 		switch {
-		case f.busy[index] != nil:
+		case isPacked || f.busy[index] != nil:
 			s.index.releaseFile(f)
 			s.index.mu.Unlock()
 			return x, false
@@ -119,7 +152,7 @@ func (s *Store) reserveFill(
 			if b == nil {
 				b = s.index.newBlock(f, index, tierIndex)
 				b.unread = ref.Prefetched
-				f.blocks.put(b)
+				s.index.linkBlock(f, b)
 			}
 			b.refs++
 			b.used += bytes
@@ -141,7 +174,7 @@ func (s *Store) reserveFill(
 
 // WriteBack flushes a range within one block to disk and drops the range from the kernel's page
 // cache (see disk.WriteBacker). It is advisory and does not count as an access. It skips
-// unpersisted files: the kernel reports a write error only once, and that error must reach the sync
+// packed files, and unpersisted files: the kernel reports a write error only once, and that error must reach the sync
 // in Commit rather than be consumed here.
 func (s *Store) WriteBack(ctx context.Context, ref *Ref, offset, length int64) {
 	index, _ := ref.geometry().locate(offset)

@@ -71,6 +71,15 @@ func (ix *memIndex) setNextUse(key dfs.BlockID, at int64) {
 		delete(ix.future.planned, key)
 	}
 
+	if p, ok := ix.findPacked(key.File); ok {
+		if key.Index != 0 || p.pinned() || (p.unread() && at < 0) {
+			p.policy().Remove(key)
+		} else {
+			p.policy().Reschedule(key, p.used())
+		}
+		return
+	}
+
 	// A busy block is not in a policy. It gets its next use when it is added again.
 	f, ok := ix.files.get(key.File)
 	if !ok || f.busy[key.Index] != nil {

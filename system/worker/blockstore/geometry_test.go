@@ -209,7 +209,7 @@ func TestErasureIsSynced(t *testing.T) {
 		fs := &syncCountingFS{FS: vfs.NewMem(), below: "/SSD"}
 		s := openStore(t, fs, 64<<20, 64<<20)
 		ref := smallRef(1, 8*dfs.PageSizeBytes)
-		if !s.Fill(t.Context(), ref, 0, pages(1)) || !s.space.evictOne(0) || s.TierOf(ref, 0) != 1 {
+		if !s.Fill(t.Context(), ref, 0, pages(1)) || !s.space.evictOne(0, false) || s.TierOf(ref, 0) != 1 {
 			t.Fatalf("block 0 lies on tier %d, want it on the lower one", s.TierOf(ref, 0))
 		}
 

@@ -2,6 +2,7 @@ package blockstore
 
 import (
 	"hash/fnv"
+	"math"
 	"path"
 	"slices"
 	"time"
@@ -9,9 +10,10 @@ import (
 	"github.com/tidwall/btree"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/worker/internal/slots"
 )
 
-// This file finds idle blocks. The time of a block's last read is not enough for that, because a
+// This file finds idle blocks, which here include packed files. The time of a block's last read is not enough for that, because a
 // training job reads each of its files only once in an epoch, which may last for hours. What shows
 // that such a file is in use is that the job keeps reading the files next to it.
 //
@@ -44,11 +46,34 @@ const (
 // usage tracks when blocks and directories were last used. Times are measured from epoch. It is
 // guarded by the index's mu.
 type usage struct {
+	*usageNodes
 	epoch       time.Time // idleAfter before the store was opened, so the time 0 is always idle
 	directories map[directoryKey]*directory
-	read        []*btree.BTreeG[*blockList] // by tier; ordered by blockList.usedAt
-	unread      []*btree.BTreeG[*blockList] // the same for unread blocks
-	queued      uint64                      // counts insertions, to order lists with the same time
+	queues      [][numQueues]*btree.BTreeG[*blockList] // by tier; ordered by blockList.usedAt
+	queued      uint64                                 // counts insertions, to order lists with the same time
+}
+
+// usageNodes is what the usages of all shares of a store link together.
+type usageNodes struct {
+	entries *slots.Table[entry]
+	lists   slots.Pool[*blockList]
+}
+
+// queueKind selects one of a tier's queues in a usage.
+type queueKind int
+
+const (
+	readBlocks queueKind = iota
+	unreadBlocks
+	pinnedFiles // only packed ones; they are never idle
+	numQueues
+)
+
+// place is what decides a block's list.
+type place struct {
+	dir    storeDir
+	tier   int
+	unread bool
 }
 
 // directoryKey identifies a directory. A collision only makes two directories protect each other.
@@ -59,12 +84,23 @@ type directoryKey struct {
 	unread   bool
 }
 
+func (k directoryKey) queue() queueKind {
+	switch {
+	case k.role == holdsPinnedFiles:
+		return pinnedFiles
+	case k.unread:
+		return unreadBlocks
+	}
+	return readBlocks
+}
+
 type directoryRole uint8
 
 const (
 	holdsRecoveredBlocks directoryRole = iota
 	holdsBlocks
 	holdsDirectories
+	holdsPinnedFiles
 )
 
 // directory exists as long as a block or a subdirectory refers to it.
@@ -81,84 +117,96 @@ type directory struct {
 // is in a queue of usage unless it is empty.
 type blockList struct {
 	directory      *directory
-	oldest, newest *block
+	slot           slots.Slot // in usageNodes.lists
+	tier           int32
+	oldest, newest slots.Slot
 	// usedAt is a lower bound of the last use of the oldest block. A search for idle blocks raises
 	// it, which spares each read an update of the queue.
 	usedAt   time.Duration
 	sequence uint64
 }
 
-// recency is the part of a block that usage maintains.
+// recency is the part of an entry that usage maintains.
 type recency struct {
-	list         *blockList // nil until the block has a page, and after it is unlinked
-	file         *file
-	older, newer *block
-	usedAt       time.Duration
+	list         slots.Slot // None while the entry is not tracked
+	older, newer slots.Slot
+	usedTick     int32 // in units of tick, rounded up
 }
 
-func newUsage(now time.Time, tiers int) usage {
-	newQueue := func() *btree.BTreeG[*blockList] {
-		return btree.NewBTreeGOptions(func(a, b *blockList) bool {
-			return a.usedAt < b.usedAt || (a.usedAt == b.usedAt && a.sequence < b.sequence)
-		}, btree.Options{NoLocks: true})
-	}
+const tick = time.Second / 4
 
-	u := usage{epoch: now.Add(-idleAfter), directories: map[directoryKey]*directory{}}
-	for range tiers {
-		u.read = append(u.read, newQueue())
-		u.unread = append(u.unread, newQueue())
+func (r *recency) usedAt() time.Duration { return time.Duration(r.usedTick) * tick }
+
+func newUsage(nodes *usageNodes, now time.Time, tiers int) usage {
+	u := usage{
+		usageNodes: nodes, epoch: now.Add(-idleAfter), directories: map[directoryKey]*directory{},
+		queues: make([][numQueues]*btree.BTreeG[*blockList], tiers),
+	}
+	for tierIndex := range u.queues {
+		for kind := range numQueues {
+			u.queues[tierIndex][kind] = btree.NewBTreeGOptions(func(a, b *blockList) bool {
+				return a.usedAt < b.usedAt || (a.usedAt == b.usedAt && a.sequence < b.sequence)
+			}, btree.Options{NoLocks: true})
+		}
 	}
 	return u
 }
 
+// listOf returns the list of an entry and the time of its last use, or nil if it is not tracked.
+func (u *usage) listOf(slot slots.Slot) (list *blockList, usedAt time.Duration) {
+	e := u.entries.At(slot)
+	if e.list == slots.None {
+		return nil, 0
+	}
+	return *u.lists.At(e.list), e.usedAt()
+}
+
 // access records a fill, write or read of a block, and starts to track the block if necessary.
-func (u *usage) access(ref *Ref, f *file, b *block, cold bool, at time.Time) {
+func (u *usage) access(slot slots.Slot, p place, cold bool, at time.Time) {
 	now := at.Sub(u.epoch)
-	list := b.usage.list
-	if list != nil && (cold || now-b.usage.usedAt >= coldAfter) {
+	list, usedAt := u.listOf(slot)
+	if list != nil && (cold || now-usedAt >= coldAfter) {
 		list.directory.use(now)
 	}
 
-	if list != nil && list.directory.key.role == holdsBlocks && list.directory.key.unread == b.unread {
-		list.unlink(b)
-		list.push(b, now)
+	if list != nil && list.directory.key.role == holdsBlocks && list.directory.key.unread == p.unread {
+		u.unlink(list, slot)
+		u.push(list, slot, now)
 		return
 	}
 
-	u.remove(b)
-	d := u.directoryOf(ref, b.unread)
+	u.remove(slot)
+	d := u.directoryOf(p)
 	d.use(now)
-	u.insert(d, f, b, now)
+	u.insert(d, slot, p.tier, now)
 }
 
-// recovered starts to track a block that was found on a tier at startup.
-func (u *usage) recovered(f *file, b *block) {
-	if b.usage.list == nil {
-		u.insert(u.directory(directoryKey{role: holdsRecoveredBlocks}), f, b, 0)
-	}
+// insertAs starts to track a block in the one directory that has the given role.
+func (u *usage) insertAs(role directoryRole, slot slots.Slot, tierIndex int) {
+	u.insert(u.directory(directoryKey{role: role}), slot, tierIndex, 0)
 }
 
 // moved records that a block is on another tier now.
-func (u *usage) moved(b *block) {
-	old := b.usage
-	if old.list == nil {
+func (u *usage) moved(slot slots.Slot, tierIndex int) {
+	list, usedAt := u.listOf(slot)
+	if list == nil {
 		return
 	}
 
-	old.list.directory.refs++ // The directory must outlive the removal of its last block.
-	u.remove(b)
-	u.insert(old.list.directory, old.file, b, old.usedAt)
-	old.list.directory.refs--
+	list.directory.refs++ // The directory must outlive the removal of its last block.
+	u.remove(slot)
+	u.insert(list.directory, slot, tierIndex, usedAt)
+	list.directory.refs--
 }
 
 // transfer moves a block from u to another usage, and keeps the times of its last use.
-func (u *usage) transfer(b *block, to *usage) {
-	old := b.usage
-	if old.list == nil {
+func (u *usage) transfer(slot slots.Slot, to *usage) {
+	list, usedAt := u.listOf(slot)
+	if list == nil {
 		return
 	}
 
-	from := old.list.directory
+	from := list.directory
 	d := to.directory(from.key)
 	d.usedAt = max(d.usedAt, from.lastUse())
 	if d.parent == nil && from.parent != nil {
@@ -166,19 +214,19 @@ func (u *usage) transfer(b *block, to *usage) {
 		d.parent.refs++
 	}
 
-	u.remove(b)
-	to.insert(d, old.file, b, old.usedAt)
+	u.remove(slot)
+	to.insert(d, slot, int(list.tier), usedAt)
 }
 
 // directoryOf returns the directory of a file. The caller must insert a block into it.
-func (u *usage) directoryOf(ref *Ref, unread bool) *directory {
+func (u *usage) directoryOf(p place) *directory {
 	key := func(name string, role directoryRole) directoryKey {
 		hash := fnv.New64a()
 		_, _ = hash.Write([]byte(name)) // A hash cannot fail.
-		return directoryKey{mount: ref.Mount, pathHash: hash.Sum64(), role: role, unread: unread}
+		return directoryKey{mount: p.dir.mount, pathHash: hash.Sum64(), role: role, unread: p.unread}
 	}
 
-	name := path.Dir(ref.Name)
+	name := p.dir.path
 	d := u.directory(key(name, holdsBlocks))
 	if d.parent == nil {
 		d.parent = u.directory(key(path.Join(name, ".."), holdsDirectories))
@@ -190,46 +238,37 @@ func (u *usage) directoryOf(ref *Ref, unread bool) *directory {
 func (u *usage) directory(key directoryKey) *directory {
 	d := u.directories[key]
 	if d == nil {
-		d = &directory{key: key, lists: make([]blockList, len(u.read))}
+		d = &directory{key: key, lists: make([]blockList, len(u.queues))}
 		u.directories[key] = d
 	}
 	return d
 }
 
-func (u *usage) queue(tierIndex int, unread bool) *btree.BTreeG[*blockList] {
-	if unread {
-		return u.unread[tierIndex]
-	}
-	return u.read[tierIndex]
-}
-
-func (u *usage) insert(d *directory, f *file, b *block, usedAt time.Duration) {
-	list := &d.lists[b.tier]
-	if list.oldest == nil {
+func (u *usage) insert(d *directory, slot slots.Slot, tierIndex int, usedAt time.Duration) {
+	list := &d.lists[tierIndex]
+	if list.oldest == slots.None {
 		u.queued++
-		*list = blockList{directory: d, usedAt: usedAt, sequence: u.queued}
-		u.queue(b.tier, d.key.unread).Set(list)
+		*list = blockList{directory: d, tier: int32(tierIndex), usedAt: usedAt, sequence: u.queued}
+		list.slot = u.lists.Add(list)
+		u.queues[tierIndex][d.key.queue()].Set(list)
 	}
 
 	d.refs++
-	b.usage.file = f
-	list.push(b, usedAt)
+	u.push(list, slot, usedAt)
 }
 
 // remove stops tracking a block. It does nothing if the block is not tracked.
-func (u *usage) remove(b *block) {
-	list := b.usage.list
+func (u *usage) remove(slot slots.Slot) {
+	list, _ := u.listOf(slot)
 	if list == nil {
 		return
 	}
 
-	list.unlink(b)
-	b.usage = recency{}
+	u.unlink(list, slot)
 	d := list.directory
-	for tierIndex := range d.lists {
-		if list == &d.lists[tierIndex] && list.oldest == nil {
-			u.queue(tierIndex, d.key.unread).Delete(list)
-		}
+	if list.oldest == slots.None {
+		u.queues[list.tier][d.key.queue()].Delete(list)
+		u.lists.Remove(list.slot)
 	}
 
 	for ; d != nil; d = d.parent {
@@ -241,45 +280,47 @@ func (u *usage) remove(b *block) {
 	}
 }
 
-// idle returns the block of a tier that has been idle for longest, among the read or the unread
-// blocks, or nil. A block for which mayEvict returns false counts as used now.
-func (u *usage) idle(tierIndex int, unread bool, at time.Time, mayEvict func(dfs.BlockID) bool) *block {
+// idle returns the block of a queue that has been idle for longest. A block for which mayEvict
+// returns false counts as used now.
+func (u *usage) idle(
+	tierIndex int, kind queueKind, at time.Time, mayEvict func(dfs.BlockID) bool,
+) (key dfs.BlockID, found bool) {
 	now := at.Sub(u.epoch)
-	queue := u.queue(tierIndex, unread)
+	queue := u.queues[tierIndex][kind]
 	for range maxIdleSearchSteps {
 		list, ok := queue.Min()
 		if !ok || now-list.usedAt < idleAfter {
-			return nil
+			break
 		}
 
-		b := list.oldest
-		if usedAt := max(b.usage.usedAt, list.directory.lastUse()); usedAt > list.usedAt {
+		slot := list.oldest
+		e := u.entries.At(slot)
+		if usedAt := max(e.usedAt(), list.directory.lastUse()); usedAt > list.usedAt {
 			queue.Delete(list)
 			list.usedAt = usedAt
 			queue.Set(list)
 			continue
 		}
 
-		if mayEvict(b.id(b.usage.file)) {
-			return b
+		if mayEvict(e.id()) {
+			return e.id(), true
 		}
-		list.unlink(b)
-		list.push(b, now)
+		u.unlink(list, slot)
+		u.push(list, slot, now)
 	}
-	return nil
+	return key, false
 }
 
-// anyUnread returns an unread block of a tier for which mayEvict returns true, or nil.
-func (u *usage) anyUnread(tierIndex int, mayEvict func(dfs.BlockID) bool) (found *block) {
-	u.unread[tierIndex].Scan(func(list *blockList) bool {
-		for b := list.oldest; b != nil && found == nil; b = b.usage.newer {
-			if mayEvict(b.id(b.usage.file)) {
-				found = b
-			}
+// first returns a block of a queue for which mayEvict returns true, whether it is idle or not.
+func (u *usage) first(tierIndex int, kind queueKind, mayEvict func(dfs.BlockID) bool) (key dfs.BlockID, found bool) {
+	u.queues[tierIndex][kind].Scan(func(list *blockList) bool {
+		for slot := list.oldest; slot != slots.None && !found; slot = u.entries.At(slot).newer {
+			key = u.entries.At(slot).id()
+			found = mayEvict(key)
 		}
-		return found == nil
+		return !found
 	})
-	return found
+	return key, found
 }
 
 // use records a cold access.
@@ -309,27 +350,29 @@ func (d *directory) lastUse() time.Duration {
 	return max(d.usedAt, d.parent.usedAt)
 }
 
-func (l *blockList) push(b *block, usedAt time.Duration) {
-	b.usage = recency{list: l, file: b.usage.file, older: l.newest, usedAt: usedAt}
-	if l.newest == nil {
-		l.oldest = b
+func (n *usageNodes) push(l *blockList, slot slots.Slot, usedAt time.Duration) {
+	ticks := min(max((usedAt+tick-1)/tick, math.MinInt32), math.MaxInt32)
+	n.entries.At(slot).recency = recency{list: l.slot, older: l.newest, usedTick: int32(ticks)}
+	if l.newest == slots.None {
+		l.oldest = slot
 	} else {
-		l.newest.usage.newer = b
+		n.entries.At(l.newest).newer = slot
 	}
-	l.newest = b
+	l.newest = slot
 }
 
-func (l *blockList) unlink(b *block) {
-	older, newer := b.usage.older, b.usage.newer
-	if older == nil {
-		l.oldest = newer
+func (n *usageNodes) unlink(l *blockList, slot slots.Slot) {
+	e := n.entries.At(slot)
+	if e.older == slots.None {
+		l.oldest = e.newer
 	} else {
-		older.usage.newer = newer
+		n.entries.At(e.older).newer = e.newer
 	}
 
-	if newer == nil {
-		l.newest = older
+	if e.newer == slots.None {
+		l.newest = e.older
 	} else {
-		newer.usage.older = older
+		n.entries.At(e.newer).older = e.older
 	}
+	e.recency = recency{}
 }

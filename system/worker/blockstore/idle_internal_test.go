@@ -7,31 +7,39 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/worker/internal/slots"
 )
+
+func newTestUsage(now time.Time, tiers int) usage {
+	return newUsage(&usageNodes{entries: slots.NewTable((*entry).hash)}, now, tiers)
+}
+
+func anyBlock(dfs.BlockID) bool { return true }
 
 // TestRecoveredBlocksAreIdleTogether checks that a job that resumes after a restart protects the
 // blocks that it has not read yet.
 func TestRecoveredBlocksAreIdleTogether(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	u := newUsage(now, 1)
-	f := &file{}
-	first := &block{index: 1}
-	second := &block{index: 2}
-	u.recovered(f, first)
-	u.recovered(f, second)
+	u := newTestUsage(now, 1)
+	first := u.entries.Add(entry{inode: 1})
+	u.insertAs(holdsRecoveredBlocks, first, 0)
+	u.insertAs(holdsRecoveredBlocks, u.entries.Add(entry{inode: 2}), 0)
 
-	idle := func() *block { return u.idle(0, false, now, func(dfs.BlockID) bool { return true }) }
-	if idle() != first {
+	idle := func() dfs.InodeID {
+		key, _ := u.idle(0, readBlocks, now, anyBlock)
+		return key.File.Inode
+	}
+	if idle() != 1 {
 		t.Error("a recovered block is not idle")
 	}
 
-	u.access(&Ref{Name: "train/1"}, f, first, false, now)
-	if idle() != nil {
+	u.access(first, place{dir: storeDir{path: "train"}}, false, now)
+	if idle() != 0 {
 		t.Error("a block is idle just after another recovered block was read")
 	}
 
 	now = now.Add(idleAfter)
-	if idle() == nil {
+	if idle() == 0 {
 		t.Error("no block became idle")
 	}
 }
@@ -42,22 +50,26 @@ func TestUsageAgainstAccesses(t *testing.T) {
 	const tiers = 2
 	rng := rand.New(rand.NewPCG(1, 2))
 	now := time.Unix(1e9, 0)
-	u := newUsage(now, tiers)
-	f := &file{}
+	u := newTestUsage(now, tiers)
 	blocks := make([]block, 300)
+	for i := range blocks {
+		blocks[i].slot = u.entries.Add(entry{position: uint32(i)})
+	}
 	accessed := map[*block]time.Time{}
 
 	evict := func(tierIndex int, unread bool) bool {
-		b := u.idle(tierIndex, unread, now, func(dfs.BlockID) bool { return true })
-		if b == nil {
+		key, found := u.idle(tierIndex, directoryKey{unread: unread}.queue(), now, anyBlock)
+		if !found {
 			return false
 		}
+
+		b := &blocks[key.Index]
 		at, tracked := accessed[b]
 		if !tracked || now.Sub(at) < idleAfter || b.tier != tierIndex || b.unread != unread {
 			t.Fatalf("at %v, got the block %+v, which was accessed at %v", now, b, at)
 		}
 
-		u.remove(b)
+		u.remove(b.slot)
 		delete(accessed, b)
 		return true
 	}
@@ -71,21 +83,21 @@ func TestUsageAgainstAccesses(t *testing.T) {
 			evict(rng.IntN(tiers), rng.IntN(2) == 0)
 		case 1:
 			b.tier = rng.IntN(tiers)
-			u.moved(b)
+			u.moved(b.slot, b.tier)
 		case 2:
-			u.remove(b)
+			u.remove(b.slot)
 			delete(accessed, b)
 		default:
 			b.unread = !tracked && rng.IntN(2) == 0
-			u.access(&Ref{Name: fmt.Sprintf("%d/%d/file", i%5, i%60)}, f, b, !tracked, now)
+			u.access(b.slot, b.place(&Ref{Name: fmt.Sprintf("%d/%d/file", i%5, i%60)}), !tracked, now)
 			accessed[b] = now
 		}
 	}
 
-	now = now.Add(idleAfter)
+	now = now.Add(idleAfter + tick)
 	for evict(0, false) || evict(0, true) || evict(1, false) || evict(1, true) {
 	}
-	if len(accessed) > 0 || len(u.directories) > 0 {
+	if len(accessed) > 0 || len(u.directories) > 0 || u.lists.Len() > 0 {
 		t.Errorf("%d blocks were not found, and %d directories remain", len(accessed), len(u.directories))
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"sync"
+	"sync/atomic"
 	"unique"
 
 	"github.com/tidwall/btree"
@@ -20,10 +21,15 @@ type memIndex struct {
 	tiers    []*tier.Tier
 	counters *Counters
 
+	// unflushed is set while writes to the indexes of segments may be queued.
+	unflushed atomic.Bool
+
 	// mu guards the fields below, everything reachable from them, and the mutable fields of diskIO
 	// and spaceManager.
 	mu     sync.Mutex
-	files  fileTree
+	files  fileTree // those with backing files
+	packed packedIndex
+	usageNodes
 	shares shareSet
 	future futureReads
 	// idleFirst makes eviction take idle blocks before it asks the policy. The epoch policy needs
@@ -33,7 +39,7 @@ type memIndex struct {
 	// passthrough has the size of each data file that a FUSE mount may be using for passthrough.
 	passthrough map[*filePair]int64
 	// spaceFreed wakes writers that wait for space. It is set and replaced whenever a busy marker
-	// is cleared.
+	// is cleared or a segment is removed.
 	spaceFreed host.Event
 }
 
@@ -152,6 +158,7 @@ func (ix *memIndex) acquireFile(ref *Ref, create bool) *file {
 
 	f.account(0)
 	ix.followRename(ref, f)
+	ix.considerPacking(f)
 	f.refs++
 	return f
 }
@@ -186,7 +193,7 @@ func (ix *memIndex) updateLength(f *file, length int64) bool {
 	was := b != nil && ix.isComplete(f, b)
 	f.geometry.length = length
 	if was && !ix.isComplete(f, b) {
-		ix.recordChange(f, index, false)
+		ix.recordChange(dfs.BlockID{File: f.id, Index: index}, false)
 	}
 	return true
 }
@@ -264,6 +271,12 @@ func (ix *memIndex) unrefLock(f *file) *fileLock {
 	return l
 }
 
+// linkBlock adds a block to the index. The caller must hold mu.
+func (ix *memIndex) linkBlock(f *file, b *block) {
+	f.blocks.put(b)
+	b.slot = ix.entries.Add(entry{inode: f.id.Inode, version: f.id.Version, position: b.index})
+}
+
 // unlinkBlock removes a block from the index and marks it dead. Its data and its space reservation
 // remain until freeBlockSpace. It does nothing if the block was already unlinked. The caller must
 // hold mu.
@@ -272,12 +285,13 @@ func (ix *memIndex) unlinkBlock(f *file, b *block) {
 		return
 	}
 	if ix.isComplete(f, b) {
-		ix.recordChange(f, b.index, false)
+		ix.recordChange(b.id(f), false)
 	}
 
 	f.blocks.remove(b.index)
 	f.share.policies[b.tier].Remove(b.id(f))
-	f.share.usage.remove(b)
+	f.share.usage.remove(b.slot)
+	ix.entries.Remove(b.slot)
 	f.account(-b.used)
 	ix.counters.UnreadBytes.Add(-b.unreadBytes)
 	f.share.unreadBytes -= b.unreadBytes
@@ -346,6 +360,9 @@ func (ix *memIndex) currentHeader(f *file) header {
 // evictable reports whether a block is persisted and is not pinned, busy, being read or in
 // passthrough. The caller must hold mu.
 func (ix *memIndex) evictable(key dfs.BlockID) bool {
+	if p, ok := ix.findPacked(key.File); ok {
+		return key.Index == 0 && !p.pinned()
+	}
 	f, ok := ix.files.get(key.File)
 	return ok && !f.pinned && f.droppable(key.Index)
 }
@@ -410,8 +427,9 @@ func (ix *memIndex) retainPair(f *file, b *filePair) {
 // policy. The caller must hold mu and have reserved the page's space.
 func (ix *memIndex) installPage(ref *Ref, f *file, b *block, page int, checksums *pageChecksums, pageBytes int64) {
 	b.set(f.geometry, page, checksums, pageBytes)
-	ix.charge(f, b, diskUsage(pageBytes))
-	f.share.usage.access(ref, f, b, true, ix.h.Now())
+	ix.charge(f, b, pageUsage(pageBytes))
+	ix.counters.AdmittedBytes.Add(pageBytes)
+	f.share.usage.access(b.slot, b.place(ref), true, ix.h.Now())
 	if b.unread {
 		b.unreadBytes += pageBytes
 		f.share.unreadBytes += pageBytes
@@ -420,7 +438,7 @@ func (ix *memIndex) installPage(ref *Ref, f *file, b *block, page int, checksums
 	}
 
 	if ix.isComplete(f, b) {
-		ix.recordChange(f, b.index, true)
+		ix.recordChange(b.id(f), true)
 	}
 }
 
@@ -467,15 +485,15 @@ func (ix *memIndex) clearPage(f *file, b *block, page int) {
 		return
 	}
 	if ix.isComplete(f, b) {
-		ix.recordChange(f, b.index, false)
+		ix.recordChange(b.id(f), false)
 	}
 
 	start, end := b.span(f.geometry, page)
 	b.clear(f.geometry, page)
-	b.used -= diskUsage(end - start)
-	f.account(-diskUsage(end - start))
-	ix.tiers[b.tier].Release(diskUsage(end - start))
-	ix.charge(f, b, -diskUsage(end-start))
+	b.used -= pageUsage(end - start)
+	f.account(-pageUsage(end - start))
+	ix.tiers[b.tier].Release(pageUsage(end - start))
+	ix.charge(f, b, -pageUsage(end-start))
 }
 
 // changeSet holds the blocks that became complete (true) or incomplete (false) since the last
@@ -504,11 +522,11 @@ func (ix *memIndex) recordPin(f *file) {
 
 // recordChange records a block's new state for the next report, replacing any earlier change. The
 // caller must hold mu.
-func (ix *memIndex) recordChange(f *file, index uint32, added bool) {
+func (ix *memIndex) recordChange(key dfs.BlockID, added bool) {
 	if ix.changes.overflow {
 		return
 	}
-	ix.changes.blocks[dfs.BlockID{File: f.id, Index: index}] = added
+	ix.changes.blocks[key] = added
 	if len(ix.changes.blocks) > ix.config.MaxChanges {
 		ix.changes = changeSet{overflow: true}
 	}
@@ -519,7 +537,7 @@ func (ix *memIndex) recordChange(f *file, index uint32, added bool) {
 func (ix *memIndex) recordAllBlocks(f *file) {
 	for _, index := range f.indexes() {
 		if ix.isComplete(f, f.blocks.get(index)) {
-			ix.recordChange(f, index, true)
+			ix.recordChange(dfs.BlockID{File: f.id, Index: index}, true)
 		}
 	}
 }

@@ -22,6 +22,9 @@ const (
 
 	// diskBlockBytes is the assumed allocation unit of the file system.
 	diskBlockBytes = 4096
+	// pageMetaBytes is what each page is charged for its meta file. That is exact for a file of one
+	// page, and 0.4% too much for a large one.
+	pageMetaBytes = diskBlockBytes
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -90,9 +93,12 @@ func (g geometry) recordOffset(block uint32, page int) int64 {
 	return recordsStart + (int64(block)*int64(g.pagesPerBlock())+int64(page))*recordBytes
 }
 
-// diskUsage returns the disk space that n bytes occupy. Callers apply it to each page rather than
-// to a whole block, so that freeing pages one by one releases exactly what was reserved.
+// diskUsage returns the disk space that n bytes occupy.
 func diskUsage(n int64) int64 { return (n + diskBlockBytes - 1) / diskBlockBytes * diskBlockBytes }
+
+// pageUsage returns the space that a page of n bytes takes in its backing files. Space is accounted
+// by pages, so that freeing them one by one releases exactly what was reserved.
+func pageUsage(n int64) int64 { return diskUsage(n) + pageMetaBytes }
 
 // pageChecksums holds the CRC32C of each chunk of a page. Entries beyond the page's end are 0.
 type pageChecksums [chunksPerPage]uint32
@@ -180,11 +186,7 @@ const (
 // encode returns the encoded header, which fits in a slot. It replaces a directory whose path is
 // too long with an ancestor.
 func (h header) encode() []byte {
-	dir := h.dir
-	for len(dir.path) > maxHeaderPathBytes {
-		dir = dir.parent()
-	}
-
+	dir := h.dir.shortened(maxHeaderPathBytes)
 	b := make([]byte, headerDataBytes, headerDataBytes+len(dir.path)+4)
 	binary.LittleEndian.PutUint64(b[0:], headerMagic)
 	binary.LittleEndian.PutUint64(b[8:], h.sequence)

@@ -121,7 +121,7 @@ func TestPromotionWithoutDemotion(t *testing.T) {
 	if !s.Promote(ref, 0) {
 		t.Fatal("the block was not promoted")
 	}
-	if !s.space.evictOne(0) || s.Has(ref, 0) {
+	if !s.space.evictOne(0, false) || s.Has(ref, 0) {
 		t.Error("the victim was not dropped")
 	}
 }

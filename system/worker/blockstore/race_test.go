@@ -237,7 +237,7 @@ func TestPinnedDuringDemotion(t *testing.T) {
 	fs.mu.Unlock()
 
 	done := make(chan bool)
-	go func() { done <- s.space.evictOne(0) }()
+	go func() { done <- s.space.evictOne(0, false) }()
 	<-fs.entered
 	if err := s.SetPinned(t.Context(), 1, 0, true); err != nil {
 		t.Error(err)
@@ -258,7 +258,7 @@ func TestMoveToFullDisk(t *testing.T) {
 	ref := smallRef(1, dfs.PageSizeBytes)
 	s.Fill(t.Context(), ref, 0, pages(1))
 	close(fs.proceed)
-	if !s.space.evictOne(0) || s.Has(ref, 0) || s.Counters.EvictedBlocks.Load() != 1 ||
+	if !s.space.evictOne(0, false) || s.Has(ref, 0) || s.Counters.EvictedBlocks.Load() != 1 ||
 		s.Counters.DemotedBlocks.Load() != 0 {
 		t.Error("the block was not dropped")
 	}

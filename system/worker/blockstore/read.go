@@ -10,21 +10,16 @@ import (
 
 // Has reports whether the page at offset is cached and as long as ref requires. It does not read
 // the page, which may be evicted at any time.
-func (s *Store) Has(ref *Ref, offset int64) bool {
-	s.index.mu.Lock()
-	defer s.index.mu.Unlock()
-	f, ok := s.index.files.get(ref.File)
-	if !ok || f.geometry.blockSize != ref.BlockSize {
-		return false
-	}
-	index, page := ref.geometry().locate(offset)
-	return f.blocks.get(index).covers(ref, page)
-}
+func (s *Store) Has(ref *Ref, offset int64) bool { return s.TierOf(ref, offset) >= 0 }
 
 // TierOf returns the index of the tier that currently holds the page at offset, or -1.
 func (s *Store) TierOf(ref *Ref, offset int64) int {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
+
+	if p, ok := s.index.packedFor(ref); ok && offset < dfs.PageSizeBytes {
+		return p.seg.tier
+	}
 
 	f, ok := s.index.files.get(ref.File)
 	if !ok || f.geometry.blockSize != ref.BlockSize {
@@ -48,6 +43,10 @@ func (s *Store) RecordRead(ref *Ref, offset, bytes int64) (hot bool) {
 	}
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
+
+	if p, ok := s.index.packedFor(ref); ok {
+		return p.seg.tier > 0 && p.recordRead(s.h.Now(), bytes) && s.space.mayPromotePacked(p)
+	}
 	x := s.index.slowTierBlock(ref, offset)
 	return x.block != nil && x.block.recordRead(s.h.Now(), bytes) && s.space.mayPromote(x)
 }
@@ -71,8 +70,11 @@ func (s *Store) Read(ctx context.Context, ref *Ref, offset int64, p []byte) (crc
 	}
 
 	x, page, stored, err := s.acquirePage(ctx, ref, offset)
-	if err != nil || x.block == nil {
+	if err != nil {
 		return 0, false, err
+	}
+	if x.block == nil { // Files only move from backing files to segments, so this order misses none.
+		return s.readPacked(ref, offset, p)
 	}
 	defer s.disk.releaseBlock(x.file, x.block)
 
@@ -112,7 +114,6 @@ func (s *Store) acquirePage(
 		f := s.index.acquireFile(ref, false)
 		if f == nil {
 			s.index.mu.Unlock()
-			s.Counters.Misses.Add(1)
 			return blockHandle{}, page, stored, nil
 		}
 
@@ -132,7 +133,6 @@ func (s *Store) acquirePage(
 		if !b.covers(ref, page) {
 			s.index.releaseFile(f)
 			s.index.mu.Unlock()
-			s.Counters.Misses.Add(1)
 			return blockHandle{}, page, stored, nil
 		}
 

@@ -37,7 +37,7 @@ func (s *Store) recoverTier(ctx context.Context, tierIndex int) error {
 	slices.Sort(subs)
 	for _, sub := range subs {
 		if len(sub) != 2 {
-			continue // not a subdirectory of the store
+			continue // not a subdirectory for backing files
 		}
 		if number, err := strconv.ParseUint(sub, 16, 8); err == nil {
 			s.disk.dirs[tierIndex].set(byte(number))
@@ -65,7 +65,7 @@ func (s *Store) recoverTier(ctx context.Context, tierIndex int) error {
 			}
 		}
 	}
-	return nil
+	return s.findSegments(ctx, tierIndex)
 }
 
 // recoverEntry recovers the data and meta files that the directory entry name belongs to, or
@@ -147,7 +147,6 @@ type recoveredPage struct {
 // readRecords returns the valid page records of a meta file. It ignores records beyond the length
 // in the header, which belong to an earlier, longer write attempt.
 func (s *Store) readRecords(meta diskFile, h header) (pages []recoveredPage, err error) {
-	buffer := make([]byte, recoveryReadBytes)
 	perBlock := h.geometry.pagesPerBlock()
 	total := int64(0)
 	if h.geometry.length > 0 {
@@ -155,6 +154,7 @@ func (s *Store) readRecords(meta diskFile, h header) (pages []recoveredPage, err
 		total = int64(block)*int64(perBlock) + int64(page) + 1
 	}
 
+	buffer := make([]byte, min(total, recoveryReadBytes/recordBytes)*recordBytes)
 	for first := int64(0); first < total; first += recoveryReadBytes / recordBytes {
 		n, err := meta.ReadAt(buffer, recordsStart+first*recordBytes)
 		if err != nil && !errors.Is(err, io.EOF) {
@@ -200,6 +200,7 @@ func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (ke
 	f.geometry.length = max(f.geometry.length, h.geometry.length)
 	f.persisted = f.persisted && h.persisted
 	f.account(0)
+	s.index.considerPacking(f)
 
 	for i := range pages {
 		p := &pages[i]
@@ -211,16 +212,16 @@ func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (ke
 
 		if b == nil {
 			b = s.index.newBlock(f, p.block, tierIndex)
-			f.blocks.put(b)
+			s.index.linkBlock(f, b)
+			f.share.usage.insertAs(holdsRecoveredBlocks, b.slot, tierIndex)
 			s.Counters.RecoveredBlocks.Add(1)
 		}
 
 		b.set(f.geometry, p.page, &p.checksums, p.bytes)
-		b.used += diskUsage(p.bytes)
-		f.account(diskUsage(p.bytes))
-		s.tiers[tierIndex].ForceReserve(diskUsage(p.bytes))
-		f.share.policies[tierIndex].Add(b.id(f), diskUsage(p.bytes))
-		f.share.usage.recovered(f, b)
+		b.used += pageUsage(p.bytes)
+		f.account(pageUsage(p.bytes))
+		s.tiers[tierIndex].ForceReserve(pageUsage(p.bytes))
+		f.share.policies[tierIndex].Add(b.id(f), pageUsage(p.bytes))
 		kept = true
 	}
 	return kept, duplicates

@@ -54,7 +54,7 @@ func TestFreedAtTheEndOfAMove(t *testing.T) {
 	}
 
 	done := make(chan bool)
-	go func() { done <- s.space.evictOne(0) }()
+	go func() { done <- s.space.evictOne(0, false) }()
 	<-fs.entered
 	s.Free(1, 0)
 	close(fs.proceed)

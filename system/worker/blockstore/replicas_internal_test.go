@@ -86,7 +86,7 @@ func TestDropReplicasDuringMove(t *testing.T) {
 	ref := smallBlocks(1, 1)
 	fillBlocks(t, s, ref, 0)
 	done := make(chan bool)
-	go func() { done <- s.space.evictOne(0) }()
+	go func() { done <- s.space.evictOne(0, false) }()
 	<-fs.entered
 	s.DropReplicas(ref.File, []uint32{0})
 	close(fs.proceed)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/worker/internal/slots"
 )
 
 // CachedFile is the entry for one file version in a block report.
@@ -39,8 +40,7 @@ func (s *Store) TakeChanges() (added, removed []CachedFile, overflow bool) {
 			list = &added
 		}
 		if n := len(*list); n == 0 || (*list)[n-1].File != id.File {
-			f, ok := s.index.files.get(id.File)
-			*list = append(*list, CachedFile{File: id.File, Unpersisted: ok && !f.persisted, Pinned: ok && f.pinned})
+			*list = append(*list, s.index.describe(id.File))
 		}
 		last := &(*list)[len(*list)-1]
 		last.Blocks = append(last.Blocks, id.Index)
@@ -58,6 +58,15 @@ func (s *Store) TakeChanges() (added, removed []CachedFile, overflow bool) {
 	return added, removed, overflow
 }
 
+// describe returns a file's entry without blocks. The caller must hold mu.
+func (ix *memIndex) describe(id dfs.FileVersion) CachedFile {
+	if p, ok := ix.findPacked(id); ok {
+		return CachedFile{File: id, Pinned: p.pinned()}
+	}
+	f, ok := ix.files.get(id)
+	return CachedFile{File: id, Unpersisted: ok && !f.persisted, Pinned: ok && f.pinned}
+}
+
 // compareBlocks orders blocks by inode, version and index.
 func compareBlocks(a, b dfs.BlockID) int {
 	return cmp.Or(compareFiles(a.File, b.File), cmp.Compare(a.Index, b.Index))
@@ -71,6 +80,8 @@ func compareFiles(a, b dfs.FileVersion) int {
 type Cursor struct {
 	File  dfs.FileVersion
 	Index uint32 // first block not yet listed
+
+	slot slots.Slot // the next packed file; those follow all others
 }
 
 // ListBlocks returns up to limit complete blocks starting at from, and whether more follow. The
@@ -80,6 +91,10 @@ func (s *Store) ListBlocks(from Cursor, limit int) (batch []CachedFile, next Cur
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
 
+	if from.slot != slots.None {
+		return s.index.listPacked(nil, from.slot, limit)
+	}
+
 	count := 0
 	s.index.files.ascend(from.File, func(f *file) bool {
 		var indexes []uint32
@@ -88,7 +103,7 @@ func (s *Store) ListBlocks(from Cursor, limit int) (batch []CachedFile, next Cur
 				continue
 			}
 			if count == limit {
-				next, more = Cursor{f.id, index}, true
+				next, more = Cursor{File: f.id, Index: index}, true
 				break
 			}
 			indexes = append(indexes, index)
@@ -100,7 +115,27 @@ func (s *Store) ListBlocks(from Cursor, limit int) (batch []CachedFile, next Cur
 		}
 		return !more
 	})
-	return batch, next, more
+	if more {
+		return batch, next, more
+	}
+	return s.index.listPacked(batch, 1, limit-count)
+}
+
+// listPacked appends up to limit packed files to batch, starting at a slot. The caller must hold
+// mu.
+func (ix *memIndex) listPacked(batch []CachedFile, slot slots.Slot, limit int) ([]CachedFile, Cursor, bool) {
+	for ; slot <= ix.entries.Last(); slot++ {
+		e := ix.entries.At(slot)
+		if !e.isPacked() {
+			continue
+		}
+		if limit == 0 {
+			return batch, Cursor{slot: slot}, true
+		}
+		batch = append(batch, CachedFile{File: e.file(), Blocks: []uint32{0}, Pinned: e.pinned()})
+		limit--
+	}
+	return batch, Cursor{}, false
 }
 
 // ListPartial returns entries without blocks for the files that ListBlocks may omit: those that
@@ -126,15 +161,10 @@ func (s *Store) ListPartial(from dfs.FileVersion, limit int) (batch []CachedFile
 	return batch, next, more
 }
 
-// NumBlocks returns the number of complete and partial blocks, excluding those being moved or
-// written.
-func (s *Store) NumBlocks() (n int) {
+// NumBlocks returns the number of packed files and of complete and partial blocks, excluding those
+// being written.
+func (s *Store) NumBlocks() int {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
-	for _, sh := range s.index.shares.all {
-		for _, p := range sh.policies {
-			n += p.Len()
-		}
-	}
-	return n
+	return s.index.entries.Len()
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/worker/internal/slots"
 )
 
 // CheckResult is the result of Check. Pages and Bytes include the bad pages.
@@ -28,7 +29,9 @@ func (s *Store) Check(ctx context.Context, id dfs.FileVersion) (r CheckResult, e
 			return r, err
 		}
 	}
-	return r, nil
+
+	err = s.checkPacked(func() (packedFile, bool) { return s.index.findPacked(id) }, &r)
+	return r, err
 }
 
 // checkBlock verifies the pages of one block. If ticker is not nil, checkBlock waits for a tick
@@ -99,6 +102,7 @@ func (s *Store) scrubLoop() {
 		f, indexes := s.index.nextFile(last)
 		if f == nil {
 			last = dfs.FileVersion{}
+			s.scrubPacked(ticker)
 			if s.h.Sleep(s.ctx, time.Minute) != nil {
 				return
 			}
@@ -112,6 +116,29 @@ func (s *Store) scrubLoop() {
 				break
 			}
 			s.Counters.ScrubbedPages.Add(r.Pages)
+		}
+	}
+}
+
+// minScrubBytes is what a packed file counts for at least in the scrubber's rate.
+const minScrubBytes = 32 << 10
+
+// scrubPacked verifies all packed files once, and waits for a tick after each page's worth.
+func (s *Store) scrubPacked(ticker *host.Ticker) {
+	s.index.mu.Lock()
+	last := s.index.entries.Last()
+	s.index.mu.Unlock()
+
+	bytes := int64(0)
+	for slot := slots.Slot(1); slot <= last && s.ctx.Err() == nil; slot++ {
+		var r CheckResult
+		_ = s.checkPacked(func() (packedFile, bool) { return s.index.packedAt(slot) }, &r) // The next round retries.
+		s.Counters.ScrubbedPages.Add(r.Pages)
+
+		bytes += max(r.Bytes, r.Pages*minScrubBytes)
+		if bytes >= dfs.PageSizeBytes {
+			bytes -= dfs.PageSizeBytes
+			_ = ticker.Wait(s.ctx)
 		}
 	}
 }

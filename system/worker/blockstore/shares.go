@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/worker/eviction"
+	"github.com/forebay/forebay/system/worker/internal/slots"
 )
 
 // Every file is charged to one cache share, which follows from its directory in the under store.
@@ -33,6 +34,14 @@ type storeDir struct {
 
 func (d storeDir) parent() storeDir {
 	return storeDir{d.mount, d.path[:max(strings.LastIndexByte(d.path, '/'), 0)]}
+}
+
+// shortened returns d, or its nearest ancestor whose path has at most maxBytes.
+func (d storeDir) shortened(maxBytes int) storeDir {
+	for len(d.path) > maxBytes {
+		d = d.parent()
+	}
+	return d
 }
 
 func (r *Ref) dir() storeDir { return storeDir{r.Mount, r.Name}.parent() }
@@ -75,9 +84,12 @@ type shareSet struct {
 	roots      map[storeDir]*share
 	guaranteed float64 // the sum over all shares
 
-	// While reassigning is set, the files from cursor on may have the shares of an earlier table.
-	reassigning bool
-	cursor      dfs.FileVersion
+	// While reassigning is set, the files from cursor on, and the packed files from packedCursor on,
+	// may have the shares of an earlier table.
+	reassigning  bool
+	cursor       dfs.FileVersion
+	packedCursor slots.Slot
+	generation   uint64 // counts the calls of startReassigning
 	// staleHeaders lists the files whose directory or share has changed only in memory.
 	staleHeaders []*file
 }
@@ -103,6 +115,21 @@ func (s *shareSet) covers(sh *share, d storeDir) bool {
 	return s.roots[d] == sh
 }
 
+// reassigned returns the share that the current table gives to a cached file of sh in d.
+func (s *shareSet) reassigned(sh *share, d storeDir) *share {
+	if sh.listed && !s.covers(sh, d) {
+		return sh // The share's directory was renamed with the file.
+	}
+	return s.of(d)
+}
+
+func (s *shareSet) startReassigning() {
+	s.reassigning = true
+	s.cursor = dfs.FileVersion{}
+	s.packedCursor = 1
+	s.generation++
+}
+
 // shareByID returns a share, and creates it without limits if needed. The caller must hold mu.
 func (ix *memIndex) shareByID(id uint64) *share {
 	i, ok := slices.BinarySearchFunc(ix.shares.all, id, func(sh *share, id uint64) int {
@@ -112,7 +139,7 @@ func (ix *memIndex) shareByID(id uint64) *share {
 		return ix.shares.all[i]
 	}
 
-	sh := &share{id: id, usage: newUsage(ix.shares.opened, len(ix.tiers))}
+	sh := &share{id: id, usage: newUsage(&ix.usageNodes, ix.shares.opened, len(ix.tiers))}
 	for range ix.tiers {
 		sh.policies = append(sh.policies, eviction.NewPlanned(eviction.New(ix.config.Policy), ix.future.nextUse))
 	}
@@ -149,8 +176,7 @@ func (s *Store) SetShares(table *proto.ShareTable) {
 		}
 	}
 
-	set.reassigning = true
-	set.cursor = dfs.FileVersion{}
+	set.startReassigning()
 	s.space.wakeEvictor.TrySend(struct{}{})
 }
 
@@ -185,6 +211,9 @@ func (s *Store) CountRead(ref *Ref, hitBytes, missBytes int64) {
 
 // shareOf returns the share of a file that need not be cached. The caller must hold mu.
 func (ix *memIndex) shareOf(ref *Ref) *share {
+	if p, ok := ix.packedFor(ref); ok {
+		return p.share
+	}
 	if f, ok := ix.files.get(ref.File); ok {
 		return f.share
 	}
@@ -247,7 +276,7 @@ func (ix *memIndex) assign(f *file, to *share) {
 
 	for _, index := range f.indexes() {
 		b := f.blocks.get(index)
-		from.usage.transfer(b, &to.usage)
+		from.usage.transfer(b.slot, &to.usage)
 		from.unreadBytes -= b.unreadBytes
 		to.unreadBytes += b.unreadBytes
 
@@ -264,11 +293,17 @@ func (ix *memIndex) assign(f *file, to *share) {
 // changed shares.
 const shareBatch = 256
 
-// reassignFiles applies a new share table to the cached files. It releases mu between batches.
+// reassignFiles applies a new share table to the cached files. It releases mu between batches, and
+// lets the evictor do its other work after shareBatch of them.
 func (m *spaceManager) reassignFiles() {
-	for more := true; more && m.ctx.Err() == nil; {
-		more = m.index.reassignBatch()
+	for range shareBatch {
+		more := m.index.reassignBatch()
+		m.disk.flushSegments()
+		if !more {
+			return
+		}
 	}
+	m.wakeEvictor.TrySend(struct{}{})
 }
 
 func (ix *memIndex) reassignBatch() (more bool) {
@@ -282,14 +317,18 @@ func (ix *memIndex) reassignBatch() (more bool) {
 
 	visited := 0
 	ix.files.ascend(set.cursor, func(f *file) bool {
-		// If a share no longer covers its file, the share's directory was renamed with the file.
-		if d := f.dir.Value(); !f.share.listed || set.covers(f.share, d) {
-			ix.assign(f, set.of(d))
-		}
+		ix.assign(f, set.reassigned(f.share, f.dir.Value()))
 		set.cursor = f.id
 		visited++
 		return visited < shareBatch
 	})
+
+	for ; visited < shareBatch && set.packedCursor <= ix.entries.Last(); visited++ {
+		if p, ok := ix.packedAt(set.packedCursor); ok {
+			ix.reassignPacked(&p)
+		}
+		set.packedCursor++
+	}
 
 	if visited < shareBatch {
 		set.reassigning = false
@@ -298,18 +337,24 @@ func (ix *memIndex) reassignBatch() (more bool) {
 	return set.reassigning
 }
 
+// takeBatch removes a batch from one of the evictor's queues, and wakes the evictor again if more
+// remain. The caller must hold mu.
+func (m *spaceManager) takeBatch(queue *[]*file) []*file {
+	batch := (*queue)[:min(len(*queue), shareBatch)]
+	*queue = (*queue)[len(batch):]
+	if len(*queue) > 0 {
+		m.wakeEvictor.TrySend(struct{}{})
+	} else {
+		*queue = nil
+	}
+	return batch
+}
+
 // rewriteStaleHeaders saves the directories and shares of a batch of files for the next start. It
 // does not risk the header of an unpersisted file, which SetPersisted will rewrite.
 func (m *spaceManager) rewriteStaleHeaders() {
 	m.index.mu.Lock()
-	set := &m.index.shares
-	batch := set.staleHeaders[:min(len(set.staleHeaders), shareBatch)]
-	set.staleHeaders = set.staleHeaders[len(batch):]
-	if len(set.staleHeaders) > 0 {
-		m.wakeEvictor.TrySend(struct{}{})
-	} else {
-		set.staleHeaders = nil
-	}
+	batch := m.takeBatch(&m.index.shares.staleHeaders)
 
 	var pairs []*filePair
 	for _, f := range batch {
@@ -401,20 +446,11 @@ func (ix *memIndex) passthroughLimit(ref *Ref, tierIndex int) int64 {
 func (m *spaceManager) admit(f *file, index uint32, bytes int64) bool {
 	ix := m.index
 	ix.mu.Lock()
-	for refreshed := false; ix.exceedsMax(f.share, f.share.used()+bytes); ix.mu.Lock() {
-		if b := ix.ownVictim(f.share, f.blocks.get(index)); b != nil {
-			m.dropAndUnlock(b.usage.file, b)
-			continue
-		}
-
-		ix.mu.Unlock()
-		if refreshed {
-			return false
-		}
-		m.refreshAllPassthrough()
-		refreshed = true
-	}
 	defer ix.mu.Unlock()
+
+	if !m.makeRoom(func() *share { return f.share }, bytes, func() *block { return f.blocks.get(index) }) {
+		return false
+	}
 
 	f.account(bytes)
 	if !f.persisted && f.share.unpersisted() > ix.bytesOf(f.share.guaranteed) &&
@@ -425,9 +461,30 @@ func (m *spaceManager) admit(f *file, index uint32, bytes int64) bool {
 	return true
 }
 
-// ownVictim returns the block that a share at its maximum gives up, from the slowest tier first, or
-// nil. It is never the block keep, which may be nil. The caller must hold mu.
-func (ix *memIndex) ownVictim(sh *share, keep *block) *block {
+// makeRoom evicts blocks of a share, other than keep, until bytes more fit within its maximum, and
+// reports whether they do. The caller must hold mu. makeRoom releases it meanwhile, and so asks
+// again for the share and the block.
+func (m *spaceManager) makeRoom(sh func() *share, bytes int64, keep func() *block) bool {
+	ix := m.index
+	for refreshed := false; ix.exceedsMax(sh(), sh().used()+bytes); ix.mu.Lock() {
+		if key, ok := ix.ownVictim(sh(), keep()); ok {
+			m.dropAndUnlock(key)
+			continue
+		}
+		if refreshed {
+			return false
+		}
+
+		ix.mu.Unlock()
+		m.refreshAllPassthrough()
+		refreshed = true
+	}
+	return true
+}
+
+// ownVictim returns the block that a share at its maximum gives up, from the slowest tier first, if
+// any. It is never the block keep, which may be nil. The caller must hold mu.
+func (ix *memIndex) ownVictim(sh *share, keep *block) (dfs.BlockID, bool) {
 	if keep != nil {
 		keep.refs++
 		defer func() { keep.refs-- }()
@@ -438,15 +495,15 @@ func (ix *memIndex) ownVictim(sh *share, keep *block) *block {
 			continue
 		}
 
-		b := ix.victim([]*share{sh}, tierIndex, true)
-		if b == nil && ix.exceedsMax(sh, sh.held()) {
-			b = ix.pinnedVictim([]*share{sh}, tierIndex)
+		key, ok := ix.victim([]*share{sh}, tierIndex, true)
+		if !ok && ix.exceedsMax(sh, sh.held()) {
+			key, ok = ix.pinnedVictim([]*share{sh}, tierIndex)
 		}
-		if b != nil {
-			return b
+		if ok {
+			return key, true
 		}
 	}
-	return nil
+	return dfs.BlockID{}, false
 }
 
 // refreshAllPassthrough finds the files that have left passthrough, at most once per evictInterval.
@@ -470,24 +527,25 @@ func (m *spaceManager) refreshAllPassthrough() {
 func (m *spaceManager) trimShares() (done bool) {
 	ix := m.index
 	for range shareBatch {
-		var b *block
+		var key dfs.BlockID
+		found := false
 		done = true
 		ix.mu.Lock()
 		for _, sh := range ix.shares.all {
-			if b == nil && ix.exceedsMax(sh, sh.used()) {
+			if !found && ix.exceedsMax(sh, sh.used()) {
 				done = false
-				b = ix.ownVictim(sh, nil)
+				key, found = ix.ownVictim(sh, nil)
 			}
 		}
 
-		if b == nil {
+		if !found {
 			ix.mu.Unlock()
 			if !done {
 				m.refreshAllPassthrough()
 			}
 			return done
 		}
-		m.dropAndUnlock(b.usage.file, b)
+		m.dropAndUnlock(key)
 	}
 
 	m.wakeEvictor.TrySend(struct{}{})

@@ -12,6 +12,12 @@ type Extent struct {
 	Path           string // data file, in which bytes are stored at their file offsets
 	Offset, Length int64
 	Checksums      []uint32 // CRC32C of each chunk
+
+	// Packed means that Path is a segment, in which the whole file is the packed.Record at
+	// RecordOffset, with its checksums. A segment also holds the files of other users, so no client
+	// may be given a descriptor for it.
+	Packed       bool
+	RecordOffset int64
 }
 
 // ChunkBytes is the number of bytes covered by each checksum of an Extent. The last chunk may be
@@ -21,7 +27,8 @@ const ChunkBytes = chunkBytes
 // Locate returns the extent that starts with the page at offset, for a short-circuit read. ok is
 // false if the page is not cached. The call counts as an access, but does not protect the pages
 // from eviction; the reader detects eviction as a checksum mismatch. Clients also locate files that
-// they may never read, so an unread block stays unread until MarkRead.
+// they may never read, so an unread block stays unread until MarkRead, and for a
+// packed file only MarkRead counts as an access.
 func (s *Store) Locate(ref *Ref, offset int64) (extent Extent, ok bool) {
 	if ref.BlockSize%dfs.PageSizeBytes != 0 || offset < 0 || offset >= ref.Length {
 		// Short-circuit reads need checksum chunks that are aligned in the file. The chunks are not
@@ -31,6 +38,12 @@ func (s *Store) Locate(ref *Ref, offset int64) (extent Extent, ok bool) {
 
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
+
+	if p, ok := s.index.packedFor(ref); ok && s.tiers[p.seg.tier].Stalled() == nil {
+		p.seg.exposed = true
+		s.Counters.Hits.Add(1)
+		return Extent{Path: p.seg.records.path, Length: ref.Length, Packed: true, RecordOffset: int64(p.position)}, true
+	}
 
 	f, found := s.index.files.get(ref.File)
 	if !found || f.geometry.blockSize != ref.BlockSize {

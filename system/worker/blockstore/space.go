@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/worker/tier"
 )
@@ -37,13 +38,15 @@ func (m *spaceManager) reserve(b *block, bytes int64) (tierIndex int, ok bool) {
 	if b != nil {
 		first, last = b.tier, b.tier
 	}
+	return m.firstTier(first, last, func(i int) bool { return m.tiers[i].Reserve(bytes) })
+}
 
+// firstTier is like reserve, but calls try for each of the tiers from first to last.
+func (m *spaceManager) firstTier(first, last int, try func(tierIndex int) bool) (tierIndex int, ok bool) {
 	waitFor := first
 	for i := first; i <= last; i++ {
-		if m.tiers[i].Reserve(bytes) {
-			if m.tiers[i].OverHigh() {
-				m.wakeEvictor.TrySend(struct{}{})
-			}
+		if try(i) {
+			m.wakeIfOverHigh(i)
 			return i, true
 		}
 		if m.tiers[i].Accepting() == nil && m.tiers[waitFor].Accepting() != nil {
@@ -51,6 +54,12 @@ func (m *spaceManager) reserve(b *block, bytes int64) (tierIndex int, ok bool) {
 		}
 	}
 	return waitFor, false
+}
+
+func (m *spaceManager) wakeIfOverHigh(tierIndex int) {
+	if m.tiers[tierIndex].OverHigh() {
+		m.wakeEvictor.TrySend(struct{}{})
+	}
 }
 
 // waitForSpace asks the evictor to free the given number of bytes on a tier, and waits at most
@@ -64,12 +73,12 @@ func (m *spaceManager) reserve(b *block, bytes int64) (tierIndex int, ok bool) {
 // event that is about to be set.
 func (m *spaceManager) waitForSpace(ctx context.Context, tierIndex int, bytes int64, limit time.Duration) bool {
 	t := m.tiers[tierIndex]
-	if t.Accepting() != nil || bytes > t.Capacity() {
+	if t.Accepting() != nil || bytes > t.Usable() {
 		return false
 	}
 
 	m.index.mu.Lock()
-	if t.Used()+bytes <= t.Capacity() {
+	if t.Used()+bytes <= t.Usable() {
 		m.index.mu.Unlock()
 		return ctx.Err() == nil
 	}
@@ -110,6 +119,7 @@ func (m *spaceManager) evictLoop() {
 
 		m.reassignFiles()
 		m.rewriteStaleHeaders()
+		m.packQueued()
 		pause = idleEvictInterval
 		if !m.trimShares() {
 			pause = evictInterval
@@ -117,69 +127,74 @@ func (m *spaceManager) evictLoop() {
 
 		for i, t := range m.tiers {
 			m.evictTier(i)
-			if t.OverLow() {
+			if sparse := m.compactIdle(i); sparse || t.OverLow() {
 				pause = evictInterval
 			}
 		}
 	}
 }
 
-// evictTier evicts down to the low watermark if the tier is above the high one. It also evicts as
-// much as waiting writers need.
+// evictTier frees space while a tier is above its high watermark, or lacks what waiting writers
+// need. It evicts until the live data is at the low watermark, and then compacts segments.
 func (m *spaceManager) evictTier(tierIndex int) {
 	t := m.tiers[tierIndex]
-	if t.Accepting() != nil {
-		return
-	}
-
+	low, high := t.Watermarks()
 	begun := t.OverHigh()
 	refreshed := false
-	for m.ctx.Err() == nil {
+
+	for m.ctx.Err() == nil && t.Accepting() == nil {
 		m.index.mu.Lock()
-		wanted := m.isSpaceWanted(tierIndex)
+		limit := min(high, t.Usable()-m.bytesWanted[tierIndex])
+		live := m.index.liveBytes(tierIndex)
+		full := t.Used() > limit
 		m.index.mu.Unlock()
 
-		if !wanted && !(begun && t.OverLow()) {
+		excess := live > limit || (begun && live > low)
+		if !full && !excess {
 			return
 		}
 		if !refreshed {
 			refreshed = true
 			m.disk.refreshPassthrough(tierIndex)
 		}
-		if !m.evictOne(tierIndex) {
+
+		if excess && m.evictOne(tierIndex, live > limit) {
+			continue
+		}
+		if !full || !m.reclaimDeadSpace(tierIndex) {
 			return // Everything is pinned, unpersisted or in use; writers will time out.
 		}
 	}
 }
 
-// isSpaceWanted reports whether writers are waiting for more space than a tier has. The caller must
-// hold mu.
-func (m *spaceManager) isSpaceWanted(tierIndex int) bool {
-	t := m.tiers[tierIndex]
-	return t.Used()+m.bytesWanted[tierIndex] > t.Capacity()
+// reclaimDeadSpace takes one step toward freeing the dead records of a full tier, and reports
+// whether there was one to take.
+func (m *spaceManager) reclaimDeadSpace(tierIndex int) bool {
+	return m.compactSparsest(tierIndex, deadWhenFull, m.index.affordable) ||
+		m.evictOne(tierIndex, true) ||
+		m.compactSparsest(tierIndex, deadLastResort, func(*segment) bool { return true })
 }
 
-// evictOne evicts the next victim of a tier. It returns false if there is none.
-func (m *spaceManager) evictOne(tierIndex int) bool {
+// evictOne evicts the next victim of a tier. It returns false if there is none. See victim for the
+// meaning of urgent.
+func (m *spaceManager) evictOne(tierIndex int, urgent bool) bool {
 	m.index.mu.Lock()
-	urgent := m.tiers[tierIndex].OverHigh() || m.isSpaceWanted(tierIndex)
-	donors := m.index.overGuarantee()
-	if b := m.index.victim(donors, tierIndex, urgent); b != nil {
-		m.evictAndUnlock(b.usage.file, b, true)
+	if key, ok := m.index.victim(m.index.overGuarantee(), tierIndex, urgent); ok {
+		m.evictAndUnlock(key, true)
 		return true
 	}
 
 	if urgent && m.index.overcommitted((*share).held) {
-		if b := m.index.pinnedVictim(m.index.heldOverGuarantee(), tierIndex); b != nil {
-			m.dropAndUnlock(b.usage.file, b)
+		if key, ok := m.index.pinnedVictim(m.index.heldOverGuarantee(), tierIndex); ok {
+			m.dropAndUnlock(key)
 			return true
 		}
 	}
 
 	// A guarantee is not for a particular tier.
 	if len(m.index.shares.all) > 1 && tierIndex < len(m.tiers)-1 {
-		if b := m.index.victim(m.index.shares.all, tierIndex, urgent); b != nil {
-			return m.evictAndUnlock(b.usage.file, b, false)
+		if key, ok := m.index.victim(m.index.shares.all, tierIndex, urgent); ok {
+			return m.evictAndUnlock(key, false)
 		}
 	}
 
@@ -191,8 +206,12 @@ func (m *spaceManager) evictOne(tierIndex int) bool {
 // did. The block is moved to a slower tier if that tier has space and the rate limit allows it.
 // Otherwise it is dropped if mayDrop is set. The caller must hold mu, which evictAndUnlock
 // releases.
-func (m *spaceManager) evictAndUnlock(f *file, b *block, mayDrop bool) bool {
-	key := b.id(f)
+func (m *spaceManager) evictAndUnlock(key dfs.BlockID, mayDrop bool) bool {
+	if p, ok := m.index.findPacked(key.File); ok {
+		return m.evictPackedAndUnlock(p, mayDrop)
+	}
+
+	f, b := m.index.blockOf(key)
 	if below := m.demotionTarget(b.tier, b.used); below >= 0 {
 		f.markBusy(b.index, &busyMarker{done: m.h.NewEvent()})
 		m.index.mu.Unlock()
@@ -211,16 +230,25 @@ func (m *spaceManager) evictAndUnlock(f *file, b *block, mayDrop bool) bool {
 		return false
 	}
 
-	m.dropAndUnlock(f, b)
+	m.dropAndUnlock(key)
 	return true
 }
 
 // dropAndUnlock removes a droppable block from the cache. The caller must hold mu, which
 // dropAndUnlock releases.
-func (m *spaceManager) dropAndUnlock(f *file, b *block) {
+func (m *spaceManager) dropAndUnlock(key dfs.BlockID) {
 	probeEvicted.Reached(m.h)
 	m.counters.EvictedBlocks.Add(1)
-	m.counters.EvictedBytes.Add(b.used)
+	m.counters.EvictedBytes.Add(m.index.usedBy(key))
+
+	if p, ok := m.index.findPacked(key.File); ok {
+		m.index.removePacked(&p)
+		m.index.mu.Unlock()
+		m.disk.flushSegments()
+		return
+	}
+
+	f, b := m.index.blockOf(key)
 	m.index.dropBlock(f, b)
 	m.index.mu.Unlock()
 
@@ -267,7 +295,7 @@ func (m *spaceManager) move(x blockHandle, target int) bool {
 	dead := b.dead // The block was freed, or its tier failed.
 	if moved && !dead {
 		b.tier = target
-		f.share.usage.moved(b)
+		f.share.usage.moved(b.slot, target)
 	}
 
 	if !dead {
@@ -313,16 +341,21 @@ func (m *spaceManager) finishMove(x blockHandle, reclaimed bool) {
 // single scan, or one pass per minute, never reaches the threshold.
 const (
 	fullReadHotness = 1024 // hotness added by reading the whole block once
-	hotThreshold    = 3 * fullReadHotness
+	hotReads        = 3
+	hotThreshold    = hotReads * fullReadHotness
 )
+
+// readWeight returns the hotness that a read adds to data of the given size, rounded up.
+func readWeight(bytes, size, fullRead int64) int64 {
+	return (min(diskUsage(bytes), size)*fullRead + size - 1) / size
+}
 
 // recordRead halves the block's hotness for each minute boundary since the last read, adds this
 // read, and reports whether the block is hot. The minute counter wraps to save memory, which at
 // worst promotes a block slightly early. The caller must hold mu.
 func (b *block) recordRead(now time.Time, bytes int64) (hot bool) {
 	minute := uint8(now.Unix() / 60)
-	size := max(b.used, 1)
-	hotness := int64(b.hotness>>(minute-b.minute)) + (min(diskUsage(bytes), size)*fullReadHotness+size-1)/size
+	hotness := int64(b.hotness>>(minute-b.minute)) + readWeight(bytes, max(b.dataBytes(), 1), fullReadHotness)
 	b.hotness, b.minute = uint16(min(hotness, hotThreshold)), minute
 	return hotness >= hotThreshold
 }

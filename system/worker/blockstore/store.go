@@ -14,7 +14,13 @@
 //
 // # Disk layout
 //
-// A file version has at most one pair of files per tier. NAME.data is a sparse file with each page
+// A small, persisted file is packed: it is one record in a segment, which it shares with thousands
+// of others (package packed). In memory it is an entry (entry.go), and counts as a block for
+// eviction. It has neither states nor locks, because a record never changes. A move copies the
+// record, and then repoints the entry if that is still the same. See compact.go for how space is
+// reclaimed, and load.go for a restart.
+//
+// Any other file version has backing files, at most one pair per tier. NAME.data is a sparse file with each page
 // at its file offset. NAME.meta has a header and one record of checksums per page (layout.go). All
 // pages of a block are on one tier. Eviction punches holes, and removes the pair with its last
 // block.
@@ -24,6 +30,8 @@
 //   - A page is served only if it matches the checksums in its record. A crash can leave data
 //     without a record (the page is absent) or a record without data (the page fails verification),
 //     but a torn page is never served.
+//   - A file version is either packed or has blocks. Unpersisted data is never packed, so no damage
+//     to a segment or its index can lose an acknowledged write.
 //   - The pages of a write become visible together, at Commit. No records are written before that.
 //   - Unpersisted data is synced before Commit returns. Persisted data and cache fills are not
 //     synced, because they can be fetched again.
@@ -52,7 +60,7 @@
 //
 // When a tier is full, a fill waits FillWait and is then skipped. A write spills to a slower tier,
 // or fails with ResourceExhausted after WriteWait. The index needs about 64 bytes per page and 350
-// per block. See Config for the other limits.
+// per block, and 120 for a packed file. See Config for the other limits.
 //
 // # Locking
 //
@@ -80,11 +88,13 @@ package blockstore
 import (
 	"context"
 	"log/slog"
+	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/worker/eviction"
+	"github.com/forebay/forebay/system/worker/internal/slots"
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
@@ -104,7 +114,8 @@ type Store struct {
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
-	group  *host.Group // the evictor and the scrubber
+	group  *host.Group // the evictor, the scrubber and the loader of segments
+	loaded host.Event  // set once all segments are in the index
 }
 
 // newStore returns a store without shares, whose tiers are still nil. The index, the disk
@@ -112,10 +123,13 @@ type Store struct {
 func newStore(h host.Host, c Config) *Store {
 	n := len(c.Tiers)
 	s := &Store{h: h, config: c, log: c.Logger, tiers: make([]*tier.Tier, n), group: host.NewGroup(h, 0)}
+	s.loaded = h.NewEvent()
 	s.ctx, s.cancel = h.WithCancel(context.Background())
 
 	s.index = &memIndex{
 		h: h, config: &s.config, tiers: s.tiers, counters: &s.Counters, files: newFileTree(),
+		packed:      packedIndex{tiers: make([]segmentSet, n), originIDs: map[origin]slots.Slot{}},
+		usageNodes:  usageNodes{entries: slots.NewTable((*entry).hash)},
 		passthrough: map[*filePair]int64{},
 		shares:      shareSet{opened: h.Now()}, spaceFreed: h.NewEvent(),
 	}
@@ -184,8 +198,7 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 		return nil, failure
 	}
 
-	// Discard the changes recorded during recovery; the first block report lists all blocks anyway.
-	s.index.changes.reset()
+	s.startLoading()
 	_ = s.group.Go(s.ctx, "evictor", func() error { s.space.evictLoop(); return nil })
 	if c.ScrubBytesPerSecond > 0 {
 		_ = s.group.Go(s.ctx, "scrub", func() error { s.scrubLoop(); return nil })
@@ -206,22 +219,6 @@ func (s *Store) attachTier(t *tier.Tier) error {
 	return err
 }
 
-// FreeIf calls Free for every file version for which match returns true. match must not block.
-func (s *Store) FreeIf(match func(dfs.FileVersion) bool) {
-	s.index.mu.Lock()
-	var ids []dfs.FileVersion
-	for _, f := range s.index.allFiles() {
-		if match(f.id) {
-			ids = append(ids, f.id)
-		}
-	}
-	s.index.mu.Unlock()
-
-	for _, id := range ids {
-		s.Free(id.Inode, id.Version)
-	}
-}
-
 // anyTierWorks reports whether at least one tier is readable.
 func (s *Store) anyTierWorks() bool {
 	for _, t := range s.tiers {
@@ -238,6 +235,7 @@ func (s *Store) Close() {
 	s.cancel()
 	s.space.wakeEvictor.Close()
 	_ = s.group.Wait(context.WithoutCancel(s.ctx))
+	s.disk.flushSegments()
 
 	s.index.mu.Lock()
 	s.disk.closed = true
@@ -246,6 +244,9 @@ func (s *Store) Close() {
 	var idle []diskFile
 	for _, b := range open {
 		idle = append(idle, b.detachIfIdle()...)
+	}
+	for _, f := range s.disk.openSegments {
+		idle = append(idle, f.detachIfIdle()...)
 	}
 	s.index.mu.Unlock()
 	closeAll(idle)
@@ -272,10 +273,17 @@ func (s *Store) Tiers() []*proto.TierInfo {
 }
 
 // UnevictableBytes returns, for each tier, the space that pinned and unpersisted files use. It
-// visits every cached file, and releases the index lock between batches.
+// visits every file that is not packed, and releases the index lock between batches.
 func (s *Store) UnevictableBytes() []int64 {
 	const batchSize = 1024 // files and blocks
 	bytes := make([]int64, len(s.tiers))
+
+	s.index.mu.Lock()
+	for i := range bytes {
+		bytes[i] = s.index.packed.tiers[i].pinnedBytes
+	}
+	s.index.mu.Unlock()
+
 	for next, more := (dfs.FileVersion{}), true; more; {
 		visited := 0
 		more = false
@@ -305,13 +313,24 @@ func (s *Store) UnevictableBytes() []int64 {
 // Promote moves the block at offset to the fastest tier and reports whether it did. It does nothing
 // if the block is in use or unpersisted, the rate limit is reached, or no space is freed in time.
 // It copies the whole block synchronously, so callers on the read path should use a goroutine.
-func (s *Store) Promote(ref *Ref, offset int64) bool { return s.space.promote(ref, offset) }
+func (s *Store) Promote(ref *Ref, offset int64) bool {
+	return s.space.promotePacked(ref) || s.space.promote(ref, offset)
+}
 
 // Free drops all blocks of a file version, or of all versions if version is 0, including pinned and
 // unpersisted blocks. It frees the space of unused blocks before it returns. Blocks that are being
-// read are freed by their last reader, and uncommitted writes are not affected.
+// read are freed by their last reader, and uncommitted writes are not affected. The space of a
+// packed file is freed with its segment.
 func (s *Store) Free(inode dfs.InodeID, version uint32) {
+	_ = s.awaitLoaded() // It fails only if the store closes.
+	defer s.disk.flushSegments()
+
 	s.index.mu.Lock()
+	for _, p := range s.index.packedVersions(inode, version) {
+		s.index.removePacked(&p)
+		s.space.wakeEvictor.TrySend(struct{}{})
+	}
+
 	var idle []blockHandle
 	for _, f := range s.index.versions(inode, version) {
 		for _, index := range f.indexes() {
@@ -333,12 +352,25 @@ func (s *Store) Free(inode dfs.InodeID, version uint32) {
 // SetPinned pins or unpins a cached file version, or all versions if version is 0. An error means
 // that a header could not be written; the flag then lasts only until restart.
 func (s *Store) SetPinned(ctx context.Context, inode dfs.InodeID, version uint32, pinned bool) error {
-	return s.updateFlags(ctx, inode, version, func(f *file) {
+	if err := s.awaitLoaded(); err != nil {
+		return err
+	}
+
+	err := s.updateFlags(ctx, inode, version, func(f *file) {
 		if f.pinned != pinned {
 			f.pinned = pinned
 			s.index.recordPin(f) // The command may be out of date.
 		}
 	})
+
+	s.index.mu.Lock()
+	for _, p := range s.index.packedVersions(inode, version) {
+		s.index.setPackedPin(&p, pinned)
+	}
+	s.index.mu.Unlock()
+
+	s.disk.flushSegments()
+	return err
 }
 
 // SetPersisted marks a file version as present in the under store, which makes its blocks
@@ -378,6 +410,12 @@ func (s *Store) updateFlags(ctx context.Context, inode dfs.InodeID, version uint
 		}
 	}
 
+	s.index.mu.Lock()
+	for _, b := range pairs {
+		s.index.considerPacking(b.file)
+	}
+	s.index.mu.Unlock()
+
 	s.space.wakeEvictor.TrySend(struct{}{})
 	return first
 }
@@ -386,7 +424,13 @@ func (s *Store) updateFlags(ctx context.Context, inode dfs.InodeID, version uint
 // unpersisted data. It skips blocks that are busy or in passthrough; the master resends the command
 // for them. Blocks that are being read are freed by their last reader.
 func (s *Store) DropReplicas(id dfs.FileVersion, blocks []uint32) {
+	defer s.disk.flushSegments()
+
 	s.index.mu.Lock()
+	if p, ok := s.index.findPacked(id); ok && slices.Contains(blocks, 0) {
+		s.index.removePacked(&p)
+	}
+
 	var idle []blockHandle
 	inPassthrough := make([]bool, len(s.tiers))
 	if f, ok := s.index.files.get(id); ok && f.persisted {

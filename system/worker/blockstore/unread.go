@@ -24,7 +24,10 @@ func (s *Store) AdmitSpeculative(ref *Ref, length int64) (done func(), ok bool) 
 		return nil, false
 	}
 
-	bytes := diskUsage(length)
+	bytes := pageUsage(length)
+	if s.config.isSmall(ref.geometry()) {
+		bytes = packedUsage(length)
+	}
 	ix := s.index
 
 	ix.mu.Lock()
@@ -89,32 +92,46 @@ func (m *spaceManager) evictIdle(own *share, atMax bool, bytes int64) bool {
 				donors = append(donors, own)
 			}
 
-			b := m.index.idleVictim(donors, tierIndex, true)
-			if b == nil {
+			key, ok := m.index.idleVictim(donors, tierIndex, true)
+			if !ok {
 				m.index.mu.Unlock()
 				break
 			}
 
-			bytes -= b.used
+			bytes -= m.index.usedBy(key)
 			if atMax { // A demoted block would still count.
-				m.dropAndUnlock(b.usage.file, b)
+				m.dropAndUnlock(key)
 			} else {
-				m.evictAndUnlock(b.usage.file, b, true)
+				m.evictAndUnlock(key, true)
 			}
 		}
 	}
 	return bytes <= 0
 }
 
-// MarkRead records a read of the block at offset that the store has not served itself. It does
-// nothing unless the block is unread.
+// MarkRead records a short-circuit read of the block at offset. Unless the file is packed, it does
+// nothing if the block has been read before.
 func (s *Store) MarkRead(ref *Ref, offset int64) {
-	if s.Counters.UnreadBytes.Load() == 0 {
-		return
-	}
+	s.markRead(ref, offset, true)
+	s.disk.flushSegments()
+}
 
+// MarkFetchRead records that a reader has got the data at offset from the fetch that cached it. It
+// does nothing unless the block is unread, and does no I/O.
+func (s *Store) MarkFetchRead(ref *Ref, offset int64) {
+	if s.Counters.UnreadBytes.Load() > 0 {
+		s.markRead(ref, offset, false)
+	}
+}
+
+func (s *Store) markRead(ref *Ref, offset int64, shortCircuit bool) {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
+
+	if p, ok := s.index.packedFor(ref); ok && (shortCircuit || p.unread()) {
+		s.index.touchPacked(ref, &p)
+		return
+	}
 
 	index, _ := ref.geometry().locate(offset)
 	if f, ok := s.index.files.get(ref.File); ok {
@@ -140,7 +157,7 @@ func (ix *memIndex) touch(ref *Ref, f *file, b *block) {
 		return
 	}
 
-	f.share.usage.access(ref, f, b, first, ix.h.Now())
+	f.share.usage.access(b.slot, b.place(ref), first, ix.h.Now())
 	switch {
 	case !first || ix.future.isPlanned(key):
 		f.share.policies[b.tier].Touch(key)

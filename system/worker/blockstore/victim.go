@@ -18,6 +18,11 @@ func (s *Store) AddReadVolume(ref *Ref, offset, length int64) {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
 
+	if p, ok := s.index.packedFor(ref); ok {
+		s.index.addPackedVolume(&p, offset, length)
+		return
+	}
+
 	f, ok := s.index.files.get(ref.File)
 	if !ok {
 		return
@@ -26,7 +31,7 @@ func (s *Store) AddReadVolume(ref *Ref, offset, length int64) {
 	for end := min(offset+length, f.geometry.length); offset < end; {
 		index, _ := f.geometry.locate(offset)
 		from, to := f.geometry.blockSpan(index)
-		if b := f.blocks.get(index); b != nil && b.read.Add(min(to, end)-offset, min(b.used, to-from)) {
+		if b := f.blocks.get(index); b != nil && b.read.Add(min(to, end)-offset, min(b.dataBytes(), to-from)) {
 			s.index.reread(f, b)
 		}
 		offset = to
@@ -52,7 +57,7 @@ func (ix *memIndex) resizePolicy(sh *share, tierIndex int) {
 	sh.policies[tierIndex].SetCapacity(min(max(bytes-sh.held(), 0), low))
 }
 
-// victim removes the next block to evict from a tier's policies and returns it, or returns nil. It
+// victim removes the next block to evict from a tier's policies and returns it, if any. It
 // considers the given shares in order, and prefers:
 //
 //  1. idle unread blocks and, with the epoch policy or while there is a plan, other idle blocks
@@ -61,20 +66,20 @@ func (ix *memIndex) resizePolicy(sh *share, tierIndex int) {
 //
 // Unless the need is urgent, it spares unread blocks and, while there is a plan, all blocks of the
 // third kind: the plan will soon have finished with more blocks. The caller must hold mu.
-func (ix *memIndex) victim(shares []*share, tierIndex int, urgent bool) *block {
+func (ix *memIndex) victim(shares []*share, tierIndex int, urgent bool) (dfs.BlockID, bool) {
 	planning := len(ix.future.planned) > 0
-	if b := ix.idleVictim(shares, tierIndex, ix.idleFirst || planning); b != nil {
-		return b
+	if key, ok := ix.idleVictim(shares, tierIndex, ix.idleFirst || planning); ok {
+		return key, true
 	}
 
 	for _, sh := range shares {
 		if key, ok := sh.policies[tierIndex].EvictNeededFrom(finishedFrom, ix.evictable); ok {
-			return ix.chosen(key, ix.evictable)
+			return ix.chosen(key, ix.evictable), true
 		}
 	}
 
 	if planning && !urgent {
-		return nil
+		return dfs.BlockID{}, false
 	}
 
 	for _, sh := range shares {
@@ -82,21 +87,24 @@ func (ix *memIndex) victim(shares []*share, tierIndex int, urgent bool) *block {
 			continue
 		}
 		if key, ok := ix.policyVictim(sh, tierIndex); ok {
-			return ix.chosen(key, ix.evictable)
+			return ix.chosen(key, ix.evictable), true
 		}
 		if !urgent {
 			continue
 		}
-		if b := sh.usage.anyUnread(tierIndex, ix.evictable); b != nil {
-			return b
+		if key, ok := sh.usage.first(tierIndex, unreadBlocks, ix.evictable); ok {
+			return key, true
 		}
 	}
-	return nil
+	return dfs.BlockID{}, false
 }
 
 // pinnedVictim is like victim, but may return a pinned block. The caller must hold mu.
-func (ix *memIndex) pinnedVictim(shares []*share, tierIndex int) *block {
+func (ix *memIndex) pinnedVictim(shares []*share, tierIndex int) (dfs.BlockID, bool) {
 	droppable := func(key dfs.BlockID) bool {
+		if _, ok := ix.findPacked(key.File); ok {
+			return true
+		}
 		f, ok := ix.files.get(key.File)
 		return ok && f.droppable(key.Index)
 	}
@@ -105,57 +113,78 @@ func (ix *memIndex) pinnedVictim(shares []*share, tierIndex int) *block {
 		if sh.bytes[classPinned] == 0 {
 			continue
 		}
-		if b := sh.usage.anyUnread(tierIndex, droppable); b != nil {
-			return b
+		if key, ok := sh.usage.first(tierIndex, unreadBlocks, droppable); ok {
+			return key, true
 		}
 		if key, ok := sh.policies[tierIndex].Evict(droppable); ok {
-			return ix.chosen(key, droppable)
+			return ix.chosen(key, droppable), true
+		}
+		if key, ok := sh.usage.first(tierIndex, pinnedFiles, droppable); ok {
+			return key, true
 		}
 	}
-	return nil
+	return dfs.BlockID{}, false
 }
 
-// chosen returns the block that a policy has chosen. It panics if the choice was not allowed.
-func (ix *memIndex) chosen(key dfs.BlockID, allowed func(dfs.BlockID) bool) *block {
+// chosen returns the key that a policy has chosen. It panics if the choice was not allowed.
+func (ix *memIndex) chosen(key dfs.BlockID, allowed func(dfs.BlockID) bool) dfs.BlockID {
 	if !allowed(key) {
 		ix.mu.Unlock()
 		panic(fmt.Sprintf("the eviction policy %q chose the block %v, which is not cached or not evictable",
 			ix.config.Policy, key))
 	}
-
-	f, _ := ix.files.get(key.File)
-	b := f.blocks.get(key.Index)
-	b.usage.file = f // A block without pages is not tracked.
-	return b
+	return key
 }
 
-// idleVictim removes an idle block of one of the shares from its policy and returns it, or returns
-// nil. It prefers unread blocks, and takes others only if includeRead is set. The caller must hold
-// mu.
-func (ix *memIndex) idleVictim(shares []*share, tierIndex int, includeRead bool) *block {
+// blockOf returns a block that is cached in a backing file. The caller must hold mu.
+func (ix *memIndex) blockOf(key dfs.BlockID) (*file, *block) {
+	f, _ := ix.files.get(key.File)
+	return f, f.blocks.get(key.Index)
+}
+
+// usedBy returns the space of a cached block or packed file. The caller must hold mu.
+func (ix *memIndex) usedBy(key dfs.BlockID) int64 {
+	if p, ok := ix.findPacked(key.File); ok {
+		return p.used()
+	}
+	_, b := ix.blockOf(key)
+	return b.used
+}
+
+// sinceReread returns the time since a cached block or packed file was last reread. The caller must
+// hold mu.
+func (ix *memIndex) sinceReread(key dfs.BlockID, now time.Time) time.Duration {
+	if p, ok := ix.findPacked(key.File); ok {
+		return time.Duration(uint8(now.Sub(ix.shares.opened)/rereadUnit)-p.rereadAt) * rereadUnit
+	}
+	f, b := ix.blockOf(key)
+	return now.Sub(f.share.usage.epoch) - b.rereadAt
+}
+
+// idleVictim removes an idle block of one of the shares from its policy and returns it, if any. It
+// prefers unread blocks, and takes others only if includeRead is set. The caller must hold mu.
+func (ix *memIndex) idleVictim(shares []*share, tierIndex int, includeRead bool) (dfs.BlockID, bool) {
 	now := ix.h.Now()
-	mayEvict := func(key dfs.BlockID) bool {
-		if !ix.evictable(key) || ix.future.isPlanned(key) {
-			return false
-		}
-		f, _ := ix.files.get(key.File)
-		sinceReread := now.Sub(f.share.usage.epoch) - f.blocks.get(key.Index).rereadAt
-		return sinceReread > hotFor || !f.share.policies[tierIndex].Spare(key)
-	}
-
 	for _, sh := range shares {
-		ix.resizePolicy(sh, tierIndex)
-		b := sh.usage.idle(tierIndex, true, now, mayEvict)
-		if b == nil && includeRead {
-			b = sh.usage.idle(tierIndex, false, now, mayEvict)
+		mayEvict := func(key dfs.BlockID) bool {
+			if !ix.evictable(key) || ix.future.isPlanned(key) {
+				return false
+			}
+			return ix.sinceReread(key, now) > hotFor || !sh.policies[tierIndex].Spare(key)
 		}
 
-		if b != nil {
-			sh.policies[tierIndex].Remove(b.id(b.usage.file))
-			return b
+		ix.resizePolicy(sh, tierIndex)
+		key, ok := sh.usage.idle(tierIndex, unreadBlocks, now, mayEvict)
+		if !ok && includeRead {
+			key, ok = sh.usage.idle(tierIndex, readBlocks, now, mayEvict)
+		}
+
+		if ok {
+			sh.policies[tierIndex].Remove(key)
+			return key, true
 		}
 	}
-	return nil
+	return dfs.BlockID{}, false
 }
 
 // policyVictim asks a share's policy for a victim, if possible one that is not being read ahead.
@@ -183,7 +212,11 @@ func (ix *memIndex) awaitsReader(key dfs.BlockID) bool {
 		return false
 	}
 
-	f, _ := ix.files.get(key.File)
+	if small, ok := ix.findPacked(key.File); ok {
+		return small.read < wholeFile
+	}
+
+	f, b := ix.blockOf(key)
 	from, to := f.geometry.blockSpan(key.Index)
-	return int64(f.blocks.get(key.Index).read) < to-from
+	return int64(b.read) < to-from
 }

@@ -99,7 +99,7 @@ func (w *Writer) Append(ctx context.Context, offset int64, data []byte) error {
 // Commit writes its checksum record. On failure the space stays reserved until Abort.
 func (w *Writer) flush(ctx context.Context, index uint32, page int, data []byte) error {
 	s := w.s
-	bytes := diskUsage(int64(len(data)))
+	bytes := pageUsage(int64(len(data)))
 	if err := w.admit(ctx, index, bytes); err != nil {
 		return err
 	}
@@ -122,6 +122,7 @@ func (w *Writer) flush(ctx context.Context, index uint32, page int, data []byte)
 		return err
 	}
 
+	s.Counters.AdmittedBytes.Add(int64(len(data)))
 	b.set(w.unboundedGeometry(), page, &checksums, int64(len(data)))
 	return nil
 }
@@ -150,6 +151,7 @@ func (w *Writer) Abort() {
 	}
 
 	w.s.index.mu.Lock()
+	w.s.index.considerPacking(w.file)
 	w.s.index.releaseFile(w.file)
 	w.s.index.mu.Unlock()
 }
@@ -293,7 +295,13 @@ func (w *Writer) markWriting(ctx context.Context, index uint32) error {
 		s.index.mu.Lock()
 		other := w.file.busy[index]
 		old := w.file.blocks.get(index)
+		_, isPacked := s.index.findPacked(w.file.id)
 		switch {
+		case isPacked:
+			s.index.mu.Unlock()
+			if err := s.dropPackedAttempt(w.file.id); err != nil {
+				return err
+			}
 		case other != nil:
 			s.index.mu.Unlock()
 			if err := other.done.Wait(waitCtx); err != nil {
@@ -324,6 +332,10 @@ func (w *Writer) markWriting(ctx context.Context, index uint32) error {
 // tiers, a crash during Commit may leave only one tier's blocks. That is harmless, because the
 // write was not acknowledged.
 func (w *Writer) Commit(ctx context.Context, persisted bool) ([]uint32, error) {
+	if persisted && w.commitPacked(ctx) {
+		return []uint32{0}, nil
+	}
+
 	s := w.s
 	s.index.mu.Lock()
 	length := max(w.file.geometry.length, w.next)
@@ -365,6 +377,23 @@ func (w *Writer) Commit(ctx context.Context, persisted bool) ([]uint32, error) {
 		}
 	}
 	return w.publish(persisted)
+}
+
+// commitPacked stores a persisted write directly in a segment, and reports whether it did. That
+// needs a small file, of which the store has no earlier attempt.
+func (w *Writer) commitPacked(ctx context.Context) bool {
+	s, ref := w.s, w.ref
+	ref.Length = w.next
+	if int64(w.filled) != w.next || !s.config.isSmall(ref.geometry()) {
+		return false
+	}
+
+	s.index.mu.Lock()
+	absent := s.index.isAbsent(ref.File)
+	ref.Pinned = w.file.pinned
+	s.index.mu.Unlock()
+
+	return absent && s.fillPacked(ctx, &ref, (*w.buffer)[:w.filled], min(s.config.FillWait, s.config.WriteWait))
 }
 
 // truncate sets the file's length to w.next, after a write that ended with a short page. Only the
@@ -501,11 +530,11 @@ func (w *Writer) publish(persisted bool) (complete []uint32, err error) {
 
 	var wake []func()
 	for _, b := range blocks {
-		w.file.blocks.put(b)
+		s.index.linkBlock(w.file, b)
 		w.file.share.policies[b.tier].Add(b.id(w.file), b.used)
-		w.file.share.usage.access(&w.ref, w.file, b, true, s.h.Now())
+		w.file.share.usage.access(b.slot, b.place(&w.ref), true, s.h.Now())
 		if s.index.isComplete(w.file, b) {
-			s.index.recordChange(w.file, b.index, true)
+			s.index.recordChange(b.id(w.file), true)
 			complete = append(complete, b.index)
 		}
 		wake = append(wake, s.index.clearBusyLocked(w.file, b.index))

@@ -28,6 +28,13 @@ const (
 	DefaultLow  = 0.85
 )
 
+// A tier keeps 1/spareShare of its capacity, up to maxSpareBytes, from ordinary reservations. That
+// space holds its directories, and the copies that compaction makes before it can free anything.
+const (
+	spareShare    = 50
+	maxSpareBytes = 128 << 20
+)
+
 // Config describes a tier. Tiers must not share a directory.
 type Config struct {
 	Name          string // MEM, SSD or HDD
@@ -43,6 +50,7 @@ type Config struct {
 type Tier struct {
 	config    Config
 	fs        vfs.FS
+	usable    int64
 	high, low int64 // watermarks in bytes
 	watchdog  *disk.Watchdog
 
@@ -94,9 +102,11 @@ func Open(h host.Host, c Config) (*Tier, error) {
 		_ = parent.Close()
 	}
 
+	usable := c.CapacityBytes - min(c.CapacityBytes/spareShare, maxSpareBytes)
 	return &Tier{
-		config: c, fs: disk.Of(h), high: int64(c.High * float64(c.CapacityBytes)),
-		low:      int64(c.Low * float64(c.CapacityBytes)),
+		config: c, fs: disk.Of(h), usable: usable,
+		high:     min(int64(c.High*float64(c.CapacityBytes)), usable),
+		low:      min(int64(c.Low*float64(c.CapacityBytes)), usable),
 		watchdog: disk.NewWatchdog(h, cmp.Or(c.StallTimeout, disk.DefaultStallTimeout)),
 	}, nil
 }
@@ -109,6 +119,9 @@ func (t *Tier) Dir() string { return t.config.Dir }
 
 // Capacity returns the capacity in bytes.
 func (t *Tier) Capacity() int64 { return t.config.CapacityBytes }
+
+// Usable returns the bytes that Reserve can grant: the capacity without the spare space.
+func (t *Tier) Usable() int64 { return t.usable }
 
 // Watermarks returns the low and the high watermark in bytes.
 func (t *Tier) Watermarks() (low, high int64) { return t.low, t.high }
@@ -134,10 +147,15 @@ func (t *Tier) Accepting() error { return cmp.Or(t.Writable(), t.Stalled()) }
 
 // Reserve reserves bytes and reports whether it succeeded. It fails without blocking if the tier is
 // full or not accepting data.
-func (t *Tier) Reserve(bytes int64) bool {
+func (t *Tier) Reserve(bytes int64) bool { return t.reserve(bytes, t.usable) }
+
+// ReserveSpare is like Reserve, but may use the spare space.
+func (t *Tier) ReserveSpare(bytes int64) bool { return t.reserve(bytes, t.config.CapacityBytes) }
+
+func (t *Tier) reserve(bytes, limit int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.writableLocked() != nil || t.watchdog.Stalled() || t.used+bytes > t.config.CapacityBytes {
+	if t.writableLocked() != nil || t.watchdog.Stalled() || t.used+bytes > limit {
 		return false
 	}
 	t.used += bytes

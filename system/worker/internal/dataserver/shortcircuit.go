@@ -49,7 +49,7 @@ func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, specu
 	}
 
 	cached, ok := s.c.Store.Locate(ref, read.Offset)
-	if !ok || !filepath.IsAbs(cached.Path) {
+	if !ok || cached.Packed || !filepath.IsAbs(cached.Path) {
 		return &proto.LocalExtent{}
 	}
 

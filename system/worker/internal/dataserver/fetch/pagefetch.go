@@ -139,7 +139,7 @@ func (f *Fetcher) unregister(ref *blockstore.Ref, pf *pageFetch) {
 	f.mu.Lock()
 	delete(f.inFlight, pf.key)
 	if pf.wantedBytes > 0 {
-		f.c.Store.MarkRead(ref, pf.key.start)
+		f.c.Store.MarkFetchRead(ref, pf.key.start)
 		f.c.Store.AddReadVolume(ref, pf.key.start, min(pf.wantedBytes, pf.end-pf.key.start))
 	}
 

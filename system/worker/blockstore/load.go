@@ -1,0 +1,261 @@
+package blockstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"slices"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/packed"
+)
+
+// At a start, the store reads the indexes of the segments and none of their records. It reads the
+// first indexes before it serves, and the others in the background. Until then their files miss.
+// No record is ever appended to a segment of an earlier process.
+const (
+	// minIndexCostBytes is what an index counts for at least toward Config.EagerIndexBytes.
+	minIndexCostBytes = 64 << 10
+	// maxIndexBytes is far more than compaction lets an index grow to.
+	maxIndexBytes = 4 * maxSegmentBytes
+)
+
+// findSegments adds a tier's segments to the index as loading, oldest first, and reserves their
+// space. It removes the segments that have lost one of their two files.
+func (s *Store) findSegments(ctx context.Context, tierIndex int) error {
+	t := s.tiers[tierIndex]
+	dir := t.FS().PathJoin(t.Dir(), SegmentDir)
+	names, err := t.FS().List(dir)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return s.disk.fatalDiskError(tierIndex, err, "recover", dir)
+	}
+
+	slices.Sort(names)
+	previous := ""
+	for _, name := range names {
+		var sequence uint64
+		var salt uint32
+		if _, err := fmt.Sscanf(name, segmentName, &sequence, &salt); err != nil {
+			continue
+		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		if seg := s.index.newSegment(tierIndex, sequence, salt); seg.index.path != previous {
+			previous = seg.index.path
+			s.adoptSegment(seg)
+		}
+	}
+	return nil
+}
+
+func (s *Store) adoptSegment(seg *segment) {
+	t := s.tiers[seg.tier]
+	records, recordsErr := t.FS().Stat(seg.records.path)
+	index, indexErr := t.FS().Stat(seg.index.path)
+	if err := errors.Join(recordsErr, indexErr); err != nil || index.Size() > maxIndexBytes {
+		s.log.Warn("removing an incomplete segment; its files will be fetched again", "segment", seg.records.path,
+			"error", err)
+		s.disk.removeSegment(seg)
+		return
+	}
+
+	seg.records.size, seg.index.size = records.Size(), index.Size()
+	seg.loading = true
+	seg.exposed = true // by the earlier process
+	seg.refs = 1       // released by loadSegment
+	seg.slot = s.index.packed.segments.Add(seg)
+	seg.reserved = seg.usage()
+	t.ForceReserve(seg.reserved)
+}
+
+// startLoading loads the first segments, and starts a goroutine for the others.
+func (s *Store) startLoading() {
+	var segments []*segment
+	for tierIndex := range s.tiers {
+		segments = append(segments, s.index.segmentsOf(tierIndex)...)
+	}
+
+	for left := s.config.EagerIndexBytes; left > 0 && len(segments) > 0; segments = segments[1:] {
+		left -= max(segments[0].index.size, minIndexCostBytes)
+		s.loadSegment(segments[0])
+	}
+
+	// Discard the changes recorded so far; the first block report covers those files anyway.
+	s.index.changes.reset()
+	if len(segments) == 0 {
+		s.loaded.Set()
+		return
+	}
+
+	s.log.Info("loading the index of small files in the background", "segments", len(segments))
+	_ = s.group.Go(s.ctx, "load-segments", func() error { s.finishLoading(segments); return nil })
+}
+
+func (s *Store) finishLoading(segments []*segment) {
+	began := s.h.Now()
+	for _, seg := range segments {
+		if s.ctx.Err() != nil {
+			return
+		}
+		s.loadSegment(seg)
+	}
+
+	s.index.mu.Lock()
+	if s.index.shares.generation > 0 {
+		s.index.shares.startReassigning()
+	}
+	s.index.mu.Unlock()
+
+	s.loaded.Set()
+	s.space.wakeEvictor.TrySend(struct{}{})
+	s.log.Info("loaded the index of small files", "duration", s.h.Now().Sub(began))
+}
+
+// awaitLoaded waits until all segments are loaded or the store closes. A command for a file that is
+// not loaded yet would be lost.
+func (s *Store) awaitLoaded() error {
+	return dfs.Wrap(s.loaded.Wait(s.ctx), "load segments", "")
+}
+
+// loadSegment adds the live files of a segment to the index. A segment without any is removed.
+func (s *Store) loadSegment(seg *segment) {
+	ix := s.index
+	defer s.disk.releaseSegment(seg)
+
+	index := s.readIndex(seg)
+	unlisted := seg.records.size
+	for batch := range slices.Chunk(index.Entries, shareBatch) {
+		ix.mu.Lock()
+		for _, e := range batch {
+			unlisted -= ix.loadEntry(seg, e, index.Origins[e.Origin])
+		}
+		ix.mu.Unlock()
+	}
+
+	ix.mu.Lock()
+	defer ix.mu.Unlock()
+
+	if index.Damaged { // A later start may be able to read more.
+		seg.noteFile(dfs.FileVersion{Inode: math.MaxUint64, Version: math.MaxUint32})
+	}
+	seg.loading = false
+	seg.members = slices.Clone(seg.members) // drops the unused capacity
+	ix.addDead(seg, max(unlisted, 0)+int64(index.Updates)*packed.EntryBytes)
+	ix.earnCopies(seg.tier, seg.deadBytes)
+
+	grown := max(seg.usage()-seg.reserved, 0)
+	seg.reserved += grown
+	s.tiers[seg.tier].ForceReserve(grown)
+}
+
+// readIndex returns the intact part of a segment's index.
+func (s *Store) readIndex(seg *segment) packed.Index {
+	b := make([]byte, seg.index.size)
+	err := s.disk.withFile(seg, &seg.index, "read segment index", func(file diskFile) error {
+		if _, err := file.ReadAt(b, 0); !errors.Is(err, io.EOF) {
+			return err
+		}
+		return nil
+	})
+
+	index := packed.DecodeIndex(b, seg.salt)
+	if index.Damaged {
+		s.log.Warn("the index of a segment is damaged; the files that it lacks will be fetched again",
+			"index", seg.index.path, "error", err)
+	}
+	return index
+}
+
+// loadEntry adds a file unless it was removed or is already cached, as after a crash during a move.
+// It returns the bytes of the segment that the entry accounts for. The caller must hold mu.
+func (ix *memIndex) loadEntry(seg *segment, e packed.Entry, o packed.Origin) (listed int64) {
+	seg.noteFile(e.File)
+	listed = packed.RecordBytes(e.Length)
+
+	switch {
+	case e.Offset+listed > seg.records.size || ix.tiers[seg.tier].Failed() != nil:
+		return 0
+	case e.Flags&packed.Removed != 0:
+		ix.addDead(seg, packedUsage(e.Length))
+	case !ix.isAbsent(e.File):
+		seg.addLive(e.Record)
+		ix.killRecord(seg, e.Record)
+	default:
+		seg.addLive(e.Record)
+		ix.addPacked(seg, e.Record, origin{storeDir{o.Mount, o.Dir}, ix.shareByID(o.Share)}, loadedFlags(e.Flags))
+		ix.counters.RecoveredBlocks.Add(1)
+	}
+	return listed
+}
+
+// FreeNewer durably frees the file versions whose inode is at least firstInode, or whose version is
+// above baseVersion, so that those numbers can be used again. After an error, some may reappear at
+// the next start.
+func (s *Store) FreeNewer(firstInode dfs.InodeID, baseVersion uint32) error {
+	isNewer := func(id dfs.FileVersion) bool { return id.Inode >= firstInode || id.Version > baseVersion }
+	if err := s.awaitLoaded(); err != nil {
+		return err
+	}
+
+	s.index.mu.Lock()
+	files := s.index.allFiles()
+	s.index.mu.Unlock()
+
+	for _, f := range files {
+		if isNewer(f.id) {
+			s.Free(f.id.Inode, f.id.Version)
+		}
+	}
+
+	// All files go first, so that no move between tiers can copy one into another segment.
+	for _, seg := range s.segmentsWith(isNewer) {
+		s.disk.dropMembers(seg, isNewer)
+	}
+
+	// Damage to an index could undo a removal, so no segment may keep such a record, even dead.
+	for _, seg := range s.segmentsWith(isNewer) {
+		s.space.compact(seg)
+		s.disk.dropMembers(seg, anyFile)
+	}
+	if left := s.segmentsWith(isNewer); len(left) > 0 {
+		return dfs.Errorf(dfs.Unavailable, "remove segment", left[0].records.path, "it is in use: try again")
+	}
+	return s.syncDirectories()
+}
+
+// segmentsWith returns the segments whose field newest satisfies isNewer.
+func (s *Store) segmentsWith(isNewer func(dfs.FileVersion) bool) (segments []*segment) {
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
+
+	for tierIndex := range s.tiers {
+		segments = append(segments, s.index.segmentsOf(tierIndex)...)
+	}
+	return slices.DeleteFunc(segments, func(seg *segment) bool { return !isNewer(seg.newest) })
+}
+
+// syncDirectories makes the removal of files from the writable tiers durable.
+func (s *Store) syncDirectories() error {
+	for tierIndex, t := range s.tiers {
+		if t.Writable() != nil {
+			continue
+		}
+
+		dirs := []string{t.FS().PathJoin(t.Dir(), SegmentDir)}
+		for sub := range byte(numSubdirs) {
+			dirs = append(dirs, s.disk.subdirPath(tierIndex, sub))
+		}
+		for _, dir := range dirs {
+			if err := disk.SyncDir(t.FS(), dir); err != nil && !errors.Is(err, os.ErrNotExist) {
+				return s.disk.diskError(tierIndex, err, "sync directory", dir)
+			}
+		}
+	}
+	return nil
+}
