@@ -914,6 +914,7 @@ type ReadFilesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Files         []*FileRef             `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"` // at most 256, with 8 MiB in all
 	ReadType      ReadType               `protobuf:"varint,2,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
+	CachedOnly    bool                   `protobuf:"varint,3,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"` // a file that is not cached fails with NotFound, and does not count as read
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -960,6 +961,13 @@ func (x *ReadFilesRequest) GetReadType() ReadType {
 		return x.ReadType
 	}
 	return ReadType_READ_TYPE_CACHE
+}
+
+func (x *ReadFilesRequest) GetCachedOnly() bool {
+	if x != nil {
+		return x.CachedOnly
+	}
+	return false
 }
 
 type ReadFilesResponse struct {
@@ -1966,8 +1974,13 @@ type LocalExtent struct {
 	// A client that cannot open path can exchange this token for a file descriptor. It is empty if
 	// the worker does not pass descriptors.
 	DescriptorToken []byte `protobuf:"bytes,6,opt,name=descriptor_token,json=descriptorToken,proto3" json:"descriptor_token,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// If packed is set, path is a segment, and the whole file is the record at record_offset. The
+	// record has its own checksums. A segment also holds other users' files, so the worker never
+	// issues a descriptor token for it.
+	Packed        bool  `protobuf:"varint,7,opt,name=packed,proto3" json:"packed,omitempty"`
+	RecordOffset  int64 `protobuf:"varint,8,opt,name=record_offset,json=recordOffset,proto3" json:"record_offset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LocalExtent) Reset() {
@@ -2040,6 +2053,20 @@ func (x *LocalExtent) GetDescriptorToken() []byte {
 		return x.DescriptorToken
 	}
 	return nil
+}
+
+func (x *LocalExtent) GetPacked() bool {
+	if x != nil {
+		return x.Packed
+	}
+	return false
+}
+
+func (x *LocalExtent) GetRecordOffset() int64 {
+	if x != nil {
+		return x.RecordOffset
+	}
+	return 0
 }
 
 type ReportLocalReadsRequest struct {
@@ -2948,10 +2975,12 @@ const file_data_proto_rawDesc = "" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06cached\x18\x02 \x01(\bR\x06cached\x12\x16\n" +
 	"\x06crc32c\x18\x03 \x01(\rR\x06crc32c\x12\x12\n" +
-	"\x04data\x18\x0f \x01(\fR\x04data\"p\n" +
+	"\x04data\x18\x0f \x01(\fR\x04data\"\x91\x01\n" +
 	"\x10ReadFilesRequest\x12)\n" +
 	"\x05files\x18\x01 \x03(\v2\x13.forebay.v1.FileRefR\x05files\x121\n" +
-	"\tread_type\x18\x02 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\"?\n" +
+	"\tread_type\x18\x02 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\x12\x1f\n" +
+	"\vcached_only\x18\x03 \x01(\bR\n" +
+	"cachedOnly\"?\n" +
 	"\x11ReadFilesResponse\x12*\n" +
 	"\x05files\x18\x01 \x03(\v2\x14.forebay.v1.FileDataR\x05files\"w\n" +
 	"\bFileData\x12'\n" +
@@ -3029,7 +3058,7 @@ const file_data_proto_rawDesc = "" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\"F\n" +
 	"\x11OpenLocalResponse\x121\n" +
-	"\aextents\x18\x01 \x03(\v2\x17.forebay.v1.LocalExtentR\aextents\"\xbb\x01\n" +
+	"\aextents\x18\x01 \x03(\v2\x17.forebay.v1.LocalExtentR\aextents\"\xf8\x01\n" +
 	"\vLocalExtent\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
@@ -3037,7 +3066,9 @@ const file_data_proto_rawDesc = "" +
 	"\vchunk_bytes\x18\x04 \x01(\x03R\n" +
 	"chunkBytes\x12\x1c\n" +
 	"\tchecksums\x18\x05 \x03(\aR\tchecksums\x12)\n" +
-	"\x10descriptor_token\x18\x06 \x01(\fR\x0fdescriptorToken\"a\n" +
+	"\x10descriptor_token\x18\x06 \x01(\fR\x0fdescriptorToken\x12\x16\n" +
+	"\x06packed\x18\a \x01(\bR\x06packed\x12#\n" +
+	"\rrecord_offset\x18\b \x01(\x03R\frecordOffset\"a\n" +
 	"\x17ReportLocalReadsRequest\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x120\n" +
 	"\x05files\x18\x02 \x03(\v2\x1a.forebay.v1.LocalFileReadsR\x05files\"\xce\x01\n" +

@@ -730,6 +730,16 @@ func (m *ReadFilesRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.CachedOnly {
+		i--
+		if m.CachedOnly {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x18
+	}
 	if m.ReadType != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ReadType))
 		i--
@@ -1710,6 +1720,21 @@ func (m *LocalExtent) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.RecordOffset != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.RecordOffset))
+		i--
+		dAtA[i] = 0x40
+	}
+	if m.Packed {
+		i--
+		if m.Packed {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x38
 	}
 	if len(m.DescriptorToken) > 0 {
 		i -= len(m.DescriptorToken)
@@ -2827,6 +2852,9 @@ func (m *ReadFilesRequest) SizeVT() (n int) {
 	if m.ReadType != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.ReadType))
 	}
+	if m.CachedOnly {
+		n += 2
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -3206,6 +3234,12 @@ func (m *LocalExtent) SizeVT() (n int) {
 	l = len(m.DescriptorToken)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.Packed {
+		n += 2
+	}
+	if m.RecordOffset != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.RecordOffset))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -5155,6 +5189,26 @@ func (m *ReadFilesRequest) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 3:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field CachedOnly", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.CachedOnly = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -7621,6 +7675,45 @@ func (m *LocalExtent) UnmarshalVT(dAtA []byte) error {
 				m.DescriptorToken = []byte{}
 			}
 			iNdEx = postIndex
+		case 7:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Packed", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Packed = bool(v != 0)
+		case 8:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RecordOffset", wireType)
+			}
+			m.RecordOffset = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.RecordOffset |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

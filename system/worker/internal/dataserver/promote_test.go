@@ -40,6 +40,12 @@ func TestShortCircuitReadsPromote(t *testing.T) {
 		r, err := server.OpenLocal(t.Context(), &proto.OpenLocalRequest{Reads: []*proto.LocalRead{{File: f}}})
 		return err == nil && strings.HasPrefix(r.Extents[0].Path, dir)
 	}
-	workertest.WaitFor(t, "the hot file to be promoted", func() bool { return isOn(hot, "/mem") })
+	workertest.WaitFor(t, "the hot file to be promoted", func() bool {
+		_, err := server.ReportLocalReads(t.Context(), &proto.ReportLocalReadsRequest{
+			Bytes: hot.Length,
+			Files: []*proto.LocalFileReads{{File: hot, Bytes: hot.Length, Ranges: []*proto.Range{{Length: hot.Length}}}},
+		})
+		return err == nil && isOn(hot, "/mem")
+	})
 	workertest.WaitFor(t, "the cold file to be demoted", func() bool { return isOn(cold, "/ssd") })
 }

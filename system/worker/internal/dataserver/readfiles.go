@@ -3,6 +3,7 @@ package dataserver
 import (
 	"context"
 	"hash/crc32"
+	"sync/atomic"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -19,8 +20,16 @@ const (
 	readFilesWeightBytes = 128 << 10
 )
 
+// Several goroutines read the cached files of a call, because each read may wait for the disk.
+const (
+	filesPerReader = 4
+	maxFileReaders = 16
+)
+
+var errNotCached = dfs.Errorf(dfs.NotFound, "read files", "", "the file is not cached on this worker")
+
 // ReadFiles implements proto.DataServer. Each file succeeds or fails independently. Files that are
-// not cached are fetched concurrently.
+// not cached are fetched concurrently, unless the request is CachedOnly.
 func (s *Server) ReadFiles(ctx context.Context, q *proto.ReadFilesRequest) (*proto.ReadFilesResponse, error) {
 	const op = "read files"
 	if err := checkBatchSize(op, len(q.Files), maxReadFiles); err != nil {
@@ -47,19 +56,42 @@ func (s *Server) ReadFiles(ctx context.Context, q *proto.ReadFilesRequest) (*pro
 
 	results := make([]*proto.FileData, len(q.Files))
 	misses := host.NewGroup(s.h, 0)
-	for i, file := range q.Files {
-		s.noteRead(file, 0)
-		r := fetch.Request{File: file, Length: file.Length, ReadType: dfs.ReadType(q.ReadType), CachedOnly: true}
-		results[i] = s.readFile(ctx, r)
-		if results[i].Error != nil && file.Persisted {
-			r.CachedOnly = false
-			// If the group refuses because ctx has ended, the first error stays.
-			_ = misses.Go(ctx, "read-file", func() error { results[i] = s.readFile(ctx, r); return nil })
+	var next atomic.Int64
+	readRest := func() error {
+		for i := next.Add(1) - 1; i < int64(len(q.Files)); i = next.Add(1) - 1 {
+			file := q.Files[i]
+			r := fetch.Request{File: file, Length: file.Length, ReadType: dfs.ReadType(q.ReadType), CachedOnly: true}
+			if q.CachedOnly && !s.hasFirstPage(file) {
+				results[i] = &proto.FileData{Error: rpc.ErrorToProto(errNotCached)}
+				continue
+			}
+
+			s.noteRead(file, 0)
+			results[i] = s.readFile(ctx, r)
+			if results[i].Error != nil && file.Persisted && !q.CachedOnly {
+				r.CachedOnly = false
+				// If the group refuses because ctx has ended, the first error stays.
+				_ = misses.Go(ctx, "read-file", func() error { results[i] = s.readFile(ctx, r); return nil })
+			}
 		}
+		return nil
 	}
 
-	_ = misses.Wait(context.WithoutCancel(ctx)) // Each goroutine returns when ctx is canceled.
+	readers := host.NewGroup(s.h, 0)
+	for range min(len(q.Files)/filesPerReader, maxFileReaders) - 1 {
+		_ = readers.Go(ctx, "read-files", readRest) // This goroutine reads whatever the others do not.
+	}
+	_ = readRest()
+
+	// Each goroutine returns when ctx is canceled.
+	_ = readers.Wait(context.WithoutCancel(ctx))
+	_ = misses.Wait(context.WithoutCancel(ctx))
 	return &proto.ReadFilesResponse{Files: results}, nil
+}
+
+func (s *Server) hasFirstPage(file *proto.FileRef) bool {
+	ref, err := fetch.Ref(file)
+	return err == nil && (ref.Length == 0 || s.c.Store.Has(ref, 0))
 }
 
 func (s *Server) readFile(ctx context.Context, r fetch.Request) *proto.FileData {

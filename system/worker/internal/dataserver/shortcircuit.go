@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/packed"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/worker/blockstore"
@@ -49,19 +50,32 @@ func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, specu
 	}
 
 	cached, ok := s.c.Store.Locate(ref, read.Offset)
-	if !ok || cached.Packed || !filepath.IsAbs(cached.Path) {
+	if !ok || !filepath.IsAbs(cached.Path) {
 		return &proto.LocalExtent{}
 	}
 
-	// The worker cannot know how much the client will read, so it counts a read of one page toward
-	// the block's hotness. That is enough to promote a small file, but too little for the blocks of
-	// a large file. Those blocks therefore stay together on one tier, which passthrough requires.
-	s.c.Fetcher.RecordHit(ref, readType, read.Offset, min(cached.Length, dfs.PageSizeBytes))
 	if !speculative {
 		// ReportLocalReads does not update access times, so clients repeat OpenLocal periodically
 		// to keep them current.
 		s.accesses.Add(s.h.Now(), read.File)
 		s.planner.Read(read.File, read.Offset)
+	}
+
+	if cached.Packed {
+		// A segment holds other users' files, so it must never get a descriptor token. A client may
+		// use the location many times or not at all, so only its reports count for eviction.
+		return &proto.LocalExtent{
+			Path: cached.Path, Length: cached.Length, Packed: true, RecordOffset: cached.RecordOffset,
+		}
+	}
+
+	// A lookup counts as a read of one page toward the block's hotness. That is enough to promote a
+	// file of a few pages, but too little for the blocks of a large file. Those blocks therefore
+	// stay together on one tier, which passthrough requires.
+	if !promotedByReports(ref) {
+		s.c.Fetcher.RecordHit(ref, readType, read.Offset, min(cached.Length, dfs.PageSizeBytes))
+	}
+	if !speculative {
 		s.c.Store.MarkRead(ref, read.Offset)
 	}
 
@@ -74,6 +88,10 @@ func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, specu
 	}
 	return extent
 }
+
+// promotedByReports reports whether a file's hotness comes from ReportLocalReads instead of
+// OpenLocal. That holds for all files that are short enough to be packed.
+func promotedByReports(ref *blockstore.Ref) bool { return ref.Length <= packed.MaxFileBytes }
 
 // Bounds of one ReportLocalReads call. They limit the work that a false report can cause.
 const (
@@ -105,6 +123,10 @@ func (s *Server) ReportLocalReads(
 
 		s.traffic.files.AddN(f.File, f.Bytes)
 		s.c.Store.CountRead(ref, f.Bytes, 0)
+		if promotedByReports(ref) {
+			s.c.Fetcher.RecordHit(ref, dfs.ReadType(f.ReadType), 0, f.Bytes)
+		}
+
 		for _, r := range f.Ranges {
 			s.c.Store.MarkRead(ref, r.Offset)
 			s.c.Store.AddReadVolume(ref, r.Offset, r.Length)
