@@ -104,7 +104,12 @@ func (t *Tracker) Timeout(c *client.Client, n *inode.Node, path dfs.Path, s *dfs
 	if s.Links > 1 && !s.IsDir() { // the file can be changed through another path
 		return 0
 	}
-	// Track the path before checking the lease. A concurrent invalidation then either sees the
+	// Most files of a large data set have no lease, and must not use up maxTracked.
+	if fuseclient.For(c).LeaseRemaining(path, s) == 0 {
+		return 0
+	}
+
+	// Check the lease again after tracking the path. A concurrent invalidation then either sees the
 	// tracked path and notifies the kernel, or has already ended the lease, so that the result is
 	// 0.
 	if at, known := t.inodes.DentryOf(n.ID); !known || !t.track(path, grant{n, at, time.Now()}) {

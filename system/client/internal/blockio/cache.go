@@ -2,10 +2,7 @@ package blockio
 
 import (
 	"context"
-	"errors"
-	"runtime"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/forebay/forebay/system/client/internal/session"
@@ -187,7 +184,11 @@ func (t *content) prefetchRange(ctx context.Context, w *Worker, offset, length i
 	request := &pb.PrefetchRange{File: t.fileRef(), Offset: offset, Length: length}
 	fetched, err := int64(0), errRetryUnbatched
 	if length <= maxBatchedPrefetchBytes {
-		fetched, err = core.prefetches.do(ctx, stub, w.Address, request)
+		var result *pb.PrefetchResult
+		result, err = core.prefetches.do(ctx, stub, batchKey{w.Address, t.status.MountID}, request)
+		if err == nil {
+			fetched, err = result.FetchedBytes, rpc.ErrorFromProto(result.Error)
+		}
 	}
 
 	if err == errRetryUnbatched {
@@ -216,124 +217,12 @@ func cachingTime(bytes int64) time.Duration {
 	return time.Duration(bytes/cacheBytesPerSecond) * time.Second
 }
 
-// Limits for batching prefetches. For a small file, the RPC costs more than the fetch.
-const (
-	maxBatchedPrefetchBytes = 256 << 10 // larger ranges are not batched
-	maxPrefetchBatch        = 64        // ranges per call
-	prefetchCallsInFlight   = 2         // per prefetchKey
-)
+// maxBatchedPrefetchBytes is the length of the longest range that shares a Prefetch call.
+const maxBatchedPrefetchBytes = 256 << 10
 
-// errRetryUnbatched means that a range must be retried in its own call, because its batch failed.
-var errRetryUnbatched = errors.New("retry without batching")
-
-// prefetchBatcher combines concurrent small prefetches for one worker into one call. A single
-// caller is not delayed.
-type prefetchBatcher struct {
-	h      host.Host
-	life   context.Context // ends when the client closes
-	mu     sync.Mutex
-	queues map[prefetchKey]*prefetchQueue
-}
-
-// prefetchKey identifies the ranges that may share a call. Each under store has its own calls, so
-// one that hangs delays no other.
-type prefetchKey struct {
-	address string // of the worker
-	mount   uint64
-}
-
-// prefetchQueue holds the pending ranges for one prefetchKey.
-type prefetchQueue struct {
-	waiting []*pendingPrefetch
-	senders int
-}
-
-// pendingPrefetch is one caller's range, and its result once done is set.
-type pendingPrefetch struct {
-	request *pb.PrefetchRange
-	done    host.Event
-	fetched int64
-	err     error
-}
-
-func newPrefetchBatcher(life context.Context, h host.Host) *prefetchBatcher {
-	return &prefetchBatcher{h: h, life: life, queues: map[prefetchKey]*prefetchQueue{}}
-}
-
-// do makes a worker cache a small range. If ctx ends, the range may still be cached.
-func (k *prefetchBatcher) do(
-	ctx context.Context, stub pb.DataClient, address string, r *pb.PrefetchRange,
-) (fetched int64, err error) {
-	key := prefetchKey{address, r.File.GetMountId()}
-	own := &pendingPrefetch{request: r, done: k.h.NewEvent()}
-	k.mu.Lock()
-	l := k.queues[key]
-	if l == nil {
-		l = &prefetchQueue{}
-		k.queues[key] = l
-	}
-
-	l.waiting = append(l.waiting, own)
-	if l.senders < prefetchCallsInFlight {
-		l.senders++
-		k.h.Go("prefetch-ranges", func() { k.send(stub, key, l) })
-	}
-	k.mu.Unlock()
-
-	if err := own.done.Wait(ctx); err != nil {
-		k.mu.Lock()
-		l.waiting = slices.DeleteFunc(l.waiting, func(p *pendingPrefetch) bool { return p == own })
-		k.mu.Unlock()
-		return 0, rpc.FromStatus(err)
-	}
-	return own.fetched, own.err
-}
-
-// send makes calls until the queue is empty.
-func (k *prefetchBatcher) send(stub pb.DataClient, key prefetchKey, l *prefetchQueue) {
-	for {
-		runtime.Gosched() // Let runnable callers join the batch.
-		k.mu.Lock()
-		n := min(len(l.waiting), maxPrefetchBatch)
-		together := l.waiting[:n:n]
-		l.waiting = l.waiting[n:]
-
-		if n == 0 {
-			l.senders--
-			if l.senders == 0 {
-				delete(k.queues, key)
-			}
-			k.mu.Unlock()
-			return
-		}
-		k.mu.Unlock()
-		k.call(stub, together)
-	}
-}
-
-// call sends one batch. It uses the client's context, so that one caller's cancellation does not
-// fail the others.
-func (k *prefetchBatcher) call(stub pb.DataClient, together []*pendingPrefetch) {
-	ranges := make([]*pb.PrefetchRange, len(together))
-	for i, o := range together {
-		ranges[i] = o.request
-	}
-
-	ctx, cancel := k.h.WithTimeout(k.life, cacheBase)
-	results, err := callPrefetch(ctx, stub, pb.PrefetchReason_PREFETCH_LOAD, ranges...)
-	cancel()
-
-	for i, o := range together {
-		switch {
-		case err == nil:
-			o.fetched, o.err = results[i].FetchedBytes, rpc.ErrorFromProto(results[i].Error)
-		case len(together) == 1:
-			o.err = err
-		default:
-			o.err = errRetryUnbatched
-		}
-		o.done.Set()
-	}
+// callLoad is the batchCall for ranges that a user has asked to be cached.
+func callLoad(ctx context.Context, stub pb.DataClient, ranges []*pb.PrefetchRange) ([]*pb.PrefetchResult, error) {
+	return callPrefetch(ctx, stub, pb.PrefetchReason_PREFETCH_LOAD, ranges...)
 }
 
 // callPrefetch calls the Prefetch RPC. Unless the call fails, it returns one result for each range.

@@ -26,6 +26,7 @@ import (
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
 )
 
 // Client transfers data as one identity.
@@ -39,7 +40,10 @@ type engine struct {
 	*session.Conn
 	workers        *workerList
 	shortCircuit   *shortCircuit
-	prefetches     *prefetchBatcher
+	prefetches     *batcher[*pb.PrefetchRange, *pb.PrefetchResult]
+	lookups        *batcher[*pb.LocalRead, *pb.LocalExtent]
+	cachedReads    *batcher[*pb.FileRef, *pb.FileData]
+	cacheMisses    callBackoff[string] // of cachedReads, by the worker's address
 	prefetcher     *prefetch.Prefetcher
 	following      func(path dfs.Path, limit int) []*dfs.FileStatus
 	replay         *host.Semaphore // limits the bytes that uploads keep for resending
@@ -59,7 +63,7 @@ func New(view *session.View, following func(dfs.Path, int) []*dfs.FileStatus, tr
 	conn := view.Conn
 	e := &engine{
 		Conn: conn, following: following, shortCircuit: newShortCircuit(conn.Host, conn.Config.DisableShortCircuit),
-		prefetches: newPrefetchBatcher(conn.Context, conn.Host), replay: host.NewSemaphore(conn.Host, maxReplayBytes),
+		prefetches: newBatcher(conn, cacheBase, callLoad), replay: host.NewSemaphore(conn.Host, maxReplayBytes),
 		abandonRetries: host.NewSemaphore(conn.Host, maxAbandonRetries),
 		cacheFills:     host.NewSemaphore(conn.Host, maxCacheFills),
 		localReads:     localReporter{conn: conn, sending: host.NewMutex(conn.Host)},
@@ -67,6 +71,8 @@ func New(view *session.View, following func(dfs.Path, int) []*dfs.FileStatus, tr
 		detector:       readahead.New(conn.Context, conn.Host, conn.Config.ReadaheadBytes),
 	}
 
+	e.lookups = newBatcher(conn, localTimeout, e.callLookUp)
+	e.cachedReads = newBatcher(conn, cachedReadTimeout, e.callReadCached)
 	e.readahead.limit = conn.Config.ReadBufferBytes
 	if transport != nil {
 		e.workers = transport.core.workers

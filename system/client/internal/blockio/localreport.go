@@ -16,21 +16,22 @@ import (
 const (
 	localReportDelay   = 100 * time.Millisecond // from a read to its report
 	localReportTimeout = time.Second
-	maxReportedRanges  = 1024 // per report; further reads only add to its byte counts
+	maxReportedRanges  = 1024 // per report
+	maxPendingReports  = 32   // per worker; further reads only add to the last report's byte counts
 )
 
 // localReporter reports short-circuit reads to the workers, which cannot observe them. Workers use
-// the reports only for statistics and prefetching, so a report that fails is dropped. A
+// the reports only for statistics, eviction and prefetching, so a report that fails is dropped. A
 // localReporter is safe for concurrent use.
 type localReporter struct {
 	conn    *session.Conn
 	sending *host.Mutex // held during flush
 
 	mu      sync.Mutex
-	pending map[string]*localReport // by the worker's address; nil if no flush is scheduled
+	pending map[string][]*localReport // by the worker's address; nil if no flush is scheduled
 }
 
-// localReport holds the unreported reads of one worker's files.
+// localReport holds unreported reads of one worker's files.
 type localReport struct {
 	request pb.ReportLocalReadsRequest
 	files   map[dfs.FileVersion]*pb.LocalFileReads // indexes request.Files
@@ -43,7 +44,7 @@ func (r *localReporter) add(address string, s *dfs.FileStatus, readType dfs.Read
 	defer r.mu.Unlock()
 
 	if r.pending == nil {
-		r.pending = map[string]*localReport{}
+		r.pending = map[string][]*localReport{}
 		r.conn.Host.Go("report-local-reads", func() {
 			if r.conn.Host.Sleep(r.conn.Context, localReportDelay) == nil {
 				r.flush()
@@ -51,12 +52,18 @@ func (r *localReporter) add(address string, s *dfs.FileStatus, readType dfs.Read
 		})
 	}
 
-	report := r.pending[address]
-	if report == nil {
-		report = &localReport{files: map[dfs.FileVersion]*pb.LocalFileReads{}}
-		r.pending[address] = report
+	reports := r.pending[address]
+	if n := len(reports); n == 0 || (n < maxPendingReports && !reports[n-1].canList(s)) {
+		reports = append(reports, &localReport{files: map[dfs.FileVersion]*pb.LocalFileReads{}})
+		r.pending[address] = reports
 	}
-	report.add(s, readType, offset, length)
+	reports[len(reports)-1].add(s, readType, offset, length)
+}
+
+// canList reports whether r lists the file s or has space for it. A worker learns only from reports
+// that a packed file is in use, so files matter more than further ranges.
+func (r *localReport) canList(s *dfs.FileStatus) bool {
+	return r.ranges < maxReportedRanges || r.files[s.File()] != nil
 }
 
 func (r *localReport) add(s *dfs.FileStatus, readType dfs.ReadType, offset, length int64) {
@@ -98,8 +105,12 @@ func (r *localReporter) flush() {
 	r.mu.Unlock()
 
 	for _, address := range slices.Sorted(maps.Keys(pending)) {
-		if stub, err := r.conn.DataClient(address, ""); err == nil {
-			_, _ = stub.ReportLocalReads(ctx, &pending[address].request)
+		stub, err := r.conn.DataClient(address, "")
+		if err != nil {
+			continue
+		}
+		for _, report := range pending[address] {
+			_, _ = stub.ReportLocalReads(ctx, &report.request)
 		}
 	}
 }

@@ -107,21 +107,77 @@ func (c *Client) readBatch(
 	}
 
 	for j, got := range response.Files {
-		s := files[b.indexes[j]]
-		if got.Error != nil || int64(len(got.Data)) != s.Length {
-			continue
-		} else if crc32.Checksum(got.Data, castagnoli) != got.Crc32C {
-			c.core.Counters.CorruptChunks.Add(1)
-			continue
+		if i := b.indexes[j]; c.acceptFile(files[i], readType, got) {
+			results[i].Data = got.Data
 		}
-
-		results[b.indexes[j]].Data = got.Data
-		c.core.Counters.BytesRead.Add(s.Length)
-		if got.Cached {
-			c.core.Counters.BytesFromCache.Add(s.Length)
-		}
-		c.noteRead(s, readType, s.Length, got.Cached)
 	}
+}
+
+// acceptFile reports whether got is the intact content of the file s, and if so counts the read.
+func (c *Client) acceptFile(s *dfs.FileStatus, readType dfs.ReadType, got *pb.FileData) bool {
+	if got.Error != nil || int64(len(got.Data)) != s.Length {
+		return false
+	}
+	if crc32.Checksum(got.Data, castagnoli) != got.Crc32C {
+		c.core.Counters.CorruptChunks.Add(1)
+		return false
+	}
+
+	c.core.Counters.BytesRead.Add(s.Length)
+	if got.Cached {
+		c.core.Counters.BytesFromCache.Add(s.Length)
+	}
+	c.noteRead(s, readType, s.Length, got.Cached)
+	return true
+}
+
+// Limits of readCached.
+const (
+	// maxCachedReadBytes is the length above which a stream is as cheap, because it copies less.
+	maxCachedReadBytes = 32 << 10
+	// cachedReadTimeout leaves a slow worker to the streams, which detect and avoid it.
+	cachedReadTimeout = slowChunk
+)
+
+// readCached fills p with a whole small file from a worker whose segments this process cannot open,
+// and reports whether it did. Concurrent reads share a ReadFiles call. The call fetches nothing, so
+// that a miss cannot delay the other reads.
+func (c *Client) readCached(ctx context.Context, file *dfs.FileStatus, p []byte) bool {
+	if file.Length > min(maxCachedReadBytes, file.BlockSize) {
+		return false
+	}
+
+	t := newContent(c, file)
+	workers, err := t.candidates(ctx, 0)
+	if err != nil {
+		return false
+	}
+
+	address := workers[0].Address
+	if c.core.shortCircuit.mayBeLocal(localSource{address, true}) || !c.core.cacheMisses.worthAsking(address) {
+		return false
+	}
+
+	stub, err := c.DataClient(address)
+	if err != nil {
+		return false
+	}
+
+	got, err := c.core.cachedReads.do(ctx, stub, batchKey{address, file.MountID}, t.fileRef())
+	hit := err == nil && c.acceptFile(file, c.core.Config.ReadType, got)
+	c.core.cacheMisses.record(address, hit)
+	if hit {
+		copy(p, got.Data)
+	}
+	return hit
+}
+
+// callReadCached is the batchCall of readCached.
+func (c *engine) callReadCached(ctx context.Context, stub pb.DataClient, files []*pb.FileRef) ([]*pb.FileData, error) {
+	response, err := stub.ReadFiles(ctx, &pb.ReadFilesRequest{
+		Files: files, ReadType: pb.ReadType(c.Config.ReadType), CachedOnly: true,
+	})
+	return response.GetFiles(), err
 }
 
 // ReadWhole returns the content of a file, all of one version.

@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/access"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/packed"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
@@ -19,12 +20,12 @@ import (
 //
 // The worker returns a path and checksums, and does not pin the data. Every chunk is verified, so
 // data that was evicted, moved or damaged causes a fallback to streaming and never a wrong result.
-// A client that cannot open the path gets a descriptor from the worker.
+// A client that cannot open the path gets a descriptor from the worker, unless the path is a
+// segment of packed files.
 
 // Limits for short-circuit reads.
 const (
 	maxLocalExtents = 1024            // open cache files per client
-	maxSkipExponent = 10              // at most 2^10-1 lookups in a row are skipped at a worker
 	localTimeout    = 2 * time.Second // the timeout of OpenLocal and UpdateBackingFile calls
 	maxLocalChunk   = 1 << 20         // the largest accepted checksum chunk
 )
@@ -35,26 +36,37 @@ type shortCircuit struct {
 	open    atomic.Int64              // the number of open cache files, at most maxLocalExtents
 	stalled atomic.Pointer[time.Time] // when descriptor passing last timed out
 
-	mu sync.Mutex
-	// skips holds, by address, the workers whose last OpenLocal response gave no readable local
-	// file.
-	skips map[string]*skipState
+	callBackoff[localSource] // of OpenLocal calls, which are useful if they lead to a readable file
 
-	local sync.Map // addresses of workers known to be on this machine
+	local      sync.Map    // the localSources whose files this process can open
+	readsSmall atomic.Bool // local has had a source of small files
 
 	locations locationCache
 }
 
-func (n *shortCircuit) isLocal(address string) bool {
-	_, ok := n.local.Load(address)
+// localSource is either the small files or the other files of one worker. They are tracked
+// separately, because a client that may not open segments can still get descriptors of large files.
+type localSource struct {
+	address string
+	small   bool
+}
+
+func (n *shortCircuit) isLocal(source localSource) bool {
+	_, ok := n.local.Load(source)
 	return ok
 }
 
-// skipState is the backoff for OpenLocal calls to one worker. Each call that yields no local file
-// doubles the number of calls that are skipped afterwards.
-type skipState struct {
-	refusals int
-	skip     int // lookups to skip before the next one
+// mayBeLocal reports whether a source is local, or it is time to find that out again. Otherwise it
+// counts a lookup as skipped.
+func (n *shortCircuit) mayBeLocal(source localSource) bool {
+	return n.disk != nil && (n.isLocal(source) || !n.skipped(source))
+}
+
+func (n *shortCircuit) markLocal(source localSource) {
+	n.local.LoadOrStore(source, true)
+	if source.small {
+		n.readsSmall.Store(true)
+	}
 }
 
 // newShortCircuit enables short-circuit reads unless disabled is set or h has no shared disk.
@@ -63,41 +75,11 @@ func newShortCircuit(h host.Host, disabled bool) *shortCircuit {
 	if disabled {
 		disk = nil
 	}
-	return &shortCircuit{disk: disk, skips: make(map[string]*skipState)}
-}
 
-// worthAsking reports whether to call OpenLocal at the worker now, or to skip the call because
-// recent ones yielded no local file.
-func (n *shortCircuit) worthAsking(address string) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	s := n.skips[address]
-	if s == nil || s.skip == 0 {
-		return true
-	}
-	s.skip--
-	return false
-}
-
-// record updates the backoff for a worker. useful reports whether its OpenLocal response led to a
-// readable local file.
-func (n *shortCircuit) record(address string, useful bool) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-
-	if useful {
-		delete(n.skips, address)
-		return
-	}
-
-	s := n.skips[address]
-	if s == nil {
-		s = &skipState{}
-		n.skips[address] = s
-	}
-
-	s.refusals = min(s.refusals+1, maxSkipExponent)
-	s.skip = 1<<s.refusals - 1
+	n := &shortCircuit{disk: disk}
+	n.locations.entries.Limit = maxLocations
+	n.locations.records = newRecordCache()
+	return n
 }
 
 // localExtent is a range of a file version in an open local cache file.
@@ -114,6 +96,16 @@ type localExtent struct {
 	chunkBytes int64
 	checksums  []uint32 // one per chunk
 	identity   cacheFile
+	record     *packed.Record // if not nil, file is a segment, and the three fields above are unused
+}
+
+// newLocalExtent converts e, a plausible extent of the file s. The caller must set its file.
+func newLocalExtent(s *dfs.FileStatus, e *pb.LocalExtent) localExtent {
+	l := localExtent{from: e.Offset, to: e.Offset + e.Length, chunkBytes: e.ChunkBytes, checksums: e.Checksums}
+	if e.Packed {
+		l.record = &packed.Record{File: s.File(), Offset: e.RecordOffset, Length: s.Length}
+	}
+	return l
 }
 
 // readLocal reads a prefix of p by a short-circuit read. It returns 0 if the caller must use a
@@ -139,7 +131,7 @@ func (t *content) readLocal(ctx context.Context, readType dfs.ReadType, p []byte
 	n, err := part.read(p, offset)
 	t.releaseExtent(part, err != nil)
 	if err != nil {
-		t.c.core.shortCircuit.record(part.address, false)
+		t.c.core.shortCircuit.record(localSource{part.address, isSmallPersisted(t.status)}, false)
 		return 0
 	}
 
@@ -225,26 +217,33 @@ func (t *content) closeExtent(part *localExtent) {
 // the stream reports any real error.
 func (t *content) lookUpLocal(ctx context.Context, readType dfs.ReadType, offset int64) *localExtent {
 	sc := t.c.core.shortCircuit
-	index, _ := t.blockAt(offset)
-	candidates, err := t.candidates(ctx, index)
-	if err != nil || !sc.worthAsking(candidates[0].Address) {
+	if sc.locations.takeMiss(t.status.File()) {
 		return nil
 	}
 
-	address := candidates[0].Address
+	index, _ := t.blockAt(offset)
+	candidates, err := t.candidates(ctx, index)
+	if err != nil {
+		return nil
+	}
+
+	source := localSource{candidates[0].Address, isSmallPersisted(t.status)}
+	if !sc.worthAsking(source) {
+		return nil
+	}
 	if sc.open.Add(1) > maxLocalExtents {
 		sc.open.Add(-1)
 		return nil
 	}
 
-	part := t.openLocal(ctx, address, readType, offset)
-	sc.record(address, part != nil)
+	part := t.openLocal(ctx, source.address, readType, offset)
+	sc.record(source, part != nil)
 	if part == nil {
 		sc.open.Add(-1)
 		return nil
 	}
 
-	sc.local.LoadOrStore(address, true)
+	sc.markLocal(source)
 	t.setExtent(part)
 	return part
 }
@@ -272,19 +271,22 @@ func (t *content) openLocal(ctx context.Context, address string, readType dfs.Re
 	}
 
 	h := t.c.core.Host
-	part := &localExtent{
-		until: h.Now().Add(access.Interval), address: address, from: extent.Offset, to: extent.Offset + extent.Length,
-		chunkBytes: extent.ChunkBytes, checksums: extent.Checksums,
-	}
-	if file, err := t.c.core.shortCircuit.disk.OpenFile(extent.Path); err == nil {
-		part.file, part.identity = file, t.verified.identify(h, address, extent.Path, file)
-	} else {
+	part := newLocalExtent(t.status, extent)
+	part.until = h.Now().Add(access.Interval)
+	part.address = address
+
+	part.file, err = t.c.core.shortCircuit.disk.OpenFile(extent.Path)
+	switch {
+	case extent.Packed: // A segment has no descriptor token, and must never become a backing file.
+	case err == nil:
+		part.identity = t.verified.identify(h, address, extent.Path, part.file)
+	default:
 		part.file, err = t.c.core.openWithToken(extent.Path, extent.DescriptorToken)
-		if err != nil {
-			return nil
-		}
 	}
-	return part
+	if err != nil {
+		return nil
+	}
+	return &part
 }
 
 // openWithToken obtains a descriptor for a cache file over the worker's Unix socket. Any local
@@ -309,8 +311,13 @@ var chunks = sync.Pool{New: func() any { b := make([]byte, 64<<10); return &b }}
 // read reads a prefix of p at offset, which must be in the extent. Whole chunks are read directly
 // into p, and a partial chunk through a buffer.
 func (l *localExtent) read(p []byte, offset int64) (int, error) {
-	start := offset - offset%l.chunkBytes
 	n := min(int64(len(p)), l.to-offset)
+	if l.record != nil {
+		_, err := l.record.Read(l.file, p[:n], offset)
+		return int(n), err
+	}
+
+	start := offset - offset%l.chunkBytes
 	if offset+n < l.to {
 		n -= n % l.chunkBytes
 	}

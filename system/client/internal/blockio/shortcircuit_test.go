@@ -143,9 +143,9 @@ func TestLookupBackoff(t *testing.T) {
 
 	asked := 0
 	for range 5000 {
-		if n.worthAsking("w") {
+		if n.worthAsking(localSource{address: "w"}) {
 			asked++
-			n.record("w", false)
+			n.record(localSource{address: "w"}, false)
 		}
 	}
 
@@ -153,12 +153,12 @@ func TestLookupBackoff(t *testing.T) {
 		t.Errorf("%d requests of 5000", asked)
 	}
 
-	for !n.worthAsking("w") {
+	for !n.worthAsking(localSource{address: "w"}) {
 	}
 
-	n.record("w", true)
+	n.record(localSource{address: "w"}, true)
 	for range 10 {
-		if !n.worthAsking("w") || !n.worthAsking("other") {
+		if !n.worthAsking(localSource{address: "w"}) || !n.worthAsking(localSource{address: "other"}) {
 			t.Fatal("lookups are still skipped after a successful one")
 		}
 	}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
+	"github.com/forebay/forebay/system/packed"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
@@ -18,23 +20,24 @@ import (
 const (
 	// MaxLocalFiles is the number of files in one batch.
 	MaxLocalFiles = 64
-	// maxSmallFileBytes keeps the number of checksums in a batch small.
-	maxSmallFileBytes = 1 << 20
+	// maxSmallFileBytes is the length of the longest file that a worker may have packed.
+	maxSmallFileBytes = packed.MaxFileBytes
 	// minReadsPerSecond is the rate of small-file reads below which nothing is batched. A lookup
-	// delays the file's eviction at the worker, so files should not be looked up needlessly.
+	// delays the eviction of an unpacked file, so files should not be looked up needlessly.
 	minReadsPerSecond = 100
-	// missRetryDelay is how long to wait before looking up a file again that was not cached
-	// locally.
+	// missRetryDelay is how long to wait before a file that was not cached locally joins another
+	// file's batch again.
 	missRetryDelay = 10 * time.Second
-	// maxLocations bounds the location cache, which is cleared when it is full.
-	maxLocations = 1 << 18
+	// maxLocations bounds the lookups that are pending, have missed, or have found an unpacked file.
+	maxLocations = 1 << 17
 )
 
-// locationCache holds the results of batched lookups until they are used. It needs no invalidation,
-// because file versions are immutable and every read verifies checksums.
+// locationCache holds the results of batched lookups. It needs no invalidation, because file
+// versions are immutable and every read verifies checksums.
 type locationCache struct {
 	mu      sync.Mutex
-	entries map[dfs.FileVersion]*location
+	entries flow.RecentMap[dfs.FileVersion, *location]
+	records recordCache // a lookup that finds a packed file moves here from entries
 
 	reads       int // reads since windowStart
 	windowStart time.Time
@@ -47,61 +50,117 @@ type location struct {
 	done    host.Event      // shared by the batch; extent is valid once it is set
 	extent  *pb.LocalExtent // nil if the file is not cached whole on this machine
 	address string          // the worker that has extent
+
+	demanded   bool // the file is being read, not just likely to be read
+	justMissed bool // see takeMiss
 }
 
 // ReadSmallFile implements fuseclient.Client.ReadSmallFile.
 func (c *Client) ReadSmallFile(
 	ctx context.Context, file *dfs.FileStatus, p []byte, upcoming func() []*dfs.FileStatus,
 ) bool {
-	if !isSmallPersisted(file) || int64(len(p)) < file.Length || c.core.Counters.BytesLocal.Load() == 0 {
+	if !isSmallPersisted(file) || int64(len(p)) < file.Length {
 		return false
 	}
 
-	cache, now := &c.core.shortCircuit.locations, c.core.Host.Now()
-	l, batching := cache.find(file.File(), now)
-	if l == nil {
-		if !batching {
-			return false
-		}
-
-		var next []*dfs.FileStatus
-		if upcoming != nil {
-			next = upcoming()
-		}
-		if len(next) == 0 {
-			next = c.core.following(file.Path, MaxLocalFiles)
-		}
-
-		done := c.core.Host.NewEvent()
-		var batch []pendingLocation
-		l, batch = cache.begin(append([]*dfs.FileStatus{file}, next...), now, done)
-		c.lookUpLocations(ctx, batch)
-		done.Set()
+	p = p[:file.Length]
+	batching := c.core.shortCircuit.locations.countRead(c.core.Host.Now())
+	if c.core.shortCircuit.readsSmall.Load() && c.readSmallLocally(ctx, file, p, batching, upcoming) {
+		return true
 	}
+	return batching && c.readCached(ctx, file, p)
+}
 
-	if l.done.Wait(ctx) != nil || l.extent == nil {
-		return false
+// readSmallLocally fills p with a whole file by a short-circuit read, and reports whether it did.
+func (c *Client) readSmallLocally(
+	ctx context.Context, file *dfs.FileStatus, p []byte, batching bool, upcoming func() []*dfs.FileStatus,
+) bool {
+	address, ok := c.readKnownRecord(file, p)
+	if !ok {
+		address, ok = c.readLocation(ctx, file, p, c.locationOf(ctx, file, batching, upcoming))
 	}
-
-	// Use each location only once. The worker does not see short-circuit reads, so only a new
-	// lookup shows it that the file is still in use.
-	cache.remove(file.File())
-	if c.core.readExtent(l.extent, p[:file.Length]) != nil {
+	if !ok {
 		return false
 	}
 
 	c.NoteAccess(file)
-	c.noteLocalRead(l.address, file, c.core.Config.ReadType, 0, file.Length)
+	c.noteLocalRead(address, file, c.core.Config.ReadType, 0, file.Length)
 	return true
+}
+
+// readKnownRecord fills p with a packed file that needs no lookup, and returns its worker's
+// address.
+func (c *Client) readKnownRecord(file *dfs.FileStatus, p []byte) (address string, ok bool) {
+	cache := &c.core.shortCircuit.locations
+	at, ok := cache.findRecord(file.File(), c.core.Host.Now())
+	if !ok {
+		return "", false
+	}
+
+	record := packed.Record{File: file.File(), Offset: at.offset, Length: file.Length}
+	if err := record.ReadWhole(extentFile{c: c.core, path: at.segment.path}, p); err != nil {
+		cache.remove(file.File()) // Compaction has probably moved the record.
+		return "", false
+	}
+	return at.segment.address, true
+}
+
+// locationOf returns the location of file. If there is none, it looks up a batch if batching is
+// set, and otherwise returns nil.
+func (c *Client) locationOf(
+	ctx context.Context, file *dfs.FileStatus, batching bool, upcoming func() []*dfs.FileStatus,
+) *location {
+	cache, now := &c.core.shortCircuit.locations, c.core.Host.Now()
+	if l := cache.find(file.File(), now); l != nil || !batching {
+		return l
+	}
+
+	var next []*dfs.FileStatus
+	if upcoming != nil {
+		next = upcoming()
+	}
+	if len(next) == 0 {
+		next = c.core.following(file.Path, MaxLocalFiles)
+	}
+
+	done := c.core.Host.NewEvent()
+	defer done.Set()
+
+	l, batch := cache.begin(append([]*dfs.FileStatus{file}, next...), now, done)
+	c.lookUpLocations(ctx, batch)
+	return l
+}
+
+// readLocation waits for the lookup l, which may be nil, and fills p with the file. It returns the
+// address of the file's worker.
+func (c *Client) readLocation(
+	ctx context.Context, file *dfs.FileStatus, p []byte, l *location,
+) (address string, ok bool) {
+	if l == nil || l.done.Wait(ctx) != nil || l.extent == nil {
+		return "", false
+	}
+
+	part := newLocalExtent(file, l.extent)
+	part.file = extentFile{c.core, l.extent.Path, l.extent.DescriptorToken}
+	_, err := part.read(p, 0)
+
+	sc := c.core.shortCircuit
+	if err != nil || !l.extent.Packed {
+		// The location of an unpacked file is used once, because its lookup counts as its access.
+		sc.locations.remove(file.File())
+	}
+	if l.extent.Packed && isInaccessible(err) {
+		sc.local.Delete(localSource{l.address, true}) // Batches resume once a single read succeeds.
+	}
+	return l.address, err == nil
 }
 
 func isSmallPersisted(s *dfs.FileStatus) bool {
 	return s.Length > 0 && s.Length <= maxSmallFileBytes && s.Persist == dfs.Persisted && !s.Unreadable
 }
 
-// find counts a read and returns the version's location, or nil if it must be looked up. batching
-// reports whether the read rate justifies a batch.
-func (c *locationCache) find(version dfs.FileVersion, now time.Time) (l *location, batching bool) {
+// countRead counts a read, and reports whether the read rate justifies a batch.
+func (c *locationCache) countRead(now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.reads++
@@ -110,11 +169,45 @@ func (c *locationCache) find(version dfs.FileVersion, now time.Time) (l *locatio
 		c.reads = 0
 		c.windowStart = now
 	}
-	return c.getLocked(version, now), c.batching && now.Sub(c.windowStart) <= time.Second
+	return c.batching && now.Sub(c.windowStart) <= time.Second
+}
+
+// find returns the version's location, or nil if it must be looked up. It discards an earlier miss,
+// because the file may have been prefetched since then.
+func (c *locationCache) find(version dfs.FileVersion, now time.Time) *location {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	l := c.getLocked(version, now)
+	if l != nil && l.extent == nil && l.done.IsSet() {
+		c.entries.Delete(version)
+		return nil
+	}
+	return l
+}
+
+func (c *locationCache) findRecord(version dfs.FileVersion, now time.Time) (recordLocation, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.records.get(version, now)
+}
+
+// takeMiss reports, only once, that ReadSmallFile has found a version not to be cached. The read to
+// which its caller falls back then need not ask the worker again.
+func (c *locationCache) takeMiss(version dfs.FileVersion) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	l := c.entries.Get(version)
+	if l == nil || !l.justMissed {
+		return false
+	}
+	c.entries.Delete(version)
+	return true
 }
 
 func (c *locationCache) getLocked(version dfs.FileVersion, now time.Time) *location {
-	if l := c.entries[version]; l != nil && (l.extent != nil || now.Sub(l.started) < missRetryDelay) {
+	if l := c.entries.Get(version); l != nil && (l.extent != nil || now.Sub(l.started) < missRetryDelay) {
 		return l
 	}
 	return nil
@@ -135,30 +228,47 @@ func (c *locationCache) begin(
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.entries == nil || len(c.entries) >= maxLocations {
-		c.entries = make(map[dfs.FileVersion]*location)
-	}
-
-	for _, s := range files {
-		if len(batch) < MaxLocalFiles && isSmallPersisted(s) && c.getLocked(s.File(), now) == nil {
-			l := &location{started: now, done: done}
-			c.entries[s.File()] = l
+	first = c.getLocked(files[0].File(), now)
+	for i, s := range files {
+		known := c.getLocked(s.File(), now) != nil || (i > 0 && c.records.has(s.File()))
+		if len(batch) < MaxLocalFiles && isSmallPersisted(s) && !known {
+			l := &location{started: now, done: done, demanded: i == 0}
+			c.entries.Put(s.File(), l)
 			batch = append(batch, pendingLocation{l, s})
 		}
 	}
-	return c.entries[files[0].File()], batch
+
+	if first == nil {
+		first = batch[0].location
+	}
+	return first, batch
 }
 
-func (c *locationCache) complete(l *location, address string, extent *pb.LocalExtent) {
+// complete stores a worker's response to a lookup, and reports whether the file can be read.
+func (c *locationCache) complete(p pendingLocation, address string, e *pb.LocalExtent) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	l.address, l.extent = address, extent
+
+	version := p.file.File()
+	c.records.remove(version)
+	if e.Path == "" || e.Offset != 0 || e.Length != p.file.Length || !plausible(e) {
+		p.justMissed = p.demanded && e.Path == ""
+		return false
+	}
+
+	p.address, p.extent = address, e
+	if e.Packed {
+		c.entries.Delete(version)
+		c.records.put(version, address, e, p.started)
+	}
+	return true
 }
 
 func (c *locationCache) remove(version dfs.FileVersion) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.entries, version)
+	c.entries.Delete(version)
+	c.records.remove(version)
 }
 
 // lookUpLocations groups the files of batch by their preferred worker, and sends one OpenLocal call
@@ -180,8 +290,9 @@ func (c *Client) lookUpLocations(ctx context.Context, batch []pendingLocation) {
 	}
 
 	for _, address := range addresses {
-		if near := c.core.shortCircuit; near.isLocal(address) && near.worthAsking(address) {
-			near.record(address, c.lookUpAt(ctx, address, byWorker[address]))
+		source := localSource{address, true}
+		if sc := c.core.shortCircuit; sc.isLocal(source) && sc.worthAsking(source) {
+			sc.record(source, c.lookUpAt(ctx, address, byWorker[address]))
 		}
 	}
 }
@@ -193,52 +304,67 @@ func (c *Client) lookUpAt(ctx context.Context, address string, batch []pendingLo
 		return false
 	}
 
-	request := &pb.OpenLocalRequest{ReadType: pb.ReadType(c.core.Config.ReadType), Speculative: true}
-	for _, p := range batch {
-		request.Reads = append(request.Reads, &pb.LocalRead{File: refOf(p.file)})
+	reads := make([]*pb.LocalRead, len(batch))
+	for i, p := range batch {
+		reads[i] = &pb.LocalRead{File: refOf(p.file)}
 	}
 
 	ctx, cancel := c.core.Host.WithTimeout(ctx, localTimeout)
 	defer cancel()
 
-	response, err := stub.OpenLocal(ctx, request)
-	if err != nil || len(response.Extents) > len(batch) {
+	extents := make([]*pb.LocalExtent, 1)
+	if len(reads) == 1 { // Shuffled reads cannot be predicted, but concurrent ones can share a call.
+		extents[0], err = c.core.lookups.do(ctx, stub, batchKey{address: address}, reads[0])
+	} else {
+		extents, err = c.core.callLookUp(ctx, stub, reads)
+	}
+	if err != nil || len(extents) > len(batch) {
 		return false
 	}
 
-	for i, e := range response.Extents {
-		if e.Path != "" && e.Offset == 0 && e.Length == batch[i].file.Length && plausible(e) {
-			c.core.shortCircuit.locations.complete(batch[i].location, address, e)
+	for i, e := range extents {
+		if c.core.shortCircuit.locations.complete(batch[i], address, e) {
 			found = true
 		}
 	}
 	return found
 }
 
+// callLookUp is the batchCall for the locations of small files.
+func (c *engine) callLookUp(ctx context.Context, stub pb.DataClient, reads []*pb.LocalRead) ([]*pb.LocalExtent, error) {
+	response, err := stub.OpenLocal(ctx, &pb.OpenLocalRequest{
+		Reads: reads, ReadType: pb.ReadType(c.Config.ReadType), Speculative: true,
+	})
+	return response.GetExtents(), err
+}
+
 // plausible reports whether an extent's offset, length and checksums are consistent.
 func plausible(e *pb.LocalExtent) bool {
+	if e.Packed {
+		return e.Offset == 0 // Reading the record verifies the rest.
+	}
 	return e.ChunkBytes > 0 && e.ChunkBytes <= maxLocalChunk && e.Offset%e.ChunkBytes == 0 &&
 		int64(len(e.Checksums)) == (e.Length+e.ChunkBytes-1)/e.ChunkBytes
 }
 
-// readExtent fills p with a whole file and verifies it.
-func (c *engine) readExtent(e *pb.LocalExtent, p []byte) error {
-	part := localExtent{file: extentFile{c, e}, to: e.Length, chunkBytes: e.ChunkBytes, checksums: e.Checksums}
-	return part.readVerified(p, 0)
+// isInaccessible reports whether an open has failed as it does for another user or in a container.
+func isInaccessible(err error) bool {
+	return errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)
 }
 
 // extentFile is a worker's cache file that is opened for each read.
 type extentFile struct {
-	c      *engine
-	extent *pb.LocalExtent
+	c     *engine
+	path  string
+	token []byte // empty if the worker passes no descriptor
 }
 
 func (f extentFile) ReadAt(p []byte, offset int64) (int, error) {
-	n, err := f.c.shortCircuit.disk.ReadFileAt(f.extent.Path, p, offset)
-	if !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrNotExist) {
+	n, err := f.c.shortCircuit.disk.ReadFileAt(f.path, p, offset)
+	if len(f.token) == 0 || !isInaccessible(err) {
 		return n, err
 	}
-	file, err := f.c.openWithToken(f.extent.Path, f.extent.DescriptorToken)
+	file, err := f.c.openWithToken(f.path, f.token)
 	if err != nil {
 		return 0, err
 	}

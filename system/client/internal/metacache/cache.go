@@ -475,7 +475,7 @@ func (s *Cache) Following(path dfs.Path, limit int) (files []*dfs.FileStatus) {
 	}
 
 	for _, next := range s.list[k.index+1 : min(k.index+limit, len(s.list))] {
-		if next.path.Parent() == path.Parent() {
+		if next.parent == k.parent {
 			files = append(files, next.statuses[len(next.statuses)-1].status)
 		}
 	}

@@ -55,7 +55,7 @@ const (
 
 	// At either limit, all directories are forgotten.
 	maxDirectories = 1 << 16
-	maxReadFiles   = 1 << 18
+	maxReadFiles   = 1 << 20 // at about 40 bytes each, until the listing of their directory ends
 )
 
 // store is the state of one under-store mount. Prefetcher.mu guards it.

@@ -1,0 +1,69 @@
+package blockio
+
+import "sync"
+
+// maxSkipExponent limits the calls that are skipped in a row to 2^10-1.
+const maxSkipExponent = 10
+
+// callBackoff makes optional calls rare while they are useless. Each useless call to a target
+// doubles the number of calls that are skipped afterwards. It is safe for concurrent use.
+type callBackoff[T comparable] struct {
+	mu    sync.Mutex
+	skips map[T]*skipState // the targets whose last call was useless
+}
+
+type skipState struct {
+	refusals int
+	skip     int // calls to skip before the next one
+}
+
+// worthAsking reports whether to make a call now. Otherwise it counts the call as skipped.
+func (b *callBackoff[T]) worthAsking(target T) bool {
+	if b.skipped(target) {
+		return false
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if s := b.skips[target]; s != nil && s.refusals == maxSkipExponent {
+		s.skip = 1<<maxSkipExponent - 1 // Concurrent callers must not all try a hopeless target.
+	}
+	return true
+}
+
+// skipped counts a call as skipped, and returns false instead if the next call is due.
+func (b *callBackoff[T]) skipped(target T) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	s := b.skips[target]
+	if s == nil || s.skip == 0 {
+		return false
+	}
+	s.skip--
+	return true
+}
+
+// record updates the backoff with the outcome of a call.
+func (b *callBackoff[T]) record(target T, useful bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if useful {
+		delete(b.skips, target)
+		return
+	}
+
+	if b.skips == nil {
+		b.skips = make(map[T]*skipState)
+	}
+	s := b.skips[target]
+	if s == nil {
+		s = &skipState{}
+		b.skips[target] = s
+	}
+
+	s.refusals = min(s.refusals+1, maxSkipExponent)
+	s.skip = 1<<s.refusals - 1
+}
