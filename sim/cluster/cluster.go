@@ -54,6 +54,7 @@ import (
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker"
+	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
 // Ports, paths and identities shared by all simulated clusters.
@@ -421,7 +422,8 @@ func (c *Cluster) WorkerAddress(i int) string { return c.Workers[i].Name() + ":"
 // whether the path is the data file, which stores each byte at its file offset.
 func ParseBackingFile(name string) (f dfs.FileVersion, data, ok bool) {
 	var suffix string
-	if _, err := fmt.Sscanf(path.Base(name), "%16x-%8x.%s", &f.Inode, &f.Version, &suffix); err != nil {
+	if _, err := fmt.Sscanf(path.Base(name), "%16x-%8x.%s", &f.Inode, &f.Version, &suffix); err != nil ||
+		(suffix != "data" && suffix != "meta") {
 		return dfs.FileVersion{}, false, false
 	}
 	return f, suffix == "data", true
@@ -443,6 +445,22 @@ func (c *Cluster) OnDisk(i int) (files []dfs.FileVersion) {
 		}
 	}
 	return files
+}
+
+// SegmentBytes returns the size of the segments on each tier of the i-th worker.
+func (c *Cluster) SegmentBytes(i int) []int64 {
+	fs := c.Workers[i].FS()
+	bytes := make([]int64, len(c.cfg.Settings.Worker.Tiers))
+	for tierIndex, t := range c.cfg.Settings.Worker.Tiers {
+		dir := fs.PathJoin(t.Dir, blockstore.SegmentDir)
+		names, _ := fs.List(dir) // a missing directory holds nothing
+		for _, name := range names {
+			if info, err := fs.Stat(fs.PathJoin(dir, name)); err == nil {
+				bytes[tierIndex] += info.Size()
+			}
+		}
+	}
+	return bytes
 }
 
 // MasterDirs is a master's journal and inode store. The zero value stands for empty directories.

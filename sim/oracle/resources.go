@@ -20,6 +20,16 @@ func (o Capacity) Check(worker string, tiers []*proto.TierInfo) {
 	}
 }
 
+// CheckSegments checks that each working tier counts at least the bytes of its segments on disk.
+func (o Capacity) CheckSegments(worker string, tiers []*proto.TierInfo, segmentBytes []int64) {
+	for i, t := range tiers {
+		if !t.Failed && segmentBytes[i] > t.UsedBytes {
+			o.Log.Report("capacity", "worker %s: tier %s counts %d bytes, but its segments alone have %d",
+				worker, t.Name, t.UsedBytes, segmentBytes[i])
+		}
+	}
+}
+
 // BlockMap checks that the leader's block map matches the workers' contents once the cluster is
 // idle. A block missing from the map may be the only replica, and an extra one misdirects readers.
 // It also checks that workers do not retain unevictable blocks of deleted files or versions.

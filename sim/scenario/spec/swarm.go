@@ -63,6 +63,7 @@ func SwarmOf(seed uint64, kinds []string, p Profile) *Scenario {
 		s.setConfig("worker.eviction", pick(eviction.Names()))
 		s.setConfig("worker.admission", pick(admission.Names()))
 		s.setConfig("master.placement", pick(placement.Names()))
+		s.setConfig("worker.pack.threshold", pick([]string{"0", "16KiB", "1MiB"}))
 	}
 	return s
 }
@@ -141,7 +142,7 @@ var LongOperations = append([]string{
 	"append", "read-ranges", "external-create", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount",
 	"persist-status",
 	"external-change", "external-symlink", "walk", "import", "quota", "cache-advice", "activity", "epoch",
-	"atomic-write", "external-overwrite", "share", "symlinks",
+	"atomic-write", "external-overwrite", "share", "symlinks", "compaction",
 }, FUSEOperations...)
 
 // swarmLongOperations enables a random subset of LongOperations and, in half of the cases, the

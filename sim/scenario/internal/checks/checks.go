@@ -80,7 +80,8 @@ func (c *Checker) checkWorkers() {
 
 		oracle.Shares{Log: c.Violations}.CheckAccounts(n.Name(), w.Store())
 		c.Pins.Check(n.Name(), w, w.Store(), func(f dfs.FileVersion, offset int64) bool {
-			return c.Durable.WasHit(f, c.Disks.Of(i), offset, offset+dfs.PageSizeBytes) || c.Disks.Unreadable(i, f)
+			return c.Durable.WasHit(f, c.Disks.Of(i), offset, offset+dfs.PageSizeBytes) || c.Disks.Unreadable(i, f) ||
+				c.Disks.ByWorker[i].SegmentsHit
 		})
 	}
 }
@@ -223,6 +224,7 @@ func (c *Checker) CheckBlocks(ctx context.Context, there map[dfs.InodeID]uint32)
 var leaveCachedBlocks = []string{
 	"overwrite", "contended-rename", "mount", "job", "link", "mirror", "external-create", "external-symlink",
 	"external-change", "import", "quota", "compose", "flush", "atomic-write", "external-overwrite", "share",
+	"compaction",
 	"tenants", "symlinks",
 }
 

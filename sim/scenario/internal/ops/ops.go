@@ -70,6 +70,7 @@ var ByName = map[string]Operation{
 	"rmtree":             removeTree,
 	"route":              readByRoute,
 	"scan":               scan,
+	"compaction":         compaction,
 	"share":              share,
 	"stat":               stat,
 	"symlinks":           symlinks,

@@ -2,6 +2,7 @@ package state
 
 import (
 	"math"
+	"path"
 	"slices"
 	"time"
 
@@ -21,6 +22,8 @@ type WorkerDisk struct {
 	// Failed holds the file versions for which the disk has returned EIO since the worker started.
 	// An error on any other path is recorded under the zero FileVersion.
 	Failed map[dfs.FileVersion]bool
+	// SegmentsHit is set once a fault has affected a segment, which may cost any packed file.
+	SegmentsHit bool
 	// Recovered is the time of the last worker restart that followed an I/O error.
 	Recovered time.Duration
 }
@@ -57,6 +60,10 @@ func (ds *Disks) watchDisks() {
 	for i, n := range ds.cluster.Workers {
 		ds.ByWorker[i].ID = ds.NewID()
 		n.OnDiskHit(func(h world.DiskHit) {
+			if path.Base(path.Dir(h.Path)) == blockstore.SegmentDir {
+				ds.ByWorker[i].SegmentsHit = true
+			}
+
 			f, data, ok := cluster.ParseBackingFile(h.Path)
 			switch d := &ds.ByWorker[i]; {
 			case h.Error:
