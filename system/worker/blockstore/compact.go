@@ -15,7 +15,7 @@ const (
 	copiesPerDeadByte = 1.5
 
 	// The least dead fractions for which a segment is compacted.
-	deadWhenIdle   = 1.0 / 2  // although the tier has space
+	deadWhenIdle   = 1.0 / 4  // although the tier has space
 	deadWhenFull   = 1.0 / 8  // in preference to evicting more
 	deadLastResort = 1.0 / 16 // regardless of the budget
 )

@@ -180,7 +180,7 @@ func TestSpill(t *testing.T) {
 	if n := readable(t, s, r); n != 10 || s.TierOf(r, 0) != 1 {
 		t.Errorf("%d pages, the first on tier %d", n, s.TierOf(r, 0))
 	}
-	if a, b := s.Tiers()[0].UsedBytes, s.Tiers()[1].UsedBytes; a+b != 9*mib+4096 || b < 8*mib {
+	if a, b := s.Tiers()[0].UsedBytes, s.Tiers()[1].UsedBytes; a+b != 9*page+8192 || b < 8*mib {
 		t.Errorf("%d and %d bytes used", a, b)
 	}
 
@@ -290,7 +290,7 @@ func TestShorterAttempt(t *testing.T) {
 	if n := readable(t, s, short); n != 4 || s.Has(long, 4*mib) {
 		t.Errorf("%d pages, block 2 held: %v", n, s.Has(long, 4*mib))
 	}
-	if used := s.Tiers()[0].UsedBytes; used != 3*mib+4096 {
+	if used := s.Tiers()[0].UsedBytes; used != 3*page+8192 {
 		t.Errorf("%d bytes used", used)
 	}
 }

@@ -24,12 +24,16 @@ type memNode struct {
 
 func (n memNode) FileSystem() host.FileSystem { return n.fs }
 
+// WithSpare returns the capacity of a tier that has the given usable bytes.
+func WithSpare(usable int64) int64 { return usable + usable/49 }
+
+// openStore opens a store whose tiers have the given usable bytes.
 func openStore(t *testing.T, fs vfs.FS, capacities ...int64) *Store {
 	t.Helper()
 	c := Config{WriteWait: 5 * time.Second, FillWait: 20 * time.Millisecond, ScrubBytesPerSecond: -1}
 	for i, capacity := range capacities {
 		name := []string{"MEM", "SSD"}[i]
-		c.Tiers = append(c.Tiers, tier.Config{Name: name, Dir: "/" + name, CapacityBytes: capacity})
+		c.Tiers = append(c.Tiers, tier.Config{Name: name, Dir: "/" + name, CapacityBytes: WithSpare(capacity)})
 	}
 
 	s, err := Open(t.Context(), memNode{host.NewReal(), fs}, c)
@@ -361,7 +365,7 @@ func TestRecoverDuplicates(t *testing.T) {
 	if a, b := again.TierOf(ref, 0), again.TierOf(ref, 4*dfs.PageSizeBytes); a != 1 || b != 0 {
 		t.Errorf("block 0 on tier %d, block 1 on tier %d", a, b)
 	}
-	if a, b := again.tiers[0].Used(), again.tiers[1].Used(); a != 4<<20 || b != 4<<20 {
+	if a, b := again.tiers[0].Used(), again.tiers[1].Used(); a != 4*pageUsage(1<<20) || b != a {
 		t.Errorf("%d and %d bytes used", a, b)
 	}
 

@@ -6,11 +6,11 @@ import (
 	"io"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"unique"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
 )
 
@@ -28,44 +28,52 @@ func (s *Store) recoverTier(ctx context.Context, tierIndex int) error {
 		return s.disk.fatalDiskError(tierIndex, err, "recover", t.Dir())
 	}
 
-	// The loop below marks the existing subdirectories as durable. The previous process may have
+	// recoverSubdir marks the existing subdirectories as durable. The previous process may have
 	// been killed before it synced them, so sync their parent first.
 	if err := disk.SyncDir(t.FS(), t.Dir()); err != nil {
 		return s.disk.fatalDiskError(tierIndex, err, "recover", t.Dir())
 	}
 
-	slices.Sort(subs)
-	for _, sub := range subs {
-		if len(sub) != 2 {
-			continue // not a subdirectory for backing files
+	// The subdirectories are read concurrently, because each file takes a few small disk reads.
+	readers := host.NewGroup(s.h, 0)
+	for sub := range byte(numSubdirs) {
+		if slices.Contains(subs, t.FS().PathBase(s.disk.subdirPath(tierIndex, sub))) {
+			_ = readers.Go(s.ctx, "recover", func() error { return s.recoverSubdir(ctx, tierIndex, sub) })
 		}
-		if number, err := strconv.ParseUint(sub, 16, 8); err == nil {
-			s.disk.dirs[tierIndex].set(byte(number))
+	}
+	if err := readers.Wait(s.ctx); err != nil {
+		return err
+	}
+	return s.findSegments(ctx, tierIndex)
+}
+
+func (s *Store) recoverSubdir(ctx context.Context, tierIndex int, sub byte) error {
+	s.index.mu.Lock()
+	s.disk.dirs[tierIndex].set(sub)
+	s.index.mu.Unlock()
+
+	t, dir := s.tiers[tierIndex], s.disk.subdirPath(tierIndex, sub)
+	names, err := t.FS().List(dir)
+	if err != nil {
+		return s.disk.fatalDiskError(tierIndex, err, "recover", dir)
+	}
+
+	slices.Sort(names)
+	for _, name := range names {
+		if err := ctx.Err(); err != nil {
+			return err
 		}
 
-		dir := t.FS().PathJoin(t.Dir(), sub)
-		names, err := t.FS().List(dir)
-		if err != nil {
-			return s.disk.fatalDiskError(tierIndex, err, "recover", dir)
-		}
-
-		slices.Sort(names)
-		for _, name := range names {
-			if err := ctx.Err(); err != nil {
+		if err := s.recoverEntry(tierIndex, dir, name, names); err != nil {
+			// Skip an unreadable file but leave it on disk. It may be the only copy of the data,
+			// and a later start may be able to read it.
+			err = s.disk.diskError(tierIndex, err, "recover", t.FS().PathJoin(dir, name))
+			if !dfs.IsKind(err, dfs.Unavailable) || t.Failed() != nil {
 				return err
-			}
-
-			if err := s.recoverEntry(tierIndex, dir, name, names); err != nil {
-				// Skip an unreadable file but leave it on disk. It may be the only copy of the
-				// data, and a later start may be able to read it.
-				err = s.disk.diskError(tierIndex, err, "recover", t.FS().PathJoin(dir, name))
-				if !dfs.IsKind(err, dfs.Unavailable) || t.Failed() != nil {
-					return err
-				}
 			}
 		}
 	}
-	return s.findSegments(ctx, tierIndex)
+	return nil
 }
 
 // recoverEntry recovers the data and meta files that the directory entry name belongs to, or
@@ -130,7 +138,13 @@ func (s *Store) recoverPair(tierIndex int, path string) (kept bool, err error) {
 
 // eraseDuplicates erases blocks that were also found on a faster tier.
 func (s *Store) eraseDuplicates(tierIndex int, id dfs.FileVersion, duplicates []*block) {
-	f, _ := s.index.files.get(id)
+	s.index.mu.Lock()
+	f, ok := s.index.files.get(id)
+	s.index.mu.Unlock()
+	if !ok { // The tier has just failed.
+		return
+	}
+
 	for _, b := range duplicates {
 		s.disk.eraseBlock(f, b, tierIndex)
 	}
@@ -189,6 +203,10 @@ func (s *Store) readRecords(meta diskFile, h header) (pages []recoveredPage, err
 func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (kept bool, duplicates []*block) {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
+
+	if s.tiers[tierIndex].Failed() != nil {
+		return true, nil // The files stay for a later start.
+	}
 
 	f, ok := s.index.files.get(h.id)
 	if !ok {

@@ -25,7 +25,7 @@ func TestUnsignedPathChoosesNoShare(t *testing.T) {
 		if _, hit, err := s.Read(t.Context(), r, 0, make([]byte, 1)); !hit {
 			t.Fatalf("the read missed: %v", err)
 		}
-		if shares, _ := s.Shares(); (shares[1].UsedBytes == mib) != signed {
+		if shares, _ := s.Shares(); (shares[1].UsedBytes == page) != signed {
 			t.Errorf("signed %v: %v", signed, shares)
 		}
 	}
@@ -53,7 +53,7 @@ func TestSpeculationRespectsGuarantee(t *testing.T) {
 	for _, test := range []struct {
 		signed bool
 		bytes  int64
-	}{{true, 4 * mib}, {false, 16 * mib}} {
+	}{{true, 3 * mib}, {false, 16 * mib}} {
 		r := ref(3, test.bytes, mib)
 		r.Name = "team/new"
 		r.Persisted = test.signed
@@ -62,7 +62,7 @@ func TestSpeculationRespectsGuarantee(t *testing.T) {
 			done()
 		}
 
-		if shares, _ := s.Shares(); ok != test.signed || shares[1].UsedBytes != own.Length {
+		if shares, _ := s.Shares(); ok != test.signed || shares[1].UsedBytes != 8*page {
 			t.Errorf("%+v: admitted %v, with the shares %v", test, ok, shares)
 		}
 	}

@@ -17,7 +17,9 @@ import (
 // first page that is not cached.
 func TestLocate(t *testing.T) {
 	n := newNode(vfs.NewMem())
-	s := open(t, n, tiers(16, 64))
+	c := tiers(16, 64)
+	c.PackBelowBytes = -1
+	s := open(t, n, c)
 	short, long := ref(1, 100<<10, 4*mib), ref(2, 9*mib+70_000, 4*mib)
 	fill(t, s, short, 0, short.Length)
 	fill(t, s, long, 0, 3*mib)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
 // TestEviction checks that a store under pressure stays within its capacity and never evicts pinned
@@ -74,7 +75,9 @@ func TestEviction(t *testing.T) {
 // TestBackPressure checks that a write to a store full of unpersisted data waits and then fails,
 // and succeeds if a file is persisted while it waits.
 func TestBackPressure(t *testing.T) {
-	s := open(t, newNode(vfs.NewMem()), tiers(6))
+	c := tiers(6)
+	c.Tiers[0].CapacityBytes = blockstore.WithSpare(6 * page)
+	s := open(t, newNode(vfs.NewMem()), c)
 	for inode := dfs.InodeID(1); inode <= 3; inode++ {
 		if _, err := write(t, s, ref(inode, 2*mib, 2*mib), false); err != nil {
 			t.Fatal(err)

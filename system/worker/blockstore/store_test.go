@@ -18,7 +18,10 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-const mib = 1 << 20
+const (
+	mib  = 1 << 20
+	page = mib + 4096 // the space of a whole page, with its part of the meta file
+)
 
 // node is a real host with a custom file system.
 type node struct {
@@ -372,7 +375,7 @@ func TestDamage(t *testing.T) {
 				}
 			}
 
-			if used := s.Tiers()[0].UsedBytes; used != int64(3-btoi(!test.persisted))*mib {
+			if used := s.Tiers()[0].UsedBytes; used != int64(3-btoi(!test.persisted))*page {
 				t.Errorf("%d bytes used", used)
 			}
 		})

@@ -16,7 +16,7 @@ func (s *S3FIFO[K]) check(t *testing.T) {
 			if seen[e.key] || int(e.queue) != number || s.a.slotOf(e.key) != i {
 				t.Fatalf("key %v is in the wrong queue", e.key)
 			}
-			if _, ghost := s.ghosts[e.key]; ghost {
+			if s.isGhost(e.key) {
 				t.Fatalf("key %v is both cached and a ghost", e.key)
 			}
 			seen[e.key] = true
@@ -37,8 +37,8 @@ func (s *S3FIFO[K]) check(t *testing.T) {
 // checkGhosts verifies the limits on the number of evicted keys that the policy remembers.
 func (s *S3FIFO[K]) checkGhosts(t *testing.T) {
 	t.Helper()
-	if maximum := max(s.Len(), minGhosts); len(s.ghosts) > maximum || len(s.ghostOrder) > 2*maximum {
-		t.Fatalf("%d ghosts and %d entries in ghostOrder for %d keys", len(s.ghosts), len(s.ghostOrder), s.Len())
+	if s.ghosts.Len() > max(s.Len(), minGhosts) {
+		t.Fatalf("%d ghosts for %d keys", s.ghosts.Len(), s.Len())
 	}
 }
 
@@ -56,11 +56,8 @@ func TestInvariants(t *testing.T) {
 		case 4:
 			s.Remove(key)
 		default:
-			if before := s.sequence; true {
-				s.Evict(func(k int) bool { return k%5 != 0 })
-				if s.sequence > before {
-					s.checkGhosts(t)
-				}
+			if victim, ok := s.Evict(func(k int) bool { return k%5 != 0 }); ok && s.isGhost(victim) {
+				s.checkGhosts(t)
 			}
 		}
 		s.check(t)
@@ -77,7 +74,7 @@ func TestArenaReuse(t *testing.T) {
 			s.Evict(func(int) bool { return true })
 		}
 	}
-	if int(s.a.Last()) > 102 || len(s.ghosts) > 101 || cap(s.ghostOrder) > 2000 {
-		t.Errorf("%d entries, %d ghosts, ghostOrder capacity %d", int(s.a.Last()), len(s.ghosts), cap(s.ghostOrder))
+	if int(s.a.Last()) > 102 || s.ghosts.a.Last() > 102 {
+		t.Errorf("%d entries, %d ghosts", int(s.a.Last()), s.ghosts.a.Last())
 	}
 }

@@ -28,13 +28,15 @@ type arena[K comparable] struct {
 // hashSeed differs between processes, but no decision of a policy depends on it.
 var hashSeed = maphash.MakeSeed()
 
+func hashKey[K comparable](key K) uint64 { return maphash.Comparable(hashSeed, key) }
+
 func newArena[K comparable]() arena[K] {
-	return arena[K]{slots.NewTable(func(e *entry[K]) uint64 { return maphash.Comparable(hashSeed, e.key) })}
+	return arena[K]{slots.NewTable(func(e *entry[K]) uint64 { return hashKey(e.key) })}
 }
 
 // find returns the entry of a key.
 func (a *arena[K]) find(key K) (i int32, ok bool) {
-	i = a.First(maphash.Comparable(hashSeed, key))
+	i = a.First(hashKey(key))
 	for i != none && a.At(i).key != key {
 		i = a.Next(i)
 	}

@@ -113,7 +113,7 @@ func TestGhostsReturnToMain(t *testing.T) {
 		if got := s.a.At(s.a.slotOf(key)).queue; got != want {
 			t.Errorf("%s is in queue %d, want %d", key, got, want)
 		}
-		if _, ghost := s.ghosts[key]; ghost {
+		if s.isGhost(key) {
 			t.Errorf("%s is both cached and a ghost", key)
 		}
 	}

@@ -155,7 +155,7 @@ func (m *s3Model) remember(key int) {
 				live++
 			}
 		}
-		if live <= limit && len(m.ghosts) <= 2*limit {
+		if live <= limit {
 			return
 		}
 	}

@@ -7,21 +7,11 @@ package eviction
 // has the count decremented and is reinserted. Scans therefore do not displace the main queue.
 //
 // A key is in at most one of small, main and ghosts. After an eviction that creates a ghost, there
-// are at most max(Len, minGhosts) ghosts and twice as many entries in ghostOrder.
+// are at most max(Len, minGhosts) ghosts.
 type S3FIFO[K comparable] struct {
 	a           arena[K]
 	small, main queue[K]
-
-	ghosts map[K]uint64 // ghosts holds recently evicted keys, each with its sequence number in ghostOrder.
-	// ghostOrder lists the ghosts, oldest first. An entry is stale if its sequence number differs
-	// from the one in ghosts.
-	ghostOrder []ghost[K]
-	sequence   uint64
-}
-
-type ghost[K comparable] struct {
-	key      K
-	sequence uint64
+	ghosts      *LRU[uint64] // hashes of keys, which take less memory; they practically never collide
 }
 
 // The access count saturates at maxUses, so that a formerly hot key is evicted after that many
@@ -35,7 +25,7 @@ const (
 
 // NewS3FIFO returns an empty S3FIFO policy.
 func NewS3FIFO[K comparable]() *S3FIFO[K] {
-	s := &S3FIFO[K]{a: newArena[K](), ghosts: map[K]uint64{}}
+	s := &S3FIFO[K]{a: newArena[K](), ghosts: NewLRU[uint64]()}
 	s.small, s.main = newQueue(&s.a), newQueue(&s.a)
 	return s
 }
@@ -54,8 +44,8 @@ func (s *S3FIFO[K]) Add(key K, bytes int64) {
 		return
 	}
 	i := s.a.alloc(key, bytes)
-	if _, ok := s.ghosts[key]; ok {
-		delete(s.ghosts, key)
+	if s.isGhost(key) {
+		s.ghosts.Remove(hashKey(key))
 		s.a.At(i).queue = inMain
 	}
 	s.queueOf(i).push(i)
@@ -131,17 +121,15 @@ func (s *S3FIFO[K]) oldest() (int32, bool) {
 
 // addGhost remembers key as recently evicted, and forgets the oldest such keys beyond the limit.
 func (s *S3FIFO[K]) addGhost(key K) {
-	s.sequence++
-	s.ghosts[key] = s.sequence
-	s.ghostOrder = append(s.ghostOrder, ghost[K]{key, s.sequence})
-	limit := max(s.Len(), minGhosts)
-	for len(s.ghosts) > limit || len(s.ghostOrder) > 2*limit {
-		oldest := s.ghostOrder[0]
-		s.ghostOrder = s.ghostOrder[1:]
-		if s.ghosts[oldest.key] == oldest.sequence {
-			delete(s.ghosts, oldest.key)
-		}
+	s.ghosts.Add(hashKey(key), 0)
+	for s.ghosts.Len() > max(s.Len(), minGhosts) {
+		s.ghosts.Evict(func(uint64) bool { return true })
 	}
+}
+
+func (s *S3FIFO[K]) isGhost(key K) bool {
+	_, ok := s.ghosts.a.find(hashKey(key))
+	return ok
 }
 
 // evictAny evicts the oldest evictable key regardless of its access count. It is the fallback when

@@ -68,8 +68,11 @@ func TestSmallerCapacity(t *testing.T) {
 		t.Error("an overcommitted tier has space")
 	}
 	tr.Release(4 * mib)
-	if !tr.Reserve(mib) || tr.Reserve(1) {
+	if !tr.Reserve(tr.Usable()-mib) || tr.Reserve(1) {
 		t.Error("free space does not match what was released")
+	}
+	if !tr.ReserveSpare(2*mib/50) || tr.ReserveSpare(1) {
+		t.Error("the spare space does not end at the capacity")
 	}
 }
 

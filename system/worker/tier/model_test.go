@@ -22,7 +22,7 @@ import (
 func TestWatermarks(t *testing.T) {
 	for _, test := range []struct{ high, low, wantHigh, wantLow float64 }{
 		{0, 0, tier.DefaultHigh, tier.DefaultLow}, {.5, 0, .5, .5}, {0, .1, tier.DefaultHigh, .1},
-		{1, 1, 1, 1}, {.9, .2, .9, .2},
+		{1, 1, .98, .98}, {.9, .2, .9, .2},
 	} {
 		tr, err := tier.Open(hosttest.NewVirtual(1),
 			tier.Config{Name: "SSD", Dir: "/d", CapacityBytes: 100 * mib, High: test.high, Low: test.low})
@@ -49,12 +49,12 @@ func TestWatermarks(t *testing.T) {
 		}
 
 		at(low)
-		if low < tr.Capacity() && (!tr.Reserve(1) || !tr.OverLow()) {
+		if low < tr.Usable() && (!tr.Reserve(1) || !tr.OverLow()) {
 			t.Errorf("%+v: a byte over the low mark does not count", test)
 		}
 
 		at(high)
-		if !tr.BelowHigh(0) || tr.BelowHigh(1) || (high < tr.Capacity() && (!tr.Reserve(1) || !tr.OverHigh())) {
+		if !tr.BelowHigh(0) || tr.BelowHigh(1) || (high < tr.Usable() && (!tr.Reserve(1) || !tr.OverHigh())) {
 			t.Errorf("%+v: a byte over the high mark does not count", test)
 		}
 	}
@@ -130,7 +130,7 @@ func TestInfo(t *testing.T) {
 		t.Error("an overcommitted tier has space")
 	}
 
-	tr.Release(2 * mib)
+	tr.Release(12*mib - tr.Usable())
 	if !tr.Reserve(0) || tr.Reserve(1) {
 		t.Error("an exactly full tier must accept 0 bytes and reject 1")
 	}

@@ -28,7 +28,7 @@ func TestAccounting(t *testing.T) {
 		{reserve: 1 * mib, ok: true, overLow: true},
 		{reserve: 3 * mib, ok: true, overLow: true, overHigh: true},
 		{reserve: 2 * mib, ok: false, overLow: true, overHigh: true},
-		{reserve: 1 * mib, ok: true, overLow: true, overHigh: true},
+		{reserve: mib / 2, ok: true, overLow: true, overHigh: true},
 		{release: 6 * mib, ok: true, big: true},
 	}
 
