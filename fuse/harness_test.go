@@ -41,8 +41,27 @@ func cluster(t testing.TB) *client.Client {
 // clusterOf starts an embedded cluster and returns independent clients, as on separate machines.
 func clusterOf(t testing.TB, masters, clients int) (all []*client.Client, addresses []string) {
 	t.Helper()
+	return clusterWith(t, processes.UpConfig{Masters: masters}, clients)
+}
+
+// withoutPacking configures a cluster in which files of any size can use passthrough.
+var withoutPacking = processes.UpConfig{Masters: 1, NoPacking: true}
+
+// clusterFor is like cluster, but packs no files if o asks for passthrough of small ones.
+func clusterFor(t testing.TB, o Options) *client.Client {
+	t.Helper()
+	c, _ := clusterWith(t, processes.UpConfig{Masters: 1, NoPacking: o.PassthroughMinBytes > 0}, 1)
+	return c[0]
+}
+
+func clusterWith(t testing.TB, cfg processes.UpConfig, clients int) (all []*client.Client, addresses []string) {
+	t.Helper()
+	cfg.Dir = t.TempDir()
+	cfg.Workers = 1
+	cfg.Capacity = "512MiB"
+
 	h := host.NewReal()
-	c := nodetest.Start(t, processes.UpConfig{Dir: t.TempDir(), Masters: masters, Workers: 1, Capacity: "512MiB"})
+	c := nodetest.Start(t, cfg)
 	for range clients {
 		cl, err := hostclient.New(hostclient.Config{
 			Host: h, Coalescer: rpc.CoalescerConfig{Linger: rpc.DefaultLinger},

@@ -74,7 +74,7 @@ type Options struct {
 	StagingBytes int64
 
 	// NoPassthrough disables passthrough, which otherwise applies to files of at least
-	// PassthroughMinBytes that a worker on this machine has cached.
+	// PassthroughMinBytes that a worker on this machine has cached, and has not packed.
 	NoPassthrough       bool
 	PassthroughMinBytes int64
 

@@ -154,7 +154,7 @@ func (l *passthroughTest) waitReleased(name string) {
 // removed or evicted.
 func TestPassthrough(t *testing.T) {
 	o := alwaysPassthrough(Options{})
-	c, _ := clusterOf(t, 1, 2)
+	c, _ := clusterWith(t, withoutPacking, 2)
 	here, f := mountPassthrough(t, c[0], o)
 	there, _ := mountPassthrough(t, c[1], o)
 	for name, test := range map[string]func(l *passthroughTest){
@@ -518,8 +518,9 @@ func TestPassthroughWithoutCluster(t *testing.T) {
 // TestPassthroughAllSizes checks that files of any size above the threshold use passthrough once
 // they have been verified, and that a cache file that changed afterwards is not used.
 func TestPassthroughAllSizes(t *testing.T) {
-	c := cluster(t)
-	here, f := mountPassthrough(t, c, Options{PassthroughMinBytes: 1000})
+	o := Options{PassthroughMinBytes: 1000}
+	c := clusterFor(t, o)
+	here, f := mountPassthrough(t, c, o)
 	l := &passthroughTest{T: t, f: f, c: c, here: here}
 	for _, size := range []int{999, 1000, 100_000, 5 << 20} {
 		name := fmt.Sprint(size)
@@ -561,6 +562,27 @@ func TestPassthroughAllSizes(t *testing.T) {
 	}
 }
 
+// TestNoPassthroughOfPackedFiles checks that a segment never counts as a verified backing file,
+// even if it holds only the file that is read.
+func TestNoPassthroughOfPackedFiles(t *testing.T) {
+	c := cluster(t)
+	here, f := mountPassthrough(t, c, alwaysPassthrough(Options{}))
+	l := &passthroughTest{T: t, f: f, c: c, here: here}
+	want := patterned(1, 0, 10_000)
+	ok(t, c.WriteFile(t.Context(), "/f", want, client.WithWriteType(dfs.WriteThrough)))
+
+	testenv.Until(t, "the file has been read locally many times", func() bool {
+		l.checkFile(filepath.Join(here, "f"), want)
+		l.waitClosed("f")
+		return c.Stats().BytesLocal >= 20*int64(len(want))
+	})
+
+	path, _, _ := f.m.backingFiles.Verification(content.Of(l.node("f")).LastStatus()).Whole()
+	if path != "" || l.usesPassthrough("f") {
+		t.Errorf("the segment %q can become a backing file", path)
+	}
+}
+
 func damage(t *testing.T, path string) {
 	t.Helper()
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
@@ -573,7 +595,7 @@ func damage(t *testing.T, path string) {
 // TestPassthroughOfTwoWriters checks that concurrent changes by two mounts to a passthrough file
 // neither lose writes nor bring back an old version.
 func TestPassthroughOfTwoWriters(t *testing.T) {
-	c, _ := clusterOf(t, 1, 2)
+	c, _ := clusterWith(t, withoutPacking, 2)
 	here, f := mountPassthrough(t, c[0], alwaysPassthrough(Options{StagingBytes: 8 << 20}))
 	there, _ := mountPassthrough(t, c[1], alwaysPassthrough(Options{}))
 	for name, test := range map[string]func(l *passthroughTest){
@@ -625,7 +647,7 @@ func readWhileMapped(l *passthroughTest) {
 // TestPassthroughAppendsMerge checks that the appends of both mounts reach the backing file, but
 // that its readers never see bytes move.
 func TestPassthroughAppendsMerge(t *testing.T) {
-	c, _ := clusterOf(t, 1, 2)
+	c, _ := clusterWith(t, withoutPacking, 2)
 	here, f := mountPassthrough(t, c[0], alwaysPassthrough(Options{}))
 	l := &passthroughTest{t, f, c[1], here, mount(t, c[1], Options{})}
 	for name, flags := range map[string]int{"log": os.O_WRONLY, "rwlog": os.O_RDWR} {

@@ -310,7 +310,7 @@ func TestPosixTablePassthrough(t *testing.T) {
 func tables(t *testing.T, o Options, pattern string) {
 	testenv.NeedRoot(t)
 	native := newSide(t, "the local disk", t.TempDir())
-	mounted := newSide(t, "the mount", mount(t, cluster(t), o))
+	mounted := newSide(t, "the mount", mount(t, clusterFor(t, o), o))
 	files, err := filepath.Glob(pattern)
 	ok(t, err)
 

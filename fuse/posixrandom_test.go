@@ -95,7 +95,7 @@ func TestPosixRandomPassthrough(t *testing.T) {
 func randomCalls(t *testing.T, o Options, calls []string) {
 	testenv.NeedRoot(t)
 	native := newSide(t, "the local disk", t.TempDir())
-	mounted := newSide(t, "the mount", mount(t, cluster(t), o))
+	mounted := newSide(t, "the mount", mount(t, clusterFor(t, o), o))
 	for seed := range uint64(seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(seed, 2))

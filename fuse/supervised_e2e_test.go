@@ -8,7 +8,7 @@ import (
 
 // TestResumed checks what applications see when the daemon is killed.
 func TestResumed(t *testing.T) {
-	c, masters := clusterOf(t, 1, 1)
+	c, masters := clusterWith(t, withoutPacking, 1)
 	for name, test := range map[string]struct {
 		plan daemonConfig
 		run  func(*supervisedMount)

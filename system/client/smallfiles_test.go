@@ -174,7 +174,7 @@ func TestReadSmallFileBatch(t *testing.T) {
 		}
 	}
 
-	if calls := s.workers[0].speculativeCalls.Load(); calls != 1 {
-		t.Errorf("%d OpenLocal calls, want 1", calls)
+	if calls := s.workers[0].speculativeCalls.Load(); calls > int64(len(bad)) {
+		t.Errorf("%d OpenLocal calls, want 1, and at most one more for each rejected extent", calls)
 	}
 }

@@ -22,12 +22,12 @@ func (sandboxedHost) ReadFileAt(string, []byte, int64) (int, error) {
 }
 
 // TestPassedDescriptors checks that a client that cannot open the worker's cache files still does
-// short-circuit reads, using descriptors that the worker passes to it. It covers large and small
-// files, and checks that corruption is detected.
+// short-circuit reads, using descriptors that the worker passes to it. It covers large files and
+// small ones that are not packed, and checks that corruption is detected.
 func TestPassedDescriptors(t *testing.T) {
 	ctx := t.Context()
 	dir := t.TempDir()
-	c, owner := up(t, UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})
+	c, owner := up(t, UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB", NoPacking: true})
 	t.Cleanup(func() { down(t, c, owner) })
 
 	cl, err := hostclient.On(sandboxedHost{host.NewReal()}, client.Config{
@@ -56,7 +56,12 @@ func TestPassedDescriptors(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	got := make([]byte, len(small))
+	got, err := cl.ReadFile(ctx, "/small") // This shows the client that small files are local too.
+	if err != nil {
+		t.Fatal(err)
+	}
+	clear(got)
+
 	// Retry, because the client uses the batched small-file path only after many reads.
 	readSmall := func() bool {
 		for range 500 {

@@ -31,6 +31,9 @@ type UpConfig struct {
 	Capacity string // cache size of each worker; initially 4GiB
 	Out      io.Writer
 	Log      *slog.Logger
+
+	// NoPacking sets worker.pack.threshold to 0, so that tests can use small files for passthrough.
+	NoPacking bool
 }
 
 // Ports and limits of an embedded cluster. Ports other than DefaultPort are offsets from the first
@@ -64,6 +67,8 @@ type Cluster struct {
 	masters []*Master
 	workers []*Worker
 	gateway *Gateway // nil unless Up has started it
+
+	noPacking bool
 }
 
 // Up runs an embedded cluster until ctx is canceled, and prints usage hints to cfg.Out, which must
@@ -116,7 +121,7 @@ func StartCluster(h host.Host, cfg UpConfig) (*Cluster, error) {
 		return nil, err
 	}
 
-	c := &Cluster{Dir: dir, h: h, layout: l}
+	c := &Cluster{Dir: dir, h: h, layout: l, noPacking: cfg.NoPacking}
 	if err := c.start(cfg.Log); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
@@ -311,6 +316,9 @@ func (c *Cluster) workerConfig(i int) (*config.Config, error) {
 	w.Address, w.HTTP.Address = c.layout.address(workerPort+i), c.layout.address(httpWorkerPort+i)
 	w.Masters = c.layout.masterAddresses()
 	w.Tiers = []config.Tier{{Name: "SSD", Dir: filepath.Join(w.Dir, "ssd"), Capacity: capacity}}
+	if c.noPacking {
+		w.Pack.Threshold = 0
+	}
 	return cfg, nil
 }
 

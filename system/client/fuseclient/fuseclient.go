@@ -56,10 +56,10 @@ func (c *Client) NoteAccess(s *dfs.FileStatus) { c.data.NoteAccess(s) }
 // MaxLocalFiles is the number of files that ReadSmallFile looks up in one batch.
 const MaxLocalFiles = blockio.MaxLocalFiles
 
-// ReadSmallFile reads a whole small file into p by a short-circuit read, and reports whether it
-// did. It returns false if the file does not fit, is not cached on this machine or fails
-// verification, or if the client reads too few files for batched lookups to be worthwhile. The
-// caller then uses Open.
+// ReadSmallFile reads a whole small file into p, and reports whether it did. It uses a
+// short-circuit read if it can, and otherwise, for the smallest files, a call that concurrent reads
+// share. It returns false if the file does not fit, is not cached or fails verification, or if the
+// client reads too few files for batches to be worthwhile. The caller then uses Open.
 //
 // When ReadSmallFile has to request the location of file from the worker, it includes the files
 // that are likely to be read next, which it gets by calling upcoming. If upcoming is nil or returns

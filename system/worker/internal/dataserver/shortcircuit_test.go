@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 )
 
 // TestOpenLocalBatch checks that extents come in request order, that uncached or invalid reads do
@@ -100,6 +101,32 @@ func TestInvalidLocalReports(t *testing.T) {
 	} {
 		if !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%s: got %v, want InvalidArgument", name, err)
+		}
+	}
+}
+
+// TestReadFilesCachedOnly checks that a large batch returns its cached files in order, and does not
+// contact the under store for the others.
+func TestReadFilesCachedOnly(t *testing.T) {
+	c := serve(t, 100*mib)
+	q := &proto.ReadFilesRequest{CachedOnly: true}
+	for i := range 64 {
+		f := file(uint64(i+1), int64(1000+i))
+		f.Persisted = true
+		q.Files = append(q.Files, f)
+		if ref, _ := fetch.Ref(f); i%2 == 0 && !c.store.Fill(t.Context(), ref, 0, random(f.Length)) {
+			t.Fatalf("cannot cache file %d", i)
+		}
+	}
+
+	response, err := c.server.ReadFiles(t.Context(), q)
+	if err != nil || c.mounted.Load() != 0 {
+		t.Fatalf("%d uses of the under store, error %v", c.mounted.Load(), err)
+	}
+	for i, got := range response.Files {
+		missed := dfs.IsKind(rpc.ErrorFromProto(got.Error), dfs.NotFound)
+		if missed != (i%2 == 1) || (!missed && !slices.Equal(got.Data, random(q.Files[i].Length))) {
+			t.Errorf("file %d: %d bytes, error %v", i, len(got.Data), got.Error)
 		}
 	}
 }

@@ -216,7 +216,8 @@ func Command(
 	f.StringVar(&passthrough, "passthrough", passthrough,
 		"let the kernel read a local worker's cache files directly: auto or off")
 	f.StringVar(&passthroughMinSize, "passthrough-min-size", "",
-		"minimum `size` of files that the kernel reads directly, at least 1 (default 4MiB)")
+		"minimum `size` of files that the kernel reads directly, at least 1; "+
+			"never below worker.pack.threshold (default 4MiB)")
 	f.StringVar(&endpoint.Address, "http", "", "serve /metrics, /healthz and /readyz at this `address`")
 	f.BoolVar(&endpoint.Profiles, "http-profiles", false, "with --http, also serve Go profiles at /debug/pprof")
 	f.BoolVar(&background, "background", false,

@@ -1,0 +1,28 @@
+package blockio
+
+import (
+	"testing"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// TestReportsListManyFiles checks that the files of a fast reader are spread over several reports,
+// and that those are bounded.
+func TestReportsListManyFiles(t *testing.T) {
+	const limit = maxPendingReports * maxReportedRanges
+	r := localReporter{pending: map[string][]*localReport{}}
+	for i := range limit + 5 {
+		r.add("w", &dfs.FileStatus{ID: dfs.InodeID(i + 1), Length: 1}, dfs.ReadCache, 0, 1)
+	}
+
+	bytes := int64(0)
+	for _, report := range r.pending["w"] {
+		bytes += report.request.Bytes
+		if n := len(report.request.Files); n != maxReportedRanges {
+			t.Errorf("a report lists %d files, want %d", n, maxReportedRanges)
+		}
+	}
+	if n := len(r.pending["w"]); n != maxPendingReports || bytes != limit+5 {
+		t.Errorf("%d reports with %d bytes, want %d with %d", n, bytes, maxPendingReports, limit+5)
+	}
+}

@@ -1,0 +1,227 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+	"google.golang.org/grpc"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/client/hostclient"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
+)
+
+// readerHost opens files as a given user, and counts its client's lookups. Its clock is stopped, so
+// that the client's read rate does not depend on the machine.
+type readerHost struct {
+	*host.Real
+	uid     int
+	started time.Time
+	elapsed atomic.Int64
+
+	lookups, packedExtents, segmentTokens atomic.Int64
+}
+
+func (h *readerHost) Now() time.Time { return h.started.Add(time.Duration(h.elapsed.Load())) }
+
+// becomeUser makes the kernel check the calling goroutine's file accesses for h.uid.
+func (h *readerHost) becomeUser() (undo func()) {
+	runtime.LockOSThread()
+	_ = unix.Setfsuid(h.uid)
+	return func() {
+		_ = unix.Setfsuid(os.Geteuid())
+		runtime.UnlockOSThread()
+	}
+}
+
+func (h *readerHost) OpenFile(path string) (host.ReadOnlyFile, error) {
+	defer h.becomeUser()()
+	return h.Real.OpenFile(path)
+}
+
+func (h *readerHost) ReadFileAt(path string, p []byte, offset int64) (int, error) {
+	defer h.becomeUser()()
+	return h.Real.ReadFileAt(path, p, offset)
+}
+
+func (h *readerHost) Dial(target string, options ...grpc.DialOption) (host.Conn, error) {
+	return h.Real.Dial(target, append(options, grpc.WithChainUnaryInterceptor(h.count))...)
+}
+
+func (h *readerHost) count(
+	ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
+	options ...grpc.CallOption,
+) error {
+	err := invoke(ctx, method, request, reply, conn, options...)
+	response, _ := reply.(*proto.OpenLocalResponse)
+	for _, e := range response.GetExtents() {
+		h.lookups.Add(1)
+		if filepath.Ext(e.Path) == ".pack" {
+			h.packedExtents.Add(1)
+			h.segmentTokens.Add(int64(min(len(e.DescriptorToken), 1)))
+		}
+	}
+	return err
+}
+
+// packedReads is a cluster with packed files, and a client that reads them.
+type packedReads struct {
+	*testing.T
+	dir           string
+	h             *readerHost
+	owner, reader *client.Client
+	files         []*dfs.FileStatus
+}
+
+func packedContent(length int64) []byte {
+	return bytes.Repeat(fmt.Appendf(nil, "%d,", length), int(length))[:length]
+}
+
+func newPackedReads(t *testing.T, uid int, lengths ...int64) *packedReads {
+	r := &packedReads{T: t, dir: t.TempDir(), h: &readerHost{Real: host.NewReal(), uid: uid, started: time.Now()}}
+	r.ok(os.Chmod(filepath.Dir(r.dir), 0o755)) // Only Forebay's own modes may keep a user out.
+	c, owner := up(t, UpConfig{Dir: r.dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "256MiB"})
+	t.Cleanup(func() { down(t, c, owner) })
+	r.owner = owner
+
+	var err error
+	r.reader, err = hostclient.On(r.h, client.Config{Masters: c.Masters(), Identity: dfs.Identity{User: "ann"}})
+	r.ok(err)
+	t.Cleanup(func() { _ = r.reader.Close() })
+
+	for _, length := range lengths {
+		r.files = append(r.files, r.cache(length))
+	}
+	return r
+}
+
+func (r *packedReads) ok(err error) {
+	r.Helper()
+	if err != nil {
+		r.Fatal(err)
+	}
+}
+
+// cache creates a file in the under store, and waits until the worker has fetched it.
+func (r *packedReads) cache(length int64) *dfs.FileStatus {
+	path := fmt.Sprint("/", length)
+	r.ok(r.owner.WriteFile(r.Context(), path, packedContent(length), client.WithWriteType(dfs.WriteThrough)))
+	testenv.Until(r.T, path+" is read locally", func() bool {
+		before := r.owner.Stats().BytesLocal
+		_, err := r.owner.ReadFile(r.Context(), path)
+		return err == nil && r.owner.Stats().BytesLocal == before+length
+	})
+
+	s, err := r.reader.Stat(r.Context(), path)
+	r.ok(err)
+	return s
+}
+
+// read reads a file as a FUSE mount does, and reports whether ReadSmallFile has served it.
+func (r *packedReads) read(s *dfs.FileStatus) bool {
+	got := make([]byte, s.Length)
+	served := fuseclient.For(r.reader).ReadSmallFile(r.Context(), s, got, nil)
+
+	var err error
+	if !served {
+		got, err = r.reader.ReadFile(r.Context(), string(s.Path))
+	}
+	if err != nil || !bytes.Equal(got, packedContent(s.Length)) {
+		r.Errorf("%s: wrong content, error %v", s.Path, err)
+	}
+	return served
+}
+
+// epoch reads all files concurrently, and reports whether ReadSmallFile has served them all.
+func (r *packedReads) epoch() bool {
+	var readers sync.WaitGroup
+	var served atomic.Int64
+	for _, s := range r.files {
+		readers.Go(func() {
+			if r.read(s) {
+				served.Add(1)
+			}
+		})
+	}
+	readers.Wait()
+	return served.Load() == int64(len(r.files))
+}
+
+// TestPackedShortCircuitReads checks that the worker's own user reads packed files directly, needs
+// no lookup in later epochs, and gets no wrong byte from a location that has become invalid.
+func TestPackedShortCircuitReads(t *testing.T) {
+	r := newPackedReads(t, os.Geteuid(), 1, 4096, 5000, 64<<10, 64<<10+1, 200_000)
+	f, err := r.reader.Open(t.Context(), "/200000")
+	r.ok(err)
+	defer f.Close()
+
+	part := make([]byte, 70_000)
+	_, err = f.ReadAt(part, 66_000)
+	if err != nil || !bytes.Equal(part, packedContent(200_000)[66_000:136_000]) || r.h.packedExtents.Load() != 1 ||
+		r.reader.Stats().BytesLocal != 70_000 {
+		t.Fatalf("a range of a packed file was not read directly: %v", err)
+	}
+
+	testenv.Until(t, "all locations are known", r.epoch)
+	before := r.h.lookups.Load()
+	if !r.epoch() || r.h.lookups.Load() != before {
+		t.Errorf("a later epoch has made %d lookups", r.h.lookups.Load()-before)
+	}
+
+	r.h.elapsed.Add(int64(11 * time.Second))
+	r.epoch()
+	if r.h.lookups.Load() == before {
+		t.Error("a segment is still read although the worker has not confirmed it")
+	}
+	testenv.Until(t, "the segments are confirmed", r.epoch)
+
+	segments, err := filepath.Glob(filepath.Join(r.dir, "w1/ssd/segments/*.pack"))
+	r.ok(err)
+	for _, path := range segments {
+		data, err := os.ReadFile(path)
+		r.ok(err)
+		r.ok(os.WriteFile(path, bytes.ReplaceAll(data, []byte("000,"), []byte("111,")), 0o600))
+	}
+
+	if r.epoch() {
+		t.Error("damaged records were not detected")
+	}
+	testenv.Until(t, "the new locations are known", r.epoch)
+}
+
+// TestPackedReadsOfAnotherUser checks that a local user other than the worker's gets no access to a
+// segment, soon stops asking for it, and keeps short-circuit reads of large files.
+func TestPackedReadsOfAnotherUser(t *testing.T) {
+	testenv.NeedRoot(t)
+	r := newPackedReads(t, 4321, 1, 2000, 3000, 4000, 5000, 6000, 7000, 8000, 9000, 32<<10)
+	for range 200 {
+		r.epoch()
+	}
+	if n := r.h.packedExtents.Load(); n == 0 || n > 40 {
+		t.Errorf("2000 reads have made %d lookups of packed files, want 1 to 40", n)
+	}
+
+	testenv.Until(t, "the reads share calls", r.epoch)
+	if tokens, local := r.h.segmentTokens.Load(), r.reader.Stats().BytesLocal; tokens != 0 || local != 0 {
+		t.Errorf("the user got %d descriptor tokens for segments, and read %d bytes from them", tokens, local)
+	}
+
+	large := r.cache(2 << 20)
+	r.read(large)
+	if local := r.reader.Stats().BytesLocal; local != large.Length {
+		t.Errorf("%d bytes of a large file were read locally, want all", local)
+	}
+}
