@@ -127,6 +127,7 @@ func TestTreePrefetch(t *testing.T) {
 // A read counts as a hit unless its file had to be fetched for it.
 func TestKnownOrder(t *testing.T) {
 	capacity := int64(trainingSet.Files) * trainingSet.Size / 2
+	capacity += capacity / 4 // for dead records
 	onSlowStore(t, capacity, func(ctx context.Context, s *slowStore) {
 		orders := [][]string{s.shuffle(), s.shuffle(), s.shuffle(), s.shuffle()}
 		began := s.Store.Counts().ReadBytes

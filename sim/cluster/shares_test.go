@@ -20,9 +20,10 @@ import (
 
 // The cache of these tests holds shareCacheFiles files below its low watermark, so 1% is two files.
 const (
-	shareFileBytes  = 64 << 10
-	shareCacheFiles = 200
-	shareCacheBytes = shareCacheFiles*shareFileBytes*100/85 + 100
+	shareFileBytes      = 64 << 10
+	shareCacheFiles     = 200
+	packedOverheadBytes = 80
+	shareCacheBytes     = shareCacheFiles*(shareFileBytes+packedOverheadBytes)*100/85 + 100
 )
 
 // teams is a cluster that several directories compete for.
@@ -255,7 +256,7 @@ func TestShareMaximum(t *testing.T) {
 		written := s.writeUntilRefused("/a")
 		s.setShare("/a", 0, 1)
 		s.read(slices.Concat(paths, written))
-		s.wantUsage("writing", map[string]int64{"/a": 20, "": 0})
+		s.wantUsage("writing", map[string]int64{"/a": 19, "": 0}) // 18 files and their meta files
 	})
 }
 

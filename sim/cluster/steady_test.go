@@ -18,7 +18,8 @@ import (
 const sampleBytes = 4 << 10
 
 // cacheFor returns the capacity of a cache that holds a number of samples below its low watermark.
-func cacheFor(samples int64) int64 { return samples * sampleBytes * 100 / 85 }
+// Segments take up to 512 KiB more than their records, which matters in so small a cache.
+func cacheFor(samples int64) int64 { return (samples*sampleBytes + 512<<10) * 100 / 85 }
 
 // onCacheFor runs a test on a cache of the size that cacheFor returns.
 func onCacheFor(t *testing.T, samples int64, test func(context.Context, *slowStore)) {

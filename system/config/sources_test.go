@@ -28,6 +28,8 @@ func sample(f field) (text, shown string) {
 		return "second-miss", "second-miss"
 	case "master.placement":
 		return "whole-file", "whole-file"
+	case "worker.pack.threshold":
+		return "64KiB", "64KiB"
 	case "worker.eviction":
 		return "sieve", "sieve"
 	case "client.writetype":

@@ -2,6 +2,8 @@ package disk
 
 import (
 	"errors"
+	"io/fs"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -37,4 +39,14 @@ func Claim(fd uintptr) error {
 func Claimed(fd uintptr) bool {
 	lock := unix.Flock_t{Type: unix.F_RDLCK}
 	return unix.FcntlFlock(fd, unix.F_OFD_GETLK, &lock) == nil && lock.Type == unix.F_WRLCK
+}
+
+// Allocation returns the disk space that a file takes, and the unit in which PunchHole frees it. ok
+// is false if those are unknown.
+func Allocation(info fs.FileInfo) (bytes, unitBytes int64, ok bool) {
+	stat, ok := info.Sys().(*syscall.Stat_t)
+	if !ok {
+		return 0, 0, false
+	}
+	return stat.Blocks * 512, int64(stat.Blksize), true //nolint:unconvert // Its type depends on the architecture.
 }

@@ -2,7 +2,10 @@
 
 package disk
 
-import "errors"
+import (
+	"errors"
+	"io/fs"
+)
 
 // punchHole does nothing on systems other than Linux. The space is freed with the file.
 func punchHole(uintptr, int64, int64) error { return nil }
@@ -19,3 +22,6 @@ func Claim(uintptr) error { return errors.ErrUnsupported }
 
 // Claimed returns false on systems other than Linux.
 func Claimed(uintptr) bool { return false }
+
+// Allocation reports that the disk space of a file is unknown.
+func Allocation(fs.FileInfo) (bytes, unitBytes int64, ok bool) { return 0, 0, false }

@@ -4,8 +4,9 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// Evicting a packed file only marks its record as dead. Compaction frees the space: it copies the
-// live records of the sparsest segment to another one, which leaves the first empty.
+// Evicting a packed file marks its record as dead. If the record is long, a hole frees most of its
+// space at once. Compaction frees the rest: it copies the live records of the sparsest segment to
+// another one, which leaves the first empty.
 //
 // A budget bounds the write amplification. Each byte that leaves a tier lets compaction copy
 // copiesPerDeadByte bytes, so a tier writes at most 1 + copiesPerDeadByte times what it admits.
@@ -15,9 +16,11 @@ const (
 	copiesPerDeadByte = 1.5
 
 	// The least dead fractions for which a segment is compacted.
-	deadWhenIdle   = 1.0 / 4  // although the tier has space
-	deadWhenFull   = 1.0 / 8  // in preference to evicting more
-	deadLastResort = 1.0 / 16 // regardless of the budget
+	deadWhenIdle = 1.0 / 4 // although the tier has space
+	deadWhenFull = 1.0 / 8 // in preference to evicting more
+	// deadLastResort applies regardless of the budget. It is less than the default space above the
+	// high watermark, so dead records cannot keep a share from its guarantee.
+	deadLastResort = 1.0 / 40
 )
 
 var probeCompacted = host.NewProbe("a segment is compacted")
@@ -59,7 +62,7 @@ func (m *spaceManager) compactSparsest(tierIndex int, minDead float64, accept fu
 	m.index.mu.Lock()
 	seg := m.index.sparsest(tierIndex)
 	ok := t.Accepting() == nil && seg.deadFraction() >= minDead && accept(seg) &&
-		(m.needsOverdraft(seg) || t.Used()+seg.liveBytes+2*diskBlockBytes <= t.Capacity())
+		(m.needsOverdraft(seg) || t.Used()+seg.liveBytes+segmentOverheadBytes <= t.Capacity())
 	m.index.mu.Unlock()
 
 	return ok && m.compact(seg)

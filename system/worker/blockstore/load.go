@@ -66,6 +66,10 @@ func (s *Store) adoptSegment(seg *segment) {
 	}
 
 	seg.records.size, seg.index.size = records.Size(), index.Size()
+	if allocated, _, known := disk.Allocation(records); known {
+		seg.holeBytes = max(diskUsage(records.Size())-allocated, 0)
+	}
+
 	seg.loading = true
 	seg.exposed = true // by the earlier process
 	seg.refs = 1       // released by loadSegment
@@ -130,10 +134,14 @@ func (s *Store) loadSegment(seg *segment) {
 
 	index := s.readIndex(seg)
 	unlisted := seg.records.size
+	punchable := int64(0)
 	for batch := range slices.Chunk(index.Entries, shareBatch) {
 		ix.mu.Lock()
 		for _, e := range batch {
 			unlisted -= ix.loadEntry(seg, e, index.Origins[e.Origin])
+			if e.Flags&packed.Removed != 0 {
+				punchable += seg.holeOf(e.Record).bytes
+			}
 		}
 		ix.mu.Unlock()
 	}
@@ -146,7 +154,10 @@ func (s *Store) loadSegment(seg *segment) {
 	}
 	seg.loading = false
 	seg.members = slices.Clone(seg.members) // drops the unused capacity
-	ix.addDead(seg, max(unlisted, 0)+int64(index.Updates)*packed.EntryBytes)
+
+	// A file system that compresses, or a crash, also leaves space unallocated.
+	seg.holeBytes = min(seg.holeBytes, punchable, seg.deadBytes)
+	ix.addDead(seg, max(unlisted, 0)+int64(index.Updates)*packed.EntryBytes-seg.holeBytes)
 	ix.earnCopies(seg.tier, seg.deadBytes)
 
 	grown := max(seg.usage()-seg.reserved, 0)

@@ -107,6 +107,8 @@ func (s *Store) readPacked(ref *Ref, offset int64, p []byte) (crc uint32, hit bo
 
 	crc, err = s.disk.readRecord(f.seg, record, p, offset)
 	switch {
+	case errors.Is(err, errRecordGone):
+		return s.readPacked(ref, offset, p)
 	case errors.Is(err, errBadPage):
 		return 0, false, nil
 	case err != nil:
@@ -135,11 +137,13 @@ func (s *Store) checkPacked(find func() (packedFile, bool), r *CheckResult) erro
 	r.Pages++
 	r.Bytes += record.Length
 	_, err := s.disk.readRecord(p.seg, record, (*buffer)[:record.Length], 0)
-	if errors.Is(err, errBadPage) {
+	switch {
+	case errors.Is(err, errBadPage):
 		r.BadPages++
-		return nil
+	case !errors.Is(err, errRecordGone):
+		return err
 	}
-	return err
+	return nil
 }
 
 // moveAndUnlock copies a packed file to the end of a stream, and reports whether the file now uses
@@ -218,11 +222,17 @@ func (m *spaceManager) mayPromotePacked(p packedFile) bool {
 		m.promoteLimiter.allows(m.h.Now(), m.config.PromoteBytesPerSecond, p.used())
 }
 
-// promotePacked is like promote. It does not wait for space, which the evictor keeps free above the
-// high watermark.
+// promotePacked is like promote.
 func (m *spaceManager) promotePacked(ref *Ref) bool {
 	m.index.mu.Lock()
 	p, ok := m.index.packedFor(ref)
+	if ok && m.mayPromotePacked(p) && !m.tiers[0].BelowHigh(p.used()) {
+		m.index.mu.Unlock()
+		m.waitForSpace(m.ctx, 0, packedUsage(ref.Length)+segmentOverheadBytes, m.config.FillWait)
+		m.index.mu.Lock()
+		p, ok = m.index.packedFor(ref)
+	}
+
 	if !ok || !m.mayPromotePacked(p) {
 		m.index.mu.Unlock()
 		return false

@@ -197,7 +197,7 @@ func (r *packRig) checkAccounts() {
 		for _, seg := range ix.segmentsOf(i) {
 			used[i] += seg.reserved
 			dead += seg.deadBytes
-			if seg.refs != 0 || seg.live == 0 || seg.liveBytes != live[seg] {
+			if seg.refs != 0 || seg.live == 0 || seg.liveBytes != live[seg] || seg.deadBytes < 0 {
 				r.t.Errorf("a segment with %d live bytes: %+v", live[seg], seg)
 			}
 		}
@@ -227,6 +227,33 @@ func TestPackedFootprint(t *testing.T) {
 		t.Errorf("%d files are cached", n)
 	}
 	r.checkAccounts()
+}
+
+// TestHolesSpareCompaction checks that larger files return their space at once and without copies,
+// and that a restart counts the same space.
+func TestHolesSpareCompaction(t *testing.T) {
+	const files = 100
+	r := newPackRig(t, 1<<30)
+	r.length = func(int) int64 { return 100_000 }
+	r.restart().fill(0, files)
+	if seg := r.segmentsWith(anyFile)[0]; !r.disk.punchSegment(hole{seg, maxSegmentBytes, minHoleBytes}) {
+		t.Skip("the file system cannot punch small holes")
+	}
+
+	for i := range files / 2 {
+		r.Free(dfs.InodeID(2*i+1), 0)
+	}
+	for range 2 {
+		r.checkAccounts()
+		_, allocated := r.onDisk()
+		used, written := r.tiers[0].Used(), r.Counters.WrittenBytes.Load()
+		if used > files*53_000 || allocated > used+segmentOverheadBytes || written > files*101_000 {
+			t.Errorf("%d bytes on disk count as %d, and %d were written", allocated, used, written)
+		}
+		if n := r.restart().hits(0, files); n != files/2 {
+			t.Errorf("%d files are cached", n)
+		}
+	}
 }
 
 // TestPackedChurn reads five times the capacity with each policy. It checks the write amplification
@@ -446,10 +473,9 @@ func TestPackedVersionsAreBounded(t *testing.T) {
 func TestPackedConcurrently(t *testing.T) {
 	const files = 600
 	r := newPackRig(t, 2<<20, 4<<20)
-	r.fs = vfs.NewMem()
 	r.config.FillWait, r.config.WriteWait = time.Millisecond, time.Millisecond
 	r.config.MaxOpenFiles = 4
-	r.length = func(i int) int64 { return []int64{1, 700, 4096, 5000, 9000, 9001, 70_000}[i%7] }
+	r.length = func(i int) int64 { return []int64{1, 700, 4096, 5000, 9000, 21_000, 70_000}[i%7] }
 
 	for round := range uint64(3) {
 		r.restart()
@@ -489,7 +515,7 @@ func (r *packRig) randomOperation(rng *rand.Rand, i int) {
 	case 1:
 		r.pin(i, rng.IntN(4) == 0)
 	case 2:
-		_ = r.write(i, r.content(i), rng.IntN(2) == 0) // The tiers may be full.
+		_ = r.write(i, r.content(i), rng.IntN(8) > 0) // The tiers may be full.
 		_ = r.SetPersisted(ctx, ref.File.Inode, 0)
 	case 3:
 		r.Promote(ref, 0)

@@ -159,7 +159,7 @@ func (ix *memIndex) limitVersions(inode dfs.InodeID) {
 	}
 }
 
-// removePacked removes a file. Reads in progress continue, because its record stays in the segment.
+// removePacked removes a file. It does not wait for reads in progress, which may then miss.
 func (ix *memIndex) removePacked(p *packedFile) {
 	if p.unread() {
 		ix.counters.WastedBytes.Add(p.length())

@@ -28,6 +28,9 @@ const (
 	// less than the tier's spare space, into which compaction copies it.
 	minSegments     = 64
 	maxSegmentBytes = 64 << 20
+
+	// segmentOverheadBytes is the most that the last disk blocks of its two files add to a segment.
+	segmentOverheadBytes = 2 * diskBlockBytes
 )
 
 // segment is a file of records and its index, in the formats of package packed.
@@ -46,6 +49,7 @@ type segment struct {
 
 	live                 int   // records that are in use or being written
 	liveBytes, deadBytes int64 // by packedUsage; compaction would free deadBytes
+	holeBytes            int64 // of dead records, and already freed; not in deadBytes
 	reserved             int64 // on the tier
 	shrankAt             time.Time
 
@@ -58,7 +62,7 @@ type segment struct {
 // usage returns the space that the segment needs, including that to record all removals.
 func (g *segment) usage() int64 {
 	onDisk := diskUsage(g.records.size) + diskUsage(g.index.size+int64(g.live)*packed.EntryBytes)
-	return max(onDisk, g.liveBytes+g.deadBytes)
+	return max(onDisk-g.holeBytes, g.liveBytes+g.deadBytes)
 }
 
 // deadFraction returns the part of the segment that compaction would free. g may be nil.
@@ -111,6 +115,26 @@ type segmentSet struct {
 	sparsest    *segment // has the highest deadFraction, unless rescan is set
 	rescan      bool
 	writes      []indexWrite // each holds a reference to its segment
+	holes       []hole       // to be punched; likewise
+}
+
+// hole is the range of whole disk blocks within a dead record.
+type hole struct {
+	seg           *segment
+	offset, bytes int64
+}
+
+// minHoleBytes is the size below which punching a hole costs more than compaction.
+const minHoleBytes = 16 << 10
+
+// holeOf returns the hole that a record leaves, which is empty if the record is too short.
+func (g *segment) holeOf(r packed.Record) hole {
+	start := diskUsage(r.Offset)
+	end := (r.Offset + packed.RecordBytes(r.Length)) / diskBlockBytes * diskBlockBytes
+	if end-start < minHoleBytes {
+		return hole{}
+	}
+	return hole{g, start, end - start}
 }
 
 // indexWrite is a write to a segment's index, whose space is already allocated.
@@ -161,7 +185,7 @@ func (ix *memIndex) allocate(
 ) (a allocation, ok bool) {
 	set := &ix.packed.tiers[tierIndex]
 	seg := set.open[to]
-	if seg == nil || seg.reserved+packedUsage(spec.length) > ix.segmentBytes(tierIndex) {
+	if seg == nil || seg.reserved+seg.holeBytes+packedUsage(spec.length) > ix.segmentBytes(tierIndex) {
 		seg = ix.newSegment(tierIndex, ix.packed.sequence+1, ix.h.Rand().Uint32())
 	}
 
@@ -230,8 +254,15 @@ func (ix *memIndex) killRecord(seg *segment, r packed.Record) {
 func (ix *memIndex) discardRecord(seg *segment, r packed.Record) {
 	ix.killRecord(seg, r)
 	ix.earnCopies(seg.tier, packedUsage(r.Length))
+
+	if h := seg.holeOf(r); h.bytes > 0 && seg.live > 0 && !seg.loading {
+		set := &ix.packed.tiers[seg.tier]
+		set.holes = append(set.holes, h)
+		seg.refs++
+	}
 }
 
+// addDead adds bytes, which may be negative, to what the compaction of a segment would free.
 func (ix *memIndex) addDead(seg *segment, bytes int64) {
 	set := &ix.packed.tiers[seg.tier]
 	seg.deadBytes += bytes
@@ -240,7 +271,7 @@ func (ix *memIndex) addDead(seg *segment, bytes int64) {
 
 	if seg.deadFraction() > set.sparsest.deadFraction() {
 		set.sparsest = seg
-	} else if set.sparsest == seg && seg.live == 0 {
+	} else if set.sparsest == seg && (seg.live == 0 || bytes < 0) {
 		set.rescan = true
 	}
 }

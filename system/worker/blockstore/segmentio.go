@@ -119,8 +119,11 @@ func (d *diskIO) trimOpenSegments() (idle []diskFile) {
 	return idle
 }
 
+// errRecordGone means that a file was removed or moved while its record was being read.
+var errRecordGone = errors.New("the record is no longer in use")
+
 // readRecord reads a range of a packed file and returns its CRC32C. If the record is damaged or
-// unreadable, it drops the file and returns errBadPage.
+// unreadable, it drops the file and returns errBadPage. It may also return errRecordGone.
 func (d *diskIO) readRecord(seg *segment, r packed.Record, p []byte, offset int64) (crc uint32, err error) {
 	err = d.withFile(seg, &seg.records, "read packed file", func(file diskFile) (err error) {
 		for range readAttempts {
@@ -133,20 +136,22 @@ func (d *diskIO) readRecord(seg *segment, r packed.Record, p []byte, offset int6
 	})
 
 	if errors.Is(err, errBadPage) || dfs.IsKind(err, dfs.Unavailable) {
-		d.dropBadRecord(seg, r, err)
-		return 0, errBadPage
+		return 0, d.dropBadRecord(seg, r, err)
 	}
 	return crc, err
 }
 
-func (d *diskIO) dropBadRecord(seg *segment, r packed.Record, cause error) {
+func (d *diskIO) dropBadRecord(seg *segment, r packed.Record, cause error) error {
+	d.index.mu.Lock()
+	p, ok := d.index.fileAt(seg, r)
+	if !ok {
+		d.index.mu.Unlock()
+		return errRecordGone
+	}
+
 	probeBadPage.Reached(d.h)
 	d.index.counters.BadPages.Add(1)
-
-	d.index.mu.Lock()
-	if p, ok := d.index.fileAt(seg, r); ok {
-		d.index.removePacked(&p)
-	}
+	d.index.removePacked(&p)
 	first := !seg.damaged
 	seg.damaged = true
 	d.index.mu.Unlock()
@@ -155,6 +160,7 @@ func (d *diskIO) dropBadRecord(seg *segment, r packed.Record, cause error) {
 		d.log.Warn("a segment is damaged; its bad files will be fetched again", "segment", seg.records.path,
 			"file", r.File.String(), "error", cause)
 	}
+	return errBadPage
 }
 
 // writeAllocation writes a record and then its entry in the index. After an error, later records go
@@ -184,7 +190,7 @@ func (d *diskIO) writeIndex(w indexWrite) error {
 	})
 }
 
-// flushSegments performs the queued writes to indexes, and so removes the segments that have become
+// flushSegments performs the queued writes and holes, and so removes the segments that have become
 // empty. It leaves those of stalled tiers to a later call. A lost write only makes a file reappear,
 // or have an outdated flag, after a restart.
 func (d *diskIO) flushSegments() {
@@ -200,8 +206,8 @@ func (d *diskIO) flushSegments() {
 
 		d.index.mu.Lock()
 		set := &d.index.packed.tiers[tierIndex]
-		writes := set.writes
-		set.writes = nil
+		writes, holes := set.writes, set.holes
+		set.writes, set.holes = nil, nil
 		d.index.mu.Unlock()
 
 		for _, w := range writes {
@@ -210,7 +216,55 @@ func (d *diskIO) flushSegments() {
 			}
 			d.unrefSegment(w.seg)
 		}
+		for _, h := range holes {
+			d.freeHole(h)
+			d.unrefSegment(h.seg)
+		}
 	}
+}
+
+// freeHole punches a hole and releases its space. If that fails, compaction frees the space.
+func (d *diskIO) freeHole(h hole) {
+	if !d.punchSegment(h) {
+		return
+	}
+
+	d.index.mu.Lock()
+	h.seg.holeBytes += h.bytes
+	d.index.addDead(h.seg, -h.bytes)
+	d.releaseAndUnlock(h.seg, h.bytes)
+}
+
+// punchSegment punches a hole, and reports whether that is known to have freed all its space.
+func (d *diskIO) punchSegment(h hole) (freed bool) {
+	if d.tiers[h.seg.tier].Writable() != nil {
+		return false
+	}
+
+	_ = d.withFile(h.seg, &h.seg.records, "punch hole", func(file diskFile) error {
+		if p, ok := file.(disk.HolePuncher); !ok || p.PunchHole(h.offset, h.bytes) != nil {
+			return nil //nolint:nilerr // Not all file systems can do this.
+		}
+
+		info, err := file.Stat()
+		if err == nil {
+			_, unitBytes, known := disk.Allocation(info)
+			freed = known && unitBytes <= diskBlockBytes
+		}
+		return err
+	})
+	return freed
+}
+
+// releaseAndUnlock returns space of a segment to its tier, and wakes the writers that wait for
+// space. The caller must hold mu, which releaseAndUnlock releases.
+func (d *diskIO) releaseAndUnlock(seg *segment, bytes int64) {
+	seg.reserved -= bytes
+	d.tiers[seg.tier].Release(bytes)
+	freed := d.index.spaceFreed
+	d.index.spaceFreed = d.h.NewEvent()
+	d.index.mu.Unlock()
+	freed.Set()
 }
 
 // releaseSegment ends an operation on a segment, and performs the writes that it has queued.
@@ -241,24 +295,14 @@ func (d *diskIO) unrefSegment(seg *segment) {
 	ix.mu.Lock()
 	ix.packed.segments.Remove(seg.slot)
 	set.deadBytes -= seg.deadBytes
-	d.tiers[seg.tier].Release(seg.reserved)
-	freed := ix.spaceFreed
-	ix.spaceFreed = d.h.NewEvent()
-	ix.mu.Unlock()
-	freed.Set()
+	d.releaseAndUnlock(seg, seg.reserved)
 }
 
 // removeSegment closes and unlinks the files of a segment that nothing refers to.
 func (d *diskIO) removeSegment(seg *segment) {
 	defer d.watch(seg.tier).end()
-	if seg.exposed && d.tiers[seg.tier].Writable() == nil {
-		// A short-circuit reader's descriptor would keep the space allocated.
-		_ = d.withFile(seg, &seg.records, "erase segment", func(file diskFile) error {
-			if p, ok := file.(disk.HolePuncher); ok {
-				_ = p.PunchHole(0, diskUsage(seg.records.size)) // Not all file systems can.
-			}
-			return nil
-		})
+	if seg.exposed { // A short-circuit reader's descriptor would keep the space allocated.
+		d.punchSegment(hole{seg, 0, diskUsage(seg.records.size)})
 	}
 
 	d.index.mu.Lock()

@@ -406,6 +406,7 @@ func (ix *memIndex) overcommitted(part func(*share) int64) bool {
 	}
 
 	low, left := ix.watermarks()
+	left -= int64(ix.packed.segments.Len()) * segmentOverheadBytes
 	for _, sh := range ix.shares.all {
 		left -= max(part(sh), int64(sh.guaranteed*float64(low)))
 	}

@@ -172,7 +172,9 @@ func (m *spaceManager) evictTier(tierIndex int) {
 func (m *spaceManager) reclaimDeadSpace(tierIndex int) bool {
 	return m.compactSparsest(tierIndex, deadWhenFull, m.index.affordable) ||
 		m.evictOne(tierIndex, true) ||
-		m.compactSparsest(tierIndex, deadLastResort, func(*segment) bool { return true })
+		m.compactSparsest(tierIndex, deadLastResort, func(seg *segment) bool {
+			return m.bytesWanted[tierIndex] > 0 || seg.deadFraction() >= deadWhenFull
+		})
 }
 
 // evictOne evicts the next victim of a tier. It returns false if there is none. See victim for the
@@ -368,7 +370,7 @@ func (m *spaceManager) mayPromote(x blockHandle) bool {
 		m.tiers[0].Writable() != nil {
 		return false
 	}
-	return m.promoteLimiter.allows(m.h.Now(), m.config.PromoteBytesPerSecond, b.used)
+	return m.promoteLimiter.allows(m.h.Now(), m.config.PromoteBytesPerSecond, b.dataBytes())
 }
 
 // promote implements Store.Promote. Attempts that find no space also count against the rate limit,
@@ -392,7 +394,7 @@ func (m *spaceManager) promote(ref *Ref, offset int64) bool {
 	}
 
 	f, b := x.file, x.block
-	m.promoteLimiter.spent += b.used
+	m.promoteLimiter.spent += b.dataBytes()
 	b.hotness = 0 // The block must become hot again before another attempt.
 	f.markBusy(b.index, &busyMarker{done: m.h.NewEvent()})
 	f.share.policies[b.tier].Remove(b.id(f))

@@ -179,7 +179,7 @@ func TestBrokenWrites(t *testing.T) {
 // TestFullCache checks that when the cache is full, a write-through succeeds uncached and a
 // cache-only write fails.
 func TestFullCache(t *testing.T) {
-	c := start(t, 2*mib)
+	c := start(t, 2*mib+52<<10) // two pages, their meta file and the spare space
 	over := file(1, 0)
 
 	// In an overwrite, Persisted describes the previous version. It must not make the new data

@@ -17,7 +17,7 @@ import (
 func TestShortCircuitReadsPromote(t *testing.T) {
 	h := workertest.NewNode()
 	store, err := blockstore.Open(t.Context(), h, blockstore.Config{ScrubBytesPerSecond: -1, Tiers: []tier.Config{
-		{Name: "MEM", Dir: "/mem", CapacityBytes: mib, High: 1, Low: 1},
+		{Name: "MEM", Dir: "/mem", CapacityBytes: mib + 32<<10, High: 1, Low: 1},
 		{Name: "SSD", Dir: "/ssd", CapacityBytes: 64 * mib}}})
 	if err != nil {
 		t.Fatal(err)

@@ -191,7 +191,7 @@ func TestSingleFlight(t *testing.T) {
 
 // TestFullStore checks that a reader fetches each page once even if nothing can be cached.
 func TestFullStore(t *testing.T) {
-	f := setup(t, 18*mib, func(_ *fetch.Config, c *blockstore.Config) { c.Tiers[0].CapacityBytes = mib })
+	f := setup(t, 18*mib, func(_ *fetch.Config, c *blockstore.Config) { c.Tiers[0].CapacityBytes = mib * 3 / 2 })
 	w, err := f.store.NewWriter(blockstore.Ref{File: dfs.FileVersion{Inode: 99, Version: 1}, BlockSize: mib})
 	if err != nil {
 		t.Fatal(err)

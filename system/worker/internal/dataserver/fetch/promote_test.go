@@ -19,7 +19,7 @@ func TestPromotionConcurrency(t *testing.T) {
 	err := v.Run(func() {
 		store, err := blockstore.Open(context.Background(), v,
 			blockstore.Config{ScrubBytesPerSecond: -1, FillWait: time.Millisecond, Tiers: []tier.Config{
-				{Name: "MEM", Dir: "/mem", CapacityBytes: 4 * page, High: 1, Low: 1},
+				{Name: "MEM", Dir: "/mem", CapacityBytes: 4.5 * page, High: 1, Low: 1},
 				{Name: "SSD", Dir: "/ssd", CapacityBytes: 64 * page}}})
 		if err != nil {
 			t.Error(err)
