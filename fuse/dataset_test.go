@@ -305,6 +305,10 @@ func TestDatasetWithWriters(t *testing.T) {
 func TestDatasetByIndex(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	point := mount(t, c[0], Options{Profile: Dataset})
+	ok(t, c[1].WriteFile(t.Context(), "/dummy", []byte{1}, client.WithWriteType(dfs.WriteCacheThrough)))
+	dummy, err := c[0].Stat(t.Context(), "/dummy")
+	ok(t, err)
+
 	files := 0
 	testenv.Until(t, "a file is read with a batched lookup", func() bool {
 		files++
@@ -316,13 +320,13 @@ func TestDatasetByIndex(t *testing.T) {
 		// The client batches lookups only above a certain read rate, so issue dummy reads to reach
 		// it.
 		for range 200 {
-			fuseclient.For(c[0]).ReadSmallFile(t.Context(), &dfs.FileStatus{Length: 1, Persist: dfs.Persisted},
-				make([]byte, 1), nil)
+			fuseclient.For(c[0]).ReadSmallFile(t.Context(), dummy, make([]byte, 1), nil)
 		}
 
+		before := c[0].Stats().AccessesNoted
 		checkContent(t, filepath.Join(point, name), string(want))
 		// Only the batched read path reports an access on a file's first read.
-		return c[0].Stats().AccessesNoted > 0
+		return c[0].Stats().AccessesNoted > before
 	})
 }
 

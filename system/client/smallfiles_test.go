@@ -99,6 +99,7 @@ func TestReadSmallFile(t *testing.T) {
 		t.Fatal("a lookup was sent to a worker that is not known to be local")
 	}
 
+	s = newSmallFiles(t) // The attempts above have counted toward the read rate.
 	_, err := s.reader.ReadFile(s.ctx, string(s.files[0].Path))
 	if tries := s.readUntilBatched(); err != nil || tries < 100 {
 		t.Fatalf("batching began after %d reads, want at least 100; err = %v", tries, err)

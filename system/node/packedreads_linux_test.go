@@ -156,6 +156,7 @@ func (r *packedReads) epoch() bool {
 			}
 		})
 	}
+
 	readers.Wait()
 	return served.Load() == int64(len(r.files))
 }

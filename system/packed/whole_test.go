@@ -32,6 +32,7 @@ func FuzzReadWhole(f *testing.F) {
 	for _, at := range []uint{0, 8, 12, 16, 20, 100, 69_000} {
 		f.Add(at)
 	}
+
 	f.Fuzz(func(t *testing.T, at uint) {
 		at %= uint(len(intact))
 		damaged := bytes.Clone(intact)

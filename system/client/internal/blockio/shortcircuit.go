@@ -283,6 +283,7 @@ func (t *content) openLocal(ctx context.Context, address string, readType dfs.Re
 	default:
 		part.file, err = t.c.core.openWithToken(extent.Path, extent.DescriptorToken)
 	}
+
 	if err != nil {
 		return nil
 	}

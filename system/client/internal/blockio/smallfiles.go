@@ -28,7 +28,7 @@ const (
 	// missRetryDelay is how long to wait before a file that was not cached locally joins another
 	// file's batch again.
 	missRetryDelay = 10 * time.Second
-	// maxLocations bounds the lookups that are pending, have missed, or have found an unpacked file.
+	// maxLocations bounds the lookups that have not found a packed file.
 	maxLocations = 1 << 17
 )
 
