@@ -43,7 +43,9 @@ func TestShortCircuitReadsPromote(t *testing.T) {
 	workertest.WaitFor(t, "the hot file to be promoted", func() bool {
 		_, err := server.ReportLocalReads(t.Context(), &proto.ReportLocalReadsRequest{
 			Bytes: hot.Length,
-			Files: []*proto.LocalFileReads{{File: hot, Bytes: hot.Length, Ranges: []*proto.Range{{Length: hot.Length}}}},
+			Files: []*proto.LocalFileReads{
+				{File: hot, Bytes: hot.Length, Ranges: []*proto.Range{{Length: hot.Length}}},
+			},
 		})
 		return err == nil && isOn(hot, "/mem")
 	})
