@@ -306,6 +306,12 @@ billion: build ## Measure one master with up to a billion files, into results/na
 
 results-namespace: peers billion ## Install Alluxio, and then run make billion, which compares with it.
 
+results-imagenet-scale: build ## Read 1.28 million files through a mount for three epochs. Needs root, and fills the disk of $TMPDIR.
+	$(BENCH) imagenet-scale
+
+results-cache-scale: build ## Measure disk, memory and restarts with 1.28 million cached files. Needs root, and 12 GB in $TMPDIR.
+	$(BENCH) cache-scale
+
 results-large-trees: build ## Measure a directory with 50 million files, and 10 million TTLs.
 	$(BENCH) large-trees
 

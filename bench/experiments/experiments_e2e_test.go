@@ -19,7 +19,7 @@ func TestQuickRuns(t *testing.T) {
 	}
 
 	selected, err := Select("load", "persistence", "repair", "alluxio", "frameworks", "eviction", "cache-advice",
-		"cache-size")
+		"cache-size", "imagenet-scale", "cache-scale", "cache-churn")
 	if err != nil {
 		t.Fatal(err)
 	}

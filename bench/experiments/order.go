@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
@@ -231,42 +229,12 @@ func (t *orderTrainer) totals(ctx context.Context, in *testbed.Instance) (totals
 		return totals, err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-
-	url := "http://" + in.Cluster.Nodes("worker")[0].HTTP + "/metrics"
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return totals, err
-	}
-
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return totals, err
-	}
-	defer func() { _ = response.Body.Close() }()
-
-	text, err := io.ReadAll(response.Body)
-	if err != nil {
-		return totals, err
-	}
-
-	cached, err1 := readBytesFrom(string(text), "cache")
-	missed, err2 := readBytesFrom(string(text), "store")
-	totals.cached = cached
-	totals.missed = missed
-	return totals, errors.Join(err1, err2)
-}
-
-// readBytesFrom returns the bytes that clients have read from a source, given a worker's metrics.
-func readBytesFrom(metrics, source string) (float64, error) {
-	name := fmt.Sprintf("forebay_worker_read_bytes_total{source=%q} ", source)
-	for line := range strings.SplitSeq(metrics, "\n") {
-		if value, ok := strings.CutPrefix(line, name); ok {
-			return strconv.ParseFloat(value, 64)
-		}
-	}
-	return 0, fmt.Errorf("the worker has no metric %s", name)
+	const cached = `forebay_worker_read_bytes_total{source="cache"}`
+	const missed = `forebay_worker_read_bytes_total{source="store"}`
+	values, err := harness.Scrape(ctx, in.Cluster.Nodes("worker")[0].HTTP, cached, missed)
+	totals.cached = values[cached]
+	totals.missed = values[missed]
+	return totals, err
 }
 
 // meanEpoch returns the rates over some epochs, and their mean traffic to the store.

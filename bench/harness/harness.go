@@ -163,7 +163,7 @@ func compareMetrics(a, b string) int {
 }
 
 var headings = strings.NewReplacer("mb_per_s", "MB/s", "_per_s", "/s", "_pct", " %", "_mb", " MB", "cpu", "CPU",
-	"rss", "RSS", "_", " ", ".", ", ")
+	"rss", "RSS", "_usd", " USD", "_", " ", ".", ", ")
 
 // heading returns the readable name of a metric, such as "images/s".
 func heading(metric string) string { return headings.Replace(metric) }

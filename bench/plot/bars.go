@@ -75,7 +75,10 @@ func (b *Bars) draw(c draw.Canvas) {
 
 	colors := colorsOf(labels)
 	for _, l := range labels { // Bars have their own labels, so variants of one system can share a color.
-		system, _, _ := strings.Cut(strings.ReplaceAll(l, ",", " "), " ")
+		system, _, _ := strings.Cut(l, ",")
+		if fixedColors[system] == nil {
+			system, _, _ = strings.Cut(system, " ")
+		}
 		if fixedColors[l] == nil && fixedColors[system] != nil {
 			colors[l] = fixedColors[system]
 		}

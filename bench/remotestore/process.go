@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
 	"sync"
 	"syscall"
 )
@@ -36,8 +37,11 @@ func RunIfChild() {
 // The parent writes requests to the child's standard input, and reads one reply for each from the
 // child's file descriptor 3. Both are JSON.
 type (
-	request struct{ Model *Model }
-	reply   struct {
+	request struct {
+		Model    *Model
+		Computed *DataSet
+	}
+	reply struct {
 		Address string
 		Server  string
 		Counts  Counts
@@ -71,6 +75,12 @@ func child(dir string) error {
 				return err
 			}
 		}
+
+		if q.Computed != nil {
+			proxy.computed.Store(q.Computed)
+			debug.SetGCPercent(800) // The heap is tiny, and the measured system needs the CPU.
+		}
+
 		if err := out.Encode(reply{l.Addr().String(), upstream, proxy.Counts()}); err != nil {
 			return err
 		}
@@ -161,8 +171,18 @@ func (s *Store) call(q request) (r reply, err error) {
 func (s *Store) SetModel(m Model) error {
 	err := m.Check()
 	if err == nil {
-		_, err = s.call(request{&m})
+		_, err = s.call(request{Model: &m})
 	}
+	return err
+}
+
+// Compute makes every bucket read-only, with the files of set as its contents. The stored objects
+// are no longer reachable at Endpoint.
+func (s *Store) Compute(set DataSet) error {
+	if err := set.Check(); err != nil {
+		return err
+	}
+	_, err := s.call(request{Computed: &set})
 	return err
 }
 

@@ -2,7 +2,8 @@
 // answers faster than any cache can, so it shows nothing about caching.
 //
 // [Proxy] delays, throttles and counts the requests to any S3 server. [Start] runs a real S3
-// server, versitygw, behind such a proxy in a child process.
+// server, versitygw, behind such a proxy in a child process. A [DataSet] can take the server's
+// place, for buckets that are too large to store.
 package remotestore
 
 import (
@@ -16,6 +17,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -67,14 +69,27 @@ type Counts struct {
 	Throttled    int64 `json:"throttled"` // answered with 503 SlowDown
 	ReadBytes    int64 `json:"readBytes"` // sent to clients
 	WrittenBytes int64 `json:"writtenBytes"`
+
+	// These are the parts of Requests that read an object, its metadata, or a page of a listing.
+	Gets  int64 `json:"gets"`
+	Heads int64 `json:"heads"`
+	Lists int64 `json:"lists"`
 }
 
 // Since returns the difference between c and an earlier value.
 func (c Counts) Since(before Counts) Counts {
 	return Counts{
 		c.Requests - before.Requests, c.Throttled - before.Throttled, c.ReadBytes - before.ReadBytes,
-		c.WrittenBytes - before.WrittenBytes,
+		c.WrittenBytes - before.WrittenBytes, c.Gets - before.Gets, c.Heads - before.Heads, c.Lists - before.Lists,
 	}
+}
+
+// PriceUSD returns the price of the requests in S3 Standard, in us-east-1. It charges all requests
+// but GET and HEAD like LIST and PUT, although S3 does not charge for DELETE.
+func (c Counts) PriceUSD() float64 {
+	const perRead, perOther = 0.0004 / 1000, 0.005 / 1000
+	reads := c.Gets + c.Heads
+	return float64(reads)*perRead + float64(c.Requests-reads)*perOther
 }
 
 // CountsPath is the path at which a proxy serves its Counts as JSON. A bucket's name cannot start
@@ -84,10 +99,12 @@ const CountsPath = "/_proxy/counts"
 // Proxy is an http.Handler that forwards requests to an S3 server. It keeps the Host header and the
 // path, so that signatures stay valid.
 type Proxy struct {
-	forward *httputil.ReverseProxy
-	limits  atomic.Pointer[limits]
+	forward  *httputil.ReverseProxy
+	limits   atomic.Pointer[limits]
+	computed atomic.Pointer[DataSet] // if not nil, answers in place of the server
 
 	requests, throttled, read, written atomic.Int64
+	gets, heads, lists                 atomic.Int64
 }
 
 // limits is a model and the state of the limits that all requests share.
@@ -137,7 +154,29 @@ func (p *Proxy) SetModel(m Model) error {
 
 // Counts returns the counters since the proxy was created.
 func (p *Proxy) Counts() Counts {
-	return Counts{p.requests.Load(), p.throttled.Load(), p.read.Load(), p.written.Load()}
+	return Counts{
+		p.requests.Load(), p.throttled.Load(), p.read.Load(), p.written.Load(),
+		p.gets.Load(), p.heads.Load(), p.lists.Load(),
+	}
+}
+
+// count counts a request by its kind.
+func (p *Proxy) count(r *http.Request) {
+	p.requests.Add(1)
+	switch {
+	case r.Method == http.MethodHead:
+		p.heads.Add(1)
+	case r.Method == http.MethodGet && keyOf(r) == "":
+		p.lists.Add(1)
+	case r.Method == http.MethodGet:
+		p.gets.Add(1)
+	}
+}
+
+// keyOf returns the key in a path-style request, or "" if the request is for a bucket.
+func keyOf(r *http.Request) string {
+	_, key, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+	return key
 }
 
 const slowDown = `<?xml version="1.0" encoding="UTF-8"?>
@@ -151,7 +190,7 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	l := p.limits.Load()
-	p.requests.Add(1)
+	p.count(r)
 	allowed := l.requests == nil || l.requests.Allow()
 	if host.NewReal().Sleep(r.Context(), l.Latency) != nil {
 		return
@@ -168,7 +207,12 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.ContentLength != 0 {
 		r.Body = &pacedBody{r.Body, pacer{ctx: r.Context(), limits: l, count: &p.written}}
 	}
-	p.forward.ServeHTTP(&pacedWriter{w, pacer{ctx: r.Context(), limits: l, count: &p.read}}, r)
+
+	var server http.Handler = p.forward
+	if set := p.computed.Load(); set != nil {
+		server = set
+	}
+	server.ServeHTTP(&pacedWriter{w, pacer{ctx: r.Context(), limits: l, count: &p.read}}, r)
 }
 
 // chunkBytes is the largest amount of data that passes the limits at once.
@@ -227,8 +271,7 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// pacedWriter writes a response. The reverse proxy writes at most one buffer of chunkBytes at a
-// time.
+// pacedWriter writes a response. Its callers write at most chunkBytes at a time.
 type pacedWriter struct {
 	http.ResponseWriter
 	pacer

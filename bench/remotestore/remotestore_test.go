@@ -95,7 +95,8 @@ func TestLimits(t *testing.T) {
 		}
 
 		after, err := s.Counts()
-		if got := after.Since(before); err != nil || got != (Counts{2 * streams, 0, streams * 1e6, streams * 1e6}) {
+		want := Counts{Requests: 2 * streams, ReadBytes: streams * 1e6, WrittenBytes: streams * 1e6, Gets: streams}
+		if got := after.Since(before); err != nil || got != want {
 			t.Errorf("%+v: the counts are %+v: %v", tt.model, got, err)
 		}
 	}

@@ -2,10 +2,7 @@ package soak
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -159,37 +156,6 @@ func (p process) use() (memoryMB, descriptors float64, err error) {
 	return memoryMB, float64(len(open)), nil
 }
 
-// liveHeapMB makes the process collect its garbage, and returns the size of the remaining heap.
-func (p process) liveHeapMB(ctx context.Context) (float64, error) {
-	ctx, cancel := context.WithTimeout(ctx, opTimeout)
-	defer cancel()
-
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet,
-		"http://"+p.http+"/debug/pprof/heap?gc=1&debug=1", nil)
-	if err != nil {
-		return 0, err
-	}
-
-	var profile []byte
-	for range 2 { // A sync.Pool keeps its buffers through one collection.
-		response, err := http.DefaultClient.Do(request)
-		if err != nil {
-			return 0, err
-		}
-		profile, err = io.ReadAll(response.Body)
-		if err := errors.Join(err, response.Body.Close()); err != nil {
-			return 0, err
-		}
-	}
-
-	var size float64
-	_, rest, _ := strings.Cut(string(profile), "\n# HeapAlloc = ")
-	if _, err := fmt.Sscan(rest, &size); err != nil {
-		return 0, fmt.Errorf("%s returned %.80q instead of a heap profile", request.URL, profile)
-	}
-	return size / 1e6, nil
-}
-
 // sample measures all resources once. It also appends them to samples.csv, so that a run can be
 // watched.
 func (r *run) sample(ctx context.Context, processes []process, elapsed time.Duration) error {
@@ -199,7 +165,7 @@ func (r *run) sample(ctx context.Context, processes []process, elapsed time.Dura
 	}
 	for _, p := range processes {
 		if p.http != "" {
-			heap, err := p.liveHeapMB(ctx)
+			heap, err := harness.LiveHeapMB(ctx, p.http)
 			if err != nil {
 				return fmt.Errorf("measure the heap of the %s, process %d: %w", p.name, p.pid, err)
 			}

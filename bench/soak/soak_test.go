@@ -4,15 +4,11 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net/http/httptest"
-	"net/http/pprof"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"runtime/debug"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 )
@@ -73,23 +69,6 @@ func TestUse(t *testing.T) {
 	if _, _, err := (process{name: "child", pid: child.Process.Pid}).use(); err == nil {
 		t.Error("a process that has exited was measured")
 	}
-}
-
-// TestLiveHeap checks that the heap includes retained memory, but not pooled buffers.
-func TestLiveHeap(t *testing.T) {
-	server := httptest.NewServer(pprof.Handler("heap"))
-	defer server.Close()
-
-	self := process{http: server.Listener.Addr().String()}
-	before, err := self.liveHeapMB(t.Context())
-	retained := make([]byte, 20e6)
-	var pool sync.Pool
-	pool.Put(new([40e6]byte))
-	after, err2 := self.liveHeapMB(t.Context())
-	if err := errors.Join(err, err2); err != nil || after-before < 10 || after-before > 30 {
-		t.Errorf("the heap grew from %v to %v MB, want by 20 MB: %v", before, after, err)
-	}
-	runtime.KeepAlive(retained)
 }
 
 // TestWriterFindsBugs runs a writer on a local directory, through interfaces with planted bugs.

@@ -62,7 +62,7 @@ type System struct {
 	WriteType        dfs.WriteType
 	NoShortCircuit   bool // read over gRPC, as a client on another machine does
 	NoPrefetch       bool // see client.Config.DisablePrefetch
-	Metrics          bool // see testcluster.Config.Metrics
+	Metrics          bool // see testcluster.Config.Metrics; masters and workers also serve profiles
 	// Machine, if not nil, makes all nodes of a Simulated system share one machine with these
 	// costs, as the processes of an embedded cluster do.
 	Machine *model.Model
@@ -255,6 +255,9 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 			fmt.Sprint("FOREBAY_CLIENT_PREFETCH=", !s.NoPrefetch)},
 	}
 
+	if s.Metrics {
+		cfg.Env = append(cfg.Env, "FOREBAY_MASTER_HTTP_PROFILES=true", "FOREBAY_WORKER_HTTP_PROFILES=true")
+	}
 	if s.Eviction != "" {
 		cfg.Env = append(cfg.Env, "FOREBAY_WORKER_EVICTION="+s.Eviction)
 	}

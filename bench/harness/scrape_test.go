@@ -1,0 +1,27 @@
+package harness
+
+import (
+	"errors"
+	"net/http/httptest"
+	"net/http/pprof"
+	"runtime"
+	"sync"
+	"testing"
+)
+
+// TestLiveHeap checks that the heap includes retained memory, but not pooled buffers.
+func TestLiveHeap(t *testing.T) {
+	server := httptest.NewServer(pprof.Handler("heap"))
+	defer server.Close()
+
+	address := server.Listener.Addr().String()
+	before, err := LiveHeapMB(t.Context(), address)
+	retained := make([]byte, 20e6)
+	var pool sync.Pool
+	pool.Put(new([40e6]byte))
+	after, err2 := LiveHeapMB(t.Context(), address)
+	if err := errors.Join(err, err2); err != nil || after-before < 10 || after-before > 30 {
+		t.Errorf("the heap grew from %v to %v MB, want by 20 MB: %v", before, after, err)
+	}
+	runtime.KeepAlive(retained)
+}
