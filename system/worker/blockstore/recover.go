@@ -6,11 +6,11 @@ import (
 	"io"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"unique"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
 )
 
@@ -28,40 +28,48 @@ func (s *Store) recoverTier(ctx context.Context, tierIndex int) error {
 		return s.disk.fatalDiskError(tierIndex, err, "recover", t.Dir())
 	}
 
-	// The loop below marks the existing subdirectories as durable. The previous process may have
+	// recoverSubdir marks the existing subdirectories as durable. The previous process may have
 	// been killed before it synced them, so sync their parent first.
 	if err := disk.SyncDir(t.FS(), t.Dir()); err != nil {
 		return s.disk.fatalDiskError(tierIndex, err, "recover", t.Dir())
 	}
 
-	slices.Sort(subs)
-	for _, sub := range subs {
-		if len(sub) != 2 {
-			continue // not a subdirectory of the store
+	// The subdirectories are read concurrently, because each file takes a few small disk reads.
+	readers := host.NewGroup(s.h, 0)
+	for sub := range byte(numSubdirs) {
+		if slices.Contains(subs, t.FS().PathBase(s.disk.subdirPath(tierIndex, sub))) {
+			_ = readers.Go(s.ctx, "recover", func() error { return s.recoverSubdir(ctx, tierIndex, sub) })
 		}
-		if number, err := strconv.ParseUint(sub, 16, 8); err == nil {
-			s.disk.dirs[tierIndex].set(byte(number))
+	}
+	if err := readers.Wait(s.ctx); err != nil {
+		return err
+	}
+	return s.findSegments(ctx, tierIndex)
+}
+
+func (s *Store) recoverSubdir(ctx context.Context, tierIndex int, sub byte) error {
+	s.index.mu.Lock()
+	s.disk.dirs[tierIndex].set(sub)
+	s.index.mu.Unlock()
+
+	t, dir := s.tiers[tierIndex], s.disk.subdirPath(tierIndex, sub)
+	names, err := t.FS().List(dir)
+	if err != nil {
+		return s.disk.fatalDiskError(tierIndex, err, "recover", dir)
+	}
+
+	slices.Sort(names)
+	for _, name := range names {
+		if err := ctx.Err(); err != nil {
+			return err
 		}
 
-		dir := t.FS().PathJoin(t.Dir(), sub)
-		names, err := t.FS().List(dir)
-		if err != nil {
-			return s.disk.fatalDiskError(tierIndex, err, "recover", dir)
-		}
-
-		slices.Sort(names)
-		for _, name := range names {
-			if err := ctx.Err(); err != nil {
+		if err := s.recoverEntry(tierIndex, dir, name, names); err != nil {
+			// Skip an unreadable file but leave it on disk. It may be the only copy of the data,
+			// and a later start may be able to read it.
+			err = s.disk.diskError(tierIndex, err, "recover", t.FS().PathJoin(dir, name))
+			if !dfs.IsKind(err, dfs.Unavailable) || t.Failed() != nil {
 				return err
-			}
-
-			if err := s.recoverEntry(tierIndex, dir, name, names); err != nil {
-				// Skip an unreadable file but leave it on disk. It may be the only copy of the
-				// data, and a later start may be able to read it.
-				err = s.disk.diskError(tierIndex, err, "recover", t.FS().PathJoin(dir, name))
-				if !dfs.IsKind(err, dfs.Unavailable) || t.Failed() != nil {
-					return err
-				}
 			}
 		}
 	}
@@ -130,7 +138,13 @@ func (s *Store) recoverPair(tierIndex int, path string) (kept bool, err error) {
 
 // eraseDuplicates erases blocks that were also found on a faster tier.
 func (s *Store) eraseDuplicates(tierIndex int, id dfs.FileVersion, duplicates []*block) {
-	f, _ := s.index.files.get(id)
+	s.index.mu.Lock()
+	f, ok := s.index.files.get(id)
+	s.index.mu.Unlock()
+	if !ok { // The tier has just failed.
+		return
+	}
+
 	for _, b := range duplicates {
 		s.disk.eraseBlock(f, b, tierIndex)
 	}
@@ -147,7 +161,6 @@ type recoveredPage struct {
 // readRecords returns the valid page records of a meta file. It ignores records beyond the length
 // in the header, which belong to an earlier, longer write attempt.
 func (s *Store) readRecords(meta diskFile, h header) (pages []recoveredPage, err error) {
-	buffer := make([]byte, recoveryReadBytes)
 	perBlock := h.geometry.pagesPerBlock()
 	total := int64(0)
 	if h.geometry.length > 0 {
@@ -155,6 +168,7 @@ func (s *Store) readRecords(meta diskFile, h header) (pages []recoveredPage, err
 		total = int64(block)*int64(perBlock) + int64(page) + 1
 	}
 
+	buffer := make([]byte, min(total, recoveryReadBytes/recordBytes)*recordBytes)
 	for first := int64(0); first < total; first += recoveryReadBytes / recordBytes {
 		n, err := meta.ReadAt(buffer, recordsStart+first*recordBytes)
 		if err != nil && !errors.Is(err, io.EOF) {
@@ -190,6 +204,10 @@ func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (ke
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
 
+	if s.tiers[tierIndex].Failed() != nil {
+		return true, nil // The files stay for a later start.
+	}
+
 	f, ok := s.index.files.get(h.id)
 	if !ok {
 		f = &file{id: h.id, geometry: h.geometry, persisted: h.persisted, pinned: h.pinned,
@@ -200,6 +218,7 @@ func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (ke
 	f.geometry.length = max(f.geometry.length, h.geometry.length)
 	f.persisted = f.persisted && h.persisted
 	f.account(0)
+	s.index.considerPacking(f)
 
 	for i := range pages {
 		p := &pages[i]
@@ -211,16 +230,16 @@ func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (ke
 
 		if b == nil {
 			b = s.index.newBlock(f, p.block, tierIndex)
-			f.blocks.put(b)
+			s.index.linkBlock(f, b)
+			f.share.usage.insertAs(holdsRecoveredBlocks, b.slot, tierIndex)
 			s.Counters.RecoveredBlocks.Add(1)
 		}
 
 		b.set(f.geometry, p.page, &p.checksums, p.bytes)
-		b.used += diskUsage(p.bytes)
-		f.account(diskUsage(p.bytes))
-		s.tiers[tierIndex].ForceReserve(diskUsage(p.bytes))
-		f.share.policies[tierIndex].Add(b.id(f), diskUsage(p.bytes))
-		f.share.usage.recovered(f, b)
+		b.used += pageUsage(p.bytes)
+		f.account(pageUsage(p.bytes))
+		s.tiers[tierIndex].ForceReserve(pageUsage(p.bytes))
+		f.share.policies[tierIndex].Add(b.id(f), pageUsage(p.bytes))
 		kept = true
 	}
 	return kept, duplicates

@@ -11,12 +11,12 @@ func (s *S3FIFO[K]) check(t *testing.T) {
 	seen := map[K]bool{}
 	for number, q := range []*queue[K]{&s.small, &s.main} {
 		length, bytes := 0, int64(0)
-		for i := q.tail; i != none; i = s.a.entries[i].prev {
-			e := s.a.entries[i]
-			if seen[e.key] || int(e.queue) != number || s.a.index[e.key] != i {
+		for i := q.tail; i != none; i = s.a.At(i).prev {
+			e := s.a.At(i)
+			if seen[e.key] || int(e.queue) != number || s.a.slotOf(e.key) != i {
 				t.Fatalf("key %v is in the wrong queue", e.key)
 			}
-			if _, ghost := s.ghosts[e.key]; ghost {
+			if s.isGhost(e.key) {
 				t.Fatalf("key %v is both cached and a ghost", e.key)
 			}
 			seen[e.key] = true
@@ -29,16 +29,16 @@ func (s *S3FIFO[K]) check(t *testing.T) {
 		}
 	}
 
-	if len(seen) != len(s.a.index) {
-		t.Fatalf("%d keys in queues, %d in the index", len(seen), len(s.a.index))
+	if len(seen) != s.a.Len() {
+		t.Fatalf("%d keys in queues, %d in the index", len(seen), s.a.Len())
 	}
 }
 
 // checkGhosts verifies the limits on the number of evicted keys that the policy remembers.
 func (s *S3FIFO[K]) checkGhosts(t *testing.T) {
 	t.Helper()
-	if maximum := max(s.Len(), minGhosts); len(s.ghosts) > maximum || len(s.ghostOrder) > 2*maximum {
-		t.Fatalf("%d ghosts and %d entries in ghostOrder for %d keys", len(s.ghosts), len(s.ghostOrder), s.Len())
+	if s.ghosts.Len() > max(s.Len(), minGhosts) {
+		t.Fatalf("%d ghosts for %d keys", s.ghosts.Len(), s.Len())
 	}
 }
 
@@ -56,11 +56,8 @@ func TestInvariants(t *testing.T) {
 		case 4:
 			s.Remove(key)
 		default:
-			if before := s.sequence; true {
-				s.Evict(func(k int) bool { return k%5 != 0 })
-				if s.sequence > before {
-					s.checkGhosts(t)
-				}
+			if victim, ok := s.Evict(func(k int) bool { return k%5 != 0 }); ok && s.isGhost(victim) {
+				s.checkGhosts(t)
 			}
 		}
 		s.check(t)
@@ -77,7 +74,7 @@ func TestArenaReuse(t *testing.T) {
 			s.Evict(func(int) bool { return true })
 		}
 	}
-	if len(s.a.entries) > 102 || len(s.ghosts) > 101 || cap(s.ghostOrder) > 2000 {
-		t.Errorf("%d entries, %d ghosts, ghostOrder capacity %d", len(s.a.entries), len(s.ghosts), cap(s.ghostOrder))
+	if int(s.a.Last()) > 102 || s.ghosts.a.Last() > 102 {
+		t.Errorf("%d entries, %d ghosts", int(s.a.Last()), s.ghosts.a.Last())
 	}
 }

@@ -7,21 +7,11 @@ package eviction
 // has the count decremented and is reinserted. Scans therefore do not displace the main queue.
 //
 // A key is in at most one of small, main and ghosts. After an eviction that creates a ghost, there
-// are at most max(Len, minGhosts) ghosts and twice as many entries in ghostOrder.
+// are at most max(Len, minGhosts) ghosts.
 type S3FIFO[K comparable] struct {
 	a           arena[K]
 	small, main queue[K]
-
-	ghosts map[K]uint64 // ghosts holds recently evicted keys, each with its sequence number in ghostOrder.
-	// ghostOrder lists the ghosts, oldest first. An entry is stale if its sequence number differs
-	// from the one in ghosts.
-	ghostOrder []ghost[K]
-	sequence   uint64
-}
-
-type ghost[K comparable] struct {
-	key      K
-	sequence uint64
+	ghosts      *LRU[uint64] // hashes of keys, which take less memory; they practically never collide
 }
 
 // The access count saturates at maxUses, so that a formerly hot key is evicted after that many
@@ -35,13 +25,13 @@ const (
 
 // NewS3FIFO returns an empty S3FIFO policy.
 func NewS3FIFO[K comparable]() *S3FIFO[K] {
-	s := &S3FIFO[K]{a: newArena[K](), ghosts: map[K]uint64{}}
+	s := &S3FIFO[K]{a: newArena[K](), ghosts: NewLRU[uint64]()}
 	s.small, s.main = newQueue(&s.a), newQueue(&s.a)
 	return s
 }
 
 func (s *S3FIFO[K]) queueOf(i int32) *queue[K] {
-	if s.a.entries[i].queue == inMain {
+	if s.a.At(i).queue == inMain {
 		return &s.main
 	}
 	return &s.small
@@ -49,30 +39,30 @@ func (s *S3FIFO[K]) queueOf(i int32) *queue[K] {
 
 // Add implements Policy. A key that was recently evicted (a ghost) goes directly to the main queue.
 func (s *S3FIFO[K]) Add(key K, bytes int64) {
-	if i, ok := s.a.index[key]; ok {
+	if i, ok := s.a.find(key); ok {
 		s.queueOf(i).grow(i, bytes)
 		return
 	}
 	i := s.a.alloc(key, bytes)
-	if _, ok := s.ghosts[key]; ok {
-		delete(s.ghosts, key)
-		s.a.entries[i].queue = inMain
+	if s.isGhost(key) {
+		s.ghosts.Remove(hashKey(key))
+		s.a.At(i).queue = inMain
 	}
 	s.queueOf(i).push(i)
 }
 
 // Touch implements Policy. It only increments a counter.
 func (s *S3FIFO[K]) Touch(key K) {
-	if i, ok := s.a.index[key]; ok && s.a.entries[i].uses < maxUses {
-		s.a.entries[i].uses++
+	if i, ok := s.a.find(key); ok && s.a.At(i).uses < maxUses {
+		s.a.At(i).uses++
 	}
 }
 
 // Remove implements Policy. Unlike Evict, it does not remember the key as recently evicted.
 func (s *S3FIFO[K]) Remove(key K) {
-	if i, ok := s.a.index[key]; ok {
+	if i, ok := s.a.find(key); ok {
 		s.queueOf(i).remove(i)
-		s.a.release(i)
+		s.a.Remove(i)
 	}
 }
 
@@ -90,7 +80,7 @@ func (s *S3FIFO[K]) Evict(evictable func(K) bool) (K, bool) {
 			break
 		}
 
-		e := &s.a.entries[i]
+		e := s.a.At(i)
 		q := s.queueOf(i)
 		q.remove(i)
 
@@ -109,7 +99,7 @@ func (s *S3FIFO[K]) Evict(evictable func(K) bool) (K, bool) {
 			}
 		default:
 			key, wasSmall := e.key, e.queue == inSmall
-			s.a.release(i)
+			s.a.Remove(i)
 			if wasSmall {
 				s.addGhost(key)
 			}
@@ -131,25 +121,23 @@ func (s *S3FIFO[K]) oldest() (int32, bool) {
 
 // addGhost remembers key as recently evicted, and forgets the oldest such keys beyond the limit.
 func (s *S3FIFO[K]) addGhost(key K) {
-	s.sequence++
-	s.ghosts[key] = s.sequence
-	s.ghostOrder = append(s.ghostOrder, ghost[K]{key, s.sequence})
-	limit := max(s.Len(), minGhosts)
-	for len(s.ghosts) > limit || len(s.ghostOrder) > 2*limit {
-		oldest := s.ghostOrder[0]
-		s.ghostOrder = s.ghostOrder[1:]
-		if s.ghosts[oldest.key] == oldest.sequence {
-			delete(s.ghosts, oldest.key)
-		}
+	s.ghosts.Add(hashKey(key), 0)
+	for s.ghosts.Len() > max(s.Len(), minGhosts) {
+		s.ghosts.Evict(func(uint64) bool { return true })
 	}
+}
+
+func (s *S3FIFO[K]) isGhost(key K) bool {
+	_, ok := s.ghosts.a.find(hashKey(key))
+	return ok
 }
 
 // evictAny evicts the oldest evictable key regardless of its access count. It is the fallback when
 // nearly all keys are pinned.
 func (s *S3FIFO[K]) evictAny(evictable func(K) bool) (K, bool) {
 	for _, q := range []*queue[K]{&s.small, &s.main} {
-		for i := q.tail; i != none; i = s.a.entries[i].prev {
-			if key := s.a.entries[i].key; evictable(key) {
+		for i := q.tail; i != none; i = s.a.At(i).prev {
+			if key := s.a.At(i).key; evictable(key) {
 				s.Remove(key)
 				return key, true
 			}
