@@ -37,7 +37,7 @@ func cacheChurn() Experiment {
 		Name: "cache-churn", Suite: SuiteMain,
 		Question: "How much does a worker store and write when small files churn through its cache?",
 	}, churnScenario{[]keys.Size{4 << 10, 100 << 10}, 50_000, 1000 << 20, 0.2, "epoch", 3, 0.9},
-		churnScenario{[]keys.Size{100 << 10}, 500, 1000 << 20, 0.2, "epoch", 1, 0.9}, runChurn,
+		churnScenario{[]keys.Size{4 << 10, 100 << 10}, 3000, 30 << 20, 0.2, "epoch", 1, 0.9}, runChurn,
 		func(r *harness.Result) []plot.Figure {
 			return withData(bars("churn", "Small files that churn through a cache",
 				r.Panel("Hit ratio, in %", "churn", 0, "hit_pct"),

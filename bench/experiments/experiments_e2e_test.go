@@ -11,6 +11,24 @@ import (
 	"github.com/forebay/forebay/system/testenv"
 )
 
+// TestComputedRuns checks that the experiments on a computed bucket measure every value that their
+// READMEs quote. Otherwise only a full run would show that one is missing.
+func TestComputedRuns(t *testing.T) {
+	for _, x := range []Experiment{imageNetScale(), cacheScale(), cacheChurn()} {
+		t.Run(x.Name, func(t *testing.T) {
+			r, err := x.Run(t.Context(), t.TempDir(), Options{Binary: testenv.Forebay(t), Quick: true})
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			r.Manifest.Standard = true
+			if _, err := x.readme(r, nil); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
 // TestQuickRuns runs the experiments that no other package's tests cover, without any peer.
 // `make results QUICK=1` runs all of them.
 func TestQuickRuns(t *testing.T) {
@@ -19,7 +37,7 @@ func TestQuickRuns(t *testing.T) {
 	}
 
 	selected, err := Select("load", "persistence", "repair", "alluxio", "frameworks", "eviction", "cache-advice",
-		"cache-size", "imagenet-scale", "cache-scale", "cache-churn")
+		"cache-size")
 	if err != nil {
 		t.Fatal(err)
 	}

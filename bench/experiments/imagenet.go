@@ -47,7 +47,7 @@ func imageNetScale() Experiment {
 		Name: "imagenet-scale", Suite: SuiteLong,
 		Question: "How fast are shuffled epochs over as many files as ImageNet has, and what do they cost?",
 	}, imageNetScenario{imageNetFiles, imageNetClasses, 112 << 10, remotestore.Default.Latency, 32, 10_000, 50_000},
-		imageNetScenario{600, 10, 16 << 10, 5 * time.Millisecond, 8, 100, 100}, runImageNet, imageNetFigures)
+		imageNetScenario{600, 10, 16 << 10, 5 * time.Millisecond, 32, 100, 100}, runImageNet, imageNetFigures)
 }
 
 // fit returns the largest data set that a disk with the given free space can cache, and the
