@@ -91,6 +91,12 @@ func (r Record) Write(segment io.WriterAt, data []byte) error {
 	return err
 }
 
+// Invalidate makes later reads of the record fail.
+func (r Record) Invalidate(segment io.WriterAt) error {
+	_, err := segment.WriteAt(make([]byte, identityBytes), r.Offset)
+	return err
+}
+
 // Read fills p with the file's bytes at offset, and returns their CRC32C. It reads and verifies
 // only the chunks that the range touches. The error is that of segment, or ErrMismatch, which
 // includes a range outside the file.

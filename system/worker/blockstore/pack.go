@@ -339,7 +339,7 @@ func (s *Store) dropPackedAttempt(id dfs.FileVersion) error {
 	seg := p.seg
 	removal := indexWrite{seg, seg.index.size, seg.encodeRemoval(p.record())}
 	seg.refs++
-	s.index.removePacked(&p)
+	s.index.revokePacked(&p)
 	s.index.mu.Unlock()
 	defer s.disk.releaseSegment(seg)
 

@@ -331,6 +331,24 @@ func TestDamagedSegments(t *testing.T) {
 	}
 }
 
+// TestFreeRevokesLocation checks that a short-circuit reader cannot go on reading a freed file.
+func TestFreeRevokesLocation(t *testing.T) {
+	r := newPackRig(t, 16<<20).restart()
+	r.fill(0, 10)
+	extent, _ := r.Locate(r.ref(3), 0)
+	segment, err := os.Open(extent.Path)
+	r.must(err)
+	defer segment.Close()
+
+	record := packed.Record{File: r.ref(3).File, Offset: extent.RecordOffset, Length: extent.Length}
+	_, before := record.Read(segment, make([]byte, 1), 0)
+	r.Free(record.File.Inode, 0)
+	r.Close()
+	if _, after := record.Read(segment, make([]byte, 1), 0); before != nil || !errors.Is(after, packed.ErrMismatch) {
+		t.Errorf("a read before: %v; and after: %v", before, after)
+	}
+}
+
 // TestScrubPacked checks that the scrubber and Check drop damaged files without a read.
 func TestScrubPacked(t *testing.T) {
 	r := newPackRig(t, 16<<20).restart()

@@ -174,6 +174,17 @@ func (ix *memIndex) removePacked(p *packedFile) {
 	ix.packed.files--
 }
 
+// revokePacked is like removePacked, for a copy that may be wrong. Short-circuit readers remember
+// where records are, so the record itself must become unreadable.
+func (ix *memIndex) revokePacked(p *packedFile) {
+	if p.seg.exposed {
+		set := &ix.packed.tiers[p.seg.tier]
+		set.pending.invalid = append(set.pending.invalid, deadRecord{p.seg, p.record()})
+		p.seg.refs++
+	}
+	ix.removePacked(p)
+}
+
 // attach charges a file to its share and enters it into its policy. detach undoes that. They
 // surround each change of the file's flags, share or tier.
 func (ix *memIndex) attach(p *packedFile) {

@@ -114,8 +114,19 @@ type segmentSet struct {
 	copyBudget  int64    // bytes that compaction may copy; see compact.go
 	sparsest    *segment // has the highest deadFraction, unless rescan is set
 	rescan      bool
-	writes      []indexWrite // each holds a reference to its segment
-	holes       []hole       // to be punched; likewise
+	pending     pendingIO
+}
+
+// pendingIO is the work for flushSegments. Each element holds a reference to its segment.
+type pendingIO struct {
+	writes  []indexWrite
+	holes   []hole       // to be punched
+	invalid []deadRecord // to be invalidated
+}
+
+type deadRecord struct {
+	seg *segment
+	packed.Record
 }
 
 // hole is the range of whole disk blocks within a dead record.
@@ -257,7 +268,7 @@ func (ix *memIndex) discardRecord(seg *segment, r packed.Record) {
 
 	if h := seg.holeOf(r); h.bytes > 0 && seg.live > 0 && !seg.loading {
 		set := &ix.packed.tiers[seg.tier]
-		set.holes = append(set.holes, h)
+		set.pending.holes = append(set.pending.holes, h)
 		seg.refs++
 	}
 }
@@ -296,15 +307,15 @@ func (ix *memIndex) logUpdate(p *packedFile, withOrigin bool) {
 
 func (ix *memIndex) queueWrite(seg *segment, offset int64, data []byte) {
 	set := &ix.packed.tiers[seg.tier]
-	if n := len(set.writes); n > 0 {
-		if last := &set.writes[n-1]; last.seg == seg && last.offset+int64(len(last.data)) == offset {
+	if n := len(set.pending.writes); n > 0 {
+		if last := &set.pending.writes[n-1]; last.seg == seg && last.offset+int64(len(last.data)) == offset {
 			last.data = append(last.data, data...)
 			return
 		}
 	}
 
 	seg.refs++
-	set.writes = append(set.writes, indexWrite{seg, offset, data})
+	set.pending.writes = append(set.pending.writes, indexWrite{seg, offset, data})
 	ix.unflushed.Store(true)
 }
 

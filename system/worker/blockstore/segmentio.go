@@ -206,20 +206,32 @@ func (d *diskIO) flushSegments() {
 
 		d.index.mu.Lock()
 		set := &d.index.packed.tiers[tierIndex]
-		writes, holes := set.writes, set.holes
-		set.writes, set.holes = nil, nil
+		pending := set.pending
+		set.pending = pendingIO{}
 		d.index.mu.Unlock()
 
-		for _, w := range writes {
-			if t.Writable() == nil {
-				_ = d.writeIndex(w)
-			}
-			d.unrefSegment(w.seg)
+		d.perform(pending, t.Writable() == nil)
+	}
+}
+
+func (d *diskIO) perform(pending pendingIO, writable bool) {
+	for _, w := range pending.writes {
+		if writable {
+			_ = d.writeIndex(w)
 		}
-		for _, h := range holes {
-			d.freeHole(h)
-			d.unrefSegment(h.seg)
+		d.unrefSegment(w.seg)
+	}
+
+	for _, r := range pending.invalid {
+		if writable {
+			_ = d.withFile(r.seg, &r.seg.records, "free packed file", func(f diskFile) error { return r.Invalidate(f) })
 		}
+		d.unrefSegment(r.seg)
+	}
+
+	for _, h := range pending.holes {
+		d.freeHole(h)
+		d.unrefSegment(h.seg)
 	}
 }
 

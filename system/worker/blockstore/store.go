@@ -327,7 +327,7 @@ func (s *Store) Free(inode dfs.InodeID, version uint32) {
 
 	s.index.mu.Lock()
 	for _, p := range s.index.packedVersions(inode, version) {
-		s.index.removePacked(&p)
+		s.index.revokePacked(&p)
 		s.space.wakeEvictor.TrySend(struct{}{})
 	}
 
