@@ -1,6 +1,7 @@
 package blockstore
 
 import (
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
 
@@ -42,30 +43,96 @@ func (ix *memIndex) affordable(seg *segment) bool {
 	return seg.liveBytes <= ix.packed.tiers[seg.tier].copyBudget
 }
 
-// compactIdle returns the space of freed files to a tier that is not full. It compacts one segment,
-// unless that is still losing files, and reports whether there was a candidate.
-func (m *spaceManager) compactIdle(tierIndex int) (found bool) {
-	compacted := m.compactSparsest(tierIndex, deadWhenIdle, func(seg *segment) bool {
-		found = m.index.affordable(seg)
-		return found && m.h.Now().Sub(seg.shrankAt).Abs() >= evictInterval
-	})
-	if compacted {
+// compactIdle returns the space of freed files to a tier that is not full. It compacts at most one
+// segment, and reports whether to try again soon.
+func (m *spaceManager) compactIdle(tierIndex int) (again bool) {
+	m.index.mu.Lock()
+	seg, again := m.idleCandidate(tierIndex)
+	m.index.mu.Unlock()
+
+	if seg != nil && m.compact(seg) {
 		m.wakeEvictor.TrySend(struct{}{})
 	}
-	return found
+	return again
 }
 
-// compactSparsest compacts the sparsest segment of a tier if at least minDead of it is dead, and if
-// accept, which is called under mu, agrees. It reports whether the segment is now empty.
+// idleCandidate returns the sparsest segment that is not losing files any more, or nil. If the disk
+// has filled up before the tier, it returns any segment with dead records. The caller must hold mu.
+func (m *spaceManager) idleCandidate(tierIndex int) (best *segment, again bool) {
+	ix := m.index
+	set := &ix.packed.tiers[tierIndex]
+	sparsest := ix.sparsest(tierIndex)
+	now := m.h.Now()
+
+	switch {
+	case set.diskFull && m.mayCompact(sparsest, deadLastResort):
+		set.diskFull = false
+		return sparsest, true
+	case sparsest.deadFraction() < deadWhenIdle:
+		return nil, false
+	case now.Sub(set.idleScanAt).Abs() < evictInterval:
+		return nil, true
+	}
+
+	for _, seg := range ix.segmentsOf(tierIndex) {
+		quiet := now.Sub(seg.shrankAt).Abs() >= evictInterval
+		if quiet && ix.affordable(seg) && m.mayCompact(seg, max(deadWhenIdle, best.deadFraction())) {
+			best = seg
+		}
+	}
+
+	if best == nil {
+		set.idleScanAt = now
+	}
+	return best, true
+}
+
+// mayCompact reports whether at least minDead of a segment, which may be nil, is dead, and whether
+// its tier can take the copies. The caller must hold mu.
+func (m *spaceManager) mayCompact(seg *segment, minDead float64) bool {
+	if seg.deadFraction() < minDead {
+		return false
+	}
+	t := m.tiers[seg.tier]
+	return t.Accepting() == nil && (m.needsOverdraft(seg) || t.Used()+seg.liveBytes+segmentOverheadBytes <= t.Capacity())
+}
+
+// compactSparsest compacts the sparsest segment of a tier if mayCompact and accept, which is called
+// under mu, agree. It reports whether the segment is now empty.
 func (m *spaceManager) compactSparsest(tierIndex int, minDead float64, accept func(*segment) bool) bool {
-	t := m.tiers[tierIndex]
 	m.index.mu.Lock()
 	seg := m.index.sparsest(tierIndex)
-	ok := t.Accepting() == nil && seg.deadFraction() >= minDead && accept(seg) &&
-		(m.needsOverdraft(seg) || t.Used()+seg.liveBytes+segmentOverheadBytes <= t.Capacity())
+	ok := m.mayCompact(seg, minDead) && accept(seg)
 	m.index.mu.Unlock()
 
 	return ok && m.compact(seg)
+}
+
+// The evictor calls evictSegment once writers have lacked space for WriteWait/writeWaitShare.
+const writeWaitShare = 20
+
+// evictSegment frees the sparsest segment of a tier quickly, regardless of the order of the
+// policies, whose victims may be scattered over millions of files. It keeps the files that are
+// pinned, hot or within their share's guarantee.
+func (m *spaceManager) evictSegment(tierIndex int) {
+	ix := m.index
+	ix.mu.Lock()
+	seg := ix.sparsest(tierIndex)
+	ix.mu.Unlock()
+	if seg == nil {
+		return
+	}
+
+	m.disk.dropMembers(seg, func(id dfs.FileVersion) bool {
+		p, _ := ix.findPacked(id)
+		if p.pinned() || p.policy().Hot(p.id()) || p.share.used() <= ix.bytesOf(p.share.guaranteed) {
+			return false
+		}
+		m.counters.EvictedBlocks.Add(1)
+		m.counters.EvictedBytes.Add(p.used())
+		return true
+	})
+	m.compactSparsest(tierIndex, deadWhenFull, ix.affordable)
 }
 
 // needsOverdraft reports whether the compaction of a segment may exceed the tier's capacity. After

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -303,6 +304,10 @@ func (d *diskIO) diskError(tierIndex int, err error, op, path string) error {
 				"a tier is read-only until restart; blocks freed in the meantime will reappear after the restart",
 				"tier", t.Name(), "directory", t.Dir(), "error", converted)
 		}
+	case dfs.NoSpace:
+		d.index.mu.Lock()
+		d.index.packed.tiers[tierIndex].diskFull = errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+		d.index.mu.Unlock()
 	case dfs.Unavailable:
 		pair := strings.TrimSuffix(path, filepath.Ext(path))
 		if t := d.tiers[tierIndex]; t.RecordFileError(d.h.Now(), pair) {

@@ -29,7 +29,7 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 
 	switch {
 	case cached:
-		s.disk.flushSegments()
+		s.disk.flushTier(p.seg.tier)
 		return true
 	case !pack:
 		return s.fillPage(ctx, ref, offset, data)

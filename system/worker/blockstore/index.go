@@ -4,7 +4,6 @@ import (
 	"context"
 	"math"
 	"sync"
-	"sync/atomic"
 	"unique"
 
 	"github.com/tidwall/btree"
@@ -20,9 +19,6 @@ type memIndex struct {
 	config   *Config
 	tiers    []*tier.Tier
 	counters *Counters
-
-	// unflushed is set while writes to the indexes of segments may be queued.
-	unflushed atomic.Bool
 
 	// mu guards the fields below, everything reachable from them, and the mutable fields of diskIO
 	// and spaceManager.

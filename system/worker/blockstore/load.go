@@ -1,6 +1,7 @@
 package blockstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"math"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/disk"
@@ -87,7 +89,9 @@ func (s *Store) startLoading() {
 
 	for left := s.config.EagerIndexBytes; left > 0 && len(segments) > 0; segments = segments[1:] {
 		left -= max(segments[0].index.size, minIndexCostBytes)
-		s.loadSegment(segments[0])
+		if !s.loadSegment(segments[0]) {
+			break
+		}
 	}
 
 	// Discard the changes recorded so far; the first block report covers those files anyway.
@@ -97,6 +101,7 @@ func (s *Store) startLoading() {
 		return
 	}
 
+	s.index.packed.loading = true
 	s.log.Info("loading the index of small files in the background", "segments", len(segments))
 	_ = s.group.Go(s.ctx, "load-segments", func() error { s.finishLoading(segments); return nil })
 }
@@ -104,13 +109,17 @@ func (s *Store) startLoading() {
 func (s *Store) finishLoading(segments []*segment) {
 	began := s.h.Now()
 	for _, seg := range segments {
+		for s.ctx.Err() == nil && !s.loadSegment(seg) {
+			s.log.Warn("cannot load a segment: too many open files; raise the limit (ulimit -n)")
+			_ = s.h.Sleep(s.ctx, 5*time.Second)
+		}
 		if s.ctx.Err() != nil {
 			return
 		}
-		s.loadSegment(seg)
 	}
 
 	s.index.mu.Lock()
+	s.index.packed.loading = false
 	if s.index.shares.generation > 0 {
 		s.index.shares.startReassigning()
 	}
@@ -121,18 +130,35 @@ func (s *Store) finishLoading(segments []*segment) {
 	s.log.Info("loaded the index of small files", "duration", s.h.Now().Sub(began))
 }
 
-// awaitLoaded waits until all segments are loaded or the store closes. A command for a file that is
-// not loaded yet would be lost.
+// awaitLoaded waits until all segments are loaded, because a command for a file that is not loaded
+// yet would be lost. It fails if the store closes or a disk hangs.
 func (s *Store) awaitLoaded() error {
-	return dfs.Wrap(s.loaded.Wait(s.ctx), "load segments", "")
+	for !s.loaded.IsSet() {
+		if err := cmp.Or(s.ctx.Err(), s.Stalled()); err != nil {
+			return dfs.Wrap(err, "load segments", "")
+		}
+
+		ctx, cancel := s.h.WithTimeout(s.ctx, time.Second)
+		_ = s.loaded.Wait(ctx)
+		cancel()
+	}
+	return nil
 }
 
-// loadSegment adds the live files of a segment to the index. A segment without any is removed.
-func (s *Store) loadSegment(seg *segment) {
+// loadSegment adds the live files of a segment to the index. A segment without any is removed. It
+// returns false, and does nothing, while the process is out of descriptors.
+func (s *Store) loadSegment(seg *segment) bool {
 	ix := s.index
+	index, err := s.readIndex(seg)
+	if dfs.IsKind(err, dfs.ResourceExhausted) {
+		return false
+	}
+	if index.Damaged {
+		s.log.Warn("the index of a segment is damaged; the files that it lacks will be fetched again",
+			"index", seg.index.path, "error", err)
+	}
 	defer s.disk.releaseSegment(seg)
 
-	index := s.readIndex(seg)
 	unlisted := seg.records.size
 	punchable := int64(0)
 	for batch := range slices.Chunk(index.Entries, shareBatch) {
@@ -163,24 +189,27 @@ func (s *Store) loadSegment(seg *segment) {
 	grown := max(seg.usage()-seg.reserved, 0)
 	seg.reserved += grown
 	s.tiers[seg.tier].ForceReserve(grown)
+	return true
 }
 
-// readIndex returns the intact part of a segment's index.
-func (s *Store) readIndex(seg *segment) packed.Index {
+// readIndex returns the intact part of a segment's index, even with an error.
+func (s *Store) readIndex(seg *segment) (packed.Index, error) {
 	b := make([]byte, seg.index.size)
-	err := s.disk.withFile(seg, &seg.index, "read segment index", func(file diskFile) error {
+	read := func(file diskFile) error {
 		if _, err := file.ReadAt(b, 0); !errors.Is(err, io.EOF) {
 			return err
 		}
 		return nil
-	})
-
-	index := packed.DecodeIndex(b, seg.salt)
-	if index.Damaged {
-		s.log.Warn("the index of a segment is damaged; the files that it lacks will be fetched again",
-			"index", seg.index.path, "error", err)
 	}
-	return index
+
+	var err error
+	for range readAttempts {
+		err = s.disk.withFile(seg, &seg.index, "read segment index", read)
+		if err == nil {
+			break
+		}
+	}
+	return packed.DecodeIndex(b, seg.salt), err
 }
 
 // loadEntry adds a file unless it was removed or is already cached, as after a crash during a move.
@@ -196,6 +225,7 @@ func (ix *memIndex) loadEntry(seg *segment, e packed.Entry, o packed.Origin) (li
 		ix.addDead(seg, packedUsage(e.Length))
 	case !ix.isAbsent(e.File):
 		seg.addLive(e.Record)
+		ix.queueInvalidation(seg, e.Record)
 		ix.killRecord(seg, e.Record)
 	default:
 		seg.addLive(e.Record)

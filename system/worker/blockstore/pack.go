@@ -270,7 +270,10 @@ func (ix *memIndex) considerPacking(f *file) {
 // or finds no space stays where it is, and its next read queues it again.
 func (m *spaceManager) packQueued() {
 	m.index.mu.Lock()
-	batch := m.takeBatch(&m.index.packed.packable)
+	var batch []*file
+	if !m.index.packed.loading {
+		batch = m.takeBatch(&m.index.packed.packable)
+	}
 	m.index.mu.Unlock()
 
 	for _, f := range batch {
@@ -336,18 +339,16 @@ func (s *Store) dropPackedAttempt(id dfs.FileVersion) error {
 		return nil
 	}
 
-	seg := p.seg
-	removal := indexWrite{seg, seg.index.size, seg.encodeRemoval(p.record())}
-	seg.refs++
-	s.index.revokePacked(&p)
+	record := p.record()
+	p.seg.refs++
+	s.index.removePacked(&p)
 	s.index.mu.Unlock()
-	defer s.disk.releaseSegment(seg)
+	defer s.disk.releaseSegment(p.seg)
 
-	if s.tiers[seg.tier].Accepting() != nil {
+	if s.tiers[p.seg.tier].Accepting() != nil {
 		return nil
 	}
-	if err := s.disk.writeIndex(removal); err != nil { // The queued write may come too late for the sync.
-		return err
-	}
-	return s.disk.withFile(seg, &seg.index, "sync", diskFile.Sync)
+	return s.disk.withFile(p.seg, &p.seg.records, "replace packed file", func(file diskFile) error {
+		return errors.Join(record.Invalidate(file), file.Sync())
+	})
 }

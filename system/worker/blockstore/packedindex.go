@@ -26,6 +26,9 @@ type packedIndex struct {
 	originIDs map[origin]slots.Slot
 	sequence  uint64  // of the newest segment
 	packable  []*file // files that may be ready to move from their backing files to a segment
+	// loading is set while indexes are read in the background. Writes keep their backing files
+	// meanwhile, which take precedence over an earlier attempt that is still to be loaded.
+	loading bool
 }
 
 // origin is the directory under which a file was last accessed, and the share that pays for it.
@@ -178,9 +181,7 @@ func (ix *memIndex) removePacked(p *packedFile) {
 // where records are, so the record itself must become unreadable.
 func (ix *memIndex) revokePacked(p *packedFile) {
 	if p.seg.exposed {
-		set := &ix.packed.tiers[p.seg.tier]
-		set.pending.invalid = append(set.pending.invalid, deadRecord{p.seg, p.record()})
-		p.seg.refs++
+		ix.queueInvalidation(p.seg, p.record())
 	}
 	ix.removePacked(p)
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"unique"
 
@@ -32,6 +33,13 @@ func (s *Store) recoverTier(ctx context.Context, tierIndex int) error {
 	// been killed before it synced them, so sync their parent first.
 	if err := disk.SyncDir(t.FS(), t.Dir()); err != nil {
 		return s.disk.fatalDiskError(tierIndex, err, "recover", t.Dir())
+	}
+
+	for _, sub := range subs {
+		if number, err := strconv.ParseUint(sub, 16, 8); err == nil && number >= numSubdirs {
+			return dfs.Errorf(dfs.Conflict, "recover", t.Dir(), "the subdirectory %s is of an unknown layout: persist "+
+				"all files with the build that wrote it, and empty the directory", sub)
+		}
 	}
 
 	// The subdirectories are read concurrently, because each file takes a few small disk reads.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -115,6 +116,9 @@ type segmentSet struct {
 	sparsest    *segment // has the highest deadFraction, unless rescan is set
 	rescan      bool
 	pending     pendingIO
+	unflushed   atomic.Bool // pending may have work; read without mu
+	diskFull    bool        // a write has found the disk full since the last compaction
+	idleScanAt  time.Time   // when compactIdle last found nothing
 }
 
 // pendingIO is the work for flushSegments. Each element holds a reference to its segment.
@@ -316,7 +320,14 @@ func (ix *memIndex) queueWrite(seg *segment, offset int64, data []byte) {
 
 	seg.refs++
 	set.pending.writes = append(set.pending.writes, indexWrite{seg, offset, data})
-	ix.unflushed.Store(true)
+	set.unflushed.Store(true)
+}
+
+// queueInvalidation makes a record unreadable. The caller must also kill the record.
+func (ix *memIndex) queueInvalidation(seg *segment, r packed.Record) {
+	set := &ix.packed.tiers[seg.tier]
+	set.pending.invalid = append(set.pending.invalid, deadRecord{seg, r})
+	seg.refs++
 }
 
 // sparsest returns the segment of a tier with the highest deadFraction, or nil.

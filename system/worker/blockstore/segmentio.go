@@ -194,27 +194,25 @@ func (d *diskIO) writeIndex(w indexWrite) error {
 // empty. It leaves those of stalled tiers to a later call. A lost write only makes a file reappear,
 // or have an outdated flag, after a restart.
 func (d *diskIO) flushSegments() {
-	if !d.index.unflushed.Swap(false) {
-		return
-	}
-
-	for tierIndex, t := range d.tiers {
-		if t.Stalled() != nil {
-			d.index.unflushed.Store(true)
-			continue
-		}
-
-		d.index.mu.Lock()
-		set := &d.index.packed.tiers[tierIndex]
-		pending := set.pending
-		set.pending = pendingIO{}
-		d.index.mu.Unlock()
-
-		d.perform(pending, t.Writable() == nil)
+	for tierIndex := range d.tiers {
+		d.flushTier(tierIndex)
 	}
 }
 
-func (d *diskIO) perform(pending pendingIO, writable bool) {
+func (d *diskIO) flushTier(tierIndex int) {
+	t := d.tiers[tierIndex]
+	set := &d.index.packed.tiers[tierIndex]
+	if !set.unflushed.Load() || t.Stalled() != nil {
+		return
+	}
+
+	d.index.mu.Lock()
+	pending := set.pending
+	set.pending = pendingIO{}
+	set.unflushed.Store(false)
+	d.index.mu.Unlock()
+
+	writable := t.Writable() == nil
 	for _, w := range pending.writes {
 		if writable {
 			_ = d.writeIndex(w)
@@ -282,7 +280,7 @@ func (d *diskIO) releaseAndUnlock(seg *segment, bytes int64) {
 // releaseSegment ends an operation on a segment, and performs the writes that it has queued.
 func (d *diskIO) releaseSegment(seg *segment) {
 	d.unrefSegment(seg)
-	d.flushSegments()
+	d.flushTier(seg.tier)
 }
 
 // unrefSegment drops a reference, and removes the segment if it is now unused.
@@ -325,7 +323,8 @@ func (d *diskIO) removeSegment(seg *segment) {
 	d.unlinkFiles(seg.tier, seg.index.path, seg.records.path)
 }
 
-// dropMembers removes the files of a segment for which match returns true. It needs no reference.
+// dropMembers removes the files of a segment for which match, which is called under mu, returns
+// true. It needs no reference.
 func (d *diskIO) dropMembers(seg *segment, match func(dfs.FileVersion) bool) {
 	d.index.mu.Lock()
 	for _, slot := range seg.members {
@@ -334,7 +333,7 @@ func (d *diskIO) dropMembers(seg *segment, match func(dfs.FileVersion) bool) {
 		}
 	}
 	d.index.mu.Unlock()
-	d.flushSegments()
+	d.flushTier(seg.tier)
 }
 
 func anyFile(dfs.FileVersion) bool { return true }

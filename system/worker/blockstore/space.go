@@ -141,14 +141,19 @@ func (m *spaceManager) evictTier(tierIndex int) {
 	low, high := t.Watermarks()
 	begun := t.OverHigh()
 	refreshed := false
+	servedAt := m.h.Now() // when no writer lacked space
 
 	for m.ctx.Err() == nil && t.Accepting() == nil {
 		m.index.mu.Lock()
-		limit := min(high, t.Usable()-m.bytesWanted[tierIndex])
-		live := m.index.liveBytes(tierIndex)
-		full := t.Used() > limit
+		needed := t.Usable() - m.bytesWanted[tierIndex]
+		limit := min(high, needed)
+		if m.index.packed.loading { // The policies know only some of the files.
+			limit, begun = needed, false
+		}
+		used, live := t.Used(), m.index.liveBytes(tierIndex)
 		m.index.mu.Unlock()
 
+		full := used > limit
 		excess := live > limit || (begun && live > low)
 		if !full && !excess {
 			return
@@ -156,6 +161,13 @@ func (m *spaceManager) evictTier(tierIndex int) {
 		if !refreshed {
 			refreshed = true
 			m.disk.refreshPassthrough(tierIndex)
+		}
+
+		if now := m.h.Now(); used <= needed {
+			servedAt = now
+		} else if now.Sub(servedAt) > m.config.WriteWait/writeWaitShare {
+			servedAt = now
+			m.evictSegment(tierIndex)
 		}
 
 		if excess && m.evictOne(tierIndex, live > limit) {
@@ -246,7 +258,7 @@ func (m *spaceManager) dropAndUnlock(key dfs.BlockID) {
 	if p, ok := m.index.findPacked(key.File); ok {
 		m.index.removePacked(&p)
 		m.index.mu.Unlock()
-		m.disk.flushSegments()
+		m.disk.flushTier(p.seg.tier)
 		return
 	}
 

@@ -86,6 +86,7 @@
 package blockstore
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -322,7 +323,7 @@ func (s *Store) Promote(ref *Ref, offset int64) bool {
 // read are freed by their last reader, and uncommitted writes are not affected. The space of a
 // packed file is freed with its segment.
 func (s *Store) Free(inode dfs.InodeID, version uint32) {
-	_ = s.awaitLoaded() // It fails only if the store closes.
+	_ = s.awaitLoaded() // A file that is not loaded then stays until it is evicted.
 	defer s.disk.flushSegments()
 
 	s.index.mu.Lock()
@@ -352,10 +353,7 @@ func (s *Store) Free(inode dfs.InodeID, version uint32) {
 // SetPinned pins or unpins a cached file version, or all versions if version is 0. An error means
 // that a header could not be written; the flag then lasts only until restart.
 func (s *Store) SetPinned(ctx context.Context, inode dfs.InodeID, version uint32, pinned bool) error {
-	if err := s.awaitLoaded(); err != nil {
-		return err
-	}
-
+	loadErr := s.awaitLoaded()
 	err := s.updateFlags(ctx, inode, version, func(f *file) {
 		if f.pinned != pinned {
 			f.pinned = pinned
@@ -370,7 +368,7 @@ func (s *Store) SetPinned(ctx context.Context, inode dfs.InodeID, version uint32
 	s.index.mu.Unlock()
 
 	s.disk.flushSegments()
-	return err
+	return cmp.Or(loadErr, err)
 }
 
 // SetPersisted marks a file version as present in the under store, which makes its blocks

@@ -389,7 +389,7 @@ func (w *Writer) commitPacked(ctx context.Context) bool {
 	}
 
 	s.index.mu.Lock()
-	absent := s.index.isAbsent(ref.File)
+	absent := !s.index.packed.loading && s.index.isAbsent(ref.File)
 	ref.Pinned = w.file.pinned
 	s.index.mu.Unlock()
 
