@@ -73,7 +73,7 @@ type Config struct {
 	Masters     int
 	Workers     int
 	WorkerBytes int64 // if not 0, the capacity of each worker's only tier, whatever Settings says
-	// SyntheticBlocks is the number of fake blocks that each worker adds to its block reports.
+	// SyntheticBlocks is the number of fake blocks that each worker adds to its inventory.
 	SyntheticBlocks int
 	Racks           int // number of racks that nodes are distributed over
 	Store           store.Model

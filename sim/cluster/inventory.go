@@ -6,12 +6,12 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// syntheticInventory reports the blocks of a worker's store, followed by synthetic blocks that the
-// worker does not hold and no client reads. This simulates the block reports of 3,000 full workers
-// without the 36 GB that 100 million real blocks would need.
+// syntheticInventory lists the blocks of a worker's store, followed by synthetic blocks that the
+// worker does not hold and no client reads. This simulates 3,000 full workers without the memory
+// that 100 million real blocks would need.
 //
-// Each synthetic file has one block, which maximizes the report size. The files are assigned to the
-// workers round-robin and never change.
+// Each synthetic file is an ordinary cached file of one block, so it must cost the leader nothing.
+// The files are assigned to the workers round-robin and never change.
 type syntheticInventory struct {
 	*blockstore.Store
 	blocks  int
@@ -59,6 +59,9 @@ func (l *syntheticInventory) ListBlocks(
 	}
 	return batch, blockstore.Cursor{File: l.file(end)}, end < l.blocks
 }
+
+// NumBlocks implements worker.Inventory.
+func (l *syntheticInventory) NumBlocks() int { return l.Store.NumBlocks() + l.blocks }
 
 // firstBlock is the block list of every synthetic file. It must not be modified.
 var firstBlock = []uint32{0}

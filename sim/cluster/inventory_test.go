@@ -57,54 +57,33 @@ func emptyStore(t *testing.T) *blockstore.Store {
 	return c.Worker(0).Store()
 }
 
-// TestRegistrationStorm checks a failover after which all workers re-register at once. The new
-// leader must serve requests while it rebuilds the block map, and must count workers that wait to
-// register as live. The rebuild must use the CPU time that the cost model predicts.
-func TestRegistrationStorm(t *testing.T) {
-	const workers, blocks, slow = 100, 4000, 20
-	w := world.New(3)
-	defer w.Close()
+// TestFailoverWithFullCaches checks that cached blocks cost a new leader neither CPU time nor
+// entries, and that it still knows their number.
+func TestFailoverWithFullCaches(t *testing.T) {
+	const workers = 20
+	failOver := func(blocks int) (cpu time.Duration) {
+		w := world.New(3)
+		defer w.Close()
 
-	w.CPU = func(method string, bytes int) time.Duration { return slow * world.DefaultCPU(method, bytes) }
-	c := New(w, Config{Masters: 3, Workers: workers, Racks: 4, SyntheticBlocks: blocks})
-	until := func(what string, limit time.Duration, done func(leader int) bool) time.Duration {
-		t.Helper()
-		for begin := w.Sched.Elapsed(); w.Sched.Elapsed() < begin+limit; {
-			if err := w.Sched.Run(w.Sched.Elapsed() + 10*time.Millisecond); err != nil {
-				t.Fatal(err)
-			}
-			if l := c.Leader(); l >= 0 && done(l) {
-				return w.Sched.Elapsed() - begin
-			}
+		w.CPU = world.DefaultCPU
+		c := New(w, Config{Masters: 3, Workers: workers, SyntheticBlocks: blocks})
+		if err := w.Sched.Run(10 * time.Second); err != nil {
+			t.Fatal(err)
+		}
+		c.CrashMaster(c.Leader())
+		if err := w.Sched.Run(20 * time.Second); err != nil {
+			t.Fatal(err)
 		}
 
-		t.Fatalf("%s: not within %v", what, limit)
-		return 0
-	}
-
-	gauge := func(leader int, name string) int { return int(c.Master(leader).Gauges()[name]()) }
-	whole := func(l int) bool { return gauge(l, "blocks") == workers*blocks }
-	until("initial block map", 20*time.Second, whole)
-	old := c.Leader()
-	c.CrashMaster(old)
-	used := c.Masters[(old+1)%3].CPUTime() + c.Masters[(old+2)%3].CPUTime()
-	partial, waiting := 0, false
-	took := until("block map after failover", 20*time.Second, func(l int) bool {
-		if n := gauge(l, "blocks"); n > 0 && n < workers*blocks {
-			partial++
-			waiting = waiting || gauge(l, "workers") > c.Master(l).RegisteredWorkers()+16
+		leader := c.Master(c.Leader())
+		counted, tracked := leader.Gauges()["block_replicas"](), leader.Gauges()["tracked_blocks"]()
+		if int(counted) != workers*blocks || tracked != 0 || leader.RegisteredWorkers() != workers {
+			t.Errorf("%v blocks counted and %v tracked on %d workers", counted, tracked, leader.RegisteredWorkers())
 		}
-		return whole(l)
-	})
-
-	used = c.Masters[(old+1)%3].CPUTime() + c.Masters[(old+2)%3].CPUTime() - used
-	if lowest := slow * workers * blocks * 14 / 1024 * 50 * time.Microsecond; used < lowest || used > 2*lowest {
-		t.Errorf("the new leader used %v of CPU, want about %v", used, lowest)
+		return c.Masters[c.Leader()].CPUTime()
 	}
 
-	if partial == 0 || !waiting || c.Master(c.Leader()).RegisteredWorkers() != workers {
-		t.Errorf(
-			"after %v: %d workers registered; partial block map seen %d times; workers were waiting to register: %v",
-			took, c.Master(c.Leader()).RegisteredWorkers(), partial, waiting)
+	if empty, full := failOver(0), failOver(65_000); full > 2*empty {
+		t.Errorf("the new leader used %v of CPU with full caches, and %v with empty ones", full, empty)
 	}
 }

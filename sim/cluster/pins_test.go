@@ -121,14 +121,11 @@ func (w *pinWorkload) toggleAndRestartWorker() {
 }
 
 // TestPinsConverge checks the workers' pins after random bursts of changes, reads and faults, for
-// complete and for partly cached blocks, and with a block map that is full.
+// complete and for partly cached blocks.
 func TestPinsConverge(t *testing.T) {
 	for seed := range uint64(4) {
 		settings := DefaultSettings()
 		settings.Master.Worker.Lost.Timeout = 5 * time.Second
-		if seed == 0 {
-			settings.Master.Block.Limit = 1
-		}
 
 		w := &pinWorkload{
 			testCluster: newTestCluster(t, seed, Config{Masters: 3, Workers: 2, Settings: settings}),

@@ -191,7 +191,8 @@ func WithThisVersion() ReadOption {
 	return option.Func(func(o *options) { o.ThisVersion = true })
 }
 
-// WithLocations makes Stat and List fill in FileStatus.CachedBytes.
+// WithLocations makes Stat and List fill in FileStatus.CachedBytes and CachedUncertain. The leader
+// asks workers for them, which takes up to two seconds if one does not answer.
 func WithLocations() StatOption {
 	return option.Func(func(o *options) { o.Locations = true })
 }

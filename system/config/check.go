@@ -70,7 +70,6 @@ func (l *Loaded) check() error {
 		atLeast("worker.drain.timeout", c.Worker.Drain.Timeout, 0),
 		atLeast("master.session.timeout", c.Master.Session.Timeout, time.Second),
 		atLeast("master.worker.lost.timeout", c.Master.Worker.Lost.Timeout, time.Second),
-		within("master.block.limit", c.Master.Block.Limit, 1, math.MaxInt),
 		within("master.jobs.history", c.Master.Jobs.History, 1, 100_000),
 		problemIf("master.jobs.retention", c.Master.Jobs.Retention != 0 && c.Master.Jobs.Retention < time.Minute,
 			"want 0, or at least a minute, so that clients can see a job's result"),

@@ -180,8 +180,7 @@ type Root struct {
 // Block configures the block size of new files, and the block map. Existing files keep their block
 // size.
 type Block struct {
-	Size  Size `yaml:"size" doc:"default block size of new files"`
-	Limit int  `yaml:"limit" doc:"number of cached block replicas that the leader tracks, at up to 40 bytes of memory each"`
+	Size Size `yaml:"size" doc:"default block size of new files"`
 }
 
 // MasterSession configures client sessions. The timeout must be well above client.keepalive,
@@ -340,7 +339,7 @@ func Default() *Config {
 				Dir: "forebay/metadata", Cache: MetadataCache{Size: 256 << 20, Blocks: 256 << 20},
 			},
 			Root: Root{Sync: "auto"}, Placement: "rendezvous",
-			Block:   Block{Size: dfs.DefaultBlockSizeBytes, Limit: 100_000_000},
+			Block:   Block{Size: dfs.DefaultBlockSizeBytes},
 			Session: MasterSession{Timeout: 2 * time.Minute},
 			Worker:  MasterWorker{Lost: Lost{Timeout: 10 * time.Second}},
 			Health:  Health{Interval: 30 * time.Second},

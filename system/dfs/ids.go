@@ -47,4 +47,6 @@ const (
 type BlockLocation struct {
 	Index   uint32
 	Workers []WorkerID
+	// Uncertain is set if a worker that may hold the block did not answer.
+	Uncertain bool
 }

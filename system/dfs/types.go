@@ -154,6 +154,7 @@ type FileStatus struct {
 	ObjectStore        string // the URI scheme of the under store, if that keeps properties
 	StorageClass       string // in S3, as of the last sync; empty for the standard class
 	CachedBytes        int64  // bytes cached on workers; valid only if Located is set
+	CachedUncertain    bool   // a worker did not answer, so CachedBytes may be too low
 	Located            bool   // block locations were requested
 	// HotReplicas is the number of workers across which reads are spread while the file is read
 	// very frequently, and 0 otherwise.

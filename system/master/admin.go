@@ -32,7 +32,7 @@ func (m *Master) Report(ctx context.Context, req *proto.ReportRequest) (*proto.R
 		FlushedIndex: store.FlushedIndex(),
 		CommitIndex:  j.CommitIndex, FirstLogIndex: j.FirstLogIndex, Inodes: m.state.Inodes(),
 		Sessions: int64(m.state.Sessions()),
-		Blocks:   m.blockMap.Len(), StoreBytes: stats.DiskBytes, JournalBytes: j.LogBytes, CacheBytes: stats.CacheBytes,
+		Blocks:   m.workers.Blocks(), StoreBytes: stats.DiskBytes, JournalBytes: j.LogBytes, CacheBytes: stats.CacheBytes,
 		CacheHits: stats.CacheHits, CacheMisses: stats.CacheMisses,
 		Mounts:  understore.ListMounts(m.state.Mounts(), nil, false),
 		Started: m.started.UnixNano(), Version: m.cfg.Version,
@@ -47,7 +47,7 @@ func (m *Master) Report(ctx context.Context, req *proto.ReportRequest) (*proto.R
 
 	if l := m.leader.Load(); l != nil {
 		out.Serving = true
-		out.Workers = l.blocks.WorkerInfos()
+		out.Workers = l.blocks.Workers.List()
 		out.PurgedInodes = l.Evaluator.PurgedInodes()
 		queue, err := m.state.PersistQueue(0, persister.MaxInFlight)
 		if err != nil {

@@ -359,24 +359,3 @@ func TestUnmountScansWholeQueue(t *testing.T) {
 		r.must(unmount)
 	})
 }
-
-// TestBlockMapLimit checks that a full block map tracks only pinned and unpersisted blocks, and
-// says so.
-func TestBlockMapLimit(t *testing.T) {
-	r := newRig(t, func(c *Config) { c.MaxBlocks = 2 })
-	file := func(inode uint64, pinned bool) []*proto.CachedFile {
-		return []*proto.CachedFile{{Inode: inode, Version: 1, Blocks: []uint32{0, 1}, Pinned: pinned}}
-	}
-	r.registerWorker("w1", file(1001, false))
-	r.registerWorker("w2", file(1002, false))
-	report, err := r.m.Report(t.Context(), &proto.ReportRequest{})
-	if err != nil || report.Blocks != 2 || !strings.Contains(strings.Join(report.Problems, ""), "master.block.limit") {
-		t.Errorf("%d blocks, problems %q: %v", report.GetBlocks(), report.GetProblems(), err)
-	}
-
-	r.mustPut("/pinned", "MUST_CACHE")
-	r.registerWorker("w3", file(r.must(opStat("/pinned")).Status.Id, true))
-	if r.m.blockMap.Len() <= 2 {
-		t.Error("the blocks of a pinned file are not tracked")
-	}
-}

@@ -93,6 +93,7 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 		}
 		if msg == first {
 			response.Shares = l.blocks.ShareTable()
+			response.Filter = l.blocks.Filter()
 		}
 		if err := stream.Send(response); err != nil || msg.Last {
 			return err
@@ -143,6 +144,11 @@ func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*p
 	l.blocks.ReportShares(id, req.Shares)
 	if table := l.blocks.ShareTable(); table.GetVersion() != req.SharesVersion {
 		response.Shares = table
+	}
+
+	// Read the filter after the commands, so that it matches the files that they name.
+	if filter := l.blocks.Filter(); filter.Version != req.FilterVersion {
+		response.Filter = filter
 	}
 
 	l.persister.Report(req.Persisted)

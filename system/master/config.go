@@ -54,7 +54,6 @@ type Config struct {
 	SafeStart  time.Duration
 	Placement  string // one of placement.Names; empty means the default
 	JobHistory job.History
-	MaxBlocks  int64 // see blockmanager.Config.MaxReplicas; 0 means DefaultMaxBlocks
 
 	awaitWorkers time.Duration // see blockmanager.Config.AwaitWorkers
 }
@@ -64,7 +63,6 @@ const (
 	DefaultWorkerLostAfter = 30 * time.Second
 	DefaultSessionTimeout  = 10 * time.Minute
 	DefaultSafeStart       = 10 * time.Second // how long a new leader waits before it repairs or balances replicas
-	DefaultMaxBlocks       = 100_000_000
 )
 
 // withDefaults fills in the zero fields of cfg. Package config has validated the others.
@@ -77,9 +75,6 @@ func withDefaults(cfg Config) Config {
 	}
 	if cfg.SafeStart == 0 {
 		cfg.SafeStart, cfg.awaitWorkers = DefaultSafeStart, cfg.WorkerLostAfter
-	}
-	if cfg.MaxBlocks == 0 {
-		cfg.MaxBlocks = DefaultMaxBlocks
 	}
 	if cfg.RootSyncInterval == nil {
 		cfg.RootSyncInterval = new(dfs.SyncAuto)

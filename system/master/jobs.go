@@ -46,7 +46,7 @@ func (s *jobsServer) DropMisplaced(
 			dfs.Errorf(dfs.Unavailable, op, r.Path, "workers are still registering with the leader: retry"))
 	}
 
-	res, err := replication.DropMisplaced(l.blocks, n,
+	res, err := replication.DropMisplaced(ctx, l.blocks, n,
 		job.CapReplicas(max(r.Replicas, n.ReplicationMin, l.hotFiles.Replicas(n.ID), 1), n.ReplicationMax))
 	return res, rpc.ToStatus(err)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/accesstime"
 	"github.com/forebay/forebay/system/master/internal/activity"
 	"github.com/forebay/forebay/system/master/internal/blockmanager"
@@ -35,6 +36,7 @@ const (
 	purgeInterval    = 200 * time.Millisecond
 	persistInterval  = 200 * time.Millisecond
 	scanInterval     = time.Second
+	filterInterval   = time.Minute
 	rotationInterval = 10 * time.Minute
 	checksPerExpiry  = 10 // expiry of sessions and locks is checked this many times per timeout period
 )
@@ -134,11 +136,14 @@ func (m *Master) assemble(l *leader) error {
 	l.blocks = blockmanager.New(l.Epoch, blockmanager.Config{
 		Map: m.blockMap, Workers: m.workers,
 		WorkerLostAfter: m.cfg.WorkerLostAfter, SafeStart: m.cfg.SafeStart, AwaitWorkers: m.cfg.awaitWorkers,
-		MaxReplicas: m.cfg.MaxBlocks,
 	})
 
 	// This must precede any registration, or a decommissioning worker could accept writes.
 	l.blocks.SetDecommissioning(decommissioning)
+	if err := l.blocks.Recover(); err != nil {
+		return err
+	}
+
 	l.Evaluator.OnPinChange(l.blocks.SendPinChange)
 	l.Evaluator.OnUnfinished(l.blocks.FreeUnfinished)
 	l.commits = commit.New(l.Epoch, l.blocks)
@@ -154,7 +159,10 @@ func (m *Master) assemble(l *leader) error {
 	l.persister = persister.New(l.Epoch, l.blocks, l.stores, l.commits)
 	l.hotFiles = replication.NewHotFiles(l.Epoch, l.blocks, l.jobs, l.leases)
 	l.repairer = replication.NewRepairer(l.Epoch, l.blocks, l.jobs)
-	l.Evaluator.OnReplicated(l.repairer.Check)
+	l.Evaluator.OnReplicated(func(before, after *inodestore.Inode) {
+		l.blocks.UpdateTracking(before, after)
+		l.repairer.Check(after.ID)
+	})
 	l.decommissioner = replication.NewDecommissioner(l.Epoch, l.blocks, l.jobs)
 
 	l.executor = ops.New(l.Epoch, ops.Config{
@@ -177,6 +185,7 @@ func (m *Master) startBackgroundWork(l *leader) {
 	l.Every("expire-ttls", scanInterval, l.executor.ExpireTTLs)
 	l.Every("check-workers", scanInterval, l.workerCheck())
 	l.Every("maintain-roster", m.cfg.WorkerLostAfter/3, l.blocks.MaintainRoster())
+	l.Every("shrink-report-filter", filterInterval, l.blocks.ShrinkFilter)
 
 	l.Go("expire-provisional-locations", func() {
 		// Do not use Every. After a jump of the clock it can tick twice in a row, which would
@@ -237,8 +246,8 @@ func (l *leader) end() {
 	if l.jobs != nil {
 		l.jobs.Close()
 	}
-	if l.commits != nil {
-		l.commits.Close()
+	if l.blocks != nil {
+		l.blocks.Close()
 	}
 }
 

@@ -86,8 +86,9 @@ func (m *Master) Metrics() []Metric {
 		metric("unfinished_renames", "Directory renames in object stores that are in progress or stuck.",
 			func() int { all, _ := m.state.Renames(); return len(all) }),
 
-		metric("blocks", "Distinct cached blocks.", m.blockMap.Len),
-		metric("block_replicas", "Cached blocks, counting each replica.", m.blockMap.Replicas),
+		metric("tracked_blocks", "Distinct cached blocks that are unpersisted or have replication bounds.",
+			m.blockMap.Len),
+		metric("block_replicas", "Wholly or partly cached blocks, counting each replica.", m.workers.Blocks),
 		metric("workers", "Known workers, including recently lost ones.", func() int { return len(m.workers.List()) }),
 		m.leaderMetric("workers_live", "Workers that are sending heartbeats.",
 			func(l *leader) int { live, _ := l.blocks.CountWorkers(); return live }),

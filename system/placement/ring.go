@@ -81,6 +81,9 @@ const (
 	maxCachedRank     = 16 // longer rankings are not cached
 )
 
+// SmallCluster is the number of workers up to which the leader asks all of them where a block is.
+const SmallCluster = 16
+
 // NewRing returns a ring of the given workers with the default policy, and retains the slice. A
 // worker whose tiers have all failed ranks last for nearly every block. A decommissioning worker
 // ranks last for every block.

@@ -32,6 +32,7 @@ const (
 	WorkerCommand_SET_PERSISTED  WorkerCommand_Action = 5 // the file version may be evicted from now on
 	WorkerCommand_DROP           WorkerCommand_Action = 6 // drop some blocks, provided that the file is persisted
 	WorkerCommand_REFRESH_MOUNTS WorkerCommand_Action = 7 // fetch the mount table, which has changed
+	WorkerCommand_REPORT         WorkerCommand_Action = 8 // report the blocks of all versions of the file
 )
 
 // Enum value maps for WorkerCommand_Action.
@@ -45,6 +46,7 @@ var (
 		5: "SET_PERSISTED",
 		6: "DROP",
 		7: "REFRESH_MOUNTS",
+		8: "REPORT",
 	}
 	WorkerCommand_Action_value = map[string]int32{
 		"NONE":           0,
@@ -55,6 +57,7 @@ var (
 		"SET_PERSISTED":  5,
 		"DROP":           6,
 		"REFRESH_MOUNTS": 7,
+		"REPORT":         8,
 	}
 )
 
@@ -82,7 +85,7 @@ func (x WorkerCommand_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WorkerCommand_Action.Descriptor instead.
 func (WorkerCommand_Action) EnumDescriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{11, 0}
+	return file_blocks_proto_rawDescGZIP(), []int{12, 0}
 }
 
 // HistoryPosition is a point in the history of the masters' state. Workers remember the latest one,
@@ -298,7 +301,70 @@ func (x *IdentifyResponse) GetPosition() *HistoryPosition {
 	return nil
 }
 
-// CachedFile lists the blocks of one file version on a worker.
+// ReportFilter matches the inode IDs of all files that are pinned or have replication bounds, and
+// some others. An ID matches if ID >> shift is in buckets.
+type ReportFilter struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // changes with the content, within one leadership epoch
+	Shift         uint32                 `protobuf:"varint,2,opt,name=shift,proto3" json:"shift,omitempty"`
+	Buckets       []uint64               `protobuf:"varint,3,rep,packed,name=buckets,proto3" json:"buckets,omitempty"` // ascending; at most 4,096
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportFilter) Reset() {
+	*x = ReportFilter{}
+	mi := &file_blocks_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportFilter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportFilter) ProtoMessage() {}
+
+func (x *ReportFilter) ProtoReflect() protoreflect.Message {
+	mi := &file_blocks_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportFilter.ProtoReflect.Descriptor instead.
+func (*ReportFilter) Descriptor() ([]byte, []int) {
+	return file_blocks_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ReportFilter) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *ReportFilter) GetShift() uint32 {
+	if x != nil {
+		return x.Shift
+	}
+	return 0
+}
+
+func (x *ReportFilter) GetBuckets() []uint64 {
+	if x != nil {
+		return x.Buckets
+	}
+	return nil
+}
+
+// CachedFile lists the blocks of one file version on a worker. Workers report only the files that
+// are unpersisted or pinned, have just ceased to be, or match the ReportFilter.
 type CachedFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
@@ -312,7 +378,7 @@ type CachedFile struct {
 
 func (x *CachedFile) Reset() {
 	*x = CachedFile{}
-	mi := &file_blocks_proto_msgTypes[3]
+	mi := &file_blocks_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -324,7 +390,7 @@ func (x *CachedFile) String() string {
 func (*CachedFile) ProtoMessage() {}
 
 func (x *CachedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[3]
+	mi := &file_blocks_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -337,7 +403,7 @@ func (x *CachedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CachedFile.ProtoReflect.Descriptor instead.
 func (*CachedFile) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{3}
+	return file_blocks_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CachedFile) GetInode() uint64 {
@@ -386,7 +452,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_blocks_proto_msgTypes[4]
+	mi := &file_blocks_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -398,7 +464,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[4]
+	mi := &file_blocks_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -411,7 +477,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{4}
+	return file_blocks_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RegisterRequest) GetWorker() *WorkerInfo {
@@ -441,13 +507,14 @@ type RegisterResponse struct {
 	Commands        []*WorkerCommand       `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
 	Decommissioning bool                   `protobuf:"varint,3,opt,name=decommissioning,proto3" json:"decommissioning,omitempty"` // the worker is being decommissioned and must reject writes
 	Shares          *ShareTable            `protobuf:"bytes,4,opt,name=shares,proto3" json:"shares,omitempty"`                    // only in the first response
+	Filter          *ReportFilter          `protobuf:"bytes,5,opt,name=filter,proto3" json:"filter,omitempty"`                    // likewise
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RegisterResponse) Reset() {
 	*x = RegisterResponse{}
-	mi := &file_blocks_proto_msgTypes[5]
+	mi := &file_blocks_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -459,7 +526,7 @@ func (x *RegisterResponse) String() string {
 func (*RegisterResponse) ProtoMessage() {}
 
 func (x *RegisterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[5]
+	mi := &file_blocks_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -472,7 +539,7 @@ func (x *RegisterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterResponse.ProtoReflect.Descriptor instead.
 func (*RegisterResponse) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{5}
+	return file_blocks_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RegisterResponse) GetLease() uint64 {
@@ -503,6 +570,13 @@ func (x *RegisterResponse) GetShares() *ShareTable {
 	return nil
 }
 
+func (x *RegisterResponse) GetFilter() *ReportFilter {
+	if x != nil {
+		return x.Filter
+	}
+	return nil
+}
+
 type HeartbeatRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Worker    string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
@@ -526,13 +600,15 @@ type HeartbeatRequest struct {
 	Problems      []string      `protobuf:"bytes,14,rep,name=problems,proto3" json:"problems,omitempty"`                                  // what is wrong with the worker, each with its remedy
 	SharesVersion uint64        `protobuf:"fixed64,15,opt,name=shares_version,json=sharesVersion,proto3" json:"shares_version,omitempty"` // the version of the worker's ShareTable
 	Shares        []*ShareUsage `protobuf:"bytes,16,rep,name=shares,proto3" json:"shares,omitempty"`
+	FilterVersion uint64        `protobuf:"varint,17,opt,name=filter_version,json=filterVersion,proto3" json:"filter_version,omitempty"` // the version of the worker's ReportFilter
+	Blocks        int64         `protobuf:"varint,18,opt,name=blocks,proto3" json:"blocks,omitempty"`                                    // as in WorkerInfo
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_blocks_proto_msgTypes[6]
+	mi := &file_blocks_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -544,7 +620,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[6]
+	mi := &file_blocks_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -557,7 +633,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{6}
+	return file_blocks_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *HeartbeatRequest) GetWorker() string {
@@ -672,6 +748,20 @@ func (x *HeartbeatRequest) GetShares() []*ShareUsage {
 	return nil
 }
 
+func (x *HeartbeatRequest) GetFilterVersion() uint64 {
+	if x != nil {
+		return x.FilterVersion
+	}
+	return 0
+}
+
+func (x *HeartbeatRequest) GetBlocks() int64 {
+	if x != nil {
+		return x.Blocks
+	}
+	return 0
+}
+
 // Traffic is what a worker has served since its previous heartbeat.
 type Traffic struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -686,7 +776,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_blocks_proto_msgTypes[7]
+	mi := &file_blocks_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -698,7 +788,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[7]
+	mi := &file_blocks_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -711,7 +801,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{7}
+	return file_blocks_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Traffic) GetIntervalNs() int64 {
@@ -762,7 +852,7 @@ type FileReads struct {
 
 func (x *FileReads) Reset() {
 	*x = FileReads{}
-	mi := &file_blocks_proto_msgTypes[8]
+	mi := &file_blocks_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -774,7 +864,7 @@ func (x *FileReads) String() string {
 func (*FileReads) ProtoMessage() {}
 
 func (x *FileReads) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[8]
+	mi := &file_blocks_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -787,7 +877,7 @@ func (x *FileReads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileReads.ProtoReflect.Descriptor instead.
 func (*FileReads) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{8}
+	return file_blocks_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *FileReads) GetInode() uint64 {
@@ -837,13 +927,14 @@ type HeartbeatResponse struct {
 	Now           int64            `protobuf:"varint,9,opt,name=now,proto3" json:"now,omitempty"`                                        // as in Keys
 	MoreCommands  bool             `protobuf:"varint,10,opt,name=more_commands,json=moreCommands,proto3" json:"more_commands,omitempty"` // further commands are queued, so the next heartbeat is due at once
 	Shares        *ShareTable      `protobuf:"bytes,11,opt,name=shares,proto3" json:"shares,omitempty"`                                  // absent if the worker has the current version
+	Filter        *ReportFilter    `protobuf:"bytes,12,opt,name=filter,proto3" json:"filter,omitempty"`                                  // likewise; takes effect before the commands
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HeartbeatResponse) Reset() {
 	*x = HeartbeatResponse{}
-	mi := &file_blocks_proto_msgTypes[9]
+	mi := &file_blocks_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -855,7 +946,7 @@ func (x *HeartbeatResponse) String() string {
 func (*HeartbeatResponse) ProtoMessage() {}
 
 func (x *HeartbeatResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[9]
+	mi := &file_blocks_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -868,7 +959,7 @@ func (x *HeartbeatResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResponse.ProtoReflect.Descriptor instead.
 func (*HeartbeatResponse) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{9}
+	return file_blocks_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *HeartbeatResponse) GetRegister() bool {
@@ -948,6 +1039,13 @@ func (x *HeartbeatResponse) GetShares() *ShareTable {
 	return nil
 }
 
+func (x *HeartbeatResponse) GetFilter() *ReportFilter {
+	if x != nil {
+		return x.Filter
+	}
+	return nil
+}
+
 // ShareTable tells workers the limits of the cache shares, and which files belong to each.
 type ShareTable struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -959,7 +1057,7 @@ type ShareTable struct {
 
 func (x *ShareTable) Reset() {
 	*x = ShareTable{}
-	mi := &file_blocks_proto_msgTypes[10]
+	mi := &file_blocks_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -971,7 +1069,7 @@ func (x *ShareTable) String() string {
 func (*ShareTable) ProtoMessage() {}
 
 func (x *ShareTable) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[10]
+	mi := &file_blocks_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -984,7 +1082,7 @@ func (x *ShareTable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTable.ProtoReflect.Descriptor instead.
 func (*ShareTable) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{10}
+	return file_blocks_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ShareTable) GetVersion() uint64 {
@@ -1006,6 +1104,10 @@ type WorkerCommand struct {
 	Action  WorkerCommand_Action   `protobuf:"varint,1,opt,name=action,proto3,enum=forebay.v1.WorkerCommand_Action" json:"action,omitempty"`
 	Inode   uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
 	Version uint32                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	// A broadcast applies its action to further files. Each inode ID is given as the difference from
+	// the previous one. The two lists have the same length.
+	MoreInodes   []int64  `protobuf:"zigzag64,13,rep,packed,name=more_inodes,json=moreInodes,proto3" json:"more_inodes,omitempty"`
+	MoreVersions []uint32 `protobuf:"varint,14,rep,packed,name=more_versions,json=moreVersions,proto3" json:"more_versions,omitempty"`
 	// For PERSIST.
 	MountId    uint64 `protobuf:"varint,4,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
 	UfsPath    string `protobuf:"bytes,5,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
@@ -1020,7 +1122,7 @@ type WorkerCommand struct {
 
 func (x *WorkerCommand) Reset() {
 	*x = WorkerCommand{}
-	mi := &file_blocks_proto_msgTypes[11]
+	mi := &file_blocks_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1032,7 +1134,7 @@ func (x *WorkerCommand) String() string {
 func (*WorkerCommand) ProtoMessage() {}
 
 func (x *WorkerCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[11]
+	mi := &file_blocks_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1045,7 +1147,7 @@ func (x *WorkerCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerCommand.ProtoReflect.Descriptor instead.
 func (*WorkerCommand) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{11}
+	return file_blocks_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *WorkerCommand) GetAction() WorkerCommand_Action {
@@ -1067,6 +1169,20 @@ func (x *WorkerCommand) GetVersion() uint32 {
 		return x.Version
 	}
 	return 0
+}
+
+func (x *WorkerCommand) GetMoreInodes() []int64 {
+	if x != nil {
+		return x.MoreInodes
+	}
+	return nil
+}
+
+func (x *WorkerCommand) GetMoreVersions() []uint32 {
+	if x != nil {
+		return x.MoreVersions
+	}
+	return nil
 }
 
 func (x *WorkerCommand) GetMountId() uint64 {
@@ -1127,7 +1243,7 @@ type PersistResult struct {
 
 func (x *PersistResult) Reset() {
 	*x = PersistResult{}
-	mi := &file_blocks_proto_msgTypes[12]
+	mi := &file_blocks_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1139,7 +1255,7 @@ func (x *PersistResult) String() string {
 func (*PersistResult) ProtoMessage() {}
 
 func (x *PersistResult) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[12]
+	mi := &file_blocks_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1152,7 +1268,7 @@ func (x *PersistResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistResult.ProtoReflect.Descriptor instead.
 func (*PersistResult) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{12}
+	return file_blocks_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PersistResult) GetInode() uint64 {
@@ -1220,7 +1336,7 @@ type MountsRequest struct {
 
 func (x *MountsRequest) Reset() {
 	*x = MountsRequest{}
-	mi := &file_blocks_proto_msgTypes[13]
+	mi := &file_blocks_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1232,7 +1348,7 @@ func (x *MountsRequest) String() string {
 func (*MountsRequest) ProtoMessage() {}
 
 func (x *MountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[13]
+	mi := &file_blocks_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1245,7 +1361,7 @@ func (x *MountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountsRequest.ProtoReflect.Descriptor instead.
 func (*MountsRequest) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{13}
+	return file_blocks_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *MountsRequest) GetId() uint64 {
@@ -1264,7 +1380,7 @@ type MountsResponse struct {
 
 func (x *MountsResponse) Reset() {
 	*x = MountsResponse{}
-	mi := &file_blocks_proto_msgTypes[14]
+	mi := &file_blocks_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1276,7 +1392,7 @@ func (x *MountsResponse) String() string {
 func (*MountsResponse) ProtoMessage() {}
 
 func (x *MountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[14]
+	mi := &file_blocks_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1289,7 +1405,7 @@ func (x *MountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountsResponse.ProtoReflect.Descriptor instead.
 func (*MountsResponse) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{14}
+	return file_blocks_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *MountsResponse) GetMounts() []*Mount {
@@ -1311,7 +1427,7 @@ type Traffic_File struct {
 
 func (x *Traffic_File) Reset() {
 	*x = Traffic_File{}
-	mi := &file_blocks_proto_msgTypes[15]
+	mi := &file_blocks_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1323,7 +1439,7 @@ func (x *Traffic_File) String() string {
 func (*Traffic_File) ProtoMessage() {}
 
 func (x *Traffic_File) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[15]
+	mi := &file_blocks_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1336,7 +1452,7 @@ func (x *Traffic_File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic_File.ProtoReflect.Descriptor instead.
 func (*Traffic_File) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{7, 0}
+	return file_blocks_proto_rawDescGZIP(), []int{8, 0}
 }
 
 func (x *Traffic_File) GetInode() uint64 {
@@ -1378,7 +1494,7 @@ type ShareTable_Root struct {
 
 func (x *ShareTable_Root) Reset() {
 	*x = ShareTable_Root{}
-	mi := &file_blocks_proto_msgTypes[16]
+	mi := &file_blocks_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1390,7 +1506,7 @@ func (x *ShareTable_Root) String() string {
 func (*ShareTable_Root) ProtoMessage() {}
 
 func (x *ShareTable_Root) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[16]
+	mi := &file_blocks_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1403,7 +1519,7 @@ func (x *ShareTable_Root) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTable_Root.ProtoReflect.Descriptor instead.
 func (*ShareTable_Root) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{10, 0}
+	return file_blocks_proto_rawDescGZIP(), []int{11, 0}
 }
 
 func (x *ShareTable_Root) GetMountId() uint64 {
@@ -1432,7 +1548,7 @@ type ShareTable_Entry struct {
 
 func (x *ShareTable_Entry) Reset() {
 	*x = ShareTable_Entry{}
-	mi := &file_blocks_proto_msgTypes[17]
+	mi := &file_blocks_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1444,7 +1560,7 @@ func (x *ShareTable_Entry) String() string {
 func (*ShareTable_Entry) ProtoMessage() {}
 
 func (x *ShareTable_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[17]
+	mi := &file_blocks_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1457,7 +1573,7 @@ func (x *ShareTable_Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTable_Entry.ProtoReflect.Descriptor instead.
 func (*ShareTable_Entry) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{10, 1}
+	return file_blocks_proto_rawDescGZIP(), []int{11, 1}
 }
 
 func (x *ShareTable_Entry) GetId() uint64 {
@@ -1509,7 +1625,11 @@ const file_blocks_proto_rawDesc = "" +
 	"\vfirst_inode\x18\x04 \x01(\x04R\n" +
 	"firstInode\x12!\n" +
 	"\fbase_version\x18\x05 \x01(\rR\vbaseVersion\x127\n" +
-	"\bposition\x18\x06 \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\"\x8e\x01\n" +
+	"\bposition\x18\x06 \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\"X\n" +
+	"\fReportFilter\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x14\n" +
+	"\x05shift\x18\x02 \x01(\rR\x05shift\x12\x18\n" +
+	"\abuckets\x18\x03 \x03(\x04R\abuckets\"\x8e\x01\n" +
 	"\n" +
 	"CachedFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
@@ -1520,12 +1640,13 @@ const file_blocks_proto_rawDesc = "" +
 	"\x0fRegisterRequest\x12.\n" +
 	"\x06worker\x18\x01 \x01(\v2\x16.forebay.v1.WorkerInfoR\x06worker\x12,\n" +
 	"\x05files\x18\x02 \x03(\v2\x16.forebay.v1.CachedFileR\x05files\x12\x12\n" +
-	"\x04last\x18\x03 \x01(\bR\x04last\"\xb9\x01\n" +
+	"\x04last\x18\x03 \x01(\bR\x04last\"\xeb\x01\n" +
 	"\x10RegisterResponse\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\x04R\x05lease\x125\n" +
 	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12(\n" +
 	"\x0fdecommissioning\x18\x03 \x01(\bR\x0fdecommissioning\x12.\n" +
-	"\x06shares\x18\x04 \x01(\v2\x16.forebay.v1.ShareTableR\x06shares\"\x9c\x05\n" +
+	"\x06shares\x18\x04 \x01(\v2\x16.forebay.v1.ShareTableR\x06shares\x120\n" +
+	"\x06filter\x18\x05 \x01(\v2\x18.forebay.v1.ReportFilterR\x06filter\"\xdb\x05\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x04R\x05lease\x12*\n" +
@@ -1543,7 +1664,9 @@ const file_blocks_proto_rawDesc = "" +
 	"\atraffic\x18\r \x01(\v2\x13.forebay.v1.TrafficR\atraffic\x12\x1a\n" +
 	"\bproblems\x18\x0e \x03(\tR\bproblems\x12%\n" +
 	"\x0eshares_version\x18\x0f \x01(\x06R\rsharesVersion\x12.\n" +
-	"\x06shares\x18\x10 \x03(\v2\x16.forebay.v1.ShareUsageR\x06shares\"\xa7\x02\n" +
+	"\x06shares\x18\x10 \x03(\v2\x16.forebay.v1.ShareUsageR\x06shares\x12%\n" +
+	"\x0efilter_version\x18\x11 \x01(\x04R\rfilterVersion\x12\x16\n" +
+	"\x06blocks\x18\x12 \x01(\x03R\x06blocks\"\xa7\x02\n" +
 	"\aTraffic\x12\x1f\n" +
 	"\vinterval_ns\x18\x01 \x01(\x03R\n" +
 	"intervalNs\x12\x1f\n" +
@@ -1563,7 +1686,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x19\n" +
 	"\bmount_id\x18\x02 \x01(\x04R\amountId\x12\x19\n" +
 	"\bufs_path\x18\x03 \x01(\tR\aufsPath\x12\x14\n" +
-	"\x05reads\x18\x04 \x01(\x03R\x05reads\"\xaf\x03\n" +
+	"\x05reads\x18\x04 \x01(\x03R\x05reads\"\xe1\x03\n" +
 	"\x11HeartbeatResponse\x12\x1a\n" +
 	"\bregister\x18\x01 \x01(\bR\bregister\x125\n" +
 	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12\x17\n" +
@@ -1576,7 +1699,8 @@ const file_blocks_proto_rawDesc = "" +
 	"\x03now\x18\t \x01(\x03R\x03now\x12#\n" +
 	"\rmore_commands\x18\n" +
 	" \x01(\bR\fmoreCommands\x12.\n" +
-	"\x06shares\x18\v \x01(\v2\x16.forebay.v1.ShareTableR\x06shares\"\x9a\x02\n" +
+	"\x06shares\x18\v \x01(\v2\x16.forebay.v1.ShareTableR\x06shares\x120\n" +
+	"\x06filter\x18\f \x01(\v2\x18.forebay.v1.ReportFilterR\x06filter\"\x9a\x02\n" +
 	"\n" +
 	"ShareTable\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x06R\aversion\x126\n" +
@@ -1590,11 +1714,14 @@ const file_blocks_proto_rawDesc = "" +
 	"guaranteed\x18\x02 \x01(\x01R\n" +
 	"guaranteed\x12\x10\n" +
 	"\x03max\x18\x03 \x01(\x01R\x03max\x121\n" +
-	"\x05roots\x18\x04 \x03(\v2\x1b.forebay.v1.ShareTable.RootR\x05roots\"\x8e\x03\n" +
+	"\x05roots\x18\x04 \x03(\v2\x1b.forebay.v1.ShareTable.RootR\x05roots\"\xe0\x03\n" +
 	"\rWorkerCommand\x128\n" +
 	"\x06action\x18\x01 \x01(\x0e2 .forebay.v1.WorkerCommand.ActionR\x06action\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\rR\aversion\x12\x19\n" +
+	"\aversion\x18\x03 \x01(\rR\aversion\x12\x1f\n" +
+	"\vmore_inodes\x18\r \x03(\x12R\n" +
+	"moreInodes\x12#\n" +
+	"\rmore_versions\x18\x0e \x03(\rR\fmoreVersions\x12\x19\n" +
 	"\bmount_id\x18\x04 \x01(\x04R\amountId\x12\x19\n" +
 	"\bufs_path\x18\x05 \x01(\tR\aufsPath\x12\x16\n" +
 	"\x06length\x18\x06 \x01(\x03R\x06length\x12\x1d\n" +
@@ -1603,7 +1730,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\n" +
 	"properties\x18\x14 \x01(\fR\n" +
 	"properties\x12\x16\n" +
-	"\x06blocks\x18\f \x03(\rR\x06blocks\"n\n" +
+	"\x06blocks\x18\f \x03(\rR\x06blocks\"z\n" +
 	"\x06Action\x12\b\n" +
 	"\x04NONE\x10\x00\x12\b\n" +
 	"\x04FREE\x10\x01\x12\v\n" +
@@ -1612,7 +1739,9 @@ const file_blocks_proto_rawDesc = "" +
 	"\x05UNPIN\x10\x04\x12\x11\n" +
 	"\rSET_PERSISTED\x10\x05\x12\b\n" +
 	"\x04DROP\x10\x06\x12\x12\n" +
-	"\x0eREFRESH_MOUNTS\x10\a\"\x8d\x02\n" +
+	"\x0eREFRESH_MOUNTS\x10\a\x12\n" +
+	"\n" +
+	"\x06REPORT\x10\b\"\x8d\x02\n" +
 	"\rPersistResult\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x19\n" +
@@ -1648,78 +1777,81 @@ func file_blocks_proto_rawDescGZIP() []byte {
 }
 
 var file_blocks_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_blocks_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_blocks_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_blocks_proto_goTypes = []any{
 	(WorkerCommand_Action)(0), // 0: forebay.v1.WorkerCommand.Action
 	(*HistoryPosition)(nil),   // 1: forebay.v1.HistoryPosition
 	(*IdentifyRequest)(nil),   // 2: forebay.v1.IdentifyRequest
 	(*IdentifyResponse)(nil),  // 3: forebay.v1.IdentifyResponse
-	(*CachedFile)(nil),        // 4: forebay.v1.CachedFile
-	(*RegisterRequest)(nil),   // 5: forebay.v1.RegisterRequest
-	(*RegisterResponse)(nil),  // 6: forebay.v1.RegisterResponse
-	(*HeartbeatRequest)(nil),  // 7: forebay.v1.HeartbeatRequest
-	(*Traffic)(nil),           // 8: forebay.v1.Traffic
-	(*FileReads)(nil),         // 9: forebay.v1.FileReads
-	(*HeartbeatResponse)(nil), // 10: forebay.v1.HeartbeatResponse
-	(*ShareTable)(nil),        // 11: forebay.v1.ShareTable
-	(*WorkerCommand)(nil),     // 12: forebay.v1.WorkerCommand
-	(*PersistResult)(nil),     // 13: forebay.v1.PersistResult
-	(*MountsRequest)(nil),     // 14: forebay.v1.MountsRequest
-	(*MountsResponse)(nil),    // 15: forebay.v1.MountsResponse
-	(*Traffic_File)(nil),      // 16: forebay.v1.Traffic.File
-	(*ShareTable_Root)(nil),   // 17: forebay.v1.ShareTable.Root
-	(*ShareTable_Entry)(nil),  // 18: forebay.v1.ShareTable.Entry
-	(*WorkerInfo)(nil),        // 19: forebay.v1.WorkerInfo
-	(*Cluster)(nil),           // 20: forebay.v1.Cluster
-	(*Error)(nil),             // 21: forebay.v1.Error
-	(*TierInfo)(nil),          // 22: forebay.v1.TierInfo
-	(*FileAccess)(nil),        // 23: forebay.v1.FileAccess
-	(*ShareUsage)(nil),        // 24: forebay.v1.ShareUsage
-	(*PreparedWrite)(nil),     // 25: forebay.v1.PreparedWrite
-	(*Mount)(nil),             // 26: forebay.v1.Mount
+	(*ReportFilter)(nil),      // 4: forebay.v1.ReportFilter
+	(*CachedFile)(nil),        // 5: forebay.v1.CachedFile
+	(*RegisterRequest)(nil),   // 6: forebay.v1.RegisterRequest
+	(*RegisterResponse)(nil),  // 7: forebay.v1.RegisterResponse
+	(*HeartbeatRequest)(nil),  // 8: forebay.v1.HeartbeatRequest
+	(*Traffic)(nil),           // 9: forebay.v1.Traffic
+	(*FileReads)(nil),         // 10: forebay.v1.FileReads
+	(*HeartbeatResponse)(nil), // 11: forebay.v1.HeartbeatResponse
+	(*ShareTable)(nil),        // 12: forebay.v1.ShareTable
+	(*WorkerCommand)(nil),     // 13: forebay.v1.WorkerCommand
+	(*PersistResult)(nil),     // 14: forebay.v1.PersistResult
+	(*MountsRequest)(nil),     // 15: forebay.v1.MountsRequest
+	(*MountsResponse)(nil),    // 16: forebay.v1.MountsResponse
+	(*Traffic_File)(nil),      // 17: forebay.v1.Traffic.File
+	(*ShareTable_Root)(nil),   // 18: forebay.v1.ShareTable.Root
+	(*ShareTable_Entry)(nil),  // 19: forebay.v1.ShareTable.Entry
+	(*WorkerInfo)(nil),        // 20: forebay.v1.WorkerInfo
+	(*Cluster)(nil),           // 21: forebay.v1.Cluster
+	(*Error)(nil),             // 22: forebay.v1.Error
+	(*TierInfo)(nil),          // 23: forebay.v1.TierInfo
+	(*FileAccess)(nil),        // 24: forebay.v1.FileAccess
+	(*ShareUsage)(nil),        // 25: forebay.v1.ShareUsage
+	(*PreparedWrite)(nil),     // 26: forebay.v1.PreparedWrite
+	(*Mount)(nil),             // 27: forebay.v1.Mount
 }
 var file_blocks_proto_depIdxs = []int32{
-	19, // 0: forebay.v1.IdentifyRequest.worker:type_name -> forebay.v1.WorkerInfo
-	20, // 1: forebay.v1.IdentifyRequest.cluster:type_name -> forebay.v1.Cluster
+	20, // 0: forebay.v1.IdentifyRequest.worker:type_name -> forebay.v1.WorkerInfo
+	21, // 1: forebay.v1.IdentifyRequest.cluster:type_name -> forebay.v1.Cluster
 	1,  // 2: forebay.v1.IdentifyRequest.seen:type_name -> forebay.v1.HistoryPosition
-	21, // 3: forebay.v1.IdentifyResponse.refusal:type_name -> forebay.v1.Error
-	20, // 4: forebay.v1.IdentifyResponse.cluster:type_name -> forebay.v1.Cluster
+	22, // 3: forebay.v1.IdentifyResponse.refusal:type_name -> forebay.v1.Error
+	21, // 4: forebay.v1.IdentifyResponse.cluster:type_name -> forebay.v1.Cluster
 	1,  // 5: forebay.v1.IdentifyResponse.position:type_name -> forebay.v1.HistoryPosition
-	19, // 6: forebay.v1.RegisterRequest.worker:type_name -> forebay.v1.WorkerInfo
-	4,  // 7: forebay.v1.RegisterRequest.files:type_name -> forebay.v1.CachedFile
-	12, // 8: forebay.v1.RegisterResponse.commands:type_name -> forebay.v1.WorkerCommand
-	11, // 9: forebay.v1.RegisterResponse.shares:type_name -> forebay.v1.ShareTable
-	22, // 10: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
-	4,  // 11: forebay.v1.HeartbeatRequest.added:type_name -> forebay.v1.CachedFile
-	4,  // 12: forebay.v1.HeartbeatRequest.removed:type_name -> forebay.v1.CachedFile
-	13, // 13: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
-	9,  // 14: forebay.v1.HeartbeatRequest.hot_files:type_name -> forebay.v1.FileReads
-	23, // 15: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
-	8,  // 16: forebay.v1.HeartbeatRequest.traffic:type_name -> forebay.v1.Traffic
-	24, // 17: forebay.v1.HeartbeatRequest.shares:type_name -> forebay.v1.ShareUsage
-	16, // 18: forebay.v1.Traffic.files:type_name -> forebay.v1.Traffic.File
-	12, // 19: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
-	1,  // 20: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition
-	11, // 21: forebay.v1.HeartbeatResponse.shares:type_name -> forebay.v1.ShareTable
-	18, // 22: forebay.v1.ShareTable.entries:type_name -> forebay.v1.ShareTable.Entry
-	0,  // 23: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
-	21, // 24: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
-	25, // 25: forebay.v1.PersistResult.prepared:type_name -> forebay.v1.PreparedWrite
-	26, // 26: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
-	17, // 27: forebay.v1.ShareTable.Entry.roots:type_name -> forebay.v1.ShareTable.Root
-	2,  // 28: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
-	5,  // 29: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
-	7,  // 30: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
-	14, // 31: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
-	3,  // 32: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
-	6,  // 33: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
-	10, // 34: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
-	15, // 35: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
-	32, // [32:36] is the sub-list for method output_type
-	28, // [28:32] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	20, // 6: forebay.v1.RegisterRequest.worker:type_name -> forebay.v1.WorkerInfo
+	5,  // 7: forebay.v1.RegisterRequest.files:type_name -> forebay.v1.CachedFile
+	13, // 8: forebay.v1.RegisterResponse.commands:type_name -> forebay.v1.WorkerCommand
+	12, // 9: forebay.v1.RegisterResponse.shares:type_name -> forebay.v1.ShareTable
+	4,  // 10: forebay.v1.RegisterResponse.filter:type_name -> forebay.v1.ReportFilter
+	23, // 11: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
+	5,  // 12: forebay.v1.HeartbeatRequest.added:type_name -> forebay.v1.CachedFile
+	5,  // 13: forebay.v1.HeartbeatRequest.removed:type_name -> forebay.v1.CachedFile
+	14, // 14: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
+	10, // 15: forebay.v1.HeartbeatRequest.hot_files:type_name -> forebay.v1.FileReads
+	24, // 16: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
+	9,  // 17: forebay.v1.HeartbeatRequest.traffic:type_name -> forebay.v1.Traffic
+	25, // 18: forebay.v1.HeartbeatRequest.shares:type_name -> forebay.v1.ShareUsage
+	17, // 19: forebay.v1.Traffic.files:type_name -> forebay.v1.Traffic.File
+	13, // 20: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
+	1,  // 21: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition
+	12, // 22: forebay.v1.HeartbeatResponse.shares:type_name -> forebay.v1.ShareTable
+	4,  // 23: forebay.v1.HeartbeatResponse.filter:type_name -> forebay.v1.ReportFilter
+	19, // 24: forebay.v1.ShareTable.entries:type_name -> forebay.v1.ShareTable.Entry
+	0,  // 25: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
+	22, // 26: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
+	26, // 27: forebay.v1.PersistResult.prepared:type_name -> forebay.v1.PreparedWrite
+	27, // 28: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
+	18, // 29: forebay.v1.ShareTable.Entry.roots:type_name -> forebay.v1.ShareTable.Root
+	2,  // 30: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
+	6,  // 31: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
+	8,  // 32: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
+	15, // 33: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
+	3,  // 34: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
+	7,  // 35: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
+	11, // 36: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
+	16, // 37: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
+	34, // [34:38] is the sub-list for method output_type
+	30, // [30:34] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_blocks_proto_init() }
@@ -1734,7 +1866,7 @@ func file_blocks_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_blocks_proto_rawDesc), len(file_blocks_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -34,8 +34,8 @@ type BlocksClient interface {
 	// Identify precedes each registration. It returns the leader's cluster and whether the worker
 	// may register with it.
 	Identify(ctx context.Context, in *IdentifyRequest, opts ...grpc.CallOption) (*IdentifyResponse, error)
-	// Register sends a worker's block list in batches. The leader acknowledges each batch before the
-	// worker sends the next, and admits a bounded number of registrations at a time.
+	// Register sends a worker's block report in batches. The leader acknowledges each batch before
+	// the worker sends the next, and admits a bounded number of registrations at a time.
 	Register(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[RegisterRequest, RegisterResponse], error)
 	Heartbeat(ctx context.Context, in *HeartbeatRequest, opts ...grpc.CallOption) (*HeartbeatResponse, error)
 	// Mounts returns the mount table, including its secrets.
@@ -102,8 +102,8 @@ type BlocksServer interface {
 	// Identify precedes each registration. It returns the leader's cluster and whether the worker
 	// may register with it.
 	Identify(context.Context, *IdentifyRequest) (*IdentifyResponse, error)
-	// Register sends a worker's block list in batches. The leader acknowledges each batch before the
-	// worker sends the next, and admits a bounded number of registrations at a time.
+	// Register sends a worker's block report in batches. The leader acknowledges each batch before
+	// the worker sends the next, and admits a bounded number of registrations at a time.
 	Register(grpc.BidiStreamingServer[RegisterRequest, RegisterResponse]) error
 	Heartbeat(context.Context, *HeartbeatRequest) (*HeartbeatResponse, error)
 	// Mounts returns the mount table, including its secrets.

@@ -629,12 +629,13 @@ type FileStatus struct {
 	ObjectStore        string                 `protobuf:"bytes,40,opt,name=object_store,json=objectStore,proto3" json:"object_store,omitempty"`    // the URI scheme of the under store, if that keeps properties
 	StorageClass       string                 `protobuf:"bytes,41,opt,name=storage_class,json=storageClass,proto3" json:"storage_class,omitempty"` // in S3, as of the last sync; empty for the standard class
 	CachedBytes        int64                  `protobuf:"varint,24,opt,name=cached_bytes,json=cachedBytes,proto3" json:"cached_bytes,omitempty"`
-	Unreadable         bool                   `protobuf:"varint,25,opt,name=unreadable,proto3" json:"unreadable,omitempty"`                      // the caller may not read the content or the user's extended attributes
-	HotReplicas        int32                  `protobuf:"varint,26,opt,name=hot_replicas,json=hotReplicas,proto3" json:"hot_replicas,omitempty"` // the number of workers that serve a hot file; not set in listings
-	AccessTime         int64                  `protobuf:"varint,27,opt,name=access_time,json=accessTime,proto3" json:"access_time,omitempty"`    // 0 unless requested
-	Links              uint32                 `protobuf:"varint,28,opt,name=links,proto3" json:"links,omitempty"`                                // the link count; 0 for a file that never had a hard link
-	ChangeTime         int64                  `protobuf:"varint,29,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`    // 0 if the attributes never changed
-	Target             []byte                 `protobuf:"bytes,31,opt,name=target,proto3" json:"target,omitempty"`                               // the target of a symbolic link, or the description of a special file
+	CachedUncertain    bool                   `protobuf:"varint,42,opt,name=cached_uncertain,json=cachedUncertain,proto3" json:"cached_uncertain,omitempty"` // a worker did not answer, so cached_bytes may be too low
+	Unreadable         bool                   `protobuf:"varint,25,opt,name=unreadable,proto3" json:"unreadable,omitempty"`                                  // the caller may not read the content or the user's extended attributes
+	HotReplicas        int32                  `protobuf:"varint,26,opt,name=hot_replicas,json=hotReplicas,proto3" json:"hot_replicas,omitempty"`             // the number of workers that serve a hot file; not set in listings
+	AccessTime         int64                  `protobuf:"varint,27,opt,name=access_time,json=accessTime,proto3" json:"access_time,omitempty"`                // 0 unless requested
+	Links              uint32                 `protobuf:"varint,28,opt,name=links,proto3" json:"links,omitempty"`                                            // the link count; 0 for a file that never had a hard link
+	ChangeTime         int64                  `protobuf:"varint,29,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`                // 0 if the attributes never changed
+	Target             []byte                 `protobuf:"bytes,31,opt,name=target,proto3" json:"target,omitempty"`                                           // the target of a symbolic link, or the description of a special file
 	// The block token for FileRef.token. In the result of CreateFile it permits writing, and
 	// otherwise reading. It may be absent; see RenewTokens.
 	Token         []byte `protobuf:"bytes,32,opt,name=token,proto3" json:"token,omitempty"`
@@ -852,6 +853,13 @@ func (x *FileStatus) GetCachedBytes() int64 {
 		return x.CachedBytes
 	}
 	return 0
+}
+
+func (x *FileStatus) GetCachedUncertain() bool {
+	if x != nil {
+		return x.CachedUncertain
+	}
+	return false
 }
 
 func (x *FileStatus) GetUnreadable() bool {
@@ -1176,7 +1184,7 @@ type WorkerInfo struct {
 	Live            bool                   `protobuf:"varint,4,opt,name=live,proto3" json:"live,omitempty"`
 	Registered      bool                   `protobuf:"varint,5,opt,name=registered,proto3" json:"registered,omitempty"` // the leader has received the worker's complete block list
 	LastHeartbeat   int64                  `protobuf:"varint,6,opt,name=last_heartbeat,json=lastHeartbeat,proto3" json:"last_heartbeat,omitempty"`
-	Blocks          int64                  `protobuf:"varint,7,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Blocks          int64                  `protobuf:"varint,7,opt,name=blocks,proto3" json:"blocks,omitempty"` // cached wholly or in part
 	Started         int64                  `protobuf:"varint,8,opt,name=started,proto3" json:"started,omitempty"`
 	Version         string                 `protobuf:"bytes,9,opt,name=version,proto3" json:"version,omitempty"`
 	Decommissioning bool                   `protobuf:"varint,10,opt,name=decommissioning,proto3" json:"decommissioning,omitempty"`
@@ -1779,7 +1787,7 @@ const file_common_proto_rawDesc = "" +
 	"\x05scope\x18\x04 \x01(\v2\x11.forebay.v1.ScopeR\x05scope\"8\n" +
 	"\x05Scope\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1b\n" +
-	"\tread_only\x18\x02 \x01(\bR\breadOnly\"\xdb\b\n" +
+	"\tread_only\x18\x02 \x01(\bR\breadOnly\"\x86\t\n" +
 	"\n" +
 	"FileStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -1811,7 +1819,8 @@ const file_common_proto_rawDesc = "" +
 	"\vfingerprint\x18\x17 \x01(\tR\vfingerprint\x12!\n" +
 	"\fobject_store\x18( \x01(\tR\vobjectStore\x12#\n" +
 	"\rstorage_class\x18) \x01(\tR\fstorageClass\x12!\n" +
-	"\fcached_bytes\x18\x18 \x01(\x03R\vcachedBytes\x12\x1e\n" +
+	"\fcached_bytes\x18\x18 \x01(\x03R\vcachedBytes\x12)\n" +
+	"\x10cached_uncertain\x18* \x01(\bR\x0fcachedUncertain\x12\x1e\n" +
 	"\n" +
 	"unreadable\x18\x19 \x01(\bR\n" +
 	"unreadable\x12!\n" +

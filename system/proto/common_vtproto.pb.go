@@ -238,6 +238,18 @@ func (m *FileStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.CachedUncertain {
+		i--
+		if m.CachedUncertain {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x2
+		i--
+		dAtA[i] = 0xd0
+	}
 	if len(m.StorageClass) > 0 {
 		i -= len(m.StorageClass)
 		copy(dAtA[i:], m.StorageClass)
@@ -1455,6 +1467,9 @@ func (m *FileStatus) SizeVT() (n int) {
 	l = len(m.StorageClass)
 	if l > 0 {
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.CachedUncertain {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -3206,6 +3221,26 @@ func (m *FileStatus) UnmarshalVT(dAtA []byte) error {
 			}
 			m.StorageClass = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
+		case 42:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field CachedUncertain", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.CachedUncertain = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -23,6 +23,7 @@ const (
 	Data_ReadFiles_FullMethodName         = "/forebay.v1.Data/ReadFiles"
 	Data_Write_FullMethodName             = "/forebay.v1.Data/Write"
 	Data_Commit_FullMethodName            = "/forebay.v1.Data/Commit"
+	Data_FindBlocks_FullMethodName        = "/forebay.v1.Data/FindBlocks"
 	Data_Check_FullMethodName             = "/forebay.v1.Data/Check"
 	Data_ListUnderStore_FullMethodName    = "/forebay.v1.Data/ListUnderStore"
 	Data_OpenLocal_FullMethodName         = "/forebay.v1.Data/OpenLocal"
@@ -54,6 +55,9 @@ type DataClient interface {
 	Write(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteRequest, WriteResponse], error)
 	// Commit publishes or discards a prepared write. Only the leader calls it.
 	Commit(ctx context.Context, in *CommitRequest, opts ...grpc.CallOption) (*CommitResponse, error)
+	// FindBlocks returns the complete blocks that the worker has of some files. It does not count as
+	// an access. Only the leader calls it.
+	FindBlocks(ctx context.Context, in *FindBlocksRequest, opts ...grpc.CallOption) (*FindBlocksResponse, error)
 	// Check verifies the cached pages of a file version.
 	Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (*CheckResponse, error)
 	// ListUnderStore lists or stats a path directly in an under store, bypassing the namespace.
@@ -134,6 +138,16 @@ func (c *dataClient) Commit(ctx context.Context, in *CommitRequest, opts ...grpc
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CommitResponse)
 	err := c.cc.Invoke(ctx, Data_Commit_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *dataClient) FindBlocks(ctx context.Context, in *FindBlocksRequest, opts ...grpc.CallOption) (*FindBlocksResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FindBlocksResponse)
+	err := c.cc.Invoke(ctx, Data_FindBlocks_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -277,6 +291,9 @@ type DataServer interface {
 	Write(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error
 	// Commit publishes or discards a prepared write. Only the leader calls it.
 	Commit(context.Context, *CommitRequest) (*CommitResponse, error)
+	// FindBlocks returns the complete blocks that the worker has of some files. It does not count as
+	// an access. Only the leader calls it.
+	FindBlocks(context.Context, *FindBlocksRequest) (*FindBlocksResponse, error)
 	// Check verifies the cached pages of a file version.
 	Check(context.Context, *CheckRequest) (*CheckResponse, error)
 	// ListUnderStore lists or stats a path directly in an under store, bypassing the namespace.
@@ -322,6 +339,9 @@ func (UnimplementedDataServer) Write(grpc.ClientStreamingServer[WriteRequest, Wr
 }
 func (UnimplementedDataServer) Commit(context.Context, *CommitRequest) (*CommitResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Commit not implemented")
+}
+func (UnimplementedDataServer) FindBlocks(context.Context, *FindBlocksRequest) (*FindBlocksResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FindBlocks not implemented")
 }
 func (UnimplementedDataServer) Check(context.Context, *CheckRequest) (*CheckResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Check not implemented")
@@ -427,6 +447,24 @@ func _Data_Commit_Handler(srv interface{}, ctx context.Context, dec func(interfa
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(DataServer).Commit(ctx, req.(*CommitRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Data_FindBlocks_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FindBlocksRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DataServer).FindBlocks(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Data_FindBlocks_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DataServer).FindBlocks(ctx, req.(*FindBlocksRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -636,6 +674,10 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Commit",
 			Handler:    _Data_Commit_Handler,
+		},
+		{
+			MethodName: "FindBlocks",
+			Handler:    _Data_FindBlocks_Handler,
 		},
 		{
 			MethodName: "Check",

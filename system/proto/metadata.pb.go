@@ -1962,7 +1962,7 @@ type BlockRoute struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint32                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	Workers       []*PlacedWorker        `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"`  // to try in this order; only id and address are set
-	Holders       int32                  `protobuf:"varint,3,opt,name=holders,proto3" json:"holders,omitempty"` // how many of the first workers have the block cached
+	Holders       int32                  `protobuf:"varint,3,opt,name=holders,proto3" json:"holders,omitempty"` // how many of the first workers are known to have the block
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3097,7 +3097,7 @@ func (x *DirectoryTime) GetTime() int64 {
 type GetStatus struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Path         string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	Locations    bool                   `protobuf:"varint,2,opt,name=locations,proto3" json:"locations,omitempty"`                           // fill in cached_bytes
+	Locations    bool                   `protobuf:"varint,2,opt,name=locations,proto3" json:"locations,omitempty"`                           // ask workers, to fill in cached_bytes and the holders in a route
 	SyncInterval int64                  `protobuf:"varint,3,opt,name=sync_interval,json=syncInterval,proto3" json:"sync_interval,omitempty"` // replaces the under-store mount's interval if sync_override is set
 	SyncOverride bool                   `protobuf:"varint,4,opt,name=sync_override,json=syncOverride,proto3" json:"sync_override,omitempty"`
 	StreamId     uint64                 `protobuf:"varint,5,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"` // if not 0, request a cache lease with invalidations on this stream
@@ -3594,7 +3594,8 @@ func (x *LocateBlocks) GetCount() uint32 {
 type BlockLocations struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint32                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
-	Workers       []string               `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"` // IDs
+	Workers       []string               `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"`      // IDs
+	Uncertain     bool                   `protobuf:"varint,3,opt,name=uncertain,proto3" json:"uncertain,omitempty"` // a worker that may hold the block did not answer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3641,6 +3642,13 @@ func (x *BlockLocations) GetWorkers() []string {
 		return x.Workers
 	}
 	return nil
+}
+
+func (x *BlockLocations) GetUncertain() bool {
+	if x != nil {
+		return x.Uncertain
+	}
+	return false
 }
 
 type ListMounts struct {
@@ -6103,10 +6111,11 @@ const file_metadata_proto_rawDesc = "" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\rR\aversion\x12\x14\n" +
 	"\x05first\x18\x04 \x01(\rR\x05first\x12\x14\n" +
-	"\x05count\x18\x05 \x01(\rR\x05count\"@\n" +
+	"\x05count\x18\x05 \x01(\rR\x05count\"^\n" +
 	"\x0eBlockLocations\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x18\n" +
-	"\aworkers\x18\x02 \x03(\tR\aworkers\"\f\n" +
+	"\aworkers\x18\x02 \x03(\tR\aworkers\x12\x1c\n" +
+	"\tuncertain\x18\x03 \x01(\bR\tuncertain\"\f\n" +
 	"\n" +
 	"ListMounts\"P\n" +
 	"\vListWorkers\x12#\n" +

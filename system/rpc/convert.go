@@ -20,7 +20,8 @@ func StatusToProto(s *dfs.FileStatus) *pb.FileStatus {
 		MountPoint: s.MountPoint, UfsPath: s.UfsPath, Pinned: s.Pinned, ReplicationMin: s.ReplicationMin,
 		ReplicationMax: s.ReplicationMax, ReplicationDurable: s.ReplicationDurable, Ttl: int64(s.TTL),
 		TtlAction: pb.TTLAction(s.TTLAction), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
-		Unreadable: s.Unreadable, HotReplicas: s.HotReplicas,
+		CachedUncertain: s.CachedUncertain,
+		Unreadable:      s.Unreadable, HotReplicas: s.HotReplicas,
 		AccessTime: timeToNanos(s.AccessTime), ObjectStore: s.ObjectStore, StorageClass: s.StorageClass,
 		ChangeTime: timeToNanos(s.ChangeTime), Target: []byte(s.Target), Token: []byte(s.Token),
 	}
@@ -42,7 +43,8 @@ func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 		MountPoint: m.MountPoint, UfsPath: m.UfsPath, Pinned: m.Pinned, ReplicationMin: m.ReplicationMin,
 		ReplicationMax: m.ReplicationMax, ReplicationDurable: m.ReplicationDurable, TTL: time.Duration(m.Ttl),
 		TTLAction: dfs.TTLAction(m.TtlAction), Xattr: m.Xattr, Fingerprint: m.Fingerprint, CachedBytes: m.CachedBytes,
-		Unreadable: m.Unreadable, HotReplicas: m.HotReplicas, Links: max(int(m.Links), 1),
+		CachedUncertain: m.CachedUncertain,
+		Unreadable:      m.Unreadable, HotReplicas: m.HotReplicas, Links: max(int(m.Links), 1),
 		Target: string(m.Target), Token: string(m.Token), ObjectStore: m.ObjectStore, StorageClass: m.StorageClass,
 	}
 

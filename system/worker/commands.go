@@ -38,7 +38,10 @@ func (w *Worker) execute(c *proto.WorkerCommand) error {
 	case proto.WorkerCommand_UNPIN:
 		return w.store.SetPinned(w.ctx, inode, c.Version, false)
 	case proto.WorkerCommand_SET_PERSISTED:
+		defer w.store.Report(inode) // The master may track the file even if the flag was set already.
 		return w.store.SetPersisted(w.ctx, inode, c.Version)
+	case proto.WorkerCommand_REPORT:
+		w.store.Report(inode)
 	case proto.WorkerCommand_PERSIST:
 		w.persist.start(c)
 	case proto.WorkerCommand_REFRESH_MOUNTS:

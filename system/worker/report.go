@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -32,12 +33,12 @@ const (
 // thousands of workers fail together, and masters hold a report during an election.
 var reportBackoff = flow.Backoff{Base: 1500 * time.Millisecond, Max: rpc.Backoff.Max, Jitter: 2. / 3}
 
-// Inventory lists the blocks that a worker reports to the masters. *blockstore.Store implements it
-// and documents the methods. The simulator wraps it to measure the cost of very large block
-// reports.
+// Inventory lists the blocks from which a worker selects its reports. *blockstore.Store implements
+// it and documents the methods. The simulator wraps it to stand in for very large caches.
 type Inventory interface {
 	TakeChanges() (added, removed []blockstore.CachedFile, overflow bool)
 	ListBlocks(from blockstore.Cursor, limit int) (batch []blockstore.CachedFile, next blockstore.Cursor, more bool)
+	NumBlocks() int
 }
 
 // pendingReport holds the block changes and persist results that the master has not acknowledged
@@ -68,7 +69,7 @@ func (w *Worker) reportLoop() {
 	for w.ctx.Err() == nil {
 		var err error
 		if lease == 0 {
-			// Registration reports all blocks.
+			// Registration supersedes the changes.
 			unsent.added = nil
 			unsent.removed = nil
 			unsent.ackedSequence = 0
@@ -115,7 +116,7 @@ func (w *Worker) logOutcome(err error, failures int) int {
 	return failures + 1
 }
 
-// register sends a full block report to the leader and returns the new lease. If the leader
+// register sends all reportable blocks to the leader and returns the new lease. If the leader
 // changes, the report restarts from the beginning. registerTimeout bounds all attempts together.
 func (w *Worker) register() (lease uint64, err error) {
 	ctx, cancel := w.h.WithTimeout(w.ctx, registerTimeout)
@@ -156,14 +157,30 @@ func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease
 	// Discard the pending changes, which the full listing below covers. Later changes go in the
 	// first heartbeat.
 	w.inventory.TakeChanges()
-	if err := w.registerPartial(ctx, stream); err != nil {
-		return 0, err
+	sent := w.h.Now()
+	// send reports a batch without its ordinary files. It sends an empty batch only to stay live.
+	send := func(batch []blockstore.CachedFile, last bool) (*proto.RegisterResponse, error) {
+		batch = slices.DeleteFunc(batch, blockstore.ReportFilter(w.matchesFilter).Omits)
+		if len(batch) == 0 && !last && w.h.Now().Sub(sent).Abs() < w.c.HeartbeatInterval {
+			return nil, ctx.Err()
+		}
+		sent = w.h.Now()
+		return w.exchange(ctx, stream, &proto.RegisterRequest{Files: filesToProto(batch), Last: last})
+	}
+
+	// The master checks the pins of partly cached files too.
+	for from, more := (dfs.FileVersion{}), true; more; {
+		var batch []blockstore.CachedFile
+		batch, from, more = w.store.ListPartial(from, batchBlocks)
+		if _, err := send(batch, false); err != nil {
+			return 0, err
+		}
 	}
 
 	var cursor blockstore.Cursor
 	for {
 		batch, next, more := w.inventory.ListBlocks(cursor, buggifySmallReport.Bound(w.h, batchBlocks, 1))
-		response, err := w.exchange(ctx, stream, &proto.RegisterRequest{Files: filesToProto(batch), Last: !more})
+		response, err := send(batch, !more)
 		if err != nil {
 			return 0, err
 		}
@@ -174,20 +191,15 @@ func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease
 	}
 }
 
-// registerPartial reports the partly cached files, so that the master can check their pins.
-func (w *Worker) registerPartial(ctx context.Context, stream proto.Blocks_RegisterClient) error {
-	var from dfs.FileVersion
-	for {
-		batch, next, more := w.store.ListPartial(from, batchBlocks)
-		if len(batch) > 0 {
-			if _, err := w.exchange(ctx, stream, &proto.RegisterRequest{Files: filesToProto(batch)}); err != nil {
-				return err
-			}
-		}
-		if !more {
-			return nil
-		}
-		from = next
+// matchesFilter is the worker's blockstore.ReportFilter.
+func (w *Worker) matchesFilter(inode dfs.InodeID) bool {
+	return rpc.FilterMatches(w.filter.Load(), inode)
+}
+
+// setFilter adopts the leader's filter, unless it is nil.
+func (w *Worker) setFilter(f *proto.ReportFilter) {
+	if f != nil {
+		w.filter.Store(f)
 	}
 }
 
@@ -203,6 +215,7 @@ func (w *Worker) exchange(
 	if err == nil {
 		w.data.SetDecommissioning(response.Decommissioning)
 		w.store.SetShares(response.Shares)
+		w.setFilter(response.Filter)
 		w.enqueueCommands(ctx, response.Commands)
 	}
 	return response, err
@@ -234,6 +247,8 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	} // HotFiles and Traffic are only hints, so they are not resent after a failure.
 
 	request.Started = w.started.UnixNano()
+	request.Blocks = int64(w.inventory.NumBlocks())
+	request.FilterVersion = w.filter.Load().GetVersion()
 	request.Problems = w.Problems()
 	request.Shares, request.SharesVersion = w.store.Shares()
 	request.Accessed, request.AccessesLost = w.data.Accesses().Next(maxAccessed)
@@ -259,6 +274,7 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 
 	w.data.SetDecommissioning(response.Decommissioning)
 	w.store.SetShares(response.Shares)
+	w.setFilter(response.Filter)
 	w.recordPosition(response.Position)
 	if w.c.Security.Peer != nil {
 		w.authority.observe(w.ctx, response)
@@ -316,9 +332,35 @@ func filesToProto(held []blockstore.CachedFile) []*proto.CachedFile {
 // enqueueCommands queues the master's commands. It blocks while the queue is full, which delays the
 // next heartbeat. If ctx ends, the remaining commands are dropped, and the master resends them.
 func (w *Worker) enqueueCommands(ctx context.Context, commands []*proto.WorkerCommand) {
-	for _, c := range commands {
+	for c := range rpc.SplitCommands(commands) {
 		if w.commands.Send(ctx, c) != nil {
 			return
 		}
 	}
+}
+
+// FindBlocks implements proto.DataServer.
+func (s dataService) FindBlocks(_ context.Context, q *proto.FindBlocksRequest) (*proto.FindBlocksResponse, error) {
+	const op = "find blocks"
+	asked := int64(0)
+	for _, f := range q.Files {
+		asked += int64(f.Count)
+	}
+	if len(q.Files) > rpc.MaxFindFiles || asked > rpc.MaxFindBlocks {
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, op, "",
+			"%d files with %d blocks exceed the limits of %d and %d: split the request",
+			len(q.Files), asked, rpc.MaxFindFiles, rpc.MaxFindBlocks))
+	}
+
+	response := &proto.FindBlocksResponse{}
+	for i, f := range q.Files {
+		held := s.w.store.CachedBlocks(dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version})
+		blocks := slices.DeleteFunc(held.Blocks, func(index uint32) bool {
+			return index < f.First || index-f.First >= f.Count
+		})
+		if len(blocks) > 0 {
+			response.Files = append(response.Files, &proto.FindBlocksResponse_File{Position: uint32(i), Blocks: blocks})
+		}
+	}
+	return response, nil
 }

@@ -125,8 +125,9 @@ type Worker struct {
 	lock    io.Closer
 	started time.Time
 
-	cluster      atomic.Pointer[dfs.Cluster] // never nil
-	rejection    atomic.Pointer[rejection]   // nil unless the leader rejected the last registration
+	cluster      atomic.Pointer[dfs.Cluster]        // never nil
+	rejection    atomic.Pointer[rejection]          // nil unless the leader rejected the last registration
+	filter       atomic.Pointer[proto.ReportFilter] // nil before the first registration
 	draining     atomic.Bool
 	probed       atomic.Pointer[[]string] // what the last probeHealth found; see Problems
 	lastPosition historyPosition          // owned by the report loop
@@ -170,6 +171,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	w.log = w.log.With("worker", string(w.id))
 	c.Store.Tiers, c.Store.Logger = c.Tiers, w.log
 	c.Store.AttachTier = w.attachTier
+	c.Store.ReportFilter = w.matchesFilter
 	w.probing = host.NewMutex(h)
 	if err := w.openStore(ctx, c.Store); err != nil {
 		_ = w.releaseDirectories()
@@ -289,6 +291,6 @@ func (w *Worker) Stop(ctx context.Context) error {
 func (w *Worker) info() *proto.WorkerInfo {
 	return &proto.WorkerInfo{
 		Id: string(w.id), Address: w.c.Address, Tiers: w.store.Tiers(), Started: w.started.UnixNano(),
-		Version: w.c.Version,
+		Version: w.c.Version, Blocks: int64(w.inventory.NumBlocks()),
 	}
 }

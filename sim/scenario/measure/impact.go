@@ -109,7 +109,7 @@ func (m *Meter) measureRecovery() {
 	leader := m.Cluster.Master(i)
 	if leader.RegisteredWorkers() >= living {
 		t.Complete = now - t.At
-		t.Blocks = int64(leader.Gauges()["blocks"]())
+		t.Blocks = int64(leader.Gauges()["block_replicas"]())
 		t.recovered = true
 	}
 }

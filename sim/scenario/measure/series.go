@@ -106,7 +106,7 @@ func (s *sampler) takeMasters(one *Sample) {
 		m := s.r.Cluster.Master(one.Leader)
 		g := m.Gauges()
 		one.Registered = m.RegisteredWorkers()
-		one.Blocks = int64(g["blocks"]())
+		one.Blocks = int64(g["block_replicas"]())
 		one.BlockReplicas = int64(g["block_replicas"]())
 	}
 }

@@ -9,7 +9,6 @@ const (
 	connectionBytes = 4 << 10
 	fileBytes       = 2 << 10 // the metadata of a cached file, on the masters and the worker
 	traceLineBytes  = 200
-	blockBytes      = 64 // a synthetic block
 	// collectorFactor leaves the garbage collector enough space to work efficiently.
 	collectorFactor = 1.5
 )
@@ -54,6 +53,6 @@ func (s *Scenario) EstimateMemory() int64 {
 	buffers := min(8*readBytes, float64(c.Client.ReadBuffers)) // for data in flight
 	live := baseBytes + buffers +
 		workers*workerBytes + clients*clientBytes + min(operations, workers*clients)*connectionBytes +
-		copies*files*fileBytes + traceLength*traceLineBytes + float64(s.Blocks)*blockBytes + cached + writtenBytes
+		copies*files*fileBytes + traceLength*traceLineBytes + cached + writtenBytes
 	return int64(min(collectorFactor*live, 1<<62))
 }

@@ -58,8 +58,8 @@ type Scenario struct {
 
 	Policies []Policy `yaml:"policies,omitempty"`
 	Jobs     []Job    `yaml:"jobs,omitempty"`
-	// Blocks is the total number of fake blocks that workers add to their block reports, to load
-	// the master.
+	// Blocks is the total number of fake cached blocks on the workers, which show what full caches
+	// cost the master.
 	Blocks int        `yaml:"blocks,omitempty"`
 	Store  UnderStore `yaml:"store,omitempty"`
 	FUSE   FUSE       `yaml:"fuse,omitempty"`

@@ -13,7 +13,7 @@ import (
 
 // FileInfo is the JSON form of a file status. Lengths are in bytes, times in RFC 3339, durations in
 // Go syntax, the mode in octal and xattr values in base64. CachedBytes is zero unless locations
-// were requested.
+// were requested, and may be too low if CachedUncertain is set.
 type FileInfo struct {
 	Path               string            `json:"path"`
 	Name               string            `json:"name"`
@@ -40,6 +40,7 @@ type FileInfo struct {
 	Xattr              map[string][]byte `json:"xattr,omitempty"`
 	Fingerprint        string            `json:"fingerprint"`
 	CachedBytes        int64             `json:"cachedBytes"`
+	CachedUncertain    bool              `json:"cachedUncertain,omitempty"`
 	// Number of replicas while the file is read frequently, or 0.
 	HotReplicas int32      `json:"hotReplicas"`
 	Target      string     `json:"target,omitempty"`     // the path that a symbolic link points to
@@ -178,8 +179,9 @@ func DescribeFile(s *dfs.FileStatus) FileInfo {
 		ReplicationMin: s.ReplicationMin, ReplicationMax: s.ReplicationMax, ReplicationDurable: s.ReplicationDurable,
 		TTL:       s.TTL.String(),
 		TTLAction: s.TTLAction.String(), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
-		HotReplicas: s.HotReplicas,
-		Target:      s.Symlink(), Links: s.Links,
+		CachedUncertain: s.CachedUncertain,
+		HotReplicas:     s.HotReplicas,
+		Target:          s.Symlink(), Links: s.Links,
 	}
 
 	if !s.AccessTime.IsZero() {

@@ -27,15 +27,17 @@ func (c *Client) KnownUsage(ctx context.Context, path dfs.Path) (*pb.Usage, erro
 }
 
 // CachedBytes returns how many bytes of the tree at path are cached on workers. It lists every
-// directory, and fails at the first that it cannot list.
-func CachedBytes(ctx context.Context, c *client.Client, path dfs.Path) (bytes int64, err error) {
+// directory, and fails at the first that it cannot list. If uncertain is set, a worker did not
+// answer, and the result may be too low.
+func CachedBytes(ctx context.Context, c *client.Client, path dfs.Path) (bytes int64, uncertain bool, err error) {
 	err = c.WalkDir(ctx, string(path), func(_ string, s *dfs.FileStatus, err error) error {
 		if err == nil {
 			bytes += s.CachedBytes
+			uncertain = uncertain || s.CachedUncertain
 		}
 		return err
 	}, client.WithLocations(), client.WithoutSync())
-	return bytes, err
+	return bytes, uncertain, err
 }
 
 // SetQuota changes the limits of the directory at path that are not nil. A limit of 0 means none.

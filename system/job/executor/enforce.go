@@ -64,10 +64,11 @@ func enforce(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 	}
 
 	if want.GetFree() && s.Persist == dfs.Persisted && !s.Pinned {
-		if now, err := t.c.Stat(ctx, string(s.Path), client.WithLocations()); err != nil || now.CachedBytes == 0 {
+		now, err := t.c.Stat(ctx, string(s.Path), client.WithLocations())
+		if err != nil || (now.CachedBytes == 0 && !now.CachedUncertain) {
 			return done, err
 		}
-		_, err := t.c.Free(ctx, string(s.Path), false, false)
+		_, err = t.c.Free(ctx, string(s.Path), false, false)
 		return outcome{}, err
 	}
 	return done, nil

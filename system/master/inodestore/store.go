@@ -149,7 +149,7 @@ const (
 	TablePurgeQueue Table = 'g'
 	// TableReplicas is the set of IDs of files with a minimum replication.
 	TableReplicas Table = 'r'
-	// TablePin is the set of IDs of pinned files.
+	// TablePin maps the IDs of pinned files to their versions.
 	TablePin Table = 'P'
 	// TableJob maps job ID -> job, job ID ‖ task ID -> unfinished task, and 0 -> last job ID.
 	TableJob Table = 'j'

@@ -26,7 +26,7 @@ import (
 // ConfigureMaster returns m with the timeouts, limits and policies of c.
 func ConfigureMaster(c *config.Master, m master.Config) master.Config {
 	m.WorkerLostAfter, m.SessionTimeout = c.Worker.Lost.Timeout, c.Session.Timeout
-	m.BlockSizeBytes, m.MaxBlocks = int64(c.Block.Size), int64(c.Block.Limit)
+	m.BlockSizeBytes = int64(c.Block.Size)
 	m.RootSyncInterval = rootSyncInterval(c)
 	m.Placement = c.Placement
 	m.HealthInterval = c.Health.Interval

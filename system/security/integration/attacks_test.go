@@ -241,6 +241,9 @@ func TestUserAgainstWorkers(t *testing.T) {
 		f.refused("commit a write", "Data/Commit", func() error {
 			return failure(worker.Commit(ctx, &pb.CommitRequest{File: own.File}))
 		})
+		f.refused("ask what is cached", "Data/FindBlocks", func() error {
+			return failure(worker.FindBlocks(ctx, &pb.FindBlocksRequest{}))
+		})
 		f.refused("copy from a secret file", "Data/Write", func() error {
 			return f.write(worker, own, &pb.SourceRange{File: secret, Length: secret.Length})
 		})

@@ -30,6 +30,8 @@ type Config struct {
 	// ScrubBytesPerSecond is the rate of background checksum verification. The default is 8 MiB. A
 	// negative value disables scrubbing.
 	ScrubBytesPerSecond int64
+	// ReportFilter limits the files whose changes TakeChanges returns.
+	ReportFilter ReportFilter
 	// MaxChanges limits the block changes buffered for TakeChanges. The default is 100,000.
 	MaxChanges int
 	// AttachTier, if not nil, is called for each tier before its files are read. A Conflict or

@@ -493,7 +493,7 @@ func (c *changeSet) reset() {
 // recordPin adds f's pinned flag to the next report, even if f has no complete block. The caller
 // must hold mu.
 func (ix *memIndex) recordPin(f *file) {
-	if ix.changes.overflow {
+	if ix.changes.overflow || ix.config.ReportFilter.Omits(CachedFile{File: f.id, Pinned: f.pinned}) {
 		return
 	}
 	ix.changes.pins[f.id] = f
@@ -505,21 +505,28 @@ func (ix *memIndex) recordPin(f *file) {
 // recordChange records a block's new state for the next report, replacing any earlier change. The
 // caller must hold mu.
 func (ix *memIndex) recordChange(f *file, index uint32, added bool) {
+	if key := (dfs.BlockID{File: f.id, Index: index}); !ix.omitsChange(key) {
+		ix.forceChange(key, added)
+	}
+}
+
+// forceChange is like recordChange, but ignores Config.ReportFilter.
+func (ix *memIndex) forceChange(key dfs.BlockID, added bool) {
 	if ix.changes.overflow {
 		return
 	}
-	ix.changes.blocks[dfs.BlockID{File: f.id, Index: index}] = added
+	ix.changes.blocks[key] = added
 	if len(ix.changes.blocks) > ix.config.MaxChanges {
 		ix.changes = changeSet{overflow: true}
 	}
 }
 
-// recordAllBlocks reports all complete blocks of a file again after its flags have changed. The
-// caller must hold mu.
+// recordAllBlocks reports all complete blocks of a file again after its flags have changed. It
+// ignores the filter, so the master learns when to stop tracking them. The caller must hold mu.
 func (ix *memIndex) recordAllBlocks(f *file) {
 	for _, index := range f.indexes() {
 		if ix.isComplete(f, f.blocks.get(index)) {
-			ix.recordChange(f, index, true)
+			ix.forceChange(dfs.BlockID{File: f.id, Index: index}, true)
 		}
 	}
 }

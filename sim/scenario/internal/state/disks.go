@@ -114,9 +114,9 @@ func (ds *Disks) BlockOn(worker int, b dfs.BlockID) (held, protected bool) {
 	if w == nil {
 		return false, false
 	}
-	next, _, _ := w.Store().ListBlocks(blockstore.Cursor{File: b.File, Index: b.Index}, 1)
-	held = len(next) > 0 && next[0].File == b.File && next[0].Blocks[0] == b.Index
-	return held, held && next[0].Unpersisted
+	f := w.Store().CachedBlocks(b.File)
+	held = slices.Contains(f.Blocks, b.Index)
+	return held, held && f.Unpersisted
 }
 
 // RecordHolders records the running workers that hold a block.

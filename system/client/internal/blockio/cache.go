@@ -64,8 +64,11 @@ func (c *Client) Cache(
 // locations only to skip blocks that are already cached, so stale locations are harmless.
 func (t *content) cacheBlocks(ctx context.Context, first, count uint32, replicas int) (int64, error) {
 	holders := map[uint32][]dfs.WorkerID{}
-	if s := t.status; !s.Located || s.CachedBytes > 0 || s.Persist != dfs.Persisted {
-		// This lookup is skipped if the status already shows that nothing is cached.
+	s := t.status
+	mayBeCached := !s.Located || s.CachedBytes > 0
+	// For a small file, asking its worker to fetch it is cheaper than a lookup.
+	worthSkipping := t.throttle != nil || s.Length > maxBatchedPrefetchBytes
+	if (mayBeCached && worthSkipping) || s.Persist != dfs.Persisted {
 		known, err := t.c.Locate(ctx, &pb.LocateBlocks{Path: string(s.Path), First: first, Count: count})
 		if err != nil {
 			return 0, err

@@ -93,6 +93,10 @@ func (c *Client) Holders(ctx context.Context, s *dfs.FileStatus) (holders []dfs.
 		}
 
 		for _, b := range blocks {
+			if b.Uncertain {
+				return nil, dfs.Errorf(dfs.Unavailable, "locate", string(s.Path),
+					"a worker that may cache it did not answer: retry, or run 'forebay doctor'")
+			}
 			for _, w := range b.Workers {
 				if !slices.Contains(holders, w) {
 					holders = append(holders, w)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/placement"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -48,8 +49,12 @@ func (p prefetchCluster) Prefetch(
 func (p prefetchCluster) Children(
 	ctx context.Context, dir dfs.Path, startAfter string, pageEntries int32,
 ) iter.Seq2[*dfs.FileStatus, error] {
+	// In a large cluster, the leader would call a different worker for each entry. Prefetching a
+	// cached file costs one such call too, and spares the leader.
+	live, _ := p.c.core.workers.cached()
+	small := live == nil || len(live.Workers()) <= placement.SmallCluster
 	return p.c.List(ctx, dir, Options{
-		StatOptions: session.StatOptions{Locations: true}, StartAfter: startAfter, Resumed: true,
+		StatOptions: session.StatOptions{Locations: small}, StartAfter: startAfter, Resumed: true,
 		PageEntries: pageEntries,
 	})
 }

@@ -57,18 +57,27 @@ func (c *View) getStatus(ctx context.Context, path dfs.Path, o *StatOptions, fol
 		get.SyncInterval, get.SyncOverride = o.SyncFields()
 	}
 
-	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: get}}, Batched)
+	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: get}}, routeFor(get.Locations))
 	if err != nil {
 		return nil, dfs.Wrap(err, "stat", string(path))
 	}
 	return StatusOf(result, "stat", path)
 }
 
+// routeFor keeps a request that waits for workers from delaying the other requests of a batch.
+func routeFor(asksWorkers bool) Route {
+	if asksWorkers {
+		return Unary
+	}
+	return Batched
+}
+
 // Locate returns the locations of a file's blocks. The file is given by path, or by inode and
 // version. While workers are still registering with a new leader, a request by inode waits for
 // them, whereas a request by path returns the locations known so far.
 func (c *View) Locate(ctx context.Context, l *pb.LocateBlocks) ([]dfs.BlockLocation, error) {
-	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_LocateBlocks{LocateBlocks: l}}, Batched)
+	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_LocateBlocks{LocateBlocks: l}},
+		routeFor(l.Path != ""))
 	if err != nil {
 		return nil, dfs.Wrap(err, "locate blocks of", l.Path)
 	}
@@ -76,6 +85,7 @@ func (c *View) Locate(ctx context.Context, l *pb.LocateBlocks) ([]dfs.BlockLocat
 	blocks := make([]dfs.BlockLocation, len(result.Blocks))
 	for i, b := range result.Blocks {
 		blocks[i].Index = b.Index
+		blocks[i].Uncertain = b.Uncertain
 		for _, id := range b.Workers {
 			blocks[i].Workers = append(blocks[i].Workers, dfs.WorkerID(id))
 		}

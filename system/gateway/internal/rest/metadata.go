@@ -141,8 +141,9 @@ const maxSummaryEntries = 10_000
 // leader list an under store, so it is cheap for a tree of any size.
 type Summary struct {
 	Usage
-	Complete    bool   `json:"complete" doc:"All directories of the tree have been listed, so the totals are final."`
-	CachedBytes *int64 `json:"cachedBytes,omitempty" doc:"Only for a complete, readable tree of up to 10,000 entries."`
+	Complete        bool   `json:"complete" doc:"All directories of the tree have been listed, so the totals are final."`
+	CachedBytes     *int64 `json:"cachedBytes,omitempty" doc:"Only for a complete, readable tree of up to 10,000 entries."`
+	CachedUncertain bool   `json:"cachedUncertain,omitempty" doc:"A worker did not answer, so more may be cached."`
 }
 
 func getSummary(ctx context.Context, c auth.Caller, p dfs.Path, _ PathParam) (*body[Summary], error) {
@@ -154,9 +155,10 @@ func getSummary(ctx context.Context, c auth.Caller, p dfs.Path, _ PathParam) (*b
 	summary := Summary{Usage: usageOf(u), Complete: u.Unloaded == 0}
 	// A walk would import the directories that were never listed, and so could take hours.
 	if summary.Complete && u.Files+u.Directories <= maxSummaryEntries {
-		cached, err := admin.CachedBytes(ctx, c.Client, p)
+		cached, uncertain, err := admin.CachedBytes(ctx, c.Client, p)
 		if err == nil {
 			summary.CachedBytes = &cached
+			summary.CachedUncertain = uncertain
 		} else if !dfs.IsKind(err, dfs.PermissionDenied) && !object.IsAbsent(err) {
 			return nil, err
 		}

@@ -1,7 +1,11 @@
-// Package blockmanager tracks which workers hold which blocks, and sends commands to them.
+// Package blockmanager finds the workers that hold blocks, and sends commands to them.
 //
-// The block map is not logged. A new leader rebuilds it from the workers' registrations and keeps
-// it current from their heartbeats, whose responses carry the commands.
+// The block map tracks only the blocks that are unpersisted or have replication bounds. It is not
+// logged. A new leader rebuilds it from the workers' registrations and keeps it current from their
+// heartbeats, whose responses carry the commands.
+//
+// The leader keeps nothing about other cached blocks. It asks workers when a caller wants their
+// locations (find.go), and broadcasts the commands that concern them.
 package blockmanager
 
 import (
@@ -14,6 +18,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/leadership"
 	"github.com/forebay/forebay/system/master/internal/workerregistry"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 )
 
 // Config configures a Manager.
@@ -30,9 +35,6 @@ type Config struct {
 	// AwaitWorkers is how long an unregistered worker is waited for before its blocks count as
 	// lost.
 	AwaitWorkers time.Duration
-	// MaxReplicas is the number of block replicas in Map beyond which only those of unpersisted or
-	// pinned files are added. The workers' capacity bounds those.
-	MaxReplicas int64
 }
 
 // Manager is the leader's view of workers and their blocks. It is safe for concurrent use.
@@ -42,21 +44,33 @@ type Manager struct {
 	// awaitedFrom is the last time that a client completed a file with a block on an unregistered
 	// worker, as a duration since the leadership epoch began.
 	awaitedFrom atomic.Int64
-	untracked   atomic.Int64 // reported replicas that were left out because of MaxReplicas
+	filter      reportFilter
+	conns       connections
 	shares      shares
 }
 
-// New returns a Manager for a leadership epoch.
+// New returns a Manager for a leadership epoch. The caller must call Recover and, at last, Close.
 func New(epoch *leadership.Epoch, cfg Config) *Manager {
-	return &Manager{Epoch: epoch, Config: cfg, shares: shares{usage: map[dfs.WorkerID][]*proto.ShareUsage{}}}
+	return &Manager{
+		Epoch: epoch, Config: cfg, shares: shares{usage: map[dfs.WorkerID][]*proto.ShareUsage{}},
+		conns: connections{pool: rpc.NewPool(epoch.Host, 0), silent: map[string]time.Time{}},
+	}
+}
+
+// Recover reads what workers and clients need from the applied state. It must precede any request.
+func (m *Manager) Recover() error {
+	if err := m.expectRoster(); err != nil {
+		return err
+	}
+	return m.filter.rebuild(m.State.NextListed)
 }
 
 // MaxLocateBlocks limits the blocks in one request or response.
 const MaxLocateBlocks = 16_384
 
-// CachedBytes returns how many bytes of n are on some worker. Its cost is proportional to the
-// number of blocks.
-func (m *Manager) CachedBytes(n *inodestore.Inode) int64 {
+// TrackedBytes returns how many bytes of n the block map has a location for. Its cost is
+// proportional to the number of blocks.
+func (m *Manager) TrackedBytes(n *inodestore.Inode) int64 {
 	total := int64(0)
 	for i := range BlockCount(n) {
 		if len(m.Map.Locate(dfs.BlockID{File: FileVersion(n, n.Version), Index: i})) > 0 {
@@ -64,15 +78,6 @@ func (m *Manager) CachedBytes(n *inodestore.Inode) int64 {
 		}
 	}
 	return total
-}
-
-// Locate returns the live workers that hold b, in the order in which they reported it.
-func (m *Manager) Locate(b dfs.BlockID) *proto.BlockLocations {
-	out := &proto.BlockLocations{Index: b.Index}
-	for _, w := range m.Map.Locate(b) {
-		out.Workers = append(out.Workers, string(w))
-	}
-	return out
 }
 
 // Starting reports whether the block map is still incomplete, because the leadership epoch is

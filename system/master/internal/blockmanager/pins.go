@@ -11,24 +11,27 @@ import (
 // outdated status a client presents:
 //
 //  1. The leader sends each change in the namespace to all live workers (SendPinChange).
-//  2. A worker reports a flag when it registers, when it starts to cache the version, and whenever
-//     the flag changes, even by a command. The leader corrects a wrong flag (reconcilePins).
+//  2. If a flag is set or the report filter matches its file, the worker reports it when it
+//     registers, when it starts to cache the version, and whenever the flag changes, even by a
+//     command. The leader corrects a wrong flag (reconcilePins).
 //
-// A flag's last report is either checked against the final namespace, or followed by rule 1.
+// A flag's last report is either checked against the final namespace, or followed by rule 1. A flag
+// without a report is clear, and its file was not pinned as of the worker's filter.
 
-// SendPinChange tells all workers about a change. The block map cannot say which workers need it,
-// because it omits partly cached blocks and those beyond MaxReplicas.
+// SendPinChange tells all workers about a change.
 func (m *Manager) SendPinChange(c namespace.PinChange) {
 	if c.After == 0 {
 		// Unpin all versions, which includes one that is being written.
-		m.Workers.Broadcast(pinCommand(dfs.FileVersion{Inode: c.Inode}, false))
+		m.Workers.Broadcast(proto.WorkerCommand_UNPIN, dfs.FileVersion{Inode: c.Inode})
+		m.filter.shrinkable.Store(true)
 		return
 	}
 
+	m.filter.add(c.Inode)
 	if c.Before != 0 {
-		m.Workers.Broadcast(pinCommand(dfs.FileVersion{Inode: c.Inode, Version: c.Before}, false))
+		m.Workers.Broadcast(proto.WorkerCommand_UNPIN, dfs.FileVersion{Inode: c.Inode, Version: c.Before})
 	}
-	m.Workers.Broadcast(pinCommand(dfs.FileVersion{Inode: c.Inode, Version: c.After}, true))
+	m.Workers.Broadcast(proto.WorkerCommand_PIN, dfs.FileVersion{Inode: c.Inode, Version: c.After})
 }
 
 // reconcilePins returns the commands that correct the pinned flags in a block report.
@@ -44,7 +47,7 @@ func (m *Manager) reconcilePins(files []*proto.CachedFile) ([]*proto.WorkerComma
 
 	var commands []*proto.WorkerCommand
 	for _, f := range files {
-		if !f.Pinned && !pinned[dfs.InodeID(f.Inode)] {
+		if f.Pinned == (pinned[dfs.InodeID(f.Inode)] == f.Version) {
 			continue
 		}
 		if want := m.shouldBePinned(f); want != f.Pinned {

@@ -38,11 +38,7 @@ func (m *Manager) Problems() []string {
 	out = append(out, m.shareProblems()...)
 	out = append(out, m.rosterProblems(workers)...)
 	out = append(out, m.Workers.Refusals(m.Host.Now())...)
-	if n := m.untracked.Load(); n > 0 {
-		out = append(out,
-			fmt.Sprintf("the block map reached its limit of %d replicas and has ignored %d, so free and "+
-				"replication miss them: raise master.block.limit and restart the masters", m.MaxReplicas, n))
-	}
+	out = append(out, m.lookupProblems(workers)...)
 
 	if live == 0 {
 		out = append(out, "no worker is live: data cannot be read or written; start 'forebay worker'")
@@ -74,8 +70,15 @@ func (m *Manager) LostFiles(ctx context.Context) (problems []string) {
 			return append(problems, "cannot search for lost files: "+err.Error())
 		}
 
-		for _, file := range files {
-			if missing := file.Inode.Length - m.CachedBytes(file.Inode); missing > 0 {
+		lookups := make([]*Lookup, len(files))
+		for i, file := range files {
+			lookups[i] = WholeFile(file.Inode, ReaderRanks)
+		}
+		m.Find(ctx, lookups...) // After a restore, workers may hold such a file as persisted.
+
+		for i, file := range files {
+			n := file.Inode
+			if missing := n.Length - lookups[i].CachedBytes(n.Length, n.BlockSize); missing > 0 {
 				lost++
 				if lost <= maxProblems {
 					problems = append(problems,

@@ -1,7 +1,11 @@
 package blockmanager
 
 import (
+	"slices"
+
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -16,11 +20,28 @@ func (m *Manager) AddRegistered(id dfs.WorkerID, lease uint64, msg *proto.Regist
 	return m.AddReported(id, msg.Files)
 }
 
-// AddReported adds a worker's blocks to the block map.
+// AddReported adds the blocks that need tracking to the block map. It removes the worker's location
+// of the other blocks, which is how a file leaves the map once it is persisted.
 func (m *Manager) AddReported(id dfs.WorkerID, files []*proto.CachedFile) error {
-	if !m.Map.AddList(id, blockIDs(m.trackable(files))) {
+	listed, err := m.queuedOrReplicated(files)
+	if err != nil {
+		return err
+	}
+
+	candidates := slices.DeleteFunc(slices.Clone(files), func(f *proto.CachedFile) bool {
+		return !f.Unpersisted && !listed[dfs.InodeID(f.Inode)]
+	})
+	if !m.Map.AddList(id, blockIDs(candidates)) {
 		return dfs.Errorf(dfs.ResourceExhausted, "register worker", string(id),
 			"this leader has seen more than 65,535 workers: transfer leadership to reset its worker table")
+	}
+
+	// Check after adding, so that a concurrent call of forget cannot leave an entry behind.
+	for _, f := range files {
+		keep := f.Unpersisted || (listed[dfs.InodeID(f.Inode)] && m.tracksVersion(fileVersion(f)))
+		if !keep {
+			m.Map.Remove(id, fileVersion(f), f.Blocks)
+		}
 	}
 	return nil
 }
@@ -48,25 +69,71 @@ func (m *Manager) Corrections(files []*proto.CachedFile) ([]*proto.WorkerCommand
 	return commands, nil
 }
 
-// Full reports whether the block map has reached MaxReplicas.
-func (m *Manager) Full() bool { return m.Map.Replicas() >= m.MaxReplicas }
-
-// trackable returns the files whose blocks the block map has room for. The other blocks stay
-// readable, because clients find a block by hashing.
-func (m *Manager) trackable(files []*proto.CachedFile) []*proto.CachedFile {
-	if len(files) == 0 || !m.Full() {
-		return files
-	}
-
-	var needed []*proto.CachedFile
+// queuedOrReplicated returns the inodes that are reported as persisted, and that have replication
+// bounds or wait to be persisted.
+func (m *Manager) queuedOrReplicated(files []*proto.CachedFile) (map[dfs.InodeID]bool, error) {
+	var ids []dfs.InodeID
 	for _, f := range files {
-		if f.Unpersisted || f.Pinned {
-			needed = append(needed, f)
-		} else {
-			m.untracked.Add(int64(len(f.Blocks)))
+		if !f.Unpersisted && len(f.Blocks) > 0 {
+			ids = append(ids, dfs.InodeID(f.Inode))
 		}
 	}
-	return needed
+
+	listed := map[dfs.InodeID]bool{}
+	for _, table := range []inodestore.Table{inodestore.TableReplicas, inodestore.TablePersist} {
+		if err := m.State.ListedAmong(table, ids, func(id dfs.InodeID, _ []byte) { listed[id] = true }); err != nil {
+			return nil, err
+		}
+	}
+	return listed, nil
+}
+
+// tracked reports whether the blocks of n's current version belong in the block map.
+func tracked(n *inodestore.Inode) bool {
+	return n.Persist != dfs.Persisted || namespace.ReplicatedVersion(n) != 0
+}
+
+// tracksVersion reports whether f is the current version of a tracked file, or cannot be read.
+func (m *Manager) tracksVersion(f dfs.FileVersion) bool {
+	_, n, err := m.State.PathOf(f.Inode)
+	if err != nil {
+		return !dfs.IsKind(err, dfs.NotFound)
+	}
+	return n.Version == f.Version && tracked(n)
+}
+
+// UpdateTracking starts or stops tracking a file whose replication bounds or version have changed.
+func (m *Manager) UpdateTracking(before, after *inodestore.Inode) {
+	was, is := namespace.ReplicatedVersion(before), namespace.ReplicatedVersion(after)
+	if was == is {
+		return
+	}
+
+	if was != 0 && before.Persist == dfs.Persisted {
+		m.forget(before)
+	}
+	if is != 0 {
+		m.filter.add(after.ID)
+	} else {
+		m.filter.shrinkable.Store(true)
+	}
+	m.RequestReport(after.ID)
+}
+
+// RequestReport has all workers report their blocks of a file once.
+func (m *Manager) RequestReport(id dfs.InodeID) {
+	m.Workers.Broadcast(proto.WorkerCommand_REPORT, dfs.FileVersion{Inode: id})
+}
+
+// forget removes n's current version from the block map. Waiting for reports would not suffice,
+// because a worker may get a filter without the file before it drops the blocks.
+func (m *Manager) forget(n *inodestore.Inode) {
+	f := FileVersion(n, n.Version)
+	for index := range BlockCount(n) {
+		for _, w := range m.Map.Locate(dfs.BlockID{File: f, Index: index}) {
+			m.Map.Remove(w, f, []uint32{index})
+		}
+	}
 }
 
 // blockIDs flattens files into a list of blocks.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/workerregistry"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -20,6 +21,19 @@ const (
 	// rosterRecheck is how often the roster is compared with a registry that has not changed.
 	rosterRecheck = time.Minute
 )
+
+// expectRoster keeps the previous leader's workers in the placement until SafeStart has passed.
+// Otherwise a client that starts meanwhile would hash blocks to the first workers that register,
+// which would fetch them again.
+func (m *Manager) expectRoster() error {
+	roster, err := m.State.Roster()
+	for _, e := range roster {
+		if e.LostAt.IsZero() {
+			m.Workers.Expect(e.ID, e.Address, e.CapacityBytes)
+		}
+	}
+	return err
+}
 
 // MaintainRoster returns a function, to be called periodically, that updates the roster from the
 // registry.
@@ -73,7 +87,7 @@ func (m *Manager) rosterUpdates(now time.Time) (updates []namespace.RosterEntry,
 	}
 
 	for _, w := range workers {
-		e := namespace.RosterEntry{ID: dfs.WorkerID(w.Id), Address: w.Address}
+		e := namespace.RosterEntry{ID: dfs.WorkerID(w.Id), Address: w.Address, CapacityBytes: workerregistry.Capacity(w)}
 		switch old, known := listed[e.ID]; {
 		case live[e.ID] && old != e:
 			updates = append(updates, e)

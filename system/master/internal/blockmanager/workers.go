@@ -86,7 +86,7 @@ func btoi(b bool) int {
 // current version.
 func (m *Manager) ListWorkers(op *proto.ListWorkers) *proto.Result {
 	if !op.Placement {
-		return &proto.Result{Workers: m.WorkerInfos(), WorkersVersion: m.Workers.Version()}
+		return &proto.Result{Workers: m.Workers.List(), WorkersVersion: m.Workers.Version()}
 	}
 	version, placement := m.Workers.Placement()
 	if op.KnownVersion == version {
@@ -108,21 +108,16 @@ func (m *Manager) PlacementVersion() uint64 {
 	return m.Workers.Version()
 }
 
-// WorkerInfos returns all workers in the registry, including lost ones, with their block counts.
-func (m *Manager) WorkerInfos() []*proto.WorkerInfo {
-	infos := m.Workers.List()
-	for _, w := range infos {
-		w.Blocks = m.Map.Blocks(dfs.WorkerID(w.Id))
-	}
-	return infos
-}
-
 // ExpireWorkers removes the blocks of workers that have been silent for too long, and returns those
 // workers.
 func (m *Manager) ExpireWorkers() []dfs.WorkerID {
+	if !m.inSafeStart() {
+		m.Workers.StopExpecting()
+	}
+
 	lost := m.Workers.Expire(m.Host.Now())
 	for _, id := range lost {
-		m.Log.Warn("worker lost", "worker", id, "blocks", m.Map.Blocks(id))
+		m.Log.Warn("worker lost", "worker", id, "tracked_blocks", m.Map.Blocks(id))
 		m.ReportShares(id, nil)
 	}
 	m.Map.RemoveWorker(lost...)

@@ -25,7 +25,6 @@ type Map struct {
 	numbers map[dfs.WorkerID]uint16
 	names   []dfs.WorkerID // by worker number; names[0] is unused
 	counts  []int64        // blocks by worker number
-	total   int64          // the sum of counts
 }
 
 // New returns an empty map.
@@ -82,7 +81,6 @@ func (m *Map) addCount(n uint16, delta int64) {
 	defer m.mu.Unlock()
 	if int(n) < len(m.counts) {
 		m.counts[n] += delta
-		m.total += delta
 	}
 }
 
@@ -164,6 +162,9 @@ func (m *Map) ExpireProvisional(silent []dfs.WorkerID) {
 				from = append(from, c.worker)
 			}
 		}
+		if len(s.provisional) == 0 {
+			s.provisional = nil // Release the memory.
+		}
 		s.mu.Unlock()
 
 		for _, n := range from {
@@ -218,7 +219,6 @@ func (m *Map) RemoveWorker(ids ...dfs.WorkerID) {
 	defer m.mu.Unlock()
 
 	for _, w := range ids {
-		m.total -= m.counts[m.numbers[w]]
 		m.counts[m.numbers[w]] = 0
 	}
 }
@@ -288,13 +288,6 @@ func (m *Map) Blocks(w dfs.WorkerID) int64 {
 	return m.counts[m.numbers[w]]
 }
 
-// Replicas returns the total number of block replicas on all workers.
-func (m *Map) Replicas() int64 {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-	return m.total
-}
-
 // Len returns the number of distinct blocks. It is approximate during concurrent updates.
 func (m *Map) Len() int64 {
 	total := int64(0)
@@ -325,5 +318,4 @@ func (m *Map) Reset() {
 	clear(m.numbers)
 	m.names = []dfs.WorkerID{""}
 	m.counts = []int64{0}
-	m.total = 0
 }

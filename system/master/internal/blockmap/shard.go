@@ -100,7 +100,9 @@ func (s *shard) add(b dfs.BlockID, n uint16) bool {
 // holder. The caller must hold s.mu.
 func (s *shard) remove(b dfs.BlockID, n uint16) bool {
 	at := s.held.find(b)
-	return at >= 0 && s.removeAt(at, b, n)
+	removed := at >= 0 && s.removeAt(at, b, n)
+	s.held.shrink()
+	return removed
 }
 
 // removeAt is like remove for the table entry with the given index. Removing the last holder

@@ -13,8 +13,8 @@ import (
 // An entry without holders is free. There is no free slot between an entry's home and its actual
 // slot, so a search ends at the first free slot.
 //
-// A table grows by half and never shrinks. With 100 million blocks, each shard has 100,000 entries
-// and growing it takes about 1 ms.
+// A table grows by half, and shrinks by half. With 100 million blocks, each shard has 100,000
+// entries and resizing it takes about 1 ms.
 type table struct {
 	entries []entry
 	used    int
@@ -73,7 +73,7 @@ func (t *table) after(i int) int {
 // entryFor returns b's entry, inserting one if needed. The caller must add a holder to a new entry.
 func (t *table) entryFor(b dfs.BlockID) *entry {
 	if t.full() {
-		t.grow()
+		t.resize(len(t.entries) + len(t.entries)/2)
 	}
 
 	i := t.home(hashOf(b))
@@ -88,10 +88,17 @@ func (t *table) entryFor(b dfs.BlockID) *entry {
 	return &t.entries[i]
 }
 
-// grow enlarges the table and rehashes all entries.
-func (t *table) grow() {
+// shrink releases memory if the table is mostly empty, as after a backlog has been persisted.
+func (t *table) shrink() {
+	if len(t.entries) > minTableSize && t.used < len(t.entries)/4 {
+		t.resize(len(t.entries) / 2)
+	}
+}
+
+// resize rehashes all entries into the given number of slots.
+func (t *table) resize(slots int) {
 	old := t.entries
-	t.entries = make([]entry, max(minTableSize, len(old)+len(old)/2))
+	t.entries = make([]entry, max(minTableSize, slots))
 	for i := range old {
 		if old[i].holders[0] != 0 {
 			j := t.home(hashOf(old[i].block()))

@@ -55,22 +55,15 @@ const op = "commit"
 type Committer struct {
 	*leadership.Epoch
 	blocks *blockmanager.Manager
-	conns  *rpc.Pool
 
 	mu          sync.Mutex
-	addresses   []string              // those in conns
 	unreachable map[dfs.WorkerID]bool // the workers that did not respond to the last call
 }
 
-// New returns a Committer. The caller must close it.
+// New returns a Committer.
 func New(epoch *leadership.Epoch, blocks *blockmanager.Manager) *Committer {
-	return &Committer{
-		Epoch: epoch, blocks: blocks, conns: rpc.NewPool(epoch.Host, 0), unreachable: map[dfs.WorkerID]bool{},
-	}
+	return &Committer{Epoch: epoch, blocks: blocks, unreachable: map[dfs.WorkerID]bool{}}
 }
-
-// Close closes the connections to workers.
-func (c *Committer) Close() { _ = c.conns.Close() }
 
 // Write describes a prepared write and where it goes.
 type Write struct {
@@ -346,7 +339,7 @@ func (c *Committer) send(ctx context.Context, id dfs.WorkerID, q *proto.CommitRe
 		return nil, dfs.Errorf(dfs.Unavailable, op, q.File.UfsPath, "it is not registered")
 	}
 
-	conn, err := c.connect(address)
+	conn, err := c.blocks.Connect(address)
 	if err != nil {
 		return nil, err
 	}
@@ -382,26 +375,4 @@ func (c *Committer) Problems(ctx context.Context) (problems []string) {
 		}
 	}
 	return problems
-}
-
-// connect returns the connection to a worker. Before it opens a new one, it closes those to
-// addresses that no live worker has.
-func (c *Committer) connect(address string) (host.Conn, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	if i, known := slices.BinarySearch(c.addresses, address); !known {
-		live := map[string]bool{address: true}
-		for _, w := range c.blocks.Workers.List() {
-			live[w.Address] = live[w.Address] || w.Live
-		}
-
-		c.addresses = slices.DeleteFunc(slices.Insert(c.addresses, i, address), func(old string) bool {
-			if !live[old] {
-				c.conns.Drop(old)
-			}
-			return !live[old]
-		})
-	}
-	return c.conns.Get(address)
 }

@@ -49,11 +49,11 @@ type Evaluator struct {
 	cancel       context.CancelFunc
 	slots        *host.Semaphore
 	onFatal      func(error)
-	onUnfinished func(dfs.FileVersion) // see OnUnfinished; may be nil
-	onPinChange  func(PinChange)       // see OnPinChange; may be nil
-	onReplicated func(dfs.InodeID)     // see OnReplicated; may be nil
-	stopped      host.Event            // set when nothing more will be proposed
-	leases       *cachelease.Table     // see SetLeaseTable; may be nil
+	onUnfinished func(dfs.FileVersion)                 // see OnUnfinished; may be nil
+	onPinChange  func(PinChange)                       // see OnPinChange; may be nil
+	onReplicated func(before, after *inodestore.Inode) // see OnReplicated; may be nil
+	stopped      host.Event                            // set when nothing more will be proposed
+	leases       *cachelease.Table                     // see SetLeaseTable; may be nil
 
 	mu        sync.Mutex // guards the following fields; never held while blocking
 	view      *overlay
@@ -148,9 +148,9 @@ func NewEvaluator(h host.Host, m *StateMachine, j journal.Journal, onFatal func(
 // must be called before the first request.
 func (e *Evaluator) OnUnfinished(f func(dfs.FileVersion)) { e.onUnfinished = f }
 
-// OnReplicated sets a callback for changes to files that have replication bounds. It must be called
-// before the first request.
-func (e *Evaluator) OnReplicated(f func(dfs.InodeID)) { e.onReplicated = f }
+// OnReplicated sets a callback for changes to files that have or had replication bounds. It must be
+// called before the first request.
+func (e *Evaluator) OnReplicated(f func(before, after *inodestore.Inode)) { e.onReplicated = f }
 
 // Close ends the leadership epoch. Entries already proposed may still commit. Close returns once
 // nothing more will be proposed, so the next epoch's Barrier covers all of them.

@@ -30,7 +30,7 @@ func pinnedVersion(n *inodestore.Inode) uint32 {
 func (t *txn) reindexPin(before, n *inodestore.Inode) {
 	change := PinChange{Inode: n.ID, Before: pinnedVersion(before), After: pinnedVersion(n)}
 	if change.After != 0 {
-		t.putRecord(inodestore.TablePin, idKey(uint64(n.ID)), []byte{})
+		t.putRecord(inodestore.TablePin, idKey(uint64(n.ID)), idKey(uint64(change.After)))
 	} else if change.Before != 0 {
 		t.deleteRecord(inodestore.TablePin, idKey(uint64(n.ID)))
 	}
@@ -40,44 +40,63 @@ func (t *txn) reindexPin(before, n *inodestore.Inode) {
 	}
 }
 
-// Scanning TablePin answers a large block report much faster than one lookup per file, unless the
+// PinnedAmong returns the versions of those of the files that are pinned. See ListedAmong.
+func (m *StateMachine) PinnedAmong(ids []dfs.InodeID) (map[dfs.InodeID]uint32, error) {
+	pinned := map[dfs.InodeID]uint32{}
+	err := m.ListedAmong(inodestore.TablePin, ids, func(id dfs.InodeID, value []byte) {
+		pinned[id] = uint32(keyID(value))
+	})
+	return pinned, err
+}
+
+// Scanning a table answers a large block report much faster than one lookup per file, unless the
 // table has many more entries than the report.
 const (
-	minFilesForPinScan = 256
-	maxScannedPerFile  = 8
+	minFilesForScan   = 256
+	maxScannedPerFile = 8
 )
 
-// PinnedAmong returns those of the files that are pinned. It sorts ids. It does not block Apply, so
-// it may or may not see a concurrent change.
-func (m *StateMachine) PinnedAmong(ids []dfs.InodeID) (map[dfs.InodeID]bool, error) {
+// ListedAmong calls visit at least once for each of ids that is a key of table. It sorts ids. It
+// does not block Apply, so it may or may not see a concurrent change.
+func (m *StateMachine) ListedAmong(
+	table inodestore.Table, ids []dfs.InodeID, visit func(id dfs.InodeID, value []byte),
+) error {
 	slices.Sort(ids)
-	pinned := map[dfs.InodeID]bool{}
-
-	if len(ids) >= minFilesForPinScan {
+	if len(ids) >= minFilesForScan {
 		budget := maxScannedPerFile * len(ids)
-		err := m.store.Records(inodestore.TablePin, nil, idKey(uint64(ids[0])), func(key, _ []byte) bool {
+		err := m.store.Records(table, nil, idKey(uint64(ids[0])), func(key, value []byte) bool {
 			id := dfs.InodeID(keyID(key))
 			i, found := slices.BinarySearch(ids, id)
 			if found {
-				pinned[id] = true
+				visit(id, value)
 			}
 			ids = ids[i:]
 			budget--
 			return len(ids) > 0 && budget > 0
 		})
 		if err != nil || budget > 0 {
-			return pinned, err
+			return err
 		}
 	}
 
 	for _, id := range ids {
-		value, err := m.store.Record(inodestore.TablePin, idKey(uint64(id)))
+		value, err := m.store.Record(table, idKey(uint64(id)))
 		if err != nil {
-			return nil, err
+			return err
 		}
 		if value != nil {
-			pinned[id] = true
+			visit(id, value)
 		}
 	}
-	return pinned, nil
+	return nil
+}
+
+// NextListed returns the lowest key of table that is at least from, or 0 if there is none. The keys
+// must be inode IDs. Like ListedAmong, it does not block Apply.
+func (m *StateMachine) NextListed(table inodestore.Table, from dfs.InodeID) (id dfs.InodeID, err error) {
+	err = m.store.Records(table, nil, idKey(uint64(from)), func(key, _ []byte) bool {
+		id = dfs.InodeID(keyID(key))
+		return false
+	})
+	return id, err
 }

@@ -156,6 +156,14 @@ func replicated(n *inodestore.Inode) bool {
 	return !n.IsDir() && n.Version > 0 && (n.ReplicationMin > 0 || n.ReplicationMax > 0)
 }
 
+// ReplicatedVersion returns the version of n to which replication bounds apply, or 0.
+func ReplicatedVersion(n *inodestore.Inode) uint32 {
+	if !replicated(n) {
+		return 0
+	}
+	return n.Version
+}
+
 // putLocation writes the location record of n.
 func (t *txn) putLocation(n *inodestore.Inode) {
 	t.putRecord(inodestore.TableLocation, idKey(uint64(n.ID)), location{n.Parent, n.Name}.encode())
@@ -182,11 +190,12 @@ func (t *txn) reindex(before, n *inodestore.Inode) {
 	switch {
 	case replicated(n):
 		t.putRecord(inodestore.TableReplicas, idKey(uint64(n.ID)), []byte{})
-		if f := t.e.onReplicated; f != nil {
-			t.then(func() { f(n.ID) })
-		}
 	case replicated(before):
 		t.deleteRecord(inodestore.TableReplicas, idKey(uint64(n.ID)))
+	}
+
+	if f := t.e.onReplicated; f != nil && (replicated(before) || replicated(n)) {
+		t.then(func() { f(before, n) })
 	}
 
 	was, is := expiry(before), expiry(n)

@@ -9,22 +9,24 @@ import (
 )
 
 // metaWorker, followed by a worker's ID, is the key of a RosterEntry in TableMeta. The value is
-// LostAt in Unix seconds or 0, followed by the address.
+// LostAt in Unix seconds or 0, followed by the capacity and the address.
 const metaWorker = "worker/"
 
-// RosterEntry records that a worker belongs to the cluster, so that a new leader notices its
-// absence.
+// RosterEntry records that a worker belongs to the cluster, so that a new leader keeps it in the
+// placement and notices its absence.
 type RosterEntry struct {
-	ID      dfs.WorkerID
-	Address string    // in an update, an empty address removes the entry
-	LostAt  time.Time // zero while the worker is live
+	ID            dfs.WorkerID
+	Address       string    // in an update, an empty address removes the entry
+	LostAt        time.Time // zero while the worker is live
+	CapacityBytes int64
 }
 
 // Roster returns the applied entries, ordered by ID.
 func (m *StateMachine) Roster() (all []RosterEntry, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		return r.Records(inodestore.TableMeta, []byte(metaWorker), nil, func(key, value []byte) bool {
-			e := RosterEntry{ID: dfs.WorkerID(key[len(metaWorker):]), Address: string(value[min(8, len(value)):])}
+			e := RosterEntry{ID: dfs.WorkerID(key[len(metaWorker):]), Address: string(value[min(16, len(value)):])}
+			e.CapacityBytes = int64(keyID(value[min(8, len(value)):]))
 			if seconds := keyID(value); seconds != 0 {
 				e.LostAt = time.Unix(int64(seconds), 0)
 			}
@@ -43,7 +45,8 @@ func (e *Evaluator) UpdateRoster(ctx context.Context, updates []RosterEntry) err
 			if u.Address == "" {
 				t.deleteRecord(inodestore.TableMeta, key)
 			} else {
-				t.putRecord(inodestore.TableMeta, key, append(idKey(uint64(max(u.LostAt.Unix(), 0))), u.Address...))
+				value := append(idKey(uint64(max(u.LostAt.Unix(), 0))), idKey(uint64(u.CapacityBytes))...)
+				t.putRecord(inodestore.TableMeta, key, append(value, u.Address...))
 			}
 		}
 		return nil

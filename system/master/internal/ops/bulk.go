@@ -34,7 +34,7 @@ func free(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *pro
 		if n.IsDir() || n.Persist != dfs.Persisted || (n.Pinned && !op.Force) {
 			return nil
 		}
-		if err := c.Blocks.AwaitHolders(ctx, n); err != nil {
+		if err := c.Blocks.AwaitBacklog(ctx); err != nil {
 			return dfs.Errorf(dfs.KindOf(err), "free", string(p),
 				"workers are still dropping the first %d files: repeat the command, or submit a free job", count)
 		}

@@ -126,9 +126,6 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 		s.HotReplicas = v.leader.HotFiles.Replicas(n.ID)
 	}
 
-	if op.Locations && !n.IsDir() {
-		s.CachedBytes = v.leader.Blocks.CachedBytes(n)
-	}
 	if op.Access {
 		err = v.addAccessTime(n, s)
 	}
@@ -288,9 +285,6 @@ func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus)
 		if !searchable || !namespace.ReachesStubs(r, req, dir, n) {
 			markUnreadable(s)
 			s.Fingerprint = ""
-		}
-		if op.Locations && !n.IsDir() {
-			s.CachedBytes = v.leader.Blocks.CachedBytes(n)
 		}
 
 		if op.Access {

@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -34,8 +35,9 @@ func appendWorkers(route *proto.BlockRoute, workers []*placement.Worker) {
 	}
 }
 
-// routeBlocks returns the route for reading up to count blocks of f. The workers that hold a block
-// come first. For a persisted file, they are followed by those that should fetch it.
+// routeBlocks returns the route for reading up to count blocks of f. The workers that the block map
+// lists for a block come first. For a persisted file, they are followed by those that should fetch
+// it. batch.addLocations may find further holders.
 func (v *view) routeBlocks(f *proto.FileRef, first, count uint32) (*proto.Route, error) {
 	ring, err := v.ring()
 	if err != nil {
@@ -47,24 +49,29 @@ func (v *view) routeBlocks(f *proto.FileRef, first, count uint32) (*proto.Route,
 		blocks = (f.Length-1)/f.BlockSize + 1
 	}
 
-	hot := v.leader.HotFiles.Replicas(dfs.InodeID(f.Inode)) > 1
+	hot := v.leader.HotFiles.Replicas(dfs.InodeID(f.Inode))
 	for i := int64(first); i < min(blocks, int64(first)+int64(min(count, blockmanager.MaxLocateBlocks))); i++ {
 		block, one := dfs.BlockID{File: versionOf(f), Index: uint32(i)}, &proto.BlockRoute{Index: uint32(i)}
 		appendWorkers(one, ring.RankOnly(block, v.leader.Blocks.Map.Locate(block)))
 		one.Holders = int32(len(one.Workers))
 
-		if hot { // Spread the readers over the replicas.
-			v.leader.Host.Rand().Shuffle(len(one.Workers), func(i, j int) {
-				one.Workers[i], one.Workers[j] = one.Workers[j], one.Workers[i]
-			})
-		}
-
 		if f.Persisted {
-			appendWorkers(one, ring.Rank(block, readCandidates))
+			appendWorkers(one, ring.Rank(block, max(readCandidates, int(hot))))
 		}
+		v.leader.spreadReaders(one, hot)
 		route.Blocks = append(route.Blocks, one)
 	}
 	return route, nil
+}
+
+// spreadReaders shuffles the first workers of a route, if its file has several hot replicas.
+func (x *Executor) spreadReaders(route *proto.BlockRoute, hotReplicas int32) {
+	if hotReplicas <= 1 {
+		return
+	}
+	x.Host.Rand().Shuffle(min(int(cmp.Or(route.Holders, hotReplicas)), len(route.Workers)), func(i, j int) {
+		route.Workers[i], route.Workers[j] = route.Workers[j], route.Workers[i]
+	})
 }
 
 // routeRead implements proto.RouteRead.
@@ -95,14 +102,19 @@ func routeRead(v *view, op *proto.RouteRead) (res *proto.Result, err error) {
 	case err != nil || len(route.Blocks) == 0 || len(route.Blocks[0].Workers) > 0:
 		return &proto.Result{Route: route}, err
 	case f.Persisted || v.leader.Blocks.Awaiting():
-		return nil, dfs.Errorf(dfs.Unavailable, what, f.UfsPath, "no live worker can serve block %d yet: retry",
-			op.First)
+		err = dfs.Errorf(dfs.Unavailable, what, f.UfsPath, "no live worker can serve block %d yet: retry", op.First)
 	case n == nil || n.Version != f.Version:
-		return nil, dfs.Errorf(dfs.Stale, what, f.UfsPath, "this version was replaced or removed: open the file again")
+		err = dfs.Errorf(dfs.Stale, what, f.UfsPath, "this version was replaced or removed: open the file again")
+	default:
+		err = dfs.Errorf(dfs.DataLost, what, f.UfsPath, "block %d is on no live worker, and not in the under store: "+
+			"start the missing workers, or write the file again", op.First)
 	}
 
-	return nil, dfs.Errorf(dfs.DataLost, what, f.UfsPath, "block %d is on no live worker, and not in the under store: "+
-		"start the missing workers, or write the file again", op.First)
+	// A replaced version leaves the block map, but may still be cached. batch.addLocations keeps
+	// either the error or the route.
+	res = errorResult(err)
+	res.Route = route
+	return res, nil
 }
 
 // routeWrite implements proto.RouteWrite.

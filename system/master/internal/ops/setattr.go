@@ -20,12 +20,12 @@ func setAttribute(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.SetAttribute,
 ) (*proto.Result, error) {
 	// A policy pins files one by one, which could overflow the command queues of all workers.
-	if op.Pinned != nil && c.Blocks.Workers.AnyBacklogged() {
+	if (op.Pinned != nil || setsReplication(op)) && c.Blocks.Workers.AnyBacklogged() {
 		if err := c.mayBlock(); err != nil {
 			return nil, err
 		}
 		if err := c.Blocks.AwaitBacklog(ctx); err != nil {
-			return nil, dfs.Wrap(err, "wait for workers to pin or unpin", string(p))
+			return nil, dfs.Wrap(err, "wait for workers to apply earlier changes to", string(p))
 		}
 	}
 
@@ -36,6 +36,11 @@ func setAttribute(
 		return nil, err
 	}
 	return setAttributeThrough(ctx, c, r, p, op)
+}
+
+// setsReplication reports whether op sets a replication bound, which can cause a broadcast.
+func setsReplication(op *proto.SetAttribute) bool {
+	return op.ReplicationMin != nil || op.ReplicationMax != nil
 }
 
 // setAttributeThrough changes p and, if op.Recursive is set, its descendants. The count is the
@@ -142,9 +147,10 @@ func (t *treeChange) syncListing(ctx context.Context, p dfs.Path) error {
 // change changes one inode. If only the namespace changes, it does not wait for the journal.
 func (t *treeChange) change(ctx context.Context, p dfs.Path, n *inodestore.Inode) error {
 	c, op := t.c, t.op
-	if op.Pinned != nil && *op.Pinned != n.Pinned && !n.IsDir() {
+	changesPin := op.Pinned != nil && *op.Pinned != n.Pinned
+	if (changesPin || setsReplication(op)) && !n.IsDir() {
 		if err := c.Blocks.AwaitBacklog(ctx); err != nil {
-			return dfs.Wrap(err, "wait for workers to pin or unpin", string(p))
+			return dfs.Wrap(err, "wait for workers to apply earlier changes to", string(p))
 		}
 	}
 

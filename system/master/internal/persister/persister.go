@@ -65,6 +65,7 @@ type attempt struct {
 	firstSeen time.Time // when the version was first seen in the queue
 	round     uint64    // the last pass over the queue in which the file was seen
 	problem   string    // why it is not persisted yet
+	searched  bool      // the workers were asked to report the file
 }
 
 // New returns a Persister with no outstanding commands.
@@ -216,6 +217,10 @@ func (p *Persister) assign(file namespace.File, mountID dfs.MountID) bool {
 		state.problem = "waiting for workers to register"
 	case worker == "" && file.Inode.Length > 0:
 		state.problem = "no live worker holds its data: start the workers that held it"
+		if !state.searched { // After a restore, workers may hold the data as persisted, and not report it.
+			state.searched = true
+			p.blocks.RequestReport(file.Inode.ID)
+		}
 	}
 
 	if mount == nil || worker == "" {

@@ -73,7 +73,7 @@ func (p *Persister) pending(file namespace.File, starting bool) *proto.PendingFi
 	}
 
 	mount, _ := p.State.Mounts().Resolve(file.Path)
-	switch away := n.Length - p.blocks.CachedBytes(n); {
+	switch away := n.Length - p.blocks.TrackedBytes(n); {
 	case away > 0 && !starting:
 		out.State = proto.PendingFile_LOST
 		out.Reason = fmt.Sprintf(

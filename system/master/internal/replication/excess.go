@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"context"
 	"maps"
 	"slices"
 
@@ -15,16 +16,19 @@ import (
 // copies is the number of preferred workers per block. A block's other replicas are dropped only if
 // all of its preferred workers hold it; otherwise the block is listed as missing. Blocks that have
 // no replica outside their preferred workers are ignored. The response is Settled only if there was
-// nothing to do.
+// nothing to do, and all workers that were asked have answered.
 func DropMisplaced(
-	blocks *blockmanager.Manager, n *inodestore.Inode, copies int32,
+	ctx context.Context, blocks *blockmanager.Manager, n *inodestore.Inode, copies int32,
 ) (*proto.DropMisplacedResponse, error) {
+	found := blockmanager.WholeFile(n, blockmanager.MisplacedRanks+int(copies)-1)
+	blocks.Find(ctx, found)
+
 	answer, d := &proto.DropMisplacedResponse{Replicas: copies}, drops{}
 	version, encoded := blocks.Workers.Placement()
 	for index := uint32(0); index < blockmanager.BlockCount(n) &&
 		len(answer.Missing) < blockmanager.MaxLocateBlocks; index++ {
 		b := dfs.BlockID{File: blockmanager.FileVersion(n, n.Version), Index: index}
-		holders := blocks.Map.Locate(b)
+		holders := found.Holders[index]
 		if len(holders) == 0 {
 			continue
 		}
@@ -45,7 +49,7 @@ func DropMisplaced(
 	}
 
 	sendDrops(blocks, n, d)
-	answer.Settled = len(d) == 0 && len(answer.Missing) == 0
+	answer.Settled = len(d) == 0 && len(answer.Missing) == 0 && !found.Uncertain
 	return answer, nil
 }
 

@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,7 +33,12 @@ type HotFiles struct {
 	served atomic.Pointer[map[dfs.InodeID]int32] // the replica count of each hot file; the map is immutable
 	mu     sync.Mutex
 	files  job.Hotness
-	held   map[dfs.InodeID]int // the replica count that each file had before it became hot
+	held   map[dfs.InodeID]hotHistory // used only by Update
+}
+
+// hotHistory has the replica count that a file had before it became hot, and the highest since.
+type hotHistory struct {
+	before, peak int
 }
 
 // NewHotFiles returns a HotFiles. When a file's replica count changes, the HotFiles uses the given
@@ -40,7 +46,7 @@ type HotFiles struct {
 func NewHotFiles(
 	epoch *leadership.Epoch, blocks *blockmanager.Manager, jobs *jobmaster.Service, leases *cachelease.Table,
 ) *HotFiles {
-	return &HotFiles{Epoch: epoch, blocks: blocks, jobs: jobs, leases: leases}
+	return &HotFiles{Epoch: epoch, blocks: blocks, jobs: jobs, leases: leases, held: map[dfs.InodeID]hotHistory{}}
 }
 
 // Report adds the read counts of a heartbeat.
@@ -87,8 +93,6 @@ func (h *HotFiles) Update() {
 	minReads := job.MinHotReads(policies)
 
 	h.mu.Lock()
-	defer h.mu.Unlock()
-
 	changed := h.files.Update(now, minReads, func(w job.HotFile) (int32, float64) {
 		n, p := h.find(w.FileReads)
 		if n == nil || n.Persist != dfs.Persisted {
@@ -100,11 +104,13 @@ func (h *HotFiles) Update() {
 		limit, each := job.HotRule(policies, s, now)
 		return min(limit, live), each
 	})
+	served := h.files.Replicas()
+	h.mu.Unlock()
+
 	if len(changed) == 0 {
 		return
 	}
 
-	served := h.files.Replicas()
 	// Publish the new counts before dropping replicas, so that new readers do not make workers
 	// fetch them again.
 	h.served.Store(&served)
@@ -115,7 +121,7 @@ func (h *HotFiles) Update() {
 }
 
 // change applies a hot file's new replica count. When the count falls, the file keeps as many
-// replicas as it had before it became hot, and at least its ReplicationMin. The caller holds mu.
+// replicas as it had before it became hot, and at least its ReplicationMin.
 func (h *HotFiles) change(w job.HotFile) {
 	n, p := h.find(w.FileReads)
 	h.Log.Info("changed the replica count of a hot file", "path", p, "reads_per_second", int(w.PerSecond),
@@ -128,20 +134,24 @@ func (h *HotFiles) change(w job.HotFile) {
 	}
 
 	id := dfs.InodeID(w.Inode)
-	before, known := h.held[id]
+	history, known := h.held[id]
 	if !known && n != nil {
-		if h.held == nil {
-			h.held = map[dfs.InodeID]int{}
+		first := &blockmanager.Lookup{
+			File: blockmanager.FileVersion(n, n.Version), Count: 1, Ranks: blockmanager.MisplacedRanks,
 		}
-		before = len(h.blocks.Map.Locate(dfs.BlockID{File: blockmanager.FileVersion(n, n.Version)}))
-		h.held[id] = before
+		h.blocks.Find(h.Ctx, first)
+		history.before = len(first.Holders[0])
+	}
+	if n != nil {
+		history.peak = max(history.peak, int(w.Replicas))
+		h.held[id] = history
 	}
 
 	if w.Replicas == 1 {
 		delete(h.held, id)
 	}
 	if known && n != nil && n.Persist == dfs.Persisted && !n.Pinned {
-		h.trim(n, max(int(w.Replicas), int(n.ReplicationMin), before))
+		h.trim(n, max(int(w.Replicas), int(n.ReplicationMin), history.before), history.peak)
 	}
 }
 
@@ -165,10 +175,10 @@ func (h *HotFiles) find(f *proto.FileReads) (*inodestore.Inode, dfs.Path) {
 	return n, p
 }
 
-// trim reduces a file to the given number of replicas. It frees the file on every worker that is
+// trim reduces a file from peak to copies replicas. It frees the file on every worker that is
 // not a preferred worker for any of its blocks. A worker that is preferred for some block keeps its
 // other blocks of the file until it evicts them.
-func (h *HotFiles) trim(n *inodestore.Inode, copies int) {
+func (h *HotFiles) trim(n *inodestore.Inode, copies, peak int) {
 	version, encoded := h.blocks.Workers.Placement()
 	wanted := map[dfs.WorkerID]bool{}
 	for index := range blockmanager.BlockCount(n) {
@@ -182,7 +192,16 @@ func (h *HotFiles) trim(n *inodestore.Inode, copies int) {
 		}
 	}
 
-	for _, id := range h.blocks.Map.Holders(blockmanager.FileVersion(n, n.Version), blockmanager.BlockCount(n)) {
+	found := blockmanager.WholeFile(n, max(peak, blockmanager.MisplacedRanks))
+	h.blocks.Find(h.Ctx, found)
+
+	var holders []dfs.WorkerID
+	for index := range found.Count {
+		holders = append(holders, found.Holders[index]...)
+	}
+	slices.Sort(holders)
+
+	for _, id := range slices.Compact(holders) {
 		if !wanted[id] {
 			h.blocks.Workers.Enqueue(id,
 				&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: uint64(n.ID), Version: n.Version})

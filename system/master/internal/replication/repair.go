@@ -77,14 +77,13 @@ func (r *Repairer) Check(file dfs.InodeID) {
 	}
 }
 
-// Scan checks the next files. It checks none while workers are registering, while a repair job is
-// running, or while the block map is too full to record new replicas.
-// It must not be called concurrently.
+// Scan checks the next files. It checks none while workers are registering or a repair job is
+// running. It must not be called concurrently.
 func (r *Repairer) Scan() {
 	if r.tracking {
 		r.collectChanges()
 	}
-	if r.blocks.Starting() || r.blocks.Full() || r.busy(r.Host.Now()) {
+	if r.blocks.Starting() || r.busy(r.Host.Now()) {
 		return
 	}
 

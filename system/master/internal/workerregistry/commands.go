@@ -12,11 +12,17 @@ import (
 
 // maxCommands limits a worker's command queue. On overflow the commands are dropped and the worker
 // must register again. Registering makes up for some kinds of lost commands, but not for all (see
-// Backlogged).
+// AnyBacklogged).
 const maxCommands = 20_000
 
-// commandsPerHeartbeat limits the commands in one response.
-const commandsPerHeartbeat = 2_000
+// maxBacklogFiles is the number of files in a worker's queued commands at which it is backlogged.
+const maxBacklogFiles = 100_000
+
+// Limits on the commands in one response, and on the files that they name.
+const (
+	commandsPerHeartbeat = 2_000
+	filesPerHeartbeat    = 8_192
+)
 
 // maxHeartbeats is the target for the total number of heartbeats per second. Each costs the leader
 // tens of microseconds.
@@ -37,6 +43,7 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
+	r.flushIfDue(now)
 	w := r.leased(dfs.WorkerID(req.Worker), req.Lease)
 	if w == nil || w.overflow || req.Started != w.info.Started {
 		// The process start time is compared too, because each master numbers its leases from 1, so
@@ -45,12 +52,13 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 	}
 
 	w.markAlive(now)
+	w.info.Blocks = req.Blocks
 	w.problems = req.Problems[:min(len(req.Problems), maxWorkerProblems)]
 	decommissioning := r.decommissioning[dfs.WorkerID(req.Worker)]
 	w.writesStopped = decommissioning && req.WritesStopped
 
 	if len(req.Tiers) > 0 {
-		changed := capacity(w.info) != capacity(&proto.WorkerInfo{Tiers: req.Tiers})
+		changed := Capacity(w.info) != Capacity(&proto.WorkerInfo{Tiers: req.Tiers})
 		w.info.Tiers = req.Tiers
 		if changed {
 			r.updatePlacement(w)
@@ -58,10 +66,13 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 	}
 
 	if req.AckedSequence == w.sequence {
+		for _, c := range w.commands[:w.sent] {
+			w.queuedFiles -= filesIn(c)
+		}
 		w.commands, w.sent = w.commands[w.sent:], 0
 	}
 
-	commands := rpc.FittingPrefix(w.commands, commandsPerHeartbeat)
+	commands := w.nextCommands()
 	w.sent = len(commands)
 	w.sequence++
 	return &proto.HeartbeatResponse{
@@ -69,6 +80,17 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 		Sequence: w.sequence, Decommissioning: decommissioning,
 	}, true
 }
+
+// nextCommands returns the oldest commands that fit in one response.
+func (w *worker) nextCommands() []*proto.WorkerCommand {
+	count := 0
+	for files := 0; count < len(w.commands) && files < filesPerHeartbeat; count++ {
+		files += filesIn(w.commands[count])
+	}
+	return rpc.FittingPrefix(w.commands, min(count, commandsPerHeartbeat))
+}
+
+func filesIn(c *proto.WorkerCommand) int { return 1 + len(c.MoreInodes) }
 
 // maxWorkerProblems limits the number of problems that are kept for one worker.
 const maxWorkerProblems = 16
@@ -96,15 +118,6 @@ func (r *Registry) Enqueue(id dfs.WorkerID, c *proto.WorkerCommand) {
 	r.workers[id].enqueue(c)
 }
 
-// Broadcast is like Enqueue for all live workers.
-func (r *Registry) Broadcast(c *proto.WorkerCommand) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, w := range r.workers {
-		w.enqueue(c)
-	}
-}
-
 // enqueue does nothing if w is nil or lost. The caller must hold r.mu.
 func (w *worker) enqueue(c *proto.WorkerCommand) {
 	if w == nil || !w.live || w.overflow {
@@ -114,21 +127,16 @@ func (w *worker) enqueue(c *proto.WorkerCommand) {
 		w.overflow = true
 		w.commands = nil
 		w.sent = 0
+		w.queuedFiles = 0
 		return
 	}
+	w.queuedFiles += filesIn(c)
 	w.commands = append(w.commands, c)
 }
 
-// Backlogged reports whether a worker's command queue is at least half full. Bulk operations should
-// then wait. If the queue overflowed, its FREE commands would be lost, and registering again
-// does not restore those.
-func (r *Registry) Backlogged(id dfs.WorkerID) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.workers[id].backlogged()
-}
-
-// AnyBacklogged reports whether any worker is backlogged.
+// AnyBacklogged reports whether any worker's command queue is long. Bulk operations should then
+// wait. If a queue overflowed, its FREE commands would be lost, and registering again does not
+// restore those.
 func (r *Registry) AnyBacklogged() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -140,8 +148,9 @@ func (r *Registry) AnyBacklogged() bool {
 	return false
 }
 
-// backlogged returns false if w is nil or lost.
-func (w *worker) backlogged() bool { return w != nil && w.live && len(w.commands) >= maxCommands/2 }
+func (w *worker) backlogged() bool {
+	return w.live && (len(w.commands) >= maxCommands/2 || w.queuedFiles >= maxBacklogFiles)
+}
 
 // maxBestEffort is the queue length at which EnqueueBestEffort drops commands.
 const maxBestEffort = commandsPerHeartbeat / 2
@@ -151,7 +160,7 @@ const maxBestEffort = commandsPerHeartbeat / 2
 func (r *Registry) EnqueueBestEffort(id dfs.WorkerID, c *proto.WorkerCommand) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if w := r.workers[id]; w != nil && w.live && !w.overflow && len(w.commands) < maxBestEffort {
-		w.commands = append(w.commands, c)
+	if w := r.workers[id]; w != nil && len(w.commands) < maxBestEffort {
+		w.enqueue(c)
 	}
 }

@@ -32,6 +32,9 @@ func (r *Registry) SetDecommissioning(ids []dfs.WorkerID) {
 		w.writesStopped = w.writesStopped && r.decommissioning[id]
 		r.updatePlacement(w)
 	}
+	for _, w := range r.expected {
+		r.updatePlacement(w)
+	}
 }
 
 // IsDecommissioning reports whether a worker is being decommissioned.

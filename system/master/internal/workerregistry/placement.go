@@ -3,6 +3,7 @@ package workerregistry
 import (
 	"encoding/binary"
 	"hash/fnv"
+	"maps"
 	"slices"
 	"strings"
 
@@ -32,6 +33,37 @@ func (r *Registry) SetPolicy(name string) {
 	r.policy, r.placementHash = name, entryHash(&proto.WorkerInfo{Id: name})
 }
 
+// Expect adds a worker of the previous leader to the placement, until a worker with its ID or
+// address registers, or until StopExpecting. It must be called before the first Begin.
+func (r *Registry) Expect(id dfs.WorkerID, address string, capacityBytes int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	w := &worker{live: true, info: &proto.WorkerInfo{
+		Id: string(id), Address: address, Tiers: []*proto.TierInfo{{CapacityBytes: capacityBytes}},
+	}}
+	r.expected = append(r.expected, w)
+	r.updatePlacement(w)
+}
+
+// StopExpecting removes the workers that have not registered from the placement.
+func (r *Registry) StopExpecting() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.dropExpected(func(*proto.WorkerInfo) bool { return true })
+}
+
+// dropExpected undoes Expect for the matching workers. The caller must hold r.mu.
+func (r *Registry) dropExpected(match func(*proto.WorkerInfo) bool) {
+	r.expected = slices.DeleteFunc(r.expected, func(w *worker) bool {
+		if !match(w.info) {
+			return false
+		}
+		r.removeFromPlacement(w)
+		return true
+	})
+}
+
 // updatePlacement updates the hash of the list of live workers, which serves as the list's version,
 // after w has changed. The caller must hold r.mu.
 func (r *Registry) updatePlacement(w *worker) {
@@ -59,7 +91,7 @@ func entryHash(info *proto.WorkerInfo) uint64 {
 		_, _ = h.Write(binary.BigEndian.AppendUint32(nil, uint32(len(part))))
 		_, _ = h.Write([]byte(part)) // Writing to a hash never fails.
 	}
-	_, _ = h.Write(binary.BigEndian.AppendUint64(nil, uint64(capacity(info))))
+	_, _ = h.Write(binary.BigEndian.AppendUint64(nil, uint64(Capacity(info))))
 	return mix(h.Sum64())
 }
 
@@ -70,8 +102,8 @@ func mix(x uint64) uint64 {
 	return x ^ x>>29
 }
 
-// capacity returns the total capacity of a worker's healthy tiers.
-func capacity(info *proto.WorkerInfo) (total int64) {
+// Capacity returns the total capacity in bytes of a worker's healthy tiers.
+func Capacity(info *proto.WorkerInfo) (total int64) {
 	for _, t := range info.Tiers {
 		if !t.Failed {
 			total += t.CapacityBytes
@@ -101,12 +133,12 @@ func (r *Registry) Placement() (version uint64, encoded []byte) {
 	return r.last.version, r.last.encoded
 }
 
-// encode encodes the live workers, ordered by ID. The caller must hold r.mu.
+// encode encodes the live and expected workers, ordered by ID. The caller must hold r.mu.
 func (r *Registry) encode() []byte {
 	m := &proto.Placement{Policy: r.policy}
-	for _, w := range r.workers {
+	for _, w := range slices.AppendSeq(slices.Clone(r.expected), maps.Values(r.workers)) {
 		if w.live {
-			one := &proto.PlacedWorker{Id: w.info.Id, Address: w.info.Address, CapacityBytes: capacity(w.info)}
+			one := &proto.PlacedWorker{Id: w.info.Id, Address: w.info.Address, CapacityBytes: Capacity(w.info)}
 			if r.decommissioning[dfs.WorkerID(w.info.Id)] {
 				one.Decommissioning, one.CapacityBytes = true, 0
 			}

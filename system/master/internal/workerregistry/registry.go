@@ -34,6 +34,7 @@ type worker struct {
 	waiting       bool
 	complete      bool // the full block report has arrived
 	commands      []*proto.WorkerCommand
+	queuedFiles   int    // the files that commands name
 	sent          int    // commands included in the last response
 	sequence      uint64 // responses sent under this lease
 	overflow      bool
@@ -57,6 +58,9 @@ type Registry struct {
 	decommissioning map[dfs.WorkerID]bool // includes workers that are not live
 	generation      uint64                // see Decommissioning
 	refused         map[string]refusal    // by address
+	expected        []*worker             // see Expect
+	broadcasts      []broadcast           // at most one for each action
+	flushed         time.Time             // see flushIfDue
 }
 
 // New returns an empty registry in which a worker is lost after lostAfter without a heartbeat.
@@ -72,13 +76,14 @@ func (r *Registry) Begin(info *proto.WorkerInfo, now time.Time) uint64 {
 	defer r.mu.Unlock()
 
 	delete(r.refused, info.Address)
+	r.dropExpected(func(e *proto.WorkerInfo) bool { return e.Id == info.Id || e.Address == info.Address })
 	r.leases++
 	r.generation++
 
 	w := &worker{info: info, lease: r.leases, lastSeen: now, live: true, waiting: true}
 	if old := r.workers[dfs.WorkerID(info.Id)]; old != nil {
 		if !old.overflow {
-			w.commands = old.commands
+			w.commands, w.queuedFiles = old.commands, old.queuedFiles
 		}
 		r.removeFromPlacement(old)
 	}
@@ -184,6 +189,8 @@ func (r *Registry) Expire(now time.Time) []dfs.WorkerID {
 			w.complete = false
 			w.commands = nil
 			w.sent = 0
+			w.queuedFiles = 0
+			w.info.Blocks = 0
 			r.updatePlacement(w)
 			r.generation++
 			lost = append(lost, id)
@@ -242,6 +249,16 @@ func (r *Registry) Address(id dfs.WorkerID) string {
 	return ""
 }
 
+// Blocks returns the sum of the block counts that the live workers have reported.
+func (r *Registry) Blocks() (total int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, w := range r.workers {
+		total += w.info.Blocks
+	}
+	return total
+}
+
 // List returns all known workers, ordered by ID.
 func (r *Registry) List() []*proto.WorkerInfo {
 	r.mu.Lock()
@@ -252,7 +269,7 @@ func (r *Registry) List() []*proto.WorkerInfo {
 		out = append(out, &proto.WorkerInfo{
 			Id: w.info.Id, Address: w.info.Address, Tiers: w.info.Tiers, Live: w.live, Registered: w.complete,
 			LastHeartbeat: w.lastSeen.UnixNano(), Started: w.info.Started, Version: w.info.Version,
-			Decommissioning: r.decommissioning[dfs.WorkerID(w.info.Id)],
+			Decommissioning: r.decommissioning[dfs.WorkerID(w.info.Id)], Blocks: w.info.Blocks,
 		})
 	}
 
@@ -265,5 +282,7 @@ func (r *Registry) Reset() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	clear(r.workers)
+	r.expected = nil
+	r.broadcasts = nil
 	r.decommissioning, r.placementHash = nil, 0
 }

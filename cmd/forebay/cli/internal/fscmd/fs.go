@@ -59,7 +59,8 @@ func lsCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command {
 		Use: "ls PATH...", Short: "List directories", Args: cobra.MinimumNArgs(1),
 		Long: `List directories. Each line shows the mode, owner, group and length, whether the file has been
 persisted to the under store (the backing S3 bucket or directory), how much of it is cached, the
-modification time and the path.
+modification time and the path. A "?" after the percentage means that a worker did not answer, so
+more may be cached.
 
 An under store can hold entries that have no valid path, such as the S3 key a//b. Each one is
 reported as an error.`,
@@ -155,7 +156,7 @@ func list(
 func printLong(w io.Writer, s *dfs.FileStatus, human bool) {
 	where := "dir"
 	if !s.IsDir() {
-		where = fmt.Sprintf("%s %d%%", s.Persist, CachedPercent(s))
+		where = fmt.Sprintf("%s %d%%%s", s.Persist, CachedPercent(s), uncertainMark(s.CachedUncertain))
 		if !s.Completed {
 			where = "INCOMPLETE"
 		}
@@ -169,6 +170,14 @@ func printLong(w io.Writer, s *dfs.FileStatus, human bool) {
 	fmt.Fprintf(w, "%s %-10s %-10s %12s %-22s %s  %s\n", console.ModeText(s), console.Escape(s.Owner),
 		console.Escape(s.Group),
 		console.BytesText(s.Length, human), where, s.ModTime.Local().Format("2006-01-02 15:04:05"), name)
+}
+
+// uncertainMark returns the suffix of a figure that may lack the answer of a worker.
+func uncertainMark(uncertain bool) string {
+	if uncertain {
+		return "?"
+	}
+	return ""
 }
 
 // CachedPercent returns the cached percentage of a file, rounded down. An empty file counts as
@@ -216,6 +225,9 @@ func StatRows(i admin.FileInfo, row func(...any)) {
 		row(pair[0], pair[1])
 	}
 
+	if i.CachedUncertain {
+		row("cachedUncertain", "a worker did not answer, so more may be cached")
+	}
 	if i.AccessTime != nil {
 		row("accessTime", "not read since "+i.AccessTime.Local().Format("2006-01-02")+" (tracked to within a day)")
 	}
@@ -283,8 +295,9 @@ func testCommand(dialer *connection.Dialer) *cobra.Command {
 
 func locationCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command {
 	type location struct {
-		Block   uint32         `json:"block"`
-		Workers []dfs.WorkerID `json:"workers"`
+		Block     uint32         `json:"block"`
+		Workers   []dfs.WorkerID `json:"workers"`
+		Uncertain bool           `json:"uncertain,omitempty"`
 	}
 	return &cobra.Command{
 		Use: "location PATH", Short: "Show which workers cache each block of a file", Args: cobra.ExactArgs(1),
@@ -298,14 +311,14 @@ func locationCommand(con *console.Console, dialer *connection.Dialer) *cobra.Com
 			if con.AsJSON() {
 				all := make([]location, len(blocks))
 				for i, b := range blocks {
-					all[i] = location{b.Index, b.Workers}
+					all[i] = location{b.Index, b.Workers, b.Uncertain}
 				}
 				return con.PrintJSON(all)
 			}
 
 			return con.Table("BLOCK\tWORKERS", func(row func(...any)) {
 				for _, b := range blocks {
-					row(b.Index, b.Workers)
+					row(b.Index, fmt.Sprint(b.Workers)+uncertainMark(b.Uncertain))
 				}
 			})
 		}),

@@ -34,11 +34,12 @@ never listed.`
 
 // usageInfo is the JSON form of the totals of a tree, which include the path itself.
 type usageInfo struct {
-	Path        string `json:"path"`
-	Files       int64  `json:"files"`
-	Directories int64  `json:"directories"`
-	Bytes       int64  `json:"bytes"`                 // the sum of the files' lengths
-	CachedBytes *int64 `json:"cachedBytes,omitempty"` // absent unless it was measured
+	Path            string `json:"path"`
+	Files           int64  `json:"files"`
+	Directories     int64  `json:"directories"`
+	Bytes           int64  `json:"bytes"`                     // the sum of the files' lengths
+	CachedBytes     *int64 `json:"cachedBytes,omitempty"`     // absent unless it was measured
+	CachedUncertain bool   `json:"cachedUncertain,omitempty"` // a worker did not answer
 	// Unlisted counts the directories whose entries in the under store may be missing from the
 	// totals.
 	Unlisted int64 `json:"unlisted"`
@@ -59,7 +60,7 @@ func duCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command {
 		func(u usageInfo, w io.Writer) {
 			cachedText := "?"
 			if u.CachedBytes != nil {
-				cachedText = console.BytesText(*u.CachedBytes, human)
+				cachedText = console.BytesText(*u.CachedBytes, human) + uncertainMark(u.CachedUncertain)
 			}
 			fmt.Fprintf(w, "%14s %14s cached  %s\n", console.BytesText(u.Bytes, human), cachedText,
 				console.Escape(u.Path))
@@ -105,10 +106,11 @@ func addUsageRun(
 			}
 
 			if wantCached(u.Files + u.Directories) {
-				bytes, err := admin.CachedBytes(ctx, c, path)
+				bytes, uncertain, err := admin.CachedBytes(ctx, c, path)
 				switch {
 				case err == nil:
 					info.CachedBytes = &bytes
+					info.CachedUncertain = uncertain
 				case dfs.IsKind(err, dfs.PermissionDenied): // The other totals are still of use.
 					problems.Add(con, err)
 				default:

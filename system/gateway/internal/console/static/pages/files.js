@@ -111,8 +111,9 @@ function directory(view, entry, page) {
     return total && (total.complete || total.bytes > 0) ? `${total.complete ? "" : "≥ "}${bytes(total.bytes)}` : none;
   };
   const cached = (e) => {
-    const total = isDirectory(e) ? summaries.get(e.path) : { bytes: e.length, cachedBytes: e.cachedBytes };
+    const total = isDirectory(e) ? summaries.get(e.path) : { ...e, bytes: e.length };
     const share = total?.cachedBytes / total?.bytes;
+    if (total?.cachedUncertain) return cachedPercent(total, share);
     return Number.isFinite(share) && e.type !== "symlink" ? meter(share) : h("span.muted", none);
   };
   const label = "Jump to a name, or go to a /path";
@@ -155,7 +156,7 @@ function totals(summary) {
       ? directories > 0 && `including those in ${plural(directories, "subdirectory", "subdirectories")}`
       : "Some directories have not been listed yet"],
     ["Size", atLeast + bytes(summary.bytes), quota.bytes ? `of a quota of ${bytes(quota.bytes)}` : "No quota"],
-    ["Cached", percent(share), cachedBytes === undefined
+    ["Cached", cachedPercent(summary, share), cachedBytes === undefined
       ? `Not counted ${complete ? "for large or partly private trees" : "until the whole tree has been listed"}`
       : [bar(share), bytes(cachedBytes)]]);
 }
@@ -190,7 +191,7 @@ function file(view, entry, blocks) {
     stats(
       ["Size", bytes(entry.length), plural(entry.length, "byte")],
       ["Blocks", count(blocks.length), `of up to ${bytes(entry.blockSize)}, on ${plural(workers.size, "worker")}`],
-      ["Cached", percent(share), bar(share), bytes(entry.cachedBytes)]),
+      ["Cached", cachedPercent(entry, share), bar(share), bytes(entry.cachedBytes)]),
     h("div.columns.top", { key: "columns" },
       card("Block locations", null, blocks.length === 0
         ? empty("file", "This file is empty")
@@ -279,4 +280,9 @@ async function follow(view, verb, subject, job) {
       reason ? [": ", message(reason)] : ".");
   }
   for (const delayMs of [0, heartbeatMs, 3 * heartbeatMs]) setTimeout(() => view.refresh(), delayMs);
+}
+
+// The cached share is a lower bound if a worker did not answer.
+function cachedPercent({ cachedUncertain }, share) {
+  return (cachedUncertain ? "≥ " : "") + percent(share);
 }

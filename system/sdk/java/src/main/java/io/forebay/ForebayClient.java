@@ -90,7 +90,8 @@ public final class ForebayClient implements Closeable {
   /** Returns the blocks of a file that overlap a range. A directory or unreadable file has none. */
   public List<BlockInfo> blocks(String path, long offset, long length) throws IOException {
     List<BlockInfo> blocks = new ArrayList<>();
-    Route route = lookup(path, MAX_ROUTE_BLOCKS, false).getRoute();
+    GetStatus.Builder get = GetStatus.newBuilder().setPath(path).setRoute(MAX_ROUTE_BLOCKS).setLocations(true).setFollow(true);
+    Route route = masters.read(Operation.newBuilder().setGetStatus(get)).getRoute();
     while (route.getBlocksCount() > 0) {
       for (BlockRoute one : route.getBlocksList()) {
         BlockInfo block = new BlockInfo(route.getFile(), one);

@@ -1,0 +1,68 @@
+package blockmanager
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/placement"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// connections holds the leader's connections to workers.
+type connections struct {
+	pool *rpc.Pool
+
+	mu        sync.Mutex
+	addresses []string // those in pool, sorted
+	pruned    uint64   // the version of the placement with which addresses was last compared
+	// silent has, by address, when a worker's last FindBlocks call timed out.
+	silent map[string]time.Time
+}
+
+// Connect returns the connection to a worker, which the caller must not close. Before it opens a
+// new one, it closes those to addresses that have left the placement.
+func (m *Manager) Connect(address string) (host.Conn, error) {
+	c := &m.conns
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if _, known := slices.BinarySearch(c.addresses, address); !known {
+		if err := c.prune(m.Workers.Placement()); err != nil {
+			return nil, err
+		}
+		i, _ := slices.BinarySearch(c.addresses, address)
+		c.addresses = slices.Insert(c.addresses, i, address)
+	}
+	return c.pool.Get(address)
+}
+
+// prune closes the connections to workers that are not in a placement. The caller holds c.mu.
+func (c *connections) prune(version uint64, encoded []byte) error {
+	if version == c.pruned {
+		return nil
+	}
+	ring, err := placement.Decode(version, encoded)
+	if err != nil {
+		return err
+	}
+
+	placed := map[string]bool{}
+	for _, w := range ring.Workers() {
+		placed[w.Address] = true
+	}
+
+	c.pruned = version
+	c.addresses = slices.DeleteFunc(c.addresses, func(old string) bool {
+		if !placed[old] {
+			c.pool.Drop(old)
+			delete(c.silent, old)
+		}
+		return !placed[old]
+	})
+	return nil
+}
+
+// Close closes the connections to workers.
+func (m *Manager) Close() { _ = m.conns.pool.Close() }
