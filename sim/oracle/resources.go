@@ -20,16 +20,17 @@ func (o Capacity) Check(worker string, tiers []*proto.TierInfo) {
 	}
 }
 
-// BlockMap checks that the leader's block map matches the workers' contents once the cluster is
-// idle. A block missing from the map may be the only replica, and an extra one misdirects readers.
+// BlockMap checks that the leader's block map has exactly the workers' unpersisted and replicated
+// blocks once the cluster is idle. A block missing from the map may be the only replica. An extra
+// one misdirects readers, or makes the leader pay for an ordinary cached file.
 // It also checks that workers do not retain unevictable blocks of deleted files or versions.
 type BlockMap struct{ Log *Log }
 
-// Check compares the numbers of distinct blocks in the block map and on the workers. orphans lists
+// Check compares the numbers of such blocks in the block map and on the workers. orphans lists
 // the blocks of deleted files that workers still hold.
 func (o BlockMap) Check(known, held int, orphans []dfs.BlockID) {
 	if known != held {
-		o.Log.Report("blockmap", "the block map has %d blocks, but workers hold %d", known, held)
+		o.Log.Report("blockmap", "the block map has %d blocks, but workers hold %d that need tracking", known, held)
 	}
 	if len(orphans) > 0 {
 		o.Log.Report("blockmap",

@@ -36,10 +36,11 @@ func TestCheckBlocks(t *testing.T) {
 		}
 	})
 
+	bounded := map[dfs.FileVersion]bool{}
 	judged := func(there map[dfs.InodeID]uint32, want string) {
 		t.Helper()
 		r.Violations.Recorded, r.Violations.Count = nil, 0
-		ok(t, r.checker.CheckBlocks(t.Context(), there))
+		ok(t, r.checker.CheckBlocks(t.Context(), there, bounded))
 		if told := len(r.Violations.Recorded) > 0; told != (want != "") ||
 			(told && !strings.Contains(r.Violations.Recorded[0].What, want)) {
 			t.Errorf("%v, want %q", r.Violations.Recorded, want)
@@ -54,8 +55,10 @@ func TestCheckBlocks(t *testing.T) {
 
 	judged(nil, "")
 	judged(map[dfs.InodeID]uint32{}, fmt.Sprintf("workers hold blocks of %d deleted files", n))
-	r.Cluster.Workers[0].Crash()
-	judged(nil, fmt.Sprintf("the block map has %d blocks, but workers hold ", n))
+	for _, w := range r.Cluster.Workers {
+		w.Crash()
+	}
+	judged(nil, "but workers hold 0 that need tracking")
 }
 
 // TestSessionProbeExists checks that SessionEnds names a registered probe.

@@ -352,6 +352,10 @@ func (s dataService) FindBlocks(_ context.Context, q *proto.FindBlocksRequest) (
 			len(q.Files), asked, rpc.MaxFindFiles, rpc.MaxFindBlocks))
 	}
 
+	if !s.w.store.Loaded() {
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.Unavailable, op, "", "the worker is still loading its index: retry"))
+	}
+
 	response := &proto.FindBlocksResponse{}
 	for i, f := range q.Files {
 		held := s.w.store.CachedBlocks(dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version})

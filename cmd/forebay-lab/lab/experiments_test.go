@@ -51,8 +51,7 @@ func TestProfiles(t *testing.T) {
 	}
 }
 
-// TestTuneRuntime checks that environment variables take precedence, and that runs with many blocks
-// keep the default GOGC.
+// TestTuneRuntime checks that the environment overrides the runtime settings of a simulation.
 func TestTuneRuntime(t *testing.T) {
 	procs := runtime.GOMAXPROCS(0)
 	percent := debug.SetGCPercent(100)
@@ -60,16 +59,14 @@ func TestTuneRuntime(t *testing.T) {
 
 	for _, c := range []struct {
 		procs, gc string
-		blocks    int
 		wantProcs int
 		wantGC    int
-	}{{"", "", 0, 1, simGCPercent}, {"3", "", 0, 3, simGCPercent}, {"", "50", 0, 1, 100},
-		{"", "", manyBlocks, 1, 100}} {
+	}{{"", "", 1, simGCPercent}, {"3", "", 3, simGCPercent}, {"", "50", 1, 100}} {
 		t.Setenv("GOMAXPROCS", c.procs)
 		t.Setenv("GOGC", c.gc)
 		runtime.GOMAXPROCS(3)
 		debug.SetGCPercent(100)
-		tuneRuntime(&spec.Scenario{Blocks: c.blocks})
+		tuneRuntime(&spec.Scenario{})
 		if p, gc := runtime.GOMAXPROCS(0), debug.SetGCPercent(100); p != c.wantProcs || gc != c.wantGC {
 			t.Errorf("%+v: %d processors, GC at %d", c, p, gc)
 		}

@@ -205,7 +205,7 @@ change the run.`,
 	f.IntVar(&over.workers, "workers", 0, "override the number of workers")
 	f.IntVar(&over.clients, "clients", 0, "override the number of clients")
 	f.IntVar(&over.blocks, "blocks", 0,
-		"override the number of dummy blocks that workers report, to load the master's block map")
+		"override the number of synthetic blocks in the workers' caches")
 	f.DurationVar(&over.duration, "duration", 0, "override the simulated duration")
 	f.Float64Var(&over.rate, "rate", 0, "override the operations per second per client")
 	f.StringVar(&over.faults, "faults", "",

@@ -54,7 +54,7 @@ traffic. With --blocks, the directory is named sim-NAME-BLOCKS.`,
 	f.StringSliceVar(&names, "scenario", nil,
 		"`names` or files of the scenarios to run (default: all built-in scenarios)")
 	f.IntVar(&blocks, "blocks", 0,
-		"override the number of dummy blocks that workers report, to load the master's block map")
+		"override the number of synthetic blocks in the workers' caches")
 	f.Uint64Var(&seed, "seed", 1, "random seed")
 	return cmd
 }

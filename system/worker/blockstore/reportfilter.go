@@ -26,6 +26,9 @@ func (s *Store) Report(inode dfs.InodeID) {
 	for _, f := range s.index.versions(inode, 0) {
 		s.index.recordAllBlocks(f)
 	}
+	for _, p := range s.index.packedVersions(inode, 0) {
+		s.index.forceChange(p.id(), true)
+	}
 }
 
 // CachedBlocks returns the complete blocks and the flags of a file version. It does not count as an
@@ -35,7 +38,9 @@ func (s *Store) CachedBlocks(id dfs.FileVersion) CachedFile {
 	defer s.index.mu.Unlock()
 
 	held := s.index.describe(id)
-	if f, ok := s.index.files.get(id); ok {
+	if _, ok := s.index.findPacked(id); ok {
+		held.Blocks = []uint32{0}
+	} else if f, ok := s.index.files.get(id); ok {
 		for _, index := range f.indexes() {
 			if s.index.isComplete(f, f.blocks.get(index)) {
 				held.Blocks = append(held.Blocks, index)
@@ -45,7 +50,5 @@ func (s *Store) CachedBlocks(id dfs.FileVersion) CachedFile {
 	return held
 }
 
-func (ix *memIndex) describe(id dfs.FileVersion) CachedFile {
-	f, ok := ix.files.get(id)
-	return CachedFile{File: id, Unpersisted: ok && !f.persisted, Pinned: ok && f.pinned}
-}
+// Loaded reports whether the index has all packed files, which may take a while after a start.
+func (s *Store) Loaded() bool { return s.loaded.IsSet() }

@@ -142,7 +142,7 @@ func (c *Checker) Settle(ctx context.Context, jobs []measure.JobOutcome) error {
 	if err := c.checkReplicas(ctx, j.replicated); err != nil {
 		return err
 	}
-	return c.CheckBlocks(ctx, j.versions)
+	return c.CheckBlocks(ctx, j.versions, j.bounded)
 }
 
 // Step runs the simulation for d. It returns an error if the simulation failed or ctx is done.
@@ -182,34 +182,38 @@ const maxReportRounds = 30
 // beingWritten is the sentinel version of an incomplete file. It matches any version.
 const beingWritten = 0
 
-// CheckBlocks checks that the leader's block map matches the blocks on the workers, and that
-// workers have dropped the blocks of deleted files. It retries for a while, because the final
-// check's own reads have just changed the caches. The argument there maps each existing file to its
-// version. It is nil if the files could not be listed.
-func (c *Checker) CheckBlocks(ctx context.Context, there map[dfs.InodeID]uint32) error {
-	if c.Spec.Blocks > 0 { // The block map has synthetic blocks that no worker holds.
-		return nil
-	}
-
+// CheckBlocks checks that the leader's block map has exactly the blocks that are unpersisted or
+// belong to the versions in bounded, and that workers have dropped the blocks of deleted files. It
+// retries for a while, because the final check's own reads have just changed the caches. The
+// argument there maps each existing file to its version. Both maps are nil if the files could not
+// be listed.
+func (c *Checker) CheckBlocks(ctx context.Context, there map[dfs.InodeID]uint32,
+	bounded map[dfs.FileVersion]bool,
+) error {
 	for i := 0; ; i++ {
 		known := 0
-		all := map[dfs.BlockID]bool{}
+		tracked := map[dfs.BlockID]bool{}
 		gone := []dfs.BlockID(nil)
 		if l := c.Cluster.Leader(); l >= 0 {
-			known = int(c.Cluster.Master(l).Gauges()["blocks"]())
+			known = int(c.Cluster.Master(l).Gauges()["tracked_blocks"]())
 		}
 
 		for _, f := range c.HeldBlocks() {
 			for _, index := range f.Blocks {
-				all[dfs.BlockID{File: f.File, Index: index}] = true
+				if f.Unpersisted || bounded[f.File] {
+					tracked[dfs.BlockID{File: f.File, Index: index}] = true
+				}
 			}
 			if there != nil && c.mustBeDropped(f, there) {
 				gone = append(gone, dfs.BlockID{File: f.File, Index: f.Blocks[0]})
 			}
 		}
 
-		if i == maxReportRounds || (known == len(all) && len(gone) == 0) {
-			oracle.BlockMap{Log: c.Violations}.Check(known, len(all), gone)
+		if bounded == nil { // Any further entry may have replication bounds.
+			known = min(known, len(tracked))
+		}
+		if i == maxReportRounds || (known == len(tracked) && len(gone) == 0) {
+			oracle.BlockMap{Log: c.Violations}.Check(known, len(tracked), gone)
 			return nil
 		}
 		if err := c.Step(ctx, workerCheckInterval); err != nil {

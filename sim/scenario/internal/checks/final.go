@@ -23,8 +23,9 @@ type Final struct {
 	users []*user.User
 	Jobs  []measure.JobOutcome
 
-	versions   map[dfs.InodeID]uint32 // version of every existing file; nil if unknown
-	replicated []*dfs.FileStatus      // files with a minimum replication
+	versions   map[dfs.InodeID]uint32   // version of every existing file; nil if unknown
+	replicated []*dfs.FileStatus        // files with a minimum replication
+	bounded    map[dfs.FileVersion]bool // versions with either replication bound; nil if unknown
 }
 
 // checkAll compares each user's files with that user's model, and then checks the files that users
@@ -76,9 +77,13 @@ func (j *Final) checkAll() {
 // partial list would make existing files look deleted.
 func (j *Final) listAllFiles(ctx context.Context) error {
 	there := map[dfs.InodeID]uint32{}
+	bounded := map[dfs.FileVersion]bool{}
 	err := j.Client.WalkDir(ctx, "/", func(_ string, s *dfs.FileStatus, err error) error {
 		if err == nil && !s.IsDir() {
 			there[s.ID] = s.Version
+			if s.ReplicationMin > 0 || s.ReplicationMax > 0 {
+				bounded[s.File()] = true
+			}
 			if !s.Completed {
 				there[s.ID] = beingWritten
 			} else if s.ReplicationMin > 0 && s.Persist == dfs.Persisted {
@@ -89,6 +94,7 @@ func (j *Final) listAllFiles(ctx context.Context) error {
 	})
 	if err == nil {
 		j.versions = there
+		j.bounded = bounded
 	}
 	return err
 }
