@@ -262,6 +262,9 @@ func (t *attempt) confirm(ctx context.Context, suspects []suspect, f *findings) 
 		if (known == nil) != (s.known == nil) {
 			continue // It was created or removed concurrently.
 		}
+		if known != nil && known.File() != s.known.File() {
+			continue // It was overwritten concurrently, and may be again.
+		}
 
 		at := known
 		if at == nil {
