@@ -403,7 +403,7 @@ func TestLeadsOnceTheBarrierPasses(t *testing.T) {
 func TestSoftStateStartsEmpty(t *testing.T) {
 	j := &scriptedJournal{}
 	onVirtualTime(t, func(r *rig) {
-		lease := r.registerWorker("w1", cachedFile(9, 1, false, 0, 1))
+		lease := r.registerWorker("w1", cachedFile(9, 1, true, 0, 1))
 		old := r.m.leader.Load()
 		j.with(func() { j.refuse = dfs.Errorf(dfs.NoSpace, "append", "", "no space left") })
 		_, _ = r.do(opMkdir("/refused"))
@@ -413,7 +413,7 @@ func TestSoftStateStartsEmpty(t *testing.T) {
 		}
 
 		if !r.heartbeat(&proto.HeartbeatRequest{
-			Worker: "w1", Lease: lease, Added: cachedFile(9, 1, false, 2),
+			Worker: "w1", Lease: lease, Added: cachedFile(9, 1, true, 2),
 		}).Register {
 			t.Error("a worker kept its lease from the previous epoch")
 		}
@@ -430,11 +430,11 @@ func TestGaugesRead(t *testing.T) {
 	r := newRig(t)
 	r.must(opSession(1))
 	r.must(opMkdir("/d"))
-	r.registerWorker("w1", cachedFile(9, 1, false, 0, 1))
+	r.registerWorker("w1", cachedFile(9, 1, true, 0, 1))
 
 	gauges := r.m.Gauges()
 	for name, want := range map[string]float64{
-		"serving": 1, "inodes": 2, "sessions": 1, "blocks": 2, "workers": 1, "registrations_running": 0, "term": 1,
+		"serving": 1, "inodes": 2, "sessions": 1, "tracked_blocks": 2, "workers": 1, "registrations_running": 0, "term": 1,
 	} {
 		if got := gauges[name](); got != want {
 			t.Errorf("%s is %v, want %v", name, got, want)
@@ -488,11 +488,11 @@ func TestLocate(t *testing.T) {
 			t.Errorf("by path, before any registration: %q, %v", got, err)
 		}
 
-		r.registerWorker("w1", cachedFile(s.Id, 1, false, 0, 3))
-		r.registerWorker("w2", cachedFile(s.Id, 1, false, 3))
+		r.registerWorker("w1", cachedFile(s.Id, 1, true, 0, 3))
+		r.registerWorker("w2", cachedFile(s.Id, 1, true, 3))
 		r.sleep(time.Minute) // By now the new leader's start-up wait is over, and both workers are lost.
-		first := r.registerWorker("w1", cachedFile(s.Id, 1, false, 0, 3))
-		second := r.registerWorker("w2", cachedFile(s.Id, 1, false, 3))
+		first := r.registerWorker("w1", cachedFile(s.Id, 1, true, 0, 3))
+		second := r.registerWorker("w2", cachedFile(s.Id, 1, true, 3))
 		_, _ = first, second
 
 		for _, c := range []struct {

@@ -7,12 +7,13 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 )
 
 // fillCommandQueue creates a directory of files on one worker, and fills that worker's command
 // queue so far that one command per file would overflow it.
 func (r *rig) fillCommandQueue(files int) (lease uint64, inodes map[uint64]bool) {
-	const backlog = 19_500 // The registry's limit is 20,000.
+	const backlog = 19_999 // The registry's limit is 20,000.
 	r.must(opMount("/m", "mem://a", false))
 
 	for i := range files {
@@ -66,7 +67,7 @@ func TestTreesWaitForWorkers(t *testing.T) {
 				answered := r.start(c.op)
 				for range 15 {
 					r.sleep(500 * time.Millisecond)
-					for _, sent := range r.commands("w1", lease, c.want) {
+					for sent := range rpc.SplitCommands(r.commands("w1", lease, c.want)) {
 						delete(missing, sent.Inode)
 					}
 				}

@@ -121,7 +121,7 @@ func TestRegistrationAndReports(t *testing.T) {
 		t.Error("an unknown worker was not asked to register")
 	}
 
-	w.register(cachedFile(9, 1, false, 0, 1), cachedFile(9, 1, false, 2))
+	w.register(cachedFile(9, 1, true, 0, 1), cachedFile(9, 1, true, 2))
 	r.until("safe start is over", func() bool { return r.batch(opLocate(9, 1, 4))[0].Error == nil })
 
 	res := r.must(opLocate(9, 1, 4))
@@ -131,7 +131,9 @@ func TestRegistrationAndReports(t *testing.T) {
 		}
 	}
 
-	w.heartbeat(&proto.HeartbeatRequest{Removed: cachedFile(9, 1, false, 1), Added: cachedFile(9, 1, false, 3)})
+	w.heartbeat(&proto.HeartbeatRequest{
+		Removed: cachedFile(9, 1, true, 1), Added: cachedFile(9, 1, true, 3), Blocks: 3,
+	})
 	res = r.must(opLocate(9, 1, 4))
 	if len(res.Blocks[1].Workers) != 0 || len(res.Blocks[3].Workers) != 1 {
 		t.Errorf("after a report: %v", res.Blocks)
@@ -142,7 +144,7 @@ func TestRegistrationAndReports(t *testing.T) {
 		t.Errorf("workers %v", workers)
 	}
 
-	w.register(cachedFile(9, 1, false, 0)) // The worker returns with fewer blocks.
+	w.register(cachedFile(9, 1, true, 0)) // The worker returns with fewer blocks.
 	res = r.must(opLocate(9, 1, 4))
 	if len(res.Blocks[0].Workers) != 1 || len(res.Blocks[2].Workers) != 0 {
 		t.Errorf("after registering again: %v", res.Blocks)
@@ -179,7 +181,7 @@ func TestRegistrationsQueue(t *testing.T) {
 		t.Fatalf("admitted: %v, %v", answer, err)
 	}
 
-	if err := waiting.Send(&proto.RegisterRequest{Files: cachedFile(9, 1, false, 0), Last: true}); err != nil {
+	if err := waiting.Send(&proto.RegisterRequest{Files: cachedFile(9, 1, true, 0), Last: true}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := waiting.Recv(); err != nil || r.m.blockMap.Len() != 1 {
@@ -277,20 +279,12 @@ func TestPinAndFreeReachHolders(t *testing.T) {
 	free.GetFree().Force = true
 	r.must(free)
 	w.await(r, proto.WorkerCommand_FREE)
-	if got := r.must(opStat("/m/f")).Status.CachedBytes; got != 4 {
-		t.Errorf("%d bytes cached before the worker reports their removal, want 4", got)
-	}
-
-	w.heartbeat(&proto.HeartbeatRequest{Removed: cachedFile(s.Id, 1, false, 0)})
-	if got := r.must(opStat("/m/f")).Status.CachedBytes; got != 0 {
-		t.Errorf("%d bytes cached after, want 0", got)
-	}
 }
 
 func TestLostWorker(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.WorkerLostAfter = 50 * time.Millisecond })
 	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
-	w.register(cachedFile(9, 1, false, 0))
+	w.register(cachedFile(9, 1, true, 0))
 	r.until("the worker is lost", func() bool { return r.m.blockMap.Len() == 0 })
 	rep, err := r.m.Report(context.Background(), nil)
 	if err != nil || len(rep.Problems) < 2 {

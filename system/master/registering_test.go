@@ -48,8 +48,8 @@ func TestReplacedWorker(t *testing.T) {
 func TestLostWhileRegistering(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		s := &registration{ctx: context.Background(), requests: []*proto.RegisterRequest{
-			{Worker: worker("w1"), Files: cachedFile(9, 1, false, 0, 1)},
-			{Files: cachedFile(9, 1, false, 2), Last: true}}}
+			{Worker: worker("w1"), Files: cachedFile(9, 1, true, 0, 1)},
+			{Files: cachedFile(9, 1, true, 2), Last: true}}}
 		s.before = func(i int) {
 			if i == 1 {
 				r.sleep(DefaultWorkerLostAfter + 5*time.Second)
@@ -83,9 +83,9 @@ func TestRegistrationErrors(t *testing.T) {
 			[]*proto.RegisterRequest{{Worker: &proto.WorkerInfo{Address: "a:1"}}}, nil, dfs.InvalidArgument,
 		},
 		"no address":  {[]*proto.RegisterRequest{{Worker: &proto.WorkerInfo{Id: "w"}}}, nil, dfs.InvalidArgument},
-		"ends midway": {[]*proto.RegisterRequest{{Worker: worker("w"), Files: cachedFile(9, 1, false, 0)}}, nil, 0},
+		"ends midway": {[]*proto.RegisterRequest{{Worker: worker("w"), Files: cachedFile(9, 1, true, 0)}}, nil, 0},
 		"fails midway": {
-			[]*proto.RegisterRequest{{Worker: worker("w"), Files: cachedFile(9, 1, false, 0)}}, broken, dfs.Unavailable,
+			[]*proto.RegisterRequest{{Worker: worker("w"), Files: cachedFile(9, 1, true, 0)}}, broken, dfs.Unavailable,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -121,10 +121,10 @@ func TestRegistrationErrors(t *testing.T) {
 func TestSecondProcessWithOneID(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		s := &registration{ctx: context.Background(), requests: []*proto.RegisterRequest{
-			{Worker: worker("w1"), Files: cachedFile(9, 1, false, 0)}, {Files: cachedFile(9, 1, false, 1), Last: true}}}
+			{Worker: worker("w1"), Files: cachedFile(9, 1, true, 0)}, {Files: cachedFile(9, 1, true, 1), Last: true}}}
 		s.before = func(i int) {
 			if i == 1 {
-				r.registerWorker("w1", cachedFile(9, 1, false, 5))
+				r.registerWorker("w1", cachedFile(9, 1, true, 5))
 			}
 		}
 
