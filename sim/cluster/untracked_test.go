@@ -165,3 +165,30 @@ func TestReaderFindsReplacedVersion(t *testing.T) {
 		return errors.Join(err, f.Close())
 	})
 }
+
+// TestRouteFindsMisplacedBlocks checks that the routes for Java and Python lead to a worker that
+// has all blocks of a file, as after their write-throughs.
+func TestRouteFindsMisplacedBlocks(t *testing.T) {
+	b := newUnbalancedCluster(t)
+	b.step("route", func(ctx context.Context) error {
+		conn, err := b.n.Dial(b.c.Addresses()[0])
+		if err != nil {
+			return err
+		}
+
+		get := &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: "/d/f", Route: 16}}
+		res, err := proto.NewMetadataClient(conn).Execute(ctx, &proto.OperationBatch{
+			Identity: &proto.Identity{User: "root"}, Operations: []*proto.Operation{{Kind: get}},
+		})
+		if len(res.GetResults()) != 1 || len(res.Results[0].GetRoute().GetBlocks()) != 6 {
+			return fmt.Errorf("got %v: %w", res, err)
+		}
+
+		for _, block := range res.Results[0].Route.Blocks {
+			if block.Holders != 1 || block.Workers[0].Address != b.c.WorkerAddress(0) || len(block.Workers) < 3 {
+				t.Errorf("route %v", block)
+			}
+		}
+		return conn.Close()
+	})
+}

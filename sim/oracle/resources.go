@@ -20,6 +20,16 @@ func (o Capacity) Check(worker string, tiers []*proto.TierInfo) {
 	}
 }
 
+// CheckSegments checks that each working tier counts at least the bytes of its segments on disk.
+func (o Capacity) CheckSegments(worker string, tiers []*proto.TierInfo, segmentBytes []int64) {
+	for i, t := range tiers {
+		if !t.Failed && segmentBytes[i] > t.UsedBytes {
+			o.Log.Report("capacity", "worker %s: tier %s counts %d bytes, but its segments alone have %d",
+				worker, t.Name, t.UsedBytes, segmentBytes[i])
+		}
+	}
+}
+
 // BlockMap checks that the leader's block map has exactly the workers' unpersisted and replicated
 // blocks once the cluster is idle. A block missing from the map may be the only replica. An extra
 // one misdirects readers, or makes the leader pay for an ordinary cached file.

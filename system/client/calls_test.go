@@ -391,7 +391,7 @@ func TestClusterResponses(t *testing.T) {
 		}
 
 		blocks, err := c.Locate(ctx, "/f")
-		if err != nil || fmt.Sprint(blocks) != "[{0 [w x]} {2 []}]" {
+		if err != nil || fmt.Sprint(blocks) != "[{0 [w x] false} {2 [] false}]" {
 			t.Errorf("blocks %v, %v", blocks, err)
 		}
 	})
