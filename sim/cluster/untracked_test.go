@@ -52,6 +52,7 @@ func TestOrdinaryFilesAreNotTracked(t *testing.T) {
 			}
 			return err
 		})
+
 		b.advance(15 * time.Second)
 		b.runJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/d"}, Replicas: 3})
 

@@ -158,6 +158,7 @@ func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease
 	// first heartbeat.
 	w.inventory.TakeChanges()
 	sent := w.h.Now()
+
 	// send reports a batch without its ordinary files. It sends an empty batch only to stay live.
 	send := func(batch []blockstore.CachedFile, last bool) (*proto.RegisterResponse, error) {
 		batch = slices.DeleteFunc(batch, blockstore.ReportFilter(w.matchesFilter).Omits)
@@ -211,6 +212,7 @@ func (w *Worker) exchange(
 	if err := stream.Send(message); err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
+
 	response, err := stream.Recv()
 	if err == nil {
 		w.data.SetDecommissioning(response.Decommissioning)

@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
 // This file reports disk faults and the locations of acknowledged blocks to oracle.Durability.

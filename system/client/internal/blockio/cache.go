@@ -66,6 +66,7 @@ func (t *content) cacheBlocks(ctx context.Context, first, count uint32, replicas
 	holders := map[uint32][]dfs.WorkerID{}
 	s := t.status
 	mayBeCached := !s.Located || s.CachedBytes > 0
+
 	// For a small file, asking its worker to fetch it is cheaper than a lookup.
 	worthSkipping := t.throttle != nil || s.Length > maxBatchedPrefetchBytes
 	if (mayBeCached && worthSkipping) || s.Persist != dfs.Persisted {

@@ -30,11 +30,13 @@ func TestFilterRebuild(t *testing.T) {
 	if err != nil || seeks > 50_000 || len(f.Buckets) > maxBuckets || f.Version == before.Version {
 		t.Fatalf("version %d has %d buckets after %d seeks: %v", f.Version, len(f.Buckets), seeks, err)
 	}
+
 	for id := dfs.InodeID(first); id <= last; id += 1000 {
 		if !rpc.FilterMatches(f, id) {
 			t.Fatalf("the pinned file %d does not match", id)
 		}
 	}
+
 	for id, want := range map[dfs.InodeID]bool{unpinned: false, late: true, last + 100_000: false} {
 		if got := rpc.FilterMatches(f, id); got != want {
 			t.Errorf("file %d matches: %v", id, got)

@@ -125,6 +125,7 @@ func (m *Manager) Find(ctx context.Context, lookups ...*Lookup) {
 
 	calls := planCalls(ring, open)
 	m.runCalls(ctx, calls)
+
 	for _, c := range calls {
 		for _, l := range c.lookups {
 			l.Uncertain = l.Uncertain || c.response == nil

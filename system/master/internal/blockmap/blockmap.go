@@ -162,6 +162,7 @@ func (m *Map) ExpireProvisional(silent []dfs.WorkerID) {
 				from = append(from, c.worker)
 			}
 		}
+
 		if len(s.provisional) == 0 {
 			s.provisional = nil // Release the memory.
 		}

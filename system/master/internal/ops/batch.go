@@ -78,6 +78,7 @@ func (x *Executor) Execute(
 
 	b.addLocations()
 	b.awaitGracePeriod()
+
 	for i, result := range b.results {
 		if !req.Identity.Superuser(req.Superuser) && !IsRead(ops[i]) && // statusFor has already done this for reads.
 			(result.GetStatus().GetFingerprint() != "" || len(result.GetEntries()) > 0) {

@@ -104,6 +104,7 @@ func (h *HotFiles) Update() {
 		limit, each := job.HotRule(policies, s, now)
 		return min(limit, live), each
 	})
+
 	served := h.files.Replicas()
 	h.mu.Unlock()
 
@@ -142,6 +143,7 @@ func (h *HotFiles) change(w job.HotFile) {
 		h.blocks.Find(h.Ctx, first)
 		history.before = len(first.Holders[0])
 	}
+
 	if n != nil {
 		history.peak = max(history.peak, int(w.Replicas))
 		h.held[id] = history

@@ -24,9 +24,11 @@ func TestBroadcast(t *testing.T) {
 		}
 		return proto.WorkerCommand_PIN, f
 	}
+
 	for i := range files {
 		r.Broadcast(nth(i))
 	}
+
 	if !r.AnyBacklogged() {
 		t.Error("no backlog")
 	}

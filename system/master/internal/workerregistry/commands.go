@@ -123,6 +123,7 @@ func (w *worker) enqueue(c *proto.WorkerCommand) {
 	if w == nil || !w.live || w.overflow {
 		return
 	}
+
 	if len(w.commands) >= maxCommands {
 		w.overflow = true
 		w.commands = nil
@@ -130,6 +131,7 @@ func (w *worker) enqueue(c *proto.WorkerCommand) {
 		w.queuedFiles = 0
 		return
 	}
+
 	w.queuedFiles += filesIn(c)
 	w.commands = append(w.commands, c)
 }

@@ -299,6 +299,7 @@ func locationCommand(con *console.Console, dialer *connection.Dialer) *cobra.Com
 		Workers   []dfs.WorkerID `json:"workers"`
 		Uncertain bool           `json:"uncertain,omitempty"`
 	}
+
 	return &cobra.Command{
 		Use: "location PATH", Short: "Show which workers cache each block of a file", Args: cobra.ExactArgs(1),
 		Example: "  forebay fs location /dataset/train.tar",
