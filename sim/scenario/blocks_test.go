@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/sim/scenario/internal/ops"
 	"github.com/forebay/forebay/sim/scenario/internal/user"
 	"github.com/forebay/forebay/sim/scenario/spec"
+	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -33,6 +34,8 @@ func TestCheckBlocks(t *testing.T) {
 			for range 10 {
 				ok(t, ops.ByName["write"](context.Background(), u))
 			}
+			ok(t, u.Client.WriteFile(context.Background(), "/tracked", []byte("x"),
+				client.WithWriteType(dfs.WriteMustCache)))
 		}
 	})
 
@@ -49,8 +52,8 @@ func TestCheckBlocks(t *testing.T) {
 
 	ok(t, r.checker.Step(t.Context(), 10*time.Second))
 	n := len(r.checker.HeldBlocks())
-	if n < 5 || n > 10 { // Some files have a TTL that has already evicted their blocks.
-		t.Fatalf("workers hold %d blocks for 10 files", n)
+	if n < 5 || n > 11 { // Some files have a TTL that has already evicted their blocks.
+		t.Fatalf("workers hold %d blocks for 11 files", n)
 	}
 
 	judged(nil, "")
@@ -58,7 +61,7 @@ func TestCheckBlocks(t *testing.T) {
 	for _, w := range r.Cluster.Workers {
 		w.Crash()
 	}
-	judged(nil, "but workers hold 0 that need tracking")
+	judged(nil, "has 1 blocks, but workers hold 0 that need tracking")
 }
 
 // TestSessionProbeExists checks that SessionEnds names a registered probe.

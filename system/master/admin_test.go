@@ -434,7 +434,8 @@ func TestGaugesRead(t *testing.T) {
 
 	gauges := r.m.Gauges()
 	for name, want := range map[string]float64{
-		"serving": 1, "inodes": 2, "sessions": 1, "tracked_blocks": 2, "workers": 1, "registrations_running": 0, "term": 1,
+		"serving": 1, "inodes": 2, "sessions": 1, "tracked_blocks": 2, "workers": 1, "registrations_running": 0,
+		"term": 1,
 	} {
 		if got := gauges[name](); got != want {
 			t.Errorf("%s is %v, want %v", name, got, want)

@@ -48,7 +48,8 @@ func TestUnfinishedWritesAreDropped(t *testing.T) {
 					for w, lease := range leases {
 						n := 0
 						for _, c := range r.heartbeat(&proto.HeartbeatRequest{Worker: w, Lease: lease}).Commands {
-							persists := c.Action == proto.WorkerCommand_PERSIST || c.Action == proto.WorkerCommand_REPORT
+							persists := c.Action == proto.WorkerCommand_PERSIST ||
+								c.Action == proto.WorkerCommand_REPORT
 							if !persists && c.Inode == s.Id {
 								n++
 								if c.Action != proto.WorkerCommand_FREE || (c.Version != s.Version && c.Version != 0) {

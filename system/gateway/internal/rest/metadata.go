@@ -141,9 +141,10 @@ const maxSummaryEntries = 10_000
 // leader list an under store, so it is cheap for a tree of any size.
 type Summary struct {
 	Usage
-	Complete        bool   `json:"complete" doc:"All directories of the tree have been listed, so the totals are final."`
-	CachedBytes     *int64 `json:"cachedBytes,omitempty" doc:"Only for a complete, readable tree of up to 10,000 entries."`
-	CachedUncertain bool   `json:"cachedUncertain,omitempty" doc:"A worker did not answer, so more may be cached."`
+	Complete    bool   `json:"complete" doc:"All directories of the tree have been listed, so the totals are final."`
+	CachedBytes *int64 `json:"cachedBytes,omitempty" doc:"Only for a complete, readable tree of up to 10,000 entries."`
+
+	CachedUncertain bool `json:"cachedUncertain,omitempty" doc:"A worker did not answer, so more may be cached."`
 }
 
 func getSummary(ctx context.Context, c auth.Caller, p dfs.Path, _ PathParam) (*body[Summary], error) {

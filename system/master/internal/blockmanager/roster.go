@@ -87,7 +87,9 @@ func (m *Manager) rosterUpdates(now time.Time) (updates []namespace.RosterEntry,
 	}
 
 	for _, w := range workers {
-		e := namespace.RosterEntry{ID: dfs.WorkerID(w.Id), Address: w.Address, CapacityBytes: workerregistry.Capacity(w)}
+		e := namespace.RosterEntry{
+			ID: dfs.WorkerID(w.Id), Address: w.Address, CapacityBytes: workerregistry.Capacity(w),
+		}
 		switch old, known := listed[e.ID]; {
 		case live[e.ID] && old != e:
 			updates = append(updates, e)
