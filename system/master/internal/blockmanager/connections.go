@@ -12,18 +12,25 @@ import (
 
 // connections holds the leader's connections to workers.
 type connections struct {
-	pool *rpc.Pool
+	// Lookups have their own connections. They also go to workers that are down, and a connection
+	// that waits to reconnect would fail the commits of such a worker just after its restart.
+	commits, lookups *rpc.Pool
 
 	mu        sync.Mutex
-	addresses []string // those in pool, sorted
+	addresses []string // those in either pool, sorted
 	pruned    uint64   // the version of the placement with which addresses was last compared
 	// silent has, by address, when a worker's last FindBlocks call timed out.
 	silent map[string]time.Time
 }
 
-// Connect returns the connection to a worker, which the caller must not close. Before it opens a
-// new one, it closes those to addresses that have left the placement.
+// Connect returns the connection for commits on a worker, which the caller must not close.
 func (m *Manager) Connect(address string) (host.Conn, error) {
+	return m.connect(m.conns.commits, address)
+}
+
+// connect returns a connection from pool. For a new address, it first closes the connections to
+// addresses that have left the placement.
+func (m *Manager) connect(pool *rpc.Pool, address string) (host.Conn, error) {
 	c := &m.conns
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -35,7 +42,7 @@ func (m *Manager) Connect(address string) (host.Conn, error) {
 		i, _ := slices.BinarySearch(c.addresses, address)
 		c.addresses = slices.Insert(c.addresses, i, address)
 	}
-	return c.pool.Get(address)
+	return pool.Get(address)
 }
 
 // prune closes the connections to workers that are not in a placement. The caller holds c.mu.
@@ -56,7 +63,8 @@ func (c *connections) prune(version uint64, encoded []byte) error {
 	c.pruned = version
 	c.addresses = slices.DeleteFunc(c.addresses, func(old string) bool {
 		if !placed[old] {
-			c.pool.Drop(old)
+			c.commits.Drop(old)
+			c.lookups.Drop(old)
 			delete(c.silent, old)
 		}
 		return !placed[old]
@@ -65,4 +73,7 @@ func (c *connections) prune(version uint64, encoded []byte) error {
 }
 
 // Close closes the connections to workers.
-func (m *Manager) Close() { _ = m.conns.pool.Close() }
+func (m *Manager) Close() {
+	_ = m.conns.commits.Close()
+	_ = m.conns.lookups.Close()
+}

@@ -193,7 +193,7 @@ func (m *Manager) runCalls(ctx context.Context, calls []*findCall) {
 
 // runCall sets c.response if the worker answers.
 func (m *Manager) runCall(ctx context.Context, c *findCall) {
-	conn, err := m.Connect(c.worker.Address)
+	conn, err := m.connect(m.conns.lookups, c.worker.Address)
 	if err != nil {
 		return
 	}

@@ -53,7 +53,9 @@ type Manager struct {
 func New(epoch *leadership.Epoch, cfg Config) *Manager {
 	return &Manager{
 		Epoch: epoch, Config: cfg, shares: shares{usage: map[dfs.WorkerID][]*proto.ShareUsage{}},
-		conns: connections{pool: rpc.NewPool(epoch.Host, 0), silent: map[string]time.Time{}},
+		conns: connections{
+			commits: rpc.NewPool(epoch.Host, 0), lookups: rpc.NewPool(epoch.Host, 0), silent: map[string]time.Time{},
+		},
 	}
 }
 
