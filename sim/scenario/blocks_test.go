@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/sim/scenario/internal/ops"
 	"github.com/forebay/forebay/sim/scenario/internal/user"
 	"github.com/forebay/forebay/sim/scenario/spec"
+	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -33,13 +34,16 @@ func TestCheckBlocks(t *testing.T) {
 			for range 10 {
 				ok(t, ops.ByName["write"](context.Background(), u))
 			}
+			ok(t, u.Client.WriteFile(context.Background(), "/tracked", []byte("x"),
+				client.WithWriteType(dfs.WriteMustCache)))
 		}
 	})
 
+	bounded := map[dfs.FileVersion]bool{}
 	judged := func(there map[dfs.InodeID]uint32, want string) {
 		t.Helper()
 		r.Violations.Recorded, r.Violations.Count = nil, 0
-		ok(t, r.checker.CheckBlocks(t.Context(), there))
+		ok(t, r.checker.CheckBlocks(t.Context(), there, bounded))
 		if told := len(r.Violations.Recorded) > 0; told != (want != "") ||
 			(told && !strings.Contains(r.Violations.Recorded[0].What, want)) {
 			t.Errorf("%v, want %q", r.Violations.Recorded, want)
@@ -48,14 +52,16 @@ func TestCheckBlocks(t *testing.T) {
 
 	ok(t, r.checker.Step(t.Context(), 10*time.Second))
 	n := len(r.checker.HeldBlocks())
-	if n < 5 || n > 10 { // Some files have a TTL that has already evicted their blocks.
-		t.Fatalf("workers hold %d blocks for 10 files", n)
+	if n < 5 || n > 11 { // Some files have a TTL that has already evicted their blocks.
+		t.Fatalf("workers hold %d blocks for 11 files", n)
 	}
 
 	judged(nil, "")
 	judged(map[dfs.InodeID]uint32{}, fmt.Sprintf("workers hold blocks of %d deleted files", n))
-	r.Cluster.Workers[0].Crash()
-	judged(nil, fmt.Sprintf("the block map has %d blocks, but workers hold ", n))
+	for _, w := range r.Cluster.Workers {
+		w.Crash()
+	}
+	judged(nil, "has 1 blocks, but workers hold 0 that need tracking")
 }
 
 // TestSessionProbeExists checks that SessionEnds names a registered probe.

@@ -45,6 +45,10 @@ type commitFault func(q *proto.CommitRequest, deliver commitCall) (*proto.Commit
 func (workerConn) Close() error { return nil }
 
 func (c workerConn) Invoke(ctx context.Context, _ string, request, reply any, _ ...grpc.CallOption) error {
+	if _, ok := request.(*proto.FindBlocksRequest); ok {
+		return nil // The workers have only the blocks that they report.
+	}
+
 	q := request.(*proto.CommitRequest)
 	deliver := func() (*proto.CommitResponse, error) { return c.r.prepared.Commit(context.WithoutCancel(ctx), q) }
 	fault := commitFault(func(*proto.CommitRequest, commitCall) (*proto.CommitResponse, error) { return deliver() })

@@ -408,13 +408,14 @@ func TestFileLifecycle(t *testing.T) {
 		t.Errorf("the id changed from %s to %s", id, f.w.ID())
 	}
 
+	f.wait("a report without the persisted blocks", holds(0, false))
+	m.enqueue(&proto.WorkerCommand{Action: proto.WorkerCommand_REPORT, Inode: 1})
 	f.wait("the recovered blocks", holds(3, false))
 	if got, err := f.read(r); err != nil || !bytes.Equal(got, content(1, r.Length)) {
 		t.Errorf("after the restart: %d bytes, %v", len(got), err)
 	}
 
 	m.enqueue(&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: 1})
-	f.wait("the blocks to be freed", holds(0, false))
 	f.wait("their space to be reclaimed", func() bool { return f.w.Store().Tiers()[0].UsedBytes == 0 })
 }
 

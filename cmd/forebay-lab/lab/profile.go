@@ -14,13 +14,8 @@ import (
 )
 
 // The simulator allocates much more than it retains, and each garbage collection scans up to
-// 100,000 goroutine stacks, so it runs with GOGC=simGCPercent. Scenarios with at least manyBlocks
-// blocks keep the default GOGC. Their live heap is already large, and a high GOGC would multiply
-// it.
-const (
-	simGCPercent = 250
-	manyBlocks   = 1_000_000
-)
+// 100,000 goroutine stacks, so it runs with GOGC=simGCPercent.
+const simGCPercent = 250
 
 // Scenarios with at least manyFiles files end with over 10 GB of live heap. They reserve
 // manyFilesBytes of memory up front, and collect garbage only when the heap reaches that size.
@@ -68,8 +63,6 @@ func tuneRuntime(s *spec.Scenario) {
 // gcSettings returns the GOGC and GOMEMLIMIT values for a run of s.
 func gcSettings(s *spec.Scenario) (percent int, limitBytes int64) {
 	switch {
-	case s.Blocks >= manyBlocks:
-		return 100, math.MaxInt64
 	case s.Files >= manyFiles && len(s.Jobs)+len(s.Policies) > 0:
 		// Only jobs and policies touch all files. Without them the heap stays small.
 		return -1, manyFilesBytes

@@ -62,16 +62,14 @@ func TestAgainstModel(t *testing.T) {
 		}
 	}
 
-	total := int64(0)
 	for _, w := range workers {
-		total += counts[w]
 		if m.Blocks(w) != counts[w] {
 			t.Errorf("%s: %d blocks, want %d", w, m.Blocks(w), counts[w])
 		}
 	}
 
-	if m.Len() != blocks || m.Replicas() != total {
-		t.Errorf("%d blocks in %d copies, want %d in %d", m.Len(), m.Replicas(), blocks, total)
+	if m.Len() != blocks {
+		t.Errorf("%d blocks, want %d", m.Len(), blocks)
 	}
 }
 
@@ -318,9 +316,8 @@ func TestRemovalOfMany(t *testing.T) {
 
 	for range 2 {
 		m.RemoveWorker(append(lost, "unknown")...)
-		if got := m.Locate(dfs.BlockID{File: file(0)}); !slices.Equal(got, stay) || m.Len() != int64(1+2*len(stay)) ||
-			m.Replicas() != int64(3*len(stay)) {
-			t.Errorf("%d blocks and %d copies are left, the shared one at %v", m.Len(), m.Replicas(), got)
+		if got := m.Locate(dfs.BlockID{File: file(0)}); !slices.Equal(got, stay) || m.Len() != int64(1+2*len(stay)) {
+			t.Errorf("%d blocks are left, the shared one at %v", m.Len(), got)
 		}
 		m.Add(lost[100], file(0), []uint32{0})
 	}

@@ -1,0 +1,195 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/sim/world"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/placement"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// wantBlocks waits for a few heartbeats, and checks the block map and the workers' caches.
+func (b *testCluster) wantBlocks(after string, tracked, cached int) {
+	b.t.Helper()
+	b.advance(5 * time.Second)
+
+	g := b.c.Master(b.c.Leader()).Gauges()
+	got := [3]int{int(g["tracked_blocks"]()), int(g["block_replicas"]()), b.blocksOnWorkers()}
+	if want := [3]int{tracked, cached, cached}; got != want {
+		b.t.Fatalf("after %s: tracked, counted and cached blocks are %v, want %v", after, got, want)
+	}
+}
+
+func (b *testCluster) cachedBytes() (bytes int64, uncertain bool) {
+	b.t.Helper()
+	b.step("du", func(ctx context.Context) (err error) {
+		bytes, uncertain, err = admin.CachedBytes(ctx, b.client, "/")
+		return err
+	})
+	return bytes, uncertain
+}
+
+// TestOrdinaryFilesAreNotTracked checks which files the leader tracks, however they were cached,
+// and that it can still measure and free the others.
+func TestOrdinaryFilesAreNotTracked(t *testing.T) {
+	for _, workers := range []int{3, 3 * placement.SmallCluster} {
+		b := newTestCluster(t, 1, Config{Masters: 3, Workers: workers, Jobs: true})
+		b.step("write", func(ctx context.Context) (err error) {
+			for i, writeType := range []dfs.WriteType{dfs.WriteCacheThrough, dfs.WriteAsyncThrough, dfs.WriteThrough} {
+				opts := []client.CreateOption{inBlocks, client.WithParents(), client.WithWriteType(writeType)}
+				err = errors.Join(err, b.client.WriteFile(ctx, fmt.Sprint("/d/large", i), large(), opts...),
+					b.client.WriteFile(ctx, fmt.Sprint("/d/small", i), []byte("x"), opts...))
+			}
+			return err
+		})
+
+		b.advance(15 * time.Second)
+		b.runJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/d"}, Replicas: 3})
+
+		const blocks = 3 * (6 + 1)
+		b.wantBlocks("caching", 0, 3*blocks)
+		if got, uncertain := b.cachedBytes(); got != int64(3*(len(large())+1)) || uncertain {
+			t.Errorf("%d workers: %d bytes are cached, uncertain: %v", workers, got, uncertain)
+		}
+
+		set := func(a client.Attributes) {
+			a.Recursive = true
+			b.step("set", func(ctx context.Context) error { return b.client.SetAttr(ctx, "/d", a) })
+		}
+		set(client.Attributes{Pinned: new(true)})
+		b.wantBlocks("pinning", 0, 3*blocks)
+		set(client.Attributes{Pinned: new(false), ReplicationMin: new(int32(2))})
+		b.wantBlocks("setting a minimum", blocks, 3*blocks)
+
+		b.c.CrashMaster(b.c.Leader())
+		b.advance(2 * time.Minute)
+		b.wantBlocks("a failover", blocks, 3*blocks)
+		set(client.Attributes{ReplicationMin: new(int32(0))})
+		b.wantBlocks("clearing the minimum", 0, 3*blocks)
+
+		b.runJob(&proto.JobSpec{Kind: job.Free, Paths: []string{"/d/small*"}})
+		b.wantBlocks("freeing", 0, 3*(blocks-3))
+		b.step("remove", func(ctx context.Context) error {
+			return b.client.Remove(ctx, "/d", client.RemoveOptions{Recursive: true})
+		})
+		b.wantBlocks("removing", 0, 0)
+	}
+}
+
+// TestCachedBytesWithHungWorker checks that a figure without a worker's answer is marked, that the
+// worker delays only the first listing, and that doctor names it.
+func TestCachedBytesWithHungWorker(t *testing.T) {
+	b := newTestCluster(t, 1, Config{Workers: 3})
+	b.write(0, 20)
+	whole, _ := b.cachedBytes()
+
+	b.c.Workers[0].Pause()
+	for _, limit := range []time.Duration{3 * time.Second, 500 * time.Millisecond} {
+		began := b.w.Sched.Elapsed()
+		got, uncertain := b.cachedBytes()
+		if took := b.w.Sched.Elapsed() - began; got == 0 || got >= whole || !uncertain || took > limit {
+			t.Errorf("%d of %d bytes after %v, uncertain: %v", got, whole, took, uncertain)
+		}
+	}
+
+	b.step("doctor", func(ctx context.Context) error {
+		report, err := b.c.Master(0).Report(ctx, &proto.ReportRequest{})
+		if !strings.Contains(fmt.Sprint(report.GetProblems()), "cached sizes may be too low") {
+			t.Errorf("problems: %q", report.GetProblems())
+		}
+		return err
+	})
+
+	b.c.Workers[0].Resume()
+	b.advance(10 * time.Second)
+	if got, uncertain := b.cachedBytes(); got != whole || uncertain {
+		t.Errorf("%d of %d bytes after the hang, uncertain: %v", got, whole, uncertain)
+	}
+}
+
+// TestFailoverKeepsPlacement checks that a client that starts while workers are registering with a
+// new leader finds every cached file.
+func TestFailoverKeepsPlacement(t *testing.T) {
+	const files = 50
+	b := newTestCluster(t, 1, Config{Masters: 3, Workers: 8})
+	b.write(0, files)
+	b.advance(time.Minute)
+
+	fetched := b.c.Store.Counts().ReadBytes
+	began := b.w.Sched.Elapsed()
+	b.c.CrashMaster(b.c.Leader())
+	for b.c.Leader() < 0 || b.c.Master(b.c.Leader()).RegisteredWorkers() == 0 {
+		b.advance(time.Millisecond)
+	}
+
+	b.n = b.w.NewNode("c2", world.NodeConfig{Rack: "r0", Zone: "z0"})
+	b.n.Go("connect", func() { b.client, _ = b.c.Client(b.n) })
+	b.c.Workers[0].Pause() // It registers late.
+	b.w.Sched.After(500*time.Millisecond, b.c.Workers[0].Resume)
+	b.advance(time.Millisecond)
+	b.read(files)
+
+	fetched = b.c.Store.Counts().ReadBytes - fetched
+	if took := b.w.Sched.Elapsed() - began; fetched > 0 || took > 15*time.Second {
+		t.Errorf("the reads fetched %d bytes again, and ended after %v", fetched, took)
+	}
+}
+
+// TestReaderFindsReplacedVersion checks that a version that was never persisted stays readable
+// after it has been replaced, and so has left the block map.
+func TestReaderFindsReplacedVersion(t *testing.T) {
+	b := newTestCluster(t, 1, Config{Workers: 3})
+	cacheOnly := client.WithWriteType(dfs.WriteMustCache)
+
+	var f *client.File
+	b.step("open and replace", func(ctx context.Context) (err error) {
+		if err := b.client.WriteFile(ctx, "/f", large(), inBlocks, cacheOnly); err != nil {
+			return err
+		}
+		f, err = b.client.Open(context.Background(), "/f")
+		return errors.Join(err, b.client.WriteFile(ctx, "/f", []byte("x"), cacheOnly))
+	})
+	b.wantBlocks("replacing", 1, 7)
+
+	b.step("read", func(context.Context) error {
+		_, err := io.CopyN(io.Discard, f, int64(len(large())))
+		return errors.Join(err, f.Close())
+	})
+}
+
+// TestRouteFindsMisplacedBlocks checks that the routes for Java and Python lead to a worker that
+// has all blocks of a file, as after their write-throughs.
+func TestRouteFindsMisplacedBlocks(t *testing.T) {
+	b := newUnbalancedCluster(t)
+	b.step("route", func(ctx context.Context) error {
+		conn, err := b.n.Dial(b.c.Addresses()[0])
+		if err != nil {
+			return err
+		}
+
+		get := &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: "/d/f", Route: 16}}
+		res, err := proto.NewMetadataClient(conn).Execute(ctx, &proto.OperationBatch{
+			Identity: &proto.Identity{User: "root"}, Operations: []*proto.Operation{{Kind: get}},
+		})
+		if len(res.GetResults()) != 1 || len(res.Results[0].GetRoute().GetBlocks()) != 6 {
+			return fmt.Errorf("got %v: %w", res, err)
+		}
+
+		for _, block := range res.Results[0].Route.Blocks {
+			if block.Holders != 1 || block.Workers[0].Address != b.c.WorkerAddress(0) || len(block.Workers) < 3 {
+				t.Errorf("route %v", block)
+			}
+		}
+		return conn.Close()
+	})
+}
