@@ -119,6 +119,14 @@ func (s *Store) finishLoading(segments []*segment) {
 	}
 
 	s.index.mu.Lock()
+	for p := &s.index.packed; len(p.replays) > 0; s.index.mu.Lock() {
+		s.index.apply(p.replays[0])
+		p.replays = p.replays[1:]
+		s.index.mu.Unlock()
+		s.disk.flushSegments()
+	}
+
+	s.index.packed.replays = nil
 	s.index.packed.loading = false
 	if s.index.shares.generation > 0 {
 		s.index.shares.startReassigning()
@@ -130,8 +138,45 @@ func (s *Store) finishLoading(segments []*segment) {
 	s.log.Info("loaded the index of small files", "duration", s.h.Now().Sub(began))
 }
 
-// awaitLoaded waits until all segments are loaded, because a command for a file that is not loaded
-// yet would be lost. It fails if the store closes or a disk hangs.
+// packedChange is a change to the files that packedVersions returns.
+type packedChange struct {
+	inode   dfs.InodeID
+	version uint32
+	change  func(*packedFile)
+}
+
+// maxReplays limits the changes that are repeated after loading. Further ones wait for it.
+const maxReplays = 1 << 20
+
+// apply makes a change. The caller must hold mu.
+func (ix *memIndex) apply(c packedChange) {
+	for _, p := range ix.packedVersions(c.inode, c.version) {
+		c.change(&p)
+	}
+}
+
+// changePacked calls change under mu for a packed version of an inode, or for all if version is 0.
+// If segments are still loading, it repeats that afterwards.
+func (s *Store) changePacked(inode dfs.InodeID, version uint32, change func(*packedFile)) {
+	c := packedChange{inode, version, change}
+	p := &s.index.packed
+
+	s.index.mu.Lock()
+	if len(p.replays) >= maxReplays {
+		s.index.mu.Unlock()
+		_ = s.awaitLoaded() // If a disk hangs, the change misses the files that are not loaded.
+		s.index.mu.Lock()
+	}
+
+	s.index.apply(c)
+	if p.loading && len(p.replays) < maxReplays {
+		p.replays = append(p.replays, c)
+	}
+	s.index.mu.Unlock()
+	s.disk.flushSegments()
+}
+
+// awaitLoaded waits until all segments are loaded. It fails if the store closes or a disk hangs.
 func (s *Store) awaitLoaded() error {
 	for !s.loaded.IsSet() {
 		if err := cmp.Or(s.ctx.Err(), s.Stalled()); err != nil {

@@ -448,16 +448,49 @@ func TestServeWhileLoading(t *testing.T) {
 	}
 
 	r.fill(400, 410)
-	var commands sync.WaitGroup
-	commands.Go(func() { r.Free(files, 0) })
-	commands.Go(func() { r.pin(300, true) })
+	r.Free(files, 0)
+	r.pin(300, true)
 	close(resume)
-	commands.Wait()
+	r.must(r.awaitLoaded())
 
 	if n := r.hits(0, files); n != files-1 || r.NumBlocks() != n || r.UnevictableBytes()[0] == 0 {
 		t.Errorf("%d of %d files are served, and %v bytes pinned", n, r.NumBlocks(), r.UnevictableBytes())
 	}
 	r.checkAccounts()
+}
+
+// TestRewriteWhileLoading checks that an earlier attempt that was not loaded yet does not return.
+func TestRewriteWhileLoading(t *testing.T) {
+	r := newPackRig(t, 16<<20).restart()
+	r.fill(1, 300)
+	r.must(r.write(0, make([]byte, 4096), true))
+
+	resume := make(chan struct{})
+	r.fs = blockedFS{r.fs, r.segmentFiles(indexSuffix)[1], resume}
+	r.config.EagerIndexBytes = 1
+	r.must(r.restart().write(0, r.content(0), true))
+	r.cancel()
+	close(resume)
+
+	r.must(r.restart().awaitLoaded())
+	if r.hits(0, 1) != 1 {
+		t.Error("the write is not cached")
+	}
+}
+
+// TestEvictSegment checks what the evictor does for starved writers.
+func TestEvictSegment(t *testing.T) {
+	r := newPackRig(t, 16<<20).restart()
+	r.fill(0, 500)
+	r.Free(1, 0)
+	r.pin(1, true)
+
+	before := r.tiers[0].Used()
+	r.space.evictSegment(0)
+	r.await("the segment is free", func() bool { return before-r.tiers[0].Used() > r.index.segmentBytes(0)*9/10 })
+	if r.hits(0, 50) != 1 || r.hits(100, 500) != 400 {
+		t.Errorf("%d files are left", r.NumBlocks())
+	}
 }
 
 // TestLoweredCapacity checks that a tier shrinks although a large segment has pinned files.

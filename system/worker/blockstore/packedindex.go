@@ -29,6 +29,7 @@ type packedIndex struct {
 	// loading is set while indexes are read in the background. Writes keep their backing files
 	// meanwhile, which take precedence over an earlier attempt that is still to be loaded.
 	loading bool
+	replays []packedChange // the changes that were made while loading, in order
 }
 
 // origin is the directory under which a file was last accessed, and the share that pays for it.

@@ -86,7 +86,6 @@
 package blockstore
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -323,15 +322,12 @@ func (s *Store) Promote(ref *Ref, offset int64) bool {
 // read are freed by their last reader, and uncommitted writes are not affected. The space of a
 // packed file is freed with its segment.
 func (s *Store) Free(inode dfs.InodeID, version uint32) {
-	_ = s.awaitLoaded() // A file that is not loaded then stays until it is evicted.
-	defer s.disk.flushSegments()
+	defer s.changePacked(inode, version, func(p *packedFile) {
+		s.index.revokePacked(p)
+		s.space.wakeEvictor.TrySend(struct{}{})
+	})
 
 	s.index.mu.Lock()
-	for _, p := range s.index.packedVersions(inode, version) {
-		s.index.revokePacked(&p)
-		s.space.wakeEvictor.TrySend(struct{}{})
-	}
-
 	var idle []blockHandle
 	for _, f := range s.index.versions(inode, version) {
 		for _, index := range f.indexes() {
@@ -353,7 +349,6 @@ func (s *Store) Free(inode dfs.InodeID, version uint32) {
 // SetPinned pins or unpins a cached file version, or all versions if version is 0. An error means
 // that a header could not be written; the flag then lasts only until restart.
 func (s *Store) SetPinned(ctx context.Context, inode dfs.InodeID, version uint32, pinned bool) error {
-	loadErr := s.awaitLoaded()
 	err := s.updateFlags(ctx, inode, version, func(f *file) {
 		if f.pinned != pinned {
 			f.pinned = pinned
@@ -361,14 +356,8 @@ func (s *Store) SetPinned(ctx context.Context, inode dfs.InodeID, version uint32
 		}
 	})
 
-	s.index.mu.Lock()
-	for _, p := range s.index.packedVersions(inode, version) {
-		s.index.setPackedPin(&p, pinned)
-	}
-	s.index.mu.Unlock()
-
-	s.disk.flushSegments()
-	return cmp.Or(loadErr, err)
+	s.changePacked(inode, version, func(p *packedFile) { s.index.setPackedPin(p, pinned) })
+	return err
 }
 
 // SetPersisted marks a file version as present in the under store, which makes its blocks
