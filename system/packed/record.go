@@ -118,6 +118,7 @@ func (r Record) Read(segment io.ReaderAt, p []byte, offset int64) (crc uint32, e
 	} else {
 		err = errors.Join(readFull(segment, header, r.Offset), readFull(segment, data[from:to], r.Offset+start+from))
 	}
+
 	if err != nil {
 		return 0, err
 	}

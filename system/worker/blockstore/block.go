@@ -12,9 +12,10 @@ import (
 	"github.com/forebay/forebay/system/worker/internal/slots"
 )
 
-// file is the in-memory state of one file version that has backing files, guarded by the index's mu. A file stays in the
-// index as long as anything refers to it: an operation, a block, a busy marker or a backing file in
-// use. This ensures that each ID has only one file struct, and therefore only one lock.
+// file is the in-memory state of one file version that has backing files, guarded by the index's
+// mu. A file stays in the index as long as anything refers to it: an operation, a block, a busy
+// marker or a backing file in use. This ensures that each ID has only one file struct, and
+// therefore only one lock.
 type file struct {
 	id          dfs.FileVersion
 	geometry    geometry

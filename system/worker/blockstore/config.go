@@ -13,11 +13,11 @@ import (
 type Config struct {
 	Tiers  []tier.Config // fastest first
 	Policy string        // see eviction.New
-	// PackBelowBytes is the length below which persisted files are packed into segments. The default
-	// and the maximum are 1 MiB. A negative value disables packing.
+	// PackBelowBytes is the length below which persisted files are packed into segments. The
+	// default and the maximum are 1 MiB. A negative value disables packing.
 	PackBelowBytes int64
-	// EagerIndexBytes is how much of the segments' indexes Open reads before it returns. The default
-	// is 64 MiB, or about two million files.
+	// EagerIndexBytes is how much of the segments' indexes Open reads before it returns. The
+	// default is 64 MiB, or about two million files.
 	EagerIndexBytes int64
 	// MaxOpenFiles limits how many cached files are open at once. Each uses two descriptors, for
 	// its data file and its meta file. As many further descriptors are used for segments. The

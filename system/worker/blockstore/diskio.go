@@ -356,6 +356,7 @@ func (d *diskIO) failTier(tierIndex int, cause error) {
 			}
 		}
 	}
+
 	segments := d.index.segmentsOf(tierIndex)
 	d.index.mu.Unlock()
 

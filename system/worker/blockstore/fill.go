@@ -37,6 +37,7 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 		s.Counters.Filled.Add(1)
 		return true
 	}
+
 	s.Counters.FillsRefused.Add(1)
 	return false
 }
@@ -174,8 +175,8 @@ func (s *Store) reserveFill(
 
 // WriteBack flushes a range within one block to disk and drops the range from the kernel's page
 // cache (see disk.WriteBacker). It is advisory and does not count as an access. It skips
-// packed files, and unpersisted files: the kernel reports a write error only once, and that error must reach the sync
-// in Commit rather than be consumed here.
+// packed files, and unpersisted files: the kernel reports a write error only once, and that error
+// must reach the sync in Commit rather than be consumed here.
 func (s *Store) WriteBack(ctx context.Context, ref *Ref, offset, length int64) {
 	index, _ := ref.geometry().locate(offset)
 	s.index.mu.Lock()

@@ -13,9 +13,10 @@ import (
 	"github.com/forebay/forebay/system/worker/internal/slots"
 )
 
-// This file finds idle blocks, which here include packed files. The time of a block's last read is not enough for that, because a
-// training job reads each of its files only once in an epoch, which may last for hours. What shows
-// that such a file is in use is that the job keeps reading the files next to it.
+// This file finds idle blocks, which here include packed files. The time of a block's last read is
+// not enough for that, because a training job reads each of its files only once in an epoch, which
+// may last for hours. What shows that such a file is in use is that the job keeps reading the files
+// next to it.
 //
 // A cold access is a fill, a write, or a read of a block that has not been read for coldAfter. A
 // block is idle if, for idleAfter,

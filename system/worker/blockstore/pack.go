@@ -29,7 +29,8 @@ func (s *Store) fillPacked(ctx context.Context, ref *Ref, data []byte, wait time
 	ix := s.index
 	spec := recordSpec{file: ref.File, length: ref.Length, flags: ref.entryFlags()}
 	shareOf := func() *share { return ix.shares.of(ref.dir()) }
-	class, bytes := spec.flags.class(), packedUsage(ref.Length)
+	class := spec.flags.class()
+	bytes := packedUsage(ref.Length)
 
 	ix.mu.Lock()
 	if ix.packed.files >= maxPackedFiles || !s.space.makeRoom(shareOf, bytes, func() *block { return nil }) {
@@ -94,6 +95,7 @@ func (s *Store) readPacked(ref *Ref, offset int64, p []byte) (crc uint32, hit bo
 		s.Counters.Misses.Add(1)
 		return 0, false, nil
 	}
+
 	if err := s.tiers[f.seg.tier].Stalled(); err != nil && ref.Persisted {
 		s.index.mu.Unlock()
 		return 0, false, err
@@ -114,6 +116,7 @@ func (s *Store) readPacked(ref *Ref, offset int64, p []byte) (crc uint32, hit bo
 	case err != nil:
 		return 0, false, err
 	}
+
 	s.Counters.Hits.Add(1)
 	return crc, true, nil
 }
@@ -156,6 +159,7 @@ func (m *spaceManager) moveAndUnlock(p packedFile, target int, to stream, reserv
 		ix.mu.Unlock()
 		return false
 	}
+
 	from.refs++
 	ix.mu.Unlock()
 	defer m.disk.releaseSegment(a.seg)
@@ -192,7 +196,8 @@ func (m *spaceManager) copyInto(a allocation, read func([]byte) (crc uint32, err
 // evictPackedAndUnlock implements evictAndUnlock for a packed file.
 func (m *spaceManager) evictPackedAndUnlock(p packedFile, mayDrop bool) bool {
 	ix := m.index
-	id, from := p.file(), p.seg.tier
+	id := p.file()
+	from := p.seg.tier
 	if below := m.demotionTarget(from, p.used()); below >= 0 {
 		if m.moveAndUnlock(p, below, newFiles, m.tiers[below].Reserve) {
 			m.counters.DemotedBlocks.Add(1)
@@ -308,6 +313,7 @@ func (m *spaceManager) pack(f *file) {
 		ix.mu.Unlock()
 		return
 	}
+
 	b.refs++
 	page := b.pageInfo(f.geometry, 0)
 	ix.mu.Unlock()

@@ -126,7 +126,8 @@ func (r *packRig) await(what string, done func() bool) {
 
 	for {
 		r.index.mu.Lock()
-		ok, freed := done(), r.index.spaceFreed
+		ok := done()
+		freed := r.index.spaceFreed
 		r.index.mu.Unlock()
 		if ok {
 			return
@@ -186,6 +187,7 @@ func (r *packRig) checkAccounts() {
 			used[f.blocks.get(index).tier] += f.blocks.get(index).used
 		}
 	}
+
 	for _, sh := range ix.shares.all {
 		if sh.used() != charged[sh] {
 			r.t.Errorf("share %d is charged %d bytes for %d", sh.id, sh.used(), charged[sh])
@@ -201,6 +203,7 @@ func (r *packRig) checkAccounts() {
 				r.t.Errorf("a segment with %d live bytes: %+v", live[seg], seg)
 			}
 		}
+
 		if used[i] != t.Used() || dead != ix.packed.tiers[i].deadBytes {
 			r.t.Errorf("tier %d counts %d bytes for %d, or not %d dead ones", i, t.Used(), used[i], dead)
 		}
@@ -243,10 +246,12 @@ func TestHolesSpareCompaction(t *testing.T) {
 	for i := range files / 2 {
 		r.Free(dfs.InodeID(2*i+1), 0)
 	}
+
 	for range 2 {
 		r.checkAccounts()
 		_, allocated := r.onDisk()
-		used, written := r.tiers[0].Used(), r.Counters.WrittenBytes.Load()
+		used := r.tiers[0].Used()
+		written := r.Counters.WrittenBytes.Load()
 		if used > files*53_000 || allocated > used+segmentOverheadBytes || written > files*101_000 {
 			t.Errorf("%d bytes on disk count as %d, and %d were written", allocated, used, written)
 		}
@@ -559,7 +564,8 @@ func TestPackedConcurrently(t *testing.T) {
 }
 
 func (r *packRig) randomOperation(rng *rand.Rand, i int) {
-	ref, ctx := r.ref(i), r.t.Context()
+	ref := r.ref(i)
+	ctx := r.t.Context()
 	switch rng.IntN(16) {
 	case 0:
 		r.Free(ref.File.Inode, 0)

@@ -115,6 +115,7 @@ func (s *Store) ListBlocks(from Cursor, limit int) (batch []CachedFile, next Cur
 		}
 		return !more
 	})
+
 	if more {
 		return batch, next, more
 	}

@@ -296,6 +296,7 @@ func (d *diskIO) unrefSegment(seg *segment) {
 		seg.members = nil
 	}
 	ix.mu.Unlock()
+
 	if !unused {
 		return
 	}

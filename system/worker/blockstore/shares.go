@@ -84,8 +84,8 @@ type shareSet struct {
 	roots      map[storeDir]*share
 	guaranteed float64 // the sum over all shares
 
-	// While reassigning is set, the files from cursor on, and the packed files from packedCursor on,
-	// may have the shares of an earlier table.
+	// While reassigning is set, the files from cursor on, and the packed files from packedCursor
+	// on, may have the shares of an earlier table.
 	reassigning  bool
 	cursor       dfs.FileVersion
 	packedCursor slots.Slot

@@ -150,7 +150,8 @@ func (m *spaceManager) evictTier(tierIndex int) {
 		if m.index.packed.loading { // The policies know only some of the files.
 			limit, begun = needed, false
 		}
-		used, live := t.Used(), m.index.liveBytes(tierIndex)
+		used := t.Used()
+		live := m.index.liveBytes(tierIndex)
 		m.index.mu.Unlock()
 
 		full := used > limit

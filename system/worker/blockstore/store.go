@@ -20,10 +20,10 @@
 // record, and then repoints the entry if that is still the same. See compact.go for how space is
 // reclaimed, and load.go for a restart.
 //
-// Any other file version has backing files, at most one pair per tier. NAME.data is a sparse file with each page
-// at its file offset. NAME.meta has a header and one record of checksums per page (layout.go). All
-// pages of a block are on one tier. Eviction punches holes, and removes the pair with its last
-// block.
+// Any other file version has backing files, at most one pair per tier. NAME.data is a sparse file
+// with each page at its file offset. NAME.meta has a header and one record of checksums per page
+// (layout.go). All pages of a block are on one tier. Eviction punches holes, and removes the pair
+// with its last block.
 //
 // # Invariants
 //
@@ -245,6 +245,7 @@ func (s *Store) Close() {
 	for _, b := range open {
 		idle = append(idle, b.detachIfIdle()...)
 	}
+
 	for _, f := range s.disk.openSegments {
 		idle = append(idle, f.detachIfIdle()...)
 	}

@@ -179,7 +179,8 @@ func (e *Epoch[K]) Evict(evictable func(K) bool) (K, bool) {
 	}
 
 	for i := e.q.tail; i != none; {
-		key, newer := e.a.At(i).key, e.a.At(i).prev
+		key := e.a.At(i).key
+		newer := e.a.At(i).prev
 		if !e.spare(i) && evictable(key) {
 			e.Remove(key)
 			return key, true
@@ -208,7 +209,8 @@ func (e *Epoch[K]) evictNewest(evictable func(K) bool) (K, bool) {
 // evictFrom evicts the newest key from the entry i on whose age is in [minAge, endAge).
 func (e *Epoch[K]) evictFrom(i int32, minAge, endAge uint32, evictable func(K) bool) (K, bool) {
 	for i != none && e.age(i) < endAge {
-		key, older := e.a.At(i).key, e.a.At(i).next
+		key := e.a.At(i).key
+		older := e.a.At(i).next
 		if e.age(i) >= minAge && !e.spare(i) && evictable(key) {
 			e.Remove(key)
 			return key, true

@@ -67,6 +67,7 @@ func TestSmallerCapacity(t *testing.T) {
 	if tr.Reserve(1) || !tr.OverHigh() || !tr.OverLow() || tr.BelowHigh(0) {
 		t.Error("an overcommitted tier has space")
 	}
+
 	tr.Release(4 * mib)
 	if !tr.Reserve(tr.Usable()-mib) || tr.Reserve(1) {
 		t.Error("free space does not match what was released")
