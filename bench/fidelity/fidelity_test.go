@@ -119,7 +119,10 @@ func TestParametersHaveEffect(t *testing.T) {
 			m.Operations[model.List] = model.Operation{ServerEntryNs: 1e4}
 		}},
 		{"journal's sync", write(dfs.WriteMustCache), func(m *model.Model) { m.Journal.SyncNs *= 5 }},
-		{"journal's entry", write(dfs.WriteMustCache), func(m *model.Model) { m.Journal.EntryNs *= 10 }},
+		// This case writes no data, because waiting for a worker's sync can hide the entries.
+		{"journal's entry", Workload{Op: opMkdir, Callers: 1, Workers: 1, Ops: 8}, func(m *model.Model) {
+			m.Journal.EntryNs *= 10
+		}},
 		{"sync", write(dfs.WriteMustCache), func(m *model.Model) { m.Disk.SyncNs *= 5 }},
 		{"disk's rate", write(dfs.WriteMustCache), func(m *model.Model) { m.Disk.BytesPerSecond /= 20 }},
 		{"commit", write(dfs.WriteThrough), func(m *model.Model) { m.Store.CommitNs *= 5 }},

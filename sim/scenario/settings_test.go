@@ -13,7 +13,7 @@ func smallWith(args string) (*spec.Scenario, error) {
 	if err != nil {
 		return nil, err
 	}
-	args = "workerCache=1MiB workload.scale=0.3 workload.threads=4 " + args
+	args = "workerCache=1536KiB workload.scale=0.3 workload.threads=4 " + args
 	settings, err := spec.ParseSettings(strings.Fields(args))
 	if err != nil {
 		return nil, err

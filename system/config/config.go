@@ -177,7 +177,7 @@ type Root struct {
 	Sync string `yaml:"sync" doc:"initial sync interval of the root mount: auto, a duration or never; change it with 'forebay fs mount update'"`
 }
 
-// Block configures the block size of new files, and the block map. Existing files keep their block
+// Block configures the block size of new files. Existing files keep their block
 // size.
 type Block struct {
 	Size Size `yaml:"size" doc:"default block size of new files"`

@@ -22,6 +22,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/testenv"
+	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
 // readerHost opens files as a given user, and counts its client's lookups. Its clock is stopped, so
@@ -83,6 +84,7 @@ type packedReads struct {
 	dir           string
 	h             *readerHost
 	owner, reader *client.Client
+	store         *blockstore.Store
 	files         []*dfs.FileStatus
 }
 
@@ -96,6 +98,7 @@ func newPackedReads(t *testing.T, uid int, lengths ...int64) *packedReads {
 	c, owner := up(t, UpConfig{Dir: r.dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "256MiB"})
 	t.Cleanup(func() { down(t, c, owner) })
 	r.owner = owner
+	r.store = c.workers[0].worker.Store()
 
 	var err error
 	r.reader, err = hostclient.On(r.h, client.Config{Masters: c.Masters(), Identity: dfs.Identity{User: "ann"}})
@@ -201,6 +204,23 @@ func TestPackedShortCircuitReads(t *testing.T) {
 		t.Error("damaged records were not detected")
 	}
 	testenv.Until(t, "the new locations are known", r.epoch)
+}
+
+// TestEvictedRecordsAreCachedAgain checks that a client does not go on reading dead records, which
+// would keep files that are in use, or pinned, out of the cache.
+func TestEvictedRecordsAreCachedAgain(t *testing.T) {
+	r := newPackedReads(t, os.Geteuid(), 1000, 2000, 200_000)
+	testenv.Until(t, "all locations are known", r.epoch)
+	reread, pinned := r.files[0], r.files[1]
+	cached := func(s *dfs.FileStatus) bool { return len(r.store.CachedBlocks(s.File()).Blocks) > 0 }
+
+	r.store.DropReplicas(reread.File(), []uint32{0})
+	testenv.Until(t, "a reread file is cached again", func() bool { r.read(reread); return cached(reread) })
+
+	r.store.DropReplicas(pinned.File(), []uint32{0})
+	pinned.Pinned = true
+	r.read(pinned)
+	testenv.Until(t, "one read has cached a pinned file", func() bool { return cached(pinned) })
 }
 
 // TestPackedReadsOfAnotherUser checks that a local user other than the worker's gets no access to a

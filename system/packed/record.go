@@ -31,8 +31,8 @@ const (
 	MaxFileBytes = dfs.PageSizeBytes - 1
 )
 
-// ErrMismatch means that a segment does not hold the expected record. It is damaged, or the worker
-// has removed the segment.
+// ErrMismatch means that a segment does not hold the expected record. The record is damaged, or the
+// worker has invalidated it or freed its space.
 var ErrMismatch = errors.New("the record does not match its checksums")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

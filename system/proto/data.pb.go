@@ -2288,7 +2288,10 @@ func (x *LocalFileReads) GetFromKernel() bool {
 }
 
 type ReportLocalReadsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The indexes of the request's small files that are no longer cached. Their dead records may
+	// still be readable, but the client must forget them, so that its next read caches them again.
+	Evicted       []uint32 `protobuf:"varint,1,rep,packed,name=evicted,proto3" json:"evicted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2321,6 +2324,13 @@ func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ReportLocalReadsResponse.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsResponse) Descriptor() ([]byte, []int) {
 	return file_data_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *ReportLocalReadsResponse) GetEvicted() []uint32 {
+	if x != nil {
+		return x.Evicted
+	}
+	return nil
 }
 
 type UpdateBackingFileRequest struct {
@@ -3298,8 +3308,9 @@ const file_data_proto_rawDesc = "" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12)\n" +
 	"\x06ranges\x18\x04 \x03(\v2\x11.forebay.v1.RangeR\x06ranges\x12\x1f\n" +
 	"\vfrom_kernel\x18\x05 \x01(\bR\n" +
-	"fromKernel\"\x1a\n" +
-	"\x18ReportLocalReadsResponse\"z\n" +
+	"fromKernel\"4\n" +
+	"\x18ReportLocalReadsResponse\x12\x18\n" +
+	"\aevicted\x18\x01 \x03(\rR\aevicted\"z\n" +
 	"\x18UpdateBackingFileRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x125\n" +
 	"\x06action\x18\x02 \x01(\x0e2\x1d.forebay.v1.BackingFileActionR\x06action\"K\n" +

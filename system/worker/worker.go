@@ -5,9 +5,10 @@
 //
 // A worker serves cached data without a master, and needs one only to look up under-store mounts
 // and to check credentials (see authority.go).
-// The master treats block locations as soft state: the worker sends a full block report when it
-// registers and incremental changes in heartbeats. It registers again when the master requests it
-// or when the store's change set overflows.
+// The master treats block locations as soft state: when the worker registers, it reports the files
+// that are unpersisted, are pinned or match the report filter, and then their changes in
+// heartbeats. The leader asks about other files with FindBlocks. The worker registers again when
+// the master requests it or when the store's change set overflows.
 //
 // # Invariants
 //

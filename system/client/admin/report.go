@@ -67,7 +67,7 @@ type WorkerState string
 
 // The states of a worker.
 const (
-	// WorkerRegistering serves requests, but has not yet reported all of its blocks.
+	// WorkerRegistering serves requests, but has not yet finished its block report.
 	WorkerRegistering WorkerState = "registering"
 	WorkerLive        WorkerState = "live"
 	// WorkerLost has sent no heartbeat within master.worker.lost.timeout.

@@ -12,7 +12,8 @@ import (
 // A budget bounds the write amplification. Each byte that leaves a tier lets compaction copy
 // copiesPerDeadByte bytes, so a tier writes at most 1 + copiesPerDeadByte times what it admits.
 // While the budget does not cover a segment, the evictor evicts more, which adds to the budget and
-// makes the segments sparser. Only if nothing can be evicted does compaction exceed the budget.
+// makes the segments sparser. Compaction exceeds the budget only if nothing can be evicted, if the
+// disk is full, or for FreeNewer.
 const (
 	copiesPerDeadByte = 1.5
 
@@ -26,8 +27,8 @@ const (
 
 var probeCompacted = host.NewProbe("a segment is compacted")
 
-// earnCopies adds to a tier's budget for compaction. The caller must hold mu.
-func (ix *memIndex) earnCopies(tierIndex int, deadBytes int64) {
+// addCopyBudget adds to a tier's budget for compaction. The caller must hold mu.
+func (ix *memIndex) addCopyBudget(tierIndex int, deadBytes int64) {
 	set := &ix.packed.tiers[tierIndex]
 	set.copyBudget = min(set.copyBudget+int64(copiesPerDeadByte*float64(deadBytes)), ix.tiers[tierIndex].Capacity())
 }
@@ -38,8 +39,8 @@ func (ix *memIndex) liveBytes(tierIndex int) int64 {
 	return ix.tiers[tierIndex].Used() - ix.packed.tiers[tierIndex].deadBytes
 }
 
-// affordable reports whether the budget covers a segment. The caller must hold mu.
-func (ix *memIndex) affordable(seg *segment) bool {
+// withinBudget reports whether the budget covers a segment. The caller must hold mu.
+func (ix *memIndex) withinBudget(seg *segment) bool {
 	return seg.liveBytes <= ix.packed.tiers[seg.tier].copyBudget
 }
 
@@ -76,7 +77,7 @@ func (m *spaceManager) idleCandidate(tierIndex int) (best *segment, again bool) 
 
 	for _, seg := range ix.segmentsOf(tierIndex) {
 		quiet := now.Sub(seg.shrankAt).Abs() >= evictInterval
-		if quiet && ix.affordable(seg) && m.mayCompact(seg, max(deadWhenIdle, best.deadFraction())) {
+		if quiet && ix.withinBudget(seg) && m.mayCompact(seg, max(deadWhenIdle, best.deadFraction())) {
 			best = seg
 		}
 	}
@@ -94,7 +95,8 @@ func (m *spaceManager) mayCompact(seg *segment, minDead float64) bool {
 		return false
 	}
 	t := m.tiers[seg.tier]
-	return t.Accepting() == nil && (m.needsOverdraft(seg) || t.Used()+seg.liveBytes+segmentOverheadBytes <= t.Capacity())
+	return t.Accepting() == nil &&
+		(m.mayExceedCapacity(seg) || t.Used()+seg.liveBytes+segmentOverheadBytes <= t.Capacity())
 }
 
 // compactSparsest compacts the sparsest segment of a tier if mayCompact and accept, which is called
@@ -108,8 +110,8 @@ func (m *spaceManager) compactSparsest(tierIndex int, minDead float64, accept fu
 	return ok && m.compact(seg)
 }
 
-// The evictor calls evictSegment once writers have lacked space for WriteWait/writeWaitShare.
-const writeWaitShare = 20
+// The evictor calls evictSegment once writers have lacked space for WriteWait/writeWaitDivisor.
+const writeWaitDivisor = 20
 
 // evictSegment frees the sparsest segment of a tier quickly, regardless of the order of the
 // policies, whose victims may be scattered over millions of files. It keeps the files that are
@@ -132,12 +134,12 @@ func (m *spaceManager) evictSegment(tierIndex int) {
 		m.counters.EvictedBytes.Add(p.used())
 		return true
 	})
-	m.compactSparsest(tierIndex, deadWhenFull, ix.affordable)
+	m.compactSparsest(tierIndex, deadWhenFull, ix.withinBudget)
 }
 
-// needsOverdraft reports whether the compaction of a segment may exceed the tier's capacity. After
-// the capacity was lowered, there is no other way to get below it. The caller must hold mu.
-func (m *spaceManager) needsOverdraft(seg *segment) bool {
+// mayExceedCapacity reports whether the compaction of a segment may exceed the tier's capacity.
+// After the capacity was lowered, there is no other way to get below it. The caller must hold mu.
+func (m *spaceManager) mayExceedCapacity(seg *segment) bool {
 	t := m.tiers[seg.tier]
 	return t.Used() > t.Capacity() || (seg.live > 1 && seg.records.size > m.index.segmentBytes(seg.tier))
 }
@@ -153,7 +155,7 @@ func (m *spaceManager) compact(seg *segment) bool {
 	defer ix.mu.Unlock()
 
 	reserve := t.ReserveSpare
-	if m.needsOverdraft(seg) {
+	if m.mayExceedCapacity(seg) {
 		reserve = func(bytes int64) bool { t.ForceReserve(bytes); return true }
 	}
 	set.seal(seg)

@@ -35,7 +35,7 @@ type memIndex struct {
 	// passthrough has the size of each data file that a FUSE mount may be using for passthrough.
 	passthrough map[*filePair]int64
 	// spaceFreed wakes writers that wait for space. It is set and replaced whenever a busy marker
-	// is cleared or a segment is removed.
+	// is cleared or a segment releases space.
 	spaceFreed host.Event
 }
 

@@ -20,7 +20,7 @@ import (
 // first indexes before it serves, and the others in the background. Until then their files miss.
 // No record is ever appended to a segment of an earlier process.
 const (
-	// minIndexCostBytes is what an index counts for at least toward Config.EagerIndexBytes.
+	// minIndexCostBytes is the minimum that one index is charged against Config.EagerIndexBytes.
 	minIndexCostBytes = 64 << 10
 	// maxIndexBytes is far more than compaction lets an index grow to.
 	maxIndexBytes = 4 * maxSegmentBytes
@@ -41,7 +41,7 @@ func (s *Store) findSegments(ctx context.Context, tierIndex int) error {
 	for _, name := range names {
 		var sequence uint64
 		var salt uint32
-		if _, err := fmt.Sscanf(name, segmentName, &sequence, &salt); err != nil {
+		if _, err := fmt.Sscanf(name, segmentNameFormat, &sequence, &salt); err != nil {
 			continue
 		}
 		if err := ctx.Err(); err != nil {
@@ -50,13 +50,13 @@ func (s *Store) findSegments(ctx context.Context, tierIndex int) error {
 
 		if seg := s.index.newSegment(tierIndex, sequence, salt); seg.index.path != previous {
 			previous = seg.index.path
-			s.adoptSegment(seg)
+			s.recoverSegment(seg)
 		}
 	}
 	return nil
 }
 
-func (s *Store) adoptSegment(seg *segment) {
+func (s *Store) recoverSegment(seg *segment) {
 	t := s.tiers[seg.tier]
 	records, recordsErr := t.FS().Stat(seg.records.path)
 	index, indexErr := t.FS().Stat(seg.index.path)
@@ -119,15 +119,20 @@ func (s *Store) finishLoading(segments []*segment) {
 	}
 
 	s.index.mu.Lock()
-	for p := &s.index.packed; len(p.replays) > 0; s.index.mu.Lock() {
+	p := &s.index.packed
+	for len(p.replays) > 0 {
 		s.index.apply(p.replays[0])
 		p.replays = p.replays[1:]
 		s.index.mu.Unlock()
 		s.disk.flushSegments()
+		s.index.mu.Lock()
 	}
 
-	s.index.packed.replays = nil
-	s.index.packed.loading = false
+	p.replays = nil
+	p.loading = false
+	if p.unreported {
+		s.index.changes = changeSet{overflow: true}
+	}
 	if s.index.shares.generation > 0 {
 		s.index.shares.startReassigning()
 	}
@@ -156,7 +161,8 @@ func (ix *memIndex) apply(c packedChange) {
 }
 
 // changePacked calls change under mu for a packed version of an inode, or for all if version is 0.
-// If segments are still loading, it repeats that afterwards.
+// If segments are still loading, it repeats the change after the last one. Until then, newly loaded
+// files are served unchanged, and Close discards the repetition.
 func (s *Store) changePacked(inode dfs.InodeID, version uint32, change func(*packedFile)) {
 	c := packedChange{inode, version, change}
 	p := &s.index.packed
@@ -229,7 +235,7 @@ func (s *Store) loadSegment(seg *segment) bool {
 	// A file system that compresses, or a crash, also leaves space unallocated.
 	seg.holeBytes = min(seg.holeBytes, punchable, seg.deadBytes)
 	ix.addDead(seg, max(unlisted, 0)+int64(index.Updates)*packed.EntryBytes-seg.holeBytes)
-	ix.earnCopies(seg.tier, seg.deadBytes)
+	ix.addCopyBudget(seg.tier, seg.deadBytes)
 
 	grown := max(seg.usage()-seg.reserved, 0)
 	seg.reserved += grown
@@ -315,7 +321,7 @@ func (s *Store) FreeNewer(firstInode dfs.InodeID, baseVersion uint32) error {
 	return s.syncDirectories()
 }
 
-// segmentsWith returns the segments whose field newest satisfies isNewer.
+// segmentsWith returns the segments that may hold a record, live or dead, that satisfies isNewer.
 func (s *Store) segmentsWith(isNewer func(dfs.FileVersion) bool) (segments []*segment) {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()

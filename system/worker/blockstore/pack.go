@@ -253,8 +253,8 @@ func (m *spaceManager) promotePacked(ref *Ref) bool {
 	return moved
 }
 
-// recordRead is like block.recordRead.
-func (e *entry) recordRead(now time.Time, bytes int64) (hot bool) {
+// addHotness is like block.addHotness.
+func (e *entry) addHotness(now time.Time, bytes int64) (hot bool) {
 	const threshold = hotReads * wholeFile
 	minute := uint8(now.Unix() / 60)
 	hotness := int64(e.hotness>>(minute-e.minute)) + readWeight(bytes, diskUsage(e.length()), wholeFile)

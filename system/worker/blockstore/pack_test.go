@@ -292,7 +292,8 @@ func TestPackedChurn(t *testing.T) {
 		if amplification > 2.6 || utilization < 0.6 || allocated > min(r.tiers[0].Used(), capacity) {
 			t.Errorf("%s: out of bounds, with %d bytes on disk", policy, allocated)
 		}
-		if n := r.restart().hits(files, files+pinned); n != pinned || r.UnevictableBytes()[0] != pinned*packedUsage(4096) {
+		if n := r.restart().hits(files, files+pinned); n != pinned ||
+			r.UnevictableBytes()[0] != pinned*packedUsage(4096) {
 			t.Errorf("%s: %d pinned files are left, with %v bytes", policy, n, r.UnevictableBytes())
 		}
 	}
@@ -396,7 +397,8 @@ func TestRewriteOfPackedFile(t *testing.T) {
 	r.must(r.write(0, make([]byte, 4096), true))
 
 	seg := r.segmentsWith(anyFile)[0]
-	r.must(errors.Join(seg.records.file.Sync(), seg.index.file.Sync(), r.syncDirectories(), disk.SyncDir(memory, "/tier")))
+	r.must(errors.Join(seg.records.file.Sync(), seg.index.file.Sync()))
+	r.must(errors.Join(r.syncDirectories(), disk.SyncDir(memory, "/tier")))
 	r.must(r.write(0, r.content(0), true))
 
 	r.fs = memory.CrashClone(vfs.CrashCloneCfg{})
@@ -590,7 +592,8 @@ func (r *packRig) randomOperation(rng *rand.Rand, i int) {
 	case 7:
 		team := uint64(i % 2)
 		r.SetShares(&proto.ShareTable{Version: team + 1, Entries: []*proto.ShareTable_Entry{{
-			Id: team + 1, Guaranteed: 0.2, Max: 0.5, Roots: []*proto.ShareTable_Root{{UfsPath: fmt.Sprint("team", team)}},
+			Id: team + 1, Guaranteed: 0.2, Max: 0.5,
+			Roots: []*proto.ShareTable_Root{{UfsPath: fmt.Sprint("team", team)}},
 		}}})
 	default:
 		if r.hits(i, i+1) == 0 {

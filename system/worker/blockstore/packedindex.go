@@ -30,6 +30,9 @@ type packedIndex struct {
 	// meanwhile, which take precedence over an earlier attempt that is still to be loaded.
 	loading bool
 	replays []packedChange // the changes that were made while loading, in order
+	// unreported is set if files were loaded faster than they could be reported. One registration
+	// then follows the loading, instead of one for each overflow of the changes.
+	unreported bool
 }
 
 // origin is the directory under which a file was last accessed, and the share that pays for it.
@@ -147,7 +150,12 @@ func (ix *memIndex) addPacked(seg *segment, r packed.Record, o origin, flags ent
 	p, _ := ix.packedAt(slot)
 	ix.attach(&p)
 	ix.trackUsage(&p)
-	ix.recordChange(p.id(), true)
+
+	if seg.loading && ix.packed.loading && len(ix.changes.blocks) >= ix.config.MaxChanges/2 {
+		ix.packed.unreported = true
+	} else {
+		ix.recordChange(p.id(), true)
+	}
 	if p.unread() {
 		ix.counters.PrefetchedBytes.Add(r.Length)
 	}
@@ -178,9 +186,9 @@ func (ix *memIndex) removePacked(p *packedFile) {
 	ix.packed.files--
 }
 
-// revokePacked is like removePacked, for a copy that may be wrong. Short-circuit readers remember
-// where records are, so the record itself must become unreadable.
-func (ix *memIndex) revokePacked(p *packedFile) {
+// invalidatePacked is like removePacked, for a copy that may be wrong. Short-circuit readers
+// remember where records are, so the record itself must become unreadable.
+func (ix *memIndex) invalidatePacked(p *packedFile) {
 	if p.seg.exposed {
 		ix.queueInvalidation(p.seg, p.record())
 	}
@@ -281,6 +289,9 @@ func (ix *memIndex) repoint(p *packedFile, to *segment, offset int64) {
 		ix.killRecord(from, p.record())
 		p.seg = to
 	} else {
+		if from.exposed {
+			ix.queueInvalidation(from, p.record())
+		}
 		ix.discardRecord(from, p.record())
 		ix.detach(p)
 		p.seg = to

@@ -43,7 +43,7 @@ func TestHotness(t *testing.T) {
 	} {
 		b, got := &block{used: diskUsage(tt.size)}, 0
 		for i := 1; i < 5000 && got == 0; i++ {
-			if b.recordRead(time.Unix(0, 0).Add(time.Duration(i)*tt.pause), tt.read) {
+			if b.addHotness(time.Unix(0, 0).Add(time.Duration(i)*tt.pause), tt.read) {
 				got = i
 			}
 		}

@@ -45,10 +45,10 @@ func (s *Store) RecordRead(ref *Ref, offset, bytes int64) (hot bool) {
 	defer s.index.mu.Unlock()
 
 	if p, ok := s.index.packedFor(ref); ok {
-		return p.seg.tier > 0 && p.recordRead(s.h.Now(), bytes) && s.space.mayPromotePacked(p)
+		return p.seg.tier > 0 && p.addHotness(s.h.Now(), bytes) && s.space.mayPromotePacked(p)
 	}
 	x := s.index.slowTierBlock(ref, offset)
-	return x.block != nil && x.block.recordRead(s.h.Now(), bytes) && s.space.mayPromote(x)
+	return x.block != nil && x.block.addHotness(s.h.Now(), bytes) && s.space.mayPromote(x)
 }
 
 var (

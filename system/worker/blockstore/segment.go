@@ -21,9 +21,9 @@ const SegmentDir = "segments"
 const (
 	recordsSuffix = ".pack"
 	indexSuffix   = ".index"
-	// segmentName formats a segment's sequence number and salt. Because of the salt, a path is
-	// never reused, even after the tier was emptied.
-	segmentName = "%012x-%08x"
+	// segmentNameFormat formats a segment's sequence number and salt. Because of the salt, a path
+	// is never reused, even after the tier was emptied.
+	segmentNameFormat = "%012x-%08x"
 
 	// A segment is full at 1/minSegments of its tier's capacity, or at maxSegmentBytes. That is
 	// less than the tier's spare space, into which compaction copies it.
@@ -184,7 +184,7 @@ func (ix *memIndex) segmentBytes(tierIndex int) int64 {
 // newSegment returns a segment that is not in the index yet.
 func (ix *memIndex) newSegment(tierIndex int, sequence uint64, salt uint32) *segment {
 	t := ix.tiers[tierIndex]
-	path := t.FS().PathJoin(t.Dir(), SegmentDir, fmt.Sprintf(segmentName, sequence, salt))
+	path := t.FS().PathJoin(t.Dir(), SegmentDir, fmt.Sprintf(segmentNameFormat, sequence, salt))
 	ix.packed.sequence = max(ix.packed.sequence, sequence)
 	return &segment{
 		tier: tierIndex, salt: salt,
@@ -268,7 +268,7 @@ func (ix *memIndex) killRecord(seg *segment, r packed.Record) {
 // discardRecord is killRecord for a record whose file leaves the tier.
 func (ix *memIndex) discardRecord(seg *segment, r packed.Record) {
 	ix.killRecord(seg, r)
-	ix.earnCopies(seg.tier, packedUsage(r.Length))
+	ix.addCopyBudget(seg.tier, packedUsage(r.Length))
 
 	if h := seg.holeOf(r); h.bytes > 0 && seg.live > 0 && !seg.loading {
 		set := &ix.packed.tiers[seg.tier]
@@ -304,7 +304,7 @@ func (ix *memIndex) logUpdate(p *packedFile, withOrigin bool) {
 	offset, bytes := seg.index.size, int64(len(items))
 	if seg.growIf(func(g *segment) { g.index.size += bytes }, ix.tiers[seg.tier].Reserve) {
 		ix.addDead(seg, bytes)
-		ix.earnCopies(seg.tier, bytes)
+		ix.addCopyBudget(seg.tier, bytes)
 		ix.queueWrite(seg, offset, items)
 	}
 }

@@ -11,8 +11,9 @@ import (
 	"github.com/forebay/forebay/system/packed"
 )
 
-// This file is the part of diskIO for segments. Its functions must be called without mu, and with a
-// reference to the segment. Segments are not synced, because they hold only persisted files.
+// This file is the part of diskIO for segments. Unless noted otherwise, its functions must be
+// called without mu, and with a reference to the segment. Segments are not synced, because they
+// hold only persisted files.
 
 // segmentFile is one of the two files of a segment. Its mutable fields are guarded by the index's
 // mu.
@@ -106,7 +107,8 @@ func (d *diskIO) releaseSegmentFile(f *segmentFile) {
 	closeAll(idle)
 }
 
-// trimOpenSegments is like trimOpenPairs, but picks the files that were opened first.
+// trimOpenSegments is like trimOpenPairs, but picks the files that were opened first. The caller
+// must hold mu.
 func (d *diskIO) trimOpenSegments() (idle []diskFile) {
 	for steps := len(d.openSegments); len(d.openSegments) > d.config.MaxOpenFiles && steps > 0; steps-- {
 		f := d.openSegments[0]

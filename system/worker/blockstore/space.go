@@ -166,7 +166,7 @@ func (m *spaceManager) evictTier(tierIndex int) {
 
 		if now := m.h.Now(); used <= needed {
 			servedAt = now
-		} else if now.Sub(servedAt) > m.config.WriteWait/writeWaitShare {
+		} else if now.Sub(servedAt) > m.config.WriteWait/writeWaitDivisor {
 			servedAt = now
 			m.evictSegment(tierIndex)
 		}
@@ -183,7 +183,7 @@ func (m *spaceManager) evictTier(tierIndex int) {
 // reclaimDeadSpace takes one step toward freeing the dead records of a full tier, and reports
 // whether there was one to take.
 func (m *spaceManager) reclaimDeadSpace(tierIndex int) bool {
-	return m.compactSparsest(tierIndex, deadWhenFull, m.index.affordable) ||
+	return m.compactSparsest(tierIndex, deadWhenFull, m.index.withinBudget) ||
 		m.evictOne(tierIndex, true) ||
 		m.compactSparsest(tierIndex, deadLastResort, func(seg *segment) bool {
 			return m.bytesWanted[tierIndex] > 0 || seg.deadFraction() >= deadWhenFull
@@ -365,10 +365,10 @@ func readWeight(bytes, size, fullRead int64) int64 {
 	return (min(diskUsage(bytes), size)*fullRead + size - 1) / size
 }
 
-// recordRead halves the block's hotness for each minute boundary since the last read, adds this
+// addHotness halves the block's hotness for each minute boundary since the last read, adds this
 // read, and reports whether the block is hot. The minute counter wraps to save memory, which at
 // worst promotes a block slightly early. The caller must hold mu.
-func (b *block) recordRead(now time.Time, bytes int64) (hot bool) {
+func (b *block) addHotness(now time.Time, bytes int64) (hot bool) {
 	minute := uint8(now.Unix() / 60)
 	hotness := int64(b.hotness>>(minute-b.minute)) + readWeight(bytes, max(b.dataBytes(), 1), fullReadHotness)
 	b.hotness, b.minute = uint16(min(hotness, hotThreshold)), minute

@@ -27,9 +27,9 @@
 //
 // # Invariants
 //
-//   - A page is served only if it matches the checksums in its record. A crash can leave data
-//     without a record (the page is absent) or a record without data (the page fails verification),
-//     but a torn page is never served.
+//   - A page is served only if it matches its checksums. A crash can leave data without checksums
+//     (the page is absent) or checksums without data (the page fails verification), but a torn page
+//     is never served.
 //   - A file version is either packed or has blocks. Unpersisted data is never packed, so no damage
 //     to a segment or its index can lose an acknowledged write.
 //   - The pages of a write become visible together, at Commit. No records are written before that.
@@ -321,10 +321,10 @@ func (s *Store) Promote(ref *Ref, offset int64) bool {
 // Free drops all blocks of a file version, or of all versions if version is 0, including pinned and
 // unpersisted blocks. It frees the space of unused blocks before it returns. Blocks that are being
 // read are freed by their last reader, and uncommitted writes are not affected. The space of a
-// packed file is freed with its segment.
+// packed file is freed by punching a hole, or later by compaction.
 func (s *Store) Free(inode dfs.InodeID, version uint32) {
 	defer s.changePacked(inode, version, func(p *packedFile) {
-		s.index.revokePacked(p)
+		s.index.invalidatePacked(p)
 		s.space.wakeEvictor.TrySend(struct{}{})
 	})
 

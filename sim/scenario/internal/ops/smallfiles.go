@@ -3,6 +3,7 @@ package ops
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/sim/oracle"
@@ -17,6 +18,9 @@ func compaction(ctx context.Context, u *user.User) error {
 	const written, kept = 12, 3
 	dir := u.Scratch()
 	steps := []func() error{func() error { return u.Client.Mkdir(ctx, string(dir), client.WithParents()) }}
+	remove := func(p dfs.Path) func() error {
+		return func() error { return u.Client.Remove(ctx, string(p), client.RemoveOptions{Recursive: p == dir}) }
+	}
 
 	var removals, reads []func() error
 	for i := range written {
@@ -25,7 +29,7 @@ func compaction(ctx context.Context, u *user.User) error {
 		steps = append(steps, func() error { return u.Put(ctx, f.Name, f) })
 
 		if i%(written/kept) != 0 {
-			removals = append(removals, func() error { return u.Client.Remove(ctx, string(f.Name), client.RemoveOptions{}) })
+			removals = append(removals, remove(f.Name))
 			continue
 		}
 		reads = append(reads,
@@ -33,8 +37,7 @@ func compaction(ctx context.Context, u *user.User) error {
 			func() error { checkSegmentSpace(u); return u.ReadAndCheck(ctx, f.Name, f) })
 	}
 
-	steps = append(append(steps, removals...), reads...)
-	steps = append(steps, func() error { return u.Client.Remove(ctx, string(dir), client.RemoveOptions{Recursive: true}) })
+	steps = append(slices.Concat(steps, removals, reads), remove(dir))
 	return u.RunSteps("compaction", dir, steps...)
 }
 

@@ -71,9 +71,11 @@ func New(view *session.View, following func(dfs.Path, int) []*dfs.FileStatus, tr
 		detector:       readahead.New(conn.Context, conn.Host, conn.Config.ReadaheadBytes),
 	}
 
+	e.localReads.locations = &e.shortCircuit.locations
 	e.lookups = newBatcher(conn, localTimeout, e.callLookUp)
 	e.cachedReads = newBatcher(conn, cachedReadTimeout, e.callReadCached)
 	e.readahead.limit = conn.Config.ReadBufferBytes
+
 	if transport != nil {
 		e.workers = transport.core.workers
 	} else {

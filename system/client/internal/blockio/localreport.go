@@ -24,8 +24,9 @@ const (
 // the reports only for statistics, eviction and prefetching, so a report that fails is dropped. A
 // localReporter is safe for concurrent use.
 type localReporter struct {
-	conn    *session.Conn
-	sending *host.Mutex // held during flush
+	conn      *session.Conn
+	sending   *host.Mutex // held during flush
+	locations *locationCache
 
 	mu      sync.Mutex
 	pending map[string][]*localReport // by the worker's address; nil if no flush is scheduled
@@ -110,7 +111,16 @@ func (r *localReporter) flush() {
 			continue
 		}
 		for _, report := range pending[address] {
-			_, _ = stub.ReportLocalReads(ctx, &report.request)
+			response, _ := stub.ReportLocalReads(ctx, &report.request)
+			r.forgetEvicted(report.request.Files, response.GetEvicted())
+		}
+	}
+}
+
+func (r *localReporter) forgetEvicted(files []*pb.LocalFileReads, evicted []uint32) {
+	for _, i := range evicted {
+		if i < uint32(len(files)) {
+			r.locations.remove(dfs.FileVersion{Inode: dfs.InodeID(files[i].File.Inode), Version: files[i].File.Version})
 		}
 	}
 }

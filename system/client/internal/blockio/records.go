@@ -38,7 +38,8 @@ type segment struct {
 
 type recordLocation struct {
 	segment *segment
-	offset  int64
+	offset  uint32
+	pinned  bool // whether the file was, at the time of the lookup
 }
 
 func newRecordCache() recordCache {
@@ -49,7 +50,7 @@ func newRecordCache() recordCache {
 }
 
 // put stores a packed extent, which the worker at address has returned at time now.
-func (c *recordCache) put(version dfs.FileVersion, address string, e *pb.LocalExtent, now time.Time) {
+func (c *recordCache) put(file *dfs.FileStatus, address string, e *pb.LocalExtent, now time.Time) {
 	name := segmentName{address, e.Path}
 	s := c.segments.Get(name)
 	if s == nil {
@@ -58,7 +59,7 @@ func (c *recordCache) put(version dfs.FileVersion, address string, e *pb.LocalEx
 
 	s.confirmed = now
 	c.segments.Put(name, s)
-	c.records.Put(version, recordLocation{s, e.RecordOffset})
+	c.records.Put(file.File(), recordLocation{s, uint32(e.RecordOffset), file.Pinned})
 }
 
 // get returns the location of a version, and reports whether it may be read without a lookup.

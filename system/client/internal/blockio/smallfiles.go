@@ -97,7 +97,12 @@ func (c *Client) readKnownRecord(file *dfs.FileStatus, p []byte) (address string
 		return "", false
 	}
 
-	record := packed.Record{File: file.File(), Offset: at.offset, Length: file.Length}
+	if file.Pinned && !at.pinned { // If it was evicted, this read must cache it again.
+		cache.remove(file.File())
+		return "", false
+	}
+
+	record := packed.Record{File: file.File(), Offset: int64(at.offset), Length: file.Length}
 	if err := record.ReadWhole(extentFile{c: c.core, path: at.segment.path}, p); err != nil {
 		cache.remove(file.File()) // Compaction has probably moved the record.
 		return "", false
@@ -259,7 +264,7 @@ func (c *locationCache) complete(p pendingLocation, address string, e *pb.LocalE
 	p.address, p.extent = address, e
 	if e.Packed {
 		c.entries.Delete(version)
-		c.records.put(version, address, e, p.started)
+		c.records.put(p.file, address, e, p.started)
 	}
 	return true
 }

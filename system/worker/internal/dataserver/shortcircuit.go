@@ -110,8 +110,9 @@ func (s *Server) ReportLocalReads(
 			int64(maxReportedBytes), maxReportedBlocks, maxReportedRanges))
 	}
 
+	response := &proto.ReportLocalReadsResponse{}
 	localBytes := q.Bytes
-	for _, f := range q.Files {
+	for i, f := range q.Files {
 		ref, _ := fetch.Ref(f.File) // validReport has checked it.
 		if f.FromKernel {
 			localBytes -= f.Bytes
@@ -123,6 +124,9 @@ func (s *Server) ReportLocalReads(
 
 		s.traffic.files.AddN(f.File, f.Bytes)
 		s.c.Store.CountRead(ref, f.Bytes, 0)
+		if ref.Length < dfs.PageSizeBytes && !s.c.Store.Has(ref, 0) {
+			response.Evicted = append(response.Evicted, uint32(i))
+		}
 		if promotedByReports(ref) {
 			s.c.Fetcher.RecordHit(ref, dfs.ReadType(f.ReadType), 0, f.Bytes)
 		}
@@ -136,7 +140,7 @@ func (s *Server) ReportLocalReads(
 	}
 
 	s.Counters.LocalBytes.Add(localBytes)
-	return &proto.ReportLocalReadsResponse{}, nil
+	return response, nil
 }
 
 // validReport reports whether q is within its bounds, its ranges lie within their files, and no

@@ -20,7 +20,8 @@ func TestTableAgainstMap(t *testing.T) {
 			found = table.Next(found)
 		}
 		if found != model[v] || table.Len() != len(model) {
-			t.Fatalf("step %d: %d is in slot %d of %d, want %d of %d", step, v, found, table.Len(), model[v], len(model))
+			t.Fatalf("step %d: %d is in slot %d of %d, want %d of %d",
+				step, v, found, table.Len(), model[v], len(model))
 		}
 
 		switch growing := step/30_000%2 == 0; {
