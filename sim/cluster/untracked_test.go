@@ -161,6 +161,11 @@ func TestReaderFindsReplacedVersion(t *testing.T) {
 	})
 	b.wantBlocks("replacing", 1, 7)
 
+	for _, w := range b.c.Workers { // The first lookup times out.
+		w.Pause()
+		b.w.Sched.After(3*time.Second, w.Resume)
+	}
+
 	b.step("read", func(context.Context) error {
 		_, err := io.CopyN(io.Discard, f, int64(len(large())))
 		return errors.Join(err, f.Close())
@@ -192,4 +197,75 @@ func TestRouteFindsMisplacedBlocks(t *testing.T) {
 		}
 		return conn.Close()
 	})
+}
+
+func (b *testCluster) freeAll() {
+	b.t.Helper()
+	b.step("free", func(ctx context.Context) error {
+		_, err := b.client.Free(ctx, "/", true, false)
+		return err
+	})
+}
+
+// TestLoadAfterFree checks that a free takes effect before it returns, and not again later.
+func TestLoadAfterFree(t *testing.T) {
+	const files = 300 // more than one call holds
+	b := newTestCluster(t, 1, Config{Workers: 3, Jobs: true})
+	b.write(0, files)
+	b.advance(15 * time.Second)
+
+	b.freeAll()
+	if n := b.blocksOnWorkers(); n != 0 {
+		t.Errorf("%d blocks are cached after the free", n)
+	}
+
+	b.runJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/"}})
+	b.wantBlocks("loading", 0, files)
+}
+
+// TestFreeAfterFailover checks that a free reaches a worker that is neither registered nor
+// reachable yet.
+func TestFreeAfterFailover(t *testing.T) {
+	b := newTestCluster(t, 1, Config{Masters: 3, Workers: 3})
+	b.write(0, 20)
+	b.advance(time.Minute)
+
+	b.c.Workers[0].Pause()
+	b.c.CrashMaster(b.c.Leader())
+	b.cachedBytes() // After this timeout, the leader does not call the worker.
+	b.freeAll()
+	b.c.Workers[0].Resume()
+
+	b.advance(time.Minute)
+	b.wantBlocks("freeing", 0, 0)
+}
+
+// TestHungWorkerWithoutBlocks checks that lookups end once they have found every block.
+func TestHungWorkerWithoutBlocks(t *testing.T) {
+	b := newTestCluster(t, 1, Config{Workers: 6})
+	var f *client.File
+	b.step("open", func(ctx context.Context) (err error) {
+		if err := b.client.WriteFile(ctx, "/f", data(1), client.WithWriteType(dfs.WriteAsyncThrough)); err != nil {
+			return err
+		}
+		f, err = b.client.Open(context.Background(), "/f")
+		return err
+	})
+
+	b.advance(20 * time.Second) // The file is persisted, and leaves the block map.
+	for i, w := range b.c.Workers {
+		if b.c.Worker(i).Store().NumBlocks() == 0 {
+			w.Pause()
+		}
+	}
+
+	began := b.w.Sched.Elapsed()
+	b.step("read", func(context.Context) error {
+		_, err := io.ReadAll(f)
+		return errors.Join(err, f.Close())
+	})
+	got, uncertain := b.cachedBytes()
+	if took := b.w.Sched.Elapsed() - began; got == 0 || uncertain || took > time.Second {
+		t.Errorf("%d bytes are cached after %v, uncertain: %v", got, took, uncertain)
+	}
 }

@@ -17,8 +17,8 @@ func (c *Client) Locate(ctx context.Context, name string) ([]dfs.BlockLocation, 
 }
 
 // Free evicts the cached data of the named file or tree, and returns the number of files affected.
-// It skips files that are not persisted, and pinned files unless force is set. Workers drop the
-// data shortly after Free returns.
+// It skips files that are not persisted, and pinned files unless force is set. It waits for the
+// workers, but one that does not answer within two seconds drops its copies later.
 func (c *Client) Free(ctx context.Context, name string, recursive, force bool) (int64, error) {
 	return c.counted(ctx, "free", name, &pb.Operation{Kind: &pb.Operation_Free{
 		Free: &pb.Free{Path: name, Recursive: recursive, Force: force},

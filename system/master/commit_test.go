@@ -48,6 +48,9 @@ func (c workerConn) Invoke(ctx context.Context, _ string, request, reply any, _ 
 	if _, ok := request.(*proto.FindBlocksRequest); ok {
 		return nil // The workers have only the blocks that they report.
 	}
+	if _, ok := request.(*proto.FreeFilesRequest); ok {
+		return context.DeadlineExceeded // The leader then queues commands, which tests can inspect.
+	}
 
 	q := request.(*proto.CommitRequest)
 	deliver := func() (*proto.CommitResponse, error) { return c.r.prepared.Commit(context.WithoutCancel(ctx), q) }

@@ -1743,6 +1743,86 @@ func (x *FindBlocksResponse) GetFiles() []*FindBlocksResponse_File {
 	return nil
 }
 
+type FreeFilesRequest struct {
+	state         protoimpl.MessageState   `protogen:"open.v1"`
+	Files         []*FreeFilesRequest_File `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"` // at most 256
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FreeFilesRequest) Reset() {
+	*x = FreeFilesRequest{}
+	mi := &file_data_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FreeFilesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FreeFilesRequest) ProtoMessage() {}
+
+func (x *FreeFilesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FreeFilesRequest.ProtoReflect.Descriptor instead.
+func (*FreeFilesRequest) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *FreeFilesRequest) GetFiles() []*FreeFilesRequest_File {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+type FreeFilesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FreeFilesResponse) Reset() {
+	*x = FreeFilesResponse{}
+	mi := &file_data_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FreeFilesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FreeFilesResponse) ProtoMessage() {}
+
+func (x *FreeFilesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FreeFilesResponse.ProtoReflect.Descriptor instead.
+func (*FreeFilesResponse) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{25}
+}
+
 type CheckRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
@@ -1754,7 +1834,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_data_proto_msgTypes[24]
+	mi := &file_data_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1766,7 +1846,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[24]
+	mi := &file_data_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1779,7 +1859,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{24}
+	return file_data_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CheckRequest) GetFile() *FileRef {
@@ -1817,7 +1897,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_data_proto_msgTypes[25]
+	mi := &file_data_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1829,7 +1909,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[25]
+	mi := &file_data_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1842,7 +1922,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{25}
+	return file_data_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CheckResponse) GetPages() int64 {
@@ -1901,7 +1981,7 @@ type OpenLocalRequest struct {
 
 func (x *OpenLocalRequest) Reset() {
 	*x = OpenLocalRequest{}
-	mi := &file_data_proto_msgTypes[26]
+	mi := &file_data_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1913,7 +1993,7 @@ func (x *OpenLocalRequest) String() string {
 func (*OpenLocalRequest) ProtoMessage() {}
 
 func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[26]
+	mi := &file_data_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1926,7 +2006,7 @@ func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalRequest.ProtoReflect.Descriptor instead.
 func (*OpenLocalRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{26}
+	return file_data_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *OpenLocalRequest) GetReads() []*LocalRead {
@@ -1961,7 +2041,7 @@ type LocalRead struct {
 
 func (x *LocalRead) Reset() {
 	*x = LocalRead{}
-	mi := &file_data_proto_msgTypes[27]
+	mi := &file_data_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1973,7 +2053,7 @@ func (x *LocalRead) String() string {
 func (*LocalRead) ProtoMessage() {}
 
 func (x *LocalRead) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[27]
+	mi := &file_data_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1986,7 +2066,7 @@ func (x *LocalRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalRead.ProtoReflect.Descriptor instead.
 func (*LocalRead) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{27}
+	return file_data_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LocalRead) GetFile() *FileRef {
@@ -2013,7 +2093,7 @@ type OpenLocalResponse struct {
 
 func (x *OpenLocalResponse) Reset() {
 	*x = OpenLocalResponse{}
-	mi := &file_data_proto_msgTypes[28]
+	mi := &file_data_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2025,7 +2105,7 @@ func (x *OpenLocalResponse) String() string {
 func (*OpenLocalResponse) ProtoMessage() {}
 
 func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[28]
+	mi := &file_data_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2038,7 +2118,7 @@ func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalResponse.ProtoReflect.Descriptor instead.
 func (*OpenLocalResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{28}
+	return file_data_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *OpenLocalResponse) GetExtents() []*LocalExtent {
@@ -2073,7 +2153,7 @@ type LocalExtent struct {
 
 func (x *LocalExtent) Reset() {
 	*x = LocalExtent{}
-	mi := &file_data_proto_msgTypes[29]
+	mi := &file_data_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2085,7 +2165,7 @@ func (x *LocalExtent) String() string {
 func (*LocalExtent) ProtoMessage() {}
 
 func (x *LocalExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[29]
+	mi := &file_data_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2098,7 +2178,7 @@ func (x *LocalExtent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalExtent.ProtoReflect.Descriptor instead.
 func (*LocalExtent) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{29}
+	return file_data_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *LocalExtent) GetPath() string {
@@ -2167,7 +2247,7 @@ type ReportLocalReadsRequest struct {
 
 func (x *ReportLocalReadsRequest) Reset() {
 	*x = ReportLocalReadsRequest{}
-	mi := &file_data_proto_msgTypes[30]
+	mi := &file_data_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2179,7 +2259,7 @@ func (x *ReportLocalReadsRequest) String() string {
 func (*ReportLocalReadsRequest) ProtoMessage() {}
 
 func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[30]
+	mi := &file_data_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2192,7 +2272,7 @@ func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLocalReadsRequest.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{30}
+	return file_data_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReportLocalReadsRequest) GetBytes() int64 {
@@ -2224,7 +2304,7 @@ type LocalFileReads struct {
 
 func (x *LocalFileReads) Reset() {
 	*x = LocalFileReads{}
-	mi := &file_data_proto_msgTypes[31]
+	mi := &file_data_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2236,7 +2316,7 @@ func (x *LocalFileReads) String() string {
 func (*LocalFileReads) ProtoMessage() {}
 
 func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[31]
+	mi := &file_data_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2249,7 +2329,7 @@ func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalFileReads.ProtoReflect.Descriptor instead.
 func (*LocalFileReads) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{31}
+	return file_data_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *LocalFileReads) GetFile() *FileRef {
@@ -2295,7 +2375,7 @@ type ReportLocalReadsResponse struct {
 
 func (x *ReportLocalReadsResponse) Reset() {
 	*x = ReportLocalReadsResponse{}
-	mi := &file_data_proto_msgTypes[32]
+	mi := &file_data_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2307,7 +2387,7 @@ func (x *ReportLocalReadsResponse) String() string {
 func (*ReportLocalReadsResponse) ProtoMessage() {}
 
 func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[32]
+	mi := &file_data_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2320,7 +2400,7 @@ func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLocalReadsResponse.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{32}
+	return file_data_proto_rawDescGZIP(), []int{34}
 }
 
 type UpdateBackingFileRequest struct {
@@ -2333,7 +2413,7 @@ type UpdateBackingFileRequest struct {
 
 func (x *UpdateBackingFileRequest) Reset() {
 	*x = UpdateBackingFileRequest{}
-	mi := &file_data_proto_msgTypes[33]
+	mi := &file_data_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2345,7 +2425,7 @@ func (x *UpdateBackingFileRequest) String() string {
 func (*UpdateBackingFileRequest) ProtoMessage() {}
 
 func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[33]
+	mi := &file_data_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2358,7 +2438,7 @@ func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileRequest.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{33}
+	return file_data_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *UpdateBackingFileRequest) GetFile() *FileRef {
@@ -2385,7 +2465,7 @@ type UpdateBackingFileResponse struct {
 
 func (x *UpdateBackingFileResponse) Reset() {
 	*x = UpdateBackingFileResponse{}
-	mi := &file_data_proto_msgTypes[34]
+	mi := &file_data_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2397,7 +2477,7 @@ func (x *UpdateBackingFileResponse) String() string {
 func (*UpdateBackingFileResponse) ProtoMessage() {}
 
 func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[34]
+	mi := &file_data_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2410,7 +2490,7 @@ func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileResponse.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{34}
+	return file_data_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *UpdateBackingFileResponse) GetAccepted() bool {
@@ -2437,7 +2517,7 @@ type PrefetchRequest struct {
 
 func (x *PrefetchRequest) Reset() {
 	*x = PrefetchRequest{}
-	mi := &file_data_proto_msgTypes[35]
+	mi := &file_data_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2449,7 +2529,7 @@ func (x *PrefetchRequest) String() string {
 func (*PrefetchRequest) ProtoMessage() {}
 
 func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[35]
+	mi := &file_data_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2462,7 +2542,7 @@ func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRequest.ProtoReflect.Descriptor instead.
 func (*PrefetchRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{35}
+	return file_data_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PrefetchRequest) GetRanges() []*PrefetchRange {
@@ -2490,7 +2570,7 @@ type PrefetchRange struct {
 
 func (x *PrefetchRange) Reset() {
 	*x = PrefetchRange{}
-	mi := &file_data_proto_msgTypes[36]
+	mi := &file_data_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2502,7 +2582,7 @@ func (x *PrefetchRange) String() string {
 func (*PrefetchRange) ProtoMessage() {}
 
 func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[36]
+	mi := &file_data_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2515,7 +2595,7 @@ func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRange.ProtoReflect.Descriptor instead.
 func (*PrefetchRange) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{36}
+	return file_data_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PrefetchRange) GetFile() *FileRef {
@@ -2548,7 +2628,7 @@ type PrefetchResponse struct {
 
 func (x *PrefetchResponse) Reset() {
 	*x = PrefetchResponse{}
-	mi := &file_data_proto_msgTypes[37]
+	mi := &file_data_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2560,7 +2640,7 @@ func (x *PrefetchResponse) String() string {
 func (*PrefetchResponse) ProtoMessage() {}
 
 func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[37]
+	mi := &file_data_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2573,7 +2653,7 @@ func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResponse.ProtoReflect.Descriptor instead.
 func (*PrefetchResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{37}
+	return file_data_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PrefetchResponse) GetResults() []*PrefetchResult {
@@ -2593,7 +2673,7 @@ type PrefetchResult struct {
 
 func (x *PrefetchResult) Reset() {
 	*x = PrefetchResult{}
-	mi := &file_data_proto_msgTypes[38]
+	mi := &file_data_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2605,7 +2685,7 @@ func (x *PrefetchResult) String() string {
 func (*PrefetchResult) ProtoMessage() {}
 
 func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[38]
+	mi := &file_data_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2618,7 +2698,7 @@ func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResult.ProtoReflect.Descriptor instead.
 func (*PrefetchResult) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{38}
+	return file_data_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PrefetchResult) GetFetchedBytes() int64 {
@@ -2649,7 +2729,7 @@ type UpdatePlanRequest struct {
 
 func (x *UpdatePlanRequest) Reset() {
 	*x = UpdatePlanRequest{}
-	mi := &file_data_proto_msgTypes[39]
+	mi := &file_data_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2661,7 +2741,7 @@ func (x *UpdatePlanRequest) String() string {
 func (*UpdatePlanRequest) ProtoMessage() {}
 
 func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[39]
+	mi := &file_data_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2674,7 +2754,7 @@ func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanRequest.ProtoReflect.Descriptor instead.
 func (*UpdatePlanRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{39}
+	return file_data_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *UpdatePlanRequest) GetPlan() uint64 {
@@ -2715,7 +2795,7 @@ type PlannedBlock struct {
 
 func (x *PlannedBlock) Reset() {
 	*x = PlannedBlock{}
-	mi := &file_data_proto_msgTypes[40]
+	mi := &file_data_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2727,7 +2807,7 @@ func (x *PlannedBlock) String() string {
 func (*PlannedBlock) ProtoMessage() {}
 
 func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[40]
+	mi := &file_data_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2740,7 +2820,7 @@ func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedBlock.ProtoReflect.Descriptor instead.
 func (*PlannedBlock) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{40}
+	return file_data_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PlannedBlock) GetFile() *FileRef {
@@ -2766,7 +2846,7 @@ type UpdatePlanResponse struct {
 
 func (x *UpdatePlanResponse) Reset() {
 	*x = UpdatePlanResponse{}
-	mi := &file_data_proto_msgTypes[41]
+	mi := &file_data_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2778,7 +2858,7 @@ func (x *UpdatePlanResponse) String() string {
 func (*UpdatePlanResponse) ProtoMessage() {}
 
 func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[41]
+	mi := &file_data_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2791,7 +2871,7 @@ func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanResponse.ProtoReflect.Descriptor instead.
 func (*UpdatePlanResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{41}
+	return file_data_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *UpdatePlanResponse) GetExisted() bool {
@@ -2813,7 +2893,7 @@ type ListUnderStoreRequest struct {
 
 func (x *ListUnderStoreRequest) Reset() {
 	*x = ListUnderStoreRequest{}
-	mi := &file_data_proto_msgTypes[42]
+	mi := &file_data_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2825,7 +2905,7 @@ func (x *ListUnderStoreRequest) String() string {
 func (*ListUnderStoreRequest) ProtoMessage() {}
 
 func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[42]
+	mi := &file_data_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2838,7 +2918,7 @@ func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreRequest.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{42}
+	return file_data_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListUnderStoreRequest) GetMountId() uint64 {
@@ -2879,7 +2959,7 @@ type ListUnderStoreResponse struct {
 
 func (x *ListUnderStoreResponse) Reset() {
 	*x = ListUnderStoreResponse{}
-	mi := &file_data_proto_msgTypes[43]
+	mi := &file_data_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2891,7 +2971,7 @@ func (x *ListUnderStoreResponse) String() string {
 func (*ListUnderStoreResponse) ProtoMessage() {}
 
 func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[43]
+	mi := &file_data_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2904,7 +2984,7 @@ func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreResponse.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{43}
+	return file_data_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListUnderStoreResponse) GetEntries() []*UnderStoreEntry {
@@ -2934,7 +3014,7 @@ type UnderStoreEntry struct {
 
 func (x *UnderStoreEntry) Reset() {
 	*x = UnderStoreEntry{}
-	mi := &file_data_proto_msgTypes[44]
+	mi := &file_data_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2946,7 +3026,7 @@ func (x *UnderStoreEntry) String() string {
 func (*UnderStoreEntry) ProtoMessage() {}
 
 func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[44]
+	mi := &file_data_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2959,7 +3039,7 @@ func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnderStoreEntry.ProtoReflect.Descriptor instead.
 func (*UnderStoreEntry) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{44}
+	return file_data_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *UnderStoreEntry) GetName() string {
@@ -3009,7 +3089,7 @@ type FindBlocksRequest_File struct {
 
 func (x *FindBlocksRequest_File) Reset() {
 	*x = FindBlocksRequest_File{}
-	mi := &file_data_proto_msgTypes[45]
+	mi := &file_data_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3021,7 +3101,7 @@ func (x *FindBlocksRequest_File) String() string {
 func (*FindBlocksRequest_File) ProtoMessage() {}
 
 func (x *FindBlocksRequest_File) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[45]
+	mi := &file_data_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3075,7 +3155,7 @@ type FindBlocksResponse_File struct {
 
 func (x *FindBlocksResponse_File) Reset() {
 	*x = FindBlocksResponse_File{}
-	mi := &file_data_proto_msgTypes[46]
+	mi := &file_data_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3087,7 +3167,7 @@ func (x *FindBlocksResponse_File) String() string {
 func (*FindBlocksResponse_File) ProtoMessage() {}
 
 func (x *FindBlocksResponse_File) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[46]
+	mi := &file_data_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3115,6 +3195,58 @@ func (x *FindBlocksResponse_File) GetBlocks() []uint32 {
 		return x.Blocks
 	}
 	return nil
+}
+
+type FreeFilesRequest_File struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FreeFilesRequest_File) Reset() {
+	*x = FreeFilesRequest_File{}
+	mi := &file_data_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FreeFilesRequest_File) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FreeFilesRequest_File) ProtoMessage() {}
+
+func (x *FreeFilesRequest_File) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FreeFilesRequest_File.ProtoReflect.Descriptor instead.
+func (*FreeFilesRequest_File) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{24, 0}
+}
+
+func (x *FreeFilesRequest_File) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *FreeFilesRequest_File) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
 }
 
 var File_data_proto protoreflect.FileDescriptor
@@ -3258,7 +3390,13 @@ const file_data_proto_rawDesc = "" +
 	"\x05files\x18\x01 \x03(\v2#.forebay.v1.FindBlocksResponse.FileR\x05files\x1a:\n" +
 	"\x04File\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\rR\bposition\x12\x16\n" +
-	"\x06blocks\x18\x02 \x03(\rR\x06blocks\"e\n" +
+	"\x06blocks\x18\x02 \x03(\rR\x06blocks\"\x83\x01\n" +
+	"\x10FreeFilesRequest\x127\n" +
+	"\x05files\x18\x01 \x03(\v2!.forebay.v1.FreeFilesRequest.FileR\x05files\x1a6\n" +
+	"\x04File\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\rR\aversion\"\x13\n" +
+	"\x11FreeFilesResponse\"e\n" +
 	"\fCheckRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x18\n" +
 	"\acompare\x18\x02 \x01(\bR\acompare\x12\x12\n" +
@@ -3351,14 +3489,16 @@ const file_data_proto_rawDesc = "" +
 	"\x0ePrefetchReason\x12\x11\n" +
 	"\rPREFETCH_LOAD\x10\x00\x12\x16\n" +
 	"\x12PREFETCH_READAHEAD\x10\x01\x12\x18\n" +
-	"\x14PREFETCH_SPECULATIVE\x10\x022\xc3\t\n" +
+	"\x14PREFETCH_SPECULATIVE\x10\x022\x8d\n" +
+	"\n" +
 	"\x04Data\x12;\n" +
 	"\x04Read\x12\x17.forebay.v1.ReadRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12H\n" +
 	"\tReadFiles\x12\x1c.forebay.v1.ReadFilesRequest\x1a\x1d.forebay.v1.ReadFilesResponse\x12>\n" +
 	"\x05Write\x12\x18.forebay.v1.WriteRequest\x1a\x19.forebay.v1.WriteResponse(\x01\x12?\n" +
 	"\x06Commit\x12\x19.forebay.v1.CommitRequest\x1a\x1a.forebay.v1.CommitResponse\x12K\n" +
 	"\n" +
-	"FindBlocks\x12\x1d.forebay.v1.FindBlocksRequest\x1a\x1e.forebay.v1.FindBlocksResponse\x12<\n" +
+	"FindBlocks\x12\x1d.forebay.v1.FindBlocksRequest\x1a\x1e.forebay.v1.FindBlocksResponse\x12H\n" +
+	"\tFreeFiles\x12\x1c.forebay.v1.FreeFilesRequest\x1a\x1d.forebay.v1.FreeFilesResponse\x12<\n" +
 	"\x05Check\x12\x18.forebay.v1.CheckRequest\x1a\x19.forebay.v1.CheckResponse\x12W\n" +
 	"\x0eListUnderStore\x12!.forebay.v1.ListUnderStoreRequest\x1a\".forebay.v1.ListUnderStoreResponse\x12H\n" +
 	"\tOpenLocal\x12\x1c.forebay.v1.OpenLocalRequest\x1a\x1d.forebay.v1.OpenLocalResponse\x12]\n" +
@@ -3387,7 +3527,7 @@ func file_data_proto_rawDescGZIP() []byte {
 }
 
 var file_data_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
 var file_data_proto_goTypes = []any{
 	(BackingFileAction)(0),            // 0: forebay.v1.BackingFileAction
 	(PrefetchReason)(0),               // 1: forebay.v1.PrefetchReason
@@ -3415,115 +3555,121 @@ var file_data_proto_goTypes = []any{
 	(*StoredObject)(nil),              // 23: forebay.v1.StoredObject
 	(*FindBlocksRequest)(nil),         // 24: forebay.v1.FindBlocksRequest
 	(*FindBlocksResponse)(nil),        // 25: forebay.v1.FindBlocksResponse
-	(*CheckRequest)(nil),              // 26: forebay.v1.CheckRequest
-	(*CheckResponse)(nil),             // 27: forebay.v1.CheckResponse
-	(*OpenLocalRequest)(nil),          // 28: forebay.v1.OpenLocalRequest
-	(*LocalRead)(nil),                 // 29: forebay.v1.LocalRead
-	(*OpenLocalResponse)(nil),         // 30: forebay.v1.OpenLocalResponse
-	(*LocalExtent)(nil),               // 31: forebay.v1.LocalExtent
-	(*ReportLocalReadsRequest)(nil),   // 32: forebay.v1.ReportLocalReadsRequest
-	(*LocalFileReads)(nil),            // 33: forebay.v1.LocalFileReads
-	(*ReportLocalReadsResponse)(nil),  // 34: forebay.v1.ReportLocalReadsResponse
-	(*UpdateBackingFileRequest)(nil),  // 35: forebay.v1.UpdateBackingFileRequest
-	(*UpdateBackingFileResponse)(nil), // 36: forebay.v1.UpdateBackingFileResponse
-	(*PrefetchRequest)(nil),           // 37: forebay.v1.PrefetchRequest
-	(*PrefetchRange)(nil),             // 38: forebay.v1.PrefetchRange
-	(*PrefetchResponse)(nil),          // 39: forebay.v1.PrefetchResponse
-	(*PrefetchResult)(nil),            // 40: forebay.v1.PrefetchResult
-	(*UpdatePlanRequest)(nil),         // 41: forebay.v1.UpdatePlanRequest
-	(*PlannedBlock)(nil),              // 42: forebay.v1.PlannedBlock
-	(*UpdatePlanResponse)(nil),        // 43: forebay.v1.UpdatePlanResponse
-	(*ListUnderStoreRequest)(nil),     // 44: forebay.v1.ListUnderStoreRequest
-	(*ListUnderStoreResponse)(nil),    // 45: forebay.v1.ListUnderStoreResponse
-	(*UnderStoreEntry)(nil),           // 46: forebay.v1.UnderStoreEntry
-	(*FindBlocksRequest_File)(nil),    // 47: forebay.v1.FindBlocksRequest.File
-	(*FindBlocksResponse_File)(nil),   // 48: forebay.v1.FindBlocksResponse.File
-	(*Cluster)(nil),                   // 49: forebay.v1.Cluster
-	(ReadType)(0),                     // 50: forebay.v1.ReadType
-	(*Error)(nil),                     // 51: forebay.v1.Error
-	(WriteType)(0),                    // 52: forebay.v1.WriteType
-	(*TierInfo)(nil),                  // 53: forebay.v1.TierInfo
-	(*GetDiagnosticsRequest)(nil),     // 54: forebay.v1.GetDiagnosticsRequest
-	(*Diagnostics)(nil),               // 55: forebay.v1.Diagnostics
+	(*FreeFilesRequest)(nil),          // 26: forebay.v1.FreeFilesRequest
+	(*FreeFilesResponse)(nil),         // 27: forebay.v1.FreeFilesResponse
+	(*CheckRequest)(nil),              // 28: forebay.v1.CheckRequest
+	(*CheckResponse)(nil),             // 29: forebay.v1.CheckResponse
+	(*OpenLocalRequest)(nil),          // 30: forebay.v1.OpenLocalRequest
+	(*LocalRead)(nil),                 // 31: forebay.v1.LocalRead
+	(*OpenLocalResponse)(nil),         // 32: forebay.v1.OpenLocalResponse
+	(*LocalExtent)(nil),               // 33: forebay.v1.LocalExtent
+	(*ReportLocalReadsRequest)(nil),   // 34: forebay.v1.ReportLocalReadsRequest
+	(*LocalFileReads)(nil),            // 35: forebay.v1.LocalFileReads
+	(*ReportLocalReadsResponse)(nil),  // 36: forebay.v1.ReportLocalReadsResponse
+	(*UpdateBackingFileRequest)(nil),  // 37: forebay.v1.UpdateBackingFileRequest
+	(*UpdateBackingFileResponse)(nil), // 38: forebay.v1.UpdateBackingFileResponse
+	(*PrefetchRequest)(nil),           // 39: forebay.v1.PrefetchRequest
+	(*PrefetchRange)(nil),             // 40: forebay.v1.PrefetchRange
+	(*PrefetchResponse)(nil),          // 41: forebay.v1.PrefetchResponse
+	(*PrefetchResult)(nil),            // 42: forebay.v1.PrefetchResult
+	(*UpdatePlanRequest)(nil),         // 43: forebay.v1.UpdatePlanRequest
+	(*PlannedBlock)(nil),              // 44: forebay.v1.PlannedBlock
+	(*UpdatePlanResponse)(nil),        // 45: forebay.v1.UpdatePlanResponse
+	(*ListUnderStoreRequest)(nil),     // 46: forebay.v1.ListUnderStoreRequest
+	(*ListUnderStoreResponse)(nil),    // 47: forebay.v1.ListUnderStoreResponse
+	(*UnderStoreEntry)(nil),           // 48: forebay.v1.UnderStoreEntry
+	(*FindBlocksRequest_File)(nil),    // 49: forebay.v1.FindBlocksRequest.File
+	(*FindBlocksResponse_File)(nil),   // 50: forebay.v1.FindBlocksResponse.File
+	(*FreeFilesRequest_File)(nil),     // 51: forebay.v1.FreeFilesRequest.File
+	(*Cluster)(nil),                   // 52: forebay.v1.Cluster
+	(ReadType)(0),                     // 53: forebay.v1.ReadType
+	(*Error)(nil),                     // 54: forebay.v1.Error
+	(WriteType)(0),                    // 55: forebay.v1.WriteType
+	(*TierInfo)(nil),                  // 56: forebay.v1.TierInfo
+	(*GetDiagnosticsRequest)(nil),     // 57: forebay.v1.GetDiagnosticsRequest
+	(*Diagnostics)(nil),               // 58: forebay.v1.Diagnostics
 }
 var file_data_proto_depIdxs = []int32{
 	4,  // 0: forebay.v1.MissRatioCurve.points:type_name -> forebay.v1.MissRatioPoint
 	7,  // 1: forebay.v1.TraceReadsResponse.reads:type_name -> forebay.v1.TracedRead
-	49, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
+	52, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
 	10, // 3: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
-	50, // 4: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
+	53, // 4: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
 	12, // 5: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
 	10, // 6: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
-	50, // 7: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
+	53, // 7: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
 	16, // 8: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
-	51, // 9: forebay.v1.FileData.error:type_name -> forebay.v1.Error
+	54, // 9: forebay.v1.FileData.error:type_name -> forebay.v1.Error
 	18, // 10: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
 	19, // 11: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
 	10, // 12: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
-	52, // 13: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
+	55, // 13: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
 	10, // 14: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
 	10, // 15: forebay.v1.CommitRequest.file:type_name -> forebay.v1.FileRef
 	23, // 16: forebay.v1.CommitResponse.committed:type_name -> forebay.v1.StoredObject
-	51, // 17: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
-	47, // 18: forebay.v1.FindBlocksRequest.files:type_name -> forebay.v1.FindBlocksRequest.File
-	48, // 19: forebay.v1.FindBlocksResponse.files:type_name -> forebay.v1.FindBlocksResponse.File
-	10, // 20: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	53, // 21: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
-	29, // 22: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
-	50, // 23: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
-	10, // 24: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
-	31, // 25: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
-	33, // 26: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
-	10, // 27: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
-	50, // 28: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
-	12, // 29: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
-	10, // 30: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
-	0,  // 31: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
-	38, // 32: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
-	1,  // 33: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
-	10, // 34: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
-	40, // 35: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
-	51, // 36: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
-	42, // 37: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
-	10, // 38: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
-	46, // 39: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
-	11, // 40: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
-	14, // 41: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
-	17, // 42: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	21, // 43: forebay.v1.Data.Commit:input_type -> forebay.v1.CommitRequest
-	24, // 44: forebay.v1.Data.FindBlocks:input_type -> forebay.v1.FindBlocksRequest
-	26, // 45: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	44, // 46: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
-	28, // 47: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
-	32, // 48: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
-	35, // 49: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
-	37, // 50: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
-	41, // 51: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
-	8,  // 52: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
-	2,  // 53: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
-	5,  // 54: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
-	54, // 55: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
-	13, // 56: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	15, // 57: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
-	20, // 58: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	22, // 59: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
-	25, // 60: forebay.v1.Data.FindBlocks:output_type -> forebay.v1.FindBlocksResponse
-	27, // 61: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	45, // 62: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
-	30, // 63: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
-	34, // 64: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
-	36, // 65: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
-	39, // 66: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
-	43, // 67: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
-	9,  // 68: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	3,  // 69: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
-	6,  // 70: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
-	55, // 71: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
-	56, // [56:72] is the sub-list for method output_type
-	40, // [40:56] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	54, // 17: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
+	49, // 18: forebay.v1.FindBlocksRequest.files:type_name -> forebay.v1.FindBlocksRequest.File
+	50, // 19: forebay.v1.FindBlocksResponse.files:type_name -> forebay.v1.FindBlocksResponse.File
+	51, // 20: forebay.v1.FreeFilesRequest.files:type_name -> forebay.v1.FreeFilesRequest.File
+	10, // 21: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
+	56, // 22: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	31, // 23: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
+	53, // 24: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
+	10, // 25: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
+	33, // 26: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
+	35, // 27: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
+	10, // 28: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
+	53, // 29: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
+	12, // 30: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
+	10, // 31: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
+	0,  // 32: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
+	40, // 33: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
+	1,  // 34: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
+	10, // 35: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
+	42, // 36: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
+	54, // 37: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
+	44, // 38: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
+	10, // 39: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
+	48, // 40: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
+	11, // 41: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
+	14, // 42: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
+	17, // 43: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
+	21, // 44: forebay.v1.Data.Commit:input_type -> forebay.v1.CommitRequest
+	24, // 45: forebay.v1.Data.FindBlocks:input_type -> forebay.v1.FindBlocksRequest
+	26, // 46: forebay.v1.Data.FreeFiles:input_type -> forebay.v1.FreeFilesRequest
+	28, // 47: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	46, // 48: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
+	30, // 49: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
+	34, // 50: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
+	37, // 51: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
+	39, // 52: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
+	43, // 53: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
+	8,  // 54: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	2,  // 55: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
+	5,  // 56: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
+	57, // 57: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
+	13, // 58: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	15, // 59: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
+	20, // 60: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	22, // 61: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
+	25, // 62: forebay.v1.Data.FindBlocks:output_type -> forebay.v1.FindBlocksResponse
+	27, // 63: forebay.v1.Data.FreeFiles:output_type -> forebay.v1.FreeFilesResponse
+	29, // 64: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	47, // 65: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
+	32, // 66: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
+	36, // 67: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
+	38, // 68: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
+	41, // 69: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
+	45, // 70: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
+	9,  // 71: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	3,  // 72: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
+	6,  // 73: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
+	58, // 74: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
+	58, // [58:75] is the sub-list for method output_type
+	41, // [41:58] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_data_proto_init() }
@@ -3539,7 +3685,7 @@ func file_data_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_data_proto_rawDesc), len(file_data_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   47,
+			NumMessages:   50,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,6 +24,7 @@ const (
 	Data_Write_FullMethodName             = "/forebay.v1.Data/Write"
 	Data_Commit_FullMethodName            = "/forebay.v1.Data/Commit"
 	Data_FindBlocks_FullMethodName        = "/forebay.v1.Data/FindBlocks"
+	Data_FreeFiles_FullMethodName         = "/forebay.v1.Data/FreeFiles"
 	Data_Check_FullMethodName             = "/forebay.v1.Data/Check"
 	Data_ListUnderStore_FullMethodName    = "/forebay.v1.Data/ListUnderStore"
 	Data_OpenLocal_FullMethodName         = "/forebay.v1.Data/OpenLocal"
@@ -58,6 +59,8 @@ type DataClient interface {
 	// FindBlocks returns the complete blocks that the worker has of some files. It does not count as
 	// an access. Only the leader calls it.
 	FindBlocks(ctx context.Context, in *FindBlocksRequest, opts ...grpc.CallOption) (*FindBlocksResponse, error)
+	// FreeFiles drops the cached copies of file versions. Only the leader calls it.
+	FreeFiles(ctx context.Context, in *FreeFilesRequest, opts ...grpc.CallOption) (*FreeFilesResponse, error)
 	// Check verifies the cached pages of a file version.
 	Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (*CheckResponse, error)
 	// ListUnderStore lists or stats a path directly in an under store, bypassing the namespace.
@@ -148,6 +151,16 @@ func (c *dataClient) FindBlocks(ctx context.Context, in *FindBlocksRequest, opts
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(FindBlocksResponse)
 	err := c.cc.Invoke(ctx, Data_FindBlocks_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *dataClient) FreeFiles(ctx context.Context, in *FreeFilesRequest, opts ...grpc.CallOption) (*FreeFilesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FreeFilesResponse)
+	err := c.cc.Invoke(ctx, Data_FreeFiles_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -294,6 +307,8 @@ type DataServer interface {
 	// FindBlocks returns the complete blocks that the worker has of some files. It does not count as
 	// an access. Only the leader calls it.
 	FindBlocks(context.Context, *FindBlocksRequest) (*FindBlocksResponse, error)
+	// FreeFiles drops the cached copies of file versions. Only the leader calls it.
+	FreeFiles(context.Context, *FreeFilesRequest) (*FreeFilesResponse, error)
 	// Check verifies the cached pages of a file version.
 	Check(context.Context, *CheckRequest) (*CheckResponse, error)
 	// ListUnderStore lists or stats a path directly in an under store, bypassing the namespace.
@@ -342,6 +357,9 @@ func (UnimplementedDataServer) Commit(context.Context, *CommitRequest) (*CommitR
 }
 func (UnimplementedDataServer) FindBlocks(context.Context, *FindBlocksRequest) (*FindBlocksResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method FindBlocks not implemented")
+}
+func (UnimplementedDataServer) FreeFiles(context.Context, *FreeFilesRequest) (*FreeFilesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FreeFiles not implemented")
 }
 func (UnimplementedDataServer) Check(context.Context, *CheckRequest) (*CheckResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Check not implemented")
@@ -465,6 +483,24 @@ func _Data_FindBlocks_Handler(srv interface{}, ctx context.Context, dec func(int
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(DataServer).FindBlocks(ctx, req.(*FindBlocksRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Data_FreeFiles_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FreeFilesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DataServer).FreeFiles(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Data_FreeFiles_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DataServer).FreeFiles(ctx, req.(*FreeFilesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -678,6 +714,10 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "FindBlocks",
 			Handler:    _Data_FindBlocks_Handler,
+		},
+		{
+			MethodName: "FreeFiles",
+			Handler:    _Data_FreeFiles_Handler,
 		},
 		{
 			MethodName: "Check",

@@ -3522,6 +3522,7 @@ type LocateBlocks struct {
 	Version       uint32                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	First         uint32                 `protobuf:"varint,4,opt,name=first,proto3" json:"first,omitempty"`
 	Count         uint32                 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
+	AnyHolder     bool                   `protobuf:"varint,6,opt,name=any_holder,json=anyHolder,proto3" json:"any_holder,omitempty"` // one worker for each block suffices, so do not wait for the others
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3589,6 +3590,13 @@ func (x *LocateBlocks) GetCount() uint32 {
 		return x.Count
 	}
 	return 0
+}
+
+func (x *LocateBlocks) GetAnyHolder() bool {
+	if x != nil {
+		return x.AnyHolder
+	}
+	return false
 }
 
 type BlockLocations struct {
@@ -6105,13 +6113,15 @@ const file_metadata_proto_rawDesc = "" +
 	"\n" +
 	"NoteAccess\x12,\n" +
 	"\x05files\x18\x01 \x03(\v2\x16.forebay.v1.FileAccessR\x05files\x12\x12\n" +
-	"\x04lost\x18\x02 \x03(\x04R\x04lost\"~\n" +
+	"\x04lost\x18\x02 \x03(\x04R\x04lost\"\x9d\x01\n" +
 	"\fLocateBlocks\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\rR\aversion\x12\x14\n" +
 	"\x05first\x18\x04 \x01(\rR\x05first\x12\x14\n" +
-	"\x05count\x18\x05 \x01(\rR\x05count\"^\n" +
+	"\x05count\x18\x05 \x01(\rR\x05count\x12\x1d\n" +
+	"\n" +
+	"any_holder\x18\x06 \x01(\bR\tanyHolder\"^\n" +
 	"\x0eBlockLocations\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x18\n" +
 	"\aworkers\x18\x02 \x03(\tR\aworkers\x12\x1c\n" +

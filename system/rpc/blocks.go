@@ -14,6 +14,9 @@ const (
 	MaxFindBlocks = 1 << 20
 )
 
+// MaxFreeFiles limits the files in a FreeFilesRequest.
+const MaxFreeFiles = 256
+
 // FilterMatches reports whether f matches an inode ID. A nil filter matches none.
 func FilterMatches(f *pb.ReportFilter, id dfs.InodeID) bool {
 	_, found := slices.BinarySearch(f.GetBuckets(), uint64(id)>>f.GetShift())

@@ -141,7 +141,7 @@ func (r *Keyring) Check(p *Principal, now time.Time, request any) error {
 	switch m := request.(type) {
 	case *proto.ProbeRequest, *proto.ListUnderStoreRequest, *proto.GetMissRatioCurveRequest,
 		*proto.TraceReadsRequest, *proto.GetDiagnosticsRequest, *proto.CommitRequest,
-		*proto.FindBlocksRequest: // These need a trusted role.
+		*proto.FindBlocksRequest, *proto.FreeFilesRequest: // These need a trusted role.
 		return nil
 	case *rpc.WritePage:
 		return r.checkWrite(p, now, m.WriteRequest)

@@ -67,6 +67,7 @@ var rules = map[string]rule{
 	proto.Data_UpdatePlan_FullMethodName:        {roles: Clients, scoped: true},
 
 	proto.Data_FindBlocks_FullMethodName:        {roles: Master},
+	proto.Data_FreeFiles_FullMethodName:         {roles: Master},
 	proto.Data_Commit_FullMethodName:            {roles: Master},
 	proto.Data_ListUnderStore_FullMethodName:    {roles: Worker | Admin | Gateway},
 	proto.Data_GetMissRatioCurve_FullMethodName: {roles: Admin | Gateway},

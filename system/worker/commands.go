@@ -1,8 +1,11 @@
 package worker
 
 import (
+	"context"
+
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 )
 
 // maxCommands is the capacity of the command queue.
@@ -51,4 +54,21 @@ func (w *Worker) execute(c *proto.WorkerCommand) error {
 			"the master is newer than this worker: upgrade it")
 	}
 	return nil
+}
+
+// FreeFiles implements proto.DataServer.
+func (s dataService) FreeFiles(_ context.Context, q *proto.FreeFilesRequest) (*proto.FreeFilesResponse, error) {
+	const op = "free files"
+	if len(q.Files) > rpc.MaxFreeFiles {
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, op, "",
+			"%d files exceed the limit of %d: split the request", len(q.Files), rpc.MaxFreeFiles))
+	}
+	if !s.w.store.Loaded() {
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.Unavailable, op, "", "the worker is still loading its index: retry"))
+	}
+
+	for _, f := range q.Files {
+		s.w.store.Free(dfs.InodeID(f.Inode), f.Version)
+	}
+	return &proto.FreeFilesResponse{}, nil
 }

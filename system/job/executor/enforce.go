@@ -64,14 +64,23 @@ func enforce(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 	}
 
 	if want.GetFree() && s.Persist == dfs.Persisted && !s.Pinned {
-		now, err := t.c.Stat(ctx, string(s.Path), client.WithLocations())
-		if err != nil || (now.CachedBytes == 0 && !now.CachedUncertain) {
+		if cached, err := t.mayBeCached(ctx, s); err != nil || !cached {
 			return done, err
 		}
 		_, err = t.c.Free(ctx, string(s.Path), false, false)
 		return outcome{}, err
 	}
 	return done, nil
+}
+
+// mayBeCached reports whether a worker has a block of s, or did not answer. It locates the blocks,
+// because FileStatus.CachedBytes can miss copies from before workers were added.
+func (t *attempt) mayBeCached(ctx context.Context, s *dfs.FileStatus) (bool, error) {
+	holders, err := jobclient.For(t.c).Holders(ctx, s)
+	if dfs.IsKind(err, dfs.Unavailable) {
+		return true, nil
+	}
+	return len(holders) > 0, err
 }
 
 // movable reports whether s can be archived, that is, moved to another under store and replaced by

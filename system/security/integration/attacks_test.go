@@ -241,6 +241,9 @@ func TestUserAgainstWorkers(t *testing.T) {
 		f.refused("commit a write", "Data/Commit", func() error {
 			return failure(worker.Commit(ctx, &pb.CommitRequest{File: own.File}))
 		})
+		f.refused("free files", "Data/FreeFiles", func() error {
+			return failure(worker.FreeFiles(ctx, &pb.FreeFilesRequest{}))
+		})
 		f.refused("ask what is cached", "Data/FindBlocks", func() error {
 			return failure(worker.FindBlocks(ctx, &pb.FindBlocksRequest{}))
 		})

@@ -97,7 +97,7 @@ func (t *content) candidates(ctx context.Context, index uint32) ([]*Worker, erro
 		return t.fetchers(live, index)
 	}
 
-	holders, err := t.holdersOf(ctx, index)
+	holders, uncertain, err := t.holdersOf(ctx, index)
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +109,13 @@ func (t *content) candidates(ctx context.Context, index uint32) ([]*Worker, erro
 	case len(holders) > 0:
 		return nil, t.holderUnavailable(index, holders)
 	}
-	return t.withoutHolder(ctx, index, live)
+
+	found, err = t.withoutHolder(ctx, index, live)
+	if uncertain && (dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.DataLost)) {
+		return nil, dfs.Errorf(dfs.Unavailable, "read", string(t.status.Path),
+			"a worker that may hold block %d did not answer: try again in a moment", index)
+	}
+	return found, err
 }
 
 // holderUnavailable returns the error for a block whose holders are all missing from the cached
@@ -191,24 +197,25 @@ func (t *content) withoutHolder(ctx context.Context, index uint32, live *placeme
 }
 
 // holdersOf returns the workers that hold a block. On a miss it also locates the following blocks.
-// It does not cache empty results, and clears the cache when it is full.
-func (t *content) holdersOf(ctx context.Context, index uint32) ([]dfs.WorkerID, error) {
+// It does not cache empty results, and clears the cache when it is full. uncertain is set if a
+// worker that may hold the block did not answer.
+func (t *content) holdersOf(ctx context.Context, index uint32) (_ []dfs.WorkerID, uncertain bool, _ error) {
 	t.mu.Lock()
 	holders, known := t.holders[index]
 	t.mu.Unlock()
 
 	if known {
-		return holders, nil
+		return holders, false, nil
 	}
 
 	count := min(max(t.status.Blocks(), index+1)-index, locateAtOnce)
 	// Locate by inode rather than by path, because the master then waits for workers that are still
 	// registering their blocks.
 	blocks, err := t.c.Locate(ctx, &pb.LocateBlocks{
-		Inode: uint64(t.status.ID), Version: t.status.Version, First: index, Count: count,
+		Inode: uint64(t.status.ID), Version: t.status.Version, First: index, Count: count, AnyHolder: true,
 	})
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 
 	t.mu.Lock()
@@ -219,11 +226,12 @@ func (t *content) holdersOf(ctx context.Context, index uint32) ([]dfs.WorkerID, 
 	}
 
 	for _, b := range blocks {
+		uncertain = uncertain || b.Uncertain
 		if len(b.Workers) > 0 {
 			t.holders[b.Index] = b.Workers
 		}
 	}
-	return t.holders[index], nil
+	return t.holders[index], uncertain, nil
 }
 
 // forget drops the cached holders of a block.

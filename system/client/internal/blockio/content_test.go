@@ -146,7 +146,7 @@ func TestHoldersAreCached(t *testing.T) {
 		}
 
 		for i := range uint32(10_000) {
-			if _, err := file.holdersOf(context.Background(), i); err != nil {
+			if _, _, err := file.holdersOf(context.Background(), i); err != nil {
 				t.Fatal(err)
 			}
 			if len(file.holders) > maxKnownBlocks+locateAtOnce {
@@ -169,7 +169,7 @@ func TestHoldersAreCached(t *testing.T) {
 		file.forget(9_999)
 
 		for range 2 {
-			_, _ = file.holdersOf(context.Background(), 9_999)
+			_, _, _ = file.holdersOf(context.Background(), 9_999)
 		}
 
 		if n := len(world.located) - asked; n != 1 {

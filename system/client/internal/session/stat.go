@@ -76,8 +76,7 @@ func routeFor(asksWorkers bool) Route {
 // version. While workers are still registering with a new leader, a request by inode waits for
 // them, whereas a request by path returns the locations known so far.
 func (c *View) Locate(ctx context.Context, l *pb.LocateBlocks) ([]dfs.BlockLocation, error) {
-	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_LocateBlocks{LocateBlocks: l}},
-		routeFor(l.Path != ""))
+	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_LocateBlocks{LocateBlocks: l}}, Unary)
 	if err != nil {
 		return nil, dfs.Wrap(err, "locate blocks of", l.Path)
 	}

@@ -51,7 +51,7 @@ func (m *Manager) FreeFile(n *inodestore.Inode) {
 		m.filter.shrinkable.Store(true)
 	}
 	if tracked(n) {
-		m.forget(n)
+		m.untrack(n)
 	}
 	m.sendFree(n, 0)
 }

@@ -19,8 +19,8 @@ type connections struct {
 	mu        sync.Mutex
 	addresses []string // those in either pool, sorted
 	pruned    uint64   // the version of the placement with which addresses was last compared
-	// silent has, by address, when a worker's last FindBlocks call timed out.
-	silent map[string]time.Time
+	// timedOutAt has, by address, when a worker's last FindBlocks or FreeFiles call timed out.
+	timedOutAt map[string]time.Time
 }
 
 // Connect returns the connection for commits on a worker, which the caller must not close.
@@ -65,7 +65,7 @@ func (c *connections) prune(version uint64, encoded []byte) error {
 		if !placed[old] {
 			c.commits.Drop(old)
 			c.lookups.Drop(old)
-			delete(c.silent, old)
+			delete(c.timedOutAt, old)
 		}
 		return !placed[old]
 	})

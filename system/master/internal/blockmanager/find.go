@@ -2,8 +2,10 @@ package blockmanager
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -23,13 +25,13 @@ const (
 	MisplacedRanks = 16
 )
 
-// Limits of Find.
+// Limits of Find and FreeNow.
 const (
-	findTimeout = 2 * time.Second
-	findCalls   = 128 // concurrent calls
-	// silentPeriod is how long a worker is not asked after a timeout, so that it does not delay
+	findTimeout        = 2 * time.Second
+	maxConcurrentFinds = 128
+	// findBackoff is how long a worker is not asked after a timeout, so that it does not delay
 	// every page of a listing.
-	silentPeriod = 5 * time.Second
+	findBackoff = 5 * time.Second
 )
 
 // Lookup is a request for the locations of a range of blocks, and its result.
@@ -38,6 +40,8 @@ type Lookup struct {
 	First, Count uint32
 	// Ranks is how many of the highest-ranked workers of each block are asked, at least.
 	Ranks int
+	// AnyHolder ends the lookup once every block has a holder, so Holders may omit replicas.
+	AnyHolder bool
 
 	Holders map[uint32][]dfs.WorkerID // by block index; has only the blocks that were found
 	// Uncertain is set if a worker that may hold some of the blocks did not answer.
@@ -67,6 +71,9 @@ func (l *Lookup) addHolder(index uint32, id dfs.WorkerID) {
 	l.Holders[index] = append(l.Holders[index], id)
 }
 
+// satisfied reports whether l needs no further answers.
+func (l *Lookup) satisfied() bool { return l.AnyHolder && len(l.Holders) == int(l.Count) }
+
 // candidates returns the workers to ask, possibly with duplicates.
 func (l *Lookup) candidates(ring *placement.Ring) (workers []*placement.Worker) {
 	all := ring.Workers()
@@ -95,10 +102,9 @@ func (l *Lookup) candidates(ring *placement.Ring) (workers []*placement.Worker) 
 
 // findCall is one FindBlocks call.
 type findCall struct {
-	worker   *placement.Worker
-	lookups  []*Lookup
-	blocks   uint32                    // the sum of their counts
-	response *proto.FindBlocksResponse // nil unless the worker has answered
+	worker  *placement.Worker
+	lookups []*Lookup
+	blocks  uint32 // the sum of their counts
 }
 
 // Find fills in the results of lookups. If the block map lacks a block, Find asks the workers that
@@ -123,19 +129,7 @@ func (m *Manager) Find(ctx context.Context, lookups ...*Lookup) {
 		return
 	}
 
-	calls := planCalls(ring, open)
-	m.runCalls(ctx, calls)
-
-	for _, c := range calls {
-		for _, l := range c.lookups {
-			l.Uncertain = l.Uncertain || c.response == nil
-		}
-		for _, f := range c.response.GetFiles() {
-			for i := 0; int(f.Position) < len(c.lookups) && i < len(f.Blocks); i++ {
-				c.lookups[f.Position].addHolder(f.Blocks[i], c.worker.ID)
-			}
-		}
-	}
+	m.runCalls(ctx, planCalls(ring, open), open)
 }
 
 // findTracked adds the block map's locations to l, and reports whether every block has one.
@@ -170,8 +164,75 @@ func planCalls(ring *placement.Ring, lookups []*Lookup) (calls []*findCall) {
 	return calls
 }
 
-// runCalls makes the calls concurrently. It leaves the caller time to reply before ctx ends.
-func (m *Manager) runCalls(ctx context.Context, calls []*findCall) {
+// runCalls makes the calls, until all have ended or all lookups are satisfied.
+func (m *Manager) runCalls(ctx context.Context, calls []*findCall, lookups []*Lookup) {
+	ctx, cancel := m.Host.WithCancel(ctx)
+	defer cancel()
+
+	workers := make([]*placement.Worker, len(calls))
+	for i, c := range calls {
+		workers[i] = c.worker
+	}
+
+	var mu sync.Mutex // guards pending and the lookups' results
+	pending := lookups
+	answered := m.callWorkers(ctx, workers, func(ctx context.Context, i int, worker proto.DataClient) error {
+		response, err := worker.FindBlocks(ctx, calls[i].request())
+		if err != nil {
+			return err
+		}
+
+		mu.Lock()
+		calls[i].record(response)
+		for len(pending) > 0 && pending[0].satisfied() {
+			pending = pending[1:]
+		}
+		done := len(pending) == 0
+		mu.Unlock()
+
+		if done {
+			cancel()
+		}
+		return nil
+	})
+
+	for i, c := range calls {
+		for _, l := range c.lookups {
+			l.Uncertain = l.Uncertain || (!answered[i] && !l.satisfied())
+		}
+	}
+
+	for _, l := range lookups {
+		for _, holders := range l.Holders {
+			slices.Sort(holders) // The answers arrive in any order.
+		}
+	}
+}
+
+func (c *findCall) request() *proto.FindBlocksRequest {
+	q := &proto.FindBlocksRequest{}
+	for _, l := range c.lookups {
+		q.Files = append(q.Files, &proto.FindBlocksRequest_File{
+			Inode: uint64(l.File.Inode), Version: l.File.Version, First: l.First, Count: l.Count,
+		})
+	}
+	return q
+}
+
+// record adds the worker's answer to the lookups.
+func (c *findCall) record(response *proto.FindBlocksResponse) {
+	for _, f := range response.Files {
+		for i := 0; int(f.Position) < len(c.lookups) && i < len(f.Blocks); i++ {
+			c.lookups[f.Position].addHolder(f.Blocks[i], c.worker.ID)
+		}
+	}
+}
+
+// callWorkers runs call concurrently for each index of workers, and reports which calls succeeded.
+// It skips workers that have just timed out, and leaves the caller time to reply before ctx ends.
+func (m *Manager) callWorkers(
+	ctx context.Context, workers []*placement.Worker, call func(context.Context, int, proto.DataClient) error,
+) (answered []bool) {
 	timeout := findTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, deadline.Sub(m.Host.Now())/2)
@@ -179,51 +240,53 @@ func (m *Manager) runCalls(ctx context.Context, calls []*findCall) {
 	ctx, cancel := m.Host.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	g := host.NewGroup(m.Host, findCalls)
-	for _, c := range calls {
-		if m.timedOutWithin(c.worker.Address, silentPeriod) {
+	answered = make([]bool, len(workers))
+	g := host.NewGroup(m.Host, maxConcurrentFinds)
+	for i, w := range workers {
+		if m.timedOutWithin(w.Address, findBackoff) {
 			continue
 		}
-		if g.Go(ctx, "find-blocks", func() error { m.runCall(ctx, c); return nil }) != nil {
+		if g.Go(ctx, "call-worker", func() error {
+			answered[i] = m.callWorker(ctx, w.Address, func(c proto.DataClient) error { return call(ctx, i, c) })
+			return nil
+		}) != nil {
 			break // ctx has ended.
 		}
 	}
+
 	_ = g.Wait(context.WithoutCancel(ctx)) // The calls observe ctx themselves.
+	return answered
 }
 
-// runCall sets c.response if the worker answers.
-func (m *Manager) runCall(ctx context.Context, c *findCall) {
-	conn, err := m.connect(m.conns.lookups, c.worker.Address)
+// callWorker reports whether call succeeded, and records a timeout.
+func (m *Manager) callWorker(ctx context.Context, address string, call func(proto.DataClient) error) bool {
+	conn, err := m.connect(m.conns.lookups, address)
 	if err != nil {
-		return
-	}
-
-	q := &proto.FindBlocksRequest{}
-	for _, l := range c.lookups {
-		q.Files = append(q.Files, &proto.FindBlocksRequest_File{
-			Inode: uint64(l.File.Inode), Version: l.File.Version, First: l.First, Count: l.Count,
-		})
+		return false
 	}
 
 	began := m.Host.Now()
-	response, err := proto.NewDataClient(conn).FindBlocks(ctx, q)
+	err = call(proto.NewDataClient(conn))
+	now := m.Host.Now()
+	// A cancellation or a caller's short deadline proves nothing.
+	slow := now.Sub(began) >= findTimeout/4 && !errors.Is(ctx.Err(), context.Canceled)
 
 	m.conns.mu.Lock()
 	defer m.conns.mu.Unlock()
 
 	if err == nil {
-		c.response = response
-		delete(m.conns.silent, c.worker.Address)
-	} else if now := m.Host.Now(); now.Sub(began) >= findTimeout/4 { // A caller's short deadline proves nothing.
-		m.conns.silent[c.worker.Address] = now
+		delete(m.conns.timedOutAt, address)
+	} else if slow {
+		m.conns.timedOutAt[address] = now
 	}
+	return err == nil
 }
 
 // timedOutWithin reports whether the last call to a worker has timed out, less than period ago.
 func (m *Manager) timedOutWithin(address string, period time.Duration) bool {
 	m.conns.mu.Lock()
 	defer m.conns.mu.Unlock()
-	at, ok := m.conns.silent[address]
+	at, ok := m.conns.timedOutAt[address]
 	return ok && m.Host.Now().Sub(at).Abs() < period
 }
 

@@ -54,7 +54,8 @@ func New(epoch *leadership.Epoch, cfg Config) *Manager {
 	return &Manager{
 		Epoch: epoch, Config: cfg, shares: shares{usage: map[dfs.WorkerID][]*proto.ShareUsage{}},
 		conns: connections{
-			commits: rpc.NewPool(epoch.Host, 0), lookups: rpc.NewPool(epoch.Host, 0), silent: map[string]time.Time{},
+			commits: rpc.NewPool(epoch.Host, 0), lookups: rpc.NewPool(epoch.Host, 0),
+			timedOutAt: map[string]time.Time{},
 		},
 	}
 }

@@ -36,7 +36,7 @@ func (m *Manager) AddReported(id dfs.WorkerID, files []*proto.CachedFile) error 
 			"this leader has seen more than 65,535 workers: transfer leadership to reset its worker table")
 	}
 
-	// Check after adding, so that a concurrent call of forget cannot leave an entry behind.
+	// Check after adding, so that a concurrent call of untrack cannot leave an entry behind.
 	for _, f := range files {
 		keep := f.Unpersisted || (listed[dfs.InodeID(f.Inode)] && m.tracksVersion(fileVersion(f)))
 		if !keep {
@@ -110,7 +110,7 @@ func (m *Manager) UpdateTracking(before, after *inodestore.Inode) {
 	}
 
 	if was != 0 && before.Persist == dfs.Persisted {
-		m.forget(before)
+		m.untrack(before)
 	}
 	if is != 0 {
 		m.filter.add(after.ID)
@@ -125,9 +125,9 @@ func (m *Manager) RequestReport(id dfs.InodeID) {
 	m.Workers.Broadcast(proto.WorkerCommand_REPORT, dfs.FileVersion{Inode: id})
 }
 
-// forget removes n's current version from the block map. Waiting for reports would not suffice,
+// untrack removes n's current version from the block map. Waiting for reports would not suffice,
 // because a worker may get a filter without the file before it drops the blocks.
-func (m *Manager) forget(n *inodestore.Inode) {
+func (m *Manager) untrack(n *inodestore.Inode) {
 	f := FileVersion(n, n.Version)
 	for index := range BlockCount(n) {
 		for _, w := range m.Map.Locate(dfs.BlockID{File: f, Index: index}) {

@@ -1,6 +1,7 @@
-// Package blockmap maps blocks to the workers that hold them. It is soft state, built from block
-// reports and never journaled, so a new leader starts with an empty map. Worker IDs are interned as
-// 16-bit numbers and stored inline, so that hundreds of millions of blocks need no pointers.
+// Package blockmap maps tracked blocks, those that are unpersisted or have replication bounds, to
+// the workers that hold them. It is soft state, built from block reports and never journaled, so a
+// new leader starts with an empty map. Worker IDs are interned as 16-bit numbers and stored inline,
+// so that hundreds of millions of blocks need no pointers.
 package blockmap
 
 import (

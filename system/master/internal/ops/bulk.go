@@ -7,6 +7,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/blockmanager"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
@@ -15,8 +16,8 @@ import (
 // free drops the cached copies of persisted files and returns the number of such files. It skips
 // pinned files unless op.Force is set. It needs write permission on p and on every file.
 //
-// It logs nothing, so it can be interrupted and repeated. Workers drop the data asynchronously, and
-// a worker that is offline keeps its copies.
+// It logs nothing, so it can be interrupted and repeated. It waits for the workers, except that
+// one that does not answer drops its copies later, and one that is lost keeps them.
 func free(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.Free) (*proto.Result, error) {
 	n, err := c.Evaluator.CheckSetAttribute(r, p, &proto.SetAttribute{})
 	if err != nil {
@@ -30,6 +31,7 @@ func free(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *pro
 	}
 
 	count := int64(0)
+	var files []*blockmanager.Lookup
 	err = c.WalkAs(ctx, &r, p, namespace.PermWrite, "free", func(_ dfs.Path, n *inodestore.Inode) error {
 		if n.IsDir() || n.Persist != dfs.Persisted || (n.Pinned && !op.Force) {
 			return nil
@@ -38,10 +40,19 @@ func free(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *pro
 			return dfs.Errorf(dfs.KindOf(err), "free", string(p),
 				"workers are still dropping the first %d files: repeat the command, or submit a free job", count)
 		}
+
 		count++
-		c.Blocks.FreeVersion(n)
+		if n.Length > 0 || n.Pinned {
+			files = append(files, blockmanager.WholeFile(n, blockmanager.MisplacedRanks))
+		}
+		if len(files) == rpc.MaxFreeFiles {
+			c.Blocks.FreeNow(ctx, files)
+			files = nil
+		}
 		return nil
 	})
+
+	c.Blocks.FreeNow(ctx, files)
 	return &proto.Result{FilesAffected: count}, err
 }
 

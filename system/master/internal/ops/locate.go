@@ -101,7 +101,7 @@ func (loc *locator) add(l *blockmanager.Lookup, finish func()) {
 	loc.finish = append(loc.finish, finish)
 }
 
-// addStatus has the cached bytes of s filled in.
+// addStatus queues a lookup that fills in the cached bytes of s.
 func (loc *locator) addStatus(s *proto.FileStatus) {
 	if s.Type != proto.FileType_FILE_TYPE_FILE || s.Length <= 0 || s.BlockSize <= 0 {
 		return
@@ -110,6 +110,7 @@ func (loc *locator) addStatus(s *proto.FileStatus) {
 	l := &blockmanager.Lookup{
 		File:  dfs.FileVersion{Inode: dfs.InodeID(s.Id), Version: s.Version},
 		Count: uint32(min((s.Length-1)/s.BlockSize+1, namespace.MaxFileBlocks)), Ranks: blockmanager.ReaderRanks,
+		AnyHolder: true,
 	}
 	loc.add(l, func() {
 		s.CachedBytes = l.CachedBytes(s.Length, s.BlockSize)
@@ -117,13 +118,14 @@ func (loc *locator) addStatus(s *proto.FileStatus) {
 	})
 }
 
-// addBlocks has the result of locateBlocks filled in.
+// addBlocks queues a lookup that fills in the result of locateBlocks.
 func (loc *locator) addBlocks(op *proto.LocateBlocks, res *proto.Result) {
 	l := &blockmanager.Lookup{
 		File:  dfs.FileVersion{Inode: dfs.InodeID(res.Status.Id), Version: res.Status.Version},
-		First: op.First, Count: uint32(len(res.Blocks)), Ranks: blockmanager.MisplacedRanks,
+		First: op.First, Count: uint32(len(res.Blocks)), Ranks: blockmanager.MisplacedRanks, AnyHolder: op.AnyHolder,
 	}
-	res.Status = nil
+	res.Status = nil // It only carried the file version from locateBlocks, and is not for the client.
+
 	awaiting := op.Path == "" && loc.Blocks.Awaiting() // The period may end during the lookup.
 
 	loc.add(l, func() {
@@ -142,9 +144,9 @@ func (loc *locator) addBlocks(op *proto.LocateBlocks, res *proto.Result) {
 	})
 }
 
-// addRoute has the holders of each block moved to the front of res.Route. Hashing finds a persisted
-// file of one block, so workers are asked about it only on request. It does not find the further
-// blocks of a write-through from Java or Python.
+// addRoute queues a lookup that moves the holders of each block to the front of res.Route. Hashing
+// finds a persisted file of one block, so workers are asked about it only on request. It does not
+// find the further blocks of a write-through from Java or Python.
 func (loc *locator) addRoute(res *proto.Result, requested bool) {
 	x := loc.Executor
 	f, blocks := res.Route.File, res.Route.Blocks
@@ -155,7 +157,10 @@ func (loc *locator) addRoute(res *proto.Result, requested bool) {
 
 	l := &blockmanager.Lookup{
 		File: versionOf(f), First: blocks[0].Index, Count: uint32(len(blocks)), Ranks: blockmanager.ReaderRanks,
+		// Readers of a hot file are spread over its replicas, and schedulers want to know them all.
+		AnyHolder: !requested && x.HotFiles.Replicas(dfs.InodeID(f.Inode)) <= 1,
 	}
+
 	loc.add(l, func() {
 		ring, err := placement.Decode(x.Blocks.Workers.Placement())
 		for i := 0; err == nil && i < len(blocks); i++ {
@@ -168,6 +173,10 @@ func (loc *locator) addRoute(res *proto.Result, requested bool) {
 			res.Error = nil
 		} else if res.Error != nil {
 			res.Route = nil
+			if l.Uncertain {
+				res.Error = rpc.ErrorToProto(dfs.Errorf(dfs.Unavailable, "find a worker", f.UfsPath,
+					"a worker that may hold block %d did not answer: retry", l.First))
+			}
 		}
 	})
 }

@@ -22,9 +22,19 @@ type broadcast struct {
 	lastInode dfs.InodeID
 }
 
-// Broadcast is like Enqueue for all live workers. Files with the same action share a command, in
-// which each takes about two bytes, and all queues share that command. Only PIN and UNPIN keep
-// their order relative to each other.
+func newBroadcast(action proto.WorkerCommand_Action, f dfs.FileVersion) broadcast {
+	return broadcast{&proto.WorkerCommand{Action: action, Inode: uint64(f.Inode), Version: f.Version}, f.Inode}
+}
+
+func (b *broadcast) add(f dfs.FileVersion) {
+	b.command.MoreInodes = append(b.command.MoreInodes, int64(f.Inode-b.lastInode))
+	b.command.MoreVersions = append(b.command.MoreVersions, f.Version)
+	b.lastInode = f.Inode
+}
+
+// Broadcast is like Enqueue for all live and expected workers. Files with the same action share a
+// command, in which each takes about two bytes, and all queues share that command. Only PIN and
+// UNPIN keep their order relative to each other.
 func (r *Registry) Broadcast(action proto.WorkerCommand_Action, f dfs.FileVersion) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -35,18 +45,30 @@ func (r *Registry) Broadcast(action proto.WorkerCommand_Action, f dfs.FileVersio
 
 	i := slices.IndexFunc(r.broadcasts, func(b broadcast) bool { return b.command.Action == action })
 	if i < 0 {
-		c := &proto.WorkerCommand{Action: action, Inode: uint64(f.Inode), Version: f.Version}
-		r.broadcasts = append(r.broadcasts, broadcast{c, f.Inode})
+		r.broadcasts = append(r.broadcasts, newBroadcast(action, f))
 		return
 	}
 
 	b := &r.broadcasts[i]
-	b.command.MoreInodes = append(b.command.MoreInodes, int64(f.Inode-b.lastInode))
-	b.command.MoreVersions = append(b.command.MoreVersions, f.Version)
-	b.lastInode = f.Inode
+	b.add(f)
 	if filesIn(b.command) == filesPerBroadcast {
 		r.flush()
 	}
+}
+
+// BroadcastExcept queues one command for the live and expected workers that are not in skip. files
+// must not be empty.
+func (r *Registry) BroadcastExcept(
+	skip map[dfs.WorkerID]bool, action proto.WorkerCommand_Action, files []dfs.FileVersion,
+) {
+	b := newBroadcast(action, files[0])
+	for _, f := range files[1:] {
+		b.add(f)
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.enqueueExcept(skip, b.command)
 }
 
 // reversesPin reports whether action is PIN or UNPIN, and the other of the two is being collected.
@@ -72,9 +94,21 @@ func (r *Registry) flushIfDue(now time.Time) {
 // flush moves the broadcasts to the workers' queues. The caller must hold r.mu.
 func (r *Registry) flush() {
 	for _, b := range r.broadcasts {
-		for _, w := range r.workers {
-			w.enqueue(b.command)
-		}
+		r.enqueueExcept(nil, b.command)
 	}
 	r.broadcasts = nil
+}
+
+// enqueueExcept queues c for the workers that are not in skip. The caller must hold r.mu.
+func (r *Registry) enqueueExcept(skip map[dfs.WorkerID]bool, c *proto.WorkerCommand) {
+	for id, w := range r.workers {
+		if !skip[id] {
+			w.enqueue(c)
+		}
+	}
+	for _, w := range r.expected {
+		if !skip[dfs.WorkerID(w.info.Id)] {
+			w.enqueue(c)
+		}
+	}
 }

@@ -10,7 +10,8 @@ import (
 // DecommissionStatus describes a live worker that is being decommissioned.
 type DecommissionStatus struct {
 	ID dfs.WorkerID
-	// WritesStopped is true if the worker accepts no more writes and has reported all its blocks.
+	// WritesStopped is true if the worker accepts no more writes and has reported all its
+	// tracked blocks.
 	WritesStopped bool
 }
 

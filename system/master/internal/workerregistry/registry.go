@@ -76,11 +76,17 @@ func (r *Registry) Begin(info *proto.WorkerInfo, now time.Time) uint64 {
 	defer r.mu.Unlock()
 
 	delete(r.refused, info.Address)
-	r.dropExpected(func(e *proto.WorkerInfo) bool { return e.Id == info.Id || e.Address == info.Address })
 	r.leases++
 	r.generation++
 
 	w := &worker{info: info, lease: r.leases, lastSeen: now, live: true, waiting: true}
+	for _, e := range r.expected {
+		if e.info.Id == info.Id {
+			w.commands, w.queuedFiles = e.commands, e.queuedFiles
+		}
+	}
+	r.dropExpected(func(e *proto.WorkerInfo) bool { return e.Id == info.Id || e.Address == info.Address })
+
 	if old := r.workers[dfs.WorkerID(info.Id)]; old != nil {
 		if !old.overflow {
 			w.commands, w.queuedFiles = old.commands, old.queuedFiles
