@@ -111,7 +111,7 @@ func (t *content) candidates(ctx context.Context, index uint32) ([]*Worker, erro
 	}
 
 	found, err = t.withoutHolder(ctx, index, live)
-	if uncertain && (dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.DataLost)) {
+	if uncertain && dfs.IsKind(err, dfs.Stale) { // DataLost is certain, because such blocks are tracked.
 		return nil, dfs.Errorf(dfs.Unavailable, "read", string(t.status.Path),
 			"a worker that may hold block %d did not answer: try again in a moment", index)
 	}

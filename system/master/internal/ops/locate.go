@@ -173,7 +173,7 @@ func (loc *locator) addRoute(res *proto.Result, requested bool) {
 			res.Error = nil
 		} else if res.Error != nil {
 			res.Route = nil
-			if l.Uncertain {
+			if l.Uncertain && dfs.IsKind(rpc.ErrorFromProto(res.Error), dfs.Stale) {
 				res.Error = rpc.ErrorToProto(dfs.Errorf(dfs.Unavailable, "find a worker", f.UfsPath,
 					"a worker that may hold block %d did not answer: retry", l.First))
 			}
