@@ -39,12 +39,23 @@ func cacheScale() Experiment {
 		})
 }
 
+// fixedCaches names, by role, the code that allocates caches and buffers whose limits do not depend
+// on the number of cached files.
+var fixedCaches = map[string][]string{
+	"master": {"system/master/inodestore.", "cockroachdb/pebble"},
+	// The queue of access times holds the paths of decoded references.
+	"worker": {"system/access.", "(*FileRef).UnmarshalVT", "internal/missratio.", "net/http."},
+}
+
+// heapSize is the live heap of a node.
+type heapSize struct{ totalMB, beyondCachesMB float64 }
+
 type cacheScaleRun struct {
 	*computedRun
 	cacheScaleScenario
 	in *testbed.Instance
-	// baselineMB holds the live heap of each node, with all metadata loaded and nothing cached.
-	baselineMB map[*testcluster.Node]float64
+	// baseline holds the live heap of each node, with all metadata loaded and nothing cached.
+	baseline map[*testcluster.Node]heapSize
 }
 
 func runCacheScale(ctx context.Context, e *env, s cacheScaleScenario) error {
@@ -53,7 +64,7 @@ func runCacheScale(ctx context.Context, e *env, s cacheScaleScenario) error {
 		return err
 	}
 
-	r := &cacheScaleRun{computedRun: base, cacheScaleScenario: s, baselineMB: map[*testcluster.Node]float64{}}
+	r := &cacheScaleRun{computedRun: base, cacheScaleScenario: s, baseline: map[*testcluster.Node]heapSize{}}
 	set := remotestore.DataSet{Files: s.Files, Directories: s.Directories, FileBytes: int64(s.FileSize)}
 	cacheBytes := 1<<28 + 2*(set.Bytes()+int64(s.Files)*recordOverheadBytes)
 	err = errors.Join(checkMasters([]int{s.Masters}), r.compute(set), r.dropCaches(),
@@ -110,11 +121,11 @@ func (r *cacheScaleRun) loadMetadata(ctx context.Context) error {
 	}
 
 	for _, n := range r.in.Cluster.Nodes("") { // Any master may be the leader later.
-		size, err := r.heapMB(ctx, n, "baseline")
+		size, err := r.heap(ctx, n, "baseline")
 		if err != nil {
 			return err
 		}
-		r.baselineMB[n] = size
+		r.baseline[n] = size
 	}
 	return nil
 }
@@ -140,17 +151,16 @@ func (r *cacheScaleRun) fill(ctx context.Context) error {
 	return nil
 }
 
-// heapMB returns the live heap of a node, and saves its profile as NODE-STAGE.pprof.
-func (r *cacheScaleRun) heapMB(ctx context.Context, n *testcluster.Node, stage string) (float64, error) {
-	size, err := harness.LiveHeapMB(ctx, n.HTTP)
-	if err != nil {
-		return 0, fmt.Errorf("measure the heap of %s: %w", n.Name, err)
+// heap returns the live heap of a node, and saves its profile as NODE-STAGE.pprof.
+func (r *cacheScaleRun) heap(ctx context.Context, n *testcluster.Node, stage string) (heapSize, error) {
+	total, totalErr := harness.LiveHeapMB(ctx, n.HTTP)
+	beyondCaches, beyondErr := harness.HeapExceptMB(ctx, n.HTTP, fixedCaches[n.Role])
+	profile, profileErr := harness.HeapProfile(ctx, n.HTTP)
+	if err := errors.Join(totalErr, beyondErr, profileErr); err != nil {
+		return heapSize{}, fmt.Errorf("measure the heap of %s: %w", n.Name, err)
 	}
 
-	profile, err := harness.HeapProfile(ctx, n.HTTP)
-	if err != nil {
-		return 0, fmt.Errorf("profile the heap of %s: %w", n.Name, err)
-	}
+	size := heapSize{total, beyondCaches}
 	return size, os.WriteFile(filepath.Join(r.diagnostics, n.Name+"-"+stage+".pprof"), profile, 0o600)
 }
 
@@ -165,13 +175,15 @@ func (r *cacheScaleRun) recordHeaps(ctx context.Context, stage string) error {
 	}
 
 	for _, n := range []*testcluster.Node{workerOf(r.in), leader} {
-		size, err := r.heapMB(ctx, n, stage)
+		size, err := r.heap(ctx, n, stage)
 		if err != nil {
 			return err
 		}
 		r.record("heap after "+stage, n.Role, 0, harness.Metrics{
-			"baseline_mb": r.baselineMB[n], "heap_mb": size,
-			"added_bytes_per_file": 1e6 * (size - r.baselineMB[n]) / float64(r.Files),
+			"baseline_mb": r.baseline[n].totalMB, "heap_mb": size.totalMB,
+			"added_bytes_per_file": 1e6 * (size.totalMB - r.baseline[n].totalMB) / float64(r.Files),
+			"beyond_caches_bytes_per_file": 1e6 *
+				(size.beyondCachesMB - r.baseline[n].beyondCachesMB) / float64(r.Files),
 		})
 	}
 	return nil

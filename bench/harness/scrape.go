@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -56,6 +58,29 @@ func LiveHeapMB(ctx context.Context, address string) (_ float64, err error) {
 		return 0, fmt.Errorf("%s returned %.80q instead of a heap profile", address, profile)
 	}
 	return size / 1e6, nil
+}
+
+// HeapExceptMB estimates the live heap from its profile, without the allocations whose stacks
+// contain one of the given strings. The profile has one sample for about 0.5 MB.
+func HeapExceptMB(ctx context.Context, address string, except []string) (float64, error) {
+	profile, err := httpGet(ctx, address, "/debug/pprof/heap?gc=1&debug=1")
+	if err != nil {
+		return 0, err
+	}
+
+	const sampleBytes = 512 << 10 // the default of runtime.MemProfileRate
+	total := 0.0
+	_, samples, _ := strings.Cut(string(profile), "\n")
+	for sample := range strings.SplitSeq(samples, "\n\n") {
+		var objects, bytes int64
+		_, err := fmt.Sscanf(sample, "%d: %d [", &objects, &bytes)
+		excepted := slices.ContainsFunc(except, func(name string) bool { return strings.Contains(sample, name) })
+		if err == nil && objects > 0 && !excepted {
+			chance := 1 - math.Exp(-float64(bytes/objects)/sampleBytes) // of being sampled
+			total += float64(bytes) / chance
+		}
+	}
+	return total / 1e6, nil
 }
 
 func httpGet(ctx context.Context, address, path string) ([]byte, error) {

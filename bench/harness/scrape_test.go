@@ -25,3 +25,21 @@ func TestLiveHeap(t *testing.T) {
 	}
 	runtime.KeepAlive(retained)
 }
+
+func TestHeapExcept(t *testing.T) {
+	server := httptest.NewServer(pprof.Handler("heap"))
+	defer server.Close()
+
+	retained := make([][]byte, 25_000)
+	for i := range retained {
+		retained[i] = make([]byte, 4096)
+	}
+
+	runtime.GC()
+	all, err := HeapExceptMB(t.Context(), server.Listener.Addr().String(), nil)
+	rest, restErr := HeapExceptMB(t.Context(), server.Listener.Addr().String(), []string{"TestHeapExcept"})
+	if err := errors.Join(err, restErr); err != nil || all-rest < 50 || all-rest > 200 {
+		t.Errorf("%v MB in all, and %v without this test's 100 MB: %v", all, rest, err)
+	}
+	runtime.KeepAlive(retained)
+}

@@ -206,7 +206,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	}
 
 	c.Data.FDServer = w.fdServer
-	w.missRatio = newEstimator(c.Store)
+	w.missRatio = newEstimator(c.Store, w.store)
 	c.Data.MissRatio = w.missRatio
 	w.data = dataserver.New(h, c.Data)
 	w.persist = newPersister(w)
@@ -214,8 +214,8 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 }
 
 // newEstimator returns a miss-ratio estimator that treats all tiers as one cache.
-func newEstimator(c blockstore.Config) *missratio.Estimator {
-	model := missratio.Config{Eviction: c.Policy}
+func newEstimator(c blockstore.Config, store *blockstore.Store) *missratio.Estimator {
+	model := missratio.Config{Eviction: c.Policy, PageSpace: store.PageSpace}
 	for _, t := range c.Tiers {
 		model.HighBytes += cmp.Or(t.High, tier.DefaultHigh) * float64(t.CapacityBytes)
 		model.LowBytes += cmp.Or(t.Low, tier.DefaultLow) * float64(t.CapacityBytes)

@@ -23,6 +23,14 @@ func (c *Config) isSmall(g geometry) bool {
 	return g.length > 0 && g.length < min(c.PackBelowBytes, g.blockSize)
 }
 
+// PageSpace returns the bytes that a persisted page of the given length takes on a tier.
+func (s *Store) PageSpace(length int64, isWholeFile bool) int64 {
+	if isWholeFile && length < s.config.PackBelowBytes {
+		return packedUsage(length)
+	}
+	return pageUsage(length)
+}
+
 // fillPacked caches a whole small file, and reports whether it is now cached. It waits at most wait
 // for space.
 func (s *Store) fillPacked(ctx context.Context, ref *Ref, data []byte, wait time.Duration) bool {

@@ -24,10 +24,7 @@ func (s *Store) AdmitSpeculative(ref *Ref, length int64) (done func(), ok bool) 
 		return nil, false
 	}
 
-	bytes := pageUsage(length)
-	if s.config.isSmall(ref.geometry()) {
-		bytes = packedUsage(length)
-	}
+	bytes := s.PageSpace(length, length == ref.Length)
 	ix := s.index
 
 	ix.mu.Lock()

@@ -31,8 +31,6 @@ const (
 	maxPages = 1 << 20
 	// maxBlocks does the same for blocks. All caches together then need about 10 MB.
 	maxBlocks = 1 << 14
-	// diskBlockBytes is the unit in which pages occupy space.
-	diskBlockBytes = 4096
 )
 
 // Config describes the real cache.
@@ -40,6 +38,8 @@ type Config struct {
 	Eviction string // one of eviction.Names
 	// Eviction starts when more than HighBytes are used, and stops at LowBytes.
 	HighBytes, LowBytes float64
+	// PageSpace returns the bytes that a cached page takes. If it is nil, a page takes its length.
+	PageSpace func(length int64, isWholeFile bool) int64
 }
 
 // Estimator models one worker's cache at several capacities. It is safe for concurrent use.
@@ -133,7 +133,7 @@ func (e *Estimator) readBlock(c *cache, id dfs.BlockID, size, from, to int64) {
 		c.pages++
 		c.missed += (min(end, to) - max(start, from)) << e.shift
 		c.fetched += (end - start) << e.shift
-		added += (end - start + diskBlockBytes - 1) / diskBlockBytes * diskBlockBytes
+		added += e.c.pageSpace(end-start, id.Index == 0 && end-start == size)
 	}
 
 	b.bytes += added
@@ -204,4 +204,11 @@ func (e *Estimator) Curve() *proto.MissRatioCurve {
 			&proto.MissRatioPoint{Scale: c.scale, MissedBytes: c.missed, FetchedBytes: c.fetched})
 	}
 	return curve
+}
+
+func (c *Config) pageSpace(length int64, isWholeFile bool) int64 {
+	if c.PageSpace == nil {
+		return length
+	}
+	return c.PageSpace(length, isWholeFile)
 }

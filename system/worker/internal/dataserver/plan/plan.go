@@ -53,7 +53,7 @@ const (
 	cleanUpSteps  = 1024
 	fetchesAtOnce = 128     // from one under store
 	fetchBytes    = 8 << 20 // a larger block is fetched in pieces
-	// minBlockBytes is what a block counts for at least, because it occupies that much of a disk.
+	// minBlockBytes is what a block counts for at least, which bounds the blocks in a window.
 	minBlockBytes = 4 << 10
 	// jumpReads is the number of consecutive reads beyond the window, and near each other, that
 	// move the cursor there. A single such read may come from an unrelated program.
