@@ -20,7 +20,7 @@ func TestSampledCurve(t *testing.T) {
 		"zipf":   func(int) int { return workloads.Zipf(rng, 0.9, files, 1) },
 		"epochs": func(i int) int { return workloads.InEpochs(i, files, 1) },
 	} {
-		e := New(Config{HighBytes: capacity * diskBlockBytes, LowBytes: capacity * diskBlockBytes})
+		e := New(Config{HighBytes: capacity * 4096, LowBytes: capacity * diskBlockBytes})
 		doubled := eviction.New("")
 		cached := map[dfs.BlockID]bool{}
 		misses := 0.0
@@ -33,7 +33,7 @@ func TestSampledCurve(t *testing.T) {
 			}
 
 			cached[id], misses = true, misses+1
-			doubled.Add(id, diskBlockBytes)
+			doubled.Add(id, 4096)
 			if len(cached) > 2*capacity {
 				victim, _ := doubled.Evict(func(eviction.Key) bool { return true })
 				delete(cached, victim)
