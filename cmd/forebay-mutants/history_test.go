@@ -33,8 +33,8 @@ faults:
 // changes are harmless one-line edits to the worker, the client and the master.
 var changes = []struct{ name, file, find, replace string }{
 	{"eviction order", "system/worker/eviction/epoch.go",
-		"i := e.q.tail; i != none; {\nkey, newer := e.a.entries[i].key, e.a.entries[i].prev",
-		"i := e.q.head; i != none; {\nkey, newer := e.a.entries[i].key, e.a.entries[i].next"},
+		"i := e.q.tail; i != none; {\nkey := e.a.At(i).key\nnewer := e.a.At(i).prev",
+		"i := e.q.head; i != none; {\nkey := e.a.At(i).key\nnewer := e.a.At(i).next"},
 	{"client retry delay", "system/rpc/backoff.go", "Base: 10 * time.Millisecond",
 		"Base: 11 * time.Millisecond"},
 	{"master persist interval", "system/master/leader.go", "persistInterval = 200 * time.Millisecond",

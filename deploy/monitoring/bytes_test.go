@@ -65,9 +65,10 @@ func TestWorkerBytes(t *testing.T) {
 			client.WithWriteType(dfs.WriteMustCache)))
 	}
 
+	const want = files * (fileSize + 4096) // with the meta files
 	testenv.EventuallyWithin(t, 30*time.Second, "unevictable bytes are counted", func() error {
-		if got := c.workerMetric(t, "tier_unevictable_bytes"); got != files*fileSize {
-			return fmt.Errorf("%v bytes are unevictable, want %d", got, files*fileSize)
+		if got := c.workerMetric(t, "tier_unevictable_bytes"); got != want {
+			return fmt.Errorf("%v bytes are unevictable, want %d", got, want)
 		}
 		return nil
 	})

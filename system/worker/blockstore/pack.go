@@ -23,12 +23,17 @@ func (c *Config) isSmall(g geometry) bool {
 	return g.length > 0 && g.length < min(c.PackBelowBytes, g.blockSize)
 }
 
-// PageSpace returns the bytes that a persisted page of the given length takes on a tier.
+// PageSpace estimates the bytes that a persisted page of the given length takes on a full tier. For
+// a packed file, that includes its part of the overhead of segments, or of the dead records.
 func (s *Store) PageSpace(length int64, isWholeFile bool) int64 {
-	if isWholeFile && length < s.config.PackBelowBytes {
-		return packedUsage(length)
+	if !isWholeFile || length >= s.config.PackBelowBytes {
+		return pageUsage(length)
 	}
-	return pageUsage(length)
+
+	bytes := packedUsage(length)
+	overhead := segmentOverheadBytes / max(s.index.segmentBytes(len(s.tiers)-1)/bytes, 1)
+	dead := min(int64(float64(bytes)*deadWhenFull), diskBlockBytes) // Longer records leave holes.
+	return bytes + max(overhead, dead)
 }
 
 // fillPacked caches a whole small file, and reports whether it is now cached. It waits at most wait

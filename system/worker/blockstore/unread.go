@@ -24,7 +24,11 @@ func (s *Store) AdmitSpeculative(ref *Ref, length int64) (done func(), ok bool) 
 		return nil, false
 	}
 
-	bytes := s.PageSpace(length, length == ref.Length)
+	bytes := pageUsage(length)
+	if s.config.isSmall(ref.geometry()) {
+		bytes = packedUsage(length)
+	}
+
 	ix := s.index
 
 	ix.mu.Lock()
