@@ -20,7 +20,7 @@ func TestSampledCurve(t *testing.T) {
 		"zipf":   func(int) int { return workloads.Zipf(rng, 0.9, files, 1) },
 		"epochs": func(i int) int { return workloads.InEpochs(i, files, 1) },
 	} {
-		e := New(Config{HighBytes: capacity * 4096, LowBytes: capacity * diskBlockBytes})
+		e := New(Config{HighBytes: capacity * 4096, LowBytes: capacity * 4096})
 		doubled := eviction.New("")
 		cached := map[dfs.BlockID]bool{}
 		misses := 0.0
