@@ -159,6 +159,7 @@ func (m *spaceManager) compact(seg *segment) bool {
 		reserve = func(bytes int64) bool { t.ForceReserve(bytes); return true }
 	}
 	set.seal(seg)
+	set.compacted = seg
 
 	for _, slot := range seg.members {
 		p, ok := ix.member(seg, slot)

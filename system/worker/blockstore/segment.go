@@ -114,6 +114,7 @@ type segmentSet struct {
 	pinnedBytes int64
 	copyBudget  int64    // bytes that compaction may copy; see compact.go
 	sparsest    *segment // has the highest deadFraction, unless rescan is set
+	compacted   *segment // by the last compaction
 	rescan      bool
 	pending     pendingIO
 	unflushed   atomic.Bool // pending may have work; read without mu

@@ -183,6 +183,20 @@ func (m *spaceManager) evictTier(tierIndex int) {
 // reclaimDeadSpace takes one step toward freeing the dead records of a full tier, and reports
 // whether there was one to take.
 func (m *spaceManager) reclaimDeadSpace(tierIndex int) bool {
+	m.index.mu.Lock()
+	last := m.index.packed.tiers[tierIndex].compacted
+	removing := last != nil && last.live == 0 && last.reserved > 0
+	freed := m.index.spaceFreed
+	m.index.mu.Unlock()
+
+	// Until its last user has removed that segment, there may be no space for another compaction.
+	// Evicting meanwhile would empty the cache without freeing anything.
+	if removing {
+		ctx, cancel := m.h.WithTimeout(m.ctx, evictInterval)
+		defer cancel()
+		return freed.Wait(ctx) == nil
+	}
+
 	return m.compactSparsest(tierIndex, deadWhenFull, m.index.withinBudget) ||
 		m.evictOne(tierIndex, true) ||
 		m.compactSparsest(tierIndex, deadLastResort, func(seg *segment) bool {
