@@ -295,7 +295,7 @@ func TestBatches(t *testing.T) {
 	f.wait("a registration in batches", func() bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		return m.batches == 3 && len(m.held) == blocks // The first message has no blocks.
+		return m.batches == 2 && len(m.held) == blocks
 	})
 
 	start := time.Now()

@@ -100,7 +100,9 @@ func (m *master) Register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 			m.early += len(q.Files)
 		}
 
-		m.batches++
+		if len(q.Files) > 0 { // A slow worker also sends empty messages, to stay live.
+			m.batches++
+		}
 		m.applyReport(q.Files, true)
 		lease := m.lease
 		m.mu.Unlock()
