@@ -118,13 +118,14 @@ func loseMajority(in *Injector, _ spec.Fault, _ int) func() {
 // wipeMasters starts all masters on empty directories, so that they bootstrap a second cluster,
 // which reuses the old inode IDs for different files. A new client reads the shared files through
 // the second cluster, to verify that workers do not serve it blocks cached for the first.
-func wipeMasters(in *Injector, _ spec.Fault, _ int) func() {
+func wipeMasters(in *Injector, f spec.Fault, _ int) func() {
 	for i := range in.Cluster.Workers {
 		if w := in.Cluster.Worker(i); w == nil || !w.Cluster().Known() {
 			return nil // A worker that has not joined the original cluster yet could join the new one.
 		}
 	}
 
+	in.Faults.WipedUntil = in.World.Sched.Elapsed() + f.For
 	restore := in.emptyMasters(0, len(in.Cluster.Masters))
 	reader := user.New(in.State, -2,
 		in.World.NewNode(fmt.Sprintf("reader%d", len(in.World.Nodes())), world.NodeConfig{}))

@@ -66,9 +66,15 @@ func readAcrossRotation(ctx context.Context, u *user.User, c *client.Client) err
 		return nil
 	}
 
-	check := oracle.Credentials{Log: u.Run.Violations, Client: u.ID}
+	began := u.Run.World.Sched.Elapsed()
+	checkAccepted := func(what string, err error) {
+		if u.Run.Faults.WipedUntil <= began { // Another cluster does not know the token.
+			oracle.Credentials{Log: u.Run.Violations, Client: u.ID}.Accepted(what, err)
+		}
+	}
+
 	f, err := c.Open(ctx, string(spec.SharedPath(i)))
-	check.Accepted("open a shared file", err)
+	checkAccepted("open a shared file", err)
 	if err != nil {
 		return err
 	}
@@ -79,6 +85,6 @@ func readAcrossRotation(ctx context.Context, u *user.User, c *client.Client) err
 
 	_, _ = masters.RotateKeys(ctx, true) // It does not retry, so it fails during an election.
 	_, err = io.Copy(io.Discard, f)
-	check.Accepted("read a shared file after a key rotation", err)
+	checkAccepted("read a shared file after a key rotation", err)
 	return err
 }

@@ -84,6 +84,7 @@ type FaultHistory struct {
 	MaxClockOffset  time.Duration // maximum offset between two clocks caused by drift
 	Moved           []oracle.Disk // disks that an operator's mistake has attached to another worker
 	MovedUntil      time.Duration // when the last fault that moved a disk ends
+	WipedUntil      time.Duration // when the masters last stop serving another cluster
 }
 
 // New creates the cluster and the oracles of a valid scenario.
