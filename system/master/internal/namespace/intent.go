@@ -147,7 +147,10 @@ func (e *Evaluator) LogIntent(ctx context.Context, r *Request, plan []byte) erro
 // new leader, can resume the mutation. Call it before releasing the mutation's path lock. It need
 // not wait for its journal entry, because any later change to the locked paths is applied after
 // that entry.
-func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) {
+func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) { e.ReplaceRedoRecord(ctx, r, nil) }
+
+// ReplaceRedoRecord replaces the redo record of r's intent, if it has one. It does not wait.
+func (e *Evaluator) ReplaceRedoRecord(ctx context.Context, r Request, record []byte) {
 	key := intentKey(r.Session, r.Sequence)
 	// An error means that the leadership epoch has ended.
 	_, _ = e.do(ctx, Request{Lock: r.Lock}, nil, func(t *txn) error {
@@ -156,7 +159,7 @@ func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) {
 		if err == nil && len(plan) == 0 {
 			return errNoRedoRecord
 		}
-		t.putRecord(inodestore.TableIntent, key, encodeIntent(subject, nil))
+		t.putRecord(inodestore.TableIntent, key, encodeIntent(subject, record))
 		t.dropAbandonedIntents(r.Session)
 		return nil
 	})

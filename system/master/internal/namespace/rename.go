@@ -393,6 +393,7 @@ type Rename struct {
 	From, To  dfs.Path
 	NoReplace bool
 	Began     time.Time
+	Stopped   bool // after a recovery or a restore: the under store must not be changed further
 	// Session and Sequence identify the client's mutation, so that its retry gets the same result.
 	Session  dfs.SessionID
 	Sequence uint64

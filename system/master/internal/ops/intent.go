@@ -32,6 +32,7 @@ type redoRecord struct {
 	Via       []dfs.Path `json:",omitempty"` // see Evaluator.LockVia
 	Operation []byte     // an encoded proto.Operation
 	Began     time.Time
+	Stopped   bool `json:",omitempty"` // see StopIntent
 }
 
 // maxRedoBytes limits the operation in a redo record. A larger one is refused.
@@ -61,6 +62,13 @@ func (c *call) redoRecordOf(r *namespace.Request) ([]byte, error) {
 	})
 }
 
+// decodeRedoRecord decodes a redo record and its operation, and reports whether they are valid.
+func decodeRedoRecord(logged []byte) (record redoRecord, op *proto.Operation, ok bool) {
+	op = &proto.Operation{}
+	ok = json.Unmarshal(logged, &record) == nil && op.UnmarshalVT(record.Operation) == nil && len(record.Paths) > 0
+	return record, op, ok
+}
+
 // resumeIntents finishes the mutations that an earlier leader left incomplete. A mutation whose
 // redo record is too old or unusable is left to its client's retry.
 func (x *Executor) resumeIntents(ctx context.Context) error {
@@ -77,15 +85,15 @@ func (x *Executor) resumeIntents(ctx context.Context) error {
 // current reports whether the redo record p is recent enough to execute. After a long outage, other
 // programs may have changed the under store.
 func (x *Executor) current(p redoRecord) bool {
-	return x.Began.Sub(p.Began) < understore.OperationTimeout
+	return !p.Stopped && x.Began.Sub(p.Began) < understore.OperationTimeout
 }
 
-// resume restarts the mutation in a redo record in a goroutine, and reports whether it did. It does
-// not wait for the path lock. No wait is needed, because the old leader held the locks of all redo
-// records at the same time, so they cannot conflict.
+// resume restarts the mutation in a redo record in a goroutine, or only reconciles it if the record
+// is not current, and reports whether it did either. It does not wait for the path lock, because
+// the old leader held the locks of all redo records at the same time, so they cannot conflict.
 func (x *Executor) resume(r namespace.Request, logged []byte) bool {
-	p, op := redoRecord{}, &proto.Operation{}
-	if json.Unmarshal(logged, &p) != nil || op.UnmarshalVT(p.Operation) != nil || len(p.Paths) == 0 || !x.current(p) {
+	p, op, ok := decodeRedoRecord(logged)
+	if !ok {
 		return false
 	}
 
@@ -109,8 +117,14 @@ func (x *Executor) resume(r namespace.Request, logged []byte) bool {
 		return false
 	}
 
-	probeResumed.Reached(x.Host)
 	r.Identity, r.Lock = p.Identity, lock
+	if !x.current(p) {
+		r.Operation = op
+		x.reconcileInBackground(r, p.Paths[0], func(c *call) error { return reconcileIntent(c, r, p.Began) })
+		return true
+	}
+
+	probeResumed.Reached(x.Host)
 	run, _ := x.enter(r)
 	x.Go("resume-intent", func() {
 		ctx, cancel := x.Host.WithTimeout(x.Ctx, timeoutOf(op))
@@ -134,9 +148,8 @@ func (c *call) unlock(r namespace.Request) {
 
 // DescribeIntent returns the first path of the mutation in a redo record, and what it does.
 func DescribeIntent(logged []byte) namespace.Interrupted {
-	var record redoRecord
-	op := &proto.Operation{}
-	if json.Unmarshal(logged, &record) != nil || op.UnmarshalVT(record.Operation) != nil || len(record.Paths) == 0 {
+	record, op, ok := decodeRedoRecord(logged)
+	if !ok {
 		return namespace.Interrupted{Path: dfs.Root, Detail: "an unknown operation"}
 	}
 

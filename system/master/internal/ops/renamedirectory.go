@@ -198,6 +198,13 @@ func (x *Executor) resumeRenames(ctx context.Context) error {
 			return err
 		}
 
+		if rename.Stopped {
+			x.reconcileInBackground(r, rename.From, func(c *call) error {
+				return reconcileDirectoryRename(c, r.Lock, source, rename)
+			})
+			continue
+		}
+
 		r.Session, r.Sequence, r.HasIntent = rename.Session, rename.Sequence, rename.Session != 0
 		run, _ := x.enter(r)
 		x.Go("resume-rename", func() {

@@ -75,7 +75,8 @@ func holdJobs(ctx context.Context, state *namespace.StateMachine, e *namespace.E
 	return nil
 }
 
-// stopIntents clears the redo records. A client that still waits for its mutation retries it.
+// stopIntents keeps the redo records from being executed. A client that still waits for its
+// mutation retries it.
 func stopIntents(ctx context.Context, state *namespace.StateMachine, e *namespace.Evaluator) error {
 	intents, err := state.ResumableIntents()
 	if err != nil {
@@ -86,9 +87,11 @@ func stopIntents(ctx context.Context, state *namespace.StateMachine, e *namespac
 		if err := e.PutInterrupted(ctx, ops.DescribeIntent(intent.RedoRecord)); err != nil {
 			return err
 		}
-		e.SuspendIntent(ctx, namespace.Request{Session: intent.Session, Sequence: intent.Sequence})
+		if err := ops.StopIntent(ctx, state, e, intent); err != nil {
+			return err
+		}
 	}
-	return ctx.Err() // SuspendIntent does not report it.
+	return nil
 }
 
 func stopRenames(ctx context.Context, state *namespace.StateMachine, e *namespace.Evaluator) error {
@@ -102,7 +105,9 @@ func stopRenames(ctx context.Context, state *namespace.StateMachine, e *namespac
 		if err := e.PutInterrupted(ctx, change); err != nil {
 			return err
 		}
-		if err := e.CancelRename(ctx, nil, r); err != nil {
+
+		r.Stopped = true
+		if err := e.BeginRename(ctx, nil, r); err != nil {
 			return err
 		}
 	}
