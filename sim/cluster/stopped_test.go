@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -16,133 +15,224 @@ import (
 	"github.com/forebay/forebay/workloads/content"
 )
 
-// stoppedChange is a change to the private file /m/d/f, during which the only master and the client
-// crash.
+// stoppedChange is a cluster whose only master crashes in the middle of a change to the store at
+// /m. That has the directory d with the private file f, which belong to ann.
 type stoppedChange struct {
-	name   string
-	begin  func(context.Context, *client.Client) error
-	effect func(*testCluster, *store.Store) // what the under store has done by then
-	// kept is the path that must still be that file, and private one that others must not read.
-	kept, private string
+	*testCluster
+	under   *store.Store
+	cause   string // why the next leader does not continue the change
+	restore func()
 }
 
-func stoppedChanges() []stoppedChange {
-	rename := func(from, to string) func(context.Context, *client.Client) error {
-		return func(ctx context.Context, c *client.Client) error { return c.Rename(ctx, from, to) }
-	}
-	write := func(ctx context.Context, c *client.Client) error {
-		return c.WriteFile(ctx, "/m/new", []byte("1"),
-			client.WithMode(0o600), client.WithAtomic(), client.WithWriteType(dfs.WriteThrough))
-	}
+func newStoppedChange(t *testing.T, cause string, bucket bool) *stoppedChange {
+	slow := store.Latency{Median: 5 * time.Second, P99: 6 * time.Second}
+	model := store.Model{Latency: store.Latencies{store.Rename: slow, store.Commit: slow}}
+	b := newTestCluster(t, 1, Config{Masters: 1, Workers: 1, Store: model})
 
-	moved := func(from, to string) func(*testCluster, *store.Store) {
-		return func(b *testCluster, under *store.Store) {
-			b.step("move", func(ctx context.Context) error {
-				return under.On(b.n).Rename(ctx, from, to, ufs.RenameOptions{})
-			})
-		}
-	}
-	stored := func(path string) func(*testCluster, *store.Store) {
-		return func(b *testCluster, under *store.Store) {
-			b.step("put", func(context.Context) error { return under.Put(path, content.Of("/x", 1), 1) })
-		}
-	}
-
-	return []stoppedChange{
-		{"file not moved", rename("/m/d/f", "/m/g"), stored("other"), "/m/d/f", "/m/d/f"},
-		{"file copied", rename("/m/d/f", "/m/g"), stored("g"), "/m/d/f", "/m/g"},
-		{"file moved", rename("/m/d/f", "/m/g"), moved("d/f", "g"), "/m/g", "/m/g"},
-		{"directory copied", rename("/m/d", "/m/e"), stored("e/sub/f"), "/m/d/f", "/m/e/sub/f"},
-		{"directory moved", rename("/m/d", "/m/e"), moved("d", "e"), "/m/e/f", "/m/e/f"},
-		{"POSIX file moved", rename("/m/d/f", "/m/g"), moved("d/f", "g"), "/m/g", "/m/g"},
-		{"POSIX directory moved", rename("/m/d", "/m/e"), moved("d", "e"), "/m/e/f", "/m/e/f"},
-		{"write committed", write, stored("new"), "/m/d/f", "/m/new"},
-	}
-}
-
-// interrupt starts a change on a slow store, and crashes the master in the middle of it. It returns
-// a function that restores a backup from that moment.
-func (b *testCluster) interrupt(change stoppedChange, bucket bool) (restore func()) {
 	under, uri, err := b.c.AddStore("m")
 	if err != nil {
-		b.t.Fatal(err)
+		t.Fatal(err)
 	}
 	if bucket {
 		under.MakeBucket()
 	}
 
-	b.step("make private", func(ctx context.Context) error {
+	s := &stoppedChange{testCluster: b, under: under, cause: cause}
+	s.put("d/f")
+	b.step("prepare", func(ctx context.Context) error {
 		return errors.Join(
-			under.Put("d/f", content.Of("/x", 1), 1),
 			admin.For(b.client).Mount(ctx, admin.Mount{Path: "/m", URI: uri}),
-			b.client.SetAttr(ctx, "/m/d/f", client.Attributes{Mode: new(uint32(0o600))}),
+			b.client.SetAttr(ctx, "/m/d", client.Attributes{Owner: new("ann")}),
+			b.client.SetAttr(ctx, "/m/d/f", client.Attributes{Owner: new("ann"), Mode: new(uint32(0o600))}),
 			b.client.SetXattr(ctx, "/m/d/f", "user.a", []byte("kept"), 0))
 	})
-
-	b.n.Go("change", func() { _ = change.begin(context.Background(), b.client) })
-	b.advance(time.Second)
-
-	restore = b.backUp()
-	b.c.CrashMaster(0)
-	b.c.Workers[0].Crash()
-	b.n.Crash()
-	b.n.Restart()
-	change.effect(b, under)
-	return restore
+	return s
 }
 
-// TestStoppedChanges checks that a change that no leader continues neither loses a file's
-// attributes nor exposes its content.
-func TestStoppedChanges(t *testing.T) {
-	restarts := map[string]func(b *testCluster, restore func()){
-		"restore": func(_ *testCluster, restore func()) { restore() },
-		"recovery": func(b *testCluster, _ func()) {
-			b.c.Recover()
-			b.restart(0)
-		},
-		"long outage": func(b *testCluster, _ func()) {
-			b.n.Go("wait", func() { _ = b.n.Sleep(context.Background(), time.Hour) }) // Idle time does not pass.
-			b.advance(time.Hour)
-			b.restart(0)
-		},
+// interrupt starts a change, takes a backup, and crashes all nodes before the store has answered.
+func (s *stoppedChange) interrupt(change func(context.Context) error) {
+	s.n.Go("change", func() { _ = change(context.Background()) })
+	s.advance(time.Second)
+
+	s.restore = s.backUp()
+	s.c.CrashMaster(0)
+	s.c.Workers[0].Crash()
+	s.n.Crash()
+	s.n.Restart()
+}
+
+func (s *stoppedChange) interruptRename(from, to string) {
+	s.interrupt(func(ctx context.Context) error { return s.client.Rename(ctx, "/m/"+from, "/m/"+to) })
+}
+
+func (s *stoppedChange) put(path string) {
+	s.step("put", func(context.Context) error { return s.under.Put(path, content.Of("/x", 1), 1) })
+}
+
+func (s *stoppedChange) move(from, to string) {
+	s.step("move", func(ctx context.Context) error {
+		return s.under.On(s.n).Rename(ctx, from, to, ufs.RenameOptions{})
+	})
+}
+
+func (s *stoppedChange) setFaults(f store.Faults) {
+	s.step("set faults", func(context.Context) error { return s.under.SetFaults(f) })
+}
+
+// start starts the master, and waits until the old session has ended.
+func (s *stoppedChange) start() {
+	switch s.cause {
+	case "restore":
+		s.restore()
+	case "recovery":
+		s.c.Recover()
+		s.restart(0)
+	case "outage":
+		s.n.Go("wait", func() { _ = s.n.Sleep(context.Background(), time.Hour) }) // Idle time does not pass.
+		s.advance(time.Hour)
+		s.restart(0)
 	}
+	s.advance(5 * time.Minute)
+}
 
-	for cause, restart := range restarts {
-		for _, change := range stoppedChanges() {
-			if cause == "long outage" && change.name == "directory copied" {
-				continue // The leader continues that rename.
-			}
-
-			t.Run(cause+"/"+change.name, func(t *testing.T) {
-				slow := store.Latency{Median: 5 * time.Second, P99: 6 * time.Second}
-				model := store.Model{Latency: store.Latencies{store.Rename: slow, store.Commit: slow}}
-				b := newTestCluster(t, 1, Config{Masters: 1, Workers: 1, Store: model})
-
-				restart(b, b.interrupt(change, !strings.HasPrefix(change.name, "POSIX")))
-				b.advance(5 * time.Minute)
-				b.step("check", func(ctx context.Context) error { return change.check(ctx, b) })
-			})
+// want checks the owner, mode and extended attribute of an entry, and that it is not locked.
+func (s *stoppedChange) want(path, want string) {
+	s.t.Helper()
+	s.step("check "+path, func(ctx context.Context) error {
+		c, err := s.c.Client(s.n)
+		if err != nil {
+			return err
 		}
+		defer c.Close()
+
+		info, err := c.Stat(ctx, "/m/"+path, client.WithSyncInterval(0))
+		if err != nil {
+			return err
+		}
+
+		value, _ := c.Xattr(ctx, "/m/"+path, "user.a")
+		if got := fmt.Sprintf("%s %o [%s]", info.Owner, info.Mode, value); got != want {
+			return fmt.Errorf("got %s, want %s", got, want)
+		}
+		return c.SetXattr(ctx, "/m/"+path, "user.b", nil, 0)
+	})
+}
+
+// onStoppedChange runs a test for each cause.
+func onStoppedChange(t *testing.T, name string, bucket bool, causes []string, test func(*stoppedChange)) {
+	for _, cause := range causes {
+		t.Run(name+"/"+cause, func(t *testing.T) { test(newStoppedChange(t, cause, bucket)) })
 	}
 }
 
-func (change stoppedChange) check(ctx context.Context, b *testCluster) error {
-	c, err := b.c.Client(b.n)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
+var allStopCauses = []string{"restore", "recovery", "outage"}
 
-	info, err := c.Stat(ctx, change.private, client.WithSyncInterval(0))
-	if err != nil {
-		return err
-	}
-	if info.Mode&0o077 != 0 {
-		return fmt.Errorf("%s has the mode %o", change.private, info.Mode)
-	}
+// TestStoppedRenameIsFollowed checks that a file keeps its attributes if the store has finished a
+// rename that no leader continues.
+func TestStoppedRenameIsFollowed(t *testing.T) {
+	for kind, bucket := range map[string]bool{"bucket": true, "POSIX": false} {
+		onStoppedChange(t, kind+" file", bucket, allStopCauses, func(s *stoppedChange) {
+			s.interruptRename("d/f", "g")
+			s.move("d/f", "g")
+			s.start()
+			s.want("g", "ann 600 [kept]")
+		})
 
-	if _, err := c.Xattr(ctx, change.kept, "user.a"); err != nil {
-		return err
+		onStoppedChange(t, kind+" directory", bucket, allStopCauses, func(s *stoppedChange) {
+			s.interruptRename("d", "e")
+			s.move("d", "e")
+			s.start()
+			s.want("e/f", "ann 600 [kept]")
+		})
+
+		onStoppedChange(t, kind+" directory, store down", bucket, allStopCauses, func(s *stoppedChange) {
+			s.interruptRename("d", "e")
+			s.move("d", "e")
+			s.setFaults(store.Faults{Down: true})
+			s.start()
+
+			s.setFaults(store.Faults{})
+			s.advance(time.Minute)
+			s.want("e/f", "ann 600 [kept]")
+		})
+
+		onStoppedChange(t, kind+" hard link", bucket, allStopCauses, func(s *stoppedChange) {
+			s.step("link", func(ctx context.Context) error {
+				_, err := s.client.Link(ctx, "/m/d/f", "/m/link")
+				return err
+			})
+			s.interrupt(func(ctx context.Context) error {
+				return s.client.Remove(ctx, "/m/d/f", client.RemoveOptions{})
+			})
+
+			s.move("d/f", "link")
+			s.start()
+			s.want("link", "ann 600 [kept]")
+		})
 	}
-	return c.SetXattr(ctx, change.kept, "user.b", nil, 0) // The path must be unlocked.
+}
+
+// TestStoppedFileStaysPrivate checks the objects that a change to one file leaves in a bucket.
+func TestStoppedFileStaysPrivate(t *testing.T) {
+	onStoppedChange(t, "copied", true, allStopCauses, func(s *stoppedChange) {
+		s.interruptRename("d/f", "g")
+		s.put("g")
+		s.start()
+		s.want("d/f", "ann 600 [kept]")
+		s.want("g", "ann 600 []")
+	})
+
+	onStoppedChange(t, "failover while the store is down", true, allStopCauses, func(s *stoppedChange) {
+		s.interruptRename("d/f", "g")
+		s.move("d/f", "g")
+		s.setFaults(store.Faults{Down: true})
+		s.start()
+
+		s.c.CrashMaster(0)
+		s.setFaults(store.Faults{})
+		s.restart(0)
+		s.want("g", "ann 600 []")
+	})
+
+	onStoppedChange(t, "written", true, allStopCauses, func(s *stoppedChange) {
+		s.interrupt(func(ctx context.Context) error {
+			return s.client.As(dfs.Identity{User: "ann"}).WriteFile(ctx, "/m/d/new", []byte("1"),
+				client.WithMode(0o600), client.WithAtomic(), client.WithWriteType(dfs.WriteThrough))
+		})
+		s.put("d/new")
+		s.start()
+		s.want("d/new", "ann 600 []")
+	})
+}
+
+// TestStoppedDirectoryStaysPrivate checks the target of a directory rename that is not proven.
+func TestStoppedDirectoryStaysPrivate(t *testing.T) {
+	causes := []string{"restore", "recovery"} // After an outage, the leader continues the rename.
+	onStoppedChange(t, "copied", true, causes, func(s *stoppedChange) {
+		s.interruptRename("d", "e")
+		s.put("e/f")
+		s.start()
+		s.want("d/f", "ann 600 [kept]")
+		s.want("e", "root 700 []")
+	})
+
+	onStoppedChange(t, "another user's target", true, causes, func(s *stoppedChange) {
+		s.interruptRename("d", "e")
+		s.move("d", "elsewhere")
+		s.put("e/f")
+		s.start()
+		s.want("e", "root 700 []")
+	})
+
+	onStoppedChange(t, "store down", true, causes, func(s *stoppedChange) {
+		s.interruptRename("d", "e")
+		s.put("e/sub/f")
+		s.setFaults(store.Faults{Down: true})
+		s.start()
+
+		s.advance(10 * time.Minute)
+		s.setFaults(store.Faults{})
+		s.advance(time.Minute)
+		s.want("e/sub/f", "root 600 []")
+	})
 }

@@ -32,7 +32,7 @@ func (m *Master) establishIdentity(ctx context.Context, e *namespace.Evaluator) 
 		}
 		// This precedes Identify, so that the next leader repeats it after a failure. It keeps its
 		// progress if ctx ends.
-		if err := restore.Hold(ctx, m.state, e, m.h.Now(), m.journal.Status().Restored); err != nil {
+		if err := restore.Hold(ctx, m.state, e, m.h.Now(), m.cfg.Superuser, m.journal.Status().Restored); err != nil {
 			return err
 		}
 	}

@@ -161,7 +161,7 @@ const (
 	// holds the file's own inode, called the primary link, is not listed.
 	TableHardLink Table = 'h'
 	// TablePrimarySwap maps file ID -> inode ID of one of the file's hard links, while the file's
-	// under-store object is being renamed to that link's path.
+	// under-store object is being renamed to that link's path. A further byte marks it as stopped.
 	TablePrimarySwap Table = 'x'
 	// TableLock maps inode ID -> the file's locks and their owners.
 	TableLock Table = 'k'

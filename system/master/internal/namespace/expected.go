@@ -88,6 +88,9 @@ func expectedBelow(dir *inodestore.Inode, name string) string {
 	return encodeExpected(below)
 }
 
+// IsPrivate reports whether the permissions of n keep anyone from reading it.
+func IsPrivate(n *inodestore.Inode) bool { return PlainAttributes(n).Mode&0o044 != 0o044 }
+
 // ExpectObject records that the under store may have an object at p with the given size and about
 // the given modification time, which must be as private as file. It does nothing if all may read
 // file, or if the store has permissions of its own.
@@ -95,7 +98,7 @@ func (e *Evaluator) ExpectObject(
 	ctx context.Context, lock *PathLock, p dfs.Path, file *inodestore.Inode, size int64, at time.Time,
 ) error {
 	a := PlainAttributes(file)
-	if mount, _ := e.m.Mounts().Resolve(p); mount == nil || mount.POSIX || a.Mode&0o044 == 0o044 {
+	if mount, _ := e.m.Mounts().Resolve(p); mount == nil || mount.POSIX || !IsPrivate(file) {
 		return nil
 	}
 

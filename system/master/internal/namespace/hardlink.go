@@ -356,6 +356,7 @@ func (e *Evaluator) checkLastLink(n *inodestore.Inode, removing dfs.Path) error 
 type Swap struct {
 	File, Link dfs.InodeID
 	From, To   dfs.Path // the primary link's path before and after
+	Stopped    bool     // after a restore: the under store must not be changed further
 }
 
 // A swap has three steps: BeginSwap, the rename in the under store, and EndSwap. All links stay
@@ -381,13 +382,17 @@ func (e *Evaluator) PlanSwap(p, removing dfs.Path) (Swap, bool, error) {
 	if err != nil || link == nil {
 		return Swap{}, false, err
 	}
-	return Swap{f.inode.ID, link.ID, p, to}, true, nil
+	return Swap{File: f.inode.ID, Link: link.ID, From: p, To: to}, true, nil
 }
 
 // BeginSwap logs s, so that a new leader finishes it, and waits until that is applied.
 func (e *Evaluator) BeginSwap(ctx context.Context, lock *PathLock, s Swap) error {
 	return e.swapStep(ctx, lock, s, func(t *txn) error {
-		t.putRecord(inodestore.TablePrimarySwap, idKey(uint64(s.File)), idKey(uint64(s.Link)))
+		value := idKey(uint64(s.Link))
+		if s.Stopped {
+			value = append(value, 1)
+		}
+		t.putRecord(inodestore.TablePrimarySwap, idKey(uint64(s.File)), value)
 		return nil
 	})
 }
@@ -453,7 +458,7 @@ func (m *StateMachine) Swaps() (begun []Swap, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		var fault error
 		err := r.Records(inodestore.TablePrimarySwap, nil, nil, func(key, value []byte) bool {
-			s := Swap{File: dfs.InodeID(keyID(key)), Link: dfs.InodeID(keyID(value))}
+			s := Swap{File: dfs.InodeID(keyID(key)), Link: dfs.InodeID(keyID(value[:8])), Stopped: len(value) > 8}
 			s.From, fault = pathByID(r, s.File)
 			if fault == nil {
 				s.To, fault = pathByID(r, s.Link)

@@ -386,7 +386,7 @@ func unpublishedAfterMove(n *inodestore.Inode) bool {
 }
 
 // Rename describes a directory rename that has begun in an object store and is not yet in the
-// namespace. The record outlives the client's session, and every new leader continues the rename.
+// namespace. The record outlives the client's session, and every new leader takes it over.
 // The journal entry that finally renames the directory deletes the record.
 type Rename struct {
 	Directory dfs.InodeID

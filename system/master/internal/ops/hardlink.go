@@ -225,6 +225,13 @@ func (x *Executor) resumeSwaps(ctx context.Context) error {
 			return err
 		}
 
+		if s.Stopped {
+			x.reconcileInBackground(namespace.Request{Lock: lock}, s.From, func(c *call) error {
+				return reconcileSwap(c, lock, s)
+			})
+			continue
+		}
+
 		x.Go("resume-swap", func() {
 			defer lock.Unlock()
 			if err := finishSwap(x.background(), lock, s, true); err != nil && x.Ctx.Err() == nil {

@@ -70,7 +70,7 @@ func decodeRedoRecord(logged []byte) (record redoRecord, op *proto.Operation, ok
 }
 
 // resumeIntents finishes the mutations that an earlier leader left incomplete. A mutation whose
-// redo record is too old or unusable is left to its client's retry.
+// redo record is stopped, too old or unusable is left to its client's retry.
 func (x *Executor) resumeIntents(ctx context.Context) error {
 	planned, err := x.State.ResumableIntents()
 	for _, intent := range planned {
@@ -120,7 +120,7 @@ func (x *Executor) resume(r namespace.Request, logged []byte) bool {
 	r.Identity, r.Lock = p.Identity, lock
 	if !x.current(p) {
 		r.Operation = op
-		x.reconcileInBackground(r, p.Paths[0], func(c *call) error { return reconcileIntent(c, r, p.Began) })
+		x.reconcileInBackground(r, p.Paths[0], func(c *call) error { return reconcileIntent(c, r, p) })
 		return true
 	}
 

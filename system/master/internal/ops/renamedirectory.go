@@ -118,7 +118,10 @@ func finishRename(
 		if storeErr == nil {
 			storeErr = moveInStore(c.Ctx, c, source, rename.From, rename.To,
 				ufs.RenameOptions{NoReplace: rename.NoReplace, Resume: resume, Copied: copies.add})
-			if !errors.Is(storeErr, ufs.ErrRenameUnfinished) && c.Ctx.Err() == nil {
+
+			// An attempt that has not reached the store has not undone the earlier ones.
+			unfinished := errors.Is(storeErr, ufs.ErrRenameUnfinished) || (resume && ufs.IsOutage(storeErr))
+			if !unfinished && c.Ctx.Err() == nil {
 				break
 			}
 		}
@@ -176,7 +179,7 @@ func finishRename(
 
 // resumeRenames locks the paths of the renames that an earlier leader left unfinished, and
 // continues each in a goroutine. The client's retry joins that goroutine or gets the recorded
-// result.
+// result. A stopped rename is only reconciled.
 func (x *Executor) resumeRenames(ctx context.Context) error {
 	unfinished, err := x.State.Renames()
 	if err != nil {
@@ -200,7 +203,7 @@ func (x *Executor) resumeRenames(ctx context.Context) error {
 
 		if rename.Stopped {
 			x.reconcileInBackground(r, rename.From, func(c *call) error {
-				return reconcileDirectoryRename(c, r.Lock, source, rename)
+				return reconcileDirectoryRename(c, r, source, rename)
 			})
 			continue
 		}
@@ -236,6 +239,8 @@ func (x *Executor) RenameProblems() (problems []string) {
 		state := "it is still copying or deleting objects: wait for it"
 		if err := x.renames.errors[rename.Directory]; err != nil {
 			state = "it will continue once this error is fixed: " + err.Error()
+		} else if rename.Stopped {
+			state = "it will not continue, but the leader must look up both paths: check the under store"
 		}
 		problems = append(problems,
 			fmt.Sprintf("the rename of %s to %s, begun at %s, is unfinished and blocks changes to both; %s",

@@ -24,12 +24,13 @@ import (
 // Unless fromBackup is set, the state is recent and its clients may still be running. Open writes
 // then continue, as do moves of a file to another hard link, which never replace an object.
 func Hold(
-	ctx context.Context, state *namespace.StateMachine, e *namespace.Evaluator, now time.Time, fromBackup bool,
+	ctx context.Context, state *namespace.StateMachine, e *namespace.Evaluator, now time.Time, superuser string,
+	fromBackup bool,
 ) error {
 	if err := holdJobs(ctx, state, e, now); err != nil {
 		return err
 	}
-	if err := stopIntents(ctx, state, e); err != nil {
+	if err := stopIntents(ctx, state, e, superuser); err != nil {
 		return err
 	}
 	if err := stopRenames(ctx, state, e); err != nil {
@@ -77,7 +78,7 @@ func holdJobs(ctx context.Context, state *namespace.StateMachine, e *namespace.E
 
 // stopIntents keeps the redo records from being executed. A client that still waits for its
 // mutation retries it.
-func stopIntents(ctx context.Context, state *namespace.StateMachine, e *namespace.Evaluator) error {
+func stopIntents(ctx context.Context, state *namespace.StateMachine, e *namespace.Evaluator, superuser string) error {
 	intents, err := state.ResumableIntents()
 	if err != nil {
 		return err
@@ -87,7 +88,7 @@ func stopIntents(ctx context.Context, state *namespace.StateMachine, e *namespac
 		if err := e.PutInterrupted(ctx, ops.DescribeIntent(intent.RedoRecord)); err != nil {
 			return err
 		}
-		if err := ops.StopIntent(ctx, state, e, intent); err != nil {
+		if err := ops.StopIntent(ctx, e, intent, superuser); err != nil {
 			return err
 		}
 	}
@@ -129,7 +130,9 @@ func stopSwaps(ctx context.Context, state *namespace.StateMachine, e *namespace.
 		if err := e.PutInterrupted(ctx, change); err != nil {
 			return err
 		}
-		if err := e.CancelSwap(ctx, nil, s); err != nil {
+
+		s.Stopped = true
+		if err := e.BeginSwap(ctx, nil, s); err != nil {
 			return err
 		}
 	}
