@@ -179,5 +179,7 @@ func (m *spaceManager) compact(seg *segment) bool {
 			ix.mu.Lock()
 		}
 	}
+
+	seg.awaitsWrites = seg.live > 0 && !ix.hasMembers(seg)
 	return seg.live == 0
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/packed"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/worker/eviction"
@@ -31,6 +32,7 @@ import (
 type packRig struct {
 	*Store
 	t      testing.TB
+	host   host.Host
 	fs     vfs.FS
 	config Config
 	length func(i int) int64
@@ -38,7 +40,7 @@ type packRig struct {
 
 // newPackRig returns a rig for files of 4 KiB on the real disk. The caller must call restart.
 func newPackRig(t testing.TB, capacities ...int64) *packRig {
-	r := &packRig{t: t, fs: disk.Real, length: func(int) int64 { return 4096 }}
+	r := &packRig{t: t, host: host.NewReal(), fs: disk.Real, length: func(int) int64 { return 4096 }}
 	r.config = Config{FillWait: time.Minute, WriteWait: time.Minute, ScrubBytesPerSecond: -1}
 	for _, capacity := range capacities {
 		r.config.Tiers = append(r.config.Tiers,
@@ -46,6 +48,17 @@ func newPackRig(t testing.TB, capacities ...int64) *packRig {
 	}
 	t.Cleanup(func() { r.Close() })
 	return r
+}
+
+// inVirtualTime starts the store and runs test. The evictor runs only while test waits.
+func (r *packRig) inVirtualTime(test func()) {
+	v := hosttest.NewVirtual(1)
+	r.host = v
+	r.must(v.Run(func() {
+		r.restart()
+		defer func() { r.Close() }()
+		test()
+	}))
 }
 
 func (r *packRig) must(err error) {
@@ -59,7 +72,7 @@ func (r *packRig) restart() *packRig {
 	if r.Store != nil {
 		r.Close()
 	}
-	s, err := Open(r.t.Context(), memNode{host.NewReal(), r.fs}, r.config)
+	s, err := Open(r.t.Context(), memNode{r.host, r.fs}, r.config)
 	r.must(err)
 	r.Store = s
 	return r
@@ -213,23 +226,25 @@ func (r *packRig) checkAccounts() {
 // TestPackedFootprint checks inodes and space, and that freed files return their space.
 func TestPackedFootprint(t *testing.T) {
 	const files = 5000
-	r := newPackRig(t, 256<<20).restart()
-	r.fill(0, files)
-	inodes, allocated := r.onDisk()
-	if used := r.tiers[0].Used(); inodes > files/100 || allocated > used || used > files*4096*21/20 {
-		t.Errorf("%d inodes and %d bytes, which count as %d", inodes, allocated, used)
-	}
-
-	for i := range files {
-		if i%10 != 0 {
-			r.Free(dfs.InodeID(i+1), 0)
+	r := newPackRig(t, 256<<20)
+	r.inVirtualTime(func() { // A pause between the frees would let compaction begin early.
+		r.fill(0, files)
+		inodes, allocated := r.onDisk()
+		if used := r.tiers[0].Used(); inodes > files/100 || allocated > used || used > files*4096*21/20 {
+			t.Errorf("%d inodes and %d bytes, which count as %d", inodes, allocated, used)
 		}
-	}
-	r.restart().await("the space is free", func() bool { return r.tiers[0].Used() < allocated/8 })
-	if n := r.hits(0, files); n != files/10 {
-		t.Errorf("%d files are cached", n)
-	}
-	r.checkAccounts()
+
+		for i := range files {
+			if i%10 != 0 {
+				r.Free(dfs.InodeID(i+1), 0)
+			}
+		}
+		r.restart().await("the space is free", func() bool { return r.tiers[0].Used() < allocated/8 })
+		if n := r.hits(0, files); n != files/10 {
+			t.Errorf("%d files are cached", n)
+		}
+		r.checkAccounts()
+	})
 }
 
 // TestHolesSpareCompaction checks that larger files return their space at once and without copies,

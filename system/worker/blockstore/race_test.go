@@ -18,7 +18,7 @@ import (
 // memNode is a real host with a custom file system.
 
 type memNode struct {
-	*host.Real
+	host.Host
 	fs vfs.FS
 }
 

@@ -58,6 +58,9 @@ type segment struct {
 	loading bool // its index has not been read yet
 	damaged bool // a bad record has been logged
 	exposed bool // clients may have the file of records open
+	// awaitsWrites is set if compaction has left only records that are still being written. The end
+	// of any operation clears it.
+	awaitsWrites bool
 }
 
 // usage returns the space that the segment needs, including that to record all removals.
@@ -358,6 +361,14 @@ func (ix *memIndex) segmentsOf(tierIndex int) (segments []*segment) {
 func (ix *memIndex) member(seg *segment, slot slots.Slot) (p packedFile, ok bool) {
 	p, ok = ix.packedAt(slot)
 	return p, ok && p.seg == seg
+}
+
+// hasMembers reports whether any file is in seg.
+func (ix *memIndex) hasMembers(seg *segment) bool {
+	return slices.ContainsFunc(seg.members, func(slot slots.Slot) bool {
+		_, ok := ix.member(seg, slot)
+		return ok
+	})
 }
 
 // fileAt returns the file that uses a record, if there still is one.

@@ -292,6 +292,12 @@ func (d *diskIO) unrefSegment(seg *segment) {
 
 	ix.mu.Lock()
 	seg.refs--
+	if seg.awaitsWrites && seg.live > 0 {
+		seg.awaitsWrites = false
+		d.releaseAndUnlock(seg, 0) // Wake the evictor, so that it finishes the compaction.
+		return
+	}
+
 	unused := seg.refs == 0 && seg.live == 0
 	if unused {
 		set.seal(seg)

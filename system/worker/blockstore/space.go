@@ -185,13 +185,13 @@ func (m *spaceManager) evictTier(tierIndex int) {
 func (m *spaceManager) reclaimDeadSpace(tierIndex int) bool {
 	m.index.mu.Lock()
 	last := m.index.packed.tiers[tierIndex].compacted
-	removing := last != nil && last.live == 0 && last.reserved > 0
+	inUse := last != nil && (last.live == 0 || last.awaitsWrites) && last.reserved > 0
 	freed := m.index.spaceFreed
 	m.index.mu.Unlock()
 
-	// Until its last user has removed that segment, there may be no space for another compaction.
+	// While operations on that segment last, there may be no space for another compaction.
 	// Evicting meanwhile would empty the cache without freeing anything.
-	if removing {
+	if inUse {
 		ctx, cancel := m.h.WithTimeout(m.ctx, evictInterval)
 		defer cancel()
 		return freed.Wait(ctx) == nil
