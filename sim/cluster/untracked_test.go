@@ -12,10 +12,12 @@ import (
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/placement"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 )
 
 // wantBlocks waits for a few heartbeats, and checks the block map and the workers' caches.
@@ -176,27 +178,185 @@ func TestReaderFindsReplacedVersion(t *testing.T) {
 // has all blocks of a file, as after their write-throughs.
 func TestRouteFindsMisplacedBlocks(t *testing.T) {
 	b := newUnbalancedCluster(t)
-	b.step("route", func(ctx context.Context) error {
+	blocks := b.route("/d/f", false).GetBlocks()
+	if len(blocks) != 6 {
+		t.Fatalf("got %v, want 6 blocks", blocks)
+	}
+
+	for _, block := range blocks {
+		if block.Holders != 1 || block.Workers[0].Address != b.c.WorkerAddress(0) || len(block.Workers) < 3 {
+			t.Errorf("route %v", block)
+		}
+	}
+}
+
+// execute sends op to the first master, without the retries of a client.
+func (b *testCluster) execute(op *proto.Operation) (result *proto.Result) {
+	b.t.Helper()
+	b.step("execute", func(ctx context.Context) error {
 		conn, err := b.n.Dial(b.c.Addresses()[0])
 		if err != nil {
 			return err
 		}
 
-		get := &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: "/d/f", Route: 16}}
 		res, err := proto.NewMetadataClient(conn).Execute(ctx, &proto.OperationBatch{
-			Identity: &proto.Identity{User: "root"}, Operations: []*proto.Operation{{Kind: get}},
+			Identity: &proto.Identity{User: "root"}, Operations: []*proto.Operation{op},
 		})
-		if len(res.GetResults()) != 1 || len(res.Results[0].GetRoute().GetBlocks()) != 6 {
-			return fmt.Errorf("got %v: %w", res, err)
+		if err == nil {
+			result = res.Results[0]
 		}
-
-		for _, block := range res.Results[0].Route.Blocks {
-			if block.Holders != 1 || block.Workers[0].Address != b.c.WorkerAddress(0) || len(block.Workers) < 3 {
-				t.Errorf("route %v", block)
-			}
-		}
-		return conn.Close()
+		return errors.Join(err, conn.Close())
 	})
+	return result
+}
+
+// route returns the route with which Java and Python open a file.
+func (b *testCluster) route(path string, locations bool) *proto.Route {
+	b.t.Helper()
+	get := &proto.GetStatus{Path: path, Route: 16, Locations: locations}
+	res := b.execute(&proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: get}})
+	if res.Error != nil {
+		b.t.Fatal(res.Error)
+	}
+	return res.Route
+}
+
+// TestRouteWithSlowReplica checks that a route waits for all holders only if the caller asks for
+// locations, or the file is hot.
+func TestRouteWithSlowReplica(t *testing.T) {
+	b := newTestCluster(t, 1, Config{Workers: 2, Jobs: true})
+	b.step("write", func(ctx context.Context) error { return b.client.WriteFile(ctx, "/f", large(), inBlocks) })
+	b.advance(15 * time.Second)
+	b.runJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/f"}, Replicas: 2})
+	b.wantBlocks("loading", 0, 12)
+
+	wantHolders := func(what string, locations bool, want int32) {
+		t.Helper()
+		b.c.Workers[0].Pause()
+		b.w.Sched.After(time.Second, b.c.Workers[0].Resume)
+		if got := b.route("/f", locations).Blocks[0].Holders; got != want {
+			t.Errorf("%s: %d holders, want %d", what, got, want)
+		}
+		b.advance(time.Second)
+	}
+
+	wantHolders("a plain route", false, 1)
+	wantHolders("with locations", true, 2)
+
+	b.putPolicy(&proto.Policy{Name: "hot", Pattern: "/f", HotReplicas: new(int32(2)), HotReads: 1})
+	for range 50 {
+		b.wantContent("/f", large())
+	}
+	wantHolders("a hot file", false, 2)
+}
+
+// TestRouteToReplacedVersion checks that a version counts as gone only if all workers have
+// answered.
+func TestRouteToReplacedVersion(t *testing.T) {
+	b := newTestCluster(t, 1, Config{Workers: 1})
+	b.advance(time.Minute) // Until then, the leader expects further workers.
+	write := func(ctx context.Context) error {
+		return b.client.WriteFile(ctx, "/f", data(1), client.WithWriteType(dfs.WriteMustCache))
+	}
+	b.step("write", write)
+	read := &proto.RouteRead{File: b.route("/f", false).File, Count: 1}
+	op := &proto.Operation{Kind: &proto.Operation_RouteRead{RouteRead: read}}
+	b.step("replace", write)
+	b.wantBlocks("replacing", 1, 2)
+
+	b.c.Workers[0].Pause()
+	if res := b.execute(op); !dfs.IsKind(rpc.ErrorFromProto(res.Error), dfs.Unavailable) {
+		t.Errorf("while the holder hangs: got %v, want Unavailable", res)
+	}
+
+	b.c.Workers[0].Resume()
+	b.advance(6 * time.Second) // The leader calls the worker again.
+	if res := b.execute(op); res.Error != nil || res.Route.Blocks[0].Holders != 1 {
+		t.Errorf("after the hang: got %v, want a holder", res)
+	}
+
+	b.step("drop", func(context.Context) error {
+		b.c.Worker(0).Store().Free(dfs.InodeID(read.File.Inode), read.File.Version)
+		return nil
+	})
+	if res := b.execute(op); !dfs.IsKind(rpc.ErrorFromProto(res.Error), dfs.Stale) {
+		t.Errorf("without a holder: got %v, want Stale", res)
+	}
+}
+
+// TestLocatesDoNotDelayOtherCalls checks that locates that wait for a hung worker do not occupy the
+// client's batches.
+func TestLocatesDoNotDelayOtherCalls(t *testing.T) {
+	b := newTestCluster(t, 1, Config{Workers: 1})
+	b.write(0, 1)
+	b.advance(15 * time.Second)
+
+	var s *dfs.FileStatus
+	b.step("stat", func(ctx context.Context) (err error) {
+		s, err = b.client.Stat(ctx, string(name(0)))
+		return err
+	})
+
+	b.c.Workers[0].Pause()
+	ended := 0
+	for range 2 * rpc.DefaultBatchesInFlight {
+		b.n.Go("locate", func() {
+			_, _ = jobclient.For(b.client).Holders(context.Background(), s)
+			ended++
+		})
+		b.advance(10 * time.Millisecond)
+	}
+
+	b.step("mkdir", func(ctx context.Context) error { return b.client.Mkdir(ctx, "/d") })
+	if ended > 0 {
+		t.Errorf("mkdir returned only after %d locates", ended)
+	}
+}
+
+func (b *testCluster) putPolicy(p *proto.Policy) {
+	b.t.Helper()
+	b.step("put policy", func(ctx context.Context) error {
+		_, err := admin.For(b.client).PutPolicy(ctx, p, "")
+		return err
+	})
+}
+
+// TestPolicyFreesMisplacedCopies checks that a policy frees the copies that cached sizes miss after
+// workers were added.
+func TestPolicyFreesMisplacedCopies(t *testing.T) {
+	const files, original = 20, 8
+	b := newTestCluster(t, 1, Config{Workers: placement.SmallCluster + 4, Jobs: true})
+	var added []int
+	for i := original; i < len(b.c.Workers); i++ {
+		b.c.Workers[i].Crash()
+		added = append(added, i)
+	}
+
+	b.advance(40 * time.Second)
+	b.write(0, files)
+	b.restart(-1, added...)
+	b.advance(15 * time.Second)
+	b.wantBlocks("adding workers", 0, files)
+	if got, uncertain := b.cachedBytes(); got == int64(files*len(data(0))) || uncertain {
+		t.Fatalf("no copy is missed: %d bytes are cached, uncertain: %v", got, uncertain)
+	}
+
+	b.putPolicy(&proto.Policy{Name: "free", Pattern: "/", Free: new(true)})
+	b.advance(10 * time.Second)
+	b.wantBlocks("enforcing", 0, 0)
+}
+
+// TestPolicyFreesUncertainCopies checks that a policy frees a file whose lookup is incomplete.
+func TestPolicyFreesUncertainCopies(t *testing.T) {
+	b := newUnbalancedCluster(t)
+	b.wantBlocks("writing", 0, 6)
+
+	b.c.Workers[0].Pause()
+	b.cachedBytes()         // After this timeout, the leader does not call the worker.
+	b.c.Workers[0].Resume() // It may have to run the policy's task.
+
+	b.putPolicy(&proto.Policy{Name: "free", Pattern: "/d", Free: new(true)})
+	b.wantBlocks("enforcing", 0, 0)
 }
 
 func (b *testCluster) freeAll() {
