@@ -7,11 +7,13 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
@@ -26,10 +28,18 @@ type smallFiles struct {
 
 const smallFileBytes = 1000
 
+// stoppedClock is a real host on which a client's read rate does not depend on the machine.
+type stoppedClock struct {
+	*host.Real
+	now time.Time
+}
+
+func (c stoppedClock) Now() time.Time { return c.now }
+
 func newSmallFiles(t *testing.T) *smallFiles {
-	s := &smallFiles{cluster: newCluster(t, 1), dir: t.TempDir()}
+	s := &smallFiles{cluster: newClusterLostAfter(t, 1, time.Minute), dir: t.TempDir()}
 	s.reader = s.newClientFor(hostclient.Config{
-		Host: s.h,
+		Host: stoppedClock{host.NewReal(), time.Now()},
 		Config: client.Config{
 			Masters: []string{s.address}, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
 		},

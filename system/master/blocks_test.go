@@ -282,18 +282,18 @@ func TestPinAndFreeReachHolders(t *testing.T) {
 }
 
 func TestLostWorker(t *testing.T) {
-	r := newRig(t, func(c *Config) { c.WorkerLostAfter = 50 * time.Millisecond })
-	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
-	w.register(cachedFile(9, 1, true, 0))
-	r.until("the worker is lost", func() bool { return r.m.blockMap.Len() == 0 })
-	rep, err := r.m.Report(context.Background(), nil)
-	if err != nil || len(rep.Problems) < 2 {
-		t.Errorf("problems %v, %v", rep.GetProblems(), err)
-	}
+	onVirtualTime(t, func(r *rig) {
+		lease := r.registerWorker("w1", cachedFile(9, 1, true, 0))
+		r.until("the worker is lost", func() bool { return r.m.blockMap.Len() == 0 })
+		rep, err := r.m.Report(context.Background(), nil)
+		if err != nil || len(rep.Problems) < 2 {
+			t.Errorf("problems %v, %v", rep.GetProblems(), err)
+		}
 
-	if !w.heartbeat(&proto.HeartbeatRequest{}).Register {
-		t.Error("a lost worker was not asked to register")
-	}
+		if !r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease}).Register {
+			t.Error("a lost worker was not asked to register")
+		}
+	}, func(c *Config) { c.WorkerLostAfter = 50 * time.Millisecond })
 }
 
 func TestListMountsRedactsSecrets(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
@@ -75,33 +76,37 @@ func TestEviction(t *testing.T) {
 // TestBackPressure checks that a write to a store full of unpersisted data waits and then fails,
 // and succeeds if a file is persisted while it waits.
 func TestBackPressure(t *testing.T) {
+	v := hosttest.NewVirtual(1)
+	must(t, v.Run(func() { testBackPressure(t, v) }))
+}
+
+func testBackPressure(t *testing.T, h host.Host) {
 	c := tiers(6)
 	c.Tiers[0].CapacityBytes = blockstore.WithSpare(6 * page)
-	s := open(t, newNode(vfs.NewMem()), c)
+	s := open(t, h, c)
+	defer s.Close()
+
 	for inode := dfs.InodeID(1); inode <= 3; inode++ {
 		if _, err := write(t, s, ref(inode, 2*mib, 2*mib), false); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	start := time.Now()
+	start := h.Now()
 	_, err := write(t, s, ref(4, 2*mib, 2*mib), false)
-	if !dfs.IsKind(err, dfs.ResourceExhausted) || time.Since(start) < 150*time.Millisecond {
-		t.Errorf("a full store, after %v: %v", time.Since(start), err)
+	if took := h.Now().Sub(start); !dfs.IsKind(err, dfs.ResourceExhausted) || took < 150*time.Millisecond {
+		t.Errorf("a full store, after %v: %v", took, err)
 	}
 
 	if s.Fill(t.Context(), ref(9, mib, mib), 0, content(9, 0, mib)) {
 		t.Error("a full store accepted a fill")
 	}
 
-	done := make(chan error, 1)
-	go func() {
-		_, err := write(t, s, ref(5, 2*mib, 2*mib), false)
-		done <- err
-	}()
-	time.Sleep(50 * time.Millisecond)
-	must(t, s.SetPersisted(t.Context(), 1, 1))
-	if err := <-done; err != nil {
+	h.Go("persist", func() {
+		must(t, h.Sleep(t.Context(), 50*time.Millisecond))
+		must(t, s.SetPersisted(t.Context(), 1, 1))
+	})
+	if _, err := write(t, s, ref(5, 2*mib, 2*mib), false); err != nil {
 		t.Errorf("write after space was freed: %v", err)
 	}
 }
