@@ -30,10 +30,13 @@ func onCacheFor(t *testing.T, samples int64, test func(context.Context, *slowSto
 }
 
 // declare adds a data set to the store, and returns its paths.
-func (s *slowStore) declare(ctx context.Context, name string, dirs, filesPerDir int) (paths []string) {
-	set := store.Dataset{
+func (s *slowStore) declare(ctx context.Context, name string, dirs, filesPerDir int) []string {
+	return s.declareSet(ctx, store.Dataset{
 		Dir: name + "/%04d", File: "%06d", Files: dirs * filesPerDir, PerDir: filesPerDir, Size: sampleBytes,
-	}
+	})
+}
+
+func (s *slowStore) declareSet(ctx context.Context, set store.Dataset) (paths []string) {
 	s.check(s.Store.Declare(set))
 	for i := range set.Files {
 		paths = append(paths, "/"+set.Path(i))
@@ -241,6 +244,36 @@ func TestPlanWithLoaders(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestPlanWithUnorderedBatches checks that a plan whose cursor jumps displaces few of the packed
+// files that it needs later. The data set has twice the capacity of the cache.
+func TestPlanWithUnorderedBatches(t *testing.T) {
+	if testing.Short() {
+		t.Skip("simulates thousands of reads")
+	}
+
+	const files, fileBytes, loaders, batch, epochs = 1024, 16 << 10, 8, 32, 16
+	onSlowStore(t, files*fileBytes/2, func(ctx context.Context, s *slowStore) {
+		paths := s.declareSet(ctx, store.Dataset{Dir: "d/%04d", File: "%06d", Files: files, PerDir: 1, Size: fileBytes})
+		fastJob.run(ctx, s, paths)
+
+		_, bytes := s.measure(ctx, func() {
+			for range epochs {
+				var order []string
+				for round := range slices.Chunk(s.announce(ctx, s.shuffled(paths)), loaders*batch) {
+					for _, loader := range s.rng.Perm(loaders) {
+						order = append(order, round[loader*batch:][:batch]...)
+					}
+				}
+				epochJob{readers: 1, batch: batch, batched: true}.run(ctx, s, order)
+			}
+		})
+
+		if fetched := bytes / fileBytes / epochs; fetched > 630 {
+			t.Errorf("an average epoch fetched %d of %d files", fetched, files)
+		}
+	})
 }
 
 // TestPlanSparesDataInUse checks that a plan reuses the space of the files that it has read,

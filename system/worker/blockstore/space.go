@@ -135,7 +135,8 @@ func (m *spaceManager) evictLoop() {
 }
 
 // evictTier frees space while a tier is above its high watermark, or lacks what waiting writers
-// need. It evicts until the live data is at the low watermark, and then compacts segments.
+// need. It evicts until the live data is at the low watermark, and then compacts segments. It
+// evicts what a plan or a prefetch still needs only if no segment is worth compacting.
 func (m *spaceManager) evictTier(tierIndex int) {
 	t := m.tiers[tierIndex]
 	low, high := t.Watermarks()
@@ -171,18 +172,18 @@ func (m *spaceManager) evictTier(tierIndex int) {
 			m.evictSegment(tierIndex)
 		}
 
-		if excess && m.evictOne(tierIndex, live > limit) {
+		if excess && m.evictOne(tierIndex, false) {
 			continue
 		}
-		if !full || !m.reclaimDeadSpace(tierIndex) {
+		if !full || !m.reclaimUrgently(tierIndex) {
 			return // Everything is pinned, unpersisted or in use; writers will time out.
 		}
 	}
 }
 
-// reclaimDeadSpace takes one step toward freeing the dead records of a full tier, and reports
-// whether there was one to take.
-func (m *spaceManager) reclaimDeadSpace(tierIndex int) bool {
+// reclaimUrgently compacts a segment of a full tier or else evicts a block, and reports whether
+// the evictor should go on.
+func (m *spaceManager) reclaimUrgently(tierIndex int) bool {
 	m.index.mu.Lock()
 	last := m.index.packed.tiers[tierIndex].compacted
 	inUse := last != nil && (last.live == 0 || last.awaitsWrites) && last.reserved > 0

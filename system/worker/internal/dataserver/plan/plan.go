@@ -46,6 +46,9 @@ const (
 	minWindowShare = 16
 	maxWindowShare = 4
 	maxWindowBytes = 4 << 30
+	// A window grows by at most 1/growthDivisor of the finished steps. Only the steps that were
+	// cached free space for that, and they free enough if a fifth of the plan is cached.
+	growthDivisor = 4
 	// lagWindows is the number of the largest windows by which a tail may be behind its cursor.
 	lagWindows = 2
 
@@ -236,13 +239,13 @@ func (p *Planner) shareBytes(pl *plan, share int64) int64 {
 	return min(p.cache.CapacityBytes()/share, maxWindowBytes) / int64(max(parts, 1))
 }
 
-// windowBytes returns how far a plan fetches ahead of its cursor. The window grows no faster than
+// windowBytes returns how far a plan fetches ahead of its cursor. The window grows more slowly than
 // steps are finished. It can then take their space, instead of evicting blocks that are needed
 // later.
 func (p *Planner) windowBytes(pl *plan) int64 {
 	smallest := p.shareBytes(pl, minWindowShare)
 	wanted := max(smallest, 2*pl.spreadBytes) + pl.waitedBytes
-	return min(wanted, smallest+pl.finishedBytes, p.shareBytes(pl, maxWindowShare))
+	return min(wanted, smallest+pl.finishedBytes/growthDivisor, p.shareBytes(pl, maxWindowShare))
 }
 
 // Read records that a read begins at an offset of a file.
