@@ -145,8 +145,8 @@ func ProtectMountPoint(point string) error {
 }
 
 // Background starts the daemon, in its own session unless d.KeepProcessGroup is set, and returns
-// once the mount is served. The daemon's output goes to mount.log in the staging directory; ""
-// selects the default directory.
+// once the daemon has called NotifyReady. The daemon's output goes to mount.log in the staging
+// directory; "" selects the default directory.
 //
 // If the daemon exits first, Background copies its output to d.Stderr and returns its exit code. If
 // ctx ends first, the daemon is terminated.
@@ -175,8 +175,15 @@ func Background(ctx context.Context, d Daemon, stagingDir string) error {
 		return err
 	}
 
+	ready, err := listenForReady()
+	if err != nil {
+		return dfs.Wrap(err, "mount", d.MountPoint)
+	}
+	defer ready.Close()
+
 	cmd := exec.Command(d.Path, d.Args...)
 	cmd.Env = d.Env
+	cmd.Env = append(cmd.Environ(), readyVariable+"="+ready.LocalAddr().String())
 	cmd.Stdout = log
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: !d.KeepProcessGroup}
@@ -187,7 +194,7 @@ func Background(ctx context.Context, d Daemon, stagingDir string) error {
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
 
-	for !mountpoint.IsServed(d.MountPoint) {
+	for {
 		select {
 		case err := <-exited:
 			_, _ = io.Copy(d.Stderr, io.NewSectionReader(log, start, maxLogBytes))
@@ -198,8 +205,10 @@ func Background(ctx context.Context, d Daemon, stagingDir string) error {
 				"the FUSE daemon exited during startup (%v): see %s", err, log.Name())
 		case <-ctx.Done():
 			return errors.Join(ctx.Err(), cmd.Process.Signal(syscall.SIGTERM))
-		case <-time.After(10 * time.Millisecond):
+		case <-ready.notified:
+			if mountpoint.IsServed(d.MountPoint) { // Any process can write to the socket.
+				return nil
+			}
 		}
 	}
-	return nil
 }

@@ -383,6 +383,7 @@ func (d *daemon) serve(ctx context.Context, source string) error {
 		runtime.GOMAXPROCS(runtime.NumCPU() + blockedThreads)
 	}
 
+	supervisor.NotifyReady(conf.Environ)
 	fmt.Fprintf(con.Buffered, "%s is mounted at %s\n", source, point) // scripts wait for this line
 	if reason := m.Passthrough(); reason == nil {
 		fmt.Fprintln(con.Buffered, "Passthrough is enabled for files cached on this machine.")
