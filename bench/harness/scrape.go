@@ -15,7 +15,7 @@ import (
 // Scrape returns the Prometheus metrics at address (HOST:PORT), by their names with any labels. It
 // returns an error if one of the required metrics is absent.
 func Scrape(ctx context.Context, address string, required ...string) (map[string]float64, error) {
-	text, err := httpGet(ctx, address, "/metrics")
+	text, err := HTTPGet(ctx, address, "/metrics")
 	if err != nil {
 		return nil, err
 	}
@@ -39,14 +39,14 @@ func Scrape(ctx context.Context, address string, required ...string) (map[string
 // HeapProfile makes the process that serves /debug/pprof at address collect its garbage, and
 // returns its heap profile.
 func HeapProfile(ctx context.Context, address string) ([]byte, error) {
-	return httpGet(ctx, address, "/debug/pprof/heap?gc=1")
+	return HTTPGet(ctx, address, "/debug/pprof/heap?gc=1")
 }
 
 // LiveHeapMB is like HeapProfile, but returns the size of the heap, without pooled buffers.
 func LiveHeapMB(ctx context.Context, address string) (_ float64, err error) {
 	var profile []byte
 	for range 2 { // A sync.Pool keeps its buffers through one collection.
-		profile, err = httpGet(ctx, address, "/debug/pprof/heap?gc=1&debug=1")
+		profile, err = HTTPGet(ctx, address, "/debug/pprof/heap?gc=1&debug=1")
 		if err != nil {
 			return 0, err
 		}
@@ -63,7 +63,7 @@ func LiveHeapMB(ctx context.Context, address string) (_ float64, err error) {
 // HeapExceptMB estimates the live heap from its profile, without the allocations whose stacks
 // contain one of the given strings. The profile has one sample for about 0.5 MB.
 func HeapExceptMB(ctx context.Context, address string, except []string) (float64, error) {
-	profile, err := httpGet(ctx, address, "/debug/pprof/heap?gc=1&debug=1")
+	profile, err := HTTPGet(ctx, address, "/debug/pprof/heap?gc=1&debug=1")
 	if err != nil {
 		return 0, err
 	}
@@ -83,7 +83,8 @@ func HeapExceptMB(ctx context.Context, address string, except []string) (float64
 	return total / 1e6, nil
 }
 
-func httpGet(ctx context.Context, address, path string) ([]byte, error) {
+// HTTPGet returns the body at a path of a server's host:port. It waits at most two minutes.
+func HTTPGet(ctx context.Context, address, path string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 

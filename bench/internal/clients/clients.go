@@ -501,7 +501,7 @@ func (f *fleet) profiles() error {
 
 	for role, addr := range f.httpAddrs {
 		for _, kind := range []string{"heap", "goroutine"} {
-			b, err := get(f.ctx, "http://"+addr+"/debug/pprof/"+kind)
+			b, err := harness.HTTPGet(f.ctx, addr, "/debug/pprof/"+kind)
 			if err == nil {
 				err = os.WriteFile(filepath.Join(f.cfg.Profiles, role+"-"+kind+".pprof"), b, 0o644)
 			}

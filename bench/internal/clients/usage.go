@@ -2,12 +2,11 @@ package clients
 
 import (
 	"context"
-	"fmt"
-	"io"
-	"net/http"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/forebay/forebay/bench/harness"
 )
 
 // Usage is the resource usage of a server process.
@@ -24,7 +23,11 @@ type Usage struct {
 func (f *fleet) usage(role string) Usage {
 	n := f.c.Nodes(role)[0]
 	u := Usage{MemoryBytes: n.Memory(), Descriptors: n.Descriptors()}
-	if text, err := get(f.ctx, "http://"+f.httpAddrs[role]+"/metrics"); err == nil {
+
+	ctx, cancel := context.WithTimeout(f.ctx, 20*time.Second)
+	defer cancel()
+
+	if text, err := harness.HTTPGet(ctx, f.httpAddrs[role], "/metrics"); err == nil {
 		u.Goroutines = metric(string(text), "go_goroutines")
 		u.CallbackStreams = metric(string(text), "forebay_master_callback_streams")
 	}
@@ -40,26 +43,4 @@ func metric(text, name string) int {
 		}
 	}
 	return 0
-}
-
-// get fetches a URL with a timeout that is long enough for a heavily loaded server.
-func get(ctx context.Context, url string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
-	defer cancel()
-
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return nil, err
-	}
-
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return nil, err
-	}
-	defer response.Body.Close()
-
-	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s: %s", url, response.Status)
-	}
-	return io.ReadAll(response.Body)
 }
