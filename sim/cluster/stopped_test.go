@@ -79,6 +79,11 @@ func (s *stoppedChange) setFaults(f store.Faults) {
 	s.step("set faults", func(context.Context) error { return s.under.SetFaults(f) })
 }
 
+func (s *stoppedChange) waitAnHour() {
+	s.n.Go("wait", func() { _ = s.n.Sleep(context.Background(), time.Hour) }) // Idle time does not pass.
+	s.advance(time.Hour)
+}
+
 // start starts the master, and waits until the old session has ended.
 func (s *stoppedChange) start() {
 	switch s.cause {
@@ -88,8 +93,7 @@ func (s *stoppedChange) start() {
 		s.c.Recover()
 		s.restart(0)
 	case "outage":
-		s.n.Go("wait", func() { _ = s.n.Sleep(context.Background(), time.Hour) }) // Idle time does not pass.
-		s.advance(time.Hour)
+		s.waitAnHour()
 		s.restart(0)
 	}
 	s.advance(5 * time.Minute)
@@ -145,16 +149,29 @@ func TestStoppedRenameIsFollowed(t *testing.T) {
 			s.want("e/f", "ann 600 [kept]")
 		})
 
-		onStoppedChange(t, kind+" directory, store down", bucket, allStopCauses, func(s *stoppedChange) {
-			s.interruptRename("d", "e")
-			s.move("d", "e")
-			s.setFaults(store.Faults{Down: true})
-			s.start()
+		for from, result := range map[string]string{"d": "e/f", "d/f": "e"} {
+			onStoppedChange(t, kind+" store down, "+from, bucket, allStopCauses, func(s *stoppedChange) {
+				s.interruptRename(from, "e")
+				s.move(from, "e")
+				s.setFaults(store.Faults{Down: true})
+				s.start()
+				s.advance(20 * time.Minute)
 
-			s.setFaults(store.Faults{})
-			s.advance(time.Minute)
-			s.want("e/f", "ann 600 [kept]")
-		})
+				s.c.CrashMaster(0)
+				s.restart(0)
+				s.setFaults(store.Faults{})
+				s.advance(time.Minute)
+				s.want(result, "ann 600 [kept]")
+			})
+
+			onStoppedChange(t, kind+" new source, "+from, bucket, allStopCauses, func(s *stoppedChange) {
+				s.interruptRename(from, "e")
+				s.move(from, "e")
+				s.put("d/f")
+				s.start()
+				s.want(result, "ann 600 [kept]")
+			})
+		}
 
 		onStoppedChange(t, kind+" hard link", bucket, allStopCauses, func(s *stoppedChange) {
 			s.step("link", func(ctx context.Context) error {
@@ -182,16 +199,13 @@ func TestStoppedFileStaysPrivate(t *testing.T) {
 		s.want("g", "ann 600 []")
 	})
 
-	onStoppedChange(t, "failover while the store is down", true, allStopCauses, func(s *stoppedChange) {
+	onStoppedChange(t, "source overwritten", true, allStopCauses, func(s *stoppedChange) {
 		s.interruptRename("d/f", "g")
-		s.move("d/f", "g")
-		s.setFaults(store.Faults{Down: true})
+		s.put("g")
+		s.put("d/f")
 		s.start()
-
-		s.c.CrashMaster(0)
-		s.setFaults(store.Faults{})
-		s.restart(0)
-		s.want("g", "ann 600 []")
+		s.want("d/f", "ann 600 []")
+		s.want("g", "ann 600 [kept]")
 	})
 
 	onStoppedChange(t, "written", true, allStopCauses, func(s *stoppedChange) {
@@ -208,7 +222,7 @@ func TestStoppedFileStaysPrivate(t *testing.T) {
 // TestStoppedDirectoryStaysPrivate checks the target of a directory rename that is not proven.
 func TestStoppedDirectoryStaysPrivate(t *testing.T) {
 	causes := []string{"restore", "recovery"} // After an outage, the leader continues the rename.
-	onStoppedChange(t, "copied", true, causes, func(s *stoppedChange) {
+	onStoppedChange(t, "copied", true, allStopCauses, func(s *stoppedChange) {
 		s.interruptRename("d", "e")
 		s.put("e/f")
 		s.start()
@@ -219,6 +233,15 @@ func TestStoppedDirectoryStaysPrivate(t *testing.T) {
 	onStoppedChange(t, "another user's target", true, causes, func(s *stoppedChange) {
 		s.interruptRename("d", "e")
 		s.move("d", "elsewhere")
+		s.step("put", func(context.Context) error { return s.under.Put("e/f", content.Of("/x", 2), 2) })
+		s.start()
+		s.want("e", "root 700 []")
+	})
+
+	onStoppedChange(t, "later target", true, causes, func(s *stoppedChange) {
+		s.interruptRename("d", "e")
+		s.move("d", "elsewhere")
+		s.waitAnHour()
 		s.put("e/f")
 		s.start()
 		s.want("e", "root 700 []")
@@ -233,6 +256,42 @@ func TestStoppedDirectoryStaysPrivate(t *testing.T) {
 		s.advance(10 * time.Minute)
 		s.setFaults(store.Faults{})
 		s.advance(time.Minute)
-		s.want("e/sub/f", "root 600 []")
+		s.want("e", "root 700 []")
 	})
+}
+
+// TestStoppedRenameWithNewFingerprints checks a bucket whose copies differ in their ETags.
+func TestStoppedRenameWithNewFingerprints(t *testing.T) {
+	for from, result := range map[string]string{"d": "e/f", "d/f": "e"} {
+		onStoppedChange(t, from, true, allStopCauses, func(s *stoppedChange) {
+			s.interruptRename(from, "e")
+			s.move(from, "e")
+			s.put(result)
+			s.start()
+			s.want(result, "ann 600 [kept]")
+		})
+	}
+}
+
+// TestStoppedRenameYieldsToUnmount checks that a store that never returns can be unmounted.
+func TestStoppedRenameYieldsToUnmount(t *testing.T) {
+	for _, from := range []string{"d", "d/f"} {
+		onStoppedChange(t, from, true, []string{"restore", "recovery"}, func(s *stoppedChange) {
+			s.interruptRename(from, "e")
+			s.setFaults(store.Faults{Down: true})
+			s.start()
+
+			s.step("unmount", func(ctx context.Context) error {
+				c, err := s.c.Client(s.n)
+				if err != nil {
+					return err
+				}
+				defer c.Close()
+
+				return errors.Join(
+					admin.For(c).UnmountWith(ctx, "/m", admin.UnmountOptions{Force: true}),
+					c.Mkdir(ctx, "/m"))
+			})
+		})
+	}
 }

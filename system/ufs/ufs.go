@@ -176,6 +176,9 @@ var (
 	// ErrRenameUnfinished means that the store holds a partial rename. The caller must call Rename
 	// again with the same paths until it returns nil or another error.
 	ErrRenameUnfinished = errors.New("the directory rename is unfinished")
+	// ErrCopiesRemain means that the source is intact, but that the store refused to delete some of
+	// the copies.
+	ErrCopiesRemain = errors.New("copies remain at the target of the rename")
 	// ErrSourceRemains means that the target is complete, but that the store refused to delete some
 	// of the source objects.
 	ErrSourceRemains = errors.New("objects remain at the source of the rename")

@@ -298,9 +298,9 @@ func (r *directoryRename) run(ctx context.Context) error {
 		if failed := r.rollBack(ctx); transient(failed) {
 			return unfinishedIf(true, failed)
 		} else if failed != nil {
-			return dfs.Errorf(dfs.KindOf(err), opRename, r.from,
+			return withCause(dfs.Errorf(dfs.KindOf(err), opRename, r.from,
 				"%v; the source is intact, but the copies at %q could not be removed: %v",
-				err, r.to, failed)
+				err, r.to, failed), ufs.ErrCopiesRemain)
 		}
 		return dfs.Errorf(dfs.KindOf(err), opRename, r.from, "nothing was renamed: %v", err)
 	}

@@ -251,7 +251,7 @@ func TestRenameFailures(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 
-		for _, cause := range []error{ufs.ErrRenameUnfinished, ufs.ErrSourceRemains} {
+		for _, cause := range []error{ufs.ErrRenameUnfinished, ufs.ErrSourceRemains, ufs.ErrCopiesRemain} {
 			if errors.Is(err, cause) != (cause == c.cause) {
 				t.Errorf("%s: %v, want cause %v", name, err, c.cause)
 			}
@@ -264,6 +264,24 @@ func TestRenameFailures(t *testing.T) {
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: the bucket has %v", name, got)
 		}
+	}
+}
+
+// TestRenameReportsCopiesLeft checks a directory rename that can neither finish nor be undone.
+func TestRenameReportsCopiesLeft(t *testing.T) {
+	server := s3fake.Start(t)
+	server.Put("from/a", "a")
+	server.Put("from/b", "b")
+	server.Fail(func(r *http.Request) *s3fake.Failure {
+		if r.Method == http.MethodDelete || r.URL.Query().Has("delete") || strings.HasSuffix(r.URL.Path, "/to/b") {
+			return &s3fake.Failure{Status: http.StatusForbidden, Code: "AccessDenied"}
+		}
+		return nil
+	})
+
+	err := openFake(t, server, "s3://bucket").Rename(t.Context(), "from", "to", ufs.RenameOptions{})
+	if !errors.Is(err, ufs.ErrCopiesRemain) || !slices.Contains(server.Keys(), "to/a") {
+		t.Errorf("%v, and the bucket has %v", err, server.Keys())
 	}
 }
 

@@ -154,6 +154,13 @@ func (c *PathLock) Wanted() bool {
 	})
 }
 
+// Err returns an error if BreakLocks has taken the lock from its holder.
+func (c *PathLock) Err() error {
+	c.e.mu.Lock()
+	defer c.e.mu.Unlock()
+	return c.checkUnbroken()
+}
+
 // checkUnbroken returns an error if c, which may be nil, was broken. The caller holds e.mu.
 func (c *PathLock) checkUnbroken() error {
 	if c == nil || !c.broken {

@@ -385,15 +385,17 @@ func unpublishedAfterMove(n *inodestore.Inode) bool {
 	return n.Unpublished || (!n.IsDir() && n.Persist != dfs.Persisted)
 }
 
-// Rename describes a directory rename that has begun in an object store and is not yet in the
-// namespace. The record outlives the client's session, and every new leader takes it over.
-// The journal entry that finally renames the directory deletes the record.
+// Rename describes a rename that has begun in an under store and is not yet in the namespace: that
+// of a directory in an object store, or any that is stopped. The record outlives the client's
+// session, and every new leader takes it over. The journal entry that finally renames a directory
+// deletes its record.
 type Rename struct {
-	Directory dfs.InodeID
+	Source    dfs.InodeID
+	Replaces  string // the fingerprint of the file that was at To, if known
 	From, To  dfs.Path
 	NoReplace bool
 	Began     time.Time
-	Stopped   bool // after a recovery or a restore: the under store must not be changed further
+	Stopped   bool // the under store must not be changed further, as after a restore
 	// Session and Sequence identify the client's mutation, so that its retry gets the same result.
 	Session  dfs.SessionID
 	Sequence uint64
@@ -405,12 +407,12 @@ func (e *Evaluator) BeginRename(ctx context.Context, lock *PathLock, r Rename) e
 	if err != nil {
 		return err
 	}
-	return e.logOwn(ctx, lock, func(t *txn) { t.putRecord(inodestore.TableRename, idKey(uint64(r.Directory)), value) })
+	return e.logOwn(ctx, lock, func(t *txn) { t.putRecord(inodestore.TableRename, idKey(uint64(r.Source)), value) })
 }
 
-// CancelRename removes the record of a rename that left the store as it was.
+// CancelRename removes the record of a rename, if there is one.
 func (e *Evaluator) CancelRename(ctx context.Context, lock *PathLock, r Rename) error {
-	return e.logOwn(ctx, lock, func(t *txn) { t.deleteRecord(inodestore.TableRename, idKey(uint64(r.Directory))) })
+	return e.logOwn(ctx, lock, func(t *txn) { t.deleteRecord(inodestore.TableRename, idKey(uint64(r.Source))) })
 }
 
 // logOwn logs unconditional effects of the leader and waits until they are applied.
@@ -425,7 +427,7 @@ func (e *Evaluator) logOwn(ctx context.Context, lock *PathLock, effects func(*tx
 	return t.Wait(ctx)
 }
 
-// Renames returns the unfinished directory renames. There cannot be many, because a leader limits
+// Renames returns the unfinished renames. There cannot be many, because a leader limits
 // the number of under-store operations that run concurrently.
 func (m *StateMachine) Renames() (all []Rename, err error) {
 	var decodeErr error

@@ -272,12 +272,12 @@ func checkNothingLost(ctx context.Context, c *call, p dfs.Path, op *proto.Unmoun
 	return checkPersisted(ctx, c, "unmount", p, "--discard")
 }
 
-// checkNoRenames returns Conflict if the rename of a directory below p is unfinished. Its objects
+// checkNoRenames returns Conflict if the rename of a directory below p will continue. Its objects
 // would stay divided between two names.
 func checkNoRenames(c *call, p dfs.Path) error {
 	unfinished, err := c.State.Renames()
 	for _, rename := range unfinished {
-		if p.Contains(rename.From) {
+		if p.Contains(rename.From) && !rename.Stopped {
 			return dfs.Errorf(dfs.Conflict, "unmount", string(p),
 				"the rename of %q to %q is unfinished: it continues when the store responds", rename.From, rename.To)
 		}

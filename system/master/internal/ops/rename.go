@@ -179,8 +179,7 @@ func renameLocked(
 	}
 
 	noReplace := op.NoReplace || sparesTarget(c, &r, to)
-	if mount, _ := c.State.Mounts().Resolve(from); err == nil && source != nil && source.IsDir() &&
-		mount != nil && !mount.POSIX {
+	if err == nil && source != nil && source.IsDir() && inObjectStore(c, from) {
 		return renameDirectory(ctx, c, r, source, namespace.Rename{From: from, To: to, NoReplace: noReplace})
 	}
 
@@ -228,29 +227,29 @@ func followUnproven(c *call, r namespace.Request, source *inodestore.Inode, from
 
 // mayHaveCopied reports whether an object store's rename may have failed with err after its copy.
 func mayHaveCopied(err error) bool {
-	invalid := dfs.IsKind(err, dfs.InvalidArgument) || dfs.IsKind(err, dfs.NameTooLong)
-	return err != nil && !invalid && !errors.Is(err, errStoreDiffers)
+	return err != nil && !invalidName(err) && !errors.Is(err, errStoreDiffers)
+}
+
+// invalidName reports whether err says that an under store cannot have an entry of that name.
+func invalidName(err error) bool {
+	return dfs.IsKind(err, dfs.InvalidArgument) || dfs.IsKind(err, dfs.NameTooLong)
 }
 
 // seemsMoved reports whether the object of the persisted file n has left the path from, and the
 // under store has a file at to whose fingerprint is not replaced. That is no proof of a rename.
 func seemsMoved(ctx context.Context, c *call, n *inodestore.Inode, from, to dfs.Path, replaced string) (bool, error) {
-	at, err := c.Stores.Locate(ctx, from)
-	if err != nil || at.Store == nil {
+	old, err := storedEntry(ctx, c, from)
+	if err != nil || isObjectOf(old, n) {
 		return false, err
 	}
 
-	old, err := at.Store.Stat(ctx, at.Rel)
-	if (err == nil && old.Fingerprint == n.Fingerprint) || (err != nil && !understore.IsAbsent(err)) {
-		return false, err
-	}
+	there, err := storedEntry(ctx, c, to)
+	return there != nil && !there.Dir && there.Fingerprint != replaced, err
+}
 
-	_, rel := c.State.Mounts().Resolve(to)
-	there, err := at.Store.Stat(ctx, rel)
-	if understore.IsAbsent(err) {
-		return false, nil
-	}
-	return err == nil && !there.Dir && there.Fingerprint != replaced, err
+// isObjectOf reports whether e, which may be nil, has the fingerprint of the persisted file n.
+func isObjectOf(e *ufs.Entry, n *inodestore.Inode) bool {
+	return e != nil && e.Fingerprint == n.Fingerprint
 }
 
 // renameOptions returns what the first attempt of a rename found, for the under store.

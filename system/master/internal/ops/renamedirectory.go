@@ -62,7 +62,7 @@ func renameDirectory(
 		return nil, dfs.Wrap(err, "rename in the under store", string(rename.From))
 	}
 
-	rename.Directory = source.ID
+	rename.Source = source.ID
 	rename.Began = c.Host.Now().UTC()
 	rename.Session, rename.Sequence = r.Session, r.Sequence
 	resume := r.HasIntent
@@ -110,7 +110,7 @@ func (f *copiedFiles) add(rel, before, after string) {
 func finishRename(
 	c *call, r namespace.Request, source *inodestore.Inode, rename namespace.Rename, resume bool,
 ) (*proto.Result, error) {
-	defer c.renames.setError(rename.Directory, nil)
+	defer c.renames.setError(rename.Source, nil)
 	copies := &copiedFiles{c: c, rename: rename}
 	var storeErr error
 	for pause := renameBackoffMin; ; pause = min(2*pause, renameBackoffMax) {
@@ -126,7 +126,7 @@ func finishRename(
 			}
 		}
 
-		c.renames.setError(rename.Directory, storeErr)
+		c.renames.setError(rename.Source, storeErr)
 		if err := c.Host.Sleep(c.Ctx, pause); err != nil {
 			return nil, err
 		}
@@ -136,9 +136,15 @@ func finishRename(
 		resume = true
 	}
 
+	if resume && errors.Is(storeErr, errStoreDiffers) {
+		storeErr = explainRefusal(c, r.Lock, rename, storeErr)
+	}
+	if err := c.Ctx.Err(); err != nil {
+		return nil, err
+	}
+
 	if storeErr != nil && !errors.Is(storeErr, ufs.ErrSourceRemains) {
-		c.Evaluator.DropIntent(c.Ctx, r)
-		return nil, errors.Join(storeErr, c.Evaluator.CancelRename(c.Ctx, r.Lock, rename))
+		return nil, errors.Join(storeErr, abandonRename(c, r, rename, storeErr))
 	}
 
 	c.Stores.Syncer.MarkMoved(rename.To)
@@ -177,6 +183,33 @@ func finishRename(
 	return nil, errors.Join(storeErr, err)
 }
 
+// explainRefusal returns the error for a resumed rename that the store has refused. A store that no
+// longer has a record of the rename takes the copies of earlier attempts for another program's.
+func explainRefusal(c *call, lock *namespace.PathLock, rename namespace.Rename, refusal error) error {
+	files, err := sampleFiles(c, lock, rename)
+	switch {
+	case err == nil && files.renamed():
+		return &dfs.Error{
+			Kind: dfs.Unknown, Op: "rename", Path: string(rename.From), Err: ufs.ErrSourceRemains,
+			Detail: "its files have moved, but the old name exists in the under store: check both paths",
+		}
+	case files.copied+files.moved > 0:
+		return errors.Join(refusal, ufs.ErrCopiesRemain)
+	}
+	return errors.Join(refusal, err)
+}
+
+// abandonRename ends a directory rename that has failed with storeErr, and keeps private the copies
+// that it has left.
+func abandonRename(c *call, r namespace.Request, rename namespace.Rename, storeErr error) (err error) {
+	if errors.Is(storeErr, ufs.ErrCopiesRemain) {
+		err = protectCopies(c, r.Lock, rename.From, rename.To, rename.Began)
+	}
+
+	c.Evaluator.DropIntent(c.Ctx, r)
+	return errors.Join(err, c.Evaluator.CancelRename(c.Ctx, r.Lock, rename))
+}
+
 // resumeRenames locks the paths of the renames that an earlier leader left unfinished, and
 // continues each in a goroutine. The client's retry joins that goroutine or gets the recorded
 // result. A stopped rename is only reconciled.
@@ -188,7 +221,7 @@ func (x *Executor) resumeRenames(ctx context.Context) error {
 
 	for _, rename := range unfinished {
 		source, _, _, _ := x.State.Peek(rename.From)
-		if source == nil || source.ID != rename.Directory {
+		if source == nil || source.ID != rename.Source {
 			if err := x.Evaluator.CancelRename(ctx, nil, rename); err != nil {
 				return err
 			}
@@ -203,7 +236,7 @@ func (x *Executor) resumeRenames(ctx context.Context) error {
 
 		if rename.Stopped {
 			x.reconcileInBackground(r, rename.From, func(c *call) error {
-				return reconcileDirectoryRename(c, r, source, rename)
+				return reconcileRename(c, r, source, rename)
 			})
 			continue
 		}
@@ -225,7 +258,7 @@ func (x *Executor) resumeRenames(ctx context.Context) error {
 	return nil
 }
 
-// RenameProblems describes the unfinished directory renames.
+// RenameProblems describes the unfinished renames.
 func (x *Executor) RenameProblems() (problems []string) {
 	unfinished, err := x.State.Renames()
 	if err != nil {
@@ -237,10 +270,11 @@ func (x *Executor) RenameProblems() (problems []string) {
 
 	for _, rename := range unfinished {
 		state := "it is still copying or deleting objects: wait for it"
-		if err := x.renames.errors[rename.Directory]; err != nil {
+		if err := x.renames.errors[rename.Source]; err != nil {
 			state = "it will continue once this error is fixed: " + err.Error()
 		} else if rename.Stopped {
-			state = "it will not continue, but the leader must look up both paths: check the under store"
+			state = "it will not continue, but the leader must look up both paths: " +
+				"repair the under store, or unmount it with --force"
 		}
 		problems = append(problems,
 			fmt.Sprintf("the rename of %s to %s, begun at %s, is unfinished and blocks changes to both; %s",

@@ -74,7 +74,7 @@ func reconcileIntent(c *call, r namespace.Request, record redoRecord) error {
 
 	switch op := r.Operation.Kind.(type) {
 	case *proto.Operation_Rename:
-		return reconcileRename(c, r, op.Rename, record.Began)
+		return reconcileRenameIntent(c, r, op.Rename, record.Began)
 	case *proto.Operation_CompleteFile:
 		return reconcileWrite(c.Ctx, c.Evaluator, r, op.CompleteFile, record)
 	}
@@ -95,9 +95,9 @@ func reconcileWrite(
 	return e.ExpectObject(ctx, r.Lock, p, plan.File, op.Length, record.Began)
 }
 
-// reconcileRename keeps private the copy that a rename may have made, and follows the rename if the
-// store has finished it. Unlike followUnproven it needs proof, because much time may have passed.
-func reconcileRename(c *call, r namespace.Request, op *proto.Rename, began time.Time) error {
+// reconcileRenameIntent logs a record of the rename, and calls reconcileRename. The intent would
+// end with its session, even while the store is down.
+func reconcileRenameIntent(c *call, r namespace.Request, op *proto.Rename, began time.Time) error {
 	from, to, err := parsePaths(op.Source, op.Target)
 	if err != nil {
 		return err
@@ -108,72 +108,157 @@ func reconcileRename(c *call, r namespace.Request, op *proto.Rename, began time.
 		return err
 	}
 
-	// This comes first, because the intent ends with its session, even while the store is down.
-	if err := c.Evaluator.ExpectObject(c.Ctx, r.Lock, to, source, source.Length, began); err != nil {
+	rename := namespace.Rename{
+		Source: source.ID, Replaces: r.Subject.TargetFingerprint, From: from, To: to, Began: began, Stopped: true,
+	}
+	if err := c.Evaluator.BeginRename(c.Ctx, r.Lock, rename); err != nil {
 		return err
 	}
-
-	left, target, err := awaitBothEnds(c, from, to)
-	if err != nil || left != nil || target == nil || !renameOptions(r.Subject).IsResult(*target) {
-		return err
-	}
-	return followRename(c, r, source, from, to)
+	return reconcileRename(c, r, source, rename)
 }
 
-// reconcileDirectoryRename is reconcileRename for a directory in an object store. It deletes the
-// record of the rename.
-func reconcileDirectoryRename(c *call, r namespace.Request, source *inodestore.Inode, rename namespace.Rename) error {
-	left, target, err := awaitBothEnds(c, rename.From, rename.To)
-	if err == nil && left == nil && target != nil && hasMovedFile(c, rename) {
-		err = followRename(c, r, source, rename.From, rename.To)
-		if err == nil {
-			return nil
-		}
+// reconcileRename follows a stopped rename if the store has made it, keeps private what is at its
+// other end, and deletes its record. It needs more evidence than followUnproven, because much time
+// may have passed.
+func reconcileRename(c *call, r namespace.Request, source *inodestore.Inode, rename namespace.Rename) error {
+	reconcile := reconcileFileRename
+	if source.IsDir() {
+		reconcile = reconcileDirectoryRename
 	}
 
-	if target != nil || err != nil {
-		err = errors.Join(err, protectCopies(c, r.Lock, rename, target != nil && target.Dir))
+	err := reconcile(c, r, source, rename)
+	if c.Ctx.Err() != nil {
+		return err // The next leader tries again.
 	}
 	return errors.Join(err, c.Evaluator.CancelRename(c.Ctx, r.Lock, rename))
 }
 
-// protectCopies reserves the target of an unfinished directory rename for the superuser, if the
-// source has private entries. inStore says that the target is known to exist in the store.
-func protectCopies(c *call, lock *namespace.PathLock, r namespace.Rename, inStore bool) error {
-	private, err := anyEntry(c.Ctx, c, r.From, func(_, n *inodestore.Inode) (bool, error) {
+func reconcileFileRename(c *call, r namespace.Request, source *inodestore.Inode, rename namespace.Rename) error {
+	if err := c.Evaluator.ExpectObject(c.Ctx, r.Lock, rename.To, source, source.Length, rename.Began); err != nil {
+		return err
+	}
+
+	left, target, err := awaitBothEnds(c, r.Lock, rename.From, rename.To)
+	if err != nil || isObjectOf(left, source) || !isCopyOf(c, target, source, rename) {
+		return err
+	}
+
+	if left != nil { // It may have overwritten the source before the rename could delete that.
+		if err := c.Evaluator.ExpectObject(c.Ctx, r.Lock, rename.From, source, left.Size, left.ModTime); err != nil {
+			return err
+		}
+	}
+
+	defer c.Stores.Resync(c.Ctx, r.Lock, rename.From, rename.To)
+	return followRename(c, r, source, rename.From, rename.To)
+}
+
+func reconcileDirectoryRename(c *call, r namespace.Request, source *inodestore.Inode, rename namespace.Rename) error {
+	left, target, err := awaitBothEnds(c, r.Lock, rename.From, rename.To)
+	if err != nil || target == nil || !target.Dir {
+		return err
+	}
+	if left == nil && !inObjectStore(c, rename.From) {
+		return followRename(c, r, source, rename.From, rename.To)
+	}
+
+	files, err := sampleFiles(c, r.Lock, rename)
+	moved := err == nil && files.renamed()
+	if moved {
+		err = followRename(c, r, source, rename.From, rename.To)
+	}
+
+	switch {
+	case !moved || err != nil:
+		return errors.Join(err, protectCopies(c, r.Lock, rename.From, rename.To, rename.Began))
+	case left == nil:
+		return nil
+	}
+
+	defer c.Stores.Resync(c.Ctx, r.Lock, rename.From)
+	return protectCopies(c, r.Lock, rename.To, rename.From, rename.Began)
+}
+
+func inObjectStore(c *call, p dfs.Path) bool {
+	mount, _ := c.State.Mounts().Resolve(p)
+	return mount != nil && !mount.POSIX
+}
+
+// isCopyOf reports whether e, which may be nil, is what the rename r has made of the file n. An
+// object store may give a copy a new fingerprint, so there its size and its time suffice.
+func isCopyOf(c *call, e *ufs.Entry, n *inodestore.Inode, r namespace.Rename) bool {
+	if e == nil || e.Dir {
+		return false
+	}
+
+	writtenThen := e.Fingerprint != r.Replaces && e.ModTime.Sub(r.Began).Abs() < understore.OperationTimeout
+	return isObjectOf(e, n) || (inObjectStore(c, r.From) && e.Size == n.Length && writtenThen)
+}
+
+// protectCopies reserves the directory copies in an object store for the superuser, if the
+// directory originals has private entries. The copying began at the given time.
+func protectCopies(c *call, lock *namespace.PathLock, originals, copies dfs.Path, began time.Time) error {
+	if !inObjectStore(c, copies) {
+		return nil
+	}
+
+	private, err := anyEntry(c.Ctx, c, originals, func(_, n *inodestore.Inode) (bool, error) {
 		return namespace.IsPrivate(n), nil
 	})
 
 	switch {
 	case err == nil && !private:
 		return nil
-	case inStore && !c.exists(r.To):
-		return c.Evaluator.ProtectRemains(c.Ctx, lock, r.To)
+	case c.exists(copies):
+		return c.Evaluator.ExpectTree(c.Ctx, lock, copies, began)
 	}
-	return c.Evaluator.ExpectTree(c.Ctx, lock, r.To, r.Began)
+	return c.Evaluator.ProtectRemains(c.Ctx, lock, copies)
 }
 
-// maxSampledFiles limits the requests of hasMovedFile.
-const maxSampledFiles = 16
+// maxSampledFiles limits the requests of sampleFiles, which makes two for each file.
+const maxSampledFiles = 64
 
-// hasMovedFile reports whether the target of a rename has the content of a file from its source. If
-// not, the target may be someone else's directory.
-func hasMovedFile(c *call, r namespace.Rename) (found bool) {
+// sample counts the files of a directory by what its rename has done to them.
+type sample struct{ untouched, copied, moved int }
+
+// renamed reports whether the target is complete. A rename deletes no object before it has copied
+// all.
+func (s sample) renamed() bool { return s.moved > 0 && s.untouched == 0 }
+
+// sampleFiles looks up the first files of a directory at both ends of its rename. It skips empty
+// files, such as _SUCCESS, which someone else's directory may have too.
+func sampleFiles(c *call, lock *namespace.PathLock, r namespace.Rename) (files sample, err error) {
 	sampled := 0
-	_ = c.WalkWithParents(c.Ctx, r.From, func(p dfs.Path, _, n *inodestore.Inode) error { // An error proves nothing.
+	err = c.WalkWithParents(c.Ctx, r.From, func(p dfs.Path, _, n *inodestore.Inode) error {
 		if n.IsDir() || n.Persist != dfs.Persisted || n.Length == 0 {
 			return nil
 		}
 
+		left, target, err := awaitBothEnds(c, lock, p, r.To+p[len(r.From):])
+		if err != nil {
+			return err
+		}
+
+		switch stays, arrived := isObjectOf(left, n), isCopyOf(c, target, n, r); {
+		case stays && arrived:
+			files.copied++
+		case stays:
+			files.untouched++
+		case arrived:
+			files.moved++
+		}
+
 		sampled++
-		there, err := awaitEntry(c, r.To+p[len(r.From):])
-		found = there != nil && there.Fingerprint == n.Fingerprint
-		if found || sampled == maxSampledFiles {
+		if sampled == maxSampledFiles {
 			return errEnough
 		}
-		return err
+		return nil
 	})
-	return found
+
+	if errors.Is(err, errEnough) {
+		return files, nil
+	}
+	return files, err
 }
 
 // followRename renames source in the namespace only. It records no result for r's client.
@@ -191,7 +276,7 @@ func followRename(c *call, r namespace.Request, source *inodestore.Inode, from, 
 // reconcileSwap ends a swap if the store has moved the file, and cancels it otherwise. As in
 // swapInStore, any object at s.To counts, because that is one of the file's names.
 func reconcileSwap(c *call, lock *namespace.PathLock, s namespace.Swap) error {
-	left, target, err := awaitBothEnds(c, s.From, s.To)
+	left, target, err := awaitBothEnds(c, lock, s.From, s.To)
 	if err == nil && left == nil && target != nil && !target.Dir {
 		return c.Evaluator.EndSwap(c.Ctx, lock, s)
 	}
@@ -199,29 +284,36 @@ func reconcileSwap(c *call, lock *namespace.PathLock, s namespace.Swap) error {
 }
 
 // awaitBothEnds calls awaitEntry for the source and the target of a rename.
-func awaitBothEnds(c *call, from, to dfs.Path) (source, target *ufs.Entry, err error) {
-	source, err = awaitEntry(c, from)
+func awaitBothEnds(c *call, lock *namespace.PathLock, from, to dfs.Path) (source, target *ufs.Entry, err error) {
+	source, err = awaitEntry(c, lock, from)
 	if err == nil {
-		target, err = awaitEntry(c, to)
+		target, err = awaitEntry(c, lock, to)
 	}
 	return source, target, err
 }
 
-// awaitEntry returns the under store's entry at p, or nil if it has none. It retries all errors
-// for understore.OperationTimeout.
-func awaitEntry(c *call, p dfs.Path) (*ufs.Entry, error) {
-	ctx, cancel := c.Host.WithTimeout(c.Ctx, understore.OperationTimeout)
-	defer cancel()
-
-	for pause := renameBackoffMin; ; pause = min(2*pause, renameBackoffMax) {
+// awaitEntry retries storedEntry until the epoch ends or a forced unmount breaks lock. Giving up
+// earlier would lose the attributes of the renamed files.
+func awaitEntry(c *call, lock *namespace.PathLock, p dfs.Path) (*ufs.Entry, error) {
+	for pause := renameBackoffMin; lock.Err() == nil; pause = min(2*pause, renameBackoffMax) {
+		ctx, cancel := c.Host.WithTimeout(c.Ctx, time.Minute)
 		entry, err := storedEntry(ctx, c, p)
-		if err == nil || c.Host.Sleep(ctx, pause) != nil {
-			return entry, err
+		cancel()
+
+		if err == nil || invalidName(err) {
+			return entry, lock.Err()
+		}
+		if pause == renameBackoffMin {
+			c.Log.Warn("waiting for the under store to show the result of a rename", "path", p, "error", err)
+		}
+		if err := c.Host.Sleep(c.Ctx, pause); err != nil {
+			return nil, err
 		}
 	}
+	return nil, lock.Err()
 }
 
-// storedEntry is one attempt of awaitEntry.
+// storedEntry returns the under store's entry at p, or nil if it has none.
 func storedEntry(ctx context.Context, c *call, p dfs.Path) (*ufs.Entry, error) {
 	at, err := c.Stores.Locate(ctx, p)
 	if err != nil || at.Store == nil {
