@@ -7,24 +7,24 @@ import (
 	"time"
 )
 
-// readyVariable names the socket on which Background waits for the daemon, as in sd_notify(3). That
-// the mount answers is not enough: a starting daemon uses its own mount, so an unmount would fail,
-// and it cannot be resumed yet.
-const readyVariable = "_FOREBAY_READY_SOCKET"
+// readyVariable holds the socket on which Background waits for the daemon, as in sd_notify(3), and
+// a secret to send there. The mount starts to answer earlier, while the daemon still accesses it
+// and an unmount would fail.
+const readyVariable = "_FOREBAY_READY"
 
-// NotifyReady tells Background, if that has started this process or its supervisor, that the mount
-// is set up.
+// NotifyReady tells Background that the mount is set up. It does nothing in a foreground mount.
 func NotifyReady(environ []string) {
 	for _, entry := range environ {
-		name, ok := strings.CutPrefix(entry, readyVariable+"=")
+		value, ok := strings.CutPrefix(entry, readyVariable+"=")
 		if !ok {
 			continue
 		}
 
 		// Errors are normal: nothing listens any more when a daemon is restarted.
+		name, secret, _ := strings.Cut(value, " ")
 		if conn, err := net.Dial("unixgram", name); err == nil {
 			_ = conn.SetDeadline(time.Now().Add(time.Minute))
-			_, _ = conn.Write([]byte{1})
+			_, _ = conn.Write([]byte(secret))
 			_ = conn.Close()
 		}
 	}
@@ -33,6 +33,7 @@ func NotifyReady(environ []string) {
 // readyListener receives the message of NotifyReady.
 type readyListener struct {
 	net.PacketConn
+	secret   string // needed because any user can write to the socket
 	notified chan struct{}
 }
 
@@ -42,21 +43,22 @@ func listenForReady() (*readyListener, error) {
 		return nil, err
 	}
 
-	l := &readyListener{PacketConn: conn, notified: make(chan struct{}, 1)}
+	l := &readyListener{PacketConn: conn, secret: rand.Text(), notified: make(chan struct{})}
 	go l.receive()
 	return l, nil
 }
 
-// receive signals each message until l is closed.
+// variable returns the entry for the daemon's environment.
+func (l *readyListener) variable() string {
+	return readyVariable + "=" + l.LocalAddr().String() + " " + l.secret
+}
+
+// receive closes l.notified when the secret arrives, unless l is closed first.
 func (l *readyListener) receive() {
-	for message := make([]byte, 1); ; {
+	for message := make([]byte, len(l.secret)); string(message) != l.secret; {
 		if _, _, err := l.ReadFrom(message); err != nil {
 			return
 		}
-
-		select {
-		case l.notified <- struct{}{}:
-		default:
-		}
 	}
+	close(l.notified)
 }

@@ -11,7 +11,7 @@ func TestNotifyReady(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	environ := append(os.Environ(), readyVariable+"="+l.LocalAddr().String())
+	environ := append(os.Environ(), l.variable())
 	NotifyReady(environ)
 	<-l.notified
 

@@ -183,7 +183,7 @@ func Background(ctx context.Context, d Daemon, stagingDir string) error {
 
 	cmd := exec.Command(d.Path, d.Args...)
 	cmd.Env = d.Env
-	cmd.Env = append(cmd.Environ(), readyVariable+"="+ready.LocalAddr().String())
+	cmd.Env = append(cmd.Environ(), ready.variable())
 	cmd.Stdout = log
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: !d.KeepProcessGroup}
@@ -194,21 +194,17 @@ func Background(ctx context.Context, d Daemon, stagingDir string) error {
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
 
-	for {
-		select {
-		case err := <-exited:
-			_, _ = io.Copy(d.Stderr, io.NewSectionReader(log, start, maxLogBytes))
-			if code := cmd.ProcessState.ExitCode(); code > 0 {
-				return ExitError(code)
-			}
-			return dfs.Errorf(dfs.Unavailable, "mount", d.MountPoint,
-				"the FUSE daemon exited during startup (%v): see %s", err, log.Name())
-		case <-ctx.Done():
-			return errors.Join(ctx.Err(), cmd.Process.Signal(syscall.SIGTERM))
-		case <-ready.notified:
-			if mountpoint.IsServed(d.MountPoint) { // Any process can write to the socket.
-				return nil
-			}
+	select {
+	case err := <-exited:
+		_, _ = io.Copy(d.Stderr, io.NewSectionReader(log, start, maxLogBytes))
+		if code := cmd.ProcessState.ExitCode(); code > 0 {
+			return ExitError(code)
 		}
+		return dfs.Errorf(dfs.Unavailable, "mount", d.MountPoint,
+			"the FUSE daemon exited during startup (%v): see %s", err, log.Name())
+	case <-ctx.Done():
+		return errors.Join(ctx.Err(), cmd.Process.Signal(syscall.SIGTERM))
+	case <-ready.notified:
+		return nil
 	}
 }
