@@ -115,14 +115,3 @@ func TestConnPool(t *testing.T) {
 		}
 	}
 }
-
-// TestMetric checks the parsing of the Prometheus text format.
-func TestMetric(t *testing.T) {
-	text := "# HELP go_goroutines x\ngo_goroutines_more 3\ngo_goroutines 1.2e+04\n"
-	if got := metric(text, "go_goroutines"); got != 12000 {
-		t.Errorf("%d", got)
-	}
-	if got := metric(text, "none"); got != 0 {
-		t.Errorf("%d", got)
-	}
-}

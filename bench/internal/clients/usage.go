@@ -2,8 +2,6 @@ package clients
 
 import (
 	"context"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/forebay/forebay/bench/harness"
@@ -24,23 +22,12 @@ func (f *fleet) usage(role string) Usage {
 	n := f.c.Nodes(role)[0]
 	u := Usage{MemoryBytes: n.Memory(), Descriptors: n.Descriptors()}
 
-	ctx, cancel := context.WithTimeout(f.ctx, 20*time.Second)
+	ctx, cancel := context.WithTimeout(f.ctx, 20*time.Second) // enough for a heavily loaded server
 	defer cancel()
 
-	if text, err := harness.HTTPGet(ctx, f.httpAddrs[role], "/metrics"); err == nil {
-		u.Goroutines = metric(string(text), "go_goroutines")
-		u.CallbackStreams = metric(string(text), "forebay_master_callback_streams")
+	if metrics, err := harness.Scrape(ctx, f.httpAddrs[role]); err == nil {
+		u.Goroutines = int(metrics["go_goroutines"])
+		u.CallbackStreams = int(metrics["forebay_master_callback_streams"])
 	}
 	return u
-}
-
-// metric returns the value of a metric in Prometheus text format, or 0 if it is missing.
-func metric(text, name string) int {
-	for line := range strings.SplitSeq(text, "\n") {
-		if value, ok := strings.CutPrefix(line, name+" "); ok {
-			number, _ := strconv.ParseFloat(strings.TrimSpace(value), 64)
-			return int(number)
-		}
-	}
-	return 0
 }
