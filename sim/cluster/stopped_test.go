@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/workloads/content"
 )
@@ -99,16 +101,33 @@ func (s *stoppedChange) start() {
 	s.advance(5 * time.Minute)
 }
 
-// want checks the owner, mode and extended attribute of an entry, and that it is not locked.
-func (s *stoppedChange) want(path, want string) {
+// withClient runs a step with a new client.
+func (s *stoppedChange) withClient(what string, step func(context.Context, *client.Client) error) {
 	s.t.Helper()
-	s.step("check "+path, func(ctx context.Context) error {
+	s.step(what, func(ctx context.Context) error {
 		c, err := s.c.Client(s.n)
 		if err != nil {
 			return err
 		}
 		defer c.Close()
 
+		return step(ctx, c)
+	})
+}
+
+// giveToAnn loads an entry, and makes it private to ann.
+func (s *stoppedChange) giveToAnn(path string) {
+	s.step("chown", func(ctx context.Context) error {
+		_, err := s.client.Stat(ctx, "/m/"+path, client.WithSyncInterval(0))
+		return errors.Join(err,
+			s.client.SetAttr(ctx, "/m/"+path, client.Attributes{Owner: new("ann"), Mode: new(uint32(0o700))}))
+	})
+}
+
+// want checks the owner, mode and extended attribute of an entry, and that it is not locked.
+func (s *stoppedChange) want(path, want string) {
+	s.t.Helper()
+	s.withClient("check "+path, func(ctx context.Context, c *client.Client) error {
 		info, err := c.Stat(ctx, "/m/"+path, client.WithSyncInterval(0))
 		if err != nil {
 			return err
@@ -273,7 +292,8 @@ func TestStoppedRenameWithNewFingerprints(t *testing.T) {
 	}
 }
 
-// TestStoppedRenameYieldsToUnmount checks that a store that never returns can be unmounted.
+// TestStoppedRenameYieldsToUnmount checks that a store that never returns does not block the
+// listing of the root, and can be unmounted.
 func TestStoppedRenameYieldsToUnmount(t *testing.T) {
 	for _, from := range []string{"d", "d/f"} {
 		onStoppedChange(t, from, true, []string{"restore", "recovery"}, func(s *stoppedChange) {
@@ -281,17 +301,73 @@ func TestStoppedRenameYieldsToUnmount(t *testing.T) {
 			s.setFaults(store.Faults{Down: true})
 			s.start()
 
-			s.step("unmount", func(ctx context.Context) error {
-				c, err := s.c.Client(s.n)
-				if err != nil {
-					return err
+			s.step("doctor", func(ctx context.Context) error {
+				checked, err := s.c.Master(0).CheckStores(ctx, &proto.CheckStoresRequest{})
+				problems := fmt.Sprint(checked.GetProblems())
+				if !strings.Contains(problems, "unmount it with --force") {
+					return errors.Join(err, errors.New(problems))
 				}
-				defer c.Close()
-
-				return errors.Join(
-					admin.For(c).UnmountWith(ctx, "/m", admin.UnmountOptions{Force: true}),
-					c.Mkdir(ctx, "/m"))
+				return nil
 			})
+
+			s.withClient("unmount", func(ctx context.Context, c *client.Client) error {
+				for _, err := range c.List(ctx, "/") {
+					if err != nil {
+						return err
+					}
+				}
+				return errors.Join(
+					admin.For(c).UnmountWith(ctx, "/m", admin.UnmountOptions{Force: true}), c.Mkdir(ctx, "/m"))
+			})
+		})
+	}
+}
+
+// TestStoppedRenameWithLittleEvidence checks directories without a file that could prove the move.
+func TestStoppedRenameWithLittleEvidence(t *testing.T) {
+	for name, loaded := range map[string]string{"never listed": "", "only an empty file": "/sub/x"} {
+		onStoppedChange(t, name, true, allStopCauses, func(s *stoppedChange) {
+			s.step("put", func(context.Context) error { return s.under.Put("u/sub/x", content.Of("/x", 1), 0) })
+			s.giveToAnn("u" + loaded)
+			s.interruptRename("u", "e")
+			s.move("u", "e")
+			s.start()
+			s.want("e"+loaded, "ann 700 []")
+		})
+	}
+}
+
+// TestPartialCopyIsNoRename checks that a second writer at the source does not make an incomplete
+// target look complete.
+func TestPartialCopyIsNoRename(t *testing.T) {
+	onStoppedChange(t, "second writer", true, allStopCauses, func(s *stoppedChange) {
+		for i := range 70 {
+			s.put(fmt.Sprintf("d/a%02d", i))
+			s.giveToAnn(fmt.Sprintf("d/a%02d", i))
+		}
+
+		s.interruptRename("d", "e")
+		for i := range 65 {
+			s.put(fmt.Sprintf("e/a%02d", i))
+		}
+		s.put("d/a00")
+		s.move("d/a01", "elsewhere")
+
+		s.start()
+		s.want("d/f", "ann 600 [kept]")
+		s.want("e", "root 700 []")
+	})
+}
+
+// TestForbiddenTargetReleasesLock checks a store that answers, but not for the target of a rename.
+func TestForbiddenTargetReleasesLock(t *testing.T) {
+	for from, result := range map[string]string{"d": "e/f", "d/f": "e"} {
+		onStoppedChange(t, from, true, allStopCauses, func(s *stoppedChange) {
+			s.interruptRename(from, "e")
+			s.put(result)
+			s.under.Break(result, dfs.PermissionDenied)
+			s.start()
+			s.want("d/f", "ann 600 [kept]")
 		})
 	}
 }

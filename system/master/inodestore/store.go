@@ -171,7 +171,7 @@ const (
 	// TableUnmappable maps directory ID -> proto.Unmappable, which lists the directory's
 	// under-store entries whose names are not valid in a path.
 	TableUnmappable Table = 'u'
-	// TableRename maps directory ID -> its unfinished rename in an object store.
+	// TableRename maps inode ID -> its unfinished rename in an under store.
 	TableRename Table = 'R'
 	// TableUsage maps directory ID -> the totals of its tree, its quota and its cache share.
 	TableUsage Table = 'U'

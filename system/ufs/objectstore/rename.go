@@ -44,9 +44,10 @@ const (
 // An object is copied on the rename's condition, and is then deleted unless it has changed.
 //
 // A directory rename copies every object before it deletes any. If an object cannot be copied, it
-// removes the copies and leaves the source as it was. If it is interrupted, the error wraps
-// ufs.ErrRenameUnfinished, and a call with the same paths continues it. Objects that another
-// program adds to the source or changes there after they were copied stay at the source.
+// leaves the source as it was, and removes the copies or returns ufs.ErrCopiesRemain. If it is
+// interrupted, the error wraps ufs.ErrRenameUnfinished, and a call with the same paths continues
+// it. Objects that another program adds to the source or changes there after they were copied stay
+// at the source.
 func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	if err := ufs.CheckRename(from, to); err != nil {
 		return err

@@ -22,7 +22,7 @@ type PathLock struct {
 	since    time.Time   // when it was acquired
 	last     *batch      // the last batch with a proposal under this lock, or nil
 	readOnly bool        // the holder does not change the under store
-	commit   bool        // the holder commits one file, which takes as long as sending its last bytes
+	slow     bool        // the holder commits a file, or see MarkSlow; guarded by Evaluator.mu
 	listing  bool        // the holder can do without the lock
 	breaks   bool        // it takes the place of the locks within its path
 	broken   bool        // such a lock has taken its place; guarded by Evaluator.mu
@@ -55,11 +55,11 @@ func (e *Evaluator) LockForSync(ctx context.Context, p dfs.Path) (*PathLock, err
 
 // LockForCommit is LockPaths for a caller that commits the content of the file p.
 func (e *Evaluator) LockForCommit(ctx context.Context, p dfs.Path) (*PathLock, error) {
-	return e.lock(ctx, &PathLock{e: e, paths: []dfs.Path{p}, commit: true})
+	return e.lock(ctx, &PathLock{e: e, paths: []dfs.Path{p}, slow: true})
 }
 
-// LockForListing is like LockForSync, but returns nil instead of waiting for the commit of a file
-// below dir. The caller must then rely on a Watch.
+// LockForListing is like LockForSync, but returns nil instead of waiting for a commit or another
+// slow holder below dir. The caller must then rely on a Watch.
 func (e *Evaluator) LockForListing(ctx context.Context, dir dfs.Path) (*PathLock, error) {
 	return e.lock(ctx, &PathLock{e: e, paths: []dfs.Path{dir}, readOnly: true, listing: true})
 }
@@ -92,7 +92,7 @@ func (e *Evaluator) lock(ctx context.Context, c *PathLock) (*PathLock, error) {
 			return c, nil
 		}
 
-		if c.listing && e.pathLocks.commitsBelow(c.paths[0]) {
+		if c.listing && e.pathLocks.slowBelow(c.paths[0]) {
 			e.mu.Unlock()
 			return nil, nil
 		}
@@ -152,6 +152,19 @@ func (c *PathLock) Wanted() bool {
 	return slices.ContainsFunc(c.e.pathLocks.queue, func(w *lockWaiter) bool {
 		return slices.ContainsFunc(w.paths, func(p dfs.Path) bool { return slices.Contains(c.paths, p) })
 	})
+}
+
+// MarkSlow records that the holder waits for its under store to recover. Listings of the
+// directories above its paths then no longer wait for it.
+func (c *PathLock) MarkSlow() {
+	c.e.mu.Lock()
+	c.slow = true
+	waiting := c.e.pathLocks.takeWaiters()
+	c.e.mu.Unlock()
+
+	if waiting != nil {
+		waiting.Set()
+	}
 }
 
 // Err returns an error if BreakLocks has taken the lock from its holder.
@@ -298,10 +311,10 @@ func (c *PathLock) leadsThrough(paths []dfs.Path) bool {
 		slices.ContainsFunc(paths, func(p dfs.Path) bool { return slices.ContainsFunc(c.via, p.Contains) })
 }
 
-// commitsBelow reports whether a file below dir is being committed.
-func (t *pathLockTable) commitsBelow(dir dfs.Path) bool {
+// slowBelow reports whether a slow holder has locked a path below dir, but not dir itself.
+func (t *pathLockTable) slowBelow(dir dfs.Path) bool {
 	return slices.ContainsFunc(t.held, func(c *PathLock) bool {
-		return c.commit && c.paths[0] != dir && dir.Contains(c.paths[0])
+		return c.slow && !slices.Contains(c.paths, dir) && slices.ContainsFunc(c.paths, dir.Contains)
 	})
 }
 

@@ -385,10 +385,10 @@ func unpublishedAfterMove(n *inodestore.Inode) bool {
 	return n.Unpublished || (!n.IsDir() && n.Persist != dfs.Persisted)
 }
 
-// Rename describes a rename that has begun in an under store and is not yet in the namespace: that
-// of a directory in an object store, or any that is stopped. The record outlives the client's
-// session, and every new leader takes it over. The journal entry that finally renames a directory
-// deletes its record.
+// Rename describes a rename that has begun in an under store and is not yet in the namespace.
+// Directory renames in object stores have such a record, and so do all stopped renames. It outlives
+// the client's session, and every new leader takes it over. The journal entry that finally renames
+// a directory deletes its record.
 type Rename struct {
 	Source    dfs.InodeID
 	Replaces  string // the fingerprint of the file that was at To, if known
@@ -410,8 +410,8 @@ func (e *Evaluator) BeginRename(ctx context.Context, lock *PathLock, r Rename) e
 	return e.logOwn(ctx, lock, func(t *txn) { t.putRecord(inodestore.TableRename, idKey(uint64(r.Source)), value) })
 }
 
-// CancelRename removes the record of a rename, if there is one.
-func (e *Evaluator) CancelRename(ctx context.Context, lock *PathLock, r Rename) error {
+// EndRename removes the record of a rename, if there is one.
+func (e *Evaluator) EndRename(ctx context.Context, lock *PathLock, r Rename) error {
 	return e.logOwn(ctx, lock, func(t *txn) { t.deleteRecord(inodestore.TableRename, idKey(uint64(r.Source))) })
 }
 

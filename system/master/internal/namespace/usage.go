@@ -559,11 +559,12 @@ func (e *Evaluator) checkRenameQuota(r *Request, plan *renamePlan, to dfs.Path) 
 		growth.count(plan.replaced, -1)
 	}
 
+	begun, err := e.view.Record(inodestore.TableRename, idKey(uint64(plan.source.ID)))
+	if err != nil || begun != nil { // The under store has been changed.
+		return err
+	}
+
 	if plan.source.IsDir() {
-		begun, err := e.view.Record(inodestore.TableRename, idKey(uint64(plan.source.ID)))
-		if err != nil || begun != nil { // The under store has been changed.
-			return err
-		}
 		u, err := e.usage(plan.source.ID)
 		if err != nil {
 			return err

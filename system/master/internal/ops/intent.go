@@ -90,7 +90,8 @@ func (x *Executor) current(p redoRecord) bool {
 
 // resume restarts the mutation in a redo record in a goroutine, or only reconciles it if the record
 // is not current, and reports whether it did either. It does not wait for the path lock, because
-// the old leader held the locks of all redo records at the same time, so they cannot conflict.
+// the old leader held the locks of all redo records at the same time, so they cannot conflict. If
+// the paths are locked, resumeRenames has taken over the mutation; see reconcileRenameIntent.
 func (x *Executor) resume(r namespace.Request, logged []byte) bool {
 	p, op, ok := decodeRedoRecord(logged)
 	if !ok {

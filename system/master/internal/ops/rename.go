@@ -227,12 +227,8 @@ func followUnproven(c *call, r namespace.Request, source *inodestore.Inode, from
 
 // mayHaveCopied reports whether an object store's rename may have failed with err after its copy.
 func mayHaveCopied(err error) bool {
-	return err != nil && !invalidName(err) && !errors.Is(err, errStoreDiffers)
-}
-
-// invalidName reports whether err says that an under store cannot have an entry of that name.
-func invalidName(err error) bool {
-	return dfs.IsKind(err, dfs.InvalidArgument) || dfs.IsKind(err, dfs.NameTooLong)
+	invalid := dfs.IsKind(err, dfs.InvalidArgument) || dfs.IsKind(err, dfs.NameTooLong)
+	return err != nil && !invalid && !errors.Is(err, errStoreDiffers)
 }
 
 // seemsMoved reports whether the object of the persisted file n has left the path from, and the

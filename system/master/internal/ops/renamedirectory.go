@@ -27,22 +27,22 @@ const (
 	renameBackoffMax = 10 * time.Second
 )
 
-// renameErrors holds the last error of each interrupted directory rename, so that 'forebay admin
-// doctor' can report it.
+// renameErrors holds the last error of each interrupted rename by its source, so that 'forebay
+// admin doctor' can report it.
 type renameErrors struct {
 	mu     sync.Mutex
-	errors map[dfs.InodeID]error
+	errors map[dfs.Path]error
 }
 
-func (r *renameErrors) setError(id dfs.InodeID, err error) {
+func (r *renameErrors) setError(from dfs.Path, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.errors == nil {
-		r.errors = map[dfs.InodeID]error{}
+		r.errors = map[dfs.Path]error{}
 	}
-	r.errors[id] = err
+	r.errors[from] = err
 	if err == nil {
-		delete(r.errors, id)
+		delete(r.errors, from)
 	}
 }
 
@@ -110,7 +110,7 @@ func (f *copiedFiles) add(rel, before, after string) {
 func finishRename(
 	c *call, r namespace.Request, source *inodestore.Inode, rename namespace.Rename, resume bool,
 ) (*proto.Result, error) {
-	defer c.renames.setError(rename.Source, nil)
+	defer c.renames.setError(rename.From, nil)
 	copies := &copiedFiles{c: c, rename: rename}
 	var storeErr error
 	for pause := renameBackoffMin; ; pause = min(2*pause, renameBackoffMax) {
@@ -126,7 +126,8 @@ func finishRename(
 			}
 		}
 
-		c.renames.setError(rename.Source, storeErr)
+		c.renames.setError(rename.From, storeErr)
+		r.Lock.MarkSlow()
 		if err := c.Host.Sleep(c.Ctx, pause); err != nil {
 			return nil, err
 		}
@@ -137,7 +138,7 @@ func finishRename(
 	}
 
 	if resume && errors.Is(storeErr, errStoreDiffers) {
-		storeErr = explainRefusal(c, r.Lock, rename, storeErr)
+		storeErr = classifyRefusal(c, r.Lock, rename, storeErr)
 	}
 	if err := c.Ctx.Err(); err != nil {
 		return nil, err
@@ -160,7 +161,7 @@ func finishRename(
 	}
 
 	if err != nil {
-		return nil, errors.Join(err, c.Evaluator.CancelRename(c.Ctx, r.Lock, rename))
+		return nil, errors.Join(err, c.Evaluator.EndRename(c.Ctx, r.Lock, rename))
 	}
 
 	res, err := c.reply(c.Ctx, op.Target)(out, nil)
@@ -183,20 +184,25 @@ func finishRename(
 	return nil, errors.Join(storeErr, err)
 }
 
-// explainRefusal returns the error for a resumed rename that the store has refused. A store that no
-// longer has a record of the rename takes the copies of earlier attempts for another program's.
-func explainRefusal(c *call, lock *namespace.PathLock, rename namespace.Rename, refusal error) error {
-	files, err := sampleFiles(c, lock, rename)
+// classifyRefusal returns the error for a resumed rename that the store has refused. A store that
+// no longer has a record of the rename takes the copies of earlier attempts for another program's.
+func classifyRefusal(c *call, lock *namespace.PathLock, rename namespace.Rename, refusal error) error {
+	rename.Stopped = true // allows a forced unmount
+	if err := c.Evaluator.BeginRename(c.Ctx, lock, rename); err != nil {
+		return err
+	}
+
+	found, err := inspectRename(c, lock, rename)
 	switch {
-	case err == nil && files.renamed():
+	case err == nil && found.renamed():
 		return &dfs.Error{
 			Kind: dfs.Unknown, Op: "rename", Path: string(rename.From), Err: ufs.ErrSourceRemains,
-			Detail: "its files have moved, but the old name exists in the under store: check both paths",
+			Detail: "an earlier attempt seems to have moved its files: check both paths in the under store",
 		}
-	case files.copied+files.moved > 0:
+	case err != nil || found.mayHaveCopies():
 		return errors.Join(refusal, ufs.ErrCopiesRemain)
 	}
-	return errors.Join(refusal, err)
+	return refusal
 }
 
 // abandonRename ends a directory rename that has failed with storeErr, and keeps private the copies
@@ -207,7 +213,7 @@ func abandonRename(c *call, r namespace.Request, rename namespace.Rename, storeE
 	}
 
 	c.Evaluator.DropIntent(c.Ctx, r)
-	return errors.Join(err, c.Evaluator.CancelRename(c.Ctx, r.Lock, rename))
+	return errors.Join(err, c.Evaluator.EndRename(c.Ctx, r.Lock, rename))
 }
 
 // resumeRenames locks the paths of the renames that an earlier leader left unfinished, and
@@ -222,7 +228,7 @@ func (x *Executor) resumeRenames(ctx context.Context) error {
 	for _, rename := range unfinished {
 		source, _, _, _ := x.State.Peek(rename.From)
 		if source == nil || source.ID != rename.Source {
-			if err := x.Evaluator.CancelRename(ctx, nil, rename); err != nil {
+			if err := x.Evaluator.EndRename(ctx, nil, rename); err != nil {
 				return err
 			}
 			continue
@@ -261,7 +267,8 @@ func (x *Executor) resumeRenames(ctx context.Context) error {
 // RenameProblems describes the unfinished renames.
 func (x *Executor) RenameProblems() (problems []string) {
 	unfinished, err := x.State.Renames()
-	if err != nil {
+	swaps, swapErr := x.State.Swaps()
+	if err := errors.Join(err, swapErr); err != nil {
 		return []string{"cannot read the unfinished renames: " + err.Error()}
 	}
 
@@ -270,15 +277,30 @@ func (x *Executor) RenameProblems() (problems []string) {
 
 	for _, rename := range unfinished {
 		state := "it is still copying or deleting objects: wait for it"
-		if err := x.renames.errors[rename.Source]; err != nil {
+		if err := x.renames.errors[rename.From]; rename.Stopped {
+			state = describeLookup(err)
+		} else if err != nil {
 			state = "it will continue once this error is fixed: " + err.Error()
-		} else if rename.Stopped {
-			state = "it will not continue, but the leader must look up both paths: " +
-				"repair the under store, or unmount it with --force"
 		}
 		problems = append(problems,
 			fmt.Sprintf("the rename of %s to %s, begun at %s, is unfinished and blocks changes to both; %s",
 				rename.From, rename.To, rename.Began.Format(time.RFC3339), state))
 	}
+
+	for _, s := range swaps {
+		if s.Stopped {
+			problems = append(problems, fmt.Sprintf("the move of %s to its hard link %s blocks changes to both; %s",
+				s.From, s.To, describeLookup(x.renames.errors[s.From])))
+		}
+	}
 	return problems
+}
+
+// describeLookup describes the state of a stopped rename. err is its last error, or nil.
+func describeLookup(err error) string {
+	const state = "it will not continue, but the leader must look up both paths"
+	if err == nil {
+		return state + ": wait for it"
+	}
+	return fmt.Sprintf("%s (%v): repair the under store, or unmount it with --force", state, err)
 }

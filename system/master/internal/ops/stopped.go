@@ -9,9 +9,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/namespace"
-	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
-	"github.com/forebay/forebay/system/ufs"
 )
 
 // After a recovery or a restore, a new leader must not continue the under-store changes that were
@@ -130,7 +128,7 @@ func reconcileRename(c *call, r namespace.Request, source *inodestore.Inode, ren
 	if c.Ctx.Err() != nil {
 		return err // The next leader tries again.
 	}
-	return errors.Join(err, c.Evaluator.CancelRename(c.Ctx, r.Lock, rename))
+	return errors.Join(err, c.Evaluator.EndRename(c.Ctx, r.Lock, rename))
 }
 
 func reconcileFileRename(c *call, r namespace.Request, source *inodestore.Inode, rename namespace.Rename) error {
@@ -139,11 +137,11 @@ func reconcileFileRename(c *call, r namespace.Request, source *inodestore.Inode,
 	}
 
 	left, target, err := awaitBothEnds(c, r.Lock, rename.From, rename.To)
-	if err != nil || isObjectOf(left, source) || !isCopyOf(c, target, source, rename) {
+	if err != nil || isObjectOf(left, source) || !isResultOf(c, rename, source, target) {
 		return err
 	}
 
-	if left != nil { // It may have overwritten the source before the rename could delete that.
+	if left != nil { // This object may be an overwrite of the private source.
 		if err := c.Evaluator.ExpectObject(c.Ctx, r.Lock, rename.From, source, left.Size, left.ModTime); err != nil {
 			return err
 		}
@@ -154,27 +152,24 @@ func reconcileFileRename(c *call, r namespace.Request, source *inodestore.Inode,
 }
 
 func reconcileDirectoryRename(c *call, r namespace.Request, source *inodestore.Inode, rename namespace.Rename) error {
-	left, target, err := awaitBothEnds(c, r.Lock, rename.From, rename.To)
-	if err != nil || target == nil || !target.Dir {
-		return err
-	}
-	if left == nil && !inObjectStore(c, rename.From) {
-		return followRename(c, r, source, rename.From, rename.To)
+	found, err := inspectRename(c, r.Lock, rename)
+	if err == nil && !found.targetExists {
+		return nil
 	}
 
-	files, err := sampleFiles(c, r.Lock, rename)
-	moved := err == nil && files.renamed()
-	if moved {
+	renamed := err == nil && found.renamed()
+	if renamed {
 		err = followRename(c, r, source, rename.From, rename.To)
 	}
 
 	switch {
-	case !moved || err != nil:
+	case !renamed || err != nil:
 		return errors.Join(err, protectCopies(c, r.Lock, rename.From, rename.To, rename.Began))
-	case left == nil:
+	case !found.sourceExists:
 		return nil
 	}
 
+	// The inodes have moved, so now the objects at the old name are unprotected.
 	defer c.Stores.Resync(c.Ctx, r.Lock, rename.From)
 	return protectCopies(c, r.Lock, rename.To, rename.From, rename.Began)
 }
@@ -184,81 +179,28 @@ func inObjectStore(c *call, p dfs.Path) bool {
 	return mount != nil && !mount.POSIX
 }
 
-// isCopyOf reports whether e, which may be nil, is what the rename r has made of the file n. An
-// object store may give a copy a new fingerprint, so there its size and its time suffice.
-func isCopyOf(c *call, e *ufs.Entry, n *inodestore.Inode, r namespace.Rename) bool {
-	if e == nil || e.Dir {
-		return false
-	}
-
-	writtenThen := e.Fingerprint != r.Replaces && e.ModTime.Sub(r.Began).Abs() < understore.OperationTimeout
-	return isObjectOf(e, n) || (inObjectStore(c, r.From) && e.Size == n.Length && writtenThen)
-}
-
-// protectCopies reserves the directory copies in an object store for the superuser, if the
-// directory originals has private entries. The copying began at the given time.
-func protectCopies(c *call, lock *namespace.PathLock, originals, copies dfs.Path, began time.Time) error {
-	if !inObjectStore(c, copies) {
+// protectCopies reserves copyDir for the superuser, if it is in an object store and originalDir has
+// private entries. The copying began at the given time.
+func protectCopies(c *call, lock *namespace.PathLock, originalDir, copyDir dfs.Path, began time.Time) error {
+	if !inObjectStore(c, copyDir) {
 		return nil
 	}
 
-	private, err := anyEntry(c.Ctx, c, originals, func(_, n *inodestore.Inode) (bool, error) {
+	private, err := anyEntry(c.Ctx, c, originalDir, func(_, n *inodestore.Inode) (bool, error) {
 		return namespace.IsPrivate(n), nil
 	})
-
-	switch {
-	case err == nil && !private:
+	if err == nil && !private {
 		return nil
-	case c.exists(copies):
-		return c.Evaluator.ExpectTree(c.Ctx, lock, copies, began)
 	}
-	return c.Evaluator.ProtectRemains(c.Ctx, lock, copies)
-}
 
-// maxSampledFiles limits the requests of sampleFiles, which makes two for each file.
-const maxSampledFiles = 64
+	ctx, cancel := c.Host.WithTimeout(c.Ctx, lookupTimeout)
+	defer cancel()
 
-// sample counts the files of a directory by what its rename has done to them.
-type sample struct{ untouched, copied, moved int }
-
-// renamed reports whether the target is complete. A rename deletes no object before it has copied
-// all.
-func (s sample) renamed() bool { return s.moved > 0 && s.untouched == 0 }
-
-// sampleFiles looks up the first files of a directory at both ends of its rename. It skips empty
-// files, such as _SUCCESS, which someone else's directory may have too.
-func sampleFiles(c *call, lock *namespace.PathLock, r namespace.Rename) (files sample, err error) {
-	sampled := 0
-	err = c.WalkWithParents(c.Ctx, r.From, func(p dfs.Path, _, n *inodestore.Inode) error {
-		if n.IsDir() || n.Persist != dfs.Persisted || n.Length == 0 {
-			return nil
-		}
-
-		left, target, err := awaitBothEnds(c, lock, p, r.To+p[len(r.From):])
-		if err != nil {
-			return err
-		}
-
-		switch stays, arrived := isObjectOf(left, n), isCopyOf(c, target, n, r); {
-		case stays && arrived:
-			files.copied++
-		case stays:
-			files.untouched++
-		case arrived:
-			files.moved++
-		}
-
-		sampled++
-		if sampled == maxSampledFiles {
-			return errEnough
-		}
-		return nil
-	})
-
-	if errors.Is(err, errEnough) {
-		return files, nil
+	// ExpectTree also works if the store does not answer.
+	if entry, _ := storedEntry(ctx, c, copyDir); entry != nil && entry.Dir && !c.exists(copyDir) {
+		return c.Evaluator.ProtectRemains(c.Ctx, lock, copyDir)
 	}
-	return files, err
+	return c.Evaluator.ExpectTree(c.Ctx, lock, copyDir, began)
 }
 
 // followRename renames source in the namespace only. It records no result for r's client.
@@ -281,50 +223,4 @@ func reconcileSwap(c *call, lock *namespace.PathLock, s namespace.Swap) error {
 		return c.Evaluator.EndSwap(c.Ctx, lock, s)
 	}
 	return errors.Join(err, c.Evaluator.CancelSwap(c.Ctx, lock, s))
-}
-
-// awaitBothEnds calls awaitEntry for the source and the target of a rename.
-func awaitBothEnds(c *call, lock *namespace.PathLock, from, to dfs.Path) (source, target *ufs.Entry, err error) {
-	source, err = awaitEntry(c, lock, from)
-	if err == nil {
-		target, err = awaitEntry(c, lock, to)
-	}
-	return source, target, err
-}
-
-// awaitEntry retries storedEntry until the epoch ends or a forced unmount breaks lock. Giving up
-// earlier would lose the attributes of the renamed files.
-func awaitEntry(c *call, lock *namespace.PathLock, p dfs.Path) (*ufs.Entry, error) {
-	for pause := renameBackoffMin; lock.Err() == nil; pause = min(2*pause, renameBackoffMax) {
-		ctx, cancel := c.Host.WithTimeout(c.Ctx, time.Minute)
-		entry, err := storedEntry(ctx, c, p)
-		cancel()
-
-		if err == nil || invalidName(err) {
-			return entry, lock.Err()
-		}
-		if pause == renameBackoffMin {
-			c.Log.Warn("waiting for the under store to show the result of a rename", "path", p, "error", err)
-		}
-		if err := c.Host.Sleep(c.Ctx, pause); err != nil {
-			return nil, err
-		}
-	}
-	return nil, lock.Err()
-}
-
-// storedEntry returns the under store's entry at p, or nil if it has none.
-func storedEntry(ctx context.Context, c *call, p dfs.Path) (*ufs.Entry, error) {
-	at, err := c.Stores.Locate(ctx, p)
-	if err != nil || at.Store == nil {
-		return nil, err
-	}
-
-	entry, err := at.Store.Stat(ctx, at.Rel)
-	if understore.IsAbsent(err) {
-		return nil, nil
-	} else if err != nil {
-		return nil, err
-	}
-	return &entry, nil
 }

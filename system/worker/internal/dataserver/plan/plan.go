@@ -46,8 +46,8 @@ const (
 	minWindowShare = 16
 	maxWindowShare = 4
 	maxWindowBytes = 4 << 30
-	// A window grows by at most 1/growthDivisor of the finished steps. Only the steps that were
-	// cached free space for that, and they free enough if a fifth of the plan is cached.
+	// A window grows by at most 1/growthDivisor of the finished bytes. If a fraction h of a plan is
+	// cached, a finished byte frees h and a byte of window needs 1-h, so 4 suffices for h >= 1/5.
 	growthDivisor = 4
 	// lagWindows is the number of the largest windows by which a tail may be behind its cursor.
 	lagWindows = 2
