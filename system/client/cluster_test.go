@@ -147,7 +147,7 @@ func (c *cluster) startMaster(space *mem.Space, lostAfter time.Duration) (addres
 		defer cancel()
 		_ = conn.Close()
 		server.Stop(ctx)
-		if err := c.master.Stop(ctx); err != nil {
+		if err := c.master.Stop(); err != nil {
 			t.Error(err)
 		}
 	})

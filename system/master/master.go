@@ -138,22 +138,33 @@ func (m *Master) Start() error {
 	return m.goroutines.Go(m.ctx, "leadership", func() error { m.followLeadership(); return nil })
 }
 
-// Stop ends the current leadership epoch, waits for background goroutines until ctx ends, and then
-// closes the journal and the stores. It returns the first error. It must be called only once.
-func (m *Master) Stop(ctx context.Context) error {
+// stopWait limits the wait for canceled goroutines.
+const stopWait = 10 * time.Second
+
+// Stop ends the current leadership epoch, waits for background goroutines, and then closes the
+// journal and the stores. If a goroutine or the disk hangs, it returns an error and leaves the
+// stores open, and the process should exit. It must be called only once.
+func (m *Master) Stop() error {
 	m.cancel()
 	if l := m.leader.Swap(nil); l != nil {
 		l.end()
 	}
 
-	err := m.goroutines.Wait(ctx)
+	ctx, cancel := m.h.WithTimeout(context.Background(), stopWait)
+	defer cancel()
+
+	stuck := m.goroutines.Wait(ctx) != nil
 	if l := m.leader.Swap(nil); l != nil { // An epoch may have started concurrently.
 		l.end()
 	}
-	if e := m.journal.Close(); dfs.IsKind(e, dfs.Unavailable) {
-		return e // The disk hangs, and the journal may still be using the store.
-	} else if err == nil {
-		err = e
+
+	err := m.journal.Close()
+	if dfs.IsKind(err, dfs.Unavailable) {
+		return err // The disk hangs, and the journal may still be using the store.
+	}
+	if stuck {
+		return dfs.Errorf(dfs.DeadlineExceeded, "stop master", m.cfg.ID,
+			"its background work did not end in time: check its disks and under stores")
 	}
 
 	m.handles.Close()

@@ -84,9 +84,7 @@ func startRig(t testing.TB, h host.Host, change ...func(*Config)) *rig {
 
 func (r *rig) stop() {
 	r.prepared.Close()
-	ctx, cancel := r.h.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	if err := r.m.Stop(ctx); err != nil {
+	if err := r.m.Stop(); err != nil {
 		r.t.Error(err)
 	}
 }
@@ -454,4 +452,44 @@ func (r *rig) ufs(a []string) (string, error) {
 		return fmt.Sprintf("%04o", e.Mode), err
 	}
 	return "", fmt.Errorf("unknown verb ufs %q", a[0])
+}
+
+// closeRecorder is an inode store that records whether it was closed.
+type closeRecorder struct {
+	inodestore.Store
+	closed bool
+}
+
+func (s *closeRecorder) Close() error {
+	s.closed = true
+	return s.Store.Close()
+}
+
+// TestStopSparesStoreInUse checks that Stop does not close the inode store while background work
+// may still read it, which would panic.
+func TestStopSparesStoreInUse(t *testing.T) {
+	for _, busy := range []time.Duration{stopWait / 2, 2 * stopWait} {
+		v := hosttest.NewVirtual(1)
+		err := v.Run(func() {
+			store := &closeRecorder{}
+			r := startRig(panicOnFatal{t}, v, func(c *Config) { store.Store, c.Store = c.Store, store })
+			defer r.prepared.Close()
+
+			r.m.leader.Load().Go("slow", func() {
+				r.sleep(busy)
+				if store.closed {
+					t.Errorf("the store was closed during work of %v", busy)
+				}
+			})
+
+			inTime := busy < stopWait
+			if err := r.m.Stop(); (err == nil) != inTime || store.closed != inTime {
+				t.Errorf("after work of %v, closed is %v: %v", busy, store.closed, err)
+			}
+			r.sleep(busy)
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	}
 }

@@ -213,7 +213,7 @@ func (m *Master) Stop(ctx context.Context) error {
 		if m.master == nil {
 			return nil
 		}
-		return m.master.Stop(ctx)
+		return m.master.Stop()
 	})
 }
 

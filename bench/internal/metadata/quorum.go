@@ -191,7 +191,7 @@ func (q *masters) stop() {
 
 	var all sync.WaitGroup
 	for _, m := range q.all {
-		all.Go(func() { _ = m.Stop(ctx) })
+		all.Go(func() { _ = m.Stop() })
 	}
 
 	all.Wait()
