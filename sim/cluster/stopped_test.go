@@ -332,7 +332,12 @@ func TestStoppedRenameWithLittleEvidence(t *testing.T) {
 			s.interruptRename("u", "e")
 			s.move("u", "e")
 			s.start()
-			s.want("e"+loaded, "ann 700 []")
+
+			want := "ann 700 []"
+			if loaded == "" && s.cause != "outage" { // After an outage, the leader continues the rename.
+				want = "root 700 []"
+			}
+			s.want("e"+loaded, want)
 		})
 	}
 }
@@ -368,6 +373,26 @@ func TestForbiddenTargetReleasesLock(t *testing.T) {
 			s.under.Break(result, dfs.PermissionDenied)
 			s.start()
 			s.want("d/f", "ann 600 [kept]")
+		})
+	}
+}
+
+// TestUnprovenTargetIsQuarantined checks a target that may be a copy or another program's.
+func TestUnprovenTargetIsQuarantined(t *testing.T) {
+	for name, late := range map[string]bool{"at once": false, "late": true} {
+		onStoppedChange(t, name, true, []string{"restore", "recovery"}, func(s *stoppedChange) {
+			s.interruptRename("d", "e")
+			s.move("d", "elsewhere")
+			if late {
+				s.waitAnHour()
+			}
+			s.put("e/f")
+			s.put("e/secret")
+
+			s.start()
+			s.want("e", "root 700 []")
+			s.want("e/secret", "root 600 []")
+			s.want("e/f", "ann 600 [kept]")
 		})
 	}
 }

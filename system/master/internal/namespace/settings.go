@@ -3,6 +3,7 @@ package namespace
 import (
 	"bytes"
 	"context"
+	"maps"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
@@ -184,6 +185,22 @@ func (e *Evaluator) ProtectRemains(ctx context.Context, lock *PathLock, p dfs.Pa
 			n.Owner = "root"
 			chmod(n, 0o700)
 		}
+		return nil
+	})
+}
+
+// Quarantine lets only the superuser enter the directory p. Its entries do not change.
+func (e *Evaluator) Quarantine(ctx context.Context, lock *PathLock, p dfs.Path) error {
+	return e.withEntry(ctx, lock, p, func(t *txn, f found) error {
+		if f.inode == nil {
+			return nil
+		}
+
+		n := *f.inode
+		n.Xattr = maps.Clone(n.Xattr)
+		n.Owner, n.Explicit = "root", true
+		chmod(&n, 0o700)
+		t.putInode(&n)
 		return nil
 	})
 }

@@ -193,6 +193,10 @@ func classifyRefusal(c *call, lock *namespace.PathLock, rename namespace.Rename,
 	}
 
 	found, err := inspectRename(c, lock, rename)
+	if err == nil && found.renamed() && !found.proven {
+		err = quarantine(c, lock, rename)
+	}
+
 	switch {
 	case err == nil && found.renamed():
 		return &dfs.Error{

@@ -60,7 +60,8 @@ type renameEvidence struct {
 // renamed reports whether the target is the complete result of the rename. A rename deletes no
 // object before it has copied all.
 func (e renameEvidence) renamed() bool {
-	own := e.proven || (e.timely && e.missing == 0)
+	arrived := e.copied+e.moved+e.replaced > 0
+	own := e.proven || ((e.timely || arrived) && e.missing == 0)
 	deleted := !e.sourceExists || e.moved > 0 || (e.replaced > 0 && e.copied == 0)
 	return own && deleted && e.untouched == 0
 }
@@ -110,7 +111,7 @@ func (e *renameEvidence) addFiles(c *call, lock *namespace.PathLock, r namespace
 
 		stays := isObjectOf(left, &f.inode)
 		identical := isObjectOf(target, &f.inode)
-		arrived := identical || mayBeCopyOf(target, &f.inode, r)
+		arrived := identical || (inObjectStore(c, r.From) && mayBeCopyOf(target, &f.inode, r))
 		e.proven = e.proven || (identical && f.inode.Length > 0) // All empty objects have one ETag.
 
 		switch {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"strconv"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -158,7 +159,10 @@ func reconcileDirectoryRename(c *call, r namespace.Request, source *inodestore.I
 	}
 
 	renamed := err == nil && found.renamed()
-	if renamed {
+	if renamed && !found.proven {
+		err = quarantine(c, r.Lock, rename)
+	}
+	if renamed && err == nil {
 		err = followRename(c, r, source, rename.From, rename.To)
 	}
 
@@ -172,6 +176,19 @@ func reconcileDirectoryRename(c *call, r namespace.Request, source *inodestore.I
 	// The inodes have moved, so now the objects at the old name are unprotected.
 	defer c.Stores.Resync(c.Ctx, r.Lock, rename.From)
 	return protectCopies(c, r.Lock, rename.To, rename.From, rename.Began)
+}
+
+// quarantine reserves a directory for the superuser before its unproven rename is followed. The
+// target may be another program's, to which the source's permissions must give no access.
+func quarantine(c *call, lock *namespace.PathLock, r namespace.Rename) error {
+	source, _, _, err := c.State.Peek(r.From)
+	if err != nil || source == nil {
+		return err
+	}
+
+	c.Log.Warn("only root can enter the target of an unproven rename; check it, and restore its owner and mode",
+		"path", r.To, "owner", source.Owner, "mode", strconv.FormatUint(uint64(source.Mode), 8))
+	return c.Evaluator.Quarantine(c.Ctx, lock, r.From)
 }
 
 func inObjectStore(c *call, p dfs.Path) bool {
