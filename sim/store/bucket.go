@@ -9,8 +9,11 @@ func (s *Store) MakeBucket() {
 	s.files.root.mode = 0
 }
 
-// bucketHandle hides the optional interfaces of a handle.
-type bucketHandle struct{ ufs.Store }
+// bucketHandle hides the optional interfaces of a handle, and adds ufs.Versioner.
+type bucketHandle struct {
+	ufs.Store
+	h *handle
+}
 
 // prunePrefixes removes the directories above path that a bucket no longer has.
 func (t *tree) prunePrefixes(path string) {

@@ -124,9 +124,16 @@ func (h *handle) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entr
 // Open implements ufs.Store. The reader is unaffected by later changes to the path. A range past
 // the end is empty.
 func (h *handle) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
+	return h.open(ctx, path, offset, length, h.s.files.lookup)
+}
+
+// open opens the file that lookup returns when the request reaches the store.
+func (h *handle) open(
+	ctx context.Context, path string, offset, length int64, lookup func(op, path string) (*node, error),
+) (io.ReadCloser, error) {
 	var r *reader
 	err := h.request(ctx, Open, path, func() error {
-		n, err := h.s.files.lookup("open", path)
+		n, err := lookup("open", path)
 		switch {
 		case err != nil:
 			return err

@@ -173,10 +173,11 @@ func (s *Store) CountBelow(dir string) *uint64 {
 // On returns a handle through which n accesses the store. Handles are stateless and need not be
 // closed.
 func (s *Store) On(n *world.Node) ufs.Store {
+	h := &handle{s: s, n: n}
 	if s.files.bucket {
-		return bucketHandle{&handle{s: s, n: n}}
+		return bucketHandle{Store: h, h: h}
 	}
-	return &handle{s: s, n: n}
+	return h
 }
 
 // clock returns the store's time, which clock faults do not affect.

@@ -29,6 +29,8 @@ type tree struct {
 	root    *node
 	version uint64 // counter for fingerprints; never repeats
 	bucket  bool   // see Store.MakeBucket
+	// noncurrent has the earlier versions of each path, oldest first. It is nil without versioning.
+	noncurrent map[string][]*node
 }
 
 // node is a file, a directory, a symbolic link, or a tombstone that marks a dataset's entry as
@@ -280,6 +282,7 @@ func (t *tree) put(op, path string, n *node) error {
 	if n.fingerprintID == 0 {
 		n.fingerprintID = t.nextVersion()
 	}
+	t.retain(path)
 	t.set(path, n)
 	return nil
 }
@@ -331,6 +334,7 @@ func (t *tree) remove(path string) error {
 		return dfs.Errorf(dfs.NotEmpty, "remove", path, "remove its entries first")
 	}
 
+	t.retain(path)
 	if n.dir {
 		t.dropTombstones(path)
 	}
@@ -362,6 +366,7 @@ func (t *tree) rename(from, to string, now time.Time) error {
 		if err := ufs.CheckReplace(n.dir, target.dir, target.dir && !t.isEmpty(target, to), to); err != nil {
 			return err
 		}
+		t.retain(to)
 		t.dropTombstones(to)
 	}
 
@@ -370,6 +375,7 @@ func (t *tree) rename(from, to string, now time.Time) error {
 		return err
 	}
 
+	t.retain(from)
 	t.detach(from)
 	t.set(to, n)
 	if n.dir {

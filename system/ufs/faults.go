@@ -110,8 +110,13 @@ func (f *faults) List(ctx context.Context, dir, after string) iter.Seq2[Entry, e
 }
 
 // Open closes the underlying reader if it injects a failure after the reader was opened.
-func (f *faults) Open(ctx context.Context, path string, offset, length int64) (r io.ReadCloser, err error) {
-	err = f.around(ctx, "open", path, func() error { r, err = f.Store.Open(ctx, path, offset, length); return err })
+func (f *faults) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
+	return f.open(ctx, f.Store.Open, path, offset, length)
+}
+
+func (f *faults) open(ctx context.Context, inner openFunc, path string, offset, length int64) (io.ReadCloser, error) {
+	var r io.ReadCloser
+	err := f.around(ctx, "open", path, func() (err error) { r, err = inner(ctx, path, offset, length); return err })
 	if err != nil {
 		if r != nil {
 			_ = r.Close()

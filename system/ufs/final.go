@@ -66,7 +66,11 @@ func (f final) List(ctx context.Context, dir, after string) iter.Seq2[Entry, err
 }
 
 func (f final) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
-	r, err := f.Store.Open(ctx, path, offset, length)
+	return f.open(ctx, f.Store.Open, path, offset, length)
+}
+
+func (f final) open(ctx context.Context, inner openFunc, path string, offset, length int64) (io.ReadCloser, error) {
+	r, err := inner(ctx, path, offset, length)
 	if err != nil {
 		return nil, FinalError(err)
 	}

@@ -173,8 +173,12 @@ func (m *metered) List(ctx context.Context, dir, after string) iter.Seq2[Entry, 
 
 // Open counts a failure immediately, and a success when the reader is closed.
 func (m *metered) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
+	return m.open(ctx, m.Store.Open, path, offset, length)
+}
+
+func (m *metered) open(ctx context.Context, inner openFunc, path string, offset, length int64) (io.ReadCloser, error) {
 	call := m.begin(ctx, OpRead, path)
-	r, err := m.Store.Open(ctx, path, offset, length)
+	r, err := inner(ctx, path, offset, length)
 	if err != nil {
 		call.end(err)
 		return nil, err

@@ -310,7 +310,11 @@ const maxClockSkew = time.Minute
 
 // Open records the object's fingerprint, and keeps ctx so that Read can reopen the object.
 func (r *retry) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
-	rr := &retryReader{r: r, ctx: ctx, path: path, offset: offset, left: length}
+	return r.open(ctx, r.Store.Open, path, offset, length)
+}
+
+func (r *retry) open(ctx context.Context, inner openFunc, path string, offset, length int64) (io.ReadCloser, error) {
+	rr := &retryReader{r: r, open: inner, ctx: ctx, path: path, offset: offset, left: length}
 	if _, err := r.do(ctx, rr.reopen); err != nil {
 		return nil, err
 	}
@@ -356,6 +360,7 @@ func (w *retryWriter) Commit(ctx context.Context, o CommitOptions) (e Entry, err
 // unchanged. The unread range is [offset, offset+left). It is not safe for concurrent use.
 type retryReader struct {
 	r            *retry
+	open         openFunc
 	ctx          context.Context
 	path         string
 	offset, left int64
@@ -366,7 +371,7 @@ type retryReader struct {
 
 // reopen opens the unread range. It returns Stale, which is not retried, if the object has changed.
 func (rr *retryReader) reopen() (err error) {
-	rr.body, err = rr.r.Store.Open(rr.ctx, rr.path, rr.offset, rr.left)
+	rr.body, err = rr.open(rr.ctx, rr.path, rr.offset, rr.left)
 	if err != nil {
 		rr.body = nil
 		return err

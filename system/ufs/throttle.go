@@ -93,6 +93,10 @@ func (t *throttle) List(ctx context.Context, dir, after string) iter.Seq2[Entry,
 // after they happen, so without this wait the first read of every new stream would bypass the
 // limit.
 func (t *throttle) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
+	return t.open(ctx, t.Store.Open, path, offset, length)
+}
+
+func (t *throttle) open(ctx context.Context, inner openFunc, path string, offset, length int64) (io.ReadCloser, error) {
 	if err := t.requests.take(ctx, "open", path, 1); err != nil {
 		return nil, err
 	}
@@ -100,7 +104,7 @@ func (t *throttle) Open(ctx context.Context, path string, offset, length int64) 
 		return nil, err
 	}
 
-	r, err := t.Store.Open(ctx, path, offset, length)
+	r, err := inner(ctx, path, offset, length)
 	if err != nil {
 		return nil, err
 	}

@@ -259,3 +259,20 @@ func (r *reloadingStore) Close() error {
 	r.closed = true
 	return r.Unwrap().Close()
 }
+
+// KeepsVersions implements ufs.Versioner.
+func (r *reloadingStore) KeepsVersions(ctx context.Context) (bool, error) {
+	return ufs.KeepsVersions(ctx, r.get(ctx))
+}
+
+// FindVersions implements ufs.Versioner.
+func (r *reloadingStore) FindVersions(ctx context.Context, objects []ufs.ObjectVersion) ([]string, error) {
+	return ufs.FindVersions(ctx, r.get(ctx), objects)
+}
+
+// OpenVersion implements ufs.Versioner.
+func (r *reloadingStore) OpenVersion(
+	ctx context.Context, path, id string, offset, length int64,
+) (io.ReadCloser, error) {
+	return ufs.OpenVersion(ctx, r.get(ctx), path, id, offset, length)
+}

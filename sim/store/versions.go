@@ -1,0 +1,105 @@
+package store
+
+import (
+	"context"
+	"io"
+	"slices"
+
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// KeepVersions enables versioning in a bucket: objects that are overwritten, removed or renamed
+// from now on stay readable by their version IDs.
+func (s *Store) KeepVersions() {
+	if s.files.noncurrent == nil {
+		s.files.noncurrent = map[string][]*node{}
+	}
+}
+
+// ExpireVersions removes the noncurrent versions at and below path, as a lifecycle rule does.
+func (s *Store) ExpireVersions(path string) {
+	for p := range s.files.noncurrent {
+		if ufs.Inside(path, p) {
+			delete(s.files.noncurrent, p)
+		}
+	}
+}
+
+// retain records the objects at and below path as noncurrent versions, if versioning is enabled.
+func (t *tree) retain(path string) {
+	if t.noncurrent == nil {
+		return
+	}
+
+	switch n := t.get(path); {
+	case n == nil:
+	case n.dir:
+		t.children(n, path, "", func(name string, _ *node) bool {
+			t.retain(ufs.Join(path, name))
+			return true
+		})
+	default:
+		t.noncurrent[path] = append(t.noncurrent[path], n)
+	}
+}
+
+// newestVersion returns the newest version of an object that match accepts, or nil.
+func (t *tree) newestVersion(path string, match func(*node) bool) *node {
+	if n := t.get(path); n != nil && !n.dir && match(n) {
+		return n
+	}
+
+	for _, n := range slices.Backward(t.noncurrent[path]) {
+		if match(n) {
+			return n
+		}
+	}
+	return nil
+}
+
+func (n *node) versionID() string { return "v" + n.fingerprint() }
+
+// KeepsVersions implements ufs.Versioner.
+func (b bucketHandle) KeepsVersions(ctx context.Context) (bool, error) {
+	err := b.h.request(ctx, Stat, "", func() error { return nil })
+	return err == nil && b.h.s.files.noncurrent != nil, err
+}
+
+// FindVersions implements ufs.Versioner. It costs as many requests as if the keys were adjacent.
+func (b bucketHandle) FindVersions(ctx context.Context, objects []ufs.ObjectVersion) (ids []string, err error) {
+	for page := range slices.Chunk(objects, listPage) {
+		dir, _ := ufs.Split(page[0].Path)
+		err := b.h.request(ctx, List, dir, func() error {
+			for _, o := range page {
+				ids = append(ids, b.h.s.files.findVersion(o))
+			}
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return ids, nil
+}
+
+// findVersion returns the ID of the newest version that o matches, or "".
+func (t *tree) findVersion(o ufs.ObjectVersion) string {
+	n := t.newestVersion(o.Path, func(n *node) bool {
+		return o.Matches(ufs.ObjectVersion{Fingerprint: n.fingerprint(), Size: n.size, ID: n.versionID()})
+	})
+	if n == nil {
+		return ""
+	}
+	return n.versionID()
+}
+
+// OpenVersion implements ufs.Versioner.
+func (b bucketHandle) OpenVersion(ctx context.Context, path, id string, offset, length int64) (io.ReadCloser, error) {
+	return b.h.open(ctx, path, offset, length, func(_, path string) (*node, error) {
+		n := b.h.s.files.newestVersion(path, func(n *node) bool { return n.versionID() == id })
+		if n == nil {
+			return nil, ufs.ErrVersionGone(path, id)
+		}
+		return n, nil
+	})
+}
