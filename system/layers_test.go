@@ -26,6 +26,7 @@ var layers = [][]string{
 		"system/master/internal/workerregistry", "system/master/internal/cachelease",
 		"system/worker/internal/missratio",
 		"system/worker/internal/hotness", "system/job"},
+	{"system/snapshot"},
 	{"system/journal/raftjournal", "system/journal/memjournal", "system/journal/journaltest", "system/ufs/local",
 		"system/ufs/objectstore", "system/ufs/hdfs", "system/ufs/mem", "system/ufs/synthetic", "system/ufs/inventory",
 		"system/worker/tier", "system/master/internal/namespace",

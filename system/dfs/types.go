@@ -164,6 +164,20 @@ type FileStatus struct {
 	// Token is the block token that the client shows to workers. It is opaque, may be empty, and
 	// works only for the principal that obtained the status.
 	Token string `json:"-"`
+	// Snapshot is set for the root and the entries of a dataset snapshot. Their ID belongs to no
+	// inode, and differs for each path and snapshot.
+	Snapshot *SnapshotEntry `json:"-"`
+}
+
+// SnapshotEntry is the part of a FileStatus for an entry of a dataset snapshot.
+type SnapshotEntry struct {
+	ID   uint64 // of the snapshot
+	Root bool   // the entry is DIR/.snapshot/NAME itself
+	// Content is the cache key of a file. The live tree and other snapshots may share it.
+	Content FileVersion
+	// Fingerprint and ObjectVersion are those of the object at FileStatus.UfsPath, which may be a
+	// copy of the original.
+	Fingerprint, ObjectVersion string
 }
 
 // UncachedVersion is a version number that no file has. Job executors read a persisted file under
@@ -171,7 +185,12 @@ type FileStatus struct {
 const UncachedVersion = math.MaxUint32
 
 // File returns the cache key of this version.
-func (s *FileStatus) File() FileVersion { return FileVersion{s.ID, s.Version} }
+func (s *FileStatus) File() FileVersion {
+	if s.Snapshot != nil && s.Type == TypeFile {
+		return s.Snapshot.Content
+	}
+	return FileVersion{s.ID, s.Version}
+}
 
 // IsDir reports whether s describes a directory.
 func (s *FileStatus) IsDir() bool { return s.Type == TypeDirectory }

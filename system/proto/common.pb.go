@@ -638,7 +638,8 @@ type FileStatus struct {
 	Target             []byte                 `protobuf:"bytes,31,opt,name=target,proto3" json:"target,omitempty"`                                           // the target of a symbolic link, or the description of a special file
 	// The block token for FileRef.token. In the result of CreateFile it permits writing, and
 	// otherwise reading. It may be absent; see RenewTokens.
-	Token         []byte `protobuf:"bytes,32,opt,name=token,proto3" json:"token,omitempty"`
+	Token         []byte         `protobuf:"bytes,32,opt,name=token,proto3" json:"token,omitempty"`
+	Snapshot      *SnapshotEntry `protobuf:"bytes,43,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // set for the root and the entries of a dataset snapshot
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -911,6 +912,98 @@ func (x *FileStatus) GetToken() []byte {
 	return nil
 }
 
+func (x *FileStatus) GetSnapshot() *SnapshotEntry {
+	if x != nil {
+		return x.Snapshot
+	}
+	return nil
+}
+
+// SnapshotEntry is a dfs.SnapshotEntry.
+type SnapshotEntry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	Root          bool                   `protobuf:"varint,2,opt,name=root,proto3" json:"root,omitempty"`
+	Inode         uint64                 `protobuf:"varint,3,opt,name=inode,proto3" json:"inode,omitempty"`
+	Version       uint32                 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
+	Fingerprint   string                 `protobuf:"bytes,5,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	ObjectVersion string                 `protobuf:"bytes,6,opt,name=object_version,json=objectVersion,proto3" json:"object_version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotEntry) Reset() {
+	*x = SnapshotEntry{}
+	mi := &file_common_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotEntry) ProtoMessage() {}
+
+func (x *SnapshotEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotEntry.ProtoReflect.Descriptor instead.
+func (*SnapshotEntry) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *SnapshotEntry) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *SnapshotEntry) GetRoot() bool {
+	if x != nil {
+		return x.Root
+	}
+	return false
+}
+
+func (x *SnapshotEntry) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *SnapshotEntry) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *SnapshotEntry) GetFingerprint() string {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return ""
+}
+
+func (x *SnapshotEntry) GetObjectVersion() string {
+	if x != nil {
+		return x.ObjectVersion
+	}
+	return ""
+}
+
 // Unmappable lists the entries of an under-store directory whose names are not valid in a path.
 type Unmappable struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -922,7 +1015,7 @@ type Unmappable struct {
 
 func (x *Unmappable) Reset() {
 	*x = Unmappable{}
-	mi := &file_common_proto_msgTypes[4]
+	mi := &file_common_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -934,7 +1027,7 @@ func (x *Unmappable) String() string {
 func (*Unmappable) ProtoMessage() {}
 
 func (x *Unmappable) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[4]
+	mi := &file_common_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -947,7 +1040,7 @@ func (x *Unmappable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Unmappable.ProtoReflect.Descriptor instead.
 func (*Unmappable) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{4}
+	return file_common_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Unmappable) GetCount() int64 {
@@ -974,7 +1067,7 @@ type UnmappableEntry struct {
 
 func (x *UnmappableEntry) Reset() {
 	*x = UnmappableEntry{}
-	mi := &file_common_proto_msgTypes[5]
+	mi := &file_common_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -986,7 +1079,7 @@ func (x *UnmappableEntry) String() string {
 func (*UnmappableEntry) ProtoMessage() {}
 
 func (x *UnmappableEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[5]
+	mi := &file_common_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -999,7 +1092,7 @@ func (x *UnmappableEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmappableEntry.ProtoReflect.Descriptor instead.
 func (*UnmappableEntry) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{5}
+	return file_common_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *UnmappableEntry) GetName() []byte {
@@ -1029,7 +1122,7 @@ type FileAccess struct {
 
 func (x *FileAccess) Reset() {
 	*x = FileAccess{}
-	mi := &file_common_proto_msgTypes[6]
+	mi := &file_common_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1041,7 +1134,7 @@ func (x *FileAccess) String() string {
 func (*FileAccess) ProtoMessage() {}
 
 func (x *FileAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[6]
+	mi := &file_common_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1054,7 +1147,7 @@ func (x *FileAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileAccess.ProtoReflect.Descriptor instead.
 func (*FileAccess) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{6}
+	return file_common_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *FileAccess) GetInode() uint64 {
@@ -1098,7 +1191,7 @@ type Mount struct {
 
 func (x *Mount) Reset() {
 	*x = Mount{}
-	mi := &file_common_proto_msgTypes[7]
+	mi := &file_common_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1110,7 +1203,7 @@ func (x *Mount) String() string {
 func (*Mount) ProtoMessage() {}
 
 func (x *Mount) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[7]
+	mi := &file_common_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1123,7 +1216,7 @@ func (x *Mount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mount.ProtoReflect.Descriptor instead.
 func (*Mount) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{7}
+	return file_common_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Mount) GetId() uint64 {
@@ -1194,7 +1287,7 @@ type WorkerInfo struct {
 
 func (x *WorkerInfo) Reset() {
 	*x = WorkerInfo{}
-	mi := &file_common_proto_msgTypes[8]
+	mi := &file_common_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1206,7 +1299,7 @@ func (x *WorkerInfo) String() string {
 func (*WorkerInfo) ProtoMessage() {}
 
 func (x *WorkerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[8]
+	mi := &file_common_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1219,7 +1312,7 @@ func (x *WorkerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerInfo.ProtoReflect.Descriptor instead.
 func (*WorkerInfo) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{8}
+	return file_common_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *WorkerInfo) GetId() string {
@@ -1304,7 +1397,7 @@ type TierInfo struct {
 
 func (x *TierInfo) Reset() {
 	*x = TierInfo{}
-	mi := &file_common_proto_msgTypes[9]
+	mi := &file_common_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1316,7 +1409,7 @@ func (x *TierInfo) String() string {
 func (*TierInfo) ProtoMessage() {}
 
 func (x *TierInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[9]
+	mi := &file_common_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1329,7 +1422,7 @@ func (x *TierInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierInfo.ProtoReflect.Descriptor instead.
 func (*TierInfo) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{9}
+	return file_common_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TierInfo) GetName() string {
@@ -1371,7 +1464,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_common_proto_msgTypes[10]
+	mi := &file_common_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1383,7 +1476,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[10]
+	mi := &file_common_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1396,7 +1489,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{10}
+	return file_common_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Cluster) GetId() uint64 {
@@ -1422,7 +1515,7 @@ type GetDiagnosticsRequest struct {
 
 func (x *GetDiagnosticsRequest) Reset() {
 	*x = GetDiagnosticsRequest{}
-	mi := &file_common_proto_msgTypes[11]
+	mi := &file_common_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1434,7 +1527,7 @@ func (x *GetDiagnosticsRequest) String() string {
 func (*GetDiagnosticsRequest) ProtoMessage() {}
 
 func (x *GetDiagnosticsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[11]
+	mi := &file_common_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1447,7 +1540,7 @@ func (x *GetDiagnosticsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDiagnosticsRequest.ProtoReflect.Descriptor instead.
 func (*GetDiagnosticsRequest) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{11}
+	return file_common_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *GetDiagnosticsRequest) GetSettingsOnly() bool {
@@ -1470,7 +1563,7 @@ type Diagnostics struct {
 
 func (x *Diagnostics) Reset() {
 	*x = Diagnostics{}
-	mi := &file_common_proto_msgTypes[12]
+	mi := &file_common_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1482,7 +1575,7 @@ func (x *Diagnostics) String() string {
 func (*Diagnostics) ProtoMessage() {}
 
 func (x *Diagnostics) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[12]
+	mi := &file_common_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1495,7 +1588,7 @@ func (x *Diagnostics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Diagnostics.ProtoReflect.Descriptor instead.
 func (*Diagnostics) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{12}
+	return file_common_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Diagnostics) GetSettings() []*Diagnostics_Setting {
@@ -1539,7 +1632,7 @@ type PreparedWrite struct {
 
 func (x *PreparedWrite) Reset() {
 	*x = PreparedWrite{}
-	mi := &file_common_proto_msgTypes[13]
+	mi := &file_common_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1551,7 +1644,7 @@ func (x *PreparedWrite) String() string {
 func (*PreparedWrite) ProtoMessage() {}
 
 func (x *PreparedWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[13]
+	mi := &file_common_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1564,7 +1657,7 @@ func (x *PreparedWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreparedWrite.ProtoReflect.Descriptor instead.
 func (*PreparedWrite) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{13}
+	return file_common_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PreparedWrite) GetWorker() string {
@@ -1608,7 +1701,7 @@ type ShareUsage struct {
 
 func (x *ShareUsage) Reset() {
 	*x = ShareUsage{}
-	mi := &file_common_proto_msgTypes[14]
+	mi := &file_common_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1620,7 +1713,7 @@ func (x *ShareUsage) String() string {
 func (*ShareUsage) ProtoMessage() {}
 
 func (x *ShareUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[14]
+	mi := &file_common_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1633,7 +1726,7 @@ func (x *ShareUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareUsage.ProtoReflect.Descriptor instead.
 func (*ShareUsage) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{14}
+	return file_common_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ShareUsage) GetId() uint64 {
@@ -1711,7 +1804,7 @@ type Diagnostics_Setting struct {
 
 func (x *Diagnostics_Setting) Reset() {
 	*x = Diagnostics_Setting{}
-	mi := &file_common_proto_msgTypes[17]
+	mi := &file_common_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1723,7 +1816,7 @@ func (x *Diagnostics_Setting) String() string {
 func (*Diagnostics_Setting) ProtoMessage() {}
 
 func (x *Diagnostics_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[17]
+	mi := &file_common_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1736,7 +1829,7 @@ func (x *Diagnostics_Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Diagnostics_Setting.ProtoReflect.Descriptor instead.
 func (*Diagnostics_Setting) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{12, 0}
+	return file_common_proto_rawDescGZIP(), []int{13, 0}
 }
 
 func (x *Diagnostics_Setting) GetKey() string {
@@ -1787,7 +1880,7 @@ const file_common_proto_rawDesc = "" +
 	"\x05scope\x18\x04 \x01(\v2\x11.forebay.v1.ScopeR\x05scope\"8\n" +
 	"\x05Scope\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1b\n" +
-	"\tread_only\x18\x02 \x01(\bR\breadOnly\"\x86\t\n" +
+	"\tread_only\x18\x02 \x01(\bR\breadOnly\"\xbd\t\n" +
 	"\n" +
 	"FileStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -1831,11 +1924,19 @@ const file_common_proto_rawDesc = "" +
 	"\vchange_time\x18\x1d \x01(\x03R\n" +
 	"changeTime\x12\x16\n" +
 	"\x06target\x18\x1f \x01(\fR\x06target\x12\x14\n" +
-	"\x05token\x18  \x01(\fR\x05token\x1a8\n" +
+	"\x05token\x18  \x01(\fR\x05token\x125\n" +
+	"\bsnapshot\x18+ \x01(\v2\x19.forebay.v1.SnapshotEntryR\bsnapshot\x1a8\n" +
 	"\n" +
 	"XattrEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"Y\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xac\x01\n" +
+	"\rSnapshotEntry\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
+	"\x04root\x18\x02 \x01(\bR\x04root\x12\x14\n" +
+	"\x05inode\x18\x03 \x01(\x04R\x05inode\x12\x18\n" +
+	"\aversion\x18\x04 \x01(\rR\aversion\x12 \n" +
+	"\vfingerprint\x18\x05 \x01(\tR\vfingerprint\x12%\n" +
+	"\x0eobject_version\x18\x06 \x01(\tR\robjectVersion\"Y\n" +
 	"\n" +
 	"Unmappable\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x03R\x05count\x125\n" +
@@ -1981,7 +2082,7 @@ func file_common_proto_rawDescGZIP() []byte {
 }
 
 var file_common_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_common_proto_goTypes = []any{
 	(FileType)(0),                 // 0: forebay.v1.FileType
 	(ReadType)(0),                 // 1: forebay.v1.ReadType
@@ -1993,20 +2094,21 @@ var file_common_proto_goTypes = []any{
 	(*Identity)(nil),              // 7: forebay.v1.Identity
 	(*Scope)(nil),                 // 8: forebay.v1.Scope
 	(*FileStatus)(nil),            // 9: forebay.v1.FileStatus
-	(*Unmappable)(nil),            // 10: forebay.v1.Unmappable
-	(*UnmappableEntry)(nil),       // 11: forebay.v1.UnmappableEntry
-	(*FileAccess)(nil),            // 12: forebay.v1.FileAccess
-	(*Mount)(nil),                 // 13: forebay.v1.Mount
-	(*WorkerInfo)(nil),            // 14: forebay.v1.WorkerInfo
-	(*TierInfo)(nil),              // 15: forebay.v1.TierInfo
-	(*Cluster)(nil),               // 16: forebay.v1.Cluster
-	(*GetDiagnosticsRequest)(nil), // 17: forebay.v1.GetDiagnosticsRequest
-	(*Diagnostics)(nil),           // 18: forebay.v1.Diagnostics
-	(*PreparedWrite)(nil),         // 19: forebay.v1.PreparedWrite
-	(*ShareUsage)(nil),            // 20: forebay.v1.ShareUsage
-	nil,                           // 21: forebay.v1.FileStatus.XattrEntry
-	nil,                           // 22: forebay.v1.Mount.OptionsEntry
-	(*Diagnostics_Setting)(nil),   // 23: forebay.v1.Diagnostics.Setting
+	(*SnapshotEntry)(nil),         // 10: forebay.v1.SnapshotEntry
+	(*Unmappable)(nil),            // 11: forebay.v1.Unmappable
+	(*UnmappableEntry)(nil),       // 12: forebay.v1.UnmappableEntry
+	(*FileAccess)(nil),            // 13: forebay.v1.FileAccess
+	(*Mount)(nil),                 // 14: forebay.v1.Mount
+	(*WorkerInfo)(nil),            // 15: forebay.v1.WorkerInfo
+	(*TierInfo)(nil),              // 16: forebay.v1.TierInfo
+	(*Cluster)(nil),               // 17: forebay.v1.Cluster
+	(*GetDiagnosticsRequest)(nil), // 18: forebay.v1.GetDiagnosticsRequest
+	(*Diagnostics)(nil),           // 19: forebay.v1.Diagnostics
+	(*PreparedWrite)(nil),         // 20: forebay.v1.PreparedWrite
+	(*ShareUsage)(nil),            // 21: forebay.v1.ShareUsage
+	nil,                           // 22: forebay.v1.FileStatus.XattrEntry
+	nil,                           // 23: forebay.v1.Mount.OptionsEntry
+	(*Diagnostics_Setting)(nil),   // 24: forebay.v1.Diagnostics.Setting
 }
 var file_common_proto_depIdxs = []int32{
 	5,  // 0: forebay.v1.Error.kind:type_name -> forebay.v1.ErrorKind
@@ -2014,16 +2116,17 @@ var file_common_proto_depIdxs = []int32{
 	0,  // 2: forebay.v1.FileStatus.type:type_name -> forebay.v1.FileType
 	3,  // 3: forebay.v1.FileStatus.persist:type_name -> forebay.v1.PersistState
 	4,  // 4: forebay.v1.FileStatus.ttl_action:type_name -> forebay.v1.TTLAction
-	21, // 5: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
-	11, // 6: forebay.v1.Unmappable.entries:type_name -> forebay.v1.UnmappableEntry
-	22, // 7: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
-	15, // 8: forebay.v1.WorkerInfo.tiers:type_name -> forebay.v1.TierInfo
-	23, // 9: forebay.v1.Diagnostics.settings:type_name -> forebay.v1.Diagnostics.Setting
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	22, // 5: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
+	10, // 6: forebay.v1.FileStatus.snapshot:type_name -> forebay.v1.SnapshotEntry
+	12, // 7: forebay.v1.Unmappable.entries:type_name -> forebay.v1.UnmappableEntry
+	23, // 8: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
+	16, // 9: forebay.v1.WorkerInfo.tiers:type_name -> forebay.v1.TierInfo
+	24, // 10: forebay.v1.Diagnostics.settings:type_name -> forebay.v1.Diagnostics.Setting
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_common_proto_init() }
@@ -2037,7 +2140,7 @@ func file_common_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_common_proto_rawDesc), len(file_common_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -589,7 +589,9 @@ type FileRef struct {
 	Pinned      bool                   `protobuf:"varint,9,opt,name=pinned,proto3" json:"pinned,omitempty"`
 	// The master's signature of the other fields. If it is missing, expired or wrong, the call fails
 	// with UNAUTHENTICATED, and the client should send RenewTokens to the master.
-	Token         []byte `protobuf:"bytes,10,opt,name=token,proto3" json:"token,omitempty"`
+	Token []byte `protobuf:"bytes,10,opt,name=token,proto3" json:"token,omitempty"`
+	// If set, token is a snapshot token followed by the file's membership proof.
+	Snapshot      *SnapshotRef `protobuf:"bytes,11,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -694,6 +696,74 @@ func (x *FileRef) GetToken() []byte {
 	return nil
 }
 
+func (x *FileRef) GetSnapshot() *SnapshotRef {
+	if x != nil {
+		return x.Snapshot
+	}
+	return nil
+}
+
+// SnapshotRef is the part of a FileRef for a file in a dataset snapshot.
+type SnapshotRef struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	ObjectVersion string                 `protobuf:"bytes,2,opt,name=object_version,json=objectVersion,proto3" json:"object_version,omitempty"` // if empty, the current object is read
+	Path          string                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`                                        // in the namespace, for renewing the token; it is not signed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotRef) Reset() {
+	*x = SnapshotRef{}
+	mi := &file_data_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotRef) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotRef) ProtoMessage() {}
+
+func (x *SnapshotRef) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotRef.ProtoReflect.Descriptor instead.
+func (*SnapshotRef) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *SnapshotRef) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *SnapshotRef) GetObjectVersion() string {
+	if x != nil {
+		return x.ObjectVersion
+	}
+	return ""
+}
+
+func (x *SnapshotRef) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
 type ReadRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	File        *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
@@ -711,7 +781,7 @@ type ReadRequest struct {
 
 func (x *ReadRequest) Reset() {
 	*x = ReadRequest{}
-	mi := &file_data_proto_msgTypes[9]
+	mi := &file_data_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -723,7 +793,7 @@ func (x *ReadRequest) String() string {
 func (*ReadRequest) ProtoMessage() {}
 
 func (x *ReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[9]
+	mi := &file_data_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -736,7 +806,7 @@ func (x *ReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest.ProtoReflect.Descriptor instead.
 func (*ReadRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{9}
+	return file_data_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ReadRequest) GetFile() *FileRef {
@@ -798,7 +868,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_data_proto_msgTypes[10]
+	mi := &file_data_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -810,7 +880,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[10]
+	mi := &file_data_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -823,7 +893,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{10}
+	return file_data_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Range) GetOffset() int64 {
@@ -854,7 +924,7 @@ type ReadResponse struct {
 
 func (x *ReadResponse) Reset() {
 	*x = ReadResponse{}
-	mi := &file_data_proto_msgTypes[11]
+	mi := &file_data_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -866,7 +936,7 @@ func (x *ReadResponse) String() string {
 func (*ReadResponse) ProtoMessage() {}
 
 func (x *ReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[11]
+	mi := &file_data_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -879,7 +949,7 @@ func (x *ReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse.ProtoReflect.Descriptor instead.
 func (*ReadResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{11}
+	return file_data_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReadResponse) GetOffset() int64 {
@@ -921,7 +991,7 @@ type ReadFilesRequest struct {
 
 func (x *ReadFilesRequest) Reset() {
 	*x = ReadFilesRequest{}
-	mi := &file_data_proto_msgTypes[12]
+	mi := &file_data_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -933,7 +1003,7 @@ func (x *ReadFilesRequest) String() string {
 func (*ReadFilesRequest) ProtoMessage() {}
 
 func (x *ReadFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[12]
+	mi := &file_data_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -946,7 +1016,7 @@ func (x *ReadFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFilesRequest.ProtoReflect.Descriptor instead.
 func (*ReadFilesRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{12}
+	return file_data_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReadFilesRequest) GetFiles() []*FileRef {
@@ -979,7 +1049,7 @@ type ReadFilesResponse struct {
 
 func (x *ReadFilesResponse) Reset() {
 	*x = ReadFilesResponse{}
-	mi := &file_data_proto_msgTypes[13]
+	mi := &file_data_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -991,7 +1061,7 @@ func (x *ReadFilesResponse) String() string {
 func (*ReadFilesResponse) ProtoMessage() {}
 
 func (x *ReadFilesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[13]
+	mi := &file_data_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1004,7 +1074,7 @@ func (x *ReadFilesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFilesResponse.ProtoReflect.Descriptor instead.
 func (*ReadFilesResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{13}
+	return file_data_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReadFilesResponse) GetFiles() []*FileData {
@@ -1026,7 +1096,7 @@ type FileData struct {
 
 func (x *FileData) Reset() {
 	*x = FileData{}
-	mi := &file_data_proto_msgTypes[14]
+	mi := &file_data_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1038,7 +1108,7 @@ func (x *FileData) String() string {
 func (*FileData) ProtoMessage() {}
 
 func (x *FileData) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[14]
+	mi := &file_data_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1051,7 +1121,7 @@ func (x *FileData) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileData.ProtoReflect.Descriptor instead.
 func (*FileData) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{14}
+	return file_data_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *FileData) GetError() *Error {
@@ -1102,7 +1172,7 @@ type WriteRequest struct {
 
 func (x *WriteRequest) Reset() {
 	*x = WriteRequest{}
-	mi := &file_data_proto_msgTypes[15]
+	mi := &file_data_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1114,7 +1184,7 @@ func (x *WriteRequest) String() string {
 func (*WriteRequest) ProtoMessage() {}
 
 func (x *WriteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[15]
+	mi := &file_data_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1127,7 +1197,7 @@ func (x *WriteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteRequest.ProtoReflect.Descriptor instead.
 func (*WriteRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{15}
+	return file_data_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *WriteRequest) GetHeader() *WriteHeader {
@@ -1191,7 +1261,7 @@ type WriteHeader struct {
 
 func (x *WriteHeader) Reset() {
 	*x = WriteHeader{}
-	mi := &file_data_proto_msgTypes[16]
+	mi := &file_data_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1203,7 +1273,7 @@ func (x *WriteHeader) String() string {
 func (*WriteHeader) ProtoMessage() {}
 
 func (x *WriteHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[16]
+	mi := &file_data_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1216,7 +1286,7 @@ func (x *WriteHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteHeader.ProtoReflect.Descriptor instead.
 func (*WriteHeader) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{16}
+	return file_data_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *WriteHeader) GetFile() *FileRef {
@@ -1259,7 +1329,7 @@ type SourceRange struct {
 
 func (x *SourceRange) Reset() {
 	*x = SourceRange{}
-	mi := &file_data_proto_msgTypes[17]
+	mi := &file_data_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1271,7 +1341,7 @@ func (x *SourceRange) String() string {
 func (*SourceRange) ProtoMessage() {}
 
 func (x *SourceRange) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[17]
+	mi := &file_data_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1284,7 +1354,7 @@ func (x *SourceRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceRange.ProtoReflect.Descriptor instead.
 func (*SourceRange) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{17}
+	return file_data_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SourceRange) GetFile() *FileRef {
@@ -1319,7 +1389,7 @@ type WriteResponse struct {
 
 func (x *WriteResponse) Reset() {
 	*x = WriteResponse{}
-	mi := &file_data_proto_msgTypes[18]
+	mi := &file_data_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1331,7 +1401,7 @@ func (x *WriteResponse) String() string {
 func (*WriteResponse) ProtoMessage() {}
 
 func (x *WriteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[18]
+	mi := &file_data_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1344,7 +1414,7 @@ func (x *WriteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteResponse.ProtoReflect.Descriptor instead.
 func (*WriteResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{18}
+	return file_data_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *WriteResponse) GetLength() int64 {
@@ -1396,7 +1466,7 @@ type CommitRequest struct {
 
 func (x *CommitRequest) Reset() {
 	*x = CommitRequest{}
-	mi := &file_data_proto_msgTypes[19]
+	mi := &file_data_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1408,7 +1478,7 @@ func (x *CommitRequest) String() string {
 func (*CommitRequest) ProtoMessage() {}
 
 func (x *CommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[19]
+	mi := &file_data_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1421,7 +1491,7 @@ func (x *CommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
 func (*CommitRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{19}
+	return file_data_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CommitRequest) GetPrepared() uint64 {
@@ -1515,7 +1585,7 @@ type CommitResponse struct {
 
 func (x *CommitResponse) Reset() {
 	*x = CommitResponse{}
-	mi := &file_data_proto_msgTypes[20]
+	mi := &file_data_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1527,7 +1597,7 @@ func (x *CommitResponse) String() string {
 func (*CommitResponse) ProtoMessage() {}
 
 func (x *CommitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[20]
+	mi := &file_data_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1540,7 +1610,7 @@ func (x *CommitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitResponse.ProtoReflect.Descriptor instead.
 func (*CommitResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{20}
+	return file_data_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CommitResponse) GetCommitted() *StoredObject {
@@ -1599,7 +1669,7 @@ type StoredObject struct {
 
 func (x *StoredObject) Reset() {
 	*x = StoredObject{}
-	mi := &file_data_proto_msgTypes[21]
+	mi := &file_data_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1611,7 +1681,7 @@ func (x *StoredObject) String() string {
 func (*StoredObject) ProtoMessage() {}
 
 func (x *StoredObject) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[21]
+	mi := &file_data_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1624,7 +1694,7 @@ func (x *StoredObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredObject.ProtoReflect.Descriptor instead.
 func (*StoredObject) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{21}
+	return file_data_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StoredObject) GetFingerprint() string {
@@ -1664,7 +1734,7 @@ type FindBlocksRequest struct {
 
 func (x *FindBlocksRequest) Reset() {
 	*x = FindBlocksRequest{}
-	mi := &file_data_proto_msgTypes[22]
+	mi := &file_data_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1676,7 +1746,7 @@ func (x *FindBlocksRequest) String() string {
 func (*FindBlocksRequest) ProtoMessage() {}
 
 func (x *FindBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[22]
+	mi := &file_data_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1689,7 +1759,7 @@ func (x *FindBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlocksRequest.ProtoReflect.Descriptor instead.
 func (*FindBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{22}
+	return file_data_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *FindBlocksRequest) GetFiles() []*FindBlocksRequest_File {
@@ -1708,7 +1778,7 @@ type FindBlocksResponse struct {
 
 func (x *FindBlocksResponse) Reset() {
 	*x = FindBlocksResponse{}
-	mi := &file_data_proto_msgTypes[23]
+	mi := &file_data_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1720,7 +1790,7 @@ func (x *FindBlocksResponse) String() string {
 func (*FindBlocksResponse) ProtoMessage() {}
 
 func (x *FindBlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[23]
+	mi := &file_data_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1733,7 +1803,7 @@ func (x *FindBlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlocksResponse.ProtoReflect.Descriptor instead.
 func (*FindBlocksResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{23}
+	return file_data_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *FindBlocksResponse) GetFiles() []*FindBlocksResponse_File {
@@ -1752,7 +1822,7 @@ type FreeFilesRequest struct {
 
 func (x *FreeFilesRequest) Reset() {
 	*x = FreeFilesRequest{}
-	mi := &file_data_proto_msgTypes[24]
+	mi := &file_data_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1764,7 +1834,7 @@ func (x *FreeFilesRequest) String() string {
 func (*FreeFilesRequest) ProtoMessage() {}
 
 func (x *FreeFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[24]
+	mi := &file_data_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1777,7 +1847,7 @@ func (x *FreeFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeFilesRequest.ProtoReflect.Descriptor instead.
 func (*FreeFilesRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{24}
+	return file_data_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *FreeFilesRequest) GetFiles() []*FreeFilesRequest_File {
@@ -1795,7 +1865,7 @@ type FreeFilesResponse struct {
 
 func (x *FreeFilesResponse) Reset() {
 	*x = FreeFilesResponse{}
-	mi := &file_data_proto_msgTypes[25]
+	mi := &file_data_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1807,7 +1877,7 @@ func (x *FreeFilesResponse) String() string {
 func (*FreeFilesResponse) ProtoMessage() {}
 
 func (x *FreeFilesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[25]
+	mi := &file_data_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1820,7 +1890,7 @@ func (x *FreeFilesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeFilesResponse.ProtoReflect.Descriptor instead.
 func (*FreeFilesResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{25}
+	return file_data_proto_rawDescGZIP(), []int{26}
 }
 
 type CheckRequest struct {
@@ -1834,7 +1904,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_data_proto_msgTypes[26]
+	mi := &file_data_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1846,7 +1916,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[26]
+	mi := &file_data_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1859,7 +1929,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{26}
+	return file_data_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CheckRequest) GetFile() *FileRef {
@@ -1897,7 +1967,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_data_proto_msgTypes[27]
+	mi := &file_data_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1909,7 +1979,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[27]
+	mi := &file_data_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1922,7 +1992,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{27}
+	return file_data_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CheckResponse) GetPages() int64 {
@@ -1981,7 +2051,7 @@ type OpenLocalRequest struct {
 
 func (x *OpenLocalRequest) Reset() {
 	*x = OpenLocalRequest{}
-	mi := &file_data_proto_msgTypes[28]
+	mi := &file_data_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1993,7 +2063,7 @@ func (x *OpenLocalRequest) String() string {
 func (*OpenLocalRequest) ProtoMessage() {}
 
 func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[28]
+	mi := &file_data_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2006,7 +2076,7 @@ func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalRequest.ProtoReflect.Descriptor instead.
 func (*OpenLocalRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{28}
+	return file_data_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *OpenLocalRequest) GetReads() []*LocalRead {
@@ -2041,7 +2111,7 @@ type LocalRead struct {
 
 func (x *LocalRead) Reset() {
 	*x = LocalRead{}
-	mi := &file_data_proto_msgTypes[29]
+	mi := &file_data_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2053,7 +2123,7 @@ func (x *LocalRead) String() string {
 func (*LocalRead) ProtoMessage() {}
 
 func (x *LocalRead) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[29]
+	mi := &file_data_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2066,7 +2136,7 @@ func (x *LocalRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalRead.ProtoReflect.Descriptor instead.
 func (*LocalRead) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{29}
+	return file_data_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LocalRead) GetFile() *FileRef {
@@ -2093,7 +2163,7 @@ type OpenLocalResponse struct {
 
 func (x *OpenLocalResponse) Reset() {
 	*x = OpenLocalResponse{}
-	mi := &file_data_proto_msgTypes[30]
+	mi := &file_data_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2105,7 +2175,7 @@ func (x *OpenLocalResponse) String() string {
 func (*OpenLocalResponse) ProtoMessage() {}
 
 func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[30]
+	mi := &file_data_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2118,7 +2188,7 @@ func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalResponse.ProtoReflect.Descriptor instead.
 func (*OpenLocalResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{30}
+	return file_data_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *OpenLocalResponse) GetExtents() []*LocalExtent {
@@ -2153,7 +2223,7 @@ type LocalExtent struct {
 
 func (x *LocalExtent) Reset() {
 	*x = LocalExtent{}
-	mi := &file_data_proto_msgTypes[31]
+	mi := &file_data_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2165,7 +2235,7 @@ func (x *LocalExtent) String() string {
 func (*LocalExtent) ProtoMessage() {}
 
 func (x *LocalExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[31]
+	mi := &file_data_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2178,7 +2248,7 @@ func (x *LocalExtent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalExtent.ProtoReflect.Descriptor instead.
 func (*LocalExtent) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{31}
+	return file_data_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *LocalExtent) GetPath() string {
@@ -2247,7 +2317,7 @@ type ReportLocalReadsRequest struct {
 
 func (x *ReportLocalReadsRequest) Reset() {
 	*x = ReportLocalReadsRequest{}
-	mi := &file_data_proto_msgTypes[32]
+	mi := &file_data_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2259,7 +2329,7 @@ func (x *ReportLocalReadsRequest) String() string {
 func (*ReportLocalReadsRequest) ProtoMessage() {}
 
 func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[32]
+	mi := &file_data_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2272,7 +2342,7 @@ func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLocalReadsRequest.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{32}
+	return file_data_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ReportLocalReadsRequest) GetBytes() int64 {
@@ -2304,7 +2374,7 @@ type LocalFileReads struct {
 
 func (x *LocalFileReads) Reset() {
 	*x = LocalFileReads{}
-	mi := &file_data_proto_msgTypes[33]
+	mi := &file_data_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2316,7 +2386,7 @@ func (x *LocalFileReads) String() string {
 func (*LocalFileReads) ProtoMessage() {}
 
 func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[33]
+	mi := &file_data_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2329,7 +2399,7 @@ func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalFileReads.ProtoReflect.Descriptor instead.
 func (*LocalFileReads) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{33}
+	return file_data_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *LocalFileReads) GetFile() *FileRef {
@@ -2378,7 +2448,7 @@ type ReportLocalReadsResponse struct {
 
 func (x *ReportLocalReadsResponse) Reset() {
 	*x = ReportLocalReadsResponse{}
-	mi := &file_data_proto_msgTypes[34]
+	mi := &file_data_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2390,7 +2460,7 @@ func (x *ReportLocalReadsResponse) String() string {
 func (*ReportLocalReadsResponse) ProtoMessage() {}
 
 func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[34]
+	mi := &file_data_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2403,7 +2473,7 @@ func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLocalReadsResponse.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{34}
+	return file_data_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ReportLocalReadsResponse) GetEvicted() []uint32 {
@@ -2423,7 +2493,7 @@ type UpdateBackingFileRequest struct {
 
 func (x *UpdateBackingFileRequest) Reset() {
 	*x = UpdateBackingFileRequest{}
-	mi := &file_data_proto_msgTypes[35]
+	mi := &file_data_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2435,7 +2505,7 @@ func (x *UpdateBackingFileRequest) String() string {
 func (*UpdateBackingFileRequest) ProtoMessage() {}
 
 func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[35]
+	mi := &file_data_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2448,7 +2518,7 @@ func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileRequest.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{35}
+	return file_data_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *UpdateBackingFileRequest) GetFile() *FileRef {
@@ -2475,7 +2545,7 @@ type UpdateBackingFileResponse struct {
 
 func (x *UpdateBackingFileResponse) Reset() {
 	*x = UpdateBackingFileResponse{}
-	mi := &file_data_proto_msgTypes[36]
+	mi := &file_data_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2487,7 +2557,7 @@ func (x *UpdateBackingFileResponse) String() string {
 func (*UpdateBackingFileResponse) ProtoMessage() {}
 
 func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[36]
+	mi := &file_data_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2500,7 +2570,7 @@ func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileResponse.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{36}
+	return file_data_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *UpdateBackingFileResponse) GetAccepted() bool {
@@ -2527,7 +2597,7 @@ type PrefetchRequest struct {
 
 func (x *PrefetchRequest) Reset() {
 	*x = PrefetchRequest{}
-	mi := &file_data_proto_msgTypes[37]
+	mi := &file_data_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2539,7 +2609,7 @@ func (x *PrefetchRequest) String() string {
 func (*PrefetchRequest) ProtoMessage() {}
 
 func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[37]
+	mi := &file_data_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2552,7 +2622,7 @@ func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRequest.ProtoReflect.Descriptor instead.
 func (*PrefetchRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{37}
+	return file_data_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PrefetchRequest) GetRanges() []*PrefetchRange {
@@ -2580,7 +2650,7 @@ type PrefetchRange struct {
 
 func (x *PrefetchRange) Reset() {
 	*x = PrefetchRange{}
-	mi := &file_data_proto_msgTypes[38]
+	mi := &file_data_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2592,7 +2662,7 @@ func (x *PrefetchRange) String() string {
 func (*PrefetchRange) ProtoMessage() {}
 
 func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[38]
+	mi := &file_data_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2605,7 +2675,7 @@ func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRange.ProtoReflect.Descriptor instead.
 func (*PrefetchRange) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{38}
+	return file_data_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PrefetchRange) GetFile() *FileRef {
@@ -2638,7 +2708,7 @@ type PrefetchResponse struct {
 
 func (x *PrefetchResponse) Reset() {
 	*x = PrefetchResponse{}
-	mi := &file_data_proto_msgTypes[39]
+	mi := &file_data_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2650,7 +2720,7 @@ func (x *PrefetchResponse) String() string {
 func (*PrefetchResponse) ProtoMessage() {}
 
 func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[39]
+	mi := &file_data_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2663,7 +2733,7 @@ func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResponse.ProtoReflect.Descriptor instead.
 func (*PrefetchResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{39}
+	return file_data_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PrefetchResponse) GetResults() []*PrefetchResult {
@@ -2683,7 +2753,7 @@ type PrefetchResult struct {
 
 func (x *PrefetchResult) Reset() {
 	*x = PrefetchResult{}
-	mi := &file_data_proto_msgTypes[40]
+	mi := &file_data_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2695,7 +2765,7 @@ func (x *PrefetchResult) String() string {
 func (*PrefetchResult) ProtoMessage() {}
 
 func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[40]
+	mi := &file_data_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2708,7 +2778,7 @@ func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResult.ProtoReflect.Descriptor instead.
 func (*PrefetchResult) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{40}
+	return file_data_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PrefetchResult) GetFetchedBytes() int64 {
@@ -2739,7 +2809,7 @@ type UpdatePlanRequest struct {
 
 func (x *UpdatePlanRequest) Reset() {
 	*x = UpdatePlanRequest{}
-	mi := &file_data_proto_msgTypes[41]
+	mi := &file_data_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2751,7 +2821,7 @@ func (x *UpdatePlanRequest) String() string {
 func (*UpdatePlanRequest) ProtoMessage() {}
 
 func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[41]
+	mi := &file_data_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2764,7 +2834,7 @@ func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanRequest.ProtoReflect.Descriptor instead.
 func (*UpdatePlanRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{41}
+	return file_data_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *UpdatePlanRequest) GetPlan() uint64 {
@@ -2805,7 +2875,7 @@ type PlannedBlock struct {
 
 func (x *PlannedBlock) Reset() {
 	*x = PlannedBlock{}
-	mi := &file_data_proto_msgTypes[42]
+	mi := &file_data_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2817,7 +2887,7 @@ func (x *PlannedBlock) String() string {
 func (*PlannedBlock) ProtoMessage() {}
 
 func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[42]
+	mi := &file_data_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2830,7 +2900,7 @@ func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedBlock.ProtoReflect.Descriptor instead.
 func (*PlannedBlock) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{42}
+	return file_data_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PlannedBlock) GetFile() *FileRef {
@@ -2856,7 +2926,7 @@ type UpdatePlanResponse struct {
 
 func (x *UpdatePlanResponse) Reset() {
 	*x = UpdatePlanResponse{}
-	mi := &file_data_proto_msgTypes[43]
+	mi := &file_data_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2868,7 +2938,7 @@ func (x *UpdatePlanResponse) String() string {
 func (*UpdatePlanResponse) ProtoMessage() {}
 
 func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[43]
+	mi := &file_data_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2881,7 +2951,7 @@ func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanResponse.ProtoReflect.Descriptor instead.
 func (*UpdatePlanResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{43}
+	return file_data_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *UpdatePlanResponse) GetExisted() bool {
@@ -2903,7 +2973,7 @@ type ListUnderStoreRequest struct {
 
 func (x *ListUnderStoreRequest) Reset() {
 	*x = ListUnderStoreRequest{}
-	mi := &file_data_proto_msgTypes[44]
+	mi := &file_data_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2915,7 +2985,7 @@ func (x *ListUnderStoreRequest) String() string {
 func (*ListUnderStoreRequest) ProtoMessage() {}
 
 func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[44]
+	mi := &file_data_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2928,7 +2998,7 @@ func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreRequest.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{44}
+	return file_data_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListUnderStoreRequest) GetMountId() uint64 {
@@ -2969,7 +3039,7 @@ type ListUnderStoreResponse struct {
 
 func (x *ListUnderStoreResponse) Reset() {
 	*x = ListUnderStoreResponse{}
-	mi := &file_data_proto_msgTypes[45]
+	mi := &file_data_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2981,7 +3051,7 @@ func (x *ListUnderStoreResponse) String() string {
 func (*ListUnderStoreResponse) ProtoMessage() {}
 
 func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[45]
+	mi := &file_data_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2994,7 +3064,7 @@ func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreResponse.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{45}
+	return file_data_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListUnderStoreResponse) GetEntries() []*UnderStoreEntry {
@@ -3024,7 +3094,7 @@ type UnderStoreEntry struct {
 
 func (x *UnderStoreEntry) Reset() {
 	*x = UnderStoreEntry{}
-	mi := &file_data_proto_msgTypes[46]
+	mi := &file_data_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3036,7 +3106,7 @@ func (x *UnderStoreEntry) String() string {
 func (*UnderStoreEntry) ProtoMessage() {}
 
 func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[46]
+	mi := &file_data_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3049,7 +3119,7 @@ func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnderStoreEntry.ProtoReflect.Descriptor instead.
 func (*UnderStoreEntry) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{46}
+	return file_data_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *UnderStoreEntry) GetName() string {
@@ -3099,7 +3169,7 @@ type FindBlocksRequest_File struct {
 
 func (x *FindBlocksRequest_File) Reset() {
 	*x = FindBlocksRequest_File{}
-	mi := &file_data_proto_msgTypes[47]
+	mi := &file_data_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3111,7 +3181,7 @@ func (x *FindBlocksRequest_File) String() string {
 func (*FindBlocksRequest_File) ProtoMessage() {}
 
 func (x *FindBlocksRequest_File) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[47]
+	mi := &file_data_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3124,7 +3194,7 @@ func (x *FindBlocksRequest_File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlocksRequest_File.ProtoReflect.Descriptor instead.
 func (*FindBlocksRequest_File) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{22, 0}
+	return file_data_proto_rawDescGZIP(), []int{23, 0}
 }
 
 func (x *FindBlocksRequest_File) GetInode() uint64 {
@@ -3165,7 +3235,7 @@ type FindBlocksResponse_File struct {
 
 func (x *FindBlocksResponse_File) Reset() {
 	*x = FindBlocksResponse_File{}
-	mi := &file_data_proto_msgTypes[48]
+	mi := &file_data_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3177,7 +3247,7 @@ func (x *FindBlocksResponse_File) String() string {
 func (*FindBlocksResponse_File) ProtoMessage() {}
 
 func (x *FindBlocksResponse_File) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[48]
+	mi := &file_data_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3190,7 +3260,7 @@ func (x *FindBlocksResponse_File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlocksResponse_File.ProtoReflect.Descriptor instead.
 func (*FindBlocksResponse_File) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{23, 0}
+	return file_data_proto_rawDescGZIP(), []int{24, 0}
 }
 
 func (x *FindBlocksResponse_File) GetPosition() uint32 {
@@ -3217,7 +3287,7 @@ type FreeFilesRequest_File struct {
 
 func (x *FreeFilesRequest_File) Reset() {
 	*x = FreeFilesRequest_File{}
-	mi := &file_data_proto_msgTypes[49]
+	mi := &file_data_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3229,7 +3299,7 @@ func (x *FreeFilesRequest_File) String() string {
 func (*FreeFilesRequest_File) ProtoMessage() {}
 
 func (x *FreeFilesRequest_File) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[49]
+	mi := &file_data_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3242,7 +3312,7 @@ func (x *FreeFilesRequest_File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeFilesRequest_File.ProtoReflect.Descriptor instead.
 func (*FreeFilesRequest_File) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{24, 0}
+	return file_data_proto_rawDescGZIP(), []int{25, 0}
 }
 
 func (x *FreeFilesRequest_File) GetInode() uint64 {
@@ -3295,7 +3365,7 @@ const file_data_proto_rawDesc = "" +
 	"\rProbeResponse\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12-\n" +
 	"\acluster\x18\x02 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12\x1a\n" +
-	"\bproblems\x18\x03 \x03(\tR\bproblems\"\x94\x02\n" +
+	"\bproblems\x18\x03 \x03(\tR\bproblems\"\xc9\x02\n" +
 	"\aFileRef\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
@@ -3308,7 +3378,12 @@ const file_data_proto_rawDesc = "" +
 	"\tpersisted\x18\b \x01(\bR\tpersisted\x12\x16\n" +
 	"\x06pinned\x18\t \x01(\bR\x06pinned\x12\x14\n" +
 	"\x05token\x18\n" +
-	" \x01(\fR\x05token\"\x88\x02\n" +
+	" \x01(\fR\x05token\x123\n" +
+	"\bsnapshot\x18\v \x01(\v2\x17.forebay.v1.SnapshotRefR\bsnapshot\"X\n" +
+	"\vSnapshotRef\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12%\n" +
+	"\x0eobject_version\x18\x02 \x01(\tR\robjectVersion\x12\x12\n" +
+	"\x04path\x18\x03 \x01(\tR\x04path\"\x88\x02\n" +
 	"\vReadRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
@@ -3538,7 +3613,7 @@ func file_data_proto_rawDescGZIP() []byte {
 }
 
 var file_data_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
+var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_data_proto_goTypes = []any{
 	(BackingFileAction)(0),            // 0: forebay.v1.BackingFileAction
 	(PrefetchReason)(0),               // 1: forebay.v1.PrefetchReason
@@ -3551,136 +3626,138 @@ var file_data_proto_goTypes = []any{
 	(*ProbeRequest)(nil),              // 8: forebay.v1.ProbeRequest
 	(*ProbeResponse)(nil),             // 9: forebay.v1.ProbeResponse
 	(*FileRef)(nil),                   // 10: forebay.v1.FileRef
-	(*ReadRequest)(nil),               // 11: forebay.v1.ReadRequest
-	(*Range)(nil),                     // 12: forebay.v1.Range
-	(*ReadResponse)(nil),              // 13: forebay.v1.ReadResponse
-	(*ReadFilesRequest)(nil),          // 14: forebay.v1.ReadFilesRequest
-	(*ReadFilesResponse)(nil),         // 15: forebay.v1.ReadFilesResponse
-	(*FileData)(nil),                  // 16: forebay.v1.FileData
-	(*WriteRequest)(nil),              // 17: forebay.v1.WriteRequest
-	(*WriteHeader)(nil),               // 18: forebay.v1.WriteHeader
-	(*SourceRange)(nil),               // 19: forebay.v1.SourceRange
-	(*WriteResponse)(nil),             // 20: forebay.v1.WriteResponse
-	(*CommitRequest)(nil),             // 21: forebay.v1.CommitRequest
-	(*CommitResponse)(nil),            // 22: forebay.v1.CommitResponse
-	(*StoredObject)(nil),              // 23: forebay.v1.StoredObject
-	(*FindBlocksRequest)(nil),         // 24: forebay.v1.FindBlocksRequest
-	(*FindBlocksResponse)(nil),        // 25: forebay.v1.FindBlocksResponse
-	(*FreeFilesRequest)(nil),          // 26: forebay.v1.FreeFilesRequest
-	(*FreeFilesResponse)(nil),         // 27: forebay.v1.FreeFilesResponse
-	(*CheckRequest)(nil),              // 28: forebay.v1.CheckRequest
-	(*CheckResponse)(nil),             // 29: forebay.v1.CheckResponse
-	(*OpenLocalRequest)(nil),          // 30: forebay.v1.OpenLocalRequest
-	(*LocalRead)(nil),                 // 31: forebay.v1.LocalRead
-	(*OpenLocalResponse)(nil),         // 32: forebay.v1.OpenLocalResponse
-	(*LocalExtent)(nil),               // 33: forebay.v1.LocalExtent
-	(*ReportLocalReadsRequest)(nil),   // 34: forebay.v1.ReportLocalReadsRequest
-	(*LocalFileReads)(nil),            // 35: forebay.v1.LocalFileReads
-	(*ReportLocalReadsResponse)(nil),  // 36: forebay.v1.ReportLocalReadsResponse
-	(*UpdateBackingFileRequest)(nil),  // 37: forebay.v1.UpdateBackingFileRequest
-	(*UpdateBackingFileResponse)(nil), // 38: forebay.v1.UpdateBackingFileResponse
-	(*PrefetchRequest)(nil),           // 39: forebay.v1.PrefetchRequest
-	(*PrefetchRange)(nil),             // 40: forebay.v1.PrefetchRange
-	(*PrefetchResponse)(nil),          // 41: forebay.v1.PrefetchResponse
-	(*PrefetchResult)(nil),            // 42: forebay.v1.PrefetchResult
-	(*UpdatePlanRequest)(nil),         // 43: forebay.v1.UpdatePlanRequest
-	(*PlannedBlock)(nil),              // 44: forebay.v1.PlannedBlock
-	(*UpdatePlanResponse)(nil),        // 45: forebay.v1.UpdatePlanResponse
-	(*ListUnderStoreRequest)(nil),     // 46: forebay.v1.ListUnderStoreRequest
-	(*ListUnderStoreResponse)(nil),    // 47: forebay.v1.ListUnderStoreResponse
-	(*UnderStoreEntry)(nil),           // 48: forebay.v1.UnderStoreEntry
-	(*FindBlocksRequest_File)(nil),    // 49: forebay.v1.FindBlocksRequest.File
-	(*FindBlocksResponse_File)(nil),   // 50: forebay.v1.FindBlocksResponse.File
-	(*FreeFilesRequest_File)(nil),     // 51: forebay.v1.FreeFilesRequest.File
-	(*Cluster)(nil),                   // 52: forebay.v1.Cluster
-	(ReadType)(0),                     // 53: forebay.v1.ReadType
-	(*Error)(nil),                     // 54: forebay.v1.Error
-	(WriteType)(0),                    // 55: forebay.v1.WriteType
-	(*TierInfo)(nil),                  // 56: forebay.v1.TierInfo
-	(*GetDiagnosticsRequest)(nil),     // 57: forebay.v1.GetDiagnosticsRequest
-	(*Diagnostics)(nil),               // 58: forebay.v1.Diagnostics
+	(*SnapshotRef)(nil),               // 11: forebay.v1.SnapshotRef
+	(*ReadRequest)(nil),               // 12: forebay.v1.ReadRequest
+	(*Range)(nil),                     // 13: forebay.v1.Range
+	(*ReadResponse)(nil),              // 14: forebay.v1.ReadResponse
+	(*ReadFilesRequest)(nil),          // 15: forebay.v1.ReadFilesRequest
+	(*ReadFilesResponse)(nil),         // 16: forebay.v1.ReadFilesResponse
+	(*FileData)(nil),                  // 17: forebay.v1.FileData
+	(*WriteRequest)(nil),              // 18: forebay.v1.WriteRequest
+	(*WriteHeader)(nil),               // 19: forebay.v1.WriteHeader
+	(*SourceRange)(nil),               // 20: forebay.v1.SourceRange
+	(*WriteResponse)(nil),             // 21: forebay.v1.WriteResponse
+	(*CommitRequest)(nil),             // 22: forebay.v1.CommitRequest
+	(*CommitResponse)(nil),            // 23: forebay.v1.CommitResponse
+	(*StoredObject)(nil),              // 24: forebay.v1.StoredObject
+	(*FindBlocksRequest)(nil),         // 25: forebay.v1.FindBlocksRequest
+	(*FindBlocksResponse)(nil),        // 26: forebay.v1.FindBlocksResponse
+	(*FreeFilesRequest)(nil),          // 27: forebay.v1.FreeFilesRequest
+	(*FreeFilesResponse)(nil),         // 28: forebay.v1.FreeFilesResponse
+	(*CheckRequest)(nil),              // 29: forebay.v1.CheckRequest
+	(*CheckResponse)(nil),             // 30: forebay.v1.CheckResponse
+	(*OpenLocalRequest)(nil),          // 31: forebay.v1.OpenLocalRequest
+	(*LocalRead)(nil),                 // 32: forebay.v1.LocalRead
+	(*OpenLocalResponse)(nil),         // 33: forebay.v1.OpenLocalResponse
+	(*LocalExtent)(nil),               // 34: forebay.v1.LocalExtent
+	(*ReportLocalReadsRequest)(nil),   // 35: forebay.v1.ReportLocalReadsRequest
+	(*LocalFileReads)(nil),            // 36: forebay.v1.LocalFileReads
+	(*ReportLocalReadsResponse)(nil),  // 37: forebay.v1.ReportLocalReadsResponse
+	(*UpdateBackingFileRequest)(nil),  // 38: forebay.v1.UpdateBackingFileRequest
+	(*UpdateBackingFileResponse)(nil), // 39: forebay.v1.UpdateBackingFileResponse
+	(*PrefetchRequest)(nil),           // 40: forebay.v1.PrefetchRequest
+	(*PrefetchRange)(nil),             // 41: forebay.v1.PrefetchRange
+	(*PrefetchResponse)(nil),          // 42: forebay.v1.PrefetchResponse
+	(*PrefetchResult)(nil),            // 43: forebay.v1.PrefetchResult
+	(*UpdatePlanRequest)(nil),         // 44: forebay.v1.UpdatePlanRequest
+	(*PlannedBlock)(nil),              // 45: forebay.v1.PlannedBlock
+	(*UpdatePlanResponse)(nil),        // 46: forebay.v1.UpdatePlanResponse
+	(*ListUnderStoreRequest)(nil),     // 47: forebay.v1.ListUnderStoreRequest
+	(*ListUnderStoreResponse)(nil),    // 48: forebay.v1.ListUnderStoreResponse
+	(*UnderStoreEntry)(nil),           // 49: forebay.v1.UnderStoreEntry
+	(*FindBlocksRequest_File)(nil),    // 50: forebay.v1.FindBlocksRequest.File
+	(*FindBlocksResponse_File)(nil),   // 51: forebay.v1.FindBlocksResponse.File
+	(*FreeFilesRequest_File)(nil),     // 52: forebay.v1.FreeFilesRequest.File
+	(*Cluster)(nil),                   // 53: forebay.v1.Cluster
+	(ReadType)(0),                     // 54: forebay.v1.ReadType
+	(*Error)(nil),                     // 55: forebay.v1.Error
+	(WriteType)(0),                    // 56: forebay.v1.WriteType
+	(*TierInfo)(nil),                  // 57: forebay.v1.TierInfo
+	(*GetDiagnosticsRequest)(nil),     // 58: forebay.v1.GetDiagnosticsRequest
+	(*Diagnostics)(nil),               // 59: forebay.v1.Diagnostics
 }
 var file_data_proto_depIdxs = []int32{
 	4,  // 0: forebay.v1.MissRatioCurve.points:type_name -> forebay.v1.MissRatioPoint
 	7,  // 1: forebay.v1.TraceReadsResponse.reads:type_name -> forebay.v1.TracedRead
-	52, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
-	10, // 3: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
-	53, // 4: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
-	12, // 5: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
-	10, // 6: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
-	53, // 7: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
-	16, // 8: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
-	54, // 9: forebay.v1.FileData.error:type_name -> forebay.v1.Error
-	18, // 10: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
-	19, // 11: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
-	10, // 12: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
-	55, // 13: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
-	10, // 14: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
-	10, // 15: forebay.v1.CommitRequest.file:type_name -> forebay.v1.FileRef
-	23, // 16: forebay.v1.CommitResponse.committed:type_name -> forebay.v1.StoredObject
-	54, // 17: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
-	49, // 18: forebay.v1.FindBlocksRequest.files:type_name -> forebay.v1.FindBlocksRequest.File
-	50, // 19: forebay.v1.FindBlocksResponse.files:type_name -> forebay.v1.FindBlocksResponse.File
-	51, // 20: forebay.v1.FreeFilesRequest.files:type_name -> forebay.v1.FreeFilesRequest.File
-	10, // 21: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	56, // 22: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
-	31, // 23: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
-	53, // 24: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
-	10, // 25: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
-	33, // 26: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
-	35, // 27: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
-	10, // 28: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
-	53, // 29: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
-	12, // 30: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
-	10, // 31: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
-	0,  // 32: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
-	40, // 33: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
-	1,  // 34: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
-	10, // 35: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
-	42, // 36: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
-	54, // 37: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
-	44, // 38: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
-	10, // 39: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
-	48, // 40: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
-	11, // 41: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
-	14, // 42: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
-	17, // 43: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	21, // 44: forebay.v1.Data.Commit:input_type -> forebay.v1.CommitRequest
-	24, // 45: forebay.v1.Data.FindBlocks:input_type -> forebay.v1.FindBlocksRequest
-	26, // 46: forebay.v1.Data.FreeFiles:input_type -> forebay.v1.FreeFilesRequest
-	28, // 47: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	46, // 48: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
-	30, // 49: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
-	34, // 50: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
-	37, // 51: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
-	39, // 52: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
-	43, // 53: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
-	8,  // 54: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
-	2,  // 55: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
-	5,  // 56: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
-	57, // 57: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
-	13, // 58: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	15, // 59: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
-	20, // 60: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	22, // 61: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
-	25, // 62: forebay.v1.Data.FindBlocks:output_type -> forebay.v1.FindBlocksResponse
-	27, // 63: forebay.v1.Data.FreeFiles:output_type -> forebay.v1.FreeFilesResponse
-	29, // 64: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	47, // 65: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
-	32, // 66: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
-	36, // 67: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
-	38, // 68: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
-	41, // 69: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
-	45, // 70: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
-	9,  // 71: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	3,  // 72: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
-	6,  // 73: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
-	58, // 74: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
-	58, // [58:75] is the sub-list for method output_type
-	41, // [41:58] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	53, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
+	11, // 3: forebay.v1.FileRef.snapshot:type_name -> forebay.v1.SnapshotRef
+	10, // 4: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
+	54, // 5: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
+	13, // 6: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
+	10, // 7: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
+	54, // 8: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
+	17, // 9: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
+	55, // 10: forebay.v1.FileData.error:type_name -> forebay.v1.Error
+	19, // 11: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
+	20, // 12: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
+	10, // 13: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
+	56, // 14: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
+	10, // 15: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
+	10, // 16: forebay.v1.CommitRequest.file:type_name -> forebay.v1.FileRef
+	24, // 17: forebay.v1.CommitResponse.committed:type_name -> forebay.v1.StoredObject
+	55, // 18: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
+	50, // 19: forebay.v1.FindBlocksRequest.files:type_name -> forebay.v1.FindBlocksRequest.File
+	51, // 20: forebay.v1.FindBlocksResponse.files:type_name -> forebay.v1.FindBlocksResponse.File
+	52, // 21: forebay.v1.FreeFilesRequest.files:type_name -> forebay.v1.FreeFilesRequest.File
+	10, // 22: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
+	57, // 23: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	32, // 24: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
+	54, // 25: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
+	10, // 26: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
+	34, // 27: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
+	36, // 28: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
+	10, // 29: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
+	54, // 30: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
+	13, // 31: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
+	10, // 32: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
+	0,  // 33: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
+	41, // 34: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
+	1,  // 35: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
+	10, // 36: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
+	43, // 37: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
+	55, // 38: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
+	45, // 39: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
+	10, // 40: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
+	49, // 41: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
+	12, // 42: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
+	15, // 43: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
+	18, // 44: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
+	22, // 45: forebay.v1.Data.Commit:input_type -> forebay.v1.CommitRequest
+	25, // 46: forebay.v1.Data.FindBlocks:input_type -> forebay.v1.FindBlocksRequest
+	27, // 47: forebay.v1.Data.FreeFiles:input_type -> forebay.v1.FreeFilesRequest
+	29, // 48: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	47, // 49: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
+	31, // 50: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
+	35, // 51: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
+	38, // 52: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
+	40, // 53: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
+	44, // 54: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
+	8,  // 55: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	2,  // 56: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
+	5,  // 57: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
+	58, // 58: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
+	14, // 59: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	16, // 60: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
+	21, // 61: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	23, // 62: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
+	26, // 63: forebay.v1.Data.FindBlocks:output_type -> forebay.v1.FindBlocksResponse
+	28, // 64: forebay.v1.Data.FreeFiles:output_type -> forebay.v1.FreeFilesResponse
+	30, // 65: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	48, // 66: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
+	33, // 67: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
+	37, // 68: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
+	39, // 69: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
+	42, // 70: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
+	46, // 71: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
+	9,  // 72: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	3,  // 73: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
+	6,  // 74: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
+	59, // 75: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
+	59, // [59:76] is the sub-list for method output_type
+	42, // [42:59] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_data_proto_init() }
@@ -3689,14 +3766,14 @@ func file_data_proto_init() {
 		return
 	}
 	file_common_proto_init()
-	file_data_proto_msgTypes[19].OneofWrappers = []any{}
+	file_data_proto_msgTypes[20].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_data_proto_rawDesc), len(file_data_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   50,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

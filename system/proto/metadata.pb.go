@@ -817,6 +817,10 @@ type Operation struct {
 	//	*Operation_CreateCredential
 	//	*Operation_RevokeCredential
 	//	*Operation_ListCredentials
+	//	*Operation_ListSnapshots
+	//	*Operation_AddSnapshot
+	//	*Operation_SetSnapshotAccess
+	//	*Operation_RemoveSnapshot
 	Kind          isOperation_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1240,6 +1244,42 @@ func (x *Operation) GetListCredentials() *ListCredentials {
 	return nil
 }
 
+func (x *Operation) GetListSnapshots() *ListSnapshots {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_ListSnapshots); ok {
+			return x.ListSnapshots
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetAddSnapshot() *AddSnapshot {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_AddSnapshot); ok {
+			return x.AddSnapshot
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetSetSnapshotAccess() *SetSnapshotAccess {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_SetSnapshotAccess); ok {
+			return x.SetSnapshotAccess
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetRemoveSnapshot() *RemoveSnapshot {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_RemoveSnapshot); ok {
+			return x.RemoveSnapshot
+		}
+	}
+	return nil
+}
+
 type isOperation_Kind interface {
 	isOperation_Kind()
 }
@@ -1404,6 +1444,22 @@ type Operation_ListCredentials struct {
 	ListCredentials *ListCredentials `protobuf:"bytes,72,opt,name=list_credentials,json=listCredentials,proto3,oneof"`
 }
 
+type Operation_ListSnapshots struct {
+	ListSnapshots *ListSnapshots `protobuf:"bytes,80,opt,name=list_snapshots,json=listSnapshots,proto3,oneof"`
+}
+
+type Operation_AddSnapshot struct {
+	AddSnapshot *AddSnapshot `protobuf:"bytes,81,opt,name=add_snapshot,json=addSnapshot,proto3,oneof"`
+}
+
+type Operation_SetSnapshotAccess struct {
+	SetSnapshotAccess *SetSnapshotAccess `protobuf:"bytes,82,opt,name=set_snapshot_access,json=setSnapshotAccess,proto3,oneof"`
+}
+
+type Operation_RemoveSnapshot struct {
+	RemoveSnapshot *RemoveSnapshot `protobuf:"bytes,83,opt,name=remove_snapshot,json=removeSnapshot,proto3,oneof"`
+}
+
 func (*Operation_GetStatus) isOperation_Kind() {}
 
 func (*Operation_ListStatus) isOperation_Kind() {}
@@ -1484,6 +1540,14 @@ func (*Operation_RevokeCredential) isOperation_Kind() {}
 
 func (*Operation_ListCredentials) isOperation_Kind() {}
 
+func (*Operation_ListSnapshots) isOperation_Kind() {}
+
+func (*Operation_AddSnapshot) isOperation_Kind() {}
+
+func (*Operation_SetSnapshotAccess) isOperation_Kind() {}
+
+func (*Operation_RemoveSnapshot) isOperation_Kind() {}
+
 // Result is the result of one Operation. The operation's kind determines which fields are set.
 type Result struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -1542,8 +1606,12 @@ type Result struct {
 	SiblingsFreshNs int64     `protobuf:"varint,32,opt,name=siblings_fresh_ns,json=siblingsFreshNs,proto3" json:"siblings_fresh_ns,omitempty"`
 	Shares          []*Share  `protobuf:"bytes,33,rep,name=shares,proto3" json:"shares,omitempty"`
 	Resolved        *Resolved `protobuf:"bytes,50,opt,name=resolved,proto3" json:"resolved,omitempty"` // set if symbolic links were followed, even if the operation then failed
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The path of a GetStatus, ListStatus, GetUsage or LocateBlocks is in this dataset snapshot. The
+	// master has not executed the operation. The client does, at resolved.path if that is set.
+	SnapshotGrant *SnapshotGrant     `protobuf:"bytes,51,opt,name=snapshot_grant,json=snapshotGrant,proto3" json:"snapshot_grant,omitempty"`
+	Snapshots     []*DatasetSnapshot `protobuf:"bytes,52,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Result) Reset() {
@@ -1821,6 +1889,281 @@ func (x *Result) GetResolved() *Resolved {
 	return nil
 }
 
+func (x *Result) GetSnapshotGrant() *SnapshotGrant {
+	if x != nil {
+		return x.SnapshotGrant
+	}
+	return nil
+}
+
+func (x *Result) GetSnapshots() []*DatasetSnapshot {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
+}
+
+// ListSnapshots returns a page of the dataset snapshots of a directory, and Result.next_token.
+type ListSnapshots struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`            // if not empty, return only this snapshot, or fail with NOT_FOUND
+	Recursive     bool                   `protobuf:"varint,3,opt,name=recursive,proto3" json:"recursive,omitempty"` // include those of the descendants that the caller may list
+	StartAfter    string                 `protobuf:"bytes,4,opt,name=start_after,json=startAfter,proto3" json:"start_after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSnapshots) Reset() {
+	*x = ListSnapshots{}
+	mi := &file_metadata_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSnapshots) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSnapshots) ProtoMessage() {}
+
+func (x *ListSnapshots) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSnapshots.ProtoReflect.Descriptor instead.
+func (*ListSnapshots) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ListSnapshots) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *ListSnapshots) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ListSnapshots) GetRecursive() bool {
+	if x != nil {
+		return x.Recursive
+	}
+	return false
+}
+
+func (x *ListSnapshots) GetStartAfter() string {
+	if x != nil {
+		return x.StartAfter
+	}
+	return ""
+}
+
+// AddSnapshot publishes a dataset snapshot. Only job executors send it, as the job's owner. It
+// succeeds if the snapshot exists with the same ID.
+type AddSnapshot struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshot      *DatasetSnapshot       `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddSnapshot) Reset() {
+	*x = AddSnapshot{}
+	mi := &file_metadata_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddSnapshot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddSnapshot) ProtoMessage() {}
+
+func (x *AddSnapshot) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddSnapshot.ProtoReflect.Descriptor instead.
+func (*AddSnapshot) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *AddSnapshot) GetSnapshot() *DatasetSnapshot {
+	if x != nil {
+		return x.Snapshot
+	}
+	return nil
+}
+
+// SetSnapshotAccess sets the fields of a dataset snapshot that are present.
+type SetSnapshotAccess struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // the directory
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Owner         *string                `protobuf:"bytes,3,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
+	Group         *string                `protobuf:"bytes,4,opt,name=group,proto3,oneof" json:"group,omitempty"`
+	Mode          *uint32                `protobuf:"varint,5,opt,name=mode,proto3,oneof" json:"mode,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetSnapshotAccess) Reset() {
+	*x = SetSnapshotAccess{}
+	mi := &file_metadata_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetSnapshotAccess) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetSnapshotAccess) ProtoMessage() {}
+
+func (x *SetSnapshotAccess) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetSnapshotAccess.ProtoReflect.Descriptor instead.
+func (*SetSnapshotAccess) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *SetSnapshotAccess) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *SetSnapshotAccess) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetSnapshotAccess) GetOwner() string {
+	if x != nil && x.Owner != nil {
+		return *x.Owner
+	}
+	return ""
+}
+
+func (x *SetSnapshotAccess) GetGroup() string {
+	if x != nil && x.Group != nil {
+		return *x.Group
+	}
+	return ""
+}
+
+func (x *SetSnapshotAccess) GetMode() uint32 {
+	if x != nil && x.Mode != nil {
+		return *x.Mode
+	}
+	return 0
+}
+
+// RemoveSnapshot sets DatasetSnapshot.removing and returns the record. Only job executors send it.
+type RemoveSnapshot struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // the directory
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Id            uint64                 `protobuf:"fixed64,3,opt,name=id,proto3" json:"id,omitempty"`        // if not 0, fail with NOT_FOUND unless this is the snapshot's ID
+	Forget        bool                   `protobuf:"varint,4,opt,name=forget,proto3" json:"forget,omitempty"` // delete the record, which has had removing set for the time of a lease
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveSnapshot) Reset() {
+	*x = RemoveSnapshot{}
+	mi := &file_metadata_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveSnapshot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveSnapshot) ProtoMessage() {}
+
+func (x *RemoveSnapshot) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveSnapshot.ProtoReflect.Descriptor instead.
+func (*RemoveSnapshot) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *RemoveSnapshot) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *RemoveSnapshot) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RemoveSnapshot) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *RemoveSnapshot) GetForget() bool {
+	if x != nil {
+		return x.Forget
+	}
+	return false
+}
+
 // Resolved has the paths to which symbolic links have led an operation. The statuses in its result
 // have these paths too. A listing or a cursor must be continued there, because a link can change.
 type Resolved struct {
@@ -1836,7 +2179,7 @@ type Resolved struct {
 
 func (x *Resolved) Reset() {
 	*x = Resolved{}
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1848,7 +2191,7 @@ func (x *Resolved) String() string {
 func (*Resolved) ProtoMessage() {}
 
 func (x *Resolved) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1861,7 +2204,7 @@ func (x *Resolved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resolved.ProtoReflect.Descriptor instead.
 func (*Resolved) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{9}
+	return file_metadata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Resolved) GetPath() string {
@@ -1902,7 +2245,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1914,7 +2257,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1927,7 +2270,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{10}
+	return file_metadata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Route) GetFile() *FileRef {
@@ -1969,7 +2312,7 @@ type BlockRoute struct {
 
 func (x *BlockRoute) Reset() {
 	*x = BlockRoute{}
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1981,7 +2324,7 @@ func (x *BlockRoute) String() string {
 func (*BlockRoute) ProtoMessage() {}
 
 func (x *BlockRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1994,7 +2337,7 @@ func (x *BlockRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockRoute.ProtoReflect.Descriptor instead.
 func (*BlockRoute) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{11}
+	return file_metadata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *BlockRoute) GetIndex() uint32 {
@@ -2031,7 +2374,7 @@ type RouteRead struct {
 
 func (x *RouteRead) Reset() {
 	*x = RouteRead{}
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2043,7 +2386,7 @@ func (x *RouteRead) String() string {
 func (*RouteRead) ProtoMessage() {}
 
 func (x *RouteRead) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2056,7 +2399,7 @@ func (x *RouteRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteRead.ProtoReflect.Descriptor instead.
 func (*RouteRead) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{12}
+	return file_metadata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RouteRead) GetFile() *FileRef {
@@ -2095,7 +2438,7 @@ type RouteWrite struct {
 
 func (x *RouteWrite) Reset() {
 	*x = RouteWrite{}
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2107,7 +2450,7 @@ func (x *RouteWrite) String() string {
 func (*RouteWrite) ProtoMessage() {}
 
 func (x *RouteWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2120,7 +2463,7 @@ func (x *RouteWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteWrite.ProtoReflect.Descriptor instead.
 func (*RouteWrite) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{13}
+	return file_metadata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RouteWrite) GetInode() uint64 {
@@ -2172,7 +2515,7 @@ type RenewTokens struct {
 
 func (x *RenewTokens) Reset() {
 	*x = RenewTokens{}
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2184,7 +2527,7 @@ func (x *RenewTokens) String() string {
 func (*RenewTokens) ProtoMessage() {}
 
 func (x *RenewTokens) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2197,7 +2540,7 @@ func (x *RenewTokens) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewTokens.ProtoReflect.Descriptor instead.
 func (*RenewTokens) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{14}
+	return file_metadata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RenewTokens) GetReads() []*FileRef {
@@ -2224,7 +2567,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2236,7 +2579,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2249,7 +2592,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{15}
+	return file_metadata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Record) GetKey() []byte {
@@ -2278,7 +2621,7 @@ type PutRecord struct {
 
 func (x *PutRecord) Reset() {
 	*x = PutRecord{}
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2290,7 +2633,7 @@ func (x *PutRecord) String() string {
 func (*PutRecord) ProtoMessage() {}
 
 func (x *PutRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2303,7 +2646,7 @@ func (x *PutRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutRecord.ProtoReflect.Descriptor instead.
 func (*PutRecord) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{16}
+	return file_metadata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PutRecord) GetKind() RecordKind {
@@ -2340,7 +2683,7 @@ type ListRecords struct {
 
 func (x *ListRecords) Reset() {
 	*x = ListRecords{}
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2352,7 +2695,7 @@ func (x *ListRecords) String() string {
 func (*ListRecords) ProtoMessage() {}
 
 func (x *ListRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2365,7 +2708,7 @@ func (x *ListRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRecords.ProtoReflect.Descriptor instead.
 func (*ListRecords) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{17}
+	return file_metadata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListRecords) GetKind() RecordKind {
@@ -2405,7 +2748,7 @@ type CreateCredential struct {
 
 func (x *CreateCredential) Reset() {
 	*x = CreateCredential{}
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2417,7 +2760,7 @@ func (x *CreateCredential) String() string {
 func (*CreateCredential) ProtoMessage() {}
 
 func (x *CreateCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2430,7 +2773,7 @@ func (x *CreateCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateCredential.ProtoReflect.Descriptor instead.
 func (*CreateCredential) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{18}
+	return file_metadata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CreateCredential) GetKind() string {
@@ -2486,7 +2829,7 @@ type RevokeCredential struct {
 
 func (x *RevokeCredential) Reset() {
 	*x = RevokeCredential{}
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2498,7 +2841,7 @@ func (x *RevokeCredential) String() string {
 func (*RevokeCredential) ProtoMessage() {}
 
 func (x *RevokeCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2511,7 +2854,7 @@ func (x *RevokeCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCredential.ProtoReflect.Descriptor instead.
 func (*RevokeCredential) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{19}
+	return file_metadata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RevokeCredential) GetKey() string {
@@ -2533,7 +2876,7 @@ type ListCredentials struct {
 
 func (x *ListCredentials) Reset() {
 	*x = ListCredentials{}
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2545,7 +2888,7 @@ func (x *ListCredentials) String() string {
 func (*ListCredentials) ProtoMessage() {}
 
 func (x *ListCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2558,7 +2901,7 @@ func (x *ListCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCredentials.ProtoReflect.Descriptor instead.
 func (*ListCredentials) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{20}
+	return file_metadata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListCredentials) GetPrefix() []byte {
@@ -2602,7 +2945,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2614,7 +2957,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2627,7 +2970,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{21}
+	return file_metadata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Usage) GetPath() string {
@@ -2731,7 +3074,7 @@ type GetUsage struct {
 
 func (x *GetUsage) Reset() {
 	*x = GetUsage{}
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2743,7 +3086,7 @@ func (x *GetUsage) String() string {
 func (*GetUsage) ProtoMessage() {}
 
 func (x *GetUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2756,7 +3099,7 @@ func (x *GetUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsage.ProtoReflect.Descriptor instead.
 func (*GetUsage) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{22}
+	return file_metadata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *GetUsage) GetPath() string {
@@ -2777,7 +3120,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2789,7 +3132,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2802,7 +3145,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{23}
+	return file_metadata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListQuotas) GetFrom() uint64 {
@@ -2824,7 +3167,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2836,7 +3179,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2849,7 +3192,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{24}
+	return file_metadata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SetQuota) GetPath() string {
@@ -2886,7 +3229,7 @@ type Share struct {
 
 func (x *Share) Reset() {
 	*x = Share{}
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2898,7 +3241,7 @@ func (x *Share) String() string {
 func (*Share) ProtoMessage() {}
 
 func (x *Share) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2911,7 +3254,7 @@ func (x *Share) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Share.ProtoReflect.Descriptor instead.
 func (*Share) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{25}
+	return file_metadata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Share) GetPath() string {
@@ -2952,7 +3295,7 @@ type ListShares struct {
 
 func (x *ListShares) Reset() {
 	*x = ListShares{}
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2964,7 +3307,7 @@ func (x *ListShares) String() string {
 func (*ListShares) ProtoMessage() {}
 
 func (x *ListShares) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2977,7 +3320,7 @@ func (x *ListShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShares.ProtoReflect.Descriptor instead.
 func (*ListShares) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{26}
+	return file_metadata_proto_rawDescGZIP(), []int{30}
 }
 
 // SetShare sets the limits that are present, in steps of 0.01. 0 removes a limit.
@@ -2992,7 +3335,7 @@ type SetShare struct {
 
 func (x *SetShare) Reset() {
 	*x = SetShare{}
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3004,7 +3347,7 @@ func (x *SetShare) String() string {
 func (*SetShare) ProtoMessage() {}
 
 func (x *SetShare) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3017,7 +3360,7 @@ func (x *SetShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetShare.ProtoReflect.Descriptor instead.
 func (*SetShare) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{27}
+	return file_metadata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SetShare) GetPath() string {
@@ -3052,7 +3395,7 @@ type DirectoryTime struct {
 
 func (x *DirectoryTime) Reset() {
 	*x = DirectoryTime{}
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3064,7 +3407,7 @@ func (x *DirectoryTime) String() string {
 func (*DirectoryTime) ProtoMessage() {}
 
 func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3077,7 +3420,7 @@ func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryTime.ProtoReflect.Descriptor instead.
 func (*DirectoryTime) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{28}
+	return file_metadata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DirectoryTime) GetInode() uint64 {
@@ -3134,7 +3477,7 @@ type GetStatus struct {
 
 func (x *GetStatus) Reset() {
 	*x = GetStatus{}
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3146,7 +3489,7 @@ func (x *GetStatus) String() string {
 func (*GetStatus) ProtoMessage() {}
 
 func (x *GetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3159,7 +3502,7 @@ func (x *GetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatus.ProtoReflect.Descriptor instead.
 func (*GetStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{29}
+	return file_metadata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GetStatus) GetPath() string {
@@ -3287,7 +3630,7 @@ type NameHint struct {
 
 func (x *NameHint) Reset() {
 	*x = NameHint{}
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3299,7 +3642,7 @@ func (x *NameHint) String() string {
 func (*NameHint) ProtoMessage() {}
 
 func (x *NameHint) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3312,7 +3655,7 @@ func (x *NameHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameHint.ProtoReflect.Descriptor instead.
 func (*NameHint) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{30}
+	return file_metadata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NameHint) GetFilter() uint64 {
@@ -3351,7 +3694,7 @@ type ListStatus struct {
 
 func (x *ListStatus) Reset() {
 	*x = ListStatus{}
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3363,7 +3706,7 @@ func (x *ListStatus) String() string {
 func (*ListStatus) ProtoMessage() {}
 
 func (x *ListStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3376,7 +3719,7 @@ func (x *ListStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStatus.ProtoReflect.Descriptor instead.
 func (*ListStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{31}
+	return file_metadata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ListStatus) GetPath() string {
@@ -3471,7 +3814,7 @@ type NoteAccess struct {
 
 func (x *NoteAccess) Reset() {
 	*x = NoteAccess{}
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3483,7 +3826,7 @@ func (x *NoteAccess) String() string {
 func (*NoteAccess) ProtoMessage() {}
 
 func (x *NoteAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3496,7 +3839,7 @@ func (x *NoteAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAccess.ProtoReflect.Descriptor instead.
 func (*NoteAccess) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{32}
+	return file_metadata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *NoteAccess) GetFiles() []*FileAccess {
@@ -3529,7 +3872,7 @@ type LocateBlocks struct {
 
 func (x *LocateBlocks) Reset() {
 	*x = LocateBlocks{}
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3541,7 +3884,7 @@ func (x *LocateBlocks) String() string {
 func (*LocateBlocks) ProtoMessage() {}
 
 func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3554,7 +3897,7 @@ func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateBlocks.ProtoReflect.Descriptor instead.
 func (*LocateBlocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{33}
+	return file_metadata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LocateBlocks) GetPath() string {
@@ -3610,7 +3953,7 @@ type BlockLocations struct {
 
 func (x *BlockLocations) Reset() {
 	*x = BlockLocations{}
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3622,7 +3965,7 @@ func (x *BlockLocations) String() string {
 func (*BlockLocations) ProtoMessage() {}
 
 func (x *BlockLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3635,7 +3978,7 @@ func (x *BlockLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockLocations.ProtoReflect.Descriptor instead.
 func (*BlockLocations) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{34}
+	return file_metadata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *BlockLocations) GetIndex() uint32 {
@@ -3667,7 +4010,7 @@ type ListMounts struct {
 
 func (x *ListMounts) Reset() {
 	*x = ListMounts{}
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3679,7 +4022,7 @@ func (x *ListMounts) String() string {
 func (*ListMounts) ProtoMessage() {}
 
 func (x *ListMounts) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3692,7 +4035,7 @@ func (x *ListMounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMounts.ProtoReflect.Descriptor instead.
 func (*ListMounts) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{35}
+	return file_metadata_proto_rawDescGZIP(), []int{39}
 }
 
 type ListWorkers struct {
@@ -3705,7 +4048,7 @@ type ListWorkers struct {
 
 func (x *ListWorkers) Reset() {
 	*x = ListWorkers{}
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3717,7 +4060,7 @@ func (x *ListWorkers) String() string {
 func (*ListWorkers) ProtoMessage() {}
 
 func (x *ListWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3730,7 +4073,7 @@ func (x *ListWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkers.ProtoReflect.Descriptor instead.
 func (*ListWorkers) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{36}
+	return file_metadata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListWorkers) GetKnownVersion() uint64 {
@@ -3759,7 +4102,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3771,7 +4114,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3784,7 +4127,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{37}
+	return file_metadata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Placement) GetWorkers() []*PlacedWorker {
@@ -3813,7 +4156,7 @@ type PlacedWorker struct {
 
 func (x *PlacedWorker) Reset() {
 	*x = PlacedWorker{}
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3825,7 +4168,7 @@ func (x *PlacedWorker) String() string {
 func (*PlacedWorker) ProtoMessage() {}
 
 func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3838,7 +4181,7 @@ func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedWorker.ProtoReflect.Descriptor instead.
 func (*PlacedWorker) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{38}
+	return file_metadata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PlacedWorker) GetId() string {
@@ -3879,7 +4222,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3891,7 +4234,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3904,7 +4247,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{39}
+	return file_metadata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *OpenSession) GetClient() string {
@@ -3930,7 +4273,7 @@ type KeepAlive struct {
 
 func (x *KeepAlive) Reset() {
 	*x = KeepAlive{}
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3942,7 +4285,7 @@ func (x *KeepAlive) String() string {
 func (*KeepAlive) ProtoMessage() {}
 
 func (x *KeepAlive) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3955,7 +4298,7 @@ func (x *KeepAlive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAlive.ProtoReflect.Descriptor instead.
 func (*KeepAlive) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{40}
+	return file_metadata_proto_rawDescGZIP(), []int{44}
 }
 
 // CreateFile creates a file, or starts a new version of one. CompleteFile or AbandonFile ends the
@@ -3991,7 +4334,7 @@ type CreateFile struct {
 
 func (x *CreateFile) Reset() {
 	*x = CreateFile{}
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4003,7 +4346,7 @@ func (x *CreateFile) String() string {
 func (*CreateFile) ProtoMessage() {}
 
 func (x *CreateFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4016,7 +4359,7 @@ func (x *CreateFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateFile.ProtoReflect.Descriptor instead.
 func (*CreateFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{41}
+	return file_metadata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *CreateFile) GetPath() string {
@@ -4181,7 +4524,7 @@ type CompleteFile struct {
 
 func (x *CompleteFile) Reset() {
 	*x = CompleteFile{}
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4193,7 +4536,7 @@ func (x *CompleteFile) String() string {
 func (*CompleteFile) ProtoMessage() {}
 
 func (x *CompleteFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4206,7 +4549,7 @@ func (x *CompleteFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteFile.ProtoReflect.Descriptor instead.
 func (*CompleteFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{42}
+	return file_metadata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *CompleteFile) GetInode() uint64 {
@@ -4310,7 +4653,7 @@ type AbandonFile struct {
 
 func (x *AbandonFile) Reset() {
 	*x = AbandonFile{}
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4322,7 +4665,7 @@ func (x *AbandonFile) String() string {
 func (*AbandonFile) ProtoMessage() {}
 
 func (x *AbandonFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4335,7 +4678,7 @@ func (x *AbandonFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonFile.ProtoReflect.Descriptor instead.
 func (*AbandonFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{43}
+	return file_metadata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *AbandonFile) GetInode() uint64 {
@@ -4365,7 +4708,7 @@ type MakeDirectory struct {
 
 func (x *MakeDirectory) Reset() {
 	*x = MakeDirectory{}
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4377,7 +4720,7 @@ func (x *MakeDirectory) String() string {
 func (*MakeDirectory) ProtoMessage() {}
 
 func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4390,7 +4733,7 @@ func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectory.ProtoReflect.Descriptor instead.
 func (*MakeDirectory) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{44}
+	return file_metadata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *MakeDirectory) GetPath() string {
@@ -4441,7 +4784,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4453,7 +4796,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4466,7 +4809,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{45}
+	return file_metadata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Rename) GetSource() string {
@@ -4515,7 +4858,7 @@ type LinkFile struct {
 
 func (x *LinkFile) Reset() {
 	*x = LinkFile{}
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4527,7 +4870,7 @@ func (x *LinkFile) String() string {
 func (*LinkFile) ProtoMessage() {}
 
 func (x *LinkFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4540,7 +4883,7 @@ func (x *LinkFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkFile.ProtoReflect.Descriptor instead.
 func (*LinkFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{46}
+	return file_metadata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *LinkFile) GetSource() string {
@@ -4581,7 +4924,7 @@ type Remove struct {
 
 func (x *Remove) Reset() {
 	*x = Remove{}
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4593,7 +4936,7 @@ func (x *Remove) String() string {
 func (*Remove) ProtoMessage() {}
 
 func (x *Remove) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4606,7 +4949,7 @@ func (x *Remove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remove.ProtoReflect.Descriptor instead.
 func (*Remove) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{47}
+	return file_metadata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Remove) GetPath() string {
@@ -4701,7 +5044,7 @@ type SetAttribute struct {
 
 func (x *SetAttribute) Reset() {
 	*x = SetAttribute{}
-	mi := &file_metadata_proto_msgTypes[48]
+	mi := &file_metadata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4713,7 +5056,7 @@ func (x *SetAttribute) String() string {
 func (*SetAttribute) ProtoMessage() {}
 
 func (x *SetAttribute) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[48]
+	mi := &file_metadata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4726,7 +5069,7 @@ func (x *SetAttribute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttribute.ProtoReflect.Descriptor instead.
 func (*SetAttribute) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{48}
+	return file_metadata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SetAttribute) GetPath() string {
@@ -4835,7 +5178,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_metadata_proto_msgTypes[49]
+	mi := &file_metadata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4847,7 +5190,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[49]
+	mi := &file_metadata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4860,7 +5203,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{49}
+	return file_metadata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SetXattr) GetPath() string {
@@ -4928,7 +5271,7 @@ type LoadProperties struct {
 
 func (x *LoadProperties) Reset() {
 	*x = LoadProperties{}
-	mi := &file_metadata_proto_msgTypes[50]
+	mi := &file_metadata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4940,7 +5283,7 @@ func (x *LoadProperties) String() string {
 func (*LoadProperties) ProtoMessage() {}
 
 func (x *LoadProperties) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[50]
+	mi := &file_metadata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4953,7 +5296,7 @@ func (x *LoadProperties) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadProperties.ProtoReflect.Descriptor instead.
 func (*LoadProperties) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{50}
+	return file_metadata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *LoadProperties) GetPath() string {
@@ -4995,7 +5338,7 @@ type SetTags struct {
 
 func (x *SetTags) Reset() {
 	*x = SetTags{}
-	mi := &file_metadata_proto_msgTypes[51]
+	mi := &file_metadata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5007,7 +5350,7 @@ func (x *SetTags) String() string {
 func (*SetTags) ProtoMessage() {}
 
 func (x *SetTags) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[51]
+	mi := &file_metadata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5020,7 +5363,7 @@ func (x *SetTags) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTags.ProtoReflect.Descriptor instead.
 func (*SetTags) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{51}
+	return file_metadata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SetTags) GetPath() string {
@@ -5051,7 +5394,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_metadata_proto_msgTypes[52]
+	mi := &file_metadata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5063,7 +5406,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[52]
+	mi := &file_metadata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5076,7 +5419,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{52}
+	return file_metadata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -5132,7 +5475,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_metadata_proto_msgTypes[53]
+	mi := &file_metadata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5144,7 +5487,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[53]
+	mi := &file_metadata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5157,7 +5500,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{53}
+	return file_metadata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -5195,7 +5538,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_metadata_proto_msgTypes[54]
+	mi := &file_metadata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5207,7 +5550,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[54]
+	mi := &file_metadata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5220,7 +5563,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{54}
+	return file_metadata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -5268,7 +5611,7 @@ type MountUpdate struct {
 
 func (x *MountUpdate) Reset() {
 	*x = MountUpdate{}
-	mi := &file_metadata_proto_msgTypes[55]
+	mi := &file_metadata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5280,7 +5623,7 @@ func (x *MountUpdate) String() string {
 func (*MountUpdate) ProtoMessage() {}
 
 func (x *MountUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[55]
+	mi := &file_metadata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5293,7 +5636,7 @@ func (x *MountUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUpdate.ProtoReflect.Descriptor instead.
 func (*MountUpdate) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{55}
+	return file_metadata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *MountUpdate) GetSetOptions() map[string]string {
@@ -5350,7 +5693,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_metadata_proto_msgTypes[56]
+	mi := &file_metadata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5362,7 +5705,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[56]
+	mi := &file_metadata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5375,7 +5718,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{56}
+	return file_metadata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Free) GetPath() string {
@@ -5410,7 +5753,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_metadata_proto_msgTypes[57]
+	mi := &file_metadata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5422,7 +5765,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[57]
+	mi := &file_metadata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5435,7 +5778,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{57}
+	return file_metadata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Persist) GetPath() string {
@@ -5468,7 +5811,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_metadata_proto_msgTypes[58]
+	mi := &file_metadata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5480,7 +5823,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[58]
+	mi := &file_metadata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5493,7 +5836,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{58}
+	return file_metadata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Load) GetPath() string {
@@ -5557,7 +5900,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_metadata_proto_msgTypes[59]
+	mi := &file_metadata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5569,7 +5912,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[59]
+	mi := &file_metadata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5582,7 +5925,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{59}
+	return file_metadata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *LockFile) GetPath() string {
@@ -5635,7 +5978,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_metadata_proto_msgTypes[60]
+	mi := &file_metadata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5647,7 +5990,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[60]
+	mi := &file_metadata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5660,7 +6003,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{60}
+	return file_metadata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -5714,7 +6057,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_metadata_proto_msgTypes[61]
+	mi := &file_metadata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5726,7 +6069,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[61]
+	mi := &file_metadata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5739,7 +6082,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{61}
+	return file_metadata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -5762,7 +6105,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_metadata_proto_msgTypes[62]
+	mi := &file_metadata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5774,7 +6117,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[62]
+	mi := &file_metadata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5787,7 +6130,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{62}
+	return file_metadata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -5817,7 +6160,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\n" +
 	"\x0emetadata.proto\x12\n" +
 	"forebay.v1\x1a\fcommon.proto\x1a\n" +
-	"data.proto\"H\n" +
+	"data.proto\x1a\x0emanifest.proto\"H\n" +
 	"\x10ReadIndexRequest\x124\n" +
 	"\aqueries\x18\x01 \x03(\v2\x1a.forebay.v1.FreshnessQueryR\aqueries\"e\n" +
 	"\x0eFreshnessQuery\x12\x12\n" +
@@ -5872,7 +6215,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\x12-\n" +
 	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12!\n" +
 	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\x12$\n" +
-	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\"\x89\x13\n" +
+	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\"\xa3\x15\n" +
 	"\tOperation\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
 	"\tname_hint\x18\x02 \x01(\v2\x14.forebay.v1.NameHintR\bnameHint\x12\x1b\n" +
@@ -5929,9 +6272,12 @@ const file_metadata_proto_rawDesc = "" +
 	"\bset_tags\x18= \x01(\v2\x13.forebay.v1.SetTagsH\x00R\asetTags\x12K\n" +
 	"\x11create_credential\x18F \x01(\v2\x1c.forebay.v1.CreateCredentialH\x00R\x10createCredential\x12K\n" +
 	"\x11revoke_credential\x18G \x01(\v2\x1c.forebay.v1.RevokeCredentialH\x00R\x10revokeCredential\x12H\n" +
-	"\x10list_credentials\x18H \x01(\v2\x1b.forebay.v1.ListCredentialsH\x00R\x0flistCredentialsB\x06\n" +
-	"\x04kind\"\xf3\n" +
-	"\n" +
+	"\x10list_credentials\x18H \x01(\v2\x1b.forebay.v1.ListCredentialsH\x00R\x0flistCredentials\x12B\n" +
+	"\x0elist_snapshots\x18P \x01(\v2\x19.forebay.v1.ListSnapshotsH\x00R\rlistSnapshots\x12<\n" +
+	"\fadd_snapshot\x18Q \x01(\v2\x17.forebay.v1.AddSnapshotH\x00R\vaddSnapshot\x12O\n" +
+	"\x13set_snapshot_access\x18R \x01(\v2\x1d.forebay.v1.SetSnapshotAccessH\x00R\x11setSnapshotAccess\x12E\n" +
+	"\x0fremove_snapshot\x18S \x01(\v2\x1a.forebay.v1.RemoveSnapshotH\x00R\x0eremoveSnapshotB\x06\n" +
+	"\x04kind\"\xf0\v\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
 	"\x06status\x18\x02 \x01(\v2\x16.forebay.v1.FileStatusR\x06status\x120\n" +
@@ -5973,7 +6319,31 @@ const file_metadata_proto_rawDesc = "" +
 	"\bfresh_ns\x18\x1f \x01(\x03R\afreshNs\x12*\n" +
 	"\x11siblings_fresh_ns\x18  \x01(\x03R\x0fsiblingsFreshNs\x12)\n" +
 	"\x06shares\x18! \x03(\v2\x11.forebay.v1.ShareR\x06shares\x120\n" +
-	"\bresolved\x182 \x01(\v2\x14.forebay.v1.ResolvedR\bresolved\"L\n" +
+	"\bresolved\x182 \x01(\v2\x14.forebay.v1.ResolvedR\bresolved\x12@\n" +
+	"\x0esnapshot_grant\x183 \x01(\v2\x19.forebay.v1.SnapshotGrantR\rsnapshotGrant\x129\n" +
+	"\tsnapshots\x184 \x03(\v2\x1b.forebay.v1.DatasetSnapshotR\tsnapshots\"v\n" +
+	"\rListSnapshots\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
+	"\trecursive\x18\x03 \x01(\bR\trecursive\x12\x1f\n" +
+	"\vstart_after\x18\x04 \x01(\tR\n" +
+	"startAfter\"F\n" +
+	"\vAddSnapshot\x127\n" +
+	"\bsnapshot\x18\x01 \x01(\v2\x1b.forebay.v1.DatasetSnapshotR\bsnapshot\"\xa7\x01\n" +
+	"\x11SetSnapshotAccess\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x19\n" +
+	"\x05owner\x18\x03 \x01(\tH\x00R\x05owner\x88\x01\x01\x12\x19\n" +
+	"\x05group\x18\x04 \x01(\tH\x01R\x05group\x88\x01\x01\x12\x17\n" +
+	"\x04mode\x18\x05 \x01(\rH\x02R\x04mode\x88\x01\x01B\b\n" +
+	"\x06_ownerB\b\n" +
+	"\x06_groupB\a\n" +
+	"\x05_mode\"`\n" +
+	"\x0eRemoveSnapshot\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\x06R\x02id\x12\x16\n" +
+	"\x06forget\x18\x04 \x01(\bR\x06forget\"L\n" +
 	"\bResolved\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x12\x14\n" +
@@ -6374,7 +6744,7 @@ func file_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 67)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 71)
 var file_metadata_proto_goTypes = []any{
 	(Consistency)(0),          // 0: forebay.v1.Consistency
 	(RecordKind)(0),           // 1: forebay.v1.RecordKind
@@ -6388,189 +6758,202 @@ var file_metadata_proto_goTypes = []any{
 	(*ResultBatch)(nil),       // 9: forebay.v1.ResultBatch
 	(*Operation)(nil),         // 10: forebay.v1.Operation
 	(*Result)(nil),            // 11: forebay.v1.Result
-	(*Resolved)(nil),          // 12: forebay.v1.Resolved
-	(*Route)(nil),             // 13: forebay.v1.Route
-	(*BlockRoute)(nil),        // 14: forebay.v1.BlockRoute
-	(*RouteRead)(nil),         // 15: forebay.v1.RouteRead
-	(*RouteWrite)(nil),        // 16: forebay.v1.RouteWrite
-	(*RenewTokens)(nil),       // 17: forebay.v1.RenewTokens
-	(*Record)(nil),            // 18: forebay.v1.Record
-	(*PutRecord)(nil),         // 19: forebay.v1.PutRecord
-	(*ListRecords)(nil),       // 20: forebay.v1.ListRecords
-	(*CreateCredential)(nil),  // 21: forebay.v1.CreateCredential
-	(*RevokeCredential)(nil),  // 22: forebay.v1.RevokeCredential
-	(*ListCredentials)(nil),   // 23: forebay.v1.ListCredentials
-	(*Usage)(nil),             // 24: forebay.v1.Usage
-	(*GetUsage)(nil),          // 25: forebay.v1.GetUsage
-	(*ListQuotas)(nil),        // 26: forebay.v1.ListQuotas
-	(*SetQuota)(nil),          // 27: forebay.v1.SetQuota
-	(*Share)(nil),             // 28: forebay.v1.Share
-	(*ListShares)(nil),        // 29: forebay.v1.ListShares
-	(*SetShare)(nil),          // 30: forebay.v1.SetShare
-	(*DirectoryTime)(nil),     // 31: forebay.v1.DirectoryTime
-	(*GetStatus)(nil),         // 32: forebay.v1.GetStatus
-	(*NameHint)(nil),          // 33: forebay.v1.NameHint
-	(*ListStatus)(nil),        // 34: forebay.v1.ListStatus
-	(*NoteAccess)(nil),        // 35: forebay.v1.NoteAccess
-	(*LocateBlocks)(nil),      // 36: forebay.v1.LocateBlocks
-	(*BlockLocations)(nil),    // 37: forebay.v1.BlockLocations
-	(*ListMounts)(nil),        // 38: forebay.v1.ListMounts
-	(*ListWorkers)(nil),       // 39: forebay.v1.ListWorkers
-	(*Placement)(nil),         // 40: forebay.v1.Placement
-	(*PlacedWorker)(nil),      // 41: forebay.v1.PlacedWorker
-	(*OpenSession)(nil),       // 42: forebay.v1.OpenSession
-	(*KeepAlive)(nil),         // 43: forebay.v1.KeepAlive
-	(*CreateFile)(nil),        // 44: forebay.v1.CreateFile
-	(*CompleteFile)(nil),      // 45: forebay.v1.CompleteFile
-	(*AbandonFile)(nil),       // 46: forebay.v1.AbandonFile
-	(*MakeDirectory)(nil),     // 47: forebay.v1.MakeDirectory
-	(*Rename)(nil),            // 48: forebay.v1.Rename
-	(*LinkFile)(nil),          // 49: forebay.v1.LinkFile
-	(*Remove)(nil),            // 50: forebay.v1.Remove
-	(*SetAttribute)(nil),      // 51: forebay.v1.SetAttribute
-	(*SetXattr)(nil),          // 52: forebay.v1.SetXattr
-	(*LoadProperties)(nil),    // 53: forebay.v1.LoadProperties
-	(*SetTags)(nil),           // 54: forebay.v1.SetTags
-	(*MountUfs)(nil),          // 55: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),        // 56: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),       // 57: forebay.v1.ChangeMount
-	(*MountUpdate)(nil),       // 58: forebay.v1.MountUpdate
-	(*Free)(nil),              // 59: forebay.v1.Free
-	(*Persist)(nil),           // 60: forebay.v1.Persist
-	(*Load)(nil),              // 61: forebay.v1.Load
-	(*LockFile)(nil),          // 62: forebay.v1.LockFile
-	(*FileLock)(nil),          // 63: forebay.v1.FileLock
-	(*ListLocks)(nil),         // 64: forebay.v1.ListLocks
-	(*HeldLock)(nil),          // 65: forebay.v1.HeldLock
-	nil,                       // 66: forebay.v1.CompleteFile.XattrsEntry
-	nil,                       // 67: forebay.v1.SetTags.TagsEntry
-	nil,                       // 68: forebay.v1.MountUfs.OptionsEntry
-	nil,                       // 69: forebay.v1.MountUpdate.SetOptionsEntry
-	(*Error)(nil),             // 70: forebay.v1.Error
-	(*Identity)(nil),          // 71: forebay.v1.Identity
-	(*Cluster)(nil),           // 72: forebay.v1.Cluster
-	(*FileStatus)(nil),        // 73: forebay.v1.FileStatus
-	(*Mount)(nil),             // 74: forebay.v1.Mount
-	(*WorkerInfo)(nil),        // 75: forebay.v1.WorkerInfo
-	(*Unmappable)(nil),        // 76: forebay.v1.Unmappable
-	(*FileRef)(nil),           // 77: forebay.v1.FileRef
-	(*WriteHeader)(nil),       // 78: forebay.v1.WriteHeader
-	(WriteType)(0),            // 79: forebay.v1.WriteType
-	(*ShareUsage)(nil),        // 80: forebay.v1.ShareUsage
-	(*FileAccess)(nil),        // 81: forebay.v1.FileAccess
-	(TTLAction)(0),            // 82: forebay.v1.TTLAction
-	(*PreparedWrite)(nil),     // 83: forebay.v1.PreparedWrite
+	(*ListSnapshots)(nil),     // 12: forebay.v1.ListSnapshots
+	(*AddSnapshot)(nil),       // 13: forebay.v1.AddSnapshot
+	(*SetSnapshotAccess)(nil), // 14: forebay.v1.SetSnapshotAccess
+	(*RemoveSnapshot)(nil),    // 15: forebay.v1.RemoveSnapshot
+	(*Resolved)(nil),          // 16: forebay.v1.Resolved
+	(*Route)(nil),             // 17: forebay.v1.Route
+	(*BlockRoute)(nil),        // 18: forebay.v1.BlockRoute
+	(*RouteRead)(nil),         // 19: forebay.v1.RouteRead
+	(*RouteWrite)(nil),        // 20: forebay.v1.RouteWrite
+	(*RenewTokens)(nil),       // 21: forebay.v1.RenewTokens
+	(*Record)(nil),            // 22: forebay.v1.Record
+	(*PutRecord)(nil),         // 23: forebay.v1.PutRecord
+	(*ListRecords)(nil),       // 24: forebay.v1.ListRecords
+	(*CreateCredential)(nil),  // 25: forebay.v1.CreateCredential
+	(*RevokeCredential)(nil),  // 26: forebay.v1.RevokeCredential
+	(*ListCredentials)(nil),   // 27: forebay.v1.ListCredentials
+	(*Usage)(nil),             // 28: forebay.v1.Usage
+	(*GetUsage)(nil),          // 29: forebay.v1.GetUsage
+	(*ListQuotas)(nil),        // 30: forebay.v1.ListQuotas
+	(*SetQuota)(nil),          // 31: forebay.v1.SetQuota
+	(*Share)(nil),             // 32: forebay.v1.Share
+	(*ListShares)(nil),        // 33: forebay.v1.ListShares
+	(*SetShare)(nil),          // 34: forebay.v1.SetShare
+	(*DirectoryTime)(nil),     // 35: forebay.v1.DirectoryTime
+	(*GetStatus)(nil),         // 36: forebay.v1.GetStatus
+	(*NameHint)(nil),          // 37: forebay.v1.NameHint
+	(*ListStatus)(nil),        // 38: forebay.v1.ListStatus
+	(*NoteAccess)(nil),        // 39: forebay.v1.NoteAccess
+	(*LocateBlocks)(nil),      // 40: forebay.v1.LocateBlocks
+	(*BlockLocations)(nil),    // 41: forebay.v1.BlockLocations
+	(*ListMounts)(nil),        // 42: forebay.v1.ListMounts
+	(*ListWorkers)(nil),       // 43: forebay.v1.ListWorkers
+	(*Placement)(nil),         // 44: forebay.v1.Placement
+	(*PlacedWorker)(nil),      // 45: forebay.v1.PlacedWorker
+	(*OpenSession)(nil),       // 46: forebay.v1.OpenSession
+	(*KeepAlive)(nil),         // 47: forebay.v1.KeepAlive
+	(*CreateFile)(nil),        // 48: forebay.v1.CreateFile
+	(*CompleteFile)(nil),      // 49: forebay.v1.CompleteFile
+	(*AbandonFile)(nil),       // 50: forebay.v1.AbandonFile
+	(*MakeDirectory)(nil),     // 51: forebay.v1.MakeDirectory
+	(*Rename)(nil),            // 52: forebay.v1.Rename
+	(*LinkFile)(nil),          // 53: forebay.v1.LinkFile
+	(*Remove)(nil),            // 54: forebay.v1.Remove
+	(*SetAttribute)(nil),      // 55: forebay.v1.SetAttribute
+	(*SetXattr)(nil),          // 56: forebay.v1.SetXattr
+	(*LoadProperties)(nil),    // 57: forebay.v1.LoadProperties
+	(*SetTags)(nil),           // 58: forebay.v1.SetTags
+	(*MountUfs)(nil),          // 59: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),        // 60: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),       // 61: forebay.v1.ChangeMount
+	(*MountUpdate)(nil),       // 62: forebay.v1.MountUpdate
+	(*Free)(nil),              // 63: forebay.v1.Free
+	(*Persist)(nil),           // 64: forebay.v1.Persist
+	(*Load)(nil),              // 65: forebay.v1.Load
+	(*LockFile)(nil),          // 66: forebay.v1.LockFile
+	(*FileLock)(nil),          // 67: forebay.v1.FileLock
+	(*ListLocks)(nil),         // 68: forebay.v1.ListLocks
+	(*HeldLock)(nil),          // 69: forebay.v1.HeldLock
+	nil,                       // 70: forebay.v1.CompleteFile.XattrsEntry
+	nil,                       // 71: forebay.v1.SetTags.TagsEntry
+	nil,                       // 72: forebay.v1.MountUfs.OptionsEntry
+	nil,                       // 73: forebay.v1.MountUpdate.SetOptionsEntry
+	(*Error)(nil),             // 74: forebay.v1.Error
+	(*Identity)(nil),          // 75: forebay.v1.Identity
+	(*Cluster)(nil),           // 76: forebay.v1.Cluster
+	(*FileStatus)(nil),        // 77: forebay.v1.FileStatus
+	(*Mount)(nil),             // 78: forebay.v1.Mount
+	(*WorkerInfo)(nil),        // 79: forebay.v1.WorkerInfo
+	(*Unmappable)(nil),        // 80: forebay.v1.Unmappable
+	(*SnapshotGrant)(nil),     // 81: forebay.v1.SnapshotGrant
+	(*DatasetSnapshot)(nil),   // 82: forebay.v1.DatasetSnapshot
+	(*FileRef)(nil),           // 83: forebay.v1.FileRef
+	(*WriteHeader)(nil),       // 84: forebay.v1.WriteHeader
+	(WriteType)(0),            // 85: forebay.v1.WriteType
+	(*ShareUsage)(nil),        // 86: forebay.v1.ShareUsage
+	(*FileAccess)(nil),        // 87: forebay.v1.FileAccess
+	(TTLAction)(0),            // 88: forebay.v1.TTLAction
+	(*PreparedWrite)(nil),     // 89: forebay.v1.PreparedWrite
 }
 var file_metadata_proto_depIdxs = []int32{
-	4,  // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
-	70, // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
-	71, // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
-	10, // 3: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
-	0,  // 4: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	72, // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
-	11, // 6: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	70, // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	72, // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
-	33, // 9: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
-	32, // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	34, // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	36, // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	38, // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	39, // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	64, // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	35, // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
-	25, // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
-	26, // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
-	20, // 19: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
-	42, // 20: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	43, // 21: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
-	17, // 22: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
-	15, // 23: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
-	16, // 24: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
-	29, // 25: forebay.v1.Operation.list_shares:type_name -> forebay.v1.ListShares
-	44, // 26: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	45, // 27: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	47, // 28: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	48, // 29: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	50, // 30: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	51, // 31: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	52, // 32: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	55, // 33: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	56, // 34: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	59, // 35: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	60, // 36: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	61, // 37: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	46, // 38: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	57, // 39: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	62, // 40: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	49, // 41: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	27, // 42: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
-	19, // 43: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
-	30, // 44: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
-	53, // 45: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
-	54, // 46: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
-	21, // 47: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
-	22, // 48: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
-	23, // 49: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
-	70, // 50: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	73, // 51: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	73, // 52: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	37, // 53: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	74, // 54: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	75, // 55: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	65, // 56: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	31, // 57: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	76, // 58: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	24, // 59: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
-	70, // 60: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
-	18, // 61: forebay.v1.Result.records:type_name -> forebay.v1.Record
-	13, // 62: forebay.v1.Result.route:type_name -> forebay.v1.Route
-	28, // 63: forebay.v1.Result.shares:type_name -> forebay.v1.Share
-	12, // 64: forebay.v1.Result.resolved:type_name -> forebay.v1.Resolved
-	77, // 65: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
-	14, // 66: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
-	78, // 67: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
-	41, // 68: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
-	77, // 69: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
-	79, // 70: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
-	77, // 71: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
-	78, // 72: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
-	1,  // 73: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
-	18, // 74: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
-	1,  // 75: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
-	71, // 76: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
-	80, // 77: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
-	2,  // 78: forebay.v1.GetStatus.purpose:type_name -> forebay.v1.Purpose
-	81, // 79: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	41, // 80: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	79, // 81: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
-	82, // 82: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
-	83, // 83: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
-	37, // 84: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	79, // 85: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	66, // 86: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
-	82, // 87: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
-	67, // 88: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
-	68, // 89: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	58, // 90: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	69, // 91: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	63, // 92: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	63, // 93: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	8,  // 94: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	8,  // 95: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	3,  // 96: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	6,  // 97: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	6,  // 98: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	9,  // 99: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	9,  // 100: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	5,  // 101: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	7,  // 102: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	7,  // 103: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	99, // [99:104] is the sub-list for method output_type
-	94, // [94:99] is the sub-list for method input_type
-	94, // [94:94] is the sub-list for extension type_name
-	94, // [94:94] is the sub-list for extension extendee
-	0,  // [0:94] is the sub-list for field type_name
+	4,   // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
+	74,  // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
+	75,  // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	10,  // 3: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
+	0,   // 4: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
+	76,  // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	11,  // 6: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
+	74,  // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	76,  // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	37,  // 9: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
+	36,  // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	38,  // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	40,  // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	42,  // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	43,  // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	68,  // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	39,  // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	29,  // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
+	30,  // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
+	24,  // 19: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
+	46,  // 20: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	47,  // 21: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
+	21,  // 22: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
+	19,  // 23: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
+	20,  // 24: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
+	33,  // 25: forebay.v1.Operation.list_shares:type_name -> forebay.v1.ListShares
+	48,  // 26: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	49,  // 27: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	51,  // 28: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	52,  // 29: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	54,  // 30: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	55,  // 31: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	56,  // 32: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	59,  // 33: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	60,  // 34: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	63,  // 35: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	64,  // 36: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	65,  // 37: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	50,  // 38: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	61,  // 39: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	66,  // 40: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	53,  // 41: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
+	31,  // 42: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
+	23,  // 43: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
+	34,  // 44: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
+	57,  // 45: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
+	58,  // 46: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
+	25,  // 47: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
+	26,  // 48: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
+	27,  // 49: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
+	12,  // 50: forebay.v1.Operation.list_snapshots:type_name -> forebay.v1.ListSnapshots
+	13,  // 51: forebay.v1.Operation.add_snapshot:type_name -> forebay.v1.AddSnapshot
+	14,  // 52: forebay.v1.Operation.set_snapshot_access:type_name -> forebay.v1.SetSnapshotAccess
+	15,  // 53: forebay.v1.Operation.remove_snapshot:type_name -> forebay.v1.RemoveSnapshot
+	74,  // 54: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	77,  // 55: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	77,  // 56: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	41,  // 57: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	78,  // 58: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	79,  // 59: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	69,  // 60: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	35,  // 61: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	80,  // 62: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	28,  // 63: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
+	74,  // 64: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
+	22,  // 65: forebay.v1.Result.records:type_name -> forebay.v1.Record
+	17,  // 66: forebay.v1.Result.route:type_name -> forebay.v1.Route
+	32,  // 67: forebay.v1.Result.shares:type_name -> forebay.v1.Share
+	16,  // 68: forebay.v1.Result.resolved:type_name -> forebay.v1.Resolved
+	81,  // 69: forebay.v1.Result.snapshot_grant:type_name -> forebay.v1.SnapshotGrant
+	82,  // 70: forebay.v1.Result.snapshots:type_name -> forebay.v1.DatasetSnapshot
+	82,  // 71: forebay.v1.AddSnapshot.snapshot:type_name -> forebay.v1.DatasetSnapshot
+	83,  // 72: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
+	18,  // 73: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
+	84,  // 74: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
+	45,  // 75: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
+	83,  // 76: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
+	85,  // 77: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
+	83,  // 78: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
+	84,  // 79: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
+	1,   // 80: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
+	22,  // 81: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
+	1,   // 82: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
+	75,  // 83: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
+	86,  // 84: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
+	2,   // 85: forebay.v1.GetStatus.purpose:type_name -> forebay.v1.Purpose
+	87,  // 86: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	45,  // 87: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	85,  // 88: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
+	88,  // 89: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
+	89,  // 90: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
+	41,  // 91: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	85,  // 92: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	70,  // 93: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	88,  // 94: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
+	71,  // 95: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
+	72,  // 96: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	62,  // 97: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	73,  // 98: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	67,  // 99: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	67,  // 100: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	8,   // 101: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	8,   // 102: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	3,   // 103: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	6,   // 104: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	6,   // 105: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	9,   // 106: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	9,   // 107: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	5,   // 108: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	7,   // 109: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	7,   // 110: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	106, // [106:111] is the sub-list for method output_type
+	101, // [101:106] is the sub-list for method input_type
+	101, // [101:101] is the sub-list for extension type_name
+	101, // [101:101] is the sub-list for extension extendee
+	0,   // [0:101] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -6580,6 +6963,7 @@ func file_metadata_proto_init() {
 	}
 	file_common_proto_init()
 	file_data_proto_init()
+	file_manifest_proto_init()
 	file_metadata_proto_msgTypes[7].OneofWrappers = []any{
 		(*Operation_GetStatus)(nil),
 		(*Operation_ListStatus)(nil),
@@ -6621,19 +7005,24 @@ func file_metadata_proto_init() {
 		(*Operation_CreateCredential)(nil),
 		(*Operation_RevokeCredential)(nil),
 		(*Operation_ListCredentials)(nil),
+		(*Operation_ListSnapshots)(nil),
+		(*Operation_AddSnapshot)(nil),
+		(*Operation_SetSnapshotAccess)(nil),
+		(*Operation_RemoveSnapshot)(nil),
 	}
-	file_metadata_proto_msgTypes[24].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[27].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[42].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[48].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[55].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[11].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[28].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[31].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[46].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[52].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[59].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   67,
+			NumMessages:   71,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

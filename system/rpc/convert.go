@@ -24,6 +24,17 @@ func StatusToProto(s *dfs.FileStatus) *pb.FileStatus {
 		Unreadable:      s.Unreadable, HotReplicas: s.HotReplicas,
 		AccessTime: timeToNanos(s.AccessTime), ObjectStore: s.ObjectStore, StorageClass: s.StorageClass,
 		ChangeTime: timeToNanos(s.ChangeTime), Target: []byte(s.Target), Token: []byte(s.Token),
+		Snapshot: snapshotEntryToProto(s.Snapshot),
+	}
+}
+
+func snapshotEntryToProto(e *dfs.SnapshotEntry) *pb.SnapshotEntry {
+	if e == nil {
+		return nil
+	}
+	return &pb.SnapshotEntry{
+		Id: e.ID, Root: e.Root, Inode: uint64(e.Content.Inode), Version: e.Content.Version,
+		Fingerprint: e.Fingerprint, ObjectVersion: e.ObjectVersion,
 	}
 }
 
@@ -46,6 +57,13 @@ func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 		CachedUncertain: m.CachedUncertain,
 		Unreadable:      m.Unreadable, HotReplicas: m.HotReplicas, Links: max(int(m.Links), 1),
 		Target: string(m.Target), Token: string(m.Token), ObjectStore: m.ObjectStore, StorageClass: m.StorageClass,
+	}
+
+	if e := m.Snapshot; e != nil {
+		s.Snapshot = &dfs.SnapshotEntry{
+			ID: e.Id, Root: e.Root, Content: dfs.FileVersion{Inode: dfs.InodeID(e.Inode), Version: e.Version},
+			Fingerprint: e.Fingerprint, ObjectVersion: e.ObjectVersion,
+		}
 	}
 
 	if m.ChangeTime != 0 {

@@ -22,15 +22,19 @@ import (
 // data. The request carries those fields anyway, so the token omits them.
 const (
 	headBytes  = 9
-	tokenBytes = headBytes + 16
+	macBytes   = 16
+	tokenBytes = headBytes + macBytes
 )
 
 // operation is what a token permits.
 type operation byte
 
 const (
-	opRead  operation = iota + 1
-	opWrite           // cache a version and prepare it for the under store; only the leader can commit it
+	opRead     operation = iota + 1
+	opWrite              // cache a version and prepare it for the under store; only the leader can commit it
+	opSnapshot           // read the members of a dataset snapshot; see snapshottoken.go
+	opFileProof
+	opChunkProof
 )
 
 // Lifetimes of block tokens. A token must be valid only when a call begins.
@@ -55,6 +59,7 @@ type blockKey struct {
 type macState struct {
 	hash.Hash
 	input []byte
+	pool  *sync.Pool
 }
 
 // NewKeyring returns a Keyring that signs with the first of keys.
@@ -62,16 +67,20 @@ func NewKeyring(keys []*proto.BlockKey) *Keyring {
 	r := &Keyring{}
 	for _, k := range keys {
 		key := &blockKey{id: k.Id}
-		key.macs.New = func() any { return &macState{Hash: hmac.New(sha256.New, k.Secret)} }
+		key.macs.New = func() any { return &macState{Hash: hmac.New(sha256.New, k.Secret), pool: &key.macs} }
 		r.keys = append(r.keys, key)
 	}
 	return r
 }
 
+func wellFormed(token []byte) bool {
+	return len(token) == tokenBytes || len(token) == tokenBytes+ProofBytes
+}
+
 // keyOf returns the key that token names, or nil.
 func (r *Keyring) keyOf(token []byte) *blockKey {
 	for _, k := range r.keys {
-		if len(token) == tokenBytes && k.id == binary.BigEndian.Uint32(token) {
+		if wellFormed(token) && k.id == binary.BigEndian.Uint32(token) {
 			return k
 		}
 	}
@@ -80,40 +89,70 @@ func (r *Keyring) keyOf(token []byte) *blockKey {
 
 // sign returns the token with the given head. write is nil for a read token.
 func (k *blockKey) sign(head []byte, p *Principal, f *proto.FileRef, write *proto.WriteHeader) []byte {
+	m := k.begin(head)
+	m.text(p.Holder())
+	m.file(f, write != nil)
+	return m.end(append(make([]byte, 0, tokenBytes), head...))
+}
+
+// begin starts a MAC. The operation in head tells the kinds of statement apart.
+func (k *blockKey) begin(head []byte) *macState {
 	m := k.macs.Get().(*macState)
-	defer k.macs.Put(m)
+	m.input = append(m.input[:0], head...)
+	return m
+}
 
-	in := append(m.input[:0], head...)
-	number := func(n uint64) { in = binary.AppendUvarint(in, n) }
-	text := func(s string) { number(uint64(len(s))); in = append(in, s...) }
-	text(p.Holder())
-	number(f.GetInode())
-	number(uint64(f.GetVersion()))
-	number(uint64(f.GetBlockSize()))
+func (m *macState) number(n uint64) { m.input = binary.AppendUvarint(m.input, n) }
 
-	if write == nil {
-		number(uint64(f.GetLength()))
+func (m *macState) text(s string) {
+	m.number(uint64(len(s)))
+	m.input = append(m.input, s...)
+}
+
+// file adds the fields of f that select data.
+func (m *macState) file(f *proto.FileRef, write bool) {
+	m.number(f.GetInode())
+	m.number(uint64(f.GetVersion()))
+	m.number(uint64(f.GetBlockSize()))
+
+	if !write {
+		m.number(uint64(f.GetLength()))
 	}
 
-	if write != nil || f.GetPersisted() { // Otherwise the worker does not use the under store.
-		number(f.GetMountId())
-		text(f.GetUfsPath())
+	if write || f.GetPersisted() { // Otherwise the worker does not use the under store.
+		m.number(f.GetMountId())
+		m.text(f.GetUfsPath())
 	}
-	if write == nil && f.GetPersisted() {
-		text(f.GetFingerprint())
+	if !write && f.GetPersisted() {
+		m.text(f.GetFingerprint())
 	}
+}
+
+// end appends the MAC to dst, and releases m.
+func (m *macState) end(dst []byte) []byte {
+	defer m.pool.Put(m)
 
 	m.Reset()
-	m.Write(in)
-	m.input = m.Sum(in[:0])
-	return append(append(make([]byte, 0, tokenBytes), head...), m.input[:tokenBytes-headBytes]...)
+	m.Write(m.input)
+	m.input = m.Sum(m.input[:0])
+	return append(dst, m.input[:macBytes]...)
 }
+
+// head returns the part of a token that precedes its MAC.
+func (k *blockKey) head(op operation, expiry int64) (head [headBytes]byte) {
+	binary.BigEndian.PutUint32(head[:], k.id)
+	binary.BigEndian.PutUint32(head[4:], uint32(expiry))
+	head[headBytes-1] = byte(op)
+	return head
+}
+
+func expiryOf(token []byte) time.Time { return time.Unix(int64(binary.BigEndian.Uint32(token[4:])), 0) }
 
 // verify returns the operation and expiry of f's token, or 0 if it was not issued to p for f.
 func (r *Keyring) verify(p *Principal, f *proto.FileRef, write *proto.WriteHeader) (operation, time.Time) {
 	token := f.GetToken()
 	k := r.keyOf(token)
-	if k == nil {
+	if k == nil || f.GetSnapshot() != nil {
 		return 0, time.Time{}
 	}
 
@@ -122,13 +161,17 @@ func (r *Keyring) verify(p *Principal, f *proto.FileRef, write *proto.WriteHeade
 		!hmac.Equal(token, k.sign(token[:headBytes], p, f, write)) {
 		return 0, time.Time{}
 	}
-	return op, time.Unix(int64(binary.BigEndian.Uint32(token[4:])), 0)
+	return op, expiryOf(token)
 }
 
 // Knows reports whether r has the key of every well-formed token in a request to a worker.
 func (r *Keyring) Knows(request any) bool {
+	if m := manifestRequestOf(request); m != nil {
+		return !wellFormed(m.Token) || r.keyOf(m.Token) != nil
+	}
+
 	for _, f := range FileRefs(request) {
-		if len(f.GetToken()) == tokenBytes && r.keyOf(f.Token) == nil {
+		if wellFormed(f.GetToken()) && r.keyOf(f.Token) == nil {
 			return false
 		}
 	}
@@ -147,6 +190,8 @@ func (r *Keyring) Check(p *Principal, now time.Time, request any) error {
 		return r.checkWrite(p, now, m.WriteRequest)
 	case *proto.WriteRequest:
 		return r.checkWrite(p, now, m)
+	case *proto.ReadManifestRequest, *proto.ResolveRequest:
+		return r.checkChunk(p, now, manifestRequestOf(m))
 	}
 
 	refs := FileRefs(request)
@@ -163,6 +208,10 @@ func (r *Keyring) Check(p *Principal, now time.Time, request any) error {
 }
 
 func (r *Keyring) check(p *Principal, now time.Time, f *proto.FileRef, write *proto.WriteHeader) (operation, error) {
+	if f.GetSnapshot() != nil && write == nil {
+		return opSnapshot, r.checkMember(p, now, f)
+	}
+
 	op, expiry := r.verify(p, f, write)
 	problem := "has expired"
 	if op == 0 {
@@ -267,11 +316,8 @@ func (s Signer) issue(op operation, expiry int64, f *proto.FileRef, write *proto
 	if s.keys == nil {
 		return nil
 	}
-	var head [headBytes]byte
 	key := s.keys.keys[0]
-	binary.BigEndian.PutUint32(head[:], key.id)
-	binary.BigEndian.PutUint32(head[4:], uint32(expiry))
-	head[headBytes-1] = byte(op)
+	head := key.head(op, expiry)
 	return key.sign(head[:], s.holder, f, write)
 }
 

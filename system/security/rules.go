@@ -66,6 +66,9 @@ var rules = map[string]rule{
 	proto.Data_Prefetch_FullMethodName:          {roles: Clients, scoped: true},
 	proto.Data_UpdatePlan_FullMethodName:        {roles: Clients, scoped: true},
 
+	proto.DatasetSnapshots_ReadManifest_FullMethodName: {roles: Clients, scoped: true},
+	proto.DatasetSnapshots_Resolve_FullMethodName:      {roles: Clients, scoped: true},
+
 	proto.Data_FindBlocks_FullMethodName:        {roles: Master},
 	proto.Data_FreeFiles_FullMethodName:         {roles: Master},
 	proto.Data_Commit_FullMethodName:            {roles: Master},

@@ -1,0 +1,125 @@
+// Package snapshot presents dataset snapshots as read-only trees. A dataset snapshot is a fixed
+// version of a directory, and is unrelated to the Raft snapshots of the journal.
+//
+// The masters keep one record per snapshot. They answer a read below DIR/.snapshot/NAME with a
+// grant, with which a Reader executes that read and later ones from the snapshot's manifest. This
+// package has what masters, workers and clients must agree on: paths, statuses, and the locations
+// and cache keys of files and chunks. It does no I/O.
+package snapshot
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"iter"
+	"strings"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot/manifest"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// DirName is the name below which a directory's snapshots appear.
+const DirName = ".snapshot"
+
+// Lease is how long a client uses a grant before it needs a master's confirmation. A removed
+// snapshot keeps its name for this long, so that no such client mistakes it for its successor.
+const Lease = 10 * time.Second
+
+// Root returns DIR/.snapshot/NAME.
+func Root(s *proto.DatasetSnapshot) dfs.Path {
+	return dfs.Path(s.Directory).Join(DirName).Join(s.Name)
+}
+
+// PossibleRoots yields the prefixes of p that have the form DIR/.snapshot/NAME, shortest first.
+// Each may also be a directory of an under store.
+func PossibleRoots(p dfs.Path) iter.Seq[dfs.Path] {
+	return func(yield func(dfs.Path) bool) {
+		const marker = "/" + DirName + "/"
+		for from := 0; ; {
+			i := strings.Index(string(p[from:]), marker)
+			if i < 0 {
+				return
+			}
+
+			start := from + i + len(marker)
+			name, _, _ := strings.Cut(string(p[start:]), "/")
+			if !yield(p[:start+len(name)]) {
+				return
+			}
+			from = start - 1
+		}
+	}
+}
+
+// ChunkPath returns the path of a manifest chunk within a repository.
+func ChunkPath(digest []byte) string { return shardedPath("chunks", digest) }
+
+// CopyPath returns the path of a file's copy within a repository.
+func CopyPath(name []byte) string { return shardedPath("copies", name) }
+
+func shardedPath(dir string, name []byte) string {
+	text := hex.EncodeToString(name)
+	return dir + "/" + text[:2] + "/" + text
+}
+
+// FirstDerivedID is the lowest ID that is derived from a hash. No inode has such an ID.
+const FirstDerivedID dfs.InodeID = 1 << 62
+
+// DeriveKey hashes its arguments to a cache key or an ID. A key has 93 bits of the hash, so a user
+// cannot make up an object that is cached in the place of a given one.
+func DeriveKey(a, b uint64, texts ...string) dfs.FileVersion {
+	input := make([]byte, 0, 256)
+	input = binary.AppendUvarint(binary.AppendUvarint(input, a), b)
+	for _, text := range texts {
+		input = append(binary.AppendUvarint(input, uint64(len(text))), text...)
+	}
+
+	sum := sha256.Sum256(input)
+	return dfs.FileVersion{
+		Inode:   FirstDerivedID | dfs.InodeID(binary.BigEndian.Uint64(sum[:])>>2),
+		Version: max(binary.BigEndian.Uint32(sum[8:])>>1, 1),
+	}
+}
+
+// withDerivedKey gives f the cache key that follows from its object.
+func withDerivedKey(f *proto.FileRef) *proto.FileRef {
+	key := DeriveKey(f.MountId, uint64(f.Length), f.UfsPath, f.Fingerprint)
+	f.Inode, f.Version = uint64(key.Inode), key.Version
+	f.BlockSize = dfs.DefaultBlockSizeBytes
+	return f
+}
+
+// ChunkRef returns the file as which workers cache a chunk. chunk must pass manifest.ValidRef.
+func ChunkRef(source *proto.SnapshotSource, chunk *proto.ManifestRef) *proto.FileRef {
+	return withDerivedKey(&proto.FileRef{
+		Length: chunk.Size, Persisted: true,
+		MountId: source.RepositoryMount, UfsPath: ufs.Join(source.RepositoryDir, ChunkPath(chunk.Digest)),
+	})
+}
+
+// FileRef returns the location and the cache key of a file's content, without a token.
+//
+// The cache key in the manifest is that of the live file. An imported manifest could use it to read
+// or replace any cached data, so its keys are derived instead.
+func FileRef(source *proto.SnapshotSource, e *manifest.Entry) *proto.FileRef {
+	f := &proto.FileRef{
+		Inode: e.Inode, Version: e.Version, BlockSize: e.BlockSize, Length: e.Length, Persisted: true,
+		MountId: source.DataMount, UfsPath: ufs.Join(source.DataDir, cmp.Or(e.Object, e.Path)),
+		Fingerprint: e.Fingerprint, Snapshot: &proto.SnapshotRef{Id: source.Id, ObjectVersion: e.ObjectVersion},
+	}
+
+	if len(e.Copy) > 0 {
+		f.MountId = source.RepositoryMount
+		f.UfsPath = ufs.Join(source.RepositoryDir, CopyPath(e.Copy))
+		f.Fingerprint = e.CopyFingerprint
+	}
+
+	if source.Imported || e.Inode == 0 {
+		return withDerivedKey(f)
+	}
+	return f
+}
