@@ -360,6 +360,7 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 		Inventory:  c.inventory(i),
 		Security:   c.security(n),
 		ReadRemote: wiring.ReadRemote(peers),
+		Resolve:    hostclient.SnapshotResolver(peers),
 		Pin:        fuseclient.For(peers).ClusterPin(),
 	}))
 	if err != nil {

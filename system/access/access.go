@@ -75,8 +75,12 @@ func (n *Tracker) slot(inode uint64, now time.Time) (value uint64, at int) {
 }
 
 // Add records a read of file at time now, and reports whether there is something new to report. It
-// does not retain file.
+// does not retain file. It ignores reads in dataset snapshots, which must not cost the leader work.
 func (n *Tracker) Add(now time.Time, file *proto.FileRef) bool {
+	if file.Snapshot != nil {
+		return false
+	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 

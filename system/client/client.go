@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/client/internal/metacache"
 	"github.com/forebay/forebay/system/client/internal/parts"
 	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/client/internal/snapshots"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
@@ -156,9 +157,10 @@ func newClient(cfg Config, env parts.Environment) (*Client, error) {
 
 	view := conn.As(cfg.Identity)
 	cache := metacache.New(conn)
+	data := blockio.New(view, cache.Following, shared.Data)
 	return &Client{
 		p: parts.Parts{
-			View: view, Data: blockio.New(view, cache.Following, shared.Data), Cache: cache, Locks: new(parts.Lazy),
+			View: view, Data: data, Cache: cache, Snapshots: snapshots.New(data), Locks: new(parts.Lazy),
 		},
 		defaults: &options{
 			ReadType: cfg.ReadType, WriteType: cfg.WriteType, BlockSize: cfg.BlockSizeBytes,

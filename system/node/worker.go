@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -118,7 +119,7 @@ func (w *Worker) open(c *config.Worker, stores *storeOpener, log *slog.Logger) e
 	settings := wiring.ConfigureWorker(c, worker.Config{
 		Host: w.h, Dir: c.Dir, Address: w.address, Masters: c.Masters, Version: version.Version, Logger: log,
 		Security: w.security.config, ReadRemote: wiring.ReadRemote(w.client),
-		Pin: fuseclient.For(w.client).ClusterPin(),
+		Pin: fuseclient.For(w.client).ClusterPin(), Resolve: hostclient.SnapshotResolver(w.client),
 		OpenUFS: func(ctx context.Context, m *proto.Mount) (ufs.Store, error) {
 			return stores.open(ctx, dfs.Path(m.Path), m.Uri, m.Options)
 		},

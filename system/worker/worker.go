@@ -66,6 +66,9 @@ type Config struct {
 	// ReadRemote reads a range from other workers. It is used to persist files whose blocks are not
 	// all on this worker; if it is nil, persisting such files fails.
 	ReadRemote func(ctx context.Context, ref *proto.FileRef, offset, length int64) (io.ReadCloser, error)
+	// Resolve implements the Resolve RPC, with manifest chunks from all workers. If it is nil, the
+	// Java and Python clients cannot read dataset snapshots.
+	Resolve func(context.Context, *proto.ResolveRequest) (*proto.Result, error)
 	// Pin records which cluster this process belongs to. The client that implements ReadRemote must
 	// share it, so that the client and the worker use the same cluster.
 	Pin *rpc.ClusterPin
@@ -236,7 +239,10 @@ func (w *Worker) Fetcher() *fetch.Fetcher { return w.fetcher }
 func (w *Worker) Register(s grpc.ServiceRegistrar) {
 	guard := security.NewGuard(w.h, w.c.Security, w.authority, security.NewAudit(w.h, w.c.Security, w.log))
 	guard.TokenGrace = tokenGrace
-	proto.RegisterDataServer(rpc.CheckCluster(guard.Protect(s), w.checkCaller), dataService{w.data, w})
+
+	guarded := rpc.CheckCluster(guard.Protect(s), w.checkCaller)
+	proto.RegisterDataServer(guarded, dataService{w.data, w})
+	proto.RegisterDatasetSnapshotsServer(guarded, newSnapshotService(w))
 }
 
 // Start starts registration and heartbeats in the background. It must be called at most once. The

@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/client/internal/parts"
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
 
@@ -61,4 +62,9 @@ func NoFollow(c *client.Client) *client.Client { return parts.NoFollow(c) }
 // checkers use the positions to order mutations.
 func WithJournalPosition(ctx context.Context, last *atomic.Uint64) context.Context {
 	return session.WithJournalPosition(ctx, last)
+}
+
+// SnapshotResolver returns an implementation of worker.Config.Resolve. c needs the role worker.
+func SnapshotResolver(c *client.Client) func(context.Context, *proto.ResolveRequest) (*proto.Result, error) {
+	return parts.Of(c).Snapshots.Resolve
 }

@@ -204,14 +204,18 @@ func (c grpcCredentials) Clone() credentials.TransportCredentials { return c }
 func (grpcCredentials) OverrideServerName(string) error           { return nil }
 func (grpcCredentials) RequireTransportSecurity() bool            { return false }
 
-var dataService = "/" + proto.Data_ServiceDesc.ServiceName + "/"
+// The prefixes of the methods that workers offer.
+var (
+	dataService     = "/" + proto.Data_ServiceDesc.ServiceName + "/"
+	snapshotService = "/" + proto.DatasetSnapshots_ServiceDesc.ServiceName + "/"
+)
 
 // GetRequestMetadata runs before each call is sent. It checks that the server has the role that
 // offers the call, and adds the bearer token.
 func (c grpcCredentials) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
 	request, _ := credentials.RequestInfoFromContext(ctx)
 	info, role := request.AuthInfo.(*connInfo), security.Master
-	if strings.HasPrefix(request.Method, dataService) {
+	if strings.HasPrefix(request.Method, dataService) || strings.HasPrefix(request.Method, snapshotService) {
 		role = security.Worker
 	}
 	if err := c.t.checkServer(info, role); err != nil {

@@ -51,11 +51,18 @@ func newContent(c *Client, status *dfs.FileStatus) *content {
 
 // refOf returns what a worker needs to serve a file without asking the master.
 func refOf(s *dfs.FileStatus) *pb.FileRef {
-	return &pb.FileRef{
-		Inode: uint64(s.ID), Version: s.Version, Length: s.Length, BlockSize: s.BlockSize, MountId: uint64(s.MountID),
-		UfsPath: s.UfsPath, Fingerprint: s.Fingerprint, Persisted: s.Persist == dfs.Persisted, Pinned: s.Pinned,
-		Token: []byte(s.Token),
+	key := s.File()
+	ref := &pb.FileRef{
+		Inode: uint64(key.Inode), Version: key.Version, Length: s.Length, BlockSize: s.BlockSize,
+		MountId: uint64(s.MountID), UfsPath: s.UfsPath, Fingerprint: s.Fingerprint,
+		Persisted: s.Persist == dfs.Persisted, Pinned: s.Pinned, Token: []byte(s.Token),
 	}
+
+	if e := s.Snapshot; e != nil {
+		ref.Fingerprint = e.Fingerprint
+		ref.Snapshot = &pb.SnapshotRef{Id: e.ID, ObjectVersion: e.ObjectVersion, Path: string(s.Path)}
+	}
+	return ref
 }
 
 // fileRef returns the description of the file that requests to workers carry. Call it for each

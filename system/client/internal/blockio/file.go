@@ -103,9 +103,10 @@ func (f *File) deliver(t *content) bool {
 //
 // To avoid mixing versions, it switches only once, and only if no bytes have been returned yet. The
 // exception is a new version that is marked as a copy of the same data. The lookup always syncs
-// with the under store, because the file may have been changed there.
+// with the under store, because the file may have been changed there. A file in a dataset
+// snapshot has no other version.
 func (f *File) reopen(ctx context.Context, stale *content, cause error) bool {
-	if !dfs.IsKind(cause, dfs.Stale) || f.reopenMu.Lock(ctx) != nil {
+	if !dfs.IsKind(cause, dfs.Stale) || stale.status.Snapshot != nil || f.reopenMu.Lock(ctx) != nil {
 		return false
 	}
 	defer f.reopenMu.Unlock()

@@ -53,8 +53,9 @@ func (p prefetchCluster) Children(
 	// cached file costs one such call too, and spares the leader.
 	live, _ := p.c.core.workers.cached()
 	small := live == nil || len(live.Workers()) <= placement.SmallCluster
+	locate := small && !p.c.InSnapshot(dir)
 	return p.c.List(ctx, dir, Options{
-		StatOptions: session.StatOptions{Locations: small}, StartAfter: startAfter, Resumed: true,
+		StatOptions: session.StatOptions{Locations: locate}, StartAfter: startAfter, Resumed: true,
 		PageEntries: pageEntries,
 	})
 }

@@ -30,6 +30,9 @@ func (s Source) check() error {
 	return nil
 }
 
+// isStored reports whether s is the current content of an object, which a worker can copy.
+func (s Source) isStored() bool { return s.File.Persist == dfs.Persisted && s.File.Snapshot == nil }
+
 // storedSources checks o.Sources, and reports whether they have data, all of which a worker can
 // copy from under stores.
 func (o *Options) storedSources() (bool, error) {
@@ -38,7 +41,7 @@ func (o *Options) storedSources() (bool, error) {
 		if err := s.check(); err != nil {
 			return false, err
 		}
-		stored, length = stored && (s.Length == 0 || s.File.Persist == dfs.Persisted), length+s.Length
+		stored, length = stored && (s.Length == 0 || s.isStored()), length+s.Length
 	}
 	return stored && length > 0, nil
 }
@@ -48,8 +51,8 @@ func (w *Writer) WriteSource(s Source) error {
 	if err := s.check(); err != nil || s.Length == 0 {
 		return err
 	}
-	if f := s.File; f.Persist == dfs.Persisted && w.o.writesThrough() {
-		return w.splice(&pb.SourceRange{File: refOf(f), Offset: s.Offset, Length: s.Length})
+	if s.isStored() && w.o.writesThrough() {
+		return w.splice(&pb.SourceRange{File: refOf(s.File), Offset: s.Offset, Length: s.Length})
 	}
 
 	f, err := w.c.Open(w.ctx, s.File, Options{ReadType: w.o.ReadType, ThisVersion: true})

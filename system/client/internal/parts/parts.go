@@ -8,15 +8,17 @@ import (
 	"github.com/forebay/forebay/system/client/internal/blockio"
 	"github.com/forebay/forebay/system/client/internal/metacache"
 	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/client/internal/snapshots"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/rpc"
 )
 
 // Parts are the components of a client.Client.
 type Parts struct {
-	View  *session.View
-	Data  *blockio.Client
-	Cache *metacache.Cache
+	View      *session.View
+	Data      *blockio.Client
+	Cache     *metacache.Cache
+	Snapshots *snapshots.Resolver
 	// Locks holds the state of package filelock. All Clients derived from one Dial or New share it.
 	Locks *Lazy
 }

@@ -92,6 +92,17 @@ type Cache interface {
 	Mutated(mutation *pb.Operation, result *pb.Result)
 }
 
+// Snapshots is the interface through which reads in dataset snapshots bypass the masters.
+type Snapshots interface {
+	// Read executes a read in its snapshot, or else with View.ReadAtMaster.
+	Read(ctx context.Context, view *View, operation *pb.Operation, route Route) (*pb.Result, error)
+	// Covers reports whether path is known to be in a snapshot, or may be one or their directory.
+	Covers(view *View, path dfs.Path) bool
+	// Token returns the latest token for a file in a snapshot. It asks a master only if the client
+	// has no other snapshot token than refused, which may be nil.
+	Token(ctx context.Context, f *pb.FileRef, refused []byte) ([]byte, error)
+}
+
 // Conn holds what all identities of a client share. It is safe for concurrent use.
 type Conn struct {
 	Host   host.Host
@@ -107,9 +118,10 @@ type Conn struct {
 	// NFS mount does. Operations then wait until the masters return or their context ends.
 	WaitForMasters atomic.Bool
 
-	// Cache and OnWorkersVersion are optional, and must be set before the first operation.
+	// These three are optional, and must be set before the first operation.
 	// OnWorkersVersion receives the version of the worker list from every response.
 	Cache            Cache
+	Snapshots        Snapshots
 	OnWorkersVersion func(version uint64)
 
 	end             context.CancelFunc
@@ -207,6 +219,15 @@ func (c *Conn) DataClient(address, user string) (pb.DataClient, error) {
 		return nil, err
 	}
 	return pb.NewDataClient(renewingConn{conn, c, user}), nil
+}
+
+// SnapshotsClient returns a stub for the worker at address.
+func (c *Conn) SnapshotsClient(address string) (pb.DatasetSnapshotsClient, error) {
+	conn, err := c.conns.Get(address)
+	if err != nil {
+		return nil, err
+	}
+	return pb.NewDatasetSnapshotsClient(conn), nil
 }
 
 // checkOpen returns an error if c is closed but its shared transport may still be open.

@@ -29,7 +29,7 @@ func (o *StatOptions) SyncFields() (interval int64, override bool) {
 
 // Stat returns the status of path. It uses the metadata cache only if o is nil.
 func (c *View) Stat(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.FileStatus, error) {
-	if c.usesCache(o) {
+	if c.usesCache(path, o) {
 		return c.Conn.Cache.Stat(ctx, c, path)
 	}
 	return c.getStatus(ctx, path, o, false)
@@ -37,7 +37,7 @@ func (c *View) Stat(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.Fi
 
 // Follow is like Stat, but has the master follow a symbolic link in the last component.
 func (c *View) Follow(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.FileStatus, error) {
-	if c.usesCache(o) {
+	if c.usesCache(path, o) {
 		if s, err := c.Conn.Cache.Stat(ctx, c, path); err != nil || s.Type != dfs.TypeSymlink {
 			return s, err
 		}
@@ -45,8 +45,9 @@ func (c *View) Follow(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.
 	return c.getStatus(ctx, path, o, true)
 }
 
-func (c *View) usesCache(o *StatOptions) bool {
-	return o == nil && c.Conn.Config.MetadataCache && c.ReadCaller.Consistency == pb.Consistency_LINEARIZABLE
+func (c *View) usesCache(path dfs.Path, o *StatOptions) bool {
+	return o == nil && c.Conn.Config.MetadataCache && c.ReadCaller.Consistency == pb.Consistency_LINEARIZABLE &&
+		!c.InSnapshot(path)
 }
 
 func (c *View) getStatus(ctx context.Context, path dfs.Path, o *StatOptions, follow bool) (*dfs.FileStatus, error) {

@@ -1,8 +1,10 @@
 package session
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -57,44 +59,69 @@ func (c *Conn) RenewTokens(ctx context.Context, op *pb.RenewTokens) ([][]byte, e
 	return result.GetTokens(), err
 }
 
-// withTokens returns request, or a copy of it with the latest tokens. It first renews them if renew
-// is set or if one is missing.
-func (c *Conn) withTokens(ctx context.Context, request any, renew bool) (any, error) {
+// withTokens returns request, or a copy of it with the latest tokens. refused is nil, or an earlier
+// result that a worker has refused. Refused and missing tokens are renewed first.
+func (c *Conn) withTokens(ctx context.Context, request, refused any) (any, error) {
 	refs := security.FileRefs(request)
-	if len(refs) == 0 || (!renew && !c.TokensRequired()) {
+	if len(refs) == 0 || (refused == nil && !c.TokensRequired()) {
 		return request, nil
 	}
 
-	latest, replaced := make([][]byte, len(refs)), false
-	c.tokens.mu.RLock()
-	for i, f := range refs {
-		latest[i] = f.Token
-		if len(c.tokens.renewed) > 0 {
-			if token := c.tokens.renewed[keyOf(f)]; token != nil {
-				latest[i], replaced = token, true
-			}
-		}
-		renew = renew || len(latest[i]) == 0
+	latest, err := c.latestTokens(ctx, refs, security.FileRefs(refused))
+	if err != nil {
+		return nil, err
 	}
-	c.tokens.mu.RUnlock()
-
-	if !renew && !replaced {
+	if slices.EqualFunc(refs, latest, func(f *pb.FileRef, token []byte) bool { return bytes.Equal(f.Token, token) }) {
 		return request, nil
 	}
 
 	request = protobuf.Clone(request.(protobuf.Message))
-	copies := security.FileRefs(request)
-	for i, f := range copies {
+	for i, f := range security.FileRefs(request) {
 		f.Token = latest[i]
 	}
+	return request, nil
+}
 
-	if !renew {
-		return request, nil
+// latestTokens returns a token for each of refs. refused is nil, or has the same files.
+func (c *Conn) latestTokens(ctx context.Context, refs, refused []*pb.FileRef) (latest [][]byte, err error) {
+	latest = make([][]byte, len(refs))
+	var due []int // the indexes of the block tokens to renew
+	for i, f := range refs {
+		switch {
+		case f.Snapshot == nil:
+			latest[i] = c.tokens.latest(f)
+			if refused != nil || len(latest[i]) == 0 {
+				due = append(due, i)
+			}
+		case refused == nil:
+			latest[i], err = c.Snapshots.Token(ctx, f, nil)
+		default:
+			latest[i], err = c.Snapshots.Token(ctx, f, refused[i].Token)
+		}
+
+		if err != nil {
+			return nil, err
+		}
 	}
 
-	latest, err := c.RenewTokens(ctx, &pb.RenewTokens{Reads: copies})
+	if len(due) == 0 {
+		return latest, nil
+	}
+	return latest, c.renewAt(ctx, due, refs, latest)
+}
+
+// renewAt replaces the tokens in latest that have the given indexes.
+func (c *Conn) renewAt(ctx context.Context, indexes []int, refs []*pb.FileRef, latest [][]byte) error {
+	op := &pb.RenewTokens{}
+	for _, i := range indexes {
+		f := protobuf.CloneOf(refs[i])
+		f.Token = latest[i]
+		op.Reads = append(op.Reads, f)
+	}
+
+	renewed, err := c.RenewTokens(ctx, op)
 	if err != nil {
-		return nil, err
+		return err
 	}
 
 	c.tokens.mu.Lock()
@@ -104,10 +131,24 @@ func (c *Conn) withTokens(ctx context.Context, request any, renew bool) (any, er
 		c.tokens.renewed = map[renewalKey][]byte{}
 	}
 
-	for i, f := range copies {
-		f.Token, c.tokens.renewed[keyOf(refs[i])] = latest[i], latest[i]
+	for n, i := range indexes {
+		latest[i] = renewed[n]
+		c.tokens.renewed[keyOf(refs[i])] = renewed[n]
 	}
-	return request, nil
+	return nil
+}
+
+// latest returns the block token of f, or its replacement.
+func (t *tokens) latest(f *pb.FileRef) []byte {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+
+	if len(t.renewed) > 0 {
+		if token := t.renewed[keyOf(f)]; token != nil {
+			return token
+		}
+	}
+	return f.Token
 }
 
 // TokenRefused reports whether a worker has refused a call's block token or credential.
@@ -138,16 +179,18 @@ func (r renewingConn) attribute(ctx context.Context) context.Context {
 
 // Invoke implements grpc.ClientConnInterface.
 func (r renewingConn) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
-	for renew := false; ; renew = true {
-		request, err := r.c.withTokens(ctx, args, renew)
+	var refused any
+	for {
+		request, err := r.c.withTokens(ctx, args, refused)
 		if err != nil {
 			return err
 		}
 		if err := r.ClientConnInterface.Invoke(r.attribute(ctx), method, request, reply, opts...); !TokenRefused(err) {
 			return err
-		} else if renew {
+		} else if refused != nil {
 			return RefusedAgain(err)
 		}
+		refused = request
 	}
 }
 
@@ -171,16 +214,19 @@ type renewingStream struct {
 	ctx     context.Context
 	c       *Conn
 	open    func() (grpc.ClientStream, error)
-	request any
+	request any // as the caller made it
+	sent    any // with the latest tokens
 }
 
 // SendMsg implements grpc.ClientStream.
 func (s *renewingStream) SendMsg(m any) error {
 	s.request = m
-	request, err := s.c.withTokens(s.ctx, m, false)
+	request, err := s.c.withTokens(s.ctx, m, nil)
 	if err != nil {
 		return err
 	}
+
+	s.sent = request
 	return s.ClientStream.SendMsg(request)
 }
 
@@ -190,7 +236,7 @@ func (s *renewingStream) RecvMsg(m any) error {
 		return err
 	}
 
-	request, err := s.c.withTokens(s.ctx, s.request, true)
+	request, err := s.c.withTokens(s.ctx, s.request, s.sent)
 	if err != nil {
 		return err
 	}

@@ -45,6 +45,12 @@ func (c *View) WithNoFollow() *View {
 // Identity returns the identity of the view.
 func (c *View) Identity() dfs.Identity { return c.who }
 
+// IdentityKey returns a string that is equal for the views of one identity.
+func (c *View) IdentityKey() string {
+	encoded, _ := c.ReadCaller.Identity.MarshalVT() // It cannot fail.
+	return string(encoded)
+}
+
 // DataClient returns a stub for the worker at address, whose calls count toward the view's user.
 func (c *View) DataClient(address string) (pb.DataClient, error) {
 	return c.Conn.DataClient(address, c.who.User)
@@ -121,6 +127,19 @@ func (c *View) Read(ctx context.Context, operation *pb.Operation, route Route) (
 	if c.NoFollow {
 		operation = &pb.Operation{NoFollow: true, Kind: operation.Kind}
 	}
+	if c.Conn.Snapshots != nil {
+		return c.Conn.Snapshots.Read(ctx, c, operation, route)
+	}
+	return c.ReadAtMaster(ctx, operation, route)
+}
+
+// InSnapshot calls Snapshots.Covers.
+func (c *View) InSnapshot(path dfs.Path) bool {
+	return c.Conn.Snapshots != nil && c.Conn.Snapshots.Covers(c, path)
+}
+
+// ReadAtMaster sends a read-only operation as it is. The result may be a snapshot grant.
+func (c *View) ReadAtMaster(ctx context.Context, operation *pb.Operation, route Route) (*pb.Result, error) {
 	if c.anyMaster != nil && rpc.ForAnyMaster(operation) && c.Conn.checkOpen() == nil {
 		if result, answered, err := c.readAtFollower(ctx, operation, route); answered {
 			return result, err

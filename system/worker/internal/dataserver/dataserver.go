@@ -113,9 +113,10 @@ func (s *Server) Close() {
 func (s *Server) noteRead(file *proto.FileRef, offset int64) {
 	s.accesses.Add(s.h.Now(), file)
 	s.planner.Read(file, offset)
-	if file.Persisted {
+	if file.Persisted && file.Snapshot == nil {
 		// Read counts are used to add replicas of hot files. Only a persisted file can be fetched
-		// by other workers, so unpersisted files are not counted.
+		// by other workers, so unpersisted files are not counted. The readers of a dataset snapshot
+		// would not learn of the replicas.
 		s.hotFiles.Add(file)
 	}
 }

@@ -28,6 +28,7 @@ type pageKey struct {
 type pageFetch struct {
 	key          pageKey
 	end          int64
+	source       *proto.FileRef // may be read without mu once ready is set
 	ready        host.Event
 	done         bool
 	waiters      int
@@ -159,6 +160,10 @@ func (f *Fetcher) unregister(ref *blockstore.Ref, pf *pageFetch) {
 func (f *Fetcher) start(
 	request context.Context, name string, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, after func(),
 ) {
+	for _, pf := range run {
+		pf.source = m
+	}
+
 	own := *ref
 	traced := tracing.Continue(f.ctx, request)
 	err := f.group.Go(f.ctx, name, func() error {

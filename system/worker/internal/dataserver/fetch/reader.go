@@ -215,6 +215,10 @@ func (r *reader) fromFetch() error {
 		r.close() // The next miss bypasses the cache.
 		return nil
 	}
+	if err != nil && pf.ready.IsSet() && !sameSource(pf.source, r.q.File) {
+		r.close() // Another reader's object is gone, but this one's may exist.
+		return r.readUncached(min(pf.end, r.end))
+	}
 	if err != nil {
 		return dfs.Wrap(err, "read", r.q.File.UfsPath)
 	}

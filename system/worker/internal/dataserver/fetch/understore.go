@@ -58,6 +58,12 @@ func (f *Fetcher) readFull(r io.Reader, p []byte, m *proto.FileRef, offset int64
 // staleError returns a Stale error that explains how to obtain a current reference.
 func staleError(m *proto.FileRef, format string, args ...any) error {
 	e := dfs.Errorf(dfs.Stale, "fetch", m.UfsPath, format, args...)
+	if m.Snapshot != nil {
+		e.Detail = "the under store no longer has the content that the dataset snapshot recorded (" + e.Detail +
+			"): `forebay snapshot verify` lists all such files"
+		return e
+	}
+
 	e.Detail = "the file changed in the under store (" + e.Detail +
 		"): run `forebay fs load` on it, or sync its mount, and open it again"
 	return e
@@ -82,19 +88,76 @@ func (f *Fetcher) open(ctx context.Context, m *proto.FileRef, offset, length int
 		asked++
 	}
 
-	body, err := store.Open(ctx, m.UfsPath, offset, asked)
+	body, err := f.openRecorded(ctx, store, m, offset, asked)
 	if err != nil {
 		return nil, dfs.Wrap(err, "fetch", m.UfsPath)
 	}
 
-	if err := f.checkFingerprint(ctx, store, ufs.FingerprintOf(body), m); err != nil {
-		_ = body.Close()
-		return nil, err
-	}
 	if atEnd {
 		return &endChecker{ReadCloser: body, file: m, left: length}, nil
 	}
 	return body, nil
+}
+
+// openRecorded opens the object version that m names, if any, or else the current object.
+func (f *Fetcher) openRecorded(
+	ctx context.Context, store ufs.Store, m *proto.FileRef, offset, length int64,
+) (io.ReadCloser, error) {
+	version := m.Snapshot.GetObjectVersion()
+	if version == "" {
+		return f.openCurrent(ctx, store, m, offset, length)
+	}
+
+	body, err := ufs.OpenVersion(ctx, store, m.UfsPath, version, offset, length)
+	if err == nil {
+		return f.checked(ctx, store, body, m)
+	}
+
+	switch dfs.KindOf(err) {
+	case dfs.NotFound, dfs.UnsupportedFeature, dfs.InvalidArgument:
+		// The current object may have the same content, as it does in a copy of the bucket.
+		return f.openCurrent(ctx, store, m, offset, length)
+	case dfs.PermissionDenied:
+		if body, err := f.openCurrent(ctx, store, m, offset, length); err == nil {
+			return body, nil
+		}
+	}
+	return nil, err
+}
+
+func (f *Fetcher) openCurrent(
+	ctx context.Context, store ufs.Store, m *proto.FileRef, offset, length int64,
+) (io.ReadCloser, error) {
+	body, err := store.Open(ctx, m.UfsPath, offset, length)
+	if err == nil {
+		return f.checked(ctx, store, body, m)
+	}
+
+	switch dfs.KindOf(err) {
+	case dfs.NotFound, dfs.NotDirectory, dfs.IsDirectory, dfs.Conflict:
+		if m.Snapshot != nil { // The file still exists in its snapshot.
+			return nil, staleError(m, "the object is gone")
+		}
+	}
+	return nil, err
+}
+
+// checked returns body if it has the fingerprint in m, and otherwise closes it.
+func (f *Fetcher) checked(
+	ctx context.Context, store ufs.Store, body io.ReadCloser, m *proto.FileRef,
+) (io.ReadCloser, error) {
+	if err := f.checkFingerprint(ctx, store, ufs.FingerprintOf(body), m); err != nil {
+		_ = body.Close()
+		return nil, err
+	}
+	return body, nil
+}
+
+// sameSource reports whether a and b are fetched from the same object. A dataset snapshot and the
+// live tree can keep one file version in different places.
+func sameSource(a, b *proto.FileRef) bool {
+	return a.GetMountId() == b.GetMountId() && a.GetUfsPath() == b.GetUfsPath() &&
+		a.GetSnapshot().GetObjectVersion() == b.GetSnapshot().GetObjectVersion()
 }
 
 // endChecker reads a file's last range, from a body that was opened with one more byte. It returns
