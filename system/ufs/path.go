@@ -13,11 +13,6 @@ import (
 // cannot create them, and the local driver removes them after a day.
 const TempPrefix = ".forebay-tmp-"
 
-// SnapshotRepository is the name of a directory that holds the manifests of dataset snapshots, and
-// copies of their files. Any directory of a store may have one. Drivers treat it like any other
-// directory, but it is never part of the namespace.
-const SnapshotRepository = ".forebay-snapshots"
-
 // CheckPath returns an error unless path is valid for a Store: "", or valid names joined by single
 // slashes. A temporary name is NotFound. Drivers must call it first in every method, so that no
 // path escapes their root.

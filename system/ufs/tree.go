@@ -42,7 +42,8 @@ func (e *Entry) Key() string {
 // The name of each entry is its key: its path relative to Dir, with a trailing slash for a
 // directory. A directory may be implied by the keys below it instead of having an entry, and it may
 // have more than one entry. Keys from an object store need not be valid paths. Entries with
-// Unmappable set follow the entry of their directory, but are exempt from the order.
+// Unmappable set follow the entry of their directory, but are exempt from the order. A snapshot
+// repository below Dir has an entry, which implies its parent, but its contents are not listed.
 //
 // Subdirectories are fetched ahead and in parallel. In an object store, adjacent subdirectories
 // share flat requests, so many small directories cost no more than their keys. Memory use is
@@ -99,6 +100,10 @@ func (l *treeLister) path(key string) string {
 // list visits the entries in the directory with the key prefix whose keys are greater than after,
 // which begins with prefix.
 func (l *treeLister) list(prefix, after string) error {
+	if repositoryOf(prefix) != "" {
+		return nil
+	}
+
 	groupSize := 1
 
 	// Most trees fit into a few flat requests. A directory with an invalid name can be listed in no
@@ -190,11 +195,38 @@ func (l *treeLister) keys(first, after, last string) (page []Entry, more bool, e
 		after = first[:len(first)-1] + ".\U0010FFFF" // '.' precedes '/'.
 	}
 
-	page, more, err = ListKeys(l.ctx, l.Store, l.Dir, after, before)
+	page, more, err = l.keysOutsideRepositories(after, before)
 	for len(page) > 0 && page[0].Name < first {
 		page = page[1:]
 	}
 	return page, more, err
+}
+
+// keysOutsideRepositories is like ListKeys, but returns one entry for all the keys of a snapshot
+// repository, and seeks past the repository that contains after.
+func (l *treeLister) keysOutsideRepositories(after, before string) (page []Entry, more bool, err error) {
+	current := repositoryOf(after)
+	if current != "" {
+		after = max(after, current+"\U0010FFFF")
+	}
+
+	for {
+		keys, more, err := ListKeys(l.ctx, l.Store, l.Dir, after, before)
+		page = keys[:0]
+		for _, e := range keys {
+			after = e.Name
+			if repository := repositoryOf(e.Name); repository == "" {
+				page = append(page, e)
+			} else if repository != current {
+				current = repository
+				page = append(page, Entry{Name: repository, Dir: true})
+			}
+		}
+
+		if len(page) > 0 || len(keys) == 0 || !more {
+			return page, more, err
+		}
+	}
 }
 
 // children yields the children of a directory whose keys within it are greater than after, in the
@@ -278,7 +310,7 @@ type fetch struct {
 
 // add queues the next child, and visits the oldest items if the queue is full.
 func (q *fetchQueue) add(e Entry) error {
-	descend := e.Dir && !q.l.Shallow
+	descend := e.Dir && !q.l.Shallow && !IsRepositoryName(e.Name)
 	if q.open != nil && descend != (q.open.dirs != nil) {
 		q.start()
 	}

@@ -240,7 +240,11 @@ func (b *bucket) Head(ctx context.Context, key string) (objectstore.Object, erro
 }
 
 func (b *bucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, string, error) {
-	r, err := b.client.NewBlobClient(key).DownloadStream(ctx,
+	return download(ctx, b.client.NewBlobClient(key), offset, length)
+}
+
+func download(ctx context.Context, client *blob.Client, offset, length int64) (io.ReadCloser, string, error) {
+	r, err := client.DownloadStream(ctx,
 		&blob.DownloadStreamOptions{Range: blob.HTTPRange{Offset: offset, Count: length}})
 	if statusOf(err) == http.StatusRequestedRangeNotSatisfiable {
 		return nil, "", objectstore.ErrRange

@@ -36,6 +36,7 @@ type bucket struct {
 	name      string
 	prefix    string
 	objects   *storage.ObjectsService
+	buckets   *storage.BucketsService
 	payer     []googleapi.CallOption // for every request
 	transport *http.Transport
 }
@@ -81,6 +82,7 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 	}
 
 	b.objects = client.Objects
+	b.buckets = client.Buckets
 	if b.billingProject != "" {
 		b.payer = append(b.payer, googleapi.QueryParameter("userProject", b.billingProject))
 	}
@@ -187,7 +189,10 @@ func (b *bucket) Head(ctx context.Context, key string) (objectstore.Object, erro
 }
 
 func (b *bucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, string, error) {
-	call := b.objects.Get(b.name, key).Context(ctx)
+	return b.download(b.objects.Get(b.name, key).Context(ctx), offset, length)
+}
+
+func (b *bucket) download(call *storage.ObjectsGetCall, offset, length int64) (io.ReadCloser, string, error) {
 	call.Header().Set("Range", objectstore.RangeHeader(offset, length))
 
 	r, err := call.Download(b.payer...)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/statedir"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // A store never shows Forebay's own directories; see package statedir. Every directory is checked
@@ -41,7 +42,7 @@ func (d directory) isPrivate(name string) bool {
 }
 
 // checkFollowed refuses the open file or directory fd at path if a symbolic link has led into
-// Forebay's state, past the directory with the mark.
+// Forebay's state, past the directory with the mark, or into a snapshot repository.
 func (s *Store) checkFollowed(fd int, path string, isFile bool) error {
 	if !s.follow {
 		return nil
@@ -53,6 +54,10 @@ func (s *Store) checkFollowed(fd int, path string, isFile bool) error {
 	}
 	if err != nil {
 		return err
+	}
+
+	if ufs.InRepository(resolved) && !ufs.InRepository(filepath.Join(s.dir, path)) {
+		return statedir.ErrPrivate
 	}
 
 	if isFile {

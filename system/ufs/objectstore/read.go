@@ -9,20 +9,28 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Open implements ufs.Store with one ranged GET.
-func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
+// maxOffset is larger than any object, and keeps offset + length from overflowing.
+const maxOffset = 1 << 62
+
+// beginRead is like begin, and also validates the other arguments of a read.
+func (s *Store) beginRead(ctx context.Context, path string, offset, length int64) error {
 	if err := s.begin(ctx, "open", path); err != nil {
-		return nil, err
+		return err
 	}
 	if offset < 0 || length < 0 {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "open", path, "range %d+%d: both must be at least 0",
-			offset, length)
+		return dfs.Errorf(dfs.InvalidArgument, "open", path, "range %d+%d: both must be at least 0", offset, length)
 	}
 	if path == "" {
-		return nil, dfs.Errorf(dfs.IsDirectory, "open", path, "only objects can be read")
+		return dfs.Errorf(dfs.IsDirectory, "open", path, "only objects can be read")
 	}
+	return nil
+}
 
-	const maxOffset = 1 << 62 // larger than any object; keeps offset + length from overflowing
+// Open implements ufs.Store with one ranged GET.
+func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
+	if err := s.beginRead(ctx, path, offset, length); err != nil {
+		return nil, err
+	}
 	if length == 0 || offset >= maxOffset {
 		return s.openEmpty(ctx, path, maxOffset)
 	}

@@ -17,6 +17,7 @@
 //	Create to Commit  1 for up to one part, else 5 plus 1 per part; plus a HEAD for a condition
 //	Remove            3 for an object, 5 for a directory
 //	RemoveFiles       1 per 1,000 objects
+//	FindVersions      1 per 1,000 versions of adjacent keys
 //	Rename            at most 6 for a small known object; about 14 plus 3 per key for a directory
 //
 // The HEAD for an exclusive write is saved once the server is known to enforce that condition; see

@@ -3,6 +3,7 @@
 package s3
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -140,7 +141,12 @@ func (b *bucket) Head(ctx context.Context, key string) (objectstore.Object, erro
 }
 
 func (b *bucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, string, error) {
-	var o minio.GetObjectOptions
+	return b.get(ctx, key, "", offset, length)
+}
+
+// get reads the version with the given ID, or the current version if id is empty.
+func (b *bucket) get(ctx context.Context, key, id string, offset, length int64) (io.ReadCloser, string, error) {
+	o := minio.GetObjectOptions{VersionID: id}
 	o.Set("Range", objectstore.RangeHeader(offset, length)) // SetRange treats the range 0-0 as the whole object.
 
 	body, info, header, err := b.core.GetObject(ctx, b.name, key, o)
@@ -150,6 +156,9 @@ func (b *bucket) Get(ctx context.Context, key string, offset, length int64) (io.
 		return nil, "", err
 	}
 
+	if id != "" && cmp.Or(info.VersionID, nullVersion) != id { // The server has ignored the ID.
+		return nil, "", errors.Join(ufs.ErrVersionGone(key, id), body.Close())
+	}
 	if err := objectstore.CheckRange(header.Get("Content-Range"), info.Size, offset); err != nil {
 		return nil, "", errors.Join(err, body.Close())
 	}

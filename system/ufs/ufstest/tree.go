@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -41,6 +42,24 @@ func testTreeListing(t TB, f *fixture) {
 		want := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return key <= after })
 		if !slices.Equal(got, want) {
 			t.Fatalf("after %q:\n%q, want\n%q", after, got, want)
+		}
+	}
+}
+
+// testSnapshotRepository checks that a repository keeps its directory from being removed, moves
+// with it, and is not entered by a tree listing.
+func testSnapshotRepository(t TB, f *fixture) {
+	const repository = ufs.SnapshotRepository
+	f.put("d/"+repository+"/chunks/a", "a")
+	f.put("d/"+repository+"/chunks/b", "b")
+	f.want(dfs.NotEmpty, "remove", f.s.Remove(f.ctx, "d"))
+	f.ok("rename", f.s.Rename(f.ctx, "d", "e", ufs.RenameOptions{}))
+	f.wantList("e/"+repository+"/chunks", "", "a", "b")
+
+	f.put("e/z", "")
+	for after, want := range map[string][]string{"": {repository + "/", "z"}, repository + "/": {"z"}} {
+		if got := ListTree(t, f.s, "e", after); !slices.Equal(got, want) {
+			t.Errorf("the tree after %q has %q, want %q", after, got, want)
 		}
 	}
 }

@@ -72,6 +72,7 @@ var cases = []testCase{
 	{"ForeignKeys", testForeignKeys}, {"LostReplies", testLostReplies}, {"Append", testAppend},
 	{"CommitElsewhere", testCommitElsewhere}, {"Properties", testProperties}, {"Races", testRaces},
 	{"RenameFingerprints", testRenameFingerprints}, {"RemoveFiles", testRemoveFiles},
+	{"Versions", testVersions}, {"SnapshotRepository", testSnapshotRepository},
 }
 
 // Cases returns the names of the suite's cases, in the order in which they run.

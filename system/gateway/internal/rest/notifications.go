@@ -71,7 +71,7 @@ func (s *server) registerNotifications(own *client.Client) {
 // directories may be gone too, so it continues upward. It ignores a key that is not a path.
 func syncKey(ctx context.Context, own *client.Client, root dfs.Path, key string) error {
 	p, err := dfs.ParsePath(string(root) + "/" + key)
-	if err != nil || strings.Contains(key, ufs.TempPrefix) {
+	if err != nil || strings.Contains(key, ufs.TempPrefix) || ufs.InRepository(key) {
 		return nil
 	}
 	for ; p != root; p = p.Parent() {

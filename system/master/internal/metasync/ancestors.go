@@ -37,7 +37,7 @@ func (s *Syncer) Ancestors(ctx context.Context, p dfs.Path, self bool, interval 
 			}
 
 			began := s.h.Now()
-			entry, err := store.Stat(ctx, mount.Path.Relative(dir))
+			entry, err := statVisible(ctx, store, mount.Path.Relative(dir))
 			switch {
 			case !persisted && isAbsent(err):
 				return nil

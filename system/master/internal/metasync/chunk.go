@@ -57,6 +57,9 @@ func (c *chunker) whyUnmappable(name string) string {
 	if c.rootBytes+len(c.top().prefix)+len(name) > dfs.MaxPathBytes {
 		return fmt.Sprintf("the path is longer than %d bytes", dfs.MaxPathBytes)
 	}
+	if ufs.IsRepositoryName(name) {
+		return "the name is reserved for the repository of dataset snapshots"
+	}
 	return ufs.WhyUnmappable(name)
 }
 
@@ -97,7 +100,8 @@ func (c *chunker) add(e *ufs.Entry) {
 		top.Last = rest[:len(rest)-len(below)]
 
 		if reason := c.whyUnmappable(name); reason != "" {
-			if isDir || !ufs.IsTemporary(name) {
+			own := (isDir && name == ufs.SnapshotRepository) || (!isDir && ufs.IsTemporary(name))
+			if !own {
 				addUnmappable(top.Listing, rest, reason)
 			}
 			return

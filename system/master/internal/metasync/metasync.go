@@ -279,7 +279,7 @@ func (s *Syncer) isFile(p dfs.Path) bool {
 func (s *Syncer) syncLocked(
 	ctx context.Context, lock *namespace.PathLock, store ufs.Store, p dfs.Path, rel string,
 ) (bool, error) {
-	entry, err := store.Stat(ctx, rel)
+	entry, err := statVisible(ctx, store, rel)
 	gone := dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory)
 	if err != nil && !gone {
 		return true, dfs.Wrap(err, "look up in the under store", string(p))
@@ -310,6 +310,22 @@ func (s *Syncer) syncLocked(
 		s.markChanged(p.Parent())
 	}
 	return true, err
+}
+
+// checkVisible returns NotFound for a path in a snapshot repository, which a sync must never load.
+func checkVisible(rel string) error {
+	if ufs.InRepository(rel) {
+		return dfs.Errorf(dfs.NotFound, "look up", rel, "the name %s is reserved", ufs.SnapshotRepository)
+	}
+	return nil
+}
+
+// statVisible is like store.Stat, but finds nothing in a snapshot repository.
+func statVisible(ctx context.Context, store ufs.Store, rel string) (ufs.Entry, error) {
+	if err := checkVisible(rel); err != nil {
+		return ufs.Entry{}, err
+	}
+	return store.Stat(ctx, rel)
 }
 
 // syncChildren syncs the children of a directory with a listing.

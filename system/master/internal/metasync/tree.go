@@ -156,6 +156,10 @@ func (a *attempt) unlock() {
 
 // list passes the keys after the cursor to visit.
 func (a *attempt) list() error {
+	if err := checkVisible(a.rel); err != nil {
+		return err
+	}
+
 	if a.inventory != nil {
 		var rest []ufs.Entry
 		for _, e := range a.inventory {

@@ -195,11 +195,15 @@ func checkWritable(mounts *mounttable.Table, op string, p dfs.Path, w dfs.WriteT
 	return checkName(op, p, rel)
 }
 
-// checkName rejects names that are reserved for temporary objects in under stores.
+// checkName rejects names that are reserved for temporary objects and snapshot repositories.
 func checkName(op string, p dfs.Path, rel string) error {
 	if strings.Contains("/"+rel, "/"+ufs.TempPrefix) {
 		return dfs.Errorf(dfs.InvalidArgument, op, string(p), "names that begin with %q are reserved: choose another",
 			ufs.TempPrefix)
+	}
+	if ufs.InRepository(rel) {
+		return dfs.Errorf(dfs.InvalidArgument, op, string(p),
+			"the name %q is reserved for dataset snapshots: choose another", ufs.SnapshotRepository)
 	}
 	return nil
 }

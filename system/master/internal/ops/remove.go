@@ -185,7 +185,7 @@ func removeInStore(
 
 	remove := func() error { return removeFile(ctx, at, p, n, attempted) }
 	if n.IsDir() {
-		remove = func() error { return at.Store.Remove(ctx, at.Rel) }
+		remove = func() error { return understore.RemoveDirectory(ctx, at, p) }
 		entry, err := at.Store.Stat(ctx, at.Rel)
 		if understore.IsAbsent(err) || (err == nil && !entry.Dir) {
 			// The directory is gone from the store. If a file or link has taken its path, that

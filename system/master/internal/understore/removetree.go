@@ -116,6 +116,10 @@ func (t *TreeRemoval) each(ctx context.Context, dir treeEntry, visit func(treeEn
 		}
 
 		path := ufs.Join(dir.path, entry.Name)
+		if ufs.IsRepositoryName(entry.Name) {
+			return errHasRepository(t.Top, path)
+		}
+
 		known, err := t.counterpart(dir.known, entry)
 		if err != nil {
 			return err
@@ -146,6 +150,29 @@ func (t *TreeRemoval) each(ctx context.Context, dir treeEntry, visit func(treeEn
 		}
 	}
 	return nil
+}
+
+// errHasRepository returns the error for the removal of top, which contains a snapshot repository
+// at the given path of the store.
+func errHasRepository(top dfs.Path, repository string) error {
+	return dfs.Errorf(dfs.NotEmpty, "remove", string(top),
+		"the under store has dataset snapshots in %q, possibly another cluster's: "+
+			"remove them with 'forebay snapshot rm', or remove that directory in the store", repository)
+}
+
+// RemoveDirectory removes the empty directory p from its store. If a snapshot repository prevents
+// that, the error says so, because listings do not show it.
+func RemoveDirectory(ctx context.Context, at Location, p dfs.Path) error {
+	err := at.Store.Remove(ctx, at.Rel)
+	if !dfs.IsKind(err, dfs.NotEmpty) {
+		return err
+	}
+
+	repository := ufs.Join(at.Rel, ufs.SnapshotRepository)
+	if _, statErr := ufs.StatAs(ctx, at.Store, repository, true); statErr == nil {
+		return errHasRepository(p, repository)
+	}
+	return err
 }
 
 // counterpart returns the child of dir that stands for entry, or nil if the namespace has none or

@@ -18,6 +18,10 @@ func (s *Server) ListUnderStore(
 	ctx context.Context, q *proto.ListUnderStoreRequest,
 ) (*proto.ListUnderStoreResponse, error) {
 	const op = "list under store"
+	if ufs.InRepository(q.Path) {
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.NotFound, op, q.Path, "%s is reserved", ufs.SnapshotRepository))
+	}
+
 	turn, err := s.admit(ctx, s.reads, q.MountId, 1)
 	if err != nil {
 		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
@@ -40,7 +44,7 @@ func (s *Server) ListUnderStore(
 		if err != nil {
 			return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
 		}
-		if e.Unmappable != "" {
+		if e.Unmappable != "" || ufs.IsRepositoryName(e.Name) {
 			// Skip entries whose names are not valid in the namespace; the master reports those.
 			continue
 		}
