@@ -182,6 +182,8 @@ const (
 	// TableGateway maps kind ‖ key -> a gateway's record, and 0 ‖ kind -> the number of such
 	// records.
 	TableGateway Table = 'G'
+	// TableSnapshot maps a directory's path ‖ 0 ‖ name -> proto.DatasetSnapshot.
+	TableSnapshot Table = 'S'
 )
 
 // Reader reads the applied state. Its methods are safe for concurrent use with each other and with

@@ -18,6 +18,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/sessions"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // Service serves caching clients during one leadership epoch. It is safe for concurrent use.
@@ -235,6 +236,7 @@ func (s *Service) GrantNames(
 	}
 
 	names, count := new(dfs.NameFilter), 0
+	names.Add(dfs.HashName(snapshot.DirName)) // It can exist without being listed.
 	err = r.List(dir.ID, "", func(n *inodestore.Inode) bool {
 		names.Add(dfs.HashName(n.Name))
 		count++

@@ -77,6 +77,10 @@ func (e *Evaluator) planAtomic(r *Request, id dfs.InodeID, open openWrite, lengt
 		return c, err
 	}
 
+	if err := e.snapshots.checkWritable(e.view, what, p); err != nil {
+		return c, err
+	}
+
 	var err error
 	c.target, err = e.findTarget(r, p, op)
 	if err != nil {

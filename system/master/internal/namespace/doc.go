@@ -36,6 +36,7 @@
 //   - Further tables hold file locks, access times, hard links, sessions, under-store mounts, and
 //     each directory's times and number of subdirectories.
 //   - Each directory's usage record has the totals of its tree and its quota (usage.go).
+//   - Each dataset snapshot has one record, and no inodes (snapshots.go).
 //   - Intents record the under-store operations that have been started but not finished.
 //
 // A transaction that changes an inode updates its records too, through reindex, relocate or drop.

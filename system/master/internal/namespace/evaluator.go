@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -74,6 +75,10 @@ type Evaluator struct {
 	usages    usageCache
 	hasQuotas bool // a directory may have a quota
 	watches   []*Watch
+	snapshots *SnapshotTable // including the proposed changes
+	// lastGrants has, by ID, a time after the last grant of each dataset snapshot that is being
+	// removed.
+	lastGrants map[uint64]time.Time
 	// queueStarts has a lower bound of the keys of each queue, or nil if it is empty; see
 	// QueueStart.
 	queueStarts map[inodestore.Table][]byte
@@ -108,6 +113,13 @@ func NewEvaluator(h host.Host, m *StateMachine, j journal.Journal, onFatal func(
 			dirs: map[dfs.InodeID]*cachedUsage{}, written: map[cachelease.Dentry]*inodestore.Inode{},
 		},
 		queueStarts: map[inodestore.Table][]byte{inodestore.TableTTL: {}, inodestore.TablePurgeQueue: {}},
+		snapshots:   m.Snapshots(), lastGrants: map[uint64]time.Time{},
+	}
+
+	for _, s := range e.snapshots.All() {
+		if s.Removing {
+			e.noteLastGrant(s)
+		}
 	}
 
 	err := m.store.Records(inodestore.TableQuota, nil, nil, func(_, _ []byte) bool {
@@ -241,6 +253,8 @@ type Request struct {
 
 	watch *Watch // the Watch of the listing that makes this request, which ignores the request's effects
 	bytes int    // the space that the transaction needs in the batch, if that is known
+
+	addsSnapshot bool // the paths of the request may be virtual
 }
 
 // onlyIf checks r.OnlyIf.
@@ -323,6 +337,12 @@ func (e *Evaluator) evaluateAndUnlock(r *Request, paths []dfs.Path, f func(t *tx
 
 	if r.Lock == nil && len(r.Resolutions) > 0 {
 		if err := e.checkResolutions(*r); err != nil {
+			return nil, err
+		}
+	}
+
+	if r.Lock == nil && r.Sequence != 0 && !r.addsSnapshot {
+		if err := e.snapshots.checkWritable(e.view, "change", paths...); err != nil {
 			return nil, err
 		}
 	}
@@ -510,8 +530,11 @@ func (t *txn) commit(r Request) *Proposal {
 
 	for i := range t.effects {
 		e.view.note(&t.effects[i], b.sequence)
-		if t.effects[i].table == inodestore.TableLock {
+		switch t.effects[i].table {
+		case inodestore.TableLock:
 			e.locks.note(&t.effects[i])
+		case inodestore.TableSnapshot:
+			e.snapshots = e.snapshots.after(&t.effects[i])
 		}
 	}
 

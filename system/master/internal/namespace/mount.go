@@ -83,6 +83,10 @@ func (e *Evaluator) checkMountPoint(dir *inodestore.Inode, p dfs.Path) error {
 		return dfs.Errorf(dfs.AlreadyExists, "mount", string(p), "a store is being mounted here: unmount it first")
 	}
 
+	if err := e.snapshots.CheckMovable("mount", p); err != nil {
+		return err
+	}
+
 	full, err := e.view.hasChildren(dir.ID)
 	if err == nil && full {
 		err = dfs.Errorf(dfs.NotEmpty, "mount", string(p),
@@ -111,6 +115,10 @@ func (e *Evaluator) Unmount(ctx context.Context, r Request, p dfs.Path) (Outcome
 		if below := e.m.Mounts().Below(p); len(below) > 0 {
 			return dfs.Errorf(dfs.NotEmpty, what, string(p), "the mount at %s is below it: unmount that first",
 				below[0].Path)
+		}
+
+		if err := e.snapshots.CheckMovable(what, p); err != nil {
+			return err
 		}
 
 		f, err := lookup(e.view, &r, p)
@@ -201,6 +209,10 @@ func (e *Evaluator) UpdateMount(ctx context.Context, r Request, old, updated *mo
 // swapMountPoints exchanges two mount points. It deletes both inodes before it writes either,
 // because they take each other's keys.
 func (t *txn) swapMountPoints(r *Request, a, b dfs.Path, what string) error {
+	if err := t.e.snapshots.CheckMovable(what, a, b); err != nil {
+		return err
+	}
+
 	var points [2]inodestore.Inode
 	for i, p := range []dfs.Path{a, b} {
 		if p.IsRoot() {

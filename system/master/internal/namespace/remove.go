@@ -138,6 +138,9 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 	if err == nil {
 		err = checkUnlink(r, f.parent, file, what, p)
 	}
+	if err == nil && f.inode.IsDir() {
+		err = e.snapshots.CheckMovable(what, p)
+	}
 	if err == nil && op.Prune {
 		err = e.checkPrune(f.inode, p)
 	}

@@ -256,6 +256,12 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 		return plan, dst.mustExist(what, to)
 	}
 
+	if src.inode.IsDir() && from != to {
+		if err := e.snapshots.CheckMovable(what, from, to); err != nil {
+			return plan, err
+		}
+	}
+
 	plan.parent = dst.deepest
 	if dst.inode != nil {
 		plan.parent = dst.parent

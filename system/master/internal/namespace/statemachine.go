@@ -27,6 +27,7 @@ type StateMachine struct {
 	mu              sync.RWMutex
 	sessions        *sessionTable
 	mounts          atomic.Pointer[mounttable.Table]
+	snapshots       atomic.Pointer[SnapshotTable]
 	security        atomic.Pointer[SecurityRecords]
 	securityChanged bool // the current call of Apply has changed those records
 	epoch           uint64
@@ -99,7 +100,7 @@ func (m *StateMachine) reload() error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(m.reloadSecurity(), m.reloadMounts())
+	return errors.Join(m.reloadSecurity(), m.reloadMounts(), m.reloadSnapshots())
 }
 
 // reloadMounts rebuilds the mount table and publishes it atomically.
@@ -331,6 +332,9 @@ func (m *StateMachine) applyEffects(b inodestore.Batch, effects []effect) (mount
 		m.securityChanged = m.securityChanged || (e.table == inodestore.TableGateway && isSecurityRecord(e.key))
 		if e.table == inodestore.TableSession {
 			m.observeSession(b, e)
+		}
+		if e.table == inodestore.TableSnapshot {
+			m.snapshots.Store(m.Snapshots().after(e))
 		}
 	}
 	return mountsChanged

@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // This file is the only place that interprets symbolic links. It turns a path into one without
@@ -74,17 +75,20 @@ func (r Resolution) Equal(other Resolution) bool {
 // ResolveSymlinks answers q from the applied state. req needs search permission on every directory
 // on the way, which must stay within its scope. It fails only if it cannot follow a link, and
 // leaves all other errors to the lookup of the result. Call it inside View.
-func ResolveSymlinks(r inodestore.Reader, req *Request, q PathQuery) (Resolution, error) {
-	return resolveSymlinks(r, req, q)
+func (m *StateMachine) ResolveSymlinks(r inodestore.Reader, req *Request, q PathQuery) (Resolution, error) {
+	return resolveSymlinks(r, m.Snapshots(), req, q)
 }
 
-func resolveSymlinks(t tree, r *Request, q PathQuery) (Resolution, error) {
+func resolveSymlinks(t tree, snapshots *SnapshotTable, r *Request, q PathQuery) (Resolution, error) {
 	root, err := t.Child(0, "")
 	if err != nil || root == nil {
 		return Resolution{Query: q, Path: q.Path}, err
 	}
 
-	w := resolver{tree: t, req: r, path: dfs.Root, inodes: []*inodestore.Inode{root}, out: Resolution{Query: q}}
+	w := resolver{
+		tree: t, snapshots: snapshots, req: r,
+		path: dfs.Root, inodes: []*inodestore.Inode{root}, out: Resolution{Query: q},
+	}
 	text, err := w.run(q)
 	if err == nil {
 		w.out.Path, err = dfs.ParsePath(text)
@@ -94,13 +98,14 @@ func resolveSymlinks(t tree, r *Request, q PathQuery) (Resolution, error) {
 
 // resolver is one resolution in progress.
 type resolver struct {
-	tree   tree
-	req    *Request
-	path   dfs.Path            // the current position
-	inodes []*inodestore.Inode // the inodes from the root to path
-	links  int                 // counts toward maxSymlinks
-	names  int                 // counts toward maxTargetNames
-	out    Resolution
+	tree      tree
+	snapshots *SnapshotTable
+	req       *Request
+	path      dfs.Path            // the current position
+	inodes    []*inodestore.Inode // the inodes from the root to path
+	links     int                 // counts toward maxSymlinks
+	names     int                 // counts toward maxTargetNames
+	out       Resolution
 }
 
 func (w *resolver) current() *inodestore.Inode { return w.inodes[len(w.inodes)-1] }
@@ -158,6 +163,10 @@ func (w *resolver) enter(name string) error {
 	case ".":
 		return nil
 	case "..":
+		if w.snapshots.Containing(w.path.Parent()) != nil { // The current entry may be a link.
+			return dfs.Errorf(dfs.InvalidArgument, op, string(w.path),
+				`a link's target has ".." within a dataset snapshot: give it a direct path`)
+		}
 		w.leave()
 		return nil
 	}
@@ -171,7 +180,7 @@ func (w *resolver) enter(name string) error {
 		return scope.Refusal(op, string(p))
 	}
 
-	n, err := w.tree.Child(dir.ID, name)
+	n, err := w.child(p)
 	if err == nil && n != nil && linkedFile(n) != 0 {
 		n, err = inodeByID(w.tree, w.tree.Record, linkedFile(n))
 	}
@@ -187,13 +196,34 @@ func (w *resolver) enter(name string) error {
 	return nil
 }
 
+// child returns the entry p of the current directory, or nil. Only its manifest knows the entries
+// of a dataset snapshot, so every virtual path counts as a directory, which has no ID.
+func (w *resolver) child(p dfs.Path) (*inodestore.Inode, error) {
+	dir := w.current()
+	if w.snapshots.IsVirtual(p) {
+		return &inodestore.Inode{Name: p.Name(), Type: dfs.TypeDirectory, Mode: 0o555, Owner: dir.Owner}, nil
+	}
+
+	if dir.ID == 0 { // The other names in a virtual directory are those of the real one.
+		var err error
+		dir, err = w.tree.Child(w.inodes[len(w.inodes)-2].ID, snapshot.DirName)
+		if err != nil || dir == nil {
+			return nil, err
+		}
+		if err := checkAccess(w.req, dir, permExecute, "look up", w.path); err != nil {
+			return nil, err
+		}
+	}
+	return w.tree.Child(dir.ID, p.Name())
+}
+
 // leave moves to the parent directory, and records that the result depends on the entry that it
 // leaves. The root is its own parent.
 func (w *resolver) leave() {
 	if w.path.IsRoot() {
 		return
 	}
-	if !slices.ContainsFunc(w.out.Via, w.path.Contains) {
+	if w.current().ID != 0 && !slices.ContainsFunc(w.out.Via, w.path.Contains) {
 		w.out.Via = append(w.out.Via, w.path)
 	}
 
@@ -297,7 +327,7 @@ func (e *Evaluator) CheckResolutions(r Request) error {
 // checkResolutions is CheckResolutions for a caller that holds e.mu.
 func (e *Evaluator) checkResolutions(r Request) error {
 	for _, before := range r.Resolutions {
-		if now, err := resolveSymlinks(e.view, &r, before.Query); err != nil || !now.Equal(before) {
+		if now, err := resolveSymlinks(e.view, e.snapshots, &r, before.Query); err != nil || !now.Equal(before) {
 			return ErrResolveAgain
 		}
 	}

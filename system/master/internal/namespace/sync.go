@@ -172,14 +172,15 @@ func (t *txn) syncIncomplete(parent, n *inodestore.Inode, entry SyncEntry, dir d
 }
 
 // syncGoneDirectory handles a directory that the under store no longer has. The caller has already
-// removed its persisted contents. If entries remain, or the directory outlives its store, it stays
-// and becomes NotPersisted.
+// removed its persisted contents. If entries remain, a dataset snapshot depends on it, or it
+// outlives its store, it stays and becomes NotPersisted.
 func (t *txn) syncGoneDirectory(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Path) (bool, error) {
 	if len(t.e.m.Mounts().Below(dir.Join(entry.Name))) > 0 {
 		return false, nil
 	}
 
 	stays, err := t.e.view.hasChildren(n.ID)
+	stays = stays || t.e.snapshots.dependingOn(dir.Join(n.Name)) != nil
 	if err == nil && !stays && entry.Gone {
 		stays, err = t.outlivesStore(n, dir.Join(n.Name))
 	}

@@ -69,7 +69,8 @@ func describe(op *proto.Operation) string {
 	switch m := specOf(op).message(op).(type) {
 	case interface{ GetSource() string }:
 		return "from " + m.GetSource()
-	case *proto.SetAttribute, *proto.SetQuota, *proto.SetShare, *proto.AbandonFile:
+	case *proto.SetAttribute, *proto.SetQuota, *proto.SetShare, *proto.AbandonFile,
+		*proto.AddSnapshot, *proto.SetSnapshotAccess, *proto.RemoveSnapshot:
 		return security.Describe(m)
 	case *proto.Remove:
 		if m.Recursive {

@@ -119,7 +119,8 @@ func (b *batch) dispatch(i int) {
 		b.Coherence.Table.AddName(hint.Filter, dfs.NameHash(hint.Name))
 	}
 	contested, _ := b.contestedName(&b.req, s, op)
-	if !s.blocks && contested == "" && len(b.entrySyncs(b.req, s, op)) == 0 && b.runInline(i, s) {
+	blocks := s.blocks || b.nearSnapshot(s, op)
+	if !blocks && contested == "" && len(b.entrySyncs(b.req, s, op)) == 0 && b.runInline(i, s) {
 		return
 	}
 

@@ -156,6 +156,13 @@ func (x *Executor) replayOrRun(
 	}
 
 	r.Operation = op
+	c := x.background()
+	if r.Lock == nil && x.nearSnapshot(s, op) {
+		if res, err := c.runInSnapshot(ctx, r, s, op); res != nil || err != nil {
+			return res, err
+		}
+	}
+
 	if err := x.syncEntries(ctx, r, s, op); err != nil {
 		return nil, err
 	}
@@ -167,7 +174,6 @@ func (x *Executor) replayOrRun(
 		r.Resolutions = nil
 	}
 
-	c := x.background()
 	return c.retryOnRelink(ctx, func() (*proto.Result, error) {
 		r := r
 		resolved, file := x.resolvePrimary(&r, s, op)
@@ -187,7 +193,10 @@ func (x *Executor) replay(
 	if err := p.Wait(ctx); err != nil {
 		return nil, err
 	}
-	return x.background().statusReply(namespace.Outcome{}, s.path(op))(p), nil
+
+	res := x.background().statusReply(namespace.Outcome{}, s.path(op))(p)
+	res.Snapshots = x.recordOf(r, op)
+	return res, nil
 }
 
 // Running returns the number of blocking client mutations in progress.

@@ -50,6 +50,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // maxBlocking limits the operations that wait for one under store at a time.
@@ -110,7 +111,8 @@ func (x *Executor) Recover(ctx context.Context) error {
 }
 
 // Stat returns the status of a path, checking the permissions of the given user. It first syncs the
-// path with the under store if the last sync is older than interval. It follows no links.
+// path with the under store if the last sync is older than interval. It follows no links. For any
+// path in a dataset snapshot, it returns the status of the snapshot's root.
 func (x *Executor) Stat(
 	ctx context.Context, path string, who *proto.Identity, interval time.Duration,
 ) (*dfs.FileStatus, error) {
@@ -119,6 +121,10 @@ func (x *Executor) Stat(
 	res := x.Execute(ctx, *x.RequestFor(who), proto.Consistency_LINEARIZABLE, ops)[0]
 	if err := rpc.ErrorFromProto(res.Error); err != nil {
 		return nil, err
+	}
+
+	if grant := res.SnapshotGrant; grant != nil {
+		res.Status = snapshot.RootStatus(grant.Snapshot)
 	}
 	return rpc.StatusFromProto(res.Status), nil
 }

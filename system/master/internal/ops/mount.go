@@ -229,11 +229,11 @@ func unmount(
 	}
 
 	// Check first, so that a refused unmount makes no other operation fail.
-	if err := cmp.Or(checkNoRenames(c, p), checkNothingLost(ctx, c, p, op)); err != nil {
+	err := cmp.Or(c.State.Snapshots().CheckMovable("unmount", p), checkNoRenames(c, p), checkNothingLost(ctx, c, p, op))
+	if err != nil {
 		return nil, err
 	}
 
-	var err error
 	r.Lock, err = c.Evaluator.BreakLocks(ctx, p)
 	if err != nil {
 		return nil, err

@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // view is the context in which read handlers run. It is valid only inside one call of
@@ -56,7 +57,7 @@ func (v *view) read(op *proto.Operation) *proto.Result {
 	}
 
 	s := specOf(op)
-	res, err := s.read(v, op)
+	res, err := v.serve(s, op)
 	if s.mayHaveMetSymlink(op, res, err) {
 		if r := v.resolve(s, op); r.linked() {
 			res = v.readResolved(s, r)
@@ -96,7 +97,9 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 		}
 	}
 
-	wantsLease := op.StreamId != 0 && v.sync == nil
+	// No invalidation announces that a dataset snapshot has taken one of these names.
+	mayBecomeVirtual := p.Name() == snapshot.DirName || p.Parent().Name() == snapshot.DirName
+	wantsLease := op.StreamId != 0 && v.sync == nil && !mayBecomeVirtual
 	if wantsLease && op.Filter != 0 && dfs.IsKind(err, dfs.NotFound) && v.inScope(p.Parent()) {
 		res := errorResult(err)
 		v.leader.Coherence.GrantNames(v.reader, v.req, op, p, res)

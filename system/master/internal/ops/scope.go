@@ -3,6 +3,7 @@ package ops
 import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // This file enforces dfs.Scope. Comparing paths is enough, because an operation is checked again
@@ -23,12 +24,15 @@ func (s *spec) withinScope(scope dfs.Scope, op *proto.Operation) bool {
 		return true
 	case *proto.ListStatus, *proto.ListLocks, *proto.GetUsage, *proto.LoadProperties:
 		return is(scope.Contains, path)
+	case *proto.ListSnapshots:
+		named := dfs.CheckName(m.Name) == nil
+		return is(scope.Contains, path) || (named && is(scope.Contains, path+"/"+snapshot.DirName+"/"+m.Name))
 	case *proto.Load:
 		return is(scope.Contains, path) && (m.Inventory == "" || is(scope.Contains, m.Inventory))
 	case *proto.LocateBlocks, *proto.LockFile: // The first lock on a file needs its path.
 		return path == "" || is(scope.Contains, path)
 	case *proto.CreateFile, *proto.MakeDirectory, *proto.Rename, *proto.LinkFile, *proto.Remove,
-		*proto.SetAttribute, *proto.SetXattr, *proto.SetTags, *proto.Free, *proto.Persist:
+		*proto.SetAttribute, *proto.SetXattr, *proto.SetTags, *proto.Free, *proto.Persist, *proto.SetSnapshotAccess:
 		return is(scope.Writable, path) && is(scope.Writable, s.entry(op))
 
 	// These need an open write in a session of the same scope.

@@ -112,7 +112,7 @@ func (v *view) resolve(s *spec, op *proto.Operation) resolved {
 			continue // The handler reports it.
 		}
 
-		path, err := namespace.ResolveSymlinks(v.reader, v.req, s.queryOf(op, p))
+		path, err := v.state.ResolveSymlinks(v.reader, v.req, s.queryOf(op, p))
 		out.paths = append(out.paths, path)
 		if err != nil {
 			out.err = err
@@ -146,7 +146,7 @@ func (s *spec) purposeOf(op *proto.Operation) proto.Purpose {
 	case s.mutate == nil:
 		return op.GetGetStatus().GetPurpose()
 	case set != nil && (set.Mode != nil || set.Owner != nil || set.Group != nil),
-		xattr == dfs.ACLXattr, xattr == dfs.DefaultACLXattr:
+		xattr == dfs.ACLXattr, xattr == dfs.DefaultACLXattr, op.GetSetSnapshotAccess() != nil:
 		return proto.Purpose_PURPOSE_CHANGE_PERMISSIONS
 	}
 	return proto.Purpose_PURPOSE_CHANGE
@@ -176,7 +176,7 @@ func (s *spec) mayHaveMetSymlink(op *proto.Operation, res *proto.Result, err err
 	if err != nil {
 		return errors.Is(err, namespace.ErrSymlink) && s.followsSymlinks(op)
 	}
-	unknown := res.Status == nil && res.Error == nil
+	unknown := res.Status == nil && res.Error == nil && res.SnapshotGrant == nil
 	return (unknown || res.Status.GetType() == proto.FileType_FILE_TYPE_SYMLINK) && s.followsLast(op)
 }
 
@@ -204,7 +204,7 @@ func (v *view) readResolved(s *spec, r resolved) *proto.Result {
 	var res *proto.Result
 	err := r.err
 	if err == nil {
-		res, err = s.read(v, r.op)
+		res, err = v.serve(s, r.op)
 	}
 	if err != nil {
 		res = errorResult(err)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -14,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // This file has the rule of freshness, which all operations on existing entries follow:
@@ -103,7 +105,8 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 
 	switch {
 	case understore.IsAbsent(err) && rel != "":
-		want.RecheckAbsence = !f.override && !f.trustListing && !dfs.NeverSyncs(q.Interval)
+		trusted := f.override || f.trustListing || dfs.NeverSyncs(q.Interval)
+		want.RecheckAbsence = !trusted || (mount.POSIX && v.mayBeUnlisted(p))
 		known = dfs.IsKind(err, dfs.NotDirectory) || v.absenceKnown(p)
 	case dfs.IsKind(err, dfs.PermissionDenied) && mount.POSIX:
 		// The mode of a directory may have changed in the store.
@@ -160,6 +163,18 @@ func (v *view) validity(q metasync.Query, interval time.Duration) metasync.Valid
 		return metasync.Forever
 	}
 	return metasync.Validity{}
+}
+
+// mayBeUnlisted reports whether the first missing name in p is .snapshot, which some NFS servers
+// omit from their listings.
+func (v *view) mayBeUnlisted(p dfs.Path) bool {
+	if !strings.Contains(string(p), snapshot.DirName) {
+		return false
+	}
+
+	_, _, missing, err := v.state.PeekLocked(p)
+	names := p.Components()
+	return err == nil && missing > 0 && names[len(names)-missing] == snapshot.DirName
 }
 
 // absenceKnown reports whether p's deepest existing ancestor has been listed completely.

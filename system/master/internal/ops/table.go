@@ -78,6 +78,14 @@ func operations() []spec {
 			needsSpace: true},
 		{handler: mutation((*op).GetRevokeCredential, revokeCredential), roles: issuers, audit: administers},
 
+		{handler: read((*op).GetListSnapshots, listSnapshots), roles: clients, symlinks: followDirs},
+		{handler: mutation((*op).GetAddSnapshot, addSnapshot), roles: security.Worker, audit: mutates,
+			needsSpace: true, blocks: true},
+		{handler: pathMutation((*op).GetSetSnapshotAccess, setSnapshotAccess), roles: clients, audit: mutates,
+			blocks: true, symlinks: followDirs},
+		{handler: pathMutation((*op).GetRemoveSnapshot, removeSnapshot), roles: security.Worker, audit: mutates,
+			blocks: true},
+
 		{handler: pathMutation((*op).GetMount, mountStore), roles: managers, audit: administers,
 			blocks: true, detached: always},
 		{handler: pathMutation((*op).GetUnmount, unmount), roles: managers, audit: administers,
@@ -248,6 +256,8 @@ func (h *handler) path(op *proto.Operation) string {
 		return m.GetPath()
 	case interface{ GetTarget() string }:
 		return m.GetTarget()
+	case *proto.AddSnapshot:
+		return m.Snapshot.GetDirectory()
 	}
 	return ""
 }

@@ -24,6 +24,12 @@ func (c *call) withLock(
 	if err := c.Evaluator.CheckResolutions(r); err != nil {
 		return nil, err
 	}
+
+	if r.Sequence != 0 { // A dataset snapshot may have been added since the request was checked.
+		if err := c.Evaluator.CheckOutsideSnapshots("change", paths...); err != nil {
+			return nil, err
+		}
+	}
 	return f(r)
 }
 

@@ -1,0 +1,274 @@
+package ops
+
+import (
+	"cmp"
+	"slices"
+
+	protobuf "google.golang.org/protobuf/proto"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/internal/coherence"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/understore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/snapshot"
+)
+
+// This file serves reads of dataset snapshots, and of the virtual directory DIR/.snapshot. They use
+// the namespace as it is, and get no cache lease. Only a listing of the virtual directory asks the
+// under store, which may have a real directory with that name.
+
+const (
+	opOpenSnapshot  = "open dataset snapshot"
+	opListSnapshots = "list dataset snapshots"
+
+	permList = namespace.PermRead | namespace.PermSearch
+	// snapshotPage is the number of records that one ListSnapshots returns at most.
+	snapshotPage = 1000
+)
+
+// serve runs the handler of the read op, unless its path is virtual.
+func (v *view) serve(s *spec, op *proto.Operation) (*proto.Result, error) {
+	table := v.state.Snapshots()
+	text := cmp.Or(snapshot.PathOf(op), op.GetListLocks().GetPath())
+	if !table.MayConcern(text) || op.GetGetStatus().GetInode() != 0 {
+		return s.read(v, op)
+	}
+
+	p, err := dfs.ParsePath(text)
+	if err != nil {
+		return nil, err
+	}
+
+	if record := table.Containing(p); record != nil {
+		return v.grant(record, op, p)
+	}
+	if table.IsVirtualDirectory(p) {
+		return v.readVirtualDirectory(op, p)
+	}
+	return s.read(v, op)
+}
+
+// grant answers a read of the path p in s.
+func (v *view) grant(s *proto.DatasetSnapshot, op *proto.Operation, p dfs.Path) (*proto.Result, error) {
+	dir := dfs.Path(s.Directory)
+	v.reveals = coherence.Read{Path: s.Directory}
+	if _, err := namespace.Directory(v.reader, v.req, dir, namespace.PermSearch, opOpenSnapshot); err != nil {
+		return nil, err
+	}
+	if s.Removing {
+		return nil, namespace.ErrNoSnapshot(opOpenSnapshot, dir, s.Name)
+	}
+
+	denied := namespace.CheckSnapshotReader(v.req, s)
+	switch {
+	case denied != nil && op.GetGetStatus() != nil && p == snapshot.Root(s):
+		return &proto.Result{Status: v.rootStatus(s)}, nil
+	case denied != nil:
+		return nil, denied
+	case op.GetListLocks() != nil:
+		return &proto.Result{}, nil
+	}
+
+	return &proto.Result{SnapshotGrant: &proto.SnapshotGrant{
+		Snapshot: s, Token: v.req.Signer().Snapshot(s.Source), LeaseNs: int64(snapshot.Lease),
+	}}, nil
+}
+
+func (v *view) rootStatus(s *proto.DatasetSnapshot) *proto.FileStatus {
+	status := snapshot.RootStatus(s)
+	status.Unreadable = namespace.CheckSnapshotReader(v.req, s) != nil
+	return status
+}
+
+// readVirtualDirectory answers a read of DIR/.snapshot, which needs the permissions that the same
+// read of DIR's entries would.
+func (v *view) readVirtualDirectory(op *proto.Operation, p dfs.Path) (*proto.Result, error) {
+	perm := uint32(permList)
+	if op.GetGetStatus() != nil {
+		perm = namespace.PermSearch
+	}
+
+	v.reveals = coherence.Read{Path: string(p.Parent())}
+	dir, err := namespace.Directory(v.reader, v.req, p.Parent(), perm, opListSnapshots)
+	if err != nil {
+		return nil, err
+	}
+
+	status := &proto.FileStatus{
+		Id: uint64(snapshot.DeriveKey(0, uint64(dir.ID), snapshot.DirName).Inode), Path: string(p),
+		Type: proto.FileType_FILE_TYPE_DIRECTORY, Mode: 0o555, Owner: dir.Owner, Group: dir.Group,
+		Completed: true, Persist: proto.PersistState_PERSIST_STATE_PERSISTED,
+		Unreadable: !namespace.MayRead(v.req, dir) || !v.inScope(p),
+	}
+	for _, s := range v.state.Snapshots().Of(p.Parent()) {
+		status.ModTime = max(status.ModTime, s.Created)
+	}
+
+	switch {
+	case op.GetGetStatus() != nil:
+		return &proto.Result{Status: status}, nil
+	case op.GetListStatus() != nil:
+		return v.listVirtualDirectory(op.GetListStatus(), status)
+	case op.GetGetUsage() != nil:
+		return v.virtualUsage(status)
+	}
+	return &proto.Result{}, nil // It has neither blocks nor locks.
+}
+
+// lacksRealDirectory reports whether a read of the real DIR/.snapshot has failed only because there
+// is none for the caller.
+func lacksRealDirectory(err error) bool {
+	return understore.IsAbsent(err) || dfs.IsKind(err, dfs.PermissionDenied)
+}
+
+// virtualUsage returns the totals of the entries that the caller can read in a virtual directory.
+func (v *view) virtualUsage(status *proto.FileStatus) (*proto.Result, error) {
+	p := dfs.Path(status.Path)
+	u, err := v.usage(p)
+	if err != nil && !lacksRealDirectory(err) {
+		return nil, err
+	}
+	if !u.GetDirectory() {
+		u = &proto.Usage{Path: status.Path, Directory: true}
+	}
+
+	u.Inode = status.Id
+	for _, s := range v.state.Snapshots().Of(p.Parent()) {
+		if !s.Removing && namespace.CheckSnapshotReader(v.req, s) == nil {
+			u.Files += s.Source.Root.Files
+			u.Directories += s.Source.Root.Directories + 1
+			u.Bytes += s.Source.Root.Bytes
+		}
+	}
+	return &proto.Result{Usage: []*proto.Usage{u}}, nil
+}
+
+// listVirtualDirectory merges a page of the real directory with the snapshots in its range.
+func (v *view) listVirtualDirectory(op *proto.ListStatus, status *proto.FileStatus) (*proto.Result, error) {
+	res, err := listStatus(v, op)
+	if err != nil && !lacksRealDirectory(err) {
+		return nil, err
+	}
+	if err != nil && v.sync != nil {
+		v.sync.optional = true // Snapshots can be listed during an outage.
+	}
+	if res.GetStatus().GetType() != proto.FileType_FILE_TYPE_DIRECTORY {
+		res = &proto.Result{}
+	}
+
+	table := v.state.Snapshots()
+	res.Status = status
+	res.Entries = slices.DeleteFunc(slices.Clone(res.Entries), func(e *proto.FileStatus) bool {
+		return table.Containing(dfs.Path(e.Path)) != nil
+	})
+	for _, s := range table.Of(dfs.Path(status.Path).Parent()) {
+		if !s.Removing && s.Name > op.StartAfter && (res.NextToken == "" || s.Name <= res.NextToken) {
+			res.Entries = append(res.Entries, v.rootStatus(s))
+		}
+	}
+
+	slices.SortFunc(res.Entries, func(a, b *proto.FileStatus) int { return cmp.Compare(a.Path, b.Path) })
+	trimPage(res, cmp.Or(max(int(op.Limit), 0), namespace.DefaultListEntries))
+	return res, nil
+}
+
+// trimPage cuts a listing to limit entries, and to the bytes of one page.
+func trimPage(res *proto.Result, limit int) {
+	bytes := 0
+	for i, e := range res.Entries {
+		if i == limit || bytes >= rpc.MaxListBytes {
+			res.NextToken = dfs.Path(res.Entries[i-1].Path).Name()
+			res.Entries = res.Entries[:i]
+			return
+		}
+		bytes += e.SizeVT()
+	}
+}
+
+// listSnapshots implements proto.ListSnapshots.
+func listSnapshots(v *view, op *proto.ListSnapshots) (*proto.Result, error) {
+	p, err := dfs.ParsePath(op.Path)
+	if err != nil {
+		return nil, err
+	}
+
+	perm := uint32(permList)
+	if op.Name != "" {
+		perm = namespace.PermSearch
+	}
+	if _, err := namespace.Directory(v.reader, v.req, p, perm, opListSnapshots); err != nil {
+		v.checkFreshness(p, nil, err, freshness{})
+		return nil, err
+	}
+
+	if op.Name == "" {
+		return v.readSnapshotPage(p, op)
+	}
+
+	s := v.state.Snapshots().Get(p, op.Name)
+	if s == nil {
+		return nil, namespace.ErrNoSnapshot(opOpenSnapshot, p, op.Name)
+	}
+	return &proto.Result{Snapshots: []*proto.DatasetSnapshot{recordFor(v.req, s)}}, nil
+}
+
+func (v *view) readSnapshotPage(p dfs.Path, op *proto.ListSnapshots) (_ *proto.Result, err error) {
+	var after dfs.Path
+	if op.StartAfter != "" {
+		after, err = dfs.ParsePath(op.StartAfter)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	res := &proto.Result{}
+	bytes := 0
+	listable := map[dfs.Path]bool{p: true}
+	for _, s := range v.state.Snapshots().List(p, op.Recursive, after) {
+		if n := len(res.Snapshots); n == snapshotPage || bytes >= rpc.MaxListBytes {
+			res.NextToken = string(snapshot.Root(res.Snapshots[n-1]))
+			break
+		}
+
+		if err := v.findListable(listable, dfs.Path(s.Directory)); err != nil {
+			return nil, err
+		}
+		if listable[dfs.Path(s.Directory)] {
+			res.Snapshots = append(res.Snapshots, recordFor(v.req, s))
+			bytes += s.SizeVT()
+		}
+	}
+	return res, nil
+}
+
+// findListable records whether the caller's recursive listing would reach the entries of dir.
+// listable has the directory at which that listing starts.
+func (v *view) findListable(listable map[dfs.Path]bool, dir dfs.Path) error {
+	if _, known := listable[dir]; known {
+		return nil
+	}
+	if err := v.findListable(listable, dir.Parent()); err != nil {
+		return err
+	}
+
+	_, err := namespace.Directory(v.reader, v.req, dir, permList, opListSnapshots)
+	listable[dir] = err == nil && listable[dir.Parent()]
+	if dfs.IsKind(err, dfs.PermissionDenied) {
+		return nil
+	}
+	return err
+}
+
+// recordFor returns s as r may see it.
+func recordFor(r *namespace.Request, s *proto.DatasetSnapshot) *proto.DatasetSnapshot {
+	if namespace.CheckSnapshotReader(r, s) == nil {
+		return s
+	}
+
+	s = protobuf.CloneOf(s)
+	s.Source = nil
+	s.Pinned = nil
+	return s
+}
