@@ -136,7 +136,7 @@ func (x *ReadManifestResponse) GetProofs() []byte {
 type ResolveRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Grant         *SnapshotGrant         `protobuf:"bytes,1,opt,name=grant,proto3" json:"grant,omitempty"`
-	Operation     *Operation             `protobuf:"bytes,2,opt,name=operation,proto3" json:"operation,omitempty"` // GetStatus, ListStatus, GetUsage or RouteRead
+	Operations    []*Operation           `protobuf:"bytes,2,rep,name=operations,proto3" json:"operations,omitempty"` // at most 256 of GetStatus, ListStatus, GetUsage and RouteRead
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -178,9 +178,55 @@ func (x *ResolveRequest) GetGrant() *SnapshotGrant {
 	return nil
 }
 
-func (x *ResolveRequest) GetOperation() *Operation {
+func (x *ResolveRequest) GetOperations() []*Operation {
 	if x != nil {
-		return x.Operation
+		return x.Operations
+	}
+	return nil
+}
+
+type ResolveResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In request order. The list is cut short, but not empty, if it is large. An error that another
+	// attempt could avoid fails the whole call instead.
+	Results       []*Result `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResolveResponse) Reset() {
+	*x = ResolveResponse{}
+	mi := &file_snapshots_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResolveResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResolveResponse) ProtoMessage() {}
+
+func (x *ResolveResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshots_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResolveResponse.ProtoReflect.Descriptor instead.
+func (*ResolveResponse) Descriptor() ([]byte, []int) {
+	return file_snapshots_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ResolveResponse) GetResults() []*Result {
+	if x != nil {
+		return x.Results
 	}
 	return nil
 }
@@ -197,13 +243,17 @@ const file_snapshots_proto_rawDesc = "" +
 	"\x05token\x18\x03 \x01(\fR\x05token\"B\n" +
 	"\x14ReadManifestResponse\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x16\n" +
-	"\x06proofs\x18\x02 \x01(\fR\x06proofs\"v\n" +
+	"\x06proofs\x18\x02 \x01(\fR\x06proofs\"x\n" +
 	"\x0eResolveRequest\x12/\n" +
-	"\x05grant\x18\x01 \x01(\v2\x19.forebay.v1.SnapshotGrantR\x05grant\x123\n" +
-	"\toperation\x18\x02 \x01(\v2\x15.forebay.v1.OperationR\toperation2\xa0\x01\n" +
+	"\x05grant\x18\x01 \x01(\v2\x19.forebay.v1.SnapshotGrantR\x05grant\x125\n" +
+	"\n" +
+	"operations\x18\x02 \x03(\v2\x15.forebay.v1.OperationR\n" +
+	"operations\"?\n" +
+	"\x0fResolveResponse\x12,\n" +
+	"\aresults\x18\x01 \x03(\v2\x12.forebay.v1.ResultR\aresults2\xa9\x01\n" +
 	"\x10DatasetSnapshots\x12Q\n" +
-	"\fReadManifest\x12\x1f.forebay.v1.ReadManifestRequest\x1a .forebay.v1.ReadManifestResponse\x129\n" +
-	"\aResolve\x12\x1a.forebay.v1.ResolveRequest\x1a\x12.forebay.v1.ResultB=\n" +
+	"\fReadManifest\x12\x1f.forebay.v1.ReadManifestRequest\x1a .forebay.v1.ReadManifestResponse\x12B\n" +
+	"\aResolve\x12\x1a.forebay.v1.ResolveRequest\x1a\x1b.forebay.v1.ResolveResponseB=\n" +
 	"\x10io.forebay.protoP\x01Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
@@ -218,31 +268,33 @@ func file_snapshots_proto_rawDescGZIP() []byte {
 	return file_snapshots_proto_rawDescData
 }
 
-var file_snapshots_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_snapshots_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_snapshots_proto_goTypes = []any{
 	(*ReadManifestRequest)(nil),  // 0: forebay.v1.ReadManifestRequest
 	(*ReadManifestResponse)(nil), // 1: forebay.v1.ReadManifestResponse
 	(*ResolveRequest)(nil),       // 2: forebay.v1.ResolveRequest
-	(*SnapshotSource)(nil),       // 3: forebay.v1.SnapshotSource
-	(*ManifestRef)(nil),          // 4: forebay.v1.ManifestRef
-	(*SnapshotGrant)(nil),        // 5: forebay.v1.SnapshotGrant
-	(*Operation)(nil),            // 6: forebay.v1.Operation
-	(*Result)(nil),               // 7: forebay.v1.Result
+	(*ResolveResponse)(nil),      // 3: forebay.v1.ResolveResponse
+	(*SnapshotSource)(nil),       // 4: forebay.v1.SnapshotSource
+	(*ManifestRef)(nil),          // 5: forebay.v1.ManifestRef
+	(*SnapshotGrant)(nil),        // 6: forebay.v1.SnapshotGrant
+	(*Operation)(nil),            // 7: forebay.v1.Operation
+	(*Result)(nil),               // 8: forebay.v1.Result
 }
 var file_snapshots_proto_depIdxs = []int32{
-	3, // 0: forebay.v1.ReadManifestRequest.source:type_name -> forebay.v1.SnapshotSource
-	4, // 1: forebay.v1.ReadManifestRequest.chunk:type_name -> forebay.v1.ManifestRef
-	5, // 2: forebay.v1.ResolveRequest.grant:type_name -> forebay.v1.SnapshotGrant
-	6, // 3: forebay.v1.ResolveRequest.operation:type_name -> forebay.v1.Operation
-	0, // 4: forebay.v1.DatasetSnapshots.ReadManifest:input_type -> forebay.v1.ReadManifestRequest
-	2, // 5: forebay.v1.DatasetSnapshots.Resolve:input_type -> forebay.v1.ResolveRequest
-	1, // 6: forebay.v1.DatasetSnapshots.ReadManifest:output_type -> forebay.v1.ReadManifestResponse
-	7, // 7: forebay.v1.DatasetSnapshots.Resolve:output_type -> forebay.v1.Result
-	6, // [6:8] is the sub-list for method output_type
-	4, // [4:6] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	4, // 0: forebay.v1.ReadManifestRequest.source:type_name -> forebay.v1.SnapshotSource
+	5, // 1: forebay.v1.ReadManifestRequest.chunk:type_name -> forebay.v1.ManifestRef
+	6, // 2: forebay.v1.ResolveRequest.grant:type_name -> forebay.v1.SnapshotGrant
+	7, // 3: forebay.v1.ResolveRequest.operations:type_name -> forebay.v1.Operation
+	8, // 4: forebay.v1.ResolveResponse.results:type_name -> forebay.v1.Result
+	0, // 5: forebay.v1.DatasetSnapshots.ReadManifest:input_type -> forebay.v1.ReadManifestRequest
+	2, // 6: forebay.v1.DatasetSnapshots.Resolve:input_type -> forebay.v1.ResolveRequest
+	1, // 7: forebay.v1.DatasetSnapshots.ReadManifest:output_type -> forebay.v1.ReadManifestResponse
+	3, // 8: forebay.v1.DatasetSnapshots.Resolve:output_type -> forebay.v1.ResolveResponse
+	7, // [7:9] is the sub-list for method output_type
+	5, // [5:7] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_snapshots_proto_init() }
@@ -258,7 +310,7 @@ func file_snapshots_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_snapshots_proto_rawDesc), len(file_snapshots_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -31,8 +31,8 @@ const (
 type DatasetSnapshotsClient interface {
 	// ReadManifest returns a chunk of a manifest, from the cache or the under store.
 	ReadManifest(ctx context.Context, in *ReadManifestRequest, opts ...grpc.CallOption) (*ReadManifestResponse, error)
-	// Resolve executes a read in a snapshot, for the clients that do not decode manifests.
-	Resolve(ctx context.Context, in *ResolveRequest, opts ...grpc.CallOption) (*Result, error)
+	// Resolve executes reads in a snapshot, for the clients that do not decode manifests.
+	Resolve(ctx context.Context, in *ResolveRequest, opts ...grpc.CallOption) (*ResolveResponse, error)
 }
 
 type datasetSnapshotsClient struct {
@@ -53,9 +53,9 @@ func (c *datasetSnapshotsClient) ReadManifest(ctx context.Context, in *ReadManif
 	return out, nil
 }
 
-func (c *datasetSnapshotsClient) Resolve(ctx context.Context, in *ResolveRequest, opts ...grpc.CallOption) (*Result, error) {
+func (c *datasetSnapshotsClient) Resolve(ctx context.Context, in *ResolveRequest, opts ...grpc.CallOption) (*ResolveResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(Result)
+	out := new(ResolveResponse)
 	err := c.cc.Invoke(ctx, DatasetSnapshots_Resolve_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
@@ -71,8 +71,8 @@ func (c *datasetSnapshotsClient) Resolve(ctx context.Context, in *ResolveRequest
 type DatasetSnapshotsServer interface {
 	// ReadManifest returns a chunk of a manifest, from the cache or the under store.
 	ReadManifest(context.Context, *ReadManifestRequest) (*ReadManifestResponse, error)
-	// Resolve executes a read in a snapshot, for the clients that do not decode manifests.
-	Resolve(context.Context, *ResolveRequest) (*Result, error)
+	// Resolve executes reads in a snapshot, for the clients that do not decode manifests.
+	Resolve(context.Context, *ResolveRequest) (*ResolveResponse, error)
 	mustEmbedUnimplementedDatasetSnapshotsServer()
 }
 
@@ -86,7 +86,7 @@ type UnimplementedDatasetSnapshotsServer struct{}
 func (UnimplementedDatasetSnapshotsServer) ReadManifest(context.Context, *ReadManifestRequest) (*ReadManifestResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReadManifest not implemented")
 }
-func (UnimplementedDatasetSnapshotsServer) Resolve(context.Context, *ResolveRequest) (*Result, error) {
+func (UnimplementedDatasetSnapshotsServer) Resolve(context.Context, *ResolveRequest) (*ResolveResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Resolve not implemented")
 }
 func (UnimplementedDatasetSnapshotsServer) mustEmbedUnimplementedDatasetSnapshotsServer() {}

@@ -68,7 +68,7 @@ func proveRecords(prover security.Prover, source *proto.SnapshotSource, chunk *m
 }
 
 // Resolve implements proto.DatasetSnapshotsServer.
-func (s *snapshotService) Resolve(ctx context.Context, q *proto.ResolveRequest) (*proto.Result, error) {
+func (s *snapshotService) Resolve(ctx context.Context, q *proto.ResolveRequest) (*proto.ResolveResponse, error) {
 	const op = "resolve in dataset snapshot"
 	if s.w.c.Resolve == nil {
 		return nil, rpc.ToStatus(dfs.Errorf(dfs.UnsupportedFeature, op, "", "this worker has no client"))

@@ -68,7 +68,7 @@ type Config struct {
 	ReadRemote func(ctx context.Context, ref *proto.FileRef, offset, length int64) (io.ReadCloser, error)
 	// Resolve implements the Resolve RPC, with manifest chunks from all workers. If it is nil, the
 	// Java and Python clients cannot read dataset snapshots.
-	Resolve func(context.Context, *proto.ResolveRequest) (*proto.Result, error)
+	Resolve func(context.Context, *proto.ResolveRequest) (*proto.ResolveResponse, error)
 	// Pin records which cluster this process belongs to. The client that implements ReadRemote must
 	// share it, so that the client and the worker use the same cluster.
 	Pin *rpc.ClusterPin

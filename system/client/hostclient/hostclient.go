@@ -65,6 +65,6 @@ func WithJournalPosition(ctx context.Context, last *atomic.Uint64) context.Conte
 }
 
 // SnapshotResolver returns an implementation of worker.Config.Resolve. c needs the role worker.
-func SnapshotResolver(c *client.Client) func(context.Context, *proto.ResolveRequest) (*proto.Result, error) {
+func SnapshotResolver(c *client.Client) func(context.Context, *proto.ResolveRequest) (*proto.ResolveResponse, error) {
 	return parts.Of(c).Snapshots.Resolve
 }

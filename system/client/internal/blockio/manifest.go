@@ -68,8 +68,8 @@ func (c *Client) readManifestFrom(
 	return chunk, nil
 }
 
-// maxRouteBlocks limits the blocks of one Route. A reader asks again for later ones.
-const maxRouteBlocks = 1024
+// maxRouteBlocks limits the blocks of one Route, as the protocol specifies for RouteRead.
+const maxRouteBlocks = 16384
 
 // Route returns what the Java and Python clients need to read some blocks of a persisted file.
 func (c *Client) Route(ctx context.Context, s *dfs.FileStatus, first, count uint32) (*pb.Route, error) {

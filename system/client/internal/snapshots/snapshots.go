@@ -15,7 +15,6 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/flow"
 	pb "github.com/forebay/forebay/system/proto"
-	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/snapshot"
 )
@@ -148,30 +147,4 @@ func idOf(r *snapshot.Reader) uint64 { return r.Grant.Snapshot.Source.Id }
 
 func errRemoved(f *pb.FileRef) error {
 	return dfs.Errorf(dfs.Stale, "read", f.GetSnapshot().GetPath(), "its dataset snapshot has been removed")
-}
-
-// Resolve implements the Resolve RPC, for a worker that has verified the request's grant.
-func (r *Resolver) Resolve(ctx context.Context, q *pb.ResolveRequest) (*pb.Result, error) {
-	reader, err := snapshot.NewReader(q.Grant, r.chunks.load)
-	if err != nil {
-		return nil, err
-	}
-
-	op := q.Operation
-	blocks := &pb.RouteRead{Count: op.GetGetStatus().GetRoute()}
-	if open := op.GetRouteRead(); open != nil {
-		if open.File.GetSnapshot().GetId() != idOf(reader) {
-			return nil, errRemoved(open.File)
-		}
-		op = statusOf(open.File.GetSnapshot().GetPath())
-		blocks = open
-	}
-
-	result, err := r.readIn(ctx, reader, op, snapshot.PathOf(op))
-	if err != nil || blocks.Count == 0 || result.Status.Type != pb.FileType_FILE_TYPE_FILE {
-		return result, err
-	}
-
-	result.Route, err = r.own.Route(ctx, rpc.StatusFromProto(result.Status), blocks.First, blocks.Count)
-	return result, err
 }

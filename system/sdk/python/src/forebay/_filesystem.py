@@ -288,7 +288,7 @@ class ForebayFileSystem(AsyncFileSystem):
         path, infos = self._strip_protocol(path), []
         request = pb.ListStatus(path=self._path(path), sync_override=refresh, **self._invalidations.limits(self._path(path)))
         while True:
-            page = await self._client.masters.read(list_status=request, no_follow=not follow_links)
+            page = await self._client.reader.namespace.read(list_status=request, no_follow=not follow_links)
             for status in page.entries:
                 name = path
                 if page.status.type == pb.FILE_TYPE_DIRECTORY:

@@ -13,6 +13,7 @@ import google_crc32c
 from forebay._errors import TRANSIENT, ForebayError, make_error
 from forebay._invalidations import Invalidations
 from forebay._masters import Masters, Retry
+from forebay._namespace import Namespace
 from forebay._proto import Message, pb
 
 #: The kinds after which another worker, or a new route, may succeed.
@@ -65,6 +66,7 @@ class Reader:
     def __init__(self, masters: Masters, invalidations: Invalidations) -> None:
         self._invalidations = invalidations
         self._masters, self._transport = masters, masters.transport
+        self.namespace = Namespace(masters)
         self._failed: dict[str, float] = {}
 
     def order(self, addresses: Sequence[str]) -> list[str]:
@@ -86,14 +88,14 @@ class Reader:
         """
         request = self._lookup(path, route, sync, follow)
         request.purpose = pb.PURPOSE_CHANGE if to_change else pb.PURPOSE_READ
-        return await self._masters.read(get_status=request)
+        return await self.namespace.read(get_status=request)
 
     async def stat_many(self, paths: Sequence[str], route: int = 0, sync: bool = False) -> list[Message | ForebayError]:
         """Is like stat, with one request for every thousand paths."""
         results = []
         for start in range(0, len(paths), _LOOKUPS_AT_ONCE):
             some = paths[start : start + _LOOKUPS_AT_ONCE]
-            results += await self._masters.read_many([pb.Operation(get_status=self._lookup(one, route, sync)) for one in some])
+            results += await self.namespace.read_many([pb.Operation(get_status=self._lookup(one, route, sync)) for one in some])
         return results
 
     async def open(self, path: str, to_change: bool = False) -> OpenFile:
@@ -136,7 +138,7 @@ class Reader:
         while True:
             if not file.workers.get(index):
                 request = pb.RouteRead(file=file.ref, first=index, count=_ROUTE_BLOCKS)
-                file.follow((await self._masters.read(route_read=request)).route)
+                file.follow((await self.namespace.read(route_read=request)).route)
             for address in self.order(file.workers[index]):
                 try:
                     async with self._transport.call(address, "Data/Read", pb.ReadRequest, pb.ReadResponse) as stream:

@@ -125,7 +125,8 @@ class Transport:
         self, address: str, method: str, request: type, response: type, timeout: float | None = None
     ) -> AsyncIterator[Stream[Message, Message]]:
         """Opens a call to a method such as "Data/Read". All failures become ForebayError."""
-        in_use, channel = self._in_use, self._channel(address, "worker" if method.startswith("Data/") else "master")
+        role = "worker" if method.startswith(("Data/", "DatasetSnapshots/")) else "master"
+        in_use, channel = self._in_use, self._channel(address, role)
         headers = {"forebay-cluster": self.cluster, "authorization": in_use[1] and f"Bearer {in_use[1]}"}
         channel.calls += 1
         try:

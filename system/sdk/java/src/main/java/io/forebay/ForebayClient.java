@@ -40,6 +40,7 @@ public final class ForebayClient implements Closeable {
   private static final int APPEND_ATTEMPTS = 3;
 
   final Masters masters;
+  final Namespace namespace;
   final Options options;
   final Set<FileOutput> writes = ConcurrentHashMap.newKeySet(); // those that have not ended
 
@@ -47,12 +48,13 @@ public final class ForebayClient implements Closeable {
   public ForebayClient(Options options) throws IOException {
     this.options = options;
     masters = new Masters(options);
+    namespace = new Namespace(masters);
   }
 
   /** Executes GetStatus, and has the master follow all symbolic links. */
   Result lookup(String path, int route, boolean sync) throws IOException {
     GetStatus.Builder get = GetStatus.newBuilder().setPath(path).setRoute(route).setSyncOverride(sync).setFollow(true);
-    return masters.read(Operation.newBuilder().setGetStatus(get));
+    return namespace.read(Operation.newBuilder().setGetStatus(get));
   }
 
   /** Returns the status of a file or directory, following symbolic links. */
@@ -73,7 +75,7 @@ public final class ForebayClient implements Closeable {
   private Optional<FileStatus> find(String path, boolean follow) throws IOException {
     GetStatus.Builder get = GetStatus.newBuilder().setPath(path).setFollow(follow);
     try {
-      return Optional.of(masters.read(Operation.newBuilder().setGetStatus(get)).getStatus());
+      return Optional.of(namespace.read(Operation.newBuilder().setGetStatus(get)).getStatus());
     } catch (IOException e) {
       if (ForebayException.leadsNowhere(e)) {
         return Optional.empty();
@@ -91,7 +93,7 @@ public final class ForebayClient implements Closeable {
   public List<BlockInfo> blocks(String path, long offset, long length) throws IOException {
     List<BlockInfo> blocks = new ArrayList<>();
     GetStatus.Builder get = GetStatus.newBuilder().setPath(path).setRoute(MAX_ROUTE_BLOCKS).setLocations(true).setFollow(true);
-    Route route = masters.read(Operation.newBuilder().setGetStatus(get)).getRoute();
+    Route route = namespace.read(Operation.newBuilder().setGetStatus(get)).getRoute();
     while (route.getBlocksCount() > 0) {
       for (BlockRoute one : route.getBlocksList()) {
         BlockInfo block = new BlockInfo(route.getFile(), one);
@@ -109,7 +111,7 @@ public final class ForebayClient implements Closeable {
 
   Route route(FileRef file, int first, int count) throws IOException {
     RouteRead.Builder request = RouteRead.newBuilder().setFile(file).setFirst(first).setCount(count);
-    return masters.read(Operation.newBuilder().setRouteRead(request)).getRoute();
+    return namespace.read(Operation.newBuilder().setRouteRead(request)).getRoute();
   }
 
   /** Opens the current version of a file for reading. */
@@ -137,7 +139,7 @@ public final class ForebayClient implements Closeable {
   public FileOutput append(String path) throws IOException {
     GetStatus.Builder get = GetStatus.newBuilder().setPath(path).setRoute(ROUTE_BLOCKS).setFollow(true).setPurpose(Purpose.PURPOSE_CHANGE);
     for (int attempt = 1; ; attempt++) {
-      try (FileInput base = new FileInput(this, masters.read(Operation.newBuilder().setGetStatus(get)))) {
+      try (FileInput base = new FileInput(this, namespace.read(Operation.newBuilder().setGetStatus(get)))) {
         CreateFile.Builder request = CreateFile.newBuilder().setPath(base.status.getPath()).setOverwrite(true)
             .setIfInode(base.status.getId()).setIfVersion(base.status.getVersion()).setNoTakeover(true);
         return new FileOutput(this, request, base);
@@ -199,7 +201,7 @@ public final class ForebayClient implements Closeable {
    * fails, it returns the known totals, unless they lack a directory's entries.
    */
   public TreeUsage usage(String path) throws IOException {
-    return TreeUsage.of(masters, lookup(path, 0, false).getStatus().getPath());
+    return TreeUsage.of(this, lookup(path, 0, false).getStatus().getPath());
   }
 
   /** Returns the directories to which this user's files can be moved instead of being removed. */

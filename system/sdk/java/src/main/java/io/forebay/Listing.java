@@ -29,7 +29,7 @@ public final class Listing {
   }
 
   private void fetch() throws IOException {
-    page = client.masters.read(Operation.newBuilder().setListStatus(request));
+    page = client.namespace.read(Operation.newBuilder().setListStatus(request));
     position = 0;
   }
 

@@ -16,21 +16,21 @@ public final class TreeUsage {
   }
 
   /** Implements {@link ForebayClient#usage}. */
-  static TreeUsage of(Masters masters, String path) throws IOException {
+  static TreeUsage of(ForebayClient client, String path) throws IOException {
     Operation.Builder get = Operation.newBuilder().setGetUsage(GetUsage.newBuilder().setPath(path));
-    Usage usage = masters.read(get).getUsage(0);
+    Usage usage = client.namespace.read(get).getUsage(0);
     if (usage.getUnloaded() == 0 && !usage.getStale()) {
       return new TreeUsage(usage);
     }
 
     IOException failure = null;
     try {
-      load(masters, path);
+      load(client.masters, path);
     } catch (IOException e) {
       failure = e;
     }
 
-    usage = masters.read(get).getUsage(0);
+    usage = client.namespace.read(get).getUsage(0);
     if (failure != null && usage.getUnloaded() > 0) {
       throw failure;
     }
