@@ -52,7 +52,7 @@ type WalkFunc func(path string, status *dfs.FileStatus, err error) error
 // It follows root if that is a symbolic link to a directory, but no link below root. The paths that
 // it passes to visit begin with root, whereas those in the statuses have no links.
 //
-// The walk is not a snapshot. A directory that disappears before it is listed is treated as empty.
+// The walk is not atomic. A directory that disappears before it is listed is treated as empty.
 func (c *Client) WalkDir(ctx context.Context, root string, visit WalkFunc, opts ...ListOption) error {
 	opts = append(slices.Clip(opts), WithinWalk(c.p.View.Conn.Host.Now()))
 	status, err := c.p.View.Stat(ctx, clean(root), statOptions(opts))

@@ -44,6 +44,8 @@ func TestTokenCoversEveryField(t *testing.T) {
 			m.Clear(field)
 		} else if field.Kind() == protoreflect.BoolKind {
 			m.Set(field, protoreflect.ValueOfBool(true))
+		} else {
+			m.Mutable(field)
 		}
 
 		harmless := field.Name() == "pinned" // The leader corrects it when the worker reports the block.
