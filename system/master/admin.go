@@ -131,8 +131,8 @@ func (m *Master) rootProblems() []string {
 	return nil
 }
 
-// Checkpoint implements proto.AdminServer. Each master takes its own snapshots, so a follower
-// accepts the request too. The response has the index of the newest snapshot.
+// Checkpoint implements proto.AdminServer. Each master takes its own Raft snapshots, so a follower
+// accepts the request too. The response has the index of the newest one.
 func (m *Master) Checkpoint(ctx context.Context, _ *proto.CheckpointRequest) (*proto.CheckpointResponse, error) {
 	index, err := m.journal.Snapshot(ctx)
 	if err != nil {

@@ -88,7 +88,7 @@ func (f *Follower) Execute(
 			for _, op := range some {
 				results = append(results, f.read(v, op))
 			}
-			// A snapshot from the leader may have brought a cluster version that this build does
+			// A Raft snapshot from the leader may have brought a cluster version that this build does
 			// not support.
 			return namespace.CheckVersion(f.state.Version())
 		})

@@ -31,7 +31,7 @@ func backupCommand(con *console.Console, dialer *connection.Dialer, h host.Host)
 	cmd := &cobra.Command{
 		Use: "backup FILE|URI", Short: "Back up the masters' metadata to a file or an under store",
 		Args: cobra.ExactArgs(1),
-		Long: `Save a consistent snapshot of the namespace, mounts and attributes while the cluster keeps
+		Long: `Save a consistent copy of the namespace, mounts and attributes while the cluster keeps
 running. File contents are not included. 'forebay admin restore' creates a new cluster from
 the backup.`,
 		Example: "  forebay admin backup /backup/forebay-$(date +%F).backup\n" +
