@@ -151,7 +151,7 @@ test-race-short: $(BIN)/gotestsum ## Like test-race, for the master, the worker 
 	  $(RACE) -tags pebblegozstd,e2e -run "$$(.ci/concurrent $(CONCURRENT))" -skip "$$(.ci/tagged e2e tests fuse)" $(CONCURRENT:%=./%/...) || code=1; \
 	  ! grep -rh '' $(RACES) && exit $$code
 
-INTEGRATION := $(addprefix test-,python s3 programs minio ufs webhdfs rest web java spark trino security metrics \
+INTEGRATION := $(addprefix test-,python s3 programs minio snapshots ufs webhdfs rest web java spark trino security metrics \
   csi chart packages vm pjdfstest peers)
 
 test-integration: ## Run all suites below. Each installs what it can, and fails if something is missing.
@@ -199,6 +199,10 @@ WITH_MINIO = $(if $(FOREBAY_MINIO),,$(INSTALL)/conda $(BIN)/stores/minio minio-s
 
 test-minio: ## Test the S3 driver against MinIO. Needs micromamba, or a server binary in FOREBAY_MINIO.
 	$(WITH_MINIO) $(SUITE) -run MinIO ./system/ufs/s3 ./system/gateway ./cmd/forebay/cli
+
+test-snapshots: ## Read dataset snapshots of a changed MinIO bucket through every interface. Needs /dev/fuse, micromamba, Maven and Python.
+	$(INSTALL)/sdk $(BIN)/sdk snapshots
+	$(WITH_MINIO) FOREBAY_SDKS=$(BIN)/sdk $(SUITE) ./system/sdk -run TestDatasetSnapshots
 
 test-ufs: ## Test each driver against a server: HDFS, Swift, MinIO, Azurite and fake-gcs-server. Needs root to install Swift.
 	$(INSTALL)/stores $(BIN)/stores

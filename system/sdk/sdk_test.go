@@ -155,37 +155,59 @@ func (f *fixture) control(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (f *fixture) fetched(ctx context.Context, w io.Writer) error {
+	totals, err := f.counters(ctx, "worker")
+	if err != nil {
+		return err
+	}
+
+	_, err = fmt.Fprintf(w, "%.0f %.0f", totals["store_requests"], totals["worker_fetched_bytes"])
+	return err
+}
+
+// counters returns the sum of each counter over its labels and over the servers of a role.
+func (f *fixture) counters(ctx context.Context, role string) (map[string]float64, error) {
 	totals := map[string]float64{}
-	for _, worker := range f.cluster.Nodes("worker") {
-		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+worker.HTTP+"/metrics", nil)
+	for _, server := range f.cluster.Nodes(role) {
+		text, err := httpGet(ctx, "http://"+server.HTTP+"/metrics", "")
 		if err != nil {
-			return err
+			return nil, err
 		}
 
-		response, err := http.DefaultClient.Do(request)
-		if err != nil {
-			return err
-		}
-
-		text, err := io.ReadAll(response.Body)
-		if err := errors.Join(err, response.Body.Close()); err != nil {
-			return err
-		}
-
-		for _, sample := range workerSample.FindAllStringSubmatch(string(text), -1) {
+		for _, sample := range counterSample.FindAllStringSubmatch(string(text), -1) {
 			value, err := strconv.ParseFloat(sample[2], 64)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			totals[sample[1]] += value
 		}
 	}
-
-	_, err := fmt.Fprintf(w, "%.0f %.0f", totals["store_requests"], totals["worker_fetched_bytes"])
-	return err
+	return totals, nil
 }
 
-var workerSample = regexp.MustCompile(`(?m)^forebay_(store_requests|worker_fetched_bytes)_total\S* (\S+)$`)
+var counterSample = regexp.MustCompile(`(?m)^forebay_(\w+)_total\S* (\S+)$`)
+
+// httpGet returns the body of a successful response. token may be empty.
+func httpGet(ctx context.Context, url, token string) ([]byte, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return nil, err
+	}
+	if token != "" {
+		request.Header.Set("Authorization", "Bearer "+token)
+	}
+
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+
+	body, err := io.ReadAll(response.Body)
+	if response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s: %s", response.Status, body)
+	}
+	return body, err
+}
 
 func (f *fixture) holders(ctx context.Context, w http.ResponseWriter, path string) error {
 	workers, err := admin.For(f.root).Workers(ctx)
