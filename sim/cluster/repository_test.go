@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/ufstest"
 )
 
 // TestSnapshotRepositoryIsReserved checks that the namespace neither shows, creates nor removes a
@@ -77,4 +78,27 @@ func TestSnapshotRepositoryIsReserved(t *testing.T) {
 			return errors.Join(err, fileErr, chunkErr)
 		})
 	}
+}
+
+// TestBucketVersions checks that the simulated bucket keeps a version until it expires.
+func TestBucketVersions(t *testing.T) {
+	s := newStoppedChange(t, "", true)
+	s.under.KeepVersions()
+	s.step("use versions", func(ctx context.Context) error {
+		under := s.under.On(s.n)
+		e := ufstest.Put(ctx, t, under, "d/f", []byte("old"))
+		v := ufs.ObjectVersion{Path: "d/f", Fingerprint: e.Fingerprint, Size: e.Size}
+		ids, err := ufs.FindVersions(ctx, under, []ufs.ObjectVersion{v})
+		if err := errors.Join(err, under.Rename(ctx, "d", "e", ufs.RenameOptions{})); err != nil {
+			return err
+		}
+
+		v.ID = ids[0]
+		ufstest.CheckVersion(ctx, t, under, v, "old")
+		s.under.ExpireVersions("d")
+		if _, err := ufs.OpenVersion(ctx, under, v.Path, v.ID, 0, 1); !dfs.IsKind(err, dfs.NotFound) {
+			t.Errorf("an expired version: %v", err)
+		}
+		return nil
+	})
 }

@@ -259,3 +259,30 @@ func TestRenameOverWriters(t *testing.T) {
 		}
 	}
 }
+
+// TestLinksIntoRepository checks that a followed link does not lead into a snapshot repository.
+func TestLinksIntoRepository(t *testing.T) {
+	const chunk = ufs.SnapshotRepository + "/chunk"
+	dir := t.TempDir()
+	ufstest.Put(t.Context(), t, open(t, dir), chunk, []byte("private"))
+	must(t, os.Symlink(chunk, filepath.Join(dir, "file")))
+	must(t, os.Symlink(ufs.SnapshotRepository, filepath.Join(dir, "dir")))
+
+	s, err := local.Open(host.NewReal(), dir, local.Options{FollowSymlinks: true})
+	must(t, err)
+	for _, path := range []string{"file", "dir/chunk", chunk} {
+		r, err := s.Open(t.Context(), path, 0, 1)
+		if err == nil {
+			must(t, r.Close())
+		}
+		if (err == nil) != (path == chunk) {
+			t.Errorf("open %s: %v", path, err)
+		}
+	}
+
+	for e, err := range s.List(t.Context(), "dir", "") {
+		if err == nil {
+			t.Errorf("listed %s", e.Name)
+		}
+	}
+}
