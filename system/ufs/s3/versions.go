@@ -3,6 +3,8 @@ package s3
 import (
 	"cmp"
 	"context"
+	"encoding/xml"
+	"errors"
 	"io"
 	"iter"
 	"net/http"
@@ -29,6 +31,10 @@ const nullVersion = "null"
 // VersioningEnabled returns false if MinIO may exclude some keys below prefix from versioning.
 func (b *bucket) VersioningEnabled(ctx context.Context, prefix string) (bool, error) {
 	config, err := b.core.GetBucketVersioning(ctx, b.name)
+	if errors.As(err, new(xml.UnmarshalError)) {
+		return false, nil // The server has taken the request for a listing.
+	}
+
 	switch r := minio.ToErrorResponse(err); r.StatusCode {
 	case http.StatusNotImplemented, http.StatusMethodNotAllowed:
 		return false, nil
