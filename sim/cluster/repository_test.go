@@ -68,6 +68,7 @@ func TestSnapshotRepositoryIsReserved(t *testing.T) {
 					t.Errorf("remove: %v", err)
 				}
 			}
+
 			if err := c.Rename(ctx, "/m/d", "/m/top/only"); !dfs.IsKind(err, dfs.NotEmpty) {
 				t.Errorf("replace: %v", err)
 			}
@@ -84,6 +85,7 @@ func TestSnapshotRepositoryIsReserved(t *testing.T) {
 func TestBucketVersions(t *testing.T) {
 	s := newStoppedChange(t, "", true)
 	s.under.KeepVersions()
+
 	s.step("use versions", func(ctx context.Context) error {
 		under := s.under.On(s.n)
 		e := ufstest.Put(ctx, t, under, "d/f", []byte("old"))

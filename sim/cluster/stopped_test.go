@@ -94,6 +94,8 @@ func (s *stoppedChange) start() {
 	case "recovery":
 		s.c.Recover()
 		s.restart(0)
+	case "failover": // The next leader does continue the change.
+		s.restart(0)
 	case "outage":
 		s.waitAnHour()
 		s.restart(0)
@@ -215,7 +217,7 @@ func TestStoppedFileStaysPrivate(t *testing.T) {
 		s.put("g")
 		s.start()
 		s.want("d/f", "ann 600 [kept]")
-		s.want("g", "ann 600 []")
+		s.want("g", "root 600 []")
 	})
 
 	onStoppedChange(t, "source overwritten", true, allStopCauses, func(s *stoppedChange) {
@@ -224,7 +226,7 @@ func TestStoppedFileStaysPrivate(t *testing.T) {
 		s.put("d/f")
 		s.start()
 		s.want("d/f", "ann 600 []")
-		s.want("g", "ann 600 [kept]")
+		s.want("g", "root 600 [kept]")
 	})
 
 	onStoppedChange(t, "written", true, allStopCauses, func(s *stoppedChange) {
@@ -287,7 +289,13 @@ func TestStoppedRenameWithNewFingerprints(t *testing.T) {
 			s.move(from, "e")
 			s.put(result)
 			s.start()
-			s.want(result, "ann 600 [kept]")
+
+			if from == "d" {
+				s.want("e", "root 700 []")
+				s.want(result, "ann 600 [kept]")
+			} else {
+				s.want(result, "root 600 [kept]")
+			}
 		})
 	}
 }
@@ -334,7 +342,7 @@ func TestStoppedRenameWithLittleEvidence(t *testing.T) {
 			s.start()
 
 			want := "ann 700 []"
-			if loaded == "" && s.cause != "outage" { // After an outage, the leader continues the rename.
+			if loaded == "" {
 				want = "root 700 []"
 			}
 			s.want("e"+loaded, want)
@@ -380,7 +388,7 @@ func TestForbiddenTargetReleasesLock(t *testing.T) {
 // TestUnprovenTargetIsQuarantined checks a target that may be a copy or another program's.
 func TestUnprovenTargetIsQuarantined(t *testing.T) {
 	for name, late := range map[string]bool{"at once": false, "late": true} {
-		onStoppedChange(t, name, true, []string{"restore", "recovery"}, func(s *stoppedChange) {
+		onStoppedChange(t, name, true, append(allStopCauses, "failover"), func(s *stoppedChange) {
 			s.interruptRename("d", "e")
 			s.move("d", "elsewhere")
 			if late {
@@ -393,6 +401,40 @@ func TestUnprovenTargetIsQuarantined(t *testing.T) {
 			s.want("e", "root 700 []")
 			s.want("e/secret", "root 600 []")
 			s.want("e/f", "ann 600 [kept]")
+		})
+	}
+}
+
+// TestRenameNeedsNoQuarantine checks that users keep their access if a rename is proven, or if
+// following it cannot expose another program's objects.
+func TestRenameNeedsNoQuarantine(t *testing.T) {
+	failover := []string{"failover"}
+	onStoppedChange(t, "proven", true, failover, func(s *stoppedChange) {
+		s.interruptRename("d", "e")
+		s.move("d", "e")
+		s.start()
+		s.want("e", "ann 755 []")
+	})
+
+	onStoppedChange(t, "no files", true, failover, func(s *stoppedChange) {
+		s.step("mkdir", func(ctx context.Context) error { return s.under.Mkdir(ctx, "u/sub", ufs.Attributes{}) })
+		s.giveToAnn("u")
+		s.interruptRename("u", "e")
+		s.move("u", "e")
+		s.start()
+		s.want("e", "ann 700 []")
+	})
+
+	for below, want := range map[string]string{"": "ann 600 []", "/x": "ann 700 []"} {
+		onStoppedChange(t, "default access"+below, true, append(allStopCauses, "failover"), func(s *stoppedChange) {
+			s.giveToAnn("d")
+			s.put("d/u" + below)
+			s.want("d/u", want)
+			s.interruptRename("d/u", "d/e")
+			s.move("d/u", "d/e")
+			s.put("d/e" + below)
+			s.start()
+			s.want("d/e", want)
 		})
 	}
 }

@@ -237,6 +237,7 @@ func (r *retry) Rename(ctx context.Context, from, to string, o RenameOptions) er
 	e, statErr := r.Stat(ctx, to)
 	switch {
 	case statErr == nil && o.IsResult(e):
+		o.Presume()
 		return nil
 	case dfs.KindOf(statErr).Retryable():
 		return statErr // NotFound would wrongly imply that no attempt took effect.

@@ -149,6 +149,16 @@ type RenameOptions struct {
 	// it may in a store that renames by copying. It gets the file's old path and both fingerprints.
 	// Calls may be concurrent, and may be made for a rename that then fails.
 	Copied func(path, before, after string)
+	// Presumed, if not nil, is set if the rename succeeds only because the source is gone and
+	// IsResult accepts the target. For a directory, that is no proof.
+	Presumed *bool
+}
+
+// Presume sets *o.Presumed, if the caller has asked for it.
+func (o RenameOptions) Presume() {
+	if o.Presumed != nil {
+		*o.Presumed = true
+	}
 }
 
 // Condition returns what o requires of the target.

@@ -270,6 +270,7 @@ func TestLinksIntoRepository(t *testing.T) {
 
 	s, err := local.Open(host.NewReal(), dir, local.Options{FollowSymlinks: true})
 	must(t, err)
+
 	for _, path := range []string{"file", "dir/chunk", chunk} {
 		r, err := s.Open(t.Context(), path, 0, 1)
 		if err == nil {

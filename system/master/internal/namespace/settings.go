@@ -189,18 +189,34 @@ func (e *Evaluator) ProtectRemains(ctx context.Context, lock *PathLock, p dfs.Pa
 	})
 }
 
-// Quarantine lets only the superuser enter the directory p. Its entries do not change.
+// Quarantined returns a copy of n to which only the superuser has access.
+func Quarantined(n *inodestore.Inode) *inodestore.Inode {
+	mode := uint32(0o600)
+	if n.IsDir() {
+		mode = 0o700
+	}
+
+	after := *n
+	after.Xattr = maps.Clone(n.Xattr)
+	after.Owner, after.Explicit = "root", true
+	chmod(&after, mode)
+	return &after
+}
+
+// HasDefaultAccess reports whether n gives exactly the access that another program's entry would
+// get in the directory parent of an object store. A hard link gives access through another path.
+func HasDefaultAccess(mount *mounttable.Mount, parent, n *inodestore.Inode) bool {
+	return !IsLinked(n) && samePermissions(n, Discovered(mount, parent, ufs.Entry{Dir: n.IsDir()}))
+}
+
+// Quarantine gives only the superuser access to p. The entries of a directory do not change.
 func (e *Evaluator) Quarantine(ctx context.Context, lock *PathLock, p dfs.Path) error {
 	return e.withEntry(ctx, lock, p, func(t *txn, f found) error {
 		if f.inode == nil {
 			return nil
 		}
 
-		n := *f.inode
-		n.Xattr = maps.Clone(n.Xattr)
-		n.Owner, n.Explicit = "root", true
-		chmod(&n, 0o700)
-		t.putInode(&n)
+		t.putInode(Quarantined(f.inode))
 		return nil
 	})
 }

@@ -356,6 +356,7 @@ func moveInStore(ctx context.Context, c *call, source *inodestore.Inode, from, t
 	o.Source = ufs.Entry{Dir: source.IsDir(), Fingerprint: source.Fingerprint, Size: source.Length}
 	err = src.Store.Rename(ctx, src.Rel, rel, o)
 	if err != nil && !errors.Is(err, ufs.ErrRenameUnfinished) && renamedDespite(ctx, err, src, rel, source, o) {
+		o.Presume()
 		return nil
 	}
 
@@ -454,6 +455,7 @@ func renameUnpersisted(
 	err := src.Store.Rename(ctx, src.Rel, rel, o)
 	if understore.IsAbsent(err) ||
 		(err != nil && !errors.Is(err, ufs.ErrRenameUnfinished) && renamedDespite(ctx, err, src, rel, source, o)) {
+		o.Presume()
 		return nil
 	}
 	return dfs.Wrap(err, "rename in the under store", string(from))

@@ -112,12 +112,13 @@ func finishRename(
 ) (*proto.Result, error) {
 	defer c.renames.setError(rename.From, nil)
 	copies := &copiedFiles{c: c, rename: rename}
+	presumed := false
 	var storeErr error
 	for pause := renameBackoffMin; ; pause = min(2*pause, renameBackoffMax) {
 		_, storeErr = c.Stores.Locate(c.Ctx, rename.From)
 		if storeErr == nil {
 			storeErr = moveInStore(c.Ctx, c, source, rename.From, rename.To,
-				ufs.RenameOptions{NoReplace: rename.NoReplace, Resume: resume, Copied: copies.add})
+				ufs.RenameOptions{NoReplace: rename.NoReplace, Resume: resume, Copied: copies.add, Presumed: &presumed})
 
 			// An attempt that has not reached the store has not undone the earlier ones.
 			unfinished := errors.Is(storeErr, ufs.ErrRenameUnfinished) || (resume && ufs.IsOutage(storeErr))
@@ -139,6 +140,9 @@ func finishRename(
 
 	if resume && errors.Is(storeErr, errStoreDiffers) {
 		storeErr = classifyRefusal(c, r.Lock, rename, storeErr)
+	}
+	if resume && presumed && storeErr == nil && len(copies.changes) == 0 {
+		storeErr = quarantineUnlessProven(c, r.Lock, rename)
 	}
 	if err := c.Ctx.Err(); err != nil {
 		return nil, err
@@ -182,6 +186,23 @@ func finishRename(
 	remains := []namespace.SyncEntry{{Entry: ufs.Entry{Name: rename.From.Name(), Dir: true}}}
 	_, err = c.Evaluator.SyncChildren(c.Ctx, r.Lock, rename.From.Parent(), remains, false, c.Blocks.FreeFile)
 	return nil, errors.Join(storeErr, err)
+}
+
+// quarantineUnlessProven examines a resumed rename whose source is gone, and of which the store has
+// no record. Either an earlier attempt has finished it, or the target is another program's.
+func quarantineUnlessProven(c *call, lock *namespace.PathLock, rename namespace.Rename) error {
+	if !needsProof(c, rename) {
+		return nil
+	}
+
+	found, err := inspectRename(c, lock, rename)
+	if err == nil && (found.proven || !found.targetExists || holdsNoFiles(c, rename.To)) {
+		return nil
+	}
+	if err := c.Ctx.Err(); err != nil {
+		return err // The next leader looks again.
+	}
+	return quarantine(c, lock, rename)
 }
 
 // classifyRefusal returns the error for a resumed rename that the store has refused. A store that

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -14,7 +15,8 @@ import (
 )
 
 // This file finds out what an interrupted rename has done in the under store. A fingerprint proves
-// that a file has moved. Some object stores give copies new ones, so sizes and times count too.
+// that a file has moved. Some object stores give copies new ones, so sizes and times count too,
+// but never give anyone access; see quarantine.
 
 const (
 	// storeClockSkew is how far an object store's clock may be behind the leader's.
@@ -26,7 +28,7 @@ const (
 	sampledPerEnd = 32
 )
 
-// isResultOf reports whether e, which may be nil, is what the rename r has made of the file n.
+// isResultOf reports whether e, which may be nil, seems to be what r has made of the file n.
 func isResultOf(c *call, r namespace.Rename, n *inodestore.Inode, e *ufs.Entry) bool {
 	return isObjectOf(e, n) || (inObjectStore(c, r.From) && mayBeCopyOf(e, n, r) && writtenAtStart(e, r))
 }
@@ -171,6 +173,27 @@ func firstObject(ctx context.Context, c *call, dir dfs.Path) (ufs.Entry, error) 
 		}
 	}
 	return at.Store.Stat(ctx, at.Rel)
+}
+
+// holdsNoFiles reports whether the under store certainly has only directories below dir.
+func holdsNoFiles(c *call, dir dfs.Path) bool {
+	ctx, cancel := c.Host.WithTimeout(c.Ctx, lookupTimeout)
+	defer cancel()
+
+	at, err := c.Stores.Locate(ctx, dir)
+	if err != nil || at.Store == nil {
+		return false
+	}
+
+	listing := ufs.TreeListing{Host: c.Host, Store: at.Store, Dir: at.Rel, Visit: func(page []ufs.Entry) error {
+		for _, e := range page {
+			if !strings.HasSuffix(e.Name, "/") || ufs.InRepository(e.Name) {
+				return errEnough
+			}
+		}
+		return nil
+	}}
+	return listing.Run(ctx, "") == nil
 }
 
 // awaitBothEnds calls storedEntry for the source and the target of a rename. An error is final if

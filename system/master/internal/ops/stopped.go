@@ -132,12 +132,29 @@ func reconcileRename(c *call, r namespace.Request, source *inodestore.Inode, ren
 	return errors.Join(err, c.Evaluator.EndRename(c.Ctx, r.Lock, rename))
 }
 
+// reconcileFileRename gives the source's permissions to the object at the target only if a
+// fingerprint proves that it is the source's, or if it would get them in any case.
 func reconcileFileRename(c *call, r namespace.Request, source *inodestore.Inode, rename namespace.Rename) error {
-	if err := c.Evaluator.ExpectObject(c.Ctx, r.Lock, rename.To, source, source.Length, rename.Began); err != nil {
+	expect := func(like *inodestore.Inode) error {
+		if !namespace.IsPrivate(source) {
+			return nil
+		}
+		return c.Evaluator.ExpectObject(c.Ctx, r.Lock, rename.To, like, source.Length, rename.Began)
+	}
+
+	unproven := source
+	if needsProof(c, rename) {
+		unproven = namespace.Quarantined(source)
+	}
+	if err := expect(unproven); err != nil {
 		return err
 	}
 
 	left, target, err := awaitBothEnds(c, r.Lock, rename.From, rename.To)
+	proven := isObjectOf(target, source)
+	if err == nil && proven {
+		err = expect(source)
+	}
 	if err != nil || isObjectOf(left, source) || !isResultOf(c, rename, source, target) {
 		return err
 	}
@@ -146,6 +163,13 @@ func reconcileFileRename(c *call, r namespace.Request, source *inodestore.Inode,
 		if err := c.Evaluator.ExpectObject(c.Ctx, r.Lock, rename.From, source, left.Size, left.ModTime); err != nil {
 			return err
 		}
+	}
+
+	if !proven {
+		if err := quarantine(c, r.Lock, rename); err != nil {
+			return err
+		}
+		r.Identity = c.SystemRequest().Identity // In a sticky directory, only the owner may rename.
 	}
 
 	defer c.Stores.Resync(c.Ctx, r.Lock, rename.From, rename.To)
@@ -178,15 +202,37 @@ func reconcileDirectoryRename(c *call, r namespace.Request, source *inodestore.I
 	return protectCopies(c, r.Lock, rename.To, rename.From, rename.Began)
 }
 
-// quarantine reserves a directory for the superuser before its unproven rename is followed. The
-// target may be another program's, to which the source's permissions must give no access.
+// needsProof reports whether following r could change the access to another program's objects at
+// its target.
+func needsProof(c *call, r namespace.Rename) bool {
+	mount, _ := c.State.Mounts().Resolve(r.To)
+	target, newParent, missing, err := c.State.Peek(r.To)
+	if err != nil || mount == nil || missing > 1 {
+		return true
+	}
+	if target != nil && !namespace.HasDefaultAccess(mount, newParent, target) {
+		return true
+	}
+
+	differs, err := anyEntry(c.Ctx, c, r.From, func(parent, n *inodestore.Inode) (bool, error) {
+		if n.ID == r.Source {
+			parent = newParent
+		}
+		return !namespace.HasDefaultAccess(mount, parent, n), nil
+	})
+	return differs || err != nil
+}
+
+// quarantine reserves the source of an unproven rename for the superuser before the rename is
+// followed, if it needs proof. The target may be another program's, to which the source's
+// permissions must give no access.
 func quarantine(c *call, lock *namespace.PathLock, r namespace.Rename) error {
 	source, _, _, err := c.State.Peek(r.From)
-	if err != nil || source == nil {
+	if err != nil || source == nil || !needsProof(c, r) {
 		return err
 	}
 
-	c.Log.Warn("only root can enter the target of an unproven rename; check it, and restore its owner and mode",
+	c.Log.Warn("only root can use the target of an unproven rename; check it, and restore its owner and mode",
 		"path", r.To, "owner", source.Owner, "mode", strconv.FormatUint(uint64(source.Mode), 8))
 	return c.Evaluator.Quarantine(c.Ctx, lock, r.From)
 }
