@@ -20,9 +20,8 @@ func (c *Client) Locate(ctx context.Context, name string) ([]dfs.BlockLocation, 
 // It skips files that are not persisted, and pinned files unless force is set. It waits for the
 // workers, but one that does not answer within two seconds drops its copies later.
 func (c *Client) Free(ctx context.Context, name string, recursive, force bool) (int64, error) {
-	return c.counted(ctx, "free", name, &pb.Operation{Kind: &pb.Operation_Free{
-		Free: &pb.Free{Path: name, Recursive: recursive, Force: force},
-	}})
+	result, err := c.p.View.Free(ctx, &pb.Free{Path: name, Recursive: recursive, Force: force})
+	return result.GetFilesAffected(), err
 }
 
 // Persist queues the named file or tree to be written to the under store, and returns the number of

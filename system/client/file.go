@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/client/internal/blockio"
 	"github.com/forebay/forebay/system/client/internal/option"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // File is an open file. All its reads return data of a single version.
@@ -240,7 +241,7 @@ func (c *Client) Copy(ctx context.Context, source, target string, opts ...Create
 		return err
 	}
 
-	opts = append([]CreateOption{WithMode(s.PlainMode())}, opts...)
+	opts = append([]CreateOption{WithMode(snapshot.ModeOfCopy(s))}, opts...)
 	if !properties.IsZero() {
 		opts = append([]CreateOption{WithProperties(properties)}, opts...)
 	}

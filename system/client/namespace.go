@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // Stat returns the status of the named file or directory. Like lstat(2), it follows symbolic links
@@ -63,13 +64,24 @@ func (c *Client) WalkDir(ctx context.Context, root string, visit WalkFunc, opts 
 	if err != nil {
 		err = visit(root, nil, err)
 	} else {
-		err = c.noFollow().walk(ctx, clean(root), status, visit, opts)
+		err = c.noFollow().walk(ctx, clean(root), status, skipSnapshots(status.Path, visit), opts)
 	}
 
 	if errors.Is(err, fs.SkipDir) || errors.Is(err, fs.SkipAll) {
 		return nil
 	}
 	return err
+}
+
+// skipSnapshots keeps a walk from entering dataset snapshots by way of a store's own .snapshot
+// directory, unless the walk starts there.
+func skipSnapshots(root dfs.Path, visit WalkFunc) WalkFunc {
+	return func(name string, s *dfs.FileStatus, err error) error {
+		if err == nil && snapshot.IsRoot(s) && !s.Path.Parent().Contains(root) {
+			return fs.SkipDir
+		}
+		return visit(name, s, err)
+	}
 }
 
 // linkedDirectory returns the directory to which link leads, or else link.
@@ -259,8 +271,7 @@ func (c *Client) SetAttr(ctx context.Context, name string, a Attributes) error {
 	for cursor := []byte(nil); ; {
 		set := session.Attributes(a).Message()
 		set.Path, set.Cursor = name, cursor
-		result, err := c.p.View.Mutate(ctx, "set attributes of", name,
-			&pb.Operation{Kind: &pb.Operation_SetAttribute{SetAttribute: set}}, route)
+		result, err := c.p.View.SetAttribute(ctx, set, route)
 		cursor = result.GetCursor()
 		if err != nil || len(cursor) == 0 {
 			return err

@@ -5,6 +5,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // Kind describes a kind of job. Names are stored in the journal.
@@ -164,7 +165,7 @@ func bytesOf(texts []string) (n int) {
 }
 
 // checkTarget rejects a source and a target that contain each other. The walk would never end,
-// because it would find its own output.
+// because it would find its own output. A dataset snapshot can be copied into its directory.
 func checkTarget(op string, spec *proto.JobSpec) error {
 	source, err := dfs.ParsePath(spec.Paths[0])
 	if err != nil {
@@ -176,15 +177,21 @@ func checkTarget(op string, spec *proto.JobSpec) error {
 		return dfs.Wrap(err, op, spec.Target)
 	}
 
+	restores := spec.Kind == Copy && strings.Contains(string(source), "/"+snapshot.DirName+"/")
 	switch {
 	case source.Contains(target):
 		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target,
 			"the target is inside the source %s: choose one outside it", source)
-	case target.Contains(source):
-		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target,
-			"the source %s is inside the target: choose another target", source)
+	case target.Contains(source) && !restores:
+		return ErrSourceInTarget(op, source, target)
 	}
 	return nil
+}
+
+// ErrSourceInTarget returns the error for a job whose target contains its source.
+func ErrSourceInTarget(op string, source, target dfs.Path) error {
+	return dfs.Errorf(dfs.InvalidArgument, op, string(target),
+		"the source %s is inside the target: choose another target", source)
 }
 
 // finalStep returns the action that follows the last file, or JOB_WORK if there is none.
@@ -204,9 +211,7 @@ func finalStep(spec *proto.JobSpec) proto.JobAction {
 func TargetOf(spec *proto.JobSpec, p dfs.Path) dfs.Path {
 	source, target := dfs.MustPath(spec.Paths[0]), dfs.MustPath(spec.Target)
 	if rel := source.Relative(p); rel != "" {
-		// checkTarget ensures that neither source nor target is "/", so plain concatenation is
-		// safe.
-		return target + "/" + dfs.Path(rel)
+		return target.Join(rel)
 	}
 	return target
 }

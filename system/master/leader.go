@@ -185,6 +185,7 @@ func (m *Master) startBackgroundWork(l *leader) {
 	l.Every("expire-ttls", scanInterval, l.executor.ExpireTTLs)
 	l.Every("check-workers", scanInterval, l.workerCheck())
 	l.Every("maintain-roster", m.cfg.WorkerLostAfter/3, l.blocks.MaintainRoster())
+	l.Every("release-snapshot-pins", scanInterval, l.blocks.ReleaseSnapshotPins)
 	l.Every("shrink-report-filter", filterInterval, l.blocks.ShrinkFilter)
 
 	l.Go("expire-provisional-locations", func() {

@@ -304,10 +304,12 @@ func (x *IdentifyResponse) GetPosition() *HistoryPosition {
 // ReportFilter matches the inode IDs of all files that are pinned or have replication bounds, and
 // some others. An ID matches if ID >> shift is in buckets.
 type ReportFilter struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // changes with the content, within one leadership epoch
-	Shift         uint32                 `protobuf:"varint,2,opt,name=shift,proto3" json:"shift,omitempty"`
-	Buckets       []uint64               `protobuf:"varint,3,rep,packed,name=buckets,proto3" json:"buckets,omitempty"` // ascending; at most 4,096
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Version uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // changes with the content, within one leadership epoch
+	Shift   uint32                 `protobuf:"varint,2,opt,name=shift,proto3" json:"shift,omitempty"`
+	Buckets []uint64               `protobuf:"varint,3,rep,packed,name=buckets,proto3" json:"buckets,omitempty"` // ascending; at most 4,096
+	// The filter for the hashed IDs of dataset snapshots, which would widen the buckets of inodes.
+	Derived       *ReportFilter `protobuf:"bytes,4,opt,name=derived,proto3" json:"derived,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -359,6 +361,13 @@ func (x *ReportFilter) GetShift() uint32 {
 func (x *ReportFilter) GetBuckets() []uint64 {
 	if x != nil {
 		return x.Buckets
+	}
+	return nil
+}
+
+func (x *ReportFilter) GetDerived() *ReportFilter {
+	if x != nil {
+		return x.Derived
 	}
 	return nil
 }
@@ -1625,11 +1634,12 @@ const file_blocks_proto_rawDesc = "" +
 	"\vfirst_inode\x18\x04 \x01(\x04R\n" +
 	"firstInode\x12!\n" +
 	"\fbase_version\x18\x05 \x01(\rR\vbaseVersion\x127\n" +
-	"\bposition\x18\x06 \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\"X\n" +
+	"\bposition\x18\x06 \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\"\x8c\x01\n" +
 	"\fReportFilter\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x14\n" +
 	"\x05shift\x18\x02 \x01(\rR\x05shift\x12\x18\n" +
-	"\abuckets\x18\x03 \x03(\x04R\abuckets\"\x8e\x01\n" +
+	"\abuckets\x18\x03 \x03(\x04R\abuckets\x122\n" +
+	"\aderived\x18\x04 \x01(\v2\x18.forebay.v1.ReportFilterR\aderived\"\x8e\x01\n" +
 	"\n" +
 	"CachedFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
@@ -1815,43 +1825,44 @@ var file_blocks_proto_depIdxs = []int32{
 	22, // 3: forebay.v1.IdentifyResponse.refusal:type_name -> forebay.v1.Error
 	21, // 4: forebay.v1.IdentifyResponse.cluster:type_name -> forebay.v1.Cluster
 	1,  // 5: forebay.v1.IdentifyResponse.position:type_name -> forebay.v1.HistoryPosition
-	20, // 6: forebay.v1.RegisterRequest.worker:type_name -> forebay.v1.WorkerInfo
-	5,  // 7: forebay.v1.RegisterRequest.files:type_name -> forebay.v1.CachedFile
-	13, // 8: forebay.v1.RegisterResponse.commands:type_name -> forebay.v1.WorkerCommand
-	12, // 9: forebay.v1.RegisterResponse.shares:type_name -> forebay.v1.ShareTable
-	4,  // 10: forebay.v1.RegisterResponse.filter:type_name -> forebay.v1.ReportFilter
-	23, // 11: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
-	5,  // 12: forebay.v1.HeartbeatRequest.added:type_name -> forebay.v1.CachedFile
-	5,  // 13: forebay.v1.HeartbeatRequest.removed:type_name -> forebay.v1.CachedFile
-	14, // 14: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
-	10, // 15: forebay.v1.HeartbeatRequest.hot_files:type_name -> forebay.v1.FileReads
-	24, // 16: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
-	9,  // 17: forebay.v1.HeartbeatRequest.traffic:type_name -> forebay.v1.Traffic
-	25, // 18: forebay.v1.HeartbeatRequest.shares:type_name -> forebay.v1.ShareUsage
-	17, // 19: forebay.v1.Traffic.files:type_name -> forebay.v1.Traffic.File
-	13, // 20: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
-	1,  // 21: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition
-	12, // 22: forebay.v1.HeartbeatResponse.shares:type_name -> forebay.v1.ShareTable
-	4,  // 23: forebay.v1.HeartbeatResponse.filter:type_name -> forebay.v1.ReportFilter
-	19, // 24: forebay.v1.ShareTable.entries:type_name -> forebay.v1.ShareTable.Entry
-	0,  // 25: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
-	22, // 26: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
-	26, // 27: forebay.v1.PersistResult.prepared:type_name -> forebay.v1.PreparedWrite
-	27, // 28: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
-	18, // 29: forebay.v1.ShareTable.Entry.roots:type_name -> forebay.v1.ShareTable.Root
-	2,  // 30: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
-	6,  // 31: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
-	8,  // 32: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
-	15, // 33: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
-	3,  // 34: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
-	7,  // 35: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
-	11, // 36: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
-	16, // 37: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
-	34, // [34:38] is the sub-list for method output_type
-	30, // [30:34] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	4,  // 6: forebay.v1.ReportFilter.derived:type_name -> forebay.v1.ReportFilter
+	20, // 7: forebay.v1.RegisterRequest.worker:type_name -> forebay.v1.WorkerInfo
+	5,  // 8: forebay.v1.RegisterRequest.files:type_name -> forebay.v1.CachedFile
+	13, // 9: forebay.v1.RegisterResponse.commands:type_name -> forebay.v1.WorkerCommand
+	12, // 10: forebay.v1.RegisterResponse.shares:type_name -> forebay.v1.ShareTable
+	4,  // 11: forebay.v1.RegisterResponse.filter:type_name -> forebay.v1.ReportFilter
+	23, // 12: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
+	5,  // 13: forebay.v1.HeartbeatRequest.added:type_name -> forebay.v1.CachedFile
+	5,  // 14: forebay.v1.HeartbeatRequest.removed:type_name -> forebay.v1.CachedFile
+	14, // 15: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
+	10, // 16: forebay.v1.HeartbeatRequest.hot_files:type_name -> forebay.v1.FileReads
+	24, // 17: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
+	9,  // 18: forebay.v1.HeartbeatRequest.traffic:type_name -> forebay.v1.Traffic
+	25, // 19: forebay.v1.HeartbeatRequest.shares:type_name -> forebay.v1.ShareUsage
+	17, // 20: forebay.v1.Traffic.files:type_name -> forebay.v1.Traffic.File
+	13, // 21: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
+	1,  // 22: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition
+	12, // 23: forebay.v1.HeartbeatResponse.shares:type_name -> forebay.v1.ShareTable
+	4,  // 24: forebay.v1.HeartbeatResponse.filter:type_name -> forebay.v1.ReportFilter
+	19, // 25: forebay.v1.ShareTable.entries:type_name -> forebay.v1.ShareTable.Entry
+	0,  // 26: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
+	22, // 27: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
+	26, // 28: forebay.v1.PersistResult.prepared:type_name -> forebay.v1.PreparedWrite
+	27, // 29: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
+	18, // 30: forebay.v1.ShareTable.Entry.roots:type_name -> forebay.v1.ShareTable.Root
+	2,  // 31: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
+	6,  // 32: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
+	8,  // 33: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
+	15, // 34: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
+	3,  // 35: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
+	7,  // 36: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
+	11, // 37: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
+	16, // 38: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
+	35, // [35:39] is the sub-list for method output_type
+	31, // [31:35] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_blocks_proto_init() }

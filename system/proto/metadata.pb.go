@@ -821,6 +821,9 @@ type Operation struct {
 	//	*Operation_AddSnapshot
 	//	*Operation_SetSnapshotAccess
 	//	*Operation_RemoveSnapshot
+	//	*Operation_PinSnapshot
+	//	*Operation_FreeSnapshot
+	//	*Operation_LocateFiles
 	Kind          isOperation_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1280,6 +1283,33 @@ func (x *Operation) GetRemoveSnapshot() *RemoveSnapshot {
 	return nil
 }
 
+func (x *Operation) GetPinSnapshot() *PinSnapshot {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_PinSnapshot); ok {
+			return x.PinSnapshot
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetFreeSnapshot() *FreeSnapshot {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_FreeSnapshot); ok {
+			return x.FreeSnapshot
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetLocateFiles() *LocateFiles {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_LocateFiles); ok {
+			return x.LocateFiles
+		}
+	}
+	return nil
+}
+
 type isOperation_Kind interface {
 	isOperation_Kind()
 }
@@ -1460,6 +1490,18 @@ type Operation_RemoveSnapshot struct {
 	RemoveSnapshot *RemoveSnapshot `protobuf:"bytes,83,opt,name=remove_snapshot,json=removeSnapshot,proto3,oneof"`
 }
 
+type Operation_PinSnapshot struct {
+	PinSnapshot *PinSnapshot `protobuf:"bytes,84,opt,name=pin_snapshot,json=pinSnapshot,proto3,oneof"`
+}
+
+type Operation_FreeSnapshot struct {
+	FreeSnapshot *FreeSnapshot `protobuf:"bytes,85,opt,name=free_snapshot,json=freeSnapshot,proto3,oneof"`
+}
+
+type Operation_LocateFiles struct {
+	LocateFiles *LocateFiles `protobuf:"bytes,86,opt,name=locate_files,json=locateFiles,proto3,oneof"`
+}
+
 func (*Operation_GetStatus) isOperation_Kind() {}
 
 func (*Operation_ListStatus) isOperation_Kind() {}
@@ -1547,6 +1589,12 @@ func (*Operation_AddSnapshot) isOperation_Kind() {}
 func (*Operation_SetSnapshotAccess) isOperation_Kind() {}
 
 func (*Operation_RemoveSnapshot) isOperation_Kind() {}
+
+func (*Operation_PinSnapshot) isOperation_Kind() {}
+
+func (*Operation_FreeSnapshot) isOperation_Kind() {}
+
+func (*Operation_LocateFiles) isOperation_Kind() {}
 
 // Result is the result of one Operation. The operation's kind determines which fields are set.
 type Result struct {
@@ -2164,6 +2212,244 @@ func (x *RemoveSnapshot) GetForget() bool {
 	return false
 }
 
+// SnapshotFiles names a dataset snapshot, and up to 4,096 of its files and manifest chunks. Their
+// tokens carry membership proofs.
+type SnapshotFiles struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Directory     string                 `protobuf:"bytes,1,opt,name=directory,proto3" json:"directory,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Id            uint64                 `protobuf:"fixed64,3,opt,name=id,proto3" json:"id,omitempty"`
+	Files         []*FileRef             `protobuf:"bytes,4,rep,name=files,proto3" json:"files,omitempty"`
+	Chunks        []*SnapshotFiles_Chunk `protobuf:"bytes,5,rep,name=chunks,proto3" json:"chunks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotFiles) Reset() {
+	*x = SnapshotFiles{}
+	mi := &file_metadata_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotFiles) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotFiles) ProtoMessage() {}
+
+func (x *SnapshotFiles) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotFiles.ProtoReflect.Descriptor instead.
+func (*SnapshotFiles) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *SnapshotFiles) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
+func (x *SnapshotFiles) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SnapshotFiles) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *SnapshotFiles) GetFiles() []*FileRef {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+func (x *SnapshotFiles) GetChunks() []*SnapshotFiles_Chunk {
+	if x != nil {
+		return x.Chunks
+	}
+	return nil
+}
+
+// PinSnapshot without files and chunks adds a path to DatasetSnapshot.pinned. Further requests list
+// what is at or below that path.
+type PinSnapshot struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	In            *SnapshotFiles         `protobuf:"bytes,1,opt,name=in,proto3" json:"in,omitempty"`
+	Tree          string                 `protobuf:"bytes,2,opt,name=tree,proto3" json:"tree,omitempty"`    // below the snapshot's root
+	Unpin         bool                   `protobuf:"varint,3,opt,name=unpin,proto3" json:"unpin,omitempty"` // instead, end the pins at and below tree
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PinSnapshot) Reset() {
+	*x = PinSnapshot{}
+	mi := &file_metadata_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PinSnapshot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PinSnapshot) ProtoMessage() {}
+
+func (x *PinSnapshot) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PinSnapshot.ProtoReflect.Descriptor instead.
+func (*PinSnapshot) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *PinSnapshot) GetIn() *SnapshotFiles {
+	if x != nil {
+		return x.In
+	}
+	return nil
+}
+
+func (x *PinSnapshot) GetTree() string {
+	if x != nil {
+		return x.Tree
+	}
+	return ""
+}
+
+func (x *PinSnapshot) GetUnpin() bool {
+	if x != nil {
+		return x.Unpin
+	}
+	return false
+}
+
+// FreeSnapshot drops the cached data of files, unless they are pinned under any name.
+type FreeSnapshot struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	In            *SnapshotFiles         `protobuf:"bytes,1,opt,name=in,proto3" json:"in,omitempty"`
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // ignore the pins of this snapshot
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FreeSnapshot) Reset() {
+	*x = FreeSnapshot{}
+	mi := &file_metadata_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FreeSnapshot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FreeSnapshot) ProtoMessage() {}
+
+func (x *FreeSnapshot) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FreeSnapshot.ProtoReflect.Descriptor instead.
+func (*FreeSnapshot) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *FreeSnapshot) GetIn() *SnapshotFiles {
+	if x != nil {
+		return x.In
+	}
+	return nil
+}
+
+func (x *FreeSnapshot) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+// LocateFiles returns the cached bytes of the first files, at least of one, in Result.entries.
+type LocateFiles struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Files         []*FileRef             `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"` // only inode, version, length and block_size
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LocateFiles) Reset() {
+	*x = LocateFiles{}
+	mi := &file_metadata_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LocateFiles) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LocateFiles) ProtoMessage() {}
+
+func (x *LocateFiles) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LocateFiles.ProtoReflect.Descriptor instead.
+func (*LocateFiles) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *LocateFiles) GetFiles() []*FileRef {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
 // Resolved has the paths to which symbolic links have led an operation. The statuses in its result
 // have these paths too. A listing or a cursor must be continued there, because a link can change.
 type Resolved struct {
@@ -2179,7 +2465,7 @@ type Resolved struct {
 
 func (x *Resolved) Reset() {
 	*x = Resolved{}
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2191,7 +2477,7 @@ func (x *Resolved) String() string {
 func (*Resolved) ProtoMessage() {}
 
 func (x *Resolved) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2204,7 +2490,7 @@ func (x *Resolved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resolved.ProtoReflect.Descriptor instead.
 func (*Resolved) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{13}
+	return file_metadata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Resolved) GetPath() string {
@@ -2245,7 +2531,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2257,7 +2543,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2270,7 +2556,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{14}
+	return file_metadata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Route) GetFile() *FileRef {
@@ -2312,7 +2598,7 @@ type BlockRoute struct {
 
 func (x *BlockRoute) Reset() {
 	*x = BlockRoute{}
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2324,7 +2610,7 @@ func (x *BlockRoute) String() string {
 func (*BlockRoute) ProtoMessage() {}
 
 func (x *BlockRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2337,7 +2623,7 @@ func (x *BlockRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockRoute.ProtoReflect.Descriptor instead.
 func (*BlockRoute) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{15}
+	return file_metadata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *BlockRoute) GetIndex() uint32 {
@@ -2374,7 +2660,7 @@ type RouteRead struct {
 
 func (x *RouteRead) Reset() {
 	*x = RouteRead{}
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2386,7 +2672,7 @@ func (x *RouteRead) String() string {
 func (*RouteRead) ProtoMessage() {}
 
 func (x *RouteRead) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2399,7 +2685,7 @@ func (x *RouteRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteRead.ProtoReflect.Descriptor instead.
 func (*RouteRead) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{16}
+	return file_metadata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RouteRead) GetFile() *FileRef {
@@ -2438,7 +2724,7 @@ type RouteWrite struct {
 
 func (x *RouteWrite) Reset() {
 	*x = RouteWrite{}
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2450,7 +2736,7 @@ func (x *RouteWrite) String() string {
 func (*RouteWrite) ProtoMessage() {}
 
 func (x *RouteWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2463,7 +2749,7 @@ func (x *RouteWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteWrite.ProtoReflect.Descriptor instead.
 func (*RouteWrite) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{17}
+	return file_metadata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RouteWrite) GetInode() uint64 {
@@ -2515,7 +2801,7 @@ type RenewTokens struct {
 
 func (x *RenewTokens) Reset() {
 	*x = RenewTokens{}
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2527,7 +2813,7 @@ func (x *RenewTokens) String() string {
 func (*RenewTokens) ProtoMessage() {}
 
 func (x *RenewTokens) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2540,7 +2826,7 @@ func (x *RenewTokens) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewTokens.ProtoReflect.Descriptor instead.
 func (*RenewTokens) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{18}
+	return file_metadata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RenewTokens) GetReads() []*FileRef {
@@ -2567,7 +2853,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2579,7 +2865,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2592,7 +2878,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{19}
+	return file_metadata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Record) GetKey() []byte {
@@ -2621,7 +2907,7 @@ type PutRecord struct {
 
 func (x *PutRecord) Reset() {
 	*x = PutRecord{}
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2633,7 +2919,7 @@ func (x *PutRecord) String() string {
 func (*PutRecord) ProtoMessage() {}
 
 func (x *PutRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2646,7 +2932,7 @@ func (x *PutRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutRecord.ProtoReflect.Descriptor instead.
 func (*PutRecord) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{20}
+	return file_metadata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PutRecord) GetKind() RecordKind {
@@ -2683,7 +2969,7 @@ type ListRecords struct {
 
 func (x *ListRecords) Reset() {
 	*x = ListRecords{}
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2695,7 +2981,7 @@ func (x *ListRecords) String() string {
 func (*ListRecords) ProtoMessage() {}
 
 func (x *ListRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2708,7 +2994,7 @@ func (x *ListRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRecords.ProtoReflect.Descriptor instead.
 func (*ListRecords) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{21}
+	return file_metadata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListRecords) GetKind() RecordKind {
@@ -2748,7 +3034,7 @@ type CreateCredential struct {
 
 func (x *CreateCredential) Reset() {
 	*x = CreateCredential{}
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2760,7 +3046,7 @@ func (x *CreateCredential) String() string {
 func (*CreateCredential) ProtoMessage() {}
 
 func (x *CreateCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2773,7 +3059,7 @@ func (x *CreateCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateCredential.ProtoReflect.Descriptor instead.
 func (*CreateCredential) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{22}
+	return file_metadata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CreateCredential) GetKind() string {
@@ -2829,7 +3115,7 @@ type RevokeCredential struct {
 
 func (x *RevokeCredential) Reset() {
 	*x = RevokeCredential{}
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2841,7 +3127,7 @@ func (x *RevokeCredential) String() string {
 func (*RevokeCredential) ProtoMessage() {}
 
 func (x *RevokeCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2854,7 +3140,7 @@ func (x *RevokeCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCredential.ProtoReflect.Descriptor instead.
 func (*RevokeCredential) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{23}
+	return file_metadata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RevokeCredential) GetKey() string {
@@ -2876,7 +3162,7 @@ type ListCredentials struct {
 
 func (x *ListCredentials) Reset() {
 	*x = ListCredentials{}
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2888,7 +3174,7 @@ func (x *ListCredentials) String() string {
 func (*ListCredentials) ProtoMessage() {}
 
 func (x *ListCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2901,7 +3187,7 @@ func (x *ListCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCredentials.ProtoReflect.Descriptor instead.
 func (*ListCredentials) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{24}
+	return file_metadata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListCredentials) GetPrefix() []byte {
@@ -2945,7 +3231,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2957,7 +3243,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2970,7 +3256,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{25}
+	return file_metadata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Usage) GetPath() string {
@@ -3074,7 +3360,7 @@ type GetUsage struct {
 
 func (x *GetUsage) Reset() {
 	*x = GetUsage{}
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3086,7 +3372,7 @@ func (x *GetUsage) String() string {
 func (*GetUsage) ProtoMessage() {}
 
 func (x *GetUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3099,7 +3385,7 @@ func (x *GetUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsage.ProtoReflect.Descriptor instead.
 func (*GetUsage) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{26}
+	return file_metadata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *GetUsage) GetPath() string {
@@ -3120,7 +3406,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3132,7 +3418,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3145,7 +3431,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{27}
+	return file_metadata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListQuotas) GetFrom() uint64 {
@@ -3167,7 +3453,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3179,7 +3465,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3192,7 +3478,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{28}
+	return file_metadata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SetQuota) GetPath() string {
@@ -3229,7 +3515,7 @@ type Share struct {
 
 func (x *Share) Reset() {
 	*x = Share{}
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3241,7 +3527,7 @@ func (x *Share) String() string {
 func (*Share) ProtoMessage() {}
 
 func (x *Share) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3254,7 +3540,7 @@ func (x *Share) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Share.ProtoReflect.Descriptor instead.
 func (*Share) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{29}
+	return file_metadata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Share) GetPath() string {
@@ -3295,7 +3581,7 @@ type ListShares struct {
 
 func (x *ListShares) Reset() {
 	*x = ListShares{}
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3307,7 +3593,7 @@ func (x *ListShares) String() string {
 func (*ListShares) ProtoMessage() {}
 
 func (x *ListShares) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3320,7 +3606,7 @@ func (x *ListShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShares.ProtoReflect.Descriptor instead.
 func (*ListShares) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{30}
+	return file_metadata_proto_rawDescGZIP(), []int{34}
 }
 
 // SetShare sets the limits that are present, in steps of 0.01. 0 removes a limit.
@@ -3335,7 +3621,7 @@ type SetShare struct {
 
 func (x *SetShare) Reset() {
 	*x = SetShare{}
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3347,7 +3633,7 @@ func (x *SetShare) String() string {
 func (*SetShare) ProtoMessage() {}
 
 func (x *SetShare) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3360,7 +3646,7 @@ func (x *SetShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetShare.ProtoReflect.Descriptor instead.
 func (*SetShare) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{31}
+	return file_metadata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SetShare) GetPath() string {
@@ -3395,7 +3681,7 @@ type DirectoryTime struct {
 
 func (x *DirectoryTime) Reset() {
 	*x = DirectoryTime{}
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3407,7 +3693,7 @@ func (x *DirectoryTime) String() string {
 func (*DirectoryTime) ProtoMessage() {}
 
 func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3420,7 +3706,7 @@ func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryTime.ProtoReflect.Descriptor instead.
 func (*DirectoryTime) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{32}
+	return file_metadata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DirectoryTime) GetInode() uint64 {
@@ -3477,7 +3763,7 @@ type GetStatus struct {
 
 func (x *GetStatus) Reset() {
 	*x = GetStatus{}
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3489,7 +3775,7 @@ func (x *GetStatus) String() string {
 func (*GetStatus) ProtoMessage() {}
 
 func (x *GetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3502,7 +3788,7 @@ func (x *GetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatus.ProtoReflect.Descriptor instead.
 func (*GetStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{33}
+	return file_metadata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GetStatus) GetPath() string {
@@ -3630,7 +3916,7 @@ type NameHint struct {
 
 func (x *NameHint) Reset() {
 	*x = NameHint{}
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3642,7 +3928,7 @@ func (x *NameHint) String() string {
 func (*NameHint) ProtoMessage() {}
 
 func (x *NameHint) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3655,7 +3941,7 @@ func (x *NameHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameHint.ProtoReflect.Descriptor instead.
 func (*NameHint) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{34}
+	return file_metadata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *NameHint) GetFilter() uint64 {
@@ -3694,7 +3980,7 @@ type ListStatus struct {
 
 func (x *ListStatus) Reset() {
 	*x = ListStatus{}
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3706,7 +3992,7 @@ func (x *ListStatus) String() string {
 func (*ListStatus) ProtoMessage() {}
 
 func (x *ListStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3719,7 +4005,7 @@ func (x *ListStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStatus.ProtoReflect.Descriptor instead.
 func (*ListStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{35}
+	return file_metadata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListStatus) GetPath() string {
@@ -3814,7 +4100,7 @@ type NoteAccess struct {
 
 func (x *NoteAccess) Reset() {
 	*x = NoteAccess{}
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3826,7 +4112,7 @@ func (x *NoteAccess) String() string {
 func (*NoteAccess) ProtoMessage() {}
 
 func (x *NoteAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3839,7 +4125,7 @@ func (x *NoteAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAccess.ProtoReflect.Descriptor instead.
 func (*NoteAccess) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{36}
+	return file_metadata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *NoteAccess) GetFiles() []*FileAccess {
@@ -3866,13 +4152,14 @@ type LocateBlocks struct {
 	First         uint32                 `protobuf:"varint,4,opt,name=first,proto3" json:"first,omitempty"`
 	Count         uint32                 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
 	AnyHolder     bool                   `protobuf:"varint,6,opt,name=any_holder,json=anyHolder,proto3" json:"any_holder,omitempty"` // one worker for each block suffices, so do not wait for the others
+	Persisted     bool                   `protobuf:"varint,7,opt,name=persisted,proto3" json:"persisted,omitempty"`                  // as for a path, do not wait for the workers to register with a new leader
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LocateBlocks) Reset() {
 	*x = LocateBlocks{}
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3884,7 +4171,7 @@ func (x *LocateBlocks) String() string {
 func (*LocateBlocks) ProtoMessage() {}
 
 func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3897,7 +4184,7 @@ func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateBlocks.ProtoReflect.Descriptor instead.
 func (*LocateBlocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{37}
+	return file_metadata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *LocateBlocks) GetPath() string {
@@ -3942,6 +4229,13 @@ func (x *LocateBlocks) GetAnyHolder() bool {
 	return false
 }
 
+func (x *LocateBlocks) GetPersisted() bool {
+	if x != nil {
+		return x.Persisted
+	}
+	return false
+}
+
 type BlockLocations struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint32                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
@@ -3953,7 +4247,7 @@ type BlockLocations struct {
 
 func (x *BlockLocations) Reset() {
 	*x = BlockLocations{}
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3965,7 +4259,7 @@ func (x *BlockLocations) String() string {
 func (*BlockLocations) ProtoMessage() {}
 
 func (x *BlockLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3978,7 +4272,7 @@ func (x *BlockLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockLocations.ProtoReflect.Descriptor instead.
 func (*BlockLocations) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{38}
+	return file_metadata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *BlockLocations) GetIndex() uint32 {
@@ -4010,7 +4304,7 @@ type ListMounts struct {
 
 func (x *ListMounts) Reset() {
 	*x = ListMounts{}
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4022,7 +4316,7 @@ func (x *ListMounts) String() string {
 func (*ListMounts) ProtoMessage() {}
 
 func (x *ListMounts) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4035,7 +4329,7 @@ func (x *ListMounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMounts.ProtoReflect.Descriptor instead.
 func (*ListMounts) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{39}
+	return file_metadata_proto_rawDescGZIP(), []int{43}
 }
 
 type ListWorkers struct {
@@ -4048,7 +4342,7 @@ type ListWorkers struct {
 
 func (x *ListWorkers) Reset() {
 	*x = ListWorkers{}
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4060,7 +4354,7 @@ func (x *ListWorkers) String() string {
 func (*ListWorkers) ProtoMessage() {}
 
 func (x *ListWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4073,7 +4367,7 @@ func (x *ListWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkers.ProtoReflect.Descriptor instead.
 func (*ListWorkers) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{40}
+	return file_metadata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListWorkers) GetKnownVersion() uint64 {
@@ -4102,7 +4396,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4114,7 +4408,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4127,7 +4421,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{41}
+	return file_metadata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Placement) GetWorkers() []*PlacedWorker {
@@ -4156,7 +4450,7 @@ type PlacedWorker struct {
 
 func (x *PlacedWorker) Reset() {
 	*x = PlacedWorker{}
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4168,7 +4462,7 @@ func (x *PlacedWorker) String() string {
 func (*PlacedWorker) ProtoMessage() {}
 
 func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4181,7 +4475,7 @@ func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedWorker.ProtoReflect.Descriptor instead.
 func (*PlacedWorker) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{42}
+	return file_metadata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PlacedWorker) GetId() string {
@@ -4222,7 +4516,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4234,7 +4528,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4247,7 +4541,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{43}
+	return file_metadata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *OpenSession) GetClient() string {
@@ -4273,7 +4567,7 @@ type KeepAlive struct {
 
 func (x *KeepAlive) Reset() {
 	*x = KeepAlive{}
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4285,7 +4579,7 @@ func (x *KeepAlive) String() string {
 func (*KeepAlive) ProtoMessage() {}
 
 func (x *KeepAlive) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4298,7 +4592,7 @@ func (x *KeepAlive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAlive.ProtoReflect.Descriptor instead.
 func (*KeepAlive) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{44}
+	return file_metadata_proto_rawDescGZIP(), []int{48}
 }
 
 // CreateFile creates a file, or starts a new version of one. CompleteFile or AbandonFile ends the
@@ -4334,7 +4628,7 @@ type CreateFile struct {
 
 func (x *CreateFile) Reset() {
 	*x = CreateFile{}
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4346,7 +4640,7 @@ func (x *CreateFile) String() string {
 func (*CreateFile) ProtoMessage() {}
 
 func (x *CreateFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4359,7 +4653,7 @@ func (x *CreateFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateFile.ProtoReflect.Descriptor instead.
 func (*CreateFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{45}
+	return file_metadata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CreateFile) GetPath() string {
@@ -4524,7 +4818,7 @@ type CompleteFile struct {
 
 func (x *CompleteFile) Reset() {
 	*x = CompleteFile{}
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4536,7 +4830,7 @@ func (x *CompleteFile) String() string {
 func (*CompleteFile) ProtoMessage() {}
 
 func (x *CompleteFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4549,7 +4843,7 @@ func (x *CompleteFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteFile.ProtoReflect.Descriptor instead.
 func (*CompleteFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{46}
+	return file_metadata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *CompleteFile) GetInode() uint64 {
@@ -4653,7 +4947,7 @@ type AbandonFile struct {
 
 func (x *AbandonFile) Reset() {
 	*x = AbandonFile{}
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4665,7 +4959,7 @@ func (x *AbandonFile) String() string {
 func (*AbandonFile) ProtoMessage() {}
 
 func (x *AbandonFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4678,7 +4972,7 @@ func (x *AbandonFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonFile.ProtoReflect.Descriptor instead.
 func (*AbandonFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{47}
+	return file_metadata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *AbandonFile) GetInode() uint64 {
@@ -4708,7 +5002,7 @@ type MakeDirectory struct {
 
 func (x *MakeDirectory) Reset() {
 	*x = MakeDirectory{}
-	mi := &file_metadata_proto_msgTypes[48]
+	mi := &file_metadata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4720,7 +5014,7 @@ func (x *MakeDirectory) String() string {
 func (*MakeDirectory) ProtoMessage() {}
 
 func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[48]
+	mi := &file_metadata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4733,7 +5027,7 @@ func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectory.ProtoReflect.Descriptor instead.
 func (*MakeDirectory) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{48}
+	return file_metadata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *MakeDirectory) GetPath() string {
@@ -4784,7 +5078,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_metadata_proto_msgTypes[49]
+	mi := &file_metadata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4796,7 +5090,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[49]
+	mi := &file_metadata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4809,7 +5103,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{49}
+	return file_metadata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Rename) GetSource() string {
@@ -4858,7 +5152,7 @@ type LinkFile struct {
 
 func (x *LinkFile) Reset() {
 	*x = LinkFile{}
-	mi := &file_metadata_proto_msgTypes[50]
+	mi := &file_metadata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4870,7 +5164,7 @@ func (x *LinkFile) String() string {
 func (*LinkFile) ProtoMessage() {}
 
 func (x *LinkFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[50]
+	mi := &file_metadata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4883,7 +5177,7 @@ func (x *LinkFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkFile.ProtoReflect.Descriptor instead.
 func (*LinkFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{50}
+	return file_metadata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *LinkFile) GetSource() string {
@@ -4924,7 +5218,7 @@ type Remove struct {
 
 func (x *Remove) Reset() {
 	*x = Remove{}
-	mi := &file_metadata_proto_msgTypes[51]
+	mi := &file_metadata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4936,7 +5230,7 @@ func (x *Remove) String() string {
 func (*Remove) ProtoMessage() {}
 
 func (x *Remove) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[51]
+	mi := &file_metadata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4949,7 +5243,7 @@ func (x *Remove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remove.ProtoReflect.Descriptor instead.
 func (*Remove) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{51}
+	return file_metadata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Remove) GetPath() string {
@@ -5044,7 +5338,7 @@ type SetAttribute struct {
 
 func (x *SetAttribute) Reset() {
 	*x = SetAttribute{}
-	mi := &file_metadata_proto_msgTypes[52]
+	mi := &file_metadata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5056,7 +5350,7 @@ func (x *SetAttribute) String() string {
 func (*SetAttribute) ProtoMessage() {}
 
 func (x *SetAttribute) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[52]
+	mi := &file_metadata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5069,7 +5363,7 @@ func (x *SetAttribute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttribute.ProtoReflect.Descriptor instead.
 func (*SetAttribute) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{52}
+	return file_metadata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *SetAttribute) GetPath() string {
@@ -5178,7 +5472,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_metadata_proto_msgTypes[53]
+	mi := &file_metadata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5190,7 +5484,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[53]
+	mi := &file_metadata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5203,7 +5497,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{53}
+	return file_metadata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SetXattr) GetPath() string {
@@ -5271,7 +5565,7 @@ type LoadProperties struct {
 
 func (x *LoadProperties) Reset() {
 	*x = LoadProperties{}
-	mi := &file_metadata_proto_msgTypes[54]
+	mi := &file_metadata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5283,7 +5577,7 @@ func (x *LoadProperties) String() string {
 func (*LoadProperties) ProtoMessage() {}
 
 func (x *LoadProperties) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[54]
+	mi := &file_metadata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5296,7 +5590,7 @@ func (x *LoadProperties) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadProperties.ProtoReflect.Descriptor instead.
 func (*LoadProperties) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{54}
+	return file_metadata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *LoadProperties) GetPath() string {
@@ -5338,7 +5632,7 @@ type SetTags struct {
 
 func (x *SetTags) Reset() {
 	*x = SetTags{}
-	mi := &file_metadata_proto_msgTypes[55]
+	mi := &file_metadata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5350,7 +5644,7 @@ func (x *SetTags) String() string {
 func (*SetTags) ProtoMessage() {}
 
 func (x *SetTags) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[55]
+	mi := &file_metadata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5363,7 +5657,7 @@ func (x *SetTags) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTags.ProtoReflect.Descriptor instead.
 func (*SetTags) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{55}
+	return file_metadata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SetTags) GetPath() string {
@@ -5394,7 +5688,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_metadata_proto_msgTypes[56]
+	mi := &file_metadata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5406,7 +5700,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[56]
+	mi := &file_metadata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5419,7 +5713,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{56}
+	return file_metadata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -5475,7 +5769,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_metadata_proto_msgTypes[57]
+	mi := &file_metadata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5487,7 +5781,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[57]
+	mi := &file_metadata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5500,7 +5794,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{57}
+	return file_metadata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -5538,7 +5832,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_metadata_proto_msgTypes[58]
+	mi := &file_metadata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5550,7 +5844,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[58]
+	mi := &file_metadata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5563,7 +5857,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{58}
+	return file_metadata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -5611,7 +5905,7 @@ type MountUpdate struct {
 
 func (x *MountUpdate) Reset() {
 	*x = MountUpdate{}
-	mi := &file_metadata_proto_msgTypes[59]
+	mi := &file_metadata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5623,7 +5917,7 @@ func (x *MountUpdate) String() string {
 func (*MountUpdate) ProtoMessage() {}
 
 func (x *MountUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[59]
+	mi := &file_metadata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5636,7 +5930,7 @@ func (x *MountUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUpdate.ProtoReflect.Descriptor instead.
 func (*MountUpdate) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{59}
+	return file_metadata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *MountUpdate) GetSetOptions() map[string]string {
@@ -5693,7 +5987,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_metadata_proto_msgTypes[60]
+	mi := &file_metadata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5705,7 +5999,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[60]
+	mi := &file_metadata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5718,7 +6012,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{60}
+	return file_metadata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Free) GetPath() string {
@@ -5753,7 +6047,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_metadata_proto_msgTypes[61]
+	mi := &file_metadata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5765,7 +6059,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[61]
+	mi := &file_metadata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5778,7 +6072,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{61}
+	return file_metadata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Persist) GetPath() string {
@@ -5811,7 +6105,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_metadata_proto_msgTypes[62]
+	mi := &file_metadata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5823,7 +6117,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[62]
+	mi := &file_metadata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5836,7 +6130,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{62}
+	return file_metadata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Load) GetPath() string {
@@ -5900,7 +6194,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_metadata_proto_msgTypes[63]
+	mi := &file_metadata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5912,7 +6206,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[63]
+	mi := &file_metadata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5925,7 +6219,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{63}
+	return file_metadata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *LockFile) GetPath() string {
@@ -5978,7 +6272,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_metadata_proto_msgTypes[64]
+	mi := &file_metadata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5990,7 +6284,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[64]
+	mi := &file_metadata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6003,7 +6297,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{64}
+	return file_metadata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -6057,7 +6351,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_metadata_proto_msgTypes[65]
+	mi := &file_metadata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6069,7 +6363,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[65]
+	mi := &file_metadata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6082,7 +6376,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{65}
+	return file_metadata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -6105,7 +6399,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_metadata_proto_msgTypes[66]
+	mi := &file_metadata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6117,7 +6411,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[66]
+	mi := &file_metadata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6130,7 +6424,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{66}
+	return file_metadata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -6152,6 +6446,58 @@ func (x *HeldLock) GetClient() string {
 		return x.Client
 	}
 	return ""
+}
+
+type SnapshotFiles_Chunk struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ref           *ManifestRef           `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
+	Token         []byte                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotFiles_Chunk) Reset() {
+	*x = SnapshotFiles_Chunk{}
+	mi := &file_metadata_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotFiles_Chunk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotFiles_Chunk) ProtoMessage() {}
+
+func (x *SnapshotFiles_Chunk) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotFiles_Chunk.ProtoReflect.Descriptor instead.
+func (*SnapshotFiles_Chunk) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{13, 0}
+}
+
+func (x *SnapshotFiles_Chunk) GetRef() *ManifestRef {
+	if x != nil {
+		return x.Ref
+	}
+	return nil
+}
+
+func (x *SnapshotFiles_Chunk) GetToken() []byte {
+	if x != nil {
+		return x.Token
+	}
+	return nil
 }
 
 var File_metadata_proto protoreflect.FileDescriptor
@@ -6215,7 +6561,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\x12-\n" +
 	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12!\n" +
 	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\x12$\n" +
-	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\"\xa3\x15\n" +
+	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\"\xe0\x16\n" +
 	"\tOperation\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
 	"\tname_hint\x18\x02 \x01(\v2\x14.forebay.v1.NameHintR\bnameHint\x12\x1b\n" +
@@ -6276,7 +6622,10 @@ const file_metadata_proto_rawDesc = "" +
 	"\x0elist_snapshots\x18P \x01(\v2\x19.forebay.v1.ListSnapshotsH\x00R\rlistSnapshots\x12<\n" +
 	"\fadd_snapshot\x18Q \x01(\v2\x17.forebay.v1.AddSnapshotH\x00R\vaddSnapshot\x12O\n" +
 	"\x13set_snapshot_access\x18R \x01(\v2\x1d.forebay.v1.SetSnapshotAccessH\x00R\x11setSnapshotAccess\x12E\n" +
-	"\x0fremove_snapshot\x18S \x01(\v2\x1a.forebay.v1.RemoveSnapshotH\x00R\x0eremoveSnapshotB\x06\n" +
+	"\x0fremove_snapshot\x18S \x01(\v2\x1a.forebay.v1.RemoveSnapshotH\x00R\x0eremoveSnapshot\x12<\n" +
+	"\fpin_snapshot\x18T \x01(\v2\x17.forebay.v1.PinSnapshotH\x00R\vpinSnapshot\x12?\n" +
+	"\rfree_snapshot\x18U \x01(\v2\x18.forebay.v1.FreeSnapshotH\x00R\ffreeSnapshot\x12<\n" +
+	"\flocate_files\x18V \x01(\v2\x17.forebay.v1.LocateFilesH\x00R\vlocateFilesB\x06\n" +
 	"\x04kind\"\xf0\v\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
@@ -6343,7 +6692,25 @@ const file_metadata_proto_rawDesc = "" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\x06R\x02id\x12\x16\n" +
-	"\x06forget\x18\x04 \x01(\bR\x06forget\"L\n" +
+	"\x06forget\x18\x04 \x01(\bR\x06forget\"\xff\x01\n" +
+	"\rSnapshotFiles\x12\x1c\n" +
+	"\tdirectory\x18\x01 \x01(\tR\tdirectory\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\x06R\x02id\x12)\n" +
+	"\x05files\x18\x04 \x03(\v2\x13.forebay.v1.FileRefR\x05files\x127\n" +
+	"\x06chunks\x18\x05 \x03(\v2\x1f.forebay.v1.SnapshotFiles.ChunkR\x06chunks\x1aH\n" +
+	"\x05Chunk\x12)\n" +
+	"\x03ref\x18\x01 \x01(\v2\x17.forebay.v1.ManifestRefR\x03ref\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\fR\x05token\"b\n" +
+	"\vPinSnapshot\x12)\n" +
+	"\x02in\x18\x01 \x01(\v2\x19.forebay.v1.SnapshotFilesR\x02in\x12\x12\n" +
+	"\x04tree\x18\x02 \x01(\tR\x04tree\x12\x14\n" +
+	"\x05unpin\x18\x03 \x01(\bR\x05unpin\"O\n" +
+	"\fFreeSnapshot\x12)\n" +
+	"\x02in\x18\x01 \x01(\v2\x19.forebay.v1.SnapshotFilesR\x02in\x12\x14\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\"8\n" +
+	"\vLocateFiles\x12)\n" +
+	"\x05files\x18\x01 \x03(\v2\x13.forebay.v1.FileRefR\x05files\"L\n" +
 	"\bResolved\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x12\x14\n" +
@@ -6483,7 +6850,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\n" +
 	"NoteAccess\x12,\n" +
 	"\x05files\x18\x01 \x03(\v2\x16.forebay.v1.FileAccessR\x05files\x12\x12\n" +
-	"\x04lost\x18\x02 \x03(\x04R\x04lost\"\x9d\x01\n" +
+	"\x04lost\x18\x02 \x03(\x04R\x04lost\"\xbb\x01\n" +
 	"\fLocateBlocks\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
@@ -6491,7 +6858,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\x05first\x18\x04 \x01(\rR\x05first\x12\x14\n" +
 	"\x05count\x18\x05 \x01(\rR\x05count\x12\x1d\n" +
 	"\n" +
-	"any_holder\x18\x06 \x01(\bR\tanyHolder\"^\n" +
+	"any_holder\x18\x06 \x01(\bR\tanyHolder\x12\x1c\n" +
+	"\tpersisted\x18\a \x01(\bR\tpersisted\"^\n" +
 	"\x0eBlockLocations\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x18\n" +
 	"\aworkers\x18\x02 \x03(\tR\aworkers\x12\x1c\n" +
@@ -6744,216 +7112,231 @@ func file_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 71)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
 var file_metadata_proto_goTypes = []any{
-	(Consistency)(0),          // 0: forebay.v1.Consistency
-	(RecordKind)(0),           // 1: forebay.v1.RecordKind
-	(Purpose)(0),              // 2: forebay.v1.Purpose
-	(*ReadIndexRequest)(nil),  // 3: forebay.v1.ReadIndexRequest
-	(*FreshnessQuery)(nil),    // 4: forebay.v1.FreshnessQuery
-	(*ReadIndexResponse)(nil), // 5: forebay.v1.ReadIndexResponse
-	(*CallbackRequest)(nil),   // 6: forebay.v1.CallbackRequest
-	(*CallbackResponse)(nil),  // 7: forebay.v1.CallbackResponse
-	(*OperationBatch)(nil),    // 8: forebay.v1.OperationBatch
-	(*ResultBatch)(nil),       // 9: forebay.v1.ResultBatch
-	(*Operation)(nil),         // 10: forebay.v1.Operation
-	(*Result)(nil),            // 11: forebay.v1.Result
-	(*ListSnapshots)(nil),     // 12: forebay.v1.ListSnapshots
-	(*AddSnapshot)(nil),       // 13: forebay.v1.AddSnapshot
-	(*SetSnapshotAccess)(nil), // 14: forebay.v1.SetSnapshotAccess
-	(*RemoveSnapshot)(nil),    // 15: forebay.v1.RemoveSnapshot
-	(*Resolved)(nil),          // 16: forebay.v1.Resolved
-	(*Route)(nil),             // 17: forebay.v1.Route
-	(*BlockRoute)(nil),        // 18: forebay.v1.BlockRoute
-	(*RouteRead)(nil),         // 19: forebay.v1.RouteRead
-	(*RouteWrite)(nil),        // 20: forebay.v1.RouteWrite
-	(*RenewTokens)(nil),       // 21: forebay.v1.RenewTokens
-	(*Record)(nil),            // 22: forebay.v1.Record
-	(*PutRecord)(nil),         // 23: forebay.v1.PutRecord
-	(*ListRecords)(nil),       // 24: forebay.v1.ListRecords
-	(*CreateCredential)(nil),  // 25: forebay.v1.CreateCredential
-	(*RevokeCredential)(nil),  // 26: forebay.v1.RevokeCredential
-	(*ListCredentials)(nil),   // 27: forebay.v1.ListCredentials
-	(*Usage)(nil),             // 28: forebay.v1.Usage
-	(*GetUsage)(nil),          // 29: forebay.v1.GetUsage
-	(*ListQuotas)(nil),        // 30: forebay.v1.ListQuotas
-	(*SetQuota)(nil),          // 31: forebay.v1.SetQuota
-	(*Share)(nil),             // 32: forebay.v1.Share
-	(*ListShares)(nil),        // 33: forebay.v1.ListShares
-	(*SetShare)(nil),          // 34: forebay.v1.SetShare
-	(*DirectoryTime)(nil),     // 35: forebay.v1.DirectoryTime
-	(*GetStatus)(nil),         // 36: forebay.v1.GetStatus
-	(*NameHint)(nil),          // 37: forebay.v1.NameHint
-	(*ListStatus)(nil),        // 38: forebay.v1.ListStatus
-	(*NoteAccess)(nil),        // 39: forebay.v1.NoteAccess
-	(*LocateBlocks)(nil),      // 40: forebay.v1.LocateBlocks
-	(*BlockLocations)(nil),    // 41: forebay.v1.BlockLocations
-	(*ListMounts)(nil),        // 42: forebay.v1.ListMounts
-	(*ListWorkers)(nil),       // 43: forebay.v1.ListWorkers
-	(*Placement)(nil),         // 44: forebay.v1.Placement
-	(*PlacedWorker)(nil),      // 45: forebay.v1.PlacedWorker
-	(*OpenSession)(nil),       // 46: forebay.v1.OpenSession
-	(*KeepAlive)(nil),         // 47: forebay.v1.KeepAlive
-	(*CreateFile)(nil),        // 48: forebay.v1.CreateFile
-	(*CompleteFile)(nil),      // 49: forebay.v1.CompleteFile
-	(*AbandonFile)(nil),       // 50: forebay.v1.AbandonFile
-	(*MakeDirectory)(nil),     // 51: forebay.v1.MakeDirectory
-	(*Rename)(nil),            // 52: forebay.v1.Rename
-	(*LinkFile)(nil),          // 53: forebay.v1.LinkFile
-	(*Remove)(nil),            // 54: forebay.v1.Remove
-	(*SetAttribute)(nil),      // 55: forebay.v1.SetAttribute
-	(*SetXattr)(nil),          // 56: forebay.v1.SetXattr
-	(*LoadProperties)(nil),    // 57: forebay.v1.LoadProperties
-	(*SetTags)(nil),           // 58: forebay.v1.SetTags
-	(*MountUfs)(nil),          // 59: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),        // 60: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),       // 61: forebay.v1.ChangeMount
-	(*MountUpdate)(nil),       // 62: forebay.v1.MountUpdate
-	(*Free)(nil),              // 63: forebay.v1.Free
-	(*Persist)(nil),           // 64: forebay.v1.Persist
-	(*Load)(nil),              // 65: forebay.v1.Load
-	(*LockFile)(nil),          // 66: forebay.v1.LockFile
-	(*FileLock)(nil),          // 67: forebay.v1.FileLock
-	(*ListLocks)(nil),         // 68: forebay.v1.ListLocks
-	(*HeldLock)(nil),          // 69: forebay.v1.HeldLock
-	nil,                       // 70: forebay.v1.CompleteFile.XattrsEntry
-	nil,                       // 71: forebay.v1.SetTags.TagsEntry
-	nil,                       // 72: forebay.v1.MountUfs.OptionsEntry
-	nil,                       // 73: forebay.v1.MountUpdate.SetOptionsEntry
-	(*Error)(nil),             // 74: forebay.v1.Error
-	(*Identity)(nil),          // 75: forebay.v1.Identity
-	(*Cluster)(nil),           // 76: forebay.v1.Cluster
-	(*FileStatus)(nil),        // 77: forebay.v1.FileStatus
-	(*Mount)(nil),             // 78: forebay.v1.Mount
-	(*WorkerInfo)(nil),        // 79: forebay.v1.WorkerInfo
-	(*Unmappable)(nil),        // 80: forebay.v1.Unmappable
-	(*SnapshotGrant)(nil),     // 81: forebay.v1.SnapshotGrant
-	(*DatasetSnapshot)(nil),   // 82: forebay.v1.DatasetSnapshot
-	(*FileRef)(nil),           // 83: forebay.v1.FileRef
-	(*WriteHeader)(nil),       // 84: forebay.v1.WriteHeader
-	(WriteType)(0),            // 85: forebay.v1.WriteType
-	(*ShareUsage)(nil),        // 86: forebay.v1.ShareUsage
-	(*FileAccess)(nil),        // 87: forebay.v1.FileAccess
-	(TTLAction)(0),            // 88: forebay.v1.TTLAction
-	(*PreparedWrite)(nil),     // 89: forebay.v1.PreparedWrite
+	(Consistency)(0),            // 0: forebay.v1.Consistency
+	(RecordKind)(0),             // 1: forebay.v1.RecordKind
+	(Purpose)(0),                // 2: forebay.v1.Purpose
+	(*ReadIndexRequest)(nil),    // 3: forebay.v1.ReadIndexRequest
+	(*FreshnessQuery)(nil),      // 4: forebay.v1.FreshnessQuery
+	(*ReadIndexResponse)(nil),   // 5: forebay.v1.ReadIndexResponse
+	(*CallbackRequest)(nil),     // 6: forebay.v1.CallbackRequest
+	(*CallbackResponse)(nil),    // 7: forebay.v1.CallbackResponse
+	(*OperationBatch)(nil),      // 8: forebay.v1.OperationBatch
+	(*ResultBatch)(nil),         // 9: forebay.v1.ResultBatch
+	(*Operation)(nil),           // 10: forebay.v1.Operation
+	(*Result)(nil),              // 11: forebay.v1.Result
+	(*ListSnapshots)(nil),       // 12: forebay.v1.ListSnapshots
+	(*AddSnapshot)(nil),         // 13: forebay.v1.AddSnapshot
+	(*SetSnapshotAccess)(nil),   // 14: forebay.v1.SetSnapshotAccess
+	(*RemoveSnapshot)(nil),      // 15: forebay.v1.RemoveSnapshot
+	(*SnapshotFiles)(nil),       // 16: forebay.v1.SnapshotFiles
+	(*PinSnapshot)(nil),         // 17: forebay.v1.PinSnapshot
+	(*FreeSnapshot)(nil),        // 18: forebay.v1.FreeSnapshot
+	(*LocateFiles)(nil),         // 19: forebay.v1.LocateFiles
+	(*Resolved)(nil),            // 20: forebay.v1.Resolved
+	(*Route)(nil),               // 21: forebay.v1.Route
+	(*BlockRoute)(nil),          // 22: forebay.v1.BlockRoute
+	(*RouteRead)(nil),           // 23: forebay.v1.RouteRead
+	(*RouteWrite)(nil),          // 24: forebay.v1.RouteWrite
+	(*RenewTokens)(nil),         // 25: forebay.v1.RenewTokens
+	(*Record)(nil),              // 26: forebay.v1.Record
+	(*PutRecord)(nil),           // 27: forebay.v1.PutRecord
+	(*ListRecords)(nil),         // 28: forebay.v1.ListRecords
+	(*CreateCredential)(nil),    // 29: forebay.v1.CreateCredential
+	(*RevokeCredential)(nil),    // 30: forebay.v1.RevokeCredential
+	(*ListCredentials)(nil),     // 31: forebay.v1.ListCredentials
+	(*Usage)(nil),               // 32: forebay.v1.Usage
+	(*GetUsage)(nil),            // 33: forebay.v1.GetUsage
+	(*ListQuotas)(nil),          // 34: forebay.v1.ListQuotas
+	(*SetQuota)(nil),            // 35: forebay.v1.SetQuota
+	(*Share)(nil),               // 36: forebay.v1.Share
+	(*ListShares)(nil),          // 37: forebay.v1.ListShares
+	(*SetShare)(nil),            // 38: forebay.v1.SetShare
+	(*DirectoryTime)(nil),       // 39: forebay.v1.DirectoryTime
+	(*GetStatus)(nil),           // 40: forebay.v1.GetStatus
+	(*NameHint)(nil),            // 41: forebay.v1.NameHint
+	(*ListStatus)(nil),          // 42: forebay.v1.ListStatus
+	(*NoteAccess)(nil),          // 43: forebay.v1.NoteAccess
+	(*LocateBlocks)(nil),        // 44: forebay.v1.LocateBlocks
+	(*BlockLocations)(nil),      // 45: forebay.v1.BlockLocations
+	(*ListMounts)(nil),          // 46: forebay.v1.ListMounts
+	(*ListWorkers)(nil),         // 47: forebay.v1.ListWorkers
+	(*Placement)(nil),           // 48: forebay.v1.Placement
+	(*PlacedWorker)(nil),        // 49: forebay.v1.PlacedWorker
+	(*OpenSession)(nil),         // 50: forebay.v1.OpenSession
+	(*KeepAlive)(nil),           // 51: forebay.v1.KeepAlive
+	(*CreateFile)(nil),          // 52: forebay.v1.CreateFile
+	(*CompleteFile)(nil),        // 53: forebay.v1.CompleteFile
+	(*AbandonFile)(nil),         // 54: forebay.v1.AbandonFile
+	(*MakeDirectory)(nil),       // 55: forebay.v1.MakeDirectory
+	(*Rename)(nil),              // 56: forebay.v1.Rename
+	(*LinkFile)(nil),            // 57: forebay.v1.LinkFile
+	(*Remove)(nil),              // 58: forebay.v1.Remove
+	(*SetAttribute)(nil),        // 59: forebay.v1.SetAttribute
+	(*SetXattr)(nil),            // 60: forebay.v1.SetXattr
+	(*LoadProperties)(nil),      // 61: forebay.v1.LoadProperties
+	(*SetTags)(nil),             // 62: forebay.v1.SetTags
+	(*MountUfs)(nil),            // 63: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),          // 64: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),         // 65: forebay.v1.ChangeMount
+	(*MountUpdate)(nil),         // 66: forebay.v1.MountUpdate
+	(*Free)(nil),                // 67: forebay.v1.Free
+	(*Persist)(nil),             // 68: forebay.v1.Persist
+	(*Load)(nil),                // 69: forebay.v1.Load
+	(*LockFile)(nil),            // 70: forebay.v1.LockFile
+	(*FileLock)(nil),            // 71: forebay.v1.FileLock
+	(*ListLocks)(nil),           // 72: forebay.v1.ListLocks
+	(*HeldLock)(nil),            // 73: forebay.v1.HeldLock
+	(*SnapshotFiles_Chunk)(nil), // 74: forebay.v1.SnapshotFiles.Chunk
+	nil,                         // 75: forebay.v1.CompleteFile.XattrsEntry
+	nil,                         // 76: forebay.v1.SetTags.TagsEntry
+	nil,                         // 77: forebay.v1.MountUfs.OptionsEntry
+	nil,                         // 78: forebay.v1.MountUpdate.SetOptionsEntry
+	(*Error)(nil),               // 79: forebay.v1.Error
+	(*Identity)(nil),            // 80: forebay.v1.Identity
+	(*Cluster)(nil),             // 81: forebay.v1.Cluster
+	(*FileStatus)(nil),          // 82: forebay.v1.FileStatus
+	(*Mount)(nil),               // 83: forebay.v1.Mount
+	(*WorkerInfo)(nil),          // 84: forebay.v1.WorkerInfo
+	(*Unmappable)(nil),          // 85: forebay.v1.Unmappable
+	(*SnapshotGrant)(nil),       // 86: forebay.v1.SnapshotGrant
+	(*DatasetSnapshot)(nil),     // 87: forebay.v1.DatasetSnapshot
+	(*FileRef)(nil),             // 88: forebay.v1.FileRef
+	(*WriteHeader)(nil),         // 89: forebay.v1.WriteHeader
+	(WriteType)(0),              // 90: forebay.v1.WriteType
+	(*ShareUsage)(nil),          // 91: forebay.v1.ShareUsage
+	(*FileAccess)(nil),          // 92: forebay.v1.FileAccess
+	(TTLAction)(0),              // 93: forebay.v1.TTLAction
+	(*PreparedWrite)(nil),       // 94: forebay.v1.PreparedWrite
+	(*ManifestRef)(nil),         // 95: forebay.v1.ManifestRef
 }
 var file_metadata_proto_depIdxs = []int32{
 	4,   // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
-	74,  // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
-	75,  // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	79,  // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
+	80,  // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
 	10,  // 3: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,   // 4: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	76,  // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	81,  // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
 	11,  // 6: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	74,  // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	76,  // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
-	37,  // 9: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
-	36,  // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	38,  // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	40,  // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	42,  // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	43,  // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	68,  // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	39,  // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
-	29,  // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
-	30,  // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
-	24,  // 19: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
-	46,  // 20: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	47,  // 21: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
-	21,  // 22: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
-	19,  // 23: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
-	20,  // 24: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
-	33,  // 25: forebay.v1.Operation.list_shares:type_name -> forebay.v1.ListShares
-	48,  // 26: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	49,  // 27: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	51,  // 28: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	52,  // 29: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	54,  // 30: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	55,  // 31: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	56,  // 32: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	59,  // 33: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	60,  // 34: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	63,  // 35: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	64,  // 36: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	65,  // 37: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	50,  // 38: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	61,  // 39: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	66,  // 40: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	53,  // 41: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	31,  // 42: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
-	23,  // 43: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
-	34,  // 44: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
-	57,  // 45: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
-	58,  // 46: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
-	25,  // 47: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
-	26,  // 48: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
-	27,  // 49: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
+	79,  // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	81,  // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	41,  // 9: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
+	40,  // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	42,  // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	44,  // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	46,  // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	47,  // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	72,  // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	43,  // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	33,  // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
+	34,  // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
+	28,  // 19: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
+	50,  // 20: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	51,  // 21: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
+	25,  // 22: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
+	23,  // 23: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
+	24,  // 24: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
+	37,  // 25: forebay.v1.Operation.list_shares:type_name -> forebay.v1.ListShares
+	52,  // 26: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	53,  // 27: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	55,  // 28: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	56,  // 29: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	58,  // 30: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	59,  // 31: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	60,  // 32: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	63,  // 33: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	64,  // 34: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	67,  // 35: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	68,  // 36: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	69,  // 37: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	54,  // 38: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	65,  // 39: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	70,  // 40: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	57,  // 41: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
+	35,  // 42: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
+	27,  // 43: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
+	38,  // 44: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
+	61,  // 45: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
+	62,  // 46: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
+	29,  // 47: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
+	30,  // 48: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
+	31,  // 49: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
 	12,  // 50: forebay.v1.Operation.list_snapshots:type_name -> forebay.v1.ListSnapshots
 	13,  // 51: forebay.v1.Operation.add_snapshot:type_name -> forebay.v1.AddSnapshot
 	14,  // 52: forebay.v1.Operation.set_snapshot_access:type_name -> forebay.v1.SetSnapshotAccess
 	15,  // 53: forebay.v1.Operation.remove_snapshot:type_name -> forebay.v1.RemoveSnapshot
-	74,  // 54: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	77,  // 55: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	77,  // 56: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	41,  // 57: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	78,  // 58: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	79,  // 59: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	69,  // 60: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	35,  // 61: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	80,  // 62: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	28,  // 63: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
-	74,  // 64: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
-	22,  // 65: forebay.v1.Result.records:type_name -> forebay.v1.Record
-	17,  // 66: forebay.v1.Result.route:type_name -> forebay.v1.Route
-	32,  // 67: forebay.v1.Result.shares:type_name -> forebay.v1.Share
-	16,  // 68: forebay.v1.Result.resolved:type_name -> forebay.v1.Resolved
-	81,  // 69: forebay.v1.Result.snapshot_grant:type_name -> forebay.v1.SnapshotGrant
-	82,  // 70: forebay.v1.Result.snapshots:type_name -> forebay.v1.DatasetSnapshot
-	82,  // 71: forebay.v1.AddSnapshot.snapshot:type_name -> forebay.v1.DatasetSnapshot
-	83,  // 72: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
-	18,  // 73: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
-	84,  // 74: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
-	45,  // 75: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
-	83,  // 76: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
-	85,  // 77: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
-	83,  // 78: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
-	84,  // 79: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
-	1,   // 80: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
-	22,  // 81: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
-	1,   // 82: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
-	75,  // 83: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
-	86,  // 84: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
-	2,   // 85: forebay.v1.GetStatus.purpose:type_name -> forebay.v1.Purpose
-	87,  // 86: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	45,  // 87: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	85,  // 88: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
-	88,  // 89: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
-	89,  // 90: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
-	41,  // 91: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	85,  // 92: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	70,  // 93: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
-	88,  // 94: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
-	71,  // 95: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
-	72,  // 96: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	62,  // 97: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	73,  // 98: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	67,  // 99: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	67,  // 100: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	8,   // 101: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	8,   // 102: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	3,   // 103: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	6,   // 104: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	6,   // 105: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	9,   // 106: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	9,   // 107: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	5,   // 108: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	7,   // 109: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	7,   // 110: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	106, // [106:111] is the sub-list for method output_type
-	101, // [101:106] is the sub-list for method input_type
-	101, // [101:101] is the sub-list for extension type_name
-	101, // [101:101] is the sub-list for extension extendee
-	0,   // [0:101] is the sub-list for field type_name
+	17,  // 54: forebay.v1.Operation.pin_snapshot:type_name -> forebay.v1.PinSnapshot
+	18,  // 55: forebay.v1.Operation.free_snapshot:type_name -> forebay.v1.FreeSnapshot
+	19,  // 56: forebay.v1.Operation.locate_files:type_name -> forebay.v1.LocateFiles
+	79,  // 57: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	82,  // 58: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	82,  // 59: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	45,  // 60: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	83,  // 61: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	84,  // 62: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	73,  // 63: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	39,  // 64: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	85,  // 65: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	32,  // 66: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
+	79,  // 67: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
+	26,  // 68: forebay.v1.Result.records:type_name -> forebay.v1.Record
+	21,  // 69: forebay.v1.Result.route:type_name -> forebay.v1.Route
+	36,  // 70: forebay.v1.Result.shares:type_name -> forebay.v1.Share
+	20,  // 71: forebay.v1.Result.resolved:type_name -> forebay.v1.Resolved
+	86,  // 72: forebay.v1.Result.snapshot_grant:type_name -> forebay.v1.SnapshotGrant
+	87,  // 73: forebay.v1.Result.snapshots:type_name -> forebay.v1.DatasetSnapshot
+	87,  // 74: forebay.v1.AddSnapshot.snapshot:type_name -> forebay.v1.DatasetSnapshot
+	88,  // 75: forebay.v1.SnapshotFiles.files:type_name -> forebay.v1.FileRef
+	74,  // 76: forebay.v1.SnapshotFiles.chunks:type_name -> forebay.v1.SnapshotFiles.Chunk
+	16,  // 77: forebay.v1.PinSnapshot.in:type_name -> forebay.v1.SnapshotFiles
+	16,  // 78: forebay.v1.FreeSnapshot.in:type_name -> forebay.v1.SnapshotFiles
+	88,  // 79: forebay.v1.LocateFiles.files:type_name -> forebay.v1.FileRef
+	88,  // 80: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
+	22,  // 81: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
+	89,  // 82: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
+	49,  // 83: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
+	88,  // 84: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
+	90,  // 85: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
+	88,  // 86: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
+	89,  // 87: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
+	1,   // 88: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
+	26,  // 89: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
+	1,   // 90: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
+	80,  // 91: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
+	91,  // 92: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
+	2,   // 93: forebay.v1.GetStatus.purpose:type_name -> forebay.v1.Purpose
+	92,  // 94: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	49,  // 95: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	90,  // 96: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
+	93,  // 97: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
+	94,  // 98: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
+	45,  // 99: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	90,  // 100: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	75,  // 101: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	93,  // 102: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
+	76,  // 103: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
+	77,  // 104: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	66,  // 105: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	78,  // 106: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	71,  // 107: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	71,  // 108: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	95,  // 109: forebay.v1.SnapshotFiles.Chunk.ref:type_name -> forebay.v1.ManifestRef
+	8,   // 110: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	8,   // 111: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	3,   // 112: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	6,   // 113: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	6,   // 114: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	9,   // 115: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	9,   // 116: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	5,   // 117: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	7,   // 118: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	7,   // 119: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	115, // [115:120] is the sub-list for method output_type
+	110, // [110:115] is the sub-list for method input_type
+	110, // [110:110] is the sub-list for extension type_name
+	110, // [110:110] is the sub-list for extension extendee
+	0,   // [0:110] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -7009,20 +7392,23 @@ func file_metadata_proto_init() {
 		(*Operation_AddSnapshot)(nil),
 		(*Operation_SetSnapshotAccess)(nil),
 		(*Operation_RemoveSnapshot)(nil),
+		(*Operation_PinSnapshot)(nil),
+		(*Operation_FreeSnapshot)(nil),
+		(*Operation_LocateFiles)(nil),
 	}
 	file_metadata_proto_msgTypes[11].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[28].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[31].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[46].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[52].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[59].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[32].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[35].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[50].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[56].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[63].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   71,
+			NumMessages:   76,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

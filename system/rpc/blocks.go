@@ -20,7 +20,7 @@ const MaxFreeFiles = 256
 // FilterMatches reports whether f matches an inode ID. A nil filter matches none.
 func FilterMatches(f *pb.ReportFilter, id dfs.InodeID) bool {
 	_, found := slices.BinarySearch(f.GetBuckets(), uint64(id)>>f.GetShift())
-	return found
+	return found || (f.GetDerived() != nil && FilterMatches(f.Derived, id))
 }
 
 // SplitCommands yields one command for each file that commands name.

@@ -37,6 +37,17 @@ func (s Signer) Snapshot(source *proto.SnapshotSource) []byte {
 	return Prover{key}.AppendChunk(token, source, source.GetRoot())
 }
 
+// ProvesFile reports whether a worker would accept the token of f, which names a snapshot.
+func (s Signer) ProvesFile(f *proto.FileRef) bool {
+	return s.keys == nil || s.keys.checkMember(s.holder, time.Unix(s.now, 0), f) == nil
+}
+
+// ProvesChunk is like ProvesFile for a manifest chunk.
+func (s Signer) ProvesChunk(source *proto.SnapshotSource, chunk *proto.ManifestRef, token []byte) bool {
+	request := &proto.ReadManifestRequest{Source: source, Chunk: chunk, Token: token}
+	return s.keys == nil || s.keys.checkChunk(s.holder, time.Unix(s.now, 0), request) == nil
+}
+
 func (k *blockKey) snapshotToken(p *Principal, id uint64, expiry int64) []byte {
 	head := k.head(opSnapshot, expiry)
 	m := k.begin(head[:])

@@ -16,6 +16,8 @@ import (
 	"strings"
 	"time"
 
+	protobuf "google.golang.org/protobuf/proto"
+
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/snapshot/manifest"
@@ -122,4 +124,31 @@ func FileRef(source *proto.SnapshotSource, e *manifest.Entry) *proto.FileRef {
 		return withDerivedKey(f)
 	}
 	return f
+}
+
+// MaxFilesPerRequest limits the files and chunks in a request that pins, frees or locates them.
+const MaxFilesPerRequest = 4096
+
+// OnlyPins reports whether set does nothing but pin or unpin, which snapshots allow.
+func OnlyPins(set *proto.SetAttribute) bool {
+	pin := &proto.SetAttribute{Path: set.Path, Recursive: set.Recursive, Cursor: set.Cursor, Pinned: set.Pinned}
+	return set.Pinned != nil && protobuf.Equal(set, pin)
+}
+
+// ModeOfCopy returns the mode for a copy of s. It is that of s, except that the owner can write to
+// what is copied out of a snapshot.
+func ModeOfCopy(s *dfs.FileStatus) uint32 {
+	if s.Snapshot != nil {
+		return s.PlainMode() | 0o200
+	}
+	return s.PlainMode()
+}
+
+// IsRoot reports whether s is the status of DIR/.snapshot/NAME.
+func IsRoot(s *dfs.FileStatus) bool { return s.Snapshot != nil && s.Snapshot.Root }
+
+// ErrDepends returns the error for a change that would take away a directory that s needs.
+func ErrDepends(op string, dir dfs.Path, s *proto.DatasetSnapshot) error {
+	return dfs.Errorf(dfs.NotEmpty, op, string(dir),
+		"the dataset snapshot %s depends on it: run 'forebay snapshot rm %s %s' first", Root(s), s.Directory, s.Name)
 }

@@ -6,10 +6,12 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/internal/parts"
+	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // MigrationSuffix is appended to the path of an under-store mount to name the temporary mount of a
@@ -57,6 +59,10 @@ type Migration struct {
 // then requires ReadOnly.
 func (m *Migration) Run(ctx context.Context, h host.Host, c *client.Client) error {
 	c = parts.NoFollow(c)
+	if err := m.checkNoSnapshots(ctx, c); err != nil {
+		return err
+	}
+
 	staging := m.Path + MigrationSuffix
 	readOnly, err := m.prepare(ctx, c, staging)
 	if err != nil {
@@ -89,6 +95,25 @@ func (m *Migration) Run(ctx context.Context, h host.Host, c *client.Client) erro
 		}
 	}
 	return err
+}
+
+// checkNoSnapshots returns the error with which the swap would fail, before anything is copied.
+func (m *Migration) checkNoSnapshots(ctx context.Context, c *client.Client) error {
+	for after := ""; ; {
+		list := &pb.ListSnapshots{Path: "/", Recursive: true, StartAfter: after}
+		op := &pb.Operation{Kind: &pb.Operation_ListSnapshots{ListSnapshots: list}}
+		page, err := parts.Of(c).View.Read(ctx, op, session.Unary)
+		for _, s := range page.GetSnapshots() {
+			if m.Path.Contains(dfs.Path(s.Directory)) || m.Path.Contains(dfs.Path(s.Repository)) {
+				return snapshot.ErrDepends("migrate", m.Path, s)
+			}
+		}
+
+		after = page.GetNextToken()
+		if after == "" {
+			return dfs.Wrap(err, "migrate", string(m.Path))
+		}
+	}
 }
 
 // prepare mounts the new store at staging and checks that it is empty. It reports whether the mount

@@ -101,7 +101,6 @@ func (c *Client) OpenStored(ctx context.Context, s *dfs.FileStatus, opts ...clie
 // SetAttributeStep has the leader work on a recursive change for a few seconds. It returns the
 // number of inodes changed, and the cursor for the next step, which is empty after the last.
 func (c *Client) SetAttributeStep(ctx context.Context, op *pb.SetAttribute) (changed int64, cursor []byte, err error) {
-	result, err := c.view.Mutate(ctx, "set attributes of", op.Path,
-		&pb.Operation{Kind: &pb.Operation_SetAttribute{SetAttribute: op}}, session.Unary)
+	result, err := c.view.SetAttribute(ctx, op, session.Unary)
 	return result.GetFilesAffected(), result.GetCursor(), err
 }

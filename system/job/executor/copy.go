@@ -125,6 +125,10 @@ func errTargetIsFile(target dfs.Path) error {
 func (t *attempt) isCopy(
 	ctx context.Context, name dfs.Path, s, have *dfs.FileStatus, look []client.StatOption,
 ) (bool, error) {
+	if isUnchangedOriginal(s, have) {
+		return true, nil
+	}
+
 	if !have.Moved() {
 		// An object that was written again with other properties can have the same fingerprint.
 		current := have.CopyOf(s) && (s.ObjectStore == "" || !s.ModTime.After(have.ModTime))

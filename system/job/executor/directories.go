@@ -189,7 +189,7 @@ func (t *attempt) updateCopy(ctx context.Context, s, have *dfs.FileStatus) error
 		return errTargetIsFile(have.Path)
 	case t.isUnfinished(s, have):
 		return t.copyAttributes(ctx, s, have)
-	case original == have.ID: // The files return from an archive to their own directory.
+	case original == have.ID, restores(s, have): // The files return to their own directory.
 		return nil
 	}
 

@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // fresh makes a client call sync metadata from the under store first. Use it before irreversible
@@ -79,7 +80,7 @@ func (t *attempt) prune(ctx context.Context) error {
 	ctx, cancel := t.h.WithCancel(ctx)
 	defer cancel()
 
-	p := &pruning{t: t, ctx: ctx, cancel: cancel, files: host.NewGroup(t.h, t.files)}
+	p := &pruning{t: t, ctx: ctx, cancel: cancel, files: host.NewGroup(t.h, t.files), restoring: s.Snapshot != nil}
 	err = p.directory(target)
 
 	if failed := p.files.Wait(context.WithoutCancel(ctx)); failed != nil {
@@ -100,6 +101,8 @@ type pruning struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	files  *host.Group
+
+	restoring bool // the source is in a dataset snapshot
 }
 
 // withRetries retries step up to checkTries times. Without it, a long walk over a flaky store would
@@ -155,6 +158,9 @@ func (p *pruning) directory(dir dfs.Path) error {
 		switch {
 		case e.MountPoint:
 			p.t.warn(string(e.Path) + " was skipped: another store is mounted there")
+		case snapshot.IsRoot(e), e.Name == snapshot.DirName && p.restoring: // A dataset snapshot has no such entry.
+		case e.IsDir() && e.Path.Contains(dfs.MustPath(p.t.job.Spec.Paths[0])):
+			p.t.warn(string(e.Path) + " was skipped: it has the source")
 		case e.IsDir():
 			extra, err := p.isExtra(e.Path)
 			if err == nil && extra {

@@ -51,7 +51,7 @@ func (t *attempt) runSteps(ctx context.Context, r *proto.ReportTaskRequest, unti
 			return work()
 		}}
 
-		w.skip = func(dir dfs.Path) (bool, error) { return job.Includes(root, dir), nil }
+		w.skip = func(dir dfs.Path) (bool, error) { return job.Includes(w.root, dir), nil }
 		w.denied = func(dir dfs.Path, err error) { t.record(&dfs.FileStatus{Path: dir}, outcome{}, err) }
 		if root.Pattern == "" || root.Pattern == root.Path {
 			w.opts = []client.StatOption{noSync()} // The leader syncs the root.

@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // errEnough stops a walk early.
@@ -45,6 +46,16 @@ func (w *walk) run(after dfs.Path) error {
 	s, err := w.c.Stat(w.ctx, string(root), w.opts...)
 	if err != nil {
 		return err
+	}
+
+	if s.Snapshot != nil && w.root.Pattern != "" { // The leader could not look for the literal name.
+		_, err := w.c.Stat(w.ctx, w.root.Pattern)
+		if err == nil {
+			w.root = &proto.JobRoot{Path: w.root.Pattern}
+			return w.run(after)
+		} else if !isPermanent(err) {
+			return err
+		}
 	}
 
 	if after == "" {
@@ -125,7 +136,8 @@ func (w *walk) below(dir, after dfs.Path) error {
 			}
 		}
 
-		if !job.MayContain(w.root, s.Path) {
+		// A store's own .snapshot directory must not lead the walk into dataset snapshots.
+		if !job.MayContain(w.root, s.Path) || (snapshot.IsRoot(s) && string(dir) != w.root.Path) {
 			continue
 		}
 		if err := w.meet(s); err != nil {

@@ -184,6 +184,11 @@ const (
 	TableGateway Table = 'G'
 	// TableSnapshot maps a directory's path ‖ 0 ‖ name -> proto.DatasetSnapshot.
 	TableSnapshot Table = 'S'
+	// TableSnapshotPin is the set of inode ID ‖ version ‖ tree ID, for the cache keys in the pinned
+	// trees of dataset snapshots.
+	TableSnapshotPin Table = 'N'
+	// TablePinnedTree has the same records as tree ID ‖ inode ID ‖ version.
+	TablePinnedTree Table = 'n'
 )
 
 // Reader reads the applied state. Its methods are safe for concurrent use with each other and with

@@ -43,6 +43,11 @@ func (t Tree) All(ctx context.Context, after string) iter.Seq2[*Entry, error] {
 	return t.scan(ctx, KeyOf(after)+"\x00", afterAll)
 }
 
+// Below is like All for the descendants of dir.
+func (t Tree) Below(ctx context.Context, dir, after string) iter.Seq2[*Entry, error] {
+	return t.scan(ctx, max(KeyOf(after)+"\x00", treePrefix(dir)), treePrefix(dir)+afterAll)
+}
+
 // scan yields the entries with keys in [from, to). It ends after an error.
 func (t Tree) scan(ctx context.Context, from, to Key) iter.Seq2[*Entry, error] {
 	return func(yield func(*Entry, error) bool) {

@@ -101,6 +101,10 @@ type Snapshots interface {
 	// Token returns the latest token for a file in a snapshot. It asks a master only if the client
 	// has no other snapshot token than refused, which may be nil.
 	Token(ctx context.Context, f *pb.FileRef, refused []byte) ([]byte, error)
+	// Pin executes one step of set, which only pins or unpins, at the entry top of a snapshot.
+	Pin(ctx context.Context, view *View, top *dfs.FileStatus, set *pb.SetAttribute) (*pb.Result, error)
+	// Free executes free at the entry top of a snapshot.
+	Free(ctx context.Context, view *View, top *dfs.FileStatus, free *pb.Free) (*pb.Result, error)
 }
 
 // Conn holds what all identities of a client share. It is safe for concurrent use.

@@ -55,7 +55,7 @@ func (r *Resolver) Read(
 	}
 
 	if held != nil {
-		result, err := r.readIn(ctx, held, op, string(path))
+		result, err := r.readLocated(ctx, view, held, op, string(path))
 		if !dfs.IsKind(err, dfs.Unauthenticated) { // Otherwise the token has expired, or its key is gone.
 			return result, err
 		}
@@ -66,7 +66,7 @@ func (r *Resolver) Read(
 		return referral, err
 	}
 
-	result, err := r.readIn(ctx, reader, op, cmp.Or(referral.Resolved.GetPath(), string(path)))
+	result, err := r.readLocated(ctx, view, reader, op, cmp.Or(referral.Resolved.GetPath(), string(path)))
 	if err == nil && result.Resolved == nil {
 		result.Resolved = referral.Resolved
 	}

@@ -65,7 +65,7 @@ func (m *Manager) FreeVersion(n *inodestore.Inode) {
 // sendFree broadcasts a FREE command, because any worker may have a copy.
 func (m *Manager) sendFree(n *inodestore.Inode, version uint32) {
 	if !n.IsDir() && (n.Length > 0 || n.Pinned) {
-		m.Workers.Broadcast(proto.WorkerCommand_FREE, FileVersion(n, version))
+		m.release(proto.WorkerCommand_FREE, FileVersion(n, version), n.Version)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // maxBuckets limits the size of the report filter.
@@ -20,10 +21,22 @@ type reportFilter struct {
 	shrinkable atomic.Bool // a file has lost its pin or its bounds since the last rebuild
 
 	mu        sync.Mutex
-	current   bucketSet
-	next      *bucketSet // nil except during rebuild
+	current   idSet
+	next      *idSet // nil except during rebuild
 	version   uint64
 	published *proto.ReportFilter // nil if current has changed since
+}
+
+// idSet keeps the hashed IDs of dataset snapshots apart. A few thousand of them would widen the
+// buckets until one has all inodes.
+type idSet struct{ inodes, derived bucketSet }
+
+// partFor returns the set in which id belongs.
+func (s *idSet) partFor(id dfs.InodeID) *bucketSet {
+	if id >= snapshot.FirstDerivedID {
+		return &s.derived
+	}
+	return &s.inodes
 }
 
 // bucketSet is a superset of the IDs that were added. It is exact up to maxBuckets IDs, and then
@@ -31,6 +44,14 @@ type reportFilter struct {
 type bucketSet struct {
 	shift   uint32
 	buckets []uint64 // ascending
+}
+
+func (s *bucketSet) equal(other bucketSet) bool {
+	return s.shift == other.shift && slices.Equal(s.buckets, other.buckets)
+}
+
+func (s *bucketSet) message() *proto.ReportFilter {
+	return &proto.ReportFilter{Shift: s.shift, Buckets: slices.Clone(s.buckets)}
 }
 
 // add reports whether the set has changed.
@@ -57,11 +78,11 @@ func (f *reportFilter) add(id dfs.InodeID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	if f.current.add(id) {
+	if f.current.partFor(id).add(id) {
 		f.published = nil
 	}
 	if f.next != nil {
-		f.next.add(id)
+		f.next.partFor(id).add(id)
 	}
 }
 
@@ -71,7 +92,7 @@ type seekFunc func(table inodestore.Table, from dfs.InodeID) (dfs.InodeID, error
 // rebuild computes the filter from the namespace. After an error the filter is unchanged. It must
 // not be called concurrently with itself.
 func (f *reportFilter) rebuild(seek seekFunc) error {
-	next := &bucketSet{}
+	next := &idSet{}
 	f.mu.Lock()
 	f.next = next
 	f.mu.Unlock()
@@ -80,12 +101,15 @@ func (f *reportFilter) rebuild(seek seekFunc) error {
 	if err == nil {
 		err = f.scan(seek, inodestore.TableReplicas)
 	}
+	if err == nil {
+		err = f.scan(seek, inodestore.TableSnapshotPin)
+	}
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	f.next = nil
-	if err == nil && (next.shift != f.current.shift || !slices.Equal(next.buckets, f.current.buckets)) {
+	if err == nil && (!next.inodes.equal(f.current.inodes) || !next.derived.equal(f.current.derived)) {
 		f.current = *next
 		f.published = nil
 	}
@@ -102,8 +126,9 @@ func (f *reportFilter) scan(seek seekFunc, table inodestore.Table) error {
 		}
 
 		f.mu.Lock()
-		f.next.add(id)
-		from = (id>>f.next.shift + 1) << f.next.shift
+		part := f.next.partFor(id)
+		part.add(id)
+		from = (id>>part.shift + 1) << part.shift
 		f.mu.Unlock()
 	}
 	return nil
@@ -117,9 +142,9 @@ func (m *Manager) Filter() *proto.ReportFilter {
 
 	if f.published == nil {
 		f.version++
-		f.published = &proto.ReportFilter{
-			Version: f.version, Shift: f.current.shift, Buckets: slices.Clone(f.current.buckets),
-		}
+		f.published = f.current.inodes.message()
+		f.published.Version = f.version
+		f.published.Derived = f.current.derived.message()
 	}
 	return f.published
 }

@@ -17,21 +17,87 @@ import (
 //
 // A flag's last report is either checked against the final namespace, or followed by rule 1. A flag
 // without a report is clear, and its file was not pinned as of the worker's filter.
+//
+// A version is pinned if its file or any dataset snapshot pins it.
 
 // SendPinChange tells all workers about a change.
 func (m *Manager) SendPinChange(c namespace.PinChange) {
 	if c.After == 0 {
 		// Unpin all versions, which includes one that is being written.
-		m.Workers.Broadcast(proto.WorkerCommand_UNPIN, dfs.FileVersion{Inode: c.Inode})
+		m.release(proto.WorkerCommand_UNPIN, dfs.FileVersion{Inode: c.Inode}, c.Before)
 		m.filter.shrinkable.Store(true)
 		return
 	}
 
 	m.filter.add(c.Inode)
 	if c.Before != 0 {
-		m.Workers.Broadcast(proto.WorkerCommand_UNPIN, dfs.FileVersion{Inode: c.Inode, Version: c.Before})
+		m.release(proto.WorkerCommand_UNPIN, dfs.FileVersion{Inode: c.Inode, Version: c.Before}, c.Before)
 	}
 	m.Workers.Broadcast(proto.WorkerCommand_PIN, dfs.FileVersion{Inode: c.Inode, Version: c.After})
+}
+
+// release broadcasts UNPIN or FREE for f, but spares the versions that dataset snapshots pin. If f
+// stands for all versions and includes such a one, the command names only the version current, and
+// reports correct the flags of the others.
+func (m *Manager) release(action proto.WorkerCommand_Action, f dfs.FileVersion, current uint32) {
+	if !m.PinnedBySnapshot(f) {
+		m.Workers.Broadcast(action, f)
+		return
+	}
+
+	if f.Version == 0 && current != 0 {
+		m.release(action, dfs.FileVersion{Inode: f.Inode, Version: current}, current)
+		m.RequestReport(f.Inode)
+	}
+}
+
+// PinnedBySnapshot reports whether a dataset snapshot pins f, or the state cannot be read.
+func (m *Manager) PinnedBySnapshot(f dfs.FileVersion) bool {
+	pinned, err := m.State.PinnedBySnapshot(f, 0)
+	return pinned || err != nil
+}
+
+// MustKeep reports whether f is pinned or unpersisted, or the state cannot be read. It ignores the
+// pins of the dataset snapshot with the ID except.
+func (m *Manager) MustKeep(f dfs.FileVersion, except uint64) bool {
+	if pinned, err := m.State.PinnedBySnapshot(f, except); pinned || err != nil {
+		return true
+	}
+
+	_, n, err := m.State.PathOf(f.Inode)
+	if err != nil {
+		return !dfs.IsKind(err, dfs.NotFound)
+	}
+	return f.Version > n.Version || (f.Version == n.Version && (n.Pinned || n.Persist != dfs.Persisted))
+}
+
+// SendSnapshotPins tells all workers that a dataset snapshot has pinned files.
+func (m *Manager) SendSnapshotPins(files []dfs.FileVersion) {
+	for _, f := range files {
+		m.filter.add(f.Inode)
+		m.Workers.Broadcast(proto.WorkerCommand_PIN, f)
+	}
+}
+
+// unpinStep is the number of files that ReleaseSnapshotPins handles in one journal entry.
+const unpinStep = 512
+
+// ReleaseSnapshotPins unpins the files that dataset snapshots have ceased to pin. The leader calls
+// it periodically.
+func (m *Manager) ReleaseSnapshotPins() {
+	err := m.Evaluator.PurgeSnapshotPins(m.Ctx, unpinStep, func(files []dfs.FileVersion) error {
+		for _, f := range files {
+			if !m.MustKeep(f, 0) {
+				m.Workers.Broadcast(proto.WorkerCommand_UNPIN, f)
+			}
+		}
+
+		m.filter.shrinkable.Store(true)
+		return m.AwaitBacklog(m.Ctx)
+	})
+	if err != nil && m.Ctx.Err() == nil {
+		m.Log.Warn("cannot release the pins of a dataset snapshot; trying again", "error", err)
+	}
 }
 
 // reconcilePins returns the commands that correct the pinned flags in a block report.
@@ -47,10 +113,15 @@ func (m *Manager) reconcilePins(files []*proto.CachedFile) ([]*proto.WorkerComma
 
 	var commands []*proto.WorkerCommand
 	for _, f := range files {
-		if f.Pinned == (pinned[dfs.InodeID(f.Inode)] == f.Version) {
+		inSnapshot, err := m.State.PinnedBySnapshot(fileVersion(f), 0)
+		if err != nil {
+			return nil, err
+		}
+
+		if f.Pinned == (inSnapshot || pinned[dfs.InodeID(f.Inode)] == f.Version) {
 			continue
 		}
-		if want := m.shouldBePinned(f); want != f.Pinned {
+		if want := inSnapshot || m.shouldBePinned(f); want != f.Pinned {
 			commands = append(commands, pinCommand(fileVersion(f), want))
 		}
 	}

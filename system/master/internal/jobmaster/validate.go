@@ -134,6 +134,9 @@ func (v *Validator) checkResolved(
 		roots = append(roots, root)
 	}
 
+	if err := v.checkSnapshotPaths(op, spec, roots); err != nil {
+		return nil, err
+	}
 	if spec.Kind == job.Remove {
 		return roots, v.checkRemove(op, dfs.Path(roots[0].Path))
 	}
@@ -189,7 +192,8 @@ func (v *Validator) rootOf(
 	}
 
 	_, err := v.paths.Stat(ctx, text, owner, interval)
-	if dfs.IsKind(err, dfs.NotFound) && job.IsPattern(text) && spec.Target == "" && spec.Kind != job.Remove {
+	isPattern := (dfs.IsKind(err, dfs.NotFound) && job.IsPattern(text)) || v.patternInSnapshot(dfs.Path(root.Path))
+	if isPattern && spec.Target == "" && spec.Kind != job.Remove {
 		root, err = job.RootOf(text)
 		if err == nil {
 			_, err = v.paths.Stat(ctx, root.Path, owner, interval)
@@ -244,6 +248,16 @@ func (v *Validator) checkTarget(ctx context.Context, op string, spec *proto.JobS
 			"the mount at %s is read-only: choose a target in another one", m.Path)
 	}
 
+	if err := v.Evaluator.CheckOutsideSnapshots(op, target); err != nil {
+		return err
+	}
+	if v.State.Snapshots().Containing(source) != nil { // No copy can overwrite this source.
+		return v.checkTargetType(ctx, op, source, target, owner, false)
+	}
+	if spec.Kind == job.Copy && target.Contains(source) { // job.Check has taken the source for a snapshot.
+		return job.ErrSourceInTarget(op, source, target)
+	}
+
 	if spec.Kind != job.Copy && !spec.DryRun {
 		if m, _ := mounts.Resolve(source); m != nil && m.ReadOnly {
 			return dfs.Errorf(dfs.ReadOnly, op, string(source),
@@ -293,6 +307,7 @@ func (v *Validator) checkTargetType(
 
 	from, err := v.paths.Stat(ctx, string(source), owner, dfs.SyncNever)
 	switch dir := into || (err == nil && from.IsDir()); {
+	case err == nil && from.Snapshot != nil && from.Path != source: // Only the manifest has its type.
 	case dir && !to.IsDir():
 		return dfs.Errorf(dfs.NotDirectory, op, string(target),
 			"the target must be a directory, but is a file or a link: remove it, or choose another target")
@@ -319,6 +334,11 @@ func (v *Validator) CheckPolicy(ctx context.Context, p *proto.Policy, owner *pro
 	if to, err := v.paths.RealPath(ctx, dfs.Path(root.Path), owner, true); err == nil && string(to) != root.Path {
 		return dfs.Errorf(dfs.InvalidArgument, "add policy", p.Name,
 			"policies do not follow symbolic links: name %s instead of %s", to, root.Path)
+	}
+
+	if v.State.Snapshots().IsVirtual(dfs.Path(root.Path)) {
+		return dfs.Errorf(dfs.InvalidArgument, "add policy", p.Name,
+			"policies do not apply to dataset snapshots: use 'forebay fs pin' and 'forebay fs load'")
 	}
 
 	mounts := v.State.Mounts()

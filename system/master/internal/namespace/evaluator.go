@@ -86,6 +86,7 @@ type Evaluator struct {
 	purged       purgePosition // used only by Purge
 	purgedInodes atomic.Int64
 	oldMoves     atomic.Int64 // see OldMoves
+	stalePins    atomic.Bool  // PurgeSnapshotPins may have work
 }
 
 // pendingKey identifies a mutation that is not applied yet, so that a retry can share its result.
@@ -116,6 +117,7 @@ func NewEvaluator(h host.Host, m *StateMachine, j journal.Journal, onFatal func(
 		snapshots:   m.Snapshots(), lastGrants: map[uint64]time.Time{},
 	}
 
+	e.stalePins.Store(true)
 	for _, s := range e.snapshots.All() {
 		if s.Removing {
 			e.noteLastGrant(s)

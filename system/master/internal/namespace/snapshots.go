@@ -80,6 +80,11 @@ func (e *Evaluator) CheckOutsideSnapshots(op string, paths ...dfs.Path) error {
 func (t *txn) putSnapshot(s *proto.DatasetSnapshot) {
 	value, _ := s.MarshalVT() // It cannot fail.
 	t.putRecord(inodestore.TableSnapshot, []byte(directoryKey(s)), value)
+
+	e := t.e
+	if old := e.snapshots.Get(dfs.Path(s.Directory), s.Name); len(old.GetPinned()) > len(s.Pinned) {
+		t.then(func() { e.stalePins.Store(true) })
+	}
 }
 
 // CheckSnapshot validates the fields of a new record.

@@ -2,6 +2,7 @@ package namespace
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sort"
 	"strings"
@@ -15,7 +16,10 @@ import (
 // SnapshotTable is an immutable set of dataset snapshots, including those that are being removed.
 // Callers must not modify its records. It is indexed by paths, which cannot change, because a
 // snapshot keeps its directory and that of its repository in place.
-type SnapshotTable struct{ byDirectory, byRepository snapshotIndex }
+type SnapshotTable struct {
+	byDirectory, byRepository snapshotIndex
+	pinnedTrees               map[treeID]uint64 // the IDs of their snapshots
+}
 
 // snapshotIndex has records in the order of their keys.
 type snapshotIndex struct {
@@ -75,15 +79,21 @@ func (t *SnapshotTable) add(value []byte) error {
 
 	t.byDirectory.insert(directoryKey(s), s)
 	t.byRepository.insert(repositoryKey(s), s)
+	for _, tree := range s.Pinned {
+		t.pinnedTrees[treeIDOf(s, tree)] = s.Source.Id
+	}
 	return nil
 }
 
 // after returns the table that results from an effect on TableSnapshot.
 func (t *SnapshotTable) after(e *effect) *SnapshotTable {
-	next := &SnapshotTable{t.byDirectory.clone(), t.byRepository.clone()}
+	next := &SnapshotTable{t.byDirectory.clone(), t.byRepository.clone(), maps.Clone(t.pinnedTrees)}
 	if old := t.byDirectory.get(string(e.key)); old != nil {
 		next.byDirectory.remove(directoryKey(old))
 		next.byRepository.remove(repositoryKey(old))
+		for _, tree := range old.Pinned {
+			delete(next.pinnedTrees, treeIDOf(old, tree))
+		}
 	}
 
 	if e.kind == effectPutRecord {
@@ -96,7 +106,7 @@ func (t *SnapshotTable) after(e *effect) *SnapshotTable {
 
 // reloadSnapshots publishes the records in the store. The caller holds m.mu for writing.
 func (m *StateMachine) reloadSnapshots() error {
-	table := new(SnapshotTable)
+	table := &SnapshotTable{pinnedTrees: map[treeID]uint64{}}
 	var fault error
 	err := m.store.Records(inodestore.TableSnapshot, nil, nil, func(_, value []byte) bool {
 		fault = table.add(value)
@@ -180,9 +190,7 @@ func (t *SnapshotTable) dependingOn(p dfs.Path) *proto.DatasetSnapshot {
 func (t *SnapshotTable) CheckMovable(op string, dirs ...dfs.Path) error {
 	for _, p := range dirs {
 		if s := t.dependingOn(p); s != nil {
-			return dfs.Errorf(dfs.NotEmpty, op, string(p),
-				"the dataset snapshot %s depends on it: run 'forebay snapshot rm %s %s' first",
-				snapshot.Root(s), s.Directory, s.Name)
+			return snapshot.ErrDepends(op, p, s)
 		}
 	}
 	return nil

@@ -72,6 +72,10 @@ func describe(op *proto.Operation) string {
 	case *proto.SetAttribute, *proto.SetQuota, *proto.SetShare, *proto.AbandonFile,
 		*proto.AddSnapshot, *proto.SetSnapshotAccess, *proto.RemoveSnapshot:
 		return security.Describe(m)
+	case *proto.PinSnapshot:
+		return fmt.Sprintf("%q in %q, unpin=%t", m.Tree, m.In.GetName(), m.Unpin)
+	case *proto.FreeSnapshot:
+		return m.In.GetName()
 	case *proto.Remove:
 		if m.Recursive {
 			return "recursive"

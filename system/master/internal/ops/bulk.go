@@ -31,9 +31,13 @@ func free(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *pro
 	}
 
 	count := int64(0)
+	overridesAll := op.Force && r.Identity.Superuser(c.Superuser) // A snapshot may be another user's.
 	var files []*blockmanager.Lookup
 	err = c.WalkAs(ctx, &r, p, namespace.PermWrite, "free", func(_ dfs.Path, n *inodestore.Inode) error {
 		if n.IsDir() || n.Persist != dfs.Persisted || (n.Pinned && !op.Force) {
+			return nil
+		}
+		if c.Blocks.PinnedBySnapshot(blockmanager.FileVersion(n, n.Version)) && !overridesAll {
 			return nil
 		}
 		if err := c.Blocks.AwaitBacklog(ctx); err != nil {

@@ -17,6 +17,8 @@ func checkFields(op *proto.Operation) error {
 			dfs.CheckSize("the group's name", len(kind.SetAttribute.GetGroup()), dfs.MaxUserBytes))
 	case *proto.Operation_CompleteFile:
 		return dfs.CheckSize("the prepared write", kind.CompleteFile.Prepared.SizeVT(), dfs.MaxPreparedWriteBytes)
+	case *proto.Operation_AddSnapshot:
+		return dfs.CheckSize("the dataset snapshot", op.SizeVT(), 8*dfs.MaxPathBytes)
 	case *proto.Operation_SetTags:
 		return dfs.CheckSize("the tags", op.SizeVT(), dfs.MaxPropertiesBytes)
 	case *proto.Operation_Mount, *proto.Operation_ChangeMount:

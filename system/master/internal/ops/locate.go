@@ -77,13 +77,13 @@ func (b *batch) addLocations() {
 		}
 
 		switch {
+		case op.GetListStatus().GetLocations(), op.GetLocateFiles() != nil:
+			for _, s := range res.GetEntries() {
+				loc.addStatus(s)
+			}
 		case res.GetStatus() == nil:
 		case wanted:
 			loc.addStatus(res.Status)
-		case op.GetListStatus().GetLocations():
-			for _, s := range res.Entries {
-				loc.addStatus(s)
-			}
 		case op.GetLocateBlocks() != nil:
 			loc.addBlocks(op.GetLocateBlocks(), res)
 		}
@@ -126,7 +126,7 @@ func (loc *locator) addBlocks(op *proto.LocateBlocks, res *proto.Result) {
 	}
 	res.Status = nil // It only carried the file version from locateBlocks, and is not for the client.
 
-	awaiting := op.Path == "" && loc.Blocks.Awaiting() // The period may end during the lookup.
+	awaiting := op.Path == "" && !op.Persisted && loc.Blocks.Awaiting() // The period may end during the lookup.
 
 	loc.add(l, func() {
 		if awaiting && len(l.Holders) < len(res.Blocks) {

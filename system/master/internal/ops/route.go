@@ -22,6 +22,13 @@ func versionOf(f *proto.FileRef) dfs.FileVersion {
 	return dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version}
 }
 
+func blocksOf(f *proto.FileRef) int64 {
+	if f.GetLength() <= 0 || f.BlockSize <= 0 {
+		return 0
+	}
+	return (f.Length-1)/f.BlockSize + 1
+}
+
 func (v *view) ring() (*placement.Ring, error) {
 	return placement.Decode(v.leader.Blocks.Workers.Placement())
 }
@@ -44,11 +51,7 @@ func (v *view) routeBlocks(f *proto.FileRef, first, count uint32) (*proto.Route,
 		return nil, err
 	}
 
-	route, blocks := &proto.Route{File: f}, int64(0)
-	if f.Length > 0 && f.BlockSize > 0 {
-		blocks = (f.Length-1)/f.BlockSize + 1
-	}
-
+	route, blocks := &proto.Route{File: f}, blocksOf(f)
 	hot := v.leader.HotFiles.Replicas(dfs.InodeID(f.Inode))
 	for i := int64(first); i < min(blocks, int64(first)+int64(min(count, blockmanager.MaxLocateBlocks))); i++ {
 		block, one := dfs.BlockID{File: versionOf(f), Index: uint32(i)}, &proto.BlockRoute{Index: uint32(i)}

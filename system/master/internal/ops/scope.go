@@ -20,7 +20,7 @@ func (s *spec) withinScope(scope dfs.Scope, op *proto.Operation) bool {
 
 	path := s.path(op)
 	switch m := s.message(op).(type) {
-	case *proto.OpenSession, *proto.KeepAlive, *proto.ListWorkers, *proto.NoteAccess:
+	case *proto.OpenSession, *proto.KeepAlive, *proto.ListWorkers, *proto.NoteAccess, *proto.LocateFiles:
 		return true
 	case *proto.ListStatus, *proto.ListLocks, *proto.GetUsage, *proto.LoadProperties:
 		return is(scope.Contains, path)
@@ -34,6 +34,10 @@ func (s *spec) withinScope(scope dfs.Scope, op *proto.Operation) bool {
 	case *proto.CreateFile, *proto.MakeDirectory, *proto.Rename, *proto.LinkFile, *proto.Remove,
 		*proto.SetAttribute, *proto.SetXattr, *proto.SetTags, *proto.Free, *proto.Persist, *proto.SetSnapshotAccess:
 		return is(scope.Writable, path) && is(scope.Writable, s.entry(op))
+
+	// The handlers of these check that the scope contains the snapshot.
+	case *proto.PinSnapshot, *proto.FreeSnapshot:
+		return !scope.ReadOnly
 
 	// These need an open write in a session of the same scope.
 	case *proto.RouteWrite, *proto.CompleteFile, *proto.AbandonFile:

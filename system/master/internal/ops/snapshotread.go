@@ -7,6 +7,7 @@ import (
 	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/coherence"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
@@ -96,6 +97,23 @@ func (v *view) readVirtualDirectory(op *proto.Operation, p dfs.Path) (*proto.Res
 		return nil, err
 	}
 
+	status, err := v.virtualStatus(dir, p)
+	switch {
+	case err != nil:
+		return nil, err
+	case op.GetGetStatus() != nil:
+		return &proto.Result{Status: status}, nil
+	case op.GetListStatus() != nil:
+		return v.listVirtualDirectory(op.GetListStatus(), status)
+	case op.GetGetUsage() != nil:
+		return v.virtualUsage(status)
+	}
+	return &proto.Result{}, nil // It has neither blocks nor locks.
+}
+
+// virtualStatus returns the status of the virtual directory p in dir. It shows the permissions of a
+// real directory, so that a copy of that protects its files as well.
+func (v *view) virtualStatus(dir *inodestore.Inode, p dfs.Path) (*proto.FileStatus, error) {
 	status := &proto.FileStatus{
 		Id: uint64(snapshot.DeriveKey(0, uint64(dir.ID), snapshot.DirName).Inode), Path: string(p),
 		Type: proto.FileType_FILE_TYPE_DIRECTORY, Mode: 0o555, Owner: dir.Owner, Group: dir.Group,
@@ -106,15 +124,12 @@ func (v *view) readVirtualDirectory(op *proto.Operation, p dfs.Path) (*proto.Res
 		status.ModTime = max(status.ModTime, s.Created)
 	}
 
-	switch {
-	case op.GetGetStatus() != nil:
-		return &proto.Result{Status: status}, nil
-	case op.GetListStatus() != nil:
-		return v.listVirtualDirectory(op.GetListStatus(), status)
-	case op.GetGetUsage() != nil:
-		return v.virtualUsage(status)
+	n, err := v.reader.Child(dir.ID, snapshot.DirName)
+	if n != nil && n.IsDir() {
+		status.Mode &= namespace.StoreMode(n, n.Mode)
+		status.Owner, status.Group = n.Owner, n.Group
 	}
-	return &proto.Result{}, nil // It has neither blocks nor locks.
+	return status, err
 }
 
 // lacksRealDirectory reports whether a read of the real DIR/.snapshot has failed only because there

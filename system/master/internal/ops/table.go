@@ -85,6 +85,10 @@ func operations() []spec {
 			blocks: true, symlinks: followDirs},
 		{handler: pathMutation((*op).GetRemoveSnapshot, removeSnapshot), roles: security.Worker, audit: mutates,
 			blocks: true},
+		{handler: mutation((*op).GetPinSnapshot, pinSnapshot), roles: clients, audit: mutates,
+			needsSpace: true, blocks: true},
+		{handler: mutation((*op).GetFreeSnapshot, freeSnapshot), roles: clients, audit: mutates, blocks: true},
+		{handler: read((*op).GetLocateFiles, locateFiles), roles: clients},
 
 		{handler: pathMutation((*op).GetMount, mountStore), roles: managers, audit: administers,
 			blocks: true, detached: always},
@@ -256,6 +260,8 @@ func (h *handler) path(op *proto.Operation) string {
 		return m.GetPath()
 	case interface{ GetTarget() string }:
 		return m.GetTarget()
+	case interface{ GetIn() *proto.SnapshotFiles }:
+		return m.GetIn().GetDirectory()
 	case *proto.AddSnapshot:
 		return m.Snapshot.GetDirectory()
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // sourceAndTarget parses two path arguments. If the target is a directory, it appends the source's
@@ -112,7 +113,8 @@ func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool
 		}
 
 		if s.IsDir() {
-			return t.Directory(c.Mkdir(t.ctx, string(at), client.WithParents(), client.WithMode(s.PlainMode())))
+			mode := client.WithMode(snapshot.ModeOfCopy(s))
+			return t.Directory(c.Mkdir(t.ctx, string(at), client.WithParents(), mode))
 		}
 
 		t.progress.Expect(s.Length)
@@ -167,7 +169,7 @@ func copyLink(ctx context.Context, c *client.Client, source *dfs.FileStatus, at 
 
 // copyOne copies the file that s describes.
 func copyOne(t *transfer, c *client.Client, s *dfs.FileStatus, target dfs.Path, opts []client.CreateOption) error {
-	opts = append([]client.CreateOption{client.WithMode(s.PlainMode() &^ dfs.ModeSetID)}, opts...)
+	opts = append([]client.CreateOption{client.WithMode(snapshot.ModeOfCopy(s) &^ dfs.ModeSetID)}, opts...)
 	if err := c.Copy(t.ctx, string(s.Path), string(target), opts...); err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 func getCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
@@ -144,7 +145,7 @@ func (g *getter) copy(s *dfs.FileStatus, target string) error {
 
 	_, err = f.WriteTo(g.t.progress.Writer(part))
 	if err == nil {
-		err = part.Chmod(os.FileMode(s.PlainMode() & 0o777))
+		err = part.Chmod(os.FileMode(snapshot.ModeOfCopy(s) & 0o777))
 	}
 
 	if closed := part.Close(); err == nil {
